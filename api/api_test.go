@@ -15,7 +15,7 @@ import (
 	"headgate/api/audit"
 )
 
-func TestEndLeavesRoomForOneMore(t *testing.T) {
+func TestPagingEndPlusOneDoesNotOverflow(t *testing.T) {
 	if n := (Paging{Limit: maxLimit, Offset: math.MaxInt}).End() + 1; n < 0 {
 		t.Errorf("End() + 1 is %d", n)
 	}
@@ -40,7 +40,7 @@ func TestPaginate(t *testing.T) {
 	}
 }
 
-func TestRequests(t *testing.T) {
+func TestRequestDecodingAndErrors(t *testing.T) {
 	type input struct {
 		N    int  `query:"n"`
 		Dry  bool `query:"dry"`
@@ -71,33 +71,33 @@ func TestRequests(t *testing.T) {
 }
 
 // readEventStream returns what an event stream receives within 10.5 s of synctest's fake time.
-func listen(t *testing.T, s *Server, types string, after uint64) string {
+func readEventStream(t *testing.T, s *Server, types string, lastEventID uint64) string {
 	ctx, cancel := context.WithTimeout(t.Context(), 10500*time.Millisecond)
 	defer cancel()
 	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", Prefix+"/events?types="+types, nil)
-	r.Header.Set("Last-Event-ID", fmt.Sprint(after))
+	r.Header.Set("Last-Event-ID", fmt.Sprint(lastEventID))
 	s.Serve(w, r, Caller{Role: Viewer})
 	return w.Body.String()
 }
 
 // A client that resumes a stream gets the events that it has missed, or a single reset event if they are no longer available.
-func TestAStreamContinuesOrResets(t *testing.T) {
+func TestStreamResumesOrResets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := NewEvents()
 		s := NewServer([]Operation{Event[int]("a", ""), Event[int]("b", "")}, events, nil)
-		for i := range keptEvents + 10 {
+		for i := range eventHistorySize + 10 {
 			events.Publish([]string{"a", "b"}[i%2], i)
 		}
-		last := events.newest()
+		last := events.newestID()
 		// The key is the client's Last-Event-ID. The values are the expected numbers of all events and of reset events.
 		for after, want := range map[uint64][2]int{
-			0:                     {0, 0}, // a new client gets no old events
-			last - 4:              {2, 0}, // only every second event has the type "a"
-			last - keptEvents:     {keptEvents / 2, 0},
-			last - keptEvents - 1: {1, 1}, // too old
-			last + 1:              {1, 1}, // unknown
+			0:                           {0, 0}, // a new client gets no old events
+			last - 4:                    {2, 0}, // only every second event has the type "a"
+			last - eventHistorySize:     {eventHistorySize / 2, 0},
+			last - eventHistorySize - 1: {1, 1}, // too old
+			last + 1:                    {1, 1}, // unknown
 		} {
-			text := listen(t, s, "a", after)
+			text := readEventStream(t, s, "a", after)
 			if got := [2]int{strings.Count(text, "event: "), strings.Count(text, "event: reset")}; got != want {
 				t.Errorf("after %d of %d: %v events and resets, want %v", after, last, got, want)
 			}
@@ -113,13 +113,13 @@ func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 		s := NewServer([]Operation{Poll("late", "", time.Second, func(context.Context) (bool, error) { return calls.Add(1) > 5, nil })}, NewEvents(), nil)
 		for range maxStreams {
 			go func() {
-				if text := listen(t, s, "", 0); strings.Count(text, "event: late") != 2 {
+				if text := readEventStream(t, s, "", 0); strings.Count(text, "event: late") != 2 {
 					t.Errorf("want each of two values once:\n%s", text)
 				}
 			}()
 		}
 		synctest.Wait()
-		if text := listen(t, s, "", 0); !strings.Contains(text, "streams are open") {
+		if text := readEventStream(t, s, "", 0); !strings.Contains(text, "streams are open") {
 			t.Errorf("one stream too many gets %s", text)
 		}
 		time.Sleep(time.Hour) // fake time, so this returns at once
@@ -130,7 +130,7 @@ func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 }
 
 // An alias serves an operation under its path of release 0.1, where errors were plain text. Calls must still be audited.
-func TestAnAliasAnswersErrorsAsText(t *testing.T) {
+func TestAliasReturnsErrorsAsPlainText(t *testing.T) {
 	move := Write("move", "POST /move", "", func(_ context.Context, in struct{ Body struct{ Host string } }) (string, error) {
 		if in.Body.Host == "" {
 			return "", Errorf(409, "no\nhost")

@@ -6,13 +6,13 @@ import (
 )
 
 // eventHistorySize is the number of recent events that are kept. A slow or reconnecting client can catch up on that many events.
-const keptEvents = 256
+const eventHistorySize = 256
 
 // Events distributes published events to the API's server-sent event streams. It is safe for concurrent use.
 type Events struct {
 	mu      sync.Mutex
-	last    uint64        // ID of the newest event
-	kept    []event       // the most recent events, oldest first
+	lastID  uint64        // ID of the newest event
+	history []event       // the most recent events, oldest first
 	arrived chan struct{} // each Publish closes and replaces it, to wake all streams
 	closed  chan struct{}
 }
@@ -26,15 +26,15 @@ type event struct {
 // NewEvents returns an empty history. Event IDs start at the current time in microseconds, so that an ID which a client got before a
 // restart of the daemon is not mistaken for a current one.
 func NewEvents() *Events {
-	return &Events{last: uint64(time.Now().UnixMicro()), arrived: make(chan struct{}), closed: make(chan struct{})}
+	return &Events{lastID: uint64(time.Now().UnixMicro()), arrived: make(chan struct{}), closed: make(chan struct{})}
 }
 
 // Publish sends an event to all streams without blocking. data is encoded later, so the caller must not modify it afterwards.
 func (e *Events) Publish(name string, data any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.last++
-	e.kept = append(e.kept[max(0, len(e.kept)+1-keptEvents):], event{e.last, name, data})
+	e.lastID++
+	e.history = append(e.history[max(0, len(e.history)+1-eventHistorySize):], event{e.lastID, name, data})
 	close(e.arrived)
 	e.arrived = make(chan struct{})
 }
@@ -44,19 +44,19 @@ func (e *Events) Close() { close(e.closed) }
 
 // eventsAfter returns the events that are newer than id, and a channel that is closed when the next event is published.
 // If id is unknown or too old for the history, it returns a single reset event instead.
-func (e *Events) after(id uint64) ([]event, <-chan struct{}) {
+func (e *Events) eventsAfter(id uint64) ([]event, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if id > e.last || e.last-id > uint64(len(e.kept)) {
-		return []event{{e.last, Reset().ID, None{}}}, e.arrived
+	if id > e.lastID || e.lastID-id > uint64(len(e.history)) {
+		return []event{{e.lastID, Reset().ID, None{}}}, e.arrived
 	}
-	return e.kept[len(e.kept)-int(e.last-id):], e.arrived
+	return e.history[len(e.history)-int(e.lastID-id):], e.arrived
 }
 
-func (e *Events) newest() uint64 {
+func (e *Events) newestID() uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.last
+	return e.lastID
 }
 
 // Reset declares the event that tells a client that it has missed events. Every stream can receive it.

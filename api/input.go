@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	maxBodyBytes      = 16 << 20
-	maxAnonymousBytes = 4 << 10     // the body limit for callers who have not logged in
-	transferTime      = time.Minute // for sending one response or event to the client
-	bodyName          = "Body"
+	maxBodyBytes          = 16 << 20
+	maxAnonymousBodyBytes = 4 << 10     // the body limit for callers who have not logged in
+	sendTimeout           = time.Minute // for sending one response or event to the client
+	bodyFieldName         = "Body"
 )
 
 // The struct tags that mark a field as a parameter. They are also the values of Parameter.In.
@@ -38,7 +38,7 @@ const inPath, inQuery, inHeader = "path", "query", "header"
 type Input struct {
 	Parameters []Parameter
 	Body       reflect.Type // nil if the operation takes no body
-	whole      reflect.Type
+	structType reflect.Type
 }
 
 // YAML is a request body that the handler receives undecoded. It is never written to the audit trail.
@@ -48,18 +48,18 @@ type YAML []byte
 type Parameter struct {
 	Name, In, Doc string
 	Type          reflect.Type
-	index         []int
+	fieldIndex    []int
 }
 
 func inputOf(t reflect.Type) Input {
-	input := Input{whole: t}
-	for _, f := range reflect.VisibleFields(t) {
-		if f.Name == bodyName {
-			input.Body = f.Type
+	input := Input{structType: t}
+	for _, field := range reflect.VisibleFields(t) {
+		if field.Name == bodyFieldName {
+			input.Body = field.Type
 		}
-		for _, in := range []string{inPath, inQuery, inHeader} {
-			if name := f.Tag.Get(in); name != "" {
-				input.Parameters = append(input.Parameters, Parameter{Name: name, In: in, Doc: f.Tag.Get("doc"), Type: f.Type, index: f.Index})
+		for _, location := range []string{inPath, inQuery, inHeader} {
+			if name := field.Tag.Get(location); name != "" {
+				input.Parameters = append(input.Parameters, Parameter{Name: name, In: location, Doc: field.Tag.Get("doc"), Type: field.Type, fieldIndex: field.Index})
 			}
 		}
 	}
@@ -71,7 +71,7 @@ func (i Input) Raw() bool { return i.Body == reflect.TypeFor[YAML]() }
 
 // parseParameters fills the parameter fields of the struct target. Unknown query parameters are rejected, because otherwise a request
 // with a misspelled dryRun would really be applied.
-func (i Input) parse(r *http.Request, in reflect.Value) error {
+func (i Input) parseParameters(r *http.Request, target reflect.Value) error {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return badRequest("the query cannot be read: %v", err)
@@ -90,7 +90,7 @@ func (i Input) parse(r *http.Request, in reflect.Value) error {
 				text = "true" // "?dryRun" means "?dryRun=true"
 			}
 		}
-		if err := p.set(in.FieldByIndex(p.index), text); err != nil {
+		if err := p.set(target.FieldByIndex(p.fieldIndex), text); err != nil {
 			return err
 		}
 	}
@@ -124,23 +124,23 @@ func (p Parameter) set(field reflect.Value, text string) error {
 }
 
 // readBody fills the field Body of the struct target. An empty JSON body leaves the field at its zero value.
-func (i Input) readBody(w http.ResponseWriter, r *http.Request, in reflect.Value, most int64) error {
+func (i Input) readBody(w http.ResponseWriter, r *http.Request, target reflect.Value, maxBytes int64) error {
 	if i.Body == nil {
 		return nil
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, most))
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		return Errorf(http.StatusRequestEntityTooLarge, "the body is larger than %d bytes", most)
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return Errorf(http.StatusRequestEntityTooLarge, "the body is larger than %d bytes", maxBytes)
 	}
 	switch {
 	case err != nil:
 		return badRequest("the body cannot be read: %v", err)
 	case i.Raw():
-		in.FieldByName(bodyName).SetBytes(body)
+		target.FieldByName(bodyFieldName).SetBytes(body)
 	case len(body) > 0:
 		decoder := json.NewDecoder(bytes.NewReader(body))
 		decoder.DisallowUnknownFields()
-		if err := decoder.Decode(in.FieldByName(bodyName).Addr().Interface()); err != nil {
+		if err := decoder.Decode(target.FieldByName(bodyFieldName).Addr().Interface()); err != nil {
 			return badRequest("the body is not the JSON that %s/openapi.json describes: %v", Prefix, err)
 		}
 		if decoder.More() {
@@ -154,15 +154,15 @@ func (i Input) readBody(w http.ResponseWriter, r *http.Request, in reflect.Value
 type Confidential interface{ Confidential() }
 
 // formatForAudit returns the parameters that are set and the JSON body as one line, such as `dryRun=true {"host":"a"}`.
-func (i Input) describe(in reflect.Value) string {
+func (i Input) formatForAudit(target reflect.Value) string {
 	var words []string
 	for _, p := range i.Parameters {
-		if value := in.FieldByIndex(p.index); !value.IsZero() {
+		if value := target.FieldByIndex(p.fieldIndex); !value.IsZero() {
 			words = append(words, fmt.Sprintf("%s=%v", p.Name, value))
 		}
 	}
-	if i.Body != nil && !i.Raw() && !i.Body.Implements(reflect.TypeFor[Confidential]()) && !in.FieldByName(bodyName).IsZero() {
-		body, _ := json.Marshal(in.FieldByName(bodyName).Interface()) // cannot fail, because the value was decoded from JSON
+	if i.Body != nil && !i.Raw() && !i.Body.Implements(reflect.TypeFor[Confidential]()) && !target.FieldByName(bodyFieldName).IsZero() {
+		body, _ := json.Marshal(target.FieldByName(bodyFieldName).Interface()) // cannot fail, because the value was decoded from JSON
 		words = append(words, string(body))
 	}
 	return strings.Join(words, " ")

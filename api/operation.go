@@ -22,9 +22,9 @@ type Operation struct {
 	ID, Summary string
 	// Method and Path use the pattern syntax of http.ServeMux, and Path omits Prefix. Both are empty for an event.
 	Method, Path string
-	Needs        Role
+	RequiredRole Role
 	Input        Input
-	Answer       reflect.Type // the type of the response body, or of the event's data
+	Response     reflect.Type // the type of the response body, or of the event's data
 
 	audited  bool // set by Write
 	call     func(ctx context.Context, in reflect.Value) (any, error)
@@ -40,8 +40,8 @@ type None struct{}
 func Read[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
 	method, path, _ := strings.Cut(route, " ")
 	return Operation{
-		ID: id, Summary: summary, Method: method, Path: path, Needs: Viewer,
-		Input: inputOf(reflect.TypeFor[In]()), Answer: reflect.TypeFor[Out](),
+		ID: id, Summary: summary, Method: method, Path: path, RequiredRole: Viewer,
+		Input: inputOf(reflect.TypeFor[In]()), Response: reflect.TypeFor[Out](),
 		call: func(ctx context.Context, in reflect.Value) (any, error) { return handle(ctx, in.Interface().(In)) },
 	}
 }
@@ -51,20 +51,20 @@ func Read[In, Out any](id, route, summary string, handle func(context.Context, I
 // string`, its result is recorded too.
 func Write[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
 	o := Read(id, route, summary, handle)
-	o.Needs = Admin
+	o.RequiredRole = Admin
 	o.audited = true
 	return o
 }
 
-// For returns the operation with another required role.
-func (o Operation) For(role Role) Operation {
-	o.Needs = role
+// WithRole returns the operation with another required role.
+func (o Operation) WithRole(role Role) Operation {
+	o.RequiredRole = role
 	return o
 }
 
 // Event declares a type of event that is sent by Events.Publish.
 func Event[T any](name, summary string) Operation {
-	return Operation{ID: name, Summary: summary, Answer: reflect.TypeFor[T]()}
+	return Operation{ID: name, Summary: summary, Response: reflect.TypeFor[T]()}
 }
 
 // Poll declares a type of event that carries a current value, such as a status. A stream receives the value when it starts, and

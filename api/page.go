@@ -38,18 +38,18 @@ func (p Paging) End() int {
 }
 
 // MapPage converts each item of a page. Use it after Paginate, so that a costly conversion is not done for the whole list.
-func Described[T, U any](p Page[T], describe func(T) U) Page[U] {
+func MapPage[T, U any](p Page[T], convert func(T) U) Page[U] {
 	out := Page[U]{Items: make([]U, len(p.Items)), Total: p.Total, Next: p.Next}
 	for i, item := range p.Items {
-		out.Items[i] = describe(item)
+		out.Items[i] = convert(item)
 	}
 	return out
 }
 
 // Paginate filters the items by the words in p.Q, and returns the requested page.
 // searchText returns the text of an item in which to search. If it is nil, p.Q is ignored.
-func Paginate[T any](p Paging, items []T, text func(T) string) Page[T] {
-	return Narrow(Narrowing{Q: p.Q, Limit: min(cmp.Or(p.Limit, defaultLimit), maxLimit), Offset: p.Offset}, items, text)
+func Paginate[T any](p Paging, items []T, searchText func(T) string) Page[T] {
+	return Narrow(Narrowing{Q: p.Q, Limit: min(cmp.Or(p.Limit, defaultLimit), maxLimit), Offset: p.Offset}, items, searchText)
 }
 
 // Narrow is like Paginate, but has no default or maximum page size.

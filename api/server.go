@@ -14,7 +14,7 @@ import (
 )
 
 // writeOperationTimeout limits how long an operation that changes state may run.
-const writeTimeout = 30 * time.Second
+const writeOperationTimeout = 30 * time.Second
 
 // Server routes API requests to their operations. It checks roles, but leaves authentication to the code that calls Serve.
 type Server struct {
@@ -23,12 +23,12 @@ type Server struct {
 }
 
 // NewServer returns a server for the operations and for the event stream. It panics if two operations have the same route.
-func NewServer(table []Operation, events *Events, trail *audit.Trail) *Server {
+func NewServer(operations []Operation, events *Events, trail *audit.Trail) *Server {
 	s := &Server{mux: http.NewServeMux(), trail: trail}
-	for _, o := range table {
-		if !o.IsEvent() {
-			s.mux.HandleFunc(o.Method+" "+Prefix+o.Path, func(w http.ResponseWriter, r *http.Request) {
-				if out, err := s.perform(w, r, o); err != nil {
+	for _, operation := range operations {
+		if !operation.IsEvent() {
+			s.mux.HandleFunc(operation.Method+" "+Prefix+operation.Path, func(w http.ResponseWriter, r *http.Request) {
+				if out, err := s.runAndAudit(w, r, operation); err != nil {
 					WriteError(w, err)
 				} else {
 					writeJSON(w, http.StatusOK, out)
@@ -36,8 +36,8 @@ func NewServer(table []Operation, events *Events, trail *audit.Trail) *Server {
 			})
 		}
 	}
-	s.mux.Handle("GET "+Prefix+Stream().Path, newStreams(table, events))
-	s.mux.HandleFunc("/", s.unknown)
+	s.mux.Handle("GET "+Prefix+Stream().Path, newStreamHandler(operations, events))
+	s.mux.HandleFunc("/", s.serveUnknownRoute)
 	return s
 }
 
@@ -51,7 +51,7 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, c Caller) {
 // socket. Its errors are plain text instead of JSON.
 func (s *Server) Alias(o Operation) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if out, err := s.perform(w, withCaller(w, r, LocalCaller(r)), o); err != nil {
+		if out, err := s.runAndAudit(w, withCaller(w, r, LocalCaller(r)), o); err != nil {
 			http.Error(w, err.Error(), asError(err).Status)
 		} else {
 			socket.WriteJSON(w, http.StatusOK, out)
@@ -64,55 +64,55 @@ func withCaller(w http.ResponseWriter, r *http.Request, c Caller) *http.Request 
 }
 
 // runAndAudit runs an operation. If the operation changes state, it also records the attempt in the audit trail.
-func (s *Server) perform(w http.ResponseWriter, r *http.Request, o Operation) (any, error) {
+func (s *Server) runAndAudit(w http.ResponseWriter, r *http.Request, o Operation) (any, error) {
 	caller := ExchangeOf(r.Context()).Caller
-	in := reflect.New(o.Input.whole).Elem()
+	in := reflect.New(o.Input.structType).Elem()
 	out, err := o.run(w, r, caller, in)
 	if o.audited && caller.Role != Anonymous { // anonymous callers must not be able to flood the audit trail
-		e := audit.Entry{Who: caller.Name, Action: o.ID, Detail: o.Input.describe(in)}
+		entry := audit.Entry{Who: caller.Name, Action: o.ID, Detail: o.Input.formatForAudit(in)}
 		if err != nil {
-			e.Error = asError(err).Message // without Details, which may quote a manifest with secrets
-		} else if told, ok := out.(interface{ Outcome() string }); ok {
-			e.Detail = strings.TrimSpace(e.Detail + " " + told.Outcome())
+			entry.Error = asError(err).Message // without Details, which may quote a manifest with secrets
+		} else if response, ok := out.(interface{ Outcome() string }); ok {
+			entry.Detail = strings.TrimSpace(entry.Detail + " " + response.Outcome())
 		}
-		s.trail.Record(r.Context(), e)
+		s.trail.Record(r.Context(), entry)
 	}
 	return out, err
 }
 
 func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in reflect.Value) (any, error) {
-	if err := o.admit(r, caller, in); err != nil {
+	if err := o.authorizeAndParse(r, caller, in); err != nil {
 		return nil, err
 	}
-	most := int64(maxBodyBytes)
+	maxBytes := int64(maxBodyBytes)
 	if caller.Role == Anonymous {
-		most = maxAnonymousBytes
+		maxBytes = maxAnonymousBodyBytes
 	}
-	if err := o.Input.readBody(w, r, in, most); err != nil {
+	if err := o.Input.readBody(w, r, in, maxBytes); err != nil {
 		return nil, err
 	}
 	if !o.audited {
 		return o.call(r.Context(), in)
 	}
 	// A change must not stop halfway because the client has disconnected.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeOperationTimeout)
 	defer cancel()
 	return o.call(ctx, in)
 }
 
 // authorizeAndParse checks the caller's role, and parses the parameters into the struct in.
 // A missing permission is reported in preference to an invalid parameter.
-func (o Operation) admit(r *http.Request, caller Caller, in reflect.Value) error {
-	err := o.Input.parse(r, in)
+func (o Operation) authorizeAndParse(r *http.Request, caller Caller, in reflect.Value) error {
+	err := o.Input.parseParameters(r, in)
 	switch {
-	case caller.Role.includes(o.Needs):
+	case caller.Role.includes(o.RequiredRole):
 		return err
 	case caller.Role == Anonymous:
 		return Errorf(http.StatusUnauthorized, "no valid credentials: open the link that `headgate dashboard` prints, or send \"Authorization: Bearer TOKEN\" with a token from `headgate token create`")
-	case o.Needs == Local:
+	case o.RequiredRole == Local:
 		return Errorf(http.StatusForbidden, "%s is served on the admin socket only: run the command on the host", o.ID)
 	}
-	return Errorf(http.StatusForbidden, "%s needs the role %s, and you have the role %s", o.ID, o.Needs, caller.Role)
+	return Errorf(http.StatusForbidden, "%s needs the role %s, and you have the role %s", o.ID, o.RequiredRole, caller.Role)
 }
 
 // NoSuchOperation is the error message for an unknown path. Do not change it: the CLI compares responses with this text, which all
@@ -120,12 +120,12 @@ func (o Operation) admit(r *http.Request, caller Caller, in reflect.Value) error
 const NoSuchOperation = "no such operation: " + Prefix + "/openapi.json lists them"
 
 // serveUnknownRoute responds with 404, or with 405 if the path exists for other methods. Unlike ServeMux, it responds in JSON.
-func (s *Server) unknown(w http.ResponseWriter, r *http.Request) {
+func (s *Server) serveUnknownRoute(w http.ResponseWriter, r *http.Request) {
 	var allowed []string
-	other := r.Clone(r.Context())
-	for _, other.Method = range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
-		if _, pattern := s.mux.Handler(other); pattern != "/" {
-			allowed = append(allowed, other.Method)
+	probe := r.Clone(r.Context())
+	for _, probe.Method = range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
+		if _, pattern := s.mux.Handler(probe); pattern != "/" {
+			allowed = append(allowed, probe.Method)
 		}
 	}
 	if len(allowed) == 0 {
@@ -159,12 +159,12 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	limitWrite(w)
+	setWriteDeadline(w)
 	w.WriteHeader(status)
 	_, _ = w.Write(append(body, '\n')) // fails only if the client is gone
 }
 
 // setWriteDeadline keeps a client that stops reading from holding its connection forever.
-func limitWrite(w http.ResponseWriter) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTime)) // fails only without a connection
+func setWriteDeadline(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTimeout)) // fails only without a connection
 }

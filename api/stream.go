@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxStreams = 64
-	heartbeat  = 15 * time.Second // shorter than the usual idle timeouts of proxies
+	maxStreams        = 64
+	keepAliveInterval = 15 * time.Second // shorter than the usual idle timeouts of proxies
 )
 
 type streamInput struct {
@@ -29,21 +29,21 @@ type streamInput struct {
 // Stream describes the endpoint GET /events, which sends server-sent events (SSE).
 func Stream() Operation {
 	return Operation{
-		ID: "streamEvents", Summary: "Follow changes as server-sent events.", Method: http.MethodGet, Path: "/events", Needs: Viewer,
+		ID: "streamEvents", Summary: "Follow changes as server-sent events.", Method: http.MethodGet, Path: "/events", RequiredRole: Viewer,
 		Input: inputOf(reflect.TypeFor[streamInput]()),
 	}
 }
 
 // streamHandler is the HTTP handler of that endpoint.
-type streams struct {
-	events *Events
-	topics map[string]*topic // by the name of the event type
-	open   atomic.Int32
+type streamHandler struct {
+	events      *Events
+	topics      map[string]*topic // by the name of the event type
+	openStreams atomic.Int32
 }
 
-func newStreams(table []Operation, events *Events) *streams {
-	s := &streams{events: events, topics: map[string]*topic{Reset().ID: {}}}
-	for _, o := range table {
+func newStreamHandler(operations []Operation, events *Events) *streamHandler {
+	s := &streamHandler{events: events, topics: map[string]*topic{Reset().ID: {}}}
+	for _, o := range operations {
 		if o.IsEvent() {
 			s.topics[o.ID] = &topic{Operation: o}
 		}
@@ -51,20 +51,20 @@ func newStreams(table []Operation, events *Events) *streams {
 	return s
 }
 
-func (s *streams) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *streamHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var in streamInput
 	caller := ExchangeOf(r.Context()).Caller
-	if err := Stream().admit(r, caller, reflect.ValueOf(&in).Elem()); err != nil {
+	if err := Stream().authorizeAndParse(r, caller, reflect.ValueOf(&in).Elem()); err != nil {
 		WriteError(w, err)
 		return
 	}
-	wanted, err := s.choose(in.Types)
+	wanted, err := s.selectTopics(in.Types)
 	if err != nil {
 		WriteError(w, err)
 		return
 	}
-	defer s.open.Add(-1)
-	if s.open.Add(1) > maxStreams {
+	defer s.openStreams.Add(-1)
+	if s.openStreams.Add(1) > maxStreams {
 		WriteError(w, Errorf(http.StatusTooManyRequests, "%d event streams are open: close one", maxStreams))
 		return
 	}
@@ -73,18 +73,18 @@ func (s *streams) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodHead {
 		return
 	}
-	s.follow(r.Context(), wanted, cmp.Or(in.After, s.events.newest()), func(frames string) bool {
+	s.sendEvents(r.Context(), wanted, cmp.Or(in.After, s.events.newestID()), func(frames string) bool {
 		if caller.Revoked != nil && caller.Revoked() {
 			return false
 		}
-		limitWrite(w)
+		setWriteDeadline(w)
 		_, err := io.WriteString(w, frames)
 		return err == nil && http.NewResponseController(w).Flush() == nil
 	})
 }
 
 // selectTopics parses a comma-separated list of event types. An empty list selects all types, and the reset event is always included.
-func (s *streams) choose(types string) (map[string]*topic, error) {
+func (s *streamHandler) selectTopics(types string) (map[string]*topic, error) {
 	if types == "" {
 		return s.topics, nil
 	}
@@ -99,7 +99,7 @@ func (s *streams) choose(types string) (map[string]*topic, error) {
 
 // sendEvents sends the wanted events that are newer than lastID, and keeps sending new events and polled values.
 // It returns when send returns false, when ctx ends, or when the event source is closed.
-func (s *streams) follow(ctx context.Context, wanted map[string]*topic, last uint64, send func(frames string) bool) {
+func (s *streamHandler) sendEvents(ctx context.Context, wanted map[string]*topic, lastID uint64, send func(frames string) bool) {
 	var polls sync.WaitGroup
 	defer polls.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -110,14 +110,14 @@ func (s *streams) follow(ctx context.Context, wanted map[string]*topic, last uin
 			polls.Go(func() { t.watch(ctx, polled) })
 		}
 	}
-	beat := time.NewTicker(heartbeat)
-	defer beat.Stop()
-	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", last) // tells the client to reconnect after 2 s, and where to resume
+	keepAlive := time.NewTicker(keepAliveInterval)
+	defer keepAlive.Stop()
+	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", lastID) // tells the client to reconnect after 2 s, and where to resume
 	for {
-		events, arrived := s.events.after(last)
+		events, arrived := s.events.eventsAfter(lastID)
 		for _, e := range events {
-			if last = e.id; wanted[e.name] != nil {
-				frames += fmt.Sprintf("id: %d\n%s", e.id, frame(e.name, e.data))
+			if lastID = e.id; wanted[e.name] != nil {
+				frames += fmt.Sprintf("id: %d\n%s", e.id, encodeFrame(e.name, e.data))
 			}
 		}
 		if frames != "" && !send(frames) {
@@ -131,14 +131,14 @@ func (s *streams) follow(ctx context.Context, wanted map[string]*topic, last uin
 		case <-arrived:
 			frames = ""
 		case frames = <-polled:
-		case <-beat.C:
+		case <-keepAlive.C:
 			frames = ":\n\n" // an SSE comment, which keeps the connection open
 		}
 	}
 }
 
 // encodeFrame formats an event for SSE. If data cannot be encoded, it returns an SSE comment with the error.
-func frame(name string, data any) string {
+func encodeFrame(name string, data any) string {
 	text, err := json.Marshal(data)
 	if err != nil {
 		return fmt.Sprintf(": %s cannot be encoded: %q\n\n", name, err)
@@ -149,16 +149,16 @@ func frame(name string, data any) string {
 // topic is a type of event. For a type whose value is polled, it caches the latest value, so that all streams share one poll.
 type topic struct {
 	Operation
-	mu    sync.Mutex
-	frame string // the encoded value; empty if the last poll failed
-	due   time.Time
+	mu       sync.Mutex
+	frame    string // the encoded value; empty if the last poll failed
+	nextPoll time.Time
 }
 
 // watch sends the topic's value to frames at the start and after each change, until ctx ends.
 func (t *topic) watch(ctx context.Context, frames chan<- string) {
 	var sent string
 	for {
-		current, due := t.current(ctx)
+		current, due := t.currentFrame(ctx)
 		if current != sent && current != "" {
 			select {
 			case frames <- current:
@@ -176,15 +176,15 @@ func (t *topic) watch(ctx context.Context, frames chan<- string) {
 }
 
 // currentFrame returns the cached value and the time of the next poll. It polls first if the cached value has expired.
-func (t *topic) current(ctx context.Context) (string, time.Time) {
+func (t *topic) currentFrame(ctx context.Context) (string, time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !time.Now().Before(t.due) {
+	if !time.Now().Before(t.nextPoll) {
 		t.frame = ""
 		if value, err := t.poll(ctx); err == nil {
-			t.frame = frame(t.ID, value)
+			t.frame = encodeFrame(t.ID, value)
 		}
-		t.due = time.Now().Add(t.interval)
+		t.nextPoll = time.Now().Add(t.interval)
 	}
-	return t.frame, t.due
+	return t.frame, t.nextPoll
 }

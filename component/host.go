@@ -72,7 +72,7 @@ type Host struct {
 	// ProxyProcess returns the supervisor that starts and reloads nginx.
 	ProxyProcess func() *nginxproc.Proxy
 	// Forwarded asks the VIP process for the kernel's counters of the TCP and UDP services. Do not call it if Private is set.
-	Forwarded func(context.Context) (map[forward.Key]forward.Figures, error)
+	Forwarded func(context.Context) (map[forward.Key]forward.Stats, error)
 	// Validator asks nginx whether it would accept a regular expression or a setting.
 	Validator admission.Proxy
 	Traffic   *traffic.Meter

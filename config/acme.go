@@ -116,14 +116,14 @@ func (a ACME) Directory() string {
 }
 
 // StorageNamespace returns the namespace of the Secrets that hold the account and the certificates, or "" if ACME is off.
-func (a ACME) StoredIn() string {
+func (a ACME) StorageNamespace() string {
 	if !a.Enabled() {
 		return ""
 	}
 	return a.SecretNamespace
 }
 
-func (v *checker) acme(a ACME) {
+func (v *checker) validateACME(a ACME) {
 	if address, err := mail.ParseAddress(a.Email); a.Enabled() && (err != nil || address.Address != a.Email) {
 		v.fail("acme.email", "%q is not an email address: write one such as ops@example.com", a.Email)
 	}
@@ -137,19 +137,19 @@ func (v *checker) acme(a ACME) {
 		v.fail("acme.eab.keyID", "it goes together with acme.eab.keyFile: write both, or neither")
 	}
 	// Each entry is a configuration key and its value, which must be an absolute path.
-	for _, f := range [][2]string{
+	for _, entry := range [][2]string{
 		{"caFile", a.CAFile}, {"eab.keyFile", a.EAB.KeyFile}, {"dns.rfc2136.keyFile", a.DNS.RFC2136.KeyFile},
 		{"dns.cloudflareTokenFile", a.DNS.CloudflareTokenFile}, {"dns.hook", a.DNS.Hook},
 		{"dns.acmeSh.credentialsFile", a.DNS.AcmeSh.CredentialsFile}, {"dns.acmeSh.program", a.DNS.AcmeSh.Program},
 	} {
-		if f[1] != "" && !filepath.IsAbs(f[1]) {
+		if entry[1] != "" && !filepath.IsAbs(entry[1]) {
 			// The message does not quote the value, because the user may have pasted the secret instead of its path.
-			v.fail("acme."+f[0], "it is not an absolute path: write one that begins with /etc/headgate/")
+			v.fail("acme."+entry[0], "it is not an absolute path: write one that begins with /etc/headgate/")
 		}
 	}
-	v.domains("acme.domains", a.Domains, "")
-	v.domains("acme.dns.domains", a.DNS.Domains, "")
-	v.domains("acme.wildcards", a.Wildcards, "*.")
+	v.validateDomains("acme.domains", a.Domains, "")
+	v.validateDomains("acme.dns.domains", a.DNS.Domains, "")
+	v.validateDomains("acme.wildcards", a.Wildcards, "*.")
 	for _, namespace := range append([]string{a.SecretNamespace}, a.Namespaces...) {
 		// ParseKey expects "namespace/name", so a dummy name is added.
 		if _, ok := ParseKey(namespace + "/a"); !ok {
@@ -160,11 +160,11 @@ func (v *checker) acme(a ACME) {
 			v.fail(key, "%q is not a namespace: write a name such as shop", namespace)
 		}
 	}
-	v.acmeDNS(a)
+	v.validateACMEDNS(a)
 }
 
 // validateDomains requires valid host names in lower case. prefix is "*." if every name must be a wildcard, and "" if none may be.
-func (v *checker) domains(key string, list []string, prefix string) {
+func (v *checker) validateDomains(key string, list []string, prefix string) {
 	for _, text := range list {
 		if name, err := model.ParseHostName(text); err != nil || string(name) != text || text == "" || name.Wildcard() != (prefix != "") {
 			v.fail(key, "%q is not valid: write a name such as %sexample.com, in lower case", text, prefix)

@@ -63,23 +63,23 @@ type RFC2136 struct {
 
 // validateACMEDNS requires exactly one DNS provider if any setting needs the dns-01 challenge, and at most one otherwise. It also adds
 // the default port to resolvers that have none.
-func (v *checker) acmeDNS(a ACME) {
-	ways := []string{a.DNS.RFC2136.Server, a.DNS.CloudflareTokenFile, a.DNS.AcmeSh.Provider, a.DNS.Hook}
-	providers := len(slices.DeleteFunc(ways, func(s string) bool { return s == "" }))
-	const choice = "write one of acme.dns.rfc2136.server, acme.dns.cloudflareTokenFile, acme.dns.acmeSh.provider and acme.dns.hook"
+func (v *checker) validateACMEDNS(a ACME) {
+	providerSettings := []string{a.DNS.RFC2136.Server, a.DNS.CloudflareTokenFile, a.DNS.AcmeSh.Provider, a.DNS.Hook}
+	providerCount := len(slices.DeleteFunc(providerSettings, func(s string) bool { return s == "" }))
+	const advice = "write one of acme.dns.rfc2136.server, acme.dns.cloudflareTokenFile, acme.dns.acmeSh.provider and acme.dns.hook"
 	switch {
-	case providers > 1:
-		v.fail("acme.dns.hook", "there are several ways to change DNS: "+choice)
-	case providers == 1: // valid; the cases below apply if no provider is set
+	case providerCount > 1:
+		v.fail("acme.dns.hook", "there are several ways to change DNS: "+advice)
+	case providerCount == 1: // valid; the cases below apply if no provider is set
 	case len(a.Wildcards) > 0:
-		v.fail("acme.wildcards", "wildcards are proved by DNS: "+choice)
+		v.fail("acme.wildcards", "wildcards are proved by DNS: "+advice)
 	case len(a.DNS.Domains) > 0:
-		v.fail("acme.dns.domains", "there is no way to change DNS: "+choice)
+		v.fail("acme.dns.domains", "there is no way to change DNS: "+advice)
 	case a.Challenge == DNS01:
-		v.fail("acme.challenge", "there is no way to change DNS: "+choice)
+		v.fail("acme.challenge", "there is no way to change DNS: "+advice)
 	}
-	v.rfc2136(a.DNS.RFC2136)
-	v.acmeSh(a.DNS.AcmeSh)
+	v.validateRFC2136(a.DNS.RFC2136)
+	v.validateAcmeSh(a.DNS.AcmeSh)
 	addDNSPort(a.DNS.Resolvers)
 }
 
@@ -87,7 +87,7 @@ func (v *checker) acmeDNS(a ACME) {
 // function's name.
 var acmeShProvider = regexp.MustCompile(`^dns_[A-Za-z0-9_]{1,60}$`)
 
-func (v *checker) acmeSh(a AcmeSh) {
+func (v *checker) validateAcmeSh(a AcmeSh) {
 	switch {
 	case a.Provider == "" && a != AcmeSh{}:
 		v.fail("acme.dns.acmeSh.provider", "it is missing: write the name of a DNS provider of acme.sh, such as dns_hetzner")
@@ -96,7 +96,7 @@ func (v *checker) acmeSh(a AcmeSh) {
 	}
 }
 
-func (v *checker) rfc2136(server RFC2136) {
+func (v *checker) validateRFC2136(server RFC2136) {
 	if server.Server == "" {
 		return
 	}
@@ -106,7 +106,7 @@ func (v *checker) rfc2136(server RFC2136) {
 	if server.KeyName == "" || server.KeyFile == "" {
 		v.fail("acme.dns.rfc2136.server", "updates must be signed: write acme.dns.rfc2136.keyName and acme.dns.rfc2136.keyFile")
 	}
-	if bits, is := strings.CutPrefix(server.Algorithm, "hmac-sha"); !is || !slices.Contains([]string{"1", "224", "256", "384", "512"}, bits) {
+	if bits, ok := strings.CutPrefix(server.Algorithm, "hmac-sha"); !ok || !slices.Contains([]string{"1", "224", "256", "384", "512"}, bits) {
 		v.fail("acme.dns.rfc2136.algorithm", "%q is not known: write hmac-sha256, or the same with 1, 224, 384 or 512", server.Algorithm)
 	}
 }

@@ -7,11 +7,11 @@ import (
 
 // TestACMEValidation maps the contents of an "acme" section to a part of the expected error, or to "" if the section is valid.
 // "hidden" stands for a secret that was pasted into the wrong key, and must not appear in any error.
-func TestTheKeysOfACME(t *testing.T) {
-	const update = `rfc2136: {server: "192.0.2.53:53", keyName: k, keyFile: /k` // each case adds the closing brace
+func TestACMEValidation(t *testing.T) {
+	const openRFC2136 = `rfc2136: {server: "192.0.2.53:53", keyName: k, keyFile: /k` // each case adds the closing brace
 	for text, want := range map[string]string{
 		`ca: staging, domains: [example.com], namespaces: [shop], eab: {keyID: a, keyFile: /k}`: "",
-		`challenge: dns-01, wildcards: ["*.example.com"], dns: {` + update + `}}`:               "",
+		`challenge: dns-01, wildcards: ["*.example.com"], dns: {` + openRFC2136 + `}}`:          "",
 
 		`ca: "http://ca.test/directory"`:                        "acme.ca",
 		`ca: "https://ann:hidden@ca.test/directory"`:            "acme.ca",
@@ -35,7 +35,7 @@ func TestTheKeysOfACME(t *testing.T) {
 		`dns: {cloudflareTokenFile: hidden}`:                    "acme.dns.cloudflareTokenFile",
 		`dns: {rfc2136: {server: "192.0.2.53:53"}}`:             "must be signed",
 		`dns: {rfc2136: {server: ns, keyName: k, keyFile: /k}}`: "is not address:port",
-		`dns: {` + update + `, algorithm: hmac-md5}}`:           "acme.dns.rfc2136.algorithm",
+		`dns: {` + openRFC2136 + `, algorithm: hmac-md5}}`:      "acme.dns.rfc2136.algorithm",
 
 		`challenge: dns-01, dns: {acmeSh: {provider: dns_cf}, propagationTimeout: 1h}`: "",
 
@@ -46,18 +46,18 @@ func TestTheKeysOfACME(t *testing.T) {
 		`dns: {acmeSh: {provider: dns_cf, program: acme.sh}}`:        "acme.dns.acmeSh.program",
 		`dns: {propagationTimeout: 61m}`:                             "acme.dns.propagationTimeout",
 	} {
-		_, err := Load(write(t, "acme: {email: ops@example.com, "+text+"}"), nil, NoSource)
+		_, err := Load(writeConfigFile(t, "acme: {email: ops@example.com, "+text+"}"), nil, SourceOptional)
 		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden")) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
-	if _, err := Load(write(t, `acme: {email: "Ops <ops@example.com>"}`), nil, NoSource); err == nil || !strings.Contains(err.Error(), "acme.email") {
+	if _, err := Load(writeConfigFile(t, `acme: {email: "Ops <ops@example.com>"}`), nil, SourceOptional); err == nil || !strings.Contains(err.Error(), "acme.email") {
 		t.Errorf("an address with a name: %v", err)
 	}
 }
 
 func TestACMEResolversDefaultToPort53(t *testing.T) {
-	c, err := Load(write(t, "acme: {dns: {resolvers: [192.0.2.53]}}"), nil, NoSource)
+	c, err := Load(writeConfigFile(t, "acme: {dns: {resolvers: [192.0.2.53]}}"), nil, SourceOptional)
 	if err != nil || len(c.ACME.DNS.Resolvers) != 1 || c.ACME.DNS.Resolvers[0].String() != "192.0.2.53:53" {
 		t.Errorf("resolvers %v, error %v", c.ACME.DNS.Resolvers, err)
 	}

@@ -39,25 +39,25 @@ func (c Config) Adopting() bool {
 // ReadsForeignFilters reports whether headgate must watch the middlewares and plugins of other products to compute their fingerprints.
 func (c Config) ReadsForeignFilters() bool {
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
-	needsThem := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
+	needsFingerprints := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
 	return c.FollowOldGateway || len(c.Gateways) > 0 ||
-		slices.ContainsFunc(c.Policies, replaces) || slices.ContainsFunc(c.IngressClasses, needsThem)
+		slices.ContainsFunc(c.Policies, replaces) || slices.ContainsFunc(c.IngressClasses, needsFingerprints)
 }
 
 var (
 	// targetPattern matches the target of a policy, such as "Ingress/shop/web" or "Gateway/shop/public#https".
-	targetText = regexp.MustCompile(`^(GatewayClass/[a-z0-9.-]+|(Ingress|Service)/[a-z0-9-]+/[a-z0-9.-]+|` +
+	targetPattern = regexp.MustCompile(`^(GatewayClass/[a-z0-9.-]+|(Ingress|Service)/[a-z0-9-]+/[a-z0-9.-]+|` +
 		`(HTTPRoute|GRPCRoute|Gateway|ListenerSet)/[a-z0-9-]+/[a-z0-9.-]+(#[a-z0-9.-]+)?)$`)
 	annotationName = regexp.MustCompile(`^([a-z0-9.-]+/)?[A-Za-z0-9._-]+$`)
 	// fingerprintPattern matches an empty string, the keyword that turns the check off, or hashes separated by dots.
-	fingerprintText = regexp.MustCompile(`^(|` + foreign.Unchecked + `|[0-9a-f]{16}(\.[0-9a-f]{16})*)$`)
+	fingerprintPattern = regexp.MustCompile(`^(|` + foreign.Unchecked + `|[0-9a-f]{16}(\.[0-9a-f]{16})*)$`)
 )
 
-func (v *checker) gateways(c *Config) {
+func (v *checker) validateGateways(c *Config) {
 	var names []string
 	for i, g := range c.Gateways {
 		key := fmt.Sprintf("gateways[%d]", i)
-		v.match(key+".name", g.Name, objectKey, "the name of a Gateway: write namespace/name")
+		v.requireMatch(key+".name", g.Name, objectKey, "the name of a Gateway: write namespace/name")
 		if slices.Contains(names, g.Name) {
 			v.fail(key+".name", "%q is listed twice: keep one entry", g.Name)
 		}
@@ -65,19 +65,19 @@ func (v *checker) gateways(c *Config) {
 		if len(g.Addresses) == 0 {
 			v.fail(key+".addresses", "the Gateway needs an address on the edge hosts: write one of vip.addresses, such as [192.0.2.20]")
 		}
-		for k, a := range g.Addresses {
-			switch at := fmt.Sprintf("%s.addresses[%d]", key, k); {
-			case slices.ContainsFunc(c.IngressClasses, func(class IngressClass) bool { return slices.Contains(class.Addresses, a) }):
-				v.fail(at, "%s belongs to an entry of ingressClasses: give the Gateway another address", a)
-			case g.Exclusive && c.Publishes(a):
-				v.fail(at, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", a)
-			case !g.Exclusive && slices.ContainsFunc(c.Gateways, func(o Gateway) bool { return o.Exclusive && slices.Contains(o.Addresses, a) }):
-				v.fail(at, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", a)
-			case c.isOwnAddress(a): // valid
+		for k, address := range g.Addresses {
+			switch addressKey := fmt.Sprintf("%s.addresses[%d]", key, k); {
+			case slices.ContainsFunc(c.IngressClasses, func(class IngressClass) bool { return slices.Contains(class.Addresses, address) }):
+				v.fail(addressKey, "%s belongs to an entry of ingressClasses: give the Gateway another address", address)
+			case g.Exclusive && c.Publishes(address):
+				v.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", address)
+			case !g.Exclusive && slices.ContainsFunc(c.Gateways, func(o Gateway) bool { return o.Exclusive && slices.Contains(o.Addresses, address) }):
+				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
+			case c.isOwnAddress(address): // valid
 			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
 			// status, which headgate does not write in shadow mode.
 			case g.Shadow || !c.LoadBalancer.Enabled():
-				v.fail(at, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https", a)
+				v.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https", address)
 			}
 		}
 	}
@@ -110,7 +110,7 @@ func (c Config) isOwnAddress(a netip.Addr) bool {
 }
 
 // validatePolicyAttachments validates the fields targets and replaces of each policy in the list at listKey.
-func (v *checker) attachments(c *Config, listKey string, list []DefaultPolicy) {
+func (v *checker) validatePolicyAttachments(c *Config, listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		switch {
@@ -122,33 +122,33 @@ func (v *checker) attachments(c *Config, listKey string, list []DefaultPolicy) {
 		case len(p.Namespaces) > 0:
 			v.fail(key+".targets", "targets and namespaces cannot be combined: write two entries")
 		}
-		v.each(key+".targets", p.Targets, targetText, "a target: write Kind/namespace/name for an Ingress, Service, HTTPRoute, GRPCRoute, "+
+		v.requireEachMatches(key+".targets", p.Targets, targetPattern, "a target: write Kind/namespace/name for an Ingress, Service, HTTPRoute, GRPCRoute, "+
 			"Gateway or ListenerSet (the last four may end in #section), or GatewayClass/name; for an Ingress class, use ingressClasses")
 		for k, r := range p.Replaces {
-			v.replaced(c, fmt.Sprintf("%s.replaces[%d]", key, k), r)
+			v.validateReplaced(c, fmt.Sprintf("%s.replaces[%d]", key, k), r)
 		}
 	}
 }
 
-func (v *checker) replaced(c *Config, key string, r Replaced) {
-	v.match(key+".fingerprint", r.Fingerprint, fingerprintText,
+func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
+	v.requireMatch(key+".fingerprint", r.Fingerprint, fingerprintPattern,
 		"a fingerprint: copy it from 'headgate status', or write "+foreign.Unchecked)
 	switch {
 	case (r.Object == "") == (r.Annotation == ""):
 		v.fail(key, "write either object, such as Middleware/shop/auth, or annotation, such as haproxy.org/allow-list")
 	case r.Object != "":
-		v.replacedObject(c, key, r)
+		v.validateReplacedObject(c, key, r)
 	case foreign.ReferredKind(r.Annotation) != "":
 		v.fail(key+".annotation", "%s only names other objects: replace each of them, with object: %s/NAMESPACE/NAME",
 			r.Annotation, foreign.ReferredKind(r.Annotation))
 	default:
-		v.match(key+".annotation", r.Annotation, annotationName, "the name of an annotation: write one such as haproxy.org/allow-list")
+		v.requireMatch(key+".annotation", r.Annotation, annotationName, "the name of an annotation: write one such as haproxy.org/allow-list")
 	}
 }
 
 // validateReplacedObject rejects an object that headgate cannot read, unless its fingerprint check is turned off. Such an object would
 // look deleted, so the replacement would stay in force however the object changes.
-func (v *checker) replacedObject(c *Config, key string, r Replaced) {
+func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
 	// A name with "@", such as auth@file, comes from a Traefik provider and has no namespace.
 	needsNamespace := object.Kind != "KongClusterPlugin" && !strings.Contains(object.Name, "@")

@@ -12,27 +12,27 @@ import (
 
 // "Adoption" means serving another gateway's objects during a migration. The key "gateways" lists the adopted Gateways, and "policies"
 // replaces their access control with EdgePolicies. The table maps each invalid configuration to a part of its error.
-func TestMistakesInTheKeysForAdoption(t *testing.T) {
-	replacing := func(fields string) string { return "policies: [{use: a/b, replaces: [{" + fields + "}]}]" }
+func TestAdoptionValidation(t *testing.T) {
+	policyReplacing := func(fields string) string { return "policies: [{use: a/b, replaces: [{" + fields + "}]}]" }
 	for text, want := range map[string]string{
-		"gateways: [{name: public, addresses: [192.0.2.20]}]":             "gateways[0].name",
-		"gateways: [{name: a/b}]":                                         "needs an address",
-		"gateways: [{name: a/b}, {name: a/b}]":                            "listed twice",
-		"gateways: [{name: a/b, addresses: [192.0.2.20], shadow: true}]":  "add it to vip.addresses",
-		"policies: [{targets: [Ingress/a/b]}]":                            "policies[0].use",
-		"policies: [{use: a/b, targets: []}]":                             "the list is empty",
-		"policies: [{use: a/b, targets: [Ingress/web]}]":                  "write Kind/namespace/name",
-		"policies: [{use: a/b, targets: ['Service/a/b#http']}]":           "write Kind/namespace/name",
-		"policies: [{use: a/b, targets: [Service/a/b], namespaces: [a]}]": "cannot be combined",
-		replacing("fingerprint: unchecked"):                               "write either object",
-		replacing("object: Middleware/auth"):                              "does not name an object",
-		replacing("object: Middleware/a/b, fingerprint: abc"):             "copy it from 'headgate status'",
-		replacing("object: Midleware/a/b"):                                "would not notice a change",
-		replacing("object: Middleware/auth@file"):                         "write fingerprint: unchecked",
-		replacing("annotation: konghq.com/plugins"):                       "object: KongPlugin/NAMESPACE/NAME",
-		replacing("object: Middleware/a/b") + "\nnamespaces: [shop]":      "is not watched",
+		"gateways: [{name: public, addresses: [192.0.2.20]}]":              "gateways[0].name",
+		"gateways: [{name: a/b}]":                                          "needs an address",
+		"gateways: [{name: a/b}, {name: a/b}]":                             "listed twice",
+		"gateways: [{name: a/b, addresses: [192.0.2.20], shadow: true}]":   "add it to vip.addresses",
+		"policies: [{targets: [Ingress/a/b]}]":                             "policies[0].use",
+		"policies: [{use: a/b, targets: []}]":                              "the list is empty",
+		"policies: [{use: a/b, targets: [Ingress/web]}]":                   "write Kind/namespace/name",
+		"policies: [{use: a/b, targets: ['Service/a/b#http']}]":            "write Kind/namespace/name",
+		"policies: [{use: a/b, targets: [Service/a/b], namespaces: [a]}]":  "cannot be combined",
+		policyReplacing("fingerprint: unchecked"):                          "write either object",
+		policyReplacing("object: Middleware/auth"):                         "does not name an object",
+		policyReplacing("object: Middleware/a/b, fingerprint: abc"):        "copy it from 'headgate status'",
+		policyReplacing("object: Midleware/a/b"):                           "would not notice a change",
+		policyReplacing("object: Middleware/auth@file"):                    "write fingerprint: unchecked",
+		policyReplacing("annotation: konghq.com/plugins"):                  "object: KongPlugin/NAMESPACE/NAME",
+		policyReplacing("object: Middleware/a/b") + "\nnamespaces: [shop]": "is not watched",
 	} {
-		if _, err := Load(write(t, text), nil, NoSource); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Load(writeConfigFile(t, text), nil, SourceOptional); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
@@ -45,7 +45,7 @@ func TestAFingerprintNeedsNoQuotes(t *testing.T) {
 		fingerprint := foreign.AnnotationFingerprint("shop", "haproxy.org/allow-list", strconv.Itoa(i))
 		var value any
 		err := yaml.Unmarshal([]byte(fingerprint), &value)
-		if err != nil || value != fingerprint || !fingerprintText.MatchString(fingerprint) {
+		if err != nil || value != fingerprint || !fingerprintPattern.MatchString(fingerprint) {
 			t.Fatalf("%s is read as %v: %v", fingerprint, value, err)
 		}
 	}

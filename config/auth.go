@@ -50,9 +50,9 @@ type GlobalAuth struct {
 type authSetting struct{ key, annotation, value string }
 
 func (g *GlobalAuth) settings() []authSetting {
-	always := ""
+	alwaysSetCookie := ""
 	if g.AlwaysSetCookie {
-		always = "true"
+		alwaysSetCookie = "true"
 	}
 	return []authSetting{
 		{"url", "auth-url", g.URL},
@@ -63,7 +63,7 @@ func (g *GlobalAuth) settings() []authSetting {
 		{"requestRedirect", "auth-request-redirect", g.RequestRedirect},
 		{"cacheKey", "auth-cache-key", g.CacheKey},
 		{"cacheDuration", "auth-cache-duration", g.CacheDuration},
-		{"alwaysSetCookie", "auth-always-set-cookie", always},
+		{"alwaysSetCookie", "auth-always-set-cookie", alwaysSetCookie},
 		{"snippet", "auth-snippet", strings.TrimSpace(g.Snippet)},
 	}
 }
@@ -85,12 +85,12 @@ func (g *GlobalAuth) Annotations() map[string]string {
 }
 
 // validateGlobalAuth validates globalAuth with the annotation parser, and the list of paths that are exempt from authentication.
-func (v *checker) access(c *Config) {
+func (v *checker) validateGlobalAuth(c *Config) {
 	_, errs := all.NewReader("").Parse(c.GlobalAuth.Annotations())
 	for _, s := range c.GlobalAuth.settings() {
 		if err := errs[s.annotation]; err != nil {
 			v.fail("globalAuth."+s.key, "%v", err)
 		}
 	}
-	v.each("noAuthLocations", c.NoAuthLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
+	v.requireEachMatches("noAuthLocations", c.NoAuthLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
 }

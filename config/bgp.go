@@ -74,13 +74,13 @@ type BGPAdvertisement struct {
 }
 
 // BGPPlan returns the bgp section in parsed form, with the defaults applied. It ignores invalid values, because Load reports them.
-func (c Config) Peering() bgpconfig.Plan {
+func (c Config) BGPPlan() bgpconfig.Plan {
 	var plan bgpconfig.Plan
 	for _, p := range c.BGP.Peers {
-		plan.Peers = append(plan.Peers, p.parsed(c.BGP))
+		plan.Peers = append(plan.Peers, p.toPeer(c.BGP))
 	}
 	for _, a := range c.BGP.Advertisements {
-		plan.Advertisements = append(plan.Advertisements, a.parsed(&c))
+		plan.Advertisements = append(plan.Advertisements, a.toAdvertisement(&c))
 	}
 	return plan
 }
@@ -100,10 +100,10 @@ func (p BGPPeer) address() netip.Addr {
 	return addrOrZero(p.Address)
 }
 
-func (p BGPPeer) parsed(b BGP) bgpconfig.Peer {
+func (p BGPPeer) toPeer(section BGP) bgpconfig.Peer {
 	peer := bgpconfig.Peer{
 		Name: p.name(), Address: netip.AddrPortFrom(p.address(), uint16(cmp.Or(p.Port, bgpconfig.DefaultPort))),
-		ASN: uint32(p.ASN), LocalASN: uint32(cmp.Or(p.LocalASN, b.ASN)), Hosts: p.Hosts, RouterID: addrOrZero(b.RouterID), Source: addrOrZero(p.Source),
+		ASN: uint32(p.ASN), LocalASN: uint32(cmp.Or(p.LocalASN, section.ASN)), Hosts: p.Hosts, RouterID: addrOrZero(section.RouterID), Source: addrOrZero(p.Source),
 		Multihop: p.Multihop, HoldTime: cmp.Or(time.Duration(p.HoldTime), bgpconfig.DefaultHoldTime), HoldTimeIsDefault: p.HoldTime == 0,
 		PasswordFile: p.PasswordFile, AO: bgpconfig.AO{Algorithm: p.TCPAO.Algorithm, SendID: uint8(p.TCPAO.SendID), ReceiveID: uint8(p.TCPAO.ReceiveID)},
 	}
@@ -138,7 +138,7 @@ func (a BGPAdvertisement) selectsPool(p Pool) bool {
 }
 
 // toAdvertisement resolves the selected VIPs and pools to address ranges, and parses the BGP attributes.
-func (a BGPAdvertisement) parsed(c *Config) bgpconfig.Advertisement {
+func (a BGPAdvertisement) toAdvertisement(c *Config) bgpconfig.Advertisement {
 	var ranges []bgpconfig.Range
 	for _, g := range slices.DeleteFunc(c.VIP.All(), func(g VIPGroup) bool { return !a.selectsVIP(g) }) {
 		for _, text := range g.Addresses {
@@ -174,9 +174,9 @@ func (a BGPAdvertisement) parsed(c *Config) bgpconfig.Advertisement {
 
 // CheckAnnouncementModes returns an error if next changes how a VIP of c is announced, for example from ARP to BGP. Such a change
 // needs a restart of the process that manages the VIPs.
-func (c Config) KeepsModes(next Config) error {
-	before := c.Peering()
-	after := next.Peering()
+func (c Config) CheckAnnouncementModes(next Config) error {
+	before := c.BGPPlan()
+	after := next.BGPPlan()
 	for _, g := range c.VIP.All() {
 		if g.Mode(before) != g.Mode(after) {
 			return fmt.Errorf("the VIP %s is to be announced in another way: systemctl restart headgate-vip", g.Name)

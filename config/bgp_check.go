@@ -12,109 +12,109 @@ import (
 
 // validateBGP validates the bgp section of headgate.yaml: each peer (router), each advertisement of virtual IPs (VIPs) and address
 // pools, and conflicts between entries. Like all checker methods, it records errors with v.fail and carries on.
-func (v *checker) bgp(c *Config) {
+func (v *checker) validateBGP(c *Config) {
 	b := &c.BGP
-	v.asn("bgp.asn", b.ASN)
+	v.validateASN("bgp.asn", b.ASN)
 	if id := addrOrZero(b.RouterID); b.RouterID != "" && (!id.Is4() || id.IsUnspecified()) {
 		v.fail("bgp.routerID", "%q is not a router ID: write an IPv4 address of this host, or remove the key", b.RouterID)
 	}
 	for i, p := range b.Peers {
 		key := fmt.Sprintf("bgp.peers[%d]", i)
-		v.bgpPeer(key, p)
-		v.bgpTimers(key, p)
-		v.bgpPassword(key, p)
+		v.validateBGPPeer(key, p)
+		v.validateBGPTimers(key, p)
+		v.validateBGPPassword(key, p)
 		if b.ASN == 0 && p.LocalASN == 0 {
 			v.fail(key, "this host has no ASN: write bgp.asn, such as 64512, or the peer's localASN")
 		}
-		for j, o := range b.Peers[:i] {
+		for j, earlier := range b.Peers[:i] {
 			// A peer without a list of hosts applies to every edge host.
-			shared := len(p.Hosts) == 0 || len(o.Hosts) == 0 || slices.ContainsFunc(p.Hosts, func(h string) bool { return slices.Contains(o.Hosts, h) })
-			if shared && (o.name() == p.name() || o.address() == p.address() && o.Source == p.Source) {
+			sharesHost := len(p.Hosts) == 0 || len(earlier.Hosts) == 0 || slices.ContainsFunc(p.Hosts, func(h string) bool { return slices.Contains(earlier.Hosts, h) })
+			if sharesHost && (earlier.name() == p.name() || earlier.address() == p.address() && earlier.Source == p.Source) {
 				v.fail(key, "bgp.peers[%d] has the same name or address: keep one, or give them different hosts", j)
 			}
 		}
 	}
 	for i, a := range b.Advertisements {
 		key := fmt.Sprintf("bgp.advertisements[%d]", i)
-		v.bgpSelection(key, a, c)
-		v.bgpAttributes(key, a)
-		for j, o := range b.Advertisements[:i] {
-			shared := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && o.selectsVIP(g) }) ||
-				slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && o.selectsPool(p) })
-			if shared && a.mode() != o.mode() {
-				v.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both", j, o.mode())
+		v.validateBGPSelection(key, a, c)
+		v.validateBGPAttributes(key, a)
+		for j, earlier := range b.Advertisements[:i] {
+			sharesAddresses := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && earlier.selectsVIP(g) }) ||
+				slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
+			if sharesAddresses && a.mode() != earlier.mode() {
+				v.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both", j, earlier.mode())
 			}
 		}
 	}
 	// Peers and advertisements are only useful together. If MetalLB's objects are read from the cluster, the missing half may be defined
 	// there.
-	switch mayBeInCluster := c.LoadBalancer.MetalLBNamespace != ""; {
-	case len(b.Peers) > 0 && len(b.Advertisements) == 0 && !mayBeInCluster:
+	switch readsMetalLB := c.LoadBalancer.MetalLBNamespace != ""; {
+	case len(b.Peers) > 0 && len(b.Advertisements) == 0 && !readsMetalLB:
 		v.fail("bgp.advertisements", "nothing is announced to the peers: write [{from: all}] for all VIPs and pools")
-	case len(b.Peers) == 0 && len(b.Advertisements) > 0 && !mayBeInCluster:
+	case len(b.Peers) == 0 && len(b.Advertisements) > 0 && !readsMetalLB:
 		v.fail("bgp.peers", "nobody hears the advertisements: write the routers, such as [{address: 192.0.2.1, asn: 64500}]")
 	}
 }
 
 // validateASN validates an autonomous system number. It accepts 0, which means that the key is not set.
-func (v *checker) asn(key string, n int) {
-	const transition = 23456 // reserved by RFC 6793
-	if n < 0 || n >= math.MaxUint32 || n == transition {
+func (v *checker) validateASN(key string, n int) {
+	const asTrans = 23456 // reserved by RFC 6793
+	if n < 0 || n >= math.MaxUint32 || n == asTrans {
 		v.fail(key, "%d is not a valid ASN: write one from 1 to 4294967294, such as the private 64512", n)
 	}
 }
 
-func (v *checker) bgpPeer(key string, p BGPPeer) {
+func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 	if p.Name != "" {
-		v.match(key+".name", p.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', such as tor1")
+		v.requireMatch(key+".name", p.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', such as tor1")
 	}
-	a := p.address()
-	switch linkLocal := a.Is6() && a.IsLinkLocalUnicast(); {
+	address := p.address()
+	switch linkLocal := address.Is6() && address.IsLinkLocalUnicast(); {
 	case p.Interface != "" && p.Address != "":
 		v.fail(key+".interface", "the peer has both an address and an interface: keep the address, or only the interface for unnumbered BGP")
 	case p.Interface != "" && (p.Multihop || p.Source != ""):
 		v.fail(key+".interface", "an unnumbered peer is reached directly, from a link-local address: remove multihop and source")
 	case p.Interface != "":
-		v.match(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
-	case !a.IsValid() || a.IsUnspecified() || a.IsMulticast():
+		v.requireMatch(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
+	case !address.IsValid() || address.IsUnspecified() || address.IsMulticast():
 		v.fail(key+".address", "%q is not the address of a router: write one such as 192.0.2.1 or 2001:db8::1", p.Address)
-	case linkLocal != interfaceName.MatchString(a.Zone()):
+	case linkLocal != interfaceName.MatchString(address.Zone()):
 		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0", p.Address)
 	}
-	if source := addrOrZero(p.Source); p.Source != "" && (!source.IsValid() || source.IsUnspecified() || source.Is4() != a.Is4()) {
+	if source := addrOrZero(p.Source); p.Source != "" && (!source.IsValid() || source.IsUnspecified() || source.Is4() != address.Is4()) {
 		v.fail(key+".source", "%q is not an address of the peer's family: write one of this host, or remove the key", p.Source)
 	}
-	within(v, key+".port", p.Port, 0, 65535)
+	requireInRange(v, key+".port", p.Port, 0, 65535)
 	if p.ASN == 0 {
 		v.fail(key+".asn", "the router's ASN is missing: write it, such as 64500")
 	}
-	v.asn(key+".asn", p.ASN)
-	v.asn(key+".localASN", p.LocalASN)
-	v.each(key+".hosts", p.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
+	v.validateASN(key+".asn", p.ASN)
+	v.validateASN(key+".localASN", p.LocalASN)
+	v.requireEachMatches(key+".hosts", p.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
 	for i, f := range p.Families {
-		oneOf(v, fmt.Sprintf("%s.families[%d]", key, i), bgpconfig.Family(f), bgpconfig.IPv4, bgpconfig.IPv6)
+		requireOneOf(v, fmt.Sprintf("%s.families[%d]", key, i), bgpconfig.Family(f), bgpconfig.IPv4, bgpconfig.IPv6)
 		if slices.Index(p.Families, f) < i {
 			v.fail(key+".families", "%q is listed twice: keep one", f)
 		}
 	}
 }
 
-func (v *checker) bgpTimers(key string, p BGPPeer) {
+func (v *checker) validateBGPTimers(key string, p BGPPeer) {
 	if p.HoldTime != 0 {
-		within(v, key+".holdTime", p.HoldTime, Duration(3*time.Second), Duration(math.MaxUint16*time.Second))
+		requireInRange(v, key+".holdTime", p.HoldTime, Duration(3*time.Second), Duration(math.MaxUint16*time.Second))
 	}
 	if p.BFDInterval != 0 {
-		within(v, key+".bfdInterval", p.BFDInterval, Duration(10*time.Millisecond), Duration(time.Minute))
+		requireInRange(v, key+".bfdInterval", p.BFDInterval, Duration(10*time.Millisecond), Duration(time.Minute))
 	}
 	if p.BFDMultiplier != 0 {
-		within(v, key+".bfdMultiplier", p.BFDMultiplier, 2, 255)
+		requireInRange(v, key+".bfdMultiplier", p.BFDMultiplier, 2, 255)
 	}
 	if !p.BFD && (p.BFDInterval != 0 || p.BFDMultiplier != 0) {
 		v.fail(key+".bfd", "the peer has timers for BFD, which is off: write bfd: true, or remove them")
 	}
 }
 
-func (v *checker) bgpPassword(key string, p BGPPeer) {
+func (v *checker) validateBGPPassword(key string, p BGPPeer) {
 	// The message does not quote the value, because the user may have pasted the password instead of its path.
 	if p.PasswordFile != "" && !safePath.MatchString(p.PasswordFile) {
 		v.fail(key+".passwordFile", "this is not an absolute path of letters, digits and ._+-: write one such as /etc/headgate/bgp.password")
@@ -122,17 +122,17 @@ func (v *checker) bgpPassword(key string, p BGPPeer) {
 	if p.TCPAO == (TCPAO{}) {
 		return
 	}
-	oneOf(v, key+".tcpAO.algorithm", p.TCPAO.Algorithm, bgpconfig.HMACSHA1, bgpconfig.AES128CMAC, bgpconfig.HMACSHA256)
-	within(v, key+".tcpAO.sendID", p.TCPAO.SendID, 0, 255)
-	within(v, key+".tcpAO.receiveID", p.TCPAO.ReceiveID, 0, 255)
+	requireOneOf(v, key+".tcpAO.algorithm", p.TCPAO.Algorithm, bgpconfig.HMACSHA1, bgpconfig.AES128CMAC, bgpconfig.HMACSHA256)
+	requireInRange(v, key+".tcpAO.sendID", p.TCPAO.SendID, 0, 255)
+	requireInRange(v, key+".tcpAO.receiveID", p.TCPAO.ReceiveID, 0, 255)
 	if p.PasswordFile == "" {
 		v.fail(key+".tcpAO", "TCP-AO has no key: write the peer's passwordFile")
 	}
 }
 
 // validateBGPSelection validates the VIPs, pools, peers and hosts that an advertisement selects, and its aggregation lengths.
-func (v *checker) bgpSelection(key string, a BGPAdvertisement, c *Config) {
-	oneOf(v, key+".from", a.mode(), bgpconfig.All, bgpconfig.Owner, bgpconfig.ARPOwner)
+func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config) {
+	requireOneOf(v, key+".from", a.mode(), bgpconfig.All, bgpconfig.Owner, bgpconfig.ARPOwner)
 	vips := c.VIP.All()
 	for i, name := range a.VIPs {
 		if !slices.ContainsFunc(vips, func(g VIPGroup) bool { return namesVIP(name, g) }) {
@@ -152,12 +152,12 @@ func (v *checker) bgpSelection(key string, a BGPAdvertisement, c *Config) {
 			v.fail(fmt.Sprintf("%s.peers[%d]", key, i), "%q is not a peer: write a name of bgp.peers, or the address of one that has no name", name)
 		}
 	}
-	v.each(key+".hosts", a.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
+	v.requireEachMatches(key+".hosts", a.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
 	if a.AggregationLength != 0 {
-		within(v, key+".aggregationLength", a.AggregationLength, 8, 32)
+		requireInRange(v, key+".aggregationLength", a.AggregationLength, 8, 32)
 	}
 	if a.AggregationLengthV6 != 0 {
-		within(v, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
+		requireInRange(v, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
 	}
 	aggregates := cmp.Or(a.AggregationLength, 32) < 32 || cmp.Or(a.AggregationLengthV6, 128) < 128
 	if aggregates && a.mode() == bgpconfig.Owner && (len(a.VIPs) != 1 || len(a.Pools) > 0) {
@@ -165,7 +165,7 @@ func (v *checker) bgpSelection(key string, a BGPAdvertisement, c *Config) {
 	}
 }
 
-func (v *checker) bgpAttributes(key string, a BGPAdvertisement) {
+func (v *checker) validateBGPAttributes(key string, a BGPAdvertisement) {
 	for i, text := range a.Communities {
 		if _, err := bgpconfig.ParseCommunity(text); err != nil {
 			v.fail(fmt.Sprintf("%s.communities[%d]", key, i), "%v", err)
@@ -175,10 +175,10 @@ func (v *checker) bgpAttributes(key string, a BGPAdvertisement) {
 		v.fail(key+".communities", "%d communities are too many: write at most %d", len(a.Communities), bgpconfig.MaxCommunities)
 	}
 	if a.LocalPref != nil {
-		within(v, key+".localPref", *a.LocalPref, 0, math.MaxUint32)
+		requireInRange(v, key+".localPref", *a.LocalPref, 0, math.MaxUint32)
 	}
 	if a.MED != nil {
-		within(v, key+".med", *a.MED, 0, math.MaxUint32)
+		requireInRange(v, key+".med", *a.MED, 0, math.MaxUint32)
 	}
-	within(v, key+".prepend", a.Prepend, 0, bgpconfig.MaxPrepend)
+	requireInRange(v, key+".prepend", a.Prepend, 0, bgpconfig.MaxPrepend)
 }

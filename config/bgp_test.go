@@ -18,7 +18,7 @@ loadBalancer: {pools: [{name: public, addresses: [198.51.100.0/24]}, {name: lan,
 // TestBGPPlan checks how each address is announced: by BGP from its current owner, by BGP from all hosts, or by ARP if no
 // advertisement selects it. It also checks that each host gets its own peer, with defaults filled in.
 func TestBGPPlan(t *testing.T) {
-	c, err := Load(write(t, bgpAddresses+`
+	c, err := Load(writeConfigFile(t, bgpAddresses+`
 bgp:
   asn: 4200000000
   peers:
@@ -27,11 +27,11 @@ bgp:
   advertisements:
     - {vips: ["2001:DB8::10", web], from: owner, med: 0, communities: [no-export]}
     - {pools: [public], aggregationLength: 24}
-`), nil, NoSource)
+`), nil, SourceOptional)
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan := c.Peering()
+	plan := c.BGPPlan()
 	for text, want := range map[string]bgpconfig.Mode{
 		"192.0.2.10": bgpconfig.ARP, "2001:db8::10": bgpconfig.Owner, "192.0.2.12": bgpconfig.Owner, "198.51.100.7": bgpconfig.All, "192.0.2.20": bgpconfig.ARP,
 	} {
@@ -39,31 +39,31 @@ bgp:
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}
-	first, second := plan.PeersOf("edge1"), plan.PeersOf("edge2")
-	if len(first) != 1 || first[0].LocalASN != 4200000000 || first[0].BFD != (bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}) ||
-		len(second) != 1 || second[0].LocalASN != 64513 || second[0].Address.String() != "[fe80::1%eth0]:179" {
-		t.Errorf("peers: %+v, %+v", first, second)
+	edge1Peers, edge2Peers := plan.PeersOf("edge1"), plan.PeersOf("edge2")
+	if len(edge1Peers) != 1 || edge1Peers[0].LocalASN != 4200000000 || edge1Peers[0].BFD != (bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}) ||
+		len(edge2Peers) != 1 || edge2Peers[0].LocalASN != 64513 || edge2Peers[0].Address.String() != "[fe80::1%eth0]:179" {
+		t.Errorf("peers: %+v, %+v", edge1Peers, edge2Peers)
 	}
 	if got := plan.Advertisements[0].String(); got != "65535:65281 med=0" { // 65535:65281 is the community no-export
 		t.Errorf("attributes: %s", got)
 	}
-	if !Default().Peering().Empty() {
+	if !Default().BGPPlan().Empty() {
 		t.Error("the default has a plan")
 	}
 }
 
 // An unnumbered peer is identified only by its interface. "from: arp-owner" announces an address by BGP in addition to ARP.
 func TestUnnumberedPeerAndARPOwner(t *testing.T) {
-	c, err := Load(write(t, bgpAddresses+`
+	c, err := Load(writeConfigFile(t, bgpAddresses+`
 bgp:
   asn: 64512
   peers: [{interface: eth1, asn: 64500}, {interface: eth2, asn: 64500, holdTime: 9s}]
   advertisements: [{pools: [public], from: arp-owner, peers: [eth1]}]
-`), nil, NoSource)
+`), nil, SourceOptional)
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan := c.Peering()
+	plan := c.BGPPlan()
 	if first := plan.Peers[0]; first.Name != "eth1" || !first.Unnumbered() || !first.HoldTimeIsDefault || plan.Peers[1].HoldTimeIsDefault {
 		t.Errorf("peers: %+v", plan.Peers)
 	}
@@ -74,8 +74,8 @@ bgp:
 
 // TestBGPMistakes maps each invalid "bgp" section to a part of its error. "hidden" stands for a password, which no error may reveal.
 func TestBGPMistakes(t *testing.T) {
-	peer := func(more string) string {
-		return "asn: 1, advertisements: [{}], peers: [{address: 10.0.0.1, asn: 2, " + more + "}]"
+	peer := func(extraFields string) string {
+		return "asn: 1, advertisements: [{}], peers: [{address: 10.0.0.1, asn: 2, " + extraFields + "}]"
 	}
 	advertisement := func(text string) string {
 		return "asn: 1, peers: [{address: 10.0.0.1, asn: 2}], advertisements: [" + text + "]"
@@ -108,7 +108,7 @@ func TestBGPMistakes(t *testing.T) {
 		advertisement("{communities: ['70000:1']}"):           "is not a community",
 		advertisement("{med: -1}"):                            "bgp.advertisements[0].med",
 	} {
-		_, err := Load(write(t, bgpAddresses+"bgp: {"+text+"}"), nil, NoSource)
+		_, err := Load(writeConfigFile(t, bgpAddresses+"bgp: {"+text+"}"), nil, SourceOptional)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}

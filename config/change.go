@@ -7,7 +7,7 @@ import (
 
 // Check validates a Config that was built in code. It returns the same errors as Load, but without file positions, and it does not
 // require a source of Kubernetes objects.
-func (c Config) Check() error { return join(validate(&c)) }
+func (c Config) Check() error { return joinFieldErrors(validate(&c)) }
 
 // HasSource reports whether c names a source of Kubernetes objects: a cluster, directories of manifests, or standalone mode.
 func (c Config) HasSource() bool { return c.Standalone || c.Kubeconfig != "" || len(c.Manifests) > 0 }
@@ -19,9 +19,9 @@ func (c Config) Changes(next Config) []Key {
 		// A key can change without a new value, if it is set to its default in one file and left out of the other. This matters when an
 		// ingress-nginx ConfigMap may set the keys that the file leaves out (Written), and for the few keys whose implicit default has
 		// exceptions (IsExplicitDefault).
-		rewritten := c.Written != nil && next.Written != nil && k.Change == ByReload && contains(c.Written, k.Name) != contains(next.Written, k.Name)
-		rewritten = rewritten || c.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name)
-		if rewritten || !reflect.DeepEqual(field(&c, k.Name).Interface(), field(&next, k.Name).Interface()) {
+		presenceChanged := c.Written != nil && next.Written != nil && k.Change == ByReload && contains(c.Written, k.Name) != contains(next.Written, k.Name)
+		presenceChanged = presenceChanged || c.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name)
+		if presenceChanged || !reflect.DeepEqual(fieldByKey(&c, k.Name).Interface(), fieldByKey(&next, k.Name).Interface()) {
 			changed = append(changed, k)
 		}
 	}
@@ -34,7 +34,7 @@ func (c Config) Changes(next Config) []Key {
 func (c Config) Reloaded(next Config) Config {
 	for _, k := range Keys() {
 		if k.Change != ByRestart {
-			field(&c, k.Name).Set(field(&next, k.Name))
+			fieldByKey(&c, k.Name).Set(fieldByKey(&next, k.Name))
 		}
 	}
 	c.ExplicitDefaults = next.ExplicitDefaults
@@ -45,10 +45,10 @@ func (c Config) Reloaded(next Config) Config {
 }
 
 // Value returns the value of a key such as "proxy.mode". It panics if the key does not exist.
-func (c Config) Value(key string) any { return field(&c, key).Interface() }
+func (c Config) Value(key string) any { return fieldByKey(&c, key).Interface() }
 
 // fieldByKey returns the struct field for a dotted key. It panics if the key does not exist.
-func field(c *Config, key string) reflect.Value {
+func fieldByKey(c *Config, key string) reflect.Value {
 	value := reflect.ValueOf(c).Elem()
 	for part := range strings.SplitSeq(key, ".") {
 		value = value.Field(fieldIndex(value.Type(), part))

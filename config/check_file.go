@@ -16,18 +16,18 @@ import (
 // checkFile validates the structure of the configuration file against the type Config. Every key must exist, be spelt exactly, appear
 // once, and have a value of the right type. It works on the YAML nodes, because viper, which later loads the values, discards line
 // numbers, letter case and types. It also records the line of each key for later error messages.
-func (l *loading) checkFile(text []byte) []*FieldError {
+func (l *loader) checkFile(text []byte) []*FieldError {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	var doc yaml.Node
 	if err := decoder.Decode(&doc); err != nil {
 		if errors.Is(err, io.EOF) {
 			return nil // an empty file is valid and sets no keys
 		}
-		return []*FieldError{l.notYAML(textfile.YAMLError(err, text))}
+		return []*FieldError{l.syntaxError(textfile.YAMLError(err, text))}
 	}
 	var second yaml.Node
 	if err := decoder.Decode(&second); err != nil && !errors.Is(err, io.EOF) {
-		return []*FieldError{l.notYAML(textfile.YAMLError(err, text))}
+		return []*FieldError{l.syntaxError(textfile.YAMLError(err, text))}
 	} else if err == nil {
 		return []*FieldError{{Place: fmt.Sprintf("%s:%d", l.file, second.Line), Message: "more than one YAML document: keep one, without ---"}}
 	}
@@ -37,18 +37,18 @@ func (l *loading) checkFile(text []byte) []*FieldError {
 	return l.checkNode(doc.Content[0], reflect.TypeFor[Config](), "")
 }
 
-func (l *loading) notYAML(err *textfile.Error) *FieldError {
+func (l *loader) syntaxError(err *textfile.Error) *FieldError {
 	return &FieldError{Place: fmt.Sprintf("%s:%d", l.file, err.Line), Message: "not YAML: " + err.Reason}
 }
 
 // checkNode checks recursively that a YAML node matches the Go type wantType. key is the path of the node, such as "bgp.peers[0]", or
 // "" for the root.
-func (l *loading) checkNode(node *yaml.Node, to reflect.Type, key string) []*FieldError {
+func (l *loader) checkNode(node *yaml.Node, wantType reflect.Type, key string) []*FieldError {
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}
-	if to.Kind() == reflect.Pointer {
-		to = to.Elem()
+	if wantType.Kind() == reflect.Pointer {
+		wantType = wantType.Elem()
 	}
 	if key != "" {
 		l.lines[strings.ToLower(key)] = node.Line
@@ -61,23 +61,23 @@ func (l *loading) checkNode(node *yaml.Node, to reflect.Type, key string) []*Fie
 		if key == "" {
 			return nil
 		}
-		return fail("no value: remove the key to get the default, or write %s", shape(to))
-	case isSection(to):
+		return fail("no value: remove the key to get the default, or write %s", describeType(wantType))
+	case isSection(wantType):
 		if node.Kind != yaml.MappingNode {
-			return fail("%s where keys are expected: write %s", kindOf(node), shape(to))
+			return fail("%s where keys are expected: write %s", describeNode(node), describeType(wantType))
 		}
-		return l.checkSection(node, to, key)
-	case to.Kind() == reflect.Slice:
+		return l.checkSection(node, wantType, key)
+	case wantType.Kind() == reflect.Slice:
 		if node.Kind != yaml.SequenceNode {
-			return fail("%s where a list is expected: write its entries in [ ]", kindOf(node))
+			return fail("%s where a list is expected: write its entries in [ ]", describeNode(node))
 		}
 		var errs []*FieldError
 		for i, entry := range node.Content {
-			errs = append(errs, l.checkNode(entry, to.Elem(), fmt.Sprintf("%s[%d]", key, i))...)
+			errs = append(errs, l.checkNode(entry, wantType.Elem(), fmt.Sprintf("%s[%d]", key, i))...)
 		}
 		return errs
-	case node.Kind != yaml.ScalarNode || !fits(node, to):
-		return fail("%s where %s is expected", kindOf(node), shape(to))
+	case node.Kind != yaml.ScalarNode || !scalarMatchesType(node, wantType):
+		return fail("%s where %s is expected", describeNode(node), describeType(wantType))
 	}
 	return nil
 }
@@ -88,43 +88,43 @@ func isSection(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t.PkgPath() == reflect.TypeFor[Config]().PkgPath()
 }
 
-func (l *loading) checkSection(node *yaml.Node, to reflect.Type, key string) []*FieldError {
+func (l *loader) checkSection(node *yaml.Node, wantType reflect.Type, key string) []*FieldError {
 	fields := map[string]reflect.Type{}
-	for i := range to.NumField() {
-		fields[to.Field(i).Tag.Get("mapstructure")] = to.Field(i).Type
+	for i := range wantType.NumField() {
+		fields[wantType.Field(i).Tag.Get("mapstructure")] = wantType.Field(i).Type
 	}
 	delete(fields, notAKey)
 	var errs []*FieldError
-	seen := map[string]int{}
+	firstLine := map[string]int{}
 	// The content of a mapping node alternates between keys and values.
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		name := node.Content[i]
 		value := node.Content[i+1]
-		full := strings.TrimPrefix(key+"."+name.Value, ".")
-		at := fmt.Sprintf("%s:%d", l.file, name.Line)
+		fullKey := strings.TrimPrefix(key+"."+name.Value, ".")
+		place := fmt.Sprintf("%s:%d", l.file, name.Line)
 		fieldType, known := fields[name.Value]
 		switch {
 		case name.Kind != yaml.ScalarNode || !known:
-			errs = append(errs, &FieldError{Place: at, Key: full, Message: "unknown key" + hint(full, sectionNames(to, key))})
+			errs = append(errs, &FieldError{Place: place, Key: fullKey, Message: "unknown key" + suggestKey(fullKey, suggestionCandidates(wantType, key))})
 			continue
-		case seen[name.Value] > 0:
+		case firstLine[name.Value] > 0:
 			l.hasDuplicate = true
 			fix := "keep one"
 			if isSection(fieldType) {
 				fix = "move its keys into that section, and remove this line"
 			}
-			message := fmt.Sprintf("written twice (first in line %d): %s", seen[name.Value], fix)
-			errs = append(errs, &FieldError{Place: at, Key: full, Message: message})
+			message := fmt.Sprintf("written twice (first in line %d): %s", firstLine[name.Value], fix)
+			errs = append(errs, &FieldError{Place: place, Key: fullKey, Message: message})
 			continue
 		}
-		seen[name.Value] = name.Line
-		errs = append(errs, l.checkNode(value, fieldType, full)...)
+		firstLine[name.Value] = name.Line
+		errs = append(errs, l.checkNode(value, fieldType, fullKey)...)
 	}
 	return errs
 }
 
 // suggestionCandidates returns the keys that may be suggested for a misspelt key. The keys of the same section come first.
-func sectionNames(section reflect.Type, key string) []string {
+func suggestionCandidates(section reflect.Type, key string) []string {
 	var names []string
 	for i := range section.NumField() {
 		if tag := section.Field(i).Tag.Get("mapstructure"); tag != notAKey {
@@ -136,15 +136,15 @@ func sectionNames(section reflect.Type, key string) []string {
 
 // scalarMatchesType reports whether a scalar has the YAML type that the field needs. Sizes and durations must be strings with a unit,
 // except that a size may be the number 0.
-func fits(node *yaml.Node, to reflect.Type) bool {
+func scalarMatchesType(node *yaml.Node, wantType reflect.Type) bool {
 	tag := node.ShortTag()
-	switch to {
+	switch wantType {
 	case reflect.TypeFor[Size]():
 		return tag == "!!str" || node.Value == "0"
 	case reflect.TypeFor[Duration]():
 		return tag == "!!str"
 	}
-	switch to.Kind() {
+	switch wantType.Kind() {
 	case reflect.Bool:
 		return tag == "!!bool"
 	case reflect.Int:
@@ -155,7 +155,7 @@ func fits(node *yaml.Node, to reflect.Type) bool {
 }
 
 // describeType describes the values of a type for an error message.
-func shape(t reflect.Type) string {
+func describeType(t reflect.Type) string {
 	switch t {
 	case reflect.TypeFor[Size]():
 		return "a size such as 32MiB"
@@ -180,7 +180,7 @@ func shape(t reflect.Type) string {
 
 // describeNode names the type of a YAML node for an error message. It never quotes the value, which may be secret: the arguments of a
 // command, for example, may contain a token.
-func kindOf(node *yaml.Node) string {
+func describeNode(node *yaml.Node) string {
 	switch tag := node.ShortTag(); {
 	case node.Kind == yaml.MappingNode:
 		return "a mapping"

@@ -60,7 +60,7 @@ func (c Config) Kubeconfigs() []string {
 }
 
 // validateClusters validates the clusters list. It also modifies c to complete the home cluster's settings.
-func (v *checker) clusters(c *Config) {
+func (v *checker) validateClusters(c *Config) {
 	if len(c.Clusters) == 0 {
 		return
 	}
@@ -73,11 +73,11 @@ func (v *checker) clusters(c *Config) {
 		v.fail("clusters", "no cluster is the home: list the cluster that has the routes too, such as {name: blue, home: true}")
 		return
 	}
-	v.homeCluster(fmt.Sprintf("clusters[%d]", home), c, &c.Clusters[home])
+	v.completeHomeCluster(fmt.Sprintf("clusters[%d]", home), c, &c.Clusters[home])
 	for i, cluster := range c.Clusters {
 		key := fmt.Sprintf("clusters[%d]", i)
-		v.cluster(key, cluster)
-		v.distinctCluster(key, cluster, c.Clusters[:i])
+		v.validateCluster(key, cluster)
+		v.rejectDuplicateCluster(key, cluster, c.Clusters[:i])
 	}
 	if !slices.ContainsFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Share().Weight > 0 }) {
 		v.fail("clusters", "no cluster would get traffic: give one of them a weight above 0")
@@ -86,7 +86,7 @@ func (v *checker) clusters(c *Config) {
 
 // completeHomeCluster lets the home cluster cover all namespaces by default. Its kubeconfig can be given in its entry or in the
 // top-level key kubeconfig. The value is copied to the other place, and two different values are an error.
-func (v *checker) homeCluster(key string, c *Config, home *Cluster) {
+func (v *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
 	if len(home.Namespaces) == 0 {
 		home.Namespaces = []string{snapshot.AllNamespaces}
 	}
@@ -100,10 +100,10 @@ func (v *checker) homeCluster(key string, c *Config, home *Cluster) {
 	}
 }
 
-func (v *checker) cluster(key string, cluster Cluster) {
-	v.match(key+".name", cluster.Name, dnsLabel, "a valid name: use lower-case letters, digits and hyphens, such as green")
+func (v *checker) validateCluster(key string, cluster Cluster) {
+	v.requireMatch(key+".name", cluster.Name, dnsLabel, "a valid name: use lower-case letters, digits and hyphens, such as green")
 	if cluster.Weight != nil {
-		within(v, key+".weight", *cluster.Weight, 0, MaxClusterWeight)
+		requireInRange(v, key+".weight", *cluster.Weight, 0, MaxClusterWeight)
 		if cluster.Standby && *cluster.Weight > 0 {
 			v.fail(key+".standby", "a standby has no weight: remove weight or standby")
 		}
@@ -115,11 +115,11 @@ func (v *checker) cluster(key string, cluster Cluster) {
 		v.fail(key+".namespaces", `list the namespaces in which cluster %s may receive traffic, or write ["*"] for all`, cluster.Name)
 	}
 	if !slices.Equal(cluster.Namespaces, []string{snapshot.AllNamespaces}) {
-		v.each(key+".namespaces", cluster.Namespaces, dnsLabel, `the name of a namespace: write names, or only "*"`)
+		v.requireEachMatches(key+".namespaces", cluster.Namespaces, dnsLabel, `the name of a namespace: write names, or only "*"`)
 	}
 }
 
-func (v *checker) distinctCluster(key string, cluster Cluster, earlier []Cluster) {
+func (v *checker) rejectDuplicateCluster(key string, cluster Cluster, earlier []Cluster) {
 	for _, other := range earlier {
 		switch {
 		case other.Name == cluster.Name:

@@ -15,12 +15,12 @@ func loadClusters(t *testing.T, text string) (config.Config, error) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return config.Load(file, nil, config.Source)
+	return config.Load(file, nil, config.SourceRequired)
 }
 
 // With several clusters, the "home" cluster provides the routes. Its kubeconfig may be set at the top level or in its entry, and Load
 // must fill in the other place. By default, the home cluster gets all traffic.
-func TestTheHomeAndTheKeyKubeconfigFillEachOtherIn(t *testing.T) {
+func TestHomeKubeconfigMayBeSetInEitherPlace(t *testing.T) {
 	const green = `{name: green, kubeconfig: /g, namespaces: ["*"]}`
 	for _, text := range []string{
 		"kubeconfig: /b\nclusters: [{name: blue, home: true}, " + green + "]",

@@ -51,8 +51,8 @@ func ParseKey(text string) (key snapshot.Key, ok bool) {
 	return snapshot.Key{Namespace: namespace, Name: name}, true
 }
 
-func (v *checker) compat(n *IngressNginx) {
-	for _, k := range []struct{ key, value string }{{"configMap", n.ConfigMap}, {"tcpServices", n.TCPServices}, {"udpServices", n.UDPServices}} {
+func (v *checker) validateCompat(ingressNginx *IngressNginx) {
+	for _, k := range []struct{ key, value string }{{"configMap", ingressNginx.ConfigMap}, {"tcpServices", ingressNginx.TCPServices}, {"udpServices", ingressNginx.UDPServices}} {
 		if _, ok := ParseKey(k.value); !ok && k.value != "" {
 			v.fail("compat.ingressNginx."+k.key, "%q does not name a ConfigMap: write namespace/name", k.value)
 		}

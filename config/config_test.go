@@ -12,7 +12,7 @@ import (
 )
 
 // writeConfigFile writes a temporary headgate.yaml, and returns its path.
-func write(t *testing.T, text string) string {
+func writeConfigFile(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -21,7 +21,7 @@ func write(t *testing.T, text string) string {
 	return file
 }
 
-func compare(t *testing.T, want, got Config) {
+func expectConfig(t *testing.T, want, got Config) {
 	t.Helper()
 	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
 		cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
@@ -141,11 +141,11 @@ func TestGoodValues(t *testing.T) {
 		t.Run(c.yaml, func(t *testing.T) {
 			want := Default()
 			c.set(&want)
-			got, err := Load(write(t, c.yaml), nil, NoSource)
+			got, err := Load(writeConfigFile(t, c.yaml), nil, SourceOptional)
 			if err != nil {
 				t.Fatal(err)
 			}
-			compare(t, want, got)
+			expectConfig(t, want, got)
 		})
 	}
 }
@@ -254,8 +254,8 @@ func TestBadValues(t *testing.T) {
 		{"sslRedirect: 1\nhttps: x", "F:1: sslRedirect: a number where true or false is expected\nF:2: https: unknown key: write listeners.https"},
 	} {
 		t.Run(c.yaml, func(t *testing.T) {
-			file := write(t, c.yaml)
-			_, err := Load(file, nil, NoSource)
+			file := writeConfigFile(t, c.yaml)
+			_, err := Load(file, nil, SourceOptional)
 			if err == nil {
 				t.Fatal("no error")
 			}
@@ -267,8 +267,8 @@ func TestBadValues(t *testing.T) {
 }
 
 // TestPrecedence checks that a flag overrides an environment variable, which overrides the file, which overrides the default.
-func TestOrder(t *testing.T) {
-	file := write(t, "ingressClass: file\nproxy: {workerProcesses: 1, user: file}\ntrustedProxies: [10.0.0.0/8]\n")
+func TestPrecedence(t *testing.T) {
+	file := writeConfigFile(t, "ingressClass: file\nproxy: {workerProcesses: 1, user: file}\ntrustedProxies: [10.0.0.0/8]\n")
 	t.Setenv("HEADGATE_INGRESSCLASS", "variable")
 	t.Setenv("HEADGATE_PROXY_WORKERPROCESSES", "2")
 	t.Setenv("HEADGATE_TRUSTEDPROXIES", "192.0.2.0/24, 198.51.100.0/24")
@@ -280,7 +280,7 @@ func TestOrder(t *testing.T) {
 		{"--set", "proxy.workerProcesses", "3"},
 		{"--manifests", "manifests", []string{"/with,comma", "/b"}},
 		{"--set", "maxBodySize", "2MiB"},
-	}, Source)
+	}, SourceRequired)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -293,10 +293,10 @@ func TestOrder(t *testing.T) {
 	want.Listeners.HTTPS = []netip.AddrPort{}
 	want.Manifests = []string{"/with,comma", "/b"}
 	want.MaxBodySize = 2 * MiB
-	compare(t, want, got)
+	expectConfig(t, want, got)
 }
 
-func TestPlaces(t *testing.T) {
+func TestErrorsNameTheVariableOrFlag(t *testing.T) {
 	for name, c := range map[string]struct {
 		env, key, value, want string
 	}{
@@ -315,7 +315,7 @@ func TestPlaces(t *testing.T) {
 			} else {
 				overrides = []Override{{"--set", c.key, c.value}}
 			}
-			_, err := Load(write(t, ""), overrides, NoSource)
+			_, err := Load(writeConfigFile(t, ""), overrides, SourceOptional)
 			if err == nil || err.Error() != c.want {
 				t.Errorf("error: %v\nwant:  %s", err, c.want)
 			}
@@ -325,33 +325,33 @@ func TestPlaces(t *testing.T) {
 
 func TestSources(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "no.yaml")
-	if _, err := Load(missing, nil, Source); err == nil || !strings.Contains(err.Error(), "does not exist: create it") {
+	if _, err := Load(missing, nil, SourceRequired); err == nil || !strings.Contains(err.Error(), "does not exist: create it") {
 		t.Errorf("missing --config: %v", err)
 	}
-	if _, err := Load(write(t, ""), nil, Source); err == nil || !strings.Contains(err.Error(), "no source of objects: write \"kubeconfig: FILE\"") {
+	if _, err := Load(writeConfigFile(t, ""), nil, SourceRequired); err == nil || !strings.Contains(err.Error(), "no source of objects: write \"kubeconfig: FILE\"") {
 		t.Errorf("neither: %v", err)
 	}
-	both := write(t, "kubeconfig: /k\nmanifests: [/m]")
-	_, err := Load(both, nil, Source)
+	both := writeConfigFile(t, "kubeconfig: /k\nmanifests: [/m]")
+	_, err := Load(both, nil, SourceRequired)
 	want := both + ":2: manifests: kubeconfig is set as well, and there is one source only: remove kubeconfig (" + both + ":1) or manifests (" + both + ":2)"
 	if err == nil || err.Error() != want {
 		t.Errorf("both: %v\nwant: %s", err, want)
 	}
-	filtered := write(t, "manifests: [/m]\nnamespaces: [shop]")
-	if _, err := Load(filtered, nil, Source); err == nil || !strings.HasPrefix(err.Error(), filtered+":2: namespaces: ") {
+	filtered := writeConfigFile(t, "manifests: [/m]\nnamespaces: [shop]")
+	if _, err := Load(filtered, nil, SourceRequired); err == nil || !strings.HasPrefix(err.Error(), filtered+":2: namespaces: ") {
 		t.Errorf("namespaces of manifests: %v", err)
 	}
-	if _, err := Load(t.TempDir(), nil, Source); err == nil {
+	if _, err := Load(t.TempDir(), nil, SourceRequired); err == nil {
 		t.Error("a folder as configuration file: no error")
 	}
 	if _, err := os.Stat(DefaultFile); err == nil {
 		// headgate is installed on this machine, so the remaining cases would read its real configuration.
 		t.Skipf("%s exists on this machine: the rest needs it to be missing", DefaultFile)
 	}
-	if _, err := Load("", nil, Source); err == nil || !strings.Contains(err.Error(), DefaultFile+" does not exist: give --kubeconfig") {
+	if _, err := Load("", nil, SourceRequired); err == nil || !strings.Contains(err.Error(), DefaultFile+" does not exist: give --kubeconfig") {
 		t.Errorf("no default file, no source: %v", err)
 	}
-	if _, err := Load("", []Override{{"--manifests", "manifests", []string{"/m"}}}, Source); err != nil {
+	if _, err := Load("", []Override{{"--manifests", "manifests", []string{"/m"}}}, SourceRequired); err != nil {
 		t.Errorf("no default file, but --manifests: %v", err)
 	}
 }
@@ -389,7 +389,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add("proxy: &p {mode: managed}\nhsts: *p")
 	f.Add("manifests: !!binary aGk=")
 	f.Fuzz(func(t *testing.T, text string) {
-		c, err := Load(write(t, text), nil, NoSource)
+		c, err := Load(writeConfigFile(t, text), nil, SourceOptional)
 		if err != nil {
 			if strings.TrimSpace(err.Error()) == "" {
 				t.Error("the error message is empty")
@@ -421,23 +421,23 @@ func FuzzSize(f *testing.F) {
 // On a host without IPv6, the default IPv6 listeners are dropped, but an explicitly configured IPv6 listener is an error.
 func TestAHostWithoutIPv6(t *testing.T) {
 	host := Host{NoIPv6: true}
-	c, err := host.Load(write(t, ""), nil, NoSource)
+	c, err := host.Load(writeConfigFile(t, ""), nil, SourceOptional)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := Default()
 	want.Listeners.HTTP, want.Listeners.HTTPS = want.Listeners.HTTP[:1], want.Listeners.HTTPS[:1]
-	compare(t, want, c)
+	expectConfig(t, want, c)
 
 	for _, c := range []struct{ yaml, want string }{
 		{`listeners: {http: ["[::]:80"]}`, ":1: listeners.http[0]: [::]:80 is IPv6, which this host's kernel does not have"},
 		{`listeners: {https: ["0.0.0.0:443", "[2001:db8::1]:443"]}`, ":1: listeners.https[1]: [2001:db8::1]:443 is IPv6"},
 	} {
-		file := write(t, c.yaml)
-		if _, err := host.Load(file, nil, NoSource); err == nil || !strings.HasPrefix(err.Error(), file+c.want) {
+		file := writeConfigFile(t, c.yaml)
+		if _, err := host.Load(file, nil, SourceOptional); err == nil || !strings.HasPrefix(err.Error(), file+c.want) {
 			t.Errorf("%s: %v", c.yaml, err)
 		}
-		if _, err := Load(file, nil, NoSource); err != nil {
+		if _, err := Load(file, nil, SourceOptional); err != nil {
 			t.Errorf("%s on a host with IPv6: %v", c.yaml, err)
 		}
 	}
@@ -465,8 +465,8 @@ func TestFieldErrorNamesTheKeyOnce(t *testing.T) {
 // One Load must report unknown keys, wrong types and invalid values together, but no error that only follows from another.
 // The expected errors are written as "line key".
 func TestAllMistakesAtOnce(t *testing.T) {
-	file := write(t, "typo: 1\nproxy: {mode: auto, workerConnections: many}\nlisteners: {http: [foo], https: []}\nstateDir: here\n")
-	_, err := Load(file, []Override{{Flag: "--manifests", Key: "manifests", Value: []string{"m"}}}, Source)
+	file := writeConfigFile(t, "typo: 1\nproxy: {mode: auto, workerConnections: many}\nlisteners: {http: [foo], https: []}\nstateDir: here\n")
+	_, err := Load(file, []Override{{Flag: "--manifests", Key: "manifests", Value: []string{"m"}}}, SourceRequired)
 	if err == nil {
 		t.Fatal("no error")
 	}
@@ -518,7 +518,7 @@ func TestChangesNameTheKeys(t *testing.T) {
 	}
 }
 
-func TestRuntimeDirIsFoundInARefusedFile(t *testing.T) {
+func TestRuntimeDirIsFoundInAnInvalidFile(t *testing.T) {
 	for _, c := range []struct {
 		text      string
 		overrides []Override
@@ -532,7 +532,7 @@ func TestRuntimeDirIsFoundInARefusedFile(t *testing.T) {
 		{"runtimeDir: relative\n", nil, "", false},
 		{"runtimeDir: [list]\n", nil, "/run/headgate", true},
 	} {
-		got, found := RuntimeDirOf(write(t, c.text), c.overrides)
+		got, found := RuntimeDirOf(writeConfigFile(t, c.text), c.overrides)
 		if got != c.want || found != c.found {
 			t.Errorf("%q: %q, %v", c.text, got, found)
 		}
@@ -540,7 +540,7 @@ func TestRuntimeDirIsFoundInARefusedFile(t *testing.T) {
 	if got, found := RuntimeDirOf("", nil); got != "/run/headgate" || !found {
 		t.Errorf("no file: %q, %v", got, found)
 	}
-	if got, found := StateDirOf(write(t, "stateDir: /srv/state\nruntimeDir: /run/x\ntypo: 1\n"), nil); got != "/srv/state" || !found {
+	if got, found := StateDirOf(writeConfigFile(t, "stateDir: /srv/state\nruntimeDir: /run/x\ntypo: 1\n"), nil); got != "/srv/state" || !found {
 		t.Errorf("stateDir: %q, %v", got, found)
 	}
 	if got, found := StateDirOf("", []Override{{Flag: "--state-dir", Key: "stateDir", Value: "relative"}}); found {

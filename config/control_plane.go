@@ -67,7 +67,7 @@ func (v VIP) IsControlPlane(g VIPGroup) bool {
 }
 
 // validateControlPlane validates the nodes and ports. The address is validated together with the other VIPs.
-func (v *checker) controlPlane(c *Config) {
+func (v *checker) validateControlPlane(c *Config) {
 	const section = "vip.controlPlane."
 	plane := c.VIP.ControlPlane
 	if !plane.Enabled() {
@@ -100,7 +100,7 @@ func (v *checker) controlPlane(c *Config) {
 	}
 	for i, port := range plane.ExtraPorts {
 		key := fmt.Sprintf("%sextraPorts[%d]", section, i)
-		within(v, key, port, 1, 65535)
+		requireInRange(v, key, port, 1, 65535)
 		if port == plane.Port || slices.Index(plane.ExtraPorts, port) < i {
 			v.fail(key, "port %d is already forwarded: remove it", port)
 		}

@@ -8,7 +8,7 @@ import (
 // vip.controlPlane puts a virtual IP in front of the Kubernetes API servers. Each case breaks a valid section in one way.
 // The map key is the start of the expected error.
 func TestControlPlaneIsValidated(t *testing.T) {
-	for want, spoil := range map[string]func(*ControlPlane){
+	for want, makeInvalid := range map[string]func(*ControlPlane){
 		"address: the control plane has nodes":      func(p *ControlPlane) { p.Address = "" },
 		`address: "api" is not an address`:          func(p *ControlPlane) { p.Address = "api" },
 		"address: 192.0.2.10 is already in":         func(p *ControlPlane) { p.Address = "192.0.2.10" },
@@ -29,7 +29,7 @@ func TestControlPlaneIsValidated(t *testing.T) {
 		if err := c.Check(); err != nil || len(c.OnLink().All()) != 2 {
 			t.Fatalf("a valid configuration has the VIPs %v and the error %v", c.OnLink().All(), err)
 		}
-		spoil(&c.VIP.ControlPlane)
+		makeInvalid(&c.VIP.ControlPlane)
 		if err := c.Check(); err == nil || !strings.Contains(err.Error(), "vip.controlPlane."+want) {
 			t.Errorf("got %v, want an error with %q", err, want)
 		}

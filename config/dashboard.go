@@ -55,7 +55,7 @@ func (d Dashboard) Host() string {
 
 // validateDashboard validates the section and normalizes d.URL. The listener must be on a loopback address, because it receives
 // credentials and has no TLS.
-func (v *checker) dashboard(d *Dashboard) {
+func (v *checker) validateDashboard(d *Dashboard) {
 	switch a, err := netip.ParseAddrPort(d.Listen); {
 	case d.Listen == "":
 		if d.URL != "" {
@@ -74,15 +74,15 @@ func (v *checker) dashboard(d *Dashboard) {
 		}
 	}
 	if d.Service != "" {
-		v.match("dashboard.service", d.Service, objectKey, "namespace/name: write one such as headgate-system/dashboard")
+		v.requireMatch("dashboard.service", d.Service, objectKey, "namespace/name: write one such as headgate-system/dashboard")
 		if d.URL == "" {
 			v.fail("dashboard.service", "dashboard.url is empty: write there the URL of the Ingress that leads to this Service")
 		}
 	}
 	for i, t := range d.Tokens {
 		key := fmt.Sprintf("dashboard.tokens[%d]", i)
-		v.match(key+".name", t.Name, dnsLabel, "a name: write lower-case letters, digits and '-', such as terraform")
-		oneOf(v, key+".role", t.Role, "metrics", "viewer", "admin")
+		v.requireMatch(key+".name", t.Name, dnsLabel, "a name: write lower-case letters, digits and '-', such as terraform")
+		requireOneOf(v, key+".role", t.Role, "metrics", "viewer", "admin")
 		// The message does not quote the value, because the user may have pasted the token instead of its hash.
 		if !sha256Hex.MatchString(t.SHA256) {
 			v.fail(key+".sha256", "this is not a SHA-256 hash: write the 64 hex digits that `printf %%s \"$TOKEN\" | sha256sum` prints")

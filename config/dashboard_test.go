@@ -7,7 +7,7 @@ import (
 
 // Each case maps an invalid configuration to a part of its error. "sesame" is a token that was pasted instead of its hash, and must
 // not appear in the error.
-func TestMistakesAboutTheDashboard(t *testing.T) {
+func TestDashboardValidation(t *testing.T) {
 	for text, want := range map[string]string{
 		`dashboard: {listen: "0.0.0.0:9792"}`:                           "not a loopback address",
 		`dashboard: {url: "http://edge.test"}`:                          "not an https URL",
@@ -18,7 +18,7 @@ func TestMistakesAboutTheDashboard(t *testing.T) {
 		`dashboard: {tokens: [{name: a, role: admin, sha256: sesame}]}`: "not a SHA-256 hash",
 		`kubeconfig: /k`: "remove standalone", // conflicts with "standalone: true" below
 	} {
-		_, err := Load(write(t, "standalone: true\n"+text), nil, Source)
+		_, err := Load(writeConfigFile(t, "standalone: true\n"+text), nil, SourceRequired)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "sesame") {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}

@@ -20,7 +20,7 @@ func (c Config) IsExplicitDefault(key string) bool { return slices.Contains(c.Ex
 
 // MarkExplicit records that the administrator has set the key. It only has an effect for the keys above, and only if the value equals
 // the default.
-func (c *Config) NoteExplicit(key string) {
+func (c *Config) MarkExplicit(key string) {
 	if slices.Contains(keysWithExceptions(), key) && !c.IsExplicitDefault(key) && c.Text(key) == Default().Text(key) {
 		// Clip forces a new array, because copies of c share the old one
 		c.ExplicitDefaults = append(slices.Clip(c.ExplicitDefaults), key)

@@ -17,14 +17,14 @@ type FieldError struct {
 // Error returns "place: key: message". It omits empty parts, and the key if the place already names it.
 func (e *FieldError) Error() string {
 	parts := []string{e.Place, e.Key, e.Message}
-	if e.Place == e.Key || e.Place == flagOf(e.Key) {
+	if e.Place == e.Key || e.Place == flagNameForKey(e.Key) {
 		parts = []string{e.Place, e.Message}
 	}
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ": ")
 }
 
 // flagNameForKey converts a key to the name of its flag, for example "stateDir" to "--state-dir".
-func flagOf(key string) string {
+func flagNameForKey(key string) string {
 	var b strings.Builder
 	b.WriteString("--")
 	for _, r := range key {
@@ -36,7 +36,7 @@ func flagOf(key string) string {
 	return b.String()
 }
 
-func join(errs []*FieldError) error {
+func joinFieldErrors(errs []*FieldError) error {
 	all := make([]error, len(errs))
 	for i, e := range errs {
 		all[i] = e
@@ -58,15 +58,15 @@ func Explain(err error) string {
 	}
 	if errors.As(err, &joined) {
 		var lines []string
-		for _, one := range joined.Unwrap() {
-			lines = append(lines, Explain(one))
+		for _, inner := range joined.Unwrap() {
+			lines = append(lines, Explain(inner))
 		}
 		return strings.Join(lines, "\n")
 	}
-	if e, is := errors.AsType[*FieldError](err); is {
-		key, _, _ := strings.Cut(e.Key, "[") // drop a list index such as "[1]"
-		if keyNamed(key).Name != "" && !Harmless(key) {
-			return (&FieldError{Place: e.Place, Key: e.Key, Message: "the value is invalid"}).Error()
+	if fieldErr, ok := errors.AsType[*FieldError](err); ok {
+		key, _, _ := strings.Cut(fieldErr.Key, "[") // drop a list index such as "[1]"
+		if keyNamed(key).Name != "" && !IsSafeToShow(key) {
+			return (&FieldError{Place: fieldErr.Place, Key: fieldErr.Key, Message: "the value is invalid"}).Error()
 		}
 	}
 	return err.Error()

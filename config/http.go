@@ -174,23 +174,23 @@ const compressedTypes = `application/atom+xml application/javascript application
 // setSharedDefaults sets the defaults that are not in a struct tag. Most come from the model package, which also needs them without a
 // Config.
 func setSharedDefaults(c *Config) {
-	d := model.DefaultHTTP()
-	c.HTTP.HeaderBufferSize = Size(d.HeaderBufferBytes)
-	c.HTTP.LargeHeaderBuffers = d.LargeHeaderBuffers
-	c.HTTP.LargeHeaderBufferSize = Size(d.LargeHeaderBufferBytes)
-	c.HTTP.HeaderTimeout = Duration(d.HeaderTimeout)
-	c.HTTP.KeepAliveTimeout = Duration(d.KeepAliveTimeout)
-	c.HTTP.KeepAliveRequests = d.KeepAliveRequests
-	c.HTTP.MaxConcurrentStreams = d.MaxConcurrentStreams
-	c.Headers.ForwardedFor = d.ClientHeader
-	c.TLS.Protocols = d.TLS.Protocols
-	c.TLS.Ciphers = d.TLS.Ciphers
-	c.TLS.Curves = d.TLS.Curves
-	c.TLS.SessionCacheSize = Size(d.TLS.SessionCacheBytes)
-	c.TLS.SessionTimeout = Duration(d.TLS.SessionTimeout)
-	c.TLS.BufferSize = Size(d.TLS.BufferBytes)
+	defaults := model.DefaultHTTP()
+	c.HTTP.HeaderBufferSize = Size(defaults.HeaderBufferBytes)
+	c.HTTP.LargeHeaderBuffers = defaults.LargeHeaderBuffers
+	c.HTTP.LargeHeaderBufferSize = Size(defaults.LargeHeaderBufferBytes)
+	c.HTTP.HeaderTimeout = Duration(defaults.HeaderTimeout)
+	c.HTTP.KeepAliveTimeout = Duration(defaults.KeepAliveTimeout)
+	c.HTTP.KeepAliveRequests = defaults.KeepAliveRequests
+	c.HTTP.MaxConcurrentStreams = defaults.MaxConcurrentStreams
+	c.Headers.ForwardedFor = defaults.ClientHeader
+	c.TLS.Protocols = defaults.TLS.Protocols
+	c.TLS.Ciphers = defaults.TLS.Ciphers
+	c.TLS.Curves = defaults.TLS.Curves
+	c.TLS.SessionCacheSize = Size(defaults.TLS.SessionCacheBytes)
+	c.TLS.SessionTimeout = Duration(defaults.TLS.SessionTimeout)
+	c.TLS.BufferSize = Size(defaults.TLS.BufferBytes)
 	c.UpstreamKeepAlive = KeepAlive{
-		Connections: d.Pool.Connections, Requests: d.Pool.Requests, Time: Duration(d.Pool.Time), Timeout: Duration(d.Pool.Timeout),
+		Connections: defaults.Pool.Connections, Requests: defaults.Pool.Requests, Time: Duration(defaults.Pool.Time), Timeout: Duration(defaults.Pool.Timeout),
 	}
 	c.Gzip.Types = strings.Fields(compressedTypes)
 	c.Brotli.Types = strings.Fields(compressedTypes)
@@ -202,46 +202,46 @@ const (
 	maxListBytes = 32 << 10
 )
 
-func (v *checker) listenerSettings(c *Config) {
-	const most = 1<<31 - 1
-	within(v, "http.keepAliveRequests", c.HTTP.KeepAliveRequests, 1, most)
-	within(v, "upstreamKeepAlive.requests", c.UpstreamKeepAlive.Requests, 1, most)
-	v.globalHeaders(&c.Headers)
-	v.handshakes(&c.TLS)
-	v.entries("gzip.types", c.Gzip.Types, model.CheckMediaType)
-	v.entries("brotli.types", c.Brotli.Types, model.CheckMediaType)
-	v.networks("block.cidrs", c.Block.CIDRs)
-	v.entries("block.userAgents", c.Block.UserAgents, errorOf(model.ParseTextPattern))
-	v.entries("block.referers", c.Block.Referers, errorOf(model.ParseTextPattern))
-	v.entries("accessLog.skip", c.AccessLog.Skip, errorOf(model.ParseTextPattern))
-	v.accept("accessLog.template", errorOf(model.ParseLogFormat)(c.AccessLog.Template))
-	v.ingressDefaults(&c.IngressDefaults)
+func (v *checker) validateHTTPSettings(c *Config) {
+	const maxRequests = 1<<31 - 1
+	requireInRange(v, "http.keepAliveRequests", c.HTTP.KeepAliveRequests, 1, maxRequests)
+	requireInRange(v, "upstreamKeepAlive.requests", c.UpstreamKeepAlive.Requests, 1, maxRequests)
+	v.validateGlobalHeaders(&c.Headers)
+	v.validateTLS(&c.TLS)
+	v.validateList("gzip.types", c.Gzip.Types, model.CheckMediaType)
+	v.validateList("brotli.types", c.Brotli.Types, model.CheckMediaType)
+	v.validateNetworkCount("block.cidrs", c.Block.CIDRs)
+	v.validateList("block.userAgents", c.Block.UserAgents, validatorFor(model.ParseTextPattern))
+	v.validateList("block.referers", c.Block.Referers, validatorFor(model.ParseTextPattern))
+	v.validateList("accessLog.skip", c.AccessLog.Skip, validatorFor(model.ParseTextPattern))
+	v.failOnError("accessLog.template", validatorFor(model.ParseLogFormat)(c.AccessLog.Template))
+	v.validateIngressDefaults(&c.IngressDefaults)
 }
 
-func (v *checker) globalHeaders(h *Headers) {
-	v.entries("headers.request", h.Request, checkRequestHeader)
-	v.entries("headers.response", h.Response, errorOf(model.ParseFormatHeader))
-	v.entries("headers.hide", h.Hide, checkHeaderName)
-	v.accept("headers.forwardedFor", checkHeaderName(h.ForwardedFor))
+func (v *checker) validateGlobalHeaders(h *Headers) {
+	v.validateList("headers.request", h.Request, checkRequestHeader)
+	v.validateList("headers.response", h.Response, validatorFor(model.ParseFormatHeader))
+	v.validateList("headers.hide", h.Hide, checkHeaderName)
+	v.failOnError("headers.forwardedFor", checkHeaderName(h.ForwardedFor))
 }
 
 func checkHeaderName(name string) error {
-	const longest = 100 // the name must fit into a bucket of nginx's header hash table
-	if strings.HasPrefix(name, "-") || len(name) > longest {
-		return fmt.Errorf("%s is not a header name; write at most %d characters, beginning with a letter", model.QuoteWord(name), longest)
+	const maxLength = 100 // the name must fit into a bucket of nginx's header hash table
+	if strings.HasPrefix(name, "-") || len(name) > maxLength {
+		return fmt.Errorf("%s is not a header name; write at most %d characters, beginning with a letter", model.QuoteWord(name), maxLength)
 	}
 	_, err := model.ParseTemplateHeader(name, "")
 	return err
 }
 
 func checkRequestHeader(line string) error {
-	const longest = 2000 // even when escaped, the value must fit into one token of nginx.conf
+	const maxLength = 2000 // even when escaped, the value must fit into one token of nginx.conf
 	h, err := model.ParseFormatHeader(line)
 	switch {
 	case err != nil:
 		return err
-	case len(h.Value) > longest:
-		return fmt.Errorf("the value of header %s is too long; write at most %d bytes", h.Name, longest)
+	case len(h.Value) > maxLength:
+		return fmt.Errorf("the value of header %s is too long; write at most %d bytes", h.Name, maxLength)
 	// Uses matches the start of a variable, which is stored as "${name}". The "}" makes it match the whole name.
 	case h.Value.Uses("uri}") || h.Value.Uses("document_uri}") || h.Value.Uses("remote_user}") || h.Value.Uses("ssl_server_name}"):
 		return fmt.Errorf("header %s: a client can put line breaks into $uri, $remote_user and $ssl_server_name; write $request_uri or $host", h.Name)
@@ -249,40 +249,40 @@ func checkRequestHeader(line string) error {
 	return checkHeaderName(h.Name)
 }
 
-func (v *checker) handshakes(t *TLS) {
+func (v *checker) validateTLS(t *TLS) {
 	if len(t.Protocols) == 0 {
 		v.fail("tls.protocols", "the list is empty: write [TLSv1.2, TLSv1.3]")
 	}
 	for i, p := range t.Protocols {
-		oneOf(v, fmt.Sprintf("tls.protocols[%d]", i), p, "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3")
+		requireOneOf(v, fmt.Sprintf("tls.protocols[%d]", i), p, "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3")
 	}
-	v.accept("tls.ciphers", errorOf(model.ParseCiphers)(t.Ciphers))
-	v.accept("tls.curves", model.CheckCurves(t.Curves))
+	v.failOnError("tls.ciphers", validatorFor(model.ParseCiphers)(t.Ciphers))
+	v.failOnError("tls.curves", model.CheckCurves(t.Curves))
 }
 
-func (v *checker) networks(key string, list []netip.Prefix) {
+func (v *checker) validateNetworkCount(key string, list []netip.Prefix) {
 	if len(list) > maxNetworks {
 		v.fail(key, "the list has %d entries: write at most %d, with larger networks", len(list), maxNetworks)
 	}
 }
 
-func (v *checker) entries(key string, list []string, check func(string) error) {
+func (v *checker) validateList(key string, list []string, check func(string) error) {
 	if size := len(strings.Join(list, ", ")); size > maxListBytes {
 		v.fail(key, "the list has %d bytes: write at most %d", size, maxListBytes)
 	}
 	for i, entry := range list {
-		v.accept(fmt.Sprintf("%s[%d]", key, i), check(entry))
+		v.failOnError(fmt.Sprintf("%s[%d]", key, i), check(entry))
 	}
 }
 
-func (v *checker) accept(key string, err error) {
+func (v *checker) failOnError(key string, err error) {
 	if err != nil {
 		v.fail(key, "%v", err)
 	}
 }
 
 // validatorFor turns a parser into a function that only returns its error.
-func errorOf[T any](parse func(string) (T, error)) func(string) error {
+func validatorFor[T any](parse func(string) (T, error)) func(string) error {
 	return func(text string) error {
 		_, err := parse(text)
 		return err

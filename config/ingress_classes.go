@@ -80,7 +80,7 @@ func (c Config) SettingsConfigMaps() []string {
 	for _, class := range c.IngressClasses {
 		names = append(names, class.ConfigMap)
 	}
-	return withoutEmpty(names)
+	return uniqueNonEmpty(names)
 }
 
 // PortConfigMaps returns the names of the global and the per-class ConfigMaps that map TCP and UDP ports to Services.
@@ -89,7 +89,7 @@ func (c Config) PortConfigMaps() []string {
 	for _, class := range c.IngressClasses {
 		names = append(names, class.TCPServices, class.UDPServices)
 	}
-	return withoutEmpty(names)
+	return uniqueNonEmpty(names)
 }
 
 // ClassCertificates returns the Secrets that classes name as their default certificates.
@@ -98,11 +98,11 @@ func (c Config) ClassCertificates() []string {
 	for _, class := range c.IngressClasses {
 		names = append(names, class.DefaultCertificate)
 	}
-	return withoutEmpty(names)
+	return uniqueNonEmpty(names)
 }
 
 // uniqueNonEmpty removes empty and repeated names, and keeps the order.
-func withoutEmpty(names []string) []string {
+func uniqueNonEmpty(names []string) []string {
 	var kept []string
 	for _, name := range names {
 		if name != "" && !slices.Contains(kept, name) {
@@ -117,88 +117,88 @@ type classChecker struct {
 	*checker
 	config *Config
 	// reservedBy maps a resource, such as "address 192.0.2.1", to the configuration key that first used it.
-	taken map[string]string
+	reservedBy map[string]string
 }
 
-func (v *checker) ingressClasses(c *Config) {
-	classes := classChecker{checker: v, config: c, taken: map[string]string{}}
-	classes.taken["ports "+c.Compat.IngressNginx.TCPServices] = "compat.ingressNginx.tcpServices"
-	classes.taken["ports "+c.Compat.IngressNginx.UDPServices] = "compat.ingressNginx.udpServices"
+func (v *checker) validateIngressClassList(c *Config) {
+	classes := classChecker{checker: v, config: c, reservedBy: map[string]string{}}
+	classes.reservedBy["ports "+c.Compat.IngressNginx.TCPServices] = "compat.ingressNginx.tcpServices"
+	classes.reservedBy["ports "+c.Compat.IngressNginx.UDPServices] = "compat.ingressNginx.udpServices"
 	if c.WatchIngressWithoutClass {
-		classes.taken["classless"] = "watchIngressWithoutClass"
+		classes.reservedBy["classless"] = "watchIngressWithoutClass"
 	}
 	for i, class := range c.IngressClasses {
 		key := fmt.Sprintf("ingressClasses[%d]", i)
-		classes.names(key, class)
-		v.each(key+".except", class.Except, objectKey, "the name of an Ingress: write namespace/name")
-		classes.addresses(key, class)
-		classes.objects(key, class)
-		v.published(key+".publishAddresses", class.PublishAddresses)
-		v.policiesAt(key+".policies", class.Policies)
-		v.attachments(c, key+".policies", class.Policies)
+		classes.validateClassNames(key, class)
+		v.requireEachMatches(key+".except", class.Except, objectKey, "the name of an Ingress: write namespace/name")
+		classes.validateClassAddresses(key, class)
+		classes.validateClassReferences(key, class)
+		v.validatePublishedAddresses(key+".publishAddresses", class.PublishAddresses)
+		v.validatePolicyList(key+".policies", class.Policies)
+		v.validatePolicyAttachments(c, key+".policies", class.Policies)
 	}
 }
 
 // reserve reserves a resource for key. If the resource is already reserved, it returns the earlier key instead of "".
-func (v classChecker) take(thing, key string) string {
-	earlier := v.taken[thing]
+func (v classChecker) reserve(resource, key string) string {
+	earlier := v.reservedBy[resource]
 	if earlier == "" {
-		v.taken[thing] = key
+		v.reservedBy[resource] = key
 	}
 	return earlier
 }
 
-func (v classChecker) names(key string, class IngressClass) {
-	check := func(at, name string) {
-		v.match(at, name, className, "a class name: write letters, digits, '-', '_' and '.', such as internal")
-		if earlier := v.take("name "+name, at); earlier != "" {
-			v.fail(at, "%q is already in %s: keep one", name, earlier)
+func (v classChecker) validateClassNames(key string, class IngressClass) {
+	check := func(fieldKey, name string) {
+		v.requireMatch(fieldKey, name, className, "a class name: write letters, digits, '-', '_' and '.', such as internal")
+		if earlier := v.reserve("name "+name, fieldKey); earlier != "" {
+			v.fail(fieldKey, "%q is already in %s: keep one", name, earlier)
 		}
 	}
 	check(key+".name", class.Name)
 	for i, alias := range class.Aliases {
 		check(fmt.Sprintf("%s.aliases[%d]", key, i), alias)
 	}
-	if at := key + ".watchIngressWithoutClass"; class.WatchIngressWithoutClass {
-		if earlier := v.take("classless", at); earlier != "" {
-			v.fail(at, "%s already takes the Ingresses without a class: keep one of the two", earlier)
+	if fieldKey := key + ".watchIngressWithoutClass"; class.WatchIngressWithoutClass {
+		if earlier := v.reserve("classless", fieldKey); earlier != "" {
+			v.fail(fieldKey, "%s already takes the Ingresses without a class: keep one of the two", earlier)
 		}
 	}
 }
 
-func (v classChecker) addresses(key string, class IngressClass) {
+func (v classChecker) validateClassAddresses(key string, class IngressClass) {
 	listeners := slices.Concat(v.config.Listeners.HTTP, v.config.Listeners.HTTPS)
 	for i, a := range class.Addresses {
-		at := fmt.Sprintf("%s.addresses[%d]", key, i)
+		fieldKey := fmt.Sprintf("%s.addresses[%d]", key, i)
 		accepts := func(l netip.AddrPort) bool {
 			return l.Addr() == a || l.Addr().IsUnspecified() && l.Addr().Is4() == a.Is4()
 		}
-		switch earlier := v.take("address "+a.String(), at); {
+		switch earlier := v.reserve("address "+a.String(), fieldKey); {
 		case !a.IsValid() || a.IsUnspecified() || a.IsMulticast() || a.Zone() != "" || a.Is4In6():
-			v.fail(at, "%q is not an address that clients can connect to: write a VIP, such as 192.0.2.10", a)
+			v.fail(fieldKey, "%q is not an address that clients can connect to: write a VIP, such as 192.0.2.10", a)
 		case earlier != "":
-			v.fail(at, "%s is already in %s: give each class addresses of its own, or make one name an alias of the other", a, earlier)
+			v.fail(fieldKey, "%s is already in %s: give each class addresses of its own, or make one name an alias of the other", a, earlier)
 		case !slices.ContainsFunc(listeners, accepts):
-			v.fail(at, "no listener accepts connections on %s: add it to listeners.http and listeners.https", a)
+			v.fail(fieldKey, "no listener accepts connections on %s: add it to listeners.http and listeners.https", a)
 		}
 	}
 }
 
-func (v classChecker) objects(key string, class IngressClass) {
+func (v classChecker) validateClassReferences(key string, class IngressClass) {
 	for _, field := range []struct{ name, kind, value string }{
 		{"defaultCertificate", "Secret", class.DefaultCertificate}, {"configMap", "ConfigMap", class.ConfigMap},
 		{"tcpServices", "ConfigMap", class.TCPServices}, {"udpServices", "ConfigMap", class.UDPServices},
 	} {
-		at := key + "." + field.name
+		fieldKey := key + "." + field.name
 		switch _, valid := ParseKey(field.value); {
 		case field.value == "":
 		case !valid:
-			v.fail(at, "%q does not name a %s: write namespace/name", field.value, field.kind)
+			v.fail(fieldKey, "%q does not name a %s: write namespace/name", field.value, field.kind)
 		case len(class.Addresses) == 0:
-			v.fail(at, "only a class with addresses of its own can have this key: add addresses, or remove the key")
+			v.fail(fieldKey, "only a class with addresses of its own can have this key: add addresses, or remove the key")
 		case strings.HasSuffix(field.name, "Services"):
-			if earlier := v.take("ports "+field.value, at); earlier != "" {
-				v.fail(at, "%s is already in %s: give the class a ConfigMap of its own", field.value, earlier)
+			if earlier := v.reserve("ports "+field.value, fieldKey); earlier != "" {
+				v.fail(fieldKey, "%s is already in %s: give the class a ConfigMap of its own", field.value, earlier)
 			}
 		}
 	}

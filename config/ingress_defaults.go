@@ -47,7 +47,7 @@ type IngressDefaults struct {
 }
 
 // forEachField calls visit with the configuration key, the annotation name and the value of each field.
-func (d IngressDefaults) each(visit func(key, annotation string, value any)) {
+func (d IngressDefaults) forEachField(visit func(key, annotation string, value any)) {
 	v := reflect.ValueOf(d)
 	for i := range v.NumField() {
 		tag := v.Type().Field(i).Tag
@@ -58,8 +58,8 @@ func (d IngressDefaults) each(visit func(key, annotation string, value any)) {
 // Annotations returns the fields that differ from the built-in defaults, as annotation values.
 func (d IngressDefaults) Annotations() annotations.Defaults {
 	values := map[string]string{}
-	d.each(func(_, name string, value any) { values[name] = annotationText(name, value) })
-	Default().IngressDefaults.each(func(_, name string, value any) {
+	d.forEachField(func(_, name string, value any) { values[name] = annotationText(name, value) })
+	Default().IngressDefaults.forEachField(func(_, name string, value any) {
 		if values[name] == annotationText(name, value) {
 			delete(values, name)
 		}
@@ -91,7 +91,7 @@ func annotationText(name string, value any) string {
 }
 
 // describeAnnotationType describes the allowed values of an IngressDefaults field, for the configuration reference.
-func annotationValues(field reflect.Type) string {
+func describeAnnotationType(field reflect.Type) string {
 	switch field {
 	case reflect.TypeFor[[]netip.Prefix]():
 		return "list of CIDRs"
@@ -104,13 +104,13 @@ func annotationValues(field reflect.Type) string {
 }
 
 // validateIngressDefaults validates each changed value with the parser of its annotation.
-func (v *checker) ingressDefaults(d *IngressDefaults) {
-	changed, known := d.Annotations().Values, all.NewReader("")
-	d.each(func(key, name string, value any) {
-		if list, is := value.([]netip.Prefix); is {
-			v.networks(key, list)
+func (v *checker) validateIngressDefaults(d *IngressDefaults) {
+	changed, reader := d.Annotations().Values, all.NewReader("")
+	d.forEachField(func(key, name string, value any) {
+		if list, isIPList := value.([]netip.Prefix); isIPList {
+			v.validateNetworkCount(key, list)
 		} else if text, set := changed[name]; set {
-			v.accept(key, known.Set(name, text, &annotations.Values{}))
+			v.failOnError(key, reader.Set(name, text, &annotations.Values{}))
 		}
 	})
 }
@@ -120,8 +120,8 @@ func (v *checker) ingressDefaults(d *IngressDefaults) {
 // expressed as an annotation.
 func (c Config) ClassAnnotations(common Config) annotations.Defaults {
 	defaults := c.IngressDefaults.Annotations()
-	commonValues := common.annotationValues()
-	for name, text := range c.annotationValues() {
+	commonValues := common.asAnnotations()
+	for name, text := range c.asAnnotations() {
 		if text == "" || text == commonValues[name] {
 			continue
 		}
@@ -134,7 +134,7 @@ func (c Config) ClassAnnotations(common Config) annotations.Defaults {
 }
 
 // asAnnotations returns all settings that an annotation can override, as annotation names and values.
-func (c Config) annotationValues() map[string]string {
+func (c Config) asAnnotations() map[string]string {
 	seconds := func(d Duration) string { return strconv.FormatInt(int64(math.Ceil(time.Duration(d).Seconds())), 10) }
 	u := c.Upstreams
 	values := map[string]string{
@@ -148,6 +148,6 @@ func (c Config) annotationValues() map[string]string {
 		"load-balance":                string(u.LoadBalance),
 		"service-upstream":            strconv.FormatBool(u.ServiceUpstream),
 	}
-	c.IngressDefaults.each(func(_, name string, value any) { values[name] = annotationText(name, value) })
+	c.IngressDefaults.forEachField(func(_, name string, value any) { values[name] = annotationText(name, value) })
 	return values
 }

@@ -54,16 +54,16 @@ const (
 )
 
 // Keys lists every key, in the order of the fields.
-func Keys() []Key { return slices.Clone(declared()) }
+func Keys() []Key { return slices.Clone(declaredKeys()) }
 
 // Default returns the configuration of an empty file. It names no cluster or manifest folder, so the daemon cannot run with it alone.
 func Default() Config {
 	var c Config
-	for _, k := range declared() {
-		if to := k.in(&c); to.Kind() == reflect.Slice {
-			to.Set(reflect.AppendSlice(to, k.defaultValue)) // a copy, which the caller may change
+	for _, k := range declaredKeys() {
+		if target := k.fieldIn(&c); target.Kind() == reflect.Slice {
+			target.Set(reflect.AppendSlice(target, k.defaultValue)) // a copy, which the caller may change
 		} else {
-			to.Set(k.defaultValue)
+			target.Set(k.defaultValue)
 		}
 	}
 	setSharedDefaults(&c)
@@ -82,11 +82,11 @@ func (k Key) Description() string {
 	return byKey[k.Name]
 }
 
-// in returns the key's field in c.
-func (k Key) in(c *Config) reflect.Value { return reflect.ValueOf(c).Elem().FieldByIndex(k.index) }
+// fieldIn returns the key's field in c.
+func (k Key) fieldIn(c *Config) reflect.Value { return reflect.ValueOf(c).Elem().FieldByIndex(k.index) }
 
 //nolint:gochecknoglobals // the tags are parsed once, and the result never changes
-var declared = sync.OnceValue(func() []Key { return keysOf(reflect.TypeFor[Config](), Key{}) })
+var declaredKeys = sync.OnceValue(func() []Key { return keysOf(reflect.TypeFor[Config](), Key{}) })
 
 // keysOf returns the keys of a struct and of its nested sections. parent provides the section's name, index and perHost.
 func keysOf(section reflect.Type, parent Key) []Key {
@@ -114,7 +114,7 @@ func withTags(k Key, f reflect.StructField) Key {
 	if f.Type.Kind() == reflect.Bool {
 		k.Values = "true or false"
 	} else if f.Tag.Get("annotation") != "" {
-		k.Values = annotationValues(f.Type)
+		k.Values = describeAnnotationType(f.Type)
 	}
 	k.Example = f.Tag.Get("example")
 	k.Change = cmp.Or(Change(f.Tag.Get("change")), ByReload)
@@ -152,7 +152,7 @@ func Highest(key string) int { return int(keyNamed(key).high.Int()) }
 
 // keyNamed returns the zero Key for an unknown name.
 func keyNamed(name string) Key {
-	for _, k := range declared() {
+	for _, k := range declaredKeys() {
 		if k.Name == name {
 			return k
 		}
@@ -162,7 +162,7 @@ func keyNamed(name string) Key {
 
 func keyNames() []string {
 	var names []string
-	for _, k := range declared() {
+	for _, k := range declaredKeys() {
 		names = append(names, k.Name)
 	}
 	return names

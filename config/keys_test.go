@@ -31,7 +31,7 @@ func TestEveryKeyIsDeclaredCompletely(t *testing.T) {
 	}
 }
 
-func TestDefaultsShareNoList(t *testing.T) {
+func TestDefaultReturnsFreshSlices(t *testing.T) {
 	Default().ControllerNames[0] = "changed"
 	if got := Default().ControllerNames[0]; got != "headgate.io/ingress" {
 		t.Errorf("a caller has changed the default to %q", got)

@@ -25,56 +25,56 @@ type Override struct {
 }
 
 // SourceRequirement says whether the configuration must name a source of Kubernetes objects, such as a kubeconfig or manifests.
-type Need int
+type SourceRequirement int
 
 // The daemon requires a source. Commands that only talk to the daemon do not.
 const (
-	Source Need = iota
-	NoSource
+	SourceRequired SourceRequirement = iota
+	SourceOptional
 )
 
 // Load reads and validates the configuration. In order of rising precedence, it merges the defaults, the file, the HEADGATE_…
 // environment variables and the overrides. An empty file name means DefaultFile, which may be missing; any other file must exist.
 // The error joins one *FieldError per mistake, so that one run shows all mistakes.
-func Load(file string, overrides []Override, need Need) (Config, error) {
+func Load(file string, overrides []Override, need SourceRequirement) (Config, error) {
 	return Host{}.Load(file, overrides, need)
 }
 
 // Load is like the function Load, but respects the host's limitations, such as a lack of IPv6. It drops default values that cannot
 // work on this host, and reports an error if the administrator has configured such a value.
-func (h Host) Load(file string, overrides []Override, need Need) (Config, error) {
-	l := &loading{file: file, overrides: overrides, lines: map[string]int{}}
+func (h Host) Load(file string, overrides []Override, need SourceRequirement) (Config, error) {
+	l := &loader{file: file, overrides: overrides, lines: map[string]int{}}
 	text, err := l.read()
 	if err != nil {
 		return Config{}, err
 	}
 	errs := l.checkFile(text)
 	if len(errs) > 0 && errs[0].Key == "" || l.hasDuplicate {
-		return Config{}, join(errs) // viper cannot read the file, so all its keys would seem to be missing
+		return Config{}, joinFieldErrors(errs) // viper cannot read the file, so all its keys would seem to be missing
 	}
 	errs = append(errs, l.checkNames()...)
 	c := h.defaults()
-	errs = append(errs, unrelated(l.merge(text, &c), errs)...)
-	errs = append(errs, unrelated(l.moveRenamed(&c), errs)...)
-	later := slices.Concat(validate(&c), h.lacks(&c), c.snippetErrors())
-	if need == Source {
-		later = append(later, l.checkSource(&c)...)
+	errs = append(errs, withoutFollowUpErrors(l.merge(text, &c), errs)...)
+	errs = append(errs, withoutFollowUpErrors(l.moveRenamed(&c), errs)...)
+	validationErrs := slices.Concat(validate(&c), h.checkSupported(&c), c.snippetErrors())
+	if need == SourceRequired {
+		validationErrs = append(validationErrs, l.checkSource(&c)...)
 	}
-	for _, e := range later {
+	for _, e := range validationErrs {
 		e.Key = l.asWritten(e.Key)
-		e.Place = l.place(e.Key)
+		e.Place = l.originOf(e.Key)
 	}
-	if err := join(append(errs, unrelated(later, errs)...)); err != nil {
+	if err := joinFieldErrors(append(errs, withoutFollowUpErrors(validationErrs, errs)...)); err != nil {
 		return Config{}, err
 	}
 	// Remember which keys the administrator has set, because an ingress-nginx ConfigMap must not override them.
 	if len(c.SettingsConfigMaps()) > 0 {
-		c.Written = l.written()
+		c.Written = l.keysThatAreSet()
 	}
 	// These keys behave differently when they are set explicitly, even to their default value.
 	for _, key := range keysWithExceptions() {
-		if l.given(key) {
-			c.NoteExplicit(key)
+		if l.isSet(key) {
+			c.MarkExplicit(key)
 		}
 	}
 	return c, nil
@@ -82,25 +82,25 @@ func (h Host) Load(file string, overrides []Override, need Need) (Config, error)
 
 // withoutFollowUpErrors removes the errors about keys that already have an error in reported, including their parent and child keys.
 // One unreadable value would otherwise cause several errors. It also removes viper's errors that name no key.
-func unrelated(errs, told []*FieldError) []*FieldError {
-	if len(told) == 0 {
+func withoutFollowUpErrors(errs, reported []*FieldError) []*FieldError {
+	if len(reported) == 0 {
 		return errs
 	}
-	bare := func(key string) string {
+	keyPrefix := func(key string) string {
 		key, _, _ = strings.Cut(strings.ToLower(key), "[")
 		return key + "."
 	}
 	return slices.DeleteFunc(slices.Clone(errs), func(e *FieldError) bool {
-		return e.Key == "" || slices.ContainsFunc(told, func(t *FieldError) bool {
-			a := bare(e.Key)
-			b := bare(t.Key)
+		return e.Key == "" || slices.ContainsFunc(reported, func(t *FieldError) bool {
+			a := keyPrefix(e.Key)
+			b := keyPrefix(t.Key)
 			return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
 		})
 	})
 }
 
 // loader holds the state of one Load. It tracks where each key was set, for error messages.
-type loading struct {
+type loader struct {
 	file      string
 	missing   bool // the default file does not exist
 	overrides []Override
@@ -109,7 +109,7 @@ type loading struct {
 	hasDuplicate bool
 }
 
-func (l *loading) read() ([]byte, error) {
+func (l *loader) read() ([]byte, error) {
 	named := l.file != ""
 	if !named {
 		l.file = DefaultFile
@@ -119,7 +119,7 @@ func (l *loading) read() ([]byte, error) {
 	case err == nil:
 		text, err = textfile.Decode(text)
 		if undecoded := (*textfile.Error)(nil); errors.As(err, &undecoded) {
-			return nil, join([]*FieldError{l.notYAML(undecoded)})
+			return nil, joinFieldErrors([]*FieldError{l.syntaxError(undecoded)})
 		}
 		return text, err
 	case errors.Is(err, fs.ErrNotExist) && !named:
@@ -135,9 +135,9 @@ func (l *loading) read() ([]byte, error) {
 const testPrefix = EnvPrefix + "_TEST_"
 
 // checkNames rejects unknown HEADGATE_… variables and --set keys, so that a typo is not silently ignored.
-func (l *loading) checkNames() []*FieldError {
+func (l *loader) checkNames() []*FieldError {
 	known := keyNames()
-	for _, r := range renamed() {
+	for _, r := range renamedKeys() {
 		known = append(known, r.former)
 	}
 	var variables []string
@@ -147,14 +147,14 @@ func (l *loading) checkNames() []*FieldError {
 	var errs []*FieldError
 	for _, o := range l.overrides {
 		if !contains(known, o.Key) {
-			errs = append(errs, &FieldError{Place: o.Flag, Key: o.Key, Message: "unknown key" + hint(o.Key, keyNames())})
+			errs = append(errs, &FieldError{Place: o.Flag, Key: o.Key, Message: "unknown key" + suggestKey(o.Key, keyNames())})
 		}
 	}
 	for _, pair := range os.Environ() {
 		name, _, _ := strings.Cut(pair, "=")
 		ours := strings.HasPrefix(name, EnvPrefix+"_") && !strings.HasPrefix(name, testPrefix)
 		if ours && !contains(variables, name) {
-			errs = append(errs, &FieldError{Place: "environment", Key: name, Message: "unknown variable" + hint(name, variables)})
+			errs = append(errs, &FieldError{Place: "environment", Key: name, Message: "unknown variable" + suggestKey(name, variables)})
 		}
 	}
 	return errs
@@ -166,7 +166,7 @@ func EnvName(key string) string {
 }
 
 // merge combines the file, the environment and the overrides with viper, and decodes the result over the defaults in c.
-func (l *loading) merge(text []byte, c *Config) []*FieldError {
+func (l *loader) merge(text []byte, c *Config) []*FieldError {
 	v := viper.NewWithOptions(
 		viper.ExperimentalBindStruct(),
 		viper.EnvKeyReplacer(strings.NewReplacer(".", "_")),
@@ -177,7 +177,7 @@ func (l *loading) merge(text []byte, c *Config) []*FieldError {
 	v.AllowEmptyEnv(true)
 	v.AutomaticEnv()
 	if err := v.ReadConfig(bytes.NewReader(text)); err != nil {
-		return []*FieldError{l.notYAML(textfile.YAMLError(err, text))}
+		return []*FieldError{l.syntaxError(textfile.YAMLError(err, text))}
 	}
 	for _, o := range l.overrides {
 		v.Set(o.Key, o.Value)
@@ -190,7 +190,7 @@ func (l *loading) merge(text []byte, c *Config) []*FieldError {
 }
 
 // decodeErrors turns the tree of errors of mapstructure into a flat list with our key names.
-func (l *loading) decodeErrors(err error, key string) []*FieldError {
+func (l *loader) decodeErrors(err error, key string) []*FieldError {
 	if err == nil {
 		return nil
 	}
@@ -205,30 +205,30 @@ func (l *loading) decodeErrors(err error, key string) []*FieldError {
 		}
 		return all
 	}
-	if inner := errors.Unwrap(err); inner != nil && isTree(inner) {
+	if inner := errors.Unwrap(err); inner != nil && containsDecodeError(inner) {
 		return l.decodeErrors(inner, key)
 	}
-	return []*FieldError{{Place: l.place(key), Key: key, Message: err.Error()}}
+	return []*FieldError{{Place: l.originOf(key), Key: key, Message: err.Error()}}
 }
 
-func isTree(err error) bool {
+func containsDecodeError(err error) bool {
 	var d *mapstructure.DecodeError
 	return errors.As(err, &d)
 }
 
 // originOf says where a key got its value: a flag, a variable, "file:line", or "" for a default.
-func (l *loading) place(key string) string {
-	bare, _, _ := strings.Cut(key, "[")
+func (l *loader) originOf(key string) string {
+	withoutIndex, _, _ := strings.Cut(key, "[")
 	for _, o := range l.overrides {
-		if o.Key == bare {
+		if o.Key == withoutIndex {
 			return o.Flag
 		}
 	}
-	if _, set := os.LookupEnv(EnvName(bare)); set && bare != "" {
-		return EnvName(bare)
+	if _, set := os.LookupEnv(EnvName(withoutIndex)); set && withoutIndex != "" {
+		return EnvName(withoutIndex)
 	}
-	section, _, _ := strings.Cut(bare, ".")
-	for _, k := range []string{key, bare, section} {
+	section, _, _ := strings.Cut(withoutIndex, ".")
+	for _, k := range []string{key, withoutIndex, section} {
 		if line := l.lines[strings.ToLower(k)]; line > 0 {
 			return fmt.Sprintf("%s:%d", l.file, line)
 		}
@@ -237,14 +237,14 @@ func (l *loading) place(key string) string {
 }
 
 // checkSource checks that exactly one source of objects is set: kubeconfig, manifests or standalone.
-func (l *loading) checkSource(c *Config) []*FieldError {
+func (l *loader) checkSource(c *Config) []*FieldError {
 	switch {
 	case c.Standalone && (c.Kubeconfig != "" || len(c.Manifests)+len(c.Namespaces) > 0):
 		return []*FieldError{{Key: "standalone", Message: "kubeconfig, manifests or namespaces is set as well: remove standalone; headgate apply also works beside a cluster or a folder"}}
 	case c.Standalone:
 	case c.Kubeconfig != "" && len(c.Manifests) > 0:
 		return []*FieldError{{Key: "manifests", Message: "kubeconfig is set as well, and there is one source only: remove kubeconfig (" +
-			place(l.place("kubeconfig")) + ") or manifests (" + place(l.place("manifests")) + ")"}}
+			originOrDefault(l.originOf("kubeconfig")) + ") or manifests (" + originOrDefault(l.originOf("manifests")) + ")"}}
 	case len(c.Manifests) > 0 && len(c.Namespaces) > 0:
 		return []*FieldError{{Key: "namespaces", Message: "it filters what is read from a cluster, and manifests is set: remove it"}}
 	case c.Kubeconfig == "" && len(c.Manifests) == 0 && l.missing:
@@ -257,11 +257,11 @@ func (l *loading) checkSource(c *Config) []*FieldError {
 	return nil
 }
 
-func place(p string) string {
-	if p == "" {
+func originOrDefault(origin string) string {
+	if origin == "" {
 		return "default"
 	}
-	return p
+	return origin
 }
 
 // decodeHook converts strings from the file, the environment or the overrides to the types of Config. Other values pass unchanged.

@@ -53,7 +53,7 @@ func (r RemoteMetrics) Address() netip.AddrPort {
 }
 
 // validateMetrics requires a loopback address, because this listener has no authentication, and the metrics reveal hostnames and Services.
-func (v *checker) metrics(m *Metrics) {
+func (v *checker) validateMetrics(m *Metrics) {
 	if m.Listen == "" {
 		return
 	}
@@ -67,39 +67,39 @@ func (v *checker) metrics(m *Metrics) {
 	}
 }
 
-func (v *checker) remoteMetrics(c *Config) {
+func (v *checker) validateRemoteMetrics(c *Config) {
 	const prefix = "metrics.remote."
-	r := c.Metrics.Remote
+	remote := c.Metrics.Remote
 	// Each pair is a key and its value.
-	for _, file := range [][2]string{{"certificateFile", r.CertificateFile}, {"keyFile", r.KeyFile}, {"clientCAFile", r.ClientCAFile}} {
+	for _, file := range [][2]string{{"certificateFile", remote.CertificateFile}, {"keyFile", remote.KeyFile}, {"clientCAFile", remote.ClientCAFile}} {
 		if file[1] != "" {
-			v.match(prefix+file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
+			v.requireMatch(prefix+file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
 		}
 	}
-	if (r.CertificateFile == "") != (r.KeyFile == "") {
+	if (remote.CertificateFile == "") != (remote.KeyFile == "") {
 		v.fail(prefix+"keyFile", "certificateFile and keyFile belong together: write both, or neither for the self-signed certificate")
 	}
-	own := r.Address()
+	address := remote.Address()
 	switch {
-	case r.Listen == "":
-	case own.Port() == 0:
-		v.fail(prefix+"listen", "%q is not address:port: write an address of this host, such as 192.0.2.11:9789, or 0.0.0.0:9789 for all", r.Listen)
-	case len(r.Allow) == 0:
+	case remote.Listen == "":
+	case address.Port() == 0:
+		v.fail(prefix+"listen", "%q is not address:port: write an address of this host, such as 192.0.2.11:9789, or 0.0.0.0:9789 for all", remote.Listen)
+	case len(remote.Allow) == 0:
 		v.fail(prefix+"listen", "metrics.remote.allow is empty, so nobody could connect: write there the networks of Prometheus, such as [10.0.0.0/24]")
-	case c.listensAt(own):
-		v.fail(prefix+"listen", "the configuration uses port %d for something else: write another one, such as 9789", own.Port())
+	case c.conflictsWithListener(address):
+		v.fail(prefix+"listen", "the configuration uses port %d for something else: write another one, such as 9789", address.Port())
 	}
 }
 
 // conflictsWithListener reports whether the address overlaps with another of headgate's configured listeners.
-func (c *Config) listensAt(a netip.AddrPort) bool {
+func (c *Config) conflictsWithListener(address netip.AddrPort) bool {
 	others := slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS, []netip.AddrPort{c.Gossip.Listen, c.VIP.Listen})
 	for _, listen := range []string{c.Metrics.Listen, c.VIP.MetricsListen, c.Webhook.Listen} {
 		if other, err := netip.ParseAddrPort(listen); err == nil {
 			others = append(others, other)
 		}
 	}
-	return int(a.Port()) == c.VIP.FlowPort || slices.ContainsFunc(others, func(other netip.AddrPort) bool {
-		return other.Port() == a.Port() && (other == a || other.Addr().IsUnspecified() || a.Addr().IsUnspecified())
+	return int(address.Port()) == c.VIP.FlowPort || slices.ContainsFunc(others, func(other netip.AddrPort) bool {
+		return other.Port() == address.Port() && (other == address || other.Addr().IsUnspecified() || address.Addr().IsUnspecified())
 	})
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // Each case maps an invalid metrics.remote section to a part of its error.
-func TestMistakesAboutRemoteMetrics(t *testing.T) {
+func TestRemoteMetricsValidation(t *testing.T) {
 	const allow = ", allow: [10.0.0.0/24]}}" // adds the required allow list, and closes the braces
 	for text, want := range map[string]string{
 		`metrics: {remote: {listen: ":9789"` + allow:         "is not address:port",
@@ -20,14 +20,14 @@ func TestMistakesAboutRemoteMetrics(t *testing.T) {
 
 		"vip: {interface: eth0, addresses: [192.0.2.10]}\n" + `metrics: {remote: {listen: "192.0.2.10:9789"` + allow: "is a VIP",
 	} {
-		if _, err := Load(write(t, text), nil, NoSource); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Load(writeConfigFile(t, text), nil, SourceOptional); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
 }
 
 func TestRequestsAreCountedForRemoteMetricsAlone(t *testing.T) {
-	c, err := Load(write(t, `metrics: {listen: "", remote: {listen: "0.0.0.0:9790", allow: [10.0.0.0/24]}}`), nil, NoSource)
+	c, err := Load(writeConfigFile(t, `metrics: {listen: "", remote: {listen: "0.0.0.0:9790", allow: [10.0.0.0/24]}}`), nil, SourceOptional)
 	if err != nil || !c.Metrics.CountsRequests() {
 		t.Errorf("%+v, %v", c.Metrics, err)
 	}

@@ -10,16 +10,16 @@ import (
 //   - ": write X" if the candidate X differs only in case or in its section,
 //   - ": did you mean X?" if X is the closest candidate, and about a third of the letters differ at most,
 //   - otherwise a pointer to `headgate help keys`.
-func hint(word string, candidates []string) string {
+func suggestKey(word string, candidates []string) string {
 	best := ""
-	distance := len(word)/3 + 1
-	for _, c := range candidates {
-		if strings.EqualFold(c, word) || strings.EqualFold(lastSegment(c), lastSegment(word)) {
-			return ": write " + c
+	bestDistance := len(word)/3 + 1
+	for _, candidate := range candidates {
+		if strings.EqualFold(candidate, word) || strings.EqualFold(lastSegment(candidate), lastSegment(word)) {
+			return ": write " + candidate
 		}
-		if d := spelling.Distance(strings.ToLower(word), strings.ToLower(c)); d <= distance && (best == "" || d < distance) {
-			best = c
-			distance = d
+		if d := spelling.Distance(strings.ToLower(word), strings.ToLower(candidate)); d <= bestDistance && (best == "" || d < bestDistance) {
+			best = candidate
+			bestDistance = d
 		}
 	}
 	if best == "" {

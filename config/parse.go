@@ -9,8 +9,8 @@ import (
 )
 
 // parseScalar parses one configuration value as the target type. For other types, such as strings, it returns the text unchanged.
-func parseScalar(text string, to reflect.Type) (any, error) {
-	switch to {
+func parseScalar(text string, target reflect.Type) (any, error) {
+	switch target {
 	case reflect.TypeFor[Size]():
 		return ParseSize(text)
 	case reflect.TypeFor[Duration]():
@@ -22,7 +22,7 @@ func parseScalar(text string, to reflect.Type) (any, error) {
 	case reflect.TypeFor[netip.AddrPort]():
 		return parseAddrPort(text)
 	}
-	switch to.Kind() {
+	switch target.Kind() {
 	case reflect.Bool:
 		return parseBool(text)
 	case reflect.Int:

@@ -19,15 +19,15 @@ type DefaultPolicy struct {
 
 var namespacePattern = regexp.MustCompile(`^[a-z0-9*-]{1,63}$`)
 
-func (v *checker) policies(list []DefaultPolicy) { v.policiesAt("policies", list) }
+func (v *checker) validatePolicies(list []DefaultPolicy) { v.validatePolicyList("policies", list) }
 
-func (v *checker) policiesAt(listKey string, list []DefaultPolicy) {
+func (v *checker) validatePolicyList(listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		// Use is optional in an entry with Replaces.
 		if p.Use != "" || len(p.Replaces) == 0 {
-			v.match(key+".use", p.Use, objectKey, "the name of an EdgePolicy: write namespace/name")
+			v.requireMatch(key+".use", p.Use, objectKey, "the name of an EdgePolicy: write namespace/name")
 		}
-		v.each(key+".namespaces", p.Namespaces, namespacePattern, "a namespace: write its name, or a pattern such as team-*")
+		v.requireEachMatches(key+".namespaces", p.Namespaces, namespacePattern, "a namespace: write its name, or a pattern such as team-*")
 	}
 }

@@ -7,14 +7,14 @@ import (
 
 // renamedKeys lists the configuration keys that have been renamed. The former names still work. headgate also uses them in the files
 // that it writes, so that release 0.2 can read these files after a rollback.
-func renamed() []struct{ former, key string } {
+func renamedKeys() []struct{ former, key string } {
 	return []struct{ former, key string }{{"gossip.cluster", "gossip.group"}, {"gossip.peers", "gossip.members"}}
 }
 
 // FormerName returns the old name of a renamed key, and any other key unchanged. Use it for generated files and for output that
 // scripts parse.
 func FormerName(key string) string {
-	for _, r := range renamed() {
+	for _, r := range renamedKeys() {
 		if r.key == key {
 			return r.former
 		}
@@ -23,25 +23,25 @@ func FormerName(key string) string {
 }
 
 // moveRenamed moves each value from its former key to its new key. It reports an error if both keys are set to different values.
-func (l *loading) moveRenamed(c *Config) (errs []*FieldError) {
-	for _, r := range renamed() {
+func (l *loader) moveRenamed(c *Config) (errs []*FieldError) {
+	for _, r := range renamedKeys() {
 		switch {
-		case !l.given(r.former):
-		case !l.given(r.key):
-			field(c, r.key).Set(field(c, r.former))
+		case !l.isSet(r.former):
+		case !l.isSet(r.key):
+			fieldByKey(c, r.key).Set(fieldByKey(c, r.former))
 		case !reflect.DeepEqual(c.Value(r.key), c.Value(r.former)):
-			errs = append(errs, &FieldError{Place: l.place(r.former), Key: r.former,
-				Message: "this is the former name of " + r.key + ", which has another value (" + l.place(r.key) + "): keep one"})
+			errs = append(errs, &FieldError{Place: l.originOf(r.former), Key: r.former,
+				Message: "this is the former name of " + r.key + ", which has another value (" + l.originOf(r.key) + "): keep one"})
 		}
-		field(c, r.former).SetZero()
+		fieldByKey(c, r.former).SetZero()
 	}
 	return errs
 }
 
 // asWritten returns a key under the name that the administrator used for it.
-func (l *loading) asWritten(key string) string {
-	for _, r := range renamed() {
-		if index, ok := strings.CutPrefix(key, r.key); ok && l.given(r.former) {
+func (l *loader) asWritten(key string) string {
+	for _, r := range renamedKeys() {
+		if index, ok := strings.CutPrefix(key, r.key); ok && l.isSet(r.former) {
 			return r.former + index
 		}
 	}

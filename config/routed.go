@@ -24,9 +24,9 @@ func (v VIP) RoutedTo(a netip.Addr) (vip netip.Addr, routed bool) {
 	return vip, false
 }
 
-func (v *checker) routed(p *VIP) {
+func (v *checker) validateRoutedBlocks(section *VIP) {
 	var blocks []netip.Prefix
-	for i, block := range p.Routed {
+	for i, block := range section.Routed {
 		key := fmt.Sprintf("vip.routed[%d]", i)
 		to, err := netip.ParsePrefix(block.To)
 		switch {
@@ -41,7 +41,7 @@ func (v *checker) routed(p *VIP) {
 		blocks = append(blocks, to)
 		via, _ := netip.ParseAddr(block.Via) // an invalid address matches no VIP, and is reported below
 		isVia := func(text string) bool { vip, err := ParseVIP(text); return err == nil && vip.Addr() == via }
-		if !slices.ContainsFunc(p.All(), func(g VIPGroup) bool { return slices.ContainsFunc(g.Addresses, isVia) }) {
+		if !slices.ContainsFunc(section.All(), func(g VIPGroup) bool { return slices.ContainsFunc(g.Addresses, isVia) }) {
 			v.fail(key+".via", "%q is not a VIP: write the address from vip.addresses or vip.groups to which the router sends %s", block.Via, to)
 		} else if via.Is4() != to.Addr().Is4() {
 			v.fail(key+".via", "%s and %s are of different families: write a VIP of the same family", via, to)

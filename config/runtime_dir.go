@@ -31,8 +31,8 @@ func folderOf(key string, field func(*Config) *string, file string, overrides []
 		dir = os.Getenv(EnvName(key))
 	}
 	if dir == "" && file != "" {
-		in := foldersIn(file)
-		dir = *field(&in)
+		fromFile := foldersIn(file)
+		dir = *field(&fromFile)
 	}
 	c := Default()
 	if dir != "" {

@@ -13,26 +13,26 @@ const notAKey = "-"
 
 // Set parses and assigns the value of a key, for example Set("proxy.stateMemory", "64MiB"). For a list, pass one text per entry.
 // Set does not validate the value's range; Check does that.
-func (c *Config) Set(key string, texts ...string) error { return setValue(field(c, key), texts) }
+func (c *Config) Set(key string, texts ...string) error { return setValue(fieldByKey(c, key), texts) }
 
-func setValue(to reflect.Value, texts []string) error {
-	if to.Kind() != reflect.Slice {
-		return setScalar(to, strings.Join(texts, " "))
+func setValue(target reflect.Value, texts []string) error {
+	if target.Kind() != reflect.Slice {
+		return setScalar(target, strings.Join(texts, " "))
 	}
-	list := reflect.MakeSlice(to.Type(), len(texts), len(texts))
+	list := reflect.MakeSlice(target.Type(), len(texts), len(texts))
 	for i, text := range texts {
 		if err := setScalar(list.Index(i), text); err != nil {
 			return err
 		}
 	}
-	to.Set(list)
+	target.Set(list)
 	return nil
 }
 
-func setScalar(to reflect.Value, text string) error {
-	value, err := parseScalar(text, to.Type())
+func setScalar(target reflect.Value, text string) error {
+	value, err := parseScalar(text, target.Type())
 	if err == nil {
-		to.Set(reflect.ValueOf(value).Convert(to.Type()))
+		target.Set(reflect.ValueOf(value).Convert(target.Type()))
 	}
 	return err
 }
@@ -41,17 +41,17 @@ func setScalar(to reflect.Value, text string) error {
 func (c Config) Text(key string) string { return fmt.Sprint(c.Value(key)) }
 
 // IsSetByAdmin reports whether the administrator has set a key. An ingress-nginx ConfigMap must not override such a key.
-func (c Config) Chosen(key string) bool {
+func (c Config) IsSetByAdmin(key string) bool {
 	return slices.Contains(c.Written, key) || c.Text(key) != Default().Text(key)
 }
 
 // keysThatAreSet lists all keys for which isSet is true.
-func (l *loading) written() []string {
-	return slices.DeleteFunc(keyNames(), func(key string) bool { return !l.given(key) })
+func (l *loader) keysThatAreSet() []string {
+	return slices.DeleteFunc(keyNames(), func(key string) bool { return !l.isSet(key) })
 }
 
 // isSet reports whether the file, an environment variable or a flag sets a key.
-func (l *loading) given(key string) bool {
-	_, variable := os.LookupEnv(EnvName(key))
-	return variable || l.lines[strings.ToLower(key)] > 0 || slices.ContainsFunc(l.overrides, func(o Override) bool { return o.Key == key })
+func (l *loader) isSet(key string) bool {
+	_, inEnvironment := os.LookupEnv(EnvName(key))
+	return inEnvironment || l.lines[strings.ToLower(key)] > 0 || slices.ContainsFunc(l.overrides, func(o Override) bool { return o.Key == key })
 }

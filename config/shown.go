@@ -8,28 +8,28 @@ import (
 )
 
 // IsSafeToShow reports whether a key can never contain a secret: it is a boolean or a number, or has the struct tag show:"plain".
-func Harmless(key string) bool {
+func IsSafeToShow(key string) bool {
 	v := reflect.ValueOf(Default().Value(key))
 	return v.Kind() == reflect.Bool || v.CanInt() || v.CanUint() || v.CanFloat() || keyNamed(key).show == "plain"
 }
 
 // RedactedValue returns the value of a key for display, with possible secrets replaced by hide. For a key that is tagged as a URL or a
 // header, it hides only the sensitive parts.
-func (c Config) Shown(key string, hide redact.Hider) any {
+func (c Config) RedactedValue(key string, hide redact.Hider) any {
 	value := c.Value(key)
-	if Harmless(key) {
+	if IsSafeToShow(key) {
 		return value
 	}
-	show := hide
+	redactText := hide
 	switch keyNamed(key).show {
 	case "url":
-		show = hide.URL
+		redactText = hide.URL
 	case "header":
-		show = hide.Header
+		redactText = hide.Header
 	}
 	list := reflect.ValueOf(value)
 	if list.Kind() != reflect.Slice {
-		return show(fmt.Sprint(value))
+		return redactText(fmt.Sprint(value))
 	}
 	shown := make([]string, list.Len())
 	for i := range shown {
@@ -37,7 +37,7 @@ func (c Config) Shown(key string, hide redact.Hider) any {
 		// These two keys are command lines. The program is not secret, but its arguments may be.
 		isProgram := i == 0 && (key == "vip.notify" || key == "vip.hook")
 		if !isProgram {
-			shown[i] = show(shown[i])
+			shown[i] = redactText(shown[i])
 		}
 	}
 	return shown

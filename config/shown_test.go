@@ -9,7 +9,7 @@ import (
 )
 
 // This test puts the password "hunter2" into every key that may contain a secret, and checks that the displayed value hides it.
-func TestOnlyHarmlessKeysAreShown(t *testing.T) {
+func TestSecretsAreRedacted(t *testing.T) {
 	for _, key := range keyNames() {
 		c := Default()
 		switch key {
@@ -18,10 +18,10 @@ func TestOnlyHarmlessKeysAreShown(t *testing.T) {
 		case "dashboard.tokens", "vip.routed": // lists of structs, which Set cannot parse
 			continue
 		}
-		if Harmless(key) || c.Set(key, "https://a.test/?key=hunter2") != nil {
+		if IsSafeToShow(key) || c.Set(key, "https://a.test/?key=hunter2") != nil {
 			continue
 		}
-		if shown := fmt.Sprint(c.Shown(key, redact.Blank)); strings.Contains(shown, "hunter2") {
+		if shown := fmt.Sprint(c.RedactedValue(key, redact.Blank)); strings.Contains(shown, "hunter2") {
 			t.Errorf("%s is shown as %s", key, shown)
 		}
 	}

@@ -20,7 +20,7 @@ func ParseSize(text string) (Size, error) {
 }
 
 // String formats the size in the largest unit that gives a whole number.
-func (s Size) String() string { return units.Size(int64(s)) }
+func (s Size) String() string { return units.FormatSize(int64(s)) }
 
 // MarshalText implements encoding.TextMarshaler.
 func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }

@@ -34,9 +34,9 @@ type GlobalSnippets struct {
 func (c Config) snippetErrors() []*FieldError {
 	v := &checker{}
 	s := c.GlobalSnippets
-	for _, f := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
-		if !f.Remark {
-			v.fail("globalSnippets."+strings.TrimSuffix(f.Source, "-snippet"), "%s", f.Cause)
+	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
+		if !finding.Remark {
+			v.fail("globalSnippets."+strings.TrimSuffix(finding.Source, "-snippet"), "%s", finding.Cause)
 		}
 	}
 	return v.errs

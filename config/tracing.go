@@ -86,28 +86,28 @@ func (t Tracing) Sampling() model.Tracing {
 	}
 }
 
-func (v *checker) tracing(t *Tracing) {
+func (v *checker) validateTracing(t *Tracing) {
 	if t.Endpoint != "" {
-		v.collector(t.Endpoint)
+		v.validateTracingEndpoint(t.Endpoint)
 	}
 	// Each pair is a key and its value.
 	for _, file := range [][2]string{{"tracing.headersFile", t.HeadersFile}, {"tracing.caFile", t.CAFile}} {
 		if file[1] != "" {
-			v.match(file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
+			v.requireMatch(file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
 		}
 	}
-	v.match("tracing.serviceName", t.ServiceName, spanText, "a name: write one line of at most 256 characters")
+	v.requireMatch("tracing.serviceName", t.ServiceName, spanText, "a name: write one line of at most 256 characters")
 	if t.OperationName != "" {
-		v.match("tracing.operationName", t.OperationName, spanText, "a name: write one line of at most 256 characters")
+		v.requireMatch("tracing.operationName", t.OperationName, spanText, "a name: write one line of at most 256 characters")
 	}
-	v.match("tracing.share", t.Share, percentage, "a percentage: write 0% to 100% with at most four decimals, such as 0.5%")
+	v.requireMatch("tracing.share", t.Share, percentage, "a percentage: write 0% to 100% with at most four decimals, such as 0.5%")
 	if t.Slow != 0 {
-		within(v, "tracing.slow", t.Slow, Duration(time.Millisecond), Duration(time.Hour))
+		requireInRange(v, "tracing.slow", t.Slow, Duration(time.Millisecond), Duration(time.Hour))
 	}
 }
 
 // validateTracingEndpoint never quotes the URL in an error, because the URL may contain a password.
-func (v *checker) collector(endpoint string) {
+func (v *checker) validateTracingEndpoint(endpoint string) {
 	const key = "tracing.endpoint"
 	u, err := url.Parse(endpoint)
 	switch {

@@ -39,16 +39,16 @@ func (v *checker) fail(key, format string, args ...any) {
 }
 
 // requireMatch records an error unless value matches pattern. want completes the message "<value> is not …".
-func (v *checker) match(key, value string, pattern *regexp.Regexp, want string) {
+func (v *checker) requireMatch(key, value string, pattern *regexp.Regexp, want string) {
 	if !pattern.MatchString(value) {
 		v.fail(key, "%q is not %s", value, want)
 	}
 }
 
 // requireEachMatches is like requireMatch for a list, and also rejects duplicates.
-func (v *checker) each(key string, values []string, pattern *regexp.Regexp, want string) {
+func (v *checker) requireEachMatches(key string, values []string, pattern *regexp.Regexp, want string) {
 	for i, value := range values {
-		v.match(fmt.Sprintf("%s[%d]", key, i), value, pattern, want)
+		v.requireMatch(fmt.Sprintf("%s[%d]", key, i), value, pattern, want)
 		if slices.Index(values, value) < i {
 			v.fail(fmt.Sprintf("%s[%d]", key, i), "%q is listed twice: keep one", value)
 		}
@@ -57,13 +57,13 @@ func (v *checker) each(key string, values []string, pattern *regexp.Regexp, want
 
 const outOfRange = "%v is out of range: write a value from %v to %v"
 
-func within[T int | Size | Duration](v *checker, key string, value, low, high T) {
+func requireInRange[T int | Size | Duration](v *checker, key string, value, low, high T) {
 	if value < low || value > high {
 		v.fail(key, outOfRange, value, low, high)
 	}
 }
 
-func oneOf[T ~string](v *checker, key string, value T, allowed ...T) {
+func requireOneOf[T ~string](v *checker, key string, value T, allowed ...T) {
 	if !slices.Contains(allowed, value) {
 		words := make([]string, len(allowed))
 		for i, a := range allowed {
@@ -77,44 +77,44 @@ func oneOf[T ~string](v *checker, key string, value T, allowed ...T) {
 // servers and makes manifest paths absolute.
 func validate(c *Config) []*FieldError {
 	v := &checker{}
-	v.declaredValues(c)
-	v.sources(c)
-	v.classes(c)
-	v.clusters(c)
-	v.ingressClasses(c)
-	v.compat(&c.Compat.IngressNginx)
-	v.listeners(&c.Listeners)
-	v.proxy(&c.Proxy)
-	v.http(c)
-	v.listenerSettings(c)
-	v.access(c)
-	v.published("publish.addresses", c.Publish.Addresses)
-	v.upstreams(&c.Upstreams)
-	v.status(&c.Status)
+	v.validateRangesAndEnums(c)
+	v.validateSources(c)
+	v.validateControllerIdentity(c)
+	v.validateClusters(c)
+	v.validateIngressClassList(c)
+	v.validateCompat(&c.Compat.IngressNginx)
+	v.validateListeners(&c.Listeners)
+	v.validateProxy(&c.Proxy)
+	v.validateRouteSettings(c)
+	v.validateHTTPSettings(c)
+	v.validateGlobalAuth(c)
+	v.validatePublishedAddresses("publish.addresses", c.Publish.Addresses)
+	v.validateUpstreams(&c.Upstreams)
+	v.validateStatus(&c.Status)
 	addDNSPort(c.DNS.Servers)
-	v.lossGuard(&c.LossGuard)
-	v.metrics(&c.Metrics)
-	v.remoteMetrics(c)
-	v.dashboard(&c.Dashboard)
-	v.webhook(c)
-	v.acme(c.ACME)
-	v.accessLog(&c.AccessLog)
-	v.tracing(&c.Tracing)
-	v.gossip(&c.Gossip)
-	v.vip(c)
-	v.loadBalancer(c)
-	v.bgp(c)
-	v.directories(c)
-	within(v, "reconcile.maxDelay", c.Reconcile.MaxDelay, c.Reconcile.Window, Duration(10*time.Second))
+	v.validateLossGuard(&c.LossGuard)
+	v.validateMetrics(&c.Metrics)
+	v.validateRemoteMetrics(c)
+	v.validateDashboard(&c.Dashboard)
+	v.validateWebhook(c)
+	v.validateACME(c.ACME)
+	v.validateAccessLog(&c.AccessLog)
+	v.validateTracing(&c.Tracing)
+	v.validateGossip(&c.Gossip)
+	v.validateVIP(c)
+	v.validateLoadBalancer(c)
+	v.validateBGP(c)
+	v.validateDirectories(c)
+	requireInRange(v, "reconcile.maxDelay", c.Reconcile.MaxDelay, c.Reconcile.Window, Duration(10*time.Second))
 	return v.errs
 }
 
 // validateRangesAndEnums checks each key whose field has the struct tag "range" or "enum".
-func (v *checker) declaredValues(c *Config) {
-	for _, k := range declared() {
-		value := k.in(c)
+func (v *checker) validateRangesAndEnums(c *Config) {
+	for _, k := range declaredKeys() {
+		value := k.fieldIn(c)
 		if k.enum != nil {
-			oneOf(v, k.Name, fmt.Sprint(value), k.enum...)
+			requireOneOf(v, k.Name, fmt.Sprint(value), k.enum...)
 		}
 		if k.low.IsValid() && (value.Int() < k.low.Int() || value.Int() > k.high.Int()) {
 			v.fail(k.Name, outOfRange, value, k.low, k.high)
@@ -122,7 +122,7 @@ func (v *checker) declaredValues(c *Config) {
 	}
 }
 
-func (v *checker) sources(c *Config) {
+func (v *checker) validateSources(c *Config) {
 	for i, dir := range c.Manifests {
 		key := fmt.Sprintf("manifests[%d]", i)
 		if dir == "" {
@@ -139,33 +139,33 @@ func (v *checker) sources(c *Config) {
 		}
 		c.Manifests[i] = abs
 	}
-	v.each("namespaces", c.Namespaces, dnsLabel, "a namespace: write a DNS label such as shop")
+	v.requireEachMatches("namespaces", c.Namespaces, dnsLabel, "a namespace: write a DNS label such as shop")
 }
 
-func (v *checker) classes(c *Config) {
-	v.match("ingressClass", c.IngressClass, className, "a class name: write letters, digits, '-', '_' and '.', such as headgate")
-	v.each("controllerNames", c.ControllerNames, controller, "a controller name: write domain/path, such as headgate.io/ingress")
+func (v *checker) validateControllerIdentity(c *Config) {
+	v.requireMatch("ingressClass", c.IngressClass, className, "a class name: write letters, digits, '-', '_' and '.', such as headgate")
+	v.requireEachMatches("controllerNames", c.ControllerNames, controller, "a controller name: write domain/path, such as headgate.io/ingress")
 	if len(c.ControllerNames) == 0 {
 		v.fail("controllerNames", "the list is empty: write [headgate.io/ingress] or leave out the key")
 	}
-	v.match("annotationsPrefix", c.AnnotationsPrefix, dnsName, "a DNS name: write one without a slash, such as nginx.ingress.kubernetes.io")
+	v.requireMatch("annotationsPrefix", c.AnnotationsPrefix, dnsName, "a DNS name: write one without a slash, such as nginx.ingress.kubernetes.io")
 }
 
-func (v *checker) listeners(l *Listeners) {
+func (v *checker) validateListeners(l *Listeners) {
 	if len(l.HTTP)+len(l.HTTPS) == 0 {
 		v.fail("listeners", "both lists are empty: write at least one address, such as http: [\"0.0.0.0:80\"]")
 	}
-	taken := map[netip.AddrPort]string{}
+	keyByAddress := map[netip.AddrPort]string{}
 	check := func(key string, list []netip.AddrPort) {
 		for i, a := range list {
-			at := fmt.Sprintf("%s[%d]", key, i)
+			entryKey := fmt.Sprintf("%s[%d]", key, i)
 			if a.Port() == 0 {
-				v.fail(at, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), 8080))
+				v.fail(entryKey, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), 8080))
 			}
-			if other, found := taken[a]; found {
-				v.fail(at, "%s is already in %s: keep one", a, other)
+			if other, found := keyByAddress[a]; found {
+				v.fail(entryKey, "%s is already in %s: keep one", a, other)
 			}
-			taken[a] = at
+			keyByAddress[a] = entryKey
 		}
 	}
 	if l.HTTP3 && len(l.HTTPS) == 0 {
@@ -179,7 +179,7 @@ func (v *checker) listeners(l *Listeners) {
 }
 
 // checkSupported reports the settings that this host cannot support, namely IPv6 listeners on a kernel without IPv6.
-func (h Host) lacks(c *Config) []*FieldError {
+func (h Host) checkSupported(c *Config) []*FieldError {
 	v := &checker{}
 	check := func(key string, list []netip.AddrPort) {
 		for i, a := range list {
@@ -193,40 +193,40 @@ func (h Host) lacks(c *Config) []*FieldError {
 	return v.errs
 }
 
-func (v *checker) proxy(p *Proxy) {
+func (v *checker) validateProxy(p *Proxy) {
 	if p.StopWithDaemon && p.Mode == External {
 		v.fail("proxy.stopWithDaemon", "true needs proxy.mode managed: an external proxy is stopped by systemd")
 	}
 	if p.Binary != "" {
-		v.match("proxy.binary", p.Binary, safePath, "an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx")
+		v.requireMatch("proxy.binary", p.Binary, safePath, "an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx")
 	}
-	v.each("proxy.modules", p.Modules, safePath, "an absolute path of letters, digits and ._+-: write one such as /usr/lib/nginx/modules/ndk_http_module.so")
+	v.requireEachMatches("proxy.modules", p.Modules, safePath, "an absolute path of letters, digits and ._+-: write one such as /usr/lib/nginx/modules/ndk_http_module.so")
 	const search = "a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them"
 	if p.LuaPath != "" {
-		v.match("proxy.luaPath", p.LuaPath, luaSearch, search)
+		v.requireMatch("proxy.luaPath", p.LuaPath, luaSearch, search)
 	}
 	if p.LuaCPath != "" {
-		v.match("proxy.luaCPath", p.LuaCPath, luaSearch, search)
+		v.requireMatch("proxy.luaCPath", p.LuaCPath, luaSearch, search)
 	}
 	if p.User != "" {
-		v.match("proxy.user", p.User, userName, "a user name: write one such as www-data")
+		v.requireMatch("proxy.user", p.User, userName, "a user name: write one such as www-data")
 	}
-	v.match("proxy.includeDir", p.IncludeDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/nginx")
+	v.requireMatch("proxy.includeDir", p.IncludeDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/nginx")
 }
 
-func (v *checker) http(c *Config) {
-	v.each("noTLSRedirectLocations", c.NoTLSRedirectLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
-	within(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(315360000*time.Second)) // ten years
+func (v *checker) validateRouteSettings(c *Config) {
+	v.requireEachMatches("noTLSRedirectLocations", c.NoTLSRedirectLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
+	requireInRange(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(315360000*time.Second)) // ten years
 	if time.Duration(c.HSTS.MaxAge)%time.Second != 0 {
 		v.fail("hsts.maxAge", "%s is not in whole seconds (RFC 6797): write one such as 31536000s", c.HSTS.MaxAge)
 	}
-	v.each("allowedResponseHeaders", c.AllowedResponseHeaders, responseHeader, "a header name: write letters, digits, '-' and '_'")
-	v.each("sharedConfigMaps", c.SharedConfigMaps, objectKey, "the name of a ConfigMap: write namespace/name")
-	v.policies(c.Policies)
-	v.attachments(c, "policies", c.Policies)
-	v.gateways(c)
+	v.requireEachMatches("allowedResponseHeaders", c.AllowedResponseHeaders, responseHeader, "a header name: write letters, digits, '-' and '_'")
+	v.requireEachMatches("sharedConfigMaps", c.SharedConfigMaps, objectKey, "the name of a ConfigMap: write namespace/name")
+	v.validatePolicies(c.Policies)
+	v.validatePolicyAttachments(c, "policies", c.Policies)
+	v.validateGateways(c)
 	if c.ErrorBackend != "" {
-		v.match("errorBackend", c.ErrorBackend, objectKey, "the name of a Service: write namespace/name")
+		v.requireMatch("errorBackend", c.ErrorBackend, objectKey, "the name of a Service: write namespace/name")
 	}
 	if c.DefaultCertificate != "" {
 		namespace, name, found := strings.Cut(c.DefaultCertificate, "/")
@@ -234,13 +234,13 @@ func (v *checker) http(c *Config) {
 			v.fail("defaultCertificate", "%q does not name a Secret: write namespace/name", c.DefaultCertificate)
 		}
 	}
-	within(v, "clientBodyTimeout", c.ClientBodyTimeout, Duration(time.Second), Duration(time.Hour))
+	requireInRange(v, "clientBodyTimeout", c.ClientBodyTimeout, Duration(time.Second), Duration(time.Hour))
 	if time.Duration(c.ClientBodyTimeout)%time.Second != 0 {
 		v.fail("clientBodyTimeout", "%s is not in whole seconds: write one such as 60s", c.ClientBodyTimeout)
 	}
 }
 
-func (v *checker) published(listKey string, addresses []string) {
+func (v *checker) validatePublishedAddresses(listKey string, addresses []string) {
 	for i, a := range addresses {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		if addr, err := netip.ParseAddr(a); err == nil {
@@ -249,23 +249,23 @@ func (v *checker) published(listKey string, addresses []string) {
 			}
 			continue
 		}
-		v.match(key, a, dnsName, "an IP address or a DNS name in lower case, without a port: write one such as 192.0.2.10")
+		v.requireMatch(key, a, dnsName, "an IP address or a DNS name in lower case, without a port: write one such as 192.0.2.10")
 	}
 }
 
-func (v *checker) upstreams(u *Upstreams) {
+func (v *checker) validateUpstreams(u *Upstreams) {
 	if _, _, err := annotations.ParseNextUpstream(u.NextUpstream); err != nil {
 		v.fail("upstreams.nextUpstream", "%v", err)
 	}
 	if _, err := annotations.ParseRetryBudget(u.RetryBudget); err != nil {
 		v.fail("upstreams.retryBudget", "%v", err)
 	}
-	within(v, "upstreams.ejectMaxTime", u.EjectMaxTime, u.EjectTime, Duration(24*time.Hour))
+	requireInRange(v, "upstreams.ejectMaxTime", u.EjectMaxTime, u.EjectTime, Duration(24*time.Hour))
 }
 
-func (v *checker) status(s *Status) {
-	v.match("status.leaseNamespace", s.LeaseNamespace, dnsLabel, "a namespace: write a DNS label such as headgate-system")
-	v.match("status.leaseName", s.LeaseName, dnsName, "a name of a Lease: write a DNS name such as edge-status")
+func (v *checker) validateStatus(s *Status) {
+	v.requireMatch("status.leaseNamespace", s.LeaseNamespace, dnsLabel, "a namespace: write a DNS label such as headgate-system")
+	v.requireMatch("status.leaseName", s.LeaseName, dnsName, "a name of a Lease: write a DNS name such as edge-status")
 }
 
 // addDNSPort gives port 53 to the servers that were written without a port.
@@ -277,26 +277,26 @@ func addDNSPort(servers []netip.AddrPort) {
 	}
 }
 
-func (v *checker) lossGuard(g *LossGuard) {
+func (v *checker) validateLossGuard(g *LossGuard) {
 	const year = 8760 * time.Hour
 	if g.MaxAge != 0 {
-		within(v, "lossGuard.maxAge", g.MaxAge, Duration(time.Minute), Duration(year))
+		requireInRange(v, "lossGuard.maxAge", g.MaxAge, Duration(time.Minute), Duration(year))
 	}
 }
 
-func (v *checker) accessLog(a *AccessLog) {
+func (v *checker) validateAccessLog(a *AccessLog) {
 	if a.Path != "" {
-		v.match("accessLog.path", a.Path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/log/headgate/access.log")
+		v.requireMatch("accessLog.path", a.Path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/log/headgate/access.log")
 	}
 }
 
-func (v *checker) directories(c *Config) {
-	v.match("pluginDir", c.PluginDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/plugins")
+func (v *checker) validateDirectories(c *Config) {
+	v.requireMatch("pluginDir", c.PluginDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/plugins")
 	if c.GeoIPDatabase != "" {
-		v.match("geoipDatabase", c.GeoIPDatabase, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/GeoIP/GeoLite2-Country.mmdb")
+		v.requireMatch("geoipDatabase", c.GeoIPDatabase, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/GeoIP/GeoLite2-Country.mmdb")
 	}
 	for _, d := range []struct{ key, path string }{{"stateDir", c.StateDir}, {"runtimeDir", c.RuntimeDir}} {
-		v.match(d.key, d.path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate")
+		v.requireMatch(d.key, d.path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate")
 	}
 	c.StateDir, c.RuntimeDir = filepath.Clean(c.StateDir), filepath.Clean(c.RuntimeDir)
 	if len(c.RuntimeDir) > maxRuntimeDir {

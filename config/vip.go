@@ -201,7 +201,7 @@ func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 
 // OnLink returns a copy of the VIP section that has only the VIPs announced by ARP and NDP. All of them are in Groups.
 func (c Config) OnLink() VIP {
-	v, plan := c.VIP, c.Peering()
+	v, plan := c.VIP, c.BGPPlan()
 	v.Addresses, v.Groups = nil, slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != bgpconfig.ARP })
 	return v.WithoutControlPlane() // All has already turned that VIP into a group
 }
@@ -247,83 +247,83 @@ var (
 )
 
 const (
-	maxVIPs     = 64   // the most that vip/speaker can report to other hosts
-	maxTogether = 2000 // total over all groups
+	maxVIPs         = 64   // the most that vip/speaker can report to other hosts
+	maxVIPAddresses = 2000 // total over all groups
 )
 
-func (v *checker) gossip(g *Gossip) {
-	v.match("gossip.group", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
+func (v *checker) validateGossip(g *Gossip) {
+	v.requireMatch("gossip.group", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
 	if g.Host != "" {
-		v.match("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
+		v.requireMatch("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
 	}
-	v.port("gossip.listen", g.Listen, 7946)
-	for i, p := range g.Peers {
+	v.requirePort("gossip.listen", g.Listen, 7946)
+	for i, member := range g.Peers {
 		key := fmt.Sprintf("gossip.members[%d]", i)
-		host, port, err := net.SplitHostPort(p)
+		host, port, err := net.SplitHostPort(member)
 		if n, numErr := strconv.Atoi(port); err == nil && (numErr != nil || n < 1 || n > 65535) {
-			v.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", p, host)
+			v.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", member, host)
 			continue
 		}
 		if err != nil {
-			host = p
+			host = member
 		}
 		if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err != nil && !dnsName.MatchString(host) {
-			v.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", p)
+			v.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", member)
 		}
-		if slices.Index(g.Peers, p) < i {
-			v.fail(key, "%q is listed twice: keep one", p)
+		if slices.Index(g.Peers, member) < i {
+			v.fail(key, "%q is listed twice: keep one", member)
 		}
 	}
-	v.match("gossip.keyFile", g.KeyFile, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/gossip.key")
+	v.requireMatch("gossip.keyFile", g.KeyFile, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/gossip.key")
 }
 
-func (v *checker) port(key string, a netip.AddrPort, standard uint16) {
+func (v *checker) requirePort(key string, a netip.AddrPort, suggestedPort uint16) {
 	if a.Port() == 0 {
-		v.fail(key, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), standard))
+		v.fail(key, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), suggestedPort))
 	}
 }
 
-func (v *checker) vip(c *Config) {
-	p := &c.VIP
-	v.port("vip.listen", p.Listen, 7947)
-	if p.Listen == c.Gossip.Listen {
-		v.fail("vip.listen", "%s is gossip.listen already: write another port", p.Listen)
+func (v *checker) validateVIP(c *Config) {
+	section := &c.VIP
+	v.requirePort("vip.listen", section.Listen, 7947)
+	if section.Listen == c.Gossip.Listen {
+		v.fail("vip.listen", "%s is gossip.listen already: write another port", section.Listen)
 	}
-	if p.Heartbeat != 0 {
-		within(v, "vip.heartbeat", p.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second))
+	if section.Heartbeat != 0 {
+		requireInRange(v, "vip.heartbeat", section.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second))
 	}
-	if !slices.Contains([]string{SNATAuto, SNATVIP, SNATHost}, p.SNAT) {
-		v.fail("vip.snat", "%q is unknown: write auto, vip or host", p.SNAT)
+	if !slices.Contains([]string{SNATAuto, SNATVIP, SNATHost}, section.SNAT) {
+		v.fail("vip.snat", "%q is unknown: write auto, vip or host", section.SNAT)
 	}
-	if len(p.Notify) > 0 {
-		v.match("vip.notify[0]", p.Notify[0], safePath, "an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed")
+	if len(section.Notify) > 0 {
+		v.requireMatch("vip.notify[0]", section.Notify[0], safePath, "an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed")
 	}
-	v.vipHook(c)
-	v.loopback("vip.metricsListen", p.MetricsListen, 9791)
-	v.groups(p)
-	v.vips(p, c.Peering())
-	v.routed(p)
-	v.own(c)
-	v.controlPlane(c)
+	v.validateVIPHook(c)
+	v.requireLoopback("vip.metricsListen", section.MetricsListen, 9791)
+	v.validateVIPGroups(section)
+	v.validateAllVIPs(section, c.BGPPlan())
+	v.validateRoutedBlocks(section)
+	v.rejectVIPsAsHostAddresses(c)
+	v.validateControlPlane(c)
 }
 
-// leastKeepFlowsWithHook gives the old owner of a VIP time to learn that the new owner's hook is still running.
-const leastKeepFlowsWithHook = Duration(10 * time.Second)
+// minKeepFlowsWithHook gives the old owner of a VIP time to learn that the new owner's hook is still running.
+const minKeepFlowsWithHook = Duration(10 * time.Second)
 
-func (v *checker) vipHook(c *Config) {
+func (v *checker) validateVIPHook(c *Config) {
 	if len(c.VIP.Hook) == 0 {
 		return
 	}
-	v.match("vip.hook[0]", c.VIP.Hook[0], safePath,
+	v.requireMatch("vip.hook[0]", c.VIP.Hook[0], safePath,
 		"an absolute path of letters, digits and ._+-: write the program first, such as /etc/headgate/assign-ip")
-	if c.VIP.KeepFlows < leastKeepFlowsWithHook {
+	if c.VIP.KeepFlows < minKeepFlowsWithHook {
 		v.fail("vip.keepFlows", "%s is too short with vip.hook, because the old owner must serve until the provider has moved the address: "+
-			"write %s or more", c.VIP.KeepFlows, leastKeepFlowsWithHook)
+			"write %s or more", c.VIP.KeepFlows, minKeepFlowsWithHook)
 	}
 }
 
 // rejectVIPsAsHostAddresses checks the keys that must identify one specific host. A VIP would lead to whichever host owns it.
-func (v *checker) own(c *Config) {
+func (v *checker) rejectVIPsAsHostAddresses(c *Config) {
 	vips := map[netip.Addr]bool{}
 	for _, g := range c.VIP.All() {
 		for _, text := range g.Addresses {
@@ -346,26 +346,26 @@ func (v *checker) own(c *Config) {
 }
 
 // requireLoopback checks that a metrics listener is either off or on a loopback address, because it has no authentication.
-func (v *checker) loopback(key, listen string, standard int) {
+func (v *checker) requireLoopback(key, listen string, suggestedPort int) {
 	if listen == "" {
 		return
 	}
 	a, err := netip.ParseAddrPort(listen)
 	if err != nil || a.Port() == 0 {
-		v.fail(key, "%q is not address:port: write 127.0.0.1:%d, or \"\" to turn metrics off", listen, standard)
+		v.fail(key, "%q is not address:port: write 127.0.0.1:%d, or \"\" to turn metrics off", listen, suggestedPort)
 	} else if !a.Addr().IsLoopback() {
 		v.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen", listen, a.Port())
 	}
 }
 
-func (v *checker) groups(p *VIP) {
-	for i, g := range p.Groups {
+func (v *checker) validateVIPGroups(section *VIP) {
+	for i, g := range section.Groups {
 		key := fmt.Sprintf("vip.groups[%d]", i)
-		v.match(key+".name", g.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web")
+		v.requireMatch(key+".name", g.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web")
 		if g.Priority != 0 {
-			within(v, key+".priority", g.Priority, 1, 254)
+			requireInRange(v, key+".priority", g.Priority, 1, 254)
 		}
-		within(v, key+".preemptDelay", g.PreemptDelay, 0, Duration(time.Hour))
+		requireInRange(v, key+".preemptDelay", g.PreemptDelay, 0, Duration(time.Hour))
 		if len(g.Addresses) == 0 {
 			v.fail(key+".addresses", "the list is empty: write the addresses that move together, such as [192.0.2.11]")
 		}
@@ -373,53 +373,53 @@ func (v *checker) groups(p *VIP) {
 }
 
 // validateAllVIPs checks the interface and the addresses of each VIP, and that no name or address is used twice.
-func (v *checker) vips(p *VIP, plan bgpconfig.Plan) {
-	all := p.All()
+func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
+	all := section.All()
 	if len(all) > maxVIPs {
 		v.fail("vip.addresses", "%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups", len(all), maxVIPs)
 	}
-	names := map[string]string{}
-	taken := map[netip.Addr]string{}
+	keyByName := map[string]string{}
+	keyByAddress := map[netip.Addr]string{}
 	for i, g := range all {
 		// For error messages, derive the configuration key from the position: All lists addresses, groups, and then the control plane.
 		key := fmt.Sprintf("vip.addresses[%d]", i)
-		at := func(int) string { return fmt.Sprintf("vip.addresses[%d]", i) }
-		iface := "vip.interface"
-		if n := i - len(p.Addresses); n == len(p.Groups) {
+		addressKey := func(int) string { return fmt.Sprintf("vip.addresses[%d]", i) }
+		interfaceKey := "vip.interface"
+		if groupIndex := i - len(section.Addresses); groupIndex == len(section.Groups) {
 			key = "vip.controlPlane.address"
-			at = func(int) string { return key }
-		} else if n >= 0 {
-			key = fmt.Sprintf("vip.groups[%d]", n)
-			at = func(j int) string { return fmt.Sprintf("%s.addresses[%d]", key, j) }
-			iface = key + ".interface"
+			addressKey = func(int) string { return key }
+		} else if groupIndex >= 0 {
+			key = fmt.Sprintf("vip.groups[%d]", groupIndex)
+			addressKey = func(j int) string { return fmt.Sprintf("%s.addresses[%d]", key, j) }
+			interfaceKey = key + ".interface"
 		}
 		if g.Interface != "" {
-			v.match(iface, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
+			v.requireMatch(interfaceKey, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
 		} else if g.Mode(plan) == bgpconfig.ARP {
 			v.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
 		}
-		if other, found := names[g.Name]; found {
+		if other, found := keyByName[g.Name]; found {
 			v.fail(key, "the VIP %q is already in %s: keep one", g.Name, other)
 		}
-		names[g.Name] = key
-		v.addresses(g.Addresses, at, taken)
+		keyByName[g.Name] = key
+		v.validateVIPAddresses(g.Addresses, addressKey, keyByAddress)
 	}
-	if len(taken) > maxTogether {
-		v.fail("vip.groups", "%d addresses are too many: at most %d", len(taken), maxTogether)
+	if len(keyByAddress) > maxVIPAddresses {
+		v.fail("vip.groups", "%d addresses are too many: at most %d", len(keyByAddress), maxVIPAddresses)
 	}
 }
 
-func (v *checker) addresses(list []string, at func(int) string, taken map[netip.Addr]string) {
+func (v *checker) validateVIPAddresses(list []string, addressKey func(int) string, keyByAddress map[netip.Addr]string) {
 	for j, text := range list {
 		a, err := ParseVIP(text)
 		if err != nil {
-			v.fail(at(j), "%v", err)
+			v.fail(addressKey(j), "%v", err)
 			continue
 		}
-		if other, found := taken[a.Addr()]; found {
-			v.fail(at(j), "%s is already in %s: keep one", a.Addr(), other)
+		if other, found := keyByAddress[a.Addr()]; found {
+			v.fail(addressKey(j), "%s is already in %s: keep one", a.Addr(), other)
 		}
-		taken[a.Addr()] = at(j)
+		keyByAddress[a.Addr()] = addressKey(j)
 	}
 }
 

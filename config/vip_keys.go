@@ -18,14 +18,14 @@ func (c Config) WithoutHooks() (result Config, changed []string) {
 }
 
 // withKeysOf copies the values of the selected keys from other.
-func (c Config) withKeysOf(other Config, chosen func(Key) bool) (result Config, changed []string) {
-	for _, k := range declared() {
-		own := field(&c, k.Name)
-		theirs := field(&other, k.Name)
-		bothEmpty := own.Kind() == reflect.Slice && own.Len()+theirs.Len() == 0 // DeepEqual would distinguish nil from empty
-		if chosen(k) && !bothEmpty && !reflect.DeepEqual(own.Interface(), theirs.Interface()) {
+func (c Config) withKeysOf(other Config, selected func(Key) bool) (result Config, changed []string) {
+	for _, k := range declaredKeys() {
+		current := fieldByKey(&c, k.Name)
+		replacement := fieldByKey(&other, k.Name)
+		bothEmpty := current.Kind() == reflect.Slice && current.Len()+replacement.Len() == 0 // DeepEqual would distinguish nil from empty
+		if selected(k) && !bothEmpty && !reflect.DeepEqual(current.Interface(), replacement.Interface()) {
 			changed = append(changed, k.Name)
-			own.Set(theirs)
+			current.Set(replacement)
 		}
 	}
 	return c, changed

@@ -45,11 +45,11 @@ func TestGoodVIPs(t *testing.T) {
 		t.Run(c.yaml, func(t *testing.T) {
 			want := Default()
 			c.set(&want)
-			got, err := Load(write(t, c.yaml), nil, NoSource)
+			got, err := Load(writeConfigFile(t, c.yaml), nil, SourceOptional)
 			if err != nil {
 				t.Fatal(err)
 			}
-			compare(t, want, got)
+			expectConfig(t, want, got)
 		})
 	}
 }
@@ -101,8 +101,8 @@ func TestBadVIPs(t *testing.T) {
 		{"vip: {interface: eth0, addresses: [192.0.2.1], groups: [{name: a, addresses: [192.0.2.2, 192.0.2.1]}]}", "F:1: vip.groups[0].addresses[1]: 192.0.2.1 is already in vip.addresses[0]: keep one"},
 	} {
 		t.Run(c.yaml, func(t *testing.T) {
-			file := write(t, c.yaml)
-			_, err := Load(file, nil, NoSource)
+			file := writeConfigFile(t, c.yaml)
+			_, err := Load(file, nil, SourceOptional)
 			if err == nil {
 				t.Fatal("accepted")
 			}
@@ -115,7 +115,7 @@ func TestBadVIPs(t *testing.T) {
 	for i := range maxVIPs + 1 {
 		many = append(many, fmt.Sprintf("192.0.2.%d", i+1))
 	}
-	_, err := Load(write(t, "vip: {interface: eth0, addresses: ["+strings.Join(many, ", ")+"]}"), nil, NoSource)
+	_, err := Load(writeConfigFile(t, "vip: {interface: eth0, addresses: ["+strings.Join(many, ", ")+"]}"), nil, SourceOptional)
 	if err == nil || !strings.Contains(err.Error(), "65 VIPs are too many, at most 64 have an owner of their own: write a group") {
 		t.Error(err)
 	}
@@ -123,25 +123,25 @@ func TestBadVIPs(t *testing.T) {
 
 func TestFormerKeysAsVariablesAndFlags(t *testing.T) {
 	t.Setenv("HEADGATE_GOSSIP_CLUSTER", "edge")
-	got, err := Load(write(t, ""), []Override{{Flag: "--set", Key: "gossip.peers", Value: "a,b"}}, NoSource)
+	got, err := Load(writeConfigFile(t, ""), []Override{{Flag: "--set", Key: "gossip.peers", Value: "a,b"}}, SourceOptional)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := Default()
 	want.Gossip.Cluster, want.Gossip.Peers = "edge", []string{"a", "b"}
-	compare(t, want, got)
+	expectConfig(t, want, got)
 }
 
 // VIP.All must turn each entry of vip.addresses into a group that is named after the normalised address.
 // Each group inherits its unset fields from the vip section.
-func TestAll(t *testing.T) {
-	c, err := Load(write(t, `vip:
+func TestAllVIPsAsGroups(t *testing.T) {
+	c, err := Load(writeConfigFile(t, `vip:
   interface: eth1
   addresses: [192.0.2.10/24, "2001:DB8:0::10"]
   priority: 120
   groups:
     - {name: web, addresses: [192.0.2.11, 192.0.2.12], priority: 50, interface: eth0}
-`), nil, NoSource)
+`), nil, SourceOptional)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ func (w Webhook) WatchedSecret() string {
 	return w.Secret
 }
 
-func (v *checker) webhook(c *Config) {
+func (v *checker) validateWebhook(c *Config) {
 	w := c.Webhook
 	if _, ok := ParseKey(w.Secret); !ok {
 		v.fail("webhook.secret", "%q is not namespace/name: write one such as headgate-system/headgate-webhook", w.Secret)

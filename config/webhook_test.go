@@ -6,7 +6,7 @@ import (
 )
 
 // Each case maps an invalid configuration of the admission webhook to a part of its error.
-func TestMistakesInTheKeysOfTheWebhook(t *testing.T) {
+func TestWebhookValidation(t *testing.T) {
 	for text, want := range map[string]string{
 		`webhook: {listen: "9443"}`:           "is not address:port",
 		`webhook: {listen: "192.0.2.10:0"}`:   "is not address:port",
@@ -14,7 +14,7 @@ func TestMistakesInTheKeysOfTheWebhook(t *testing.T) {
 		`webhook: {secret: keys}`:             "is not namespace/name",
 		`webhook: {clientCA: ca.crt}`:         "is not an absolute path",
 	} {
-		if _, err := Load(write(t, text), nil, NoSource); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Load(writeConfigFile(t, text), nil, SourceOptional); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}

@@ -20,7 +20,7 @@ const acceptedMode = 0o640
 // saveAcceptedConfig saves a copy of headgate.yaml after the daemon has accepted it as c. If the file is invalid at the next start,
 // that copy is used instead. A daemon that is started by hand and manages its own nginx saves no copy, because it should exit on a
 // mistake.
-func (rl *reloader) keepAccepted(c config.Config) {
+func (rl *reloader) saveAcceptedConfig(c config.Config) {
 	if rl.env.config.Proxy.Mode != config.External && os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
@@ -47,19 +47,19 @@ func (rl *reloader) copyFile(c config.Config) error {
 }
 
 // testWithNginx returns a *nginxproc.ConfError if nginx rejects the settings of c, such as an unknown cipher. It ignores other errors.
-func (ct *configTranslator) tryWithNginx(ctx context.Context, c config.Config) error {
-	if refusal, is := errors.AsType[*nginxproc.ConfError](ct.trial(c).Try(ctx, nil)); is {
-		return refusal
+func (ct *configTranslator) testWithNginx(ctx context.Context, c config.Config) error {
+	if confErr, ok := errors.AsType[*nginxproc.ConfError](ct.newTrial(c).Validate(ctx, nil)); ok {
+		return confErr
 	}
 	return nil
 }
 
 // fileValidation caches whether headgate.yaml on disk is valid, so that status requests only parse it again after an edit.
-type fileVerdict struct {
+type fileValidation struct {
 	mu      sync.Mutex // guards the fields below
-	judged  bool
+	checked bool
 	content []byte // the validated content, or the error message if the file was unreadable
-	refused string // why the file is invalid, or ""
+	errText string // why the file is invalid, or ""
 }
 
 func (rl *reloader) fileContent() []byte {
@@ -72,37 +72,37 @@ func (rl *reloader) fileContent() []byte {
 
 // configFileError returns why the configuration file on disk is invalid, or "" if it is valid.
 // It needs no reload, so the status shows a bad edit long before the next reboot would reveal it.
-func (rl *reloader) refusedConfig() string {
-	rl.verdict.mu.Lock()
-	defer rl.verdict.mu.Unlock()
+func (rl *reloader) configFileError() string {
+	rl.validation.mu.Lock()
+	defer rl.validation.mu.Unlock()
 	if rl.file == "" {
-		return rl.verdict.refused
+		return rl.validation.errText
 	}
-	if content := rl.fileContent(); !rl.verdict.judged || !bytes.Equal(content, rl.verdict.content) {
+	if content := rl.fileContent(); !rl.validation.checked || !bytes.Equal(content, rl.validation.content) {
 		_, err := rl.loadNext()
-		rl.storeVerdict(content, err)
+		rl.recordValidationLocked(content, err)
 	}
-	return rl.verdict.refused
+	return rl.validation.errText
 }
 
 // recordValidation caches the result of a start or a reload, which includes nginx's own checks. A nil error means that the file is valid.
-func (rl *reloader) noteVerdict(refusal error) {
-	rl.verdict.mu.Lock()
-	defer rl.verdict.mu.Unlock()
-	rl.storeVerdict(rl.fileContent(), refusal)
+func (rl *reloader) recordValidation(validationErr error) {
+	rl.validation.mu.Lock()
+	defer rl.validation.mu.Unlock()
+	rl.recordValidationLocked(rl.fileContent(), validationErr)
 }
 
 // recordValidationLocked caches a result, and logs it if it has changed. The caller must hold the cache's mutex.
-func (rl *reloader) storeVerdict(content []byte, refusal error) {
-	refused := config.Explain(refusal)
-	switch refused {
-	case rl.verdict.refused:
+func (rl *reloader) recordValidationLocked(content []byte, validationErr error) {
+	errText := config.Explain(validationErr)
+	switch errText {
+	case rl.validation.errText:
 	case "":
 		rl.env.log.Info("the configuration file is valid again", "file", rl.file)
 	default:
-		rl.env.log.Error("the configuration file is invalid: using the last accepted configuration", "err", refused)
+		rl.env.log.Error("the configuration file is invalid: using the last accepted configuration", "err", errText)
 	}
-	rl.verdict.judged = true
-	rl.verdict.content = content
-	rl.verdict.refused = refused
+	rl.validation.checked = true
+	rl.validation.content = content
+	rl.validation.errText = errText
 }

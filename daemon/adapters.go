@@ -26,16 +26,16 @@ import (
 // It also reports each build's duration to the metrics. Only the loop's goroutine may use it.
 type loopBuilder struct {
 	*compose.Builder
-	apiServers func() []netip.Addr
-	edge       *edgeHosts
-	ways       *podreach.Keeper   // nil if pods are neither routed nor probed
-	kernel     *forwarding.Client // nil if the kernel forwards no TCP or UDP ports
-	reach      reach.Options
-	compat     fromConfigMap
-	components *component.Set
-	observe    func(time.Duration)
-	timer      *symptoms.BuildTimer
-	log        *slog.Logger
+	apiServers   func() []netip.Addr
+	edge         *edgeHosts
+	reachability *podreach.Manager  // nil if pods are neither routed nor probed
+	kernel       *forwarding.Client // nil if the kernel forwards no TCP or UDP ports
+	reach        reach.Options
+	configMap    configMapState
+	components   *component.Set
+	observe      func(time.Duration)
+	timer        *symptoms.BuildTimer
+	log          *slog.Logger
 
 	options compose.Options
 	// unfinished stays set if a build panics. The caches of the Builder are then only partly updated.
@@ -65,21 +65,21 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	}
 	b.timer.Start(time.Now())
 	defer func() { b.observe(b.timer.Stop(time.Now())) }()
-	result := b.components.AfterBuild(b.compat.complete(b.planWays(b.Builder.Build(s, now), s, now)))
+	result := b.components.AfterBuild(b.configMap.addToBuild(b.planReachability(b.Builder.Build(s, now), s, now)))
 	b.unfinished = false
 	return result
 }
 
 // nginxValidator implements admission.Proxy with this host's nginx.
-type askedProxy struct {
+type nginxValidator struct {
 	*luapush.Client
 	env     *environment
 	process *nginxproc.Proxy
 }
 
 // validator returns a client that asks nginx whether it would accept a regular expression or a setting.
-func (dp *dataPlane) validator() askedProxy {
-	return askedProxy{Client: dp.control, env: dp.env, process: dp.proxy}
+func (dp *dataPlane) validator() nginxValidator {
+	return nginxValidator{Client: dp.control, env: dp.env, process: dp.proxy}
 }
 
 // A private gateway is a temporary gateway for a command such as `headgate explain`, and must not use the configured ports.
@@ -88,17 +88,17 @@ func (dp *dataPlane) validator() askedProxy {
 const privateTestPort = 61080
 
 // Refused tests the model's settings with `nginx -t`, and returns the error message for each rejected setting.
-func (p askedProxy) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
-	f := p.env.inForce.Load()
-	layout := f.layout
-	suspects := *m
+func (p nginxValidator) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
+	active := p.env.active.Load()
+	layout := active.layout
+	candidate := *m
 	// Render the public server blocks even in a private gateway, because they contain the settings to test.
 	layout.Private = false
-	suspects.Listeners = slices.Clone(f.options.Listeners)
-	for i := 0; p.env.private && i < len(suspects.Listeners); i++ {
-		suspects.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))
+	candidate.Listeners = slices.Clone(active.options.Listeners)
+	for i := 0; p.env.private && i < len(candidate.Listeners); i++ {
+		candidate.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))
 	}
-	return reconcile.Refused(ctx, &suspects, layout, p.process.Test)
+	return reconcile.FindRejected(ctx, &candidate, layout, p.process.Test)
 }
 
 // timedControl reports the duration of each successful configuration push to nginx.

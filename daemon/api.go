@@ -42,9 +42,9 @@ type apiServer struct {
 func (srv *apiServer) buildHandlers() {
 	srv.apply = apply.New(apply.Config{
 		Manifests: srv.inputs.manifests,
-		Compare:   srv.syncer.tryOut,
+		Compare:   srv.syncer.dryRun,
 		Proxy:     srv.plane.control,
-		Allowed:   func() bool { return srv.env.inForce.Load().config.AllowApply },
+		Allowed:   func() bool { return srv.env.active.Load().config.AllowApply },
 	})
 	srv.explain = newExplainService(srv.env, srv.plane, srv.syncer.loop, &srv.telemetry.traffic)
 	srv.trail = audit.New(srv.env.log.With("component", "audit"), func(e audit.Entry) { srv.events.Publish("audit", e) })
@@ -62,20 +62,20 @@ func Operations() []api.Operation {
 // Operations calls them without a daemon.
 func (srv *apiServer) operations() []api.Operation {
 	return slices.Concat(
-		srv.answerOperations(),
+		srv.queryOperations(),
 		srv.changeOperations(),
 		srv.components.all.Operations(),
 		srv.apply.Operations(),
 		srv.site.Operations(),
 		srv.serviceOperations(),
-		srv.ownOperations(),
+		srv.metaOperations(),
 		srv.overviewOperations(),
 		srv.inventoryOperations(),
 	)
 }
 
 // metaOperations returns the operations that describe the API itself: its OpenAPI document and its audit log.
-func (srv *apiServer) ownOperations() []api.Operation {
+func (srv *apiServer) metaOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getOpenAPI", "GET /openapi.json", "The OpenAPI document.", func(context.Context, api.None) (json.RawMessage, error) {
 			return spec.OpenAPI(srv.operations())
@@ -94,8 +94,8 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 		"/api/": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			srv.api.Serve(w, r, api.LocalCaller(r))
 		}),
-		"GET /v1/applied":              diff.Handler(srv.syncer.applied),
-		"POST /v1/applied":             diff.Foresee(srv.translator.effective),
+		"GET /v1/applied":              diff.Handler(srv.syncer.appliedState),
+		"POST /v1/applied":             diff.PreviewSettings(srv.translator.previewConfigMaps),
 		"POST " + admin.ProgrammedPath: srv.inputs.source.programmed,
 		"POST " + admin.GradePath:      http.HandlerFunc(srv.reporter.serveGrade),
 		// like the API's /peers, but without pagination
@@ -114,7 +114,7 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 func (srv *apiServer) serveAdmin(ctx context.Context) error {
 	context.AfterFunc(ctx, srv.events.Close)
 	context.AfterFunc(ctx, func() { close(srv.reporter.grading.stopped) })
-	return srv.socket.Serve(ctx, admin.Answers{
+	return srv.socket.Serve(ctx, admin.Handlers{
 		Status: func() admin.Status { return srv.reporter.withFailures(ctx, srv.reporter.status) },
 		Await: func(ctx context.Context) admin.Status {
 			return srv.reporter.withFailures(ctx, srv.reporter.awaitStatus)

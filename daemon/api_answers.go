@@ -18,7 +18,7 @@ import (
 )
 
 // queryOperations returns the read-only API operations. Each responds with the JSON that the matching command prints with -o json.
-func (srv *apiServer) answerOperations() []api.Operation {
+func (srv *apiServer) queryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.", func(ctx context.Context, _ api.None) (admin.Status, error) {
 			return srv.reporter.withFailures(ctx, srv.reporter.status).Normal(), nil
@@ -31,15 +31,15 @@ func (srv *apiServer) answerOperations() []api.Operation {
 			return report, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("getVIPs", "GET /vips", "The VIPs and their hosts, as `headgate vip status`.", func(ctx context.Context, _ api.None) (vipclient.Status, error) {
-			status, err := vipclient.Ask(ctx, vipclient.PathsOf(srv.env.config))
+			status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(srv.env.config))
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("getBGP", "GET /bgp", "The BGP sessions and routes, as `headgate bgp status`.", func(ctx context.Context, _ api.None) (vipclient.BGP, error) {
-			status, err := vipclient.AskBGP(ctx, vipclient.PathsOf(srv.env.config))
+			status, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(srv.env.config))
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("getGossip", "GET /gossip", "The members of the group, as `headgate gossip status`.", func(ctx context.Context, _ api.None) (gossip.Status, error) {
-			status, err := gossip.Ask(ctx, vipclient.PathsOf(srv.env.config).Socket)
+			status, err := gossip.FetchStatus(ctx, vipclient.PathsOf(srv.env.config).Socket)
 			return status, withStatus(http.StatusServiceUnavailable, err)
 		}),
 		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", srv.explainRequest),
@@ -78,7 +78,7 @@ type peersPage struct {
 }
 
 func (srv *apiServer) listPeers(ctx context.Context, in api.Paging) (peersPage, error) {
-	list, err := backends.All(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams())
+	list, err := backends.ListAll(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams())
 	page := api.Paginate(in, list.Upstreams, func(u backends.Upstream) string { return u.Upstream })
 	list.Upstreams = page.Items
 	return peersPage{list, page.Total, page.Next}, withStatus(http.StatusBadGateway, err)
@@ -89,7 +89,7 @@ type peersInput struct {
 }
 
 func (srv *apiServer) getPeers(ctx context.Context, in peersInput) (luapush.UpstreamPeers, error) {
-	view, err := backends.One(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams(), in.Upstream)
+	view, err := backends.PeersOf(ctx, srv.telemetry.endpointViews(), srv.syncer.upstreams(), in.Upstream)
 	if errors.Is(err, backends.ErrUnknown) {
 		return view, withStatus(http.StatusNotFound, err)
 	}
@@ -97,7 +97,7 @@ func (srv *apiServer) getPeers(ctx context.Context, in peersInput) (luapush.Upst
 }
 
 func (srv *apiServer) explainRequest(ctx context.Context, in struct{ Body explain.Question }) (explain.Explanation, error) {
-	e, err := srv.explain.answer(ctx, in.Body)
+	e, err := srv.explain.explainRequest(ctx, in.Body)
 	if errors.Is(err, explain.ErrQuestion) {
 		return e, withStatus(http.StatusBadRequest, err)
 	}

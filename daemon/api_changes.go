@@ -38,28 +38,28 @@ type levelInput struct {
 func (srv *apiServer) changeOperations() []api.Operation {
 	return []api.Operation{
 		api.Write("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
-			return srv.order(ctx, "drain", vipclient.Order{})
+			return srv.sendVIPCommand(ctx, "drain", vipclient.Order{})
 		}),
 		api.Write("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
-			return srv.order(ctx, "undrain", vipclient.Order{})
+			return srv.sendVIPCommand(ctx, "undrain", vipclient.Order{})
 		}),
 		api.Write("moveVIP", "POST /vips/{vip}/move", "Move a VIP to a host.", func(ctx context.Context, in moveInput) (vipclient.Done, error) {
 			if in.Body.Host == "" {
 				return vipclient.Done{}, api.Errorf(http.StatusBadRequest, `host is missing: send a body such as {"host": "edge2"}`)
 			}
-			return srv.order(ctx, "move", vipclient.Order{VIP: in.VIP, Host: in.Body.Host})
+			return srv.sendVIPCommand(ctx, "move", vipclient.Order{VIP: in.VIP, Host: in.Body.Host})
 		}),
 		api.Write("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.", func(ctx context.Context, in vipInput) (vipclient.Done, error) {
-			return srv.order(ctx, "release", vipclient.Order{VIP: in.VIP})
+			return srv.sendVIPCommand(ctx, "release", vipclient.Order{VIP: in.VIP})
 		}),
 		api.Write("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
 			accepted, err := srv.accept()
 			return accepted, withStatus(http.StatusConflict, err)
 		}),
 		api.Read("previewReload", "GET /reload", "What a reload would change.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
-			r, err := srv.reloader.Compare(ctx)
+			r, err := srv.reloader.Preview(ctx)
 			return r.Normal(), withStatus(http.StatusConflict, err)
-		}).For(api.Admin), // Only for administrators, because errors quote the configuration file.
+		}).WithRole(api.Admin), // Only for administrators, because errors quote the configuration file.
 		api.Write("reload", "POST /reload", "Read the configuration file again.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 			r, err := srv.reloader.Reload(ctx)
 			return r.Normal(), withStatus(http.StatusConflict, err)
@@ -78,12 +78,12 @@ func (srv *apiServer) changeOperations() []api.Operation {
 }
 
 // onBehalfOfCaller adds the API caller's name to ctx, so that the VIP process records that name and not just the daemon.
-func forCaller(ctx context.Context) context.Context {
+func onBehalfOfCaller(ctx context.Context) context.Context {
 	return socket.OnBehalfOf(ctx, api.ExchangeOf(ctx).Caller.Name)
 }
 
-func (srv *apiServer) order(ctx context.Context, name string, o vipclient.Order) (vipclient.Done, error) {
-	message, err := vipclient.Command(forCaller(ctx), vipclient.PathsOf(srv.env.config), name, o)
+func (srv *apiServer) sendVIPCommand(ctx context.Context, name string, args vipclient.Order) (vipclient.Done, error) {
+	message, err := vipclient.Command(onBehalfOfCaller(ctx), vipclient.PathsOf(srv.env.config), name, args)
 	if errors.Is(err, vipclient.ErrRefused) {
 		return vipclient.Done{}, withStatus(http.StatusConflict, err)
 	}
@@ -99,7 +99,7 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 		}
 		return loglevel.Current(srv.reloader.level), nil
 	case "vip":
-		level, err := loglevel.Ask(forCaller(ctx), vipclient.PathsOf(srv.env.config).Socket, wanted)
+		level, err := loglevel.GetOrSet(onBehalfOfCaller(ctx), vipclient.PathsOf(srv.env.config).Socket, wanted)
 		return loglevel.Answer{Level: level}, withStatus(http.StatusServiceUnavailable, err)
 	}
 	return loglevel.Answer{}, api.Errorf(http.StatusBadRequest, "process: %q is not known: write daemon or vip", in.Process)
@@ -111,17 +111,17 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 //   - Release quarantined endpoints.
 //   - Dismiss the warning about a mass deletion that has already been applied.
 //   - Accept this host's view of the cluster for the whole group of hosts.
-func (srv *apiServer) accept() (a admin.Acceptance, err error) {
+func (srv *apiServer) accept() (result admin.Acceptance, err error) {
 	if report := srv.syncer.acceptLosses(); !report.Since.IsZero() {
-		srv.reporter.symptoms.acceptLosses(releaseTime)
+		srv.reporter.symptoms.acceptLosses(acceptGracePeriod)
 		return admin.Acceptance{Held: assemble.Held(report)}, nil
 	}
-	if a.Endpoints = srv.components.quarantine.Accept(); a.Endpoints > 0 {
-		return a, nil
+	if result.Endpoints = srv.components.quarantine.Accept(); result.Endpoints > 0 {
+		return result, nil
 	}
-	a.Dismissed = srv.reporter.symptoms.acceptLosses(0)
-	if keeper := srv.components.servedState; keeper != nil && !a.Dismissed {
-		a.Group, err = keeper.Accept()
+	result.Dismissed = srv.reporter.symptoms.acceptLosses(0)
+	if keeper := srv.components.servedState; keeper != nil && !result.Dismissed {
+		result.Group, err = keeper.Accept()
 	}
-	return a, err
+	return result, err
 }

@@ -20,7 +20,7 @@ const advertisementsKey = "bgp.advertisements"
 
 // markBGPKeysForRestart changes the report of a reload, so that all changed bgp.* keys need a restart of the VIP process.
 // That process applies either all BGP changes or none.
-func bgpAwaitsRestart(r *admin.Reconfiguration) {
+func markBGPKeysForRestart(r *admin.Reconfiguration) {
 	isBGP := func(key string) bool { return strings.HasPrefix(key, "bgp.") }
 	for _, key := range slices.Concat(r.Reload, []string{advertisementsKey}) {
 		if isBGP(key) && !slices.Contains(r.RestartVIP, key) {
@@ -40,7 +40,7 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 	defer cancel()
 	_, err := vipclient.Command(ctx, vipclient.PathsOf(c), "bgp", vipclient.Order{})
 	// Ignore errors if BGP is not in use, because a VIP process of an older release does not know the command.
-	if err == nil || c.Peering().Empty() || !c.SharesAddresses() {
+	if err == nil || c.BGPPlan().Empty() || !c.SharesAddresses() {
 		return false
 	}
 	if needsRestart = errors.Is(err, vipclient.ErrRefused) || ctx.Err() != nil; needsRestart {
@@ -53,7 +53,7 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 type passwordDigests map[string][sha256.Size]byte
 
 // hashPasswordFiles skips unreadable files. The VIP process reports them, and keeps the affected sessions.
-func readPasswords(c config.Config) *passwordDigests {
+func hashPasswordFiles(c config.Config) *passwordDigests {
 	digests := passwordDigests{}
 	for _, peer := range c.BGP.Peers {
 		if info, err := os.Stat(peer.PasswordFile); err != nil || !info.Mode().IsRegular() {
@@ -67,11 +67,11 @@ func readPasswords(c config.Config) *passwordDigests {
 }
 
 // changedKeys returns the settings whose password file has new content, such as bgp.peers[0].passwordFile. It returns nil if p is nil.
-func (p *passwordDigests) changed(c config.Config) (keys []string) {
+func (p *passwordDigests) changedKeys(c config.Config) (keys []string) {
 	if p == nil {
 		return nil
 	}
-	current := *readPasswords(c)
+	current := *hashPasswordFiles(c)
 	for i, peer := range c.BGP.Peers {
 		if digest, readable := current[peer.PasswordFile]; readable && digest != (*p)[peer.PasswordFile] {
 			keys = append(keys, fmt.Sprintf("bgp.peers[%d].passwordFile", i))

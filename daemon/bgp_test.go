@@ -11,17 +11,17 @@ import (
 )
 
 // If the VIP process needs a restart for a BGP change, the reload's report must not list any bgp.* key as applied.
-func TestRefusedBGPKeysAreNotCalledInForce(t *testing.T) {
-	r := admin.Reconfiguration{Reload: []string{"bgp.advertisements", "bgp.peers", "log.level"}}
+func TestBGPKeysMoveFromReloadToRestart(t *testing.T) {
+	report := admin.Reconfiguration{Reload: []string{"bgp.advertisements", "bgp.peers", "log.level"}}
 	for range 2 { // A reload may call it twice, which must not duplicate the keys.
-		bgpAwaitsRestart(&r)
+		markBGPKeysForRestart(&report)
 	}
-	if !slices.Equal(r.Reload, []string{"log.level"}) || !slices.Equal(r.RestartVIP, []string{"bgp.advertisements", "bgp.peers"}) {
-		t.Errorf("in force: %v; after a restart: %v", r.Reload, r.RestartVIP)
+	if !slices.Equal(report.Reload, []string{"log.level"}) || !slices.Equal(report.RestartVIP, []string{"bgp.advertisements", "bgp.peers"}) {
+		t.Errorf("in force: %v; after a restart: %v", report.Reload, report.RestartVIP)
 	}
 }
 
-func TestAReloadNamesAChangedPassword(t *testing.T) {
+func TestChangedBGPPasswordFileIsDetected(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "bgp.password")
 	write := func(password string) {
 		if err := os.WriteFile(file, []byte(password), 0o600); err != nil {
@@ -31,13 +31,13 @@ func TestAReloadNamesAChangedPassword(t *testing.T) {
 	c := config.Default()
 	c.BGP.Peers = []config.BGPPeer{{}, {PasswordFile: file}}
 	write("sesame\n")
-	before := readPasswords(c)
+	before := hashPasswordFiles(c)
 	write("sesame") // A trailing newline is not part of the password.
-	if keys := before.changed(c); len(keys) > 0 {
+	if keys := before.changedKeys(c); len(keys) > 0 {
 		t.Errorf("the same password counts as a change: %q", keys)
 	}
 	write("other\n")
-	if keys := before.changed(c); !slices.Equal(keys, []string{"bgp.peers[1].passwordFile"}) {
+	if keys := before.changedKeys(c); !slices.Equal(keys, []string{"bgp.peers[1].passwordFile"}) {
 		t.Errorf("got %q, want the second peer's passwordFile", keys)
 	}
 }

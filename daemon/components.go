@@ -26,10 +26,10 @@ import (
 type components struct {
 	all *component.Set
 
-	acme         *acme.Manager       // nil while ACME is off
-	clusters     *clusters.Manager   // nil in a private gateway
-	home         *home.Keeper        // tracks the primary cluster; nil if objects come from files
-	servedState  *servedstate.Keeper // compares this host with the others; nil in a private gateway
+	acme         *acme.Manager        // nil while ACME is off
+	clusters     *clusters.Manager    // nil in a private gateway
+	home         *home.Coordinator    // tracks the primary cluster; nil if objects come from files
+	servedState  *servedstate.Monitor // compares this host with the others; nil in a private gateway
 	quarantine   *quarantine.Guard
 	groupTraffic *traffic.Group
 
@@ -41,30 +41,30 @@ type components struct {
 // For example, a plugin that was installed with `headgate apply` replaces a plugin of the same name from the plugin folder.
 //
 // The syncer (the reconcile loop) depends on the features, so it is created later. They must not call getSyncer before they are started.
-func newComponents(h *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
-	clustersComponent, clusterManager := clusters.Component(h)
-	homeComponent, homeKeeper := home.Component(h, homeAccess(inputs, clusterManager, getSyncer))
-	acmeComponent, acmeManager := acme.Component(h)
-	groupComponent, groupTraffic := groupsync.Component(h)
-	stateComponent, stateKeeper := servedstate.Component(h, servedStateAccess(inputs, getSyncer), clusterManager)
-	quarantineGuard := quarantine.New(h, quarantineAccess(inputs, stateLog, clusterManager))
+func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
+	clustersComponent, clusterManager := clusters.Component(host)
+	homeComponent, homeKeeper := home.Component(host, homeAccess(inputs, clusterManager, getSyncer))
+	acmeComponent, acmeManager := acme.Component(host)
+	groupComponent, groupTraffic := groupsync.Component(host)
+	stateComponent, stateKeeper := servedstate.Component(host, servedStateAccess(inputs, getSyncer), clusterManager)
+	quarantineGuard := quarantine.New(host, quarantineAccess(inputs, stateLog, clusterManager))
 	return &components{
-		all: component.NewSet(h.Log,
+		all: component.NewSet(host.Log,
 			homeComponent,
-			localMetrics(h),
-			remotemetrics.Component(h),
-			webhook.Component(h),
-			pluginfolder.Component(h),
-			appliedManifests(h),
+			localMetrics(host),
+			remotemetrics.Component(host),
+			webhook.Component(host),
+			pluginfolder.Component(host),
+			appliedManifests(host),
 			acmeComponent,
 			clustersComponent,
-			clusters.Companions(h, clusterManager),
+			clusters.Companions(host, clusterManager),
 			quarantineGuard.Component(),
 			groupComponent,
 			stateComponent,
-			resources.Component(h),
-			proxyupdate.Component(h),
-			controlPlaneCredentials(h),
+			resources.Component(host),
+			proxyupdate.Component(host),
+			controlPlaneCredentials(host),
 		),
 		acme:         acmeManager,
 		clusters:     clusterManager,

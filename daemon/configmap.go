@@ -25,7 +25,7 @@ import (
 
 // configMapState describes how the ingress-nginx ConfigMap contributes to the active configuration.
 // For compatibility, headgate can read settings from that ConfigMap in addition to headgate.yaml.
-type fromConfigMap struct {
+type configMapState struct {
 	configmap.Result
 	// file is the configuration from headgate.yaml alone.
 	file config.Config
@@ -38,7 +38,7 @@ type fromConfigMap struct {
 }
 
 // addToBuild adds the ConfigMap's problems, and the ConfigMaps that must be watched, to a build's result.
-func (o fromConfigMap) complete(r *compose.Result) *compose.Result {
+func (o configMapState) addToBuild(r *compose.Result) *compose.Result {
 	if len(o.wanted) == 0 {
 		return r
 	}
@@ -48,38 +48,38 @@ func (o fromConfigMap) complete(r *compose.Result) *compose.Result {
 }
 
 // restore combines headgate.yaml with the last known values of the ConfigMap.
-func (ct *configTranslator) restore(file config.Config, kept configmap.Kept, i included) *inForce {
+func (ct *configTranslator) restore(file config.Config, kept configmap.Kept, includeFiles includedFiles) *activeConfig {
 	restored := configmap.Restore(file, kept)
-	f := ct.compose(restored.Config, i)
-	f.compat = fromConfigMap{Result: restored, file: file}
-	return f
+	active := ct.translate(restored.Config, includeFiles)
+	active.configMap = configMapState{Result: restored, file: file}
+	return active
 }
 
 // initialConfig returns the configuration that applies until the cluster has been read.
-func (ct *configTranslator) firstInForce(ctx context.Context) *inForce {
+func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 	kept, err := configmap.Load(ct.env.config)
 	if err != nil {
 		ct.env.log.Warn("the last values of the ConfigMap are lost: nothing is applied until it is read", "err", err)
 	}
-	f := ct.restore(ct.env.config, kept, ct.firstIncluded(ctx, kept))
-	f.compat.lost = err != nil
-	return f
+	active := ct.restore(ct.env.config, kept, ct.loadIncludesAtStart(ctx, kept))
+	active.configMap.lost = err != nil
+	return active
 }
 
 // followConfigMap returns the hook that the reconcile loop calls before each build, or nil if no ConfigMap is configured.
 // The hook applies changes to the ConfigMap, so that the settings and the objects of one snapshot take effect together.
-func (sy *syncer) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Adapt {
+func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) reconcile.Adapt {
 	if len(sy.env.config.ConfigMaps()) == 0 {
 		return nil
 	}
 	return func(ctx context.Context, c *reconcile.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
-		last := f.compat
+		last := active.configMap
 		inputs, wanted := configmap.Inputs(sy.env.config, s)
 		if last.inputs != nil && slices.Equal(inputs.ConfigMaps, last.inputs.ConfigMaps) && slices.Equal(inputs.Faults, last.inputs.Faults) {
-			sy.env.inForce.Store(f) // The loop may have reverted to this configuration after a failed reload.
+			sy.env.active.Store(active) // The loop may have reverted to this configuration after a failed reload.
 			return last.Kept.Complete(s), nil
 		}
-		result := sy.translator.applyConfigMap(ctx, f, inputs)
+		result := sy.translator.applyConfigMap(ctx, active, inputs)
 		if result.Unknown != "" {
 			return nil, fmt.Errorf("nothing is applied until ConfigMap %s has been read, because it may restrict access: %s",
 				result.UnknownConfigMap, result.Unknown)
@@ -90,17 +90,17 @@ func (sy *syncer) followConfigMap(f *inForce, builder *loopBuilder) reconcile.Ad
 		if err := result.Kept.Save(sy.env.config.StateDir); err != nil {
 			sy.env.log.Warn("the values of the ConfigMap will not outlast a restart", "err", err)
 		}
-		next := *f
+		next := *active
 		nextBuilder := builder
-		if !reflect.DeepEqual(result.Config, f.config) {
-			next = *sy.translator.compose(result.Config, f.included)
+		if !reflect.DeepEqual(result.Config, active.config) {
+			next = *sy.translator.translate(result.Config, active.included)
 			nextBuilder = builder.renew(next.options)
 			names := strings.Join(sy.env.config.SettingsConfigMaps(), ",")
-			sy.env.log.Info("the ConfigMap changes settings", "configMap", names, "keys", changedKeys(f.config, next.config))
+			sy.env.log.Info("the ConfigMap changes settings", "configMap", names, "keys", changedKeys(active.config, next.config))
 		}
-		next.compat = fromConfigMap{Result: result, file: last.file, inputs: inputs, wanted: wanted}
+		next.configMap = configMapState{Result: result, file: last.file, inputs: inputs, wanted: wanted}
 		sy.configure(c, &next, nextBuilder)
-		sy.env.inForce.Store(&next)
+		sy.env.active.Store(&next)
 		return result.Kept.Complete(s), nil
 	}
 }
@@ -112,11 +112,11 @@ func changedKeys(from, to config.Config) []string {
 		names = append(names, k.Name)
 	}
 	for _, class := range to.IngressClasses {
-		own := to.OfClass[class.Name]
-		if own == nil {
+		classConfig := to.OfClass[class.Name]
+		if classConfig == nil {
 			continue
 		}
-		for _, k := range cmp.Or(from.OfClass[class.Name], &from).Changes(*own) {
+		for _, k := range cmp.Or(from.OfClass[class.Name], &from).Changes(*classConfig) {
 			if config.PerClass(k.Name) {
 				names = append(names, k.Name+" of class "+class.Name)
 			}
@@ -126,12 +126,12 @@ func changedKeys(from, to config.Config) []string {
 }
 
 // applyConfigMap merges the ConfigMaps in inputs with headgate.yaml, and has nginx validate regular expressions and TLS settings.
-func (ct *configTranslator) applyConfigMap(ctx context.Context, f *inForce, inputs *snapshot.Snapshot) configmap.Result {
-	handshakes := configmap.VerifyTLS(f.config.TLS, func(c config.Config) error { return ct.verifyTLS(ctx, c, f.layout) })
-	result := configmap.Apply(f.compat.file, inputs, f.compat.Kept, func(c config.Config) error {
-		return errors.Join(ct.verifyPatterns(ctx, c, f.compat.file), handshakes(c))
+func (ct *configTranslator) applyConfigMap(ctx context.Context, active *activeConfig, inputs *snapshot.Snapshot) configmap.Result {
+	checkTLS := configmap.VerifyTLS(active.config.TLS, func(c config.Config) error { return ct.verifyTLS(ctx, c, active.layout) })
+	result := configmap.Apply(active.configMap.file, inputs, active.configMap.Kept, func(c config.Config) error {
+		return errors.Join(ct.verifyPatterns(ctx, c, active.configMap.file), checkTLS(c))
 	})
-	assemble.WarnOfLacks(&result, ct.env.machine.Features)
+	assemble.WarnOfMissingFeatures(&result, ct.env.machine.Features)
 	return result
 }
 
@@ -164,21 +164,21 @@ func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.C
 		return nil
 	}
 	// If nginx is not running, rely on the validation that the configuration has already passed.
-	verdicts, _ := ct.plane.control.CheckRegexes(ctx, regexes)
+	errorByRegex, _ := ct.plane.control.CheckRegexes(ctx, regexes)
 	for _, regex := range regexes {
-		if verdicts[regex] != "" {
-			return errors.New(verdicts[regex])
+		if errorByRegex[regex] != "" {
+			return errors.New(errorByRegex[regex])
 		}
 	}
 	return nil
 }
 
 // previewConfigMaps returns the settings that the given ConfigMaps would result in, for `headgate diff`. It applies nothing.
-func (ct *configTranslator) effective(ctx context.Context, inputs *snapshot.Snapshot) (diff.Effective, error) {
-	f := ct.env.inForce.Load()
-	result := ct.applyConfigMap(ctx, f, inputs)
-	next := ct.compose(result.Config, f.included)
-	return diff.Effective{
-		Options: diff.Options{Options: next.options}, Layout: next.layout, Problems: result.Problems, Changed: changedKeys(f.config, next.config),
+func (ct *configTranslator) previewConfigMaps(ctx context.Context, inputs *snapshot.Snapshot) (diff.EffectiveSettings, error) {
+	active := ct.env.active.Load()
+	result := ct.applyConfigMap(ctx, active, inputs)
+	next := ct.translate(result.Config, active.included)
+	return diff.EffectiveSettings{
+		Options: diff.Options{Options: next.options}, Layout: next.layout, Problems: result.Problems, Changed: changedKeys(active.config, next.config),
 	}, nil
 }

@@ -14,9 +14,9 @@ const credentialsInterval = 2 * time.Second
 
 // controlPlaneCredentials returns the component that sends the kubeconfig's credentials to the VIP process (headgate-vip).
 // When headgate load-balances the Kubernetes API servers, that process needs them for its health checks.
-func controlPlaneCredentials(h *component.Host) component.Component {
+func controlPlaneCredentials(host *component.Host) component.Component {
 	c := component.Component{Name: "control-plane"}
-	if h.Private || h.Cluster == nil {
+	if host.Private || host.Cluster == nil {
 		return c
 	}
 	run := func(ctx context.Context) error {
@@ -26,12 +26,12 @@ func controlPlaneCredentials(h *component.Host) component.Component {
 				return nil
 			case <-tick.After(credentialsInterval):
 			}
-			if !h.CurrentConfig().VIP.ControlPlane.Enabled() {
+			if !host.CurrentConfig().VIP.ControlPlane.Enabled() {
 				continue
 			}
 			// Only log this at debug level, because the status already reports a VIP process that is down or needs a restart.
-			if err := vipclient.SendCredentials(ctx, vipclient.PathsOf(h.Config), h.Cluster.Credentials()); err != nil {
-				h.Log.Debug("the VIP process did not accept the credentials for its checks of the API servers", "err", err)
+			if err := vipclient.SendCredentials(ctx, vipclient.PathsOf(host.Config), host.Cluster.Credentials()); err != nil {
+				host.Log.Debug("the VIP process did not accept the credentials for its checks of the API servers", "err", err)
 			}
 		}
 	}

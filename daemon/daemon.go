@@ -113,9 +113,9 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 		Paths:           env.paths,
 		Machine:         env.machine,
 		Config:          env.config,
-		CurrentConfig:   func() *config.Config { return &env.inForce.Load().config },
-		CurrentOptions:  func() *compose.Options { return &env.inForce.Load().options },
-		CurrentIncludes: func() []nginxconf.Include { return env.inForce.Load().included.Remembered },
+		CurrentConfig:   func() *config.Config { return &env.active.Load().config },
+		CurrentOptions:  func() *compose.Options { return &env.active.Load().options },
+		CurrentIncludes: func() []nginxconf.Include { return env.active.Load().included.LastGood },
 		LoggedPointers:  d.plane.loggedPointers,
 		Loop:            d.loopStatus,
 		NewestObjects:   func() *snapshot.Snapshot { return d.syncer.newestObjects() }, // a closure, because d.syncer is still nil

@@ -19,7 +19,7 @@ func openDashboard(ctx context.Context, env *environment) *dashboard.Site {
 	site := &dashboard.Site{
 		Listener: listenForDashboard(ctx, env.config, log), Keyring: auth.Open(env.config.StateDir, log),
 		Files:     web.Files(),
-		PublicURL: func() string { return env.inForce.Load().config.Dashboard.URL },
+		PublicURL: func() string { return env.active.Load().config.Dashboard.URL },
 	}
 	configureTokens(site.Keyring, env.config.Dashboard.Tokens)
 	if _, err := site.Listener.Address(); err != nil && env.config.Dashboard.Listen != "" {
@@ -35,19 +35,19 @@ func openDashboard(ctx context.Context, env *environment) *dashboard.Site {
 // listenForDashboard opens the dashboard's port, unless the configuration uses that port for something else. The other use wins,
 // because a configuration from before the dashboard existed may happen to use its default port.
 func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) *dashboard.Listener {
-	own, err := netip.ParseAddrPort(c.Dashboard.Listen)
+	address, err := netip.ParseAddrPort(c.Dashboard.Listen)
 	if err != nil {
-		return dashboard.Off("dashboard.listen is empty: write 127.0.0.1:9792 and restart the daemon")
+		return dashboard.Disabled("dashboard.listen is empty: write 127.0.0.1:9792 and restart the daemon")
 	}
 	others := slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS)
 	for _, listen := range []string{c.Metrics.Listen, c.Metrics.Remote.Listen, c.VIP.MetricsListen} {
-		if a, err := netip.ParseAddrPort(listen); err == nil {
-			others = append(others, a)
+		if other, err := netip.ParseAddrPort(listen); err == nil {
+			others = append(others, other)
 		}
 	}
-	for _, a := range others {
-		if own.Port() != 0 && a.Port() == own.Port() && (a == own || a.Addr().IsUnspecified()) {
-			return dashboard.Off("the configuration uses " + a.String() + " for something else: write another dashboard.listen and restart the daemon")
+	for _, other := range others {
+		if address.Port() != 0 && other.Port() == address.Port() && (other == address || other.Addr().IsUnspecified()) {
+			return dashboard.Disabled("the configuration uses " + other.String() + " for something else: write another dashboard.listen and restart the daemon")
 		}
 	}
 	return dashboard.Listen(ctx, c.Dashboard.Listen, log)

@@ -31,14 +31,14 @@ type dataPlane struct {
 	stateLog *statelog.Log
 	// storedState returns the content of the state log from the daemon's start. It is read on first use, because that is slow with
 	// thousands of hosts.
-	logged func() lastgood.State
+	storedState func() lastgood.State
 
 	// relay controls the stream process, a user-space TCP proxy. It is nil in the temporary gateway of a command.
-	relay *relayproc.Keeper
+	relay *relayproc.Supervisor
 	// kernel sends the TCP and UDP services to the VIP process.
 	kernel *forwarding.Client
 	// initialBGPReload makes the VIP process reread its BGP settings once, before the first services are sent.
-	bgpRead sync.Once
+	initialBGPReload sync.Once
 
 	// listeners are the listeners of the newest build. Only the reconcile loop uses this field.
 	listeners []model.Listener
@@ -69,24 +69,24 @@ func (dp *dataPlane) close() error {
 }
 
 func (dp *dataPlane) openStateLog() {
-	written := lastgood.Written(dp.env.paths.StateLog)
-	dp.logged = sync.OnceValue(func() lastgood.State {
+	written := lastgood.LastWritten(dp.env.paths.StateLog)
+	dp.storedState = sync.OnceValue(func() lastgood.State {
 		state, err := lastgood.ReadState(dp.stateLog, written)
 		if err != nil {
 			dp.env.log.Warn("the last known good state is not counted completely", "err", err)
 		}
 		return state
 	})
-	var found statelog.Recovery
-	dp.stateLog, found = statelog.Open(statelog.Config{Path: dp.env.paths.StateLog, Log: dp.env.log.With("component", "statelog")})
-	dp.env.log.Debug("state log opened", "revision", found.Revision, "cutBytes", found.CutBytes)
+	var recovery statelog.Recovery
+	dp.stateLog, recovery = statelog.Open(statelog.Config{Path: dp.env.paths.StateLog, Log: dp.env.log.With("component", "statelog")})
+	dp.env.log.Debug("state log opened", "revision", recovery.Revision, "cutBytes", recovery.CutBytes)
 }
 
 // processConfig says how to run nginx: as a child of the daemon in managed mode, or else through its systemd unit.
 func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Config {
 	c := nginxproc.Config{
 		Binary: binary, Prefix: dp.env.config.RuntimeDir, Conf: dp.env.paths.Conf, FilesDir: dp.env.paths.TLS, Sockets: sockets,
-		Output: dp.env.paths.Output, As: dp.env.nginxAs, Observer: dp.control, Log: dp.env.log.With("component", "nginxproc"),
+		Output: dp.env.paths.Output, RunAs: dp.env.nginxAs, Observer: dp.control, Log: dp.env.log.With("component", "nginxproc"),
 		BeforeTest: func() error { return assemble.ShareErrorQueue(dp.env.paths.ErrorQueue) },
 	}
 	if dp.env.paths.ErrorLog != "stderr" {

@@ -11,30 +11,30 @@ import (
 
 const (
 	// edgeHostsTTL is how long the list of gateway hosts is cached.
-	edgeAge = 10 * time.Second
+	edgeHostsTTL = 10 * time.Second
 	// edgeHostsTimeout is short, so that a hanging VIP process cannot delay configuration updates.
-	edgeTimeout = 100 * time.Millisecond
+	edgeHostsTimeout = 100 * time.Millisecond
 )
 
 // edgeHosts caches the addresses of the other gateway hosts that share virtual IPs (VIPs) with this host. It gets them from the VIP
 // process, which tracks the group's members. Only the reconcile loop's goroutine may use it.
 type edgeHosts struct {
-	socket string // path of the VIP process's socket
-	asked  time.Time
-	known  []netip.Addr
+	socket    string // path of the VIP process's socket
+	fetchedAt time.Time
+	cached    []netip.Addr
 }
 
 // addresses returns the sorted addresses. If the VIP process does not respond, it returns the previous list.
 func (e *edgeHosts) addresses(now time.Time) []netip.Addr {
-	if now.Sub(e.asked) < edgeAge {
-		return e.known
+	if now.Sub(e.fetchedAt) < edgeHostsTTL {
+		return e.cached
 	}
-	e.asked = now
-	ctx, cancel := context.WithTimeout(context.Background(), edgeTimeout) //nolint:forbidigo // the caller has no context
+	e.fetchedAt = now
+	ctx, cancel := context.WithTimeout(context.Background(), edgeHostsTimeout) //nolint:forbidigo // the caller has no context
 	defer cancel()
-	status, err := gossip.Ask(ctx, e.socket)
+	status, err := gossip.FetchStatus(ctx, e.socket)
 	if err != nil {
-		return e.known
+		return e.cached
 	}
 	found := []netip.Addr{}
 	for _, m := range status.Members {
@@ -43,6 +43,6 @@ func (e *edgeHosts) addresses(now time.Time) []netip.Addr {
 		}
 	}
 	slices.SortFunc(found, netip.Addr.Compare)
-	e.known = found
+	e.cached = found
 	return found
 }

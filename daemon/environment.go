@@ -21,7 +21,7 @@ type environment struct {
 	// config is the configuration at the daemon's start. Read it for keys that need a restart, such as stateDir.
 	config config.Config
 	// active is the current configuration. It is replaced as a whole by a reload, or by a change to the ingress-nginx ConfigMap.
-	inForce atomic.Pointer[inForce]
+	active atomic.Pointer[activeConfig]
 
 	paths   assemble.Paths
 	machine assemble.Machine
@@ -39,7 +39,7 @@ type environment struct {
 }
 
 func newEnvironment(c config.Config, version string, log *slog.Logger) *environment {
-	return &environment{config: c, paths: assemble.PathsOf(c), log: log, base: assemble.Base(version, os.Getpid(), time.Now())}
+	return &environment{config: c, paths: assemble.PathsOf(c), log: log, base: assemble.BaseStatus(version, os.Getpid(), time.Now())}
 }
 
 // prepareMachine finds the nginx binary, and creates the files that nginx needs to start. The second result is the binary's path.
@@ -48,8 +48,8 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 	if err := assemble.CheckBinary(env.config.Proxy.Binary); err != nil {
 		return m, "", err
 	}
-	search := assemble.Search(env.config)
-	search.As = env.nginxAs
+	search := assemble.NginxSearch(env.config)
+	search.RunAs = env.nginxAs
 	found, err := nginxproc.Detect(ctx, search)
 	if err != nil {
 		return m, "", err
@@ -69,4 +69,6 @@ func (env *environment) hostName() string {
 	return cmp.Or(name, "localhost")
 }
 
-func (env *environment) defaultBody() int64 { return env.inForce.Load().options.DefaultMaxBodyBytes }
+func (env *environment) defaultMaxBodyBytes() int64 {
+	return env.active.Load().options.DefaultMaxBodyBytes
+}

@@ -17,17 +17,17 @@ import (
 type explainService struct {
 	luapush.Explainer
 	control *luapush.Client
-	history explain.History // recent traffic statistics
-	inForce func() *inForce // returns the current configuration
+	history explain.History      // recent traffic statistics
+	active  func() *activeConfig // returns the current configuration
 	status  func() reconcile.Status
 	observe func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
 }
 
 func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop, history explain.History) *explainService {
-	layout := env.inForce.Load().layout
+	layout := env.active.Load().layout
 	return &explainService{
 		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
-		control:   plane.control, inForce: env.inForce.Load, observe: plane.observeStreams, history: history, status: loop.Status,
+		control:   plane.control, active: env.active.Load, observe: plane.observeStreams, history: history, status: loop.Status,
 	}
 }
 
@@ -36,10 +36,10 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 	return s.control.Peers(ctx, upstream)
 }
 
-func (s *explainService) answer(ctx context.Context, q explain.Question) (explain.Explanation, error) {
-	o, now := s.inForce().options, s.status()
-	return explain.Explain(ctx, q, s, explain.Knowledge{
-		Listeners: o.Listeners, Opened: now.Opened, Settings: o.Settings, Result: now.Result, Snapshot: now.Objects, Now: time.Now(), Observe: s.observe,
+func (s *explainService) explainRequest(ctx context.Context, request explain.Question) (explain.Explanation, error) {
+	options, loopStatus := s.active().options, s.status()
+	return explain.Explain(ctx, request, s, explain.DaemonState{
+		Listeners: options.Listeners, Opened: loopStatus.Opened, Settings: options.Settings, Result: loopStatus.Result, Snapshot: loopStatus.Objects, Now: time.Now(), Observe: s.observe,
 		History: s.history,
 	})
 }

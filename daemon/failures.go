@@ -42,19 +42,19 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 // withFailures returns the status for display, extended by the failed requests of all gateway hosts in the group. A standby host has
 // no traffic, and would otherwise show none. Metrics use the plain status, so that a failing route only raises an alert on one host.
 func (rp *reporter) withFailures(ctx context.Context, status func(context.Context) admin.Status) admin.Status {
-	var ofGroup *traffic.GroupTraffic
-	var asking sync.WaitGroup
-	if c := rp.env.inForce.Load().config; c.InGroup() && !rp.env.private {
-		asking.Go(func() {
-			ofGroup, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, "") // This can only fail if a host name is given.
+	var groupTraffic *traffic.GroupTraffic
+	var fetching sync.WaitGroup
+	if c := rp.env.active.Load().config; c.InGroup() && !rp.env.private {
+		fetching.Go(func() {
+			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, "") // This can only fail if a host name is given.
 		})
 	}
 	s := status(ctx)
-	asking.Wait()
-	if ofGroup != nil {
-		s.FailedRequests = ofGroup.Failures
-		for _, c := range symptoms.FailingRoutes(ofGroup.Failing, ofGroup.Failures, rp.whyClosed) {
-			if !slices.ContainsFunc(s.Conditions, func(own health.Condition) bool { return isSameFinding(own, c) }) {
+	fetching.Wait()
+	if groupTraffic != nil {
+		s.FailedRequests = groupTraffic.Failures
+		for _, c := range symptoms.FailingRoutes(groupTraffic.Failing, groupTraffic.Failures, rp.whyClosed) {
+			if !slices.ContainsFunc(s.Conditions, func(own health.Condition) bool { return isSameCondition(own, c) }) {
 				s.Conditions = append(s.Conditions, c)
 			}
 		}
@@ -66,7 +66,7 @@ func (rp *reporter) withFailures(ctx context.Context, status func(context.Contex
 	return s
 }
 
-func isSameFinding(a, b health.Condition) bool {
+func isSameCondition(a, b health.Condition) bool {
 	return a.Code == b.Code && a.Subject == b.Subject && a.Remedy == b.Remedy
 }
 
@@ -112,7 +112,7 @@ func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	})
 	faults = faults[:min(len(faults), maxRoutes)]
 	for i, u := range overview.Upstreams {
-		if at := slices.IndexFunc(faults, func(s failure.Summary) bool { return symptoms.LeadsTo(s, u.Upstream) }); at >= 0 {
+		if at := slices.IndexFunc(faults, func(s failure.Summary) bool { return symptoms.RouteUsesUpstream(s, u.Upstream) }); at >= 0 {
 			overview.Upstreams[i].FailureReason = faults[at].Reason
 		}
 	}

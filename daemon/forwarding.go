@@ -17,20 +17,20 @@ const kernelTimeout = time.Second
 
 // applyForwarding sends the TCP and UDP forwarding rules of a build to the kernel. It runs before nginx is updated. So client IP
 // restrictions apply before a listener opens, and a configuration that is reported as applied has also reached the kernel.
-func (dp *dataPlane) forward(ctx context.Context, r *compose.Result) {
+func (dp *dataPlane) applyForwarding(ctx context.Context, build *compose.Result) {
 	// headgate.yaml may have changed while the daemon was not running.
-	dp.bgpRead.Do(func() { dp.reloadBGP(ctx, dp.env.config) })
-	dp.noteListeners(r.Model.Listeners)
+	dp.initialBGPReload.Do(func() { dp.reloadBGP(ctx, dp.env.config) })
+	dp.recordListeners(build.Model.Listeners)
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
-	desired := forward.Plan(r.Model, dp.env.inForce.Load().options.VIPs...)
-	desired.AskForDirectReturn(r.Direct.Ports)
-	desired.Masquerade(r.Direct.Draining)
+	desired := forward.Plan(build.Model, dp.env.active.Load().options.VIPs...)
+	desired.SetDirectReturn(build.Direct.Ports)
+	desired.SetMasquerade(build.Direct.Draining)
 	dp.kernel.Set(ctx, desired)
 }
 
 // recordListeners records when nginx's listeners change. It must run before the VIP process learns of the build's new addresses.
-func (dp *dataPlane) noteListeners(wanted []model.Listener) {
+func (dp *dataPlane) recordListeners(wanted []model.Listener) {
 	if !slices.Equal(wanted, dp.listeners) {
 		dp.listeners = wanted
 		dp.listenersChangedAt.Store(new(time.Now()))

@@ -18,26 +18,26 @@ const handoverInterval = 250 * time.Millisecond
 //
 // A planned VIP move keeps existing connections on the old host. So a keep-alive client could go on getting errors such as 502 from
 // the faulty host for minutes. A reload makes these clients reconnect, but lets requests in progress and WebSockets finish.
-func (rp *reporter) closeIdleAfterGivingWay(ctx context.Context) error {
-	var handled tenure
-	var again <-chan time.Time
+func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error {
+	var handled ownershipEpoch
+	var nextPoll <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-rp.grading.faulty:
-		case <-again:
+		case <-nextPoll:
 		}
-		again = nil
-		limited, cancel := context.WithTimeout(ctx, processTimeout)
-		s, err := vipclient.Ask(limited, vipclient.PathsOf(rp.env.config))
+		nextPoll = nil
+		requestCtx, cancel := context.WithTimeout(ctx, processTimeout)
+		status, err := vipclient.FetchStatus(requestCtx, vipclient.PathsOf(rp.env.config))
 		cancel()
-		if err != nil || !hasHealthierPartner(s.Status) {
+		if err != nil || !hasHealthierPartner(status.Status) {
 			continue
 		}
-		switch current, active := tenureOf(s); {
+		switch current, active := epochOf(status); {
 		case active:
-			again = tick.After(handoverInterval)
+			nextPoll = tick.After(handoverInterval)
 		case current.activations > 0 && current != handled:
 			handled = current
 			rp.env.log.Info("reloading the proxy, so that clients with keep-alive connections move to a healthier host")
@@ -56,17 +56,17 @@ func hasHealthierPartner(s speaker.Status) bool {
 }
 
 // ownershipEpoch changes whenever this host takes a VIP, and so may get new connections. One reload per epoch is enough.
-type tenure struct {
+type ownershipEpoch struct {
 	pid         int // of the VIP process, whose counters restart with it
 	activations uint64
 }
 
 // epochOf returns the current epoch, and whether the host has any VIP now.
-func tenureOf(s vipclient.Status) (t tenure, active bool) {
-	t.pid = s.PID
+func epochOf(s vipclient.Status) (epoch ownershipEpoch, active bool) {
+	epoch.pid = s.PID
 	for _, vip := range s.VIPs {
-		t.activations += vip.Moves
+		epoch.activations += vip.Moves
 		active = active || vip.State == speaker.Active
 	}
-	return t, active
+	return epoch, active
 }

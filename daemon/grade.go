@@ -21,8 +21,8 @@ const (
 	gradeInterval = 2 * time.Second
 	// sampleInterval is how often the healthSample is read. fastSampleInterval replaces it while the host is starting or opening ports,
 	// because it will then soon be ready for more addresses.
-	glanceInterval     = 500 * time.Millisecond
-	busyGlanceInterval = 100 * time.Millisecond
+	sampleInterval     = 500 * time.Millisecond
+	fastSampleInterval = 100 * time.Millisecond
 )
 
 // grading holds the signals for reporting the host's "grade", its health level. The VIP process long-polls the daemon for the grade,
@@ -46,7 +46,7 @@ func assess(s admin.Status, loop reconcile.Status) grade.Assessment {
 
 // displayedGrade returns the grade for `headgate status`. It prefers the VIP process's assessment, because that is what moves the VIPs
 // and what the other hosts display.
-func (rp *reporter) shownGrade(s admin.Status, ofVIPProcess grade.Assessment) grade.Assessment {
+func (rp *reporter) displayedGrade(s admin.Status, ofVIPProcess grade.Assessment) grade.Assessment {
 	if ofVIPProcess.Grade != "" {
 		return ofVIPProcess
 	}
@@ -54,20 +54,20 @@ func (rp *reporter) shownGrade(s admin.Status, ofVIPProcess grade.Assessment) gr
 	if !s.Proxy.Reachable {
 		a = a.With(grade.Proxy, "")
 	}
-	if p := s.VIPProcess; p != nil && p.Error != "" && rp.env.inForce.Load().config.SharesAddresses() {
+	if p := s.VIPProcess; p != nil && p.Error != "" && rp.env.active.Load().config.SharesAddresses() {
 		a = a.With(grade.Unheard, "its VIP process does not answer")
 	}
 	return a
 }
 
 // healthSample holds the facts that are urgent and cheap to read. Any change to them triggers a full assessment immediately.
-type glance struct {
+type healthSample struct {
 	sourceFails, starting, openingPorts bool
 	finding                             served.Finding // result of comparing this host's routes with other hosts
 }
 
-func (rp *reporter) glance(loop reconcile.Status, finding served.Finding) glance {
-	return glance{
+func (rp *reporter) sampleHealth(loop reconcile.Status, finding served.Finding) healthSample {
+	return healthSample{
 		sourceFails: rp.inputs.source.health().Error != "", starting: loop.LastPass.IsZero(),
 		openingPorts: rp.plane.openingPorts(loop), finding: finding,
 	}
@@ -87,23 +87,23 @@ func (rp *reporter) serveGrade(w http.ResponseWriter, r *http.Request) {
 
 // awaitGrade returns the report once it differs from known, or when ctx ends or the daemon stops.
 func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
-	var last glance
-	var due time.Time
+	var last healthSample
+	var nextAssessment time.Time
 	for waited := false; ; waited = true {
 		loop := rp.syncer.loop.Status()
 		serves, finding := rp.components.servedSummary()
-		if now := rp.glance(loop, finding); now != last || !time.Now().Before(due) {
-			last = now
-			due = time.Now().Add(gradeInterval - busyGlanceInterval) // The margin allows for a slightly early tick.
-			s := rp.healthAt(loop)
+		if sample := rp.sampleHealth(loop, finding); sample != last || !time.Now().Before(nextAssessment) {
+			last = sample
+			nextAssessment = time.Now().Add(gradeInterval - fastSampleInterval) // The margin allows for a slightly early tick.
+			s := rp.statusWithoutCertificates(loop)
 			if s.Grade.IsFault() {
 				wakeup.Send(rp.grading.faulty)
 			}
-			report = admin.GradeReport{Assessment: s.Grade, Preparing: now.openingPorts || s.Group.LacksUnknown}
+			report = admin.GradeReport{Assessment: s.Grade, Preparing: sample.openingPorts || s.Group.LacksUnknown}
 			// The host does not know yet whether it lacks files that other hosts have. Shortly after the start, it will probably find out soon,
 			// so assess again at the next tick.
 			if s.Group.LacksUnknown && time.Since(s.Started) < time.Minute {
-				due = time.Time{}
+				nextAssessment = time.Time{}
 			}
 		}
 		// In a busy cluster, the summary of served objects changes constantly. If nothing else has changed, report it only after one
@@ -115,9 +115,9 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 		if !report.Equal(known) {
 			return report
 		}
-		interval := glanceInterval
+		interval := sampleInterval
 		if !last.sourceFails && (last.starting || last.openingPorts) {
-			interval = busyGlanceInterval
+			interval = fastSampleInterval
 		}
 		select {
 		case <-ctx.Done():

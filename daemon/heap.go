@@ -14,59 +14,59 @@ import (
 const (
 	// gcPercentWhileLoading applies to the initial load, which produces a lot of garbage. With 50,000 routes and 50,000 endpoints, it
 	// lowers peak memory by 50 MiB compared with a value of 50, and costs one more second of CPU time.
-	whileLoading = 25
+	gcPercentWhileLoading = 25
 	// minGCPercent is the lower bound afterwards. The heap then changes little, and one collection costs more than many updates.
-	whenLoaded = 20
+	minGCPercent = 20
 )
 
 const (
 	// minHeapGrowth raises the percentage for small heaps. Without it, a daemon with 1,000 routes and 20 changes per second would collect
 	// garbage every 0.4 s, which would take a fifth of its CPU time.
-	spareBytes = 32 << 20
+	minHeapGrowth = 32 << 20
 	// smallestHeap is Go's own minimum (4 MiB at 100 percent), below which the percentage has no effect.
 	smallestHeap = 4 << 20
 	// gcTuneInterval is how often the percentage is adjusted. It is short, so that a growing heap soon gets a lower percentage.
-	growthPeriod = time.Second
+	gcTuneInterval = time.Second
 )
 
-func growBy(percent int) {
+func setGCPercent(percent int) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(percent)
 	}
 }
 
 // gcPercentFor returns the GC percentage for a live heap of the given size in bytes, after the initial load.
-func growth(live uint64) int {
-	return max(whenLoaded, int(100*spareBytes/max(live, smallestHeap))) //nolint:gosec // 800 at most
+func gcPercentFor(live uint64) int {
+	return max(minGCPercent, int(100*minHeapGrowth/max(live, smallestHeap))) //nolint:gosec // 800 at most
 }
 
 // tuneGC waits for the initial load, and returns its unused memory to the operating system.
 // Then it keeps adjusting the GC percentage to the size of the heap, until ctx ends.
-func (sy *syncer) settleMemory(ctx context.Context) error {
+func (sy *syncer) tuneGC(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
 	case <-sy.loaded:
 	}
-	growBy(whenLoaded)
+	setGCPercent(minGCPercent)
 	debug.FreeOSMemory()
-	for percent := whenLoaded; ; {
-		if now := growth(liveBytes()); differs(now, percent) {
-			percent = now
-			growBy(percent)
+	for percent := minGCPercent; ; {
+		if wanted := gcPercentFor(liveBytes()); isWorthChanging(wanted, percent) {
+			percent = wanted
+			setGCPercent(percent)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.After(growthPeriod):
+		case <-tick.After(gcTuneInterval):
 		}
 	}
 }
 
 // isWorthChanging reports whether two percentages differ by more than a tenth. Each change briefly pauses all goroutines.
-func differs(now, before int) bool {
-	const enough = 10
-	return 100*max(now-before, before-now) > enough*before
+func isWorthChanging(wanted, current int) bool {
+	const thresholdPercent = 10
+	return 100*max(wanted-current, current-wanted) > thresholdPercent*current
 }
 
 // liveBytes returns the size of the live heap after the last garbage collection.

@@ -6,7 +6,7 @@ import (
 )
 
 // The GC percentage lets the heap grow by 32 MiB, but stays between 20 and 800.
-func TestGrowth(t *testing.T) {
+func TestGCPercentForLiveHeapSize(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {
 		live uint64
@@ -14,30 +14,30 @@ func TestGrowth(t *testing.T) {
 	}{
 		{0, 800}, {mib, 800}, {4 * mib, 800}, {10 * mib, 320}, {32 * mib, 100}, {64 * mib, 50}, {106 * mib, 30}, {160 * mib, 20}, {1 << 40, 20},
 	} {
-		if got := growth(c.live); got != c.want {
+		if got := gcPercentFor(c.live); got != c.want {
 			t.Errorf("with %d bytes: %d percent, want %d", c.live, got, c.want)
 		}
 	}
 }
 
-func TestDiffers(t *testing.T) {
+func TestGCPercentChangesOnlyByMoreThanATenth(t *testing.T) {
 	for _, c := range []struct {
-		now, before int
-		want        bool
+		wanted, current int
+		want            bool
 	}{
 		{50, 50, false}, {55, 50, false}, {56, 50, true}, {300, 320, false}, {280, 320, true}, {800, 50, true}, {50, 800, true},
 	} {
-		if got := differs(c.now, c.before); got != c.want {
-			t.Errorf("%d after %d: %t, want %t", c.now, c.before, got, c.want)
+		if got := isWorthChanging(c.wanted, c.current); got != c.want {
+			t.Errorf("%d after %d: %t, want %t", c.wanted, c.current, got, c.want)
 		}
 	}
 }
 
 func TestLiveBytes(t *testing.T) {
-	const much = 64 << 20
-	kept := make([]byte, much)
+	const size = 64 << 20
+	kept := make([]byte, size)
 	runtime.GC()
-	if got := liveBytes(); got < much {
+	if got := liveBytes(); got < size {
 		t.Errorf("%d bytes live, %d are kept", got, len(kept))
 	}
 	runtime.KeepAlive(kept)

@@ -31,12 +31,12 @@ func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func()
 
 // homeBaseline captures the currently served state, so that the routes of a new home cluster can be compared with it.
 func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
-	moment, err := sy.applied(ctx)
+	moment, err := sy.appliedState(ctx)
 	if err != nil {
 		return home.Baseline{}, err
 	}
-	compare := func(ctx context.Context, objects *snapshot.Snapshot, ways *reach.Table) (diffreport.Report, *compose.Result, error) {
-		moment.Answer.Ways = ways
+	compare := func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error) {
+		moment.Answer.Ways = reachability
 		// A broken route in the new home must not fall back to the rules of the route with the same name in the old home.
 		moment.Answer.Objects = objects
 		return moment.Compare(ctx, objects, sy.plane.control)
@@ -67,17 +67,17 @@ func (sy *syncer) stackLayers() {
 // namedOrStored wraps the watcher of referenced Secrets or ConfigMaps. While the stored copy of the home cluster is in use, it reports
 // them as loaded, so that the reconcile loop does not wait for the API server.
 type namedOrStored struct {
-	reconcile.Named
-	keeper *home.Keeper
+	reconcile.OnDemandFetcher
+	keeper *home.Coordinator
 }
 
 func (n namedOrStored) Want(keys []snapshot.Key) bool {
-	return n.Named.Want(keys) || n.keeper.Stored() != nil
+	return n.OnDemandFetcher.Want(keys) || n.keeper.Stored() != nil
 }
 
 // checkClusters refuses a configuration that would remove a cluster in use, or change the home without `headgate clusters home`.
 func (rl *reloader) checkClusters(next config.Config) error {
-	if keeper := rl.components.home; keeper != nil && home.Decides(rl.env.inForce.Load().config, next) {
+	if keeper := rl.components.home; keeper != nil && home.HandlesReload(rl.env.active.Load().config, next) {
 		if err := keeper.CheckReload(rl.file, next); err != nil {
 			return err
 		}
@@ -90,8 +90,8 @@ func (rl *reloader) checkClusters(next config.Config) error {
 
 // configAfterReload returns file with those settings of next that a reload can change.
 // That includes a new kubeconfig if checkClusters is responsible for it and has accepted it.
-func reloaded(file, next config.Config) config.Config {
-	if home.Decides(file, next) {
+func configAfterReload(file, next config.Config) config.Config {
+	if home.HandlesReload(file, next) {
 		file.Kubeconfig = next.Kubeconfig
 	}
 	return file.Reloaded(next)

@@ -10,12 +10,12 @@ import (
 )
 
 // activeConfig is the effective configuration, together with the settings that are derived from it. It is immutable.
-type inForce struct {
-	config   config.Config
-	options  compose.Options  // for building routes from Kubernetes objects
-	layout   nginxconf.Layout // for rendering nginx.conf
-	compat   fromConfigMap    // the values from the ingress-nginx ConfigMap
-	included included         // the administrator's custom nginx directives
+type activeConfig struct {
+	config    config.Config
+	options   compose.Options  // for building routes from Kubernetes objects
+	layout    nginxconf.Layout // for rendering nginx.conf
+	configMap configMapState   // the values from the ingress-nginx ConfigMap
+	included  includedFiles    // the administrator's custom nginx directives
 }
 
 // configTranslator combines headgate.yaml, the ingress-nginx ConfigMap and custom nginx directives into an activeConfig.
@@ -26,7 +26,7 @@ type configTranslator struct {
 	// dashboard provides the address to which a route to the dashboard is proxied.
 	dashboard *dashboard.Listener
 	// geoip says whether policies can match on countries.
-	geoip *geoip.Keeper
+	geoip *geoip.Updater
 }
 
 func newConfigTranslator(env *environment, plane *dataPlane, listener *dashboard.Listener) *configTranslator {
@@ -35,32 +35,32 @@ func newConfigTranslator(env *environment, plane *dataPlane, listener *dashboard
 }
 
 // translate derives the activeConfig from a configuration, and logs warnings about settings that will have no effect.
-func (ct *configTranslator) compose(c config.Config, i included) *inForce {
+func (ct *configTranslator) translate(c config.Config, includeFiles includedFiles) *activeConfig {
 	machine := ct.env.machine
-	machine.OpenFiles = assemble.OpenFiles(c)
-	f := &inForce{config: c, options: assemble.Build(c), layout: assemble.Layout(c, ct.env.paths, machine), included: i}
-	f.layout.Private = ct.env.private
-	f.layout.Includes = i.Files
+	machine.OpenFiles = assemble.OpenFilesLimit(c)
+	active := &activeConfig{config: c, options: assemble.BuildOptions(c), layout: assemble.Layout(c, ct.env.paths, machine), included: includeFiles}
+	active.layout.Private = ct.env.private
+	active.layout.Includes = includeFiles.Files
 	if ct.env.listens { // the temporary gateway of `headgate plugin test`
-		f.layout.Private = false
-		f.layout.ErrorQueue = ""
-		f.layout.Includes = nil
+		active.layout.Private = false
+		active.layout.ErrorQueue = ""
+		active.layout.Includes = nil
 	}
-	f.options.Dashboard.Address, _ = ct.dashboard.Address() // The address is empty if the dashboard could not open its port.
-	f.options.Firewall = assemble.Firewall(c, f.layout)
+	active.options.Dashboard.Address, _ = ct.dashboard.Address() // The address is empty if the dashboard could not open its port.
+	active.options.Firewall = assemble.Firewall(c, active.layout)
 	if fault := ct.geoip.Fault(); fault != nil && !ct.geoip.Ready() {
-		f.options.NoCountries = "geoipDatabase cannot be used: " + fault.Error()
+		active.options.NoCountries = "geoipDatabase cannot be used: " + fault.Error()
 	}
-	for _, l := range assemble.Lacking(c, machine.Features) {
+	for _, missing := range assemble.MissingFeatures(c, machine.Features) {
 		ct.env.log.Warn("the proxy does not support what is configured",
-			"key", l.Key, "feature", l.Feature, "served", l.Served, "needed", l.Needed)
+			"key", missing.Key, "feature", missing.Feature, "served", missing.Served, "needed", missing.Needed)
 	}
-	f.options.Listeners = assemble.Served(f.options.Listeners, machine.Features)
+	active.options.Listeners = assemble.EffectiveListeners(active.options.Listeners, machine.Features)
 	if c.UseForwardedHeaders && len(c.TrustedProxies) == 0 {
 		ct.env.log.Warn("useForwardedHeaders is on and trustedProxies is empty: X-Forwarded-* headers are not trusted from any client")
 	}
 	if c.Listeners.ProxyProtocol && len(c.TrustedProxies) == 0 {
 		ct.env.log.Warn("listeners.proxyProtocol is on and trustedProxies is empty: no PROXY header names the client")
 	}
-	return f
+	return active
 }

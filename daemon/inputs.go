@@ -25,18 +25,18 @@ type buildInputs struct {
 	// manifests are the objects that `headgate apply` has stored.
 	manifests *manifeststore.Overlay
 	// lastGood stores the last valid version of each object, which is served while a newer version is invalid.
-	lastGood *lastgood.Keeper
+	lastGood *lastgood.Store
 
-	resolver *externalname.Resolver // resolves Services of type ExternalName
-	checker  *healthcheck.Checker   // runs the active health checks
-	issuers  *idp.Keeper            // fetches the keys and endpoints of identity providers
-	ways     *podreach.Keeper       // probes how the pods of each node can be reached
+	resolver     *externalname.Resolver // resolves Services of type ExternalName
+	checker      *healthcheck.Checker   // runs the active health checks
+	issuers      *idp.Cache             // fetches the keys and endpoints of identity providers
+	reachability *podreach.Manager      // probes how the pods of each node can be reached
 }
 
 // openInputs fails if the manifests of `headgate apply` cannot be read, because continuing without them would remove their routes.
 func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInputs, error) {
 	c, log := env.config, env.log
-	guard := src.guarded(c, guardFile(env, stateLog), log)
+	guard := src.newLossGuard(c, prepareGuardFile(env, stateLog), log)
 	store, err := manifeststore.Open(c.StateDir)
 	if err != nil {
 		return nil, err
@@ -49,8 +49,8 @@ func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInp
 		resolver:  externalname.New(externalname.Config{Servers: c.DNS.Servers, Logger: log.With("component", "externalname")}),
 		checker:   healthcheck.New(healthcheck.Config{Concurrency: c.HealthChecks.Concurrency, Logger: log.With("component", "health")}),
 		issuers:   idp.New(env.paths.Providers, log.With("component", "providers")),
-		ways: podreach.New(podreach.Config{
-			Socket: vipclient.PathsOf(c).Socket, VIPs: assemble.Reach(c).VIPs, ProbeInterval: time.Duration(c.Reach.ProbeInterval),
+		reachability: podreach.New(podreach.Config{
+			Socket: vipclient.PathsOf(c).Socket, VIPs: assemble.ReachOptions(c).VIPs, ProbeInterval: time.Duration(c.Reach.ProbeInterval),
 			Log: log.With("component", "reach"),
 		}),
 	}, nil
@@ -58,7 +58,7 @@ func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInp
 
 // prepareGuardFile returns the path of the file in which the loss guard records how many objects were served.
 // If the state log is empty, there are no previous routes to keep serving, so it deletes that file.
-func guardFile(env *environment, stateLog *statelog.Log) string {
+func prepareGuardFile(env *environment, stateLog *statelog.Log) string {
 	if stateLog.Revision() == 0 {
 		if err := statefile.Remove(env.paths.Guard); err != nil {
 			env.log.Warn("cannot reset the loss guard, although the state log is empty", "err", err)

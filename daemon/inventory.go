@@ -39,20 +39,20 @@ type routesQuery struct {
 
 // routeTable returns the current routes. built is false if they were only restored from disk, and so lack their settings.
 func (rp *reporter) routeTable() (t routes.Table, built bool) {
-	r, built := rp.syncer.listed()
+	r, built := rp.syncer.latestResult()
 	return routes.Table{Model: r.Model, Problems: r.Problems, Traffic: rp.telemetry.traffic.Route}, built
 }
 
 func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
 	table, _ := srv.reporter.routeTable()
 	// Request one extra route to find out whether there is a next page.
-	first, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, in.End()+1)
+	matches, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, in.End()+1)
 	if err != nil {
 		return api.Page[routes.Route]{}, api.Errorf(http.StatusBadRequest, "%v", err)
 	}
-	page := api.Paginate(in.Paging, first, nil)
+	page := api.Paginate(in.Paging, matches, nil)
 	page.Total = total
-	return api.Described(page, table.Describe), nil
+	return api.MapPage(page, table.Describe), nil
 }
 
 type routeQuery struct {
@@ -77,14 +77,14 @@ func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail,
 	}
 	detail := table.Detail(hit)
 	if built {
-		detail.Settings = table.Settings(hit, srv.env.defaultBody())
+		detail.Settings = table.Settings(hit, srv.env.defaultMaxBodyBytes())
 	}
 	return detail, nil
 }
 
 func (srv *apiServer) listUpstreams(ctx context.Context, in api.Paging) (api.Page[backends.Upstream], error) {
-	r, _ := srv.syncer.listed()
-	upstreams := backends.Troubled(ctx, srv.telemetry.endpointViews(), r.Model.Upstreams.Slice())
+	r, _ := srv.syncer.latestResult()
+	upstreams := backends.ListWorstFirst(ctx, srv.telemetry.endpointViews(), r.Model.Upstreams.Slice())
 	return api.Paginate(in, upstreams, func(u backends.Upstream) string { return u.Upstream }), nil
 }
 
@@ -100,7 +100,7 @@ type Pods struct {
 }
 
 func (srv *apiServer) listPods(ctx context.Context, in podsQuery) (Pods, error) {
-	r, _ := srv.syncer.listed()
+	r, _ := srv.syncer.latestResult()
 	service, pods, err := backends.Pods(ctx, srv.telemetry.endpointViews(), r, srv.syncer.loop.Status().Objects, in.Upstream)
 	if err != nil {
 		return Pods{}, api.Errorf(http.StatusNotFound, "%v", err)
@@ -109,10 +109,10 @@ func (srv *apiServer) listPods(ctx context.Context, in podsQuery) (Pods, error) 
 }
 
 func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Page[certificates.Certificate], error) {
-	r, _ := srv.syncer.listed()
+	r, _ := srv.syncer.latestResult()
 	all := certificates.WithManaged(certificates.List(r.Model, srv.env.machine.Certificate.NotAfter), srv.components.managedCertificates())
 	page := api.Paginate(in, all, certificates.Use.Text)
-	return api.Described(page, func(u certificates.Use) certificates.Certificate { return u.Describe(r.Problems) }), nil
+	return api.MapPage(page, func(u certificates.Use) certificates.Certificate { return u.Describe(r.Problems) }), nil
 }
 
 type changesQuery struct {

@@ -26,8 +26,8 @@ func appliedManifests(h *component.Host) component.Component {
 }
 
 // dryRun builds the configuration for a set of objects without applying it, and compares the result with the served configuration.
-func (sy *syncer) tryOut(ctx context.Context, objects *snapshot.Snapshot) (diffreport.Report, *compose.Result, error) {
-	moment, err := sy.applied(ctx)
+func (sy *syncer) dryRun(ctx context.Context, objects *snapshot.Snapshot) (diffreport.Report, *compose.Result, error) {
+	moment, err := sy.appliedState(ctx)
 	if err != nil {
 		return diffreport.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
@@ -35,15 +35,15 @@ func (sy *syncer) tryOut(ctx context.Context, objects *snapshot.Snapshot) (diffr
 }
 
 // newStandaloneSource returns an always empty, always healthy source. It is for a host that gets all objects from `headgate apply`.
-func newStandalone() source {
+func newStandaloneSource() source {
 	health := admin.Source{Kind: "standalone", Detail: "(headgate apply)", Healthy: true, Since: time.Now()}
 	return source{
-		kind: health.Kind, objects: &noObjects{}, run: idle, writer: idle,
+		kind: health.Kind, objects: &noObjects{}, run: idle, runStatusWriter: idle,
 		health:     func() admin.Source { return health },
 		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: func() []netip.Addr { return nil },
-		signs:      func() lossguard.Signs { return lossguard.Signs{Healthy: true} },
+		signs:      func() lossguard.SourceHealth { return lossguard.SourceHealth{Healthy: true} },
 	}
 }
 

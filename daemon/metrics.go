@@ -20,7 +20,7 @@ func (rp *reporter) registerMetrics() {
 	metrics := rp.telemetry.metrics
 	metrics.Include(rp.serviceMetrics)
 	metrics.IncludeForHost(rp.plane.vipMetrics)
-	metrics.Translate(rp.asIngressNginx)
+	metrics.SetTranslator(rp.writeIngressNginxMetrics)
 	rp.components.all.RegisterMetrics(metrics)
 }
 
@@ -41,7 +41,7 @@ func localMetrics(h *component.Host) component.Component {
 func (dp *dataPlane) vipMetrics(ctx context.Context) admin.Collector {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
-	s, err := vipclient.Ask(ctx, vipclient.PathsOf(dp.env.config))
+	s, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(dp.env.config))
 	if err != nil {
 		return nil
 	}
@@ -50,8 +50,8 @@ func (dp *dataPlane) vipMetrics(ctx context.Context) admin.Collector {
 
 // writeIngressNginxMetrics repeats the metrics under the names of ingress-nginx, if metrics.ingressNginx is on.
 // As far as the configuration allows, it derives the same controller labels that ingress-nginx would have used.
-func (rp *reporter) asIngressNginx(w *proxymetrics.Writer, proxy proxymetrics.Report) {
-	c := rp.env.inForce.Load().config
+func (rp *reporter) writeIngressNginxMetrics(w *proxymetrics.Writer, proxy proxymetrics.Report) {
+	c := rp.env.active.Load().config
 	if !c.Metrics.IngressNginx {
 		return
 	}

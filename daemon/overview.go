@@ -33,7 +33,7 @@ func (srv *apiServer) overviewOperations() []api.Operation {
 		}),
 		api.Read("getVIPOwners", "GET /vips/owners", "The owner and candidates of each VIP, and the last moves with their reasons.",
 			func(ctx context.Context, _ api.None) (overview.VIPs, error) {
-				return srv.plane.group(ctx).Owners(), nil
+				return srv.plane.groupStatus(ctx).Owners(), nil
 			}),
 	}
 }
@@ -42,23 +42,23 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 	if q.Routes < 0 || q.Routes > maxRoutes {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "routes: %d is out of range: write 1 to %d", q.Routes, maxRoutes)
 	}
-	top := cmp.Or(q.Routes, defaultRoutes)
-	together, err := srv.components.groupTraffic.Traffic(ctx, top, q.Host)
+	routeCount := cmp.Or(q.Routes, defaultRoutes)
+	groupTraffic, err := srv.components.groupTraffic.Traffic(ctx, routeCount, q.Host)
 	if err != nil {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
 	}
 	return overview.Of(overview.Facts{
-		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: srv.plane.group(ctx), Traffic: srv.telemetry.traffic.Traffic(top),
-		GroupTraffic: together, Closed: srv.reporter.whyClosed, Upstreams: srv.syncer.upstreams(), Leases: srv.syncer.leases(),
+		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: srv.plane.groupStatus(ctx), Traffic: srv.telemetry.traffic.Traffic(routeCount),
+		GroupTraffic: groupTraffic, Closed: srv.reporter.whyClosed, Upstreams: srv.syncer.upstreams(), Leases: srv.syncer.leases(),
 	}), nil
 }
 
 // groupStatus asks the VIP process for the state of the group of gateway hosts and their virtual IPs (VIPs).
-func (dp *dataPlane) group(ctx context.Context) overview.Group {
+func (dp *dataPlane) groupStatus(ctx context.Context) overview.Group {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
-	c := dp.env.inForce.Load().config
-	status, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
+	c := dp.env.active.Load().config
+	status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c))
 	switch {
 	case !c.SharesAddresses(): // Without VIPs, it does not matter whether the process responds.
 		err = nil

@@ -22,27 +22,27 @@ func (sy *syncer) leases() []ipam.Lease {
 
 // addRestartForPools notes in a reload's report that the daemon must be restarted if an address pool now selects namespaces by label.
 // The daemon only starts watching Namespaces at startup.
-func (rl *reloader) restartsForPools(next config.Config, r *admin.Reconfiguration) {
+func (rl *reloader) addRestartForPools(next config.Config, report *admin.Reconfiguration) {
 	if next.Kubeconfig != "" && slices.Contains(next.Features(), snapshot.NamespaceLabels) &&
 		!slices.Contains(rl.env.config.Features(), snapshot.NamespaceLabels) {
-		r.Restart = append(r.Restart, acceptedconfig.PoolsKey)
+		report.Restart = append(report.Restart, acceptedconfig.PoolsKey)
 	}
 }
 
 // enablePoolsInVIPProcess handles the first address pool. A VIP process that was started without any addresses only manages IP routes,
 // so it is told to reinitialize itself. pendingKeys lists the settings that need a restart of that process.
 // The result lists those that still need a restart afterwards.
-func sharePools(ctx context.Context, c config.Config, waiting []string) []string {
+func enablePoolsInVIPProcess(ctx context.Context, c config.Config, pendingKeys []string) []string {
 	if !c.LoadBalancer.Enabled() {
-		return waiting
+		return pendingKeys
 	}
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	if status, err := vipclient.Ask(ctx, vipclient.PathsOf(c)); err == nil && !status.RoutesOnly {
-		return waiting
+	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c)); err == nil && !status.RoutesOnly {
+		return pendingKeys
 	}
 	if _, err := vipclient.Command(ctx, vipclient.PathsOf(c), "start-over", vipclient.Order{}); err != nil {
-		return append(waiting, acceptedconfig.PoolsKey)
+		return append(pendingKeys, acceptedconfig.PoolsKey)
 	}
 	return nil
 }

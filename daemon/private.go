@@ -28,7 +28,7 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 		return e, err
 	}
 	err = runPrivately(ctx, c, version, nil, func(ctx context.Context, d *daemon) (err error) {
-		e, err = d.server.explain.answer(ctx, q)
+		e, err = d.server.explain.explainRequest(ctx, q)
 		return err
 	})
 	return e, err
@@ -93,20 +93,20 @@ func runPrivately(
 	ctx, cancel := context.WithTimeout(ctx, privateTimeout)
 	defer cancel()
 	// If the command runs as root and headgate's system account exists, run nginx under that account.
-	a, other := account.Find("", account.Daemon)
-	other = other && os.Geteuid() == 0
-	if other {
-		end, err := a.Share()
+	daemonAccount, switchUser := account.Find("", account.Daemon)
+	switchUser = switchUser && os.Geteuid() == 0
+	if switchUser {
+		stopSharing, err := daemonAccount.ShareNewFiles()
 		if err != nil {
 			return err
 		}
-		defer end()
-		c.Proxy.User = a.Name // the folders that nginx writes to belong to this user
+		defer stopSharing()
+		c.Proxy.User = daemonAccount.Name // the folders that nginx writes to belong to this user
 	}
 	env := newEnvironment(c, version, slog.New(slog.DiscardHandler))
 	env.private = true
-	if other {
-		env.nginxAs = a.Credential()
+	if switchUser {
+		env.nginxAs = daemonAccount.Credential()
 		env.paths.PID = filepath.Join(env.paths.ProxyDir, "nginx.pid")
 		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
 	}
@@ -117,12 +117,12 @@ func runPrivately(
 	if err != nil {
 		return err
 	}
-	ended := make(chan error, 1) // buffered, so that the goroutine never blocks
-	running, stop := context.WithCancel(ctx)
-	go func() { ended <- d.run(running) }()
+	runErr := make(chan error, 1) // buffered, so that the goroutine never blocks
+	runCtx, stop := context.WithCancel(ctx)
+	go func() { runErr <- d.run(runCtx) }()
 	defer func() {
 		stop()
-		err = errors.Join(err, <-ended)
+		err = errors.Join(err, <-runErr)
 	}()
 	if err := d.syncer.awaitReady(ctx); err != nil {
 		return err

@@ -14,25 +14,27 @@ import (
 // newProgrammed returns the helper that decides whether a Gateway's address is really served (its "Programmed" condition).
 // The helper forwards its request, through the VIP process, to the host that currently has the virtual IP (VIP).
 func newProgrammed(c config.Config) *programmed.Host {
-	return &programmed.Host{AskHolder: func(ctx context.Context, vip netip.Addr, question []byte) (string, []byte, error) {
-		host, answer, err := vipclient.AskHolder(ctx, vipclient.PathsOf(c), vip, question)
+	return &programmed.Host{CallHolder: func(ctx context.Context, vip netip.Addr, request []byte) (string, []byte, error) {
+		host, response, err := vipclient.CallHolder(ctx, vipclient.PathsOf(c), vip, request)
 		// No host owns the VIP, but it is local anyway, for example through a local route for the whole pool.
 		if host == "" && hostnet.IsLocal(vip) {
 			return "", nil, nil
 		}
-		return host, answer, err
+		return host, response, err
 	}}
 }
 
 // hostAddresses returns the addresses at which clients reach this gateway, for the status of objects. It prefers the VIPs, then the
 // explicit listener addresses, and finally the source address for connections to the API server.
 // It skips addresses that are reserved for one ingress class or another exclusive use.
-func (sy *syncer) hostAddresses(f *inForce) (addresses []netip.Addr) {
-	reserved := func(a netip.Addr) bool { return f.options.Settings.Classes.At(a) != "" || f.options.IsExclusive(a) }
-	if vips := slices.DeleteFunc(slices.Clone(f.options.VIPs), reserved); len(vips) > 0 {
+func (sy *syncer) hostAddresses(active *activeConfig) (addresses []netip.Addr) {
+	reserved := func(a netip.Addr) bool {
+		return active.options.Settings.Classes.At(a) != "" || active.options.IsExclusive(a)
+	}
+	if vips := slices.DeleteFunc(slices.Clone(active.options.VIPs), reserved); len(vips) > 0 {
 		return vips
 	}
-	for _, l := range f.options.Listeners {
+	for _, l := range active.options.Listeners {
 		addresses = append(addresses, l.Address.Addr())
 	}
 	if addresses = slices.DeleteFunc(slices.DeleteFunc(addresses, reserved), netip.Addr.IsUnspecified); len(addresses) > 0 {

@@ -11,21 +11,21 @@ import (
 
 // planReachability decides how this host reaches each backend of a build: through an IP route to the pod, or through a NodePort.
 // If that changes which endpoints are usable, it builds again. It also adds a problem for each Service whose pods are blocked.
-func (b *loopBuilder) planWays(r *compose.Result, s *snapshot.Snapshot, now time.Time) *compose.Result {
-	if b.ways == nil {
-		return r
+func (b *loopBuilder) planReachability(result *compose.Result, objects *snapshot.Snapshot, now time.Time) *compose.Result {
+	if b.reachability == nil {
+		return result
 	}
-	plan := b.ways.Plan(reach.Input{
-		Options: b.reach, Deny: b.DenyList(), Snapshot: s, Backends: r.Backends, Upstreams: r.Model.Upstreams, Now: now,
+	plan := b.reachability.Plan(reach.Input{
+		Options: b.reach, Deny: b.DenyList(), Snapshot: objects, Backends: result.Backends, Upstreams: result.Model.Upstreams, Now: now,
 	})
 	if b.UseWays(plan.Table, plan.Problems) {
-		r = b.Builder.Build(s, now)
+		result = b.Builder.Build(objects, now)
 	}
 	snat := b.reach.SNAT
-	snat.BGP = snat.BGP || r.Model.Peering.ReplacesARP()
+	snat.BGP = snat.BGP || result.Model.Peering.ReplacesARP()
 	vips := b.reach.VIPs // Copy the field, because the prober calls paths from another goroutine.
-	paths := func() []reach.ServicePath { return r.ServicePaths(vips) }
-	return r.WithServiceVerdicts(b.ways.ProbeServices(paths, snat), s)
+	paths := func() []reach.ServicePath { return result.ServicePaths(vips) }
+	return result.WithServiceVerdicts(b.reachability.ProbeServices(paths, snat), objects)
 }
 
 // reachReport returns the output of `headgate reach`, which shows how each node and Service is reached.
@@ -34,8 +34,8 @@ func (sy *syncer) reachReport() (reach.Report, error) {
 	if result == nil {
 		return reach.Report{}, errors.New("the daemon has not read the source and probed the pods yet; routes and endpoints stay as they were: see headgate status")
 	}
-	r := sy.inputs.ways.Report()
-	r.Services = result.Services()
-	r.AddVerdicts(sy.inputs.ways.ServiceVerdicts())
-	return r, nil
+	report := sy.inputs.reachability.Report()
+	report.Services = result.Services()
+	report.AddVerdicts(sy.inputs.reachability.ServiceVerdicts())
+	return report, nil
 }

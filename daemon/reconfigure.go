@@ -37,8 +37,8 @@ type reloader struct {
 	file string
 
 	// reloading serializes reloads.
-	reloading sync.Mutex
-	verdict   fileVerdict
+	reloading  sync.Mutex
+	validation fileValidation
 	// awaitingRestart lists the keys that the last reload could not apply.
 	awaitingRestart atomic.Pointer[[]string]
 	// passwords has the digests of the BGP password files at the last reload.
@@ -46,42 +46,42 @@ type reloader struct {
 }
 
 // Preview reports what a reload would change, without applying anything.
-func (rl *reloader) Compare(ctx context.Context) (admin.Reconfiguration, error) {
+func (rl *reloader) Preview(ctx context.Context) (admin.Reconfiguration, error) {
 	next, err := rl.loadNext()
 	if err != nil {
 		return admin.Reconfiguration{}, err
 	}
-	return rl.reconfiguration(next, rl.translator.nextIncluded(ctx, next)), nil
+	return rl.classifyChanges(next, rl.translator.loadIncludesForReload(ctx, next)), nil
 }
 
 // classifyChanges lists the changed settings, grouped by what applies them: a reload, a restart of the daemon, or a restart of the VIP
 // process.
-func (rl *reloader) reconfiguration(next config.Config, i included) admin.Reconfiguration {
-	r := admin.Reconfiguration{File: rl.file, Refused: i.Refused}
-	now := rl.env.inForce.Load()
-	for _, k := range now.compat.file.Changes(next) {
+func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFiles) admin.Reconfiguration {
+	report := admin.Reconfiguration{File: rl.file, Refused: includeFiles.Refused}
+	current := rl.env.active.Load()
+	for _, key := range current.configMap.file.Changes(next) {
 		// A new kubeconfig normally needs a restart, but not when `headgate clusters home` manages the switch of clusters.
-		if k.Name == "kubeconfig" && home.Decides(now.compat.file, next) {
-			k.Change = config.ByReload
+		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.file, next) {
+			key.Change = config.ByReload
 		}
-		switch k.Change {
+		switch key.Change {
 		case config.ByReload:
-			r.Reload = append(r.Reload, k.Name)
+			report.Reload = append(report.Reload, key.Name)
 		case config.ByRestart:
-			r.Restart = append(r.Restart, k.Name)
+			report.Restart = append(report.Restart, key.Name)
 		case config.ByVIPRestart:
-			r.RestartVIP = append(r.RestartVIP, config.FormerName(k.Name))
+			report.RestartVIP = append(report.RestartVIP, config.FormerName(key.Name))
 		}
 	}
-	if !i.Files.Equal(now.included.Files) && !slices.Contains(r.Reload, includeDirKey) {
-		r.Reload = append(r.Reload, includeDirKey)
+	if !includeFiles.Files.Equal(current.included.Files) && !slices.Contains(report.Reload, includeDirKey) {
+		report.Reload = append(report.Reload, includeDirKey)
 	}
-	r.Reload = append(r.Reload, rl.passwords.Load().changed(next)...)
-	if now.compat.file.KeepsModes(next) != nil { // A VIP would change between ARP and BGP modes.
-		bgpAwaitsRestart(&r)
+	report.Reload = append(report.Reload, rl.passwords.Load().changedKeys(next)...)
+	if current.configMap.file.CheckAnnouncementModes(next) != nil { // A VIP would change between ARP and BGP modes.
+		markBGPKeysForRestart(&report)
 	}
-	rl.restartsForPools(next, &r)
-	return r
+	rl.addRestartForPools(next, &report)
+	return report
 }
 
 // Reload reads headgate.yaml again and applies it. If it returns an error, nothing has changed: the reconcile loop is the only part
@@ -92,68 +92,68 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	next, err := rl.loadNext()
 	if err != nil {
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
-		rl.noteVerdict(err)
+		rl.recordValidation(err)
 		return admin.Reconfiguration{}, err
 	}
-	i := rl.translator.nextIncluded(ctx, next)
-	r := rl.reconfiguration(next, i)
-	before, f, err := rl.recompose(ctx, i, func(file config.Config) config.Config { return reloaded(file, next) })
+	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
+	report := rl.classifyChanges(next, includeFiles)
+	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config { return configAfterReload(file, next) })
 	switch {
 	case errors.Is(err, reconcile.ErrPending):
-		r.Pending = err.Error()
+		report.Pending = err.Error()
 	case err != nil:
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
-		err = fmt.Errorf("%s: %w", strings.Join(r.Reload, ", "), err)
-		if ctx.Err() == nil && len(rl.env.inForce.Load().compat.file.Changes(next)) > 0 {
-			rl.noteVerdict(err)
+		err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
+		if ctx.Err() == nil && len(rl.env.active.Load().configMap.file.Changes(next)) > 0 {
+			rl.recordValidation(err)
 		}
 		return admin.Reconfiguration{}, err
 	}
-	rl.takeEffect(f)
-	rl.keepAccepted(next)
-	rl.noteVerdict(nil)
-	rl.awaitingRestart.Store(new(slices.Clone(r.Restart)))
-	rl.passwords.Store(readPasswords(next))
+	rl.applyToOtherParts(active)
+	rl.saveAcceptedConfig(next)
+	rl.recordValidation(nil)
+	rl.awaitingRestart.Store(new(slices.Clone(report.Restart)))
+	rl.passwords.Store(hashPasswordFiles(next))
 	if !before.config.SharesAddresses() {
-		r.RestartVIP = sharePools(ctx, f.config, r.RestartVIP)
+		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
 	}
-	if rl.plane.reloadBGP(ctx, f.config) && before.config.SharesAddresses() {
-		bgpAwaitsRestart(&r)
+	if rl.plane.reloadBGP(ctx, active.config) && before.config.SharesAddresses() {
+		markBGPKeysForRestart(&report)
 	}
-	r.Done = true
-	rl.env.log.Info("configuration reloaded", "keys", r.Reload, "restart", r.Restart, "restartVip", r.RestartVIP)
-	return r, nil
+	report.Done = true
+	rl.env.log.Info("configuration reloaded", "keys", report.Reload, "restart", report.Restart, "restartVip", report.RestartVIP)
+	return report, nil
 }
 
 // reconfigureLoop applies change to the current settings, and passes the result to the reconcile loop. It returns the old and the new
 // configuration, and the error of Loop.Reconfigure. The caller must hold rl.reloading.
-func (rl *reloader) recompose(
-	ctx context.Context, i included, change func(file config.Config) config.Config,
-) (before, f *inForce, err error) {
+func (rl *reloader) reconfigureLoop(
+	ctx context.Context, includeFiles includedFiles, change func(file config.Config) config.Config,
+) (before, active *activeConfig, err error) {
 	err = rl.syncer.loop.Reconfigure(ctx, func(c *reconcile.Config) {
 		old, ours := c.Builder.(*loopBuilder)
 		if !ours {
 			panic("the loop has a builder that nobody here gave it")
 		}
-		before = rl.env.inForce.Load()
-		f = rl.translator.restore(change(before.compat.file), before.compat.Kept, i)
-		rl.syncer.configure(c, f, old.renew(f.options))
+		before = rl.env.active.Load()
+		active = rl.translator.restore(change(before.configMap.file), before.configMap.Kept, includeFiles)
+		rl.syncer.configure(c, active, old.renew(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
 		// The swap fails if the loop has already stored a newer version that includes the ingress-nginx ConfigMap.
-		rl.env.inForce.CompareAndSwap(before, f)
+		rl.env.active.CompareAndSwap(before, active)
 	}
-	return before, f, err
+	return before, active, err
 }
 
 // watchGeoIPDatabase rebuilds the routes when the GeoIP database becomes available. Until then, policies that match countries fail closed.
 // nginx detects later updates of the database itself.
-func (rl *reloader) followCountries(ctx context.Context) error {
+func (rl *reloader) watchGeoIPDatabase(ctx context.Context) error {
 	rl.translator.geoip.Run(ctx, func() {
 		rl.reloading.Lock()
 		defer rl.reloading.Unlock()
 		unchanged := func(file config.Config) config.Config { return file }
-		if _, _, err := rl.recompose(ctx, rl.env.inForce.Load().included, unchanged); err != nil && ctx.Err() == nil {
+		if _, _, err := rl.reconfigureLoop(ctx, rl.env.active.Load().included, unchanged); err != nil && ctx.Err() == nil {
 			rl.env.log.Warn("policies with countries are still closed", "advice", "headgate reload", "err", err)
 		}
 	})
@@ -161,21 +161,21 @@ func (rl *reloader) followCountries(ctx context.Context) error {
 }
 
 // applyToOtherParts passes a new configuration to all parts except the reconcile loop, which already has it.
-func (rl *reloader) takeEffect(f *inForce) {
-	configureTokens(rl.tokens, f.config.Dashboard.Tokens)
-	rl.inputs.guard.SetLimits(assemble.LossGuard(f.config), time.Duration(f.config.LossGuard.MaxAge))
-	if err := rl.inputs.source.publish(f.config.Publish); err != nil { // unlikely, because the addresses were validated
+func (rl *reloader) applyToOtherParts(active *activeConfig) {
+	configureTokens(rl.tokens, active.config.Dashboard.Tokens)
+	rl.inputs.guard.SetLimits(assemble.LossGuard(active.config), time.Duration(active.config.LossGuard.MaxAge))
+	if err := rl.inputs.source.publish(active.config.Publish); err != nil { // unlikely, because the addresses were validated
 		rl.env.log.Error("publish.addresses are not changed", "err", err)
 	}
 	if rl.inputs.source.setControllers != nil {
-		rl.inputs.source.setControllers(f.config.ControllerNames)
-		rl.inputs.source.setAdoption(assemble.Adoption(f.config))
+		rl.inputs.source.setControllers(active.config.ControllerNames)
+		rl.inputs.source.setAdoption(assemble.Adoption(active.config))
 	}
 	if rl.inputs.source.watch != nil {
 		rl.inputs.source.watch.ConfirmKubeconfig()
 	}
-	rl.components.all.Reconfigure(&f.config)
-	rl.level.Set(loglevel.Of(f.config.Log.Level))
+	rl.components.all.Reconfigure(&active.config)
+	rl.level.Set(loglevel.ToSlog(active.config.Log.Level))
 }
 
 // loadNext reads and validates the configuration for a reload.

@@ -15,9 +15,9 @@ import (
 
 // newRelay returns the supervisor of the stream process (headgate-stream), the user-space proxy for TCP and TLS passthrough.
 // In managed mode, the daemon starts that process itself. Otherwise systemd does.
-func (dp *dataPlane) newRelay() *relayproc.Keeper {
+func (dp *dataPlane) newRelay() *relayproc.Supervisor {
 	c := relayproc.Config{
-		Dir: dp.env.paths.ProxyDir, File: dp.env.paths.Streams, AccessLog: dp.streamLog, Log: dp.env.log.With("component", "relayproc"),
+		Dir: dp.env.paths.ProxyDir, File: dp.env.paths.Streams, AccessLog: dp.streamLogPath, Log: dp.env.log.With("component", "relayproc"),
 	}
 	if dp.env.config.Proxy.Mode == config.Managed {
 		c.Managed = &relayproc.Managed{
@@ -28,7 +28,7 @@ func (dp *dataPlane) newRelay() *relayproc.Keeper {
 			Output: filepath.Join(dp.env.config.RuntimeDir, "stream.out"), StopWithDaemon: dp.env.config.Proxy.StopWithDaemon,
 		}
 		if w := dp.env.machine.Worker; w.User != "" {
-			c.Managed.As = &syscall.Credential{Uid: uint32(w.UID), Gid: uint32(w.GID)}
+			c.Managed.RunAs = &syscall.Credential{Uid: uint32(w.UID), Gid: uint32(w.GID)}
 		}
 	}
 	return relayproc.New(c)
@@ -36,8 +36,8 @@ func (dp *dataPlane) newRelay() *relayproc.Keeper {
 
 // streamLogPath returns the path of the stream process's access log, in the same folder as nginx's access log.
 // It returns "" if nginx does not log to a file. In the package's log folder, it recreates the file if it is missing.
-func (dp *dataPlane) streamLog() string {
-	path := dp.env.inForce.Load().config.AccessLog.Path
+func (dp *dataPlane) streamLogPath() string {
+	path := dp.env.active.Load().config.AccessLog.Path
 	if path == "" || strings.HasPrefix(path, "/dev/") {
 		return ""
 	}

@@ -29,29 +29,29 @@ type Options struct {
 	// File is the configuration file that Load reads; "" if there is none.
 	File string
 	// ConfigErr is set if File is invalid, and the caller passes the last accepted configuration to Run instead.
-	Refused error
+	ConfigErr error
 	// LoadAccepted loads the last accepted configuration, as a fallback for mistakes that only show during startup. It may be nil.
-	Accepted func() (config.Config, error)
+	LoadAccepted func() (config.Config, error)
 }
 
 // Run runs the daemon until ctx ends or one of its parts fails. It tunes the garbage collector of the whole process.
-func Run(ctx context.Context, c config.Config, o Options) error {
-	growBy(whileLoading)
-	if assemble.Host().NoIPv6 {
-		o.Log.Info("this kernel has no IPv6: the proxy listens on IPv4 only")
+func Run(ctx context.Context, c config.Config, opts Options) error {
+	setGCPercent(gcPercentWhileLoading)
+	if assemble.DetectHost().NoIPv6 {
+		opts.Log.Info("this kernel has no IPv6: the proxy listens on IPv4 only")
 	}
-	d, refused, err := openOrFallBack(ctx, c, o)
+	d, configErr, err := openOrFallBack(ctx, c, opts)
 	if err != nil {
 		return err
 	}
 	c = d.env.config
-	d.reloader.noteVerdict(refused)
-	if refused == nil {
-		d.reloader.keepAccepted(c)
+	d.reloader.recordValidation(configErr)
+	if configErr == nil {
+		d.reloader.saveAcceptedConfig(c)
 	}
-	d.reloader.passwords.Store(readPasswords(c))
-	sharePools(ctx, c, nil)
-	d.env.log.Info("headgate starts", "version", o.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
+	d.reloader.passwords.Store(hashPasswordFiles(c))
+	enablePoolsInVIPProcess(ctx, c, nil)
+	d.env.log.Info("headgate starts", "version", opts.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
 		return err
 	}
@@ -61,35 +61,35 @@ func Run(ctx context.Context, c config.Config, o Options) error {
 
 // openOrFallBack creates the daemon with the configuration c. If that fails, or if nginx rejects c, it falls back to the last accepted
 // configuration, provided that works. configErr then says why c was not used.
-func openOrFallBack(ctx context.Context, c config.Config, o Options) (d *daemon, refused, err error) {
-	d, err = openWith(ctx, c, o)
-	if o.Refused != nil || o.Accepted == nil {
-		return d, o.Refused, err
+func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daemon, configErr, err error) {
+	d, err = openWith(ctx, c, opts)
+	if opts.ConfigErr != nil || opts.LoadAccepted == nil {
+		return d, opts.ConfigErr, err
 	}
-	accepted, acceptedErr := o.Accepted()
+	accepted, acceptedErr := opts.LoadAccepted()
 	if acceptedErr != nil || len(accepted.Changes(c)) == 0 {
 		return d, nil, err
 	}
-	if refused = err; err == nil {
-		if refused = d.translator.tryWithNginx(ctx, c); refused == nil || d.translator.tryWithNginx(ctx, accepted) != nil {
+	if configErr = err; err == nil {
+		if configErr = d.translator.testWithNginx(ctx, c); configErr == nil || d.translator.testWithNginx(ctx, accepted) != nil {
 			return d, nil, nil //nolint:nilerr // if nginx refuses both configurations, the file is not the cause
 		}
 		if err := d.close(); err != nil {
 			return nil, nil, err
 		}
 	}
-	if d, err = openWith(ctx, accepted, o); err != nil {
-		return nil, nil, refused
+	if d, err = openWith(ctx, accepted, opts); err != nil {
+		return nil, nil, configErr
 	}
-	return d, refused, nil
+	return d, configErr, nil
 }
 
-func openWith(ctx context.Context, c config.Config, o Options) (*daemon, error) {
-	env := newEnvironment(c, o.Version, o.Log)
-	if err := acceptedconfig.CheckPools(o.File, c, func() []ipam.Lease { return acceptedconfig.StoredLeases(env.paths) }); err != nil {
+func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, error) {
+	env := newEnvironment(c, opts.Version, opts.Log)
+	if err := acceptedconfig.CheckPools(opts.File, c, func() []ipam.Lease { return acceptedconfig.StoredLeases(env.paths) }); err != nil {
 		return nil, err
 	}
-	return open(ctx, env, o)
+	return open(ctx, env, opts)
 }
 
 // run starts all parts, and blocks until they have stopped. They stop in five stages, each after the previous stage has finished:
@@ -110,15 +110,15 @@ func (d *daemon) run(ctx context.Context) error {
 	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
 	defer endFifth()
 	// Each call runs its functions with one stage's context, and cancels the next stage once they have all returned.
-	shutdown.Go(first, g, endSecond, d.syncer.loop.Run, d.reloader.followCountries, d.telemetry.meterTraffic,
-		d.reporter.notifySystemd, d.syncer.settleMemory, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
-		d.reporter.closeIdleAfterGivingWay, d.components.all.Runner(component.StopFirst))
-	shutdown.Go(second, g, endThird, d.telemetry.traces.Run, d.inputs.source.writer, d.components.all.Runner(component.StopBeforeSources))
-	shutdown.Go(third, g, endFourth, d.inputs.source.run, d.inputs.guard.Run, d.syncer.objects.Run,
+	shutdown.StartStage(first, g, endSecond, d.syncer.loop.Run, d.reloader.watchGeoIPDatabase, d.telemetry.meterTraffic,
+		d.reporter.notifySystemd, d.syncer.tuneGC, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
+		d.reporter.closeIdleConnectionsAfterHandover, d.components.all.Runner(component.StopFirst))
+	shutdown.StartStage(second, g, endThird, d.telemetry.traces.Run, d.inputs.source.runStatusWriter, d.components.all.Runner(component.StopBeforeSources))
+	shutdown.StartStage(third, g, endFourth, d.inputs.source.run, d.inputs.guard.Run, d.syncer.objects.Run,
 		d.components.all.Runner(component.StopWithSources), d.inputs.resolver.Run, d.inputs.issuers.Run, d.inputs.checker.Run,
-		d.inputs.ways.Run, d.plane.kernel.Run, d.plane.stateLog.Run, d.inputs.lastGood.Run)
-	shutdown.Go(fourth, g, endFifth, d.plane.proxy.Run, d.plane.runRelay)
-	shutdown.Go(fifth, g, func() {}, d.components.all.Runner(component.StopLast), d.server.serveAdmin, d.server.serveDashboard)
+		d.inputs.reachability.Run, d.plane.kernel.Run, d.plane.stateLog.Run, d.inputs.lastGood.Run)
+	shutdown.StartStage(fourth, g, endFifth, d.plane.proxy.Run, d.plane.runRelay)
+	shutdown.StartStage(fifth, g, func() {}, d.components.all.Runner(component.StopLast), d.server.serveAdmin, d.server.serveDashboard)
 	err := g.Wait()
 	if closeErr := d.close(); err == nil {
 		err = closeErr

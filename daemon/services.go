@@ -44,16 +44,16 @@ func (srv *apiServer) listServices(ctx context.Context, in api.Narrowing) (servi
 
 // services returns the TCP and UDP services with their traffic, and the address pools.
 func (rp *reporter) services(ctx context.Context) (services.List, error) {
-	now := rp.syncer.loop.Status()
-	result := now.Result
+	loopStatus := rp.syncer.loop.Status()
+	result := loopStatus.Result
 	if result == nil {
 		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read the source yet; services stay as they were: see headgate status")
 	}
 	if rp.inputs.source.conflicts != nil {
-		result = result.With(rp.inputs.source.conflicts())
+		result = result.WithProblems(rp.inputs.source.conflicts())
 	}
-	list := services.Of(result, rp.plane.observeStreams(ctx, result.Model))
-	if s := now.Objects; s != nil {
+	list := services.FromBuild(result, rp.plane.observeStreams(ctx, result.Model))
+	if s := loopStatus.Objects; s != nil {
 		for _, u := range s.Unread {
 			if kind, _ := snapshot.KindNamed(u.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
 				list.Notes = append(list.Notes, u.Message)
@@ -75,45 +75,45 @@ func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) service
 	if dp.env.private || len(m.Streams) == 0 {
 		return nil
 	}
-	var f streamFigures
+	var stats streamStats
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	asked := make(chan struct{})
+	kernelDone := make(chan struct{})
 	go func() {
-		defer close(asked)
-		f.kernel, f.kernelErr = dp.kernel.Figures(ctx)
+		defer close(kernelDone)
+		stats.kernel, stats.kernelErr = dp.kernel.Figures(ctx)
 	}()
 	if slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return !s.InKernel() }) {
-		status, err := relay.Ask(ctx, dp.env.paths.ProxyDir)
-		f.process = map[relay.Key]relay.StreamStatus{}
-		f.processErr = err
+		status, err := relay.FetchStatus(ctx, dp.env.paths.ProxyDir)
+		stats.process = map[relay.Key]relay.StreamStatus{}
+		stats.processErr = err
 		for _, s := range status.Streams {
-			f.process[s.Key] = s
+			stats.process[s.Key] = s
 		}
 	}
-	<-asked
-	return f.of
+	<-kernelDone
+	return stats.trafficOf
 }
 
-type streamFigures struct {
-	kernel                map[forward.Key]forward.Figures
+type streamStats struct {
+	kernel                map[forward.Key]forward.Stats
 	process               map[relay.Key]relay.StreamStatus
 	kernelErr, processErr error
 }
 
 // trafficOf returns the counters of one stream, and an error message or "".
-func (f *streamFigures) of(s *model.Stream) (*services.Traffic, string) {
-	k, inKernel := f.kernel[forward.KeyOf(s)]
-	p, inProcess := f.process[relay.KeyOf(s)]
+func (f *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string) {
+	kernel, inKernel := f.kernel[forward.KeyOf(stream)]
+	process, inProcess := f.process[relay.KeyOf(stream)]
 	switch {
-	case s.InKernel() && f.kernelErr != nil:
+	case stream.InKernel() && f.kernelErr != nil:
 		return nil, f.kernelErr.Error()
-	case s.InKernel() && inKernel:
+	case stream.InKernel() && inKernel:
 		return &services.Traffic{
-			Active: k.Active, Unprotected: k.Unprotected, Connections: k.Connections, ReceivedBytes: k.BytesIn, SentBytes: k.BytesOut,
-			Drops: k.Denied + k.Refused, Denied: k.Denied,
-		}, k.Error
-	case s.InKernel():
+			Active: kernel.Active, Unprotected: kernel.Unprotected, Connections: kernel.Connections, ReceivedBytes: kernel.BytesIn, SentBytes: kernel.BytesOut,
+			Drops: kernel.Denied + kernel.Refused, Denied: kernel.Denied,
+		}, kernel.Error
+	case stream.InKernel():
 		return nil, "the kernel does not have it yet"
 	case f.processErr != nil:
 		return nil, fmt.Sprintf("the stream process does not answer (systemctl status headgate-stream): %v", f.processErr)
@@ -122,7 +122,7 @@ func (f *streamFigures) of(s *model.Stream) (*services.Traffic, string) {
 	}
 	// Include the kernel's denials, because it checks the source ranges before a connection reaches the process.
 	return &services.Traffic{
-		Active: uint64(p.Active), Unprotected: uint64(p.Active), Connections: p.Connections, ReceivedBytes: p.BytesIn, SentBytes: p.BytesOut,
-		Drops: k.Denied + p.Denied + p.Failed, Denied: k.Denied + p.Denied,
-	}, cmp.Or(p.Error, k.Error)
+		Active: uint64(process.Active), Unprotected: uint64(process.Active), Connections: process.Connections, ReceivedBytes: process.BytesIn, SentBytes: process.BytesOut,
+		Drops: kernel.Denied + process.Denied + process.Failed, Denied: kernel.Denied + process.Denied,
+	}, cmp.Or(process.Error, kernel.Error)
 }

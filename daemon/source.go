@@ -32,7 +32,7 @@ type source struct {
 	objects reconcile.Source
 	run     func(context.Context) error
 	// runStatusWriter writes statuses and Events. It must stop before run does, because it uses the same connection.
-	writer func(context.Context) error
+	runStatusWriter func(context.Context) error
 	// conflicts lists the Services whose status another controller keeps overwriting. It is nil if no status is written.
 	conflicts func() []problem.Problem
 	// reportTraffic writes Events about failing requests. It is nil if no status is written.
@@ -50,12 +50,12 @@ type source struct {
 	// apiServers returns the addresses of the API servers, which backends must not use.
 	apiServers func() []netip.Addr
 	// signs reports indications that the source is faulty, for the loss guard. relist rereads all objects, and may be nil.
-	signs  func() lossguard.Signs
+	signs  func() lossguard.SourceHealth
 	relist func()
 	// rescan rereads the folders, and returns once the objects are up to date. It is nil for other sources.
 	rescan func(context.Context) error
 	// secrets and configMaps watch individual objects once something references them. They are nil if the source reads all objects.
-	secrets, configMaps reconcile.Named
+	secrets, configMaps reconcile.OnDemandFetcher
 	// programmed records which Gateways and addresses this host serves. The status writer of any host can query it.
 	programmed *programmed.Host
 	// cluster and watch are nil unless the source is a cluster.
@@ -64,18 +64,18 @@ type source struct {
 }
 
 // newLossGuard wraps the source in a loss guard, which holds back mass deletions while the source seems to be faulty.
-func (s *source) guarded(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
+func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	var identityOf func(*snapshot.Snapshot) string
 	// `headgate clusters home` can switch to another cluster at runtime, so identify the cluster by each snapshot's kubeconfig.
 	if s.watch != nil {
 		c.Kubeconfig, _ = s.watch.Kubeconfig()
 		identityOf = func(objects *snapshot.Snapshot) string {
-			return assemble.Identity(config.Config{Kubeconfig: objects.Kubeconfig, Namespaces: c.Namespaces})
+			return assemble.SourceIdentity(config.Config{Kubeconfig: objects.Kubeconfig, Namespaces: c.Namespaces})
 		}
 	}
 	return lossguard.New(lossguard.Config{
-		Source: s.objects, Signs: s.signs, Relist: s.relist, Limits: assemble.LossGuard(c), MaxAge: time.Duration(c.LossGuard.MaxAge),
-		File: file, Identity: assemble.Identity(c), IdentityOf: identityOf, Logger: log.With("component", "lossguard"),
+		Source: s.objects, Health: s.signs, Relist: s.relist, Limits: assemble.LossGuard(c), MaxAge: time.Duration(c.LossGuard.MaxAge),
+		File: file, Identity: assemble.SourceIdentity(c), IdentityOf: identityOf, Logger: log.With("component", "lossguard"),
 	})
 }
 
@@ -83,11 +83,11 @@ func newSource(c config.Config, version string, log *slog.Logger) (s source, err
 	host := newProgrammed(c)
 	switch {
 	case c.Standalone:
-		s = newStandalone()
+		s = newStandaloneSource()
 	case c.Kubeconfig != "":
-		s, err = newCluster(c, version, host, log)
+		s, err = newClusterSource(c, version, host, log)
 	default:
-		s, err = newFolders(c, log)
+		s, err = newFolderSource(c, log)
 	}
 	s.programmed = host
 	return s, err
@@ -95,13 +95,13 @@ func newSource(c config.Config, version string, log *slog.Logger) (s source, err
 
 // newFolderSource returns a source that reads manifests from folders. It is unhealthy only while a whole folder is unreadable.
 // An invalid file is reported as a problem of that file.
-func newFolders(c config.Config, log *slog.Logger) (source, error) {
+func newFolderSource(c config.Config, log *slog.Logger) (source, error) {
 	folders, err := manifests.New(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir, Logger: log.With("component", "manifests")})
 	if err != nil {
 		return source{}, err
 	}
 	return source{
-		kind: "manifests", objects: folders, run: folders.Run, rescan: folders.Rescan, writer: idle,
+		kind: "manifests", objects: folders, run: folders.Run, rescan: folders.Rescan, runStatusWriter: idle,
 		health: func() admin.Source {
 			h := folders.Health()
 			return admin.Source{Kind: "manifests", Detail: strings.Join(c.Manifests, ", "), Healthy: h.Healthy, Since: h.Since, Error: h.Reason}
@@ -109,13 +109,13 @@ func newFolders(c config.Config, log *slog.Logger) (source, error) {
 		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: func() []netip.Addr { return nil },
-		signs:      func() lossguard.Signs { return assemble.FolderSigns(folders.Health()) },
+		signs:      func() lossguard.SourceHealth { return assemble.FolderSigns(folders.Health()) },
 	}, nil
 }
 
 // shortenHTTP2Timeouts makes client-go ping a silent connection after 10 s, and close it 5 s later. By default, that takes 45 s.
 // client-go reads these variables when it creates a transport. Values that the administrator has set are kept.
-func noticeDeadConnections() error {
+func shortenHTTP2Timeouts() error {
 	for name, seconds := range map[string]string{"HTTP2_READ_IDLE_TIMEOUT_SECONDS": "10", "HTTP2_PING_TIMEOUT_SECONDS": "5"} {
 		if _, set := os.LookupEnv(name); set {
 			continue
@@ -127,26 +127,26 @@ func noticeDeadConnections() error {
 	return nil
 }
 
-func newCluster(c config.Config, version string, host *programmed.Host, log *slog.Logger) (source, error) {
-	if err := noticeDeadConnections(); err != nil {
+func newClusterSource(c config.Config, version string, host *programmed.Host, log *slog.Logger) (source, error) {
+	if err := shortenHTTP2Timeouts(); err != nil {
 		return source{}, err
 	}
-	read := assemble.HomeWatch(c, home.InForce(c).Kubeconfig, version)
-	read.Logger = log.With("component", "kubewatch")
-	read.GatewayDir = assemble.PathsOf(c).Gateways
-	read.ServersFile = assemble.PathsOf(c).APIServers
-	read.SaveServers = true
-	read.Writes = writePermissions(c)
+	watchConfig := assemble.HomeWatch(c, home.InForce(c).Kubeconfig, version)
+	watchConfig.Logger = log.With("component", "kubewatch")
+	watchConfig.GatewayDir = assemble.PathsOf(c).Gateways
+	watchConfig.ServersFile = assemble.PathsOf(c).APIServers
+	watchConfig.SaveServers = true
+	watchConfig.Writes = writePermissions(c)
 	var writer *kubestatus.Writer
 	if c.Status.Enabled {
-		read.StatusChanged = func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) }
+		watchConfig.StatusChanged = func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) }
 	}
-	cluster, err := kubewatch.New(read)
+	cluster, err := kubewatch.New(watchConfig)
 	if err != nil {
 		return source{}, err
 	}
 	s := source{
-		kind: "cluster", objects: cluster, watch: cluster, run: cluster.Run, writer: idle,
+		kind: "cluster", objects: cluster, watch: cluster, run: cluster.Run, runStatusWriter: idle,
 		health: func() admin.Source {
 			kubeconfig, _ := cluster.Kubeconfig()
 			return assemble.ClusterHealth(kubeconfig, cluster.Health())
@@ -154,7 +154,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: cluster.APIServers,
-		signs:      func() lossguard.Signs { return assemble.ClusterSigns(cluster.Health()) },
+		signs:      func() lossguard.SourceHealth { return assemble.ClusterSigns(cluster.Health()) },
 		relist:     cluster.Relist,
 		secrets:    cluster,
 		configMaps: cluster.ConfigMaps(),
@@ -169,7 +169,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		return s, nil
 	}
 	writer, err = kubestatus.New(kubestatus.Config{
-		Observed: cluster.Observed, Programmed: host.Ask,
+		Observed: cluster.Observed, Programmed: host.Query,
 		Client: cluster.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
 		ClassAddresses: assemble.PublishedByClass(c),
 		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: log.With("component", "kubestatus"),
@@ -178,7 +178,7 @@ func newCluster(c config.Config, version string, host *programmed.Host, log *slo
 		return source{}, err
 	}
 	s.afterPass = writer.Update
-	s.writer = writer.Run
+	s.runStatusWriter = writer.Run
 	s.conflicts = writer.Conflicts
 	s.reportTraffic = writer.ReportTraffic
 	s.publish = func(p config.Publish) error {

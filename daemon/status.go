@@ -51,32 +51,32 @@ type reporter struct {
 func (rp *reporter) ownStatus() admin.Status { return rp.statusAt(rp.syncer.loop.Status()) }
 
 func (rp *reporter) statusAt(loop reconcile.Status) admin.Status {
-	s := assemble.Status(rp.reportsAt(loop))
+	s := assemble.Status(rp.collectReports(loop))
 	s.Grade = assess(s, loop)
 	return s
 }
 
 // statusWithoutCertificates is a cheaper variant of statusAt, because the list of certificates can be very long.
-func (rp *reporter) healthAt(loop reconcile.Status) admin.Status {
-	s := assemble.StatusWithoutCertificates(rp.reportsAt(loop))
+func (rp *reporter) statusWithoutCertificates(loop reconcile.Status) admin.Status {
+	s := assemble.StatusWithoutCertificates(rp.collectReports(loop))
 	s.Grade = assess(s, loop)
 	return s
 }
 
 // collectReports gathers the raw state of each part of the daemon.
-func (rp *reporter) reportsAt(loop reconcile.Status) (admin.Status, assemble.Reports) {
+func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assemble.Reports) {
 	base := rp.env.base
 	base.Time = time.Now()
 	base.Proxy.Mode = string(rp.env.config.Proxy.Mode)
 	base.Source = rp.inputs.source.health()
 	base.ConfigMap = rp.configMapStatus()
-	base.RefusedIncludes = rp.env.inForce.Load().included.Refused
-	base.MissingIncludes = rp.env.inForce.Load().included.Missing
-	base.RefusedConfig = rp.reloader.refusedConfig()
+	base.RefusedIncludes = rp.env.active.Load().included.Refused
+	base.MissingIncludes = rp.env.active.Load().included.Missing
+	base.RefusedConfig = rp.reloader.configFileError()
 	if keys := rp.reloader.awaitingRestart.Load(); keys != nil {
 		base.PendingRestart = pendingRestart("headgate", *keys)
 	}
-	base.Reach = rp.inputs.ways.Summary()
+	base.Reach = rp.inputs.reachability.Summary()
 	base.Forwarding = rp.plane.kernel.Trouble()
 	base.Tracing = admin.Tracing(rp.telemetry.traces.Stats())
 	base.Conditions = rp.observeSymptoms()
@@ -91,7 +91,7 @@ func (rp *reporter) reportsAt(loop reconcile.Status) (admin.Status, assemble.Rep
 	reports.MasterEnded = rp.plane.proxy.HasEnded(loop.Proxy.MasterPID)
 	// While nginx serves the state that was restored from disk, describe that state.
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
-		reports.Logged = rp.plane.logged()
+		reports.Logged = rp.plane.storedState()
 	}
 	if info, err := os.Stat(rp.env.paths.StateLog); err == nil {
 		reports.LogBytes = info.Size()
@@ -111,17 +111,17 @@ func (rp *reporter) withProcesses(ctx context.Context, s admin.Status) admin.Sta
 	}
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
-	var asking sync.WaitGroup
-	var graded grade.Assessment
-	var ofProcesses health.List
-	asking.Go(func() { s.VIPProcess, graded, ofProcesses = rp.plane.vipProcess(ctx, s.Reach) })
-	s.StreamProcess = rp.plane.streamProcess(ctx)
-	asking.Wait()
+	var fetching sync.WaitGroup
+	var vipGrade grade.Assessment
+	var conditions health.List
+	fetching.Go(func() { s.VIPProcess, vipGrade, conditions = rp.plane.vipProcessStatus(ctx, s.Reach) })
+	s.StreamProcess = rp.plane.streamProcessStatus(ctx)
+	fetching.Wait()
 	if s.StreamProcess != nil {
-		ofProcesses.AddEach(health.StreamsOutdated, s.StreamProcess.Faults)
+		conditions.AddEach(health.StreamsOutdated, s.StreamProcess.Faults)
 	}
-	s.Conditions = slices.Concat(s.Conditions, ofProcesses)
-	s.Grade = rp.shownGrade(s, graded)
+	s.Conditions = slices.Concat(s.Conditions, conditions)
+	s.Grade = rp.displayedGrade(s, vipGrade)
 	if s.VIPProcess != nil {
 		s.PendingRestart = slices.Concat(s.PendingRestart, pendingRestart("headgate-vip", s.VIPProcess.ChangedKeys))
 	}
@@ -130,28 +130,28 @@ func (rp *reporter) withProcesses(ctx context.Context, s admin.Status) admin.Sta
 
 // vipProcessStatus queries the VIP process. The first result is nil if the process does not respond but is not needed either.
 // The grade is empty unless the process reports one.
-func (dp *dataPlane) vipProcess(ctx context.Context, ways reach.Summary) (*admin.Process, grade.Assessment, health.List) {
-	c := dp.env.inForce.Load().config
-	s, err := vipclient.Ask(ctx, vipclient.PathsOf(c))
+func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Summary) (*admin.Process, grade.Assessment, health.List) {
+	c := dp.env.active.Load().config
+	s, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c))
 	if err == nil {
 		conditions := s.HostConditions(c)
 		faults := conditions.Degrading().Messages()
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
 	// The process is needed for VIPs, forwarded ports and IP routes. An unreachable node counts too, because it may just lack its route.
-	if c.SharesAddresses() || dp.kernel.Needed() || ways.Routes+ways.MissingRoutes+ways.Ways[reach.WayNone] > 0 {
-		return &admin.Process{Error: whySilent(err)}, grade.Assessment{}, nil
+	if c.SharesAddresses() || dp.kernel.Needed() || reachability.Routes+reachability.MissingRoutes+reachability.Ways[reach.WayNone] > 0 {
+		return &admin.Process{Error: describeNoResponse(err)}, grade.Assessment{}, nil
 	}
 	return nil, grade.Assessment{}, nil
 }
 
 // streamProcessStatus queries the stream process. It returns nil if the process does not respond but is not needed either.
-func (dp *dataPlane) streamProcess(ctx context.Context) *admin.Process {
+func (dp *dataPlane) streamProcessStatus(ctx context.Context) *admin.Process {
 	wanted := dp.relay.Condition()
-	s, err := relay.Ask(ctx, dp.env.paths.ProxyDir)
+	s, err := relay.FetchStatus(ctx, dp.env.paths.ProxyDir)
 	switch {
 	case err != nil && wanted.Needed:
-		return &admin.Process{Error: whySilent(err)}
+		return &admin.Process{Error: describeNoResponse(err)}
 	case err != nil:
 		return nil
 	}
@@ -162,36 +162,36 @@ func (dp *dataPlane) streamProcess(ctx context.Context) *admin.Process {
 	return p
 }
 
-func whySilent(err error) string {
+func describeNoResponse(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Sprintf("it has been silent for %s", processTimeout)
 	}
-	return socket.Reason(err, notRunning)
+	return socket.DescribeError(err, notRunning)
 }
 
 // awaitStatus implements `headgate status --wait`. It applies the newest objects, and waits until they are served or ctx ends.
 // The field Pending of the result lists everything that has not caught up.
 func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	var pending []string
-	add := func(bad bool, why string) {
-		if bad {
+	addPendingIf := func(isPending bool, why string) {
+		if isPending {
 			pending = append(pending, why)
 		}
 	}
-	add(rp.inputs.source.rescan != nil && rp.inputs.source.rescan(ctx) != nil,
+	addPendingIf(rp.inputs.source.rescan != nil && rp.inputs.source.rescan(ctx) != nil,
 		"the folders of manifests are being read, or a file in them is still being written")
 	pending = append(pending, rp.components.all.CatchUp(ctx)...)
-	loop, left, err := rp.syncer.loop.CatchUp(ctx)
-	add(err != nil, "a sync run is under way")
-	add(left != "", left)
+	loop, unfinished, err := rp.syncer.loop.CatchUp(ctx)
+	addPendingIf(err != nil, "a sync run is under way")
+	addPendingIf(unfinished != "", unfinished)
 	if len(pending) == 0 && loop.Ready {
-		add(!rp.plane.awaitWorkers(ctx, &loop), fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
+		addPendingIf(!rp.plane.awaitWorkers(ctx, &loop), fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
 	}
-	add(!rp.plane.kernel.Current(), "the VIP process has not acknowledged the TCP and UDP services")
-	add(!rp.env.private && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
+	addPendingIf(!rp.plane.kernel.Current(), "the VIP process has not acknowledged the TCP and UDP services")
+	addPendingIf(!rp.env.private && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
 	own := rp.statusAt(loop)
 	s := rp.withProcesses(context.WithoutCancel(ctx), own)
-	add(own.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale, "the VIP process does not know yet that this host is current")
+	addPendingIf(own.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale, "the VIP process does not know yet that this host is current")
 	s.Pending = pending
 	return s
 }
@@ -218,11 +218,11 @@ func (dp *dataPlane) awaitWorkers(ctx context.Context, loop *reconcile.Status) b
 }
 
 func (rp *reporter) configMapStatus() *admin.ConfigMap {
-	f := rp.env.inForce.Load()
-	if f == nil || rp.env.config.Compat.IngressNginx.ConfigMap == "" {
+	active := rp.env.active.Load()
+	if active == nil || rp.env.config.Compat.IngressNginx.ConfigMap == "" {
 		return nil
 	}
 	return &admin.ConfigMap{
-		Name: rp.env.config.Compat.IngressNginx.ConfigMap, Keys: f.compat.Applied, Settings: changedKeys(f.compat.file, f.config),
+		Name: rp.env.config.Compat.IngressNginx.ConfigMap, Keys: active.configMap.Applied, Settings: changedKeys(active.configMap.file, active.config),
 	}
 }

@@ -18,14 +18,14 @@ const (
 	failingRoutesInterval = 2 * time.Second
 	maxFailingRoutes      = 50
 	// acceptGracePeriod is the time after `headgate accept` in which disappearing routes are expected, and are not reported again.
-	releaseTime = 30 * time.Second
+	acceptGracePeriod = 30 * time.Second
 )
 
 // symptomState holds the history that is needed to detect signs of an outage: routes whose requests fail, and a sudden drop in the
 // number of routes or endpoints (a "loss").
 type symptomState struct {
 	mu            sync.Mutex // guards the fields below
-	losses        symptoms.Losses
+	losses        symptoms.LossDetector
 	storedLosses  symptoms.ReportedLosses // the content of lossFile
 	acceptUntil   time.Time
 	inventory     symptoms.Inventory // the current numbers of routes and endpoints
@@ -74,10 +74,10 @@ func (rp *reporter) lossFile() string {
 }
 
 // acceptLosses dismisses the current loss, and any further loss within the grace period. It reports whether there was a loss.
-func (s *symptomState) acceptLosses(during time.Duration) bool {
+func (s *symptomState) acceptLosses(gracePeriod time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.acceptUntil = time.Now().Add(during)
+	s.acceptUntil = time.Now().Add(gracePeriod)
 	return s.losses.Accept()
 }
 

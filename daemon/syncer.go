@@ -67,20 +67,20 @@ func newSyncer(env *environment, inputs *buildInputs, plane *dataPlane, translat
 // buildLoop activates the initial configuration, and creates the reconcile loop.
 // The loop reports its timings to metrics, and each change to nginx to events.
 func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events *api.Events) {
-	f := sy.translator.firstInForce(ctx)
-	sy.env.inForce.Store(f)
+	active := sy.translator.initialConfig(ctx)
+	sy.env.active.Store(active)
 	builder := &loopBuilder{
-		Builder: compose.New(f.options), apiServers: sy.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(sy.env.config).Socket},
+		Builder: compose.New(active.options), apiServers: sy.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(sy.env.config).Socket},
 		components: sy.components.all, observe: metrics.ObserveBuild, timer: &sy.buildTimer, log: sy.env.log,
 	}
-	kept := sy.inputs.lastGood.Load()
+	lastGood := sy.inputs.lastGood.Load()
 	// Classless lists the Ingresses without a class that stay served because they were served before.
 	// Older releases did not store that list, so use all Ingresses that they served.
-	if kept.Classless == nil {
-		kept.Classless = sy.plane.logged().Served()
+	if lastGood.Classless == nil {
+		lastGood.Classless = sy.plane.storedState().Served()
 	}
-	builder.Remember(kept)
-	sy.history = changes.New(sy.env.defaultBody, func(e changes.Entry) { events.Publish("change", e) })
+	builder.Remember(lastGood)
+	sy.history = changes.New(sy.env.defaultMaxBodyBytes, func(e changes.Entry) { events.Publish("change", e) })
 	c := reconcile.Config{
 		Source: sy.objects, Resolver: sy.inputs.resolver, Providers: sy.inputs.issuers,
 		Secrets: sy.inputs.source.secrets, ConfigMaps: sy.inputs.source.configMaps,
@@ -90,56 +90,56 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	}
 	if !sy.env.private { // The temporary gateway of a command must not contact backends or change the host's network.
 		c.Checker = sy.inputs.checker
-		c.Forward = sy.plane.forward
+		c.Forward = sy.plane.applyForwarding
 		c.Forwarded = sy.plane.kernel.Changed()
 		builder.kernel = sy.plane.kernel
-		c.Ways = sy.inputs.ways
-		builder.ways = sy.inputs.ways
+		c.Reachability = sy.inputs.reachability
+		builder.reachability = sy.inputs.reachability
 		c.Streams = sy.plane.relay
 		c.Corrections = sy.plane.storedCorrections(sy.components.quarantine)
 	}
-	sy.configure(&c, f, builder)
+	sy.configure(&c, active, builder)
 	sy.loop = reconcile.New(c)
 }
 
 // configure updates the loop's settings c for a configuration and its builder.
-func (sy *syncer) configure(c *reconcile.Config, f *inForce, builder *loopBuilder) {
+func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *loopBuilder) {
 	c.Builder = builder
-	c.Layout = f.layout
-	c.Settings = f.options.Settings
-	c.Listeners = f.options.Listeners
-	c.Window = time.Duration(f.config.Reconcile.Window)
-	c.MaxDelay = time.Duration(f.config.Reconcile.MaxDelay)
-	builder.reach = assemble.Reach(f.config)
-	builder.compat = f.compat
-	builder.options = f.options
-	c.Adapt = sy.followConfigMap(f, builder)
-	if f.compat.lost {
+	c.Layout = active.layout
+	c.Settings = active.options.Settings
+	c.Listeners = active.options.Listeners
+	c.Window = time.Duration(active.config.Reconcile.Window)
+	c.MaxDelay = time.Duration(active.config.Reconcile.MaxDelay)
+	builder.reach = assemble.ReachOptions(active.config)
+	builder.configMap = active.configMap
+	builder.options = active.options
+	c.Adapt = sy.followConfigMap(active, builder)
+	if active.configMap.lost {
 		// The ConfigMap's access restrictions are unknown, so nginx must not start listening with the routes from disk.
 		c.Listeners = nil
 	}
-	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(f.included) })
+	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(active.included) })
 	// Applied runs after each successful pass. It saves the state, and notifies the components and the status writer.
-	c.Applied = func(p reconcile.Pass) {
+	c.Applied = func(pass reconcile.Pass) {
 		saveIncluded()
-		sy.inputs.ways.Applied()
+		sy.inputs.reachability.Applied()
 		wakeup.Send(sy.loaded)
-		sy.problems.Observe(p.Result.Problems)
-		kept := builder.LastGood()
-		sy.inputs.lastGood.Keep(kept)
+		sy.problems.Observe(pass.Result.Problems)
+		lastGood := builder.LastGood()
+		sy.inputs.lastGood.Keep(lastGood)
 		sy.outline.Store(nil)
-		sy.history.Ports(time.Now(), p.Result.Model.Streams)
+		sy.history.RecordPorts(time.Now(), pass.Result.Model.Streams)
 		sy.components.all.AfterSync(component.Sync{
-			Started: p.Started, Config: &f.config, Options: &f.options, Objects: p.Objects, Result: p.Result, Classless: kept.Classless,
+			Started: pass.Started, Config: &active.config, Options: &active.options, Objects: pass.Objects, Result: pass.Result, Classless: lastGood.Classless,
 		})
-		gateways := gatewayapi.StatusesOf(p.Result.Report)
-		sy.inputs.source.programmed.Set(programmed.Applied{Statuses: gateways, Leases: p.Result.Leases, VIPs: f.options.VIPs})
-		ingresses, problems := withoutShadowed(p.Result)
+		gateways := gatewayapi.StatusesOf(pass.Result.Report)
+		sy.inputs.source.programmed.Set(programmed.Applied{Statuses: gateways, Leases: pass.Result.Leases, VIPs: active.options.VIPs})
+		ingresses, problems := withoutShadowed(pass.Result)
 		sy.inputs.source.afterPass(kubestatus.Desired{
-			Snapshot: p.Objects, Served: ingresses, Problems: problems, Classless: kept.Classless, Freed: kept.Freed,
-			Classes: p.Result.ListedClasses,
-			Leases:  p.Result.Leases, Direct: p.Result.Direct.Addresses, Gateways: gateways, Policies: p.Result.Policies,
-			HostAddresses: func() []netip.Addr { return sy.hostAddresses(f) },
+			Snapshot: pass.Objects, Served: ingresses, Problems: problems, Classless: lastGood.Classless, Freed: lastGood.Freed,
+			Classes: pass.Result.ListedClasses,
+			Leases:  pass.Result.Leases, Direct: pass.Result.Direct.Addresses, Gateways: gateways, Policies: pass.Result.Policies,
+			HostAddresses: func() []netip.Addr { return sy.hostAddresses(active) },
 		})
 	}
 }
@@ -155,7 +155,7 @@ func (sy *syncer) newestObjects() *snapshot.Snapshot {
 
 // latestResult returns the last build. If the source has been unreachable since the start, there is no build yet.
 // It then returns the outline of the state from disk, and built is false.
-func (sy *syncer) listed() (r *compose.Result, built bool) {
+func (sy *syncer) latestResult() (r *compose.Result, built bool) {
 	// Load the outline first. If it is already nil, a result is guaranteed to exist.
 	outline := sy.outline.Load()
 	if r := sy.loop.Status().Result; r != nil {

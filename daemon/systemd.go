@@ -14,12 +14,12 @@ import (
 const processInterval = 6 * time.Second
 
 // firstPollDelay gives systemd time to start those processes, which may start after the daemon.
-const processStartTime = 20 * time.Second
+const firstPollDelay = 20 * time.Second
 
 // notifySystemd reports readiness and status to systemd, and feeds its watchdog, until ctx ends.
 func (rp *reporter) notifySystemd(ctx context.Context) error {
 	status := func() admin.Status {
-		s := rp.healthAt(rp.syncer.loop.Status())
+		s := rp.statusWithoutCertificates(rp.syncer.loop.Status())
 		if others := rp.otherProcesses.Load(); others != nil {
 			s.VIPProcess = others.VIPProcess
 			s.StreamProcess = others.StreamProcess
@@ -36,13 +36,13 @@ func (rp *reporter) watchProcesses(ctx context.Context) error {
 	if !notify.Enabled() {
 		return idle(ctx)
 	}
-	for pause := processStartTime; ; pause = processInterval {
+	for pause := firstPollDelay; ; pause = processInterval {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.After(pause):
 		}
-		others := rp.withProcesses(ctx, admin.Status{Reach: rp.inputs.ways.Summary()})
+		others := rp.withProcesses(ctx, admin.Status{Reach: rp.inputs.reachability.Summary()})
 		rp.otherProcesses.Store(&others)
 	}
 }

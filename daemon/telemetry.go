@@ -25,7 +25,7 @@ type telemetry struct {
 // calls loop to look up the route of a span.
 func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status, loop func() reconcile.Status) *telemetry {
 	tm := &telemetry{env: env, plane: plane, metrics: admin.NewMetrics(status)}
-	tm.metrics.Follow(plane.control.Metrics)
+	tm.metrics.IncludeProxy(plane.control.Metrics)
 	tm.openTracing(loop)
 	return tm
 }
@@ -34,9 +34,9 @@ func newTelemetry(env *environment, plane *dataPlane, status func() admin.Status
 func (tm *telemetry) meterTraffic(ctx context.Context) error {
 	return tm.traffic.Run(ctx, traffic.Config{
 		File: filepath.Join(tm.env.config.RuntimeDir, "admin", "traffic.json"), Log: tm.env.log.With("component", "traffic"),
-		TakeFailures: tm.plane.control.TakeFailures,
-		Take: func(ctx context.Context) ([]byte, error) {
-			if !tm.env.inForce.Load().options.Settings.RequestMetrics {
+		FetchFailures: tm.plane.control.TakeFailures,
+		FetchReport: func(ctx context.Context) ([]byte, error) {
+			if !tm.env.active.Load().options.Settings.RequestMetrics {
 				return nil, errors.New("requests are not counted: set metrics.requests to true, and metrics.listen to an address")
 			}
 			return tm.plane.control.TakeTraffic(ctx)

@@ -13,14 +13,14 @@ import (
 // (Prometheus exemplars). loop returns the latest build, in which the exporter looks up routes.
 func (tm *telemetry) openTracing(loop func() reconcile.Status) {
 	settings := func() config.Tracing {
-		t := tm.env.inForce.Load().config.Tracing
+		t := tm.env.active.Load().config.Tracing
 		if tm.env.private { // The temporary gateway of a command exports no traces.
 			t.Endpoint = ""
 		}
 		return t
 	}
 	tm.traces = tracing.New(tracing.Config{
-		Settings: settings, Take: tm.plane.control.TakeTraces, Host: tm.env.hostName(), Version: tm.env.base.Version,
+		Settings: settings, FetchRecords: tm.plane.control.TakeTraces, Host: tm.env.hostName(), Version: tm.env.base.Version,
 		Log: tm.env.log.With("component", "tracing"),
 		Model: func() *model.Model {
 			if r := loop().Result; r != nil {
@@ -29,10 +29,10 @@ func (tm *telemetry) openTracing(loop func() reconcile.Status) {
 			return nil
 		},
 	})
-	tm.metrics.Link(admin.Exemplars{
+	tm.metrics.SetExemplars(admin.Exemplars{
 		Enabled: func() bool { t := settings(); return t.Endpoint != "" && t.Exemplars },
-		Find: func(l map[string]string, bucket int) (admin.Exemplar, bool) {
-			route := traffic.RouteKey{Host: l["host"], Kind: l["kind"], Object: l["ingress"], Service: l["service"], Port: l["port"]}
+		Find: func(labels map[string]string, bucket int) (admin.Exemplar, bool) {
+			route := traffic.RouteKey{Host: labels["host"], Kind: labels["kind"], Object: labels["ingress"], Service: labels["service"], Port: labels["port"]}
 			e, found := tm.traces.Exemplar(route, bucket)
 			return admin.Exemplar(e), found
 		},

@@ -16,7 +16,7 @@ type Call[Response any] func(ctx context.Context, host string) (Response, error)
 // NewCall returns a Call that sends request as the JSON part (the head) of one message, and returns the head of the response.
 func NewCall[Response, Request any](channel Channel, request Request) Call[Response] {
 	return func(ctx context.Context, host string) (Response, error) {
-		response, err := Ask[Response](ctx, channel, host, Message[Request]{Head: request})
+		response, err := SendMessage[Response](ctx, channel, host, Message[Request]{Head: request})
 		return response.Head, err
 	}
 }

@@ -55,31 +55,31 @@ func decode[Head any](text []byte) (m Message[Head], err error) {
 }
 
 // SendMessage sends a request to a host, and returns the response of that host's Handler. The response's Error becomes the returned error.
-func Ask[A, Q any](ctx context.Context, c Channel, host string, question Message[Q]) (Message[A], error) {
-	text, err := question.encode()
+func SendMessage[Response, Request any](ctx context.Context, channel Channel, host string, request Message[Request]) (Message[Response], error) {
+	text, err := request.encode()
 	if err == nil {
-		text, err = c.Ask(ctx, host, text)
+		text, err = channel.Ask(ctx, host, text)
 	}
 	if err != nil {
-		return Message[A]{}, err
+		return Message[Response]{}, err
 	}
-	answer, err := decode[A](text)
-	if err == nil && answer.Error != "" {
-		err = errors.New(answer.Error)
+	response, err := decode[Response](text)
+	if err == nil && response.Error != "" {
+		err = errors.New(response.Error)
 	}
-	return answer, err
+	return response, err
 }
 
 // Handler returns the HTTP handler to which the local VIP process delivers the requests of other hosts. It calls respond for each one.
-func Handler[A, Q any](answer func(context.Context, Message[Q]) Message[A]) http.Handler {
+func Handler[Response, Request any](respond func(context.Context, Message[Request]) Message[Response]) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(io.LimitReader(r.Body, gossip.MaxQueryBytes))
-		var question Message[Q]
+		var request Message[Request]
 		if err == nil {
-			question, err = decode[Q](text)
+			request, err = decode[Request](text)
 		}
 		if err == nil {
-			text, err = answer(r.Context(), question).encode()
+			text, err = respond(r.Context(), request).encode()
 		}
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
@@ -90,10 +90,10 @@ func Handler[A, Q any](answer func(context.Context, Message[Q]) Message[A]) http
 }
 
 // Backoff returns how long to wait before calling a host again after err. previous is the previous delay, or 0 after the first error.
-func Backoff(last time.Duration, err error) time.Duration {
-	const least, most = time.Second / 2, 10 * time.Second
+func Backoff(previous time.Duration, err error) time.Duration {
+	const initialDelay, maxDelay = time.Second / 2, 10 * time.Second
 	if errors.Is(err, gossip.ErrOlderRelease) {
 		return 5 * time.Minute // no need to hurry: the host contacts us once it is upgraded
 	}
-	return retry.Backoff{Initial: least, Max: most}.Next(last)
+	return retry.Backoff{Initial: initialDelay, Max: maxDelay}.Next(previous)
 }

@@ -15,8 +15,8 @@ type Family struct {
 
 var (
 	// familyEntry matches one entry of families.lua: { "name", "kind", "labels", "help" .. "more help" }.
-	familyEntry = regexp.MustCompile(`\{ "([^"]+)", "([^"]+)",\s+"([^"]*)",\s+((?:"[^"]*"(?:\s*\.\.\s*)?)+) \}`)
-	familyPiece = regexp.MustCompile(`"([^"]*)"`)
+	familyEntry      = regexp.MustCompile(`\{ "([^"]+)", "([^"]+)",\s+"([^"]*)",\s+((?:"[^"]*"(?:\s*\.\.\s*)?)+) \}`)
+	luaStringLiteral = regexp.MustCompile(`"([^"]*)"`)
 )
 
 // Families returns the proxy's metric families. It parses them from the embedded file headgate/telemetry/families.lua.
@@ -28,7 +28,7 @@ func Families() []Family {
 	var all []Family
 	for _, m := range familyEntry.FindAllStringSubmatch(string(source), -1) {
 		var help strings.Builder
-		for _, piece := range familyPiece.FindAllStringSubmatch(m[4], -1) {
+		for _, piece := range luaStringLiteral.FindAllStringSubmatch(m[4], -1) {
 			help.WriteString(piece[1])
 		}
 		all = append(all, Family{Name: m[1], Kind: m[2], Labels: m[3], Help: help.String()})

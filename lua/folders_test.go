@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// required returns the headgate modules that a Lua file refers to. For example, "headgate.pdk.rate" becomes {"pdk", "rate"}.
-func required(f file) [][]string {
+// requiredModules returns the headgate modules that a Lua file refers to. For example, "headgate.pdk.rate" becomes {"pdk", "rate"}.
+func requiredModules(f file) [][]string {
 	var all [][]string
 	for _, m := range regexp.MustCompile(`"headgate\.([\w.]+)"`).FindAllSubmatch(f.content, -1) {
 		all = append(all, strings.Split(string(m[1]), "."))
@@ -19,18 +19,18 @@ func required(f file) [][]string {
 }
 
 // The Lua folders form layers. A module may require only modules of its own folder, or of folders that come later in the list.
-func TestTheDirections(t *testing.T) {
+func TestModulesRequireOnlyLowerLayers(t *testing.T) {
 	order := []string{
 		"load.lua", "init", "control", "listener", "route", "overload", "filter", "pdk", "upstream", "group",
 		"telemetry", "http", "shared", "ffi",
 	}
-	for _, f := range list() {
-		own := slices.Index(order, strings.Split(f.name, "/")[1])
-		if own < 0 {
+	for _, f := range embeddedFiles() {
+		layer := slices.Index(order, strings.Split(f.name, "/")[1])
+		if layer < 0 {
 			t.Errorf("%s is in none of %v", f.name, order)
 		}
-		for _, module := range required(f) {
-			if slices.Index(order, module[0]) < own {
+		for _, module := range requiredModules(f) {
+			if slices.Index(order, module[0]) < layer {
 				t.Errorf("%s requires %s, against the order %v", f.name, strings.Join(module, "."), order)
 			}
 		}
@@ -39,26 +39,26 @@ func TestTheDirections(t *testing.T) {
 
 // A filter is one request-processing feature, such as CORS. It may use only its own folder and the plugin development kit (PDK).
 // It must also have unit tests in _spec.lua, and be listed in order.lua.
-func TestAFilterIsOneFolder(t *testing.T) {
+func TestFiltersAreSelfContained(t *testing.T) {
 	order, err := files.ReadFile("headgate/filter/order.lua")
 	if err != nil {
 		t.Fatal(err)
 	}
 	// Exceptions: these authentication methods of policies reuse the filter that implements the equivalent Ingress annotation.
-	borrows := map[string]string{"authenticate/basic": "basicauth", "authenticate/external": "forwardauth"}
-	private := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
-	for _, f := range list() {
-		below, inFilters := strings.CutPrefix(f.name, "headgate/filter/")
-		name, _, inFolder := strings.Cut(below, "/")
+	mayAlsoRequire := map[string]string{"authenticate/basic": "basicauth", "authenticate/external": "forwardauth"}
+	pdkInternals := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
+	for _, f := range embeddedFiles() {
+		relativePath, inFilters := strings.CutPrefix(f.name, "headgate/filter/")
+		name, _, inFolder := strings.Cut(relativePath, "/")
 		if !inFilters || !inFolder {
 			continue
 		}
-		for _, module := range required(f) {
-			if module[0] != "pdk" && (module[0] != "filter" || module[1] != name && module[1] != borrows[path.Dir(below)]) {
+		for _, module := range requiredModules(f) {
+			if module[0] != "pdk" && (module[0] != "filter" || module[1] != name && module[1] != mayAlsoRequire[path.Dir(relativePath)]) {
 				t.Errorf("%s requires %s; a filter may require only its own folder and pdk/", f.name, strings.Join(module, "."))
 			}
 		}
-		if found := private.Find(f.content); found != nil {
+		if found := pdkInternals.Find(f.content); found != nil {
 			t.Errorf("%s uses %s, which is not part of the PDK", f.name, found)
 		}
 		if _, err := os.Stat(path.Join("headgate/filter", name, "_spec.lua")); err != nil {
@@ -71,7 +71,7 @@ func TestAFilterIsOneFolder(t *testing.T) {
 }
 
 func TestSpecsAreNotEmbedded(t *testing.T) {
-	for _, f := range list() {
+	for _, f := range embeddedFiles() {
 		if strings.HasSuffix(f.name, "_spec.lua") {
 			t.Errorf("%s would be shipped; name the spec of a filter _spec.lua", f.name)
 		}
@@ -85,7 +85,7 @@ func TestFiltersKeepTheirStateInTheStore(t *testing.T) {
 		"authenticate/oidc/method.lua", "authenticate/provider.lua", "basicauth/passwords.lua", "cache/handler.lua",
 		"forwardauth/auth_url.lua",
 	}
-	for _, f := range list() {
+	for _, f := range embeddedFiles() {
 		name, isFilter := strings.CutPrefix(f.name, "headgate/filter/")
 		if isFilter && strings.Contains(string(f.content), "ngx.shared") && !slices.Contains(caches, name) {
 			t.Errorf("%s uses a shared dict; use pdk.store instead", f.name)
@@ -96,7 +96,7 @@ func TestFiltersKeepTheirStateInTheStore(t *testing.T) {
 // TestBackgroundWorkSurvivesALostTimer guards against code that relies on ngx.timer.at, whose timers nginx may drop.
 func TestBackgroundWorkSurvivesALostTimer(t *testing.T) {
 	allowed := []string{"headgate/shared/timers.lua", "headgate/init/parts/core.lua"}
-	for _, f := range list() {
+	for _, f := range embeddedFiles() {
 		if strings.Contains(string(f.content), "timer.at") && !slices.Contains(allowed, f.name) {
 			t.Errorf("%s uses ngx.timer.at; use later() of shared/timers.lua, or pdk.later in a filter", f.name)
 		}

@@ -21,7 +21,7 @@ var files embed.FS
 // Build returns the build ID: a hash of the names and contents of all Lua files, as 16 hex digits.
 func Build() string {
 	hash := sha256.New()
-	for _, f := range list() {
+	for _, f := range embeddedFiles() {
 		fmt.Fprintf(hash, "%s %d\n", f.name, len(f.content))
 		hash.Write(f.content)
 	}
@@ -36,7 +36,7 @@ func Dir(dir string) string { return filepath.Join(dir, Build()) }
 // The folders of other builds are not touched.
 func Write(dir string) error {
 	target := Dir(dir)
-	if same(target) {
+	if isUpToDate(target) {
 		return nil
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -46,9 +46,9 @@ func Write(dir string) error {
 	if err != nil {
 		return fmt.Errorf("writing the Lua files: %w", err)
 	}
-	err = fill(temp)
+	err = writeFiles(temp)
 	if err == nil {
-		err = replace(temp, target)
+		err = replaceDir(temp, target)
 	}
 	if err != nil {
 		return fmt.Errorf("writing the Lua files to %s: %w", target, errors.Join(err, os.RemoveAll(temp)))
@@ -56,11 +56,11 @@ func Write(dir string) error {
 	return nil
 }
 
-func fill(temp string) error {
+func writeFiles(temp string) error {
 	if err := os.Chmod(temp, 0o755); err != nil {
 		return err
 	}
-	for _, f := range list() {
+	for _, f := range embeddedFiles() {
 		path := filepath.Join(temp, f.name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
@@ -72,8 +72,8 @@ func fill(temp string) error {
 	return nil
 }
 
-// replace renames the folder temp to target. If target exists, it is moved aside first, because renaming over a non-empty folder fails.
-func replace(temp, target string) error {
+// replaceDir renames the folder temp to target. If target exists, it is moved aside first, because renaming over a non-empty folder fails.
+func replaceDir(temp, target string) error {
 	err := os.Rename(temp, target)
 	if !errors.Is(err, fs.ErrExist) {
 		return err
@@ -88,8 +88,8 @@ func replace(temp, target string) error {
 	return os.RemoveAll(old)
 }
 
-func same(target string) bool {
-	for _, f := range list() {
+func isUpToDate(target string) bool {
+	for _, f := range embeddedFiles() {
 		have, err := os.ReadFile(filepath.Join(target, f.name))
 		if err != nil || !bytes.Equal(have, f.content) {
 			return false
@@ -103,8 +103,8 @@ type file struct {
 	content []byte
 }
 
-// list reads the embedded files, in the order of their names.
-func list() []file {
+// embeddedFiles reads the embedded files, in the order of their names.
+func embeddedFiles() []file {
 	var all []file
 	err := fs.WalkDir(files, ".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

@@ -19,7 +19,7 @@ func TestWrite(t *testing.T) {
 		if err := Write(dir); err != nil {
 			t.Fatalf("%s: %v", step, err)
 		}
-		if !same(Dir(dir)) {
+		if !isUpToDate(Dir(dir)) {
 			t.Fatalf("%s: the files on disk differ from the embedded files", step)
 		}
 	}
@@ -31,7 +31,7 @@ func TestWrite(t *testing.T) {
 		if err := damage(filepath.Join(Dir(dir), "headgate", "load.lua")); err != nil {
 			t.Fatal(err)
 		}
-		if err := Write(dir); err != nil || !same(Dir(dir)) {
+		if err := Write(dir); err != nil || !isUpToDate(Dir(dir)) {
 			t.Fatalf("after damage: %v", err)
 		}
 	}
@@ -80,7 +80,7 @@ func TestEveryFileCompiles(t *testing.T) {
 	if err := Write(dir); err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range list() {
+	for _, f := range embeddedFiles() {
 		out, err := exec.CommandContext(t.Context(), luajit, "-bl", filepath.Join(Dir(dir), f.name)).CombinedOutput()
 		if err != nil {
 			t.Errorf("%s: %v\n%s", f.name, err, out)
@@ -93,15 +93,15 @@ func TestEveryFileCompiles(t *testing.T) {
 
 // Only headgate/ffi may depend on the memory layout of nginx's C structs. Other files must neither use the struct
 // declarations, nor declare a struct in an ffi.cdef block that mentions an ngx_ symbol.
-func TestOnlyOneFolderKnowsStructures(t *testing.T) {
-	named := regexp.MustCompile(`ffi\.structures|\bheadgate_(request|connection|socket|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
-	declarations := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`)
-	for _, f := range list() {
+func TestOnlyFFIFolderUsesNginxStructs(t *testing.T) {
+	structUse := regexp.MustCompile(`ffi\.structures|\bheadgate_(request|connection|socket|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
+	cdefBlock := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`)
+	for _, f := range embeddedFiles() {
 		if strings.HasPrefix(f.name, "headgate/ffi/") {
 			continue
 		}
-		found := named.Find(f.content)
-		for _, d := range declarations.FindAll(f.content, -1) {
+		found := structUse.Find(f.content)
+		for _, d := range cdefBlock.FindAll(f.content, -1) {
 			if bytes.Contains(d, []byte("struct")) && bytes.Contains(d, []byte("ngx_")) {
 				found = d
 			}

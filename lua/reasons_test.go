@@ -10,31 +10,31 @@ import (
 // Every error response of the proxy must carry a reason code from telemetry/reason_list.lua. At run time, an unknown reason is
 // only detected when a request reaches that code, and a missing reason is never detected. So this test scans the Lua source for both.
 func TestErrorsNameAKnownReason(t *testing.T) {
-	known, err := files.ReadFile("headgate/telemetry/reason_list.lua")
+	knownReasons, err := files.ReadFile("headgate/telemetry/reason_list.lua")
 	if err != nil {
 		t.Fatal(err)
 	}
 	// Matches calls that pass a reason, such as r:fail("some-reason"), and captures the quoted reason.
-	named := regexp.MustCompile(`(?:(?:answer|:respond|lack_backend)\([^,()]+, |reasons\.exit\(ngx, [^,]+, |` +
+	callWithReason := regexp.MustCompile(`(?:(?:answer|:respond|lack_backend)\([^,()]+, |reasons\.exit\(ngx, [^,]+, |` +
 		`(?::fail|:set_reason|:lack_backend|reject)\(|reasons\.set\(ngx, )("[^"]*")`)
 	// Matches calls that pass only a status, such as ngx.exit(503), and captures the status.
-	unnamed := regexp.MustCompile(`\b(?:answer|ngx\.exit)\(([^,()]+)\)`)
+	callWithoutReason := regexp.MustCompile(`\b(?:answer|ngx\.exit)\(([^,()]+)\)`)
 	successes := []string{"200", "NO_CONTENT", "ngx.HTTP_OK", "ngx.OK"}
 	// These files serve no clients, record the reason in a separate statement, or leave it to telemetry/failures.lua.
-	mayExit := strings.Fields(`control/ listener/ telemetry/reason.lua route/responses.lua http/redirect.lua ffi/connection.lua
+	exemptPaths := strings.Fields(`control/ listener/ telemetry/reason.lua route/responses.lua http/redirect.lua ffi/connection.lua
 		init/parts/certificates.lua init/phases/route.lua upstream/calls.lua upstream/balancer.lua filter/plugins/handler.lua
 		filter/clientcertificate/handler.lua`)
-	for _, f := range list() {
-		for _, match := range named.FindAllStringSubmatch(string(f.content), -1) {
+	for _, f := range embeddedFiles() {
+		for _, match := range callWithReason.FindAllStringSubmatch(string(f.content), -1) {
 			// "{}" is a JSON body of the control API, not a reason.
-			if match[1] != `"{}"` && !strings.Contains(string(known), "["+match[1]+"]") {
+			if match[1] != `"{}"` && !strings.Contains(string(knownReasons), "["+match[1]+"]") {
 				t.Errorf("%s: %s is not in gateway/failure/reasons.go", f.name, match[1])
 			}
 		}
-		if slices.ContainsFunc(mayExit, func(prefix string) bool { return strings.HasPrefix(f.name, "headgate/"+prefix) }) {
+		if slices.ContainsFunc(exemptPaths, func(prefix string) bool { return strings.HasPrefix(f.name, "headgate/"+prefix) }) {
 			continue
 		}
-		for _, match := range unnamed.FindAllStringSubmatch(string(f.content), -1) {
+		for _, match := range callWithoutReason.FindAllStringSubmatch(string(f.content), -1) {
 			if !slices.Contains(successes, match[1]) {
 				t.Errorf("%s: %s names no reason; see telemetry/reason.lua", f.name, match[0])
 			}

@@ -8,10 +8,10 @@ import (
 )
 
 //go:embed dist
-var built embed.FS
+var dist embed.FS
 
 // Files returns the dashboard's static files, with index.html at the root.
 func Files() fs.FS {
-	files, _ := fs.Sub(built, "dist") // fails only for an invalid name
+	files, _ := fs.Sub(dist, "dist") // fails only for an invalid name
 	return files
 }

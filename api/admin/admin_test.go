@@ -30,13 +30,13 @@ func TestMain(m *testing.M) {
 }
 
 // testTime returns the fixed time at which all statuses in these tests were taken.
-func now() time.Time { return time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC) }
+func testTime() time.Time { return time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC) }
 
 // healthyStatus returns the status of a working host. It includes problems of single objects, which do not degrade a host.
-func healthy() Status {
+func healthyStatus() Status {
 	return Status{
-		Version: "v1.2.3", PID: 42, Started: now().Add(-26 * time.Hour), Time: now(),
-		Source:   Source{Kind: "cluster", Detail: "https://10.0.0.1:6443", Synced: true, Healthy: true, Since: now().Add(-time.Hour)},
+		Version: "v1.2.3", PID: 42, Started: testTime().Add(-26 * time.Hour), Time: testTime(),
+		Source:   Source{Kind: "cluster", Detail: "https://10.0.0.1:6443", Synced: true, Healthy: true, Since: testTime().Add(-time.Hour)},
 		Revision: Revision{Desired: 41, Applied: 41},
 		Proxy: Proxy{
 			Mode: "external", Reachable: true, MasterPID: 7, NginxVersion: "1.22.1", LuaBuild: "abc", Generation: "0123456789abcdef0123",
@@ -51,7 +51,7 @@ func healthy() Status {
 		Counts:   Counts{Hosts: 3, Routes: 12, Upstreams: 4, Peers: 9, Certificates: 2},
 		Reloads:  map[string]uint64{"first-start": 1, "new-profile": 2},
 		LastReload: &Reload{
-			Time: now().Add(-90 * time.Minute), Reasons: []string{"new-profile"},
+			Time: testTime().Add(-90 * time.Minute), Reasons: []string{"new-profile"},
 		},
 		Passes: 77, Pushes: 40, Failures: 1,
 		Problems: []Problem{{
@@ -63,21 +63,21 @@ func healthy() Status {
 			Origin: "broken.yaml:3", Reason: "Unreadable", Message: "not YAML: close the bracket",
 		}},
 		Certificates: []Certificate{
-			{ID: "blog/tls", NotBefore: now().Add(-10 * 24 * time.Hour), NotAfter: now().Add(80 * 24 * time.Hour)},
-			{ID: "shop/tls", NotAfter: now().Add(-24 * time.Hour)},
+			{ID: "blog/tls", NotBefore: testTime().Add(-10 * 24 * time.Hour), NotAfter: testTime().Add(80 * 24 * time.Hour)},
+			{ID: "shop/tls", NotAfter: testTime().Add(-24 * time.Hour)},
 		},
 	}
 }
 
 // brokenStatus returns the status of a host with many faults at once.
-func broken() Status {
-	s := healthy()
+func brokenStatus() Status {
+	s := healthyStatus()
 	s.Source.Healthy, s.Source.Error = false, "connection refused"
 	s.Source.APIServer = "https://10.0.0.1:6443"
 	s.Source.OtherAPIServers = []string{"https://10.0.0.2:6443"}
-	s.Source.Credential = &Credential{Kind: "token", Expires: now().Add(5 * time.Minute), WarnFrom: now().Add(-time.Hour)}
+	s.Source.Credential = &Credential{Kind: "token", Expires: testTime().Add(5 * time.Minute), WarnFrom: testTime().Add(-time.Hour)}
 	s.LastKnownGood, s.Ready = true, false
-	s.LastKnownGoodState = &LastKnownGoodState{Revision: 41, Pushed: now().Add(-3 * time.Hour)}
+	s.LastKnownGoodState = &LastKnownGoodState{Revision: 41, Pushed: testTime().Add(-3 * time.Hour)}
 	s.Error = "push revision 42: no answer"
 	s.Revision.Desired = 42
 	s.Proxy.Workers[1].Errors = []string{"host/shop.example: bad JSON"}
@@ -86,7 +86,7 @@ func broken() Status {
 	s.Health = Health{Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1, WentDown: 4, CameUp: 1}
 	s.LossGuard = LossGuard{
 		Held: &Held{
-			Since: now().Add(-time.Minute), Until: now().Add(9 * time.Minute), Why: "a watch broke off",
+			Since: testTime().Add(-time.Minute), Until: testTime().Add(9 * time.Minute), Why: "a watch broke off",
 			Before: Amount{Routes: 40, Endpoints: 80, Services: 20, Secrets: 5}, Now: Amount{Routes: 12, Services: 20},
 		},
 		AgeSeconds: 90_000, MaxAgeSeconds: 86_400, TooOld: true, Holds: 2,
@@ -95,12 +95,12 @@ func broken() Status {
 	return s
 }
 
-func cases() map[string]Status {
-	dead := Status{Version: "v1.2.3", PID: 42, Started: now(), Time: now(), Source: Source{Kind: "manifests", Detail: "/m"}, Proxy: Proxy{Mode: "managed"}}
-	return map[string]Status{"healthy": healthy(), "broken": broken(), "starting": dead}
+func sampleStatuses() map[string]Status {
+	starting := Status{Version: "v1.2.3", PID: 42, Started: testTime(), Time: testTime(), Source: Source{Kind: "manifests", Detail: "/m"}, Proxy: Proxy{Mode: "managed"}}
+	return map[string]Status{"healthy": healthyStatus(), "broken": brokenStatus(), "starting": starting}
 }
 
-func golden(t *testing.T, name string, got []byte) {
+func compareGolden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	file := filepath.Join("testdata", name)
 	if *update {
@@ -119,14 +119,14 @@ func golden(t *testing.T, name string, got []byte) {
 
 // The tests in cmd/headgate/text use the same golden files as their input.
 func TestJSON(t *testing.T) {
-	for name, s := range cases() {
+	for name, s := range sampleStatuses() {
 		t.Run(name, func(t *testing.T) {
 			out, err := json.MarshalIndent(s.Normal(), "", "  ")
 			if err != nil {
 				t.Fatal(err)
 			}
 			out = append(out, '\n')
-			golden(t, name+".json", out)
+			compareGolden(t, name+".json", out)
 		})
 	}
 }
@@ -162,28 +162,28 @@ func TestDegraded(t *testing.T) {
 		"state log":  {func(s *Status) { s.StateLog.Error = "full" }, "cannot be written: full"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := healthy()
+			s := healthyStatus()
 			c.change(&s)
-			why := s.Degraded()
-			if c.want == "" && len(why) > 0 || c.want != "" && (len(why) != 1 || !strings.Contains(why[0], c.want)) {
-				t.Errorf("degraded for %q, want %q", why, c.want)
+			messages := s.Degraded()
+			if c.want == "" && len(messages) > 0 || c.want != "" && (len(messages) != 1 || !strings.Contains(messages[0], c.want)) {
+				t.Errorf("degraded for %q, want %q", messages, c.want)
 			}
 		})
 	}
 }
 
 // An error text must not be able to inject an sd_notify variable or a terminal escape sequence.
-func TestWhateverIsSaidStaysOnItsLine(t *testing.T) {
-	s := healthy()
+func TestDegradedMessagesAreSanitized(t *testing.T) {
+	s := healthyStatus()
 	s.Error = "first\nMAINPID=1\x1b[31m" + strings.Repeat("é", 1000)
-	why := s.Degraded()[0]
-	if strings.ContainsAny(why, "\n\x1b") || len([]rune(why)) > 500 || !strings.Contains(why, "first; MAINPID=1 [31m") {
-		t.Errorf("degraded for %q", why)
+	message := s.Degraded()[0]
+	if strings.ContainsAny(message, "\n\x1b") || len([]rune(message)) > 500 || !strings.Contains(message, "first; MAINPID=1 [31m") {
+		t.Errorf("degraded for %q", message)
 	}
 }
 
 // serveSocket opens the admin socket in a runtime directory, and serves it until the test ends.
-func open(t *testing.T, dir string, status func() Status) *Socket {
+func serveSocket(t *testing.T, dir string, status func() Status) *Socket {
 	t.Helper()
 	socket, err := Open(t.Context(), dir)
 	if err != nil {
@@ -191,7 +191,7 @@ func open(t *testing.T, dir string, status func() Status) *Socket {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- socket.Serve(ctx, Answers{Status: status}) }()
+	go func() { ended <- socket.Serve(ctx, Handlers{Status: status}) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := errors.Join(<-ended, socket.Close()); err != nil {
@@ -204,14 +204,14 @@ func open(t *testing.T, dir string, status func() Status) *Socket {
 	return socket
 }
 
-func TestAsk(t *testing.T) {
+func TestFetchStatus(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
-	open(t, dir, healthy)
-	got, err := Ask(t.Context(), dir)
+	serveSocket(t, dir, healthyStatus)
+	got, err := FetchStatus(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(healthy().Normal(), got); diff != "" {
+	if diff := cmp.Diff(healthyStatus().Normal(), got); diff != "" {
 		t.Errorf("status over the socket (-want +got):\n%s", diff)
 	}
 	info, err := os.Stat(filepath.Join(dir, "admin"))
@@ -237,44 +237,44 @@ func TestCall(t *testing.T) {
 		_, _ = w.Write(body)
 	})
 	go func() {
-		ended <- socket.Serve(ctx, Answers{Status: healthy, Routes: map[string]http.Handler{"POST /v1/explain": explain}})
+		ended <- socket.Serve(ctx, Handlers{Status: healthyStatus, Routes: map[string]http.Handler{"POST /v1/explain": explain}})
 	}()
 	// This daemon has only the old path, like one of release 0.1.
-	ask := func(dir, question string) (answer string, err error) {
-		err = Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/explain", Body: question}, &answer)
-		return answer, err
+	callExplain := func(dir, body string) (response string, err error) {
+		err = Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/explain", Body: body}, &response)
+		return response, err
 	}
-	if got, err := ask(dir, "good"); err != nil || got != "good" {
+	if got, err := callExplain(dir, "good"); err != nil || got != "good" {
 		t.Errorf("%q, %v", got, err)
 	}
 	if err := Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/other", Alias: "/v1/explain", Body: "good"}, new(string)); err != nil {
 		t.Errorf("by its alias: %v", err)
 	}
-	if _, err := ask(dir, "bad"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
+	if _, err := callExplain(dir, "bad"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
 		t.Error(err)
 	}
 	cancel()
 	if err := errors.Join(<-ended, socket.Close()); err != nil {
 		t.Error(err)
 	}
-	if _, err := ask(dir, ""); !errors.Is(err, ErrUnreachable) {
+	if _, err := callExplain(dir, ""); !errors.Is(err, ErrUnreachable) {
 		t.Error(err)
 	}
 	older := filepath.Join(t.TempDir(), "older")
-	open(t, older, healthy)
-	if _, err := ask(older, ""); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "of a version without this command") {
+	serveSocket(t, older, healthyStatus)
+	if _, err := callExplain(older, ""); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "of a version without this command") {
 		t.Error(err)
 	}
 }
 
 func TestSecondDaemon(t *testing.T) {
 	dir := t.TempDir()
-	open(t, dir, healthy)
+	serveSocket(t, dir, healthyStatus)
 	_, err := Open(t.Context(), dir)
 	if !errors.Is(err, ErrRunning) || !strings.Contains(err.Error(), fmt.Sprintf("PID %d holds %s", os.Getpid(), dir)) {
 		t.Errorf("second daemon: %v", err)
 	}
-	if _, err := Ask(t.Context(), dir); err != nil {
+	if _, err := FetchStatus(t.Context(), dir); err != nil {
 		t.Errorf("the first daemon no longer responds: %v", err)
 	}
 }
@@ -294,23 +294,23 @@ func TestDeadSocket(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "admin", "daemon.lock"), []byte("999999999999\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Ask(t.Context(), dir); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
+	if _, err := FetchStatus(t.Context(), dir); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
 		t.Errorf("ask a dead socket: %v", err)
 	}
-	open(t, dir, healthy)
-	if _, err := Ask(t.Context(), dir); err != nil {
+	serveSocket(t, dir, healthyStatus)
+	if _, err := FetchStatus(t.Context(), dir); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestUnreachable(t *testing.T) {
-	if _, err := Ask(t.Context(), t.TempDir()); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
+	if _, err := FetchStatus(t.Context(), t.TempDir()); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
 		t.Errorf("without a daemon: %v", err)
 	}
 }
 
 // sendRawRequest sends a request to the admin socket, and returns the status code and the body.
-func over(t *testing.T, dir, method, path string) (int, string) {
+func sendRawRequest(t *testing.T, dir, method, path string) (int, string) {
 	t.Helper()
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", SocketPath(dir))
@@ -333,7 +333,7 @@ func over(t *testing.T, dir, method, path string) (int, string) {
 
 func TestPaths(t *testing.T) {
 	dir := t.TempDir()
-	open(t, dir, func() Status { return Status{} })
+	serveSocket(t, dir, func() Status { return Status{} })
 	for _, c := range []struct {
 		method, path string
 		status       int
@@ -341,11 +341,11 @@ func TestPaths(t *testing.T) {
 		{"GET", "/v1/status", 200}, {"GET", "/v1/problems", 200}, {"GET", "/debug/pprof/goroutine?debug=1", 200},
 		{"POST", "/v1/status", 405}, {"DELETE", "/v1/problems", 405}, {"GET", "/metrics", 404}, {"GET", "/", 404},
 	} {
-		if got, _ := over(t, dir, c.method, c.path); got != c.status {
+		if got, _ := sendRawRequest(t, dir, c.method, c.path); got != c.status {
 			t.Errorf("%s %s: %d, want %d", c.method, c.path, got, c.status)
 		}
 	}
-	_, body := over(t, dir, "GET", "/v1/status")
+	_, body := sendRawRequest(t, dir, "GET", "/v1/status")
 	var s map[string]any
 	if err := json.Unmarshal([]byte(body), &s); err != nil || s["problems"] == nil || s["reloads"] == nil {
 		t.Errorf("an empty status has null where a list or map belongs: %v %s", err, body)
@@ -396,16 +396,16 @@ func scrape(t *testing.T, s Status) string {
 }
 
 func TestMetrics(t *testing.T) {
-	for name, s := range cases() {
-		t.Run(name, func(t *testing.T) { golden(t, name+".metrics", []byte(scrape(t, s))) })
+	for name, s := range sampleStatuses() {
+		t.Run(name, func(t *testing.T) { compareGolden(t, name+".metrics", []byte(scrape(t, s))) })
 	}
 }
 
 func TestMetricsAreLintedAndDocumented(t *testing.T) {
 	m := NewMetrics(func() Status {
-		status := healthy()
+		status := healthyStatus()
 		status.FailedComponents = []FailedComponent{{Name: "acme"}} // otherwise its metric has no series
-		status.Source.Credential = &Credential{Kind: "token", Expires: now()}
+		status.Source.Credential = &Credential{Kind: "token", Expires: testTime()}
 		return status
 	})
 	families, err := m.Gatherer().Gather()
@@ -442,9 +442,9 @@ func TestMetricsAreLintedAndDocumented(t *testing.T) {
 }
 
 func TestCertificateSeriesAreBounded(t *testing.T) {
-	s := healthy()
+	s := healthyStatus()
 	for i := range maxCertificates + 50 {
-		s.Certificates = append(s.Certificates, Certificate{ID: fmt.Sprintf("many/c%d", i), NotAfter: now().Add(time.Duration(i) * time.Hour)})
+		s.Certificates = append(s.Certificates, Certificate{ID: fmt.Sprintf("many/c%d", i), NotAfter: testTime().Add(time.Duration(i) * time.Hour)})
 	}
 	text := scrape(t, s)
 	if n := strings.Count(text, "\nheadgate_build_certificate_expiry_timestamp_seconds{"); n != maxCertificates {
@@ -455,7 +455,7 @@ func TestCertificateSeriesAreBounded(t *testing.T) {
 	}
 }
 
-func TestAskApplied(t *testing.T) {
+func TestFetchApplied(t *testing.T) {
 	dir := t.TempDir()
 	socket, err := Open(t.Context(), dir)
 	if err != nil {
@@ -464,7 +464,7 @@ func TestAskApplied(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- socket.Serve(ctx, Answers{Status: healthy, Routes: map[string]http.Handler{"GET /v1/applied": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ended <- socket.Serve(ctx, Handlers{Status: healthyStatus, Routes: map[string]http.Handler{"GET /v1/applied": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if pointer := r.URL.Query().Get("pointer"); pointer == "host/a b&c" {
 				http.Error(w, "busy\nindeed", http.StatusServiceUnavailable)
 				return
@@ -478,23 +478,23 @@ func TestAskApplied(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if body, err := AskApplied(t.Context(), dir, ""); err != nil || string(body) != "/v1/applied?pointer=" {
+	if body, err := FetchApplied(t.Context(), dir, ""); err != nil || string(body) != "/v1/applied?pointer=" {
 		t.Errorf("%s, %v", body, err)
 	}
-	if _, err := AskApplied(t.Context(), dir, "host/a b&c"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "busy; indeed") {
+	if _, err := FetchApplied(t.Context(), dir, "host/a b&c"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "busy; indeed") {
 		t.Errorf("a refusal: %v", err)
 	}
-	if _, err := AskApplied(t.Context(), t.TempDir(), ""); !errors.Is(err, ErrUnreachable) {
+	if _, err := FetchApplied(t.Context(), t.TempDir(), ""); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("without a daemon: %v", err)
 	}
 	other := t.TempDir()
-	open(t, other, healthy)
-	if _, err := AskApplied(t.Context(), other, ""); !errors.Is(err, ErrRefused) {
+	serveSocket(t, other, healthyStatus)
+	if _, err := FetchApplied(t.Context(), other, ""); !errors.Is(err, ErrRefused) {
 		t.Errorf("a daemon without this endpoint: %v", err)
 	}
 }
 
-func TestRemovedSocketIsTold(t *testing.T) {
+func TestRemovedSocketIsReported(t *testing.T) {
 	dir := t.TempDir()
 	socket, err := Open(t.Context(), dir)
 	if err != nil {
@@ -504,13 +504,13 @@ func TestRemovedSocketIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := fmt.Sprintf("PID %d runs, but somebody removed its admin socket", os.Getpid())
-	if _, err := Ask(t.Context(), dir); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), want) {
+	if _, err := FetchStatus(t.Context(), dir); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), want) {
 		t.Errorf("FetchStatus: %v, want %q", err, want)
 	}
 	if err := socket.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Ask(t.Context(), dir); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
+	if _, err := FetchStatus(t.Context(), dir); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
 		t.Errorf("FetchStatus after the daemon has stopped: %v", err)
 	}
 }

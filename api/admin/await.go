@@ -12,8 +12,8 @@ import (
 const (
 	// The daemon may hold one status request for this long. The minimum lets an idle nginx worker report its state.
 	// The maximum stays below the client's request timeout.
-	shortestWait, longestWait = 2 * time.Second, 5 * time.Second
-	awaitInterval             = 200 * time.Millisecond // the pause between two requests
+	minLongPoll, maxLongPoll = 2 * time.Second, 5 * time.Second
+	awaitInterval            = 200 * time.Millisecond // the pause between two requests
 )
 
 // Await implements `headgate status --wait`. It polls the daemon, even across its restarts, until all processes of the host have
@@ -23,27 +23,27 @@ const (
 func Await(ctx context.Context, runtimeDir, version string, maxWait time.Duration) (Status, error) {
 	deadline := time.Now().Add(maxWait)
 	for {
-		s, err := askStatus(ctx, runtimeDir, "/v1/status?wait="+max(time.Until(deadline), shortestWait).String())
-		s.BinaryVersion = version
-		if err == nil && len(s.Degraded()) == 0 || !time.Now().Before(deadline) || forbidden(runtimeDir) {
-			return s, err
+		status, err := fetchStatusAt(ctx, runtimeDir, "/v1/status?wait="+max(time.Until(deadline), minLongPoll).String())
+		status.BinaryVersion = version
+		if err == nil && len(status.Degraded()) == 0 || !time.Now().Before(deadline) || isAccessDenied(runtimeDir) {
+			return status, err
 		}
 		select {
 		case <-ctx.Done():
-			return s, err
+			return status, err
 		case <-time.After(awaitInterval):
 		}
 	}
 }
 
 // isAccessDenied reports whether this user lacks permission for the admin socket, in which case waiting cannot help.
-func forbidden(runtimeDir string) bool {
+func isAccessDenied(runtimeDir string) bool {
 	_, err := os.Stat(SocketPath(runtimeDir))
 	return errors.Is(err, fs.ErrPermission)
 }
 
 // serveStatus is the daemon's side of a status request. With the parameter wait, it first waits for pending changes to be applied.
-func (a Answers) serveStatus(w http.ResponseWriter, r *http.Request) {
+func (a Handlers) serveStatus(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has("wait") || a.Await == nil {
 		writeJSON(w, a.Status().Normal())
 		return
@@ -53,7 +53,7 @@ func (a Answers) serveStatus(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "wait: write a duration, such as 5s", http.StatusBadRequest)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), min(wait, longestWait))
+	ctx, cancel := context.WithTimeout(r.Context(), min(wait, maxLongPoll))
 	defer cancel()
 	writeJSON(w, a.Await(ctx).Normal())
 }

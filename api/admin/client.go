@@ -25,7 +25,7 @@ var ErrUnreachable = errors.New("no headgate daemon answers")
 var ErrRefused = errors.New("the daemon cannot answer")
 
 // maxResponseBytes limits the size of a response. It is enough for a status with 100,000 problems.
-const maxAnswerBytes = 64 << 20
+const maxResponseBytes = 64 << 20
 
 // Request is an HTTP request to the daemon.
 type Request struct {
@@ -40,7 +40,7 @@ type Request struct {
 
 // Call sends a request for "/api/v1" + r.Path over the admin socket, and decodes the JSON body into response. If the daemon is too old
 // for that API, it tries r.Alias. The error of a failed request wraps ErrUnreachable or ErrRefused.
-func Call(ctx context.Context, runtimeDir string, r Request, answer any) error {
+func Call(ctx context.Context, runtimeDir string, r Request, response any) error {
 	path := r.Path
 	r.Path = api.Prefix + path
 	body, err := Send(ctx, runtimeDir, r)
@@ -51,7 +51,7 @@ func Call(ctx context.Context, runtimeDir string, r Request, answer any) error {
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(body, answer); err != nil {
+	if err := json.Unmarshal(body, response); err != nil {
 		return fmt.Errorf("decode the answer from %s: %w", SocketPath(runtimeDir), err)
 	}
 	return nil
@@ -59,11 +59,11 @@ func Call(ctx context.Context, runtimeDir string, r Request, answer any) error {
 
 // FetchStatus returns the daemon's status. It uses a path that all releases serve.
 // The error wraps ErrUnreachable if no daemon runs, or if the caller may not open the socket.
-func Ask(ctx context.Context, runtimeDir string) (Status, error) {
-	return askStatus(ctx, runtimeDir, "/v1/status")
+func FetchStatus(ctx context.Context, runtimeDir string) (Status, error) {
+	return fetchStatusAt(ctx, runtimeDir, "/v1/status")
 }
 
-func askStatus(ctx context.Context, runtimeDir, path string) (s Status, err error) {
+func fetchStatusAt(ctx context.Context, runtimeDir, path string) (s Status, err error) {
 	body, err := Send(ctx, runtimeDir, Request{Path: path})
 	if errors.Is(err, ErrRefused) {
 		return s, fmt.Errorf("%w on %s: %w", ErrUnreachable, SocketPath(runtimeDir), err)
@@ -78,7 +78,7 @@ func askStatus(ctx context.Context, runtimeDir, path string) (s Status, err erro
 
 // FetchApplied returns the state that the daemon has applied, for `headgate diff`. pointer is the name of one object of that state,
 // such as "host/shop.example.com". If it is empty, the result is a summary of all objects.
-func AskApplied(ctx context.Context, runtimeDir, pointer string) ([]byte, error) {
+func FetchApplied(ctx context.Context, runtimeDir, pointer string) ([]byte, error) {
 	return Send(ctx, runtimeDir, Request{Path: "/v1/applied?pointer=" + url.QueryEscape(pointer)})
 }
 
@@ -91,26 +91,26 @@ func Send(ctx context.Context, runtimeDir string, r Request) ([]byte, error) {
 			return nil, fmt.Errorf("encode the request: %w", err)
 		}
 	}
-	q := socket.Question{
+	request := socket.Request{
 		Socket: SocketPath(runtimeDir), Method: cmp.Or(r.Method, http.MethodGet), Path: r.Path, Header: r.Header,
-		Body: bytes.NewReader(content), Timeout: cmp.Or(r.Timeout, time.Minute), Most: maxAnswerBytes,
+		Body: bytes.NewReader(content), Timeout: cmp.Or(r.Timeout, time.Minute), Most: maxResponseBytes,
 	}
-	if q.Method == http.MethodGet {
-		q.Timeout = cmp.Or(r.Timeout, 10*time.Second)
+	if request.Method == http.MethodGet {
+		request.Timeout = cmp.Or(r.Timeout, 10*time.Second)
 	}
-	status, body, err := socket.Ask(ctx, q)
-	var refused api.Error
+	status, body, err := socket.Call(ctx, request)
+	var apiError api.Error
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%w on %s: %s", ErrUnreachable, q.Socket, advice(err, q.Socket))
+		return nil, fmt.Errorf("%w on %s: %s", ErrUnreachable, request.Socket, explainUnreachable(err, request.Socket))
 	case status == http.StatusOK:
 		return body, nil
-	case json.Unmarshal(body, &refused) == nil:
-		refused.Status = status
-		if refused.Message == api.NoSuchOperation {
-			refused.Message = "the daemon does not know this request; if `headgate status` shows an older version, restart the daemon"
+	case json.Unmarshal(body, &apiError) == nil:
+		apiError.Status = status
+		if apiError.Message == api.NoSuchOperation {
+			apiError.Message = "the daemon does not know this request; if `headgate status` shows an older version, restart the daemon"
 		}
-		return nil, apiRefusal{refusal(printable(refused.Error())), &refused}
+		return nil, apiRefusal{refusal(stripControlCharacters(apiError.Error())), &apiError}
 	case status == http.StatusNotFound: // a 404 that is not JSON comes from a daemon that lacks this path
 		return nil, errTooOld
 	}
@@ -134,17 +134,17 @@ func (r apiRefusal) Unwrap() []error { return []error{r.refusal, r.cause} }
 const errTooOld refusal = "the daemon cannot answer: it is of a version without this command; restart it with this one"
 
 // explainUnreachable returns the likely reason why a connection to the socket at path failed, with advice.
-func advice(err error, path string) string {
+func explainUnreachable(err error, path string) string {
 	if errors.Is(err, fs.ErrNotExist) {
 		if pid := socket.Holder(lockPath(path)); pid != "" {
 			return "PID " + pid + " runs, but somebody removed its admin socket: restart the daemon; traffic goes on meanwhile"
 		}
 	}
-	return socket.Reason(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)")
+	return socket.DescribeError(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)")
 }
 
-// printable removes all control characters but line feeds.
-func printable(text string) string {
+// stripControlCharacters removes all control characters but line feeds.
+func stripControlCharacters(text string) string {
 	lines := slices.Collect(strings.SplitSeq(text, "\n"))
 	for i := range lines {
 		lines[i] = OneLine(lines[i])

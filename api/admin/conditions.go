@@ -77,17 +77,17 @@ func (s Status) proxyConditions() (list health.List) {
 }
 
 func (s Status) workerConditions() (list health.List) {
-	for _, w := range s.Proxy.Workers {
-		pid := strconv.Itoa(w.PID)
-		if len(w.Errors) > 0 {
-			list = append(list, health.New(health.WorkerErrors, "worker %s reports %d errors", pid, len(w.Errors)).About(pid))
+	for _, worker := range s.Proxy.Workers {
+		pid := strconv.Itoa(worker.PID)
+		if len(worker.Errors) > 0 {
+			list = append(list, health.New(health.WorkerErrors, "worker %s reports %d errors", pid, len(worker.Errors)).About(pid))
 		}
-		if w.SeenMs > hungAfter.Milliseconds() {
+		if worker.SeenMs > hungAfter.Milliseconds() {
 			c := health.New(health.WorkerHung, "worker %s hangs, and so do its connections: run `kill -KILL %[1]s`, and nginx replaces it", pid)
 			list = append(list, c.About(pid).WithRemedy("kill -KILL "+pid))
 		}
-		for _, plugin := range slices.Sorted(maps.Keys(w.FailingTasks)) {
-			list = append(list, health.New(health.PluginTaskFailing, "the task of %s fails: %s", plugin, w.FailingTasks[plugin]).About(plugin))
+		for _, plugin := range slices.Sorted(maps.Keys(worker.FailingTasks)) {
+			list = append(list, health.New(health.PluginTaskFailing, "the task of %s fails: %s", plugin, worker.FailingTasks[plugin]).About(plugin))
 		}
 	}
 	if s.Proxy.WorkerCrashes > 0 && s.Proxy.LastCrashMs < crashShownFor.Milliseconds() {
@@ -106,14 +106,14 @@ func (s Status) resourceConditions() (list health.List) {
 		}
 		list = append(list, c.LoweringGrade("stateDir is "+strconv.FormatInt(disk.Percent(), 10)+"% full"))
 	}
-	for _, r := range s.Resources {
-		listedAbove := isFull && r.Kind == disk.Kind && r.Name == disk.Name
-		if r.State == ResourceExhausted && !listedAbove {
-			list = append(list, health.New(health.ResourceExhausted, "out of %s", r).About(r.Kind))
+	for _, resource := range s.Resources {
+		listedAbove := isFull && resource.Kind == disk.Kind && resource.Name == disk.Name
+		if resource.State == ResourceExhausted && !listedAbove {
+			list = append(list, health.New(health.ResourceExhausted, "out of %s", resource).About(resource.Kind))
 		}
 	}
-	if why := s.StateLog.Error; why != "" {
-		list = append(list, health.New(health.StateLogFailing, "the state log cannot be written: %s", why).LoweringGrade(why))
+	if writeError := s.StateLog.Error; writeError != "" {
+		list = append(list, health.New(health.StateLogFailing, "the state log cannot be written: %s", writeError).LoweringGrade(writeError))
 	}
 	return list
 }
@@ -134,7 +134,7 @@ func (s Status) featureConditions() (list health.List) {
 	}
 	for _, upstream := range s.Health.AllDown {
 		c := health.New(health.EndpointsUnhealthy, "all pods of %s fail their health check", upstream)
-		list = append(list, c.About(upstream).WithRemedy("headgate backends "+shell.Word(upstream)))
+		list = append(list, c.About(upstream).WithRemedy("headgate backends "+shell.Quote(upstream)))
 	}
 	return list
 }
@@ -165,7 +165,7 @@ func (s Status) configConditions() (list health.List) {
 
 func (g Group) conditions() (list health.List) {
 	for _, d := range g.Differences {
-		list = append(list, health.New(health.HostsDiffer, "%s", d).About(first(d.Hosts)))
+		list = append(list, health.New(health.HostsDiffer, "%s", d).About(firstOrEmpty(d.Hosts)))
 	}
 	for _, host := range slices.Sorted(maps.Keys(g.Replication.Behind)) {
 		c := health.New(health.CountsNotShared, "limits and sessions are not shared with %s: %s", host, g.Replication.Behind[host])

@@ -19,13 +19,13 @@ import (
 // Only faults of the host itself lower the grade. Invalid Kubernetes objects, failing pods and overload do not, because another host
 // would have the same trouble after a failover.
 func (s Status) Assess() grade.Assessment {
-	a := grade.Healthy()
+	assessment := grade.Healthy()
 	for _, c := range s.AllConditions() {
 		if c.GradeFact != "" {
-			a = a.With(grade.Fact(c.GradeFact), OneLine(c.GradeDetail))
+			assessment = assessment.With(grade.Fact(c.GradeFact), OneLine(c.GradeDetail))
 		}
 	}
-	return a
+	return assessment
 }
 
 // Failing reports whether reading the cluster or the manifests currently fails. It becomes true with the first failed request, seconds
@@ -92,7 +92,7 @@ func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (Grad
 	if err != nil {
 		return report, fmt.Errorf("encode the grade: %w", err)
 	}
-	code, text, err := socket.Ask(ctx, socket.Question{
+	code, text, err := socket.Call(ctx, socket.Request{
 		Socket: SocketPath(runtimeDir), Method: http.MethodPost, Path: GradePath, Body: bytes.NewReader(body),
 		Timeout: gradeTimeout, Most: MaxGradeBytes,
 	})

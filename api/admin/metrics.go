@@ -23,33 +23,33 @@ const maxCertificates = 200
 
 // Metrics are the Prometheus metrics of a daemon. All but the histograms are derived from a Status at each scrape, so the two always agree.
 type Metrics struct {
-	registry  *prometheus.Registry
-	build     *metric.Buckets
-	push      *metric.Buckets
-	ask       func(context.Context) ([]byte, error) // fetches nginx's metrics; may be nil
-	included  []func(context.Context) Collector     // more metrics for every scrape
-	ofHost    []func(context.Context) Collector     // more metrics only for /metrics/host
-	translate Translator                            // repeats nginx's metrics under other names; may be nil
+	registry          *prometheus.Registry
+	buildDurations    *metric.Buckets
+	pushDurations     *metric.Buckets
+	fetchProxyMetrics func(context.Context) ([]byte, error) // fetches nginx's metrics; may be nil
+	included          []func(context.Context) Collector     // more metrics for every scrape
+	includedForHost   []func(context.Context) Collector     // more metrics only for /metrics/host
+	translate         Translator                            // repeats nginx's metrics under other names; may be nil
 
 	exemplars Exemplars
 }
 
 // NewMetrics creates the metrics in a new registry. status is called on each scrape.
 func NewMetrics(status func() Status) *Metrics {
-	m := &Metrics{registry: prometheus.NewRegistry(), build: metric.NewBuckets(0.0005, 13), push: metric.NewBuckets(0.0002, 14)}
+	m := &Metrics{registry: prometheus.NewRegistry(), buildDurations: metric.NewBuckets(0.0005, 13), pushDurations: metric.NewBuckets(0.0002, 14)}
 	m.registry.MustRegister(
 		durationMetrics().Collector(func() *Metrics { return m }),
-		metricList().Collector(func() Status { return status().Normal() }),
+		statusMetrics().Collector(func() Status { return status().Normal() }),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
 
 // ObserveBuild records how long it took to turn the Kubernetes objects into the proxy's state.
-func (m *Metrics) ObserveBuild(d time.Duration) { m.build.Observe(d.Seconds()) }
+func (m *Metrics) ObserveBuild(d time.Duration) { m.buildDurations.Observe(d.Seconds()) }
 
 // ObservePush records how long it took to send an update to nginx and get its acknowledgement.
 func (m *Metrics) ObservePush(d time.Duration) {
-	m.push.Observe(d.Seconds())
+	m.pushDurations.Observe(d.Seconds())
 }
 
 // Gatherer returns the registry with the daemon's own metrics.
@@ -58,13 +58,13 @@ func (m *Metrics) Gatherer() prometheus.Gatherer { return m.registry }
 // Serve serves two paths on l until ctx ends: /metrics for the daemon and nginx, and /metrics/host for all of headgate's processes.
 func (m *Metrics) Serve(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /metrics", m.answer)
-	mux.HandleFunc("GET /metrics/host", m.AnswerForHost)
+	mux.HandleFunc("GET /metrics", m.serveDaemonScrape)
+	mux.HandleFunc("GET /metrics/host", m.ServeHostScrape)
 	return socket.Serve(ctx, l, mux)
 }
 
 // statusMetrics returns all metrics that are derived from a Status, including their aliases.
-func metricList() metric.Table[Status] {
+func statusMetrics() metric.Table[Status] {
 	list := slices.Concat(daemonMetrics(), componentMetrics(), configMetrics(), tracingMetrics(), groupMetrics(), gradeMetrics(),
 		conditionMetrics())
 	for _, m := range list {
@@ -96,7 +96,7 @@ func daemonMetrics() metric.Table[Status] {
 			}),
 		metric.GaugeVec("headgate_unit_up",
 			"1 while the unit answers: daemon, proxy, vip, stream. The last two are left out while they neither run nor are needed.",
-			[]string{"unit"}, unitsUp),
+			[]string{"unit"}, emitUnitsUp),
 		metric.GaugeVec("headgate_source_synced",
 			"1 once everything was read from the source (cluster or manifests).",
 			[]string{"source"}, func(s Status, emit metric.Emit) {
@@ -335,7 +335,7 @@ func configMetrics() metric.Table[Status] {
 	}
 }
 
-func unitsUp(s Status, emit metric.Emit) {
+func emitUnitsUp(s Status, emit metric.Emit) {
 	emit(1, "daemon")
 	emit(metric.Bool(s.Proxy.Reachable), "proxy")
 	for unit, p := range map[string]*Process{"vip": s.VIPProcess, "stream": s.StreamProcess} {
@@ -350,7 +350,7 @@ type MetricDoc = metric.Doc
 
 // MetricDocs lists the daemon's metrics, sorted by name. It omits the standard metrics of the Go runtime and the process.
 func MetricDocs() []MetricDoc {
-	docs := slices.Concat(metricList().Docs(), durationMetrics().Docs(), proxyUpMetric().Docs())
+	docs := slices.Concat(statusMetrics().Docs(), durationMetrics().Docs(), proxyUpMetric().Docs())
 	slices.SortFunc(docs, func(a, b MetricDoc) int { return strings.Compare(a.Name, b.Name) })
 	return docs
 }
@@ -359,9 +359,9 @@ func MetricDocs() []MetricDoc {
 func durationMetrics() metric.Table[*Metrics] {
 	build := metric.Histogram("headgate_build_duration_seconds",
 		"Time from a snapshot to the model and the objects to push.",
-		func(m *Metrics) *metric.Buckets { return m.build })
+		func(m *Metrics) *metric.Buckets { return m.buildDurations })
 	push := metric.Histogram("headgate_nginx_push_duration_seconds",
 		"Time from the first byte of a push to its acknowledgement.",
-		func(m *Metrics) *metric.Buckets { return m.push })
+		func(m *Metrics) *metric.Buckets { return m.pushDurations })
 	return metric.Table[*Metrics]{build, push, push.Alias("headgate_luapush_duration_seconds")}
 }

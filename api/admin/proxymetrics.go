@@ -37,59 +37,65 @@ const (
 
 // IncludeProxy adds the metrics of the proxy (nginx) to each scrape. fetch must return the proxy's compact report, in the format that
 // proxymetrics.Parse reads. Call IncludeProxy before Serve.
-func (m *Metrics) Follow(fetch func(context.Context) ([]byte, error)) { m.ask = fetch }
+func (m *Metrics) IncludeProxy(fetch func(context.Context) ([]byte, error)) {
+	m.fetchProxyMetrics = fetch
+}
 
 // Collector is a set of metrics.
 type Collector = prometheus.Collector
 
 // Include adds more metrics. collect is called on each scrape, and may return nil. Call Include before Serve.
-func (m *Metrics) Include(ask func(context.Context) Collector) { m.included = append(m.included, ask) }
+func (m *Metrics) Include(collect func(context.Context) Collector) {
+	m.included = append(m.included, collect)
+}
 
 // IncludeForHost is like Include, for metrics that another process also serves on its own port. Only ServeHostScrape includes them, so
 // that a Prometheus that scrapes both processes does not count them twice.
-func (m *Metrics) IncludeForHost(ask func(context.Context) Collector) {
-	m.ofHost = append(m.ofHost, ask)
+func (m *Metrics) IncludeForHost(collect func(context.Context) Collector) {
+	m.includedForHost = append(m.includedForHost, collect)
 }
 
 // Translator writes the proxy's metrics a second time, under other names. The report is empty if the proxy gave none.
 type Translator func(*proxymetrics.Writer, proxymetrics.Report)
 
 // SetTranslator adds the output of translate to each scrape. Call it before Serve.
-func (m *Metrics) Translate(translate Translator) { m.translate = translate }
+func (m *Metrics) SetTranslator(translate Translator) { m.translate = translate }
 
 // serveDaemonScrape responds with the metrics of the daemon and the proxy.
-func (m *Metrics) answer(w http.ResponseWriter, r *http.Request) { m.answerWith(w, r, m.included) }
+func (m *Metrics) serveDaemonScrape(w http.ResponseWriter, r *http.Request) {
+	m.serveScrape(w, r, m.included)
+}
 
 // ServeHostScrape responds with the metrics of all of headgate's processes on this host.
-func (m *Metrics) AnswerForHost(w http.ResponseWriter, r *http.Request) {
-	m.answerWith(w, r, slices.Concat(m.included, m.ofHost))
+func (m *Metrics) ServeHostScrape(w http.ResponseWriter, r *http.Request) {
+	m.serveScrape(w, r, slices.Concat(m.included, m.includedForHost))
 }
 
 // serveScrape queries all processes concurrently, so that the timeouts of several hung processes cannot add up and exceed the scrape
 // timeout.
-func (m *Metrics) answerWith(w http.ResponseWriter, r *http.Request, included []func(context.Context) Collector) {
+func (m *Metrics) serveScrape(w http.ResponseWriter, r *http.Request, included []func(context.Context) Collector) {
 	ctx := r.Context()
 	gatherers := make(prometheus.Gatherers, 1+len(included))
-	var asking sync.WaitGroup
-	asking.Go(func() { gatherers[0] = gathered(m.registry.Gather()) })
-	for i, ask := range included {
-		asking.Go(func() {
+	var collecting sync.WaitGroup
+	collecting.Go(func() { gatherers[0] = staticGatherer(m.registry.Gather()) })
+	for i, collect := range included {
+		collecting.Go(func() {
 			registry := prometheus.NewRegistry()
-			if c := ask(ctx); c != nil {
+			if c := collect(ctx); c != nil {
 				registry.MustRegister(c)
 			}
 			gatherers[1+i] = registry
 		})
 	}
-	families, report := m.askProxy(ctx)
-	asking.Wait()
-	gatherers = append(gatherers, gathered(families, nil))
+	families, report := m.queryProxy(ctx)
+	collecting.Wait()
+	gatherers = append(gatherers, staticGatherer(families, nil))
 	if !m.wantsTextFormat(r) {
 		if expanded, ok := m.expandToFamilies(report); ok {
 			m.exemplars.attach(expanded)
 			// An invalid metric family must not hide the other families.
 			options := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, EnableOpenMetrics: m.exemplars.enabled()}
-			promhttp.HandlerFor(append(gatherers, gathered(expanded, nil)), options).ServeHTTP(w, r)
+			promhttp.HandlerFor(append(gatherers, staticGatherer(expanded, nil)), options).ServeHTTP(w, r)
 			return
 		}
 	}
@@ -105,7 +111,7 @@ func (m *Metrics) wantsTextFormat(r *http.Request) bool {
 	return expfmt.NegotiateAccept(r.Header, formats...).FormatType() == expfmt.TypeTextPlain
 }
 
-func gathered(families []*dto.MetricFamily, err error) prometheus.GathererFunc {
+func staticGatherer(families []*dto.MetricFamily, err error) prometheus.GathererFunc {
 	return func() ([]*dto.MetricFamily, error) { return families, err }
 }
 
@@ -129,21 +135,21 @@ func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, daemon prom
 	if acceptsGzip(r.Header.Get("Accept-Encoding")) {
 		w.Header().Set("Content-Encoding", "gzip")
 		// With the standard library's gzip, compression took 40 % of a large scrape.
-		packed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
-		defer func() { _ = packed.Close() }()
-		out = packed
+		compressor, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
+		defer func() { _ = compressor.Close() }()
+		out = compressor
 	}
 	// Errors are ignored: an invalid metric family must not hide the others, and a write fails only if the client is gone.
 	families, _ := daemon.Gather()
 	for _, f := range families {
 		_, _ = expfmt.MetricFamilyToText(out, f)
 	}
-	m.expand(out, report)
+	m.expandReport(out, report)
 }
 
 // expandReport writes the parts of the report that queryProxy has not parsed: text above maxParsedBytes, the series of routes and
 // upstreams, and the translator's output.
-func (m *Metrics) expand(out io.Writer, report proxymetrics.Report) {
+func (m *Metrics) expandReport(out io.Writer, report proxymetrics.Report) {
 	if len(report.Text) > maxParsedBytes {
 		_, _ = out.Write(report.Text)
 	}
@@ -159,12 +165,12 @@ func (m *Metrics) expand(out io.Writer, report proxymetrics.Report) {
 // It returns false if the result exceeds maxParsedBytes or is invalid.
 func (m *Metrics) expandToFamilies(report proxymetrics.Report) ([]*dto.MetricFamily, bool) {
 	var size byteCounter
-	if m.expand(&size, report); size > maxParsedBytes {
+	if m.expandReport(&size, report); size > maxParsedBytes {
 		return nil, false
 	}
 	text := bytes.NewBuffer(make([]byte, 0, size))
-	m.expand(text, report)
-	families, err := parse(text.Bytes(), "")
+	m.expandReport(text, report)
+	families, err := parseFamilies(text.Bytes(), "")
 	return families, err == nil
 }
 
@@ -177,18 +183,18 @@ func (c *byteCounter) Write(text []byte) (int, error) {
 
 // queryProxy fetches the proxy's report. It also returns the metric families parsed from the report's text, plus headgate_proxy_up.
 // If the proxy sends no valid response, that metric is 0 and the report is empty.
-func (m *Metrics) askProxy(ctx context.Context) (families []*dto.MetricFamily, report proxymetrics.Report) {
-	if m.ask == nil {
+func (m *Metrics) queryProxy(ctx context.Context) (families []*dto.MetricFamily, report proxymetrics.Report) {
+	if m.fetchProxyMetrics == nil {
 		return nil, report
 	}
 	ctx, cancel := context.WithTimeout(ctx, proxyTimeout)
 	defer cancel()
-	response, err := m.ask(ctx)
+	response, err := m.fetchProxyMetrics(ctx)
 	if err == nil {
 		report, err = proxymetrics.Parse(response)
 	}
 	if err == nil && len(report.Text) <= maxParsedBytes {
-		families, err = parse(report.Text, proxyPrefix)
+		families, err = parseFamilies(report.Text, proxyPrefix)
 	}
 	if err != nil {
 		return []*dto.MetricFamily{upFamily(0)}, proxymetrics.Report{}
@@ -209,7 +215,7 @@ func upFamily(up float64) *dto.MetricFamily {
 }
 
 // parseFamilies parses metrics in the text format. It rejects names without the prefix, and headgate_proxy_up, which the daemon sets.
-func parse(text []byte, prefix string) ([]*dto.MetricFamily, error) {
+func parseFamilies(text []byte, prefix string) ([]*dto.MetricFamily, error) {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	byName, err := parser.TextToMetricFamilies(bytes.NewReader(text))
 	if err != nil {

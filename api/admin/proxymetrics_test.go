@@ -26,34 +26,34 @@ func TestProxyMetrics(t *testing.T) {
 	const good = "# HELP headgate_proxy_requests_total Requests.\n# TYPE headgate_proxy_requests_total counter\n" +
 		"headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 7\n"
 	for name, c := range map[string]struct {
-		text string
-		err  error
-		up   bool
+		proxyResponse string
+		err           error
+		wantUp        bool
 	}{
-		"an answer":          {text: good, up: true},
-		"nothing counted":    {text: "", up: true},
+		"an answer":          {proxyResponse: good, wantUp: true},
+		"nothing counted":    {proxyResponse: "", wantUp: true},
 		"no answer":          {err: errors.New("the control socket is gone")},
-		"garbage":            {text: "<html>503</html>"},
-		"compact lines":      {text: string(routeLines(2)) + "#upstream\t1\t0\t0\t0\t\tshop/cart/80\n", up: true},
-		"a bad compact line": {text: "#route\tx\n"},
-		"cut in a line":      {text: good[:len(good)-10]},
-		"a foreign family":   {text: good + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
-		"our own word":       {text: "# TYPE headgate_proxy_up gauge\nheadgate_proxy_up 1\n"},
-		"twice the same":     {text: good + "headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 8\n", up: true},
+		"garbage":            {proxyResponse: "<html>503</html>"},
+		"compact lines":      {proxyResponse: string(routeLines(2)) + "#upstream\t1\t0\t0\t0\t\tshop/cart/80\n", wantUp: true},
+		"a bad compact line": {proxyResponse: "#route\tx\n"},
+		"cut in a line":      {proxyResponse: good[:len(good)-10]},
+		"a foreign family":   {proxyResponse: good + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
+		"our own word":       {proxyResponse: "# TYPE headgate_proxy_up gauge\nheadgate_proxy_up 1\n"},
+		"twice the same":     {proxyResponse: good + "headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 8\n", wantUp: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := NewMetrics(healthy)
-			m.Follow(func(context.Context) ([]byte, error) { return []byte(c.text), c.err })
+			m := NewMetrics(healthyStatus)
+			m.IncludeProxy(func(context.Context) ([]byte, error) { return []byte(c.proxyResponse), c.err })
 			w := httptest.NewRecorder()
-			m.answer(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+			m.serveDaemonScrape(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 			body := w.Body.String()
 			if w.Code != http.StatusOK || !strings.Contains(body, "\nheadgate_reconcile_ready 1\n") || !strings.Contains(body, "\ngo_goroutines ") {
 				t.Fatalf("%d %s", w.Code, body)
 			}
-			if got := strings.Contains(body, "\nheadgate_proxy_up 1\n"); got != c.up {
-				t.Errorf("up: %v, want %v", got, c.up)
+			if got := strings.Contains(body, "\nheadgate_proxy_up 1\n"); got != c.wantUp {
+				t.Errorf("up: %v, want %v", got, c.wantUp)
 			}
-			if got, want := strings.Contains(body, `{host="a\"\\b\n.test"} 7`), c.text == good; want && !got {
+			if got, want := strings.Contains(body, `{host="a\"\\b\n.test"} 7`), c.proxyResponse == good; want && !got {
 				t.Errorf("what the proxy counted is missing:\n%s", body)
 			}
 			parser := expfmt.NewTextParser(model.LegacyValidation)
@@ -76,9 +76,9 @@ func TestProxyMetrics(t *testing.T) {
 // Proxy metrics that are too large to parse must reach the scraper unchanged, with and without compression.
 func TestLargeProxyMetrics(t *testing.T) {
 	text := strings.Repeat("# a comment, which a parser would drop\n", maxParsedBytes/30) + "headgate_proxy_workers 2\n"
-	m := NewMetrics(healthy)
-	m.Follow(func(context.Context) ([]byte, error) { return []byte(text), nil })
-	server := httptest.NewServer(http.HandlerFunc(m.answer))
+	m := NewMetrics(healthyStatus)
+	m.IncludeProxy(func(context.Context) ([]byte, error) { return []byte(text), nil })
+	server := httptest.NewServer(http.HandlerFunc(m.serveDaemonScrape))
 	defer server.Close()
 	for _, plain := range []bool{true, false} {
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL, nil)
@@ -88,33 +88,33 @@ func TestLargeProxyMetrics(t *testing.T) {
 		}
 		body, err := io.ReadAll(res.Body)
 		_ = res.Body.Close()
-		own, whole := strings.CutSuffix(string(body), text)
-		if err != nil || !whole || res.Uncompressed == plain || expfmt.ResponseFormat(res.Header).FormatType() != expfmt.TypeTextPlain {
-			t.Fatalf("%v; whole: %t, compressed: %t, %v", err, whole, res.Uncompressed, res.Header)
+		daemonMetricsText, unchanged := strings.CutSuffix(string(body), text)
+		if err != nil || !unchanged || res.Uncompressed == plain || expfmt.ResponseFormat(res.Header).FormatType() != expfmt.TypeTextPlain {
+			t.Fatalf("%v; whole: %t, compressed: %t, %v", err, unchanged, res.Uncompressed, res.Header)
 		}
-		if !strings.Contains(own, "\nheadgate_proxy_up 1\n") || !strings.Contains(own, "\nheadgate_reconcile_ready 1\n") {
-			t.Errorf("the daemon's metrics are missing:\n%s", own)
+		if !strings.Contains(daemonMetricsText, "\nheadgate_proxy_up 1\n") || !strings.Contains(daemonMetricsText, "\nheadgate_reconcile_ready 1\n") {
+			t.Errorf("the daemon's metrics are missing:\n%s", daemonMetricsText)
 		}
 	}
 }
 
 // When all of headgate's processes hang, a scrape must take only as long as the longest timeout.
 // It must still contain the daemon's metrics and the translator's output.
-func TestUnitsThatHangAreAskedTogether(t *testing.T) {
+func TestHungProcessesAreScrapedConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := func(context.Context) Collector { <-time.After(3 * time.Second); return nil }
 		m := NewMetrics(func() Status {
 			hang(t.Context())
-			s := healthy()
+			s := healthyStatus()
 			s.VIPProcess = &Process{Error: "it has been silent"}
 			return s
 		})
 		m.Include(hang)
 		m.IncludeForHost(hang)
-		m.Follow(func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
-		m.Translate(func(w *proxymetrics.Writer, _ proxymetrics.Report) { w.Sample("translated", 1) })
+		m.IncludeProxy(func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
+		m.SetTranslator(func(w *proxymetrics.Writer, _ proxymetrics.Report) { w.Sample("translated", 1) })
 		w, began := httptest.NewRecorder(), time.Now()
-		m.AnswerForHost(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+		m.ServeHostScrape(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 		if took := time.Since(began); took != proxyTimeout {
 			t.Errorf("the scrape took %s", took)
 		}
@@ -136,12 +136,12 @@ func routeLines(routes int) (text []byte) {
 }
 
 func scrapeRoutes(tb testing.TB, response []byte, header http.Header) *httptest.ResponseRecorder {
-	m := NewMetrics(healthy)
-	m.Follow(func(context.Context) ([]byte, error) { return response, nil })
+	m := NewMetrics(healthyStatus)
+	m.IncludeProxy(func(context.Context) ([]byte, error) { return response, nil })
 	request := httptest.NewRequestWithContext(tb.Context(), http.MethodGet, "/metrics", nil)
 	request.Header = header
 	w := httptest.NewRecorder()
-	m.answer(w, request)
+	m.serveDaemonScrape(w, request)
 	return w
 }
 

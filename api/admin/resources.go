@@ -50,11 +50,11 @@ func (r Resource) Percent() int64 { return 100 * r.Used / max(1, r.Limit) }
 
 // String describes the usage and, if needed, the remedy. Example: "conntrack (table): 131072 of 262144 (50%)".
 func (r Resource) String() string {
-	text := fmt.Sprintf("%s (%s): %s of %s (%d%%)", r.Kind, r.Name, r.amount(r.Used), r.amount(r.Limit), r.Percent())
+	text := fmt.Sprintf("%s (%s): %s of %s (%d%%)", r.Kind, r.Name, r.formatAmount(r.Used), r.formatAmount(r.Limit), r.Percent())
 	var users []string
 	for _, user := range r.Users {
 		if user.Used > 0 && user.Used != r.Used {
-			user.Name += " (" + r.amount(user.Used) + ")"
+			user.Name += " (" + r.formatAmount(user.Used) + ")"
 		}
 		users = append(users, user.Name)
 	}
@@ -67,7 +67,7 @@ func (r Resource) String() string {
 	return OneLine(text)
 }
 
-func (r Resource) amount(n int64) string {
+func (r Resource) formatAmount(n int64) string {
 	switch {
 	case r.Unit != UnitBytes:
 		return strconv.FormatInt(n, 10)

@@ -62,7 +62,7 @@ func lockPath(socketPath string) string {
 }
 
 // Handlers are the functions behind the admin socket. They must be safe for concurrent use.
-type Answers struct {
+type Handlers struct {
 	Status func() Status
 	// Await is like Status, but first waits until the newest state is applied or the context ends. It may be nil.
 	Await func(context.Context) Status
@@ -71,14 +71,14 @@ type Answers struct {
 }
 
 // Serve handles requests until ctx ends. It then gives running requests one second to finish, and removes the socket.
-func (s *Socket) Serve(ctx context.Context, a Answers) error {
-	return s.socket.Serve(ctx, a.handler())
+func (s *Socket) Serve(ctx context.Context, handlers Handlers) error {
+	return s.socket.Serve(ctx, handlers.handler())
 }
 
 // Close releases the socket and the lock.
 func (s *Socket) Close() error { return s.socket.Close() }
 
-func (a Answers) handler() http.Handler {
+func (a Handlers) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", a.serveStatus)
 	mux.HandleFunc("GET /v1/problems", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().Normal().Problems) })

@@ -24,7 +24,7 @@ func (s Status) sourceConditions() (list health.List) {
 	}
 	if !s.Source.StoredAt.IsZero() {
 		list.Add(health.HomeClusterUnavailable, "the routes and the endpoints of the home cluster come from its stored copy of %s: "+
-			"repair that cluster, or run `headgate clusters home`", stamp(s.Source.StoredAt))
+			"repair that cluster, or run `headgate clusters home`", formatTime(s.Source.StoredAt))
 	}
 	if s.Source.StoredCopyError != "" {
 		list.Add(health.HomeClusterUnavailable, "changes of all clusters wait for the home cluster: %s", s.Source.StoredCopyError)
@@ -37,15 +37,15 @@ func (s Status) sourceConditions() (list health.List) {
 		if !s.Time.Before(credential.Expires) {
 			verb = "expired"
 		}
-		list.Add(health.CredentialExpiring, "this host needs a new kubeconfig: the %s %s at %s", credential.Kind, verb, stamp(credential.Expires))
+		list.Add(health.CredentialExpiring, "this host needs a new kubeconfig: the %s %s at %s", credential.Kind, verb, formatTime(credential.Expires))
 	}
 	return list
 }
 
 func (s Source) describeMissingPermissions() string {
-	const shown = 4
-	text := strings.Join(s.MissingPermissions[:min(shown, len(s.MissingPermissions))], ", ")
-	if more := len(s.MissingPermissions) - shown; more > 0 {
+	const maxShown = 4
+	text := strings.Join(s.MissingPermissions[:min(maxShown, len(s.MissingPermissions))], ", ")
+	if more := len(s.MissingPermissions) - maxShown; more > 0 {
 		text += fmt.Sprintf(" (and %d more)", more)
 	}
 	return "the roles do not allow this host to " + text + "; `headgate bootstrap` restores deleted roles and bindings"
@@ -60,9 +60,9 @@ func (s Source) condition() (health.Condition, bool) {
 		return health.New(health.SourceNotSynced, "the source has not been read completely yet"), true
 	case !s.Healthy && s.PreviousKubeconfig:
 		return health.New(health.KubeconfigNotInUse, "the cluster is read with the previous kubeconfig since %s: %s",
-			stamp(s.Since), orUnknown(s.Error)), true
+			formatTime(s.Since), orUnknown(s.Error)), true
 	case !s.Healthy:
-		return health.New(health.SourceUnreadable, "the source cannot be read since %s: %s", stamp(s.Since), orUnknown(s.Error)), true
+		return health.New(health.SourceUnreadable, "the source cannot be read since %s: %s", formatTime(s.Since), orUnknown(s.Error)), true
 	case s.Failing():
 		return health.New(health.SourceFailing, "the last request to the source has failed: %s", s.Error), true
 	}
@@ -71,14 +71,14 @@ func (s Source) condition() (health.Condition, bool) {
 
 // servedStateConditions returns the reasons why the host serves an older state than the source currently has.
 func (s Status) servedStateConditions() (list health.List) {
-	if h := s.LossGuard.Held; h != nil {
+	if held := s.LossGuard.Held; held != nil {
 		list.Add(health.DeletionHeld, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); "+
 			"still serving the old ones, until %s at the latest; if they are really gone, run `headgate accept`",
-			h.Now, stamp(h.Since), h.Before, h.Why, stamp(h.Until))
+			held.Now, formatTime(held.Since), held.Before, held.Why, formatTime(held.Until))
 	}
 	if s.LossGuard.TooOld {
 		list.Add(health.StateTooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
-			seconds(s.LossGuard.AgeSeconds), seconds(s.LossGuard.MaxAgeSeconds))
+			roundedDuration(s.LossGuard.AgeSeconds), roundedDuration(s.LossGuard.MaxAgeSeconds))
 	}
 	if lost := s.Reach.Frozen; lost != "" {
 		c := health.New(health.MostNodesLost,

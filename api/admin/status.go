@@ -128,7 +128,7 @@ func (l *LastKnownGoodState) String() string {
 	if l.Pushed.IsZero() {
 		return fmt.Sprintf(", revision %d", l.Revision)
 	}
-	return fmt.Sprintf(", revision %d of %s", l.Revision, stamp(l.Pushed))
+	return fmt.Sprintf(", revision %d of %s", l.Revision, formatTime(l.Pushed))
 }
 
 // Source is the state of the daemon's connection to a cluster, or of its manifest folders.
@@ -341,10 +341,10 @@ func (c Certificate) ExpiresSoon(now time.Time) bool {
 // OneLine removes line breaks and control characters from a text, and truncates it. The result is safe for a terminal, and for
 // sd_notify, where a line feed would start a new variable. JSON output keeps the full text.
 func OneLine(text string) string {
-	const most = 400
+	const maxRunes = 400
 	text = textfile.Printable(strings.ReplaceAll(text, "\n", "; "), ' ')
-	if runes := []rune(text); len(runes) > most {
-		return string(runes[:most]) + "… (all of it: -o json)"
+	if runes := []rune(text); len(runes) > maxRunes {
+		return string(runes[:maxRunes]) + "… (all of it: -o json)"
 	}
 	return text
 }
@@ -356,18 +356,18 @@ func orUnknown(s string) string {
 	return s
 }
 
-func first(list []string) string {
+func firstOrEmpty(list []string) string {
 	if len(list) == 0 {
 		return ""
 	}
 	return list[0]
 }
 
-func seconds(s float64) time.Duration {
+func roundedDuration(s float64) time.Duration {
 	return time.Duration(s * float64(time.Second)).Round(time.Second)
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // Normal completes the conditions, replaces nil lists and maps by empty ones, and sorts the certificates by expiry.
 func (s Status) Normal() Status {
@@ -392,7 +392,7 @@ func (s Status) Normal() Status {
 // Line formats the problem as "SEVERITY OBJECT FIELD: REASON: MESSAGE". It omits the field if the message already names it.
 func (p Problem) Line() string {
 	where := p.Object()
-	if p.Field != "" && !problem.Names(p.Message, p.Field) {
+	if p.Field != "" && !problem.StartsWithField(p.Message, p.Field) {
 		where += " " + p.Field
 	}
 	severity := "problem"

@@ -64,25 +64,25 @@ type Exemplars struct {
 }
 
 // SetExemplars sets the source of exemplars. Call it before Serve.
-func (m *Metrics) Link(x Exemplars) { m.exemplars = x }
+func (m *Metrics) SetExemplars(x Exemplars) { m.exemplars = x }
 
 func (x Exemplars) enabled() bool { return x.Enabled != nil && x.Enabled() }
 
 // attach adds the exemplars to the buckets of the proxy's request duration histogram.
 func (x Exemplars) attach(families []*dto.MetricFamily) {
 	labels := map[string]string{}
-	for _, f := range families {
-		if f.GetName() != proxyPrefix+"request_duration_seconds" || !x.enabled() {
+	for _, family := range families {
+		if family.GetName() != proxyPrefix+"request_duration_seconds" || !x.enabled() {
 			continue
 		}
-		for _, series := range f.GetMetric() {
+		for _, series := range family.GetMetric() {
 			for _, l := range series.GetLabel() {
 				labels[l.GetName()] = l.GetValue()
 			}
 			for i, bucket := range series.GetHistogram().GetBucket() {
-				if e, found := x.Find(labels, i); found {
+				if exemplar, found := x.Find(labels, i); found {
 					bucket.Exemplar = &dto.Exemplar{
-						Label: []*dto.LabelPair{{Name: new("trace_id"), Value: new(e.TraceID)}}, Value: new(e.Seconds), Timestamp: timestamppb.New(e.Time),
+						Label: []*dto.LabelPair{{Name: new("trace_id"), Value: new(exemplar.TraceID)}}, Value: new(exemplar.Seconds), Timestamp: timestamppb.New(exemplar.Time),
 					}
 				}
 			}

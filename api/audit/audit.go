@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	mostEntries = 1000 // kept in memory
-	mostBytes   = 1024 // longer values of Detail and Error are truncated
+	maxEntries    = 1000 // kept in memory
+	maxFieldBytes = 1024 // longer values of Detail and Error are truncated
 )
 
 // Entry is one attempt to change something.
@@ -57,7 +57,7 @@ func (t *Trail) Record(ctx context.Context, e Entry) {
 	_ = t.log.Handler().Handle(ctx, line) // there is nowhere to report a failure of the log
 
 	t.mu.Lock()
-	t.latest = append(t.latest[max(0, len(t.latest)+1-mostEntries):], e)
+	t.latest = append(t.latest[max(0, len(t.latest)+1-maxEntries):], e)
 	t.mu.Unlock()
 	if t.notify != nil {
 		t.notify(e)
@@ -75,8 +75,8 @@ func (t *Trail) Latest() []Entry {
 
 // shorten truncates text to maxFieldBytes, and collapses its white space into single spaces.
 func shorten(text string) string {
-	if len(text) > mostBytes {
-		text = strings.ToValidUTF8(text[:mostBytes], "") + "…"
+	if len(text) > maxFieldBytes {
+		text = strings.ToValidUTF8(text[:maxFieldBytes], "") + "…"
 	}
 	return strings.Join(strings.Fields(text), " ")
 }
@@ -92,26 +92,26 @@ func (t *Trail) Handler(action string, h http.Handler) http.Handler {
 		e := Entry{Who: socket.Caller(r), Action: action}
 		var body bytes.Buffer
 		r.Body = io.NopCloser(io.TeeReader(r.Body, &body))
-		answer := &failure{ResponseWriter: w}
-		h.ServeHTTP(answer, r)
-		e.Detail, e.Error = strings.TrimPrefix(body.String(), "{}"), answer.text.String()
+		recorder := &errorRecorder{ResponseWriter: w}
+		h.ServeHTTP(recorder, r)
+		e.Detail, e.Error = strings.TrimPrefix(body.String(), "{}"), recorder.text.String()
 		t.Record(r.Context(), e)
 	})
 }
 
 // errorRecorder is a ResponseWriter that keeps a copy of the body if the status is 400 or above.
-type failure struct {
+type errorRecorder struct {
 	http.ResponseWriter
 	failed bool
 	text   bytes.Buffer
 }
 
-func (f *failure) WriteHeader(status int) {
+func (f *errorRecorder) WriteHeader(status int) {
 	f.failed = status >= http.StatusBadRequest
 	f.ResponseWriter.WriteHeader(status)
 }
 
-func (f *failure) Write(p []byte) (int, error) {
+func (f *errorRecorder) Write(p []byte) (int, error) {
 	if f.failed {
 		f.text.Write(p)
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 // minSecretLength rejects tokens from the configuration that are short enough to be guessed.
-const shortestSecret = 32
+const minSecretLength = 32
 
 // Kind is the type of a credential. A secret is valid only for its own kind.
 type Kind string
@@ -102,7 +102,7 @@ func (k *Keyring) Configure(tokens map[string]Credential) {
 func (k *Keyring) Check(kind Kind, secret string) (Credential, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	e, ok := k.find(kind, hashOf(secret))
+	e, ok := k.find(kind, hashSecret(secret))
 	return e.Credential, ok
 }
 
@@ -110,7 +110,7 @@ func (k *Keyring) Check(kind Kind, secret string) (Credential, bool) {
 func (k *Keyring) find(kind Kind, hash string) (entry, bool) {
 	for _, list := range [][]entry{k.configured, k.issued, k.links} {
 		for _, e := range list {
-			if hash != "" && e.Hash == hash && e.Kind == kind && !k.ended(e) {
+			if hash != "" && e.Hash == hash && e.Kind == kind && !k.hasEnded(e) {
 				return e, true
 			}
 		}
@@ -119,7 +119,7 @@ func (k *Keyring) find(kind Kind, hash string) (entry, bool) {
 }
 
 // hasEnded reports whether an entry has expired. A session also ends if its token is gone or has a different role now.
-func (k *Keyring) ended(e entry) bool {
+func (k *Keyring) hasEnded(e entry) bool {
 	if e.Kind == Session && e.Parent != "" {
 		if parent, ok := k.find(Token, e.Parent); !ok || parent.Role != e.Role {
 			return true
@@ -128,8 +128,8 @@ func (k *Keyring) ended(e entry) bool {
 	return !e.Expires.IsZero() && !time.Now().Before(e.Expires)
 }
 
-// valid returns a copy of the issued entries that have not ended.
-func (k *Keyring) valid() []entry { return slices.DeleteFunc(slices.Clone(k.issued), k.ended) }
+// validIssued returns a copy of the issued entries that have not ended.
+func (k *Keyring) validIssued() []entry { return slices.DeleteFunc(slices.Clone(k.issued), k.hasEnded) }
 
 func (k *Keyring) save(entries []entry) error {
 	text, err := json.MarshalIndent(entries, "", " ")
@@ -143,8 +143,8 @@ func (k *Keyring) save(entries []entry) error {
 }
 
 // hashSecret returns the SHA-256 hash of a secret in hex. For a secret that is too short, it returns "", which matches no entry.
-func hashOf(secret string) string {
-	if len(secret) < shortestSecret {
+func hashSecret(secret string) string {
+	if len(secret) < minSecretLength {
 		return ""
 	}
 	sum := sha256.Sum256([]byte(secret))
@@ -153,13 +153,13 @@ func hashOf(secret string) string {
 
 // generateSecret creates a random secret for c. It returns the entry to store, and the credential to hand to the user.
 // With a lifetime of 0, the credential never expires.
-func mint(c Credential, lifetime time.Duration) (entry, Issued) {
+func generateSecret(c Credential, lifetime time.Duration) (entry, Issued) {
 	c.Created = time.Now()
 	if lifetime > 0 {
 		c.Expires = c.Created.Add(lifetime)
 	}
 	secret := "headgate_" + rand.Text() // the prefix lets secret scanners recognize a leaked token
-	return entry{Credential: c, Hash: hashOf(secret)}, Issued{c, secret}
+	return entry{Credential: c, Hash: hashSecret(secret)}, Issued{c, secret}
 }
 
 // Grant says what a new credential allows, and for how long.
@@ -178,7 +178,7 @@ func (k Kind) Roles() []api.Role {
 	return []api.Role{api.Viewer, api.Admin}
 }
 
-func (g Grant) check(kind Kind) error {
+func (g Grant) validate(kind Kind) error {
 	if !slices.Contains(kind.Roles(), g.Role) {
 		return api.Errorf(http.StatusBadRequest, "role: %q is not known: write viewer or admin, or for a token also metrics", g.Role)
 	}

@@ -12,19 +12,19 @@ const (
 	linkLifetime    = 10 * time.Minute
 	// maxSessions is the limit for each of these: unused links, sessions opened with links, and sessions opened with one token.
 	// When a limit is exceeded, the oldest item is dropped.
-	mostSessions = 100
+	maxSessions = 100
 )
 
 // CreateLink issues the secret code for a one-time login link. grant sets the role and lifetime of the session that the link opens.
-func (k *Keyring) CreateLink(g Grant, issuer string) (Issued, error) {
-	if err := g.check(Session); err != nil {
+func (k *Keyring) CreateLink(grant Grant, issuer string) (Issued, error) {
+	if err := grant.validate(Session); err != nil {
 		return Issued{}, err
 	}
-	e, issued := mint(Credential{Kind: link, Role: g.Role, Issuer: issuer}, linkLifetime)
-	e.Lifetime = cmp.Or(g.lifetime(), SessionLifetime)
+	e, issued := generateSecret(Credential{Kind: link, Role: grant.Role, Issuer: issuer}, linkLifetime)
+	e.Lifetime = cmp.Or(grant.lifetime(), SessionLifetime)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.links = append(k.links[max(0, len(k.links)+1-mostSessions):], e)
+	k.links = append(k.links[max(0, len(k.links)+1-maxSessions):], e)
 	return issued, nil
 }
 
@@ -32,36 +32,36 @@ func (k *Keyring) CreateLink(g Grant, issuer string) (Issued, error) {
 func (k *Keyring) Redeem(code string) (Issued, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	l, ok := k.find(link, hashOf(code))
+	linkEntry, ok := k.find(link, hashSecret(code))
 	if !ok {
 		return Issued{}, false
 	}
-	k.links = slices.DeleteFunc(k.links, func(e entry) bool { return e.Hash == l.Hash })
-	return k.openSession(Credential{Kind: Session, Role: l.Role, Issuer: l.Issuer}, l.Lifetime, ""), true
+	k.links = slices.DeleteFunc(k.links, func(e entry) bool { return e.Hash == linkEntry.Hash })
+	return k.openSession(Credential{Kind: Session, Role: linkEntry.Role, Issuer: linkEntry.Issuer}, linkEntry.Lifetime, ""), true
 }
 
 // LogIn opens a session with a token. It returns false if the token is not valid, or if its role allows only metrics.
 func (k *Keyring) LogIn(token string) (Issued, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	t, ok := k.find(Token, hashOf(token))
-	if !ok || !slices.Contains(Session.Roles(), t.Role) {
+	tokenEntry, ok := k.find(Token, hashSecret(token))
+	if !ok || !slices.Contains(Session.Roles(), tokenEntry.Role) {
 		return Issued{}, false
 	}
-	return k.openSession(Credential{Kind: Session, Role: t.Role, Issuer: t.Who()}, SessionLifetime, t.Hash), true
+	return k.openSession(Credential{Kind: Session, Role: tokenEntry.Role, Issuer: tokenEntry.Who()}, SessionLifetime, tokenEntry.Hash), true
 }
 
 // openSession creates a session. tokenHash identifies the token that was used to log in, and is empty for a link.
 // It succeeds even if the session cannot be saved, because administrators need the dashboard when the disk is full.
-func (k *Keyring) openSession(c Credential, lifetime time.Duration, parent string) Issued {
-	e, issued := mint(c, lifetime)
+func (k *Keyring) openSession(c Credential, lifetime time.Duration, tokenHash string) Issued {
+	e, issued := generateSecret(c, lifetime)
 	issued.Name = "session-" + e.Hash[:8]
 	e.Name = issued.Name
-	e.Parent = parent
-	k.issued = append(k.valid(), e)
-	siblings := slices.DeleteFunc(slices.Clone(k.issued), func(o entry) bool { return o.Kind != Session || o.Parent != parent })
-	if len(siblings) > mostSessions {
-		k.issued = slices.DeleteFunc(k.issued, named(siblings[0].Name))
+	e.Parent = tokenHash
+	k.issued = append(k.validIssued(), e)
+	siblings := slices.DeleteFunc(slices.Clone(k.issued), func(o entry) bool { return o.Kind != Session || o.Parent != tokenHash })
+	if len(siblings) > maxSessions {
+		k.issued = slices.DeleteFunc(k.issued, hasName(siblings[0].Name))
 	}
 	if err := k.save(k.issued); err != nil {
 		k.log.Warn("a session of the dashboard will not outlive a restart", "err", err)

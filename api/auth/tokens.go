@@ -27,23 +27,23 @@ func Bearer(r *http.Request) string {
 	return ""
 }
 
-func named(name string) func(entry) bool { return func(e entry) bool { return e.Name == name } }
+func hasName(name string) func(entry) bool { return func(e entry) bool { return e.Name == name } }
 
 // CreateToken issues an API token and saves its hash. issuer is the name of the user who requested it.
 func (k *Keyring) CreateToken(r TokenRequest, issuer string) (Issued, error) {
 	if !tokenName.MatchString(r.Name) {
 		return Issued{}, api.Errorf(http.StatusBadRequest, "%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", r.Name)
 	}
-	if err := r.check(Token); err != nil {
+	if err := r.validate(Token); err != nil {
 		return Issued{}, err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if slices.ContainsFunc(append(k.valid(), k.configured...), named(r.Name)) {
+	if slices.ContainsFunc(append(k.validIssued(), k.configured...), hasName(r.Name)) {
 		return Issued{}, api.Errorf(http.StatusConflict, "there is a token %s already: revoke it first, or choose another name", r.Name)
 	}
-	e, issued := mint(Credential{Name: r.Name, Kind: Token, Role: r.Role, Issuer: issuer}, r.lifetime())
-	next := append(k.valid(), e)
+	e, issued := generateSecret(Credential{Name: r.Name, Kind: Token, Role: r.Role, Issuer: issuer}, r.lifetime())
+	next := append(k.validIssued(), e)
 	if err := k.save(next); err != nil {
 		return Issued{}, err
 	}
@@ -56,7 +56,7 @@ func (k *Keyring) List() []Credential {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var list []Credential
-	for _, e := range append(k.valid(), k.configured...) {
+	for _, e := range append(k.validIssued(), k.configured...) {
 		list = append(list, e.Credential)
 	}
 	slices.SortFunc(list, func(a, b Credential) int { return cmp.Or(cmp.Compare(b.Kind, a.Kind), cmp.Compare(a.Name, b.Name)) })
@@ -68,17 +68,17 @@ func (k *Keyring) List() []Credential {
 func (k *Keyring) Revoke(name string) (Credential, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.issued = k.valid()
-	at := slices.IndexFunc(k.issued, named(name))
+	k.issued = k.validIssued()
+	index := slices.IndexFunc(k.issued, hasName(name))
 	switch {
-	case at < 0 && slices.ContainsFunc(k.configured, named(name)):
+	case index < 0 && slices.ContainsFunc(k.configured, hasName(name)):
 		return Credential{}, api.Errorf(http.StatusConflict, "the token %s is in the configuration: remove it from dashboard.tokens and run `headgate reload`", name)
-	case at < 0:
+	case index < 0:
 		return Credential{}, api.Errorf(http.StatusNotFound, "there is no token or session %q: see `headgate token list`", name)
 	}
-	revoked := k.issued[at].Credential
-	k.issued = slices.Delete(k.issued, at, at+1)
-	if err := k.save(k.valid()); err != nil {
+	revoked := k.issued[index].Credential
+	k.issued = slices.Delete(k.issued, index, index+1)
+	if err := k.save(k.validIssued()); err != nil {
 		return revoked, fmt.Errorf("%s is revoked only until the daemon restarts: %w", name, err)
 	}
 	return revoked, nil

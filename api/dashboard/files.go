@@ -14,17 +14,17 @@ import (
 )
 
 // staticFiles serves the dashboard's HTML, scripts and styles. These files contain no user data, so they need no authentication.
-type files struct {
-	from   fs.FS
-	loaded sync.Map // maps a file name to its *cachedFile
+type staticFiles struct {
+	source fs.FS
+	cache  sync.Map // maps a file name to its *cachedFile
 }
 
-type file struct {
+type cachedFile struct {
 	plain, gzipped []byte
 	etag           string
 }
 
-func (f *files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (f *staticFiles) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"), "index.html")
 	found, err := f.load(name)
 	if err != nil || r.Method != http.MethodGet && r.Method != http.MethodHead {
@@ -44,19 +44,19 @@ func (f *files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // load returns a file from the cache. On the first request, it reads and compresses the file and computes its ETag.
-func (f *files) load(name string) (*file, error) {
-	if known, ok := f.loaded.Load(name); ok {
-		return known.(*file), nil
+func (f *staticFiles) load(name string) (*cachedFile, error) {
+	if known, ok := f.cache.Load(name); ok {
+		return known.(*cachedFile), nil
 	}
-	plain, err := fs.ReadFile(f.from, name)
+	plain, err := fs.ReadFile(f.source, name)
 	if err != nil {
 		return nil, err
 	}
 	var gzipped bytes.Buffer
-	z := gzip.NewWriter(&gzipped)
-	_, _ = z.Write(plain) // writing to a bytes.Buffer cannot fail
-	_ = z.Close()
-	made := &file{plain: plain, gzipped: gzipped.Bytes(), etag: fmt.Sprintf(`W/"%.12x"`, sha256.Sum256(plain))}
-	f.loaded.Store(name, made)
-	return made, nil
+	compressor := gzip.NewWriter(&gzipped)
+	_, _ = compressor.Write(plain) // writing to a bytes.Buffer cannot fail
+	_ = compressor.Close()
+	entry := &cachedFile{plain: plain, gzipped: gzipped.Bytes(), etag: fmt.Sprintf(`W/"%.12x"`, sha256.Sum256(plain))}
+	f.cache.Store(name, entry)
+	return entry, nil
 }

@@ -10,12 +10,12 @@ import (
 )
 
 // The handler for the dashboard's static files must support ETags and gzip, and must not serve folders or paths with "..".
-func TestFiles(t *testing.T) {
-	f := &files{from: fstest.MapFS{"index.html": {Data: []byte("page")}, "assets/app.js": {Data: []byte("script")}}}
+func TestStaticFiles(t *testing.T) {
+	handler := &staticFiles{source: fstest.MapFS{"index.html": {Data: []byte("page")}, "assets/app.js": {Data: []byte("script")}}}
 	get := func(path, header, value string) *httptest.ResponseRecorder {
 		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", path, nil)
 		r.Header.Set(header, value)
-		f.ServeHTTP(w, r)
+		handler.ServeHTTP(w, r)
 		return w
 	}
 	page := get("/", "Accept", "*/*")
@@ -23,11 +23,11 @@ func TestFiles(t *testing.T) {
 		t.Errorf("the page is %q, and then has the status %d", page.Body, again.Code)
 	}
 	script := get("/assets/app.js", "Accept-Encoding", "br, gzip")
-	z, err := gzip.NewReader(script.Body)
+	decompressor, err := gzip.NewReader(script.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, _ := io.ReadAll(z); string(text) != "script" || !strings.Contains(script.Header().Get("Content-Type"), "javascript") {
+	if text, _ := io.ReadAll(decompressor); string(text) != "script" || !strings.Contains(script.Header().Get("Content-Type"), "javascript") {
 		t.Errorf("the script is %q with %v", text, script.Header())
 	}
 	for _, path := range []string{"/assets", "/assets/", "/../index.html", "/missing.js"} {

@@ -27,9 +27,9 @@ type Listener struct {
 	address string // empty if the dashboard is disabled
 	log     *slog.Logger
 
-	mu    sync.Mutex
-	bound net.Listener
-	why   error // the reason why bound is nil
+	mu         sync.Mutex
+	bound      net.Listener
+	unboundErr error // the reason why bound is nil
 }
 
 // Listen makes a first attempt to bind address. If that fails, Serve retries, and Address reports the error meanwhile.
@@ -40,7 +40,7 @@ func Listen(ctx context.Context, address string, log *slog.Logger) *Listener {
 }
 
 // Disabled returns a Listener that never listens. Its Address method returns reason as an error.
-func Off(why string) *Listener { return &Listener{why: errors.New(why)} }
+func Disabled(reason string) *Listener { return &Listener{unboundErr: errors.New(reason)} }
 
 // bind returns the open listener, and opens it first if necessary. It returns nil if the port cannot be bound.
 func (l *Listener) bind(ctx context.Context) net.Listener {
@@ -51,11 +51,11 @@ func (l *Listener) bind(ctx context.Context) net.Listener {
 	}
 	bound, err := new(net.ListenConfig).Listen(ctx, "tcp", l.address)
 	if err != nil {
-		l.why = fmt.Errorf("%w: free the port, or write another dashboard.listen and restart the daemon", err)
+		l.unboundErr = fmt.Errorf("%w: free the port, or write another dashboard.listen and restart the daemon", err)
 		return nil
 	}
 	l.bound = bound
-	l.why = nil
+	l.unboundErr = nil
 	l.log.Info("the dashboard is served: 'headgate dashboard' prints a link", "listen", bound.Addr().String())
 	return bound
 }
@@ -65,7 +65,7 @@ func (l *Listener) Address() (netip.AddrPort, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.bound == nil {
-		return netip.AddrPort{}, l.why
+		return netip.AddrPort{}, l.unboundErr
 	}
 	return netip.ParseAddrPort(l.bound.Addr().String())
 }
@@ -93,6 +93,6 @@ func (l *Listener) Close() {
 	if l.bound != nil {
 		_ = l.bound.Close() // the server may have closed it
 		l.bound = nil
-		l.why = net.ErrClosed
+		l.unboundErr = net.ErrClosed
 	}
 }

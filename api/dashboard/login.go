@@ -36,18 +36,18 @@ func (s *Site) Operations() []api.Operation {
 		api.Read("getSession", "GET /session", "Who is calling, and with which role.", func(ctx context.Context, _ api.None) (api.Caller, error) {
 			return api.ExchangeOf(ctx).Caller, nil
 		}),
-		api.Read("logIn", "POST /session", "Log a browser in with a token.", s.logIn).For(api.Anonymous),
+		api.Read("logIn", "POST /session", "Log a browser in with a token.", s.logIn).WithRole(api.Anonymous),
 		api.Read("logOut", "DELETE /session", "End the session of this browser.", s.logOut),
-		api.Write("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).For(api.Local),
+		api.Write("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).WithRole(api.Local),
 		api.Write("createToken", "POST /tokens", "Make a token.", func(ctx context.Context, in struct{ Body auth.TokenRequest }) (auth.Issued, error) {
 			return s.Keyring.CreateToken(in.Body, api.ExchangeOf(ctx).Caller.Name)
-		}).For(api.Local),
+		}).WithRole(api.Local),
 		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.", func(_ context.Context, in api.Paging) (api.Page[auth.Credential], error) {
 			return api.Paginate(in, s.Keyring.List(), auth.Credential.Who), nil
-		}).For(api.Local),
+		}).WithRole(api.Local),
 		api.Write("revokeToken", "DELETE /tokens/{name}", "End a token or a session.", func(_ context.Context, in nameInput) (auth.Credential, error) {
 			return s.Keyring.Revoke(in.Name)
-		}).For(api.Local),
+		}).WithRole(api.Local),
 	}
 }
 
@@ -69,7 +69,7 @@ func (s *Site) createLink(ctx context.Context, in struct{ Body auth.Grant }) (Li
 }
 
 // serveLoginLink handles a login link: it exchanges the code for a session cookie, and redirects to the dashboard.
-func (s *Site) followLink(w http.ResponseWriter, r *http.Request) {
+func (s *Site) serveLoginLink(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	if r.Method == http.MethodHead || r.Header.Get("Sec-Purpose") != "" { // a preview or a prefetch must not use the link up
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -80,7 +80,7 @@ func (s *Site) followLink(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, "/?login=expired", http.StatusSeeOther)
 		return
 	}
-	s.begin(r.Context(), w.Header(), r, session)
+	s.startBrowserSession(r.Context(), w.Header(), r, session)
 	http.Redirect(w, r, "/", http.StatusSeeOther)
 }
 
@@ -89,26 +89,26 @@ func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
 	if !ok {
 		return api.Caller{}, api.Errorf(http.StatusUnauthorized, "the token is not valid on this host, or only for metrics: see `headgate token list`")
 	}
-	e := api.ExchangeOf(ctx)
-	return s.begin(ctx, e.Header, e.Request, session), nil
+	exchange := api.ExchangeOf(ctx)
+	return s.startBrowserSession(ctx, exchange.Header, exchange.Request, session), nil
 }
 
 // startBrowserSession sets the cookie of a new session, and records the login in the audit trail.
-func (s *Site) begin(ctx context.Context, answer http.Header, r *http.Request, session auth.Issued) api.Caller {
-	cookie := s.cookie(r)
+func (s *Site) startBrowserSession(ctx context.Context, responseHeader http.Header, r *http.Request, session auth.Issued) api.Caller {
+	cookie := s.sessionCookie(r)
 	cookie.Value, cookie.MaxAge = session.Secret, int(session.Expires.Sub(session.Created).Seconds())
-	answer.Add("Set-Cookie", cookie.String())
-	caller := api.Caller{Name: s.who(r, session.Credential), Role: session.Role}
+	responseHeader.Add("Set-Cookie", cookie.String())
+	caller := api.Caller{Name: s.auditName(r, session.Credential), Role: session.Role}
 	s.Trail.Record(ctx, audit.Entry{Who: caller.Name, Action: "logIn", Detail: "role=" + string(caller.Role)})
 	return caller
 }
 
 func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
-	e := api.ExchangeOf(ctx)
-	cookie := s.cookie(e.Request)
+	exchange := api.ExchangeOf(ctx)
+	cookie := s.sessionCookie(exchange.Request)
 	cookie.MaxAge = -1
-	e.Header.Add("Set-Cookie", cookie.String())
-	if session, ok := s.Keyring.Check(auth.Session, s.sessionOf(e.Request)); ok {
+	exchange.Header.Add("Set-Cookie", cookie.String())
+	if session, ok := s.Keyring.Check(auth.Session, s.sessionSecret(exchange.Request)); ok {
 		_, err = s.Keyring.Revoke(session.Name)
 	}
 	return api.None{}, err
@@ -116,9 +116,9 @@ func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 
 // sessionCookie returns the session cookie without a value. Its name includes the port, because browsers share cookies between ports,
 // and administrators often have SSH tunnels to several hosts on different ports of localhost.
-func (s *Site) cookie(r *http.Request) *http.Cookie {
+func (s *Site) sessionCookie(r *http.Request) *http.Cookie {
 	c := &http.Cookie{Name: "headgate" + (&url.URL{Host: r.Host}).Port(), Path: api.Prefix, HttpOnly: true, SameSite: http.SameSiteStrictMode}
-	if s.published(r) { // the __Host- prefix keeps sibling domains from setting the cookie
+	if s.isViaPublicURL(r) { // the __Host- prefix keeps sibling domains from setting the cookie
 		c.Name = "__Host-" + c.Name
 		c.Path = "/"
 		c.Secure = true
@@ -126,8 +126,8 @@ func (s *Site) cookie(r *http.Request) *http.Cookie {
 	return c
 }
 
-func (s *Site) sessionOf(r *http.Request) string {
-	if c, err := r.Cookie(s.cookie(r).Name); err == nil {
+func (s *Site) sessionSecret(r *http.Request) string {
+	if c, err := r.Cookie(s.sessionCookie(r).Name); err == nil {
 		return c.Value
 	}
 	return ""

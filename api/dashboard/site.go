@@ -16,11 +16,11 @@ import (
 )
 
 // contentSecurityPolicy lets the page use only its own files and API, and forbids inline scripts and styles.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; font-src 'self'; manifest-src 'self'; " +
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; font-src 'self'; manifest-src 'self'; " +
 	"img-src 'self' data:; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
 // transferTimeout limits the time for reading a request body and for sending a static file.
-const transferTime = time.Minute
+const transferTimeout = time.Minute
 
 // Site holds the dependencies of the dashboard's HTTP handler. All fields are required.
 type Site struct {
@@ -37,38 +37,38 @@ type Site struct {
 func (s *Site) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/api/", s.serveAPI)
-	mux.HandleFunc("GET /login", s.followLink)
-	mux.Handle("/", &files{from: s.Files})
+	mux.HandleFunc("GET /login", s.serveLoginLink)
+	mux.Handle("/", &staticFiles{source: s.Files})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
-		h.Set("Content-Security-Policy", policy)
+		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Referrer-Policy", "same-origin")
 		h.Set("Cross-Origin-Opener-Policy", "same-origin")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		control := http.NewResponseController(w) // its calls fail only without a connection
-		_ = control.SetWriteDeadline(time.Now().Add(transferTime))
+		_ = control.SetWriteDeadline(time.Now().Add(transferTimeout))
 		if r.ContentLength != 0 {
-			_ = control.SetReadDeadline(time.Now().Add(transferTime))
+			_ = control.SetReadDeadline(time.Now().Add(transferTimeout))
 		}
-		switch own, from := s.originOf(r), r.Header.Get("Origin"); {
-		case own == "":
+		switch ownOrigin, requestOrigin := s.targetOrigin(r), r.Header.Get("Origin"); {
+		case ownOrigin == "":
 			api.WriteError(w, api.Errorf(http.StatusForbidden, "the dashboard is not served under this name: use localhost or 127.0.0.1, or https and the name in dashboard.url"))
-		case from != "" && from != own:
-			api.WriteError(w, crossOrigin())
+		case requestOrigin != "" && requestOrigin != ownOrigin:
+			api.WriteError(w, crossOriginError())
 		default:
 			mux.ServeHTTP(w, r)
 		}
 	})
 }
 
-func crossOrigin() error {
+func crossOriginError() error {
 	return api.Errorf(http.StatusForbidden, "the request does not come from the dashboard's own page: a program sends a token, and no Origin header")
 }
 
 // targetOrigin returns the origin to which a request was sent. To prevent DNS rebinding, it returns "" unless the Host header names
 // loopback or the public URL. Any port is accepted on loopback, because `ssh -L` may use a different local port.
-func (s *Site) originOf(r *http.Request) string {
+func (s *Site) targetOrigin(r *http.Request) string {
 	host := strings.ToLower(r.Host)
 	name := (&url.URL{Host: host}).Hostname()
 	if a, err := netip.ParseAddr(name); name == "localhost" || err == nil && a.IsLoopback() {
@@ -80,12 +80,14 @@ func (s *Site) originOf(r *http.Request) string {
 	return ""
 }
 
-func (s *Site) published(r *http.Request) bool { return strings.HasPrefix(s.originOf(r), "https:") }
+func (s *Site) isViaPublicURL(r *http.Request) bool {
+	return strings.HasPrefix(s.targetOrigin(r), "https:")
+}
 
 func (s *Site) serveAPI(w http.ResponseWriter, r *http.Request) {
-	caller, kind := s.identify(r)
-	if kind == auth.Session && !fromOwnPage(r) {
-		api.WriteError(w, crossOrigin())
+	caller, kind := s.authenticate(r)
+	if kind == auth.Session && !isFromOwnPage(r) {
+		api.WriteError(w, crossOriginError())
 		return
 	}
 	s.API.Serve(w, r, caller)
@@ -93,7 +95,7 @@ func (s *Site) serveAPI(w http.ResponseWriter, r *http.Request) {
 
 // isFromOwnPage protects cookie sessions against cross-site request forgery. SameSite cookies are not enough, because they ignore
 // ports and subdomains. Handler has already rejected foreign Origin headers, so any Origin header here is the dashboard's own.
-func fromOwnPage(r *http.Request) bool {
+func isFromOwnPage(r *http.Request) bool {
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" {
 		return site == "same-origin" || site == "none"
 	}
@@ -102,25 +104,25 @@ func fromOwnPage(r *http.Request) bool {
 
 // authenticate returns the caller for the first valid credential in the request, or an anonymous caller.
 // An invalid Authorization header is no error, because it may be meant for a proxy in front of the dashboard.
-func (s *Site) identify(r *http.Request) (api.Caller, auth.Kind) {
-	for _, shown := range []struct {
+func (s *Site) authenticate(r *http.Request) (api.Caller, auth.Kind) {
+	for _, presented := range []struct {
 		kind   auth.Kind
 		secret string
-	}{{auth.Token, r.Header.Get("X-Headgate-Token")}, {auth.Token, auth.Bearer(r)}, {auth.Session, s.sessionOf(r)}} {
-		if c, ok := s.Keyring.Check(shown.kind, shown.secret); ok {
+	}{{auth.Token, r.Header.Get("X-Headgate-Token")}, {auth.Token, auth.Bearer(r)}, {auth.Session, s.sessionSecret(r)}} {
+		if c, ok := s.Keyring.Check(presented.kind, presented.secret); ok {
 			revoked := func() bool {
-				_, valid := s.Keyring.Check(shown.kind, shown.secret)
+				_, valid := s.Keyring.Check(presented.kind, presented.secret)
 				return !valid
 			}
-			return api.Caller{Name: s.who(r, c), Role: c.Role, Revoked: revoked}, shown.kind
+			return api.Caller{Name: s.auditName(r, c), Role: c.Role, Revoked: revoked}, presented.kind
 		}
 	}
 	return api.Caller{}, ""
 }
 
 // auditName returns the caller's name for the audit trail. Behind the public reverse proxy, it adds the client IP from X-Real-IP.
-func (s *Site) who(r *http.Request, c auth.Credential) string {
-	if client, err := netip.ParseAddr(r.Header.Get("X-Real-Ip")); err == nil && s.published(r) {
+func (s *Site) auditName(r *http.Request, c auth.Credential) string {
+	if client, err := netip.ParseAddr(r.Header.Get("X-Real-Ip")); err == nil && s.isViaPublicURL(r) {
 		return c.Who() + " from " + client.WithZone("").String()
 	}
 	return c.Who()

@@ -34,7 +34,7 @@ func Parse(text string) (config.LogLevel, error) {
 }
 
 // ToSlog converts a configured level to a slog.Level. An unknown level yields slog.LevelInfo.
-func Of(l config.LogLevel) slog.Level {
+func ToSlog(l config.LogLevel) slog.Level {
 	switch l {
 	case config.Debug:
 		return slog.LevelDebug
@@ -48,7 +48,7 @@ func Of(l config.LogLevel) slog.Level {
 }
 
 // fromSlog converts a slog.Level to the name of a level. A value between two named levels yields the less severe one.
-func name(l slog.Level) config.LogLevel {
+func fromSlog(l slog.Level) config.LogLevel {
 	switch {
 	case l < slog.LevelInfo:
 		return config.Debug
@@ -61,7 +61,7 @@ func name(l slog.Level) config.LogLevel {
 }
 
 // maxBodyBytes limits the size of a request or response body.
-const maxBody = 256
+const maxBodyBytes = 256
 
 // Handler returns the current level for GET, and sets the level for PUT.
 // It has no authentication, so mount it only where nobody but administrators can reach it.
@@ -71,7 +71,7 @@ func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 		case http.MethodGet:
 		case http.MethodPut:
 			var wanted Answer
-			if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(&wanted); err != nil {
+			if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodyBytes)).Decode(&wanted); err != nil {
 				http.Error(w, "decode the level: "+err.Error(), http.StatusBadRequest)
 				return
 			}
@@ -92,16 +92,16 @@ func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 }
 
 // Current returns the current level.
-func Current(level *slog.LevelVar) Answer { return Answer{name(level.Level())} }
+func Current(level *slog.LevelVar) Answer { return Answer{fromSlog(level.Level())} }
 
 // Set changes the level. It logs a warning first, while the old level still applies, so that a log that goes quiet shows the reason.
 func Set(level *slog.LevelVar, l config.LogLevel, log *slog.Logger) {
-	before := name(level.Level())
+	before := fromSlog(level.Level())
 	if before == l {
 		return
 	}
 	log.Warn("the log level is set at run time", "from", before, "to", l)
-	level.Set(Of(l))
+	level.Set(ToSlog(l))
 }
 
 // ErrUnreachable means that no process responds on the socket, or that the caller may not open it.
@@ -113,25 +113,25 @@ var ErrRefused = errors.New("not done")
 const timeout = 5 * time.Second
 
 // GetOrSet returns the log level of the process on the Unix socket at path. If wanted is not empty, it sets that level first.
-func Ask(ctx context.Context, path string, wanted config.LogLevel) (config.LogLevel, error) {
+func GetOrSet(ctx context.Context, path string, wanted config.LogLevel) (config.LogLevel, error) {
 	method := http.MethodGet
 	body := ""
 	if wanted != "" {
 		method = http.MethodPut
 		body = `{"level":"` + string(wanted) + `"}`
 	}
-	status, text, err := socket.Ask(ctx, socket.Question{Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, Most: maxBody})
-	var a Answer
+	status, text, err := socket.Call(ctx, socket.Request{Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, Most: maxBodyBytes})
+	var response Answer
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%w on %s: %s", ErrUnreachable, path, socket.Reason(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)"))
+		return "", fmt.Errorf("%w on %s: %s", ErrUnreachable, path, socket.DescribeError(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)"))
 	case status == http.StatusNotFound:
 		return "", fmt.Errorf("%w: the process is of a version whose level is fixed; restart it with this one", ErrRefused)
 	case status != http.StatusOK:
 		return "", fmt.Errorf("%w: %s", ErrRefused, strings.TrimSpace(string(text)))
 	}
-	if err := json.Unmarshal(text, &a); err != nil {
+	if err := json.Unmarshal(text, &response); err != nil {
 		return "", fmt.Errorf("%w on %s: no answer of ours: %w", ErrUnreachable, path, err)
 	}
-	return a.Level, nil
+	return response.Level, nil
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // serveOnSocket serves h on a Unix socket until the test ends, and returns the socket's path.
-func serve(t *testing.T, h http.Handler) string {
+func serveOnSocket(t *testing.T, h http.Handler) string {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "admin.sock")
 	l, err := net.Listen("unix", socket)
@@ -35,16 +35,16 @@ func TestTheLevelIsShownAndSet(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level}))
 	mux := http.NewServeMux()
 	mux.Handle(Path, Handler(level, log))
-	socket := serve(t, mux)
+	socket := serveOnSocket(t, mux)
 
-	if got, err := Ask(t.Context(), socket, ""); err != nil || got != config.Info {
+	if got, err := GetOrSet(t.Context(), socket, ""); err != nil || got != config.Info {
 		t.Fatalf("at first %q, %v", got, err)
 	}
 	for _, l := range []config.LogLevel{config.Debug, config.Error, config.Warn, config.Info} {
-		if got, err := Ask(t.Context(), socket, l); err != nil || got != l {
+		if got, err := GetOrSet(t.Context(), socket, l); err != nil || got != l {
 			t.Errorf("set %q: %q, %v", l, got, err)
 		}
-		if got, err := Ask(t.Context(), socket, ""); err != nil || got != l || level.Level() != Of(l) {
+		if got, err := GetOrSet(t.Context(), socket, ""); err != nil || got != l || level.Level() != ToSlog(l) {
 			t.Errorf("after %q: %q, %v, %v", l, got, err, level.Level())
 		}
 	}
@@ -52,7 +52,7 @@ func TestTheLevelIsShownAndSet(t *testing.T) {
 	if n := strings.Count(out.String(), "the log level is set at run time"); n != 3 {
 		t.Errorf("%d changes were logged, want 3:\n%s", n, out)
 	}
-	if _, err := Ask(t.Context(), socket, "loud"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), `"loud" is not a log level: write debug`) {
+	if _, err := GetOrSet(t.Context(), socket, "loud"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), `"loud" is not a log level: write debug`) {
 		t.Errorf("an unknown level: %v", err)
 	}
 	if level.Level() != slog.LevelInfo {
@@ -60,20 +60,20 @@ func TestTheLevelIsShownAndSet(t *testing.T) {
 	}
 }
 
-func TestWhoCannotAnswer(t *testing.T) {
-	if _, err := Ask(t.Context(), filepath.Join(t.TempDir(), "none.sock"), ""); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
+func TestMissingOldOrForeignServer(t *testing.T) {
+	if _, err := GetOrSet(t.Context(), filepath.Join(t.TempDir(), "none.sock"), ""); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
 		t.Errorf("no socket: %v", err)
 	}
-	if _, err := Ask(t.Context(), serve(t, http.NotFoundHandler()), config.Debug); !errors.Is(err, ErrRefused) {
+	if _, err := GetOrSet(t.Context(), serveOnSocket(t, http.NotFoundHandler()), config.Debug); !errors.Is(err, ErrRefused) {
 		t.Errorf("another version: %v", err)
 	}
 	nonsense := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("hello")) })
-	if _, err := Ask(t.Context(), serve(t, nonsense), ""); !errors.Is(err, ErrUnreachable) {
+	if _, err := GetOrSet(t.Context(), serveOnSocket(t, nonsense), ""); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("another server: %v", err)
 	}
 }
 
-func TestHandlerRefusesWhatIsNoRequestOfOurs(t *testing.T) {
+func TestHandlerRejectsInvalidRequests(t *testing.T) {
 	for _, c := range []struct {
 		method, body string
 		code         int

@@ -22,14 +22,14 @@ func canariesOf(m *model.Model) canaries {
 	all := canaries{}
 	for _, host := range m.Hosts {
 		for _, route := range host.Routes {
-			f, _ := model.FilterOf[canary.Filter](route.Filters)
-			for _, c := range f.List {
-				s := c.Source()
-				key := canaryRoute{string(host.Name), s.Namespace + "/" + s.Name, s.Service}
+			filter, _ := model.FilterOf[canary.Filter](route.Filters)
+			for _, c := range filter.List {
+				source := c.Source()
+				key := canaryRoute{string(host.Name), source.Namespace + "/" + source.Name, source.Service}
 				// If a canary belongs to several main Ingresses, use the first, because the proxy does not count them separately.
 				if _, known := all[key]; !known {
-					backend := proxymetrics.Label("canary", s.Namespace+"-"+s.Service+"-"+s.Port)
-					all[key] = canaryLabels{route.Source.Name, backend + label("canary_ingress", s.Name) + ","}
+					backend := proxymetrics.Label("canary", source.Namespace+"-"+source.Service+"-"+source.Port)
+					all[key] = canaryLabels{route.Source.Name, backend + label("canary_ingress", source.Name) + ","}
 				}
 			}
 		}

@@ -20,7 +20,7 @@ type Family struct {
 	Name, Kind, Help string
 	// source is the per-route metric of headgate that provides the values, without the prefix headgate_proxy_.
 	// It is empty for a metric that is not about routes.
-	from string
+	source string
 }
 
 // Families lists the exported metrics. The _bucket, _sum and _count parts of a histogram are separate counters, because their labels
@@ -55,23 +55,23 @@ func Families() []Family {
 type Controller struct{ Namespace, Class, Pod string }
 
 // Translate writes all ingress-nginx metrics. proxy is empty if the proxy did not respond to this scrape.
-func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report, s admin.Status, served *model.Model) {
+func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report, status admin.Status, served *model.Model) {
 	controller := proxymetrics.Label("controller_class", c.Class) +
 		label("controller_namespace", c.Namespace) + label("controller_pod", c.Pod)
 	routes := relabel(proxy.Routes, controller, canariesOf(served))
-	e := exposition{}
-	e.connections(proxy.Text)
-	e.reloads(s)
-	e.processes(s.Proxy)
-	e.certificates(served)
-	for _, f := range Families() {
-		w.Family(f.Name, f.Kind, f.Help)
-		for _, sample := range e[f.Name] {
-			w.Sample(f.Name, sample.value, controller, sample.labels)
+	samples := exposition{}
+	samples.addConnections(proxy.Text)
+	samples.addReloads(status)
+	samples.addProcesses(status.Proxy)
+	samples.addCertificateExpiry(served)
+	for _, family := range Families() {
+		w.Family(family.Name, family.Kind, family.Help)
+		for _, sample := range samples[family.Name] {
+			w.Sample(family.Name, sample.value, controller, sample.labels)
 		}
-		if f.from != "" {
+		if family.source != "" {
 			for _, route := range routes {
-				route.Write(w, f.from, f.Name, route.labels)
+				route.Write(w, family.source, family.Name, route.labels)
 			}
 		}
 	}
@@ -117,42 +117,42 @@ type sample struct {
 	value  float64
 }
 
-func (e exposition) set(name string, value float64, labels ...string) {
+func (e exposition) add(name string, value float64, labels ...string) {
 	e[prefix+name] = append(e[prefix+name], sample{strings.Join(labels, ""), value})
 }
 
 // addConnections translates the proxy's lines of the form `headgate_proxy_connections{state="active"} 2`.
-func (e exposition) connections(proxyText []byte) {
+func (e exposition) addConnections(proxyText []byte) {
 	for line := range bytes.Lines(proxyText) {
 		if rest, found := bytes.CutPrefix(line, []byte(proxymetrics.Prefix+`connections{state="`)); found {
 			state, number, _ := strings.Cut(string(rest), `"}`)
 			if value, err := strconv.ParseFloat(strings.TrimSpace(number), 64); err == nil {
-				e.set("nginx_process_connections", value, label("state", state))
+				e.add("nginx_process_connections", value, label("state", state))
 			}
 		}
 	}
 }
 
-func (e exposition) reloads(s admin.Status) {
+func (e exposition) addReloads(s admin.Status) {
 	var count uint64
 	for _, n := range s.Reloads {
 		count += n
 	}
-	e.set("success", float64(count))
-	e.set("config_hash", float64(crc32.ChecksumIEEE([]byte(s.Proxy.Generation))))
+	e.add("success", float64(count))
+	e.add("config_hash", float64(crc32.ChecksumIEEE([]byte(s.Proxy.Generation))))
 	last := s.LastReload
 	if last == nil {
 		last = &admin.Reload{Time: s.Started}
 	}
 	if last.Error != "" {
-		e.set("config_last_reload_successful", 0)
+		e.add("config_last_reload_successful", 0)
 		return
 	}
-	e.set("config_last_reload_successful", 1)
-	e.set("config_last_reload_successful_timestamp_seconds", float64(last.Time.Unix()))
+	e.add("config_last_reload_successful", 1)
+	e.add("config_last_reload_successful_timestamp_seconds", float64(last.Time.Unix()))
 }
 
-func (e exposition) certificates(m *model.Model) {
+func (e exposition) addCertificateExpiry(m *model.Model) {
 	byID := make(map[model.CertificateID]*model.Certificate, len(m.Certificates))
 	for _, c := range m.Certificates {
 		byID[c.ID] = c
@@ -170,6 +170,6 @@ func (e exposition) certificates(m *model.Model) {
 		}
 		seen[u] = true
 		namespace, name, _ := strings.Cut(string(c.ID), "/")
-		e.set("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), label("host", string(h.Name)), label("namespace", namespace), label("secret_name", name))
+		e.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), label("host", string(h.Name)), label("namespace", namespace), label("secret_name", name))
 	}
 }

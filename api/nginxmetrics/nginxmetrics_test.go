@@ -23,7 +23,7 @@ const controllerLabels = `controller_class="c",controller_namespace="n",controll
 //	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port
 //
 // "|" stands for a tab. Durations are the sum in milliseconds, followed by the count of each bucket.
-func translate(t *testing.T, proxy string, s admin.Status, m *model.Model) string {
+func translate(t *testing.T, proxy string, status admin.Status, m *model.Model) string {
 	t.Helper()
 	report, err := proxymetrics.Parse([]byte(strings.ReplaceAll(proxy, "|", "\t")))
 	if err != nil {
@@ -31,7 +31,7 @@ func translate(t *testing.T, proxy string, s admin.Status, m *model.Model) strin
 	}
 	var out strings.Builder
 	w := proxymetrics.NewWriter(&out)
-	Controller{"n", "c", "p"}.Translate(w, report, s, m)
+	Controller{"n", "c", "p"}.Translate(w, report, status, m)
 	w.Flush()
 	text := out.String()
 	parser := expfmt.NewTextParser(prometheus.LegacyValidation)
@@ -71,15 +71,15 @@ config_last_reload_successful{…} 1
 config_last_reload_successful_timestamp_seconds{…} 1000
 ssl_expire_time_seconds{…,host="a.test",namespace="shop",secret_name="tls"} 2000000000
 `
-	s := admin.Status{Started: time.Unix(1000, 0), Reloads: map[string]uint64{"a": 1, "b": 2}}
-	if diff := cmp.Diff(want, translate(t, proxy, s, served)); diff != "" {
+	status := admin.Status{Started: time.Unix(1000, 0), Reloads: map[string]uint64{"a": 1, "b": 2}}
+	if diff := cmp.Diff(want, translate(t, proxy, status, served)); diff != "" {
 		t.Error(diff)
 	}
 }
 
 func TestAFailedReloadAndTheProcesses(t *testing.T) {
-	s := admin.Status{LastReload: &admin.Reload{Error: "refused"}, Proxy: admin.Proxy{Reachable: true, MasterPID: os.Getpid()}}
-	got := translate(t, "", s, new(model.Model))
+	status := admin.Status{LastReload: &admin.Reload{Error: "refused"}, Proxy: admin.Proxy{Reachable: true, MasterPID: os.Getpid()}}
+	got := translate(t, "", status, new(model.Model))
 	if !strings.Contains(got, "config_last_reload_successful{…} 0\n") || strings.Contains(got, "timestamp") || !strings.Contains(got, "num_procs{…} 1\n") {
 		t.Error(got)
 	}

@@ -11,22 +11,22 @@ const ticksPerSecond = 100
 
 // addProcesses adds the metrics for the number, memory and CPU time of nginx's master process and its children.
 // The CPU time includes workers that have exited, so that a reload does not reset the counter.
-func (e exposition) processes(proxy admin.Proxy) {
+func (e exposition) addProcesses(proxy admin.Proxy) {
 	if !proxy.Reachable || proxy.MasterPID == 0 {
 		return
 	}
 	all, _ := procfs.AllProcs() // without /proc these metrics are left out
 	var count, resident, ticks float64
 	for _, p := range all {
-		if s, err := p.Stat(); err == nil && (s.PID == proxy.MasterPID || s.PPID == proxy.MasterPID) {
+		if stat, err := p.Stat(); err == nil && (stat.PID == proxy.MasterPID || stat.PPID == proxy.MasterPID) {
 			count++
-			resident += float64(s.ResidentMemory())
-			ticks += float64(s.UTime+s.STime) + float64(s.CUTime+s.CSTime)
+			resident += float64(stat.ResidentMemory())
+			ticks += float64(stat.UTime+stat.STime) + float64(stat.CUTime+stat.CSTime)
 		}
 	}
 	if count > 0 {
-		e.set("nginx_process_num_procs", count)
-		e.set("nginx_process_resident_memory_bytes", resident)
-		e.set("nginx_process_cpu_seconds_total", ticks/ticksPerSecond)
+		e.add("nginx_process_num_procs", count)
+		e.add("nginx_process_resident_memory_bytes", resident)
+		e.add("nginx_process_cpu_seconds_total", ticks/ticksPerSecond)
 	}
 }

@@ -77,37 +77,37 @@ func (r Report) writeUpstreams(w *Writer, name string) {
 
 // Write writes the route's samples of one metric, such as "requests_total" or "request_duration_seconds_sum". The caller chooses the
 // name and labels in the output, for example those of ingress-nginx. Counters and histograms that are still zero are omitted.
-func (r *Route) Write(w *Writer, metric, name string, l RouteLabels) {
+func (r *Route) Write(w *Writer, metric, name string, labels RouteLabels) {
 	switch metric {
 	case "requests_total":
 		for _, c := range r.requests {
 			method, status, _ := strings.Cut(c.name, "/")
-			w.Sample(name, c.count, l.BeforeMethod, `,method="`, method, `"`, l.BeforeReason, l.BeforeStatus, `,status="`, status, `"`)
+			w.Sample(name, c.count, labels.BeforeMethod, `,method="`, method, `"`, labels.BeforeReason, labels.BeforeStatus, `,status="`, status, `"`)
 		}
 	case "failures_total":
 		for _, c := range r.failures {
-			w.Sample(name, c.count, l.BeforeMethod, l.BeforeReason, `,reason="`, c.name, `"`, l.BeforeStatus)
+			w.Sample(name, c.count, labels.BeforeMethod, labels.BeforeReason, `,reason="`, c.name, `"`, labels.BeforeStatus)
 		}
 	case "received_bytes_total":
-		writeCounter(w, name, r.received, l)
+		writeCounter(w, name, r.received, labels)
 	case "sent_bytes_total":
-		writeCounter(w, name, r.sent, l)
+		writeCounter(w, name, r.sent, labels)
 	default:
 		if part, found := strings.CutPrefix(metric, "request_duration_seconds_"); found {
-			r.requestDuration.write(w, part, name, l)
+			r.requestDuration.write(w, part, name, labels)
 		} else if part, found := strings.CutPrefix(metric, "upstream_duration_seconds_"); found {
-			r.upstreamDuration.write(w, part, name, l)
+			r.upstreamDuration.write(w, part, name, labels)
 		}
 	}
 }
 
-func writeCounter(w *Writer, name string, value float64, l RouteLabels) {
+func writeCounter(w *Writer, name string, value float64, labels RouteLabels) {
 	if value > 0 {
-		w.Sample(name, value, l.BeforeMethod, l.BeforeReason, l.BeforeStatus)
+		w.Sample(name, value, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus)
 	}
 }
 
-func (h *histogram) write(w *Writer, part, name string, l RouteLabels) {
+func (h *histogram) write(w *Writer, part, name string, labels RouteLabels) {
 	if h.count == 0 {
 		return
 	}
@@ -116,12 +116,12 @@ func (h *histogram) write(w *Writer, part, name string, l RouteLabels) {
 		var cumulative float64
 		for i, bound := range bucketBounds() {
 			cumulative += h.buckets[i]
-			w.Sample(name, cumulative, l.BeforeMethod, l.BeforeReason, l.BeforeStatus, `,le="`, bound, `"`)
+			w.Sample(name, cumulative, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus, `,le="`, bound, `"`)
 		}
 	case "sum":
-		w.Sample(name, h.milliseconds/1000, l.BeforeMethod, l.BeforeReason, l.BeforeStatus)
+		w.Sample(name, h.milliseconds/1000, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus)
 	case "count":
-		writeCounter(w, name, h.count, l)
+		writeCounter(w, name, h.count, labels)
 	}
 }
 

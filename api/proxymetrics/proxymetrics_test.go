@@ -15,7 +15,7 @@ import (
 //	#upstream|endpoints|ejected|down|panic|requests in flight|ID
 //
 // Durations are the sum in milliseconds, followed by the count of each bucket.
-func samples(t *testing.T, response string) string {
+func expandSamples(t *testing.T, response string) string {
 	t.Helper()
 	report, err := Parse([]byte(strings.ReplaceAll(response, "|", "\t")))
 	if err != nil {
@@ -80,7 +80,7 @@ upstream_panic{upstream="b"} 1
 `,
 		},
 	} {
-		if diff := cmp.Diff(c.want, samples(t, c.response)); diff != "" {
+		if diff := cmp.Diff(c.want, expandSamples(t, c.response)); diff != "" {
 			t.Errorf("%s:\n%s", name, diff)
 		}
 	}
@@ -97,7 +97,7 @@ func TestMalformedLinesAreRefused(t *testing.T) {
 	}
 }
 
-func TestTheBucketsAreThoseOfTheProxy(t *testing.T) {
+func TestBucketBoundsMatchLua(t *testing.T) {
 	source, err := os.ReadFile("../../lua/headgate/telemetry/metrics.lua")
 	bounds := bucketBounds()
 	if want := "BOUNDS = { " + strings.Join(bounds[:bucketCount-1], ", ") + " }"; !strings.Contains(string(source), want) {

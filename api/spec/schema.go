@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-const components = "#/components/schemas/"
+const schemaRefPrefix = "#/components/schemas/"
 
 // schema is a Schema Object of OpenAPI 3.0.
 type schema struct {
@@ -35,8 +35,8 @@ type schema struct {
 type registry map[string]*schema
 
 // schemaOf returns the schema of a Go type. Pointers, slices and maps are nullable.
-func (r registry) of(t reflect.Type) *schema {
-	s := r.notNull(t)
+func (r registry) schemaOf(t reflect.Type) *schema {
+	s := r.nonNullSchemaOf(t)
 	if k := t.Kind(); k == reflect.Pointer || k == reflect.Slice || k == reflect.Map {
 		if s.Ref != "" {
 			s = &schema{AllOf: []*schema{s}} // OpenAPI 3.0 ignores "nullable" next to "$ref"
@@ -47,11 +47,11 @@ func (r registry) of(t reflect.Type) *schema {
 }
 
 // nonNullSchemaOf is like schemaOf, for values that are never nil. It adds a named struct to the registry, and returns a reference to it.
-func (r registry) notNull(t reflect.Type) *schema {
+func (r registry) nonNullSchemaOf(t reflect.Type) *schema {
 	zero := reflect.Zero(t)
 	switch k := t.Kind(); {
 	case k == reflect.Pointer:
-		return r.notNull(t.Elem())
+		return r.nonNullSchemaOf(t.Elem())
 	case t == reflect.TypeFor[time.Time]():
 		return &schema{Type: "string", Format: "date-time"}
 	case k == reflect.Interface, t.Implements(reflect.TypeFor[json.Marshaler]()):
@@ -69,30 +69,30 @@ func (r registry) notNull(t reflect.Type) *schema {
 	case k == reflect.Slice && t.Elem() == reflect.TypeFor[byte]():
 		return &schema{Type: "string", Format: "byte"}
 	case k == reflect.Slice, k == reflect.Array:
-		return &schema{Type: "array", Items: r.of(t.Elem())}
+		return &schema{Type: "array", Items: r.schemaOf(t.Elem())}
 	case k == reflect.Map:
-		return &schema{Type: "object", Values: r.of(t.Elem())}
+		return &schema{Type: "object", Values: r.schemaOf(t.Elem())}
 	case t.Name() == "":
-		return r.object(t)
+		return r.structSchema(t)
 	}
-	name := nameOf(t)
+	name := schemaName(t)
 	if _, known := r[name]; !known {
 		r[name] = nil // a placeholder, which ends the recursion if the type contains itself
-		r[name] = r.object(t)
+		r[name] = r.structSchema(t)
 	}
-	return &schema{Ref: components + name}
+	return &schema{Ref: schemaRefPrefix + name}
 }
 
 // requestBodySchema returns the schema of a request body, in which every field is optional.
-func (r registry) body(t reflect.Type) *schema {
-	s := r.object(t)
+func (r registry) requestBodySchema(t reflect.Type) *schema {
+	s := r.structSchema(t)
 	s.Required = nil
 	return s
 }
 
 // structSchema returns the schema of a struct, including the fields of embedded structs. A field with omitempty or omitzero is
 // optional and never null. The tag nullable:"false" marks a required field that is never null.
-func (r registry) object(t reflect.Type) *schema {
+func (r registry) structSchema(t reflect.Type) *schema {
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
 	var embedded []reflect.Type
 	for f := range t.Fields() {
@@ -107,15 +107,15 @@ func (r registry) object(t reflect.Type) *schema {
 		name = cmp.Or(name, f.Name)
 		s.order = append(s.order, name)
 		optional := strings.Contains(options, "omit")
-		if s.Properties[name] = r.of(f.Type); optional || f.Tag.Get("nullable") == "false" {
-			s.Properties[name] = r.notNull(f.Type)
+		if s.Properties[name] = r.schemaOf(f.Type); optional || f.Tag.Get("nullable") == "false" {
+			s.Properties[name] = r.nonNullSchemaOf(f.Type)
 		}
 		if !optional {
 			s.Required = append(s.Required, name)
 		}
 	}
 	for _, e := range embedded {
-		inner := r.object(pointee(e))
+		inner := r.structSchema(pointee(e))
 		for _, name := range inner.order {
 			if s.Properties[name] != nil {
 				continue // the outer field hides it
@@ -148,7 +148,7 @@ func releasedPackageName(name string) string {
 }
 
 // schemaName returns the name of a type's schema: AdminStatus for admin.Status, and AdminProblemPage for api.Page[admin.Problem].
-func nameOf(t reflect.Type) string {
+func schemaName(t reflect.Type) string {
 	words := path.Base(t.PkgPath()) + "." + t.Name()
 	if generic, argument, found := strings.Cut(t.Name(), "["); found {
 		words = path.Base(strings.TrimSuffix(argument, "]")) + "." + generic

@@ -30,22 +30,22 @@ type BGP struct {
 }
 
 // FetchBGP returns the BGP status of the VIP process. The error wraps ErrUnreachable if the process does not respond.
-func AskBGP(ctx context.Context, p Paths) (BGP, error) { return get[BGP](ctx, p, BGPPath) }
+func FetchBGP(ctx context.Context, p Paths) (BGP, error) { return getJSON[BGP](ctx, p, BGPPath) }
 
 // UnappliedBGP compares the running VIP process with the BGP settings in c. It returns a description of the first setting that is not
 // in effect, and the command that applies it. Both results are empty if everything is in effect.
-func (s Status) UnappliedBGP(c config.Config) (what, fix string) {
+func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	const restart = "systemctl restart headgate-vip"
-	plan := c.Peering()
+	plan := c.BGPPlan()
 	running := map[string]speaker.Mode{}
 	for _, v := range s.VIPs {
 		running[v.Name] = v.Mode
 	}
-	for _, g := range c.VIP.All() {
-		if mode, is := g.Mode(plan), running[g.Name]; (mode == bgpconfig.All) != (is == speaker.ByAll) || (mode == bgpconfig.Owner) != (is == speaker.ByOwner) {
-			return "the VIP process does not announce " + g.Name + " as bgp.advertisements says", restart
+	for _, configured := range c.VIP.All() {
+		if wanted, actual := configured.Mode(plan), running[configured.Name]; (wanted == bgpconfig.All) != (actual == speaker.ByAll) || (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner) {
+			return "the VIP process does not announce " + configured.Name + " as bgp.advertisements says", restart
 		}
-		delete(running, g.Name)
+		delete(running, configured.Name)
 	}
 	for _, v := range s.VIPs {
 		// Skip this check if c has no BGP settings at all. The user may have given only --runtime-dir, so that c is not the real configuration.

@@ -14,31 +14,31 @@ import (
 func TestUnappliedBGP(t *testing.T) {
 	const reload, restart = "headgate reload", "systemctl restart headgate-vip"
 	session := []bgpconfig.Session{{Peer: "tor", Address: netip.MustParseAddr("10.0.0.1")}}
-	process := func(mode speaker.Mode, sessions []bgpconfig.Session) (s Status) {
+	statusWith := func(mode speaker.Mode, sessions []bgpconfig.Session) (s Status) {
 		s.VIPs, s.BGP = []speaker.VIPStatus{{Name: "web", Mode: mode}}, sessions
 		return s
 	}
 	all, onlyPools := config.BGPAdvertisement{}, config.BGPAdvertisement{Pools: []string{"public"}}
 	for name, c := range map[string]struct {
-		running Status
-		written config.BGPAdvertisement
-		want    string
+		running    Status
+		configured config.BGPAdvertisement
+		wantFix    string
 	}{
-		"in force":               {process(speaker.ByAll, session), all, ""},
-		"in force for the owner": {process(speaker.ByOwner, session), config.BGPAdvertisement{From: "owner"}, ""},
-		"a new peer":             {process(speaker.ByAll, nil), all, reload},
-		"a first peer for pools": {process(speaker.ByARP, nil), onlyPools, reload},
-		"from ARP to BGP":        {process(speaker.ByARP, nil), all, restart},
-		"from BGP to ARP":        {process(speaker.ByAll, session), onlyPools, restart},
-		"from the owner to all":  {process(speaker.ByOwner, session), all, restart},
+		"in force":               {statusWith(speaker.ByAll, session), all, ""},
+		"in force for the owner": {statusWith(speaker.ByOwner, session), config.BGPAdvertisement{From: "owner"}, ""},
+		"a new peer":             {statusWith(speaker.ByAll, nil), all, reload},
+		"a first peer for pools": {statusWith(speaker.ByARP, nil), onlyPools, reload},
+		"from ARP to BGP":        {statusWith(speaker.ByARP, nil), all, restart},
+		"from BGP to ARP":        {statusWith(speaker.ByAll, session), onlyPools, restart},
+		"from the owner to all":  {statusWith(speaker.ByOwner, session), all, restart},
 		"a new VIP":              {Status{BGP: session}, all, restart},
 		"started too early":      {Status{RoutesOnly: true}, onlyPools, restart},
 	} {
 		file := config.Default()
 		file.VIP.Groups = []config.VIPGroup{{Name: "web", Addresses: []string{"192.0.2.10"}}}
-		file.BGP = config.BGP{ASN: 1, Peers: []config.BGPPeer{{Name: "tor", Address: "10.0.0.1", ASN: 2}}, Advertisements: []config.BGPAdvertisement{c.written}}
-		if what, fix := c.running.UnappliedBGP(file); fix != c.want {
-			t.Errorf("%s: %q and %q, want %q", name, what, fix, c.want)
+		file.BGP = config.BGP{ASN: 1, Peers: []config.BGPPeer{{Name: "tor", Address: "10.0.0.1", ASN: 2}}, Advertisements: []config.BGPAdvertisement{c.configured}}
+		if difference, fix := c.running.UnappliedBGP(file); fix != c.wantFix {
+			t.Errorf("%s: %q and %q, want %q", name, difference, fix, c.wantFix)
 		}
 	}
 }
@@ -58,11 +58,11 @@ func TestUnappliedBGPAfterAVIPIsRemoved(t *testing.T) {
 	} {
 		var s Status
 		s.VIPs = []speaker.VIPStatus{c.running}
-		if what, fix := s.UnappliedBGP(file); fix != c.want {
-			t.Errorf("%s by %q: %q and %q, want %q", c.running.Name, c.running.Mode, what, fix, c.want)
+		if difference, fix := s.UnappliedBGP(file); fix != c.want {
+			t.Errorf("%s by %q: %q and %q, want %q", c.running.Name, c.running.Mode, difference, fix, c.want)
 		}
-		if what, _ := s.UnappliedBGP(config.Default()); what != "" {
-			t.Errorf("%s by %q, asked without the file: %q", c.running.Name, c.running.Mode, what)
+		if difference, _ := s.UnappliedBGP(config.Default()); difference != "" {
+			t.Errorf("%s by %q, asked without the file: %q", c.running.Name, c.running.Mode, difference)
 		}
 	}
 }

@@ -36,25 +36,27 @@ var ErrUnreachable = errors.New("no VIP process answers")
 // ErrRefused means that the VIP process responded with an error.
 var ErrRefused = errors.New("not done")
 
-const maxAnswerBytes = 16 << 20
+const maxResponseBytes = 16 << 20
 
 // FetchStatus returns the status of the VIP process.
 // The error wraps ErrUnreachable if the process is not running, or if the caller may not open its socket.
-func Ask(ctx context.Context, p Paths) (Status, error) { return get[Status](ctx, p, "/v1/status") }
+func FetchStatus(ctx context.Context, p Paths) (Status, error) {
+	return getJSON[Status](ctx, p, "/v1/status")
+}
 
-func get[T any](ctx context.Context, p Paths, path string) (T, error) {
-	var s T
+func getJSON[T any](ctx context.Context, p Paths, path string) (T, error) {
+	var result T
 	code, body, err := call(ctx, p, http.MethodGet, path, nil)
 	if err != nil {
-		return s, err
+		return result, err
 	}
 	if code != http.StatusOK {
-		return s, fmt.Errorf("%w on %s: status %d", ErrUnreachable, p.Socket, code)
+		return result, fmt.Errorf("%w on %s: status %d", ErrUnreachable, p.Socket, code)
 	}
-	if err := json.Unmarshal(body, &s); err != nil {
-		return s, fmt.Errorf("decode the status from %s: %w", p.Socket, err)
+	if err := json.Unmarshal(body, &result); err != nil {
+		return result, fmt.Errorf("decode the status from %s: %w", p.Socket, err)
 	}
-	return s, nil
+	return result, nil
 }
 
 // Command sends the command "move", "release", "drain", "undrain" or "start-over", and returns the process's message.
@@ -66,9 +68,9 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 	}
 	var hookTime time.Duration
 	if name == "drain" {
-		hookTime = timeForHooks(ctx, p)
+		hookTime = extraDrainTimeout(ctx, p)
 	}
-	code, text, err := send(ctx, socket.Question{
+	code, text, err := send(ctx, socket.Request{
 		Socket: p.Socket, Method: http.MethodPost, Path: "/v1/" + name, Body: bytes.NewReader(body), Timeout: callTimeout + hookTime,
 	})
 	if hookTime > 0 && err != nil && ctx.Err() != nil {
@@ -89,8 +91,8 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 
 // extraDrainTimeout returns the additional time that a drain needs if vip.hook is set. That script moves a cloud's floating IP.
 // The drain waits for the script, and moves the VIPs back if it fails.
-func timeForHooks(ctx context.Context, p Paths) time.Duration {
-	if s, err := Ask(ctx, p); err == nil && s.Hook != nil { // Ignore an error here, because the drain request will report it.
+func extraDrainTimeout(ctx context.Context, p Paths) time.Duration {
+	if s, err := FetchStatus(ctx, p); err == nil && s.Hook != nil { // Ignore an error here, because the drain request will report it.
 		return s.Hook.timeout() + MoveTimeout
 	}
 	return 0
@@ -100,15 +102,15 @@ func timeForHooks(ctx context.Context, p Paths) time.Duration {
 const callTimeout = MoveTimeout + 5*time.Second
 
 func call(ctx context.Context, p Paths, method, path string, body io.Reader) (int, []byte, error) {
-	return send(ctx, socket.Question{Socket: p.Socket, Method: method, Path: path, Body: body, Timeout: callTimeout})
+	return send(ctx, socket.Request{Socket: p.Socket, Method: method, Path: path, Body: body, Timeout: callTimeout})
 }
 
-func send(ctx context.Context, q socket.Question) (int, []byte, error) {
-	q.Most = maxAnswerBytes
-	code, text, err := socket.Ask(ctx, q)
+func send(ctx context.Context, request socket.Request) (int, []byte, error) {
+	request.Most = maxResponseBytes
+	code, text, err := socket.Call(ctx, request)
 	if err != nil {
-		why := socket.Reason(err, "'headgate vip run' does not run, or it has another runtimeDir (give --config or --runtime-dir)")
-		return 0, nil, &unreachableError{fmt.Sprintf("%v on %s: %s", ErrUnreachable, q.Socket, why), err}
+		why := socket.DescribeError(err, "'headgate vip run' does not run, or it has another runtimeDir (give --config or --runtime-dir)")
+		return 0, nil, &unreachableError{fmt.Sprintf("%v on %s: %s", ErrUnreachable, request.Socket, why), err}
 	}
 	return code, text, nil
 }

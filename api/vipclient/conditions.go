@@ -82,7 +82,7 @@ func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
 	switch {
 	case len(v.Occupied) > 0 && len(v.Addresses) == 0: // the conditions of the Services already report this
 	case v.Owner == "" && v.Occupant != "":
-		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.occupant(v.Occupant)), true
+		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.describeOccupant(v.Occupant)), true
 	case v.Unrouted:
 		return health.New(health.VIPNotRouted, "%s reaches no router, because no BGP session carries it: see 'headgate bgp status'", v.Name), true
 	case v.Owner == "" && v.State != speaker.Init && v.Mode == speaker.ByAll:

@@ -26,7 +26,7 @@ type Group struct {
 
 // Members returns the names of the other hosts.
 func (g Group) Members(ctx context.Context) (others []string, err error) {
-	status, err := gossip.Ask(ctx, g.Socket)
+	status, err := gossip.FetchStatus(ctx, g.Socket)
 	if err != nil {
 		return nil, errors.New("the other edge hosts cannot be reached without the VIP process: systemctl start headgate-vip")
 	}
@@ -39,10 +39,10 @@ func (g Group) Members(ctx context.Context) (others []string, err error) {
 }
 
 func (g Group) Ask(ctx context.Context, host string, request []byte) ([]byte, error) {
-	a, err := relay(ctx, g.Paths, MessagePath, Message{host, g.Topic, request})
+	reply, err := relay(ctx, g.Paths, MessagePath, Message{host, g.Topic, request})
 	// Errors cross the socket as text, so restore this sentinel error for errors.Is.
-	if a.Error == gossip.ErrOlderRelease.Error() {
+	if reply.Error == gossip.ErrOlderRelease.Error() {
 		err = gossip.ErrOlderRelease
 	}
-	return a.Answer, err
+	return reply.Answer, err
 }

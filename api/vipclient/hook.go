@@ -20,9 +20,9 @@ func (h *Hook) timeout() time.Duration { return time.Duration(h.TimeoutSeconds *
 
 // Assignment returns the state of the hook for a VIP. It returns false if there is no hook, or the VIP has no owner.
 func (s Status) Assignment(vip string) (floating.Assignment, bool) {
-	for _, a := range s.assignments() {
-		if a.VIP == vip {
-			return a, true
+	for _, assignment := range s.assignments() {
+		if assignment.VIP == vip {
+			return assignment, true
 		}
 	}
 	return floating.Assignment{}, false
@@ -37,13 +37,13 @@ func (s Status) assignments() []floating.Assignment {
 
 // failingHooks returns a condition for each failing hook. A failure on another host is reported as a fault of that host.
 func (s Status) failingHooks() (list health.List) {
-	for _, a := range s.assignments() {
+	for _, assignment := range s.assignments() {
 		switch {
-		case a.State != floating.Failing:
-		case a.Owner == string(s.Host):
-			list = append(list, health.New(health.VIPHookFailing, "%s", a).About(a.VIP))
+		case assignment.State != floating.Failing:
+		case assignment.Owner == string(s.Host):
+			list = append(list, health.New(health.VIPHookFailing, "%s", assignment).About(assignment.VIP))
 		default:
-			list = append(list, health.New(health.MemberDegraded, "%s", a).About(a.Owner))
+			list = append(list, health.New(health.MemberDegraded, "%s", assignment).About(assignment.Owner))
 		}
 	}
 	return list
@@ -51,9 +51,9 @@ func (s Status) failingHooks() (list health.List) {
 
 // runningHooks returns a condition for each VIP of this host whose hook has not finished yet.
 func (s Status) runningHooks() (list health.List) {
-	for _, a := range s.assignments() {
-		if a.Owner == string(s.Host) && a.State != floating.Assigned && a.State != floating.Failing {
-			list = append(list, health.New(health.VIPPending, "%s", a).About(a.VIP))
+	for _, assignment := range s.assignments() {
+		if assignment.Owner == string(s.Host) && assignment.State != floating.Assigned && assignment.State != floating.Failing {
+			list = append(list, health.New(health.VIPPending, "%s", assignment).About(assignment.VIP))
 		}
 	}
 	return list

@@ -9,10 +9,10 @@ import (
 
 // EdgeHostAt returns the name of the edge host with this MAC address, if this host has rejected heartbeats from it, for example
 // because of a wrong key. Otherwise it returns "". The name comes from the rejected heartbeats, so it is not authenticated.
-func (s Status) EdgeHostAt(hardware string) string {
-	for _, stranger := range slices.Backward(s.Strangers) {
-		if stranger.From == hardware && stranger.Claims != "" {
-			return stranger.Claims
+func (s Status) EdgeHostAt(mac string) string {
+	for _, sender := range slices.Backward(s.Strangers) {
+		if sender.From == mac && sender.Claims != "" {
+			return sender.Claims
 		}
 	}
 	return ""
@@ -28,14 +28,14 @@ func (s Status) MissesHosts() bool {
 //
 // It advises removing the address from that machine only if all edge hosts are in contact. Otherwise the occupant may be the active
 // edge host, cut off by a firewall or a wrong key, and removing the address would cause an outage.
-func (s Status) occupant(hardware string) string {
+func (s Status) describeOccupant(mac string) string {
 	if !s.MissesHosts() {
-		return fmt.Sprintf("the machine with hardware address %s answers for it: remove the address there", hardware)
+		return fmt.Sprintf("the machine with hardware address %s answers for it: remove the address there", mac)
 	}
-	if host := s.EdgeHostAt(hardware); host != "" {
-		return fmt.Sprintf("the edge host %q (hardware address %s) answers for it, but is not a member: leave the address there, and see 'headgate doctor'", host, hardware)
+	if host := s.EdgeHostAt(mac); host != "" {
+		return fmt.Sprintf("the edge host %q (hardware address %s) answers for it, but is not a member: leave the address there, and see 'headgate doctor'", host, mac)
 	}
-	return fmt.Sprintf("the machine with hardware address %s answers for it, and may be an edge host that is not heard: see 'headgate doctor'", hardware)
+	return fmt.Sprintf("the machine with hardware address %s answers for it, and may be an edge host that is not heard: see 'headgate doctor'", mac)
 }
 
 // OccupiedAddresses returns the Service addresses that other machines are using, grouped by the MAC address of the machine.
@@ -50,8 +50,8 @@ func (s Status) OccupiedAddresses() map[string][]string {
 }
 
 // OccupiedText explains that the addresses are not served because the machine with this MAC address is using them.
-func (s Status) OccupiedText(hardware string, addresses ...string) string {
-	text := fmt.Sprintf("the service address %s is not served here: %s", slices.Min(addresses), s.occupant(hardware))
+func (s Status) OccupiedText(mac string, addresses ...string) string {
+	text := fmt.Sprintf("the service address %s is not served here: %s", slices.Min(addresses), s.describeOccupant(mac))
 	if len(addresses) > 1 {
 		text += fmt.Sprintf(" (likewise %d more: see 'headgate services')", len(addresses)-1)
 	}

@@ -13,11 +13,11 @@ import (
 )
 
 // PortCheckPath is the URL path on the socket of the VIP process (headgate-vip) that starts a port check.
-const TrialPath = "/v1/trial"
+const PortCheckPath = "/v1/trial"
 
 // PortCheck is the result of a test in which the edge hosts connect to each other's TCP ports.
 // `headgate doctor` uses it to find ports that a firewall blocks.
-type Trial struct {
+type PortCheck struct {
 	Host  string    `json:"host"`
 	Began time.Time `json:"began"`
 	// Inbound has the attempts of other hosts to connect to this host. Outbound has this host's attempts to connect to the others.
@@ -97,11 +97,11 @@ func (o Outcome) Closed() bool { return o == Refused || o == Rejected || o == Si
 
 // CheckPorts makes the VIP process run a port check, which takes some seconds if ports are blocked.
 // The error wraps ErrUnreachable if the process is not running.
-func Try(ctx context.Context, p Paths) (Trial, error) {
-	var t Trial
-	code, text, err := call(ctx, p, http.MethodPost, TrialPath, nil)
-	if err == nil && (code != http.StatusOK || json.Unmarshal(text, &t) != nil) {
+func CheckPorts(ctx context.Context, p Paths) (PortCheck, error) {
+	var result PortCheck
+	code, text, err := call(ctx, p, http.MethodPost, PortCheckPath, nil)
+	if err == nil && (code != http.StatusOK || json.Unmarshal(text, &result) != nil) {
 		err = errors.New("the VIP process is of an older release")
 	}
-	return t, err
+	return result, err
 }

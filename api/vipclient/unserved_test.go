@@ -10,7 +10,7 @@ import (
 
 // Each case changes the status of a healthy standby host, whose virtual IP address "web" is held by host b.
 // want is a part of the message that makes the host degraded, or empty if the host must not be degraded.
-func TestUnserved(t *testing.T) {
+func TestHostConditionsThatDegrade(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Status, *speaker.VIPStatus)
 		want   string

@@ -8,8 +8,8 @@ import (
 
 // bgpMetrics defines the Prometheus metrics of the BGP sessions. The label "peer" is the router's name in the configuration.
 func bgpMetrics() metric.Table[vipclient.Status] {
-	peer := []string{"peer"}
-	of := func(value func(bgpconfig.Session) float64) func(vipclient.Status, metric.Emit) {
+	peerLabel := []string{"peer"}
+	perSession := func(value func(bgpconfig.Session) float64) func(vipclient.Status, metric.Emit) {
 		return func(s vipclient.Status, emit metric.Emit) {
 			for _, session := range s.BGP {
 				emit(value(session), session.Peer)
@@ -19,16 +19,16 @@ func bgpMetrics() metric.Table[vipclient.Status] {
 	return metric.Table[vipclient.Status]{
 		metric.GaugeVec("headgate_bgp_session_up",
 			"1 while the BGP session with the router is established.",
-			peer, of(func(s bgpconfig.Session) float64 { return metric.Bool(s.Established) })),
+			peerLabel, perSession(func(s bgpconfig.Session) float64 { return metric.Bool(s.Established) })),
 		metric.CounterVec("headgate_bgp_session_drops_total",
 			"Established BGP sessions that were lost.",
-			peer, of(func(s bgpconfig.Session) float64 { return float64(s.Drops) })),
+			peerLabel, perSession(func(s bgpconfig.Session) float64 { return float64(s.Drops) })),
 		metric.GaugeVec("headgate_bgp_announced_prefixes",
 			"Prefixes that this host announces to the router.",
-			peer, of(func(s bgpconfig.Session) float64 { return float64(s.Announced) })),
+			peerLabel, perSession(func(s bgpconfig.Session) float64 { return float64(s.Announced) })),
 		metric.GaugeVec("headgate_bgp_bfd_up",
 			"1 while BFD with the router is up; only for peers that have it.",
-			peer, func(s vipclient.Status, emit metric.Emit) {
+			peerLabel, func(s vipclient.Status, emit metric.Emit) {
 				for _, session := range s.BGP {
 					if session.BFD != "" {
 						emit(metric.Bool(session.BFD == "up"), session.Peer)

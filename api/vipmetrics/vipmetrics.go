@@ -17,7 +17,7 @@ import (
 )
 
 // perVIP returns a function that emits one sample for each VIP, labeled with the VIP's name.
-func each(value func(speaker.VIPStatus) float64) func(vipclient.Status, metric.Emit) {
+func perVIP(value func(speaker.VIPStatus) float64) func(vipclient.Status, metric.Emit) {
 	return func(s vipclient.Status, emit metric.Emit) {
 		for _, v := range s.VIPs {
 			emit(value(v), v.Name)
@@ -25,42 +25,42 @@ func each(value func(speaker.VIPStatus) float64) func(vipclient.Status, metric.E
 	}
 }
 
-func ownGrade(s vipclient.Status, emit metric.Emit) {
+func emitOwnGrade(s vipclient.Status, emit metric.Emit) {
 	for _, g := range grade.All() {
 		emit(metric.Bool(s.Grade.Grade == g), string(g))
 	}
 }
 
-func peerGrades(s vipclient.Status, emit metric.Emit) {
-	for _, p := range s.Members {
+func emitPeerGrades(s vipclient.Status, emit metric.Emit) {
+	for _, member := range s.Members {
 		for _, g := range grade.All() {
-			emit(metric.Bool(p.Grade.Grade == g), string(p.Host), string(g))
+			emit(metric.Bool(member.Grade.Grade == g), string(member.Host), string(g))
 		}
 	}
 }
 
 func metricList() metric.Table[vipclient.Status] {
-	vip := []string{"vip"}
-	peer := []string{"peer"} // a peer is another edge host
+	vipLabel := []string{"vip"}
+	peerLabel := []string{"peer"} // a peer is another edge host
 	return append(metric.Table[vipclient.Status]{
 		metric.GaugeVec("headgate_vip_active",
 			"1 while this host owns the VIP.",
-			vip, each(func(v speaker.VIPStatus) float64 { return metric.Bool(v.State == speaker.Active) })),
+			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return metric.Bool(v.State == speaker.Active) })),
 		metric.GaugeVec("headgate_vip_ecmp",
 			"1 if all healthy hosts own the VIP at once, and announce it by BGP.",
-			vip, each(func(v speaker.VIPStatus) float64 { return metric.Bool(v.Mode == speaker.ByAll) })),
+			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return metric.Bool(v.Mode == speaker.ByAll) })),
 		metric.GaugeVec("headgate_vip_owned",
 			"1 while this host knows an owner of the VIP, itself or another host.",
-			vip, each(func(v speaker.VIPStatus) float64 { return metric.Bool(v.Owner != "") })),
+			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return metric.Bool(v.Owner != "") })),
 		metric.GaugeVec("headgate_vip_able",
 			"1 while this host could take the VIP, apart from the state of its proxy.",
-			vip, each(func(v speaker.VIPStatus) float64 { return metric.Bool(v.Able) })),
+			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return metric.Bool(v.Able) })),
 		metric.GaugeVec("headgate_vip_term",
 			"Highest term that is known of the VIP; it rises with each change of owner.",
-			vip, each(func(v speaker.VIPStatus) float64 { return float64(v.Term) })),
+			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return float64(v.Term) })),
 		metric.CounterVec("headgate_vip_conflicts_total",
 			"Announcements of the VIP by others while this host owned it.",
-			vip, each(func(v speaker.VIPStatus) float64 { return float64(v.Conflicts) })),
+			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return float64(v.Conflicts) })),
 		metric.CounterVec("headgate_vip_transitions_total",
 			"Changes of the VIP's state on this host (init, backup, active) by reason.",
 			[]string{"vip", "state", "reason"}, func(s vipclient.Status, emit metric.Emit) {
@@ -79,10 +79,10 @@ func metricList() metric.Table[vipclient.Status] {
 			func(s vipclient.Status) float64 { return metric.Bool(s.Lowered != "") }),
 		metric.GaugeVec("headgate_vip_grade",
 			"1 for the health grade of this host, even while its daemon is down.",
-			[]string{"grade"}, ownGrade),
+			[]string{"grade"}, emitOwnGrade),
 		metric.GaugeVec("headgate_vip_peer_grade",
 			"1 for the health grade of the other host.",
-			[]string{"peer", "grade"}, peerGrades),
+			[]string{"peer", "grade"}, emitPeerGrades),
 		metric.Gauge("headgate_vip_degraded",
 			"1 while `headgate vip status` exits with 1.",
 			func(s vipclient.Status) float64 { return metric.Bool(len(s.Degraded) > 0) }),
@@ -91,16 +91,16 @@ func metricList() metric.Table[vipclient.Status] {
 			func(s vipclient.Status) float64 { return float64(s.Stalls) }),
 		metric.GaugeVec("headgate_vip_peer_alive",
 			"1 while the other host is heard.",
-			peer, func(s vipclient.Status, emit metric.Emit) {
-				for _, p := range s.Members {
-					emit(metric.Bool(p.Alive), string(p.Host))
+			peerLabel, func(s vipclient.Status, emit metric.Emit) {
+				for _, member := range s.Members {
+					emit(metric.Bool(member.Alive), string(member.Host))
 				}
 			}),
 		metric.GaugeVec("headgate_vip_peer_ready",
 			"1 while the other host's proxy can serve.",
-			peer, func(s vipclient.Status, emit metric.Emit) {
-				for _, p := range s.Members {
-					emit(metric.Bool(p.Alive && p.Ready), string(p.Host))
+			peerLabel, func(s vipclient.Status, emit metric.Emit) {
+				for _, member := range s.Members {
+					emit(metric.Bool(member.Alive && member.Ready), string(member.Host))
 				}
 			}),
 		metric.GaugeVec("headgate_vip_kept_flows",
@@ -128,11 +128,11 @@ func metricList() metric.Table[vipclient.Status] {
 			}),
 		metric.GaugeVec("headgate_vip_hook_failing",
 			"1 while this host owns the VIP and the last run of vip.hook has failed.",
-			vip, readHookFailing),
+			vipLabel, emitHookFailing),
 	}, slices.Concat(serviceMetrics(), detectorMetrics(), bgpMetrics())...)
 }
 
-func readHookFailing(s vipclient.Status, emit metric.Emit) {
+func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 	for _, v := range s.VIPs {
 		a, _ := s.Assignment(v.Name)
 		emit(metric.Bool(a.Owner == string(s.Host) && a.State == floating.Failing), v.Name)
@@ -141,31 +141,31 @@ func readHookFailing(s vipclient.Status, emit metric.Emit) {
 
 func serviceMetrics() metric.Table[vipclient.Status] {
 	// fromServices reads a number from the Services' status, which is nil on a host without TCP or UDP Services.
-	of := func(value func(*vipclient.Services) uint64) func(vipclient.Status) float64 {
+	fromServices := func(value func(*vipclient.Services) uint64) func(vipclient.Status) float64 {
 		return func(s vipclient.Status) float64 { return float64(value(cmp.Or(s.Services, new(vipclient.Services)))) }
 	}
 	return metric.Table[vipclient.Status]{
 		metric.Gauge("headgate_vip_copied_flows",
 			"Open connections of TCP and UDP services that this host has sent to the other hosts.",
-			of(func(s *vipclient.Services) uint64 { return uint64(s.Copies.Flows) })),
+			fromServices(func(s *vipclient.Services) uint64 { return uint64(s.Copies.Flows) })),
 		metric.Counter("headgate_vip_refused_copies_total",
 			"Copies of connections that the kernel of this host did not take.",
-			of(func(s *vipclient.Services) uint64 { return s.Copies.Refused })),
+			fromServices(func(s *vipclient.Services) uint64 { return s.Copies.Refused })),
 		metric.Counter("headgate_vip_uncopied_flows_total",
 			"TCP connections that arrived in mid-stream without a copy; some of them are cut.",
-			of(func(s *vipclient.Services) uint64 { return s.Uncopied })),
+			fromServices(func(s *vipclient.Services) uint64 { return s.Uncopied })),
 		metric.Counter("headgate_vip_unprotected_flows_total",
 			"Connections that got the address of this host as source, so that a failover cuts them (vip.snat).",
-			of(func(s *vipclient.Services) uint64 { return s.Unprotected })),
+			fromServices(func(s *vipclient.Services) uint64 { return s.Unprotected })),
 		metric.Gauge("headgate_vip_pinned_flows",
 			"Flows of direct return that all hosts remember, because a change of nodes has taken them off their hash.",
-			of(func(s *vipclient.Services) uint64 { return uint64(s.Pinned) })),
+			fromServices(func(s *vipclient.Services) uint64 { return uint64(s.Pinned) })),
 		metric.Counter("headgate_vip_unrecorded_packets_total",
 			"Packets of direct return that found the flow table of their port full; a change of nodes may cut their connections.",
-			of(func(s *vipclient.Services) uint64 { return s.Unrecorded })),
+			fromServices(func(s *vipclient.Services) uint64 { return s.Unrecorded })),
 		metric.Counter("headgate_vip_rule_flushes_total",
 			"How often another program removed the nftables rules of the services.",
-			of(func(s *vipclient.Services) uint64 { return uint64(s.Flushes) })),
+			fromServices(func(s *vipclient.Services) uint64 { return uint64(s.Flushes) })),
 	}
 }
 
@@ -179,25 +179,25 @@ func detectorMetrics() metric.Table[vipclient.Status] {
 		metric.CounterVec("headgate_detect_deaths_total",
 			"Times that the other host was declared dead (crashed, silent).",
 			verdicts, func(s vipclient.Status, emit metric.Emit) {
-				for _, p := range s.Detectors {
-					emit(float64(p.Crashes), p.Host, "crashed")
-					emit(float64(p.Silences), p.Host, "silent")
+				for _, member := range s.Detectors {
+					emit(float64(member.Crashes), member.Host, "crashed")
+					emit(float64(member.Silences), member.Host, "silent")
 				}
 			}),
 		metric.CounterVec("headgate_detect_false_deaths_total",
 			"Wrong verdicts: the same process of the other host was heard again.",
 			verdicts, func(s vipclient.Status, emit metric.Emit) {
-				for _, p := range s.Detectors {
-					emit(float64(p.FalseCrashes), p.Host, "crashed")
-					emit(float64(p.FalseSilences), p.Host, "silent")
+				for _, member := range s.Detectors {
+					emit(float64(member.FalseCrashes), member.Host, "crashed")
+					emit(float64(member.FalseSilences), member.Host, "silent")
 				}
 			}),
 		metric.GaugeVec("headgate_detect_lost",
 			"1 while a detector does not hear the other host and another one does.",
 			[]string{"peer", "detector"}, func(s vipclient.Status, emit metric.Emit) {
-				for _, p := range s.Detectors {
-					for _, d := range p.Detectors {
-						emit(metric.Bool(d.Lost), p.Host, string(d.Detector))
+				for _, member := range s.Detectors {
+					for _, d := range member.Detectors {
+						emit(metric.Bool(d.Lost), member.Host, string(d.Detector))
 					}
 				}
 			}),

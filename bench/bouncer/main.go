@@ -15,29 +15,29 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate, plugin string // paths of the headgate binary and of the plugin
 	// pairs is the number of paired load tests, without and with the plugin. downloads is the number of downloads of the ban list.
 	pairs, downloads int
 }
 
 func main() {
-	p := plan{pairs: 7, downloads: 5}
+	opts := options{pairs: 7, downloads: 5}
 	if stage.Quick() {
-		p = plan{pairs: 3, downloads: 2}
+		opts = options{pairs: 3, downloads: 2}
 	}
-	plugin := stage.Binary{Flag: "plugin", Default: "examples/plugins/crowdsec.lua", Usage: "the `file` of the bouncer", Path: &p.plugin}
+	plugin := stage.Binary{Flag: "plugin", Default: "examples/plugins/crowdsec.lua", Usage: "the `file` of the bouncer", Path: &opts.plugin}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-bouncer", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate), plugin},
-		Run: stage.Told(&p, measure, report),
+		Name: "bench-bouncer", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate), plugin},
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
-func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
+func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-bouncer"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
-		Notes:    []string{fmt.Sprintf("%d bans, one worker, %d pairs of loads, %d downloads", bans, p.pairs, p.downloads)},
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
+		Notes:    []string{fmt.Sprintf("%d bans, one worker, %d pairs of loads, %d downloads", banCount, opts.pairs, opts.downloads)},
 	}
 	var table figure.Table
 	table.Row("figure", "min", "median", "max")
@@ -46,11 +46,11 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 		key, title string
 		values     []float64
 	}{
-		{"request_ratio", "CPU time of a request, a route without a policy = 1", f.ratios},
-		{"stall_ms", "longest stall of the worker during a download, ms", f.stallsMs},
-		{"download_cpu_ms", "CPU time of a download, ms", f.downloadsMs},
-		{"shared_mib", "growth of shared memory, MiB", f.sharedMiB},
-		{"worker_mib", "growth of the worker's own memory, MiB", f.workerMiB},
+		{"request_ratio", "CPU time of a request, a route without a policy = 1", results.ratios},
+		{"stall_ms", "longest stall of the worker during a download, ms", results.stallsMs},
+		{"download_cpu_ms", "CPU time of a download, ms", results.downloadsMs},
+		{"shared_mib", "growth of shared memory, MiB", results.sharedMiB},
+		{"worker_mib", "growth of the worker's own memory, MiB", results.workerMiB},
 	} {
 		s := figure.SpreadOf(row.values).Rounded(2)
 		table.Row(row.title, fmt.Sprint(s.Min), fmt.Sprint(s.Median), fmt.Sprint(s.Max))

@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	bans = 100_000
+	banCount = 100_000
 	// bannedClient is the last entry of the ban list. If it is rejected, the plugin has loaded the whole list.
 	bannedClient = "127.9.9.9"
 	apiPort      = 8081
 )
 
 // manifests returns the Kubernetes objects of the benchmark. guarded.test runs the CrowdSec plugin, and plain.test is the baseline.
-func site() string {
+func manifests() string {
 	var b strings.Builder
 	b.WriteString(product.Class("headgate"))
-	b.WriteString(product.Service{Name: "web"}.At(fmt.Sprint(cluster.Peer(0), ":", cluster.BackendPort)))
-	b.WriteString(product.Service{Name: "crowdsec"}.At(fmt.Sprint(cluster.Peer(1), ":", apiPort)))
+	b.WriteString(product.Service{Name: "web"}.At(fmt.Sprint(cluster.EndpointIP(0), ":", cluster.BackendPort)))
+	b.WriteString(product.Service{Name: "crowdsec"}.At(fmt.Sprint(cluster.EndpointIP(1), ":", apiPort)))
 	b.WriteString(`---
 {apiVersion: v1, kind: Secret, metadata: {name: crowdsec}, stringData: {key: benchmark}}
 ---
@@ -48,10 +48,10 @@ spec:
 }
 
 // nthBan returns the n-th entry of the ban list. 1% of the entries are /24 networks, 4% are IPv6 addresses, and the rest are IPv4.
-func banned(n int) (scope, value string) {
+func nthBan(n int) (scope, value string) {
 	high, middle, low := byte(n>>16), byte(n>>8), byte(n)
 	switch {
-	case n == bans-1:
+	case n == banCount-1:
 		return "Ip", bannedClient
 	case n%100 == 0:
 		return "Range", netip.AddrFrom4([4]byte{20 + high, middle, low, 0}).String() + "/24"
@@ -63,27 +63,27 @@ func banned(n int) (scope, value string) {
 
 // localAPI is a fake of CrowdSec's endpoint /v1/decisions/stream, which the plugin polls. It normally reports no changes.
 type localAPI struct {
-	all      []byte       // the response with all bans
-	sendsAll atomic.Bool  // set this to make the next poll return fullList
-	polls    atomic.Int64 // number of polls since fullList was sent
+	fullList     []byte       // the response with all bans
+	sendFullList atomic.Bool  // set this to make the next poll return fullList
+	polls        atomic.Int64 // number of polls since fullList was sent
 }
 
 func newLocalAPI() *localAPI {
-	decisions := make([][]byte, bans)
+	decisions := make([][]byte, banCount)
 	for n := range decisions {
-		scope, value := banned(n)
+		scope, value := nthBan(n)
 		decisions[n] = fmt.Appendf(nil,
 			`{"duration":"167h59m%d.%09ds","id":%d,"origin":"CAPI","scenario":"crowdsecurity/http-probing","scope":%q,"type":"ban","value":%q}`,
 			n%60, n, n+1, scope, value)
 	}
-	return &localAPI{all: fmt.Appendf(nil, `{"deleted":null,"new":[%s]}`, bytes.Join(decisions, []byte(",")))}
+	return &localAPI{fullList: fmt.Appendf(nil, `{"deleted":null,"new":[%s]}`, bytes.Join(decisions, []byte(",")))}
 }
 
 func (a *localAPI) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	body := []byte(`{"deleted":null,"new":null}`)
-	if a.sendsAll.CompareAndSwap(true, false) {
+	if a.sendFullList.CompareAndSwap(true, false) {
 		a.polls.Store(0)
-		body = a.all
+		body = a.fullList
 	} else {
 		a.polls.Add(1)
 	}
@@ -91,4 +91,4 @@ func (a *localAPI) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 }
 
 // hasDelivered reports whether the plugin has stored the full list. The plugin only polls again after it has done so.
-func (a *localAPI) hasDelivered() bool { return a.polls.Load() > 0 && !a.sendsAll.Load() }
+func (a *localAPI) hasDelivered() bool { return a.polls.Load() > 0 && !a.sendFullList.Load() }

@@ -14,27 +14,27 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate, testcluster string  // paths of the binaries
 	rate                  float64 // requests per second
 	upstreams             int     // number of Services, besides the Service that grows and shrinks
 	rounds                int     // each round has a quiet phase and a churn phase for both proxies
-	stretch               time.Duration
+	phaseDuration         time.Duration
 	seed                  uint64
 }
 
 func main() {
-	p := plan{rate: 800, upstreams: 1000, rounds: 6, stretch: 10 * time.Second, seed: 1}
+	opts := options{rate: 800, upstreams: 1000, rounds: 6, phaseDuration: 10 * time.Second, seed: 1}
 	if stage.Quick() {
-		p.rounds, p.stretch = 2, 2*time.Second
+		opts.rounds, opts.phaseDuration = 2, 2*time.Second
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-churn", Division: stage.AllShared,
-		Binaries: []stage.Binary{stage.Headgate(&p.headgate), stage.Testcluster(&p.testcluster)},
+		Name: "bench-churn", CorePolicy: stage.ShareAllCores,
+		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.Float64Var(&p.rate, "rate", p.rate, "requests a second")
-			flags.IntVar(&p.rounds, "rounds", p.rounds, "`rounds` of a quiet and a churning stretch")
+			flags.Float64Var(&opts.rate, "rate", opts.rate, "requests a second")
+			flags.IntVar(&opts.rounds, "rounds", opts.rounds, "`rounds` of a quiet and a churning stretch")
 		},
-		Run: stage.Told(&p, measure, report),
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }

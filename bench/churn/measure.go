@@ -20,33 +20,33 @@ const (
 	gatewayAddress = "127.0.0.1:8000"
 	nginxAddress   = "127.0.0.1:8001"
 	// The main Service, named "churning", alternates between these numbers of endpoints.
-	few, many = 5, 7
+	minEndpoints, maxEndpoints = 5, 7
 	// endpointsPerService applies to all other Services. Each of them alternates between two sets of endpoints.
-	servicePeers = 4
-	churning     = "churning"
-	growEvery    = time.Second
-	changeEvery  = 50 * time.Millisecond
+	endpointsPerService = 4
+	mainService         = "churning"
+	resizeInterval      = time.Second
+	changeInterval      = 50 * time.Millisecond
 	// cooldown is a pause that keeps the effects of one phase out of the next.
-	rest = 500 * time.Millisecond
+	cooldown = 500 * time.Millisecond
 )
 
 // change is a kind of endpoint change that the benchmark makes during a churn phase.
 type change string
 
 const (
-	resize  change = "resize"   // the main Service grows or shrinks
-	moveOne change = "move one" // another Service switches to its other set of endpoints
+	resize        change = "resize"   // the main Service grows or shrinks
+	swapEndpoints change = "move one" // another Service switches to its other set of endpoints
 )
 
 // measurements holds the results of all rounds.
-type figures struct {
-	headgate, nginx rival
+type measurements struct {
+	headgate, nginx proxyStats
 	changes         int    // number of changes that headgate had to apply
 	stale           int    // requests that reached an endpoint after the proxy had confirmed its removal
 	staleFirst      string // description of the first stale request
 	reloads         uint64
-	late            time.Duration // the longest time by which a change was behind schedule
-	spent           time.Duration // CPU time of the headgate daemon during the churn phases
+	maxLag          time.Duration // the longest time by which a change was behind schedule
+	daemonCPU       time.Duration // CPU time of the headgate daemon during the churn phases
 }
 
 // proxyStats holds one proxy's request statistics for each kind of phase:
@@ -54,84 +54,84 @@ type figures struct {
 //   - busy: the API server gets as many writes as during churn, but to an object that the proxy ignores.
 //     This shows how much latency comes from sharing CPU cores with the API server.
 //   - churn: endpoints change.
-type rival struct{ quiet, busy, churn load.Segment }
+type proxyStats struct{ quiet, busy, churn load.Segment }
 
 // testbed holds the running API server and both proxies: headgate, and a plain nginx for comparison.
-type bed struct {
-	plan    plan
+type testbed struct {
+	opts    options
 	cluster *cluster.Cluster
 	gateway *edge.Gateway
 	nginx   *nginx
 	random  *rand.Rand
-	watch   *watch
+	stale   *staleDetector
 	size    int    // current number of endpoints of the main Service
-	moved   []bool // for each other Service, whether it uses its second set of endpoints
+	swapped []bool // for each other Service, whether it uses its second set of endpoints
 	changes int
 	writes  int // number of writes during busy phases
-	late    time.Duration
+	maxLag  time.Duration
 }
 
-func measure(ctx context.Context, s *stage.Stage, p plan) (figures, error) {
+func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	g, backends := errgroup.WithContext(ctx)
-	defer func() { cancel(); _ = g.Wait() }() // The backends stop with ctx and never return an error.
-	if err := cluster.ServeBackends(backends, g); err != nil {
-		return figures{}, err //nolint:wrapcheck // the error already has context
+	servers, serversCtx := errgroup.WithContext(ctx)
+	defer func() { cancel(); _ = servers.Wait() }() // The backends stop with ctx and never return an error.
+	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
+		return measurements{}, err //nolint:wrapcheck // the error already has context
 	}
-	b, err := setUp(ctx, s, p)
+	b, err := setUp(ctx, s, opts)
 	if err != nil {
-		return figures{}, err
+		return measurements{}, err
 	}
 	before, err := b.gateway.Status(ctx)
 	if err != nil {
-		return figures{}, err
+		return measurements{}, err
 	}
-	f := figures{}
-	for range p.rounds {
-		if err := b.round(ctx, &f); err != nil {
-			return figures{}, err
+	results := measurements{}
+	for range opts.rounds {
+		if err := b.runRound(ctx, &results); err != nil {
+			return measurements{}, err
 		}
 	}
 	after, err := b.gateway.Status(ctx)
 	if err != nil {
-		return figures{}, err
+		return measurements{}, err
 	}
-	f.changes, f.reloads, f.late = b.changes, edge.Reloads(after)-edge.Reloads(before), b.late
-	f.stale, f.staleFirst = b.watch.found()
-	return f, nil
+	results.changes, results.reloads, results.maxLag = b.changes, edge.Reloads(after)-edge.Reloads(before), b.maxLag
+	results.stale, results.staleFirst = b.stale.result()
+	return results, nil
 }
 
-func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
-	c, err := cluster.Start(ctx, s, cluster.Config{Binary: p.testcluster, Rank: stage.Elsewhere})
+func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) {
+	c, err := cluster.Start(ctx, s, cluster.Config{Binary: opts.testcluster, Priority: stage.IdlePriority})
 	if err != nil {
 		return nil, err //nolint:wrapcheck // the error already has context
 	}
-	b := &bed{
-		plan: p, cluster: c, size: many, moved: make([]bool, p.upstreams), watch: newWatch(many),
-		random: rand.New(rand.NewPCG(p.seed, 0)), //nolint:gosec // only picks the Service to change
+	b := &testbed{
+		opts: opts, cluster: c, size: maxEndpoints, swapped: make([]bool, opts.upstreams), stale: newStaleDetector(maxEndpoints),
+		random: rand.New(rand.NewPCG(opts.seed, 0)), //nolint:gosec // only picks the Service to change
 	}
-	err = cluster.Each(ctx, p.upstreams, func(ctx context.Context, i int) error {
-		if err := c.Service(ctx, name(i), b.peers(i)...); err != nil {
+	err = cluster.ForEachParallel(ctx, opts.upstreams, func(ctx context.Context, i int) error {
+		if err := c.CreateService(ctx, serviceName(i), b.endpointsOf(i)...); err != nil {
 			return err //nolint:wrapcheck // the error already has context
 		}
-		return c.Create(ctx, cluster.Ingress(name(i), name(i), "/")) //nolint:wrapcheck // the error already has context
+		return c.CreateIngress(ctx, cluster.Ingress(serviceName(i), serviceName(i), "/")) //nolint:wrapcheck // the error already has context
 	})
 	if err != nil {
 		return nil, fmt.Errorf("fill the cluster: %w", err)
 	}
-	if err := c.Service(ctx, churning, churners(many)...); err != nil {
+	if err := c.CreateService(ctx, mainService, mainEndpoints(maxEndpoints)...); err != nil {
 		return nil, err //nolint:wrapcheck // the error already has context
 	}
-	if err := c.Create(ctx, cluster.Ingress(churning, churning, "/")); err != nil {
+	if err := c.CreateIngress(ctx, cluster.Ingress(mainService, mainService, "/")); err != nil {
 		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	if err := c.CreateUnwatched(ctx); err != nil {
 		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	b.gateway, err = edge.Start(ctx, s, edge.Config{
-		Name: "edge", Binary: p.headgate, Kubeconfig: c.Kubeconfig, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
+		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
 	}, func(status admin.Status) error {
-		if status.Counts.Routes != p.upstreams+1 || len(status.Problems) > 0 {
+		if status.Counts.Routes != opts.upstreams+1 || len(status.Problems) > 0 {
 			return fmt.Errorf("%d routes, %d problems", status.Counts.Routes, len(status.Problems))
 		}
 		return nil
@@ -143,57 +143,57 @@ func setUp(ctx context.Context, s *stage.Stage, p plan) (*bed, error) {
 	return b, err
 }
 
-func name(i int) string { return fmt.Sprintf("s%d", i) }
+func serviceName(i int) string { return fmt.Sprintf("s%d", i) }
 
 // mainEndpoints returns the first n endpoint addresses, which are reserved for the main Service.
-func churners(n int) []string {
+func mainEndpoints(n int) []string {
 	var list []string
 	for i := range n {
-		list = append(list, cluster.Peer(i))
+		list = append(list, cluster.EndpointIP(i))
 	}
 	return list
 }
 
 // endpointsOf returns the current endpoints of the i-th other Service.
-func (b *bed) peers(i int) []string {
-	from := 2500 + 2*servicePeers*i // The offset keeps them apart from the main Service's endpoints.
-	if b.moved[i] {
-		from += servicePeers
+func (b *testbed) endpointsOf(i int) []string {
+	from := 2500 + 2*endpointsPerService*i // The offset keeps them apart from the main Service's endpoints.
+	if b.swapped[i] {
+		from += endpointsPerService
 	}
 	var list []string
-	for p := range servicePeers {
-		list = append(list, cluster.Peer(from+p))
+	for p := range endpointsPerService {
+		list = append(list, cluster.EndpointIP(from+p))
 	}
 	return list
 }
 
 // host returns the hostname for the n-th request. Half of the requests go to the main Service.
-func (b *bed) host(n int64) string {
+func (b *testbed) host(n int64) string {
 	if n%2 == 0 {
-		return churning + ".test"
+		return mainService + ".test"
 	}
-	return name(int(n/2)%b.plan.upstreams) + ".test"
+	return serviceName(int(n/2)%b.opts.upstreams) + ".test"
 }
 
 // runRound runs each kind of phase once. Interleaving the phases spreads background noise evenly over them.
-func (b *bed) round(ctx context.Context, f *figures) error {
-	g := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: b.plan.rate, URL: b.url, Heard: b.watch.heard})
-	err := b.stretches(ctx, g, &f.headgate, func(ctx context.Context) error { return b.churnCluster(ctx, f) })
+func (b *testbed) runRound(ctx context.Context, results *measurements) error {
+	generator := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: b.opts.rate, URL: b.url, OnResponse: b.stale.checkResponse})
+	err := b.runQuietAndChurnPhases(ctx, generator, &results.headgate, func(ctx context.Context) error { return b.churnCluster(ctx, results) })
 	if err == nil {
-		err = b.busy(ctx, g, f)
+		err = b.runBusyPhase(ctx, generator, results)
 	}
-	g.Stop()
+	generator.Stop()
 	if err != nil {
 		return err
 	}
-	g = load.Start(ctx, load.Config{Address: nginxAddress, Rate: b.plan.rate, URL: b.url})
-	err = b.stretches(ctx, g, &f.nginx, func(ctx context.Context) error { return b.churn(ctx, b.nginx.change) })
-	g.Stop()
+	generator = load.Start(ctx, load.Config{Address: nginxAddress, Rate: b.opts.rate, URL: b.url})
+	err = b.runQuietAndChurnPhases(ctx, generator, &results.nginx, func(ctx context.Context) error { return b.churn(ctx, b.nginx.applyChange) })
+	generator.Stop()
 	return err
 }
 
 // churnCluster runs headgate's churn phase, and records the daemon's CPU time.
-func (b *bed) churnCluster(ctx context.Context, f *figures) error {
+func (b *testbed) churnCluster(ctx context.Context, results *measurements) error {
 	before, err := stage.ProcessCPU(b.gateway.PID())
 	if err != nil {
 		return err //nolint:wrapcheck // the error already has context
@@ -202,105 +202,105 @@ func (b *bed) churnCluster(ctx context.Context, f *figures) error {
 		return err
 	}
 	after, err := stage.ProcessCPU(b.gateway.PID())
-	f.spent += after - before
+	results.daemonCPU += after - before
 	return err //nolint:wrapcheck // the error already has context
 }
 
-func (b *bed) busy(ctx context.Context, g *load.Generator, f *figures) error {
-	if err := stage.Wait(ctx, rest); err != nil {
+func (b *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, results *measurements) error {
+	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err //nolint:wrapcheck // only fails when interrupted
 	}
-	g.Cut() // Discard the requests of the cooldown.
+	generator.Cut() // Discard the requests of the cooldown.
 	err := b.churn(ctx, b.writeUnwatched)
-	f.headgate.busy.Add(g.Cut())
+	results.headgate.busy.Add(generator.Cut())
 	return err
 }
 
-func (b *bed) stretches(ctx context.Context, g *load.Generator, into *rival, churn func(context.Context) error) error {
-	if err := stage.Wait(ctx, rest); err != nil {
+func (b *testbed) runQuietAndChurnPhases(ctx context.Context, generator *load.Generator, stats *proxyStats, churn func(context.Context) error) error {
+	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err //nolint:wrapcheck // only fails when interrupted
 	}
-	g.Cut() // Discard the requests of the cooldown.
-	if err := stage.Wait(ctx, b.plan.stretch); err != nil {
+	generator.Cut() // Discard the requests of the cooldown.
+	if err := stage.Wait(ctx, b.opts.phaseDuration); err != nil {
 		return err //nolint:wrapcheck // only fails when interrupted
 	}
-	into.quiet.Add(g.Cut())
+	stats.quiet.Add(generator.Cut())
 	err := churn(ctx)
-	into.churn.Add(g.Cut())
+	stats.churn.Add(generator.Cut())
 	return err
 }
 
 // churn calls apply at a fixed interval for one phase. It fails if it falls behind, because slower changes would flatter the result.
-func (b *bed) churn(ctx context.Context, play func(context.Context, change) error) error {
+func (b *testbed) churn(ctx context.Context, apply func(context.Context, change) error) error {
 	start := time.Now()
 	for n := 0; ; n++ {
-		due := start.Add(time.Duration(n) * changeEvery)
-		if due.Sub(start) >= b.plan.stretch {
-			return b.kept(n, time.Since(start))
+		due := start.Add(time.Duration(n) * changeInterval)
+		if due.Sub(start) >= b.opts.phaseDuration {
+			return b.checkPace(n, time.Since(start))
 		}
 		if err := stage.Wait(ctx, time.Until(due)); err != nil {
 			return err //nolint:wrapcheck // only fails when interrupted
 		}
-		b.late = max(b.late, time.Since(due))
-		what := moveOne
-		if n%int(growEvery/changeEvery) == 0 {
-			what = resize
+		b.maxLag = max(b.maxLag, time.Since(due))
+		kind := swapEndpoints
+		if n%int(resizeInterval/changeInterval) == 0 {
+			kind = resize
 		}
-		if err := play(ctx, what); err != nil {
+		if err := apply(ctx, kind); err != nil {
 			return err
 		}
 	}
 }
 
 // checkPace returns an error if a phase took over 10% longer than planned.
-func (b *bed) kept(changes int, took time.Duration) error {
+func (b *testbed) checkPace(changes int, took time.Duration) error {
 	const tolerance = 10 // percent
-	if took > b.plan.stretch*(100+tolerance)/100 {
+	if took > b.opts.phaseDuration*(100+tolerance)/100 {
 		return fmt.Errorf("%d changes took %s and not %s: the machine is too busy for their pace, and slower ones would say less; run it at rest",
-			changes, took.Round(time.Millisecond), b.plan.stretch)
+			changes, took.Round(time.Millisecond), b.opts.phaseDuration)
 	}
 	return nil
 }
 
 // changeCluster writes one endpoint change to the API server.
-func (b *bed) changeCluster(ctx context.Context, what change) error {
+func (b *testbed) changeCluster(ctx context.Context, kind change) error {
 	b.changes++
-	if what == moveOne {
-		i := b.random.IntN(b.plan.upstreams)
-		b.moved[i] = !b.moved[i]
-		return b.cluster.Point(ctx, name(i), b.peers(i)...) //nolint:wrapcheck // the error already has context
+	if kind == swapEndpoints {
+		i := b.random.IntN(b.opts.upstreams)
+		b.swapped[i] = !b.swapped[i]
+		return b.cluster.SetEndpoints(ctx, serviceName(i), b.endpointsOf(i)...) //nolint:wrapcheck // the error already has context
 	}
-	b.size = few + many - b.size // toggle between the two sizes
-	now := churners(b.size)
-	b.watch.back(now)
-	if err := b.cluster.Point(ctx, churning, now...); err != nil {
+	b.size = minEndpoints + maxEndpoints - b.size // toggle between the two sizes
+	endpoints := mainEndpoints(b.size)
+	b.stale.markActive(endpoints)
+	if err := b.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
 		return err //nolint:wrapcheck // the error already has context
 	}
-	return b.acknowledged(ctx, now)
+	return b.awaitEndpoints(ctx, endpoints)
 }
 
-func (b *bed) writeUnwatched(ctx context.Context, _ change) error {
+func (b *testbed) writeUnwatched(ctx context.Context, _ change) error {
 	b.writes++
 	return b.cluster.WriteUnwatched(ctx, b.writes) //nolint:wrapcheck // the error already has context
 }
 
 // awaitEndpoints waits until the proxy has applied the resize. Any later request to a removed endpoint counts as stale.
-func (b *bed) acknowledged(ctx context.Context, now []string) error {
-	const every, timeout = 2 * time.Millisecond, 5 * time.Second
-	end := time.Now().Add(timeout)
+func (b *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error {
+	const pollInterval, timeout = 2 * time.Millisecond, 5 * time.Second
+	deadline := time.Now().Add(timeout)
 	for {
-		held, err := b.gateway.Peers(ctx, fmt.Sprintf("%s/%s/80", cluster.Namespace, churning))
-		if err == nil && len(held) == len(now) {
-			b.watch.gone(now)
+		inProxy, err := b.gateway.Endpoints(ctx, fmt.Sprintf("%s/%s/80", cluster.Namespace, mainService))
+		if err == nil && len(inProxy) == len(endpoints) {
+			b.stale.markOthersRemoved(endpoints)
 			return nil
 		}
-		if time.Now().After(end) {
-			return fmt.Errorf("the proxy holds %v and not %v after %s: %w", held, now, timeout, err)
+		if time.Now().After(deadline) {
+			return fmt.Errorf("the proxy holds %v and not %v after %s: %w", inProxy, endpoints, timeout, err)
 		}
-		if err := stage.Wait(ctx, every); err != nil {
+		if err := stage.Wait(ctx, pollInterval); err != nil {
 			return err //nolint:wrapcheck // only fails when interrupted
 		}
 	}
 }
 
-func (b *bed) url(n int64) string { return "http://" + b.host(n) + "/" }
+func (b *testbed) url(n int64) string { return "http://" + b.host(n) + "/" }

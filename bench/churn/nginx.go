@@ -17,11 +17,11 @@ import (
 // nginx is the baseline that headgate is compared with: a plain nginx with a server block and an upstream block for each Service.
 // It has to reload to apply endpoint changes.
 type nginx struct {
-	bed     *bed
-	file    string
-	process *stage.Process
-	size    int    // current number of endpoints of the main Service, which grows and shrinks
-	moved   []bool // for each other Service, whether it uses its second set of endpoints
+	testbed    *testbed
+	configFile string
+	process    *stage.Process
+	size       int    // current number of endpoints of the main Service, which grows and shrinks
+	swapped    []bool // for each other Service, whether it uses its second set of endpoints
 }
 
 const nginxHead = `daemon off;
@@ -47,41 +47,41 @@ http {
     }
 `
 
-func startNginx(ctx context.Context, s *stage.Stage, b *bed) (*nginx, error) {
+func startNginx(ctx context.Context, s *stage.Stage, b *testbed) (*nginx, error) {
 	dir, err := s.Folder("nginx")
 	if err != nil {
 		return nil, err //nolint:wrapcheck // the error already has context
 	}
-	n := &nginx{bed: b, file: filepath.Join(dir, "nginx.conf"), size: many, moved: make([]bool, b.plan.upstreams)}
-	if err := n.write(); err != nil {
+	n := &nginx{testbed: b, configFile: filepath.Join(dir, "nginx.conf"), size: maxEndpoints, swapped: make([]bool, b.opts.upstreams)}
+	if err := n.writeConfig(); err != nil {
 		return nil, err
 	}
-	n.process, err = s.Start(ctx, "nginx", nil, "nginx", "-p", dir, "-c", n.file, "-e", "stderr")
+	n.process, err = s.Start(ctx, "nginx", nil, "nginx", "-p", dir, "-c", n.configFile, "-e", "stderr")
 	if err != nil {
 		return nil, err //nolint:wrapcheck // the error already has context
 	}
 	return n, n.process.Await(ctx, 30*time.Second, stage.Listens(nginxAddress)) //nolint:wrapcheck // the error already has context
 }
 
-func (n *nginx) write() error {
+func (n *nginx) writeConfig() error {
 	var b strings.Builder
 	fmt.Fprintf(&b, nginxHead, runtime.NumCPU(), nginxAddress)
-	n.service(&b, churning, churners(n.size))
-	for i := range n.moved {
+	n.writeService(&b, mainService, mainEndpoints(n.size))
+	for i := range n.swapped {
 		// endpointsOf reads headgate's state from the testbed, so temporarily put nginx's own state there.
-		was := n.bed.moved[i]
-		n.bed.moved[i] = n.moved[i]
-		n.service(&b, name(i), n.bed.peers(i))
-		n.bed.moved[i] = was
+		saved := n.testbed.swapped[i]
+		n.testbed.swapped[i] = n.swapped[i]
+		n.writeService(&b, serviceName(i), n.testbed.endpointsOf(i))
+		n.testbed.swapped[i] = saved
 	}
 	b.WriteString("}\n")
-	if err := os.WriteFile(n.file, []byte(b.String()), 0o600); err != nil {
+	if err := os.WriteFile(n.configFile, []byte(b.String()), 0o600); err != nil {
 		return fmt.Errorf("write nginx.conf: %w", err)
 	}
 	return nil
 }
 
-func (n *nginx) service(b *strings.Builder, name string, peers []string) {
+func (n *nginx) writeService(b *strings.Builder, name string, peers []string) {
 	fmt.Fprintf(b, "    upstream %s {\n        keepalive 320;\n", name)
 	for _, p := range peers {
 		fmt.Fprintf(b, "        server %s:%d;\n", p, cluster.BackendPort)
@@ -92,14 +92,14 @@ func (n *nginx) service(b *strings.Builder, name string, peers []string) {
 
 // applyChange makes the same kind of change that headgate gets through the API server. Reloading for each of the 20 changes per second
 // would pile up about a hundred old workers. So only the resize, once per second, reloads nginx and applies all pending changes.
-func (n *nginx) change(_ context.Context, what change) error {
-	if what == moveOne {
-		i := n.bed.random.IntN(n.bed.plan.upstreams)
-		n.moved[i] = !n.moved[i]
+func (n *nginx) applyChange(_ context.Context, kind change) error {
+	if kind == swapEndpoints {
+		i := n.testbed.random.IntN(n.testbed.opts.upstreams)
+		n.swapped[i] = !n.swapped[i]
 		return nil
 	}
-	n.size = few + many - n.size // toggle between the two sizes
-	if err := n.write(); err != nil {
+	n.size = minEndpoints + maxEndpoints - n.size // toggle between the two sizes
+	if err := n.writeConfig(); err != nil {
 		return err
 	}
 	if err := syscall.Kill(n.process.PID(), syscall.SIGHUP); err != nil {

@@ -33,8 +33,8 @@ const (
 	// PathsPerIngress is the number of paths in a typical Ingress; see FivePaths.
 	PathsPerIngress = 5
 
-	writers    = 8
-	apiTimeout = time.Minute
+	maxConcurrentWrites = 8
+	apiTimeout          = time.Minute
 )
 
 // Cluster is a running API server, with a client that has no rate limit.
@@ -47,13 +47,13 @@ type Cluster struct {
 }
 
 // Pause freezes the API server with SIGSTOP. Clients can still connect, but get no response.
-func (c *Cluster) Stop() error { return c.signal(syscall.SIGSTOP) }
+func (c *Cluster) Pause() error { return c.signal(syscall.SIGSTOP) }
 
 // Resume undoes Pause.
-func (c *Cluster) Continue() error { return c.signal(syscall.SIGCONT) }
+func (c *Cluster) Resume() error { return c.signal(syscall.SIGCONT) }
 
 // Destroy kills the API server and removes its files, so that a new API server can be started.
-func (c *Cluster) End(ctx context.Context) error {
+func (c *Cluster) Destroy(ctx context.Context) error {
 	return errors.Join(c.process.Kill(ctx, syscall.SIGKILL), os.RemoveAll(c.dir))
 }
 
@@ -71,7 +71,7 @@ type Config struct {
 	Flags  []string
 	// Priority is the API server's CPU priority. Use stage.IdlePriority if it should not disturb the measurement, as if it ran on another
 	// machine. Use the default, stage.NormalPriority, if the API server is part of the measured path.
-	Rank stage.Rank
+	Priority stage.Priority
 }
 
 // Start runs etcd and kube-apiserver in one process, and creates the IngressClass "headgate".
@@ -82,26 +82,26 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 		return nil, err
 	}
 	argv := append([]string{config.Binary, "--dir", dir, "--ephemeral"}, config.Flags...)
-	p, err := s.StartAt(ctx, config.Rank, "testcluster", nil, argv...)
+	process, err := s.StartWithPriority(ctx, config.Priority, "testcluster", nil, argv...)
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{dir: dir, process: p}
-	if err := p.Await(ctx, apiTimeout, func(context.Context) error {
-		said, _ := p.Said("READY ")
-		if _, err := fmt.Sscan(said, &c.URL, &c.Kubeconfig); err != nil {
-			return fmt.Errorf("it has not said READY but %q", said)
+	c := &Cluster{dir: dir, process: process}
+	if err := process.Await(ctx, apiTimeout, func(context.Context) error {
+		readyLine, _ := process.FindLogLine("READY ")
+		if _, err := fmt.Sscan(readyLine, &c.URL, &c.Kubeconfig); err != nil {
+			return fmt.Errorf("it has not said READY but %q", readyLine)
 		}
 		return nil
 	}); err != nil {
 		return nil, err
 	}
-	access, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig)
+	restConfig, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig)
 	if err != nil {
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
 	}
-	access.QPS, access.WarningHandler = -1, rest.NoWarnings{}
-	if c.Client, err = kubernetes.NewForConfig(access); err != nil {
+	restConfig.QPS, restConfig.WarningHandler = -1, rest.NoWarnings{}
+	if c.Client, err = kubernetes.NewForConfig(restConfig); err != nil {
 		return nil, fmt.Errorf("make a client: %w", err)
 	}
 	class := &networkingv1.IngressClass{
@@ -114,9 +114,9 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 }
 
 // ForEachParallel calls f for 0 to n-1 with limited concurrency, and returns the first error.
-func Each(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
+func ForEachParallel(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(writers)
+	g.SetLimit(maxConcurrentWrites)
 	for i := range n {
 		if ctx.Err() != nil {
 			break
@@ -128,7 +128,7 @@ func Each(ctx context.Context, n int, f func(ctx context.Context, i int) error) 
 
 // CreateService creates a Service and its EndpointSlice. The API server rejects loopback endpoints, so use addresses from EndpointIP.
 // They are local addresses in the benchmark's network namespace.
-func (c *Cluster) Service(ctx context.Context, name string, peers ...string) error {
+func (c *Cluster) CreateService(ctx context.Context, name string, endpoints ...string) error {
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec:       corev1.ServiceSpec{Ports: []corev1.ServicePort{{Name: "http", Port: 80}}},
@@ -136,15 +136,15 @@ func (c *Cluster) Service(ctx context.Context, name string, peers ...string) err
 	if _, err := c.Client.CoreV1().Services(Namespace).Create(ctx, service, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create service %s: %w", name, err)
 	}
-	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Create(ctx, slice(name, peers...), metav1.CreateOptions{}); err != nil {
+	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Create(ctx, endpointSlice(name, endpoints...), metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create the endpoints of %s: %w", name, err)
 	}
 	return nil
 }
 
 // SetEndpoints replaces the endpoints of a Service.
-func (c *Cluster) Point(ctx context.Context, service string, peers ...string) error {
-	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Update(ctx, slice(service, peers...), metav1.UpdateOptions{}); err != nil {
+func (c *Cluster) SetEndpoints(ctx context.Context, service string, endpoints ...string) error {
+	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Update(ctx, endpointSlice(service, endpoints...), metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("update the endpoints of %s: %w", service, err)
 	}
 	return nil
@@ -152,7 +152,7 @@ func (c *Cluster) Point(ctx context.Context, service string, peers ...string) er
 
 // CreateUnwatched creates a ConfigMap that no gateway watches, for WriteUnwatched.
 func (c *Cluster) CreateUnwatched(ctx context.Context) error {
-	if _, err := c.Client.CoreV1().ConfigMaps(Namespace).Create(ctx, unwatched("0"), metav1.CreateOptions{}); err != nil {
+	if _, err := c.Client.CoreV1().ConfigMaps(Namespace).Create(ctx, unwatchedConfigMap("0"), metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create the config map that nobody watches: %w", err)
 	}
 	return nil
@@ -160,39 +160,39 @@ func (c *Cluster) CreateUnwatched(ctx context.Context) error {
 
 // WriteUnwatched updates that ConfigMap. It loads the API server as much as SetEndpoints does, but causes no work for a gateway.
 func (c *Cluster) WriteUnwatched(ctx context.Context, n int) error {
-	if _, err := c.Client.CoreV1().ConfigMaps(Namespace).Update(ctx, unwatched(strconv.Itoa(n)), metav1.UpdateOptions{}); err != nil {
+	if _, err := c.Client.CoreV1().ConfigMaps(Namespace).Update(ctx, unwatchedConfigMap(strconv.Itoa(n)), metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("update the config map that nobody watches: %w", err)
 	}
 	return nil
 }
 
-func unwatched(text string) *corev1.ConfigMap {
+func unwatchedConfigMap(text string) *corev1.ConfigMap {
 	return &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "unwatched"}, Data: map[string]string{"text": text}}
 }
 
-func slice(service string, peers ...string) *discoveryv1.EndpointSlice {
+func endpointSlice(service string, endpoints ...string) *discoveryv1.EndpointSlice {
 	name, port, protocol := "http", int32(BackendPort), corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: service + "-1", Labels: map[string]string{discoveryv1.LabelServiceName: service}},
 		AddressType: discoveryv1.AddressTypeIPv4,
 		Ports:       []discoveryv1.EndpointPort{{Name: &name, Port: &port, Protocol: &protocol}},
 	}
-	for _, address := range peers {
+	for _, address := range endpoints {
 		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{Addresses: []string{address}})
 	}
 	return s
 }
 
-// Create creates an Ingress.
-func (c *Cluster) Create(ctx context.Context, i *networkingv1.Ingress) error {
-	if _, err := c.Client.NetworkingV1().Ingresses(Namespace).Create(ctx, i, metav1.CreateOptions{}); err != nil {
-		return fmt.Errorf("create ingress %s: %w", i.Name, err)
+// CreateIngress creates an Ingress.
+func (c *Cluster) CreateIngress(ctx context.Context, ingress *networkingv1.Ingress) error {
+	if _, err := c.Client.NetworkingV1().Ingresses(Namespace).Create(ctx, ingress, metav1.CreateOptions{}); err != nil {
+		return fmt.Errorf("create ingress %s: %w", ingress.Name, err)
 	}
 	return nil
 }
 
-// Remove deletes an Ingress.
-func (c *Cluster) Remove(ctx context.Context, name string) error {
+// DeleteIngress deletes an Ingress.
+func (c *Cluster) DeleteIngress(ctx context.Context, name string) error {
 	if err := c.Client.NetworkingV1().Ingresses(Namespace).Delete(ctx, name, metav1.DeleteOptions{}); err != nil {
 		return fmt.Errorf("delete ingress %s: %w", name, err)
 	}
@@ -224,9 +224,9 @@ func Ingress(name, service string, paths ...string) *networkingv1.Ingress {
 func FivePaths() []string { return []string{"/", "/api", "/static", "/login", "/api/v2"} }
 
 // EndpointIP returns the n-th endpoint address, for 0 ≤ n < 50,000. The first is 10.244.0.1.
-func Peer(n int) string {
-	const inThird = 250
-	return fmt.Sprintf("10.244.%d.%d", n/inThird, n%inThird+1)
+func EndpointIP(n int) string {
+	const hostsPerSubnet = 250
+	return fmt.Sprintf("10.244.%d.%d", n/hostsPerSubnet, n%hostsPerSubnet+1)
 }
 
 // ServeBackends starts one HTTP server for all endpoint addresses. Its response body is the address that the request was sent to.
@@ -239,9 +239,9 @@ func ServeBackends(ctx context.Context, g *errgroup.Group) error {
 	server := &http.Server{
 		ReadHeaderTimeout: time.Minute,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			own, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-			host, _, _ := net.SplitHostPort(own.String()) // a local TCP address always has a port
-			_, _ = w.Write([]byte(host))                  // only fails if the client has disconnected
+			localAddr, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+			host, _, _ := net.SplitHostPort(localAddr.String()) // a local TCP address always has a port
+			_, _ = w.Write([]byte(host))                        // only fails if the client has disconnected
 		}),
 	}
 	g.Go(func() error {

@@ -13,29 +13,29 @@ import (
 )
 
 const (
-	gatewayGroup = "gateway.networking.k8s.io"
-	gatewayAPI   = "/apis/" + gatewayGroup + "/v1/"
-	inNamespace  = gatewayAPI + "namespaces/" + Namespace + "/"
+	gatewayGroup         = "gateway.networking.k8s.io"
+	gatewayAPI           = "/apis/" + gatewayGroup + "/v1/"
+	namespacedGatewayAPI = gatewayAPI + "namespaces/" + Namespace + "/"
 )
 
 // InstallGateway installs the Gateway API CRDs for HTTP routing, and creates a GatewayClass and the Gateway "edge".
 // crdDir is a folder with the official CRD files.
-func (c *Cluster) InstallGateway(ctx context.Context, crds string, port uint16, hostname string) error {
+func (c *Cluster) InstallGateway(ctx context.Context, crdDir string, port uint16, hostname string) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	for _, resource := range []string{"gatewayclasses", "gateways", "httproutes", "referencegrants"} {
-		if err := c.install(ctx, filepath.Join(crds, gatewayGroup+"_"+resource+".yaml"), gatewayAPI+resource); err != nil {
+		if err := c.installCRD(ctx, filepath.Join(crdDir, gatewayGroup+"_"+resource+".yaml"), gatewayAPI+resource); err != nil {
 			return err
 		}
 	}
-	if err := c.post(ctx, gatewayAPI+"gatewayclasses", "GatewayClass", "headgate", `"controllerName": "headgate.io/ingress"`); err != nil {
+	if err := c.createObject(ctx, gatewayAPI+"gatewayclasses", "GatewayClass", "headgate", `"controllerName": "headgate.io/ingress"`); err != nil {
 		return err
 	}
-	return c.post(ctx, inNamespace+"gateways", "Gateway", "edge", `"gatewayClassName": "headgate", `+listeners(port, hostname))
+	return c.createObject(ctx, namespacedGatewayAPI+"gateways", "Gateway", "edge", `"gatewayClassName": "headgate", `+listenersJSON(port, hostname))
 }
 
 // installCRD creates a CRD from a file, and waits until the API server serves the resource at apiPath.
-func (c *Cluster) install(ctx context.Context, file, path string) error {
+func (c *Cluster) installCRD(ctx context.Context, file, apiPath string) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	text, err := os.ReadFile(file)
@@ -46,54 +46,54 @@ func (c *Cluster) install(ctx context.Context, file, path string) error {
 	if err := send(ctx, r.SetHeader("Content-Type", "application/yaml").Body(text)); err != nil {
 		return err
 	}
-	for send(ctx, c.request(http.MethodGet, path)) != nil {
-		if err := stage.Wait(ctx, stage.Poll); err != nil {
-			return fmt.Errorf("wait for %s: %w", path, err)
+	for send(ctx, c.request(http.MethodGet, apiPath)) != nil {
+		if err := stage.Wait(ctx, stage.PollInterval); err != nil {
+			return fmt.Errorf("wait for %s: %w", apiPath, err)
 		}
 	}
 	return nil
 }
 
 // SetListener replaces the only listener of the Gateway "edge".
-func (c *Cluster) Listen(ctx context.Context, port uint16, hostname string) error {
-	return c.patch(ctx, "gateways/edge", listeners(port, hostname))
+func (c *Cluster) SetListener(ctx context.Context, port uint16, hostname string) error {
+	return c.patchSpec(ctx, "gateways/edge", listenersJSON(port, hostname))
 }
 
 // CreateRoute creates an HTTPRoute for the path /NAME of the hosts NAME.own.test and shared.test.
 func (c *Cluster) CreateRoute(ctx context.Context, name, service string) error {
-	spec := fmt.Sprintf(`"parentRefs": [{"name": "edge"}], "hostnames": ["%s.own.test", "shared.test"], %s`, name, rules(name, service))
-	return c.post(ctx, inNamespace+"httproutes", "HTTPRoute", name, spec)
+	spec := fmt.Sprintf(`"parentRefs": [{"name": "edge"}], "hostnames": ["%s.own.test", "shared.test"], %s`, name, rulesJSON(name, service))
+	return c.createObject(ctx, namespacedGatewayAPI+"httproutes", "HTTPRoute", name, spec)
 }
 
 // SetRouteBackend changes the backend of an HTTPRoute.
-func (c *Cluster) PointRoute(ctx context.Context, name, service string) error {
-	return c.patch(ctx, "httproutes/"+name, rules(name, service))
+func (c *Cluster) SetRouteBackend(ctx context.Context, name, service string) error {
+	return c.patchSpec(ctx, "httproutes/"+name, rulesJSON(name, service))
 }
 
 // RemoveRoute deletes an HTTPRoute.
 func (c *Cluster) RemoveRoute(ctx context.Context, name string) error {
-	return send(ctx, c.request(http.MethodDelete, inNamespace+"httproutes/"+name))
+	return send(ctx, c.request(http.MethodDelete, namespacedGatewayAPI+"httproutes/"+name))
 }
 
-func listeners(port uint16, hostname string) string {
+func listenersJSON(port uint16, hostname string) string {
 	return fmt.Sprintf(`"listeners": [{"name": "http", "protocol": "HTTP", "port": %d, "hostname": %q}]`, port, hostname)
 }
 
-func rules(name, service string) string {
+func rulesJSON(name, service string) string {
 	return fmt.Sprintf(`"rules": [{"matches": [{"path": {"value": "/%s"}}], "backendRefs": [{"name": %q, "port": 80}]}]`, name, service)
 }
 
 // createObject creates a Gateway API object. spec holds the JSON members of its spec, without the surrounding braces.
-func (c *Cluster) post(ctx context.Context, path, kind, name, spec string) error {
+func (c *Cluster) createObject(ctx context.Context, path, kind, name, spec string) error {
 	body := fmt.Appendf(nil, `{"apiVersion": "%s/v1", "kind": %q, "metadata": {"name": %q}, "spec": {%s}}`, gatewayGroup, kind, name, spec)
 	return send(ctx, c.request(http.MethodPost, path).SetHeader("Content-Type", "application/json").Body(body))
 }
 
-func (c *Cluster) patch(ctx context.Context, object, spec string) error {
-	return c.merge(ctx, inNamespace+object, `{"spec": {`+spec+`}}`)
+func (c *Cluster) patchSpec(ctx context.Context, object, spec string) error {
+	return c.mergePatch(ctx, namespacedGatewayAPI+object, `{"spec": {`+spec+`}}`)
 }
 
-func (c *Cluster) merge(ctx context.Context, path, patch string) error {
+func (c *Cluster) mergePatch(ctx context.Context, path, patch string) error {
 	return send(ctx, c.request(http.MethodPatch, path).SetHeader("Content-Type", "application/merge-patch+json").Body([]byte(patch)))
 }
 

@@ -11,23 +11,23 @@ import (
 
 const (
 	policyVersion = "headgate.io/v1alpha1"
-	policies      = "/apis/" + policyVersion + "/namespaces/" + Namespace + "/edgepolicies"
+	policiesPath  = "/apis/" + policyVersion + "/namespaces/" + Namespace + "/edgepolicies"
 )
 
 // InstallPolicies installs the CRD of headgate's EdgePolicy from a file.
-func (c *Cluster) InstallPolicies(ctx context.Context, crd string) error {
-	return c.install(ctx, crd, policies)
+func (c *Cluster) InstallPolicies(ctx context.Context, crdFile string) error {
+	return c.installCRD(ctx, crdFile, policiesPath)
 }
 
 // CreatePolicy creates an EdgePolicy. spec holds JSON members without the surrounding braces, such as `"maintenance": {}`.
 func (c *Cluster) CreatePolicy(ctx context.Context, name, spec string) error {
 	body := fmt.Appendf(nil, `{"apiVersion": %q, "kind": "EdgePolicy", "metadata": {"name": %q}, "spec": {%s}}`, policyVersion, name, spec)
-	return send(ctx, c.request(http.MethodPost, policies).SetHeader("Content-Type", "application/json").Body(body))
+	return send(ctx, c.request(http.MethodPost, policiesPath).SetHeader("Content-Type", "application/json").Body(body))
 }
 
 // PatchPolicy applies a JSON merge patch to an EdgePolicy's spec, in the format of CreatePolicy. The value null removes a field.
 func (c *Cluster) PatchPolicy(ctx context.Context, name, spec string) error {
-	return c.merge(ctx, policies+"/"+name, `{"spec": {`+spec+`}}`)
+	return c.mergePatch(ctx, policiesPath+"/"+name, `{"spec": {`+spec+`}}`)
 }
 
 // CreateSecret creates a Secret of type Opaque.
@@ -41,5 +41,5 @@ func (c *Cluster) CreateSecret(ctx context.Context, name string, entries map[str
 
 // PatchSecret sets one key of a Secret.
 func (c *Cluster) PatchSecret(ctx context.Context, name, key, value string) error {
-	return c.merge(ctx, "/api/v1/namespaces/"+Namespace+"/secrets/"+name, fmt.Sprintf(`{"stringData": {%q: %q}}`, key, value))
+	return c.mergePatch(ctx, "/api/v1/namespaces/"+Namespace+"/secrets/"+name, fmt.Sprintf(`{"stringData": {%q: %q}}`, key, value))
 }

@@ -20,13 +20,13 @@ func main() {
 		config = replacement.Config{Failovers: 1}
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-clusters", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&config.Headgate)},
-		Run: stage.Told(&config, measure, report),
+		Name: "bench-clusters", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&config.Headgate)},
+		Run: stage.MeasureAndReport(&config, measure, report),
 	}.Main())
 }
 
 // measure runs the cluster replacement scenario. That is written as test code, so it needs a testing.TB.
 func measure(ctx context.Context, _ *stage.Stage, config replacement.Config) (result replacement.Result, err error) {
-	err = stage.Within(ctx, func(t testing.TB) { result = replacement.Run(t, config) })
+	err = stage.RunWithTB(ctx, func(t testing.TB) { result = replacement.Run(t, config) })
 	return result, err
 }

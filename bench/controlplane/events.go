@@ -18,12 +18,12 @@ const settleTime = 6 * time.Second
 
 // result holds the measurements for one pair of load balancers. It is printed as JSON at the end of the report.
 type result struct {
-	WatchesSurvived int       `json:"watches_survived"` // watches that outlived the death of the active load balancer
-	RestartRequests int       `json:"restart_requests"` // requests sent during a rolling restart of the API servers
-	RestartFailed   int       `json:"restart_failed"`
-	LeftSeconds     []float64 `json:"dead_server_left_s"` // per round: time until a dead API server no longer affected requests
-	DeathFailed     int       `json:"dead_server_failed"`
-	PowerCutSeconds float64   `json:"power_cut_s"` // time to recover after all machines lost power
+	WatchesSurvived   int       `json:"watches_survived"` // watches that outlived the death of the active load balancer
+	RestartRequests   int       `json:"restart_requests"` // requests sent during a rolling restart of the API servers
+	RestartFailed     int       `json:"restart_failed"`
+	DeadServerSeconds []float64 `json:"dead_server_left_s"` // per round: time until a dead API server no longer affected requests
+	DeadServerFailed  int       `json:"dead_server_failed"`
+	PowerCutSeconds   float64   `json:"power_cut_s"` // time to recover after all machines lost power
 }
 
 // lab is a Kubernetes control plane behind two pairs of load balancers: headgate, and keepalived with HAProxy.
@@ -35,21 +35,21 @@ type lab struct {
 }
 
 // runEvents builds the lab, and measures a rolling restart, the deaths of load balancers and API servers, and a total power cut.
-func runEvents(t testing.TB, p plan) []*pair {
+func runEvents(t testing.TB, opts options) []*pair {
 	kubelab.Shell(t, fmt.Sprintf("ip link add %[1]s up address 02:00:00:00:77:01 type bridge; ip address add %s/24 dev %[1]s",
 		kubelab.Bridge, kubelab.Address(1)))
 	vips := []string{kubelab.Address(9), kubelab.Address(8)}
-	cluster := kubelab.New(t, kubelab.Config{Release: kubelab.Newest, Servers: p.servers, Endpoints: vips})
-	l := lab{t, cluster, []*pair{headgatePair(t, cluster, vips[0], p.headgate), haproxyPair(t, cluster, vips[1])}}
+	cluster := kubelab.New(t, kubelab.Config{Release: kubelab.Newest, Servers: opts.servers, Endpoints: vips})
+	l := lab{t, cluster, []*pair{headgatePair(t, cluster, vips[0], opts.headgate), haproxyPair(t, cluster, vips[1])}}
 	l.powerOn()
 	l.settle()
-	for i, requests := range l.during(func() { cluster.RestartServers(t) }) {
+	for i, requests := range l.sendRequestsDuring(func() { cluster.RestartServers(t) }) {
 		l.pairs[i].result.RestartRequests = requests.Sent
 		l.pairs[i].result.RestartFailed = len(requests.Failures)
 	}
-	for round := range p.rounds {
-		l.killEdgeHosts()
-		l.killServer(cluster.Servers[round%p.servers])
+	for round := range opts.rounds {
+		l.killActiveLoadBalancers()
+		l.killServer(cluster.Servers[round%opts.servers])
 	}
 	cluster.PowerOff()
 	l.eachHost((*kubelab.Machine).PowerOff)
@@ -103,7 +103,7 @@ func (l lab) pause() {
 }
 
 // sendRequestsDuring sends requests through each pair while the event happens and settles. It returns one result per pair.
-func (l lab) during(event func()) (results []kubelab.Requests) {
+func (l lab) sendRequestsDuring(event func()) (results []kubelab.Requests) {
 	var stops []func() kubelab.Requests
 	for _, p := range l.pairs {
 		stops = append(stops, l.cluster.SendRequests(p.vip))
@@ -117,7 +117,7 @@ func (l lab) during(event func()) (results []kubelab.Requests) {
 }
 
 // killActiveLoadBalancers powers off the host that has each pair's VIP, and records whether an open Kubernetes watch survives.
-func (l lab) killEdgeHosts() {
+func (l lab) killActiveLoadBalancers() {
 	for _, p := range l.pairs {
 		owner := p.owner(l.t)
 		if l.cluster.WatchSurvives(l.t, p.vip, owner.PowerOff) {
@@ -131,10 +131,10 @@ func (l lab) killEdgeHosts() {
 // killServer powers off an API server, and records for how long requests were slow or failed.
 func (l lab) killServer(server *kubelab.Machine) {
 	died := time.Now()
-	for i, requests := range l.during(server.PowerOff) {
+	for i, requests := range l.sendRequestsDuring(server.PowerOff) {
 		r := &l.pairs[i].result
-		r.LeftSeconds = append(r.LeftSeconds, figure.Round(max(0, requests.LastDisturbed.Sub(died).Seconds()), 2))
-		r.DeathFailed += len(requests.Failures)
+		r.DeadServerSeconds = append(r.DeadServerSeconds, figure.Round(max(0, requests.LastDisturbed.Sub(died).Seconds()), 2))
+		r.DeadServerFailed += len(requests.Failures)
 	}
 	server.PowerOn()
 	l.settle()

@@ -34,11 +34,11 @@ func (p *pair) owner(t testing.TB) *kubelab.Machine {
 
 // addHost writes the files to dir, and adds a simulated host that runs the script there at each boot.
 // Each boot empties the subfolder "run", like /run on a real host. lastOctet selects the host's IP address.
-func (p *pair) addHost(t testing.TB, last int, dir, script string, files map[string]string) {
+func (p *pair) addHost(t testing.TB, lastOctet int, dir, script string, files map[string]string) {
 	for name, text := range files {
 		product.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	host := kubelab.NewMachine(t, fmt.Sprint("edge", last), last, func(m *kubelab.Machine) {
+	host := kubelab.NewMachine(t, fmt.Sprint("edge", lastOctet), lastOctet, func(m *kubelab.Machine) {
 		m.Run("init", "unshare", "--pid", "--mount-proc", "--kill-child", "--wd="+dir, "sh", "-c", "rm -rf run; mkdir run; "+script+" & wait")
 	})
 	host.NewHost = labhost.NewEdge
@@ -64,10 +64,10 @@ func headgatePair(t testing.TB, cluster *kubelab.Cluster, vip, binary string) *p
 		nodes = append(nodes, server.Address)
 	}
 	key := gossip.NewSecret().Reveal()
-	for _, last := range []int{11, 12} {
+	for _, lastOctet := range []int{11, 12} {
 		dir := product.PublicDir(t)
-		p.addHost(t, last, dir, fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary), map[string]string{
-			"headgate.yaml": fmt.Sprintf(headgateConfig, dir, last, kubelab.Address(11), kubelab.Address(12), vip, strings.Join(nodes, ", ")),
+		p.addHost(t, lastOctet, dir, fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary), map[string]string{
+			"headgate.yaml": fmt.Sprintf(headgateConfig, dir, lastOctet, kubelab.Address(11), kubelab.Address(12), vip, strings.Join(nodes, ", ")),
 			"kubeconfig":    cluster.Kubeconfig(),
 			"gossip.key":    key,
 		})
@@ -107,8 +107,8 @@ func haproxyPair(t testing.TB, cluster *kubelab.Cluster, vip string) *pair {
 	}
 	const script = `haproxy -db -f haproxy.cfg &
 		keepalived --dont-fork --vrrp --log-console -f "$PWD/keepalived.conf" -p "$PWD/run/main.pid" -r "$PWD/run/vrrp.pid"`
-	for _, last := range []int{13, 14} {
-		p.addHost(t, last, t.TempDir(), script, files)
+	for _, lastOctet := range []int{13, 14} {
+		p.addHost(t, lastOctet, t.TempDir(), script, files)
 	}
 	return p
 }

@@ -44,7 +44,7 @@ http {
 
 // startBackend starts the nginx behind the proxies under test. If a request of the workload specifies a response size, the backend
 // serves a file of that size. Otherwise it serves 1 KiB from memory.
-func startBackend(ctx context.Context, a side) error {
+func startBackend(ctx context.Context, backend side) error {
 	var modules, locations strings.Builder
 	for _, name := range []string{"ndk_http_module.so", "ngx_http_lua_module.so"} {
 		// The backend needs Lua. Debian ships it as these modules, while OpenResty has it built in.
@@ -52,8 +52,8 @@ func startBackend(ctx context.Context, a side) error {
 			fmt.Fprintf(&modules, "load_module %s;\n", path)
 		}
 	}
-	files := set{}
-	for i, r := range a.site.requests {
+	files := stringMap{}
+	for i, r := range backend.site.requests {
 		path, _, _ := strings.Cut(r.path, "?")
 		switch name := fmt.Sprint("answer", i); {
 		case r.size == notModified:
@@ -64,9 +64,9 @@ func startBackend(ctx context.Context, a side) error {
 		}
 	}
 	files["nginx.conf"] = fmt.Sprintf(backendConf, &modules, backendPort, strings.Repeat("x", 1024), &locations)
-	a.address, a.plan.nginx = backendAddress, "nginx"
-	a.site.workers = 1
-	_, err := startNginx(ctx, a, files)
+	backend.address, backend.opts.nginx = backendAddress, "nginx"
+	backend.site.workers = 1
+	_, err := startNginx(ctx, backend, files)
 	return err
 }
 
@@ -82,10 +82,10 @@ func backendRequests(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	// "Active connections: 1 server accepts handled requests 2 2 3 …"
-	const field = 9
+	const requestsIndex = 9
 	words := strings.Fields(status)
-	if len(words) <= field {
+	if len(words) <= requestsIndex {
 		return 0, fmt.Errorf("the status of the backend is %q", status)
 	}
-	return strconv.Atoi(words[field]) //nolint:wrapcheck // the error quotes the input
+	return strconv.Atoi(words[requestsIndex]) //nolint:wrapcheck // the error quotes the input
 }

@@ -28,27 +28,27 @@ type client struct {
 }
 
 // newClient returns a client for a proxy. It resumes TLS sessions from the cache sessions, which may be nil.
-func newClient(a side, p protocol, sessions tls.ClientSessionCache) client {
+func newClient(target side, version protocol, sessions tls.ClientSessionCache) client {
 	protocols := &http.Protocols{}
-	protocols.SetHTTP1(p == http1)
-	protocols.SetHTTP2(p == http2)
-	own := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		pair, err := tls.X509KeyPair(a.site.tls.certificate, a.site.tls.key)
+	protocols.SetHTTP1(version == http1)
+	protocols.SetHTTP2(version == http2)
+	clientCertificate := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		pair, err := tls.X509KeyPair(target.site.tls.certificate, target.site.tls.key)
 		if err != nil {
 			return nil, fmt.Errorf("read the client certificate: %w", err)
 		}
 		return &pair, nil
 	}
-	return client{a.site, p, &http.Transport{
+	return client{target.site, version, &http.Transport{
 		Protocols: protocols, DisableCompression: true, MaxConnsPerHost: 1, ResponseHeaderTimeout: waitTimeout,
 		HTTP2: &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // the value that browsers use
 		TLSClientConfig: &tls.Config{
-			InsecureSkipVerify: true, ServerName: a.site.host(0), GetClientCertificate: own, ClientSessionCache: sessions,
+			InsecureSkipVerify: true, ServerName: target.site.host(0), GetClientCertificate: clientCertificate, ClientSessionCache: sessions,
 			// Fix the key exchange. A proxy with a newer OpenSSL would otherwise choose a post-quantum one, which costs more CPU.
 			CurvePreferences: []tls.CurveID{tls.X25519},
 		},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, a.address)
+			return new(net.Dialer).DialContext(ctx, network, target.address)
 		},
 	}}
 }
@@ -56,22 +56,22 @@ func newClient(a side, p protocol, sessions tls.ClientSessionCache) client {
 func (c client) close() { c.transport.CloseIdleConnections() }
 
 // get is like send, but discards the response.
-func (c client) get(ctx context.Context, r request, n int64) error {
-	_, err := c.send(ctx, r, n, io.Discard)
+func (c client) get(ctx context.Context, r request, serial int64) error {
+	_, err := c.send(ctx, r, serial, io.Discard)
 	return err
 }
 
 // send sends a request, checks the response's status, protocol and size, and copies the response body to body.
 // The serial number selects the hostname, and fills the placeholders in the path and the headers.
-func (c client) send(ctx context.Context, r request, n int64, body io.Writer) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.site.scheme()+"://"+c.site.host(0)+numbered(r.path, n), nil)
+func (c client) send(ctx context.Context, r request, serial int64, body io.Writer) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.site.scheme()+"://"+c.site.host(0)+fillInSerial(r.path, serial), nil)
 	if err != nil {
 		return nil, fmt.Errorf("make a request: %w", err)
 	}
-	req.Host = c.site.host(int(n) % c.site.hosts)
+	req.Host = c.site.host(int(serial) % c.site.hosts)
 	req.Header.Set("User-Agent", "") // Omit the header, as wrk does.
 	for _, line := range r.headers {
-		name, value, _ := strings.Cut(numbered(line, n), ": ")
+		name, value, _ := strings.Cut(fillInSerial(line, serial), ": ")
 		req.Header.Set(name, value)
 	}
 	res, err := c.transport.RoundTrip(req)
@@ -91,7 +91,7 @@ func (c client) send(ctx context.Context, r request, n int64, body io.Writer) (*
 
 // fetch returns the response body of a plain HTTP GET. It is for helper endpoints, such as the backend's status page.
 func fetch(ctx context.Context, address, path string) (string, error) {
-	c := newClient(side{address: address, site: oneUpstream(1)}, http1, nil)
+	c := newClient(side{address: address, site: siteWithOneUpstream(1)}, http1, nil)
 	defer c.close()
 	var body strings.Builder
 	_, err := c.send(ctx, request{path: path}, 0, &body)
@@ -100,7 +100,7 @@ func fetch(ctx context.Context, address, path string) (string, error) {
 
 // getOnConn sends "GET /" over an open HTTP/1.1 connection, and reports whether the connection can be reused.
 // It needs much less CPU than http.Transport, which matters when the clients must keep up with a proxy.
-func exchange(conn io.Writer, responses *bufio.Reader, host string) (reusable bool, err error) {
+func getOnConn(conn io.Writer, responses *bufio.Reader, host string) (reusable bool, err error) {
 	if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: "+host+"\r\n\r\n"); err != nil {
 		return false, err
 	}

@@ -13,20 +13,20 @@ import (
 )
 
 // wrk's output ends with "DONE requests errors p50 p99", with the latencies in microseconds.
-func TestParseDone(t *testing.T) {
+func TestParseWrkOutput(t *testing.T) {
 	for _, c := range []struct {
 		name, out string
-		want      served
-		fault     string // a part of the expected error message
+		want      loadResult
+		wantErr   string // a part of the expected error message
 	}{
-		{"good", "Running 1s test\nDONE 12345 0 350 4210\n", served{12345, 350 * time.Microsecond, 4210 * time.Microsecond}, ""},
-		{"failed requests", "DONE 10 3 1 1\n", served{}, "3 of 10"},
-		{"nothing", "unable to connect\n", served{}, "unable to connect"},
-		{"too little", "DONE 1 0\n", served{}, "said nothing"},
-		{"no number", "DONE 1 0 x 2\n", served{}, "invalid syntax"},
+		{"good", "Running 1s test\nDONE 12345 0 350 4210\n", loadResult{12345, 350 * time.Microsecond, 4210 * time.Microsecond}, ""},
+		{"failed requests", "DONE 10 3 1 1\n", loadResult{}, "3 of 10"},
+		{"nothing", "unable to connect\n", loadResult{}, "unable to connect"},
+		{"too little", "DONE 1 0\n", loadResult{}, "said nothing"},
+		{"no number", "DONE 1 0 x 2\n", loadResult{}, "invalid syntax"},
 	} {
-		got, err := parseDone(c.out)
-		if got != c.want || (err == nil) != (c.fault == "") || err != nil && !strings.Contains(err.Error(), c.fault) {
+		got, err := parseWrkOutput(c.out)
+		if got != c.want || (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: %+v, %v", c.name, got, err)
 		}
 	}
@@ -34,28 +34,28 @@ func TestParseDone(t *testing.T) {
 
 // The requests that two proxies forward must compare equal despite header order, case, request ID and port.
 // A missing header or another value must still be detected.
-func TestComparable(t *testing.T) {
+func TestNormalizeRequest(t *testing.T) {
 	nginx := "GET /headers HTTP/1.1\r\nHost: h0.test\r\nX-Request-ID: 0123456789abcdef0123456789abcdef\r\nX-Forwarded-Port: 8000\r\nX-Real-IP: 127.0.0.1\r\n\r\n"
 	other := "GET /headers HTTP/1.1\r\nx-real-ip: 127.0.0.1\r\nhost: h0.test\r\nx-request-id: 01234567-89ab-cdef-0123-456789abcdef\r\nx-forwarded-port: 8001\r\n\r\n"
-	if a, b := comparable(nginx), comparable(other); !slices.Equal(a, b) {
+	if a, b := normalizeRequest(nginx), normalizeRequest(other); !slices.Equal(a, b) {
 		t.Errorf("equivalent requests differ after normalization:\n%q\n%q", a, b)
 	}
 	for _, missing := range []string{"X-Real-IP: 127.0.0.1\r\n", "X-Request-ID: 0123456789abcdef0123456789abcdef\r\n"} {
-		if slices.Equal(comparable(nginx), comparable(strings.Replace(nginx, missing, "", 1))) {
+		if slices.Equal(normalizeRequest(nginx), normalizeRequest(strings.Replace(nginx, missing, "", 1))) {
 			t.Errorf("the missing %q was not seen", missing)
 		}
 	}
-	if slices.Equal(comparable(nginx), comparable(strings.Replace(nginx, "IP: 127.0.0.1", "IP: 192.0.2.1", 1))) {
+	if slices.Equal(normalizeRequest(nginx), normalizeRequest(strings.Replace(nginx, "IP: 127.0.0.1", "IP: 192.0.2.1", 1))) {
 		t.Error("another value was not seen")
 	}
 }
 
-func TestSite(t *testing.T) {
-	s := site{hosts: 250, upstreams: 250, peers: 4}
+func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
+	s := site{hosts: 250, upstreams: 250, endpoints: 4}
 	seen := map[string]bool{}
 	for u := range s.upstreams {
-		for i := range s.peers {
-			seen[s.peer(u, i)] = true
+		for i := range s.endpoints {
+			seen[s.endpointIP(u, i)] = true
 		}
 	}
 	if len(seen) != 1000 {
@@ -85,24 +85,24 @@ func TestSite(t *testing.T) {
 // Other tools read the JSON summary, so its keys must stay stable. A row (one comparison of two proxies) that did not run is null.
 // In samples and counts, each pair is {base, candidate}.
 func TestResultKeys(t *testing.T) {
-	timed := outcome{row: row{key: "static_1"}, samples: []sample{{{cpu: 10}, {cpu: 10}}, {{cpu: 10}, {cpu: 30}}}}
-	counted := outcome{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
+	timed := rowResult{row: row{key: "static_1"}, samples: []sample{{{cpu: 10}, {cpu: 10}}, {{cpu: 10}, {cpu: 30}}}}
+	counted := rowResult{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
 	for _, c := range []struct {
 		name    string
-		plan    plan
-		outcome outcome
+		plan    options
+		outcome rowResult
 		want    []string
 	}{
-		{"CPU time", plan{}, timed, []string{
+		{"CPU time", options{}, timed, []string{
 			`"static_1":{"min":1,"median":2,"max":3}`, `"static_1000":null`, `"static_10000":null`, `"haproxy_1":null`, `"metrics_1":null`, `"upstreams_250":null`,
 			`"tls_handshake":null`, `"tls_keepalive":null`, `"http2":null`, `"latency_1":null`,
 			`"answer_16k_haproxy":null`, `"answer_128k_haproxy":null`, `"long_path":null`, `"site_haproxy":null`, `"site_nginx":null`,
 		}},
-		{"features", plan{features: true}, timed, []string{`"static_1":null`, `"features":{"static_1":{"min":1,"median":2,"max":3}}`}},
-		{"instructions", plan{instructions: true}, counted, []string{`"static_1":null`, `"instructions":{"static_1":{"base":200,"candidate":300,"ratio":1.5}}`}},
+		{"features", options{features: true}, timed, []string{`"static_1":null`, `"features":{"static_1":{"min":1,"median":2,"max":3}}`}},
+		{"instructions", options{instructions: true}, counted, []string{`"static_1":null`, `"instructions":{"static_1":{"base":200,"candidate":300,"ratio":1.5}}`}},
 	} {
 		var b strings.Builder
-		if err := figure.Result(&b, result(c.plan, []outcome{c.outcome})); err != nil {
+		if err := figure.Result(&b, jsonSummary(c.plan, []rowResult{c.outcome})); err != nil {
 			t.Fatal(err)
 		}
 		for _, want := range c.want {
@@ -114,24 +114,24 @@ func TestResultKeys(t *testing.T) {
 }
 
 // The test puts a fake traefik on the PATH, but no caddy. In "only", a trailing "?" marks a row as optional.
-func TestChoiceOfRows(t *testing.T) {
+func TestOptionsSelectRows(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("PATH", dir)
 	if err := os.WriteFile(filepath.Join(dir, "traefik"), nil, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		plan       plan
+		plan       options
 		has, lacks string // keys of the rows that must and must not be selected
 	}{
-		{plan{}, "traefik_1 traefik_1000 long_cookie mirror_nginx unused_feature", "caddy_1"},
-		{plan{quick: true}, "static_1 answer_16k_haproxy answer_128k_haproxy short_path long_path", "long_cookie instructions_1"},
-		{plan{quick: true, only: "long_cookie,cors_nginx"}, "short_cookie long_cookie cors_nginx", "static_1"},
-		{plan{only: "site_traefik?,site_caddy?"}, "site_traefik", "site_caddy"},
-		{plan{instructions: true}, "haproxy_1", "traefik_1 workers_32"},
-		{plan{features: true, only: "tracing"}, "tracing", "cors"},
+		{options{}, "traefik_1 traefik_1000 long_cookie mirror_nginx unused_feature", "caddy_1"},
+		{options{quick: true}, "static_1 answer_16k_haproxy answer_128k_haproxy short_path long_path", "long_cookie instructions_1"},
+		{options{quick: true, only: "long_cookie,cors_nginx"}, "short_cookie long_cookie cors_nginx", "static_1"},
+		{options{only: "site_traefik?,site_caddy?"}, "site_traefik", "site_caddy"},
+		{options{instructions: true}, "haproxy_1", "traefik_1 workers_32"},
+		{options{features: true, only: "tracing"}, "tracing", "cors"},
 	} {
-		rows, err := c.plan.rows()
+		rows, err := c.plan.selectedRows()
 		keys := keysOf(rows)
 		if missing := without(strings.Fields(c.has), keys); err != nil || len(missing) > 0 || len(without(keys, strings.Fields(c.lacks))) != len(keys) {
 			t.Errorf("%+v runs %q (%v), want %s and not %s", c.plan, keys, err, c.has, c.lacks)
@@ -140,34 +140,34 @@ func TestChoiceOfRows(t *testing.T) {
 			t.Errorf("a key appears twice in %q", keys)
 		}
 	}
-	if _, err := (plan{only: "static_1,caddy_1"}).rows(); err == nil || !strings.Contains(err.Error(), `"caddy_1"`) {
+	if _, err := (options{only: "static_1,caddy_1"}).selectedRows(); err == nil || !strings.Contains(err.Error(), `"caddy_1"`) {
 		t.Errorf("a row whose program is missing gives the error %v", err)
 	}
 }
 
 // Three workers use 600, 390 and 10 ns for ten requests. The third worker did too little to count as busy.
 func TestCostOfSeveralWorkers(t *testing.T) {
-	got := costBetween(served{requests: 10}, []time.Duration{100, 200, 300}, []time.Duration{700, 590, 310})
+	got := costBetween(loadResult{requests: 10}, []time.Duration{100, 200, 300}, []time.Duration{700, 590, 310})
 	if got.cpu != 100 || got.busyWorkers != 2 {
 		t.Errorf("a request costs %d in %d busy workers, want 100 in 2", got.cpu, got.busyWorkers)
 	}
 }
 
 // If a row has a twin, its limit is the twin's CPU ratio plus its own budget: here 1.10 + 0.05.
-func TestBudgetOfATwin(t *testing.T) {
-	of := func(r row, cpu time.Duration) outcome {
-		return outcome{row: r, samples: []sample{{{cpu: 100}, {cpu: cpu}}}}
+func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
+	resultWithCPU := func(r row, cpu time.Duration) rowResult {
+		return rowResult{row: r, samples: []sample{{{cpu: 100}, {cpu: cpu}}}}
 	}
-	short, long := of(row{key: "short"}, 110), row{key: "long", twin: "short", budget: 0.05}
+	short, long := resultWithCPU(row{key: "short"}, 110), row{key: "long", twin: "short", budget: 0.05}
 	for cpu, want := range map[time.Duration]string{115: "1.150", 116: "1.150 MISSED"} {
-		if got := of(long, cpu).verdict(plan{}, []outcome{short}); got != want {
+		if got := resultWithCPU(long, cpu).budgetCell(options{}, []rowResult{short}); got != want {
 			t.Errorf("%d against 110: %q, want %q", cpu, got, want)
 		}
 	}
 }
 
 func TestLongValuesDifferOnlyNearTheEnd(t *testing.T) {
-	a, b := numbered(longValue(), 1), numbered(longValue(), 987654)
+	a, b := fillInSerial(longValue(), 1), fillInSerial(longValue(), 987654)
 	if len(a) != 200 || len(b) != 200 || a == b || a[:150] != b[:150] {
 		t.Errorf("the values are\n%s\n%s", a, b)
 	}
@@ -184,9 +184,9 @@ func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
 }
 
 func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
-	f := findings{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
+	f := scenarioResults{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
 	for _, ours := range []time.Duration{100, 900, 200} {
-		f.compare("cpu", "CPU time", "haproxy", ours, 100)
+		f.addComparison("cpu", "CPU time", "haproxy", ours, 100)
 	}
 	var out strings.Builder
 	err := f.write(&out)
@@ -198,13 +198,13 @@ func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
 }
 
 func TestScrapesAreComparedBySeries(t *testing.T) {
-	release := seriesOf([]byte(`sent{host="a",ingress="b"} 1e+06`))
+	release := parseSeries([]byte(`sent{host="a",ingress="b"} 1e+06`))
 	for text, same := range map[string]bool{
 		`sent{ingress="b",host="a"} 1000000`: true,
 		`sent{host="a",ingress="b"} 7`:       false,
 		`sent{host="c",ingress="b"} 1e+06`:   false,
 	} {
-		if err := sameSeries(seriesOf([]byte(text)), release); (err == nil) != same {
+		if err := checkSameSeries(parseSeries([]byte(text)), release); (err == nil) != same {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

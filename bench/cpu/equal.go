@@ -17,7 +17,7 @@ import (
 // checkSameWork verifies that a comparison of two proxies ("sides") is fair. For each request of the workload, both must send the same
 // request to the same upstream, and return the same response. Traefik and Caddy (r.program is set) add fewer request headers, so only
 // the essential headers are compared for them. That difference is in their favor.
-func equal(ctx context.Context, r row, sides [2]side) error {
+func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 	protocols := []protocol{http1}
 	if r.site.tls != nil {
 		protocols = append(protocols, http2)
@@ -26,7 +26,7 @@ func equal(ctx context.Context, r row, sides [2]side) error {
 		clients := [2]client{newClient(sides[0], p, nil), newClient(sides[1], p, nil)}
 		defer clients[0].close()
 		defer clients[1].close()
-		for _, request := range r.site.asked() {
+		for _, request := range r.site.requestsOrDefault() {
 			var seen [2][]string
 			for i, c := range clients {
 				var err error
@@ -35,10 +35,10 @@ func equal(ctx context.Context, r row, sides [2]side) error {
 				}
 				seen[i] = slices.DeleteFunc(seen[i], func(line string) bool {
 					name, _, _ := strings.Cut(strings.TrimPrefix(line, "answer "), ":")
-					return slices.Contains(r.differs, strings.ToLower(name))
+					return slices.Contains(r.ignoredHeaders, strings.ToLower(name))
 				})
 				if r.program != "" {
-					seen[i] = essentials(seen[i])
+					seen[i] = keepEssentials(seen[i])
 				}
 			}
 			if !slices.Equal(seen[0], seen[1]) {
@@ -47,13 +47,13 @@ func equal(ctx context.Context, r row, sides [2]side) error {
 			}
 		}
 	}
-	for _, a := range sides {
-		line := logLine
-		if r.program != "" && a.worker.gateway == nil {
-			line = foreignLogLine
+	for _, target := range sides {
+		pattern := logLine
+		if r.program != "" && target.worker.gateway == nil {
+			pattern = foreignLogLine
 		}
-		if err := logs(ctx, a, line); err != nil {
-			return fmt.Errorf("the access log of the %s: %w", a.name, err)
+		if err := awaitAccessLogLine(ctx, target, pattern); err != nil {
+			return fmt.Errorf("the access log of the %s: %w", target.name, err)
 		}
 	}
 	return nil
@@ -68,7 +68,7 @@ func observe(ctx context.Context, c client, r request) ([]string, error) {
 		return nil, err
 	}
 	seen := map[string]bool{fmt.Sprintf("answer %d with %d bytes", res.StatusCode, body.Len()): true}
-	for _, line := range answerHeaders(res.Header) {
+	for _, line := range normalizeResponseHeaders(res.Header) {
 		seen["answer "+line] = true
 	}
 	// Ask the backend to echo the request. The spoofed headers show whether both proxies sanitize them in the same way.
@@ -84,15 +84,15 @@ func observe(ctx context.Context, c client, r request) ([]string, error) {
 		}
 		peer, arrived, _ := strings.Cut(body.String(), "\n")
 		seen[fmt.Sprint("upstream ", c.site.upstreamOf(peer))] = true
-		for _, line := range comparable(arrived) {
+		for _, line := range normalizeRequest(arrived) {
 			seen[line] = true
 		}
 	}
 	return slices.Sorted(maps.Keys(seen)), nil
 }
 
-// essentials keeps the upstream, the status and size of the response, HSTS, and the headers that every reverse proxy sends by default.
-func essentials(lines []string) []string {
+// keepEssentials keeps the upstream, the status and size of the response, HSTS, and the headers that every reverse proxy sends by default.
+func keepEssentials(lines []string) []string {
 	kept := []string{"host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "answer Strict-Transport-Security"}
 	return slices.DeleteFunc(lines, func(line string) bool {
 		name, _, isHeader := strings.Cut(line, ":")
@@ -106,7 +106,7 @@ func without(lines, others []string) []string {
 
 // normalizeRequest returns the lines of a raw request in sorted order. It lowercases header names, as HAProxy does, and replaces the
 // values that necessarily differ between the proxies.
-func comparable(request string) []string {
+func normalizeRequest(request string) []string {
 	var lines []string
 	for line := range strings.Lines(request) {
 		name, value, isHeader := strings.Cut(strings.TrimSpace(line), ":")
@@ -128,7 +128,7 @@ func comparable(request string) []string {
 }
 
 // normalizeResponseHeaders returns the headers as lines. It omits cookie values, and the headers that each proxy generates itself.
-func answerHeaders(h http.Header) (lines []string) {
+func normalizeResponseHeaders(h http.Header) (lines []string) {
 	for name, values := range h {
 		switch name {
 		case "Server", "Date", "Connection", "Content-Length":
@@ -150,18 +150,18 @@ var logLine = regexp.MustCompile(`(?m)^127\.0\.0\.1 - \S+ \[[^]]+\] "GET /[^ ?]+
 var foreignLogLine = regexp.MustCompile(`GET.*/assets/.*Mozilla`)
 
 // awaitAccessLogLine waits until a line of the proxy's access log matches the pattern. It does nothing if access logging is off.
-func logs(ctx context.Context, a side, line *regexp.Regexp) error {
-	if !a.site.accessLog {
+func awaitAccessLogLine(ctx context.Context, target side, pattern *regexp.Regexp) error {
+	if !target.site.accessLog {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	for {
-		text, err := os.ReadFile(a.worker.accessLog)
-		if err != nil || line.Match(text) {
+		text, err := os.ReadFile(target.worker.accessLog)
+		if err != nil || pattern.Match(text) {
 			return err //nolint:wrapcheck // it names the file
 		}
-		if stage.Wait(ctx, stage.Poll) != nil {
+		if stage.Wait(ctx, stage.PollInterval) != nil {
 			return fmt.Errorf("no line has all fields: %.600s", text)
 		}
 	}

@@ -6,20 +6,20 @@ import (
 	"slices"
 )
 
-type set = map[string]string
+type stringMap = map[string]string
 
 // feature is a headgate feature whose CPU cost the benchmark measures, such as CORS. It holds the annotations or the policy that
 // enable the feature, and optionally the equivalent directives for a hand-configured ("static") nginx.
 type feature struct {
-	key, what   string // names in the JSON result and in the printed table
-	annotations set
+	key, title  string // names in the JSON result and in the printed table
+	annotations stringMap
 	// canary puts the annotations on a second Ingress. tls makes the clients use HTTPS with a client certificate.
 	canary, tls bool
 	// config holds additional lines for headgate.yaml.
 	config []string
 	// makesSubrequest is set if each request causes a second backend request, as with mirroring or external authentication.
-	calls bool
-	nginx directives
+	makesSubrequest bool
+	nginx           directives
 	// budget is the highest acceptable ratio of CPU time to the baseline. 0 means no target.
 	budget float64
 
@@ -30,7 +30,7 @@ type feature struct {
 	plugin string
 	// headers are sent with each request, as "Name: value". changedHeaders names other headers that the policy adds or changes.
 	// The check that both proxies do the same work ignores both lists.
-	headers, differs []string
+	headers, changedHeaders []string
 	// providerDown is set if the policy's identity provider is unreachable on purpose, so that headgate is expected to report a problem.
 	providerDown bool
 }
@@ -79,56 +79,56 @@ const authLocation = `location = /ask {
 
 func features() []feature {
 	list := []feature{
-		{key: "none", what: "control: no annotation"},
-		{key: "tracing", what: "tracing, 1 % sampled", config: []string{fmt.Sprintf("tracing: {endpoint: 'http://127.0.0.1:%d', share: 1%%}", backendPort)}},
-		{key: "redirect", what: "permanent-redirect (no backend is asked)", annotations: set{"permanent-redirect": "https://new.test$request_uri"}},
+		{key: "none", title: "control: no annotation"},
+		{key: "tracing", title: "tracing, 1 % sampled", config: []string{fmt.Sprintf("tracing: {endpoint: 'http://127.0.0.1:%d', share: 1%%}", backendPort)}},
+		{key: "redirect", title: "permanent-redirect (no backend is asked)", annotations: stringMap{"permanent-redirect": "https://new.test$request_uri"}},
 		{
-			key: "cors", what: "CORS with a list of origins", annotations: set{"enable-cors": "true", "cors-allow-origin": "https://app.test"},
+			key: "cors", title: "CORS with a list of origins", annotations: stringMap{"enable-cors": "true", "cors-allow-origin": "https://app.test"},
 			nginx: directives{http: "map $http_origin $allowed_origin { https://app.test $http_origin; }", location: corsDirectives},
 		},
 		{
-			key: "headers", what: "custom-headers, two", annotations: set{"custom-headers": "headers"},
+			key: "headers", title: "custom-headers, two", annotations: stringMap{"custom-headers": "headers"},
 			nginx: directives{location: "add_header X-Frame-Options DENY always; add_header Referrer-Policy no-referrer always;"},
 		},
 		{
-			key: "prefix", what: "rewrite-target and x-forwarded-prefix", annotations: set{"rewrite-target": "/app", "x-forwarded-prefix": "/shop"},
+			key: "prefix", title: "rewrite-target and x-forwarded-prefix", annotations: stringMap{"rewrite-target": "/app", "x-forwarded-prefix": "/shop"},
 			nginx: directives{location: `rewrite "(?i)/" /app break;`, header: "X-Forwarded-Prefix /shop"},
 		},
-		{key: "cookies", what: "proxy-cookie-path, responses without cookies", annotations: set{"proxy-cookie-path": "/ /shop/"}},
-		{key: "errors", what: "custom-http-errors and default-backend, no errors", annotations: set{"custom-http-errors": "404", "default-backend": "s1"}},
+		{key: "cookies", title: "proxy-cookie-path, responses without cookies", annotations: stringMap{"proxy-cookie-path": "/ /shop/"}},
+		{key: "errors", title: "custom-http-errors and default-backend, no errors", annotations: stringMap{"custom-http-errors": "404", "default-backend": "s1"}},
 		{
-			key: "basic_auth", what: "basic authentication", annotations: set{"auth-type": "basic", "auth-secret": "users"}, budget: 1.00,
+			key: "basic_auth", title: "basic authentication", annotations: stringMap{"auth-type": "basic", "auth-secret": "users"}, budget: 1.00,
 			nginx: directives{location: "auth_basic bench; auth_basic_user_file users;", header: `Authorization ""`},
 		},
 		{
-			key: "auth_url", what: "auth-url, asked for each request", annotations: set{"auth-url": secondService + "/auth"}, calls: true, budget: 1.40,
+			key: "auth_url", title: "auth-url, asked for each request", annotations: stringMap{"auth-url": secondService + "/auth"}, makesSubrequest: true, budget: 1.40,
 			nginx: directives{server: fmt.Sprintf(authLocation, ""), location: "auth_request /ask;"},
 		},
 		{
-			key: "auth_cached", what: "auth-url, cached", annotations: set{"auth-url": secondService + "/auth", "auth-cache-key": "$http_authorization"}, budget: 1.00,
+			key: "auth_cached", title: "auth-url, cached", annotations: stringMap{"auth-url": secondService + "/auth", "auth-cache-key": "$http_authorization"}, budget: 1.00,
 			nginx: directives{
 				http: "proxy_cache_path cache keys_zone=verdicts:1m;", location: "auth_request /ask;",
 				server: fmt.Sprintf(authLocation, "proxy_buffering on; proxy_cache verdicts; proxy_cache_key $http_authorization; proxy_cache_valid 200 5m;"),
 			},
 		},
 		{
-			key: "limit_rps", what: "limit-rps, not reached", annotations: set{"limit-rps": "1000000"},
+			key: "limit_rps", title: "limit-rps, not reached", annotations: stringMap{"limit-rps": "1000000"},
 			nginx: directives{http: "limit_req_zone $binary_remote_addr zone=clients:1m rate=1000000r/s;", location: "limit_req zone=clients burst=5000000 nodelay;"},
 		},
-		{key: "limit_connections", what: "limit-connections, not reached", annotations: set{"limit-connections": "10000"}},
+		{key: "limit_connections", title: "limit-connections, not reached", annotations: stringMap{"limit-connections": "10000"}},
 		{
-			key: "canary", what: "canary with half of the requests", annotations: set{"canary": "true", "canary-weight": "50"}, canary: true,
+			key: "canary", title: "canary with half of the requests", annotations: stringMap{"canary": "true", "canary-weight": "50"}, canary: true,
 			nginx: directives{http: "split_clients $kept_request_id $chosen { 50% s1; * s0; }", upstreamName: "$chosen"},
 		},
 		{
-			key: "mirror", what: "mirror-target", annotations: set{"mirror-target": secondService + "$request_uri"}, calls: true, budget: 1.00,
+			key: "mirror", title: "mirror-target", annotations: stringMap{"mirror-target": secondService + "$request_uri"}, makesSubrequest: true, budget: 1.00,
 			nginx: directives{server: "location = /copy { internal; proxy_pass http://s1$request_uri; }", location: "mirror /copy;"},
 		},
-		{key: "auth_tls", what: "client certificates, HTTP/2 over kept connections", annotations: set{"auth-tls-secret": "tls"}, tls: true},
+		{key: "auth_tls", title: "client certificates, HTTP/2 over kept connections", annotations: stringMap{"auth-tls-secret": "tls"}, tls: true},
 	}
 	if exists(modSecurityModule) {
 		list = append(list, feature{
-			key: "modsecurity", what: "ModSecurity with the core rules", annotations: set{"enable-modsecurity": "true", "enable-owasp-core-rules": "true"},
+			key: "modsecurity", title: "ModSecurity with the core rules", annotations: stringMap{"enable-modsecurity": "true", "enable-owasp-core-rules": "true"},
 		})
 	}
 	return list
@@ -136,14 +136,14 @@ func features() []feature {
 
 // siteWith returns a workload with the feature, which may be nil. The request headers are the same for all features.
 func siteWith(f *feature) site {
-	return sending(f, "Origin: https://app.test", "Authorization: Basic YmVuY2g6cGFzc3dvcmQ=")
+	return siteWithHeaders(f, "Origin: https://app.test", "Authorization: Basic YmVuY2g6cGFzc3dvcmQ=")
 }
 
 // directiveRows returns the table rows that compare each headgate feature with the equivalent nginx directives.
 func directiveRows() (rows []row) {
 	for _, f := range features() {
 		if f.hasDirectives() {
-			rows = append(rows, row{key: f.key + "_nginx", what: f.what, site: siteWith(&f), base: static, candidate: packaged, load: keptConnections(), budget: f.budget})
+			rows = append(rows, row{key: f.key + "_nginx", title: f.title, site: siteWith(&f), base: startStaticNginx, candidate: startHeadgate, load: keepAliveLoad(), budget: f.budget})
 		}
 	}
 	return rows
@@ -151,15 +151,15 @@ func directiveRows() (rows []row) {
 
 // featureRows returns the table rows for the flag -features, which compare headgate with and without each feature.
 // An annotation cannot be ignored silently, because the benchmark fails if headgate reports a problem.
-func featureRows(id *identity) (rows []row) {
+func featureRows(id *tlsIdentity) (rows []row) {
 	for _, f := range features() {
-		r := row{key: f.key, what: f.what, site: siteWith(nil), base: packaged, load: keptConnections(), quick: true}
-		r.candidate = func(ctx context.Context, a side) (worker, error) {
-			a.site.feature = &f
-			return packaged(ctx, a)
+		r := row{key: f.key, title: f.title, site: siteWith(nil), base: startHeadgate, load: keepAliveLoad(), quick: true}
+		r.candidate = func(ctx context.Context, target side) (worker, error) {
+			target.site.feature = &f
+			return startHeadgate(ctx, target)
 		}
 		if f.tls {
-			r.site.tls, r.load = id, http2Streams() // wrk has no client certificates
+			r.site.tls, r.load = id, http2Load() // wrk has no client certificates
 		}
 		if f.key == "tracing" {
 			r.budget = 1.02
@@ -171,8 +171,8 @@ func featureRows(id *identity) (rows []row) {
 
 // startWithUnusedFeatures starts headgate with an extra hostname for each feature that has nginx directives.
 // Those hostnames get no requests, so the result shows whether features slow down unrelated routes.
-func besideFeatures(ctx context.Context, a side) (worker, error) {
-	a.site.upstreams = 2
-	a.site.unused = slices.DeleteFunc(features(), func(f feature) bool { return !f.hasDirectives() })
-	return packaged(ctx, a)
+func startWithUnusedFeatures(ctx context.Context, target side) (worker, error) {
+	target.site.upstreams = 2
+	target.site.unusedFeatures = slices.DeleteFunc(features(), func(f feature) bool { return !f.hasDirectives() })
+	return startHeadgate(ctx, target)
 }

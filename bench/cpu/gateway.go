@@ -10,13 +10,13 @@ const gatewayVersion = "gateway.networking.k8s.io/v1"
 // gatewayRows returns the comparisons for the flag -gateway. Each runs headgate twice with the same routes: configured by Ingresses
 // (base) and by HTTPRoutes (candidate). The budget of 1.03 allows HTTPRoutes 3% more CPU time per request.
 func gatewayRows() []row {
-	routes := func(ctx context.Context, a side) (worker, error) {
-		a.site.gatewayPort = a.port()
-		return packaged(ctx, a)
+	startWithHTTPRoutes := func(ctx context.Context, target side) (worker, error) {
+		target.site.gatewayPort = target.port()
+		return startHeadgate(ctx, target)
 	}
 	return []row{
-		{key: "httproute_1", what: "HTTPRoute, 1 host", site: oneUpstream(1), base: packaged, candidate: routes, load: keptConnections(), budget: 1.03, quick: true},
-		{key: "httproute_5000", what: "HTTPRoutes, 5,000 hosts", site: oneUpstream(5000), base: packaged, candidate: routes, load: keptConnections(), budget: 1.03, quick: true},
+		{key: "httproute_1", title: "HTTPRoute, 1 host", site: siteWithOneUpstream(1), base: startHeadgate, candidate: startWithHTTPRoutes, load: keepAliveLoad(), budget: 1.03, quick: true},
+		{key: "httproute_5000", title: "HTTPRoutes, 5,000 hosts", site: siteWithOneUpstream(5000), base: startHeadgate, candidate: startWithHTTPRoutes, load: keepAliveLoad(), budget: 1.03, quick: true},
 	}
 }
 
@@ -24,12 +24,12 @@ func gatewayRows() []row {
 func (s site) httpRoutes() []object {
 	items := []object{
 		{"apiVersion": gatewayVersion, "kind": "GatewayClass", "metadata": object{"name": "headgate"}, "spec": object{"controllerName": "headgate.io/ingress"}},
-		{"apiVersion": gatewayVersion, "kind": "Gateway", "metadata": meta("edge"), "spec": object{
+		{"apiVersion": gatewayVersion, "kind": "Gateway", "metadata": objectMeta("edge"), "spec": object{
 			"gatewayClassName": "headgate", "listeners": []object{{"name": "http", "protocol": "HTTP", "port": s.gatewayPort}},
 		}},
 	}
 	for i := range s.hosts {
-		items = append(items, object{"apiVersion": gatewayVersion, "kind": "HTTPRoute", "metadata": meta(fmt.Sprintf("h%d", i)), "spec": object{
+		items = append(items, object{"apiVersion": gatewayVersion, "kind": "HTTPRoute", "metadata": objectMeta(fmt.Sprintf("h%d", i)), "spec": object{
 			"parentRefs": []object{{"name": "edge"}}, "hostnames": []string{s.host(i)},
 			"rules": []object{{"backendRefs": []object{{"name": fmt.Sprintf("s%d", i%s.upstreams), "port": 80}}}},
 		}})

@@ -64,22 +64,22 @@ const haproxyLog = `    log ring@access len 4096 format raw local0 info
 `
 
 // startHAProxy starts HAProxy without any tuning.
-func haproxy(ctx context.Context, a side) (worker, error) {
-	return haproxyWith(ctx, a, "", "haproxy")
+func startHAProxy(ctx context.Context, target side) (worker, error) {
+	return startHAProxyWith(ctx, target, "", "haproxy")
 }
 
 // startTunedHAProxy starts the installed HAProxy, which is version 2.6 on Debian 12.
-func tunedHAProxy(ctx context.Context, a side) (worker, error) {
-	return haproxyWith(ctx, a, haproxyTuning, "haproxy")
+func startTunedHAProxy(ctx context.Context, target side) (worker, error) {
+	return startHAProxyWith(ctx, target, haproxyTuning, "haproxy")
 }
 
-// tunedHAProxy3 starts the HAProxy of Debian 13, with the OpenSSL and the other libraries of that release.
-func tunedHAProxy3(ctx context.Context, a side) (worker, error) {
+// startTunedHAProxy3 starts the HAProxy of Debian 13, with the OpenSSL and the other libraries of that release.
+func startTunedHAProxy3(ctx context.Context, target side) (worker, error) {
 	command, err := haproxy3Command(ctx)
 	if err != nil {
 		return worker{}, err
 	}
-	return haproxyWith(ctx, a, haproxyTuning, command...)
+	return startHAProxyWith(ctx, target, haproxyTuning, command...)
 }
 
 func haproxy3Command(ctx context.Context) ([]string, error) {
@@ -91,8 +91,8 @@ func haproxy3Command(ctx context.Context) ([]string, error) {
 }
 
 // downloadHAProxy3 downloads Debian 13's HAProxy if this run needs it. It must be called before the benchmark isolates its network.
-func downloadHAProxy3(ctx context.Context, p plan) error {
-	if !p.runs(haproxy3Row) {
+func downloadHAProxy3(ctx context.Context, opts options) error {
+	if !opts.runsRow(haproxy3Row) {
 		return nil
 	}
 	_, err := haproxy3Command(ctx)
@@ -100,48 +100,48 @@ func downloadHAProxy3(ctx context.Context, p plan) error {
 }
 
 // startHAProxyWith writes a configuration that serves the target's site, and runs the command. settings goes into the section "global".
-func haproxyWith(ctx context.Context, a side, settings string, command ...string) (worker, error) {
+func startHAProxyWith(ctx context.Context, target side, settings string, command ...string) (worker, error) {
 	var b strings.Builder
-	files := set{}
-	if id := a.site.tls; id != nil {
+	files := stringMap{}
+	if id := target.site.tls; id != nil {
 		files["certificates/h0.pem"] = string(id.certificate) + string(id.key)
-		for i, chain := range a.site.chains {
+		for i, chain := range target.site.chains {
 			files[fmt.Sprintf("certificates/h%d.pem", i)] = string(chain.Certificates) + string(chain.Key)
 		}
-		fmt.Fprintf(&b, "    bind %s ssl crt certificates alpn h2,http/1.1\n", a.address)
+		fmt.Fprintf(&b, "    bind %s ssl crt certificates alpn h2,http/1.1\n", target.address)
 		b.WriteString("    http-response set-header Strict-Transport-Security \"max-age=31536000; includeSubDomains\"\n")
 	} else {
-		fmt.Fprintf(&b, "    bind %s\n", a.address)
+		fmt.Fprintf(&b, "    bind %s\n", target.address)
 	}
-	if a.site.accessLog {
+	if target.site.accessLog {
 		b.WriteString(haproxyLog)
 	}
-	b.WriteString(haproxyRouting(a.site, files))
-	for u := range a.site.upstreams {
+	b.WriteString(haproxyRouting(target.site, files))
+	for u := range target.site.upstreams {
 		fmt.Fprintf(&b, "backend s%d\n", u)
-		for i := range a.site.peers {
-			fmt.Fprintf(&b, "    server p%d %s:%d\n", i, a.site.peer(u, i), backendPort)
+		for i := range target.site.endpoints {
+			fmt.Fprintf(&b, "    server p%d %s:%d\n", i, target.site.endpointIP(u, i), backendPort)
 		}
 	}
-	files["haproxy.cfg"] = fmt.Sprintf(haproxyConf, settings, a.site.scheme(), &b)
-	dir, err := a.write(files)
+	files["haproxy.cfg"] = fmt.Sprintf(haproxyConf, settings, target.site.scheme(), &b)
+	dir, err := target.writeFiles(files)
 	if err != nil {
 		return worker{}, err
 	}
 	log := filepath.Join(dir, "access.log")
-	if a.site.accessLog {
+	if target.site.accessLog {
 		if err := receiveLog(ctx, log); err != nil {
 			return worker{}, fmt.Errorf("receive the log of HAProxy: %w", err)
 		}
 	}
-	p, err := a.run(ctx, append(command, "-db", "-C", dir, "-f", "haproxy.cfg")...)
-	w := itself(p)
+	p, err := target.startProcess(ctx, append(command, "-db", "-C", dir, "-f", "haproxy.cfg")...)
+	w := singleProcessWorker(p)
 	w.accessLog = log
 	return w, err
 }
 
 // haproxyRouting returns the rules that choose a backend. For many hosts it adds a map to the files, which is faster than many rules.
-func haproxyRouting(s site, files set) string {
+func haproxyRouting(s site, files stringMap) string {
 	var b strings.Builder
 	if s.hosts > 1 && len(s.routes) == 0 {
 		for i := range s.hosts {

@@ -13,16 +13,16 @@ import (
 )
 
 // tlsIdentity is a certificate and its private key, both in PEM. The benchmarked proxies use it to serve HTTPS.
-type identity struct{ certificate, key []byte }
+type tlsIdentity struct{ certificate, key []byte }
 
-// newIdentity makes a self-signed ECDSA certificate (P-256).
-func newIdentity(name string) (*identity, error) {
+// newTLSIdentity makes a self-signed ECDSA certificate (P-256).
+func newTLSIdentity(hostname string) (*tlsIdentity, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("make a key: %w", err)
 	}
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
+		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: hostname}, DNSNames: []string{hostname},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
 	}
 	certificate, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
@@ -33,7 +33,7 @@ func newIdentity(name string) (*identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode a key: %w", err)
 	}
-	return &identity{
+	return &tlsIdentity{
 		certificate: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
 		key:         pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8}),
 	}, nil

@@ -14,31 +14,31 @@ const fixedRate = 1500
 
 // latencyComparison holds the latencies of the baseline proxy and of the proxy under test. They are measured from the time at which a
 // request was scheduled, so a late start counts too.
-type latency struct{ base, candidate *headload.Segment }
+type latencyComparison struct{ base, candidate *headload.Segment }
 
 // measureLatency sends requests to both proxies simultaneously, each at fixedRate.
-func atFixedRate(ctx context.Context, sides [2]side, d time.Duration) (*latency, error) {
+func measureLatency(ctx context.Context, sides [2]side, duration time.Duration) (*latencyComparison, error) {
 	var generators [2]*headload.Generator
-	for i, a := range sides {
+	for i, target := range sides {
 		generators[i] = headload.Start(ctx, headload.Config{
-			Address: a.address, Rate: fixedRate, URL: func(int64) string { return "http://" + a.site.host(0) + "/" },
+			Address: target.address, Rate: fixedRate, URL: func(int64) string { return "http://" + target.site.host(0) + "/" },
 		})
 	}
-	err := stage.Wait(ctx, d)
-	l := &latency{base: generators[0].Stop(), candidate: generators[1].Stop()}
+	err := stage.Wait(ctx, duration)
+	l := &latencyComparison{base: generators[0].Stop(), candidate: generators[1].Stop()}
 	if err != nil {
 		return nil, err //nolint:wrapcheck // only fails when interrupted
 	}
 	for _, s := range []*headload.Segment{l.base, l.candidate} {
 		if s.Failed > 0 {
-			return nil, fmt.Errorf("%d of %d requests failed: %s", s.Failed, s.Requests, s.First)
+			return nil, fmt.Errorf("%d of %d requests failed: %s", s.Failed, s.Requests, s.FirstFailure)
 		}
 	}
 	return l, nil
 }
 
 // quantile returns a latency quantile, such as 0.99, for both proxies, and the ratio candidate/base.
-func (l *latency) at(q float64) (base, candidate time.Duration, ratio float64) {
+func (l *latencyComparison) quantile(q float64) (base, candidate time.Duration, ratio float64) {
 	base, candidate = l.base.Latency(q), l.candidate.Latency(q)
 	if base > 0 {
 		ratio = float64(candidate) / float64(base)

@@ -14,40 +14,42 @@ func longValue() string {
 
 // longStringRows returns comparisons of headgate with static nginx in which each request has a unique path, header or cookie.
 // Each case runs with short and with long values. The long variant's CPU ratio may be at most 0.05 above that of its short "twin".
-func longRows() (rows []row) {
+func longStringRows() (rows []row) {
 	for _, c := range []struct {
-		key, what string
-		site      func(value string) site
+		key, title string
+		site       func(value string) site
 	}{
-		{"path", "paths, on a prefix", func(v string) site { return asking(nil, []route{{"/files", prefix, 1}}, request{path: v}) }},
-		{"exact", "paths, half of them an exact path", func(v string) site {
-			known := numbered(v, 0)
-			return asking(nil, []route{{known, exact, 1}}, request{path: known}, request{path: v})
+		{"path", "paths, on a prefix", func(value string) site {
+			return siteWithRequests(nil, []route{{"/files", prefix, 1}}, request{path: value})
 		}},
-		{"regex", "paths, on a regex", func(v string) site {
-			return asking(&feature{annotations: set{"use-regex": "true"}}, []route{{"/files/[a-z/]*[0-9]+", regex, 1}}, request{path: v})
+		{"exact", "paths, half of them an exact path", func(value string) site {
+			known := fillInSerial(value, 0)
+			return siteWithRequests(nil, []route{{known, exact, 1}}, request{path: known}, request{path: value})
 		}},
-		{"header", "headers", func(v string) site { return sending(nil, "Authorization: Bearer "+v) }},
-		{"cookie", "cookies", func(v string) site { return sending(nil, "Cookie: session="+v) }},
-		{"canary_header", "headers that a canary reads", func(v string) site {
-			return sending(canaryBy("header", "X-Variant", "$http_x_variant"), "X-Variant: "+v)
+		{"regex", "paths, on a regex", func(value string) site {
+			return siteWithRequests(&feature{annotations: stringMap{"use-regex": "true"}}, []route{{"/files/[a-z/]*[0-9]+", regex, 1}}, request{path: value})
 		}},
-		{"canary_cookie", "cookies that a canary reads", func(v string) site {
-			return sending(canaryBy("cookie", "variant", "$cookie_variant"), "Cookie: variant="+v)
+		{"header", "headers", func(value string) site { return siteWithHeaders(nil, "Authorization: Bearer "+value) }},
+		{"cookie", "cookies", func(value string) site { return siteWithHeaders(nil, "Cookie: session="+value) }},
+		{"canary_header", "headers that a canary reads", func(value string) site {
+			return siteWithHeaders(canaryBy("header", "X-Variant", "$http_x_variant"), "X-Variant: "+value)
 		}},
-		{"affinity", "cookies that affinity reads", func(v string) site {
-			s := sending(affinity(v), "Cookie: route="+v)
-			s.peers = 2
+		{"canary_cookie", "cookies that a canary reads", func(value string) site {
+			return siteWithHeaders(canaryBy("cookie", "variant", "$cookie_variant"), "Cookie: variant="+value)
+		}},
+		{"affinity", "cookies that affinity reads", func(value string) site {
+			s := siteWithHeaders(cookieAffinity(value), "Cookie: route="+value)
+			s.endpoints = 2
 			return s
 		}},
 	} {
 		short := row{
-			key: "short_" + c.key, what: "short " + c.what, site: c.site(shortValue()),
-			base: static, candidate: packaged, load: keptConnections(), quick: c.key == "path",
+			key: "short_" + c.key, title: "short " + c.title, site: c.site(shortValue()),
+			base: startStaticNginx, candidate: startHeadgate, load: keepAliveLoad(), quick: c.key == "path",
 		}
 		long := short
 		long.key = "long_" + c.key
-		long.what = "long " + c.what
+		long.title = "long " + c.title
 		long.site = c.site(longValue())
 		long.twin = short.key
 		long.budget = 0.05
@@ -56,26 +58,26 @@ func longRows() (rows []row) {
 	return rows
 }
 
-func asking(f *feature, routes []route, requests ...request) site {
-	return site{hosts: 1, upstreams: 2, peers: 1, feature: f, routes: routes, requests: requests}
+func siteWithRequests(f *feature, routes []route, requests ...request) site {
+	return site{hosts: 1, upstreams: 2, endpoints: 1, feature: f, routes: routes, requests: requests}
 }
 
-func sending(f *feature, headers ...string) site {
-	return asking(f, nil, request{path: "/", headers: headers})
+func siteWithHeaders(f *feature, headers ...string) site {
+	return siteWithRequests(f, nil, request{path: "/", headers: headers})
 }
 
 // canaryBy returns a canary that is selected by a "header" or a "cookie". nginxVariable reads the same value in static nginx.
-func canaryBy(kind, name, variable string) *feature {
+func canaryBy(kind, name, nginxVariable string) *feature {
 	return &feature{
-		annotations: set{"canary": "true", "canary-by-" + kind: name}, canary: true,
-		nginx: directives{http: "map " + variable + " $chosen { always s1; default s0; }", upstreamName: "$chosen"},
+		annotations: stringMap{"canary": "true", "canary-by-" + kind: name}, canary: true,
+		nginx: directives{http: "map " + nginxVariable + " $chosen { always s1; default s0; }", upstreamName: "$chosen"},
 	}
 }
 
 // cookieAffinity returns the session affinity feature. headgate accepts a short cookie, but replaces a long cookie with a new value.
 // The directives make static nginx do the same.
-func affinity(cookie string) *feature {
-	f := &feature{annotations: set{"affinity": "cookie", "session-cookie-name": "route"}, nginx: directives{upstream: "hash $cookie_route consistent;"}}
+func cookieAffinity(cookie string) *feature {
+	f := &feature{annotations: stringMap{"affinity": "cookie", "session-cookie-name": "route"}, nginx: directives{upstream: "hash $cookie_route consistent;"}}
 	if cookie == longValue() {
 		f.nginx = directives{upstream: "hash $kept_request_id consistent;", location: `add_header Set-Cookie "route=$kept_request_id; Path=/; HttpOnly";`}
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // options holds the command-line settings of a run.
-type plan struct {
+type options struct {
 	binary, nginx string // paths of the headgate and nginx binaries
 	only          string // keys of rows, separated by commas; "" for all
 	quick         bool
@@ -39,47 +39,47 @@ type plan struct {
 	gateway bool
 	// instructions makes every row count instructions instead of measuring CPU time.
 	instructions bool
-	keep         string // a folder for the profiles of callgrind, or ""
+	profileDir   string // a folder for the profiles of callgrind, or ""
 	// connections is the number of client connections per proxy. With too few, clients and backend sleep between requests, and the proxy
 	// pays for waking them up on every write. That cost comes from the setup, and hits the slower proxy harder.
-	connections int
-	seconds     int           // duration of one pair
-	fixed       time.Duration // duration of the final latency test at a fixed request rate
+	connections     int
+	seconds         int           // duration of one pair
+	latencyDuration time.Duration // duration of the final latency test at a fixed request rate
 }
 
 func main() {
-	p := plan{quick: stage.Quick(), connections: 64, starts: 1, pairs: 5, seconds: 1, fixed: 20 * time.Second}
-	if p.quick {
-		p.pairs, p.fixed = 1, 2*time.Second
+	opts := options{quick: stage.Quick(), connections: 64, starts: 1, pairs: 5, seconds: 1, latencyDuration: 20 * time.Second}
+	if opts.quick {
+		opts.pairs, opts.latencyDuration = 1, 2*time.Second
 	}
-	nginx := stage.Binary{Flag: "nginx", Default: "/usr/sbin/nginx", Usage: "the `binary` of nginx or OpenResty, for both sides", Path: &p.nginx}
-	release := stage.Binary{Flag: "release", Default: "bin/headgate-0.4", Usage: "the `binary` of release 0.4", Path: &p.release}
+	nginx := stage.Binary{Flag: "nginx", Default: "/usr/sbin/nginx", Usage: "the `binary` of nginx or OpenResty, for both sides", Path: &opts.nginx}
+	release := stage.Binary{Flag: "release", Default: "bin/headgate-0.4", Usage: "the `binary` of release 0.4", Path: &opts.release}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-cpu", Division: stage.LastCoreApart, Binaries: []stage.Binary{stage.Headgate(&p.binary), nginx, release},
+		Name: "bench-cpu", CorePolicy: stage.ReserveLastCore, Binaries: []stage.Binary{stage.Headgate(&opts.binary), nginx, release},
 		Flags: func(flags *flag.FlagSet) {
-			flags.StringVar(&p.only, "only", "", "run only some rows: their `keys` in RESULT, separated by commas; KEY? may be missing")
-			flags.StringVar(&p.scenario, "scenario", "", "run another `benchmark` in place of the table: failover-storm, scrape or tail-latency")
-			flags.IntVar(&p.workers, "workers", 8, "`number` of nginx workers in the scenario failover-storm")
-			flags.BoolVar(&p.features, "features", false, "measure what annotations cost, against headgate without them")
-			flags.BoolVar(&p.gateway, "gateway", false, "measure HTTPRoutes against Ingresses")
-			flags.BoolVar(&p.instructions, "instructions", false, "count instructions in user space with callgrind, instead of CPU time")
-			flags.StringVar(&p.keep, "keep", "", "keep the profiles of callgrind in this `folder`")
-			flags.IntVar(&p.pairs, "pairs", p.pairs, "pairs of each row after each start")
-			flags.IntVar(&p.seconds, "seconds", p.seconds, "length of a pair")
-			flags.IntVar(&p.starts, "starts", p.starts, "how often the proxies of a row are started anew: many for differences below 3 %")
-			flags.IntVar(&p.connections, "connections", p.connections, "connections of one side")
-			flags.DurationVar(&p.fixed, "latency", p.fixed, "how long latency is measured after the row metrics_1; 0 leaves it out")
+			flags.StringVar(&opts.only, "only", "", "run only some rows: their `keys` in RESULT, separated by commas; KEY? may be missing")
+			flags.StringVar(&opts.scenario, "scenario", "", "run another `benchmark` in place of the table: failover-storm, scrape or tail-latency")
+			flags.IntVar(&opts.workers, "workers", 8, "`number` of nginx workers in the scenario failover-storm")
+			flags.BoolVar(&opts.features, "features", false, "measure what annotations cost, against headgate without them")
+			flags.BoolVar(&opts.gateway, "gateway", false, "measure HTTPRoutes against Ingresses")
+			flags.BoolVar(&opts.instructions, "instructions", false, "count instructions in user space with callgrind, instead of CPU time")
+			flags.StringVar(&opts.profileDir, "keep", "", "keep the profiles of callgrind in this `folder`")
+			flags.IntVar(&opts.pairs, "pairs", opts.pairs, "pairs of each row after each start")
+			flags.IntVar(&opts.seconds, "seconds", opts.seconds, "length of a pair")
+			flags.IntVar(&opts.starts, "starts", opts.starts, "how often the proxies of a row are started anew: many for differences below 3 %")
+			flags.IntVar(&opts.connections, "connections", opts.connections, "connections of one side")
+			flags.DurationVar(&opts.latencyDuration, "latency", opts.latencyDuration, "how long latency is measured after the row metrics_1; 0 leaves it out")
 		},
-		Prepare: func(ctx context.Context) error { return downloadHAProxy3(ctx, p) },
+		Prepare: func(ctx context.Context) error { return downloadHAProxy3(ctx, opts) },
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
-			if p.scenario != "" {
-				return runScenario(ctx, p, out)
+			if opts.scenario != "" {
+				return runScenario(ctx, opts, out)
 			}
-			outcomes, err := measure(ctx, p)
+			outcomes, err := measure(ctx, opts)
 			if err != nil {
 				return err
 			}
-			return report(ctx, out, p, outcomes)
+			return report(ctx, out, opts, outcomes)
 		},
 	}.Main())
 }

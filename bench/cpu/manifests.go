@@ -7,7 +7,7 @@ import (
 
 type object = map[string]any
 
-func meta(name string) object { return object{"name": name, "namespace": "default"} }
+func objectMeta(name string) object { return object{"name": name, "namespace": "default"} }
 
 // manifests returns the Kubernetes objects that make headgate serve the benchmark's site, as a List in JSON.
 // Each hostname gets its own Ingress or HTTPRoute.
@@ -17,7 +17,7 @@ func (s site) manifests() ([]byte, error) {
 		"spec": object{"controller": "headgate.io/ingress"},
 	}}
 	for u := range s.upstreams {
-		items = append(items, s.service(u)...)
+		items = append(items, s.serviceObjects(u)...)
 	}
 	if s.gatewayPort != 0 {
 		items = append(items, s.httpRoutes()...)
@@ -27,26 +27,26 @@ func (s site) manifests() ([]byte, error) {
 		}
 	}
 	// These extra hostnames have features, but receive no requests.
-	for i, f := range s.unused {
+	for i, f := range s.unusedFeatures {
 		items = append(items, s.ingresses(s.hosts+i, &f)...)
 	}
 	items = append(items, s.sectionIngresses()...)
 	for i, chain := range s.chains {
 		items = append(items, object{
-			"apiVersion": "v1", "kind": "Secret", "metadata": meta(s.secretOf(i)), "type": "kubernetes.io/tls",
+			"apiVersion": "v1", "kind": "Secret", "metadata": objectMeta(s.tlsSecretName(i)), "type": "kubernetes.io/tls",
 			"data": object{"tls.crt": chain.Certificates, "tls.key": chain.Key},
 		})
 	}
 	if s.hasFeatures() {
 		items = append(items,
-			object{"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta("headers"), "data": object{"X-Frame-Options": "DENY", "Referrer-Policy": "no-referrer"}},
-			object{"apiVersion": "v1", "kind": "Secret", "metadata": meta("users"), "type": "Opaque", "data": object{"auth": []byte(passwordFile)}},
+			object{"apiVersion": "v1", "kind": "ConfigMap", "metadata": objectMeta("headers"), "data": object{"X-Frame-Options": "DENY", "Referrer-Policy": "no-referrer"}},
+			object{"apiVersion": "v1", "kind": "Secret", "metadata": objectMeta("users"), "type": "Opaque", "data": object{"auth": []byte(passwordFile)}},
 		)
 	}
 	items = append(items, s.feature.policyObjects()...)
 	if s.tls != nil {
 		items = append(items, object{
-			"apiVersion": "v1", "kind": "Secret", "metadata": meta("tls"), "type": "kubernetes.io/tls",
+			"apiVersion": "v1", "kind": "Secret", "metadata": objectMeta("tls"), "type": "kubernetes.io/tls",
 			// json.Marshal encodes []byte as base64, as a Secret requires.
 			"data": object{"tls.crt": s.tls.certificate, "tls.key": s.tls.key, "ca.crt": s.tls.certificate},
 		})
@@ -59,7 +59,7 @@ func (s site) manifests() ([]byte, error) {
 }
 
 // tlsSecretName returns the name of a host's TLS Secret. All hosts share one Secret unless the site has a chain for each host.
-func (s site) secretOf(host int) string {
+func (s site) tlsSecretName(host int) string {
 	if s.chains == nil {
 		return "tls"
 	}
@@ -67,21 +67,21 @@ func (s site) secretOf(host int) string {
 }
 
 // serviceObjects returns the Service and the EndpointSlice of the upstream with the given index.
-func (s site) service(u int) []object {
-	name := fmt.Sprintf("s%d", u)
-	endpoints := make([]object, s.peers)
+func (s site) serviceObjects(upstream int) []object {
+	name := fmt.Sprintf("s%d", upstream)
+	endpoints := make([]object, s.endpoints)
 	for i := range endpoints {
-		endpoints[i] = object{"addresses": []string{s.peer(u, i)}}
+		endpoints[i] = object{"addresses": []string{s.endpointIP(upstream, i)}}
 	}
-	slice := meta(name)
-	slice["labels"] = object{"kubernetes.io/service-name": name, "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io"}
+	sliceMeta := objectMeta(name)
+	sliceMeta["labels"] = object{"kubernetes.io/service-name": name, "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io"}
 	return []object{
 		{
-			"apiVersion": "v1", "kind": "Service", "metadata": meta(name),
+			"apiVersion": "v1", "kind": "Service", "metadata": objectMeta(name),
 			"spec": object{"ports": []object{{"name": "http", "port": 80, "targetPort": backendPort}}},
 		},
 		{
-			"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": slice, "addressType": "IPv4",
+			"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": sliceMeta, "addressType": "IPv4",
 			"ports": []object{{"name": "http", "port": backendPort, "protocol": "TCP"}}, "endpoints": endpoints,
 		},
 	}
@@ -100,7 +100,7 @@ func (s site) ingresses(host int, f *feature) []object {
 	return []object{s.ingress(name, host, s.routesOf(host), f.annotations)}
 }
 
-func (s site) ingress(name string, host int, routes []route, annotations set) object {
+func (s site) ingress(name string, host int, routes []route, annotations stringMap) object {
 	var paths []object
 	for _, r := range routes {
 		backend := object{"service": object{"name": fmt.Sprintf("s%d", r.upstream), "port": object{"number": 80}}}
@@ -108,9 +108,9 @@ func (s site) ingress(name string, host int, routes []route, annotations set) ob
 	}
 	spec := object{"ingressClassName": "headgate", "rules": []object{{"host": s.host(host), "http": object{"paths": paths}}}}
 	if s.tls != nil {
-		spec["tls"] = []object{{"hosts": []string{s.host(host)}, "secretName": s.secretOf(host)}}
+		spec["tls"] = []object{{"hosts": []string{s.host(host)}, "secretName": s.tlsSecretName(host)}}
 	}
-	metadata, prefixed := meta(name), set{}
+	metadata, prefixed := objectMeta(name), stringMap{}
 	for key, value := range annotations {
 		prefixed["nginx.ingress.kubernetes.io/"+key] = value
 	}

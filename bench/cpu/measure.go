@@ -14,11 +14,11 @@ const firstPort = 8000
 
 // rowResult holds the measurements for one row of the benchmark. A row compares two proxies ("sides"): a base and a candidate.
 // In all arrays of two elements, the base comes first.
-type outcome struct {
+type rowResult struct {
 	row
-	samples []sample     // CPU times from loading both sides simultaneously
-	counts  [][2]float64 // instructions per request of base and candidate, for each start
-	latency *latency     // may be nil
+	samples []sample           // CPU times from loading both sides simultaneously
+	counts  [][2]float64       // instructions per request of base and candidate, for each start
+	latency *latencyComparison // may be nil
 	// dropped is the fraction of subrequests that the candidate skipped. For example, a mirror may drop requests when it falls behind.
 	dropped float64
 	// memory is the memory use of all processes of each side after the last sample, in bytes.
@@ -26,69 +26,69 @@ type outcome struct {
 }
 
 // measure runs the selected rows one at a time, so that the proxies of other rows cannot disturb a measurement.
-func measure(ctx context.Context, p plan) ([]outcome, error) {
-	if p.starts < 1 || p.pairs < 1 || p.seconds < 1 {
+func measure(ctx context.Context, opts options) ([]rowResult, error) {
+	if opts.starts < 1 || opts.pairs < 1 || opts.seconds < 1 {
 		return nil, errors.New("-starts, -pairs and -seconds must be at least 1")
 	}
-	chosen, err := p.rows()
+	chosen, err := opts.selectedRows()
 	if err != nil {
 		return nil, err
 	}
-	outcomes := make([]outcome, len(chosen))
+	results := make([]rowResult, len(chosen))
 	for i, r := range chosen {
-		outcomes[i].row = r
-		for range p.starts * max(1, r.starts) {
+		results[i].row = r
+		for range opts.starts * max(1, r.starts) {
 			s, err := stage.New()
 			if err != nil {
 				return nil, err
 			}
-			if err := errors.Join(outcomes[i].add(ctx, s, p), s.Close()); err != nil {
-				return nil, fmt.Errorf("%s: %w", r.what, err)
+			if err := errors.Join(results[i].startAndMeasure(ctx, s, opts), s.Close()); err != nil {
+				return nil, fmt.Errorf("%s: %w", r.title, err)
 			}
 		}
 	}
-	return outcomes, nil
+	return results, nil
 }
 
 // startAndMeasure starts the backend and both proxies, warms them up, and adds their measurements to the result.
-func (o *outcome) add(ctx context.Context, s *stage.Stage, p plan) error {
-	sides, err := o.start(ctx, s, p)
+func (o *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts options) error {
+	sides, err := o.startSides(ctx, s, opts)
 	if err != nil {
 		return err
 	}
-	warm := o.load.warm
-	if !p.counts(o.row) {
-		warm /= 3 // A timed run has so many requests that late JIT compilation does not matter.
+	warmUpSteps := o.load.warmUpSteps
+	if !opts.countsInstructions(o.row) {
+		warmUpSteps /= 3 // A timed run has so many requests that late JIT compilation does not matter.
 	}
-	for _, a := range sides {
+	for _, target := range sides {
 		// Add a request for each further hostname, because headgate decodes a hostname's routes on first use.
-		if err := o.load.exactly(ctx, a, warm+a.site.hosts-1); err != nil {
-			return fmt.Errorf("warm up the %s: %w", a.name, err)
+		if err := o.load.runSteps(ctx, target, warmUpSteps+target.site.hosts-1); err != nil {
+			return fmt.Errorf("warm up the %s: %w", target.name, err)
 		}
 	}
-	if p.counts(o.row) {
-		return o.addCounts(ctx, sides)
+	if opts.countsInstructions(o.row) {
+		return o.addInstructionCounts(ctx, sides)
 	}
 	if o.site.workers > 1 { // The single connection above has only warmed up one worker.
-		if _, err := pair(ctx, o.row, sides); err != nil {
+		if _, err := measurePair(ctx, o.row, sides); err != nil {
 			return err
 		}
 	}
-	if err := o.addPairs(ctx, sides, p.pairs); err != nil {
+	if err := o.addCPUSamples(ctx, sides, opts.pairs); err != nil {
 		return err
 	}
 	if err := o.readMemory(ctx, sides); err != nil {
 		return err
 	}
-	if o.key == latencyRow && o.latency == nil && p.fixed > 0 {
-		o.latency, err = atFixedRate(ctx, sides, p.fixed)
+	if o.key == latencyRow && o.latency == nil && opts.latencyDuration > 0 {
+		o.latency, err = measureLatency(ctx, sides, opts.latencyDuration)
 	}
 	return err
 }
 
-func (o *outcome) readMemory(ctx context.Context, sides [2]side) error {
-	for i, a := range sides {
-		pids, err := a.worker.processes(ctx)
+func (o *rowResult) readMemory(ctx context.Context, sides [2]side) error {
+	for i, target := range sides {
+		pids, err := target.worker.processes(ctx)
 		if err != nil {
 			return err
 		}
@@ -99,32 +99,32 @@ func (o *outcome) readMemory(ctx context.Context, sides [2]side) error {
 	return nil
 }
 
-func (o *outcome) addCounts(ctx context.Context, sides [2]side) (err error) {
+func (o *rowResult) addInstructionCounts(ctx context.Context, sides [2]side) (err error) {
 	var counts [2]float64
-	for i, a := range sides {
-		if counts[i], err = count(ctx, o.row, a); err != nil {
-			return fmt.Errorf("count the instructions of the %s: %w", a.name, err)
+	for i, target := range sides {
+		if counts[i], err = countInstructions(ctx, o.row, target); err != nil {
+			return fmt.Errorf("count the instructions of the %s: %w", target.name, err)
 		}
 	}
 	o.counts = append(o.counts, counts)
 	return nil
 }
 
-func (o *outcome) addPairs(ctx context.Context, sides [2]side, pairs int) error {
+func (o *rowResult) addCPUSamples(ctx context.Context, sides [2]side, sampleCount int) error {
 	before, err := backendRequests(ctx)
 	if err != nil {
 		return err
 	}
 	var requests [2]int
-	for range pairs {
-		s, err := pair(ctx, o.row, sides)
+	for range sampleCount {
+		s, err := measurePair(ctx, o.row, sides)
 		if err != nil {
 			return err
 		}
 		o.samples = append(o.samples, s)
 		requests[0], requests[1] = requests[0]+s[0].requests, requests[1]+s[1].requests
 	}
-	if f := o.site.feature; f == nil || !f.calls {
+	if f := o.site.feature; f == nil || !f.makesSubrequest {
 		return nil
 	}
 	// The backend should have received two requests for each client request. Static nginx never drops a subrequest, so any missing
@@ -135,21 +135,21 @@ func (o *outcome) addPairs(ctx context.Context, sides [2]side, pairs int) error 
 }
 
 // startSides starts the backend and both proxies, and checks that the proxies do the same work.
-func (r row) start(ctx context.Context, s *stage.Stage, p plan) (sides [2]side, err error) {
-	if err := startBackend(ctx, side{name: "backend", site: r.site, plan: p, stage: s}); err != nil {
+func (r row) startSides(ctx context.Context, s *stage.Stage, opts options) (sides [2]side, err error) {
+	if err := startBackend(ctx, side{name: "backend", site: r.site, opts: opts, stage: s}); err != nil {
 		return sides, err
 	}
-	for i, start := range []proxy{r.base, r.candidate} {
+	for i, start := range []proxyStarter{r.base, r.candidate} {
 		sides[i] = side{
 			name: []string{"base", "candidate"}[i], address: fmt.Sprint("127.0.0.1:", firstPort+i),
-			site: r.site, plan: p, stage: s, counted: p.counts(r), sent: new(atomic.Int64),
+			site: r.site, opts: opts, stage: s, underCallgrind: opts.countsInstructions(r), sent: new(atomic.Int64),
 		}
 		if sides[i].worker, err = start(ctx, sides[i]); err != nil {
 			return sides, err
 		}
 	}
-	if p.features {
+	if opts.features {
 		return sides, nil // Only one side has the feature, so their work differs on purpose.
 	}
-	return sides, equal(ctx, r, sides)
+	return sides, checkSameWork(ctx, r, sides)
 }

@@ -9,8 +9,8 @@ import (
 // mixedRow returns a comparison that measures the cost of using many features in one worker. The candidate divides a web site into
 // twelve sections (/section0, /section1, …), each with different annotations. The base serves the same requests without annotations.
 // The budget allows the candidate 15% more CPU time per request.
-func mixedRow(id *identity) row {
-	kinds := routeKinds()
+func mixedRow(id *tlsIdentity) row {
+	kinds := sectionFeatures()
 	mixed := webSite(id)
 	for i, r := range mixed.requests {
 		mixed.requests[i].path = sectionPath(i%len(kinds)) + r.path
@@ -18,14 +18,14 @@ func mixedRow(id *identity) row {
 		mixed.requests[i].headers = slices.Concat(r.headers, siteWith(nil).requests[0].headers)
 	}
 	return row{
-		key: "site_mixed", what: "a web site with twelve kinds of routes / with plain ones", site: mixed, load: visitsAfterWarmUp(),
-		base: packaged, budget: 1.15,
-		candidate: func(ctx context.Context, a side) (worker, error) {
-			a.site.sections = kinds
-			return packaged(ctx, a)
+		key: "site_mixed", title: "a web site with twelve kinds of routes / with plain ones", site: mixed, load: visitorLoadWithLongWarmUp(),
+		base: startHeadgate, budget: 1.15,
+		candidate: func(ctx context.Context, target side) (worker, error) {
+			target.site.sections = kinds
+			return startHeadgate(ctx, target)
 		},
 		// The check that both proxies do the same work must ignore these differences.
-		differs: []string{
+		ignoredHeaders: []string{
 			"authorization", "set-cookie", "vary", "x-frame-options", "referrer-policy", "access-control-allow-origin",
 			"access-control-allow-credentials", "access-control-allow-methods", "access-control-allow-headers", "access-control-max-age",
 			"upstream 0", "upstream 1", // the canary chooses at random
@@ -35,12 +35,12 @@ func mixedRow(id *identity) row {
 
 // sectionFeatures returns the feature of each section. It omits features that send a second backend request, such as mirroring,
 // because the base would not do that work.
-func routeKinds() []feature {
+func sectionFeatures() []feature {
 	keys := []string{"none", "cors", "headers", "cookies", "errors", "basic_auth", "auth_cached", "limit_rps", "limit_connections", "canary"}
 	return append(
 		slices.DeleteFunc(features(), func(f feature) bool { return !slices.Contains(keys, f.key) }),
-		feature{key: "allow_list", annotations: set{"whitelist-source-range": "127.0.0.0/8,192.0.2.0/24"}},
-		feature{key: "sticky", annotations: set{"affinity": "cookie"}},
+		feature{key: "allow_list", annotations: stringMap{"whitelist-source-range": "127.0.0.0/8,192.0.2.0/24"}},
+		feature{key: "sticky", annotations: stringMap{"affinity": "cookie"}},
 	)
 }
 

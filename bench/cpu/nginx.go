@@ -58,7 +58,7 @@ http {
 `
 
 // headgateDefaults gives the tunable directives the values that headgate uses by default.
-const likeHeadgate = `    keepalive_requests 1000;
+const headgateDefaults = `    keepalive_requests 1000;
     proxy_buffering off;
     proxy_buffer_size 32k;
     proxy_buffers 4 32k;
@@ -108,52 +108,56 @@ type directives struct {
 }
 
 // startStaticNginx starts plain nginx with headgate's default settings.
-func static(ctx context.Context, a side) (worker, error) { return staticWith(ctx, a, likeHeadgate) }
+func startStaticNginx(ctx context.Context, target side) (worker, error) {
+	return startStaticNginxWith(ctx, target, headgateDefaults)
+}
 
-func tunedNginx(ctx context.Context, a side) (worker, error) { return staticWith(ctx, a, nginxTuning) }
+func startTunedNginx(ctx context.Context, target side) (worker, error) {
+	return startStaticNginxWith(ctx, target, nginxTuning)
+}
 
-func staticWith(ctx context.Context, a side, settings string) (worker, error) {
-	listen, log, files := a.address, "    access_log off;\n", set{"users": passwordFile}
-	if id := a.site.tls; id != nil {
+func startStaticNginxWith(ctx context.Context, target side, settings string) (worker, error) {
+	listen, log, files := target.address, "    access_log off;\n", stringMap{"users": passwordFile}
+	if id := target.site.tls; id != nil {
 		files["tls.crt"], files["tls.key"] = string(id.certificate), string(id.key)
 		listen, settings = listen+" ssl http2", settings+staticTLS
 	}
-	if a.site.accessLog {
+	if target.site.accessLog {
 		log = staticLog
 	}
 	// OpenResty loads its Lua libraries even if nothing uses them.
-	if libraries := filepath.Join(a.plan.nginx, "../../../lualib"); exists(libraries) {
+	if libraries := filepath.Join(target.opts.nginx, "../../../lualib"); exists(libraries) {
 		settings += fmt.Sprintf("    lua_package_path \"%s/?.lua;;\";\n", libraries)
 	}
 	multiAccept := "on"
-	if a.site.workers > 1 {
+	if target.site.workers > 1 {
 		multiAccept = "off" // Otherwise the first worker would accept all connections.
 	}
-	files["nginx.conf"] = fmt.Sprintf(staticConf, a.site.workerCount(), multiAccept, settings+log+a.site.nginxServers(listen))
-	return startNginx(ctx, a, files)
+	files["nginx.conf"] = fmt.Sprintf(staticConf, target.site.workerCount(), multiAccept, settings+log+target.site.nginxServers(listen))
+	return startNginx(ctx, target, files)
 }
 
 // nginxServers returns the site's nginx configuration: an upstream block for each upstream, and a server block for each hostname.
 func (s site) nginxServers(listen string) string {
 	var b strings.Builder
-	d := cmp.Or(s.feature, &feature{}).nginx
-	fmt.Fprintln(&b, d.http)
-	if d.header != "" {
-		fmt.Fprintf(&b, "proxy_set_header %s;\n", d.header)
+	extra := cmp.Or(s.feature, &feature{}).nginx
+	fmt.Fprintln(&b, extra.http)
+	if extra.header != "" {
+		fmt.Fprintf(&b, "proxy_set_header %s;\n", extra.header)
 	}
 	for u := range s.upstreams {
-		fmt.Fprintf(&b, "upstream s%d {\n    %s\n", u, d.upstream)
-		for i := range s.peers {
-			fmt.Fprintf(&b, "    server %s:%d;\n", s.peer(u, i), backendPort)
+		fmt.Fprintf(&b, "upstream s%d {\n    %s\n", u, extra.upstream)
+		for i := range s.endpoints {
+			fmt.Fprintf(&b, "    server %s:%d;\n", s.endpointIP(u, i), backendPort)
 		}
 		b.WriteString("    keepalive 320;\n    keepalive_time 1h;\n    keepalive_timeout 60s;\n    keepalive_requests 10000;\n}\n")
 	}
 	for i := range s.hosts {
-		fmt.Fprintf(&b, "server {\n    listen %s;\n    server_name %s;\n    %s\n", listen, s.host(i), d.server)
+		fmt.Fprintf(&b, "server {\n    listen %s;\n    server_name %s;\n    %s\n", listen, s.host(i), extra.server)
 		for _, r := range s.routesOf(i) {
 			modifier := map[pathType]string{exact: "= ", regex: "~* ^"}[r.kind]
 			fmt.Fprintf(&b, "    location %s%s {\n        %s\n        proxy_pass http://%s;\n    }\n",
-				modifier, r.path, d.location, cmp.Or(d.upstreamName, fmt.Sprint("s", r.upstream)))
+				modifier, r.path, extra.location, cmp.Or(extra.upstreamName, fmt.Sprint("s", r.upstream)))
 		}
 		b.WriteString("}\n")
 	}
@@ -161,34 +165,34 @@ func (s site) nginxServers(listen string) string {
 }
 
 // startNginx writes the files, which must include nginx.conf, and starts nginx in their folder.
-func startNginx(ctx context.Context, a side, files set) (worker, error) {
-	dir, err := a.write(files)
+func startNginx(ctx context.Context, target side, files stringMap) (worker, error) {
+	dir, err := target.writeFiles(files)
 	if err != nil {
 		return worker{}, err
 	}
-	w, err := runNginx(ctx, a, dir, filepath.Join(dir, "nginx.conf"))
+	w, err := runNginx(ctx, target, dir, filepath.Join(dir, "nginx.conf"))
 	w.accessLog = filepath.Join(dir, "access.log")
 	return w, err
 }
 
 // runNginx starts nginx. When instructions are counted, nginx runs without a master, so that callgrind only has one process to watch.
-func runNginx(ctx context.Context, a side, dir, conf string) (worker, error) {
-	argv := []string{a.plan.nginx, "-p", dir, "-c", conf, "-e", "stderr"}
-	if a.counted {
-		p, err := a.run(ctx, append(argv, "-g", "master_process off;")...)
-		return itself(p), err
+func runNginx(ctx context.Context, target side, dir, conf string) (worker, error) {
+	argv := []string{target.opts.nginx, "-p", dir, "-c", conf, "-e", "stderr"}
+	if target.underCallgrind {
+		p, err := target.startProcess(ctx, append(argv, "-g", "master_process off;")...)
+		return singleProcessWorker(p), err
 	}
-	p, err := a.run(ctx, argv...)
+	p, err := target.startProcess(ctx, argv...)
 	if err != nil {
 		return worker{}, err
 	}
 	return worker{master: p.PID(), pids: func(context.Context) ([]int, error) {
-		return a.workersAmong(netns.Children(p.PID()))
+		return target.workersAmong(netns.Children(p.PID()))
 	}}, nil
 }
 
 // isCacheProcess reports whether a child of the nginx master is the cache manager or cache loader, and not a worker.
-func managesCache(pid int) bool {
+func isCacheProcess(pid int) bool {
 	title, _ := process.ByPID(pid).CommandLine() // This can fail, because the cache loader exits on its own.
 	return strings.HasPrefix(title, "nginx: cache ")
 }

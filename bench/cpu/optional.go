@@ -29,28 +29,28 @@ const hsts = "max-age=31536000; includeSubDomains"
 
 // startTraefik starts Traefik with the file provider, its faster experimental proxy implementation, and no telemetry or update checks.
 // Unlike the other proxies, Traefik adds no request ID, because that needs a plugin.
-func traefik(ctx context.Context, a side) (worker, error) {
-	routes, err := writeJSON(a, "routes.yaml", traefikRoutes(a.site))
+func startTraefik(ctx context.Context, target side) (worker, error) {
+	routes, err := writeJSON(target, "routes.yaml", traefikRoutes(target.site))
 	if err != nil {
 		return worker{}, err
 	}
 	config := object{
 		"global":           object{"checkNewVersion": false, "sendAnonymousUsage": false},
-		"entryPoints":      object{"web": object{"address": a.address}},
+		"entryPoints":      object{"web": object{"address": target.address}},
 		"providers":        object{"file": object{"filename": routes, "watch": false}},
 		"serversTransport": object{"maxIdleConnsPerHost": idleConnections},
 		"experimental":     object{"fastProxy": object{}},
 	}
-	if a.site.accessLog {
+	if target.site.accessLog {
 		headers := object{"names": object{"User-Agent": "keep", "Referer": "keep"}}
-		config["accessLog"] = object{"filePath": a.accessLogFile(), "bufferingSize": 256, "fields": object{"headers": headers}}
+		config["accessLog"] = object{"filePath": target.accessLogFile(), "bufferingSize": 256, "fields": object{"headers": headers}}
 	}
 	// Use a file, because Traefik ignores configuration flags if it finds a file in one of its default locations.
-	file, err := writeJSON(a, "traefik.yaml", config)
+	file, err := writeJSON(target, "traefik.yaml", config)
 	if err != nil {
 		return worker{}, err
 	}
-	return startOnOneCore(ctx, a, "traefik", "--configFile="+file)
+	return startOnOneCore(ctx, target, "traefik", "--configFile="+file)
 }
 
 func traefikRoutes(s site) object {
@@ -80,33 +80,33 @@ func traefikRoutes(s site) object {
 	return config
 }
 
-// caddy starts Caddy without its admin API, ACME and HTTP/3.
-func caddy(ctx context.Context, a side) (worker, error) {
+// startCaddy starts Caddy without its admin API, ACME and HTTP/3.
+func startCaddy(ctx context.Context, target side) (worker, error) {
 	server := object{
-		"listen": []string{a.address}, "automatic_https": object{"disable": true}, "protocols": []string{"h1", "h2"},
-		"routes": caddyRoutes(a.site),
+		"listen": []string{target.address}, "automatic_https": object{"disable": true}, "protocols": []string{"h1", "h2"},
+		"routes": caddyRoutes(target.site),
 	}
 	apps := object{"http": object{"servers": object{"web": server}}}
-	if id := a.site.tls; id != nil {
+	if id := target.site.tls; id != nil {
 		server["tls_connection_policies"] = []object{{}}
 		apps["tls"] = object{"certificates": object{"load_pem": []object{{"certificate": string(id.certificate), "key": string(id.key)}}}}
 	}
 	logs := object{"default": object{"level": "ERROR", "exclude": []string{"http.log.access"}}}
-	if a.site.accessLog {
+	if target.site.accessLog {
 		server["logs"] = object{}
-		writer := object{"output": "file", "filename": a.accessLogFile(), "roll": false}
+		writer := object{"output": "file", "filename": target.accessLogFile(), "roll": false}
 		// By default, Caddy logs all headers. caddyRoutes adds the two that the other proxies log.
 		omit := object{"filter": "delete"}
 		encoder := object{"format": "filter", "fields": object{"request>headers": omit, "request>tls": omit, "resp_headers": omit}}
 		logs["access"] = object{"include": []string{"http.log.access"}, "writer": writer, "encoder": encoder}
 	}
-	file, err := writeJSON(a, "caddy.json", object{
+	file, err := writeJSON(target, "caddy.json", object{
 		"admin": object{"disabled": true, "config": object{"persist": false}}, "logging": object{"logs": logs}, "apps": apps,
 	})
 	if err != nil {
 		return worker{}, err
 	}
-	return startOnOneCore(ctx, a, "env", "XDG_DATA_HOME="+a.stage.Dir, "XDG_CONFIG_HOME="+a.stage.Dir, "caddy", "run", "--config", file)
+	return startOnOneCore(ctx, target, "env", "XDG_DATA_HOME="+target.stage.Dir, "XDG_CONFIG_HOME="+target.stage.Dir, "caddy", "run", "--config", file)
 }
 
 func caddyRoutes(s site) (routes []object) {
@@ -139,39 +139,39 @@ func (a side) accessLogFile() string { return filepath.Join(a.stage.Dir, a.name+
 
 // servers returns one JSON object per endpoint of an upstream, such as {"url": "http://10.244.0.1:9000"} for "url" and "http://".
 func (s site) servers(upstream int, field, prefix string) []object {
-	list := make([]object, s.peers)
+	list := make([]object, s.endpoints)
 	for i := range list {
-		list[i] = object{field: fmt.Sprintf("%s%s:%d", prefix, s.peer(upstream, i), backendPort)}
+		list[i] = object{field: fmt.Sprintf("%s%s:%d", prefix, s.endpointIP(upstream, i), backendPort)}
 	}
 	return list
 }
 
 // writeJSON writes a configuration file for a proxy, and returns its path. It also works for .yaml files, because JSON is valid YAML.
-func writeJSON(a side, name string, content object) (string, error) {
+func writeJSON(target side, name string, content object) (string, error) {
 	text, err := json.Marshal(content)
 	if err != nil {
 		return "", fmt.Errorf("encode %s: %w", name, err)
 	}
-	file := filepath.Join(a.stage.Dir, a.name+"-"+name)
+	file := filepath.Join(target.stage.Dir, target.name+"-"+name)
 	return file, os.WriteFile(file, text, 0o600)
 }
 
 // startOnOneCore starts a Go program pinned to the measured core, so that all of its threads stay there and GOMAXPROCS is 1.
 // GOGC=400 trades some memory for less CPU time. The function waits for a successful response, because Traefik accepts connections
 // before it has loaded its routes.
-func startOnOneCore(ctx context.Context, a side, argv ...string) (worker, error) {
+func startOnOneCore(ctx context.Context, target side, argv ...string) (worker, error) {
 	core, _, err := stage.Cores()
 	if err != nil {
 		return worker{}, err
 	}
-	p, err := a.stage.Start(ctx, a.name, nil, append([]string{"env", "GOGC=400", "taskset", "-c", strconv.Itoa(core)}, argv...)...)
+	p, err := target.stage.Start(ctx, target.name, nil, append([]string{"env", "GOGC=400", "taskset", "-c", strconv.Itoa(core)}, argv...)...)
 	if err != nil {
 		return worker{}, err
 	}
 	err = p.Await(ctx, waitTimeout, func(ctx context.Context) error {
-		return keptConnections().exactly(ctx, a, 1)
+		return keepAliveLoad().runSteps(ctx, target, 1)
 	})
-	w := itself(p)
-	w.accessLog = a.accessLogFile()
+	w := singleProcessWorker(p)
+	w.accessLog = target.accessLogFile()
 	return w, err
 }

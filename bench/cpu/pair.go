@@ -17,7 +17,7 @@ type sample [2]cost
 
 // cost is the result of loading one proxy with requests or TLS handshakes.
 type cost struct {
-	served
+	loadResult
 	cpu time.Duration // CPU time per request
 	// busyWorkers counts the workers that used at least a quarter of the average CPU time per worker.
 	busyWorkers int
@@ -27,22 +27,22 @@ type cost struct {
 var errStarved = errors.New("no request was served")
 
 // measurePair loads both proxies at the same time. It retries if a proxy was starved.
-func pair(ctx context.Context, r row, sides [2]side) (sample, error) {
-	const tries = 5
-	for n := 1; ; n++ {
+func measurePair(ctx context.Context, r row, sides [2]side) (sample, error) {
+	const maxAttempts = 5
+	for attempt := 1; ; attempt++ {
 		s, err := loadBoth(ctx, r, sides)
-		if n == tries || !errors.Is(err, errStarved) {
+		if attempt == maxAttempts || !errors.Is(err, errStarved) {
 			return s, err
 		}
 	}
 }
 
 func loadBoth(ctx context.Context, r row, sides [2]side) (s sample, err error) {
-	g, both := errgroup.WithContext(ctx)
-	for i, a := range sides {
+	g, groupCtx := errgroup.WithContext(ctx)
+	for i, target := range sides {
 		g.Go(func() (err error) {
-			if s[i], err = costOf(both, r.load, a); err != nil {
-				return fmt.Errorf("%s: %w", a.name, err)
+			if s[i], err = measureCost(groupCtx, r.load, target); err != nil {
+				return fmt.Errorf("%s: %w", target.name, err)
 			}
 			return nil
 		})
@@ -52,8 +52,8 @@ func loadBoth(ctx context.Context, r row, sides [2]side) (s sample, err error) {
 }
 
 // measureCost pins a proxy's workers to the measured core, applies the load, and returns the CPU time that they used.
-func costOf(ctx context.Context, l load, a side) (cost, error) {
-	pids, err := a.worker.pids(ctx)
+func measureCost(ctx context.Context, pattern loadPattern, target side) (cost, error) {
+	pids, err := target.worker.pids(ctx)
 	if err != nil {
 		return cost{}, err
 	}
@@ -70,7 +70,7 @@ func costOf(ctx context.Context, l load, a side) (cost, error) {
 	if err != nil {
 		return cost{}, err
 	}
-	s, err := l.during(ctx, a, time.Duration(a.plan.seconds)*time.Second)
+	completed, err := pattern.runFor(ctx, target, time.Duration(target.opts.seconds)*time.Second)
 	if err != nil {
 		return cost{}, err
 	}
@@ -78,15 +78,15 @@ func costOf(ctx context.Context, l load, a side) (cost, error) {
 	if err != nil {
 		return cost{}, err
 	}
-	switch same, err := a.worker.pids(ctx); {
+	switch pidsAfter, err := target.worker.pids(ctx); {
 	case err != nil:
 		return cost{}, err
-	case !slices.Equal(same, pids):
-		return cost{}, fmt.Errorf("the workers changed from %v to %v while they were measured", pids, same)
-	case s.requests == 0:
+	case !slices.Equal(pidsAfter, pids):
+		return cost{}, fmt.Errorf("the workers changed from %v to %v while they were measured", pids, pidsAfter)
+	case completed.requests == 0:
 		return cost{}, errStarved
 	}
-	return costBetween(s, before, after), nil
+	return costBetween(completed, before, after), nil
 }
 
 func cpuTimes(pids []int) ([]time.Duration, error) {
@@ -101,12 +101,12 @@ func cpuTimes(pids []int) ([]time.Duration, error) {
 }
 
 // costBetween computes the cost from each worker's CPU time before and after the load.
-func costBetween(s served, before, after []time.Duration) cost {
+func costBetween(completed loadResult, before, after []time.Duration) cost {
 	var total time.Duration
 	for i := range before {
 		total += after[i] - before[i]
 	}
-	c := cost{served: s, cpu: total / time.Duration(s.requests)}
+	c := cost{loadResult: completed, cpu: total / time.Duration(completed.requests)}
 	equalShare := total / time.Duration(len(before))
 	for i := range before {
 		if after[i]-before[i] >= equalShare/4 {

@@ -13,34 +13,34 @@ func policyFeatures() []feature {
 	publicKey, token := signedToken()
 	return []feature{
 		{
-			key: "jwt", what: "a remembered JWT", policy: `{"authenticate": [{"jwt": {"issuer": "https://id.example.com", "audiences": ["shop"], "secret": "issuer"}}]}`,
-			objects: []object{secret("issuer", set{"keys.json": publicKey})}, headers: []string{"Authorization: Bearer " + token}, budget: 1.15,
+			key: "jwt", title: "a remembered JWT", policy: `{"authenticate": [{"jwt": {"issuer": "https://id.example.com", "audiences": ["shop"], "secret": "issuer"}}]}`,
+			objects: []object{opaqueSecret("issuer", stringMap{"keys.json": publicKey})}, headers: []string{"Authorization: Bearer " + token}, budget: 1.15,
 		},
 		{
-			key: "api_key", what: "an API key of 10,000", policy: `{"authenticate": [{"apiKey": {"secret": "consumers"}}]}`,
-			objects: []object{secret("consumers", consumers(10_000))}, headers: []string{"X-Api-Key: " + apiKey(4711)}, budget: 1.15,
+			key: "api_key", title: "an API key of 10,000", policy: `{"authenticate": [{"apiKey": {"secret": "consumers"}}]}`,
+			objects: []object{opaqueSecret("consumers", apiKeysByConsumer(10_000))}, headers: []string{"X-Api-Key: " + apiKey(4711)}, budget: 1.15,
 		},
 		sessionFeature(),
 		// The benchmark sends a request with the header Echo to see what reaches the backend. That header is part of the cache key, so that
 		// this request misses the cache.
 		{
-			key: "cache_hit", what: "a hit in the cache", policy: `{"cache": {"ttl": "1h", "keyHeaders": ["Echo"]}}`,
-			differs: []string{"X-Cache-Status", "Age"}, budget: 0.80,
+			key: "cache_hit", title: "a hit in the cache", policy: `{"cache": {"ttl": "1h", "keyHeaders": ["Echo"]}}`,
+			changedHeaders: []string{"X-Cache-Status", "Age"}, budget: 0.80,
 		},
 		{
-			key: "plugin", what: "a plugin that copies a header", policy: `{"plugins": [{"name": "bench", "config": {"header": "X-Org"}}]}`,
+			key: "plugin", title: "a plugin that copies a header", policy: `{"plugins": [{"name": "bench", "config": {"header": "X-Org"}}]}`,
 			plugin:  `return { access = function(r, config) r:set_header(config.header, r:header("X-Tenant")) end }`,
-			headers: []string{"X-Tenant: acme"}, differs: []string{"X-Org"}, budget: 1.15,
+			headers: []string{"X-Tenant: acme"}, changedHeaders: []string{"X-Org"}, budget: 1.15,
 		},
 		{
-			key: "plugin_loop", what: "a plugin with a loop, under its budget", policy: `{"plugins": [{"name": "bench", "config": {"tenants": ["a", "acme"]}}]}`,
+			key: "plugin_loop", title: "a plugin with a loop, under its budget", policy: `{"plugins": [{"name": "bench", "config": {"tenants": ["a", "acme"]}}]}`,
 			plugin: `return { access = function(r, config)
 				local asked = r:header("X-Tenant")
 				for _, tenant in ipairs(config.tenants) do
 					if tenant == asked then r:set_header("X-Org", tenant) end
 				end
 			end }`,
-			headers: []string{"X-Tenant: acme"}, differs: []string{"X-Org"}, budget: 1.15,
+			headers: []string{"X-Tenant: acme"}, changedHeaders: []string{"X-Org"}, budget: 1.15,
 		},
 		networksFeature(),
 	}
@@ -50,7 +50,7 @@ func policyFeatures() []feature {
 // The first request fills the set, because background tasks are disabled while instructions are counted.
 func networksFeature() feature {
 	return feature{
-		key: "plugin_networks", what: "a plugin that matches a set of networks", policy: `{"plugins": [{"name": "bench"}]}`,
+		key: "plugin_networks", title: "a plugin that matches a set of networks", policy: `{"plugins": [{"name": "bench"}]}`,
 		plugin: `local filled = false
 		local function fill(r)
 			for _, network in ipairs({ "192.0.2.7", "198.51.100.0/24", "2001:db8::7" }) do
@@ -68,16 +68,16 @@ func networksFeature() feature {
 
 func apiKey(consumer int) string { return fmt.Sprintf("key-%028d", consumer) }
 
-func consumers(count int) set {
-	keys := set{}
+func apiKeysByConsumer(count int) stringMap {
+	keys := stringMap{}
 	for i := range count {
 		keys[fmt.Sprint("consumer-", i)] = apiKey(i)
 	}
 	return keys
 }
 
-func secret(name string, entries set) object {
-	return object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(name), "type": "Opaque", "stringData": entries}
+func opaqueSecret(name string, entries stringMap) object {
+	return object{"apiVersion": "v1", "kind": "Secret", "metadata": objectMeta(name), "type": "Opaque", "stringData": entries}
 }
 
 // policyName is the name of the EdgePolicy under test.
@@ -88,22 +88,22 @@ func (f *feature) policyObjects() []object {
 	if f == nil || f.policy == "" {
 		return nil
 	}
-	policy := object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(policyName), "spec": json.RawMessage(f.policy)}
+	policy := object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": objectMeta(policyName), "spec": json.RawMessage(f.policy)}
 	return append([]object{policy}, f.objects...)
 }
 
 // policyRows returns one comparison per feature: headgate with the policy (candidate) against headgate without it (base).
 func policyRows() (rows []row) {
 	for _, f := range policyFeatures() {
-		r := row{key: "policy_" + f.key, what: f.what + " / no policy", site: sending(nil, f.headers...), base: packaged, load: keptConnections(), budget: f.budget}
-		r.candidate = func(ctx context.Context, a side) (worker, error) {
-			a.site.feature = &f
-			return packaged(ctx, a)
+		r := row{key: "policy_" + f.key, title: f.title + " / no policy", site: siteWithHeaders(nil, f.headers...), base: startHeadgate, load: keepAliveLoad(), budget: f.budget}
+		r.candidate = func(ctx context.Context, target side) (worker, error) {
+			target.site.feature = &f
+			return startHeadgate(ctx, target)
 		}
 		// The policy may change these headers, so the check that both proxies do the same work must ignore them.
-		for _, header := range append(f.differs, f.headers...) {
+		for _, header := range append(f.changedHeaders, f.headers...) {
 			name, _, _ := strings.Cut(header, ":")
-			r.differs = append(r.differs, strings.ToLower(name))
+			r.ignoredHeaders = append(r.ignoredHeaders, strings.ToLower(name))
 		}
 		rows = append(rows, r)
 	}

@@ -9,9 +9,9 @@ import (
 // protectedRow returns the comparison for a typical internal application: a web site with a login, a rate limit and two extra response
 // headers. Plain nginx and HAProxy have no such login, so the baseline is headgate with the same site and no protection.
 // The budget allows the protection to add 25% to the CPU time per request.
-func protectedRow(id *identity) row {
+func protectedRow(id *tlsIdentity) row {
 	protection := sessionFeature()
-	protection.annotations = set{"limit-rps": "1000000", "custom-headers": "headers"}
+	protection.annotations = stringMap{"limit-rps": "1000000", "custom-headers": "headers"}
 
 	loggedIn := webSite(id)
 	cookie := sessionCookie("https")
@@ -19,14 +19,14 @@ func protectedRow(id *identity) row {
 		loggedIn.requests[i].headers = withCookie(r.headers, cookie)
 	}
 	return row{
-		key: "site_protected", what: "a web site with login, rate limit and headers / without", site: loggedIn, load: visitsAfterWarmUp(),
-		base: packaged, budget: 1.25,
-		candidate: func(ctx context.Context, a side) (worker, error) {
-			a.site.feature = &protection
-			return packaged(ctx, a)
+		key: "site_protected", title: "a web site with login, rate limit and headers / without", site: loggedIn, load: visitorLoadWithLongWarmUp(),
+		base: startHeadgate, budget: 1.25,
+		candidate: func(ctx context.Context, target side) (worker, error) {
+			target.site.feature = &protection
+			return startHeadgate(ctx, target)
 		},
 		// These headers are expected to differ from the baseline. The login removes its session cookie from the request.
-		differs: []string{"cookie", "x-frame-options", "referrer-policy"},
+		ignoredHeaders: []string{"cookie", "x-frame-options", "referrer-policy"},
 	}
 }
 

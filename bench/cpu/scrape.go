@@ -19,49 +19,49 @@ const scrapedHosts = 3000
 
 // scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape with that in headgate 0.4, and checks
 // that both versions report the same series. The target (budget) is a quarter of the old release's time.
-func scrapeCost(ctx context.Context, p plan, f *findings) error {
-	f.budgets = map[string]float64{"cpu_release": 0.25, "ingress_nginx_cpu_release": 0.25}
-	f.notes = []string{
+func scrapeCost(ctx context.Context, opts options, results *scenarioResults) error {
+	results.budgets = map[string]float64{"cpu_release": 0.25, "ingress_nginx_cpu_release": 0.25}
+	results.notes = []string{
 		fmt.Sprintf("%d hosts and %d Services that have had requests; CPU time of daemon and nginx, with gzip", scrapedHosts, scrapedHosts/2),
-		"the peer is " + stage.Versions(ctx, []string{p.release, "version"}),
+		"the peer is " + stage.Versions(ctx, []string{opts.release, "version"}),
 	}
 	return errors.Join(
-		compareScrapes(ctx, p, edge.Config{}, func(ours, theirs time.Duration) {
-			f.compare("cpu", "CPU time of a scrape", "release", ours, theirs)
+		compareScrapes(ctx, opts, edge.Config{}, func(ours, theirs time.Duration) {
+			results.addComparison("cpu", "CPU time of a scrape", "release", ours, theirs)
 		}),
-		compareScrapes(ctx, p, edge.Config{IngressNginxMetrics: true}, func(ours, theirs time.Duration) {
-			f.compare("ingress_nginx_cpu", "with metrics.ingressNginx", "release", ours, theirs)
+		compareScrapes(ctx, opts, edge.Config{IngressNginxMetrics: true}, func(ours, theirs time.Duration) {
+			results.addComparison("ingress_nginx_cpu", "with metrics.ingressNginx", "release", ours, theirs)
 		}),
 	)
 }
 
 // compareScrapes runs the old release and the current build, and calls record with the CPU times of each pair of scrapes.
-func compareScrapes(ctx context.Context, p plan, config edge.Config, record func(ours, theirs time.Duration)) error {
-	running := func(binary string) proxy {
-		return func(ctx context.Context, a side) (worker, error) {
-			a.plan.binary = binary
-			w, err := headgate(ctx, a, config)
+func compareScrapes(ctx context.Context, opts options, config edge.Config, record func(ours, theirs time.Duration)) error {
+	starterFor := func(binary string) proxyStarter {
+		return func(ctx context.Context, target side) (worker, error) {
+			target.opts.binary = binary
+			w, err := startHeadgateWith(ctx, target, config)
 			if err != nil {
 				return w, err
 			}
-			w.gateway.Scraper.Pause()                                 // Stop background scrapes, which would be counted too.
-			return w, keptConnections().exactly(ctx, a, scrapedHosts) // Send one request per host to create its series.
+			w.gateway.Scraper.Pause()                                     // Stop background scrapes, which would be counted too.
+			return w, keepAliveLoad().runSteps(ctx, target, scrapedHosts) // Send one request per host to create its series.
 		}
 	}
-	r := row{site: site{hosts: scrapedHosts, upstreams: scrapedHosts / 2, peers: 2}, base: running(p.release), candidate: running(p.binary)}
-	return r.with(ctx, p, func(peer, ours side) error {
+	r := row{site: site{hosts: scrapedHosts, upstreams: scrapedHosts / 2, endpoints: 2}, base: starterFor(opts.release), candidate: starterFor(opts.binary)}
+	return r.withProxies(ctx, opts, func(release, ours side) error {
 		if err := stage.Wait(ctx, 2*time.Second); err != nil { // a worker publishes its counts once a second
 			return err
 		}
-		for round := range 1 + p.pairs {
-			theirText, theirCPU, theirErr := timedScrape(ctx, peer)
+		for round := range 1 + opts.pairs {
+			theirText, theirCPU, theirErr := timedScrape(ctx, release)
 			ourText, ourCPU, ourErr := timedScrape(ctx, ours)
 			if err := errors.Join(theirErr, ourErr); err != nil {
 				return err
 			}
 			if round > 0 { // the first round warms up
 				record(ourCPU, theirCPU)
-			} else if err := sameSeries(seriesOf(ourText), seriesOf(theirText)); err != nil {
+			} else if err := checkSameSeries(parseSeries(ourText), parseSeries(theirText)); err != nil {
 				return err
 			}
 		}
@@ -69,27 +69,27 @@ func compareScrapes(ctx context.Context, p plan, config edge.Config, record func
 	})
 }
 
-func timedScrape(ctx context.Context, a side) (text []byte, cpu time.Duration, err error) {
-	pids, err := a.worker.processes(ctx)
+func timedScrape(ctx context.Context, target side) (text []byte, cpu time.Duration, err error) {
+	pids, err := target.worker.processes(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
 	cpu, err = cpuDuring(pids, func() (err error) {
-		text, err = a.worker.gateway.Scraper.Scrape(ctx)
+		text, err = target.worker.gateway.Scraper.Scrape(ctx)
 		return err
 	})
 	if counted := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); err == nil && counted < scrapedHosts {
-		err = fmt.Errorf("the scrape of the %s has only %d of %d hosts", a.name, counted, scrapedHosts)
+		err = fmt.Errorf("the scrape of the %s has only %d of %d hosts", target.name, counted, scrapedHosts)
 	}
 	return text, cpu, err
 }
 
-// timing matches the metrics whose values depend on how long the requests took.
-var timing = regexp.MustCompile(`_seconds_(bucket|sum)$`)
+// durationMetric matches the metrics whose values depend on how long the requests took.
+var durationMetric = regexp.MustCompile(`_seconds_(bucket|sum)$`)
 
 // parseSeries returns the route and upstream series in a scrape, keyed by name and sorted labels.
 // Values that depend on request durations are replaced by 0, because they differ between runs.
-func seriesOf(text []byte) map[string]float64 {
+func parseSeries(text []byte) map[string]float64 {
 	all := map[string]float64{}
 	for line := range strings.Lines(string(text)) {
 		name, rest, _ := strings.Cut(line, "{")
@@ -98,7 +98,7 @@ func seriesOf(text []byte) map[string]float64 {
 			continue
 		}
 		var value float64
-		if !timing.MatchString(name) || strings.Contains(labels, "+Inf") {
+		if !durationMetric.MatchString(name) || strings.Contains(labels, "+Inf") {
 			value, _ = strconv.ParseFloat(strings.TrimSpace(number), 64) // A malformed number gives 0 and shows up as a mismatch.
 		}
 		all[fmt.Sprint(name, slices.Sorted(strings.SplitSeq(labels, ",")))] = value
@@ -106,7 +106,7 @@ func seriesOf(text []byte) map[string]float64 {
 	return all
 }
 
-func sameSeries(ours, theirs map[string]float64) error {
+func checkSameSeries(ours, theirs map[string]float64) error {
 	for series, want := range theirs {
 		if got, found := ours[series]; !found || got != want {
 			return fmt.Errorf("the series %s is %v in the release, but %v here (present: %t)", series, want, got, found)

@@ -26,10 +26,10 @@ func sessionCookie(scheme string) string {
 func sessionFeature() feature {
 	login := benchLogin()
 	return feature{
-		key: "session", what: "a session of a login", policy: `{"authenticate": [{"oidc": {"issuer": "` + login.Issuer + `", "secret": "sso"}}]}`,
+		key: "session", title: "a session of a login", policy: `{"authenticate": [{"oidc": {"issuer": "` + login.Issuer + `", "secret": "sso"}}]}`,
 		objects: []object{
-			secret("sso", set{"clientID": login.ClientID, "clientSecret": login.ClientSecret}),
-			{"apiVersion": "v1", "kind": "Service", "metadata": meta("id"), "spec": object{"ports": []object{{"port": 80}}}},
+			opaqueSecret("sso", stringMap{"clientID": login.ClientID, "clientSecret": login.ClientSecret}),
+			{"apiVersion": "v1", "kind": "Service", "metadata": objectMeta("id"), "spec": object{"ports": []object{{"port": 80}}}},
 		},
 		headers: []string{"Cookie: theme=dark; " + sessionCookie("http")}, budget: 1.15, providerDown: true,
 	}

@@ -18,17 +18,17 @@ type side struct {
 	name    string // such as "base" or "candidate"; also used in file names
 	address string // "127.0.0.1:port"
 	site    site
-	plan    plan
+	opts    options
 	stage   *stage.Stage // the benchmark's temporary folder and processes
 	// underCallgrind runs the proxy under callgrind, to count instructions.
-	counted bool
+	underCallgrind bool
 	// sent counts the requests, to give each a unique serial number.
 	sent   *atomic.Int64
 	worker worker
 }
 
 // proxyStarter starts a particular proxy, such as headgate or HAProxy, for a side.
-type proxy func(context.Context, side) (worker, error)
+type proxyStarter func(context.Context, side) (worker, error)
 
 // worker describes the processes of a running proxy that handle requests.
 type worker struct {
@@ -59,7 +59,7 @@ func (w worker) processes(ctx context.Context) ([]int, error) {
 func (a side) port() uint16 { return netip.MustParseAddrPort(a.address).Port() }
 
 // writeFiles writes files into the side's folder, and returns that folder.
-func (a side) write(files set) (string, error) {
+func (a side) writeFiles(files stringMap) (string, error) {
 	for name, text := range files {
 		dir, err := a.stage.Folder(filepath.Join(a.name, filepath.Dir(name)))
 		if err != nil {
@@ -73,12 +73,12 @@ func (a side) write(files set) (string, error) {
 }
 
 // startProcess starts a server and waits until it listens. The server gets a high CPU priority, unless it runs under callgrind.
-func (a side) run(ctx context.Context, argv ...string) (*stage.Process, error) {
-	rank := stage.First
-	if a.counted {
-		rank, argv = stage.Beside, append(a.callgrind(), argv...)
+func (a side) startProcess(ctx context.Context, argv ...string) (*stage.Process, error) {
+	priority := stage.HighPriority
+	if a.underCallgrind {
+		priority, argv = stage.NormalPriority, append(a.callgrindCommand(), argv...)
 	}
-	p, err := a.stage.StartAt(ctx, rank, a.name, nil, argv...)
+	p, err := a.stage.StartWithPriority(ctx, priority, a.name, nil, argv...)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (a side) run(ctx context.Context, argv ...string) (*stage.Process, error) {
 }
 
 // singleProcessWorker returns the worker of a proxy that has only one process.
-func itself(p *stage.Process) worker {
+func singleProcessWorker(p *stage.Process) worker {
 	return worker{pids: func(context.Context) ([]int, error) { return []int{p.PID()}, nil }}
 }
 
@@ -95,7 +95,7 @@ func (a side) workersAmong(children []int, err error) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
-	workers := slices.DeleteFunc(children, managesCache)
+	workers := slices.DeleteFunc(children, isCacheProcess)
 	if len(workers) != a.site.workerCount() {
 		return nil, fmt.Errorf("%d workers, want %d", len(workers), a.site.workerCount())
 	}
@@ -105,4 +105,4 @@ func (a side) workersAmong(children []int, err error) ([]int, error) {
 
 // connections returns how many connections the clients keep open. An nginx worker only yields to another worker after accepting 16
 // connections, so 16 per worker are needed to load them all.
-func (a side) connections() int { return max(a.plan.connections, 16*a.site.workers) }
+func (a side) connections() int { return max(a.opts.connections, 16*a.site.workers) }

@@ -13,17 +13,17 @@ import (
 type site struct {
 	hosts     int
 	upstreams int
-	peers     int     // per upstream
+	endpoints int     // per upstream
 	routes    []route // additional routes of every host, besides /
-	tls       *identity
+	tls       *tlsIdentity
 	feature   *feature // may be nil
 	// chains, if set, gives each host its own certificate instead of the shared certificate in tls.
 	chains []rsachain.Chain
 	// sections adds one Ingress per feature to the first host, each with its own path prefix. See mixed.go.
 	sections []feature
 	// unusedFeatures adds one host per feature. These hosts get no requests.
-	unused    []feature
-	accessLog bool
+	unusedFeatures []feature
+	accessLog      bool
 	// workers is the number of nginx workers of each proxy. 0 means one.
 	workers int
 	// gatewayPort, if set, configures the routes as HTTPRoutes of a Gateway on this port, instead of as Ingresses.
@@ -62,28 +62,28 @@ const (
 	notModified = -1
 )
 
-func numbered(text string, n int64) string {
+func fillInSerial(text string, n int64) string {
 	if !strings.Contains(text, serial) {
 		return text
 	}
 	return strings.Replace(text, serial, fmt.Sprintf("%0*d", len(serial), n), 1)
 }
 
-func oneUpstream(hosts int) site { return site{hosts: hosts, upstreams: 1, peers: 1} }
+func siteWithOneUpstream(hosts int) site { return site{hosts: hosts, upstreams: 1, endpoints: 1} }
 
 func (site) host(i int) string { return fmt.Sprintf("h%d.test", i) }
 
 // endpointIP returns the address of an upstream's i-th endpoint.
-func (s site) peer(upstream, i int) string {
-	n := upstream*s.peers + i + 1
+func (s site) endpointIP(upstream, i int) string {
+	n := upstream*s.endpoints + i + 1
 	return fmt.Sprintf("10.244.%d.%d", n/250, n%250+1)
 }
 
 // upstreamOf returns the index of the upstream that has the endpoint, or -1.
-func (s site) upstreamOf(peer string) int {
-	for n := range s.upstreams * s.peers {
-		if s.peer(n/s.peers, n%s.peers) == peer {
-			return n / s.peers
+func (s site) upstreamOf(endpoint string) int {
+	for n := range s.upstreams * s.endpoints {
+		if s.endpointIP(n/s.endpoints, n%s.endpoints) == endpoint {
+			return n / s.endpoints
 		}
 	}
 	return -1
@@ -93,7 +93,7 @@ func (s site) routesOf(host int) []route {
 	return slices.Concat(s.routes, []route{{"/", prefix, host % s.upstreams}})
 }
 
-func (s site) asked() []request {
+func (s site) requestsOrDefault() []request {
 	if len(s.requests) == 0 {
 		return []request{{path: "/"}}
 	}
@@ -102,7 +102,9 @@ func (s site) asked() []request {
 
 func (s site) workerCount() int { return max(1, s.workers) }
 
-func (s site) hasFeatures() bool { return s.feature != nil || len(s.unused)+len(s.sections) > 0 }
+func (s site) hasFeatures() bool {
+	return s.feature != nil || len(s.unusedFeatures)+len(s.sections) > 0
+}
 
 func (s site) scheme() string {
 	if s.tls != nil {

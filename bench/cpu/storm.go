@@ -25,14 +25,14 @@ const (
 
 // failoverStorm implements `make bench-failover-storm`. After a failover, all clients reconnect at once to a standby host that has
 // served nothing so far. The benchmark compares the cost of this storm of TLS handshakes in headgate and in HAProxy.
-func failoverStorm(ctx context.Context, p plan, f *findings) error {
-	f.budgets = map[string]float64{"cpu_haproxy": 1.5}
-	f.notes = []string{
+func failoverStorm(ctx context.Context, opts options, results *scenarioResults) error {
+	results.budgets = map[string]float64{"cpu_haproxy": 1.5}
+	results.notes = []string{
 		fmt.Sprintf("%d clients of %d hosts with RSA chains; each makes a full handshake and one request", stormClients, stormHosts),
-		fmt.Sprintf("headgate's %d workers share one core; the peer is HAProxy with one thread on that core", p.workers),
+		fmt.Sprintf("headgate's %d workers share one core; the peer is HAProxy with one thread on that core", opts.workers),
 		"the certificates are pushed after the last reload, and the storm comes once the workers are idle",
 	}
-	id, err := newIdentity("*.test")
+	id, err := newTLSIdentity("*.test")
 	if err != nil {
 		return err
 	}
@@ -41,17 +41,17 @@ func failoverStorm(ctx context.Context, p plan, f *findings) error {
 		return err
 	}
 	r := row{
-		site: site{hosts: stormHosts, upstreams: stormHosts, peers: 2, workers: p.workers, tls: id, chains: chains},
-		base: func(ctx context.Context, a side) (worker, error) {
-			return haproxyWith(ctx, a, haproxyTLSTuning, "haproxy")
+		site: site{hosts: stormHosts, upstreams: stormHosts, endpoints: 2, workers: opts.workers, tls: id, chains: chains},
+		base: func(ctx context.Context, target side) (worker, error) {
+			return startHAProxyWith(ctx, target, haproxyTLSTuning, "haproxy")
 		},
-		candidate: func(ctx context.Context, a side) (worker, error) {
-			a.site.chains = nil // stormRound adds the certificates while headgate is running.
-			return packaged(ctx, a)
+		candidate: func(ctx context.Context, target side) (worker, error) {
+			target.site.chains = nil // stormRound adds the certificates while headgate is running.
+			return startHeadgate(ctx, target)
 		},
 	}
-	for range p.pairs {
-		if err := r.with(ctx, p, func(peer, ours side) error { return stormRound(ctx, f, peer, ours) }); err != nil {
+	for range opts.pairs {
+		if err := r.withProxies(ctx, opts, func(baseline, ours side) error { return stormRound(ctx, results, baseline, ours) }); err != nil {
 			return err
 		}
 	}
@@ -59,48 +59,50 @@ func failoverStorm(ctx context.Context, p plan, f *findings) error {
 }
 
 // stormRound measures three storms: on HAProxy, on an idle headgate, and on headgate right after an nginx reload.
-func stormRound(ctx context.Context, f *findings, peer, ours side) error {
-	preparation, err := pushCertificates(ctx, ours)
+func stormRound(ctx context.Context, results *scenarioResults, baseline, ours side) error {
+	preloadCPU, err := pushCertificates(ctx, ours)
 	if err != nil {
 		return err
 	}
-	clients := load{during: func(ctx context.Context, a side, _ time.Duration) (served, error) { return storm(ctx, a, f) }}
-	theirs, err := costOf(ctx, clients, peer)
+	clients := loadPattern{runFor: func(ctx context.Context, target side, _ time.Duration) (loadResult, error) {
+		return runStorm(ctx, target, results)
+	}}
+	theirs, err := measureCost(ctx, clients, baseline)
 	if err != nil {
 		return err
 	}
-	standby, err := costOf(ctx, clients, ours)
+	standby, err := measureCost(ctx, clients, ours)
 	if err != nil {
 		return err
 	}
-	if err := reload(ctx, ours); err != nil {
+	if err := reloadNginx(ctx, ours); err != nil {
 		return err
 	}
-	reloaded, err := costOf(ctx, clients, ours)
+	reloaded, err := measureCost(ctx, clients, ours)
 	if err != nil {
 		return err
 	}
-	f.compare("cpu", "CPU time for a connection", "haproxy", standby.cpu, theirs.cpu)
-	f.compare("p50", "time until the response, median", "haproxy", standby.p50, theirs.p50)
-	f.compare("p99", "time until the response, p99", "haproxy", standby.p99, theirs.p99)
-	f.add("busy_workers", "workers that shared the storm", float64(standby.busyWorkers))
-	f.add("preload_cpu_ms", "CPU time of a worker before the storm, ms", figure.Milliseconds(preparation)/float64(ours.site.workers))
-	f.add("reload_cpu_haproxy", "a storm right after a reload: CPU time / the peer", float64(reloaded.cpu)/float64(theirs.cpu))
+	results.addComparison("cpu", "CPU time for a connection", "haproxy", standby.cpu, theirs.cpu)
+	results.addComparison("p50", "time until the response, median", "haproxy", standby.p50, theirs.p50)
+	results.addComparison("p99", "time until the response, p99", "haproxy", standby.p99, theirs.p99)
+	results.add("busy_workers", "workers that shared the storm", float64(standby.busyWorkers))
+	results.add("preload_cpu_ms", "CPU time of a worker before the storm, ms", figure.Milliseconds(preloadCPU)/float64(ours.site.workers))
+	results.add("reload_cpu_haproxy", "a storm right after a reload: CPU time / the peer", float64(reloaded.cpu)/float64(theirs.cpu))
 	return nil
 }
 
 // pushCertificates gives each hostname its certificate, and waits until the nginx workers have loaded them and are idle.
 // It returns the workers' CPU time.
-func pushCertificates(ctx context.Context, a side) (total time.Duration, err error) {
+func pushCertificates(ctx context.Context, target side) (total time.Duration, err error) {
 	// The workers count as idle once they use less than 10 ms of CPU time each within a window.
 	const window, idlePerWorker = 1500 * time.Millisecond, 10 * time.Millisecond
-	before, statusErr := a.worker.gateway.Status(ctx)
-	workers, workersErr := a.worker.pids(ctx)
-	text, err := a.site.manifests()
-	if err := errors.Join(statusErr, workersErr, err, a.replaceManifest("site.json", text)); err != nil {
+	before, statusErr := target.worker.gateway.Status(ctx)
+	workers, workersErr := target.worker.pids(ctx)
+	text, err := target.site.manifests()
+	if err := errors.Join(statusErr, workersErr, err, target.replaceManifest("site.json", text)); err != nil {
 		return 0, err
 	}
-	err = a.worker.gateway.Await(ctx, func(now admin.Status) error {
+	err = target.worker.gateway.Await(ctx, func(now admin.Status) error {
 		if now.Pushes == before.Pushes {
 			return errors.New("the certificates were not pushed")
 		}
@@ -119,16 +121,16 @@ func pushCertificates(ctx context.Context, a side) (total time.Duration, err err
 }
 
 // reloadNginx reloads nginx, and waits until all old workers have exited.
-func reload(ctx context.Context, a side) error {
-	old, err := a.worker.pids(ctx)
+func reloadNginx(ctx context.Context, target side) error {
+	old, err := target.worker.pids(ctx)
 	if err != nil {
 		return err
 	}
-	if err := syscall.Kill(a.worker.master, syscall.SIGHUP); err != nil {
+	if err := syscall.Kill(target.worker.master, syscall.SIGHUP); err != nil {
 		return fmt.Errorf("reload nginx: %w", err)
 	}
-	return a.worker.gateway.Await(ctx, func(admin.Status) error {
-		workers, err := a.worker.pids(ctx)
+	return target.worker.gateway.Await(ctx, func(admin.Status) error {
+		workers, err := target.worker.pids(ctx)
 		if slices.ContainsFunc(workers, func(pid int) bool { return slices.Contains(old, pid) }) {
 			return errors.New("an old worker still runs")
 		}
@@ -137,27 +139,27 @@ func reload(ctx context.Context, a side) error {
 }
 
 // runStorm starts all clients at once, and adds their failures to results. Latency is measured from the start of the storm.
-func storm(ctx context.Context, a side, f *findings) (served, error) {
+func runStorm(ctx context.Context, target side, results *scenarioResults) (loadResult, error) {
 	latencies := make([]time.Duration, stormClients)
 	failures := make([]error, stormClients)
 	start := time.Now()
 	var clients sync.WaitGroup
 	for i := range stormClients {
 		clients.Go(func() {
-			failures[i] = firstVisit(ctx, a.address, a.site.host(i%a.site.hosts))
+			failures[i] = handshakeAndGet(ctx, target.address, target.site.host(i%target.site.hosts))
 			latencies[i] = time.Since(start)
 		})
 	}
 	clients.Wait()
 	if failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil }); len(failures) > 0 {
-		f.failed += len(failures)
-		f.notes = append(f.notes, fmt.Sprintf("%d clients of the %s failed, such as: %v", len(failures), a.name, failures[0]))
+		results.failed += len(failures)
+		results.notes = append(results.notes, fmt.Sprintf("%d clients of the %s failed, such as: %v", len(failures), target.name, failures[0]))
 	}
-	return served{stormClients, figure.Percentile(latencies, 0.5), figure.Percentile(latencies, 0.99)}, ctx.Err()
+	return loadResult{stormClients, figure.Percentile(latencies, 0.5), figure.Percentile(latencies, 0.99)}, ctx.Err()
 }
 
 // handshakeAndGet makes a full TLS handshake, checks that the server sent the hostname's own chain, and sends one request.
-func firstVisit(ctx context.Context, address, host string) error {
+func handshakeAndGet(ctx context.Context, address, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, stormTimeout)
 	defer cancel()
 	dialer := tls.Dialer{Config: &tls.Config{
@@ -174,6 +176,6 @@ func firstVisit(ctx context.Context, address, host string) error {
 		return err
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	_, err = exchange(conn, bufio.NewReader(conn), host)
+	_, err = getOnConn(conn, bufio.NewReader(conn), host)
 	return err
 }

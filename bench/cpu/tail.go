@@ -28,19 +28,19 @@ const (
 
 // tailLatency implements `make bench-tail-latency`. It compares the latency percentiles of headgate, while its metrics are scraped and
 // its endpoints change, with an undisturbed HAProxy. The target (budget) for p99.9 is at most twice HAProxy's value.
-func tailLatency(ctx context.Context, p plan, f *findings) error {
-	f.budgets = map[string]float64{"p999_haproxy": 2}
-	f.notes = []string{
+func tailLatency(ctx context.Context, opts options, results *scenarioResults) error {
+	results.budgets = map[string]float64{"p999_haproxy": 2}
+	results.notes = []string{
 		"200 hosts, responses of 1 KiB, one worker; the peer is a static HAProxy",
 		fmt.Sprintf("the proxies take turns of %s on one core, at half the capacity of the slower one", tailRoundTime),
 		"latency counts from when a request was due; each turn of headgate has one scrape",
 	}
-	r := row{site: site{hosts: 200, upstreams: 50, peers: 4}, base: haproxy, candidate: packaged}
-	return r.with(ctx, p, func(peer, ours side) error {
-		rate, err := halfCapacity(ctx, peer, ours)
-		f.add("rate", "requests a second", float64(rate))
-		for round := 0; round < p.pairs && err == nil; round++ {
-			err = tailRound(ctx, f, peer, ours, rate)
+	r := row{site: site{hosts: 200, upstreams: 50, endpoints: 4}, base: startHAProxy, candidate: startHeadgate}
+	return r.withProxies(ctx, opts, func(baseline, ours side) error {
+		rate, err := halfCapacity(ctx, baseline, ours)
+		results.add("rate", "requests a second", float64(rate))
+		for round := 0; round < opts.pairs && err == nil; round++ {
+			err = tailRound(ctx, results, baseline, ours, rate)
 		}
 		return err
 	})
@@ -49,48 +49,48 @@ func tailLatency(ctx context.Context, p plan, f *findings) error {
 // halfCapacity returns the request rate per second at which the slower proxy uses half a core.
 // As a side effect, it warms up both proxies and pins them to the measured core.
 func halfCapacity(ctx context.Context, sides ...side) (int, error) {
-	var highest time.Duration
-	for _, a := range sides {
-		_, warmUpErr := costOf(ctx, keptConnections(), a)
-		c, err := costOf(ctx, keptConnections(), a)
+	var maxCPUPerRequest time.Duration
+	for _, target := range sides {
+		_, warmUpErr := measureCost(ctx, keepAliveLoad(), target)
+		c, err := measureCost(ctx, keepAliveLoad(), target)
 		if err := errors.Join(warmUpErr, err); err != nil {
 			return 0, err
 		}
-		highest = max(highest, c.cpu)
+		maxCPUPerRequest = max(maxCPUPerRequest, c.cpu)
 	}
-	return int(time.Second / highest / 2), nil
+	return int(time.Second / maxCPUPerRequest / 2), nil
 }
 
-func tailRound(ctx context.Context, f *findings, peer, ours side, rate int) error {
+func tailRound(ctx context.Context, results *scenarioResults, baseline, ours side, rate int) error {
 	resume := ours.worker.gateway.Scraper.Pause() // Scraping headgate now would take CPU time from HAProxy.
-	theirs := sendOnSchedule(ctx, peer, rate, f)
+	theirs := sendOnSchedule(ctx, baseline, rate, results)
 	resume()
 
 	before, beforeErr := ours.worker.gateway.Status(ctx)
 	var changes errgroup.Group
 	changes.Go(func() error { return changeEndpoints(ctx, ours) })
-	latencies := sendOnSchedule(ctx, ours, rate, f)
+	latencies := sendOnSchedule(ctx, ours, rate, results)
 	changesErr := changes.Wait()
 	after, afterErr := ours.worker.gateway.Status(ctx)
 
-	f.add("pushes_per_second", "pushed endpoint changes a second", float64(after.Pushes-before.Pushes)/tailRoundTime.Seconds())
-	f.compare("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(theirs, 0.5))
-	f.compare("p99", "p99", "haproxy", figure.Percentile(latencies, 0.99), figure.Percentile(theirs, 0.99))
-	f.compare("p999", "p99.9", "haproxy", figure.Percentile(latencies, 0.999), figure.Percentile(theirs, 0.999))
+	results.add("pushes_per_second", "pushed endpoint changes a second", float64(after.Pushes-before.Pushes)/tailRoundTime.Seconds())
+	results.addComparison("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(theirs, 0.5))
+	results.addComparison("p99", "p99", "haproxy", figure.Percentile(latencies, 0.99), figure.Percentile(theirs, 0.99))
+	results.addComparison("p999", "p99.9", "haproxy", figure.Percentile(latencies, 0.999), figure.Percentile(theirs, 0.999))
 	return errors.Join(beforeErr, changesErr, afterErr)
 }
 
 // changeEndpoints keeps moving an extra endpoint from one Service to the next until the round is over.
-func changeEndpoints(ctx context.Context, a side) error {
+func changeEndpoints(ctx context.Context, target side) error {
 	const interval = time.Second / endpointChangesPerSecond
 	start := time.Now()
 	for i := range int(tailRoundTime / interval) {
-		slice := a.site.service(i % a.site.upstreams)[1] // Element 1 is the Service's EndpointSlice.
+		slice := target.site.serviceObjects(i % target.site.upstreams)[1] // Element 1 is the Service's EndpointSlice.
 		slice["metadata"].(object)["name"] = "extra"
-		slice["endpoints"] = []object{{"addresses": []string{a.site.peer(a.site.upstreams, i)}}}
+		slice["endpoints"] = []object{{"addresses": []string{target.site.endpointIP(target.site.upstreams, i)}}}
 		text, err := json.Marshal(slice)
 		due := start.Add(time.Duration(i) * interval)
-		if err := errors.Join(err, stage.Wait(ctx, time.Until(due)), a.replaceManifest("extra.json", text)); err != nil {
+		if err := errors.Join(err, stage.Wait(ctx, time.Until(due)), target.replaceManifest("extra.json", text)); err != nil {
 			return err
 		}
 	}
@@ -99,23 +99,23 @@ func changeEndpoints(ctx context.Context, a side) error {
 
 // sendOnSchedule sends requests at a fixed rate for one round. It returns their latencies, measured from each request's scheduled
 // time, and adds failures to results. It does not use bench/load, whose generator is too slow to reach this rate on one core.
-func sendOnSchedule(ctx context.Context, a side, rate int, f *findings) []time.Duration {
+func sendOnSchedule(ctx context.Context, target side, rate int, results *scenarioResults) []time.Duration {
 	latencies := make([]time.Duration, rate*int(tailRoundTime/time.Second))
 	runtime.GC()
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // Turn off the GC until the end, because its pauses would count as latency.
 	var next, failed atomic.Int64
 	var clients sync.WaitGroup
 	start := time.Now()
-	for range a.connections() {
+	for range target.connections() {
 		clients.Go(func() {
-			var conn keptConnection
+			var conn keepAliveConn
 			defer conn.close()
 			for n := int(next.Add(1) - 1); n < len(latencies); n = int(next.Add(1) - 1) {
 				due := start.Add(time.Duration(n) * time.Second / time.Duration(rate))
 				if stage.Wait(ctx, time.Until(due)) != nil {
 					return
 				}
-				if conn.get(ctx, a.address, a.site.host(n%a.site.hosts)) != nil {
+				if conn.get(ctx, target.address, target.site.host(n%target.site.hosts)) != nil {
 					failed.Add(1)
 				}
 				latencies[n] = time.Since(due)
@@ -123,17 +123,17 @@ func sendOnSchedule(ctx context.Context, a side, rate int, f *findings) []time.D
 		})
 	}
 	clients.Wait()
-	f.failed += int(failed.Load())
+	results.failed += int(failed.Load())
 	return latencies
 }
 
 // keepAliveConn is an HTTP/1.1 connection that is opened on first use, and reopened after the server has closed it.
-type keptConnection struct {
+type keepAliveConn struct {
 	conn      net.Conn
 	responses *bufio.Reader
 }
 
-func (k *keptConnection) get(ctx context.Context, address, host string) (err error) {
+func (k *keepAliveConn) get(ctx context.Context, address, host string) (err error) {
 	if k.conn == nil {
 		if k.conn, err = new(net.Dialer).DialContext(ctx, "tcp", address); err != nil {
 			return err
@@ -141,14 +141,14 @@ func (k *keptConnection) get(ctx context.Context, address, host string) (err err
 		_ = k.conn.SetDeadline(time.Now().Add(waitTimeout))
 		k.responses = bufio.NewReader(k.conn)
 	}
-	reusable, err := exchange(k.conn, k.responses, host)
+	reusable, err := getOnConn(k.conn, k.responses, host)
 	if !reusable {
 		k.close()
 	}
 	return err
 }
 
-func (k *keptConnection) close() {
+func (k *keepAliveConn) close() {
 	if k.conn != nil {
 		_ = k.conn.Close()
 		k.conn = nil

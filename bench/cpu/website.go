@@ -15,25 +15,25 @@ const (
 	visitors     = 10
 	http1Every   = 5 // Every fifth visitor uses HTTP/1.1.
 	resumesEvery = 2 // Every second visitor resumes a TLS session.
-	views        = 4
+	pageViews    = 4
 	lanes        = 6
 )
 
 // webSite returns the workload of an online shop: three Services for pages, an API and static files, with TLS and an access log.
-func webSite(id *identity) site {
+func webSite(id *tlsIdentity) site {
 	return site{
-		hosts: 1, upstreams: 3, peers: 4, tls: id, accessLog: true, requests: page(),
+		hosts: 1, upstreams: 3, endpoints: 4, tls: id, accessLog: true, requests: pageRequests(),
 		routes: []route{{"/api", prefix, 1}, {"/assets", prefix, 2}, {"/media", prefix, 2}},
 	}
 }
 
 // pageRequests returns the requests that a browser sends to load one page, as {path, headers, response size}.
 // The sizes are transfer sizes, after compression. The placeholder serial is replaced by a number that is unique to the visit.
-func page() []request {
+func pageRequests() []request {
 	const kib = 1 << 10
-	document := browser("document", "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8")
-	style, script, font := browser("style", "text/css,*/*;q=0.1"), browser("script", "*/*"), browser("font", "*/*")
-	image, data := browser("image", "image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8"), browser("empty", "application/json")
+	document := browserHeaders("document", "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8")
+	style, script, font := browserHeaders("style", "text/css,*/*;q=0.1"), browserHeaders("script", "*/*"), browserHeaders("font", "*/*")
+	image, data := browserHeaders("image", "image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8"), browserHeaders("empty", "application/json")
 	cached := func(headers []string) []string {
 		return slices.Concat(headers, []string{`If-None-Match: "65f1c2a7-3e1b"`})
 	}
@@ -68,7 +68,7 @@ func page() []request {
 }
 
 // browserHeaders returns the request headers that a browser sends for a kind of resource, about 900 bytes in total.
-func browser(destination, accept string) []string {
+func browserHeaders(destination, accept string) []string {
 	return []string{
 		"User-Agent: Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36",
 		"Accept: " + accept,
@@ -88,59 +88,59 @@ func browser(destination, accept string) []string {
 }
 
 // visitorLoad returns the load pattern for the web site. Its smallest unit is a whole round, so that both proxies get the same mix.
-func visits() load {
-	connect := func(a side) (func(context.Context) error, func()) {
+func visitorLoad() loadPattern {
+	connect := func(target side) (func(context.Context) error, func()) {
 		var sessions [visitors][lanes]tls.ClientSessionCache
-		for v := 0; v < visitors; v += resumesEvery {
+		for visitor := 0; visitor < visitors; visitor += resumesEvery {
 			for lane := range lanes {
-				sessions[v][lane] = tls.NewLRUClientSessionCache(1)
+				sessions[visitor][lane] = tls.NewLRUClientSessionCache(1)
 			}
 		}
 		return func(ctx context.Context) error {
 			g, ctx := errgroup.WithContext(ctx)
-			for v := range visitors {
+			for visitor := range visitors {
 				var clients [lanes]client
 				for lane := range lanes {
 					switch {
-					case v%http1Every == 0:
-						clients[lane] = newClient(a, http1, sessions[v][lane])
+					case visitor%http1Every == 0:
+						clients[lane] = newClient(target, http1, sessions[visitor][lane])
 					case lane == 0:
-						clients[lane] = newClient(a, http2, sessions[v][lane])
+						clients[lane] = newClient(target, http2, sessions[visitor][lane])
 					default:
 						clients[lane] = clients[0]
 					}
 				}
-				g.Go(func() error { return visit(ctx, clients, a.sent.Add(1)) })
+				g.Go(func() error { return visit(ctx, clients, target.sent.Add(1)) })
 			}
 			return g.Wait() //nolint:wrapcheck // the error already has context
 		}, func() {}
 	}
-	return load{connect: connect, requests: visitors * views * len(page()), warm: 3, counted: 2}.inParallel(1, 1)
+	return loadPattern{connect: connect, requestsPerStep: visitors * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2}.inParallel(1, 1)
 }
 
 // visitorLoadWithLongWarmUp is for routes with features such as a login. LuaJIT only compiles their code after thousands of requests.
-func visitsAfterWarmUp() load {
-	l := visits()
-	l.warm *= 12
+func visitorLoadWithLongWarmUp() loadPattern {
+	l := visitorLoad()
+	l.warmUpSteps *= 12
 	return l
 }
 
 // visit loads the page several times, each time the HTML document first and then its resources in parallel.
 // All requests use visitID as their serial number, so that they have the same cookies.
-func visit(ctx context.Context, clients [lanes]client, n int64) error {
+func visit(ctx context.Context, clients [lanes]client, visitID int64) error {
 	for _, c := range clients {
 		defer c.close()
 	}
 	requests := clients[0].site.requests
-	for range views {
-		if err := clients[0].get(ctx, requests[0], n); err != nil {
+	for range pageViews {
+		if err := clients[0].get(ctx, requests[0], visitID); err != nil {
 			return err
 		}
 		var g errgroup.Group
 		for lane, c := range clients {
 			g.Go(func() (err error) {
 				for i := 1 + lane; i < len(requests) && err == nil; i += lanes {
-					err = c.get(ctx, requests[i], n)
+					err = c.get(ctx, requests[i], visitID)
 				}
 				return err
 			})

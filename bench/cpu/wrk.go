@@ -46,11 +46,11 @@ end
 `
 
 // runWrk sends the site's requests to all of its hostnames over keep-alive connections, as fast as the proxy responds.
-func wrk(ctx context.Context, a side, d time.Duration) (served, error) {
+func runWrk(ctx context.Context, target side, duration time.Duration) (loadResult, error) {
 	var list strings.Builder
-	for i := range a.site.hosts {
-		for _, r := range a.site.asked() {
-			lines := append([]string{"GET " + r.path + " HTTP/1.1", "Host: " + a.site.host(i)}, r.headers...)
+	for i := range target.site.hosts {
+		for _, r := range target.site.requestsOrDefault() {
+			lines := append([]string{"GET " + r.path + " HTTP/1.1", "Host: " + target.site.host(i)}, r.headers...)
 			list.WriteString("{")
 			for part := range strings.SplitSeq(strings.Join(lines, "\r\n")+"\r\n\r\n", serial) {
 				fmt.Fprintf(&list, "%q,", part)
@@ -58,39 +58,39 @@ func wrk(ctx context.Context, a side, d time.Duration) (served, error) {
 			list.WriteString("},\n")
 		}
 	}
-	script := filepath.Join(a.stage.Dir, a.name+".wrk.lua")
-	if err := os.WriteFile(script, fmt.Appendf(nil, wrkScript, a.sent.Load(), list.String()), 0o600); err != nil {
-		return served{}, fmt.Errorf("write the script of wrk: %w", err)
+	script := filepath.Join(target.stage.Dir, target.name+".wrk.lua")
+	if err := os.WriteFile(script, fmt.Appendf(nil, wrkScript, target.sent.Load(), list.String()), 0o600); err != nil {
+		return loadResult{}, fmt.Errorf("write the script of wrk: %w", err)
 	}
-	cmd := exec.CommandContext(ctx, "wrk", "-t", "1", "-c", strconv.Itoa(a.connections()),
-		"-d", fmt.Sprintf("%ds", int(d.Seconds())), "-s", script, a.site.scheme()+"://"+a.address+"/")
+	cmd := exec.CommandContext(ctx, "wrk", "-t", "1", "-c", strconv.Itoa(target.connections()),
+		"-d", fmt.Sprintf("%ds", int(duration.Seconds())), "-s", script, target.site.scheme()+"://"+target.address+"/")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		return served{}, fmt.Errorf("wrk: %w\n%s", err, out)
+		return loadResult{}, fmt.Errorf("wrk: %w\n%s", err, out)
 	}
-	s, err := parseDone(string(out))
-	a.sent.Add(int64(s.requests + a.connections())) // Also skip the serial numbers of requests that were still in flight.
+	s, err := parseWrkOutput(string(out))
+	target.sent.Add(int64(s.requests + target.connections())) // Also skip the serial numbers of requests that were still in flight.
 	return s, err
 }
 
 // parseWrkOutput parses the script's last line, "DONE requests errors p50 p99". The latencies are in microseconds.
-func parseDone(out string) (served, error) {
+func parseWrkOutput(out string) (loadResult, error) {
 	_, last, _ := strings.Cut(out, "DONE ")
-	var n [4]int
+	var numbers [4]int
 	fields := strings.Fields(last)
-	if len(fields) != len(n) {
-		return served{}, fmt.Errorf("wrk said nothing of its result:\n%s", out)
+	if len(fields) != len(numbers) {
+		return loadResult{}, fmt.Errorf("wrk said nothing of its result:\n%s", out)
 	}
 	for i, field := range fields {
 		var err error
-		if n[i], err = strconv.Atoi(field); err != nil {
-			return served{}, fmt.Errorf("wrk's result %q: %w", last, err)
+		if numbers[i], err = strconv.Atoi(field); err != nil {
+			return loadResult{}, fmt.Errorf("wrk's result %q: %w", last, err)
 		}
 	}
-	requests, failed, p50, p99 := n[0], n[1], n[2], n[3]
+	requests, failed, p50, p99 := numbers[0], numbers[1], numbers[2], numbers[3]
 	if failed != 0 {
-		return served{}, fmt.Errorf("%d of %d requests failed:\n%s", failed, requests, out)
+		return loadResult{}, fmt.Errorf("%d of %d requests failed:\n%s", failed, requests, out)
 	}
-	return served{requests: requests, p50: time.Duration(p50) * time.Microsecond, p99: time.Duration(p99) * time.Microsecond}, nil
+	return loadResult{requests: requests, p50: time.Duration(p50) * time.Microsecond, p99: time.Duration(p99) * time.Microsecond}, nil
 }

@@ -33,8 +33,8 @@ const (
 // These CPU priorities imitate the systemd units. headgate-proxy.service has Nice=-10, and `headgate proxy start` gives nginx the
 // session priority and time slice that stage.HighPriority stands for. headgate.service has the normal priority.
 const (
-	proxyRank  = stage.First
-	daemonRank = stage.Beside
+	proxyPriority  = stage.HighPriority
+	daemonPriority = stage.NormalPriority
 )
 
 // Config holds the settings of a gateway. Names such as proxy.binary are keys of headgate.yaml.
@@ -60,9 +60,9 @@ type Config struct {
 	// MetricsOfRequests is metrics.requests; "" is the default, on.
 	MetricsOfRequests Switch
 	// ExtraYAML holds additional lines for headgate.yaml.
-	More []string
+	ExtraYAML []string
 	// ReadyTimeout is how long the daemon may take to become ready. 0 means one minute.
-	Within time.Duration
+	ReadyTimeout time.Duration
 }
 
 // Switch is a setting whose zero value means "on".
@@ -83,7 +83,7 @@ type Gateway struct {
 }
 
 // Start starts a gateway, and waits until it reports that it is ready and check accepts its status.
-func Start(ctx context.Context, s *stage.Stage, c Config, complete func(admin.Status) error) (*Gateway, error) {
+func Start(ctx context.Context, s *stage.Stage, c Config, check func(admin.Status) error) (*Gateway, error) {
 	g, err := New(s, c)
 	if err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func Start(ctx context.Context, s *stage.Stage, c Config, complete func(admin.St
 	if err := g.Run(ctx); err != nil {
 		return nil, err
 	}
-	return g, g.Await(ctx, complete)
+	return g, g.Await(ctx, check)
 }
 
 // New writes the configuration of a gateway without starting it. Call Run to start it.
@@ -102,25 +102,25 @@ func New(s *stage.Stage, c Config) (*Gateway, error) {
 	}
 	c.Metrics = cmp.Or(c.Metrics, "127.0.0.1:9790")
 	g := &Gateway{Scraper: &load.Scraper{Address: c.Metrics}, config: c, dir: dir, stage: s}
-	return g, g.Configure(c.More...)
+	return g, g.Configure(c.ExtraYAML...)
 }
 
 // Configure replaces Config.ExtraYAML and rewrites headgate.yaml for the next Run.
-func (g *Gateway) Configure(more ...string) error {
-	g.config.More = more
-	if err := os.WriteFile(g.file(), g.text(), 0o600); err != nil {
+func (g *Gateway) Configure(extraYAML ...string) error {
+	g.config.ExtraYAML = extraYAML
+	if err := os.WriteFile(g.configPath(), g.configYAML(), 0o600); err != nil {
 		return fmt.Errorf("write the configuration: %w", err)
 	}
 	return nil
 }
 
-func (g *Gateway) file() string { return filepath.Join(g.dir, "headgate.yaml") }
+func (g *Gateway) configPath() string { return filepath.Join(g.dir, "headgate.yaml") }
 
 // Run starts the daemon. It can be called again after the daemon has exited.
 func (g *Gateway) Run(ctx context.Context) (err error) {
 	// The stage calls this during cleanup to find the nginx processes. ctx may be canceled by then.
-	leaves := func() []int { return g.proxyProcesses(context.WithoutCancel(ctx)) }
-	g.process, err = g.stage.StartAt(ctx, daemonRank, g.config.Name, leaves, g.config.Binary, "run", "--config", g.file())
+	detachedProcesses := func() []int { return g.proxyProcesses(context.WithoutCancel(ctx)) }
+	g.process, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, detachedProcesses, g.config.Binary, "run", "--config", g.configPath())
 	if err == nil {
 		go g.Scraper.Run(g.process.WhileRunning(ctx))
 	}
@@ -133,22 +133,22 @@ func (g *Gateway) Kill(ctx context.Context, sig syscall.Signal) error {
 }
 
 // KillAll simulates a power cut: it sends SIGKILL to the daemon and nginx, and waits until they have exited.
-func (g *Gateway) KillAll(ctx context.Context) error { return g.end(ctx, syscall.SIGKILL) }
+func (g *Gateway) KillAll(ctx context.Context) error { return g.signalAllAndWait(ctx, syscall.SIGKILL) }
 
 // Stop sends SIGTERM to the daemon and nginx, and waits until they have exited.
-func (g *Gateway) End(ctx context.Context) error { return g.end(ctx, syscall.SIGTERM) }
+func (g *Gateway) Stop(ctx context.Context) error { return g.signalAllAndWait(ctx, syscall.SIGTERM) }
 
-func (g *Gateway) end(ctx context.Context, sig syscall.Signal) error {
-	left := g.proxyProcesses(ctx)
+func (g *Gateway) signalAllAndWait(ctx context.Context, sig syscall.Signal) error {
+	nginxPIDs := g.proxyProcesses(ctx)
 	if err := g.Kill(ctx, sig); err != nil {
 		return err
 	}
-	for _, pid := range left {
+	for _, pid := range nginxPIDs {
 		_ = syscall.Kill(pid, sig) // The process may already have exited.
 	}
-	for _, pid := range left {
+	for _, pid := range nginxPIDs {
 		for syscall.Kill(pid, 0) == nil {
-			if err := stage.Wait(ctx, stage.Poll); err != nil {
+			if err := stage.Wait(ctx, stage.PollInterval); err != nil {
 				return fmt.Errorf("wait for the end of process %d: %w", pid, err)
 			}
 		}
@@ -157,7 +157,7 @@ func (g *Gateway) end(ctx context.Context, sig syscall.Signal) error {
 }
 
 // Await waits until the daemon is ready and check returns nil. Then it sets the CPU priority of nginx.
-func (g *Gateway) Await(ctx context.Context, complete func(admin.Status) error) error {
+func (g *Gateway) Await(ctx context.Context, check func(admin.Status) error) error {
 	ready := func(ctx context.Context) error {
 		status, err := g.Status(ctx)
 		if err != nil {
@@ -166,18 +166,18 @@ func (g *Gateway) Await(ctx context.Context, complete func(admin.Status) error) 
 		if !status.Ready {
 			return errors.New("it is not ready: " + status.Error)
 		}
-		return complete(status)
+		return check(status)
 	}
-	if err := g.process.Await(ctx, cmp.Or(g.config.Within, readyTimeout), ready); err != nil {
+	if err := g.process.Await(ctx, cmp.Or(g.config.ReadyTimeout, readyTimeout), ready); err != nil {
 		return err
 	}
-	return g.rank(ctx)
+	return g.setProxyPriority(ctx)
 }
 
 // setProxyPriority gives nginx the priority that it has under systemd.
-func (g *Gateway) rank(ctx context.Context) error {
+func (g *Gateway) setProxyPriority(ctx context.Context) error {
 	for _, pid := range g.proxyProcesses(ctx) {
-		if err := stage.Put(pid, proxyRank); err != nil {
+		if err := stage.SetPriority(pid, proxyPriority); err != nil {
 			return err
 		}
 	}
@@ -186,7 +186,7 @@ func (g *Gateway) rank(ctx context.Context) error {
 
 // configYAML returns headgate.yaml, which keeps the defaults wherever possible. Status updates and Events are off, because they would
 // need RBAC objects and are not measured.
-func (g *Gateway) text() []byte {
+func (g *Gateway) configYAML() []byte {
 	source := fmt.Sprintf("kubeconfig: %q", g.config.Kubeconfig)
 	if g.config.Manifests != "" {
 		source = fmt.Sprintf("manifests: [%q]", g.config.Manifests)
@@ -201,7 +201,7 @@ func (g *Gateway) text() []byte {
 		fmt.Sprintf("stateDir: %q", filepath.Join(g.dir, "state")),
 		fmt.Sprintf("runtimeDir: %q", g.runtimeDir()),
 	}
-	return []byte(strings.Join(append(lines, g.config.More...), "\n") + "\n")
+	return []byte(strings.Join(append(lines, g.config.ExtraYAML...), "\n") + "\n")
 }
 
 func (g *Gateway) runtimeDir() string { return filepath.Join(g.dir, "run") }
@@ -210,30 +210,30 @@ func (g *Gateway) runtimeDir() string { return filepath.Join(g.dir, "run") }
 func (g *Gateway) Status(ctx context.Context) (admin.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	return admin.Ask(ctx, g.runtimeDir()) //nolint:wrapcheck // the error already has context
+	return admin.FetchStatus(ctx, g.runtimeDir()) //nolint:wrapcheck // the error already has context
 }
 
 // Endpoints returns the IP addresses that nginx currently has for an upstream such as "default/web/80".
-func (g *Gateway) Peers(ctx context.Context, upstream string) ([]string, error) {
+func (g *Gateway) Endpoints(ctx context.Context, upstream string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	var answer struct {
+	var response struct {
 		Peers []struct {
 			Address netip.AddrPort `json:"address"`
 		} `json:"peers"`
 	}
-	if err := g.Control(ctx, "/v1/peers?upstream="+url.QueryEscape(upstream), &answer); err != nil {
+	if err := g.QueryProxy(ctx, "/v1/peers?upstream="+url.QueryEscape(upstream), &response); err != nil {
 		return nil, err
 	}
 	var list []string
-	for _, p := range answer.Peers {
+	for _, p := range response.Peers {
 		list = append(list, p.Address.Addr().String())
 	}
 	return list, nil
 }
 
 // QueryProxy sends a GET request to nginx's control socket, and decodes the JSON response.
-func (g *Gateway) Control(ctx context.Context, path string, into any) error {
+func (g *Gateway) QueryProxy(ctx context.Context, path string, response any) error {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(g.runtimeDir(), "proxy", "control.sock"))
 	}}}
@@ -249,7 +249,7 @@ func (g *Gateway) Control(ctx context.Context, path string, into any) error {
 	if res.StatusCode != http.StatusOK {
 		return fmt.Errorf("the proxy answers %s to %s", res.Status, path)
 	}
-	if err := json.NewDecoder(res.Body).Decode(into); err != nil {
+	if err := json.NewDecoder(res.Body).Decode(response); err != nil {
 		return fmt.Errorf("read the proxy's answer: %w", err)
 	}
 	return nil
@@ -259,7 +259,7 @@ func (g *Gateway) Control(ctx context.Context, path string, into any) error {
 func (g *Gateway) PID() int { return g.process.PID() }
 
 // NginxConf returns the content of the current nginx.conf.
-func (g *Gateway) Conf() (string, error) {
+func (g *Gateway) NginxConf() (string, error) {
 	b, err := os.ReadFile(filepath.Join(g.runtimeDir(), "nginx.conf"))
 	if err != nil {
 		return "", fmt.Errorf("read the proxy's configuration: %w", err)
@@ -287,7 +287,7 @@ func Reloads(s admin.Status) uint64 {
 
 // proxyProcesses returns the process IDs of the nginx workers and their master.
 func (g *Gateway) proxyProcesses(ctx context.Context) []int {
-	master := g.master(ctx)
+	master := g.masterPID(ctx)
 	if master == 0 {
 		return nil
 	}
@@ -299,7 +299,7 @@ func (g *Gateway) proxyProcesses(ctx context.Context) []int {
 }
 
 // masterPID returns the process ID of the nginx master, or 0. It reads nginx's PID file if the daemon does not report the ID.
-func (g *Gateway) master(ctx context.Context) int {
+func (g *Gateway) masterPID(ctx context.Context) int {
 	if status, err := g.Status(ctx); err == nil && status.Proxy.MasterPID != 0 {
 		return status.Proxy.MasterPID
 	}

@@ -20,16 +20,16 @@ type Stalls struct {
 // window. Two goroutines send such requests, offset by half a window, so that no iteration is missed between two windows.
 // If the worker does not respond yet, Watch retries.
 func (s *Stalls) Watch(ctx context.Context, g *Gateway, work func() error) error {
-	const window, retry = 400 * time.Millisecond, 2 * time.Millisecond
-	working, done := context.WithCancel(ctx)
+	const window, retryDelay = 400 * time.Millisecond, 2 * time.Millisecond
+	watchCtx, stopWatching := context.WithCancel(ctx)
 	var mu sync.Mutex // guards s
 	var watchers sync.WaitGroup
-	for _, first := range []time.Duration{window, window / 2} {
+	for _, firstWindow := range []time.Duration{window, window / 2} {
 		watchers.Go(func() {
-			for length := first; working.Err() == nil; {
+			for length := firstWindow; watchCtx.Err() == nil; {
 				var seen Stalls
-				if g.Control(ctx, fmt.Sprintf("/v1/stalls?ms=%d", length.Milliseconds()), &seen) != nil {
-					_ = stage.Wait(working, retry) // The loop condition handles cancellation.
+				if g.QueryProxy(ctx, fmt.Sprintf("/v1/stalls?ms=%d", length.Milliseconds()), &seen) != nil {
+					_ = stage.Wait(watchCtx, retryDelay) // The loop condition handles cancellation.
 					continue
 				}
 				mu.Lock()
@@ -40,7 +40,7 @@ func (s *Stalls) Watch(ctx context.Context, g *Gateway, work func() error) error
 		})
 	}
 	err := work()
-	done()
+	stopWatching()
 	watchers.Wait()
 	if err == nil && s.Turns == 0 {
 		return errors.New("the worker has not reported its stalls")

@@ -47,7 +47,7 @@ func TestPercentile(t *testing.T) {
 	}
 }
 
-func TestNumbers(t *testing.T) {
+func TestRounding(t *testing.T) {
 	if got := figure.Milliseconds(1234567 * time.Nanosecond); got != 1.23 {
 		t.Errorf("milliseconds %v, want 1.23", got)
 	}
@@ -56,7 +56,7 @@ func TestNumbers(t *testing.T) {
 	}
 }
 
-func TestOutput(t *testing.T) {
+func TestReportFormat(t *testing.T) {
 	var b strings.Builder
 	heading := figure.Heading{Command: "make bench-x", Machine: "a machine", Versions: "v1", Notes: []string{"a note"}}
 	var table figure.Table

@@ -21,7 +21,7 @@ import (
 )
 
 // configTemplate is the headgate.yaml of two hosts that share a virtual IP (VIP). All other settings keep their defaults.
-const configuration = `manifests: [%q]
+const configTemplate = `manifests: [%q]
 stateDir: %q
 runtimeDir: %q
 proxy: {workerProcesses: %d}
@@ -32,7 +32,7 @@ loadBalancer: {pools: [{name: pool, addresses: [192.0.2.120-192.0.2.129]}]}
 
 const idleWorkers = 2
 
-const ingress = `---
+const ingressManifest = `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: web}
@@ -48,27 +48,27 @@ type host struct {
 	*viplab.Host
 	paths               config.Config // Only StateDir and RuntimeDir are set.
 	daemon, stream, vip *labhost.Process
-	master              int
+	nginxMasterPID      int
 }
 
 // startHost starts the four processes without systemd, but with a fake notification socket.
-func start(t testing.TB, binary string, on *viplab.Host, workers int) *host {
+func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *host {
 	t.Helper()
-	h := &host{Host: on, paths: config.Default()}
+	h := &host{Host: machine, paths: config.Default()}
 	h.paths.StateDir, h.paths.RuntimeDir = h.path("state"), h.path("run")
 	product.Must(t, os.Mkdir(h.path("manifests"), 0o755))
-	h.write(t, "web.yaml", product.Class("headgate")+ingress+product.Service{Name: "web"}.At(pod()))
-	product.Replace(t, h.path("headgate.yaml"), fmt.Sprintf(configuration, h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
+	h.writeManifest(t, "web.yaml", product.Class("headgate")+ingressManifest+product.Service{Name: "web"}.At(podAddress()))
+	product.Replace(t, h.path("headgate.yaml"), fmt.Sprintf(configTemplate, h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
 		h.Name, viplab.Address4(1), viplab.Address4(2), h.Key, viplab.Interface, viplab.Web4()))
 	notify := "NOTIFY_SOCKET=" + h.listenAsSystemd(t)
-	unit := func(name string, command ...string) *labhost.Process {
+	startUnit := func(name string, command ...string) *labhost.Process {
 		argv := slices.Concat([]string{"env", notify}, product.ProxyVariables(), []string{binary}, command)
 		return h.Run(t, name, append(argv, "--config", h.path("headgate.yaml"))...)
 	}
-	h.daemon = unit("daemon", "run")
+	h.daemon = startUnit("daemon", "run")
 	h.startProxy(t)
-	h.await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
-	h.stream, h.vip = unit("stream", "stream", "run"), unit("vip", "vip", "run")
+	h.awaitStatus(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
+	h.stream, h.vip = startUnit("stream", "stream", "run"), startUnit("vip", "vip", "run")
 	return h
 }
 
@@ -82,18 +82,18 @@ func (h *host) startProxy(t testing.TB) {
 	product.Must(t, product.Poll(viplab.WaitTimeout, func() error {
 		text, err := os.ReadFile(filepath.Join(h.paths.RuntimeDir, "proxy", "nginx.pid"))
 		if err == nil {
-			h.master, err = strconv.Atoi(strings.TrimSpace(string(text)))
+			h.nginxMasterPID, err = strconv.Atoi(strings.TrimSpace(string(text)))
 		}
 		return err
 	}))
-	t.Cleanup(func() { _ = syscall.Kill(-h.master, syscall.SIGKILL) })
+	t.Cleanup(func() { _ = syscall.Kill(-h.nginxMasterPID, syscall.SIGKILL) })
 }
 
-func pod() string { return fmt.Sprintf("%s:%d", viplab.Address4(podNumber), viplab.PodPort) }
+func podAddress() string { return fmt.Sprintf("%s:%d", viplab.Address4(podNumber), viplab.PodPort) }
 
 func (h *host) path(name string) string { return filepath.Join(h.Dir(), name) }
 
-func (h *host) write(t testing.TB, name, manifests string) {
+func (h *host) writeManifest(t testing.TB, name, manifests string) {
 	t.Helper()
 	product.Replace(t, filepath.Join(h.path("manifests"), name), manifests)
 }
@@ -115,17 +115,17 @@ func (h *host) listenAsSystemd(t testing.TB) string {
 }
 
 // awaitStatus waits until the daemon's status meets the condition.
-func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
+func (h *host) awaitStatus(t testing.TB, description string, condition func(admin.Status) bool) {
 	t.Helper()
 	err := product.Poll(viplab.WaitTimeout, func() error {
-		s, err := admin.Ask(t.Context(), h.paths.RuntimeDir)
-		if err == nil && !holds(s) {
+		s, err := admin.FetchStatus(t.Context(), h.paths.RuntimeDir)
+		if err == nil && !condition(s) {
 			return fmt.Errorf("faults %q", s.Degraded())
 		}
 		return err
 	})
 	if err != nil {
-		t.Fatalf("%s: not within %s: %s: %v\n%s", h.Name, viplab.WaitTimeout, what, err, h.daemon.Tail())
+		t.Fatalf("%s: not within %s: %s: %v\n%s", h.Name, viplab.WaitTimeout, description, err, h.daemon.Tail())
 	}
 }
 
@@ -133,7 +133,7 @@ func (h *host) await(t testing.TB, what string, holds func(admin.Status) bool) {
 func (h *host) awaitVIPs(t testing.TB, count int) {
 	t.Helper()
 	err := product.Poll(viplab.WaitTimeout, func() error {
-		s, err := vipclient.Ask(t.Context(), vipclient.PathsOf(h.paths))
+		s, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(h.paths))
 		if err != nil {
 			return err
 		}
@@ -154,14 +154,14 @@ func (h *host) awaitVIPs(t testing.TB, count int) {
 }
 
 // pidsByUnit returns the process IDs of each unit, in the order of unitNames.
-func (h *host) units(t testing.TB) [][]int {
+func (h *host) pidsByUnit(t testing.TB) [][]int {
 	t.Helper()
-	proxy, err := netns.Children(h.master)
+	proxy, err := netns.Children(h.nginxMasterPID)
 	product.Must(t, err)
 	if !h.stream.Running() {
 		t.Fatalf("the stream process of %s has ended:\n%s", h.Name, h.stream.Tail())
 	}
-	return [][]int{{h.vip.PID()}, append(proxy, h.master), {h.daemon.PID()}, {h.stream.PID()}}
+	return [][]int{{h.vip.PID()}, append(proxy, h.nginxMasterPID), {h.daemon.PID()}, {h.stream.PID()}}
 }
 
 func unitNames() []string { return []string{"vip", "proxy", "daemon", "stream"} }

@@ -16,7 +16,7 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate string        // path of the binary
 	settle   time.Duration // time to wait before the first measurement
 	window   time.Duration // duration of one measurement
@@ -25,22 +25,22 @@ type plan struct {
 }
 
 func main() {
-	p := plan{settle: 30 * time.Second, window: 15 * time.Second, windows: 5}
+	opts := options{settle: 30 * time.Second, window: 15 * time.Second, windows: 5}
 	if stage.Quick() {
-		p.settle, p.window, p.windows = 4*time.Second, 4*time.Second, 3
+		opts.settle, opts.window, opts.windows = 4*time.Second, 4*time.Second, 3
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-idle", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Name: "bench-idle", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.DurationVar(&p.window, "window", p.window, "`time` of one measurement")
-			flags.BoolVar(&p.memory, "memory", false, "measure the memory for a usual site instead")
-			flags.IntVar(&p.windows, "windows", p.windows, "`number` of measurements")
+			flags.DurationVar(&opts.window, "window", opts.window, "`time` of one measurement")
+			flags.BoolVar(&opts.memory, "memory", false, "measure the memory for a usual site instead")
+			flags.IntVar(&opts.windows, "windows", opts.windows, "`number` of measurements")
 		},
 		Run: func(ctx context.Context, s *stage.Stage, out io.Writer) error {
-			if p.memory {
-				return reportMemory(ctx, out, p)
+			if opts.memory {
+				return reportMemory(ctx, out, opts)
 			}
-			return stage.Told(&p, measure, report)(ctx, s, out)
+			return stage.MeasureAndReport(&opts, measure, report)(ctx, s, out)
 		},
 	}.Main())
 }

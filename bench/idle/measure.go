@@ -17,45 +17,45 @@ type cost struct {
 }
 
 // hostCosts has one entry for each of headgate's systemd units, followed by an entry for their sum.
-type costs []cost
+type hostCosts []cost
 
-func (c costs) total() cost { return c[len(c)-1] }
+func (c hostCosts) total() cost { return c[len(c)-1] }
 
 // measurements holds the costs of both hosts: first with only an Ingress, and then with an additional TCP LoadBalancer Service.
-type figures struct{ plain, service []costs }
+type measurements struct{ ingressOnly, withService []hostCosts }
 
-func measure(ctx context.Context, _ *stage.Stage, p plan) (f figures, err error) {
-	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
-		l := viplab.New(t, viplab.Config{Hosts: []string{"a", "b"}})
-		l.NewPods(t, podNumber)
-		hosts := []*host{start(t, p.headgate, l.Hosts[0], idleWorkers), start(t, p.headgate, l.Hosts[1], idleWorkers)}
-		f.plain = p.watch(t, hosts, 1)
+func measure(ctx context.Context, _ *stage.Stage, opts options) (results measurements, err error) {
+	err = stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
+		lab := viplab.New(t, viplab.Config{Hosts: []string{"a", "b"}})
+		lab.NewPods(t, podNumber)
+		hosts := []*host{startHost(t, opts.headgate, lab.Hosts[0], idleWorkers), startHost(t, opts.headgate, lab.Hosts[1], idleWorkers)}
+		results.ingressOnly = opts.measureHosts(t, hosts, 1)
 		service := product.Service{Name: "database", Port: 5432, Spec: "type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer"}
 		for _, h := range hosts {
-			h.write(t, "database.yaml", service.At(pod()))
+			h.writeManifest(t, "database.yaml", service.At(podAddress()))
 		}
-		f.service = p.watch(t, hosts, 2) // The Service gets a second virtual IP.
+		results.withService = opts.measureHosts(t, hosts, 2) // The Service gets a second virtual IP.
 	})
-	return f, err
+	return results, err
 }
 
 // measureHosts waits until the hosts share vipCount virtual IPs, and then measures their idle usage.
-func (p plan) watch(t testing.TB, hosts []*host, vips int) []costs {
+func (p options) measureHosts(t testing.TB, hosts []*host, vipCount int) []hostCosts {
 	t.Helper()
 	for _, h := range hosts {
-		h.awaitVIPs(t, vips)
+		h.awaitVIPs(t, vipCount)
 	}
 	product.Must(t, stage.Wait(t.Context(), p.settle)) // This also lets old nginx workers exit.
-	all, units := make([]costs, len(hosts)), make([][][]int, len(hosts))
+	all, pids := make([]hostCosts, len(hosts)), make([][][]int, len(hosts))
 	for i, h := range hosts {
-		units[i] = h.units(t)
-		all[i] = make(costs, len(units[i])+1)
+		pids[i] = h.pidsByUnit(t)
+		all[i] = make(hostCosts, len(pids[i])+1)
 	}
 	for range p.windows {
-		begin, before := time.Now(), read(t, units)
+		begin, before := time.Now(), readUsage(t, pids)
 		product.Must(t, stage.Wait(t.Context(), p.window))
 		seconds := time.Since(begin).Seconds()
-		for i, after := range read(t, units) {
+		for i, after := range readUsage(t, pids) {
 			for j, u := range after {
 				c := &all[i][j]
 				c.percent = append(c.percent, 100*(u.cpu-before[i][j].cpu).Seconds()/seconds)
@@ -64,7 +64,7 @@ func (p plan) watch(t testing.TB, hosts []*host, vips int) []costs {
 		}
 	}
 	for _, h := range hosts {
-		h.awaitVIPs(t, vips) // The results are only valid if the hosts are still connected.
+		h.awaitVIPs(t, vipCount) // The results are only valid if the hosts are still connected.
 	}
 	return all
 }
@@ -76,10 +76,10 @@ type usage struct {
 }
 
 // readUsage takes process IDs, indexed by host and unit. For each host, it returns the usage of each unit, followed by the sum.
-func read(t testing.TB, hosts [][][]int) [][]usage {
+func readUsage(t testing.TB, pidsByHost [][][]int) [][]usage {
 	t.Helper()
-	all := make([][]usage, len(hosts))
-	for i, units := range hosts {
+	all := make([][]usage, len(pidsByHost))
+	for i, units := range pidsByHost {
 		all[i] = make([]usage, len(units)+1)
 		for j, pids := range units {
 			for _, pid := range pids {

@@ -56,14 +56,14 @@ spec:
 const pathManifest = "      - {path: /p%d, pathType: Prefix, backend: {service: {name: %s, port: {number: 80}}}}\n"
 
 // reportMemory measures and prints the memory of each of headgate's systemd units, with 4 and with 32 nginx workers.
-func reportMemory(ctx context.Context, out io.Writer, p plan) error {
+func reportMemory(ctx context.Context, out io.Writer, opts options) error {
 	var table figure.Table
 	table.Row(append(append([]string{"MiB"}, unitNames()...), "all units")...)
 	result := map[string]int64{}
 	for _, workers := range []int{4, 32} {
 		var sizes []int64
-		err := stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
-			sizes = measureMemory(t, p.headgate, workers)
+		err := stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
+			sizes = measureMemory(t, opts.headgate, workers)
 		})
 		if err != nil {
 			return fmt.Errorf("with %d workers: %w", workers, err)
@@ -78,7 +78,7 @@ func reportMemory(ctx context.Context, out io.Writer, p plan) error {
 	table.Row()
 	heading := figure.Heading{
 		Command: stage.Command("bench-memory"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{product.Proxy(), "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{product.Proxy(), "-v"}),
 		Notes: []string{
 			fmt.Sprintf("%d hosts with an RSA chain and %d paths each, from a folder", siteHosts, pathsPerHost),
 			fmt.Sprintf("PSS, read once after requests and scrapes, with %d open TLS connections", siteClients),
@@ -90,18 +90,18 @@ func reportMemory(ctx context.Context, out io.Writer, p plan) error {
 // measureMemory returns the proportional set size (PSS) of each unit in bytes, followed by their sum. PSS divides a shared page among
 // all processes that map it. So only one host runs, and it uses a private copy of the binary.
 func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
-	l := viplab.New(t, viplab.Config{Hosts: []string{"a"}})
-	servePod(t, l.Join(t, podNumber))
+	lab := viplab.New(t, viplab.Config{Hosts: []string{"a"}})
+	servePod(t, lab.Join(t, podNumber))
 	ownBinary := product.PublicDir(t) + "/headgate"
 	product.Must(t, os.WriteFile(ownBinary, []byte(product.Read(t, binary)), 0o755))
-	h := start(t, ownBinary, l.Hosts[0], workers)
-	h.write(t, "site.yaml", usualSite(t))
-	h.await(t, "the site is served", func(s admin.Status) bool {
+	h := startHost(t, ownBinary, lab.Hosts[0], workers)
+	h.writeManifest(t, "site.yaml", siteManifests(t))
+	h.awaitStatus(t, "the site is served", func(s admin.Status) bool {
 		return s.Counts.Routes >= siteHosts*pathsPerHost && s.Revision.Applied == s.Revision.Desired
 	})
-	clients, running := errgroup.WithContext(t.Context())
+	clients, groupCtx := errgroup.WithContext(t.Context())
 	clients.SetLimit(8) // The backend runs in this process too, and needs CPU time.
-	for i := 0; i < siteClients && running.Err() == nil; i++ {
+	for i := 0; i < siteClients && groupCtx.Err() == nil; i++ {
 		clients.Go(func() error { return h.browse(t, fmt.Sprintf("h%d.test", i%siteHosts)) })
 	}
 	product.Must(t, clients.Wait())
@@ -112,7 +112,7 @@ func measureMemory(t testing.TB, binary string, workers int) (sizes []int64) {
 		product.Must(t, err)
 	}
 	var total int64
-	for _, pids := range h.units(t) {
+	for _, pids := range h.pidsByUnit(t) {
 		size, err := stage.ProportionalMemory(pids...)
 		product.Must(t, err)
 		sizes = append(sizes, size)
@@ -127,7 +127,7 @@ func servePod(t testing.TB, machine *netns.Namespace) {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(body) })}
 	t.Cleanup(func() { _ = server.Close() })
 	product.Must(t, machine.Do(func() error {
-		listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", pod())
+		listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", podAddress())
 		if err == nil {
 			go func() { _ = server.Serve(listener) }() // ends with Close
 		}
@@ -135,7 +135,7 @@ func servePod(t testing.TB, machine *netns.Namespace) {
 	}))
 }
 
-func usualSite(t testing.TB) string {
+func siteManifests(t testing.TB) string {
 	chains, err := rsachain.Issue(siteHosts)
 	product.Must(t, err)
 	var text strings.Builder
@@ -145,7 +145,7 @@ func usualSite(t testing.TB) string {
 		for path := range pathsPerHost {
 			fmt.Fprintf(&text, pathManifest, path, name)
 		}
-		text.WriteString(product.Service{Name: name}.At(pod()))
+		text.WriteString(product.Service{Name: name}.At(podAddress()))
 	}
 	return text.String()
 }

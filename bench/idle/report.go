@@ -12,18 +12,18 @@ import (
 )
 
 // cpuBudgetPercent is the target for the CPU usage of an idle host, in percent of one core, for all of headgate's units together.
-const budget = 3.0
+const cpuBudgetPercent = 3.0
 
 // report prints the idle CPU usage and wake-ups of each systemd unit, as a table and as JSON.
-func report(ctx context.Context, out io.Writer, p plan, f figures) error {
+func report(ctx context.Context, out io.Writer, opts options, results measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-idle"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			fmt.Sprintf("two hosts with one VIP, one Ingress from a folder and %d workers each; the host that uses more CPU time is shown",
 				idleWorkers),
-			fmt.Sprintf("%d windows of %s, the first %s after the last change; a wake-up is a voluntary context switch", p.windows, p.window, p.settle),
-			fmt.Sprintf("budget: %.1f %% of a core for all units", budget),
+			fmt.Sprintf("%d windows of %s, the first %s after the last change; a wake-up is a voluntary context switch", opts.windows, opts.window, opts.settle),
+			fmt.Sprintf("budget: %.1f %% of a core for all units", cpuBudgetPercent),
 		},
 	}
 	if err := heading.Write(out); err != nil {
@@ -32,17 +32,17 @@ func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 	var table figure.Table
 	table.Row("unit", "% of a core min", "median", "max", "wake-ups a second")
 	result := map[string]float64{}
-	row := func(name, key string, c cost) {
+	addRow := func(name, key string, c cost) {
 		percent, wakeUps := figure.SpreadOf(c.percent).Rounded(2), figure.SpreadOf(c.wakeUps).Rounded(0)
 		table.Row(name, fmt.Sprintf("%.2f", percent.Min), fmt.Sprintf("%.2f", percent.Median), fmt.Sprintf("%.2f", percent.Max), fmt.Sprint(wakeUps.Median))
 		result[key+"_percent"], result[key+"_wakeups"] = percent.Median, wakeUps.Median
 	}
-	plain := busier(f.plain)
+	ingressOnly := busiestHost(results.ingressOnly)
 	for i, name := range unitNames() {
-		row(name, name, plain[i])
+		addRow(name, name, ingressOnly[i])
 	}
-	row("all units", "idle", plain.total())
-	row("all units, with a TCP service", "idle_service", busier(f.service).total())
+	addRow("all units", "idle", ingressOnly.total())
+	addRow("all units, with a TCP service", "idle_service", busiestHost(results.withService).total())
 	if err := table.Write(out); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func report(ctx context.Context, out io.Writer, p plan, f figures) error {
 }
 
 // busiestHost returns the costs of the host with the highest median CPU usage.
-func busier(hosts []costs) costs {
-	median := func(c costs) float64 { return figure.SpreadOf(c.total().percent).Median }
-	return slices.MaxFunc(hosts, func(a, b costs) int { return cmp.Compare(median(a), median(b)) })
+func busiestHost(hosts []hostCosts) hostCosts {
+	median := func(c hostCosts) float64 { return figure.SpreadOf(c.total().percent).Median }
+	return slices.MaxFunc(hosts, func(a, b hostCosts) int { return cmp.Compare(median(a), median(b)) })
 }

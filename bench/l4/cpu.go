@@ -30,10 +30,10 @@ type cpuLab struct {
 	node   *netns.Namespace // the Kubernetes node on which the pod runs
 	pod    netip.AddrPort
 	// sharedPIDs lists the processes that take part in every measurement: this process, which acts as client and pod, and ksoftirqd.
-	common []int
+	sharedPIDs []int
 }
 
-func (l *cpuLab) check(err error) {
+func (l *cpuLab) must(err error) {
 	if err != nil {
 		l.Fatal(err)
 	}
@@ -46,40 +46,40 @@ func measureCPU(ctx context.Context, b *bench) error {
 	if stage.Quick() {
 		rounds = 11
 	}
-	return stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
+	return stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		l := newCPULab(t, b)
-		ways := l.startWays()
-		added := map[[2]string][]float64{} // extra CPU seconds, by forwarder and workload
-		var idle usage                     // of headgate's VIP process, while traffic bypasses it
-		pair := map[[2]string][]usage{}    // samples from the two-host headgate, keyed like added
+		forwarders := l.startForwarders()
+		added := map[[2]string][]float64{}     // extra CPU seconds, by forwarder and workload
+		var idle usage                         // of headgate's VIP process, while traffic bypasses it
+		pairSamples := map[[2]string][]usage{} // samples from the two-host headgate, keyed like added
 		for round := range rounds {
 			for _, work := range workloads() {
-				direct := l.spent(way{address: l.pod, pids: ways[0].pids}, work, scale)
+				direct := l.measureUsage(forwarder{address: l.pod, pids: forwarders[0].pids}, work, scale)
 				idle.own, idle.wall = idle.own+direct.own, idle.wall+direct.wall
-				for i := range ways {
-					w := ways[(i+round)%len(ways)] // Rotate the order in each round.
-					key := [2]string{w.key, work.key}
-					u := l.spent(w, work, scale)
-					u.common -= direct.common
-					added[key] = append(added[key], u.common+u.own)
-					if (i+round)%len(ways) < pairWays {
-						pair[key] = append(pair[key], u)
+				for i := range forwarders {
+					fwd := forwarders[(i+round)%len(forwarders)] // Rotate the order in each round.
+					key := [2]string{fwd.key, work.key}
+					u := l.measureUsage(fwd, work, scale)
+					u.shared -= direct.shared
+					added[key] = append(added[key], u.shared+u.own)
+					if (i+round)%len(forwarders) < pairForwarderCount {
+						pairSamples[key] = append(pairSamples[key], u)
 					}
 				}
 			}
 		}
 		idleShare := idle.own / idle.wall
-		for key, turns := range pair {
-			added[[2]string{key[0] + lessIdle, key[1]}] = withoutIdle(turns, idleShare)
+		for key, samples := range pairSamples {
+			added[[2]string{key[0] + lessIdle, key[1]}] = withoutIdle(samples, idleShare)
 		}
 		// After each row of the two-host headgate, insert a row without its idle CPU time.
-		for i := pairWays; i > 0; i-- {
-			ways = slices.Insert(ways, i, way{key: ways[i-1].key + lessIdle, name: lessIdleName})
+		for i := pairForwarderCount; i > 0; i-- {
+			forwarders = slices.Insert(forwarders, i, forwarder{key: forwarders[i-1].key + lessIdle, name: lessIdleName})
 		}
-		l.report(ways, rounds, func(way, work string) figure.Spread { return figure.SpreadOf(added[[2]string{way, work}]).Rounded(3) })
+		l.report(forwarders, rounds, func(way, work string) figure.Spread { return figure.SpreadOf(added[[2]string{way, work}]).Rounded(3) })
 		l.result["idle_cores"] = math.Round(1000*idleShare) / 1000
 		_, err := fmt.Fprintf(l.out, "Without traffic, the VIP process of the first row takes %.1f %% of a core\n", 100*idleShare)
-		l.check(err)
+		l.must(err)
 	})
 }
 
@@ -88,17 +88,17 @@ func measureCPU(ctx context.Context, b *bench) error {
 const lessIdle, lessIdleName = "_less_idle", "the same, less idle CPU"
 
 // usage holds the CPU time of the shared processes, the CPU time of the forwarder's own processes, and the elapsed time, in seconds.
-type usage struct{ common, own, wall float64 }
+type usage struct{ shared, own, wall float64 }
 
 // withoutIdle returns the CPU time of each sample, minus the forwarder's idle usage. It spreads the forwarder's remaining work evenly
 // over the samples, because that work comes in bursts, which a median would ignore.
-func withoutIdle(turns []usage, idleShare float64) (added []float64) {
+func withoutIdle(samples []usage, idleShare float64) (added []float64) {
 	var work float64
-	for _, u := range turns {
+	for _, u := range samples {
 		work += u.own - idleShare*u.wall
 	}
-	for _, u := range turns {
-		added = append(added, u.common+max(work, 0)/float64(len(turns)))
+	for _, u := range samples {
+		added = append(added, u.shared+max(work, 0)/float64(len(samples)))
 	}
 	return added
 }
@@ -107,11 +107,11 @@ func withoutIdle(turns []usage, idleShare float64) (added []float64) {
 const clientNumber, podNumber = 201, 50
 
 func newCPULab(t testing.TB, b *bench) *cpuLab {
-	l := &cpuLab{TB: t, bench: b, pod: netip.AddrPortFrom(viplab.Address4(podNumber), viplab.PodPort), common: []int{os.Getpid()}}
+	l := &cpuLab{TB: t, bench: b, pod: netip.AddrPortFrom(viplab.Address4(podNumber), viplab.PodPort), sharedPIDs: []int{os.Getpid()}}
 	l.edge = newPair(t, b.headgate)
 	l.edge.Start(t)
 	l.useOneCore()
-	l.client, l.node = l.host(clientNumber), l.host(podNumber)
+	l.client, l.node = l.addHost(clientNumber), l.addHost(podNumber)
 	// With direct server return, the node has the service address itself, and must not announce it by ARP.
 	// The node runs no kube-proxy, because that is not a cost of the forwarder.
 	l.node.Sysctl(l, "net/ipv4/conf/all/arp_ignore", "1")
@@ -120,7 +120,7 @@ func newCPULab(t testing.TB, b *bench) *cpuLab {
 	return l
 }
 
-func (l *cpuLab) host(number int) *netns.Namespace {
+func (l *cpuLab) addHost(number int) *netns.Namespace {
 	n := l.edge.Join(l, number)
 	n.Sysctl(l, "net/ipv4/tcp_max_tw_buckets", "0") // Sockets in TIME_WAIT would use up the ports.
 	return n
@@ -130,9 +130,9 @@ func (l *cpuLab) host(number int) *netns.Namespace {
 // forwarding itself, and that cost varies.
 func (l *cpuLab) useOneCore() {
 	core, _, err := stage.Cores()
-	l.check(err)
+	l.must(err)
 	var before, one unix.CPUSet
-	l.check(unix.SchedGetaffinity(0, &before))
+	l.must(unix.SchedGetaffinity(0, &before))
 	one.Set(core)
 	pin := func(set *unix.CPUSet) {
 		threads, _ := process.Host.Self().Threads()
@@ -149,45 +149,45 @@ func (l *cpuLab) useOneCore() {
 	all, _ := process.Host.All()
 	for _, p := range all {
 		if p.Name() == fmt.Sprintf("ksoftirqd/%d", core) {
-			l.common = append(l.common, p.PID)
+			l.sharedPIDs = append(l.sharedPIDs, p.PID)
 		}
 	}
 }
 
 // measureUsage runs the fraction scale of a workload through a forwarder, and extrapolates the usage to the whole workload.
-func (l *cpuLab) spent(w way, work workload, scale float64) usage {
-	clock := func(pids []int) (sum time.Duration) {
+func (l *cpuLab) measureUsage(fwd forwarder, work workload, scale float64) usage {
+	cpuTime := func(pids []int) (sum time.Duration) {
 		for _, pid := range pids {
 			spent, err := stage.ProcessCPU(pid)
-			l.check(err)
+			l.must(err)
 			sum += spent
 		}
 		return sum
 	}
-	l.check(l.Context().Err())
-	common, own, began := clock(l.common), clock(w.pids), time.Now()
-	if err := l.client.Do(func() error { return work.run(w.address, int(scale*float64(work.amount))) }); err != nil {
-		l.Fatalf("%s through %s: %v", work.name, w.address, err)
+	l.must(l.Context().Err())
+	sharedBefore, ownBefore, began := cpuTime(l.sharedPIDs), cpuTime(fwd.pids), time.Now()
+	if err := l.client.Do(func() error { return work.run(fwd.address, int(scale*float64(work.amount))) }); err != nil {
+		l.Fatalf("%s through %s: %v", work.name, fwd.address, err)
 	}
-	return usage{(clock(l.common) - common).Seconds() / scale, (clock(w.pids) - own).Seconds() / scale, time.Since(began).Seconds() / scale}
+	return usage{(cpuTime(l.sharedPIDs) - sharedBefore).Seconds() / scale, (cpuTime(fwd.pids) - ownBefore).Seconds() / scale, time.Since(began).Seconds() / scale}
 }
 
 // report prints the added CPU time of each forwarder, followed by ratios to the best user-space proxy.
-func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) figure.Spread) {
+func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(way, work string) figure.Spread) {
 	var table figure.Table
-	row := func(name string, cell func(workload) string) {
+	addRow := func(name string, cell func(workload) string) {
 		cells := []string{name}
 		for _, work := range workloads() {
 			cells = append(cells, cell(work))
 		}
 		table.Row(cells...)
 	}
-	row("way", func(work workload) string { return work.name })
-	for _, w := range ways {
+	addRow("way", func(work workload) string { return work.name })
+	for _, fwd := range forwarders {
 		medians := map[string]float64{}
-		l.result[w.key] = medians
-		row(w.name, func(work workload) string {
-			s := added(w.key, work.key)
+		l.result[fwd.key] = medians
+		addRow(fwd.name, func(work workload) string {
+			s := added(fwd.key, work.key)
 			medians[work.key] = s.Median
 			return fmt.Sprintf("%.3f (%.2f to %.2f)", s.Median, s.Min, s.Max)
 		})
@@ -198,15 +198,15 @@ func (l *cpuLab) report(ways []way, rounds int, added func(way, work string) fig
 		{"direct_return", "direct return / best other proxy"}, {"direct_return" + lessIdle, lessIdleName},
 		{"nftables_fwd", "one rule with fwd / best other proxy"},
 	} {
-		row(r[1], func(work workload) string {
+		addRow(r[1], func(work workload) string {
 			best := min(added("nginx_stream", work.key).Median, added("haproxy", work.key).Median, added("go_splice", work.key).Median)
 			return fmt.Sprintf("%.2f", added(r[0], work.key).Median/best)
 		})
 	}
-	row("process / nginx stream", func(work workload) string {
+	addRow("process / nginx stream", func(work workload) string {
 		return fmt.Sprintf("%.2f", added("process", work.key).Median/added("nginx_stream", work.key).Median)
 	})
 	_, err := fmt.Fprintf(l.out, "CPU seconds that the edge adds to a direct connection; all on one core, median of %d rounds (min to max)\n", rounds)
-	l.check(err)
-	l.check(table.Write(l.out))
+	l.must(err)
+	l.must(table.Write(l.out))
 }

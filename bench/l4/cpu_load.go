@@ -31,33 +31,33 @@ type workload struct {
 func workloads() []workload {
 	buffer := make([]byte, bufferBytes)
 	return []workload{
-		{"cpu_gb", "1 GB", 1e9 / bulkBytes, func(to netip.AddrPort, n int) error { return converse(to, n, bulkBytes, buffer) }},
+		{"cpu_gb", "1 GB", 1e9 / bulkBytes, func(to netip.AddrPort, n int) error { return exchangeMessages(to, n, bulkBytes, buffer) }},
 		{"cpu_10k", "10,000 connections", 10_000, func(to netip.AddrPort, n int) (err error) {
 			for ; n > 0 && err == nil; n-- {
-				err = converse(to, 1, messageBytes, buffer)
+				err = exchangeMessages(to, 1, messageBytes, buffer)
 			}
 			return err
 		}},
-		{"cpu_pingpong", "10,000 ping-pongs", 10_000, func(to netip.AddrPort, n int) error { return converse(to, n, messageBytes, buffer) }},
+		{"cpu_pingpong", "10,000 ping-pongs", 10_000, func(to netip.AddrPort, n int) error { return exchangeMessages(to, n, messageBytes, buffer) }},
 	}
 }
 
 // exchangeMessages opens one connection, and requests count responses of the given size. It uses blocking system calls, because they
 // are cheaper than Go's network poller on a thread that is locked to a network namespace.
-func converse(to netip.AddrPort, answers, size int, buffer []byte) error {
+func exchangeMessages(to netip.AddrPort, count, size int, buffer []byte) error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = unix.Close(fd) }()
-	var question [messageBytes]byte
+	var request [messageBytes]byte
 	if size == bulkBytes {
-		question[0] = wantsBulk
+		request[0] = wantsBulk
 	}
 	err = errors.Join(unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 10}),
 		unix.Connect(fd, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}))
-	for ; answers > 0 && err == nil; answers-- {
-		if _, err = unix.Write(fd, question[:]); err == nil {
+	for ; count > 0 && err == nil; count-- {
+		if _, err = unix.Write(fd, request[:]); err == nil {
 			err = readBytes(fd, size, buffer)
 		}
 	}
@@ -80,9 +80,9 @@ func readBytes(fd, size int, buffer []byte) error {
 }
 
 // startPod starts the backend server in a network namespace. It serves one connection at a time.
-func (l *cpuLab) startPod(in *netns.Namespace) {
+func (l *cpuLab) startPod(namespace *netns.Namespace) {
 	var listener int
-	l.check(in.Do(func() (err error) {
+	l.must(namespace.Do(func() (err error) {
 		listener, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 		return errors.Join(err, unix.SetsockoptInt(listener, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
 			unix.Bind(listener, &unix.SockaddrInet4{Port: int(l.pod.Port())}), unix.Listen(listener, 128))
@@ -96,13 +96,13 @@ func (l *cpuLab) startPod(in *netns.Namespace) {
 			if err != nil {
 				return
 			}
-			answerMessages(fd, buffer)
+			serveConnection(fd, buffer)
 			_ = unix.Close(fd)
 		}
 	}()
 }
 
-func answerMessages(fd int, buffer []byte) {
+func serveConnection(fd int, buffer []byte) {
 	for readBytes(fd, messageBytes, buffer) == nil {
 		size := messageBytes
 		if buffer[0] == wantsBulk {
@@ -125,24 +125,24 @@ const spliceCommand = "go-splice"
 func goSplice(from, to netip.AddrPort) error {
 	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(from))
 	for err == nil {
-		var front *net.TCPConn
-		if front, err = listener.AcceptTCP(); err == nil {
-			go spliceTo(front, to)
+		var client *net.TCPConn
+		if client, err = listener.AcceptTCP(); err == nil {
+			go spliceTo(client, to)
 		}
 	}
 	return err
 }
 
-func spliceTo(front *net.TCPConn, to netip.AddrPort) {
-	defer func() { _ = front.Close() }()
-	back, err := net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(to))
+func spliceTo(client *net.TCPConn, to netip.AddrPort) {
+	defer func() { _ = client.Close() }()
+	backend, err := net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(to))
 	if err != nil {
 		return // The client reports the closed connection.
 	}
-	defer func() { _ = back.Close() }()
+	defer func() { _ = backend.Close() }()
 	go func() {
-		_, _ = io.Copy(back, front)
-		_ = back.CloseWrite()
+		_, _ = io.Copy(backend, client)
+		_ = backend.CloseWrite()
 	}()
-	_, _ = io.Copy(front, back)
+	_, _ = io.Copy(client, backend)
 }

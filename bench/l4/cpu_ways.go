@@ -24,7 +24,7 @@ import (
 )
 
 // forwarder is one of the compared methods of forwarding a TCP port to the backend pod, such as nftables rules or HAProxy.
-type way struct {
+type forwarder struct {
 	key, name string // names in the JSON result and in the printed table
 	// command writes the forwarder's configuration to dir, and returns the command line that starts it.
 	command func(dir string, address netip.AddrPort) []string
@@ -35,84 +35,84 @@ type way struct {
 
 // startForwarders starts each forwarder on its own simulated host, so that the user-space proxies do not pay for the connection
 // tracking that the NAT rules need.
-func (l *cpuLab) startWays() []way {
-	ways := []way{
-		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernel},
-		{key: "nftables", name: "two nftables rules", command: l.nftables},
+func (l *cpuLab) startForwarders() []forwarder {
+	forwarders := []forwarder{
+		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernelCommand},
+		{key: "nftables", name: "two nftables rules", command: l.minimalNATCommand},
 		{
-			key: "nftables_fwd", name: "one nftables rule with fwd", command: l.handOver,
+			key: "nftables_fwd", name: "one nftables rule with fwd", command: l.minimalDSRCommand,
 			address: netip.AddrPortFrom(viplab.Address4(122), viplab.PodPort),
 		},
-		{key: "process", name: "headgate, process", command: l.process},
-		{key: "nginx_stream", name: "nginx stream", command: l.nginx},
-		{key: "haproxy", name: "HAProxy", command: l.haproxy},
+		{key: "process", name: "headgate, process", command: l.streamProcessCommand},
+		{key: "nginx_stream", name: "nginx stream", command: l.nginxCommand},
+		{key: "haproxy", name: "HAProxy", command: l.haproxyCommand},
 		{key: "go_splice", name: "Go splice", command: func(_ string, a netip.AddrPort) []string {
 			return []string{"/proc/self/exe", spliceCommand, a.String(), l.pod.String()}
 		}},
 	}
 	const firstNumber = 60 // last octet of the first host's IP address
-	for i := range ways {
-		ways[i].address = cmp.Or(ways[i].address, netip.AddrPortFrom(viplab.Address4(firstNumber+i), servicePort))
-		host := l.host(firstNumber + i)
+	for i := range forwarders {
+		forwarders[i].address = cmp.Or(forwarders[i].address, netip.AddrPortFrom(viplab.Address4(firstNumber+i), servicePort))
+		host := l.addHost(firstNumber + i)
 		// While headgate listens for conntrack events in one network namespace, the kernel generates them in all namespaces.
 		// Turn them off here, because a separate machine would not have that cost.
 		host.Sysctl(l, "net/netfilter/nf_conntrack_events", "0")
-		l.start(&ways[i], host)
+		l.startForwarder(&forwarders[i], host)
 	}
-	return append(l.startPair(), ways...)
+	return append(l.startPair(), forwarders...)
 }
 
 const servicePort = 5432
 
 // pairForwarderCount is the number of forwarders that startPair returns. They come first in the list.
-const pairWays = 2
+const pairForwarderCount = 2
 
 // startPair configures a high-availability pair of headgate hosts with two services: one with NAT, and one with direct server return.
 // All CPU time of the active host's VIP process is counted, including the replication of connection state to the standby host.
-func (l *cpuLab) startPair() []way {
-	owner, translated := l.edge.Hosts[0], viplab.Service(model.TCP, viplab.Address4(120), servicePort, podNumber)
+func (l *cpuLab) startPair() []forwarder {
+	owner, withNAT := l.edge.Hosts[0], viplab.Service(model.TCP, viplab.Address4(120), servicePort, podNumber)
 	direct := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(121), viplab.PodPort, podNumber))
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(direct.Address.Addr(), 32))
-	l.edge.Serve(l, translated, direct)
-	l.edge.Gather(l, owner) // Move all addresses to one host.
+	l.edge.Serve(l, withNAT, direct)
+	l.edge.MoveAllVIPs(l, owner) // Move all addresses to one host.
 	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[direct.Key].Ready })
-	return []way{
-		{key: "kernel", name: "headgate, kernel", address: translated.Address, pids: []int{owner.PID()}},
+	return []forwarder{
+		{key: "kernel", name: "headgate, kernel", address: withNAT.Address, pids: []int{owner.PID()}},
 		{key: "direct_return", name: "headgate, direct return", address: direct.Address, pids: []int{owner.PID()}},
 	}
 }
 
 // startForwarder runs the forwarder's command on a host, and waits until a message gets through.
-func (l *cpuLab) start(w *way, edge *netns.Namespace) {
-	dir, err := l.stage.Folder("cpu-" + w.key)
-	l.check(err)
-	argv, log := w.command(dir, w.address), &product.Log{}
+func (l *cpuLab) startForwarder(fwd *forwarder, edge *netns.Namespace) {
+	dir, err := l.stage.Folder("cpu-" + fwd.key)
+	l.must(err)
+	argv, log := fwd.command(dir, fwd.address), &product.Log{}
 	cmd := exec.CommandContext(context.WithoutCancel(l.Context()), argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
-	l.check(edge.Start(cmd))
+	l.must(edge.Start(cmd))
 	l.Cleanup(func() {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
 		_ = cmd.Wait()
 	})
-	w.pids = []int{cmd.Process.Pid}
+	fwd.pids = []int{cmd.Process.Pid}
 	for deadline := time.Now().Add(20 * time.Second); ; <-time.After(50 * time.Millisecond) {
-		err := l.client.Do(func() error { return converse(w.address, 1, messageBytes, make([]byte, messageBytes)) })
+		err := l.client.Do(func() error { return exchangeMessages(fwd.address, 1, messageBytes, make([]byte, messageBytes)) })
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			l.Fatalf("%s does not forward: %v\n%s", w.name, err, log)
+			l.Fatalf("%s does not forward: %v\n%s", fwd.name, err, log)
 		}
 	}
 }
 
-func (l *cpuLab) file(dir, name, format string, args ...any) string {
+func (l *cpuLab) writeFile(dir, name, format string, args ...any) string {
 	path := filepath.Join(dir, name)
-	l.check(os.WriteFile(path, fmt.Appendf(nil, format, args...), 0o600))
+	l.must(os.WriteFile(path, fmt.Appendf(nil, format, args...), 0o600))
 	return path
 }
 
-func (l *cpuLab) model(address netip.AddrPort) *model.Model {
+func (l *cpuLab) streamModel(address netip.AddrPort) *model.Model {
 	return &model.Model{
 		Streams:   []*model.Stream{{Address: address, Transport: model.TCP, Upstream: "pod"}},
 		Upstreams: sorted.Of(&model.Upstream{ID: "pod", Peers: []model.Peer{{Address: l.pod, Weight: 1}}}),
@@ -120,22 +120,22 @@ func (l *cpuLab) model(address netip.AddrPort) *model.Model {
 }
 
 func (l *cpuLab) headgateCommand(dir, process string) []string {
-	return []string{l.headgate, process, "run", "--config", l.file(dir, "headgate.yaml", "{stateDir: %q, runtimeDir: %q}", dir, filepath.Join(dir, "run"))}
+	return []string{l.headgate, process, "run", "--config", l.writeFile(dir, "headgate.yaml", "{stateDir: %q, runtimeDir: %q}", dir, filepath.Join(dir, "run"))}
 }
 
 // kernelCommand runs headgate's VIP process, which programs the kernel. The benchmark takes the daemon's role and sends it the rules.
-func (l *cpuLab) kernel(dir string, address netip.AddrPort) []string {
+func (l *cpuLab) kernelCommand(dir string, address netip.AddrPort) []string {
 	ctx, cancel := context.WithCancel(l.Context())
 	l.Cleanup(cancel)
 	daemon := forwarding.NewClient(filepath.Join(dir, "run", "vip", "vip.sock"), slog.New(slog.DiscardHandler))
 	go func() { _ = daemon.Run(ctx) }()
-	go daemon.Set(ctx, forward.Plan(l.model(address)))
+	go daemon.Set(ctx, forward.Plan(l.streamModel(address)))
 	return l.headgateCommand(dir, "vip")
 }
 
 // minimalNATCommand gives a lower bound for the cost of NAT. Its rules do no load balancing, filtering, counting or replication.
-func (l *cpuLab) nftables(dir string, address netip.AddrPort) []string {
-	return []string{"sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; nft -f "$0"; exec sleep infinity`, l.file(dir, "rules.nft", `
+func (l *cpuLab) minimalNATCommand(dir string, address netip.AddrPort) []string {
+	return []string{"sh", "-ec", `echo 1 >/proc/sys/net/ipv4/ip_forward; nft -f "$0"; exec sleep infinity`, l.writeFile(dir, "rules.nft", `
 table ip bench {
   chain pick { type nat hook prerouting priority dstnat; tcp dport %d dnat to %s; }
   chain source { type nat hook postrouting priority srcnat; snat to %s; }
@@ -145,9 +145,9 @@ table ip bench {
 
 // minimalDSRCommand gives a lower bound for the cost of direct server return: one extra Ethernet hop, without load balancing or
 // connection tracking.
-func (l *cpuLab) handOver(dir string, address netip.AddrPort) []string {
+func (l *cpuLab) minimalDSRCommand(dir string, address netip.AddrPort) []string {
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(address.Addr(), 32))
-	return []string{"sh", "-ec", `ip address add "$1" dev "$2"; nft -f "$0"; exec sleep infinity`, l.file(dir, "rules.nft", `
+	return []string{"sh", "-ec", `ip address add "$1" dev "$2"; nft -f "$0"; exec sleep infinity`, l.writeFile(dir, "rules.nft", `
 table netdev bench {
   chain hand_over { type filter hook ingress device %[1]s priority 0; ip daddr %s fwd ip to %s device %[1]s; }
 }
@@ -155,18 +155,18 @@ table netdev bench {
 }
 
 // streamProcessCommand runs headgate's user-space TCP proxy.
-func (l *cpuLab) process(dir string, address netip.AddrPort) []string {
-	m := l.model(address)
+func (l *cpuLab) streamProcessCommand(dir string, address netip.AddrPort) []string {
+	m := l.streamModel(address)
 	m.Streams[0].Retry = true // The kernel cannot retry, so this selects the user-space proxy.
 	table, err := json.Marshal(relay.TableOf(m))
-	l.check(err)
-	l.file(dir, "streams.json", "%s", table)
-	l.check(os.MkdirAll(filepath.Join(dir, "run", "proxy"), 0o750))
+	l.must(err)
+	l.writeFile(dir, "streams.json", "%s", table)
+	l.must(os.MkdirAll(filepath.Join(dir, "run", "proxy"), 0o750))
 	return l.headgateCommand(dir, "stream")
 }
 
-func (l *cpuLab) nginx(dir string, address netip.AddrPort) []string {
-	return []string{"nginx", "-e", "stderr", "-p", dir, "-c", l.file(dir, "nginx.conf", `
+func (l *cpuLab) nginxCommand(dir string, address netip.AddrPort) []string {
+	return []string{"nginx", "-e", "stderr", "-p", dir, "-c", l.writeFile(dir, "nginx.conf", `
 load_module /usr/lib/nginx/modules/ngx_stream_module.so;
 daemon off; master_process off; pid nginx.pid;
 events {}
@@ -174,8 +174,8 @@ stream { server { listen %s; proxy_pass %s; proxy_buffer_size 128k; } }
 `, address, l.pod)}
 }
 
-func (l *cpuLab) haproxy(dir string, address netip.AddrPort) []string {
-	return []string{"haproxy", "-db", "-f", l.file(dir, "haproxy.cfg", `
+func (l *cpuLab) haproxyCommand(dir string, address netip.AddrPort) []string {
+	return []string{"haproxy", "-db", "-f", l.writeFile(dir, "haproxy.cfg", `
 global
   nbthread 1
   maxconn 256

@@ -26,16 +26,16 @@ type survival struct {
 
 // measureFlows repeatedly kills the active host of a pair without warning, by unplugging its link and killing its VIP process.
 func measureFlows(ctx context.Context, b *bench) error {
-	result, count := survival{Deaths: 20}, 1000
+	result, flowCount := survival{Deaths: 20}, 1000
 	if stage.Quick() {
-		result.Deaths, count = 2, 100
+		result.Deaths, flowCount = 2, 100
 	}
 	//nolint:contextcheck // the lab takes the context from t
-	err := stage.Within(ctx, func(t testing.TB) {
-		e := newMortalEdge(t, b.headgate)
+	err := stage.RunWithTB(ctx, func(t testing.TB) {
+		lab := newFailoverLab(t, b.headgate)
 		for death := range result.Deaths {
-			result.Killed += count
-			result.Survived += e.kill(t, e.Hosts[death%2], count, fmt.Sprint("death", death))
+			result.Killed += flowCount
+			result.Survived += lab.killHost(t, lab.Hosts[death%2], flowCount, fmt.Sprint("death", death))
 		}
 	})
 	if err != nil {
@@ -47,7 +47,7 @@ func measureFlows(ctx context.Context, b *bench) error {
 }
 
 // failoverLab is a pair of gateway hosts, with open flows from clients to pods.
-type mortalEdge struct {
+type failoverLab struct {
 	*viplab.Lab
 	pods     *viplab.Pods
 	services []forward.Service
@@ -60,30 +60,30 @@ const flowClients, firstFlowClient = 5, 201
 
 // newPair makes two edge hosts with an address pool.
 func newPair(t testing.TB, binary string) *viplab.Lab {
-	l := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.Assemble(t, binary), Hosts: []string{"a", "b"}, Pool: true})
+	l := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.GenerateProxy(t, binary), Hosts: []string{"a", "b"}, Pool: true})
 	for _, h := range l.Hosts {
 		h.Settings = []string{"nopreempt: true", "proxyTimeout: 2s"}
 	}
 	return l
 }
 
-func newMortalEdge(t testing.TB, binary string) *mortalEdge {
-	e := &mortalEdge{Lab: newPair(t, binary)}
+func newFailoverLab(t testing.TB, binary string) *failoverLab {
+	lab := &failoverLab{Lab: newPair(t, binary)}
 	for n := range flowClients {
-		viplab.AddAddresses(t, e.Client, firstFlowClient+n)
+		viplab.AddAddresses(t, lab.Client, firstFlowClient+n)
 	}
 	// The numbers 50 to 52 and 120 are the last parts of the pods' addresses and of the service address.
-	e.pods = e.NewPods(t, 50, 51, 52)
+	lab.pods = lab.NewPods(t, 50, 51, 52)
 	for _, ip := range []netip.Addr{viplab.Address4(120), viplab.Address6(120)} {
-		e.services = append(e.services, viplab.Service(model.TCP, ip, 5000, 50, 51, 52), viplab.Service(model.UDP, ip, 5000, 50, 51, 52))
+		lab.services = append(lab.services, viplab.Service(model.TCP, ip, 5000, 50, 51, 52), viplab.Service(model.UDP, ip, 5000, 50, 51, 52))
 	}
-	e.Start(t)
-	e.Serve(t, e.services...)
-	return e
+	lab.Start(t)
+	lab.Serve(t, lab.services...)
+	return lab
 }
 
 // replenishFlows closes the oldest tenth of the flows, and then opens new flows until there are count.
-func (e *mortalEdge) renew(t testing.TB, count int) {
+func (e *failoverLab) replenishFlows(t testing.TB, count int) {
 	for range len(e.flows) / 10 {
 		_ = e.flows[0].Close()
 		e.flows = e.flows[1:]
@@ -106,8 +106,8 @@ func (e *mortalEdge) renew(t testing.TB, count int) {
 
 // killHost makes a host active, kills it, and returns how many flows survive. Then it restores the host.
 // After the kill, the pods send the message before the clients send anything. Short connections run in the background.
-func (e *mortalEdge) kill(t testing.TB, owner *viplab.Host, count int, word string) int {
-	e.Gather(t, owner)
+func (e *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, message string) int {
+	e.MoveAllVIPs(t, owner)
 	ctx, stop := context.WithTimeout(t.Context(), viplab.WaitTimeout)
 	var load sync.WaitGroup
 	defer load.Wait()
@@ -120,17 +120,17 @@ func (e *mortalEdge) kill(t testing.TB, owner *viplab.Host, count int, word stri
 			<-time.After(time.Millisecond)
 		}
 	})
-	e.renew(t, count)
+	e.replenishFlows(t, count)
 	<-time.After(100 * time.Millisecond) // Give each flow this minimum age, without checking that it was replicated.
 	e.LAN.Unplug(t, owner.Namespace, viplab.Interface)
 	owner.KillVIP(t)
-	e.pods.Push(word)
+	e.pods.Push(message)
 	var alive []*viplab.Flow
 	for _, f := range e.flows {
-		if err := f.Survives(ctx, e.pods, word); err == nil {
+		if err := f.CheckSurvived(ctx, e.pods, message); err == nil {
 			alive = append(alive, f)
 		} else {
-			t.Logf("%s: %v", word, err)
+			t.Logf("%s: %v", message, err)
 		}
 	}
 	stop()

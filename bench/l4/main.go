@@ -42,7 +42,7 @@ func main() {
 	}
 	b := &bench{result: map[string]any{}}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-l4", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&b.headgate)}, Run: b.run,
+		Name: "bench-l4", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&b.headgate)}, Run: b.run,
 	}.Main())
 }
 

@@ -17,49 +17,49 @@ import (
 // measureUpdates measures how long it takes to load 1,000 TCP services into the kernel, and to remove one pod from one service.
 // The time runs from the daemon's request until the VIP process, which programs the kernel, confirms the change.
 func measureUpdates(ctx context.Context, b *bench) error {
-	const count, changes = 1000, 21
-	loads := 3
+	const serviceCount, podRemovals = 1000, 21
+	fullLoads := 3
 	if stage.Quick() {
-		loads = 1
+		fullLoads = 1
 	}
 	var services []forward.Service
-	for i := range count {
+	for i := range serviceCount {
 		// The services share 50 IP addresses. The numbers 50 to 59 are the last octets of the ten pods' addresses.
 		services = append(services, viplab.Service(model.TCP, viplab.Address4(120+i%50), uint16(1000+i), 50, 51, 52, 53, 54, 55, 56, 57, 58, 59))
 	}
-	var full, delta []float64
+	var fullLoadMs, removalMs []float64
 	//nolint:contextcheck // the lab takes the context from t
-	err := stage.Within(ctx, func(t testing.TB) {
-		l := viplab.New(t, viplab.Config{Binary: b.headgate, Proxy: viplab.Assemble(t, b.headgate), Hosts: []string{"a"}, Pool: true})
-		l.Start(t)
-		h := l.Hosts[0]
-		set := func(d forward.Desired) float64 {
+	err := stage.RunWithTB(ctx, func(t testing.TB) {
+		lab := viplab.New(t, viplab.Config{Binary: b.headgate, Proxy: viplab.GenerateProxy(t, b.headgate), Hosts: []string{"a"}, Pool: true})
+		lab.Start(t)
+		host := lab.Hosts[0]
+		applyAndTime := func(desired forward.Desired) float64 {
 			<-time.After(50 * time.Millisecond) // Pause, so that each change is handled separately.
 			began := time.Now()
-			h.Daemon(t).Set(ctx, d)
+			host.Daemon(t).Set(ctx, desired)
 			took := time.Since(began)
-			if s := h.Status(t).Services; !d.Empty() && (s == nil || s.InKernel != count || len(s.Problems) > 0) {
+			if s := host.Status(t).Services; !desired.Empty() && (s == nil || s.InKernel != serviceCount || len(s.Problems) > 0) {
 				t.Fatalf("the services are not in the kernel: %+v", s)
 			}
 			return figure.Milliseconds(took)
 		}
-		d := viplab.Desire(services...)
-		for range loads {
-			set(forward.Desired{})
-			full = append(full, set(d))
+		desired := viplab.DesiredState(services...)
+		for range fullLoads {
+			applyAndTime(forward.Desired{})
+			fullLoadMs = append(fullLoadMs, applyAndTime(desired))
 		}
-		l.Settled(t)
-		for _, s := range services[:changes] {
-			s.Peers, d.Services = s.Peers[1:], maps.Clone(d.Services)
-			d.Services[s.Key] = &s
-			delta = append(delta, set(d))
+		lab.AwaitSettled(t)
+		for _, s := range services[:podRemovals] {
+			s.Peers, desired.Services = s.Peers[1:], maps.Clone(desired.Services)
+			desired.Services[s.Key] = &s
+			removalMs = append(removalMs, applyAndTime(desired))
 		}
 	})
 	if err != nil {
 		return err
 	}
-	all, one := figure.SpreadOf(full), figure.SpreadOf(delta)
-	b.result["full_ms"], b.result["delta_ms"] = all.Median, one.Median
-	_, err = fmt.Fprintf(b.out, "\n%d services of 10 pods: all loaded in %.0f ms (at most %.0f), one pod removed in %.1f ms (at most %.1f)\n", count, all.Median, all.Max, one.Median, one.Max)
+	fullLoad, removal := figure.SpreadOf(fullLoadMs), figure.SpreadOf(removalMs)
+	b.result["full_ms"], b.result["delta_ms"] = fullLoad.Median, removal.Median
+	_, err = fmt.Fprintf(b.out, "\n%d services of 10 pods: all loaded in %.0f ms (at most %.0f), one pod removed in %.1f ms (at most %.1f)\n", serviceCount, fullLoad.Median, fullLoad.Max, removal.Median, removal.Max)
 	return err
 }

@@ -19,18 +19,18 @@ func StartClients(ctx context.Context, c Config) *Generator {
 	ctx, cancel := context.WithCancel(ctx)
 	g := newGenerator(c, cancel)
 	for i := range g.config.Workers {
-		own := g.config.transport()
-		own.DisableKeepAlives = i%2 == 0
-		g.done.Go(func() { g.runClient(ctx, own) })
+		transport := g.config.transport()
+		transport.DisableKeepAlives = i%2 == 0
+		g.done.Go(func() { g.runClient(ctx, transport) })
 	}
 	return g
 }
 
-func (g *Generator) runClient(ctx context.Context, own *http.Transport) {
-	defer own.CloseIdleConnections()
-	client := g.config.client(own)
+func (g *Generator) runClient(ctx context.Context, transport *http.Transport) {
+	defer transport.CloseIdleConnections()
+	client := g.config.client(transport)
 	if g.config.Wrap != nil {
-		client.Transport = g.config.Wrap(own)
+		client.Transport = g.config.Wrap(transport)
 	}
 	tick := time.NewTicker(time.Duration(float64(g.config.Workers) / g.config.Rate * float64(time.Second)))
 	defer tick.Stop()
@@ -38,25 +38,25 @@ func (g *Generator) runClient(ctx context.Context, own *http.Transport) {
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-			a := Get(context.WithoutCancel(ctx), client, g.config.URL(n))
-			a.Fresh = own.DisableKeepAlives
-			g.note(a, a.Sent)
+			response := Get(context.WithoutCancel(ctx), client, g.config.URL(n))
+			response.Fresh = transport.DisableKeepAlives
+			g.record(response, response.Sent)
 		}
 	}
 }
 
 // Await waits until n more requests have completed, or fails after the timeout. Do not call Cut meanwhile.
-func (g *Generator) Await(n int, limit time.Duration) error {
+func (g *Generator) Await(n int, timeout time.Duration) error {
 	count := func() int {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		return g.now.Requests
+		return g.current.Requests
 	}
-	deadline := time.After(limit)
+	deadline := time.After(timeout)
 	for before := count(); count()-before < n; {
 		select {
 		case <-deadline:
-			return fmt.Errorf("%d requests in %s, want %d", count()-before, limit, n)
+			return fmt.Errorf("%d requests in %s, want %d", count()-before, timeout, n)
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
@@ -92,11 +92,11 @@ func (c Config) transport() *http.Transport {
 }
 
 // Get sends one request and reads the whole response.
-func Get(ctx context.Context, client *http.Client, url string) Answer {
-	a := Answer{URL: url, Sent: time.Now()}
-	a.Status, a.Body, a.Err = get(ctx, client, url)
-	a.Came = time.Now()
-	return a
+func Get(ctx context.Context, client *http.Client, url string) Response {
+	response := Response{URL: url, Sent: time.Now()}
+	response.Status, response.Body, response.Err = get(ctx, client, url)
+	response.Received = time.Now()
+	return response
 }
 
 func get(ctx context.Context, client *http.Client, url string) (int, string, error) {
@@ -117,7 +117,7 @@ func get(ctx context.Context, client *http.Client, url string) (int, string, err
 }
 
 // Expect returns an error unless the response has status 200 and exactly this body.
-func (a Answer) Expect(body string) error {
+func (a Response) Expect(body string) error {
 	if a.Err == nil && (a.Status != http.StatusOK || a.Body != body) {
 		return fmt.Errorf("%s, want 200 %q", a, body)
 	}

@@ -34,23 +34,23 @@ type Config struct {
 	// URL returns the URL of the n-th request, without a port. The hostname is never resolved.
 	URL func(n int64) string
 	// IsSuccess decides whether a response counts as a success. nil accepts exactly status 200.
-	Good func(Answer) bool
+	IsSuccess func(Response) bool
 	// OnResponse is an optional callback for each completed request. It is called concurrently.
-	Heard func(Answer)
+	OnResponse func(Response)
 }
 
 // Response is the result of one request.
-type Answer struct {
-	URL        string
-	Fresh      bool // sent by a client that opens a connection for each request
-	Sent, Came time.Time
-	Status     int
-	Body       string // truncated to 4 KiB
-	Err        error  // set if the response is missing or incomplete
+type Response struct {
+	URL            string
+	Fresh          bool // sent by a client that opens a connection for each request
+	Sent, Received time.Time
+	Status         int
+	Body           string // truncated to 4 KiB
+	Err            error  // set if the response is missing or incomplete
 }
 
 // String describes the response for error messages.
-func (a Answer) String() string {
+func (a Response) String() string {
 	if a.Err != nil {
 		return a.Err.Error()
 	}
@@ -72,30 +72,30 @@ type Generator struct {
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
-	mu  sync.Mutex // guards current
-	now *Segment
+	mu      sync.Mutex // guards current
+	current *Segment
 }
 
 // Segment holds the results of one period of time. Generator.Cut begins a new period.
 type Segment struct {
 	Requests, Failed int
 	// FirstFailure describes the first failed request.
-	First string
+	FirstFailure string
 	// Failures holds all failed requests.
-	Failures []Answer
+	Failures []Response
 	// latencies and receivedAt have one entry for each successful request. Latency is measured from the request's scheduled time.
-	latencies []time.Duration
-	came      []time.Time
+	latencies  []time.Duration
+	receivedAt []time.Time
 }
 
 func newGenerator(c Config, cancel context.CancelFunc) *Generator {
 	if c.Workers == 0 {
 		c.Workers = defaultWorkers
 	}
-	if c.Good == nil {
-		c.Good = func(a Answer) bool { return a.Status == http.StatusOK }
+	if c.IsSuccess == nil {
+		c.IsSuccess = func(a Response) bool { return a.Status == http.StatusOK }
 	}
-	return &Generator{config: c, cancel: cancel, start: time.Now(), now: &Segment{}}
+	return &Generator{config: c, cancel: cancel, start: time.Now(), current: &Segment{}}
 }
 
 // Start sends requests on a fixed schedule, whether or not earlier requests have completed. Latency is measured from the scheduled
@@ -113,7 +113,7 @@ func Start(ctx context.Context, c Config) *Generator {
 	for range g.config.Workers {
 		g.done.Go(func() {
 			defer pool.CloseIdleConnections()
-			g.work(ctx, client)
+			g.runWorker(ctx, client)
 		})
 	}
 	return g
@@ -128,7 +128,7 @@ func (h hostInHeader) RoundTrip(r *http.Request) (*http.Response, error) {
 	return h.RoundTripper.RoundTrip(r) //nolint:wrapcheck // http.Client adds the context
 }
 
-func (g *Generator) work(ctx context.Context, client *http.Client) {
+func (g *Generator) runWorker(ctx context.Context, client *http.Client) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -140,41 +140,41 @@ func (g *Generator) work(ctx context.Context, client *http.Client) {
 			return
 		case <-timer.C:
 		}
-		a := Get(ctx, client, g.config.URL(n))
+		response := Get(ctx, client, g.config.URL(n))
 		if ctx.Err() != nil {
 			return
 		}
-		g.note(a, due)
+		g.record(response, due)
 	}
 }
 
-func (g *Generator) note(a Answer, due time.Time) {
-	if g.config.Heard != nil {
-		defer g.config.Heard(a)
+func (g *Generator) record(response Response, due time.Time) {
+	if g.config.OnResponse != nil {
+		defer g.config.OnResponse(response)
 	}
-	good := a.Err == nil && g.config.Good(a)
+	good := response.Err == nil && g.config.IsSuccess(response)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	s := g.now
+	s := g.current
 	s.Requests++
 	if !good {
 		s.Failed++
-		s.Failures = append(s.Failures, a)
-		if s.First == "" {
-			s.First = a.String()
+		s.Failures = append(s.Failures, response)
+		if s.FirstFailure == "" {
+			s.FirstFailure = response.String()
 		}
 		return
 	}
-	s.latencies = append(s.latencies, a.Came.Sub(due))
-	s.came = append(s.came, a.Came)
+	s.latencies = append(s.latencies, response.Received.Sub(due))
+	s.receivedAt = append(s.receivedAt, response.Received)
 }
 
 // Cut returns the current segment and begins a new one. A request belongs to the segment in which it completes.
 func (g *Generator) Cut() *Segment {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	s := g.now
-	g.now = &Segment{}
+	s := g.current
+	g.current = &Segment{}
 	return s
 }
 
@@ -190,11 +190,11 @@ func (s *Segment) Add(o *Segment) {
 	s.Requests += o.Requests
 	s.Failed += o.Failed
 	s.Failures = append(s.Failures, o.Failures...)
-	if s.First == "" {
-		s.First = o.First
+	if s.FirstFailure == "" {
+		s.FirstFailure = o.FirstFailure
 	}
 	s.latencies = append(s.latencies, o.latencies...)
-	s.came = append(s.came, o.came...)
+	s.receivedAt = append(s.receivedAt, o.receivedAt...)
 }
 
 // Latency returns a latency quantile of the successful requests, for example p99 for q = 0.99.
@@ -202,10 +202,10 @@ func (s *Segment) Latency(q float64) time.Duration { return figure.Percentile(s.
 
 // Gap returns the longest time between two consecutive successful responses.
 func (s *Segment) Gap() time.Duration {
-	came := slices.SortedFunc(slices.Values(s.came), time.Time.Compare)
+	times := slices.SortedFunc(slices.Values(s.receivedAt), time.Time.Compare)
 	var longest time.Duration
-	for i := 1; i < len(came); i++ {
-		longest = max(longest, came[i].Sub(came[i-1]))
+	for i := 1; i < len(times); i++ {
+		longest = max(longest, times[i].Sub(times[i-1]))
 	}
 	return longest
 }

@@ -13,10 +13,10 @@ import (
 // could only be sent later. Request 50 uses an unknown host, and must be the only failure.
 func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	const stall = 300 * time.Millisecond
-	var asked atomic.Int64
+	var requestCount atomic.Int64
 	release := make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if asked.Add(1) == 1 {
+		if requestCount.Add(1) == 1 {
 			time.AfterFunc(stall, func() { close(release) })
 		}
 		<-release
@@ -25,8 +25,8 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 		}
 	}))
 	t.Cleanup(server.Close)
-	heard := make(chan Answer, 1000)
-	g := Start(t.Context(), Config{
+	responses := make(chan Response, 1000)
+	generator := Start(t.Context(), Config{
 		Address: server.Listener.Addr().String(), Rate: 200, Workers: 2,
 		URL: func(n int64) string {
 			if n == 50 {
@@ -34,37 +34,37 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 			}
 			return "http://a.test/"
 		},
-		Heard: func(a Answer) { heard <- a },
+		OnResponse: func(a Response) { responses <- a },
 	})
 	for range 100 {
-		<-heard
+		<-responses
 	}
-	s := g.Stop()
-	if s.Requests < 100 || s.Failed != 1 || s.First == "" {
-		t.Fatalf("%d requests, %d failed, first %q; want 100 or more and one", s.Requests, s.Failed, s.First)
+	segment := generator.Stop()
+	if segment.Requests < 100 || segment.Failed != 1 || segment.FirstFailure == "" {
+		t.Fatalf("%d requests, %d failed, first %q; want 100 or more and one", segment.Requests, segment.Failed, segment.FirstFailure)
 	}
 	// The two workers could only send two requests during the stall, but about 60 were scheduled.
 	late := 0
-	for _, l := range s.latencies {
+	for _, l := range segment.latencies {
 		if l > stall/4 {
 			late++
 		}
 	}
 	if late < 20 {
-		t.Errorf("%d of %d requests are late; want all that were due in the stall", late, len(s.latencies))
+		t.Errorf("%d of %d requests are late; want all that were due in the stall", late, len(segment.latencies))
 	}
-	if s.Latency(1) < stall-20*time.Millisecond {
-		t.Errorf("the longest latency is %s; want about %s", s.Latency(1), stall)
+	if segment.Latency(1) < stall-20*time.Millisecond {
+		t.Errorf("the longest latency is %s; want about %s", segment.Latency(1), stall)
 	}
 }
 
 // Responses arrive at 0, 2, 9 and 20 ns, so the longest gap is 11 ns.
-func TestGapIsTheLongestTimeWithoutAGoodAnswer(t *testing.T) {
-	at := time.Unix(0, 0)
-	s := &Segment{came: []time.Time{at.Add(9), at, at.Add(2)}}
-	s.Add(&Segment{came: []time.Time{at.Add(20)}, Requests: 1, Failed: 1, First: "x"})
-	if s.Gap() != 11 || s.Requests != 1 || s.First != "x" {
-		t.Errorf("gap %d, %d requests, first %q", s.Gap(), s.Requests, s.First)
+func TestGapIsTheLongestTimeWithoutASuccess(t *testing.T) {
+	start := time.Unix(0, 0)
+	segment := &Segment{receivedAt: []time.Time{start.Add(9), start, start.Add(2)}}
+	segment.Add(&Segment{receivedAt: []time.Time{start.Add(20)}, Requests: 1, Failed: 1, FirstFailure: "x"})
+	if segment.Gap() != 11 || segment.Requests != 1 || segment.FirstFailure != "x" {
+		t.Errorf("gap %d, %d requests, first %q", segment.Gap(), segment.Requests, segment.FirstFailure)
 	}
 }
 
@@ -77,10 +77,10 @@ func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 	}))
 	t.Cleanup(server.Close)
 	var fresh, kept atomic.Int64
-	g := StartClients(t.Context(), Config{
+	generator := StartClients(t.Context(), Config{
 		TLSAddress: server.Listener.Addr().String(), Rate: 200, Workers: 2, Timeout: time.Minute,
 		URL: func(int64) string { return "https://a.test/" },
-		Heard: func(a Answer) {
+		OnResponse: func(a Response) {
 			if a.Fresh {
 				fresh.Add(1)
 			} else {
@@ -89,15 +89,15 @@ func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 		},
 	})
 	for fresh.Load() == 0 || kept.Load() == 0 {
-		if err := g.Await(5, time.Minute); err != nil {
+		if err := generator.Await(5, time.Minute); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s := g.Stop()
-	if len(s.Failures) != int(fresh.Load()) || s.Requests-s.Failed != int(kept.Load()) {
-		t.Errorf("%d fresh and %d kept, but the server saw %d of %d close", fresh.Load(), kept.Load(), len(s.Failures), s.Requests)
+	segment := generator.Stop()
+	if len(segment.Failures) != int(fresh.Load()) || segment.Requests-segment.Failed != int(kept.Load()) {
+		t.Errorf("%d fresh and %d kept, but the server saw %d of %d close", fresh.Load(), kept.Load(), len(segment.Failures), segment.Requests)
 	}
-	if g.Await(1, time.Millisecond) == nil {
+	if generator.Await(1, time.Millisecond) == nil {
 		t.Error("a request was sent after Stop")
 	}
 }
@@ -110,11 +110,11 @@ func TestClientsCountRequestsInFlightAtTheEnd(t *testing.T) {
 		w.WriteHeader(http.StatusBadGateway)
 	}))
 	t.Cleanup(server.Close)
-	g := StartClients(ctx, Config{
+	generator := StartClients(ctx, Config{
 		Address: server.Listener.Addr().String(), Rate: 200, Workers: 1, Timeout: time.Minute, URL: func(int64) string { return "http://a.test/" },
 	})
 	<-ctx.Done()
-	if s := g.Stop(); len(s.Failures) != 1 || s.Failures[0].Status != http.StatusBadGateway {
-		t.Errorf("failures: %v", s.Failures)
+	if segment := generator.Stop(); len(segment.Failures) != 1 || segment.Failures[0].Status != http.StatusBadGateway {
+		t.Errorf("failures: %v", segment.Failures)
 	}
 }

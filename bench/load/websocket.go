@@ -48,11 +48,11 @@ func Echo(conn net.Conn, message []byte) error {
 	if _, err := conn.Write(message); err != nil {
 		return fmt.Errorf("send a message: %w", err)
 	}
-	back := make([]byte, len(message))
-	if _, err := io.ReadFull(conn, back); err != nil {
+	echoed := make([]byte, len(message))
+	if _, err := io.ReadFull(conn, echoed); err != nil {
 		return fmt.Errorf("receive a message: %w", err)
 	}
-	if !bytes.Equal(back, message) {
+	if !bytes.Equal(echoed, message) {
 		return errors.New("the message came back changed")
 	}
 	return nil

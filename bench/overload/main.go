@@ -18,7 +18,7 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate    string
 	protocols   []flood.Protocol
 	proxies     []string
@@ -34,34 +34,34 @@ type plan struct {
 }
 
 func main() {
-	p := plan{
+	opts := options{
 		workers: []int{1, 32}, connections: 4096, queuedRequests: 600,
 		quiet: 10 * time.Second, flood: time.Minute, haproxyFlood: 3 * time.Second,
 	}
 	if stage.Quick() {
-		p = plan{
+		opts = options{
 			workers: []int{4}, connections: 1024, queuedRequests: 300,
 			quiet: 3 * time.Second, flood: 3 * time.Second, haproxyFlood: time.Second,
 		}
 	}
-	p.protocols = []flood.Protocol{flood.HTTP1, flood.TLS, flood.HTTP2}
-	p.proxies = []string{headgateName, haproxyName, tunedHAProxyName}
+	opts.protocols = []flood.Protocol{flood.HTTP1, flood.TLS, flood.HTTP2}
+	opts.proxies = []string{headgateName, haproxyName, tunedHAProxyName}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-overload", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Name: "bench-overload", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.Func("protocol", "measure only http1, tls or http2", keepOnly(&p.protocols))
-			flags.Func("proxy", "measure only this proxy, such as headgate", keepOnly(&p.proxies))
-			flags.Func("workers", "measure only this number of workers", keepOnly(&p.workers))
-			flags.IntVar(&p.connections, "connections", p.connections, "capacity of each proxy")
-			flags.IntVar(&p.arrivals, "arrivals", 512, "connections that a flood asks for each second; three times as many without TLS")
-			flags.DurationVar(&p.flood, "flood", p.flood, "`duration` of each overload of headgate")
+			flags.Func("protocol", "measure only http1, tls or http2", keepOnly(&opts.protocols))
+			flags.Func("proxy", "measure only this proxy, such as headgate", keepOnly(&opts.proxies))
+			flags.Func("workers", "measure only this number of workers", keepOnly(&opts.workers))
+			flags.IntVar(&opts.connections, "connections", opts.connections, "capacity of each proxy")
+			flags.IntVar(&opts.arrivals, "arrivals", 512, "connections that a flood asks for each second; three times as many without TLS")
+			flags.DurationVar(&opts.flood, "flood", opts.flood, "`duration` of each overload of headgate")
 		},
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
-			r, err := measure(ctx, p)
+			r, err := measure(ctx, opts)
 			if len(r.Floods) == 0 {
 				return err
 			}
-			return errors.Join(err, report(ctx, out, p, r)) // Report the completed cases even if another case failed.
+			return errors.Join(err, report(ctx, out, opts, r)) // Report the completed cases even if another case failed.
 		},
 	}.Main())
 }
@@ -91,13 +91,13 @@ type result struct {
 	Queues []queueRow `json:"queues"`
 }
 
-func report(ctx context.Context, out io.Writer, p plan, r result) error {
+func report(ctx context.Context, out io.Writer, opts options, r result) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-overload"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}, []string{"haproxy", "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}, []string{"haproxy", "-v"}),
 		Notes: []string{
 			fmt.Sprintf("each proxy has %d connections and is offered twice that, at %d a second with TLS: headgate for %s, HAProxy for %s",
-				p.connections, p.arrivals, p.flood, p.haproxyFlood),
+				opts.connections, opts.arrivals, opts.flood, opts.haproxyFlood),
 			"budgets: the neighbour gets 99.9 % and at most twice its quiet p99; no cut WebSocket, VIP move or reload",
 		},
 	}
@@ -120,7 +120,7 @@ func report(ctx context.Context, out io.Writer, p plan, r result) error {
 	var queues figure.Table
 	queues.Row("queue", "workers", "requests", "served", "fewest a client", "most a client", "peak at the pod")
 	for _, row := range r.Queues {
-		queues.Row(cells(row.Proxy, row.Workers, p.queuedRequests, row.Served, row.Fewest, row.Most, row.Peak)...)
+		queues.Row(cells(row.Proxy, row.Workers, opts.queuedRequests, row.Served, row.Fewest, row.Most, row.Peak)...)
 	}
 	queues.Row()
 	return errors.Join(heading.Write(out), floods.Write(out), queues.Write(out), figure.Result(out, r))

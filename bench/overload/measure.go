@@ -33,7 +33,7 @@ const (
 
 // bench is one test case: a proxy, a protocol and a number of workers. Each case has its own virtual network.
 type bench struct {
-	plan     plan
+	opts     options
 	protocol flood.Protocol
 	proxy    string
 	workers  int
@@ -60,14 +60,14 @@ type floodRow struct {
 	Reloads       int     `json:"reloads"`
 }
 
-func measure(ctx context.Context, p plan) (r result, err error) {
-	if p.arrivals < 1 || p.connections < 1 || p.flood < time.Second {
+func measure(ctx context.Context, opts options) (r result, err error) {
+	if opts.arrivals < 1 || opts.connections < 1 || opts.flood < time.Second {
 		return r, errors.New("-arrivals and -connections must be positive, and -flood at least 1s")
 	}
-	if err := product.Use(p.headgate); err != nil {
+	if err := product.Use(opts.headgate); err != nil {
 		return r, err
 	}
-	if err := growFileTable(2*p.connections + 1000); err != nil {
+	if err := growFileTable(2*opts.connections + 1000); err != nil {
 		return r, err
 	}
 	// The neighbour shares this process with the flood, and would wait whenever the garbage collector scans the flood's goroutines.
@@ -75,11 +75,11 @@ func measure(ctx context.Context, p plan) (r result, err error) {
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(4 << 30)
 	var failures []error
-	for _, protocol := range p.protocols {
-		for _, workers := range p.workers {
-			for _, proxy := range p.proxies {
-				b := &bench{plan: p, protocol: protocol, proxy: proxy, workers: workers}
-				if err := stage.Within(ctx, b.runInto(&r)); err != nil { //nolint:contextcheck // Within passes ctx on in its testing.TB
+	for _, protocol := range opts.protocols {
+		for _, workers := range opts.workers {
+			for _, proxy := range opts.proxies {
+				b := &bench{opts: opts, protocol: protocol, proxy: proxy, workers: workers}
+				if err := stage.RunWithTB(ctx, b.runInto(&r)); err != nil { //nolint:contextcheck // Within passes ctx on in its testing.TB
 					failures = append(failures, fmt.Errorf("%s with %d workers and %s: %w", proxy, workers, protocol, err))
 				}
 				if ctx.Err() != nil {
@@ -122,11 +122,11 @@ func (b *bench) runInto(r *result) func(testing.TB) {
 			b.startHAProxy(t)
 		}
 		b.awaitService(t)
-		if b.proxy != haproxyName && b.protocol == b.plan.protocols[0] { // Untuned HAProxy is skipped, and one protocol is enough.
+		if b.proxy != haproxyName && b.protocol == b.opts.protocols[0] { // Untuned HAProxy is skipped, and one protocol is enough.
 			r.Queues = append(r.Queues, b.measureQueue(t))
 		}
 		runtime.GC()
-		_, quietP99 := b.measureNeighbour(t, min(b.plan.quiet, b.floodDuration()))
+		_, quietP99 := b.measureNeighbour(t, min(b.opts.quiet, b.floodDuration()))
 		// The hung Service comes last, because HAProxy keeps its requests after their clients have left.
 		for _, overload := range []string{slowClients, hungService} {
 			row := b.measureFlood(t, overload)
@@ -139,9 +139,9 @@ func (b *bench) runInto(r *result) func(testing.TB) {
 
 func (b *bench) floodDuration() time.Duration {
 	if b.proxy == headgateName {
-		return b.plan.flood
+		return b.opts.flood
 	}
-	return b.plan.haproxyFlood
+	return b.opts.haproxyFlood
 }
 
 // client returns the client for the flood. Its source IP differs from the neighbour's.
@@ -159,14 +159,14 @@ func (b *bench) neighbour() flood.Client {
 	return c
 }
 
-func (b *bench) askNeighbour(t testing.TB) error {
+func (b *bench) sendNeighbourRequest(t testing.TB) error {
 	ctx, cancel := context.WithTimeout(t.Context(), neighbourTimeout)
 	defer cancel()
 	return b.neighbour().Get(ctx, flood.Healthy)
 }
 
 func (b *bench) awaitService(t testing.TB) {
-	product.Eventually(t, func() error { return b.askNeighbour(t) })
+	product.Eventually(t, func() error { return b.sendNeighbourRequest(t) })
 }
 
 // measureNeighbour sends requests at a fixed rate, whether or not earlier ones have ended. A failure counts as a timeout in p99.
@@ -181,7 +181,7 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 		requests.Go(func() {
 			sent := time.Now()
 			latencies[i] = neighbourTimeout
-			if err := b.askNeighbour(t); err != nil {
+			if err := b.sendNeighbourRequest(t); err != nil {
 				firstFailure.Do(func() { t.Logf("%s: request %d of the neighbour is the first to fail: %v", b.proxy, i, err) })
 				return
 			}
@@ -197,32 +197,32 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 // floodClients returns how many clients, or HTTP/2 streams, it takes to demand twice the proxy's connection capacity.
 func (b *bench) floodClients(overload string) int {
 	if overload == hungService && b.protocol != flood.HTTP2 {
-		return b.plan.connections // each also takes a connection to the backend
+		return b.opts.connections // each also takes a connection to the backend
 	}
-	return 2 * b.plan.connections
+	return 2 * b.opts.connections
 }
 
 // rampUp starts the flood's clients at an even rate over the period f.RetryAfter.
-func (b *bench) offer(ctx context.Context, f *flood.Flood, overload string) {
+func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string) {
 	clients := b.floodClients(overload)
-	group := 1
+	batchSize := 1
 	partial := flood.PartialHeaders
 	if b.protocol == flood.HTTP2 {
 		partial = flood.PartialHTTP2
 		if overload == hungService {
-			group = 8 // the streams of one connection
+			batchSize = 8 // the streams of one connection
 		}
 	}
 	begin := time.Now()
-	for added := 0; added < clients; added += group {
+	for added := 0; added < clients; added += batchSize {
 		due := begin.Add(f.RetryAfter * time.Duration(added) / time.Duration(clients))
 		if stage.Wait(ctx, time.Until(due)) != nil {
 			return
 		}
 		if overload == hungService {
-			f.Request(ctx, b.client(), flood.Hung, group)
+			f.Request(ctx, b.client(), flood.Hung, batchSize)
 		} else {
-			f.Stall(ctx, b.client(), partial, group)
+			f.Stall(ctx, b.client(), partial, batchSize)
 		}
 	}
 }
@@ -231,21 +231,21 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	b.awaitService(t)
 	webSockets, err := b.neighbour().OpenWebSockets(t.Context(), 10)
 	product.Must(t, err)
-	movesBefore, reloadsBefore := b.disturbances(t)
+	movesBefore, reloadsBefore := b.countMovesAndReloads(t)
 	runtime.GC()
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	// buildUp is the time until all clients have arrived. A rejected client retries after the same time, which keeps the rate steady.
-	buildUp := time.Duration(2*b.plan.connections) * time.Second / time.Duration(b.plan.arrivals)
+	buildUp := time.Duration(2*b.opts.connections) * time.Second / time.Duration(b.opts.arrivals)
 	if b.protocol == flood.HTTP1 {
 		buildUp /= 3 // Without TLS handshakes, the CPU allows a faster rate.
 	}
 	f := &flood.Flood{RetryAfter: buildUp}
-	var offering sync.WaitGroup
-	offering.Go(func() { b.offer(ctx, f, overload) })
+	var rampingUp sync.WaitGroup
+	rampingUp.Go(func() { b.rampUp(ctx, f, overload) })
 	okDuringBuildUp, _ := b.measureNeighbour(t, max(buildUp, time.Second))
-	offering.Wait()
+	rampingUp.Wait()
 
 	row := floodRow{Protocol: string(b.protocol), Overload: overload, Proxy: b.proxy, Workers: b.workers}
 	begin := time.Now()
@@ -258,7 +258,7 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 
 	row.TurnedAway = f.Shed.Load() + f.Failed.Load()
 	row.WebSocketsCut = webSockets.CheckAndClose()
-	moves, reloads := b.disturbances(t)
+	moves, reloads := b.countMovesAndReloads(t)
 	row.Moves = moves - movesBefore
 	row.Reloads = reloads - reloadsBefore
 	return row

@@ -29,9 +29,9 @@ func (b *bench) startHeadgate(t testing.TB) {
 	notify := b.lab.Path("notify")
 	product.Must(t, os.WriteFile(notify, []byte("#!/bin/sh\necho \"$3\" >>\"$0.log\"\n"), 0o700))
 	b.lab.VIP = fmt.Sprintf("notify: [%q]", notify)
-	b.lab.Proxy = fmt.Sprintf("workerProcesses: %d, workerConnections: %d", b.workers, b.plan.connections/b.workers)
+	b.lab.Proxy = fmt.Sprintf("workerProcesses: %d, workerConnections: %d", b.workers, b.opts.connections/b.workers)
 	limits := fmt.Sprintf(`headgate.io/max-requests-per-peer: "%d", headgate.io/queue: "200", headgate.io/queue-timeout: 3s`, podLimit)
-	application := flood.Application{Name: queued, Backend: b.pod.address, ServiceAnnotations: limits}
+	application := flood.Application{Name: queuedApp, Backend: b.pod.address, ServiceAnnotations: limits}
 	b.pair = b.lab.Start(2, "")
 	for _, host := range b.pair {
 		host.Write("site.yaml", b.site.Manifests(), application.Manifests())
@@ -39,7 +39,7 @@ func (b *bench) startHeadgate(t testing.TB) {
 		// Give nginx the CPU priority that it has under systemd. HAProxy inherits the same priority from this process.
 		master := host.Settle(t).Proxy.MasterPID
 		for _, pid := range append(product.Children(t, master), master) {
-			product.Must(t, stage.Put(pid, stage.First))
+			product.Must(t, stage.SetPriority(pid, stage.HighPriority))
 		}
 	}
 	b.lab.AwaitGroup()
@@ -47,7 +47,7 @@ func (b *bench) startHeadgate(t testing.TB) {
 }
 
 // countMovesAndReloads returns the numbers of VIP takeovers and nginx reloads so far. Both are 0 for HAProxy.
-func (b *bench) disturbances(t testing.TB) (moves, reloads int) {
+func (b *bench) countMovesAndReloads(t testing.TB) (moves, reloads int) {
 	if b.pair == nil {
 		return 0, 0
 	}
@@ -60,7 +60,7 @@ func (b *bench) disturbances(t testing.TB) (moves, reloads int) {
 // haproxyConfig gives HAProxy the same capacity and timeouts as headgate. maxconn is half the capacity, because it only counts client
 // connections. The tuned variant also limits the hung Service to 3/4 of maxconn, and each client IP to 7/8.
 func (b *bench) haproxyConfig(certificate string) string {
-	maxconn := b.plan.connections / 2
+	maxconn := b.opts.connections / 2
 	var perClient, perService string
 	if b.proxy == tunedHAProxyName {
 		perService = fmt.Sprint("maxconn ", maxconn*3/4)

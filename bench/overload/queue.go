@@ -14,10 +14,10 @@ import (
 
 // In the queue benchmark, many clients compete for one slow pod. The proxy must queue the requests that exceed the pod's limit.
 const (
-	queued       = "queued" // name of the application
-	podLimit     = 4        // concurrent requests that the proxy may send to the pod
-	podWork      = 20 * time.Millisecond
-	queueClients = 100
+	queuedApp       = "queued" // name of the application
+	podLimit        = 4        // concurrent requests that the proxy may send to the pod
+	podResponseTime = 20 * time.Millisecond
+	queueClients    = 100
 )
 
 // slowPod is a backend that records its peak number of concurrent requests.
@@ -33,7 +33,7 @@ func newSlowPod(t testing.TB, ip string) *slowPod {
 	p.address = flood.Serve(t, ip, func(_ http.ResponseWriter, r *http.Request) {
 		p.addActive(1)
 		defer p.addActive(-1)
-		_ = stage.Wait(r.Context(), podWork)
+		_ = stage.Wait(r.Context(), podResponseTime)
 	})
 	return p
 }
@@ -65,8 +65,8 @@ func (b *bench) measureQueue(t testing.TB) queueRow {
 		clients.Go(func() {
 			session := b.client().NewSession()
 			defer session.Close()
-			for sent.Add(1) <= int64(b.plan.queuedRequests) {
-				if session.Get(t.Context(), queued) == nil {
+			for sent.Add(1) <= int64(b.opts.queuedRequests) {
+				if session.Get(t.Context(), queuedApp) == nil {
 					served[i]++
 				}
 			}

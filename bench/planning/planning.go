@@ -18,12 +18,12 @@ import (
 const (
 	Nodes          = 1000
 	Endpoints      = 50000
-	podsOfAService = 5
-	changesOfARun  = 50
+	podsPerService = 5
+	changesPerRun  = 50
 )
 
 // Results holds the times to compute a plan and to reselect the endpoints of the affected backends.
-type Figures struct {
+type Results struct {
 	FullMs     figure.Spread `json:"fullMs"`     // planning from scratch
 	EndpointMs figure.Spread `json:"endpointMs"` // one endpoint has changed
 	NodeMs     figure.Spread `json:"nodeMs"`     // one Node has changed
@@ -33,32 +33,32 @@ type Figures struct {
 }
 
 // Measure performs the given number of runs. Each run plans from scratch, and then applies a series of pod and node changes.
-func Measure(runs int) Figures {
-	var f Figures
+func Measure(runs int) Results {
+	var results Results
 	var full, endpoint, node []float64
 	for range runs {
 		c := newCluster()
-		full = append(full, c.time(nil))
+		full = append(full, c.timeReplan(nil))
 		for c.plan.Waiting {
-			c.answer()
-			c.time(nil)
+			c.simulateHealthyNetwork()
+			c.timeReplan(nil)
 		}
 		routes := c.plan.Desired.Routes
-		for i := range changesOfARun {
+		for i := range changesPerRun {
 			if i%10 == 9 {
-				c.changeNode(i)
-				node = append(node, c.time(nil))
+				c.markNodeNotReady(i)
+				node = append(node, c.timeReplan(nil))
 			} else {
-				endpoint = append(endpoint, c.time(c.replacePod(i)))
+				endpoint = append(endpoint, c.timeReplan(c.replacePod(i)))
 			}
 			if !slices.Equal(routes, c.plan.Desired.Routes) {
-				f.Churn++
+				results.Churn++
 			}
 		}
-		f.Routes = len(routes)
+		results.Routes = len(routes)
 	}
-	f.FullMs, f.EndpointMs, f.NodeMs = figure.SpreadOf(full), figure.SpreadOf(endpoint), figure.SpreadOf(node)
-	return f
+	results.FullMs, results.EndpointMs, results.NodeMs = figure.SpreadOf(full), figure.SpreadOf(endpoint), figure.SpreadOf(node)
+	return results
 }
 
 type cluster struct {
@@ -80,7 +80,7 @@ func pod(node, number int) reach.Endpoint {
 func newCluster() *cluster {
 	lan := reach.Network{Prefix: netip.MustParsePrefix("10.50.0.0/16"), Interface: "eth0", Source: netip.MustParseAddr("10.50.0.2")}
 	in := reach.Input{
-		Options: reach.Options{Routes: true, WatchNodes: true}, Deny: reach.New(reach.Config{}), Snapshot: &snapshot.Snapshot{},
+		Options: reach.Options{Routes: true, WatchNodes: true}, Deny: reach.NewDenyList(reach.Config{}), Snapshot: &snapshot.Snapshot{},
 		Host: reach.Host{Networks: []reach.Network{lan}}, Now: time.Now(),
 	}
 	for n := range Nodes {
@@ -90,9 +90,9 @@ func newCluster() *cluster {
 			PodCIDRs:    []netip.Prefix{netip.PrefixFrom(podAddress(n, 0), 24)},
 		})
 	}
-	for first := 0; first < Endpoints; first += podsOfAService {
-		b := &reach.Backend{Terms: reach.Terms{Upstream: model.UpstreamID(fmt.Sprintf("shop/web-%05d/80", first))}}
-		for e := first; e < first+podsOfAService; e++ {
+	for first := 0; first < Endpoints; first += podsPerService {
+		b := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: model.UpstreamID(fmt.Sprintf("shop/web-%05d/80", first))}}
+		for e := first; e < first+podsPerService; e++ {
 			b.Endpoints = append(b.Endpoints, pod(e%Nodes, 2+e/Nodes))
 		}
 		in.Backends = in.Backends.With(b)
@@ -101,7 +101,7 @@ func newCluster() *cluster {
 }
 
 // timeReplan updates the plan as the daemon would, and returns the duration in milliseconds. changed is a modified backend, or nil.
-func (c *cluster) time(changed *reach.Backend) float64 {
+func (c *cluster) timeReplan(changed *reach.Backend) float64 {
 	start, old := time.Now(), c.plan.Table
 	if changed != nil {
 		old.Choose(changed)
@@ -118,7 +118,7 @@ func (c *cluster) time(changed *reach.Backend) float64 {
 }
 
 // simulateHealthyNetwork tells the planner that all of its routes are installed and all of its probes have succeeded.
-func (c *cluster) answer() {
+func (c *cluster) simulateHealthyNetwork() {
 	c.in.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
 	for _, r := range c.plan.Desired.Routes {
 		c.in.Observed.Routes[r.To], c.in.Observed.Neighbours[r.Via] = reach.RouteState{Route: r}, reach.NeighbourAlive
@@ -137,7 +137,7 @@ func (c *cluster) replacePod(i int) *reach.Backend {
 	return &b
 }
 
-func (c *cluster) changeNode(i int) {
+func (c *cluster) markNodeNotReady(i int) {
 	nodes := slices.Clone(c.in.Snapshot.Nodes)
 	nodes[i] = new(*nodes[i])
 	nodes[i].Ready = false

@@ -20,16 +20,16 @@ import (
 const steadyRate, churnRate = 200, 1000
 
 // gatewayOptions holds the settings of `make bench-gateway`, which measures how fast changes to HTTPRoutes reach all nginx workers.
-type gatewayPlan struct {
-	crds, cpu       string // folder with the Gateway API CRDs; file with the output of bench-cpu
-	routes, churned int    // number of permanent routes; number of routes to add and remove
+type gatewayOptions struct {
+	crdDir, cpuReportFile string // folder with the Gateway API CRDs; file with the output of bench-cpu
+	routes, churned       int    // number of permanent routes; number of routes to add and remove
 }
 
 // layout says whether each route has its own hostname, or all routes share one. Every HTTPRoute lists both hostnames, so changing the
 // hostname of the Gateway's listener switches between the layouts.
 type layout struct {
-	key, what, listener string
-	target              string // format string that turns a route's name into "host/path"
+	key, title, listenerHostname string
+	targetFormat                 string // format string that turns a route's name into "host/path"
 }
 
 func layouts() []layout {
@@ -40,8 +40,8 @@ func layouts() []layout {
 }
 
 // layoutResults holds the measurements for one layout.
-type layoutFigures struct {
-	figures
+type layoutResults struct {
+	measurements
 	layout
 	changed        series
 	attach, detach time.Duration
@@ -51,117 +51,117 @@ func routeName(i int) string { return fmt.Sprintf("r%d", i) }
 
 func gatewayPort() uint16 { return netip.MustParseAddrPort(address).Port() }
 
-func measureGateway(ctx context.Context, s *stage.Stage, p plan) ([]layoutFigures, error) {
+func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layoutResults, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	g, backends := errgroup.WithContext(ctx)
-	defer func() { cancel(); _ = g.Wait() }() // The backends stop with ctx and never return an error.
-	if err := cluster.ServeBackends(backends, g); err != nil {
+	servers, serversCtx := errgroup.WithContext(ctx)
+	defer func() { cancel(); _ = servers.Wait() }() // The backends stop with ctx and never return an error.
+	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
 		return nil, err
 	}
-	c, err := startCluster(ctx, s, p.testcluster)
+	c, err := startCluster(ctx, s, opts.testcluster)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.InstallGateway(ctx, p.gateway.crds, gatewayPort(), layouts()[0].listener); err != nil {
+	if err := c.InstallGateway(ctx, opts.gateway.crdDir, gatewayPort(), layouts()[0].listenerHostname); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(c.Service(ctx, "other", c.peerB), c.CreateRoute(ctx, routeName(0), probed), c.createRoutes(ctx, 1, p.gateway.routes-1)); err != nil {
+	if err := errors.Join(c.CreateService(ctx, "other", c.endpointB), c.CreateRoute(ctx, routeName(0), probedService), c.createRoutes(ctx, 1, opts.gateway.routes-1)); err != nil {
 		return nil, err
 	}
-	b, err := startBed(ctx, s, p, c, "127.0.0.1:8001", p.gateway.routes)
+	b, err := startTestbed(ctx, s, opts, c, "127.0.0.1:8001", opts.gateway.routes)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = closeAll(b.probes) }()
-	var all []layoutFigures
+	var all []layoutResults
 	for _, l := range layouts() {
-		f := layoutFigures{layout: l}
-		if err := b.measureLayout(ctx, &f); err != nil {
-			return nil, fmt.Errorf("%s: %w", l.what, err)
+		results := layoutResults{layout: l}
+		if err := b.measureLayout(ctx, &results); err != nil {
+			return nil, fmt.Errorf("%s: %w", l.title, err)
 		}
-		all = append(all, f)
+		all = append(all, results)
 	}
 	return all, nil
 }
 
-func (c *bedOfRoutes) createRoutes(ctx context.Context, first, n int) error {
-	return cluster.Each(ctx, n, func(ctx context.Context, i int) error {
-		return c.CreateRoute(ctx, routeName(first+i), fmt.Sprintf("s%d", i%services))
+func (c *growingCluster) createRoutes(ctx context.Context, first, n int) error {
+	return cluster.ForEachParallel(ctx, n, func(ctx context.Context, i int) error {
+		return c.CreateRoute(ctx, routeName(first+i), fmt.Sprintf("s%d", i%serviceCount))
 	})
 }
 
-func (b *bed) measureLayout(ctx context.Context, f *layoutFigures) error {
+func (b *testbed) measureLayout(ctx context.Context, results *layoutResults) error {
 	before, err := b.gateway.Status(ctx)
 	if err != nil {
 		return err
 	}
-	target := fmt.Sprintf(f.target, routeName(0))
-	if err := b.useLayout(ctx, f.layout, target); err != nil {
+	target := fmt.Sprintf(results.targetFormat, routeName(0))
+	if err := b.useLayout(ctx, results.layout, target); err != nil {
 		return err
 	}
-	stop := b.loadRoutes(ctx, f, steadyRate)
-	f.changed, err = b.events(ctx, &f.figures, func(ctx context.Context) (event, error) { return b.repoint(ctx, target) })
+	stop := b.startRouteTraffic(ctx, results, steadyRate)
+	results.changed, err = b.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) { return b.switchRouteBackend(ctx, target) })
 	if stop(); err != nil {
 		return err
 	}
-	if err := b.churn(ctx, f); err != nil {
+	if err := b.measureChurn(ctx, results); err != nil {
 		return err
 	}
 	after, err := b.gateway.Status(ctx)
-	f.reloads = edge.Reloads(after) - edge.Reloads(before)
+	results.reloads = edge.Reloads(after) - edge.Reloads(before)
 	return err
 }
 
 // useLayout changes the listener's hostname, and waits until the target goes from 404 to 200.
-func (b *bed) useLayout(ctx context.Context, l layout, target string) error {
+func (b *testbed) useLayout(ctx context.Context, l layout, target string) error {
 	if err := b.reconnect(ctx); err != nil {
 		return err
 	}
-	e, err := b.change(ctx, target,
-		func(ctx context.Context) error { return b.cluster.Listen(ctx, gatewayPort(), l.listener) },
-		func(a answer) bool { return a.status == http.StatusNotFound },
-		func(a answer) bool { return a.status == http.StatusOK })
-	return errors.Join(e.write, err, b.settle(ctx, b.plan.gateway.routes))
+	e, err := b.timeChange(ctx, target,
+		func(ctx context.Context) error { return b.cluster.SetListener(ctx, gatewayPort(), l.listenerHostname) },
+		func(a response) bool { return a.status == http.StatusNotFound },
+		func(a response) bool { return a.status == http.StatusOK })
+	return errors.Join(e.writeErr, err, b.awaitRoutes(ctx, b.opts.gateway.routes))
 }
 
 // switchRouteBackend switches the first route between two Services, and times the change.
-func (b *bed) repoint(ctx context.Context, target string) (event, error) {
-	from, to, service := b.cluster.peerA, b.cluster.peerB, "other"
-	if b.at == to {
-		from, to, service = to, from, probed
+func (b *testbed) switchRouteBackend(ctx context.Context, target string) (changeTiming, error) {
+	from, to, service := b.cluster.endpointA, b.cluster.endpointB, "other"
+	if b.currentEndpoint == to {
+		from, to, service = to, from, probedService
 	}
-	b.at = to
-	return b.change(ctx, target,
-		func(ctx context.Context) error { return b.cluster.PointRoute(ctx, routeName(0), service) },
-		func(a answer) bool { return a == answer{http.StatusOK, from} },
-		func(a answer) bool { return a == answer{http.StatusOK, to} })
+	b.currentEndpoint = to
+	return b.timeChange(ctx, target,
+		func(ctx context.Context) error { return b.cluster.SetRouteBackend(ctx, routeName(0), service) },
+		func(a response) bool { return a == response{http.StatusOK, from} },
+		func(a response) bool { return a == response{http.StatusOK, to} })
 }
 
 // measureChurn adds many routes and removes them again, as fast as the API server allows.
-func (b *bed) churn(ctx context.Context, f *layoutFigures) error {
-	p := b.plan.gateway
-	defer b.loadRoutes(ctx, f, churnRate)()
+func (b *testbed) measureChurn(ctx context.Context, results *layoutResults) error {
+	p := b.opts.gateway
+	defer b.startRouteTraffic(ctx, results, churnRate)()
 	start := time.Now()
-	if err := errors.Join(b.cluster.createRoutes(ctx, p.routes, p.churned), b.settle(ctx, p.routes+p.churned)); err != nil {
+	if err := errors.Join(b.cluster.createRoutes(ctx, p.routes, p.churned), b.awaitRoutes(ctx, p.routes+p.churned)); err != nil {
 		return err
 	}
-	f.attach, start = time.Since(start), time.Now()
-	err := cluster.Each(ctx, p.churned, func(ctx context.Context, i int) error { return b.cluster.RemoveRoute(ctx, routeName(p.routes+i)) })
-	err = errors.Join(err, b.settle(ctx, p.routes))
-	f.detach = time.Since(start)
+	results.attach, start = time.Since(start), time.Now()
+	err := cluster.ForEachParallel(ctx, p.churned, func(ctx context.Context, i int) error { return b.cluster.RemoveRoute(ctx, routeName(p.routes+i)) })
+	err = errors.Join(err, b.awaitRoutes(ctx, p.routes))
+	results.detach = time.Since(start)
 	return err
 }
 
 // startRouteTraffic sends requests round-robin to the permanent routes. stop ends that, and adds the counts to the results.
-func (b *bed) loadRoutes(ctx context.Context, f *layoutFigures, rate float64) (stop func()) {
+func (b *testbed) startRouteTraffic(ctx context.Context, results *layoutResults, rate float64) (stop func()) {
 	g := load.Start(ctx, load.Config{Address: address, Rate: rate, URL: func(n int64) string {
-		return "http://" + fmt.Sprintf(f.target, routeName(int(n)%b.plan.gateway.routes))
+		return "http://" + fmt.Sprintf(results.targetFormat, routeName(int(n)%b.opts.gateway.routes))
 	}})
 	return func() {
 		seen := g.Stop()
-		f.requests, f.failed = f.requests+int64(seen.Requests), f.failed+int64(seen.Failed)
-		if f.first == nil && seen.Failed > 0 {
-			f.first = errors.New(seen.First)
+		results.requests, results.failed = results.requests+int64(seen.Requests), results.failed+int64(seen.Failed)
+		if results.firstErr == nil && seen.Failed > 0 {
+			results.firstErr = errors.New(seen.FirstFailure)
 		}
 	}
 }

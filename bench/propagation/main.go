@@ -16,38 +16,38 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate, testcluster string // paths of the binaries
 	events                int    // number of timed changes, per kind of change and size
 	sizes                 []int  // numbers of routes to measure with
 	seed                  uint64
-	gateway               gatewayPlan
+	gateway               gatewayOptions
 	policyCRD             string // path of the file with the EdgePolicy CRD
 }
 
 func main() {
-	p := plan{events: 300, sizes: []int{3000, 10000}, seed: 1, gateway: gatewayPlan{routes: 5000, churned: 1000}}
+	opts := options{events: 300, sizes: []int{3000, 10000}, seed: 1, gateway: gatewayOptions{routes: 5000, churned: 1000}}
 	if stage.Quick() {
-		p.events, p.gateway.routes, p.gateway.churned = 40, 1000, 200
+		opts.events, opts.gateway.routes, opts.gateway.churned = 40, 1000, 200
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-propagation", Division: stage.AllShared,
-		Binaries: []stage.Binary{stage.Headgate(&p.headgate), stage.Testcluster(&p.testcluster)},
+		Name: "bench-propagation", CorePolicy: stage.ShareAllCores,
+		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.IntVar(&p.events, "events", p.events, "events of each kind at each size")
-			flags.StringVar(&p.gateway.crds, "gateway", "", "measure HTTPRoutes, with the CRDs of this `folder`")
-			flags.StringVar(&p.policyCRD, "policies", "", "measure EdgePolicies, with the CRD in this `file`")
-			flags.IntVar(&p.gateway.routes, "routes", p.gateway.routes, "with -gateway: how many")
-			flags.StringVar(&p.gateway.cpu, "cpu", "", "with -gateway: a `file` with the output of bench-cpu -gateway, for the report")
+			flags.IntVar(&opts.events, "events", opts.events, "events of each kind at each size")
+			flags.StringVar(&opts.gateway.crdDir, "gateway", "", "measure HTTPRoutes, with the CRDs of this `folder`")
+			flags.StringVar(&opts.policyCRD, "policies", "", "measure EdgePolicies, with the CRD in this `file`")
+			flags.IntVar(&opts.gateway.routes, "routes", opts.gateway.routes, "with -gateway: how many")
+			flags.StringVar(&opts.gateway.cpuReportFile, "cpu", "", "with -gateway: a `file` with the output of bench-cpu -gateway, for the report")
 		},
 		Run: func(ctx context.Context, s *stage.Stage, out io.Writer) error {
-			if p.gateway.crds != "" {
-				return stage.Told(&p, measureGateway, reportGateway)(ctx, s, out)
+			if opts.gateway.crdDir != "" {
+				return stage.MeasureAndReport(&opts, measureGateway, reportGateway)(ctx, s, out)
 			}
-			if p.policyCRD != "" {
-				return stage.Told(&p, measurePolicies, reportPolicies)(ctx, s, out)
+			if opts.policyCRD != "" {
+				return stage.MeasureAndReport(&opts, measurePolicies, reportPolicies)(ctx, s, out)
 			}
-			return stage.Told(&p, measure, report)(ctx, s, out)
+			return stage.MeasureAndReport(&opts, measure, report)(ctx, s, out)
 		},
 	}.Main())
 }

@@ -22,64 +22,64 @@ import (
 const (
 	// A probe polls at fastPollInterval, which is the resolution of the measurement, for its first fastPolls requests.
 	// Then it slows down, because nginx closes a connection after 1,000 requests.
-	probeEvery, fineProbes = time.Millisecond, 200
-	probeSlowly            = 10 * time.Millisecond
-	probeTimeout           = 5 * time.Second
+	fastPollInterval, fastPolls = time.Millisecond, 200
+	slowPollInterval            = 10 * time.Millisecond
+	probeTimeout                = 5 * time.Second
 	// A connection that has carried renewAfterRequests requests is replaced before the next timed change.
-	wornAfter = 200
+	renewAfterRequests = 200
 )
 
 // probe is a keep-alive connection to one particular nginx worker. The benchmark polls it to see when that worker serves a change.
 type probe struct {
-	conn   net.Conn
-	reader *bufio.Reader
-	worker int
-	asked  int
+	conn         net.Conn
+	reader       *bufio.Reader
+	workerPID    int
+	requestsSent int
 }
 
-type answer struct {
+type response struct {
 	status int
 	body   string
 }
 
-func (a answer) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", a.status, a.body)) }
+func (a response) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", a.status, a.body)) }
 
 // get sends a request for "host" or "host/path", and returns the response. Extra header lines may follow the host, after "\r\n".
-func (p *probe) ask(target string) (answer, error) {
+func (p *probe) get(target string) (response, error) {
 	host, path, _ := strings.Cut(target, "/")
 	if err := p.conn.SetDeadline(time.Now().Add(probeTimeout)); err != nil {
-		return answer{}, fmt.Errorf("set the deadline: %w", err)
+		return response{}, fmt.Errorf("set the deadline: %w", err)
 	}
 	if _, err := fmt.Fprintf(p.conn, "GET /%s HTTP/1.1\r\nHost: %s\r\n\r\n", path, host); err != nil {
-		return answer{}, fmt.Errorf("ask worker %d: %w", p.worker, err)
+		return response{}, fmt.Errorf("ask worker %d: %w", p.workerPID, err)
 	}
-	p.asked++
-	a, err := readAnswer(p.reader)
+	p.requestsSent++
+	resp, err := readResponse(p.reader)
 	if err != nil {
-		return answer{}, fmt.Errorf("the answer of worker %d: %w", p.worker, err)
+		return response{}, fmt.Errorf("the answer of worker %d: %w", p.workerPID, err)
 	}
-	return a, nil
+	return resp, nil
 }
 
 // readResponse parses one HTTP response with a Content-Length. It avoids net/http, because the probes share the CPU with nginx.
-func readAnswer(r *bufio.Reader) (answer, error) {
+func readResponse(r *bufio.Reader) (response, error) {
 	status, err := r.ReadSlice('\n')
 	if err != nil {
-		return answer{}, err //nolint:wrapcheck // the caller adds context
+		return response{}, err //nolint:wrapcheck // the caller adds context
 	}
 	fields := bytes.Fields(status)
 	if len(fields) < 2 {
-		return answer{}, fmt.Errorf("a status line %q", status)
+		return response{}, fmt.Errorf("a status line %q", status)
 	}
-	a := answer{}
-	if a.status, err = strconv.Atoi(string(fields[1])); err != nil {
-		return answer{}, fmt.Errorf("a status line %q", status)
+	resp := response{}
+	if resp.status, err = strconv.Atoi(string(fields[1])); err != nil {
+		return response{}, fmt.Errorf("a status line %q", status)
 	}
 	length := 0
 	for {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
-			return answer{}, err //nolint:wrapcheck // the caller adds context
+			return response{}, err //nolint:wrapcheck // the caller adds context
 		}
 		name, value, isHeader := bytes.Cut(bytes.TrimSpace(line), []byte(":"))
 		if !isHeader {
@@ -87,7 +87,7 @@ func readAnswer(r *bufio.Reader) (answer, error) {
 		}
 		if bytes.EqualFold(name, []byte("Content-Length")) {
 			if length, err = strconv.Atoi(string(bytes.TrimSpace(value))); err != nil {
-				return answer{}, fmt.Errorf("a header %q", line)
+				return response{}, fmt.Errorf("a header %q", line)
 			}
 		}
 	}
@@ -95,16 +95,16 @@ func readAnswer(r *bufio.Reader) (answer, error) {
 	for read := 0; read < length; {
 		n, err := r.Read(body[read:])
 		if err != nil {
-			return answer{}, err //nolint:wrapcheck // the caller adds context
+			return response{}, err //nolint:wrapcheck // the caller adds context
 		}
 		read += n
 	}
-	a.body = string(body)
-	return a, nil
+	resp.body = string(body)
+	return resp, nil
 }
 
 // connectProbes opens one probe for each worker.
-func connect(ctx context.Context, address string, workers []int) ([]*probe, error) {
+func connectProbes(ctx context.Context, address string, workers []int) ([]*probe, error) {
 	var probes []*probe
 	for _, worker := range workers {
 		p, err := connectTo(ctx, address, worker, workers)
@@ -117,16 +117,16 @@ func connect(ctx context.Context, address string, workers []int) ([]*probe, erro
 }
 
 // renewProbes replaces connections before they can reach nginx's limit of requests.
-func renew(ctx context.Context, address string, probes []*probe) error {
+func renewProbes(ctx context.Context, address string, probes []*probe) error {
 	workers := make([]int, len(probes))
 	for i, p := range probes {
-		workers[i] = p.worker
+		workers[i] = p.workerPID
 	}
 	for i, p := range probes {
-		if p.asked < wornAfter {
+		if p.requestsSent < renewAfterRequests {
 			continue
 		}
-		fresh, err := connectTo(ctx, address, p.worker, workers)
+		fresh, err := connectTo(ctx, address, p.workerPID, workers)
 		if err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 			return nil, fmt.Errorf("stop worker %d: %w", other, err)
 		}
 		defer func() { _ = syscall.Kill(other, syscall.SIGCONT) }() // This only fails if the worker has exited.
-		if err := stopped(ctx, other); err != nil {
+		if err := awaitSuspended(ctx, other); err != nil {
 			return nil, err
 		}
 	}
@@ -162,21 +162,21 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 	if err != nil {
 		return nil, fmt.Errorf("dial: %w", err)
 	}
-	p := &probe{conn: conn, reader: bufio.NewReader(conn), worker: worker}
+	p := &probe{conn: conn, reader: bufio.NewReader(conn), workerPID: worker}
 	// Any response shows that the connection has been accepted. Then verify that the right worker has it.
-	if _, err := p.ask("nobody.test"); err != nil {
+	if _, err := p.get("nobody.test"); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	if err := belongs(conn, worker); err != nil {
+	if err := checkAcceptedBy(conn, worker); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	return p, nil
 }
 
 // awaitSuspended waits until SIGSTOP has taken effect. Until then, the kernel could still wake only this process for a new connection.
-func stopped(ctx context.Context, pid int) error {
-	end := time.Now().Add(probeTimeout)
-	for time.Now().Before(end) {
+func awaitSuspended(ctx context.Context, pid int) error {
+	deadline := time.Now().Add(probeTimeout)
+	for time.Now().Before(deadline) {
 		stat, err := process.ByPID(pid).Stat()
 		if err != nil {
 			return fmt.Errorf("look at worker %d: %w", pid, err)
@@ -184,7 +184,7 @@ func stopped(ctx context.Context, pid int) error {
 		if stat.State == "T" {
 			return nil
 		}
-		if err := stage.Wait(ctx, probeEvery); err != nil {
+		if err := stage.Wait(ctx, fastPollInterval); err != nil {
 			return err
 		}
 	}
@@ -192,12 +192,12 @@ func stopped(ctx context.Context, pid int) error {
 }
 
 // checkAcceptedBy returns an error unless the process has the server's end of the connection among its open files.
-func belongs(conn net.Conn, pid int) error {
-	near, err := netip.ParseAddrPort(conn.LocalAddr().String())
+func checkAcceptedBy(conn net.Conn, pid int) error {
+	clientAddr, err := netip.ParseAddrPort(conn.LocalAddr().String())
 	if err != nil {
 		return fmt.Errorf("the connection's own address: %w", err)
 	}
-	inode, err := inodeOf(conn.RemoteAddr().String(), near.String())
+	inode, err := inodeOf(conn.RemoteAddr().String(), clientAddr.String())
 	if err != nil {
 		return err
 	}
@@ -227,23 +227,23 @@ func inodeOf(local, remote string) (uint64, error) {
 }
 
 // awaitChange polls the worker until a response satisfies isNew, and returns that time. All earlier responses must satisfy isOld.
-func (p *probe) await(ctx context.Context, host string, old func(answer) bool, want func(answer) bool) (time.Time, error) {
-	end := time.Now().Add(probeTimeout)
+func (p *probe) awaitChange(ctx context.Context, host string, isOld func(response) bool, isNew func(response) bool) (time.Time, error) {
+	deadline := time.Now().Add(probeTimeout)
 	for n := 0; ; n++ {
-		a, err := p.ask(host)
+		resp, err := p.get(host)
 		switch {
 		case err != nil:
 			return time.Time{}, err
-		case want(a):
+		case isNew(resp):
 			return time.Now(), nil
-		case !old(a):
-			return time.Time{}, fmt.Errorf("worker %d answers %q for %s", p.worker, a, host)
-		case time.Now().After(end):
-			return time.Time{}, fmt.Errorf("worker %d still answers %q for %s after %s", p.worker, a, host, probeTimeout)
+		case !isOld(resp):
+			return time.Time{}, fmt.Errorf("worker %d answers %q for %s", p.workerPID, resp, host)
+		case time.Now().After(deadline):
+			return time.Time{}, fmt.Errorf("worker %d still answers %q for %s after %s", p.workerPID, resp, host, probeTimeout)
 		}
-		pause := probeEvery
-		if n >= fineProbes {
-			pause = probeSlowly
+		pause := fastPollInterval
+		if n >= fastPolls {
+			pause = slowPollInterval
 		}
 		if err := stage.Wait(ctx, pause); err != nil {
 			return time.Time{}, err
@@ -252,17 +252,17 @@ func (p *probe) await(ctx context.Context, host string, old func(answer) bool, w
 }
 
 // awaitWorkers waits until nginx has exactly n workers, and returns their process IDs.
-func workersOf(ctx context.Context, list func(context.Context) ([]int, error), n int) ([]int, error) {
-	end := time.Now().Add(probeTimeout)
+func awaitWorkers(ctx context.Context, list func(context.Context) ([]int, error), n int) ([]int, error) {
+	deadline := time.Now().Add(probeTimeout)
 	for {
 		workers, err := list(ctx)
 		if err == nil && len(workers) == n {
 			return workers, nil
 		}
-		if time.Now().After(end) {
+		if time.Now().After(deadline) {
 			return nil, fmt.Errorf("%d workers, want %d: %w", len(workers), n, err)
 		}
-		if err := stage.Wait(ctx, stage.Poll); err != nil {
+		if err := stage.Wait(ctx, stage.PollInterval); err != nil {
 			return nil, err
 		}
 	}

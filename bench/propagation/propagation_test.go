@@ -11,30 +11,30 @@ import (
 	"headgate/bench/figure"
 )
 
-func TestReadAnswer(t *testing.T) {
+func TestReadResponse(t *testing.T) {
 	for _, c := range []struct {
 		name, text string
-		want       answer
-		fault      bool
+		want       response
+		wantErr    bool
 	}{
-		{"body", "HTTP/1.1 200 OK\r\nServer: x\r\ncontent-length: 3\r\n\r\nabcHTTP/1.1", answer{200, "abc"}, false},
-		{"no body", "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", answer{404, ""}, false},
-		{"cut in the head", "HTTP/1.1 200 OK\r\nServer", answer{}, true},
-		{"cut in the body", "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab", answer{}, true},
-		{"no status", "HTTP/1.1\r\n\r\n", answer{}, true},
-		{"odd status", "HTTP/1.1 abc\r\n\r\n", answer{}, true},
-		{"odd length", "HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", answer{}, true},
-		{"empty", "", answer{}, true},
+		{"body", "HTTP/1.1 200 OK\r\nServer: x\r\ncontent-length: 3\r\n\r\nabcHTTP/1.1", response{200, "abc"}, false},
+		{"no body", "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", response{404, ""}, false},
+		{"cut in the head", "HTTP/1.1 200 OK\r\nServer", response{}, true},
+		{"cut in the body", "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab", response{}, true},
+		{"no status", "HTTP/1.1\r\n\r\n", response{}, true},
+		{"odd status", "HTTP/1.1 abc\r\n\r\n", response{}, true},
+		{"odd length", "HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", response{}, true},
+		{"empty", "", response{}, true},
 	} {
-		got, err := readAnswer(bufio.NewReader(strings.NewReader(c.text)))
-		if got != c.want || (err != nil) != c.fault {
+		got, err := readResponse(bufio.NewReader(strings.NewReader(c.text)))
+		if got != c.want || (err != nil) != c.wantErr {
 			t.Errorf("%s: %v, %v", c.name, got, err)
 		}
 	}
 }
 
 // The test accepts its own connection. So the server's end must be found in this process, and not in its parent.
-func TestBelongs(t *testing.T) {
+func TestCheckAcceptedBy(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -50,10 +50,10 @@ func TestBelongs(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = accepted.Close() }()
-	if err := belongs(conn, os.Getpid()); err != nil {
+	if err := checkAcceptedBy(conn, os.Getpid()); err != nil {
 		t.Error(err)
 	}
-	if err := belongs(conn, os.Getppid()); err == nil {
+	if err := checkAcceptedBy(conn, os.Getppid()); err == nil {
 		t.Error("the connection was said to be another process's")
 	}
 }
@@ -62,9 +62,9 @@ func TestBelongs(t *testing.T) {
 func TestResultKeys(t *testing.T) {
 	var b strings.Builder
 	ms := time.Millisecond
-	r := result{Routes: 10000, Endpoint: of([]time.Duration{2 * ms, 3 * ms, 4 * ms}), Ingress: of([]time.Duration{5 * ms}), Reloads: 1, Errors: 2}
-	r.EndpointAfter = of([]time.Duration{ms})
-	r.IngressAfter = of([]time.Duration{2 * ms})
+	r := result{Routes: 10000, Endpoint: percentilesOf([]time.Duration{2 * ms, 3 * ms, 4 * ms}), Ingress: percentilesOf([]time.Duration{5 * ms}), Reloads: 1, Errors: 2}
+	r.EndpointAfter = percentilesOf([]time.Duration{ms})
+	r.IngressAfter = percentilesOf([]time.Duration{2 * ms})
 	if err := figure.Result(&b, r); err != nil {
 		t.Fatal(err)
 	}
@@ -77,15 +77,15 @@ func TestResultKeys(t *testing.T) {
 
 // The budget of 8 ms (p50) applies to the time after the API server's response. A change that takes 21 ms in total misses it if the
 // API server took 1 ms, and meets it if the API server took 13 ms.
-func TestRowTellsAMissedBudget(t *testing.T) {
+func TestTableRowMarksAMissedBudget(t *testing.T) {
 	s := series{served: []time.Duration{21 * time.Millisecond}, api: []time.Duration{time.Millisecond}, errors: 1}
-	line := strings.Join(row(10000, "endpoint change", s), "|")
+	line := strings.Join(tableRow(10000, "endpoint change", s), "|")
 	// The cells are: routes, kind, min, p50, p99, max, API time, p50 / p99 after that, budget, changes, errors.
 	if want := "10000|endpoint change|21.0|21.0|21.0|21.0|1.0|20.0 / 20.0|8 / 50 MISSED|2|1"; line != want {
 		t.Errorf("%s, want %s", line, want)
 	}
 	s.api[0] = 13 * time.Millisecond
-	if cells := row(10000, "endpoint change", s); cells[8] != "8 / 50" {
+	if cells := tableRow(10000, "endpoint change", s); cells[8] != "8 / 50" {
 		t.Errorf("the API server's own time counts against the budget: %q", cells[8])
 	}
 }

@@ -15,28 +15,28 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate string // path of the binary
 	repeats  int    // how often each failure is measured
 }
 
 func main() {
-	p := plan{repeats: 5}
+	opts := options{repeats: 5}
 	if stage.Quick() {
-		p.repeats = 1
+		opts.repeats = 1
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-reach", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
-		Run: stage.Told(&p, measure, report),
+		Name: "bench-reach", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
-func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
+func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-reach"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("3 nodes with kube-proxy and flannel (VXLAN), one pod each; %d clients send up to %d requests a second; each event %d times", clients, rate, p.repeats),
+			fmt.Sprintf("3 nodes with kube-proxy and flannel (VXLAN), one pod each; %d clients send up to %d requests a second; each event %d times", clients, rate, opts.repeats),
 			"seconds: from the event until `headgate reach` shows the new peers; it is asked every 0.2 s",
 		},
 	}
@@ -45,19 +45,19 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 	}
 	var table figure.Table
 	table.Row("event", "seconds min", "median", "max", "requests", "failed", "slowest ms", "first failure")
-	result := map[string]any{"planning": f.planning}
-	for _, e := range f.events {
+	result := map[string]any{"planning": results.planning}
+	for _, e := range results.events {
 		s, slowest := figure.SpreadOf(e.seconds).Rounded(1), figure.Milliseconds(e.traffic.Latency(1))
 		table.Row(e.name, fmt.Sprint(s.Min), fmt.Sprint(s.Median), fmt.Sprint(s.Max),
-			fmt.Sprint(e.traffic.Requests), fmt.Sprint(e.traffic.Failed), fmt.Sprintf("%.0f", slowest), e.traffic.First)
+			fmt.Sprint(e.traffic.Requests), fmt.Sprint(e.traffic.Failed), fmt.Sprintf("%.0f", slowest), e.traffic.FirstFailure)
 		result[e.key] = map[string]any{"seconds": s, "failed": e.traffic.Failed, "slowestMs": slowest}
 	}
 	if err := table.Write(out); err != nil {
 		return err
 	}
 	if _, err := fmt.Fprintf(out, "\nplanning %d nodes and %d endpoints, median ms: from scratch %.1f, one endpoint %.2f, one node %.2f; %d routes, %d needless changes\n\n",
-		planning.Nodes, planning.Endpoints, f.planning.FullMs.Median, f.planning.EndpointMs.Median, f.planning.NodeMs.Median,
-		f.planning.Routes, f.planning.Churn); err != nil {
+		planning.Nodes, planning.Endpoints, results.planning.FullMs.Median, results.planning.EndpointMs.Median, results.planning.NodeMs.Median,
+		results.planning.Routes, results.planning.Churn); err != nil {
 		return err
 	}
 	return figure.Result(out, result)

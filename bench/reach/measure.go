@@ -17,49 +17,49 @@ const (
 	allRouted = "n1 route, n2 route, n3 route"
 )
 
-type figures struct {
+type measurements struct {
 	events   []*event
-	planning planning.Figures
+	planning planning.Results
 }
 
 // event is a failure or recovery in the cluster, together with its measurements.
 type event struct {
-	key, name string
-	play      func()
-	peers     string // how the gateway must reach the pods afterwards, in the format of allRouted
+	key, name     string
+	trigger       func()
+	wantEndpoints string // how the gateway must reach the pods afterwards, in the format of allRouted
 
 	seconds []float64 // the gateway's reaction time in each repetition
 	traffic load.Segment
 }
 
-func events(l *cnilab.Lab, edge *cnilab.Edge) []*event {
-	node := l.Nodes[2]
-	block := func() { node.Drop("ip saddr %s ip daddr %s", edge.IPv4, l.PodNetwork()) }
+func events(lab *cnilab.Lab, edge *cnilab.Edge) []*event {
+	node := lab.Nodes[2]
+	block := func() { node.Drop("ip saddr %s ip daddr %s", edge.IPv4, lab.PodNetwork()) }
 	return []*event{
-		{key: "nodeDies", name: "a node dies", play: node.Cut, peers: "n1 route, n2 route"},
-		{key: "nodeReturns", name: "it comes back", play: node.Heal, peers: allRouted},
-		{key: "blocked", name: "a node blocks the pod network", play: block, peers: "n1 route, n2 route, n3 nodeport"},
-		{key: "restored", name: "it lets it pass again", play: node.Accept, peers: allRouted},
+		{key: "nodeDies", name: "a node dies", trigger: node.Cut, wantEndpoints: "n1 route, n2 route"},
+		{key: "nodeReturns", name: "it comes back", trigger: node.Heal, wantEndpoints: allRouted},
+		{key: "blocked", name: "a node blocks the pod network", trigger: block, wantEndpoints: "n1 route, n2 route, n3 nodeport"},
+		{key: "restored", name: "it lets it pass again", trigger: node.Accept, wantEndpoints: allRouted},
 	}
 }
 
-func measure(ctx context.Context, _ *stage.Stage, p plan) (*figures, error) {
-	f := &figures{planning: planning.Measure(p.repeats)}
-	return f, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
-		l := cnilab.New(t, cnilab.Config{Headgate: p.headgate, CNI: cnilab.FlannelVXLAN, Clients: clients, Rate: rate})
-		edge := l.Local.AddEdge("").Start()
+func measure(ctx context.Context, _ *stage.Stage, opts options) (*measurements, error) {
+	results := &measurements{planning: planning.Measure(opts.repeats)}
+	return results, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
+		lab := cnilab.New(t, cnilab.Config{Headgate: opts.headgate, CNI: cnilab.FlannelVXLAN, Clients: clients, Rate: rate})
+		edge := lab.Local.AddEdge("").Start()
 		edge.AwaitPeers("web", allRouted)
-		traffic := l.StartTraffic(edge.IPv4, "web")
-		f.events = events(l, edge)
-		for range p.repeats {
-			for _, e := range f.events {
-				e.play()
+		traffic := lab.StartTraffic(edge.IPv4, "web")
+		results.events = events(lab, edge)
+		for range opts.repeats {
+			for _, e := range results.events {
+				e.trigger()
 				began := time.Now()
-				edge.AwaitPeers("web", e.peers)
+				edge.AwaitPeers("web", e.wantEndpoints)
 				e.seconds = append(e.seconds, time.Since(began).Seconds())
 				e.traffic.Add(traffic.Count())
-				if e.peers == allRouted {
-					replacePod(l.Nodes[2], edge, traffic)
+				if e.wantEndpoints == allRouted {
+					replacePod(lab.Nodes[2], edge, traffic)
 				}
 			}
 		}

@@ -9,40 +9,40 @@ import (
 )
 
 // regexCase is a hostname with regular expressions, and a request path that makes them run for a long time.
-type patterns struct {
-	key, path string
-	paths     []string // Ingress paths, which are anchored at the start
-	condition string   // regex for an nginx snippet, which is searched for anywhere in the path
+type regexCase struct {
+	key, requestPath string
+	pathRegexes      []string // Ingress paths, which are anchored at the start
+	condition        string   // regex for an nginx snippet, which is searched for anywhere in the path
 }
 
-func (p patterns) host() string { return strings.ReplaceAll(p.key, "_", "-") + ".test" }
+func (p regexCase) host() string { return strings.ReplaceAll(p.key, "_", "-") + ".test" }
 
-func cases() []patterns {
+func cases() []regexCase {
 	// The paths end in a digit and "b", because PCRE fails immediately if a character that the pattern requires is absent.
 	long, short := "/"+strings.Repeat("a", 8000)+"-0b", "/"+strings.Repeat("a", 250)+"-0b"
-	var many, words []string
+	var manyPatterns, words []string
 	for i := range 200 {
-		many = append(many, fmt.Sprintf("/a*?a*?[a-z]*[0-9]b{%d}", i+1))
+		manyPatterns = append(manyPatterns, fmt.Sprintf("/a*?a*?[a-z]*[0-9]b{%d}", i+1))
 		words = append(words, fmt.Sprintf("%cbot%d", 'a'+i%26, i), fmt.Sprintf("%cspider%d", 'a'+i%26, i))
 	}
-	return []patterns{
-		{key: "harmless_path", path: long, paths: []string{"/(.*)/(.*)[.]png"}},
-		{key: "harmless_list_of_words", path: short + short, condition: "(" + strings.Join(words, "|") + ")"},
-		{key: "exponential", path: short, paths: []string{"/(a+a+)+[0-9]"}},
-		{key: "scans_in_each_step", path: long, paths: []string{"/a*?a*?[a-z]*[0-9]"}},
-		{key: "scans_of_a_short_path", path: short, paths: []string{"/a*?a*?a*?[a-z]*[0-9]"}},
-		{key: "lookaheads", path: long, paths: []string{"/a*?" + strings.Repeat("(?=[a-z]*-)", 20) + "[0-9]"}},
-		{key: "back_references", path: long, paths: []string{`/(a*)a*?\1[0-9]`}},
-		{key: "search", path: long[:2000] + "-0b", condition: "a*?[a-z]*[0-9]"},
-		{key: "search_of_a_short_path", path: short, condition: "a*?a*?[a-z]*[0-9]"},
-		{key: "many_patterns", path: short, paths: many},
+	return []regexCase{
+		{key: "harmless_path", requestPath: long, pathRegexes: []string{"/(.*)/(.*)[.]png"}},
+		{key: "harmless_list_of_words", requestPath: short + short, condition: "(" + strings.Join(words, "|") + ")"},
+		{key: "exponential", requestPath: short, pathRegexes: []string{"/(a+a+)+[0-9]"}},
+		{key: "scans_in_each_step", requestPath: long, pathRegexes: []string{"/a*?a*?[a-z]*[0-9]"}},
+		{key: "scans_of_a_short_path", requestPath: short, pathRegexes: []string{"/a*?a*?a*?[a-z]*[0-9]"}},
+		{key: "lookaheads", requestPath: long, pathRegexes: []string{"/a*?" + strings.Repeat("(?=[a-z]*-)", 20) + "[0-9]"}},
+		{key: "back_references", requestPath: long, pathRegexes: []string{`/(a*)a*?\1[0-9]`}},
+		{key: "search", requestPath: long[:2000] + "-0b", condition: "a*?[a-z]*[0-9]"},
+		{key: "search_of_a_short_path", requestPath: short, condition: "a*?a*?[a-z]*[0-9]"},
+		{key: "many_patterns", requestPath: short, pathRegexes: manyPatterns},
 	}
 }
 
 // manifests returns one Ingress for each case, with their IngressClass and Service.
-func site() string {
+func manifests() string {
 	var b strings.Builder
-	b.WriteString(product.Class("headgate") + product.Service{Name: "web"}.At(fmt.Sprint(cluster.Peer(0), ":", cluster.BackendPort)))
+	b.WriteString(product.Class("headgate") + product.Service{Name: "web"}.At(fmt.Sprint(cluster.EndpointIP(0), ":", cluster.BackendPort)))
 	for _, c := range cases() {
 		annotation := `use-regex: "true"`
 		if c.condition != "" {
@@ -59,7 +59,7 @@ spec:
     http:
       paths:
 `, c.host(), annotation)
-		for _, path := range append(c.paths, "/") {
+		for _, path := range append(c.pathRegexes, "/") {
 			fmt.Fprintf(&b, "      - {path: %q, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}\n", path)
 		}
 	}

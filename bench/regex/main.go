@@ -26,63 +26,63 @@ import (
 const address = "127.0.0.1:8000"
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate, nginx string // paths of the binaries
 	repeats         int    // requests per case
 }
 
 // caseResult holds the HTTP status of one case, and for how long its requests blocked the worker.
-type row struct {
-	key    string
-	status int
-	holds  figure.Spread
+type caseResult struct {
+	key     string
+	status  int
+	stallMs figure.Spread
 }
 
 func main() {
-	p := plan{repeats: 15, nginx: os.Getenv("HEADGATE_TEST_PROXY")}
+	opts := options{repeats: 15, nginx: os.Getenv("HEADGATE_TEST_PROXY")}
 	if stage.Quick() {
-		p.repeats = 3
+		opts.repeats = 3
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-regex", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)}, Run: stage.Told(&p, measure, report),
+		Name: "bench-regex", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)}, Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
-func measure(ctx context.Context, s *stage.Stage, p plan) ([]row, error) {
+func measure(ctx context.Context, s *stage.Stage, opts options) ([]caseResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var backends errgroup.Group
 	defer func() { cancel(); _ = backends.Wait() }() // they report no errors
 	if err := cluster.ServeBackends(ctx, &backends); err != nil {
 		return nil, err
 	}
-	g, err := start(ctx, s, p)
+	gateway, err := startGateway(ctx, s, opts)
 	if err != nil {
 		return nil, err
 	}
-	var rows []row
+	var rows []caseResult
 	for _, c := range cases() {
-		r := row{key: c.key}
-		holds := make([]float64, 1+p.repeats)
-		for i := range holds {
-			if r.status, holds[i], err = hold(ctx, g, "http://"+c.host()+c.path); err != nil {
+		r := caseResult{key: c.key}
+		stallMs := make([]float64, 1+opts.repeats)
+		for i := range stallMs {
+			if r.status, stallMs[i], err = measureStall(ctx, gateway, "http://"+c.host()+c.requestPath); err != nil {
 				return nil, fmt.Errorf("%s: %w", c.key, err)
 			}
 		}
-		r.holds = figure.SpreadOf(holds[1:]).Rounded(1) // Skip the first request, which compiles the patterns.
+		r.stallMs = figure.SpreadOf(stallMs[1:]).Rounded(1) // Skip the first request, which compiles the patterns.
 		rows = append(rows, r)
 	}
 	return rows, nil
 }
 
-func start(ctx context.Context, s *stage.Stage, p plan) (*edge.Gateway, error) {
+func startGateway(ctx context.Context, s *stage.Stage, opts options) (*edge.Gateway, error) {
 	dir, err := s.Folder("manifests")
 	if err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "site.yaml"), []byte(site()), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "site.yaml"), []byte(manifests()), 0o600); err != nil {
 		return nil, fmt.Errorf("write the manifests: %w", err)
 	}
-	c := edge.Config{Name: "edge", Binary: p.headgate, Manifests: dir, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: 1, Proxy: p.nginx}
+	c := edge.Config{Name: "edge", Binary: opts.headgate, Manifests: dir, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: 1, Proxy: opts.nginx}
 	return edge.Start(ctx, s, c, func(status admin.Status) error {
 		if len(status.Problems) > 0 || len(status.Degraded()) > 0 {
 			return fmt.Errorf("the site is not served: %v %v", status.Problems, status.Degraded())
@@ -93,32 +93,32 @@ func start(ctx context.Context, s *stage.Stage, p plan) (*edge.Gateway, error) {
 
 // measureStall sends one request, and returns its status and the CPU time of the worker's longest event loop iteration.
 // /v1/stalls makes the worker observe its event loop for 200 ms, and the request is sent 50 ms into that window.
-func hold(ctx context.Context, g *edge.Gateway, url string) (status int, ms float64, err error) {
-	var seen struct {
+func measureStall(ctx context.Context, gateway *edge.Gateway, url string) (status int, ms float64, err error) {
+	var stalls struct {
 		MaxCPU float64 `json:"maxCpuMs"`
 	}
 	var watching errgroup.Group
-	watching.Go(func() error { return g.Control(ctx, "/v1/stalls?ms=200", &seen) })
+	watching.Go(func() error { return gateway.QueryProxy(ctx, "/v1/stalls?ms=200", &stalls) })
 	client := load.Config{Address: address}.Client()
 	defer client.CloseIdleConnections()
-	early := stage.Wait(ctx, 50*time.Millisecond)
-	a := load.Get(ctx, client, url)
-	err = errors.Join(watching.Wait(), early, a.Err)
-	return a.Status, seen.MaxCPU, err
+	waitErr := stage.Wait(ctx, 50*time.Millisecond)
+	response := load.Get(ctx, client, url)
+	err = errors.Join(watching.Wait(), waitErr, response.Err)
+	return response.Status, stalls.MaxCPU, err
 }
 
-func report(ctx context.Context, out io.Writer, p plan, rows []row) error {
+func report(ctx context.Context, out io.Writer, opts options, rows []caseResult) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-regex"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{cmp.Or(p.nginx, "nginx"), "-v"}),
-		Notes:    []string{fmt.Sprintf("CPU time of the longest turn of the worker's event loop, %d requests each; budget 20 ms", p.repeats)},
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{cmp.Or(opts.nginx, "nginx"), "-v"}),
+		Notes:    []string{fmt.Sprintf("CPU time of the longest turn of the worker's event loop, %d requests each; budget 20 ms", opts.repeats)},
 	}
 	var table figure.Table
 	table.Row("case", "status", "ms min", "median", "max")
 	result, longest := map[string]float64{}, 0.0
 	for _, r := range rows {
-		table.Row(strings.ReplaceAll(r.key, "_", " "), fmt.Sprint(r.status), fmt.Sprint(r.holds.Min), fmt.Sprint(r.holds.Median), fmt.Sprint(r.holds.Max))
-		result[r.key+"_ms"], longest = r.holds.Max, max(longest, r.holds.Max)
+		table.Row(strings.ReplaceAll(r.key, "_", " "), fmt.Sprint(r.status), fmt.Sprint(r.stallMs.Min), fmt.Sprint(r.stallMs.Median), fmt.Sprint(r.stallMs.Max))
+		result[r.key+"_ms"], longest = r.stallMs.Max, max(longest, r.stallMs.Max)
 	}
 	result["regex_hold_ms"] = longest
 	table.Row()

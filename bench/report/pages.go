@@ -52,7 +52,7 @@ func renderPages(all results, readme string) (map[string]string, error) {
 	if err := all.checkOrigins(); err != nil {
 		return nil, err
 	}
-	parsed, err := template.New("").Funcs(functions(all)).ParseFS(templates, "templates/*")
+	parsed, err := template.New("").Funcs(templateFuncs(all)).ParseFS(templates, "templates/*")
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func renderPages(all results, readme string) (map[string]string, error) {
 
 // templateFuncs returns the functions that the templates can call. For example, {{value "scale.build_ms" | atMost 700 0}} compares a
 // result with a target ("budget") of 700, without decimal places. It may produce the table cells "1,371 | 700, **missed**".
-func functions(all results) template.FuncMap {
+func templateFuncs(all results) template.FuncMap {
 	return template.FuncMap{
 		"value":    all.value,
 		"version":  all.version,
@@ -87,7 +87,7 @@ func functions(all results) template.FuncMap {
 		"distance": func(a, b float64) float64 { return math.Abs(a - b) },
 		"min":      math.Min,
 		"max":      math.Max,
-		"named":    all.named,
+		"named":    all.byName,
 		"inCell":   strings.NewReplacer("|", `\|`).Replace,
 		"atMost":   atMost,
 		"atLeast":  atLeast,
@@ -95,15 +95,15 @@ func functions(all results) template.FuncMap {
 }
 
 func atMost(budget float64, digits int, value float64) string {
-	return besideBudget(value, budget, digits, value-budget)
+	return valueAndBudgetCells(value, budget, digits, value-budget)
 }
 
 func atLeast(budget float64, digits int, value float64) string {
-	return besideBudget(value, budget, digits, budget-value)
+	return valueAndBudgetCells(value, budget, digits, budget-value)
 }
 
 // valueAndBudgetCells formats a value and its budget as two table cells. It marks the budget as missed if shortfall is positive.
-func besideBudget(value, budget float64, digits int, shortfall float64) string {
+func valueAndBudgetCells(value, budget float64, digits int, shortfall float64) string {
 	valueText := formatNumber(digits, value)
 	budgetText := formatNumber(digits, budget)
 	if shortfall > 0 {

@@ -23,22 +23,22 @@ func wantError(t *testing.T, err error, text string) {
 
 // The fake benchmarks print a file. At first, "a" fails, because its file is missing. The second call must run "a" again, but reuse
 // the saved result of "b".
-func TestASecondCallRepeatsOnlyWhatFailed(t *testing.T) {
+func TestRerunRepeatsOnlyFailedBenchmarks(t *testing.T) {
 	t.Parallel()
 	r := newRunner(t)
 	outputs := t.TempDir()
-	prints := func(name, figures string) {
+	setOutput := func(name, figures string) {
 		if err := os.WriteFile(filepath.Join(outputs, name), []byte("a table\nRESULT "+figures+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	plan := []benchmark{{"a", "cat " + outputs + "/a"}, {"b", "cat " + outputs + "/b"}}
-	prints("b", `{"ms": 1}`)
+	setOutput("b", `{"ms": 1}`)
 	_, err := r.runAll(t.Context(), plan)
 	wantError(t, err, "SKIP=a ")
 
-	prints("a", `{"rows": [{"ms": 2}]}`)
-	prints("b", `{"ms": 3}`)
+	setOutput("a", `{"rows": [{"ms": 2}]}`)
+	setOutput("b", `{"ms": 3}`)
 	all, err := r.runAll(t.Context(), plan)
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestASecondCallRepeatsOnlyWhatFailed(t *testing.T) {
 }
 
 // A time limit of 0 skips all benchmarks. Rendering then also verifies that the templates only refer to benchmarks that exist.
-func TestThePageNamesWhatTheTimeLimitCutOff(t *testing.T) {
+func TestPageListsBenchmarksSkippedByTheTimeLimit(t *testing.T) {
 	r := newRunner(t)
 	r.timeLimit = 0
 	all, err := r.runAll(t.Context(), plan())

@@ -63,7 +63,7 @@ func (all results) Measured() results {
 // keep returns the named results with Kept set, for reuse in a new run. They must come from the same type of machine.
 func (all results) keep(names []string, here origin) (kept results, err error) {
 	for _, name := range names {
-		r, err := all.named(name)
+		r, err := all.byName(name)
 		if err != nil {
 			return nil, fmt.Errorf("%w; remove it from KEEP", err)
 		}
@@ -87,7 +87,7 @@ func (all results) checkOrigins() error {
 	return nil
 }
 
-func (all results) named(name string) (result, error) {
+func (all results) byName(name string) (result, error) {
 	i := slices.IndexFunc(all, func(r result) bool { return r.Name == name })
 	if i < 0 {
 		return result{}, fmt.Errorf("there is no result of a benchmark %q", name)
@@ -99,7 +99,7 @@ func (all results) named(name string) (result, error) {
 // It returns NaN if the benchmark was skipped, or if the path names an optional program that was not installed.
 func (all results) value(path string) (float64, error) {
 	steps := strings.Split(path, ".")
-	r, err := all.named(steps[0])
+	r, err := all.byName(steps[0])
 	if err != nil || r.Skipped || r.lacksProgramIn(path) {
 		return math.NaN(), err
 	}
@@ -135,7 +135,7 @@ func child(node any, step string) any {
 
 // version returns the version of a program that a benchmark used. If it used several versions, position is the index of one of them.
 func (all results) version(benchmark, program string, position int) (string, error) {
-	r, err := all.named(benchmark)
+	r, err := all.byName(benchmark)
 	if err != nil || r.Skipped || r.lacksProgramIn(program) {
 		return "", err
 	}

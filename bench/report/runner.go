@@ -41,7 +41,7 @@ type runner struct {
 
 // runAll runs each benchmark that has no saved result yet. It continues after a failure, so a later call only repeats the failed ones.
 func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
-	if err := r.checkSkipped(plan); err != nil {
+	if err := r.validateSkipList(plan); err != nil {
 		return nil, err
 	}
 	saved, err := r.savedResults(plan)
@@ -58,12 +58,12 @@ func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 			all = append(all, skipped)
 			continue
 		}
-		if kept, err := r.kept.named(b.name); err == nil {
+		if kept, err := r.kept.byName(b.name); err == nil {
 			all = append(all, kept)
 			continue
 		}
 		if earlier, found := saved[b.name]; found {
-			r.say(b, "is measured already")
+			r.logProgress(b, "is measured already")
 			all = append(all, earlier)
 			continue
 		}
@@ -72,13 +72,13 @@ func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("interrupted during %s; run the same command to continue: %w", b.name, ctx.Err())
 		case err != nil && limited.Err() != nil:
-			r.say(b, "is left out, because the time is up; run the same command again to add it")
+			r.logProgress(b, "is left out, because the time is up; run the same command again to add it")
 			all = append(all, skipped)
 		case err != nil:
-			r.say(b, fmt.Sprintf("FAILED: %v; see %s", err, r.file(b, ".txt")))
+			r.logProgress(b, fmt.Sprintf("FAILED: %v; see %s", err, r.file(b, ".txt")))
 			failed = append(failed, b.name)
 		default:
-			r.say(b, fmt.Sprintf("took %.0f s", measured.Seconds))
+			r.logProgress(b, fmt.Sprintf("took %.0f s", measured.Seconds))
 			all = append(all, measured)
 		}
 	}
@@ -88,7 +88,7 @@ func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 	return all, nil
 }
 
-func (r runner) checkSkipped(plan []benchmark) error {
+func (r runner) validateSkipList(plan []benchmark) error {
 	var names []string
 	for _, b := range plan {
 		names = append(names, b.name)
@@ -127,7 +127,7 @@ func (r runner) run(ctx context.Context, b benchmark) (result, error) {
 	if err != nil {
 		return result{}, err
 	}
-	r.say(b, "runs: "+b.command)
+	r.logProgress(b, "runs: "+b.command)
 	// Unset the variables that would change the measurement, so that it depends only on the command.
 	cmd := exec.CommandContext(ctx, "sh", "-c", "exec env -u QUICK -u PART -u HEADGATE_TEST_PROXY "+b.command)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
@@ -149,7 +149,7 @@ func (r runner) file(b benchmark, extension string) string {
 	return filepath.Join(r.folder, b.name+extension)
 }
 
-func (r runner) say(b benchmark, text string) {
+func (r runner) logProgress(b benchmark, text string) {
 	_, _ = fmt.Fprintln(r.progress, b.name, text) // A lost progress message is harmless.
 }
 

@@ -15,25 +15,25 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate string  // path of the binary
 	rate     float64 // requests per second
 	repeats  int     // how often each event is measured
 	// observeAfter is how long the measurement continues after the gateway has recovered.
-	around time.Duration
+	observeAfter time.Duration
 }
 
 func main() {
-	p := plan{rate: 1000, repeats: 7, around: 3 * time.Second}
+	opts := options{rate: 1000, repeats: 7, observeAfter: 3 * time.Second}
 	if stage.Quick() {
-		p.repeats, p.around = 2, 2*time.Second
+		opts.repeats, opts.observeAfter = 2, 2*time.Second
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-restart", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Name: "bench-restart", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.Float64Var(&p.rate, "rate", p.rate, "requests a second")
-			flags.IntVar(&p.repeats, "repeats", p.repeats, "`times` that each event is played")
+			flags.Float64Var(&opts.rate, "rate", opts.rate, "requests a second")
+			flags.IntVar(&opts.repeats, "repeats", opts.repeats, "`times` that each event is played")
 		},
-		Run: stage.Told(&p, measure, report),
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }

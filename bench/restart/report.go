@@ -12,17 +12,17 @@ import (
 )
 
 // impact summarizes how all repetitions of a disruption, such as a killed nginx, affected the clients.
-type damage struct {
+type impact struct {
 	Failed int     `json:"failed"` // total number of failed requests
 	GapMs  float64 `json:"gap_ms"` // longest time without a successful response
 }
 
-func report(ctx context.Context, out io.Writer, p plan, all []*outcome) error {
+func report(ctx context.Context, out io.Writer, opts options, all []*eventResult) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-restart"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("%.0f requests a second over kept connections to %d hosts; each event %d times; looked at from 0.2 s before it until %s after the gateway is whole again", p.rate, hosts, p.repeats, p.around),
+			fmt.Sprintf("%.0f requests a second over kept connections to %d hosts; each event %d times; looked at from 0.2 s before it until %s after the gateway is whole again", opts.rate, hostCount, opts.repeats, opts.observeAfter),
 			"failed: what an HTTP client tells its caller (it repeats a GET whose kept connection was closed before any answer); gap: the longest time without a good answer",
 			"latency counts from when a request was due",
 		},
@@ -32,22 +32,22 @@ func report(ctx context.Context, out io.Writer, p plan, all []*outcome) error {
 	}
 	var table figure.Table
 	table.Row("event", "requests", "failed", "gap ms min", "median", "max", "p99 ms", "max ms", "first failure")
-	result := map[string]damage{}
-	for _, o := range all {
+	result := map[string]impact{}
+	for _, event := range all {
 		sum := &load.Segment{}
 		var gaps []float64
-		for _, s := range o.segments {
+		for _, s := range event.segments {
 			gaps = append(gaps, figure.Milliseconds(s.Gap()))
 			sum.Add(s)
 		}
 		spread := figure.SpreadOf(gaps).Rounded(1)
-		if o.key != "" {
-			result[o.key] = damage{sum.Failed, spread.Max}
+		if event.key != "" {
+			result[event.key] = impact{sum.Failed, spread.Max}
 		}
 		number := func(v float64) string { return fmt.Sprintf("%.1f", v) }
 		ms := func(d time.Duration) string { return number(figure.Milliseconds(d)) }
-		table.Row(o.what, fmt.Sprint(sum.Requests), fmt.Sprint(sum.Failed), number(spread.Min), number(spread.Median), number(spread.Max),
-			ms(sum.Latency(0.99)), ms(sum.Latency(1)), sum.First)
+		table.Row(event.title, fmt.Sprint(sum.Requests), fmt.Sprint(sum.Failed), number(spread.Min), number(spread.Median), number(spread.Max),
+			ms(sum.Latency(0.99)), ms(sum.Latency(1)), sum.FirstFailure)
 	}
 	if err := table.Write(out); err != nil {
 		return err //nolint:wrapcheck // a write error needs no context

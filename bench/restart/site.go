@@ -7,7 +7,7 @@ import (
 	"headgate/bench/cluster"
 )
 
-const serviceText = `apiVersion: v1
+const serviceManifest = `apiVersion: v1
 kind: Service
 metadata: {name: web, namespace: default}
 spec: {ports: [{name: http, port: 80, targetPort: %[1]d}]}
@@ -21,7 +21,7 @@ endpoints: [%[2]s]
 `
 
 // ingressManifest takes a name and additional annotations, which must begin with a comma.
-const ingressText = `---
+const ingressManifest = `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: %[1]s, namespace: default, annotations: {kubernetes.io/ingress.class: headgate%[2]s}}
@@ -32,22 +32,22 @@ spec:
 `
 
 // initialManifests returns one Service, and an Ingress for each hostname of the benchmark.
-func site() string {
+func initialManifests() string {
 	var endpoints []string
-	for i := range peers {
-		endpoints = append(endpoints, fmt.Sprintf("{addresses: [%s]}", cluster.Peer(i)))
+	for i := range endpointCount {
+		endpoints = append(endpoints, fmt.Sprintf("{addresses: [%s]}", cluster.EndpointIP(i)))
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, serviceText, cluster.BackendPort, strings.Join(endpoints, ", "))
-	for i := range hosts {
-		fmt.Fprintf(&b, ingressText, fmt.Sprintf("h%d", i), "")
+	fmt.Fprintf(&b, serviceManifest, cluster.BackendPort, strings.Join(endpoints, ", "))
+	for i := range hostCount {
+		fmt.Fprintf(&b, ingressManifest, fmt.Sprintf("h%d", i), "")
 	}
 	return b.String()
 }
 
 // ingressThatForcesReload returns the n-th extra Ingress. Its value of proxy_buffers is unique, so headgate must change nginx.conf and
 // reload nginx.
-func newProfile(n int) string {
-	const firstBuffers = 5
-	return fmt.Sprintf(ingressText, fmt.Sprintf("more-%d", n), fmt.Sprintf(`, nginx.ingress.kubernetes.io/proxy-buffers-number: "%d"`, firstBuffers+n))
+func ingressThatForcesReload(n int) string {
+	const firstBufferCount = 5
+	return fmt.Sprintf(ingressManifest, fmt.Sprintf("more-%d", n), fmt.Sprintf(`, nginx.ingress.kubernetes.io/proxy-buffers-number: "%d"`, firstBufferCount+n))
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate, testcluster string  // paths of the binaries
 	rate                  float64 // requests per second
 	requests              int     // minimum number of requests; the last rollout always runs to its end
@@ -20,20 +20,20 @@ type plan struct {
 
 func main() {
 	// The test cluster also runs this binary as the pods of the Deployment.
-	if os.Getenv(podVariable) != "" {
-		os.Exit(pod()) //nolint:forbidigo // main exits
+	if os.Getenv(podIPVariable) != "" {
+		os.Exit(runPod()) //nolint:forbidigo // main exits
 	}
-	p := plan{rate: 3000, requests: 1_000_000, replicas: 6}
+	opts := options{rate: 3000, requests: 1_000_000, replicas: 6}
 	if stage.Quick() {
-		p.requests = 60_000
+		opts.requests = 60_000
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-rollout", Division: stage.AllShared,
-		Binaries: []stage.Binary{stage.Headgate(&p.headgate), stage.Testcluster(&p.testcluster)},
+		Name: "bench-rollout", CorePolicy: stage.ShareAllCores,
+		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.Float64Var(&p.rate, "rate", p.rate, "requests a second")
-			flags.IntVar(&p.requests, "requests", p.requests, "`requests` that are sent at least")
+			flags.Float64Var(&opts.rate, "rate", opts.rate, "requests a second")
+			flags.IntVar(&opts.requests, "requests", opts.requests, "`requests` that are sent at least")
 		},
-		Run: stage.Told(&p, measure, report),
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }

@@ -23,136 +23,136 @@ import (
 )
 
 const (
-	address = "127.0.0.1:8000"
-	name    = "web"
-	image   = "bench.test/pod:v" // followed by a version number
+	address     = "127.0.0.1:8000"
+	appName     = "web"
+	imagePrefix = "bench.test/pod:v" // followed by a version number
 	// rolloutTimeout limits the duration of one rollout.
 	rolloutTimeout = 2 * time.Minute
 )
 
 // measurements holds the request statistics from all rollouts, and the number of nginx reloads.
-type figures struct {
+type measurements struct {
 	load.Segment
 	rollouts int
 	reloads  uint64
 }
 
-func measure(ctx context.Context, s *stage.Stage, p plan) (figures, error) {
+func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return figures{}, fmt.Errorf("find the program itself: %w", err)
+		return measurements{}, fmt.Errorf("find the program itself: %w", err)
 	}
 	// The test cluster runs this program for every pod whose image has the prefix.
 	c, err := cluster.Start(ctx, s, cluster.Config{
-		Binary: p.testcluster, Flags: []string{"--pods", "--image", image + "*=" + self},
+		Binary: opts.testcluster, Flags: []string{"--pods", "--image", imagePrefix + "*=" + self},
 	})
 	if err != nil {
-		return figures{}, err //nolint:wrapcheck // the error already has context
+		return measurements{}, err //nolint:wrapcheck // the error already has context
 	}
-	if err := deploy(ctx, c, p); err != nil {
-		return figures{}, err
+	if err := deploy(ctx, c, opts); err != nil {
+		return measurements{}, err
 	}
-	g, err := edge.Start(ctx, s, edge.Config{
-		Name: "edge", Binary: p.headgate, Kubeconfig: c.Kubeconfig, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
+	gateway, err := edge.Start(ctx, s, edge.Config{
+		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
 	}, func(status admin.Status) error {
-		if status.Counts.Routes != 1 || status.Counts.Peers != int(p.replicas) || len(status.Problems) > 0 {
+		if status.Counts.Routes != 1 || status.Counts.Peers != int(opts.replicas) || len(status.Problems) > 0 {
 			return fmt.Errorf("%d routes, %d peers, problems: %v", status.Counts.Routes, status.Counts.Peers, status.Problems)
 		}
 		return nil
 	})
 	if err != nil {
-		return figures{}, err //nolint:wrapcheck // the error already has context
+		return measurements{}, err //nolint:wrapcheck // the error already has context
 	}
-	return roll(ctx, c, g, p)
+	return rollOutUnderLoad(ctx, c, gateway, opts)
 }
 
 // rollOutUnderLoad performs one rollout after another until enough requests have been sent. Pods respond with their image name.
-func roll(ctx context.Context, c *cluster.Cluster, g *edge.Gateway, p plan) (figures, error) {
-	before, err := g.Status(ctx)
+func rollOutUnderLoad(ctx context.Context, c *cluster.Cluster, gateway *edge.Gateway, opts options) (measurements, error) {
+	before, err := gateway.Status(ctx)
 	if err != nil {
-		return figures{}, err //nolint:wrapcheck // the error already has context
+		return measurements{}, err //nolint:wrapcheck // the error already has context
 	}
 	generator := load.Start(ctx, load.Config{
-		Address: address, Rate: p.rate, URL: func(int64) string { return "http://" + name + ".test/" },
-		Good: func(a load.Answer) bool { return a.Status == 200 && strings.HasPrefix(a.Body, image) },
+		Address: address, Rate: opts.rate, URL: func(int64) string { return "http://" + appName + ".test/" },
+		IsSuccess: func(a load.Response) bool { return a.Status == 200 && strings.HasPrefix(a.Body, imagePrefix) },
 	})
-	f := figures{}
-	for f.Requests < p.requests && err == nil {
-		f.rollouts++
-		err = rollOut(ctx, c, p, f.rollouts+1)
-		f.Add(generator.Cut())
+	results := measurements{}
+	for results.Requests < opts.requests && err == nil {
+		results.rollouts++
+		err = rollOut(ctx, c, opts, results.rollouts+1)
+		results.Add(generator.Cut())
 	}
-	f.Add(generator.Stop())
+	results.Add(generator.Stop())
 	if err != nil {
-		return f, err
+		return results, err
 	}
-	after, err := g.Status(ctx)
-	f.reloads = edge.Reloads(after) - edge.Reloads(before)
-	return f, err //nolint:wrapcheck // the error already has context
+	after, err := gateway.Status(ctx)
+	results.reloads = edge.Reloads(after) - edge.Reloads(before)
+	return results, err //nolint:wrapcheck // the error already has context
 }
 
 // deploy creates the Deployment, its Service and an Ingress, and waits for the pods.
-func deploy(ctx context.Context, c *cluster.Cluster, p plan) error {
-	labels := map[string]string{"app": name}
+func deploy(ctx context.Context, c *cluster.Cluster, opts options) error {
+	labels := map[string]string{"app": appName}
 	service := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
+		ObjectMeta: metav1.ObjectMeta{Name: appName},
 		Spec:       corev1.ServiceSpec{Selector: labels, Ports: []corev1.ServicePort{{Name: "http", Port: 80, TargetPort: intstr.FromInt32(cluster.BackendPort)}}},
 	}
 	deployment := &appsv1.Deployment{
-		ObjectMeta: metav1.ObjectMeta{Name: name},
+		ObjectMeta: metav1.ObjectMeta{Name: appName},
 		Spec: appsv1.DeploymentSpec{
-			Replicas: &p.replicas, Selector: &metav1.LabelSelector{MatchLabels: labels},
+			Replicas: &opts.replicas, Selector: &metav1.LabelSelector{MatchLabels: labels},
 			Template: corev1.PodTemplateSpec{
 				ObjectMeta: metav1.ObjectMeta{Labels: labels},
 				Spec: corev1.PodSpec{Containers: []corev1.Container{{
-					Name: name, Image: image + "1", Ports: []corev1.ContainerPort{{ContainerPort: cluster.BackendPort}},
+					Name: appName, Image: imagePrefix + "1", Ports: []corev1.ContainerPort{{ContainerPort: cluster.BackendPort}},
 				}}},
 			},
 		},
 	}
 	_, errService := c.Client.CoreV1().Services(cluster.Namespace).Create(ctx, service, metav1.CreateOptions{})
 	_, errDeployment := c.Client.AppsV1().Deployments(cluster.Namespace).Create(ctx, deployment, metav1.CreateOptions{})
-	if err := errors.Join(errService, errDeployment, c.Create(ctx, cluster.Ingress(name, name, "/"))); err != nil {
+	if err := errors.Join(errService, errDeployment, c.CreateIngress(ctx, cluster.Ingress(appName, appName, "/"))); err != nil {
 		return fmt.Errorf("make the deployment: %w", err)
 	}
-	return finished(ctx, c, p)
+	return awaitRollout(ctx, c, opts)
 }
 
 // rollOut changes the image and waits for the end of the rollout.
-func rollOut(ctx context.Context, c *cluster.Cluster, p plan, version int) error {
+func rollOut(ctx context.Context, c *cluster.Cluster, opts options, version int) error {
 	deployments := c.Client.AppsV1().Deployments(cluster.Namespace)
 	// The Deployment controller also updates the object, so conflicts are expected.
 	if err := retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		deployment, err := deployments.Get(ctx, name, metav1.GetOptions{})
+		deployment, err := deployments.Get(ctx, appName, metav1.GetOptions{})
 		if err != nil {
 			return err //nolint:wrapcheck // reported below
 		}
-		deployment.Spec.Template.Spec.Containers[0].Image = fmt.Sprintf("%s%d", image, version)
+		deployment.Spec.Template.Spec.Containers[0].Image = fmt.Sprintf("%s%d", imagePrefix, version)
 		_, err = deployments.Update(ctx, deployment, metav1.UpdateOptions{})
 		return err //nolint:wrapcheck // reported below
 	}); err != nil {
 		return fmt.Errorf("change the deployment: %w", err)
 	}
-	return finished(ctx, c, p)
+	return awaitRollout(ctx, c, opts)
 }
 
 // awaitRollout waits until all replicas are updated and available, and no old replica is left.
-func finished(ctx context.Context, c *cluster.Cluster, p plan) error {
-	const every = 100 * time.Millisecond
-	end := time.Now().Add(rolloutTimeout)
+func awaitRollout(ctx context.Context, c *cluster.Cluster, opts options) error {
+	const pollInterval = 100 * time.Millisecond
+	deadline := time.Now().Add(rolloutTimeout)
 	for {
-		d, err := c.Client.AppsV1().Deployments(cluster.Namespace).Get(ctx, name, metav1.GetOptions{})
+		d, err := c.Client.AppsV1().Deployments(cluster.Namespace).Get(ctx, appName, metav1.GetOptions{})
 		if err != nil {
 			return fmt.Errorf("read the deployment: %w", err)
 		}
 		s := d.Status
-		if s.ObservedGeneration == d.Generation && s.UpdatedReplicas == p.replicas && s.AvailableReplicas == p.replicas && s.Replicas == p.replicas {
+		if s.ObservedGeneration == d.Generation && s.UpdatedReplicas == opts.replicas && s.AvailableReplicas == opts.replicas && s.Replicas == opts.replicas {
 			return nil
 		}
-		if time.Now().After(end) {
+		if time.Now().After(deadline) {
 			return fmt.Errorf("the rollout did not end within %s: %d updated, %d available, %d in all", rolloutTimeout, s.UpdatedReplicas, s.AvailableReplicas, s.Replicas)
 		}
-		if err := stage.Wait(ctx, every); err != nil {
+		if err := stage.Wait(ctx, pollInterval); err != nil {
 			return err //nolint:wrapcheck // only fails when interrupted
 		}
 	}

@@ -25,33 +25,33 @@ const (
 )
 
 // measureIngressChanges measures the daemon's CPU time per changed Ingress.
-func changeIngresses(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figures) (err error) {
-	f.delta, err = cpuOfChange(ctx, g, f, p.changes, 100*time.Millisecond, func(i int) error { return change(ctx, site, i) })
+func measureIngressChanges(ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements) (err error) {
+	results.ingressChangeCPU, err = cpuPerChange(ctx, gateway, results, opts.changes, 100*time.Millisecond, func(i int) error { return changeIngressPath(ctx, site, i) })
 	return err
 }
 
 // measureEndpointChanges measures the daemon's CPU time per replaced endpoint.
-func changeEndpoints(ctx context.Context, g *edge.Gateway, site *bed, p plan, f *figures) (err error) {
-	f.endpoint, err = cpuOfChange(ctx, g, f, endpointChangesFactor*p.changes, 30*time.Millisecond, func(i int) error {
-		backend := i % site.services()
+func measureEndpointChanges(ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements) (err error) {
+	results.endpointChangeCPU, err = cpuPerChange(ctx, gateway, results, endpointChangesFactor*opts.changes, 30*time.Millisecond, func(i int) error {
+		backend := i % site.serviceCount()
 		if backend == 0 {
-			site.turn++
+			site.generation++
 		}
-		return site.Point(ctx, service(backend), peers(backend, site.turn)...)
+		return site.SetEndpoints(ctx, serviceName(backend), endpointsOf(backend, site.generation)...)
 	})
 	return err
 }
 
 // cpuPerChange makes changes one at a time, and returns the daemon's average CPU time per change. pause must exceed the daemon's
 // batching window. On a busy machine, two changes may still be batched, so the time is divided by the number of pushes to nginx.
-func cpuOfChange(ctx context.Context, g *edge.Gateway, f *figures, changes int, pause time.Duration, change func(int) error) (time.Duration, error) {
-	resume := g.Scraper.Pause() // The CPU time of a metrics scrape would be counted too.
+func cpuPerChange(ctx context.Context, gateway *edge.Gateway, results *measurements, changes int, pause time.Duration, change func(int) error) (time.Duration, error) {
+	resume := gateway.Scraper.Pause() // The CPU time of a metrics scrape would be counted too.
 	defer resume()
-	status, err := g.Status(ctx)
+	status, err := gateway.Status(ctx)
 	if err != nil {
 		return 0, err //nolint:wrapcheck // the error already has context
 	}
-	before, err := stage.ProcessCPU(g.PID())
+	before, err := stage.ProcessCPU(gateway.PID())
 	if err != nil {
 		return 0, err //nolint:wrapcheck // the error already has context
 	}
@@ -64,33 +64,33 @@ func cpuOfChange(ctx context.Context, g *edge.Gateway, f *figures, changes int, 
 		}
 	}
 	// Read the CPU time before requesting the status, because that request costs as much as dozens of changes.
-	after, err := stage.ProcessCPU(g.PID())
+	after, err := stage.ProcessCPU(gateway.PID())
 	if err != nil {
 		return 0, err //nolint:wrapcheck // the error already has context
 	}
-	var passes uint64
-	if err := g.Await(ctx, func(now admin.Status) error {
-		passes = now.Pushes - status.Pushes
-		pending := holds(f.routes)(now)
-		if passes < uint64(max(1, changes/2)) {
-			pending = fmt.Errorf("%d changes led to %d pushes", changes, passes)
+	var pushes uint64
+	if err := gateway.Await(ctx, func(now admin.Status) error {
+		pushes = now.Pushes - status.Pushes
+		pending := servesRoutes(results.routes)(now)
+		if pushes < uint64(max(1, changes/2)) {
+			pending = fmt.Errorf("%d changes led to %d pushes", changes, pushes)
 		}
 		if pending != nil {
-			after, err = stage.ProcessCPU(g.PID())
+			after, err = stage.ProcessCPU(gateway.PID())
 		}
 		return pending
 	}); err != nil {
 		return 0, err //nolint:wrapcheck // the error already has context
 	}
-	return (after - before) / time.Duration(passes), err //nolint:gosec,wrapcheck // the count is small; the error has context
+	return (after - before) / time.Duration(pushes), err //nolint:gosec,wrapcheck // the count is small; the error has context
 }
 
 // changeIngressPath gives the last path of the i-th Ingress a new, unique value.
-func change(ctx context.Context, site *bed, i int) error {
+func changeIngressPath(ctx context.Context, site *growingCluster, i int) error {
 	ingresses := site.Client.NetworkingV1().Ingresses(cluster.Namespace)
-	ingress, err := ingresses.Get(ctx, host(i), metav1.GetOptions{})
+	ingress, err := ingresses.Get(ctx, ingressName(i), metav1.GetOptions{})
 	if err != nil {
-		return fmt.Errorf("read ingress %s: %w", host(i), err)
+		return fmt.Errorf("read ingress %s: %w", ingressName(i), err)
 	}
 	paths := ingress.Spec.Rules[0].HTTP.Paths
 	changed := &paths[len(paths)-1]
@@ -98,37 +98,37 @@ func change(ctx context.Context, site *bed, i int) error {
 	prefix := networkingv1.PathTypePrefix
 	changed.PathType = &prefix
 	if _, err := ingresses.Update(ctx, ingress, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("change ingress %s: %w", host(i), err)
+		return fmt.Errorf("change ingress %s: %w", ingressName(i), err)
 	}
 	return nil
 }
 
 // churn changes the endpoints of the Services round-robin, at a fixed rate.
-func (s *bed) churn(ctx context.Context) error {
+func (s *growingCluster) churn(ctx context.Context) error {
 	const writers = 4 // A single writer cannot keep up with the rate.
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(writers)
 	tick := time.NewTicker(time.Second / changesPerSecond)
 	defer tick.Stop()
 	for end := time.Now().Add(churnTime); time.Now().Before(end) && ctx.Err() == nil; <-tick.C {
-		s.turn++
-		backend, turn := s.turn%s.services(), s.turn
-		g.Go(func() error { return s.Point(ctx, service(backend), peers(backend, turn)...) })
+		s.generation++
+		backend, turn := s.generation%s.serviceCount(), s.generation
+		g.Go(func() error { return s.SetEndpoints(ctx, serviceName(backend), endpointsOf(backend, turn)...) })
 	}
 	return g.Wait() //nolint:wrapcheck // the error already has context
 }
 
 // addAndDeleteIngress creates an Ingress, and deletes it once it is served. A deletion makes the nginx workers scan all of their state.
-func comeAndGo(ctx context.Context, g *edge.Gateway, site *bed, f *figures) error {
+func addAndDeleteIngress(ctx context.Context, gateway *edge.Gateway, site *growingCluster, results *measurements) error {
 	const name = "passing"
-	if err := site.Create(ctx, cluster.Ingress(name, service(0), "/")); err != nil {
+	if err := site.CreateIngress(ctx, cluster.Ingress(name, serviceName(0), "/")); err != nil {
 		return err //nolint:wrapcheck // the error already has context
 	}
-	if err := g.Await(ctx, holds(f.routes+1)); err != nil {
+	if err := gateway.Await(ctx, servesRoutes(results.routes+1)); err != nil {
 		return err //nolint:wrapcheck // the error already has context
 	}
-	if err := site.Remove(ctx, name); err != nil {
+	if err := site.DeleteIngress(ctx, name); err != nil {
 		return err //nolint:wrapcheck // the error already has context
 	}
-	return g.Await(ctx, holds(f.routes)) //nolint:wrapcheck // the error already has context
+	return gateway.Await(ctx, servesRoutes(results.routes)) //nolint:wrapcheck // the error already has context
 }

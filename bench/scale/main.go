@@ -23,22 +23,22 @@ const (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate, testcluster string // paths of the binaries
 	changes               int    // number of Ingress changes to measure at each size
 	memoryOnly            bool
 	part                  string // "" for both
-	only                  int    // if not 0, measure only with this number of Ingresses
+	onlySize              int    // if not 0, measure only with this number of Ingresses
 }
 
 // sizes returns the numbers of Ingresses for each part, in ascending order. Each Ingress has five routes.
 // Filling the API server takes most of the time, so a quick run stays below the sizes for which targets are defined.
-func (p plan) sizes() (usual, tenfold []int) {
+func (p options) sizes() (usual, tenfold []int) {
 	switch {
-	case p.only > 0 && p.part == tenfoldPart:
-		return nil, []int{p.only}
-	case p.only > 0:
-		return []int{p.only}, nil
+	case p.onlySize > 0 && p.part == tenfoldPart:
+		return nil, []int{p.onlySize}
+	case p.onlySize > 0:
+		return []int{p.onlySize}, nil
 	case stage.Quick():
 		return []int{500}, nil
 	}
@@ -51,7 +51,7 @@ func (p plan) sizes() (usual, tenfold []int) {
 	return usual, tenfold
 }
 
-func (p *plan) setPart(name string) error {
+func (p *options) setPart(name string) error {
 	if name != usualPart && name != tenfoldPart {
 		return fmt.Errorf("write %s or %s", usualPart, tenfoldPart)
 	}
@@ -60,20 +60,20 @@ func (p *plan) setPart(name string) error {
 }
 
 func main() {
-	p := plan{changes: 50}
+	opts := options{changes: 50}
 	if stage.Quick() {
-		p.changes = 10
+		opts.changes = 10
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-scale", Division: stage.AllShared,
-		Binaries: []stage.Binary{stage.Headgate(&p.headgate), stage.Testcluster(&p.testcluster)},
+		Name: "bench-scale", CorePolicy: stage.ShareAllCores,
+		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.IntVar(&p.changes, "changes", p.changes,
+			flags.IntVar(&opts.changes, "changes", opts.changes,
 				"`Ingresses` that are changed, one at a time, at each size; 30 times as many endpoints are")
-			flags.IntVar(&p.only, "ingresses", 0, "measure one size, of so many `Ingresses`")
-			flags.BoolVar(&p.memoryOnly, "memory", false, "measure only the memory of the usual site, which a busy machine does not disturb")
-			flags.Func("part", "measure one `site`: usual or tenfold", p.setPart)
+			flags.IntVar(&opts.onlySize, "ingresses", 0, "measure one size, of so many `Ingresses`")
+			flags.BoolVar(&opts.memoryOnly, "memory", false, "measure only the memory of the usual site, which a busy machine does not disturb")
+			flags.Func("part", "measure one `site`: usual or tenfold", opts.setPart)
 		},
-		Run: stage.Told(&p, measure, report),
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }

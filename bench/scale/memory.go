@@ -19,49 +19,49 @@ const (
 	sweepTime = 65 * time.Second
 )
 
-func awaitSweep(ctx context.Context, _ *edge.Gateway, _ *bed, _ plan, _ *figures) error {
+func awaitSweep(ctx context.Context, _ *edge.Gateway, _ *growingCluster, _ options, _ *measurements) error {
 	return stage.Wait(ctx, sweepTime)
 }
 
 // measureMemory reads the memory of the daemon and of the nginx worker, right after three Prometheus scrapes.
-func memory(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) (err error) {
-	if f.worker, err = workerAfterScrapes(ctx, g, site); err != nil {
+func measureMemory(ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements) (err error) {
+	if results.worker, err = workerMemoryAfterScrapes(ctx, gateway, site); err != nil {
 		return err
 	}
-	daemon, err := stage.MemoryOf(g.PID())
+	daemon, err := stage.MemoryOf(gateway.PID())
 	if err != nil {
 		return err
 	}
-	f.daemon = daemon.Resident()
-	f.daemonAnonymous, err = stage.AnonymousMemory(g.PID())
+	results.daemonRSS = daemon.Resident()
+	results.daemonAnonymous, err = stage.AnonymousMemory(gateway.PID())
 	return err
 }
 
 // measureMemoryWithFewHosts measures a fresh worker that gets requests for only fewHosts hostnames.
 // That worker still has to report and sweep the metrics of all hostnames.
-func memoryWithFewHosts(ctx context.Context, g *edge.Gateway, site *bed, _ plan, f *figures) (err error) {
+func measureMemoryWithFewHosts(ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements) (err error) {
 	if site.ingresses <= fewHosts {
-		f.workerOfFew = f.worker
+		results.workerWithFewHosts = results.worker
 		return nil
 	}
-	if err := errors.Join(replaceWorker(ctx, g), touchFirst(ctx, site, fewHosts), stage.Wait(ctx, sweepTime)); err != nil {
+	if err := errors.Join(replaceWorker(ctx, gateway), warmUpHosts(ctx, site, fewHosts), stage.Wait(ctx, sweepTime)); err != nil {
 		return err
 	}
-	f.workerOfFew, err = workerAfterScrapes(ctx, g, site)
+	results.workerWithFewHosts, err = workerMemoryAfterScrapes(ctx, gateway, site)
 	return err
 }
 
 // replaceWorker stops the nginx worker, and waits until the master has started a new worker.
-func replaceWorker(ctx context.Context, g *edge.Gateway) error {
-	old, err := onlyWorker(ctx, g)
+func replaceWorker(ctx context.Context, gateway *edge.Gateway) error {
+	old, err := onlyWorker(ctx, gateway)
 	if err != nil {
 		return err
 	}
 	if err := syscall.Kill(old, syscall.SIGQUIT); err != nil {
 		return fmt.Errorf("stop the worker: %w", err)
 	}
-	return g.Await(ctx, func(admin.Status) error {
-		worker, err := onlyWorker(ctx, g)
+	return gateway.Await(ctx, func(admin.Status) error {
+		worker, err := onlyWorker(ctx, gateway)
 		if worker == old {
 			return errors.New("the old worker still runs")
 		}
@@ -69,9 +69,9 @@ func replaceWorker(ctx context.Context, g *edge.Gateway) error {
 	})
 }
 
-func workerAfterScrapes(ctx context.Context, g *edge.Gateway, site *bed) (stage.Memory, error) {
+func workerMemoryAfterScrapes(ctx context.Context, gateway *edge.Gateway, site *growingCluster) (stage.Memory, error) {
 	for range 3 {
-		text, err := g.Scraper.Scrape(ctx)
+		text, err := gateway.Scraper.Scrape(ctx)
 		if err != nil {
 			return stage.Memory{}, err
 		}
@@ -79,15 +79,15 @@ func workerAfterScrapes(ctx context.Context, g *edge.Gateway, site *bed) (stage.
 			return stage.Memory{}, fmt.Errorf("a scrape has only %d of %d hosts", hosts, site.ingresses)
 		}
 	}
-	worker, err := onlyWorker(ctx, g)
+	worker, err := onlyWorker(ctx, gateway)
 	if err != nil {
 		return stage.Memory{}, err
 	}
 	return stage.MemoryOf(worker)
 }
 
-func onlyWorker(ctx context.Context, g *edge.Gateway) (int, error) {
-	workers, err := g.Workers(ctx)
+func onlyWorker(ctx context.Context, gateway *edge.Gateway) (int, error) {
+	workers, err := gateway.Workers(ctx)
 	if err != nil {
 		return 0, err
 	}

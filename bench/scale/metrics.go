@@ -14,8 +14,8 @@ import (
 
 // histogramSum returns the sum of all durations in one of the daemon's Prometheus histograms. Callers use it as an upper bound for the
 // initial build or push, which makes up almost the whole sum right after the daemon has started.
-func longest(ctx context.Context, g *edge.Gateway, name string) (time.Duration, error) {
-	text, err := g.Scraper.Scrape(ctx)
+func histogramSum(ctx context.Context, gateway *edge.Gateway, name string) (time.Duration, error) {
+	text, err := gateway.Scraper.Scrape(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -16,7 +16,7 @@ import (
 // row is one metric in the report's table, which has a column for each cluster size.
 type row struct {
 	name, key string // title in the table; JSON key for the value at the largest size
-	of        func(figures) float64
+	value     func(measurements) float64
 	budget    float64 // highest acceptable value at the largest size; 0 means no target
 }
 
@@ -25,58 +25,58 @@ func mib(bytes int64) float64 { return figure.Round(float64(bytes)/(1<<20), 1) }
 func ms(d time.Duration) float64 { return figure.Round(figure.Milliseconds(d), 1) }
 
 // costRows returns the metrics that grow with the number of routes, with the budgets for the part "usual" (50,000 routes).
-func costs() []row {
+func costRows() []row {
 	return []row{
-		{"daemon, MiB", "daemon_rss_mib", func(f figures) float64 { return mib(f.daemon) }, 0},
-		{"without its binary, MiB", "daemon_anonymous_mib", func(f figures) float64 { return mib(f.daemonAnonymous) }, 220},
-		{"shared, MiB", "proxy_shared_mib", func(f figures) float64 { return mib(f.worker.Zones + f.worker.Common) }, 64},
-		{"of it nginx's zones, MiB", "proxy_zones_mib", func(f figures) float64 { return mib(f.worker.Zones) }, 0},
-		{"worker, MiB", "worker_rss_mib", func(f figures) float64 { return mib(f.worker.Own) }, 55},
-		{"first load, ms", "first_load_ms", func(f figures) float64 { return ms(f.firstLoad) }, 0},
-		{"its push, ms", "push_ms", func(f figures) float64 { return ms(f.push) }, 0},
-		{"build, ms", "build_ms", func(f figures) float64 { return ms(f.build) }, 0},
-		{"cold start, ms", "cold_start_ms", func(f figures) float64 { return ms(f.cold) }, 1000},
-		{"changed Ingress, CPU ms", "delta_cpu_ms", func(f figures) float64 { return ms(f.delta) }, 20},
-		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f figures) float64 { return figure.Milliseconds(f.endpoint) }, 0},
+		{"daemon, MiB", "daemon_rss_mib", func(f measurements) float64 { return mib(f.daemonRSS) }, 0},
+		{"without its binary, MiB", "daemon_anonymous_mib", func(f measurements) float64 { return mib(f.daemonAnonymous) }, 220},
+		{"shared, MiB", "proxy_shared_mib", func(f measurements) float64 { return mib(f.worker.Zones + f.worker.Common) }, 64},
+		{"of it nginx's zones, MiB", "proxy_zones_mib", func(f measurements) float64 { return mib(f.worker.Zones) }, 0},
+		{"worker, MiB", "worker_rss_mib", func(f measurements) float64 { return mib(f.worker.Own) }, 55},
+		{"first load, ms", "first_load_ms", func(f measurements) float64 { return ms(f.firstLoad) }, 0},
+		{"its push, ms", "push_ms", func(f measurements) float64 { return ms(f.push) }, 0},
+		{"build, ms", "build_ms", func(f measurements) float64 { return ms(f.build) }, 0},
+		{"cold start, ms", "cold_start_ms", func(f measurements) float64 { return ms(f.coldStart) }, 1000},
+		{"changed Ingress, CPU ms", "delta_cpu_ms", func(f measurements) float64 { return ms(f.ingressChangeCPU) }, 20},
+		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f measurements) float64 { return figure.Milliseconds(f.endpointChangeCPU) }, 0},
 	}
 }
 
 // stallRow returns a row for the longest time that an nginx worker's event loop was blocked.
-func stallRow(name, key string, of func(figures) float64) row {
-	return row{name + ", CPU ms", key, func(f figures) float64 { return figure.Round(of(f), 1) }, 0}
+func stallRow(name, key string, value func(measurements) float64) row {
+	return row{name + ", CPU ms", key, func(f measurements) float64 { return figure.Round(value(f), 1) }, 0}
 }
 
 func usualRows() []row {
-	return append(costs(),
-		row{"worker with 500 hosts, MiB", "worker_500_mib", func(f figures) float64 { return mib(f.workerOfFew.Own) }, 35},
-		stallRow("stall", "stall_ms", func(f figures) float64 { return f.churning.CPUMs }),
+	return append(costRows(),
+		row{"worker with 500 hosts, MiB", "worker_500_mib", func(f measurements) float64 { return mib(f.workerWithFewHosts.Own) }, 35},
+		stallRow("stall", "stall_ms", func(f measurements) float64 { return f.churning.CPUMs }),
 	)
 }
 
 // tenfoldRows returns the rows for the part "tenfold", which compares two sizes. Each cost may grow at most in proportion to the routes.
-func tenfoldRows(all []figures) []row {
-	rows := costs()
+func tenfoldRows(all []measurements) []row {
+	rows := costRows()
 	for i := range rows {
 		rows[i].budget = 0
 		if len(all) > 1 {
-			rows[i].budget = figure.Round(rows[i].of(all[0])*float64(all[1].routes)/float64(all[0].routes), 1)
+			rows[i].budget = figure.Round(rows[i].value(all[0])*float64(all[1].routes)/float64(all[0].routes), 1)
 		}
 	}
 	return append(rows,
-		stallRow("stall in the first load", "load_stall_ms", func(f figures) float64 { return f.loading.CPUMs }),
-		stallRow("stall in changes", "change_stall_ms", func(f figures) float64 { return f.changing.CPUMs }),
-		stallRow("stall in a scrape", "scrape_stall_ms", func(f figures) float64 { return f.scraping.CPUMs }),
-		stallRow("stall in a full push", "push_stall_ms", func(f figures) float64 { return f.pushing.CPUMs }),
-		stallRow("longest stall", "stall_ms", func(f figures) float64 {
+		stallRow("stall in the first load", "load_stall_ms", func(f measurements) float64 { return f.loading.CPUMs }),
+		stallRow("stall in changes", "change_stall_ms", func(f measurements) float64 { return f.changing.CPUMs }),
+		stallRow("stall in a scrape", "scrape_stall_ms", func(f measurements) float64 { return f.scraping.CPUMs }),
+		stallRow("stall in a full push", "push_stall_ms", func(f measurements) float64 { return f.pushing.CPUMs }),
+		stallRow("longest stall", "stall_ms", func(f measurements) float64 {
 			return max(f.loading.CPUMs, f.changing.CPUMs, f.scraping.CPUMs, f.pushing.CPUMs)
 		}),
 	)
 }
 
-func report(ctx context.Context, out io.Writer, p plan, all sites) error {
+func report(ctx context.Context, out io.Writer, opts options, all allResults) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-scale"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			"a gateway with one worker at each size, over a real API server on the same cores; Ingresses of one host with five paths",
 			"worker: pages that no other process has (what one more worker costs), once every host was asked for and every certificate was shown",
@@ -90,18 +90,18 @@ func report(ctx context.Context, out io.Writer, p plan, all sites) error {
 		},
 	}
 	result := map[string]float64{}
-	record := func(prefix string, rows []row, sizes []figures) {
+	record := func(prefix string, rows []row, sizes []measurements) {
 		for _, r := range rows {
 			if len(sizes) > 0 {
-				result[prefix+r.key] = r.of(sizes[len(sizes)-1])
+				result[prefix+r.key] = r.value(sizes[len(sizes)-1])
 			}
 		}
 	}
-	usual := slices.DeleteFunc(usualRows(), func(r row) bool { return p.memoryOnly && !strings.HasSuffix(r.key, "_mib") })
+	usual := slices.DeleteFunc(usualRows(), func(r row) bool { return opts.memoryOnly && !strings.HasSuffix(r.key, "_mib") })
 	record("", usual, all.usual)
 	record("tenfold_", tenfoldRows(all.tenfold), all.tenfold)
 	if len(all.tenfold) > 1 {
-		for _, r := range costs() {
+		for _, r := range costRows() {
 			result["tenfold_growth"] = max(result["tenfold_growth"], growth(r, all.tenfold))
 		}
 	}
@@ -113,33 +113,33 @@ func report(ctx context.Context, out io.Writer, p plan, all sites) error {
 }
 
 // growth returns a metric's value at the largest size divided by its value at the smallest size.
-func growth(r row, sizes []figures) float64 {
-	return figure.Round(r.of(sizes[len(sizes)-1])/r.of(sizes[0]), 1)
+func growth(r row, sizes []measurements) float64 {
+	return figure.Round(r.value(sizes[len(sizes)-1])/r.value(sizes[0]), 1)
 }
 
-func writeTable(out io.Writer, site string, rows []row, sizes []figures) error {
+func writeTable(out io.Writer, site string, rows []row, sizes []measurements) error {
 	if len(sizes) == 0 {
 		return nil
 	}
 	var table figure.Table
-	add := func(r row, last string) {
+	addRow := func(r row, budgetCell string) {
 		cells := []string{r.name}
 		for _, f := range sizes {
-			cells = append(cells, fmt.Sprint(r.of(f)))
+			cells = append(cells, fmt.Sprint(r.value(f)))
 		}
-		table.Row(append(cells, fmt.Sprintf("× %.1f", growth(r, sizes)), last)...)
+		table.Row(append(cells, fmt.Sprintf("× %.1f", growth(r, sizes)), budgetCell)...)
 	}
-	add(row{name: site + ": routes", of: func(f figures) float64 { return float64(f.routes) }}, "budget")
-	add(row{name: "endpoints", of: func(f figures) float64 { return float64(f.endpoints) }}, "")
-	add(row{name: "certificates", of: func(f figures) float64 { return float64(f.certificates) }}, "")
+	addRow(row{name: site + ": routes", value: func(f measurements) float64 { return float64(f.routes) }}, "budget")
+	addRow(row{name: "endpoints", value: func(f measurements) float64 { return float64(f.endpoints) }}, "")
+	addRow(row{name: "certificates", value: func(f measurements) float64 { return float64(f.certificates) }}, "")
 	for _, r := range rows {
 		switch {
 		case r.budget == 0:
-			add(r, "")
-		case r.of(sizes[len(sizes)-1]) > r.budget:
-			add(r, fmt.Sprint(r.budget, ", missed"))
+			addRow(r, "")
+		case r.value(sizes[len(sizes)-1]) > r.budget:
+			addRow(r, fmt.Sprint(r.budget, ", missed"))
 		default:
-			add(r, fmt.Sprint(r.budget))
+			addRow(r, fmt.Sprint(r.budget))
 		}
 	}
 	table.Row()

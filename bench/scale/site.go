@@ -24,66 +24,66 @@ const endpointsPerService = 10
 type shape struct{ perService, perCertificate int }
 
 // growingCluster is an API server to which the benchmark adds more and more Ingresses.
-type bed struct {
+type growingCluster struct {
 	*cluster.Cluster
 	shape
-	ingresses int // current number of Ingresses
-	turn      int // incremented to change endpoints; see endpointsOf
+	ingresses  int // current number of Ingresses
+	generation int // incremented to change endpoints; see endpointsOf
 }
 
-func host(i int) string { return fmt.Sprintf("h%d", i) }
+func ingressName(i int) string { return fmt.Sprintf("h%d", i) }
 
-func service(i int) string { return fmt.Sprintf("s%d", i) }
+func serviceName(i int) string { return fmt.Sprintf("s%d", i) }
 
-func (s *bed) hasCertificate(i int) bool { return i%s.perCertificate == 0 }
+func (s *growingCluster) hasCertificate(i int) bool { return i%s.perCertificate == 0 }
 
-func (s *bed) services() int { return s.ingresses / s.perService }
+func (s *growingCluster) serviceCount() int { return s.ingresses / s.perService }
 
 // growTo adds Ingresses until the cluster has the given number.
-func (s *bed) grow(ctx context.Context, ingresses int) error {
+func (s *growingCluster) growTo(ctx context.Context, ingresses int) error {
 	from := s.ingresses
 	s.ingresses = ingresses
-	return cluster.Each(ctx, ingresses-from, func(ctx context.Context, i int) error { //nolint:wrapcheck // the error already has context
-		return s.add(ctx, from+i)
+	return cluster.ForEachParallel(ctx, ingresses-from, func(ctx context.Context, i int) error { //nolint:wrapcheck // the error already has context
+		return s.addIngress(ctx, from+i)
 	})
 }
 
 // addIngress creates the i-th Ingress, and its Service and TLS Secret where the shape calls for them.
-func (s *bed) add(ctx context.Context, i int) error {
+func (s *growingCluster) addIngress(ctx context.Context, i int) error {
 	backend := i / s.perService
 	if i%s.perService == 0 {
-		if err := s.Service(ctx, service(backend), peers(backend, 0)...); err != nil {
+		if err := s.CreateService(ctx, serviceName(backend), endpointsOf(backend, 0)...); err != nil {
 			return err //nolint:wrapcheck // the error already has context
 		}
 	}
-	ingress := cluster.Ingress(host(i), service(backend), cluster.FivePaths()...)
+	ingress := cluster.Ingress(ingressName(i), serviceName(backend), cluster.FivePaths()...)
 	if s.hasCertificate(i) {
-		secret, err := certificate(host(i))
+		secret, err := newTLSSecret(ingressName(i))
 		if err != nil {
 			return err
 		}
 		if _, err := s.Client.CoreV1().Secrets(cluster.Namespace).Create(ctx, secret, metav1.CreateOptions{}); err != nil {
 			return fmt.Errorf("create secret %s: %w", secret.Name, err)
 		}
-		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{host(i) + ".test"}, SecretName: secret.Name}}
+		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{ingressName(i) + ".test"}, SecretName: secret.Name}}
 	}
 	// Without this annotation, hosts with a certificate would redirect HTTP requests, which would then never reach a backend.
 	ingress.Annotations = map[string]string{"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
-	return s.Create(ctx, ingress) //nolint:wrapcheck // the error already has context
+	return s.CreateIngress(ctx, ingress) //nolint:wrapcheck // the error already has context
 }
 
 // endpointsOf returns the endpoints of a Service. Each generation shifts the addresses by one, which replaces one endpoint.
-func peers(backend, turn int) []string {
-	const all = 50000
+func endpointsOf(backend, generation int) []string {
+	const addressCount = 50000
 	var list []string
 	for p := range endpointsPerService {
-		list = append(list, cluster.Peer((backend*endpointsPerService+p+turn)%all))
+		list = append(list, cluster.EndpointIP((backend*endpointsPerService+p+generation)%addressCount))
 	}
 	return list
 }
 
-// certificate makes a Secret with a self-signed ECDSA certificate (P-256).
-func certificate(name string) (*corev1.Secret, error) {
+// newTLSSecret makes a Secret with a self-signed ECDSA certificate (P-256).
+func newTLSSecret(name string) (*corev1.Secret, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("make a key: %w", err)

@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	waitTimeout   = 10 * time.Second
-	largestAnswer = 128 << 10
-	webSockets    = 3
+	waitTimeout       = 10 * time.Second
+	maxResponseBytes  = 128 << 10
+	webSocketsPerPort = 3
 	// Each WebSocket sends messagesPerWebSocket messages, one per second, and is then replaced by a new connection.
-	messages = 20
+	messagesPerWebSocket = 20
 )
 
 // clientStats counts the requests and failures of one kind of client. It is safe for concurrent use.
-type tally struct {
+type clientStats struct {
 	name string
 
 	mu               sync.Mutex // guards the counters
@@ -34,7 +34,7 @@ type tally struct {
 }
 
 // record counts a request. It logs a failure immediately with a timestamp, so that it can be found in the gateways' logs.
-func (y *tally) count(t testing.TB, err error) {
+func (y *clientStats) record(t testing.TB, err error) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	y.requests++
@@ -46,13 +46,13 @@ func (y *tally) count(t testing.TB, err error) {
 
 // clients is the mixed traffic of the soak test: HTTP, HTTPS, HTTP/2, forwarded TCP and WebSockets.
 type clients struct {
-	tallies    []*tally
+	stats      []*clientStats
 	generators []*load.Generator
 	cancel     context.CancelFunc
 	sockets    sync.WaitGroup
 }
 
-func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
+func startClients(t testing.TB, p *pair, s *site, rateFactor float64) *clients {
 	ctx, cancel := context.WithCancel(t.Context())
 	c := &clients{cancel: cancel}
 	t.Cleanup(func() { c.stop() })
@@ -62,16 +62,16 @@ func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
 		port uint16
 		url  func(int64) string
 	}{
-		{"http", 50, httpPort, s.urls("http")},
-		{"https", 10, httpsPort, s.urls("https")},
-		{"HTTP/2", 15, httpsPort, s.urls("https")},
-		{"TCP in the kernel", 5, kernelPort, anyPod},
-		{"TCP in the stream process", 5, streamPort, anyPod},
+		{"http", 50, httpPort, s.randomURLs("http")},
+		{"https", 10, httpsPort, s.randomURLs("https")},
+		{"HTTP/2", 15, httpsPort, s.randomURLs("https")},
+		{"TCP in the kernel", 5, kernelPort, tcpServiceURL},
+		{"TCP in the stream process", 5, streamPort, tcpServiceURL},
 	} {
-		y := c.newTally(kind.name)
+		stats := c.addStats(kind.name)
 		config := load.Config{
-			Address: atVIP(kind.port), TLSAddress: atVIP(kind.port), Dial: dialFrom(p.client), Timeout: waitTimeout,
-			Rate: kind.rate * factor, Workers: 8, URL: kind.url, Heard: func(a load.Answer) { y.count(t, judge(a)) },
+			Address: vipAddress(kind.port), TLSAddress: vipAddress(kind.port), Dial: dialFrom(p.client), Timeout: waitTimeout,
+			Rate: kind.rate * rateFactor, Workers: 8, URL: kind.url, OnResponse: func(response load.Response) { stats.record(t, validateResponse(response)) },
 			Wrap: func(transport *http.Transport) http.RoundTripper {
 				transport.ForceAttemptHTTP2, transport.IdleConnTimeout = kind.name == "HTTP/2", waitTimeout
 				return browser{transport}
@@ -81,7 +81,7 @@ func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
 		product.Eventually(t, func() error {
 			client := config.Client()
 			defer client.CloseIdleConnections()
-			return judge(load.Get(ctx, client, kind.url(0)))
+			return validateResponse(load.Get(ctx, client, kind.url(0)))
 		})
 		c.generators = append(c.generators, load.StartClients(ctx, config))
 	}
@@ -93,60 +93,60 @@ func startClients(t testing.TB, p *pair, s *site, factor float64) *clients {
 // by retrying, but a WebSocket reveals each one.
 func (c *clients) startWebSockets(ctx context.Context, t testing.TB, p *pair) {
 	for _, port := range []uint16{httpPort, httpsPort, kernelPort, streamPort} {
-		y := c.newTally(fmt.Sprint("WebSockets to port ", port))
-		for range webSockets {
+		stats := c.addStats(fmt.Sprint("WebSockets to port ", port))
+		for range webSocketsPerPort {
 			c.sockets.Go(func() {
-				for stage.Wait(ctx, draw(time.Second)) == nil {
-					p.chat(ctx, port, func(err error) { y.count(t, err) })
+				for stage.Wait(ctx, randomBelow(time.Second)) == nil {
+					p.runWebSocket(ctx, port, func(err error) { stats.record(t, err) })
 				}
 			})
 		}
 	}
 }
 
-func (c *clients) newTally(name string) *tally {
-	c.tallies = append(c.tallies, &tally{name: name})
-	return c.tallies[len(c.tallies)-1]
+func (c *clients) addStats(name string) *clientStats {
+	c.stats = append(c.stats, &clientStats{name: name})
+	return c.stats[len(c.stats)-1]
 }
 
 // stop stops all clients, waits for the requests in flight, and returns the statistics.
-func (c *clients) stop() []*tally {
+func (c *clients) stop() []*clientStats {
 	c.cancel()
 	for _, g := range c.generators {
 		g.Stop()
 	}
 	c.sockets.Wait()
-	return c.tallies
+	return c.stats
 }
 
 // validateResponse accepts only a complete response from a pod, whose body consists of "x". Pods always send a Content-Length, so a
 // truncated body shows up as an error.
-func judge(a load.Answer) error {
-	if a.Err == nil && (a.Status != http.StatusOK || !strings.HasPrefix(a.Body, "xxx")) {
-		return fmt.Errorf("%s", a)
+func validateResponse(response load.Response) error {
+	if response.Err == nil && (response.Status != http.StatusOK || !strings.HasPrefix(response.Body, "xxx")) {
+		return fmt.Errorf("%s", response)
 	}
-	if a.Err != nil {
-		return fmt.Errorf("%w (new connection: %t)", a.Err, a.Fresh)
+	if response.Err != nil {
+		return fmt.Errorf("%w (new connection: %t)", response.Err, response.Fresh)
 	}
 	return nil
 }
 
-func draw[N int | time.Duration](below N) N { return rand.N(below) }
+func randomBelow[N int | time.Duration](limit N) N { return rand.N(limit) }
 
-func oneOf[T any](list ...T) T { return list[draw(len(list))] }
+func randomChoice[T any](list ...T) T { return list[randomBelow(len(list))] }
 
 // tcpServiceURL is the URL for the forwarded TCP ports, where the hostname does not matter.
-func anyPod(int64) string { return "http://pod/?size=1024" }
+func tcpServiceURL(int64) string { return "http://pod/?size=1024" }
 
 // randomURLs returns a generator of URLs with a random host, a unique path and a random response size.
-func (s *site) urls(scheme string) func(int64) string {
+func (s *site) randomURLs(scheme string) func(int64) string {
 	return func(int64) string {
-		name, path := oneOf(s.names...), oneOf("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
+		name, path := randomChoice(s.names...), randomChoice("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
 		// One request in ten goes to a short-lived "preview" application, halfway through its lifetime.
-		if draw(10) == 0 {
-			name, path = preview(s.newest.Load()-previews/2), "/api/"
+		if randomBelow(10) == 0 {
+			name, path = previewName(s.newest.Load()-previews/2), "/api/"
 		}
-		size := oneOf(200, 200, 1<<10, 1<<10, 1<<10, 1<<10, 5<<10, 16<<10, 16<<10, largestAnswer)
+		size := randomChoice(200, 200, 1<<10, 1<<10, 1<<10, 1<<10, 5<<10, 16<<10, 16<<10, maxResponseBytes)
 		return fmt.Sprintf("%s://%s.test%s%x?size=%d", scheme, name, path, rand.Uint64(), size)
 	}
 }
@@ -158,9 +158,9 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.SetBasicAuth("bench", "password")
 	r.Header.Set("Origin", origin)
-	r.Header.Set("Cookie", fmt.Sprintf("session=%x", draw(200)))
-	if draw(20) == 0 {
-		body := strings.Repeat("b", oneOf(300, 20<<10))
+	r.Header.Set("Cookie", fmt.Sprintf("session=%x", randomBelow(200)))
+	if randomBelow(20) == 0 {
+		body := strings.Repeat("b", randomChoice(300, 20<<10))
 		r.Method, r.ContentLength = http.MethodPost, int64(len(body))
 		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(body)), nil }
 		r.Body, _ = r.GetBody()           // it cannot fail
@@ -175,27 +175,27 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // runWebSocket opens a WebSocket, and reports the result of the handshake and of each message.
-func (p *pair) chat(ctx context.Context, port uint16, report func(error)) {
-	name := fmt.Sprintf("h%d.test", draw(plainHosts))
-	dialing, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
+func (p *pair) runWebSocket(ctx context.Context, port uint16, report func(error)) {
+	name := fmt.Sprintf("h%d.test", randomBelow(plainHosts))
+	dialCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 	defer cancel()
 	var conn net.Conn
 	var err error
 	if port == httpsPort {
-		conn, err = p.dialTLS(dialing, name)
+		conn, err = p.dialTLS(dialCtx, name)
 	} else {
-		conn, err = dialFrom(p.client)(dialing, "tcp", atVIP(port))
+		conn, err = dialFrom(p.client)(dialCtx, "tcp", vipAddress(port))
 	}
 	if err != nil {
 		report(err)
 		return
 	}
 	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(messages*time.Second + 2*waitTimeout)) // An error would also fail the next write.
+	_ = conn.SetDeadline(time.Now().Add(messagesPerWebSocket*time.Second + 2*waitTimeout)) // An error would also fail the next write.
 	err = load.Upgrade(conn, name)
 	report(err)
-	for i := 0; err == nil && i < messages && stage.Wait(ctx, time.Second) == nil; i++ {
-		err = load.Echo(conn, make([]byte, oneOf(100, 100, 100, 40<<10)))
+	for i := 0; err == nil && i < messagesPerWebSocket && stage.Wait(ctx, time.Second) == nil; i++ {
+		err = load.Echo(conn, make([]byte, randomChoice(100, 100, 100, 40<<10)))
 		report(err)
 	}
 }

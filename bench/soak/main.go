@@ -14,34 +14,34 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
+type options struct {
 	headgate, testcluster string // paths of the binaries
-	lasts                 time.Duration
+	duration              time.Duration
 	load                  float64 // multiplies the rates of all clients
 	moves, reloads        int     // VIP moves and nginx reloads per window
 }
 
 // window is a sixth of the run. Memory growth compares the average of the third window with that of the last window; the first two are
 // a warm-up. Every window has the same number of moves and reloads, so the averages are comparable.
-func (p plan) span() time.Duration { return p.lasts / 6 }
+func (p options) window() time.Duration { return p.duration / 6 }
 
 func main() {
-	p := plan{lasts: 30 * time.Minute, load: 1, moves: 6, reloads: 5}
+	opts := options{duration: 30 * time.Minute, load: 1, moves: 6, reloads: 5}
 	if stage.Quick() {
-		p.lasts, p.moves, p.reloads = 18*time.Second, 1, 1
+		opts.duration, opts.moves, opts.reloads = 18*time.Second, 1, 1
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-soak", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate), stage.Testcluster(&p.testcluster)},
+		Name: "bench-soak", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.DurationVar(&p.lasts, "for", p.lasts, "`time` under load")
-			flags.Float64Var(&p.load, "load", p.load, "`factor` for the rates of all clients")
+			flags.DurationVar(&opts.duration, "for", opts.duration, "`time` under load")
+			flags.Float64Var(&opts.load, "load", opts.load, "`factor` for the rates of all clients")
 		},
-		Run: stage.Told(&p, measure, report),
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
-func measure(ctx context.Context, s *stage.Stage, p plan) (*figures, error) {
-	f := &figures{events: map[string]int{}}
-	err := stage.Within(ctx, func(t testing.TB) { soak(t, s, p, f) }) //nolint:contextcheck // the helpers use t.Context()
-	return f, err
+func measure(ctx context.Context, s *stage.Stage, opts options) (*measurements, error) {
+	results := &measurements{events: map[string]int{}}
+	err := stage.RunWithTB(ctx, func(t testing.TB) { soak(t, s, opts, results) }) //nolint:contextcheck // the helpers use t.Context()
+	return results, err
 }

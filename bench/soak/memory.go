@@ -27,18 +27,18 @@ type sample struct {
 
 // samples holds readings of resident memory, keyed by host and role, as in "a: daemon".
 type samples struct {
-	began time.Time
-	of    map[string][]sample
+	began     time.Time
+	byProcess map[string][]sample
 }
 
-func newSamples() *samples { return &samples{began: time.Now(), of: map[string][]sample{}} }
+func newSamples() *samples { return &samples{began: time.Now(), byProcess: map[string][]sample{}} }
 
 func (s *samples) take(t testing.TB, hosts []*host) {
 	for _, h := range hosts {
 		for role, pid := range h.processes(t) {
-			if bytes := resident(pid); bytes > 0 { // A worker may have exited just now.
+			if bytes := residentBytes(pid); bytes > 0 { // A worker may have exited just now.
 				name := h.Name + ": " + role
-				s.of[name] = append(s.of[name], sample{time.Since(s.began), pid, bytes})
+				s.byProcess[name] = append(s.byProcess[name], sample{time.Since(s.began), pid, bytes})
 			}
 		}
 	}
@@ -46,28 +46,28 @@ func (s *samples) take(t testing.TB, hosts []*host) {
 
 // residentBytes returns the anonymous and shared memory of a process, or 0 if it has exited. It excludes file-backed pages, because
 // the kernel may drop them at any time, which could hide a leak.
-func resident(pid int) (bytes int64) {
+func residentBytes(pid int) (bytes int64) {
 	status, _ := process.ByPID(pid).Status()
 	return int64(status.RssAnon + status.RssShmem)
 }
 
 // growth compares the first and the last window of the period between from and to, for each process.
-func (s *samples) growth(from, to, span time.Duration) []growth {
+func (s *samples) growth(from, to, window time.Duration) []growth {
 	var all []growth
-	for _, name := range slices.Sorted(maps.Keys(s.of)) {
-		list := s.of[name]
+	for _, name := range slices.Sorted(maps.Keys(s.byProcess)) {
+		list := s.byProcess[name]
 		pids := map[int]bool{}
-		for _, each := range list {
-			if each.at >= from {
-				pids[each.pid] = true
+		for _, reading := range list {
+			if reading.at >= from {
+				pids[reading.pid] = true
 			}
 		}
-		all = append(all, growth{name, mean(list, from, from+span), mean(list, to-span, to), len(pids)})
+		all = append(all, growth{name, meanBytesBetween(list, from, from+window), meanBytesBetween(list, to-window, to), len(pids)})
 	}
 	return all
 }
 
-func mean(list []sample, from, to time.Duration) float64 {
+func meanBytesBetween(list []sample, from, to time.Duration) float64 {
 	var sum, n float64
 	for _, s := range list {
 		if s.at >= from && s.at < to {

@@ -48,12 +48,12 @@ type host struct {
 }
 
 func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
-	l := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"a", "b"}})
-	servePods(t, l.Join(t, podMachine))
-	p := &pair{client: l.Client}
-	for _, each := range l.Hosts {
-		h := &host{Host: each, binary: binary}
-		h.start(t, api, viplab.Address4(l.Other(each).Number))
+	lab := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"a", "b"}})
+	servePods(t, lab.Join(t, podMachine))
+	p := &pair{client: lab.Client}
+	for _, labHost := range lab.Hosts {
+		h := &host{Host: labHost, binary: binary}
+		h.start(t, api, viplab.Address4(lab.Other(labHost).Number))
 		p.hosts = append(p.hosts, h)
 	}
 	for _, h := range p.hosts {
@@ -75,24 +75,24 @@ gossip: {host: %s, keyFile: %q, members: [%s]}
 vip: {interface: eth0, groups: [{name: web, addresses: [%[8]s], nopreempt: true}]}
 loadBalancer: {pools: [{name: web, addresses: [%[8]s]}]}
 `, api.Kubeconfig, filepath.Join(h.Dir(), "state"), h.runtimeDir(), workers, h.Name, h.Key, other, viplab.Web4())
-	product.Replace(t, h.file(), h.settings)
-	h.vip = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.file())
+	product.Replace(t, h.configPath(), h.settings)
+	h.vip = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.configPath())
 	product.RunWith(t, h.Namespace.Start, h.command(t, "run"), h.Dir())
 }
 
-func (h *host) file() string       { return filepath.Join(h.Dir(), "headgate.yaml") }
+func (h *host) configPath() string { return filepath.Join(h.Dir(), "headgate.yaml") }
 func (h *host) runtimeDir() string { return filepath.Join(h.Dir(), "run") }
 
 func (h *host) command(t testing.TB, arguments ...string) *exec.Cmd {
-	return exec.CommandContext(context.WithoutCancel(t.Context()), h.binary, append(arguments, "--config", h.file())...)
+	return exec.CommandContext(context.WithoutCancel(t.Context()), h.binary, append(arguments, "--config", h.configPath())...)
 }
 
 // runHeadgate runs a headgate subcommand on the host.
-func (h *host) run(t testing.TB, arguments ...string) {
-	product.Must(t, h.Namespace.Do(func() error { return output(h.command(t, arguments...)) }))
+func (h *host) runHeadgate(t testing.TB, arguments ...string) {
+	product.Must(t, h.Namespace.Do(func() error { return runCommand(h.command(t, arguments...)) }))
 }
 
-func output(cmd *exec.Cmd) error {
+func runCommand(cmd *exec.Cmd) error {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
 	}
@@ -101,7 +101,7 @@ func output(cmd *exec.Cmd) error {
 
 // awaitReady waits until everything is served, and gives nginx the CPU priority that it has under systemd.
 func (h *host) awaitReady(t testing.TB) {
-	h.run(t, "status", "--wait")
+	h.runHeadgate(t, "status", "--wait")
 	// The stream process only starts after a host has assigned an address to the LoadBalancer Services.
 	product.Until(t, "the stream process runs", func() bool {
 		p := h.status(t).StreamProcess
@@ -112,13 +112,13 @@ func (h *host) awaitReady(t testing.TB) {
 	}
 	for role, pid := range h.processes(t) {
 		if strings.HasPrefix(role, "nginx") {
-			product.Must(t, stage.Put(pid, stage.First))
+			product.Must(t, stage.SetPriority(pid, stage.HighPriority))
 		}
 	}
 }
 
 func (h *host) status(t testing.TB) admin.Status {
-	s, err := admin.Ask(t.Context(), h.runtimeDir())
+	s, err := admin.FetchStatus(t.Context(), h.runtimeDir())
 	product.Must(t, err)
 	return s
 }
@@ -144,12 +144,12 @@ func (h *host) processes(t testing.TB) map[string]int {
 
 // reconfigure changes a setting that requires an nginx reload. n must differ in each call.
 func (h *host) reconfigure(t testing.TB, n int) {
-	product.Replace(t, h.file(), h.settings+fmt.Sprintf("http: {keepAliveRequests: %d}\n", 1001+n))
-	h.run(t, "reload")
+	product.Replace(t, h.configPath(), h.settings+fmt.Sprintf("http: {keepAliveRequests: %d}\n", 1001+n))
+	h.runHeadgate(t, "reload")
 }
 
-// move hands the VIP to the other host.
-func (p *pair) move(t testing.TB, _ int) {
+// moveVIP hands the VIP to the other host.
+func (p *pair) moveVIP(t testing.TB, _ int) {
 	from, to := p.hosts[0], p.hosts[1]
 	if from.Owner() != from.Name {
 		from, to = to, from
@@ -163,8 +163,8 @@ func (p *pair) scrape(t testing.TB, _ int) {
 	for _, h := range p.hosts {
 		for _, address := range []string{"127.0.0.1:9790", "127.0.0.1:9791"} {
 			client := load.Config{Address: address, Dial: dialFrom(h.Namespace)}.Client()
-			if a := load.Get(t.Context(), client, "http://localhost/metrics"); a.Err != nil || a.Status != http.StatusOK {
-				t.Fatalf("the metrics of %s at %s: %s", h.Name, address, a)
+			if response := load.Get(t.Context(), client, "http://localhost/metrics"); response.Err != nil || response.Status != http.StatusOK {
+				t.Fatalf("the metrics of %s at %s: %s", h.Name, address, response)
 			}
 			client.CloseIdleConnections()
 		}
@@ -187,7 +187,7 @@ func (p *pair) awaitCertificate(t testing.TB, c *tls.Certificate) {
 }
 
 func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
-	raw, err := dialFrom(p.client)(ctx, "tcp", atVIP(httpsPort))
+	raw, err := dialFrom(p.client)(ctx, "tcp", vipAddress(httpsPort))
 	if err != nil {
 		return nil, err
 	}
@@ -195,7 +195,7 @@ func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
 	return conn, conn.HandshakeContext(ctx)
 }
 
-func atVIP(port uint16) string { return netip.AddrPortFrom(viplab.Web4(), port).String() }
+func vipAddress(port uint16) string { return netip.AddrPortFrom(viplab.Web4(), port).String() }
 
 func dialFrom(n *netns.Namespace) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (conn net.Conn, err error) {

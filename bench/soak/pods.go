@@ -17,14 +17,14 @@ import (
 
 // servePods runs one HTTP server that acts as all pods, by accepting connections to every address of the pod network.
 // The query parameter "size" gives the number of bytes in the response.
-func servePods(t testing.TB, n *netns.Namespace) {
-	product.Must(t, n.Do(func() error {
-		return output(exec.CommandContext(t.Context(), "ip", "route", "add", "local", podNetwork, "dev", "lo"))
+func servePods(t testing.TB, namespace *netns.Namespace) {
+	product.Must(t, namespace.Do(func() error {
+		return runCommand(exec.CommandContext(t.Context(), "ip", "route", "add", "local", podNetwork, "dev", "lo"))
 	}))
-	content := strings.Repeat("x", largestAnswer)
+	content := strings.Repeat("x", maxResponseBytes)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") != "" {
-			echo(w)
+			echoWebSocket(w)
 			return
 		}
 		_, _ = io.Copy(io.Discard, r.Body)                 // Errors are counted on the client's side.
@@ -32,13 +32,13 @@ func servePods(t testing.TB, n *netns.Namespace) {
 		w.Header().Set("Content-Length", strconv.Itoa(size))
 		_, _ = io.WriteString(w, content[:size])
 	})}
-	l := listen(t, n, fmt.Sprint(":", cluster.BackendPort))
-	go func() { _ = server.Serve(l) }() // ends with Close
+	listener := listen(t, namespace, fmt.Sprint(":", cluster.BackendPort))
+	go func() { _ = server.Serve(listener) }() // ends with Close
 	t.Cleanup(func() { _ = server.Close() })
 }
 
 // echoWebSocket accepts a WebSocket, and sends back all data that it receives. Errors are counted on the client's side.
-func echo(w http.ResponseWriter) {
+func echoWebSocket(w http.ResponseWriter) {
 	if conn, err := load.AcceptUpgrade(w); err == nil {
 		_, _ = io.Copy(conn, conn)
 		_ = conn.Close()

@@ -19,42 +19,42 @@ type result struct {
 	Failed   int            `json:"failed"`
 	Events   map[string]int `json:"events"`
 	// Growth is the memory growth of each process, and MaxGrowth is the highest of these values.
-	Most   float64            `json:"memory_growth_percent"`
-	Growth map[string]float64 `json:"growth_percent"`
+	MaxGrowth float64            `json:"memory_growth_percent"`
+	Growth    map[string]float64 `json:"growth_percent"`
 }
 
 // report prints three tables: failed requests by kind of client, the changes that were made, and memory growth by process.
 // A "budget" is the highest acceptable value.
-func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
+func report(ctx context.Context, out io.Writer, opts options, results *measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-soak"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("%s of load; a client repeats a request only if its kept connection was closed before any answer", p.lasts),
-			fmt.Sprintf("memory: resident without files, mean of the first and of the last %s of the last %s; only host b is reloaded in that time", p.span(), p.lasts*2/3),
+			fmt.Sprintf("%s of load; a client repeats a request only if its kept connection was closed before any answer", opts.duration),
+			fmt.Sprintf("memory: resident without files, mean of the first and of the last %s of the last %s; only host b is reloaded in that time", opts.window(), opts.duration*2/3),
 		},
 	}
-	r := result{Minutes: figure.Round(p.lasts.Minutes(), 1), Events: f.events, Growth: map[string]float64{}}
+	summary := result{Minutes: figure.Round(opts.duration.Minutes(), 1), Events: results.events, Growth: map[string]float64{}}
 	var clients, events, memory figure.Table
 	clients.Row("clients", "requests", "failed (budget 0)")
-	for _, y := range f.clients {
-		clients.Row(y.name, fmt.Sprint(y.requests), fmt.Sprint(y.failed))
-		r.Requests, r.Failed = r.Requests+y.requests, r.Failed+y.failed
+	for _, stats := range results.clients {
+		clients.Row(stats.name, fmt.Sprint(stats.requests), fmt.Sprint(stats.failed))
+		summary.Requests, summary.Failed = summary.Requests+stats.requests, summary.Failed+stats.failed
 	}
 	events.Row("event", "times")
-	for _, name := range slices.Sorted(maps.Keys(f.events)) {
-		events.Row(name, fmt.Sprint(f.events[name]))
+	for _, name := range slices.Sorted(maps.Keys(results.events)) {
+		events.Row(name, fmt.Sprint(results.events[name]))
 	}
 	memory.Row("process", "first MiB", "last MiB", "growth % (budget 2)", "replaced")
-	for _, g := range f.memory {
+	for _, g := range results.memory {
 		percent := figure.Round(g.percent(), 2)
 		memory.Row(g.process, fmt.Sprintf("%.2f", g.before/(1<<20)), fmt.Sprintf("%.2f", g.after/(1<<20)), fmt.Sprintf("%+.2f", percent), fmt.Sprint(g.pids-1))
-		r.Growth[g.process], r.Most = percent, max(r.Most, percent)
+		summary.Growth[g.process], summary.MaxGrowth = percent, max(summary.MaxGrowth, percent)
 	}
 	errs := []error{heading.Write(out)}
 	for _, table := range []*figure.Table{&clients, &events, &memory} {
 		table.Row()
 		errs = append(errs, table.Write(out))
 	}
-	return errors.Join(append(errs, figure.Result(out, r))...)
+	return errors.Join(append(errs, figure.Result(out, summary))...)
 }

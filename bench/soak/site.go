@@ -69,17 +69,17 @@ func newSite(t testing.TB, api *cluster.Cluster) *site {
 	}
 	s.services = append([]string{"kernel", "stream"}, s.names...)
 	for _, name := range s.services {
-		s.pods[name] = []string{s.newPod(), s.newPod(), s.newPod()}
-		product.Must(t, api.Service(t.Context(), name, s.pods[name]...))
+		s.pods[name] = []string{s.nextPodIP(), s.nextPodIP(), s.nextPodIP()}
+		product.Must(t, api.CreateService(t.Context(), name, s.pods[name]...))
 	}
-	s.balance(t, "kernel", kernelPort, annotations{})
-	s.balance(t, "stream", streamPort, annotations{"headgate.io/retry-connect": "true"})
+	s.exposeAsLoadBalancer(t, "kernel", kernelPort, annotations{})
+	s.exposeAsLoadBalancer(t, "stream", streamPort, annotations{"headgate.io/retry-connect": "true"})
 	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
 	for _, name := range s.names {
-		s.createSecret(t, tlsSecret(name, issue(t, name)))
-		ingress := annotated(cluster.Ingress(name, name, cluster.FivePaths()...), features()[name])
+		s.createSecret(t, tlsSecret(name, issueCertificate(t, name)))
+		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), features()[name])
 		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{name + ".test"}, SecretName: name}}
-		product.Must(t, api.Create(t.Context(), ingress))
+		product.Must(t, api.CreateIngress(t.Context(), ingress))
 	}
 	for range previews {
 		s.addPreview(t)
@@ -87,21 +87,21 @@ func newSite(t testing.TB, api *cluster.Cluster) *site {
 	return s
 }
 
-func annotated(i *networkingv1.Ingress, with annotations) *networkingv1.Ingress {
-	i.Annotations = annotations{"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
-	for name, value := range with {
-		i.Annotations["nginx.ingress.kubernetes.io/"+name] = value
+func withAnnotations(ingress *networkingv1.Ingress, extra annotations) *networkingv1.Ingress {
+	ingress.Annotations = annotations{"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
+	for name, value := range extra {
+		ingress.Annotations["nginx.ingress.kubernetes.io/"+name] = value
 	}
-	return i
+	return ingress
 }
 
 // exposeAsLoadBalancer turns a Service into a LoadBalancer on a port of the gateways' virtual IP.
-func (s *site) balance(t testing.TB, name string, port int32, with annotations) {
+func (s *site) exposeAsLoadBalancer(t testing.TB, name string, port int32, extra annotations) {
 	services, class := s.api.Client.CoreV1().Services(cluster.Namespace), "headgate.io/load-balancer"
 	service, err := services.Get(t.Context(), name, metav1.GetOptions{})
 	product.Must(t, err)
-	with["headgate.io/allow-shared-ip"] = "web"
-	service.Annotations, service.Spec.Ports[0].Port = with, port
+	extra["headgate.io/allow-shared-ip"] = "web"
+	service.Annotations, service.Spec.Ports[0].Port = extra, port
 	service.Spec.Type = corev1.ServiceTypeLoadBalancer
 	service.Spec.LoadBalancerClass = &class
 	service.Spec.LoadBalancerIP = viplab.Web4().String()
@@ -109,38 +109,38 @@ func (s *site) balance(t testing.TB, name string, port int32, with annotations) 
 	product.Must(t, err)
 }
 
-func (s *site) newPod() string {
+func (s *site) nextPodIP() string {
 	const addresses = 50_000
 	s.lastPod++
-	return cluster.Peer(s.lastPod % addresses)
+	return cluster.EndpointIP(s.lastPod % addresses)
 }
 
 // replacePod replaces the oldest endpoint of one Service.
 func (s *site) replacePod(t testing.TB, n int) {
 	name := s.services[n%len(s.services)]
-	s.pods[name] = append(s.pods[name][1:], s.newPod())
-	product.Must(t, s.api.Point(t.Context(), name, s.pods[name]...))
+	s.pods[name] = append(s.pods[name][1:], s.nextPodIP())
+	product.Must(t, s.api.SetEndpoints(t.Context(), name, s.pods[name]...))
 }
 
-func preview(n int64) string { return fmt.Sprint("preview-", n) }
+func previewName(n int64) string { return fmt.Sprint("preview-", n) }
 
 // addPreview creates a new Service, and an Ingress with a unique regular expression.
 func (s *site) addPreview(t testing.TB) {
-	name, regex := preview(s.newest.Load()+1), networkingv1.PathTypeImplementationSpecific
-	ingress := annotated(cluster.Ingress(name, name, "/("+name+"|api)/(.*)"), annotations{"use-regex": "true", "rewrite-target": "/$2"})
+	name, regex := previewName(s.newest.Load()+1), networkingv1.PathTypeImplementationSpecific
+	ingress := withAnnotations(cluster.Ingress(name, name, "/("+name+"|api)/(.*)"), annotations{"use-regex": "true", "rewrite-target": "/$2"})
 	ingress.Spec.Rules[0].HTTP.Paths[0].PathType = &regex
-	product.Must(t, s.api.Service(t.Context(), name, s.newPod()))
-	product.Must(t, s.api.Create(t.Context(), ingress))
+	product.Must(t, s.api.CreateService(t.Context(), name, s.nextPodIP()))
+	product.Must(t, s.api.CreateIngress(t.Context(), ingress))
 	s.newest.Add(1)
 }
 
 func (s *site) replacePreview(t testing.TB, _ int) {
 	s.addPreview(t)
-	product.Must(t, s.remove(t.Context(), preview(s.newest.Load()-previews)))
+	product.Must(t, s.deletePreview(t.Context(), previewName(s.newest.Load()-previews)))
 }
 
-func (s *site) remove(ctx context.Context, name string) error {
-	if err := s.api.Remove(ctx, name); err != nil {
+func (s *site) deletePreview(ctx context.Context, name string) error {
+	if err := s.api.DeleteIngress(ctx, name); err != nil {
 		return err
 	}
 	if err := s.api.Client.DiscoveryV1().EndpointSlices(cluster.Namespace).Delete(ctx, name+"-1", metav1.DeleteOptions{}); err != nil {
@@ -152,19 +152,19 @@ func (s *site) remove(ctx context.Context, name string) error {
 // addProfile creates an Ingress with a new combination of proxy settings (a "profile"), which makes both hosts reload nginx.
 func (s *site) addProfile(t testing.TB, n int) {
 	ingress := cluster.Ingress(fmt.Sprint("tuned-", n), "h0", "/")
-	product.Must(t, s.api.Create(t.Context(), annotated(ingress, annotations{"proxy-buffers-number": strconv.Itoa(5 + n)})))
+	product.Must(t, s.api.CreateIngress(t.Context(), withAnnotations(ingress, annotations{"proxy-buffers-number": strconv.Itoa(5 + n)})))
 }
 
-// renew replaces the certificate of one host.
-func (s *site) renew(t testing.TB, n int) *tls.Certificate {
+// renewCertificate replaces the certificate of one host.
+func (s *site) renewCertificate(t testing.TB, n int) *tls.Certificate {
 	name := s.names[n%len(s.names)]
-	c := issue(t, name)
+	c := issueCertificate(t, name)
 	_, err := s.api.Client.CoreV1().Secrets(cluster.Namespace).Update(t.Context(), tlsSecret(name, c), metav1.UpdateOptions{})
 	product.Must(t, err)
 	return c
 }
 
-func issue(t testing.TB, name string) *tls.Certificate {
+func issueCertificate(t testing.TB, name string) *tls.Certificate {
 	return product.Issue(t, nil, name, name+".test")
 }
 

@@ -12,66 +12,66 @@ import (
 )
 
 // measurements holds the results of a soak test.
-type figures struct {
-	clients []*tally
+type measurements struct {
+	clients []*clientStats
 	events  map[string]int // how often each event happened
 	memory  []growth
 }
 
 // event is an action that the soak test repeats at a fixed interval.
 type event struct {
-	name  string // "" omits the event from the report
-	every time.Duration
-	until time.Duration             // 0 means until the end of the run
-	do    func(t testing.TB, n int) // n counts the earlier runs
+	name     string // "" omits the event from the report
+	interval time.Duration
+	until    time.Duration             // 0 means until the end of the run
+	run      func(t testing.TB, n int) // n counts the earlier runs
 
-	done int
+	runs int
 }
 
 // due returns the time of the next run, relative to the start.
-func (e *event) due() time.Duration { return time.Duration(e.done+1) * e.every }
+func (e *event) due() time.Duration { return time.Duration(e.runs+1) * e.interval }
 
 // soak sends traffic through two gateway hosts while it keeps changing their configuration, and records failures and memory growth.
-func soak(t testing.TB, s *stage.Stage, p plan, f *figures) {
+func soak(t testing.TB, s *stage.Stage, opts options, results *measurements) {
 	// The API server is terminated when the thread that started it exits, and Go discards threads that have entered another network
 	// namespace. Lock this thread, so that it is never used for that.
 	runtime.LockOSThread()
-	api, err := cluster.Start(t.Context(), s, cluster.Config{Binary: p.testcluster, Rank: stage.Beside})
+	api, err := cluster.Start(t.Context(), s, cluster.Config{Binary: opts.testcluster, Priority: stage.NormalPriority})
 	product.Must(t, err)
 	site := newSite(t, api)
-	pair := startPair(t, p.headgate, api)
-	clients := startClients(t, pair, site, p.load)
+	pair := startPair(t, opts.headgate, api)
+	clients := startClients(t, pair, site, opts.load)
 	memory := newSamples()
 	steady, reloaded := pair.hosts[0], pair.hosts[1]
 
 	// new_profiles reloads nginx on both hosts, so it stops early. After that, only the second host is reloaded, because the workers of
 	// the first host must live long enough to show a leak.
-	play(t, p.lasts, f.events, []*event{
-		{name: "endpoint_changes", every: time.Second, do: site.replacePod},
-		{name: "route_changes", every: 2 * time.Second, do: site.replacePreview},
-		{name: "renewals", every: 10 * time.Second, do: func(t testing.TB, n int) { pair.awaitCertificate(t, site.renew(t, n)) }},
-		{name: "new_profiles", every: p.lasts / 40, until: p.lasts / 10, do: site.addProfile},
-		{name: "new_settings", every: p.span() / time.Duration(p.reloads), do: reloaded.reconfigure},
-		{name: "moves", every: p.span() / time.Duration(p.moves), do: pair.move},
-		{name: "scrapes", every: 15 * time.Second, do: pair.scrape},
-		{every: max(p.span()/50, time.Second/2), do: func(t testing.TB, _ int) { memory.take(t, pair.hosts) }},
+	runEvents(t, opts.duration, results.events, []*event{
+		{name: "endpoint_changes", interval: time.Second, run: site.replacePod},
+		{name: "route_changes", interval: 2 * time.Second, run: site.replacePreview},
+		{name: "renewals", interval: 10 * time.Second, run: func(t testing.TB, n int) { pair.awaitCertificate(t, site.renewCertificate(t, n)) }},
+		{name: "new_profiles", interval: opts.duration / 40, until: opts.duration / 10, run: site.addProfile},
+		{name: "new_settings", interval: opts.window() / time.Duration(opts.reloads), run: reloaded.reconfigure},
+		{name: "moves", interval: opts.window() / time.Duration(opts.moves), run: pair.moveVIP},
+		{name: "scrapes", interval: 15 * time.Second, run: pair.scrape},
+		{interval: max(opts.window()/50, time.Second/2), run: func(t testing.TB, _ int) { memory.take(t, pair.hosts) }},
 	})
-	f.clients = clients.stop()
-	f.memory = memory.growth(p.lasts/3, p.lasts, p.span())
-	f.events["reloads"] = steady.reloads(t) + reloaded.reloads(t)
+	results.clients = clients.stop()
+	results.memory = memory.growth(opts.duration/3, opts.duration, opts.window())
+	results.events["reloads"] = steady.reloads(t) + reloaded.reloads(t)
 }
 
 // runEvents runs the events sequentially, each at its scheduled time, and counts them by name.
-func play(t testing.TB, lasts time.Duration, counts map[string]int, events []*event) {
+func runEvents(t testing.TB, duration time.Duration, counts map[string]int, events []*event) {
 	for began := time.Now(); ; {
-		events = slices.DeleteFunc(events, func(e *event) bool { return e.due() > lasts || e.until > 0 && e.due() > e.until })
+		events = slices.DeleteFunc(events, func(e *event) bool { return e.due() > duration || e.until > 0 && e.due() > e.until })
 		if len(events) == 0 {
 			return
 		}
 		next := slices.MinFunc(events, func(a, b *event) int { return int(a.due() - b.due()) })
 		product.Must(t, stage.Wait(t.Context(), next.due()-time.Since(began)))
-		next.do(t, next.done)
-		next.done++
+		next.run(t, next.runs)
+		next.runs++
 		if next.name != "" {
 			counts[next.name]++
 		}

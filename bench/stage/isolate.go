@@ -19,26 +19,26 @@ import (
 
 // isolatedVariable is the environment variable that marks the child process of Isolate. Its value is the number of the measured core.
 // It has no HEADGATE_ prefix, because headgate rejects unknown variables with that prefix.
-const inside = "BENCH_ISOLATED_CORE"
+const isolatedVariable = "BENCH_ISOLATED_CORE"
 
 // CorePolicy says how a benchmark uses the CPU cores.
-type Division string
+type CorePolicy string
 
 const (
 	// ReserveLastCore reserves the last core for the processes that Pin moves there. It has no effect on a single-core machine.
-	LastCoreApart Division = "last core apart"
+	ReserveLastCore CorePolicy = "last core apart"
 	// ShareAllCores lets all processes run on all cores.
-	AllShared Division = "all shared"
+	ShareAllCores CorePolicy = "all shared"
 )
 
 // Isolated reports whether this process was started by Isolate.
-func Isolated() bool { return os.Getenv(inside) != "" }
+func Isolated() bool { return os.Getenv(isolatedVariable) != "" }
 
 // Isolate runs this program again with the same arguments in a new network namespace, and returns its exit code.
 // In that namespace, all of 10.244.0.0/16 is local. Benchmarks use it for pods, because the API server rejects loopback endpoints.
 //
 // The child runs in its own session with HighPriority. When ctx ends, Isolate sends it SIGTERM and waits. It needs root and iproute2.
-func Isolate(ctx context.Context, division Division) (int, error) {
+func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
 	if os.Geteuid() != 0 {
 		return 0, errors.New("a network namespace of its own and pinned workers need root: run this as root")
 	}
@@ -48,16 +48,16 @@ func Isolate(ctx context.Context, division Division) (int, error) {
 	}
 	// The child inherits affinity and niceness from the thread that starts it, and Pdeathsig fires when that thread exits.
 	runtime.LockOSThread()
-	measured, err := divide(division)
+	measured, err := applyCorePolicy(policy)
 	if err != nil {
 		return 0, err
 	}
-	if err := unix.Setpriority(unix.PRIO_PROCESS, 0, int(First)); err != nil {
+	if err := unix.Setpriority(unix.PRIO_PROCESS, 0, int(HighPriority)); err != nil {
 		return 0, fmt.Errorf("set the niceness: %w", err)
 	}
 	const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo && exec "$0" "$@"`
 	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...) //nolint:gosec // runs this same program
-	cmd.Env = append(os.Environ(), inside+"="+strconv.Itoa(measured))
+	cmd.Env = append(os.Environ(), isolatedVariable+"="+strconv.Itoa(measured))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	// With its own session, the child gets Ctrl-C only once, through this process, and does not share the priority of the user's shell.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGTERM, Setsid: true}
@@ -74,14 +74,14 @@ func Isolate(ctx context.Context, division Division) (int, error) {
 
 // applyCorePolicy returns the number of the last core. With ReserveLastCore, it also removes that core from the CPU affinity of this
 // thread and of its future children.
-func divide(division Division) (int, error) {
+func applyCorePolicy(policy CorePolicy) (int, error) {
 	var set unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &set); err != nil {
 		return 0, fmt.Errorf("read the cores of this process: %w", err)
 	}
 	allowed := coresOf(set)
 	last := allowed[len(allowed)-1]
-	if division == LastCoreApart && len(allowed) > 1 {
+	if policy == ReserveLastCore && len(allowed) > 1 {
 		set.Clear(last)
 	}
 	if err := unix.SchedSetaffinity(0, &set); err != nil {
@@ -102,9 +102,9 @@ func coresOf(set unix.CPUSet) []int {
 
 // Cores returns the core for the measured processes, and the cores on which this process may run.
 func Cores() (measured int, others []int, err error) {
-	measured, err = strconv.Atoi(os.Getenv(inside))
+	measured, err = strconv.Atoi(os.Getenv(isolatedVariable))
 	if err != nil {
-		return 0, nil, fmt.Errorf("%s: %w", inside, err)
+		return 0, nil, fmt.Errorf("%s: %w", isolatedVariable, err)
 	}
 	var set unix.CPUSet
 	if err := unix.SchedGetaffinity(0, &set); err != nil {
@@ -120,22 +120,22 @@ func Pin(pid, core int) error {
 	if err := unix.SchedSetaffinity(pid, &set); err != nil {
 		return fmt.Errorf("pin process %d to core %d: %w", pid, core, err)
 	}
-	return Put(pid, First)
+	return SetPriority(pid, HighPriority)
 }
 
 // Machine describes the host in one line: processor, cores, memory, kernel, load.
-func Machine() string { return Hardware() + ", load " + first("/proc/loadavg") }
+func Machine() string { return Hardware() + ", load " + readFirstWord("/proc/loadavg") }
 
 // Hardware is like Machine, but without the load, so its result is the same in every run.
 func Hardware() string {
-	model := field("/proc/cpuinfo", "model name")
+	model := readProcField("/proc/cpuinfo", "model name")
 	// An unknown size is shown as 0 GiB.
-	kib, _ := strconv.ParseInt(strings.TrimSuffix(field("/proc/meminfo", "MemTotal"), " kB"), 10, 64)
-	return fmt.Sprintf("%s, %d cores, %d GiB, Linux %s", model, cores(), kib>>20, first("/proc/sys/kernel/osrelease"))
+	kib, _ := strconv.ParseInt(strings.TrimSuffix(readProcField("/proc/meminfo", "MemTotal"), " kB"), 10, 64)
+	return fmt.Sprintf("%s, %d cores, %d GiB, Linux %s", model, machineCoreCount(), kib>>20, readFirstWord("/proc/sys/kernel/osrelease"))
 }
 
 // machineCoreCount returns the number of cores, regardless of this process's affinity.
-func cores() int {
+func machineCoreCount() int {
 	b, err := os.ReadFile("/proc/cpuinfo")
 	if err != nil {
 		return runtime.NumCPU()
@@ -144,7 +144,7 @@ func cores() int {
 }
 
 // readProcField returns the value of the first line "name: value" in a file.
-func field(path, name string) string {
+func readProcField(path, name string) string {
 	b, err := os.ReadFile(path) //nolint:gosec // a file of /proc
 	if err != nil {
 		return "unknown"
@@ -157,7 +157,7 @@ func field(path, name string) string {
 	return "unknown"
 }
 
-func first(path string) string {
+func readFirstWord(path string) string {
 	b, err := os.ReadFile(path) //nolint:gosec // a file of /proc
 	if fields := strings.Fields(string(b)); err == nil && len(fields) > 0 {
 		return fields[0]

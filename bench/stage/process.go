@@ -32,7 +32,7 @@ func MemoryOf(pid int) (Memory, error) {
 	if err != nil {
 		return Memory{}, fmt.Errorf("read the memory of process %d: %w", pid, err)
 	}
-	m, err := memoryIn(string(b))
+	m, err := parseSmaps(string(b))
 	if err != nil {
 		return m, fmt.Errorf("the memory of process %d: %w", pid, err)
 	}
@@ -40,27 +40,27 @@ func MemoryOf(pid int) (Memory, error) {
 }
 
 // parseSmaps adds up the mappings in an smaps file. Each begins with a line "address permissions …", followed by lines "Name: n kB".
-func memoryIn(smaps string) (Memory, error) {
+func parseSmaps(smaps string) (Memory, error) {
 	m := Memory{}
 	// These maps say to which total each line is added, in a private mapping and in a shared mapping.
 	private := map[string]*int64{"Private_Clean:": &m.Own, "Private_Dirty:": &m.Own, "Shared_Clean:": &m.Common, "Shared_Dirty:": &m.Common}
 	zone := map[string]*int64{"Private_Clean:": &m.Zones, "Private_Dirty:": &m.Zones, "Shared_Clean:": &m.Zones, "Shared_Dirty:": &m.Zones}
-	mapping := private
+	totals := private
 	for line := range strings.Lines(smaps) {
 		fields := strings.Fields(line)
 		switch {
 		case len(fields) < 2:
 		case !strings.HasSuffix(fields[0], ":"):
-			mapping = private
+			totals = private
 			if strings.HasSuffix(fields[1], "s") { // permissions such as "rw-s"
-				mapping = zone
+				totals = zone
 			}
-		case mapping[fields[0]] != nil:
+		case totals[fields[0]] != nil:
 			kib, err := strconv.ParseInt(fields[1], 10, 64)
 			if err != nil {
 				return m, fmt.Errorf("%s %w", fields[0], err)
 			}
-			*mapping[fields[0]] += kib << 10
+			*totals[fields[0]] += kib << 10
 		}
 	}
 	return m, nil

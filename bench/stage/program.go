@@ -15,8 +15,8 @@ import (
 
 // Program describes a benchmark command. A main function fills it in and calls Main.
 type Program struct {
-	Name     string // the make target, such as "bench-churn"
-	Division Division
+	Name       string // the make target, such as "bench-churn"
+	CorePolicy CorePolicy
 	// Flags registers the benchmark's own flags. It may be nil.
 	Flags func(*flag.FlagSet)
 	// Binaries lists the programs that the benchmark needs. Each gets a flag, and its path is made absolute before Run.
@@ -29,15 +29,15 @@ type Program struct {
 
 // MeasureAndReport returns a Program.Run function that calls measure, and passes its results to report.
 // opts is a pointer, because the flags are only parsed into it later.
-func Told[P, F any](
-	plan *P, measure func(context.Context, *Stage, P) (F, error), report func(context.Context, io.Writer, P, F) error,
+func MeasureAndReport[Options, Results any](
+	opts *Options, measure func(context.Context, *Stage, Options) (Results, error), report func(context.Context, io.Writer, Options, Results) error,
 ) func(context.Context, *Stage, io.Writer) error {
 	return func(ctx context.Context, s *Stage, out io.Writer) error {
-		f, err := measure(ctx, s, *plan)
+		results, err := measure(ctx, s, *opts)
 		if err != nil {
 			return err
 		}
-		return report(ctx, out, *plan, f)
+		return report(ctx, out, *opts, results)
 	}
 }
 
@@ -92,11 +92,11 @@ func (p Program) isolate(ctx context.Context) (exitCode int, err error) {
 			return 0, err
 		}
 	}
-	return Isolate(ctx, p.Division)
+	return Isolate(ctx, p.CorePolicy)
 }
 
 func (p Program) run(ctx context.Context) (err error) {
-	if err := Put(os.Getpid(), First); err != nil {
+	if err := SetPriority(os.Getpid(), HighPriority); err != nil {
 		return err
 	}
 	for _, b := range p.Binaries {
@@ -128,11 +128,11 @@ func Command(name string) string {
 func Versions(ctx context.Context, programs ...[]string) string {
 	var list []string
 	for _, argv := range programs {
-		first := "unknown"
+		firstLine := "unknown"
 		if out, err := exec.CommandContext(ctx, argv[0], argv[1:]...).CombinedOutput(); err == nil { //nolint:gosec // the benchmark's own list
-			first, _, _ = strings.Cut(strings.TrimPrefix(string(out), "nginx version: "), "\n")
+			firstLine, _, _ = strings.Cut(strings.TrimPrefix(string(out), "nginx version: "), "\n")
 		}
-		list = append(list, strings.TrimSpace(first))
+		list = append(list, strings.TrimSpace(firstLine))
 	}
 	return strings.Join(list, ", ")
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // The requested CPU priority must apply to all threads of a child process, and to its session (autogroup).
-func TestRanks(t *testing.T) {
+func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
 	if err != nil {
@@ -31,14 +31,14 @@ func TestRanks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, rank := range []stage.Rank{stage.First, stage.Beside, stage.Elsewhere} {
+	for _, priority := range []stage.Priority{stage.HighPriority, stage.NormalPriority, stage.IdlePriority} {
 		// Use the test binary itself as a multithreaded child; see TestMain.
-		p, err := s.StartAt(t.Context(), rank, fmt.Sprint("child", rank), nil, "env", waits+"=1", self)
+		p, err := s.StartWithPriority(t.Context(), priority, fmt.Sprint("child", priority), nil, "env", childVariable+"=1", self)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := p.Await(t.Context(), 10*time.Second, func(context.Context) error {
-			if _, ok := p.Said("READY"); !ok {
+			if _, ok := p.FindLogLine("READY"); !ok {
 				return errors.New("not ready")
 			}
 			return nil
@@ -50,19 +50,19 @@ func TestRanks(t *testing.T) {
 			t.Fatalf("%d threads, %v", len(threads), err)
 		}
 		for _, thread := range threads {
-			checkThread(t, thread.Name(), rank)
+			checkThread(t, thread.Name(), priority)
 		}
 		session, err := os.ReadFile(fmt.Sprintf("/proc/%d/autogroup", p.PID()))
-		if err == nil && !strings.HasSuffix(strings.TrimSpace(string(session)), fmt.Sprint(" nice ", int(rank))) {
-			t.Errorf("priority %d: the session is %q", rank, session)
+		if err == nil && !strings.HasSuffix(strings.TrimSpace(string(session)), fmt.Sprint(" nice ", int(priority))) {
+			t.Errorf("priority %d: the session is %q", priority, session)
 		}
 	}
 }
 
 // checkThread verifies a thread's nice value, and that it has the short time slice only with HighPriority.
-func checkThread(t *testing.T, name string, rank stage.Rank) {
+func checkThread(t *testing.T, name string, priority stage.Priority) {
 	t.Helper()
-	const short = 100_000
+	const shortSliceNs = 100_000
 	id, err := strconv.Atoi(name)
 	if err != nil {
 		t.Fatal(err)
@@ -72,23 +72,23 @@ func checkThread(t *testing.T, name string, rank stage.Rank) {
 		t.Fatal(err)
 	}
 	// Before Linux 6.12, the time slice (Runtime) is always reported as 0.
-	if attr.Nice != int32(rank) || attr.Runtime != 0 && (attr.Runtime == short) != (rank == stage.First) {
-		t.Errorf("priority %d: thread %d has %+v", rank, id, attr)
+	if attr.Nice != int32(priority) || attr.Runtime != 0 && (attr.Runtime == shortSliceNs) != (priority == stage.HighPriority) {
+		t.Errorf("priority %d: thread %d has %+v", priority, id, attr)
 	}
 }
 
-func TestAnEndedProcessHasNoRank(t *testing.T) {
-	const nobody = 1<<22 + 1 // above the highest process ID
-	if err := stage.Put(nobody, stage.Beside); err != nil {
+func TestSetPriorityIgnoresAMissingProcess(t *testing.T) {
+	const unusedPID = 1<<22 + 1 // above the highest process ID
+	if err := stage.SetPriority(unusedPID, stage.NormalPriority); err != nil {
 		t.Errorf("error %v, want none", err)
 	}
 }
 
 // childVariable is the environment variable that makes the test binary act as an idle child process instead of running tests.
-const waits = "BENCH_TEST_WAITS"
+const childVariable = "BENCH_TEST_WAITS"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(waits) == "" {
+	if os.Getenv(childVariable) == "" {
 		os.Exit(m.Run())
 	}
 	_, _ = os.Stdout.WriteString("READY now\n")

@@ -10,7 +10,7 @@ import (
 )
 
 // fakeTB implements testing.TB outside of `go test`, so that benchmark commands can reuse the helpers of the test suites.
-type scope struct {
+type fakeTB struct {
 	testing.TB                 // always nil; the helpers only call the methods below
 	ctx        context.Context //nolint:containedctx // needed for the Context method
 
@@ -20,20 +20,20 @@ type scope struct {
 }
 
 // fatalPanic is the panic value with which Fatal aborts the function that RunWithTB called.
-type failure struct{ text string }
+type fatalPanic struct{ text string }
 
 // RunWithTB calls f with a testing.TB, runs the registered cleanups, and returns the reported failures as an error.
-func Within(ctx context.Context, f func(t testing.TB)) (err error) {
-	s := &scope{ctx: ctx}
+func RunWithTB(ctx context.Context, f func(t testing.TB)) (err error) {
+	s := &fakeTB{ctx: ctx}
 	defer func() {
 		if r := recover(); r != nil {
-			failed, ok := r.(failure)
+			failed, ok := r.(fatalPanic)
 			if !ok {
 				panic(r)
 			}
 			s.Error(failed.text)
 		}
-		s.clean()
+		s.runCleanups()
 		err = s.failures
 	}()
 	f(s)
@@ -41,7 +41,7 @@ func Within(ctx context.Context, f func(t testing.TB)) (err error) {
 }
 
 // runCleanups runs the cleanups in reverse order of registration.
-func (s *scope) clean() {
+func (s *fakeTB) runCleanups() {
 	for {
 		s.mu.Lock()
 		if len(s.cleanups) == 0 {
@@ -56,33 +56,35 @@ func (s *scope) clean() {
 }
 
 // Helper implements testing.TB.
-func (s *scope) Helper() {}
+func (s *fakeTB) Helper() {}
 
 // Name implements testing.TB.
-func (s *scope) Name() string { return "benchmark" }
+func (s *fakeTB) Name() string { return "benchmark" }
 
 // Logf implements testing.TB by writing to standard error.
-func (s *scope) Logf(format string, args ...any) { _, _ = fmt.Fprintf(os.Stderr, format+"\n", args...) }
+func (s *fakeTB) Logf(format string, args ...any) {
+	_, _ = fmt.Fprintf(os.Stderr, format+"\n", args...)
+}
 
 // Error implements testing.TB.
-func (s *scope) Error(args ...any) {
+func (s *fakeTB) Error(args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.failures = errors.Join(s.failures, errors.New(fmt.Sprint(args...)))
 }
 
 // Errorf implements testing.TB.
-func (s *scope) Errorf(format string, args ...any) { s.Error(fmt.Sprintf(format, args...)) }
+func (s *fakeTB) Errorf(format string, args ...any) { s.Error(fmt.Sprintf(format, args...)) }
 
 // Failed implements testing.TB.
-func (s *scope) Failed() bool {
+func (s *fakeTB) Failed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.failures != nil
 }
 
 // TempDir implements testing.TB.
-func (s *scope) TempDir() string {
+func (s *fakeTB) TempDir() string {
 	dir, err := os.MkdirTemp("", "bench-")
 	if err != nil {
 		s.Fatal(err)
@@ -92,20 +94,20 @@ func (s *scope) TempDir() string {
 }
 
 // Fatal implements testing.TB.
-func (s *scope) Fatal(args ...any) { panic(failure{fmt.Sprint(args...)}) }
+func (s *fakeTB) Fatal(args ...any) { panic(fatalPanic{fmt.Sprint(args...)}) }
 
 // Fatalf implements testing.TB.
-func (s *scope) Fatalf(format string, args ...any) { panic(failure{fmt.Sprintf(format, args...)}) }
+func (s *fakeTB) Fatalf(format string, args ...any) { panic(fatalPanic{fmt.Sprintf(format, args...)}) }
 
 // Skip implements testing.TB. It fails, because a benchmark cannot continue without a prerequisite.
-func (s *scope) Skip(args ...any) { s.Fatal(args...) }
+func (s *fakeTB) Skip(args ...any) { s.Fatal(args...) }
 
 // Cleanup implements testing.TB.
-func (s *scope) Cleanup(f func()) {
+func (s *fakeTB) Cleanup(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cleanups = append(s.cleanups, f)
 }
 
 // Context implements testing.TB.
-func (s *scope) Context() context.Context { return s.ctx }
+func (s *fakeTB) Context() context.Context { return s.ctx }

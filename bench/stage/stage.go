@@ -19,7 +19,7 @@ const (
 	// exitTimeout is how long a child may take to exit after a signal. It is long, because callgrind writes its profile first.
 	exitTimeout = time.Minute
 	// PollInterval is the usual interval for polling a condition.
-	Poll = 20 * time.Millisecond
+	PollInterval = 20 * time.Millisecond
 )
 
 // Stage owns the temporary folder and the child processes of one benchmark. It is not safe for concurrent use.
@@ -45,7 +45,7 @@ func New() (*Stage, error) {
 func (s *Stage) Close() error {
 	var errs []error
 	for i := len(s.processes) - 1; i >= 0; i-- {
-		errs = append(errs, s.processes[i].end())
+		errs = append(errs, s.processes[i].stop())
 	}
 	errs = append(errs, os.RemoveAll(s.Dir))
 	return errors.Join(errs...)
@@ -62,23 +62,23 @@ func (s *Stage) Folder(name string) (string, error) {
 
 // Process is a child process that is stopped when its Stage is closed.
 type Process struct {
-	name   string
-	cmd    *exec.Cmd
-	log    string
-	done   chan struct{} // closed when the process has exited
-	err    error         // result of cmd.Wait; valid once done is closed
-	rank   Rank
-	leaves func() []int
+	name         string
+	cmd          *exec.Cmd
+	logPath      string
+	done         chan struct{} // closed when the process has exited
+	err          error         // result of cmd.Wait; valid once done is closed
+	priority     Priority
+	detachedPIDs func() []int
 }
 
 // Start starts a process with HighPriority, and writes its output to a log file.
 // detachedPIDs returns the descendants that have left the process group, so that Close can kill them too. It may be nil.
-func (s *Stage) Start(ctx context.Context, name string, leaves func() []int, argv ...string) (*Process, error) {
-	return s.StartAt(ctx, First, name, leaves, argv...)
+func (s *Stage) Start(ctx context.Context, name string, detachedPIDs func() []int, argv ...string) (*Process, error) {
+	return s.StartWithPriority(ctx, HighPriority, name, detachedPIDs, argv...)
 }
 
 // StartWithPriority is like Start, with a chosen CPU priority.
-func (s *Stage) StartAt(ctx context.Context, rank Rank, name string, leaves func() []int, argv ...string) (*Process, error) {
+func (s *Stage) StartWithPriority(ctx context.Context, priority Priority, name string, detachedPIDs func() []int, argv ...string) (*Process, error) {
 	log, err := os.OpenFile(filepath.Join(s.Dir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644) //nolint:gosec // no secret in it
 	if err != nil {
 		return nil, fmt.Errorf("open the log of %s: %w", name, err)
@@ -100,13 +100,13 @@ func (s *Stage) StartAt(ctx context.Context, rank Rank, name string, leaves func
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	p := &Process{name: name, cmd: cmd, log: log.Name(), done: make(chan struct{}), rank: rank, leaves: leaves}
+	p := &Process{name: name, cmd: cmd, logPath: log.Name(), done: make(chan struct{}), priority: priority, detachedPIDs: detachedPIDs}
 	go func() {
 		p.err = cmd.Wait()
 		close(p.done)
 	}()
 	s.processes = append(s.processes, p)
-	return p, Put(p.PID(), rank)
+	return p, SetPriority(p.PID(), priority)
 }
 
 // Kill sends a signal, and waits until the process has exited.
@@ -142,12 +142,12 @@ func (p *Process) PID() int { return p.cmd.Process.Pid }
 func (p *Process) Await(ctx context.Context, timeout time.Duration, ready func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	tick := time.NewTicker(Poll)
+	tick := time.NewTicker(PollInterval)
 	defer tick.Stop()
 	for {
 		err := ready(ctx)
 		if err == nil {
-			return Put(p.PID(), p.rank)
+			return SetPriority(p.PID(), p.priority)
 		}
 		select {
 		case <-p.done:
@@ -160,8 +160,8 @@ func (p *Process) Await(ctx context.Context, timeout time.Duration, ready func(c
 }
 
 // FindLogLine looks for the first complete log line with the prefix, and returns the rest of that line.
-func (p *Process) Said(prefix string) (string, bool) {
-	b, err := os.ReadFile(p.log)
+func (p *Process) FindLogLine(prefix string) (string, bool) {
+	b, err := os.ReadFile(p.logPath)
 	if err != nil {
 		return "", false
 	}
@@ -175,7 +175,7 @@ func (p *Process) Said(prefix string) (string, bool) {
 
 // Tail returns the last 15 lines of the log.
 func (p *Process) Tail() string {
-	b, err := os.ReadFile(p.log)
+	b, err := os.ReadFile(p.logPath)
 	if err != nil {
 		return err.Error()
 	}
@@ -184,10 +184,10 @@ func (p *Process) Tail() string {
 }
 
 // stop sends SIGTERM and waits. Then it kills any remaining members of the process group, and the detached descendants.
-func (p *Process) end() error {
-	var left []int
-	if p.leaves != nil {
-		left = p.leaves()
+func (p *Process) stop() error {
+	var detached []int
+	if p.detachedPIDs != nil {
+		detached = p.detachedPIDs()
 	}
 	_ = p.cmd.Process.Signal(syscall.SIGTERM) // The process may already have exited.
 	var err error
@@ -196,7 +196,7 @@ func (p *Process) end() error {
 	case <-time.After(exitTimeout):
 		err = fmt.Errorf("%s did not end within %s and was killed", p.name, exitTimeout)
 	}
-	for _, pid := range append(left, -p.PID()) {
+	for _, pid := range append(detached, -p.PID()) {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // Usually, they have all exited by now.
 	}
 	<-p.done

@@ -17,7 +17,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
-func TestProcessesEndWithTheStage(t *testing.T) {
+func TestCloseStopsProcessesAndRemovesTheFolder(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
 	if err != nil {
@@ -28,7 +28,7 @@ func TestProcessesEndWithTheStage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.Await(t.Context(), 10*time.Second, func(context.Context) error {
-		if said, ok := p.Said("READY "); !ok || said != "one two" {
+		if rest, ok := p.FindLogLine("READY "); !ok || rest != "one two" {
 			return errors.New("not ready")
 		}
 		return nil
@@ -46,7 +46,7 @@ func TestProcessesEndWithTheStage(t *testing.T) {
 	}
 }
 
-func TestAwaitShowsWhatAChildSaidAtItsEnd(t *testing.T) {
+func TestAwaitReportsTheOutputOfAnExitedProcess(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
 	if err != nil {
@@ -68,7 +68,7 @@ func TestAwaitShowsWhatAChildSaidAtItsEnd(t *testing.T) {
 }
 
 // A shell starts a busy loop as its child. The loop's CPU time must be readable, and Close must kill the loop too.
-func TestChildrenAndTheirTime(t *testing.T) {
+func TestGrandchildIsMeasuredAndKilled(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
 	if err != nil {
@@ -116,10 +116,10 @@ func TestMachine(t *testing.T) {
 }
 
 // Touching a private mapping must increase Memory.Own, and touching a shared mapping must increase Memory.Zones.
-func TestMemoryIsOfItsKind(t *testing.T) {
+func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	const size = 64 << 20 // large enough to outweigh the test's other allocations
-	take := func(kind int) {
-		b, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, kind|unix.MAP_ANON)
+	mapAndTouch := func(flags int) {
+		b, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, flags|unix.MAP_ANON)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -136,15 +136,15 @@ func TestMemoryIsOfItsKind(t *testing.T) {
 		return m
 	}
 	start := memory()
-	take(unix.MAP_PRIVATE)
-	own := memory()
-	take(unix.MAP_SHARED)
-	all := memory()
-	if grown := own.Own - start.Own; grown < size || grown > 2*size || own.Zones != start.Zones {
-		t.Errorf("private pages: %+v became %+v", start, own)
+	mapAndTouch(unix.MAP_PRIVATE)
+	afterPrivate := memory()
+	mapAndTouch(unix.MAP_SHARED)
+	afterShared := memory()
+	if grown := afterPrivate.Own - start.Own; grown < size || grown > 2*size || afterPrivate.Zones != start.Zones {
+		t.Errorf("private pages: %+v became %+v", start, afterPrivate)
 	}
-	if grown := all.Own - own.Own; all.Zones-own.Zones != size || grown > size/2 || all.Resident() < 2*size {
-		t.Errorf("shared pages: %+v became %+v", own, all)
+	if grown := afterShared.Own - afterPrivate.Own; afterShared.Zones-afterPrivate.Zones != size || grown > size/2 || afterShared.Resident() < 2*size {
+		t.Errorf("shared pages: %+v became %+v", afterPrivate, afterShared)
 	}
 	if _, err := stage.MemoryOf(1 << 30); err == nil {
 		t.Error("a process that is not there has memory")

@@ -20,7 +20,7 @@ import (
 )
 
 // options holds the settings of a benchmark run. The flags in main describe them.
-type plan struct {
+type options struct {
 	headgate                  string
 	fileMiB, streams, uploads int
 }
@@ -32,37 +32,37 @@ type result struct {
 }
 
 func main() {
-	p := plan{fileMiB: 32, streams: 10_000, uploads: 500}
+	opts := options{fileMiB: 32, streams: 10_000, uploads: 500}
 	if stage.Quick() {
-		p = plan{fileMiB: 8, streams: 1000, uploads: 100}
+		opts = options{fileMiB: 8, streams: 1000, uploads: 100}
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-transfers", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Name: "bench-transfers", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.IntVar(&p.fileMiB, "mib", p.fileMiB, "size of the file; 0 skips the transfers")
-			flags.IntVar(&p.streams, "streams", p.streams, "number of idle gRPC streams")
-			flags.IntVar(&p.uploads, "uploads", p.uploads, "number of stalled uploads")
+			flags.IntVar(&opts.fileMiB, "mib", opts.fileMiB, "size of the file; 0 skips the transfers")
+			flags.IntVar(&opts.streams, "streams", opts.streams, "number of idle gRPC streams")
+			flags.IntVar(&opts.uploads, "uploads", opts.uploads, "number of stalled uploads")
 		},
-		Run: stage.Told(&p, measure, report),
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
-func measure(ctx context.Context, _ *stage.Stage, p plan) (r result, err error) {
-	if err := product.Use(p.headgate); err != nil {
+func measure(ctx context.Context, _ *stage.Stage, opts options) (r result, err error) {
+	if err := product.Use(opts.headgate); err != nil {
 		return r, err
 	}
 	for _, start := range []func(testing.TB, *pod) *proxy{startHeadgate, startHAProxy} {
-		if p.fileMiB > 0 {
-			err = errors.Join(err, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
+		if opts.fileMiB > 0 {
+			err = errors.Join(err, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
 				slowlink.Link{RoundTrip: 100 * time.Millisecond, BitsPerSecond: 50e6}.Start(t)
-				r.Speeds = append(r.Speeds, measureSpeeds(t, start(t, startPod(t)), int64(p.fileMiB)<<20)...)
+				r.Speeds = append(r.Speeds, measureSpeeds(t, start(t, startPod(t)), int64(opts.fileMiB)<<20)...)
 			}))
 		}
 		// Start a new proxy for each case, because reusing freed memory would hide growth.
-		for _, load := range memoryLoads(p) {
-			err = errors.Join(err, stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
+		for _, load := range memoryLoads(opts) {
+			err = errors.Join(err, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
 				backend := startPod(t)
-				if running := start(t, backend); running.speaks(load.protocol) {
+				if running := start(t, backend); running.supports(load.protocol) {
 					r.Memory = append(r.Memory, measureMemory(t, running, backend, load))
 				}
 			}))
@@ -71,12 +71,12 @@ func measure(ctx context.Context, _ *stage.Stage, p plan) (r result, err error) 
 	return r, err
 }
 
-func report(ctx context.Context, out io.Writer, p plan, r result) error {
+func report(ctx context.Context, out io.Writer, opts options, r result) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-transfers"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{product.Proxy(), "-v"}, []string{"haproxy", "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{product.Proxy(), "-v"}, []string{"haproxy", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("a file of %d MiB over a new TLS connection, at 50 Mbit/s with a round trip of 100 ms; one worker", p.fileMiB),
+			fmt.Sprintf("a file of %d MiB over a new TLS connection, at 50 Mbit/s with a round trip of 100 ms; one worker", opts.fileMiB),
 			"budget: HTTP/2 and HTTP/3 reach 80 % of the speed of HTTP/1.1",
 		},
 	}

@@ -36,7 +36,7 @@ type memoryRow struct {
 	AddedMiB int64  `json:"added_mib"`
 }
 
-func memoryLoads(p plan) []load {
+func memoryLoads(p options) []load {
 	all := []load{{idleStreams, overHTTP2, p.streams}, {stalledUploads, overHTTP2, p.uploads}, {stalledUploads, overHTTP3, p.uploads}}
 	return slices.DeleteFunc(all, func(l load) bool { return l.requests <= 0 })
 }

@@ -21,24 +21,24 @@ type proxy struct {
 	protocols []string
 }
 
-func (p *proxy) speaks(protocol string) bool { return slices.Contains(p.protocols, protocol) }
+func (p *proxy) supports(protocol string) bool { return slices.Contains(p.protocols, protocol) }
 
 // startHeadgate starts headgate with one nginx worker. It enables HTTP/3 if the installed nginx supports it.
 func startHeadgate(t testing.TB, backend *pod) *proxy {
-	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	nginx, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)
-	g := product.NewGateway(t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"], http3: %t}
-proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, found.Features.HTTP3))
-	g.Write("site.yaml", product.RouteGateway(), product.TLSSecret("tls, namespace: edge", product.Issue(t, nil, "edge", "*.route.test")),
+	gateway := product.NewGateway(t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"], http3: %t}
+proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, nginx.Features.HTTP3))
+	gateway.Write("site.yaml", product.RouteGateway(), product.TLSSecret("tls, namespace: edge", product.Issue(t, nil, "edge", "*.route.test")),
 		product.Route{Kind: "HTTPRoute", Namespace: "files"}.Manifest(), product.Service{Name: "web", Namespace: "files"}.At(backend.address),
 		product.Route{Kind: "GRPCRoute", Namespace: "grpc"}.Manifest(), product.Service{Name: "web", Namespace: "grpc"}.At(backend.address))
-	g.Start()
-	headload.ScrapeDuring(t, &headload.Scraper{Address: g.Metrics})
-	master := g.Settle(t).Proxy.MasterPID
+	gateway.Start()
+	headload.ScrapeDuring(t, &headload.Scraper{Address: gateway.Metrics})
+	master := gateway.Settle(t).Proxy.MasterPID
 	product.Until(t, "only one worker runs", func() bool { return len(product.Children(t, master)) == 1 })
 	p := &proxy{name: "headgate", workerPID: product.Children(t, master)[0], protocols: []string{overHTTP1, overHTTP2}}
-	product.Must(t, stage.Put(p.workerPID, stage.First))
-	if found.Features.HTTP3 {
+	product.Must(t, stage.SetPriority(p.workerPID, stage.HighPriority))
+	if nginx.Features.HTTP3 {
 		p.protocols = append(p.protocols, overHTTP3)
 	}
 	return p

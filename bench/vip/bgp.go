@@ -13,44 +13,44 @@ import (
 )
 
 // headgateWithBGP is a set of headgate hosts that announce their virtual IP (VIP) to a router by BGP.
-type routed struct {
+type headgateWithBGP struct {
 	headgate
 	hosts []*viplab.Host // the hosts that should announce the VIP when nothing has failed
 }
 
-func (r routed) Settled(t testing.TB) {
+func (r headgateWithBGP) Settled(t testing.TB) {
 	r.lab.AwaitRoutes(t, viplab.Web("")[0].Addrs(), r.hosts...)
-	r.lab.Settled(t)
+	r.lab.AwaitSettled(t)
 }
 
-func (b *bench) routedLab(t testing.TB, from string, hosts ...string) *viplab.Lab {
+func (b *bench) newBGPLab(t testing.TB, from string, hosts ...string) *viplab.Lab {
 	t.Helper()
 	return viplab.New(t, viplab.Config{
-		Binary: b.plan.headgate, Proxy: b.proxy, Hosts: hosts, VIPs: viplab.Web("preemptDelay: 300ms"),
-		Router: viplab.Software(b.plan.router), PeerSettings: "bfd: true", Advertisements: "[{from: " + from + "}]",
+		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: hosts, VIPs: viplab.Web("preemptDelay: 300ms"),
+		Router: viplab.Software(b.opts.router), PeerSettings: "bfd: true", Advertisements: "[{from: " + from + "}]",
 	})
 }
 
 // bgpFailovers returns a benchmark part that measures the failure events with BGP.
 // from says which hosts announce the VIP: "all", or only the "owner".
-func (b *bench) bgp(from string) func(testing.TB) {
-	into := &side{name: "bgp_" + from, bgp: true}
-	b.figures.routed = append(b.figures.routed, into)
+func (b *bench) bgpFailovers(from string) func(testing.TB) {
+	results := &contenderResults{name: "bgp_" + from, bgp: true}
+	b.results.withBGP = append(b.results.withBGP, results)
 	return func(t testing.TB) {
 		t.Helper()
-		l := b.routedLab(t, from, "a", "b")
-		l.Hosts[0].Settings = []string{"priority: 150"}
-		c := routed{headgate{l}, l.Hosts}
+		lab := b.newBGPLab(t, from, "a", "b")
+		lab.Hosts[0].Settings = []string{"priority: 150"}
+		c := headgateWithBGP{headgate{lab}, lab.Hosts}
 		if from == "owner" {
-			c.hosts = l.Hosts[:1]
+			c.hosts = lab.Hosts[:1]
 		}
-		l.Router.Start(t)
-		b.playEvents(t, l, c, into, b.plan.repeats)
+		lab.Router.Start(t)
+		b.measureEvents(t, lab, c, results, b.opts.repeats)
 	}
 }
 
 // groupResult shows how headgate scales with the number of hosts, when all of them announce one VIP (ECMP).
-type group struct {
+type groupResult struct {
 	Hosts int `json:"hosts"`
 	// Least and Most are the lowest and highest number of connections on any host, divided by the average.
 	Least float64 `json:"least_share"`
@@ -74,10 +74,10 @@ type usage struct {
 	accepted                     []int // connections, for each host
 }
 
-func usageOf(t testing.TB, l *viplab.Lab) usage {
+func usageOf(t testing.TB, lab *viplab.Lab) usage {
 	t.Helper()
 	u := usage{at: time.Now()}
-	for _, h := range l.Hosts {
+	for _, h := range lab.Hosts {
 		cpu, err := stage.ProcessCPU(h.PID())
 		if err != nil {
 			t.Fatal(err)
@@ -90,38 +90,38 @@ func usageOf(t testing.TB, l *viplab.Lab) usage {
 }
 
 // measureGroupSizes runs measureGroup for each configured number of hosts.
-func (b *bench) groupSizes(t testing.TB) {
+func (b *bench) measureGroupSizes(t testing.TB) {
 	t.Helper()
-	for _, size := range b.plan.sizes {
+	for _, size := range b.opts.sizes {
 		b.inLab(t, func(t testing.TB) {
-			g := b.groupOf(t, size)
-			b.figures.groups = append(b.figures.groups, g)
+			g := b.measureGroup(t, size)
+			b.results.groups = append(b.results.groups, g)
 			t.Logf("bgp_groups: %+v", g)
 		})
 	}
 }
 
 // measureGroup measures a group of hosts while it is idle, under load, and while one host restarts.
-func (b *bench) groupOf(t testing.TB, size int) group {
+func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	t.Helper()
 	var names []string
 	for n := range size {
 		names = append(names, fmt.Sprintf("edge%02d", n+1))
 	}
-	l := b.routedLab(t, "all", names...)
-	all := routed{headgate{l}, l.Hosts}
-	l.Start(t)
+	lab := b.newBGPLab(t, "all", names...)
+	all := headgateWithBGP{headgate{lab}, lab.Hosts}
+	lab.Start(t)
 	all.Settled(t)
 	pause(t, 2*time.Second) // Let the gossip about the new members die down.
 
-	begin := usageOf(t, l)
-	pause(t, b.plan.groupTime)
-	idle := usageOf(t, l)
-	client := viplab.NewPatientClient(t, l.Client, viplab.Web4(), time.Millisecond, hangLimit)
-	pause(t, 2*b.plan.groupTime)
-	loaded := usageOf(t, l)
-	l.Hosts[0].StopVIP(t)
-	l.Hosts[0].StartVIP(t)
+	begin := usageOf(t, lab)
+	pause(t, b.opts.groupTime)
+	idle := usageOf(t, lab)
+	client := viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), time.Millisecond, hangLimit)
+	pause(t, 2*b.opts.groupTime)
+	loaded := usageOf(t, lab)
+	lab.Hosts[0].StopVIP(t)
+	lab.Hosts[0].StartVIP(t)
 	all.Settled(t)
 	pause(t, time.Second)
 	damage := viplab.Assess(client.Finish(t))
@@ -135,7 +135,7 @@ func (b *bench) groupOf(t testing.TB, size int) group {
 	// host-seconds
 	idleFor, loadedFor := idle.at.Sub(begin.at).Seconds()*float64(size), loaded.at.Sub(idle.at).Seconds()*float64(size)
 	idlePackets := (idle.packets - begin.packets) / idleFor
-	return group{
+	return groupResult{
 		Hosts: size, Connections: damage.Attempts, Failed: damage.Failed,
 		Least: figure.Round(slices.Min(shares)*float64(size)/total, 2), Most: figure.Round(slices.Max(shares)*float64(size)/total, 2),
 		IdleCPU: figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleFor, 2), LoadedCPU: figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedFor, 2),
@@ -145,12 +145,12 @@ func (b *bench) groupOf(t testing.TB, size int) group {
 }
 
 // reportBGP prints the connection survival with BGP and the table of group sizes, and adds both to the JSON result.
-func reportBGP(out io.Writer, f *figures, result map[string]any) error {
-	for _, s := range f.routed {
-		if _, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", s.name, counted(s)); err != nil {
+func reportBGP(out io.Writer, f *measurements, result map[string]any) error {
+	for _, s := range f.withBGP {
+		if _, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", s.name, formatSurvivors(s)); err != nil {
 			return err //nolint:wrapcheck // a write error needs no context
 		}
-		result[s.name+"_flows_survived"] = share(s)
+		result[s.name+"_flows_survived"] = survivalRate(s)
 	}
 	if len(f.groups) == 0 {
 		return nil

@@ -29,7 +29,7 @@ type contender interface {
 	Freeze(t testing.TB, h *viplab.Host)
 	Thaw(t testing.TB, h *viplab.Host)
 	// Talk returns the protocol between the hosts, so that the benchmark can block it.
-	Talk() viplab.Talk
+	Talk() viplab.ControlTraffic
 	// Settled waits until the first host owns the VIP and the state is stable.
 	Settled(t testing.TB)
 }
@@ -43,21 +43,21 @@ func (g headgate) Kill(t testing.TB, h *viplab.Host)     { h.KillVIP(t) }
 func (g headgate) KillBoth(t testing.TB, h *viplab.Host) { h.KillBoth(t) }
 func (g headgate) Freeze(t testing.TB, h *viplab.Host)   { h.FreezeVIP(t) }
 func (g headgate) Thaw(t testing.TB, h *viplab.Host)     { h.ThawVIP(t) }
-func (g headgate) Talk() viplab.Talk                     { return viplab.Heartbeats }
+func (g headgate) Talk() viplab.ControlTraffic           { return viplab.Heartbeats }
 
 func (g headgate) Settled(t testing.TB) {
-	until(t, "the first host owns the VIP again", func() bool { return g.lab.Settled(t) == g.lab.Hosts[0] })
+	waitUntil(t, "the first host owns the VIP again", func() bool { return g.lab.AwaitSettled(t) == g.lab.Hosts[0] })
 }
 
 // keepalived implements contender with Debian's keepalived. It has one VRRP instance, and a script that checks nginx every second.
 type keepalived struct {
 	lab      *viplab.Lab
-	kernel   *viplab.Kernel
+	kernel   *viplab.AddressWatcher
 	interval time.Duration // between VRRP advertisements
 	running  map[*viplab.Host]*labhost.Process
 }
 
-const keepalivedText = `global_defs {
+const keepalivedConfig = `global_defs {
   router_id %[1]s
   script_user root
 }
@@ -96,18 +96,18 @@ func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 		}
 	}
 	text := fmt.Sprintf("#!/bin/sh\nkill -0 \"$(cat %s)\"\n", filepath.Join(h.Dir(), "run", "nginx.pid"))
-	write(t, script, text, 0o700)
+	writeFile(t, script, text, 0o700)
 	version := 2
 	if k.interval%time.Second != 0 {
 		version = 3 // VRRP 2 has only whole seconds
 	}
-	write(t, file, fmt.Sprintf(keepalivedText, h.Name, script, viplab.Interface, priority, viplab.Web4(), viplab.Web6(),
+	writeFile(t, file, fmt.Sprintf(keepalivedConfig, h.Name, script, viplab.Interface, priority, viplab.Web4(), viplab.Web6(),
 		version, k.interval.Seconds()), 0o600)
 	k.running[h] = h.Run(t, "keepalived", "/usr/sbin/keepalived", "--dont-fork", "--vrrp", "--log-console", "--log-detail", "-f", file,
 		"-p", pid, "-r", vrrp)
 }
 
-func write(t testing.TB, path, text string, mode os.FileMode) {
+func writeFile(t testing.TB, path, text string, mode os.FileMode) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), mode); err != nil {
 		t.Fatal(err)
@@ -150,22 +150,22 @@ func (k *keepalived) Thaw(t testing.TB, h *viplab.Host) {
 }
 
 // Talk implements contender.
-func (k *keepalived) Talk() viplab.Talk { return viplab.VRRP }
+func (k *keepalived) Talk() viplab.ControlTraffic { return viplab.VRRP }
 
 // Settled implements contender.
 func (k *keepalived) Settled(t testing.TB) {
 	t.Helper()
 	host := k.lab.Hosts[0]
 	first := []string{host.Name}
-	for deadline := time.Now().Add(waitTimeout); ; pause(t, poll) {
-		four, six := k.kernel.Holders(viplab.Web4()), k.kernel.Holders(viplab.Web6())
-		if slices.Equal(four, first) && slices.Equal(six, first) && master(t, host) {
+	for deadline := time.Now().Add(waitTimeout); ; pause(t, pollInterval) {
+		ipv4Holders, ipv6Holders := k.kernel.Holders(viplab.Web4()), k.kernel.Holders(viplab.Web6())
+		if slices.Equal(ipv4Holders, first) && slices.Equal(ipv6Holders, first) && isMaster(t, host) {
 			return
 		}
 		late := time.Now().After(deadline)
 		for h, p := range k.running {
 			if late || !p.Running() {
-				t.Fatalf("keepalived's first host alone should have the VIP; now %v and %v have its addresses; %s says:\n%s", four, six, h.Name, p.Tail())
+				t.Fatalf("keepalived's first host alone should have the VIP; now %v and %v have its addresses; %s says:\n%s", ipv4Holders, ipv6Holders, h.Name, p.Tail())
 			}
 		}
 	}
@@ -173,7 +173,7 @@ func (k *keepalived) Settled(t testing.TB) {
 
 // isMaster reports whether the latest state in the host's keepalived log is MASTER. Having the addresses is not proof, because a
 // killed keepalived leaves them behind.
-func master(t testing.TB, h *viplab.Host) bool {
+func isMaster(t testing.TB, h *viplab.Host) bool {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(h.Dir(), "keepalived.log"))
 	if err != nil {
@@ -188,13 +188,13 @@ func master(t testing.TB, h *viplab.Host) bool {
 // host has returned.
 const waitTimeout = 90 * time.Second
 
-func until(t testing.TB, what string, so func() bool) {
+func waitUntil(t testing.TB, description string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !so(); pause(t, poll) {
+	for deadline := time.Now().Add(waitTimeout); !condition(); pause(t, pollInterval) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not within %s: %s", waitTimeout, what)
+			t.Fatalf("not within %s: %s", waitTimeout, description)
 		}
 	}
 }
 
-const poll = 10 * time.Millisecond
+const pollInterval = 10 * time.Millisecond

@@ -19,106 +19,106 @@ import (
 
 // measureClusterStarts repeatedly starts three hosts at once. It records how soon a host has the virtual IP (VIP), and how often the
 // VIP changes hands afterwards.
-func (b *bench) clusterStarts(t testing.TB) {
+func (b *bench) measureClusterStarts(t testing.TB) {
 	t.Helper()
-	for range b.plan.starts {
-		b.inLab(t, b.clusterStart)
+	for range b.opts.starts {
+		b.inLab(t, b.measureClusterStart)
 	}
 }
 
-func (b *bench) clusterStart(t testing.TB) {
+func (b *bench) measureClusterStart(t testing.TB) {
 	t.Helper()
-	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
-	kernel := l.Watch(t)
-	for _, h := range l.Hosts {
+	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
+	kernel := lab.Watch(t)
+	for _, h := range lab.Hosts {
 		h.StartProxy(t)
 	}
 	began := time.Now()
-	for _, h := range l.Hosts {
+	for _, h := range lab.Hosts {
 		h.SpawnVIP(t)
 	}
-	for _, h := range l.Hosts {
+	for _, h := range lab.Hosts {
 		h.AwaitVIP(t)
 	}
-	l.Settled(t)
+	lab.AwaitSettled(t)
 	pause(t, time.Second)
 	owned := kernel.Events(t, viplab.Web4(), began)[0].At
-	b.figures.starts = append(b.figures.starts, figure.Milliseconds(owned.Sub(began)))
-	b.figures.flaps += kernel.Shares(t, viplab.Web4(), began).Changes - 1
+	b.results.starts = append(b.results.starts, figure.Milliseconds(owned.Sub(began)))
+	b.results.flaps += kernel.Ownership(t, viplab.Web4(), began).Changes - 1
 }
 
 // The takeover benchmark uses 1,000 addresses, in groups that each move as a unit.
 const (
-	groups  = 40
-	members = 25
+	vipGroupCount     = 40
+	addressesPerGroup = 25
 )
 
 // thousandVIPs returns these groups, and the total number of addresses.
-func thousand() ([]viplab.VIP, int) {
+func thousandVIPs() ([]viplab.VIP, int) {
 	var vips []viplab.VIP
-	for g := range groups {
+	for g := range vipGroupCount {
 		v := viplab.VIP{Name: fmt.Sprintf("g%d", g), Settings: "preemptDelay: 1s"}
-		for m := range members {
+		for m := range addressesPerGroup {
 			v.Addresses = append(v.Addresses, netip.AddrFrom4([4]byte{10, 64, byte(g), byte(m + 1)}).String())
 		}
 		vips = append(vips, v)
 	}
-	return vips, groups * members
+	return vips, vipGroupCount * addressesPerGroup
 }
 
 // measureTakeovers kills the owner of 1,000 addresses, and measures the time until the other host has announced them all.
-func (b *bench) takeovers(t testing.TB) {
+func (b *bench) measureTakeovers(t testing.TB) {
 	t.Helper()
-	vips, count := thousand()
-	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: vips})
-	l.Hosts[0].Settings = []string{"priority: 150"}
-	l.Start(t)
+	vips, count := thousandVIPs()
+	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: vips})
+	lab.Hosts[0].Settings = []string{"priority: 150"}
+	lab.Start(t)
 	// This client connects to the second host's own address, to show whether a takeover disturbs that host's other traffic.
-	others := viplab.NewClient(t, l.Client, viplab.Address4(l.Hosts[1].Number), time.Millisecond)
-	for range b.plan.takeovers {
-		headgate{l}.Settled(t)
-		b.takeover(t, l, others, count)
+	bystander := viplab.NewClient(t, lab.Client, viplab.Address4(lab.Hosts[1].Number), time.Millisecond)
+	for range b.opts.takeovers {
+		headgate{lab}.Settled(t)
+		b.measureTakeover(t, lab, bystander, count)
 	}
 }
 
-func (b *bench) takeover(t testing.TB, l *viplab.Lab, others *viplab.Client, count int) {
+func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab.Client, count int) {
 	t.Helper()
-	first, second := l.Hosts[0], l.Hosts[1]
+	first, second := lab.Hosts[0], lab.Hosts[1]
 	pause(t, time.Second) // Let the first host finish its announcements.
-	b.figures.beside.quiet.add(others.Cut(t))
-	if err := stage.Within(t.Context(), func(t testing.TB) {
-		heard := viplab.Announced(t, l.Client)
+	b.results.bystander.quiet.add(bystander.Cut(t))
+	if err := stage.RunWithTB(t.Context(), func(t testing.TB) {
+		announcements := viplab.RecordAnnouncements(t, lab.Client)
 		mac := second.Namespace.HardwareAddr(t, viplab.Interface)
 		began := time.Now()
 		first.KillBoth(t)
-		until(t, "all addresses are announced", func() bool { return len(heard.By(mac)) == count })
+		waitUntil(t, "all addresses are announced", func() bool { return len(announcements.By(mac)) == count })
 		var last time.Time
-		for _, at := range heard.By(mac) {
+		for _, at := range announcements.By(mac) {
 			if at.After(last) {
 				last = at
 			}
 		}
-		b.figures.takeovers = append(b.figures.takeovers, figure.Milliseconds(last.Sub(began)))
+		b.results.takeovers = append(b.results.takeovers, figure.Milliseconds(last.Sub(began)))
 	}); err != nil {
 		t.Fatal(err)
 	}
 	pause(t, time.Second) // Include the repeated announcements.
-	b.figures.beside.taken.add(others.Cut(t))
+	b.results.bystander.taken.add(bystander.Cut(t))
 	first.StartProxy(t)
 	first.StartVIP(t)
-	others.Cut(t) // Discard these attempts, which were slowed down by the start of the processes.
-	headgate{l}.Settled(t)
+	bystander.Cut(t) // Discard these attempts, which were slowed down by the start of the processes.
+	headgate{lab}.Settled(t)
 	pause(t, time.Second)
-	b.figures.beside.back.add(others.Cut(t))
+	b.results.bystander.back.add(bystander.Cut(t))
 }
 
 // bystanderStats records the failures and delays of the client that does not use the moving addresses.
-type waits struct {
+type bystanderStats struct {
 	failed  int
 	longest []float64 // the slowest attempt of each repetition, in ms
 }
 
-func (w *waits) add(attempts []viplab.Attempt) {
+func (w *bystanderStats) add(attempts []viplab.Attempt) {
 	longest := time.Duration(0)
 	for _, a := range attempts {
 		longest = max(longest, a.Ended.Sub(a.Began))
@@ -129,27 +129,29 @@ func (w *waits) add(attempts []viplab.Attempt) {
 	w.longest = append(w.longest, figure.Milliseconds(longest))
 }
 
-func (w *waits) String() string { return fmt.Sprintf("%s ms, %d failed", spread(w.longest), w.failed) }
-
-// cpuStress describes CPU contention that must not cause a false failover.
-type load struct {
-	lasts time.Duration
-	hogs  int // number of busy-looping processes
-	quota int // percent of one CPU for the first host; 0: no limit
+func (w *bystanderStats) String() string {
+	return fmt.Sprintf("%s ms, %d failed", formatSpread(w.longest), w.failed)
 }
 
-const hogs = 8
+// cpuStress describes CPU contention that must not cause a false failover.
+type cpuStress struct {
+	duration time.Duration
+	hogs     int // number of busy-looping processes
+	quota    int // percent of one CPU for the first host; 0: no limit
+}
+
+const defaultHogs = 8
 
 // measureUnderStress runs two healthy hosts under CPU contention, and counts VIP moves and false failure detections.
-func (b *bench) underLoad(t testing.TB) {
+func (b *bench) measureUnderStress(t testing.TB) {
 	t.Helper()
-	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
-	kernel := l.Watch(t)
-	l.Start(t)
-	if b.plan.load.quota > 0 {
-		limitCPU(t, l.Hosts[0], b.plan.load.quota)
+	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	kernel := lab.Watch(t)
+	lab.Start(t)
+	if b.opts.load.quota > 0 {
+		limitCPU(t, lab.Hosts[0], b.opts.load.quota)
 	}
-	for range b.plan.load.hogs {
+	for range b.opts.load.hogs {
 		hog := exec.CommandContext(t.Context(), "/bin/sh", "-c", "while :; do :; done")
 		hog.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 		if err := hog.Start(); err != nil {
@@ -161,14 +163,14 @@ func (b *bench) underLoad(t testing.TB) {
 		})
 	}
 	began := time.Now()
-	pause(t, b.plan.load.lasts)
-	b.figures.moved += kernel.Shares(t, viplab.Web4(), began).Changes + kernel.Shares(t, viplab.Web6(), began).Changes
-	for _, h := range l.Hosts {
-		if b.figures.moved > 0 {
+	pause(t, b.opts.load.duration)
+	b.results.falseFailovers += kernel.Ownership(t, viplab.Web4(), began).Changes + kernel.Ownership(t, viplab.Web6(), began).Changes
+	for _, h := range lab.Hosts {
+		if b.results.falseFailovers > 0 {
 			t.Logf("%s, whose VIP moved under load:\n%s", h.Name, h.Tail())
 		}
 		for _, p := range h.Status(t).Detectors {
-			b.figures.silent += p.Silences + p.Crashes
+			b.results.falseDetections += p.Silences + p.Crashes
 		}
 	}
 }
@@ -187,18 +189,18 @@ func limitCPU(t testing.TB, h *viplab.Host, percent int) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { // Move the processes out first, because only an empty cgroup can be removed.
-		for _, pid := range processes(h) {
+		for _, pid := range hostPIDs(h) {
 			_ = os.WriteFile(filepath.Join(root, "cgroup.procs"), fmt.Append(nil, pid), 0o600)
 		}
 		_ = os.Remove(dir)
 	})
-	write(t, filepath.Join(dir, file), text, 0o600)
+	writeFile(t, filepath.Join(dir, file), text, 0o600)
 	const realTimePeriod = 1000000 // microseconds, the kernel's default
 	if realTime := filepath.Join(dir, "cpu.rt_runtime_us"); exists(realTime) {
-		write(t, realTime, fmt.Sprint(realTimePeriod*percent/100), 0o600)
+		writeFile(t, realTime, fmt.Sprint(realTimePeriod*percent/100), 0o600)
 	}
-	for _, pid := range processes(h) {
-		write(t, filepath.Join(dir, "cgroup.procs"), fmt.Sprint(pid), 0o600)
+	for _, pid := range hostPIDs(h) {
+		writeFile(t, filepath.Join(dir, "cgroup.procs"), fmt.Sprint(pid), 0o600)
 	}
 }
 
@@ -208,6 +210,6 @@ func exists(path string) bool {
 }
 
 // hostPIDs returns the process IDs of a host's VIP process and of nginx.
-func processes(h *viplab.Host) []int {
+func hostPIDs(h *viplab.Host) []int {
 	return slices.Concat([]int{h.PID(), h.ProxyPID()}, labhost.Children(h.ProxyPID()))
 }

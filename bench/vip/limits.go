@@ -22,11 +22,11 @@ const groupRate, groupQuota, rateSeconds = 100, 2000, 6
 
 // limitAccuracy shows how accurately a group enforces shared limits when a client spreads its requests over all hosts.
 // Each value is divided by the exact result of a single host, so 1 is perfect.
-type limits struct {
+type limitAccuracy struct {
 	Hosts int `json:"hosts"`
 	// Twice and Tenfold are the results for clients that send at two and at ten times the allowed rate.
-	Twice   rated `json:"rate_twice"`
-	Tenfold rated `json:"rate_tenfold"`
+	Twice   rateAccuracy `json:"rate_twice"`
+	Tenfold rateAccuracy `json:"rate_tenfold"`
 	// Known is the lowest quota usage that any host reports, one second after the last request.
 	Known float64 `json:"quota_known"`
 	// Admitted is the number of admitted requests for a client that sends half of its quota every second.
@@ -34,7 +34,7 @@ type limits struct {
 }
 
 // rateAccuracy holds the admitted requests in the first second (which includes the burst), in the later seconds, and overall.
-type rated struct {
+type rateAccuracy struct {
 	First float64 `json:"first_second"`
 	Later float64 `json:"later"`
 	All   float64 `json:"all"`
@@ -48,21 +48,21 @@ type limitedGroup struct {
 }
 
 // measureGroupLimits measures the smallest and the largest group size, capped at 8 hosts. More would overload a two-core machine.
-func (b *bench) groupLimits(t testing.TB) {
+func (b *bench) measureGroupLimits(t testing.TB) {
 	t.Helper()
-	product.Must(t, product.Use(b.plan.headgate))
-	const most = 8
-	for _, size := range slices.Compact([]int{min(slices.Min(b.plan.sizes), most), min(slices.Max(b.plan.sizes), most)}) {
-		b.inLab(t, func(t testing.TB) { b.figures.limits = append(b.figures.limits, startLimitedGroup(t, size).measure()) })
+	product.Must(t, product.Use(b.opts.headgate))
+	const maxHosts = 8
+	for _, size := range slices.Compact([]int{min(slices.Min(b.opts.sizes), maxHosts), min(slices.Max(b.opts.sizes), maxHosts)}) {
+		b.inLab(t, func(t testing.TB) { b.results.limits = append(b.results.limits, startLimitedGroup(t, size).measure()) })
 	}
 }
 
 func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	t.Helper()
-	l := hosts.New(t)
-	pod := l.Listen(hosts.Ours, 0)
+	lab := hosts.New(t)
+	pod := lab.Listen(hosts.Ours, 0)
 	go func() { _ = http.Serve(pod, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) }()
-	g := &limitedGroup{TB: t, hosts: l.Start(size, "trustedProxies: [10.77.0.0/16]\nuseForwardedHeaders: true")}
+	g := &limitedGroup{TB: t, hosts: lab.Start(size, "trustedProxies: [10.77.0.0/16]\nuseForwardedHeaders: true")}
 	g.client = http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 	t.Cleanup(g.client.CloseIdleConnections)
 	for _, h := range g.hosts {
@@ -90,34 +90,34 @@ spec:
 }
 
 // measure first lets the group become idle. That is the worst case, because idle hosts poll the counters least often.
-func (g *limitedGroup) measure() limits {
+func (g *limitedGroup) measure() limitAccuracy {
 	pause(g, 3*time.Second)
-	l := limits{Hosts: len(g.hosts)}
+	result := limitAccuracy{Hosts: len(g.hosts)}
 	var clients sync.WaitGroup
-	clients.Go(func() { l.Twice = g.rate("198.18.0.1", 2*groupRate) })
-	clients.Go(func() { l.Tenfold = g.rate("198.18.0.2", 10*groupRate) })
-	clients.Go(func() { l.Known = g.known("198.18.0.3") })
+	clients.Go(func() { result.Twice = g.measureRate("198.18.0.1", 2*groupRate) })
+	clients.Go(func() { result.Tenfold = g.measureRate("198.18.0.2", 10*groupRate) })
+	clients.Go(func() { result.Known = g.measureQuotaSync("198.18.0.3") })
 	clients.Wait()
-	l.Admitted = ratio(sum(g.send("quota", "198.18.0.4", groupQuota/2, 3)), groupQuota)
-	return l
+	result.Admitted = ratio(sum(g.send("quota", "198.18.0.4", groupQuota/2, 3)), groupQuota)
+	return result
 }
 
-func (g *limitedGroup) rate(client string, perSecond int) rated {
-	admitted := g.send("rate", client, perSecond, rateSeconds)
+func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy {
+	admitted := g.send("rate", clientIP, perSecond, rateSeconds)
 	// A single host would admit groupRate requests per second, plus an initial burst of the same size.
-	return rated{ratio(admitted[0], 2*groupRate), ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate), ratio(sum(admitted), (rateSeconds+1)*groupRate)}
+	return rateAccuracy{ratio(admitted[0], 2*groupRate), ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate), ratio(sum(admitted), (rateSeconds+1)*groupRate)}
 }
 
 // measureQuotaSync uses a tenth of the quota, and returns the fraction of that usage that every host knows of one second later.
-func (g *limitedGroup) known(client string) float64 {
-	sent := sum(g.send("quota", client, groupQuota/10, 1))
+func (g *limitedGroup) measureQuotaSync(clientIP string) float64 {
+	sent := sum(g.send("quota", clientIP, groupQuota/10, 1))
 	<-time.After(time.Second)
 	counts := make([]int, len(g.hosts))
 	var asking sync.WaitGroup
 	for i, h := range g.hosts {
 		asking.Go(func() {
-			_, left := g.get(h, "quota", client)
-			counts[i] = groupQuota - left - 1 // Do not count this request itself.
+			_, remaining := g.get(h, "quota", clientIP)
+			counts[i] = groupQuota - remaining - 1 // Do not count this request itself.
 		})
 	}
 	asking.Wait()
@@ -125,12 +125,12 @@ func (g *limitedGroup) known(client string) float64 {
 }
 
 // send sends requests to the hosts round-robin at a fixed rate. It returns the number of admitted requests for each second.
-func (g *limitedGroup) send(site, client string, perSecond, seconds int) []int {
+func (g *limitedGroup) send(site, clientIP string, perSecond, seconds int) []int {
 	passed, began := make([]bool, perSecond*seconds), time.Now()
 	var requests sync.WaitGroup
 	for i := range passed {
 		<-time.After(time.Until(began.Add(time.Duration(i) * time.Second / time.Duration(perSecond))))
-		requests.Go(func() { passed[i], _ = g.get(g.hosts[i%len(g.hosts)], site, client) })
+		requests.Go(func() { passed[i], _ = g.get(g.hosts[i%len(g.hosts)], site, clientIP) })
 	}
 	requests.Wait()
 	admitted := make([]int, seconds)
@@ -142,10 +142,10 @@ func (g *limitedGroup) send(site, client string, perSecond, seconds int) []int {
 	return admitted
 }
 
-func (g *limitedGroup) get(h *hosts.Host, site, client string) (admitted bool, left int) {
+func (g *limitedGroup) get(h *hosts.Host, site, clientIP string) (admitted bool, remaining int) {
 	request, _ := http.NewRequestWithContext(g.Context(), http.MethodGet, "http://"+h.Address.String(), nil) // the URL is valid
 	request.Host = site + ".example.com"
-	request.Header.Set("X-Forwarded-For", client)
+	request.Header.Set("X-Forwarded-For", clientIP)
 	response, err := g.client.Do(request)
 	if err != nil {
 		g.Error(err)
@@ -153,10 +153,10 @@ func (g *limitedGroup) get(h *hosts.Host, site, client string) (admitted bool, l
 	}
 	defer func() { _ = response.Body.Close() }()
 	_, _ = io.Copy(io.Discard, response.Body) // so that the connection is kept
-	if left, err = strconv.Atoi(response.Header.Get("RateLimit-Remaining")); err != nil {
+	if remaining, err = strconv.Atoi(response.Header.Get("RateLimit-Remaining")); err != nil {
 		g.Errorf("%s answers %s without RateLimit-Remaining", h.Name, response.Status)
 	}
-	return response.StatusCode == http.StatusOK, left
+	return response.StatusCode == http.StatusOK, remaining
 }
 
 func sum(counts []int) (total int) {
@@ -168,7 +168,7 @@ func sum(counts []int) (total int) {
 
 func ratio(got, want int) float64 { return figure.Round(float64(got)/float64(want), 2) }
 
-func reportLimits(out io.Writer, f *figures, result map[string]any) error {
+func reportLimits(out io.Writer, f *measurements, result map[string]any) error {
 	if len(f.limits) == 0 {
 		return nil
 	}
@@ -178,7 +178,7 @@ func reportLimits(out io.Writer, f *figures, result map[string]any) error {
 	}
 	var table figure.Table
 	table.Row("hosts", "2 × the rate", "10 × the rate", "quota known after 1 s", "quota used up in 2 s")
-	cell := func(r rated) string { return fmt.Sprintf("%.2f / %.2f / %.2f", r.First, r.Later, r.All) }
+	cell := func(r rateAccuracy) string { return fmt.Sprintf("%.2f / %.2f / %.2f", r.First, r.Later, r.All) }
 	for _, l := range f.limits {
 		table.Row(strconv.Itoa(l.Hosts), cell(l.Twice), cell(l.Tenfold), fmt.Sprintf("%.2f", l.Known), fmt.Sprintf("%.2f", l.Admitted))
 	}

@@ -21,25 +21,25 @@ import (
 )
 
 // options holds the settings of a benchmark run.
-type plan struct {
-	headgate       string        // path of the binary
-	repeats        int           // repetitions of each failure event with headgate
-	rivals         int           // repetitions with keepalived
-	events         string        // regular expression that selects events
-	longPause      time.Duration // how long a frozen process stays suspended
-	load           load
-	flows          int // long-lived connections per IP family
-	starts         int // repetitions of starting three hosts at once
-	takeovers      int // repetitions of the takeover of 1,000 addresses
-	moves          int // number of consecutive planned VIP moves
-	keepalived     bool
-	advertInterval time.Duration // keepalived's advert_int
-	router         string        // "" for no BGP
-	sizes          []int         // numbers of hosts for the scaling measurements
-	groupTime      time.Duration // idle phase of a scaling measurement; the load phase is twice as long
+type options struct {
+	headgate          string        // path of the binary
+	repeats           int           // repetitions of each failure event with headgate
+	keepalivedRepeats int           // repetitions with keepalived
+	events            string        // regular expression that selects events
+	longPause         time.Duration // how long a frozen process stays suspended
+	load              cpuStress
+	flows             int // long-lived connections per IP family
+	starts            int // repetitions of starting three hosts at once
+	takeovers         int // repetitions of the takeover of 1,000 addresses
+	moves             int // number of consecutive planned VIP moves
+	keepalived        bool
+	advertInterval    time.Duration // keepalived's advert_int
+	router            string        // "" for no BGP
+	sizes             []int         // numbers of hosts for the scaling measurements
+	groupTime         time.Duration // idle phase of a scaling measurement; the load phase is twice as long
 }
 
-func (p *plan) setSizes(text string) error {
+func (p *options) setSizes(text string) error {
 	p.sizes = nil
 	for word := range strings.SplitSeq(text, ",") {
 		n, err := strconv.Atoi(word)
@@ -52,36 +52,36 @@ func (p *plan) setSizes(text string) error {
 }
 
 func main() {
-	p := plan{
-		repeats: 7, rivals: 7, longPause: 10 * time.Second, load: load{lasts: time.Minute, hogs: hogs}, flows: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
+	opts := options{
+		repeats: 7, keepalivedRepeats: 7, longPause: 10 * time.Second, load: cpuStress{duration: time.Minute, hogs: defaultHogs}, flows: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
 		router: string(viplab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
 	}
 	if stage.Quick() {
-		p.repeats, p.rivals, p.longPause, p.load.lasts, p.starts, p.takeovers = 1, 1, 2500*time.Millisecond, 2*time.Second, 1, 1
-		p.sizes, p.groupTime = []int{4}, time.Second
-		p.moves = 0 // The load of that part would disturb the parts that run in parallel.
+		opts.repeats, opts.keepalivedRepeats, opts.longPause, opts.load.duration, opts.starts, opts.takeovers = 1, 1, 2500*time.Millisecond, 2*time.Second, 1, 1
+		opts.sizes, opts.groupTime = []int{4}, time.Second
+		opts.moves = 0 // The load of that part would disturb the parts that run in parallel.
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-vip", Division: stage.AllShared, Binaries: []stage.Binary{stage.Headgate(&p.headgate)},
+		Name: "bench-vip", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.IntVar(&p.repeats, "repeats", p.repeats, "`times` that each event is played")
-			flags.IntVar(&p.rivals, "rivals", p.rivals, "`times` for keepalived")
-			flags.IntVar(&p.moves, "moves", p.moves, "`number` of moves in planned_moves, with 5,000 requests for each")
-			flags.BoolVar(&p.keepalived, "keepalived", p.keepalived, "measure keepalived, too")
-			flags.DurationVar(&p.advertInterval, "advert-interval", time.Second, "keepalived's advert_int, a `time` in steps of 10ms")
-			flags.DurationVar(&p.load.lasts, "load", p.load.lasts, "`time` under load in which nothing may move")
-			flags.IntVar(&p.load.hogs, "hogs", p.load.hogs, "`number` of processes that want all of the CPU meanwhile; 0: a soak")
-			flags.IntVar(&p.load.quota, "quota", p.load.quota, "`percent` of one CPU that the first host gets meanwhile; 0: no limit")
-			flags.StringVar(&p.router, "router", p.router, "`software` of the BGP router: frr or bird; empty: no BGP")
-			flags.Func("hosts", "`sizes` of the groups in bgp_groups and group_limits, such as 2,16", p.setSizes)
-			flags.StringVar(&p.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/; empty: all")
+			flags.IntVar(&opts.repeats, "repeats", opts.repeats, "`times` that each event is played")
+			flags.IntVar(&opts.keepalivedRepeats, "rivals", opts.keepalivedRepeats, "`times` for keepalived")
+			flags.IntVar(&opts.moves, "moves", opts.moves, "`number` of moves in planned_moves, with 5,000 requests for each")
+			flags.BoolVar(&opts.keepalived, "keepalived", opts.keepalived, "measure keepalived, too")
+			flags.DurationVar(&opts.advertInterval, "advert-interval", time.Second, "keepalived's advert_int, a `time` in steps of 10ms")
+			flags.DurationVar(&opts.load.duration, "load", opts.load.duration, "`time` under load in which nothing may move")
+			flags.IntVar(&opts.load.hogs, "hogs", opts.load.hogs, "`number` of processes that want all of the CPU meanwhile; 0: a soak")
+			flags.IntVar(&opts.load.quota, "quota", opts.load.quota, "`percent` of one CPU that the first host gets meanwhile; 0: no limit")
+			flags.StringVar(&opts.router, "router", opts.router, "`software` of the BGP router: frr or bird; empty: no BGP")
+			flags.Func("hosts", "`sizes` of the groups in bgp_groups and group_limits, such as 2,16", opts.setSizes)
+			flags.StringVar(&opts.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/; empty: all")
 		},
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
-			f, err := measure(ctx, p)
+			f, err := measure(ctx, opts)
 			if err != nil {
 				return err
 			}
-			return report(ctx, out, p, f)
+			return report(ctx, out, opts, f)
 		},
 	}.Main())
 }

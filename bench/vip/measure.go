@@ -17,18 +17,18 @@ import (
 )
 
 // eventResult holds the effect of one kind of fault on clients, with one entry per repetition.
-type outcome struct {
+type eventResult struct {
 	key        string
-	four, six  []viplab.Damage
-	dual       []time.Duration // how long both hosts had the virtual IP (VIP) at once
+	ipv4, ipv6 []viplab.Damage
+	splitBrain []time.Duration // how long both hosts had the virtual IP (VIP) at once
 	unfinished int             // repetitions in which the outage outlasted the observation
 }
 
 // contenderResults holds the results of one failover implementation, such as headgate or keepalived.
-type side struct {
+type contenderResults struct {
 	name     string
 	bgp      bool
-	outcomes []*outcome
+	outcomes []*eventResult
 	survived survivors
 }
 
@@ -36,129 +36,129 @@ type side struct {
 type survivors struct{ open, alive int }
 
 // measurements holds the results of all parts of the benchmark.
-type figures struct {
-	ours, theirs *side // with ARP
-	routed       []*side
-	groups       []group
-	limits       []limits
-	stale        staleness
-	starts       []float64 // ms from the start of three hosts until one has the VIP
-	moves        moves
-	flaps        int                                // further VIP moves after such a start
-	takeovers    []float64                          // ms to take over 1,000 addresses
-	beside       struct{ quiet, taken, back waits } // an unrelated client: before, during takeover, during failback
-	silent       uint64                             // healthy hosts that were declared dead under CPU stress
-	moved        int                                // VIP moves under CPU stress
+type measurements struct {
+	headgate, keepalived *contenderResults // with ARP
+	withBGP              []*contenderResults
+	groups               []groupResult
+	limits               []limitAccuracy
+	stale                staleResults
+	starts               []float64 // ms from the start of three hosts until one has the VIP
+	moves                moveResults
+	flaps                int                                         // further VIP moves after such a start
+	takeovers            []float64                                   // ms to take over 1,000 addresses
+	bystander            struct{ quiet, taken, back bystanderStats } // an unrelated client: before, during takeover, during failback
+	falseDetections      uint64                                      // healthy hosts that were declared dead under CPU stress
+	falseFailovers       int                                         // VIP moves under CPU stress
 }
 
-func (s *side) of(key string) *outcome {
+func (s *contenderResults) resultFor(key string) *eventResult {
 	for _, o := range s.outcomes {
 		if o.key == key {
 			return o
 		}
 	}
-	o := &outcome{key: key}
+	o := &eventResult{key: key}
 	s.outcomes = append(s.outcomes, o)
 	return o
 }
 
-func measure(ctx context.Context, p plan) (*figures, error) {
-	f := &figures{}
-	wanted, err := regexp.Compile(p.events)
+func measure(ctx context.Context, opts options) (*measurements, error) {
+	results := &measurements{}
+	wanted, err := regexp.Compile(opts.events)
 	if err != nil {
 		return nil, fmt.Errorf("-events: %w", err)
 	}
-	err = stage.Within(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
-		proxy := viplab.Assemble(t, p.headgate)
-		b := &bench{plan: p, proxy: proxy, wanted: wanted, figures: f}
-		b.play(t)
+	err = stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
+		proxy := viplab.GenerateProxy(t, opts.headgate)
+		b := &bench{opts: opts, proxy: proxy, wanted: wanted, results: results}
+		b.runParts(t)
 	})
-	return f, err
+	return results, err
 }
 
 // runParts runs the selected parts sequentially. A quick run only checks that the benchmark works, so it runs the parts that mostly
 // wait in parallel. The CPU-intensive parts always run last, one at a time.
-func (b *bench) play(t testing.TB) {
+func (b *bench) runParts(t testing.TB) {
 	t.Helper()
-	parts := []func(testing.TB){b.headgate}
-	if b.plan.keepalived {
-		parts = append(parts, b.keepalived)
+	parts := []func(testing.TB){b.measureHeadgate}
+	if b.opts.keepalived {
+		parts = append(parts, b.measureKeepalived)
 	}
-	if b.plan.router != "" {
-		parts = append(parts, b.bgp("all"), b.bgp("owner"))
+	if b.opts.router != "" {
+		parts = append(parts, b.bgpFailovers("all"), b.bgpFailovers("owner"))
 	}
 	for _, part := range []struct {
 		key string
 		do  func(testing.TB)
-	}{{"cluster_start", b.clusterStarts}, {"takeover_1000", b.takeovers}, {"planned_moves", b.plannedMoves}, {"stale_host", b.staleHost}} {
+	}{{"cluster_start", b.measureClusterStarts}, {"takeover_1000", b.measureTakeovers}, {"planned_moves", b.measurePlannedMoves}, {"stale_host", b.measureStaleHost}} {
 		if b.wanted.MatchString(part.key) {
 			parts = append(parts, part.do)
 		}
 	}
-	var beside errgroup.Group
+	var parallel errgroup.Group
 	for _, part := range parts {
 		if stage.Quick() {
-			beside.Go(func() error { return stage.Within(t.Context(), part) })
+			parallel.Go(func() error { return stage.RunWithTB(t.Context(), part) })
 			continue
 		}
 		b.inLab(t, part)
 	}
-	if err := beside.Wait(); err != nil {
+	if err := parallel.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	if b.plan.router != "" && b.wanted.MatchString("bgp_groups") {
-		b.groupSizes(t)
+	if b.opts.router != "" && b.wanted.MatchString("bgp_groups") {
+		b.measureGroupSizes(t)
 	}
 	if b.wanted.MatchString("group_limits") {
-		b.groupLimits(t)
+		b.measureGroupLimits(t)
 	}
 	if b.wanted.MatchString("false_failovers") {
-		b.inLab(t, b.underLoad)
+		b.inLab(t, b.measureUnderStress)
 	}
 }
 
 type bench struct {
-	plan    plan
+	opts    options
 	proxy   *viplab.Proxy
 	wanted  *regexp.Regexp // selects parts and events by key
-	figures *figures
+	results *measurements
 }
 
 // inLab runs a part and its cleanups, so that its simulated hosts are gone before the next part begins.
 func (b *bench) inLab(t testing.TB, part func(testing.TB)) {
 	t.Helper()
-	if err := stage.Within(t.Context(), part); err != nil {
+	if err := stage.RunWithTB(t.Context(), part); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (b *bench) headgate(t testing.TB) {
+func (b *bench) measureHeadgate(t testing.TB) {
 	t.Helper()
-	l := viplab.New(t, viplab.Config{
-		Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms"),
+	lab := viplab.New(t, viplab.Config{
+		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms"),
 	})
-	l.Hosts[0].Settings = []string{"priority: 150"}
-	b.figures.ours = &side{name: "headgate"}
-	b.playEvents(t, l, headgate{l}, b.figures.ours, b.plan.repeats)
+	lab.Hosts[0].Settings = []string{"priority: 150"}
+	b.results.headgate = &contenderResults{name: "headgate"}
+	b.measureEvents(t, lab, headgate{lab}, b.results.headgate, b.opts.repeats)
 }
 
-func (b *bench) keepalived(t testing.TB) {
+func (b *bench) measureKeepalived(t testing.TB) {
 	t.Helper()
-	l := viplab.New(t, viplab.Config{Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
-	b.figures.theirs = &side{name: "keepalived"}
-	rival := &keepalived{lab: l, interval: b.plan.advertInterval, running: map[*viplab.Host]*labhost.Process{}}
-	b.playEvents(t, l, rival, b.figures.theirs, b.plan.rivals)
+	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
+	b.results.keepalived = &contenderResults{name: "keepalived"}
+	rival := &keepalived{lab: lab, interval: b.opts.advertInterval, running: map[*viplab.Host]*labhost.Process{}}
+	b.measureEvents(t, lab, rival, b.results.keepalived, b.opts.keepalivedRepeats)
 }
 
 // measureEvents starts a contender on both hosts, and measures each selected event repeatedly.
-func (b *bench) playEvents(t testing.TB, l *viplab.Lab, c contender, into *side, repeats int) {
+func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, results *contenderResults, repeats int) {
 	t.Helper()
-	r := &round{plan: b.plan, lab: l, side: into, contender: c, kernel: l.Watch(t)}
+	r := &eventRunner{opts: b.opts, lab: lab, results: results, contender: c, kernel: lab.Watch(t)}
 	events := slices.DeleteFunc(r.events(), func(e event) bool {
-		if into.bgp {
-			return !b.wanted.MatchString(into.name + "/" + e.key)
+		if results.bgp {
+			return !b.wanted.MatchString(results.name + "/" + e.key)
 		}
-		return !b.wanted.MatchString(e.key) || stage.Quick() && into.name == "keepalived" && e.tedious
+		return !b.wanted.MatchString(e.key) || stage.Quick() && results.name == "keepalived" && e.slow
 	})
 	if len(events) == 0 {
 		return
@@ -166,30 +166,30 @@ func (b *bench) playEvents(t testing.TB, l *viplab.Lab, c contender, into *side,
 	if k, ok := c.(*keepalived); ok {
 		k.kernel = r.kernel
 	}
-	for _, h := range l.Hosts {
+	for _, h := range lab.Hosts {
 		h.StartProxy(t)
 	}
-	for _, h := range l.Hosts {
+	for _, h := range lab.Hosts {
 		c.Start(t, h)
 	}
 	c.Settled(t)
 	r.clients = []*viplab.Client{
-		viplab.NewClient(t, l.Client, viplab.Web4(), time.Millisecond), viplab.NewClient(t, l.Client, viplab.Web6(), 2*time.Millisecond),
+		viplab.NewClient(t, lab.Client, viplab.Web4(), time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 2*time.Millisecond),
 	}
 	for _, e := range events {
 		for range repeats {
-			r.play(t, e)
+			r.runEvent(t, e)
 		}
 	}
 }
 
 // eventRunner injects faults into the hosts of one contender, and observes the clients.
-type round struct {
-	plan      plan
+type eventRunner struct {
+	opts      options
 	lab       *viplab.Lab
-	side      *side
+	results   *contenderResults
 	contender contender
-	kernel    *viplab.Kernel
+	kernel    *viplab.AddressWatcher
 	clients   []*viplab.Client // IPv4 and IPv6
 }
 
@@ -197,154 +197,154 @@ type round struct {
 type event struct {
 	key string
 	// slow events are skipped for keepalived in a quick run.
-	tedious bool
-	fault   func(t testing.TB)
+	slow  bool
+	fault func(t testing.TB)
 	// minDuration is the shortest time until the repair. The fault lasts longer, by up to maxObservation, while clients still fail.
-	hold time.Duration
-	mend func(t testing.TB)
+	minDuration time.Duration
+	repair      func(t testing.TB)
 	// failbackKey, if set, records the VIP's return to the first host as a separate result.
-	back string
+	failbackKey string
 }
 
 // controlEvent is the key of an event without a fault. It shows the machine's background noise.
-const nothing = "nothing"
+const controlEvent = "nothing"
 
 // These bound the time for which clients are observed after a fault.
 const (
-	short = 300 * time.Millisecond
-	limit = 8 * time.Second
+	minObservation = 300 * time.Millisecond
+	maxObservation = 8 * time.Second
 )
 
-func (r *round) events() []event {
-	a, b := r.lab.Hosts[0], r.lab.Hosts[1]
+func (r *eventRunner) events() []event {
+	owner, standby := r.lab.Hosts[0], r.lab.Hosts[1]
 	c := r.contender
 	// These times are long enough for the failure detection to react. keepalived needs longer.
-	split, dead := 1500*time.Millisecond, 2500*time.Millisecond
+	partitionTime, deadTime := 1500*time.Millisecond, 2500*time.Millisecond
 	if c.Talk() == viplab.VRRP {
-		split, dead = 4*time.Second, 4*time.Second
+		partitionTime, deadTime = 4*time.Second, 4*time.Second
 	}
-	var walls []*viplab.Firewall
-	start := func(t testing.TB) { c.Start(t, a) }
-	startProxy := func(t testing.TB) { a.StartProxy(t) }
+	var firewalls []*viplab.Firewall
+	start := func(t testing.TB) { c.Start(t, owner) }
+	startProxy := func(t testing.TB) { owner.StartProxy(t) }
 	return []event{
-		{key: nothing, hold: time.Second, fault: func(testing.TB) {}, mend: func(testing.TB) {}},
-		{key: "planned_stop", hold: short, fault: func(t testing.TB) { c.Stop(t, a) }, mend: start, back: "preferred_returns"},
-		{key: "kill_daemon", tedious: true, hold: dead, fault: func(t testing.TB) { c.Kill(t, a) }, mend: r.restart},
-		{key: "kill_both", hold: short, fault: func(t testing.TB) { c.KillBoth(t, a) }, mend: func(t testing.TB) { startProxy(t); r.restart(t) }},
+		{key: controlEvent, minDuration: time.Second, fault: func(testing.TB) {}, repair: func(testing.TB) {}},
+		{key: "planned_stop", minDuration: minObservation, fault: func(t testing.TB) { c.Stop(t, owner) }, repair: start, failbackKey: "preferred_returns"},
+		{key: "kill_daemon", slow: true, minDuration: deadTime, fault: func(t testing.TB) { c.Kill(t, owner) }, repair: r.restart},
+		{key: "kill_both", minDuration: minObservation, fault: func(t testing.TB) { c.KillBoth(t, owner) }, repair: func(t testing.TB) { startProxy(t); r.restart(t) }},
 		{
-			key: "link_down", tedious: true, hold: short, fault: func(t testing.TB) { r.unplug(t, a) }, mend: func(t testing.TB) {
-				r.lab.LAN.Plug(t, a.Namespace, viplab.Interface)
+			key: "link_down", slow: true, minDuration: minObservation, fault: func(t testing.TB) { r.unplug(t, owner) }, repair: func(t testing.TB) {
+				r.lab.LAN.Plug(t, owner.Namespace, viplab.Interface)
 			},
 		},
 		{
-			key: "silent_cut", tedious: true, hold: short, fault: func(t testing.TB) { r.lab.LAN.Cut(t, a.Namespace, viplab.Interface) },
-			mend: func(t testing.TB) { r.lab.LAN.Heal(t, a.Namespace, viplab.Interface) }, back: "heal",
+			key: "silent_cut", slow: true, minDuration: minObservation, fault: func(t testing.TB) { r.lab.LAN.Cut(t, owner.Namespace, viplab.Interface) },
+			repair: func(t testing.TB) { r.lab.LAN.Heal(t, owner.Namespace, viplab.Interface) }, failbackKey: "heal",
 		},
-		{key: "proxy_dead", tedious: true, hold: short, fault: func(t testing.TB) { a.KillProxy(t) }, mend: startProxy},
-		{key: "proxy_hung", tedious: true, hold: short, fault: func(t testing.TB) { a.FreezeProxy(t) }, mend: func(t testing.TB) { a.ThawProxy(t) }},
+		{key: "proxy_dead", slow: true, minDuration: minObservation, fault: func(t testing.TB) { owner.KillProxy(t) }, repair: startProxy},
+		{key: "proxy_hung", slow: true, minDuration: minObservation, fault: func(t testing.TB) { owner.FreezeProxy(t) }, repair: func(t testing.TB) { owner.ThawProxy(t) }},
 		{
-			key: "partition", tedious: true, hold: split,
-			fault: func(t testing.TB) { walls = viplab.Both(t, a, b, c.Talk()) },
-			mend: func(t testing.TB) {
-				walls[1].Dropped(t) // Verify that the partition really blocked packets.
-				for _, w := range walls {
-					w.Open(t)
+			key: "partition", slow: true, minDuration: partitionTime,
+			fault: func(t testing.TB) { firewalls = viplab.BlockBoth(t, owner, standby, c.Talk()) },
+			repair: func(t testing.TB) {
+				firewalls[1].AwaitDrop(t) // Verify that the partition really blocked packets.
+				for _, w := range firewalls {
+					w.Remove(t)
 				}
 			},
 		},
-		{key: "sigstop", tedious: true, hold: r.plan.longPause, fault: func(t testing.TB) { c.Freeze(t, a) }, mend: func(t testing.TB) { c.Thaw(t, a) }},
+		{key: "sigstop", slow: true, minDuration: r.opts.longPause, fault: func(t testing.TB) { c.Freeze(t, owner) }, repair: func(t testing.TB) { c.Thaw(t, owner) }},
 	}
 }
 
 // restart starts the first host's failover process again after SIGKILL. keepalived removes its leftover addresses when it starts.
-func (r *round) restart(t testing.TB) {
+func (r *eventRunner) restart(t testing.TB) {
 	t.Helper()
 	r.contender.Start(t, r.lab.Hosts[0])
 }
 
-func (r *round) unplug(t testing.TB, h *viplab.Host) {
+func (r *eventRunner) unplug(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	r.lab.LAN.Unplug(t, h.Namespace, viplab.Interface)
 	const noCarrier = "down"
-	until(t, "the carrier is gone", func() bool {
+	waitUntil(t, "the carrier is gone", func() bool {
 		state := h.Namespace.Link(t, viplab.Interface).Attrs().OperState.String()
 		return state == noCarrier || state == "lower-layer-down"
 	})
 }
 
 // runEvent injects a fault, records its effect, and repairs it.
-func (r *round) play(t testing.TB, e event) {
+func (r *eventRunner) runEvent(t testing.TB, e event) {
 	t.Helper()
 	var flows []*viplab.Flows
 	if e.key == "planned_stop" {
-		flows = append(flows, viplab.OpenFlows(t, r.lab.Client, viplab.Web4(), r.plan.flows),
-			viplab.OpenFlows(t, r.lab.Client, viplab.Web6(), r.plan.flows))
+		flows = append(flows, viplab.OpenFlows(t, r.lab.Client, viplab.Web4(), r.opts.flows),
+			viplab.OpenFlows(t, r.lab.Client, viplab.Web6(), r.opts.flows))
 	}
-	r.mark(t)
+	r.discardAttempts(t)
 	// Wait for a random time, so that faults hit different points of the heartbeat interval.
 	pause(t, rand.N(200*time.Millisecond)) //nolint:gosec // only jitter
 	began := time.Now()
 	e.fault(t)
-	r.look(t, e.key, began, e.hold)
+	r.observe(t, e.key, began, e.minDuration)
 	for _, f := range flows {
 		alive, _ := f.Survivors(t, time.Now())
-		r.side.survived.open += r.plan.flows
-		r.side.survived.alive += alive
+		r.results.survived.open += r.opts.flows
+		r.results.survived.alive += alive
 		f.Close()
 	}
-	r.mark(t)
+	r.discardAttempts(t)
 	began = time.Now()
-	e.mend(t)
+	e.repair(t)
 	r.contender.Settled(t)
-	if e.back != "" {
-		r.look(t, e.back, began, short)
+	if e.failbackKey != "" {
+		r.observe(t, e.failbackKey, began, minObservation)
 	}
-	r.calm(t)
+	r.awaitRecovery(t)
 }
 
 // observe waits for at least minDuration and until new connections succeed, and then records the outage under the key.
-func (r *round) look(t testing.TB, key string, began time.Time, least time.Duration) {
+func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDuration time.Duration) {
 	t.Helper()
-	if rest := least - time.Since(began); rest > 0 {
+	if rest := minDuration - time.Since(began); rest > 0 {
 		pause(t, rest)
 	}
 	var all [2][]viplab.Attempt
-	last := time.Now()
+	windowStart := time.Now()
 	for {
-		pause(t, viplab.Flying)
-		calm := true
+		pause(t, viplab.MaxAttemptTime)
+		recovered := true
 		for i, c := range r.clients {
 			for _, a := range c.Cut(t) {
 				all[i] = append(all[i], a)
-				if a.Error != "" && a.Began.After(last) {
-					calm = false
+				if a.Error != "" && a.Began.After(windowStart) {
+					recovered = false
 				}
 			}
 		}
-		last = time.Now().Add(-viplab.Flying)
-		if calm || time.Since(began) > limit+least {
+		windowStart = time.Now().Add(-viplab.MaxAttemptTime)
+		if recovered || time.Since(began) > maxObservation+minDuration {
 			break
 		}
 	}
-	o := r.side.of(key)
-	four, six := viplab.Assess(all[0]), viplab.Assess(all[1])
-	o.four, o.six = append(o.four, four), append(o.six, six)
-	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.side.name, key, four, six)
-	if !r.side.bgp { // With BGP, all hosts always have the address.
-		o.dual = append(o.dual, max(r.kernel.Shares(t, viplab.Web4(), began).Several, r.kernel.Shares(t, viplab.Web6(), began).Several))
+	o := r.results.resultFor(key)
+	ipv4, ipv6 := viplab.Assess(all[0]), viplab.Assess(all[1])
+	o.ipv4, o.ipv6 = append(o.ipv4, ipv4), append(o.ipv6, ipv6)
+	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.results.name, key, ipv4, ipv6)
+	if !r.results.bgp { // With BGP, all hosts always have the address.
+		o.splitBrain = append(o.splitBrain, max(r.kernel.Ownership(t, viplab.Web4(), began).LongestOverlap, r.kernel.Ownership(t, viplab.Web6(), began).LongestOverlap))
 	}
-	if four.Lasting || six.Lasting {
+	if ipv4.Lasting || ipv6.Lasting {
 		o.unfinished++
 	}
 }
 
 // awaitRecovery waits until no client fails any more after a repair. With keepalived, that can take almost a minute.
-func (r *round) calm(t testing.TB) {
+func (r *eventRunner) awaitRecovery(t testing.TB) {
 	t.Helper()
-	pause(t, short)
-	until(t, "clients are served by all", func() bool {
-		r.mark(t)
-		pause(t, viplab.Flying)
+	pause(t, minObservation)
+	waitUntil(t, "clients are served by all", func() bool {
+		r.discardAttempts(t)
+		pause(t, viplab.MaxAttemptTime)
 		for _, c := range r.clients {
 			if d := viplab.Assess(c.Cut(t)); d.Failed > 0 || d.Attempts == 0 {
 				return false
@@ -355,7 +355,7 @@ func (r *round) calm(t testing.TB) {
 }
 
 // discardAttempts drops the connection attempts that the clients have recorded so far.
-func (r *round) mark(t testing.TB) {
+func (r *eventRunner) discardAttempts(t testing.TB) {
 	t.Helper()
 	for _, c := range r.clients {
 		c.Cut(t)

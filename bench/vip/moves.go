@@ -20,7 +20,7 @@ const (
 )
 
 // moveResults records how a series of planned moves of the virtual IP (VIP) affected clients.
-type moves struct {
+type moveResults struct {
 	Moves    int     `json:"moves"`
 	Upgrades int     `json:"proxy_upgrades"`
 	Restarts int     `json:"restarts"` // moves that were caused by restarting the owner's VIP process
@@ -30,7 +30,7 @@ type moves struct {
 	Longest  float64 `json:"longest_ms"`
 }
 
-func (m moves) String() string {
+func (m moveResults) String() string {
 	if m.Moves == 0 {
 		return "not measured"
 	}
@@ -38,7 +38,7 @@ func (m moves) String() string {
 		m.Moves, m.Restarts, m.Upgrades, m.Failed, m.Requests, m.Longest, m.Gaps)
 }
 
-func (m *moves) count(t testing.TB, attempts []viplab.Attempt) {
+func (m *moveResults) addAttempts(t testing.TB, attempts []viplab.Attempt) {
 	t.Helper()
 	m.Requests += len(attempts)
 	for _, a := range attempts {
@@ -52,63 +52,63 @@ func (m *moves) count(t testing.TB, attempts []viplab.Attempt) {
 
 // measurePlannedMoves moves the VIP randomly among three hosts, and upgrades nginx on a random host before every second move.
 // Half of the moves follow the previous move within 200 ms. The others wait for seconds, until the request count has caught up.
-func (b *bench) plannedMoves(t testing.TB) {
+func (b *bench) measurePlannedMoves(t testing.TB) {
 	t.Helper()
-	if b.plan.moves == 0 {
+	if b.opts.moves == 0 {
 		return
 	}
-	l := viplab.New(t, viplab.Config{
-		Binary: b.plan.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true"),
+	lab := viplab.New(t, viplab.Config{
+		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true"),
 	})
-	for _, h := range l.Hosts {
+	for _, h := range lab.Hosts {
 		h.Upgradable = true
 	}
-	kernel := l.Watch(t)
-	l.Start(t)
-	owner, m := l.Settled(t), &b.figures.moves
+	kernel := lab.Watch(t)
+	lab.Start(t)
+	owner, results := lab.AwaitSettled(t), &b.results.moves
 	began := kernel.Mark(t)
 	clients := []*viplab.Client{
-		viplab.NewPatientClient(t, l.Client, viplab.Web4(), 400*time.Microsecond, hangLimit),
-		viplab.NewPatientClient(t, l.Client, viplab.Web6(), 800*time.Microsecond, hangLimit),
+		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), 400*time.Microsecond, hangLimit),
+		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web6(), 800*time.Microsecond, hangLimit),
 	}
-	for m.Moves < b.plan.moves {
-		if m.Moves%2 == 0 {
-			l.Hosts[draw(len(l.Hosts))].UpgradeProxy(t)
-			m.Upgrades++
+	for results.Moves < b.opts.moves {
+		if results.Moves%2 == 0 {
+			lab.Hosts[randomBelow(len(lab.Hosts))].UpgradeProxy(t)
+			results.Upgrades++
 		}
-		owner = m.move(t, l, kernel, owner)
-		pause(t, draw(200*time.Millisecond))
-		if m.Moves < b.plan.moves && draw(2) == 0 {
+		owner = results.moveVIP(t, lab, kernel, owner)
+		pause(t, randomBelow(200*time.Millisecond))
+		if results.Moves < b.opts.moves && randomBelow(2) == 0 {
 			continue
 		}
-		for m.Requests < m.Moves*requestsPerMove {
+		for results.Requests < results.Moves*requestsPerMove {
 			pause(t, 50*time.Millisecond)
 			for _, c := range clients {
-				m.count(t, c.Cut(t))
+				results.addAttempts(t, c.Cut(t))
 			}
 		}
 	}
 	for _, c := range clients {
-		m.count(t, c.Finish(t))
+		results.addAttempts(t, c.Finish(t))
 	}
-	m.Gaps = kernel.Shares(t, viplab.Web4(), began).Gaps + kernel.Shares(t, viplab.Web6(), began).Gaps
+	results.Gaps = kernel.Ownership(t, viplab.Web4(), began).Gaps + kernel.Ownership(t, viplab.Web6(), began).Gaps
 }
 
 // moveVIP moves the VIP and returns its new owner. One time in four, it restarts the owner's VIP process, as a package upgrade does.
 // Otherwise it orders a move to a random other host.
-func (m *moves) move(t testing.TB, l *viplab.Lab, kernel *viplab.Kernel, owner *viplab.Host) *viplab.Host {
+func (m *moveResults) moveVIP(t testing.TB, lab *viplab.Lab, kernel *viplab.AddressWatcher, owner *viplab.Host) *viplab.Host {
 	t.Helper()
 	m.Moves++
-	if draw(4) == 0 {
+	if randomBelow(4) == 0 {
 		m.Restarts++
 		owner.StopVIP(t)
 		owner.StartVIP(t)
-		return l.Settled(t)
+		return lab.AwaitSettled(t)
 	}
-	next := l.Hosts[(slices.Index(l.Hosts, owner)+1+draw(len(l.Hosts)-1))%len(l.Hosts)]
+	next := lab.Hosts[(slices.Index(lab.Hosts, owner)+1+randomBelow(len(lab.Hosts)-1))%len(lab.Hosts)]
 	owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-	until(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(kernel.Holders(viplab.Web4()), []string{next.Name}) })
+	waitUntil(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(kernel.Holders(viplab.Web4()), []string{next.Name}) })
 	return next
 }
 
-func draw[N int | time.Duration](below N) N { return rand.N(below) } //nolint:gosec // not a secret
+func randomBelow[N int | time.Duration](below N) N { return rand.N(below) } //nolint:gosec // not a secret

@@ -12,35 +12,35 @@ import (
 )
 
 // outageSummary is the JSON result for one kind of fault. For each repetition, it uses the longer of the IPv4 and the IPv6 outage.
-type noticed struct {
+type outageSummary struct {
 	Failed int     `json:"failed"`
 	Min    float64 `json:"min_ms"`
 	Median float64 `json:"median_ms"`
 	Max    float64 `json:"max_ms"`
 }
 
-func (o *outcome) result() noticed {
+func (o *eventResult) summary() outageSummary {
 	var worst []float64
-	n := noticed{}
-	for i := range o.four {
-		worst = append(worst, figure.Milliseconds(max(o.four[i].Outage, o.six[i].Outage)))
-		n.Failed += o.four[i].Failed + o.six[i].Failed
+	n := outageSummary{}
+	for i := range o.ipv4 {
+		worst = append(worst, figure.Milliseconds(max(o.ipv4[i].Outage, o.ipv6[i].Outage)))
+		n.Failed += o.ipv4[i].Failed + o.ipv6[i].Failed
 	}
 	s := figure.SpreadOf(worst).Rounded(1)
 	n.Min, n.Median, n.Max = s.Min, s.Median, s.Max
 	return n
 }
 
-func outages(list []viplab.Damage) string {
+func formatOutages(list []viplab.Damage) string {
 	var values []float64
 	for _, d := range list {
 		values = append(values, figure.Milliseconds(d.Outage))
 	}
-	return spread(values)
+	return formatSpread(values)
 }
 
 // formatSpread returns "min/median/max".
-func spread(values []float64) string {
+func formatSpread(values []float64) string {
 	if len(values) == 0 {
 		return "-"
 	}
@@ -50,16 +50,16 @@ func spread(values []float64) string {
 
 // report prints the failover times for each fault and implementation, followed by the other parts of the benchmark.
 // In the JSON line, headgate's results with ARP are at the top level, and the others are nested under their names.
-func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
+func report(ctx context.Context, out io.Writer, opts options, measured *measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-vip"), Machine: stage.Machine(),
-		Versions: stage.Versions(ctx, []string{p.headgate, "version"}, []string{"nginx", "-v"}, []string{"/usr/sbin/keepalived", "-v"}),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}, []string{"/usr/sbin/keepalived", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("each event %d times (keepalived %d); a new connection each 1 ms by IPv4 and 2 ms by IPv6, 300 ms for each", p.repeats, p.rivals),
+			fmt.Sprintf("each event %d times (keepalived %d); a new connection each 1 ms by IPv4 and 2 ms by IPv6, 300 ms for each", opts.repeats, opts.keepalivedRepeats),
 			"outage: from the first failure to the first success after the last one, min/median/max in ms; dual: the longest time in which both hosts had the address",
 			fmt.Sprintf("keepalived: advert_int %g, a script each second; its outages are looked at for %s and then count as they are",
-				p.advertInterval.Seconds(), limit),
-			fmt.Sprintf("bgp_all, bgp_owner: both hosts or the owner announce the VIP to a router (%s), with BFD at 50 ms × 3", p.router),
+				opts.advertInterval.Seconds(), maxObservation),
+			fmt.Sprintf("bgp_all, bgp_owner: both hosts or the owner announce the VIP to a router (%s), with BFD at 50 ms × 3", opts.router),
 			"kill_daemon: both hosts have the address of a keepalived that was killed until it is started again, here after 4 s",
 		},
 	}
@@ -69,37 +69,37 @@ func report(ctx context.Context, out io.Writer, p plan, f *figures) error {
 	var table figure.Table
 	table.Row("event", "by", "failed", "IPv4 ms", "IPv6 ms", "dual ms", "not over")
 	result := map[string]any{}
-	result["keepalived"] = map[string]noticed{}
-	for _, s := range append([]*side{f.ours, f.theirs}, f.routed...) {
+	result["keepalived"] = map[string]outageSummary{}
+	for _, s := range append([]*contenderResults{measured.headgate, measured.keepalived}, measured.withBGP...) {
 		if s == nil {
 			continue
 		}
-		theirs := map[string]noticed{}
-		if s != f.ours {
-			result[s.name] = theirs
+		nested := map[string]outageSummary{}
+		if s != measured.headgate {
+			result[s.name] = nested
 		}
 		for _, o := range s.outcomes {
-			n := o.result()
+			n := o.summary()
 			switch {
-			case o.key == nothing:
-			case s == f.ours:
+			case o.key == controlEvent:
+			case s == measured.headgate:
 				result[o.key] = n
 			default:
-				theirs[o.key] = n
+				nested[o.key] = n
 			}
-			table.Row(o.key, s.name, fmt.Sprint(n.Failed), outages(o.four), outages(o.six), spread(milliseconds(o.dual)), fmt.Sprint(o.unfinished))
+			table.Row(o.key, s.name, fmt.Sprint(n.Failed), formatOutages(o.ipv4), formatOutages(o.ipv6), formatSpread(milliseconds(o.splitBrain)), fmt.Sprint(o.unfinished))
 		}
 	}
 	if err := table.Write(out); err != nil {
 		return err //nolint:wrapcheck // a write error needs no context
 	}
-	result["takeover_1000_ms"] = figure.SpreadOf(f.takeovers).Rounded(1)
-	result["takeover_1000_others_ms"] = figure.SpreadOf(f.beside.taken.longest).Rounded(1)
-	result["takeover_1000_others_failed"] = f.beside.taken.failed + f.beside.back.failed
-	result["cluster_start_ms"] = figure.SpreadOf(f.starts).Rounded(1)
-	result["planned_moves"] = f.moves
-	result["flows_survived"] = share(f.ours)
-	result["false_failovers"] = f.moved
+	result["takeover_1000_ms"] = figure.SpreadOf(measured.takeovers).Rounded(1)
+	result["takeover_1000_others_ms"] = figure.SpreadOf(measured.bystander.taken.longest).Rounded(1)
+	result["takeover_1000_others_failed"] = measured.bystander.taken.failed + measured.bystander.back.failed
+	result["cluster_start_ms"] = figure.SpreadOf(measured.starts).Rounded(1)
+	result["planned_moves"] = measured.moves
+	result["flows_survived"] = survivalRate(measured.headgate)
+	result["false_failovers"] = measured.falseFailovers
 	if _, err := fmt.Fprintf(out, `
 open connections that survived planned_stop   headgate %s, keepalived %s
 planned moves among 3 hosts                   %s
@@ -108,17 +108,17 @@ planned moves among 3 hosts                   %s
 3 hosts started at once, first owner          %s ms; moves after that: %d
 under %d CPU hogs for %s                       moves: %d; verdicts against living hosts: %d
 
-`, counted(f.ours), counted(f.theirs), f.moves, spread(f.takeovers), &f.beside.taken, &f.beside.back, &f.beside.quiet,
-		spread(f.starts), f.flaps, p.load.hogs, p.load.lasts, f.moved, f.silent); err != nil {
+`, formatSurvivors(measured.headgate), formatSurvivors(measured.keepalived), measured.moves, formatSpread(measured.takeovers), &measured.bystander.taken, &measured.bystander.back, &measured.bystander.quiet,
+		formatSpread(measured.starts), measured.flaps, opts.load.hogs, opts.load.duration, measured.falseFailovers, measured.falseDetections); err != nil {
 		return err //nolint:wrapcheck // a write error needs no context
 	}
-	if err := reportStaleness(out, f.stale, result); err != nil {
+	if err := reportStaleness(out, measured.stale, result); err != nil {
 		return err
 	}
-	if err := reportBGP(out, f, result); err != nil {
+	if err := reportBGP(out, measured, result); err != nil {
 		return err
 	}
-	if err := reportLimits(out, f, result); err != nil {
+	if err := reportLimits(out, measured, result); err != nil {
 		return err
 	}
 	return figure.Result(out, result) //nolint:wrapcheck // a write error needs no context
@@ -133,14 +133,14 @@ func milliseconds(list []time.Duration) []float64 {
 }
 
 // survivalRate returns the fraction of open connections that survived a planned stop.
-func share(s *side) float64 {
+func survivalRate(s *contenderResults) float64 {
 	if s == nil || s.survived.open == 0 {
 		return 0
 	}
 	return figure.Round(float64(s.survived.alive)/float64(s.survived.open), 3)
 }
 
-func counted(s *side) string {
+func formatSurvivors(s *contenderResults) string {
 	if s == nil {
 		return "not measured"
 	}

@@ -22,7 +22,7 @@ import (
 const (
 	staleRate = 200 // requests per second
 	// staleTimeout limits the wait for the virtual IP (VIP) to move to the up-to-date host.
-	staleLimit = time.Minute
+	staleTimeout = time.Minute
 )
 
 const staleIngress = `apiVersion: networking.k8s.io/v1
@@ -34,7 +34,7 @@ spec:
 `
 
 // staleResults records the failures that clients saw while the VIP's owner had outdated endpoints.
-type staleness struct {
+type staleResults struct {
 	outages []float64 // ms from the fault to the last failed request, for each repetition
 	failed  int
 }
@@ -42,57 +42,57 @@ type staleness struct {
 // measureStaleHost measures the worst case for a gateway that misses cluster updates. Its packets to the API server are silently
 // dropped, and at the same moment the only pod is replaced. Requests fail until the other host takes over the VIP.
 // The hosts run real daemons against a real API server.
-func (b *bench) staleHost(t testing.TB) {
+func (b *bench) measureStaleHost(t testing.TB) {
 	t.Helper()
-	product.Must(t, product.Use(b.plan.headgate))
-	for range b.plan.repeats {
-		b.inLab(t, b.fallBehind)
+	product.Must(t, product.Use(b.opts.headgate))
+	for range b.opts.repeats {
+		b.inLab(t, b.measureStaleHostOnce)
 	}
 }
 
-func (b *bench) fallBehind(t testing.TB) {
+func (b *bench) measureStaleHostOnce(t testing.TB) {
 	t.Helper()
-	l, cluster := hosts.New(t), apiserver.Start(t)
-	oldPod := startPod(t, l, cluster)
+	lab, cluster := hosts.New(t), apiserver.Start(t)
+	oldPod := startPod(t, lab, cluster)
 	cluster.Apply(t, product.Class("edge")+"---\n"+staleIngress)
-	pair := l.Start(2, "manifests: []\nkubeconfig: "+writeKubeconfig(t, l, cluster))
-	l.AwaitGroup()
+	pair := lab.Start(2, "manifests: []\nkubeconfig: "+writeKubeconfig(t, lab, cluster))
+	lab.AwaitGroup()
 	owner := pair[0]
-	l.MoveVIP(owner)
+	lab.MoveVIP(owner)
 
 	clients := requests.StartClients(t.Context(), requests.Config{
-		Address: netip.AddrPortFrom(l.Address(hosts.VIP), 80).String(), Rate: staleRate, Workers: 4, Timeout: time.Second,
+		Address: netip.AddrPortFrom(lab.Address(hosts.VIP), 80).String(), Rate: staleRate, Workers: 4, Timeout: time.Second,
 		URL: func(int64) string { return "http://shop.example.com/" },
 	})
 	defer clients.Stop()
-	awaitCalm(t, clients)
+	awaitRecovery(t, clients)
 
 	// Block the API server. The clients have the same IP address, so the rules exempt port 80.
 	block := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(`table ip stale {
 		chain requests { type filter hook output priority 0; ip daddr %[1]s tcp sport != 80 drop; }
 		chain responses { type filter hook input priority 0; ip saddr %[1]s tcp dport != 80 drop; }
-	}`, l.Address(hosts.Ours)))
+	}`, lab.Address(hosts.Ours)))
 	product.Must(t, owner.Namespace.Start(block))
 	product.Must(t, block.Wait())
 	began := time.Now()
-	startPod(t, l, cluster)
+	startPod(t, lab, cluster)
 	product.Must(t, oldPod.Close())
 
-	failures := awaitCalm(t, clients)
+	failures := awaitRecovery(t, clients)
 	if len(failures) == 0 {
 		t.Fatalf("stale_host: no request failed, so %s has not fallen behind", owner.Name)
 	}
-	last := slices.MaxFunc(failures, func(a, b requests.Answer) int { return a.Sent.Compare(b.Sent) })
+	last := slices.MaxFunc(failures, func(a, b requests.Response) int { return a.Sent.Compare(b.Sent) })
 	outage := last.Sent.Sub(began)
 	t.Logf("stale_host: %d requests failed, the last one after %s (on a new connection: %t): %s", len(failures), outage, last.Fresh, last)
-	b.figures.stale.outages = append(b.figures.stale.outages, figure.Milliseconds(outage))
-	b.figures.stale.failed += len(failures)
+	b.results.stale.outages = append(b.results.stale.outages, figure.Milliseconds(outage))
+	b.results.stale.failed += len(failures)
 }
 
 // startPod starts a pod, and makes it the only endpoint of the Service.
-func startPod(t testing.TB, l *hosts.Lab, cluster *apiserver.Cluster) io.Closer {
+func startPod(t testing.TB, lab *hosts.Lab, cluster *apiserver.Cluster) io.Closer {
 	t.Helper()
-	listener := l.Listen(hosts.Second, 0)
+	listener := lab.Listen(hosts.Second, 0)
 	pod := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = pod.Serve(listener) }() // until it is closed
 	cluster.Apply(t, product.Service{Name: "app"}.At(listener.Addr().String()))
@@ -100,9 +100,9 @@ func startPod(t testing.TB, l *hosts.Lab, cluster *apiserver.Cluster) io.Closer 
 }
 
 // writeKubeconfig returns the path of a kubeconfig with which the hosts reach the API server.
-func writeKubeconfig(t testing.TB, l *hosts.Lab, cluster *apiserver.Cluster) string {
+func writeKubeconfig(t testing.TB, lab *hosts.Lab, cluster *apiserver.Cluster) string {
 	t.Helper()
-	listener := l.Listen(hosts.Ours, 0)
+	listener := lab.Listen(hosts.Ours, 0)
 	cluster.Relay(t, listener)
 	config, err := clientcmd.LoadFromFile(cluster.KubeconfigPath)
 	product.Must(t, err)
@@ -110,15 +110,15 @@ func writeKubeconfig(t testing.TB, l *hosts.Lab, cluster *apiserver.Cluster) str
 		c.Server = "https://" + listener.Addr().String()
 		c.TLSServerName = "127.0.0.1" // the name in its certificate
 	}
-	path := l.Path("kubeconfig")
+	path := lab.Path("kubeconfig")
 	product.Must(t, clientcmd.WriteToFile(*config, path))
 	return path
 }
 
 // awaitRecovery waits until no request has failed for two seconds, and returns the earlier failures.
-func awaitCalm(t testing.TB, clients *requests.Generator) (failures []requests.Answer) {
+func awaitRecovery(t testing.TB, clients *requests.Generator) (failures []requests.Response) {
 	t.Helper()
-	for began := time.Now(); time.Since(began) < staleLimit; {
+	for began := time.Now(); time.Since(began) < staleTimeout; {
 		pause(t, 2*time.Second)
 		segment := clients.Cut()
 		if segment.Failed == 0 && segment.Requests > 0 {
@@ -126,17 +126,17 @@ func awaitCalm(t testing.TB, clients *requests.Generator) (failures []requests.A
 		}
 		failures = append(failures, segment.Failures...)
 	}
-	t.Fatalf("stale_host: requests still fail after %s: %v", staleLimit, failures[max(0, len(failures)-1):])
+	t.Fatalf("stale_host: requests still fail after %s: %v", staleTimeout, failures[max(0, len(failures)-1):])
 	return nil
 }
 
-func reportStaleness(out io.Writer, s staleness, result map[string]any) error {
+func reportStaleness(out io.Writer, s staleResults, result map[string]any) error {
 	if len(s.outages) == 0 {
 		return nil
 	}
 	outage := figure.SpreadOf(s.outages).Rounded(1)
-	result["stale_host"] = noticed{Failed: s.failed, Min: outage.Min, Median: outage.Median, Max: outage.Max}
+	result["stale_host"] = outageSummary{Failed: s.failed, Min: outage.Min, Median: outage.Median, Max: outage.Max}
 	_, err := fmt.Fprintf(out, "stale_host: the owner loses the API server, and the pod moves: served again after %s ms, %d failed\n\n",
-		spread(s.outages), s.failed)
+		formatSpread(s.outages), s.failed)
 	return err //nolint:wrapcheck // a write error needs no context
 }

@@ -27,128 +27,130 @@ import (
 )
 
 const (
-	listen   = "127.0.0.1:9443"
-	services = 200
+	webhookAddress = "127.0.0.1:9443"
+	serviceCount   = 200
 	// One in warnEvery Ingresses causes a warning, as in a real cluster.
-	warnEvery = 10
-	budgetP99 = 20 // the target for p99, in milliseconds
-	prefix    = "nginx.ingress.kubernetes.io/"
+	warnEvery        = 10
+	budgetP99        = 20 // the target for p99, in milliseconds
+	annotationPrefix = "nginx.ingress.kubernetes.io/"
 )
 
-type plan struct {
+type options struct {
 	headgate, testcluster string
 	ingresses, writes     int
 }
 
 // series is one kind of write, with its durations.
 type series struct {
-	name          string
-	refused       bool // the webhook must reject the write
-	write         func(ctx context.Context, i int) error
-	without, with []time.Duration
+	name                        string
+	wantRejected                bool // the webhook must reject the write
+	write                       func(ctx context.Context, i int) error
+	withoutWebhook, withWebhook []time.Duration
 }
 
-type figures struct {
+type measurements struct {
 	series []*series
 	errors int
 }
 
 func main() {
-	p := plan{ingresses: 10000, writes: 500}
+	opts := options{ingresses: 10000, writes: 500}
 	if stage.Quick() {
-		p.ingresses, p.writes = 1000, 100
+		opts.ingresses, opts.writes = 1000, 100
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-webhook", Division: stage.AllShared,
-		Binaries: []stage.Binary{stage.Headgate(&p.headgate), stage.Testcluster(&p.testcluster)},
+		Name: "bench-webhook", CorePolicy: stage.ShareAllCores,
+		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
-			flags.IntVar(&p.ingresses, "ingresses", p.ingresses, "Ingresses that are served")
-			flags.IntVar(&p.writes, "writes", p.writes, "writes of each kind")
+			flags.IntVar(&opts.ingresses, "ingresses", opts.ingresses, "Ingresses that are served")
+			flags.IntVar(&opts.writes, "writes", opts.writes, "writes of each kind")
 		},
-		Run: stage.Told(&p, measure, report),
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
-func served(i int) *networkingv1.Ingress {
-	in := cluster.Ingress(fmt.Sprint("h", i), fmt.Sprint("s", i%services), cluster.FivePaths()...)
+func existingIngress(i int) *networkingv1.Ingress {
+	ingress := cluster.Ingress(fmt.Sprint("h", i), fmt.Sprint("s", i%serviceCount), cluster.FivePaths()...)
 	if i%warnEvery == 0 {
-		in.Annotations = map[string]string{prefix + "no-such-annotation": "x"}
+		ingress.Annotations = map[string]string{annotationPrefix + "no-such-annotation": "x"}
 	}
-	return in
+	return ingress
 }
 
-func measure(ctx context.Context, s *stage.Stage, p plan) (f figures, err error) {
-	c, err := cluster.Start(ctx, s, cluster.Config{Binary: p.testcluster})
+func measure(ctx context.Context, s *stage.Stage, opts options) (results measurements, err error) {
+	c, err := cluster.Start(ctx, s, cluster.Config{Binary: opts.testcluster})
 	if err != nil {
-		return f, err
+		return results, err
 	}
 	err = errors.Join(
-		cluster.Each(ctx, services, func(ctx context.Context, i int) error { return c.Service(ctx, fmt.Sprint("s", i), cluster.Peer(i)) }),
-		cluster.Each(ctx, p.ingresses, func(ctx context.Context, i int) error { return c.Create(ctx, served(i)) }))
+		cluster.ForEachParallel(ctx, serviceCount, func(ctx context.Context, i int) error {
+			return c.CreateService(ctx, fmt.Sprint("s", i), cluster.EndpointIP(i))
+		}),
+		cluster.ForEachParallel(ctx, opts.ingresses, func(ctx context.Context, i int) error { return c.CreateIngress(ctx, existingIngress(i)) }))
 	if err != nil {
-		return f, err
+		return results, err
 	}
-	settings := fmt.Sprintf("webhook: {listen: %q, secret: default/headgate-webhook}", listen)
+	settings := fmt.Sprintf("webhook: {listen: %q, secret: default/headgate-webhook}", webhookAddress)
 	_, err = edge.Start(ctx, s, edge.Config{
-		Name: "edge", Binary: p.headgate, Kubeconfig: c.Kubeconfig, HTTP: "127.0.0.1:8000", HTTPS: "127.0.0.1:8443", Workers: 1, More: []string{settings},
+		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: "127.0.0.1:8000", HTTPS: "127.0.0.1:8443", Workers: 1, ExtraYAML: []string{settings},
 	}, func(s admin.Status) error {
-		if want := p.ingresses * cluster.PathsPerIngress; s.Counts.Routes != want {
+		if want := opts.ingresses * cluster.PathsPerIngress; s.Counts.Routes != want {
 			return fmt.Errorf("%d of %d routes", s.Counts.Routes, want)
 		}
 		return nil
 	})
 	if err != nil {
-		return f, err
+		return results, err
 	}
-	f.series = kindsOfWrites(c, p)
-	for _, one := range f.series {
-		one.without = f.time(ctx, p, one, func(err error) bool { return err == nil })
+	results.series = kindsOfWrites(c, opts)
+	for _, kind := range results.series {
+		kind.withoutWebhook = results.timeWrites(ctx, opts, kind, func(err error) bool { return err == nil })
 	}
-	install := exec.CommandContext(ctx, p.headgate, "webhook", "install", "--kubeconfig", c.Kubeconfig, "--config", os.DevNull, //nolint:gosec // the binary to measure
-		"--set", "webhook.secret=default/headgate-webhook", "--address", listen, "--failure-policy", "Fail", "--wait", "1m")
+	install := exec.CommandContext(ctx, opts.headgate, "webhook", "install", "--kubeconfig", c.Kubeconfig, "--config", os.DevNull, //nolint:gosec // the binary to measure
+		"--set", "webhook.secret=default/headgate-webhook", "--address", webhookAddress, "--failure-policy", "Fail", "--wait", "1m")
 	if out, err := install.CombinedOutput(); err != nil {
-		return f, fmt.Errorf("register the webhook: %w: %s", err, out)
+		return results, fmt.Errorf("register the webhook: %w: %s", err, out)
 	}
-	for _, one := range f.series {
-		one.with = f.time(ctx, p, one, func(err error) bool {
-			return !one.refused && err == nil || one.refused && err != nil && strings.Contains(err.Error(), "denied the request")
+	for _, kind := range results.series {
+		kind.withWebhook = results.timeWrites(ctx, opts, kind, func(err error) bool {
+			return !kind.wantRejected && err == nil || kind.wantRejected && err != nil && strings.Contains(err.Error(), "denied the request")
 		})
 	}
-	return f, nil
+	return results, nil
 }
 
-func kindsOfWrites(c *cluster.Cluster, p plan) []*series {
+func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 	ingresses, dry := c.Client.NetworkingV1().Ingresses(cluster.Namespace), []string{metav1.DryRunAll}
-	create := func(edit func(in *networkingv1.Ingress, i int)) func(context.Context, int) error {
+	create := func(edit func(ingress *networkingv1.Ingress, i int)) func(context.Context, int) error {
 		return func(ctx context.Context, i int) error {
-			in := cluster.Ingress(fmt.Sprint("new", i), "s0", cluster.FivePaths()...)
-			edit(in, i)
-			_, err := ingresses.Create(ctx, in, metav1.CreateOptions{DryRun: dry})
+			ingress := cluster.Ingress(fmt.Sprint("new", i), "s0", cluster.FivePaths()...)
+			edit(ingress, i)
+			_, err := ingresses.Create(ctx, ingress, metav1.CreateOptions{DryRun: dry})
 			return err
 		}
 	}
 	return []*series{
 		{name: "new Ingress", write: create(func(*networkingv1.Ingress, int) {})},
 		{name: "edit", write: func(ctx context.Context, i int) error {
-			in := served(i * 7 % p.ingresses)
-			in.Spec.Rules[0].HTTP.Paths[1].Path = "/edited"
-			_, err := ingresses.Update(ctx, in, metav1.UpdateOptions{DryRun: dry})
+			ingress := existingIngress(i * 7 % opts.ingresses)
+			ingress.Spec.Rules[0].HTTP.Paths[1].Path = "/edited"
+			_, err := ingresses.Update(ctx, ingress, metav1.UpdateOptions{DryRun: dry})
 			return err
 		}},
-		{name: "new regex", write: create(func(in *networkingv1.Ingress, i int) {
-			in.Annotations = map[string]string{prefix + "use-regex": "true"}
-			path := &in.Spec.Rules[0].HTTP.Paths[1]
+		{name: "new regex", write: create(func(ingress *networkingv1.Ingress, i int) {
+			ingress.Annotations = map[string]string{annotationPrefix + "use-regex": "true"}
+			path := &ingress.Spec.Rules[0].HTTP.Paths[1]
 			path.Path, path.PathType = fmt.Sprintf("/v%d/(.*)", i), new(networkingv1.PathTypeImplementationSpecific)
 		})},
-		{name: "conflict", refused: true, write: create(func(in *networkingv1.Ingress, i int) {
-			in.Spec.Rules[0].Host = served(i % p.ingresses).Spec.Rules[0].Host
+		{name: "conflict", wantRejected: true, write: create(func(ingress *networkingv1.Ingress, i int) {
+			ingress.Spec.Rules[0].Host = existingIngress(i % opts.ingresses).Spec.Rules[0].Host
 		})},
 	}
 }
 
 // timeWrites performs the writes of a series and returns their durations. It counts each unexpected result as an error.
-func (f *figures) time(ctx context.Context, p plan, s *series, expected func(error) bool) []time.Duration {
-	times := make([]time.Duration, p.writes)
+func (f *measurements) timeWrites(ctx context.Context, opts options, s *series, expected func(error) bool) []time.Duration {
+	times := make([]time.Duration, opts.writes)
 	for i := range times {
 		started := time.Now()
 		err := s.write(ctx, i)
@@ -168,38 +170,38 @@ type result struct {
 	Errors     int     `json:"errors"`
 }
 
-func report(ctx context.Context, out io.Writer, p plan, f figures) error {
+func report(ctx context.Context, out io.Writer, opts options, results measurements) error {
 	heading := figure.Heading{
-		Command: stage.Command("bench-webhook"), Machine: stage.Machine(), Versions: stage.Versions(ctx, []string{p.headgate, "version"}),
+		Command: stage.Command("bench-webhook"), Machine: stage.Machine(), Versions: stage.Versions(ctx, []string{opts.headgate, "version"}),
 		Notes: []string{
 			"a dry run against a real kube-apiserver (with etcd, on this machine), from the request of the client to the answer",
 			fmt.Sprintf("%d writes of each kind, one at a time, among %d Ingresses with %d paths; every %dth has a warning",
-				p.writes, p.ingresses, cluster.PathsPerIngress, warnEvery),
+				opts.writes, opts.ingresses, cluster.PathsPerIngress, warnEvery),
 			"errors: writes that failed, or got another verdict than expected",
 		},
 	}
 	if err := heading.Write(out); err != nil {
 		return err
 	}
-	at := func(times []time.Duration, q float64) float64 {
+	quantileMs := func(times []time.Duration, q float64) float64 {
 		return figure.Milliseconds(figure.Percentile(times, q))
 	}
 	all := &series{name: "all"}
-	for _, s := range f.series {
-		all.with, all.without = append(all.with, s.with...), append(all.without, s.without...)
+	for _, s := range results.series {
+		all.withWebhook, all.withoutWebhook = append(all.withWebhook, s.withWebhook...), append(all.withoutWebhook, s.withoutWebhook...)
 	}
 	var table figure.Table
 	table.Row("write", "min ms", "p50", "p99", "max", "without the webhook p50/p99", "budget p99")
-	for _, s := range append(f.series, all) {
+	for _, s := range append(results.series, all) {
 		budget := fmt.Sprint(budgetP99)
-		if at(s.with, 0.99) > budgetP99 {
+		if quantileMs(s.withWebhook, 0.99) > budgetP99 {
 			budget += " MISSED"
 		}
-		number := func(q float64) string { return fmt.Sprintf("%.1f", at(s.with, q)) }
-		table.Row(s.name, number(0), number(0.5), number(0.99), number(1), fmt.Sprintf("%.1f / %.1f", at(s.without, 0.5), at(s.without, 0.99)), budget)
+		number := func(q float64) string { return fmt.Sprintf("%.1f", quantileMs(s.withWebhook, q)) }
+		table.Row(s.name, number(0), number(0.5), number(0.99), number(1), fmt.Sprintf("%.1f / %.1f", quantileMs(s.withoutWebhook, 0.5), quantileMs(s.withoutWebhook, 0.99)), budget)
 	}
 	if err := table.Write(out); err != nil {
 		return err
 	}
-	return figure.Result(out, result{p.ingresses, at(all.with, 0.5), at(all.with, 0.99), at(all.without, 0.99), f.errors})
+	return figure.Result(out, result{opts.ingresses, quantileMs(all.withWebhook, 0.5), quantileMs(all.withWebhook, 0.99), quantileMs(all.withoutWebhook, 0.99), results.errors})
 }

@@ -25,33 +25,33 @@ const (
 
 // holdWebSockets opens a batch of WebSockets through the proxy, acting as both client and backend. It exchanges one message on each,
 // and keeps them open until the process is stopped. It only retains the TCP connections, so that the TLS state can be freed.
-func hold(ctx context.Context, order string) error {
-	var s share
-	if err := json.Unmarshal([]byte(order), &s); err != nil {
+func holdWebSockets(ctx context.Context, batchJSON string) error {
+	var s batch
+	if err := json.Unmarshal([]byte(batchJSON), &s); err != nil {
 		return fmt.Errorf("decode the share: %w", err)
 	}
 	// This channel is never read. It keeps both ends of each WebSocket reachable, so that the garbage collector does not close them.
-	kept := make(chan net.Conn, 2*s.Sockets)
-	defer runtime.KeepAlive(kept)
-	l, err := (&net.ListenConfig{KeepAlive: -1}).Listen(ctx, "tcp", s.backend())
+	retained := make(chan net.Conn, 2*s.Sockets)
+	defer runtime.KeepAlive(retained)
+	listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(ctx, "tcp", s.backend())
 	if err != nil {
 		return fmt.Errorf("listen: %w", err)
 	}
-	ended := make(chan error, 1)
+	serveErr := make(chan error, 1)
 	go func() {
-		ended <- http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		serveErr <- http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			if conn, err := load.AcceptUpgrade(w); err == nil {
-				kept <- conn
+				retained <- conn
 				echoOnce(conn, s.Message)
 			}
 		}))
 	}()
 	message := make([]byte, s.Message)
-	if err := cluster.Each(ctx, s.Sockets, func(ctx context.Context, _ int) error { return s.open(ctx, message, kept) }); err != nil {
+	if err := cluster.ForEachParallel(ctx, s.Sockets, func(ctx context.Context, _ int) error { return s.openWebSocket(ctx, message, retained) }); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintln(os.Stdout, allIdle)
-	return errors.Join(err, <-ended)
+	return errors.Join(err, <-serveErr)
 }
 
 // echoOnce reads one message and sends it back in a single write, so that it fills the proxy's buffer. The client reports any error.
@@ -62,7 +62,7 @@ func echoOnce(conn net.Conn, size int) {
 	}
 }
 
-func (s share) open(ctx context.Context, message []byte, kept chan<- net.Conn) error {
+func (s batch) openWebSocket(ctx context.Context, message []byte, retained chan<- net.Conn) error {
 	port := "80"
 	if s.TLS {
 		port = "443"
@@ -72,7 +72,7 @@ func (s share) open(ctx context.Context, message []byte, kept chan<- net.Conn) e
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
-	kept <- conn
+	retained <- conn
 	if s.TLS {
 		//nolint:gosec // the hostnames have no real certificates
 		conn = tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}})

@@ -23,9 +23,9 @@ import (
 
 // maxBatchSize is the number of WebSockets per helper process and per nginx worker. Each WebSocket needs two file descriptors and two
 // of a worker's 16,384 connections, and a worker uses at most 80% of its connections for WebSockets.
-const perHolder = 6400
+const maxBatchSize = 6400
 
-const ingressText = `---
+const ingressManifest = `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -40,68 +40,68 @@ spec:
 
 // measure opens the WebSockets, and records the memory growth of the nginx workers.
 // It stops all processes at the end, so that their memory is free for the next test case.
-func (r *row) measure(ctx context.Context, binary string) (err error) {
+func (r *testCase) measure(ctx context.Context, binary string) (err error) {
 	s, err := stage.New()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	var shares []share
-	for left := r.Sockets; left > 0; left -= perHolder {
-		shares = append(shares, share{Number: len(shares), Sockets: min(left, perHolder), TLS: r.scheme == "wss", Message: r.message})
+	var batches []batch
+	for left := r.Sockets; left > 0; left -= maxBatchSize {
+		batches = append(batches, batch{Number: len(batches), Sockets: min(left, maxBatchSize), TLS: r.scheme == "wss", Message: r.messageBytes})
 	}
-	g, err := r.startGateway(ctx, s, binary, shares)
+	gateway, err := r.startGateway(ctx, s, binary, batches)
 	if err != nil {
 		return err
 	}
-	before, err := workersMemory(ctx, g)
+	before, err := workersMemory(ctx, gateway)
 	if err != nil {
 		return err
 	}
-	workers, err := g.Workers(ctx)
-	if err != nil || len(workers) != len(shares) {
-		return fmt.Errorf("%d workers for %d shares: %w", len(workers), len(shares), err)
+	workers, err := gateway.Workers(ctx)
+	if err != nil || len(workers) != len(batches) {
+		return fmt.Errorf("%d workers for %d shares: %w", len(workers), len(batches), err)
 	}
-	for i, each := range shares {
+	for i, b := range batches {
 		// nginx gives most connections to its first workers, even if they are full. Suspend all other workers, so that worker i gets this batch.
 		others := slices.Concat(workers[:i], workers[i+1:])
-		if err := errors.Join(signal(others, syscall.SIGSTOP), startHolder(ctx, s, each), signal(others, syscall.SIGCONT)); err != nil {
+		if err := errors.Join(signalAll(others, syscall.SIGSTOP), startHolder(ctx, s, b), signalAll(others, syscall.SIGCONT)); err != nil {
 			return err
 		}
 	}
-	after, err := workersMemory(ctx, g)
+	after, err := workersMemory(ctx, gateway)
 	if err != nil {
 		return err
 	}
 	grown := float64(after - before)
 	r.MiB, r.KiBEach = figure.Round(grown/(1<<20), 0), figure.Round(grown/(1<<10)/float64(r.Sockets), 1)
-	return allOpen(ctx, g, r.Sockets)
+	return checkAllOpen(ctx, gateway, r.Sockets)
 }
 
-func signal(pids []int, sig syscall.Signal) (err error) {
+func signalAll(pids []int, sig syscall.Signal) (err error) {
 	for _, pid := range pids {
 		err = errors.Join(err, syscall.Kill(pid, sig))
 	}
 	return err
 }
 
-func (r *row) startGateway(ctx context.Context, s *stage.Stage, binary string, shares []share) (*edge.Gateway, error) {
+func (r *testCase) startGateway(ctx context.Context, s *stage.Stage, binary string, batches []batch) (*edge.Gateway, error) {
 	dir, err := s.Folder("manifests")
 	if err != nil {
 		return nil, err
 	}
 	site := []string{product.Class("headgate")}
-	for _, each := range shares {
-		site = append(site, product.Service{Name: each.name()}.At(each.backend()), fmt.Sprintf(ingressText, each.name()))
+	for _, b := range batches {
+		site = append(site, product.Service{Name: b.name()}.At(b.backend()), fmt.Sprintf(ingressManifest, b.name()))
 	}
 	if err := os.WriteFile(filepath.Join(dir, "site.yaml"), []byte(strings.Join(site, "")), 0o600); err != nil {
 		return nil, fmt.Errorf("write the manifests: %w", err)
 	}
 	c := edge.Config{
-		Name: "edge", Binary: binary, Manifests: dir, HTTP: "0.0.0.0:80", HTTPS: "0.0.0.0:443", Workers: len(shares),
+		Name: "edge", Binary: binary, Manifests: dir, HTTP: "0.0.0.0:80", HTTPS: "0.0.0.0:443", Workers: len(batches),
 	}
-	if r.small {
-		c.More = []string{"ingressDefaults: {proxyBufferSize: 4KiB}", "tls: {bufferSize: 4KiB}"}
+	if r.smallBuffers {
+		c.ExtraYAML = []string{"ingressDefaults: {proxyBufferSize: 4KiB}", "tls: {bufferSize: 4KiB}"}
 	}
 	return edge.Start(ctx, s, c, func(status admin.Status) error {
 		if len(status.Problems) > 0 || len(status.Degraded()) > 0 {
@@ -112,29 +112,29 @@ func (r *row) startGateway(ctx context.Context, s *stage.Stage, binary string, s
 }
 
 // startHolder starts a helper process for a batch, and waits until all of its WebSockets are open and idle.
-func startHolder(ctx context.Context, s *stage.Stage, of share) error {
+func startHolder(ctx context.Context, s *stage.Stage, b batch) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find the program itself: %w", err)
 	}
-	order, err := json.Marshal(of)
+	batchJSON, err := json.Marshal(b)
 	if err != nil {
 		return fmt.Errorf("encode a share: %w", err)
 	}
-	p, err := s.Start(ctx, of.name(), nil, self, holdCommand, string(order))
+	p, err := s.Start(ctx, b.name(), nil, self, holdCommand, string(batchJSON))
 	if err != nil {
 		return err
 	}
 	return p.Await(ctx, 5*time.Minute, func(context.Context) error {
-		if _, said := p.Said(allIdle); !said {
+		if _, found := p.FindLogLine(allIdle); !found {
 			return errors.New("it still opens WebSockets")
 		}
 		return nil
 	})
 }
 
-func workersMemory(ctx context.Context, g *edge.Gateway) (sum int64, err error) {
-	workers, err := g.Workers(ctx)
+func workersMemory(ctx context.Context, gateway *edge.Gateway) (sum int64, err error) {
+	workers, err := gateway.Workers(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -148,9 +148,9 @@ func workersMemory(ctx context.Context, g *edge.Gateway) (sum int64, err error) 
 	return sum, nil
 }
 
-// allOpen checks that the workers still have both connections of each WebSocket.
-func allOpen(ctx context.Context, g *edge.Gateway, sockets int) error {
-	workers, err := g.Workers(ctx)
+// checkAllOpen checks that the workers still have both connections of each WebSocket.
+func checkAllOpen(ctx context.Context, gateway *edge.Gateway, sockets int) error {
+	workers, err := gateway.Workers(ctx)
 	if err != nil {
 		return err
 	}
@@ -169,15 +169,15 @@ func allOpen(ctx context.Context, g *edge.Gateway, sockets int) error {
 }
 
 // batch describes the WebSockets of one helper process, which acts as both their client and their backend.
-type share struct {
+type batch struct {
 	Number, Sockets, Message int // index of the batch; number of WebSockets; message size in bytes
 	TLS                      bool
 }
 
-func (s share) name() string { return fmt.Sprint("h", s.Number) }
+func (s batch) name() string { return fmt.Sprint("h", s.Number) }
 
 // address is the IP address of the batch's backend, and also the address at which its clients connect to the proxy.
 // Each batch has its own address, so that batches do not compete for source ports.
-func (s share) address() string { return cluster.Peer(s.Number) }
+func (s batch) address() string { return cluster.EndpointIP(s.Number) }
 
-func (s share) backend() string { return fmt.Sprint(s.address(), ":", cluster.BackendPort) }
+func (s batch) backend() string { return fmt.Sprint(s.address(), ":", cluster.BackendPort) }

@@ -41,29 +41,29 @@ Exit codes:
   headgate accept`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := runningConfig(cmd)
+			cfg, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}
-			var a admin.Acceptance
-			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &a); err != nil {
-				return asked(err)
+			var accepted admin.Acceptance
+			if err := admin.Call(cmd.Context(), cfg.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
+				return daemonCallError(err)
 			}
-			text := sentence("there is no loss to accept: exactly what the source lists is served")
+			printMessage := linePrinter("there is no loss to accept: exactly what the source lists is served")
 			switch {
-			case a.Held != nil:
-				text = sentence("accepted: the source listed %s before, and now lists %s", a.Held.Before, a.Held.Now)
-			case a.Endpoints > 0:
-				text = sentence("accepted: the quarantine of endpoints has ended (%d)", a.Endpoints)
-			case a.Group != "":
-				text = sentence("accepted: %s", a.Group)
-			case a.Dismissed:
-				text = sentence("accepted: the status no longer reports the loss of routes or endpoints")
+			case accepted.Held != nil:
+				printMessage = linePrinter("accepted: the source listed %s before, and now lists %s", accepted.Held.Before, accepted.Held.Now)
+			case accepted.Endpoints > 0:
+				printMessage = linePrinter("accepted: the quarantine of endpoints has ended (%d)", accepted.Endpoints)
+			case accepted.Group != "":
+				printMessage = linePrinter("accepted: %s", accepted.Group)
+			case accepted.Dismissed:
+				printMessage = linePrinter("accepted: the status no longer reports the loss of routes or endpoints")
 			}
-			return printAs(cmd.OutOrStdout(), output, a, text)
+			return printAs(cmd.OutOrStdout(), output, accepted, printMessage)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }

@@ -17,10 +17,10 @@ import (
 // configuredHost is a fixture for testing how headgate starts with an invalid configuration file. The daemon stores a copy of the last
 // valid ("accepted") configuration in its state directory, and all processes fall back to that copy.
 type configuredHost struct {
-	t           *testing.T
-	dir, file   string
-	cmd         *cobra.Command
-	errorOutput *bytes.Buffer
+	t                    *testing.T
+	stateDir, configFile string
+	cmd                  *cobra.Command
+	errorOutput          *bytes.Buffer
 }
 
 // These fragments are combined into configuration files. A valid file needs a source of Kubernetes objects, such as standalone mode.
@@ -32,11 +32,11 @@ const (
 
 func newConfiguredHost(t *testing.T) configuredHost {
 	t.Helper()
-	h := configuredHost{t: t, dir: t.TempDir(), cmd: &cobra.Command{}, errorOutput: new(bytes.Buffer)}
-	h.file = filepath.Join(t.TempDir(), "headgate.yaml")
-	configFlags(h.cmd)
+	h := configuredHost{t: t, stateDir: t.TempDir(), cmd: &cobra.Command{}, errorOutput: new(bytes.Buffer)}
+	h.configFile = filepath.Join(t.TempDir(), "headgate.yaml")
+	addConfigFlags(h.cmd)
 	h.cmd.SetErr(h.errorOutput)
-	if err := h.cmd.ParseFlags([]string{"--config", h.file}); err != nil {
+	if err := h.cmd.ParseFlags([]string{"--config", h.configFile}); err != nil {
 		t.Fatal(err)
 	}
 	return h
@@ -44,28 +44,30 @@ func newConfiguredHost(t *testing.T) configuredHost {
 
 func (h configuredHost) writeTo(path, text string) {
 	h.t.Helper()
-	if err := os.WriteFile(path, []byte("stateDir: "+h.dir+"\nruntimeDir: /run/elsewhere\n"+text), 0o644); err != nil {
+	if err := os.WriteFile(path, []byte("stateDir: "+h.stateDir+"\nruntimeDir: /run/elsewhere\n"+text), 0o644); err != nil {
 		h.t.Fatal(err)
 	}
 }
 
-func (h configuredHost) write(text string)  { h.writeTo(h.file, text) }
-func (h configuredHost) accept(text string) { h.writeTo(assemble.AcceptedFile(h.dir), text) }
+func (h configuredHost) writeConfig(text string) { h.writeTo(h.configFile, text) }
+func (h configuredHost) writeAcceptedCopy(text string) {
+	h.writeTo(assemble.AcceptedFile(h.stateDir), text)
+}
 
 func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
-	for name, broken := range map[string]struct{ text, want string }{
+	for name, broken := range map[string]struct{ text, wantErr string }{
 		"an unknown key":        {withSource + withTypo, "acessLog"},
 		"no YAML":               {withSource + "vip: {\n", "headgate.yaml"},
 		"an emptied file":       {"", "no source of objects"},
 		"a misspelt kubeconfig": {"kubeconfig: /nowhere/kubeconfig\n", "/nowhere/kubeconfig does not exist"},
 	} {
 		h := newConfiguredHost(t)
-		h.accept(withSource + withVIP)
-		h.write(broken.text)
-		for _, need := range []config.Need{config.Source, config.NoSource} {
-			c, refused, err := configLoader(h.cmd).ForStart(need)
-			if err != nil || !c.SharesAddresses() || !strings.Contains(config.Explain(refused), broken.want) {
-				t.Errorf("%s: has the VIP: %t; refused: %v; error: %v", name, c.SharesAddresses(), refused, err)
+		h.writeAcceptedCopy(withSource + withVIP)
+		h.writeConfig(broken.text)
+		for _, need := range []config.SourceRequirement{config.SourceRequired, config.SourceOptional} {
+			c, fileErr, err := configLoader(h.cmd).ForStart(need)
+			if err != nil || !c.SharesAddresses() || !strings.Contains(config.Explain(fileErr), broken.wantErr) {
+				t.Errorf("%s: has the VIP: %t; refused: %v; error: %v", name, c.SharesAddresses(), fileErr, err)
 			}
 		}
 	}
@@ -73,28 +75,28 @@ func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 
 func TestAValidFileReplacesTheAcceptedConfiguration(t *testing.T) {
 	h := newConfiguredHost(t)
-	h.accept(withSource + withVIP)
-	h.write(withSource)
-	if c, refused, err := configLoader(h.cmd).ForStart(config.Source); err != nil || refused != nil || c.SharesAddresses() {
-		t.Errorf("has the VIP: %t; refused: %v; error: %v", c.SharesAddresses(), refused, err)
+	h.writeAcceptedCopy(withSource + withVIP)
+	h.writeConfig(withSource)
+	if c, fileErr, err := configLoader(h.cmd).ForStart(config.SourceRequired); err != nil || fileErr != nil || c.SharesAddresses() {
+		t.Errorf("has the VIP: %t; refused: %v; error: %v", c.SharesAddresses(), fileErr, err)
 	}
 }
 
 func TestWithoutAnAcceptedConfigurationOnlyTheProxyStarts(t *testing.T) {
 	h := newConfiguredHost(t)
-	h.write(withSource + withTypo)
-	if _, _, err := configLoader(h.cmd).ForStart(config.Source); err == nil {
+	h.writeConfig(withSource + withTypo)
+	if _, _, err := configLoader(h.cmd).ForStart(config.SourceRequired); err == nil {
 		t.Error("the daemon starts")
 	}
-	if c, refused, err := configLoader(h.cmd).ForStartOrDefaults(); err != nil || refused == nil || c.StateDir != h.dir {
-		t.Errorf("the proxy gets stateDir %s; refused: %v; error: %v", c.StateDir, refused, err)
+	if c, fileErr, err := configLoader(h.cmd).ForStartOrDefaults(); err != nil || fileErr == nil || c.StateDir != h.stateDir {
+		t.Errorf("the proxy gets stateDir %s; refused: %v; error: %v", c.StateDir, fileErr, err)
 	}
 }
 
 func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
 	h := newConfiguredHost(t)
-	h.accept(withSource + withVIP)
-	h.write(withSource + withTypo)
+	h.writeAcceptedCopy(withSource + withVIP)
+	h.writeConfig(withSource + withTypo)
 	c, err := runningConfig(h.cmd)
 	if err != nil || c.RuntimeDir != "/run/elsewhere" || !c.SharesAddresses() || !strings.Contains(h.errorOutput.String(), "acessLog") {
 		t.Errorf("runtimeDir %s; error: %v; printed: %s", c.RuntimeDir, err, h.errorOutput)
@@ -110,24 +112,24 @@ func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
 // The unprivileged daemon can write the accepted copy. The privileged process that manages virtual IPs (VIPs) must therefore never run
 // a hook from that copy. Once root has saved its own copy, the process takes both addresses and hooks from root's copy.
 func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
-	vip := func(address, hook string) string {
+	configWithVIP := func(address, hook string) string {
 		return withSource + "vip: {interface: eth0, addresses: [" + address + "], notify: [" + hook + "]}\n"
 	}
 	h := newConfiguredHost(t)
-	save := func(text string) {
+	writeAndSaveRootCopy := func(text string) {
 		t.Helper()
-		h.write(text)
+		h.writeConfig(text)
 		if err := configLoader(h.cmd).SaveRootCopy(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	// expectFallback breaks the configuration file and checks the address and hook with which the VIP process would start. wantFault is
 	// the key that must be reported as untrusted, or "" if nothing may be reported.
-	startsWith := func(address, hook, wantFault string) {
+	expectFallback := func(address, hook, wantFault string) {
 		t.Helper()
 		for _, broken := range []string{withTypo, ""} {
-			save(broken) // the unit runs save-config before each start
-			c, fault, _, err := vipConfig(h.cmd)
+			writeAndSaveRootCopy(broken) // the unit runs save-config before each start
+			c, fault, _, err := loadVIPConfig(h.cmd)
 			got := slices.Concat(c.VIP.Addresses, []string{strings.Join(c.VIP.Notify, " ")})
 			reported := strings.Contains(fault, wantFault) && (fault == "") == (wantFault == "")
 			if err != nil || !slices.Equal(got, []string{address, hook}) || !reported {
@@ -135,13 +137,13 @@ func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 			}
 		}
 	}
-	h.accept(vip("192.0.2.10", "/bin/planted"))
-	startsWith("192.0.2.10", "", "vip.notify") // root has saved nothing yet
+	h.writeAcceptedCopy(configWithVIP("192.0.2.10", "/bin/planted"))
+	expectFallback("192.0.2.10", "", "vip.notify") // root has saved nothing yet
 
-	save(vip("192.0.2.10", "/bin/good"))
-	h.accept(vip("192.0.2.1", "/bin/planted"))
-	startsWith("192.0.2.10", "/bin/good", "vip.addresses")
+	writeAndSaveRootCopy(configWithVIP("192.0.2.10", "/bin/good"))
+	h.writeAcceptedCopy(configWithVIP("192.0.2.1", "/bin/planted"))
+	expectFallback("192.0.2.10", "/bin/good", "vip.addresses")
 
-	h.accept(vip("192.0.2.10", "/bin/good"))
-	startsWith("192.0.2.10", "/bin/good", "")
+	h.writeAcceptedCopy(configWithVIP("192.0.2.10", "/bin/good"))
+	expectFallback("192.0.2.10", "/bin/good", "")
 }

@@ -32,12 +32,12 @@ Exit codes:
 // changeFlags holds the flags that the commands apply, delete and rollback share. These commands manage manifests: named files of
 // Kubernetes objects that the daemon stores on this host.
 type changeFlags struct {
-	output        output
+	output        outputFormat
 	dryRun, force bool
 	ifVersion     int
 }
 
-func (f *changeFlags) add(cmd *cobra.Command) *cobra.Command {
+func (f *changeFlags) addTo(cmd *cobra.Command) *cobra.Command {
 	f.output = textOutput
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check and show the change, without making it")
 	cmd.Flags().BoolVar(&f.force, "force", false, "make the change even if it causes problems, such as a missing Service")
@@ -46,20 +46,20 @@ func (f *changeFlags) add(cmd *cobra.Command) *cobra.Command {
 }
 
 // send adds the flags to a request, sends it to the daemon, and prints the result.
-func (f *changeFlags) send(cmd *cobra.Command, r admin.Request, query url.Values) error {
+func (f *changeFlags) send(cmd *cobra.Command, request admin.Request, query url.Values) error {
 	query.Set("dryRun", strconv.FormatBool(f.dryRun))
 	query.Set("force", strconv.FormatBool(f.force))
-	r.Path += "?" + query.Encode()
+	request.Path += "?" + query.Encode()
 	if f.ifVersion != 0 {
-		r.Header = http.Header{"If-Match": {manifeststore.Version{Version: f.ifVersion}.ETag()}}
+		request.Header = http.Header{"If-Match": {manifeststore.Version{Version: f.ifVersion}.ETag()}}
 	} else if cmd.Flags().Changed("if-version") {
-		r.Header = http.Header{"If-None-Match": {"*"}}
+		request.Header = http.Header{"If-None-Match": {"*"}}
 	}
-	result, err := callAPI[apply.Result](cmd, r)
+	result, err := callAPI[apply.Result](cmd, request)
 	if err != nil {
 		return err
 	}
-	if err := printAnswer(cmd.OutOrStdout(), f.output, result, text.Applied); err != nil {
+	if err := printResult(cmd.OutOrStdout(), f.output, result, text.Applied); err != nil {
 		return err
 	}
 	if !result.Served && !result.DryRun {
@@ -87,20 +87,20 @@ func manifestPath(args []string, file string) (string, error) {
 }
 
 // singleFileFlag is the value of -f. It rejects a second -f instead of silently replacing the first.
-type oneFile string
+type singleFileFlag string
 
-func (f *oneFile) String() string { return string(*f) }
-func (*oneFile) Type() string     { return "file" }
+func (f *singleFileFlag) String() string { return string(*f) }
+func (*singleFileFlag) Type() string     { return "file" }
 
-func (f *oneFile) Set(path string) error {
+func (f *singleFileFlag) Set(path string) error {
 	if *f != "" {
 		return errors.New("a manifest is one file: run the command for each")
 	}
-	*f = oneFile(path)
+	*f = singleFileFlag(path)
 	return nil
 }
 
-func (f *oneFile) read(stdin io.Reader) ([]byte, error) {
+func (f *singleFileFlag) read(stdin io.Reader) ([]byte, error) {
 	switch *f {
 	case "":
 		return nil, errors.New("nothing to apply: give -f FILE")
@@ -112,7 +112,7 @@ func (f *oneFile) read(stdin io.Reader) ([]byte, error) {
 
 func newApply() *cobra.Command {
 	var flags changeFlags
-	var file oneFile
+	var file singleFileFlag
 	cmd := &cobra.Command{
 		Use:   "apply [NAME] -f FILE",
 		Short: "Store a manifest on this host and serve it",
@@ -150,13 +150,13 @@ A file whose name ends in .lua is a plugin, and is stored under that name. Only 
 		},
 	}
 	cmd.Flags().VarP(&file, "filename", "f", "`file` in YAML or JSON, or a plugin; - is standard input")
-	return flags.add(cmd)
+	return flags.addTo(cmd)
 }
 
 func newDelete() *cobra.Command {
 	var flags changeFlags
-	var file oneFile
-	var purge, ignore bool
+	var file singleFileFlag
+	var purge, ignoreNotFound bool
 	cmd := &cobra.Command{
 		Use:   "delete NAME",
 		Short: "Stop serving an applied manifest",
@@ -170,13 +170,13 @@ manifest needs one of them. 'headgate rollback' brings the manifest back.` + exi
 			if err != nil {
 				return err
 			}
-			return flags.send(cmd, admin.Request{Method: http.MethodDelete, Path: path}, url.Values{"purge": {strconv.FormatBool(purge)}, "ignoreNotFound": {strconv.FormatBool(ignore)}})
+			return flags.send(cmd, admin.Request{Method: http.MethodDelete, Path: path}, url.Values{"purge": {strconv.FormatBool(purge)}, "ignoreNotFound": {strconv.FormatBool(ignoreNotFound)}})
 		},
 	}
 	cmd.Flags().VarP(&file, "filename", "f", "take NAME from the name of this `file`")
-	cmd.Flags().BoolVar(&ignore, "ignore-not-found", false, "succeed if there is no such manifest")
+	cmd.Flags().BoolVar(&ignoreNotFound, "ignore-not-found", false, "succeed if there is no such manifest")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also remove the earlier versions, with their Secrets, from the disk")
-	return flags.add(cmd)
+	return flags.addTo(cmd)
 }
 
 func newRollback() *cobra.Command {
@@ -190,7 +190,7 @@ rollback creates a new version, so a second rollback undoes the first. The last 
 		Example: `  headgate rollback shop
   headgate get shop --history
   headgate rollback shop --to 3`,
-		Args: named("NAME"),
+		Args: requireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path, err := manifestPath(args, "")
 			if err != nil {
@@ -200,7 +200,7 @@ rollback creates a new version, so a second rollback undoes the first. The last 
 		},
 	}
 	cmd.Flags().UintVar(&to, "to", 0, "`version` to return to (default: the one before the current)")
-	return flags.add(cmd)
+	return flags.addTo(cmd)
 }
 
 func newGet() *cobra.Command {

@@ -44,11 +44,11 @@ Exit codes:
 				return err
 			}
 			if len(args) == 0 {
-				list, err := backends.AskList(cmd.Context(), c.RuntimeDir)
+				list, err := backends.FetchList(cmd.Context(), c.RuntimeDir)
 				if err != nil {
-					return asked(err)
+					return daemonCallError(err)
 				}
-				return printAnswer(cmd.OutOrStdout(), output, list, text.Upstreams)
+				return printResult(cmd.OutOrStdout(), output, list, text.Upstreams)
 			}
 			if args[0] == "" {
 				return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
@@ -58,14 +58,14 @@ Exit codes:
 			return printCall(cmd, output, request, text.Endpoints)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }
 
 // daemonCallError attaches an exit code to the error of a request to the daemon: 1 if the daemon refused the request, and 2 if it
 // could not be reached.
-func asked(err error) error {
+func daemonCallError(err error) error {
 	if errors.Is(err, admin.ErrRefused) {
 		return failed(err)
 	}

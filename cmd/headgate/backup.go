@@ -92,7 +92,7 @@ func (f *backupFlags) subject() (backup.Subject, error) {
 	if s.ConfigFile, err = filepath.Abs(f.config); err != nil {
 		return s, fmt.Errorf("--config: %w", err)
 	}
-	if s.Config, err = assemble.Host().Load(s.ConfigFile, nil, config.NoSource); err != nil {
+	if s.Config, err = assemble.DetectHost().Load(s.ConfigFile, nil, config.SourceOptional); err != nil {
 		return s, fmt.Errorf("no backup was written, because no host could start from this configuration:\n%w", err)
 	}
 	for _, path := range f.include {

@@ -25,7 +25,7 @@ func newBGP() *cobra.Command {
 }
 
 func newBGPStatus() *cobra.Command {
-	as := textOutput
+	format := textOutput
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of each peer, and the routes that this host announces",
@@ -42,26 +42,26 @@ Exit codes:
   headgate bgp status -o json | jq -r '.routes[].prefix'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := runningConfig(cmd)
+			cfg, err := runningConfig(cmd)
 			if err != nil {
 				return err
 			}
-			s, err := vipclient.AskBGP(cmd.Context(), vipclient.PathsOf(c))
+			bgpStatus, err := vipclient.FetchBGP(cmd.Context(), vipclient.PathsOf(cfg))
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
-			process, err := vipclient.Ask(cmd.Context(), vipclient.PathsOf(c))
+			processStatus, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(cfg))
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
 			// Also report if the running process has not applied the BGP settings of the configuration.
-			if what, fix := process.UnappliedBGP(c); what != "" {
-				s.Problems = append(s.Problems, what+": "+fix)
+			if message, fix := processStatus.UnappliedBGP(cfg); message != "" {
+				bgpStatus.Problems = append(bgpStatus.Problems, message+": "+fix)
 			}
-			return printWithFaults(cmd, as, s, text.BGPStatus, len(s.Problems))
+			return printWithFaults(cmd, format, bgpStatus, text.BGPStatus, len(bgpStatus.Problems))
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &as)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &format)
 	return cmd
 }

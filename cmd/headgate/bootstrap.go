@@ -25,15 +25,15 @@ import (
 )
 
 // minTokenLifetime is the shortest token lifetime that the API server accepts.
-const shortestToken = 10 * time.Minute
+const minTokenLifetime = 10 * time.Minute
 
 type bootstrapFlags struct {
-	roles    roleFlags
-	admin    string
-	out      string
-	hosts    []string
-	server   string
-	lifetime time.Duration
+	roles           roleFlags
+	adminKubeconfig string
+	out             string
+	hosts           []string
+	server          string
+	lifetime        time.Duration
 
 	print, prune, minimal, allNamespaces bool
 }
@@ -79,10 +79,10 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	configFlags(cmd, "namespaces", "ingress-class")
-	f.roles.add(cmd)
+	addConfigFlags(cmd, "namespaces", "ingress-class")
+	f.roles.addTo(cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.admin, "kubeconfig", "", "`file` with an administrator's credentials (default: the one that kubectl uses)")
+	flags.StringVar(&f.adminKubeconfig, "kubeconfig", "", "`file` with an administrator's credentials (default: the one that kubectl uses)")
 	flags.StringVar(&f.out, "out", "", "`file` to write the kubeconfig for the edge hosts to; with --hosts, a folder")
 	flags.StringSliceVar(&f.hosts, "hosts", nil, "`names` of the edge hosts that each get a token of their own")
 	flags.StringVar(&f.server, "api-server", "", "`URL` at which the edge hosts reach the API server (default: detected)")
@@ -95,18 +95,18 @@ Exit codes:
 }
 
 func (f *bootstrapFlags) run(cmd *cobra.Command) error {
-	c, err := loadConfig(cmd, config.NoSource)
+	c, err := loadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
-	plan, err := f.plan(cmd, c)
+	plan, err := f.buildPlan(cmd, c)
 	if err != nil {
 		return usageError(err)
 	}
 	if f.print {
 		return printPlan(cmd, plan)
 	}
-	admin, err := webhooksetup.AdminConfig(f.admin)
+	admin, err := webhooksetup.AdminConfig(f.adminKubeconfig)
 	if err != nil {
 		return failed(err)
 	}
@@ -115,21 +115,21 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 		return failed(err)
 	}
 	ctx := cmd.Context()
-	limited, err := cluster.LimitedTo(ctx, plan.Roles.Account)
+	currentNamespaces, err := cluster.LimitedTo(ctx, plan.Roles.Account)
 	if err != nil {
 		return failed(err)
 	}
-	if len(limited) > 0 && len(plan.Roles.Namespaces) == 0 && !f.allNamespaces {
+	if len(currentNamespaces) > 0 && len(plan.Roles.Namespaces) == 0 && !f.allNamespaces {
 		return failed(fmt.Errorf("headgate is limited to some namespaces, and this run would let it read all of them: "+
-			"pass --namespaces %s to keep the limit, or --all-namespaces to lift it", strings.Join(limited, ",")))
+			"pass --namespaces %s to keep the limit, or --all-namespaces to lift it", strings.Join(currentNamespaces, ",")))
 	}
-	byGrant, err := cluster.GrantsSecretsByNamespace(ctx, plan.Roles.Account)
+	grantsByNamespace, err := cluster.GrantsSecretsByNamespace(ctx, plan.Roles.Account)
 	if err != nil {
 		return failed(err)
 	}
 	// Without --secrets, keep the mode that the cluster already has.
 	if f.roles.secrets == "" && !plan.Roles.EndpointsOnly {
-		plan.Roles.GrantedSecrets = byGrant
+		plan.Roles.GrantedSecrets = grantsByNamespace
 	}
 	if err := cluster.Apply(ctx, plan); err != nil || f.out == "" {
 		return failed(err)
@@ -157,17 +157,19 @@ func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer,
 	}
 	for _, host := range f.hosts {
 		advice := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s", host, a.Namespace, clustersetup.HostSecret(a, host))
-		if err := write(host, f.fileOf(host), advice); err != nil {
+		if err := write(host, f.kubeconfigPath(host), advice); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (f *bootstrapFlags) fileOf(host string) string { return filepath.Join(f.out, host+".kubeconfig") }
+func (f *bootstrapFlags) kubeconfigPath(host string) string {
+	return filepath.Join(f.out, host+".kubeconfig")
+}
 
 // buildPlan validates the flags, and returns the description of the objects to create in the cluster.
-func (f *bootstrapFlags) plan(cmd *cobra.Command, c config.Config) (clustersetup.Plan, error) {
+func (f *bootstrapFlags) buildPlan(cmd *cobra.Command, c config.Config) (clustersetup.Plan, error) {
 	roles, err := f.roles.options(cmd, c)
 	if err != nil {
 		return clustersetup.Plan{}, err
@@ -186,8 +188,8 @@ func (f *bootstrapFlags) validate(cmd *cobra.Command, c config.Config, account r
 	switch {
 	case f.server != "" && (err != nil || server.Scheme != "https" || server.Host == "" || server.User != nil):
 		return errors.New("--api-server: write the URL of the API server, such as https://10.0.0.1:6443")
-	case f.lifetime < shortestToken:
-		return fmt.Errorf("--token-lifetime %s: write at least %s", f.lifetime, shortestToken)
+	case f.lifetime < minTokenLifetime:
+		return fmt.Errorf("--token-lifetime %s: write at least %s", f.lifetime, minTokenLifetime)
 	case f.print && (f.out != "" || f.prune):
 		return errors.New("--print does not contact the cluster: leave out --out and --prune")
 	case f.allNamespaces && len(c.Namespaces) > 0:
@@ -216,7 +218,7 @@ func (f *bootstrapFlags) validateHosts(account rbac.Account) error {
 		if slices.Contains(f.hosts[:i], host) {
 			return fmt.Errorf("--hosts: %s is named twice", host)
 		}
-		if err := checkOverwrite(f.fileOf(host)); err != nil {
+		if err := checkOverwrite(f.kubeconfigPath(host)); err != nil {
 			return err
 		}
 	}

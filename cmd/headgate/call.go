@@ -20,28 +20,28 @@ Exit codes:
   3  invalid usage or configuration`
 
 // callAPI sends a request to the daemon on this host, and decodes the response. A returned error carries the command's exit code.
-func callAPI[T any](cmd *cobra.Command, r admin.Request) (answer T, err error) {
+func callAPI[T any](cmd *cobra.Command, request admin.Request) (response T, err error) {
 	dir, err := runtimeDir(cmd)
 	if err != nil {
-		return answer, err
+		return response, err
 	}
-	if err := admin.Call(cmd.Context(), dir, r, &answer); err != nil {
-		return answer, asked(err)
+	if err := admin.Call(cmd.Context(), dir, request, &response); err != nil {
+		return response, daemonCallError(err)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // printCall sends a request and prints the response in the chosen format. writeText renders the text format.
-func printCall[T any](cmd *cobra.Command, as output, r admin.Request, text func(io.Writer, T) error) error {
-	answer, err := callAPI[T](cmd, r)
+func printCall[T any](cmd *cobra.Command, format outputFormat, request admin.Request, writeText func(io.Writer, T) error) error {
+	response, err := callAPI[T](cmd, request)
 	if err != nil {
 		return err
 	}
-	return printAnswer(cmd.OutOrStdout(), as, answer, text)
+	return printResult(cmd.OutOrStdout(), format, response, writeText)
 }
 
 // printList fetches all pages of a list from the daemon, and prints them as a single list.
-func printList[T any](cmd *cobra.Command, as output, path string, text func(io.Writer, []T) error) error {
+func printList[T any](cmd *cobra.Command, format outputFormat, path string, writeText func(io.Writer, []T) error) error {
 	all := api.Page[T]{Items: []T{}}
 	for more := true; more; more = all.Next > 0 { // Next is the offset of the next page, or 0 after the last page
 		page, err := callAPI[api.Page[T]](cmd, admin.Request{Path: fmt.Sprintf("%s?limit=1000&offset=%d", path, all.Next)})
@@ -51,12 +51,12 @@ func printList[T any](cmd *cobra.Command, as output, path string, text func(io.W
 		page.Items = append(all.Items, page.Items...)
 		all = page
 	}
-	return printAs(cmd.OutOrStdout(), as, all, func(w io.Writer) error { return text(w, all.Items) })
+	return printAs(cmd.OutOrStdout(), format, all, func(w io.Writer) error { return writeText(w, all.Items) })
 }
 
 // withCallFlags adds the flags of every command that calls the API.
-func withCallFlags(cmd *cobra.Command, o *output) *cobra.Command {
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, o)
+func withCallFlags(cmd *cobra.Command, format *outputFormat) *cobra.Command {
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, format)
 	return cmd
 }

@@ -35,8 +35,8 @@ with the reason.` + certificateExitCodes,
 			return printList[certificates.Certificate](cmd, output, "/certificates", text.Certificates)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	body := new(struct {
 		Reason string `json:"reason"`
 	})
@@ -62,7 +62,7 @@ func certificateCommand(body any, cmd *cobra.Command) *cobra.Command {
 		path := "/acme/certificates/" + url.PathEscape(strings.ToLower(args[0])) + "/" + cmd.Name()
 		return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: path, Body: body}, printDoneMessage)
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }

@@ -45,8 +45,8 @@ have moved an address to this gateway or opened a firewall. Valid certificates a
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "order every name that is pending or failing")
 	cmd.Flags().BoolVar(&body.Force, "force", false, "with --all, also replace the valid certificates")
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }
 
@@ -64,9 +64,9 @@ the CA refuses the new account.` + certificateExitCodes,
 			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/acme/new-account"}, printDoneMessage)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }
 
-func printDoneMessage(w io.Writer, d vipclient.Done) error { return sentence("%s", d.Message)(w) }
+func printDoneMessage(w io.Writer, d vipclient.Done) error { return linePrinter("%s", d.Message)(w) }

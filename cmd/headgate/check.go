@@ -50,24 +50,24 @@ func checkCommand(cmd *cobra.Command, checks func(context.Context, doctor.Subjec
 		}
 		return printWithFaults(cmd, output, report, text.Checks, report.Count(doctor.Fail))
 	}
-	allConfigFlags(cmd)
-	outputFlag(cmd, &output)
+	addAllConfigFlags(cmd)
+	addOutputFlag(cmd, &output)
 	return cmd
 }
 
 // runCheck loads the configuration and runs the checks. An invalid configuration is reported as a failed check.
 func runCheck(cmd *cobra.Command, checks func(context.Context, doctor.Subject) doctor.Report) (doctor.Report, error) {
-	overrides, err := givenFlags(cmd)
+	overrides, err := flagOverrides(cmd)
 	if err != nil {
 		return doctor.Report{}, usageError(err)
 	}
 	file := cmd.Flag("config").Value.String()
-	c, err := assemble.Host().Load(file, overrides, config.Source)
+	c, err := assemble.DetectHost().Load(file, overrides, config.SourceRequired)
 	if err != nil {
-		return doctor.Refused(err), nil
+		return doctor.InvalidConfigReport(err), nil
 	}
 	if file == "" {
 		file = config.DefaultFile
 	}
-	return checks(cmd.Context(), doctor.Subject{Config: withHomeInForce(cmd, c), File: file, Version: version, Host: doctor.This()}), nil
+	return checks(cmd.Context(), doctor.Subject{Config: withActiveHome(cmd, c), File: file, Version: version, Host: doctor.LocalHost()}), nil
 }

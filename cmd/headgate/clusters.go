@@ -49,9 +49,9 @@ Exit codes:
 
 // clusterFaults counts the faults that make the command exit with 1: the problems of the clusters that isRelevant selects, and the
 // gateway hosts that do not apply the same traffic shares.
-func clusterFaults(overview clusters.Overview, matters func(clusters.Details) bool) (faults int) {
+func clusterFaults(overview clusters.Overview, isRelevant func(clusters.Details) bool) (faults int) {
 	for _, cluster := range overview.Clusters {
-		if matters(cluster) {
+		if isRelevant(cluster) {
 			faults += len(cluster.Problems)
 		}
 	}

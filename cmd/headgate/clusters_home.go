@@ -44,7 +44,7 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			if err := printAnswer(cmd.OutOrStdout(), output, change, text.HomeChange); err != nil {
+			if err := printResult(cmd.OutOrStdout(), output, change, text.HomeChange); err != nil {
 				return err
 			}
 			// Fail if some hosts have not switched yet, or if the change was not made and would lose something.
@@ -61,7 +61,7 @@ Exit codes:
 
 // withActiveHome returns the configuration with the home cluster that the daemon really uses, because `headgate clusters home`
 // overrides the file. Commands that read the cluster themselves need this. With --kubeconfig, the configuration is returned unchanged.
-func withHomeInForce(cmd *cobra.Command, c config.Config) config.Config {
+func withActiveHome(cmd *cobra.Command, c config.Config) config.Config {
 	if len(c.Clusters) == 0 || cmd.Flags().Changed("kubeconfig") {
 		return c
 	}

@@ -50,7 +50,7 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			return printWithFaults(cmd, output, drain, printClusterDrain, len(leftInCluster(drain)))
+			return printWithFaults(cmd, output, drain, printClusterDrain, len(remainingTraffic(drain)))
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "give up after this `time`")
@@ -60,9 +60,9 @@ Exit codes:
 
 // awaitClusterDrain polls the daemon until the cluster has drained or the timeout has passed, and returns the last response. The
 // cluster must appear drained in two consecutive responses, because one response can miss a request that has just begun.
-func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, ask func() (clusters.Drain, error)) (clusters.Drain, error) {
+func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, fetch func() (clusters.Drain, error)) (clusters.Drain, error) {
 	deadline := time.Now().Add(timeout)
-	last, err := ask() // not printed, because it still counts the idle keepalive connections as busy
+	last, err := fetch() // not printed, because it still counts the idle keepalive connections as busy
 	if err != nil {
 		return last, err
 	}
@@ -73,11 +73,11 @@ func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, ask func() (cl
 			return last, fmt.Errorf("wait for cluster %s: %w", last.Cluster, cmd.Context().Err())
 		case <-time.After(drainPollInterval):
 		}
-		drain, err := ask()
+		drain, err := fetch()
 		if err != nil || drain.Drained && last.Drained || !drain.Drained && time.Now().After(deadline) {
 			return drain, err
 		}
-		if left := strings.Join(leftInCluster(drain), "\n"); left != "" && left != printed {
+		if left := strings.Join(remainingTraffic(drain), "\n"); left != "" && left != printed {
 			fmt.Fprintln(cmd.ErrOrStderr(), left)
 			printed = left
 		}
@@ -86,7 +86,7 @@ func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, ask func() (cl
 }
 
 // remainingTraffic returns one line for each host that still has traffic to the cluster.
-func leftInCluster(drain clusters.Drain) []string {
+func remainingTraffic(drain clusters.Drain) []string {
 	var lines []string
 	for _, host := range drain.Hosts {
 		if len(host.Left) > 0 {
@@ -98,7 +98,7 @@ func leftInCluster(drain clusters.Drain) []string {
 
 func printClusterDrain(w io.Writer, drain clusters.Drain) error {
 	if drain.Drained {
-		return sentence("cluster %s has drained on all hosts", drain.Cluster)(w)
+		return linePrinter("cluster %s has drained on all hosts", drain.Cluster)(w)
 	}
-	return sentence("cluster %s has not drained in time:\n  %s", drain.Cluster, strings.Join(leftInCluster(drain), "\n  "))(w)
+	return linePrinter("cluster %s has not drained in time:\n  %s", drain.Cluster, strings.Join(remainingTraffic(drain), "\n  "))(w)
 }

@@ -25,11 +25,11 @@ import (
 )
 
 type compareFlags struct {
-	plan                  compare.Plan
-	options               compare.Options
-	before, after         string
-	logs, headers, ignore []string
-	output                output
+	plan                   compare.Plan
+	options                compare.Options
+	oldAddress, newAddress string
+	logs, headers, ignore  []string
+	output                 outputFormat
 }
 
 const compareHelp = `compare sends the same requests to any two gateways, and shows how their responses differ, grouped by cause and object.
@@ -72,10 +72,10 @@ func newCompare() *cobra.Command {
   headgate compare --cluster green --new 192.0.2.10`,
 		RunE: f.run,
 	}
-	configFlags(cmd, "kubeconfig", "manifests", "namespaces")
+	addConfigFlags(cmd, "kubeconfig", "manifests", "namespaces")
 	flags := cmd.Flags()
-	flags.StringVar(&f.before, "old", "", "`address` of the gateway that serves today")
-	flags.StringVar(&f.after, "new", "", "`address` of the gateway that is to replace it")
+	flags.StringVar(&f.oldAddress, "old", "", "`address` of the gateway that serves today")
+	flags.StringVar(&f.newAddress, "new", "", "`address` of the gateway that is to replace it")
 	flags.StringVar(&f.options.NewCluster, "cluster", "", "compare the cluster with this `name` with the home, through one gateway")
 	flags.StringVar(&f.options.OldCluster, "old-cluster", "", "`name` of the cluster to compare --cluster with (default: the home)")
 	flags.StringArrayVar(&f.logs, "access-log", nil, "send the requests of this `file`; - is standard input; may be given several times")
@@ -88,29 +88,29 @@ func newCompare() *cobra.Command {
 		fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", compare.Causes()))
 	flags.Float64Var(&f.options.Rate, "rate", 20, "most `requests` per second, to both gateways together")
 	flags.DurationVar(&f.options.Timeout, "timeout", 10*time.Second, "longest wait for one answer")
-	outputFlag(cmd, &f.output)
+	addOutputFlag(cmd, &f.output)
 	return cmd
 }
 
 func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
-	c, err := loadConfig(cmd, config.NoSource)
+	c, err := loadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
 	if err := f.parseAddresses(c); err != nil {
 		return usageError(err)
 	}
-	if err := f.parse(files); err != nil {
+	if err := f.parseOptions(files); err != nil {
 		return usageError(err)
 	}
 	if err := f.selectClusters(cmd.Context(), &c); err != nil {
 		return usageError(err)
 	}
-	if err := f.makePlan(cmd, c, files); err != nil {
+	if err := f.planRequests(cmd, c, files); err != nil {
 		return err
 	}
-	screen, isFile := cmd.ErrOrStderr().(*os.File)
-	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isFile && term.IsTerminal(int(screen.Fd()))}
+	stderrFile, isFile := cmd.ErrOrStderr().(*os.File)
+	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isFile && term.IsTerminal(int(stderrFile.Fd()))}
 	began := time.Now()
 	f.options.Progress = func(done, total int) { bar.Show(done, total, time.Since(began)) }
 	report, err := compare.Run(cmd.Context(), &f.plan, f.options)
@@ -137,16 +137,16 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 }
 
 // parseOptions validates the flags other than the addresses and clusters, and stores their values in f.options and f.plan.
-func (f *compareFlags) parse(files []string) (err error) {
-	o := &f.options
-	if o.Ignore, err = compare.ParseIgnore(f.ignore); err != nil {
+func (f *compareFlags) parseOptions(files []string) (err error) {
+	options := &f.options
+	if options.Ignore, err = compare.ParseIgnore(f.ignore); err != nil {
 		return fmt.Errorf("--ignore: %w", err)
 	}
 	switch {
-	case !(o.Rate >= 0.01 && o.Rate <= 10000): // negated, so that NaN is rejected too
-		return fmt.Errorf("--rate %v: write 0.01 to 10000", o.Rate)
-	case o.Timeout <= 0:
-		return fmt.Errorf("--timeout %s: write a time such as 10s", o.Timeout)
+	case !(options.Rate >= 0.01 && options.Rate <= 10000): // negated, so that NaN is rejected too
+		return fmt.Errorf("--rate %v: write 0.01 to 10000", options.Rate)
+	case options.Timeout <= 0:
+		return fmt.Errorf("--timeout %s: write a time such as 10s", options.Timeout)
 	case f.plan.MaxFromLog < 0:
 		return fmt.Errorf("--max-requests %d: write 0 or more", f.plan.MaxFromLog)
 	case slices.Contains(files, "-") && slices.Contains(f.logs, "-"):
@@ -162,21 +162,21 @@ func (f *compareFlags) parse(files []string) (err error) {
 			return fmt.Errorf("--host %q: write a name such as shop.example.com", host)
 		}
 	}
-	o.Header = http.Header{}
+	options.Header = http.Header{}
 	for _, header := range f.headers {
 		name, value, found := strings.Cut(header, ":")
 		if !found || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) || strings.EqualFold(name, "Host") {
 			return errors.New("--header: write 'Name: value'; for Host, use --host") // do not echo the value, which may be a secret
 		}
-		o.Header.Add(name, strings.TrimSpace(value))
+		options.Header.Add(name, strings.TrimSpace(value))
 	}
 	return nil
 }
 
 // planRequests collects the requests to send, from the access logs if there are any, and otherwise from the routes. A returned error
 // carries an exit code.
-func (f *compareFlags) makePlan(cmd *cobra.Command, c config.Config, files []string) error {
-	objects, err := f.objects(cmd, withHomeInForce(cmd, c), files)
+func (f *compareFlags) planRequests(cmd *cobra.Command, c config.Config, files []string) error {
+	objects, err := f.readObjects(cmd, withActiveHome(cmd, c), files)
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (f *compareFlags) readLog(stdin io.Reader, name string) error {
 }
 
 // readObjects reads the Ingresses and Gateway API objects from the files. Without files, it reads the configured cluster or folders.
-func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []string) (*snapshot.Snapshot, error) {
+func (f *compareFlags) readObjects(cmd *cobra.Command, c config.Config, files []string) (*snapshot.Snapshot, error) {
 	all := &snapshot.Snapshot{}
 	add := func(name string, content []byte) {
 		s := manifests.Decode(name, content)
@@ -223,7 +223,7 @@ func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []stri
 	}
 	if len(files) == 0 {
 		if c.Kubeconfig != "" && !cmd.Flags().Changed("manifests") {
-			return all, f.fromCluster(cmd.Context(), c, add)
+			return all, f.readFromCluster(cmd.Context(), c, add)
 		}
 		files = c.Manifests
 	}
@@ -233,7 +233,7 @@ func (f *compareFlags) objects(cmd *cobra.Command, c config.Config, files []stri
 	return all, nil
 }
 
-func (f *compareFlags) fromCluster(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
+func (f *compareFlags) readFromCluster(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
 	for _, kind := range []string{"Ingress", "HTTPRoute", "GRPCRoute", "Gateway", "ListenerSet"} {
 		err := clusterinput.ListManifests(ctx, c, version, kind, add)
 		if kind != "Ingress" && apierrors.IsForbidden(err) {

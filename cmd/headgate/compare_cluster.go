@@ -24,23 +24,23 @@ var errNoClusterSelected = errors.New("nothing was compared, because no response
 // parseAddresses parses the gateway addresses in --old and --new. With --cluster, two clusters are compared through a single gateway,
 // so both addresses are the same, and default to this host.
 func (f *compareFlags) parseAddresses(c config.Config) (err error) {
-	o := &f.options
-	if o.NewCluster != "" {
-		f.before = cmp.Or(f.before, f.after)
-		f.after = cmp.Or(f.after, f.before)
-		if f.before == "" {
-			o.Old = ownAddress(c)
-			o.New = o.Old
+	options := &f.options
+	if options.NewCluster != "" {
+		f.oldAddress = cmp.Or(f.oldAddress, f.newAddress)
+		f.newAddress = cmp.Or(f.newAddress, f.oldAddress)
+		if f.oldAddress == "" {
+			options.Old = ownAddress(c)
+			options.New = options.Old
 			return nil
 		}
-		if f.before != f.after {
+		if f.oldAddress != f.newAddress {
 			return errors.New("--cluster compares two clusters behind one gateway: give its address only once, with --new")
 		}
 	}
-	if o.Old, err = compare.ParseAddress(f.before); err != nil {
+	if options.Old, err = compare.ParseAddress(f.oldAddress); err != nil {
 		return fmt.Errorf("--old: %w", err)
 	}
-	if o.New, err = compare.ParseAddress(f.after); err != nil {
+	if options.New, err = compare.ParseAddress(f.newAddress); err != nil {
 		return fmt.Errorf("--new: %w", err)
 	}
 	return nil
@@ -66,9 +66,9 @@ func ownAddress(c config.Config) compare.Address {
 // selectClusters validates --cluster and --old-cluster. --old-cluster defaults to the home cluster, the cluster that provides the
 // routes. selectClusters also points c at the home cluster's kubeconfig, so that the requests are derived from its routes.
 func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) error {
-	o := &f.options
-	if o.NewCluster == "" {
-		if o.OldCluster != "" {
+	options := &f.options
+	if options.NewCluster == "" {
+		if options.OldCluster != "" {
 			return errors.New("--old-cluster needs --cluster, which names the cluster to compare it with")
 		}
 		return nil
@@ -81,14 +81,14 @@ func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) err
 			c.Kubeconfig = cluster.Kubeconfig
 		}
 	}
-	o.OldCluster = cmp.Or(o.OldCluster, home)
-	switch o.OldCluster {
+	options.OldCluster = cmp.Or(options.OldCluster, home)
+	switch options.OldCluster {
 	case "":
 		return errors.New("--cluster: the configuration of this machine lists no clusters; name the other cluster with --old-cluster")
-	case o.NewCluster:
-		return fmt.Errorf("--cluster %s would be compared with itself: name another cluster, or add --old-cluster", o.NewCluster)
+	case options.NewCluster:
+		return fmt.Errorf("--cluster %s would be compared with itself: name another cluster, or add --old-cluster", options.NewCluster)
 	}
-	for _, name := range []string{o.OldCluster, o.NewCluster} {
+	for _, name := range []string{options.OldCluster, options.NewCluster} {
 		if len(names) > 0 && !slices.Contains(names, name) {
 			return fmt.Errorf("there is no cluster %q: write one of %s", name, strings.Join(names, ", "))
 		}
@@ -99,7 +99,7 @@ func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) err
 // currentHome returns the name of the home cluster, or "" if no clusters are configured. It asks the daemon first, because `headgate
 // clusters home` overrides the configuration file.
 func currentHome(ctx context.Context, c config.Config) string {
-	status, _ := admin.Ask(ctx, c.RuntimeDir) // if the daemon is not running, use the file
+	status, _ := admin.FetchStatus(ctx, c.RuntimeDir) // if the daemon is not running, use the file
 	for _, cluster := range status.Clusters {
 		if cluster.Home {
 			return cluster.Name

@@ -26,21 +26,21 @@ type grantFlags struct {
 	lifetime time.Duration
 }
 
-func (g *grantFlags) add(cmd *cobra.Command, lifetime string) {
-	roles := "viewer may read; admin may also operate the host and apply manifests"
+func (g *grantFlags) addTo(cmd *cobra.Command, lifetimeUsage string) {
+	rolesUsage := "viewer may read; admin may also operate the host and apply manifests"
 	if g.kind == auth.Token {
-		roles = "metrics may only scrape; " + roles
+		rolesUsage = "metrics may only scrape; " + rolesUsage
 	}
-	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: "+roles)
-	cmd.Flags().DurationVar(&g.lifetime, "valid-for", g.lifetime, lifetime)
+	cmd.Flags().StringVar((*string)(&g.role), "role", string(g.role), "`role`: "+rolesUsage)
+	cmd.Flags().DurationVar(&g.lifetime, "valid-for", g.lifetime, lifetimeUsage)
 }
 
 func (g *grantFlags) grant() (auth.Grant, error) {
-	const longest = 87600 * time.Hour // ten years
+	const maxLifetime = 87600 * time.Hour // ten years
 	if !slices.Contains(g.kind.Roles(), g.role) {
 		return auth.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin, or for a token also metrics", g.role))
 	}
-	if g.lifetime != 0 && (g.lifetime < time.Second || g.lifetime > longest) {
+	if g.lifetime != 0 && (g.lifetime < time.Second || g.lifetime > maxLifetime) {
 		return auth.Grant{}, usageError(fmt.Errorf("--valid-for %s: write a time from 1s to 87600h", g.lifetime))
 	}
 	return auth.Grant{Role: g.role, Seconds: int32(g.lifetime.Seconds())}, nil
@@ -67,11 +67,11 @@ with dashboard.url.` + exitCodesOfCalls,
 			}
 			host, _ := os.Hostname() // used only in the advice that is printed with the link
 			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/links", Body: grant}, func(w io.Writer, l dashboard.Link) error {
-				return errors.Join(sentence("%s", l.URL)(w), text.LinkAdvice(cmd.ErrOrStderr(), l, host))
+				return errors.Join(linePrinter("%s", l.URL)(w), text.LinkAdvice(cmd.ErrOrStderr(), l, host))
 			})
 		},
 	}
-	flags.add(cmd, "`time` until the session ends")
+	flags.addTo(cmd, "`time` until the session ends")
 	return withCallFlags(cmd, &output)
 }
 
@@ -97,17 +97,17 @@ func newTokenCreate() *cobra.Command {
 		Short:   "Create a token and print it",
 		Long:    `create prints a new token, which cannot be shown again. Each change made with it is logged under its NAME.` + exitCodesOfCalls,
 		Example: "  headgate token create terraform --role admin --valid-for 2160h",
-		Args:    named("NAME"),
+		Args:    requireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			grant, err := flags.grant()
 			if err != nil {
 				return err
 			}
 			r := admin.Request{Method: http.MethodPost, Path: "/tokens", Body: auth.TokenRequest{Name: args[0], Grant: grant}}
-			return printCall(cmd, output, r, func(w io.Writer, t auth.Issued) error { return sentence("%s", t.Secret)(w) })
+			return printCall(cmd, output, r, func(w io.Writer, t auth.Issued) error { return linePrinter("%s", t.Secret)(w) })
 		},
 	}
-	flags.add(cmd, "`time` until the token expires (default: never)")
+	flags.addTo(cmd, "`time` until the token expires (default: never)")
 	return withCallFlags(cmd, &output)
 }
 
@@ -130,10 +130,10 @@ func newTokenRevoke() *cobra.Command {
 		Short:   "Revoke a token or a session",
 		Long:    `revoke ends a token or a session at once, with the sessions and event streams that were opened with it.` + exitCodesOfCalls,
 		Example: "  headgate token revoke terraform",
-		Args:    named("NAME"),
+		Args:    requireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := admin.Request{Method: http.MethodDelete, Path: "/tokens/" + url.PathEscape(args[0])}
-			return printCall(cmd, output, r, func(w io.Writer, c auth.Credential) error { return sentence("%s is revoked", c.Name)(w) })
+			return printCall(cmd, output, r, func(w io.Writer, c auth.Credential) error { return linePrinter("%s is revoked", c.Name)(w) })
 		},
 	}, &output)
 }

@@ -13,7 +13,7 @@ import (
 // newDevAPI builds `headgate dev api`, which generates the OpenAPI document and the dashboard's TypeScript types from the daemon's
 // list of API operations.
 func newDevAPI() *cobra.Command {
-	var openAPI, typeScript string
+	var openAPIPath, typeScriptPath string
 	cmd := &cobra.Command{
 		Use:     "api",
 		Short:   "Write the OpenAPI document and the TypeScript types",
@@ -25,10 +25,10 @@ func newDevAPI() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return errors.Join(os.WriteFile(openAPI, document, 0o644), os.WriteFile(typeScript, spec.TypeScript(daemon.Operations()), 0o644))
+			return errors.Join(os.WriteFile(openAPIPath, document, 0o644), os.WriteFile(typeScriptPath, spec.TypeScript(daemon.Operations()), 0o644))
 		},
 	}
-	cmd.Flags().StringVar(&openAPI, "openapi", "docs/reference/openapi.json", "`file` of the document")
-	cmd.Flags().StringVar(&typeScript, "typescript", "web/src/api.gen.ts", "`file` of the types")
+	cmd.Flags().StringVar(&openAPIPath, "openapi", "docs/reference/openapi.json", "`file` of the document")
+	cmd.Flags().StringVar(&typeScriptPath, "typescript", "web/src/api.gen.ts", "`file` of the types")
 	return cmd
 }

@@ -19,13 +19,13 @@ func newDevMan() *cobra.Command {
 zsh/vendor-completions and fish/vendor_completions.d. The pages carry the date of SOURCE_DATE_EPOCH, if that is set.`,
 		Example: "  headgate dev man --out build/share",
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return writeMan(cmd.Root(), out) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return writeManPagesAndCompletions(cmd.Root(), out) },
 	}
 	cmd.Flags().StringVar(&out, "out", "build/share", "`folder` to write to")
 	return cmd
 }
 
-func writeMan(root *cobra.Command, out string) error {
+func writeManPagesAndCompletions(root *cobra.Command, out string) error {
 	pages := filepath.Join(out, "man", "man1")
 	if err := os.MkdirAll(pages, 0o755); err != nil { //nolint:gosec // the documentation is public
 		return fmt.Errorf("make the folder of the pages: %w", err)

@@ -33,29 +33,29 @@ Exit codes:
   headgate diff --manifests ./site -o json | jq '.reloads'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := loadConfig(cmd, config.SourceOptional)
 			if err != nil {
 				return err
 			}
 			if len(c.Manifests) == 0 {
 				return usageError(errors.New("nothing to compare with: give --manifests DIR"))
 			}
-			applied, err := diff.Ask(cmd.Context(), c.RuntimeDir)
+			servedState, err := diff.FetchApplied(cmd.Context(), c.RuntimeDir)
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
-			report, err := diff.CompareRunning(cmd.Context(), applied, c, version)
+			report, err := diff.CompareRunning(cmd.Context(), servedState, c, version)
 			if err != nil {
 				return usageError(err)
 			}
-			if err := printAnswer(cmd.OutOrStdout(), output, report, text.Difference); err != nil || report.Empty() {
+			if err := printResult(cmd.OutOrStdout(), output, report, text.Difference); err != nil || report.Empty() {
 				return err
 			}
 			// Like diff(1), exit with 1 if there are differences.
 			return &exitError{code: exitFailed}
 		},
 	}
-	configFlags(cmd, "manifests", "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "manifests", "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }

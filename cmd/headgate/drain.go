@@ -46,41 +46,41 @@ are left.` + exitCodesOfVIPCommands,
 			return awaitConnections(cmd, c, wait)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
+	addConfigFlags(cmd, "runtime-dir")
 	cmd.Flags().DurationVar(&wait, "wait", wait, "`time` to wait until connections have ended; 0s does not wait")
 	return cmd
 }
 
 // awaitConnections shows the number of open connections to the virtual IP addresses (VIPs) until it reaches zero or the timeout passes.
-func awaitConnections(cmd *cobra.Command, c config.Config, limit time.Duration) error {
-	s, err := vipclient.Ask(cmd.Context(), vipclient.PathsOf(c))
+func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration) error {
+	status, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(c))
 	if err != nil {
 		return &exitError{exitUnreachable, err}
 	}
-	for _, v := range s.VIPs {
-		if string(v.Owner) == string(s.Host) {
+	for _, v := range status.VIPs {
+		if string(v.Owner) == string(status.Host) {
 			return nil // this host still owns a VIP and gets new connections, so waiting is pointless
 		}
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), limit)
+	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
-	p := text.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
-	left, err := p.Wait(ctx, func() (int, error) { return doctor.VIPConnections(c) })
+	progress := text.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
+	stillOpen, err := progress.Wait(ctx, func() (int, error) { return doctor.VIPConnections(c) })
 	switch {
 	case err != nil:
 		return failed(err)
-	case left == 0:
-		err = p.End("no connection to the VIPs is open")
+	case stillOpen == 0:
+		err = progress.End("no connection to the VIPs is open")
 	case cmd.Context().Err() != nil:
 		return failed(errors.New("interrupted; the host stays drained"))
 	default:
-		err = p.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", left, limit)
+		err = progress.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", stillOpen, timeout)
 	}
 	return failed(err)
 }
 
 func newUndrain() *cobra.Command {
-	return vipCommand(&cobra.Command{
+	return forwardToVIPProcess(&cobra.Command{
 		Use:   "undrain",
 		Short: "Let this host take VIPs again",
 		Long: `undrain ends 'headgate drain' and 'headgate vip release'. VIPs that prefer this host come back after their preempt

@@ -19,8 +19,8 @@ import (
 )
 
 type explainFlags struct {
-	question explain.Question
-	output   output
+	request explain.Question
+	output  outputFormat
 }
 
 func newExplain() *cobra.Command {
@@ -64,40 +64,40 @@ Exit codes:
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			f.question.URL = args[0]
+			f.request.URL = args[0]
 			return f.run(cmd)
 		},
 	}
-	configFlags(cmd, "manifests", "ingress-class", "runtime-dir")
+	addConfigFlags(cmd, "manifests", "ingress-class", "runtime-dir")
 	flags := cmd.Flags()
-	flags.StringArrayVarP(&f.question.Header, "header", "H", nil, "request `header`, as 'Name: value'; may be given several times")
-	flags.StringVarP(&f.question.Method, "method", "X", http.MethodGet, "request `method`")
-	flags.StringVar(&f.question.Client, "client", "", "`address` of the client (default: an unassigned one)")
-	flags.StringVar(&f.question.Address, "address", "", "`address` that the client connects to (default: one that serves the host)")
-	outputFlag(cmd, &f.output)
+	flags.StringArrayVarP(&f.request.Header, "header", "H", nil, "request `header`, as 'Name: value'; may be given several times")
+	flags.StringVarP(&f.request.Method, "method", "X", http.MethodGet, "request `method`")
+	flags.StringVar(&f.request.Client, "client", "", "`address` of the client (default: an unassigned one)")
+	flags.StringVar(&f.request.Address, "address", "", "`address` that the client connects to (default: one that serves the host)")
+	addOutputFlag(cmd, &f.output)
 	return cmd
 }
 
 func (f *explainFlags) run(cmd *cobra.Command) error {
 	load := runningConfig
 	if cmd.Flags().Changed("manifests") { // a temporary proxy is built from the configuration, so the file must be valid
-		load = func(cmd *cobra.Command) (config.Config, error) { return loadConfig(cmd, config.NoSource) }
+		load = func(cmd *cobra.Command) (config.Config, error) { return loadConfig(cmd, config.SourceOptional) }
 	}
 	c, err := load(cmd)
 	if err != nil {
 		return err
 	}
-	if err := f.question.Check(); err != nil {
+	if err := f.request.Check(); err != nil {
 		return usageError(err)
 	}
-	ask := func(q explain.Question) (e explain.Explanation, err error) {
+	explainRequest := func(request explain.Question) (explanation explain.Explanation, err error) {
 		if cmd.Flags().Changed("manifests") {
-			return daemon.ExplainManifests(cmd.Context(), c, version, q)
+			return daemon.ExplainManifests(cmd.Context(), c, version, request)
 		}
-		err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: q}, &e)
-		return e, err
+		err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: request}, &explanation)
+		return explanation, err
 	}
-	e, err := explain.Resolving(f.question, ask, func(name string) ([]netip.Addr, error) {
+	explanation, err := explain.WithDNSLookup(f.request, explainRequest, func(name string) ([]netip.Addr, error) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
 		defer cancel()
 		return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
@@ -105,10 +105,10 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return explainError(err)
 	}
-	if err := printAnswer(cmd.OutOrStdout(), f.output, e, text.Explanation); err != nil {
+	if err := printResult(cmd.OutOrStdout(), f.output, explanation, text.Explanation); err != nil {
 		return err
 	}
-	if e.Outcome == explain.Failure {
+	if explanation.Outcome == explain.Failure {
 		return &exitError{code: exitFailed}
 	}
 	return nil

@@ -36,16 +36,16 @@ func keyFlags() []keyFlag {
 }
 
 // addAllConfigFlags adds --config, --set and all flags of keyFlags to a command.
-func allConfigFlags(cmd *cobra.Command) {
+func addAllConfigFlags(cmd *cobra.Command) {
 	names := make([]string, 0, len(keyFlags()))
 	for _, f := range keyFlags() {
 		names = append(names, f.name)
 	}
-	configFlags(cmd, names...)
+	addConfigFlags(cmd, names...)
 }
 
 // addConfigFlags adds --config, --set and the named flags of keyFlags to a command.
-func configFlags(cmd *cobra.Command, names ...string) {
+func addConfigFlags(cmd *cobra.Command, names ...string) {
 	flags := cmd.Flags()
 	flags.String("config", "", "configuration `file` (default "+config.DefaultFile+", which may be missing)")
 	flags.StringArray("set", nil, "set a configuration key as `key=value`, with lists separated by commas; may be given several times")
@@ -71,13 +71,13 @@ func acceptFormerFlags(cmd *cobra.Command) {
 
 // loadConfig merges the configuration file, the environment and the flags. need says whether the configuration must name a source of
 // objects, such as a cluster.
-func loadConfig(cmd *cobra.Command, need config.Need) (config.Config, error) {
-	overrides, err := givenFlags(cmd)
+func loadConfig(cmd *cobra.Command, need config.SourceRequirement) (config.Config, error) {
+	overrides, err := flagOverrides(cmd)
 	if err != nil {
 		return config.Config{}, usageError(err)
 	}
 	file := cmd.Flag("config").Value.String()
-	c, err := assemble.Host().Load(file, overrides, need)
+	c, err := assemble.DetectHost().Load(file, overrides, need)
 	if err != nil {
 		return config.Config{}, usageError(fmt.Errorf("configuration:\n%w", err))
 	}
@@ -85,7 +85,7 @@ func loadConfig(cmd *cobra.Command, need config.Need) (config.Config, error) {
 }
 
 // flagOverrides returns the configuration keys that the user has set with --set or with one of the keyFlags.
-func givenFlags(cmd *cobra.Command) ([]config.Override, error) {
+func flagOverrides(cmd *cobra.Command) ([]config.Override, error) {
 	var overrides []config.Override
 	flags := cmd.Flags()
 	sets, err := flags.GetStringArray("set")
@@ -118,18 +118,18 @@ func givenFlags(cmd *cobra.Command) ([]config.Override, error) {
 func configLoader(cmd *cobra.Command) acceptedconfig.Loader {
 	return acceptedconfig.Loader{
 		NamedFile: cmd.Flag("config").Value.String(),
-		Overrides: func() ([]config.Override, error) { return givenFlags(cmd) },
-		Load:      func(need config.Need) (config.Config, error) { return loadConfig(cmd, need) },
+		Overrides: func() ([]config.Override, error) { return flagOverrides(cmd) },
+		Load:      func(need config.SourceRequirement) (config.Config, error) { return loadConfig(cmd, need) },
 	}
 }
 
 // runningConfig loads the configuration for a command that only talks to a running process, such as status or drain. If the file is
 // invalid, it prints a warning and returns the last accepted configuration.
 func runningConfig(cmd *cobra.Command) (config.Config, error) {
-	c, refused, err := configLoader(cmd).ForClient()
-	if refused != nil {
+	c, fileErr, err := configLoader(cmd).ForClient()
+	if fileErr != nil {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "headgate: warning: the configuration file is invalid; run 'headgate check': %s\n",
-			admin.OneLine(config.Explain(refused)))
+			admin.OneLine(config.Explain(fileErr)))
 	}
 	return c, err
 }

@@ -44,10 +44,10 @@ Exit codes:
 			if len(args) == 1 && len(list.Gateways) == 0 {
 				return failed(fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, as headgate gateways lists them", args[0]))
 			}
-			return printAnswer(cmd.OutOrStdout(), output, list, text.Gateways)
+			return printResult(cmd.OutOrStdout(), output, list, text.Gateways)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }

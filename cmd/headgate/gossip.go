@@ -79,11 +79,11 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			status, err := gossip.Ask(cmd.Context(), socket)
+			status, err := gossip.FetchStatus(cmd.Context(), socket)
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
-			if err := printAnswer(cmd.OutOrStdout(), output, status, text.GossipStatus); err != nil {
+			if err := printResult(cmd.OutOrStdout(), output, status, text.GossipStatus); err != nil {
 				return err
 			}
 			if status.Degraded() {
@@ -92,8 +92,8 @@ Exit codes:
 			return nil
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }
 
@@ -130,32 +130,32 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			ask := gossip.AskToRotate
+			sendRequest := gossip.RequestRotation
 			if finish {
-				ask = gossip.AskToFinish
+				sendRequest = gossip.RequestFinishRotation
 			}
-			return rotate(cmd, socket, ask, output)
+			return runKeyRotation(cmd, socket, sendRequest, output)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	cmd.Flags().BoolVar(&finish, "finish", false, "stop accepting the old secret, and create no new one")
 	return cmd
 }
 
 // runKeyRotation sends the rotation request and prints the result. It also prints the result after a failure, to show what each host did.
-func rotate(cmd *cobra.Command, socket string, ask func(context.Context, string) (gossip.Rotation, error), as output) error {
-	r, err := ask(cmd.Context(), socket)
+func runKeyRotation(cmd *cobra.Command, socket string, sendRequest func(context.Context, string) (gossip.Rotation, error), format outputFormat) error {
+	rotation, err := sendRequest(cmd.Context(), socket)
 	if errors.Is(err, gossip.ErrUnreachable) {
 		return &exitError{exitUnreachable, err}
 	}
-	if printing := printAnswer(cmd.OutOrStdout(), as, r, text.Rotation); printing != nil {
-		return printing
+	if printErr := printResult(cmd.OutOrStdout(), format, rotation, text.Rotation); printErr != nil {
+		return printErr
 	}
 	if err != nil {
 		return failed(err)
 	}
-	if !r.Finished {
+	if !rotation.Finished {
 		return &exitError{code: exitFailed}
 	}
 	return nil

@@ -23,7 +23,7 @@ import (
 type setupFlags struct {
 	config     string
 	kubeconfig string
-	access     setup.Access
+	access     setup.ClusterAccess
 	manifests  []string
 	standalone bool
 	iface      string
@@ -34,7 +34,7 @@ type setupFlags struct {
 	start      bool
 }
 
-func (f *setupFlags) add(cmd *cobra.Command) {
+func (f *setupFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.config, "config", config.DefaultFile, "configuration `file` to write; the other files go into the same folder")
 	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read; a copy is made unless it is in the folder of the configuration")
@@ -77,15 +77,15 @@ func startUnits(cmd *cobra.Command) error {
 	return nil
 }
 
-func (f *setupFlags) how() setup.Writing {
+func (f *setupFlags) writeMode() setup.OverwritePolicy {
 	if f.force {
 		return setup.Replace
 	}
-	return setup.New
+	return setup.KeepExisting
 }
 
 // pathInConfigDir returns the absolute path of a file in the directory of the configuration file.
-func (f *setupFlags) beside(name string) (string, error) {
+func (f *setupFlags) pathInConfigDir(name string) (string, error) {
 	dir, err := filepath.Abs(filepath.Dir(f.config))
 	if err != nil {
 		return "", fmt.Errorf("find the folder of --config: %w", err)
@@ -95,43 +95,43 @@ func (f *setupFlags) beside(name string) (string, error) {
 
 // prepareKubeconfig checks that the flags name at most one source of objects. It returns the path of the kubeconfig, or "" if no
 // cluster is read, and the content to write there, or nil if the file is already in place. Call it after the prompts.
-func (f *setupFlags) source() (path string, text []byte, err error) {
-	access := f.access != setup.Access{}
-	given := 0
-	for _, is := range []bool{f.kubeconfig != "", access, len(f.manifests) > 0, f.standalone} {
-		if is {
-			given++
+func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error) {
+	hasServerFlags := f.access != setup.ClusterAccess{}
+	sourceCount := 0
+	for _, isSet := range []bool{f.kubeconfig != "", hasServerFlags, len(f.manifests) > 0, f.standalone} {
+		if isSet {
+			sourceCount++
 		}
 	}
-	if given > 1 {
+	if sourceCount > 1 {
 		return "", nil, errors.New("there is one source only: give --kubeconfig, or --api-server with --token-file and --ca, or --manifests, or --standalone")
 	}
-	if path, err = f.beside("kubeconfig"); err != nil {
+	if path, err = f.pathInConfigDir("kubeconfig"); err != nil {
 		return "", nil, err
 	}
 	switch {
-	case access:
+	case hasServerFlags:
 		if f.access.Server == "" || f.access.TokenFile == "" || f.access.CA == "" {
 			return "", nil, errors.New("--api-server, --token-file and --ca belong together: give all three")
 		}
-		text, err = f.access.Kubeconfig()
+		content, err = f.access.Kubeconfig()
 	case f.kubeconfig != "":
 		absolute, absErr := filepath.Abs(f.kubeconfig)
 		if absErr != nil {
 			return "", nil, fmt.Errorf("--kubeconfig: %w", absErr)
 		}
-		text, err = setup.CopyKubeconfig(absolute)
+		content, err = setup.CopyKubeconfig(absolute)
 		if filepath.Dir(absolute) == filepath.Dir(path) {
 			return absolute, nil, err // no copy is needed; the file was read only to validate it
 		}
 	default:
 		return "", nil, nil
 	}
-	return path, text, err
+	return path, content, err
 }
 
 // manifestDirs returns the absolute paths of the --manifests folders, and checks that they exist.
-func (f *setupFlags) folders() ([]string, error) {
+func (f *setupFlags) manifestDirs() ([]string, error) {
 	list := make([]string, len(f.manifests))
 	for i, dir := range f.manifests {
 		var err error
@@ -151,8 +151,8 @@ func (f *setupFlags) folders() ([]string, error) {
 
 // detectNetwork fills in --interface and --address if they are not set. neighbours lists addresses in the host's own network, such as
 // its virtual IP addresses (VIPs).
-func (f *setupFlags) network(vips []string) error {
-	if len(vips) == 0 || f.iface != "" && f.address != "" {
+func (f *setupFlags) detectNetwork(neighbours []string) error {
+	if len(neighbours) == 0 || f.iface != "" && f.address != "" {
 		return nil
 	}
 	all, err := setup.Interfaces()
@@ -160,12 +160,12 @@ func (f *setupFlags) network(vips []string) error {
 		return err
 	}
 	if f.iface == "" {
-		if f.iface, err = setup.InterfaceOf(all, vips[0]); err != nil {
+		if f.iface, err = setup.InterfaceOf(all, neighbours[0]); err != nil {
 			return err
 		}
 	}
 	if f.address == "" {
-		f.address, err = setup.OwnAddress(all, f.iface, vips)
+		f.address, err = setup.OwnAddress(all, f.iface, neighbours)
 	}
 	return err
 }
@@ -217,7 +217,7 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	f.add(cmd)
+	f.addTo(cmd)
 	cmd.Flags().StringSliceVar(&f.vips, "vip", nil, "`address` that the hosts share, with or without /prefix; may be given several times")
 	cmd.Flags().StringSliceVar(&f.members, "member", nil, "`address` or name of another host of the group; may be given several times")
 	cmd.Flags().StringVar(&f.group, "group", "", "`name` of the group of hosts (default headgate)")
@@ -233,15 +233,15 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err := f.validate(); err != nil {
 		return usageError(err)
 	}
-	if err := setup.Permit(f.config, f.how()); err != nil {
+	if err := setup.CheckOverwrite(f.config, f.writeMode()); err != nil {
 		return failed(err)
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
-		if err := f.ask(setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr()), cmd); err != nil {
+		if err := f.prompt(setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr()), cmd); err != nil {
 			return failed(err)
 		}
 	}
-	bgp, err := f.routers.Into(config.BGP{})
+	bgp, err := f.routers.ApplyTo(config.BGP{})
 	if err != nil {
 		return usageError(err)
 	}
@@ -249,96 +249,96 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if err := f.network(setup.Neighbours(setup.WithControlPlane(config.VIP{Addresses: f.vips}, plane), bgp)); err != nil {
+	if err := f.detectNetwork(setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: f.vips}, plane), bgp)); err != nil {
 		return usageError(err)
 	}
-	path, text, err := f.source()
+	kubeconfigPath, kubeconfig, err := f.prepareKubeconfig()
 	if err != nil {
 		return usageError(err)
 	}
 	answers := setup.Answers{
-		Kubeconfig: path, Interface: f.iface, VIPs: f.vips, Own: f.address, Peers: f.members, Cluster: f.group, BGP: bgp,
+		Kubeconfig: kubeconfigPath, Interface: f.iface, VIPs: f.vips, OwnAddress: f.address, Peers: f.members, Cluster: f.group, BGP: bgp,
 	}
 	answers.ControlPlane = plane
 	answers.Standalone = f.standalone
 	answers.ACMEEmail = f.acmeEmail
-	if answers.Manifests, err = f.folders(); err != nil {
+	if answers.Manifests, err = f.manifestDirs(); err != nil {
 		return usageError(err)
 	}
-	if answers.KeyFile, err = f.beside("gossip.key"); err != nil {
+	if answers.KeyFile, err = f.pathInConfigDir("gossip.key"); err != nil {
 		return usageError(err)
 	}
-	c, err := answers.Compose()
+	c, err := answers.BuildConfig()
 	if err != nil {
 		return usageError(err)
 	}
-	if err := f.write(cmd.ErrOrStderr(), c, text); err != nil {
+	if err := f.writeFiles(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
 		return failed(err)
 	}
 	if f.start {
 		return startUnits(cmd)
 	}
-	return nextSteps(cmd, c, f.config)
+	return printInitNextSteps(cmd, c, f.config)
 }
 
 // prompt asks the user for the values that no flag has set.
-func (f *initFlags) ask(t *setup.Terminal, cmd *cobra.Command) error {
+func (f *initFlags) prompt(terminal *setup.Terminal, cmd *cobra.Command) error {
 	if f.controlPlane != "" {
 		return nil // the cluster may not exist yet, and other VIPs are optional
 	}
 	ctx := cmd.Context()
-	if err := f.askSource(ctx, t); err != nil {
+	if err := f.promptForKubeconfig(ctx, terminal); err != nil {
 		return err
 	}
 	if cmd.Flags().Changed("vip") {
 		return nil
 	}
-	_, err := t.Ask(ctx, "Addresses that the hosts share (VIPs), or nothing", "", func(answer string) error {
-		f.vips = setup.Words(answer)
+	_, err := terminal.Ask(ctx, "Addresses that the hosts share (VIPs), or nothing", "", func(answer string) error {
+		f.vips = setup.SplitList(answer)
 		return setup.CheckHosts(f.vips, nil)
 	})
 	if err != nil || len(f.vips) == 0 {
 		return err
 	}
-	bgp, _ := f.routers.Into(config.BGP{}) // run reports this error later
-	if err := f.askInterface(ctx, t, setup.Neighbours(config.VIP{Addresses: f.vips}, bgp)); err != nil {
+	bgp, _ := f.routers.ApplyTo(config.BGP{}) // run reports this error later
+	if err := f.promptForInterface(ctx, terminal, setup.InterfaceHints(config.VIP{Addresses: f.vips}, bgp)); err != nil {
 		return err
 	}
 	if cmd.Flags().Changed("member") {
 		return nil
 	}
-	_, err = t.Ask(ctx, "Addresses of the other hosts, or nothing to add them later", "", func(answer string) error {
-		f.members = setup.Words(answer)
+	_, err = terminal.Ask(ctx, "Addresses of the other hosts, or nothing to add them later", "", func(answer string) error {
+		f.members = setup.SplitList(answer)
 		return setup.CheckHosts(f.vips, f.members)
 	})
 	return err
 }
 
 // promptForKubeconfig asks for a kubeconfig, unless a flag already names a source of objects.
-func (f *setupFlags) askSource(ctx context.Context, t *setup.Terminal) error {
-	if f.kubeconfig != "" || f.access != (setup.Access{}) || len(f.manifests) > 0 || f.standalone {
+func (f *setupFlags) promptForKubeconfig(ctx context.Context, terminal *setup.Terminal) error {
+	if f.kubeconfig != "" || f.access != (setup.ClusterAccess{}) || len(f.manifests) > 0 || f.standalone {
 		return nil
 	}
-	otherwise, err := f.beside("kubeconfig")
+	defaultAnswer, err := f.pathInConfigDir("kubeconfig")
 	if err != nil {
 		return err
 	}
-	if _, err := os.Stat(otherwise); err != nil {
-		otherwise = ""
+	if _, err := os.Stat(defaultAnswer); err != nil {
+		defaultAnswer = ""
 	}
-	answer, err := t.Ask(ctx, "Kubeconfig of the cluster to read", otherwise, func(answer string) error {
+	answer, err := terminal.Ask(ctx, "Kubeconfig of the cluster to read", defaultAnswer, func(answer string) error {
 		if answer == "" {
 			return errors.New("write the path of a kubeconfig, or quit and give --manifests DIR")
 		}
-		_, err := setup.CopyKubeconfig(setup.Path(answer))
+		_, err := setup.CopyKubeconfig(setup.ExpandHome(answer))
 		return err
 	})
-	f.kubeconfig = setup.Path(answer)
+	f.kubeconfig = setup.ExpandHome(answer)
 	return err
 }
 
 // promptForInterface asks which interface carries the VIPs, unless --interface is set.
-func (f *setupFlags) askInterface(ctx context.Context, t *setup.Terminal, vips []string) error {
+func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Terminal, vips []string) error {
 	if f.iface != "" || len(vips) == 0 {
 		return nil
 	}
@@ -350,11 +350,11 @@ func (f *setupFlags) askInterface(ctx context.Context, t *setup.Terminal, vips [
 	for i := range all {
 		names[i] = all[i].Name
 	}
-	otherwise, err := setup.InterfaceOf(all, vips[0])
+	defaultAnswer, err := setup.InterfaceOf(all, vips[0])
 	if err != nil {
-		otherwise = ""
+		defaultAnswer = ""
 	}
-	f.iface, err = t.Ask(ctx, "Interface that carries them", otherwise, func(answer string) error {
+	f.iface, err = terminal.Ask(ctx, "Interface that carries them", defaultAnswer, func(answer string) error {
 		if !slices.Contains(names, answer) {
 			return fmt.Errorf("write one of %s", strings.Join(names, ", "))
 		}
@@ -365,24 +365,24 @@ func (f *setupFlags) askInterface(ctx context.Context, t *setup.Terminal, vips [
 
 // writeFiles writes the kubeconfig, the group's secret and the configuration. The configuration comes last, so that it never refers to
 // a missing file.
-func (f *setupFlags) write(w io.Writer, c config.Config, kubeconfig []byte) error {
+func (f *setupFlags) writeFiles(w io.Writer, c config.Config, kubeconfig []byte) error {
 	if kubeconfig != nil {
-		backup, err := setup.WriteSecret(c.Kubeconfig, kubeconfig, f.how())
+		backup, err := setup.WriteCredentials(c.Kubeconfig, kubeconfig, f.writeMode())
 		if err != nil {
 			return err
 		}
 		printWritten(w, c.Kubeconfig, backup)
 	}
 	if len(c.VIP.All()) > 0 {
-		_, made, err := setup.KeepSecret(c.Gossip.KeyFile)
+		_, created, err := setup.LoadOrCreateSecret(c.Gossip.KeyFile)
 		if err != nil {
 			return err
 		}
-		if made {
+		if created {
 			_, _ = fmt.Fprintf(w, "wrote %s, the new secret of the group\n", c.Gossip.KeyFile)
 		}
 	}
-	backup, err := setup.WriteConfig(f.config, setup.Text(c))
+	backup, err := setup.WriteConfig(f.config, setup.RenderConfig(c))
 	if err == nil {
 		printWritten(w, f.config, backup)
 	}
@@ -397,32 +397,32 @@ func printWritten(w io.Writer, path, backup string) {
 	_, _ = fmt.Fprintf(w, "wrote %s\n", path)
 }
 
-// nextSteps prints the RBAC manifest to standard output, and the instructions to standard error.
-func nextSteps(cmd *cobra.Command, c config.Config, file string) error {
+// printInitNextSteps prints the RBAC manifest to standard output, and the instructions to standard error.
+func printInitNextSteps(cmd *cobra.Command, c config.Config, file string) error {
 	var b strings.Builder
 	b.WriteString("\nNext:\n")
 	step := 0
-	next := func(format string, args ...any) {
+	addStep := func(format string, args ...any) {
 		step++
 		fmt.Fprintf(&b, "  %d. %s\n", step, fmt.Sprintf(format, args...))
 	}
 	if c.Kubeconfig != "" {
-		next("prepare the cluster, unless you have done so, on a machine where kubectl works: headgate bootstrap")
+		addStep("prepare the cluster, unless you have done so, on a machine where kubectl works: headgate bootstrap")
 	}
-	next("check this host: headgate doctor --config %s", shell.Word(file))
+	addStep("check this host: headgate doctor --config %s", shell.Quote(file))
 	if len(c.VIP.All()) > 0 {
-		next("start it: systemctl enable --now headgate && systemctl restart headgate-vip")
+		addStep("start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	} else {
-		next("start it: systemctl enable --now headgate")
+		addStep("start it: systemctl enable --now headgate")
 	}
 	if len(c.VIP.All()) > 0 {
-		next("on each of the other hosts, run the line below")
-		secret, _, err := setup.KeepSecret(c.Gossip.KeyFile)
+		addStep("on each of the other hosts, run the line below")
+		secret, _, err := setup.LoadOrCreateSecret(c.Gossip.KeyFile)
 		if err != nil {
 			return failed(err)
 		}
 		b.WriteString(joinWarning)
-		fmt.Fprintf(&b, "headgate join %s\n", setup.JoinOf(c, secret).Reveal())
+		fmt.Fprintf(&b, "headgate join %s\n", setup.JoinFromConfig(c, secret).Reveal())
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
 		return failed(fmt.Errorf("print the next steps: %w", err))

@@ -49,27 +49,27 @@ Exit codes:
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if f.show {
-				return f.print(cmd, args)
+				return f.showJoinString(cmd, args)
 			}
 			return f.run(cmd, args)
 		},
 	}
-	f.add(cmd)
+	f.addTo(cmd)
 	cmd.Flags().BoolVar(&f.show, "show", false, "print the string for the next host, with the secret, and write nothing")
 	return cmd
 }
 
 // maxJoinStringBytes limits how much is read from standard input.
-const maxString = 64 << 10
+const maxJoinStringBytes = 64 << 10
 
-func joinString(cmd *cobra.Command, args []string) (string, error) {
+func readJoinString(cmd *cobra.Command, args []string) (string, error) {
 	switch {
 	case len(args) == 0:
 		return "", errors.New("write the string that 'headgate init' printed on another host, or - to read it from standard input")
 	case args[0] != "-":
 		return args[0], nil
 	}
-	text, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxString))
+	text, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxJoinStringBytes))
 	if err != nil {
 		return "", fmt.Errorf("read the string from standard input: %w", err)
 	}
@@ -81,90 +81,90 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err := f.validate(); err != nil {
 		return usageError(err)
 	}
-	text, err := joinString(cmd, args)
+	text, err := readJoinString(cmd, args)
 	if err != nil {
 		return usageError(err)
 	}
-	j, err := setup.ParseJoin(text)
+	invitation, err := setup.ParseJoin(text)
 	if err != nil {
 		return usageError(err)
 	}
-	if err := setup.Permit(f.config, f.how()); err != nil {
+	if err := setup.CheckOverwrite(f.config, f.writeMode()); err != nil {
 		return failed(err)
 	}
-	if j.BGP, err = f.routers.Into(j.BGP); err != nil {
+	if invitation.BGP, err = f.routers.ApplyTo(invitation.BGP); err != nil {
 		return usageError(err)
 	}
 	// These addresses lie in the host's own network, and so reveal which interface to use.
-	vips := setup.Neighbours(setup.WithControlPlane(config.VIP{Addresses: j.Addresses, Groups: j.Groups}, j.ControlPlane), j.BGP)
+	neighbours := setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups}, invitation.ControlPlane), invitation.BGP)
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
-		if j.ControlPlane == nil { // otherwise the cluster may not exist yet
-			err = f.askSource(cmd.Context(), t)
+		if invitation.ControlPlane == nil { // otherwise the cluster may not exist yet
+			err = f.promptForKubeconfig(cmd.Context(), t)
 		}
 		if err == nil {
-			err = f.askInterface(cmd.Context(), t, vips)
+			err = f.promptForInterface(cmd.Context(), t, neighbours)
 		}
 		if err != nil {
 			return failed(err)
 		}
 	}
-	c, kubeconfig, err := f.compose(j, vips)
+	c, kubeconfig, err := f.buildConfig(invitation, neighbours)
 	if err != nil {
 		return usageError(err)
 	}
-	if err := setup.TakeSecret(c.Gossip.KeyFile, j.Secret, f.how()); err != nil {
+	if err := setup.InstallSecret(c.Gossip.KeyFile, invitation.Secret, f.writeMode()); err != nil {
 		return failed(err)
 	}
-	if err := f.write(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
+	if err := f.writeFiles(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
 		return failed(err)
 	}
-	if err := f.printNextSteps(cmd, c, j); err != nil || !f.start {
+	if err := f.printNextSteps(cmd, c, invitation); err != nil || !f.start {
 		return err
 	}
 	return startUnits(cmd)
 }
 
-func joinedVIPs(j setup.Join) []string {
-	vips := slices.Clone(j.Addresses)
-	for _, g := range j.Groups {
+func joinedVIPs(invitation setup.Join) []string {
+	vips := slices.Clone(invitation.Addresses)
+	for _, g := range invitation.Groups {
 		vips = append(vips, g.Addresses...)
 	}
-	if j.ControlPlane != nil {
-		vips = append(vips, j.ControlPlane.Address)
+	if invitation.ControlPlane != nil {
+		vips = append(vips, invitation.ControlPlane.Address)
 	}
 	return vips
 }
 
 // buildConfig combines the group's settings from the join string with this host's flags. It also returns the kubeconfig to write, if any.
-func (f *joinFlags) compose(j setup.Join, vips []string) (c config.Config, kubeconfig []byte, err error) {
-	if err := f.network(vips); err != nil {
+func (f *joinFlags) buildConfig(invitation setup.Join, neighbours []string) (c config.Config, kubeconfig []byte, err error) {
+	if err := f.detectNetwork(neighbours); err != nil {
 		return c, nil, err
 	}
-	a := setup.Answers{Interface: f.iface, Own: f.address, ACMEEmail: f.acmeEmail}
-	if a.Kubeconfig, kubeconfig, err = f.source(); err != nil {
+	answers := setup.Answers{Interface: f.iface, OwnAddress: f.address, ACMEEmail: f.acmeEmail}
+	if answers.Kubeconfig, kubeconfig, err = f.prepareKubeconfig(); err != nil {
 		return c, nil, err
 	}
-	a.Standalone = f.standalone
-	if a.Manifests, err = f.folders(); err != nil {
+	answers.Standalone = f.standalone
+	if answers.Manifests, err = f.manifestDirs(); err != nil {
 		return c, nil, err
 	}
-	if a.KeyFile, err = f.beside("gossip.key"); err != nil {
+	if answers.KeyFile, err = f.pathInConfigDir("gossip.key"); err != nil {
 		return c, nil, err
 	}
-	c, err = a.ComposeJoin(j)
+	c, err = answers.BuildJoinConfig(invitation)
 	return c, kubeconfig, err
 }
 
-func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, j setup.Join) error {
+func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitation setup.Join) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "\nThis host is set up for the group %s, with %s.\n", c.Gossip.Cluster, strings.Join(joinedVIPs(j), ", "))
+	fmt.Fprintf(&b, "\nThis host is set up for the group %s, with %s.\n", c.Gossip.Cluster, strings.Join(joinedVIPs(invitation), ", "))
 	var steps []string
 	if !f.start {
-		steps = append(steps, "check this host: headgate doctor --config "+shell.Word(f.config),
+		steps = append(steps, "check this host: headgate doctor --config "+shell.Quote(f.config),
 			"start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
-	if !slices.Contains(j.Peers, f.address) {
+	if !slices.Contains(invitation.Peers, f.address) {
 		steps = append(steps, "add "+f.address+" to gossip.peers (or gossip.members) on the other hosts, "+
 			"so that each finds this one by itself, and restart headgate-vip there")
 	}
@@ -181,11 +181,11 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, j setup.
 }
 
 // showJoinString implements --show: it prints the join string of a host that is already set up.
-func (f *joinFlags) print(cmd *cobra.Command, args []string) error {
+func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return usageError(errors.New("--show takes no string: it prints one"))
 	}
-	c, err := config.Load(f.config, nil, config.NoSource)
+	c, err := config.Load(f.config, nil, config.SourceOptional)
 	if err != nil {
 		return usageError(fmt.Errorf("configuration:\n%w", err))
 	}
@@ -196,8 +196,8 @@ func (f *joinFlags) print(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return failed(err)
 	}
-	j := setup.JoinOf(c, secret)
-	if _, err := fmt.Fprintln(cmd.OutOrStdout(), j.Reveal()); err != nil {
+	invitation := setup.JoinFromConfig(c, secret)
+	if _, err := fmt.Fprintln(cmd.OutOrStdout(), invitation.Reveal()); err != nil {
 		return failed(fmt.Errorf("print: %w", err))
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
@@ -221,12 +221,12 @@ func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	if err != nil {
 		return gossip.Secret{}, err
 	}
-	status, err := gossip.Ask(cmd.Context(), paths.Socket)
+	status, err := gossip.FetchStatus(cmd.Context(), paths.Socket)
 	if err != nil || len(status.Keys) == 0 {
 		return secrets[0], nil //nolint:nilerr // the VIP process is not running
 	}
-	if first, err := gossip.ReadSecretFile(c.Gossip.KeyFile); err == nil {
-		secrets = append(secrets, first...)
+	if fromKeyFile, err := gossip.ReadSecretFile(c.Gossip.KeyFile); err == nil {
+		secrets = append(secrets, fromKeyFile...)
 	}
 	for _, s := range secrets {
 		if s.ID() == status.Keys[0] {

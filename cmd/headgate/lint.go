@@ -49,7 +49,7 @@ Exit codes:
   headgate lint --config headgate.yaml -o github deploy/`,
 		RunE: f.run,
 	}
-	configFlags(cmd, "ingress-class")
+	addConfigFlags(cmd, "ingress-class")
 	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to judge, unless the files define it")
 	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects that name none")
 	cmd.Flags().BoolVar(&f.checks, "checks", false, "list the checks of each path, with the objects that ask for them")
@@ -59,12 +59,12 @@ Exit codes:
 }
 
 func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
-	as := textOutput
+	format := textOutput
 	printer := text.Lint
 	switch f.format {
 	case string(textOutput):
 	case string(jsonOutput):
-		as = jsonOutput
+		format = jsonOutput
 	case "github":
 		printer = text.LintForGitHub
 	default:
@@ -73,12 +73,12 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	if len(validation.IsDNS1123Label(f.namespace)) > 0 {
 		return usageError(fmt.Errorf("--namespace %q: write a name such as shop", f.namespace))
 	}
-	c, err := loadConfig(cmd, config.NoSource)
+	c, err := loadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
 	// Unless the user has chosen the classes, also check the Ingresses of the class nginx.
-	c.TakeOverIngressNginx = c.TakeOverIngressNginx || !saysWhichClass(cmd)
+	c.TakeOverIngressNginx = c.TakeOverIngressNginx || !classIsConfigured(cmd)
 	files, err := lint.ReadFiles(cmd.InOrStdin(), args)
 	if err != nil {
 		return usageError(err)
@@ -93,11 +93,11 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	if f.strict {
 		faults += report.Warnings
 	}
-	return printWithFaults(cmd, as, report, printer, faults)
+	return printWithFaults(cmd, format, report, printer, faults)
 }
 
 // classIsConfigured reports whether a configuration file or a flag determines which Ingress classes headgate serves.
-func saysWhichClass(cmd *cobra.Command) bool {
+func classIsConfigured(cmd *cobra.Command) bool {
 	// Both errors are ignored, because loadConfig has already reported them.
 	file, _ := configLoader(cmd).Path()
 	sets, _ := cmd.Flags().GetStringArray("set")

@@ -34,7 +34,7 @@ func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Lo
 		w = priorityWriter{w}
 	}
 	level := new(slog.LevelVar)
-	level.Set(loglevel.Of(c.Level))
+	level.Set(loglevel.ToSlog(c.Level))
 	options := &slog.HandlerOptions{Level: level}
 	var handler slog.Handler
 	switch {
@@ -52,7 +52,7 @@ func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Lo
 	default:
 		handler = slog.NewTextHandler(w, options)
 	}
-	log := slog.New(withRoom{handler})
+	log := slog.New(legacyKeyHandler{handler})
 	if queue != nil {
 		queue.OnRecovery = func(dropped int) { log.Warn("log lines were dropped while the log was stalled", "lines", dropped) }
 	}
@@ -61,13 +61,13 @@ func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Lo
 }
 
 // legacyKeyHandler logs the attribute "component" a second time as "room", which was its name in releases 0.1 and 0.2.
-type withRoom struct{ slog.Handler }
+type legacyKeyHandler struct{ slog.Handler }
 
-func (h withRoom) WithAttrs(attrs []slog.Attr) slog.Handler {
+func (h legacyKeyHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	if i := slices.IndexFunc(attrs, func(a slog.Attr) bool { return a.Key == "component" }); i >= 0 {
 		attrs = append(slices.Clip(attrs), slog.Attr{Key: "room", Value: attrs[i].Value})
 	}
-	return withRoom{h.Handler.WithAttrs(attrs)}
+	return legacyKeyHandler{h.Handler.WithAttrs(attrs)}
 }
 
 // journalKey converts a key to the characters that the journal accepts: upper-case letters, digits and '_'.

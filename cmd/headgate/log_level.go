@@ -15,13 +15,13 @@ import (
 
 // These are the values of --process: the daemon, and the process that manages the virtual IP addresses.
 const (
-	theDaemon = "daemon"
-	theVIP    = "vip"
+	processDaemon = "daemon"
+	processVIP    = "vip"
 )
 
 func newLogLevel() *cobra.Command {
 	output := textOutput
-	which := theDaemon
+	processName := processDaemon
 	cmd := &cobra.Command{
 		Use:   "log-level [debug|info|warn|error]",
 		Short: "Show the log level of the running daemon, or set it",
@@ -44,8 +44,8 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			if which != theDaemon && which != theVIP {
-				return usageError(fmt.Errorf("--process %q: write daemon or vip", which))
+			if processName != processDaemon && processName != processVIP {
+				return usageError(fmt.Errorf("--process %q: write daemon or vip", processName))
 			}
 			var wanted config.LogLevel // empty: only show the level
 			if len(args) > 0 {
@@ -53,26 +53,26 @@ Exit codes:
 					return usageError(err)
 				}
 			}
-			var a loglevel.Answer
+			var response loglevel.Answer
 			switch {
-			case which == theVIP:
-				a.Level, err = loglevel.Ask(cmd.Context(), vipclient.PathsOf(c).Socket, wanted)
+			case processName == processVIP:
+				response.Level, err = loglevel.GetOrSet(cmd.Context(), vipclient.PathsOf(c).Socket, wanted)
 			case wanted == "":
-				err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Path: "/log-level"}, &a)
+				err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Path: "/log-level"}, &response)
 			default:
-				err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPut, Path: "/log-level", Body: loglevel.Answer{Level: wanted}}, &a)
+				err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPut, Path: "/log-level", Body: loglevel.Answer{Level: wanted}}, &response)
 			}
 			switch {
 			case errors.Is(err, loglevel.ErrRefused):
 				return &exitError{exitFailed, err}
 			case err != nil:
-				return asked(err)
+				return daemonCallError(err)
 			}
-			return printAs(cmd.OutOrStdout(), output, a, sentence("%s", a.Level))
+			return printAs(cmd.OutOrStdout(), output, response, linePrinter("%s", response.Level))
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
-	cmd.Flags().StringVar(&which, "process", theDaemon, "`name` of the process: daemon or vip")
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	cmd.Flags().StringVar(&processName, "process", processDaemon, "`name` of the process: daemon or vip")
 	return cmd
 }

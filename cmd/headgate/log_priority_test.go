@@ -44,13 +44,13 @@ func TestLinesInTheJournalHaveTheirPriority(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var starts []string
+		var prefixes []string
 		for line := range strings.Lines(string(text)) {
-			starts = append(starts, line[:3])
+			prefixes = append(prefixes, line[:3])
 		}
 		// The first line starts with "headgate" and has no priority, because JOURNAL_STREAM did not match the file yet.
-		if want := []string{"hea", "<7>", "<6>", "<4>", "<3>", "<3>", "<3>"}; !slices.Equal(starts, want) {
-			t.Errorf("%s: the lines start with %q, want %q", format, starts, want)
+		if want := []string{"hea", "<7>", "<6>", "<4>", "<3>", "<3>", "<3>"}; !slices.Equal(prefixes, want) {
+			t.Errorf("%s: the lines start with %q, want %q", format, prefixes, want)
 		}
 	}
 }

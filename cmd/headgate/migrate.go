@@ -68,9 +68,9 @@ Exit codes:
   headgate migrate ingress-nginx --kubeconfig ~/.kube/config
   headgate migrate metallb pools.yaml`,
 	}
-	convertWith(cmd, all)
+	setUpConvertCommand(cmd, all)
 	for _, p := range all {
-		cmd.AddCommand(convertWith(&cobra.Command{
+		cmd.AddCommand(setUpConvertCommand(&cobra.Command{
 			Use:     p.Command + " [FILE|FOLDER...]",
 			Short:   "Convert the objects of " + p.Name,
 			Long:    p.Command + " does what 'headgate migrate' does, for " + p.Name + " alone. The files and exit codes are the same.",
@@ -90,16 +90,16 @@ type convertFlags struct {
 }
 
 // setUpConvertCommand adds the flags and the run function that make cmd convert the objects of the given gateway products.
-func convertWith(cmd *cobra.Command, of []framework.Product) *cobra.Command {
-	f := &convertFlags{Options: convert.Options{Products: of}}
+func setUpConvertCommand(cmd *cobra.Command, sourceProducts []framework.Product) *cobra.Command {
+	f := &convertFlags{Options: convert.Options{Products: sourceProducts}}
 	cmd.Args = cobra.ArbitraryArgs
 	cmd.RunE = f.run
-	f.define(cmd)
+	f.addTo(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.gateway, "gateway", "", "`namespace/name` of the Gateway for routes that have none (default headgate-system/PRODUCT)")
 	flags.StringVar(&f.GatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass")
-	variablesFlag(cmd, &f.variables)
-	f.inPlace.define(cmd)
+	addVariablesFlag(cmd, &f.variables)
+	f.inPlace.addTo(cmd)
 	flags.BoolVar(&f.TakeOver, "take-over", false,
 		"keep the addresses of the old Gateways, and let external-dns read the routes; with --in-place, write statuses")
 	flags.BoolVar(&f.WithSecrets, "with-secrets", false,
@@ -140,13 +140,13 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	f.generatedObjects = result.Objects
 	f.closed = outputdir.ClosingCausesOf(result.Routes)
 	// Merge the user's edits of an earlier objects.yaml into the new one.
-	objects, onEdits := outputdir.KeepEdits(f.out, result.Objects, f.closed)
-	result.Findings = report.Sorted(append(result.Findings, onEdits...))
+	objects, editFindings := outputdir.KeepEdits(f.out, result.Objects, f.closed)
+	result.Findings = report.Sorted(append(result.Findings, editFindings...))
 	written := map[string][]byte{"headgate.yaml": result.Config, outputdir.ObjectsFile: objects, "rbac.yaml": result.Roles}
 	if len(result.Secrets) > 0 {
 		written[outputdir.SecretsFile] = result.Secrets
 	}
-	if err := f.finish(cmd, result, result.Page(), written); err != nil || result.Ready() {
+	if err := f.writeResults(cmd, result, result.Page(), written); err != nil || result.Ready() {
 		return err
 	}
 	return &exitError{code: exitFailed}
@@ -164,7 +164,7 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 	input.Live = true
 	input.FetchSecret = func(key snapshot.Key) (secret framework.Map) {
 		err := cluster.Get(ctx, framework.SecretKind(), key, func(_ framework.Kind, o *unstructured.Unstructured) error {
-			secret = framework.Plain(o.Object)
+			secret = framework.ToMap(o.Object)
 			return nil
 		})
 		if err != nil {
@@ -180,7 +180,7 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 	}
 	err = cluster.List(ctx, kinds, func(_ framework.Kind, o *unstructured.Unstructured) error {
 		o.SetManagedFields(nil)
-		input.Add(framework.NewObject("", framework.Plain(o.Object), ""))
+		input.Add(framework.NewObject("", framework.ToMap(o.Object), ""))
 		return nil
 	})
 	return clusterError(err)
@@ -188,7 +188,7 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 
 // readFiles validates the flags, and then reads the input files and folders.
 func (f *convertFlags) readFiles(cmd *cobra.Command, paths []string) (*gitops.Files, error) {
-	if err := f.check(paths, "headgate.yaml", "objects.yaml", "rbac.yaml", outputdir.SecretsFile); err != nil {
+	if err := f.validate(paths, "headgate.yaml", "objects.yaml", "rbac.yaml", outputdir.SecretsFile); err != nil {
 		return nil, err
 	}
 	var err error

@@ -24,14 +24,14 @@ type migrationFlags struct {
 	kubeconfig, namespace, out string
 	set, accept                []string
 	force                      bool
-	output                     output
+	output                     outputFormat
 	// generatedObjects is the content of objects.yaml before the user's edits from an earlier run were merged into it.
 	generatedObjects []byte
 	// closed holds the reasons why routes in generatedObjects fail closed, such as access control that could not be converted.
 	closed outputdir.ClosingCauses
 }
 
-func (f *migrationFlags) define(cmd *cobra.Command) {
+func (f *migrationFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read")
 	flags.StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects in files that name none")
@@ -40,19 +40,19 @@ func (f *migrationFlags) define(cmd *cobra.Command) {
 	flags.BoolVar(&f.force, "force", false, "replace the files in that folder, and keep a backup of each that you have edited")
 	flags.StringSliceVar(&f.accept, "accept", nil, "treat the cause with this `ID` in the report as harmless; may be given several times")
 	f.output = textOutput
-	outputFlag(cmd, &f.output)
+	addOutputFlag(cmd, &f.output)
 }
 
 // validate checks the flags, and that no output file would be overwritten without --force. inputPaths are the command's arguments, and
 // outputFiles names the files that will be written in addition to the report.
-func (f *migrationFlags) check(paths []string, files ...string) error {
-	if len(paths) == 0 && f.kubeconfig == "" {
+func (f *migrationFlags) validate(inputPaths []string, outputFiles ...string) error {
+	if len(inputPaths) == 0 && f.kubeconfig == "" {
 		return errors.New("nothing to read: give --kubeconfig FILE, files or folders, or - for standard input")
 	}
 	if len(validation.IsDNS1123Label(f.namespace)) > 0 {
 		return fmt.Errorf("--namespace %q: write a name such as ingress-nginx", f.namespace)
 	}
-	for _, name := range append(files, "report.txt", "report.html") {
+	for _, name := range append(outputFiles, "report.txt", "report.html") {
 		path := filepath.Join(f.out, name)
 		if _, err := os.Lstat(path); err == nil && !f.force {
 			return fmt.Errorf("%s %w: give --force to replace it, or another --out", path, setup.ErrExists)
@@ -62,7 +62,7 @@ func (f *migrationFlags) check(paths []string, files ...string) error {
 }
 
 // writeResults writes the files and the report into the output folder. It then prints the report, or with -o json the value result.
-func (f *migrationFlags) finish(cmd *cobra.Command, answer any, page *report.Page, files map[string][]byte) (err error) {
+func (f *migrationFlags) writeResults(cmd *cobra.Command, result any, page *report.Page, files map[string][]byte) (err error) {
 	names := append(slices.Sorted(maps.Keys(files)), "report.txt", "report.html")
 	files["report.txt"] = page.Text()
 	if files["report.html"], err = page.HTML(); err != nil {
@@ -72,7 +72,7 @@ func (f *migrationFlags) finish(cmd *cobra.Command, answer any, page *report.Pag
 	if err != nil {
 		return &exitError{exitUnreachable, err}
 	}
-	return printAs(cmd.OutOrStdout(), f.output, answer, func(w io.Writer) error {
+	return printAs(cmd.OutOrStdout(), f.output, result, func(w io.Writer) error {
 		text := fmt.Sprintf("%s\n%s.\nWrote %s into %s.\n", files["report.txt"], page.Counts, strings.Join(names, ", "), f.out)
 		if len(backups) > 0 {
 			text += "The earlier versions are in " + strings.Join(backups, ", ") + ".\n"

@@ -18,7 +18,7 @@ type inPlaceFlags struct {
 	classes, gateways []string
 }
 
-func (f *inPlaceFlags) define(cmd *cobra.Command) {
+func (f *inPlaceFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&f.enabled, "in-place", false, "preview: serve Ingresses, routes and Gateways as they are, and copy only those that need it")
 	flags.StringArrayVar(&f.classes, "class-address", nil, "with --in-place: `CLASS=ADDRESS` at which headgate serves a class; repeatable")

@@ -21,7 +21,7 @@ import (
 type migrateIngressFlags struct {
 	ingresses.Options
 	gateway string
-	output  output
+	output  outputFormat
 }
 
 func newMigrateIngress() *cobra.Command {
@@ -44,16 +44,16 @@ Exit codes:
   headgate migrate ingress --kubeconfig ~/.kube/config --class nginx --gateway edge/public`,
 		RunE: f.run,
 	}
-	configFlags(cmd, "kubeconfig", "namespaces")
+	addConfigFlags(cmd, "kubeconfig", "namespaces")
 	cmd.Flags().StringVar(&f.Class, "class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" stands for none")
 	cmd.Flags().StringVar(&f.gateway, "gateway", "default/headgate", "`namespace/name` of the Gateway")
 	cmd.Flags().StringVar(&f.GatewayClass, "gateway-class", "headgate", "`name` of its GatewayClass")
-	outputFlag(cmd, &f.output)
+	addOutputFlag(cmd, &f.output)
 	return cmd
 }
 
 func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
-	c, err := loadConfig(cmd, config.NoSource)
+	c, err := loadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
 		}
 		for _, kind := range []string{"Ingress", "Service"} {
-			if err := clusterinput.ListManifests(cmd.Context(), withHomeInForce(cmd, c), version, kind, add); err != nil {
+			if err := clusterinput.ListManifests(cmd.Context(), withActiveHome(cmd, c), version, kind, add); err != nil {
 				return failed(err)
 			}
 		}
@@ -98,19 +98,19 @@ func parseGateway(text string) (key snapshot.Key, _ error) {
 
 // translate converts the Ingresses and prints the result. It fails if a rule fails closed or a feature could not be translated.
 func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot) error {
-	m, err := ingresses.Translate(input, f.Options)
+	result, err := ingresses.Translate(input, f.Options)
 	if err != nil {
 		return failed(err)
 	}
-	err = printAs(out, f.output, m, func(w io.Writer) error {
-		text, err := m.YAML()
+	err = printAs(out, f.output, result, func(w io.Writer) error {
+		text, err := result.YAML()
 		if err == nil {
 			_, err = w.Write(text)
 		}
 		return err
 	})
-	if err == nil && len(m.Closed)+len(m.Lost) > 0 {
-		return failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(m.Closed), len(m.Lost)))
+	if err == nil && len(result.Closed)+len(result.Lost) > 0 {
+		return failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(result.Closed), len(result.Lost)))
 	}
 	return err
 }

@@ -56,8 +56,8 @@ Exit codes:
 			`--set gossip.members=192.0.2.11,192.0.2.12`,
 		RunE: f.run,
 	}
-	f.define(cmd)
-	variablesFlag(cmd, &f.variables)
+	f.addTo(cmd)
+	addVariablesFlag(cmd, &f.variables)
 	cmd.Flags().StringVar(&f.Controller, "controller", "", "`[kind/]namespace/name` of one Deployment or DaemonSet, to leave the others out")
 	cmd.Flags().StringArrayVar(&f.ClassAddresses, "class-address", nil,
 		"with several controllers: `CLASS=ADDRESS` at which headgate serves a class; repeatable")
@@ -65,7 +65,7 @@ Exit codes:
 }
 
 func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
-	if err := f.check(paths, "headgate.yaml", "rbac.yaml"); err != nil {
+	if err := f.validate(paths, "headgate.yaml", "rbac.yaml"); err != nil {
 		return usageError(err)
 	}
 	f.Difference = reference.Difference
@@ -88,7 +88,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 		return usageError(err)
 	}
 	files := map[string][]byte{"headgate.yaml": result.Config, "rbac.yaml": result.Roles}
-	if err := f.finish(cmd, result, result.Page(), files); err != nil || result.Ready() {
+	if err := f.writeResults(cmd, result, result.Page(), files); err != nil || result.Ready() {
 		return err
 	}
 	return &exitError{code: exitFailed}
@@ -112,11 +112,11 @@ func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx
 	}
 	// Fetch the referenced objects in two rounds, because a ConfigMap from the first round may reference further ConfigMaps.
 	for range 2 {
-		wanted, err := input.Wanted(f.Options)
+		missing, err := input.MissingReferences(f.Options)
 		if err != nil {
 			return usageError(err)
 		}
-		for _, ref := range wanted {
+		for _, ref := range missing {
 			if err := cluster.Get(ctx, ingressnginx.KindOf(ref), ref.Key, add); err != nil {
 				return clusterError(err)
 			}

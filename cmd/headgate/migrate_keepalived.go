@@ -14,14 +14,14 @@ import (
 )
 
 type keepalivedFlags struct {
-	out     string
-	include bool
-	id      string
-	members []string
+	out      string
+	include  bool
+	configID string
+	members  []string
 }
 
 func newMigrateKeepalived() *cobra.Command {
-	i := &keepalivedFlags{}
+	flagValues := &keepalivedFlags{}
 	cmd := &cobra.Command{
 		Use:   "keepalived FILE",
 		Short: "Translate a keepalived.conf into headgate.yaml",
@@ -39,14 +39,14 @@ Exit codes:
 		Example: `  headgate migrate keepalived /etc/keepalived/keepalived.conf
   headgate migrate keepalived /etc/keepalived/keepalived.conf --member 10.0.0.11 --member 10.0.0.12 --out vip.yaml
   ssh edge2 cat /etc/keepalived/keepalived.conf | headgate migrate keepalived - --config-id edge2`,
-		Args: named("FILE"),
-		RunE: i.run,
+		Args: requireArgs("FILE"),
+		RunE: flagValues.run,
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&i.out, "out", "", "new `file` to write to, instead of standard output")
-	flags.BoolVar(&i.include, "include", false, "read the files that are included, too")
-	flags.StringVar(&i.id, "config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the host name up to its first dot)")
-	flags.StringArrayVar(&i.members, "member", nil, "`address` of a host, this one or another; may be given several times (default those that the file names)")
+	flags.StringVar(&flagValues.out, "out", "", "new `file` to write to, instead of standard output")
+	flags.BoolVar(&flagValues.include, "include", false, "read the files that are included, too")
+	flags.StringVar(&flagValues.configID, "config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the host name up to its first dot)")
+	flags.StringArrayVar(&flagValues.members, "member", nil, "`address` of a host, this one or another; may be given several times (default those that the file names)")
 	acceptFormerFlags(cmd)
 	return cmd
 }
@@ -56,11 +56,11 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	main, err := fileinput.ReadKeepalived(args[0], cmd.InOrStdin())
+	mainFile, err := fileinput.ReadKeepalived(args[0], cmd.InOrStdin())
 	if err != nil {
 		return failed(err)
 	}
-	result, err := keepalived.Import(main, options)
+	result, err := keepalived.Import(mainFile, options)
 	for _, f := range result.Findings {
 		if _, err := fmt.Fprintln(cmd.ErrOrStderr(), f); err != nil {
 			return failed(fmt.Errorf("print what was found: %w", err))
@@ -75,7 +75,7 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	if i.out == "" {
 		_, err = cmd.OutOrStdout().Write(result.Text)
 	} else {
-		err = writeNew(i.out, result.Text)
+		err = writeNewFile(i.out, result.Text)
 	}
 	if err != nil {
 		return failed(fmt.Errorf("write the configuration: %w", err))
@@ -84,7 +84,7 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 }
 
 func (i *keepalivedFlags) options() (keepalived.Options, error) {
-	o := keepalived.Options{ID: i.id}
+	o := keepalived.Options{ID: i.configID}
 	if o.ID == "" {
 		// If the host name is unknown, the ID stays empty, as it does in keepalived.
 		name, _ := os.Hostname()
@@ -104,7 +104,7 @@ func (i *keepalivedFlags) options() (keepalived.Options, error) {
 }
 
 // writeNewFile creates a file, and fails if it already exists. If writing fails, it removes the file again.
-func writeNew(name string, text []byte) error {
+func writeNewFile(name string, text []byte) error {
 	const mode = 0o644                                                   // it holds no secret
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // the administrator's file
 	if err != nil {

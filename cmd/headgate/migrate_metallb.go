@@ -38,20 +38,20 @@ Exit codes:
 			if err != nil {
 				return usageError(err)
 			}
-			m, err := metallb.Translate(manifests.Decode(name, content))
+			result, err := metallb.Translate(manifests.Decode(name, content))
 			if err != nil {
 				return failed(err)
 			}
-			err = printAs(cmd.OutOrStdout(), output, m, func(w io.Writer) error {
-				_, err := fmt.Fprint(w, m)
+			err = printAs(cmd.OutOrStdout(), output, result, func(w io.Writer) error {
+				_, err := fmt.Fprint(w, result)
 				return err
 			})
-			if err == nil && len(m.Lost) > 0 {
-				return failed(fmt.Errorf("not everything would be served: %s", m.Lost[0]))
+			if err == nil && len(result.Lost) > 0 {
+				return failed(fmt.Errorf("not everything would be served: %s", result.Lost[0]))
 			}
 			return err
 		},
 	}
-	outputFlag(cmd, &output)
+	addOutputFlag(cmd, &output)
 	return cmd
 }

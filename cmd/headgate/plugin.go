@@ -44,7 +44,7 @@ Exit codes:
   1  a file exists already, or cannot be written
   3  invalid usage`,
 		Example: `  headgate plugin new tenant`,
-		Args:    named("NAME"),
+		Args:    requireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := strings.TrimSuffix(args[0], pluginfile.Extension)
 			if err := plugins.CheckName(filepath.Base(path)); err != nil {
@@ -54,7 +54,7 @@ Exit codes:
 			if err := plugintest.WriteTemplate(path); err != nil {
 				return failed(err)
 			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "wrote %s and %s\nnext: headgate plugin test %[1]s\n", path, plugintest.CasesOf(path))
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "wrote %s and %s\nnext: headgate plugin test %[1]s\n", path, plugintest.CasesPath(path))
 			return failed(err)
 		},
 	}
@@ -78,14 +78,14 @@ Exit codes:
 			if len(args) == 0 {
 				return usageError(errors.New("name the file of a plugin, such as tenant.lua"))
 			}
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := loadConfig(cmd, config.SourceOptional)
 			if err != nil {
 				return err
 			}
 			var suites []*plugintest.Suite
 			for _, path := range args {
 				suite, err := plugintest.Read(path)
-				if _, inPlugin := errors.AsType[*pluginfile.Error](err); inPlugin {
+				if _, isPluginError := errors.AsType[*pluginfile.Error](err); isPluginError {
 					return failed(err)
 				} else if err != nil {
 					return usageError(err)
@@ -105,6 +105,6 @@ Exit codes:
 			return failed(err)
 		},
 	}
-	configFlags(cmd)
+	addConfigFlags(cmd)
 	return cmd
 }

@@ -30,28 +30,28 @@ Except for upgrade, the commands are for proxy.mode external. The daemon runs a 
 
 // proxyCommand adds the flags and the run function of a `headgate proxy` subcommand that runs as nginx's user.
 func proxyCommand(cmd *cobra.Command, run func(*cobra.Command, *proxyunit.Proxy) error) *cobra.Command {
-	return commandOf(proxyUnit(), cmd, run)
+	return proxyCommandAs(proxyUnit(), cmd, run)
 }
 
 // proxyCommandAs is like proxyCommand, but runs with the user and capabilities of the given systemd unit.
-func commandOf(as unit, cmd *cobra.Command, run func(*cobra.Command, *proxyunit.Proxy) error) *cobra.Command {
+func proxyCommandAs(runAsUnit unit, cmd *cobra.Command, run func(*cobra.Command, *proxyunit.Proxy) error) *cobra.Command {
 	cmd.Args = cobra.NoArgs
-	cmd.RunE = runAs(as, func(cmd *cobra.Command, _ []string) error {
-		u, err := newUnitProxy(cmd)
+	cmd.RunE = runAs(runAsUnit, func(cmd *cobra.Command, _ []string) error {
+		proxy, err := openProxy(cmd)
 		if err != nil {
 			return err
 		}
-		defer u.Close()
-		return failed(run(cmd, u))
+		defer proxy.Close()
+		return failed(run(cmd, proxy))
 	})
-	configFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
+	addConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
 }
 
 // openProxy loads the configuration, and returns the object that controls nginx. An invalid configuration file does not keep nginx
 // from starting: the last accepted configuration or the defaults are used instead.
-func newUnitProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
-	c, refused, err := configLoader(cmd).ForStartOrDefaults()
+func openProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
+	c, fileErr, err := configLoader(cmd).ForStartOrDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -65,12 +65,12 @@ func newUnitProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
 	if err := assemble.CheckBinary(c.Proxy.Binary); err != nil {
 		return nil, usageError(err)
 	}
-	u, err := proxyunit.Open(cmd.Context(), c, refused, log)
-	return u, failed(err)
+	proxy, err := proxyunit.Open(cmd.Context(), c, fileErr, log)
+	return proxy, failed(err)
 }
 
 func newProxyBootstrap() *cobra.Command {
-	return commandOf(daemonUnit(), &cobra.Command{
+	return proxyCommandAs(daemonUnit(), &cobra.Command{
 		Use:   "bootstrap",
 		Short: "Write the nginx.conf that nginx starts with (for ExecStartPre)",
 		Long: `bootstrap writes an nginx.conf, unless a valid one exists. It restores the configuration that was applied last, so
@@ -79,8 +79,8 @@ listeners, and nginx waits for the daemon. It also removes sockets that a killed
 headgate.yaml is invalid, bootstrap uses the version that the daemon accepted last.`,
 		Example: `  ExecStartPre=+/usr/bin/setpriv --reuid=headgate --regid=headgate --init-groups --inh-caps=+net_bind_service \
       --ambient-caps=+net_bind_service /usr/bin/headgate proxy bootstrap`,
-	}, func(cmd *cobra.Command, u *proxyunit.Proxy) error {
-		return u.Bootstrap(cmd.Context(), func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.NoSource) })
+	}, func(cmd *cobra.Command, proxy *proxyunit.Proxy) error {
+		return proxy.Bootstrap(cmd.Context(), func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.SourceOptional) })
 	})
 }
 
@@ -91,8 +91,8 @@ func newProxyStart() *cobra.Command {
 		Long: `start starts nginx, and returns when it is serving. If workers of a killed master process are still running, they keep
 serving until then and hand over their listening sockets, so no connection is refused.`,
 		Example: `  ExecStart=/usr/bin/headgate proxy start`,
-	}, func(cmd *cobra.Command, u *proxyunit.Proxy) error {
-		return u.Start(cmd.Context())
+	}, func(cmd *cobra.Command, proxy *proxyunit.Proxy) error {
+		return proxy.Start(cmd.Context())
 	})
 }
 
@@ -103,8 +103,8 @@ func newProxyReload() *cobra.Command {
 		Long: `reload checks the nginx.conf on disk, and then makes nginx load it. The daemon does this itself whenever
 there is a new one. If the daemon has asked for an upgrade of nginx, reload does the work of 'headgate proxy upgrade' instead.`,
 		Example: `  systemctl reload headgate-proxy`,
-	}, func(cmd *cobra.Command, u *proxyunit.Proxy) error {
-		upgrade, err := u.Reload(cmd.Context())
+	}, func(cmd *cobra.Command, proxy *proxyunit.Proxy) error {
+		upgrade, err := proxy.Reload(cmd.Context())
 		if upgrade != nil {
 			return reportUpgrade(cmd, *upgrade, err)
 		}
@@ -120,7 +120,7 @@ func newProxyRepair() *cobra.Command {
 'nginx -t' by hand as root gives them to the user nobody; then each request with a body larger than its buffer gets
 500. nginx keeps running. The package runs this command when it is upgraded.`,
 		Example: `  headgate proxy repair`,
-	}, func(_ *cobra.Command, u *proxyunit.Proxy) error { return u.RepairFolders() })
+	}, func(_ *cobra.Command, proxy *proxyunit.Proxy) error { return proxy.RepairFolders() })
 }
 
 func newProxyStop() *cobra.Command {
@@ -130,7 +130,7 @@ func newProxyStop() *cobra.Command {
 		Long: `stop gives open requests ten seconds to finish, and ends nginx. If systemd is about to start it again, in a restart or
 because the master has died, the workers keep serving, and 'headgate proxy start' takes over their listeners.`,
 		Example: `  ExecStop=/usr/bin/headgate proxy stop`,
-	}, func(cmd *cobra.Command, u *proxyunit.Proxy) error {
-		return u.Stop(cmd.Context())
+	}, func(cmd *cobra.Command, proxy *proxyunit.Proxy) error {
+		return proxy.Stop(cmd.Context())
 	})
 }

@@ -37,10 +37,10 @@ Exit codes:
 		return reportUpgrade(cmd, result, err)
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")
-	upgradeUnit := updatingMainPID(cmd.RunE)
+	upgradeUnit := withMainPIDUpdate(cmd.RunE)
 	// If the daemon runs nginx itself (proxy.mode managed), it must perform the upgrade. Otherwise nginx belongs to its systemd unit.
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if c, err := loadConfig(cmd, config.NoSource); err == nil && c.Proxy.Mode == config.Managed {
+		if c, err := loadConfig(cmd, config.SourceOptional); err == nil && c.Proxy.Mode == config.Managed {
 			result, err := proxyupdate.Upgrade{Config: c, Force: force}.RunInDaemon(cmd.Context())
 			return failed(reportUpgrade(cmd, result, err))
 		}
@@ -51,7 +51,7 @@ Exit codes:
 
 // withMainPIDUpdate wraps the upgrade, so that systemd tracks the new nginx master afterwards. While the old master is still running
 // to finish its connections, systemd learns the new PID only through a reload of the unit.
-func updatingMainPID(upgrade runFunc) runFunc {
+func withMainPIDUpdate(upgrade runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		if os.Geteuid() != 0 {
 			// Only root may reload the unit. If root started this command, the parent process does that when this child has finished.
@@ -63,7 +63,7 @@ func updatingMainPID(upgrade runFunc) runFunc {
 		}
 		after, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
 		known := beforeErr == nil && afterErr == nil && before != 0
-		if !known || before != after || !runs(before) {
+		if !known || before != after || !isRunning(before) {
 			return nil // there is no unit, or systemd knows the new PID
 		}
 		if err := nginxproc.ReloadUnit(cmd.Context(), assemble.ProxyUnit); err != nil {
@@ -73,7 +73,7 @@ func updatingMainPID(upgrade runFunc) runFunc {
 	}
 }
 
-func runs(pid int) bool { return unix.Kill(pid, 0) == nil }
+func isRunning(pid int) bool { return unix.Kill(pid, 0) == nil }
 
 func reportUpgrade(cmd *cobra.Command, result proxyupdate.Result, err error) error {
 	switch {

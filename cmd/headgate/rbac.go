@@ -29,7 +29,7 @@ const (
 	grantedSecrets = "granted"
 )
 
-func (f *roleFlags) add(cmd *cobra.Command) {
+func (f *roleFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.account, "service-account", "headgate-system/headgate",
 		"`namespace/name` to bind the roles to; the roles are named after it")
@@ -78,7 +78,7 @@ func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, 
 type rbacFlags struct {
 	roleFlags
 	out    string
-	output output
+	output outputFormat
 }
 
 const noConfigWarning = `WARNING: this machine has no ` + config.DefaultFile + `, so these roles fit only the default configuration.
@@ -126,15 +126,15 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	configFlags(cmd, "namespaces")
-	f.add(cmd)
+	addConfigFlags(cmd, "namespaces")
+	f.addTo(cmd)
 	cmd.Flags().StringVar(&f.out, "out", "", "`file` to write to instead of standard output")
-	outputFlag(cmd, &f.output)
+	addOutputFlag(cmd, &f.output)
 	return cmd
 }
 
 func (f *rbacFlags) run(cmd *cobra.Command) error {
-	c, err := loadConfig(cmd, config.NoSource)
+	c, err := loadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 	if file, err := configLoader(cmd).Path(); err == nil && file == "" {
 		cmd.PrintErrln(noConfigWarning)
 	}
-	text := rbac.YAML(options, f.command(c))
+	text := rbac.YAML(options, f.commandLine(c))
 	if f.output == jsonOutput {
 		if text, err = rbac.JSON(options); err != nil {
 			return failed(err)
@@ -163,7 +163,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 }
 
 // commandLine returns a command that prints the same roles again, for the header of the output.
-func (f *rbacFlags) command(c config.Config) string {
+func (f *rbacFlags) commandLine(c config.Config) string {
 	text := "headgate rbac"
 	if len(c.Namespaces) > 0 {
 		text += " --namespaces " + strings.Join(c.Namespaces, ",")

@@ -50,17 +50,17 @@ Exit codes:
 			}
 			var report reach.Report
 			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Path: "/reach"}, &report); err != nil {
-				return asked(err)
+				return daemonCallError(err)
 			}
 			if len(args) == 1 {
 				if report = report.Only(args[0]); len(report.Nodes)+len(report.Services) == 0 {
 					return &exitError{exitFailed, fmt.Errorf("%q is neither a node nor a served Service: headgate reach lists them", args[0])}
 				}
 			}
-			return printAnswer(cmd.OutOrStdout(), output, report, text.Reach)
+			return printResult(cmd.OutOrStdout(), output, report, text.Reach)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }

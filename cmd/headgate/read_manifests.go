@@ -33,8 +33,8 @@ func readManifests(cmd *cobra.Command, paths []string, add func(name string, con
 	return allSkipped, nil
 }
 
-// variablesFlag adds --var to a command that reads files with readGitOps.
-func variablesFlag(cmd *cobra.Command, variables *[]string) {
+// addVariablesFlag adds --var to a command that reads files with readGitOps.
+func addVariablesFlag(cmd *cobra.Command, variables *[]string) {
 	cmd.Flags().StringArrayVar(variables, "var", nil, "fill in a ${NAME} of the files as `NAME=VALUE`; may be given several times")
 }
 

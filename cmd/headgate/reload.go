@@ -16,7 +16,7 @@ import (
 
 func newReload() *cobra.Command {
 	output := textOutput
-	dry := false
+	dryRun := false
 	cmd := &cobra.Command{
 		Use:   "reload",
 		Short: "Apply a changed configuration to the running daemon",
@@ -43,31 +43,31 @@ Exit codes:
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			// The timeout is long because nginx may take 30 s to test the configuration and 30 s to load it, and may then have to roll back.
 			request := admin.Request{Method: http.MethodPost, Path: "/reload", Timeout: 5 * time.Minute}
-			if dry {
+			if dryRun {
 				request.Method = http.MethodGet
 			}
-			r, err := callAPI[admin.Reconfiguration](cmd, request)
+			result, err := callAPI[admin.Reconfiguration](cmd, request)
 			if errors.Is(err, admin.ErrRefused) {
 				return &exitError{exitFailed, fmt.Errorf("nothing is changed, the configuration in force stays: %w", err)}
 			} else if err != nil {
 				return err
 			}
-			if r.Done {
-				refreshRootsCopy(cmd)
+			if result.Done {
+				refreshRootCopy(cmd)
 			}
-			return printWithFaults(cmd, output, r, writeReload, len(r.Refused))
+			return printWithFaults(cmd, output, result, writeReload, len(result.Refused))
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
-	cmd.Flags().BoolVar(&dry, "dry-run", false, "show what a reload would do, without doing it")
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what a reload would do, without doing it")
 	return cmd
 }
 
 // runtimeDir returns the directory that holds the daemon's socket. It also works with an invalid configuration file, so that the
 // command can still reach the daemon and report the daemon's error.
 func runtimeDir(cmd *cobra.Command) (string, error) {
-	c, err := loadConfig(cmd, config.NoSource)
+	c, err := loadConfig(cmd, config.SourceOptional)
 	if err == nil {
 		return c.RuntimeDir, nil
 	}
@@ -78,26 +78,26 @@ func runtimeDir(cmd *cobra.Command) (string, error) {
 }
 
 // writeReload prints which keys were applied, what was refused, and which keys need a restart.
-func writeReload(w io.Writer, r admin.Reconfiguration) error {
+func writeReload(w io.Writer, result admin.Reconfiguration) error {
 	var b strings.Builder
 	verb := "would be in force"
-	if r.Done {
+	if result.Done {
 		verb = "in force"
 	}
-	if len(r.Reload) > 0 {
-		fmt.Fprintf(&b, "%s: %s\n", verb, strings.Join(r.Reload, ", "))
+	if len(result.Reload) > 0 {
+		fmt.Fprintf(&b, "%s: %s\n", verb, strings.Join(result.Reload, ", "))
 	}
-	if r.Pending != "" {
-		fmt.Fprintf(&b, "waiting: %s\n", r.Pending)
+	if result.Pending != "" {
+		fmt.Fprintf(&b, "waiting: %s\n", result.Pending)
 	}
-	for _, refused := range r.Refused {
+	for _, refused := range result.Refused {
 		fmt.Fprintf(&b, "refused: %s\n", admin.OneLine(refused))
 	}
-	if len(r.Restart) > 0 {
-		fmt.Fprintf(&b, "needs 'systemctl restart headgate' (no request is lost): %s\n", strings.Join(r.Restart, ", "))
+	if len(result.Restart) > 0 {
+		fmt.Fprintf(&b, "needs 'systemctl restart headgate' (no request is lost): %s\n", strings.Join(result.Restart, ", "))
 	}
-	if len(r.RestartVIP) > 0 {
-		fmt.Fprintf(&b, "needs 'systemctl restart headgate-vip', if that was not done since: %s\n", strings.Join(r.RestartVIP, ", "))
+	if len(result.RestartVIP) > 0 {
+		fmt.Fprintf(&b, "needs 'systemctl restart headgate-vip', if that was not done since: %s\n", strings.Join(result.RestartVIP, ", "))
 	}
 	if b.Len() == 0 {
 		b.WriteString("nothing changed\n")

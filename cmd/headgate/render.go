@@ -17,7 +17,7 @@ import (
 type renderFlags struct {
 	out    string
 	strict bool
-	output output
+	output outputFormat
 }
 
 func newRender() *cobra.Command {
@@ -44,65 +44,65 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), cmd) },
 	}
-	configFlags(cmd, "manifests", "ingress-class")
+	addConfigFlags(cmd, "manifests", "ingress-class")
 	cmd.Flags().StringVar(&f.out, "out", "", "`folder` to write nginx.conf and state.json to; without it they are printed")
 	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail if there are problems")
-	outputFlag(cmd, &f.output)
+	addOutputFlag(cmd, &f.output)
 	return cmd
 }
 
 func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
-	c, err := loadConfig(cmd, config.NoSource)
+	c, err := loadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
 	if len(c.Manifests) == 0 {
 		return usageError(errors.New("no folder to render: give --manifests DIR"))
 	}
-	page, err := render.Render(ctx, c)
+	rendered, err := render.Render(ctx, c)
 	if err != nil {
 		return failed(err)
 	}
-	if err := writePage(cmd, page, f.out, f.output); err != nil {
+	if err := writeRendered(cmd, rendered, f.out, f.output); err != nil {
 		return failed(err)
 	}
-	if n := page.Errors(); f.strict && n > 0 {
+	if n := rendered.Errors(); f.strict && n > 0 {
 		return failed(fmt.Errorf("%d problems", n))
 	}
 	return nil
 }
 
 // writeRendered writes nginx.conf and state.json into outDir, or to standard output if outDir is empty. Problems go to standard error.
-func writePage(cmd *cobra.Command, page render.Page, out string, as output) error {
-	if out != "" {
-		if err := writeFiles(page, out); err != nil {
+func writeRendered(cmd *cobra.Command, rendered render.Output, outDir string, format outputFormat) error {
+	if outDir != "" {
+		if err := writeRenderedFiles(rendered, outDir); err != nil {
 			return err
 		}
 	}
-	text := sentence("%s\n%s", page.NginxConf, page.State)
-	if out != "" {
-		text = sentence("%s, in %s and %s", page.Summary(), filepath.Join(out, "nginx.conf"), filepath.Join(out, "state.json"))
+	text := linePrinter("%s\n%s", rendered.NginxConf, rendered.State)
+	if outDir != "" {
+		text = linePrinter("%s, in %s and %s", rendered.Summary(), filepath.Join(outDir, "nginx.conf"), filepath.Join(outDir, "state.json"))
 	}
-	if err := printAs(cmd.OutOrStdout(), as, page, text); err != nil {
+	if err := printAs(cmd.OutOrStdout(), format, rendered, text); err != nil {
 		return err
 	}
-	return printProblems(cmd.ErrOrStderr(), page)
+	return printProblems(cmd.ErrOrStderr(), rendered)
 }
 
-func writeFiles(page render.Page, out string) error {
-	if err := os.MkdirAll(out, 0o755); err != nil { //nolint:gosec // secrets are redacted
+func writeRenderedFiles(rendered render.Output, outDir string) error {
+	if err := os.MkdirAll(outDir, 0o755); err != nil { //nolint:gosec // secrets are redacted
 		return fmt.Errorf("make the folder: %w", err)
 	}
-	for name, text := range map[string][]byte{"nginx.conf": []byte(page.NginxConf), "state.json": page.State} {
-		if err := os.WriteFile(filepath.Join(out, name), text, 0o644); err != nil { //nolint:gosec // secrets are redacted
+	for name, text := range map[string][]byte{"nginx.conf": []byte(rendered.NginxConf), "state.json": rendered.State} {
+		if err := os.WriteFile(filepath.Join(outDir, name), text, 0o644); err != nil { //nolint:gosec // secrets are redacted
 			return fmt.Errorf("write: %w", err)
 		}
 	}
 	return nil
 }
 
-func printProblems(w io.Writer, page render.Page) error {
-	for _, line := range page.Notes() {
+func printProblems(w io.Writer, rendered render.Output) error {
+	for _, line := range rendered.Notes() {
 		if _, err := fmt.Fprintln(w, line); err != nil {
 			return fmt.Errorf("print problems: %w", err)
 		}

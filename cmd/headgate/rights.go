@@ -27,40 +27,40 @@ func vipUnit() unit {
 
 // targetAccount returns the user to which root must switch, or false if no switch is needed. A switch is needed if stateDir and
 // runtimeDir belong to another user. That user controls the programs and modules in them, so root must not execute those.
-func (u unit) account(cmd *cobra.Command) (a account.Account, ok bool, err error) {
+func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwitch bool, err error) {
 	if os.Geteuid() != 0 {
-		return a, false, nil
+		return target, false, nil
 	}
-	folders, err := ownFolders(cmd)
+	folders, err := dataDirs(cmd)
 	if err != nil {
-		return a, false, err
+		return target, false, err
 	}
-	a, ok = account.Owner(folders...)
-	switch a.Name {
+	target, mustSwitch = account.Owner(folders...)
+	switch target.Name {
 	case account.Daemon, account.Proxy:
 		// In a packaged installation, use the unit's own user if it has one.
-		if own, found := account.Find("", u.user); found {
-			a = own
+		if unitAccount, found := account.Find("", u.user); found {
+			target = unitAccount
 		}
 	default:
 		// Switch only if the same user owns both folders. Otherwise only root can use both.
 		for _, folder := range folders {
-			owner, other := account.Owner(folder)
-			ok = ok && other && owner.UID == a.UID
+			owner, ownedByOther := account.Owner(folder)
+			mustSwitch = mustSwitch && ownedByOther && owner.UID == target.UID
 		}
 	}
-	return a, ok, nil
+	return target, mustSwitch, nil
 }
 
 // dataDirs returns runtimeDir and stateDir. If the configuration is invalid, it still tries to read these two keys from it.
-func ownFolders(cmd *cobra.Command) ([]string, error) {
-	c, refused := loadConfig(cmd, config.NoSource)
-	if refused == nil {
+func dataDirs(cmd *cobra.Command) ([]string, error) {
+	c, loadErr := loadConfig(cmd, config.SourceOptional)
+	if loadErr == nil {
 		return []string{c.RuntimeDir, c.StateDir}, nil
 	}
 	runtimeDir, stateDir := configLoader(cmd).SalvageFolders()
 	if runtimeDir == "" || stateDir == "" {
-		return nil, refused
+		return nil, loadErr
 	}
 	return []string{runtimeDir, stateDir}, nil
 }
@@ -73,30 +73,30 @@ func runAs(u unit, run runFunc) runFunc { return switchUser(u, run, runInChild) 
 // serveAs is like runAs, but for a long-running process. Without a terminal, it replaces the current process instead of starting a
 // child, so that systemd keeps watching the same PID.
 func serveAs(u unit, run runFunc) runFunc {
-	return switchUser(u, run, func(cmd *cobra.Command, a account.Account, u unit) error {
+	return switchUser(u, run, func(cmd *cobra.Command, target account.Account, u unit) error {
 		if account.HasTerminal() {
-			return runInChild(cmd, a, u)
+			return runInChild(cmd, target, u)
 		}
-		return failed(a.ReplaceProcess(u.capabilities))
+		return failed(target.ReplaceProcess(u.capabilities))
 	})
 }
 
 func switchUser(u unit, run runFunc, runAsOther func(*cobra.Command, account.Account, unit) error) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
-		a, other, err := u.account(cmd)
+		target, mustSwitch, err := u.targetAccount(cmd)
 		if err != nil {
 			return err
 		}
-		if other {
-			return runAsOther(cmd, a, u)
+		if mustSwitch {
+			return runAsOther(cmd, target, u)
 		}
 		return run(cmd, args)
 	}
 }
 
 // runInChild runs the current command line again in a child process, as the target user.
-func runInChild(cmd *cobra.Command, a account.Account, u unit) error {
-	code, err := a.Reexec(cmd.Context(), u.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
+func runInChild(cmd *cobra.Command, target account.Account, u unit) error {
+	code, err := target.Reexec(cmd.Context(), u.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
 	if err == nil && code != 0 {
 		return &exitError{code: code}
 	}

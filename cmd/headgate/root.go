@@ -93,20 +93,20 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 		return usageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
 	})
 	root.SetHelpFunc(printHelp)
-	group := func(title string, commands ...*cobra.Command) {
+	addGroup := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 		for _, cmd := range commands {
 			cmd.GroupID = title
 		}
 		root.AddCommand(commands...)
 	}
-	group("Set up", newBootstrap(), newInit(), newJoin(), newRBAC(), newCRD(), newWebhook(),
+	addGroup("Set up", newBootstrap(), newInit(), newJoin(), newRBAC(), newCRD(), newWebhook(),
 		newScrapeConfig(), newCheck(), newDoctor(), newMigrate(), newCompare())
-	group("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(), newCertificates(), newSupportBundle(), newVersion())
-	group("Operate", newReload(), newDrain(), newUndrain(), newVIP(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(),
+	addGroup("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(), newCertificates(), newSupportBundle(), newVersion())
+	addGroup("Operate", newReload(), newDrain(), newUndrain(), newVIP(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(),
 		newClusters(), newBackup(), newRestore())
-	group("Manifests", newLint(), newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender(), newPlugin())
-	group("Run by systemd", newRun(), newProxy(), newStream())
+	addGroup("Manifests", newLint(), newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender(), newPlugin())
+	addGroup("Run by systemd", newRun(), newProxy(), newStream())
 	root.AddCommand(newKeysTopic(), newDev())
 	return root
 }

@@ -37,16 +37,16 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: serveAs(daemonUnit(), func(cmd *cobra.Command, _ []string) error {
 			// If the file is invalid, fileErr says why, and cfg is the configuration that the daemon accepted last.
-			c, refused, err := configLoader(cmd).ForStart(config.Source)
+			cfg, fileErr, err := configLoader(cmd).ForStart(config.SourceRequired)
 			if err != nil {
 				return err
 			}
 			if configLoader(cmd).NamedFileIsMissing() {
-				return refused // a misspelt --config must not start the daemon with that earlier configuration
+				return fileErr // a misspelt --config must not start the daemon with that earlier configuration
 			}
 			var queue logqueue.Queue
 			defer queue.Flush()
-			log, level, err := newQueuedLogger(c.Log, cmd.ErrOrStderr(), &queue)
+			log, level, err := newQueuedLogger(cfg.Log, cmd.ErrOrStderr(), &queue)
 			if err != nil {
 				return usageError(err)
 			}
@@ -54,17 +54,17 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			if file == "" && refused != nil {
+			if file == "" && fileErr != nil {
 				file = config.DefaultFile // the file was deleted; let the daemon notice when it is back
 			}
-			ctx, done := handleHangup(cmd.Context(), c.Proxy, log)
+			ctx, done := handleHangup(cmd.Context(), cfg.Proxy, log)
 			defer done()
 			options := daemon.Options{
-				Version: version, Log: log, Level: level, File: file, Refused: refused,
-				Load:     func() (config.Config, error) { return loadConfig(cmd, config.Source) },
-				Accepted: func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.Source) },
+				Version: version, Log: log, Level: level, File: file, ConfigErr: fileErr,
+				Load:         func() (config.Config, error) { return loadConfig(cmd, config.SourceRequired) },
+				LoadAccepted: func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.SourceRequired) },
 			}
-			if err := daemon.Run(ctx, c, options); err != nil {
+			if err := daemon.Run(ctx, cfg, options); err != nil {
 				if errors.As(err, new(*config.FieldError)) {
 					return usageError(err)
 				}
@@ -73,7 +73,7 @@ Exit codes:
 			return nil
 		}),
 	}
-	allConfigFlags(cmd)
+	addAllConfigFlags(cmd)
 	return cmd
 }
 

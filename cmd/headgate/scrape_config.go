@@ -36,7 +36,7 @@ a Secret with the key token, or with tls.crt and tls.key.
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	configFlags(cmd, "runtime-dir")
+	addConfigFlags(cmd, "runtime-dir")
 	flags := cmd.Flags()
 	flags.StringVar(&f.format, "format", "operator", "`format`: operator, prometheus or certificate")
 	flags.StringVar(&f.Address, "address", "", "IP `address` or DNS name at which Prometheus reaches this host (default: that of metrics.remote.listen)")
@@ -56,10 +56,10 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	if write == nil {
 		return usageError(fmt.Errorf("--format %q: write operator, prometheus or certificate", f.format))
 	}
-	if err := f.complete(); err != nil {
+	if err := f.validateAndReadCA(); err != nil {
 		return usageError(err)
 	}
-	target, err := scrapeTarget(cmd)
+	target, err := fetchScrapeTarget(cmd)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 }
 
 // validateAndReadCA checks the Kubernetes names and labels in the flags, and reads --ca-file.
-func (f *scrapeFlags) complete() (err error) {
+func (f *scrapeFlags) validateAndReadCA() (err error) {
 	if len(validation.IsDNS1123Label(f.Namespace)) > 0 {
 		return fmt.Errorf("--namespace %q: write the name of a namespace, such as monitoring", f.Namespace)
 	}
@@ -100,14 +100,14 @@ func (f *scrapeFlags) complete() (err error) {
 
 // fetchScrapeTarget gets the address and certificate of the metrics endpoint from the daemon, because only the daemon can read that
 // certificate. A returned error carries an exit code.
-func scrapeTarget(cmd *cobra.Command) (target remotemetrics.Target, err error) {
+func fetchScrapeTarget(cmd *cobra.Command) (target remotemetrics.Target, err error) {
 	dir, err := runtimeDir(cmd)
 	if err != nil {
 		return target, err
 	}
 	body, err := admin.Send(cmd.Context(), dir, admin.Request{Path: remotemetrics.TargetPath})
 	if err != nil {
-		return target, asked(err)
+		return target, daemonCallError(err)
 	}
 	err = json.Unmarshal(body, &target)
 	return target, failed(err)

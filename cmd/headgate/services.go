@@ -42,14 +42,14 @@ Exit codes:
 				return err
 			}
 			if len(args) == 1 {
-				if list = list.Only(args[0]); len(list.Services) == 0 {
+				if list = list.FilterByName(args[0]); len(list.Services) == 0 {
 					return failed(fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0]))
 				}
 			}
-			return printAnswer(cmd.OutOrStdout(), output, list, text.Services)
+			return printResult(cmd.OutOrStdout(), output, list, text.Services)
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }

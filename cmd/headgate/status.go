@@ -60,7 +60,7 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			status, err := askStatus(cmd.Context(), c.RuntimeDir, wait)
+			status, err := fetchStatus(cmd.Context(), c.RuntimeDir, wait)
 			if errors.Is(err, admin.ErrUnreachable) {
 				return &exitError{exitUnreachable, err}
 			}
@@ -72,17 +72,17 @@ Exit codes:
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the host is not degraded")
 	cmd.Flags().Lookup("wait").NoOptDefVal = "2m" // the value of --wait without a time
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }
 
 // fetchStatus returns the daemon's status. If wait is positive, it first waits up to that long for the host to be current and healthy.
-func askStatus(ctx context.Context, runtimeDir string, wait time.Duration) (admin.Status, error) {
+func fetchStatus(ctx context.Context, runtimeDir string, wait time.Duration) (admin.Status, error) {
 	if wait > 0 {
 		return admin.Await(ctx, runtimeDir, version, wait)
 	}
-	status, err := admin.Ask(ctx, runtimeDir)
+	status, err := admin.FetchStatus(ctx, runtimeDir)
 	status.BinaryVersion = version
 	return status, err
 }

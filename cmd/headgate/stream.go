@@ -16,7 +16,7 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-const waitForDaemon = "wait-for-daemon"
+const waitForDaemonFlag = "wait-for-daemon"
 
 func newStream() *cobra.Command {
 	cmd := &cobra.Command{
@@ -39,8 +39,8 @@ connections. So does a restart by systemd. Stopping the process closes them.`,
 		Args:    cobra.NoArgs,
 		RunE:    serveAs(proxyUnit(), runStream),
 	}
-	configFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
-	run.Flags().Bool(waitForDaemon, false, "serve nothing until the daemon sends the ports")
+	addConfigFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
+	run.Flags().Bool(waitForDaemonFlag, false, "serve nothing until the daemon sends the ports")
 	run.Flags().Bool(relay.FormatFlag, false, "print the formats in which this binary can take over connections, and exit")
 	cmd.AddCommand(run, &cobra.Command{
 		Use:    "tls",
@@ -53,13 +53,13 @@ connections. So does a restart by systemd. Stopping the process closes them.`,
 }
 
 func runStream(cmd *cobra.Command, _ []string) error {
-	c, refused, err := configLoader(cmd).ForStartOrDefaults()
+	c, fileErr, err := configLoader(cmd).ForStartOrDefaults()
 	if err != nil {
 		return err
 	}
 	// Before an upgrade, the running process calls the new binary with this flag. Respond only after the configuration has been loaded,
 	// so that a binary which could not start does not take over.
-	if asked, _ := cmd.Flags().GetBool(relay.FormatFlag); asked {
+	if printFormat, _ := cmd.Flags().GetBool(relay.FormatFlag); printFormat {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), relay.StateFormat)
 		return err
 	}
@@ -69,15 +69,15 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	acceptedconfig.LogRefused(log, refused)
-	const maxLoops = 16
+	acceptedconfig.LogRefused(log, fileErr)
+	const maxEventLoops = 16
 	paths := assemble.PathsOf(c)
 	config := relay.Config{
-		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxLoops), MaxConnections: relay.Capacity(), Log: log.With("component", "relay"),
+		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxEventLoops), MaxConnections: relay.Capacity(), Log: log.With("component", "relay"),
 		TLSArgs: []string{"stream", "tls"}, Version: version,
 		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
 	}
-	if waits, _ := cmd.Flags().GetBool(waitForDaemon); !waits {
+	if waits, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waits {
 		config.TableFile = paths.Streams
 	}
 	// systemd's file descriptor store keeps the connections open across a restart.

@@ -52,7 +52,7 @@ Exit codes:
 			return writeBundle(cmd, out, subject)
 		},
 	}
-	configFlags(cmd, "runtime-dir", "state-dir", "kubeconfig", "manifests")
+	addConfigFlags(cmd, "runtime-dir", "state-dir", "kubeconfig", "manifests")
 	cmd.Flags().StringVar(&out, "out", "", "new `file` to write (default headgate-support-HOST-TIME.tar.gz here)")
 	return cmd
 }
@@ -64,11 +64,11 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 	if err != nil {
 		return bundle.Subject{}, err
 	}
-	overrides, err := givenFlags(cmd)
+	overrides, err := flagOverrides(cmd)
 	if err != nil {
 		return bundle.Subject{}, usageError(err)
 	}
-	c, err := assemble.Host().Load(file, overrides, config.NoSource)
+	c, err := assemble.DetectHost().Load(file, overrides, config.SourceOptional)
 	if err != nil {
 		c = config.Default()
 		if dir, found := config.RuntimeDirOf(file, overrides); found {
@@ -77,7 +77,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "the configuration is refused, so the default paths are used: %v\n", err)
 	}
 	return bundle.Subject{
-		Config: withHomeInForce(cmd, c), File: file, Now: time.Now(),
+		Config: withActiveHome(cmd, c), File: file, Now: time.Now(),
 		Version: versions(),
 		Doctor: func(context.Context) ([]byte, error) {
 			report, err := runCheck(cmd, doctor.Doctor) //nolint:contextcheck // it takes the command's context

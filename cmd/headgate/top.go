@@ -24,17 +24,17 @@ import (
 
 // top holds the flags and the state of `headgate top`, the live overview in a terminal.
 type top struct {
-	runtimeDir string
-	host       string
-	view       text.TopView
-	interval   time.Duration
-	routes     int
-	counted    time.Time
+	runtimeDir        string
+	host              string
+	view              text.TopView
+	interval          time.Duration
+	routes            int
+	servicesFetchedAt time.Time
 }
 
 // servicesInterval is how often the TCP and UDP services are refreshed. It is long, because counting their connections scans the whole
 // conntrack table.
-const countInterval = 10 * time.Second
+const servicesInterval = 10 * time.Second
 
 func newTop() *cobra.Command {
 	var t top
@@ -74,15 +74,15 @@ Exit codes:
 				return err
 			}
 			t.runtimeDir = c.RuntimeDir
-			o, err := t.ask(cmd.Context())
+			current, err := t.fetchOverview(cmd.Context())
 			if err != nil {
-				return asked(err)
+				return daemonCallError(err)
 			}
 			screen, ok := cmd.OutOrStdout().(*os.File)
 			if once || output != textOutput || !ok || !term.IsTerminal(int(screen.Fd())) || os.Getenv("TERM") == "dumb" {
-				return printAnswer(cmd.OutOrStdout(), output, o, t.view.Top)
+				return printResult(cmd.OutOrStdout(), output, current, t.view.Top)
 			}
-			return t.live(cmd.Context(), screen)
+			return t.runLive(cmd.Context(), screen)
 		},
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "print once and exit")
@@ -90,30 +90,30 @@ Exit codes:
 	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "`time` between two updates")
 	cmd.Flags().IntVar(&t.routes, "routes", 50, "maximum `number` of routes in a list, up to 200")
 	cmd.Flags().StringVar(&t.host, "host", "", "show only the traffic of the host of this `name`")
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &output)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
 	return cmd
 }
 
 // fetchOverview gets the overview from the daemon, and refreshes the services in t.view if they are due.
-func (t *top) ask(ctx context.Context) (o overview.Overview, err error) {
+func (t *top) fetchOverview(ctx context.Context) (current overview.Overview, err error) {
 	path := fmt.Sprint("/overview?routes=", t.routes)
 	if t.host != "" { // send the parameter only if needed, because an older daemon does not know it
 		path += "&host=" + url.QueryEscape(t.host)
 	}
-	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: path}, &o)
-	if err == nil && time.Since(t.counted) > countInterval {
+	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: path}, &current)
+	if err == nil && time.Since(t.servicesFetchedAt) > servicesInterval {
 		var list services.List
 		// Ignore errors: the request fails until the daemon has read its objects, and there are no services until then.
 		_ = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list)
 		t.view.Services = list.Services
-		t.counted = time.Now()
+		t.servicesFetchedAt = time.Now()
 	}
-	return o, err
+	return current, err
 }
 
 // runLive redraws the screen until the user quits or a signal arrives, and then restores the terminal.
-func (t *top) live(ctx context.Context, screen *os.File) error {
+func (t *top) runLive(ctx context.Context, screen *os.File) error {
 	// switch to the alternate screen and hide the cursor, and back
 	const enter, leave = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 	ctx, quit := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -173,9 +173,9 @@ func (t *top) draw(ctx context.Context, screen *os.File) error {
 	t.view.Width = width - 1
 	t.view.Height = height - 1
 	var page strings.Builder
-	if o, err := t.ask(ctx); err != nil {
+	if current, err := t.fetchOverview(ctx); err != nil {
 		page.WriteString(t.view.Fit("Waiting for the daemon:\n" + admin.OneLine(err.Error())))
-	} else if err := t.view.Top(&page, o); err != nil {
+	} else if err := t.view.Top(&page, current); err != nil {
 		return err
 	}
 	keys := strings.TrimSpace(t.view.Fit("q: quit  e: busiest or failing routes"))

@@ -36,11 +36,11 @@ A VIP is configured in headgate.yaml:
 		Args: cobra.NoArgs,
 		RunE: needSubcommand,
 	}
-	formerImport := newMigrateKeepalived()
+	legacyImport := newMigrateKeepalived()
 	// Release 0.2 offered `headgate migrate keepalived` as `headgate vip import`. The old name still works.
-	formerImport.Use = "import FILE"
-	formerImport.Hidden = true
-	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), formerImport)
+	legacyImport.Use = "import FILE"
+	legacyImport.Hidden = true
+	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), legacyImport)
 	cmd.AddCommand(newVIPSaveConfig())
 	return cmd
 }
@@ -67,24 +67,24 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: serveAs(vipUnit(), runVIP),
 	}
-	configFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
+	addConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
 }
 
 // loadVIPConfig loads the configuration for the VIP process. If the configuration file is invalid, fileErr says why, and c is the last
 // configuration that the daemon accepted. The daemon has fewer privileges than the VIP process, so some keys of its copy are not
 // trusted. The message in fault names the keys that were ignored for this reason.
-func vipConfig(cmd *cobra.Command) (c config.Config, fault string, refused, err error) {
-	if c, refused, err = configLoader(cmd).ForStart(config.NoSource); refused != nil {
+func loadVIPConfig(cmd *cobra.Command) (c config.Config, fault string, fileErr, err error) {
+	if c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional); fileErr != nil {
 		c, fault = configLoader(cmd).TrustedByVIP(c)
 	}
-	return c, fault, refused, err
+	return c, fault, fileErr, err
 }
 
 // runVIP runs the VIP process until the context ends. If the process asks for a restart, runVIP loads the configuration again and
 // starts a new instance.
 func runVIP(cmd *cobra.Command, _ []string) error {
-	c, fault, refused, err := vipConfig(cmd)
+	c, fault, fileErr, err := loadVIPConfig(cmd)
 	if err != nil {
 		return err
 	}
@@ -94,27 +94,27 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	acceptedconfig.LogRefused(log, refused)
+	acceptedconfig.LogRefused(log, fileErr)
 	if c.VIP.Realtime && c.SharesAddresses() {
-		if err := vipd.Realtime(); err != nil {
+		if err := vipd.EnableRealtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, or write vip.realtime: false", "err", err)
 		}
 	}
-	p, err := vipd.New(cmd.Context(), c, version, log)
+	process, err := vipd.New(cmd.Context(), c, version, log)
 	if err != nil {
 		return failed(err)
 	}
-	p.LogLevel = loglevel.Handler(level, log)
+	process.LogLevel = loglevel.Handler(level, log)
 	log.Info("the VIP process starts", "version", version, "scheduler", vipd.Scheduler())
 	if fault != "" {
 		log.Error("a part of the last accepted configuration is not used", "err", fault)
-		p.ConfigFaults = append(p.ConfigFaults, fault)
+		process.ConfigFaults = append(process.ConfigFaults, fault)
 	}
-	p.Reread = func() (config.Config, error) {
-		next, _, _, err := vipConfig(cmd)
+	process.Reread = func() (config.Config, error) {
+		next, _, _, err := loadVIPConfig(cmd)
 		return next, err
 	}
-	if err := p.Run(cmd.Context()); errors.Is(err, vipd.ErrStartOver) {
+	if err := process.Run(cmd.Context()); errors.Is(err, vipd.ErrStartOver) {
 		log.Info("the VIP process starts over", "reason", vipd.ErrStartOver)
 		return runVIP(cmd, nil)
 	} else if err != nil {
@@ -125,7 +125,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 }
 
 func newVIPStatus() *cobra.Command {
-	as := textOutput
+	format := textOutput
 	watch := false
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -148,22 +148,22 @@ Exit codes:
 				return err
 			}
 			if watch {
-				return watchVIP(cmd, vipclient.PathsOf(c), as)
+				return watchVIP(cmd, vipclient.PathsOf(c), format)
 			}
-			s, err := vipclient.Ask(cmd.Context(), vipclient.PathsOf(c))
+			status, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(c))
 			if err != nil {
 				return &exitError{exitUnreachable, err}
 			}
-			if s.StartedWithoutVIPs(c) {
-				late := health.New(health.VIPRestartNeeded, "the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
-				s.Conditions = append(s.AllConditions(), late)
-				s.Degraded = s.Conditions.Messages()
+			if status.StartedWithoutVIPs(c) {
+				restartNeeded := health.New(health.VIPRestartNeeded, "the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
+				status.Conditions = append(status.AllConditions(), restartNeeded)
+				status.Degraded = status.Conditions.Messages()
 			}
-			return printWithFaults(cmd, as, s, text.VIPStatus, len(s.Degraded))
+			return printWithFaults(cmd, format, status, text.VIPStatus, len(status.Degraded))
 		},
 	}
-	configFlags(cmd, "runtime-dir")
-	outputFlag(cmd, &as)
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &format)
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until interrupted; with -o json, one line each time")
 	return cmd
 }
@@ -172,20 +172,20 @@ Exit codes:
 const clearScreen = "\x1b[H\x1b[2J"
 
 // watchVIP prints the status of the VIP process every second until the command is interrupted.
-func watchVIP(cmd *cobra.Command, paths vipclient.Paths, as output) error {
+func watchVIP(cmd *cobra.Command, paths vipclient.Paths, format outputFormat) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	if as == jsonOutput {
-		as = jsonLine
+	if format == jsonOutput {
+		format = jsonLine
 	}
 	w := cmd.OutOrStdout()
 	for {
-		if as == textOutput {
+		if format == textOutput {
 			_, _ = io.WriteString(w, clearScreen) // the next write reports the error
 		}
-		s, err := vipclient.Ask(cmd.Context(), paths)
+		s, err := vipclient.FetchStatus(cmd.Context(), paths)
 		if err == nil {
-			err = printAnswer(w, as, s, text.VIPStatus)
+			err = printResult(w, format, s, text.VIPStatus)
 		} else if cmd.Context().Err() == nil {
 			_, err = fmt.Fprintln(w, err) // keep watching: the process may come back
 		}
@@ -210,29 +210,29 @@ Exit codes:
   3  invalid usage or configuration`
 
 func newVIPMove() *cobra.Command {
-	return vipCommand(&cobra.Command{
+	return forwardToVIPProcess(&cobra.Command{
 		Use:   "move VIP HOST",
 		Short: "Move a VIP to another host, without refusing a connection",
 		Long: `move asks the owner of the VIP, this host or another, to give it to HOST, and waits until it is there. HOST keeps it for
 as long as it can serve it, even if another host has a higher priority. VIP is a name or an address.` + exitCodesOfVIPCommands,
 		Example: `  headgate vip move 192.0.2.10 edge2`,
-		Args:    named("VIP", "HOST"),
+		Args:    requireArgs("VIP", "HOST"),
 	}, "move")
 }
 
 func newVIPRelease() *cobra.Command {
-	return vipCommand(&cobra.Command{
+	return forwardToVIPProcess(&cobra.Command{
 		Use:   "release VIP",
 		Short: "Give up a VIP on this host",
 		Long: `release gives the VIP to another host, or to nobody if no other host can serve it. This host does not take it again
 until 'headgate undrain', a 'headgate vip move' to it, or a restart of its VIP process.` + exitCodesOfVIPCommands,
 		Example: `  headgate vip release 192.0.2.10`,
-		Args:    named("VIP"),
+		Args:    requireArgs("VIP"),
 	}, "release")
 }
 
 // requireArgs returns a validator that requires exactly one argument for each name. The names appear in its error message.
-func named(names ...string) cobra.PositionalArgs {
+func requireArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
 			return nil
@@ -256,7 +256,7 @@ func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, o vipclien
 
 // forwardToVIPProcess sets up cmd to send the named command to the VIP process. The first argument of cmd, if present, is the VIP, and
 // the second is the target host.
-func vipCommand(cmd *cobra.Command, name string) *cobra.Command {
+func forwardToVIPProcess(cmd *cobra.Command, name string) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := runningConfig(cmd)
 		if err != nil {
@@ -271,12 +271,12 @@ func vipCommand(cmd *cobra.Command, name string) *cobra.Command {
 		}
 		return sendVIPCommand(cmd, c, name, o)
 	}
-	configFlags(cmd, "runtime-dir")
+	addConfigFlags(cmd, "runtime-dir")
 	return cmd
 }
 
 func newVIPCleanup() *cobra.Command {
-	routes := false
+	removeRoutes := false
 	cmd := &cobra.Command{
 		Use:   "cleanup",
 		Short: "Remove the VIPs from this host after its VIP process died (for ExecStopPost)",
@@ -300,7 +300,7 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 				return usageError(err)
 			}
 			var text string
-			if routes {
+			if removeRoutes {
 				text, err = vipd.RemoveAll(c)
 			} else {
 				text, err = vipd.Cleanup(c, log)
@@ -312,7 +312,7 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 			return err
 		}),
 	}
-	configFlags(cmd, "runtime-dir")
-	cmd.Flags().BoolVar(&routes, "routes", false, "also remove the routes and tunnels to pods, and the TCP and UDP services")
+	addConfigFlags(cmd, "runtime-dir")
+	cmd.Flags().BoolVar(&removeRoutes, "routes", false, "also remove the routes and tunnels to pods, and the TCP and UDP services")
 	return cmd
 }

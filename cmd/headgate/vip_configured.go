@@ -21,7 +21,7 @@ Exit codes:
 		Example: `  ExecCondition=/usr/bin/headgate vip configured`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.NoSource)
+			c, err := loadConfig(cmd, config.SourceOptional)
 			if err != nil {
 				// Exit with 0 for an invalid configuration, so that systemd starts the unit's main process, which reports the error. If this
 				// ExecCondition failed, systemd would either restart the unit forever or skip it silently, depending on the exit code. Only the
@@ -29,11 +29,11 @@ Exit codes:
 				return nil //nolint:nilerr // see above
 			}
 			if !c.SharesAddresses() {
-				return failed(vipd.ErrNothing)
+				return failed(vipd.ErrNoVIP)
 			}
 			return nil
 		},
 	}
-	configFlags(cmd)
+	addConfigFlags(cmd)
 	return cmd
 }

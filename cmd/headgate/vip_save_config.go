@@ -21,13 +21,13 @@ The units run this command when they start or reload. It changes nothing while t
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return failed(configLoader(cmd).SaveRootCopy()) },
 	}
-	configFlags(cmd)
+	addConfigFlags(cmd)
 	return cmd
 }
 
 // refreshRootCopy updates the file that `vip save-config` wrote, after a reload of the configuration. It does nothing unless the file
 // exists and the current user is root.
-func refreshRootsCopy(cmd *cobra.Command) {
+func refreshRootCopy(cmd *cobra.Command) {
 	if _, err := os.Stat(configLoader(cmd).RootCopyPath()); err != nil || os.Geteuid() != 0 {
 		return
 	}

@@ -30,7 +30,7 @@ type webhookFlags struct {
 	kubeconfig, address, policy string
 	print                       bool
 	wait                        time.Duration
-	output                      output
+	output                      outputFormat
 }
 
 func newWebhook() *cobra.Command {
@@ -50,29 +50,29 @@ administrator's kubeconfig, which they find as kubectl does, and can run on any 
 }
 
 // setUpCommand adds the flags that all webhook subcommands share, and makes cmd load the configuration before it calls run.
-func (f *webhookFlags) command(cmd *cobra.Command, run func(*cobra.Command, config.Config) error) *cobra.Command {
+func (f *webhookFlags) setUpCommand(cmd *cobra.Command, run func(*cobra.Command, config.Config) error) *cobra.Command {
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		c, err := loadConfig(cmd, config.NoSource)
+		c, err := loadConfig(cmd, config.SourceOptional)
 		if err != nil {
 			return err
 		}
 		return run(cmd, c)
 	}
-	configFlags(cmd)
+	addConfigFlags(cmd)
 	cmd.Flags().StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with an administrator's credentials (default $KUBECONFIG or ~/.kube/config)")
 	return cmd
 }
 
 // addProbeFlags adds --wait and --output to a subcommand that tests whether the API server can reach the webhook.
-func (f *webhookFlags) probeFlags(cmd *cobra.Command, wait time.Duration) *cobra.Command {
+func (f *webhookFlags) addProbeFlags(cmd *cobra.Command, defaultWait time.Duration) *cobra.Command {
 	f.output = textOutput
-	cmd.Flags().DurationVar(&f.wait, "wait", wait, "how long to wait for the webhook to answer")
-	outputFlag(cmd, &f.output)
+	cmd.Flags().DurationVar(&f.wait, "wait", defaultWait, "how long to wait for the webhook to answer")
+	addOutputFlag(cmd, &f.output)
 	return cmd
 }
 
-func (f *webhookFlags) open(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
+func (f *webhookFlags) connectToCluster(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
 	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
 	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, name)
 	return cluster, failed(err)
@@ -80,7 +80,7 @@ func (f *webhookFlags) open(cmd *cobra.Command, c config.Config) (*webhooksetup.
 
 func newWebhookInstall() *cobra.Command {
 	f := &webhookFlags{}
-	cmd := f.command(&cobra.Command{
+	cmd := f.setUpCommand(&cobra.Command{
 		Use:   "install",
 		Short: "Register the webhook in the cluster, or print the registration",
 		Long: `install creates a CA and a secret URL path, stores both objects in the cluster, and waits until the API server can
@@ -99,7 +99,7 @@ controller. install sets Fail only after the webhook has responded.
 	cmd.Flags().StringVar(&f.address, "address", "", "`host:port` at which the API server calls (default webhook.listen, or the first VIP with its port)")
 	cmd.Flags().StringVar(&f.policy, "failure-policy", "", "`policy` while the webhook does not answer: Ignore (the default) or Fail")
 	cmd.Flags().BoolVar(&f.print, "print", false, "print the objects as YAML instead of storing them")
-	return f.probeFlags(cmd, 15*time.Second)
+	return f.addProbeFlags(cmd, 15*time.Second)
 }
 
 // install registers the webhook. An unreachable webhook with the failure policy Fail would block changes in the whole cluster. A new
@@ -115,35 +115,35 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	if f.print {
 		return f.printRegistration(cmd, c, cmp.Or(policy, webhooksetup.Ignore))
 	}
-	cluster, err := f.open(cmd, c)
+	cluster, err := f.connectToCluster(cmd, c)
 	if err != nil {
 		return err
 	}
 	keys, err := cluster.Keys()
-	fresh := errors.Is(err, webhooksetup.ErrNotInstalled)
-	if fresh {
+	firstInstall := errors.Is(err, webhooksetup.ErrNotInstalled)
+	if firstInstall {
 		if keys, err = f.newKeys(c); err != nil {
 			return err
 		}
 	} else if err != nil {
 		return failed(err)
 	}
-	first := cluster.Policy()
+	initialPolicy := cluster.Policy()
 	address := cmp.Or(f.address, keys.Address)
-	policy = cmp.Or(policy, first)
-	if policy == webhooksetup.Ignore || fresh || address != keys.Address { // new keys or a new address are still untested
-		first = webhooksetup.Ignore
+	policy = cmp.Or(policy, initialPolicy)
+	if policy == webhooksetup.Ignore || firstInstall || address != keys.Address { // new keys or a new address are still untested
+		initialPolicy = webhooksetup.Ignore
 	}
 	keys.Address = address
-	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, first); err != nil {
+	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, initialPolicy); err != nil {
 		return failed(err)
 	}
 	status, err := cluster.Status(cmd.Context(), f.wait)
-	if err == nil && status.Trouble == "" && policy == webhooksetup.Fail {
+	if err == nil && status.Problem == "" && policy == webhooksetup.Fail {
 		status.FailurePolicy = policy
 		err = cluster.Install(cmd.Context(), keys, c.Namespaces, policy)
 	}
-	return f.report(cmd, status, err)
+	return f.printStatus(cmd, status, err)
 }
 
 // newKeys generates the CA and the secret URL path for a new registration. The webhook's address is --address or else webhook.listen.
@@ -152,7 +152,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 	address := f.address
 	if listen, on := c.Webhook.Address(); address == "" && on {
-		if vips := assemble.Build(c).VIPs; listen.Addr().IsUnspecified() && len(vips) > 0 {
+		if vips := assemble.BuildOptions(c).VIPs; listen.Addr().IsUnspecified() && len(vips) > 0 {
 			listen = netip.AddrPortFrom(vips[0], listen.Port())
 		}
 		address = listen.String()
@@ -187,13 +187,13 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 }
 
 // printStatus prints the status of the webhook, unless err is set. The command fails if the status reports a problem.
-func (f *webhookFlags) report(cmd *cobra.Command, s webhooksetup.Status, err error) error {
+func (f *webhookFlags) printStatus(cmd *cobra.Command, status webhooksetup.Status, err error) error {
 	if err != nil {
 		return failed(err)
 	}
-	text := sentence("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
-		s.Address, s.FailurePolicy, s.CAExpiry.Format(time.DateOnly), cmp.Or(s.Trouble, "it answers the API server"))
-	if err := printAs(cmd.OutOrStdout(), f.output, s, text); err != nil || s.Trouble == "" {
+	text := linePrinter("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
+		status.Address, status.FailurePolicy, status.CAExpiry.Format(time.DateOnly), cmp.Or(status.Problem, "it answers the API server"))
+	if err := printAs(cmd.OutOrStdout(), f.output, status, text); err != nil || status.Problem == "" {
 		return err
 	}
 	return &exitError{code: exitFailed}
@@ -201,32 +201,32 @@ func (f *webhookFlags) report(cmd *cobra.Command, s webhooksetup.Status, err err
 
 func newWebhookStatus() *cobra.Command {
 	f := &webhookFlags{}
-	return f.probeFlags(f.command(&cobra.Command{
+	return f.addProbeFlags(f.setUpCommand(&cobra.Command{
 		Use:   "status",
 		Short: "Show whether the API server reaches the webhook",
 		Long: `status shows the registration, and has the API server call the webhook by a dry run of an Ingress. That tests the VIP,
 the firewall and the certificates together.` + webhookExitCodes,
 		Example: `  headgate webhook status -o json`,
 	}, func(cmd *cobra.Command, c config.Config) error {
-		cluster, err := f.open(cmd, c)
+		cluster, err := f.connectToCluster(cmd, c)
 		if err != nil {
 			return err
 		}
 		status, err := cluster.Status(cmd.Context(), f.wait)
-		return f.report(cmd, status, err)
+		return f.printStatus(cmd, status, err)
 	}), 0)
 }
 
 func newWebhookRotate() *cobra.Command {
 	f := &webhookFlags{}
-	return f.probeFlags(f.command(&cobra.Command{
+	return f.addProbeFlags(f.setUpCommand(&cobra.Command{
 		Use:   "rotate",
 		Short: "Change the webhook's CA and secret path without a gap",
 		Long: `rotate moves on to the next CA and path, which hosts and API servers already accept. The former ones stay valid until
 the next rotation. Serving certificates need no command: each host renews its own.` + webhookExitCodes,
 		Example: `  headgate webhook rotate`,
 	}, func(cmd *cobra.Command, c config.Config) error {
-		cluster, err := f.open(cmd, c)
+		cluster, err := f.connectToCluster(cmd, c)
 		if err != nil {
 			return err
 		}
@@ -234,13 +234,13 @@ the next rotation. Serving certificates need no command: each host renews its ow
 			return failed(err)
 		}
 		status, err := cluster.Status(cmd.Context(), f.wait)
-		return f.report(cmd, status, err)
+		return f.printStatus(cmd, status, err)
 	}), 15*time.Second)
 }
 
 func newWebhookUninstall() *cobra.Command {
 	f := &webhookFlags{}
-	return f.command(&cobra.Command{
+	return f.setUpCommand(&cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove the webhook's registration and keys from the cluster",
 		Long: `uninstall deletes the ValidatingWebhookConfiguration and the Secret. It needs no edge host.
@@ -251,13 +251,13 @@ Exit codes:
   3  invalid usage or configuration`,
 		Example: `  headgate webhook uninstall`,
 	}, func(cmd *cobra.Command, c config.Config) error {
-		cluster, err := f.open(cmd, c)
+		cluster, err := f.connectToCluster(cmd, c)
 		if err != nil {
 			return err
 		}
 		if err := cluster.Uninstall(cmd.Context()); err != nil {
 			return failed(err)
 		}
-		return printAs(cmd.OutOrStdout(), textOutput, nil, sentence("the webhook is not registered any more"))
+		return printAs(cmd.OutOrStdout(), textOutput, nil, linePrinter("the webhook is not registered any more"))
 	})
 }

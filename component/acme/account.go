@@ -31,20 +31,20 @@ var (
 
 // account returns the group's ACME account, and registers it if needed. A new key is replicated before it is registered with the CA.
 func (m *Manager) account(ctx context.Context) (acme.Account, error) {
-	m.ca.accounts.Lock()
-	defer m.ca.accounts.Unlock()
-	r := m.store.Get(accountPrefix + m.cfg.Directory())
-	if r.Issued.Key == nil {
+	m.ca.accountMu.Lock()
+	defer m.ca.accountMu.Unlock()
+	record := m.store.Get(accountPrefix + m.cfg.Directory())
+	if record.Issued.Key == nil {
 		// only the replication can fail here, and other hosts fetch missed records later
-		r, _ = m.edit(ctx, r.Name, func(r *replica.Record) error {
-			if r.Issued.Key == nil {
+		record, _ = m.editRecord(ctx, record.Name, func(record *replica.Record) error {
+			if record.Issued.Key == nil {
 				_, key := newKey()
-				r.Issued = m.nextAccount(r, key)
+				record.Issued = m.nextAccount(record, key)
 			}
 			return nil
 		})
 	}
-	key, err := pki.PrivateKey(r.Issued.Key)
+	key, err := pki.ParsePrivateKey(record.Issued.Key)
 	if err != nil {
 		return acme.Account{}, fmt.Errorf("the stored key of the account %w", err)
 	}
@@ -99,12 +99,12 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 // errors from the CA, because CAs report a lost account in different ways. Caddy 2.6, for example, responds with status 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 	kind := failed.kind()
-	if kind == "" || kind == acme.ProblemTypeRateLimited || failed.inValidation() || failed.inAccount() {
+	if kind == "" || kind == acme.ProblemTypeRateLimited || failed.isValidationFailure() || failed.isAccountFailure() {
 		return failed.err
 	}
-	m.ca.accounts.Lock()
+	m.ca.accountMu.Lock()
 	m.ca.account = acme.Account{}
-	m.ca.accounts.Unlock()
+	m.ca.accountMu.Unlock()
 	if kind == acme.ProblemTypeUnauthorized {
 		if _, err := m.account(ctx); errors.Is(err, errAccountClosed) {
 			return err
@@ -122,7 +122,7 @@ func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
 	if !m.ca.rootsLoaded.Load() {
 		return "", errNoRoots
 	}
-	if err := m.unlisted(); err != nil { // a stored account that is loaded later would override the new account
+	if err := m.checkRecordsLoaded(); err != nil { // a stored account that is loaded later would override the new account
 		return "", fmt.Errorf("the stored account is not known yet: %w", err)
 	}
 	key, keyPEM := newKey()
@@ -131,8 +131,8 @@ func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
 		return "", errors.New(failure{err: err}.String())
 	}
 	// an unreachable host fetches the record later
-	_, _ = m.edit(ctx, accountPrefix+m.cfg.Directory(), func(r *replica.Record) error {
-		r.Issued = m.nextAccount(r, keyPEM)
+	_, _ = m.editRecord(ctx, accountPrefix+m.cfg.Directory(), func(record *replica.Record) error {
+		record.Issued = m.nextAccount(record, keyPEM)
 		return nil
 	})
 	m.cfg.Log.Info("the ACME account was replaced", "account", account.Location)

@@ -16,102 +16,102 @@ import (
 
 // issueShop starts a Manager with a fake CA and a fake clock, and waits until it has a certificate for the host name shop. The name is
 // requested by the namespace "a".
-func (w *world) issueShop() {
+func (w *testEnv) issueShop() {
 	w.t.Helper()
 	w.start()
-	w.want("a", shop)
-	w.pass(5 * time.Second)
-	w.expect(shop, Valid)
+	w.requestNames("a", shop)
+	w.advance(5 * time.Second)
+	w.wantState(shop, Valid)
 }
 
-func (w *world) renewShop() {
+func (w *testEnv) renewShop() {
 	w.t.Helper()
 	if err := w.Renew(w.t.Context(), shop); err != nil {
 		w.t.Fatal(err)
 	}
-	w.pass(15 * time.Second)
+	w.advance(15 * time.Second)
 }
 
 func TestAnAccountThatTheCAHasLostIsRegisteredAgain(t *testing.T) {
-	simulate(t, func(_ *testing.T, w *world) {
-		w.issueShop()
-		w.change(func() { clear(w.accounts) })
-		w.renewShop()
-		w.expect(shop, Valid)
+	simulate(t, func(_ *testing.T, env *testEnv) {
+		env.issueShop()
+		env.withLock(func() { clear(env.accounts) })
+		env.renewShop()
+		env.wantState(shop, Valid)
 	})
 }
 
 func TestADeactivatedAccountCanBeReplaced(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		w.issueShop()
-		old := w.store.Get(accountPrefix + w.settings.CA)
-		w.change(func() {
-			for account := range w.accounts {
-				w.accounts[account] = acme.StatusDeactivated
+	simulate(t, func(t *testing.T, env *testEnv) {
+		env.issueShop()
+		old := env.store.Get(accountPrefix + env.settings.CA)
+		env.withLock(func() {
+			for account := range env.accounts {
+				env.accounts[account] = acme.StatusDeactivated
 			}
 		})
-		w.renewShop()
-		w.expect(shop, Failing, "the account is deactivated", "headgate certificates new-account")
-		if message := w.status(shop).Error; strings.Contains(message, "port 80") {
+		env.renewShop()
+		env.wantState(shop, Failing, "the account is deactivated", "headgate certificates new-account")
+		if message := env.status(shop).Error; strings.Contains(message, "port 80") {
 			t.Errorf("the advice is about the challenge: %s", message)
 		}
-		err := w.Revoke(t.Context(), shop, acme.ReasonSuperseded)
+		err := env.Revoke(t.Context(), shop, acme.ReasonSuperseded)
 		if err == nil || !strings.Contains(err.Error(), "keyCompromise") {
 			t.Errorf("the error does not suggest keyCompromise, which needs no account: %v", err)
 		}
 
-		if _, err := w.ReplaceAccount(t.Context()); err != nil {
+		if _, err := env.ReplaceAccount(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if slices.Equal(w.store.Merge(old).Issued.Key, old.Issued.Key) {
+		if slices.Equal(env.store.Merge(old).Issued.Key, old.Issued.Key) {
 			t.Error("merging another host's outdated record restores the old account")
 		}
-		w.pass(5 * time.Second)
-		w.expect(shop, Valid)
+		env.advance(5 * time.Second)
+		env.wantState(shop, Valid)
 	})
 }
 
 // When Let's Encrypt pauses an account, its error has a secret link to unpause it. The certificate's status, which administrators
 // read, must have the link. The problem on the tenant's object must not.
 func TestOnlyTheAdministratorSeesTheLinkOfAPausedAccount(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
+	simulate(t, func(t *testing.T, env *testEnv) {
 		link := "https://ca.test/unpause?jwt=" + strings.Repeat("secret", 150)
-		w.refusal = &acme.Problem{Type: acme.ProblemTypeRateLimited, Status: http.StatusTooManyRequests, Detail: "Paused. Visit: " + link}
-		w.start()
-		w.want("a", shop)
-		w.pass(5 * time.Second)
-		w.expect(shop, Failing, link)
-		if p := w.Problems(); len(p) != 1 || strings.Contains(p[0].Message, "secret") || !strings.Contains(p[0].Message, "administrator") {
+		env.refusal = &acme.Problem{Type: acme.ProblemTypeRateLimited, Status: http.StatusTooManyRequests, Detail: "Paused. Visit: " + link}
+		env.start()
+		env.requestNames("a", shop)
+		env.advance(5 * time.Second)
+		env.wantState(shop, Failing, link)
+		if p := env.Problems(); len(p) != 1 || strings.Contains(p[0].Message, "secret") || !strings.Contains(p[0].Message, "administrator") {
 			t.Errorf("the tenant sees %+v", p)
 		}
 	})
 }
 
 func TestTheCertificatesKeySignsARevocationOnlyIfItIsCompromised(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		w.issueShop()
+	simulate(t, func(t *testing.T, env *testEnv) {
+		env.issueShop()
 		for _, reason := range []int{acme.ReasonSuperseded, acme.ReasonUnspecified, acme.ReasonKeyCompromise} {
-			if err := w.Revoke(t.Context(), shop, reason); err != nil {
+			if err := env.Revoke(t.Context(), shop, reason); err != nil {
 				t.Fatal(err)
 			}
-			w.pass(5 * time.Second)
+			env.advance(5 * time.Second)
 		}
-		w.stop()
-		if want := []string{"account", "account", "certificate"}; !slices.Equal(w.revokedBy, want) {
-			t.Errorf("signed by %v, want %v", w.revokedBy, want)
+		env.stop()
+		if want := []string{"account", "account", "certificate"}; !slices.Equal(env.revokedBy, want) {
+			t.Errorf("signed by %v, want %v", env.revokedBy, want)
 		}
 	})
 }
 
 func TestKeyTypes(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		w.issueShop()
+	simulate(t, func(t *testing.T, env *testEnv) {
+		env.issueShop()
 		for keyType, want := range map[config.KeyType]int{config.RSA2048: 2048, config.ECDSAP384: 384, config.ECDSAP256: 256} {
-			w.settings.KeyType = keyType
-			w.start()
-			w.renewShop()
+			env.settings.KeyType = keyType
+			env.start()
+			env.renewShop()
 			var bits int
-			switch key := w.store.Get(shop).Leaf().PublicKey.(type) {
+			switch key := env.store.Get(shop).Leaf().PublicKey.(type) {
 			case *rsa.PublicKey:
 				bits = key.N.BitLen()
 			case *ecdsa.PublicKey:

@@ -78,9 +78,9 @@ type Manager struct {
 	built   bool                 // Want has been called; before that, wanted only lists the names from Config.Served
 	running map[string]openOrder // this host's orders in progress, by name
 	// postponed holds, by name, the reason why this host delays an order.
-	held    map[string]string
-	faults  []string          // the current ACME problems of this host, for the status
-	results map[string]uint64 // counts the finished orders by outcome
+	postponed map[string]string
+	faults    []string          // the current ACME problems of this host, for the status
+	results   map[string]uint64 // counts the finished orders by outcome
 }
 
 // New returns a Manager that does nothing until its Tasks run.
@@ -89,7 +89,7 @@ func New(cfg Config) *Manager {
 	m.resolve = cfg.Resolver.Addresses
 	m.addingRecords = make(chan struct{}, maxOrders)
 	m.ca = newAuthority(cfg)
-	m.store = replica.New(cfg.Dir, cfg.Host, m.signal)
+	m.store = replica.New(cfg.Dir, cfg.Host, m.wakeScheduler)
 	m.group = newGroup(cfg, m.store)
 	m.challenges = &challenges{store: m.store, setTokens: cfg.SetTokens, now: m.ca.now}
 	m.dns = dns01.New(cfg.DNS, cfg.Resolver, cfg.Log)
@@ -107,7 +107,7 @@ func (m *Manager) Tasks() []component.Task {
 		{
 			Start: func(context.Context) error { return m.ca.loadRoots(m.cfg.CAFile) },
 			Run: func(ctx context.Context) error {
-				m.ca.followClock(ctx, m.signal)
+				m.ca.monitor(ctx, m.wakeScheduler)
 				return nil
 			},
 		},
@@ -128,7 +128,7 @@ func (m *Manager) loadRecords(context.Context) error {
 	m.wantServed()
 	if len(m.store.All()) > 0 {
 		m.publish()
-		m.overlay.restored()
+		m.overlay.markRestored()
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func (m *Manager) wantServed() {
 	}
 }
 
-func (m *Manager) signal() { wakeup.Send(m.wake) }
+func (m *Manager) wakeScheduler() { wakeup.Send(m.wake) }
 
 // Want sets the names that need a certificate. The daemon calls it after each build. It does not block.
 func (m *Manager) Want(orders []claim.Order) {
@@ -161,27 +161,27 @@ func (m *Manager) Want(orders []claim.Order) {
 	if !sorted.EqualSlices(orders, m.wanted) || !m.built {
 		m.wanted = orders
 		m.built = true
-		m.signal()
+		m.wakeScheduler()
 	}
 }
 
 const (
 	// idlePeriod is the time between two rounds of the scheduler while nothing happens. minPeriod is the minimum time.
-	idlePeriod  = 2 * time.Second
-	leastPeriod = 100 * time.Millisecond
+	idlePeriod = 2 * time.Second
+	minPeriod  = 100 * time.Millisecond
 )
 
 // schedule orders and replicates certificates until ctx ends. An order that is still in progress then is left to another host.
 func (m *Manager) schedule(ctx context.Context) error {
-	var parts sync.WaitGroup
-	defer parts.Wait()
+	var background sync.WaitGroup
+	defer background.Wait()
 	if m.cfg.Cluster != nil {
-		parts.Go(func() { m.cfg.Cluster.Follow(ctx, m.store, m.signal) })
+		background.Go(func() { m.cfg.Cluster.Follow(ctx, m.store, m.wakeScheduler) })
 	}
-	s := &scheduler{Manager: m, orders: &parts, locks: map[string]seenLock{}, advice: map[string]advised{}}
+	s := &scheduler{Manager: m, orders: &background, locks: map[string]seenLock{}, renewalPolls: map[string]renewalPoll{}}
 	for {
-		s.round(ctx)
-		if !retry.Sleep(ctx, leastPeriod) || !retry.SleepOrWake(ctx, idlePeriod-leastPeriod, m.wake) {
+		s.runRound(ctx)
+		if !retry.Sleep(ctx, minPeriod) || !retry.SleepOrWake(ctx, idlePeriod-minPeriod, m.wake) {
 			return nil
 		}
 	}
@@ -189,7 +189,7 @@ func (m *Manager) schedule(ctx context.Context) error {
 
 // editRecord changes a record, sends it to the cluster and to the other hosts, and returns it merged with their copies. If the change
 // itself fails, the record is nil. If only another host could not be updated, both the record and an error are returned.
-func (m *Manager) edit(ctx context.Context, name string, change func(*replica.Record) error) (*replica.Record, error) {
+func (m *Manager) editRecord(ctx context.Context, name string, change func(*replica.Record) error) (*replica.Record, error) {
 	r, err := m.store.Edit(name, change)
 	if err != nil {
 		return nil, err

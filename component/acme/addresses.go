@@ -37,7 +37,7 @@ type destination struct {
 }
 
 // lookUp resolves a name, and compares the result with the addresses of the gateway.
-func (m *Manager) lookUp(ctx context.Context, name string, ours []netip.Addr) (destination, error) {
+func (m *Manager) lookUp(ctx context.Context, name string, gatewayAddresses []netip.Addr) (destination, error) {
 	found, err := m.resolve(ctx, name)
 	if err != nil {
 		return destination{}, err
@@ -46,7 +46,7 @@ func (m *Manager) lookUp(ctx context.Context, name string, ours []netip.Addr) (d
 		return destination{hint: "the name has no address in DNS"}, nil
 	}
 	d := destination{addresses: filter.Hash(fmt.Append(nil, found)), pointsHere: true}
-	if i := slices.IndexFunc(found, func(a netip.Addr) bool { return !slices.Contains(ours, a) }); i >= 0 {
+	if i := slices.IndexFunc(found, func(a netip.Addr) bool { return !slices.Contains(gatewayAddresses, a) }); i >= 0 {
 		d.pointsHere = false
 		d.hint = fmt.Sprintf("the name leads to %s, which this gateway does not have", found[i])
 	}
@@ -58,18 +58,18 @@ type addressWatch struct {
 	busy atomic.Bool // set while a goroutine looks names up
 
 	mu   sync.Mutex // guards seen
-	seen map[string]sighting
+	seen map[string]lookupResult
 }
 
 // lookupResult is the outcome of one lookup.
-type sighting struct {
+type lookupResult struct {
 	destination
 	at     time.Time // when the lookup began, by the CA's clock
 	failed bool
 }
 
 // latest returns the last result for a name. It returns false if the name is not watched, or if its lookup has failed.
-func (w *addressWatch) of(name string) (sighting, bool) {
+func (w *addressWatch) latest(name string) (lookupResult, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	seen, isWatched := w.seen[name]
@@ -80,7 +80,7 @@ func (w *addressWatch) of(name string) (sighting, bool) {
 func (w *addressWatch) keepOnly(names []string, now time.Time) (stale []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	kept := make(map[string]sighting, len(names))
+	kept := make(map[string]lookupResult, len(names))
 	for _, name := range names {
 		seen, isWatched := w.seen[name]
 		if isWatched {
@@ -94,8 +94,8 @@ func (w *addressWatch) keepOnly(names []string, now time.Time) (stale []string) 
 	return stale
 }
 
-// note stores a result, and reports whether it differs from the previous one.
-func (w *addressWatch) note(name string, seen sighting) bool {
+// record stores a result, and reports whether it differs from the previous one.
+func (w *addressWatch) record(name string, seen lookupResult) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	before := w.seen[name]
@@ -122,15 +122,15 @@ func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Recor
 	s.addresses.busy.Store(true)
 	s.orders.Go(func() {
 		defer s.addresses.busy.Store(false)
-		ours := s.cfg.Addresses()
+		gatewayAddresses := s.cfg.Addresses()
 		var lookups errgroup.Group
 		lookups.SetLimit(maxLookups)
 		for _, name := range stale {
 			lookups.Go(func() error {
 				began := s.ca.now()
-				found, err := s.lookUp(ctx, name, ours)
-				if s.addresses.note(name, sighting{destination: found, at: began, failed: err != nil}) {
-					s.signal()
+				found, err := s.lookUp(ctx, name, gatewayAddresses)
+				if s.addresses.record(name, lookupResult{destination: found, at: began, failed: err != nil}) {
+					s.wakeScheduler()
 				}
 				return nil
 			})

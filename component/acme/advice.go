@@ -13,42 +13,42 @@ import (
 // With ACME Renewal Information (ARI, RFC 9773), the CA suggests when to renew a certificate. Its Retry-After header says when to poll
 // again. These are the default and the bounds for that interval (see section 4.3.2).
 const (
-	leastAdviceWait = time.Minute
-	usualAdviceWait = 6 * time.Hour
-	mostAdviceWait  = 24 * time.Hour
+	minRenewalPoll     = time.Minute
+	defaultRenewalPoll = 6 * time.Hour
+	maxRenewalPoll     = 24 * time.Hour
 )
 
 // renewalPoll holds the time of the next ARI request for one certificate.
-type advised struct {
+type renewalPoll struct {
 	number int64 // the certificate's Issued.Number, which changes with each renewal
 	next   time.Time
 }
 
 // fetchRenewalInfo polls ARI in the background for the certificates whose poll is due, one at a time. It skips certificates from
 // another CA, and names whose order is in progress.
-func (s *scheduler) seekAdvice(ctx context.Context, current []*replica.Record) {
-	if s.asking.Load() {
+func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Record) {
+	if s.pollingARI.Load() {
 		return
 	}
-	var waiting []*replica.Record
-	known := s.advice
-	s.advice = make(map[string]advised, len(current))
+	var due []*replica.Record
+	known := s.renewalPolls
+	s.renewalPolls = make(map[string]renewalPoll, len(current))
 	for _, r := range current {
-		if a := known[r.Name]; a.number == r.Issued.Number && time.Now().Before(a.next) {
-			s.advice[r.Name] = a
+		if poll := known[r.Name]; poll.number == r.Issued.Number && time.Now().Before(poll.next) {
+			s.renewalPolls[r.Name] = poll
 		} else if r.Issued.CA == s.cfg.Directory() && r.State.Ordering == "" {
-			waiting = append(waiting, r)
+			due = append(due, r)
 		}
 	}
-	if len(waiting) == 0 {
+	if len(due) == 0 {
 		return
 	}
-	s.asking.Store(true)
+	s.pollingARI.Store(true)
 	s.orders.Go(func() {
-		defer s.asking.Store(false)
-		for _, r := range waiting {
+		defer s.pollingARI.Store(false)
+		for _, r := range due {
 			if ctx.Err() == nil {
-				s.advice[r.Name] = advised{r.Issued.Number, time.Now().Add(s.takeAdvice(ctx, r))}
+				s.renewalPolls[r.Name] = renewalPoll{r.Issued.Number, time.Now().Add(s.updateRenewalTime(ctx, r))}
 			}
 		}
 	})
@@ -56,38 +56,38 @@ func (s *scheduler) seekAdvice(ctx context.Context, current []*replica.Record) {
 
 // updateRenewalTime fetches ARI for one certificate, and stores the suggested renewal time in its record. It returns the time until
 // the next poll.
-func (m *Manager) takeAdvice(ctx context.Context, of *replica.Record) time.Duration {
-	info, err := m.ca.GetRenewalInfo(ctx, of.Leaf())
+func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record) time.Duration {
+	info, err := m.ca.GetRenewalInfo(ctx, polled.Leaf())
 	if errors.Is(err, acme.ErrUnsupported) {
-		return mostAdviceWait
+		return maxRenewalPoll
 	} else if err != nil {
 		return time.Hour
 	}
 	// Whatever the CA suggests, renew early enough to leave a tenth of the certificate's lifetime for retries.
-	leaf := of.Leaf()
+	leaf := polled.Leaf()
 	latest := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 10)
-	at := info.SelectedTime
-	if at.After(latest) {
-		at = latest
+	renewAt := info.SelectedTime
+	if renewAt.After(latest) {
+		renewAt = latest
 	}
-	_, _ = m.edit(ctx, of.Name, func(r *replica.Record) error { // an unreachable host fetches the change later
-		s := &r.State
+	_, _ = m.editRecord(ctx, polled.Name, func(r *replica.Record) error { // an unreachable host fetches the change later
+		state := &r.State
 		window := info.SuggestedWindow
-		fits := s.RenewAt.Equal(at) || !s.RenewAt.Before(window.Start) && !s.RenewAt.After(window.End)
+		alreadyInWindow := state.RenewAt.Equal(renewAt) || !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)
 		// Change nothing if the certificate has been replaced meanwhile or is being replaced. Also keep a renewal time for this certificate
 		// that the administrator has forced, or that already lies in the CA's window.
-		if r.Issued.Number != of.Issued.Number || s.Ordering != "" || s.Of == r.Issued.Number && (s.Forced || fits) {
+		if r.Issued.Number != polled.Issued.Number || state.Ordering != "" || state.RenewFor == r.Issued.Number && (state.Forced || alreadyInWindow) {
 			return errUnchanged
 		}
-		s.RenewAt = at
-		s.Of = r.Issued.Number
-		s.Forced = false
+		state.RenewAt = renewAt
+		state.RenewFor = r.Issued.Number
+		state.Forced = false
 		return nil
 	})
 	if info.RetryAfter == nil {
-		return usualAdviceWait
+		return defaultRenewalPoll
 	}
-	return min(max(time.Until(*info.RetryAfter), leastAdviceWait), mostAdviceWait)
+	return min(max(time.Until(*info.RetryAfter), minRenewalPoll), maxRenewalPoll)
 }
 
 // errUnchanged aborts the edit of a record that needs no change.

@@ -13,14 +13,14 @@ func TestTheCACannotPostponeARenewalIntoTheLastTenth(t *testing.T) {
 		"a time after the expiry is moved forward":  {suggested: 100 * day, want: 81 * day},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, w *world) {
+			simulate(t, func(t *testing.T, env *testEnv) {
 				began := time.Now()
-				w.settings.CA = directoryWithARI
-				w.suggestedRenewal = began.Add(c.suggested)
-				w.start()
-				w.want("shop", "shop.example.com") // the namespace and the host name
-				w.pass(time.Hour)
-				if got := w.store.Get("shop.example.com").State.RenewAt.Sub(began); (got - c.want).Abs() > time.Hour {
+				env.settings.CA = directoryWithARI
+				env.suggestedRenewal = began.Add(c.suggested)
+				env.start()
+				env.requestNames("shop", "shop.example.com") // the namespace and the host name
+				env.advance(time.Hour)
+				if got := env.store.Get("shop.example.com").State.RenewAt.Sub(began); (got - c.want).Abs() > time.Hour {
 					t.Errorf("the renewal is planned after %s, want %s", got, c.want)
 				}
 			})

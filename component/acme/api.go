@@ -76,7 +76,7 @@ func (m *Manager) handleNewAccount(ctx context.Context, _ api.None) (vipclient.D
 }
 
 func (m *Manager) handleRevoke(ctx context.Context, in revokeInput) (vipclient.Done, error) {
-	reason, known := Reasons()[cmp.Or(in.Body.Reason, "unspecified")]
+	reason, known := RevocationReasons()[cmp.Or(in.Body.Reason, "unspecified")]
 	if !known {
 		return vipclient.Done{}, api.Errorf(http.StatusBadRequest,
 			"the reason is not known: write unspecified, keyCompromise, superseded or cessationOfOperation")

@@ -29,8 +29,8 @@ const (
 	orderPollPeriod = 500 * time.Millisecond
 	// probePeriod is the time between two availability checks of a working CA. After a failure, the check is retried with a backoff from
 	// 1 s to maxProbeBackoff.
-	probePeriod      = time.Hour
-	longestProbeWait = 5 * time.Minute
+	probePeriod     = time.Hour
+	maxProbeBackoff = 5 * time.Minute
 	// toleratedSkew is how far this host's clock may be from the CA's before that is reported.
 	toleratedSkew = 5 * time.Minute
 )
@@ -39,19 +39,19 @@ const (
 // Expiry is computed with that clock, so that a jump of this host's clock does not trigger renewals.
 type authority struct {
 	*acme.Client
-	wall   func() time.Time // this host's clock
-	doubts chan struct{}    // asks monitor for an immediate probe
+	wall     func() time.Time // this host's clock
+	probeNow chan struct{}    // asks monitor for an immediate probe
 
 	transport *http.Transport
 	// rootsLoaded is set once the transport trusts acme.caFile. No request may be sent before that.
 	rootsLoaded atomic.Bool
 
-	mu       sync.Mutex // guards err, date and dateReadAt
-	err      error      // why the CA cannot be used; nil if it can
-	date     time.Time  // the CA's time at the last successful probe
-	seen     time.Time  // this host's monotonic time at that probe
-	account  acme.Account
-	accounts sync.Mutex // guards account, so that only one order at a time looks it up or registers it
+	mu         sync.Mutex // guards err, date and dateReadAt
+	err        error      // why the CA cannot be used; nil if it can
+	date       time.Time  // the CA's time at the last successful probe
+	dateReadAt time.Time  // this host's monotonic time at that probe
+	account    acme.Account
+	accountMu  sync.Mutex // guards account, so that only one order at a time looks it up or registers it
 }
 
 func newAuthority(cfg Config) *authority {
@@ -60,11 +60,11 @@ func newAuthority(cfg Config) *authority {
 	client := &acme.Client{
 		Directory:    cfg.Directory(),
 		UserAgent:    cfg.UserAgent,
-		HTTPClient:   &http.Client{Transport: noteRefusals{transport}, Timeout: requestTimeout},
+		HTTPClient:   &http.Client{Transport: observingTransport{transport}, Timeout: requestTimeout},
 		PollInterval: orderPollPeriod,
 		Logger:       slog.New(debugOnly{cfg.Log.Handler()}),
 	}
-	return &authority{Client: client, transport: transport, wall: cfg.Now, doubts: make(chan struct{}, 1), err: errStarting}
+	return &authority{Client: client, transport: transport, wall: cfg.Now, probeNow: make(chan struct{}, 1), err: errStarting}
 }
 
 // loadRoots makes the client trust the certificates in caFile, or the system's if caFile is "". While it fails, all orders wait.
@@ -101,46 +101,46 @@ func ReadRoots(path string) (*x509.CertPool, error) {
 func (a *authority) now() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.seen.IsZero() {
+	if a.dateReadAt.IsZero() {
 		return a.wall().UTC().Round(0)
 	}
-	return a.date.Add(time.Since(a.seen))
+	return a.date.Add(time.Since(a.dateReadAt))
 }
 
 // availabilityError returns why the CA cannot be used, or nil.
-func (a *authority) condition() error {
+func (a *authority) availabilityError() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.err
 }
 
 // suspendUntilProbed requests a probe, and holds all orders back until a probe has succeeded.
-func (a *authority) doubt() {
+func (a *authority) suspendUntilProbed() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.err = cmp.Or(a.err, errStarting)
-	wakeup.Send(a.doubts)
+	wakeup.Send(a.probeNow)
 }
 
 // monitor probes the CA periodically until ctx ends, and calls changed after each probe.
-func (a *authority) followClock(ctx context.Context, changed func()) {
+func (a *authority) monitor(ctx context.Context, changed func()) {
 	defer a.HTTPClient.CloseIdleConnections()
-	backoff := retry.Backoff{Initial: time.Second, Max: longestProbeWait}
+	backoff := retry.Backoff{Initial: time.Second, Max: maxProbeBackoff}
 	for wait := backoff.Initial; ; {
-		asking, asked := withRefusals(ctx)
-		date, err := a.probe(asking)
+		probeCtx, hints := withRetryHints(ctx)
+		date, err := a.probe(probeCtx)
 		a.mu.Lock()
 		if a.err = err; err == nil {
 			a.date = date
-			a.seen = time.Now()
+			a.dateReadAt = time.Now()
 		}
 		a.mu.Unlock()
 		changed()
 		if err == nil {
 			wait = backoff.Initial
-			retry.SleepOrWake(ctx, probePeriod, a.doubts)
+			retry.SleepOrWake(ctx, probePeriod, a.probeNow)
 		} else {
-			retry.Sleep(ctx, max(wait, asked.wait()))
+			retry.Sleep(ctx, max(wait, hints.wait()))
 			wait = backoff.Next(wait)
 		}
 		if ctx.Err() != nil {
@@ -184,37 +184,37 @@ func innermost(err error) error {
 
 // retryHints holds details of the CA's responses that the errors of the acmez library lack: the last Retry-After, and whether the last
 // response had a 5xx status. A caller attaches it to the context of its requests with withRetryHints.
-type refusals struct {
+type retryHints struct {
 	retryAfter  atomic.Int64
 	serverError atomic.Bool
 }
 
-func (r *refusals) wait() time.Duration { return time.Duration(r.retryAfter.Load()) }
+func (r *retryHints) wait() time.Duration { return time.Duration(r.retryAfter.Load()) }
 
-type refusalsKey struct{}
+type retryHintsKey struct{}
 
-func withRefusals(ctx context.Context) (context.Context, *refusals) {
-	asked := new(refusals)
-	return context.WithValue(ctx, refusalsKey{}, asked), asked
+func withRetryHints(ctx context.Context) (context.Context, *retryHints) {
+	hints := new(retryHints)
+	return context.WithValue(ctx, retryHintsKey{}, hints), hints
 }
 
 // observingTransport fills in the retryHints of a request's context. It also passes the response to the context's stallWatch, which
 // detects orders that make no progress.
-type noteRefusals struct{ *http.Transport }
+type observingTransport struct{ *http.Transport }
 
-func (n noteRefusals) RoundTrip(request *http.Request) (*http.Response, error) {
+func (n observingTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := n.Transport.RoundTrip(request)
-	if watch, is := request.Context().Value(stallWatchKey{}).(*stallWatch); is && err == nil {
+	if watch, ok := request.Context().Value(stallWatchKey{}).(*stallWatch); ok && err == nil {
 		watch.inspect(response)
 	}
-	asked, is := request.Context().Value(refusalsKey{}).(*refusals)
-	if err != nil || !is {
+	hints, ok := request.Context().Value(retryHintsKey{}).(*retryHints)
+	if err != nil || !ok {
 		return response, err
 	}
-	if asked.serverError.Store(response.StatusCode >= http.StatusInternalServerError); response.StatusCode < http.StatusBadRequest {
+	if hints.serverError.Store(response.StatusCode >= http.StatusInternalServerError); response.StatusCode < http.StatusBadRequest {
 		return response, nil
 	}
-	const longest = 7 * 24 * 60 * 60
+	const maxSeconds = 7 * 24 * 60 * 60
 	// Retry-After is either a number of seconds or a date. A date is measured against the CA's own clock.
 	header := response.Header.Get("Retry-After")
 	seconds, _ := strconv.ParseFloat(header, 64)
@@ -223,7 +223,7 @@ func (n noteRefusals) RoundTrip(request *http.Request) (*http.Response, error) {
 		seconds = until.Sub(cmp.Or(date, time.Now())).Seconds()
 	}
 	if seconds > 0 {
-		asked.retryAfter.Store(int64(min(seconds, longest)) * int64(time.Second))
+		hints.retryAfter.Store(int64(min(seconds, maxSeconds)) * int64(time.Second))
 	}
 	return response, nil
 }

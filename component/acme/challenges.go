@@ -33,13 +33,13 @@ type challenges struct {
 	setTokens func(context.Context, map[string]string) error
 	now       func() time.Time
 
-	mu   sync.Mutex // guards the fields below, and serializes the calls of setTokens
-	set  map[string]string
-	when time.Time
+	mu         sync.Mutex // guards the fields below, and serializes the calls of setTokens
+	sentTokens map[string]string
+	sentAt     time.Time
 }
 
 // active returns the challenge in a record, or the zero value if its order has timed out.
-func (c *challenges) of(r *replica.Record) replica.Challenge {
+func (c *challenges) active(r *replica.Record) replica.Challenge {
 	if c.now().Sub(r.State.Started) > 2*orderTimeout {
 		return replica.Challenge{}
 	}
@@ -47,23 +47,23 @@ func (c *challenges) of(r *replica.Record) replica.Challenge {
 }
 
 // syncTokens sends the HTTP-01 tokens to the proxy. It resends unchanged tokens after a second, because a restarted proxy has none.
-func (c *challenges) present(ctx context.Context) error {
+func (c *challenges) syncTokens(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	tokens := map[string]string{}
 	for _, r := range c.store.All() {
-		if ch := c.of(r); ch.Type == acme.ChallengeTypeHTTP01 {
+		if ch := c.active(r); ch.Type == acme.ChallengeTypeHTTP01 {
 			tokens[r.Name+"/"+ch.Token] = ch.KeyAuthorization
 		}
 	}
-	if maps.Equal(tokens, c.set) && (len(tokens) == 0 || time.Since(c.when) < time.Second) {
+	if maps.Equal(tokens, c.sentTokens) && (len(tokens) == 0 || time.Since(c.sentAt) < time.Second) {
 		return nil
 	}
 	if err := c.setTokens(ctx, tokens); err != nil {
 		return fmt.Errorf("the proxy does not take the token: %w", err)
 	}
-	c.set = tokens
-	c.when = time.Now()
+	c.sentTokens = tokens
+	c.sentAt = time.Now()
 	return nil
 }
 
@@ -72,28 +72,28 @@ type sharedSolver struct {
 	*Manager
 	name string
 	// replicationErr names a host that did not get the challenge. The order continues, because the CA may not contact that host.
-	unreached error
+	replicationErr error
 }
 
-var token = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
+var validToken = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
 
 func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
-	if !token.MatchString(c.Token) {
+	if !validToken.MatchString(c.Token) {
 		return errors.New("the CA's token is not valid")
 	}
-	r, err := s.edit(ctx, s.name, func(r *replica.Record) error {
+	r, err := s.editRecord(ctx, s.name, func(r *replica.Record) error {
 		r.State.Challenge = replica.Challenge{Type: c.Type, Token: c.Token, KeyAuthorization: c.KeyAuthorization}
-		return s.owns(r)
+		return s.checkOwnLock(r)
 	})
 	if r == nil {
 		return err
 	}
-	if s.unreached = err; s.cfg.Cluster != nil && s.cfg.Group == nil {
+	if s.replicationErr = err; s.cfg.Cluster != nil && s.cfg.Group == nil {
 		retry.Sleep(ctx, time.Second) // without a direct channel, other hosts need a moment to see the record in its Kubernetes Secret
 	}
-	if err = s.challenges.present(ctx); err != nil && (s.cfg.Group != nil || s.cfg.Cluster != nil) {
+	if err = s.challenges.syncTokens(ctx); err != nil && (s.cfg.Group != nil || s.cfg.Cluster != nil) {
 		// Continue anyway, because the CA may contact another host.
-		s.unreached = fmt.Errorf("edge host %s has not taken the challenge: %w", s.cfg.Host, err)
+		s.replicationErr = fmt.Errorf("edge host %s has not taken the challenge: %w", s.cfg.Host, err)
 		return nil
 	}
 	return err
@@ -146,15 +146,15 @@ func (c *challenges) serveHandshakes(ctx context.Context, listener *net.UnixList
 	var serving errgroup.Group
 	serving.SetLimit(maxHandshakes)
 	for ctx.Err() == nil {
-		link, err := listener.AcceptUnix()
+		proxyConn, err := listener.AcceptUnix()
 		if err != nil {
-			retry.Sleep(ctx, leastPeriod)
+			retry.Sleep(ctx, minPeriod)
 			continue
 		}
 		serving.Go(func() error {
-			client, hello := receive(link)
+			client, hello := receiveConnection(proxyConn)
 			if client != nil {
-				c.shakeHands(ctx, client, hello)
+				c.completeHandshake(ctx, client, hello)
 			}
 			return nil
 		})
@@ -164,12 +164,12 @@ func (c *challenges) serveHandshakes(ctx context.Context, listener *net.UnixList
 
 // receiveConnection reads one message from the proxy. It carries the client's file descriptor, a header line, and the ClientHello that
 // the proxy has already read. client is nil if the message has no usable descriptor.
-func receive(link *net.UnixConn) (client net.Conn, hello []byte) {
-	defer link.Close()
-	_ = link.SetDeadline(time.Now().Add(time.Second))
+func receiveConnection(proxyConn *net.UnixConn) (client net.Conn, hello []byte) {
+	defer proxyConn.Close()
+	_ = proxyConn.SetDeadline(time.Now().Add(time.Second))
 	// There is room for one descriptor of 4 bytes. The kernel closes any further descriptors.
 	message, control := make([]byte, maxHelloBytes), make([]byte, unix.CmsgLen(4))
-	n, controlBytes, _, _, err := link.ReadMsgUnix(message, control)
+	n, controlBytes, _, _, err := proxyConn.ReadMsgUnix(message, control)
 	rights, _ := unix.ParseSocketControlMessage(control[:max(controlBytes, 0)])
 	if err != nil || len(rights) == 0 {
 		return nil, nil
@@ -185,21 +185,21 @@ func receive(link *net.UnixConn) (client net.Conn, hello []byte) {
 }
 
 // replayConn is a connection that first returns the bytes which the proxy has already read from it.
-type replayed struct {
+type replayConn struct {
 	net.Conn
 	reader io.Reader
 }
 
-func (r replayed) Read(into []byte) (int, error) { return r.reader.Read(into) }
+func (r replayConn) Read(into []byte) (int, error) { return r.reader.Read(into) }
 
-func (c *challenges) shakeHands(ctx context.Context, client net.Conn, hello []byte) {
+func (c *challenges) completeHandshake(ctx context.Context, client net.Conn, hello []byte) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	server := tls.Server(replayed{client, io.MultiReader(bytes.NewReader(hello), client)}, &tls.Config{
+	server := tls.Server(replayConn{client, io.MultiReader(bytes.NewReader(hello), client)}, &tls.Config{
 		NextProtos: []string{acmez.ACMETLS1Protocol},
 		GetCertificate: func(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			name := strings.ToLower(h.ServerName)
-			challenge := c.of(c.store.Get(name))
+			challenge := c.active(c.store.Get(name))
 			if challenge.Type != acme.ChallengeTypeTLSALPN01 {
 				return nil, errors.New("the name has no challenge")
 			}

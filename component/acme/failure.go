@@ -24,56 +24,56 @@ type failure struct {
 	err       error
 	challenge config.Challenge
 	// retryAfter is the CA's last Retry-After header. serverError is set if its last response had a 5xx status.
-	asked       time.Duration
+	retryAfter  time.Duration
 	serverError bool
 	// dnsHint is a DNS problem that this host has noticed, for example that the name resolves to another server.
-	elsewhere string
-	unreached error // names a gateway host that did not get the challenge
+	dnsHint        string
+	replicationErr error // names a gateway host that did not get the challenge
 
 	circumstances replica.Circumstances // the settings and DNS addresses at the time; a change of them allows an early retry
 }
 
 // kindUnavailable means that the CA did not respond, or had an internal error.
-const unavailable = "unavailable"
+const kindUnavailable = "unavailable"
 
 // kind returns the ACME problem type of the CA's error, or kindUnavailable, or "" for a local error.
 func (f failure) kind() string {
-	refusal, refused := errors.AsType[acme.Problem](f.err)
-	_, broken := errors.AsType[*url.Error](f.err)
+	caProblem, fromCA := errors.AsType[acme.Problem](f.err)
+	_, isNetworkError := errors.AsType[*url.Error](f.err)
 	switch {
-	case refused && refusal.Type == acme.ProblemTypeRateLimited: // a rate limit keeps its type even with a 5xx status
-	case f.serverError, refused && refusal.Status >= http.StatusInternalServerError, broken && !errors.Is(f.err, dns01.ErrProvider):
-		return unavailable
-	case refused && len(refusal.Subproblems) == 1:
-		return refusal.Subproblems[0].Type
+	case fromCA && caProblem.Type == acme.ProblemTypeRateLimited: // a rate limit keeps its type even with a 5xx status
+	case f.serverError, fromCA && caProblem.Status >= http.StatusInternalServerError, isNetworkError && !errors.Is(f.err, dns01.ErrProvider):
+		return kindUnavailable
+	case fromCA && len(caProblem.Subproblems) == 1:
+		return caProblem.Subproblems[0].Type
 	}
-	return refusal.Type
+	return caProblem.Type
 }
 
-// inValidation reports whether the CA has checked the name, and the check has failed.
-func (f failure) inValidation() bool {
-	refusal, _ := errors.AsType[acme.Problem](f.err)
-	_, is := refusal.Resource.(acme.Authorization)
-	return is
+// isValidationFailure reports whether the CA has checked the name, and the check has failed.
+func (f failure) isValidationFailure() bool {
+	caProblem, _ := errors.AsType[acme.Problem](f.err)
+	_, ok := caProblem.Resource.(acme.Authorization)
+	return ok
 }
 
-// inAccount reports whether the order has not begun because there is no usable account.
-func (f failure) inAccount() bool {
+// isAccountFailure reports whether the order has not begun because there is no usable account.
+func (f failure) isAccountFailure() bool {
 	return errors.Is(f.err, errAccountClosed) || errors.Is(f.err, errRegistration)
 }
 
 // retryDelay returns the time until the next attempt. leaf is the name's current certificate, or nil. With the default backoff, a name
 // gets four attempts in the first hour, which stays below the five failed validations that Let's Encrypt allows.
-func (f failure) pause(failures int, leaf *x509.Certificate, now time.Time) time.Duration {
+func (f failure) retryDelay(failures int, leaf *x509.Certificate, now time.Time) time.Duration {
 	first := time.Minute
 	longest := 6 * time.Hour
 	switch f.kind() {
-	case unavailable, acme.ProblemTypeBadNonce, acme.ProblemTypeAccountDoesNotExist:
+	case kindUnavailable, acme.ProblemTypeBadNonce, acme.ProblemTypeAccountDoesNotExist:
 		first = 2 * time.Second
 		longest = 15 * time.Minute
 	case acme.ProblemTypeRateLimited:
-		if f.asked > 0 {
-			return f.asked
+		if f.retryAfter > 0 {
+			return f.retryAfter
 		}
 		first = time.Hour
 	case acme.ProblemTypeCAA, acme.ProblemTypeRejectedIdentifier:
@@ -83,7 +83,7 @@ func (f failure) pause(failures int, leaf *x509.Certificate, now time.Time) time
 	if leaf != nil && leaf.NotAfter.After(now) { // leave time for several attempts before the certificate expires
 		longest = min(longest, max(leaf.NotAfter.Sub(now)/4, 15*time.Minute))
 	}
-	return max(f.asked, retry.Backoff{Initial: first, Max: longest, Factor: 4}.Delay(failures-1))
+	return max(f.retryAfter, retry.Backoff{Initial: first, Max: longest, Factor: 4}.Delay(failures-1))
 }
 
 var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)
@@ -95,8 +95,8 @@ var privateLink = regexp.MustCompile(`https://[!-~]+\?[!-~]+`)
 // link returns the private link in a rate limit error, or "". Only the administrator may see it.
 func (f failure) link() string {
 	const maxBytes = 4096 // the link is replicated to other hosts, and must fit into one message
-	refusal, _ := errors.AsType[acme.Problem](f.err)
-	if link := privateLink.FindString(refusal.Detail); f.kind() == acme.ProblemTypeRateLimited && len(link) <= maxBytes {
+	caProblem, _ := errors.AsType[acme.Problem](f.err)
+	if link := privateLink.FindString(caProblem.Detail); f.kind() == acme.ProblemTypeRateLimited && len(link) <= maxBytes {
 		return link
 	}
 	return ""
@@ -112,37 +112,37 @@ func withLink(s replica.State) string {
 
 // String quotes the CA's error and suggests a fix. Tenants read it, so a private link is replaced by the word LINK.
 func (f failure) String() string {
-	refusal, refused := errors.AsType[acme.Problem](f.err)
-	if !refused {
-		if broken, is := errors.AsType[*url.Error](f.err); is && f.kind() == unavailable {
-			return oneLine("the CA does not answer: " + innermost(broken).Error())
+	caProblem, fromCA := errors.AsType[acme.Problem](f.err)
+	if !fromCA {
+		if networkErr, ok := errors.AsType[*url.Error](f.err); ok && f.kind() == kindUnavailable {
+			return oneLine("the CA does not answer: " + innermost(networkErr).Error())
 		}
 		if errors.Is(f.err, errAccountClosed) {
-			return oneLine(f.err.Error()) + "; " + f.advice()
+			return oneLine(f.err.Error()) + "; " + f.suggestedFix()
 		}
 		// Remove the context that the acmez library adds around the error.
 		message, _, _ := strings.Cut(f.err.Error(), " (order=")
 		return oneLine(strings.TrimPrefix(strings.TrimPrefix(message, "solving challenges: "), "presenting for challenge: "))
 	}
-	said := refusal.Detail
-	if len(refusal.Subproblems) == 1 {
-		said = refusal.Subproblems[0].Detail
+	detail := caProblem.Detail
+	if len(caProblem.Subproblems) == 1 {
+		detail = caProblem.Subproblems[0].Detail
 	}
-	said = challengeURL.ReplaceAllString(said, "${1}TOKEN") // the token differs with each attempt, and the message should not
+	detail = challengeURL.ReplaceAllString(detail, "${1}TOKEN") // the token differs with each attempt, and the message should not
 	if f.kind() == acme.ProblemTypeRateLimited {
-		said = privateLink.ReplaceAllString(said, "LINK")
+		detail = privateLink.ReplaceAllString(detail, "LINK")
 	}
-	parts := []string{`the CA says "` + oneLine(said) + `"`}
-	if f.inValidation() {
-		parts = append(parts, f.elsewhere)
-		if f.unreached != nil {
-			parts = append(parts, f.unreached.Error())
+	parts := []string{`the CA says "` + oneLine(detail) + `"`}
+	if f.isValidationFailure() {
+		parts = append(parts, f.dnsHint)
+		if f.replicationErr != nil {
+			parts = append(parts, f.replicationErr.Error())
 		}
 	}
-	return strings.Join(slices.DeleteFunc(append(parts, f.advice()), func(s string) bool { return s == "" }), "; ")
+	return strings.Join(slices.DeleteFunc(append(parts, f.suggestedFix()), func(s string) bool { return s == "" }), "; ")
 }
 
-func (f failure) advice() string {
+func (f failure) suggestedFix() string {
 	switch {
 	case errors.Is(f.err, errAccountClosed):
 		return "the CA has closed this gateway's account; ask the administrator to run headgate certificates new-account"
@@ -163,7 +163,7 @@ func (f failure) advice() string {
 	case acme.ProblemTypeExternalAccountRequired:
 		return "ask the administrator to set acme.eab"
 	case acme.ProblemTypeDNS, acme.ProblemTypeConnection, acme.ProblemTypeUnauthorized, acme.ProblemTypeIncorrectResponse, acme.ProblemTypeTLS:
-		if !f.inValidation() {
+		if !f.isValidationFailure() {
 			return ""
 		}
 		return map[config.Challenge]string{
@@ -177,7 +177,7 @@ func (f failure) advice() string {
 
 // oneLine makes an untrusted text safe to display: it replaces control characters, and limits the length.
 func oneLine(text string) string {
-	const most = 400
+	const maxRunes = 400
 	runes := []rune(strings.Join(strings.FieldsFunc(text, unicode.IsControl), " "))
-	return string(runes[:min(len(runes), most)])
+	return string(runes[:min(len(runes), maxRunes)])
 }

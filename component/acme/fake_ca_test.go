@@ -28,11 +28,11 @@ import (
 	"headgate/gateway/problem"
 )
 
-// verdict is what the fake CA does when it validates a name.
-type verdict int
+// validationOutcome is what the fake CA does when it validates a name.
+type validationOutcome int
 
 const (
-	passes verdict = iota
+	passes validationOutcome = iota
 	fails
 	// stalls leaves the challenge open with an error, as step-ca and Vault do.
 	stalls
@@ -41,7 +41,7 @@ const (
 )
 
 // testEnv runs a Manager against an in-memory ACME CA and DNS resolver, with the fake clock of testing/synctest.
-type world struct {
+type testEnv struct {
 	t        *testing.T
 	settings config.ACME
 	dir      string
@@ -50,7 +50,7 @@ type world struct {
 	wanted []claim.Order
 
 	mu        sync.Mutex // guards the fields below
-	verdicts  map[string]verdict
+	outcomes  map[string]validationOutcome
 	addresses map[string]string // a name that is not listed points at the gateway
 	accounts  map[string]string // the status of each account, keyed by the X coordinate of its public key
 	// refusal, if it is set, is the response to every new order.
@@ -70,22 +70,22 @@ const gatewayAddress = "192.0.2.1"
 const directoryWithARI = "fake://ca/directory/ari"
 
 // simulate runs a test in a synctest bubble. The test may change env.settings, and then calls env.start.
-func simulate(t *testing.T, test func(t *testing.T, w *world)) {
+func simulate(t *testing.T, test func(t *testing.T, env *testEnv)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{
+		env := &testEnv{
 			t: t, dir: t.TempDir(), stop: func() {},
 			settings: config.ACME{Email: "ops@example.com", CA: "fake://ca/directory", Challenge: config.HTTP01, OrdersPerNamespace: 100},
-			verdicts: map[string]verdict{}, addresses: map[string]string{}, accounts: map[string]string{},
+			outcomes: map[string]validationOutcome{}, addresses: map[string]string{}, accounts: map[string]string{},
 			orders: map[string][]time.Time{}, validated: map[string]bool{}, chains: map[string][]byte{},
 		}
-		defer func() { w.stop() }()
-		test(t, w)
+		defer func() { env.stop() }()
+		test(t, env)
 	})
 }
 
 // start starts the Manager, or restarts it with the current settings.
-func (w *world) start() {
+func (w *testEnv) start() {
 	w.stop()
 	m := New(Config{
 		ACME: w.settings, Host: "a", Dir: w.dir, Now: time.Now, Log: slog.New(slog.DiscardHandler),
@@ -99,7 +99,7 @@ func (w *world) start() {
 	}
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var tasks sync.WaitGroup
-	tasks.Go(func() { m.ca.followClock(ctx, m.signal) })
+	tasks.Go(func() { m.ca.monitor(ctx, m.wakeScheduler) })
 	tasks.Go(func() { _ = m.schedule(ctx) })
 	w.Manager = m
 	w.stop = func() {
@@ -110,7 +110,7 @@ func (w *world) start() {
 }
 
 // requestNames tells the Manager that a namespace needs certificates for additional host names.
-func (w *world) want(namespace string, names ...string) {
+func (w *testEnv) requestNames(namespace string, names ...string) {
 	w.wanted = slices.Clone(w.wanted)
 	for _, name := range names {
 		w.wanted = append(w.wanted, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: namespace}})
@@ -119,7 +119,7 @@ func (w *world) want(namespace string, names ...string) {
 	w.Want(w.wanted)
 }
 
-func numbered(format string, count int) (names []string) {
+func numberedNames(format string, count int) (names []string) {
 	for i := range count {
 		names = append(names, fmt.Sprintf(format, i))
 	}
@@ -127,40 +127,40 @@ func numbered(format string, count int) (names []string) {
 }
 
 // setValidation sets the outcome of the CA's validation of the names, and the address to which they resolve.
-func (w *world) set(v verdict, address string, names ...string) {
-	w.change(func() {
+func (w *testEnv) setValidation(v validationOutcome, address string, names ...string) {
+	w.withLock(func() {
 		for _, name := range names {
-			w.verdicts[name] = v
+			w.outcomes[name] = v
 			w.addresses[name] = address
 		}
 	})
 }
 
-func (w *world) change(f func()) {
+func (w *testEnv) withLock(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
 }
 
 // advance moves the fake clock forward, and waits until the Manager is idle.
-func (w *world) pass(d time.Duration) {
+func (w *testEnv) advance(d time.Duration) {
 	time.Sleep(d) // on the clock of synctest
 	synctest.Wait()
 }
 
-func (w *world) ordersOf(name string) []time.Time {
+func (w *testEnv) ordersOf(name string) []time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.orders[name])
 }
 
-func (w *world) status(name string) Managed {
+func (w *testEnv) status(name string) Managed {
 	list := w.List()
 	return list[slices.IndexFunc(list, func(d Managed) bool { return d.Name == name })]
 }
 
-// expect checks the state of a name, and that its error contains the texts.
-func (w *world) expect(name, state string, texts ...string) {
+// wantState checks the state of a name, and that its error contains the texts.
+func (w *testEnv) wantState(name, state string, texts ...string) {
 	w.t.Helper()
 	d := w.status(name)
 	if d.State != state || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(d.Error, text) }) {
@@ -168,7 +168,7 @@ func (w *world) expect(name, state string, texts ...string) {
 	}
 }
 
-func (w *world) resolveName(_ context.Context, name string) ([]netip.Addr, error) {
+func (w *testEnv) resolveName(_ context.Context, name string) ([]netip.Addr, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if address := w.addresses[name]; address != "" {
@@ -198,7 +198,7 @@ func readSigned(r *http.Request) (s signedRequest) {
 	return s
 }
 
-func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
+func (w *testEnv) RoundTrip(r *http.Request) (*http.Response, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	response := httptest.NewRecorder()
@@ -219,7 +219,7 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // respond implements the CA's endpoints. It returns a PEM chain, an acme.Problem, or another value to encode as JSON.
-func (w *world) respond(header http.Header, r *http.Request) any {
+func (w *testEnv) respond(header http.Header, r *http.Request) any {
 	const base = "fake://ca/"
 	request := readSigned(r)
 	resource, name, _ := strings.Cut(r.URL.Path[1:], "/")
@@ -280,11 +280,11 @@ func (w *world) respond(header http.Header, r *http.Request) any {
 	return struct{}{}
 }
 
-func (w *world) authorization(name string) acme.Authorization {
+func (w *testEnv) authorization(name string) acme.Authorization {
 	challenge := acme.Challenge{Type: acme.ChallengeTypeHTTP01, URL: "fake://ca/challenge/" + name, Token: "token", Status: acme.StatusPending}
 	refused := &acme.Problem{Type: acme.ProblemTypeConnection, Detail: "connection refused"}
 	if w.validated[name] {
-		switch w.verdicts[name] {
+		switch w.outcomes[name] {
 		case passes:
 			challenge.Status = acme.StatusValid
 		case fails:
@@ -298,7 +298,7 @@ func (w *world) authorization(name string) acme.Authorization {
 	return acme.Authorization{Identifier: identifier, Status: challenge.Status, Challenges: []acme.Challenge{challenge}}
 }
 
-func (w *world) sign(encodedCSR string) []byte {
+func (w *testEnv) sign(encodedCSR string) []byte {
 	der, _ := base64.RawURLEncoding.DecodeString(encodedCSR)
 	csr, err := x509.ParseCertificateRequest(der)
 	if err == nil {

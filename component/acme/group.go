@@ -33,7 +33,7 @@ type request struct {
 	Put json.RawMessage `json:"put,omitempty"`
 }
 
-type answer struct {
+type groupResponse struct {
 	// Records is the digest of all records. Wants is the digest of the CA's URL and of the names that need a certificate. It is "" while
 	// the host cannot order.
 	Records string `json:"records,omitempty"`
@@ -46,45 +46,45 @@ type answer struct {
 
 // ServeHTTP handles a request from the Manager of another host.
 func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var q request
-	if err := json.NewDecoder(io.LimitReader(r.Body, gossip.MaxQueryBytes)).Decode(&q); err != nil {
+	var req request
+	if err := json.NewDecoder(io.LimitReader(r.Body, gossip.MaxQueryBytes)).Decode(&req); err != nil {
 		http.Error(w, "it is not a request of ACME", http.StatusBadRequest)
 		return
 	}
-	socket.WriteJSON(w, http.StatusOK, m.answer(r.Context(), q))
+	socket.WriteJSON(w, http.StatusOK, m.handleRequest(r.Context(), req))
 }
 
 // serveDisabled tells another host why this one does not take part in ACME.
 func serveDisabled(w http.ResponseWriter, _ *http.Request) {
-	socket.WriteJSON(w, http.StatusOK, answer{Error: "it has no acme.email, or its daemon needs a restart"})
+	socket.WriteJSON(w, http.StatusOK, groupResponse{Error: "it has no acme.email, or its daemon needs a restart"})
 }
 
-func (m *Manager) answer(ctx context.Context, q request) (a answer) {
+func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupResponse) {
 	switch {
-	case q.Put != nil:
-		theirs, err := replica.Parse(q.Put)
+	case req.Put != nil:
+		theirs, err := replica.Parse(req.Put)
 		if err != nil {
-			return answer{Error: err.Error()}
+			return groupResponse{Error: err.Error()}
 		}
-		a.Record = m.store.Merge(theirs).Encode()
+		resp.Record = m.store.Merge(theirs).Encode()
 		if theirs.State.Challenge != (replica.Challenge{}) {
-			if err := m.challenges.present(ctx); err != nil {
-				a.Error = err.Error()
+			if err := m.challenges.syncTokens(ctx); err != nil {
+				resp.Error = err.Error()
 			}
 		}
-	case q.Get != "":
-		a.Record = m.store.Get(q.Get).Encode()
-	case q.ListAfter != nil:
-		room := gossip.MaxQueryBytes / 2
+	case req.Get != "":
+		resp.Record = m.store.Get(req.Get).Encode()
+	case req.ListAfter != nil:
+		bytesLeft := gossip.MaxQueryBytes / 2
 		for _, r := range m.store.All() {
-			if r.Name > *q.ListAfter && room > 0 {
-				a.List, room = append(a.List, [2]string{r.Name, r.Digest()}), room-len(r.Name)-len(r.Digest())-len(`["",""],`)
+			if r.Name > *req.ListAfter && bytesLeft > 0 {
+				resp.List, bytesLeft = append(resp.List, [2]string{r.Name, r.Digest()}), bytesLeft-len(r.Name)-len(r.Digest())-len(`["",""],`)
 			}
 		}
 	default:
-		a.Records, a.Wants = digestOf(m.store), m.wants()
+		resp.Records, resp.Wants = digestOf(m.store), m.wantsDigest()
 	}
-	return a
+	return resp
 }
 
 func digestOf(store *replica.Store) string {
@@ -96,7 +96,7 @@ func digestOf(store *replica.Store) string {
 }
 
 // wantsDigest computes groupResponse.Wants.
-func (m *Manager) wants() string {
+func (m *Manager) wantsDigest() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.cannotOrder() != nil {
@@ -121,16 +121,16 @@ const sourceGracePeriod = 30 * time.Second
 func (m *Manager) cannotOrder() error {
 	switch {
 	case m.built:
-		return cmp.Or(m.unlisted(), m.ca.condition())
-	case len(m.wanted) > 0 && time.Since(m.group.began) > sourceGracePeriod:
-		return m.ca.condition() // the records of these names are on disk, so the cluster is not needed
+		return cmp.Or(m.checkRecordsLoaded(), m.ca.availabilityError())
+	case len(m.wanted) > 0 && time.Since(m.group.startedAt) > sourceGracePeriod:
+		return m.ca.availabilityError() // the records of these names are on disk, so the cluster is not needed
 	}
 	return errStarting
 }
 
 // checkRecordsLoaded returns an error until the stored certificates have been read from the cluster and from disk. Before that, this
 // host orders no new names, because duplicate orders use up the CA's rate limits.
-func (m *Manager) unlisted() error {
+func (m *Manager) checkRecordsLoaded() error {
 	if m.cfg.Cluster != nil {
 		if listed, err := m.cfg.Cluster.Condition(); !listed {
 			return cmp.Or(err, errStarting)
@@ -149,7 +149,7 @@ var errStarting = errors.New("it is starting")
 const memberGracePeriod = time.Minute
 
 // memberTimeout is how long a member may fail to respond before its work is taken over. It covers short overloads and restarts.
-const silence = 10 * time.Second
+const memberTimeout = 10 * time.Second
 
 // group is this host's view of the others.
 type group struct {
@@ -158,47 +158,47 @@ type group struct {
 	store *replica.Store
 
 	// Only the scheduler updates the fields below.
-	began time.Time
-	known map[string]*member
+	startedAt time.Time
+	known     map[string]*member
 }
 
 type member struct {
 	// reachable is set if the member has responded within memberTimeout. agrees is set if it had the same Wants digest as this host in
 	// the last poll.
-	heard, agrees bool
-	answered      time.Time
+	reachable, agrees bool
+	lastResponse      time.Time
 	// lastAgreed is when agrees was last true, or when the member was first seen.
-	agreed time.Time
+	lastAgreed time.Time
 	// pulledDigests holds the Records digests of both hosts at the last pull. Another pull is pointless until one of them changes.
-	pulled string
+	pulledDigests string
 }
 
 func newGroup(cfg Config, store *replica.Store) *group {
-	return &group{Group: cfg.Group, host: cfg.Host, store: store, began: time.Now(), known: map[string]*member{}}
+	return &group{Group: cfg.Group, host: cfg.Host, store: store, startedAt: time.Now(), known: map[string]*member{}}
 }
 
 // call sends a request to one host. If the response contains a record, it is merged into the local store.
-func (g *group) ask(ctx context.Context, host string, q request) (a answer, err error) {
-	text, _ := json.Marshal(q) // cannot fail for this type
+func (g *group) call(ctx context.Context, host string, req request) (resp groupResponse, err error) {
+	text, _ := json.Marshal(req) // cannot fail for this type
 	if text, err = g.Ask(ctx, host, text); err != nil {
-		return a, err
+		return resp, err
 	}
-	if json.Unmarshal(text, &a) != nil {
-		return a, errors.New("its answer is not understood")
+	if json.Unmarshal(text, &resp) != nil {
+		return resp, errors.New("its answer is not understood")
 	}
-	if a.Record != nil {
-		theirs, err := replica.Parse(a.Record)
+	if resp.Record != nil {
+		theirs, err := replica.Parse(resp.Record)
 		if err != nil {
-			return a, err
+			return resp, err
 		}
 		if theirs.State.Version > 0 { // version 0 means that the other host does not have the record
 			g.store.Merge(theirs)
 		}
 	}
-	if a.Error != "" {
-		return a, errors.New(a.Error)
+	if resp.Error != "" {
+		return resp, errors.New(resp.Error)
 	}
-	return a, nil
+	return resp, nil
 }
 
 // push gives a record to all members, and merges their copies.
@@ -206,8 +206,8 @@ func (g *group) push(ctx context.Context, r *replica.Record) error {
 	if g.Group == nil {
 		return nil
 	}
-	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (answer, error) {
-		return g.ask(ctx, host, request{Put: r.Encode()})
+	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (groupResponse, error) {
+		return g.call(ctx, host, request{Put: r.Encode()})
 	})
 	for _, result := range results {
 		if result.Err != nil {
@@ -223,11 +223,11 @@ func (g *group) poll(ctx context.Context, wants string) error {
 		return nil
 	}
 	for _, m := range g.known {
-		m.heard = time.Since(m.answered) < silence
+		m.reachable = time.Since(m.lastResponse) < memberTimeout
 		m.agrees = false
 	}
 	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (*member, error) {
-		m := cmp.Or(g.known[host], &member{agreed: time.Now()})
+		m := cmp.Or(g.known[host], &member{lastAgreed: time.Now()})
 		return m, g.pollMember(ctx, host, m, wants)
 	})
 	for _, result := range results {
@@ -238,22 +238,22 @@ func (g *group) poll(ctx context.Context, wants string) error {
 
 // pollMember fetches the records in which one host differs from this one, and notes in m whether both want the same certificates.
 func (g *group) pollMember(ctx context.Context, host string, m *member, wants string) error {
-	response, err := g.ask(ctx, host, request{})
+	response, err := g.call(ctx, host, request{})
 	if err != nil {
 		return err
 	}
 	ownDigest := digestOf(g.store)
-	if bothDigests := response.Records + ownDigest; response.Records != ownDigest && bothDigests != m.pulled {
+	if bothDigests := response.Records + ownDigest; response.Records != ownDigest && bothDigests != m.pulledDigests {
 		if err := g.pull(ctx, host); err != nil {
 			return err
 		}
-		m.pulled = bothDigests
+		m.pulledDigests = bothDigests
 	}
-	m.heard = true
-	m.answered = time.Now()
+	m.reachable = true
+	m.lastResponse = time.Now()
 	m.agrees = wants != "" && response.Wants == wants
 	if m.agrees {
-		m.agreed = m.answered
+		m.lastAgreed = m.lastResponse
 	}
 	return nil
 }
@@ -261,13 +261,13 @@ func (g *group) pollMember(ctx context.Context, host string, m *member, wants st
 // pull pages through a host's list of records, and fetches each record whose digest differs from the local copy.
 func (g *group) pull(ctx context.Context, host string) error {
 	for after := ""; ; {
-		page, err := g.ask(ctx, host, request{ListAfter: &after})
+		page, err := g.call(ctx, host, request{ListAfter: &after})
 		if err != nil || len(page.List) == 0 || page.List[len(page.List)-1][0] <= after {
 			return err
 		}
 		for _, entry := range page.List {
 			if after = entry[0]; g.store.Get(after).Digest() != entry[1] {
-				if _, err := g.ask(ctx, host, request{Get: after}); err != nil {
+				if _, err := g.call(ctx, host, request{Get: after}); err != nil {
 					return err
 				}
 			}
@@ -276,42 +276,42 @@ func (g *group) pull(ctx context.Context, host string) error {
 }
 
 // joinTimeout is how long a starting host waits to reach a member, which may already have the certificates that this host lacks.
-const joinTime = 10 * time.Second
+const joinTimeout = 10 * time.Second
 
 // hasJoined reports whether this host has synced with a member, or has waited long enough.
-func (g *group) met() bool {
+func (g *group) hasJoined() bool {
 	for _, m := range g.known {
-		if m.heard {
+		if m.reachable {
 			return true
 		}
 	}
-	return g.Group == nil || time.Since(g.began) > joinTime
+	return g.Group == nil || time.Since(g.startedAt) > joinTimeout
 }
 
 // isLeader reports whether this host should order. It defers to a reachable member whose name sorts first, unless that member has
 // wanted other certificates for longer than memberGracePeriod.
-func (g *group) leads() bool {
+func (g *group) isLeader() bool {
 	for host, m := range g.known {
-		if host < g.host && m.heard && time.Since(m.agreed) < memberGracePeriod {
+		if host < g.host && m.reachable && time.Since(m.lastAgreed) < memberGracePeriod {
 			return false
 		}
 	}
-	return g.met()
+	return g.hasJoined()
 }
 
-// gone reports whether a host was a member, and has left or is cut off.
-func (g *group) gone(host string) bool { m := g.known[host]; return m != nil && !m.heard }
+// isGone reports whether a host was a member, and has left or is cut off.
+func (g *group) isGone(host string) bool { m := g.known[host]; return m != nil && !m.reachable }
 
 // isReachable reports whether host is this host or a member that responds.
-func (g *group) hears(host string) bool {
+func (g *group) isReachable(host string) bool {
 	m := g.known[host]
-	return host == g.host || m != nil && m.heard
+	return host == g.host || m != nil && m.reachable
 }
 
 // hasNewerCASetting is called when host has used a different CA than this host would, the duration ago before now. It reports whether
 // this host's setting acme.ca is the newer one. That is assumed if this host has started since then, or if host now uses the same CA.
 // The check keeps two hosts with different CAs from replacing each other's certificates forever.
-func (g *group) outdates(host string, ago time.Duration) bool {
+func (g *group) hasNewerCASetting(host string, ago time.Duration) bool {
 	m := g.known[host]
-	return host == g.host || m != nil && m.agrees || ago > time.Since(g.began)
+	return host == g.host || m != nil && m.agrees || ago > time.Since(g.startedAt)
 }

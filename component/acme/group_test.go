@@ -22,44 +22,44 @@ import (
 // a name in that record before it orders, and host a is the leader because its name sorts first.
 
 // fakeChannel connects a host directly to one other host. If err is set, all requests fail.
-type link struct {
+type fakeChannel struct {
 	to  *scheduler
 	err error
 }
 
-func (l *link) Members(context.Context) ([]string, error) { return []string{l.to.cfg.Host}, nil }
+func (l *fakeChannel) Members(context.Context) ([]string, error) { return []string{l.to.cfg.Host}, nil }
 
-func (l *link) Ask(ctx context.Context, _ string, text []byte) ([]byte, error) {
+func (l *fakeChannel) Ask(ctx context.Context, _ string, text []byte) ([]byte, error) {
 	var q request
 	if err := errors.Join(l.err, json.Unmarshal(text, &q)); err != nil {
 		return nil, err
 	}
-	return json.Marshal(l.to.answer(ctx, q))
+	return json.Marshal(l.to.handleRequest(ctx, q))
 }
 
 // newHostPair returns two connected hosts that use the given CA URLs, and behave as if they had started an hour ago. Their background
 // tasks do not run, so they never contact a CA.
-func pair(t *testing.T, ofA, ofB string) (a, b *scheduler) {
+func newHostPair(t *testing.T, caOfA, caOfB string) (a, b *scheduler) {
 	t.Helper()
 	start := func(host, ca string) *scheduler {
 		m := New(Config{
-			ACME: config.ACME{CA: ca}, Host: host, Dir: t.TempDir(), Group: &link{}, Now: time.Now, Log: slog.New(slog.DiscardHandler),
+			ACME: config.ACME{CA: ca}, Host: host, Dir: t.TempDir(), Group: &fakeChannel{}, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 			SetTokens: func(context.Context, map[string]string) error { return nil },
 		})
 		m.Want(nil)
-		m.ca.err, m.group.began = nil, time.Now().Add(-time.Hour)
+		m.ca.err, m.group.startedAt = nil, time.Now().Add(-time.Hour)
 		return &scheduler{Manager: m, locks: map[string]seenLock{}}
 	}
-	a, b = start("a", ofA), start("b", ofB)
-	a.cfg.Group.(*link).to, b.cfg.Group.(*link).to = b, a
-	a.exchange(t.Context())
-	b.exchange(t.Context())
+	a, b = start("a", caOfA), start("b", caOfB)
+	a.cfg.Group.(*fakeChannel).to, b.cfg.Group.(*fakeChannel).to = b, a
+	a.syncRecords(t.Context())
+	b.syncRecords(t.Context())
 	return a, b
 }
 
 // lockName marks a.test as being ordered by this host, and replicates the record.
-func (s *scheduler) lock(ctx context.Context) *replica.Record {
-	r, _ := s.edit(ctx, "a.test", func(r *replica.Record) error {
+func (s *scheduler) lockName(ctx context.Context) *replica.Record {
+	r, _ := s.editRecord(ctx, "a.test", func(r *replica.Record) error {
 		r.State.Ordering, r.State.Started = s.cfg.Host, time.Now()
 		return nil
 	})
@@ -71,75 +71,75 @@ const theCA, anotherCA = "https://ca.test", "https://another.test"
 // The setting acme.ca is changed on one host after the other. Meanwhile, the hosts must not keep replacing each other's certificates
 // or cancelling each other's backoff. Host b, which started an hour ago, may only override what host a did before that start.
 func TestHostsWithDifferentCAs(t *testing.T) {
-	failed := &replica.Record{Name: "a.test", State: replica.State{Writer: "a", Started: issuedAt, FailedAt: theCA, RetryAt: issuedAt.Add(60 * day)}}
-	for what, r := range map[string]*replica.Record{"certificate": issued(t, replica.State{}), "backoff": failed} {
-		_, b := pair(t, theCA, anotherCA)
+	failed := &replica.Record{Name: "a.test", State: replica.State{Writer: "a", Started: issuedAt, FailedCA: theCA, RetryAt: issuedAt.Add(60 * day)}}
+	for what, r := range map[string]*replica.Record{"certificate": issuedRecord(t, replica.State{}), "backoff": failed} {
+		_, b := newHostPair(t, theCA, anotherCA)
 		if b.isDue(r, issuedAt.Add(30*time.Minute)) {
 			t.Errorf("b undoes the %s that a has got since b started", what)
 		}
 		if !b.isDue(r, issuedAt.Add(2*time.Hour)) {
 			t.Errorf("b keeps the %s from before its start", what)
 		}
-		if _, b = pair(t, anotherCA, anotherCA); !b.isDue(r, issuedAt.Add(30*time.Minute)) {
+		if _, b = newHostPair(t, anotherCA, anotherCA); !b.isDue(r, issuedAt.Add(30*time.Minute)) {
 			t.Errorf("b keeps the %s although a has changed its CA, too", what)
 		}
 	}
 }
 
-func TestOneLostAnswerTakesNoOrderOver(t *testing.T) {
-	a, b := pair(t, theCA, theCA)
-	r := a.lock(t.Context())
-	b.cfg.Group.(*link).err = errors.New("it does not answer")
-	if b.exchange(t.Context()); b.group.leads() || b.isDue(r, time.Now()) {
+func TestOrderIsTakenOverOnlyAfterTheMemberTimeout(t *testing.T) {
+	a, b := newHostPair(t, theCA, theCA)
+	r := a.lockName(t.Context())
+	b.cfg.Group.(*fakeChannel).err = errors.New("it does not answer")
+	if b.syncRecords(t.Context()); b.group.isLeader() || b.isDue(r, time.Now()) {
 		t.Error("b orders, too")
 	}
-	b.group.known["a"].answered = time.Now().Add(-time.Minute)
-	if b.exchange(t.Context()); !b.group.leads() || !b.isDue(r, time.Now()) {
+	b.group.known["a"].lastResponse = time.Now().Add(-time.Minute)
+	if b.syncRecords(t.Context()); !b.group.isLeader() || !b.isDue(r, time.Now()) {
 		t.Error("b does not take over")
 	}
 }
 
 func TestAnOrderThatWasTakenOverFailsSilently(t *testing.T) {
-	a, b := pair(t, theCA, theCA)
-	a.lock(t.Context())
-	theirs := b.lock(t.Context())
-	a.conclude(t.Context(), "a.test", replica.Issued{}, failure{err: errors.New("refused")})
+	a, b := newHostPair(t, theCA, theCA)
+	a.lockName(t.Context())
+	theirs := b.lockName(t.Context())
+	a.storeOutcome(t.Context(), "a.test", replica.Issued{}, failure{err: errors.New("refused")})
 	if got := b.store.Get("a.test").State; got.Version != theirs.State.Version {
 		t.Errorf("the order of b is disturbed: %+v", got)
 	}
 }
 
 func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
-	a, b := pair(t, theCA, theCA)
+	a, b := newHostPair(t, theCA, theCA)
 	a.challenges.setTokens = func(context.Context, map[string]string) error { return errors.New("it is stopped") }
-	a.lock(t.Context())
+	a.lockName(t.Context())
 	solver := &sharedSolver{Manager: a.Manager, name: "a.test"}
 	err := solver.Present(t.Context(), acme.Challenge{Type: acme.ChallengeTypeHTTP01, Token: "t", KeyAuthorization: "t.k"})
-	if err != nil || solver.unreached == nil || b.challenges.set["a.test/t"] != "t.k" {
-		t.Errorf("error: %v; replication error: %v; tokens of b: %v", err, solver.unreached, b.challenges.set)
+	if err != nil || solver.replicationErr == nil || b.challenges.sentTokens["a.test/t"] != "t.k" {
+		t.Errorf("error: %v; replication error: %v; tokens of b: %v", err, solver.replicationErr, b.challenges.sentTokens)
 	}
 }
 
 func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) {
-	a, b := pair(t, theCA, theCA)
-	a.store.Merge(issued(t, replica.State{Version: 1}))
+	a, b := newHostPair(t, theCA, theCA)
+	a.store.Merge(issuedRecord(t, replica.State{Version: 1}))
 	// Replace the folder of b with an empty file.
 	if err := errors.Join(os.Remove(b.cfg.Dir), os.WriteFile(b.cfg.Dir, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if b.loadRecords(t.Context()) == nil || b.wants() != "" {
+	if b.loadRecords(t.Context()) == nil || b.wantsDigest() != "" {
 		t.Error("b offers to order although its folder cannot be read")
 	}
 	if b.ca.loadRoots(b.cfg.Dir) == nil {
 		t.Error("an empty acme.caFile is accepted")
 	}
-	b.exchange(t.Context())
-	b.round(t.Context())
+	b.syncRecords(t.Context())
+	b.runRound(t.Context())
 	if s, complete := b.overlay.Over(&snapshot.Snapshot{}); !complete || len(s.Secrets) != 1 {
 		t.Errorf("b serves %d certificates; complete: %t", len(s.Secrets), complete)
 	}
 
-	if err := errors.Join(os.Remove(b.cfg.Dir), b.loadRecords(t.Context()), b.store.Save(), b.unlisted()); err != nil {
+	if err := errors.Join(os.Remove(b.cfg.Dir), b.loadRecords(t.Context()), b.store.Save(), b.checkRecordsLoaded()); err != nil {
 		t.Fatal(err)
 	}
 	if stored, err := replica.Read(b.cfg.Dir); len(stored) != 1 || stored[0].Leaf() == nil {
@@ -150,12 +150,12 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 // A daemon that restarts while the Kubernetes API server (its source) is down cannot know which names need certificates. It must keep
 // renewing the certificates that its proxy still serves.
 func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
-	a, b := pair(t, theCA, theCA)
-	a.store.Merge(issued(t, replica.State{Version: 1}))
+	a, b := newHostPair(t, theCA, theCA)
+	a.store.Merge(issuedRecord(t, replica.State{Version: 1}))
 	// The arguments name the objects in the proxy. An ACME certificate appears as "cert/@acme/<name>".
-	restart := func(pointers ...string) *Manager {
+	restart := func(proxyObjects ...string) *Manager {
 		cfg := a.cfg
-		cfg.Served = func() []string { return issuedNames(pointers) }
+		cfg.Served = func() []string { return issuedNames(proxyObjects) }
 		cfg.Cluster = secrets.New("headgate-acme", func() kubernetes.Interface { return nil })
 		m := New(cfg)
 		m.ca.err = nil
@@ -178,11 +178,11 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	if m.cannotOrder() == nil {
 		t.Error("the host orders before its source has had time to answer")
 	}
-	m.group.began = time.Now().Add(-time.Minute)
+	m.group.startedAt = time.Now().Add(-time.Minute)
 	if err := m.cannotOrder(); err != nil {
 		t.Errorf("the host renews nothing: %v", err)
 	}
-	if b.Want(m.wanted); b.wants() == m.wants() {
+	if b.Want(m.wanted); b.wantsDigest() == m.wantsDigest() {
 		t.Error("a member that has read the source leaves the orders to this host")
 	}
 	if m.Want(nil); len(m.List()) > 0 {

@@ -107,7 +107,7 @@ func (m *Manager) Import(ctx context.Context, request ImportRequest) (ImportResu
 	}
 
 	result := ImportResult{NotAfter: pair.Leaf.NotAfter}
-	var unreached error
+	var pushErr error
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(pair.Leaf.DNSNames))) {
 		r, err := m.importName(name, issued, pair.Leaf, now)
 		if err != nil {
@@ -115,11 +115,11 @@ func (m *Manager) Import(ctx context.Context, request ImportRequest) (ImportResu
 			continue
 		}
 		result.Names = append(result.Names, ImportedName{Name: name, Imported: true, Note: m.renewalNote(r)})
-		if unreached == nil { // stop pushing after a failure, to avoid one timeout per name; hosts fetch missed records later
-			unreached = m.group.push(ctx, r)
+		if pushErr == nil { // stop pushing after a failure, to avoid one timeout per name; hosts fetch missed records later
+			pushErr = m.group.push(ctx, r)
 		}
 	}
-	if unreached != nil {
+	if pushErr != nil {
 		result.Warnings = append(result.Warnings,
 			"not every edge host has confirmed the certificate; each fetches it once it can be reached; see headgate status")
 	}
@@ -136,9 +136,9 @@ func checkImport(pair pki.Pair, now time.Time) error {
 	forServers := func(u x509.ExtKeyUsage) bool { return u == x509.ExtKeyUsageServerAuth || u == x509.ExtKeyUsageAny }
 	switch {
 	case !now.Before(leaf.NotAfter):
-		return fmt.Errorf("the certificate expired at %s; import a newer one, or let ACME order the name", stamp(leaf.NotAfter))
+		return fmt.Errorf("the certificate expired at %s; import a newer one, or let ACME order the name", formatTime(leaf.NotAfter))
 	case now.Before(leaf.NotBefore):
-		return fmt.Errorf("the certificate is not valid before %s; import it then, or check this host's clock", stamp(leaf.NotBefore))
+		return fmt.Errorf("the certificate is not valid before %s; import it then, or check this host's clock", formatTime(leaf.NotBefore))
 	case pki.FromStaging(leaf):
 		return errors.New("the certificate is from the staging environment of Let's Encrypt, which clients do not trust; " +
 			"let ACME order the name instead")
@@ -190,7 +190,7 @@ func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Cert
 		case r.Leaf().Equal(leaf):
 			return errors.New("it has this certificate already")
 		case !leaf.NotAfter.After(r.Leaf().NotAfter):
-			return fmt.Errorf("it has a certificate that lasts until %s", stamp(r.Leaf().NotAfter))
+			return fmt.Errorf("it has a certificate that lasts until %s", formatTime(r.Leaf().NotAfter))
 		case isSelfSigned(leaf) && !isSelfSigned(r.Leaf()):
 			return errors.New("it has a valid certificate from a CA, and this one is self-signed")
 		case m.isPubliclyTrusted(r.Issued.Chain, now) && !m.isPubliclyTrusted(issued.Chain, now):
@@ -211,7 +211,7 @@ func (m *Manager) renewalNote(r *replica.Record) string {
 	defer m.mu.Unlock()
 	switch {
 	case slices.ContainsFunc(m.wanted, func(o claim.Order) bool { return string(o.Name) == r.Name }):
-		return "ACME replaces it from " + renewal(r).UTC().Format(time.DateOnly)
+		return "ACME replaces it from " + renewalTime(r).UTC().Format(time.DateOnly)
 	case model.HostName(r.Name).Wildcard() && !slices.Contains(m.cfg.Wildcards, r.Name):
 		return "it is not renewed, because acme.wildcards does not list it"
 	}

@@ -63,10 +63,10 @@ func (s *scheduler) finishOrder(ctx context.Context, name string, certificate Im
 		return nil
 	})
 	if certificate.Chain == "" {
-		s.conclude(ctx, name, replica.Issued{}, failure{err: errors.New("the validation has failed")})
+		s.storeOutcome(ctx, name, replica.Issued{}, failure{err: errors.New("the validation has failed")})
 		return
 	}
-	s.conclude(ctx, name, replica.Issued{
+	s.storeOutcome(ctx, name, replica.Issued{
 		Number: max(r.Issued.Number+1, s.ca.now().Unix()), By: s.cfg.Host, CA: s.cfg.Directory(),
 		Chain: []byte(certificate.Chain), Key: replica.Key(certificate.Key),
 	}, failure{})
@@ -113,16 +113,16 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 }
 
 func TestAnImportReachesTheOtherHosts(t *testing.T) {
-	a, b := pair(t, theCA, theCA)
+	a, b := newHostPair(t, theCA, theCA)
 	ca := newSigner("old")
 	if result := mustImport(t, b, ca.issue(time.Now(), 90*day, "a.test")); a.store.Get("a.test").Leaf() == nil || result.Warnings != nil {
 		t.Errorf("the other host does not have the certificate at once: %+v", result)
 	}
-	b.cfg.Group.(*link).err = errors.New("no route to host")
+	b.cfg.Group.(*fakeChannel).err = errors.New("no route to host")
 	if result := mustImport(t, b, ca.issue(time.Now(), 90*day, "b.test")); len(result.Warnings) != 1 {
 		t.Errorf("a host that is cut off gives the warnings %q", result.Warnings)
 	}
-	if a.exchange(t.Context()); a.store.Get("b.test").Leaf() == nil {
+	if a.syncRecords(t.Context()); a.store.Get("b.test").Leaf() == nil {
 		t.Error("the other host does not fetch what it has missed")
 	}
 }
@@ -137,8 +137,8 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 	s := loneHost(t.TempDir(), "staging", &now)
 	s.finishOrder(t.Context(), "a.test", newSigner("untrusted").issue(now, 90*day, "a.test"))
 	for _, c := range []struct {
-		request ImportRequest
-		skipped string // a part of the reason for skipping the import; "" if it must succeed
+		request    ImportRequest
+		skipReason string // a part of the reason for skipping the import; "" if it must succeed
 	}{
 		{first, ""},
 		{first, "this certificate already"},
@@ -146,8 +146,8 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 		{selfSigned, "self-signed"},
 		{ca.issue(now, 61*day, "a.test"), ""},
 	} {
-		if got := mustImport(t, s, c.request).Names[0]; got.Imported != (c.skipped == "") || !strings.Contains(got.Note, c.skipped) {
-			t.Errorf("got %+v, want it skipped for the reason %q", got, c.skipped)
+		if got := mustImport(t, s, c.request).Names[0]; got.Imported != (c.skipReason == "") || !strings.Contains(got.Note, c.skipReason) {
+			t.Errorf("got %+v, want it skipped for the reason %q", got, c.skipReason)
 		}
 	}
 }
@@ -176,11 +176,11 @@ func TestAnImportFromAPrivateCADoesNotReplaceAPublicCertificate(t *testing.T) {
 	}
 }
 
-func TestImportsThatAreRefused(t *testing.T) {
+func TestUnusableCertificatesAreNotImported(t *testing.T) {
 	now := issuedAt
 	ca := newSigner("old")
 	good := ca.issue(now, day, "a.test")
-	changed := func(change func(*x509.Certificate)) ImportRequest {
+	issueWith := func(change func(*x509.Certificate)) ImportRequest {
 		template := x509.Certificate{DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(day)}
 		change(&template)
 		return ca.sign(template)
@@ -194,13 +194,13 @@ func TestImportsThatAreRefused(t *testing.T) {
 		"not valid before 2027-01-02T00:00:00Z":      ca.issue(now.Add(day), day, "a.test"),
 		"staging environment":                        newSigner("(STAGING) Some Name").issue(now, day, "a.test"),
 		"no host name":                               ca.issue(now, day, "account https://ca.test"),
-		"fullchain.pem": changed(func(c *x509.Certificate) {
+		"fullchain.pem": issueWith(func(c *x509.Certificate) {
 			c.IssuingCertificateURL = []string{"http://ca.test/"}
 		}),
-		"serverAuth": changed(func(c *x509.Certificate) {
+		"serverAuth": issueWith(func(c *x509.Certificate) {
 			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 		}),
-		"more than 20 KiB": changed(func(c *x509.Certificate) {
+		"more than 20 KiB": issueWith(func(c *x509.Certificate) {
 			c.ExtraExtensions = []pkix.Extension{{Id: []int{1, 2, 3}, Value: make([]byte, 16<<10)}}
 		}),
 	} {

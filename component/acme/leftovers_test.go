@@ -14,17 +14,17 @@ import (
 func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {
 	host := &component.Host{Log: slog.New(slog.DiscardHandler)}
 	host.Paths.ACME = t.TempDir()
-	if unused, _ := Component(host); unused.Layer != nil {
+	if withoutCertificates, _ := Component(host); withoutCertificates.Layer != nil {
 		t.Error("a host that has never used ACME has a layer for it")
 	}
 
 	now := issuedAt
 	mustImport(t, loneHost(host.Paths.ACME, theCA, &now), newSigner("old").issue(now, 90*day, "a.test"))
-	off, _ := Component(host)
-	if off.Layer == nil || len(off.Tasks) > 0 {
-		t.Fatalf("want a layer, and no task that could order; got %+v", off)
+	withCertificate, _ := Component(host)
+	if withCertificate.Layer == nil || len(withCertificate.Tasks) > 0 {
+		t.Fatalf("want a layer, and no task that could order; got %+v", withCertificate)
 	}
-	objects, complete := off.Layer.Over(&snapshot.Snapshot{})
+	objects, complete := withCertificate.Layer.Over(&snapshot.Snapshot{})
 	if !complete || len(objects.Secrets) != 1 || objects.Secrets[0].Key != claim.IssuedKey("a.test") {
 		t.Errorf("the layer adds %d Secrets (complete: %t), want only the Secret of a.test", len(objects.Secrets), complete)
 	}

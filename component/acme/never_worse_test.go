@@ -27,7 +27,7 @@ const (
 	ingressHost  model.HostName = "ingress.apps.example"
 	listenerHost model.HostName = "listener.apps.example"
 	routeHost    model.HostName = "route.apps.example"
-	allHosts                    = "*.apps.example"
+	wildcardName                = "*.apps.example"
 )
 
 var siteHosts = []model.HostName{ingressHost, listenerHost, routeHost}
@@ -35,11 +35,11 @@ var siteHosts = []model.HostName{ingressHost, listenerHost, routeHost}
 // site connects the real ACME certificate store to the real builder of the proxy's configuration. The test acts as the CAs, the
 // administrator and the clock.
 type site struct {
-	world   *composetest.World // the Kubernetes objects
-	builder *compose.Builder
-	host    *scheduler
-	now     time.Time
-	result  *compose.Result
+	world    *composetest.World // the Kubernetes objects
+	builder  *compose.Builder
+	acmeHost *scheduler
+	now      time.Time
+	result   *compose.Result
 
 	trusted, untrusted signer
 	// secrets has the certificate in each host's Secret, if the host references it.
@@ -70,14 +70,14 @@ func TestAServedCertificateNeverGetsWorse(t *testing.T) {
 				s.changeSettings, s.changeSettings, s.order, s.order, s.order, s.passTime, s.passTime,
 				s.importCertificate, s.renewSecret, s.removeSecret, s.toggleGrant, s.editIngress, s.editGateways,
 			}).Draw(t, "event")
-			excused := event(t)
+			mayLoseCertificate := event(t)
 			s.build()
 			for _, host := range siteHosts {
-				kept := s.accepts(before[host], host) && !slices.Contains(excused, host)
-				hasSecret := s.accepts(s.secrets[host], host) && (s.granted || host == ingressHost)
-				if (kept || hasSecret) && s.validCertificate(host) == nil {
+				stillValid := s.clientAccepts(before[host], host) && !slices.Contains(mayLoseCertificate, host)
+				hasSecret := s.clientAccepts(s.secrets[host], host) && (s.granted || host == ingressHost)
+				if (stillValid || hasSecret) && s.validCertificate(host) == nil {
 					t.Fatalf("%s has no valid certificate (it had one: %t, its Secret is valid: %t)\n%s%s",
-						host, kept, hasSecret, composetest.Dump(s.result), composetest.Problems(s.result))
+						host, stillValid, hasSecret, composetest.Dump(s.result), composetest.Problems(s.result))
 				}
 			}
 		}
@@ -96,7 +96,7 @@ func newSite(t *rapid.T) *site {
 	s.editIngress(t)
 	s.hostnames = map[model.HostName]string{
 		listenerHost: "hostname: " + string(listenerHost),
-		routeHost:    rapid.SampledFrom([]string{"", "hostname: '" + allHosts + "'"}).Draw(t, "listener"),
+		routeHost:    rapid.SampledFrom([]string{"", "hostname: '" + wildcardName + "'"}).Draw(t, "listener"),
 	}
 	s.references[listenerHost] = rapid.Bool().Draw(t, "the Gateway for one name references a Secret")
 	s.references[routeHost] = rapid.Bool().Draw(t, "the Gateway for many names references a Secret")
@@ -146,19 +146,19 @@ func (s *site) changeSettings(t *rapid.T) []model.HostName {
 		settings.Domains = []string{"apps.example"}
 	}
 	if rapid.Bool().Draw(t, "acme.wildcards") {
-		settings.Wildcards = []string{allHosts}
+		settings.Wildcards = []string{wildcardName}
 	}
 	s.world.UseACME(settings)
 	s.builder = compose.New(s.world.Options)
 
 	// The store keeps records in memory even if it cannot save them. So the test needs no folder, and copies the records to the new store.
 	next := loneHost(os.DevNull, rapid.SampledFrom([]string{"letsencrypt", "staging", "https://private.test"}).Draw(t, "acme.ca"), &s.now)
-	if s.host != nil {
-		for _, r := range s.host.store.All() {
+	if s.acmeHost != nil {
+		for _, r := range s.acmeHost.store.All() {
 			next.store.Merge(r)
 		}
 	}
-	s.host = next
+	s.acmeHost = next
 	return nil
 }
 
@@ -169,32 +169,32 @@ func drawLifetime(t *rapid.T) time.Duration {
 // order carries out the orders that are due. Each may fail.
 func (s *site) order(t *rapid.T) []model.HostName {
 	ca := s.trusted
-	if s.host.cfg.CA == "staging" {
+	if s.acmeHost.cfg.CA == "staging" {
 		ca = s.untrusted
 	}
 	for _, order := range s.result.Orders {
 		name := string(order.Name)
-		if !s.host.isDue(s.host.store.Get(name), s.now) {
+		if !s.acmeHost.isDue(s.acmeHost.store.Get(name), s.now) {
 			continue
 		}
 		var certificate ImportRequest
 		if rapid.Bool().Draw(t, "the order of "+name+" succeeds") {
 			certificate = ca.issue(s.now, drawLifetime(t), name)
 		}
-		s.host.finishOrder(t.Context(), name, certificate)
+		s.acmeHost.finishOrder(t.Context(), name, certificate)
 	}
 	return nil
 }
 
 func (s *site) passTime(t *rapid.T) []model.HostName {
 	s.now = s.now.Add(rapid.SampledFrom([]time.Duration{time.Hour, 5 * day, 31 * day}).Draw(t, "time"))
-	_ = s.host.store.Expire(func(r *replica.Record) bool { return isObsolete(r, s.now) }) // there are no files to remove
+	_ = s.acmeHost.store.Expire(func(r *replica.Record) bool { return isObsolete(r, s.now) }) // there are no files to remove
 	return nil
 }
 
 func (s *site) importCertificate(t *rapid.T) []model.HostName {
-	name := rapid.SampledFrom(append([]model.HostName{allHosts}, siteHosts...)).Draw(t, "imported name")
-	if _, err := s.host.Import(t.Context(), s.trusted.issue(s.now, drawLifetime(t), string(name))); err != nil {
+	name := rapid.SampledFrom(append([]model.HostName{wildcardName}, siteHosts...)).Draw(t, "imported name")
+	if _, err := s.acmeHost.Import(t.Context(), s.trusted.issue(s.now, drawLifetime(t), string(name))); err != nil {
 		t.Fatal(err)
 	}
 	return nil
@@ -238,8 +238,8 @@ func (s *site) toggleGrant(*rapid.T) []model.HostName {
 }
 
 func (s *site) objects() *snapshot.Snapshot {
-	s.host.publish()
-	objects, _ := s.host.overlay.Over(s.world.Snapshot)
+	s.acmeHost.publish()
+	objects, _ := s.acmeHost.overlay.Over(s.world.Snapshot)
 	return objects
 }
 
@@ -255,7 +255,7 @@ func (s *site) requireSameFromScratch(t *rapid.T) {
 }
 
 // clientAccepts reports whether a TLS client would accept the certificate for the host now.
-func (s *site) accepts(c *x509.Certificate, host model.HostName) bool {
+func (s *site) clientAccepts(c *x509.Certificate, host model.HostName) bool {
 	return c != nil && c.Issuer.CommonName == "trusted" && !s.now.Before(c.NotBefore) && s.now.Before(c.NotAfter) &&
 		c.VerifyHostname(string(host)) == nil
 }
@@ -264,7 +264,7 @@ func (s *site) accepts(c *x509.Certificate, host model.HostName) bool {
 func (s *site) validCertificate(host model.HostName) *x509.Certificate {
 	id := s.servedID(host)
 	for _, c := range s.result.Model.Certificates {
-		if leaf, _ := x509.ParseCertificate(c.Chain[0]); c.ID == id && s.accepts(leaf, host) {
+		if leaf, _ := x509.ParseCertificate(c.Chain[0]); c.ID == id && s.clientAccepts(leaf, host) {
 			return leaf
 		}
 	}
@@ -285,7 +285,7 @@ func (s *site) servedID(host model.HostName) model.CertificateID {
 	if at < 0 {
 		return ""
 	}
-	for _, names := range [][]model.HostName{{host}, {allHosts}, nil} {
+	for _, names := range [][]model.HostName{{host}, {wildcardName}, nil} {
 		for _, c := range m.Gateways.Listeners[at].Certificates {
 			if slices.Equal(c.Names, names) {
 				return c.ID

@@ -25,17 +25,17 @@ const orderTimeout = 5 * time.Minute
 // timeoutOf returns how long the order of a name may take. Another host takes over an order that is older.
 func (m *Manager) timeoutOf(name string) time.Duration {
 	if m.challengeFor(name) == config.DNS01 {
-		return orderTimeout + dns01.LongestSolve(m.cfg.DNS)
+		return orderTimeout + dns01.MaxSolveTime(m.cfg.DNS)
 	}
 	return orderTimeout
 }
 
 // errLockedByOther means that another host is ordering the name.
-var errTaken = errors.New("another edge host orders it")
+var errLockedByOther = errors.New("another edge host orders it")
 
-func (m *Manager) owns(r *replica.Record) error {
+func (m *Manager) checkOwnLock(r *replica.Record) error {
 	if r.State.Ordering != m.cfg.Host {
-		return errTaken
+		return errLockedByOther
 	}
 	return nil
 }
@@ -51,48 +51,48 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		}
 		defer release()
 	}
-	r, _ := m.edit(ctx, seen.Name, func(r *replica.Record) error { // an unreachable host fetches the lock later
+	r, _ := m.editRecord(ctx, seen.Name, func(r *replica.Record) error { // an unreachable host fetches the lock later
 		if r.Digest() != seen.Digest() {
-			return errTaken
+			return errLockedByOther
 		}
 		r.State.Ordering = m.cfg.Host
 		r.State.Challenge = replica.Challenge{}
 		r.State.Namespace, r.State.Started, r.State.Renewal = namespace, m.ca.now(), r.Leaf() != nil
 		return nil
 	})
-	if r == nil || m.owns(r) != nil { // the lock is also lost if another host turned out to have a newer certificate
+	if r == nil || m.checkOwnLock(r) != nil { // the lock is also lost if another host turned out to have a newer certificate
 		return
 	}
 	issued, failed := m.obtain(ctx, r)
 	// Record nothing if a shutdown has interrupted the order, or if another host has taken it over.
-	if ctx.Err() != nil && issued.Number == 0 || errors.Is(failed.err, errTaken) {
+	if ctx.Err() != nil && issued.Number == 0 || errors.Is(failed.err, errLockedByOther) {
 		return
 	}
-	m.conclude(ctx, r.Name, issued, failed)
+	m.storeOutcome(ctx, r.Name, issued, failed)
 }
 
 // storeOutcome releases the lock, and stores the certificate or, if failed.err is set, the failure.
-func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issued, failed failure) {
+func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.Issued, failed failure) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // do not lose a certificate to a shutdown
 	defer cancel()
-	r, err := m.edit(ctx, name, func(r *replica.Record) error {
-		if failed.err != nil && m.owns(r) != nil {
-			return errTaken
+	r, err := m.editRecord(ctx, name, func(r *replica.Record) error {
+		if failed.err != nil && m.checkOwnLock(r) != nil {
+			return errLockedByOther
 		}
-		s := &r.State
-		s.Ordering = ""
-		s.Challenge = replica.Challenge{}
+		state := &r.State
+		state.Ordering = ""
+		state.Challenge = replica.Challenge{}
 		if failed.err == nil {
-			m.noteSuccess(r)
+			m.recordSuccess(r)
 		} else {
-			m.noteFailure(r, failed)
+			m.recordFailure(r, failed)
 		}
-		m.adopt(r, issued)
+		m.storeCertificate(r, issued)
 		return nil
 	})
 	if r == nil {
 		if failed.err == nil { // the store has rejected the certificate, so record that as a failure
-			m.conclude(ctx, name, replica.Issued{}, failure{err: err})
+			m.storeOutcome(ctx, name, replica.Issued{}, failure{err: err})
 		}
 		return
 	}
@@ -108,41 +108,41 @@ func (m *Manager) conclude(ctx context.Context, name string, issued replica.Issu
 }
 
 // recordSuccess clears the failures of a record. It must be called before the new certificate replaces the old certificate.
-func (m *Manager) noteSuccess(r *replica.Record) {
-	s := &r.State
-	s.Failure = ""
-	s.FailureLink = ""
-	s.Failures = 0
-	s.FailedAt = ""
-	s.FailedWith = replica.Circumstances{}
-	s.RetryAt = time.Time{}
-	s.EarliestRetry = time.Time{}
+func (m *Manager) recordSuccess(r *replica.Record) {
+	state := &r.State
+	state.Failure = ""
+	state.FailureLink = ""
+	state.Failures = 0
+	state.FailedCA = ""
+	state.FailedWith = replica.Circumstances{}
+	state.RetryAt = time.Time{}
+	state.EarliestRetry = time.Time{}
 	if m.isNewToCA(r) {
-		s.FirstIssued = m.ca.now()
+		state.FirstIssued = m.ca.now()
 	}
 }
 
 // recordFailure stores why an order has failed, and when to retry. RetryAt follows the backoff. EarliestRetry is the earliest time
 // that the CA's rate limits allow, even if the backoff is cut short.
-func (m *Manager) noteFailure(r *replica.Record, failed failure) {
-	s := &r.State
+func (m *Manager) recordFailure(r *replica.Record, failed failure) {
+	state := &r.State
 	now := m.ca.now()
-	s.Failure = failed.String()
-	s.FailureLink = failed.link()
-	s.Failures++
-	s.FailedAt = m.cfg.Directory()
-	s.FailedWith = failed.circumstances
-	s.FailedWith.CABusy = failed.kind() == unavailable || failed.kind() == acme.ProblemTypeRateLimited
-	s.EarliestRetry = now.Add(failed.asked)
-	if failed.inValidation() {
-		s.ValidationsFullAt = failedValidations().spend(s.ValidationsFullAt, now)
-		s.EarliestRetry = later(s.EarliestRetry, failedValidations().nextToken(s.ValidationsFullAt))
+	state.Failure = failed.String()
+	state.FailureLink = failed.link()
+	state.Failures++
+	state.FailedCA = m.cfg.Directory()
+	state.FailedWith = failed.circumstances
+	state.FailedWith.CABusy = failed.kind() == kindUnavailable || failed.kind() == acme.ProblemTypeRateLimited
+	state.EarliestRetry = now.Add(failed.retryAfter)
+	if failed.isValidationFailure() {
+		state.ValidationsFullAt = failedValidations().spend(state.ValidationsFullAt, now)
+		state.EarliestRetry = later(state.EarliestRetry, failedValidations().nextToken(state.ValidationsFullAt))
 	}
-	s.RetryAt = later(now.Add(failed.pause(s.Failures, r.Leaf(), now)), s.EarliestRetry)
+	state.RetryAt = later(now.Add(failed.retryDelay(state.Failures, r.Leaf(), now)), state.EarliestRetry)
 }
 
 func (m *Manager) challengeFor(name string) config.Challenge {
-	if strings.HasPrefix(name, "*.") || claim.BelowAny(name, m.cfg.DNS.Domains) {
+	if strings.HasPrefix(name, "*.") || claim.InAnyDomain(name, m.cfg.DNS.Domains) {
 		return config.DNS01
 	}
 	return m.cfg.Challenge
@@ -158,10 +158,10 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 	if failed.challenge == config.DNS01 {
 		solver := m.newDNSSolver()
 		issued = m.attempt(ctx, r, solver, &failed)
-		failed.elsewhere = solver.Doubt()
+		failed.dnsHint = solver.PropagationWarning()
 	} else {
 		found, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // only a diagnostic, so a failed lookup does not stop the order
-		failed.elsewhere = found.hint
+		failed.dnsHint = found.hint
 		failed.circumstances.Addresses = found.addresses
 		failed.circumstances.PointedHere = found.pointsHere
 		if found.hint != "" {
@@ -169,34 +169,34 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 		}
 		solver := &sharedSolver{Manager: m, name: r.Name}
 		issued = m.attempt(ctx, r, solver, &failed)
-		failed.unreached = solver.unreached
+		failed.replicationErr = solver.replicationErr
 	}
 	failed.err = m.recheckAccount(ctx, failed)
-	if failed.kind() == unavailable {
-		m.ca.doubt()
+	if failed.kind() == kindUnavailable {
+		m.ca.suspendUntilProbed()
 	}
 	return issued, failed
 }
 
 // attempt sends an order to the CA. It stores the error and the CA's retry hints in failed.
 func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, failed *failure) replica.Issued {
-	ctx, asked := withRefusals(ctx)
+	ctx, hints := withRetryHints(ctx)
 	ctx, stop := withStallWatch(ctx, failed.challenge)
 	defer stop()
 	client := &acmez.Client{Client: m.ca.Client, ChallengeSolvers: map[string]acmez.Solver{string(failed.challenge): solver}}
-	issued, err := m.request(ctx, client, r)
-	if stalled, is := errors.AsType[acme.Problem](context.Cause(ctx)); is && err != nil {
+	issued, err := m.requestCertificate(ctx, client, r)
+	if stalled, ok := errors.AsType[acme.Problem](context.Cause(ctx)); ok && err != nil {
 		err = stalled
 	}
 	failed.err = err
-	failed.asked = asked.wait()
-	failed.serverError = err != nil && asked.serverError.Load()
+	failed.retryAfter = hints.wait()
+	failed.serverError = err != nil && hints.serverError.Load()
 	return issued
 }
 
 // requestCertificate performs the ACME protocol. If the CA supports renewal information (ARI), the order names the certificate that it
 // replaces.
-func (m *Manager) request(ctx context.Context, client *acmez.Client, r *replica.Record) (replica.Issued, error) {
+func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, r *replica.Record) (replica.Issued, error) {
 	account, err := m.account(ctx)
 	if err != nil {
 		return replica.Issued{}, err
@@ -211,7 +211,7 @@ func (m *Manager) request(ctx context.Context, client *acmez.Client, r *replica.
 	chains, err := client.ObtainCertificate(ctx, order)
 	// The CA may refuse the field Replaces, for example for a certificate of an earlier account, so retry at once without it. After any
 	// other error, the next attempt omits the field because State.Failure is set.
-	if failed := (failure{err: err}); order.Replaces != nil && failed.kind() == acme.ProblemTypeUnauthorized && !failed.inValidation() {
+	if failed := (failure{err: err}); order.Replaces != nil && failed.kind() == acme.ProblemTypeUnauthorized && !failed.isValidationFailure() {
 		order.Replaces = nil
 		chains, err = client.ObtainCertificate(ctx, order)
 	}

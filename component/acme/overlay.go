@@ -27,7 +27,7 @@ type overlay struct {
 	restoring bool
 	// merged caches baseSecrets with issued inserted, and is nil after issued has changed. The cache pays off because most snapshots
 	// change only endpoints.
-	below, merged []*snapshot.Secret
+	baseSecrets, merged []*snapshot.Secret
 }
 
 // Over implements layers.Layer. It returns base with the certificates added, and whether the result is complete.
@@ -37,9 +37,9 @@ func (o *overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	if len(o.issued) == 0 {
 		return base, !o.restoring
 	}
-	if o.merged == nil || !sorted.EqualSlices(base.Secrets, o.below) {
-		o.below = base.Secrets
-		o.merged = over(base, o.issued).Secrets
+	if o.merged == nil || !sorted.EqualSlices(base.Secrets, o.baseSecrets) {
+		o.baseSecrets = base.Secrets
+		o.merged = withSecrets(base, o.issued).Secrets
 	}
 	next := *base
 	next.Secrets = o.merged
@@ -49,7 +49,7 @@ func (o *overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 // ReadOver adds the certificates stored in dir to s, for commands that run outside the daemon. With an error, it returns s.
 func ReadOver(dir string, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
 	records, err := replica.Read(dir)
-	return over(s, secretsOf(records)), err
+	return withSecrets(s, secretsOf(records)), err
 }
 
 // secretsOf returns a Secret for each record that has a certificate.
@@ -64,7 +64,7 @@ func secretsOf(records []*replica.Record) []*snapshot.Secret {
 }
 
 // withSecrets returns a snapshot with the sorted Secrets inserted. They have a namespace of their own, so they form one contiguous block.
-func over(s *snapshot.Snapshot, issued []*snapshot.Secret) *snapshot.Snapshot {
+func withSecrets(s *snapshot.Snapshot, issued []*snapshot.Secret) *snapshot.Snapshot {
 	if len(issued) == 0 {
 		return s
 	}
@@ -88,7 +88,7 @@ func secretOf(r *replica.Record) *snapshot.Secret {
 func compareSecret(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
 
 // markRestored lets the reconcile loop proceed.
-func (o *overlay) restored() {
+func (o *overlay) markRestored() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.restoring {
@@ -149,7 +149,7 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 	}
 	for _, order := range m.wanted {
 		r := m.store.Get(string(order.Name))
-		why := m.obstacle(r)
+		why := m.blockingReason(r)
 		if why == "" {
 			continue
 		}
@@ -157,7 +157,7 @@ func (m *Manager) findProblems() (found []problem.Problem) {
 		p.Message = "there is no certificate for " + r.Name + ": " + why
 		if r.Leaf() != nil {
 			p.Reason = problem.CertificateNotRenewed
-			p.Message = "the certificate for " + r.Name + " ends on " + stamp(r.Leaf().NotAfter) + " and is not renewed: " + why
+			p.Message = "the certificate for " + r.Name + " ends on " + formatTime(r.Leaf().NotAfter) + " and is not renewed: " + why
 		}
 		found = append(found, p)
 	}

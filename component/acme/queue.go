@@ -13,8 +13,8 @@ import (
 const (
 	// maxOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just waiting
 	// for the CA or for DNS, which can take up to an hour.
-	maxOrders = 16
-	startTime = 2 * time.Second
+	maxOrders    = 16
+	startupPhase = 2 * time.Second
 	// maxOpenOrders limits all orders in progress, including the waiting orders.
 	maxOpenOrders = 128
 )
@@ -29,14 +29,14 @@ const (
 	doubtful
 	// failedBefore means that the last order has failed, and nothing has changed since.
 	failedBefore
-	prospects
+	prospectCount
 )
 
 func (s *scheduler) prospectOf(r *replica.Record) prospect {
-	if r.State.Failures > 0 && r.State.FailedAt == s.cfg.Directory() {
+	if r.State.Failures > 0 && r.State.FailedCA == s.cfg.Directory() {
 		return failedBefore
 	}
-	if seen, known := s.addresses.of(r.Name); known && !seen.pointsHere {
+	if seen, known := s.addresses.latest(r.Name); known && !seen.pointsHere {
 		return doubtful
 	}
 	return promising
@@ -65,28 +65,28 @@ type openOrder struct {
 
 // hasRoomFor reports whether the limits of its lane allow the next order. The caller holds s.mu.
 func (s *scheduler) hasRoomFor(next openOrder) bool {
-	var open, starting, ownOpen, ownStarting int
+	var open, starting, namespaceOpen, namespaceStarting int
 	for _, o := range s.running {
 		if o.lane != next.lane {
 			continue
 		}
-		isStarting := next.started.Sub(o.started) < startTime
+		isStarting := next.started.Sub(o.started) < startupPhase
 		open++
 		if isStarting {
 			starting++
 		}
 		if o.namespace == next.namespace {
-			ownOpen++
+			namespaceOpen++
 			if isStarting {
-				ownStarting++
+				namespaceStarting++
 			}
 		}
 	}
-	return open < maxOpenOrders && starting < maxOrders && ownOpen < maxOpenOrders/2 && ownStarting < maxOrders/2
+	return open < maxOpenOrders && starting < maxOrders && namespaceOpen < maxOpenOrders/2 && namespaceStarting < maxOrders/2
 }
 
 // startOrders goes through the candidates in sequence, and starts an order for each that the limits allow.
-func (s *scheduler) start(ctx context.Context, due []candidate) {
+func (s *scheduler) startOrders(ctx context.Context, due []candidate) {
 	for _, c := range due {
 		if !s.admit(c) {
 			continue
@@ -96,7 +96,7 @@ func (s *scheduler) start(ctx context.Context, due []candidate) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			delete(s.running, c.Name)
-			s.signal()
+			s.wakeScheduler()
 		})
 	}
 }
@@ -106,13 +106,13 @@ func (s *scheduler) admit(c candidate) bool {
 	next := openOrder{lane{c.prospect, s.challengeFor(c.Name) == config.DNS01}, c.namespace, time.Now()}
 	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. The local lock on the record
 	// is not enough, because the other order may run on another host.
-	if twin := twinOf(c.Name); next.lane.byDNS && s.challengeFor(twin) == config.DNS01 && s.isTaken(s.store.Get(twin)) {
+	if twin := twinOf(c.Name); next.lane.byDNS && s.challengeFor(twin) == config.DNS01 && s.isBeingOrdered(s.store.Get(twin)) {
 		return false
 	}
 	now := s.ca.now()
 	// With Let's Encrypt, retries of failing names draw from a token bucket, so that they cannot use up the account's order limit.
-	isRationed := c.prospect == failedBefore && s.cfg.UsesLetsEncrypt() && !c.State.FailedWith.CABusy
-	if isRationed && now.Before(scheduledRetries().nextToken(s.retriesFullAt)) {
+	needsRetryToken := c.prospect == failedBefore && s.cfg.UsesLetsEncrypt() && !c.State.FailedWith.CABusy
+	if needsRetryToken && now.Before(scheduledRetries().nextToken(s.retriesFullAt)) {
 		return false
 	}
 	s.mu.Lock()
@@ -120,7 +120,7 @@ func (s *scheduler) admit(c candidate) bool {
 	if !s.hasRoomFor(next) {
 		return false
 	}
-	if isRationed {
+	if needsRetryToken {
 		s.retriesFullAt = scheduledRetries().spend(s.retriesFullAt, now)
 	}
 	s.running[c.Name] = next

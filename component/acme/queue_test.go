@@ -16,46 +16,46 @@ import (
 // with an error, and one that "hangs" stays open without an error. "a" and "b" are namespaces, and shop is a host name.
 
 func TestTheErrorOfAStalledChallengeIsShown(t *testing.T) {
-	simulate(t, func(_ *testing.T, w *world) {
-		w.start()
-		w.set(stalls, otherAddress, shop)
-		w.want("a", shop)
-		w.pass(15 * time.Second)
-		w.expect(shop, Failing, `the CA says "connection refused"`, "leads to "+otherAddress, "port 80")
+	simulate(t, func(_ *testing.T, env *testEnv) {
+		env.start()
+		env.setValidation(stalls, otherAddress, shop)
+		env.requestNames("a", shop)
+		env.advance(15 * time.Second)
+		env.wantState(shop, Failing, `the CA says "connection refused"`, "leads to "+otherAddress, "port 80")
 	})
 }
 
 func TestAChallengeMaySucceedAtTheCAsSecondAttempt(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		w.start()
-		w.set(stalls, gatewayAddress, shop)
-		w.want("a", shop)
-		w.pass(6 * time.Second)
-		w.set(passes, gatewayAddress, shop)
-		w.pass(10 * time.Second)
-		w.expect(shop, Valid)
+	simulate(t, func(t *testing.T, env *testEnv) {
+		env.start()
+		env.setValidation(stalls, gatewayAddress, shop)
+		env.requestNames("a", shop)
+		env.advance(6 * time.Second)
+		env.setValidation(passes, gatewayAddress, shop)
+		env.advance(10 * time.Second)
+		env.wantState(shop, Valid)
 	})
 }
 
 func TestFailingNamesDoNotDelayAGoodOne(t *testing.T) {
 	for name, c := range map[string]struct {
-		count   int
-		address string
-		lead    time.Duration // how long before the good name the failing names are requested
+		count     int
+		address   string
+		headStart time.Duration // how long before the good name the failing names are requested
 	}{
 		"added together, beyond the share of the namespace": {count: 120, address: otherAddress},
-		"which point at the gateway":                        {count: 20, address: gatewayAddress, lead: 10 * time.Second},
+		"which point at the gateway":                        {count: 20, address: gatewayAddress, headStart: 10 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(_ *testing.T, w *world) {
-				w.start()
-				bad := numbered("old%d.example.com", c.count)
-				w.set(hangs, c.address, bad...)
-				w.want("a", bad...)
-				w.pass(c.lead)
-				w.want("a", shop)
-				w.pass(5 * time.Second)
-				w.expect(shop, Valid)
+			simulate(t, func(_ *testing.T, env *testEnv) {
+				env.start()
+				bad := numberedNames("old%d.example.com", c.count)
+				env.setValidation(hangs, c.address, bad...)
+				env.requestNames("a", bad...)
+				env.advance(c.headStart)
+				env.requestNames("a", shop)
+				env.advance(5 * time.Second)
+				env.wantState(shop, Valid)
 			})
 		})
 	}
@@ -64,27 +64,27 @@ func TestFailingNamesDoNotDelayAGoodOne(t *testing.T) {
 // idleScheduler returns a scheduler without certificates that is not running. Its group has one other gateway host, named b.
 func idleScheduler(t *testing.T, settings config.ACME) *scheduler {
 	t.Helper()
-	s, _ := pair(t, settings.CA, settings.CA)
+	s, _ := newHostPair(t, settings.CA, settings.CA)
 	s.cfg.ACME = settings
 	return s
 }
 
 // newCandidate returns a name without a certificate that is due to be ordered. p says how likely the order is to succeed.
-func newName(name, namespace string, p prospect) candidate {
+func newCandidate(name, namespace string, p prospect) candidate {
 	return candidate{&replica.Record{Name: name}, namespace, p}
 }
 
 func TestOrdersThatWaitForDNSHoldUpNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.HTTP01, DNS: config.ACMEDNS{Domains: []string{"slow.test"}}})
-		for _, name := range numbered("n%d.slow.test", maxOpenOrders) {
-			s.admit(newName(name, "a", promising))
+		for _, name := range numberedNames("n%d.slow.test", maxOpenOrders) {
+			s.admit(newCandidate(name, "a", promising))
 			time.Sleep(time.Second) // on the clock of synctest
 		}
 		if len(s.running) != maxOpenOrders/2 {
 			t.Errorf("one namespace has %d open orders, want %d", len(s.running), maxOpenOrders/2)
 		}
-		if !s.admit(newName(shop, "a", promising)) || !s.admit(newName("b.slow.test", "b", promising)) {
+		if !s.admit(newCandidate(shop, "a", promising)) || !s.admit(newCandidate("b.slow.test", "b", promising)) {
 			t.Error("a name with another challenge or of another namespace has to wait")
 		}
 	})
@@ -98,7 +98,7 @@ func TestADNSOrderGetsTheTimeThatItsRecordNeeds(t *testing.T) {
 	}
 	theirs := &replica.Record{Name: "*.example.com", State: replica.State{Ordering: "b"}}
 	s.locks[theirs.Name] = seenLock{since: time.Now().Add(-time.Hour)}
-	if !s.isTaken(theirs) {
+	if !s.isBeingOrdered(theirs) {
 		t.Error("the order of another host is taken over while it waits for DNS")
 	}
 }
@@ -108,12 +108,12 @@ func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 	s := idleScheduler(t, config.ACME{CA: "letsencrypt", Challenge: config.HTTP01})
 	admitted := 0
 	for i := range 300 {
-		if s.admit(newName(fmt.Sprint("old", i, ".test"), "a", failedBefore)) {
+		if s.admit(newCandidate(fmt.Sprint("old", i, ".test"), "a", failedBefore)) {
 			admitted++
 		}
 		clear(s.running)
 	}
-	if admitted < 100 || admitted > 105 || !s.admit(newName(shop, "a", promising)) {
+	if admitted < 100 || admitted > 105 || !s.admit(newCandidate(shop, "a", promising)) {
 		t.Errorf("%d retries were admitted, want 100 and then a new name", admitted)
 	}
 }
@@ -122,7 +122,7 @@ func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.DNS01})
 		s.store.Merge(&replica.Record{Name: "example.com", State: replica.State{Version: 1, Ordering: "b", Started: time.Now()}})
-		if s.admit(newName("*.example.com", "a", promising)) {
+		if s.admit(newCandidate("*.example.com", "a", promising)) {
 			t.Error("the wildcard is ordered while another host orders its domain")
 		}
 

@@ -13,7 +13,7 @@ type rateLimit struct {
 func failedValidations() rateLimit { return rateLimit{tokens: 5, refill: 12 * time.Minute} }
 
 // scheduledRetries limits the retries of failing names to 100 in three hours. That is a third of the 300 orders that Let's Encrypt allows.
-func scheduledRetries() rateLimit { return rateLimit{tokens: 100, refill: sharePeriod / 100} }
+func scheduledRetries() rateLimit { return rateLimit{tokens: 100, refill: orderQuotaPeriod / 100} }
 
 // spend takes a token, and returns the new state of the bucket. An empty bucket stays empty.
 func (l rateLimit) spend(fullAt, now time.Time) time.Time {

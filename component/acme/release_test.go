@@ -11,10 +11,10 @@ import (
 // responses that were recorded from release 0.4 must still decode, including the certificate records inside them.
 func TestMessagesOfRelease04(t *testing.T) {
 	const file = "testdata/0.4/" + string(topic) + ".txt"
-	samples.DecodeExchanges[request, answer](t, file)
+	samples.DecodeExchanges[request, groupResponse](t, file)
 	records := 0
 	for _, sample := range samples.Messages(t, file, "response") {
-		if record := samples.Decode[answer](t, sample).Record; record != nil {
+		if record := samples.Decode[groupResponse](t, sample).Record; record != nil {
 			samples.Decode[*replica.Record](t, record)
 			records++
 		}

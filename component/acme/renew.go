@@ -29,22 +29,22 @@ type renewCounts struct {
 // renewAll schedules certificate orders for as soon as the CA's rate limits allow. It only updates the stored record of each name, and
 // waits neither for the orders nor for the replication to other hosts.
 func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
-	for _, d := range m.List() {
-		if d.State == Valid && scope != everyName {
+	for _, certificate := range m.List() {
+		if certificate.State == Valid && scope != everyName {
 			counts.valid++
 			continue
 		}
 		now := m.ca.now()
-		r := m.store.Get(d.Name)
-		if waitsAfterFailure(r) {
-			m.endPause(r)
-		} else if d.State == Valid {
-			m.renewValid(d.Name, now)
+		record := m.store.Get(certificate.Name)
+		if waitsAfterFailure(record) {
+			m.endBackoff(record)
+		} else if certificate.State == Valid {
+			m.renewValid(certificate.Name, now)
 		}
 		m.mu.Lock()
-		isHeld := m.held[d.Name] != ""
+		isPostponed := m.postponed[certificate.Name] != ""
 		m.mu.Unlock()
-		if isHeld || r.State.EarliestRetry.After(now) {
+		if isPostponed || record.State.EarliestRetry.After(now) {
 			counts.limited++
 		} else {
 			counts.ordered++
@@ -63,12 +63,12 @@ func (m *Manager) renewValid(name string, now time.Time) {
 
 // markForRenewal makes a name due at once. It overrides both the renewal time that the CA has suggested and the backoff after a failure.
 func markForRenewal(r *replica.Record, now time.Time) {
-	s := &r.State
-	s.RenewAt = now
-	s.Of = r.Issued.Number // RenewAt applies only to the current certificate
-	s.Forced = true
-	s.RetryAt = time.Time{}
-	s.Failure = ""
-	s.FailureLink = ""
-	s.Failures = 0
+	state := &r.State
+	state.RenewAt = now
+	state.RenewFor = r.Issued.Number // RenewAt applies only to the current certificate
+	state.Forced = true
+	state.RetryAt = time.Time{}
+	state.Failure = ""
+	state.FailureLink = ""
+	state.Failures = 0
 }

@@ -58,14 +58,14 @@ func (m *Manager) comesFromOtherCA(r *replica.Record) bool {
 //
 // A staging certificate is discarded if the record has a trusted certificate. The name is then not ordered again until the trusted
 // certificate expires or the setting acme.ca changes. This reuses the backoff fields: RetryAt only applies to the CA in FailedCA.
-func (m *Manager) adopt(r *replica.Record, issued replica.Issued) {
+func (m *Manager) storeCertificate(r *replica.Record, issued replica.Issued) {
 	switch {
 	case issued.Key == nil:
 	case isStagingCA(issued.CA) && hasTrustedCertificate(r, m.ca.now()):
-		r.State.FailedAt = issued.CA
+		r.State.FailedCA = issued.CA
 		r.State.RetryAt = r.Leaf().NotAfter
 		r.State.Forced = false
-		r.State.Of = 0 // a forced renewal is now done, so the default renewal time applies again
+		r.State.RenewFor = 0 // a forced renewal is now done, so the default renewal time applies again
 	case issued.Number > r.Issued.Number:
 		r.Issued = issued
 	}
@@ -75,9 +75,9 @@ func (m *Manager) adopt(r *replica.Record, issued replica.Issued) {
 const stagingNote = "the order at the staging CA has succeeded, but the trusted certificate stays in use; " +
 	"set acme.ca to a production CA so that it is renewed"
 
-// outlastsStaging reports whether stagingNote applies to a record.
-func (m *Manager) outlastsStaging(r *replica.Record) bool {
+// keptDespiteStaging reports whether stagingNote applies to a record.
+func (m *Manager) keptDespiteStaging(r *replica.Record) bool {
 	ca := m.cfg.Directory()
-	return isStagingCA(ca) && r.State.FailedAt == ca && r.State.Failure == "" &&
+	return isStagingCA(ca) && r.State.FailedCA == ca && r.State.Failure == "" &&
 		hasTrustedCertificate(r, m.ca.now()) && r.State.RetryAt.Equal(r.Leaf().NotAfter)
 }

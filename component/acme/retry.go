@@ -42,24 +42,24 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 			settings = s.currentSettings()
 		}
 		failedWith := r.State.FailedWith
-		seen, isKnown := s.addresses.of(r.Name)
+		lookup, isKnown := s.addresses.latest(r.Name)
 		// A host of release 0.3 drops FailedWith from the record, and then there are no addresses to compare with.
-		canCompare := isKnown && failedWith.Settings != "" && seen.at.After(r.State.Started)
+		canCompare := isKnown && failedWith.Settings != "" && lookup.at.After(r.State.Started)
 		var reason string
 		switch {
 		// The settings must be newer than the failure. Otherwise the failure came from another host with different settings, and the two
 		// hosts would keep retrying each other's failures.
 		case failedWith.Settings != settings.hash && now.Sub(r.State.Started) > time.Since(settings.since):
 			reason = "the settings have changed"
-		case canCompare && seen.pointsHere && !failedWith.PointedHere:
+		case canCompare && lookup.pointsHere && !failedWith.PointedHere:
 			reason = "DNS now points at this gateway"
-		case canCompare && seen.addresses != "" && seen.addresses != failedWith.Addresses && count.guesses < maxGuesses:
+		case canCompare && lookup.addresses != "" && lookup.addresses != failedWith.Addresses && count.guesses < maxGuesses:
 			reason = "the name has other addresses in DNS"
 			count.guesses++
 		default:
 			continue
 		}
-		if at, ended := s.endPause(r); ended {
+		if at, ended := s.endBackoff(r); ended {
 			count.all++
 			counts[r.Name] = count
 			s.cfg.Log.Info("a failed order is retried early", "name", r.Name, "reason", reason, "retryAt", at)
@@ -74,7 +74,7 @@ func waitsAfterFailure(r *replica.Record) bool { return r.State.Failures > 0 && 
 // endBackoff schedules a retry for as soon as the CA's rate limits allow, unless the record has changed since the caller read it. It
 // also resets the backoff to a minute, because the retry may fail only because the CA's resolver has cached the old addresses. The
 // other hosts fetch the changed record later.
-func (m *Manager) endPause(seen *replica.Record) (retryAt time.Time, ended bool) {
+func (m *Manager) endBackoff(seen *replica.Record) (retryAt time.Time, ended bool) {
 	retryAt = later(m.ca.now(), seen.State.EarliestRetry)
 	_, err := m.store.Edit(seen.Name, func(r *replica.Record) error {
 		if r.Digest() != seen.Digest() {
@@ -91,7 +91,7 @@ func (m *Manager) endPause(seen *replica.Record) (retryAt time.Time, ended bool)
 func (m *Manager) retryFailed() {
 	for _, r := range m.store.All() {
 		if waitsAfterFailure(r) {
-			m.endPause(r)
+			m.endBackoff(r)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 const (
 	// recordRetention is how long a record is kept after its certificate has expired and its last order began.
-	keepTime   = 7 * 24 * time.Hour
-	pollPeriod = time.Second // the minimum time between two syncs with the other hosts
+	recordRetention = 7 * 24 * time.Hour
+	pollPeriod      = time.Second // the minimum time between two syncs with the other hosts
 )
 
 // scheduler decides when to order and renew ACME certificates. It runs in the goroutine of Manager.schedule.
@@ -28,15 +28,15 @@ type scheduler struct {
 	orders *sync.WaitGroup
 	locks  map[string]seenLock // the locks of other hosts, by name
 	// pollingARI is set while a goroutine fetches renewal information (ARI) from the CA. Only that goroutine may use renewalPolls then.
-	asking atomic.Bool
-	advice map[string]advised
+	pollingARI   atomic.Bool
+	renewalPolls map[string]renewalPoll
 
 	addresses    addressWatch
 	retriedEarly map[string]earlyRetries
 	// retriesFullAt is the state of the token bucket scheduledRetries.
 	retriesFullAt time.Time
 
-	polled             time.Time
+	lastSync           time.Time
 	groupErr, writeErr error         // the last errors from syncing with other hosts and with the cluster
 	skew               time.Duration // the last reported difference between this host's clock and the CA's
 }
@@ -47,17 +47,17 @@ type seenLock struct {
 }
 
 // runRound starts the orders that are due, and publishes the current certificates, problems and faults.
-func (s *scheduler) round(ctx context.Context) {
+func (s *scheduler) runRound(ctx context.Context) {
 	s.dropOwnLocks()
-	_ = s.challenges.present(ctx) // a failure is reported by the host that runs the order
-	if time.Since(s.polled) >= pollPeriod {
-		s.exchange(ctx)
+	_ = s.challenges.syncTokens(ctx) // a failure is reported by the host that runs the order
+	if time.Since(s.lastSync) >= pollPeriod {
+		s.syncRecords(ctx)
 	}
 	// The list of certificates is complete once the other hosts and the cluster have been read, or have had enough time.
-	restored := s.group.met() && (!errors.Is(s.unlisted(), errStarting) || time.Since(s.group.began) > joinTime)
+	restored := s.group.hasJoined() && (!errors.Is(s.checkRecordsLoaded(), errStarting) || time.Since(s.group.startedAt) > joinTimeout)
 	defer func() {
 		if s.publish(); restored {
-			s.overlay.restored()
+			s.overlay.markRestored()
 		}
 	}()
 	s.mu.Lock()
@@ -83,23 +83,23 @@ func (s *scheduler) round(ctx context.Context) {
 			waiting = append(waiting, r)
 		}
 	}
-	held := map[string]string{}
-	due = s.withinShares(due, now, held)
+	postponed := map[string]string{}
+	due = s.applyQuotas(due, now, postponed)
 	switch {
 	case blocked != nil && !errors.Is(blocked, errStarting):
 		for _, c := range due {
-			held[c.Name] = blocked.Error()
+			postponed[c.Name] = blocked.Error()
 		}
-	case blocked == nil && s.group.leads():
+	case blocked == nil && s.group.isLeader():
 		s.watchAddresses(ctx, waiting)
 		s.retryAfterChanges(waiting, now)
-		s.start(ctx, due)
-		s.seekAdvice(ctx, current)
+		s.startOrders(ctx, due)
+		s.fetchRenewalInfo(ctx, current)
 	}
 	faults := s.findFaults()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held = held
+	s.postponed = postponed
 	s.faults = faults
 }
 
@@ -110,7 +110,7 @@ func (s *scheduler) dropOwnLocks() {
 			continue
 		}
 		_, _ = s.store.Edit(r.Name, func(r *replica.Record) error { // the other hosts fetch the change later
-			if r.State.Ordering != s.cfg.Host || s.isTaken(r) {
+			if r.State.Ordering != s.cfg.Host || s.isBeingOrdered(r) {
 				return errUnchanged
 			}
 			r.State.Ordering = ""
@@ -121,26 +121,26 @@ func (s *scheduler) dropOwnLocks() {
 }
 
 // syncRecords removes obsolete records, and syncs the rest with the other hosts and with their copies in the cluster.
-func (s *scheduler) exchange(ctx context.Context) {
-	if s.ca.condition() == nil { // only with the CA's time, because a wrong local clock could delete valid certificates
+func (s *scheduler) syncRecords(ctx context.Context) {
+	if s.ca.availabilityError() == nil { // only with the CA's time, because a wrong local clock could delete valid certificates
 		now := s.ca.now()
 		if err := s.store.Expire(func(r *replica.Record) bool { return isObsolete(r, now) }); err != nil {
 			s.cfg.Log.Warn("old records of ACME are not removed", "err", err)
 		}
 	}
-	s.groupErr = s.group.poll(ctx, s.wants())
+	s.groupErr = s.group.poll(ctx, s.wantsDigest())
 	s.writeErr = nil
-	if c := s.cfg.Cluster; c != nil && s.group.leads() {
+	if c := s.cfg.Cluster; c != nil && s.group.isLeader() {
 		if listed, err := c.Condition(); listed && err == nil {
-			s.writeErr = c.Align(ctx, s.store)
+			s.writeErr = c.Reconcile(ctx, s.store)
 		}
 	}
-	s.polled = time.Now()
+	s.lastSync = time.Now()
 }
 
 func isObsolete(r *replica.Record, now time.Time) bool {
-	return !strings.HasPrefix(r.Name, accountPrefix) && now.Sub(r.State.Started) > keepTime && now.After(r.State.RetryAt) &&
-		(r.Leaf() == nil || now.Sub(r.Leaf().NotAfter) > keepTime)
+	return !strings.HasPrefix(r.Name, accountPrefix) && now.Sub(r.State.Started) > recordRetention && now.After(r.State.RetryAt) &&
+		(r.Leaf() == nil || now.Sub(r.Leaf().NotAfter) > recordRetention)
 }
 
 // findFaults lists this host's ACME problems for its status. An unreachable CA is not listed, because it affects all hosts alike, and
@@ -157,7 +157,7 @@ func (s *scheduler) findFaults() (faults []string) {
 	}
 	if skew := s.cfg.Now().Sub(s.ca.now()); skew.Abs() > toleratedSkew {
 		if (skew - s.skew).Abs() > toleratedSkew {
-			s.ca.doubt() // read the CA's clock again, because the estimate falls behind while a host is suspended
+			s.ca.suspendUntilProbed() // read the CA's clock again, because the estimate falls behind while a host is suspended
 		}
 		s.skew = skew
 		faults = append(faults, fmt.Sprintf("this host's clock differs from the CA's by %s; correct it", skew.Abs().Round(time.Minute)))
@@ -166,8 +166,8 @@ func (s *scheduler) findFaults() (faults []string) {
 }
 
 // renewalTime returns when to replace a certificate: at the stored time if there is one, and otherwise after two thirds of its lifetime.
-func renewal(r *replica.Record) time.Time {
-	if r.State.Of == r.Issued.Number {
+func renewalTime(r *replica.Record) time.Time {
+	if r.State.RenewFor == r.Issued.Number {
 		return r.State.RenewAt
 	}
 	leaf := r.Leaf()
@@ -176,10 +176,10 @@ func renewal(r *replica.Record) time.Time {
 
 const (
 	// minRenewalAge prevents a loop of orders if a CA issues certificates that are due at once.
-	leastLife = time.Minute
+	minRenewalAge = time.Minute
 	// maxPartitionDelay limits how long a renewal waits for an unreachable host, which may be gone for good. It is below the one day of
 	// notice that a CA gives before it revokes a certificate.
-	longestCourtesy = 12 * time.Hour
+	maxPartitionDelay = 12 * time.Hour
 )
 
 // isDue reports whether a name should be ordered now.
@@ -190,17 +190,17 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	ordered := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
 	switch {
 	// Wait during an order or a backoff. A backoff no longer applies once this host has switched to another CA.
-	case s.isTaken(r), now.Before(state.RetryAt) && (state.FailedAt == ca || !s.group.outdates(state.Writer, now.Sub(state.Started))):
+	case s.isBeingOrdered(r), now.Before(state.RetryAt) && (state.FailedCA == ca || !s.group.hasNewerCASetting(state.Writer, now.Sub(state.Started))):
 		return false
 	// Order at once if there is no certificate, if a renewal was forced, or if this host has switched to another CA.
-	case leaf == nil, state.Forced && state.Of == r.Issued.Number, s.comesFromOtherCA(r) && s.group.outdates(r.Issued.By, now.Sub(ordered)):
+	case leaf == nil, state.Forced && state.RenewFor == r.Issued.Number, s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(ordered)):
 		return true
 	}
-	at := renewal(r)
+	renewAt := renewalTime(r)
 	if s.isCutOffFrom(r.Issued.By) { // the host that ordered last may be renewing too, so wait to avoid a duplicate
-		at = at.Add(min(leaf.NotAfter.Sub(at)/2, longestCourtesy))
+		renewAt = renewAt.Add(min(leaf.NotAfter.Sub(renewAt)/2, maxPartitionDelay))
 	}
-	return !now.Before(at) && !now.Before(ordered.Add(min(leastLife, leaf.NotAfter.Sub(leaf.NotBefore)/4)))
+	return !now.Before(renewAt) && !now.Before(ordered.Add(min(minRenewalAge, leaf.NotAfter.Sub(leaf.NotBefore)/4)))
 }
 
 // isCutOffFrom reports whether this host cannot currently exchange records with the given host.
@@ -209,13 +209,13 @@ func (s *scheduler) isCutOffFrom(host string) bool {
 		_, err := s.cfg.Cluster.Condition()
 		return err != nil && host != s.cfg.Host
 	}
-	return s.cfg.Group != nil && !s.group.hears(host)
+	return s.cfg.Group != nil && !s.group.isReachable(host)
 }
 
 // isBeingOrdered reports whether this host is ordering the name, or another host holds a lock on it that has not timed out.
-func (s *scheduler) isTaken(r *replica.Record) bool {
-	by := r.State.Ordering
-	if by == "" || by == s.cfg.Host || s.group.gone(by) {
+func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
+	lockHolder := r.State.Ordering
+	if lockHolder == "" || lockHolder == s.cfg.Host || s.group.isGone(lockHolder) {
 		delete(s.locks, r.Name)
 		s.mu.Lock()
 		defer s.mu.Unlock()

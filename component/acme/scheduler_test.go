@@ -20,7 +20,7 @@ const day = 24 * time.Hour
 var issuedAt = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // issuedRecord returns the stored record of a.test, with a 90-day certificate that the gateway host "a" ordered at issuedAt.
-func issued(t *testing.T, state replica.State) *replica.Record {
+func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 	t.Helper()
 	key, keyPEM := newKey()
 	template := &x509.Certificate{DNSNames: []string{"a.test"}, NotBefore: issuedAt, NotAfter: issuedAt.Add(90 * day)}
@@ -36,27 +36,27 @@ func issued(t *testing.T, state replica.State) *replica.Record {
 
 // Host b decides when to renew a certificate that host a has ordered. Each case checks the exact time at which it becomes due.
 func TestWhenACertificateIsDue(t *testing.T) {
-	of := issuedAt.Unix() // RenewAt only applies if RenewFor is this number
+	certificateNumber := issuedAt.Unix() // RenewAt only applies if RenewFor is this number
 	for _, c := range []struct {
-		name, ca string // ca is the CA of host b, if it differs from the issuer
-		hearsA   bool
-		state    replica.State
-		want     time.Duration // the certificate's age when it becomes due; 0 means at once, and -1 never
+		name, ca     string // ca is the CA of host b, if it differs from the issuer
+		aIsReachable bool
+		state        replica.State
+		want         time.Duration // the certificate's age when it becomes due; 0 means at once, and -1 never
 	}{
-		{name: "after two thirds of the lifetime", hearsA: true, want: 60 * day},
+		{name: "after two thirds of the lifetime", aIsReachable: true, want: 60 * day},
 		{name: "12 hours later if a is unreachable and may renew too", want: 60*day + 12*time.Hour},
-		{name: "that delay is at most half of the remaining time", state: replica.State{Of: of, RenewAt: issuedAt.Add(90*day - 2*time.Hour)}, want: 90*day - time.Hour},
-		{name: "at the time that the CA suggests", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(10 * day)}, want: 10 * day},
-		{name: "the time for an earlier certificate is ignored", hearsA: true, state: replica.State{Of: of - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day},
-		{name: "a suggested time in the past causes no loop", hearsA: true, state: replica.State{Of: of, RenewAt: issuedAt.Add(-day)}, want: leastLife},
-		{name: "after the backoff of a failure", hearsA: true, state: replica.State{RetryAt: issuedAt.Add(61 * day), FailedAt: "https://ca.test"}, want: 61 * day},
-		{name: "a new CA ends the backoff", ca: "staging", hearsA: true, state: replica.State{RetryAt: issuedAt.Add(day), FailedAt: "https://ca.test"}},
-		{name: "the order of an unreachable host is taken over", state: replica.State{Of: of, Forced: true, Ordering: "a"}},
-		{name: "never while a is ordering", hearsA: true, state: replica.State{Ordering: "a"}, want: -1},
+		{name: "that delay is at most half of the remaining time", state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(90*day - 2*time.Hour)}, want: 90*day - time.Hour},
+		{name: "at the time that the CA suggests", aIsReachable: true, state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(10 * day)}, want: 10 * day},
+		{name: "the time for an earlier certificate is ignored", aIsReachable: true, state: replica.State{RenewFor: certificateNumber - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day},
+		{name: "a suggested time in the past causes no loop", aIsReachable: true, state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(-day)}, want: minRenewalAge},
+		{name: "after the backoff of a failure", aIsReachable: true, state: replica.State{RetryAt: issuedAt.Add(61 * day), FailedCA: "https://ca.test"}, want: 61 * day},
+		{name: "a new CA ends the backoff", ca: "staging", aIsReachable: true, state: replica.State{RetryAt: issuedAt.Add(day), FailedCA: "https://ca.test"}},
+		{name: "the order of an unreachable host is taken over", state: replica.State{RenewFor: certificateNumber, Forced: true, Ordering: "a"}},
+		{name: "never while a is ordering", aIsReachable: true, state: replica.State{Ordering: "a"}, want: -1},
 	} {
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: struct{ Group }{}}
-		s := &scheduler{Manager: &Manager{cfg: cfg, group: &group{host: "b", began: time.Now(), known: map[string]*member{"a": {heard: c.hearsA, agrees: c.hearsA}}}}, locks: map[string]seenLock{}}
-		r := issued(t, c.state)
+		s := &scheduler{Manager: &Manager{cfg: cfg, group: &group{host: "b", startedAt: time.Now(), known: map[string]*member{"a": {reachable: c.aIsReachable, agrees: c.aIsReachable}}}}, locks: map[string]seenLock{}}
+		r := issuedRecord(t, c.state)
 		r.State.Started, r.State.Writer = issuedAt, "a"
 		switch {
 		case c.want < 0 && s.isDue(r, issuedAt.Add(100*day)), c.want > 0 && s.isDue(r, issuedAt.Add(c.want-time.Second)):
@@ -67,26 +67,26 @@ func TestWhenACertificateIsDue(t *testing.T) {
 	}
 }
 
-func TestPausesAfterFailures(t *testing.T) {
-	refusal := func(kind string, status int) failure { return failure{err: acme.Problem{Type: kind, Status: status}} }
-	leaf := issued(t, replica.State{}).Leaf()
+func TestRetryDelayAfterFailures(t *testing.T) {
+	caError := func(kind string, status int) failure { return failure{err: acme.Problem{Type: kind, Status: status}} }
+	leaf := issuedRecord(t, replica.State{}).Leaf()
 	for _, c := range []struct {
-		failure  failure
-		failures int // the number of consecutive failures
-		left     time.Duration
-		want     time.Duration // the delay before the next attempt
+		failure     failure
+		failures    int // the number of consecutive failures
+		untilExpiry time.Duration
+		want        time.Duration // the delay before the next attempt
 	}{
-		{refusal(acme.ProblemTypeConnection, 400), 1, 30 * day, time.Minute},
-		{refusal(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},
-		{refusal(acme.ProblemTypeDNS, 400), 1000, 30 * day, 6 * time.Hour},
-		{refusal(acme.ProblemTypeDNS, 400), 1000, 4 * time.Hour, time.Hour},
-		{refusal(acme.ProblemTypeCAA, 403), 3, 30 * day, 16 * time.Hour},
-		{refusal(acme.ProblemTypeServerInternal, 500), 1, 30 * day, 2 * time.Second},
-		{refusal(acme.ProblemTypeRateLimited, 429), 1, 30 * day, time.Hour},
-		{failure{err: acme.Problem{Type: acme.ProblemTypeRateLimited}, asked: 3 * day}, 1, time.Hour, 3 * day},
+		{caError(acme.ProblemTypeConnection, 400), 1, 30 * day, time.Minute},
+		{caError(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},
+		{caError(acme.ProblemTypeDNS, 400), 1000, 30 * day, 6 * time.Hour},
+		{caError(acme.ProblemTypeDNS, 400), 1000, 4 * time.Hour, time.Hour},
+		{caError(acme.ProblemTypeCAA, 403), 3, 30 * day, 16 * time.Hour},
+		{caError(acme.ProblemTypeServerInternal, 500), 1, 30 * day, 2 * time.Second},
+		{caError(acme.ProblemTypeRateLimited, 429), 1, 30 * day, time.Hour},
+		{failure{err: acme.Problem{Type: acme.ProblemTypeRateLimited}, retryAfter: 3 * day}, 1, time.Hour, 3 * day},
 	} {
-		if got := c.failure.pause(c.failures, leaf, leaf.NotAfter.Add(-c.left)); got != c.want {
-			t.Errorf("%v, %d times, with %s left: %s, want %s", c.failure.err, c.failures, c.left, got, c.want)
+		if got := c.failure.retryDelay(c.failures, leaf, leaf.NotAfter.Add(-c.untilExpiry)); got != c.want {
+			t.Errorf("%v, %d times, with %s left: %s, want %s", c.failure.err, c.failures, c.untilExpiry, got, c.want)
 		}
 	}
 }

@@ -21,27 +21,27 @@ import (
 
 const (
 	// orderQuotaPeriod is the window of the setting acme.ordersPerNamespace. It matches Let's Encrypt's order limit per account.
-	sharePeriod = 3 * time.Hour
+	orderQuotaPeriod = 3 * time.Hour
 	// domainPeriod is the window of the setting acme.certificatesPerDomain.
 	domainPeriod = 7 * 24 * time.Hour
 )
 
 // applyQuotas returns the names that may be ordered, and stores the reason for each other name in postponed. The result is sorted by
 // prospect. Within a prospect, renewals come first, and the namespaces take turns. Retries are sorted by how long they have been due.
-func (s *scheduler) withinShares(due []candidate, now time.Time, held map[string]string) (admitted []candidate) {
+func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[string]string) (admitted []candidate) {
 	if len(due) == 0 {
 		return nil
 	}
 	slices.SortStableFunc(due, func(a, b candidate) int { return cmp.Compare(a.prospect, b.prospect) })
 	namespaces := s.countOrders(now)
 	domains := s.countCertificates(now)
-	turns := map[string]int{}
+	queuePosition := map[string]int{}
 	for _, c := range due {
-		if why := cmp.Or(namespaces.refusal(c), domains.refusal(c)); why != "" {
-			held[c.Name] = why
+		if why := cmp.Or(namespaces.denyReason(c), domains.denyReason(c)); why != "" {
+			postponed[c.Name] = why
 			continue
 		}
-		turns[c.Name] = namespaces.add(c)
+		queuePosition[c.Name] = namespaces.add(c)
 		domains.add(c)
 		admitted = append(admitted, c)
 	}
@@ -49,16 +49,16 @@ func (s *scheduler) withinShares(due []candidate, now time.Time, held map[string
 		if a.prospect == failedBefore && b.prospect == failedBefore {
 			return a.State.RetryAt.Compare(b.State.RetryAt)
 		}
-		return cmp.Or(cmp.Compare(a.prospect, b.prospect), cmp.Compare(turns[a.Name], turns[b.Name]))
+		return cmp.Or(cmp.Compare(a.prospect, b.prospect), cmp.Compare(queuePosition[a.Name], queuePosition[b.Name]))
 	})
 	return admitted
 }
 
 // tally counts names by their prospect.
-type tally [prospects]int
+type tally [prospectCount]int
 
 // atLeastAsGood returns the number of names whose prospect is p or better.
-func (t tally) against(p prospect) (count int) {
+func (t tally) atLeastAsGood(p prospect) (count int) {
 	for _, n := range t[:p+1] {
 		count += n
 	}
@@ -71,37 +71,37 @@ func countIn[K comparable](tallies map[K]tally, key K, p prospect) {
 	tallies[key] = t
 }
 
-// namespaceShares enforces acme.ordersPerNamespace during one round of the scheduler.
-type namespaceShares struct {
+// namespaceQuota enforces acme.ordersPerNamespace during one round of the scheduler.
+type namespaceQuota struct {
 	limit int
 	now   time.Time
 	used  map[string]tally
 }
 
-func (s *scheduler) countOrders(now time.Time) namespaceShares {
-	shares := namespaceShares{limit: s.cfg.OrdersPerNamespace, now: now, used: map[string]tally{}}
+func (s *scheduler) countOrders(now time.Time) namespaceQuota {
+	quota := namespaceQuota{limit: s.cfg.OrdersPerNamespace, now: now, used: map[string]tally{}}
 	for _, r := range s.store.All() {
 		switch {
-		case !shares.includes(r):
+		case !quota.includes(r):
 		case r.Leaf() != nil:
-			countIn(shares.used, r.State.Namespace, promising)
+			countIn(quota.used, r.State.Namespace, promising)
 		default:
-			countIn(shares.used, r.State.Namespace, s.prospectOf(r))
+			countIn(quota.used, r.State.Namespace, s.prospectOf(r))
 		}
 	}
-	return shares
+	return quota
 }
 
 // includes reports whether a name already counts against the quota, so that another attempt costs nothing.
-func (n namespaceShares) includes(r *replica.Record) bool {
-	return !r.State.Renewal && n.now.Sub(r.State.Started) < sharePeriod
+func (n namespaceQuota) includes(r *replica.Record) bool {
+	return !r.State.Renewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
 }
 
 // denyReason returns why the namespace may not order the name, or "" if it may. Counting all prospects together, a namespace gets at
 // most twice the limit.
-func (n namespaceShares) refusal(c candidate) string {
+func (n namespaceQuota) denyReason(c candidate) string {
 	used := n.used[c.namespace]
-	if c.Leaf() != nil || n.includes(c.Record) || used.against(c.prospect) < n.limit && used.against(failedBefore) < 2*n.limit {
+	if c.Leaf() != nil || n.includes(c.Record) || used.atLeastAsGood(c.prospect) < n.limit && used.atLeastAsGood(failedBefore) < 2*n.limit {
 		return ""
 	}
 	return fmt.Sprintf("namespace %s has ordered its %d new names of three hours; "+
@@ -109,30 +109,30 @@ func (n namespaceShares) refusal(c candidate) string {
 }
 
 // add counts an order, and returns its place in the queue of its namespace. A renewal has the place 0.
-func (n namespaceShares) add(c candidate) int {
+func (n namespaceQuota) add(c candidate) int {
 	if c.Leaf() != nil {
 		return 0
 	}
 	if !n.includes(c.Record) {
 		countIn(n.used, c.namespace, c.prospect)
 	}
-	return max(n.used[c.namespace].against(c.prospect), 1)
+	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1)
 }
 
-// domainShares divides the CA's limit for each registered domain among the namespaces, during one round of the scheduler.
-type domainShares struct {
+// domainQuota divides the CA's limit for each registered domain among the namespaces, during one round of the scheduler.
+type domainQuota struct {
 	limit rateLimit // the CA's token bucket per domain; it has 0 tokens if the CA has no such limit
 	now   time.Time
 	isNew func(*replica.Record) bool
 	// fullAt estimates, from the stored certificates, when the CA's bucket for each domain will be full again.
 	fullAt map[string]time.Time
 	// issued counts the new certificates of the last week. ordered and orderedBy count the orders that are running or admitted.
-	issued    map[domainUser]int
+	issued    map[domainAndNamespace]int
 	ordered   map[string]tally
-	orderedBy map[domainUser]tally
+	orderedBy map[domainAndNamespace]tally
 }
 
-type domainUser struct{ domain, namespace string }
+type domainAndNamespace struct{ domain, namespace string }
 
 // registeredDomain returns example.co.uk for shop.example.co.uk. Like Let's Encrypt, it follows the Public Suffix List.
 func registeredDomain(name string) string {
@@ -148,19 +148,19 @@ func (m *Manager) isNewToCA(r *replica.Record) bool {
 	return r.Leaf() == nil || r.Issued.CA == staging && m.cfg.Directory() != staging
 }
 
-func (s *scheduler) countCertificates(now time.Time) domainShares {
+func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	perWeek := s.cfg.DomainLimit()
 	if perWeek == 0 {
-		return domainShares{}
+		return domainQuota{}
 	}
-	shares := domainShares{
+	quota := domainQuota{
 		limit: rateLimit{tokens: perWeek, refill: domainPeriod / time.Duration(perWeek)}, now: now, isNew: s.isNewToCA,
-		fullAt: map[string]time.Time{}, issued: map[domainUser]int{}, ordered: map[string]tally{}, orderedBy: map[domainUser]tally{},
+		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordered: map[string]tally{}, orderedBy: map[domainAndNamespace]tally{},
 	}
 	var issued []*replica.Record
 	for _, r := range s.store.All() {
 		if r.State.Ordering != "" {
-			shares.add(candidate{r, r.State.Namespace, s.prospectOf(r)})
+			quota.add(candidate{r, r.State.Namespace, s.prospectOf(r)})
 		}
 		if !r.State.FirstIssued.IsZero() && r.Issued.CA == s.cfg.Directory() {
 			issued = append(issued, r)
@@ -169,28 +169,28 @@ func (s *scheduler) countCertificates(now time.Time) domainShares {
 	slices.SortFunc(issued, func(a, b *replica.Record) int { return a.State.FirstIssued.Compare(b.State.FirstIssued) })
 	for _, r := range issued {
 		domain := registeredDomain(r.Name)
-		shares.fullAt[domain] = shares.limit.spend(shares.fullAt[domain], r.State.FirstIssued)
+		quota.fullAt[domain] = quota.limit.spend(quota.fullAt[domain], r.State.FirstIssued)
 		if now.Sub(r.State.FirstIssued) < domainPeriod {
-			shares.issued[domainUser{domain, r.State.Namespace}]++
+			quota.issued[domainAndNamespace{domain, r.State.Namespace}]++
 		}
 	}
-	return shares
+	return quota
 }
 
-func (d domainShares) appliesTo(c candidate) bool { return d.limit.tokens > 0 && d.isNew(c.Record) }
+func (d domainQuota) appliesTo(c candidate) bool { return d.limit.tokens > 0 && d.isNew(c.Record) }
 
 // denyReason returns why the namespace may not have another certificate, or "" if it may. A namespace may use four fifths of what the
 // other namespaces leave: with a limit of 50, the first gets 40, the second 8 and the third 2. A wildcard is never denied, because it
 // is the recommended way to stay within the limit.
-func (d domainShares) refusal(c candidate) string {
+func (d domainQuota) denyReason(c candidate) string {
 	if !d.appliesTo(c) || strings.HasPrefix(c.Name, "*.") {
 		return ""
 	}
 	domain := registeredDomain(c.Name)
-	user := domainUser{domain, c.namespace}
+	user := domainAndNamespace{domain, c.namespace}
 	spent := d.limit.spent(d.fullAt[domain], d.now)
-	free := d.limit.tokens - spent - d.ordered[domain].against(c.prospect)
-	own := min(d.issued[user], spent) + d.orderedBy[user].against(c.prospect)
+	free := d.limit.tokens - spent - d.ordered[domain].atLeastAsGood(c.prospect)
+	own := min(d.issued[user], spent) + d.orderedBy[user].atLeastAsGood(c.prospect)
 	if own < 4*free { // the same as own < 4/5 * (own + free)
 		return ""
 	}
@@ -206,10 +206,10 @@ func (d domainShares) refusal(c candidate) string {
 		"wait, or ask the administrator to add %s to acme.wildcards", who, d.limit.tokens, domain, wildcard)
 }
 
-func (d domainShares) add(c candidate) {
+func (d domainQuota) add(c candidate) {
 	if d.appliesTo(c) {
 		domain := registeredDomain(c.Name)
 		countIn(d.ordered, domain, c.prospect)
-		countIn(d.orderedBy, domainUser{domain, c.namespace}, c.prospect)
+		countIn(d.orderedBy, domainAndNamespace{domain, c.namespace}, c.prospect)
 	}
 }

@@ -12,34 +12,34 @@ import (
 // The fake CA allows 10 new certificates per week for each registered domain, and a namespace may use four fifths of the available
 // certificates. So "previews" gets 8 for example.com, and "shop" still gets a certificate. Renewals and other domains are not limited.
 func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
-	simulate(t, func(t *testing.T, w *world) {
-		w.settings.CertificatesPerDomain = 10
-		w.start()
-		w.want("previews", numbered("pr%02d.apps.example.com", 12)...)
-		w.pass(time.Minute)
-		w.expect("pr07.apps.example.com", Valid)
-		w.expect("pr08.apps.example.com", Failing, "namespace previews has used its share", "add *.apps.example.com to acme.wildcards")
+	simulate(t, func(t *testing.T, env *testEnv) {
+		env.settings.CertificatesPerDomain = 10
+		env.start()
+		env.requestNames("previews", numberedNames("pr%02d.apps.example.com", 12)...)
+		env.advance(time.Minute)
+		env.wantState("pr07.apps.example.com", Valid)
+		env.wantState("pr08.apps.example.com", Failing, "namespace previews has used its share", "add *.apps.example.com to acme.wildcards")
 
-		w.start() // the count survives a restart
-		w.want("shop", shop)
-		w.want("previews", "pr.example.org")
-		w.pass(10 * time.Second)
-		w.expect(shop, Valid)
-		w.expect("pr.example.org", Valid)
-		w.expect("pr08.apps.example.com", Failing)
+		env.start() // the count survives a restart
+		env.requestNames("shop", shop)
+		env.requestNames("previews", "pr.example.org")
+		env.advance(10 * time.Second)
+		env.wantState(shop, Valid)
+		env.wantState("pr.example.org", Valid)
+		env.wantState("pr08.apps.example.com", Failing)
 
-		w.renewAll(everyName)
-		w.pass(10 * time.Second)
-		if got := len(w.ordersOf("pr00.apps.example.com")); got != 2 {
+		env.renewAll(everyName)
+		env.advance(10 * time.Second)
+		if got := len(env.ordersOf("pr00.apps.example.com")); got != 2 {
 			t.Errorf("a renewal is held back: %d orders", got)
 		}
 
-		w.stop()
-		w.pass(2 * domainPeriod / 10) // the CA's limit refills by two certificates, of which one stays reserved for other namespaces
-		w.start()
-		w.pass(time.Minute)
-		w.expect("pr08.apps.example.com", Valid)
-		w.expect("pr09.apps.example.com", Failing)
+		env.stop()
+		env.advance(2 * domainPeriod / 10) // the CA's limit refills by two certificates, of which one stays reserved for other namespaces
+		env.start()
+		env.advance(time.Minute)
+		env.wantState("pr08.apps.example.com", Valid)
+		env.wantState("pr09.apps.example.com", Failing)
 	})
 }
 
@@ -49,13 +49,13 @@ func TestSharesOfARegisteredDomain(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: ca, OrdersPerNamespace: 100})
 		var due []candidate
 		for _, namespace := range []string{"a", "b", "c"} {
-			for _, name := range numbered("n%d."+namespace+".example.co.uk", 60) {
-				due = append(due, newName(name, namespace, promising))
+			for _, name := range numberedNames("n%d."+namespace+".example.co.uk", 60) {
+				due = append(due, newCandidate(name, namespace, promising))
 			}
 		}
-		due = append(due, newName("*.example.co.uk", "d", promising), newName("another.co.uk", "d", promising))
+		due = append(due, newCandidate("*.example.co.uk", "d", promising), newCandidate("another.co.uk", "d", promising))
 		got := map[string]int{}
-		for _, c := range s.withinShares(due, time.Now(), map[string]string{}) {
+		for _, c := range s.applyQuotas(due, time.Now(), map[string]string{}) {
 			got[c.namespace]++
 		}
 		if [3]int{got["a"], got["b"], got["c"]} != want || got["d"] != 2 {
@@ -67,14 +67,14 @@ func TestSharesOfARegisteredDomain(t *testing.T) {
 // With a quota of two orders, failed names do not block a promising name until they reach twice the quota.
 func TestFailedNamesDoNotUseUpTheShareOfTheirNamespace(t *testing.T) {
 	s := idleScheduler(t, config.ACME{CA: theCA, OrdersPerNamespace: 2})
-	for i, name := range numbered("old%d.test", 4) {
-		failed := replica.State{Version: 1, Namespace: "a", Started: time.Now(), Failures: 1, FailedAt: theCA}
+	for i, name := range numberedNames("old%d.test", 4) {
+		failed := replica.State{Version: 1, Namespace: "a", Started: time.Now(), Failures: 1, FailedCA: theCA}
 		s.store.Merge(&replica.Record{Name: name, State: failed})
-		held := map[string]string{}
-		s.withinShares([]candidate{newName(shop, "a", promising)}, time.Now(), held)
+		postponed := map[string]string{}
+		s.applyQuotas([]candidate{newCandidate(shop, "a", promising)}, time.Now(), postponed)
 		// That upper bound exists because failed orders count against the CA's limit for the account too.
-		if isHeld := strings.Contains(held[shop], "acme.ordersPerNamespace"); isHeld != (i == 3) {
-			t.Errorf("after %d failed names: %q", i+1, held[shop])
+		if isPostponed := strings.Contains(postponed[shop], "acme.ordersPerNamespace"); isPostponed != (i == 3) {
+			t.Errorf("after %d failed names: %q", i+1, postponed[shop])
 		}
 	}
 }

@@ -19,8 +19,8 @@ import (
 // it retries. Vault retries for minutes, and step-ca never closes the challenge. acmez would poll until the order's deadline, and does
 // not report the challenge's error, so the watch reads that error from the CA's responses.
 type stallWatch struct {
-	patience time.Duration // how long a challenge may stay open after its first error
-	giveUp   context.CancelCauseFunc
+	timeout     time.Duration // how long a challenge may stay open after its first error
+	cancelOrder context.CancelCauseFunc
 
 	mu     sync.Mutex // guards the fields below
 	timer  *time.Timer
@@ -32,9 +32,9 @@ type stallWatchKey struct{}
 // withStallWatch returns a context that is cancelled, with the CA's acme.Problem as its cause, when the challenge has stalled.
 func withStallWatch(ctx context.Context, challenge config.Challenge) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	watch := &stallWatch{patience: 10 * time.Second, giveUp: cancel}
+	watch := &stallWatch{timeout: 10 * time.Second, cancelOrder: cancel}
 	if challenge == config.DNS01 {
-		watch.patience = time.Minute // the CA's next attempt may succeed, once its resolver's cache has expired
+		watch.timeout = time.Minute // the CA's next attempt may succeed, once its resolver's cache has expired
 	}
 	return context.WithValue(ctx, stallWatchKey{}, watch), func() {
 		watch.reset()
@@ -72,22 +72,22 @@ func (w *stallWatch) inspect(response *http.Response) {
 	}
 	for _, c := range append(object.Challenges, object.challenge) {
 		if c.Error.Type != "" {
-			w.noteError(c.Error)
+			w.recordError(c.Error)
 		}
 	}
 }
 
 // recordError stores the challenge's latest error, and starts the timeout unless it is already running.
-func (w *stallWatch) noteError(problem acme.Problem) {
+func (w *stallWatch) recordError(problem acme.Problem) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	problem.Resource = acme.Authorization{} // this is how acmez marks an error as a failed validation
 	w.latest = problem
 	if w.timer == nil {
-		w.timer = time.AfterFunc(w.patience, func() {
+		w.timer = time.AfterFunc(w.timeout, func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.giveUp(w.latest)
+			w.cancelOrder(w.latest)
 		})
 	}
 }

@@ -43,18 +43,18 @@ const (
 	Failing = "failing"
 )
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // blockingReason returns why a name does not get its certificate, or "". It ignores a failure at a CA that is no longer configured.
 // The caller holds m.mu.
-func (m *Manager) obstacle(r *replica.Record) string {
-	if m.outlastsStaging(r) && m.ca.now().After(renewal(r)) {
+func (m *Manager) blockingReason(r *replica.Record) string {
+	if m.keptDespiteStaging(r) && m.ca.now().After(renewalTime(r)) {
 		return stagingNote
 	}
-	if r.State.FailedAt != m.cfg.Directory() {
-		return m.held[r.Name]
+	if r.State.FailedCA != m.cfg.Directory() {
+		return m.postponed[r.Name]
 	}
-	return cmp.Or(m.held[r.Name], r.State.Failure)
+	return cmp.Or(m.postponed[r.Name], r.State.Failure)
 }
 
 // List returns the status of all managed names, sorted by name. It returns nil for a nil Manager, which means that ACME is off.
@@ -74,30 +74,30 @@ func (m *Manager) List() (list []Managed) {
 
 func (m *Manager) describe(order claim.Order) Managed {
 	r := m.store.Get(string(order.Name))
-	d := Managed{Name: r.Name, State: Pending, Error: m.obstacle(r)}
+	status := Managed{Name: r.Name, State: Pending, Error: m.blockingReason(r)}
 	if m.built {
-		d.Object = order.Object.String()
+		status.Object = order.Object.String()
 	}
-	if d.Error == r.State.Failure {
-		d.Error = withLink(r.State) // administrators may see the CA's private link, which is hidden from tenants
+	if status.Error == r.State.Failure {
+		status.Error = withLink(r.State) // administrators may see the CA's private link, which is hidden from tenants
 	}
 	if leaf := r.Leaf(); leaf != nil {
-		d.Issuer, d.NotAfter, d.NextOrder = leaf.Issuer.String(), leaf.NotAfter, renewal(r)
-		d.Imported = r.Issued.CA == replica.Imported
-		if m.outlastsStaging(r) {
-			d.NextOrder = r.State.RetryAt
-			d.Note = stagingNote
+		status.Issuer, status.NotAfter, status.NextOrder = leaf.Issuer.String(), leaf.NotAfter, renewalTime(r)
+		status.Imported = r.Issued.CA == replica.Imported
+		if m.keptDespiteStaging(r) {
+			status.NextOrder = r.State.RetryAt
+			status.Note = stagingNote
 		} else if m.comesFromOtherCA(r) {
-			d.NextOrder = leaf.NotBefore // a time in the past, because the replacement is due at once
+			status.NextOrder = leaf.NotBefore // a time in the past, because the replacement is due at once
 		}
-		if m.ca.now().Before(d.NextOrder) {
-			d.State = Valid
+		if m.ca.now().Before(status.NextOrder) {
+			status.State = Valid
 		}
 	}
-	if d.Error != "" {
-		d.State, d.NextOrder = Failing, r.State.RetryAt
+	if status.Error != "" {
+		status.State, status.NextOrder = Failing, r.State.RetryAt
 	}
-	return d
+	return status
 }
 
 // Faults returns this host's current ACME problems, such as a folder that cannot be written.
@@ -112,14 +112,14 @@ var ErrUnknown = errors.New("ACME manages no certificate of that name; write one
 
 // Renew schedules an order for the name at once, even during the backoff after a failure. It does not wait for the order.
 func (m *Manager) Renew(ctx context.Context, name string) error {
-	if !slices.ContainsFunc(m.List(), func(d Managed) bool { return d.Name == name }) {
+	if !slices.ContainsFunc(m.List(), func(status Managed) bool { return status.Name == name }) {
 		return ErrUnknown
 	}
-	return m.force(ctx, name)
+	return m.forceRenewal(ctx, name)
 }
 
-func (m *Manager) force(ctx context.Context, name string) error {
-	r, err := m.edit(ctx, name, func(r *replica.Record) error {
+func (m *Manager) forceRenewal(ctx context.Context, name string) error {
+	r, err := m.editRecord(ctx, name, func(r *replica.Record) error {
 		markForRenewal(r, m.ca.now())
 		return nil
 	})
@@ -130,7 +130,7 @@ func (m *Manager) force(ctx context.Context, name string) error {
 }
 
 // RevocationReasons maps the names of the supported reasons to their codes (RFC 5280 section 5.3.1).
-func Reasons() map[string]int {
+func RevocationReasons() map[string]int {
 	return map[string]int{
 		"unspecified": acme.ReasonUnspecified, "keyCompromise": acme.ReasonKeyCompromise, "superseded": acme.ReasonSuperseded,
 		"cessationOfOperation": acme.ReasonCessationOfOperation,
@@ -157,7 +157,7 @@ func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 	if err := m.revokeAtCA(ctx, r, reason); err != nil {
 		return err
 	}
-	return m.force(ctx, name)
+	return m.forceRenewal(ctx, name)
 }
 
 // revokeAtCA sends the revocation. For the reason keyCompromise, it signs with the certificate's own key, which proves the compromise
@@ -168,7 +168,7 @@ func (m *Manager) revokeAtCA(ctx context.Context, r *replica.Record, reason int)
 	var signer crypto.Signer
 	var err error
 	if reason == acme.ReasonKeyCompromise {
-		if signer, err = pki.PrivateKey(r.Issued.Key); err != nil {
+		if signer, err = pki.ParsePrivateKey(r.Issued.Key); err != nil {
 			return fmt.Errorf("the stored key %w", err)
 		}
 	} else {

@@ -30,7 +30,7 @@ func Companions(h *component.Host, manager *Manager) component.Component {
 	if h.Private {
 		return component.Component{Name: "companions"}
 	}
-	c := &companions{Notifier: layers.NewNotifier(), host: h, wake: make(chan struct{}, 1), keepers: map[string]*clusterKeeper{}}
+	c := &companions{Notifier: layers.NewNotifier(), host: h, wake: make(chan struct{}, 1), reconcilers: map[string]*clusterReconciler{}}
 	c.manager = manager
 	return component.Component{
 		Name: "companions", Tasks: []component.Task{{Run: c.run}},
@@ -49,15 +49,15 @@ type companions struct {
 	wake    chan struct{}                  // signals that pending is set
 
 	// lastServices (by cluster) and backends are the inputs of the previous call of distribute, to detect changes.
-	searched map[string][]*snapshot.Service
-	backends sorted.List[*reach.Backend]
+	lastServices map[string][]*snapshot.Service
+	backends     sorted.List[*reach.Backend]
 
-	mu      sync.Mutex                // guards reconcilers and their fields
-	keepers map[string]*clusterKeeper // by the cluster's name, which is "" if the configuration lists no clusters
+	mu          sync.Mutex                    // guards reconcilers and their fields
+	reconcilers map[string]*clusterReconciler // by the cluster's name, which is "" if the configuration lists no clusters
 }
 
-type clusterKeeper struct {
-	*companion.Keeper
+type clusterReconciler struct {
+	*companion.Reconciler
 	stop     context.CancelFunc
 	home     bool
 	services []*snapshot.Service
@@ -71,7 +71,7 @@ func (c *companions) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) { 
 func (c *companions) reconfigure(*config.Config) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.keepers) > 0 {
+	if len(c.reconcilers) > 0 {
 		c.Notify()
 	}
 }
@@ -111,19 +111,19 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	active := map[string]*clusterKeeper{}
-	searchedBefore := c.searched
-	c.searched = map[string][]*snapshot.Service{}
+	active := map[string]*clusterReconciler{}
+	previousServices := c.lastServices
+	c.lastServices = map[string][]*snapshot.Service{}
 	for _, cluster := range all {
 		services := run.Objects.Services
 		if !cluster.Home {
 			services = cluster.Objects.Services
 		}
-		c.searched[cluster.Name] = services
-		keeper := c.keepers[cluster.Name]
-		if sameBackends && sorted.SameSlice(services, searchedBefore[cluster.Name]) && (keeper == nil || keeper.home == cluster.Home) {
-			if keeper != nil {
-				active[cluster.Name] = keeper
+		c.lastServices[cluster.Name] = services
+		reconciler := c.reconcilers[cluster.Name]
+		if sameBackends && sorted.SameSlice(services, previousServices[cluster.Name]) && (reconciler == nil || reconciler.home == cluster.Home) {
+			if reconciler != nil {
+				active[cluster.Name] = reconciler
 			}
 			continue // a changed endpoint must not cause a search through all Services
 		}
@@ -131,24 +131,24 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		if len(demands) == 0 || cluster.Home && c.host.Cluster == nil { // without an API server, no Service can be created
 			continue
 		}
-		if keeper == nil {
-			keeper = c.start(ctx, cluster.Name, running)
+		if reconciler == nil {
+			reconciler = c.start(ctx, cluster.Name, running)
 		}
-		keeper.home = cluster.Home
-		keeper.services = services
-		keeper.Want(demands)
-		active[cluster.Name] = keeper
+		reconciler.home = cluster.Home
+		reconciler.services = services
+		reconciler.Want(demands)
+		active[cluster.Name] = reconciler
 	}
-	for name, keeper := range c.keepers {
+	for name, reconciler := range c.reconcilers {
 		if active[name] == nil {
-			keeper.stop()
+			reconciler.stop()
 			c.Notify() // rebuild, so that the problems of this reconciler disappear
 		}
 	}
-	c.keepers = active
+	c.reconcilers = active
 }
 
-func (c *companions) start(ctx context.Context, name string, running *sync.WaitGroup) *clusterKeeper {
+func (c *companions) start(ctx context.Context, name string, running *sync.WaitGroup) *clusterReconciler {
 	settings := companion.Config{
 		Lease: rbac.From(c.host.Config).CompanionLease(), Identity: c.host.Name, Changed: c.Notify,
 		Logger: c.host.Log.With("component", "companions"),
@@ -160,18 +160,18 @@ func (c *companions) start(ctx context.Context, name string, running *sync.WaitG
 		settings.Logger = settings.Logger.With("cluster", name)
 	}
 	ctx, stop := context.WithCancel(ctx)
-	keeper := &clusterKeeper{Keeper: companion.New(settings), stop: stop}
-	running.Go(func() { keeper.Run(ctx) })
-	return keeper
+	reconciler := &clusterReconciler{Reconciler: companion.New(settings), stop: stop}
+	running.Go(func() { reconciler.Run(ctx) })
+	return reconciler
 }
 
 // observeHealth pauses the removal of companions while the home's routes or a cluster's Services may be outdated.
 func (c *companions) observeHealth(status *admin.Status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for name, keeper := range c.keepers {
-		away := slices.ContainsFunc(status.Clusters, func(other admin.Cluster) bool { return other.Name == name && !other.Source.Healthy })
-		keeper.SetCurrent(status.Source.Healthy && !away)
+	for name, reconciler := range c.reconcilers {
+		unreachable := slices.ContainsFunc(status.Clusters, func(other admin.Cluster) bool { return other.Name == name && !other.Source.Healthy })
+		reconciler.SetCurrent(status.Source.Healthy && !unreachable)
 	}
 }
 
@@ -179,28 +179,28 @@ func (c *companions) addProblems(result *compose.Result) *compose.Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var problems []problem.Problem
-	for name, keeper := range c.keepers {
+	for name, reconciler := range c.reconcilers {
 		if !c.host.CurrentConfig().Reach.Companions {
-			problems = append(problems, keeper.stillNeeded(name, result.Backends.Slice())...)
+			problems = append(problems, reconciler.stillNeeded(name, result.Backends.Slice())...)
 		}
-		refusals := keeper.Refusals()
+		refusals := reconciler.Refusals()
 		if len(refusals) == 0 {
 			continue
 		}
-		for _, service := range keeper.services {
+		for _, service := range reconciler.services {
 			if why, refused := refusals[service.Key]; refused {
-				problems = append(problems, keeper.problemOf(name, service, "cannot be written", why))
+				problems = append(problems, reconciler.problemOf(name, service, "cannot be written", why))
 			}
 		}
 	}
 	if len(problems) == 0 {
 		return result
 	}
-	return result.With(problems)
+	return result.WithProblems(problems)
 }
 
 // stillNeeded warns about the Services that will be unreachable once their companions are removed.
-func (k *clusterKeeper) stillNeeded(name string, backends []*reach.Backend) (problems []problem.Problem) {
+func (k *clusterReconciler) stillNeeded(name string, backends []*reach.Backend) (problems []problem.Problem) {
 	cluster := snapshot.Cluster{Name: name, Home: k.home}
 	needed := map[snapshot.Key]bool{}
 	for _, b := range backends {
@@ -218,7 +218,7 @@ func (k *clusterKeeper) stillNeeded(name string, backends []*reach.Backend) (pro
 }
 
 // problemOf describes a problem with a Service's companion. It is only a warning, because an unreachable Service is reported separately.
-func (k *clusterKeeper) problemOf(cluster string, service *snapshot.Service, what, why string) problem.Problem {
+func (k *clusterReconciler) problemOf(cluster string, service *snapshot.Service, what, why string) problem.Problem {
 	object := problem.ObjectOf("Service", &service.Meta)
 	where := ""
 	if !k.home {

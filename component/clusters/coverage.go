@@ -35,7 +35,7 @@ func newCoverage(run *component.Sync) coverage {
 }
 
 // whyCannotServe returns why a cluster has no healthy endpoint for the upstream of served, or "" if it has one.
-func (c coverage) gap(cluster *snapshot.Cluster, served *reach.Backend) string {
+func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backend) string {
 	b := c.backends[served.Upstream][cluster.Qualifier()]
 	if b == nil {
 		return fmt.Sprintf("no such Service with port %d is known", served.Port)
@@ -82,7 +82,7 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 		case !cluster.Home && served.HomeOnly != "":
 			missing[key] = Missing{Service: key.String(), Why: served.HomeOnly, HomeOnly: true}
 		default:
-			if why := c.gap(cluster, served); why != "" {
+			if why := c.whyCannotServe(cluster, served); why != "" {
 				missing[key] = Missing{Service: key.String(), Why: why}
 			} else {
 				addReady(pods, c.backends[served.Upstream][cluster.Qualifier()])
@@ -106,14 +106,14 @@ func addReady(pods map[netip.Addr]bool, b *reach.Backend) {
 }
 
 // servicesLostWith lists the Services that work now, but would have no healthy endpoint with the clusters and traffic shares in next.
-func (c coverage) lostWith(next []*snapshot.Cluster) []string {
+func (c coverage) servicesLostWith(next []*snapshot.Cluster) []string {
 	var lost []string
 	for _, served := range c.served {
 		// Skip an upstream that only the home serves, whatever the shares, and an upstream that is down already.
-		if c.run.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil || c.outage(c.run.Objects.Clusters, served) != "" {
+		if c.run.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil || c.outageReason(c.run.Objects.Clusters, served) != "" {
 			continue
 		}
-		if why := c.outage(next, served); why != "" {
+		if why := c.outageReason(next, served); why != "" {
 			lost = append(lost, fmt.Sprintf("%s (%s)", served.Service, why))
 		}
 	}
@@ -121,17 +121,17 @@ func (c coverage) lostWith(next []*snapshot.Cluster) []string {
 }
 
 // outageReason returns why none of the clusters that get traffic can serve an upstream, or "" if one can.
-func (c coverage) outage(clusters []*snapshot.Cluster, served *reach.Backend) string {
+func (c coverage) outageReason(clusters []*snapshot.Cluster, served *reach.Backend) string {
 	why := "no cluster with a weight lists its namespace"
 	for _, cluster := range clusters {
 		if namespace := served.Service.Namespace; !cluster.Covers(namespace) || !cluster.ShareIn(namespace).InUse() {
 			continue
 		}
-		gap := c.gap(cluster, served)
-		if gap == "" {
+		reason := c.whyCannotServe(cluster, served)
+		if reason == "" {
 			return ""
 		}
-		why = cluster.Name + ": " + gap
+		why = cluster.Name + ": " + reason
 	}
 	return why
 }

@@ -78,7 +78,7 @@ func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 		}
 	}
 	hosts := append([]HostDrain{m.drainHere(ctx, in.Name)}, m.drainOfPartners(ctx, in.Name)...)
-	return judgeDrain(in.Name, hosts, time.Duration(in.SessionIdleSeconds)*time.Second), nil
+	return summarizeDrain(in.Name, hosts, time.Duration(in.SessionIdleSeconds)*time.Second), nil
 }
 
 // servedCluster returns the configuration that the proxy runs, and the named cluster in it. Both are nil if it has no such cluster.
@@ -104,24 +104,24 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 		}
 	}
 	// The home cluster, which defines the routes, keeps the traffic of Services that are not spread over clusters.
-	alone := map[string]bool{}
+	homeOnly := map[string]bool{}
 	for b := range r.Backends.All() {
 		if c.Home && b.Cluster == "" && len(b.Endpoints) > 0 && r.Model.UpstreamNamed(b.Upstream).Clusters == nil {
-			alone[b.Service.String()] = true
+			homeOnly[b.Service.String()] = true
 		}
 	}
-	if len(alone) == 0 {
+	if len(homeOnly) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("cluster %s is the home, and only the home serves %s: choose another home with `headgate clusters home` first",
-		c.Name, firstFew(slices.Sorted(maps.Keys(alone))))
+		c.Name, firstFew(slices.Sorted(maps.Keys(homeOnly))))
 }
 
 // whyStillNeeded returns a reason if no other cluster can serve some Service, or "". That happens when a standby cluster has taken a
 // Service over. The Service may have no traffic now, but would fail without the cluster.
 func whyStillNeeded(run *component.Sync, c *snapshot.Cluster) string {
 	others := slices.DeleteFunc(slices.Clone(run.Objects.Clusters), func(other *snapshot.Cluster) bool { return other == c })
-	if lost := newCoverage(run).lostWith(others); len(lost) > 0 {
+	if lost := newCoverage(run).servicesLostWith(others); len(lost) > 0 {
 		return fmt.Sprintf("cluster %s is the only one that can serve %s: deploy them in another cluster first", c.Name, firstFew(lost))
 	}
 	return ""
@@ -157,7 +157,7 @@ func (m *Manager) silentHosts(ctx context.Context) map[string]HostDrain {
 	if !m.host.InGroup() {
 		return silent
 	}
-	status, err := vipclient.Ask(ctx, vipclient.PathsOf(m.host.Config))
+	status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(m.host.Config))
 	if err != nil {
 		return map[string]HostDrain{"(group)": {Name: "(group)", Error: err.Error()}}
 	}
@@ -170,7 +170,7 @@ func (m *Manager) silentHosts(ctx context.Context) map[string]HostDrain {
 }
 
 // summarizeDrain fills in the field Left of each host, and decides whether the cluster is drained.
-func judgeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Drain {
+func summarizeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Drain {
 	d := Drain{Cluster: cluster, Drained: true}
 	within := func(seconds *float64, limit time.Duration) bool { return seconds != nil && *seconds < limit.Seconds() }
 	for _, h := range hosts {

@@ -31,9 +31,9 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 	addresses := backendAddresses(run, c)
 	err := m.countSockets(ctx, &h, run.Result.Model, name, addresses)
 	if err == nil && slices.ContainsFunc(run.Result.Model.Streams, (*model.Stream).InKernel) {
-		var figures map[forward.Key]forward.Figures
-		if figures, err = m.host.Forwarded(ctx); err == nil {
-			err = h.countKernelFlows(run.Result.Model, figures, addresses)
+		var counters map[forward.Key]forward.Stats
+		if counters, err = m.host.Forwarded(ctx); err == nil {
+			err = h.countKernelFlows(run.Result.Model, counters, addresses)
 		}
 	}
 	if err != nil {
@@ -77,18 +77,18 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 		}
 	}
 	// The pod networks of two clusters may overlap. If the proxy's configuration assigns an address only to other clusters, exclude it.
-	own := map[netip.AddrPort]bool{}
+	inThisCluster := map[netip.AddrPort]bool{}
 	for u := range run.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {
-			own[p.Address] = own[p.Address] || u.ClusterOf(p) == c.Name
-			addresses[p.Address] = own[p.Address]
+			inThisCluster[p.Address] = inThisCluster[p.Address] || u.ClusterOf(p) == c.Name
+			addresses[p.Address] = inThisCluster[p.Address]
 		}
 	}
 	return addresses
 }
 
 // countSockets counts the busy and the idle sockets to the given addresses. They belong to nginx and to the TCP and UDP proxy.
-func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.Model, name string, to map[netip.AddrPort]bool) error {
+func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.Model, name string, addresses map[netip.AddrPort]bool) error {
 	activity, err := m.host.Proxy.ClusterActivity(ctx, name)
 	if err != nil {
 		return fmt.Errorf("ask the proxy: %w", err)
@@ -100,7 +100,7 @@ func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.
 		transports = append(transports, model.UDP)
 	}
 	for _, transport := range transports {
-		open, err := connections.OfOtherProcesses(transport, func(remote netip.AddrPort) bool { return to[remote] })
+		open, err := connections.OfOtherProcesses(transport, func(remote netip.AddrPort) bool { return addresses[remote] })
 		if err != nil {
 			return err
 		}
@@ -116,14 +116,14 @@ func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.
 }
 
 // countKernelFlows counts the connections to the given addresses that the kernel forwards without a proxy.
-func (h *HostDrain) countKernelFlows(served *model.Model, figures map[forward.Key]forward.Figures, to map[netip.AddrPort]bool) error {
+func (h *HostDrain) countKernelFlows(served *model.Model, counters map[forward.Key]forward.Stats, addresses map[netip.AddrPort]bool) error {
 	for _, s := range served.Streams {
-		f := figures[forward.KeyOf(s)]
+		f := counters[forward.KeyOf(s)]
 		if s.InKernel() && f.Active > 0 && f.ActiveByPeer == nil {
 			return errors.New("its VIP process is of an older release, and cannot count connections by cluster: restart headgate-vip")
 		}
 		for peer, active := range f.ActiveByPeer {
-			if to[peer] {
+			if addresses[peer] {
 				h.KernelConnections += active
 				h.KernelServices = append(h.KernelServices, fmt.Sprintf("%s/%s (%s)", s.Namespace, s.Name, s.Transport))
 			}

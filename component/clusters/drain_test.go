@@ -30,7 +30,7 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 
 		"connections in the kernel: 1, of dns/resolver (udp)": {KernelConnections: 1, KernelServices: []string{"dns/resolver (udp)"}},
 	} {
-		d := judgeDrain("blue", []HostDrain{host, {}}, time.Minute)
+		d := summarizeDrain("blue", []HostDrain{host, {}}, time.Minute)
 		if got := strings.Join(d.Hosts[0].Left, "; "); got != want || d.Drained != (want == "") {
 			t.Errorf("drained: %t with %q left, want %q", d.Drained, got, want)
 		}
@@ -40,7 +40,7 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 // Waiting for a cluster to drain is pointless while it still gets new traffic. The home cluster, which defines the routes, also keeps
 // the traffic of Services that only it serves. The key is a part of the expected reason, or "" for none.
 func TestClustersThatNeverDrain(t *testing.T) {
-	login := &reach.Backend{Terms: reach.Terms{Service: snapshot.Key{Namespace: "auth", Name: "login"}}, Endpoints: []reach.Endpoint{{}}}
+	login := &reach.Backend{BackendSettings: reach.BackendSettings{Service: snapshot.Key{Namespace: "auth", Name: "login"}}, Endpoints: []reach.Endpoint{{}}}
 	r := &compose.Result{Model: &model.Model{}, Backends: sorted.Of(login)}
 	for want, cluster := range map[string]*snapshot.Cluster{
 		"":                                {Share: snapshot.Share{Standby: true}},
@@ -59,16 +59,16 @@ func TestClustersThatNeverDrain(t *testing.T) {
 func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 	ready := netip.MustParseAddrPort("10.0.0.1:80")
 	terminating := netip.MustParseAddrPort("10.0.0.2:80")
-	ofGreen := netip.MustParseAddrPort("10.0.0.3:80")
+	sharedWithGreen := netip.MustParseAddrPort("10.0.0.3:80")
 	slice := &snapshot.EndpointSlice{Ports: []snapshot.EndpointPort{{Number: 80}}}
-	var f forward.Figures
-	for _, pod := range []netip.AddrPort{ready, terminating, ofGreen} {
+	var counters forward.Stats
+	for _, pod := range []netip.AddrPort{ready, terminating, sharedWithGreen} {
 		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{pod.Addr()}})
-		f.AddActive(pod)
+		counters.AddActive(pod)
 	}
 	stream := &model.Stream{Namespace: "shop", Name: "db", Address: netip.MustParseAddrPort("192.0.2.1:80"), Transport: model.TCP}
 	served := &model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(&model.Upstream{
-		Peers:    []model.Peer{{Address: ready}, {Address: ofGreen, Cluster: 1}},
+		Peers:    []model.Peer{{Address: ready}, {Address: sharedWithGreen, Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue"}, {Name: "green"}}},
 	})}
 	addresses := backendAddresses(&component.Sync{
@@ -76,14 +76,14 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 		Objects: &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)},
 	}, &snapshot.Cluster{Name: "blue", Home: true})
 
-	figures := map[forward.Key]forward.Figures{forward.KeyOf(stream): f}
+	figures := map[forward.Key]forward.Stats{forward.KeyOf(stream): counters}
 	var h HostDrain
 	err := h.countKernelFlows(served, figures, addresses)
 	if h.KernelConnections != 2 || strings.Join(h.KernelServices, ", ") != "shop/db (tcp)" || err != nil {
 		t.Errorf("blue has %+v (%v), want 2 connections of shop/db", h, err)
 	}
 	// An older release reports only a total, without addresses. That must be an error, and not look like zero connections.
-	figures[forward.KeyOf(stream)] = forward.Figures{Active: 3}
+	figures[forward.KeyOf(stream)] = forward.Stats{Active: 3}
 	if err := h.countKernelFlows(served, figures, addresses); err == nil {
 		t.Error("the connections of an older VIP process count as drained")
 	}

@@ -120,7 +120,7 @@ func (m *Manager) mergeRecord(own, received *state) *state {
 	m.log.Info("another host has changed the clusters", "host", received.record.Author)
 	next := *own
 	next.record = received.record.clone()
-	next.record.welcome(next.clusters)
+	next.record.addNewClusters(next.clusters)
 	return &next
 }
 
@@ -197,13 +197,13 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	next.Number = group.NextVersion(before.Number, time.Now())
 	next.Author = m.host.Name
 	next.Forgotten = 0
-	overtaken := false
+	changedConcurrently := false
 	m.modify(func(s *state) bool {
-		overtaken = s.record.Number != before.Number
+		changedConcurrently = s.record.Number != before.Number
 		s.record = next
-		return !overtaken
+		return !changedConcurrently
 	})
-	if overtaken {
+	if changedConcurrently {
 		return api.Errorf(http.StatusConflict, "host %s has changed the clusters just now: see `headgate clusters`, and try again",
 			m.Record().Author)
 	}

@@ -110,7 +110,7 @@ func (h *edgeHost) shiftToGreen(t *testing.T, percent int) {
 	}
 }
 
-func (h *edgeHost) expectGreen(t *testing.T, weight uint16) {
+func (h *edgeHost) wantGreenWeight(t *testing.T, weight uint16) {
 	t.Helper()
 	synctest.Wait()
 	if green := h.served.Load().Objects.Clusters[1]; green.Name != "green" || green.Share.Weight != weight {
@@ -130,9 +130,9 @@ func TestAShiftReachesTheGroupAndSurvivesARestart(t *testing.T) {
 		a := newEdgeHost(t, "a", greenPod)
 		a.partner = newEdgeHost(t, "b", greenPod)
 		a.shiftToGreen(t, 10)
-		a.partner.expectGreen(t, 10)
+		a.partner.wantGreenWeight(t, 10)
 		a.partner.boot(t, "b")
-		a.partner.expectGreen(t, 10)
+		a.partner.wantGreenWeight(t, 10)
 		if o := a.Overview(t.Context()); o.Hosts[0].Error != "" || o.Clusters[1].Services != 1 || o.Clusters[1].StoredAt.IsZero() {
 			t.Errorf("want an agreeing partner and green's stored Service, got %+v", o)
 		}
@@ -149,37 +149,37 @@ func TestTheLaterShiftWinsAfterAPartition(t *testing.T) {
 		a.shiftToGreen(t, 5)
 		b.partner = a
 		b.exchange(t.Context())
-		a.expectGreen(t, 5)
-		b.expectGreen(t, 5)
+		a.wantGreenWeight(t, 5)
+		b.wantGreenWeight(t, 5)
 	})
 }
 
 func TestAShiftThatWouldLoseRequestsNeedsForce(t *testing.T) {
 	for _, c := range []struct {
-		here, there string // green's endpoints as seen by each host
-		older       bool
-		want        string
+		greenOnA, greenOnB string // green's endpoints as seen by each host
+		older              bool
+		want               string
 	}{
-		{here: "", there: greenPod, want: "shop/web (green: no ready endpoint)"},
-		{here: greenPod, there: "", want: "host b cannot follow: these Services"},
-		{here: greenPod, there: greenPod, older: true, want: "older release"},
-		{here: bluePod, there: bluePod, want: "green: no such Service"}, // green's kubeconfig leads to blue
+		{greenOnA: "", greenOnB: greenPod, want: "shop/web (green: no ready endpoint)"},
+		{greenOnA: greenPod, greenOnB: "", want: "host b cannot follow: these Services"},
+		{greenOnA: greenPod, greenOnB: greenPod, older: true, want: "older release"},
+		{greenOnA: bluePod, greenOnB: bluePod, want: "green: no such Service"}, // green's kubeconfig leads to blue
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			a := newEdgeHost(t, "a", c.here)
-			a.partner = newEdgeHost(t, "b", c.there)
+			a := newEdgeHost(t, "a", c.greenOnA)
+			a.partner = newEdgeHost(t, "b", c.greenOnB)
 			a.partner.older = c.older
 			shift := Shift{Percent: map[string]int{"green": 100}}
 			if _, err := a.Shift(t.Context(), shift); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Fatalf("got %v, want a refusal with %q", err, c.want)
 			}
-			a.expectGreen(t, 0)
-			a.partner.expectGreen(t, 0)
+			a.wantGreenWeight(t, 0)
+			a.partner.wantGreenWeight(t, 0)
 			shift.Force = true
 			if _, err := a.Shift(t.Context(), shift); err != nil {
 				t.Fatal(err)
 			}
-			a.expectGreen(t, 100)
+			a.wantGreenWeight(t, 100)
 		})
 	}
 }
@@ -194,13 +194,13 @@ func TestARebuiltClusterInheritsNoTraffic(t *testing.T) {
 
 		a.removeAndAddGreen() // by mistake, on one host
 		a.exchange(t.Context())
-		a.expectGreen(t, 30)
+		a.wantGreenWeight(t, 30)
 
 		a.removeAndAddGreen()
 		a.partner.removeAndAddGreen()
 		a.exchange(t.Context())
-		a.expectGreen(t, 0)
-		a.partner.expectGreen(t, 0)
+		a.wantGreenWeight(t, 0)
+		a.partner.wantGreenWeight(t, 0)
 	})
 }
 
@@ -214,7 +214,7 @@ func TestAShiftAppliesAlthoughItCannotBeStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.shiftToGreen(t, 100)
-		a.expectGreen(t, 100)
+		a.wantGreenWeight(t, 100)
 		if problems := strings.Join(a.states()[1].Problems, "\n"); !strings.Contains(problems, "cannot be stored") {
 			t.Errorf("the status does not report it: %q", problems)
 		}
@@ -276,7 +276,7 @@ func TestAHostThatMissedTheWholeMoveLearnsItsResult(t *testing.T) {
 		}
 
 		a.configure(&a.config) // adding the clusters again starts a new migration with the configured weights
-		a.expectGreen(t, 0)
+		a.wantGreenWeight(t, 0)
 	})
 }
 

@@ -46,13 +46,13 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 
 // duplicateOf reports whether a member is really the home, or a cluster that was added before it. It returns that cluster's name, or
 // "". Such a member looks healthy, but a migration to it would end in an outage when the "old" cluster is deleted.
-func (s *state) duplicateOf(one *member, home string, ofHome *snapshot.Snapshot) string {
-	objects := one.endpoints.Load().Objects
-	if sameCluster(objects, ofHome) {
+func (s *state) duplicateOf(candidate *member, home string, homeObjects *snapshot.Snapshot) string {
+	objects := candidate.endpoints.Load().Objects
+	if sameCluster(objects, homeObjects) {
 		return home
 	}
 	for _, name := range s.record.Order {
-		if name == one.name {
+		if name == candidate.name {
 			break
 		}
 		if other := s.members[name]; other != nil && sameCluster(objects, other.endpoints.Load().Objects) {
@@ -72,6 +72,6 @@ func sameCluster(a, b *snapshot.Snapshot) bool {
 		return false
 	}
 	services, _ := snapshot.KindNamed("Service")
-	twin := services.Find(b, a.Services[0].Key)
-	return twin != nil && twin.Metadata().UID == a.Services[0].UID
+	sameName := services.Find(b, a.Services[0].Key)
+	return sameName != nil && sameName.Metadata().UID == a.Services[0].UID
 }

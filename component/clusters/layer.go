@@ -33,12 +33,12 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	out.ClusterTestNetworks = s.testNetworks
 	out.Clusters = s.record.settings(s.clusters, home)
 	for _, c := range out.Clusters {
-		switch one := s.members[c.Name]; {
+		switch cluster := s.members[c.Name]; {
 		case c.Home:
-		case one == nil || s.duplicateOf(one, home, base) != "":
+		case cluster == nil || s.duplicateOf(cluster, home, base) != "":
 			c.Objects = &snapshot.Snapshot{}
 		default:
-			c.Objects = one.endpoints.Load().Objects
+			c.Objects = cluster.endpoints.Load().Objects
 		}
 	}
 	return &out, !m.starting.Load()
@@ -83,8 +83,8 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 
 // stillReading names a cluster that has neither been read nor failed yet, or returns "".
 func (m *Manager) stillReading() string {
-	for name, one := range m.state.Load().members {
-		if one.reading() {
+	for name, cluster := range m.state.Load().members {
+		if cluster.isStillReading() {
 			return name
 		}
 	}

@@ -53,7 +53,7 @@ type state struct {
 	members      map[string]*member
 	record       Record
 	// recordWasDamaged is set if the record's file was corrupt. The status reports that until a command or another host provides a record.
-	setAside bool
+	recordWasDamaged bool
 }
 
 func newManager(h *component.Host, channel group.Channel) *Manager {
@@ -71,8 +71,8 @@ func (m *Manager) start(context.Context) error {
 		m.log.Error("the stored shares and home are damaged: the configuration file applies, unless another host has them", "err", err)
 	}
 	// statefile.Load renames a corrupt file. If such a renamed file exists, an earlier start has found the damage.
-	_, missing := os.Stat(statefile.Aside(recordFile(m.host.Config.StateDir)))
-	before := &state{record: stored.Record, setAside: err != nil || missing == nil}
+	_, asideErr := os.Stat(statefile.AsidePath(recordFile(m.host.Config.StateDir)))
+	before := &state{record: stored.Record, recordWasDamaged: err != nil || asideErr == nil}
 	for _, name := range stored.Configured {
 		before.clusters = append(before.clusters, config.Cluster{Name: name})
 	}
@@ -104,7 +104,7 @@ func (m *Manager) configure(c *config.Config) {
 		if len(s.clusters)+len(c.Clusters) == 0 {
 			return false
 		}
-		s.record.follow(s.clusters, c.Clusters)
+		s.record.applyConfigChange(s.clusters, c.Clusters)
 		s.clusters = c.Clusters
 		s.testNetworks = c.ClusterTestNetworks
 		s.members = m.membersFor(c, s.members)
@@ -146,7 +146,7 @@ func (m *Manager) modify(change func(*state) bool) {
 		if !change(&next) {
 			return current
 		}
-		next.record.welcome(next.clusters)
+		next.record.addNewClusters(next.clusters)
 		return &next
 	})
 }
@@ -169,10 +169,10 @@ func (m *Manager) run(ctx context.Context) error {
 				delete(stops, old)
 			}
 		}
-		m.removeCopiesExcept(members)
-		for _, one := range members {
-			if stops[one] == nil {
-				stops[one] = m.runMember(ctx, one, &running)
+		m.removeCachesExcept(members)
+		for _, watcher := range members {
+			if stops[watcher] == nil {
+				stops[watcher] = m.runMember(ctx, watcher, &running)
 			}
 		}
 		select {
@@ -184,13 +184,13 @@ func (m *Manager) run(ctx context.Context) error {
 }
 
 // runMember returns a function that stops the member and waits for its end.
-func (m *Manager) runMember(ctx context.Context, one *member, running *sync.WaitGroup) func() {
+func (m *Manager) runMember(ctx context.Context, watcher *member, running *sync.WaitGroup) func() {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	running.Go(func() {
 		defer close(ended)
-		one.run(ctx, func() {
-			if m.Home() != one.name { // the daemon has its own watch on the home, which triggers builds
+		watcher.run(ctx, func() {
+			if m.Home() != watcher.name { // the daemon has its own watch on the home, which triggers builds
 				m.Notify()
 			}
 		})
@@ -202,7 +202,7 @@ func (m *Manager) runMember(ctx context.Context, one *member, running *sync.Wait
 }
 
 // removeCachesExcept deletes the cached endpoints of clusters that are no longer configured.
-func (m *Manager) removeCopiesExcept(members map[string]*member) {
+func (m *Manager) removeCachesExcept(members map[string]*member) {
 	stateDir := m.host.Config.StateDir
 	entries, _ := os.ReadDir(memberFolder(stateDir, "")) // the folder is usually missing
 	for _, entry := range entries {
@@ -220,17 +220,17 @@ func (m *Manager) Record() Record { return m.state.Load().record }
 
 // Client returns the Kubernetes client of a cluster, or nil if the cluster is unknown or not connected yet.
 func (m *Manager) Client(name string) kubernetes.Interface {
-	if one := m.state.Load().members[name]; one != nil {
-		return one.source.Client()
+	if watcher := m.state.Load().members[name]; watcher != nil {
+		return watcher.source.Client()
 	}
 	return nil
 }
 
 // APIServers returns the sorted addresses of the API servers of all clusters, including homeServers. Routes must not target them.
-func (m *Manager) APIServers(ofHome []netip.Addr) []netip.Addr {
-	all := slices.Clone(ofHome)
-	for _, one := range m.state.Load().members {
-		all = slices.Concat(all, one.source.APIServers(), one.endpoints.Load().APIServers)
+func (m *Manager) APIServers(homeServers []netip.Addr) []netip.Addr {
+	all := slices.Clone(homeServers)
+	for _, watcher := range m.state.Load().members {
+		all = slices.Concat(all, watcher.source.APIServers(), watcher.endpoints.Load().APIServers)
 	}
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.Compact(all)
@@ -239,8 +239,8 @@ func (m *Manager) APIServers(ofHome []netip.Addr) []netip.Addr {
 // Accept confirms mass deletions in all clusters. A cluster's loss guard holds such deletions back, because they may come from a
 // faulty API server. Accept returns the report of one guard that was holding something back, or the zero value.
 func (m *Manager) Accept() (released lossguard.Report) {
-	for _, one := range m.state.Load().members {
-		if report := one.guard.Accept(); !report.Since.IsZero() {
+	for _, watcher := range m.state.Load().members {
+		if report := watcher.guard.Accept(); !report.Since.IsZero() {
 			released = report
 		}
 	}

@@ -97,11 +97,11 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 	if err != nil {
 		return nil, fmt.Errorf("watch cluster %s: %w", cluster.Name, err)
 	}
-	next.source.VetWith(m.VetKubeconfig)
+	next.source.SetKubeconfigValidator(m.VetKubeconfig)
 	next.guard = lossguard.New(lossguard.Config{
 		Source: next.source, Relist: next.source.Relist, Limits: assemble.LossGuard(*c),
-		Signs: func() lossguard.Signs { return assemble.ClusterSigns(next.source.Health()) },
-		File:  filepath.Join(next.folder, "guard.json"), Identity: next.identity, Logger: next.log,
+		Health: func() lossguard.SourceHealth { return assemble.ClusterSigns(next.source.Health()) },
+		File:   filepath.Join(next.folder, "guard.json"), Identity: next.identity, Logger: next.log,
 	})
 	if previous == nil {
 		next.load()
@@ -115,8 +115,8 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 
 // EachWatch calls visit with the connection to each configured cluster.
 func (m *Manager) EachWatch(visit func(name string, watch *kubewatch.Source, guard *lossguard.Guard)) {
-	for name, one := range m.state.Load().members {
-		visit(name, one.source, one.guard)
+	for name, watcher := range m.state.Load().members {
+		visit(name, watcher.source, watcher.guard)
 	}
 }
 
@@ -153,7 +153,7 @@ func (m *member) run(ctx context.Context, changed func()) {
 	defer parts.Wait()
 	parts.Go(func() { _ = m.source.Run(ctx) }) // both report their faults through Health, and return nil
 	parts.Go(func() { _ = m.guard.Run(ctx) })
-	parts.Go(func() { m.keepCopy(ctx) })
+	parts.Go(func() { m.saveLoop(ctx) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -171,8 +171,8 @@ func (m *member) run(ctx context.Context, changed func()) {
 	}
 }
 
-// keepCopy writes the endpoints to disk, so that they can be served after a reboot while the API server is down.
-func (m *member) keepCopy(ctx context.Context) {
+// saveLoop writes the endpoints to disk, so that they can be served after a reboot while the API server is down.
+func (m *member) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -205,8 +205,8 @@ func (m *member) health() admin.Source {
 	return source
 }
 
-// reading reports whether the first attempt to read the cluster is still under way.
-func (m *member) reading() bool {
+// isStillReading reports whether the first attempt to read the cluster is still under way.
+func (m *member) isStillReading() bool {
 	return !m.endpoints.Load().live && m.health().Error == "" && !m.guard.Condition().Withheld
 }
 

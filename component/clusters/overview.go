@@ -80,26 +80,26 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	if out.InUse {
 		out.Problems = s.problemsOfRecord(m.state.SaveError())
 	}
-	one := s.members[c.Name]
-	if one == nil {
+	watcher := s.members[c.Name]
+	if watcher == nil {
 		out.Source = admin.Source{Kind: "manifests", Synced: true, Healthy: true}
 		return out
 	}
-	out.Source = one.health()
+	out.Source = watcher.health()
 	if out.Source.Error != "" {
 		out.Problems = append(out.Problems, out.Source.Error)
 	}
-	if known := one.endpoints.Load(); !known.live {
+	if known := watcher.endpoints.Load(); !known.live {
 		out.StoredAt = known.Read
 	}
 	if c.Home { // the home is the daemon's main cluster, whose problems appear elsewhere in the status
 		return out
 	}
-	out.Problems = append(out.Problems, one.problems()...)
+	out.Problems = append(out.Problems, watcher.problems()...)
 	if run := m.served.Load(); run != nil && s.homeOf(run.Objects) != c.Name {
-		if twin := s.duplicateOf(one, s.homeOf(run.Objects), run.Objects); twin != "" {
+		if duplicate := s.duplicateOf(watcher, s.homeOf(run.Objects), run.Objects); duplicate != "" {
 			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
-				one.kubeconfig, twin, c.Name))
+				watcher.kubeconfig, duplicate, c.Name))
 		}
 	}
 	return out
@@ -112,12 +112,12 @@ func (s *state) problemsOfRecord(saveError error) []string {
 	if saveError != nil {
 		problems = append(problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", saveError))
 	}
-	if s.setAside && s.record.Number == 0 {
+	if s.recordWasDamaged && s.record.Number == 0 {
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
 			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}
 	// after a finished migration, the record may name a cluster that has since been renamed
-	if s.record.isFinished(len(s.clusters)) {
+	if s.record.isMigrationFinished(len(s.clusters)) {
 		return problems
 	}
 	for _, name := range s.record.missingFrom(s.clusters) {

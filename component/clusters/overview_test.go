@@ -19,10 +19,10 @@ func TestAHostThatLacksAClusterOfItsGroupHasAProblem(t *testing.T) {
 		"red is not used at present": {Record{Shares: Shares{"blue": {Weight: 100}, "red": {}}}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			late := newEdgeHost(t, "late", greenPod)
+			host := newEdgeHost(t, "late", greenPod)
 			c.record.Number = 1 // makes the record newer than the host's own
-			late.adopt(c.record)
-			problems := strings.Join(late.states()[0].Problems, "\n")
+			host.adopt(c.record)
+			problems := strings.Join(host.states()[0].Problems, "\n")
 			if strings.Contains(problems, "the group uses cluster red") != c.reported {
 				t.Errorf("%s: the problems are %q", name, problems)
 			}

@@ -56,7 +56,7 @@ func recordFile(stateDir string) string { return filepath.Join(Folder(stateDir),
 // ReadRecord reads this host's record without a daemon. If there is none, it returns the zero value.
 func ReadRecord(stateDir string) (Record, error) {
 	stored, err := statefile.Read(recordFile(stateDir), statefile.JSON[storedRecord])
-	if stored.Record.isFinished(len(stored.Configured)) {
+	if stored.Record.isMigrationFinished(len(stored.Configured)) {
 		return Record{}, nil
 	}
 	return stored.Record, err
@@ -87,8 +87,8 @@ func (r Record) replaces(own Record, clusters []config.Cluster) bool {
 // applyConfigChange adapts the record to a changed list of clusters. Adding a second cluster after a finished migration starts afresh.
 // If the whole list is removed, the home stays in the record, because a host that was down still has the old list and must learn which
 // cluster is the home now.
-func (r *Record) follow(before, next []config.Cluster) {
-	if len(next) > 1 && r.isFinished(len(before)) {
+func (r *Record) applyConfigChange(before, next []config.Cluster) {
+	if len(next) > 1 && r.isMigrationFinished(len(before)) {
 		*r = Record{Number: r.Number, Author: r.Author, Forgotten: r.Forgotten}
 		return
 	}
@@ -101,7 +101,9 @@ func (r *Record) follow(before, next []config.Cluster) {
 
 // isMigrationFinished reports whether the record is left over from a completed migration: a cluster has been removed, and fewer than
 // two are configured.
-func (r Record) isFinished(clusters int) bool { return r.Forgotten > 0 && clusters < 2 }
+func (r Record) isMigrationFinished(configuredCount int) bool {
+	return r.Forgotten > 0 && configuredCount < 2
+}
 
 // forget drops a removed cluster, so that a new cluster of the same name does not inherit its traffic.
 func (r *Record) forget(name string) {
@@ -117,7 +119,7 @@ func (r *Record) forget(name string) {
 }
 
 // addNewClusters appends unknown clusters to Order. If several are new, the home comes first.
-func (r *Record) welcome(clusters []config.Cluster) {
+func (r *Record) addNewClusters(clusters []config.Cluster) {
 	for _, home := range []bool{true, false} {
 		for _, c := range clusters {
 			if c.Home == home && !slices.Contains(r.Order, c.Name) {

@@ -13,7 +13,7 @@ import (
 )
 
 // SecondaryCluster is a cluster other than the home that has a share of the traffic or is a standby.
-type Other struct {
+type SecondaryCluster struct {
 	Name  string
 	Watch *kubewatch.Source
 	// Failing is set while the cluster cannot be read. Holding is set while a suspicious mass deletion of its endpoints is held back.
@@ -21,18 +21,18 @@ type Other struct {
 }
 
 // SecondariesInUse returns the secondary clusters in the configuration that the proxy runs, sorted by name.
-func (m *Manager) OthersInUse() (others []Other) {
+func (m *Manager) SecondariesInUse() (others []SecondaryCluster) {
 	run := m.served.Load()
 	if run == nil {
 		return nil
 	}
 	for _, c := range run.Objects.Clusters {
-		if one := m.state.Load().members[c.Name]; one != nil && !c.Home && c.InUse() {
-			holding := !one.guard.Condition().Since.IsZero()
-			others = append(others, Other{Name: c.Name, Watch: one.source, Failing: one.health().Failing(), Holding: holding})
+		if watcher := m.state.Load().members[c.Name]; watcher != nil && !c.Home && c.InUse() {
+			holding := !watcher.guard.Condition().Since.IsZero()
+			others = append(others, SecondaryCluster{Name: c.Name, Watch: watcher.source, Failing: watcher.health().Failing(), Holding: holding})
 		}
 	}
-	slices.SortFunc(others, func(a, b Other) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(others, func(a, b SecondaryCluster) int { return strings.Compare(a.Name, b.Name) })
 	return others
 }
 
@@ -57,8 +57,8 @@ func (m *Manager) Division(run *component.Sync) (d Division) {
 	if slices.ContainsFunc(run.Objects.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && c.InUse() }) {
 		d.Shares = serves
 	}
-	listsAll := s.record.isFinished(len(s.clusters)) || len(s.record.missingFrom(s.clusters)) == 0
-	if listsAll && serves == m.wantedFingerprint() {
+	knowsAllClusters := s.record.isMigrationFinished(len(s.clusters)) || len(s.record.missingFrom(s.clusters)) == 0
+	if knowsAllClusters && serves == m.wantedFingerprint() {
 		d.Shift = s.record.Number
 	}
 	if isListed(s.clusters, s.record.Home) {

@@ -46,7 +46,7 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 
 // applyTo writes the new shares into the replicated record. A shift of all traffic also ends the shifts of single namespaces.
 func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
-	if err := s.check(r.settings(clusters, r.HomeAmong(clusters))); err != nil {
+	if err := s.validate(r.settings(clusters, r.HomeAmong(clusters))); err != nil {
 		return err
 	}
 	var shares Shares
@@ -72,7 +72,7 @@ func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 	return nil
 }
 
-func (s Shift) check(clusters []*snapshot.Cluster) error {
+func (s Shift) validate(clusters []*snapshot.Cluster) error {
 	named := slices.Concat(slices.Sorted(maps.Keys(s.Percent)), s.Standby)
 	switch {
 	case len(clusters) < 2:
@@ -134,8 +134,8 @@ func (s Shift) divide(before Shares) (Shares, error) {
 	}
 	for i, name := range others { // the last cluster also gets the rounding remainder
 		part := rest * int(before[name].Weight) / weightOfOthers
-		if later := len(others) - 1 - i; rest > 0 {
-			part = min(max(part, 1), rest-later) // give each at least 1%, because a cluster with 0 is not even used for failover
+		if clustersLeft := len(others) - 1 - i; rest > 0 {
+			part = min(max(part, 1), rest-clustersLeft) // give each at least 1%, because a cluster with 0 is not even used for failover
 		}
 		shares[name] = weighted(part)
 		rest -= part
@@ -174,7 +174,7 @@ func (m *Manager) objection(r Record) string {
 	case run == nil:
 		return "the daemon has not completed a sync run with the clusters yet (see `headgate status`)"
 	}
-	if lost := newCoverage(run).lostWith(r.settings(clusters, m.Home())); len(lost) > 0 {
+	if lost := newCoverage(run).servicesLostWith(r.settings(clusters, m.Home())); len(lost) > 0 {
 		return "these Services would lose all their endpoints: " + firstFew(lost)
 	}
 	return ""
@@ -182,9 +182,9 @@ func (m *Manager) objection(r Record) string {
 
 // firstFew joins at most five names for a message, and counts the rest.
 func firstFew(names []string) string {
-	const most = 5
-	if len(names) > most {
-		return fmt.Sprintf("%s, and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	const maxNames = 5
+	if len(names) > maxNames {
+		return fmt.Sprintf("%s, and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
 	}
 	return strings.Join(names, ", ")
 }

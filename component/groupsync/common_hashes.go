@@ -24,14 +24,14 @@ type commonHashes struct {
 	// shared holds the objects that other objects can refer to, by name. It is nil if there are no identity providers.
 	shared map[string]*luastate.Object
 	// cache maps an object's own hash to its common hash.
-	done map[string]string
+	cache map[string]string
 }
 
 func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) commonHashes {
 	if len(providers) == 0 {
 		return commonHashes{}
 	}
-	c := commonHashes{shared: map[string]*luastate.Object{}, done: map[string]string{}}
+	c := commonHashes{shared: map[string]*luastate.Object{}, cache: map[string]string{}}
 	for _, o := range objects {
 		if strings.HasPrefix(o.Pointer, "setting/") {
 			c.shared[path.Base(o.Pointer)] = o
@@ -40,8 +40,8 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 	// A provider's common hash covers only what is to be fetched, and not the fetched keys.
 	for _, p := range providers {
 		if o := c.shared[p.Name]; o != nil {
-			asked := p.Value.(provider.Provider).Fetch
-			c.done[o.Hash] = filter.Hash(append([]byte(asked.ID), asked.CA...))
+			fetch := p.Value.(provider.Provider).Fetch
+			c.cache[o.Hash] = filter.Hash(append([]byte(fetch.ID), fetch.CA...))
 		}
 	}
 	return c
@@ -52,10 +52,10 @@ func (c commonHashes) of(o *luastate.Object) string {
 	if c.shared == nil || o.Keep {
 		return o.Hash
 	}
-	if hash, found := c.done[o.Hash]; found {
+	if hash, found := c.cache[o.Hash]; found {
 		return hash
 	}
-	c.done[o.Hash] = o.Hash // ends the recursion if a body contains its own name
+	c.cache[o.Hash] = o.Hash // ends the recursion if a body contains its own name
 	var body []byte
 	replaced := false
 	// The body is JSON, so splitting at the quotes isolates each string that may be a reference.
@@ -69,7 +69,7 @@ func (c commonHashes) of(o *luastate.Object) string {
 		body = append(append(body, text...), '"')
 	}
 	if replaced {
-		c.done[o.Hash] = filter.Hash(body)
+		c.cache[o.Hash] = filter.Hash(body)
 	}
-	return c.done[o.Hash]
+	return c.cache[o.Hash]
 }

@@ -19,7 +19,7 @@ import (
 // Hosts of other releases use the same topics, so the names must not change.
 const (
 	replicationTopic gossip.Topic = "records"
-	agreementTopic   gossip.Topic = "summary"
+	driftTopic       gossip.Topic = "summary"
 	trafficTopic     gossip.Topic = "traffic"
 	filesTopic       gossip.Topic = "files"
 )
@@ -27,16 +27,16 @@ const (
 // Component always runs, because a reload can add the host to a group. The second result adds up the traffic of all hosts.
 func Component(h *component.Host) (component.Component, *traffic.Group) {
 	replicator := replication.New(replication.Config{
-		Host:     h.Name,
-		Channel:  h.Channel(replicationTopic),
-		Proxy:    h.Proxy,
-		InGroup:  h.InGroup,
-		MayCount: func() bool { return mayHaveGroupLimits(h) },
-		Log:      h.Log.With("component", "replication"),
+		Host:               h.Name,
+		Channel:            h.Channel(replicationTopic),
+		Proxy:              h.Proxy,
+		InGroup:            h.InGroup,
+		MayHaveGroupLimits: func() bool { return mayHaveGroupLimits(h) },
+		Log:                h.Log.With("component", "replication"),
 	})
 	comparer := drift.New(drift.Config{
 		Host:    h.Name,
-		Channel: h.Channel(agreementTopic),
+		Channel: h.Channel(driftTopic),
 		Facts:   func() drift.Facts { return facts(h) },
 		Stamp:   func() any { return stampOf(h) },
 	})
@@ -56,13 +56,13 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()
 				s.Group.Replication = replicator.Statistics()
-				s.Group.LacksUnknown = files.Unasked() // read this first, or a response that arrives between the two calls could be missed
-				s.Group.Lacks = files.Lacks()
+				s.Group.LacksUnknown = files.AwaitsFileList() // read this first, or a response that arrives between the two calls could be missed
+				s.Group.Lacks = files.Missing()
 			}
 		},
 		Topics: map[gossip.Topic]http.Handler{
 			replicationTopic: replicator.Handler(),
-			agreementTopic:   comparer.Handler(),
+			driftTopic:       comparer.Handler(),
 			trafficTopic:     groupTraffic.Handler(),
 			filesTopic:       files.Handler(),
 		},

@@ -35,7 +35,7 @@ func stampOf(h *component.Host) stamp {
 // facts returns everything that should be equal on all hosts of a group.
 func facts(h *component.Host) drift.Facts {
 	items := map[drift.Part]drift.Items{
-		drift.Configuration: maps.All(h.CurrentConfig().Common()),
+		drift.Configuration: maps.All(h.CurrentConfig().GroupWideValues()),
 		drift.Manifests:     maps.All(h.Manifests.Digests()),
 	}
 	if files, known := installedFiles(h); known {

@@ -44,7 +44,7 @@ func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
 // stateOf returns the facts about the proxy of host number 1 or 2. Its routes have a policy that validates JWTs. The two hosts have
 // fetched the identity provider's keys at different times, and resolved its name to different addresses. The policy applies to an
 // Ingress, and to a host name with so many rules that they are split into pages.
-func stateOf(t *testing.T, host byte, issuer, audiences string) map[string]string {
+func stateOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string]string {
 	t.Helper()
 	w := composetest.NewWorld()
 	w.Spec("IngressClass headgate", "controller: headgate.io/ingress")
@@ -63,12 +63,12 @@ func stateOf(t *testing.T, host byte, issuer, audiences string) map[string]strin
 		t.Fatalf("the providers are %v, the names %v, and the problems %v", first.Providers, first.ExternalNames, first.Problems)
 	}
 	w.Snapshot = new(*w.Snapshot)
-	address := netip.AddrFrom4([4]byte{10, 0, 0, host})
+	address := netip.AddrFrom4([4]byte{10, 0, 0, hostNumber})
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{address}}}
 	w.Snapshot.Providers = []*snapshot.Provider{{
 		ID:        first.Providers[0].Value.(provider.Provider).Fetch.ID,
 		Keys:      []jwk.Key{{ID: "one", Type: "OKP"}},
-		KeysSince: int64(host),
+		KeysSince: int64(hostNumber),
 	}}
 	result := w.Build()
 	loop := reconcile.Status{Result: result, Objects: w.Snapshot, Pushed: luastate.NewEncoder().Encode(result.Model)}
@@ -89,7 +89,7 @@ func differing(a, b map[string]string) (names []string) {
 	return names
 }
 
-func TestWhatEachHostFetchesItselfIsNoDifference(t *testing.T) {
+func TestLocallyFetchedKeysAndAddressesAreNotDrift(t *testing.T) {
 	const issuer = "https://id.example.com"
 	// With this many audiences, the JWT check is stored as a separate object that is named after its hash.
 	var many []string

@@ -23,22 +23,22 @@ type folder struct {
 	// writing reports whether a program is writing a file; it may be nil.
 	writing func(path string) bool
 
-	files map[string]*file // by the name of the plugin
-	fault *snapshot.Fault  // why the folder cannot be read
+	files map[string]*pluginState // by the name of the plugin
+	fault *snapshot.Fault         // why the folder cannot be read
 }
 
-type file struct {
+type pluginState struct {
 	// good is the last version that the proxy has loaded successfully. newest is the version in the file, if it has no known error. Both
 	// may be nil.
 	good, newest *snapshot.Plugin
 	// text is the content of the file when it was last parsed.
 	text    string
-	mistake *pluginfile.Error
+	loadErr *pluginfile.Error
 }
 
 // served returns the last good version. If there is none, for example because the proxy has not started yet, it returns the untested
 // version.
-func (f *file) served() *snapshot.Plugin {
+func (f *pluginState) served() *snapshot.Plugin {
 	if f.good != nil {
 		return f.good
 	}
@@ -49,10 +49,10 @@ func (f *file) served() *snapshot.Plugin {
 func goodFile(stateDir string) string { return filepath.Join(stateDir, "plugins.json") }
 
 func newFolder(path string, good map[string]string) *folder {
-	f := &folder{path: path, files: map[string]*file{}}
+	f := &folder{path: path, files: map[string]*pluginState{}}
 	for name, source := range good {
-		if p, mistake := pluginfile.Parse(name, f.pathOf(name), []byte(source)); mistake == nil {
-			f.files[name] = &file{good: p}
+		if p, loadErr := pluginfile.Parse(name, f.pathOf(name), []byte(source)); loadErr == nil {
+			f.files[name] = &pluginState{good: p}
 		}
 	}
 	return f
@@ -83,25 +83,25 @@ func (f *folder) scan(ctx context.Context) {
 	for _, entry := range files {
 		name := strings.TrimSuffix(entry, pluginfile.Extension)
 		found[name] = true
-		f.visit(ctx, name)
+		f.scanFile(ctx, name)
 	}
-	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !found[name] })
+	maps.DeleteFunc(f.files, func(name string, _ *pluginState) bool { return !found[name] })
 }
 
 // scanFile reads and parses one plugin, and lets the proxy test-load a new version.
-func (f *folder) visit(ctx context.Context, name string) {
+func (f *folder) scanFile(ctx context.Context, name string) {
 	if f.files[name] == nil {
-		f.files[name] = &file{}
+		f.files[name] = &pluginState{}
 	}
 	known, path := f.files[name], f.pathOf(name)
 	switch text, err := adminfile.Read(path, pluginfile.MaxBytes+1); {
 	case f.writing != nil && f.writing(path):
 		return // the file is scanned again when the writer closes it
 	case err != nil:
-		*known = file{good: known.good, mistake: &pluginfile.Error{Origin: path, Message: "the file is not read: " + err.Error()}}
+		*known = pluginState{good: known.good, loadErr: &pluginfile.Error{Origin: path, Message: "the file is not read: " + err.Error()}}
 	case string(text) != known.text || known.text == "":
 		known.text = string(text)
-		known.newest, known.mistake = pluginfile.Parse(name, path, text)
+		known.newest, known.loadErr = pluginfile.Parse(name, path, text)
 	}
 	switch {
 	case known.newest == nil:
@@ -110,18 +110,18 @@ func (f *folder) visit(ctx context.Context, name string) {
 	case f.proxy == nil:
 		known.good = known.newest
 	default:
-		if mistake, answered := pluginfile.Try(ctx, f.proxy, known.newest); mistake != nil {
+		if loadErr, responded := pluginfile.TryLoad(ctx, f.proxy, known.newest); loadErr != nil {
 			known.newest = nil
-			known.mistake = mistake
-		} else if answered {
+			known.loadErr = loadErr
+		} else if responded {
 			known.good = known.newest
 		}
 	}
 }
 
 // hasUntested reports whether a new version still has to be tested by the proxy.
-func (f *folder) untried() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(f.files)), func(one *file) bool { return one.newest != nil && one.newest != one.good })
+func (f *folder) hasUntested() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(f.files)), func(plugin *pluginState) bool { return plugin.newest != nil && plugin.newest != plugin.good })
 }
 
 func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault) {
@@ -129,16 +129,16 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 		faults = append(faults, *f.fault)
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		one := f.files[name]
-		meanwhile := "; until it is fixed, the routes that use the plugin are closed"
-		if p := one.served(); p != nil {
+		plugin := f.files[name]
+		consequence := "; until it is fixed, the routes that use the plugin are closed"
+		if p := plugin.served(); p != nil {
 			plugins = append(plugins, p)
-			meanwhile = "; the last good version of the plugin is still served"
+			consequence = "; the last good version of the plugin is still served"
 		}
-		if one.mistake != nil {
+		if plugin.loadErr != nil {
 			faults = append(faults, snapshot.Fault{
-				Origin: one.mistake.Place(), Kind: "Plugin", Key: snapshot.Key{Name: name},
-				Message: one.mistake.Message + meanwhile, Consequence: meanwhile, LastGood: one.served() != nil,
+				Origin: plugin.loadErr.Place(), Kind: "Plugin", Key: snapshot.Key{Name: name},
+				Message: plugin.loadErr.Message + consequence, Consequence: consequence, LastGood: plugin.served() != nil,
 			})
 		}
 	}
@@ -148,9 +148,9 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 // goodSources gives the content of goodFile.
 func (f *folder) goodSources() map[string]string {
 	sources := map[string]string{}
-	for name, one := range f.files {
-		if one.good != nil {
-			sources[name] = one.good.Source
+	for name, plugin := range f.files {
+		if plugin.good != nil {
+			sources[name] = plugin.good.Source
 		}
 	}
 	return sources

@@ -10,9 +10,9 @@ import (
 )
 
 // fakeProxy test-loads Lua plugins. It reports an error in line 7 for any source that contains the word "unloadable".
-type proxy struct{ down bool }
+type fakeProxy struct{ down bool }
 
-func (p *proxy) LoadPlugin(_ context.Context, name, source string, _ []string) (string, error) {
+func (p *fakeProxy) LoadPlugin(_ context.Context, name, source string, _ []string) (string, error) {
 	switch {
 	case p.down:
 		return "", errors.New("no answer")
@@ -25,25 +25,25 @@ func (p *proxy) LoadPlugin(_ context.Context, name, source string, _ []string) (
 // The steps edit one plugin file in sequence. A new version may replace the last good version only if the proxy can load it, and only
 // if other users cannot write to it. The version is the text of the Lua comment in the file.
 func TestWhichVersionIsServed(t *testing.T) {
-	dir, p := t.TempDir(), &proxy{down: true}
+	dir, proxy := t.TempDir(), &fakeProxy{down: true}
 	path := filepath.Join(dir, "p.lua")
 	f := newFolder(dir, nil)
 	write := func(version string) func() error {
 		return func() error { return os.WriteFile(path, []byte("return { log = f } --"+version), 0o644) }
 	}
 	for _, step := range []struct {
-		what          string
+		name          string
 		do            func() error
 		served, fault string // the expected version, and the location of the expected error; "" for none
 	}{
 		{"the first version does not wait for the proxy", write("1"), "1", ""},
-		{"the proxy starts", func() error { p.down = false; return nil }, "1", ""},
+		{"the proxy starts", func() error { proxy.down = false; return nil }, "1", ""},
 		{"a syntax error", write("\n)"), "1", "p.lua:2"},
 		{"a restart", func() error { f = newFolder(dir, f.goodSources()); return nil }, "1", "p.lua:2"},
 		{"the proxy refuses it", write("unloadable"), "1", "p.lua:7"},
 		{"it is fixed", write("2"), "2", ""},
-		{"the proxy stops", func() error { p.down = true; return write("3")() }, "2", ""},
-		{"the proxy is back", func() error { p.down = false; return nil }, "3", ""},
+		{"the proxy stops", func() error { proxy.down = true; return write("3")() }, "2", ""},
+		{"the proxy is back", func() error { proxy.down = false; return nil }, "3", ""},
 		{"the file is world-writable", func() error { return errors.Join(write("4")(), os.Chmod(path, 0o666)) }, "3", "p.lua"},
 		{"the file is group-writable", func() error { return os.Chmod(path, 0o664) }, "3", "p.lua"},
 		{"the folder is world-writable", func() error { return errors.Join(os.Chmod(path, 0o644), os.Chmod(dir, 0o777)) }, "3", "p.lua"},
@@ -54,7 +54,7 @@ func TestWhichVersionIsServed(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
-		f.proxy = p
+		f.proxy = proxy
 		f.scan(t.Context())
 		plugins, faults := f.content()
 		var served, fault string
@@ -64,8 +64,8 @@ func TestWhichVersionIsServed(t *testing.T) {
 		for _, found := range faults {
 			fault = filepath.Base(found.Origin)
 		}
-		if served != step.served || fault != step.fault || f.untried() != p.down {
-			t.Errorf("%s: version %q is served, with the faults %v; untried: %t", step.what, served, faults, f.untried())
+		if served != step.served || fault != step.fault || f.hasUntested() != proxy.down {
+			t.Errorf("%s: version %q is served, with the faults %v; untried: %t", step.name, served, faults, f.hasUntested())
 		}
 	}
 }

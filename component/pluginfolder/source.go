@@ -21,10 +21,10 @@ import (
 
 const (
 	// rescanInterval covers file systems that send no change events. retryInterval applies while the proxy has not responded to a test.
-	rescan, retry = 30 * time.Second, time.Second
+	rescanInterval, retryInterval = 30 * time.Second, time.Second
 	// A scan waits until there have been no events for quietPeriod, but at most for settleTimeout. An editor may save by deleting and
 	// renaming, and the moment in between must not count as a removal.
-	quiet         = 60 * time.Millisecond
+	quietPeriod   = 60 * time.Millisecond
 	settleTimeout = 500 * time.Millisecond
 )
 
@@ -41,10 +41,10 @@ type Source struct {
 	config  Config
 	rescans chan chan struct{} // Run closes each received channel after its next scan
 
-	mu      sync.Mutex // guards the fields below
-	read    bool
-	plugins []*snapshot.Plugin
-	faults  []snapshot.Fault
+	mu          sync.Mutex // guards the fields below
+	scannedOnce bool
+	plugins     []*snapshot.Plugin
+	faults      []snapshot.Fault
 }
 
 // New makes a Source; it reads nothing before Run.
@@ -56,7 +56,7 @@ func New(c Config) *Source {
 func (s *Source) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return base.WithPlugins(s.plugins, s.faults), s.read
+	return base.WithPlugins(s.plugins, s.faults), s.scannedOnce
 }
 
 // Run watches the folder until ctx ends. Errors on disk are reported as faults, and do not stop it.
@@ -65,31 +65,31 @@ func (s *Source) Run(ctx context.Context) error {
 	if err != nil {
 		s.config.Logger.Warn("the last good versions of plugins are lost", "err", err)
 	}
-	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, MaxWait: settleTimeout, Logger: s.config.Logger})
-	defer w.Close()
+	watcher := folderwatch.Start(folderwatch.Config{Quiet: quietPeriod, MaxWait: settleTimeout, Logger: s.config.Logger})
+	defer watcher.Close()
 	f := newFolder(s.config.Path, saved)
 	f.proxy = s.config.Proxy
-	f.writing = w.Writing
+	f.writing = watcher.Writing
 	var scanned chan struct{}
 	for {
-		w.Follow([]string{f.path})
+		watcher.Follow([]string{f.path})
 		f.scan(ctx)
 		saved = s.save(saved, f.goodSources())
 		s.publish(f.content())
 		if scanned != nil {
 			close(scanned)
 		}
-		wait := rescan
-		if scanned = nil; f.untried() {
-			wait = retry
+		wait := rescanInterval
+		if scanned = nil; f.hasUntested() {
+			wait = retryInterval
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(wait):
 		case scanned = <-s.rescans:
-		case <-w.Changed():
-			w.Settle(ctx)
+		case <-watcher.Changed():
+			watcher.Settle(ctx)
 		}
 	}
 }
@@ -109,8 +109,8 @@ func (s *Source) save(saved, good map[string]string) map[string]string {
 func (s *Source) publish(plugins []*snapshot.Plugin, faults []snapshot.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.read || !slices.Equal(plugins, s.plugins) || !slices.Equal(faults, s.faults) {
-		s.read = true
+	if !s.scannedOnce || !slices.Equal(plugins, s.plugins) || !slices.Equal(faults, s.faults) {
+		s.scannedOnce = true
 		s.plugins = plugins
 		s.faults = faults
 		s.Notify()

@@ -23,16 +23,16 @@ func failureFileOf(paths assemble.Paths) failureFile {
 	return failureFile(filepath.Join(paths.ProxyDir, "upgrade-failure.json"))
 }
 
-func (f failureFile) write(what failure) error { return statefile.Save(string(f), what, 0o640) }
+func (f failureFile) write(record failure) error { return statefile.Save(string(f), record, 0o640) }
 
 // read returns the zero value if the file is missing or damaged. It does not follow a symlink, because the proxy's user could have
 // planted it.
 func (f failureFile) read() failure {
-	var what failure
-	if text, err := readSmallFile(string(f), syscall.O_NOFOLLOW); err != nil || json.Unmarshal(text, &what) != nil {
+	var record failure
+	if text, err := readSmallFile(string(f), syscall.O_NOFOLLOW); err != nil || json.Unmarshal(text, &record) != nil {
 		return failure{}
 	}
-	return what
+	return record
 }
 
 func (f failureFile) clear() {

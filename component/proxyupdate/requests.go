@@ -35,7 +35,7 @@ func upgradeFromDaemon(ctx context.Context, h *component.Host) error {
 	failures := failureFileOf(h.Paths)
 	failures.clear()
 	// Check for missing nginx modules here. The unit would notice them too, but could report the reason only in its journal.
-	if _, err := nginxproc.Detect(ctx, assemble.Search(h.Config)); err != nil {
+	if _, err := nginxproc.Detect(ctx, assemble.NginxSearch(h.Config)); err != nil {
 		return err
 	}
 	// systemd merges two reloads that overlap, so the daemon's own reloads have to wait.

@@ -69,7 +69,7 @@ func (t Trial) Run(ctx context.Context) (_ Lacking, err error) {
 		Sockets: layout.Sockets(), Observer: control,
 	}
 	if t.As != nil {
-		process.As = t.As.Credential()
+		process.RunAs = t.As.Credential()
 	}
 	proxy := nginxproc.New(process)
 	defer func() { err = errors.Join(err, proxy.Quit(context.WithoutCancel(ctx))) }()
@@ -95,7 +95,7 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 	c.Proxy.WorkerConnections = 256
 	c.Proxy.User = t.User
 	if t.As != nil {
-		stopSharing, err := t.As.Share()
+		stopSharing, err := t.As.ShareNewFiles()
 		if err != nil {
 			return layout, "", err
 		}

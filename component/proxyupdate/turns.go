@@ -59,7 +59,7 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 		}
 	}
 	// The first round is made without a claim, because it is slow if a host is silent, and a claim would block the others meanwhile.
-	first := t.ask(ctx, members)
+	first := t.poll(ctx, members)
 	if err != nil {
 		first.silence = err.Error()
 	}
@@ -75,7 +75,7 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 		return "waiting for up to two minutes, because " + first.silence
 	}
 	previous := t.claimedUntil.Swap(new(time.Now().Add(maxTurn)))
-	second := t.ask(ctx, first.responsive)
+	second := t.poll(ctx, first.responsive)
 	if obstacle = cmp.Or(second.claim, second.silence); obstacle != "" {
 		t.claimedUntil.Store(previous)
 	}
@@ -89,15 +89,15 @@ func (t *turns) stopWaiting() { t.silentSince = time.Time{} }
 
 // pollResult is the result of asking other hosts for their claims. claim is a message about a host that has the turn, and silence is a
 // message about a host that did not respond. Each is "" if there is no such host.
-type round struct {
+type pollResult struct {
 	responsive     []string
 	claim, silence string
 }
 
-func (t *turns) ask(ctx context.Context, hosts []string) round {
+func (t *turns) poll(ctx context.Context, hosts []string) pollResult {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	var r round
+	var r pollResult
 	for _, result := range group.CallHosts(ctx, hosts, group.NewCall[turnResponse](t.channel, struct{}{})) {
 		switch {
 		case result.Unsupported(): // the host's release is too old to take part

@@ -50,9 +50,9 @@ func (u Upgrade) Run(ctx context.Context) (Result, error) {
 	if err := u.Proxy.CheckUpgradable(); err != nil {
 		return Result{}, err
 	}
-	asking, cancel := context.WithTimeout(ctx, askTimeout)
+	stateCtx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	running, _ := u.Control.State(asking) // if the running proxy does not respond, assume that it has all features
+	running, _ := u.Control.State(stateCtx) // if the running proxy does not respond, assume that it has all features
 
 	var result Result
 	err = u.tryNewProxy(ctx, paths, running)
@@ -92,7 +92,7 @@ func rejection(cause error, overridden string) *RejectedError {
 
 // tryNewProxy returns an error if the nginx on disk cannot serve, or would serve worse than the running one.
 func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, running luapush.State) error {
-	found, err := nginxproc.Detect(ctx, assemble.Search(u.Config))
+	found, err := nginxproc.Detect(ctx, assemble.NginxSearch(u.Config))
 	if err != nil {
 		return err
 	}
@@ -107,14 +107,14 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, running 
 	if err != nil {
 		return err
 	}
-	if lost := losses(lackingFeatures(running), lacking, conf); len(lost) > 0 {
+	if lost := lostFeatures(lackingFeatures(running), lacking, conf); len(lost) > 0 {
 		return fmt.Errorf("the new nginx lacks features that are in use: %s", strings.Join(lost, "; "))
 	}
 	return nil
 }
 
-// losses describes the features that only the new proxy lacks, and that the running nginx.conf uses.
-func losses(before, after Lacking, conf []byte) []string {
+// lostFeatures describes the features that only the new proxy lacks, and that the running nginx.conf uses.
+func lostFeatures(before, after Lacking, conf []byte) []string {
 	// nginx.conf contains these words only while it uses the feature. All other features, such as overload protection, are always in use.
 	markers := map[string]string{"cache": "cache_folder = ", "h2c": "headgate.switch_to_h2c(", "challenges": "headgate.end_steps()"}
 	var lost []string

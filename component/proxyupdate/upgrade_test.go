@@ -31,13 +31,13 @@ func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {
 	}
 	for feature, lossesIfUnused := range map[string]int{"cache": 0, "h2c": 0, "challenges": 0, "overload": 1, "unknown": 1} {
 		lacking := Lacking{feature: "it is off"}
-		if lost := losses(nil, lacking, render("")); len(lost) != lossesIfUnused {
+		if lost := lostFeatures(nil, lacking, render("")); len(lost) != lossesIfUnused {
 			t.Errorf("%s with the default configuration: got the losses %q", feature, lost)
 		}
-		if lost := losses(nil, lacking, render(feature)); len(lost) != 1 {
+		if lost := lostFeatures(nil, lacking, render(feature)); len(lost) != 1 {
 			t.Errorf("%s is in use: got the losses %q", feature, lost)
 		}
-		if lost := losses(lacking, lacking, render(feature)); len(lost) != 0 {
+		if lost := lostFeatures(lacking, lacking, render(feature)); len(lost) != 0 {
 			t.Errorf("the old proxy lacks %s too: got the losses %q", feature, lost)
 		}
 	}

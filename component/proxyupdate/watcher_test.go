@@ -32,7 +32,7 @@ type fakeGroup struct {
 
 func (g *fakeGroup) Members(context.Context) ([]string, error) { return g.others, g.err }
 
-func (g *fakeGroup) Ask(ctx context.Context, host string, question []byte) ([]byte, error) {
+func (g *fakeGroup) Ask(ctx context.Context, host string, request []byte) ([]byte, error) {
 	<-time.After(300 * time.Millisecond) // a slow network makes hosts compete for the same turn
 	switch host {
 	case "old":
@@ -42,7 +42,7 @@ func (g *fakeGroup) Ask(ctx context.Context, host string, question []byte) ([]by
 		return nil, ctx.Err()
 	}
 	response := httptest.NewRecorder()
-	g.handlers[host].ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(question)))
+	g.handlers[host].ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(request)))
 	return response.Body.Bytes(), nil
 }
 

@@ -48,10 +48,10 @@ type Daemon struct {
 // concurrent use.
 type Guard struct {
 	*layers.Notifier
-	host   *component.Host
-	daemon Daemon
-	log    *slog.Logger
-	doubts chan struct{} // starts a round of probes
+	host        *component.Host
+	daemon      Daemon
+	log         *slog.Logger
+	probeNeeded chan struct{} // starts a round of probes
 
 	// built is the last proxy configuration before quarantined endpoints were removed. It is nil before the first build.
 	built atomic.Pointer[compose.Result]
@@ -69,7 +69,7 @@ type Guard struct {
 func New(h *component.Host, d Daemon) *Guard {
 	g := &Guard{
 		Notifier: layers.NewNotifier(), host: h, daemon: d, log: h.Log.With("component", "quarantine"),
-		doubts: make(chan struct{}, 1), tracker: newTracker(nil),
+		probeNeeded: make(chan struct{}, 1), tracker: newTracker(nil),
 	}
 	g.inForce.Store(new([]Endpoint))
 	return g
@@ -200,7 +200,7 @@ func (g *Guard) unconfirmedClusters() map[string]clusterState {
 		}
 		// A daemon that is still reading a working cluster for the first time has no reason to probe.
 		if _, doubtful := unconfirmed[name]; doubtful && (connection.Synced || connection.LastError != "") {
-			wakeup.Send(g.doubts)
+			wakeup.Send(g.probeNeeded)
 		}
 	}
 	return unconfirmed

@@ -26,7 +26,7 @@ func (g *Guard) probeWhileUnconfirmed(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-g.doubts:
+		case <-g.probeNeeded:
 		}
 		g.probeAll(ctx, g.served().probeTargets(g.unconfirmedClusters()))
 		select {

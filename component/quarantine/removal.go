@@ -87,7 +87,7 @@ func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded
 	}
 	upstreams = map[string]*luastate.Object{}
 	for _, u := range g.storedUpstreams() {
-		if peers, ofCluster := remaining[u.ID]; ofCluster {
+		if peers, affected := remaining[u.ID]; affected {
 			object := u.WithPeers(peers)
 			upstreams[object.Pointer] = object
 		}

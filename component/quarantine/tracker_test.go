@@ -69,7 +69,7 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 }
 
 // Of three served addresses, the cluster now lists one for another Service, one for the same Service, and one not at all.
-func TestStoredEndpointsThatAListingGivesToOthers(t *testing.T) {
+func TestAddressOfAnotherServiceCountsAsReassigned(t *testing.T) {
 	address := netip.MustParseAddrPort
 	web := &model.Upstream{ID: "shop/web/80#tcp4", Peers: []model.Peer{
 		{Address: address("10.244.1.2:80")}, {Address: address("10.244.1.3:80")}, {Address: address("10.244.1.4:80")},
@@ -87,7 +87,7 @@ func TestStoredEndpointsThatAListingGivesToOthers(t *testing.T) {
 
 // The rebuilt cluster lacks the Service blog/web, whose hand-written EndpointSlice had a pod and an external server. Another Service
 // now lists both addresses. Only the pod's address counts as reassigned, because Services may share an external server.
-func TestAStoredHandWrittenEndpointThatAnotherPodHasGot(t *testing.T) {
+func TestOnlyThePodOfAHandWrittenSliceCountsAsReassigned(t *testing.T) {
 	pod, server := netip.MustParseAddrPort("10.244.1.2:80"), netip.MustParseAddrPort("192.0.2.80:80")
 	blog := &model.Upstream{ID: "blog/web/80", Outside: true, Peers: []model.Peer{{Address: pod}, {Address: server}}}
 	payroll := snapshot.Key{Namespace: "payroll", Name: "web"}

@@ -21,7 +21,7 @@ func Component(h *component.Host) component.Component {
 	server := &Server{
 		Settings: func() config.RemoteMetrics { return currentSettings(h) },
 		Keyring:  h.Tokens,
-		Answer:   h.Metrics.AnswerForHost,
+		Metrics:  h.Metrics.ServeHostScrape,
 		Log:      h.Log.With("component", "metrics"),
 	}
 	port := component.TCPServer{Key: "metrics.remote.listen", Address: address, Serve: server.Serve}

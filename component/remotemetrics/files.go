@@ -13,27 +13,27 @@ import (
 // CheckFiles returns an error if the certificate, key or client CA file of the remote metrics listener cannot be used.
 func CheckFiles(r config.RemoteMetrics) (err error) {
 	if r.CertificateFile != "" {
-		_, err = loadPair(r)
+		_, err = loadKeyPair(r)
 	}
 	if err == nil && r.ClientCAFile != "" {
-		_, err = loadAuthorities(r.ClientCAFile)
+		_, err = loadClientCAs(r.ClientCAFile)
 	}
 	return err
 }
 
 // readPEM reads a PEM file. setting is the name of its option below metrics.remote, for error messages.
-func readPEM(key, file string) ([]byte, error) {
+func readPEM(setting, file string) ([]byte, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return nil, fmt.Errorf("read metrics.remote.%s: %w", key, err)
+		return nil, fmt.Errorf("read metrics.remote.%s: %w", setting, err)
 	}
 	if text, err = textfile.PEM(text); err != nil {
-		return nil, fmt.Errorf("metrics.remote.%s: %s: %w", key, file, err)
+		return nil, fmt.Errorf("metrics.remote.%s: %s: %w", setting, file, err)
 	}
 	return text, nil
 }
 
-func loadPair(r config.RemoteMetrics) (*tls.Certificate, error) {
+func loadKeyPair(r config.RemoteMetrics) (*tls.Certificate, error) {
 	chain, err := readPEM("certificateFile", r.CertificateFile)
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func loadPair(r config.RemoteMetrics) (*tls.Certificate, error) {
 	return &pair, nil
 }
 
-func loadAuthorities(file string) (*x509.CertPool, error) {
+func loadClientCAs(file string) (*x509.CertPool, error) {
 	text, err := readPEM("clientCAFile", file)
 	if err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ const (
 	// maxConnections keeps scrapers from using up the daemon's file descriptors. Connections from forbidden networks do not count.
 	maxConnections = 256
 	// transferTimeout limits the time to read a request, and the time to write its response.
-	transferTime = 2 * time.Minute
+	transferTimeout = 2 * time.Minute
 	// warningPeriod is the minimum time between two warnings of the same kind.
 	warningPeriod = time.Minute
 )
@@ -45,31 +45,31 @@ type Server struct {
 	// Settings returns the current settings, which must name a certificate. The files are read at each use, so a renewal needs no reload.
 	Settings func() config.RemoteMetrics
 	Keyring  *auth.Keyring
-	Answer   http.HandlerFunc
+	Metrics  http.HandlerFunc
 	Log      *slog.Logger
 
 	// Each kind of rejection is logged at its own rate, so that a port scan does not hide the warning about a wrong token.
-	strangers, handshakes, callers refusals
+	networkWarnings, handshakeWarnings, authWarnings throttledLog
 }
 
 // Serve handles requests on l until ctx ends.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	s.strangers.log, s.handshakes.log, s.callers.log = s.Log, s.Log, s.Log
+	s.networkWarnings.log, s.handshakeWarnings.log, s.authWarnings.log = s.Log, s.Log, s.Log
 	s.Log.Info("metrics are served", "address", l.Addr().String())
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /metrics", s.Answer)
-	server := socket.NewServer(s.guard(mux))
-	server.ReadTimeout = transferTime
-	server.WriteTimeout = transferTime
-	server.ErrorLog = slog.NewLogLogger(serverErrors{s.Log.Handler(), &s.handshakes}, slog.LevelWarn)
-	secure := &tls.Config{
+	mux.HandleFunc("GET /metrics", s.Metrics)
+	server := socket.NewServer(s.requireAuth(mux))
+	server.ReadTimeout = transferTimeout
+	server.WriteTimeout = transferTimeout
+	server.ErrorLog = slog.NewLogLogger(serverErrors{s.Log.Handler(), &s.handshakeWarnings}, slog.LevelWarn)
+	tlsConfig := &tls.Config{
 		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true,
 		// The handshake only proves that the client has the certificate's key. authorize verifies the chain for each request, so that a
 		// changed CA also applies to open connections.
 		ClientAuth:     tls.RequestClientCert,
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return loadPair(s.Settings()) },
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return loadKeyPair(s.Settings()) },
 	}
-	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(allowList{l, s}, maxConnections), secure), server)
+	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(allowList{l, s}, maxConnections), tlsConfig), server)
 }
 
 // checkFiles reports broken certificate files in the status. It caches nothing: each connection reads the files, and fails if they are
@@ -93,7 +93,7 @@ func (l allowList) Accept() (net.Conn, error) {
 		if err != nil || l.server.allows(conn.RemoteAddr().String()) {
 			return conn, err
 		}
-		l.server.strangers.note(fmt.Errorf("%s: %w", conn.RemoteAddr(), errNetwork))
+		l.server.networkWarnings.warn(fmt.Errorf("%s: %w", conn.RemoteAddr(), errNetwork))
 		_ = conn.Close() // nothing was written
 	}
 }
@@ -104,14 +104,14 @@ func (s *Server) allows(client string) bool {
 }
 
 // requireAuth rejects unauthorized requests. The reason why a client certificate is invalid goes only to the log, not to the client.
-func (s *Server) guard(next http.Handler) http.HandlerFunc {
+func (s *Server) requireAuth(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		err := s.admit(r)
+		err := s.authorize(r)
 		if err == nil {
 			next.ServeHTTP(w, r)
 			return
 		}
-		s.callers.note(fmt.Errorf("%s: %w", r.RemoteAddr, err))
+		s.authWarnings.warn(fmt.Errorf("%s: %w", r.RemoteAddr, err))
 		w.Header().Set("Connection", "close")
 		if errors.Is(err, errNetwork) {
 			http.Error(w, errNetwork.Error(), http.StatusForbidden)
@@ -122,7 +122,7 @@ func (s *Server) guard(next http.Handler) http.HandlerFunc {
 	}
 }
 
-func (s *Server) admit(r *http.Request) error {
+func (s *Server) authorize(r *http.Request) error {
 	if !s.allows(r.RemoteAddr) {
 		return errNetwork
 	}
@@ -134,7 +134,7 @@ func (s *Server) admit(r *http.Request) error {
 	if file == "" || len(chain) == 0 {
 		return errCredentials
 	}
-	roots, err := loadAuthorities(file)
+	roots, err := loadClientCAs(file)
 	if err != nil {
 		return err
 	}
@@ -146,14 +146,14 @@ func (s *Server) admit(r *http.Request) error {
 }
 
 // throttledLog logs at most one rejection per warningPeriod, so that clients cannot fill the journal.
-type refusals struct {
+type throttledLog struct {
 	log *slog.Logger
 
 	mu     sync.Mutex // guards logged
 	logged time.Time
 }
 
-func (r *refusals) note(err error) {
+func (r *throttledLog) warn(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.logged) >= warningPeriod {
@@ -165,10 +165,10 @@ func (r *refusals) note(err error) {
 // serverErrors redirects the error log of net/http, which consists mostly of failed TLS handshakes, to a throttledLog.
 type serverErrors struct {
 	slog.Handler
-	to *refusals
+	to *throttledLog
 }
 
 func (e serverErrors) Handle(_ context.Context, r slog.Record) error {
-	e.to.note(errors.New(strings.TrimPrefix(r.Message, "http: ")))
+	e.to.warn(errors.New(strings.TrimPrefix(r.Message, "http: ")))
 	return nil
 }

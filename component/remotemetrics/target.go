@@ -27,9 +27,9 @@ func Describe(r config.RemoteMetrics) (Target, error) {
 	if r.Listen == "" {
 		return Target{}, errors.New("metrics are served on loopback only: set metrics.remote.listen and metrics.remote.allow, and restart the daemon")
 	}
-	pair, err := loadPair(r)
+	pair, err := loadKeyPair(r)
 	if err == nil && r.ClientCAFile != "" {
-		_, err = loadAuthorities(r.ClientCAFile)
+		_, err = loadClientCAs(r.ClientCAFile)
 	}
 	if err != nil {
 		return Target{}, err

@@ -165,7 +165,7 @@ func TestUsersOfConntrackAndSharedDicts(t *testing.T) {
 	s := sample{proc: proc, config: &config.Config{}, model: served}
 	s.proxy.Usage = map[string]map[string]luapush.Usage{"shared-dict": {"peers": {Used: 6, Limit: 10}, "metrics": {Used: 7, Limit: 10}}}
 	for flows, service := range map[uint64]string{0: "Service shop/web (20)", 50: "Service infra/dns (50)"} {
-		forwarded := map[forward.Key]forward.Figures{forward.KeyOf(dns): {Active: flows}}
+		forwarded := map[forward.Key]forward.Stats{forward.KeyOf(dns): {Active: flows}}
 		s.conntrackUsers = findConntrackUsers(t.Context(), proc, served, forwarded)
 		got := fmt.Sprint(s.resources())
 		for _, want := range []string{

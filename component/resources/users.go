@@ -37,7 +37,7 @@ func serviceOf(upstream model.UpstreamID) string {
 
 // findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read
 // the table, so it counts the host's TCP sockets, including those in TIME_WAIT, and the connections that the kernel forwards.
-func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Figures) map[string]int64 {
+func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Stats) map[string]int64 {
 	serviceAt := map[netip.AddrPort]string{}
 	for upstream := range m.Upstreams.All() {
 		for _, peer := range upstream.Peers {

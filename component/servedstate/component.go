@@ -40,7 +40,7 @@ type Daemon struct {
 }
 
 // Monitor runs the tracker. It is safe for concurrent use.
-type Keeper struct {
+type Monitor struct {
 	host     *component.Host
 	daemon   Daemon
 	clusters *clusters.Manager
@@ -58,22 +58,22 @@ type Keeper struct {
 }
 
 // Component always runs, because a reload can add the host to a group. The Monitor is nil in the temporary gateway of a command.
-func Component(h *component.Host, d Daemon, manager *clusters.Manager) (component.Component, *Keeper) {
+func Component(h *component.Host, d Daemon, manager *clusters.Manager) (component.Component, *Monitor) {
 	c := component.Component{Name: "served-state"}
 	if h.Private {
 		return c, nil
 	}
-	k := &Keeper{host: h, daemon: d, log: h.Log.With("component", c.Name), synced: make(chan struct{}, 1), unsaved: make(chan struct{}, 1)}
+	k := &Monitor{host: h, daemon: d, log: h.Log.With("component", c.Name), synced: make(chan struct{}, 1), unsaved: make(chan struct{}, 1)}
 	k.clusters = manager
 	k.tracker = served.NewTracker(time.Now(), served.Memory{})
-	c.Tasks = []component.Task{{Start: k.load, Run: k.observe}, {Run: k.exchange}, {Run: k.keepSaved}}
+	c.Tasks = []component.Task{{Start: k.load, Run: k.observe}, {Run: k.exchange}, {Run: k.saveLoop}}
 	c.AfterSync = k.afterSync
 	c.Conditions = k.conditions
 	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(k.respond)}
 	return c, k
 }
 
-func (k *Keeper) afterSync(run component.Sync) {
+func (k *Monitor) afterSync(run component.Sync) {
 	k.lastRun.Store(&run)
 	if k.host.InGroup() {
 		wakeup.Send(k.synced)
@@ -81,7 +81,7 @@ func (k *Keeper) afterSync(run component.Sync) {
 }
 
 // withTracker calls use under the lock, and schedules a save if the tracker's state has changed.
-func (k *Keeper) with(use func(t *served.Tracker, now time.Time)) {
+func (k *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	before := k.tracker.Memory()
@@ -91,7 +91,7 @@ func (k *Keeper) with(use func(t *served.Tracker, now time.Time)) {
 	}
 }
 
-func (k *Keeper) load(context.Context) error {
+func (k *Monitor) load(context.Context) error {
 	memory, err := statefile.Load(k.host.Paths.Served, statefile.JSON[served.Memory])
 	if err != nil {
 		k.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
@@ -109,11 +109,11 @@ func (k *Keeper) load(context.Context) error {
 
 // saveLoop saves the tracker's state after each change. A full disk is not fatal: the status already reports it, and an outdated file
 // only makes this host's state look older than it is.
-func (k *Keeper) keepSaved(ctx context.Context) error {
+func (k *Monitor) saveLoop(ctx context.Context) error {
 	failing := false
 	save := func() {
 		var memory served.Memory
-		k.with(func(t *served.Tracker, _ time.Time) { memory = t.Memory() })
+		k.withTracker(func(t *served.Tracker, _ time.Time) { memory = t.Memory() })
 		err := statefile.Save(k.host.Paths.Served, memory, 0o640)
 		if err != nil && !failing {
 			k.log.Warn("cannot save the record of the served state", "err", err)
@@ -140,12 +140,12 @@ func (k *Keeper) keepSaved(ctx context.Context) error {
 }
 
 // Summary returns the description of the served state that goes into this host's heartbeats, and any fault that the comparison has found.
-func (k *Keeper) Summary() (s served.Summary, found served.Finding) {
+func (k *Monitor) Summary() (s served.Summary, found served.Finding) {
 	if !k.host.InGroup() {
 		return s, found
 	}
 	hasSynced := !k.host.Loop().LastPass.IsZero()
-	k.with(func(t *served.Tracker, now time.Time) {
+	k.withTracker(func(t *served.Tracker, now time.Time) {
 		s = t.Summary(now)
 		found = t.Finding(now)
 		if hasSynced && !k.observed { // the summary still describes the state from before the restart
@@ -156,9 +156,9 @@ func (k *Keeper) Summary() (s served.Summary, found served.Finding) {
 }
 
 // Accept carries out `headgate accept`. It returns a sentence about what has changed, or "".
-func (k *Keeper) Accept() (accepted string, err error) {
+func (k *Monitor) Accept() (accepted string, err error) {
 	var fault served.Fault
-	k.with(func(t *served.Tracker, now time.Time) { fault, err = t.Accept(now) })
+	k.withTracker(func(t *served.Tracker, now time.Time) { fault, err = t.Accept(now) })
 	switch fault {
 	case served.OtherCluster:
 		return "the cluster of this host is now the group's, and hosts that read another one hand over their addresses", nil
@@ -169,7 +169,7 @@ func (k *Keeper) Accept() (accepted string, err error) {
 	}
 }
 
-func (k *Keeper) conditions() health.List {
+func (k *Monitor) conditions() health.List {
 	_, found := k.Summary()
 	return Conditions(found)
 }

@@ -25,7 +25,7 @@ const (
 	repeatInterval = 30 * time.Second
 	// membersInterval is how often a host that has nothing to send looks for new members.
 	membersInterval = 5 * time.Second
-	askTimeout      = 2 * time.Second
+	callTimeout     = 2 * time.Second
 	// checkAttempts is how often a starting host tries an unresponsive partner. After that, it may take virtual IPs without a comparison.
 	checkAttempts = 3
 )
@@ -37,8 +37,8 @@ type message struct {
 	Report served.Report `json:"report"`
 }
 
-// link is the state of the exchange with one partner. The goroutine that has set busy owns the other fields.
-type link struct {
+// partnerState is the state of the exchange with one partner. The goroutine that has set busy owns the other fields.
+type partnerState struct {
 	busy     atomic.Bool
 	sent     served.Report
 	sentAt   time.Time
@@ -47,42 +47,42 @@ type link struct {
 	retryAt  time.Time
 }
 
-func (k *Keeper) message() (m group.Message[message]) {
-	k.with(func(t *served.Tracker, now time.Time) {
+func (k *Monitor) ownMessage() (m group.Message[message]) {
+	k.withTracker(func(t *served.Tracker, now time.Time) {
 		m.Head = message{From: k.host.Name, Clock: t.Clock(now), Report: t.Report()}
 	})
 	return m
 }
 
-func (k *Keeper) hear(m message) {
-	k.with(func(t *served.Tracker, now time.Time) {
+func (k *Monitor) handleMessage(m message) {
+	k.withTracker(func(t *served.Tracker, now time.Time) {
 		if !slices.Contains(k.members, m.From) {
 			k.members = append(slices.Clip(k.members), m.From)
 			t.SetMembers(k.members, k.expected)
 		}
-		t.Hear(now, m.From, m.Clock, m.Report)
+		t.ReceiveReport(now, m.From, m.Clock, m.Report)
 	})
 }
 
-func (k *Keeper) respond(_ context.Context, request group.Message[message]) group.Message[message] {
-	k.hear(request.Head)
-	return k.message()
+func (k *Monitor) respond(_ context.Context, request group.Message[message]) group.Message[message] {
+	k.handleMessage(request.Head)
+	return k.ownMessage()
 }
 
 // exchange sends this host's report to its partners until ctx ends. A partner that hangs does not delay the others.
-func (k *Keeper) exchange(ctx context.Context) error {
+func (k *Monitor) exchange(ctx context.Context) error {
 	var sending sync.WaitGroup
 	defer sending.Wait()
-	links := map[string]*link{}
+	partners := map[string]*partnerState{}
 	var listedAt time.Time
 	for {
-		if k.host.InGroup() && (len(links) < k.expected || time.Since(listedAt) >= membersInterval) {
+		if k.host.InGroup() && (len(partners) < k.expected || time.Since(listedAt) >= membersInterval) {
 			listedAt = time.Now()
-			k.updateMembers(ctx, links)
+			k.updateMembers(ctx, partners)
 		}
-		for name, l := range links {
-			if l.busy.CompareAndSwap(false, true) {
-				sending.Go(func() { k.send(ctx, name, l) })
+		for name, partner := range partners {
+			if partner.busy.CompareAndSwap(false, true) {
+				sending.Go(func() { k.send(ctx, name, partner) })
 			}
 		}
 		select {
@@ -93,20 +93,20 @@ func (k *Keeper) exchange(ctx context.Context) error {
 	}
 }
 
-func (k *Keeper) updateMembers(ctx context.Context, links map[string]*link) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (k *Monitor) updateMembers(ctx context.Context, partners map[string]*partnerState) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	names, err := k.host.Channel(topic).Members(ctx)
-	maps.DeleteFunc(links, func(name string, _ *link) bool { return !slices.Contains(names, name) })
+	maps.DeleteFunc(partners, func(name string, _ *partnerState) bool { return !slices.Contains(names, name) })
 	if err != nil {
 		return // the local process that knows the members is down, so do not conclude that they are gone
 	}
 	for _, name := range names {
-		if links[name] == nil {
-			links[name] = &link{}
+		if partners[name] == nil {
+			partners[name] = &partnerState{}
 		}
 	}
-	k.with(func(t *served.Tracker, _ time.Time) {
+	k.withTracker(func(t *served.Tracker, _ time.Time) {
 		k.members = names
 		t.SetMembers(names, k.expected)
 		if k.expected == 0 && len(names) == 0 {
@@ -115,28 +115,28 @@ func (k *Keeper) updateMembers(ctx context.Context, links map[string]*link) {
 	})
 }
 
-func (k *Keeper) send(ctx context.Context, name string, l *link) {
-	defer l.busy.Store(false)
-	request := k.message()
-	if request.Head.Report == l.sent && time.Since(l.sentAt) < repeatInterval || time.Now().Before(l.retryAt) {
+func (k *Monitor) send(ctx context.Context, name string, partner *partnerState) {
+	defer partner.busy.Store(false)
+	request := k.ownMessage()
+	if request.Head.Report == partner.sent && time.Since(partner.sentAt) < repeatInterval || time.Now().Before(partner.retryAt) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	response, err := group.Ask[message](ctx, k.host.Channel(topic), name, request)
+	response, err := group.SendMessage[message](ctx, k.host.Channel(topic), name, request)
 	if err != nil {
-		l.failures++
+		partner.failures++
 		// nil avoids the long backoff for older releases, which need the report as soon as they are upgraded
-		l.pause = group.Backoff(l.pause, nil)
-		l.retryAt = time.Now().Add(l.pause)
-		if l.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {
-			k.with(func(t *served.Tracker, _ time.Time) { t.SkipCheck() })
+		partner.pause = group.Backoff(partner.pause, nil)
+		partner.retryAt = time.Now().Add(partner.pause)
+		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {
+			k.withTracker(func(t *served.Tracker, _ time.Time) { t.SkipCheck() })
 		}
 		return
 	}
-	l.sent = request.Head.Report
-	l.sentAt = time.Now()
-	l.failures = 0
-	l.pause = 0
-	k.hear(response.Head)
+	partner.sent = request.Head.Report
+	partner.sentAt = time.Now()
+	partner.failures = 0
+	partner.pause = 0
+	k.handleMessage(response.Head)
 }

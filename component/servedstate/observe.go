@@ -20,7 +20,7 @@ const busyAfter = 1500 * time.Millisecond
 // compares that with the other hosts. "The home" is the source of the routes, and a run is one successful update of the proxy. Only
 // the goroutine of Monitor.observe uses an observer.
 type observer struct {
-	*Keeper
+	*Monitor
 	digest   digest
 	digested *component.Sync // the last run that digest has processed
 	state    served.State
@@ -30,8 +30,8 @@ type observer struct {
 	beatenAt time.Time
 }
 
-func (k *Keeper) observe(ctx context.Context) error {
-	o := observer{Keeper: k, digest: digest{local: k.daemon.Watch == nil}, readings: map[string]kubewatch.Reading{}}
+func (k *Monitor) observe(ctx context.Context) error {
+	o := observer{Monitor: k, digest: digest{local: k.daemon.Watch == nil}, readings: map[string]kubewatch.Reading{}}
 	if o.digest.local {
 		o.readings[""] = kubewatch.Reading{Began: time.Now()}
 	}
@@ -53,7 +53,7 @@ func (o *observer) step() {
 	run := o.lastRun.Load()
 	observation := o.observation(run)
 	listAgain := false
-	o.with(func(t *served.Tracker, now time.Time) {
+	o.withTracker(func(t *served.Tracker, now time.Time) {
 		t.Observe(now, observation)
 		o.observed = run != nil
 		listAgain = t.StartListing(now)
@@ -67,7 +67,7 @@ func (o *observer) step() {
 	} else if !o.daemon.Failing() && o.host.Loop().Err == nil {
 		o.readings[""] = kubewatch.Reading{Began: time.Now()} // a folder that can be read is always up to date
 	}
-	for _, other := range o.clusters.OthersInUse() {
+	for _, other := range o.clusters.SecondariesInUse() {
 		other.Watch.Reconnect()
 	}
 }
@@ -77,8 +77,8 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		o.beats = beats
 		o.beatenAt = time.Now()
 	}
-	home := o.reading("", o.daemon.Watch, run)
-	others := o.clusters.OthersInUse()
+	home := o.appliedReading("", o.daemon.Watch, run)
+	others := o.clusters.SecondariesInUse()
 	division := o.clusters.Division(run)
 	result := served.Observation{
 		Sources:      []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
@@ -89,7 +89,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	}
 	var names []string
 	for i, other := range others {
-		listed := o.reading(other.Name, other.Watch, run).Began
+		listed := o.appliedReading(other.Name, other.Watch, run).Began
 		// Each cluster has one bit in a 32-bit mask, and the home has the lowest.
 		result.Sources = append(result.Sources, served.Source{Bit: served.HomeBit << (1 + i%31), Failing: other.Failing, Listed: listed})
 		result.Holding = result.Holding || other.Holding
@@ -98,7 +98,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	if run == nil || home.Began.IsZero() { // the proxy still serves saved data, because this process has not read the home yet
 		return result
 	}
-	o.count(run)
+	o.updateSums(run)
 	c := &o.host.Config
 	namespaces := slices.Sorted(slices.Values(c.Namespaces))
 	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)
@@ -116,7 +116,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 }
 
 // appliedReading returns a cluster's latest listing that has reached the proxy.
-func (o *observer) reading(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
+func (o *observer) appliedReading(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
 	if watch != nil && run != nil {
 		if r := watch.Reading(); !r.InUse.IsZero() && r.InUse.Before(run.Started) {
 			o.readings[name] = r
@@ -126,7 +126,7 @@ func (o *observer) reading(name string, watch *kubewatch.Source, run *component.
 }
 
 // updateSums updates the checksums and the number of routes, once per run.
-func (o *observer) count(run *component.Sync) {
+func (o *observer) updateSums(run *component.Sync) {
 	if run == o.digested {
 		return
 	}

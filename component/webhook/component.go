@@ -27,7 +27,7 @@ func Component(h *component.Host) component.Component {
 		Options: net.ListenConfig{Control: freeBind},
 		Serve:   s.serve,
 	}
-	c.Tasks = []component.Task{{Start: s.restoreKeys, Run: s.court.run}, {Start: s.checkClientCA}, port.Task()}
+	c.Tasks = []component.Task{{Start: s.restoreKeys, Run: s.reviewer.run}, {Start: s.checkClientCA}, port.Task()}
 	c.Stop = component.StopBeforeSources
 	c.Metrics = metricTable().Collector(func() *Server { return s })
 	c.AfterSync = func(run component.Sync) {

@@ -13,7 +13,7 @@ import (
 )
 
 // minRebuildInterval is the minimum time between two background builds.
-const followPause = time.Second
+const minRebuildInterval = time.Second
 
 var (
 	errNotSynced = errors.New("the edge host has not read the cluster yet")
@@ -32,59 +32,59 @@ type Pass struct {
 	Classless []snapshot.Key
 }
 
-// reviewer validates admission requests, one at a time. It does that with an admission.Judge, which builds the gateway's configuration
+// reviewer validates admission requests, one at a time. It does that with an admission.Validator, which builds the gateway's configuration
 // with the proposed change. The builder is incremental, so the reviewer also keeps it up to date in the background. It is separate
 // from the daemon's own builder, so the reconcile loop never waits for a review.
-type court struct {
-	config *Config
-	pass   atomic.Pointer[Pass]
-	passed chan struct{}
-	ready  atomic.Bool // the first background build has finished
+type reviewer struct {
+	config      *Config
+	lastPass    atomic.Pointer[Pass]
+	passChanged chan struct{}
+	ready       atomic.Bool // the first background build has finished
 
 	// lock guards the fields below. It is a channel instead of a mutex, so that a review can stop waiting when its context ends.
-	turn     chan struct{}
-	judge    *admission.Judge
-	options  *compose.Options
-	state    admission.State
-	panicked bool // the last build has panicked
+	lock      chan struct{}
+	validator *admission.Validator
+	options   *compose.Options
+	state     admission.State
+	panicked  bool // the last build has panicked
 }
 
 // run rebuilds in the background after each pass of the daemon, until ctx ends.
-func (c *court) run(ctx context.Context) error {
+func (c *reviewer) run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-c.passed:
+		case <-c.passChanged:
 		}
-		c.turn <- struct{}{}
+		c.lock <- struct{}{}
 		limited, cancel := context.WithTimeout(ctx, time.Minute)
-		_ = c.survive(func() { c.follow(limited, c.pass.Load()) }) // the panic is logged, and the next review tries again
+		_ = c.withRecover(func() { c.rebuild(limited, c.lastPass.Load()) }) // the panic is logged, and the next review tries again
 		cancel()
-		<-c.turn
+		<-c.lock
 		c.ready.Store(true)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(followPause):
+		case <-time.After(minRebuildInterval):
 		}
 	}
 }
 
 // rebuild brings the validator up to date, and replaces it if the options have changed. The caller holds the lock.
-func (c *court) follow(ctx context.Context, p *Pass) {
+func (c *reviewer) rebuild(ctx context.Context, p *Pass) {
 	if p.Options != c.options {
 		c.options = p.Options
-		c.judge = admission.New(admission.Config{Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup})
+		c.validator = admission.New(admission.Config{Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup})
 	}
 	c.state.Own, c.state.APIServers = c.config.Addresses()
-	c.refresh(p)
-	c.judge.Follow(ctx, c.state, time.Now())
+	c.refreshObjects(p)
+	c.validator.Sync(ctx, c.state, time.Now())
 }
 
 // refreshObjects takes the newest objects from the watch. The objects of the last pass could be too old, because one "kubectl apply"
 // may create a Service and then its Ingress before the next pass.
-func (c *court) refresh(p *Pass) {
+func (c *reviewer) refreshObjects(p *Pass) {
 	objects := *c.config.Objects()
 	objects.Resolutions = p.Objects.Resolutions
 	objects.Classless = &snapshot.Classless{Served: p.Classless}
@@ -92,30 +92,30 @@ func (c *court) refresh(p *Pass) {
 	c.state.Served = p.Result
 }
 
-func (c *court) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {
-	if c.pass.Load() == nil {
+func (c *reviewer) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {
+	if c.lastPass.Load() == nil {
 		return admission.Verdict{}, errNotSynced
 	}
 	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
 	case <-ctx.Done():
 		return admission.Verdict{}, errBusy
 	}
 	var verdict admission.Verdict
-	err := c.survive(func() {
-		if p := c.pass.Load(); p.Options != c.options {
-			c.follow(ctx, p)
+	err := c.withRecover(func() {
+		if p := c.lastPass.Load(); p.Options != c.options {
+			c.rebuild(ctx, p)
 		} else {
-			c.refresh(p)
+			c.refreshObjects(p)
 		}
-		verdict = c.judge.Review(ctx, c.state, change, time.Now())
+		verdict = c.validator.Review(ctx, c.state, change, time.Now())
 	})
 	return verdict, err
 }
 
 // withRecover runs build, and turns a panic into errPanic so that it does not crash the daemon. The caller holds the lock.
-func (c *court) survive(build func()) (err error) {
+func (c *reviewer) withRecover(build func()) (err error) {
 	defer func() {
 		cause := recover()
 		if cause != nil && !c.panicked {

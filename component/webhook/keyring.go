@@ -20,12 +20,12 @@ type keyring struct {
 	config *Config
 	log    *slog.Logger
 
-	mu      sync.Mutex // guards the fields below
-	seen    bool
-	text    []byte // the Secret's last content, to detect changes
-	keys    *Keys  // nil while the webhook is not registered
-	serving *tls.Certificate
-	renew   time.Time
+	mu          sync.Mutex // guards the fields below
+	clusterRead bool
+	text        []byte // the Secret's last content, to detect changes
+	keys        *Keys  // nil while the webhook is not registered
+	serving     *tls.Certificate
+	renewAt     time.Time
 }
 
 // restore loads the copy from disk, unless the cluster has already been read.
@@ -37,13 +37,13 @@ func (r *keyring) restore() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.seen {
+	if !r.clusterRead {
 		r.keys = keys
 	}
 }
 
 // update reads the keys from the Secret in a complete snapshot of the cluster. If the Secret is malformed, the current keys stay.
-func (r *keyring) take(s *snapshot.Snapshot) {
+func (r *keyring) update(s *snapshot.Snapshot) {
 	var text []byte
 	kind, _ := snapshot.KindNamed("Secret")
 	secret, exists := kind.Find(s, r.config.Secret).(*snapshot.Secret)
@@ -52,18 +52,18 @@ func (r *keyring) take(s *snapshot.Snapshot) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.seen && bytes.Equal(text, r.text) {
+	if r.clusterRead && bytes.Equal(text, r.text) {
 		return
 	}
-	r.seen = true
+	r.clusterRead = true
 	r.text = text
 	var err error
-	switch keys, damage := ParseKeys(text); {
+	switch keys, parseErr := ParseKeys(text); {
 	case !exists:
 		r.log.Warn("the webhook is not registered: run headgate webhook install", "secret", r.config.Secret.String())
 		r.keys, err = nil, statefile.Remove(r.config.File)
-	case damage != nil:
-		r.log.Error("the Secret of the webhook cannot be used: run headgate webhook uninstall, then install", "secret", r.config.Secret.String(), "err", damage)
+	case parseErr != nil:
+		r.log.Error("the Secret of the webhook cannot be used: run headgate webhook uninstall, then install", "secret", r.config.Secret.String(), "err", parseErr)
 	default:
 		r.log.Info("the webhook has its keys", "address", keys.Address, "caExpiry", keys.Expiry())
 		r.keys, r.serving, err = keys, nil, statefile.Write(r.config.File, text, 0o600)
@@ -89,9 +89,9 @@ func (r *keyring) certificate(now time.Time) (_ *tls.Certificate, err error) {
 		return nil, errNoKeys
 	}
 	// Round(0) drops the monotonic reading, so that the comparisons use the wall clock.
-	if now = now.Round(0); r.serving == nil || now.After(r.renew) || now.Before(r.renew.Add(-servingLife/2)) {
+	if now = now.Round(0); r.serving == nil || now.After(r.renewAt) || now.Before(r.renewAt.Add(-servingLifetime/2)) {
 		r.serving, err = r.keys.issue(now)
-		r.renew = now.Add(servingLife / 2)
+		r.renewAt = now.Add(servingLifetime / 2)
 	}
 	return r.serving, err
 }

@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	authorityYears = 20
+	caLifetimeYears = 20
 	// servingLifetime is the lifetime of the TLS certificate that a host issues to itself. It is renewed after half of that time.
-	servingLife = 30 * 24 * time.Hour
+	servingLifetime = 30 * 24 * time.Hour
 	// clockSkew is how far the clock of an API server may be behind.
 	clockSkew = 24 * time.Hour
 )
@@ -83,7 +83,7 @@ func ParseKeys(text []byte) (*Keys, error) {
 		return nil, errors.New("it is not the JSON that headgate webhook install writes")
 	}
 	for _, g := range k.generations() {
-		if _, _, err := g.authority(); err != nil || len(g.Path) < len("/"+rand.Text()) {
+		if _, _, err := g.parseCA(); err != nil || len(g.Path) < len("/"+rand.Text()) {
 			return nil, errors.New("one of its CAs or paths is damaged")
 		}
 	}
@@ -95,7 +95,7 @@ func (k *Keys) generations() []Generation { return []Generation{k.Previous, k.Cu
 // Rotate drops the oldest generation and adds a new one.
 func (k *Keys) Rotate(now time.Time) error {
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "headgate webhook CA " + rand.Text()[:8]}, NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(authorityYears, 0, 0),
+		Subject: pkix.Name{CommonName: "headgate webhook CA " + rand.Text()[:8]}, NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(caLifetimeYears, 0, 0),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -115,7 +115,7 @@ func (k *Keys) Rotate(now time.Time) error {
 	return nil
 }
 
-func (g Generation) authority() (*x509.Certificate, *ecdsa.PrivateKey, error) {
+func (g Generation) parseCA() (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	certificate, err := x509.ParseCertificate(g.Certificate)
 	key, keyErr := x509.ParseECPrivateKey(g.Key)
 	return certificate, key, errors.Join(err, keyErr)
@@ -123,12 +123,12 @@ func (g Generation) authority() (*x509.Certificate, *ecdsa.PrivateKey, error) {
 
 // Expiry returns when the current CA expires.
 func (k *Keys) Expiry() time.Time {
-	ca, _, _ := k.Current.authority() // cannot fail for keys from NewKeys or ParseKeys
+	ca, _, _ := k.Current.parseCA() // cannot fail for keys from NewKeys or ParseKeys
 	return ca.NotAfter
 }
 
 // caBundle returns the three CA certificates in PEM, for the registration.
-func (k *Keys) bundle() []byte {
+func (k *Keys) caBundle() []byte {
 	var text []byte
 	for _, g := range k.generations() {
 		text = append(text, g.certificatePEM()...)
@@ -141,7 +141,7 @@ func (g Generation) certificatePEM() []byte {
 }
 
 // isSecretPath reports, in constant time, whether path is the secret path of any generation.
-func (k *Keys) admits(path string) bool {
+func (k *Keys) isSecretPath(path string) bool {
 	matches := 0
 	for _, g := range k.generations() {
 		matches += subtle.ConstantTimeCompare([]byte(path), []byte(g.Path))
@@ -151,12 +151,12 @@ func (k *Keys) admits(path string) bool {
 
 // issue makes a serving certificate. Its key never leaves the process.
 func (k *Keys) issue(now time.Time) (*tls.Certificate, error) {
-	ca, caKey, err := k.Current.authority()
+	ca, caKey, err := k.Current.parseCA()
 	if err != nil {
 		return nil, fmt.Errorf("read the CA: %w", err)
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "headgate webhook"}, NotBefore: now.Add(-clockSkew), NotAfter: now.Add(servingLife),
+		Subject: pkix.Name{CommonName: "headgate webhook"}, NotBefore: now.Add(-clockSkew), NotAfter: now.Add(servingLifetime),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	host, _, _ := net.SplitHostPort(k.Address) // CheckAddress has passed

@@ -8,16 +8,16 @@ import (
 
 // metrics holds the counters of the admission webhook.
 type metrics struct {
-	reviews   map[outcome]*atomic.Uint64
-	duration  *metric.Buckets
-	strangers *atomic.Uint64 // requests that did not use the webhook's secret URL path
+	reviews      map[outcome]*atomic.Uint64
+	duration     *metric.Buckets
+	unauthorized *atomic.Uint64 // requests that did not use the webhook's secret URL path
 }
 
 func newMetrics() metrics {
 	return metrics{
-		reviews:   map[outcome]*atomic.Uint64{admitted: {}, warned: {}, refused: {}, unjudged: {}},
-		duration:  metric.NewBuckets(0.000625, 14), // 14 doubling buckets, from 0.625 ms to about 5 s
-		strangers: new(atomic.Uint64),
+		reviews:      map[outcome]*atomic.Uint64{admitted: {}, warned: {}, refused: {}, unjudged: {}},
+		duration:     metric.NewBuckets(0.000625, 14), // 14 doubling buckets, from 0.625 ms to about 5 s
+		unauthorized: new(atomic.Uint64),
 	}
 }
 
@@ -37,7 +37,7 @@ func metricTable() metric.Table[*Server] {
 					return 0
 				}
 				_, err := s.clientCAs()
-				return metric.Bool(err == nil && s.listening.Load() && s.court.ready.Load())
+				return metric.Bool(err == nil && s.listening.Load() && s.reviewer.ready.Load())
 			}),
 		metric.Histogram("headgate_webhook_review_duration_seconds",
 			"Time from the request of the API server to the answer of the webhook.",
@@ -52,6 +52,6 @@ func metricTable() metric.Table[*Server] {
 			}),
 		metric.Counter("headgate_webhook_strangers_total",
 			"Requests to the webhook without its secret path.",
-			func(s *Server) float64 { return float64(s.metrics.strangers.Load()) }),
+			func(s *Server) float64 { return float64(s.metrics.unauthorized.Load()) }),
 	}
 }

@@ -32,14 +32,14 @@ func TestPanicOfTheBuildAdmitsWithAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(t, Config{})
 		h.world.Options.Sources[0] = fragileSource{h.world.Options.Sources[0]}
-		h.sees(nil) // this test needs no Secret with keys
+		h.syncWithSecret(nil) // this test needs no Secret with keys
 		h.world.Spec("Service shop/web", "ports: [{port: 80}]")
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		go func() { _ = h.court.run(ctx) }()
+		go func() { _ = h.reviewer.run(ctx) }()
 		synctest.Wait() // the build in the background has panicked
 
-		invalid := request(admissionv1.Create, "whitelist-source-range")
+		invalid := ingressRequest(admissionv1.Create, "whitelist-source-range")
 		if response, _ := h.review(ctx, "", invalid); !response.Allowed || !strings.Contains(strings.Join(response.Warnings, ""), "panicked") {
 			t.Errorf("during the panic, the response is %+v", response)
 		}

@@ -38,7 +38,7 @@ func (k *Keys) Secret(name snapshot.Key) *corev1.Secret {
 func (k *Keys) Registration(name string, namespaces []string, policy admissionregistrationv1.FailurePolicyType) *admissionregistrationv1.ValidatingWebhookConfiguration {
 	hook := admissionregistrationv1.ValidatingWebhook{
 		Name:          "validate.headgate.io",
-		ClientConfig:  admissionregistrationv1.WebhookClientConfig{URL: new("https://" + k.Address + k.Current.Path), CABundle: k.bundle()},
+		ClientConfig:  admissionregistrationv1.WebhookClientConfig{URL: new("https://" + k.Address + k.Current.Path), CABundle: k.caBundle()},
 		FailurePolicy: &policy, SideEffects: new(admissionregistrationv1.SideEffectClassNone),
 		TimeoutSeconds: new(int32(timeoutSeconds)), AdmissionReviewVersions: []string{"v1"},
 	}

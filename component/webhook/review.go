@@ -24,16 +24,16 @@ const (
 	// reviewTimeout leaves time to respond before the API server gives up.
 	reviewTimeout = (timeoutSeconds - 1) * time.Second
 	// maxLines limits the errors and the warnings in one response. The API server truncates warnings once their total exceeds 4 KiB.
-	mostLines = 10
+	maxLines = 10
 )
 
 // `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. Whatever its class and namespace, that
 // Ingress gets a warning with one of these two prefixes. ProbeResponse is followed by the address that was called, because an API
 // server may still use a previous registration.
 const (
-	ProbeName   = "headgate-webhook-probe"
-	ProbeAnswer = "headgate: the webhook answers at "
-	NotJudged   = "headgate has not checked this object: "
+	ProbeName     = "headgate-webhook-probe"
+	ProbeResponse = "headgate: the webhook answers at "
+	NotChecked    = "headgate has not checked this object: "
 )
 
 // outcome is the label of headgate_webhook_reviews_total.
@@ -49,46 +49,46 @@ const (
 // review decides on one admission request. It fails open: if the object cannot be checked, it is admitted with a warning. That is safe
 // because the daemon copes with invalid objects, whereas a broken webhook must not block the cluster.
 func (s *Server) review(ctx context.Context, address string, r *admissionv1.AdmissionRequest) (*admissionv1.AdmissionResponse, outcome) {
-	answer := &admissionv1.AdmissionResponse{UID: r.UID, Allowed: true}
-	kind, concerned := s.concerns(r)
-	if !concerned {
-		return answer, admitted
+	response := &admissionv1.AdmissionResponse{UID: r.UID, Allowed: true}
+	kind, relevant := s.inScope(r)
+	if !relevant {
+		return response, admitted
 	}
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
-	change, err := changeOf(kind, r)
+	change, err := decodeChange(kind, r)
 	var verdict admission.Verdict
 	if err == nil {
-		verdict, err = s.court.review(ctx, change)
+		verdict, err = s.reviewer.review(ctx, change)
 	}
 	switch {
 	case err != nil:
-		answer.Warnings = []string{oneLine(NotJudged + err.Error())}
-		return answer, unjudged
+		response.Warnings = []string{oneLine(NotChecked + err.Error())}
+		return response, unjudged
 	case isProbe(r):
-		answer.Warnings = []string{ProbeAnswer + address}
-		return answer, admitted
+		response.Warnings = []string{ProbeResponse + address}
+		return response, admitted
 	}
 	refusals, warnings := describe(verdict, kind.Name, change.New.Metadata().Name)
-	answer.Warnings = warnings
+	response.Warnings = warnings
 	if isDryRun(r) && len(refusals) == 0 {
-		answer.Warnings = append(answer.Warnings, describeChecks(verdict, kind.Name, change.New.Metadata().Key)...)
+		response.Warnings = append(response.Warnings, describeChecks(verdict, kind.Name, change.New.Metadata().Key)...)
 	}
 	switch {
 	case len(refusals) > 0:
-		answer.Allowed = false
-		answer.Result = &metav1.Status{Status: metav1.StatusFailure, Code: http.StatusBadRequest, Reason: metav1.StatusReasonBadRequest, Message: strings.Join(refusals, "\n")}
+		response.Allowed = false
+		response.Result = &metav1.Status{Status: metav1.StatusFailure, Code: http.StatusBadRequest, Reason: metav1.StatusReasonBadRequest, Message: strings.Join(refusals, "\n")}
 		s.config.Log.Info("the webhook refused an object", "kind", kind.Name, "object", change.New.Metadata().String(), "user", r.UserInfo.Username, "reason", refusals[0])
-		return answer, refused
+		return response, refused
 	case len(warnings) > 0:
-		return answer, warned
+		return response, warned
 	}
-	return answer, admitted
+	return response, admitted
 }
 
 // inScope reports whether the webhook should check the request. It repeats the registration's rules, because somebody may have widened
 // them.
-func (s *Server) concerns(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
+func (s *Server) inScope(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
 	return kind, (r.Operation == admissionv1.Create || r.Operation == admissionv1.Update) && r.SubResource == "" &&
 		slices.Contains(admission.Kinds(), kind.Name) && kind.Group == r.Kind.Group &&
@@ -102,7 +102,7 @@ func isProbe(r *admissionv1.AdmissionRequest) bool {
 func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && *r.DryRun }
 
 // decodeChange decodes the new object and, for an update, the old object.
-func changeOf(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
+func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
@@ -156,10 +156,10 @@ func describeChecks(v admission.Verdict, kind string, key snapshot.Key) (lines [
 }
 
 func firstLines(lines []string) []string {
-	if len(lines) <= mostLines {
+	if len(lines) <= maxLines {
 		return lines
 	}
-	return append(lines[:mostLines], fmt.Sprintf("and %d more; headgate lint lists all", len(lines)-mostLines))
+	return append(lines[:maxLines], fmt.Sprintf("and %d more; headgate lint lists all", len(lines)-maxLines))
 }
 
 // oneLine replaces control characters by spaces, because the API server drops a warning that contains any.

@@ -58,7 +58,7 @@ type Config struct {
 type Server struct {
 	config    Config
 	keyring   keyring
-	court     court
+	reviewer  reviewer
 	metrics   metrics
 	listening atomic.Bool
 }
@@ -68,17 +68,17 @@ func New(c Config) *Server {
 	s := &Server{config: c, metrics: newMetrics()}
 	s.keyring.config = &s.config
 	s.keyring.log = c.Log
-	s.court.config = &s.config
-	s.court.passed = make(chan struct{}, 1)
-	s.court.turn = make(chan struct{}, 1)
+	s.reviewer.config = &s.config
+	s.reviewer.passChanged = make(chan struct{}, 1)
+	s.reviewer.lock = make(chan struct{}, 1)
 	return s
 }
 
-// Update gives the Server the result of the latest pass of the daemon's reconcile loop.
+// Passed gives the Server the result of the latest pass of the daemon's reconcile loop.
 func (s *Server) Passed(p Pass) {
-	s.court.pass.Store(&p)
-	s.keyring.take(s.config.Objects())
-	wakeup.Send(s.court.passed)
+	s.reviewer.lastPass.Store(&p)
+	s.keyring.update(s.config.Objects())
+	wakeup.Send(s.reviewer.passChanged)
 }
 
 func (s *Server) restoreKeys(context.Context) error {
@@ -106,14 +106,14 @@ func (s *Server) serve(ctx context.Context, l net.Listener) error {
 	s.listening.Store(true)
 	defer s.listening.Store(false)
 	server := &http.Server{
-		Handler: http.HandlerFunc(s.answer), ErrorLog: slog.NewLogLogger(s.config.Log.Handler(), slog.LevelDebug),
+		Handler: http.HandlerFunc(s.handleRequest), ErrorLog: slog.NewLogLogger(s.config.Log.Handler(), slog.LevelDebug),
 		ReadTimeout: timeoutSeconds * time.Second, WriteTimeout: 2 * timeoutSeconds * time.Second, MaxHeaderBytes: 16 << 10,
 		IdleTimeout: 2 * time.Minute, // the API server closes first, after 90 s
 	}
-	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(l, maxConnections), &tls.Config{GetConfigForClient: s.handshake}), server)
+	return socket.Run(ctx, tls.NewListener(netutil.LimitListener(l, maxConnections), &tls.Config{GetConfigForClient: s.tlsConfig}), server)
 }
 
-func (s *Server) handshake(*tls.ClientHelloInfo) (*tls.Config, error) {
+func (s *Server) tlsConfig(*tls.ClientHelloInfo) (*tls.Config, error) {
 	certificate, err := s.keyring.certificate(time.Now())
 	if err != nil {
 		return nil, err
@@ -146,10 +146,10 @@ func (s *Server) clientCAs() (*x509.CertPool, error) {
 }
 
 // handleRequest serves one AdmissionReview. The URL path is a shared secret, and a caller without it gets 404 before the body is read.
-func (s *Server) answer(w http.ResponseWriter, r *http.Request) {
+func (s *Server) handleRequest(w http.ResponseWriter, r *http.Request) {
 	started := time.Now()
-	if keys := s.keyring.current(); keys == nil || !keys.admits(r.URL.Path) || r.Method != http.MethodPost {
-		s.metrics.strangers.Add(1)
+	if keys := s.keyring.current(); keys == nil || !keys.isSecretPath(r.URL.Path) || r.Method != http.MethodPost {
+		s.metrics.unauthorized.Add(1)
 		w.Header().Set("Connection", "close")
 		http.NotFound(w, r)
 		return

@@ -51,7 +51,7 @@ func newHost(t *testing.T, c Config) *host {
 }
 
 // syncWithSecret stores the Secret with the webhook's keys in the cluster, or deletes it for nil, and passes the cluster to the Server.
-func (h *host) sees(secret snapshot.Object) {
+func (h *host) syncWithSecret(secret snapshot.Object) {
 	h.world.Put("Secret system/keys", secret)
 	h.Passed(Pass{Options: &h.world.Options, Result: h.world.Build(), Objects: h.world.Snapshot})
 }
@@ -60,7 +60,7 @@ func secretOf(k *Keys) *snapshot.Secret { return snapshot.FromSecret(k.Secret(sn
 
 // tryCall acts as an API server whose registration was made from k. It returns an error if, at the time now, that server would not
 // trust the host's certificate, or the host would not accept its secret URL path.
-func (h *host) accepts(k *Keys, now time.Time) error {
+func (h *host) tryCall(k *Keys, now time.Time) error {
 	client := k.Registration("test", nil, "Ignore").Webhooks[0].ClientConfig
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(client.CABundle)
@@ -71,7 +71,7 @@ func (h *host) accepts(k *Keys, now time.Time) error {
 	if _, err := must(x509.ParseCertificate(certificate.Certificate[0])).Verify(x509.VerifyOptions{Roots: roots, DNSName: "192.0.2.10", CurrentTime: now}); err != nil {
 		return err
 	}
-	if status, _ := h.post(*client.URL, request(admissionv1.Delete, "")); status != http.StatusOK {
+	if status, _ := h.post(*client.URL, ingressRequest(admissionv1.Delete, "")); status != http.StatusOK {
 		return fmt.Errorf("status %d", status)
 	}
 	return nil
@@ -79,14 +79,14 @@ func (h *host) accepts(k *Keys, now time.Time) error {
 
 func (h *host) post(url string, r *admissionv1.AdmissionRequest) (int, *admissionv1.AdmissionResponse) {
 	recorder := httptest.NewRecorder()
-	h.answer(recorder, httptest.NewRequest(http.MethodPost, url, bytes.NewReader(must(json.Marshal(admissionv1.AdmissionReview{Request: r})))))
+	h.handleRequest(recorder, httptest.NewRequest(http.MethodPost, url, bytes.NewReader(must(json.Marshal(admissionv1.AdmissionReview{Request: r})))))
 	var review admissionv1.AdmissionReview
 	_ = json.Unmarshal(recorder.Body.Bytes(), &review) // not JSON after an error
 	return recorder.Code, review.Response
 }
 
 // ingressRequest returns an admission request for an Ingress in which the given ingress-nginx annotation has an invalid value.
-func request(operation admissionv1.Operation, annotation string) *admissionv1.AdmissionRequest {
+func ingressRequest(operation admissionv1.Operation, annotation string) *admissionv1.AdmissionRequest {
 	r := &admissionv1.AdmissionRequest{
 		UID: "1", Operation: operation, Namespace: "shop", Name: "web", Kind: metav1.GroupVersionKind{Group: "networking.k8s.io", Version: "v1", Kind: "Ingress"},
 	}
@@ -106,18 +106,18 @@ func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
 		versions = append(versions, next)
 	}
 	h := newHost(t, Config{})
-	for ofHost := range versions {
-		h.sees(secretOf(&versions[ofHost]))
+	for hostVersion := range versions {
+		h.syncWithSecret(secretOf(&versions[hostVersion]))
 		for registered := range versions {
-			apart := max(ofHost-registered, registered-ofHost)
-			if err := h.accepts(&versions[registered], now); (err == nil) != (apart <= 1) {
-				t.Errorf("the host has version %d and the API server %d: %v", ofHost, registered, err)
+			apart := max(hostVersion-registered, registered-hostVersion)
+			if err := h.tryCall(&versions[registered], now); (err == nil) != (apart <= 1) {
+				t.Errorf("the host has version %d and the API server %d: %v", hostVersion, registered, err)
 			}
 		}
 	}
 	// The host must renew its certificate in time, even if the clock jumps far ahead and back again.
-	for _, later := range []time.Duration{servingLife - time.Hour, servingLife + time.Hour, 100 * servingLife, 0} {
-		if err := h.accepts(&versions[3], now.Add(later)); err != nil {
+	for _, later := range []time.Duration{servingLifetime - time.Hour, servingLifetime + time.Hour, 100 * servingLifetime, 0} {
+		if err := h.tryCall(&versions[3], now.Add(later)); err != nil {
 			t.Errorf("after %s: %v", later, err)
 		}
 	}
@@ -126,22 +126,22 @@ func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
 func TestKeysOutlastARestartAndADamagedSecret(t *testing.T) {
 	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
 	first := newHost(t, Config{})
-	first.sees(secretOf(keys))
+	first.syncWithSecret(secretOf(keys))
 	if mode := must(os.Stat(first.config.File)).Mode(); mode != 0o600 {
 		t.Errorf("the keys have the mode %s", mode)
 	}
 	h := newHost(t, Config{File: first.config.File})
 	h.keyring.restore()
-	_, answer := h.post(keys.Current.Path, request(admissionv1.Create, "whitelist-source-range"))
-	if !answer.Allowed || len(answer.Warnings) != 1 || !strings.HasSuffix(answer.Warnings[0], errNotSynced.Error()) {
-		t.Errorf("before the first pass: %+v", answer)
+	_, response := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, "whitelist-source-range"))
+	if !response.Allowed || len(response.Warnings) != 1 || !strings.HasSuffix(response.Warnings[0], errNotSynced.Error()) {
+		t.Errorf("before the first pass: %+v", response)
 	}
-	h.sees(&snapshot.Secret{Data: snapshot.SecretData{SecretKey: []byte("{}")}})
-	if err := h.accepts(keys, time.Now()); err != nil {
+	h.syncWithSecret(&snapshot.Secret{Data: snapshot.SecretData{SecretKey: []byte("{}")}})
+	if err := h.tryCall(keys, time.Now()); err != nil {
 		t.Errorf("with a damaged Secret: %v", err)
 	}
-	h.sees(nil)
-	if _, err := os.Stat(h.config.File); err == nil || h.accepts(keys, time.Now()) == nil {
+	h.syncWithSecret(nil)
+	if _, err := os.Stat(h.config.File); err == nil || h.tryCall(keys, time.Now()) == nil {
 		t.Error("the keys outlast their Secret")
 	}
 }
@@ -151,10 +151,10 @@ func TestKeysOutlastARestartAndADamagedSecret(t *testing.T) {
 func TestWhatIsNeverRefused(t *testing.T) {
 	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
 	h := newHost(t, Config{Namespaces: []string{"shop"}})
-	h.sees(secretOf(keys))
+	h.syncWithSecret(secretOf(keys))
 	const broken = "whitelist-source-range"
-	if _, a := h.post(keys.Current.Path, request(admissionv1.Create, broken)); a.Allowed || a.UID != "1" || !strings.HasPrefix(a.Result.Message, "InvalidAnnotation: annotation ") {
-		t.Fatalf("%+v", a)
+	if _, response := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, broken)); response.Allowed || response.UID != "1" || !strings.HasPrefix(response.Result.Message, "InvalidAnnotation: annotation ") {
+		t.Fatalf("%+v", response)
 	}
 	for name, edit := range map[string]func(*admissionv1.AdmissionRequest){
 		"a delete":          func(r *admissionv1.AdmissionRequest) { r.Operation = admissionv1.Delete },
@@ -165,14 +165,14 @@ func TestWhatIsNeverRefused(t *testing.T) {
 		"an old mistake":    func(r *admissionv1.AdmissionRequest) { r.Operation, r.OldObject = admissionv1.Update, r.Object },
 		"undecodable JSON":  func(r *admissionv1.AdmissionRequest) { r.Object.Raw = []byte(`{"spec": 1}`) },
 	} {
-		r := request(admissionv1.Create, broken)
+		r := ingressRequest(admissionv1.Create, broken)
 		edit(r)
-		if _, a := h.post(keys.Current.Path, r); !a.Allowed || strings.Contains(strings.Join(a.Warnings, ""), "\n") {
-			t.Errorf("%s: %+v", name, a)
+		if _, response := h.post(keys.Current.Path, r); !response.Allowed || strings.Contains(strings.Join(response.Warnings, ""), "\n") {
+			t.Errorf("%s: %+v", name, response)
 		}
 	}
 	for _, path := range []string{"/", "/validate", keys.Current.Path + "x", keys.Current.Path[:10]} {
-		if status, _ := h.post(path, request(admissionv1.Create, broken)); status != http.StatusNotFound {
+		if status, _ := h.post(path, ingressRequest(admissionv1.Create, broken)); status != http.StatusNotFound {
 			t.Errorf("a wrong path gets %d", status)
 		}
 	}
@@ -186,11 +186,11 @@ func TestWhatIsNeverRefused(t *testing.T) {
 func TestTheProbeIsAnsweredInAnyNamespace(t *testing.T) {
 	keys := must(NewKeys("192.0.2.10:9443", time.Now()))
 	h := newHost(t, Config{Namespaces: []string{"shop"}})
-	h.sees(secretOf(keys))
-	r := request(admissionv1.Create, "whitelist-source-range")
+	h.syncWithSecret(secretOf(keys))
+	r := ingressRequest(admissionv1.Create, "whitelist-source-range")
 	r.Namespace, r.Name, r.DryRun = "default", ProbeName, new(true)
-	if _, a := h.post("https://"+keys.Address+keys.Current.Path, r); !a.Allowed || len(a.Warnings) != 1 || a.Warnings[0] != ProbeAnswer+keys.Address {
-		t.Errorf("%+v", a)
+	if _, response := h.post("https://"+keys.Address+keys.Current.Path, r); !response.Allowed || len(response.Warnings) != 1 || response.Warnings[0] != ProbeResponse+keys.Address {
+		t.Errorf("%+v", response)
 	}
 }
 
@@ -201,19 +201,19 @@ func TestADryRunListsTheChecks(t *testing.T) {
 	h.world.Spec("Service shop/web", "ports: [{port: 80}]")
 	h.world.Spec("EdgePolicy platform/office", "shareWith: [shop]", "clients: {allow: [192.0.2.0/24]}", "except: [{path: /secret}]")
 	h.world.Spec("EdgePolicy shop/works", "maintenance: {}", "except: [{path: /healthz}]")
-	h.sees(secretOf(keys))
+	h.syncWithSecret(secretOf(keys))
 	const want = "Checks: shop.test/: clients of EdgePolicy platform/office, except some requests | maintenance of EdgePolicy shop/works, except /healthz"
 	for _, c := range []struct {
 		policies, want string
 		dry            bool
 	}{{"platform/office, works", want, true}, {"platform/office, works", "", false}, {"", "", true}} {
-		r := request(admissionv1.Create, "")
+		r := ingressRequest(admissionv1.Create, "")
 		r.DryRun = &c.dry
 		r.Object.Raw = fmt.Appendf(nil, `{"metadata": {"name": "web", "annotations": {"headgate.io/policies": %q}},
 			"spec": {"ingressClassName": "us", "rules": [{"host": "shop.test", "http": {"paths": [
 				{"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "web", "port": {"number": 80}}}}]}}]}}`, c.policies)
-		if _, a := h.post(keys.Current.Path, r); !a.Allowed || strings.Join(a.Warnings, "\n") != c.want {
-			t.Errorf("%+v: %+v", c, a)
+		if _, response := h.post(keys.Current.Path, r); !response.Allowed || strings.Join(response.Warnings, "\n") != c.want {
+			t.Errorf("%+v: %+v", c, response)
 		}
 	}
 }
@@ -222,8 +222,8 @@ func TestClientCertificates(t *testing.T) {
 	// The second set of keys only provides self-signed certificates for the test's clients.
 	keys, clients := must(NewKeys("127.0.0.1:9443", time.Now())), must(NewKeys("127.0.0.1:1", time.Now()))
 	h := newHost(t, Config{ClientCA: filepath.Join(t.TempDir(), "ca.crt")})
-	h.sees(secretOf(keys))
-	l := must(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{GetConfigForClient: h.handshake}))
+	h.syncWithSecret(secretOf(keys))
+	l := must(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{GetConfigForClient: h.tlsConfig}))
 	defer l.Close()
 	admits := func(certificates ...tls.Certificate) bool {
 		result := make(chan error)
@@ -233,7 +233,7 @@ func TestClientCertificates(t *testing.T) {
 			result <- conn.Handshake()
 		}()
 		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(keys.bundle())
+		roots.AppendCertsFromPEM(keys.caBundle())
 		if conn, err := tls.Dial("tcp", l.Addr().String(), &tls.Config{RootCAs: roots, Certificates: certificates}); err == nil {
 			defer conn.Close()
 		}

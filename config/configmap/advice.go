@@ -17,19 +17,19 @@ import (
 // and headgate.yaml wins if both are set. r.Kept.Values has the ConfigMap's accepted values.
 //
 // reportOverrides warns about each key that headgate.yaml overrides with a different value, and lists the other keys in r.Applied.
-func (r *reading) compare() {
+func (r *applier) reportOverrides() {
 	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
 		key := r.keys[name]
 		// Compute the configuration that would result if this key won.
-		asked := r.file
+		ifApplied := r.file
 		overridden := false
-		_ = key.set(&asked, r.Kept.Values, nobodyChose) // the value was validated earlier
+		_ = key.applyTo(&ifApplied, r.Kept.Values, noneSetByAdmin) // the value was validated earlier
 		for _, setting := range key.Settings {
-			if !r.file.Chosen(setting) || asked.Text(setting) == r.file.Text(setting) {
+			if !r.file.IsSetByAdmin(setting) || ifApplied.Text(setting) == r.file.Text(setting) {
 				continue
 			}
 			overridden = true
-			if !config.Harmless(setting) {
+			if !config.IsSafeToShow(setting) {
 				r.warn(name, problem.OverriddenSetting, "%s differs from %s in headgate.yaml, which wins; remove one of them", name, setting)
 				continue
 			}
@@ -50,77 +50,77 @@ func (r *Result) Warn(key string, reason problem.Reason, text string) {
 }
 
 // warnAboutSurprises reports keys that are in effect, but may not do what their author expects.
-func (r *reading) advise() {
+func (r *applier) warnAboutSurprises() {
 	c := r.Config
 	values := r.Kept.Values
-	say := func(name string, due bool, reason problem.Reason, text string) {
-		if due {
+	warnIf := func(name string, condition bool, reason problem.Reason, text string) {
+		if condition {
 			r.Warn(name, reason, text)
 		}
 	}
-	_, limited := values[proxyRealIPCIDR]
-	for _, name := range trustingKeys(values, r.file) {
-		say(name, !limited && !r.file.Chosen("trustedProxies"), problem.DoubtfulInput,
+	_, hasTrustedCIDRs := values[proxyRealIPCIDR]
+	for _, name := range clientIPTrustKeys(values, r.file) {
+		warnIf(name, !hasTrustedCIDRs && !r.file.IsSetByAdmin("trustedProxies"), problem.DoubtfulInput,
 			"lets every IPv4 client choose its own address, as in ingress-nginx; write the networks of your load balancers into proxy-real-ip-cidr")
 	}
-	say("use-forwarded-headers", c.UseForwardedHeaders && c.Listeners.ProxyProtocol, problem.DoubtfulInput,
+	warnIf("use-forwarded-headers", c.UseForwardedHeaders && c.Listeners.ProxyProtocol, problem.DoubtfulInput,
 		"does not change the client's address while the PROXY protocol is on: the address is that of the PROXY header")
-	say(logFormatUpstream, c.AccessLog.Path == "", problem.UnusedSetting, "has no effect because there is no access log; set accessLog.path in headgate.yaml")
+	warnIf(logFormatUpstream, c.AccessLog.Path == "", problem.UnusedSetting, "has no effect because there is no access log; set accessLog.path in headgate.yaml")
 	_, blanked := blankVariables(values[logFormatUpstream])
-	say(logFormatUpstream, len(blanked) > 0, problem.DoubtfulInput,
+	warnIf(logFormatUpstream, len(blanked) > 0, problem.DoubtfulInput,
 		`logs "-" for `+strings.Join(blanked, ", ")+": credentials and bodies are never logged, and there is no GeoIP or OpenTracing module")
-	say("custom-http-errors", c.ErrorBackend == "", problem.DoubtfulInput,
+	warnIf("custom-http-errors", c.ErrorBackend == "", problem.DoubtfulInput,
 		"sends plain pages for Ingresses without default-backend; write the Service of ingress-nginx's --default-backend-service into errorBackend in headgate.yaml")
-	say("modsecurity-snippet", strings.TrimSpace(engineOrComment.ReplaceAllString(values["modsecurity-snippet"], "")) != "", problem.UnusedSetting,
+	warnIf("modsecurity-snippet", strings.TrimSpace(engineOrComment.ReplaceAllString(values["modsecurity-snippet"], "")) != "", problem.UnusedSetting,
 		"has no effect but for SecRuleEngine: its rules and exclusions do not run; put them into /etc/modsecurity/crs on the edge hosts")
-	say("enable-opentelemetry", c.Tracing.AllRoutes && c.Tracing.Endpoint == "", problem.UnusedSetting, "has no effect because otlp-collector-host is not set")
+	warnIf("enable-opentelemetry", c.Tracing.AllRoutes && c.Tracing.Endpoint == "", problem.UnusedSetting, "has no effect because otlp-collector-host is not set")
 }
 
 // checkSnippetKeepsPathsOpen returns an error if a global snippet of nginx directives would make every path fail closed.
 // It returns nil for other keys. A snippet may refer to definitions in http-snippet, which is taken from others.
 // Keys are processed alphabetically, so http-snippet is already known by then.
-func closesEverything(key, value string, others map[string]string) error {
-	g := snippet.Global{HTTP: others["http-snippet"]}
-	to := map[string]*string{"http-snippet": &g.HTTP, "server-snippet": &g.Server, "location-snippet": &g.Location}[key]
-	if to == nil {
+func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) error {
+	snippets := snippet.Global{HTTP: others["http-snippet"]}
+	target := map[string]*string{"http-snippet": &snippets.HTTP, "server-snippet": &snippets.Server, "location-snippet": &snippets.Location}[key]
+	if target == nil {
 		return nil
 	}
-	*to = value
-	for _, f := range g.Check() {
-		if f.Closes && f.Source == key {
-			return errors.New(f.Message)
+	*target = value
+	for _, finding := range snippets.Check() {
+		if finding.Closes && finding.Source == key {
+			return errors.New(finding.Message)
 		}
 	}
 	return nil
 }
 
 // checkSnippets reports the directives of the global snippets that headgate cannot translate.
-func (r *reading) checkSnippets() {
+func (r *applier) checkSnippets() {
 	s := r.Config.GlobalSnippets
-	for _, f := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
+	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
 		switch {
-		case !slices.Contains(r.Applied, f.Source):
-		case f.Closes:
-			r.fail(f.Source, "%s: %s", f.Source, f.Message)
+		case !slices.Contains(r.Applied, finding.Source):
+		case finding.Closes:
+			r.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
 		default:
-			r.warn(f.Source, problem.Unsupported, "%s: %s", f.Source, f.Message)
+			r.warn(finding.Source, problem.Unsupported, "%s: %s", finding.Source, finding.Message)
 		}
 	}
 }
 
 // suggestKey returns a "did you mean" hint for a misspelt key, or "".
-func (r *reading) nearest(name string) string {
-	const slip = 2
+func (r *applier) suggestKey(name string) string {
+	const maxTypos = 2
 	names := slices.Sorted(maps.Keys(r.keys))
-	near := slices.MinFunc(names, func(a, b string) int { return spelling.Distance(name, a) - spelling.Distance(name, b) })
-	if spelling.Distance(name, near) <= slip {
-		return "; did you mean " + near + "?"
+	closest := slices.MinFunc(names, func(a, b string) int { return spelling.Distance(name, a) - spelling.Distance(name, b) })
+	if spelling.Distance(name, closest) <= maxTypos {
+		return "; did you mean " + closest + "?"
 	}
 	return ""
 }
 
 // describeDroppedDirectives lists the directives of main-snippet or stream-snippet, which headgate ignores, for a warning.
-func directivesOf(key, value string) string {
+func describeDroppedDirectives(key, value string) string {
 	if key != "main-snippet" && key != "stream-snippet" {
 		return ""
 	}
@@ -128,10 +128,10 @@ func directivesOf(key, value string) string {
 	if err != nil || len(directives) == 0 {
 		return ""
 	}
-	const most = 10
+	const maxNames = 10
 	var names []string
 	for _, d := range directives {
-		if name := problem.Quote(d.Name); len(names) < most && !slices.Contains(names, name) {
+		if name := problem.Quote(d.Name); len(names) < maxNames && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}

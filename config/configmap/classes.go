@@ -11,18 +11,18 @@ import (
 
 // applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own. It runs after the common ConfigMap has been
 // applied. lastGood has the last good values by class name. A ConfigMap "key" maps to one or more "settings" of headgate.yaml.
-func (r *reading) applyClasses(last map[string]Kept, verify Verify) {
-	var classes []*classReading
+func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
+	var classes []*classApplier
 	for i, class := range r.file.IngressClasses {
 		if class.ConfigMap == "" || class.ConfigMap == r.file.Compat.IngressNginx.ConfigMap {
 			continue
 		}
-		own := &classReading{name: class.Name, reading: reading{
-			file: r.file, snapshot: r.snapshot, last: last[class.Name], keys: r.keys, namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i),
+		ofClass := &classApplier{name: class.Name, applier: applier{
+			file: r.file, snapshot: r.snapshot, last: lastGood[class.Name], keys: r.keys, namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i),
 		}}
-		own.apply(class.ConfigMap, verify)
-		own.reportConflicts(r.Config)
-		classes = append(classes, own)
+		ofClass.apply(class.ConfigMap, verify)
+		ofClass.reportConflicts(r.Config)
+		classes = append(classes, ofClass)
 	}
 	if classes == nil {
 		return
@@ -30,32 +30,32 @@ func (r *reading) applyClasses(last map[string]Kept, verify Verify) {
 	r.Config.OfClass = map[string]*config.Config{}
 	r.Kept.Classes = map[string]Kept{}
 	r.AppliedToClass = map[string][]string{}
-	for _, own := range classes {
-		r.Config.OfClass[own.name] = &own.Config
-		r.Kept.Classes[own.name] = own.Kept
-		r.AppliedToClass[own.name] = own.Applied
-		r.Problems = append(r.Problems, own.Problems...)
+	for _, ofClass := range classes {
+		r.Config.OfClass[ofClass.name] = &ofClass.Config
+		r.Kept.Classes[ofClass.name] = ofClass.Kept
+		r.AppliedToClass[ofClass.name] = ofClass.Applied
+		r.Problems = append(r.Problems, ofClass.Problems...)
 		if r.Unknown == "" { // report the first ConfigMap that has never been read
-			r.Unknown = own.Unknown
-			r.UnknownConfigMap = own.UnknownConfigMap
+			r.Unknown = ofClass.Unknown
+			r.UnknownConfigMap = ofClass.UnknownConfigMap
 		}
 		// nginx has only global block lists, so merge the lists of all classes. Dropping a list would admit clients that should be blocked.
 		block := &r.Config.Block
-		block.CIDRs = union(block.CIDRs, own.Config.Block.CIDRs)
-		block.UserAgents = union(block.UserAgents, own.Config.Block.UserAgents)
-		block.Referers = union(block.Referers, own.Config.Block.Referers)
+		block.CIDRs = union(block.CIDRs, ofClass.Config.Block.CIDRs)
+		block.UserAgents = union(block.UserAgents, ofClass.Config.Block.UserAgents)
+		block.Referers = union(block.Referers, ofClass.Config.Block.Referers)
 	}
 }
 
 // classApplier applies the ConfigMap of one class.
-type classReading struct {
-	reading
+type classApplier struct {
+	applier
 	name string
 }
 
 // reportConflicts warns about each setting that is global in nginx, but differs between the class and the common configuration.
 // That includes a setting that only the common ConfigMap changes.
-func (r *classReading) reportConflicts(common config.Config) {
+func (r *classApplier) reportConflicts(common config.Config) {
 	reported := map[string]bool{}
 	names := slices.Sorted(maps.Keys(r.keys))
 	// Several keys can map to one setting. Visit the keys that the class's ConfigMap contains first, so that the warning names one of them.
@@ -80,14 +80,14 @@ func (r *classReading) reportConflicts(common config.Config) {
 	}
 }
 
-func (r *classReading) reportConflict(key, setting string, common config.Config) {
+func (r *classApplier) reportConflict(key, setting string, common config.Config) {
 	if isBlockList(setting) {
 		r.warn(key, problem.SharedSetting, "%s differs between class %s and the other classes, but nginx has that list only once; "+
 			"every class refuses the entries of all lists; write the same list for all classes", key, r.name)
 		return
 	}
 	values := "another value"
-	if config.Harmless(setting) {
+	if config.IsSafeToShow(setting) {
 		values = fmt.Sprintf("%s instead of %s", problem.Quote(common.Text(setting)), problem.Quote(r.Config.Text(setting)))
 	}
 	r.warn(key, problem.SharedSetting, "%s cannot differ for class %s, because nginx has that setting only once; the class gets %s; "+

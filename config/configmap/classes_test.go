@@ -13,7 +13,7 @@ import (
 
 // configWithClass returns a headgate configuration with two ingress-nginx ConfigMaps. The IngressClass "internal" has its own
 // ConfigMap, edge/internal. All other classes use edge/common.
-func fileWithClass() config.Config {
+func configWithClass() config.Config {
 	file := config.Default()
 	file.Compat.IngressNginx.ConfigMap = "edge/common"
 	file.IngressClasses = []config.IngressClass{
@@ -23,7 +23,7 @@ func fileWithClass() config.Config {
 }
 
 // snapshotWithClass returns a cluster snapshot in which the two ConfigMaps have the given data.
-func withClassConfigMap(common, internal map[string]string) *snapshot.Snapshot {
+func snapshotWithClass(common, internal map[string]string) *snapshot.Snapshot {
 	return &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{
 		{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "common"}}, Data: common},
 		{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "internal"}}, Data: internal},
@@ -33,13 +33,13 @@ func withClassConfigMap(common, internal map[string]string) *snapshot.Snapshot {
 // All classes share one nginx, so some settings cannot differ between them. Such a difference must be reported, and block lists are
 // merged.
 // Per-class settings, such as ssl-redirect and proxy-read-timeout, must not leak from one class to another.
-func TestSettingsThatNginxHasOnceAreReported(t *testing.T) {
-	r := Apply(fileWithClass(), withClassConfigMap(
+func TestConflictingGlobalSettingsAreReported(t *testing.T) {
+	result := Apply(configWithClass(), snapshotWithClass(
 		map[string]string{"use-gzip": "true", "hsts-preload": "true", "block-cidrs": "192.0.2.0/24", "proxy-read-timeout": "90"},
 		map[string]string{"use-gzip": "true", "keep-alive": "9", "block-cidrs": "10.9.0.0/16", "ssl-redirect": "false"},
 	), Kept{}, nil)
 	var conflicts []string
-	for _, p := range r.Problems {
+	for _, p := range result.Problems {
 		if p.Reason == problem.SharedSetting && p.Object.Name == "internal" {
 			conflicts = append(conflicts, p.Field)
 		}
@@ -47,14 +47,14 @@ func TestSettingsThatNginxHasOnceAreReported(t *testing.T) {
 	if got := strings.Join(conflicts, " "); got != "data[block-cidrs] data[hsts-preload] data[keep-alive]" {
 		t.Errorf("conflicts: %s", got)
 	}
-	if got := fmt.Sprint(r.Config.Block.CIDRs); got != "[192.0.2.0/24 10.9.0.0/16]" {
+	if got := fmt.Sprint(result.Config.Block.CIDRs); got != "[192.0.2.0/24 10.9.0.0/16]" {
 		t.Errorf("blocked networks: %s", got)
 	}
-	own := r.Config.OfClass["internal"]
-	if own.SSLRedirect || !r.Config.SSLRedirect || r.Config.HTTP.KeepAliveTimeout != config.Default().HTTP.KeepAliveTimeout {
+	classConfig := result.Config.OfClass["internal"]
+	if classConfig.SSLRedirect || !result.Config.SSLRedirect || result.Config.HTTP.KeepAliveTimeout != config.Default().HTTP.KeepAliveTimeout {
 		t.Error("a key of the class's ConfigMap applies to all classes, or does not apply to that class")
 	}
-	if got := own.ClassAnnotations(r.Config).Values["proxy-read-timeout"]; got != "60" {
+	if got := classConfig.ClassAnnotations(result.Config).Values["proxy-read-timeout"]; got != "60" {
 		t.Errorf("the class has the read timeout %q, want the default of 60", got)
 	}
 }
@@ -62,34 +62,34 @@ func TestSettingsThatNginxHasOnceAreReported(t *testing.T) {
 // Result.Kept holds the last good values, which the daemon saves. They must restore the allow-list of a class after a restart.
 // Without saved values, an unreadable ConfigMap must set Result.Unknown, which keeps the daemon from applying the configuration.
 func TestAClassKeepsItsRestrictionsWithoutItsConfigMap(t *testing.T) {
-	s := withClassConfigMap(nil, map[string]string{"whitelist-source-range": "10.0.0.0/8"})
-	kept := Apply(fileWithClass(), s, Kept{}, nil).Kept
-	restored := Restore(fileWithClass(), kept).Config.OfClass["internal"]
+	s := snapshotWithClass(nil, map[string]string{"whitelist-source-range": "10.0.0.0/8"})
+	kept := Apply(configWithClass(), s, Kept{}, nil).Kept
+	restored := Restore(configWithClass(), kept).Config.OfClass["internal"]
 	if got := fmt.Sprint(restored.IngressDefaults.AllowlistSourceRange); got != "[10.0.0.0/8]" {
 		t.Errorf("the restored allow-list is %s", got)
 	}
 	s.ConfigMaps[1].Unreadable = "forbidden"
-	if r := Apply(fileWithClass(), s, Kept{}, nil); r.Unknown == "" || r.UnknownConfigMap != "edge/internal" {
-		t.Errorf("a ConfigMap that was never read does not hold the configuration back: %+v", r.Problems)
+	if result := Apply(configWithClass(), s, Kept{}, nil); result.Unknown == "" || result.UnknownConfigMap != "edge/internal" {
+		t.Errorf("a ConfigMap that was never read does not hold the configuration back: %+v", result.Problems)
 	}
 }
 
 // A new host must wait for a missing ConfigMap, because it may contain access restrictions. A host that has already served without the
 // ConfigMap, as release 0.4 allowed, continues with warnings. That must also hold after a second restart.
 func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
-	file := fileWithClass()
+	file := configWithClass()
 	file.StateDir = t.TempDir()
-	start := func(s *snapshot.Snapshot) Result {
+	simulateStart := func(s *snapshot.Snapshot) Result {
 		kept, err := Load(file)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return Apply(file, s, Restore(file, kept).Kept, nil)
 	}
-	onlyCommon := &snapshot.Snapshot{ConfigMaps: withClassConfigMap(nil, nil).ConfigMaps[:1]}
+	onlyCommon := &snapshot.Snapshot{ConfigMaps: snapshotWithClass(nil, nil).ConfigMaps[:1]}
 	for missing, s := range map[string]*snapshot.Snapshot{"edge/common": {}, "edge/internal": onlyCommon} {
-		if r := start(s); r.Unknown == "" || r.UnknownConfigMap != missing {
-			t.Errorf("a new host does not wait for %s: %+v", missing, r.Problems)
+		if result := simulateStart(s); result.Unknown == "" || result.UnknownConfigMap != missing {
+			t.Errorf("a new host does not wait for %s: %+v", missing, result.Problems)
 		}
 	}
 
@@ -98,33 +98,33 @@ func TestAMissingConfigMapStopsOnlyANewHost(t *testing.T) {
 		if err := kept.Save(file.StateDir); err != nil {
 			t.Fatal(err)
 		}
-		r := start(&snapshot.Snapshot{})
-		if r.Unknown != "" || len(r.Problems) != 2 || !r.Problems[0].Warning || !r.Problems[1].Warning {
-			t.Errorf("a host that has always served without the ConfigMaps does not continue with warnings: %+v", r.Problems)
+		result := simulateStart(&snapshot.Snapshot{})
+		if result.Unknown != "" || len(result.Problems) != 2 || !result.Problems[0].Warning || !result.Problems[1].Warning {
+			t.Errorf("a host that has always served without the ConfigMaps does not continue with warnings: %+v", result.Problems)
 		}
-		kept = r.Kept
+		kept = result.Kept
 	}
 }
 
 // The ConfigMap of the class trusts X-Forwarded-For from 10.1.0.0/16, but only the common ConfigMap decides which proxies nginx trusts.
 // The class loses the real client IP unless the common ConfigMap trusts that header from the whole network.
 func TestAClassLosesTheClientIPUnlessItsProxiesAreTrusted(t *testing.T) {
-	trusting := func(key, network string) map[string]string {
+	trustProxies := func(key, network string) map[string]string {
 		return map[string]string{key: "true", "proxy-real-ip-cidr": network}
 	}
-	ofClass := trusting("use-forwarded-headers", "10.1.0.0/16")
+	trustForwardedFor := trustProxies("use-forwarded-headers", "10.1.0.0/16")
 	for _, c := range []struct {
 		common, class map[string]string
-		lost          bool
+		wantLost      bool
 	}{
-		{nil, ofClass, true},
-		{trusting("use-forwarded-headers", "10.1.0.0/24"), ofClass, true},
-		{trusting("use-proxy-protocol", "10.1.0.0/16"), ofClass, true},
-		{trusting("enable-real-ip", "10.0.0.0/8"), ofClass, false},
-		{ofClass, nil, false},
+		{nil, trustForwardedFor, true},
+		{trustProxies("use-forwarded-headers", "10.1.0.0/24"), trustForwardedFor, true},
+		{trustProxies("use-proxy-protocol", "10.1.0.0/16"), trustForwardedFor, true},
+		{trustProxies("enable-real-ip", "10.0.0.0/8"), trustForwardedFor, false},
+		{trustForwardedFor, nil, false},
 	} {
-		common := Apply(fileWithClass(), withClassConfigMap(c.common, c.class), Kept{}, nil).Config
-		if lost := common.OfClass["internal"].LosesClientIP(common); lost != c.lost {
+		common := Apply(configWithClass(), snapshotWithClass(c.common, c.class), Kept{}, nil).Config
+		if lost := common.OfClass["internal"].LosesClientIP(common); lost != c.wantLost {
 			t.Errorf("with %v for all and %v for the class, the client IP is lost: %t", c.common, c.class, lost)
 		}
 	}

@@ -52,7 +52,7 @@ func VerifyTLS(accepted config.TLS, try Verify) Verify {
 // Apply combines the configuration file with the ConfigMaps in s. An invalid value is replaced by its last good value from last.
 // If a ConfigMap is missing or unreadable, all its last good values apply. verify may be nil.
 func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) Result {
-	r := &reading{file: file, snapshot: s, last: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
+	r := &applier{file: file, snapshot: s, last: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
 	r.apply(file.Compat.IngressNginx.ConfigMap, verify)
 	r.applyClasses(last.Classes, verify)
 	r.keepPorts(last.Ports)
@@ -61,7 +61,7 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 }
 
 // apply applies the ConfigMap "namespace/name". If configMap is "", the result is the unchanged file.
-func (r *reading) apply(configMap string, verify Verify) {
+func (r *applier) apply(configMap string, verify Verify) {
 	name, named := config.ParseKey(configMap)
 	if r.last.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
 		r.last = Kept{servedWithout: r.last.servedWithout}
@@ -116,8 +116,8 @@ func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []sna
 	return inputs, wanted
 }
 
-// reading holds the state for applying one ConfigMap.
-type reading struct {
+// applier holds the state for applying one ConfigMap.
+type applier struct {
 	Result
 	file     config.Config
 	snapshot *snapshot.Snapshot
@@ -127,37 +127,37 @@ type reading struct {
 	namedBy string
 }
 
-func (r *reading) read(name snapshot.Key, verify Verify) {
+func (r *applier) read(name snapshot.Key, verify Verify) {
 	found := r.snapshot.ConfigMap(name)
 	if found == nil || found.Unreadable != "" {
-		r.without(name, found)
+		r.fallBackToLastGood(name, found)
 	} else {
 		r.object = problem.ObjectOf("ConfigMap", &found.Meta)
 		r.Kept = Kept{ConfigMap: name.String(), Values: map[string]string{}}
-		data := r.withDraft(found)
+		data := r.withDraftRestrictions(found)
 		for _, key := range slices.Sorted(maps.Keys(data)) {
-			r.take(key, strings.TrimSpace(data[key]))
+			r.acceptEntry(key, strings.TrimSpace(data[key]))
 		}
 		if verify != nil {
-			r.verify(verify)
+			r.replaceRejectedValues(verify)
 		}
 	}
 	r.Config = r.overlay(r.Kept)
-	r.compare()
-	r.advise()
+	r.reportOverrides()
+	r.warnAboutSurprises()
 	r.checkSnippets()
 }
 
 // withDraftRestrictions returns the ConfigMap's data. If its newest manifest is invalid, found is the last good version and Draft is
 // the invalid version. The draft's access restrictions still apply, so that a typo cannot suppress a new restriction.
-func (r *reading) withDraft(found *snapshot.ConfigMap) map[string]string {
+func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]string {
 	draft, has := found.Draft.(*snapshot.ConfigMap)
 	if !has {
 		return found.Data
 	}
 	data := maps.Collect(maps.All(found.Data))
 	for name, value := range draft.Data {
-		if (r.keys[name].guard != open || isGlobalSnippet(name)) && strings.TrimSpace(value) != "" {
+		if (r.keys[name].restriction != unrestricted || isGlobalSnippet(name)) && strings.TrimSpace(value) != "" {
 			data[name] = value
 		}
 	}
@@ -166,7 +166,7 @@ func (r *reading) withDraft(found *snapshot.ConfigMap) map[string]string {
 
 // fallBackToLastGood uses the last good values for a missing or unreadable ConfigMap, and reports the problem.
 // placeholder is nil if the source has no such ConfigMap.
-func (r *reading) without(name snapshot.Key, placeholder *snapshot.ConfigMap) {
+func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.ConfigMap) {
 	r.Kept = r.last
 	unreadable := ""
 	isFault := func(f snapshot.Fault) bool { return f.Kind == "ConfigMap" && f.Key == name && !f.Warning }
@@ -175,15 +175,15 @@ func (r *reading) without(name snapshot.Key, placeholder *snapshot.ConfigMap) {
 	} else if placeholder != nil {
 		unreadable = placeholder.Unreadable
 	}
-	known := r.last.ConfigMap != ""
+	wasReadBefore := r.last.ConfigMap != ""
 	switch {
-	case unreadable != "" && known:
+	case unreadable != "" && wasReadBefore:
 		r.fail("", "it cannot be read: %s; until then its last values apply", unreadable)
 	case unreadable != "":
 		r.Unknown = unreadable
 		r.UnknownConfigMap = name.String()
 		r.fail("", "it cannot be read: %s; until then none of its keys applies", unreadable)
-	case known:
+	case wasReadBefore:
 		r.fail("", "it no longer exists, and its last values apply; to drop them, create it without data or remove %s", r.namedBy)
 	case r.last.servedWithout:
 		r.Problems = append(r.Problems, problem.New(r.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
@@ -197,31 +197,31 @@ func (r *reading) without(name snapshot.Key, placeholder *snapshot.ConfigMap) {
 }
 
 // acceptEntry validates one entry of the ConfigMap, and stores its value or a substitute in r.Kept.
-func (r *reading) take(name, value string) {
+func (r *applier) acceptEntry(name, value string) {
 	key, known := r.keys[name]
 	switch {
 	case !known:
-		r.warn(name, problem.UnusedSetting, "%s has no effect because ingress-nginx has no such key%s", problem.Quote(name), r.nearest(name))
+		r.warn(name, problem.UnusedSetting, "%s has no effect because ingress-nginx has no such key%s", problem.Quote(name), r.suggestKey(name))
 		return
 	case value == "" && !key.mayBeEmpty:
 		return
 	case len(key.Settings) == 0:
-		r.warn(name, problem.UnusedSetting, "%s has no effect because %s%s", name, key.Note, directivesOf(name, value))
+		r.warn(name, problem.UnusedSetting, "%s has no effect because %s%s", name, key.Note, describeDroppedDirectives(name, value))
 		return
 	}
 	var err error
 	if name == addHeaders || name == proxySetHeaders {
-		value, err = headersOf(r.snapshot, value)
+		value, err = readHeaderConfigMap(r.snapshot, value)
 	}
 	if err == nil {
-		err = key.check(value)
+		err = key.validate(value)
 	}
 	// Treat a snippet that would make all paths fail closed as invalid, if there is a harmless previous version to use instead.
-	if last, found := r.last.Values[name]; err == nil && found && closesEverything(name, last, r.last.Values) == nil {
-		err = closesEverything(name, value, r.Kept.Values)
+	if last, found := r.last.Values[name]; err == nil && found && checkSnippetKeepsPathsOpen(name, last, r.last.Values) == nil {
+		err = checkSnippetKeepsPathsOpen(name, value, r.Kept.Values)
 	}
 	if err != nil {
-		r.substitute(key, value, err, key.check)
+		r.substitute(key, value, err, key.validate)
 		return
 	}
 	r.Kept.Values[name] = value
@@ -229,21 +229,21 @@ func (r *reading) take(name, value string) {
 
 // substitute replaces an invalid value by its last good value, and reports the problem. Without a last good value, an ordinary key
 // gets its default. But an access restriction is not simply dropped: authentication fails closed, and a list keeps its valid entries.
-func (r *reading) substitute(key Key, value string, err error, check func(string) error) {
+func (r *applier) substitute(key Key, value string, err error, check func(string) error) {
 	delete(r.Kept.Values, key.Name)
 	meanwhile := "the default applies"
 	switch last, found := r.last.Values[key.Name]; {
-	case r.file.Chosen(key.Settings[0]):
+	case r.file.IsSetByAdmin(key.Settings[0]):
 		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
 	case found && !slices.Contains(r.last.Broken, key.Name) && check(last) == nil:
 		r.Kept.Values[key.Name] = last
 		meanwhile = "its last good value applies"
-	case isGlobalSnippet(key.Name) && key.check(value) == nil:
+	case isGlobalSnippet(key.Name) && key.validate(value) == nil:
 		meanwhile = "each Ingress keeps its last good version, or answers 503"
-	case key.guard == authentication:
+	case key.restriction == authentication:
 		r.Kept.Broken = append(r.Kept.Broken, key.Name)
 		meanwhile = "the paths that need global authentication answer 503"
-	case key.guard != open:
+	case key.restriction != unrestricted:
 		r.Kept.Broken = append(r.Kept.Broken, key.Name)
 		meanwhile = "only its valid entries apply"
 		r.Kept.Values[key.Name] = key.salvage(value, check)
@@ -253,25 +253,25 @@ func (r *reading) substitute(key Key, value string, err error, check func(string
 
 // replaceRejectedValues handles values that only nginx can reject, such as an unknown cipher.
 // If nginx accepts the file but not the combined configuration, it adds the values one by one to find the faulty ones.
-func (r *reading) verify(verify Verify) {
+func (r *applier) replaceRejectedValues(verify Verify) {
 	if verify(r.overlay(r.Kept)) == nil || verify(r.file) != nil {
 		return
 	}
-	asked := r.Kept.Values
+	requested := r.Kept.Values
 	r.Kept.Values = map[string]string{}
-	for _, name := range slices.Sorted(maps.Keys(asked)) {
+	for _, name := range slices.Sorted(maps.Keys(requested)) {
 		check := func(value string) error {
 			values := maps.Clone(r.Kept.Values)
 			values[name] = value
 			return verify(r.overlay(Kept{Values: values}))
 		}
-		if err := check(asked[name]); err != nil {
-			r.substitute(r.keys[name], asked[name], fmt.Errorf("the proxy does not accept it: %w", err), check)
+		if err := check(requested[name]); err != nil {
+			r.substitute(r.keys[name], requested[name], fmt.Errorf("the proxy does not accept it: %w", err), check)
 		} else {
-			r.Kept.Values[name] = asked[name]
+			r.Kept.Values[name] = requested[name]
 		}
 	}
-	for name, value := range asked {
+	for name, value := range requested {
 		if _, kept := r.Kept.Values[name]; !kept && isGlobalSnippet(name) {
 			r.Kept.Values[name] = value // dropping a snippet would also drop its access restrictions
 		}
@@ -283,14 +283,14 @@ func isGlobalSnippet(key string) bool {
 }
 
 // overlay returns the file's configuration, with the ConfigMap values applied to all settings that the file does not set.
-func (r *reading) overlay(k Kept) config.Config {
-	c, values := r.file, withImplied(k.Values, r.file)
+func (r *applier) overlay(k Kept) config.Config {
+	c, values := r.file, withImpliedDefaults(k.Values, r.file)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		_ = r.keys[name].set(&c, values, r.file.Chosen) // the values were validated earlier
+		_ = r.keys[name].applyTo(&c, values, r.file.IsSetByAdmin) // the values were validated earlier
 	}
 	// Global authentication fails closed if one of its keys is invalid.
 	for _, name := range k.Broken {
-		if key := r.keys[name]; key.guard == authentication && !r.file.Chosen(key.Settings[0]) {
+		if key := r.keys[name]; key.restriction == authentication && !r.file.IsSetByAdmin(key.Settings[0]) {
 			c.GlobalAuth.Closed = c.GlobalAuth.Closed || c.GlobalAuth.URL != "" || name == globalAuthURL
 		}
 	}

@@ -17,27 +17,27 @@ import (
 
 type data = map[string]string
 
-var ours = snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "nginx"}}
+var configMapMeta = snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "nginx"}}
 
-func file() config.Config {
+func baseConfig() config.Config {
 	c := config.Default()
-	c.Compat.IngressNginx.ConfigMap = ours.String()
+	c.Compat.IngressNginx.ConfigMap = configMapMeta.String()
 	return c
 }
 
-func holding(all ...*snapshot.ConfigMap) *snapshot.Snapshot {
+func snapshotOf(all ...*snapshot.ConfigMap) *snapshot.Snapshot {
 	return &snapshot.Snapshot{ConfigMaps: all}
 }
 
-func apply(d data, last Kept) Result {
-	return Apply(file(), holding(&snapshot.ConfigMap{Meta: ours, Data: d}), last, nil)
+func applyData(values data, lastGood Kept) Result {
+	return Apply(baseConfig(), snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: values}), lastGood, nil)
 }
 
 // expectProblem checks that the message of some reported problem contains text.
-func reports(t *testing.T, r Result, text string) {
+func expectProblem(t *testing.T, result Result, text string) {
 	t.Helper()
-	if !slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return strings.Contains(p.Message, text) }) {
-		t.Errorf("%q is not reported: %v", text, r.Problems)
+	if !slices.ContainsFunc(result.Problems, func(p problem.Problem) bool { return strings.Contains(p.Message, text) }) {
+		t.Errorf("%q is not reported: %v", text, result.Problems)
 	}
 }
 
@@ -112,31 +112,31 @@ func TestKeysReachTheirSettings(t *testing.T) {
 		if len(row) > 3 {
 			want = row[3]
 		}
-		d := data{collectorHost: "otel.test", otelSampler: "TraceIdRatioBased"} // some tracing keys have no effect without these two
-		before := apply(d, Kept{}).Config
-		d[key] = row[1]
-		r := apply(d, Kept{})
-		if changes := before.Changes(r.Config); len(changes) != 1 || changes[0].Name != setting || r.Config.Text(setting) != want {
-			t.Errorf("%s: %s is %q, want %q; %d changes; %v", key, setting, r.Config.Text(setting), want, len(changes), r.Problems)
+		values := data{collectorHost: "otel.test", otelSampler: "TraceIdRatioBased"} // some tracing keys have no effect without these two
+		before := applyData(values, Kept{}).Config
+		values[key] = row[1]
+		result := applyData(values, Kept{})
+		if changes := before.Changes(result.Config); len(changes) != 1 || changes[0].Name != setting || result.Config.Text(setting) != want {
+			t.Errorf("%s: %s is %q, want %q; %d changes; %v", key, setting, result.Config.Text(setting), want, len(changes), result.Problems)
 		}
 	}
 }
 
 func TestKeysWithoutEffectAreReported(t *testing.T) {
-	for _, k := range idleKeys() {
-		r := apply(data{k.Name: "hidden"}, Kept{})
-		reports(t, r, k.Name+" has no effect because "+k.Note)
-		if len(r.Kept.Values) > 0 || strings.Contains(r.Problems[0].Message, "hidden") {
+	for _, k := range ignoredKeys() {
+		result := applyData(data{k.Name: "hidden"}, Kept{})
+		expectProblem(t, result, k.Name+" has no effect because "+k.Note)
+		if len(result.Kept.Values) > 0 || strings.Contains(result.Problems[0].Message, "hidden") {
 			t.Errorf("%s: the value is kept or shown", k.Name)
 		}
 	}
-	reports(t, apply(data{"use-gzipp": "true"}, Kept{}), "did you mean use-gzip?")
-	reports(t, apply(data{"main-snippet": "load_module a.so; env A;"}, Kept{}), `"load_module", "env"`)
+	expectProblem(t, applyData(data{"use-gzipp": "true"}, Kept{}), "did you mean use-gzip?")
+	expectProblem(t, applyData(data{"main-snippet": "load_module a.so; env A;"}, Kept{}), `"load_module", "env"`)
 }
 
 // The table must have 210 distinct keys: ingress-nginx accepts 196, and still documents 14 that it has dropped.
 // Every mapped setting must be changeable without a restart.
-func TestTheTable(t *testing.T) {
+func TestKeyTableIsCompleteAndReloadable(t *testing.T) {
 	if len(Keys()) != 210 || len(keysByName()) != 210 {
 		t.Errorf("%d keys with %d names", len(Keys()), len(keysByName()))
 	}
@@ -151,15 +151,15 @@ func TestTheTable(t *testing.T) {
 
 func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
 	for _, value := range []string{"-1", "0", "true", ",", "99999999999999999999", "a b", "a\";\n}", "${", "~(", "NaN"} {
-		d := data{}
+		values := data{}
 		for _, k := range Keys() {
-			d[k.Name] = value
+			values[k.Name] = value
 		}
-		r := apply(d, Kept{})
-		if err := r.Config.Check(); err != nil {
+		result := applyData(values, Kept{})
+		if err := result.Config.Check(); err != nil {
 			t.Errorf("%q: %v", value, err)
 		}
-		if !reflect.DeepEqual(Restore(file(), r.Kept).Config, r.Config) {
+		if !reflect.DeepEqual(Restore(baseConfig(), result.Kept).Config, result.Config) {
 			t.Errorf("%q: a restart changes the settings", value)
 		}
 	}
@@ -167,8 +167,8 @@ func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
 
 // An invalid access restriction must not be ignored. The valid entries of a list still apply, and an allow-list without any becomes
 // 0.0.0.0/32, which matches no client. The result of one case must not count as a last good value in the next.
-func TestARestrictionWithoutALastGoodValueDoesNotOpen(t *testing.T) {
-	var last Kept
+func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
+	var lastGood Kept
 	for _, c := range []struct{ key, value, setting, want string }{
 		{"whitelist-source-range", "10.0.0.0/33", "ingressDefaults.allowlistSourceRange", "[0.0.0.0/32]"},
 		{"whitelist-source-range", "x, 10.0.0.1/8", "ingressDefaults.allowlistSourceRange", "[10.0.0.0/8]"},
@@ -176,38 +176,38 @@ func TestARestrictionWithoutALastGoodValueDoesNotOpen(t *testing.T) {
 		{"block-user-agents", "~(,bot", "block.userAgents", "[bot]"},
 		{proxyRealIPCIDR, "x", "trustedProxies", "[0.0.0.0/32]"},
 	} {
-		r := apply(data{c.key: c.value, "use-forwarded-headers": "true"}, last)
-		if got := r.Config.Text(c.setting); got != c.want {
+		result := applyData(data{c.key: c.value, "use-forwarded-headers": "true"}, lastGood)
+		if got := result.Config.Text(c.setting); got != c.want {
 			t.Errorf("%s: %q gives %s, want %s", c.key, c.value, got, c.want)
 		}
-		last = r.Kept
+		lastGood = result.Kept
 	}
-	if !apply(data{globalAuthURL: "http://a.test/", "global-auth-snippet": "deny all;"}, Kept{}).Config.GlobalAuth.Closed {
+	if !applyData(data{globalAuthURL: "http://a.test/", "global-auth-snippet": "deny all;"}, Kept{}).Config.GlobalAuth.Closed {
 		t.Error("global authentication does not fail closed although its snippet is invalid")
 	}
 }
 
 // The ConfigMaps of settings and of TCP services are read once and saved. After a restart both are unreadable, so the saved values
 // must apply.
-func TestWhatCannotBeReadIsKept(t *testing.T) {
-	c := file()
+func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
+	c := baseConfig()
 	c.StateDir, c.Compat.IngressNginx.TCPServices = t.TempDir(), "edge/tcp"
 	tcp := snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "tcp"}}
-	unreadable := holding(&snapshot.ConfigMap{Meta: ours, Unreadable: "forbidden"}, &snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
+	unreadable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Unreadable: "forbidden"}, &snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
 	if Apply(c, unreadable, Kept{}, nil).Unknown == "" {
 		t.Error("a ConfigMap that was never read counts as known")
 	}
-	first := Apply(c, holding(&snapshot.ConfigMap{Meta: ours, Data: data{"block-cidrs": "::1"}}, &snapshot.ConfigMap{Meta: tcp, Data: data{"25": "a/b:25"}}), Kept{}, nil)
+	first := Apply(c, snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"block-cidrs": "::1"}}, &snapshot.ConfigMap{Meta: tcp, Data: data{"25": "a/b:25"}}), Kept{}, nil)
 	if err := first.Kept.Save(c.StateDir); err != nil {
 		t.Fatal(err)
 	}
 	kept, err := Load(c)
-	r := Apply(c, unreadable, Restore(c, kept).Kept, nil)
-	if err != nil || r.Unknown != "" || len(r.Config.Block.CIDRs) != 1 || r.Kept.Complete(unreadable).ConfigMap(tcp.Key).Data["25"] == "" {
-		t.Errorf("%v: %+v", err, r.Kept)
+	result := Apply(c, unreadable, Restore(c, kept).Kept, nil)
+	if err != nil || result.Unknown != "" || len(result.Config.Block.CIDRs) != 1 || result.Kept.Complete(unreadable).ConfigMap(tcp.Key).Data["25"] == "" {
+		t.Errorf("%v: %+v", err, result.Kept)
 	}
-	reports(t, r, "its last values apply")
-	reports(t, r, "its last ports are served")
+	expectProblem(t, result, "its last values apply")
+	expectProblem(t, result, "its last ports are served")
 	if err := os.WriteFile(File(c.StateDir), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -216,25 +216,25 @@ func TestWhatCannotBeReadIsKept(t *testing.T) {
 	}
 }
 
-func TestFormatsAreParsed(t *testing.T) {
-	reports(t, apply(data{logFormatUpstream: "$status $nothing"}, Kept{}), "is not a supported variable")
-	for value, why := range map[string]string{"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host"} {
+func TestInvalidLogFormatAndHeaderValuesAreReported(t *testing.T) {
+	expectProblem(t, applyData(data{logFormatUpstream: "$status $nothing"}, Kept{}), "is not a supported variable")
+	for value, wantMessage := range map[string]string{"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host"} {
 		headers := &snapshot.ConfigMap{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "headers"}}, Data: data{"A": value}}
-		reports(t, Apply(file(), holding(headers, &snapshot.ConfigMap{Meta: ours, Data: data{proxySetHeaders: "edge/headers"}}), Kept{}, nil), why)
+		expectProblem(t, Apply(baseConfig(), snapshotOf(headers, &snapshot.ConfigMap{Meta: configMapMeta, Data: data{proxySetHeaders: "edge/headers"}}), Kept{}, nil), wantMessage)
 	}
 }
 
 // An unknown directive in a snippet is only reported. A snippet with a broken access rule is replaced by its last good version.
 // If there is none, the broken snippet stays in the configuration, where it makes all paths fail closed.
 func TestGlobalSnippets(t *testing.T) {
-	good, bad := data{"server-snippet": "deny 192.0.2.1; no_such thing;"}, data{"server-snippet": "deny nobody;"}
-	first := apply(good, Kept{})
-	reports(t, first, "no_such")
-	reports(t, apply(bad, Kept{}), "deny")
-	if got := apply(bad, Kept{}).Config.GlobalSnippets.Server; got != bad["server-snippet"] {
+	unknownDirective, brokenDeny := data{"server-snippet": "deny 192.0.2.1; no_such thing;"}, data{"server-snippet": "deny nobody;"}
+	first := applyData(unknownDirective, Kept{})
+	expectProblem(t, first, "no_such")
+	expectProblem(t, applyData(brokenDeny, Kept{}), "deny")
+	if got := applyData(brokenDeny, Kept{}).Config.GlobalSnippets.Server; got != brokenDeny["server-snippet"] {
 		t.Errorf("the snippet that must close the paths became %q", got)
 	}
-	reports(t, apply(bad, apply(data{"server-snippet": "deny 192.0.2.1;"}, Kept{}).Kept), "its last good value applies")
+	expectProblem(t, applyData(brokenDeny, applyData(data{"server-snippet": "deny 192.0.2.1;"}, Kept{}).Kept), "its last good value applies")
 }
 
 // The same rule applies when only nginx can detect the mistake, here an invalid regular expression. verify stands in for nginx.
@@ -246,10 +246,10 @@ func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 		}
 		return nil
 	}
-	for want, last := range map[string]Kept{good: apply(data{"server-snippet": good}, Kept{}).Kept, bad: {}} {
-		r := Apply(file(), holding(&snapshot.ConfigMap{Meta: ours, Data: data{"server-snippet": bad}}), last, verify)
-		reports(t, r, "the proxy does not accept it")
-		if got := r.Config.GlobalSnippets.Server; got != want {
+	for want, lastGood := range map[string]Kept{good: applyData(data{"server-snippet": good}, Kept{}).Kept, bad: {}} {
+		result := Apply(baseConfig(), snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"server-snippet": bad}}), lastGood, verify)
+		expectProblem(t, result, "the proxy does not accept it")
+		if got := result.Config.GlobalSnippets.Server; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -257,13 +257,13 @@ func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 
 // As in ingress-nginx, use-forwarded-headers trusts every IPv4 client by default. That default must not apply if headgate.yaml
 // overrides the key.
-func TestEverybodyIsTrustedOnlyIfTheConfigMapDecides(t *testing.T) {
-	d, c := data{"use-forwarded-headers": "true"}, file()
-	reports(t, apply(d, Kept{}), "lets every IPv4 client choose")
+func TestOverriddenKeyDoesNotTrustAllClients(t *testing.T) {
+	values, c := data{"use-forwarded-headers": "true"}, baseConfig()
+	expectProblem(t, applyData(values, Kept{}), "lets every IPv4 client choose")
 	c.Written = []string{"useForwardedHeaders"} // as if headgate.yaml set it explicitly
-	r := Apply(c, holding(&snapshot.ConfigMap{Meta: ours, Data: d}), Kept{}, nil)
-	reports(t, r, `useForwardedHeaders in headgate.yaml is "false" and wins`)
-	if changes := c.Changes(r.Config); len(changes) > 0 {
+	result := Apply(c, snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: values}), Kept{}, nil)
+	expectProblem(t, result, `useForwardedHeaders in headgate.yaml is "false" and wins`)
+	if changes := c.Changes(result.Config); len(changes) > 0 {
 		t.Errorf("changed: %v", changes)
 	}
 }

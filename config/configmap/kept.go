@@ -69,7 +69,7 @@ func (k Kept) Complete(s *snapshot.Snapshot) *snapshot.Snapshot {
 
 // keepPorts records the current ConfigMaps of TCP and UDP ports in r.Kept. If one is unreadable, it keeps the version from last and
 // reports a problem.
-func (r *reading) keepPorts(last []*snapshot.ConfigMap) {
+func (r *applier) keepPorts(last []*snapshot.ConfigMap) {
 	completed := Kept{Ports: last}.Complete(r.snapshot)
 	r.Kept.Ports = nil
 	for _, name := range r.file.PortConfigMaps() {

@@ -20,8 +20,8 @@ type Key struct {
 	// Test is the name of the test function that covers the key.
 	Test string
 
-	convert converter
-	guard   guard
+	convert     converter
+	restriction restriction
 	// mayBeEmpty is true if an empty value is meaningful. Otherwise an empty value counts as an absent key.
 	mayBeEmpty bool
 }
@@ -32,18 +32,18 @@ type Key struct {
 type converter func(value string, all map[string]string) ([]string, error)
 
 // restriction says how a key restricts access. If such a key has an invalid value, ignoring it would admit unwanted clients.
-type guard int
+type restriction int
 
 const (
-	open           guard = iota
-	allowList            // networks that are admitted or trusted
-	denyList             // networks that are rejected
-	patternList          // patterns of header values that are rejected
-	authentication       // a setting of global authentication
+	unrestricted   restriction = iota
+	allowList                  // networks that are admitted or trusted
+	denyList                   // networks that are rejected
+	patternList                // patterns of header values that are rejected
+	authentication             // a setting of global authentication
 )
 
 // noClientCIDR matches no client. It stands in for an empty allow-list, which would admit every client.
-const nobody = "0.0.0.0/32"
+const noClientCIDR = "0.0.0.0/32"
 
 func keysByName() map[string]Key {
 	byName := map[string]Key{}
@@ -54,42 +54,42 @@ func keysByName() map[string]Key {
 }
 
 // noneSetByAdmin is the predicate that lets applyTo overwrite every setting.
-func nobodyChose(string) bool { return false }
+func noneSetByAdmin(string) bool { return false }
 
 // applyTo converts the key's entry in values and stores it in c. It skips the settings that the administrator has set explicitly.
-func (k Key) set(c *config.Config, values map[string]string, chosen func(string) bool) error {
+func (k Key) applyTo(c *config.Config, values map[string]string, isSetByAdmin func(string) bool) error {
 	if k.convert == nil {
 		return nil // another release saved this key, and this release does not support it
 	}
-	texts, err := k.convert(values[k.Name], values)
-	if err != nil || texts == nil {
+	converted, err := k.convert(values[k.Name], values)
+	if err != nil || converted == nil {
 		return err
 	}
 	for i, setting := range k.Settings {
-		own := texts
+		settingValues := converted
 		if len(k.Settings) > 1 {
-			own = texts[i : i+1]
+			settingValues = converted[i : i+1]
 		}
-		if !chosen(setting) {
-			err = errors.Join(err, c.Set(setting, own...))
-			c.NoteExplicit(setting)
+		if !isSetByAdmin(setting) {
+			err = errors.Join(err, c.Set(setting, settingValues...))
+			c.MarkExplicit(setting)
 		}
 	}
 	return err
 }
 
 // validate checks a value by applying it to the default configuration and validating the result.
-func (k Key) check(value string) error {
+func (k Key) validate(value string) error {
 	c := config.Default()
 	if strings.HasPrefix(k.Name, "global-auth-") {
 		c.GlobalAuth.URL = "http://auth.invalid/" // the other globalAuth settings are validated only if a URL is set
 	}
-	if err := k.set(&c, map[string]string{k.Name: value}, nobodyChose); err != nil {
+	if err := k.applyTo(&c, map[string]string{k.Name: value}, noneSetByAdmin); err != nil {
 		return err
 	}
-	var wrong *config.FieldError
-	if errors.As(c.Check(), &wrong) {
-		return errors.New(wrong.Message)
+	var fieldErr *config.FieldError
+	if errors.As(c.Check(), &fieldErr) {
+		return errors.New(fieldErr.Message)
 	}
 	return nil
 }
@@ -97,17 +97,17 @@ func (k Key) check(value string) error {
 // salvage returns the valid entries of an invalid list. If these entries are still rejected together, because the list is too long, it
 // drops a tenth at a time from the end. An allow-list without any valid entry fails closed.
 func (k Key) salvage(value string, check func(string) error) string {
-	entries := words(value)
-	if k.guard == patternList {
-		entries = commaSeparated(value)
+	entries := splitWords(value)
+	if k.restriction == patternList {
+		entries = splitCommas(value)
 	}
 	valid := func(list []string) bool { return check(strings.Join(list, ",")) == nil }
 	entries = validEntries(entries, valid)
 	for len(entries) > 0 && !valid(entries) {
 		entries = entries[:len(entries)*9/10]
 	}
-	if len(entries) == 0 && k.guard == allowList {
-		return nobody
+	if len(entries) == 0 && k.restriction == allowList {
+		return noClientCIDR
 	}
 	return strings.Join(entries, ",")
 }
@@ -126,20 +126,20 @@ func validEntries(list []string, valid func([]string) bool) []string {
 
 // clientIPTrustKeys returns the enabled ConfigMap keys that let a proxy in front of headgate supply the client IP.
 // It omits the keys that headgate.yaml (file) overrides.
-func trustingKeys(values map[string]string, file config.Config) []string {
+func clientIPTrustKeys(values map[string]string, file config.Config) []string {
 	return slices.DeleteFunc([]string{"enable-real-ip", "use-forwarded-headers", "use-proxy-protocol"}, func(name string) bool {
-		return !isOn(values[name]) || file.Chosen(keysByName()[name].Settings[0])
+		return !isOn(values[name]) || file.IsSetByAdmin(keysByName()[name].Settings[0])
 	})
 }
 
 // withImpliedDefaults returns values plus some defaults of ingress-nginx that differ from headgate's. A default is added only if the
 // ConfigMap enables its feature. For example, use-forwarded-headers trusts all IPv4 addresses unless proxy-real-ip-cidr is set.
-func withImplied(values map[string]string, file config.Config) map[string]string {
+func withImpliedDefaults(values map[string]string, file config.Config) map[string]string {
 	all := map[string]string{}
-	if len(trustingKeys(values, file)) > 0 {
+	if len(clientIPTrustKeys(values, file)) > 0 {
 		all[proxyRealIPCIDR] = "0.0.0.0/0"
 	}
-	if values[collectorHost] != "" && !file.Chosen("tracing.endpoint") {
+	if values[collectorHost] != "" && !file.IsSetByAdmin("tracing.endpoint") {
 		all["enable-opentelemetry"], all[otelSampler] = "false", "AlwaysOn"
 	}
 	maps.Copy(all, values)

@@ -23,35 +23,35 @@ const (
 // Keys lists every ConfigMap key that ingress-nginx v1.15 accepts or documents, sorted by name.
 // Each key either maps to settings of headgate.yaml, or has a note that explains why it has no effect.
 func Keys() []Key {
-	all := slices.Concat(accessKeys(), clientKeys(), headerKeys(), tlsKeys(), backendKeys(), logKeys(), idleKeys())
+	all := slices.Concat(accessKeys(), clientKeys(), headerKeys(), tlsKeys(), backendKeys(), logKeys(), ignoredKeys())
 	slices.SortFunc(all, func(a, b Key) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 
 // mapKey maps the ConfigMap key name to settings, a space-separated list of settings in headgate.yaml. convert translates the value.
-func sets(name, settings string, convert converter) Key {
+func mapKey(name, settings string, convert converter) Key {
 	return Key{Name: name, Settings: strings.Fields(settings), convert: convert}
 }
 
 // withNote documents how headgate's behaviour differs from ingress-nginx.
-func (k Key) but(difference string) Key {
+func (k Key) withNote(difference string) Key {
 	k.Note = difference
 	return k
 }
 
 // restricts marks a key that restricts access, so that an invalid value is not simply ignored.
-func (k Key) guards(g guard) Key {
-	k.guard = g
+func (k Key) restricts(kind restriction) Key {
+	k.restriction = kind
 	return k
 }
 
-func (k Key) orEmpty() Key {
+func (k Key) allowEmpty() Key {
 	k.mayBeEmpty = true
 	return k
 }
 
 // testedBy records the name of the test that covers the keys.
-func provedBy(test string, keys ...Key) []Key {
+func testedBy(test string, keys ...Key) []Key {
 	for i := range keys {
 		keys[i].Test = test
 	}
@@ -66,186 +66,186 @@ const (
 )
 
 func accessKeys() []Key {
-	const translated = "Translated like the snippets of an Ingress, never pasted."
-	return slices.Concat(provedBy("TestConfigMapRestrictions",
-		sets("whitelist-source-range", "ingressDefaults.allowlistSourceRange", networks).guards(allowList),
-		sets("denylist-source-range", "ingressDefaults.denylistSourceRange", networks).guards(denyList),
-		sets("block-cidrs", "block.cidrs", networks).guards(denyList).but("Also applies to paths with an allow-list of their own."),
-		sets("block-user-agents", "block.userAgents", patterns).guards(patternList),
-		sets("block-referers", "block.referers", patterns).guards(patternList),
-		sets(globalAuthURL, "globalAuth.url", verbatim).guards(authentication),
-		sets("global-auth-method", "globalAuth.method", verbatim).guards(authentication),
-		sets("global-auth-response-headers", "globalAuth.responseHeaders", list).guards(authentication),
-		sets("global-auth-snippet", "globalAuth.snippet", verbatim).guards(authentication).but("Translated like auth-snippet."),
-		sets("no-auth-locations", "noAuthLocations", list).orEmpty(),
-	), provedBy(settingTest,
-		sets("global-auth-request-redirect", "globalAuth.requestRedirect", verbatim).guards(authentication),
-		sets("global-auth-signin", "globalAuth.signin", verbatim),
-		sets("global-auth-signin-redirect-param", "globalAuth.signinRedirectParam", verbatim),
-		sets("global-auth-cache-key", "globalAuth.cacheKey", verbatim),
-		sets("global-auth-cache-duration", "globalAuth.cacheDuration", verbatim),
-		sets("strict-validate-path-type", "webhook.strictPathTypes", boolean).but("Applies to the admission webhook and to headgate lint."),
-		sets("global-auth-always-set-cookie", "globalAuth.alwaysSetCookie", boolean),
-		sets("limit-req-status-code", "limitReqStatusCode", verbatim),
-		sets("limit-conn-status-code", "limitConnStatusCode", verbatim),
-		sets("enable-modsecurity", "ingressDefaults.enableModSecurity", boolean).but("Needs the module's package. It only logs, unless modsecurity.block is on."),
-		sets("enable-owasp-modsecurity-crs", "ingressDefaults.enableOWASPCoreRules", boolean),
-		sets("modsecurity-snippet", "modsecurity.block", ruleEngine).but("Only SecRuleEngine is read; put rules into /etc/modsecurity/crs on the edge hosts."),
-		sets("allow-snippet-annotations", "snippets", either("translate", "ignore")).
-			but(`Without the key, snippets are translated. With "false", an Ingress is served without its snippets, or closed if they restrict access.`),
-		sets("http-snippet", "globalSnippets.http", verbatim).but(translated),
-		sets("server-snippet", "globalSnippets.server", verbatim).but(translated),
-		sets("location-snippet", "globalSnippets.location", verbatim).but(translated),
+	const snippetNote = "Translated like the snippets of an Ingress, never pasted."
+	return slices.Concat(testedBy("TestConfigMapRestrictions",
+		mapKey("whitelist-source-range", "ingressDefaults.allowlistSourceRange", toNetworks).restricts(allowList),
+		mapKey("denylist-source-range", "ingressDefaults.denylistSourceRange", toNetworks).restricts(denyList),
+		mapKey("block-cidrs", "block.cidrs", toNetworks).restricts(denyList).withNote("Also applies to paths with an allow-list of their own."),
+		mapKey("block-user-agents", "block.userAgents", toPatterns).restricts(patternList),
+		mapKey("block-referers", "block.referers", toPatterns).restricts(patternList),
+		mapKey(globalAuthURL, "globalAuth.url", verbatim).restricts(authentication),
+		mapKey("global-auth-method", "globalAuth.method", verbatim).restricts(authentication),
+		mapKey("global-auth-response-headers", "globalAuth.responseHeaders", toList).restricts(authentication),
+		mapKey("global-auth-snippet", "globalAuth.snippet", verbatim).restricts(authentication).withNote("Translated like auth-snippet."),
+		mapKey("no-auth-locations", "noAuthLocations", toList).allowEmpty(),
+	), testedBy(settingTest,
+		mapKey("global-auth-request-redirect", "globalAuth.requestRedirect", verbatim).restricts(authentication),
+		mapKey("global-auth-signin", "globalAuth.signin", verbatim),
+		mapKey("global-auth-signin-redirect-param", "globalAuth.signinRedirectParam", verbatim),
+		mapKey("global-auth-cache-key", "globalAuth.cacheKey", verbatim),
+		mapKey("global-auth-cache-duration", "globalAuth.cacheDuration", verbatim),
+		mapKey("strict-validate-path-type", "webhook.strictPathTypes", toBool).withNote("Applies to the admission webhook and to headgate lint."),
+		mapKey("global-auth-always-set-cookie", "globalAuth.alwaysSetCookie", toBool),
+		mapKey("limit-req-status-code", "limitReqStatusCode", verbatim),
+		mapKey("limit-conn-status-code", "limitConnStatusCode", verbatim),
+		mapKey("enable-modsecurity", "ingressDefaults.enableModSecurity", toBool).withNote("Needs the module's package. It only logs, unless modsecurity.block is on."),
+		mapKey("enable-owasp-modsecurity-crs", "ingressDefaults.enableOWASPCoreRules", toBool),
+		mapKey("modsecurity-snippet", "modsecurity.block", toModSecurityBlock).withNote("Only SecRuleEngine is read; put rules into /etc/modsecurity/crs on the edge hosts."),
+		mapKey("allow-snippet-annotations", "snippets", boolTo("translate", "ignore")).
+			withNote(`Without the key, snippets are translated. With "false", an Ingress is served without its snippets, or closed if they restrict access.`),
+		mapKey("http-snippet", "globalSnippets.http", verbatim).withNote(snippetNote),
+		mapKey("server-snippet", "globalSnippets.server", verbatim).withNote(snippetNote),
+		mapKey("location-snippet", "globalSnippets.location", verbatim).withNote(snippetNote),
 	))
 }
 
 func clientKeys() []Key {
-	return slices.Concat(provedBy("TestConfigMapClientAddress",
-		sets("use-proxy-protocol", "listeners.proxyProtocol", boolean).but("The PROXY header names the client even with use-forwarded-headers."),
-		sets("use-forwarded-headers", "useForwardedHeaders", boolean).but("Scheme, host and port are believed only from proxy-real-ip-cidr, too."),
-		sets(proxyRealIPCIDR, "trustedProxies", networks).guards(allowList),
-		sets("enable-real-ip", "headers.realIP", boolean),
-		sets("forwarded-for-header", "headers.forwardedFor", verbatim),
-		sets("compute-full-forwarded-for", "headers.fullForwardedFor", boolean).but("Only the list of a trusted proxy is continued, and only for backends."),
-	), provedBy("TestConfigMapCompression",
-		sets("use-gzip", "gzip.enabled", boolean),
-		sets("gzip-level", "gzip.level", verbatim),
-		sets("gzip-min-length", "gzip.minLength", size),
-		sets("gzip-types", "gzip.types", list),
-		sets("enable-brotli", "brotli.enabled", boolean).but("Needs the package libnginx-mod-http-brotli-filter."),
-		sets("brotli-level", "brotli.level", verbatim),
-		sets("brotli-min-length", "brotli.minLength", size),
-		sets("brotli-types", "brotli.types", list),
-	), provedBy(directiveTest,
-		sets("client-header-buffer-size", "http.headerBufferSize", size),
-		sets("client-header-timeout", "http.headerTimeout", duration),
-		sets("client-body-buffer-size", "ingressDefaults.clientBodyBufferSize", size),
-		sets("client-body-timeout", "clientBodyTimeout", duration),
-		sets("keep-alive", "http.keepAliveTimeout", duration),
-		sets("keep-alive-requests", "http.keepAliveRequests", verbatim),
-		sets("http2-max-concurrent-streams", "http.maxConcurrentStreams", verbatim),
-		sets("max-worker-connections", "proxy.workerConnections", unless("0")).but("0 means 16384."),
-	), provedBy(settingTest,
-		sets("use-http2", "listeners.http2", boolean),
-		sets("worker-processes", "proxy.workerProcesses", unless("auto")),
+	return slices.Concat(testedBy("TestConfigMapClientAddress",
+		mapKey("use-proxy-protocol", "listeners.proxyProtocol", toBool).withNote("The PROXY header names the client even with use-forwarded-headers."),
+		mapKey("use-forwarded-headers", "useForwardedHeaders", toBool).withNote("Scheme, host and port are believed only from proxy-real-ip-cidr, too."),
+		mapKey(proxyRealIPCIDR, "trustedProxies", toNetworks).restricts(allowList),
+		mapKey("enable-real-ip", "headers.realIP", toBool),
+		mapKey("forwarded-for-header", "headers.forwardedFor", verbatim),
+		mapKey("compute-full-forwarded-for", "headers.fullForwardedFor", toBool).withNote("Only the list of a trusted proxy is continued, and only for backends."),
+	), testedBy("TestConfigMapCompression",
+		mapKey("use-gzip", "gzip.enabled", toBool),
+		mapKey("gzip-level", "gzip.level", verbatim),
+		mapKey("gzip-min-length", "gzip.minLength", toSize),
+		mapKey("gzip-types", "gzip.types", toList),
+		mapKey("enable-brotli", "brotli.enabled", toBool).withNote("Needs the package libnginx-mod-http-brotli-filter."),
+		mapKey("brotli-level", "brotli.level", verbatim),
+		mapKey("brotli-min-length", "brotli.minLength", toSize),
+		mapKey("brotli-types", "brotli.types", toList),
+	), testedBy(directiveTest,
+		mapKey("client-header-buffer-size", "http.headerBufferSize", toSize),
+		mapKey("client-header-timeout", "http.headerTimeout", toDuration),
+		mapKey("client-body-buffer-size", "ingressDefaults.clientBodyBufferSize", toSize),
+		mapKey("client-body-timeout", "clientBodyTimeout", toDuration),
+		mapKey("keep-alive", "http.keepAliveTimeout", toDuration),
+		mapKey("keep-alive-requests", "http.keepAliveRequests", verbatim),
+		mapKey("http2-max-concurrent-streams", "http.maxConcurrentStreams", verbatim),
+		mapKey("max-worker-connections", "proxy.workerConnections", verbatimUnless("0")).withNote("0 means 16384."),
+	), testedBy(settingTest,
+		mapKey("use-http2", "listeners.http2", toBool),
+		mapKey("worker-processes", "proxy.workerProcesses", verbatimUnless("auto")),
 	))
 }
 
 func headerKeys() []Key {
-	const lookalikes = "Look-alikes of trusted headers, such as X_Forwarded_For, are still dropped."
-	return slices.Concat(provedBy("TestConfigMapHeaders",
-		sets("large-client-header-buffers", "http.largeHeaderBuffers http.largeHeaderBufferSize", numberAndSize),
-		sets("enable-underscores-in-headers", "headers.underscores", boolean).but(lookalikes),
-		sets(addHeaders, "headers.response", lines).but("The named ConfigMap is watched, too."),
-		sets(proxySetHeaders, "headers.request", lines).but("The named ConfigMap is watched, too. A header that headgate sets itself is replaced, not sent twice."),
-		sets("hide-headers", "headers.hide", list),
-		sets("global-allowed-response-headers", "allowedResponseHeaders", list),
-		sets("proxy-add-original-uri-header", "headers.originalURI", boolean),
-		sets("generate-request-id", "headers.generateRequestID", boolean).but("The access log has an ID in any case."),
-	), provedBy(directiveTest,
-		sets("ignore-invalid-headers", "headers.ignoreInvalid", boolean).but(lookalikes),
-		sets("server-tokens", "headers.serverTokens", boolean).but(`"false" leaves "Server: nginx"; add Server to hide-headers to remove it.`),
-		sets("allow-backend-server-header", "headers.backendServer", boolean),
+	const lookalikeNote = "Look-alikes of trusted headers, such as X_Forwarded_For, are still dropped."
+	return slices.Concat(testedBy("TestConfigMapHeaders",
+		mapKey("large-client-header-buffers", "http.largeHeaderBuffers http.largeHeaderBufferSize", toCountAndSize),
+		mapKey("enable-underscores-in-headers", "headers.underscores", toBool).withNote(lookalikeNote),
+		mapKey(addHeaders, "headers.response", toLines).withNote("The named ConfigMap is watched, too."),
+		mapKey(proxySetHeaders, "headers.request", toLines).withNote("The named ConfigMap is watched, too. A header that headgate sets itself is replaced, not sent twice."),
+		mapKey("hide-headers", "headers.hide", toList),
+		mapKey("global-allowed-response-headers", "allowedResponseHeaders", toList),
+		mapKey("proxy-add-original-uri-header", "headers.originalURI", toBool),
+		mapKey("generate-request-id", "headers.generateRequestID", toBool).withNote("The access log has an ID in any case."),
+	), testedBy(directiveTest,
+		mapKey("ignore-invalid-headers", "headers.ignoreInvalid", toBool).withNote(lookalikeNote),
+		mapKey("server-tokens", "headers.serverTokens", toBool).withNote(`"false" leaves "Server: nginx"; add Server to hide-headers to remove it.`),
+		mapKey("allow-backend-server-header", "headers.backendServer", toBool),
 	))
 }
 
 func tlsKeys() []Key {
-	return slices.Concat(provedBy("TestConfigMapTLS",
-		sets("ssl-protocols", "tls.protocols", protocols),
-		sets("ssl-ciphers", "tls.ciphers", ciphers),
-		sets("ssl-reject-handshake", "tls.rejectUnknownNames", boolean).but("The alert is another one."),
-		sets("hsts-max-age", "hsts.maxAge", duration),
-		sets("hsts-include-subdomains", "hsts.includeSubdomains", boolean),
-		sets("hsts-preload", "hsts.preload", boolean),
-		sets("http-redirect-code", "http.redirectCode", verbatim),
-	), provedBy(directiveTest,
-		sets("ssl-ecdh-curve", "tls.curves", verbatim),
-		sets("ssl-session-cache-size", "tls.sessionCacheSize", size),
-		sets("ssl-session-timeout", "tls.sessionTimeout", duration),
-		sets("ssl-session-tickets", "tls.sessionTickets", boolean).but("Tickets stay off while any host asks for client certificates."),
-		sets("ssl-buffer-size", "tls.bufferSize", size),
-	), provedBy(settingTest,
-		sets("ssl-session-cache", "tls.sessionCache", boolean),
-		sets("hsts", "hsts.enabled", boolean),
-		sets("ssl-redirect", "sslRedirect", boolean),
-		sets("force-ssl-redirect", "ingressDefaults.forceSSLRedirect", boolean),
-		sets("no-tls-redirect-locations", "noTLSRedirectLocations", list).orEmpty(),
-		sets("preserve-trailing-slash", "ingressDefaults.preserveTrailingSlash", boolean),
-		sets("use-port-in-redirects", "ingressDefaults.usePortInRedirects", boolean),
-		sets("relative-redirects", "ingressDefaults.relativeRedirects", boolean),
+	return slices.Concat(testedBy("TestConfigMapTLS",
+		mapKey("ssl-protocols", "tls.protocols", toTLSProtocols),
+		mapKey("ssl-ciphers", "tls.ciphers", toCiphers),
+		mapKey("ssl-reject-handshake", "tls.rejectUnknownNames", toBool).withNote("The alert is another one."),
+		mapKey("hsts-max-age", "hsts.maxAge", toDuration),
+		mapKey("hsts-include-subdomains", "hsts.includeSubdomains", toBool),
+		mapKey("hsts-preload", "hsts.preload", toBool),
+		mapKey("http-redirect-code", "http.redirectCode", verbatim),
+	), testedBy(directiveTest,
+		mapKey("ssl-ecdh-curve", "tls.curves", verbatim),
+		mapKey("ssl-session-cache-size", "tls.sessionCacheSize", toSize),
+		mapKey("ssl-session-timeout", "tls.sessionTimeout", toDuration),
+		mapKey("ssl-session-tickets", "tls.sessionTickets", toBool).withNote("Tickets stay off while any host asks for client certificates."),
+		mapKey("ssl-buffer-size", "tls.bufferSize", toSize),
+	), testedBy(settingTest,
+		mapKey("ssl-session-cache", "tls.sessionCache", toBool),
+		mapKey("hsts", "hsts.enabled", toBool),
+		mapKey("ssl-redirect", "sslRedirect", toBool),
+		mapKey("force-ssl-redirect", "ingressDefaults.forceSSLRedirect", toBool),
+		mapKey("no-tls-redirect-locations", "noTLSRedirectLocations", toList).allowEmpty(),
+		mapKey("preserve-trailing-slash", "ingressDefaults.preserveTrailingSlash", toBool),
+		mapKey("use-port-in-redirects", "ingressDefaults.usePortInRedirects", toBool),
+		mapKey("relative-redirects", "ingressDefaults.relativeRedirects", toBool),
 	))
 }
 
 func backendKeys() []Key {
-	return slices.Concat(provedBy("TestConfigMapDefaults",
-		sets("proxy-body-size", "maxBodySize", size),
-		sets("proxy-buffer-size", "ingressDefaults.proxyBufferSize", size),
-		sets("proxy-cookie-path", "ingressDefaults.proxyCookiePath", unless("off")),
-		sets("app-root", "ingressDefaults.appRoot", verbatim),
-		sets("custom-http-errors", "ingressDefaults.customHTTPErrors", list).
-			but("Statuses from 400 on, for requests that match an Ingress. errorBackend takes the place of --default-backend-service."),
-	), provedBy(directiveTest,
-		sets("proxy-buffering", "ingressDefaults.proxyBuffering", boolean),
-		sets("proxy-request-buffering", "ingressDefaults.proxyRequestBuffering", boolean),
-		sets("proxy-buffers-number", "ingressDefaults.proxyBuffersNumber", verbatim),
-		sets("proxy-busy-buffers-size", "ingressDefaults.proxyBusyBuffersSize", size),
-		sets("proxy-max-temp-file-size", "ingressDefaults.proxyMaxTempFileSize", size),
-		sets("proxy-http-version", "ingressDefaults.proxyHTTPVersion", verbatim),
-		sets("proxy-next-upstream", "upstreams.nextUpstream", verbatim),
-		sets("retry-non-idempotent", "upstreams.retryNonIdempotent", boolean).but("Not for an Ingress with its own proxy-next-upstream."),
-		sets("upstream-keepalive-connections", "upstreamKeepAlive.connections",
-			atMost(config.Highest("upstreamKeepAlive.connections"))).
-			but("Counts for each of 64 pools, up to 2048."),
-		sets("upstream-keepalive-requests", "upstreamKeepAlive.requests", verbatim),
-		sets("upstream-keepalive-time", "upstreamKeepAlive.time", duration),
-		sets("upstream-keepalive-timeout", "upstreamKeepAlive.timeout", duration),
-	), provedBy(settingTest,
-		sets("proxy-connect-timeout", "upstreams.connectTimeout", duration),
-		sets("proxy-read-timeout", "upstreams.readTimeout", duration),
-		sets("proxy-send-timeout", "upstreams.sendTimeout", duration),
-		sets("proxy-next-upstream-timeout", "upstreams.nextUpstreamTimeout", duration),
-		sets("proxy-next-upstream-tries", "upstreams.nextUpstreamTries", verbatim),
-		sets("proxy-cookie-domain", "ingressDefaults.proxyCookieDomain", unless("off")),
-		sets("proxy-redirect-from", "ingressDefaults.proxyRedirectFrom", unless("off")),
-		sets("proxy-redirect-to", "ingressDefaults.proxyRedirectTo", unless("off")),
-		sets("disable-proxy-intercept-errors", "ingressDefaults.disableProxyInterceptErrors", boolean),
-		sets("load-balance", "upstreams.loadBalance", verbatim),
-		sets("service-upstream", "upstreams.serviceUpstream", boolean).but("The edge host needs a route to the addresses of Services."),
-		sets("upstream-hash-by", "ingressDefaults.upstreamHashBy", verbatim),
-		sets("upstream-hash-by-subset", "ingressDefaults.upstreamHashBySubset", boolean),
-		sets("upstream-hash-by-subset-size", "ingressDefaults.upstreamHashBySubsetSize", verbatim),
-		sets("limit-rate", "ingressDefaults.limitRate", verbatim),
-		sets("limit-rate-after", "ingressDefaults.limitRateAfter", verbatim),
+	return slices.Concat(testedBy("TestConfigMapDefaults",
+		mapKey("proxy-body-size", "maxBodySize", toSize),
+		mapKey("proxy-buffer-size", "ingressDefaults.proxyBufferSize", toSize),
+		mapKey("proxy-cookie-path", "ingressDefaults.proxyCookiePath", verbatimUnless("off")),
+		mapKey("app-root", "ingressDefaults.appRoot", verbatim),
+		mapKey("custom-http-errors", "ingressDefaults.customHTTPErrors", toList).
+			withNote("Statuses from 400 on, for requests that match an Ingress. errorBackend takes the place of --default-backend-service."),
+	), testedBy(directiveTest,
+		mapKey("proxy-buffering", "ingressDefaults.proxyBuffering", toBool),
+		mapKey("proxy-request-buffering", "ingressDefaults.proxyRequestBuffering", toBool),
+		mapKey("proxy-buffers-number", "ingressDefaults.proxyBuffersNumber", verbatim),
+		mapKey("proxy-busy-buffers-size", "ingressDefaults.proxyBusyBuffersSize", toSize),
+		mapKey("proxy-max-temp-file-size", "ingressDefaults.proxyMaxTempFileSize", toSize),
+		mapKey("proxy-http-version", "ingressDefaults.proxyHTTPVersion", verbatim),
+		mapKey("proxy-next-upstream", "upstreams.nextUpstream", verbatim),
+		mapKey("retry-non-idempotent", "upstreams.retryNonIdempotent", toBool).withNote("Not for an Ingress with its own proxy-next-upstream."),
+		mapKey("upstream-keepalive-connections", "upstreamKeepAlive.connections",
+			cappedAt(config.Highest("upstreamKeepAlive.connections"))).
+			withNote("Counts for each of 64 pools, up to 2048."),
+		mapKey("upstream-keepalive-requests", "upstreamKeepAlive.requests", verbatim),
+		mapKey("upstream-keepalive-time", "upstreamKeepAlive.time", toDuration),
+		mapKey("upstream-keepalive-timeout", "upstreamKeepAlive.timeout", toDuration),
+	), testedBy(settingTest,
+		mapKey("proxy-connect-timeout", "upstreams.connectTimeout", toDuration),
+		mapKey("proxy-read-timeout", "upstreams.readTimeout", toDuration),
+		mapKey("proxy-send-timeout", "upstreams.sendTimeout", toDuration),
+		mapKey("proxy-next-upstream-timeout", "upstreams.nextUpstreamTimeout", toDuration),
+		mapKey("proxy-next-upstream-tries", "upstreams.nextUpstreamTries", verbatim),
+		mapKey("proxy-cookie-domain", "ingressDefaults.proxyCookieDomain", verbatimUnless("off")),
+		mapKey("proxy-redirect-from", "ingressDefaults.proxyRedirectFrom", verbatimUnless("off")),
+		mapKey("proxy-redirect-to", "ingressDefaults.proxyRedirectTo", verbatimUnless("off")),
+		mapKey("disable-proxy-intercept-errors", "ingressDefaults.disableProxyInterceptErrors", toBool),
+		mapKey("load-balance", "upstreams.loadBalance", verbatim),
+		mapKey("service-upstream", "upstreams.serviceUpstream", toBool).withNote("The edge host needs a route to the addresses of Services."),
+		mapKey("upstream-hash-by", "ingressDefaults.upstreamHashBy", verbatim),
+		mapKey("upstream-hash-by-subset", "ingressDefaults.upstreamHashBySubset", toBool),
+		mapKey("upstream-hash-by-subset-size", "ingressDefaults.upstreamHashBySubsetSize", verbatim),
+		mapKey("limit-rate", "ingressDefaults.limitRate", verbatim),
+		mapKey("limit-rate-after", "ingressDefaults.limitRateAfter", verbatim),
 	))
 }
 
 func logKeys() []Key {
-	return slices.Concat(provedBy("TestConfigMapAccessLog",
-		sets(logFormatUpstream, "accessLog.template", logFormat).but(`Needs accessLog.path. Credentials, bodies and GeoIP variables are logged as "-".`),
-		sets("log-format-escape-json", "accessLog.escape", either("json", "")),
-		sets("skip-access-log-urls", "accessLog.skip", patterns),
-	), provedBy(settingTest,
-		sets("log-format-escape-none", "accessLog.escape", either("none", "")),
-		sets("disable-access-log", "accessLog.disabled", either("true", "")),
-		sets("disable-http-access-log", "accessLog.disabled", either("true", "")),
-		sets("enable-opentelemetry", "tracing.allRoutes", boolean),
-		sets("opentelemetry-trust-incoming-span", "tracing.trustIncoming", boolean),
-		sets("opentelemetry-operation-name", "tracing.operationName", verbatim),
-		sets(collectorHost, "tracing.endpoint", collector).but("The edge host must be able to resolve and reach it."),
-		sets(collectorPort, "tracing.endpoint", collector).but("Spans are sent over OTLP/HTTP, not gRPC: 4317 becomes 4318."),
-		sets("otel-service-name", "tracing.serviceName", verbatim).but("The default is headgate."),
-		sets(otelSampler, "tracing.share", sampler).but("tracing.maxPerSecond bounds the spans."),
-		sets(otelRatio, "tracing.share", sampler),
-		sets("otel-sampler-parent-based", "tracing.parentBased", boolean),
-		sets("otel-max-queuesize", "tracing.queueSize", verbatim),
-		sets("otel-max-export-batch-size", "tracing.batchSize", verbatim),
-		sets("otel-schedule-delay-millis", "tracing.interval", milliseconds),
+	return slices.Concat(testedBy("TestConfigMapAccessLog",
+		mapKey(logFormatUpstream, "accessLog.template", toLogFormat).withNote(`Needs accessLog.path. Credentials, bodies and GeoIP variables are logged as "-".`),
+		mapKey("log-format-escape-json", "accessLog.escape", boolTo("json", "")),
+		mapKey("skip-access-log-urls", "accessLog.skip", toPatterns),
+	), testedBy(settingTest,
+		mapKey("log-format-escape-none", "accessLog.escape", boolTo("none", "")),
+		mapKey("disable-access-log", "accessLog.disabled", boolTo("true", "")),
+		mapKey("disable-http-access-log", "accessLog.disabled", boolTo("true", "")),
+		mapKey("enable-opentelemetry", "tracing.allRoutes", toBool),
+		mapKey("opentelemetry-trust-incoming-span", "tracing.trustIncoming", toBool),
+		mapKey("opentelemetry-operation-name", "tracing.operationName", verbatim),
+		mapKey(collectorHost, "tracing.endpoint", toCollectorURL).withNote("The edge host must be able to resolve and reach it."),
+		mapKey(collectorPort, "tracing.endpoint", toCollectorURL).withNote("Spans are sent over OTLP/HTTP, not gRPC: 4317 becomes 4318."),
+		mapKey("otel-service-name", "tracing.serviceName", verbatim).withNote("The default is headgate."),
+		mapKey(otelSampler, "tracing.share", toSamplingPercent).withNote("tracing.maxPerSecond bounds the spans."),
+		mapKey(otelRatio, "tracing.share", toSamplingPercent),
+		mapKey("otel-sampler-parent-based", "tracing.parentBased", toBool),
+		mapKey("otel-max-queuesize", "tracing.queueSize", verbatim),
+		mapKey("otel-max-export-batch-size", "tracing.batchSize", verbatim),
+		mapKey("otel-schedule-delay-millis", "tracing.interval", toMilliseconds),
 	))
 }
 
 // ignoredKeys returns the keys that have no effect in headgate. Each row has space-separated key names, and a reason that completes
 // the warning "KEY has no effect because …".
-func idleKeys() []Key {
+func ignoredKeys() []Key {
 	var keys []Key
 	for _, group := range []struct{ names, reason string }{
 		{"access-log-path http-access-log-path stream-access-log-path access-log-params", "the cluster may not choose files of the edge host; set accessLog.path in headgate.yaml"},
@@ -294,5 +294,5 @@ func idleKeys() []Key {
 			keys = append(keys, Key{Name: name, Note: group.reason})
 		}
 	}
-	return provedBy("TestKeysWithoutEffectAreReported", keys...)
+	return testedBy("TestKeysWithoutEffectAreReported", keys...)
 }

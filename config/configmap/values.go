@@ -24,11 +24,11 @@ import (
 
 func verbatim(value string, _ map[string]string) ([]string, error) { return []string{value}, nil }
 
-func words(value string) []string {
+func splitWords(value string) []string {
 	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-func commaSeparated(value string) []string {
+func splitCommas(value string) []string {
 	entries := []string{}
 	for entry := range strings.SplitSeq(value, ",") {
 		if entry = strings.TrimSpace(entry); entry != "" {
@@ -39,7 +39,7 @@ func commaSeparated(value string) []string {
 }
 
 // unquote removes a pair of surrounding single or double quotes, as nginx does.
-func unquoted(word string) string {
+func unquote(word string) string {
 	if n := len(word); n >= 2 && word[0] == word[n-1] && (word[0] == '"' || word[0] == '\'') {
 		return word[1 : n-1]
 	}
@@ -47,10 +47,10 @@ func unquoted(word string) string {
 }
 
 // toList splits a value at commas and white space, and removes duplicates.
-func list(value string, _ map[string]string) ([]string, error) {
+func toList(value string, _ map[string]string) ([]string, error) {
 	entries := []string{}
 	seen := map[string]bool{}
-	for _, word := range words(value) {
+	for _, word := range splitWords(value) {
 		if !seen[word] {
 			entries = append(entries, word)
 			seen[word] = true
@@ -60,37 +60,37 @@ func list(value string, _ map[string]string) ([]string, error) {
 }
 
 // toPatterns splits a value only at commas, because a pattern may contain spaces.
-func patterns(value string, _ map[string]string) ([]string, error) {
-	entries := commaSeparated(value)
+func toPatterns(value string, _ map[string]string) ([]string, error) {
+	entries := splitCommas(value)
 	for i, entry := range entries {
-		entries[i] = unescaped(unquoted(entry))
+		entries[i] = unescape(unquote(entry))
 	}
 	return entries, nil
 }
 
-func unescaped(text string) string {
+func unescape(text string) string {
 	return strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t").Replace(text)
 }
 
-func lines(value string, _ map[string]string) ([]string, error) {
+func toLines(value string, _ map[string]string) ([]string, error) {
 	return strings.FieldsFunc(value, func(r rune) bool { return r == '\n' }), nil
 }
 
 // toNetworks normalizes a list of CIDRs and IP addresses. For example, 192.0.2.7 becomes 192.0.2.7/32.
-func networks(value string, _ map[string]string) ([]string, error) {
-	entries := words(value)
+func toNetworks(value string, _ map[string]string) ([]string, error) {
+	entries := splitWords(value)
 	if len(entries) == 0 {
 		return nil, errors.New("the list has no entry; write networks such as 10.0.0.0/8, or remove the key; without a list, no client is kept out by it")
 	}
 	for i, entry := range entries {
-		p, err := netip.ParsePrefix(entry)
-		if a, plain := netip.ParseAddr(entry); plain == nil {
-			p, err = a.Prefix(a.BitLen())
+		prefix, err := netip.ParsePrefix(entry)
+		if addr, addrErr := netip.ParseAddr(entry); addrErr == nil {
+			prefix, err = addr.Prefix(addr.BitLen())
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s is neither a network nor an address; write one such as 10.0.0.0/8 or 192.0.2.7", problem.Quote(entry))
 		}
-		entries[i] = p.Masked().String()
+		entries[i] = prefix.Masked().String()
 	}
 	return entries, nil
 }
@@ -112,7 +112,7 @@ func isOn(value string) bool {
 }
 
 // boolTo returns a converter that maps true to ifOn and false to ifOff. An empty ifOn or ifOff leaves the setting unchanged.
-func either(ifOn, ifOff string) converter {
+func boolTo(ifOn, ifOff string) converter {
 	return func(value string, _ map[string]string) ([]string, error) {
 		on, err := parseBool(value)
 		chosen := ifOff
@@ -126,14 +126,14 @@ func either(ifOn, ifOff string) converter {
 	}
 }
 
-func boolean(value string, all map[string]string) ([]string, error) {
-	return either("true", "false")(value, all)
+func toBool(value string, all map[string]string) ([]string, error) {
+	return boolTo("true", "false")(value, all)
 }
 
 // verbatimUnless returns a converter that copies the value. The exception is defaultKeyword, such as "auto", which sets nothing.
-func unless(word string) converter {
+func verbatimUnless(defaultKeyword string) converter {
 	return func(value string, _ map[string]string) ([]string, error) {
-		if value == word {
+		if value == defaultKeyword {
 			return nil, nil
 		}
 		return []string{value}, nil
@@ -141,10 +141,10 @@ func unless(word string) converter {
 }
 
 // cappedAt returns a converter that lowers a larger number to limit.
-func atMost(most int) converter {
+func cappedAt(limit int) converter {
 	return func(value string, _ map[string]string) ([]string, error) {
 		if n, err := strconv.Atoi(value); err == nil {
-			value = strconv.Itoa(min(n, most))
+			value = strconv.Itoa(min(n, limit))
 		}
 		return []string{value}, nil
 	}
@@ -156,7 +156,7 @@ var (
 )
 
 // toSize converts an nginx size. For example, "8m" becomes "8MiB".
-func size(value string, _ map[string]string) ([]string, error) {
+func toSize(value string, _ map[string]string) ([]string, error) {
 	parts := nginxSize.FindStringSubmatch(strings.ToLower(value))
 	if parts == nil {
 		return nil, fmt.Errorf(`%s is not a size; write a number of bytes, or one with k, m or g such as "8m"`, problem.Quote(value))
@@ -165,7 +165,7 @@ func size(value string, _ map[string]string) ([]string, error) {
 }
 
 // toDuration converts a plain number of seconds, or nginx's units d (days) and w (weeks). Other values, such as "2m", need no conversion.
-func duration(value string, _ map[string]string) ([]string, error) {
+func toDuration(value string, _ map[string]string) ([]string, error) {
 	if parts := nginxTime.FindStringSubmatch(value); parts != nil {
 		n, _ := strconv.ParseInt(parts[1], 10, 64) // cannot fail for at most nine digits
 		value = fmt.Sprint(n*map[string]int64{"": 1, "d": 86400, "w": 7 * 86400}[parts[2]], "s")
@@ -173,57 +173,57 @@ func duration(value string, _ map[string]string) ([]string, error) {
 	return []string{value}, nil
 }
 
-func milliseconds(value string, _ map[string]string) ([]string, error) {
+func toMilliseconds(value string, _ map[string]string) ([]string, error) {
 	return []string{value + "ms"}, nil
 }
 
 // toCountAndSize converts a value such as "4 16k" for two settings: the number of buffers and their size.
-func numberAndSize(value string, all map[string]string) ([]string, error) {
+func toCountAndSize(value string, all map[string]string) ([]string, error) {
 	parts := strings.Fields(value)
 	if len(parts) != 2 {
 		return nil, fmt.Errorf(`%s is not a number and a size; write for example "4 16k"`, problem.Quote(value))
 	}
-	each, err := size(parts[1], all)
-	return append(parts[:1], each...), err
+	bufferSize, err := toSize(parts[1], all)
+	return append(parts[:1], bufferSize...), err
 }
 
 // toCiphers returns a colon-separated list. Like OpenSSL, it also accepts commas and spaces as separators.
-func ciphers(value string, _ map[string]string) ([]string, error) {
-	return []string{strings.Join(words(strings.ReplaceAll(value, ":", " ")), ":")}, nil
+func toCiphers(value string, _ map[string]string) ([]string, error) {
+	return []string{strings.Join(splitWords(strings.ReplaceAll(value, ":", " ")), ":")}, nil
 }
 
 // toTLSProtocols converts a list of protocol versions, and drops the versions that OpenSSL no longer supports.
-func protocols(value string, all map[string]string) ([]string, error) {
-	entries, err := list(value, all)
+func toTLSProtocols(value string, all map[string]string) ([]string, error) {
+	entries, err := toList(value, all)
 	return slices.DeleteFunc(entries, func(p string) bool { return p == "SSLv2" || p == "SSLv3" }), err
 }
 
 var (
 	// ingress-nginx wraps the log format in single quotes. Users exploit this to split a long format into several nginx strings, as in:
 	// $status' '$request. stringBoundary matches the quotes between two such strings.
-	formatSeam  = regexp.MustCompile(`'\s+'`)
-	lineBreak   = regexp.MustCompile(`\s*\n\s*`)
-	variable    = regexp.MustCompile(`\$(\{\w+\}|\w+)`)
-	unavailable = regexp.MustCompile(`^((geoip2?|opentracing|datadog)_|request_body$)`)
+	stringBoundary      = regexp.MustCompile(`'\s+'`)
+	lineBreak           = regexp.MustCompile(`\s*\n\s*`)
+	nginxVariable       = regexp.MustCompile(`\$(\{\w+\}|\w+)`)
+	unavailableVariable = regexp.MustCompile(`^((geoip2?|opentracing|datadog)_|request_body$)`)
 )
 
 // toLogFormat joins an nginx log format into a single line.
-func logFormat(value string, _ map[string]string) ([]string, error) {
+func toLogFormat(value string, _ map[string]string) ([]string, error) {
 	// Rewrite $name as ${name} first. Otherwise, joining $status' 'ok would produce the variable $statusok.
-	value = variable.ReplaceAllStringFunc(value, func(v string) string { return "${" + strings.Trim(v, "${}") + "}" })
-	value = formatSeam.ReplaceAllString(value, "")
+	value = nginxVariable.ReplaceAllStringFunc(value, func(v string) string { return "${" + strings.Trim(v, "${}") + "}" })
+	value = stringBoundary.ReplaceAllString(value, "")
 	value = lineBreak.ReplaceAllString(value, " ")
-	value, _ = blankVariables(unescaped(value))
+	value, _ = blankVariables(unescape(value))
 	return []string{value}, nil
 }
 
 // blankVariables replaces the variables that headgate never logs with "-", so that the other fields keep their positions.
 // It also returns the names of the replaced variables.
 func blankVariables(format string) (out string, blanked []string) {
-	out = variable.ReplaceAllStringFunc(format, func(written string) string {
-		name := strings.ToLower(strings.Trim(written, "${}"))
-		if !unavailable.MatchString(name) && !slices.Contains(model.CredentialVariables(), name) {
-			return written
+	out = nginxVariable.ReplaceAllStringFunc(format, func(reference string) string {
+		name := strings.ToLower(strings.Trim(reference, "${}"))
+		if !unavailableVariable.MatchString(name) && !slices.Contains(model.CredentialVariables(), name) {
+			return reference
 		}
 		blanked = append(blanked, "$"+name)
 		return "-"
@@ -232,22 +232,22 @@ func blankVariables(format string) (out string, blanked []string) {
 }
 
 // readHeaderConfigMap returns the entries of the ConfigMap "namespace/name" as lines of "Name: value".
-func headersOf(s *snapshot.Snapshot, name string) (string, error) {
+func readHeaderConfigMap(s *snapshot.Snapshot, name string) (string, error) {
 	key, ok := config.ParseKey(name)
-	found := s.ConfigMap(key)
+	configMap := s.ConfigMap(key)
 	switch {
 	case !ok:
 		return "", fmt.Errorf("%s does not name a ConfigMap; write namespace/name", problem.Quote(name))
-	case found == nil:
+	case configMap == nil:
 		return "", fmt.Errorf("ConfigMap %s does not exist; create it", key)
-	case found.Forbidden:
+	case configMap.Forbidden:
 		return "", fmt.Errorf("ConfigMap %s may not be read; add it to sharedConfigMaps and apply the output of 'headgate rbac'", key)
-	case found.Unreadable != "" || found.TooLarge:
-		return "", fmt.Errorf("ConfigMap %s cannot be used: %s", key, cmp.Or(found.Unreadable, "it is too large"))
+	case configMap.Unreadable != "" || configMap.TooLarge:
+		return "", fmt.Errorf("ConfigMap %s cannot be used: %s", key, cmp.Or(configMap.Unreadable, "it is too large"))
 	}
 	var text strings.Builder
-	for _, header := range slices.Sorted(maps.Keys(found.Data)) {
-		h, err := model.ParseHeader(header, found.Data[header])
+	for _, header := range slices.Sorted(maps.Keys(configMap.Data)) {
+		h, err := model.ParseHeader(header, configMap.Data[header])
 		if err != nil {
 			return "", fmt.Errorf("ConfigMap %s: %w", key, err)
 		}
@@ -259,10 +259,10 @@ func headersOf(s *snapshot.Snapshot, name string) (string, error) {
 var engineOrComment = regexp.MustCompile(`(?im)^\s*(?:SecRuleEngine\s+"?(\w+)"?|#.*)`)
 
 // toModSecurityBlock returns "true" if the last SecRuleEngine directive of a ModSecurity snippet is On, and "false" for any other mode.
-func ruleEngine(value string, _ map[string]string) (blocks []string, _ error) {
-	for _, found := range engineOrComment.FindAllStringSubmatch(value, -1) {
-		if found[1] != "" {
-			blocks = []string{strconv.FormatBool(strings.EqualFold(found[1], "On"))}
+func toModSecurityBlock(value string, _ map[string]string) (blocks []string, _ error) {
+	for _, match := range engineOrComment.FindAllStringSubmatch(value, -1) {
+		if match[1] != "" {
+			blocks = []string{strconv.FormatBool(strings.EqualFold(match[1], "On"))}
 		}
 	}
 	return blocks, nil
@@ -270,14 +270,14 @@ func ruleEngine(value string, _ map[string]string) (blocks []string, _ error) {
 
 // toCollectorURL builds a URL from otlp-collector-host and otlp-collector-port. headgate exports traces over HTTP, so the standard
 // OTLP port for gRPC is replaced with the standard port for HTTP.
-func collector(_ string, all map[string]string) ([]string, error) {
-	const overGRPC, overHTTP = "4317", "4318"
-	port := cmp.Or(all[collectorPort], overGRPC)
+func toCollectorURL(_ string, all map[string]string) ([]string, error) {
+	const grpcPort, httpPort = "4317", "4318"
+	port := cmp.Or(all[collectorPort], grpcPort)
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return nil, fmt.Errorf("%s is not a port; write 1 to 65535", problem.Quote(port))
 	}
-	if port == overGRPC {
-		port = overHTTP
+	if port == grpcPort {
+		port = httpPort
 	}
 	if all[collectorHost] == "" {
 		return nil, nil
@@ -286,7 +286,7 @@ func collector(_ string, all map[string]string) ([]string, error) {
 }
 
 // toSamplingPercent combines otel-sampler and otel-sampler-ratio into a percentage, such as "12.5%".
-func sampler(_ string, all map[string]string) ([]string, error) {
+func toSamplingPercent(_ string, all map[string]string) ([]string, error) {
 	ratio, err := strconv.ParseFloat(cmp.Or(all[otelRatio], "0.01"), 64)
 	if err != nil || ratio < 0 || ratio > 1 {
 		return nil, fmt.Errorf("%s is not a ratio; write 0 to 1", problem.Quote(all[otelRatio]))

@@ -20,8 +20,8 @@ import (
 
 // interval is how often the status is polled. Before READY, the shorter startupInterval applies, because `systemctl start` is waiting.
 const (
-	interval      = time.Second
-	firstInterval = 50 * time.Millisecond
+	interval        = time.Second
+	startupInterval = 50 * time.Millisecond
 )
 
 // Enabled reports whether systemd listens for messages.
@@ -37,14 +37,14 @@ func Send(message string) error {
 
 // Run sends notifications until ctx ends or send fails. heartbeats returns a counter that the reconcile loop increments.
 // Run feeds the watchdog only while that counter rises, so systemd kills a daemon whose loop hangs.
-func Run(ctx context.Context, status func() admin.Status, beats func() uint64, send func(message string) error) error {
-	every := firstInterval
+func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint64, send func(message string) error) error {
+	pollInterval := startupInterval
 	ready := false
-	last := ""
-	beaten := uint64(0)
+	lastLine := ""
+	lastHeartbeat := uint64(0)
 	for {
-		if now := beats(); now != beaten {
-			beaten = now
+		if now := heartbeats(); now != lastHeartbeat {
+			lastHeartbeat = now
 			if err := send(daemon.SdNotifyWatchdog); err != nil {
 				return err
 			}
@@ -53,13 +53,13 @@ func Run(ctx context.Context, status func() admin.Status, beats func() uint64, s
 		// Serving the routes from disk counts as ready, so that a host can finish booting while its cluster is down.
 		if (s.Ready || s.LastKnownGood) && !ready {
 			ready = true
-			every = interval
+			pollInterval = interval
 			if err := send(daemon.SdNotifyReady); err != nil {
 				return err
 			}
 		}
-		if now := line(s); now != last {
-			last = now
+		if now := statusLine(s); now != lastLine {
+			lastLine = now
 			if err := send("STATUS=" + now); err != nil {
 				return err
 			}
@@ -67,13 +67,13 @@ func Run(ctx context.Context, status func() admin.Status, beats func() uint64, s
 		select {
 		case <-ctx.Done():
 			return send(daemon.SdNotifyStopping)
-		case <-tick.After(every):
+		case <-tick.After(pollInterval):
 		}
 	}
 }
 
 // statusLine returns the text of STATUS: the state of the host, and its first health condition.
-func line(s admin.Status) string {
+func statusLine(s admin.Status) string {
 	served := fmt.Sprintf("revision %d: %d hosts, %d routes; %d problems",
 		s.Revision.Applied, s.Counts.Hosts, s.Counts.Routes, len(s.Problems))
 	conditions := s.AllConditions()

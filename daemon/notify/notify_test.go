@@ -14,14 +14,14 @@ import (
 	"headgate/api/admin"
 )
 
-func ready() admin.Status {
+func readyStatus() admin.Status {
 	s := admin.Status{Ready: true, Revision: admin.Revision{Desired: 4, Applied: 4}, Counts: admin.Counts{Hosts: 2, Routes: 3}}
 	s.Source.Synced, s.Source.Healthy, s.Proxy.Reachable = true, true, true
 	return s
 }
 
 // The daemon starts, becomes ready, loses its source, and stops. Each change must be sent exactly once.
-func TestRun(t *testing.T) {
+func TestRunSendsEachStateChangeOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var status atomic.Pointer[admin.Status]
 		status.Store(&admin.Status{})
@@ -29,13 +29,13 @@ func TestRun(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() {
-			ended <- Run(ctx, func() admin.Status { return *status.Load() }, hung, func(m string) error { sent = append(sent, m); return nil })
+			ended <- Run(ctx, func() admin.Status { return *status.Load() }, noHeartbeats, func(m string) error { sent = append(sent, m); return nil })
 		}()
 		time.Sleep(10 * interval) // synctest's fake clock makes these sleeps instant.
-		good := ready()
+		good := readyStatus()
 		status.Store(&good)
 		time.Sleep(10 * interval) // fake clock
-		lost := ready()
+		lost := readyStatus()
 		lost.Ready, lost.Source.Healthy, lost.Source.Error = false, false, "refused"
 		status.Store(&lost)
 		time.Sleep(interval) // fake clock
@@ -57,7 +57,7 @@ func TestRun(t *testing.T) {
 }
 
 // noHeartbeats is the heartbeat counter of a reconcile loop that never runs, so that no watchdog messages are sent.
-func hung() uint64 { return 0 }
+func noHeartbeats() uint64 { return 0 }
 
 func TestTheWatchdogIsFedByTheLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestTheWatchdogIsFedByTheLoop(t *testing.T) {
 			}
 			return nil
 		}
-		if err := Run(ctx, ready, beats, send); err != nil {
+		if err := Run(ctx, readyStatus, beats, send); err != nil {
 			t.Error(err)
 		}
 		if fed != alive {
@@ -87,14 +87,14 @@ func TestTheLastKnownGoodStateIsReady(t *testing.T) {
 	cancel()
 	var sent []string
 	status := func() admin.Status { return admin.Status{LastKnownGood: true} }
-	if err := Run(ctx, status, hung, func(m string) error { sent = append(sent, m); return nil }); err != nil || !slices.Contains(sent, "READY=1") {
+	if err := Run(ctx, status, noHeartbeats, func(m string) error { sent = append(sent, m); return nil }); err != nil || !slices.Contains(sent, "READY=1") {
 		t.Errorf("sent %q, %v", sent, err)
 	}
 }
 
-func TestRunEndsWithTheListener(t *testing.T) {
+func TestRunReturnsTheSendError(t *testing.T) {
 	gone := errors.New("gone")
-	if err := Run(t.Context(), ready, hung, func(string) error { return gone }); !errors.Is(err, gone) {
+	if err := Run(t.Context(), readyStatus, noHeartbeats, func(string) error { return gone }); !errors.Is(err, gone) {
 		t.Errorf("error %v", err)
 	}
 }

@@ -30,7 +30,7 @@ type routers struct {
 	changed    chan struct{}                       // signals that the results of Path may have changed; capacity 1
 	waiting    *atomic.Bool                        // set during startup, while nothing may be announced yet
 	rejoined   func(since time.Time) bool          // reports whether the host may announce again after being isolated
-	away       atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
+	isolated   atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
 
 	mu     sync.Mutex // guards wanted, and serializes the calls of bgp.Announce
 	wanted []netip.Addr
@@ -38,16 +38,16 @@ type routers struct {
 
 func (p *Process) openRouters() {
 	p.bgp = bgp.New(p.host, p.log.With("component", "bgp"))
-	r := &routers{host: p.host, bgp: p.bgp, configured: configuredVIPs(p.config), alone: p.expected() == 0, changed: make(chan struct{}, 1)}
-	r.loopback = newLoopback(p.paths.Loopback, time.Duration(p.config.VIP.KeepFlows)+lasting, p.log.With("component", "addr"), p.throttle.yield, r.signal)
+	r := &routers{host: p.host, bgp: p.bgp, configured: configuredVIPs(p.config), alone: p.expectedMembers() == 0, changed: make(chan struct{}, 1)}
+	r.loopback = newLoopback(p.paths.Loopback, time.Duration(p.config.VIP.KeepFlows)+longLifetime, p.log.With("component", "addr"), p.throttle.yield, r.signalChange)
 	r.resumed = r.loopback.existed()
 	r.kernelOnly.Store(new(map[netip.Addr]bool))
-	r.setPlan(p.config.Peering())
+	r.setPlan(p.config.BGPPlan())
 	p.routers = r
 }
 
 func configuredVIPs(c config.Config) (vips []speaker.VIP) {
-	plan := c.Peering()
+	plan := c.BGPPlan()
 	for _, g := range c.VIP.All() {
 		v := speaker.VIP{
 			Name: g.Name, Priority: uint8(g.Priority), NoPreempt: g.NoPreempt, //nolint:gosec // 1–254, validated
@@ -79,40 +79,40 @@ func modeOf(m bgpconfig.Mode) speaker.Mode {
 // Graceful restart is only enabled for a single host. In a group, it would make the routers keep sending traffic to a killed process.
 func (r *routers) setPlan(plan bgpconfig.Plan) {
 	if r.alone {
-		plan = plan.WithGracefulRestart(lasting)
+		plan = plan.WithGracefulRestart(longLifetime)
 	}
 	r.plan.Store(&plan)
 	r.bgp.Configure(plan)
-	r.signal()
+	r.signalChange()
 }
 
-func (r *routers) signal() { wakeup.Send(r.changed) }
+func (r *routers) signalChange() { wakeup.Send(r.changed) }
 
 // Announce implements speaker.Routers.
 func (r *routers) Announce(addresses []netip.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.wanted = slices.Clone(addresses)
-	r.send()
+	r.announceLocked()
 }
 
 // announceLocked passes the wanted addresses to the BGP sessions. The caller must hold r.mu.
 //
 // An isolated host still announces the addresses for which it answers ARP, because no other host has connections to them.
-func (r *routers) send() {
+func (r *routers) announceLocked() {
 	addresses := r.wanted
-	if r.away.Load() {
+	if r.isolated.Load() {
 		plan := r.plan.Load()
 		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return !plan.AddsToARP(a) })
 	}
 	r.bgp.Announce(addresses)
 }
 
-func (r *routers) setAway(away bool) {
+func (r *routers) setIsolated(isolated bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.away.Store(away)
-	r.send()
+	r.isolated.Store(isolated)
+	r.announceLocked()
 }
 
 func (r *routers) announcing() bool {
@@ -126,59 +126,59 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 	plan := r.plan.Load()
 	withARP := plan.AddsToARP(a)
 	hosts := plan.Hosts(a)
-	reach := r.bgp.Reach(a)
+	reach := r.bgp.Reachability(a)
 	return speaker.Path{
-		WithARP: withARP, Impeded: reach == bgp.Doubtful || reach == bgp.Unreached && withARP && len(plan.Peers) > 0,
-		Refusal: (*r.loopback.refusals.Load())[a], Excluded: hosts != nil && !slices.Contains(hosts, r.host),
-		Connected: reach != bgp.Unreached && !r.waiting.Load() && !r.away.Load(), KernelOnly: (*r.kernelOnly.Load())[a],
+		WithARP: withARP, Impeded: reach == bgp.Doubtful || reach == bgp.Unreachable && withARP && len(plan.Peers) > 0,
+		Refusal: (*r.loopback.failures.Load())[a], Excluded: hosts != nil && !slices.Contains(hosts, r.host),
+		Connected: reach != bgp.Unreachable && !r.waiting.Load() && !r.isolated.Load(), KernelOnly: (*r.kernelOnly.Load())[a],
 	}
 }
 
 // setServices records the BGP service addresses whose ports are all forwarded by the kernel, and so need no local process.
-func (r *routers) setServices(v *served) {
-	only := map[netip.Addr]bool{}
-	for key, s := range v.services {
-		if a := key.Address.Addr(); v.modes[a].BGP() && !slices.Contains(v.network.VIPs, a) {
-			earlier, known := only[a]
-			only[a] = !s.Local && (earlier || !known)
+func (r *routers) setServices(state *serviceState) {
+	kernelOnly := map[netip.Addr]bool{}
+	for key, s := range state.services {
+		if a := key.Address.Addr(); state.modes[a].BGP() && !slices.Contains(state.network.VIPs, a) {
+			earlier, known := kernelOnly[a]
+			kernelOnly[a] = !s.Local && (earlier || !known)
 		}
 	}
-	if !maps.Equal(only, *r.kernelOnly.Swap(&only)) {
-		r.signal()
+	if !maps.Equal(kernelOnly, *r.kernelOnly.Swap(&kernelOnly)) {
+		r.signalChange()
 	}
 }
 
 // run watches the BGP sessions, and delays announcements after all sessions were lost. Such a host may have been cut off from the
 // other gateway hosts too. Until it has rejoined them, it would reset their connections instead of forwarding the packets.
 func (r *routers) run(ctx context.Context) error {
-	var since time.Time // zero while no session is established
+	var establishedAt time.Time // zero while no session is established
 	for {
-		var again <-chan time.Time
-		if r.away.Load() && !since.IsZero() {
-			again = time.After(joinCheck)
+		var nextCheck <-chan time.Time
+		if r.isolated.Load() && !establishedAt.IsZero() {
+			nextCheck = time.After(joinPollInterval)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-r.bgp.Changed():
-		case <-again:
+		case <-nextCheck:
 		}
 		switch up := r.bgp.Established(); {
-		case up && since.IsZero():
-			since = time.Now()
-		case !up && !since.IsZero():
-			since = time.Time{}
-			r.setAway(!r.alone)
+		case up && establishedAt.IsZero():
+			establishedAt = time.Now()
+		case !up && !establishedAt.IsZero():
+			establishedAt = time.Time{}
+			r.setIsolated(!r.alone)
 		}
-		if r.away.Load() && !since.IsZero() && r.rejoined(since) {
-			r.setAway(false)
+		if r.isolated.Load() && !establishedAt.IsZero() && r.rejoined(establishedAt) {
+			r.setIsolated(false)
 		}
-		r.signal()
+		r.signalChange()
 	}
 }
 
 // holdBGPAddresses puts the BGP addresses of the configured VIPs and of the given groups on the loopback interface.
-func (p *Process) holdAddresses(groups []speaker.VIP) {
+func (p *Process) holdBGPAddresses(groups []speaker.VIP) {
 	if p.routers == nil {
 		return
 	}
@@ -193,16 +193,16 @@ func (p *Process) holdAddresses(groups []speaker.VIP) {
 	slices.SortFunc(addresses, netip.Addr.Compare)
 	addresses = slices.Compact(addresses)
 	// An address that has just switched from ARP to BGP may still be on the loopback interface for connection draining. End that first.
-	if err := p.flows.expire(p.flows.keeping(addresses)); err != nil {
+	if err := p.flows.stopDraining(p.flows.filterDraining(addresses)); err != nil {
 		p.log.Warn("connection draining does not end for addresses that BGP announces now", "err", err)
 	}
-	p.routers.loopback.hold(addresses)
+	p.routers.loopback.setAddresses(addresses)
 }
 
 // onServersChanged is called from the speaker's goroutine when the set of hosts that serve a BGP VIP changes.
-func (p *Process) serve(vip string, servers []speaker.Server) {
+func (p *Process) onServersChanged(vip string, servers []speaker.Server) {
 	p.log.Debug("the servers of a VIP changed", "vip", vip, "servers", servers)
-	p.rehash.expect()
+	p.rehash.expectRehash()
 }
 
 // runSpeaker runs the speaker. If this host still announces addresses at the end, no other host has taken them over.

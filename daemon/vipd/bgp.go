@@ -29,15 +29,15 @@ func (p *Process) bgpStatus(now time.Time) bgpconfig.Status {
 func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 	now := time.Now()
 	s := p.bgpStatus(now)
-	answer := vipclient.BGP{Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []bgpconfig.Route{}}
+	response := vipclient.BGP{Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []bgpconfig.Route{}}
 	if p.bgp != nil {
-		answer.Routes = append(answer.Routes, p.bgp.Routes()...)
-		answer.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad bgpconfig.Advertisement) bool {
+		response.Routes = append(response.Routes, p.bgp.Routes()...)
+		response.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad bgpconfig.Advertisement) bool {
 			return ad.From == bgpconfig.ARPOwner
 		})
 	}
 	p.throttle.yield()
-	socket.WriteJSON(w, http.StatusOK, answer)
+	socket.WriteJSON(w, http.StatusOK, response)
 }
 
 // reloadBGP rereads headgate.yaml and applies its BGP settings. It fails if a configured address would change its mode, for example
@@ -48,15 +48,15 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 		return "", err
 	}
 	p.changedKeys.Store(new(keysForRestart(p.config, next)))
-	if err := p.config.KeepsModes(next); err != nil {
+	if err := p.config.CheckAnnouncementModes(next); err != nil {
 		return "", err
 	}
 	s := p.services
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.configured = next.Peering()
-	if s.replan(); s.desired != nil && !s.served.Load().plan.Equal(s.plan()) {
-		s.pass(ctx, nil)
+	s.configured = next.BGPPlan()
+	if s.updateBGPPlan(); s.desired != nil && !s.served.Load().plan.Equal(s.plan()) {
+		s.reconcile(ctx, nil)
 	}
 	return "the BGP settings are in force", nil
 }
@@ -68,7 +68,7 @@ func keysForRestart(running, next config.Config) (keys []string) {
 			keys = append(keys, k.Name)
 		}
 	}
-	if running.KeepsModes(next) != nil && !slices.Contains(keys, "bgp.advertisements") {
+	if running.CheckAnnouncementModes(next) != nil && !slices.Contains(keys, "bgp.advertisements") {
 		keys = append(keys, "bgp.advertisements")
 	}
 	return keys
@@ -76,10 +76,10 @@ func keysForRestart(running, next config.Config) (keys []string) {
 
 // updateBGPPlan merges the BGP settings from headgate.yaml with those that the daemon has read from the cluster, and applies them.
 // The caller must hold s.mu.
-func (s *services) replan() {
+func (s *services) updateBGPPlan() {
 	plan := s.configured
 	if s.desired != nil {
-		plan = plan.With(s.desired.Peering)
+		plan = plan.Merge(s.desired.Peering)
 	}
 	if s.p.routers != nil {
 		s.p.routers.setPlan(plan)

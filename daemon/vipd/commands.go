@@ -19,25 +19,25 @@ import (
 )
 
 // maxCommandBytes limits the size of a command's request body.
-const maxOrderBytes = 4096
+const maxCommandBytes = 4096
 
 // commandHandler returns the HTTP handler for an administrator's command that affects the virtual IPs (VIPs), such as `headgate vip move`.
 // execute returns the message to show to the administrator.
-func (p *Process) command(do func(context.Context, vipclient.Order) (string, error)) http.HandlerFunc {
+func (p *Process) commandHandler(execute func(context.Context, vipclient.Order) (string, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if p.speaker == nil {
 			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip"})
 			return
 		}
 		var order vipclient.Order
-		if err := json.NewDecoder(io.LimitReader(r.Body, maxOrderBytes)).Decode(&order); err != nil {
+		if err := json.NewDecoder(io.LimitReader(r.Body, maxCommandBytes)).Decode(&order); err != nil {
 			socket.WriteJSON(w, http.StatusBadRequest, vipclient.Done{Error: "the body is not a valid command: " + err.Error()})
 			return
 		}
 		// Finish the command even if the client disconnects.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), vipclient.MoveTimeout)
 		defer cancel()
-		message, err := do(ctx, order)
+		message, err := execute(ctx, order)
 		if err != nil {
 			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: err.Error()})
 			return
@@ -47,18 +47,18 @@ func (p *Process) command(do func(context.Context, vipclient.Order) (string, err
 }
 
 // move hands a VIP to the named host, and waits until that host owns it.
-func (p *Process) move(ctx context.Context, o vipclient.Order) (string, error) {
-	if err := p.speaker.Move(ctx, o.VIP, election.Host(o.Host)); err != nil {
+func (p *Process) move(ctx context.Context, args vipclient.Order) (string, error) {
+	if err := p.speaker.Move(ctx, args.VIP, election.Host(args.Host)); err != nil {
 		return "", err
 	}
 	owned := func(s vipclient.Status) bool {
-		v := findVIP(s, o.VIP)
-		return v != nil && string(v.Owner) == o.Host
+		v := findVIP(s, args.VIP)
+		return v != nil && string(v.Owner) == args.Host
 	}
-	if !p.await(ctx, owned) {
-		return "", fmt.Errorf("%s did not take %s over within %s: 'headgate vip status' there may say why", o.Host, o.VIP, vipclient.MoveTimeout)
+	if !p.awaitStatus(ctx, owned) {
+		return "", fmt.Errorf("%s did not take %s over within %s: 'headgate vip status' there may say why", args.Host, args.VIP, vipclient.MoveTimeout)
 	}
-	return fmt.Sprintf("%s is at %s", o.VIP, o.Host), nil
+	return fmt.Sprintf("%s is at %s", args.VIP, args.Host), nil
 }
 
 // findVIP finds a VIP by its name or one of its addresses.
@@ -77,18 +77,18 @@ func findVIP(s vipclient.Status, name string) *speaker.VIPStatus {
 }
 
 // release gives up a VIP on this host, and waits until it has moved.
-func (p *Process) release(ctx context.Context, o vipclient.Order) (string, error) {
-	if err := p.speaker.Release(ctx, o.VIP); err != nil {
+func (p *Process) release(ctx context.Context, args vipclient.Order) (string, error) {
+	if err := p.speaker.Release(ctx, args.VIP); err != nil {
 		return "", err
 	}
-	if !p.await(ctx, func(s vipclient.Status) bool { v := findVIP(s, o.VIP); return v != nil && left(s, *v) }) {
-		return "", fmt.Errorf("%s is still here after %s", o.VIP, vipclient.MoveTimeout)
+	if !p.awaitStatus(ctx, func(s vipclient.Status) bool { v := findVIP(s, args.VIP); return v != nil && hasLeft(s, *v) }) {
+		return "", fmt.Errorf("%s is still here after %s", args.VIP, vipclient.MoveTimeout)
 	}
-	v := findVIP(p.status(), o.VIP)
+	v := findVIP(p.status(), args.VIP)
 	if v.Owner == "" {
-		return o.VIP + " is released; no other host can serve it", nil
+		return args.VIP + " is released; no other host can serve it", nil
 	}
-	return fmt.Sprintf("%s is released; it is at %s", o.VIP, strings.Join(v.ServingHosts(), ", ")), nil
+	return fmt.Sprintf("%s is released; it is at %s", args.VIP, strings.Join(v.ServingHosts(), ", ")), nil
 }
 
 // drain moves all VIPs to other hosts. A marker file keeps the host drained across restarts.
@@ -100,7 +100,7 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	if err := p.speaker.Drain(ctx); err != nil {
 		return "", err
 	}
-	if p.await(ctx, isDrained) {
+	if p.awaitStatus(ctx, isDrained) {
 		if err := p.bgp.Flush(ctx); err != nil {
 			return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
 		}
@@ -117,16 +117,16 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 }
 
 // hasLeft reports whether this host no longer gets new connections for the VIP.
-func left(s vipclient.Status, v speaker.VIPStatus) bool { return v.Owner != s.Host && !v.Converging }
+func hasLeft(s vipclient.Status, v speaker.VIPStatus) bool { return v.Owner != s.Host && !v.Converging }
 
 // isDrained reports whether this host has given up every VIP that another host can serve.
 func isDrained(s vipclient.Status) bool {
 	return !slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool {
-		stays := s.Lasting
+		hasNoSuccessor := s.Lasting
 		if v.Mode.BGP() {
-			stays = v.Owner == s.Host && v.Needed
+			hasNoSuccessor = v.Owner == s.Host && v.Needed
 		}
-		return !left(s, v) && (!s.Draining || !stays)
+		return !hasLeft(s, v) && (!s.Draining || !hasNoSuccessor)
 	})
 }
 
@@ -151,10 +151,10 @@ func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error
 	return "undrained: this host takes VIPs again", nil
 }
 
-// await polls the status until the condition holds. It returns false if ctx ends first.
-func (p *Process) await(ctx context.Context, so func(vipclient.Status) bool) bool {
-	const look = 10 * time.Millisecond
-	ticker := time.NewTicker(look)
+// awaitStatus polls the status until the condition holds. It returns false if ctx ends first.
+func (p *Process) awaitStatus(ctx context.Context, condition func(vipclient.Status) bool) bool {
+	const pollInterval = 10 * time.Millisecond
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -162,7 +162,7 @@ func (p *Process) await(ctx context.Context, so func(vipclient.Status) bool) boo
 			return false
 		case <-ticker.C:
 		}
-		if so(p.status()) {
+		if condition(p.status()) {
 			return true
 		}
 	}

@@ -16,7 +16,7 @@ func (s *services) applyControlPlane(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.desired = new(s.controlPlane.AddTo(*s.desired))
-	s.pass(ctx, nil)
+	s.reconcile(ctx, nil)
 }
 
 // serveCredentials receives the daemon's credentials for the health checks of the API servers.

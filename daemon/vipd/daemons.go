@@ -27,50 +27,50 @@ const (
 // serveMessage relays a message from the local daemon to the daemon of another host, over the gossip connection between the two hosts'
 // VIP processes.
 func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
-	var m vipclient.Message
-	err := json.NewDecoder(io.LimitReader(r.Body, 2*gossip.MaxQueryBytes)).Decode(&m)
-	if err != nil || p.gossip == nil || !m.Topic.ForDaemon() {
+	var message vipclient.Message
+	err := json.NewDecoder(io.LimitReader(r.Body, 2*gossip.MaxQueryBytes)).Decode(&message)
+	if err != nil || p.gossip == nil || !message.Topic.ForDaemon() {
 		http.Error(w, "there is no such host or topic", http.StatusBadRequest)
 		return
 	}
 	p.throttle.yield()
-	var a vipclient.HolderAnswer
-	if a.Answer, err = p.gossip.Query(r.Context(), m.Host, m.Topic, m.Text); err != nil {
-		a.Error = err.Error()
+	var response vipclient.RelayResponse
+	if response.Answer, err = p.gossip.Query(r.Context(), message.Host, message.Topic, message.Text); err != nil {
+		response.Error = err.Error()
 	}
-	socket.WriteJSON(w, http.StatusOK, a)
+	socket.WriteJSON(w, http.StatusOK, response)
 }
 
 // queryHandler returns the handler for queries from other hosts. It passes any topic that it does not handle itself to the local daemon.
 // Its error messages are displayed on the other host, so they say "its daemon" and "there".
 func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
 	deliveries := make(chan struct{}, maxDeliveries)
-	return func(topic gossip.Topic, question []byte) ([]byte, error) {
+	return func(topic gossip.Topic, request []byte) ([]byte, error) {
 		switch topic {
 		case gossip.Holder:
-			return p.answerAsHolder(ctx, question)
+			return p.handleHolderQuery(ctx, request)
 		case gossip.Direct:
-			return p.services.direct.Answer(question)
+			return p.services.direct.HandleRequest(request)
 		case gossip.Floating:
-			return p.answerFloating()
+			return p.handleFloatingQuery()
 		case gossip.Connect:
-			return p.answerConnect(ctx, question)
+			return p.handleConnectQuery(ctx, request)
 		}
 		select {
 		case deliveries <- struct{}{}:
 			defer func() { <-deliveries }()
-			return p.deliver(ctx, topic, question)
+			return p.deliverToDaemon(ctx, topic, request)
 		default:
 			return nil, errors.New("its daemon is too slow: see systemctl status headgate there")
 		}
 	}
 }
 
-func (p *Process) deliver(ctx context.Context, topic gossip.Topic, text []byte) ([]byte, error) {
+func (p *Process) deliverToDaemon(ctx context.Context, topic gossip.Topic, request []byte) ([]byte, error) {
 	p.throttle.yield()
-	code, answer, err := socket.Ask(ctx, socket.Question{
+	code, response, err := socket.Call(ctx, socket.Request{
 		Socket: admin.SocketPath(p.config.RuntimeDir), Method: http.MethodPost, Path: admin.TopicPath + string(topic),
-		Body: bytes.NewReader(text), Timeout: deliveryTimeout, Most: gossip.MaxQueryBytes,
+		Body: bytes.NewReader(request), Timeout: deliveryTimeout, Most: gossip.MaxQueryBytes,
 	})
 	switch {
 	case code == http.StatusNotFound:
@@ -78,5 +78,5 @@ func (p *Process) deliver(ctx context.Context, topic gossip.Topic, text []byte) 
 	case err != nil || code != http.StatusOK:
 		return nil, errors.New("its daemon does not answer: see systemctl status headgate there")
 	}
-	return answer, nil
+	return response, nil
 }

@@ -30,44 +30,44 @@ import (
 // If no ring is possible, they form a chain, in which each host forwards to the previous owner.
 // The "speaker" is the state machine that moves the VIPs, and calls the drainer.
 type drainer struct {
-	throttle   func()        // yields the CPU between kernel updates
-	flows      *drain.Flows  // nil if draining is off
-	keep       time.Duration // how long connections are kept after a move
-	log        *slog.Logger
-	configured keptVIPs                 // the VIPs from headgate.yaml
-	current    atomic.Pointer[keptVIPs] // configured, plus the addresses of Services
-	regrouped  chan struct{}            // signals that the interfaces in current have changed; capacity 1
-	refused    map[bool]string          // why draining is impossible; the key is true for IPv6
-	later      chan order               // updates that run applies in the background
-	host       election.Host
-	at         func(host string) []netip.Addr // returns the addresses of another host
+	throttle    func()         // yields the CPU between kernel updates
+	flows       *drain.Drainer // nil if draining is off
+	keep        time.Duration  // how long connections are kept after a move
+	log         *slog.Logger
+	configured  drainableVIPs                 // the VIPs from headgate.yaml
+	current     atomic.Pointer[drainableVIPs] // configured, plus the addresses of Services
+	regrouped   chan struct{}                 // signals that the interfaces in current have changed; capacity 1
+	unavailable map[bool]string               // why draining is impossible; the key is true for IPv6
+	queue       chan forwardUpdate            // updates that run applies in the background
+	host        election.Host
+	addressesOf func(host string) []netip.Addr // returns the addresses of another host
 
 	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
-	holders  map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
-	nextHops map[string]nextHop
-	takes    map[string]uint32 // a random ID for the latest handover to this host
+	holders     map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
+	nextHops    map[string]nextHop
+	takeoverIDs map[string]uint32 // a random ID for the latest handover to this host
 
 	mu    sync.Mutex      // guards owned
 	owned map[string]bool // whether this host owns each VIP
 
-	ordering sync.Mutex     // guards lastSequence; held while a queued update is applied
-	orders   map[string]int // sequence number of the newest update for each VIP
+	updateMu     sync.Mutex     // guards lastSequence; held while a queued update is applied
+	lastSequence map[string]int // sequence number of the newest update for each VIP
 }
 
 // nextHop is where packets without a local connection are forwarded.
 type nextHop struct {
-	to   election.Host
-	ring drain.Ring
-	at   time.Time
+	to        election.Host
+	ring      drain.Ring
+	updatedAt time.Time
 }
 
 // forwardUpdate tells the kernel where to forward a VIP's packets. A newer update for the same VIP supersedes it.
-type order struct {
-	vip    string
-	at     []netip.Addr // the addresses of the next host
-	ring   drain.Ring
-	until  time.Time
-	number int
+type forwardUpdate struct {
+	vip      string
+	targets  []netip.Addr // the addresses of the next host
+	ring     drain.Ring
+	until    time.Time
+	sequence int
 }
 
 // maxQueued is the capacity of the update queue. If it is full, the speaker's goroutine applies the update itself.
@@ -75,66 +75,66 @@ const maxQueued = 16
 
 // crashGrace is how long packets are forwarded to a host whose VIP process has crashed. That host keeps the address for as long.
 // It is short, because nginx may have died there too.
-const afterCrash = 2 * time.Second
+const crashGrace = 2 * time.Second
 
 // errNoAddress means that there is no address at which to reach the old owner.
 var errNoAddress = errors.New("the old owner reported no address in a network of this host")
 
 // newDrainer never fails. If draining is not possible, a move cuts connections, as it does with VRRP.
 func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throttle func()) *drainer {
-	k := &drainer{
+	d := &drainer{
 		keep: time.Duration(c.VIP.KeepFlows), log: log, regrouped: make(chan struct{}, 1),
-		configured: keptVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
-		refused:    map[bool]string{}, later: make(chan order, maxQueued), orders: map[string]int{}, owned: map[string]bool{},
-		host: election.Host(host), holders: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takes: map[string]uint32{},
-		at: func(string) []netip.Addr { return nil }, throttle: throttle,
+		configured:  drainableVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
+		unavailable: map[bool]string{}, queue: make(chan forwardUpdate, maxQueued), lastSequence: map[string]int{}, owned: map[string]bool{},
+		host: election.Host(host), holders: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takeoverIDs: map[string]uint32{},
+		addressesOf: func(string) []netip.Addr { return nil }, throttle: throttle,
 	}
 	for _, g := range c.OnLink().All() {
-		k.configured.interfaces[g.Name] = g.Interface
+		d.configured.interfaces[g.Name] = g.Interface
 		for _, text := range g.Addresses {
 			if p, err := config.ParseVIP(text); err == nil { // validated before
-				k.configured.vips[g.Name] = append(k.configured.vips[g.Name], p.Addr())
-				k.configured.all = append(k.configured.all, p.Addr())
+				d.configured.vips[g.Name] = append(d.configured.vips[g.Name], p.Addr())
+				d.configured.all = append(d.configured.all, p.Addr())
 			}
 		}
 	}
-	k.current.Store(&k.configured)
-	if k.keep == 0 || len(c.Gossip.Peers) == 0 {
-		return k
+	d.current.Store(&d.configured)
+	if d.keep == 0 || len(c.Gossip.Peers) == 0 {
+		return d
 	}
-	f, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLink().Interfaces(), Log: log, Rest: throttle})
+	f, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLink().Interfaces(), Log: log, Yield: throttle})
 	if err != nil {
 		log.Warn("connections are cut by planned moves", "err", err)
-		k.refused[false], k.refused[true] = err.Error(), err.Error()
-		return k
+		d.unavailable[false], d.unavailable[true] = err.Error(), err.Error()
+		return d
 	}
-	k.flows = f
-	k.try()
-	return k
+	d.flows = f
+	d.checkKernelSupport()
+	return d
 }
 
 // checkKernelSupport records, for each IP family in use, whether the kernel supports draining.
-func (k *drainer) try() {
+func (k *drainer) checkKernelSupport() {
 	for _, ipv6 := range []bool{false, true} {
-		at := slices.IndexFunc(k.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
-		if at < 0 {
+		i := slices.IndexFunc(k.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
+		if i < 0 {
 			continue
 		}
-		if err := k.flows.Available(k.configured.all[at]); err != nil {
-			k.refused[ipv6] = err.Error()
+		if err := k.flows.Available(k.configured.all[i]); err != nil {
+			k.unavailable[ipv6] = err.Error()
 			k.log.Warn("connections are cut by planned moves to this host", "ipv6", ipv6, "err", err)
 		}
 	}
 }
 
 // ownAddresses returns the addresses at which other hosts can reach this host on the VIPs' networks.
-func (k *drainer) own() []netip.Addr {
+func (k *drainer) ownAddresses() []netip.Addr {
 	if k.flows == nil {
 		return nil
 	}
 	var list []netip.Addr
-	for _, name := range distinct(k.current.Load().interfaces) {
-		v4, v6, err := k.flows.Own(name, k.current.Load().all)
+	for _, name := range distinctValues(k.current.Load().interfaces) {
+		v4, v6, err := k.flows.LocalAddresses(name, k.current.Load().all)
 		if err != nil {
 			continue // A missing interface has no VIPs either.
 		}
@@ -147,7 +147,7 @@ func (k *drainer) own() []netip.Addr {
 	return list
 }
 
-func distinct(names map[string]string) []string {
+func distinctValues(names map[string]string) []string {
 	var list []string
 	for _, name := range names {
 		list = append(list, name)
@@ -158,14 +158,14 @@ func distinct(names map[string]string) []string {
 
 // onTransition updates draining when this host gains or loses a VIP. It runs in the speaker's goroutine, because the kernel must be
 // ready before the addresses are announced or removed.
-func (k *drainer) notifyOf(t speaker.Transition) {
+func (k *drainer) onTransition(t speaker.Transition) {
 	now := time.Now()
 	k.mu.Lock()
 	k.owned[t.VIP] = t.To == speaker.Active
 	k.mu.Unlock()
-	delete(k.takes, t.VIP)
+	delete(k.takeoverIDs, t.VIP)
 	if t.To == speaker.Active && t.Reason == speaker.HandedOver {
-		k.takes[t.VIP] = rand.Uint32() | 1 //nolint:gosec // only needs to be new and nonzero
+		k.takeoverIDs[t.VIP] = rand.Uint32() | 1 //nolint:gosec // only needs to be new and nonzero
 	}
 	switch {
 	case k.flows == nil, len(k.addresses(t.VIP)) == 0:
@@ -174,27 +174,27 @@ func (k *drainer) notifyOf(t speaker.Transition) {
 			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
 		}
 		if k.hasRing(t.VIP) { // A chain needs no update on the old owner.
-			k.follow(t.VIP, k.soon)
+			k.forwardToNextInRing(t.VIP, k.applyAsync)
 		}
 	case t.Reason == speaker.HandedOver && k.hasRing(t.VIP): // This host receives the VIP.
-		k.follow(t.VIP, k.now)
+		k.forwardToNextInRing(t.VIP, k.applyNow)
 	case t.Reason == speaker.HandedOver: // Without a ring, forward to the previous owner.
-		k.forward(t.VIP, t.Member, drain.Ring{Take: k.takes[t.VIP]}, k.now)
+		k.forward(t.VIP, t.Member, drain.Ring{TakeoverID: k.takeoverIDs[t.VIP]}, k.applyNow)
 	case t.Reason == speaker.OwnerCrashed: // Earlier forwarding expires on its own.
 		delete(k.nextHops, t.VIP) // The crashed host rejoins the ring after its restart.
-		k.followCrashed(order{vip: t.VIP, at: k.at(string(t.Member)), until: now.Add(min(k.keep, afterCrash))})
+		k.forwardToCrashedOwner(forwardUpdate{vip: t.VIP, targets: k.addressesOf(string(t.Member)), until: now.Add(min(k.keep, crashGrace))})
 	case t.To == speaker.Active && k.hasRing(t.VIP): // This host takes the VIP without a handover.
-		k.follow(t.VIP, k.soon)
+		k.forwardToNextInRing(t.VIP, k.applyAsync)
 	}
 }
 
 // setHolders records which other hosts may have connections for a VIP, and updates the ring. It runs in the speaker's goroutine.
-func (k *drainer) share(vip string, holders []speaker.Holder) {
+func (k *drainer) setHolders(vip string, holders []speaker.Holder) {
 	k.holders[vip] = holders
 	// If another host is taking over this host's VIP, onTransition is about to update the ring.
-	taken := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner })
-	if k.flows != nil && k.hasRing(vip) && !taken && k.takesPart(vip) {
-		k.follow(vip, k.soon)
+	beingTakenOver := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner })
+	if k.flows != nil && k.hasRing(vip) && !beingTakenOver && k.ownsOrDrains(vip) {
+		k.forwardToNextInRing(vip, k.applyAsync)
 	}
 }
 
@@ -203,8 +203,8 @@ func (k *drainer) hasRing(vip string) bool {
 	return k.holders[vip] != nil && len(k.holders[vip]) < drain.MaxHosts
 }
 
-// takesPart reports whether this host owns the VIP, or drains its connections.
-func (k *drainer) takesPart(vip string) bool {
+// ownsOrDrains reports whether this host owns the VIP, or drains its connections.
+func (k *drainer) ownsOrDrains(vip string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	all := k.addresses(vip)
@@ -219,22 +219,22 @@ func (k *drainer) owns(vip string) bool {
 
 // forwardToNextInRing makes the kernel forward to the next host in the ring. If no other host is left, it keeps forwarding to the last
 // one briefly, in case that host returns. After that, packets of unknown connections get a reset.
-func (k *drainer) follow(vip string, carryOut func(order)) {
+func (k *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	holders := k.holders[vip]
 	if next := speaker.Next(k.host, holders); next != "" {
-		k.forward(vip, next, drain.Ring{Hosts: len(holders) + 1, Copies: k.othersKeep(vip), Take: k.takes[vip]}, carryOut)
+		k.forward(vip, next, drain.Ring{Hosts: len(holders) + 1, Copies: k.canSendCopies(vip), TakeoverID: k.takeoverIDs[vip]}, apply)
 		return
 	}
 	if last := k.nextHops[vip]; last.to != "" {
 		delete(k.nextHops, vip)
 		last.ring.Copies = false // That host may have been the owner, which reported no handover; see canSendCopies.
-		carryOut(order{vip: vip, at: k.at(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keep, afterCrash))})
+		apply(forwardUpdate{vip: vip, targets: k.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keep, crashGrace))})
 	}
 }
 
 // canSendCopies reports whether copies of packets may be sent around the ring. That requires that all hosts except the owner have
 // reported a handover. Any other host would reset the connection.
-func (k *drainer) othersKeep(vip string) bool {
+func (k *drainer) canSendCopies(vip string) bool {
 	owners := 0
 	for _, h := range k.holders[vip] {
 		if h.Owner {
@@ -246,74 +246,74 @@ func (k *drainer) othersKeep(vip string) bool {
 
 // forwardToCrashedOwner applies the update immediately if the VIP has no forwarding yet, which takes 0.5 ms per IP family.
 // Replacing existing forwarding takes 15 ms, so that is done in the background, to avoid delaying the failover.
-func (k *drainer) followCrashed(o order) {
-	if k.flows.Forwards(k.addresses(o.vip)) {
-		k.soon(o)
+func (k *drainer) forwardToCrashedOwner(update forwardUpdate) {
+	if k.flows.Forwards(k.addresses(update.vip)) {
+		k.applyAsync(update)
 		return
 	}
-	k.now(o)
+	k.applyNow(update)
 }
 
 // applyAsync queues an update for run, so that it delays neither clients nor other hosts.
-func (k *drainer) soon(o order) {
-	o.number = k.next(o.vip)
+func (k *drainer) applyAsync(update forwardUpdate) {
+	update.sequence = k.nextSequence(update.vip)
 	select {
-	case k.later <- o:
+	case k.queue <- update:
 	default:
-		k.forwardAt(o)
+		k.applyToKernel(update)
 	}
 }
 
 // applyNow applies an update synchronously, and supersedes any queued update for the VIP.
-func (k *drainer) now(o order) {
-	k.next(o.vip)
-	k.forwardAt(o)
+func (k *drainer) applyNow(update forwardUpdate) {
+	k.nextSequence(update.vip)
+	k.applyToKernel(update)
 }
 
-func (k *drainer) next(vip string) int {
-	k.ordering.Lock()
-	defer k.ordering.Unlock()
-	k.orders[vip]++
-	return k.orders[vip]
+func (k *drainer) nextSequence(vip string) int {
+	k.updateMu.Lock()
+	defer k.updateMu.Unlock()
+	k.lastSequence[vip]++
+	return k.lastSequence[vip]
 }
 
 // forward makes the kernel forward a VIP's packets to a host. It skips an update that has just been made, because a VIP can consist of
 // a thousand addresses.
-func (k *drainer) forward(vip string, to election.Host, c drain.Ring, carryOut func(order)) {
+func (k *drainer) forward(vip string, to election.Host, ring drain.Ring, apply func(forwardUpdate)) {
 	const recent = time.Second
-	next := nextHop{to, c, time.Now()}
+	next := nextHop{to, ring, time.Now()}
 	before := k.nextHops[vip]
-	if before.to == to && before.ring == c && next.at.Sub(before.at) < min(recent, k.keep/2) {
+	if before.to == to && before.ring == ring && next.updatedAt.Sub(before.updatedAt) < min(recent, k.keep/2) {
 		return
 	}
 	k.nextHops[vip] = next
-	carryOut(order{vip: vip, at: k.at(string(to)), ring: c, until: next.at.Add(k.keep)})
+	apply(forwardUpdate{vip: vip, targets: k.addressesOf(string(to)), ring: ring, until: next.updatedAt.Add(k.keep)})
 }
 
-func (k *drainer) forwardAt(o order) {
-	vips := k.addresses(o.vip)
+func (k *drainer) applyToKernel(update forwardUpdate) {
+	vips := k.addresses(update.vip)
 	for _, ipv6 := range []bool{false, true} {
-		mine := slices.DeleteFunc(slices.Clone(vips), func(a netip.Addr) bool { return a.Is6() != ipv6 })
-		if len(mine) == 0 || k.refused[ipv6] != "" {
+		inFamily := slices.DeleteFunc(slices.Clone(vips), func(a netip.Addr) bool { return a.Is6() != ipv6 })
+		if len(inFamily) == 0 || k.unavailable[ipv6] != "" {
 			continue
 		}
-		if err := k.forwardTo(mine, o); err != nil {
-			k.log.Warn("open connections do not survive the move", "vip", o.vip, "addresses", o.at, "err", err)
+		if err := k.forwardTo(inFamily, update); err != nil {
+			k.log.Warn("open connections do not survive the move", "vip", update.vip, "addresses", update.targets, "err", err)
 		}
 	}
 }
 
 // forwardTo tries each address of the next host, until it finds one on a directly connected network.
-func (k *drainer) forwardTo(vips []netip.Addr, o order) error {
+func (k *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
 	err := errNoAddress
-	for _, a := range o.at {
+	for _, a := range update.targets {
 		if a.Is6() != vips[0].Is6() {
 			continue
 		}
 		if a.IsLinkLocalUnicast() { // It can be IPv4 too, if the host has no other address on that link.
-			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[o.vip])
+			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[update.vip])
 		}
-		if err = k.flows.Pass(vips, a, o.ring, o.until); err == nil {
+		if err = k.flows.ForwardInRing(vips, a, update.ring, update.until); err == nil {
 			return nil
 		}
 	}
@@ -332,8 +332,8 @@ func (k *drainer) run(ctx context.Context) error {
 			select {
 			case <-ctx.Done():
 				return nil
-			case o := <-k.later:
-				k.catchUp(o)
+			case update := <-k.queue:
+				k.applyQueued(update)
 				k.throttle()
 			}
 		}
@@ -342,11 +342,11 @@ func (k *drainer) run(ctx context.Context) error {
 }
 
 // applyQueued applies a queued update, unless a newer update has superseded it.
-func (k *drainer) catchUp(o order) {
-	k.ordering.Lock()
-	defer k.ordering.Unlock()
-	if o.number == k.orders[o.vip] {
-		k.forwardAt(o)
+func (k *drainer) applyQueued(update forwardUpdate) {
+	k.updateMu.Lock()
+	defer k.updateMu.Unlock()
+	if update.sequence == k.lastSequence[update.vip] {
+		k.applyToKernel(update)
 	}
 }
 
@@ -385,7 +385,7 @@ func (k *drainer) status() []vipclient.Flow {
 }
 
 // drainDeadlines returns when draining ends for each VIP that this host has handed over, possibly before a restart.
-func (k *drainer) kept() map[string]time.Time {
+func (k *drainer) drainDeadlines() map[string]time.Time {
 	list := map[string]time.Time{}
 	if k.flows == nil {
 		return list
@@ -401,15 +401,15 @@ func (k *drainer) kept() map[string]time.Time {
 }
 
 // drainDuration returns how long this host stays in the ring after a planned move, or 0 if it cannot drain.
-func (k *drainer) lasts() time.Duration {
-	if k.flows == nil || len(k.refused) > 0 {
+func (k *drainer) drainDuration() time.Duration {
+	if k.flows == nil || len(k.unavailable) > 0 {
 		return 0
 	}
 	return k.keep
 }
 
 // drainAfterCrash lets nginx finish its current requests after the VIP process has died. It must run before the addresses are removed.
-func keepCrashed(c config.Config, log *slog.Logger) error {
+func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	p := vipclient.PathsOf(c)
 	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {
 		return nil
@@ -432,5 +432,5 @@ func keepCrashed(c config.Config, log *slog.Logger) error {
 	for _, a := range held {
 		vips = append(vips, a.IP)
 	}
-	return f.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), afterCrash))) //nolint:wrapcheck // the error has context
+	return f.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), crashGrace))) //nolint:wrapcheck // the error has context
 }

@@ -13,7 +13,7 @@ import (
 
 // drainableVIPs lists the virtual IPs (VIPs) whose open connections the drainer keeps alive when they move to another host.
 // It is immutable once it has been published.
-type keptVIPs struct {
+type drainableVIPs struct {
 	vips       map[string][]netip.Addr // addresses by VIP name
 	interfaces map[string]string       // network interface by VIP name
 	all        []netip.Addr            // all shared addresses, including those that are not drained
@@ -28,7 +28,7 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 			local[key.Address.Addr()] = true
 		}
 	}
-	next := &keptVIPs{maps.Clone(k.configured.vips), maps.Clone(k.configured.interfaces), slices.Clone(k.configured.all)}
+	next := &drainableVIPs{maps.Clone(k.configured.vips), maps.Clone(k.configured.interfaces), slices.Clone(k.configured.all)}
 	for _, g := range groups {
 		for _, a := range g.Addresses {
 			if next.all = append(next.all, a.IP); local[a.IP] && !g.Mode.BGP() {
@@ -45,14 +45,14 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 func (k *drainer) addresses(vip string) []netip.Addr { return k.current.Load().vips[vip] }
 
 // filterDraining returns the given addresses that this host is currently draining.
-func (k *drainer) keeping(addresses []netip.Addr) []netip.Addr {
+func (k *drainer) filterDraining(addresses []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return k.flows == nil || k.flows.KeptUntil(a).IsZero() })
 }
 
 // stopDraining ends the draining of the addresses immediately, and removes them from the loopback interface.
-func (k *drainer) expire(gone []netip.Addr) error {
-	if k.flows == nil || len(gone) == 0 {
+func (k *drainer) stopDraining(addresses []netip.Addr) error {
+	if k.flows == nil || len(addresses) == 0 {
 		return nil
 	}
-	return k.flows.Expire(gone)
+	return k.flows.Expire(addresses)
 }

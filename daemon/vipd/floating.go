@@ -20,7 +20,7 @@ import (
 const hookWord = "hook"
 
 // acceptDuration is how long a former owner keeps accepting a VIP's traffic after it last saw that the new owner's hook was pending.
-const acceptFor = 20 * time.Second
+const acceptDuration = 20 * time.Second
 
 // floatingIPs supports hosting providers at which a virtual IP (VIP) is moved by an API call. The administrator's program vip.hook
 // makes that call on the new owner. This type connects the logic in vip/floating to that program, to the other hosts and to the
@@ -78,7 +78,7 @@ func runHook(ctx context.Context, argv []string, timeout time.Duration) error {
 }
 
 // onTransition is called when this host gains or loses a VIP, from the goroutine that moves the VIPs.
-func (f *floatingIPs) observe(t speaker.Transition) {
+func (f *floatingIPs) onTransition(t speaker.Transition) {
 	if t.To == speaker.Active {
 		f.assigner.Take(t.VIP)
 	} else {
@@ -115,7 +115,7 @@ func (f *floatingIPs) Ask(ctx context.Context, host string) ([]floating.Assignme
 }
 
 // handleFloatingQuery tells another host the state of this host's hooks.
-func (p *Process) answerFloating() ([]byte, error) {
+func (p *Process) handleFloatingQuery() ([]byte, error) {
 	if p.floating == nil {
 		return nil, errors.New("it has no vip.hook")
 	}
@@ -126,10 +126,10 @@ func (p *Process) answerFloating() ([]byte, error) {
 func (f *floatingIPs) Accept(vip string) {
 	kernel := f.process.flows.flows
 	addresses := f.addresses[vip]
-	if kernel == nil || time.Until(kernel.KeptUntil(addresses[0])) > acceptFor/2 {
+	if kernel == nil || time.Until(kernel.KeptUntil(addresses[0])) > acceptDuration/2 {
 		return
 	}
-	if err := kernel.Keep(addresses, time.Now().Add(acceptFor)); err != nil {
+	if err := kernel.Keep(addresses, time.Now().Add(acceptDuration)); err != nil {
 		f.process.log.Warn("this host cannot accept traffic that the provider may still route to it", "vip", vip, "err", err)
 	}
 }

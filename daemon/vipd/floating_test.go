@@ -31,7 +31,7 @@ func TestMetadataSaysWhetherAMemberHasAHook(t *testing.T) {
 		"vip=7947 policies hook 192.0.2.1": false,
 		"":                                 false, // unknown metadata: a drain must assume a hook and wait for it
 	} {
-		if got := memberOf(gossip.Member{Meta: []byte(meta)}, 7947).lacksHook; got != lacksHook {
+		if got := parseMember(gossip.Member{Meta: []byte(meta)}, 7947).lacksHook; got != lacksHook {
 			t.Errorf("%q: lacksHook is %t", meta, got)
 		}
 	}

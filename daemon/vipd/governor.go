@@ -17,29 +17,29 @@ import (
 
 const (
 	// cpuBurst is the amount of CPU time after which the governor checks the process. The kernel tests it once per scheduler tick.
-	burst = 2 * time.Millisecond
+	cpuBurst = 2 * time.Millisecond
 	// demotionTime is how long a busy process runs at normal priority. It also bounds the delay that this causes for heartbeats.
-	demotion = 8 * time.Millisecond
+	demotionTime = 8 * time.Millisecond
 )
 
 // schedulingMu keeps the governor from restoring real-time priority to a thread that has dropped it in order to start a program.
-var scheduling sync.Mutex //nolint:gochecknoglobals // the threads of a process are global
+var schedulingMu sync.Mutex //nolint:gochecknoglobals // the threads of a process are global
 
 // runGovernor keeps this real-time process from starving other processes, such as nginx. The process needs real-time priority to send
 // heartbeats on time, but the garbage collector and libraries never yield the CPU.
 //
 // The governor is a thread with an even higher priority. It sleeps on the process's CPU clock, which costs nothing while the process
 // is idle. After a burst of CPU use, it briefly demotes the other threads to normal priority.
-func govern(ctx context.Context) error {
+func runGovernor(ctx context.Context) error {
 	thread := make(chan int, 1)
 	ended := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // Never unlock, so that the modified thread exits with the goroutine.
 		thread <- unix.Gettid()
-		usual, err := becomeGovernor()
+		realtime, err := becomeGovernor()
 		for err == nil && ctx.Err() == nil {
 			if awaitBurst() {
-				demote(usual)
+				demote(realtime)
 			}
 		}
 		ended <- err
@@ -60,7 +60,7 @@ func (p *Process) govern(ctx context.Context) error {
 	if p.throttle == nil {
 		return nil
 	}
-	if err := govern(ctx); err != nil {
+	if err := runGovernor(ctx); err != nil {
 		p.log.Warn("much work of this process may delay the proxy: give it CAP_SYS_NICE", "err", err)
 	}
 	return nil
@@ -68,11 +68,11 @@ func (p *Process) govern(ctx context.Context) error {
 
 // becomeGovernor raises the calling thread's priority above the other threads, and returns their scheduling attributes.
 func becomeGovernor() (*unix.SchedAttr, error) {
-	usual, err := unix.SchedGetAttr(0, 0)
+	realtime, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
 		return nil, fmt.Errorf("read the scheduler: %w", err)
 	}
-	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: usual.Priority + 1}, 0); err != nil {
+	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: realtime.Priority + 1}, 0); err != nil {
 		return nil, fmt.Errorf("raise the priority of a thread: %w", err)
 	}
 	// Block Go's preemption signal. Once preempted, the governor would depend on demoted threads to run again.
@@ -81,13 +81,13 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &preemption, nil); err != nil {
 		return nil, fmt.Errorf("block preemption: %w", err)
 	}
-	return usual, nil
+	return realtime, nil
 }
 
 // awaitBurst sleeps until the process has used another cpuBurst, and reports whether it used more than half a core meanwhile.
 func awaitBurst() bool {
 	begin, usedBefore := processClock()
-	t := unix.NsecToTimespec(int64(burst))
+	t := unix.NsecToTimespec(int64(cpuBurst))
 	if unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil) != nil {
 		time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority
 	}
@@ -96,18 +96,18 @@ func awaitBurst() bool {
 }
 
 // demote runs all real-time threads at normal priority for demotionTime.
-func demote(usual *unix.SchedAttr) {
-	scheduling.Lock()
-	defer scheduling.Unlock()
-	pause := unix.NsecToTimespec(int64(demotion))
-	demoteFor(threadsUnder(usual), &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_BATCH}, usual, &pause)
+func demote(realtime *unix.SchedAttr) {
+	schedulingMu.Lock()
+	defer schedulingMu.Unlock()
+	pause := unix.NsecToTimespec(int64(demotionTime))
+	demoteFor(threadsWithScheduling(realtime), &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_BATCH}, realtime, &pause)
 	// Threads that were started meanwhile have inherited the demotion.
 	for range maxRounds {
-		late := threadsUnder(&unix.SchedAttr{Policy: unix.SCHED_BATCH})
+		late := threadsWithScheduling(&unix.SchedAttr{Policy: unix.SCHED_BATCH})
 		if len(late) == 0 {
 			return
 		}
-		schedule(late, usual)
+		setScheduling(late, realtime)
 	}
 }
 
@@ -116,28 +116,28 @@ func demote(usual *unix.SchedAttr) {
 //
 //go:nosplit
 //go:norace
-func demoteFor(threads []int, low, usual *unix.SchedAttr, pause *unix.Timespec) {
-	schedule(threads, low)
+func demoteFor(threads []int, low, realtime *unix.SchedAttr, pause *unix.Timespec) {
+	setScheduling(threads, low)
 	_, _, _ = syscall.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(pause)), 0, 0) //nolint:gosec // a system call
-	schedule(threads, usual)
+	setScheduling(threads, realtime)
 }
 
 //go:nosplit
 //go:norace
-func schedule(threads []int, attr *unix.SchedAttr) {
+func setScheduling(threads []int, attr *unix.SchedAttr) {
 	for _, id := range threads {
 		_, _, _ = syscall.RawSyscall(unix.SYS_SCHED_SETATTR, uintptr(id), uintptr(unsafe.Pointer(attr)), 0) //nolint:gosec // the thread may have ended
 	}
 }
 
 // threadsWithScheduling returns the IDs of this process's threads that have the given policy and priority.
-func threadsUnder(want *unix.SchedAttr) []int {
+func threadsWithScheduling(want *unix.SchedAttr) []int {
 	all, _ := process.Host.Self().Threads() // On an error, no thread is changed.
-	var some []int
+	var matching []int
 	for _, id := range all {
 		if have, err := unix.SchedGetAttr(id, 0); err == nil && have.Policy == want.Policy && have.Priority == want.Priority {
-			some = append(some, id)
+			matching = append(matching, id)
 		}
 	}
-	return some
+	return matching
 }

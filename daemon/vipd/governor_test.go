@@ -26,17 +26,17 @@ func TestGovernor(t *testing.T) {
 		}
 		return
 	}
-	if err := Realtime(); err != nil {
+	if err := EnableRealtime(); err != nil {
 		t.Skipf("needs the real-time scheduler: %v", err)
 	}
 	ended := make(chan error)
-	go func() { ended <- govern(t.Context()) }()
+	go func() { ended <- runGovernor(t.Context()) }()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
 	})
-	demoted := func() bool { return len(threadsUnder(&unix.SchedAttr{Policy: unix.SCHED_BATCH})) > 0 }
+	demoted := func() bool { return len(threadsWithScheduling(&unix.SchedAttr{Policy: unix.SCHED_BATCH})) > 0 }
 	for range 3 {
 		for !demoted() { // this busy loop is the CPU load
 			if _, used := processClock(); used > 5*time.Second {
@@ -44,7 +44,7 @@ func TestGovernor(t *testing.T) {
 			}
 		}
 		for demoted() {
-			time.Sleep(demotion) // stay idle, so that the process is not demoted again
+			time.Sleep(demotionTime) // stay idle, so that the process is not demoted again
 		}
 	}
 }

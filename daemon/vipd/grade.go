@@ -35,11 +35,11 @@ type grader struct {
 }
 
 // initialGrade returns the grade that applies until the daemon has responded.
-func firstGrade() grade.Assessment { return grade.Healthy().With(grade.NoDaemon, "") }
+func initialGrade() grade.Assessment { return grade.Healthy().With(grade.NoDaemon, "") }
 
 func (p *Process) newGrader() *grader {
 	return &grader{
-		report: admin.GradeReport{Assessment: firstGrade()},
+		report: admin.GradeReport{Assessment: initialGrade()},
 		await: func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error) {
 			return admin.AwaitGrade(ctx, p.config.RuntimeDir, known)
 		},
@@ -80,7 +80,7 @@ func (g *grader) run(ctx context.Context) error {
 	var history daemonHistory
 	history.absentSince = time.Now()
 	for ctx.Err() == nil {
-		asked := time.Now()
+		requestedAt := time.Now()
 		known := history.last
 		if !history.absentSince.IsZero() {
 			known = admin.GradeReport{} // An empty report makes a restarted daemon respond immediately.
@@ -91,12 +91,12 @@ func (g *grader) run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 		case err == nil:
-			g.setReport(ctx, history.answered(now, report))
+			g.setReport(ctx, history.recordResponse(now, report))
 			// Avoid a busy loop if the daemon returns without waiting, because it is stopping or is of an older release.
-			if report.Equal(known) && now.Sub(asked) < slowRetry {
+			if report.Equal(known) && now.Sub(requestedAt) < slowRetry {
 				pause = slowRetry
 			}
-		case history.failed(asked, now):
+		case history.recordFailure(requestedAt, now):
 			pause = slowRetry
 			if history.last.Assessment.Grade != "" {
 				lost := admin.GradeReport{Assessment: history.last.Assessment.With(grade.DaemonLost, ""), Serves: history.last.Serves}
@@ -126,7 +126,7 @@ type daemonHistory struct {
 
 // recordResponse returns the report to use. While a restarted daemon is still starting, and can read its cluster, that is the report
 // from before the restart, for up to restartGrace.
-func (h *daemonHistory) answered(now time.Time, r admin.GradeReport) admin.GradeReport {
+func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin.GradeReport {
 	h.last = r
 	h.absentSince = time.Time{}
 	switch {
@@ -142,11 +142,11 @@ func (h *daemonHistory) answered(now time.Time, r admin.GradeReport) admin.Grade
 }
 
 // recordFailure records a failed request, and reports whether the daemon has been unreachable for longer than daemonGrace.
-func (h *daemonHistory) failed(asked, now time.Time) bool {
+func (h *daemonHistory) recordFailure(requestedAt, now time.Time) bool {
 	if h.absentSince.IsZero() {
 		h.absentSince = now
-		if now.Sub(asked) > 2*admin.GradeWait { // The daemon hung, so count from the start of the request.
-			h.absentSince = asked
+		if now.Sub(requestedAt) > 2*admin.GradeWait { // The daemon hung, so count from the start of the request.
+			h.absentSince = requestedAt
 		}
 	}
 	if now.Sub(h.absentSince) < daemonGrace {

@@ -14,56 +14,56 @@ import (
 
 // daemonPhase is a period in which the fake daemon behaves in one way.
 type daemonPhase struct {
-	facts  []grade.Fact // the problems that the daemon reports
-	absent bool         // the daemon refuses connections
-	lasts  time.Duration
-	want   grade.Grade // the host's grade at the end of the phase
+	facts    []grade.Fact // the problems that the daemon reports
+	absent   bool         // the daemon refuses connections
+	duration time.Duration
+	want     grade.Grade // the host's grade at the end of the phase
 }
 
 // A host's grade is its health level in the election of VIP owners. The grade must stay Current during a quick restart of the daemon,
 // and be Stale if the daemon stays down or cannot sync with Kubernetes.
 func TestGradeFollowsTheDaemon(t *testing.T) {
 	starting := []grade.Fact{grade.Starting}
-	current := daemonPhase{lasts: 2 * time.Second, want: grade.Current}
-	restart := daemonPhase{absent: true, lasts: 7 * time.Second, want: grade.Current}
+	current := daemonPhase{duration: 2 * time.Second, want: grade.Current}
+	restart := daemonPhase{absent: true, duration: 7 * time.Second, want: grade.Current}
 	for name, phases := range map[string][]daemonPhase{
 		"a boot": {
-			{absent: true, lasts: 20 * time.Second, want: grade.Stale}, {facts: starting, lasts: 2 * time.Second, want: grade.Stale}, current,
+			{absent: true, duration: 20 * time.Second, want: grade.Stale}, {facts: starting, duration: 2 * time.Second, want: grade.Stale}, current,
 		},
-		"a restart":                  {current, restart, {facts: starting, lasts: 40 * time.Second, want: grade.Current}, current},
-		"a restart that never syncs": {current, restart, {facts: starting, lasts: 70 * time.Second, want: grade.Stale}},
+		"a restart":                  {current, restart, {facts: starting, duration: 40 * time.Second, want: grade.Current}, current},
+		"a restart that never syncs": {current, restart, {facts: starting, duration: 70 * time.Second, want: grade.Stale}},
 		"a restart without the API server": {
-			current, restart, {facts: []grade.Fact{grade.Starting, grade.Source}, lasts: time.Second, want: grade.Stale},
+			current, restart, {facts: []grade.Fact{grade.Starting, grade.Source}, duration: time.Second, want: grade.Stale},
 		},
 		"a daemon that stays away": {
-			current, {absent: true, lasts: 9 * time.Second, want: grade.Stale},
-			{facts: starting, lasts: 2 * time.Second, want: grade.Stale}, current,
+			current, {absent: true, duration: 9 * time.Second, want: grade.Stale},
+			{facts: starting, duration: 2 * time.Second, want: grade.Stale}, current,
 		},
 	} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { followPhases(t, phases) }) })
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { runPhases(t, phases) }) })
 	}
 }
 
 // runPhases runs a grader against a fake daemon, and checks the grade after each phase. It must be called inside synctest.Test.
-func followPhases(t *testing.T, phases []daemonPhase) {
+func runPhases(t *testing.T, phases []daemonPhase) {
 	var phase atomic.Pointer[daemonPhase]
 	var got atomic.Value
 	phase.Store(&phases[0])
-	got.Store(firstGrade())
-	g := &grader{report: admin.GradeReport{Assessment: firstGrade()}}
+	got.Store(initialGrade())
+	g := &grader{report: admin.GradeReport{Assessment: initialGrade()}}
 	g.set = func(_ context.Context, r admin.GradeReport) { got.Store(r.Assessment) }
 	// Imitate the daemon's long poll, which returns when the report changes or GradeWait has passed.
 	g.await = func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error) {
-		for until := time.Now().Add(admin.GradeWait); ; time.Sleep(100 * time.Millisecond) { // fake time
-			now := phase.Load()
-			if now.absent {
+		for deadline := time.Now().Add(admin.GradeWait); ; time.Sleep(100 * time.Millisecond) { // fake time
+			current := phase.Load()
+			if current.absent {
 				return admin.GradeReport{}, errors.New("connection refused")
 			}
 			r := admin.GradeReport{Assessment: grade.Healthy()}
-			for _, fact := range now.facts {
+			for _, fact := range current.facts {
 				r.Assessment = r.Assessment.With(fact, "")
 			}
-			if !r.Equal(known) || time.Now().After(until) || ctx.Err() != nil {
+			if !r.Equal(known) || time.Now().After(deadline) || ctx.Err() != nil {
 				return r, ctx.Err()
 			}
 		}
@@ -73,7 +73,7 @@ func followPhases(t *testing.T, phases []daemonPhase) {
 	go func() { ended <- g.run(ctx) }()
 	for i := range phases {
 		phase.Store(&phases[i])
-		time.Sleep(phases[i].lasts) // fake time
+		time.Sleep(phases[i].duration) // fake time
 		if a, _ := got.Load().(grade.Assessment); a.Grade != phases[i].want {
 			t.Errorf("after phase %d the host is %s, want %s", i, a, phases[i].want)
 		}

@@ -25,24 +25,24 @@ const daemonTimeout = time.Second
 // serveHolder relays a request from the local daemon to the daemon of the host that currently holds a virtual IP (VIP).
 // The daemon uses it to check that the holder serves a Gateway. If this host is the holder, the response only contains its name.
 func (p *Process) serveHolder(w http.ResponseWriter, r *http.Request) {
-	var q vipclient.HolderQuestion
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxOrderBytes)).Decode(&q); err != nil {
+	var request vipclient.HolderRequest
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxCommandBytes)).Decode(&request); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	a := vipclient.HolderAnswer{Host: p.holderOf(q.VIP)}
-	if a.Host == "" {
-		a.Error = "no edge host holds it: see headgate vip status"
-	} else if a.Host != p.host {
-		question, err := json.Marshal(q)
+	response := vipclient.RelayResponse{Host: p.holderOf(request.VIP)}
+	if response.Host == "" {
+		response.Error = "no edge host holds it: see headgate vip status"
+	} else if response.Host != p.host {
+		body, err := json.Marshal(request)
 		if err == nil {
-			a.Answer, err = p.gossip.Query(r.Context(), a.Host, gossip.Holder, question)
+			response.Answer, err = p.gossip.Query(r.Context(), response.Host, gossip.Holder, body)
 		}
 		if err != nil {
-			a.Error = fmt.Sprintf("it belongs to edge host %s, but %v", a.Host, err)
+			response.Error = fmt.Sprintf("it belongs to edge host %s, but %v", response.Host, err)
 		}
 	}
-	socket.WriteJSON(w, http.StatusOK, a)
+	socket.WriteJSON(w, http.StatusOK, response)
 }
 
 // holderOf returns the name of the host that owns the VIP, or "". It only returns this host if the address really works here: it is
@@ -65,17 +65,17 @@ func (p *Process) holderOf(vip netip.Addr) string {
 }
 
 // handleHolderQuery is the remote side of serveHolder. It passes the request to the local daemon, if this host holds the VIP.
-func (p *Process) answerAsHolder(ctx context.Context, text []byte) ([]byte, error) {
-	var q vipclient.HolderQuestion
-	if json.Unmarshal(text, &q) != nil || p.holderOf(q.VIP) != p.host {
+func (p *Process) handleHolderQuery(ctx context.Context, text []byte) ([]byte, error) {
+	var request vipclient.HolderRequest
+	if json.Unmarshal(text, &request) != nil || p.holderOf(request.VIP) != p.host {
 		return nil, errors.New("that host has not taken it: see headgate vip status there")
 	}
-	code, answer, err := socket.Ask(ctx, socket.Question{
+	code, response, err := socket.Call(ctx, socket.Request{
 		Socket: admin.SocketPath(p.config.RuntimeDir), Method: http.MethodPost, Path: admin.ProgrammedPath,
-		Body: bytes.NewReader(q.Question), Timeout: daemonTimeout, Most: maxOrderBytes,
+		Body: bytes.NewReader(request.Question), Timeout: daemonTimeout, Most: maxCommandBytes,
 	})
-	if err != nil || code != http.StatusOK || len(answer) == 0 {
+	if err != nil || code != http.StatusOK || len(response) == 0 {
 		return nil, errors.New("its daemon does not answer: see systemctl status headgate there")
 	}
-	return answer, nil
+	return response, nil
 }

@@ -29,8 +29,8 @@ type hooks struct {
 
 const (
 	// maxWaiting is the capacity of the queue. If a slow program fills it, new changes are dropped with a warning.
-	maxWaiting = 256
-	hookLimit  = 30 * time.Second
+	maxWaiting    = 256
+	notifyTimeout = 30 * time.Second
 	// stopGrace is well below the TimeoutStopSec= of headgate-vip.service: a program that hangs must not make a stop fail.
 	stopGrace = 5 * time.Second
 )
@@ -41,7 +41,7 @@ func newHooks(argv []string, log *slog.Logger) *hooks {
 }
 
 // enqueue queues a state change. It never blocks.
-func (h *hooks) notifyOf(t speaker.Transition) {
+func (h *hooks) enqueue(t speaker.Transition) {
 	if len(h.argv) == 0 || hookState(t) == "" {
 		return
 	}
@@ -69,13 +69,13 @@ func hookState(t speaker.Transition) string {
 
 // run processes the queue until ctx ends. It then finishes the remaining calls, for at most h.grace.
 func (h *hooks) run(ctx context.Context) error {
-	limited, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	callCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-time.After(h.grace):
 			cancel()
-		case <-limited.Done():
+		case <-callCtx.Done():
 		}
 	})
 	defer stop()
@@ -83,13 +83,13 @@ func (h *hooks) run(ctx context.Context) error {
 		// Check the queue first, so that it is emptied even after ctx has ended.
 		select {
 		case t := <-h.queue:
-			h.call(limited, t)
+			h.call(callCtx, t)
 			continue
 		default:
 		}
 		select {
 		case t := <-h.queue:
-			h.call(limited, t)
+			h.call(callCtx, t)
 		case <-ctx.Done():
 			return nil
 		}
@@ -101,7 +101,7 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 		h.log.Warn("vip.notify did not end before the process stopped: a change is not reported", "vip", t.VIP, "state", hookState(t))
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, hookLimit)
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
 	argv := append(slices.Clone(h.argv), "INSTANCE", t.VIP, hookState(t), strconv.Itoa(int(t.Priority)))
 	if output, err := runProgram(ctx, argv); err != nil {
@@ -110,12 +110,12 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 }
 
 // runProgram runs a program of the administrator, without a shell. When ctx ends, it kills the program and all its children.
-func runProgram(ctx context.Context, argv []string) (tail, error) {
+func runProgram(ctx context.Context, argv []string) (outputTail, error) {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...) //nolint:gosec // the administrator's program
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
 	cmd.WaitDelay = time.Second
-	var output tail
+	var output outputTail
 	cmd.Stdout = &output
 	cmd.Stderr = &output
 	started := make(chan error, 1)
@@ -123,7 +123,7 @@ func runProgram(ctx context.Context, argv []string) (tail, error) {
 		// A child inherits the scheduling policy of the thread that forks it, and the program must not get this process's real-time
 		// priority. So change the policy of a dedicated thread. It is never unlocked, so that it exits with the goroutine.
 		runtime.LockOSThread()
-		started <- startNormally(cmd)
+		started <- startWithNormalPriority(cmd)
 	}()
 	err := <-started
 	if err == nil {
@@ -132,10 +132,10 @@ func runProgram(ctx context.Context, argv []string) (tail, error) {
 	return output, err
 }
 
-func startNormally(cmd *exec.Cmd) error {
-	scheduling.Lock()
+func startWithNormalPriority(cmd *exec.Cmd) error {
+	schedulingMu.Lock()
 	err := unix.SchedSetAttr(0, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_NORMAL}, 0)
-	scheduling.Unlock()
+	schedulingMu.Unlock()
 	if err != nil {
 		return fmt.Errorf("leave the real-time scheduler: %w", err)
 	}
@@ -143,19 +143,19 @@ func startNormally(cmd *exec.Cmd) error {
 }
 
 // outputTail is a writer that keeps the last tailBytes of a program's output.
-type tail []byte
+type outputTail []byte
 
 const tailBytes = 500
 
 // Write implements io.Writer.
-func (t *tail) Write(b []byte) (int, error) {
+func (t *outputTail) Write(b []byte) (int, error) {
 	*t = append(*t, b...)
 	*t = (*t)[max(0, len(*t)-tailBytes):]
 	return len(b), nil
 }
 
 // lastLine returns the last line that is not empty, without control characters.
-func (t *tail) lastLine() string {
+func (t *outputTail) lastLine() string {
 	text := strings.TrimSpace(string(*t))
 	text = text[strings.LastIndexByte(text, '\n')+1:]
 	return strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, ""), unicode.IsControl), " ")

@@ -22,24 +22,24 @@ import (
 // An interface is "mute" if replies from its IPv4 VIPs cannot reach the clients. That happens if a VIP is a /32, and the host has no
 // address of its own in that network.
 type kernel struct {
-	addresses *addr.Set
-	keep      string        // path of the marker file
-	lasting   time.Duration // the address lifetime that means that no other host could take over
-	log       *slog.Logger
-	kept      bool
-	ipv4      map[string]bool       // the interfaces that have IPv4 VIPs
-	bare      map[string]netip.Addr // for each interface with /32 VIPs, one of these VIPs
-	mute      map[string]string     // the most recently logged reason, by interface
-	silence   map[string]silence    // by interface
-	recheck   *time.Timer           // checks the mute interfaces again
+	addresses    *addr.Set
+	markerFile   string        // path of the marker file
+	longLifetime time.Duration // the address lifetime that means that no other host could take over
+	log          *slog.Logger
+	markerExists bool
+	ipv4         map[string]bool       // the interfaces that have IPv4 VIPs
+	bareVIPs     map[string]netip.Addr // for each interface with /32 VIPs, one of these VIPs
+	muteReasons  map[string]string     // the most recently logged reason, by interface
+	muteStates   map[string]muteState  // by interface
+	recheckTimer *time.Timer           // checks the mute interfaces again
 }
 
-func newKernel(addresses *addr.Set, keep string, vips []config.VIPGroup, log *slog.Logger) *kernel {
+func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, log *slog.Logger) *kernel {
 	k := &kernel{
-		addresses: addresses, keep: keep, lasting: lasting, log: log,
-		ipv4: map[string]bool{}, bare: map[string]netip.Addr{}, mute: map[string]string{}, silence: map[string]silence{}, recheck: time.AfterFunc(recheck, addresses.Recheck),
+		addresses: addresses, markerFile: markerFile, longLifetime: longLifetime, log: log,
+		ipv4: map[string]bool{}, bareVIPs: map[string]netip.Addr{}, muteReasons: map[string]string{}, muteStates: map[string]muteState{}, recheckTimer: time.AfterFunc(muteRecheckInterval, addresses.Recheck),
 	}
-	k.recheck.Stop()
+	k.recheckTimer.Stop()
 	for _, g := range vips {
 		for _, text := range g.Addresses {
 			p, err := config.ParseVIP(text)
@@ -48,7 +48,7 @@ func newKernel(addresses *addr.Set, keep string, vips []config.VIPGroup, log *sl
 			}
 			k.ipv4[g.Interface] = true
 			if p.IsSingleIP() {
-				k.bare[g.Interface] = p.Addr()
+				k.bareVIPs[g.Interface] = p.Addr()
 			}
 		}
 	}
@@ -56,9 +56,9 @@ func newKernel(addresses *addr.Set, keep string, vips []config.VIPGroup, log *sl
 }
 
 // prepareInterfaces prepares the interfaces that will have IPv4 VIPs.
-func (k *kernel) hold() {
+func (k *kernel) prepareInterfaces() {
 	for name := range k.ipv4 {
-		if err := k.addresses.Hold(name); err != nil {
+		if err := k.addresses.PrepareInterface(name); err != nil {
 			k.log.Debug("interface not prepared for VIPs", "iface", name, "err", err)
 		}
 	}
@@ -70,7 +70,7 @@ func (k *kernel) Apply(desired []speaker.Address, lifetime time.Duration) error 
 	for i, a := range desired {
 		list[i] = addr.Address{IP: a.IP, Bits: a.Bits, Interface: a.Interface, Lifetime: lifetime}
 	}
-	k.mark(lifetime)
+	k.updateMarker(lifetime)
 	if err := k.addresses.Apply(list); err != nil {
 		return fmt.Errorf("apply addresses: %w", err)
 	}
@@ -79,22 +79,22 @@ func (k *kernel) Apply(desired []speaker.Address, lifetime time.Duration) error 
 
 // updateMarker creates the marker file if the addresses have the long lifetime, and removes it otherwise.
 // It only logs a failure, because the addresses must be added regardless.
-func (k *kernel) mark(lifetime time.Duration) {
-	keep := lifetime >= k.lasting
-	if keep == k.kept {
+func (k *kernel) updateMarker(lifetime time.Duration) {
+	keep := lifetime >= k.longLifetime
+	if keep == k.markerExists {
 		return
 	}
 	var err error
 	if keep {
-		err = os.WriteFile(k.keep, nil, 0o640) //nolint:gosec // the file is empty
+		err = os.WriteFile(k.markerFile, nil, 0o640) //nolint:gosec // the file is empty
 	} else {
-		err = statefile.Remove(k.keep)
+		err = statefile.Remove(k.markerFile)
 	}
 	if err != nil {
-		k.log.Warn("a cleanup after a crash may do the wrong thing", "file", k.keep, "err", err)
+		k.log.Warn("a cleanup after a crash may do the wrong thing", "file", k.markerFile, "err", err)
 		return
 	}
-	k.kept = keep
+	k.markerExists = keep
 }
 
 // Held implements speaker.Kernel.
@@ -117,34 +117,34 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 		return speaker.Link{}, fmt.Errorf("read interface: %w", err)
 	}
 	link := speaker.Link{Up: l.Up, HardwareAddr: l.HardwareAddr}
-	if vip, bare := k.bare[name]; bare && link.Up {
-		link.Mute = k.muted(name, vip)
+	if vip, bare := k.bareVIPs[name]; bare && link.Up {
+		link.UnreachableReason = k.muteReason(name, vip)
 	}
 	return link, nil
 }
 
 // muteRecheckInterval is how often a mute interface is polled, because no event reports that it has received an address.
-const recheck = time.Second
+const muteRecheckInterval = time.Second
 
 // muteReason returns why the interface is mute and how to fix that, or "" if it works. It logs each change.
-func (k *kernel) muted(name string, vip netip.Addr) string {
-	why, err := k.addresses.Mute(name, vip)
+func (k *kernel) muteReason(name string, vip netip.Addr) string {
+	why, err := k.addresses.UnreachableReason(name, vip)
 	if err != nil {
 		k.log.Debug("it is not known whether VIPs can answer", "iface", name, "err", err)
 	}
 	if why != "" {
 		why += fmt.Sprintf(": give it an address of that network, or write the VIP with the length of its prefix, such as %s/24", vip)
-		k.recheck.Reset(recheck)
+		k.recheckTimer.Reset(muteRecheckInterval)
 	}
-	now := k.silence[name].next(why != "", time.Now())
-	k.silence[name] = now
-	if now.passing {
+	state := k.muteStates[name].next(why != "", time.Now())
+	k.muteStates[name] = state
+	if state.inGracePeriod {
 		why = ""
 	}
-	if why == k.mute[name] {
+	if why == k.muteReasons[name] {
 		return why
 	}
-	k.mute[name] = why
+	k.muteReasons[name] = why
 	if why == "" {
 		k.log.Info("IPv4 VIPs can answer from an interface again", "iface", name)
 	} else {
@@ -158,7 +158,7 @@ func (k *kernel) muted(name string, vip netip.Addr) string {
 // adopts them.
 func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	p := vipclient.PathsOf(c)
-	lock, err := claim(p)
+	lock, err := lockRuntimeDir(p)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "nothing to clean up: no VIP process has run here", nil
 	}
@@ -169,7 +169,7 @@ func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	if _, err := os.Stat(p.Keep); err == nil {
 		return "the addresses stay: no other host could take them; they expire within a minute unless the next start adopts them", nil
 	}
-	if err := keepCrashed(c, log); err != nil {
+	if err := drainAfterCrash(c, log); err != nil {
 		log.Warn("connections that are under way are cut", "err", err)
 	}
 	if err := addr.Cleanup(p.Addresses); err != nil {

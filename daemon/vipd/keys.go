@@ -20,38 +20,38 @@ type keys struct {
 // heartbeatLabel is the key derivation label for heartbeats.
 const heartbeatLabel = "heartbeat"
 
-func (k *keys) set(secrets []gossip.Secret) {
+func (k *keys) setSecrets(secrets []gossip.Secret) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.secrets = secrets
-	k.pass()
+	k.updateDetectorLocked()
 }
 
-func (k *keys) follow(d *heartbeat.Detector, log *slog.Logger) {
+func (k *keys) attachDetector(d *heartbeat.Detector, log *slog.Logger) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.detector = d
 	k.log = log
-	k.pass()
+	k.updateDetectorLocked()
 }
 
-func (k *keys) pass() {
+func (k *keys) updateDetectorLocked() {
 	if k.detector == nil {
 		return
 	}
-	if err := k.detector.SetKeys(derived(k.secrets, heartbeatLabel)); err != nil {
+	if err := k.detector.SetKeys(deriveKeys(k.secrets, heartbeatLabel)); err != nil {
 		k.log.Error("the heartbeats keep the old key", "err", err)
 	}
 }
 
 // forLabel returns one derived key for each current secret.
-func (k *keys) labelled(label string) [][]byte {
+func (k *keys) forLabel(label string) [][]byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return derived(k.secrets, label)
+	return deriveKeys(k.secrets, label)
 }
 
-func derived(secrets []gossip.Secret, label string) [][]byte {
+func deriveKeys(secrets []gossip.Secret, label string) [][]byte {
 	var list [][]byte
 	for _, s := range secrets {
 		list = append(list, s.Key(label))

@@ -24,7 +24,7 @@ type loopback struct {
 	config   addr.Config
 	lifetime time.Duration
 	changed  func()                                // called when failures has changed
-	refusals atomic.Pointer[map[netip.Addr]string] // why an address could not be added; never nil
+	failures atomic.Pointer[map[netip.Addr]string] // why an address could not be added; never nil
 	opened   chan struct{}                         // closed once set has been created
 
 	mu     sync.Mutex // guards the fields below
@@ -35,9 +35,9 @@ type loopback struct {
 // loopbackRefresh is how often the addresses' lifetimes are renewed, and failures are retried.
 const loopbackRefresh = 5 * time.Second
 
-func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, rest, changed func()) *loopback {
-	l := &loopback{config: addr.Config{StateFile: stateFile, Log: log, Rest: rest}, lifetime: lifetime, changed: changed, opened: make(chan struct{})}
-	l.refusals.Store(new(map[netip.Addr]string))
+func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, yield, changed func()) *loopback {
+	l := &loopback{config: addr.Config{StateFile: stateFile, Log: log, Yield: yield}, lifetime: lifetime, changed: changed, opened: make(chan struct{})}
+	l.failures.Store(new(map[netip.Addr]string))
 	return l
 }
 
@@ -48,39 +48,39 @@ func (l *loopback) existed() bool {
 }
 
 // setAddresses replaces the list of addresses.
-func (l *loopback) hold(addresses []netip.Addr) {
+func (l *loopback) setAddresses(addresses []netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.wanted = addresses
-	l.apply()
+	l.applyLocked()
 }
 
 func (l *loopback) refresh() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.apply()
+	l.applyLocked()
 }
 
 // applyLocked updates the kernel, and publishes which addresses could not be added. The caller must hold l.mu.
-func (l *loopback) apply() {
+func (l *loopback) applyLocked() {
 	if l.set == nil && len(l.wanted) == 0 && !l.existed() {
 		return
 	}
-	refusals := map[netip.Addr]string{}
-	if held, err := l.put(); err != nil {
+	failures := map[netip.Addr]string{}
+	if held, err := l.addToKernel(); err != nil {
 		for _, a := range l.wanted {
-			refusals[a] = "the kernel does not have its addresses: " + err.Error()
+			failures[a] = "the kernel does not have its addresses: " + err.Error()
 		}
 		for _, a := range held {
-			delete(refusals, a.IP)
+			delete(failures, a.IP)
 		}
 	}
-	if maps.Equal(refusals, *l.refusals.Swap(&refusals)) {
+	if maps.Equal(failures, *l.failures.Swap(&failures)) {
 		return
 	}
 	// All failures have the same message, so log only one.
-	for _, why := range refusals {
-		l.config.Log.Error("addresses cannot be announced", "count", len(refusals), "err", why)
+	for _, why := range failures {
+		l.config.Log.Error("addresses cannot be announced", "count", len(failures), "err", why)
 		break
 	}
 	l.changed()
@@ -88,24 +88,24 @@ func (l *loopback) apply() {
 
 // addToKernel adds the wanted addresses. On an error, it also returns the addresses that the kernel does have.
 // It skips IPv4 addresses if the host would answer ARP for them.
-func (l *loopback) put() (held []addr.Address, err error) {
+func (l *loopback) addToKernel() (held []addr.Address, err error) {
 	if l.set == nil {
 		if l.set, err = addr.New(l.config); err != nil {
 			return nil, err
 		}
 		close(l.opened)
 	}
-	var answers error
+	var arpErr error
 	if slices.ContainsFunc(l.wanted, netip.Addr.Is4) {
-		answers = hideFromARP()
+		arpErr = hideFromARP()
 	}
 	var list []addr.Address
 	for _, a := range l.wanted {
-		if a.Is6() || answers == nil {
+		if a.Is6() || arpErr == nil {
 			list = append(list, addr.Address{IP: a, Interface: "lo", Lifetime: l.lifetime})
 		}
 	}
-	if err = errors.Join(answers, l.set.Apply(list)); err != nil {
+	if err = errors.Join(arpErr, l.set.Apply(list)); err != nil {
 		held, _ = l.set.Held() // If this fails too, all addresses count as missing.
 	}
 	return held, err
@@ -113,10 +113,10 @@ func (l *loopback) put() (held []addr.Address, err error) {
 
 // hideFromARP stops the other interfaces from answering ARP for loopback addresses, which Linux does by default. IPv6 needs no setting.
 func hideFromARP() error {
-	settings, err := addr.Sysctls("all")
+	settings, err := addr.EnsureSysctls("all")
 	for _, s := range settings {
-		if s.AboutARP() && s.Err != nil {
-			return errors.New(s.Complaint())
+		if s.AffectsARP() && s.Err != nil {
+			return errors.New(s.Warning())
 		}
 	}
 	return err

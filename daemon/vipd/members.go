@@ -23,16 +23,16 @@ import (
 // members connects the three layers that track the other gateway hosts. Gossip discovers them, the heartbeat detector notices when
 // they fail, and the speaker moves the virtual IPs (VIPs) accordingly. members also publishes this host's gossip metadata.
 type members struct {
-	gossip    *gossip.Gossip
-	detector  *heartbeat.Detector
-	port      uint16                     // for heartbeats
-	events    chan<- speaker.MemberEvent // to the speaker
-	own       func() []netip.Addr        // this host's addresses on the VIPs' networks
-	log       *slog.Logger
-	regrouped <-chan struct{} // signals that own may have changed
-	direct    *dsr.Keeper     // direct server return; must be set before run
-	reworded  chan struct{}   // signals that the metadata of direct has changed; capacity 1
-	published string          // the metadata that was last published
+	gossip          *gossip.Gossip
+	detector        *heartbeat.Detector
+	port            uint16                     // for heartbeats
+	events          chan<- speaker.MemberEvent // to the speaker
+	own             func() []netip.Addr        // this host's addresses on the VIPs' networks
+	log             *slog.Logger
+	regrouped       <-chan struct{} // signals that own may have changed
+	direct          *dsr.Manager    // direct server return; must be set before run
+	metadataChanged chan struct{}   // signals that the metadata of direct has changed; capacity 1
+	published       string          // the metadata that was last published
 
 	floating *floatingIPs // nil without vip.hook
 	history  *memberHistory
@@ -47,7 +47,7 @@ type member struct {
 	gossip  netip.AddrPort
 	address netip.AddrPort // where its heartbeat detector listens
 	own     []netip.Addr   // its addresses on the VIPs' networks
-	gone    time.Time      // when gossip lost the host, or zero
+	lostAt  time.Time      // when gossip lost the host, or zero
 
 	lacksHook bool // its metadata says that it has no vip.hook
 }
@@ -57,14 +57,14 @@ const forgetAfter = 10 * time.Minute
 
 // metadataPrefix begins a host's gossip metadata. It is followed by the heartbeat port, feature flags, and the addresses for
 // connection draining, as in "vip=7947 policies 192.0.2.1 fe80::1". Hosts ignore words that they do not know.
-const portMeta = "vip="
+const metadataPrefix = "vip="
 
 // metadataInterval is how often this host checks whether its addresses have changed.
-const metaEvery = 10 * time.Second
+const metadataInterval = 10 * time.Second
 
-// notifyOf publishes this host's metadata if it has changed.
-func (m *members) notifyOf() {
-	text := portMeta + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies
+// publishMetadata publishes this host's metadata if it has changed.
+func (m *members) publishMetadata() {
+	text := metadataPrefix + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies
 	if m.direct != nil {
 		text = strings.TrimSpace(text + " " + m.direct.Metadata())
 	}
@@ -87,12 +87,12 @@ func (m *members) notifyOf() {
 }
 
 // requestPublish asks run to publish the metadata again. It does not block.
-func (m *members) reword() { wakeup.Send(m.reworded) }
+func (m *members) requestPublish() { wakeup.Send(m.metadataChanged) }
 
 // parseMember parses a host's metadata. Heartbeats use the same IP address as gossip.
-func memberOf(g gossip.Member, standard uint16) member {
-	m := member{gossip: g.Address, address: netip.AddrPortFrom(g.Address.Addr(), standard)}
-	text, found := strings.CutPrefix(string(g.Meta), portMeta)
+func parseMember(g gossip.Member, defaultPort uint16) member {
+	m := member{gossip: g.Address, address: netip.AddrPortFrom(g.Address.Addr(), defaultPort)}
+	text, found := strings.CutPrefix(string(g.Meta), metadataPrefix)
 	words := strings.Fields(text)
 	if !found || len(words) == 0 {
 		return m
@@ -124,55 +124,55 @@ func (m *members) address(host string) netip.Addr { return m.find(host).address.
 
 // run keeps the detector's list of hosts in sync with gossip, and forwards the detector's events, until ctx ends.
 func (m *members) run(ctx context.Context) error {
-	meta := tick.After(metaEvery)
+	meta := tick.After(metadataInterval)
 	for {
-		m.follow(ctx)
+		m.syncDetector(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-m.gossip.Changed():
 			m.direct.Wake()
 			wakeup.Send(m.history.changed)
-		case <-m.reworded:
-			m.notifyOf()
+		case <-m.metadataChanged:
+			m.publishMetadata()
 		case <-tick.After(time.Second):
 		case <-m.regrouped:
-			m.notifyOf()
+			m.publishMetadata()
 		case <-meta:
-			meta = tick.After(metaEvery)
-			m.notifyOf()
+			meta = tick.After(metadataInterval)
+			m.publishMetadata()
 		case e := <-m.detector.Events():
-			m.pass(ctx, e)
+			m.forwardEvent(ctx, e)
 		}
 	}
 }
 
 // syncDetector updates the known hosts from gossip, and passes them to the heartbeat detector.
-func (m *members) follow(ctx context.Context) {
+func (m *members) syncDetector(ctx context.Context) {
 	now := time.Now()
 	m.mu.Lock()
 	before := maps.Clone(m.known)
 	// Mark all hosts as lost. The next loop clears the mark for the hosts that gossip still knows.
-	for name, k := range m.known {
-		if k.gone.IsZero() {
-			k.gone = now
-			m.known[name] = k
+	for name, entry := range m.known {
+		if entry.lostAt.IsZero() {
+			entry.lostAt = now
+			m.known[name] = entry
 		}
 	}
 	for _, g := range m.gossip.Members() {
-		m.known[g.Name] = memberOf(g, m.port)
+		m.known[g.Name] = parseMember(g, m.port)
 	}
 	var forgotten []string
-	for name, k := range m.known {
-		if !k.gone.IsZero() && now.Sub(k.gone) > forgetAfter && !m.heard(name) {
+	for name, entry := range m.known {
+		if !entry.lostAt.IsZero() && now.Sub(entry.lostAt) > forgetAfter && !m.isAlive(name) {
 			delete(m.known, name)
 			forgotten = append(forgotten, name)
 		}
 	}
 	changed := !maps.EqualFunc(before, m.known, func(a, b member) bool { return a.address == b.address })
 	hosts := make([]heartbeat.Member, 0, len(m.known))
-	for name, k := range m.known {
-		hosts = append(hosts, heartbeat.Member{Host: name, Address: k.address})
+	for name, entry := range m.known {
+		hosts = append(hosts, heartbeat.Member{Host: name, Address: entry.address})
 	}
 	m.mu.Unlock()
 	if !changed {
@@ -189,12 +189,12 @@ func (m *members) follow(ctx context.Context) {
 }
 
 // isAlive reports whether heartbeats arrive from the host.
-func (m *members) heard(name string) bool {
+func (m *members) isAlive(name string) bool {
 	return slices.ContainsFunc(m.detector.Status(), func(s heartbeat.MemberStatus) bool { return s.Host == name && s.Verdict == heartbeat.Up })
 }
 
 // forwardEvent translates an event of the heartbeat detector, and sends it to the speaker.
-func (m *members) pass(ctx context.Context, e heartbeat.Event) {
+func (m *members) forwardEvent(ctx context.Context, e heartbeat.Event) {
 	if e.Kind == heartbeat.Up && m.floating != nil {
 		m.floating.assigner.Recheck()
 	}

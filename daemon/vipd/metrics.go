@@ -15,7 +15,7 @@ import (
 	"headgate/internal/socket"
 )
 
-func registry(status func() vipclient.Status) *prometheus.Registry {
+func newMetricsRegistry(status func() vipclient.Status) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(vipmetrics.Collector(status), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
@@ -33,7 +33,7 @@ func (p *Process) prepareMetrics() {
 		Process: "headgate-vip",
 		Serve: func(ctx context.Context, listener net.Listener) error {
 			mux := http.NewServeMux()
-			mux.Handle("GET /metrics", promhttp.HandlerFor(registry(p.status), promhttp.HandlerOpts{}))
+			mux.Handle("GET /metrics", promhttp.HandlerFor(newMetricsRegistry(p.status), promhttp.HandlerOpts{}))
 			return socket.Serve(ctx, listener, mux)
 		},
 	}

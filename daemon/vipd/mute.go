@@ -8,20 +8,20 @@ import "time"
 const muteGrace = 2 * time.Second
 
 // muteState tracks how long an interface has been mute.
-type silence struct {
-	answered bool      // there is no grace period for an interface that has never worked
-	since    time.Time // zero while the interface works
-	passing  bool      // mute for less than muteGrace
+type muteState struct {
+	hasWorked     bool      // there is no grace period for an interface that has never worked
+	since         time.Time // zero while the interface works
+	inGracePeriod bool      // mute for less than muteGrace
 }
 
 // next returns the state after another check of the interface.
-func (s silence) next(mute bool, now time.Time) silence { //nolint:revive // flag-parameter: it is the result of the check
+func (s muteState) next(mute bool, now time.Time) muteState { //nolint:revive // flag-parameter: it is the result of the check
 	if !mute {
-		return silence{answered: true}
+		return muteState{hasWorked: true}
 	}
 	if s.since.IsZero() {
 		s.since = now
 	}
-	s.passing = s.answered && now.Sub(s.since) < muteGrace
+	s.inGracePeriod = s.hasWorked && now.Sub(s.since) < muteGrace
 	return s
 }

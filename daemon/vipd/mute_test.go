@@ -7,12 +7,12 @@ import (
 
 // An interface is "mute" while it has no host address. If it loses its address, it keeps its VIPs for a grace period. An interface
 // that never had an address gets no grace period.
-func TestSilence(t *testing.T) {
+func TestGracePeriodAfterAnInterfaceLosesItsAddress(t *testing.T) {
 	start := time.Now()
-	var s silence
-	for _, look := range []struct {
-		after         time.Duration
-		mute, passing bool
+	var state muteState
+	for _, step := range []struct {
+		elapsed               time.Duration
+		mute, wantGracePeriod bool
 	}{
 		{0, true, false}, // no address from the start
 		{time.Second, false, false},
@@ -24,8 +24,8 @@ func TestSilence(t *testing.T) {
 		{2*time.Hour + 2*muteGrace, true, false},
 		{3 * time.Hour, false, false},
 	} {
-		if s = s.next(look.mute, start.Add(look.after)); s.passing != look.passing {
-			t.Errorf("after %s: inGracePeriod is %t", look.after, s.passing)
+		if state = state.next(step.mute, start.Add(step.elapsed)); state.inGracePeriod != step.wantGracePeriod {
+			t.Errorf("after %s: inGracePeriod is %t", step.elapsed, state.inGracePeriod)
 		}
 	}
 }

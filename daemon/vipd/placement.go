@@ -50,7 +50,7 @@ func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 }
 
 // hostNetwork describes the networks to which this host is connected.
-type site struct {
+type hostNetwork struct {
 	reach.Host
 	links []net.Interface
 	// tunnels lists the tunnel interfaces that lead to pods, keyed by their underlying interface.
@@ -59,13 +59,13 @@ type site struct {
 }
 
 // networkOf returns the index of the network that holds an address, or -1.
-func (s site) networkOf(a netip.Addr) int {
+func (s hostNetwork) networkOf(a netip.Addr) int {
 	return slices.IndexFunc(s.Networks, func(n reach.Network) bool { return n.Prefix.Contains(a) })
 }
 
 // uplink guesses the interface on which packets for BGP addresses arrive: the interface towards a BGP peer, or else the interface of a
 // default route. It returns "" if there is neither.
-func (s site) uplink(plan bgpconfig.Plan) string {
+func (s hostNetwork) uplink(plan bgpconfig.Plan) string {
 	for _, peer := range plan.Peers {
 		if peer.Unnumbered() && slices.ContainsFunc(s.links, func(l net.Interface) bool { return l.Name == peer.Interface() }) {
 			return peer.Interface()
@@ -98,7 +98,7 @@ type placement struct {
 	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
 }
 
-func newPlacement(c config.Config, plan bgpconfig.Plan, s site, addresses map[netip.Addr]string) *placement {
+func newPlacement(c config.Config, plan bgpconfig.Plan, s hostNetwork, addresses map[netip.Addr]string) *placement {
 	p := &placement{
 		network: &nat.Network{Links: s.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, taken: map[netip.Addr]string{}, own: map[netip.Addr]bool{},
@@ -138,13 +138,13 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, s site, addresses map[ne
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
-	p.network.Returns = s.returns(c.VIP.SNAT)
-	p.route(s, c.VIP.SNAT == config.SNATAuto)
+	p.network.Returns = s.returnPaths(c.VIP.SNAT)
+	p.addBGPAddresses(s, c.VIP.SNAT == config.SNATAuto)
 	return p
 }
 
 // add places a service address. iface is the interface that its pool specifies, or "".
-func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a netip.Addr, named string) (err error) {
+func (p *placement) add(c config.Config, configured []config.VIPGroup, s hostNetwork, a netip.Addr, iface string) (err error) {
 	switch {
 	case !forward.Routable(a):
 		return errors.New("it is not a routable unicast address: take it out of its pool")
@@ -159,24 +159,24 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a
 	if vip, routed := c.VIP.RoutedTo(a); routed && !group.Mode.BGP() {
 		group.Name = p.vipOf[vip]
 		group.Mode = p.modes[vip]
-		named = p.interfaces[vip]
+		iface = p.interfaces[vip]
 		address.Routed = true
 	}
 	// An address that is also announced by BGP does not have to be in one of this host's subnets.
 	alsoByBGP := p.plan.AddsToARP(a)
 	if alsoByBGP && s.networkOf(a) < 0 {
-		named = cmp.Or(named, c.VIP.Interface, s.uplink(p.plan))
+		iface = cmp.Or(iface, c.VIP.Interface, s.uplink(p.plan))
 	}
 	if !group.Mode.BGP() {
-		if address.Interface, err = s.interfaceOf(c, a, named); err != nil {
+		if address.Interface, err = s.interfaceOf(c, a, iface); err != nil {
 			return err
 		}
 	}
-	if err := p.join(c.VIP, configured, group, address); err != nil {
+	if err := p.addToGroup(c.VIP, configured, group, address); err != nil {
 		return err
 	}
 	if group.Mode.BGP() {
-		p.interfaces[a] = cmp.Or(named, s.uplink(p.plan), c.VIP.Interface)
+		p.interfaces[a] = cmp.Or(iface, s.uplink(p.plan), c.VIP.Interface)
 	} else if !address.Routed && !alsoByBGP && s.networkOf(a) < 0 {
 		p.offLink = append(p.offLink, a)
 	}
@@ -184,29 +184,29 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s site, a
 }
 
 // interfaceOf chooses the interface for an ARP address: the pool's interface, else the interface of its subnet, else vip.interface.
-func (s site) interfaceOf(c config.Config, a netip.Addr, named string) (string, error) {
+func (s hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (string, error) {
 	if at := s.networkOf(a); at >= 0 {
 		if _, err := config.ParseVIP(netip.PrefixFrom(a, s.Networks[at].Prefix.Bits()).String()); err != nil {
 			return "", err
 		}
-		if named == "" {
-			named = s.Networks[at].Interface
+		if iface == "" {
+			iface = s.Networks[at].Interface
 		}
 	}
-	if named == "" {
-		named = c.VIP.Interface
+	if iface == "" {
+		iface = c.VIP.Interface
 	}
-	if named == "" {
+	if iface == "" {
 		return "", errors.New("it is in no network of this host: give its pool an interface")
 	}
-	if !slices.ContainsFunc(s.links, func(l net.Interface) bool { return l.Name == named && len(l.HardwareAddr) > 0 }) {
-		return "", fmt.Errorf("this host has no Ethernet interface %q: correct the interface of its pool", named)
+	if !slices.ContainsFunc(s.links, func(l net.Interface) bool { return l.Name == iface && len(l.HardwareAddr) > 0 }) {
+		return "", fmt.Errorf("this host has no Ethernet interface %q: correct the interface of its pool", iface)
 	}
-	return named, nil
+	return iface, nil
 }
 
 // addToGroup adds the address to its failover group, and creates the group if necessary.
-func (p *placement) join(c config.VIP, configured []config.VIPGroup, group speaker.VIP, a speaker.Address) error {
+func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group speaker.VIP, a speaker.Address) error {
 	name := group.Name
 	at := slices.IndexFunc(p.groups, func(v speaker.VIP) bool { return v.Name == name })
 	switch {
@@ -237,8 +237,8 @@ func (p *placement) join(c config.VIP, configured []config.VIPGroup, group speak
 
 // returnPaths lists the interfaces behind which pods can reply to a shared address, so that it can be the source of NAT.
 // By default, that is assumed only within the host's own subnets. For other networks, the administrator must say so with vip.snat.
-func (s site) returns(mode string) (list []nat.Return) {
-	switch mode {
+func (s hostNetwork) returnPaths(snatMode string) (list []nat.Return) {
+	switch snatMode {
 	case config.SNATVIP:
 		return []nat.Return{{}} // The zero value matches all interfaces.
 	case config.SNATHost:
@@ -257,19 +257,19 @@ func (s site) returns(mode string) (list []nat.Return) {
 // admit validates a service, and removes endpoints to which the kernel must not forward. It returns nil if the whole service is invalid.
 // The error explains what was left out.
 func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
-	if err := errors.Join(p.refused[s.Address.Addr()], s.Check()); err != nil {
+	if err := errors.Join(p.refused[s.Address.Addr()], s.Validate()); err != nil {
 		return nil, err
 	}
-	barred := func(peer forward.Peer) bool {
+	isForbidden := func(peer forward.Peer) bool {
 		ip := peer.Address.Addr()
 		return !forward.Routable(ip) || ip.Is4() != s.Address.Addr().Is4() || peer.Address.Port() == 0 || p.own[ip]
 	}
-	at := slices.IndexFunc(s.Peers, barred)
+	at := slices.IndexFunc(s.Peers, isForbidden)
 	if at < 0 {
 		return s, nil
 	}
 	kept := *s
-	kept.Peers = slices.DeleteFunc(slices.Clone(s.Peers), barred)
+	kept.Peers = slices.DeleteFunc(slices.Clone(s.Peers), isForbidden)
 	return &kept, fmt.Errorf("the endpoint %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts", s.Peers[at].Address)
 }
 

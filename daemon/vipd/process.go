@@ -71,7 +71,7 @@ type Process struct {
 	floating         *floatingIPs // nil without vip.hook
 	flows            *drainer
 	transitionCounts *transitionCounts
-	routes           *noderoutes.Keeper
+	routes           *noderoutes.Reconciler
 	services         *services
 	keys             *keys
 	startOver        chan struct{}    // signals that the first VIP has been configured; capacity 1
@@ -83,7 +83,7 @@ type Process struct {
 }
 
 // ErrNoVIP means that the configuration has no VIP.
-var ErrNothing = errors.New("no VIP is configured: write vip.interface and vip.addresses, such as vip: {interface: eth0, addresses: [192.0.2.10]}")
+var ErrNoVIP = errors.New("no VIP is configured: write vip.interface and vip.addresses, such as vip: {interface: eth0, addresses: [192.0.2.10]}")
 
 // New creates all parts and opens their sockets, but does not take any VIP yet. On an error, it closes them again.
 // If the process should have real-time priority, call EnableRealtime first, because the heartbeat defaults depend on it.
@@ -119,12 +119,12 @@ func (p *Process) open(ctx context.Context) error {
 	}
 	p.prepareMetrics()
 	onLink := p.config.OnLink()
-	p.faults = p.checkSettings(onLink.Interfaces())
-	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Rest: p.throttle.yield}); err != nil {
+	p.faults = p.applySysctls(onLink.Interfaces())
+	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Yield: p.throttle.yield}); err != nil {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
-	p.wire.prepare(onLink.All())
+	p.wire.openEarly(onLink.All())
 	p.proxy = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
@@ -138,23 +138,23 @@ func (p *Process) open(ctx context.Context) error {
 	p.openRouters()
 	p.openRehash()
 	p.openServices(ctx)
-	p.holdAddresses(p.services.announced.groups)
+	p.holdBGPAddresses(p.services.announced.groups)
 	return p.openSpeaker()
 }
 
 // longLifetime is how long addresses outlive this process if no other host could take them over.
-const lasting = time.Minute
+const longLifetime = time.Minute
 
 // applySysctls sets the kernel parameters that VIPs need, and returns a message for each that it could not set.
-func (p *Process) checkSettings(interfaces []string) (faults []string) {
+func (p *Process) applySysctls(interfaces []string) (faults []string) {
 	for _, name := range interfaces {
-		settings, err := addr.Sysctls(name)
+		settings, err := addr.EnsureSysctls(name)
 		if err != nil {
 			p.log.Warn("interface of a VIP is not there: its VIPs wait for it", "iface", name, "err", err)
 			continue
 		}
 		for _, s := range settings {
-			if complaint := s.Complaint(); complaint != "" {
+			if complaint := s.Warning(); complaint != "" {
 				p.log.Warn("a kernel setting is wrong for VIPs", "complaint", complaint)
 				faults = append(faults, complaint)
 			}
@@ -183,7 +183,7 @@ func (p *Process) openMembers() error {
 	p.gossip, err = gossip.New(gossip.Config{
 		Yield:   p.throttle.yield,
 		Cluster: g.Cluster, Host: p.host, Bind: g.Listen, Peers: g.Peers, Secrets: secrets, Keyring: p.paths.Keyring,
-		MTU: g.MTU, JoinInterval: time.Second, OnKeys: keys.set, Log: p.log.With("component", "gossip"),
+		MTU: g.MTU, JoinInterval: time.Second, OnKeys: keys.setSecrets, Log: p.log.With("component", "gossip"),
 	})
 	if err != nil {
 		return err
@@ -200,37 +200,37 @@ func (p *Process) openMembers() error {
 		links = v.Interfaces()
 	}
 	p.detector, err = heartbeat.New(heartbeat.Config{
-		Host: p.host, Keys: keys.labelled(heartbeatLabel), Listen: listen, Interfaces: links, Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
+		Host: p.host, Keys: keys.forLabel(heartbeatLabel), Listen: listen, Interfaces: links, Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
 		Log: p.log.With("component", "detect"),
 	})
 	if err != nil {
 		return err
 	}
-	p.beatOnLinks(nil)
-	keys.follow(p.detector, p.log)
+	p.addOptionalHeartbeatLinks(nil)
+	keys.attachDetector(p.detector, p.log)
 	p.members = &members{
-		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.own, regrouped: p.flows.regrouped,
-		log: p.log.With("component", "members"), known: map[string]member{}, reworded: make(chan struct{}, 1),
+		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.ownAddresses, regrouped: p.flows.regrouped,
+		log: p.log.With("component", "members"), known: map[string]member{}, metadataChanged: make(chan struct{}, 1),
 	}
 	p.members.floating = p.floating
 	p.members.history = loadMemberHistory(p.paths.Members, p.gossip.Members, p.members.log)
-	p.flows.at = p.members.addresses
-	p.members.notifyOf()
+	p.flows.addressesOf = p.members.addresses
+	p.members.publishMetadata()
 	return nil
 }
 
 // addOptionalHeartbeatLinks also sends heartbeats on the interfaces of the VIPs and groups, without requiring replies there.
 // Hosts whose only common network is that of an address pool must still be able to hand over addresses.
-func (p *Process) beatOnLinks(groups []speaker.VIP) {
+func (p *Process) addOptionalHeartbeatLinks(groups []speaker.VIP) {
 	if p.detector != nil && p.config.VIP.LinkHeartbeat {
-		p.detector.AlsoUse(append(p.config.OnLink().Interfaces(), interfacesOf(groups)...))
+		p.detector.AddInterfaces(append(p.config.OnLink().Interfaces(), interfacesOf(groups)...))
 	}
 }
 
 // ownAddresses returns this host's own addresses on the VIPs' networks. It first adds an address to any interface that has none.
-func (p *Process) own() []netip.Addr {
-	p.kernel.hold()
-	return p.flows.own()
+func (p *Process) ownAddresses() []netip.Addr {
+	p.kernel.prepareInterfaces()
+	return p.flows.ownAddresses()
 }
 
 func (p *Process) openSpeaker() error {
@@ -241,18 +241,18 @@ func (p *Process) openSpeaker() error {
 	}
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: election.Host(p.host), VIPs: p.routers.configured, Groups: p.services.announced.groups, Impeded: p.services.impeded.Load().vips,
-		Grade: firstGrade(), Members: p.expected(), Draining: drained, Timing: speaker.Timing{Lasting: lasting},
+		Grade: initialGrade(), Members: p.expectedMembers(), Draining: drained, Timing: speaker.Timing{LongLifetime: longLifetime},
 		IgnoreGrade: !p.config.VIP.MoveByGrade,
-		Kernel:      p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.observe,
-		KeepFlows: p.flows.lasts(), Kept: p.flows.kept(), Share: p.flows.share,
-		Routers: p.routers, RoutersChanged: p.routers.changed, Serve: p.serve, Resumed: p.routers.resumed,
+		Kernel:      p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
+		KeepFlows: p.flows.drainDuration(), DrainDeadlines: p.flows.drainDeadlines(), Share: p.flows.setHolders,
+		Routers: p.routers, RoutersChanged: p.routers.changed, Serve: p.onServersChanged, Resumed: p.routers.resumed,
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
 	})
 	return err
 }
 
 // expectedMembers returns the number of other hosts in gossip.members.
-func (p *Process) expected() int {
+func (p *Process) expectedMembers() int {
 	return p.config.Gossip.OtherMembers(p.host)
 }
 
@@ -270,16 +270,16 @@ func (p *Process) Publish(state []byte) {
 }
 
 // onTransition is called from the speaker's goroutine whenever a VIP changes its state on this host.
-func (p *Process) observe(t speaker.Transition) {
+func (p *Process) onTransition(t speaker.Transition) {
 	p.transitionCounts.count(t)
-	p.hooks.notifyOf(t)
+	p.hooks.enqueue(t)
 	if p.floating != nil {
-		p.floating.observe(t)
+		p.floating.onTransition(t)
 	}
 	p.throttle.yield()
-	p.flows.notifyOf(t)
+	p.flows.onTransition(t)
 	if p.services != nil && p.services.copier != nil && t.To == speaker.Active {
-		p.services.copier.Taken()
+		p.services.copier.NotifyTakeover()
 	}
 }
 
@@ -292,11 +292,11 @@ func (p *Process) Run(ctx context.Context) error {
 	defer endThird()
 	runs := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
-		shutdown.Go(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
+		shutdown.StartStage(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
-		shutdown.Go(first, g, endSecond, p.runSpeaker)
+		shutdown.StartStage(first, g, endSecond, p.runSpeaker)
 		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
-		runs = append(runs, p.proxyHealth, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
+		runs = append(runs, p.runProxyCheck, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.floating != nil {
 		runs = append(runs, p.floating.assigner.Run, p.floating.watcher.Run)
@@ -305,8 +305,8 @@ func (p *Process) Run(ctx context.Context) error {
 		p.gossip.HandleQueries(p.queryHandler(second))
 		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run, p.members.history.run)
 	}
-	shutdown.Go(second, g, endThird, runs...)
-	shutdown.Go(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)
+	shutdown.StartStage(second, g, endThird, runs...)
+	shutdown.StartStage(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)
 	err := g.Wait()
 	if closeErr := p.close(); err == nil {
 		err = closeErr

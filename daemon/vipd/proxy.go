@@ -25,20 +25,20 @@ import (
 // proxyCheck is the health check of the local nginx. If it fails, the virtual IPs (VIPs) move to another host.
 // It polls nginx's state on the control socket. While nginx is healthy, it mostly sends cheaper pings ("echoes") instead.
 type proxyCheck struct {
-	log     *slog.Logger
-	state   func(ctx context.Context) (luapush.State, error)
-	echo    func(ctx context.Context) (echoer, error) // nil disables echoes
-	every   func(ctx context.Context, period time.Duration, f func()) error
-	close   func()
-	timeout time.Duration // after this time without a response, nginx counts as hung
-	look    func(pids []int) condition
-	veto    func() string // returns another reason why this host must not serve, or ""
+	log      *slog.Logger
+	state    func(ctx context.Context) (luapush.State, error)
+	echo     func(ctx context.Context) (echoer, error) // nil disables echoes
+	every    func(ctx context.Context, period time.Duration, f func()) error
+	close    func()
+	timeout  time.Duration // after this time without a response, nginx counts as hung
+	diagnose func(pids []int) stallCause
+	veto     func() string // returns another reason why this host must not serve, or ""
 
 	relay relayCheck
 
-	pids      []int  // of the workers, from the last response
-	luaBuild  string // version of nginx's Lua code, from the last response
-	echoFails string // a version that is too old to support echoes
+	pids             []int  // of the workers, from the last response
+	luaBuild         string // version of nginx's Lua code, from the last response
+	buildWithoutEcho string // a version that is too old to support echoes
 	// newWorkers is set if the last poll found different workers. More may be starting, so the state must be polled again soon.
 	newWorkers bool
 }
@@ -46,30 +46,30 @@ type proxyCheck struct {
 const (
 	// statePollInterval is the time between two polls. A dead nginx is noticed within that time, and a hung nginx after that time plus
 	// the timeout.
-	checkEvery = 30 * time.Millisecond
+	statePollInterval = 30 * time.Millisecond
 	// starvedTimeouts is how many timeouts in a row are tolerated while the workers are waiting for a CPU.
 	// With 30 busy processes on two cores, a total of 0.4 s proved too short.
 	starvedTimeouts = 10
 	// If a timer fires more than maxTimerDelay late, this process itself was suspended or starved.
-	late = 50 * time.Millisecond
+	maxTimerDelay = 50 * time.Millisecond
 	// requestTimeout ends requests that the check has already given up on.
-	questionLimit = 10 * time.Second
+	requestTimeout = 10 * time.Second
 )
 
 func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
-	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: questionLimit, FailFastWhenFull: true})
+	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: requestTimeout, FailFastWhenFull: true})
 	p := &proxyCheck{
-		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), look: diagnose,
+		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), diagnose: diagnose,
 		every: tick.Every, veto: func() string { return "" },
 	}
-	if p.timeout >= 2*echoEvery { // Echoes are too infrequent for a shorter timeout.
+	if p.timeout >= 2*echoInterval { // Echoes are too infrequent for a shorter timeout.
 		p.echo = func(ctx context.Context) (echoer, error) { return client.Echo(ctx) }
 	}
 	return p
 }
 
 // pollResult is the result of one request for nginx's state.
-type answer struct {
+type pollResult struct {
 	state luapush.State
 	err   error
 }
@@ -78,30 +78,30 @@ type answer struct {
 func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	last := speaker.Health{Reason: "not asked yet"}
 	first := true
-	ticker := time.NewTicker(checkEvery)
+	ticker := time.NewTicker(statePollInterval)
 	defer ticker.Stop()
-	var echoes *echoes
+	var echoes *echoSession
 	for {
-		now := p.ask(ctx, echoes.overdue)
+		current := p.checkOnce(ctx, echoes.overdue)
 		echoes.end()
 		echoes = nil
 		if ctx.Err() != nil {
 			return nil
 		}
-		if now.Ready && p.relay.lost() {
-			now = speaker.Health{Why: speaker.Silent, Reason: "the stream process does not answer: systemctl restart headgate-stream"}
+		if current.Ready && p.relay.lost() {
+			current = speaker.Health{Why: speaker.Silent, Reason: "the stream process does not answer: systemctl restart headgate-stream"}
 		}
 		if why := p.veto(); why != "" {
-			now = speaker.Health{Reason: why}
+			current = speaker.Health{Reason: why}
 		}
-		if first || now != last {
-			p.notifyOf(now, last)
+		if first || current != last {
+			p.logChange(current, last)
 			first = false
-			last = now
-			send(now)
+			last = current
+			send(current)
 		}
-		if now.Ready {
-			echoes = p.followEchoes(ctx)
+		if current.Ready {
+			echoes = p.runEchoSession(ctx)
 		}
 		select {
 		case <-ctx.Done():
@@ -112,35 +112,35 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	}
 }
 
-func (p *proxyCheck) notifyOf(now, last speaker.Health) {
-	if now.Ready != last.Ready {
-		p.log.Info("the proxy's health changed", "ready", now.Ready, "reason", now.Reason)
+func (p *proxyCheck) logChange(current, last speaker.Health) {
+	if current.Ready != last.Ready {
+		p.log.Info("the proxy's health changed", "ready", current.Ready, "reason", current.Reason)
 	}
 }
 
 // checkOnce polls nginx and returns its health. An nginx that is starved of CPU gets more time than a hung nginx, so that a busy host
 // does not hand its VIPs to an equally busy host. Time during which this process was not running does not count.
 // echoOverdue reports whether an echo is still unanswered. In that case, a part of the first timeout has already passed.
-func (p *proxyCheck) ask(ctx context.Context, overdue func() bool) speaker.Health {
+func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) speaker.Health {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan answer, 1) // buffered, so that the goroutine never blocks
-	go func() { answers <- p.poll(ctx) }()
-	for waits, short := 0, overdue(); waits < starvedTimeouts; short = false {
+	results := make(chan pollResult, 1) // buffered, so that the goroutine never blocks
+	go func() { results <- p.poll(ctx) }()
+	for timeouts, shortened := 0, echoOverdue(); timeouts < starvedTimeouts; shortened = false {
 		limit := p.timeout
-		if short {
+		if shortened {
 			limit -= echoLead
 		}
-		a, in, answered := await(ctx, answers, limit)
+		result, timerOnTime, responded := awaitResult(ctx, results, limit)
 		switch {
-		case answered:
-			return p.judge(a)
+		case responded:
+			return p.evaluate(result)
 		case ctx.Err() != nil:
 			return speaker.Health{}
-		case in:
-			waits++
-			if p.look(p.pids) == hung && (!short || overdue()) {
-				waits = starvedTimeouts
+		case timerOnTime:
+			timeouts++
+			if p.diagnose(p.pids) == hung && (!shortened || echoOverdue()) {
+				timeouts = starvedTimeouts
 			}
 		}
 	}
@@ -149,56 +149,56 @@ func (p *proxyCheck) ask(ctx context.Context, overdue func() bool) speaker.Healt
 
 // poll requests the proxy's state. If a worker crashes while it responds, poll tries again at once: a client may have caused the crash,
 // so it must not move the VIPs. This does not delay a failover, because a dead proxy refuses the next connection.
-func (p *proxyCheck) poll(ctx context.Context) (a answer) {
+func (p *proxyCheck) poll(ctx context.Context) (result pollResult) {
 	const maxTries = 3
 	for range maxTries {
-		a.state, a.err = p.state(ctx)
-		if !errors.Is(a.err, io.EOF) && !errors.Is(a.err, io.ErrUnexpectedEOF) {
+		result.state, result.err = p.state(ctx)
+		if !errors.Is(result.err, io.EOF) && !errors.Is(result.err, io.ErrUnexpectedEOF) {
 			break
 		}
 	}
-	return a
+	return result
 }
 
 // awaitResult waits for a result until the limit. timerOnTime is false if the timer fired late, so that the timeout proves nothing.
-func await(ctx context.Context, answers <-chan answer, limit time.Duration) (a answer, in, answered bool) {
+func awaitResult(ctx context.Context, results <-chan pollResult, limit time.Duration) (result pollResult, timerOnTime, responded bool) {
 	begin := time.Now()
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
-	case a = <-answers:
-		return a, true, true
+	case result = <-results:
+		return result, true, true
 	case <-ctx.Done():
-		return answer{}, true, false
+		return pollResult{}, true, false
 	case <-timer.C:
-		return answer{}, time.Since(begin) < limit+late, false
+		return pollResult{}, time.Since(begin) < limit+maxTimerDelay, false
 	}
 }
 
 // evaluate derives nginx's health from a poll, and remembers the workers.
-func (p *proxyCheck) judge(a answer) speaker.Health {
+func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	switch {
-	case errors.Is(a.err, luapush.ErrFull):
+	case errors.Is(result.err, luapush.ErrFull):
 		// Moving the VIP would cut every connection of this host, and bring the same load to the next one.
 		return speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}
-	case errors.Is(a.err, luapush.ErrUnreachable):
+	case errors.Is(result.err, luapush.ErrUnreachable):
 		return speaker.Health{Why: speaker.Dead, Reason: "nobody answers on the proxy's control socket"}
-	case a.err != nil:
-		return speaker.Health{Why: speaker.Silent, Reason: "the proxy's control socket: " + a.err.Error()}
+	case result.err != nil:
+		return speaker.Health{Why: speaker.Silent, Reason: "the proxy's control socket: " + result.err.Error()}
 	}
 	before := p.pids
 	p.pids = nil
-	p.luaBuild = a.state.LuaBuild
-	for _, w := range a.state.Workers {
+	p.luaBuild = result.state.LuaBuild
+	for _, w := range result.state.Workers {
 		p.pids = append(p.pids, w.PID)
 	}
 	p.newWorkers = before != nil && !slices.Equal(before, p.pids)
 	switch {
-	case a.state.Revision == 0:
+	case result.state.Revision == 0:
 		return speaker.Health{Why: speaker.Dead, Reason: "the proxy has no complete revision yet"}
-	case len(a.state.Workers) == 0:
+	case len(result.state.Workers) == 0:
 		return speaker.Health{Why: speaker.Dead, Reason: "no worker of the proxy reports"}
-	case a.state.Listeners != nil && *a.state.Listeners == 0:
+	case result.state.Listeners != nil && *result.state.Listeners == 0:
 		// If anything accepts connections on the VIP's ports, it must be another program.
 		return speaker.Health{Why: speaker.Dead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}
 	}
@@ -206,16 +206,16 @@ func (p *proxyCheck) judge(a answer) speaker.Health {
 }
 
 // stallCause is the reason why nginx does not respond.
-type condition int
+type stallCause int
 
 const (
-	hung    condition = iota // The workers are stopped, gone, or asleep despite a pending request.
-	starved                  // The workers are waiting for a CPU or a disk.
+	hung    stallCause = iota // The workers are stopped, gone, or asleep despite a pending request.
+	starved                   // The workers are waiting for a CPU or a disk.
 )
 
 // diagnose reads the workers' states (proc_pid_stat(5)). If they sleep, it also reads the length of the run queue (proc_loadavg(5)), because on
 // a busy machine a woken worker may not have run yet.
-func diagnose(pids []int) condition {
+func diagnose(pids []int) stallCause {
 	asleep := false
 	for _, pid := range pids {
 		switch state := process.ByPID(pid).State(); {
@@ -225,8 +225,8 @@ func diagnose(pids []int) condition {
 			asleep = true
 		}
 	}
-	const crowd = 2
-	if asleep && runnable() > crowd*runtime.NumCPU() {
+	const maxRunnablePerCPU = 2
+	if asleep && runnable() > maxRunnablePerCPU*runtime.NumCPU() {
 		return starved
 	}
 	return hung
@@ -248,7 +248,7 @@ func runnable() int {
 }
 
 // runProxyCheck runs the health checks of nginx and the stream process, and reports the results to the VIP state machine.
-func (p *Process) proxyHealth(ctx context.Context) error {
+func (p *Process) runProxyCheck(ctx context.Context) error {
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	checks.Go(func() { p.proxy.relay.run(ctx, assemble.PathsOf(p.config)) })

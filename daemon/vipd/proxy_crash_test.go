@@ -12,7 +12,7 @@ import (
 )
 
 // The health check retries when a worker drops the connection, because the other nginx workers may still be serving.
-func TestAWorkerThatCrashesDuringAPollIsNoDeadProxy(t *testing.T) {
+func TestProxyCheckRetriesAfterAWorkerCrash(t *testing.T) {
 	for name, c := range map[string]struct {
 		failures  []error // the errors of the first requests; later requests succeed
 		wantReady bool
@@ -23,15 +23,15 @@ func TestAWorkerThatCrashesDuringAPollIsNoDeadProxy(t *testing.T) {
 		"no worker survives":      {[]error{io.EOF, io.EOF, io.EOF}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := check(nil, hung)
+			p := newTestProxyCheck(nil, hung)
 			requests := 0
 			p.state = func(context.Context) (luapush.State, error) {
 				if requests++; requests <= len(c.failures) {
 					return luapush.State{}, fmt.Errorf("%w: %w", luapush.ErrUnreachable, c.failures[requests-1])
 				}
-				return serving(), nil
+				return healthyProxyState(), nil
 			}
-			if got := p.ask(t.Context(), func() bool { return false }); got.Ready != c.wantReady {
+			if got := p.checkOnce(t.Context(), func() bool { return false }); got.Ready != c.wantReady {
 				t.Errorf("%s: got %+v", name, got)
 			}
 		})

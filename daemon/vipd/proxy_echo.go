@@ -13,24 +13,24 @@ import (
 const (
 	// An echo is a cheap ping to one nginx worker. While echoes succeed, the health check rarely has to poll nginx's full state.
 	// echoInterval equals the heartbeat interval, so that one wake-up sends both.
-	echoEvery = 50 * time.Millisecond
+	echoInterval = 50 * time.Millisecond
 	// echoLead is deducted from the next poll's timeout if an echo is overdue. That way, a hung nginx is detected just as fast as with
 	// polling alone: statePollInterval plus the timeout after its last response.
-	echoLead = 2*echoEvery - checkEvery
+	echoLead = 2*echoInterval - statePollInterval
 	// maxStatePollInterval is how often the state is polled while echoes succeed. A poll costs as much as twenty echoes.
-	stateEvery = 5 * time.Second
+	maxStatePollInterval = 5 * time.Second
 )
 
 // echoer is a connection for echoes. luapush.Echo implements it.
 type echoer interface {
-	Ask() error
-	Await() error
+	Ping() error
+	AwaitReply() error
 	Close()
 }
 
 // echoSession is a series of echoes to one worker. A failed echo does not make nginx unhealthy, because other workers may still serve.
 // It only triggers a poll of the full state.
-type echoes struct {
+type echoSession struct {
 	conn       echoer
 	unanswered atomic.Bool
 	last       atomic.Bool   // end the session after the next reply
@@ -40,8 +40,8 @@ type echoes struct {
 // runEchoSession sends echoes until the state must be polled again. That is the case if the worker closes the connection or replies
 // late, if this host must stop serving for another reason, or after maxStatePollInterval.
 // The caller must call end on the result, which is nil if no session was started.
-func (p *proxyCheck) followEchoes(ctx context.Context) *echoes {
-	if p.echo == nil || p.echoFails == p.luaBuild {
+func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
+	if p.echo == nil || p.buildWithoutEcho == p.luaBuild {
 		return nil
 	}
 	conn, err := p.echo(ctx)
@@ -50,36 +50,36 @@ func (p *proxyCheck) followEchoes(ctx context.Context) *echoes {
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	e := &echoes{conn: conn, ended: make(chan struct{})}
+	e := &echoSession{conn: conn, ended: make(chan struct{})}
 	e.unanswered.Store(true) // Opening the connection counts as the first echo.
-	go func() { stop(e.read()) }()
-	asked := time.Now()
-	until := time.Now().Add(tick.Until(stateEvery) - echoEvery/2)
-	_ = p.every(ctx, echoEvery, func() { // If the timer fails, the caller falls back to polling.
+	go func() { stop(e.readReplies()) }()
+	sentAt := time.Now()
+	pollAt := time.Now().Add(tick.Until(maxStatePollInterval) - echoInterval/2)
+	_ = p.every(ctx, echoInterval, func() { // If the timer fails, the caller falls back to polling.
 		now := time.Now()
 		switch unanswered := e.unanswered.Load(); {
-		case unanswered && now.Sub(asked) < echoEvery*9/10: // The worker has not had a full interval yet.
+		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // The worker has not had a full interval yet.
 		case unanswered || p.relay.lost() || p.veto() != "":
 			stop(nil)
 		default:
-			asked = now
+			sentAt = now
 			// End the session right after a reply. Otherwise a hang that begins between that reply and the poll would be detected late.
-			e.last.Store(p.newWorkers || now.After(until))
+			e.last.Store(p.newWorkers || now.After(pollAt))
 			e.unanswered.Store(true)
-			_ = conn.Ask() // readReplies notices a broken connection.
+			_ = conn.Ping() // readReplies notices a broken connection.
 		}
 	})
 	if errors.Is(context.Cause(ctx), luapush.ErrNoEcho) {
-		p.echoFails = p.luaBuild
+		p.buildWithoutEcho = p.luaBuild
 	}
 	return e
 }
 
 // readReplies records replies until the session's last reply, or until the connection fails.
-func (e *echoes) read() error {
+func (e *echoSession) readReplies() error {
 	defer close(e.ended)
 	for {
-		err := e.conn.Await()
+		err := e.conn.AwaitReply()
 		last := e.last.Load() // Read this first, because the next line allows another echo.
 		e.unanswered.Store(false)
 		if err != nil || last {
@@ -89,10 +89,10 @@ func (e *echoes) read() error {
 }
 
 // overdue reports whether an echo is unanswered while the connection is still open. e may be nil.
-func (e *echoes) overdue() bool { return e != nil && e.unanswered.Load() }
+func (e *echoSession) overdue() bool { return e != nil && e.unanswered.Load() }
 
 // end closes the connection. e may be nil.
-func (e *echoes) end() {
+func (e *echoSession) end() {
 	if e != nil {
 		e.conn.Close()
 		<-e.ended

@@ -15,28 +15,28 @@ import (
 // fakeWorker imitates an nginx worker that responds to echoes, the cheap pings that are sent between two polls of nginx's state. After
 // responsesLeft responses it fails with finalErr, or hangs if finalErr is nil.
 type fakeWorker struct {
-	answers   int
-	then      error
-	questions chan struct{}
-	closed    chan struct{}
+	responsesLeft int
+	finalErr      error
+	requests      chan struct{}
+	closed        chan struct{}
 }
 
 func (w *fakeWorker) open(context.Context) (echoer, error) {
-	w.questions, w.closed = make(chan struct{}, 1), make(chan struct{})
-	return w, w.Ask()
+	w.requests, w.closed = make(chan struct{}, 1), make(chan struct{})
+	return w, w.Ping()
 }
 
-func (w *fakeWorker) Ask() error { w.questions <- struct{}{}; return nil }
-func (w *fakeWorker) Close()     { close(w.closed) }
+func (w *fakeWorker) Ping() error { w.requests <- struct{}{}; return nil }
+func (w *fakeWorker) Close()      { close(w.closed) }
 
-func (w *fakeWorker) Await() error {
-	if w.answers == 0 && w.then != nil {
-		return w.then
+func (w *fakeWorker) AwaitReply() error {
+	if w.responsesLeft == 0 && w.finalErr != nil {
+		return w.finalErr
 	}
-	if w.answers > 0 {
+	if w.responsesLeft > 0 {
 		select {
-		case <-w.questions:
-			w.answers--
+		case <-w.requests:
+			w.responsesLeft--
 			return nil
 		case <-w.closed:
 		}
@@ -46,8 +46,8 @@ func (w *fakeWorker) Await() error {
 }
 
 // newEchoCheck returns a health check that sends echoes to w. Its ticker uses the fake clock of synctest.
-func echoing(w *fakeWorker) *proxyCheck {
-	p := check(&fakeProxy{state: serving()}, hung)
+func newEchoCheck(w *fakeWorker) *proxyCheck {
+	p := newTestProxyCheck(&fakeProxy{state: healthyProxyState()}, hung)
 	p.luaBuild, p.echo = "build", w.open
 	p.every = func(ctx context.Context, period time.Duration, f func()) error {
 		for {
@@ -63,29 +63,29 @@ func echoing(w *fakeWorker) *proxyCheck {
 }
 
 // An echo session must end whenever the full state has to be polled. Each case checks when that happens.
-func TestWhatEndsTheEchoes(t *testing.T) {
+func TestWhenAnEchoSessionEnds(t *testing.T) {
 	for name, c := range map[string]struct {
-		worker  fakeWorker
-		veto    string // a reason why this host must not serve
-		took    time.Duration
-		overdue bool // an echo is unanswered at the end
-		changed bool
+		worker         fakeWorker
+		veto           string // a reason why this host must not serve
+		wantDuration   time.Duration
+		wantOverdue    bool // an echo is unanswered at the end
+		workersChanged bool
 	}{
-		"the state is due":    {worker: fakeWorker{answers: 1000}, took: stateEvery},
-		"new workers":         {worker: fakeWorker{answers: 1000}, took: echoEvery, changed: true},
-		"closed":              {worker: fakeWorker{answers: 3, then: io.EOF}, took: 2 * echoEvery},
-		"hung":                {worker: fakeWorker{answers: 3}, took: 4 * echoEvery, overdue: true},
-		"hung from the start": {took: echoEvery, overdue: true},
-		"must not serve":      {worker: fakeWorker{answers: 1000}, veto: "another host has this name", took: echoEvery},
+		"the state is due":    {worker: fakeWorker{responsesLeft: 1000}, wantDuration: maxStatePollInterval},
+		"new workers":         {worker: fakeWorker{responsesLeft: 1000}, wantDuration: echoInterval, workersChanged: true},
+		"closed":              {worker: fakeWorker{responsesLeft: 3, finalErr: io.EOF}, wantDuration: 2 * echoInterval},
+		"hung":                {worker: fakeWorker{responsesLeft: 3}, wantDuration: 4 * echoInterval, wantOverdue: true},
+		"hung from the start": {wantDuration: echoInterval, wantOverdue: true},
+		"must not serve":      {worker: fakeWorker{responsesLeft: 1000}, veto: "another host has this name", wantDuration: echoInterval},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p, begin := echoing(&c.worker), time.Now()
-				p.veto, p.newWorkers = func() string { return c.veto }, c.changed
-				e := p.followEchoes(t.Context())
-				defer e.end()
-				if time.Since(begin) != c.took || e.overdue() != c.overdue {
-					t.Errorf("after %s, overdue: %t; want %s and %t", time.Since(begin), e.overdue(), c.took, c.overdue)
+				p, begin := newEchoCheck(&c.worker), time.Now()
+				p.veto, p.newWorkers = func() string { return c.veto }, c.workersChanged
+				session := p.runEchoSession(t.Context())
+				defer session.end()
+				if time.Since(begin) != c.wantDuration || session.overdue() != c.wantOverdue {
+					t.Errorf("after %s, overdue: %t; want %s and %t", time.Since(begin), session.overdue(), c.wantDuration, c.wantOverdue)
 				}
 			})
 		})
@@ -95,14 +95,14 @@ func TestWhatEndsTheEchoes(t *testing.T) {
 // A build of the Lua code that does not support echoes gets no more of them until nginx loads another build.
 func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := echoing(&fakeWorker{then: luapush.ErrNoEcho})
-		p.followEchoes(t.Context()).end()
-		if p.followEchoes(t.Context()) != nil {
+		p := newEchoCheck(&fakeWorker{finalErr: luapush.ErrNoEcho})
+		p.runEchoSession(t.Context()).end()
+		if p.runEchoSession(t.Context()) != nil {
 			t.Error("the same build is asked again")
 		}
 		p.luaBuild = "newer"
-		e := p.followEchoes(t.Context())
-		if e.end(); e == nil {
+		session := p.runEchoSession(t.Context())
+		if session.end(); session == nil {
 			t.Error("a newer build is not asked")
 		}
 	})
@@ -111,39 +111,39 @@ func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 // The worker hangs after its echo at 100 ms. If all workers hang, the check must notice it as quickly as it would with polls alone. If
 // another worker still responds, nginx stays healthy.
 func TestAHungWorker(t *testing.T) {
-	const last = 2 * echoEvery
+	const lastEcho = 2 * echoInterval
 	for name, c := range map[string]struct {
-		others time.Duration // the response time of the other workers; -1 means no response
-		look   condition     // hung, or starved of CPU
-		failed time.Duration // 0 means that the check never fails
+		pollDelay    time.Duration // the response time of the other workers; -1 means no response
+		cause        stallCause    // hung, or starved of CPU
+		wantFailedAt time.Duration // 0 means that the check never fails
 	}{
-		"all hang":        {-1, hung, last + checkEvery + 100*time.Millisecond},
-		"all starve":      {-1, starved, last + checkEvery + time.Second},
+		"all hang":        {-1, hung, lastEcho + statePollInterval + 100*time.Millisecond},
+		"all starve":      {-1, starved, lastEcho + statePollInterval + time.Second},
 		"another answers": {time.Millisecond, hung, 0},
 		"another starves": {500 * time.Millisecond, starved, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p, begin := echoing(&fakeWorker{answers: 3}), time.Now()
-				p.look = func([]int) condition { return c.look }
+				p, begin := newEchoCheck(&fakeWorker{responsesLeft: 3}), time.Now()
+				p.diagnose = func([]int) stallCause { return c.cause }
 				p.state = func(ctx context.Context) (luapush.State, error) {
-					proxy := fakeProxy{state: serving()}
-					if proxy.state.LuaBuild = "build"; time.Since(begin) > last {
-						proxy.after = c.others
+					proxy := fakeProxy{state: healthyProxyState()}
+					if proxy.state.LuaBuild = "build"; time.Since(begin) > lastEcho {
+						proxy.delay = c.pollDelay
 					}
-					return proxy.ask(ctx)
+					return proxy.getState(ctx)
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 				defer cancel()
-				var failed time.Duration
+				var failedAt time.Duration
 				err := p.run(ctx, func(h speaker.Health) {
 					if !h.Ready {
-						failed = time.Since(begin)
+						failedAt = time.Since(begin)
 						cancel()
 					}
 				})
-				if err != nil || failed != c.failed {
-					t.Errorf("failed after %s, want %s; %v", failed, c.failed, err)
+				if err != nil || failedAt != c.wantFailedAt {
+					t.Errorf("failed after %s, want %s; %v", failedAt, c.wantFailedAt, err)
 				}
 			})
 		})
@@ -155,8 +155,8 @@ func TestALateEchoRestoresTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answered atomic.Bool
 		time.AfterFunc(10*time.Millisecond, func() { answered.Store(true) })
-		p := check(&fakeProxy{state: serving(), after: 90 * time.Millisecond}, hung)
-		if h := p.ask(t.Context(), func() bool { return !answered.Load() }); !h.Ready {
+		p := newTestProxyCheck(&fakeProxy{state: healthyProxyState(), delay: 90 * time.Millisecond}, hung)
+		if h := p.checkOnce(t.Context(), func() bool { return !answered.Load() }); !h.Ready {
 			t.Errorf("%+v", h)
 		}
 	})

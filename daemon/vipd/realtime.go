@@ -11,7 +11,7 @@ import (
 )
 
 // realtimePriority is low for a real-time process, so that important kernel threads still take precedence.
-const priority = 10
+const realtimePriority = 10
 
 // maxRounds limits the passes over the threads. One pass may not be enough, because Go can start a thread meanwhile.
 const maxRounds = 10
@@ -19,9 +19,9 @@ const maxRounds = 10
 // EnableRealtime switches the process to SCHED_RR (sched(7)), so that heartbeats stay on time on a busy host.
 // It changes all threads, because Go's timers and network poller can run on any of them. New threads inherit the policy.
 // An endless loop cannot freeze the host, because the kernel reserves 5% of each CPU for other processes (sched_rt_runtime_us).
-func Realtime() error {
+func EnableRealtime() error {
 	for range maxRounds {
-		changed, err := realtimeThreads()
+		changed, err := makeThreadsRealtime()
 		if err != nil || !changed {
 			return err
 		}
@@ -30,7 +30,7 @@ func Realtime() error {
 }
 
 // makeThreadsRealtime switches all current threads to SCHED_RR, and reports whether it changed any.
-func realtimeThreads() (bool, error) {
+func makeThreadsRealtime() (bool, error) {
 	ids, err := process.Host.Self().Threads()
 	if err != nil {
 		return false, fmt.Errorf("list the threads: %w", err)
@@ -41,7 +41,7 @@ func realtimeThreads() (bool, error) {
 		if err == nil && have.Policy == unix.SCHED_RR {
 			continue
 		}
-		err = unix.SchedSetAttr(id, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_RR, Priority: priority}, 0)
+		err = unix.SchedSetAttr(id, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_RR, Priority: realtimePriority}, 0)
 		if errors.Is(err, unix.ESRCH) {
 			continue // The thread has exited.
 		}

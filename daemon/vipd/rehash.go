@@ -20,9 +20,9 @@ import (
 
 const (
 	// joinTimeout is how long a starting host waits to be included in the forwarding ring. After that, it announces its addresses anyway.
-	joinLimit = 5 * time.Second
+	joinTimeout = 5 * time.Second
 	// joinPollInterval is how often the host checks during that time.
-	joinCheck = 20 * time.Millisecond
+	joinPollInterval = 20 * time.Millisecond
 )
 
 // rehash keeps connections alive when BGP routers redistribute traffic (an ECMP rehash), for example because a host has joined.
@@ -43,7 +43,7 @@ func (p *Process) openRehash() {
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		r.waiting.Store(!p.routers.alone)
 		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
-			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Shared: r.share, Log: p.log.With("component", "flows"),
+			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), OnRingChange: r.setShares, Log: p.log.With("component", "flows"),
 		})
 	}
 	p.rehash = r
@@ -52,7 +52,7 @@ func (p *Process) openRehash() {
 }
 
 // refresh makes run reread the hosts and addresses. It does not block, and r may be nil.
-func (r *rehash) look() {
+func (r *rehash) refresh() {
 	if r == nil {
 		return
 	}
@@ -60,21 +60,21 @@ func (r *rehash) look() {
 }
 
 // expectRehash tells the tunnel that the set of hosts that announce an address is changing.
-func (r *rehash) expect() {
+func (r *rehash) expectRehash() {
 	if r.tunnel != nil {
-		r.tunnel.Unsettle()
+		r.tunnel.ExpectRehash()
 	}
-	r.look()
+	r.refresh()
 }
 
-func (r *rehash) share(s drain.Shares) {
+func (r *rehash) setShares(s drain.Shares) {
 	r.shares.Store(&s)
-	r.p.services.copier.Reshared()
-	r.look()
+	r.p.services.copier.NotifyPortsReassigned()
+	r.refresh()
 }
 
 // ownerOfPort returns the host whose range contains a NAT source port.
-func (r *rehash) home(port uint16) string { return r.shares.Load().Home(port) }
+func (r *rehash) ownerOfPort(port uint16) string { return r.shares.Load().Home(port) }
 
 func (r *rehash) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
@@ -84,7 +84,7 @@ func (r *rehash) run(ctx context.Context) error {
 	} else if err := drain.RemoveTunnel(); err != nil {
 		r.p.log.Warn("the tunnel of an earlier configuration stays", "err", err)
 	}
-	var joinBy time.Time // zero until there is a BGP address
+	var joinDeadline time.Time // zero until there is a BGP address
 	var again <-chan time.Time
 	for {
 		plan := r.plan()
@@ -93,23 +93,23 @@ func (r *rehash) run(ctx context.Context) error {
 			r.tunnel.Set(plan)
 		}
 		if len(plan.Routed) > 0 {
-			r.p.services.setPorts(r.ports())
+			r.p.services.setPorts(r.sourcePortRange())
 			next = tick.After(time.Second)
 		}
 		if len(plan.Routed) > 0 && r.tunnel != nil {
-			if joinBy.IsZero() {
-				joinBy = time.Now().Add(joinLimit)
+			if joinDeadline.IsZero() {
+				joinDeadline = time.Now().Add(joinTimeout)
 				g.Go(func() error { return r.watchTables(ctx) })
 			}
-			if !r.join(joinBy) {
-				next = time.After(joinCheck)
+			if !r.tryJoin(joinDeadline) {
+				next = time.After(joinPollInterval)
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return g.Wait()
 		case <-r.wake:
-			again = time.After(joinCheck) // Check again soon, because the VIP status lags behind the notification.
+			again = time.After(joinPollInterval) // Check again soon, because the VIP status lags behind the notification.
 		case <-again:
 		case <-next:
 		}
@@ -125,32 +125,32 @@ func (r *rehash) watchTables(ctx context.Context) error {
 
 // tryJoin allows announcements once this host is part of the ring, or the deadline has passed.
 // While a VIP is in the state Init, this host does not know the other hosts yet.
-func (r *rehash) join(by time.Time) (joined bool) {
+func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	if !r.waiting.Load() {
 		return true
 	}
-	listening := slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool { return v.Mode.BGP() && v.State == speaker.Init })
-	if (listening || !r.prepared()) && time.Now().Before(by) {
+	initializing := slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool { return v.Mode.BGP() && v.State == speaker.Init })
+	if (initializing || !r.prepared()) && time.Now().Before(deadline) {
 		return false
 	}
 	r.waiting.Store(false)
-	r.p.routers.signal()
+	r.p.routers.signalChange()
 	return true
 }
 
 // prepared reports whether this host can receive traffic without breaking the connections of other hosts.
-func (r *rehash) prepared() bool { return r.tunnel.Prepared() && r.p.services.direct.Informed() }
+func (r *rehash) prepared() bool { return r.tunnel.Prepared() && r.p.services.direct.PinsSynced() }
 
 // rejoined reports whether this host may announce again after its BGP sessions came back at the given time.
 // If it seems to be alone in the ring, it first waits long enough to receive heartbeats from other hosts.
 func (r *rehash) rejoined(since time.Time) bool {
 	s := r.status()
 	waited := time.Since(since)
-	if s == nil || s.Error != "" || len(s.Unreachable) > 0 || waited > joinLimit {
+	if s == nil || s.Error != "" || len(s.Unreachable) > 0 || waited > joinTimeout {
 		return true
 	}
-	listen := max(time.Second, time.Duration(r.p.config.VIP.Heartbeat)*time.Duration(r.p.config.VIP.Misses))
-	return r.prepared() && (s.Hosts > 1 || waited > listen)
+	heartbeatWait := max(time.Second, time.Duration(r.p.config.VIP.Heartbeat)*time.Duration(r.p.config.VIP.Misses))
+	return r.prepared() && (s.Hosts > 1 || waited > heartbeatWait)
 }
 
 func (r *rehash) plan() drain.Plan {
@@ -169,7 +169,7 @@ func (r *rehash) plan() drain.Plan {
 
 // sourcePortRange returns this host's lowest and highest NAT source port. It returns zeros if the tunnel does not work, because a
 // pod's reply could then reach a host that cannot pass it on.
-func (r *rehash) ports() [2]uint16 {
+func (r *rehash) sourcePortRange() [2]uint16 {
 	if !r.p.routers.alone && (r.tunnel == nil || len(r.problems()) > 0) {
 		return [2]uint16{}
 	}
@@ -211,19 +211,19 @@ func (r *rehash) problems() (list []string) {
 
 // addBGPAddresses tells the NAT rules which addresses are announced by BGP. autoSNAT is set if vip.snat has its default value.
 // Pods behind the uplink are then assumed to be able to reply to those addresses through the routers.
-func (p *placement) route(s site, auto bool) { //nolint:revive // flag-parameter: a setting
+func (p *placement) addBGPAddresses(s hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
 		if p.modes[a].BGP() {
 			p.network.Routed = append(p.network.Routed, a)
 		}
-		if p.modes[a].BGP() && auto && s.networkOf(a) >= 0 {
+		if p.modes[a].BGP() && autoSNAT && s.networkOf(a) >= 0 {
 			p.network.Unanswered = append(p.network.Unanswered, a)
 		}
 		if p.modes[a] == speaker.ByAll {
 			p.network.Spread = append(p.network.Spread, a)
 		}
 	}
-	if uplink := s.uplink(p.plan); auto && uplink != "" && len(p.network.Routed) > 0 {
+	if uplink := s.uplink(p.plan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
 		for _, iface := range append([]string{uplink}, s.tunnels[uplink]...) {
 			p.network.Returns = append(p.network.Returns, nat.Return{Interface: iface, Routed: true})
 		}
@@ -231,7 +231,7 @@ func (p *placement) route(s site, auto bool) { //nolint:revive // flag-parameter
 }
 
 // isECMP reports whether all hosts announce the address.
-func (s *services) spread(a netip.Addr) bool { return s.served.Load().modes[a] == speaker.ByAll }
+func (s *services) isECMP(a netip.Addr) bool { return s.served.Load().modes[a] == speaker.ByAll }
 
 func (s *services) setPorts(ports [2]uint16) {
 	s.mu.Lock()

@@ -13,22 +13,22 @@ import (
 
 // maxRelayFailures is the number of consecutive failed pings after which the stream process counts as lost.
 // By then, systemd should have restarted it.
-const relayFailures = 3
+const maxRelayFailures = 3
 
 // relayCheck is the health check of the stream process, the user-space TCP proxy. If that process is lost, the virtual IPs move to
 // another host. The check only applies while the process has ports to serve, and after it has responded at least once.
 // A host on which it cannot start at all must still be able to serve HTTP.
 type relayCheck struct {
-	answered bool
-	failures atomic.Int64
+	hasResponded bool
+	failures     atomic.Int64
 }
 
-func (r *relayCheck) lost() bool { return r.failures.Load() >= relayFailures }
+func (r *relayCheck) lost() bool { return r.failures.Load() >= maxRelayFailures }
 
 func (r *relayCheck) run(ctx context.Context, paths assemble.Paths) {
 	for {
 		next := tick.After(time.Second) // Start the timer first, because a ping can take longer than that.
-		r.look(ctx, paths)
+		r.checkOnce(ctx, paths)
 		select {
 		case <-ctx.Done():
 			return
@@ -37,14 +37,14 @@ func (r *relayCheck) run(ctx context.Context, paths assemble.Paths) {
 	}
 }
 
-func (r *relayCheck) look(ctx context.Context, paths assemble.Paths) {
+func (r *relayCheck) checkOnce(ctx context.Context, paths assemble.Paths) {
 	switch _, err := os.Stat(paths.Streams); {
 	case err != nil: // Without this file, there is nothing to serve.
 		r.failures.Store(0)
 	case relay.Ping(ctx, paths.ProxyDir) == nil:
-		r.answered = true
+		r.hasResponded = true
 		r.failures.Store(0)
-	case r.answered:
+	case r.hasResponded:
 		r.failures.Add(1)
 	}
 }

@@ -17,24 +17,24 @@ func TestRelayCheck(t *testing.T) {
 	paths := assemble.Paths{ProxyDir: dir, Streams: dir + "/streams.json"}
 	var check relayCheck
 	// expect polls often enough to detect a failure, and checks the result. setupErr is the result of the step that led to this state.
-	expect := func(when string, err error, lost bool) {
+	expect := func(when string, setupErr error, wantLost bool) {
 		t.Helper()
-		for range relayFailures {
-			check.look(t.Context(), paths)
+		for range maxRelayFailures {
+			check.checkOnce(t.Context(), paths)
 		}
-		if err != nil || check.lost() != lost {
-			t.Fatalf("%s: lost is %t (%v)", when, check.lost(), err)
+		if setupErr != nil || check.lost() != wantLost {
+			t.Fatalf("%s: lost is %t (%v)", when, check.lost(), setupErr)
 		}
 	}
 	expect("before its first start", os.WriteFile(paths.Streams, nil, 0o600), false)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	news := make(chan error, 1) // receives nil when the relay is ready, and later the result of Run
+	events := make(chan error, 1) // receives nil when the relay is ready, and later the result of Run
 	go func() {
-		news <- relay.Run(ctx, relay.Config{Dir: dir, Loops: 1, Ready: func() { news <- nil }, Log: slog.New(slog.DiscardHandler)})
+		events <- relay.Run(ctx, relay.Config{Dir: dir, Loops: 1, Ready: func() { events <- nil }, Log: slog.New(slog.DiscardHandler)})
 	}()
-	expect("while it runs", <-news, false)
+	expect("while it runs", <-events, false)
 	stop()
-	expect("after its end", <-news, true)
+	expect("after its end", <-events, true)
 	expect("without streams", os.Remove(paths.Streams), false)
 }

@@ -20,9 +20,9 @@ import (
 func TestMessagesOfRelease04(t *testing.T) {
 	fileOf := func(topic gossip.Topic) string { return "testdata/0.4/" + string(topic) + ".txt" }
 	samples.DecodeExchanges[[]netip.AddrPort, []vipclient.Outcome](t, fileOf(gossip.Connect))
-	samples.DecodeExchanges[vipclient.HolderQuestion, programmed.Answer](t, fileOf(gossip.Holder))
+	samples.DecodeExchanges[vipclient.HolderRequest, programmed.Response](t, fileOf(gossip.Holder))
 	for _, sample := range samples.Messages(t, fileOf(gossip.Holder), "request") {
-		samples.Decode[programmed.Question](t, samples.Decode[vipclient.HolderQuestion](t, sample).Question)
+		samples.Decode[programmed.Request](t, samples.Decode[vipclient.HolderRequest](t, sample).Question)
 	}
 	for _, sample := range samples.Messages(t, fileOf(gossip.Floating), "response") {
 		samples.Decode[[]floating.Assignment](t, sample)
@@ -31,7 +31,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 
 func TestMemberMetadataOfRelease04(t *testing.T) {
 	sample := samples.Messages(t, "testdata/0.4/metadata.txt", "metadata")[0]
-	got := memberOf(gossip.Member{Meta: sample}, 1) // 1 is the default port, which the metadata must override
+	got := parseMember(gossip.Member{Meta: sample}, 1) // 1 is the default port, which the metadata must override
 	if got.address.Port() != 7947 || got.lacksHook || len(got.own) != 2 {
 		t.Errorf("%q is read as %+v", sample, got)
 	}

@@ -27,7 +27,7 @@ func (p *Process) openRoutes() error {
 	}
 	var err error
 	p.routes, err = noderoutes.New(noderoutes.Config{
-		File: p.paths.Routes, VIPs: vips, Hosts: p.edgeHosts, LowerPriority: p.lowerPriority, IsProxy: proxyUsers(),
+		File: p.paths.Routes, VIPs: vips, Hosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: proxyUsers(),
 		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.resetConnections(abandoned) },
 		Rest:           p.throttle.yield, Log: p.log.With("component", "routes"),
 	})
@@ -65,7 +65,7 @@ func (p *Process) edgeHosts() []netip.Addr {
 }
 
 // reportNetworkFault lowers this host's health if it cannot reach most nodes, so that its virtual IPs (VIPs) move. "" clears the fault.
-func (p *Process) lowerPriority(ctx context.Context, why string) {
+func (p *Process) reportNetworkFault(ctx context.Context, why string) {
 	if p.speaker != nil {
 		p.grader.setNetwork(ctx, why)
 	}
@@ -87,7 +87,7 @@ func (p *Process) countRoutes() vipclient.Routes {
 // It fails with ErrRunning if the VIP process is running.
 func RemoveAll(c config.Config) (string, error) {
 	p := vipclient.PathsOf(c)
-	lock, err := claim(p)
+	lock, err := lockRuntimeDir(p)
 	if err == nil {
 		defer func() { _ = lock.Close() }() // nothing was written
 	} else if !errors.Is(err, fs.ErrNotExist) {

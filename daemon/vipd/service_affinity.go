@@ -16,65 +16,65 @@ import (
 
 // Bindings returns the session affinity entries (client IP to pod) of the addresses that this host serves.
 // conntracksync copies them to the other hosts, so that clients keep their pods after a failover.
-func (s *services) Bindings() (all []conntrack.Flow, failed error) {
-	v := s.served.Load()
-	for key, service := range v.services {
-		if !nat.Sticky(service) {
+func (s *services) Bindings() (all []conntrack.Flow, errs error) {
+	state := s.served.Load()
+	for key, service := range state.services {
+		if !nat.HasAffinity(service) {
 			continue
 		}
 		ip := key.Address.Addr()
 		protocol := uint8(unix.IPPROTO_TCP)
 		// A wildcard port has a single list of entries. It is sent by the owner of the first virtual IP of its family.
-		if at := slices.IndexFunc(v.network.VIPs, func(a netip.Addr) bool { return ip.IsUnspecified() && a.Is4() == ip.Is4() }); at >= 0 {
-			ip = v.network.VIPs[at]
+		if at := slices.IndexFunc(state.network.VIPs, func(a netip.Addr) bool { return ip.IsUnspecified() && a.Is4() == ip.Is4() }); at >= 0 {
+			ip = state.network.VIPs[at]
 		}
-		if _, carried := s.Owner(ip); !carried && !s.spread(ip) {
+		if _, servedHere := s.Owner(ip); !servedHere && !s.isECMP(ip) {
 			continue
 		}
 		if key.Transport == model.UDP {
 			protocol = unix.IPPROTO_UDP
 		}
 		bindings, err := nat.Bindings(service, s.p.throttle.yield)
-		failed = errors.Join(failed, err)
+		errs = errors.Join(errs, err)
 		for client, b := range bindings {
 			all = append(all, conntrack.Flow{
 				Key:  conntrack.Key{Protocol: protocol, Client: netip.AddrPortFrom(client, 0), Service: netip.AddrPortFrom(ip, key.Address.Port())},
-				Peer: b.Peer, TimeoutSeconds: uint32(b.Left / time.Second),
+				Peer: b.Peer, TimeoutSeconds: uint32(b.ExpiresIn / time.Second),
 			})
 		}
 	}
-	return all, failed
+	return all, errs
 }
 
 // Bind stores the session affinity entries that another host has sent.
-func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (failed error) {
-	v := s.served.Load()
+func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
+	state := s.served.Load()
 	lists := map[*forward.Service][]nat.Rebinding{}
 	for key, peer := range peers {
-		if service := v.serviceOf(conntrack.Flow{Key: key}); nat.Sticky(service) {
+		if service := state.serviceOf(conntrack.Flow{Key: key}); nat.HasAffinity(service) {
 			lists[service] = append(lists[service], nat.Rebinding{Client: key.Client.Addr(), To: peer})
 		}
 	}
 	for service, list := range lists {
-		held, err := nat.Bindings(service, s.p.throttle.yield)
+		current, err := nat.Bindings(service, s.p.throttle.yield)
 		for i := range list {
-			list[i].From = held[list[i].Client].Peer
+			list[i].From = current[list[i].Client].Peer
 		}
-		for some := range slices.Chunk(list, nat.MaxRebindings) {
+		for batch := range slices.Chunk(list, nat.MaxRebindings) {
 			if err == nil {
-				err = s.rebind(service.Key, some)
+				err = s.rebind(service.Key, batch)
 			}
 		}
-		failed = errors.Join(failed, err)
+		errs = errors.Join(errs, err)
 	}
-	return failed
+	return errs
 }
 
 // rebind writes entries to the kernel. It holds the lock, so that no client is bound to a pod that is being removed concurrently.
 func (s *services) rebind(key forward.Key, list []nat.Rebinding) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if service := s.served.Load().services[key]; nat.Sticky(service) {
+	if service := s.served.Load().services[key]; nat.HasAffinity(service) {
 		return nat.Rebind(service, list, s.p.throttle.yield)
 	}
 	return nil

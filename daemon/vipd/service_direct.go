@@ -23,14 +23,14 @@ func (s *services) openDirect() {
 	s.copyable = map[bool]error{}
 	s.direct = dsr.New(dsr.Config{
 		Host: p.host, Paths: pathprobe.Prober{},
-		Members: p.othersMetadata, Probe: p.probeLink, Changed: s.reapply, Rest: p.throttle.yield, Log: s.log,
+		Members: p.othersMetadata, Probe: p.probeLink, Changed: s.reapply, Yield: p.throttle.yield, Log: s.log,
 		Flows: func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
-		Ask: func(ctx context.Context, host string, question []byte) ([]byte, error) {
-			return p.gossip.Query(ctx, host, gossip.Direct, question)
+		Call: func(ctx context.Context, host string, request []byte) ([]byte, error) {
+			return p.gossip.Query(ctx, host, gossip.Direct, request)
 		},
-		Reworded: func() {
+		MetadataChanged: func() {
 			if p.members != nil {
-				p.members.reword()
+				p.members.requestPublish()
 			}
 		},
 	})
@@ -73,40 +73,40 @@ func (s *services) reapply(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.desired != nil {
-		s.pass(ctx, nil)
+		s.reconcile(ctx, nil)
 	}
 }
 
 // adaptDirect decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
-func (s *services) adaptDirect(v *served) {
-	v.admitted = maps.Clone(v.services)
-	s.rules.Pin(s.direct.Adapt(v.services, func(service *forward.Service) dsr.Place {
-		return dsr.Place{Interface: v.interfaces[service.Address.Addr()], Obstacle: s.directObstacle(v, service), Networks: s.site.Networks}
+func (s *services) adaptDirect(state *serviceState) {
+	state.admitted = maps.Clone(state.services)
+	s.rules.SetPins(s.direct.Adapt(state.services, func(service *forward.Service) dsr.Place {
+		return dsr.Place{Interface: state.interfaces[service.Address.Addr()], Obstacle: s.directObstacle(state, service), Networks: s.site.Networks}
 	}))
 }
 
 // directObstacle returns the reason why this host cannot use DSR for a service, or "".
-func (s *services) directObstacle(v *served, service *forward.Service) string {
+func (s *services) directObstacle(state *serviceState, service *forward.Service) string {
 	address := service.Address.Addr()
 	if _, tried := s.copyable[address.Is4()]; !tried {
-		s.copyable[address.Is4()] = nat.CanCopy(address)
+		s.copyable[address.Is4()] = nat.CheckDupSupport(address)
 	}
 	if err := s.copyable[address.Is4()]; err != nil {
 		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.p.host, err)
 	}
-	if v.vipOf[address] == "" {
+	if state.vipOf[address] == "" {
 		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.p.host)
 	}
-	home := s.site.networkOf(address)
+	serviceNetwork := s.site.networkOf(address)
 	for _, n := range service.Direct.Nodes {
-		switch node, at := n.Address.Addr(), s.site.networkOf(n.Address.Addr()); {
-		case v.own[node]:
+		switch node, nodeNetwork := n.Address.Addr(), s.site.networkOf(n.Address.Addr()); {
+		case state.own[node]:
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
-		case at < 0:
+		case nodeNetwork < 0:
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts", node, s.p.host)
-		case home >= 0 && s.site.Networks[home].Interface != s.site.Networks[at].Interface:
+		case serviceNetwork >= 0 && s.site.Networks[serviceNetwork].Interface != s.site.Networks[nodeNetwork].Interface:
 			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: use an address in the network of the nodes",
-				s.p.host, node, s.site.Networks[at].Interface, s.site.Networks[home].Interface)
+				s.p.host, node, s.site.Networks[nodeNetwork].Interface, s.site.Networks[serviceNetwork].Interface)
 		}
 	}
 	return ""
@@ -117,24 +117,24 @@ func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.direct.
 
 // countDirect adds the open DSR connections to the statistics. It skips addresses that have moved to another host, although the kernel
 // still has entries for them.
-func (s *services) countDirect(v *served, all map[forward.Key]forward.Figures) error {
-	for key, service := range v.services {
+func (s *services) countDirect(state *serviceState, all map[forward.Key]forward.Stats) error {
+	for key, service := range state.services {
 		if service.Direct == nil {
 			continue
 		}
-		f := all[key]
-		if _, carried := s.Owner(key.Address.Addr()); carried || v.modes[key.Address.Addr()] == speaker.ByAll {
+		stats := all[key]
+		if _, servedHere := s.Owner(key.Address.Addr()); servedHere || state.modes[key.Address.Addr()] == speaker.ByAll {
 			flows, err := nat.DirectFlows(key, s.p.throttle.yield)
 			if err != nil {
 				return err
 			}
 			for _, flow := range flows {
 				if nat.IsOpen(key, flow) {
-					f.AddActive(netip.AddrPortFrom(flow.Node, 0))
+					stats.AddActive(netip.AddrPortFrom(flow.Node, 0))
 				}
 			}
 		}
-		all[key] = f
+		all[key] = stats
 	}
 	return nil
 }

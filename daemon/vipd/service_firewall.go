@@ -10,9 +10,9 @@ import (
 
 const (
 	// minSuspiciousDrops is the number of consecutive drops that suggests a firewall. A single connection attempt causes fewer.
-	manyDrops = 8
+	minSuspiciousDrops = 8
 	// firewallCheckInterval is how often the host's firewall rules are read while the drops continue.
-	chainsCheck = 5 * time.Second
+	firewallCheckInterval = 5 * time.Second
 )
 
 // counters is an immutable reading of the kernel's counters for forwarded ports. It is used to detect a host firewall that drops
@@ -24,12 +24,12 @@ type counters struct {
 	// individual clients. Drops never cause a failover, because any client could provoke them.
 	firewalled []nat.Drops
 
-	closed     firewall.Chains // the forward chains that block the services
-	closedRead time.Time
+	blockingChains firewall.Chains // the forward chains that block the services
+	chainsReadAt   time.Time
 }
 
 // readCounters updates s.counters. The caller must hold s.mu.
-func (s *services) count() {
+func (s *services) readCounters() {
 	if s.rules == nil {
 		return
 	}
@@ -37,19 +37,19 @@ func (s *services) count() {
 	next := &counters{totals: s.rules.Totals()}
 	next.drops = s.rules.Drops()
 	for _, d := range next.drops {
-		if d.InARow < manyDrops {
+		if d.InARow < minSuspiciousDrops {
 			continue
 		}
-		if next.closedRead.IsZero() { // Reuse the cached chains, but only while the drops continue.
-			next.closed = old.closed
-			next.closedRead = old.closedRead
+		if next.chainsReadAt.IsZero() { // Reuse the cached chains, but only while the drops continue.
+			next.blockingChains = old.blockingChains
+			next.chainsReadAt = old.chainsReadAt
 		}
-		if time.Since(next.closedRead) > chainsCheck {
+		if time.Since(next.chainsReadAt) > firewallCheckInterval {
 			chains, _ := firewall.ReadNFTables(s.p.throttle.yield) // the next check tries again
-			next.closed = chains.Closed(firewall.Forward)
-			next.closedRead = time.Now()
+			next.blockingChains = chains.Closed(firewall.Forward)
+			next.chainsReadAt = time.Now()
 		}
-		if slices.ContainsFunc(next.closed, func(c firewall.Chain) bool { return c.Sees(d.Family) }) {
+		if slices.ContainsFunc(next.blockingChains, func(c firewall.Chain) bool { return c.AppliesTo(d.Family) }) {
 			next.firewalled = append(next.firewalled, d)
 		}
 	}
@@ -57,9 +57,9 @@ func (s *services) count() {
 }
 
 // readDrops reads the counters immediately, and returns the drops.
-func (s *services) dropsNow() []nat.Drops {
+func (s *services) readDrops() []nat.Drops {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.count()
+	s.readCounters()
 	return s.counters.Load().drops
 }

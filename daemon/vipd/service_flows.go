@@ -18,8 +18,8 @@ import (
 
 // maintainFlows manages the kernel's connection tracking entries ("flows") until ctx ends. After a change of the services, it deletes
 // stale flows. Once the kernel forwards any service, it also starts the copier, which replicates flows to the other hosts.
-func (s *services) followFlows(ctx context.Context) error {
-	const gap = 100 * time.Millisecond // Pause between rounds, because each may scan all connections.
+func (s *services) maintainFlows(ctx context.Context) error {
+	const minPause = 100 * time.Millisecond // Pause between rounds, because each may scan all connections.
 	var copying sync.WaitGroup
 	defer copying.Wait()
 	start := sync.OnceFunc(func() { copying.Go(func() { s.copyFlows(ctx) }) })
@@ -29,19 +29,19 @@ func (s *services) followFlows(ctx context.Context) error {
 			return nil
 		case <-s.changed:
 		}
-		if s.copier != nil && s.served.Load().inKernel() > 0 {
+		if s.copier != nil && s.served.Load().countInKernel() > 0 {
 			start()
 		}
 		if !s.outdated.Swap(false) {
 			continue
 		}
 		began := time.Now()
-		if err := s.deleteFlows(); err != nil {
+		if err := s.deleteStaleFlows(); err != nil {
 			s.log.Warn("UDP flows may stay with pods that were removed", "err", err)
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(gap + 2*time.Since(began)):
+		case <-time.After(minPause + 2*time.Since(began)):
 		}
 	}
 }
@@ -55,31 +55,31 @@ func (s *services) copyFlows(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(siteCheck):
+		case <-time.After(networkCheckInterval):
 		}
 	}
 }
 
-func (s *services) deleteFlows() error {
+func (s *services) deleteStaleFlows() error {
 	table, err := conntrack.Open(s.p.throttle.yield)
 	if err != nil {
 		return err
 	}
 	defer table.Close()
 	return table.DeleteFunc(0, func(f conntrack.Flow) bool {
-		if !s.served.Load().outdates(f) {
+		if !s.served.Load().isStale(f) {
 			return false
 		}
 		// Check again under the lock, because the flow may belong to a change that is being applied right now.
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return s.served.Load().outdates(f)
+		return s.served.Load().isStale(f)
 	})
 }
 
 // isStale reports whether a flow must be deleted, so that its next packet is load-balanced again.
 // An established TCP connection stays with its pod as long as its service exists.
-func (v *served) outdates(f conntrack.Flow) bool {
+func (v *serviceState) isStale(f conntrack.Flow) bool {
 	s := v.serviceOf(f)
 	switch {
 	case v.err != nil:
@@ -95,25 +95,25 @@ func (v *served) outdates(f conntrack.Flow) bool {
 }
 
 // mayHaveStaleFlows reports whether the change from the old state can have made any flow stale.
-func (v *served) mayOutdate(old *served) bool {
+func (v *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 	for key, before := range old.services {
 		s := v.services[key]
-		if s != before && (s == nil || s.Local != before.Local || losesAddresses(before, s)) {
+		if s != before && (s == nil || s.Local != before.Local || losesEndpoints(before, s)) {
 			return true
 		}
 	}
 	return len(v.services) > len(old.services) || v.flushes != old.flushes || old.err != nil && v.err == nil
 }
 
-func losesAddresses(before, next *forward.Service) bool {
+func losesEndpoints(before, next *forward.Service) bool {
 	return !slices.Equal(before.BypassedNodePorts, next.BypassedNodePorts) ||
 		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.Has(p.Address) })
 }
 
 // serviceOf returns the service for a flow's destination, falling back to a wildcard address. It returns nil if there is none.
-func (v *served) serviceOf(f conntrack.Flow) *forward.Service {
+func (v *serviceState) serviceOf(f conntrack.Flow) *forward.Service {
 	key := forward.Key{Address: f.Service, Transport: model.TCP}
-	all := netip.IPv6Unspecified()
+	wildcard := netip.IPv6Unspecified()
 	if f.Protocol == unix.IPPROTO_UDP {
 		key.Transport = model.UDP
 	}
@@ -121,13 +121,13 @@ func (v *served) serviceOf(f conntrack.Flow) *forward.Service {
 		return s
 	}
 	if f.Service.Addr().Is4() {
-		all = netip.IPv4Unspecified()
+		wildcard = netip.IPv4Unspecified()
 	}
-	key.Address = netip.AddrPortFrom(all, f.Service.Port())
+	key.Address = netip.AddrPortFrom(wildcard, f.Service.Port())
 	return v.services[key]
 }
 
-func (v *served) inKernel() (n int) {
+func (v *serviceState) countInKernel() (n int) {
 	for _, s := range v.services {
 		if !s.Local {
 			n++
@@ -151,7 +151,7 @@ func (s *services) Members() map[string]netip.Addr {
 func (s *services) Addresses() []netip.Addr { return slices.Collect(maps.Keys(s.served.Load().vipOf)) }
 
 // Owner returns the host that owns a shared address. servedHere is true if this host owns it, or has only just handed it over.
-func (s *services) Owner(a netip.Addr) (host string, carried bool) {
+func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	const afterMove = 2 * time.Second // time for the neighbours to learn of the new owner
 	name := s.served.Load().vipOf[a]
 	if name == "" {
@@ -160,12 +160,12 @@ func (s *services) Owner(a netip.Addr) (host string, carried bool) {
 	status := s.p.speaker.Status()
 	for i := range status.VIPs {
 		if v := &status.VIPs[i]; v.Name == name {
-			gave := (v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady) && status.Time.Sub(v.Since) < afterMove
-			return string(v.Owner), v.State == speaker.Active || gave
+			justHandedOver := (v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady) && status.Time.Sub(v.Since) < afterMove
+			return string(v.Owner), v.State == speaker.Active || justHandedOver
 		}
 	}
 	return "", false
 }
 
 // Keys returns the keys that protect the copier's connections.
-func (s *services) Keys() [][]byte { return s.p.keys.labelled("flows") }
+func (s *services) Keys() [][]byte { return s.p.keys.forLabel("flows") }

@@ -14,7 +14,7 @@ import (
 
 // blockedServices lists the TCP and UDP services that are valid, but cannot work because of a setting of this host (an "obstacle").
 // It is immutable.
-type impeded struct {
+type blockedServices struct {
 	obstacles []nat.Obstacle
 	services  map[forward.Key]nat.Obstacle // without services on a wildcard address
 	// vips names the affected virtual IPs, which should move to a host that can serve them.
@@ -23,34 +23,34 @@ type impeded struct {
 
 // findBlockedServices checks each forwarded service for obstacles. applyErr is the kernel's error from installing the rules.
 // If it is set, the VIPs of all forwarded services are affected.
-func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
-	found := &impeded{services: map[forward.Key]nat.Obstacle{}}
+func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr error) *blockedServices {
+	found := &blockedServices{services: map[forward.Key]nat.Obstacle{}}
 	vips := map[string]bool{}
-	for key, s := range v.services {
+	for key, s := range state.services {
 		addresses := []netip.Addr{key.Address.Addr()}
 		if addresses[0].IsUnspecified() {
-			addresses = v.openVIPs()
+			addresses = state.openVIPs()
 		}
 		for _, a := range addresses {
-			if s.Local || v.vipOf[a] == "" || a.Is4() != key.Address.Addr().Is4() {
+			if s.Local || state.vipOf[a] == "" || a.Is4() != key.Address.Addr().Is4() {
 				continue
 			}
-			o, blocked := paths.Obstacle(s, a, v.interfaces[a])
-			if blocked || refusal != nil {
-				vips[v.vipOf[a]] = true
+			obstacle, blocked := paths.Obstacle(s, a, state.interfaces[a])
+			if blocked || applyErr != nil {
+				vips[state.vipOf[a]] = true
 			}
 			if blocked && a == key.Address.Addr() {
-				found.services[key] = o
+				found.services[key] = obstacle
 			}
-			if blocked && !slices.Contains(found.obstacles, o) {
-				found.obstacles = append(found.obstacles, o)
+			if blocked && !slices.Contains(found.obstacles, obstacle) {
+				found.obstacles = append(found.obstacles, obstacle)
 			}
 		}
 	}
 	// With BGP, the hosts may be in different subnets. An ARP address outside this host's subnets should go to a host in its subnet.
-	for _, a := range v.offLink {
-		if v.plan.ReplacesARP() {
-			vips[v.vipOf[a]] = true
+	for _, a := range state.offLink {
+		if state.plan.ReplacesARP() {
+			vips[state.vipOf[a]] = true
 		}
 	}
 	slices.SortFunc(found.obstacles, func(a, b nat.Obstacle) int { return cmp.Compare(a.Message, b.Message) })
@@ -59,15 +59,15 @@ func findImpeded(v *served, paths *nat.Paths, refusal error) *impeded {
 }
 
 // checkObstacles updates the blocked services, and tells the VIP state machine (the speaker) which VIPs this host cannot serve.
-func (s *services) checkObstacles(ctx context.Context, v *served, refusal error) {
-	var exits []string
+func (s *services) checkObstacles(ctx context.Context, state *serviceState, applyErr error) {
+	var defaultInterfaces []string
 	for _, route := range s.site.Defaults {
 		if route.To.Addr().Is4() {
-			exits = append(exits, route.Interface)
+			defaultInterfaces = append(defaultInterfaces, route.Interface)
 		}
 	}
 	old := s.impeded.Load()
-	next := findImpeded(v, s.rules.Paths(exits), refusal)
+	next := findBlockedServices(state, s.rules.NewPathChecker(defaultInterfaces), applyErr)
 	if s.controlPlane != nil && s.controlPlane.Unreachable() {
 		next.vips = append(next.vips, config.ControlPlaneVIP)
 	}
@@ -78,9 +78,9 @@ func (s *services) checkObstacles(ctx context.Context, v *served, refusal error)
 		s.log.Info("the VIPs that this host leaves to other hosts have changed", "vips", next.vips)
 	}
 	s.impeded.Store(next)
-	for _, o := range next.obstacles {
-		if !slices.Contains(old.obstacles, o) {
-			s.log.Error("a setting of this host blocks TCP and UDP services", "err", o.Message, "fix", o.Fix)
+	for _, obstacle := range next.obstacles {
+		if !slices.Contains(old.obstacles, obstacle) {
+			s.log.Error("a setting of this host blocks TCP and UDP services", "err", obstacle.Message, "fix", obstacle.Fix)
 		}
 	}
 }

@@ -16,30 +16,30 @@ import (
 )
 
 // removeAddresses removes all virtual IPs from the kernel, including those that were only kept to drain open connections.
-func removeAddresses(p vipclient.Paths) error {
-	if _, err := os.Stat(p.Dir); errors.Is(err, fs.ErrNotExist) {
+func removeAddresses(paths vipclient.Paths) error {
+	if _, err := os.Stat(paths.Dir); errors.Is(err, fs.ErrNotExist) {
 		return nil // no VIP process has run since the boot
 	}
-	kept, err := drain.New(drain.Config{StateFile: p.Flows, Log: slog.New(slog.DiscardHandler)})
+	draining, err := drain.New(drain.Config{StateFile: paths.Flows, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
-	defer kept.Close()
-	return errors.Join(addr.Cleanup(p.Addresses), addr.Cleanup(p.Loopback), kept.Clear(), drain.RemoveTunnel())
+	defer draining.Close()
+	return errors.Join(addr.Cleanup(paths.Addresses), addr.Cleanup(paths.Loopback), draining.Clear(), drain.RemoveTunnel())
 }
 
 // removeServices undoes the forwarding of TCP and UDP ports: it removes the nftables rules and the tracked connections, restores the
 // kernel settings, and deletes the state files.
-func removeServices(p vipclient.Paths) error {
-	_, stored := os.Stat(p.Services)
-	if _, changed := os.Stat(p.Settings); stored != nil && changed != nil {
+func removeServices(paths vipclient.Paths) error {
+	_, servicesErr := os.Stat(paths.Services)
+	if _, settingsErr := os.Stat(paths.Settings); servicesErr != nil && settingsErr != nil {
 		return nil // Neither state file exists, so no service has been set up.
 	}
 	links, err := net.Interfaces()
 	if err != nil {
 		return err
 	}
-	rules, err := nat.Open(p.Settings, func() {})
+	rules, err := nat.Open(paths.Settings, func() {})
 	if err != nil {
 		return err
 	}
@@ -53,5 +53,5 @@ func removeServices(p vipclient.Paths) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(statefile.Remove(p.Services), statefile.Remove(p.Settings))
+	return errors.Join(statefile.Remove(paths.Services), statefile.Remove(paths.Settings))
 }

@@ -14,7 +14,7 @@ import (
 // them, so the clients would hang. It deletes each connection's tracking entry, and then prompts the client to send a packet, so that
 // the client gets a reset.
 func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
-	if s.served.Load().inKernel() == 0 {
+	if s.served.Load().countInKernel() == 0 {
 		return
 	}
 	table, err := conntrack.Open(s.p.throttle.yield)
@@ -45,6 +45,6 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 // forwardsHere reports whether this host forwards the connection. It is false for an entry that was replicated from another host.
 // Only that host may decide, from its own probes, that the node is dead.
 func (s *services) forwardsHere(f conntrack.Flow) bool {
-	_, carried := s.Owner(f.Service.Addr())
-	return carried || s.served.Load().vipOf[f.Service.Addr()] == ""
+	_, servedHere := s.Owner(f.Service.Addr())
+	return servedHere || s.served.Load().vipOf[f.Service.Addr()] == ""
 }

@@ -23,38 +23,38 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	if s == nil || s.served.Load().desired.Empty() {
 		return nil
 	}
-	v := s.served.Load()
+	state := s.served.Load()
 	counters := s.counters.Load()
-	status := &vipclient.Services{InKernel: v.inKernel(), Addresses: len(v.network.Pooled), Totals: counters.totals, Flushes: v.flushes, Pinned: s.direct.Pinned(), Problems: v.problems()}
-	add := func(format string, args ...any) {
+	status := &vipclient.Services{InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes, Pinned: s.direct.PinCount(), Problems: state.problems()}
+	addWarning := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 		status.Conditions.Add(health.ForwardingIncomplete, format, args...)
 	}
-	unserved := func(code health.Code, text string) {
+	addOutage := func(code health.Code, text string) {
 		status.Conditions.Add(code, "%s", text)
 		status.Problems = append(status.Problems, text)
 		status.Unserved = append(status.Unserved, text)
 	}
-	ofHost := *v
-	ofHost.faults = nil // Exclude the problems of individual services.
-	status.Unserved = ofHost.problems()
+	hostWide := *state
+	hostWide.faults = nil // Exclude the problems of individual services.
+	status.Unserved = hostWide.problems()
 	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
-	status.Conditions.AddEach(health.ForwardingIncomplete, v.serviceProblems())
-	if at := slices.IndexFunc(v.offLink, func(a netip.Addr) bool { return v.desired.Addresses[a] == "" }); at >= 0 {
-		status.OffLink = v.offLink[at].String()
+	status.Conditions.AddEach(health.ForwardingIncomplete, state.serviceProblems())
+	if at := slices.IndexFunc(state.offLink, func(a netip.Addr) bool { return state.desired.Addresses[a] == "" }); at >= 0 {
+		status.OffLink = state.offLink[at].String()
 	}
 	status.Obstacles = s.impeded.Load().obstacles
 	for _, o := range status.Obstacles {
-		unserved(health.ForwardingBlocked, o.Message)
+		addOutage(health.ForwardingBlocked, o.Message)
 	}
 	// An address is "occupied" if another device on the network answers for it.
 	occupied := group.OccupiedAddresses()
-	for _, hardware := range slices.Sorted(maps.Keys(occupied)) {
-		unserved(health.ForwardingFailed, group.OccupiedText(hardware, occupied[hardware]...))
+	for _, mac := range slices.Sorted(maps.Keys(occupied)) {
+		addOutage(health.ForwardingFailed, group.OccupiedText(mac, occupied[mac]...))
 	}
 	for _, d := range counters.firewalled {
 		text := d.String() + seeDoctor
-		unserved(health.ForwardingFirewalled, text)
+		addOutage(health.ForwardingFirewalled, text)
 		status.Firewalled = append(status.Firewalled, text)
 	}
 	if s.copier == nil || status.InKernel == 0 {
@@ -62,18 +62,18 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	}
 	status.Copies = s.copier.Status()
 	if why, _ := s.copyError.Load().(string); why != "" {
-		add("connections are not copied, so a failover would cut some: %s", why)
+		addWarning("connections are not copied, so a failover would cut some: %s", why)
 	}
 	for _, h := range status.Copies.Hosts {
 		if h.Error != "" {
-			add("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there, and run this release", h.Host, h.Error, s.copier.Listen.Port())
+			addWarning("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there, and run this release", h.Host, h.Error, s.copier.Listen.Port())
 		}
 	}
 	return status
 }
 
 // serviceProblems lists the problems of individual services. It omits problems that affect the whole host or a whole address.
-func (v *served) serviceProblems() []string {
+func (v *serviceState) serviceProblems() []string {
 	ofServices := *v
 	ofServices.err = nil
 	ofServices.refused = nil
@@ -83,13 +83,13 @@ func (v *served) serviceProblems() []string {
 }
 
 // Figures implements forwarding.Kernel. It returns the traffic counters and the error of each service.
-func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
-	v := s.served.Load()
-	all := map[forward.Key]forward.Figures{}
-	if len(v.services) > 0 && v.err == nil {
+func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
+	state := s.served.Load()
+	all := map[forward.Key]forward.Stats{}
+	if len(state.services) > 0 && state.err == nil {
 		var err error
 		if all, err = nat.Figures(s.p.throttle.yield); err == nil {
-			err = errors.Join(s.countActive(v, all), s.countDirect(v, all))
+			err = errors.Join(s.countActive(state, all), s.countDirect(state, all))
 		}
 		if err != nil {
 			return nil, err
@@ -97,27 +97,27 @@ func (s *services) Figures() (map[forward.Key]forward.Figures, error) {
 	}
 	group := s.p.groupStatus()
 	occupied := map[string]error{}
-	for hardware, addresses := range group.OccupiedAddresses() {
+	for mac, addresses := range group.OccupiedAddresses() {
 		for _, a := range addresses {
-			occupied[a] = errors.New(group.OccupiedText(hardware, a))
+			occupied[a] = errors.New(group.OccupiedText(mac, a))
 		}
 	}
-	for key := range v.desired.Services {
-		if err := cmp.Or(v.err, v.faults[key], occupied[key.Address.Addr().String()], s.blockedHere(v, key)); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
-			f := all[key]
-			f.Error = err.Error()
-			all[key] = f
+	for key := range state.desired.Services {
+		if err := cmp.Or(state.err, state.faults[key], occupied[key.Address.Addr().String()], s.blockedHere(state, key)); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
+			stats := all[key]
+			stats.Error = err.Error()
+			all[key] = stats
 		}
 	}
 	return all, nil
 }
 
 // blockedHere returns an error if this host owns the service's address, and a kernel setting or a firewall blocks the service.
-func (s *services) blockedHere(v *served, key forward.Key) error {
-	o, blocked := s.impeded.Load().services[key]
+func (s *services) blockedHere(state *serviceState, key forward.Key) error {
+	obstacle, blocked := s.impeded.Load().services[key]
 	for _, d := range s.counters.Load().firewalled {
-		if service := v.services[key]; service != nil && !service.Local && d.Family.Is4() == key.Address.Addr().Is4() {
-			o.Message = d.String()
+		if service := state.services[key]; service != nil && !service.Local && d.Family.Is4() == key.Address.Addr().Is4() {
+			obstacle.Message = d.String()
 			blocked = true
 		}
 	}
@@ -127,35 +127,35 @@ func (s *services) blockedHere(v *served, key forward.Key) error {
 	if owner, _ := s.Owner(key.Address.Addr()); owner != s.p.host {
 		return nil
 	}
-	return errors.New(o.Message + seeDoctor)
+	return errors.New(obstacle.Message + seeDoctor)
 }
 
 // countActive counts the open connections of each service. It skips the entries that were replicated from other hosts for failover.
-func (s *services) countActive(v *served, all map[forward.Key]forward.Figures) error {
+func (s *services) countActive(state *serviceState, all map[forward.Key]forward.Stats) error {
 	table, err := conntrack.Open(s.p.throttle.yield)
 	if err != nil {
 		return err
 	}
 	defer table.Close()
 	return table.List(conntrack.Mark, func(flow conntrack.Flow) {
-		service := v.serviceOf(flow)
-		shared := v.vipOf[flow.Service.Addr()] != ""
+		service := state.serviceOf(flow)
+		shared := state.vipOf[flow.Service.Addr()] != ""
 		owner, _ := s.Owner(flow.Service.Addr())
 		// If all hosts announce the address, the NAT source port shows which host has the connection.
-		if s.spread(flow.Service.Addr()) {
-			owner = s.p.rehash.home(flow.Source.Port())
+		if s.isECMP(flow.Service.Addr()) {
+			owner = s.p.rehash.ownerOfPort(flow.Source.Port())
 		}
 		if service == nil || !flow.Open() {
 			return
 		}
-		isReplica := shared && owner != s.p.host && (flow.Movable() || !v.modes[flow.Service.Addr()].BGP())
+		isReplica := shared && owner != s.p.host && (flow.Movable() || !state.modes[flow.Service.Addr()].BGP())
 		if isReplica {
 			return
 		}
-		f := all[service.Key]
-		if f.AddActive(flow.Peer); !shared || !flow.Movable() {
-			f.Unprotected++
+		stats := all[service.Key]
+		if stats.AddActive(flow.Peer); !shared || !flow.Movable() {
+			stats.Unprotected++
 		}
-		all[service.Key] = f
+		all[service.Key] = stats
 	})
 }

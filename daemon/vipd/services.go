@@ -31,9 +31,9 @@ import (
 const (
 	// tableCheckInterval is the pause between two checks of the nftables tables. It determines how soon the tables are restored after a
 	// firewall has flushed all rules.
-	tableCheck = 50 * time.Millisecond
+	tableCheckInterval = 50 * time.Millisecond
 	// networkCheckInterval is how often the interfaces and kernel settings are read, and how often a failed update is retried.
-	siteCheck = time.Second
+	networkCheckInterval = time.Second
 )
 
 // services applies the TCP and UDP services that the daemon requests. It writes their forwarding rules to the kernel, and gives their
@@ -44,13 +44,13 @@ type services struct {
 	log    *slog.Logger
 	server *forwarding.Server
 	copier *conntracksync.Copier // replicates flows to other hosts; nil on a single host or if replication is off
-	direct *dsr.Keeper           // manages direct server return (DSR)
+	direct *dsr.Manager          // manages direct server return (DSR)
 	// controlPlane balances the Kubernetes API servers. It is nil unless vip.controlPlane is configured.
 	controlPlane *controlplane.Balancer
 
 	// These three pointers are never nil. Their values are immutable, and are replaced as a whole.
-	served   atomic.Pointer[served]
-	impeded  atomic.Pointer[impeded]
+	served   atomic.Pointer[serviceState]
+	impeded  atomic.Pointer[blockedServices]
 	counters atomic.Pointer[counters]
 
 	copyError atomic.Value  // the error of the flow replication, as a string
@@ -63,15 +63,15 @@ type services struct {
 	desired    *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged
 	rules      *nat.Rules
 	host       *hostnet.Watcher
-	site       site           // the host's network, as it was last read
+	site       hostNetwork    // the host's network, as it was last read
 	announced  *placement     // the addresses and groups that the speaker was last given
 	flushes    int            // how often another program has removed the rules
-	copyable   map[bool]error // the cached result of nat.CanCopy; the key is true for IPv4
+	copyable   map[bool]error // the cached result of nat.CheckDupSupport; the key is true for IPv4
 	ports      [2]uint16      // the source port range for addresses that several hosts serve at once (ECMP)
 }
 
 // serviceState is the result of the last attempt to apply the services to the kernel.
-type served struct {
+type serviceState struct {
 	*placement
 	desired  forward.Desired
 	services map[forward.Key]*forward.Service
@@ -87,15 +87,15 @@ type served struct {
 func (p *Process) openServices(ctx context.Context) {
 	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.throttle.yield, Log: s.log}
-	s.announced = newPlacement(p.config, s.plan(), site{}, nil)
-	s.configured = p.config.Peering()
-	s.served.Store(&served{placement: s.announced})
-	s.impeded.Store(new(impeded))
+	s.announced = newPlacement(p.config, s.plan(), hostNetwork{}, nil)
+	s.configured = p.config.BGPPlan()
+	s.served.Store(&serviceState{placement: s.announced})
+	s.impeded.Store(new(blockedServices))
 	s.counters.Store(new(counters))
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		s.copier = conntracksync.New(conntracksync.Config{
-			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Rest: p.throttle.yield, Log: p.log.With("component", "flowsync"),
-			Host: p.host, Spread: s.spread, Home: p.rehash.home,
+			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Yield: p.throttle.yield, Log: p.log.With("component", "flowsync"),
+			Host: p.host, Spread: s.isECMP, Home: p.rehash.ownerOfPort,
 		})
 	}
 	s.openDirect()
@@ -103,37 +103,37 @@ func (p *Process) openServices(ctx context.Context) {
 	if plane := p.config.VIP.ControlPlane; plane.Enabled() {
 		s.controlPlane = controlplane.New(plane, p.log.With("component", "controlplane"))
 	}
-	if d := s.server.Stored(); d != nil {
-		s.Apply(ctx, *d)
+	if stored := s.server.Stored(); stored != nil {
+		s.Apply(ctx, *stored)
 	} else if s.controlPlane != nil {
 		s.Apply(ctx, forward.Desired{})
 	}
 }
 
 // Apply implements forwarding.Kernel.
-func (s *services) Apply(ctx context.Context, d forward.Desired) {
+func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.controlPlane != nil {
-		d = s.controlPlane.AddTo(d)
+		desired = s.controlPlane.AddTo(desired)
 	}
-	changed := s.desired == nil && !d.Peering.Empty() || s.desired != nil && !s.desired.Peering.Equal(d.Peering)
-	if s.desired = &d; changed {
-		s.replan()
+	peeringChanged := s.desired == nil && !desired.Peering.Empty() || s.desired != nil && !s.desired.Peering.Equal(desired.Peering)
+	if s.desired = &desired; peeringChanged {
+		s.updateBGPPlan()
 	}
-	s.pass(ctx, nil)
+	s.reconcile(ctx, nil)
 }
 
 // reconcile applies the desired services, publishes the new state and logs new problems. If placed is nil, the previous placement of
 // the addresses is reused unless the addresses or the BGP plan have changed. The caller holds s.mu.
-func (s *services) pass(ctx context.Context, at *placement) {
+func (s *services) reconcile(ctx context.Context, placed *placement) {
 	old := s.served.Load()
-	next := &served{placement: old.placement, desired: *s.desired, services: old.services, admitted: old.admitted, flushes: s.flushes}
-	if next.err = s.prepare(); next.err == nil {
-		if at != nil {
-			next.placement = at
+	next := &serviceState{placement: old.placement, desired: *s.desired, services: old.services, admitted: old.admitted, flushes: s.flushes}
+	if next.err = s.ensureOpen(); next.err == nil {
+		if placed != nil {
+			next.placement = placed
 		} else if old.err != nil || old.desired.Empty() || !old.plan.Equal(s.plan()) || !maps.Equal(old.desired.Addresses, s.desired.Addresses) {
-			next.placement = s.place()
+			next.placement = s.placeAddresses()
 		}
 		next.admit(old)
 		s.adaptDirect(next)
@@ -141,30 +141,30 @@ func (s *services) pass(ctx context.Context, at *placement) {
 			s.checkObstacles(ctx, next, nil)
 		}
 		if next.err = s.install(ctx, next); next.err == nil {
-			s.direct.Installed()
+			s.direct.MarkInstalled()
 		}
 	} else if s.desired.Empty() {
 		next.err = nil // a host without netfilter has nothing to remove
 	}
 	s.served.Store(next)
-	s.p.rehash.look()
+	s.p.rehash.refresh()
 	if s.p.routers != nil {
 		s.p.routers.setServices(next)
 	}
-	if next.mayOutdate(old) {
+	if next.mayHaveStaleFlows(old) {
 		s.outdated.Store(true)
 	}
 	wakeup.Send(s.changed)
-	known := old.problems()
+	knownProblems := old.problems()
 	for _, problem := range next.problems() {
-		if !slices.Contains(known, problem) {
+		if !slices.Contains(knownProblems, problem) {
 			s.log.Error("TCP or UDP services are not served as desired", "err", problem)
 		}
 	}
 }
 
 // ensureOpen opens the nftables rules and the network watcher on first use, because a host without services needs neither.
-func (s *services) prepare() (err error) {
+func (s *services) ensureOpen() (err error) {
 	if s.rules == nil {
 		if s.rules, err = nat.Open(s.p.paths.Settings, s.p.throttle.yield); err != nil {
 			return err
@@ -185,8 +185,8 @@ func (s *services) prepare() (err error) {
 }
 
 // refreshNetwork reads the host's network into s.site, and reports whether it has changed.
-func (s *services) look() bool {
-	next := site{edge: s.p.edgeHosts()}
+func (s *services) refreshNetwork() bool {
+	next := hostNetwork{edge: s.p.edgeHosts()}
 	var err error
 	if next.links, next.tunnels, err = hostnet.Links(); err != nil {
 		s.log.Debug("using the last list of interfaces", "err", err)
@@ -211,21 +211,21 @@ func (s *services) plan() bgpconfig.Plan {
 }
 
 // placeAddresses assigns the desired addresses to network interfaces and failover groups.
-func (s *services) place() *placement {
-	s.look()
+func (s *services) placeAddresses() *placement {
+	s.refreshNetwork()
 	if !s.p.config.SharesAddresses() {
-		at := newPlacement(s.p.config, s.plan(), s.site, nil)
+		placed := newPlacement(s.p.config, s.plan(), s.site, nil)
 		for a := range s.desired.Addresses {
-			at.refused[a] = errors.New("the VIP process was started before an address pool was configured: systemctl restart headgate-vip")
+			placed.refused[a] = errors.New("the VIP process was started before an address pool was configured: systemctl restart headgate-vip")
 		}
-		return at
+		return placed
 	}
 	// If no interface is in the subnet of an address, the address stays on its current interface. This happens briefly while
 	// systemd-networkd reconfigures the interface.
 	addresses := maps.Clone(s.desired.Addresses)
 	for _, g := range s.announced.groups {
 		for _, a := range g.Addresses {
-			if named, wanted := addresses[a.IP]; wanted && named == "" && s.site.networkOf(a.IP) < 0 {
+			if iface, wanted := addresses[a.IP]; wanted && iface == "" && s.site.networkOf(a.IP) < 0 {
 				addresses[a.IP] = a.Interface
 			}
 		}
@@ -234,63 +234,63 @@ func (s *services) place() *placement {
 }
 
 // admit fills in the services and their errors. It validates only the services that have changed, unless the placement is new.
-func (v *served) admit(old *served) {
+func (v *serviceState) admit(old *serviceState) {
 	v.services = make(map[forward.Key]*forward.Service, len(v.desired.Services))
 	v.faults = map[forward.Key]error{}
-	for key, s := range v.desired.Services {
-		if v.placement != old.placement || old.admitted[key] != s {
+	for key, service := range v.desired.Services {
+		if v.placement != old.placement || old.admitted[key] != service {
 			var err error
-			if s, err = v.placement.admit(s); err != nil {
+			if service, err = v.placement.admit(service); err != nil {
 				v.faults[key] = err
 			}
 		}
-		if s == nil && v.refused[key.Address.Addr()] == nil {
-			s = old.admitted[key] // keep the last valid version, so that its source ranges still apply
+		if service == nil && v.refused[key.Address.Addr()] == nil {
+			service = old.admitted[key] // keep the last valid version, so that its source ranges still apply
 		}
-		if s != nil {
-			v.services[key] = s
+		if service != nil {
+			v.services[key] = service
 		}
 	}
 }
 
 // install writes the rules and updates the speaker. The rules block all ports of a pool address that belong to no service. They do so
 // before the address is added to the host, and until after it is removed.
-func (s *services) install(ctx context.Context, v *served) error {
-	if v.placement != s.announced {
-		gone := slices.DeleteFunc(slices.Clone(s.announced.network.Pooled), func(a netip.Addr) bool { return v.vipOf[a] != "" })
-		both := *v.network
-		both.Pooled = slices.Concat(both.Pooled, gone)
-		if err := s.rules.Apply(v.services, &both); err != nil {
+func (s *services) install(ctx context.Context, state *serviceState) error {
+	if state.placement != s.announced {
+		removed := slices.DeleteFunc(slices.Clone(s.announced.network.Pooled), func(a netip.Addr) bool { return state.vipOf[a] != "" })
+		oldAndNew := *state.network
+		oldAndNew.Pooled = slices.Concat(oldAndNew.Pooled, removed)
+		if err := s.rules.Apply(state.services, &oldAndNew); err != nil {
 			return err
 		}
-		if err := s.setSpeakerGroups(ctx, v.groups, gone); err != nil {
+		if err := s.setSpeakerGroups(ctx, state.groups, removed); err != nil {
 			return err
 		}
-		s.announced = v.placement
+		s.announced = state.placement
 	}
-	if err := s.rules.Apply(v.services, v.network); err != nil {
+	if err := s.rules.Apply(state.services, state.network); err != nil {
 		return err
 	}
 	if s.p.flows != nil { // must come last: only now do the rules exempt the forwarded traffic of the new addresses
-		s.p.flows.setGroups(v.groups, v.services)
+		s.p.flows.setGroups(state.groups, state.services)
 	}
 	return nil
 }
 
 // setSpeakerGroups prepares the interfaces of the failover groups, and passes the groups to the speaker.
-func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, gone []netip.Addr) error {
+func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, removed []netip.Addr) error {
 	known := interfacesOf(s.announced.groups)
-	s.p.checkSettings(slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) }))
-	s.p.beatOnLinks(groups)
+	s.p.applySysctls(slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) }))
+	s.p.addOptionalHeartbeatLinks(groups)
 	if s.p.speaker == nil { // the host has no speaker, or the speaker will be started with these groups
 		return nil
 	}
-	s.p.holdAddresses(slices.Concat(s.announced.groups, groups)) // accept both old and new addresses during the change
+	s.p.holdBGPAddresses(slices.Concat(s.announced.groups, groups)) // accept both old and new addresses during the change
 	if err := s.p.speaker.SetGroups(ctx, groups); err != nil {
 		return err
 	}
-	s.p.holdAddresses(groups)
-	return s.p.flows.expire(gone)
+	s.p.holdBGPAddresses(groups)
+	return s.p.flows.stopDraining(removed)
 }
 
 // interfacesOf returns the interfaces of all groups that are not announced by BGP.
@@ -316,10 +316,10 @@ func (s *services) run(ctx context.Context) error {
 	case <-ctx.Done():
 	case <-s.watching:
 		g.Go(func() error { return s.host.Run(ctx) })
-		g.Go(func() error { return s.followFlows(ctx) })
+		g.Go(func() error { return s.maintainFlows(ctx) })
 		g.Go(func() error { return s.watchTables(ctx) })
 		g.Go(func() error { return s.direct.Run(ctx) })
-		s.watchSite(ctx)
+		s.watchNetwork(ctx)
 	}
 	return g.Wait()
 }
@@ -330,7 +330,7 @@ func (s *services) watchTables(ctx context.Context) error {
 		s.checkTables(ctx)
 		select {
 		case <-ctx.Done():
-		case <-time.After(tableCheck):
+		case <-time.After(tableCheckInterval):
 		}
 	}
 	if err := nat.Watch(ctx, check); err != nil {
@@ -342,13 +342,13 @@ func (s *services) watchTables(ctx context.Context) error {
 	return nil
 }
 
-func (s *services) watchSite(ctx context.Context) {
+func (s *services) watchNetwork(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.After(siteCheck):
-			s.checkSite(ctx)
+		case <-tick.After(networkCheckInterval):
+			s.checkNetwork(ctx)
 		}
 	}
 }
@@ -358,25 +358,25 @@ func (s *services) checkTables(ctx context.Context) {
 	defer s.mu.Unlock()
 	if !s.rules.Intact() {
 		s.flushes++
-		s.pass(ctx, nil)
+		s.reconcile(ctx, nil)
 		s.log.Warn("somebody removed the nftables rules of the services; they are back, without counters and session affinity: let the firewall flush only its own tables", "table", nat.TableName)
 	}
 }
 
 // checkNetwork applies the services again if the network or a kernel setting has changed, or if the last attempt failed.
-func (s *services) checkSite(ctx context.Context) {
+func (s *services) checkNetwork(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	failed := s.served.Load().err != nil
-	if s.look() || failed || s.rules.SettingsChanged() {
-		s.pass(ctx, s.place())
+	if s.refreshNetwork() || failed || s.rules.SettingsChanged() {
+		s.reconcile(ctx, s.placeAddresses())
 	}
-	if v := s.served.Load(); failed {
-		s.checkObstacles(ctx, v, v.err)
+	if state := s.served.Load(); failed {
+		s.checkObstacles(ctx, state, state.err)
 	} else { // ignore a first failure, which may be caused by a firewall that is reloading
-		s.checkObstacles(ctx, v, nil)
+		s.checkObstacles(ctx, state, nil)
 	}
-	s.count()
+	s.readCounters()
 }
 
 func (s *services) close() {
@@ -389,8 +389,8 @@ func (s *services) close() {
 }
 
 // problems returns the error messages of the state, sorted and limited to the first few.
-func (v *served) problems() []string {
-	const most = 10
+func (v *serviceState) problems() []string {
+	const maxProblems = 10
 	var list []string
 	for _, err := range v.refused {
 		list = append(list, err.Error())
@@ -401,8 +401,8 @@ func (v *served) problems() []string {
 		}
 	}
 	slices.Sort(list)
-	if list = slices.Compact(list); len(list) > most {
-		list = append(list[:most], "more services have faults: see 'headgate services'")
+	if list = slices.Compact(list); len(list) > maxProblems {
+		list = append(list[:maxProblems], "more services have faults: see 'headgate services'")
 	}
 	if v.err != nil {
 		list = slices.Insert(list, 0, "the kernel does not have the TCP and UDP services: "+v.err.Error())

@@ -20,31 +20,31 @@ var ErrRunning = errors.New("another VIP process runs on this runtime directory"
 
 // openSocket takes the lock of the runtime directory and listens on the VIP process's Unix socket. It creates the directory first,
 // with a mode that keeps other users away from the socket.
-func openSocket(ctx context.Context, p vipclient.Paths) (*socket.Socket, error) {
-	if err := os.MkdirAll(p.Dir, 0o750); err != nil {
+func openSocket(ctx context.Context, paths vipclient.Paths) (*socket.Socket, error) {
+	if err := os.MkdirAll(paths.Dir, 0o750); err != nil {
 		return nil, fmt.Errorf("runtimeDir: %w: write the path of a folder that this user may make and write", err)
 	}
-	s, err := socket.Open(ctx, p.Socket, p.Lock)
+	s, err := socket.Open(ctx, paths.Socket, paths.Lock)
 	if err != nil {
-		return nil, running(p, err)
+		return nil, wrapSocketError(paths, err)
 	}
 	return s, nil
 }
 
 // lockRuntimeDir takes the lock without listening. Its error wraps ErrRunning if another process holds the lock, or fs.ErrNotExist if
 // the directory is missing.
-func claim(p vipclient.Paths) (*os.File, error) {
-	lock, err := socket.Claim(p.Lock)
+func lockRuntimeDir(paths vipclient.Paths) (*os.File, error) {
+	lock, err := socket.AcquireLock(paths.Lock)
 	if err != nil {
-		return nil, running(p, err)
+		return nil, wrapSocketError(paths, err)
 	}
 	return lock, nil
 }
 
 // wrapSocketError adds context to err. If another process holds the lock, the result wraps ErrRunning and names that PID.
-func running(p vipclient.Paths, err error) error {
+func wrapSocketError(paths vipclient.Paths, err error) error {
 	if held := (*socket.HeldError)(nil); errors.As(err, &held) {
-		return fmt.Errorf("%w: PID %s holds %s: stop it first, or give this one a runtimeDir of its own", ErrRunning, held.PID, p.Dir)
+		return fmt.Errorf("%w: PID %s holds %s: stop it first, or give this one a runtimeDir of its own", ErrRunning, held.PID, paths.Dir)
 	}
 	return fmt.Errorf("the VIP's socket: %w", err)
 }
@@ -56,7 +56,7 @@ func (p *Process) serveSocket(ctx context.Context) error {
 // handler returns the HTTP API that the command line and the daemon call. The file permissions of the socket are its only access control.
 func (p *Process) handler() http.Handler {
 	mux := http.NewServeMux()
-	trail := audit.New(p.log, nil)
+	auditLog := audit.New(p.log, nil)
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		// With a thousand addresses, building and encoding the status each take milliseconds, so let nginx run in between.
 		p.throttle.yield()
@@ -64,16 +64,16 @@ func (p *Process) handler() http.Handler {
 		p.throttle.yield()
 		socket.WriteJSON(w, http.StatusOK, status)
 	})
-	mux.Handle("POST /v1/move", trail.Handler("moveVIP", p.command(p.move)))
-	mux.Handle("POST /v1/release", trail.Handler("releaseVIP", p.command(p.release)))
-	mux.Handle("POST /v1/drain", trail.Handler("drain", p.command(p.drain)))
-	mux.Handle("POST /v1/undrain", trail.Handler("undrain", p.command(p.undrain)))
+	mux.Handle("POST /v1/move", auditLog.Handler("moveVIP", p.commandHandler(p.move)))
+	mux.Handle("POST /v1/release", auditLog.Handler("releaseVIP", p.commandHandler(p.release)))
+	mux.Handle("POST /v1/drain", auditLog.Handler("drain", p.commandHandler(p.drain)))
+	mux.Handle("POST /v1/undrain", auditLog.Handler("undrain", p.commandHandler(p.undrain)))
 	mux.HandleFunc("GET "+vipclient.BGPPath, p.serveBGP)
-	mux.Handle("POST "+vipclient.BGPPath, p.command(p.reloadBGP))
+	mux.Handle("POST "+vipclient.BGPPath, p.commandHandler(p.reloadBGP))
 	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)
 	mux.HandleFunc("POST "+vipclient.HolderPath, p.serveHolder)
 	mux.HandleFunc("POST "+vipclient.MessagePath, p.serveMessage)
-	mux.HandleFunc("POST "+vipclient.TrialPath, p.serveTrial)
+	mux.HandleFunc("POST "+vipclient.PortCheckPath, p.servePortCheck)
 	mux.Handle(noderoutes.Path, p.routes)
 	if p.services != nil {
 		mux.Handle(forwarding.Path, p.services.server)
@@ -83,7 +83,7 @@ func (p *Process) handler() http.Handler {
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	if p.LogLevel != nil {
-		mux.Handle("/v1/log-level", trail.Handler("setLogLevel", p.LogLevel))
+		mux.Handle("/v1/log-level", auditLog.Handler("setLogLevel", p.LogLevel))
 	}
 	if p.gossip != nil {
 		mux.Handle("/v1/gossip", p.gossip.Handler())

@@ -67,16 +67,16 @@ func (p *Process) status() vipclient.Status {
 	}
 	s.BGP = p.bgpStatus(now).Sessions
 	toWallClock(&s, now)
-	var setup health.List
-	setup.AddEach(health.VIPSetupIncomplete, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems()))
-	s.Diagnose(setup...)
+	var setupProblems health.List
+	setupProblems.AddEach(health.VIPSetupIncomplete, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems()))
+	s.Diagnose(setupProblems...)
 	return s
 }
 
 // groupStatus returns the part of the status that describes the VIPs and the other hosts. Its lists start empty rather than nil, so
 // that they are encoded as [] in JSON.
 func (p *Process) groupStatus() vipclient.Status {
-	s := vipclient.Status{Detectors: []heartbeat.MemberStatus{}, Strangers: []heartbeat.Stranger{}, Flows: []vipclient.Flow{}, Counts: []vipclient.Count{}, Degraded: []string{}}
+	s := vipclient.Status{Detectors: []heartbeat.MemberStatus{}, Strangers: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{}, Counts: []vipclient.Count{}, Degraded: []string{}}
 	if p.speaker == nil { // no VIP is configured
 		s.RoutesOnly = true
 		s.Status = speaker.Status{Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{}}
@@ -87,7 +87,7 @@ func (p *Process) groupStatus() vipclient.Status {
 		g := p.gossip.Status()
 		s.Gossip = &g
 		s.Detectors = append(s.Detectors, p.detector.Status()...)
-		s.Strangers = append(s.Strangers, p.detector.Strangers()...)
+		s.Strangers = append(s.Strangers, p.detector.RejectedSenders()...)
 		s.DetectorStalls = p.detector.Stalls()
 	}
 	return s
@@ -96,7 +96,7 @@ func (p *Process) groupStatus() vipclient.Status {
 // toWallClock recomputes all timestamps from now and their monotonic age. JSON drops the monotonic clock reading, so clients would
 // otherwise compute wrong durations after the wall clock has jumped, for example at the first NTP sync.
 func toWallClock(s *vipclient.Status, now time.Time) {
-	wall := func(t *time.Time) {
+	adjust := func(t *time.Time) {
 		if !t.IsZero() {
 			*t = now.Add(t.Sub(now))
 		}
@@ -105,32 +105,32 @@ func toWallClock(s *vipclient.Status, now time.Time) {
 	s.VIPs = slices.Clone(s.VIPs)
 	s.Members = slices.Clone(s.Members)
 	s.Recent = slices.Clone(s.Recent)
-	wall(&s.Started)
+	adjust(&s.Started)
 	for i := range s.VIPs {
-		wall(&s.VIPs[i].Since)
-		wall(&s.VIPs[i].OwnerSince)
+		adjust(&s.VIPs[i].Since)
+		adjust(&s.VIPs[i].OwnerSince)
 	}
 	s.OwnerChanges = slices.Clone(s.OwnerChanges)
 	for i := range s.OwnerChanges {
-		wall(&s.OwnerChanges[i].At)
+		adjust(&s.OwnerChanges[i].At)
 	}
 	for i := range s.Members {
-		wall(&s.Members[i].Since)
+		adjust(&s.Members[i].Since)
 	}
 	for i := range s.Recent {
-		wall(&s.Recent[i].At)
+		adjust(&s.Recent[i].At)
 	}
 	for i := range s.Detectors {
-		wall(&s.Detectors[i].Since)
+		adjust(&s.Detectors[i].Since)
 		for j := range s.Detectors[i].Detectors {
-			wall(&s.Detectors[i].Detectors[j].Heard)
+			adjust(&s.Detectors[i].Detectors[j].Heard)
 		}
 	}
 	for i := range s.Strangers {
-		wall(&s.Strangers[i].First)
-		wall(&s.Strangers[i].Last)
+		adjust(&s.Strangers[i].First)
+		adjust(&s.Strangers[i].Last)
 	}
 	for i := range s.Flows {
-		wall(&s.Flows[i].Until)
+		adjust(&s.Flows[i].Until)
 	}
 }

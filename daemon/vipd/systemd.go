@@ -17,16 +17,16 @@ import (
 // notifySystemd reports the state of the speaker, the state machine that moves VIPs, to systemd. The unit is ready once every VIP has
 // left its initial state. The watchdog is fed only while the speaker keeps updating its status.
 func (p *Process) notifySystemd(ctx context.Context) error {
-	return p.notify(ctx, func() unitState {
+	return p.runNotifyLoop(ctx, func() unitState {
 		s := p.speaker.Status()
-		looksAround := slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return v.State == speaker.Init })
-		return unitState{alive: time.Since(s.Time) < time.Second, ready: !s.Time.IsZero() && !looksAround, text: line(s)}
+		initializing := slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return v.State == speaker.Init })
+		return unitState{alive: time.Since(s.Time) < time.Second, ready: !s.Time.IsZero() && !initializing, text: unitStatusText(s)}
 	})
 }
 
 // notifySystemdOfRoutes replaces notifySystemd on a host without VIPs, where the process only manages routes to pods.
 func (p *Process) notifySystemdOfRoutes(ctx context.Context) error {
-	return p.notify(ctx, func() unitState {
+	return p.runNotifyLoop(ctx, func() unitState {
 		return unitState{alive: true, ready: true, text: fmt.Sprintf("no VIP is configured; routes to pods: %d", p.countRoutes().Installed)}
 	})
 }
@@ -38,44 +38,44 @@ type unitState struct {
 }
 
 // runNotifyLoop polls readState and reports the result to systemd until ctx ends.
-func (p *Process) notify(ctx context.Context, look func() unitState) error {
-	const untilReady = 500 * time.Millisecond // short, because "systemctl start" waits for readiness
-	every := time.Second
+func (p *Process) runNotifyLoop(ctx context.Context, readState func() unitState) error {
+	const startupInterval = 500 * time.Millisecond // short, because "systemctl start" waits for readiness
+	interval := time.Second
 	if watchdog, err := daemon.SdWatchdogEnabled(false); err == nil && watchdog > 0 {
-		every = min(every, watchdog/3)
+		interval = min(interval, watchdog/3)
 	}
 	ready := false
-	last := ""
+	lastText := ""
 	for {
-		wait := every
+		wait := interval
 		if !ready {
-			wait = min(every, untilReady)
+			wait = min(interval, startupInterval)
 		}
 		select {
 		case <-ctx.Done():
 			if !errors.Is(context.Cause(ctx), ErrStartOver) {
-				p.send(daemon.SdNotifyStopping)
+				p.sendToSystemd(daemon.SdNotifyStopping)
 			}
 			return nil
 		case <-tick.After(wait):
 		}
-		now := look()
-		if now.alive {
-			p.send(daemon.SdNotifyWatchdog)
+		state := readState()
+		if state.alive {
+			p.sendToSystemd(daemon.SdNotifyWatchdog)
 		}
-		if !ready && now.ready {
+		if !ready && state.ready {
 			ready = true
-			p.send(daemon.SdNotifyReady)
+			p.sendToSystemd(daemon.SdNotifyReady)
 		}
-		if now.text != last {
-			last = now.text
-			p.send("STATUS=" + last)
+		if state.text != lastText {
+			lastText = state.text
+			p.sendToSystemd("STATUS=" + lastText)
 		}
 	}
 }
 
 // sendToSystemd sends a notification if NOTIFY_SOCKET is set. A failure is only logged, because it must not take a VIP down.
-func (p *Process) send(message string) {
+func (p *Process) sendToSystemd(message string) {
 	if _, err := daemon.SdNotify(false, message); err != nil {
 		p.log.Warn("systemd does not listen", "err", err)
 	}
@@ -83,7 +83,7 @@ func (p *Process) send(message string) {
 
 // unitStatusText returns a summary such as "owns 1 of 2 VIPs (web); 2 other hosts". The text contains no times, so it changes only
 // when the state does.
-func line(s speaker.Status) string {
+func unitStatusText(s speaker.Status) string {
 	var active []string
 	for _, v := range s.VIPs {
 		if v.State == speaker.Active {
@@ -96,9 +96,9 @@ func line(s speaker.Status) string {
 			alive++
 		}
 	}
-	const most = 5
-	names := strings.Join(active[:min(len(active), most)], ", ")
-	if len(active) > most {
+	const maxNames = 5
+	names := strings.Join(active[:min(len(active), maxNames)], ", ")
+	if len(active) > maxNames {
 		names += ", …"
 	}
 	text := fmt.Sprintf("owns %d of %d VIPs", len(active), len(s.VIPs))

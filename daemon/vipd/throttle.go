@@ -12,22 +12,22 @@ import (
 
 const (
 	// maxRunTime is how long this process may run without a pause. During that time, nginx cannot use the same core.
-	maxStretch = 3 * time.Millisecond
+	maxRunTime = 3 * time.Millisecond
 	// pauseLength lets nginx serve several requests, each of which takes about 0.1 ms.
 	pauseLength = time.Millisecond
 	// gcPercent is the GOGC value. It makes garbage collections rare, which is affordable with a heap of a few MiB. The collector cannot
 	// be throttled, and its sweeper spins while another real-time process keeps one of our threads off a core.
-	heapGrowth = 400
+	gcPercent = 400
 )
 
 // throttle inserts short pauses into long work, such as adding a thousand addresses. The VIP process runs with real-time priority, so
 // it would otherwise keep nginx off the CPU. A nil throttle never pauses.
 type throttle struct {
-	clock func() (now, used time.Duration) // returns the monotonic time and the CPU time of the process
-	sleep func(time.Duration)              // pauses the process
-	mu    sync.Mutex                       // guards the fields below
-	now   time.Duration                    // when the last pause ended
-	used  time.Duration                    // the CPU time at that moment
+	clock       func() (now, used time.Duration) // returns the monotonic time and the CPU time of the process
+	sleep       func(time.Duration)              // pauses the process
+	mu          sync.Mutex                       // guards the fields below
+	resumedAt   time.Duration                    // when the last pause ended
+	cpuAtResume time.Duration                    // the CPU time at that moment
 }
 
 // newThrottle returns nil unless the process has real-time priority. It also limits such a process to two cores, because all its
@@ -38,7 +38,7 @@ func newThrottle(realtime bool) *throttle { //nolint:revive // flag-parameter: a
 		return nil
 	}
 	runtime.GOMAXPROCS(min(2, runtime.NumCPU()))
-	debug.SetGCPercent(heapGrowth)
+	debug.SetGCPercent(gcPercent)
 	return &throttle{clock: processClock, sleep: rawSleep}
 }
 
@@ -50,24 +50,24 @@ func (r *throttle) yield() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, used := r.clock()
-	ran := used - r.used
+	ran := used - r.cpuAtResume
 	switch {
-	case now-r.now-ran >= pauseLength: // the process was idle for long enough, which counts as a pause
-	case ran >= maxStretch:
+	case now-r.resumedAt-ran >= pauseLength: // the process was idle for long enough, which counts as a pause
+	case ran >= maxRunTime:
 		r.sleep(pauseLength)
 		now, used = r.clock()
 	default:
 		return
 	}
-	r.now = now
-	r.used = used
+	r.resumedAt = now
+	r.cpuAtResume = used
 }
 
 func processClock() (now, used time.Duration) {
-	return timeOf(unix.CLOCK_MONOTONIC), timeOf(unix.CLOCK_PROCESS_CPUTIME_ID)
+	return readClock(unix.CLOCK_MONOTONIC), readClock(unix.CLOCK_PROCESS_CPUTIME_ID)
 }
 
-func timeOf(clock int32) time.Duration {
+func readClock(clock int32) time.Duration {
 	var t unix.Timespec
 	if err := unix.ClockGettime(clock, &t); err != nil {
 		return 0 // both clocks always exist

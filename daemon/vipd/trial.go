@@ -22,39 +22,39 @@ import (
 const (
 	// portCheckTimeLimit is the time after which no new batch is started. It leaves the last batch enough time to finish before the
 	// client's deadline.
-	trialLimit = 6 * time.Second
+	portCheckTimeLimit = 6 * time.Second
 	// maxConcurrentBatches is low, because the other host accepts only a limited number of concurrent queries.
-	batchesAtOnce = 4
+	maxConcurrentBatches = 4
 )
 
 // servePortCheck runs the port check of "headgate doctor", which finds TCP ports that a firewall blocks. The response also lists the
 // packets that were dropped on this host during the check.
-func (p *Process) serveTrial(w http.ResponseWriter, r *http.Request) {
-	p.services.dropsNow() // take a baseline, so that earlier drops are not attributed to the check
-	t := vipclient.Trial{Host: p.host, Began: time.Now(), Unasked: map[string]string{}}
+func (p *Process) servePortCheck(w http.ResponseWriter, r *http.Request) {
+	p.services.readDrops() // take a baseline, so that earlier drops are not attributed to the check
+	report := vipclient.PortCheck{Host: p.host, Began: time.Now(), Unasked: map[string]string{}}
 	if p.gossip != nil {
-		p.try(r.Context(), &t)
+		p.checkPorts(r.Context(), &report)
 	}
-	t.Drops = p.services.dropsNow()
-	socket.WriteJSON(w, http.StatusOK, t)
+	report.Drops = p.services.readDrops()
+	socket.WriteJSON(w, http.StatusOK, report)
 }
 
 // checkPorts tests both directions concurrently. This host connects to the ports of the other hosts (outbound), and asks those hosts
 // to connect to its own ports (inbound).
-func (p *Process) try(ctx context.Context, t *vipclient.Trial) {
-	known := p.targets(ctx)
-	for _, at := range slices.SortedFunc(maps.Keys(known), netip.AddrPort.Compare) {
-		if target := known[at]; target.Host == p.host {
-			t.Inbound = append(t.Inbound, vipclient.Attempt{Target: target.Target})
+func (p *Process) checkPorts(ctx context.Context, report *vipclient.PortCheck) {
+	targets := p.portCheckTargets(ctx)
+	for _, address := range slices.SortedFunc(maps.Keys(targets), netip.AddrPort.Compare) {
+		if target := targets[address]; target.Host == p.host {
+			report.Inbound = append(report.Inbound, vipclient.Attempt{Target: target.Target})
 		} else if !target.inboundOnly() {
-			t.Outbound = append(t.Outbound, vipclient.Attempt{Target: target.Target})
+			report.Outbound = append(report.Outbound, vipclient.Attempt{Target: target.Target})
 		}
 	}
 	var outbound sync.WaitGroup
 	defer outbound.Wait()
 	outbound.Go(func() {
-		_ = inBatches(untried(t.Outbound), p.host, t.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { // never fails
-			return connectAll(ctx, batch, known, p.throttle.yield), nil
+		_ = connectInBatches(pendingAttempts(report.Outbound), p.host, report.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { // never fails
+			return connectAll(ctx, batch, targets, p.throttle.yield), nil
 		})
 	})
 	// Ask the other hosts in turn. Each host gets only the ports that no earlier host was able to test.
@@ -63,16 +63,16 @@ func (p *Process) try(ctx context.Context, t *vipclient.Trial) {
 		if !m.Alive {
 			continue
 		}
-		ask := func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { return p.askToConnect(ctx, host, batch) }
-		if err := inBatches(untried(t.Inbound), host, t.Began, ask); err != nil {
-			t.Unasked[host] = err.Error()
+		connectRemotely := func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { return p.askToConnect(ctx, host, batch) }
+		if err := connectInBatches(pendingAttempts(report.Inbound), host, report.Began, connectRemotely); err != nil {
+			report.Unasked[host] = err.Error()
 		}
 	}
 }
 
 // pendingAttempts returns the attempts that have not been made yet. The ports that the hosts use to talk to each other come first,
 // because there may not be enough time for all services.
-func untried(all []vipclient.Attempt) (list []*vipclient.Attempt) {
+func pendingAttempts(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 	for i := range all {
 		if !all[i].Tried() {
 			list = append(list, &all[i])
@@ -87,9 +87,9 @@ func untried(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 
 // connectInBatches calls connect for batches of attempts, records the outcomes in them, and returns the first error. from is the name
 // of the connecting host.
-func inBatches(attempts []*vipclient.Attempt, from string, began time.Time, connect func([]netip.AddrPort) ([]vipclient.Outcome, error)) error {
+func connectInBatches(attempts []*vipclient.Attempt, from string, began time.Time, connect func([]netip.AddrPort) ([]vipclient.Outcome, error)) error {
 	var batches errgroup.Group
-	batches.SetLimit(batchesAtOnce)
+	batches.SetLimit(maxConcurrentBatches)
 	for batch := range slices.Chunk(attempts, batchSize) {
 		batches.Go(func() error {
 			addresses := make([]netip.AddrPort, len(batch))
@@ -97,7 +97,7 @@ func inBatches(attempts []*vipclient.Attempt, from string, began time.Time, conn
 				addresses[i] = a.Address
 			}
 			outcomes := slices.Repeat([]vipclient.Outcome{"there was no time left"}, len(batch))
-			if time.Since(began) < trialLimit {
+			if time.Since(began) < portCheckTimeLimit {
 				var err error
 				if outcomes, err = connect(addresses); err != nil {
 					return err
@@ -115,16 +115,16 @@ func inBatches(attempts []*vipclient.Attempt, from string, began time.Time, conn
 
 // askToConnect asks another host to connect to the addresses, and returns one outcome per address.
 func (p *Process) askToConnect(ctx context.Context, host string, addresses []netip.AddrPort) ([]vipclient.Outcome, error) {
-	question, err := json.Marshal(addresses)
+	request, err := json.Marshal(addresses)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := p.gossip.Query(ctx, host, gossip.Connect, question)
+	response, err := p.gossip.Query(ctx, host, gossip.Connect, request)
 	if err != nil {
 		return nil, err
 	}
 	var outcomes []vipclient.Outcome
-	if json.Unmarshal(answer, &outcomes) != nil || len(outcomes) != len(addresses) {
+	if json.Unmarshal(response, &outcomes) != nil || len(outcomes) != len(addresses) {
 		return nil, errors.New("its answer is not understood")
 	}
 	return outcomes, nil

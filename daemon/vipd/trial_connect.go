@@ -19,13 +19,13 @@ import (
 // These outcomes explain why a host could not test a port for "headgate doctor". In the texts, "it" is that host. Hosts that run
 // another release may send other texts.
 const (
-	unknownPort vipclient.Outcome = "it does not know the port"
-	hasAddress  vipclient.Outcome = "it has the address itself, as after a planned move"
-	notAdmitted vipclient.Outcome = "it is outside the source ranges of the service"
-	noPods      vipclient.Outcome = "the service refuses connections for lack of pods"
-	noRoute     vipclient.Outcome = "it has no route to the address"
-	behindRoute vipclient.Outcome = "it has no address in that network, and got no answer through a router"
-	noSocket    vipclient.Outcome = "it could not open a socket"
+	skippedUnknownPort      vipclient.Outcome = "it does not know the port"
+	skippedOwnAddress       vipclient.Outcome = "it has the address itself, as after a planned move"
+	skippedSourceNotAllowed vipclient.Outcome = "it is outside the source ranges of the service"
+	skippedNoPods           vipclient.Outcome = "the service refuses connections for lack of pods"
+	skippedNoRoute          vipclient.Outcome = "it has no route to the address"
+	skippedBehindRouter     vipclient.Outcome = "it has no address in that network, and got no answer through a router"
+	skippedNoSocket         vipclient.Outcome = "it could not open a socket"
 )
 
 const (
@@ -37,32 +37,32 @@ const (
 
 // handleConnectQuery tests ports on behalf of another host. It connects only to ports that this host itself knows as targets, so it
 // cannot be used as a port scanner.
-func (p *Process) answerConnect(ctx context.Context, question []byte) ([]byte, error) {
+func (p *Process) handleConnectQuery(ctx context.Context, request []byte) ([]byte, error) {
 	var addresses []netip.AddrPort
-	if json.Unmarshal(question, &addresses) != nil || len(addresses) > batchSize {
+	if json.Unmarshal(request, &addresses) != nil || len(addresses) > batchSize {
 		return nil, errors.New("it does not understand the question")
 	}
-	return json.Marshal(connectAll(ctx, addresses, p.targets(ctx), p.throttle.yield))
+	return json.Marshal(connectAll(ctx, addresses, p.portCheckTargets(ctx), p.throttle.yield))
 }
 
 // connectAll opens TCP connections to all addresses concurrently, closes them without sending data, and returns one outcome each.
-func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip.AddrPort]target, throttle func()) []vipclient.Outcome {
-	var networks []netip.Prefix
+func connectAll(ctx context.Context, addresses []netip.AddrPort, targets map[netip.AddrPort]portTarget, throttle func()) []vipclient.Outcome {
+	var localNetworks []netip.Prefix
 	own, _ := net.InterfaceAddrs() // after an error, no port of a VIP is reported as closed
 	for _, a := range own {
 		if network, err := netip.ParsePrefix(a.String()); err == nil {
-			networks = append(networks, network)
+			localNetworks = append(localNetworks, network)
 		}
 	}
 	outcomes := make([]vipclient.Outcome, len(addresses))
 	var running sync.WaitGroup
-	for i, at := range addresses {
+	for i, address := range addresses {
 		running.Go(func() {
 			throttle()
-			if target, is := known[at]; is {
-				outcomes[i] = target.connect(ctx, networks)
+			if target, ok := targets[address]; ok {
+				outcomes[i] = target.connect(ctx, localNetworks)
 			} else {
-				outcomes[i] = unknownPort
+				outcomes[i] = skippedUnknownPort
 			}
 		})
 	}
@@ -72,31 +72,31 @@ func connectAll(ctx context.Context, addresses []netip.AddrPort, known map[netip
 
 // connect tests the port, unless the result would say nothing about a firewall. localNetworks holds this host's addresses with their
 // prefix lengths.
-func (t target) connect(ctx context.Context, networks []netip.Prefix) vipclient.Outcome {
-	if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Addr() == t.Address.Addr() }) {
-		return hasAddress
+func (t portTarget) connect(ctx context.Context, localNetworks []netip.Prefix) vipclient.Outcome {
+	if slices.ContainsFunc(localNetworks, func(n netip.Prefix) bool { return n.Addr() == t.Address.Addr() }) {
+		return skippedOwnAddress
 	}
 	// Connecting a UDP socket sends no packet, but reveals whether there is a route and which source address it uses.
 	route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(t.Address))
 	if err != nil {
-		return noRoute
+		return skippedNoRoute
 	}
 	source, _ := netip.ParseAddrPort(route.LocalAddr().String())
 	_ = route.Close() // nothing was written
 	if s := t.service; s != nil {
 		if s.Restricted && !anyContains(s.Sources, source.Addr()) {
-			return notAdmitted
+			return skippedSourceNotAllowed
 		}
 		// A forwarded service refuses connections if it has no endpoints (peers), or if one of its weighted backends has none.
 		if !s.Local && (len(s.Peers) == 0 || slices.ContainsFunc(s.Shares, func(share forward.Share) bool { return len(share.Peers) == 0 })) {
-			return noPods
+			return skippedNoPods
 		}
 	}
 	outcome := dial(ctx, t.Address)
 	// A failure to reach a VIP through a router proves nothing about real clients, because routers often do not forward a packet back
 	// into the network that it came from.
-	if outcome.Closed() && (t.Use == vipclient.InProcess || t.Use == vipclient.InKernel) && !anyContains(networks, t.Address.Addr()) {
-		return behindRoute
+	if outcome.Closed() && (t.Use == vipclient.InProcess || t.Use == vipclient.InKernel) && !anyContains(localNetworks, t.Address.Addr()) {
+		return skippedBehindRouter
 	}
 	return outcome
 }
@@ -123,5 +123,5 @@ func dial(ctx context.Context, to netip.AddrPort) vipclient.Outcome {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return vipclient.Silent
 	}
-	return noSocket
+	return skippedNoSocket
 }

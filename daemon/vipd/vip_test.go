@@ -40,32 +40,32 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func moment() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
+func fixedTime() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
 // healthyStatus returns the status of a host that owns one of two VIPs and receives heartbeats from the other host.
-func healthy() vipclient.Status {
-	at := moment()
+func healthyStatus() vipclient.Status {
+	now := fixedTime()
 	s := vipclient.Status{
-		Version: "v1", PID: 7, Started: at.Add(-time.Hour), Time: at, Scheduler: "SCHED_RR 10",
+		Version: "v1", PID: 7, Started: now.Add(-time.Hour), Time: now, Scheduler: "SCHED_RR 10",
 		Status: speaker.Status{
 			Host: "edge1", Ready: true, Health: "the proxy serves a complete revision",
 			VIPs: []speaker.VIPStatus{
 				{
-					Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Active, Owner: "edge1", Term: 3, Since: at.Add(-time.Minute),
+					Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Active, Owner: "edge1", Term: 3, Since: now.Add(-time.Minute),
 					Reason: speaker.OwnerCrashed, Priority: 100, Able: true, Wants: "serves it", Moves: 2,
 					Views: []speaker.View{{Host: "edge1", Claim: "active", Able: true, Priority: 100, Term: 3}, {Host: "edge2", Claim: "none", Able: true, Priority: 90, Term: 3}},
 				},
-				{Name: "web", Addresses: []string{"192.0.2.11/32 eth0", "2001:db8::11/128 eth0"}, State: speaker.Backup, Owner: "edge2", Term: 1, Since: at.Add(-time.Hour), Reason: speaker.Started, Priority: 100, Able: true, Wants: "stands by"},
+				{Name: "web", Addresses: []string{"192.0.2.11/32 eth0", "2001:db8::11/128 eth0"}, State: speaker.Backup, Owner: "edge2", Term: 1, Since: now.Add(-time.Hour), Reason: speaker.Started, Priority: 100, Able: true, Wants: "stands by"},
 			},
-			Members: []speaker.MemberStatus{{Host: "edge2", Alive: true, Since: at.Add(-time.Hour), Ready: true}},
-			Recent:  []speaker.Transition{{VIP: "192.0.2.10", From: speaker.Backup, To: speaker.Active, Term: 3, Reason: speaker.OwnerCrashed, Member: "edge2", Detail: "its session ended", At: at.Add(-time.Minute)}},
+			Members: []speaker.MemberStatus{{Host: "edge2", Alive: true, Since: now.Add(-time.Hour), Ready: true}},
+			Recent:  []speaker.Transition{{VIP: "192.0.2.10", From: speaker.Backup, To: speaker.Active, Term: 3, Reason: speaker.OwnerCrashed, Member: "edge2", Detail: "its session ended", At: now.Add(-time.Minute)}},
 		},
 		Detectors: []heartbeat.MemberStatus{{
-			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: heartbeat.Up, Word: "up", Crashes: 1,
-			Detectors: []heartbeat.DetectorStatus{{Detector: heartbeat.Session, Heard: at.Add(-20 * time.Millisecond), Heartbeats: 9}},
+			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: heartbeat.Up, VerdictName: "up", Crashes: 1,
+			Detectors: []heartbeat.DetectorStatus{{Detector: heartbeat.Session, Heard: now.Add(-20 * time.Millisecond), Heartbeats: 9}},
 		}},
 		Gossip: &gossip.Status{Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, Counts: map[gossip.Kind]uint64{gossip.UDPBlocked: 1}},
-		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: at.Add(4 * time.Minute)}},
+		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: now.Add(4 * time.Minute)}},
 		Counts: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
 	}
 	s.Diagnose()
@@ -73,20 +73,20 @@ func healthy() vipclient.Status {
 }
 
 // brokenStatus returns a status with as many simultaneous problems as possible.
-func broken() vipclient.Status {
-	s := healthy()
+func brokenStatus() vipclient.Status {
+	s := healthyStatus()
 	s.Ready, s.Health = false, "the proxy says nothing for 100ms"
 	s.Draining, s.Stopping, s.Lasting = true, true, true
 	s.Stalls = 2
-	s.VIPs[0] = speaker.VIPStatus{Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100, Since: moment(), Occupant: "aa:00:00:00:00:01", Wants: "refuses to take it", Released: true, Why: "eth0 is down or does not exist", Conflicts: 4, Rival: "aa:00:00:00:00:01"}
+	s.VIPs[0] = speaker.VIPStatus{Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100, Since: fixedTime(), Occupant: "aa:00:00:00:00:01", Wants: "refuses to take it", Released: true, Why: "eth0 is down or does not exist", Conflicts: 4, Rival: "aa:00:00:00:00:01"}
 	s.VIPs[1].Owner, s.VIPs[1].Wants, s.VIPs[1].Manual = "", "waits for the proxy", true
 	s.Members = []speaker.MemberStatus{
-		{Host: "edge2", Reason: "nothing for 150ms\nVIP fake", Since: moment().Add(-time.Second), Crashed: true, Draining: true, Leaving: true},
-		{Host: "edge3", Alive: true, Since: moment().Add(-time.Second)}, {Host: "edge4", Alive: true, Ready: true, Error: "version 2"},
+		{Host: "edge2", Reason: "nothing for 150ms\nVIP fake", Since: fixedTime().Add(-time.Second), Crashed: true, Draining: true, Leaving: true},
+		{Host: "edge3", Alive: true, Since: fixedTime().Add(-time.Second)}, {Host: "edge4", Alive: true, Ready: true, Error: "version 2"},
 	}
 	s.Detectors[0].Detectors[0].Lost = true
 	s.Detectors = append(s.Detectors, heartbeat.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
-	s.Strangers = []heartbeat.Stranger{{Detector: heartbeat.UDP, From: "10.0.0.99:1", Count: 3, Last: moment(), Reason: "made with a key that this host does not have"}}
+	s.Strangers = []heartbeat.RejectedSender{{Detector: heartbeat.UDP, From: "10.0.0.99:1", Count: 3, Last: fixedTime(), Reason: "made with a key that this host does not have"}}
 	s.Gossip.Clash = "another host is called edge1"
 	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.12", Message: "it has another key"}}
 	s.Diagnose()
@@ -94,8 +94,8 @@ func broken() vipclient.Status {
 }
 
 // The golden files are also the input of the tests that format the status for the command line.
-func TestJSON(t *testing.T) {
-	for name, s := range map[string]vipclient.Status{"healthy": healthy(), "broken": broken()} {
+func TestStatusJSONMatchesGoldenFiles(t *testing.T) {
+	for name, s := range map[string]vipclient.Status{"healthy": healthyStatus(), "broken": brokenStatus()} {
 		t.Run(name, func(t *testing.T) {
 			out, err := json.MarshalIndent(s, "", "  ")
 			if err != nil {
@@ -121,8 +121,8 @@ func TestJSON(t *testing.T) {
 
 // The metrics must reflect the status, include every documented metric, and pass the Prometheus linter.
 func TestMetrics(t *testing.T) {
-	families, err := registry(func() vipclient.Status {
-		s := broken()
+	families, err := newMetricsRegistry(func() vipclient.Status {
+		s := brokenStatus()
 		s.BGP = []bgpconfig.Session{{Peer: "tor", Established: true, BFD: "down"}}
 		return s
 	}).Gather()
@@ -192,7 +192,7 @@ func (*fakeHost) Probe(context.Context, speaker.Address) (net.HardwareAddr, bool
 
 // startTestProcess runs a speaker (the state machine that moves VIPs) on a fake host, behind a real command socket. It returns once
 // the host, edge1, owns the VIP "web".
-func serveProcess(t *testing.T) config.Config {
+func startTestProcess(t *testing.T) config.Config {
 	t.Helper()
 	c := config.Default()
 	c.RuntimeDir = filepath.Join(t.TempDir(), "run")
@@ -201,7 +201,7 @@ func serveProcess(t *testing.T) config.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Process{bgp: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Keeper), host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(), flows: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
+	p := &Process{bgp: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Reconciler), host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(), flows: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
 	host := &fakeHost{}
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: "edge1", Kernel: host, Wire: host, Publisher: host, Log: p.log, Health: p.health, Observe: p.transitionCounts.count,
@@ -227,17 +227,17 @@ func serveProcess(t *testing.T) config.Config {
 
 // The commands run in order against a single host, so each sees the effect of the previous ones.
 func TestCommands(t *testing.T) {
-	c := serveProcess(t)
+	c := startTestProcess(t)
 	paths := vipclient.PathsOf(c)
-	s, err := vipclient.Ask(t.Context(), paths)
+	s, err := vipclient.FetchStatus(t.Context(), paths)
 	if err != nil || s.Host != "edge1" || s.VIPs[0].Owner != "edge1" || s.Counts[len(s.Counts)-1].Count != 1 {
 		t.Errorf("%+v, %v", s, err)
 	}
-	for _, c := range []struct {
-		name  string
-		order vipclient.Order
-		want  string
-		err   error
+	for _, step := range []struct {
+		command string
+		args    vipclient.Order
+		want    string
+		wantErr error
 	}{
 		{"move", vipclient.Order{VIP: "192.0.2.10", Host: "edge1"}, "192.0.2.10 is at edge1", nil},
 		{"move", vipclient.Order{VIP: "web", Host: "edge2"}, `not done: web cannot be moved to edge2: no host of that name is known: write one of ["edge1"]`, vipclient.ErrRefused},
@@ -247,12 +247,12 @@ func TestCommands(t *testing.T) {
 		{"undrain", vipclient.Order{}, "undrained: this host takes VIPs again", nil},
 		{"release", vipclient.Order{VIP: "web"}, "web is released; no other host can serve it", nil},
 	} {
-		got, err := vipclient.Command(t.Context(), paths, c.name, c.order)
+		got, err := vipclient.Command(t.Context(), paths, step.command, step.args)
 		if err != nil {
 			got = err.Error()
 		}
-		if got != c.want || !errors.Is(err, c.err) {
-			t.Errorf("%s %+v: %q, want %q", c.name, c.order, got, c.want)
+		if got != step.want || !errors.Is(err, step.wantErr) {
+			t.Errorf("%s %+v: %q, want %q", step.command, step.args, got, step.want)
 		}
 	}
 	if _, err := os.Stat(paths.Drained); !errors.Is(err, os.ErrNotExist) {
@@ -267,10 +267,10 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-func TestNobodyAnswers(t *testing.T) {
+func TestStatusAndCleanupWithoutARunningProcess(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
-	if _, err := vipclient.Ask(t.Context(), vipclient.PathsOf(c)); !errors.Is(err, vipclient.ErrUnreachable) || !strings.Contains(err.Error(), "'headgate vip run' does not run") {
+	if _, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(c)); !errors.Is(err, vipclient.ErrUnreachable) || !strings.Contains(err.Error(), "'headgate vip run' does not run") {
 		t.Error(err)
 	}
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || !strings.Contains(text, "nothing to clean up") {
@@ -280,19 +280,19 @@ func TestNobodyAnswers(t *testing.T) {
 
 // The addresses get a long lifetime while no other host could take them over, and a marker file records this. Cleanup must then leave
 // them in place. With the usual short lifetime, it removes them.
-func TestCleanupKeepsWhatNobodyCouldTake(t *testing.T) {
+func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
 	paths := vipclient.PathsOf(c)
 	if err := os.Mkdir(paths.Dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
-	k := &kernel{keep: paths.Keep, lasting: lasting, log: slog.New(slog.DiscardHandler)}
-	k.mark(lasting)
+	k := &kernel{markerFile: paths.Keep, longLifetime: longLifetime, log: slog.New(slog.DiscardHandler)}
+	k.updateMarker(longLifetime)
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || !strings.HasPrefix(text, "the addresses stay") {
 		t.Errorf("%q, %v", text, err)
 	}
-	k.mark(2 * time.Second)
+	k.updateMarker(2 * time.Second)
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || text != "the addresses of the VIPs are off" {
 		t.Errorf("%q, %v", text, err)
 	}
@@ -315,7 +315,7 @@ func TestHooks(t *testing.T) {
 		{VIP: "web", To: speaker.Backup, Reason: speaker.LinkDown, Priority: 1},
 		{VIP: "web", To: speaker.Backup, Reason: speaker.Stopped, Priority: 254},
 	} {
-		h.notifyOf(tr)
+		h.enqueue(tr)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // run still delivers the queued transitions before it returns
@@ -340,7 +340,7 @@ func TestHooksThatFail(t *testing.T) {
 		h := newHooks(argv, slog.New(slog.NewTextHandler(&log, nil)))
 		// Overflow the queue, and then discard all entries but one, so that the hook runs only once.
 		for range maxWaiting + 1 {
-			h.notifyOf(speaker.Transition{VIP: "web", To: speaker.Active})
+			h.enqueue(speaker.Transition{VIP: "web", To: speaker.Active})
 		}
 		for len(h.queue) > 1 {
 			<-h.queue
@@ -362,19 +362,19 @@ func TestHooksThatFail(t *testing.T) {
 // contains only a small part of the hook's megabyte of output.
 func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 	var log bytes.Buffer
-	late := filepath.Join(t.TempDir(), "late")
-	h := newHooks([]string{"/bin/sh", "-c", "yes | head -c 1000000; sleep 100 & sleep 100; touch \"$0\"", late}, slog.New(slog.NewTextHandler(&log, nil)))
+	finishedMarker := filepath.Join(t.TempDir(), "late")
+	h := newHooks([]string{"/bin/sh", "-c", "yes | head -c 1000000; sleep 100 & sleep 100; touch \"$0\"", finishedMarker}, slog.New(slog.NewTextHandler(&log, nil)))
 	h.grace = 300 * time.Millisecond
 	const changes = 3
 	for range changes {
-		h.notifyOf(speaker.Transition{VIP: "web", To: speaker.Active})
+		h.enqueue(speaker.Transition{VIP: "web", To: speaker.Active})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := h.run(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(late); err == nil {
+	if _, err := os.Stat(finishedMarker); err == nil {
 		t.Error("the process waited for the hook")
 	}
 	if text := log.String(); strings.Count(text, "vip.notify failed") != 1 || strings.Count(text, "a change is not reported") != changes-1 || len(text) > 4096 {
@@ -383,26 +383,26 @@ func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 }
 
 // Each case maps a host's gossip metadata to its heartbeat address and its own IP addresses. The default heartbeat port is 7947.
-func TestMemberOf(t *testing.T) {
-	at := netip.MustParseAddrPort("10.0.0.2:7946")
+func TestParseMember(t *testing.T) {
+	gossipAddress := netip.MustParseAddrPort("10.0.0.2:7946")
 	for meta, want := range map[string]string{
 		"": "10.0.0.2:7947 []", "vip=7000": "10.0.0.2:7000 []", "vip=x": "10.0.0.2:7947 []", "vip=": "10.0.0.2:7947 []", "vip=0": "10.0.0.2:7947 []",
 		"vip=7947 192.0.2.1 fe80::1 nonsense": "10.0.0.2:7947 [192.0.2.1 fe80::1]", "other": "10.0.0.2:7947 []",
 	} {
-		m := memberOf(gossip.Member{Name: "edge2", Address: at, Meta: []byte(meta)}, 7947)
+		m := parseMember(gossip.Member{Name: "edge2", Address: gossipAddress, Meta: []byte(meta)}, 7947)
 		if got := fmt.Sprint(m.address, " ", m.own); got != want {
 			t.Errorf("%q gives %s, want %s", meta, got, want)
 		}
 	}
 }
 
-func TestLine(t *testing.T) {
-	s := healthy().Status
-	if got, want := line(s), "owns 1 of 2 VIPs (192.0.2.10); 1 other hosts"; got != want {
+func TestUnitStatusText(t *testing.T) {
+	s := healthyStatus().Status
+	if got, want := unitStatusText(s), "owns 1 of 2 VIPs (192.0.2.10); 1 other hosts"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	s.Draining = true
-	if got := line(s); !strings.HasSuffix(got, "; drained") {
+	if got := unitStatusText(s); !strings.HasSuffix(got, "; drained") {
 		t.Error(got)
 	}
 }

@@ -26,19 +26,19 @@ type wire struct {
 	// conflicts reports other machines that announce one of the VIPs.
 	conflicts chan speaker.Conflict
 	closed    chan struct{}
-	once      sync.Once
+	closeOnce sync.Once
 	readers   sync.WaitGroup
 	// unprobed lists the cloud provider's floating IPs, which are never probed. A provider's router may respond to ARP for any address,
 	// which would look like another owner.
 	unprobed []netip.Addr
 
-	mu      sync.Mutex // guards the fields below
-	links   map[place]link
-	refused map[place]refusal
+	mu           sync.Mutex // guards the fields below
+	links        map[linkKey]link
+	openFailures map[linkKey]openFailure
 }
 
 // linkKey identifies a link by its interface and IP family.
-type place struct {
+type linkKey struct {
 	iface string
 	ipv6  bool
 }
@@ -51,68 +51,68 @@ type link interface {
 	Close() error
 }
 
-// refusal remembers why a link could not be opened, so that a thousand addresses do not cause a thousand attempts.
-type refusal struct {
+// openFailure remembers why a link could not be opened, so that a thousand addresses do not cause a thousand attempts.
+type openFailure struct {
 	err error
 	at  time.Time
 }
 
 // reopenDelay is the minimum time between two attempts to open the same link.
-const reopen = 500 * time.Millisecond
+const reopenDelay = 500 * time.Millisecond
 
 func newWire(log *slog.Logger, throttle func()) *wire {
-	return &wire{log: log, throttle: throttle, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[place]link{}, refused: map[place]refusal{}}
+	return &wire{log: log, throttle: throttle, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[linkKey]link{}, openFailures: map[linkKey]openFailure{}}
 }
 
 // openEarly opens the packet sockets before any heartbeat connection exists, which speeds up the failover after a crash. Other hosts
 // detect a crash when those connections close. The kernel closes a killed process's files from the newest to the oldest, and each
 // packet socket takes about 10 ms (an RCU grace period), so the connections must be newer. A link that cannot be opened now is opened
 // on first use.
-func (w *wire) prepare(vips []config.VIPGroup) {
+func (w *wire) openEarly(vips []config.VIPGroup) {
 	for _, g := range vips {
 		for _, text := range g.Addresses {
 			prefix, err := config.ParseVIP(text)
 			if err != nil {
 				continue // cannot happen with a validated configuration
 			}
-			if _, err := w.open(place{g.Interface, prefix.Addr().Is6()}); err != nil {
+			if _, err := w.open(linkKey{g.Interface, prefix.Addr().Is6()}); err != nil {
 				w.log.Debug("link not opened yet", "iface", g.Interface, "err", err)
 			}
 		}
 	}
 }
 
-func placeOf(a speaker.Address) place { return place{a.Interface, a.IP.Is6()} }
+func linkKeyOf(a speaker.Address) linkKey { return linkKey{a.Interface, a.IP.Is6()} }
 
 // open returns the link for key, and opens it if necessary.
-func (w *wire) open(p place) (link, error) {
+func (w *wire) open(key linkKey) (link, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if l := w.links[p]; l != nil {
+	if l := w.links[key]; l != nil {
 		return l, nil
 	}
-	if r := w.refused[p]; r.err != nil && time.Since(r.at) < reopen {
-		return nil, r.err
+	if failure := w.openFailures[key]; failure.err != nil && time.Since(failure.at) < reopenDelay {
+		return nil, failure.err
 	}
-	l, err := w.dial(p)
+	l, err := w.dial(key)
 	if err != nil {
-		w.refused[p] = refusal{err, time.Now()}
+		w.openFailures[key] = openFailure{err, time.Now()}
 		return nil, err
 	}
-	delete(w.refused, p)
-	w.links[p] = l
+	delete(w.openFailures, key)
+	w.links[key] = l
 	return l, nil
 }
 
 // dial opens a new link, and starts a goroutine that forwards its conflicts.
-func (w *wire) dial(p place) (link, error) {
-	if p.ipv6 {
-		l, err := ndp.Open(p.iface, w.log)
+func (w *wire) dial(key linkKey) (link, error) {
+	if key.ipv6 {
+		l, err := ndp.Open(key.iface, w.log)
 		if err != nil {
-			return nil, fmt.Errorf("neighbor discovery on %s: %w", p.iface, err)
+			return nil, fmt.Errorf("neighbor discovery on %s: %w", key.iface, err)
 		}
 		w.readers.Go(func() {
-			w.pass(func() (speaker.Conflict, bool) {
+			w.forwardConflicts(func() (speaker.Conflict, bool) {
 				select {
 				case c := <-l.Conflicts():
 					return speaker.Conflict{IP: c.IP, HardwareAddr: c.HardwareAddr}, true
@@ -123,12 +123,12 @@ func (w *wire) dial(p place) (link, error) {
 		})
 		return l, nil
 	}
-	l, err := arp.Open(p.iface, w.log)
+	l, err := arp.Open(key.iface, w.log)
 	if err != nil {
-		return nil, fmt.Errorf("ARP on %s: %w", p.iface, err)
+		return nil, fmt.Errorf("ARP on %s: %w", key.iface, err)
 	}
 	w.readers.Go(func() {
-		w.pass(func() (speaker.Conflict, bool) {
+		w.forwardConflicts(func() (speaker.Conflict, bool) {
 			select {
 			case c := <-l.Conflicts():
 				return speaker.Conflict{IP: c.IP, HardwareAddr: c.HardwareAddr}, true
@@ -141,7 +141,7 @@ func (w *wire) dial(p place) (link, error) {
 }
 
 // forwardConflicts sends each result of next to w.conflicts until the wire is closed.
-func (w *wire) pass(next func() (speaker.Conflict, bool)) {
+func (w *wire) forwardConflicts(next func() (speaker.Conflict, bool)) {
 	for {
 		c, more := next()
 		if !more {
@@ -161,7 +161,7 @@ func (w *wire) Announce(a speaker.Address) error {
 	if a.Routed {
 		return nil
 	}
-	l, err := w.open(placeOf(a))
+	l, err := w.open(linkKeyOf(a))
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, 
 	if a.Routed { // a host that has not learned of the route yet may hold the address too
 		return nil, false, nil
 	}
-	l, err := w.open(placeOf(a))
+	l, err := w.open(linkKeyOf(a))
 	if err != nil {
 		return nil, false, err
 	}
@@ -187,21 +187,21 @@ func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, 
 
 // Watch implements speaker.Wire.
 func (w *wire) Watch(addresses []speaker.Address) {
-	at := map[place][]netip.Addr{}
+	ipsByLink := map[linkKey][]netip.Addr{}
 	for _, a := range addresses {
 		if !a.Routed {
-			at[placeOf(a)] = append(at[placeOf(a)], a.IP)
+			ipsByLink[linkKeyOf(a)] = append(ipsByLink[linkKeyOf(a)], a.IP)
 		}
 	}
-	for p := range at {
-		if _, err := w.open(p); err != nil {
-			w.log.Warn("cannot watch for announcements of the VIPs by other machines", "iface", p.iface, "err", err)
+	for key := range ipsByLink {
+		if _, err := w.open(key); err != nil {
+			w.log.Warn("cannot watch for announcements of the VIPs by other machines", "iface", key.iface, "err", err)
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for p, l := range w.links {
-		l.Watch(at[p])
+	for key, l := range w.links {
+		l.Watch(ipsByLink[key])
 	}
 }
 
@@ -212,7 +212,7 @@ func (w *wire) run(ctx context.Context) error {
 	return nil
 }
 
-func (w *wire) stop() { w.once.Do(func() { close(w.closed) }) }
+func (w *wire) stop() { w.closeOnce.Do(func() { close(w.closed) }) }
 
 func (w *wire) close() error {
 	w.stop()
@@ -220,9 +220,9 @@ func (w *wire) close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var errs []error
-	for p, l := range w.links {
+	for key, l := range w.links {
 		errs = append(errs, l.Close())
-		delete(w.links, p)
+		delete(w.links, key)
 	}
 	return errors.Join(errs...)
 }

@@ -29,7 +29,7 @@ const (
 	maxLookups = 8
 	// maxCachedChecks is how many results of nginx checks a Validator caches before it resets itself. Without a limit, dry-run requests
 	// could grow the cache forever.
-	maxLearned = 20_000
+	maxCachedChecks = 20_000
 )
 
 // Kinds lists the Kubernetes kinds that this package validates.
@@ -77,56 +77,56 @@ type Change struct {
 // Validator validates objects by building them. It has its own Builder, so that a trial build can never affect live traffic.
 // The Builder is incremental, so a review only rebuilds the parts that depend on the object.
 // A Validator is not safe for concurrent use.
-type Judge struct {
+type Validator struct {
 	config  Config
 	builder *compose.Builder
 	// testedProfiles and testedServers hold the profiles and TLS server IDs that nginx already runs or has already tested.
-	profiles map[model.Profile]bool
-	servers  map[string]bool
+	testedProfiles map[model.Profile]bool
+	testedServers  map[string]bool
 	// unverifiedRegexes only got a rough syntax check, because the proxy was unavailable.
-	guessed []string
+	unverifiedRegexes []string
 	// trials counts the trial copies of objects, to give each copy a unique UID.
 	trials int
 }
 
 // New returns a Validator with empty caches.
-func New(c Config) *Judge {
-	return &Judge{config: c, builder: compose.New(c.Options), profiles: map[model.Profile]bool{}, servers: map[string]bool{}}
+func New(c Config) *Validator {
+	return &Validator{config: c, builder: compose.New(c.Options), testedProfiles: map[model.Profile]bool{}, testedServers: map[string]bool{}}
 }
 
 // Sync brings the Builder up to date with the state. It must be called before the first Review. Calling it after later changes keeps
 // reviews fast, because they have less to rebuild.
-func (j *Judge) Follow(ctx context.Context, s State, now time.Time) {
-	if len(j.profiles)+len(j.servers)+len(j.guessed) > maxLearned {
+func (j *Validator) Sync(ctx context.Context, state State, now time.Time) {
+	if len(j.testedProfiles)+len(j.testedServers)+len(j.unverifiedRegexes) > maxCachedChecks {
 		*j = *New(j.config)
 	}
-	j.noteKnown(s.Served.Model)
-	j.replaceGuesses(ctx)
-	j.builder.RefuseAddresses(s.Own, s.APIServers, nil)
-	j.builder.RefusePorts(s.Served.RefusedPorts)
-	j.builder.ReportTakenUDP(s.Served.TakenUDP)
-	if r := j.builder.Build(s.Objects, now); j.learnRegexes(ctx, r, &Verdict{}) {
-		j.builder.Build(s.Objects, now)
+	j.markTested(state.Served.Model)
+	j.recheckUnverifiedRegexes(ctx)
+	j.builder.RefuseAddresses(state.Own, state.APIServers, nil)
+	j.builder.RefusePorts(state.Served.RefusedPorts)
+	j.builder.ReportTakenUDP(state.Served.TakenUDP)
+	if result := j.builder.Build(state.Objects, now); j.checkNewRegexes(ctx, result, &Verdict{}) {
+		j.builder.Build(state.Objects, now)
 	}
 }
 
 // Review validates one change by comparing a build of the old version with a build of the new version.
 // Only problems that the change introduces are errors, so a user can still edit an object that is already broken.
 // New problems of other objects are warnings. They are limited to the object's namespace, so that nothing leaks from other namespaces.
-func (j *Judge) Review(ctx context.Context, s State, c Change, now time.Time) Verdict {
-	key := c.New.Metadata().Key
-	if c.Old == nil {
+func (j *Validator) Review(ctx context.Context, state State, change Change, now time.Time) Verdict {
+	key := change.New.Metadata().Key
+	if change.Old == nil {
 		// The older object wins a conflict, and timestamps only have whole seconds. Date the new object in the future, so that it cannot win
 		// a tie and take a path from an existing object.
-		c.New.Metadata().Created = now.AddDate(1, 0, 0)
+		change.New.Metadata().Created = now.AddDate(1, 0, 0)
 	}
-	before, _ := j.try(ctx, s, c.Kind, key, c.Old, now)
-	after, verdict := j.try(ctx, s, c.Kind, key, c.New, now)
+	before, _ := j.trialBuild(ctx, state, change.Kind, key, change.Old, now)
+	after, verdict := j.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
-	subject := problem.ObjectOf(c.Kind.Name, c.New.Metadata())
-	verdict.Problems = compare(
-		classify(append(touched(before, after, subject), j.pathTypeProblems(before, c.Old)...)),
-		classify(append(touched(after, before, subject), j.pathTypeProblems(after, c.New)...)), subject)
+	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata())
+	verdict.Problems = diffProblems(
+		classify(append(relevantProblems(before, after, subject), j.pathTypeProblems(before, change.Old)...)),
+		classify(append(relevantProblems(after, before, subject), j.pathTypeProblems(after, change.New)...)), subject)
 	// A shadowed object belongs to another controller, which may be able to serve it, so it is never rejected.
 	if after.IsShadowed(subject) {
 		for i := range verdict.Problems {
@@ -138,23 +138,23 @@ func (j *Judge) Review(ctx context.Context, s State, c Change, now time.Time) Ve
 
 // trialBuild builds the state with the given version of an object, or without the object if it is nil.
 // It repeats the build until all new regular expressions, referenced objects and nginx settings have been checked.
-func (j *Judge) try(ctx context.Context, s State, kind snapshot.Kind, key snapshot.Key, o snapshot.Object, now time.Time) (*compose.Result, Verdict) {
+func (j *Validator) trialBuild(ctx context.Context, state State, kind snapshot.Kind, key snapshot.Key, object snapshot.Object, now time.Time) (*compose.Result, Verdict) {
 	var verdict Verdict
-	var r *compose.Result
-	objects := s.Objects
-	asked := map[named]bool{}
+	var result *compose.Result
+	objects := state.Objects
+	lookedUp := map[objectID]bool{}
 	for range maxRounds {
 		objects = new(*objects)
-		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: j.withoutHistory(o)})
-		r = j.builder.Build(objects, now)
-		if j.learnRegexes(ctx, r, &verdict) {
+		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: j.withoutHistory(object)})
+		result = j.builder.Build(objects, now)
+		if j.checkNewRegexes(ctx, result, &verdict) {
 			continue
 		}
-		if completed := j.lookUp(ctx, objects, s.Served, wantedBy(r, o), asked); completed != nil {
+		if completed := j.fetchUnwatched(ctx, objects, state.Served, referencesOf(result, object), lookedUp); completed != nil {
 			objects = completed
 			continue
 		}
-		refused := j.testSettings(ctx, r.Model, &verdict)
+		refused := j.testSettings(ctx, result.Model, &verdict)
 		if len(refused) == 0 {
 			break
 		}
@@ -162,36 +162,36 @@ func (j *Judge) try(ctx context.Context, s State, kind snapshot.Kind, key snapsh
 			j.builder.RejectProfileOfChanges(name, why)
 		}
 	}
-	return r, verdict
+	return result, verdict
 }
 
 // withoutHistory returns a copy of the object with a fresh UID, so that the Builder treats it as new. The Builder then rebuilds the
 // object's hosts, and cannot hide a mistake by falling back to the last good version.
-func (j *Judge) withoutHistory(o snapshot.Object) snapshot.Object {
-	if o == nil {
+func (j *Validator) withoutHistory(object snapshot.Object) snapshot.Object {
+	if object == nil {
 		return nil
 	}
 	j.trials++
-	copied := reflect.New(reflect.TypeOf(o).Elem())
-	copied.Elem().Set(reflect.ValueOf(o).Elem())
-	o = copied.Interface().(snapshot.Object)
+	copied := reflect.New(reflect.TypeOf(object).Elem())
+	copied.Elem().Set(reflect.ValueOf(object).Elem())
+	object = copied.Interface().(snapshot.Object)
 	// A Gateway keeps its UID, because its IP address is assigned by UID. It has no last good version anyway.
-	if _, leased := o.(*snapshot.Gateway); !leased {
-		o.Metadata().UID = fmt.Sprint("trial-", j.trials)
+	if _, isGateway := object.(*snapshot.Gateway); !isGateway {
+		object.Metadata().UID = fmt.Sprint("trial-", j.trials)
 	}
-	return o
+	return object
 }
 
 // ReviewAll validates every object of a snapshot as if it were new.
-func (j *Judge) All(ctx context.Context, s *snapshot.Snapshot, now time.Time) (Verdict, *compose.Result) {
+func (j *Validator) ReviewAll(ctx context.Context, s *snapshot.Snapshot, now time.Time) (Verdict, *compose.Result) {
 	var verdict Verdict
-	var r *compose.Result
+	var result *compose.Result
 	for range maxRounds {
-		r = j.builder.Build(s, now)
-		if j.learnRegexes(ctx, r, &verdict) {
+		result = j.builder.Build(s, now)
+		if j.checkNewRegexes(ctx, result, &verdict) {
 			continue
 		}
-		refused := j.testSettings(ctx, r.Model, &verdict)
+		refused := j.testSettings(ctx, result.Model, &verdict)
 		if len(refused) == 0 {
 			break
 		}
@@ -199,40 +199,40 @@ func (j *Judge) All(ctx context.Context, s *snapshot.Snapshot, now time.Time) (V
 			j.builder.RejectProfile(name, why)
 		}
 	}
-	problems := slices.Clone(r.Problems)
+	problems := slices.Clone(result.Problems)
 	for _, in := range s.Ingresses {
-		problems = append(problems, j.pathTypeProblems(r, in)...)
+		problems = append(problems, j.pathTypeProblems(result, in)...)
 	}
 	verdict.Problems = classify(problems)
-	return verdict, r
+	return verdict, result
 }
 
-type named struct {
+type objectID struct {
 	kind string
 	key  snapshot.Key
 }
 
 // references lists the Secrets and ConfigMaps that a build needs, and that are only watched once something references them.
-type wanted struct{ peerSecrets, certificates, configMaps []snapshot.Key }
+type references struct{ peerSecrets, certificates, configMaps []snapshot.Key }
 
 // referencesOf returns the references of a build. It only includes the TLS certificates of the reviewed object: when many Ingresses
 // are created at once, the missing certificates of the others would use up maxLookups.
-func wantedBy(r *compose.Result, o snapshot.Object) wanted {
-	w := wanted{peerSecrets: r.PeerSecrets, configMaps: r.ConfigMaps}
-	if in, isIngress := o.(*snapshot.Ingress); isIngress {
+func referencesOf(result *compose.Result, object snapshot.Object) references {
+	refs := references{peerSecrets: result.PeerSecrets, configMaps: result.ConfigMaps}
+	if in, isIngress := object.(*snapshot.Ingress); isIngress {
 		for _, section := range in.Spec.TLS {
 			key := snapshot.Key{Namespace: in.Namespace, Name: section.SecretName}
-			if _, found := slices.BinarySearchFunc(r.CertificateSecrets, key, snapshot.Key.Compare); found {
-				w.certificates = append(w.certificates, key)
+			if _, found := slices.BinarySearchFunc(result.CertificateSecrets, key, snapshot.Key.Compare); found {
+				refs.certificates = append(refs.certificates, key)
 			}
 		}
 	}
-	return w
+	return refs
 }
 
 // fetchUnwatched fetches the referenced objects that are not watched yet, and returns a copy of the snapshot that includes them.
 // It returns nil if it found nothing new. lookedUp records the lookups so far, so that none is repeated.
-func (j *Judge) lookUp(ctx context.Context, s *snapshot.Snapshot, served *compose.Result, w wanted, asked map[named]bool) (completed *snapshot.Snapshot) {
+func (j *Validator) fetchUnwatched(ctx context.Context, s *snapshot.Snapshot, served *compose.Result, refs references, lookedUp map[objectID]bool) (completed *snapshot.Snapshot) {
 	if j.config.Lookup == nil {
 		return nil
 	}
@@ -243,19 +243,19 @@ func (j *Judge) lookUp(ctx context.Context, s *snapshot.Snapshot, served *compos
 		kind, _ := snapshot.KindNamed(kindName)
 		for _, key := range keys {
 			_, known := slices.BinarySearchFunc(watched, key, snapshot.Key.Compare)
-			if known || asked[named{kindName, key}] || len(asked) == maxLookups || kind.Find(s, key) != nil {
+			if known || lookedUp[objectID{kindName, key}] || len(lookedUp) == maxLookups || kind.Find(s, key) != nil {
 				continue
 			}
-			asked[named{kindName, key}] = true
-			if o := j.config.Lookup(ctx, kindName, key); o != nil {
+			lookedUp[objectID{kindName, key}] = true
+			if object := j.config.Lookup(ctx, kindName, key); object != nil {
 				s = new(*s)
-				kind.Patch(s, map[snapshot.Key]snapshot.Object{key: o})
+				kind.Patch(s, map[snapshot.Key]snapshot.Object{key: object})
 				completed = s
 			}
 		}
 	}
-	fetch("Secret", w.peerSecrets, served.PeerSecrets)
-	fetch("ConfigMap", w.configMaps, served.ConfigMaps)
-	fetch("Secret", w.certificates, served.CertificateSecrets)
+	fetch("Secret", refs.peerSecrets, served.PeerSecrets)
+	fetch("ConfigMap", refs.configMaps, served.ConfigMaps)
+	fetch("Secret", refs.certificates, served.CertificateSecrets)
 	return completed
 }

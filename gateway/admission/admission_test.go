@@ -20,12 +20,12 @@ import (
 )
 
 // fakeProxy stands in for nginx. It rejects patterns that contain "(?<", and TLS servers with the cipher list BOGUS.
-type proxy struct {
-	down  bool
-	tests int // number of calls of Refused, which stands for `nginx -t`
+type fakeProxy struct {
+	down        bool
+	configTests int // number of calls of Refused, which stands for `nginx -t`
 }
 
-func (p *proxy) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
+func (p *fakeProxy) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
 	if p.down {
 		return nil, errors.New("down")
 	}
@@ -38,8 +38,8 @@ func (p *proxy) CheckRegexes(_ context.Context, patterns []string) (map[string]s
 	return verdicts, nil
 }
 
-func (p *proxy) Refused(_ context.Context, m *model.Model) (map[string]string, error) {
-	p.tests++
+func (p *fakeProxy) Refused(_ context.Context, m *model.Model) (map[string]string, error) {
+	p.configTests++
 	refused := map[string]string{}
 	for _, s := range m.HostTLS.Servers {
 		if s.List == "BOGUS" {
@@ -50,34 +50,34 @@ func (p *proxy) Refused(_ context.Context, m *model.Model) (map[string]string, e
 }
 
 // fixture is an in-memory cluster with an admission Validator. Tests name objects as "Kind namespace/name".
-type court struct {
+type fixture struct {
 	*composetest.World
-	t     *testing.T
-	proxy *proxy
-	judge *admission.Judge
+	t         *testing.T
+	proxy     *fakeProxy
+	validator *admission.Validator
 	// unwatched holds objects that are missing from the snapshot, so the Validator has to fetch them through Config.Lookup.
 	unwatched map[string]snapshot.Object
 }
 
 // newFixture returns a cluster in which the class "us" belongs to headgate and "them" to another controller.
 // The Ingress shop/first already serves shop.test/.
-func newCourt(t *testing.T) *court {
-	c := &court{World: composetest.NewWorld(), t: t, proxy: &proxy{}, unwatched: map[string]snapshot.Object{}}
-	c.Options.ProfileName = nginxconf.ProfileName
-	c.UseACME(claim.ACME{On: true})
-	c.Spec("IngressClass us", "controller: headgate.io/ingress")
-	c.Spec("IngressClass them", "controller: example.com/other")
-	c.Spec("Service shop/web", "ports: [{port: 80}]")
-	c.Spec("Service blog/web", "ports: [{port: 80}]")
-	c.Spec("Gateway shop/edge", "gatewayClassName: us", "listeners: [{name: web, port: 80, protocol: HTTP, hostname: '*.shop.test'}]")
-	c.Apply("Ingress shop/first", ingress("", "shop.test", "/"))
-	c.judge = admission.New(admission.Config{
-		Options: c.Options, StrictPathTypes: true, Proxy: c.proxy,
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{World: composetest.NewWorld(), t: t, proxy: &fakeProxy{}, unwatched: map[string]snapshot.Object{}}
+	f.Options.ProfileName = nginxconf.ProfileName
+	f.UseACME(claim.ACME{On: true})
+	f.Spec("IngressClass us", "controller: headgate.io/ingress")
+	f.Spec("IngressClass them", "controller: example.com/other")
+	f.Spec("Service shop/web", "ports: [{port: 80}]")
+	f.Spec("Service blog/web", "ports: [{port: 80}]")
+	f.Spec("Gateway shop/edge", "gatewayClassName: us", "listeners: [{name: web, port: 80, protocol: HTTP, hostname: '*.shop.test'}]")
+	f.Apply("Ingress shop/first", ingress("", "shop.test", "/"))
+	f.validator = admission.New(admission.Config{
+		Options: f.Options, StrictPathTypes: true, Proxy: f.proxy,
 		Lookup: func(_ context.Context, kind string, key snapshot.Key) snapshot.Object {
-			return c.unwatched[kind+" "+key.String()]
+			return f.unwatched[kind+" "+key.String()]
 		},
 	})
-	return c
+	return f
 }
 
 // ingress returns the YAML of an Ingress. Write annotations as "name: value, ...", without the ingress-nginx prefix.
@@ -99,35 +99,35 @@ func route(host, rule string) string {
 }
 
 // review submits a manifest for admission without storing it. It is an update if the named object exists, and otherwise a creation.
-func (c *court) review(name, text string) admission.Verdict {
+func (c *fixture) review(name, manifest string) admission.Verdict {
 	c.t.Helper()
 	kindName, rest, _ := strings.Cut(name, " ")
-	namespace, short, _ := strings.Cut(rest, "/")
+	namespace, objectName, _ := strings.Cut(rest, "/")
 	kind, _ := snapshot.KindNamed(kindName)
 	api := kind.New()
-	if err := yaml.UnmarshalStrict([]byte(text), api); err != nil {
+	if err := yaml.UnmarshalStrict([]byte(manifest), api); err != nil {
 		c.t.Fatal(err)
 	}
 	o, err := kind.Trim(api)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	*o.Metadata() = snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: short}, UID: "new"}
+	*o.Metadata() = snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: objectName}, UID: "new"}
 	change := admission.Change{Kind: kind, New: o, Old: kind.Find(c.Snapshot, o.Metadata().Key)}
 	if change.Old != nil {
 		*o.Metadata() = *change.Old.Metadata()
 	}
 	state := admission.State{Objects: c.Snapshot, Served: c.Build()}
 	state.Served.Model.HostTLS = model.HostTLS{} // Make the Validator test the TLS settings: a daemon never serves rejected ones.
-	c.judge.Follow(c.t.Context(), state, composetest.Now())
-	return c.judge.Review(c.t.Context(), state, change, composetest.Now())
+	c.validator.Sync(c.t.Context(), state, composetest.Now())
+	return c.validator.Review(c.t.Context(), state, change, composetest.Now())
 }
 
 // expect reviews a manifest and checks the problems. Write each as "refuse REASON" or "warn REASON", followed by the object's name if
 // the problem belongs to another object. Without any want, the manifest must be accepted with no warning.
-func (c *court) expect(name, text string, want ...string) admission.Verdict {
+func (c *fixture) expect(name, manifest string, want ...string) admission.Verdict {
 	c.t.Helper()
-	v := c.review(name, text)
+	v := c.review(name, manifest)
 	var got []string
 	for _, p := range v.Problems {
 		line := "refuse " + string(p.Reason)
@@ -141,17 +141,17 @@ func (c *court) expect(name, text string, want ...string) admission.Verdict {
 	}
 	slices.Sort(got)
 	if slices.Sort(want); !slices.Equal(slices.Compact(got), want) {
-		c.t.Errorf("%s: got %q, want %q\n%s\n%v", name, got, want, text, v.Problems)
+		c.t.Errorf("%s: got %q, want %q\n%s\n%v", name, got, want, manifest, v.Problems)
 	}
 	return v
 }
 
 func TestNewIngresses(t *testing.T) {
-	c := newCourt(t)
+	f := newFixture(t)
 	plain := ingress("", "new.test", "/")
 	edited := func(from, to string) string { return strings.Replace(plain, from, to, 1) }
 	// Each case is a manifest, followed by the expected problems.
-	for _, one := range [][]string{
+	for _, testCase := range [][]string{
 		{plain},
 		{ingress("whitelist-source-range: nonsense", "new.test", "/"), "refuse InvalidAnnotation"},
 		{ingress("no-such-thing: x", "new.test", "/"), "warn UnknownAnnotation"},
@@ -180,25 +180,25 @@ func TestNewIngresses(t *testing.T) {
 		{strings.Replace(ingress("whitelist-source-range: nonsense", "shop.test", "/"), "Name: us", "Name: them", 1)},
 		{strings.Replace(edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "Name: us", "Name: them", 1)},
 	} {
-		c.expect("Ingress shop/zz", one[0], one[1:]...)
+		f.expect("Ingress shop/zz", testCase[0], testCase[1:]...)
 	}
 	// The reviews above left no state behind, so new.test/ is still free for another Ingress.
-	c.expect("Ingress blog/other", plain)
+	f.expect("Ingress blog/other", plain)
 }
 
 // ingress-nginx ignores ssl-passthrough on an Ingress without the path /, so such an Ingress must still be accepted.
 func TestPassthroughWithoutTheRootPathIsOnlyAWarning(t *testing.T) {
-	c := newCourt(t)
-	c.Options.Listeners = append(c.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
-	c.judge = admission.New(admission.Config{Options: c.Options, Proxy: c.proxy})
-	c.expect("Ingress shop/new", ingress("ssl-passthrough: 'true'", "new.test", "/ui"), "warn UnusedAnnotation")
+	f := newFixture(t)
+	f.Options.Listeners = append(f.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
+	f.validator = admission.New(admission.Config{Options: f.Options, Proxy: f.proxy})
+	f.expect("Ingress shop/new", ingress("ssl-passthrough: 'true'", "new.test", "/ui"), "warn UnusedAnnotation")
 }
 
 func TestGatewayAPI(t *testing.T) {
-	c := newCourt(t)
+	f := newFixture(t)
 	const web = "backendRefs: [{name: web, port: 80}]"
 	// Each case is a manifest, followed by the expected problems.
-	for _, one := range [][]string{
+	for _, testCase := range [][]string{
 		{route("a.shop.test", web)},
 		{route("other.test", web), "refuse NoMatchingListenerHostname"},
 		{route("a.shop.test", "matches: [{path: {type: RegularExpression, value: '/(?<)'}}], "+web), "refuse InvalidRegex"},
@@ -207,107 +207,107 @@ func TestGatewayAPI(t *testing.T) {
 		{route("a.shop.test", "backendRefs: [{name: web, namespace: blog, port: 80}]"), "warn RefNotPermitted"},
 		{strings.Replace(route("other.test", "backendRefs: [{name: web, kind: Bucket}]"), "edge", "theirs", 1)},
 	} {
-		c.expect("HTTPRoute shop/new", one[0], one[1:]...)
+		f.expect("HTTPRoute shop/new", testCase[0], testCase[1:]...)
 	}
-	https := func(class, ref, more string) string {
-		return "spec: {gatewayClassName: " + class + ", listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{" + ref + "}]}}]" + more + "}"
+	httpsGateway := func(class, certificateRef, extraFields string) string {
+		return "spec: {gatewayClassName: " + class + ", listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{" + certificateRef + "}]}}]" + extraFields + "}"
 	}
-	c.expect("Gateway shop/new", https("us", "name: later", ""), "warn InvalidCertificateRef")
-	c.expect("Gateway shop/new", https("us", "name: later, kind: Bucket", ""), "refuse InvalidCertificateRef")
-	c.expect("Gateway shop/new", https("them", "name: later, kind: Bucket", ""))
-	c.expect("Gateway shop/new", https("us", "name: later", ", tls: {backend: {clientCertificateRef: {name: later}}, "+
+	f.expect("Gateway shop/new", httpsGateway("us", "name: later", ""), "warn InvalidCertificateRef")
+	f.expect("Gateway shop/new", httpsGateway("us", "name: later, kind: Bucket", ""), "refuse InvalidCertificateRef")
+	f.expect("Gateway shop/new", httpsGateway("them", "name: later, kind: Bucket", ""))
+	f.expect("Gateway shop/new", httpsGateway("us", "name: later", ", tls: {backend: {clientCertificateRef: {name: later}}, "+
 		"frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: ConfigMap, name: later}]}}}}"),
 		"warn InvalidCertificateRef", "warn InvalidClientCertificateRef", "warn InvalidCACertificateRef", "warn NoValidCACertificate")
 
-	c.expect("Gateway shop/new", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
-		strings.Replace(https("us", "name: none", ""), "tls:", "hostname: new.test, tls:", 1), "warn CertificateNotIssued")
+	f.expect("Gateway shop/new", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
+		strings.Replace(httpsGateway("us", "name: none", ""), "tls:", "hostname: new.test, tls:", 1), "warn CertificateNotIssued")
 
 	// A change to a Gateway is accepted even if it detaches an existing route.
-	c.Apply("HTTPRoute shop/old", route("a.shop.test", web))
-	c.expect("Gateway shop/edge", "spec: {gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP, hostname: other.test}]}",
+	f.Apply("HTTPRoute shop/old", route("a.shop.test", web))
+	f.expect("Gateway shop/edge", "spec: {gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP, hostname: other.test}]}",
 		"warn NoMatchingListenerHostname HTTPRoute shop/old")
 	// An invalid edit is rejected, although the route's last valid rules could still be served.
-	c.expect("HTTPRoute shop/old", route("a.shop.test", "matches: [{path: {type: RegularExpression, value: '/(?<)'}}], "+web), "refuse InvalidRegex")
+	f.expect("HTTPRoute shop/old", route("a.shop.test", "matches: [{path: {type: RegularExpression, value: '/(?<)'}}], "+web), "refuse InvalidRegex")
 }
 
 // Apply stores a broken Ingress without admission. Later edits only get a warning for the existing problem, but are rejected if they
 // add a new problem.
-func TestAnEditThatMakesNothingWorse(t *testing.T) {
-	c := newCourt(t)
+func TestEditIsRejectedOnlyForNewProblems(t *testing.T) {
+	f := newFixture(t)
 	const name, broken = "Ingress shop/broken", "whitelist-source-range: nonsense"
-	c.Apply(name, ingress(broken, "new.test", "/"))
-	c.expect(name, ingress(broken, "new.test", "/", "/more"), "warn InvalidAnnotation")
-	c.expect(name, ingress("whitelist-source-range: other", "new.test", "/"), "warn InvalidAnnotation")
-	c.expect(name, ingress("", "new.test", "/"))
-	c.expect(name, ingress(broken+", denylist-source-range: nonsense", "new.test", "/"), "warn InvalidAnnotation", "refuse InvalidAnnotation")
+	f.Apply(name, ingress(broken, "new.test", "/"))
+	f.expect(name, ingress(broken, "new.test", "/", "/more"), "warn InvalidAnnotation")
+	f.expect(name, ingress("whitelist-source-range: other", "new.test", "/"), "warn InvalidAnnotation")
+	f.expect(name, ingress("", "new.test", "/"))
+	f.expect(name, ingress(broken+", denylist-source-range: nonsense", "new.test", "/"), "warn InvalidAnnotation", "refuse InvalidAnnotation")
 
-	c.Apply(name, ingress("", "shop.test", "/"))
-	c.expect(name, ingress("", "shop.test", "/before", "/"), "warn PathConflict")
-	c.expect(name, ingress("", "shop.test", "/", "/twice", "/twice"), "warn PathConflict", "refuse PathConflict")
+	f.Apply(name, ingress("", "shop.test", "/"))
+	f.expect(name, ingress("", "shop.test", "/before", "/"), "warn PathConflict")
+	f.expect(name, ingress("", "shop.test", "/", "/twice", "/twice"), "warn PathConflict", "refuse PathConflict")
 
-	c.Apply(name, ingress("ssl-ciphers: BOGUS", "new.test", "/"))
-	c.expect(name, ingress("ssl-ciphers: BOGUS", "new.test", "/", "/more"), "warn ConfigRejected")
-	c.expect("Ingress shop/new", ingress("ssl-ciphers: BOGUS", "other.test", "/"), "refuse ConfigRejected")
-	if c.proxy.tests != 1 {
-		t.Errorf("nginx has tested one list of ciphers %d times", c.proxy.tests)
+	f.Apply(name, ingress("ssl-ciphers: BOGUS", "new.test", "/"))
+	f.expect(name, ingress("ssl-ciphers: BOGUS", "new.test", "/", "/more"), "warn ConfigRejected")
+	f.expect("Ingress shop/new", ingress("ssl-ciphers: BOGUS", "other.test", "/"), "refuse ConfigRejected")
+	if f.proxy.configTests != 1 {
+		t.Errorf("nginx has tested one list of ciphers %d times", f.proxy.configTests)
 	}
 
-	c.expect("Ingress shop/first", ingress(broken, "shop.test", "/"), "refuse InvalidAnnotation")
+	f.expect("Ingress shop/first", ingress(broken, "shop.test", "/"), "refuse InvalidAnnotation")
 }
 
 // The edit takes paths from two younger Ingresses. Only the Ingress in the same namespace may appear in the warnings.
 func TestOtherNamespacesStayHidden(t *testing.T) {
-	c := newCourt(t)
-	c.Apply("Ingress blog/younger", ingress("no-such-thing: x", "shop.test", "/blog"))
-	c.Apply("Ingress shop/younger", ingress("no-such-thing: x", "shop.test", "/cart"))
-	c.expect("Ingress shop/first", ingress("", "shop.test", "/", "/blog", "/cart"), "warn PathConflict Ingress shop/younger")
+	f := newFixture(t)
+	f.Apply("Ingress blog/younger", ingress("no-such-thing: x", "shop.test", "/blog"))
+	f.Apply("Ingress shop/younger", ingress("no-such-thing: x", "shop.test", "/cart"))
+	f.expect("Ingress shop/first", ingress("", "shop.test", "/", "/blog", "/cart"), "warn PathConflict Ingress shop/younger")
 }
 
-func TestObjectsThatAreNotWatchedYet(t *testing.T) {
-	c := newCourt(t)
+func TestUnwatchedSecretsAreFetchedAndValidated(t *testing.T) {
+	f := newFixture(t)
 	secret := func(name, users string) {
-		c.unwatched["Secret shop/"+name] = &snapshot.Secret{
+		f.unwatched["Secret shop/"+name] = &snapshot.Secret{
 			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Type: "Opaque", Data: snapshot.SecretData{"auth": []byte(users)},
 		}
 	}
 	secret("good", "ann:{PLAIN}word")
 	secret("bad", "nonsense")
-	c.expect("Ingress shop/new", ingress("auth-type: basic, auth-secret: good", "new.test", "/"))
-	c.expect("Ingress shop/new", ingress("auth-type: basic, auth-secret: bad", "new.test", "/"), "refuse InvalidUsers")
+	f.expect("Ingress shop/new", ingress("auth-type: basic, auth-secret: good", "new.test", "/"))
+	f.expect("Ingress shop/new", ingress("auth-type: basic, auth-secret: bad", "new.test", "/"), "refuse InvalidUsers")
 }
 
 func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
-	c := newCourt(t)
-	c.unwatched["Secret shop/generic"] = &snapshot.Secret{
+	f := newFixture(t)
+	f.unwatched["Secret shop/generic"] = &snapshot.Secret{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "generic"}}, Type: "Opaque", Data: snapshot.SecretData{"tls.crt": []byte("nonsense")},
 	}
 	withTLS := strings.Replace(ingress("", "new.test", "/"), "rules:", "tls: [{hosts: [new.test], secretName: generic}], rules:", 1)
-	c.expect("Ingress shop/new", withTLS, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/generic")
+	f.expect("Ingress shop/new", withTLS, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/generic")
 }
 
 // cert-manager can only fill a Secret after the Gateway and the Ingress for the ACME challenge have been stored.
 // So both must be accepted while the Secret is missing or empty. A Secret with invalid content is still an error.
-func TestWhatWaitsForCertManager(t *testing.T) {
-	c := newCourt(t)
-	c.Apply("Ingress shop/asks", ingress("auth-tls-secret: shop/later", "new.test", "/"))
-	c.expect("Ingress shop/solver", ingress("", "new.test", "/.well-known/acme-challenge/a"), "warn HostConflict")
+func TestObjectsThatCertManagerNeedsAreAccepted(t *testing.T) {
+	f := newFixture(t)
+	f.Apply("Ingress shop/asks", ingress("auth-tls-secret: shop/later", "new.test", "/"))
+	f.expect("Ingress shop/solver", ingress("", "new.test", "/.well-known/acme-challenge/a"), "warn HostConflict")
 
 	const gateway = "spec: {gatewayClassName: us, listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: web}]}}]}"
-	c.Put("Secret shop/web", &snapshot.Secret{Type: "kubernetes.io/tls"})
-	c.expect("Gateway shop/new", gateway, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/web")
-	c.Put("Secret shop/web", &snapshot.Secret{Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": []byte("nonsense")}})
-	c.expect("Gateway shop/new", gateway, "refuse InvalidCertificate", "warn InvalidCertificate Secret shop/web")
+	f.Put("Secret shop/web", &snapshot.Secret{Type: "kubernetes.io/tls"})
+	f.expect("Gateway shop/new", gateway, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/web")
+	f.Put("Secret shop/web", &snapshot.Secret{Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": []byte("nonsense")}})
+	f.expect("Gateway shop/new", gateway, "refuse InvalidCertificate", "warn InvalidCertificate Secret shop/web")
 }
 
 // Without nginx, only unbalanced brackets are detected. Other invalid patterns are rejected once nginx is back.
-func TestWhileTheProxyIsDown(t *testing.T) {
-	c := newCourt(t)
-	c.proxy.down = true
-	doubtful := ingress("use-regex: 'true'", "new.test", "/(?<)")
-	if v := c.expect("Ingress shop/new", doubtful); len(v.Unchecked) != 1 {
+func TestRegexValidationWhileTheProxyIsDown(t *testing.T) {
+	f := newFixture(t)
+	f.proxy.down = true
+	invalidForNginx := ingress("use-regex: 'true'", "new.test", "/(?<)")
+	if v := f.expect("Ingress shop/new", invalidForNginx); len(v.Unchecked) != 1 {
 		t.Errorf("unchecked: %q", v.Unchecked)
 	}
-	c.expect("Ingress shop/new", ingress("use-regex: 'true'", "new.test", "/(a"), "refuse InvalidRegex")
-	c.proxy.down = false
-	c.expect("Ingress shop/new", doubtful, "refuse InvalidRegex")
+	f.expect("Ingress shop/new", ingress("use-regex: 'true'", "new.test", "/(a"), "refuse InvalidRegex")
+	f.proxy.down = false
+	f.expect("Ingress shop/new", invalidForNginx, "refuse InvalidRegex")
 }

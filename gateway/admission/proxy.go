@@ -20,96 +20,96 @@ var errNoProxy = errors.New("there is no proxy")
 
 // checkNewRegexes has nginx compile the regular expressions that the build saw for the first time, and passes the results to the
 // Builder. If nginx is unavailable, it falls back to GuessRegexes. It returns true if there were any, so the caller must build again.
-func (j *Judge) learnRegexes(ctx context.Context, r *compose.Result, v *Verdict) bool {
-	if len(r.UnknownRegexes) == 0 {
+func (j *Validator) checkNewRegexes(ctx context.Context, build *compose.Result, verdict *Verdict) bool {
+	if len(build.UnknownRegexes) == 0 {
 		return false
 	}
-	verdicts := map[string]string(nil)
+	errorByPattern := map[string]string(nil)
 	err := errNoProxy
 	if j.config.Proxy != nil {
-		verdicts, err = j.config.Proxy.CheckRegexes(ctx, r.UnknownRegexes)
+		errorByPattern, err = j.config.Proxy.CheckRegexes(ctx, build.UnknownRegexes)
 	}
 	if err != nil {
-		verdicts = GuessRegexes(r.UnknownRegexes)
-		j.guessed = append(j.guessed, r.UnknownRegexes...)
-		v.note(regexesUnchecked)
+		errorByPattern = GuessRegexes(build.UnknownRegexes)
+		j.unverifiedRegexes = append(j.unverifiedRegexes, build.UnknownRegexes...)
+		verdict.addUnchecked(regexesUnchecked)
 	}
-	j.builder.LearnRegexes(verdicts)
+	j.builder.LearnRegexes(errorByPattern)
 	return true
 }
 
 // recheckUnverifiedRegexes has nginx compile the patterns that were only checked by GuessRegexes while nginx was unavailable.
-func (j *Judge) replaceGuesses(ctx context.Context) {
-	if len(j.guessed) == 0 || j.config.Proxy == nil {
+func (j *Validator) recheckUnverifiedRegexes(ctx context.Context) {
+	if len(j.unverifiedRegexes) == 0 || j.config.Proxy == nil {
 		return
 	}
-	if verdicts, err := j.config.Proxy.CheckRegexes(ctx, j.guessed); err == nil {
-		j.builder.LearnRegexes(verdicts)
-		j.guessed = nil
+	if errorByPattern, err := j.config.Proxy.CheckRegexes(ctx, j.unverifiedRegexes); err == nil {
+		j.builder.LearnRegexes(errorByPattern)
+		j.unverifiedRegexes = nil
 	}
 }
 
 // GuessRegexes checks patterns without nginx, and maps each pattern to an error message or "".
 // Go's syntax differs from PCRE, which nginx uses, so it only reports unbalanced parentheses and brackets. Both reject those.
 func GuessRegexes(patterns []string) map[string]string {
-	verdicts := map[string]string{}
+	errorByPattern := map[string]string{}
 	for _, pattern := range patterns {
-		verdicts[pattern] = ""
+		errorByPattern[pattern] = ""
 		_, err := syntax.Parse(pattern, syntax.Perl)
-		wrong, _ := errors.AsType[*syntax.Error](err)
-		if wrong != nil && slices.Contains([]syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket}, wrong.Code) {
-			verdicts[pattern] = string(wrong.Code)
+		syntaxErr, _ := errors.AsType[*syntax.Error](err)
+		if syntaxErr != nil && slices.Contains([]syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket}, syntaxErr.Code) {
+			errorByPattern[pattern] = string(syntaxErr.Code)
 		}
 	}
-	return verdicts
+	return errorByPattern
 }
 
 // testSettings has nginx test the model's new profiles (sets of nginx proxy settings) and TLS server blocks.
 // It returns the error message for each rejected item, keyed by profile name or server ID.
-func (j *Judge) testSettings(ctx context.Context, m *model.Model, v *Verdict) map[string]string {
-	suspects := &model.Model{
+func (j *Validator) testSettings(ctx context.Context, m *model.Model, verdict *Verdict) map[string]string {
+	untested := &model.Model{
 		Settings: m.Settings, Identities: m.Identities, FastCGI: m.FastCGI, Profiles: []model.Profile{}, HostTLS: model.HostTLS{Hosts: m.HostTLS.Hosts},
 	}
 	for _, p := range m.Profiles {
-		if !j.profiles[p] && !usual(p, m.Settings.DefaultProfile) {
-			suspects.Profiles = append(suspects.Profiles, p)
+		if !j.testedProfiles[p] && !isDefaultVariant(p, m.Settings.DefaultProfile) {
+			untested.Profiles = append(untested.Profiles, p)
 		}
 	}
 	for _, s := range m.HostTLS.Servers {
-		if !j.servers[s.ID] {
-			suspects.HostTLS.Servers = append(suspects.HostTLS.Servers, s)
+		if !j.testedServers[s.ID] {
+			untested.HostTLS.Servers = append(untested.HostTLS.Servers, s)
 		}
 	}
-	if len(suspects.Profiles)+len(suspects.HostTLS.Servers) == 0 {
+	if len(untested.Profiles)+len(untested.HostTLS.Servers) == 0 {
 		return nil
 	}
 	refused := map[string]string(nil)
 	err := errNoProxy
 	if j.config.Proxy != nil {
-		refused, err = j.config.Proxy.Refused(ctx, suspects)
+		refused, err = j.config.Proxy.Refused(ctx, untested)
 	}
 	if err != nil {
-		v.note(settingsUnchecked)
+		verdict.addUnchecked(settingsUnchecked)
 		return nil
 	}
-	j.noteKnown(suspects)
+	j.markTested(untested)
 	return refused
 }
 
 // isDefaultVariant reports whether a profile differs from the default only in fields whose values headgate picks from a fixed set.
 // Such a profile contains no new user input, so nginx need not test it.
-func usual(p, standard model.Profile) bool {
-	p.BodyClass = standard.BodyClass
-	p.Steps = standard.Steps
-	return p == standard
+func isDefaultVariant(p, defaultProfile model.Profile) bool {
+	p.BodyClass = defaultProfile.BodyClass
+	p.Steps = defaultProfile.Steps
+	return p == defaultProfile
 }
 
 // markTested records the model's profiles and TLS server blocks, so that testSettings skips them from now on.
-func (j *Judge) noteKnown(m *model.Model) {
+func (j *Validator) markTested(m *model.Model) {
 	for _, p := range m.Profiles {
-		j.profiles[p] = true
+		j.testedProfiles[p] = true
 	}
 	for _, s := range m.HostTLS.Servers {
-		j.servers[s.ID] = true
+		j.testedServers[s.ID] = true
 	}
 }

@@ -21,7 +21,7 @@ type Verdict struct {
 	Built *compose.Result
 }
 
-func (v *Verdict) note(unchecked string) {
+func (v *Verdict) addUnchecked(unchecked string) {
 	if !slices.Contains(v.Unchecked, unchecked) {
 		v.Unchecked = append(v.Unchecked, unchecked)
 	}
@@ -36,7 +36,7 @@ func classify(problems []problem.Problem) []problem.Problem {
 		switch {
 		case p.Reason == problem.ConfigRejected: // A setting that nginx rejects is an error, even if the host can be served without it.
 			p.Warning = false
-		case waitsForAnother(*p), !slices.Contains(kinds, p.Object.Kind) && p.Reason != problem.UnreadableInput:
+		case isMissingDependency(*p), !slices.Contains(kinds, p.Object.Kind) && p.Reason != problem.UnreadableInput:
 			p.Warning = true
 		}
 	}
@@ -46,7 +46,7 @@ func classify(problems []problem.Problem) []problem.Problem {
 
 // isMissingDependency reports whether creating another object, such as a Service, would resolve the problem.
 // That must not cause a rejection, because Helm, cert-manager and kubectl create objects in any order.
-func waitsForAnother(p problem.Problem) bool {
+func isMissingDependency(p problem.Problem) bool {
 	switch p.Reason {
 	case problem.BackendNotFound, problem.PortNotFound, problem.SecretNotFound, problem.ClassNotFound, problem.CanaryUnmatched,
 		problem.UnresolvedExternalName, problem.GeoIPUnavailable, problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady,
@@ -60,12 +60,12 @@ func waitsForAnother(p problem.Problem) bool {
 
 // relevantProblems picks the problems of a build that matter for the subject, the object under review: its own problems, and any
 // problems in its namespace that the other build does not have. A cluster may have thousands of unrelated problems.
-func touched(r, other *compose.Result, subject problem.Object) []problem.Problem {
+func relevantProblems(build, other *compose.Result, subject problem.Object) []problem.Problem {
 	var found []problem.Problem
 	// Both lists are sorted, so each search continues where the previous search ended.
 	rest := other.Problems
-	for i := range r.Problems {
-		p := &r.Problems[i]
+	for i := range build.Problems {
+		p := &build.Problems[i]
 		if p.Object.Namespace != subject.Namespace {
 			continue
 		}
@@ -91,13 +91,13 @@ func isAbout(p problem.Problem, subject problem.Object) bool {
 
 // diffProblems compares the problems before and after a change. It returns all current problems of the subject, and the new problems
 // of other objects. Only the subject's new problems can remain errors; all others become warnings.
-func compare(before, after []problem.Problem, subject problem.Object) []problem.Problem {
+func diffProblems(before, after []problem.Problem, subject problem.Object) []problem.Problem {
 	// An existing problem can look different after an edit: inserting a path shifts the index in its field, and replacing a bad value
 	// with another bad value changes its message. So match in three passes: exactly, ignoring the field, and ignoring the message.
 	// Each old problem is matched with at most one current problem.
-	known := make([]bool, len(after))
-	excused := make([]bool, len(before))
-	for _, detail := range []func(problem.Problem) problem.Problem{
+	existedBefore := make([]bool, len(after))
+	matched := make([]bool, len(before))
+	for _, normalize := range []func(problem.Problem) problem.Problem{
 		func(p problem.Problem) problem.Problem { return p },
 		func(p problem.Problem) problem.Problem { p.Field = ""; return p },
 		func(p problem.Problem) problem.Problem {
@@ -106,24 +106,24 @@ func compare(before, after []problem.Problem, subject problem.Object) []problem.
 	} {
 		identity := func(p problem.Problem) problem.Problem {
 			p.Object.UID = ""
-			return detail(p)
+			return normalize(p)
 		}
-		unused := map[problem.Problem][]int{}
+		unmatched := map[problem.Problem][]int{}
 		for i, p := range before {
-			if !excused[i] {
-				unused[identity(p)] = append(unused[identity(p)], i)
+			if !matched[i] {
+				unmatched[identity(p)] = append(unmatched[identity(p)], i)
 			}
 		}
 		for i, p := range after {
-			if id := identity(p); !known[i] && len(unused[id]) > 0 {
-				known[i], excused[unused[id][0]], unused[id] = true, true, unused[id][1:]
+			if id := identity(p); !existedBefore[i] && len(unmatched[id]) > 0 {
+				existedBefore[i], matched[unmatched[id][0]], unmatched[id] = true, true, unmatched[id][1:]
 			}
 		}
 	}
 	var found []problem.Problem
 	for i, p := range after {
-		if isAbout(p, subject) || !known[i] {
-			p.Warning = p.Warning || known[i] || !isAbout(p, subject)
+		if isAbout(p, subject) || !existedBefore[i] {
+			p.Warning = p.Warning || existedBefore[i] || !isAbout(p, subject)
 			found = append(found, p)
 		}
 	}
@@ -135,12 +135,12 @@ var plainPath = regexp.MustCompile(`^/[[:alnum:]._/-]*$`)
 
 // pathTypeProblems reports special characters in Ingress paths of type Exact or Prefix, such as "/a(.*)". Such a path can be served,
 // but its author usually meant a regular expression. This is the only admission rule that gateway/compose does not check.
-func (j *Judge) pathTypeProblems(r *compose.Result, o snapshot.Object) []problem.Problem {
-	in, isIngress := o.(*snapshot.Ingress)
+func (j *Validator) pathTypeProblems(build *compose.Result, object snapshot.Object) []problem.Problem {
+	in, isIngress := object.(*snapshot.Ingress)
 	if !isIngress || !j.config.StrictPathTypes {
 		return nil
 	}
-	if _, ours := slices.BinarySearchFunc(r.Served[ingress.Kind], in.Key, snapshot.Key.Compare); !ours {
+	if _, ours := slices.BinarySearchFunc(build.Served[ingress.Kind], in.Key, snapshot.Key.Compare); !ours {
 		return nil
 	}
 	var problems []problem.Problem

@@ -26,12 +26,12 @@ func affinityFamily() []Annotation {
 		Parse: Word([]string{"balanced", "persistent"}, func(v *Values, word string) {
 			v.balancing().Cookie.Persistent = word == "persistent"
 		}),
-		Idle: withoutAffinity,
+		NoEffectReason: requiresAffinity,
 	}}
 }
 
-// withoutAffinity explains that an annotation has no effect because cookie affinity is off. It returns "" if affinity is on.
-func withoutAffinity(v *Values) string {
+// requiresAffinity explains that an annotation has no effect because cookie affinity is off. It returns "" if affinity is on.
+func requiresAffinity(v *Values) string {
 	if !v.Balancing.Affinity {
 		return `there is no affinity: "cookie"; write it, or remove this one`
 	}

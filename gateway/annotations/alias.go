@@ -8,7 +8,7 @@ import (
 
 // aliasFamily declares the Ingress annotations that serve or redirect additional hostnames.
 func aliasFamily() []Annotation {
-	hostName := func(word string) (string, error) {
+	parseHostName := func(word string) (string, error) {
 		name, err := model.ParseHostName(word)
 		return string(name), err
 	}
@@ -19,7 +19,7 @@ func aliasFamily() []Annotation {
 			"precedence, then the oldest alias. Only the namespace of the host's oldest Ingress can give it aliases.",
 		Values:  fmt.Sprintf("up to %d host names or one-label wildcards, separated by commas; no regular expressions", MaxEntries),
 		Default: "no aliases", Example: "shop.example.org, *.shop.example.org", Risk: High, Scope: Host, Lenient: true,
-		Parse:   Entries(hostName, func(v *Values) *List { return &v.Aliases }),
+		Parse:   Entries(parseHostName, func(v *Values) *List { return &v.Aliases }),
 		Skipped: func(v *Values) string { return v.Aliases.Skipped },
 	}, {
 		Name: "from-to-www-redirect",

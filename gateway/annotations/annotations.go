@@ -71,20 +71,20 @@ type Of[S any] struct {
 	// Needs names another annotation that this one depends on. This annotation is ignored if the other one is missing,
 	// or if its own value is empty.
 	Needs string
-	// AsksAlone marks a dependent annotation whose presence shows that access is meant to be restricted.
+	// ImpliesRestriction marks a dependent annotation whose presence shows that access is meant to be restricted.
 	// If the annotation in Needs is missing, the paths fail closed.
-	AsksAlone bool
+	ImpliesRestriction bool
 	// Lenient means that an invalid value causes a warning, and the default is used. It is set where ingress-nginx also uses the default.
 	Lenient bool
-	// Capped means that a value above the maximum causes a warning, and the maximum is used. It is set where ingress-nginx has no maximum.
-	Capped bool
+	// ClampToMax means that a value above the maximum causes a warning, and the maximum is used. It is set where ingress-nginx has no maximum.
+	ClampToMax bool
 	// Parse reads a value into its field. The error says what to write instead.
 	Parse func(value string, into *S) error
-	// Clash returns an error if the value conflicts with other annotations, which makes this annotation invalid.
+	// CheckConflict returns an error if the value conflicts with other annotations, which makes this annotation invalid.
 	// It is only called if all annotations could be parsed. May be nil.
-	Clash func(*S) error
-	// Idle explains why the annotation has no effect given the other annotations, or returns "" if it has one. May be nil.
-	Idle func(*S) string
+	CheckConflict func(*S) error
+	// NoEffectReason explains why the annotation has no effect given the other annotations, or returns "" if it has one. May be nil.
+	NoEffectReason func(*S) string
 	// Incomplete reports that the annotation asks for an access check, but has no effect. The paths then fail closed. May be nil.
 	Incomplete func(*S) bool
 	// Skipped returns the warning about ignored entries (List.Skipped), if the annotation's value is a List. May be nil.
@@ -128,7 +128,7 @@ func OfService() []Annotation {
 		retryBudget(),
 	}
 	all = slices.Concat(all, ejectFamily(), healthCheckFamily(), limitFamily(), streamFamily(), OfAddresses())
-	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(all, func(annotation, b Annotation) int { return strings.Compare(annotation.Name, b.Name) })
 	return all
 }
 
@@ -172,11 +172,11 @@ func (v *Values) balancing() *claim.Balancing {
 }
 
 func (v *Values) sourceRanges() *SourceRanges {
-	var own SourceRanges
+	var ranges SourceRanges
 	if v.SourceRanges != nil {
-		own = *v.SourceRanges // copy, because all objects share the default lists
+		ranges = *v.SourceRanges // copy, because all objects share the default lists
 	}
-	v.SourceRanges = &own
+	v.SourceRanges = &ranges
 	return v.SourceRanges
 }
 
@@ -189,11 +189,11 @@ func (v *Values) peerTLS() *claim.PeerTLS {
 
 // Reader reads the annotations of one kind of object under one prefix.
 type Reader struct {
-	prefix  string // with "/"
-	known   map[string]Annotation
-	without string // the end of the message about an unknown annotation
-	// elsewhere holds the full names of headgate's annotations that belong on another kind of object.
-	elsewhere map[string]struct{}
+	prefix             string // with "/"
+	known              map[string]Annotation
+	unknownConsequence string // the end of the message about an unknown annotation
+	// misplaced holds the full names of headgate's annotations that belong on another kind of object.
+	misplaced map[string]struct{}
 	preset    preset
 	// typed knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
 	typed *Reader
@@ -202,10 +202,10 @@ type Reader struct {
 // NewReader makes a Reader of the annotations of an Ingress; "" means DefaultPrefix. It is safe for concurrent use.
 func NewReader(prefix string, list []Annotation) *Reader {
 	r := newReader(cmp.Or(prefix, DefaultPrefix), list)
-	r.without = "the Ingress is served without it"
-	r.typed = newTypedReader(r.without)
-	for _, a := range OfService() {
-		r.elsewhere[ServicePrefix+"/"+a.Name] = struct{}{}
+	r.unknownConsequence = "the Ingress is served without it"
+	r.typed = newTypedReader(r.unknownConsequence)
+	for _, annotation := range OfService() {
+		r.misplaced[ServicePrefix+"/"+annotation.Name] = struct{}{}
 	}
 	return r
 }
@@ -213,14 +213,14 @@ func NewReader(prefix string, list []Annotation) *Reader {
 // NewServiceReader makes a Reader of OfService. It is safe for concurrent use.
 func NewServiceReader() *Reader {
 	r := newReader(ServicePrefix, OfService())
-	r.without = "the Service is served without it"
+	r.unknownConsequence = "the Service is served without it"
 	return r
 }
 
 func newReader(prefix string, list []Annotation) *Reader {
-	r := &Reader{prefix: prefix + "/", known: map[string]Annotation{}, elsewhere: map[string]struct{}{}}
-	for _, a := range list {
-		r.known[a.Name] = a
+	r := &Reader{prefix: prefix + "/", known: map[string]Annotation{}, misplaced: map[string]struct{}{}}
+	for _, annotation := range list {
+		r.known[annotation.Name] = annotation
 	}
 	return r
 }
@@ -233,93 +233,93 @@ func (r *Reader) Knows(name string) bool { return r.known[name].Name != "" }
 
 // Read parses an object's annotations that have the reader's prefix. It also reports annotations that belong on another kind
 // of object. The faults are sorted by name. If any fault is Invalid, the values are incomplete and may contradict each other.
-func (r *Reader) Read(in map[string]string) (Values, []Fault) {
+func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 	values := r.defaults()
 	var faults []Fault
-	readable := true
-	for full, value := range in {
+	allValid := true
+	for fullName, value := range annotations {
 		// These annotations are parsed elsewhere.
-		if r.isTyped(full) || full == snapshot.IgnoreForeign || full == claim.ACMEAnnotation && r.typed != nil || full == snapshot.PoliciesAnnotation && r.typed != nil {
+		if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign || fullName == claim.ACMEAnnotation && r.typed != nil || fullName == snapshot.PoliciesAnnotation && r.typed != nil {
 			continue
 		}
-		name, ours := strings.CutPrefix(full, r.prefix)
-		if a, ok := r.known[name]; !ok || !ours {
-			if f, found := r.unknown(full, in); found {
+		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
+		if annotation, ok := r.known[name]; !ok || !hasPrefix {
+			if f, found := r.unknownFault(fullName, annotations); found {
 				faults = append(faults, f)
-				readable = readable && f.Kind != Invalid
+				allValid = allValid && f.Kind != Invalid
 			}
-		} else if why := r.unread(a, in); why != "" && a.AsksAlone && strings.TrimSpace(value) != "" {
-			faults, readable = append(faults, Fault{Name: full, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
-				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", full, a.Needs)}), false
-		} else if why != "" {
-			faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s has no effect: %s", full, why)})
-		} else if err := a.Parse(a.Trim(value), &values); err != nil {
-			f := r.wrongValue(a, err, in, &values)
+		} else if reason := r.ignoredReason(annotation, annotations); reason != "" && annotation.ImpliesRestriction && strings.TrimSpace(value) != "" {
+			faults, allValid = append(faults, Fault{Name: fullName, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
+				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", fullName, annotation.Needs)}), false
+		} else if reason != "" {
+			faults = append(faults, Fault{Name: fullName, Kind: Idle, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)})
+		} else if err := annotation.Parse(annotation.Trim(value), &values); err != nil {
+			f := r.handleParseError(annotation, err, annotations, &values)
 			faults = append(faults, f)
-			readable = readable && f.Kind != Invalid
-		} else if a.Skipped != nil && a.Skipped(&values) != "" {
-			faults = append(faults, Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", full, a.Skipped(&values))})
+			allValid = allValid && f.Kind != Invalid
+		} else if annotation.Skipped != nil && annotation.Skipped(&values) != "" {
+			faults = append(faults, Fault{Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.Skipped(&values))})
 		}
 	}
-	if readable {
-		faults = append(faults, r.compare(in, &values, faults)...)
+	if allValid {
+		faults = append(faults, r.checkCombinations(annotations, &values, faults)...)
 	}
 	slices.SortStableFunc(faults, func(a, b Fault) int { return strings.Compare(a.Name, b.Name) })
 	return values, faults
 }
 
-// unread explains why an annotation that depends on another one (see Needs) is ignored. It returns "" if the annotation must be parsed.
-func (r *Reader) unread(a Annotation, in map[string]string) string {
-	if a.Needs == "" {
+// ignoredReason explains why an annotation that depends on another one (see Needs) is ignored. It returns "" if the annotation must be parsed.
+func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]string) string {
+	if annotation.Needs == "" {
 		return ""
 	}
-	if _, set := in[r.prefix+a.Needs]; !set && r.preset.values[a.Needs] == "" {
-		if a.Guards {
-			return a.Needs + " is not set, so this one keeps nobody out; add it"
+	if _, set := annotations[r.prefix+annotation.Needs]; !set && r.preset.values[annotation.Needs] == "" {
+		if annotation.Guards {
+			return annotation.Needs + " is not set, so this one keeps nobody out; add it"
 		}
-		return a.Needs + " is not set; add it, or remove this one"
+		return annotation.Needs + " is not set; add it, or remove this one"
 	}
-	if in[r.prefix+a.Name] == "" {
+	if annotations[r.prefix+annotation.Name] == "" {
 		return "it is empty; write a value, or remove it"
 	}
 	return ""
 }
 
-// compare checks each annotation against the others, after all of them were parsed. An annotation that already has
+// checkCombinations checks each annotation against the others, after all of them were parsed. An annotation that already has
 // a fault is not also reported as having no effect.
-func (r *Reader) compare(in map[string]string, values *Values, found []Fault) []Fault {
+func (r *Reader) checkCombinations(annotations map[string]string, values *Values, earlierFaults []Fault) []Fault {
 	var faults []Fault
-	for full := range in {
-		a, ok := r.known[strings.TrimPrefix(full, r.prefix)]
-		if !ok || !strings.HasPrefix(full, r.prefix) {
+	for fullName := range annotations {
+		annotation, ok := r.known[strings.TrimPrefix(fullName, r.prefix)]
+		if !ok || !strings.HasPrefix(fullName, r.prefix) {
 			continue
 		}
-		if a.Incomplete != nil && a.Incomplete(values) {
-			faults = append(faults, Fault{Name: full, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
-				"annotation %s: %s, or remove this one to open the paths to everybody", full, a.Idle(values))})
+		if annotation.Incomplete != nil && annotation.Incomplete(values) {
+			faults = append(faults, Fault{Name: fullName, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
+				"annotation %s: %s, or remove this one to open the paths to everybody", fullName, annotation.NoEffectReason(values))})
 			continue
 		}
-		if a.Clash != nil {
-			if err := a.Clash(values); err != nil {
-				faults = append(faults, a.invalid(full, err))
+		if annotation.CheckConflict != nil {
+			if err := annotation.CheckConflict(values); err != nil {
+				faults = append(faults, annotation.invalidFault(fullName, err))
 				continue
 			}
 		}
-		if a.Idle != nil && !slices.ContainsFunc(found, func(f Fault) bool { return f.Name == full }) {
-			if why := a.Idle(values); why != "" {
-				faults = append(faults, Fault{Name: full, Kind: Idle, Message: fmt.Sprintf("annotation %s has no effect: %s", full, why)})
+		if annotation.NoEffectReason != nil && !slices.ContainsFunc(earlierFaults, func(f Fault) bool { return f.Name == fullName }) {
+			if reason := annotation.NoEffectReason(values); reason != "" {
+				faults = append(faults, Fault{Name: fullName, Kind: Idle, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)})
 			}
 		}
 	}
 	return faults
 }
 
-// Guards returns a fingerprint of the annotations that restrict access, or "" if there are none. It leaves out the lists of
+// AccessFingerprint returns a fingerprint of the annotations that restrict access, or "" if there are none. It leaves out the lists of
 // client IPs, because the lists of two versions of an Ingress can be intersected instead of compared.
-func (r *Reader) Guards(in map[string]string) string {
+func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var guards []string
-	for full, value := range in {
-		if name, ours := strings.CutPrefix(full, r.prefix); ours && r.known[name].Guards && r.unread(r.known[name], in) == "" && !strings.HasSuffix(name, "-source-range") {
+	for fullName, value := range annotations {
+		if name, hasPrefix := strings.CutPrefix(fullName, r.prefix); hasPrefix && r.known[name].Guards && r.ignoredReason(r.known[name], annotations) == "" && !strings.HasSuffix(name, "-source-range") {
 			guards = append(guards, name+strconv.Quote(value))
 		}
 	}

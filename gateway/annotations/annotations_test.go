@@ -14,17 +14,17 @@ import (
 	"headgate/gateway/model"
 )
 
-func TestRegistry(t *testing.T) {
+func TestEveryAnnotationIsDocumentedAndParsesItsExample(t *testing.T) {
 	sorted := all.Annotations()
-	for list, all := range map[string][]annotations.Annotation{"Ingress": sorted, "OfService": annotations.OfService()} {
-		testRegistry(t, list, all)
+	for listName, declared := range map[string][]annotations.Annotation{"Ingress": sorted, "OfService": annotations.OfService()} {
+		checkDeclarations(t, listName, declared)
 	}
 }
 
-func testRegistry(t *testing.T, list string, all []annotations.Annotation) {
+func checkDeclarations(t *testing.T, listName string, declared []annotations.Annotation) {
 	t.Helper()
 	var names []string
-	for _, a := range all {
+	for _, a := range declared {
 		names = append(names, a.Name)
 		if a.Doc == "" || a.Values == "" || a.Default == "" || a.Risk == "" || a.Scope == "" {
 			t.Errorf("%s: documentation is missing: %+v", a.Name, a)
@@ -37,11 +37,11 @@ func testRegistry(t *testing.T, list string, all []annotations.Annotation) {
 		}
 	}
 	if !slices.IsSorted(names) {
-		t.Errorf("%s is not sorted by name: %v", list, names)
+		t.Errorf("%s is not sorted by name: %v", listName, names)
 	}
 }
 
-func names() (list []string) {
+func ingressAnnotationNames() (list []string) {
 	for _, a := range all.Annotations() {
 		list = append(list, a.Name)
 	}
@@ -69,7 +69,7 @@ func TestRisks(t *testing.T) {
 	}
 }
 
-func TestRead(t *testing.T) {
+func TestReadParsesOnlyItsOwnPrefix(t *testing.T) {
 	values, faults := all.NewReader("").Read(map[string]string{
 		"nginx.ingress.kubernetes.io/use-regex":               "true",
 		"nginx.ingress.kubernetes.io/rewrite-target":          "/$1",
@@ -90,7 +90,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-func TestFaults(t *testing.T) {
+func TestReadReportsInvalidAndUnknownAnnotations(t *testing.T) {
 	values, faults := all.NewReader("edge.example").Read(map[string]string{
 		"edge.example/use-regex":                   "yes",
 		"edge.example/rewrite_target":              "/",
@@ -122,16 +122,16 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-func TestNearest(t *testing.T) {
+func TestMisspelledNamesGetASuggestion(t *testing.T) {
 	r := all.NewReader("")
-	for wrong, hint := range map[string]string{
+	for misspelled, hint := range map[string]string{
 		"rewrite_target": "rewrite-target", "ssl-redirec": "ssl-redirect", "proxybodysize": "proxy-body-size",
 		"cors-allow-origins": "cors-allow-origin", "x": "", "completely-different": "", "canary-wieght": "canary-weight",
 	} {
-		_, faults := r.Read(map[string]string{annotations.DefaultPrefix + "/" + wrong: "1"})
+		_, faults := r.Read(map[string]string{annotations.DefaultPrefix + "/" + misspelled: "1"})
 		_, after, found := strings.Cut(faults[0].Message, "did you mean "+annotations.DefaultPrefix+"/")
 		if found != (hint != "") || strings.TrimSuffix(after, "?") != hint {
-			t.Errorf("%s: %q, want the hint %q", wrong, faults[0].Message, hint)
+			t.Errorf("%s: %q, want the hint %q", misspelled, faults[0].Message, hint)
 		}
 	}
 }
@@ -185,21 +185,21 @@ func FuzzParseRewriteTarget(f *testing.F) {
 		if err != nil {
 			return
 		}
-		var back strings.Builder
+		var rejoined strings.Builder
 		for i, p := range parts {
 			switch {
 			case p.Group > 9 || p.Group < 0 || (p.Group == 0) == (p.Literal == ""):
 				t.Errorf("%q: part %d is %+v", s, i, p)
 			case p.Group > 0:
-				back.WriteString("$" + string(rune('0'+p.Group)))
+				rejoined.WriteString("$" + string(rune('0'+p.Group)))
 			case i > 0 && parts[i-1].Group == 0:
 				t.Errorf("%q: two literals follow each other", s)
 			default:
-				back.WriteString(p.Literal)
+				rejoined.WriteString(p.Literal)
 			}
 		}
-		if back.String() != s {
-			t.Errorf("%q became %q", s, back.String())
+		if rejoined.String() != s {
+			t.Errorf("%q became %q", s, rejoined.String())
 		}
 	})
 }
@@ -213,28 +213,28 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Add("rewrite-taget", "/")
 	f.Add("auth-url", "http://$host")
-	known := names()
+	known := ingressAnnotationNames()
 	f.Fuzz(func(t *testing.T, name, value string) {
 		full := annotations.DefaultPrefix + "/" + name
 		values, faults := all.NewReader("").Read(map[string]string{full: value})
 		if len(faults) > 1 {
 			t.Errorf("%q: %d faults for one annotation", name, len(faults))
 		}
-		if len(faults) == 1 && !readable(all.Annotations(), name, value) {
+		if len(faults) == 1 && !valueParses(all.Annotations(), name, value) {
 			capped := faults[0].Kind == annotations.Defaulted && !strings.Contains(faults[0].Message, "the default is used")
 			if diff := cmp.Diff(annotations.Values{}, values); diff != "" && !capped {
 				t.Errorf("a refused annotation changed the values:\n%s", diff)
 			}
-			if is := slices.Contains(known, name); is == (faults[0].Kind == annotations.Unknown) {
+			if isKnown := slices.Contains(known, name); isKnown == (faults[0].Kind == annotations.Unknown) {
 				t.Errorf("%q: kind %s although known is %v", name, faults[0].Kind, known)
 			}
 		}
 	})
 }
 
-func TestReadIsStable(t *testing.T) {
+func TestFaultsDoNotDependOnMapOrder(t *testing.T) {
 	in := map[string]string{}
-	for _, name := range names() {
+	for _, name := range ingressAnnotationNames() {
 		in[annotations.DefaultPrefix+"/"+name] = "nonsense"
 	}
 	_, want := all.NewReader("").Read(in)

@@ -10,27 +10,27 @@ import (
 // an ignored annotation restricts access.
 //
 // An invalid value of the annotation "canary" counts as true. Otherwise the Ingress would compete with its main Ingress for the paths.
-func (r *Reader) OfCanary(in map[string]string) (counting map[string]string, guarded bool) {
-	value := in[r.prefix+"canary"]
+func (r *Reader) OfCanary(annotations map[string]string) (effective map[string]string, ignoresAccessControl bool) {
+	value := annotations[r.prefix+"canary"]
 	if strings.TrimSpace(value) == "" {
 		return nil, false
 	}
 	if on, err := parseBool(value); err == nil && !on {
 		return nil, false
 	}
-	counting = maps.Clone(in)
-	for full := range in {
-		name, ours := strings.CutPrefix(full, r.prefix)
-		a, served := r.known[name]
-		if ours && served && !countsOnCanary(name) {
-			delete(counting, full)
-			guarded = guarded || a.Guards
+	effective = maps.Clone(annotations)
+	for fullName := range annotations {
+		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
+		annotation, known := r.known[name]
+		if hasPrefix && known && !appliesToCanary(name) {
+			delete(effective, fullName)
+			ignoresAccessControl = ignoresAccessControl || annotation.Guards
 		}
 	}
-	return counting, guarded
+	return effective, ignoresAccessControl
 }
 
-func countsOnCanary(name string) bool {
+func appliesToCanary(name string) bool {
 	for _, family := range []string{"canary", "affinity", "session-cookie-", "load-balance", "upstream-hash-by", "service-upstream"} {
 		if strings.HasPrefix(name, family) {
 			return true

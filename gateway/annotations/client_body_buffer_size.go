@@ -1,7 +1,7 @@
 package annotations
 
 // maxBodyBuffer limits the memory for one request body. It equals the limit for the buffers of a response.
-const maxBodyBuffer = maxHeldBytes
+const maxBodyBuffer = maxConnectionBufferBytes
 
 // clientBodyBufferSize declares the Ingress annotation for nginx's client_body_buffer_size. The value is stored in KiB.
 func clientBodyBufferSize() Annotation {
@@ -9,15 +9,15 @@ func clientBodyBufferSize() Annotation {
 		Name: "client-body-buffer-size",
 		Doc: "Maximum memory for the body of a request, allocated as needed. A larger body is written to a temporary file or, with " +
 			"proxy-request-buffering off, passed on in pieces of this size. Rounded up to whole KiB.",
-		Values:  sizeValues(kib, maxBodyBuffer),
-		Default: "8k",
-		Example: "64k",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse: inSizes(kib, maxBodyBuffer, func(v *Values, n int64) {
-			v.proxying().BodyBuffer = uint16(roundUp(n, kib)) //nolint:gosec // at most 16384
+		Values:     sizeValues(kib, maxBodyBuffer),
+		Default:    "8k",
+		Example:    "64k",
+		Risk:       Low,
+		Scope:      Paths,
+		Lenient:    true,
+		ClampToMax: true,
+		Parse: sizeParser(kib, maxBodyBuffer, func(v *Values, n int64) {
+			v.proxying().BodyBuffer = uint16(divideRoundingUp(n, kib)) //nolint:gosec // at most 16384
 		}),
 	}
 }

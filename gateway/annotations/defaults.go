@@ -34,7 +34,7 @@ func (r *Reader) Parse(texts map[string]string) (*Values, map[string]error) {
 type preset struct {
 	values  map[string]string
 	ranges  *SourceRanges
-	clients *model.Clients
+	clients *model.IPAllowList
 }
 
 // WithDefaults returns a copy of the Reader that starts from d, and lets each object's annotations override it.
@@ -65,7 +65,7 @@ func (r *Reader) defaults() Values {
 }
 
 // Clients returns the client IPs that the values allow. For the default lists, it returns a precomputed result.
-func (r *Reader) Clients(v *Values) *model.Clients {
+func (r *Reader) Clients(v *Values) *model.IPAllowList {
 	if v.SourceRanges == r.preset.ranges {
 		return r.preset.clients
 	}

@@ -45,7 +45,7 @@ func ejectFamily() []Annotation {
 		Parse: Number(1, maxEjectFailures, func(v *Values, n int) {
 			v.balancing().EjectFailures = uint16(n) //nolint:gosec // at most 1000
 		}),
-		Idle: ejectedNever,
+		NoEffectReason: requiresEjection,
 	}, {
 		Name:    "eject-statuses",
 		Doc:     "Statuses of answers that count as failures.",
@@ -61,17 +61,17 @@ func ejectFamily() []Annotation {
 			}
 			return err
 		},
-		Idle: ejectedNever,
+		NoEffectReason: requiresEjection,
 	}, {
-		Name:    "eject-time",
-		Doc:     "Length of the first ejection of an endpoint. Each further one is twice as long, up to eject-max-time.",
-		Values:  TimeValues(minEjectTime, maxEjectTime),
-		Default: "the setting upstreams.ejectTime (5s)",
-		Example: "10s",
-		Risk:    Low,
-		Scope:   Service,
-		Parse:   Seconds(minEjectTime, maxEjectTime, func(v *Values, d time.Duration) { v.balancing().EjectTime = d }),
-		Idle:    ejectedNever,
+		Name:           "eject-time",
+		Doc:            "Length of the first ejection of an endpoint. Each further one is twice as long, up to eject-max-time.",
+		Values:         TimeValues(minEjectTime, maxEjectTime),
+		Default:        "the setting upstreams.ejectTime (5s)",
+		Example:        "10s",
+		Risk:           Low,
+		Scope:          Service,
+		Parse:          Seconds(minEjectTime, maxEjectTime, func(v *Values, d time.Duration) { v.balancing().EjectTime = d }),
+		NoEffectReason: requiresEjection,
 	}, {
 		Name:    "eject-max-time",
 		Doc:     "Longest ejection of an endpoint. Each ejection is extended by up to a fifth, so that endpoints that failed together do not return together.",
@@ -81,18 +81,18 @@ func ejectFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse:   Seconds(minEjectTime, maxEjectMaxTime, func(v *Values, d time.Duration) { v.balancing().EjectMaxTime = d }),
-		Clash: func(v *Values) error {
+		CheckConflict: func(v *Values) error {
 			if first := v.Balancing.EjectTime; first > v.Balancing.EjectMaxTime {
-				return fmt.Errorf("%s is less than eject-time, %s; write at least as much", units.Duration(v.Balancing.EjectMaxTime), units.Duration(first))
+				return fmt.Errorf("%s is less than eject-time, %s; write at least as much", units.FormatDuration(v.Balancing.EjectMaxTime), units.FormatDuration(first))
 			}
 			return nil
 		},
-		Idle: ejectedNever,
+		NoEffectReason: requiresEjection,
 	}}
 }
 
-// ejectedNever explains that an annotation has no effect because ejection is turned off. Otherwise it returns "".
-func ejectedNever(v *Values) string {
+// requiresEjection explains that an annotation has no effect because ejection is turned off. Otherwise it returns "".
+func requiresEjection(v *Values) string {
 	if e := v.Balancing.Eject; e != nil && !*e {
 		return `there is headgate.io/eject: "off"; remove one of the two`
 	}
@@ -101,7 +101,7 @@ func ejectedNever(v *Values) string {
 
 // parseStatuses parses a list such as "502 503", and returns it sorted and without duplicates.
 func parseStatuses(value string) ([]uint16, error) {
-	words := strings.FieldsFunc(value, separates)
+	words := strings.FieldsFunc(value, isListSeparator)
 	var statuses []uint16
 	for _, w := range words {
 		n, err := strconv.ParseUint(w, 10, 16)
@@ -121,4 +121,4 @@ func parseStatuses(value string) ([]uint16, error) {
 	return statuses, nil
 }
 
-func separates(r rune) bool { return r == ' ' || r == ',' || r == '\t' || r == '\n' }
+func isListSeparator(r rune) bool { return r == ' ' || r == ',' || r == '\t' || r == '\n' }

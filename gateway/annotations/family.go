@@ -8,22 +8,22 @@ import (
 // Family adapts the annotations of a filter, such as CORS, so that a Reader can parse them. The members are parsed into the
 // filter's own settings type S, and the result is stored in Values.Families. The settings start as a copy of defaults, and only
 // a valid annotation changes them. A member's Scope defaults to Paths.
-func Family[S any](usual S, members []Of[S]) []Annotation {
-	current := func(v *Values) *S {
+func Family[S any](defaults S, members []Of[S]) []Annotation {
+	settingsOf := func(v *Values) *S {
 		if s, set := Lookup[S](v); set {
 			return &s
 		}
-		return new(usual)
+		return new(defaults)
 	}
 	list := make([]Annotation, len(members))
-	for i, m := range members {
+	for i, member := range members {
 		list[i] = Annotation{
-			Name: m.Name, Doc: m.Doc, Values: m.Values, Default: m.Default, Example: m.Example, Risk: m.Risk, Scope: cmp.Or(m.Scope, Paths),
-			Needs: m.Needs, AsksAlone: m.AsksAlone, Lenient: m.Lenient, Capped: m.Capped,
-			Clash: ask(m.Clash, current), Idle: ask(m.Idle, current), Incomplete: ask(m.Incomplete, current), Skipped: ask(m.Skipped, current),
+			Name: member.Name, Doc: member.Doc, Values: member.Values, Default: member.Default, Example: member.Example, Risk: member.Risk, Scope: cmp.Or(member.Scope, Paths),
+			Needs: member.Needs, ImpliesRestriction: member.ImpliesRestriction, Lenient: member.Lenient, ClampToMax: member.ClampToMax,
+			CheckConflict: adaptCallback(member.CheckConflict, settingsOf), NoEffectReason: adaptCallback(member.NoEffectReason, settingsOf), Incomplete: adaptCallback(member.Incomplete, settingsOf), Skipped: adaptCallback(member.Skipped, settingsOf),
 			Parse: func(text string, into *Values) error {
-				s := current(into)
-				err := m.Parse(text, s)
+				s := settingsOf(into)
+				err := member.Parse(text, s)
 				if err == nil {
 					Put(into, *s)
 				}
@@ -34,12 +34,12 @@ func Family[S any](usual S, members []Of[S]) []Annotation {
 	return list
 }
 
-// ask converts a callback on a filter's settings into a callback on Values. A nil callback stays nil.
-func ask[S, A any](question func(*S) A, current func(*Values) *S) func(*Values) A {
-	if question == nil {
+// adaptCallback converts a callback on a filter's settings into a callback on Values. A nil callback stays nil.
+func adaptCallback[S, A any](callback func(*S) A, settingsOf func(*Values) *S) func(*Values) A {
+	if callback == nil {
 		return nil
 	}
-	return func(v *Values) A { return question(current(v)) }
+	return func(v *Values) A { return callback(settingsOf(v)) }
 }
 
 // Lookup returns the settings of type S, and whether any annotation of their Family is set.

@@ -24,7 +24,7 @@ func fastCGIIndex() Annotation {
 			}
 			return err
 		},
-		Idle: func(v *Values) string {
+		NoEffectReason: func(v *Values) string {
 			if v.Proxying == nil || v.Proxying.Protocol != model.ProtocolFastCGI {
 				return `backend-protocol is not "FCGI"`
 			}
@@ -41,7 +41,7 @@ func fastCGIParams() Annotation {
 			strings.Join(model.FastCGIVariables(), ", $") + ". The paths return 503 if the ConfigMap is missing, wrong or larger than 8 KiB. " +
 			"A change reloads nginx.",
 		Values: ConfigMapValues, Default: "the standard parameters", Example: "php-params", Risk: Medium, Scope: Paths,
-		Parse: Reference(func(v *Values) *claim.Ref { return &v.FastCGIParams }),
-		Idle:  fastCGIIndex().Idle,
+		Parse:          Reference(func(v *Values) *claim.Ref { return &v.FastCGIParams }),
+		NoEffectReason: fastCGIIndex().NoEffectReason,
 	}
 }

@@ -25,29 +25,29 @@ const (
 	maxStatusRanges      = 16
 )
 
-// check returns the health check that these annotations fill in, and allocates it if necessary. Only the annotation
+// ensureHealthCheck returns the health check that these annotations fill in, and allocates it if necessary. Only the annotation
 // health-check sets its Protocol, and a check without a Protocol is disabled.
-func (v *Values) check() *model.HealthCheck {
+func (v *Values) ensureHealthCheck() *model.HealthCheck {
 	if b := v.balancing(); b.Check == nil {
 		b.Check = &model.HealthCheck{}
 	}
 	return v.Balancing.Check
 }
 
-// withoutCheck explains that an annotation has no effect because health checks are off. Otherwise it returns "".
-func withoutCheck(v *Values) string {
+// requiresHealthCheck explains that an annotation has no effect because health checks are off. Otherwise it returns "".
+func requiresHealthCheck(v *Values) string {
 	if v.Balancing.Check.Protocol == "" {
 		return `there is no headgate.io/health-check; write it, or remove this one`
 	}
 	return ""
 }
 
-// withoutHTTP is like requiresHealthCheck, for the annotations that do not apply to a TCP check.
-func withoutHTTP(v *Values) string {
+// requiresHTTPCheck is like requiresHealthCheck, for the annotations that do not apply to a TCP check.
+func requiresHTTPCheck(v *Values) string {
 	if v.Balancing.Check.Protocol == model.ProtocolTCP {
 		return `headgate.io/health-check is "tcp", which asks nothing over the connection`
 	}
-	return withoutCheck(v)
+	return requiresHealthCheck(v)
 }
 
 // healthCheck declares the Service annotation that enables active health checks.
@@ -62,7 +62,7 @@ func healthCheck() Annotation {
 		Example: "http",
 		Risk:    Low,
 		Scope:   Service,
-		Parse:   Word(words, func(v *Values, word string) { v.check().Protocol = model.Protocol(word) }),
+		Parse:   Word(words, func(v *Values, word string) { v.ensureHealthCheck().Protocol = model.Protocol(word) }),
 	}
 }
 
@@ -80,10 +80,10 @@ func healthCheckFamily() []Annotation {
 			if err := checkRequestTarget(value); err != nil {
 				return err
 			}
-			into.check().Path = value
+			into.ensureHealthCheck().Path = value
 			return nil
 		},
-		Idle: withoutHTTP,
+		NoEffectReason: requiresHTTPCheck,
 	}, {
 		Name:    "health-check-host",
 		Doc:     "Host header of health-check, and server name for TLS.",
@@ -93,44 +93,44 @@ func healthCheckFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: func(value string, into *Values) error {
-			name, err := parseSingleName(value)
+			name, err := parseExactHostName(value)
 			if err == nil {
-				into.check().Host = string(name)
+				into.ensureHealthCheck().Host = string(name)
 			}
 			return err
 		},
-		Idle: withoutHTTP,
+		NoEffectReason: requiresHTTPCheck,
 	}, {
-		Name:    "health-check-interval",
-		Doc:     "Time between two health checks of an endpoint.",
-		Values:  TimeValues(minCheckInterval, maxCheckInterval),
-		Default: units.Duration(defaultCheckInterval),
-		Example: "5s",
-		Risk:    Low,
-		Scope:   Service,
-		Parse:   Seconds(minCheckInterval, maxCheckInterval, func(v *Values, d time.Duration) { v.check().Interval = d }),
-		Idle:    withoutCheck,
+		Name:           "health-check-interval",
+		Doc:            "Time between two health checks of an endpoint.",
+		Values:         TimeValues(minCheckInterval, maxCheckInterval),
+		Default:        units.FormatDuration(defaultCheckInterval),
+		Example:        "5s",
+		Risk:           Low,
+		Scope:          Service,
+		Parse:          Seconds(minCheckInterval, maxCheckInterval, func(v *Values, d time.Duration) { v.ensureHealthCheck().Interval = d }),
+		NoEffectReason: requiresHealthCheck,
 	}, {
 		Name:    "health-check-timeout",
 		Doc:     "Time-out of a health check, at most health-check-interval.",
 		Values:  TimeValues(minCheckTimeout, maxCheckTimeout),
-		Default: units.Duration(defaultCheckTimeout),
+		Default: units.FormatDuration(defaultCheckTimeout),
 		Example: "2s",
 		Risk:    Low,
 		Scope:   Service,
-		Parse:   Seconds(minCheckTimeout, maxCheckTimeout, func(v *Values, d time.Duration) { v.check().Timeout = d }),
-		Clash: func(v *Values) error {
+		Parse:   Seconds(minCheckTimeout, maxCheckTimeout, func(v *Values, d time.Duration) { v.ensureHealthCheck().Timeout = d }),
+		CheckConflict: func(v *Values) error {
 			interval := v.Balancing.Check.Interval
 			if interval == 0 {
 				interval = defaultCheckInterval
 			}
 			if v.Balancing.Check.Timeout > interval {
 				return fmt.Errorf("%s is more than health-check-interval, %s; write at most as much",
-					units.Duration(v.Balancing.Check.Timeout), units.Duration(interval))
+					units.FormatDuration(v.Balancing.Check.Timeout), units.FormatDuration(interval))
 			}
 			return nil
 		},
-		Idle: withoutCheck,
+		NoEffectReason: requiresHealthCheck,
 	}, {
 		Name:    "health-check-rise",
 		Doc:     "Number of successful health checks in a row after which a failed endpoint gets requests again.",
@@ -140,9 +140,9 @@ func healthCheckFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: Number(1, maxCheckCount, func(v *Values, n int) {
-			v.check().Rise = uint8(n) //nolint:gosec // at most 100
+			v.ensureHealthCheck().Rise = uint8(n) //nolint:gosec // at most 100
 		}),
-		Idle: withoutCheck,
+		NoEffectReason: requiresHealthCheck,
 	}, {
 		Name:    "health-check-fall",
 		Doc:     "Number of failed health checks in a row after which an endpoint gets no more requests.",
@@ -152,9 +152,9 @@ func healthCheckFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: Number(1, maxCheckCount, func(v *Values, n int) {
-			v.check().Fall = uint8(n) //nolint:gosec // at most 100
+			v.ensureHealthCheck().Fall = uint8(n) //nolint:gosec // at most 100
 		}),
-		Idle: withoutCheck,
+		NoEffectReason: requiresHealthCheck,
 	}, {
 		Name:    "health-check-status",
 		Doc:     "Statuses that count as a successful health check.",
@@ -166,11 +166,11 @@ func healthCheckFamily() []Annotation {
 		Parse: func(value string, into *Values) error {
 			ranges, err := parseStatusRanges(value)
 			if err == nil {
-				into.check().Statuses = ranges
+				into.ensureHealthCheck().Statuses = ranges
 			}
 			return err
 		},
-		Idle: withoutHTTP,
+		NoEffectReason: requiresHTTPCheck,
 	}}
 }
 
@@ -191,7 +191,7 @@ func checkRequestTarget(value string) error {
 }
 
 func parseStatusRanges(value string) ([]model.StatusRange, error) {
-	words := strings.FieldsFunc(value, separates)
+	words := strings.FieldsFunc(value, isListSeparator)
 	switch {
 	case len(words) == 0:
 		return nil, errors.New("the list is empty; write statuses such as \"200-299,404\", or remove the annotation")

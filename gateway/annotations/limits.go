@@ -4,12 +4,12 @@ import "time"
 
 // The allowed ranges of the annotations below.
 const (
-	mostRequestsPerPeer = 1_000_000
-	mostRequests        = 10_000_000
-	mostQueued          = 100_000
-	minQueueTimeout     = 10 * time.Millisecond
-	maxQueueTimeout     = time.Minute
-	maxSlowStart        = time.Hour
+	maxRequestsPerPeer = 1_000_000
+	maxServiceRequests = 10_000_000
+	maxQueueLength     = 100_000
+	minQueueTimeout    = 10 * time.Millisecond
+	maxQueueTimeout    = time.Minute
+	maxSlowStart       = time.Hour
 )
 
 // limitFamily declares the Service annotations that protect endpoints ("peers") from overload: concurrency limits,
@@ -19,26 +19,26 @@ func limitFamily() []Annotation {
 		Name: "max-requests-per-peer",
 		Doc: "Maximum number of requests in flight to one endpoint, from this host. An endpoint that has reached it is skipped. If all have " +
 			"reached it, requests wait (see queue) or get 503. It also limits the idle keepalive connections to the endpoint.",
-		Values:  NumberValues(1, mostRequestsPerPeer),
+		Values:  NumberValues(1, maxRequestsPerPeer),
 		Default: "no limit",
 		Example: "100",
 		Risk:    Low,
 		Scope:   Service,
-		Parse: Number(1, mostRequestsPerPeer, func(v *Values, n int) {
+		Parse: Number(1, maxRequestsPerPeer, func(v *Values, n int) {
 			v.balancing().Limits.PeerRequests = uint32(n) //nolint:gosec // in range
 		}),
 	}, {
 		Name:    "queue",
 		Doc:     "Maximum number of requests on this host that wait, in order of arrival, for an endpoint below max-requests-per-peer.",
-		Values:  NumberValues(0, mostQueued),
+		Values:  NumberValues(0, maxQueueLength),
 		Default: "0: 503 at once",
 		Example: "200",
 		Risk:    Low,
 		Scope:   Service,
-		Parse: Number(0, mostQueued, func(v *Values, n int) {
+		Parse: Number(0, maxQueueLength, func(v *Values, n int) {
 			v.balancing().Limits.Queue = uint32(n) //nolint:gosec // in range
 		}),
-		Idle: func(v *Values) string {
+		NoEffectReason: func(v *Values) string {
 			if v.Balancing.Limits.PeerRequests == 0 {
 				return "there is no headgate.io/max-requests-per-peer to wait for; write it, or remove this one"
 			}
@@ -53,7 +53,7 @@ func limitFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse:   Seconds(minQueueTimeout, maxQueueTimeout, func(v *Values, d time.Duration) { v.balancing().Limits.QueueTimeout = d }),
-		Idle: func(v *Values) string {
+		NoEffectReason: func(v *Values) string {
 			if v.Balancing.Limits.PeerRequests == 0 || v.Balancing.Limits.Queue == 0 {
 				return "there is no queue; write headgate.io/max-requests-per-peer and headgate.io/queue, or remove this one"
 			}
@@ -62,12 +62,12 @@ func limitFamily() []Annotation {
 	}, {
 		Name:    "max-requests",
 		Doc:     "Maximum number of requests in flight to all endpoints of the Service together, from this host (circuit breaker). Further ones get 503.",
-		Values:  NumberValues(1, mostRequests),
+		Values:  NumberValues(1, maxServiceRequests),
 		Default: "no limit",
 		Example: "1000",
 		Risk:    Low,
 		Scope:   Service,
-		Parse: Number(1, mostRequests, func(v *Values, n int) {
+		Parse: Number(1, maxServiceRequests, func(v *Values, n int) {
 			v.balancing().Limits.Requests = uint32(n) //nolint:gosec // in range
 		}),
 	}, {

@@ -25,7 +25,7 @@ func SplitEntries(value string) []string {
 
 // Entries returns the Parse function for a List. parseEntry validates and normalizes one entry,
 // and field selects the List in the settings S that receives the result.
-func Entries[S any](entry func(string) (string, error), field func(*S) *List) func(string, *S) error {
+func Entries[S any](parseEntry func(string) (string, error), field func(*S) *List) func(string, *S) error {
 	return func(value string, into *S) error {
 		words := SplitEntries(value)
 		if len(words) == 0 {
@@ -36,7 +36,7 @@ func Entries[S any](entry func(string) (string, error), field func(*S) *List) fu
 			words, list.Skipped = words[:MaxEntries], fmt.Sprintf("the list has %d entries; only the first %d are used", len(words), MaxEntries)
 		}
 		for _, word := range words {
-			switch parsed, err := entry(word); {
+			switch parsed, err := parseEntry(word); {
 			case err == nil && !slices.Contains(list.Entries, parsed):
 				list.Entries = append(list.Entries, parsed)
 			case err != nil && list.Skipped == "":

@@ -8,9 +8,9 @@ import (
 	"headgate/internal/spelling"
 )
 
-// nearest returns the known annotation name with the smallest edit distance to name, or "" if none is similar enough.
+// closestName returns the known annotation name with the smallest edit distance to name, or "" if none is similar enough.
 // It allows one edit for every three characters, up to three edits. Ties go to the name that sorts first.
-func (r *Reader) nearest(name string) string {
+func (r *Reader) closestName(name string) string {
 	if len(name) > 2*maxNameBytes {
 		return ""
 	}
@@ -29,24 +29,24 @@ func (r *Reader) nearest(name string) string {
 // maxNameBytes is the longest name part that Kubernetes accepts in an annotation.
 const maxNameBytes = 63
 
-// unknown returns the fault for an annotation that the reader does not know, or false if the annotation belongs to another product.
+// unknownFault returns the fault for an annotation that the reader does not know, or false if the annotation belongs to another product.
 // A misspelled access restriction makes the paths fail closed, because ignoring it would open them to everybody.
-func (r *Reader) unknown(full string, in map[string]string) (Fault, bool) {
-	if _, misplaced := r.elsewhere[full]; misplaced {
-		return Fault{Name: full, Kind: Idle,
-			Message: fmt.Sprintf("annotation %s has no effect on an Ingress; write it on the Service of the paths", full)}, true
+func (r *Reader) unknownFault(fullName string, annotations map[string]string) (Fault, bool) {
+	if _, misplaced := r.misplaced[fullName]; misplaced {
+		return Fault{Name: fullName, Kind: Idle,
+			Message: fmt.Sprintf("annotation %s has no effect on an Ingress; write it on the Service of the paths", fullName)}, true
 	}
-	if meant := r.meantGuard(full, in); meant != "" {
-		return Fault{Name: full, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
-			"annotation %q is unknown, and looks like one that restricts access; write %s", full, meant)}, true
+	if intended := r.misspelledRestriction(fullName, annotations); intended != "" {
+		return Fault{Name: fullName, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
+			"annotation %q is unknown, and looks like one that restricts access; write %s", fullName, intended)}, true
 	}
 	for _, reader := range r.readers() {
-		if name, ours := strings.CutPrefix(full, reader.prefix); ours {
-			message := fmt.Sprintf("annotation %q is unknown; %s", full, r.without)
-			if near := reader.nearest(name); near != "" {
+		if name, ours := strings.CutPrefix(fullName, reader.prefix); ours {
+			message := fmt.Sprintf("annotation %q is unknown; %s", fullName, r.unknownConsequence)
+			if near := reader.closestName(name); near != "" {
 				message = fmt.Sprintf("%s; did you mean %s%s?", message, reader.prefix, near)
 			}
-			return Fault{Name: full, Kind: Unknown, Message: message}, true
+			return Fault{Name: fullName, Kind: Unknown, Message: message}, true
 		}
 	}
 	return Fault{}, false
@@ -60,34 +60,34 @@ func (r *Reader) readers() []*Reader {
 	return []*Reader{r, r.typed}
 }
 
-// meantGuard returns the access-restricting annotation that fullName is probably a misspelling of, or "". The mistake may be in
+// misspelledRestriction returns the access-restricting annotation that fullName is probably a misspelling of, or "". The mistake may be in
 // the prefix, or in one letter of the name, as in "auth-ur" for "auth-url". It returns "" if the correct annotation is also set.
-func (r *Reader) meantGuard(full string, in map[string]string) string {
+func (r *Reader) misspelledRestriction(fullName string, annotations map[string]string) string {
 	// The name starts after the last slash, or else after a dot or backslash that was typed instead of the slash.
-	cut := cmp.Or(strings.LastIndexByte(full, '/')+1, strings.LastIndexAny(full, `.\`)+1)
-	if len(full) > 2*maxNameBytes || strings.TrimSpace(in[full]) == "" || !r.meantPrefix(strings.ToLower(full[:cut])) {
+	nameStart := cmp.Or(strings.LastIndexByte(fullName, '/')+1, strings.LastIndexAny(fullName, `.\`)+1)
+	if len(fullName) > 2*maxNameBytes || strings.TrimSpace(annotations[fullName]) == "" || !r.resemblesOwnPrefix(strings.ToLower(fullName[:nameStart])) {
 		return ""
 	}
-	name := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(full[cut:]), "_", "-"))
+	name := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(fullName[nameStart:]), "_", "-"))
 	for _, reader := range r.readers() {
-		meant := reader.nearest(name)
-		if a := reader.known[meant]; a.Guards && a.Needs == "" && spelling.Distance(name, meant) <= 1 && in[reader.prefix+meant] == "" {
-			return reader.prefix + meant
+		intended := reader.closestName(name)
+		if a := reader.known[intended]; a.Guards && a.Needs == "" && spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
+			return reader.prefix + intended
 		}
 	}
 	return ""
 }
 
-// meantPrefix reports whether a prefix, including its slash, is correct, misspelled or missing. DefaultPrefix never counts as
+// resemblesOwnPrefix reports whether a prefix, including its slash, is correct, misspelled or missing. DefaultPrefix never counts as
 // a misspelling: if headgate is configured with another prefix, annotations with DefaultPrefix are meant for another controller.
-func (r *Reader) meantPrefix(prefix string) bool {
+func (r *Reader) resemblesOwnPrefix(prefix string) bool {
 	if prefix == r.prefix || r.typed == nil || prefix == DefaultPrefix+"/" {
 		return prefix == r.prefix
 	}
 	has := func(word string) bool { return strings.Contains(prefix, word) }
 	near := func(ours string) bool {
-		const slips = 2
-		return max(len(prefix)-len(ours), len(ours)-len(prefix)) <= slips && spelling.Distance(prefix, ours) <= slips
+		const maxTypos = 2
+		return max(len(prefix)-len(ours), len(ours)-len(prefix)) <= maxTypos && spelling.Distance(prefix, ours) <= maxTypos
 	}
 	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) || near(r.prefix) || near(r.typed.prefix)
 }

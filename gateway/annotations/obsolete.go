@@ -2,12 +2,12 @@ package annotations
 
 // obsoleteFamily declares annotations of ingress-nginx that headgate accepts but ignores. Using one is reported as a problem.
 func obsoleteFamily() []Annotation {
-	obsolete := func(name, why string) Annotation {
+	obsolete := func(name, reason string) Annotation {
 		return Annotation{
-			Name: name, Doc: "Has no effect: " + why + ".",
+			Name: name, Doc: "Has no effect: " + reason + ".",
 			Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, Lenient: true,
-			Parse: Boolean(func(*Values, bool) {}),
-			Idle:  func(*Values) string { return why + "; remove it" },
+			Parse:          Boolean(func(*Values, bool) {}),
+			NoEffectReason: func(*Values) string { return reason + "; remove it" },
 		}
 	}
 	return []Annotation{

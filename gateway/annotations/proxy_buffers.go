@@ -9,14 +9,14 @@ import (
 
 // The allowed buffer sizes. They are limited because tenants choose the values, but all tenants share the proxy's memory.
 const (
-	maxBufferBytes  = mib
-	minBuffers      = 2
-	maxBuffers      = 256
-	maxHeldBytes    = 16 * mib // all buffers of a connection
-	maxTempBytes    = 1024 * gib
-	maxBodyBytes    = 1024 * gib
-	defaultBuffers  = 4
-	noTemporaryFile = -1
+	maxBufferBytes           = mib
+	minBuffers               = 2
+	maxBuffers               = 256
+	maxConnectionBufferBytes = 16 * mib // all buffers of a connection
+	maxTempBytes             = 1024 * gib
+	maxBodyBytes             = 1024 * gib
+	defaultBuffers           = 4
+	noTemporaryFile          = -1
 )
 
 // bufferFamily declares the Ingress annotations for the buffering of requests and responses, the HTTP version and the body size.
@@ -48,34 +48,34 @@ func bufferFamily() []Annotation {
 		Doc: "Memory for the header of an answer, and size of each buffer of proxy-buffers-number. An answer with a larger header " +
 			"gives 502. Rounded up to whole KiB. Sizes from 5k to 31k were meant to raise the default of ingress-nginx, and count as 32k. " +
 			"4k saves memory with many WebSockets.",
-		Values:  sizeValues(kib, maxBufferBytes),
-		Default: "32k",
-		Example: "64k",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse: inSizes(kib, maxBufferBytes, func(v *Values, n int64) {
-			v.proxying().BufferSize = uint16(roundUp(n, kib)) //nolint:gosec // at most 1024
+		Values:     sizeValues(kib, maxBufferBytes),
+		Default:    "32k",
+		Example:    "64k",
+		Risk:       Low,
+		Scope:      Paths,
+		Lenient:    true,
+		ClampToMax: true,
+		Parse: sizeParser(kib, maxBufferBytes, func(v *Values, n int64) {
+			v.proxying().BufferSize = uint16(divideRoundingUp(n, kib)) //nolint:gosec // at most 1024
 		}),
-		Clash: func(v *Values) error {
+		CheckConflict: func(v *Values) error {
 			size, number := buffersOf(v.Proxying)
-			if held := int64(size) * kib * int64(number); held > maxHeldBytes {
+			if totalBytes := int64(size) * kib * int64(number); totalBytes > maxConnectionBufferBytes {
 				return fmt.Errorf("%d buffers of %dk are more than a connection may hold; write sizes whose product is at most %dm",
-					number, size, maxHeldBytes/mib)
+					number, size, maxConnectionBufferBytes/mib)
 			}
 			return nil
 		},
 	}, {
-		Name:    "proxy-buffers-number",
-		Doc:     "Number of buffers of proxy-buffer-size for an answer, if proxy-buffering is on.",
-		Values:  NumberValues(minBuffers, maxBuffers),
-		Default: "4",
-		Example: "8",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
+		Name:       "proxy-buffers-number",
+		Doc:        "Number of buffers of proxy-buffer-size for an answer, if proxy-buffering is on.",
+		Values:     NumberValues(minBuffers, maxBuffers),
+		Default:    "4",
+		Example:    "8",
+		Risk:       Low,
+		Scope:      Paths,
+		Lenient:    true,
+		ClampToMax: true,
 		Parse: Number(minBuffers, maxBuffers, func(v *Values, n int) {
 			v.proxying().Buffers = uint16(n) //nolint:gosec // at most 256
 		}),
@@ -83,41 +83,41 @@ func bufferFamily() []Annotation {
 		Name: "proxy-busy-buffers-size",
 		Doc: "Maximum size of buffers that are being sent to the client while the rest of the answer is read, if proxy-buffering is " +
 			"on. At most one buffer less than there are. Less than one buffer means the default. Rounded up to whole KiB.",
-		Values:  sizeValues(kib, maxHeldBytes),
+		Values:  sizeValues(kib, maxConnectionBufferBytes),
 		Default: "twice proxy-buffer-size",
 		Example: "64k",
 		Risk:    Low,
 		Scope:   Paths,
 		Lenient: true,
-		Parse: inSizes(kib, maxHeldBytes, func(v *Values, n int64) {
-			v.proxying().BusyBuffers = uint16(roundUp(n, kib)) //nolint:gosec // at most 16384
+		Parse: sizeParser(kib, maxConnectionBufferBytes, func(v *Values, n int64) {
+			v.proxying().BusyBuffers = uint16(divideRoundingUp(n, kib)) //nolint:gosec // at most 16384
 		}),
-		Clash: func(v *Values) error {
+		CheckConflict: func(v *Values) error {
 			if v.Proxying == nil || v.Proxying.BusyBuffers == 0 {
 				return nil // the default is used
 			}
 			size, number := buffersOf(v.Proxying)
 			busy := int(v.Proxying.BusyBuffers)
-			most := int(size) * (int(number) - 1)
-			if busy > most {
-				return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busy, number, size, size, most)
+			maxBusy := int(size) * (int(number) - 1)
+			if busy > maxBusy {
+				return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busy, number, size, size, maxBusy)
 			}
 			return nil
 		},
 	}, {
-		Name:    "proxy-max-temp-file-size",
-		Doc:     "Maximum size of the temporary file for an answer, if proxy-buffering is on; 0 means no file. Rounded up to whole MiB.",
-		Values:  sizeValues(0, maxTempBytes),
-		Default: "1024m",
-		Example: "0",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse: inSizes(0, maxTempBytes, func(v *Values, n int64) {
+		Name:       "proxy-max-temp-file-size",
+		Doc:        "Maximum size of the temporary file for an answer, if proxy-buffering is on; 0 means no file. Rounded up to whole MiB.",
+		Values:     sizeValues(0, maxTempBytes),
+		Default:    "1024m",
+		Example:    "0",
+		Risk:       Low,
+		Scope:      Paths,
+		Lenient:    true,
+		ClampToMax: true,
+		Parse: sizeParser(0, maxTempBytes, func(v *Values, n int64) {
 			v.proxying().MaxTempFile = noTemporaryFile
 			if n > 0 {
-				v.proxying().MaxTempFile = int32(roundUp(n, mib)) //nolint:gosec // at most 2^20
+				v.proxying().MaxTempFile = int32(divideRoundingUp(n, mib)) //nolint:gosec // at most 2^20
 			}
 		}),
 	}, {
@@ -130,10 +130,10 @@ func bufferFamily() []Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse: Word([]string{"1.0", "1.1"}, func(v *Values, word string) {
-			old := word == "1.0"
-			v.proxying().HTTP10 = &old
+			isHTTP10 := word == "1.0"
+			v.proxying().HTTP10 = &isHTTP10
 		}),
-		Idle: func(v *Values) string {
+		NoEffectReason: func(v *Values) string {
 			switch v.Proxying.Protocol {
 			case model.ProtocolGRPC, model.ProtocolGRPCS, model.ProtocolFastCGI:
 				return "backend-protocol is neither HTTP nor HTTPS"
@@ -145,14 +145,14 @@ func bufferFamily() []Annotation {
 		Name: "proxy-body-size",
 		Doc: "Maximum size of a request body; a larger one gets 413, even if its size is not known in advance. 0 means no limit. " +
 			"For gRPC, and with proxy-request-buffering off, each new value costs a reload.",
-		Values:  sizeValues(0, maxBodyBytes),
-		Default: "the setting maxBodySize (1MiB)",
-		Example: "8m",
-		Risk:    Medium,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse:   inSizes(0, maxBodyBytes, func(v *Values, n int64) { v.proxying().MaxBody = &n }),
+		Values:     sizeValues(0, maxBodyBytes),
+		Default:    "the setting maxBodySize (1MiB)",
+		Example:    "8m",
+		Risk:       Medium,
+		Scope:      Paths,
+		Lenient:    true,
+		ClampToMax: true,
+		Parse:      sizeParser(0, maxBodyBytes, func(v *Values, n int64) { v.proxying().MaxBody = &n }),
 	}}
 }
 

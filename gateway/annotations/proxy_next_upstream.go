@@ -18,14 +18,14 @@ const (
 	maxRetryTotal = time.Hour
 )
 
-// condition maps a keyword of nginx's proxy_next_upstream to its retry flag.
-type condition struct {
+// retryCondition maps a keyword of nginx's proxy_next_upstream to its retry flag.
+type retryCondition struct {
 	word string
 	on   model.RetryOn
 }
 
-func conditions() []condition {
-	return []condition{
+func retryConditions() []retryCondition {
+	return []retryCondition{
 		{"error", model.RetryError}, {"timeout", model.RetryTimeout}, {"invalid_header", model.RetryInvalidHeader},
 		{"http_500", model.Retry500}, {"http_502", model.Retry502}, {"http_503", model.Retry503}, {"http_504", model.Retry504},
 		{"http_403", model.Retry403}, {"http_404", model.Retry404}, {"http_429", model.Retry429},
@@ -38,7 +38,7 @@ const nonIdempotent = "non_idempotent"
 // proxyNextUpstream declares the Ingress annotation that selects the failures after which a request is retried on another endpoint.
 func proxyNextUpstream() Annotation {
 	var words []string
-	for _, c := range conditions() {
+	for _, c := range retryConditions() {
 		words = append(words, c.word)
 	}
 	return Annotation{
@@ -53,27 +53,27 @@ func proxyNextUpstream() Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse: func(value string, into *Values) error {
-			on, also, err := ParseNextUpstream(value)
+			retryOn, retryNonIdempotent, err := ParseNextUpstream(value)
 			if err == nil {
-				into.proxying().RetryOn, into.proxying().NonIdempotent = on, also
+				into.proxying().RetryOn, into.proxying().NonIdempotent = retryOn, retryNonIdempotent
 			}
 			return err
 		},
 	}
 }
 
-// NextUpstream is the inverse of ParseNextUpstream. A RetryOn of 0 yields the default, "error timeout".
-func NextUpstream(on model.RetryOn, alsoNonIdempotent bool) string { //nolint:revive // flag-parameter: a value
-	if on == 0 {
-		on = model.RetryError | model.RetryTimeout
+// FormatNextUpstream is the inverse of ParseNextUpstream. A RetryOn of 0 yields the default, "error timeout".
+func FormatNextUpstream(retryOn model.RetryOn, alsoNonIdempotent bool) string { //nolint:revive // flag-parameter: a value
+	if retryOn == 0 {
+		retryOn = model.RetryError | model.RetryTimeout
 	}
 	var words []string
-	for _, c := range conditions() {
-		if on&c.on != 0 {
+	for _, c := range retryConditions() {
+		if retryOn&c.on != 0 {
 			words = append(words, c.word)
 		}
 	}
-	if on&model.RetryNever != 0 || len(words) == 0 {
+	if retryOn&model.RetryNever != 0 || len(words) == 0 {
 		return "off"
 	}
 	if alsoNonIdempotent {
@@ -85,14 +85,14 @@ func NextUpstream(on model.RetryOn, alsoNonIdempotent bool) string { //nolint:re
 // ParseNextUpstream reads a value of nginx's proxy_next_upstream. The second value reports whether requests of
 // methods that are not idempotent may be sent again.
 func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
-	var on model.RetryOn
-	also := false
+	var retryOn model.RetryOn
+	retryNonIdempotent := false
 	words := strings.Fields(value)
 	for _, word := range words {
 		bit := conditionOf(word)
 		switch {
 		case word == nonIdempotent:
-			also = true
+			retryNonIdempotent = true
 		case word == "off" && len(words) == 1:
 			return model.RetryNever, false, nil
 		case word == "off":
@@ -100,19 +100,19 @@ func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 		case bit == 0:
 			return 0, false, fmt.Errorf("%s is not a valid condition; write words such as \"error timeout http_502\", or \"off\"", problem.Quote(word))
 		}
-		on |= bit
+		retryOn |= bit
 	}
 	switch {
 	case len(words) == 0:
 		return 0, false, errors.New(`the value is empty; write conditions such as "error timeout", or "off"`)
-	case on == 0:
+	case retryOn == 0:
 		return 0, false, fmt.Errorf("%q alone says not when; write conditions such as \"error timeout %s\"", nonIdempotent, nonIdempotent)
 	}
-	return on, also, nil
+	return retryOn, retryNonIdempotent, nil
 }
 
 func conditionOf(word string) model.RetryOn {
-	for _, c := range conditions() {
+	for _, c := range retryConditions() {
 		if c.word == word {
 			return c.on
 		}
@@ -123,15 +123,15 @@ func conditionOf(word string) model.RetryOn {
 // nextUpstreamFamily declares the Ingress annotations that limit the number and duration of retries.
 func nextUpstreamFamily() []Annotation {
 	return []Annotation{{
-		Name:    "proxy-next-upstream-tries",
-		Doc:     "Maximum number of endpoints that a request is sent to, including the first; 0 means all.",
-		Values:  NumberValues(0, maxTries),
-		Default: "the setting upstreams.nextUpstreamTries (3)",
-		Example: "2",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
+		Name:       "proxy-next-upstream-tries",
+		Doc:        "Maximum number of endpoints that a request is sent to, including the first; 0 means all.",
+		Values:     NumberValues(0, maxTries),
+		Default:    "the setting upstreams.nextUpstreamTries (3)",
+		Example:    "2",
+		Risk:       Low,
+		Scope:      Paths,
+		Lenient:    true,
+		ClampToMax: true,
 		Parse: Number(0, maxTries, func(v *Values, n int) {
 			if n == 0 {
 				n = UnlimitedTries
@@ -139,15 +139,15 @@ func nextUpstreamFamily() []Annotation {
 			v.proxying().Tries = n
 		}),
 	}, {
-		Name:    "proxy-next-upstream-timeout",
-		Doc:     "How long after its start a request may still be sent to another endpoint; 0 means no limit.",
-		Values:  TimeValues(0, maxRetryTotal),
-		Default: "the setting upstreams.nextUpstreamTimeout (0)",
-		Example: "10",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse:   Seconds(0, maxRetryTotal, func(v *Values, d time.Duration) { v.proxying().RetryTotal = &d }),
+		Name:       "proxy-next-upstream-timeout",
+		Doc:        "How long after its start a request may still be sent to another endpoint; 0 means no limit.",
+		Values:     TimeValues(0, maxRetryTotal),
+		Default:    "the setting upstreams.nextUpstreamTimeout (0)",
+		Example:    "10",
+		Risk:       Low,
+		Scope:      Paths,
+		Lenient:    true,
+		ClampToMax: true,
+		Parse:      Seconds(0, maxRetryTotal, func(v *Values, d time.Duration) { v.proxying().RetryTotal = &d }),
 	}}
 }

@@ -15,16 +15,16 @@ const MaxVerifyDepth = 100
 
 const maxSecretNameBytes = 253
 
-// withoutSecret explains why a proxy-ssl-… annotation has no effect, or returns "" if it has one.
+// requiresProxySSLSecret explains why a proxy-ssl-… annotation has no effect, or returns "" if it has one.
 // As in ingress-nginx, all of these annotations require proxy-ssl-secret.
-func withoutSecret(v *Values) string {
+func requiresProxySSLSecret(v *Values) string {
 	if v.PeerTLS.Secret == "" {
 		return "there is no proxy-ssl-secret, and as in ingress-nginx all of proxy-ssl-… counts only with it; name a Secret with ca.crt or tls.crt and tls.key"
 	}
-	return withoutTLS(v)
+	return requiresTLSBackend(v)
 }
 
-func withoutTLS(v *Values) string {
+func requiresTLSBackend(v *Values) string {
 	if v.Proxying == nil || (v.Proxying.Protocol != model.ProtocolHTTPS && v.Proxying.Protocol != model.ProtocolGRPCS) {
 		return `the backend is not reached over TLS; write backend-protocol: "HTTPS" or "GRPCS"`
 	}
@@ -57,18 +57,18 @@ func proxySSLFamily() []Annotation {
 			into.peerTLS().SecretNamespace, into.peerTLS().Secret = namespace, name
 			return nil
 		},
-		Idle: withoutTLS,
+		NoEffectReason: requiresTLSBackend,
 	}, {
 		Name: "proxy-ssl-verify",
 		Doc: "Verifies the certificate of endpoints against ca.crt of proxy-ssl-secret, and its name against proxy-ssl-name. If that " +
 			"fails, the client gets 502.",
-		Values:  OnOffValues,
-		Default: "off",
-		Example: "on",
-		Risk:    Low,
-		Scope:   Paths,
-		Parse:   OnOff(func(v *Values, on bool) { v.peerTLS().Verify = on }),
-		Idle:    withoutSecret,
+		Values:         OnOffValues,
+		Default:        "off",
+		Example:        "on",
+		Risk:           Low,
+		Scope:          Paths,
+		Parse:          OnOff(func(v *Values, on bool) { v.peerTLS().Verify = on }),
+		NoEffectReason: requiresProxySSLSecret,
 	}, {
 		Name:    "proxy-ssl-verify-depth",
 		Doc:     "Maximum number of intermediate authorities between the certificate of an endpoint and one in ca.crt, with proxy-ssl-verify.",
@@ -81,7 +81,7 @@ func proxySSLFamily() []Annotation {
 		Parse: Number(1, MaxVerifyDepth, func(v *Values, n int) {
 			v.peerTLS().Depth = uint8(n) //nolint:gosec // at most 100
 		}),
-		Idle: withoutSecret,
+		NoEffectReason: requiresProxySSLSecret,
 	}, {
 		Name:    "proxy-ssl-name",
 		Doc:     "Name that the certificate of endpoints must contain (proxy-ssl-verify), and that is sent to them (proxy-ssl-server-name).",
@@ -91,24 +91,24 @@ func proxySSLFamily() []Annotation {
 		Risk:    High,
 		Scope:   Paths,
 		Parse: func(value string, into *Values) error {
-			name, err := parseSingleName(value)
+			name, err := parseExactHostName(value)
 			if err == nil {
 				into.peerTLS().Name = name
 			}
 			return err
 		},
-		Idle: withoutSecret,
+		NoEffectReason: requiresProxySSLSecret,
 	}, {
-		Name:    "proxy-ssl-server-name",
-		Doc:     "Sends proxy-ssl-name to endpoints as the TLS server name (SNI).",
-		Values:  OnOffValues,
-		Default: "off",
-		Example: "on",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   OnOff(func(v *Values, on bool) { v.peerTLS().ServerName = on }),
-		Idle:    withoutSecret,
+		Name:           "proxy-ssl-server-name",
+		Doc:            "Sends proxy-ssl-name to endpoints as the TLS server name (SNI).",
+		Values:         OnOffValues,
+		Default:        "off",
+		Example:        "on",
+		Risk:           Low,
+		Scope:          Paths,
+		Lenient:        true,
+		Parse:          OnOff(func(v *Values, on bool) { v.peerTLS().ServerName = on }),
+		NoEffectReason: requiresProxySSLSecret,
 	}, {
 		Name: "proxy-ssl-protocols",
 		Doc: "TLS versions for connections to endpoints. TLSv1 and TLSv1.1 also need ciphers that the system's OpenSSL refuses by default: " +
@@ -125,7 +125,7 @@ func proxySSLFamily() []Annotation {
 			}
 			return err
 		},
-		Idle: withoutSecret,
+		NoEffectReason: requiresProxySSLSecret,
 	}, {
 		Name:    "proxy-ssl-ciphers",
 		Doc:     "Ciphers for connections to endpoints up to TLS 1.2, in OpenSSL's notation.",
@@ -141,7 +141,7 @@ func proxySSLFamily() []Annotation {
 			}
 			return err
 		},
-		Idle: withoutSecret,
+		NoEffectReason: requiresProxySSLSecret,
 	}}
 }
 
@@ -152,8 +152,8 @@ func IsObjectName(s string) bool {
 	}
 	for i := range len(s) {
 		c := s[i]
-		plain := (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
-		if !plain && (i == 0 || i == len(s)-1 || (c != '-' && c != '.')) {
+		alphanumeric := (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
+		if !alphanumeric && (i == 0 || i == len(s)-1 || (c != '-' && c != '.')) {
 			return false
 		}
 	}

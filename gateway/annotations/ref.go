@@ -12,11 +12,11 @@ const ConfigMapValues = "name or namespace/name of a ConfigMap in the namespace 
 
 // ParseRef reads "name" or "namespace/name". The error does not quote the value, which may be the content of a Secret.
 func ParseRef(value string) (claim.Ref, error) {
-	namespace, name, both := strings.Cut(strings.TrimSpace(value), "/")
-	if !both {
+	namespace, name, hasNamespace := strings.Cut(strings.TrimSpace(value), "/")
+	if !hasNamespace {
 		namespace, name = "", namespace
 	}
-	if !IsObjectName(name) || both && !IsObjectName(namespace) {
+	if !IsObjectName(name) || hasNamespace && !IsObjectName(namespace) {
 		return claim.Ref{}, errors.New("the value is not the name of an object; write name or namespace/name")
 	}
 	return claim.Ref{Namespace: namespace, Name: name}, nil

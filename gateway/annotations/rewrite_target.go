@@ -60,17 +60,17 @@ var (
 // Unlike nginx, it is not appended if a variable in the URL already contains the query.
 func parseRewriteURL(value string, into *Values) error {
 	value, dropsQuery := strings.CutSuffix(value, "?")
-	to, err := model.ParseTemplate(value, model.Captures()...)
+	location, err := model.ParseTemplate(value, model.Captures()...)
 	switch {
 	case err != nil:
 		return err
-	case dropsQuery || withQuery.MatchString(string(to)):
+	case dropsQuery || withQuery.MatchString(string(location)):
 	case strings.Contains(value, "?"):
-		to += "&${args}"
+		location += "&${args}"
 	default:
-		to += "${is_args}${args}"
+		location += "${is_args}${args}"
 	}
-	into.RewriteURL = to
+	into.RewriteURL = location
 	return nil
 }
 

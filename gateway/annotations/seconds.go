@@ -26,18 +26,18 @@ func Seconds[S any](low, high time.Duration, set func(*S, time.Duration)) func(s
 // parseSeconds parses a plain number of seconds, as ingress-nginx does, or a duration with a unit, such as "500ms" or "2m".
 // A sign is rejected.
 func parseSeconds(value string, low, high time.Duration) (time.Duration, error) {
-	d, err := parseTime(value)
+	d, err := parseDuration(value)
 	if errors.Is(err, strconv.ErrSyntax) {
 		return 0, fmt.Errorf("%s is not a time; write a number of seconds, or a number with its unit such as \"500ms\"", problem.Quote(value))
 	}
 	if err != nil || d < low || d > high {
-		return 0, rangeError{value, "a time", units.Duration(low), units.Duration(high), err != nil || d > high}
+		return 0, rangeError{value, "a time", units.FormatDuration(low), units.FormatDuration(high), err != nil || d > high}
 	}
 	return d, nil
 }
 
-// parseTime returns strconv.ErrSyntax for a malformed value, and strconv.ErrRange for a number that is too large.
-func parseTime(value string) (time.Duration, error) {
+// parseDuration returns strconv.ErrSyntax for a malformed value, and strconv.ErrRange for a number that is too large.
+func parseDuration(value string) (time.Duration, error) {
 	if strings.Trim(value, "0123456789") == "" {
 		n, err := strconv.ParseUint(value, 10, 32)
 		return time.Duration(n) * time.Second, err //nolint:gosec,wrapcheck // 32 bits of seconds fit; the caller writes its own message
@@ -51,5 +51,5 @@ func parseTime(value string) (time.Duration, error) {
 
 // TimeValues documents the values of Seconds.
 func TimeValues(low, high time.Duration) string {
-	return fmt.Sprintf("a number of seconds, or one with its unit, from %s to %s", units.Duration(low), units.Duration(high))
+	return fmt.Sprintf("a number of seconds, or one with its unit, from %s to %s", units.FormatDuration(low), units.FormatDuration(high))
 }

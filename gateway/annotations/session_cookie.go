@@ -36,7 +36,7 @@ func sessionCookieFamily() []Annotation {
 			into.balancing().Cookie.Name = value
 			return nil
 		},
-		Idle: withoutAffinity,
+		NoEffectReason: requiresAffinity,
 	}, {
 		Name:    "session-cookie-path",
 		Doc:     "Path attribute of the cookie of affinity. A regular expression cannot be used in a cookie: for such paths the default is \"/\".",
@@ -53,7 +53,7 @@ func sessionCookieFamily() []Annotation {
 			into.balancing().Cookie.Path = value
 			return nil
 		},
-		Idle: withoutAffinity,
+		NoEffectReason: requiresAffinity,
 	}, {
 		Name:    "session-cookie-domain",
 		Doc:     "Domain attribute of the cookie of affinity: the client sends the cookie to this name and all names below it.",
@@ -64,37 +64,37 @@ func sessionCookieFamily() []Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse: func(value string, into *Values) error {
-			name, err := parseSingleName(strings.TrimPrefix(value, "."))
+			name, err := parseExactHostName(strings.TrimPrefix(value, "."))
 			if err == nil {
 				into.balancing().Cookie.Domain = string(name)
 			}
 			return err
 		},
-		Idle: withoutAffinity,
+		NoEffectReason: requiresAffinity,
 	}, {
-		Name:    "session-cookie-expires",
-		Doc:     "Expires attribute of the cookie of affinity, in seconds after the answer. Clients prefer session-cookie-max-age.",
-		Values:  ageValues(),
-		Default: "none: the cookie ends with the browser's session",
-		Example: "172800",
-		Risk:    Medium,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.Expires = d }),
-		Idle:    withoutAffinity,
+		Name:           "session-cookie-expires",
+		Doc:            "Expires attribute of the cookie of affinity, in seconds after the answer. Clients prefer session-cookie-max-age.",
+		Values:         cookieAgeValues(),
+		Default:        "none: the cookie ends with the browser's session",
+		Example:        "172800",
+		Risk:           Medium,
+		Scope:          Paths,
+		Lenient:        true,
+		ClampToMax:     true,
+		Parse:          cookieAgeParser(func(v *Values, d time.Duration) { v.balancing().Cookie.Expires = d }),
+		NoEffectReason: requiresAffinity,
 	}, {
-		Name:    "session-cookie-max-age",
-		Doc:     "Max-Age attribute of the cookie of affinity.",
-		Values:  ageValues(),
-		Default: "none: the cookie ends with the browser's session",
-		Example: "172800",
-		Risk:    Medium,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse:   inAges(func(v *Values, d time.Duration) { v.balancing().Cookie.MaxAge = d }),
-		Idle:    withoutAffinity,
+		Name:           "session-cookie-max-age",
+		Doc:            "Max-Age attribute of the cookie of affinity.",
+		Values:         cookieAgeValues(),
+		Default:        "none: the cookie ends with the browser's session",
+		Example:        "172800",
+		Risk:           Medium,
+		Scope:          Paths,
+		Lenient:        true,
+		ClampToMax:     true,
+		Parse:          cookieAgeParser(func(v *Values, d time.Duration) { v.balancing().Cookie.MaxAge = d }),
+		NoEffectReason: requiresAffinity,
 	}, {
 		Name:    "session-cookie-conditional-samesite-none",
 		Doc:     "Omits SameSite=None for clients that are known to misinterpret it.",
@@ -105,9 +105,9 @@ func sessionCookieFamily() []Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.ConditionalSameSiteNone = on }),
-		Idle: func(v *Values) string {
-			if why := withoutAffinity(v); why != "" {
-				return why
+		NoEffectReason: func(v *Values) string {
+			if reason := requiresAffinity(v); reason != "" {
+				return reason
 			}
 			if v.Balancing.Cookie.ConditionalSameSiteNone && v.Balancing.Cookie.SameSite != model.SameSiteNone {
 				return "session-cookie-samesite is not " + strconv.Quote(string(model.SameSiteNone))
@@ -115,27 +115,27 @@ func sessionCookieFamily() []Annotation {
 			return ""
 		},
 	}, {
-		Name:    "session-cookie-secure",
-		Doc:     "Secure attribute of the cookie of affinity, whatever the scheme of the request.",
-		Values:  BooleanValues,
-		Default: "Secure when the request came over https",
-		Example: "true",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.Secure = &on }),
-		Idle:    withoutAffinity,
+		Name:           "session-cookie-secure",
+		Doc:            "Secure attribute of the cookie of affinity, whatever the scheme of the request.",
+		Values:         BooleanValues,
+		Default:        "Secure when the request came over https",
+		Example:        "true",
+		Risk:           Low,
+		Scope:          Paths,
+		Lenient:        true,
+		Parse:          Boolean(func(v *Values, on bool) { v.balancing().Cookie.Secure = &on }),
+		NoEffectReason: requiresAffinity,
 	}, {
-		Name:    "session-cookie-change-on-failure",
-		Doc:     "If the endpoint of a client fails, binds the client to the endpoint that answered instead.",
-		Values:  BooleanValues,
-		Default: "false: the client goes back to its own endpoint",
-		Example: "true",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.balancing().Cookie.ChangeOnFailure = on }),
-		Idle:    withoutAffinity,
+		Name:           "session-cookie-change-on-failure",
+		Doc:            "If the endpoint of a client fails, binds the client to the endpoint that answered instead.",
+		Values:         BooleanValues,
+		Default:        "false: the client goes back to its own endpoint",
+		Example:        "true",
+		Risk:           Low,
+		Scope:          Paths,
+		Lenient:        true,
+		Parse:          Boolean(func(v *Values, on bool) { v.balancing().Cookie.ChangeOnFailure = on }),
+		NoEffectReason: requiresAffinity,
 	}}
 }
 
@@ -173,8 +173,8 @@ func checkCookiePath(value string) error {
 	return nil
 }
 
-// parseSingleName parses a hostname, and rejects wildcards.
-func parseSingleName(value string) (model.HostName, error) {
+// parseExactHostName parses a hostname, and rejects wildcards.
+func parseExactHostName(value string) (model.HostName, error) {
 	if value == "" {
 		return "", errors.New("the value is empty; write a DNS name or remove the annotation")
 	}
@@ -185,25 +185,25 @@ func parseSingleName(value string) (model.HostName, error) {
 	return name, err
 }
 
-// inAges returns the Parse function for a cookie's lifetime. It accepts only whole seconds, because cookies have no finer unit.
-func inAges(set func(*Values, time.Duration)) func(string, *Values) error {
+// cookieAgeParser returns the Parse function for a cookie's lifetime. It accepts only whole seconds, because cookies have no finer unit.
+func cookieAgeParser(set func(*Values, time.Duration)) func(string, *Values) error {
 	return Number(1, int(maxCookieAge/time.Second), func(v *Values, n int) { set(v, time.Duration(n)*time.Second) })
 }
 
-func ageValues() string { return "seconds, " + NumberValues(1, int(maxCookieAge/time.Second)) }
+func cookieAgeValues() string { return "seconds, " + NumberValues(1, int(maxCookieAge/time.Second)) }
 
 func sessionCookieSameSite() Annotation {
 	words := []string{string(model.SameSiteNone), string(model.SameSiteLax), string(model.SameSiteStrict)}
 	return Annotation{
-		Name:    "session-cookie-samesite",
-		Doc:     "SameSite attribute of the cookie of affinity. Browsers only accept None together with Secure.",
-		Values:  WordValues(words),
-		Default: "none: the browser decides",
-		Example: "Lax",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   WordOfAnyCase(words, func(v *Values, word string) { v.balancing().Cookie.SameSite = model.SameSite(word) }),
-		Idle:    withoutAffinity,
+		Name:           "session-cookie-samesite",
+		Doc:            "SameSite attribute of the cookie of affinity. Browsers only accept None together with Secure.",
+		Values:         WordValues(words),
+		Default:        "none: the browser decides",
+		Example:        "Lax",
+		Risk:           Low,
+		Scope:          Paths,
+		Lenient:        true,
+		Parse:          WordOfAnyCase(words, func(v *Values, word string) { v.balancing().Cookie.SameSite = model.SameSite(word) }),
+		NoEffectReason: requiresAffinity,
 	}
 }

@@ -16,15 +16,15 @@ const (
 	gib = 1 << 30
 )
 
-// inSizes returns the Parse function for an annotation whose value is a size from low to high bytes. It calls set with a valid value.
-func inSizes(low, high int64, set func(*Values, int64)) func(string, *Values) error {
+// sizeParser returns the Parse function for an annotation whose value is a size from low to high bytes. It calls set with a valid value.
+func sizeParser(low, high int64, set func(*Values, int64)) func(string, *Values) error {
 	return func(value string, into *Values) error {
 		n, err := parseSize(value)
 		if errors.Is(err, strconv.ErrSyntax) {
 			return fmt.Errorf("%s is not a size; write a whole number of bytes, or one with k, m or g such as \"8m\"", problem.Quote(value))
 		}
 		if err != nil || n < low || n > high {
-			return rangeError{value, "a size", size(low), size(high), err != nil || n > high}
+			return rangeError{value, "a size", formatSize(low), formatSize(high), err != nil || n > high}
 		}
 		set(into, n)
 		return nil
@@ -61,11 +61,11 @@ func parseSize(value string) (int64, error) {
 
 // sizeValues describes the values that sizeParser accepts, for the manual.
 func sizeValues(low, high int64) string {
-	return fmt.Sprintf("a size in bytes, or with k, m or g, from %s to %s", size(low), size(high))
+	return fmt.Sprintf("a size in bytes, or with k, m or g, from %s to %s", formatSize(low), formatSize(high))
 }
 
-// size formats a number of bytes with the largest unit that divides it, for example 8192 as "8k".
-func size(n int64) string {
+// formatSize formats a number of bytes with the largest unit that divides it, for example 8192 as "8k".
+func formatSize(n int64) string {
 	for _, unit := range []struct {
 		length int64
 		name   string
@@ -77,5 +77,5 @@ func size(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// roundUp converts n bytes to whole units, rounding up.
-func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit }
+// divideRoundingUp converts n bytes to whole units, rounding up.
+func divideRoundingUp(n, unit int64) int64 { return (n + unit - 1) / unit }

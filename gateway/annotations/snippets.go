@@ -11,15 +11,15 @@ func (r *Reader) Set(name, value string, into *Values) error { return r.known[na
 
 // isTyped reports whether an annotation is one of the "typed" annotations, such as headgate.io/deny-paths. They replace
 // common uses of raw nginx snippets, and gateway/snippet parses them instead of this package.
-func (r *Reader) isTyped(full string) bool {
-	name, ours := strings.CutPrefix(full, snippet.TypedPrefix)
-	return ours && r.typed != nil && r.typed.known[name].Name != ""
+func (r *Reader) isTyped(fullName string) bool {
+	name, hasPrefix := strings.CutPrefix(fullName, snippet.TypedPrefix)
+	return hasPrefix && r.typed != nil && r.typed.known[name].Name != ""
 }
 
 // newTypedReader returns a Reader that knows only the names of the typed annotations, so that misspellings can be reported.
-func newTypedReader(without string) *Reader {
+func newTypedReader(unknownConsequence string) *Reader {
 	r := newReader(ServicePrefix, nil)
-	r.without = without
+	r.unknownConsequence = unknownConsequence
 	for _, a := range snippet.Typed() {
 		r.known[a.Name] = Annotation{Name: a.Name, Guards: a.Guards}
 	}

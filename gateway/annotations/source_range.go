@@ -24,7 +24,7 @@ type SourceRanges struct {
 
 // Clients combines the lists as ingress-nginx does: Deny takes precedence over Allow, and Whitelist is only used if Allow
 // is not set. A nil result allows every client.
-func (s *SourceRanges) Clients() *model.Clients {
+func (s *SourceRanges) Clients() *model.IPAllowList {
 	if s == nil {
 		return nil
 	}
@@ -32,7 +32,7 @@ func (s *SourceRanges) Clients() *model.Clients {
 	if allow == nil {
 		allow = s.Whitelist
 	}
-	return model.NewClients(allow, s.Deny)
+	return model.NewIPAllowList(allow, s.Deny)
 }
 
 // sourceRange declares one of the three annotations. list selects the field that receives its value.
@@ -65,7 +65,7 @@ func allowlist() Annotation {
 func whitelist() Annotation {
 	a := sourceRange("whitelist-source-range", "The older name of allowlist-source-range, which takes precedence.",
 		func(s *SourceRanges) *[]netip.Prefix { return &s.Whitelist })
-	a.Idle = func(v *Values) string {
+	a.NoEffectReason = func(v *Values) string {
 		if v.SourceRanges != nil && v.SourceRanges.Allow != nil {
 			return allowlistSourceRange + " is also set, and takes precedence; remove one of the two"
 		}

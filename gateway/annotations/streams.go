@@ -19,16 +19,16 @@ const DirectReturn = ServicePrefix + "/direct-return"
 
 // streamFamily declares the annotations for Services whose ports are forwarded as plain TCP or UDP ("streams").
 func streamFamily() []Annotation {
-	const proxied = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. HTTP and UDP are not affected."
+	const proxiedNote = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. HTTP and UDP are not affected."
 	versions := []string{"off", "v1", "v2"}
-	flag := func(name, doc string, set func(*Values, bool)) Annotation {
-		return Annotation{Name: name, Doc: doc + proxied, Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Service, Parse: Boolean(set)}
+	booleanAnnotation := func(name, doc string, set func(*Values, bool)) Annotation {
+		return Annotation{Name: name, Doc: doc + proxiedNote, Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Service, Parse: Boolean(set)}
 	}
 	return []Annotation{
-		flag("accept-proxy-protocol", "Expects a PROXY protocol header, v1 or v2, on each TCP connection to the load balancer. "+
+		booleanAnnotation("accept-proxy-protocol", "Expects a PROXY protocol header, v1 or v2, on each TCP connection to the load balancer. "+
 			"Limit who may send one with spec.loadBalancerSourceRanges.", func(v *Values, on bool) { v.balancing().Stream.AcceptProxy = on }),
-		flag("access-log", "Logs each TCP connection, if there is an access log.", func(v *Values, on bool) { v.balancing().Stream.AccessLog = on }),
-		flag("retry-connect", "Tries another pod when a TCP connection cannot be made.", func(v *Values, on bool) { v.balancing().Stream.Retry = on }),
+		booleanAnnotation("access-log", "Logs each TCP connection, if there is an access log.", func(v *Values, on bool) { v.balancing().Stream.AccessLog = on }),
+		booleanAnnotation("retry-connect", "Tries another pod when a TCP connection cannot be made.", func(v *Values, on bool) { v.balancing().Stream.Retry = on }),
 		{
 			Name: "direct-return", Doc: "Hands the packets of a load balancer with externalTrafficPolicy: Local to the nodes unchanged, so that its pods see " +
 				"the addresses of clients. With true, also on an address that it shares with ports that have no direct return.",
@@ -40,7 +40,7 @@ func streamFamily() []Annotation {
 			}),
 		},
 		{
-			Name: "proxy-protocol", Doc: "Begins each TCP connection to a pod with a PROXY protocol header, which names the client." + proxied,
+			Name: "proxy-protocol", Doc: "Begins each TCP connection to a pod with a PROXY protocol header, which names the client." + proxiedNote,
 			Values: WordValues(versions), Default: "off", Example: "v2", Risk: Low, Scope: Service,
 			Parse: Word(versions, func(v *Values, word string) { v.balancing().Stream.SendProxy = uint8(slices.Index(versions, word)) }),
 		},
@@ -55,11 +55,11 @@ var (
 // OfAddresses declares the annotations with which a Service of type LoadBalancer requests its IP addresses.
 // They have the same names as in MetalLB.
 func OfAddresses() []Annotation {
-	const also = " It is also read with the prefixes metallb.io and metallb.universe.tf, and under Cilium's name for it."
-	matching := func(pattern *regexp.Regexp, what string, set func(*Values, string)) func(string, *Values) error {
+	const aliasNote = " It is also read with the prefixes metallb.io and metallb.universe.tf, and under Cilium's name for it."
+	patternParser := func(pattern *regexp.Regexp, expected string, set func(*Values, string)) func(string, *Values) error {
 		return func(value string, into *Values) error {
 			if !pattern.MatchString(value) {
-				return fmt.Errorf("%s is invalid; write %s", problem.Quote(value), what)
+				return fmt.Errorf("%s is invalid; write %s", problem.Quote(value), expected)
 			}
 			set(into, value)
 			return nil
@@ -67,19 +67,19 @@ func OfAddresses() []Annotation {
 	}
 	const poolValues, keyValues = "the name of a pool", "up to 253 printable ASCII characters"
 	return []Annotation{{
-		Name: "address-pool", Doc: "The pool that a load balancer gets its addresses from." + also,
+		Name: "address-pool", Doc: "The pool that a load balancer gets its addresses from." + aliasNote,
 		Values: poolValues, Default: "any pool that assigns automatically", Example: "public", Risk: Low, Scope: Service,
-		Parse: matching(poolName, poolValues, func(v *Values, name string) { v.Addresses.Pool = name }),
+		Parse: patternParser(poolName, poolValues, func(v *Values, name string) { v.Addresses.Pool = name }),
 	}, {
-		Name: "allow-shared-ip", Doc: "Load balancers with the same value share an address if their ports differ." + also,
+		Name: "allow-shared-ip", Doc: "Load balancers with the same value share an address if their ports differ." + aliasNote,
 		Values: keyValues, Default: "the address is not shared", Example: "dns", Risk: Low, Scope: Service,
-		Parse: matching(sharingKey, keyValues, func(v *Values, key string) { v.Addresses.SharingKey = key }),
+		Parse: patternParser(sharingKey, keyValues, func(v *Values, key string) { v.Addresses.SharingKey = key }),
 	}, {
-		Name: "loadBalancerIPs", Doc: "The addresses that a load balancer asks for. They must be in a pool." + also,
+		Name: "loadBalancerIPs", Doc: "The addresses that a load balancer asks for. They must be in a pool." + aliasNote,
 		Values: "an address, or one of each family with a comma between them", Default: "spec.loadBalancerIP, or any free address",
 		Example: "192.0.2.20,2001:db8::20", Risk: Low, Scope: Service,
 		Parse: func(value string, into *Values) error {
-			wanted, err := ParseWanted(value)
+			wanted, err := ParseLoadBalancerIPs(value)
 			if err == nil {
 				into.Addresses.Wanted = wanted
 			}
@@ -88,8 +88,8 @@ func OfAddresses() []Annotation {
 	}}
 }
 
-// ParseWanted parses the comma-separated addresses that a load balancer requests: at most one IPv4 and one IPv6 address.
-func ParseWanted(value string) ([]netip.Addr, error) {
+// ParseLoadBalancerIPs parses the comma-separated addresses that a load balancer requests: at most one IPv4 and one IPv6 address.
+func ParseLoadBalancerIPs(value string) ([]netip.Addr, error) {
 	var wanted []netip.Addr
 	for text := range strings.SplitSeq(value, ",") {
 		a, err := netip.ParseAddr(strings.TrimSpace(text))

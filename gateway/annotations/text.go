@@ -53,11 +53,11 @@ func CheckedText[S any](check func(string) error, set func(*S, string)) func(str
 
 // Template returns the Parse function for a text with variables, such as "https://$host/login". The value must match pattern,
 // and expected describes the valid values in the error message.
-func Template[S any](form *regexp.Regexp, what string, set func(*S, model.Template)) func(string, *S) error {
+func Template[S any](pattern *regexp.Regexp, expected string, set func(*S, model.Template)) func(string, *S) error {
 	return func(value string, into *S) error {
 		value = strings.TrimSpace(value)
-		if !form.MatchString(value) {
-			return fmt.Errorf("%s is not valid; write %s", problem.Quote(redact.URL(value)), what)
+		if !pattern.MatchString(value) {
+			return fmt.Errorf("%s is not valid; write %s", problem.Quote(redact.URL(value)), expected)
 		}
 		t, err := model.ParseTemplate(value, model.Captures()...)
 		if err == nil {
@@ -67,11 +67,11 @@ func Template[S any](form *regexp.Regexp, what string, set func(*S, model.Templa
 	}
 }
 
-// IdleIf returns an annotation's NoEffectReason function, which reports reason whenever condition is true.
-func IdleIf[S any](why string, condition func(*S) bool) func(*S) string {
+// NoEffectIf returns an annotation's NoEffectReason function, which reports reason whenever condition is true.
+func NoEffectIf[S any](reason string, condition func(*S) bool) func(*S) string {
 	return func(v *S) string {
 		if condition(v) {
-			return why
+			return reason
 		}
 		return ""
 	}

@@ -53,28 +53,28 @@ func hashFamily() []Annotation {
 		Name: "upstream-hash-by-subset",
 		Doc: "Makes upstream-hash-by select a group of upstream-hash-by-subset-size endpoints instead of one; each request gets a random " +
 			"endpoint of the group. This spreads uneven loads.",
-		Values:  BooleanValues,
-		Default: "false",
-		Example: "true",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Parse:   Boolean(func(v *Values, on bool) { v.balancing().HashSubset = on }),
-		Idle:    withoutHash,
+		Values:         BooleanValues,
+		Default:        "false",
+		Example:        "true",
+		Risk:           Low,
+		Scope:          Paths,
+		Lenient:        true,
+		Parse:          Boolean(func(v *Values, on bool) { v.balancing().HashSubset = on }),
+		NoEffectReason: requiresHashBy,
 	}, {
-		Name:    "upstream-hash-by-subset-size",
-		Doc:     "Number of endpoints in a group of upstream-hash-by-subset.",
-		Values:  NumberValues(minSubset, maxSubset),
-		Default: fmt.Sprint(claim.DefaultSubset),
-		Example: "3",
-		Risk:    Low,
-		Scope:   Paths,
-		Lenient: true,
-		Capped:  true,
-		Parse:   Number(minSubset, maxSubset, func(v *Values, n int) { v.balancing().HashSubsetSize = n }),
-		Idle: func(v *Values) string {
-			if why := withoutHash(v); why != "" {
-				return why
+		Name:       "upstream-hash-by-subset-size",
+		Doc:        "Number of endpoints in a group of upstream-hash-by-subset.",
+		Values:     NumberValues(minSubset, maxSubset),
+		Default:    fmt.Sprint(claim.DefaultSubset),
+		Example:    "3",
+		Risk:       Low,
+		Scope:      Paths,
+		Lenient:    true,
+		ClampToMax: true,
+		Parse:      Number(minSubset, maxSubset, func(v *Values, n int) { v.balancing().HashSubsetSize = n }),
+		NoEffectReason: func(v *Values) string {
+			if reason := requiresHashBy(v); reason != "" {
+				return reason
 			}
 			if !v.Balancing.HashSubset {
 				return `write upstream-hash-by-subset: "true" to form groups`
@@ -84,8 +84,8 @@ func hashFamily() []Annotation {
 	}}
 }
 
-// withoutHash explains that an annotation has no effect because upstream-hash-by is not set. Otherwise it returns "".
-func withoutHash(v *Values) string {
+// requiresHashBy explains that an annotation has no effect because upstream-hash-by is not set. Otherwise it returns "".
+func requiresHashBy(v *Values) string {
 	if len(v.Balancing.Hash) == 0 {
 		return "there is no upstream-hash-by; write it, or remove this one"
 	}
@@ -138,10 +138,10 @@ func cutVariable(s string) (model.HashPart, string, error) {
 		if name, rest, closed = strings.Cut(braced, "}"); !closed {
 			return model.HashPart{}, "", fmt.Errorf("%s lacks the closing brace; write ${name}", problem.Quote("$"+s))
 		}
-		if strings.IndexFunc(name, notOfName) >= 0 {
+		if strings.IndexFunc(name, endsVariableName) >= 0 {
 			return model.HashPart{}, "", fmt.Errorf("%s is not a variable; write letters, digits and \"_\" between the braces", problem.Quote("${"+name+"}"))
 		}
-	} else if i := strings.IndexFunc(s, notOfName); i >= 0 {
+	} else if i := strings.IndexFunc(s, endsVariableName); i >= 0 {
 		name = s[:i]
 		rest = s[i:]
 	}
@@ -181,6 +181,6 @@ func hashPart(name string) (model.HashPart, bool) {
 	return model.HashPart{}, false
 }
 
-func notOfName(r rune) bool {
+func endsVariableName(r rune) bool {
 	return r != '_' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
 }

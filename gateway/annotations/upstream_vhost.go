@@ -60,16 +60,16 @@ func parsePeerHost(value string) (claim.PeerHost, error) {
 		if !found {
 			break
 		}
-		field, left, ok := cutPeerHostField(after)
+		field, remainder, ok := cutPeerHostField(after)
 		if !ok {
 			return nil, fmt.Errorf("%s is not a variable that may stand here; write a name, or one of $%s, $%s, $%s, $%s and $%s",
 				problem.Quote("$"+after), claim.RequestHost, claim.RouteNamespace, claim.RouteName, claim.RouteService, claim.RoutePort)
 		}
 		host = append(host, claim.PeerHostPart{Field: field})
-		rest = left
+		rest = remainder
 	}
 	// Expand the variables with sample values, to check that the result is a valid host.
-	_, err := host.Of(func(f claim.PeerHostField) string {
+	_, err := host.Resolve(func(f claim.PeerHostField) string {
 		if f == claim.RoutePort {
 			return "80"
 		}
@@ -85,7 +85,7 @@ func cutPeerHostField(s string) (field claim.PeerHostField, rest string, ok bool
 		if name, rest, ok = strings.Cut(braced, "}"); !ok {
 			return "", "", false
 		}
-	} else if i := strings.IndexFunc(s, notOfName); i >= 0 {
+	} else if i := strings.IndexFunc(s, endsVariableName); i >= 0 {
 		name = s[:i]
 		rest = s[i:]
 	}

@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestValues checks that each annotation accepts valid values, including the ends of its range,
+// TestValidAndInvalidValues checks that each annotation accepts valid values, including the ends of its range,
 // and rejects invalid values with a helpful error.
-func TestValues(t *testing.T) {
+func TestValidAndInvalidValues(t *testing.T) {
 	known := map[string]annotations.Annotation{}
 	for _, a := range all.Annotations() {
 		known[a.Name] = a
@@ -23,9 +23,9 @@ func TestValues(t *testing.T) {
 	for _, a := range annotations.OfService() {
 		known["headgate.io/"+a.Name] = a
 	}
-	for name, c := range map[string]struct {
-		good []string
-		bad  map[string]string // maps each value to a text that its error must contain
+	for name, test := range map[string]struct {
+		valid   []string
+		invalid map[string]string // maps each value to a text that its error must contain
 	}{
 		"allowlist-source-range": {
 			[]string{"10.0.0.0/8", "0.0.0.0/0,::/0", " 10.1.2.3/8 , 192.0.2.7,\n::1, ::ffff:10.0.0.0/104", strings.Repeat("10.0.0.1,", 4999) + "10.0.0.1"},
@@ -119,12 +119,12 @@ func TestValues(t *testing.T) {
 			t.Errorf("there is no annotation %s", name)
 			continue
 		}
-		for _, value := range c.good {
+		for _, value := range test.valid {
 			if err := a.Parse(value, &annotations.Values{}); err != nil {
 				t.Errorf("%s: %q: %v", name, value, err)
 			}
 		}
-		for value, hint := range c.bad {
+		for value, hint := range test.invalid {
 			var v annotations.Values
 			err := a.Parse(value, &v)
 			if err == nil || !strings.Contains(err.Error(), hint) {
@@ -177,7 +177,7 @@ func FuzzParseHashBy(f *testing.F) {
 		if err != nil {
 			return
 		}
-		varies := false
+		hasVariable := false
 		for i, p := range parts {
 			if p.Name == "" {
 				t.Errorf("%q: part %d is empty", s, i)
@@ -188,12 +188,12 @@ func FuzzParseHashBy(f *testing.F) {
 				}
 				continue
 			}
-			varies = true
+			hasVariable = true
 			if strings.Trim(strings.ToLower(p.Name), "abcdefghijklmnopqrstuvwxyz0123456789_-") != "" {
 				t.Errorf("%q: name %q", s, p.Name)
 			}
 		}
-		if !varies {
+		if !hasVariable {
 			t.Errorf("%q hashes nothing", s)
 		}
 	})
@@ -204,12 +204,12 @@ func TestParseNextUpstream(t *testing.T) {
 		"error": model.RetryError, "error timeout": model.RetryError | model.RetryTimeout, " http_429  http_404 http_403 ": model.Retry429 | model.Retry404 | model.Retry403,
 		"off": model.RetryNever, "invalid_header http_500 http_502 http_503 http_504": model.RetryInvalidHeader | model.Retry500 | model.Retry502 | model.Retry503 | model.Retry504,
 	} {
-		if got, also, err := annotations.ParseNextUpstream(in); got != want || also || err != nil {
-			t.Errorf("%q: %b, %v, %v; want %b", in, got, also, err, want)
+		if got, nonIdempotent, err := annotations.ParseNextUpstream(in); got != want || nonIdempotent || err != nil {
+			t.Errorf("%q: %b, %v, %v; want %b", in, got, nonIdempotent, err, want)
 		}
 	}
-	if on, also, err := annotations.ParseNextUpstream("non_idempotent error"); on != model.RetryError || !also || err != nil {
-		t.Errorf("non_idempotent: %b, %v, %v", on, also, err)
+	if on, nonIdempotent, err := annotations.ParseNextUpstream("non_idempotent error"); on != model.RetryError || !nonIdempotent || err != nil {
+		t.Errorf("non_idempotent: %b, %v, %v", on, nonIdempotent, err)
 	}
 	for in, hint := range map[string]string{"": "empty", "off off": "alone", "error off": "alone", "http_200": "not a valid condition", "non_idempotent": "when"} {
 		if _, _, err := annotations.ParseNextUpstream(in); err == nil || !strings.Contains(err.Error(), hint) {
@@ -231,11 +231,11 @@ func TestParseRetryBudget(t *testing.T) {
 	}
 }
 
-// TestTogether checks annotations that are valid by themselves, but may conflict with others (Invalid)
+// TestCombinationsOfAnnotations checks annotations that are valid by themselves, but may conflict with others (Invalid)
 // or have no effect without them (Idle).
-func TestTogether(t *testing.T) {
+func TestCombinationsOfAnnotations(t *testing.T) {
 	type set map[string]string
-	for name, c := range map[string]struct {
+	for name, test := range map[string]struct {
 		in     set
 		faults map[string]annotations.FaultKind
 		hint   string // a text that each fault's message must contain
@@ -257,21 +257,21 @@ func TestTogether(t *testing.T) {
 		"cookie beside a broken affinity": {set{"session-cookie-name": "x", "affinity": "ip"}, map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.Idle}, "cookie"},
 	} {
 		in := map[string]string{}
-		for k, v := range c.in {
+		for k, v := range test.in {
 			in[annotations.DefaultPrefix+"/"+k] = v
 		}
 		_, faults := all.NewReader("").Read(in)
 		got := map[string]annotations.FaultKind{}
 		for _, f := range faults {
 			got[strings.TrimPrefix(f.Name, annotations.DefaultPrefix+"/")] = f.Kind
-			if !strings.Contains(f.Message, c.hint) {
-				t.Errorf("%s: %q does not say %q", name, f.Message, c.hint)
+			if !strings.Contains(f.Message, test.hint) {
+				t.Errorf("%s: %q does not say %q", name, f.Message, test.hint)
 			}
 		}
 		if len(got) == 0 {
 			got = nil
 		}
-		if diff := cmp.Diff(c.faults, got); diff != "" {
+		if diff := cmp.Diff(test.faults, got); diff != "" {
 			t.Errorf("%s: faults (-want +got):\n%s", name, diff)
 		}
 	}
@@ -308,8 +308,8 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	}
 }
 
-// readable reports whether a value parses by itself. The Reader may still reject it for a conflict with other annotations.
-func readable(list []annotations.Annotation, name, value string) bool {
+// valueParses reports whether a value parses by itself. The Reader may still reject it for a conflict with other annotations.
+func valueParses(list []annotations.Annotation, name, value string) bool {
 	for _, a := range list {
 		if a.Name == name {
 			return a.Parse(a.Trim(value), &annotations.Values{}) == nil
@@ -328,7 +328,7 @@ func FuzzServiceReader(f *testing.F) {
 		if len(faults) > 1 {
 			t.Errorf("%q: %d faults for one annotation", name, len(faults))
 		}
-		if len(faults) == 1 && !readable(annotations.OfService(), name, value) {
+		if len(faults) == 1 && !valueParses(annotations.OfService(), name, value) {
 			if diff := cmp.Diff(annotations.Values{}, values); diff != "" {
 				t.Errorf("a refused annotation changed the values:\n%s", diff)
 			}

@@ -12,14 +12,14 @@ import (
 // rangeError reports that an annotation's value is well-formed, but too small or too large.
 type rangeError struct {
 	value     string
-	what      string // such as "a size"
+	kind      string // such as "a size"
 	low, high string // formatted as annotation values
-	above     bool
+	tooLarge  bool
 }
 
 // Error implements error.
 func (e rangeError) Error() string {
-	return fmt.Sprintf("%s is out of range; write %s from %s to %s", problem.Quote(e.value), e.what, e.low, e.high)
+	return fmt.Sprintf("%s is out of range; write %s from %s to %s", problem.Quote(e.value), e.kind, e.low, e.high)
 }
 
 // Trim removes the whitespace around a value, as a Reader does before parsing. Booleans are not trimmed, so " true" is invalid,
@@ -31,28 +31,28 @@ func (a Of[S]) Trim(value string) string {
 	return strings.TrimSpace(value)
 }
 
-// wrongValue returns the fault for a value that could not be parsed. There are three outcomes:
+// handleParseError returns the fault for a value that could not be parsed. There are three outcomes:
 //   - A value above the maximum is replaced by the maximum, if the annotation has ClampToMax.
 //   - The default is used if the annotation is Lenient, empty or without effect, unless it restricts access (Guards).
 //   - Otherwise the annotation is Invalid.
-func (r *Reader) wrongValue(a Annotation, err error, in map[string]string, into *Values) Fault {
-	full := r.prefix + a.Name
-	var outside rangeError
-	if a.Capped && errors.As(err, &outside) && outside.above && a.Parse(outside.high, into) == nil {
-		return Fault{Name: full, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %v; until then %s is used", full, err, outside.high)}
+func (r *Reader) handleParseError(a Annotation, err error, annotations map[string]string, into *Values) Fault {
+	fullName := r.prefix + a.Name
+	var outOfRange rangeError
+	if a.ClampToMax && errors.As(err, &outOfRange) && outOfRange.tooLarge && a.Parse(outOfRange.high, into) == nil {
+		return Fault{Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %v; until then %s is used", fullName, err, outOfRange.high)}
 	}
-	empty := a.Scope != Service && strings.TrimSpace(in[full]) == "" // manifest templates often produce empty values
-	unused := strings.HasPrefix(a.Name, "proxy-ssl-") && in[r.prefix+"proxy-ssl-secret"] == ""
-	f := a.invalid(full, err)
+	empty := a.Scope != Service && strings.TrimSpace(annotations[fullName]) == "" // manifest templates often produce empty values
+	unused := strings.HasPrefix(a.Name, "proxy-ssl-") && annotations[r.prefix+"proxy-ssl-secret"] == ""
+	fault := a.invalidFault(fullName, err)
 	if !a.Guards && (a.Lenient || empty || unused) {
-		f.Kind = Defaulted
-		f.Message += "; until then the default is used: " + a.Default
+		fault.Kind = Defaulted
+		fault.Message += "; until then the default is used: " + a.Default
 	}
-	return f
+	return fault
 }
 
-func (a Of[S]) invalid(full string, err error) Fault {
-	return Fault{Name: full, Kind: Invalid, Closes: a.Guards, Message: "annotation " + full + ": " + withExample(err.Error(), a.Example)}
+func (a Of[S]) invalidFault(fullName string, err error) Fault {
+	return Fault{Name: fullName, Kind: Invalid, Closes: a.Guards, Message: "annotation " + fullName + ": " + withExample(err.Error(), a.Example)}
 }
 
 // genericAmount matches the generic example at the end of an error about a size or duration, for example ` such as "8m"`.

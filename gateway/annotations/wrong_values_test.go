@@ -16,8 +16,8 @@ func readOne(name, value string) (annotations.Values, []annotations.Fault) {
 
 // ingress-nginx still serves an Ingress that has one of these invalid values. So headgate only warns,
 // and uses the replacement. An empty replacement means the annotation's default.
-func TestWrongValuesAreReplaced(t *testing.T) {
-	for _, c := range []struct{ name, value, used string }{
+func TestInvalidValuesFallBackToTheDefaultOrMaximum(t *testing.T) {
+	for _, test := range []struct{ name, value, replacement string }{
 		{"proxy-body-size", "50MB", ""}, {"proxy-body-size", "1Gi", ""}, {"proxy-read-timeout", "1d", ""}, {"proxy-buffering", "false", ""},
 		{"proxy-buffer-size", "8kb", ""}, {"proxy-busy-buffers-size", "x", ""}, {"proxy-http-version", "2", ""}, {"backend-protocol", "WS", ""},
 		{"ssl-redirect", "no", ""}, {"force-ssl-redirect", "yes", ""}, {"enable-access-log", "off", ""}, {"affinity", "true", ""},
@@ -31,21 +31,21 @@ func TestWrongValuesAreReplaced(t *testing.T) {
 		{"permanent-redirect-code", "404", ""},
 	} {
 		var want annotations.Values
-		if c.used != "" {
-			want, _ = readOne(c.name, c.used)
+		if test.replacement != "" {
+			want, _ = readOne(test.name, test.replacement)
 		}
-		got, faults := readOne(c.name, c.value)
-		if len(faults) != 1 || faults[0].Kind != annotations.Defaulted || !strings.Contains(faults[0].Message, c.used+" is used") {
-			t.Errorf("%s: %q: faults %+v", c.name, c.value, faults)
+		got, faults := readOne(test.name, test.value)
+		if len(faults) != 1 || faults[0].Kind != annotations.Defaulted || !strings.Contains(faults[0].Message, test.replacement+" is used") {
+			t.Errorf("%s: %q: faults %+v", test.name, test.value, faults)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("%s: %q (-want +got):\n%s", c.name, c.value, diff)
+			t.Errorf("%s: %q (-want +got):\n%s", test.name, test.value, diff)
 		}
 	}
 }
 
 // For these annotations, falling back to the default could remove a protection. So a bad value must be reported as Invalid.
-func TestWrongValuesOpenNothing(t *testing.T) {
+func TestSecurityAnnotationsNeverFallBackToTheDefault(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
 		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "enable-modsecurity": "on", "use-regex": "yes", "proxy-ssl-verify": "true",
@@ -57,7 +57,7 @@ func TestWrongValuesOpenNothing(t *testing.T) {
 	}
 }
 
-func TestSpaceAroundValues(t *testing.T) {
+func TestWhitespaceAroundValuesIsIgnored(t *testing.T) {
 	for name, value := range map[string]string{"backend-protocol": "HTTPS", "proxy-body-size": "8m", "rewrite-target": "/$1", "default-backend": "sorry"} {
 		want, _ := readOne(name, value)
 		if got, faults := readOne(name, " "+value+"\n"); faults != nil || !cmp.Equal(want, got) {
@@ -67,7 +67,7 @@ func TestSpaceAroundValues(t *testing.T) {
 }
 
 // A user may paste a password ("hunter2") where the name of an object belongs. The error must not repeat it.
-func TestASecretInThePlaceOfANameIsNotQuoted(t *testing.T) {
+func TestErrorsDoNotQuotePastedSecrets(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
 		"custom-headers": "X-Key: hunter2", "auth-proxy-set-headers": "X-Key: hunter2", "auth-response-headers": "X-Key: hunter2",

@@ -64,7 +64,7 @@ func (p Plan) ReplacesARP() bool {
 
 // Merge combines two plans, giving priority to the peers of p. A peer of the other plan is dropped if p has a peer with the same name
 // or address, or if it is unnumbered and p has a peer on the same interface.
-func (p Plan) With(other Plan) Plan {
+func (p Plan) Merge(other Plan) Plan {
 	added := slices.DeleteFunc(slices.Clone(other.Peers), func(o Peer) bool {
 		return slices.ContainsFunc(p.Peers, func(own Peer) bool {
 			sameLink := o.Unnumbered() && own.Interface() == o.Interface()

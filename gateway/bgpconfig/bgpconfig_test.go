@@ -10,7 +10,7 @@ import (
 )
 
 // parseRanges parses address ranges of the form "first-last", and merges them with Join.
-func ranges(texts ...string) Ranges {
+func parseRanges(texts ...string) Ranges {
 	var list []Range
 	for _, text := range texts {
 		first, last, _ := strings.Cut(text, "-")
@@ -19,8 +19,8 @@ func ranges(texts ...string) Ranges {
 	return Join(list)
 }
 
-func TestJoin(t *testing.T) {
-	got := ranges("2001:db8::1-2001:db8::2", "192.0.2.6-192.0.2.9", "192.0.2.1-192.0.2.5", "192.0.2.7-192.0.2.8", "192.0.2.11-192.0.2.11")
+func TestJoinSortsAndMergesRanges(t *testing.T) {
+	got := parseRanges("2001:db8::1-2001:db8::2", "192.0.2.6-192.0.2.9", "192.0.2.1-192.0.2.5", "192.0.2.7-192.0.2.8", "192.0.2.11-192.0.2.11")
 	if want := "[{192.0.2.1 192.0.2.9} {192.0.2.11 192.0.2.11} {2001:db8::1 2001:db8::2}]"; fmt.Sprint(got) != want {
 		t.Errorf("got %v, want %s", got, want)
 	}
@@ -30,9 +30,9 @@ func TestJoin(t *testing.T) {
 // Where they overlap, the mode Owner wins over All, communities are merged, and the first MED wins.
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{
-		{Ranges: ranges("192.0.2.1-192.0.2.1"), From: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
-		{Ranges: ranges("192.0.2.1-192.0.2.9"), From: All, Peers: []string{"a"}, Attributes: Attributes{Communities: []Community{"1:1"}, MED: new(uint32(5))}},
-		{Ranges: ranges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"), From: All, Length4: 28, Length6: 64, Hosts: []string{"edge1"}},
+		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), From: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
+		{Ranges: parseRanges("192.0.2.1-192.0.2.9"), From: All, Peers: []string{"a"}, Attributes: Attributes{Communities: []Community{"1:1"}, MED: new(uint32(5))}},
+		{Ranges: parseRanges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"), From: All, Length4: 28, Length6: 64, Hosts: []string{"edge1"}},
 	}}
 	var served []netip.Addr
 	for text, want := range map[string]Mode{"192.0.2.1": Owner, "192.0.2.9": All, "192.0.2.10": ARP, "2001:db8::1": All} {
@@ -78,22 +78,22 @@ func TestPasswordIsNotPrinted(t *testing.T) {
 
 // In the mode ARPOwner, the host that answers ARP for an address also announces it by BGP.
 func TestARPOwnerAddsBGPToARP(t *testing.T) {
-	both := netip.MustParseAddr("192.0.2.1")
-	routed := netip.MustParseAddr("192.0.2.9")
-	plan := Plan{Advertisements: []Advertisement{{Ranges: ranges("192.0.2.1-192.0.2.9"), From: ARPOwner, Length4: 28}}}
-	if plan.Mode(both) != ARP || !plan.AddsToARP(both) || plan.AddsToARP(routed.Next()) || plan.ReplacesARP() {
-		t.Errorf("mode %q, adds to ARP: %t, replaces ARP: %t", plan.Mode(both), plan.AddsToARP(both), plan.ReplacesARP())
+	arpAndBGP := netip.MustParseAddr("192.0.2.1")
+	lastInRange := netip.MustParseAddr("192.0.2.9")
+	plan := Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.1-192.0.2.9"), From: ARPOwner, Length4: 28}}}
+	if plan.Mode(arpAndBGP) != ARP || !plan.AddsToARP(arpAndBGP) || plan.AddsToARP(lastInRange.Next()) || plan.ReplacesARP() {
+		t.Errorf("mode %q, adds to ARP: %t, replaces ARP: %t", plan.Mode(arpAndBGP), plan.AddsToARP(arpAndBGP), plan.ReplacesARP())
 	}
 	// The owner announces the aggregate, and a host route with the community no-export (65535:65281).
 	const want = "map[192.0.2.0/28: 192.0.2.1/32:65535:65281]"
-	if got := fmt.Sprint(plan.Routes("edge1", "tor", []netip.Addr{both})); got != want {
+	if got := fmt.Sprint(plan.Routes("edge1", "tor", []netip.Addr{arpAndBGP})); got != want {
 		t.Errorf("the routes of an aggregate are %s, want %s", got, want)
 	}
 
 	// An advertisement with the mode All overrides ARPOwner, so the address then uses only BGP.
-	plan = Plan{Advertisements: []Advertisement{{Ranges: ranges("192.0.2.9-192.0.2.9"), From: All}}}.With(plan)
-	if plan.Mode(routed) != All || plan.AddsToARP(routed) || !plan.ReplacesARP() {
-		t.Errorf("an address that all hosts announce has the mode %q", plan.Mode(routed))
+	plan = Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.9-192.0.2.9"), From: All}}}.Merge(plan)
+	if plan.Mode(lastInRange) != All || plan.AddsToARP(lastInRange) || !plan.ReplacesARP() {
+		t.Errorf("an address that all hosts announce has the mode %q", plan.Mode(lastInRange))
 	}
 }
 
@@ -103,7 +103,7 @@ func TestConfiguredPeerReplacesUnnumberedOneOnItsInterface(t *testing.T) {
 		{Name: "left", Address: netip.AddrPortFrom(UnnumberedAddress("eth0"), DefaultPort)},
 		{Name: "right", Address: netip.AddrPortFrom(UnnumberedAddress("eth1"), DefaultPort)},
 	}}
-	peers := configured.With(fromCluster).Peers
+	peers := configured.Merge(fromCluster).Peers
 	if len(peers) != 2 || peers[0].Unnumbered() || peers[1].Name != "right" || !peers[1].Unnumbered() {
 		t.Errorf("peers: %+v", peers)
 	}

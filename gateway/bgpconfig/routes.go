@@ -58,9 +58,9 @@ func (a Attributes) String() string {
 }
 
 // merge returns the sorted union of both lists of communities. For each other attribute, the receiver's value wins if it is set.
-func (a Attributes) with(o Attributes) Attributes {
-	communities := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Communities, o.Communities))))
-	return Attributes{communities, cmp.Or(a.LocalPref, o.LocalPref), cmp.Or(a.MED, o.MED), cmp.Or(a.Prepend, o.Prepend)}
+func (a Attributes) merge(other Attributes) Attributes {
+	communities := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Communities, other.Communities))))
+	return Attributes{communities, cmp.Or(a.LocalPref, other.LocalPref), cmp.Or(a.MED, other.MED), cmp.Or(a.Prepend, other.Prepend)}
 }
 
 // Routes returns the routes that a host announces to a peer while it serves the given addresses.
@@ -75,24 +75,24 @@ func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix
 		if !selects(ad.Hosts, host) || !selects(ad.Peers, peer) {
 			continue
 		}
-		own := ad.with(Attributes{}) // Merging with nothing sorts and deduplicates the communities.
-		for _, a := range addresses {
-			if !ad.Ranges.Contain(a) {
+		attributes := ad.merge(Attributes{}) // Merging with nothing sorts and deduplicates the communities.
+		for _, addr := range addresses {
+			if !ad.Ranges.Contain(addr) {
 				continue
 			}
-			prefix := ad.Prefix(a)
+			prefix := ad.Prefix(addr)
 			if earlier, found := routes[prefix]; found {
-				routes[prefix] = earlier.with(own)
+				routes[prefix] = earlier.merge(attributes)
 			} else {
-				routes[prefix] = own
+				routes[prefix] = attributes
 			}
 			if ad.From == ARPOwner && !prefix.IsSingleIP() {
-				ownedInAggregates = append(ownedInAggregates, a)
+				ownedInAggregates = append(ownedInAggregates, addr)
 			}
 		}
 	}
-	for _, a := range ownedInAggregates {
-		hostRoute := netip.PrefixFrom(a, a.BitLen())
+	for _, addr := range ownedInAggregates {
+		hostRoute := netip.PrefixFrom(addr, addr.BitLen())
 		if _, found := routes[hostRoute]; !found {
 			routes[hostRoute] = Attributes{Communities: []Community{noExport}}
 		}
@@ -101,17 +101,17 @@ func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix
 }
 
 // Announces reports whether a host that serves an address announces it to a peer.
-func (p Plan) Announces(host, peer string, a netip.Addr) bool {
+func (p Plan) Announces(host, peer string, addr netip.Addr) bool {
 	return slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool {
-		return selects(ad.Hosts, host) && selects(ad.Peers, peer) && ad.Ranges.Contain(a)
+		return selects(ad.Hosts, host) && selects(ad.Peers, peer) && ad.Ranges.Contain(addr)
 	})
 }
 
 // Hosts returns the sorted names of the hosts that may announce an address, or nil if all may.
-func (p Plan) Hosts(a netip.Addr) []string {
+func (p Plan) Hosts(addr netip.Addr) []string {
 	var hosts []string
 	for _, ad := range p.Advertisements {
-		if ad.Ranges.Contain(a) {
+		if ad.Ranges.Contain(addr) {
 			if len(ad.Hosts) == 0 {
 				return nil
 			}
@@ -123,12 +123,12 @@ func (p Plan) Hosts(a netip.Addr) []string {
 }
 
 // Prefix returns the prefix that is announced for an address.
-func (ad *Advertisement) Prefix(a netip.Addr) netip.Prefix {
+func (ad *Advertisement) Prefix(addr netip.Addr) netip.Prefix {
 	length := ad.Length6
-	if a.Is4() {
+	if addr.Is4() {
 		length = ad.Length4
 	}
-	return netip.PrefixFrom(a, cmp.Or(length, a.BitLen())).Masked()
+	return netip.PrefixFrom(addr, cmp.Or(length, addr.BitLen())).Masked()
 }
 
 // Range is an inclusive range of IP addresses.
@@ -156,9 +156,9 @@ func Join(list []Range) Ranges {
 }
 
 // Contain reports whether a range holds the address.
-func (rs Ranges) Contain(a netip.Addr) bool {
-	i, _ := slices.BinarySearchFunc(rs, a, func(r Range, a netip.Addr) int { return r.Last.Compare(a) })
-	return i < len(rs) && !a.Less(rs[i].First)
+func (rs Ranges) Contain(addr netip.Addr) bool {
+	i, _ := slices.BinarySearchFunc(rs, addr, func(r Range, addr netip.Addr) int { return r.Last.Compare(addr) })
+	return i < len(rs) && !addr.Less(rs[i].First)
 }
 
 // Community is a BGP community in text form: two 16-bit numbers such as "64512:100" (RFC 1997), or three 32-bit numbers for a large

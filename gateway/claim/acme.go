@@ -41,22 +41,22 @@ type ACME struct {
 }
 
 // ACMEPreference is the parsed value of an object's ACMEAnnotation.
-type ACMEWish uint8
+type ACMEPreference uint8
 
 // With ACMEUnset, the object has no annotation, so ACME.Domains and ACME.Namespaces decide. ACMEIneffective means that the annotation
 // is invalid, or requests ACME while ACME is off. Like ACMERefused it orders nothing, but the object keeps its existing certificates.
 const (
-	ACMEUnsaid ACMEWish = iota
+	ACMEUnset ACMEPreference = iota
 	ACMEWanted
 	ACMERefused
 	ACMEIneffective
 )
 
 // ParseAnnotation reads an object's ACMEAnnotation. If the annotation can have no effect, it adds a warning to the object's claim c.
-func (a ACME) Wish(c *Claim, annotations map[string]string) ACMEWish {
-	text, said := annotations[ACMEAnnotation]
-	if !said {
-		return ACMEUnsaid
+func (a ACME) ParseAnnotation(c *Claim, annotations map[string]string) ACMEPreference {
+	text, present := annotations[ACMEAnnotation]
+	if !present {
+		return ACMEUnset
 	}
 	wanted, err := strconv.ParseBool(strings.TrimSpace(text))
 	switch {
@@ -73,12 +73,12 @@ func (a ACME) Wish(c *Claim, annotations map[string]string) ACMEWish {
 }
 
 // AppliesByDefault reports whether a host gets a certificate without an annotation, because its namespace or domain is configured.
-func (a ACME) Lists(namespace string, host model.HostName) bool {
-	return a.On && host != model.AnyHost && (slices.Contains(a.Namespaces, namespace) || BelowAny(string(host), a.Domains))
+func (a ACME) AppliesByDefault(namespace string, host model.HostName) bool {
+	return a.On && host != model.AnyHost && (slices.Contains(a.Namespaces, namespace) || InAnyDomain(string(host), a.Domains))
 }
 
 // InAnyDomain reports whether a name equals one of the domains or is a subdomain of one of them.
-func BelowAny(name string, domains []string) bool {
+func InAnyDomain(name string, domains []string) bool {
 	return slices.ContainsFunc(domains, func(d string) bool { return name == d || strings.HasSuffix(name, "."+d) })
 }
 

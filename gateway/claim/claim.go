@@ -56,7 +56,7 @@ type Claim struct {
 	// Gateway is nil if the object has no listeners of its own. If it is set, Addresses must be set too.
 	Gateway *Gateway
 	// Clients is the IP allow-list for the paths and streams. nil allows all clients.
-	Clients *model.Clients
+	Clients *model.IPAllowList
 	// LosesClientIP is set if the trusted proxies of the object's Ingress class are not applied. Checks of the client IP then fail closed.
 	LosesClientIP bool
 	// StringPrefixes is set if the object's checks were written for a gateway in which the prefix /admin also matches /admin.php.

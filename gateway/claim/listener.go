@@ -19,7 +19,7 @@ type Listener struct {
 	Ciphers            model.Ciphers
 	// Passthrough forwards TLS connections undecrypted to the backend of each host's path "/".
 	Passthrough bool
-	ACME        ACMEWish
+	ACME        ACMEPreference
 
 	names []tlsName // sorted by host, then by index
 }
@@ -49,8 +49,8 @@ func (l *Listener) SetTLS(entries []TLS) {
 	slices.SortStableFunc(l.names, func(a, b tlsName) int { return cmp.Compare(a.host, b.host) })
 }
 
-// TLSNaming returns the first entry that names the host, or nil.
-func (l *Listener) TLSNaming(host model.HostName) *TLS {
+// TLSForHost returns the first entry that names the host, or nil.
+func (l *Listener) TLSForHost(host model.HostName) *TLS {
 	at, found := slices.BinarySearchFunc(l.names, host, func(t tlsName, h model.HostName) int { return cmp.Compare(t.host, h) })
 	if !found {
 		return nil

@@ -30,12 +30,12 @@ const (
 )
 
 // Resolve expands the template and validates the result as a host. value returns the value of each variable.
-func (h PeerHost) Of(value func(PeerHostField) string) (string, error) {
-	return model.ParsePeerHost(h.Text(value))
+func (h PeerHost) Resolve(value func(PeerHostField) string) (string, error) {
+	return model.ParsePeerHost(h.Expand(value))
 }
 
 // Expand fills in the variables without validating the result.
-func (h PeerHost) Text(value func(PeerHostField) string) string {
+func (h PeerHost) Expand(value func(PeerHostField) string) string {
 	var b strings.Builder
 	for _, part := range h {
 		if part.Field == "" {

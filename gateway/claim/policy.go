@@ -40,8 +40,8 @@ type Attached struct {
 	Closed string
 }
 
-// OfPolicies returns Attached, or the zero value for a path without policies.
-func (f *Filters) OfPolicies() Attached {
+// AttachedPolicies returns Attached, or the zero value for a path without policies.
+func (f *Filters) AttachedPolicies() Attached {
 	if f.Attached == nil {
 		return Attached{}
 	}
@@ -49,7 +49,7 @@ func (f *Filters) OfPolicies() Attached {
 }
 
 // ReferencesPolicies reports whether the object, one of its rules or one of its Gateways references a policy.
-func (c *Claim) NamesPolicies() bool {
+func (c *Claim) ReferencesPolicies() bool {
 	for i := range c.Hosts {
 		host := &c.Hosts[i]
 		if len(host.Policies) > 0 {

@@ -23,7 +23,7 @@ const (
 
 // Protects reports whether a path of the object has an access check. Any reference to a policy counts, because its content can change.
 func (c *Claim) Protects(p *Path) bool {
-	return len(c.Policies) > 0 || p.Filters.OfPolicies().Guards != "" || c.ProtectsItself(p)
+	return len(c.Policies) > 0 || p.Filters.AttachedPolicies().Guards != "" || c.ProtectsItself(p)
 }
 
 // ProtectsItself is like Protects, but ignores the policies of the whole object, of its Gateway and of the configuration.

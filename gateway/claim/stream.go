@@ -11,7 +11,7 @@ import (
 type Stream struct {
 	// Field is the field path in the Kubernetes object, for error messages.
 	Field     string
-	On        Place
+	On        StreamBinding
 	Port      uint16 // not used with OnHTTPS
 	Transport model.Transport
 	// ServerName is set with OnHTTPS only.
@@ -45,15 +45,15 @@ type StreamBackend struct {
 	TLS *model.BackendTLS
 }
 
-// Place says on which addresses a stream is served.
-type Place uint8
+// StreamBinding says on which addresses a stream is served.
+type StreamBinding uint8
 
 // The values of StreamBinding.
 const (
-	OnAllocated Place = iota // the addresses allocated for Claim.Addresses
-	OnListeners              // the addresses of the proxy's listeners
-	OnHTTPS                  // the https listeners themselves, by SNI; gateway/compose makes these from Listener.Passthrough
-	OnGateway                // the addresses of a Gateway's listener
+	OnAllocated StreamBinding = iota // the addresses allocated for Claim.Addresses
+	OnListeners                      // the addresses of the proxy's listeners
+	OnHTTPS                          // the https listeners themselves, by SNI; gateway/compose makes these from Listener.Passthrough
+	OnGateway                        // the addresses of a Gateway's listener
 )
 
 // StreamOptions say how the connections of a stream are carried. See model.Stream.
@@ -76,7 +76,7 @@ type Choice uint8
 
 // The choices.
 const (
-	Unsaid Choice = iota
+	Unset Choice = iota
 	No
 	Yes
 )

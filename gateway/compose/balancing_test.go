@@ -18,13 +18,13 @@ import (
 
 // snapshotWithOneService returns a snapshot with the Service n/s and Ingresses that route to it. ingresses maps the name of each
 // Ingress to its annotations, without their prefix. An Ingress named "a" serves the path /a.
-func oneService(service map[string]string, ingresses map[string]map[string]string) *snapshot.Snapshot {
+func snapshotWithOneService(serviceAnnotations map[string]string, ingresses map[string]map[string]string) *snapshot.Snapshot {
 	class := "us"
 	s := &snapshot.Snapshot{
 		IngressClasses: []*snapshot.IngressClass{{Meta: snapshot.Meta{Key: snapshot.Key{Name: class}}, Controller: "us"}},
 		Services: []*snapshot.Service{{
 			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "n", Name: "s"}}, Type: snapshot.ServiceClusterIP,
-			Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}, Annotations: service,
+			Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}, Annotations: serviceAnnotations,
 		}},
 	}
 	for name, values := range ingresses {
@@ -46,15 +46,15 @@ func oneService(service map[string]string, ingresses map[string]map[string]strin
 }
 
 // routeAndUpstream returns the route of the named Ingress, and the route's upstream.
-func routeOf(t *testing.T, m *model.Model, name string) (*model.Route, *model.Upstream) {
+func routeAndUpstream(t *testing.T, m *model.Model, name string) (*model.Route, *model.Upstream) {
 	t.Helper()
-	for _, r := range m.Hosts[0].Routes {
-		if r.Source.Name != name || len(r.Backends) == 0 {
+	for _, route := range m.Hosts[0].Routes {
+		if route.Source.Name != name || len(route.Backends) == 0 {
 			continue
 		}
-		for u := range m.Upstreams.All() {
-			if u.ID == r.Backends[0].Upstream {
-				return r, u
+		for gotUpstream := range m.Upstreams.All() {
+			if gotUpstream.ID == route.Backends[0].Upstream {
+				return route, gotUpstream
 			}
 		}
 	}
@@ -63,8 +63,8 @@ func routeOf(t *testing.T, m *model.Model, name string) (*model.Route, *model.Up
 }
 
 // The Ingress "usual" has no annotations, so it gets the configured defaults. The Ingress "own" overrides some of them.
-func TestDefaultsOfTheConfiguration(t *testing.T) {
-	o := Options{
+func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
+	options := Options{
 		Sources: ourIngresses(),
 		Defaults: Defaults{
 			Algorithm: model.EWMA, Budget: model.RetryBudget{Percent: 5}, Ejection: model.Ejection{Failures: 9, Base: time.Minute},
@@ -72,53 +72,53 @@ func TestDefaultsOfTheConfiguration(t *testing.T) {
 		},
 		Settings: model.Settings{DefaultProfile: model.Profile{RetryOn: model.RetryError, RetryNonIdempotent: true}},
 	}
-	m := New(o).Build(oneService(map[string]string{"headgate.io/eject-max-time": "30s"}, map[string]map[string]string{
+	m := New(options).Build(snapshotWithOneService(map[string]string{"headgate.io/eject-max-time": "30s"}, map[string]map[string]string{
 		"usual": nil, "own": {"load-balance": "round_robin", "proxy-next-upstream": "timeout", "proxy-next-upstream-timeout": "0", "proxy-connect-timeout": "1"},
 	}), testNow).Model
 
-	r, u := routeOf(t, m, "usual")
+	route, gotUpstream := routeAndUpstream(t, m, "usual")
 	wantUpstream := model.Upstream{
-		ID: "n/s/80", Algorithm: model.EWMA, Budget: o.Defaults.Budget, Peers: []model.Peer{},
+		ID: "n/s/80", Algorithm: model.EWMA, Budget: options.Defaults.Budget, Peers: []model.Peer{},
 		// eject-max-time also caps the configured Base.
 		Ejection: model.Ejection{Failures: 9, Base: 30 * time.Second, Max: 30 * time.Second},
 	}
-	if diff := cmp.Diff(wantUpstream, *u); diff != "" {
+	if diff := cmp.Diff(wantUpstream, *gotUpstream); diff != "" {
 		t.Errorf("upstream (-want +got):\n%s", diff)
 	}
 	want := model.Route{
 		Timeouts: model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Hour},
 		Retry:    model.Retry{Tries: 7, Total: time.Second, NonIdempotent: true}, Profile: m.Settings.DefaultProfile,
 	}
-	if r.Timeouts != want.Timeouts || r.Retry != want.Retry || r.Profile != want.Profile {
-		t.Errorf("route %+v, want %+v", r, want)
+	if route.Timeouts != want.Timeouts || route.Retry != want.Retry || route.Profile != want.Profile {
+		t.Errorf("route %+v, want %+v", route, want)
 	}
 
-	r, u = routeOf(t, m, "own")
-	if u.Algorithm != model.RoundRobin || !strings.HasPrefix(string(u.ID), "n/s/80#") {
-		t.Errorf("upstream %+v", u)
+	route, gotUpstream = routeAndUpstream(t, m, "own")
+	if gotUpstream.Algorithm != model.RoundRobin || !strings.HasPrefix(string(gotUpstream.ID), "n/s/80#") {
+		t.Errorf("upstream %+v", gotUpstream)
 	}
-	if r.Timeouts.Connect != time.Second || r.Retry != (model.Retry{Tries: 7}) || r.Profile.RetryOn != model.RetryTimeout || r.Profile.RetryNonIdempotent {
-		t.Errorf("route %+v", r)
+	if route.Timeouts.Connect != time.Second || route.Retry != (model.Retry{Tries: 7}) || route.Profile.RetryOn != model.RetryTimeout || route.Profile.RetryNonIdempotent {
+		t.Errorf("route %+v", route)
 	}
 }
 
 // A failing endpoint is ejected for a time that grows from Base to Max. If a Service annotation sets one of the two and contradicts
 // the configured value of the other, the annotation wins.
 func TestEjectTimes(t *testing.T) {
-	const configured, most = 5 * time.Second, 300 * time.Second
+	const configuredBase, configuredMax = 5 * time.Second, 300 * time.Second
 	for name, c := range map[string]struct {
 		service   map[string]string
 		base, max time.Duration
 	}{
-		"nothing said":                      {nil, configured, most},
+		"nothing said":                      {nil, configuredBase, configuredMax},
 		"a longest below the configured":    {map[string]string{"headgate.io/eject-max-time": "2s"}, 2 * time.Second, 2 * time.Second},
 		"a first time above the configured": {map[string]string{"headgate.io/eject-time": "10m"}, 10 * time.Minute, 10 * time.Minute},
 		"both":                              {map[string]string{"headgate.io/eject-time": "1s", "headgate.io/eject-max-time": "1s"}, time.Second, time.Second},
 	} {
-		o := Options{Sources: ourIngresses(), Defaults: Defaults{Ejection: model.Ejection{Base: configured, Max: most}}}
-		_, u := routeOf(t, New(o).Build(oneService(c.service, map[string]map[string]string{"one": nil}), testNow).Model, "one")
-		if u.Ejection.Base != c.base || u.Ejection.Max != c.max {
-			t.Errorf("%s: %s, at most %s; want %s, at most %s", name, u.Ejection.Base, u.Ejection.Max, c.base, c.max)
+		options := Options{Sources: ourIngresses(), Defaults: Defaults{Ejection: model.Ejection{Base: configuredBase, Max: configuredMax}}}
+		_, gotUpstream := routeAndUpstream(t, New(options).Build(snapshotWithOneService(c.service, map[string]map[string]string{"one": nil}), testNow).Model, "one")
+		if gotUpstream.Ejection.Base != c.base || gotUpstream.Ejection.Max != c.max {
+			t.Errorf("%s: %s, at most %s; want %s, at most %s", name, gotUpstream.Ejection.Base, gotUpstream.Ejection.Max, c.base, c.max)
 		}
 	}
 }
@@ -130,11 +130,11 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 		"usual": nil, "one": {"affinity": "cookie"}, "two": {"affinity": "cookie", "proxy-read-timeout": "9"}, "three": {"affinity": "cookie", "session-cookie-name": "x"},
 	}
 	names := func(service map[string]string, d Defaults) []model.UpstreamID {
-		m := New(Options{Sources: ourIngresses(), Defaults: d}).Build(oneService(service, ingresses), testNow).Model
+		m := New(Options{Sources: ourIngresses(), Defaults: d}).Build(snapshotWithOneService(service, ingresses), testNow).Model
 		var ids []model.UpstreamID
 		for _, name := range []string{"usual", "one", "two", "three"} {
-			_, u := routeOf(t, m, name)
-			ids = append(ids, u.ID)
+			_, gotUpstream := routeAndUpstream(t, m, name)
+			ids = append(ids, gotUpstream.ID)
 		}
 		return ids
 	}
@@ -160,7 +160,7 @@ func TestServicePrefix(t *testing.T) {
 
 // The name of an upstream is derived from the JSON form of its balancing policy. If JSON omitted a field, two different policies could
 // share an upstream.
-func TestPolicyNameHoldsEveryField(t *testing.T) {
+func TestBalancingJSONIncludesEveryField(t *testing.T) {
 	on := true
 	full := claim.Balancing{
 		Algorithm: "x", Hash: []model.HashPart{{}}, HashSubset: true, HashSubsetSize: 1, Affinity: true, Cookie: model.Cookie{Name: "x"},

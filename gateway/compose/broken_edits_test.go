@@ -16,15 +16,15 @@ import (
 // Objects that are created earlier are older, and win conflicts.
 
 const (
-	withMistake    = "nginx.ingress.kubernetes.io/load-balance: fastest"
-	withRegexes    = "nginx.ingress.kubernetes.io/use-regex: 'true'"
-	withLogin      = "nginx.ingress.kubernetes.io/auth-url: 'http://web.a.svc/'"
-	challengesPath = "/.well-known/acme-challenge"
+	invalidAnnotation = "nginx.ingress.kubernetes.io/load-balance: fastest"
+	withRegexes       = "nginx.ingress.kubernetes.io/use-regex: 'true'"
+	withLogin         = "nginx.ingress.kubernetes.io/auth-url: 'http://web.a.svc/'"
+	challengesPath    = "/.well-known/acme-challenge"
 )
 
 // worldWithACMEExemption returns a test cluster in which the path of ACME challenges needs no login.
-func exemptingChallenges() *composetest.World {
-	w := sharedPorts()
+func worldWithACMEExemption() *composetest.World {
+	w := worldWithSharedPorts()
 	source := w.Options.Sources[0].(ingresssource.Source)
 	source.NoAuthLocations = []string{challengesPath}
 	w.Options.Sources[0] = source
@@ -41,9 +41,9 @@ func builtRoutes(w *composetest.World, name string) (routes []*model.Route) {
 
 // The protected regex does not compile, so headgate only knows that it starts with /admin/. The path /admin/.* in the same namespace
 // would get its requests, and must fail closed. The path reopens when the IP allow-list is removed.
-func TestAnInvalidProtectedRegexClosesWhatItMayMeanInItsNamespace(t *testing.T) {
-	w := sharedPorts()
-	putIngress(w, "a/admin", withRegexes+", "+forOffice, "a.test", "/admin/(broken")
+func TestInvalidProtectedRegexClosesOverlappingPathsInItsNamespace(t *testing.T) {
+	w := worldWithSharedPorts()
+	putIngress(w, "a/admin", withRegexes+", "+officeAllowList, "a.test", "/admin/(broken")
 	putIngress(w, "a/site", withRegexes, "a.test", "/admin/.*", "/admin/a-longer-path", "/shop", "/")
 	putIngress(w, "b/neighbour", withRegexes, "a.test", "/admin/b")
 	wantClosed(t, w, "site /admin/.*", "admin /admin/")
@@ -53,45 +53,45 @@ func TestAnInvalidProtectedRegexClosesWhatItMayMeanInItsNamespace(t *testing.T) 
 }
 
 // The literal prefix of the invalid regex is "/", so the unprotected path "/" must fail closed.
-func TestAnInvalidProtectedRegexDoesNotFallThroughToItsBeginning(t *testing.T) {
-	w := sharedPorts()
+func TestInvalidProtectedRegexClosesItsLiteralPrefix(t *testing.T) {
+	w := worldWithSharedPorts()
 	putIngress(w, "a/site", "", "a.test", "/")
-	putIngress(w, "a/admin", withRegexes+", "+forOffice, "a.test", "/(admin|broken")
+	putIngress(w, "a/admin", withRegexes+", "+officeAllowList, "a.test", "/(admin|broken")
 	wantClosed(t, w, "site /")
 }
 
 // An invalid edit tries to move the oldest Ingress to another hostname. Its last good version keeps a.test from going to the protected
 // HTTPRoute, so the Ingress "site" must not serve /admin in the route's place.
 func TestALastGoodIngressDoesNotKeepAHostOpenForOthers(t *testing.T) {
-	w := sharedPorts()
+	w := worldWithSharedPorts()
 	putIngress(w, "a/moved", "", "a.test", "/old")
-	putRoute(w, "a/admin", askingAuth, "a.test", "/admin")
+	putRoute(w, "a/admin", externalAuthFilter, "a.test", "/admin")
 	putIngress(w, "b/site", "", "a.test", "/")
 	wantClosed(t, w)
-	putIngress(w, "a/moved", withMistake, "b.test", "/old")
+	putIngress(w, "a/moved", invalidAnnotation, "b.test", "/old")
 	wantClosed(t, w, "site prefix /admin on port 80", "site prefix /admin on port 443")
 }
 
 // Here "site" is older than the protected HTTPRoute. It would keep a.test even if the edit were valid, so nothing fails closed.
-func TestABrokenMoveClosesNothingOfAnObjectThatWouldKeepTheHost(t *testing.T) {
-	w := sharedPorts()
+func TestInvalidMoveDoesNotCloseTheNextOwnerOfTheHost(t *testing.T) {
+	w := worldWithSharedPorts()
 	putIngress(w, "a/moved", "", "a.test", "/old")
 	putIngress(w, "b/site", "", "a.test", "/")
-	putRoute(w, "a/admin", askingAuth, "a.test", "/admin")
+	putRoute(w, "a/admin", externalAuthFilter, "a.test", "/admin")
 	wantClosed(t, w)
-	putIngress(w, "a/moved", withMistake, "b.test", "/old")
+	putIngress(w, "a/moved", invalidAnnotation, "b.test", "/old")
 	wantClosed(t, w)
 }
 
 // An invalid edit (Draft) tries to move the oldest HTTPRoute to b.test. Its last good version keeps a.test from going to the protected
 // Ingress, so the HTTPRoute "site" must reject /admin.
 func TestALastGoodRouteDoesNotKeepAHostOpenForOthers(t *testing.T) {
-	w := sharedPorts()
+	w := worldWithSharedPorts()
 	putRoute(w, "a/moved", "", "b.test", "/old")
 	draft := w.Snapshot.HTTPRoutes[0]
 	putRoute(w, "a/moved", "", "a.test", "/old")
 	w.Snapshot.HTTPRoutes[0].Draft = draft
-	putIngress(w, "a/admin", forOffice, "a.test", "/admin")
+	putIngress(w, "a/admin", officeAllowList, "a.test", "/admin")
 	putRoute(w, "b/site", "", "a.test", "/")
 	if routes := builtRoutes(w, "site"); len(routes) != 1 || len(routes[0].Closings) != 1 {
 		t.Errorf("the route site must refuse /admin:\n%s", composetest.Dump(w.Build()))
@@ -100,18 +100,18 @@ func TestALastGoodRouteDoesNotKeepAHostOpenForOthers(t *testing.T) {
 
 // An invalid edit removes the path that needs no login. The last good version must not keep serving that path without a login.
 func TestAWithdrawnPathLosesItsExemptionFromTheLogin(t *testing.T) {
-	const checks = withLogin + ", " + forOffice
-	w := exemptingChallenges()
+	const checks = withLogin + ", " + officeAllowList
+	w := worldWithACMEExemption()
 	putIngress(w, "a/site", checks, "a.test", challengesPath, "/")
 	wantClosed(t, w)
-	putIngress(w, "a/site", checks+", "+withMistake, "a.test", "/")
+	putIngress(w, "a/site", checks+", "+invalidAnnotation, "a.test", "/")
 	wantClosed(t, w, "site "+challengesPath)
 }
 
 // use-regex normally turns all paths of a host into regexes, which match more requests. Another namespace must not be able to widen a
 // path that needs no login in this way.
 func TestTheRegexOfAnotherNamespaceDoesNotWidenAnExemptPath(t *testing.T) {
-	w := exemptingChallenges()
+	w := worldWithACMEExemption()
 	putIngress(w, "a/site", withLogin, "a.test", challengesPath)
 	putIngress(w, "b/api", withRegexes, "a.test", "/api/.*")
 	if routes := builtRoutes(w, "site"); len(routes) != 1 || routes[0].Match.Path.Type != model.PathPrefix {
@@ -122,12 +122,12 @@ func TestTheRegexOfAnotherNamespaceDoesNotWidenAnExemptPath(t *testing.T) {
 // An invalid edit removes use-regex, but the last good version keeps the host in regex mode. The public path /admin/pub must then
 // match only whole segments, as it would after a valid edit.
 func TestAWithdrawnRegexDoesNotWidenOtherPaths(t *testing.T) {
-	w := sharedPorts()
+	w := worldWithSharedPorts()
 	putIngress(w, "a/api", withRegexes, "a.test", "/api/.*")
-	putIngress(w, "a/admin", forOffice, "a.test", "/admin")
+	putIngress(w, "a/admin", officeAllowList, "a.test", "/admin")
 	putIngress(w, "a/public", "", "a.test", "/admin/pub")
 	w.Build()
-	putIngress(w, "a/api", withMistake, "a.test", "/api")
+	putIngress(w, "a/api", invalidAnnotation, "a.test", "/api")
 	if got, want := builtRoutes(w, "public")[0].Match.Path.Value, `(?-i)/admin/pub(?:/|\z)`; got != want {
 		t.Errorf("the open path matches %q, want %q, which leaves /admin/publish to the protected path", got, want)
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // snapshotWithHosts returns a snapshot in which each host has an Ingress with five paths and a Service with five endpoints.
-func cluster(hosts int) *snapshot.Snapshot {
+func snapshotWithHosts(hosts int) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	for i := range hosts {
 		key := snapshot.Key{Namespace: fmt.Sprintf("ns-%03d", i/100), Name: fmt.Sprintf("app-%05d", i)}
@@ -35,13 +35,13 @@ func cluster(hosts int) *snapshot.Snapshot {
 }
 
 // appIngress returns the Ingress for host number i. pathFormat, such as "/path/%d", is filled in with 0 to 4.
-func appIngress(key snapshot.Key, i int, path string) *snapshot.Ingress {
+func appIngress(key snapshot.Key, i int, pathFormat string) *snapshot.Ingress {
 	prefix := networkingv1.PathTypePrefix
 	rule := networkingv1.IngressRule{Host: fmt.Sprintf("app-%05d.example", i)}
 	rule.HTTP = &networkingv1.HTTPIngressRuleValue{}
 	for p := range 5 {
 		rule.HTTP.Paths = append(rule.HTTP.Paths, networkingv1.HTTPIngressPath{
-			Path: fmt.Sprintf(path, p), PathType: &prefix,
+			Path: fmt.Sprintf(pathFormat, p), PathType: &prefix,
 			Backend: networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{
 				Name: key.Name, Port: networkingv1.ServiceBackendPort{Number: 80},
 			}},
@@ -69,14 +69,14 @@ func appSlice(key snapshot.Key, i, endpoints int) *snapshot.EndpointSlice {
 }
 
 // withReplaced returns a copy of the list in which element n is replaced.
-func changed[T any](list []*T, n int, by *T) []*T {
+func withReplaced[T any](list []*T, n int, replacement *T) []*T {
 	list = slices.Clone(list)
-	list[n] = by
+	list[n] = replacement
 	return list
 }
 
 func TestRouteDefaults(t *testing.T) {
-	r := compose.New(composetest.Defaults()).Build(cluster(1), composetest.Now())
+	r := compose.New(composetest.Defaults()).Build(snapshotWithHosts(1), composetest.Now())
 	want := &model.Route{
 		Match:        model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/path/0"}},
 		Backends:     []model.Backend{{Upstream: "ns-000/app-00000/80", Weight: 1}},
@@ -94,17 +94,17 @@ func TestRouteDefaults(t *testing.T) {
 }
 
 // Encoders detect changes by comparing pointers. An unchanged host or upstream must keep its pointer, and a changed one must not.
-func TestPointersStay(t *testing.T) {
+func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 	b := compose.New(composetest.Defaults())
-	s := cluster(20)
+	s := snapshotWithHosts(20)
 	first := b.Build(s, composetest.Now())
 
 	key := s.Ingresses[7].Key
 	touched := *s
 	touched.EndpointSlices = s.EndpointSlices.With(appSlice(key, 7, 2))
 	// Replace two objects by equal copies, as a resync with the API server does. Only upstream 7 has really changed.
-	touched.Ingresses = changed(s.Ingresses, 3, appIngress(s.Ingresses[3].Key, 3, "/path/%d"))
-	touched.Services = changed(s.Services, 4, &snapshot.Service{Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports})
+	touched.Ingresses = withReplaced(s.Ingresses, 3, appIngress(s.Ingresses[3].Key, 3, "/path/%d"))
+	touched.Services = withReplaced(s.Services, 4, &snapshot.Service{Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports})
 	second := b.Build(&touched, composetest.Now())
 
 	if !slices.Equal(first.Model.Hosts, second.Model.Hosts) {
@@ -121,7 +121,7 @@ func TestPointersStay(t *testing.T) {
 
 	// Change the paths of host 5.
 	again := touched
-	again.Ingresses = changed(touched.Ingresses, 5, appIngress(key, 5, "/new/%d"))
+	again.Ingresses = withReplaced(touched.Ingresses, 5, appIngress(key, 5, "/new/%d"))
 	again.Ingresses[5].Key = s.Ingresses[5].Key
 	third := b.Build(&again, composetest.Now())
 	for i, h := range third.Model.Hosts {
@@ -137,7 +137,7 @@ func TestRejectProfile(t *testing.T) {
 	o.ProfileName = func(p model.Profile) string { return string(p.BodyClass) }
 	o.DefaultMaxBodyBytes = 16 << 20
 	b := compose.New(o)
-	s := cluster(1)
+	s := snapshotWithHosts(1)
 	b.Build(s, composetest.Now())
 	b.RejectProfile("", "the default is never rejected")
 	b.RejectProfile("16m", `unknown directive "x"`)
@@ -158,7 +158,7 @@ func TestRejectProfile(t *testing.T) {
 // TestLastGoodOverRestart proves that a daemon which restarts while an Ingress is broken goes on serving its last
 // good version.
 func TestLastGoodOverRestart(t *testing.T) {
-	s := cluster(3)
+	s := snapshotWithHosts(3)
 	b := compose.New(composetest.Defaults())
 	b.Build(s, composetest.Now())
 	if kept := b.LastGood(); !kept.Equal(compose.Kept{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
@@ -167,7 +167,7 @@ func TestLastGoodOverRestart(t *testing.T) {
 	broken := appIngress(s.Ingresses[1].Key, 1, "/new/%d")
 	broken.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "perhaps"
 	next := *s
-	next.Ingresses = changed(s.Ingresses, 1, broken)
+	next.Ingresses = withReplaced(s.Ingresses, 1, broken)
 	before := b.Build(&next, composetest.Now())
 	kept := b.LastGood()
 	if !kept.Equal(compose.Kept{Kept: snapshot.Kept{Ingresses: s.Ingresses[1:2], Classless: []snapshot.Key{}}}) {
@@ -188,8 +188,8 @@ func TestLastGoodOverRestart(t *testing.T) {
 // A Service's annotations and a Secret for backend TLS become invalid. After a restart, their last good versions must still be used,
 // even if the Secret cannot be read yet and the Ingress first waits for its regex to be validated. A new Service with the same name
 // but another UID must not inherit the old annotations.
-func TestPeersOverRestart(t *testing.T) {
-	read := func(step string) *snapshot.Snapshot {
+func TestLastGoodServiceAndSecretSurviveRestart(t *testing.T) {
+	snapshotWith := func(manifests string) *snapshot.Snapshot {
 		t.Helper()
 		s, err := composetest.Snapshot([]byte(fmt.Sprintf(`kind: Ingress
 metadata: {namespace: ns, name: i, annotations: {kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/backend-protocol: HTTPS,
@@ -197,7 +197,7 @@ metadata: {namespace: ns, name: i, annotations: {kubernetes.io/ingress.class: he
 spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: ImplementationSpecific,
     backend: {service: {name: s, port: {number: 443}}}}]}}]}
 ---
-%s`, step)))
+%s`, manifests)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -209,7 +209,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	const certificate = "kind: TestCertificate\nmetadata: {namespace: ns, name: peers}\ndnsNames: [peer.example]\n"
 	const garbage = "kind: Secret\ntype: Opaque\nmetadata: {namespace: ns, name: peers}\ndata: {tls.crt: Z2FyYmFnZQ==}\n"
 	// buildWithRegexes builds, accepts all regexes as the proxy would, and builds again.
-	run := func(b *compose.Builder, s *snapshot.Snapshot) *compose.Result {
+	buildWithRegexes := func(b *compose.Builder, s *snapshot.Snapshot) *compose.Result {
 		t.Helper()
 		r := b.Build(s, composetest.Now())
 		verdicts := map[string]string{}
@@ -220,23 +220,23 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		return b.Build(s, composetest.Now())
 	}
 	b := compose.New(composetest.Defaults())
-	good := run(b, read(service("u1", "p2c")+certificate))
+	good := buildWithRegexes(b, snapshotWith(service("u1", "p2c")+certificate))
 	if len(good.Model.Identities) != 1 || good.Model.Upstreams.Slice()[0].Algorithm != model.PowerOfTwo {
 		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams.Slice()[0])
 	}
 	if kept := b.LastGood(); len(kept.Services) != 0 || len(kept.PeerSecrets) != 1 {
 		t.Errorf("kept while all is well: %+v", kept)
 	}
-	broken := read(service("u1", "best") + garbage)
-	before := run(b, broken)
+	broken := snapshotWith(service("u1", "best") + garbage)
+	before := buildWithRegexes(b, broken)
 	kept := b.LastGood()
 	if again := b.LastGood(); !again.Equal(kept) {
 		t.Error("LastGood returned a different state although nothing changed")
 	}
-	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": read(service("u1", "best"))} {
+	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": snapshotWith(service("u1", "best"))} {
 		restarted := compose.New(composetest.Defaults())
 		restarted.Remember(kept)
-		after := run(restarted, s)
+		after := buildWithRegexes(restarted, s)
 		if diff := cmp.Diff(before.Model, after.Model, cmp.Transformer("Slice", sorted.List[*model.Upstream].Slice)); diff != "" {
 			t.Errorf("%s: the model changed over a restart (-before +after):\n%s", name, diff)
 		}
@@ -246,10 +246,10 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	restarted := compose.New(composetest.Defaults())
 	restarted.Remember(kept)
-	if r := run(restarted, read(service("u2", "best")+certificate)); r.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
+	if r := buildWithRegexes(restarted, snapshotWith(service("u2", "best")+certificate)); r.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
 		t.Error("another Service of the name inherits the annotations of its predecessor")
 	}
-	if r := run(restarted, &snapshot.Snapshot{}); len(restarted.LastGood().PeerSecrets) != 0 || len(r.PeerSecrets) != 0 {
+	if r := buildWithRegexes(restarted, &snapshot.Snapshot{}); len(restarted.LastGood().PeerSecrets) != 0 || len(r.PeerSecrets) != 0 {
 		t.Errorf("a Secret that nobody names is kept: %v", r.PeerSecrets)
 	}
 }
@@ -318,7 +318,7 @@ func TestListenersAreSorted(t *testing.T) {
 }
 
 // The cache of validated regexes must evict unused patterns, and keep the patterns in use.
-func TestManyVerdicts(t *testing.T) {
+func TestUnusedRegexVerdictsAreEvicted(t *testing.T) {
 	s, err := composetest.Snapshot([]byte(`kind: Ingress
 metadata: {namespace: ns, name: i, annotations: {kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"}}
 spec: {rules: [{host: a.example, http: {paths: [{path: "/[a]", backend: {service: {name: s, port: {number: 80}}}}]}}]}
@@ -345,7 +345,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a]", backend: {service
 
 // BenchmarkFull builds 10,000 Ingresses of five paths with 50,000 endpoints from nothing (budget: 1 s).
 func BenchmarkFull(b *testing.B) {
-	s := cluster(10_000)
+	s := snapshotWithHosts(10_000)
 	for b.Loop() {
 		compose.New(composetest.Defaults()).Build(s, composetest.Now())
 	}
@@ -353,7 +353,7 @@ func BenchmarkFull(b *testing.B) {
 
 // BenchmarkOneEndpoint changes one EndpointSlice of 10,000. The budget is 20 ms, including the steps after the build.
 func BenchmarkOneEndpoint(b *testing.B) {
-	s := cluster(10_000)
+	s := snapshotWithHosts(10_000)
 	builder := compose.New(composetest.Defaults())
 	builder.Build(s, composetest.Now())
 	for n := 0; b.Loop(); n++ {
@@ -365,12 +365,12 @@ func BenchmarkOneEndpoint(b *testing.B) {
 
 // BenchmarkOneIngress changes one Ingress of 10,000. The budget is 20 ms, including the steps after the build.
 func BenchmarkOneIngress(b *testing.B) {
-	s := cluster(10_000)
+	s := snapshotWithHosts(10_000)
 	builder := compose.New(composetest.Defaults())
 	builder.Build(s, composetest.Now())
 	for n := 0; b.Loop(); n++ {
 		next := *s
-		next.Ingresses = changed(s.Ingresses, 5_000, appIngress(s.Ingresses[5_000].Key, 5_000, []string{"/a/%d", "/b/%d"}[n%2]))
+		next.Ingresses = withReplaced(s.Ingresses, 5_000, appIngress(s.Ingresses[5_000].Key, 5_000, []string{"/a/%d", "/b/%d"}[n%2]))
 		builder.Build(&next, composetest.Now())
 	}
 }

@@ -91,7 +91,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	}
 
 	// Find out what has changed, and which version of each changed object to serve.
-	b.placement.TakePools(s) // Must run before Read, which replaces the previous snapshot that the pools are compared with.
+	b.placement.MarkIfPoolsChanged(s) // Must run before Read, which replaces the previous snapshot that the pools are compared with.
 	b.intake.Read(s)
 	b.certs.Advance(now)
 	objectsChanged := b.state.Inputs.TakeObjectsChanged()
@@ -104,10 +104,10 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.placement.AllocateAddresses()
 	touched := b.buildHosts()
 	if changed := b.placement.PlaceListeners(touched); changed {
-		b.conflicts.NoteListeners()
+		b.conflicts.UpdateListeners()
 	}
 	if places := b.streams.Build(); places != nil {
-		b.conflicts.NoteTLSRoutes(places)
+		b.conflicts.UpdateTLSRoutes(places)
 	}
 
 	// Settle the conflicts between them.
@@ -123,7 +123,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 		b.references = b.listReferences()
 		b.kept = nil
 	}
-	return b.result(s)
+	return b.collectResult(s)
 }
 
 // buildHosts rebuilds the virtual hosts that the changes affect. It returns the hosts whose objects may have changed.

@@ -72,7 +72,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func TestParseCertificateKinds(t *testing.T) {
+func TestParseCertificateConvertsKeysToPKCS8(t *testing.T) {
 	rsaKey := must(rsa.GenerateKey(rand.Reader, 2048))
 	ecKey := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
 	pkcs1 := tlsSecret("rsa", rsaKey, time.Hour, time.Hour, "a.example")
@@ -96,17 +96,17 @@ func TestParseCertificateKinds(t *testing.T) {
 func TestParseCertificateRefuses(t *testing.T) {
 	ecKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	weak := tlsSecret("weak", must(rsa.GenerateKey(rand.Reader, 1024)), time.Hour, time.Hour, "a.example")
-	many := tlsSecret("many", ecKey, time.Hour, time.Hour, "a.example")
-	many.Data["tls.crt"] = []byte(strings.Repeat(string(many.Data["tls.crt"]), 17))
+	longChain := tlsSecret("many", ecKey, time.Hour, time.Hour, "a.example")
+	longChain.Data["tls.crt"] = []byte(strings.Repeat(string(longChain.Data["tls.crt"]), 17))
 	keyInChain := tlsSecret("key", ecKey, time.Hour, time.Hour, "a.example")
 	keyInChain.Data["tls.crt"] = append(keyInChain.Data["tls.crt"], keyInChain.Data["tls.key"]...)
-	torn := tlsSecret("torn", ecKey, time.Hour, time.Hour, "a.example")
-	torn.Data["tls.key"] = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("hunter2")})
+	corruptKey := tlsSecret("torn", ecKey, time.Hour, time.Hour, "a.example")
+	corruptKey.Data["tls.key"] = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("hunter2")})
 	for want, s := range map[string]*snapshot.Secret{
 		"1024 bits":             weak,
-		"more than 16":          many,
+		"more than 16":          longChain,
 		"write only certificat": keyInChain,
-		"cannot be read":        torn,
+		"cannot be read":        corruptKey,
 	} {
 		_, err := certs.Parse(s)
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -146,21 +146,21 @@ func FuzzParseCertificate(f *testing.F) {
 }
 
 // PEM files must be accepted in the encodings that text editors produce, even if two such files are concatenated.
-func TestPEMAsPeopleSaveIt(t *testing.T) {
+func TestPEMInOtherTextEncodings(t *testing.T) {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	clean := tlsSecret("c", key, time.Hour, time.Hour, "a.example")
 	leaf, private := string(clean.Data["tls.crt"]), string(clean.Data["tls.key"])
 	issuer := &x509.Certificate{KeyUsage: x509.KeyUsageCRLSign, SubjectKeyId: []byte{1}}
 	der := must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{Number: big.NewInt(1)}, issuer, key))
 	crl := string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der}))
-	for name, save := range map[string]func(string) string{
+	for name, encode := range map[string]func(string) string{
 		"BOM":    func(text string) string { return "\uFEFF" + text },
 		"CR":     func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
 		"UTF-16": func(text string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(text, ""), "\x00") },
 	} {
-		two := []byte(save(leaf) + save(leaf))
+		twoCertificates := []byte(encode(leaf) + encode(leaf))
 		s := &snapshot.Secret{Type: core.TLSSecretType, Data: snapshot.SecretData{
-			"tls.crt": two, "tls.key": []byte(save(private)), "ca.crt": two, "ca.crl": []byte(save(crl) + save(crl)),
+			"tls.crt": twoCertificates, "tls.key": []byte(encode(private)), "ca.crt": twoCertificates, "ca.crl": []byte(encode(crl) + encode(crl)),
 		}}
 		if c, err := certs.Parse(s); err != nil || len(c.Model.Chain) != 2 {
 			t.Errorf("%s: the chain is not read whole: %v", name, err)
@@ -169,7 +169,7 @@ func TestPEMAsPeopleSaveIt(t *testing.T) {
 			t.Errorf("%s: the CAs and revocation lists are not read whole: %v", name, err)
 		}
 	}
-	if got, err := pki.RevocationLists(der); err != nil || got != crl {
+	if got, err := pki.ParseRevocationLists(der); err != nil || got != crl {
 		t.Errorf("a revocation list in DER: %v", err)
 	}
 	clean.Data["tls.crt"] = []byte(leaf + strings.Replace(leaf, "MI", "hunter2!", 1))

@@ -32,7 +32,7 @@ func withClass(in *snapshot.Ingress, class string) *snapshot.Ingress {
 	return &changed
 }
 
-func standardClass(name, controller string) *snapshot.IngressClass {
+func defaultIngressClass(name, controller string) *snapshot.IngressClass {
 	return &snapshot.IngressClass{Meta: snapshot.Meta{Key: snapshot.Key{Name: name}}, Controller: controller, Default: true}
 }
 
@@ -47,46 +47,46 @@ func servedNames(r *compose.Result) string {
 // The API server writes the default class into each new Ingress. A cluster's Ingress without a class is therefore older than the
 // default class, and headgate serves it only if it served it before. An Ingress from a manifest file follows the default class.
 func TestTheDefaultClass(t *testing.T) {
-	ours, theirs := standardClass("edge", "headgate.io/ingress"), standardClass("other", "traefik.io/ingress-controller")
-	younger := standardClass("edge2", "headgate.io/ingress")
+	ours, theirs := defaultIngressClass("edge", "headgate.io/ingress"), defaultIngressClass("other", "traefik.io/ingress-controller")
+	younger := defaultIngressClass("edge2", "headgate.io/ingress")
 	younger.Created = time.Unix(1, 0)
 	old := snapshot.Key{Namespace: "shop", Name: "old"}
 	all := []*snapshot.Ingress{withoutClass("manifest", ""), withoutClass("old", "1"), withoutClass("older", "2")}
 	for name, c := range map[string]struct {
-		classes  []*snapshot.IngressClass
-		kept     []snapshot.Key      // classless Ingresses that this host served before
-		noted    *snapshot.Classless // classless Ingresses that any edge host serves
-		always   bool
-		want     string // names of the served Ingresses
-		problems int    // expected number of ClassMissing warnings
-		write    string
+		classes           []*snapshot.IngressClass
+		servedBefore      []snapshot.Key      // classless Ingresses that this host served before
+		sharedRecord      *snapshot.Classless // classless Ingresses that any edge host serves
+		watchWithoutClass bool
+		want              string // names of the served Ingresses
+		problems          int    // expected number of ClassMissing warnings
+		suggestedClass    string
 	}{
 		"ours":                          {classes: []*snapshot.IngressClass{ours}, want: "manifest"},
-		"ours, one served before":       {classes: []*snapshot.IngressClass{ours}, kept: []snapshot.Key{old}, want: "manifest old", problems: 1, write: "edge"},
-		"ours, one served by a host":    {classes: []*snapshot.IngressClass{ours}, noted: &snapshot.Classless{Served: []snapshot.Key{old}}, want: "manifest old", problems: 1, write: "edge"},
-		"ours, all served by a host":    {classes: []*snapshot.IngressClass{ours}, noted: &snapshot.Classless{All: true}, want: "manifest old older", problems: 2, write: "edge"},
-		"two of ours":                   {classes: []*snapshot.IngressClass{ours, younger}, kept: []snapshot.Key{old}, want: "manifest old", problems: 1, write: "edge2"},
-		"somebody else's":               {classes: []*snapshot.IngressClass{theirs}, kept: []snapshot.Key{old}, noted: &snapshot.Classless{All: true}},
-		"none":                          {kept: []snapshot.Key{old}, want: "old", problems: 1, write: "headgate"},
-		"somebody else's, all are ours": {classes: []*snapshot.IngressClass{theirs}, always: true, want: "manifest old older"},
+		"ours, one served before":       {classes: []*snapshot.IngressClass{ours}, servedBefore: []snapshot.Key{old}, want: "manifest old", problems: 1, suggestedClass: "edge"},
+		"ours, one served by a host":    {classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}}, want: "manifest old", problems: 1, suggestedClass: "edge"},
+		"ours, all served by a host":    {classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{All: true}, want: "manifest old older", problems: 2, suggestedClass: "edge"},
+		"two of ours":                   {classes: []*snapshot.IngressClass{ours, younger}, servedBefore: []snapshot.Key{old}, want: "manifest old", problems: 1, suggestedClass: "edge2"},
+		"somebody else's":               {classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old}, sharedRecord: &snapshot.Classless{All: true}},
+		"none":                          {servedBefore: []snapshot.Key{old}, want: "old", problems: 1, suggestedClass: "headgate"},
+		"somebody else's, all are ours": {classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, want: "manifest old older"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := composetest.Defaults()
 			source := o.Sources[0].(ingress.Source)
-			source.WatchWithoutClass = c.always
+			source.WatchWithoutClass = c.watchWithoutClass
 			o.Sources[0] = source
 			b := compose.New(o)
-			b.Remember(compose.Kept{Kept: snapshot.Kept{Classless: c.kept}})
-			r := b.Build(&snapshot.Snapshot{Ingresses: all, IngressClasses: c.classes, Classless: c.noted}, composetest.Now())
+			b.Remember(compose.Kept{Kept: snapshot.Kept{Classless: c.servedBefore}})
+			r := b.Build(&snapshot.Snapshot{Ingresses: all, IngressClasses: c.classes, Classless: c.sharedRecord}, composetest.Now())
 			if got := servedNames(r); got != c.want {
 				t.Errorf("served %q, want %q", got, c.want)
 			}
-			told := slices.DeleteFunc(slices.Clone(r.Problems), func(p problem.Problem) bool { return p.Reason != problem.ClassMissing })
-			if len(told) != c.problems {
-				t.Errorf("problems %v, want %d", told, c.problems)
+			warnings := slices.DeleteFunc(slices.Clone(r.Problems), func(p problem.Problem) bool { return p.Reason != problem.ClassMissing })
+			if len(warnings) != c.problems {
+				t.Errorf("problems %v, want %d", warnings, c.problems)
 			}
-			for _, p := range told {
-				if !p.Warning || !strings.HasSuffix(p.Message, "write ingressClassName: "+c.write) {
+			for _, p := range warnings {
+				if !p.Warning || !strings.HasSuffix(p.Message, "write ingressClassName: "+c.suggestedClass) {
 					t.Errorf("problem %v does not say what to write", p)
 				}
 			}
@@ -96,12 +96,12 @@ func TestTheDefaultClass(t *testing.T) {
 
 // Once headgate has served an Ingress without a class, it keeps serving it until the Ingress names another controller's class. This
 // survives restarts, new options, recreating the class or the Ingress, and adding and removing headgate's own class.
-func TestWhoWasServedWithoutAClassStaysServed(t *testing.T) {
+func TestClasslessIngressStaysServed(t *testing.T) {
 	b := compose.New(composetest.Defaults())
 	old := withoutClass("old", "1")
 	b.Remember(compose.Kept{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
-	with := []*snapshot.IngressClass{standardClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"}}
-	expect := func(step, want string, classes []*snapshot.IngressClass, ingresses ...*snapshot.Ingress) {
+	allClasses := []*snapshot.IngressClass{defaultIngressClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"}}
+	expectServed := func(step, want string, classes []*snapshot.IngressClass, ingresses ...*snapshot.Ingress) {
 		t.Helper()
 		r := b.Build(&snapshot.Snapshot{Ingresses: ingresses, IngressClasses: classes}, time.Unix(1, 0))
 		if got := servedNames(r); got != want {
@@ -124,23 +124,23 @@ func TestWhoWasServedWithoutAClassStaysServed(t *testing.T) {
 		b = compose.New(composetest.Defaults())
 		b.Remember(kept)
 	}
-	expect("at first", "old", with, old)
-	expect("the class is gone", "old", nil, old)
-	expect("the class is back", "old", with, old)
-	expect("the Ingress is gone", "", with)
-	expect("the Ingress is back", "old", with, old)
+	expectServed("at first", "old", allClasses, old)
+	expectServed("the class is gone", "old", nil, old)
+	expectServed("the class is back", "old", allClasses, old)
+	expectServed("the Ingress is gone", "", allClasses)
+	expectServed("the Ingress is back", "old", allClasses, old)
 	b = b.Renew(composetest.Defaults())
-	expect("other options", "old", with, old)
+	expectServed("other options", "old", allClasses, old)
 	restart()
-	expect("after a restart", "old", with, old)
-	expect("with our class", "old", with, withClass(old, "edge"))
+	expectServed("after a restart", "old", allClasses, old)
+	expectServed("with our class", "old", allClasses, withClass(old, "edge"))
 	restart()
-	expect("with our class after a restart", "old", with, withClass(old, "edge"))
-	expect("our class was taken back", "old", with, old)
+	expectServed("with our class after a restart", "old", allClasses, withClass(old, "edge"))
+	expectServed("our class was taken back", "old", allClasses, old)
 	restart()
-	expect("our class was taken back before a restart", "old", with, old)
-	expect("with another class", "", with, withClass(old, "other"))
-	expect("the other class was taken back", "", with, old)
+	expectServed("our class was taken back before a restart", "old", allClasses, old)
+	expectServed("with another class", "", allClasses, withClass(old, "other"))
+	expectServed("the other class was taken back", "", allClasses, old)
 	restart()
-	expect("the other class was taken back before a restart", "", with, old)
+	expectServed("the other class was taken back before a restart", "", allClasses, old)
 }

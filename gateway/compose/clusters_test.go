@@ -45,7 +45,7 @@ func setWebEndpoint(w *composetest.World, address string) {
 
 // expectEndpoints builds the model and checks the endpoints of shop/web. Each is written as "address cluster=weight", or as the
 // address alone if only the home cluster takes part. It also checks that the incremental build equals a full build.
-func (c *twoClusters) expect(peers string) *compose.Result {
+func (c *twoClusters) expectEndpoints(want string) *compose.Result {
 	c.t.Helper()
 	c.blue.Snapshot = new(*c.blue.Snapshot)
 	c.blue.Snapshot.Clusters = []*snapshot.Cluster{
@@ -66,8 +66,8 @@ func (c *twoClusters) expect(peers string) *compose.Result {
 		}
 		got = append(got, text)
 	}
-	if strings.Join(got, ", ") != peers {
-		c.t.Fatalf("the peers are %q, want %q", got, peers)
+	if strings.Join(got, ", ") != want {
+		c.t.Fatalf("the peers are %q, want %q", got, want)
 	}
 	return r
 }
@@ -79,24 +79,24 @@ const (
 
 func TestAnotherClusterAddsEndpoints(t *testing.T) {
 	c := newTwoClusters(t)
-	c.expect(blueAndGreen)
+	c.expectEndpoints(blueAndGreen)
 	c.share.Weight = 10
-	c.expect("10.1.0.1:80 blue=90, 10.2.0.1:8080 green=10")
+	c.expectEndpoints("10.1.0.1:80 blue=90, 10.2.0.1:8080 green=10")
 	setWebEndpoint(c.green, "10.2.0.2")
-	c.expect("10.1.0.1:80 blue=90, 10.2.0.2:8080 green=10")
+	c.expectEndpoints("10.1.0.1:80 blue=90, 10.2.0.2:8080 green=10")
 	c.green.Put("Service shop/web", nil)
-	c.expect("10.1.0.1:80 blue=90")
+	c.expectEndpoints("10.1.0.1:80 blue=90")
 	c.namespaces = []string{"blog"}
-	c.expect(onlyBlue)
+	c.expectEndpoints(onlyBlue)
 }
 
 func TestAServerThatBothClustersListStaysInUse(t *testing.T) {
 	c := newTwoClusters(t)
 	c.green.Spec("Service shop/web", "ports: [{port: 80}]")
 	setWebEndpoint(c.green, "10.1.0.1")
-	c.expect("10.1.0.1:80 blue=100")
+	c.expectEndpoints("10.1.0.1:80 blue=100")
 	c.share.Weight = 100
-	c.expect("10.1.0.1:80 green=100")
+	c.expectEndpoints("10.1.0.1:80 green=100")
 }
 
 // A Service that authenticates requests (auth-url) uses only the home cluster by default. The annotation headgate.io/clusters on the
@@ -106,45 +106,45 @@ func TestServicesThatStayInTheHome(t *testing.T) {
 	annotate := func(w *composetest.World, value string) {
 		w.Apply("Service shop/web", "{metadata: {annotations: {headgate.io/clusters: "+value+"}}, spec: {ports: [{port: 80}]}}")
 	}
-	c.expect(blueAndGreen)
+	c.expectEndpoints(blueAndGreen)
 	c.routeToWeb("admin", "nginx.ingress.kubernetes.io/auth-url: 'http://web.shop.svc/check'")
-	c.expect(onlyBlue)
+	c.expectEndpoints(onlyBlue)
 	c.blue.Put("Ingress shop/admin", nil)
-	c.expect(blueAndGreen)
+	c.expectEndpoints(blueAndGreen)
 
 	c.routeToWeb("admin", "nginx.ingress.kubernetes.io/auth-url: 'http://web.shop.svc/check'")
 	annotate(c.blue, "all")
-	c.expect(blueAndGreen)
+	c.expectEndpoints(blueAndGreen)
 	annotate(c.blue, "hme") // A misspelled value is treated like "home".
-	c.expect(onlyBlue)
+	c.expectEndpoints(onlyBlue)
 	annotate(c.blue, "home")
 	annotate(c.green, "all") // another cluster cannot opt in by itself
-	c.expect(onlyBlue)
+	c.expectEndpoints(onlyBlue)
 }
 
 func TestAnotherClusterCannotAddDeniedAddresses(t *testing.T) {
 	c := newTwoClusters(t)
 	c.share.Weight = 50
 	setWebEndpoint(c.green, "224.0.0.1")
-	r := c.expect("10.1.0.1:80 blue=50")
+	r := c.expectEndpoints("10.1.0.1:80 blue=50")
 	if len(r.Problems) != 1 || r.Problems[0].Object.Kind != "Service" || !strings.Contains(r.Problems[0].Message, "in cluster green") {
 		t.Errorf("want one problem of the home's Service that names green, got %v", r.Problems)
 	}
 }
 
 // A companion is a second Service that provides a NodePort through which the pods of the original Service can be reached.
-func TestACompanionLendsItsNodePort(t *testing.T) {
+func TestBackendUsesTheNodePortOfItsCompanionService(t *testing.T) {
 	c := newTwoClusters(t)
-	c.expect(blueAndGreen)
+	c.expectEndpoints(blueAndGreen)
 	for i, w := range []*composetest.World{c.blue, c.green} {
 		w.Apply("Service shop/headgate-np-web", `{metadata: {name: headgate-np-web, labels: {headgate.io/companion-of: web}},
   spec: {type: NodePort, externalTrafficPolicy: Local, ports: [{port: 80, nodePort: 31000}]}}`)
-		if b := c.expect(blueAndGreen).Backends.Slice()[i]; !b.Companion || b.NodePort != 31000 || !b.Local {
-			t.Errorf("the companion is not used: %+v", b.Terms)
+		if b := c.expectEndpoints(blueAndGreen).Backends.Slice()[i]; !b.Companion || b.NodePort != 31000 || !b.Local {
+			t.Errorf("the companion is not used: %+v", b.BackendSettings)
 		}
 		w.Put("Service shop/headgate-np-web", nil)
-		if b := c.expect(blueAndGreen).Backends.Slice()[i]; b.NodePort != 0 {
-			t.Errorf("the NodePort of a deleted companion is still used: %+v", b.Terms)
+		if b := c.expectEndpoints(blueAndGreen).Backends.Slice()[i]; b.NodePort != 0 {
+			t.Errorf("the NodePort of a deleted companion is still used: %+v", b.BackendSettings)
 		}
 	}
 }
@@ -152,7 +152,7 @@ func TestACompanionLendsItsNodePort(t *testing.T) {
 func TestBalancedCookiesGetAKeyWithSeveralClusters(t *testing.T) {
 	c := newTwoClusters(t)
 	c.routeToWeb("sticky", "nginx.ingress.kubernetes.io/affinity: cookie")
-	for u := range c.expect(blueAndGreen).Model.Upstreams.All() {
+	for u := range c.expectEndpoints(blueAndGreen).Model.Upstreams.All() {
 		if u.Cookie != nil && u.Cookie.Key != "" {
 			return
 		}

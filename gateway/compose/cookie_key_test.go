@@ -16,11 +16,11 @@ func TestCookieKey(t *testing.T) {
 	const uid = "6f9619ff-8b86-4d01-b42d-00c04fc964ff"
 	cookie := func(mode, uid string) *model.Cookie {
 		t.Helper()
-		s := oneService(nil, map[string]map[string]string{"a": {"affinity": "cookie", "affinity-mode": mode}})
+		s := snapshotWithOneService(nil, map[string]map[string]string{"a": {"affinity": "cookie", "affinity-mode": mode}})
 		s.Services[0].UID = uid
 		source := ingress.Source{ControllerNames: []string{"us"}, AnnotationPrefix: "nginx.ingress.kubernetes.io"}
 		result := New(Options{Sources: []claim.Source{source}}).Build(s, time.Unix(0, 0))
-		_, u := routeOf(t, result.Model, "a")
+		_, u := routeAndUpstream(t, result.Model, "a")
 		if u.Cookie == nil {
 			t.Fatalf("%s: no cookie", mode)
 		}

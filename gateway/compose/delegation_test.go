@@ -26,19 +26,19 @@ func newDelegatedWorld(t *testing.T, policies string) policyWorld {
 	w := newPolicyWorld(t)
 	const all = "allowedRoutes: {namespaces: {from: All}}"
 	w.Spec("EdgePolicy p/paths", teamPaths)
-	w.named("Gateway p/edge", policies, "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP, "+all+"},"+
+	w.putWithPolicies("Gateway p/edge", policies, "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP, "+all+"},"+
 		" {name: tls, port: 8443, protocol: TLS, tls: {mode: Passthrough}, "+all+"}]")
 	return w
 }
 
-func (w policyWorld) teamRoute(name, hosts, match string) {
+func (w policyWorld) putTeamRoute(name, hosts, match string) {
 	w.Spec(name, "parentRefs: [{name: edge, namespace: p}]", "hostnames: ["+hosts+"]", "rules: [{matches: ["+match+"], "+toApp+"}]")
 }
 
 func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 	regex := func(pattern string) string { return "{path: {type: RegularExpression, value: '" + pattern + "'}}" }
 	// Each case is a route in the namespace a. deniedPath is the path that the problem must name, or "" if the route is allowed.
-	for _, c := range []struct{ kind, hosts, match, withheld string }{
+	for _, c := range []struct{ kind, hosts, match, deniedPath string }{
 		{"HTTPRoute", "x.example", "{path: {value: /blog}}", ""},
 		{"HTTPRoute", "x.example", "{path: {value: /blog/payment}}", ""},
 		{"HTTPRoute", "x.example", "{path: {type: Exact, value: /blog/}}", ""},
@@ -69,16 +69,16 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		{"GRPCRoute", "x.example", "{method: {method: Get}}", "/"},
 	} {
 		w := newDelegatedWorld(t, "paths")
-		w.teamRoute(c.kind+" a/r", c.hosts, c.match)
+		w.putTeamRoute(c.kind+" a/r", c.hosts, c.match)
 		r := w.Build()
 		route, problems := r.Model.Hosts[0].Routes[0], string(composetest.Problems(r))
-		if c.withheld == "" {
+		if c.deniedPath == "" {
 			if strings.Contains(problems+route.Unavailable, "delegate") {
 				t.Errorf("%s on %q is refused: %s", c.match, c.hosts, problems)
 			}
 			continue
 		}
-		want := `EdgePolicy p/paths does not delegate "` + c.withheld + `" of host "x.example" to namespace a`
+		want := `EdgePolicy p/paths does not delegate "` + c.deniedPath + `" of host "x.example" to namespace a`
 		if !route.Match.Vague || len(route.Backends) > 0 || !strings.Contains(problems, want+"; write a path below /blog or /pkg.Blog or /shop") {
 			t.Errorf("%s on %q: want %s, got %+v\n%s", c.match, c.hosts, want, route, problems)
 		}
@@ -88,42 +88,42 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 func TestDelegationFollowsItsPolicy(t *testing.T) {
 	w := newDelegatedWorld(t, "paths")
 	w.Spec("Service p/app", "ports: [{port: 80}]")
-	w.teamRoute("HTTPRoute p/owner", "x.example", "{path: {value: /blog/pay}}")
-	w.teamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}, {path: {value: /news}}")
-	r := w.serves("/blog", "/blog/pay", "/news closed")
+	w.putTeamRoute("HTTPRoute p/owner", "x.example", "{path: {value: /blog/pay}}")
+	w.putTeamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}, {path: {value: /news}}")
+	r := w.expectRoutes("/blog", "/blog/pay", "/news closed")
 	if got := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status.Parents[0].Conditions[1]; got.Reason != "PathNotDelegated" {
 		t.Errorf("the route has %+v", got)
 	}
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/news: [a]}}]")
-	w.serves("/blog closed", "/blog/pay", "/news")
+	w.expectRoutes("/blog closed", "/blog/pay", "/news")
 	// A path without a leading slash makes the policy invalid, so all routes fail closed.
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {news: [b]}}]")
-	w.serves("/blog closed", "/blog/pay closed", "/news closed")
+	w.expectRoutes("/blog closed", "/blog/pay closed", "/news closed")
 }
 
 // An Ingress, a server alias or a TLSRoute takes over a whole hostname, so its namespace needs the delegation of "/".
 func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	w := newDelegatedWorld(t, "")
 	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "paths"}}}
-	w.ingress("a/i", "/blog", "")
-	w.named("Ingress a/alias", "", "ingressClassName: headgate, rules: [{host: y.example, http: {paths: [{path: /y, pathType: Prefix, backend: "+appPort+"}]}}]", "server-alias: x.example")
+	w.putIngress("a/i", "/blog", "")
+	w.putWithPolicies("Ingress a/alias", "", "ingressClassName: headgate, rules: [{host: y.example, http: {paths: [{path: /y, pathType: Prefix, backend: "+appPort+"}]}}]", "server-alias: x.example")
 	w.Spec("TLSRoute a/t", "parentRefs: [{name: edge, namespace: p}]", "hostnames: [x.example]", "rules: [{"+toApp+"}]")
-	w.serves("/y")
-	w.reports("an Ingress needs the whole host", "a TLSRoute needs the whole host")
+	w.expectRoutes("/y")
+	w.expectProblems("an Ingress needs the whole host", "a TLSRoute needs the whole host")
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/: [a]}}]")
-	if r := w.serves("/blog", "/y"); strings.Contains(string(composetest.Problems(r)), "delegate") {
+	if r := w.expectRoutes("/blog", "/y"); strings.Contains(string(composetest.Problems(r)), "delegate") {
 		t.Errorf("%s", composetest.Problems(r))
 	}
 }
 
 // A team that could respond to ACME challenges could get a certificate for the whole hostname. Its solver Ingress is therefore added
 // to the Gateway's listener only if the challenge path is delegated to it.
-func TestATeamAnswersNoChallengeOutsideItsPaths(t *testing.T) {
+func TestACMEChallengePathNeedsDelegation(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/token"
 	w := newDelegatedWorld(t, "paths")
-	w.teamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}")
-	w.ingress("a/solver", challenge, "")
-	onListener := func(want ...string) {
+	w.putTeamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}")
+	w.putIngress("a/solver", challenge, "")
+	expectListenerPaths := func(want ...string) {
 		t.Helper()
 		var got []string
 		for _, host := range w.Build().Model.Hosts {
@@ -135,17 +135,17 @@ func TestATeamAnswersNoChallengeOutsideItsPaths(t *testing.T) {
 			t.Errorf("the listener has %q, want %q", got, want)
 		}
 	}
-	onListener("/blog")
+	expectListenerPaths("/blog")
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/blog: [a], /.well-known: [a]}}]")
-	onListener(challenge, "/blog")
+	expectListenerPaths(challenge, "/blog")
 }
 
 // An older Ingress normally wins a hostname against an HTTPRoute. It must not bypass delegation in this way if the Gateway is in
 // headgate's own namespace.
 func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testing.T) {
 	for _, c := range []struct {
-		name, own, host, namespace string
-		kept                       bool
+		name, headgateNamespace, ingressHost, ingressNamespace string
+		routeKeepsHost                                         bool
 	}{
 		{"a team", "p", "x.example", "a", true},
 		{"a wildcard of a team", "p", "'*.example'", "a", true},
@@ -154,23 +154,23 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 		{"anybody's Gateway", "headgate-system", "x.example", "a", false},
 	} {
 		w := newDelegatedWorld(t, "paths")
-		w.Options.OwnNamespace, w.Options.Addresses.Pools = c.own, nil // without a pool, the Gateway shares the address of Ingresses
-		w.Spec("Ingress "+c.namespace+"/old", "ingressClassName: headgate", "rules: [{host: "+c.host+", http: {paths: [{path: /, pathType: Prefix, backend: "+appPort+"}]}}]")
-		w.teamRoute("HTTPRoute pay/r", "x.example", "{path: {value: /blog/pay}}")
-		keeps := func(step string, want bool) {
+		w.Options.OwnNamespace, w.Options.Addresses.Pools = c.headgateNamespace, nil // without a pool, the Gateway shares the address of Ingresses
+		w.Spec("Ingress "+c.ingressNamespace+"/old", "ingressClassName: headgate", "rules: [{host: "+c.ingressHost+", http: {paths: [{path: /, pathType: Prefix, backend: "+appPort+"}]}}]")
+		w.putTeamRoute("HTTPRoute pay/r", "x.example", "{path: {value: /blog/pay}}")
+		expectRouteKeepsHost := func(step string, want bool) {
 			t.Helper()
 			r := w.Build()
 			got := slices.ContainsFunc(r.Model.Gateways.Ports, func(p *model.Port) bool { return p.Kept["x.example"] != "" })
-			if problems := string(composetest.Problems(r)); got != want || want && c.host == "x.example" && !strings.Contains(problems, "an Ingress needs the whole host") {
+			if problems := string(composetest.Problems(r)); got != want || want && c.ingressHost == "x.example" && !strings.Contains(problems, "an Ingress needs the whole host") {
 				t.Errorf("%s, %s: the route keeps its host: %t\n%s", c.name, step, got, problems)
 			}
 		}
-		keeps("at first", c.kept)
+		expectRouteKeepsHost("at first", c.routeKeepsHost)
 		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {blog: [a]}}]")
-		keeps("while the policy is invalid", c.kept)
+		expectRouteKeepsHost("while the policy is invalid", c.routeKeepsHost)
 		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/: [a, b, pay]}}]")
-		keeps("with all paths delegated", false)
+		expectRouteKeepsHost("with all paths delegated", false)
 		w.Spec("EdgePolicy p/paths", teamPaths)
-		keeps("at last", c.kept)
+		expectRouteKeepsHost("at last", c.routeKeepsHost)
 	}
 }

@@ -12,14 +12,14 @@ import (
 // Endpoints with the address of the edge host or of an API server are removed from their upstreams, and return once the addresses are
 // allowed again. The snapshot has two upstreams with five endpoints each, in 10.0.0.x and 10.0.1.x.
 func TestRefuseAddresses(t *testing.T) {
-	s := cluster(2)
+	s := snapshotWithHosts(2)
 	b := compose.New(composetest.Defaults())
 	first := b.Build(s, composetest.Now())
 	if n := len(first.Model.Upstreams.Slice()[0].Peers); n != 5 || len(first.Problems) != 0 {
 		t.Fatalf("%d peers, problems %v", n, first.Problems)
 	}
-	own, server := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.1.2")
-	b.RefuseAddresses([]netip.Addr{own}, []netip.Addr{server}, nil)
+	hostAddress, apiServer := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.1.2")
+	b.RefuseAddresses([]netip.Addr{hostAddress}, []netip.Addr{apiServer}, nil)
 	second := b.Build(s, composetest.Now())
 	for i, upstream := range second.Model.Upstreams.Slice() {
 		if len(upstream.Peers) != 4 {
@@ -29,7 +29,7 @@ func TestRefuseAddresses(t *testing.T) {
 			t.Errorf("problem %v", p)
 		}
 	}
-	b.RefuseAddresses([]netip.Addr{own}, []netip.Addr{server}, nil)
+	b.RefuseAddresses([]netip.Addr{hostAddress}, []netip.Addr{apiServer}, nil)
 	if third := b.Build(s, composetest.Now()); third.Model.Upstreams.Slice()[0] != second.Model.Upstreams.Slice()[0] {
 		t.Error("an upstream was rebuilt although the refused addresses did not change")
 	}

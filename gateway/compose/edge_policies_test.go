@@ -40,7 +40,7 @@ func newPolicyWorld(t *testing.T) policyWorld {
 
 // putWithPolicies creates or replaces an object that references policies. annotations are additional ingress-nginx annotations without
 // their prefix, written as "name: value".
-func (w policyWorld) named(name, policies, spec string, annotations ...string) {
+func (w policyWorld) putWithPolicies(name, policies, spec string, annotations ...string) {
 	all := "headgate.io/policies: '" + policies + "'"
 	for _, a := range annotations {
 		all += ", nginx.ingress.kubernetes.io/" + a
@@ -48,12 +48,12 @@ func (w policyWorld) named(name, policies, spec string, annotations ...string) {
 	w.Apply(name, "{metadata: {annotations: {"+all+"}}, spec: {"+spec+"}}")
 }
 
-func (w policyWorld) ingress(name, path, policies string, annotations ...string) {
-	w.named("Ingress "+name, policies, "ingressClassName: headgate, rules: [{host: x.example, http: {paths: [{path: "+path+", pathType: Prefix, backend: "+appPort+"}]}}]", annotations...)
+func (w policyWorld) putIngress(name, path, policies string, annotations ...string) {
+	w.putWithPolicies("Ingress "+name, policies, "ingressClassName: headgate, rules: [{host: x.example, http: {paths: [{path: "+path+", pathType: Prefix, backend: "+appPort+"}]}}]", annotations...)
 }
 
-func (w policyWorld) gateway(policies string) {
-	w.named("Gateway a/edge", policies, "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}, {name: tcp, port: 25, protocol: TCP}]")
+func (w policyWorld) putGateway(policies string) {
+	w.putWithPolicies("Gateway a/edge", policies, "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}, {name: tcp, port: 25, protocol: TCP}]")
 }
 
 // policyRule returns an HTTPRoute rule that references a policy.
@@ -63,7 +63,7 @@ func policyRule(path, policy string) string {
 
 // expectRoutes builds the model and expects one line for each route. A line has the path, followed by "closed" or by each filter with
 // the policies that it comes from, as in "/ clients:a/office". It also checks that the incremental build equals a full build.
-func (w policyWorld) serves(want ...string) *compose.Result {
+func (w policyWorld) expectRoutes(want ...string) *compose.Result {
 	w.t.Helper()
 	r := w.Build()
 	var got []string
@@ -90,7 +90,7 @@ func (w policyWorld) serves(want ...string) *compose.Result {
 	return r
 }
 
-func (w policyWorld) reports(texts ...string) {
+func (w policyWorld) expectProblems(texts ...string) {
 	w.t.Helper()
 	problems := string(composetest.Problems(w.Build()))
 	for _, text := range texts {
@@ -102,18 +102,18 @@ func (w policyWorld) reports(texts ...string) {
 
 // Policies are attached at four levels: configuration, Gateway, route and rule. The IP allow-lists (clients) of all levels apply, but
 // only the most specific circuit breaker does.
-func TestChecksAddUpAndTheNearestBlockWins(t *testing.T) {
+func TestAllChecksApplyAndTheMostSpecificBlockWins(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "base"}}, {Use: snapshot.Key{Namespace: "p", Name: "gone"}, Namespaces: []string{"b*"}}}
 	w.Spec("EdgePolicy p/base", officeOnly, "breaker: {pause: 1m}")
 	for _, name := range []string{"edge", "route", "rule"} {
 		w.Spec("EdgePolicy a/"+name, officeOnly, "breaker: {pause: 1m}")
 	}
-	w.gateway("edge")
-	w.named("HTTPRoute a/r", "route", "parentRefs: [{name: edge}], rules: ["+policyRule("/again", "edge")+", "+policyRule("/own", "rule")+", {"+toApp+"}]")
-	w.ingress("a/i", "/ingress", "")
+	w.putGateway("edge")
+	w.putWithPolicies("HTTPRoute a/r", "route", "parentRefs: [{name: edge}], rules: ["+policyRule("/again", "edge")+", "+policyRule("/own", "rule")+", {"+toApp+"}]")
+	w.putIngress("a/i", "/ingress", "")
 	const outer = " clients:p/base:a/edge:a/route"
-	r := w.serves("/ breaker:a/route"+outer, "/again breaker:a/edge"+outer, "/ingress breaker:p/base clients:p/base", "/own breaker:a/rule"+outer+":a/rule")
+	r := w.expectRoutes("/ breaker:a/route"+outer, "/again breaker:a/edge"+outer, "/ingress breaker:p/base clients:p/base", "/own breaker:a/rule"+outer+":a/rule")
 	var users []int
 	for _, status := range r.Policies {
 		users = append(users, status.Users)
@@ -123,28 +123,28 @@ func TestChecksAddUpAndTheNearestBlockWins(t *testing.T) {
 	}
 }
 
-func TestAPolicyClosesUntilItCanBeServed(t *testing.T) {
+func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 	w := newPolicyWorld(t)
-	w.gateway("")
-	w.ingress("a/i", "/ingress", "p/login")
-	w.named("HTTPRoute a/r", "p/login", "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
-	closed := func(reason string) {
+	w.putGateway("")
+	w.putIngress("a/i", "/ingress", "p/login")
+	w.putWithPolicies("HTTPRoute a/r", "p/login", "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
+	expectClosed := func(reason string) {
 		t.Helper()
-		r := w.serves("/ closed", "/ingress closed")
+		r := w.expectRoutes("/ closed", "/ingress closed")
 		if got := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status.Parents[0].Conditions[1]; got.Reason != reason {
 			t.Errorf("the route has %+v, want %s", got, reason)
 		}
 	}
-	closed("PolicyNotFound")
+	expectClosed("PolicyNotFound")
 	w.Spec("EdgePolicy p/login", withKeys)
-	closed("PolicyNotShared")
+	expectClosed("PolicyNotShared")
 	w.Spec("EdgePolicy p/login", withKeys, "shareWith: [a]")
 	w.Apply("Secret a/keys", someKeys) // This Secret is not in the policy's namespace, so it does not count.
-	closed("PolicyNotReady")
-	w.reports("there is no Secret p/keys")
+	expectClosed("PolicyNotReady")
+	w.expectProblems("there is no Secret p/keys")
 
 	w.Apply("Secret p/keys", someKeys)
-	before := w.serves("/ authenticate:p/login", "/ingress authenticate:p/login").Model.Shared
+	before := w.expectRoutes("/ authenticate:p/login", "/ingress authenticate:p/login").Model.Shared
 	// Change the last digit of the API key. The shared list of keys must get a new name.
 	w.Apply("Secret p/keys", someKeys[:len(someKeys)-1]+"4}")
 	if after := w.Build().Model.Shared; len(before) != 1 || len(after) != 1 || before[0].Name == after[0].Name {
@@ -152,9 +152,9 @@ func TestAPolicyClosesUntilItCanBeServed(t *testing.T) {
 	}
 	// The authenticate block is misplaced outside spec.
 	w.Apply("EdgePolicy p/login", "{spec: {shareWith: [a]}, "+withKeys+"}")
-	closed("PolicyNotReady")
+	expectClosed("PolicyNotReady")
 	w.Put("EdgePolicy p/login", nil)
-	closed("PolicyNotFound")
+	expectClosed("PolicyNotFound")
 	if r := w.Build(); len(r.Model.Shared)+len(r.PeerSecrets)+len(r.Policies) > 0 {
 		t.Errorf("the policy has left %v, %v, %v", r.Model.Shared, r.PeerSecrets, r.Policies)
 	}
@@ -162,27 +162,27 @@ func TestAPolicyClosesUntilItCanBeServed(t *testing.T) {
 
 // After an invalid edit, the last good version of a policy is served only if the edit cannot have changed access control.
 func TestLastGoodVersionOfAPolicy(t *testing.T) {
-	const served, wrong = "/ breaker:a/p clients:a/p", "breaker: {pause: soon}"
+	const served, invalidBreaker = "/ breaker:a/p clients:a/p", "breaker: {pause: soon}"
 	for edit, want := range map[string]string{
-		officeOnly + ", " + wrong:                               served,
-		officeOnly + ", breaker: {pause: 1m, allow: [{}]}":      "/ closed",
-		officeOnly + ", breaker: {pause: {allow: 1}}":           "/ closed",
-		officeOnly + ", except: [{path: /a}], " + wrong:         "/ closed",
-		officeOnly + ", shareWith: [b], " + wrong:               "/ closed",
-		officeOnly + ", maintenance: {}, " + wrong:              "/ closed",
-		officeOnly + ", breaker: {pause: 1m}, authenticate: []": "/ closed",
-		"clients: {allow: [192.0.2.0/25]}, " + wrong:            "/ closed",
-		"clients: {allow: [192.0.2.0/33]}":                      "/ closed",
-		"":                                                      "/ closed",
+		officeOnly + ", " + invalidBreaker:                       served,
+		officeOnly + ", breaker: {pause: 1m, allow: [{}]}":       "/ closed",
+		officeOnly + ", breaker: {pause: {allow: 1}}":            "/ closed",
+		officeOnly + ", except: [{path: /a}], " + invalidBreaker: "/ closed",
+		officeOnly + ", shareWith: [b], " + invalidBreaker:       "/ closed",
+		officeOnly + ", maintenance: {}, " + invalidBreaker:      "/ closed",
+		officeOnly + ", breaker: {pause: 1m}, authenticate: []":  "/ closed",
+		"clients: {allow: [192.0.2.0/25]}, " + invalidBreaker:    "/ closed",
+		"clients: {allow: [192.0.2.0/33]}":                       "/ closed",
+		"":                                                       "/ closed",
 	} {
 		w := newPolicyWorld(t)
-		w.ingress("a/i", "/", "p")
+		w.putIngress("a/i", "/", "p")
 		w.Spec("EdgePolicy a/p", officeOnly, "breaker: {pause: 1m}")
-		w.serves(served)
+		w.expectRoutes(served)
 		w.Spec("EdgePolicy a/p", edit)
-		w.serves(want)
+		w.expectRoutes(want)
 		w.Restart()
-		w.serves(want)
+		w.expectRoutes(want)
 		w.Put("EdgePolicy a/p", nil)
 		w.Build()
 		if kept := w.Restart().EdgePolicies; len(kept) > 0 {
@@ -193,25 +193,25 @@ func TestLastGoodVersionOfAPolicy(t *testing.T) {
 
 // An edit changes the policy of an object and also makes the object invalid. The object must never be served without the policy p.
 func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
-	const wrong = "load-balance: fastest"
+	const invalidAnnotation = "load-balance: fastest"
 	const invalidRule = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
 	// The columns are: the policy before the edit, the policy after it, and the expected route of the Ingress.
 	for _, c := range [][3]string{{"", "p", "closed"}, {"q", "p", "closed"}, {"p", "p", "clients:a/p"}, {"p", "", "clients:a/p"}} {
 		w := newPolicyWorld(t)
 		w.Spec("EdgePolicy a/p", officeOnly)
 		w.Spec("EdgePolicy a/q", officeOnly)
-		w.ingress("a/i", "/", c[0])
+		w.putIngress("a/i", "/", c[0])
 		w.Build()
-		w.ingress("a/i", "/", c[1], wrong)
-		w.serves("/ " + c[2])
+		w.putIngress("a/i", "/", c[1], invalidAnnotation)
+		w.expectRoutes("/ " + c[2])
 		w.Restart()
-		w.serves("/ " + c[2])
+		w.expectRoutes("/ " + c[2])
 
 		w.Put("Ingress a/i", nil)
-		w.gateway("")
-		w.named("HTTPRoute a/r", c[0], "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
+		w.putGateway("")
+		w.putWithPolicies("HTTPRoute a/r", c[0], "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
 		w.Build()
-		w.named("HTTPRoute a/r", c[1], "parentRefs: [{name: edge}], rules: [{"+toApp+"}, "+invalidRule+"]")
+		w.putWithPolicies("HTTPRoute a/r", c[1], "parentRefs: [{name: edge}], rules: [{"+toApp+"}, "+invalidRule+"]")
 		for _, route := range w.Build().Model.Hosts[0].Routes {
 			if !slices.Equal(route.Policies, []string{"a/p"}) {
 				t.Errorf("from %q to %q: %s has the policies %q", c[0], c[1], route.Match.Path.Value, route.Policies)
@@ -224,8 +224,8 @@ func TestAMisspelledAnnotationCloses(t *testing.T) {
 	for _, name := range []string{"headgate.io/policy", "Headgate.io/Policies", "hedgate.io/policies", "headgate.io/edge-policies", "nginx.ingress.kubernetes.io/policies"} {
 		w := newPolicyWorld(t)
 		w.Apply("Ingress a/i", "{metadata: {annotations: {"+name+": p}}, spec: {ingressClassName: headgate, defaultBackend: "+appPort+"}}")
-		w.serves("/ closed")
-		w.reports("write headgate.io/policies")
+		w.expectRoutes("/ closed")
+		w.expectProblems("write headgate.io/policies")
 		if problems := string(composetest.Problems(w.Build())); strings.Contains(problems, "served without") {
 			t.Errorf("%s is said to be served:\n%s", name, problems)
 		}
@@ -247,27 +247,27 @@ func TestAMisplacedAnnotationCloses(t *testing.T) {
 		if name != "Ingress a/i" {
 			w.Spec("Gateway a/edge", gateway)
 			w.Spec("HTTPRoute a/r", route)
-			w.serves("/")
+			w.expectRoutes("/")
 		}
 		w.Apply(name, text)
-		w.serves("/ closed")
-		w.reports("move it to metadata.annotations")
+		w.expectRoutes("/ closed")
+		w.expectProblems("move it to metadata.annotations")
 	}
 }
 
 // Policies cannot check TCP or TLS passthrough traffic, so a policy with a check, or a missing policy, must block that traffic.
-func TestWhatCannotBeCheckedIsNotServed(t *testing.T) {
+func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: w.Options.Listeners[0].Address})
 	w.Spec("EdgePolicy a/check", officeOnly)
 	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
 	for _, c := range []struct {
-		ofGateway, own string
-		served         bool
+		gatewayPolicy, routePolicy string
+		served                     bool
 	}{{"fast", "fast", true}, {"check", "", false}, {"", "check", false}, {"", "", true}, {"gone", "", false}} {
-		w.gateway(c.ofGateway)
-		w.named("TCPRoute a/tcp", c.own, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
-		w.ingress("a/i", "/", c.own+filter.Either(c.own == "", c.ofGateway, ""), "ssl-passthrough: 'true'")
+		w.putGateway(c.gatewayPolicy)
+		w.putWithPolicies("TCPRoute a/tcp", c.routePolicy, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
+		w.putIngress("a/i", "/", c.routePolicy+filter.Either(c.routePolicy == "", c.gatewayPolicy, ""), "ssl-passthrough: 'true'")
 		m := w.Build().Model
 		forwarded := slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return s.Name == "tcp" && s.Backends[0].Upstream != "" })
 		if forwarded != c.served || m.Hosts[0].Passthrough != c.served {
@@ -281,21 +281,21 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Spec("EdgePolicy a/check", officeOnly)
 	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
-	w.ingress("a/main", "/", "fast")
-	w.ingress("a/canary", "/", "check", "canary: 'true'", "canary-weight: '50'")
-	w.serves("/ breaker:a/fast")
-	w.reports("the canary gets no requests")
-	w.ingress("a/main", "/", "check")
-	w.serves("/ canary clients:a/check")
+	w.putIngress("a/main", "/", "fast")
+	w.putIngress("a/canary", "/", "check", "canary: 'true'", "canary-weight: '50'")
+	w.expectRoutes("/ breaker:a/fast")
+	w.expectProblems("the canary gets no requests")
+	w.putIngress("a/main", "/", "check")
+	w.expectRoutes("/ canary clients:a/check")
 
 	// Now both are ordinary Ingresses. The older one wins the path, but fails closed unless its policy has a check too.
-	w.ingress("a/canary", "/", "check")
-	w.serves("/ clients:a/check")
-	w.ingress("a/main", "/", "fast")
-	w.serves("/ closed")
+	w.putIngress("a/canary", "/", "check")
+	w.expectRoutes("/ clients:a/check")
+	w.putIngress("a/main", "/", "fast")
+	w.expectRoutes("/ closed")
 
-	w.ingress("a/canary", "/.well-known/acme-challenge/token", "check")
-	w.reports("add {path: /.well-known/acme-challenge} to its except")
+	w.putIngress("a/canary", "/.well-known/acme-challenge/token", "check")
+	w.expectProblems("add {path: /.well-known/acme-challenge} to its except")
 }
 
 // A rate limit on the Ingress that serves a path does not replace the access control that a competing Ingress asks for.
@@ -305,15 +305,15 @@ func TestALimitIsNoSubstituteForAnotherCheck(t *testing.T) {
 	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: "limit"}}}
 	w.Spec("EdgePolicy a/limit", "limits: [{requests: 5, per: second, by: address}]")
 	w.Spec("EdgePolicy a/check", officeOnly)
-	w.ingress("a/main", "/", "")
-	w.ingress("a/next", "/", "", "canary: 'true'", "canary-weight: '50'", "configuration-snippet: 'deny all;'")
-	w.serves(limited)
-	w.reports("the canary gets no requests")
+	w.putIngress("a/main", "/", "")
+	w.putIngress("a/next", "/", "", "canary: 'true'", "canary-weight: '50'", "configuration-snippet: 'deny all;'")
+	w.expectRoutes(limited)
+	w.expectProblems("the canary gets no requests")
 
-	w.ingress("a/next", "/", "")
-	w.serves(limited)
-	w.ingress("a/next", "/", "check")
-	w.serves("/ closed")
+	w.putIngress("a/next", "/", "")
+	w.expectRoutes(limited)
+	w.putIngress("a/next", "/", "check")
+	w.expectRoutes("/ closed")
 	w.Spec("EdgePolicy a/check", "limits: [{requests: 9, per: second, by: address}]")
-	w.serves(limited)
+	w.expectRoutes(limited)
 }

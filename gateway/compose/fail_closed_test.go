@@ -15,9 +15,9 @@ import (
 func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 	const denyList = "denylist-source-range: 198.51.100.7"
 	for name, c := range map[string]struct {
-		ofConfiguration, ofWinner, ofLoser string
-		annotations                        []string
-		want                               string
+		defaultPolicy, winnerPolicy, loserPolicy string
+		winnerAnnotations                        []string
+		want                                     string
 	}{
 		"a deny-list of the configuration":   {"ban", "", "keys", nil, "/ closed"},
 		"an allow-list of the configuration": {"office", "", "keys", nil, "/ closed"},
@@ -31,8 +31,8 @@ func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newPolicyWorld(t)
-			if c.ofConfiguration != "" {
-				w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: c.ofConfiguration}}}
+			if c.defaultPolicy != "" {
+				w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: c.defaultPolicy}}}
 			}
 			w.Apply("Secret a/keys", someKeys)
 			w.Spec("EdgePolicy a/keys", withKeys)
@@ -40,21 +40,21 @@ func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 			w.Spec("EdgePolicy a/ban", "clients: {deny: [198.51.100.7]}")
 			w.Spec("EdgePolicy a/reads", "allow: [{methods: [GET]}]")
 			w.Spec("EdgePolicy a/rate", "limits: [{requests: 10, per: second}]")
-			w.ingress("a/winner", "/", c.ofWinner, c.annotations...)
-			w.ingress("a/loser", "/", c.ofLoser)
-			w.serves(c.want)
+			w.putIngress("a/winner", "/", c.winnerPolicy, c.winnerAnnotations...)
+			w.putIngress("a/loser", "/", c.loserPolicy)
+			w.expectRoutes(c.want)
 		})
 	}
 }
 
 // An EdgePolicy cannot select its targets; objects must reference it. If a policy that restricts access has targetRefs anyway, its
 // author believes that the targets are protected, so they fail closed.
-func TestThePolicyWithTargetsClosesThem(t *testing.T) {
+func TestTargetsOfAPolicyFailClosed(t *testing.T) {
 	w := newPolicyWorld(t)
-	w.gateway("")
-	w.ingress("a/i", "/i", "")
+	w.putGateway("")
+	w.putIngress("a/i", "/i", "")
 	w.Spec("HTTPRoute a/r", "parentRefs: [{name: edge}]", "rules: [{matches: [{path: {value: /r}}], "+toApp+"}]")
-	for _, c := range []struct{ targets, ingress, route string }{
+	for _, c := range []struct{ targets, wantIngress, wantRoute string }{
 		{"targetRefs: [{group: networking.k8s.io, kind: Ingress, name: i}]", "/i closed", "/r"},
 		{"targetRef: {kind: HTTPRoute, name: r}", "/i", "/r closed"},
 		{"targetrefs: [{name: i}]", "/i closed", "/r"},
@@ -66,14 +66,14 @@ func TestThePolicyWithTargetsClosesThem(t *testing.T) {
 	} {
 		t.Log(c.targets)
 		w.Spec("EdgePolicy a/p", officeOnly, c.targets)
-		w.serves(c.ingress, c.route)
+		w.expectRoutes(c.wantIngress, c.wantRoute)
 	}
-	w.reports("a policy targets this object")
+	w.expectProblems("a policy targets this object")
 
 	// The target stays open if the policy does not restrict access, or is in another namespace.
 	w.Spec("EdgePolicy a/p", "compress: true", "targetRefs: [{kind: Ingress, name: i}]")
 	w.Spec("EdgePolicy b/p", officeOnly, "targetRefs: [{kind: Ingress, namespace: a, name: i}]")
-	w.serves("/i", "/r")
+	w.expectRoutes("/i", "/r")
 }
 
 // Users sometimes paste a credential where the name of a Secret belongs. Error messages must not repeat it.
@@ -83,12 +83,12 @@ func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
 		for i, method := range []string{"hmac: {style: stripe, ", "apiKey: {", "basic: {", "oidc: {issuer: 'https://id.example', "} {
 			w.Spec(fmt.Sprint("EdgePolicy a/p", i), "authenticate: [{"+method+"secret: "+value+"}}]")
 		}
-		w.ingress("a/policy", "/a", "p0")
-		w.ingress("a/users", "/b", "", "auth-type: basic", "auth-secret: "+value)
-		w.ingress("a/ca", "/c", "", "auth-tls-secret: "+value)
-		w.ingress("a/backend", "/d", "", "backend-protocol: HTTPS", "proxy-ssl-secret: "+value)
+		w.putIngress("a/policy", "/a", "p0")
+		w.putIngress("a/users", "/b", "", "auth-type: basic", "auth-secret: "+value)
+		w.putIngress("a/ca", "/c", "", "auth-tls-secret: "+value)
+		w.putIngress("a/backend", "/d", "", "backend-protocol: HTTPS", "proxy-ssl-secret: "+value)
 		w.Spec("EdgePolicy a/short", "authenticate: [{apiKey: "+value+"}, {hmac: "+value+"}, "+value+"]")
-		r := w.serves("/a closed", "/b closed", "/c closed", "/d closed")
+		r := w.expectRoutes("/a closed", "/b closed", "/c closed", "/d closed")
 		shown := string(composetest.Problems(r))
 		for _, route := range r.Model.Hosts[0].Routes {
 			shown += route.Unavailable + "\n"
@@ -103,7 +103,7 @@ func TestPagesAreBoundedWhateverTheirSource(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Apply("ConfigMap a/pages", "data: {404.html: "+strings.Repeat("x", 66_000)+"}")
 	w.Spec("EdgePolicy a/p", "pages: {configMap: pages}")
-	w.ingress("a/i", "/", "p")
-	w.serves("/")
-	w.reports("it is too large; write at most 64 KiB")
+	w.putIngress("a/i", "/", "p")
+	w.expectRoutes("/")
+	w.expectProblems("it is too large; write at most 64 KiB")
 }

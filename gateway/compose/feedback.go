@@ -18,8 +18,8 @@ func (b *Builder) LearnRegexes(verdicts map[string]string) { b.intake.LearnRegex
 // RejectProfile records that `nginx -t` rejected a profile, which is a set of proxy settings in nginx.conf such as buffer sizes. The
 // routes that use the profile then return 503 and get the problem ConfigRejected. The call is ignored for the default profile, whose
 // name is "", and if Options.ProfileName is nil.
-func (b *Builder) RejectProfile(profileName, why string) {
-	b.RejectProfileOfChanges(profileName, why)
+func (b *Builder) RejectProfile(profileName, reason string) {
+	b.RejectProfileOfChanges(profileName, reason)
 	for u := range b.units {
 		b.state.Inputs.MarkUnit(u)
 	}
@@ -27,8 +27,8 @@ func (b *Builder) RejectProfile(profileName, why string) {
 
 // RejectProfileOfChanges is a cheaper RejectProfile that affects only the hosts that are built again anyway. It is for a Builder whose
 // model is not served, such as that of the webhook.
-func (b *Builder) RejectProfileOfChanges(profileName, why string) {
-	b.routing.RejectProfileOfChanges(profileName, why)
+func (b *Builder) RejectProfileOfChanges(profileName, reason string) {
+	b.routing.RejectProfileOfChanges(profileName, reason)
 }
 
 // RefuseAddresses updates the addresses that must not be used as backends. It replaces Options.OwnAddresses, APIServers and
@@ -38,10 +38,10 @@ func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 }
 
 // DenyList returns the addresses that no request is sent to. The pointer changes only when the list does.
-func (b *Builder) DenyList() *reach.List { return b.state.Denied }
+func (b *Builder) DenyList() *reach.DenyList { return b.state.Denied }
 
 // RefusePorts replaces the addresses on which this host cannot listen, each with its reason. Listeners that need them are closed.
-func (b *Builder) RefusePorts(why map[netip.AddrPort]string) { b.placement.RefusePorts(why) }
+func (b *Builder) RefusePorts(reasons map[netip.AddrPort]string) { b.placement.RefusePorts(reasons) }
 
 // TakenPort describes another program that uses the address of a UDP listener.
 type TakenPort = placement.TakenPort
@@ -53,8 +53,8 @@ func (b *Builder) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 
 // UseWays sets the table that says how the pods of each node are reached, for example directly or through a NodePort. It reports
 // whether the result of the next build may change.
-func (b *Builder) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
-	return b.upstreams.UseWays(t, ofNodes)
+func (b *Builder) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool {
+	return b.upstreams.UseWays(table, nodeProblems)
 }
 
 // UseDirectVerdicts sets which ports the hosts can serve with direct server return. The map must not change afterwards.

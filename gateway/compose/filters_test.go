@@ -28,31 +28,31 @@ func withAnnotations(in *snapshot.Ingress, pairs ...string) *snapshot.Ingress {
 // mixedCluster returns n Ingresses with a realistic mix of annotations. Each has up to three features, with values that are unique to
 // it, and at most one common proxy setting.
 func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
-	s, random := cluster(n), rand.New(rand.NewPCG(1, 2)) //nolint:gosec // the same cluster each time
+	s, random := snapshotWithHosts(n), rand.New(rand.NewPCG(1, 2)) //nolint:gosec // the same cluster each time
 	for i, in := range s.Ingresses {
-		own, service := strconv.Itoa(i+1), fmt.Sprintf("http://%s.%s.svc", in.Name, in.Namespace)
+		unique, service := strconv.Itoa(i+1), fmt.Sprintf("http://%s.%s.svc", in.Name, in.Namespace)
 		features := [][]string{
-			{"enable-cors", "true", "cors-allow-origin", "https://" + own + ".example"}, {"custom-headers", in.Name},
-			{"app-root", "/" + own}, {"permanent-redirect", "https://" + own + ".example"}, {"from-to-www-redirect", "true"},
-			{"server-alias", "alias-" + own + ".example"}, {"proxy-cookie-path", "/ /" + own}, {"rewrite-target", "/" + own, "x-forwarded-prefix", "/" + own},
+			{"enable-cors", "true", "cors-allow-origin", "https://" + unique + ".example"}, {"custom-headers", in.Name},
+			{"app-root", "/" + unique}, {"permanent-redirect", "https://" + unique + ".example"}, {"from-to-www-redirect", "true"},
+			{"server-alias", "alias-" + unique + ".example"}, {"proxy-cookie-path", "/ /" + unique}, {"rewrite-target", "/" + unique, "x-forwarded-prefix", "/" + unique},
 			{"default-backend", in.Name, "custom-http-errors", []string{"404", "502,503,504", "404,500,503"}[i%3]},
-			{"auth-url", service + "/auth"}, {"auth-type", "basic", "auth-secret", in.Name}, {"limit-rps", own, "limit-connections", own},
+			{"auth-url", service + "/auth"}, {"auth-type", "basic", "auth-secret", in.Name}, {"limit-rps", unique, "limit-connections", unique},
 			{"mirror-target", service + "$request_uri"}, {"allowlist-source-range", fmt.Sprintf("10.%d.%d.0/24", i/256, i%256)},
-			{"affinity", "cookie"}, {"proxy-read-timeout", own},
+			{"affinity", "cookie"}, {"proxy-read-timeout", unique},
 		}
-		tunings := [][]string{
+		proxySettings := [][]string{
 			nil, nil, nil, {"proxy-body-size", strconv.Itoa(i%500) + "m"}, {"proxy-buffer-size", "64k"}, {"backend-protocol", "HTTPS"},
-			{"upstream-vhost", own + ".internal"},
+			{"upstream-vhost", unique + ".internal"},
 		}
-		pairs := tunings[random.IntN(len(tunings))]
+		pairs := proxySettings[random.IntN(len(proxySettings))]
 		for range random.IntN(4) {
 			pairs = append(pairs, features[random.IntN(len(features))]...)
 		}
 		s.Ingresses[i] = withAnnotations(in, pairs...)
 		meta := snapshot.Meta{Key: in.Key}
-		s.ConfigMaps = append(s.ConfigMaps, &snapshot.ConfigMap{Meta: meta, Data: map[string]string{"X-App": own}})
+		s.ConfigMaps = append(s.ConfigMaps, &snapshot.ConfigMap{Meta: meta, Data: map[string]string{"X-App": unique}})
 		s.Secrets = append(s.Secrets, &snapshot.Secret{
-			Meta: meta, Type: "Opaque", Data: snapshot.SecretData{"auth": []byte(own + ":{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=")},
+			Meta: meta, Type: "Opaque", Data: snapshot.SecretData{"auth": []byte(unique + ":{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=")},
 		})
 	}
 	options := composetest.Defaults()
@@ -85,23 +85,23 @@ func BenchmarkFullWithAnnotations(b *testing.B) {
 // If RBAC forbids reading a ConfigMap, the path is served with a warning. It fails closed only if access control needs the ConfigMap.
 func TestForbiddenConfigMap(t *testing.T) {
 	for _, c := range []struct {
-		pairs  []string
-		served bool
+		annotations []string
+		served      bool
 	}{
 		{[]string{"custom-headers", "x"}, true},
 		{[]string{"fastcgi-params-configmap", "x", "backend-protocol", "FCGI"}, true},
 		{[]string{"auth-proxy-set-headers", "x", "auth-url", "http://192.0.2.1/"}, false},
 	} {
-		s := cluster(1)
+		s := snapshotWithHosts(1)
 		key := snapshot.Key{Namespace: s.Ingresses[0].Namespace, Name: "x"}
-		s.Ingresses[0] = withAnnotations(s.Ingresses[0], c.pairs...)
+		s.Ingresses[0] = withAnnotations(s.Ingresses[0], c.annotations...)
 		s.ConfigMaps = []*snapshot.ConfigMap{{Meta: snapshot.Meta{Key: key}, Forbidden: true, Unreadable: "apply the roles"}}
 		r := compose.New(composetest.Defaults()).Build(s, composetest.Now())
 		if served := r.Model.Hosts[0].Routes[0].Unavailable == ""; served != c.served || !slices.Contains(r.ConfigMaps, key) {
-			t.Errorf("%s: served: %t; ConfigMaps to read: %v", c.pairs[0], served, r.ConfigMaps)
+			t.Errorf("%s: served: %t; ConfigMaps to read: %v", c.annotations[0], served, r.ConfigMaps)
 		}
 		if p := r.Problems; len(p) != 1 || p[0].Warning != c.served || !strings.Contains(p[0].Message, "apply the roles") {
-			t.Errorf("%s: problems %v", c.pairs[0], p)
+			t.Errorf("%s: problems %v", c.annotations[0], p)
 		}
 	}
 }

@@ -23,12 +23,12 @@ import (
 //
 // A draft is the readable part of an invalid manifest. It is never served, but its restrictions apply to the last good version.
 const (
-	forOffice  = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
-	askingAuth = "filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: web, port: 80}}}], "
+	officeAllowList    = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
+	externalAuthFilter = "filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: web, port: 80}}}], "
 )
 
 // worldWithSharedPorts returns a test cluster in which the Gateway a/edge shares the ports 80 and 443 with Ingresses.
-func sharedPorts(gateway ...string) *composetest.World {
+func worldWithSharedPorts(extraGatewaySpec ...string) *composetest.World {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
@@ -37,7 +37,7 @@ func sharedPorts(gateway ...string) *composetest.World {
 	for _, namespace := range []string{"a", "b"} {
 		w.Spec("Service "+namespace+"/web", "ports: [{port: 80}]")
 	}
-	w.Spec("Gateway a/edge", append(gateway, "gatewayClassName: us", "listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}, "+
+	w.Spec("Gateway a/edge", append(extraGatewaySpec, "gatewayClassName: us", "listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}, "+
 		"{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}]")...)
 	return w
 }
@@ -58,7 +58,7 @@ func putRoute(w *composetest.World, name, filters, host, path string) {
 
 // closedPaths lists the Ingress routes that reject all requests, as in "site /a", and the routes that reject some requests, as in
 // "site prefix /admin on port 443".
-func closed(r *compose.Result) (list []string) {
+func closedPaths(r *compose.Result) (list []string) {
 	for _, host := range r.Model.Hosts {
 		for _, route := range host.Routes {
 			if route.Unavailable != "" && host.Listener == "" {
@@ -74,22 +74,22 @@ func closed(r *compose.Result) (list []string) {
 
 func wantClosed(t *testing.T, w *composetest.World, want ...string) {
 	t.Helper()
-	if r := w.Build(); !slices.Equal(closed(r), want) {
-		t.Errorf("closed: %q, want %q\n%s", closed(r), want, composetest.Problems(r))
+	if r := w.Build(); !slices.Equal(closedPaths(r), want) {
+		t.Errorf("closed: %q, want %q\n%s", closedPaths(r), want, composetest.Problems(r))
 	}
 }
 
 // The HTTPS listener requires client certificates, which protects its HTTPRoute. The older Ingress wins the hostname, so it must
 // reject /admin on that port.
-func TestTheClientCertificatesOfAListenerAreACheck(t *testing.T) {
-	w := sharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
+func TestListenerClientCertificatesCountAsProtection(t *testing.T) {
+	w := worldWithSharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
 	putIngress(w, "a/site", "", "a.test", "/")
 	putRoute(w, "a/admin", "", "a.test", "/admin")
 	wantClosed(t, w, "site prefix /admin on port 443")
 }
 
-func TestTheClientCertificatesOfAListenerHoldForADraft(t *testing.T) {
-	w := sharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
+func TestListenerClientCertificatesApplyToDrafts(t *testing.T) {
+	w := worldWithSharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
 	putIngress(w, "a/site", "", "a.test", "/")
 	putRoute(w, "a/admin", "", "a.test", "/admin")
 	route := w.Snapshot.HTTPRoutes[0]
@@ -97,7 +97,7 @@ func TestTheClientCertificatesOfAListenerHoldForADraft(t *testing.T) {
 	wantClosed(t, w, "site prefix /admin on port 443")
 
 	// Now only the draft of the Gateway requires client certificates.
-	lastGood := *sharedPorts().Snapshot.Gateways[0]
+	lastGood := *worldWithSharedPorts().Snapshot.Gateways[0]
 	draft := w.Snapshot.Gateways[0]
 	w.Put("Gateway a/edge", &lastGood)
 	lastGood.Draft = draft
@@ -106,7 +106,7 @@ func TestTheClientCertificatesOfAListenerHoldForADraft(t *testing.T) {
 
 // The losing Ingress requires client certificates. Plain HTTP has none, so the winner must reject the path on port 80.
 func TestAPathThatLostKeepsItsClientCertificatesOverHTTP(t *testing.T) {
-	w := sharedPorts()
+	w := worldWithSharedPorts()
 	putIngress(w, "a/site", "", "a.test", "/admin")
 	putIngress(w, "a/admin", "nginx.ingress.kubernetes.io/auth-tls-secret: tls", "a.test", "/admin")
 	wantClosed(t, w, "site prefix /admin on port 80")
@@ -114,10 +114,10 @@ func TestAPathThatLostKeepsItsClientCertificatesOverHTTP(t *testing.T) {
 
 // "younger" loses /admin to "older", which is protected too. The overlapping paths of "site" must stay open.
 func TestAPathThatLostClosesOnlyItsWinner(t *testing.T) {
-	w := sharedPorts()
+	w := worldWithSharedPorts()
 	putIngress(w, "a/site", "nginx.ingress.kubernetes.io/use-regex: 'true'", "a.test", "/admin/.*", "/")
-	putIngress(w, "a/older", forOffice, "a.test", "/admin")
-	putIngress(w, "a/younger", strings.Replace(forOffice, "/24", "/25", 1), "a.test", "/admin")
+	putIngress(w, "a/older", officeAllowList, "a.test", "/admin")
+	putIngress(w, "a/younger", strings.Replace(officeAllowList, "/24", "/25", 1), "a.test", "/admin")
 	wantClosed(t, w)
 }
 
@@ -129,7 +129,7 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 		lastGood, draft string
 		routes          int
 	}{{"All", "All", 2}, {"All", "Same", 1}, {"All", onlyB, 1}, {"Same", "All", 1}, {onlyB, onlyB, 1}, {onlyB, onlyA, 0}} {
-		w := sharedPorts()
+		w := worldWithSharedPorts()
 		w.Origin = "site.yaml:1"
 		gateway := func(from string) snapshot.Object {
 			return w.Spec("Gateway a/edge", "gatewayClassName: us", "listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: "+from+"}}}]")
@@ -147,19 +147,19 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 // The namespace a has too many protected paths to reject one by one. Its own Ingress path is closed entirely instead, and the Ingress
 // of the namespace b is not affected.
 func TestTooManyClosingsCostOnlyTheNamespaceAtFault(t *testing.T) {
-	w := sharedPorts()
+	w := worldWithSharedPorts()
 	putIngress(w, "a/site", "", "a.test", "/a")
 	putIngress(w, "b/neighbour", "", "a.test", "/")
 	for i := range 200 {
-		putRoute(w, fmt.Sprint("a/r", i), askingAuth, "a.test", fmt.Sprint("/a/", i))
+		putRoute(w, fmt.Sprint("a/r", i), externalAuthFilter, "a.test", fmt.Sprint("/a/", i))
 	}
 	wantClosed(t, w, "site /a")
 }
 
-func TestADraftOfAGatewayClosesTheListenersThatItWouldVerify(t *testing.T) {
-	w := sharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
+func TestListenerClosesIfOnlyItsDraftRequiresClientCertificates(t *testing.T) {
+	w := worldWithSharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
 	draft := w.Snapshot.Gateways[0]
-	w = sharedPorts()
+	w = worldWithSharedPorts()
 	lastGood := *w.Snapshot.Gateways[0]
 	w.Put("Gateway a/edge", &lastGood)
 	lastGood.Draft = draft
@@ -169,7 +169,7 @@ func TestADraftOfAGatewayClosesTheListenersThatItWouldVerify(t *testing.T) {
 	}
 }
 
-func TestADraftOfALoadBalancerNarrowsItsClients(t *testing.T) {
+func TestSourceRangesOfALoadBalancerDraftApply(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Sources = append(w.Options.Sources, services.LoadBalancers{WithoutClass: true})
 	draft := w.Spec("Service a/db", "type: LoadBalancer", "ports: [{port: 5432}]", "loadBalancerSourceRanges: [192.0.2.0/24]")
@@ -184,16 +184,16 @@ func TestADraftOfALoadBalancerNarrowsItsClients(t *testing.T) {
 func TestGapsAreTheSameAsFromScratch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		pick := func(from ...string) string { return rapid.SampledFrom(from).Draw(t, "") }
-		w := sharedPorts()
+		w := worldWithSharedPorts()
 		for range 20 {
 			name, host, path := pick("a/one", "a/two", "a/three", "b/one"), pick("a.test", "b.test", "*.test"), pick("/", "/admin", "/admin/help")
 			switch kind := pick("Ingress", "HTTPRoute"); {
 			case pick("edit", "edit", "edit", "delete") == "delete":
 				w.Put(kind+" "+name, nil)
 			case kind == "Ingress":
-				putIngress(w, name, pick("", forOffice, forOffice+", nginx.ingress.kubernetes.io/server-alias: b.test"), host, path)
+				putIngress(w, name, pick("", officeAllowList, officeAllowList+", nginx.ingress.kubernetes.io/server-alias: b.test"), host, path)
 			default:
-				putRoute(w, name, pick("", askingAuth), host, path)
+				putRoute(w, name, pick("", externalAuthFilter), host, path)
 			}
 			got, want := w.Build(), compose.New(w.Options).Build(w.Snapshot, composetest.Now())
 			text := func(r *compose.Result) string { return string(composetest.Dump(r)) + string(composetest.Problems(r)) }

@@ -30,7 +30,7 @@ func solverWorld() *composetest.World {
 // describeSolverPlacement lists each Ingress path that was added to a Gateway listener, and then the ports on which the Gateway owns
 // shop.example. For example, "http exact, 80" means that the listener "http" has the solver's exact path, and that the Gateway owns
 // the hostname on port 80.
-func solverPlaces(m *model.Model) string {
+func describeSolverPlacement(m *model.Model) string {
 	var places []string
 	for _, h := range m.Hosts {
 		for _, r := range h.Routes {
@@ -64,9 +64,9 @@ func TestWhereASolverIsServed(t *testing.T) {
 	}
 	plain, secure := route("shop/plain", "http", "shop.example", ""), route("shop/secure", "https", "shop.example", "")
 	for name, c := range map[string]struct {
-		objects  [][2]string // the name and spec of each object, oldest first
-		want     string      // see describeSolverPlacement
-		conflict bool
+		objects      [][2]string // the name and spec of each object, oldest first
+		want         string      // see describeSolverPlacement
+		wantConflict bool
 	}{
 		"of the route's namespace":   {[][2]string{plain, secure, solver("shop")}, "http exact, 80, 443", false},
 		"of the Gateway's namespace": {[][2]string{plain, solver("edge")}, "http exact, 80", false},
@@ -92,7 +92,7 @@ func TestWhereASolverIsServed(t *testing.T) {
 			}
 			r := w.Build()
 			problems := string(composetest.Problems(r))
-			if got := solverPlaces(r.Model); got != c.want || strings.Contains(problems, "HostConflict") != c.conflict {
+			if got := describeSolverPlacement(r.Model); got != c.want || strings.Contains(problems, "HostConflict") != c.wantConflict {
 				t.Errorf("got %q, want %q\n%s", got, c.want, problems)
 			}
 			// Delete the objects one by one, and compare each incremental build with a full build.
@@ -108,7 +108,7 @@ func TestWhereASolverIsServed(t *testing.T) {
 
 // Like any Ingress rule, a solver takes its hostname away from a server-alias. If the alias had an IP allow-list, its requests must
 // not reach an unprotected HTTPRoute as a result.
-func TestASolverOpensNoAlias(t *testing.T) {
+func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
 	site := func(w *composetest.World) {
 		w.Apply("Ingress shop/site", `{metadata: {annotations: {nginx.ingress.kubernetes.io/server-alias: shop.example,
 			nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.0/24}}, spec: {ingressClassName: headgate, rules: [{host: main.example,
@@ -130,10 +130,10 @@ func TestASolverOpensNoAlias(t *testing.T) {
 		w.Spec("Ingress shop/solver", "ingressClassName: headgate, rules: [{host: shop.example, http: {paths: [{path: /.well-known/acme-challenge/t, "+
 			"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]")
 		m := w.Build().Model
-		kept := strings.HasSuffix(solverPlaces(m), "80")
+		gatewayOwnsHost := strings.HasSuffix(describeSolverPlacement(m), "80")
 		for _, h := range m.Hosts {
 			for _, r := range h.Routes {
-				if r.Source.Name == "open" && kept && r.Unavailable == "" && r.Closings == nil {
+				if r.Source.Name == "open" && gatewayOwnsHost && r.Unavailable == "" && r.Closings == nil {
 					t.Errorf("%s gets the requests of the alias", name)
 				} else if r.Source.Name == "solver" && r.Unavailable != "" {
 					t.Errorf("beside %s, the solver is closed: %s", name, r.Unavailable)

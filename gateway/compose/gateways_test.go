@@ -54,7 +54,7 @@ func wantPorts(t *testing.T, w *composetest.World, want ...string) {
 
 // With ByStatus, a Gateway is served only after its status records its address. A Gateway whose status already has the hosts' shared
 // VIP, from before address pools were configured, stays there.
-func TestTheStatusRecordsWhereAGatewayIs(t *testing.T) {
+func TestGatewayIsServedOnTheAddressInItsStatus(t *testing.T) {
 	w, vip := composetest.NewWorld(), netip.MustParseAddr("192.0.2.10")
 	w.Options.Addresses.ByStatus, w.Options.VIPs = true, []netip.Addr{vip}
 	putGateway(w, "a/new", "", onPort80)
@@ -111,7 +111,7 @@ func TestTheOlderOfGatewayAndTCPServiceHasThePort(t *testing.T) {
 		"ConfigMap a/tcp data[81] PortConflict", "Gateway a/young spec.listeners[0].port PortConflict")
 }
 
-func TestTheYoungerOfRouteAndIngressIsTold(t *testing.T) {
+func TestHostConflictIsReportedOnTheYoungerObject(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil
 	const port = "0.0.0.0:80 shared=true map[*.example:a/edge/web]"
@@ -145,7 +145,7 @@ func TestANamespaceOpensALimitedNumberOfPorts(t *testing.T) {
 }
 
 // If the edge host is also a Kubernetes node, Gateways cannot use the TCP ports of Kubernetes, such as those of the API server and etcd.
-func TestANodeKeepsThePortsOfKubernetes(t *testing.T) {
+func TestKubernetesPortsAreReservedOnANode(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.OwnAddresses, w.Options.Addresses.Pools = []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil
 	putGateway(w, "a/edge", "", "{name: api, port: 6443, protocol: HTTP}", "{name: etcd, port: 2379, protocol: TCP}", "{name: udp, port: 10250, protocol: UDP}")

@@ -32,8 +32,8 @@ func TestGoldens(t *testing.T) {
 			}
 			for i, r := range c.Run(nil) {
 				dir := c.Steps[i].Dir
-				compare(t, c, dir+"model", composetest.Dump(r))
-				compare(t, c, dir+"problems", composetest.Problems(r))
+				compareOrUpdateGolden(t, c, dir+"model", composetest.Dump(r))
+				compareOrUpdateGolden(t, c, dir+"problems", composetest.Problems(r))
 				checkEffects(t, r.Problems)
 			}
 			if *update {
@@ -56,7 +56,7 @@ func TestGoldens(t *testing.T) {
 	}
 }
 
-func compare(t *testing.T, c *composetest.Case, file string, got []byte) {
+func compareOrUpdateGolden(t *testing.T, c *composetest.Case, file string, got []byte) {
 	t.Helper()
 	if *update {
 		c.SetFile(file, got)
@@ -79,11 +79,11 @@ func checkEffects(t *testing.T, problems []problem.Problem) {
 	t.Helper()
 	for _, p := range problems {
 		fails := p.Effect == problem.Refused || p.Effect == problem.NoBackend
-		wrong := p.Warning && fails || !p.Warning && !fails && saysFailure.MatchString(p.Message)
+		wrongEffect := p.Warning && fails || !p.Warning && !fails && saysFailure.MatchString(p.Message)
 		if saysLastGood.MatchString(p.Message) {
-			wrong = p.Effect != problem.LastGood
+			wrongEffect = p.Effect != problem.LastGood
 		}
-		if wrong || saysMissing.MatchString(p.Message) && p.Missing.IsZero() {
+		if wrongEffect || saysMissing.MatchString(p.Message) && p.Missing.IsZero() {
 			t.Errorf("effect %q and missing object %v do not fit %s", p.Effect, p.Missing, p)
 		}
 	}

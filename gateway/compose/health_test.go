@@ -15,7 +15,7 @@ import (
 )
 
 // snapshotWithHealthCheck returns a Service with an active health check and three pods. The last pod is terminating.
-func checkedCluster() *snapshot.Snapshot {
+func snapshotWithHealthCheck() *snapshot.Snapshot {
 	class, kind := "c", networkingv1.PathTypePrefix
 	backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "s", Port: networkingv1.ServiceBackendPort{Number: 80}}}
 	return &snapshot.Snapshot{
@@ -48,25 +48,25 @@ func checkedCluster() *snapshot.Snapshot {
 
 // A verdict is the result of an active health check. A failed endpoint is marked as down, and the Service gets a warning when all its
 // ready endpoints are down.
-func TestVerdicts(t *testing.T) {
+func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
-	s := checkedCluster()
+	s := snapshotWithHealthCheck()
 	first := b.Build(s, testNow)
 	if first.Checks.Len() != 1 || len(first.Checks.Slice()[0].Peers) != 3 || first.Checks.Slice()[0].Check.Protocol != model.ProtocolTCP {
 		t.Fatalf("checks %+v", first.Checks.Slice())
 	}
 	id := string(first.Checks.Slice()[0].Upstream)
 	for _, c := range []struct {
-		name     string
-		verdicts []snapshot.Verdict
-		down     string
-		told     bool
+		name        string
+		verdicts    []snapshot.Verdict
+		wantDown    string
+		wantWarning bool
 	}{
-		{"one endpoint is down", verdictsOn(id, "10.0.0.2"), "10.0.0.2:8080", false},
+		{"one endpoint is down", downVerdicts(id, "10.0.0.2"), "10.0.0.2:8080", false},
 		{"the endpoint has recovered", []snapshot.Verdict{{Upstream: id, Address: netip.MustParseAddrPort("10.0.0.2:8080")}}, "", false},
-		{"the terminating endpoint is down", verdictsOn(id, "10.0.0.3"), "10.0.0.3:8080", false},
-		{"all ready endpoints are down", verdictsOn(id, "10.0.0.2", "10.0.0.1"), "10.0.0.1:8080 10.0.0.2:8080", true},
-		{"unknown endpoint and other upstream", append(verdictsOn(id, "10.0.0.9"), verdictsOn("n/t/80", "10.0.0.1")...), "", false},
+		{"the terminating endpoint is down", downVerdicts(id, "10.0.0.3"), "10.0.0.3:8080", false},
+		{"all ready endpoints are down", downVerdicts(id, "10.0.0.2", "10.0.0.1"), "10.0.0.1:8080 10.0.0.2:8080", true},
+		{"unknown endpoint and other upstream", append(downVerdicts(id, "10.0.0.9"), downVerdicts("n/t/80", "10.0.0.1")...), "", false},
 		{"no verdicts", nil, "", false},
 	} {
 		before := b.Build(s, testNow).Model.Upstreams.Slice()[0]
@@ -80,16 +80,16 @@ func TestVerdicts(t *testing.T) {
 				down = append(down, p.Address.String())
 			}
 		}
-		if got := strings.Join(down, " "); got != c.down {
-			t.Errorf("%s: down %q, want %q", c.name, got, c.down)
+		if got := strings.Join(down, " "); got != c.wantDown {
+			t.Errorf("%s: down %q, want %q", c.name, got, c.wantDown)
 		}
-		told := slices.ContainsFunc(result.Problems, func(p problem.Problem) bool {
+		warned := slices.ContainsFunc(result.Problems, func(p problem.Problem) bool {
 			return p.Reason == problem.AllPeersDown && p.Warning && p.Object.Kind == "Service" && p.Object.Name == "s"
 		})
-		if told != c.told {
+		if warned != c.wantWarning {
 			t.Errorf("%s: problems %+v", c.name, result.Problems)
 		}
-		if c.down == "" && u != before {
+		if c.wantDown == "" && u != before {
 			t.Errorf("%s: the unchanged upstream was rebuilt", c.name)
 		}
 	}
@@ -97,14 +97,14 @@ func TestVerdicts(t *testing.T) {
 	unchecked := *s
 	plain := *s.Services[0]
 	plain.Annotations = nil
-	unchecked.Services, unchecked.Verdicts = []*snapshot.Service{&plain}, verdictsOn(id, "10.0.0.1")
+	unchecked.Services, unchecked.Verdicts = []*snapshot.Service{&plain}, downVerdicts(id, "10.0.0.1")
 	result := b.Build(&unchecked, testNow)
 	if result.Checks.Len() != 0 || slices.ContainsFunc(result.Model.Upstreams.Slice()[0].Peers, func(p model.Peer) bool { return p.Down }) {
 		t.Errorf("a verdict outlives its check: %+v", result.Model.Upstreams.Slice()[0])
 	}
 }
 
-func verdictsOn(upstream string, addresses ...string) []snapshot.Verdict {
+func downVerdicts(upstream string, addresses ...string) []snapshot.Verdict {
 	var list []snapshot.Verdict
 	for _, a := range addresses {
 		list = append(list, snapshot.Verdict{Upstream: upstream, Address: netip.AddrPortFrom(netip.MustParseAddr(a), 8080), Down: true})

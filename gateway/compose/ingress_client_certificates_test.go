@@ -18,7 +18,7 @@ import (
 // Here the CA Secret of a/api is missing. Paths that would need a certificate must return 503, and all other paths stay open.
 //
 // newIngress takes the name, the age in hours, the path type, the path, and pairs of annotation names and values.
-func TestCertificatesOfTheWholeHost(t *testing.T) {
+func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 	withTLS := func(in *snapshot.Ingress) *snapshot.Ingress {
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"h.example"}}}
 		return in
@@ -26,7 +26,7 @@ func TestCertificatesOfTheWholeHost(t *testing.T) {
 	options := Options{Sources: []claim.Source{ingress.Source{IngressClass: "us", SSLRedirect: true}}, Settings: model.Settings{NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"}}}
 	for name, c := range map[string]struct {
 		annotations []string // annotations of the Ingress a/api
-		site        string   // the Ingress that must serve "/", or "503"
+		wantRoot    string   // the Ingress that must serve "/", or "503"
 	}{
 		"certificates": {[]string{"auth-tls-secret", "a/ca"}, "503"},
 		"who has none": {[]string{"auth-tls-secret", "a/ca", "auth-tls-verify-client", "optional"}, "a/site"},
@@ -34,21 +34,21 @@ func TestCertificatesOfTheWholeHost(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := buildIngresses(New(options),
-				anIngress("b/older", 9, prefixPath, "/older"), withTLS(anIngress("a/site", 5, prefixPath, "/")),
-				anIngress("a/clear", 5, prefixPath, "/clear", "ssl-redirect", "false"), anIngress("a/solver", 1, exactPath, "/.well-known/acme-challenge/x"),
-				anIngress("a/api", 3, prefixPath, "/api", c.annotations...))
+				newIngress("b/older", 9, prefixPath, "/older"), withTLS(newIngress("a/site", 5, prefixPath, "/")),
+				newIngress("a/clear", 5, prefixPath, "/clear", "ssl-redirect", "false"), newIngress("a/solver", 1, exactPath, "/.well-known/acme-challenge/x"),
+				newIngress("a/api", 3, prefixPath, "/api", c.annotations...))
 			for path, want := range map[string]string{
-				"/api": "503", "/": c.site, "/clear": "a/clear", "/.well-known/acme-challenge/x": "a/solver", "/older": "b/older",
+				"/api": "503", "/": c.wantRoot, "/clear": "a/clear", "/.well-known/acme-challenge/x": "a/solver", "/older": "b/older",
 			} {
-				if got := answers(r, path); got != want {
+				if got := servedBy(r, path); got != want {
 					t.Errorf("GET %s: %s, want %s", path, got, want)
 				}
 			}
-			told := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool {
+			reported := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool {
 				return p.Object.Name == "site" && p.Reason == problem.HostConflict && strings.Contains(p.Message, `Ingress a/api has host "h.example" ask all clients`)
 			})
-			if told != (c.site == "503") {
-				t.Errorf("conflict reported on a/site: %t; %v", told, r.Problems)
+			if reported != (c.wantRoot == "503") {
+				t.Errorf("conflict reported on a/site: %t; %v", reported, r.Problems)
 			}
 		})
 	}

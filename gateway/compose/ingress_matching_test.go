@@ -21,8 +21,8 @@ import (
 
 // matchRoute imitates the proxy's router (lua/headgate/route/router.lua), and returns the route for a request path, or nil. An exact
 // match wins. A regex wins over the longest matching prefix only if the regex lies under a longer literal prefix.
-func served(h *model.Host, path string) *model.Route {
-	var elder *model.Route
+func matchRoute(h *model.Host, path string) *model.Route {
+	var longestPrefix *model.Route
 	length := -1
 	for _, r := range h.Routes {
 		value := r.Match.Path.Value
@@ -34,26 +34,26 @@ func served(h *model.Host, path string) *model.Route {
 			}
 		case model.PathPrefix:
 			if (path == trimmed || strings.HasPrefix(path, trimmed+"/")) && len(trimmed) > length {
-				elder, length = r, len(trimmed)
+				longestPrefix, length = r, len(trimmed)
 			}
 		case model.PathRegex:
 		}
 	}
 	for _, r := range h.Routes {
 		under := r.Match.Path.Under
-		before := elder == nil || (len(strings.TrimSuffix(under, "/")) > length && strings.HasPrefix(model.Lower(path)+"/", under))
-		if r.Match.Path.Type == model.PathRegex && before && regexp.MustCompile(`^(?i:`+r.Match.Path.Value+`)`).MatchString(path) {
+		beatsPrefix := longestPrefix == nil || (len(strings.TrimSuffix(under, "/")) > length && strings.HasPrefix(model.Lower(path)+"/", under))
+		if r.Match.Path.Type == model.PathRegex && beatsPrefix && regexp.MustCompile(`^(?i:`+r.Match.Path.Value+`)`).MatchString(path) {
 			return r
 		}
 	}
-	return elder
+	return longestPrefix
 }
 
 // newIngress returns an Ingress of our class with one path on h.example. annotations alternates between names and values.
-func anIngress(name string, age int, pathType networkingv1.PathType, path string, annotations ...string) *snapshot.Ingress {
+func newIngress(name string, ageHours int, pathType networkingv1.PathType, path string, annotations ...string) *snapshot.Ingress {
 	namespace, short, _ := strings.Cut(name, "/")
 	in := &snapshot.Ingress{
-		Meta:        snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: short}, Created: testNow.Add(-time.Duration(age) * time.Hour)},
+		Meta:        snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: short}, Created: testNow.Add(-time.Duration(ageHours) * time.Hour)},
 		Annotations: map[string]string{"kubernetes.io/ingress.class": "us"},
 	}
 	for i := 0; i+1 < len(annotations); i += 2 {
@@ -79,7 +79,7 @@ func buildIngresses(b *Builder, list ...*snapshot.Ingress) *Result {
 			Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
 		})
 	}
-	return buildJudged(b, s, func(pattern string) string {
+	return buildValidatingRegexes(b, s, func(pattern string) string {
 		if _, err := regexp.Compile(pattern); err != nil {
 			return err.Error()
 		}
@@ -88,12 +88,12 @@ func buildIngresses(b *Builder, list ...*snapshot.Ingress) *Result {
 }
 
 // servedBy returns the "namespace/name" of the Ingress that serves a request path, or else "404", "503" or "no host".
-func answers(r *Result, path string) string {
+func servedBy(r *Result, path string) string {
 	for _, h := range r.Model.Hosts {
 		if h.Name != "h.example" {
 			continue
 		}
-		route := served(h, path)
+		route := matchRoute(h, path)
 		switch {
 		case route == nil:
 			return "404"
@@ -114,78 +114,78 @@ const (
 // closed path must not fall through to another route.
 func TestClosedRegexStaysClosed(t *testing.T) {
 	// The authentication Service does not exist, so this annotation closes its Ingress.
-	const guard, list = "auth-url", "http://missing.a.svc/"
-	site := anIngress("a/site", 9, prefixPath, "/")
+	const authURL, missingService = "auth-url", "http://missing.a.svc/"
+	site := newIngress("a/site", 9, prefixPath, "/")
 	for name, c := range map[string]struct {
 		ingresses []*snapshot.Ingress
 		want      map[string]string // request path -> result of servedBy
 	}{
 		"access control that is not served": {
-			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/(admin|internal)(/|$)(.*)", "use-regex", "true", guard, list)},
+			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/(admin|internal)(/|$)(.*)", "use-regex", "true", authURL, missingService)},
 			map[string]string{"/admin/users": "503", "/ADMIN": "503", "/internal": "503", "/other": "a/site", "/administrator": "a/site"},
 		},
 		"a regex by rewrite-target": {
-			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "rewrite-target", "/$2", guard, list)},
+			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "rewrite-target", "/$2", authURL, missingService)},
 			map[string]string{"/admin/users": "503", "/": "a/site"},
 		},
 		"an annotation that cannot be read": {
-			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "use-regex", "true", "load-balance", "2")},
+			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "use-regex", "true", "load-balance", "2")},
 			map[string]string{"/admin/users": "503", "/": "a/site"},
 		},
 		"another Ingress turns the host": {
 			[]*snapshot.Ingress{
-				site, anIngress("a/admin", 8, prefixPath, "/admin", guard, list), anIngress("a/exact", 8, exactPath, "/secret", guard, list),
-				anIngress("a/api", 1, prefixPath, "/api/(.*)", "use-regex", "true"),
+				site, newIngress("a/admin", 8, prefixPath, "/admin", authURL, missingService), newIngress("a/exact", 8, exactPath, "/secret", authURL, missingService),
+				newIngress("a/api", 1, prefixPath, "/api/(.*)", "use-regex", "true"),
 			},
 			map[string]string{"/admin/x": "503", "/ADMIN": "503", "/administrator": "503", "/secret/x": "503", "/api/x": "a/api"},
 		},
 		"special characters beside the regex of another Ingress": {
 			[]*snapshot.Ingress{
-				anIngress("a/site", 9, prefixPath, "/", "use-regex", "true"), anIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", guard, list),
-				anIngress("a/data", 1, prefixPath, "/data/$batch"), anIngress("a/c", 1, prefixPath, "/c(++"), anIngress("a/v", 1, prefixPath, "/v[0-9]+/x"),
+				newIngress("a/site", 9, prefixPath, "/", "use-regex", "true"), newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", authURL, missingService),
+				newIngress("a/data", 1, prefixPath, "/data/$batch"), newIngress("a/c", 1, prefixPath, "/c(++"), newIngress("a/v", 1, prefixPath, "/v[0-9]+/x"),
 			},
 			map[string]string{
 				"/admin/users": "503", "/ADMIN": "503", "/administrator": "a/site", "/data/$batch": "a/data", "/c(++/x": "a/c", "/v1/x": "a/v", "/": "a/site",
 			},
 		},
 		"a list beside the rewrite of another Ingress": {
-			[]*snapshot.Ingress{anIngress("a/site", 9, prefixPath, "/(.*)", "rewrite-target", "/$1"), anIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8")},
+			[]*snapshot.Ingress{newIngress("a/site", 9, prefixPath, "/(.*)", "rewrite-target", "/$1"), newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8")},
 			map[string]string{"/admin/users": "a/admin", "/x": "a/site"},
 		},
 		"a path that is too long": {
-			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin/("+strings.Repeat("x|", 3000)+"y)", "use-regex", "true", guard, list)},
+			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin/("+strings.Repeat("x|", 3000)+"y)", "use-regex", "true", authURL, missingService)},
 			map[string]string{"/admin/x": "503", "/other": "a/site"},
 		},
 		"a path with a line feed": {
-			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin\n", "allowlist-source-range", "10.0.0.0/8"), anIngress("a/open", 1, prefixPath, "/open\n")},
+			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin\n", "allowlist-source-range", "10.0.0.0/8"), newIngress("a/open", 1, prefixPath, "/open\n")},
 			map[string]string{"/admin/x": "503", "/admin": "503", "/other": "a/site", "/open": "a/site"},
 		},
 		"an Exact path beside the closed Prefix": {
 			[]*snapshot.Ingress{
-				site, anIngress("a/login", 8, exactPath, "/admin"), anIngress("a/admin", 7, prefixPath, "/admin", guard, list),
-				anIngress("a/api", 1, prefixPath, "/api/(.*)", "use-regex", "true"),
+				site, newIngress("a/login", 8, exactPath, "/admin"), newIngress("a/admin", 7, prefixPath, "/admin", authURL, missingService),
+				newIngress("a/api", 1, prefixPath, "/api/(.*)", "use-regex", "true"),
 			},
 			map[string]string{"/admin": "a/login", "/admin/x": "503"},
 		},
 		"a pattern that does not compile": {
-			[]*snapshot.Ingress{site, anIngress("a/admin", 1, prefixPath, "/admin/(x|y", "use-regex", "true", guard, list)},
+			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin/(x|y", "use-regex", "true", authURL, missingService)},
 			map[string]string{"/admin/x": "503", "/Admin/": "503", "/": "a/site", "/adm": "a/site"},
 		},
 		"garbage of a stranger": {
-			[]*snapshot.Ingress{site, anIngress("a/shop", 8, prefixPath, "/shop"), anIngress("b/x", 1, prefixPath, "/(", "use-regex", "true"),
-				anIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true")},
+			[]*snapshot.Ingress{site, newIngress("a/shop", 8, prefixPath, "/shop"), newIngress("b/x", 1, prefixPath, "/(", "use-regex", "true"),
+				newIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true")},
 			map[string]string{"/": "a/site", "/x": "a/site", "/shop/x": "a/shop", "/shop": "a/shop"},
 		},
 		"garbage of a stranger among regexes": {
-			[]*snapshot.Ingress{anIngress("a/shop", 8, prefixPath, "/shop", "use-regex", "true"), anIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true"),
-				anIngress("a/site", 0, prefixPath, "/")},
+			[]*snapshot.Ingress{newIngress("a/shop", 8, prefixPath, "/shop", "use-regex", "true"), newIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true"),
+				newIngress("a/site", 0, prefixPath, "/")},
 			map[string]string{"/": "a/site", "/x": "a/site", "/shop/x": "a/shop", "/shop": "a/shop"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := buildIngresses(New(Options{Sources: ourIngresses()}), c.ingresses...)
 			for path, want := range c.want {
-				if got := answers(r, path); got != want {
+				if got := servedBy(r, path); got != want {
 					t.Errorf("GET %s: %s, want %s", path, got, want)
 				}
 			}
@@ -198,18 +198,18 @@ func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
 	b.LearnRegexes(map[string]string{"/(.*)": ""})
 	r := b.Build(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{
-		anIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"), anIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
+		newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"), newIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
 	}, Services: []*snapshot.Service{{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "a", Name: "s"}}, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}}}}, testNow)
-	if got := answers(r, "/admin/x") + " " + answers(r, "/x"); got != "503 a/site" || !slices.Contains(r.UnknownRegexes, "/admin.*") {
+	if got := servedBy(r, "/admin/x") + " " + servedBy(r, "/x"); got != "503 a/site" || !slices.Contains(r.UnknownRegexes, "/admin.*") {
 		t.Errorf("GET /admin/x and /x: %s, want 503 a/site; the proxy is asked about %q", got, r.UnknownRegexes)
 	}
 }
 
 // An edit that breaks the pattern of a protected path must not expose the requests that the old pattern matched, even after a restart.
-func TestClosedRegexOutlivesGarbage(t *testing.T) {
-	site := anIngress("a/site", 9, prefixPath, "/")
+func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
+	site := newIngress("a/site", 9, prefixPath, "/")
 	admin := func(path string, annotations ...string) *snapshot.Ingress {
-		return anIngress("a/admin", 1, prefixPath, path, append(annotations, "use-regex", "true")...)
+		return newIngress("a/admin", 1, prefixPath, path, append(annotations, "use-regex", "true")...)
 	}
 	const good, broken = "/(admin|internal)(/|$)", "/(admin|internal(/|$)"
 	for name, before := range map[string]*snapshot.Ingress{
@@ -219,12 +219,12 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := New(Options{Sources: ourIngresses()})
 			buildIngresses(b, site, before)
-			now := admin(broken, "auth-url", "http://missing.a.svc/")
+			edited := admin(broken, "auth-url", "http://missing.a.svc/")
 			check := func(b *Builder) {
 				t.Helper()
 				for range 2 {
-					r := buildIngresses(b, site, now)
-					if got := answers(r, "/admin/x") + " " + answers(r, "/x"); got != "503 a/site" {
+					r := buildIngresses(b, site, edited)
+					if got := servedBy(r, "/admin/x") + " " + servedBy(r, "/x"); got != "503 a/site" {
 						t.Errorf("GET /admin/x and /x: %s, want 503 a/site", got)
 					}
 				}
@@ -236,7 +236,7 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 			check(restarted)
 			// The old version was stored only to close its paths. It must not be served after another invalid edit.
 			r := buildIngresses(restarted, site, admin(good, "load-balance", "2"))
-			if got := answers(r, "/admin/x"); got != "503" {
+			if got := servedBy(r, "/admin/x"); got != "503" {
 				t.Errorf("GET /admin/x with another mistake: %s, want 503", got)
 			}
 		})
@@ -244,21 +244,21 @@ func TestClosedRegexOutlivesGarbage(t *testing.T) {
 }
 
 // A regex in a younger Ingress of another namespace gets only the requests for which it is more specific than the older paths.
-func TestStrangersRegexChangesNothing(t *testing.T) {
+func TestRegexOfAnotherNamespaceCannotTakeOlderPaths(t *testing.T) {
 	r := buildIngresses(New(Options{Sources: ourIngresses()}),
-		anIngress("a/site", 9, prefixPath, "/"), anIngress("a/shop", 9, prefixPath, "/shop"), anIngress("a/about", 9, exactPath, "/about"),
-		anIngress("b/api", 2, prefixPath, "/api/v[0-9]+/(.*)", "rewrite-target", "/$1"),
-		anIngress("b/all", 2, prefixPath, "/.{1,1000}", "use-regex", "true"),
-		anIngress("b/root", 2, prefixPath, "/(.*)", "use-regex", "true"),
-		anIngress("b/about", 2, prefixPath, "/about.*", "use-regex", "true"),
-		anIngress("c/api", 1, prefixPath, "/apart"),
-		anIngress("a/admin", 9, prefixPath, "/admin", "auth-url", "http://missing.a.svc/"))
+		newIngress("a/site", 9, prefixPath, "/"), newIngress("a/shop", 9, prefixPath, "/shop"), newIngress("a/about", 9, exactPath, "/about"),
+		newIngress("b/api", 2, prefixPath, "/api/v[0-9]+/(.*)", "rewrite-target", "/$1"),
+		newIngress("b/all", 2, prefixPath, "/.{1,1000}", "use-regex", "true"),
+		newIngress("b/root", 2, prefixPath, "/(.*)", "use-regex", "true"),
+		newIngress("b/about", 2, prefixPath, "/about.*", "use-regex", "true"),
+		newIngress("c/api", 1, prefixPath, "/apart"),
+		newIngress("a/admin", 9, prefixPath, "/admin", "auth-url", "http://missing.a.svc/"))
 	for path, want := range map[string]string{
 		"/": "a/site", "/x": "a/site", "/SHOP": "a/site", "/shop/x": "a/shop", "/shopping": "a/site", "/about": "a/about", "/about/us": "b/about",
 		"/api/v1/x": "b/api", "/api/x": "a/site", "/apart/x": "c/api", "/apartment": "a/site",
 		"/admin/x": "503", "/ADMIN/x": "503", "/administrator": "a/site",
 	} {
-		if got := answers(r, path); got != want {
+		if got := servedBy(r, path); got != want {
 			t.Errorf("GET %s: %s, want %s", path, got, want)
 		}
 	}
@@ -279,7 +279,7 @@ func TestClosedIsNeverOpen(t *testing.T) {
 				nil, nil, {"use-regex", "true"}, {"use-regex", "true"}, {"auth-url", "http://missing.a.svc/"},
 				{"use-regex", "true", "auth-url", "http://missing.a.svc/"}, {"use-regex", "true", "auth-url", "invalid"}, {"auth-url", "invalid"}, {"rewrite-target", "/$1", "load-balance", "2"},
 			}).Draw(t, "annotations")
-			list = append(list, anIngress(fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i), rapid.IntRange(0, 3).Draw(t, "age"),
+			list = append(list, newIngress(fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i), rapid.IntRange(0, 3).Draw(t, "age"),
 				pick(t, "type", exactPath, prefixPath), pick(t, "path", paths...), annotations...))
 		}
 		all := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
@@ -289,19 +289,19 @@ func TestClosedIsNeverOpen(t *testing.T) {
 			}
 			alone := buildIngresses(New(Options{Sources: ourIngresses()}), closed)
 			for _, path := range requests {
-				if answers(alone, path) != "503" {
+				if servedBy(alone, path) != "503" {
 					continue
 				}
-				got := answers(all, path)
+				got := servedBy(all, path)
 				if got == "503" || got == "404" {
 					continue
 				}
-				if slices.ContainsFunc(list, func(in *snapshot.Ingress) bool { return keeps(in, closed, path) }) {
+				if slices.ContainsFunc(list, func(in *snapshot.Ingress) bool { return ownsPathInOtherNamespace(in, closed, path) }) {
 					continue
 				}
 				at := slices.IndexFunc(list, func(in *snapshot.Ingress) bool { return in.String() == got })
-				if at < 0 || !goesBefore(list[at], closed, path) {
-					t.Fatalf("GET %s: %s answers, and %s is closed:\n%s", path, got, closed, told(list))
+				if at < 0 || !hasPrecedence(list[at], closed, path) {
+					t.Fatalf("GET %s: %s answers, and %s is closed:\n%s", path, got, closed, describeIngresses(list))
 				}
 			}
 		}
@@ -309,28 +309,28 @@ func TestClosedIsNeverOpen(t *testing.T) {
 }
 
 // hasPrecedence reports whether the documented order lets the open Ingress serve a request that the closed Ingress also matches.
-func goesBefore(open, closed *snapshot.Ingress, path string) bool {
-	a, b := open.Spec.Rules[0].HTTP.Paths[0], closed.Spec.Rules[0].HTTP.Paths[0]
+func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
+	openPath, closedPath := open.Spec.Rules[0].HTTP.Paths[0], closed.Spec.Rules[0].HTTP.Paths[0]
 	older := cmp.Or(open.Created.Compare(closed.Created), closed.Compare(open.Key)) < 0
-	exactMatch := *a.PathType == exactPath && strings.EqualFold(a.Path, path)
-	longer := len(a.Path) > len(b.Path) || (len(a.Path) == len(b.Path) && a.Path > b.Path)
+	exactMatch := *openPath.PathType == exactPath && strings.EqualFold(openPath.Path, path)
+	longer := len(openPath.Path) > len(closedPath.Path) || (len(openPath.Path) == len(closedPath.Path) && openPath.Path > closedPath.Path)
 	// Of two equal paths the older wins, but an Exact path keeps only the requests that equal it.
-	winsSamePath := urlmatch.WithoutSlash(a.Path) == urlmatch.WithoutSlash(b.Path) &&
-		(older || *b.PathType == exactPath && !strings.EqualFold(b.Path, path))
+	winsSamePath := urlmatch.WithoutSlash(openPath.Path) == urlmatch.WithoutSlash(closedPath.Path) &&
+		(older || *closedPath.PathType == exactPath && !strings.EqualFold(closedPath.Path, path))
 	olderInOtherNamespace := older && open.Namespace != closed.Namespace
 	// A regex with unbalanced parentheses counts only with the length of its literal prefix.
-	beatsInvalidRegex := len(a.Path) >= len(urlmatch.LiteralPrefix(b.Path)) && strings.Count(b.Path, "(") > strings.Count(b.Path, ")")
+	beatsInvalidRegex := len(openPath.Path) >= len(urlmatch.LiteralPrefix(closedPath.Path)) && strings.Count(closedPath.Path, "(") > strings.Count(closedPath.Path, ")")
 	return exactMatch || longer || winsSamePath || olderInOtherNamespace || beatsInvalidRegex
 }
 
 // ownsPathInOtherNamespace reports whether an older Ingress of another namespace matches the path. No regex can take the path from it.
-func keeps(older, closed *snapshot.Ingress, path string) bool {
+func ownsPathInOtherNamespace(older, closed *snapshot.Ingress, path string) bool {
 	prefix := urlmatch.WithoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
 	return older.Namespace != closed.Namespace && claim.CompareAge(&claim.Claim{Meta: &older.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0 &&
 		(prefix == "/" || strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(prefix)+"/"))
 }
 
-func told(list []*snapshot.Ingress) string {
+func describeIngresses(list []*snapshot.Ingress) string {
 	var text strings.Builder
 	for _, in := range list {
 		p := in.Spec.Rules[0].HTTP.Paths[0]
@@ -343,22 +343,22 @@ func told(list []*snapshot.Ingress) string {
 // requests below that path.
 func TestClosedRegexBesideThePrefix(t *testing.T) {
 	admin := func(age int) *snapshot.Ingress {
-		return anIngress("a/admin", age, exactPath, "/", "use-regex", "true", "auth-url", "http://missing.a.svc/")
+		return newIngress("a/admin", age, exactPath, "/", "use-regex", "true", "auth-url", "http://missing.a.svc/")
 	}
-	site := anIngress("a/site", 5, prefixPath, "/")
+	site := newIngress("a/site", 5, prefixPath, "/")
 	for age, want := range map[int]string{9: "503 503", 1: "503 a/site"} {
 		r := buildIngresses(New(Options{Sources: ourIngresses()}), admin(age), site)
-		if got := answers(r, "/") + " " + answers(r, "/b"); got != want {
+		if got := servedBy(r, "/") + " " + servedBy(r, "/b"); got != want {
 			t.Errorf("admin of age %d: GET / and /b: %s, want %s", age, got, want)
 		}
 	}
 }
 
 func TestRegexIsServedAfterRenew(t *testing.T) {
-	api := anIngress("a/api", 1, prefixPath, "/v[0-9]+", "use-regex", "true")
+	api := newIngress("a/api", 1, prefixPath, "/v[0-9]+", "use-regex", "true")
 	b := New(Options{Sources: ourIngresses()})
 	buildIngresses(b, api)
-	if got := answers(buildIngresses(b.Renew(b.state.Options), api), "/v2"); got != "a/api" {
+	if got := servedBy(buildIngresses(b.Renew(b.state.Options), api), "/v2"); got != "a/api" {
 		t.Errorf("GET /v2: %s, want a/api", got)
 	}
 }

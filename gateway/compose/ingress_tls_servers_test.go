@@ -13,19 +13,19 @@ import (
 
 // Each distinct TLS setting needs its own nginx server block. Their number is limited for each namespace and in total. When the total
 // is exceeded, a namespace with many server blocks gives one up.
-func TestServersAreShared(t *testing.T) {
+func TestTLSServerBlocksAreSharedFairly(t *testing.T) {
 	var list []*snapshot.Ingress
 	// addIngresses adds Ingresses named i0, i1 and so on. Each has unique ciphers, and is younger than the previous one.
-	add := func(namespace string, count int) {
+	addIngresses := func(namespace string, count int) {
 		for range count {
 			n := len(list)
-			in := anIngress(fmt.Sprint(namespace, "/i", n), 1000-n, prefixPath, "/", "ssl-ciphers", fmt.Sprint("HIGH:X", n))
+			in := newIngress(fmt.Sprint(namespace, "/i", n), 1000-n, prefixPath, "/", "ssl-ciphers", fmt.Sprint("HIGH:X", n))
 			in.Spec.Rules[0].Host = fmt.Sprint("h", n, ".example")
 			list = append(list, in)
 		}
 	}
 	b := New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}})
-	check := func(list []*snapshot.Ingress, servers int, denied string) {
+	check := func(list []*snapshot.Ingress, wantServers int, wantDenied string) {
 		t.Helper()
 		r, got := buildIngresses(b, list...), ""
 		for _, p := range r.Problems {
@@ -33,17 +33,17 @@ func TestServersAreShared(t *testing.T) {
 				got += p.Object.Name
 			}
 		}
-		if len(r.Model.HostTLS.Servers) != servers || got != denied {
-			t.Errorf("%d servers, denied %q; want %d, %q", len(r.Model.HostTLS.Servers), got, servers, denied)
+		if len(r.Model.HostTLS.Servers) != wantServers || got != wantDenied {
+			t.Errorf("%d servers, denied %q; want %d, %q", len(r.Model.HostTLS.Servers), got, wantServers, wantDenied)
 		}
 	}
-	add("a", ingresshost.MaxServers+1)
+	addIngresses("a", ingresshost.MaxServers+1)
 	check(list, ingresshost.MaxServers, "i32")
 	check(list[1:], ingresshost.MaxServers, "") // Deleting one Ingress makes room for i32.
 	for _, namespace := range []string{"b", "c", "d"} {
-		add(namespace, ingresshost.MaxServers)
+		addIngresses(namespace, ingresshost.MaxServers)
 	}
-	add("e", 1)
-	check(list[1:], ingresshost.MaxServersOfAll, "i128") // i128 is the youngest Ingress of d. The only Ingress of e is served.
+	addIngresses("e", 1)
+	check(list[1:], ingresshost.MaxTotalServers, "i128") // i128 is the youngest Ingress of d. The only Ingress of e is served.
 	check(nil, 0, "")
 }

@@ -41,10 +41,10 @@ type (
 )
 
 // Equal reports whether the two states are the same. It compares objects by pointer.
-func (k Kept) Equal(o Kept) bool {
-	return k.Kept.Equal(o.Kept) && slices.Equal(k.Services, o.Services) && sorted.EqualSlices(k.PeerSecrets, o.PeerSecrets) &&
-		slices.Equal(k.Certificates, o.Certificates) && slices.EqualFunc(k.Leases, o.Leases, ipam.Lease.Equal) &&
-		sorted.EqualSlices(k.Freed, o.Freed)
+func (k Kept) Equal(other Kept) bool {
+	return k.Kept.Equal(other.Kept) && slices.Equal(k.Services, other.Services) && sorted.EqualSlices(k.PeerSecrets, other.PeerSecrets) &&
+		slices.Equal(k.Certificates, other.Certificates) && slices.EqualFunc(k.Leases, other.Leases, ipam.Lease.Equal) &&
+		sorted.EqualSlices(k.Freed, other.Freed)
 }
 
 // LastGood returns the state that must survive a restart of the daemon.
@@ -77,11 +77,11 @@ func (b *Builder) Remember(k Kept) {
 // build. b is not changed, so the caller can roll back to it.
 //
 // OwnAddresses, APIServers and EdgeAddresses are copied from b, because RefuseAddresses has kept them up to date there.
-func (b *Builder) Renew(o Options) *Builder {
-	o.OwnAddresses = b.state.Options.OwnAddresses
-	o.APIServers = b.state.Options.APIServers
-	o.EdgeAddresses = b.state.Options.EdgeAddresses
-	next := New(o)
+func (b *Builder) Renew(options Options) *Builder {
+	options.OwnAddresses = b.state.Options.OwnAddresses
+	options.APIServers = b.state.Options.APIServers
+	options.EdgeAddresses = b.state.Options.EdgeAddresses
+	next := New(options)
 	next.inherit(b)
 	return next
 }

@@ -25,7 +25,7 @@ func TestALargePolicyIsPushedOnce(t *testing.T) {
 	}
 	w := newPolicyWorld(t)
 	w.Spec("EdgePolicy a/large", "allow: [{claims: {"+strings.Join(claims, ", ")+"}}]")
-	w.named("Ingress a/many", "large", "ingressClassName: headgate, rules: ["+strings.Join(rules, ", ")+"]")
+	w.putWithPolicies("Ingress a/many", "large", "ingressClassName: headgate, rules: ["+strings.Join(rules, ", ")+"]")
 
 	var size, copies, references int
 	for _, object := range luastate.NewEncoder().Encode(w.Build().Model).Objects() {

@@ -16,10 +16,10 @@ func TestMemoryDoesNotGrowWithSnippetTimesPaths(t *testing.T) {
 	for i := range 1900 {
 		fmt.Fprintf(&snippet, "deny 10.%d.%d.1;\n", i/250, i%250)
 	}
-	in := onHost(tuned("n", "big", 2020, "configuration-snippet", snippet.String()), "a.example", longPaths("/p", 1000, 10)...)
+	in := withHostAndPaths(annotatedIngress("n", "big", 2020, "configuration-snippet", snippet.String()), "a.example", longPaths("/p", 1000, 10)...)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	r := New(Options{Sources: ourIngresses()}).Build(tunedWorld(in), testNow)
+	r := New(Options{Sources: ourIngresses()}).Build(snapshotWithIngresses(in), testNow)
 	runtime.ReadMemStats(&after)
 	if served := countServed(r.Model.Hosts[0], "n"); served == 0 || served == 1000 {
 		t.Errorf("%d paths are served, want those that fit", served)
@@ -36,8 +36,8 @@ func TestAliasesShareTheirRoutes(t *testing.T) {
 		aliases = append(aliases, fmt.Sprintf("alias%d.example", i))
 	}
 	const paths = 50
-	in := onHost(tuned("n", "big", 2020, "server-alias", strings.Join(aliases, ",")), "a.example", longPaths("/p", paths, 10)...)
-	r := New(Options{Sources: ourIngresses()}).Build(tunedWorld(in), testNow)
+	in := withHostAndPaths(annotatedIngress("n", "big", 2020, "server-alias", strings.Join(aliases, ",")), "a.example", longPaths("/p", paths, 10)...)
+	r := New(Options{Sources: ourIngresses()}).Build(snapshotWithIngresses(in), testNow)
 	routes := map[*model.Route]bool{}
 	for _, host := range r.Model.Hosts {
 		for _, route := range host.Routes {

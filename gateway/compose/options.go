@@ -19,7 +19,9 @@ type (
 )
 
 // ApplyProxySettings copies proxy settings, such as buffer sizes, into an nginx profile in the same way as a build does for annotations.
-func TuneProfile(to *model.Profile, p *claim.Proxying) { routing.TuneProfile(to, p) }
+func ApplyProxySettings(profile *model.Profile, settings *claim.Proxying) {
+	routing.ApplyToProfile(profile, settings)
+}
 
 // ReadsSecretType reports whether Secrets of a type are read from a cluster.
 func ReadsSecretType(name string) bool { return core.ReadsSecretType(name) }

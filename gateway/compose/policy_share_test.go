@@ -12,11 +12,11 @@ import (
 
 // The policies of a namespace share a memory quota, which here fits a single IP range. Older policies are served first, and equal
 // lists count once. So n/b and n/c fit, n/a fits only after they are deleted, and the namespace n-2 is not affected.
-func TestTheValuesOfANamespacesPoliciesAreBounded(t *testing.T) {
-	policy := func(namespace, name string, age, address int) *snapshot.EdgePolicy {
+func TestPolicyMemoryIsLimitedPerNamespace(t *testing.T) {
+	policy := func(namespace, name string, ageHours, lastOctet int) *snapshot.EdgePolicy {
 		return &snapshot.EdgePolicy{
-			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: testNow.Add(-time.Duration(age) * time.Hour)},
-			Spec: fmt.Appendf(nil, `{"clients": {"allow": ["192.0.2.%d"]}}`, address),
+			Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: testNow.Add(-time.Duration(ageHours) * time.Hour)},
+			Spec: fmt.Appendf(nil, `{"clients": {"allow": ["192.0.2.%d"]}}`, lastOctet),
 		}
 	}
 	b := New(Options{})

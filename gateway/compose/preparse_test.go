@@ -38,7 +38,7 @@ func clusterWithTLS(tb testing.TB, hosts int) *snapshot.Snapshot {
 	der, err = x509.MarshalPKCS8PrivateKey(key)
 	data["tls.key"] = encode("PRIVATE KEY", der, err)
 
-	s := cluster(hosts)
+	s := snapshotWithHosts(hosts)
 	for i := 0; i < len(s.Ingresses); i += 2 {
 		in := s.Ingresses[i]
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{in.Spec.Rules[0].Host}, SecretName: in.Name}}

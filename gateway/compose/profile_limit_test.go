@@ -20,7 +20,7 @@ import (
 //
 // annotatedIngress returns an Ingress for <name>.example that was created in the given year. annotations alternates between names and
 // values.
-func tuned(namespace, name string, year int, annotations ...string) *snapshot.Ingress {
+func annotatedIngress(namespace, name string, year int, annotations ...string) *snapshot.Ingress {
 	class, prefix := "us", networkingv1.PathTypePrefix
 	in := &snapshot.Ingress{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)}, Annotations: map[string]string{},
@@ -39,7 +39,7 @@ func tuned(namespace, name string, year int, annotations ...string) *snapshot.In
 }
 
 // snapshotWithIngresses returns a snapshot with the Ingresses, and with a Service s in the namespaces m and n.
-func tunedWorld(ingresses ...*snapshot.Ingress) *snapshot.Snapshot {
+func snapshotWithIngresses(ingresses ...*snapshot.Ingress) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{IngressClasses: []*snapshot.IngressClass{{Meta: snapshot.Meta{Key: snapshot.Key{Name: "us"}}, Controller: "us"}}}
 	for _, namespace := range []string{"m", "n"} {
 		s.Services = append(s.Services, &snapshot.Service{
@@ -53,73 +53,73 @@ func tunedWorld(ingresses ...*snapshot.Ingress) *snapshot.Snapshot {
 }
 
 // servedAndRejected returns the names of the Ingresses that have a backend, and the names of those that exceed their namespace's limit.
-func servedAndTold(r *Result) (served, told string) {
-	var s, p []string
+func servedAndRejected(r *Result) (served, rejected string) {
+	var servedNames, rejectedNames []string
 	for _, h := range r.Model.Hosts {
 		for _, route := range h.Routes {
 			if len(route.Backends) > 0 {
-				s = append(s, route.Source.Name)
+				servedNames = append(servedNames, route.Source.Name)
 			}
 		}
 	}
 	for _, found := range r.Problems {
 		if found.Reason == problem.TooManySettings && strings.Contains(found.Message, "of namespace "+found.Object.Namespace+" ") {
-			p = append(p, found.Object.Name)
+			rejectedNames = append(rejectedNames, found.Object.Name)
 		}
 	}
-	return strings.Join(s, " "), strings.Join(p, " ")
+	return strings.Join(servedNames, " "), strings.Join(rejectedNames, " ")
 }
 
 // A namespace may have two profiles here. Its oldest Ingresses get them, other namespaces are not affected, and a rejected Ingress is
 // served once a profile becomes free.
 func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	const size = "proxy-buffer-size"
-	a, b, c := tuned("n", "a", 2020, size, "64k"), tuned("n", "b", 2021, size, "96k"), tuned("n", "c", 2022, size, "128k")
-	same, other := tuned("n", "d", 2023, size, "64k"), tuned("m", "e", 2023, size, "128k")
+	a, b, c := annotatedIngress("n", "a", 2020, size, "64k"), annotatedIngress("n", "b", 2021, size, "96k"), annotatedIngress("n", "c", 2022, size, "128k")
+	sameAsA, otherNamespace := annotatedIngress("n", "d", 2023, size, "64k"), annotatedIngress("m", "e", 2023, size, "128k")
 	// These settings do not count towards the limit.
-	free, usual := tuned("n", "f", 2023, "proxy-body-size", "8m"), tuned("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
-	old := tuned("n", "z", 2010, size, "256k")
+	bodySizeOnly, commonSettings := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m"), annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
+	old := annotatedIngress("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
 	builder.state.NamespaceProfiles = 2
 	for _, step := range []struct {
-		what         string
-		ingresses    []*snapshot.Ingress
-		served, told string
+		name             string
+		ingresses        []*snapshot.Ingress
+		served, rejected string
 	}{
-		{"at the limit", []*snapshot.Ingress{a, b, same, other, free, usual}, "a b d e f g", ""},
-		{"one more", []*snapshot.Ingress{a, b, c, same, other, free, usual}, "a b d e f g", "c"},
-		{"an older one comes", []*snapshot.Ingress{a, b, c, same, old, other}, "a d e z", "b c"},
-		{"it has gone", []*snapshot.Ingress{a, b, c, same, other}, "a b d e", "c"},
-		{"there is room", []*snapshot.Ingress{b, c, other}, "b c e", ""},
+		{"at the limit", []*snapshot.Ingress{a, b, sameAsA, otherNamespace, bodySizeOnly, commonSettings}, "a b d e f g", ""},
+		{"one more", []*snapshot.Ingress{a, b, c, sameAsA, otherNamespace, bodySizeOnly, commonSettings}, "a b d e f g", "c"},
+		{"an older one comes", []*snapshot.Ingress{a, b, c, sameAsA, old, otherNamespace}, "a d e z", "b c"},
+		{"it has gone", []*snapshot.Ingress{a, b, c, sameAsA, otherNamespace}, "a b d e", "c"},
+		{"there is room", []*snapshot.Ingress{b, c, otherNamespace}, "b c e", ""},
 	} {
-		r := builder.Build(tunedWorld(step.ingresses...), testNow)
-		if served, told := servedAndTold(r); served != step.served || told != step.told {
-			t.Errorf("%s: served %q and rejected %q, want %q and %q", step.what, served, told, step.served, step.told)
+		r := builder.Build(snapshotWithIngresses(step.ingresses...), testNow)
+		if served, rejected := servedAndRejected(r); served != step.served || rejected != step.rejected {
+			t.Errorf("%s: served %q and rejected %q, want %q and %q", step.name, served, rejected, step.served, step.rejected)
 		}
 	}
 }
 
 // If all namespaces together exceed the total limit, the namespace with few profiles keeps all of them.
-func TestProfilesOfAllAreShared(t *testing.T) {
+func TestTotalProfileLimitIsSharedFairly(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	builder.state.TotalProfiles = 4
-	all := []*snapshot.Ingress{tuned("m", "shop", 2026, "proxy-buffer-size", "64k")}
+	all := []*snapshot.Ingress{annotatedIngress("m", "shop", 2026, "proxy-buffer-size", "64k")}
 	for i := range 5 {
-		all = append(all, tuned("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 96+i)))
+		all = append(all, annotatedIngress("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 96+i)))
 	}
-	if served, told := servedAndTold(builder.Build(tunedWorld(all...), testNow)); served != "i0 i1 i2 shop" || told != "i3 i4" {
-		t.Errorf("served %q, rejected %q", served, told)
+	if served, rejected := servedAndRejected(builder.Build(snapshotWithIngresses(all...), testNow)); served != "i0 i1 i2 shop" || rejected != "i3 i4" {
+		t.Errorf("served %q, rejected %q", served, rejected)
 	}
-	if served, told := servedAndTold(builder.Build(tunedWorld(all[1:]...), testNow)); served != "i0 i1 i2 i3" || told != "i4" {
-		t.Errorf("alone: served %q, rejected %q", served, told)
+	if served, rejected := servedAndRejected(builder.Build(snapshotWithIngresses(all[1:]...), testNow)); served != "i0 i1 i2 i3" || rejected != "i4" {
+		t.Errorf("alone: served %q, rejected %q", served, rejected)
 	}
 }
 
 // An identity is a set of TLS settings for a backend, including its server name, and needs a profile. One Ingress with five Services
 // therefore needs five. The two identities above the limit must be left out of the model.
 func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
-	in := tuned("n", "a", 2020, "backend-protocol", "HTTPS", "proxy-ssl-secret", "peers", "proxy-ssl-server-name", "on")
-	s := tunedWorld(in)
+	in := annotatedIngress("n", "a", 2020, "backend-protocol", "HTTPS", "proxy-ssl-secret", "peers", "proxy-ssl-server-name", "on")
+	s := snapshotWithIngresses(in)
 	for i := range 4 {
 		name := fmt.Sprintf("s%d", i)
 		service := *s.Services[1]
@@ -136,9 +136,9 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	builder.state.NamespaceProfiles = 3
 	r := builder.Build(s, testNow)
-	served, told := servedAndTold(r)
-	if len(strings.Fields(served)) != 3 || len(strings.Fields(told)) != 2 || len(r.Model.Identities) != 3 || len(r.Model.Profiles) != 3 {
-		t.Errorf("served %q, rejected %q, %d identities, %d profiles, want three of each; problems %v", served, told, len(r.Model.Identities), len(r.Model.Profiles), r.Problems)
+	served, rejected := servedAndRejected(r)
+	if len(strings.Fields(served)) != 3 || len(strings.Fields(rejected)) != 2 || len(r.Model.Identities) != 3 || len(r.Model.Profiles) != 3 {
+		t.Errorf("served %q, rejected %q, %d identities, %d profiles, want three of each; problems %v", served, rejected, len(r.Model.Identities), len(r.Model.Profiles), r.Problems)
 	}
 }
 
@@ -147,14 +147,14 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 func TestManyProfilesCostLittle(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 3000 {
-		all = append(all, tuned("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", fmt.Sprintf("%dk", 33+i%900), "proxy-buffers-number", fmt.Sprint(2+i/900)))
+		all = append(all, annotatedIngress("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", fmt.Sprintf("%dk", 33+i%900), "proxy-buffers-number", fmt.Sprint(2+i/900)))
 	}
-	good := tuned("m", "good", 2026, "proxy-buffering", "on")
+	good := annotatedIngress("m", "good", 2026, "proxy-buffering", "on")
 	builder := New(Options{Sources: ourIngresses()})
-	r := builder.Build(tunedWorld(append(all, good)...), testNow)
-	served, told := servedAndTold(r)
+	r := builder.Build(snapshotWithIngresses(append(all, good)...), testNow)
+	served, rejected := servedAndRejected(r)
 	if n, m := len(strings.Fields(served)),
-		len(strings.Fields(told)); n != core.MaxProfiles+1 || m != len(all)-core.MaxProfiles || !strings.Contains(served, "good") {
+		len(strings.Fields(rejected)); n != core.MaxProfiles+1 || m != len(all)-core.MaxProfiles || !strings.Contains(served, "good") {
 		t.Errorf("%d served, %d rejected", n, m)
 	}
 	if n := len(r.Model.Profiles); n != core.MaxProfiles+1 {
@@ -164,26 +164,26 @@ func TestManyProfilesCostLittle(t *testing.T) {
 		t.Error("the default profile is counted")
 	}
 
-	cost := func(of []*snapshot.Ingress) (whole, change float64) {
-		worlds := []*snapshot.Snapshot{tunedWorld(append(slices.Clone(of), good)...), tunedWorld(append(slices.Clone(of), tuned("m", "good", 2026))...)}
+	countAllocations := func(ingresses []*snapshot.Ingress) (fullBuild, change float64) {
+		worlds := []*snapshot.Snapshot{snapshotWithIngresses(append(slices.Clone(ingresses), good)...), snapshotWithIngresses(append(slices.Clone(ingresses), annotatedIngress("m", "good", 2026))...)}
 		// Unchanged objects must keep their pointers.
 		worlds[1].Services, worlds[1].IngressClasses = worlds[0].Services, worlds[0].IngressClasses
-		whole = testing.AllocsPerRun(1, func() { New(builder.state.Options).Build(worlds[0], testNow) })
+		fullBuild = testing.AllocsPerRun(1, func() { New(builder.state.Options).Build(worlds[0], testNow) })
 		b, n := New(builder.state.Options), 0
 		b.Build(worlds[0], testNow)
 		change = testing.AllocsPerRun(4, func() {
 			n++
 			b.Build(worlds[n%2], testNow)
 		})
-		return whole, change
+		return fullBuild, change
 	}
-	few, _ := cost(all[:600])
-	many, change := cost(all[:2400])
+	few, _ := countAllocations(all[:600])
+	many, change := countAllocations(all[:2400])
 	// Four times as many Ingresses may cost four times as much, plus a margin of 25%.
-	if most := 4 * 1.25 * few; many > most {
-		t.Errorf("%.0f allocations for 2400 profiles, %.0f for 600: want at most %.0f", many, few, most)
+	if limit := 4 * 1.25 * few; many > limit {
+		t.Errorf("%.0f allocations for 2400 profiles, %.0f for 600: want at most %.0f", many, few, limit)
 	}
-	if most := many / 20; change > most {
-		t.Errorf("%.0f allocations for one change, want at most %.0f", change, most)
+	if limit := many / 20; change > limit {
+		t.Errorf("%.0f allocations for one change, want at most %.0f", change, limit)
 	}
 }

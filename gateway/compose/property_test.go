@@ -28,14 +28,14 @@ func ourIngresses() []claim.Source {
 // world is a small cluster that the property test edits at random. Each edit creates a new object, because the Builder detects changes
 // by comparing pointers.
 type world struct {
-	ingresses map[snapshot.Key]*snapshot.Ingress
-	classes   map[snapshot.Key]*snapshot.IngressClass
-	services  map[snapshot.Key]*snapshot.Service
-	slices    map[snapshot.Key]*snapshot.EndpointSlice
-	secrets   map[snapshot.Key]*snapshot.Secret
-	answers   map[snapshot.Key]*snapshot.Resolution
-	verdicts  []snapshot.Verdict  // results of active health checks
-	classless *snapshot.Classless // the served Ingresses that name no class
+	ingresses  map[snapshot.Key]*snapshot.Ingress
+	classes    map[snapshot.Key]*snapshot.IngressClass
+	services   map[snapshot.Key]*snapshot.Service
+	slices     map[snapshot.Key]*snapshot.EndpointSlice
+	secrets    map[snapshot.Key]*snapshot.Secret
+	dnsResults map[snapshot.Key]*snapshot.Resolution
+	verdicts   []snapshot.Verdict  // results of active health checks
+	classless  *snapshot.Classless // the served Ingresses that name no class
 }
 
 func newWorld() *world {
@@ -46,7 +46,7 @@ func newWorld() *world {
 	}
 }
 
-func listed[T any](m map[snapshot.Key]*T) []*T {
+func sortedValues[T any](m map[snapshot.Key]*T) []*T {
 	var out []*T
 	for _, key := range slices.SortedFunc(maps.Keys(m), snapshot.Key.Compare) {
 		out = append(out, m[key])
@@ -56,8 +56,8 @@ func listed[T any](m map[snapshot.Key]*T) []*T {
 
 func (w *world) snapshot() *snapshot.Snapshot {
 	return &snapshot.Snapshot{
-		Ingresses: listed(w.ingresses), IngressClasses: listed(w.classes), Services: listed(w.services),
-		EndpointSlices: sorted.Of(listed(w.slices)...), Secrets: listed(w.secrets), Resolutions: listed(w.answers),
+		Ingresses: sortedValues(w.ingresses), IngressClasses: sortedValues(w.classes), Services: sortedValues(w.services),
+		EndpointSlices: sorted.Of(sortedValues(w.slices)...), Secrets: sortedValues(w.secrets), Resolutions: sortedValues(w.dnsResults),
 		Verdicts: w.verdicts, Classless: w.classless,
 	}
 }
@@ -82,10 +82,10 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 	switch pick(t, "kind", "ingress", "ingress", "ingress", "class", "service", "slice", "secret", "answer", "classless") {
 	case "ingress":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", "i", "j", "k")}
-		change(w.ingresses, key, remove, func() *snapshot.Ingress { return someIngress(t, key) })
+		replaceOrDelete(w.ingresses, key, remove, func() *snapshot.Ingress { return randomIngress(t, key) })
 	case "class":
 		key := snapshot.Key{Name: pick(t, "name", "one", "two")}
-		change(w.classes, key, remove, func() *snapshot.IngressClass {
+		replaceOrDelete(w.classes, key, remove, func() *snapshot.IngressClass {
 			return &snapshot.IngressClass{
 				Meta: snapshot.Meta{Key: key}, Controller: pick(t, "controller", "us", "them"),
 				Default: rapid.Bool().Draw(t, "default"),
@@ -93,17 +93,17 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 		})
 	case "service":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", someServices...)}
-		change(w.services, key, remove, func() *snapshot.Service { return someService(t, key) })
+		replaceOrDelete(w.services, key, remove, func() *snapshot.Service { return randomService(t, key) })
 	case "slice":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", "1", "2", "3")}
-		change(w.slices, key, remove, func() *snapshot.EndpointSlice { return someSlice(t, key) })
+		replaceOrDelete(w.slices, key, remove, func() *snapshot.EndpointSlice { return randomEndpointSlice(t, key) })
 	case "secret":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", someSecrets...)}
 		if rapid.IntRange(0, 3).Draw(t, "issued") == 0 {
 			key = claim.IssuedKey(model.HostName(pick(t, "name", someHosts[:2]...)))
 			certificates = certificates[:len(certificates)-1] // An ACME certificate is never broken, so drop the last one.
 		}
-		change(w.secrets, key, remove, func() *snapshot.Secret {
+		replaceOrDelete(w.secrets, key, remove, func() *snapshot.Secret {
 			s := *pick(t, "certificate", certificates...)
 			s.Key = key
 			return &s
@@ -113,7 +113,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 			&snapshot.Classless{Served: []snapshot.Key{{Namespace: "m", Name: "i"}, {Namespace: "n", Name: "i"}, {Namespace: "n", Name: "j"}}})
 	case "answer":
 		key := snapshot.Key{Name: pick(t, "name", "up.example", "down.example", "u.n.svc.example")}
-		change(w.answers, key, remove, func() *snapshot.Resolution {
+		replaceOrDelete(w.dnsResults, key, remove, func() *snapshot.Resolution {
 			if pick(t, "unknown", false, true) {
 				return &snapshot.Resolution{Name: key.Name, Err: "no such host", Unknown: true}
 			}
@@ -127,7 +127,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 }
 
 // randomizeHealth imitates the health checker. It marks random endpoints as down, and keeps some of the earlier results.
-func (w *world) judge(t *rapid.T, checks []*Check) {
+func (w *world) randomizeHealth(t *rapid.T, checks []*Check) {
 	if rapid.IntRange(0, 2).Draw(t, "judge") == 0 {
 		return
 	}
@@ -142,7 +142,7 @@ func (w *world) judge(t *rapid.T, checks []*Check) {
 	w.verdicts = verdicts
 }
 
-func change[T any](m map[snapshot.Key]*T, key snapshot.Key, remove bool, create func() *T) {
+func replaceOrDelete[T any](m map[snapshot.Key]*T, key snapshot.Key, remove bool, create func() *T) {
 	if remove {
 		delete(m, key)
 		return
@@ -150,7 +150,7 @@ func change[T any](m map[snapshot.Key]*T, key snapshot.Key, remove bool, create 
 	m[key] = create()
 }
 
-func someIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
+func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 	in := &snapshot.Ingress{
 		Meta: snapshot.Meta{
 			Key: key, UID: pick(t, "uid", "", "u-"+key.String(), "v-"+key.String()),
@@ -175,8 +175,8 @@ func someIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 	}), 0, 4).Draw(t, "annotations") { // About one annotation in thirty is invalid.
 		in.Annotations["nginx.ingress.kubernetes.io/"+a[0]] = a[1]
 	}
-	if wish := pick(t, "acme", "", "", "true", "false"); wish != "" {
-		in.Annotations[claim.ACMEAnnotation] = wish
+	if value := pick(t, "acme", "", "", "true", "false"); value != "" {
+		in.Annotations[claim.ACMEAnnotation] = value
 	}
 	for range rapid.IntRange(0, 3).Draw(t, "rules") {
 		rule := networkingv1.IngressRule{Host: pick(t, "host", someHosts...)}
@@ -184,13 +184,13 @@ func someIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		for range rapid.IntRange(0, 3).Draw(t, "paths") {
 			kind := pick(t, "pathType", networkingv1.PathTypeExact, networkingv1.PathTypePrefix)
 			rule.HTTP.Paths = append(rule.HTTP.Paths, networkingv1.HTTPIngressPath{
-				Path: pick(t, "path", somePaths...), PathType: &kind, Backend: someBackend(t),
+				Path: pick(t, "path", somePaths...), PathType: &kind, Backend: randomBackend(t),
 			})
 		}
 		in.Spec.Rules = append(in.Spec.Rules, rule)
 	}
 	if rapid.IntRange(0, 3).Draw(t, "defaultBackend") == 0 {
-		b := someBackend(t)
+		b := randomBackend(t)
 		in.Spec.DefaultBackend = &b
 	}
 	for range rapid.IntRange(0, 2).Draw(t, "tls") {
@@ -202,7 +202,7 @@ func someIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 	return in
 }
 
-func someBackend(t *rapid.T) networkingv1.IngressBackend {
+func randomBackend(t *rapid.T) networkingv1.IngressBackend {
 	if rapid.IntRange(0, 9).Draw(t, "broken") == 0 {
 		return networkingv1.IngressBackend{}
 	}
@@ -212,7 +212,7 @@ func someBackend(t *rapid.T) networkingv1.IngressBackend {
 	}}
 }
 
-func someService(t *rapid.T, key snapshot.Key) *snapshot.Service {
+func randomService(t *rapid.T, key snapshot.Key) *snapshot.Service {
 	s := &snapshot.Service{
 		Meta: snapshot.Meta{Key: key}, Type: pick(t, "type", snapshot.ServiceClusterIP, snapshot.ServiceClusterIP, snapshot.ServiceExternalName),
 		Ports: []snapshot.ServicePort{{Name: pick(t, "portName", "", "web"), Number: 80, Protocol: "TCP"}},
@@ -236,7 +236,7 @@ func someService(t *rapid.T, key snapshot.Key) *snapshot.Service {
 	return s
 }
 
-func someSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
+func randomEndpointSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 	s := &snapshot.EndpointSlice{
 		Meta:    snapshot.Meta{Key: key},
 		Service: snapshot.Key{Namespace: key.Namespace, Name: pick(t, "service", someServices...)},
@@ -300,7 +300,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			if kept := b.LastGood(); !slices.Equal(kept.Services, b.upstreams.Kept()) || !slices.Equal(kept.PeerSecrets, b.certs.Kept()) {
 				t.Fatalf("the cached last good versions are stale: %+v", kept)
 			}
-			w.judge(t, got.Checks.Slice())
+			w.randomizeHealth(t, got.Checks.Slice())
 			// Imitate the proxy: it validates the regexes, rejects a profile, or has not responded yet.
 			switch rapid.IntRange(0, 5).Draw(t, "proxy") {
 			case 0, 1, 2:
@@ -336,19 +336,19 @@ func requireEqual(t *rapid.T, got, want *Result) {
 			"certificate secrets": slices.Concat(r.CertificateSecrets), "orders": slices.Concat(r.Orders),
 		}
 	}
-	if want := routesProfiles(got.Model); !slices.Equal(got.Model.Profiles, want) {
+	if want := profilesInUse(got.Model); !slices.Equal(got.Model.Profiles, want) {
 		t.Fatalf("the model lists profiles %+v, its routes have %+v", got.Model.Profiles, want)
 	}
 	a, b := parts(got), parts(want)
 	for name := range a {
 		if !reflect.DeepEqual(a[name], b[name]) {
-			t.Fatalf("%s differ:\nincremental  %s\nfrom scratch %s", name, spelled(a[name]), spelled(b[name]))
+			t.Fatalf("%s differ:\nincremental  %s\nfrom scratch %s", name, formatDeep(a[name]), formatDeep(b[name]))
 		}
 	}
 }
 
 // profilesInUse returns the expected value of Model.Profiles: the profiles of all routes, sorted, without the default profile.
-func routesProfiles(m *model.Model) []model.Profile {
+func profilesInUse(m *model.Model) []model.Profile {
 	used := map[string]model.Profile{}
 	for _, h := range m.Hosts {
 		routes := h.Routes
@@ -369,7 +369,7 @@ func routesProfiles(m *model.Model) []model.Profile {
 }
 
 // formatDeep formats a value for a failure message, and dereferences the pointers in a list.
-func spelled(v any) string {
+func formatDeep(v any) string {
 	list := reflect.ValueOf(v)
 	if list.Kind() != reflect.Slice {
 		return fmt.Sprintf("%+v", v)

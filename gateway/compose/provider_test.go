@@ -18,7 +18,7 @@ import (
 func TestAPolicyFollowsItsProvider(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Spec("EdgePolicy a/api", `authenticate: [{jwt: {issuer: "https://id.example", audiences: [shop]}}]`)
-	check := func(want edgepolicy.ProviderState) *provider.Fetch {
+	expectState := func(want edgepolicy.ProviderState) *provider.Fetch {
 		t.Helper()
 		r := w.Build()
 		w.Snapshot = new(*w.Snapshot) // Copy the snapshot, because the Builder keeps the old one to detect changes.
@@ -27,19 +27,19 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 		}
 		return r.Providers[0].Value.(provider.Provider).Fetch
 	}
-	id, keys := check(edgepolicy.ProviderPending).ID, []jwk.Key{{Type: "OKP"}}
+	id, keys := expectState(edgepolicy.ProviderPending).ID, []jwk.Key{{Type: "OKP"}}
 
 	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Origins: []string{"https://keys.example:443"}}}
-	if server := check(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream == "" {
+	if server := expectState(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream == "" {
 		t.Errorf("the server of the keys is %+v", server)
 	}
 	// The key server resolves to a multicast address, which must never be called.
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "keys.example", Addresses: []netip.Addr{netip.MustParseAddr("224.0.0.1")}}}
-	if server := check(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream != "" || server.Refused == "" {
+	if server := expectState(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream != "" || server.Refused == "" {
 		t.Errorf("with a refused address, the server of the keys is %+v", server)
 	}
 	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Err: "it is down"}}
-	check(edgepolicy.ProviderFailing)
+	expectState(edgepolicy.ProviderFailing)
 
 	w.Snapshot.EdgePolicies = nil
 	if r := w.Build(); len(r.Providers) > 0 || len(r.ExternalNames) > 0 {
@@ -52,7 +52,7 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 func TestAProviderWithoutDNSIsNotCalledOverLoopback(t *testing.T) {
 	for _, c := range []struct {
 		name, listener string
-		own            []string
+		hostAddresses  []string
 		want           string
 	}{
 		{"IPv4", "0.0.0.0:443", []string{"127.0.0.1", "169.254.0.7", "2001:db8::7", "198.51.100.7"}, "[198.51.100.7:443]"},
@@ -64,7 +64,7 @@ func TestAProviderWithoutDNSIsNotCalledOverLoopback(t *testing.T) {
 		w := composetest.NewWorld()
 		w.Options.Listeners = []model.Listener{{Scheme: model.HTTPS, Address: netip.MustParseAddrPort(c.listener)}}
 		w.Options.VIPs = []netip.Addr{netip.MustParseAddr("198.51.100.1")}
-		for _, address := range c.own {
+		for _, address := range c.hostAddresses {
 			w.Options.OwnAddresses = append(w.Options.OwnAddresses, netip.MustParseAddr(address))
 		}
 		w.Spec("EdgePolicy a/api", `authenticate: [{jwt: {issuer: "https://id.example", audiences: [shop]}}]`)

@@ -14,11 +14,11 @@ func TestAnAllowListOfAllAddressesRemovesTheRateLimit(t *testing.T) {
 	for allowList, wantLimit := range map[string]bool{"0.0.0.0/0,::/0": false, "0.0.0.0/0": true} {
 		builder := New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}})
 		// The Ingress serves h.example/. Its last four arguments are the names and values of two annotations.
-		result := buildIngresses(builder, anIngress("a/site", 1, prefixPath, "/", "limit-rps", "5", "limit-allowlist", allowList))
+		result := buildIngresses(builder, newIngress("a/site", 1, prefixPath, "/", "limit-rps", "5", "limit-allowlist", allowList))
 		hasLimit := false
 		for _, host := range result.Model.Hosts {
 			if host.Name == "h.example" {
-				_, hasLimit = model.FilterOf[ratelimit.Filter](served(host, "/").Filters)
+				_, hasLimit = model.FilterOf[ratelimit.Filter](matchRoute(host, "/").Filters)
 			}
 		}
 		if hasLimit != wantLimit {

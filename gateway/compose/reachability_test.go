@@ -35,7 +35,7 @@ endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
 
 // An edge host can reach a pod directly over an IP route, through a NodePort, or through the Service's cluster IP. The choice (a
 // reach.Way) depends on the annotation, on the Service, and on whether the node's pods are reachable.
-func TestPeersFollowTheWays(t *testing.T) {
+func TestEndpointAddressDependsOnReachability(t *testing.T) {
 	const plain, nodePort = "ports: [{port: 80}]", "type: LoadBalancer, ports: [{port: 80, nodePort: 30080}]"
 	for _, c := range []struct {
 		mode, spec string
@@ -65,7 +65,7 @@ func TestPeersFollowTheWays(t *testing.T) {
 		b := compose.New(o)
 		before := b.Build(s, composetest.Now())
 		table := &reach.Table{Nodes: map[string]*reach.NodeState{"n1": {
-			Pods:      []reach.Span{{To: netip.MustParsePrefix("10.244.1.0/24"), Way: reach.WayRoute, State: c.pods}},
+			Pods:      []reach.PrefixState{{To: netip.MustParsePrefix("10.244.1.0/24"), Way: reach.WayRoute, State: c.pods}},
 			Addresses: [2]netip.Addr{netip.MustParseAddr("10.50.0.11")}, NodePorts: [2]reach.State{reach.Up, reach.Down},
 		}}}
 		b.UseWays(table, nil)

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
-const renewed = `
+const renewManifests = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -32,11 +32,11 @@ spec: {ports: [{port: 80}]}
 // Renew creates a Builder with new options. It must apply them, keep serving the last good version of an invalid Ingress, and leave
 // the old Builder unchanged. The last good version is recognized by its timeout of 77 s, which prints as 1m17s.
 func TestRenew(t *testing.T) {
-	good, err := composetest.Snapshot([]byte(strings.Replace(renewed, "TIME", "77", 1)))
+	good, err := composetest.Snapshot([]byte(strings.Replace(renewManifests, "TIME", "77", 1)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	broken, err := composetest.Snapshot([]byte(strings.Replace(renewed, `proxy-read-timeout: "TIME"`, "load-balance: wrong", 1)))
+	broken, err := composetest.Snapshot([]byte(strings.Replace(renewManifests, `proxy-read-timeout: "TIME"`, "load-balance: wrong", 1)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -88,7 +88,7 @@ type Result struct {
 }
 
 // WithProblems returns a copy of the result with additional problems.
-func (r *Result) With(problems []problem.Problem) *Result {
+func (r *Result) WithProblems(problems []problem.Problem) *Result {
 	next := *r
 	next.Problems = slices.Concat(r.Problems, problems)
 	slices.SortFunc(next.Problems, problem.Compare)
@@ -115,7 +115,7 @@ func (r *Result) Services() []reach.ServiceReport {
 }
 
 // collectResult assembles the Result from the output of all stages.
-func (b *Builder) result(s *snapshot.Snapshot) *Result {
+func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	open, closed := b.streams.Streams()
 	m := &model.Model{Streams: open, HostTLS: b.ingresses.HostTLS()}
 	m.LoginDomains = b.references.loginDomains

@@ -25,56 +25,56 @@ import (
 
 // routeFixture is a cluster for HTTPRoute tests. It has a Gateway with one listener, and the Services a and b in the namespaces shop
 // and blog.
-type routeBed struct {
-	tb      testing.TB
-	s       snapshot.Snapshot
-	options compose.Options
+type routeFixture struct {
+	tb       testing.TB
+	snapshot snapshot.Snapshot
+	options  compose.Options
 }
 
-func newRouteBed(tb testing.TB) *routeBed {
-	b := &routeBed{tb: tb, options: composetest.Defaults()}
-	b.options.Sources = append(b.options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"test"}})
-	b.options.Listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
+func newRouteFixture(tb testing.TB) *routeFixture {
+	fixture := &routeFixture{tb: tb, options: composetest.Defaults()}
+	fixture.options.Sources = append(fixture.options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"test"}})
+	fixture.options.Listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
 	class, gateway := &snapshot.GatewayClass{Meta: routeMeta("", "headgate")}, &snapshot.Gateway{Meta: routeMeta("shop", "edge")}
-	b.decode(`controllerName: test`, &class.Spec)
-	b.decode(`gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]`, &gateway.Spec)
-	b.s.GatewayClasses, b.s.Gateways = []*snapshot.GatewayClass{class}, []*snapshot.Gateway{gateway}
+	fixture.decode(`controllerName: test`, &class.Spec)
+	fixture.decode(`gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]`, &gateway.Spec)
+	fixture.snapshot.GatewayClasses, fixture.snapshot.Gateways = []*snapshot.GatewayClass{class}, []*snapshot.Gateway{gateway}
 	for _, meta := range []snapshot.Meta{routeMeta("blog", "a"), routeMeta("blog", "b"), routeMeta("shop", "a"), routeMeta("shop", "b")} {
-		b.s.Services = append(b.s.Services, &snapshot.Service{Meta: meta, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}})
+		fixture.snapshot.Services = append(fixture.snapshot.Services, &snapshot.Service{Meta: meta, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}})
 	}
-	return b
+	return fixture
 }
 
 func routeMeta(namespace, name string) snapshot.Meta {
 	return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}}
 }
 
-func (b *routeBed) decode(fields string, into any) {
+func (b *routeFixture) decode(fields string, into any) {
 	if err := yaml.UnmarshalStrict([]byte("{"+fields+"}"), into); err != nil {
 		b.tb.Fatal(err)
 	}
 }
 
-func (b *routeBed) route(namespace, name, fields string) *snapshot.HTTPRoute {
+func (b *routeFixture) newRoute(namespace, name, fields string) *snapshot.HTTPRoute {
 	r := &snapshot.HTTPRoute{Meta: routeMeta(namespace, name)}
 	b.decode(`parentRefs: [{name: edge, namespace: shop}], `+fields, &r.Spec)
 	return r
 }
 
 // put adds or replaces a route. It copies the sorted list, because the Builder still holds the old one.
-func (b *routeBed) put(r *snapshot.HTTPRoute) {
-	all := b.s.HTTPRoutes
+func (b *routeFixture) put(r *snapshot.HTTPRoute) {
+	all := b.snapshot.HTTPRoutes
 	at, found := slices.BinarySearchFunc(all, r, func(x, y *snapshot.HTTPRoute) int { return x.Compare(y.Key) })
 	rest := all[at:]
 	if found {
 		rest = rest[1:]
 	}
-	b.s.HTTPRoutes = slices.Concat(all[:at], []*snapshot.HTTPRoute{r}, rest)
+	b.snapshot.HTTPRoutes = slices.Concat(all[:at], []*snapshot.HTTPRoute{r}, rest)
 }
 
 // build builds the model, and treats every regex as valid.
-func (b *routeBed) build(builder *compose.Builder) *compose.Result {
-	s := b.s
+func (b *routeFixture) build(builder *compose.Builder) *compose.Result {
+	s := b.snapshot
 	r := builder.Build(&s, composetest.Now())
 	if len(r.UnknownRegexes) == 0 {
 		return r
@@ -90,27 +90,27 @@ func (b *routeBed) build(builder *compose.Builder) *compose.Result {
 // The rules of a large host are sent to nginx in chunks, called pages. Changing one route must re-encode only a few pages, and the
 // result must equal a full build.
 func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
-	b, random := newRouteBed(t), rand.New(rand.NewPCG(1, 2))
+	fixture, random := newRouteFixture(t), rand.New(rand.NewPCG(1, 2))
 	change := func() {
 		backends := []string{"{name: a, port: 80}", "{name: gone, port: 80}", "{name: a, port: 80}, {name: b, port: 80, weight: 3}"}[random.IntN(3)]
-		b.put(b.route("shop", fmt.Sprint("r", random.IntN(300)), fmt.Sprintf(`rules: [{matches: [{path: {type: %s, value: /p%d}}], backendRefs: [%s]}]`,
+		fixture.put(fixture.newRoute("shop", fmt.Sprint("r", random.IntN(300)), fmt.Sprintf(`rules: [{matches: [{path: {type: %s, value: /p%d}}], backendRefs: [%s]}]`,
 			[]string{"Exact", "PathPrefix", "RegularExpression"}[random.IntN(3)], random.IntN(150), backends)))
 	}
 	for range 400 {
 		change()
 	}
-	builder, encoder := compose.New(b.options), luastate.NewEncoder()
-	last := encoder.Encode(b.build(builder).Model)
+	builder, encoder := compose.New(fixture.options), luastate.NewEncoder()
+	last := encoder.Encode(fixture.build(builder).Model)
 	for step := range 20 {
 		switch {
 		case step == 19:
-			b.s.HTTPRoutes = nil
+			fixture.snapshot.HTTPRoutes = nil
 		case step%4 == 0:
-			b.s.HTTPRoutes = b.s.HTTPRoutes[1:]
+			fixture.snapshot.HTTPRoutes = fixture.snapshot.HTTPRoutes[1:]
 		default:
 			change()
 		}
-		got, want := b.build(builder), b.build(compose.New(b.options))
+		got, want := fixture.build(builder), fixture.build(compose.New(fixture.options))
 		state := encoder.Encode(got.Model)
 		same := func(x, y *luastate.Object) bool { return x.Pointer == y.Pointer && x.Hash == y.Hash }
 		if !slices.EqualFunc(state.Objects(), luastate.NewEncoder().Encode(want.Model).Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
@@ -121,7 +121,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
 		}
 		if step == 0 {
-			readsBack(t, state, 0, got.Model.Hosts[0])
+			checkHostDecodes(t, state, 0, got.Model.Hosts[0])
 		}
 		last = state
 	}
@@ -129,13 +129,13 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 
 // checkHostDecodes decodes a host from the state that is sent to nginx, and compares it with want. In that state, a pointer is a name
 // that maps to the hash of an encoded body.
-func readsBack(t *testing.T, state luastate.State, place int, want *model.Host) {
+func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *model.Host) {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
 	for _, o := range state.Objects() {
 		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
 	}
-	got := luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil }).Hosts[place]
+	got := luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil }).Hosts[hostIndex]
 	if !slices.EqualFunc(got.Routes, want.Routes, func(x, y *model.Route) bool {
 		return x.Match.Equal(y.Match) && x.Variant == y.Variant && x.Source == y.Source && x.Invalid == y.Invalid
 	}) {
@@ -150,21 +150,21 @@ func readsBack(t *testing.T, state luastate.State, place int, want *model.Host) 
 // The namespace blog adds more rules to a host than its share allows. Its youngest route then rejects all requests under its path
 // prefix, while its older routes and the other namespace are still served.
 func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
-	b := newRouteBed(t)
+	fixture := newRouteFixture(t)
 	for i := range 20 {
 		match := fmt.Sprintf(`{path: {value: /r%02d}, headers: [{name: a, type: RegularExpression, value: x+}]},`, i)
-		b.put(b.route("blog", fmt.Sprintf("r%02d", i), `rules: [{matches: [`+strings.Repeat(match, 64)+`], backendRefs: [{name: a, port: 80}]}]`))
+		fixture.put(fixture.newRoute("blog", fmt.Sprintf("r%02d", i), `rules: [{matches: [`+strings.Repeat(match, 64)+`], backendRefs: [{name: a, port: 80}]}]`))
 	}
-	b.put(b.route("shop", "modest", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
-	r := b.build(compose.New(b.options))
-	by := map[string]*model.Route{}
+	fixture.put(fixture.newRoute("shop", "modest", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
+	r := fixture.build(compose.New(fixture.options))
+	routeByName := map[string]*model.Route{}
 	for _, route := range r.Model.Hosts[0].Routes {
-		by[route.Source.Name] = route
+		routeByName[route.Source.Name] = route
 	}
-	if by["modest"].Unavailable != "" || by["r00"].Unavailable != "" {
+	if routeByName["modest"].Unavailable != "" || routeByName["r00"].Unavailable != "" {
 		t.Error("a route within its share is closed")
 	}
-	if last := by["r19"]; last.Unavailable == "" || !last.Match.Vague || last.Match.String() != "beginning /r19" {
+	if last := routeByName["r19"]; last.Unavailable == "" || !last.Match.Vague || last.Match.String() != "beginning /r19" {
 		t.Errorf("the youngest route is %+v", last)
 	}
 	if !slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Object.Name == "r19" && p.Reason == problem.TooManyPaths }) {
@@ -174,16 +174,16 @@ func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 
 // Global restrictions for Ingresses (authentication, IP allow-list, firewall, snippet) also apply to HTTPRoutes. The global HTTPS
 // redirect does not.
-func TestRestrictionsOfTheAdministratorHoldForRules(t *testing.T) {
-	b := newRouteBed(t)
-	source := b.options.Sources[0].(ingress.Source)
+func TestGlobalRestrictionsApplyToHTTPRoutes(t *testing.T) {
+	fixture := newRouteFixture(t)
+	source := fixture.options.Sources[0].(ingress.Source)
 	source.GlobalAuth = map[string]string{"auth-url": "http://192.0.2.7/check"}
 	source.AnnotationDefaults.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	source.AnnotationDefaults.Values = map[string]string{"force-ssl-redirect": "true", "enable-modsecurity": "true"}
 	source.GlobalSnippets.Location = "deny 10.1.0.0/16;"
-	b.options.Sources[0], b.options.RuleMaxBodyBytes, b.options.Firewall.HasModule = source, 5<<20, true
-	b.put(b.route("shop", "web", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
-	m := b.build(compose.New(b.options)).Model
+	fixture.options.Sources[0], fixture.options.RuleMaxBodyBytes, fixture.options.Firewall.HasModule = source, 5<<20, true
+	fixture.put(fixture.newRoute("shop", "web", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
+	m := fixture.build(compose.New(fixture.options)).Model
 	r := m.Hosts[0].Routes[0]
 	_, auth := model.FilterOf[basicauth.Filter](r.Filters)
 	_, rules := model.FilterOf[snippet.Filter](r.Filters)
@@ -196,20 +196,20 @@ func TestRestrictionsOfTheAdministratorHoldForRules(t *testing.T) {
 func BenchmarkOneOf5000HTTPRoutes(b *testing.B) {
 	for name, hosts := range map[string]string{"own hosts": "hostnames: [h%[1]d.test], ", "one host": ""} {
 		b.Run(name, func(b *testing.B) {
-			bed := newRouteBed(b)
+			fixture := newRouteFixture(b)
 			route := func(i int, service string) *snapshot.HTTPRoute {
-				return bed.route("shop", fmt.Sprint("r", i), fmt.Sprintf(hosts+`rules: [{matches: [{path: {value: /p%[1]d}}], backendRefs: [{name: %s, port: 80}]}]`, i, service))
+				return fixture.newRoute("shop", fmt.Sprint("r", i), fmt.Sprintf(hosts+`rules: [{matches: [{path: {value: /p%[1]d}}], backendRefs: [{name: %s, port: 80}]}]`, i, service))
 			}
 			for i := range 5000 {
-				bed.put(route(i, "a"))
+				fixture.put(route(i, "a"))
 			}
-			pass := bed.passes()
-			pass()
+			reconcile := fixture.newReconciler()
+			reconcile()
 			versions := []*snapshot.HTTPRoute{route(2500, "b"), route(2500, "a")}
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
-				bed.put(versions[i%2])
-				pass()
+				fixture.put(versions[i%2])
+				reconcile()
 			}
 		})
 	}

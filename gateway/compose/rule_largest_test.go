@@ -55,34 +55,34 @@ func largestRoutes() map[string]largestRoute {
 }
 
 // newFixture returns a cluster with the Gateways that the route attaches to.
-func (l largestRoute) bed(tb testing.TB) *routeBed {
-	b := newRouteBed(tb)
-	b.s.Gateways = nil
+func (l largestRoute) newFixture(tb testing.TB) *routeFixture {
+	fixture := newRouteFixture(tb)
+	fixture.snapshot.Gateways = nil
 	for i := range l.gateways {
 		g := &snapshot.Gateway{Meta: routeMeta("shop", fmt.Sprintf("g%d", i))}
-		b.decode("gatewayClassName: headgate, listeners: "+listOf(l.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i)), &g.Spec)
-		b.s.Gateways = append(b.s.Gateways, g)
+		fixture.decode("gatewayClassName: headgate, listeners: "+listOf(l.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i)), &g.Spec)
+		fixture.snapshot.Gateways = append(fixture.snapshot.Gateways, g)
 	}
-	b.s.Gateways = snapshot.SortedBy(b.s.Gateways, func(g *snapshot.Gateway) snapshot.Key { return g.Key })
-	return b
+	fixture.snapshot.Gateways = snapshot.SortedBy(fixture.snapshot.Gateways, func(g *snapshot.Gateway) snapshot.Key { return g.Key })
+	return fixture
 }
 
 // newRoute returns the HTTPRoute, with all its backends pointing to the given Service.
-func (l largestRoute) version(b *routeBed, service string) *snapshot.HTTPRoute {
+func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.HTTPRoute {
 	rules := make([]string, 16)
 	for i := range rules {
 		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}", listOf(l.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, l.match)),
 			l.filters, listOf(l.backends, fmt.Sprintf("{name: %s, port: 80, weight: 1#, filters: %s}", service, l.filters)))
 	}
 	r := &snapshot.HTTPRoute{Meta: routeMeta("shop", "largest")}
-	b.decode(fmt.Sprintf("parentRefs: %s, hostnames: %s, rules: [%s]",
+	fixture.decode(fmt.Sprintf("parentRefs: %s, hostnames: %s, rules: [%s]",
 		listOf(l.gateways, "{name: g#}"), listOf(l.hostnames, "h#.test"), strings.Join(rules, ", ")), &r.Spec)
 	return r
 }
 
 // newReconciler returns a function that imitates one pass of the daemon: it builds and encodes the model, computes the update for
 // nginx, and records that update as applied.
-func (b *routeBed) passes() func() (*compose.Result, plan.Delta) {
+func (b *routeFixture) newReconciler() func() (*compose.Result, plan.Delta) {
 	builder, encoder := compose.New(b.options), luastate.NewEncoder()
 	applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
 	return func() (*compose.Result, plan.Delta) {
@@ -106,12 +106,12 @@ func pushedBytes(d plan.Delta) (n int) {
 func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 	for _, name := range []string{"1024 pairs with mirrors", "8 pairs with plain"} {
 		largest := largestRoutes()[name]
-		bed := largest.bed(t)
-		pass := bed.passes()
-		bed.put(largest.version(bed, "a"))
-		pass()
-		bed.put(largest.version(bed, "b"))
-		r, delta := pass()
+		fixture := largest.newFixture(t)
+		reconcile := fixture.newReconciler()
+		fixture.put(largest.newRoute(fixture, "a"))
+		reconcile()
+		fixture.put(largest.newRoute(fixture, "b"))
+		r, delta := reconcile()
 		hosts := r.Model.Hosts
 		if want := largest.gateways * largest.listeners * largest.hostnames; len(hosts) != want || len(r.Problems) > 0 {
 			t.Fatalf("%s: %d of %d hosts, and %v", name, len(hosts), want, r.Problems)
@@ -129,25 +129,25 @@ func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 // Several hosts share the rules of the route "wide". Adding the route "narrow" to one of them must not change the others.
 func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 	for _, matches := range []int{1, 64} { // One match is encoded inside the host; 64 are split into separate pages.
-		b := newRouteBed(t)
+		fixture := newRouteFixture(t)
 		rules := "rules: [{matches: " + listOf(matches, "{path: {value: /m#}}") + ", backendRefs: [{name: a, port: 80}, {name: b, port: 80}]}]"
-		builder, encoder := compose.New(b.options), luastate.NewEncoder()
+		builder, encoder := compose.New(fixture.options), luastate.NewEncoder()
 		for step, r := range []*snapshot.HTTPRoute{
-			b.route("shop", "wide", "hostnames: [a.test, b.test, c.test], "+rules),
-			b.route("blog", "narrow", "hostnames: [b.test], rules: [{backendRefs: [{name: a, port: 80}]}]"),
-			b.route("shop", "wide", "hostnames: [b.test, d.test], "+rules),
-			b.route("blog", "narrow", "hostnames: [d.test], rules: [{backendRefs: [{name: b, port: 80}]}]"),
+			fixture.newRoute("shop", "wide", "hostnames: [a.test, b.test, c.test], "+rules),
+			fixture.newRoute("blog", "narrow", "hostnames: [b.test], rules: [{backendRefs: [{name: a, port: 80}]}]"),
+			fixture.newRoute("shop", "wide", "hostnames: [b.test, d.test], "+rules),
+			fixture.newRoute("blog", "narrow", "hostnames: [d.test], rules: [{backendRefs: [{name: b, port: 80}]}]"),
 		} {
-			b.put(r)
-			got, want := b.build(builder), b.build(compose.New(b.options))
+			fixture.put(r)
+			got, want := fixture.build(builder), fixture.build(compose.New(fixture.options))
 			state := encoder.Encode(got.Model)
 			if diff := cmp.Diff(luastate.NewEncoder().Encode(want.Model).Objects(), state.Objects()); diff != "" {
 				t.Fatalf("%d matches, step %d differs from a build from scratch:\n%s", matches, step, diff)
 			}
 			for i, host := range got.Model.Hosts {
-				readsBack(t, state, i, host)
+				checkHostDecodes(t, state, i, host)
 			}
-			if all, apart := heldRoutes(t, got.Model.Hosts), got.Model.Hosts; all != heldRoutes(t, apart[:1])+heldRoutes(t, apart[1:]) {
+			if all, apart := countEncodedRoutes(t, got.Model.Hosts), got.Model.Hosts; all != countEncodedRoutes(t, apart[:1])+countEncodedRoutes(t, apart[1:]) {
 				t.Errorf("%d matches, step %d: the %d routes of the state are not the sum of its hosts", matches, step, all)
 			}
 		}
@@ -155,13 +155,13 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 }
 
 // countEncodedRoutes encodes the hosts, and returns the number of routes in the encoded state.
-func heldRoutes(t *testing.T, hosts []*model.Host) int {
+func countEncodedRoutes(t *testing.T, hosts []*model.Host) int {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
 	for _, o := range luastate.NewEncoder().Encode(&model.Model{Hosts: hosts}).Objects() {
 		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
 	}
-	held, err := luastate.Sum(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
+	held, err := luastate.Summarize(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,12 +175,12 @@ func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
 		"http://b.test/check":     {"b.test", ""},
 		"http://auth.test/check":  {"auth.test", "auth.test"},
 	} {
-		b := newRouteBed(t)
-		source := b.options.Sources[0].(ingress.Source)
+		fixture := newRouteFixture(t)
+		source := fixture.options.Sources[0].(ingress.Source)
 		source.GlobalAuth = map[string]string{"auth-url": url}
-		b.options.Sources[0] = source
-		b.put(b.route("shop", "web", `hostnames: [a.test, b.test], rules: [{backendRefs: [{name: a, port: 80}]}]`))
-		hosts := b.build(compose.New(b.options)).Model.Hosts
+		fixture.options.Sources[0] = source
+		fixture.put(fixture.newRoute("shop", "web", `hostnames: [a.test, b.test], rules: [{backendRefs: [{name: a, port: 80}]}]`))
+		hosts := fixture.build(compose.New(fixture.options)).Model.Hosts
 		var got []string
 		for _, host := range hosts {
 			auth, found := model.FilterOf[basicauth.Filter](host.Routes[0].Filters)
@@ -203,17 +203,17 @@ func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
 func BenchmarkLargestHTTPRoute(b *testing.B) {
 	for name, largest := range largestRoutes() {
 		b.Run(name, func(b *testing.B) {
-			bed := largest.bed(b)
-			versions, pass := []*snapshot.HTTPRoute{largest.version(bed, "b"), largest.version(bed, "a")}, bed.passes()
-			bed.put(versions[1])
-			if r, _ := pass(); len(r.Problems) > 0 {
+			fixture := largest.newFixture(b)
+			versions, reconcile := []*snapshot.HTTPRoute{largest.newRoute(fixture, "b"), largest.newRoute(fixture, "a")}, fixture.newReconciler()
+			fixture.put(versions[1])
+			if r, _ := reconcile(); len(r.Problems) > 0 {
 				b.Fatal(r.Problems[0])
 			}
 			b.ReportAllocs()
 			var delta plan.Delta
 			for i := 0; b.Loop(); i++ {
-				bed.put(versions[i%2])
-				_, delta = pass()
+				fixture.put(versions[i%2])
+				_, delta = reconcile()
 			}
 			b.ReportMetric(float64(pushedBytes(delta)), "pushed-B/op")
 		})

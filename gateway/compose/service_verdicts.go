@@ -15,11 +15,11 @@ import (
 // have several paths with different source addresses, for example one from nginx and one from a load balancer that the kernel
 // forwards. vips are the configured virtual IP addresses.
 func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
-	ofStreams := map[model.UpstreamID][]netip.Addr{}
+	streamAddresses := map[model.UpstreamID][]netip.Addr{}
 	for _, s := range r.Model.Streams {
 		addresses := r.sharedAddresses(s, vips)
 		for _, b := range s.AllBackends() {
-			ofStreams[b.Upstream] = append(ofStreams[b.Upstream], addresses...)
+			streamAddresses[b.Upstream] = append(streamAddresses[b.Upstream], addresses...)
 		}
 	}
 	paths := make([]reach.ServicePath, 0, r.Backends.Len())
@@ -28,8 +28,8 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 		if b.Cluster != "" || !b.ProbesByTCP() || r.Model.UpstreamNamed(b.Upstream).Reserve {
 			continue
 		}
-		addresses, ofStream := ofStreams[b.Upstream]
-		if !ofStream {
+		addresses, usedByStream := streamAddresses[b.Upstream]
+		if !usedByStream {
 			paths = append(paths, reach.ServicePath{Backend: b})
 		}
 		slices.SortFunc(addresses, netip.Addr.Compare)
@@ -90,7 +90,7 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot
 			problems = append(problems, problem.New(object, "", problem.PodsSilent, v.Advice).AsWarning())
 		}
 	}
-	next := r.With(problems)
+	next := r.WithProblems(problems)
 	next.FailingServices = failing
 	return next
 }

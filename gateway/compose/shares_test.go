@@ -22,7 +22,7 @@ import (
 // values.
 //
 // withHostAndPaths replaces the hostname and the paths of an Ingress.
-func onHost(in *snapshot.Ingress, host string, paths ...string) *snapshot.Ingress {
+func withHostAndPaths(in *snapshot.Ingress, host string, paths ...string) *snapshot.Ingress {
 	template := in.Spec.Rules[0].HTTP.Paths[0]
 	in.Spec.Rules[0].Host = host
 	in.Spec.Rules[0].HTTP.Paths = nil
@@ -43,7 +43,7 @@ func longPaths(prefix string, count, length int) []string {
 }
 
 // checkHostRecord returns the encoded record that the proxy gets for a host. It fails the test if the record is missing or too large.
-func hostRecord(t *testing.T, r *Result, name string) string {
+func checkHostRecord(t *testing.T, r *Result, name string) string {
 	t.Helper()
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
 		if o.Pointer == "host/"+name {
@@ -57,7 +57,7 @@ func hostRecord(t *testing.T, r *Result, name string) string {
 	return ""
 }
 
-func toldOf(r *Result, reason problem.Reason) string {
+func objectsWithProblem(r *Result, reason problem.Reason) string {
 	var names []string
 	for _, p := range r.Problems {
 		if p.Reason == reason {
@@ -69,8 +69,8 @@ func toldOf(r *Result, reason problem.Reason) string {
 
 // misroutedTo returns the Ingress that wrongly gets the requests for a path, or "nothing" if no route matches. It returns "" if the
 // requests reach the path's own route or get 503.
-func opened(h *model.Host, path string) string {
-	route := served(h, path)
+func misroutedTo(h *model.Host, path string) string {
+	route := matchRoute(h, path)
 	switch {
 	case route == nil:
 		return "nothing"
@@ -94,65 +94,65 @@ func countServed(h *model.Host, namespace string) int {
 // before. The greedy namespace keeps its oldest paths, and requests for its other paths must not reach another route.
 func TestAHostNeverGrowsTooLarge(t *testing.T) {
 	const host = "shared.example"
-	shop := onHost(tuned("m", "shop", 2026), host, "/shop", "/admin")
-	site := onHost(tuned("m", "site", 2027), host, "/")
+	shop := withHostAndPaths(annotatedIngress("m", "shop", 2026), host, "/shop", "/admin")
+	site := withHostAndPaths(annotatedIngress("m", "site", 2027), host, "/")
 	for name, c := range map[string]struct {
-		others []*snapshot.Ingress
-		paths  []string
-		least  int // how many paths of the greedy namespace must be served
+		greedyIngresses []*snapshot.Ingress
+		paths           []string
+		minServed       int // how many paths of the greedy namespace must be served
 	}{
 		"long paths": {
-			[]*snapshot.Ingress{onHost(tuned("n", "old", 2020), host, "/old"), onHost(tuned("n", "young", 2021), host, longPaths("/a", 900, 1400)...)},
+			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "old", 2020), host, "/old"), withHostAndPaths(annotatedIngress("n", "young", 2021), host, longPaths("/a", 900, 1400)...)},
 			longPaths("/a", 900, 1400), 400,
 		},
 		"many paths": {
-			[]*snapshot.Ingress{onHost(tuned("n", "old", 2020), host, "/old"), onHost(tuned("n", "young", 2021), host, longPaths("/a", 30_000, 40)...)},
+			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "old", 2020), host, "/old"), withHostAndPaths(annotatedIngress("n", "young", 2021), host, longPaths("/a", 30_000, 40)...)},
 			longPaths("/a", 30_000, 40), 10_000,
 		},
 		"regular expressions": {
-			[]*snapshot.Ingress{onHost(tuned("n", "old", 2020, "use-regex", "true"), host, longPaths("/a", 900, 1800)...)}, longPaths("/a", 900, 1800), 100,
+			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "old", 2020, "use-regex", "true"), host, longPaths("/a", 900, 1800)...)}, longPaths("/a", 900, 1800), 100,
 		},
 		"long targets of rewriting": {
-			[]*snapshot.Ingress{onHost(tuned("n", "young", 2021, "rewrite-target", "/"+strings.Repeat(`"`, 2000)), host, longPaths("/a", 1200, 1200)...)},
+			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "young", 2021, "rewrite-target", "/"+strings.Repeat(`"`, 2000)), host, longPaths("/a", 1200, 1200)...)},
 			longPaths("/a", 1200, 1200), 200,
 		},
 		"paths of cookies": {
-			[]*snapshot.Ingress{onHost(tuned("n", "young", 2021, "affinity", "cookie"), host, longPaths("/a", 400, 3000)...)}, longPaths("/a", 400, 3000), 50,
+			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "young", 2021, "affinity", "cookie"), host, longPaths("/a", 400, 3000)...)}, longPaths("/a", 400, 3000), 50,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			builder := New(Options{Sources: ourIngresses()})
 			build := func(shop *snapshot.Ingress) (*Result, *model.Host) {
-				r := builder.Build(tunedWorld(append(slices.Clone(c.others), shop, site)...), testNow)
+				r := builder.Build(snapshotWithIngresses(append(slices.Clone(c.greedyIngresses), shop, site)...), testNow)
 				if len(r.UnknownRegexes) > 0 {
 					t.Fatalf("unknown: %q", r.UnknownRegexes[0])
 				}
-				hostRecord(t, r, host)
+				checkHostRecord(t, r, host)
 				return r, r.Model.Hosts[0]
 			}
 			r, h := build(shop)
 			for _, path := range []string{"/shop", "/admin/x", "/else"} {
-				if route := served(h, path); route == nil || route.Unavailable != "" || route.Source.Namespace != "m" {
+				if route := matchRoute(h, path); route == nil || route.Unavailable != "" || route.Source.Namespace != "m" {
 					t.Errorf("%s is not served: %+v", path, route)
 				}
 			}
 			for i := 0; i < len(c.paths); i += len(c.paths) / 3 {
-				if by := opened(h, c.paths[i]); by != "" {
+				if by := misroutedTo(h, c.paths[i]); by != "" {
 					t.Errorf("%.20s… reaches %s", c.paths[i], by)
 				}
 			}
-			if first := served(h, c.paths[0]); first == nil || first.Unavailable != "" {
+			if first := matchRoute(h, c.paths[0]); first == nil || first.Unavailable != "" {
 				t.Errorf("the oldest path is not served: %+v", first)
 			}
-			if got := countServed(h, "n"); got < c.least {
-				t.Errorf("%d paths of the greedy are served, want %d or more", got, c.least)
+			if got := countServed(h, "n"); got < c.minServed {
+				t.Errorf("%d paths of the greedy are served, want %d or more", got, c.minServed)
 			}
-			if told := toldOf(r, problem.TooManyPaths); !strings.HasPrefix(told, "n/") || strings.Contains(told, "m/") {
-				t.Errorf("told %q", told)
+			if reported := objectsWithProblem(r, problem.TooManyPaths); !strings.HasPrefix(reported, "n/") || strings.Contains(reported, "m/") {
+				t.Errorf("told %q", reported)
 			}
 			// Changes must still take effect on the full host: a missing authentication Service makes /admin fail closed.
-			_, h = build(onHost(tuned("m", "shop", 2026, "auth-url", "http://missing.a.svc/"), host, "/shop", "/admin"))
-			if route := served(h, "/admin/x"); route == nil || route.Unavailable == "" {
+			_, h = build(withHostAndPaths(annotatedIngress("m", "shop", 2026, "auth-url", "http://missing.a.svc/"), host, "/shop", "/admin"))
+			if route := matchRoute(h, "/admin/x"); route == nil || route.Unavailable == "" {
 				t.Errorf("its owner closed /admin, and it is served: %+v", route)
 			}
 		})
@@ -160,26 +160,26 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 }
 
 // buildAcceptingRegexes builds a snapshot, and treats every regex as valid.
-func buildAccepted(b *Builder, s *snapshot.Snapshot) *Result {
-	return buildJudged(b, s, func(string) string { return "" })
+func buildAcceptingRegexes(b *Builder, s *snapshot.Snapshot) *Result {
+	return buildValidatingRegexes(b, s, func(string) string { return "" })
 }
 
 // buildValidatingRegexes builds a snapshot. validate stands in for the proxy, and returns the error for a regex, or "".
-func buildJudged(b *Builder, s *snapshot.Snapshot, verdict func(pattern string) string) *Result {
+func buildValidatingRegexes(b *Builder, s *snapshot.Snapshot, validate func(pattern string) string) *Result {
 	r := b.Build(s, testNow)
 	if len(r.UnknownRegexes) == 0 {
 		return r
 	}
 	verdicts := map[string]string{}
 	for _, pattern := range r.UnknownRegexes {
-		verdicts[pattern] = verdict(pattern)
+		verdicts[pattern] = validate(pattern)
 	}
 	b.LearnRegexes(verdicts)
 	return b.Build(s, testNow)
 }
 
 // When a size limit forces paths to be dropped, each request must either reach the same route as without the limit, or fail.
-func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
+func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 	plain := []string{"/a", "/b", "/ab", "/secret", "/aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"}
 	element := rapid.SampledFrom(plain)
 	pattern := rapid.SampledFrom(append(slices.Clone(plain), "/[ab]+", "/a.*", "/(a|b)", "/s[a-z]+", "/(?i:a)", "(/|$)"))
@@ -204,16 +204,16 @@ func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
 				own = append(own, path(elements))
 				paths = append(paths, path(element))
 			}
-			all = append(all, onHost(tuned("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", own...))
+			all = append(all, withHostAndPaths(annotatedIngress("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", own...))
 		}
-		enough, little := New(Options{Sources: ourIngresses()}), New(Options{Sources: ourIngresses()})
-		little.state.HostBytes = rapid.Int64Range(300, 4000).Draw(t, "room")
-		little.state.SlowRegexes = rapid.SampledFrom([]int64{little.state.SlowRegexes, 2}).Draw(t, "slow")
-		whole := buildAccepted(enough, tunedWorld(all...)).Model.Hosts[0]
-		part := buildAccepted(little, tunedWorld(all...)).Model.Hosts[0]
+		unlimited, limited := New(Options{Sources: ourIngresses()}), New(Options{Sources: ourIngresses()})
+		limited.state.HostBytes = rapid.Int64Range(300, 4000).Draw(t, "room")
+		limited.state.SlowRegexes = rapid.SampledFrom([]int64{limited.state.SlowRegexes, 2}).Draw(t, "slow")
+		fullHost := buildAcceptingRegexes(unlimited, snapshotWithIngresses(all...)).Model.Hosts[0]
+		truncatedHost := buildAcceptingRegexes(limited, snapshotWithIngresses(all...)).Model.Hosts[0]
 		for range 30 {
 			request := rapid.SampledFrom(paths).Draw(t, "request") + rapid.SampledFrom([]string{"", "/x", "x"}).Draw(t, "rest")
-			want, got := served(whole, request), served(part, request)
+			want, got := matchRoute(fullHost, request), matchRoute(truncatedHost, request)
 			if got == nil || got.Unavailable != "" {
 				continue
 			}
@@ -226,18 +226,18 @@ func TestPropertyWhatIsDroppedOpensNothing(t *testing.T) {
 
 // The proxy combines most regexes into one, but must run some separately, such as those with backreferences. Only these slow regexes
 // are limited, and each namespace gets a share.
-func TestSlowRegexesAreFew(t *testing.T) {
+func TestSlowRegexesAreLimited(t *testing.T) {
 	var greedy, quick []string
 	for i := range 1000 {
 		greedy = append(greedy, fmt.Sprintf(`/(.)\1/x%04d`, i))
 		quick = append(quick, fmt.Sprintf(`/q[a-z]+/x%04d`, i))
 	}
 	builder := New(Options{Sources: ourIngresses()})
-	world := tunedWorld(
-		onHost(tuned("n", "slow", 2001, "use-regex", "true"), "h.example", greedy...), onHost(tuned("n", "quick", 2000, "use-regex", "true"), "h.example", quick...),
-		onHost(tuned("m", "shop", 2026, "use-regex", "true"), "h.example", `/shop/(.)\1`),
+	world := snapshotWithIngresses(
+		withHostAndPaths(annotatedIngress("n", "slow", 2001, "use-regex", "true"), "h.example", greedy...), withHostAndPaths(annotatedIngress("n", "quick", 2000, "use-regex", "true"), "h.example", quick...),
+		withHostAndPaths(annotatedIngress("m", "shop", 2026, "use-regex", "true"), "h.example", `/shop/(.)\1`),
 	)
-	r := buildAccepted(builder, world)
+	r := buildAcceptingRegexes(builder, world)
 	slow, shop := 0, false
 	for _, route := range r.Model.Hosts[0].Routes {
 		if !model.Joins(route.Match.Path.Value) {
@@ -245,8 +245,8 @@ func TestSlowRegexesAreFew(t *testing.T) {
 			shop = shop || route.Source.Namespace == "m" && route.Unavailable == ""
 		}
 	}
-	if slow > core.MaxSlowRegexes || slow < core.MaxSlowRegexes/2 || !shop || toldOf(r, problem.TooManyPaths) == "" {
-		t.Errorf("%d are run one by one, the other namespace's is served: %v, told %q", slow, shop, toldOf(r, problem.TooManyPaths))
+	if slow > core.MaxSlowRegexes || slow < core.MaxSlowRegexes/2 || !shop || objectsWithProblem(r, problem.TooManyPaths) == "" {
+		t.Errorf("%d are run one by one, the other namespace's is served: %v, told %q", slow, shop, objectsWithProblem(r, problem.TooManyPaths))
 	}
 }
 
@@ -255,10 +255,10 @@ func TestOneNamespaceAloneGetsNearlyAll(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 10_000 {
 		name := fmt.Sprintf("i%05d", i)
-		all = append(all, onHost(tuned("n", name, 2001), name+".example", "/", "/api", "/static", "/admin", "/login"))
+		all = append(all, withHostAndPaths(annotatedIngress("n", name, 2001), name+".example", "/", "/api", "/static", "/admin", "/login"))
 	}
-	all = append(all, onHost(tuned("n", "large", 2001), "large.example", longPaths("/a", 15_000, 40)...))
-	r := New(Options{Sources: ourIngresses()}).Build(tunedWorld(all...), testNow)
+	all = append(all, withHostAndPaths(annotatedIngress("n", "large", 2001), "large.example", longPaths("/a", 15_000, 40)...))
+	r := New(Options{Sources: ourIngresses()}).Build(snapshotWithIngresses(all...), testNow)
 	served := 0
 	for _, h := range r.Model.Hosts {
 		served += countServed(h, "n")
@@ -266,39 +266,39 @@ func TestOneNamespaceAloneGetsNearlyAll(t *testing.T) {
 	if served != 65_000 || len(r.Problems) != 0 {
 		t.Errorf("%d paths are served, and %d problems told", served, len(r.Problems))
 	}
-	hostRecord(t, r, "large.example")
+	checkHostRecord(t, r, "large.example")
 }
 
 // If a namespace needs more memory than the proxy has, only its own youngest Ingresses are rejected.
-func TestTheStateIsShared(t *testing.T) {
-	all := []*snapshot.Ingress{tuned("m", "shop", 2026)}
+func TestProxyMemoryIsSharedFairly(t *testing.T) {
+	all := []*snapshot.Ingress{annotatedIngress("m", "shop", 2026)}
 	for i := range 40 {
-		all = append(all, tuned("n", fmt.Sprintf("i%02d", i), 2001+i/2))
+		all = append(all, annotatedIngress("n", fmt.Sprintf("i%02d", i), 2001+i/2))
 	}
 	builder := New(Options{Sources: ourIngresses()})
 	builder.state.StateBytes = 60_000
-	r := builder.Build(tunedWorld(all...), testNow)
-	served, _ := servedAndTold(r)
-	told := toldOf(r, problem.TooManyPaths)
-	if !strings.Contains(served, "shop") || !strings.Contains(served, "i00") || strings.Contains(served, "i39") || !strings.Contains(told, "n/i39") ||
-		len(strings.Fields(served))+len(strings.Fields(told)) != len(all) {
-		t.Errorf("served %q, told %q", served, told)
+	r := builder.Build(snapshotWithIngresses(all...), testNow)
+	served, _ := servedAndRejected(r)
+	reported := objectsWithProblem(r, problem.TooManyPaths)
+	if !strings.Contains(served, "shop") || !strings.Contains(served, "i00") || strings.Contains(served, "i39") || !strings.Contains(reported, "n/i39") ||
+		len(strings.Fields(served))+len(strings.Fields(reported)) != len(all) {
+		t.Errorf("served %q, told %q", served, reported)
 	}
-	r = builder.Build(tunedWorld(all[:20]...), testNow)
-	if served, _ := servedAndTold(r); len(strings.Fields(served)) != 20 || toldOf(r, problem.TooManyPaths) != "" {
-		t.Errorf("there is room again: served %q, told %q", served, toldOf(r, problem.TooManyPaths))
+	r = builder.Build(snapshotWithIngresses(all[:20]...), testNow)
+	if served, _ := servedAndRejected(r); len(strings.Fields(served)) != 20 || objectsWithProblem(r, problem.TooManyPaths) != "" {
+		t.Errorf("there is room again: served %q, told %q", served, objectsWithProblem(r, problem.TooManyPaths))
 	}
 }
 
 // Each distinct balancing setting creates another upstream with a copy of the Service's endpoints. The total number of endpoints is
 // limited, but every upstream keeps some.
-func TestPeersAreShared(t *testing.T) {
-	world := func(endpoints int, hashes ...string) *snapshot.Snapshot {
-		all := []*snapshot.Ingress{tuned("m", "shop", 2026)}
-		for i, hash := range hashes {
-			all = append(all, tuned("n", fmt.Sprintf("i%02d", i), 2001, "upstream-hash-by", hash))
+func TestEndpointLimitIsSharedFairly(t *testing.T) {
+	newSnapshot := func(endpoints int, hashKeys ...string) *snapshot.Snapshot {
+		all := []*snapshot.Ingress{annotatedIngress("m", "shop", 2026)}
+		for i, hash := range hashKeys {
+			all = append(all, annotatedIngress("n", fmt.Sprintf("i%02d", i), 2001, "upstream-hash-by", hash))
 		}
-		s := tunedWorld(all...)
+		s := snapshotWithIngresses(all...)
 		slice := func(namespace string, count int) *snapshot.EndpointSlice {
 			out := &snapshot.EndpointSlice{
 				Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: "e"}}, Service: snapshot.Key{Namespace: namespace, Name: "s"},
@@ -314,7 +314,7 @@ func TestPeersAreShared(t *testing.T) {
 		s.EndpointSlices = sorted.Of(slice("m", 3), slice("n", endpoints))
 		return s
 	}
-	peers := func(r *Result) string {
+	endpointCounts := func(r *Result) string {
 		var counts []string
 		for u := range r.Model.Upstreams.All() {
 			counts = append(counts, fmt.Sprint(len(u.Peers)))
@@ -323,16 +323,16 @@ func TestPeersAreShared(t *testing.T) {
 	}
 	builder := New(Options{Sources: ourIngresses()})
 	builder.state.TotalPeers = 106
-	r := builder.Build(world(50, "$host", "$request_uri", "$remote_addr", "$host$request_uri"), testNow)
-	if got, told := peers(r), toldOf(r, problem.TooManyEndpoints); got != "3 25 25 25 25" || told != "n/s" && told != "n/s n/s n/s n/s" {
-		t.Errorf("peers %s, told %q", got, told)
+	r := builder.Build(newSnapshot(50, "$host", "$request_uri", "$remote_addr", "$host$request_uri"), testNow)
+	if got, reported := endpointCounts(r), objectsWithProblem(r, problem.TooManyEndpoints); got != "3 25 25 25 25" || reported != "n/s" && reported != "n/s n/s n/s n/s" {
+		t.Errorf("peers %s, told %q", got, reported)
 	}
-	if r = builder.Build(world(50, "$host", "$request_uri"), testNow); peers(r) != "3 50 50" || toldOf(r, problem.TooManyEndpoints) != "" {
-		t.Errorf("there is room again: peers %s, told %q", peers(r), toldOf(r, problem.TooManyEndpoints))
+	if r = builder.Build(newSnapshot(50, "$host", "$request_uri"), testNow); endpointCounts(r) != "3 50 50" || objectsWithProblem(r, problem.TooManyEndpoints) != "" {
+		t.Errorf("there is room again: peers %s, told %q", endpointCounts(r), objectsWithProblem(r, problem.TooManyEndpoints))
 	}
 	// A single huge upstream is truncated so that it fits into one record, but still fills most of it.
 	builder = New(Options{Sources: ourIngresses()})
-	r = builder.Build(world(40_000, "$host"), testNow)
+	r = builder.Build(newSnapshot(40_000, "$host"), testNow)
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
 		if len(o.Body) > luastate.MaxValueBytes || strings.HasPrefix(o.Pointer, "upstream/n/") && len(o.Body) < luastate.MaxValueBytes*3/4 {
 			t.Errorf("%s has %d bytes", o.Pointer, len(o.Body))

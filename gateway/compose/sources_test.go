@@ -55,7 +55,7 @@ func routeClaim(key snapshot.Key, paths ...string) *claim.Claim {
 
 // An Ingress and a Route have the same name and hostname. Each must keep its own paths, problems and last good version.
 func TestObjectsOfTwoKindsShareAName(t *testing.T) {
-	web := anIngress("a/web", 1, networkingv1.PathTypePrefix, "/both")
+	web := newIngress("a/web", 1, networkingv1.PathTypePrefix, "/both")
 	routes := routeSource{web.Key: routeClaim(web.Key, "/own", "/both")}
 	b := New(Options{Sources: append(ourIngresses(), routes)})
 	// want lists the served Ingresses, the served Routes, and then each path with the kind of object that serves it.

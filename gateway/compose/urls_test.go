@@ -11,19 +11,19 @@ import (
 )
 
 // The endpoints of an auth-url must follow changes of DNS and of the deny-list, even though the Ingress does not change.
-func TestURLFollowsItsName(t *testing.T) {
+func TestAuthURLFollowsDNSAndDenyList(t *testing.T) {
 	b := New(Options{Sources: ourIngresses(), Deny: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}})
-	buildIngresses(b, anIngress("a/admin", 1, prefixPath, "/", "auth-url", "https://auth.example/"))
+	buildIngresses(b, newIngress("a/admin", 1, prefixPath, "/", "auth-url", "https://auth.example/"))
 	// expectTarget makes auth.example resolve to the addresses, if any are given, and checks where authentication requests go: to "peers"
 	// followed by the endpoints, or to "this gateway". "503" means that the route fails closed.
-	check := func(want string, addresses ...netip.Addr) {
+	expectTarget := func(want string, addresses ...netip.Addr) {
 		t.Helper()
 		s := *b.state.Inputs.Last
 		if addresses != nil {
 			s.Resolutions = []*snapshot.Resolution{{Name: "auth.example", Addresses: addresses}}
 		}
 		r := b.Build(&s, testNow)
-		got := answers(r, "/")
+		got := servedBy(r, "/")
 		if auth, found := model.FilterOf[basicauth.Filter](r.Model.Hosts[0].Routes[0].Filters); found {
 			got = "this gateway"
 			if id := auth.External.Upstream; id != "" {
@@ -38,9 +38,9 @@ func TestURLFollowsItsName(t *testing.T) {
 		}
 	}
 	good, denied := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("198.51.100.1")
-	check("peers") // The name is not resolved yet.
-	check("503", denied)
-	check("peers 192.0.2.1:443", good, denied)
+	expectTarget("peers") // The name is not resolved yet.
+	expectTarget("503", denied)
+	expectTarget("peers 192.0.2.1:443", good, denied)
 	b.RefuseAddresses([]netip.Addr{good}, nil, nil) // The address now belongs to the edge host itself.
-	check("this gateway")
+	expectTarget("this gateway")
 }

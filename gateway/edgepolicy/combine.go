@@ -17,7 +17,7 @@ type Combination []Block
 func (c Combination) Add(blocks []Block) Combination {
 	for _, b := range blocks {
 		if !b.Check {
-			c = slices.DeleteFunc(c, func(outer Block) bool { return outer.Name == b.Name })
+			c = slices.DeleteFunc(c, func(earlier Block) bool { return earlier.Name == b.Name })
 		}
 		c = append(c, b)
 	}
@@ -53,10 +53,10 @@ func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
 func (c Combination) Filters() (list []model.Filter) {
 	for _, b := range c {
 		for _, f := range b.Filters {
-			if merger, is := f.(filter.Merger); is {
+			if merger, canMerge := f.(filter.Merger); canMerge {
 				f = merger.Behind(list)
 			}
-			list = append(slices.DeleteFunc(list, func(outer model.Filter) bool { return outer.Kind() == f.Kind() }), f)
+			list = append(slices.DeleteFunc(list, func(earlier model.Filter) bool { return earlier.Kind() == f.Kind() }), f)
 		}
 	}
 	return slices.Clip(list)

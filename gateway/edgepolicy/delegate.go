@@ -37,25 +37,25 @@ type Extent struct {
 func WholeHost() Extent { return Extent{Path: "/"} }
 
 // readDelegations validates spec.delegate, and normalizes its hosts and paths in place. It reports mistakes to block.
-func readDelegations(b *filter.Block, list []Delegation) {
-	if b.AtMost(".delegate", len(list), maxDelegatedHosts); list != nil && len(list) == 0 {
-		b.Refuse(".delegate", "the list is empty; write an entry with host and paths, or remove the field")
+func readDelegations(block *filter.Block, list []Delegation) {
+	if block.CheckMaxLength(".delegate", len(list), maxDelegatedHosts); list != nil && len(list) == 0 {
+		block.Refuse(".delegate", "the list is empty; write an entry with host and paths, or remove the field")
 	}
 	for i := range list {
 		d := &list[i]
-		at := b.At(".delegate[%d]", i)
-		if d.Host = readHost(at, d.Host); slices.ContainsFunc(list[:i], func(other Delegation) bool { return other.Host == d.Host }) {
-			at.Refuse(".host", "an earlier entry has the host %s; write all its paths in one entry", problem.Quote(d.Host))
+		entry := block.At(".delegate[%d]", i)
+		if d.Host = readHost(entry, d.Host); slices.ContainsFunc(list[:i], func(other Delegation) bool { return other.Host == d.Host }) {
+			entry.Refuse(".host", "an earlier entry has the host %s; write all its paths in one entry", problem.Quote(d.Host))
 		}
-		at.AtMost(".paths", len(d.Paths), maxDelegatedPaths)
+		entry.CheckMaxLength(".paths", len(d.Paths), maxDelegatedPaths)
 		paths := map[string][]string{}
-		for _, written := range slices.Sorted(maps.Keys(d.Paths)) {
-			prefix := readPrefix(at, ".paths", written)
-			if _, twice := paths[prefix]; twice {
-				at.Refuse(".paths", "%s is there with and without its last slash; write it once", problem.Quote(written))
+		for _, rawPath := range slices.Sorted(maps.Keys(d.Paths)) {
+			prefix := readPrefix(entry, ".paths", rawPath)
+			if _, duplicate := paths[prefix]; duplicate {
+				entry.Refuse(".paths", "%s is there with and without its last slash; write it once", problem.Quote(rawPath))
 			}
-			paths[prefix] = d.Paths[written]
-			checkNamespaces(at.At(".paths[%s]", problem.Quote(written)), d.Paths[written])
+			paths[prefix] = d.Paths[rawPath]
+			checkNamespaces(entry.At(".paths[%s]", problem.Quote(rawPath)), d.Paths[rawPath])
 		}
 		d.Paths = paths
 	}
@@ -64,49 +64,49 @@ func readDelegations(b *filter.Block, list []Delegation) {
 // Delegations returns the entries that apply to a hostname. That is the most specific entry that covers the hostname and, for a
 // wildcard such as *.example.com, also every entry that the wildcard covers.
 func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
-	var nearest *Delegation
+	var mostSpecific *Delegation
 	for i := range p.Delegate {
 		switch d := &p.Delegate[i]; {
 		case coversHost(d.Host, string(host)):
-			if nearest == nil || coversHost(nearest.Host, d.Host) {
-				nearest = d
+			if mostSpecific == nil || coversHost(mostSpecific.Host, d.Host) {
+				mostSpecific = d
 			}
 		case coversHost(string(host), d.Host):
 			found = append(found, d)
 		}
 	}
-	if nearest != nil {
-		found = append(found, nearest)
+	if mostSpecific != nil {
+		found = append(found, mostSpecific)
 	}
 	return found
 }
 
 // coversHost reports whether the pattern matches the name. An empty pattern matches all names. As in Gateway API, a wildcard stands
 // for any number of labels, so *.example.com covers a.b.example.com.
-func coversHost(wide, name string) bool {
-	return wide == "" || wide == name || wide[0] == '*' && strings.HasSuffix(name, wide[1:])
+func coversHost(pattern, name string) bool {
+	return pattern == "" || pattern == name || pattern[0] == '*' && strings.HasSuffix(name, pattern[1:])
 }
 
 // ForbiddenPath returns a path within the extent that the namespace may not serve, or "" if the whole extent is allowed.
-func (d *Delegation) Withholds(namespace string, e Extent) string {
-	own := strings.TrimSuffix(e.Path, "/")
+func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
+	rulePath := strings.TrimSuffix(extent.Path, "/")
 	// Find the longest delegated prefix of the rule's path by removing one segment at a time.
-	prefix := own
+	prefix := rulePath
 	for _, has := d.Paths[prefix]; !has && prefix != ""; _, has = d.Paths[prefix] {
 		prefix = prefix[:max(0, strings.LastIndexByte(prefix, '/'))]
 	}
 	if !matchesAny(d.Paths[prefix], namespace) {
-		return e.Path
+		return extent.Path
 	}
-	if e.Exact || e.Yields {
+	if extent.Exact || extent.Yields {
 		return ""
 	}
 	// The rule could also capture deeper paths that belong to other namespaces. Return the first of them, if any.
-	return cmp.Or(d.WithheldBelow(namespace, own)...)
+	return cmp.Or(d.ForbiddenPrefixesBelow(namespace, rulePath)...)
 }
 
 // ForbiddenPrefixesBelow returns the delegated prefixes below a path that the namespace may not serve, in sorted order.
-func (d *Delegation) WithheldBelow(namespace, path string) (prefixes []string) {
+func (d *Delegation) ForbiddenPrefixesBelow(namespace, path string) (prefixes []string) {
 	below := strings.TrimSuffix(path, "/") + "/"
 	for inner, namespaces := range d.Paths {
 		if strings.HasPrefix(inner, below) && !matchesAny(namespaces, namespace) {

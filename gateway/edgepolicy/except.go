@@ -17,7 +17,7 @@ import (
 // These limits are small, because a policy's exceptions are copied into every access check of every route that uses the policy.
 const (
 	maxExceptions    = 32
-	maxPrefix        = 256
+	maxPrefixLength  = 256
 	maxExceptMethods = 16
 )
 
@@ -31,94 +31,94 @@ type Exception struct {
 
 // readException validates an entry, converts it to the form that is sent to nginx, and appends it to p.Exceptions.
 // Like the other functions in this file, it reports mistakes to block.
-func (p *Policy) readException(b *filter.Block, e Exception) {
-	e.Host = readHost(b, e.Host)
+func (p *Policy) readException(block *filter.Block, e Exception) {
+	e.Host = readHost(block, e.Host)
 	if e.Path != "" {
-		e.Path = readPrefix(b, ".path", e.Path)
+		e.Path = readPrefix(block, ".path", e.Path)
 	}
-	b.AtMost(".methods", len(e.Methods), maxExceptMethods)
+	block.CheckMaxLength(".methods", len(e.Methods), maxExceptMethods)
 	for i, method := range e.Methods {
-		b.At(".methods[%d]", i).Token("", method)
+		block.At(".methods[%d]", i).CheckToken("", method)
 		e.Methods[i] = strings.ToUpper(method)
 	}
 	switch {
-	case b.Invalid: // A mistake has already been reported.
+	case block.Invalid: // A mistake has already been reported.
 	case e.Methods != nil && len(e.Methods) == 0:
-		b.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
+		block.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
 	case e.Host == "" && e.Path == "" && e.Methods == nil && e.Clients == nil:
-		b.Refuse("", `the entry would let every request through; write a host, methods, clients, or a path other than "/", `+
+		block.Refuse("", `the entry would let every request through; write a host, methods, clients, or a path other than "/", `+
 			"which covers all paths")
 	}
-	pushed := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
-	if networks := readExemptClients(b, e.Clients); networks != nil {
+	converted := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
+	if networks := readExemptClients(block, e.Clients); networks != nil {
 		// An nginx worker of release 0.3 ignores From, and would exempt all clients. So the real methods go into From, and the outer list
 		// gets a method that no request has.
-		pushed.Methods = []string{filter.NoMethod}
-		pushed.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
+		converted.Methods = []string{filter.NoMethod}
+		converted.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
 		p.ExemptNetworks = append(p.ExemptNetworks, networks)
 	}
-	p.Exceptions = append(p.Exceptions, pushed)
+	p.Exceptions = append(p.Exceptions, converted)
 }
 
 // readExemptClients parses the field clients. It returns nil if the field is absent or the block is invalid.
-func readExemptClients(b *filter.Block, entries []string) *model.Clients {
+func readExemptClients(block *filter.Block, entries []string) *model.IPAllowList {
 	if entries == nil {
 		return nil
 	}
 	if len(entries) == 0 {
-		b.Refuse(".clients", "the list is empty; write networks such as [10.0.0.0/8], or remove the entry")
+		block.Refuse(".clients", "the list is empty; write networks such as [10.0.0.0/8], or remove the entry")
 	}
-	b.AtMost(".clients", len(entries), annotations.MaxNetworks)
+	block.CheckMaxLength(".clients", len(entries), annotations.MaxNetworks)
 	var prefixes []netip.Prefix
 	for i, entry := range entries {
 		prefix, err := annotations.ParseNetwork(entry)
 		if err != nil {
-			b.At(".clients[%d]", i).Refuse("", "%s is not an IP address or a network; write one such as 192.0.2.7 or 10.0.0.0/8",
+			block.At(".clients[%d]", i).Refuse("", "%s is not an IP address or a network; write one such as 192.0.2.7 or 10.0.0.0/8",
 				problem.Quote(entry))
 		}
 		prefixes = append(prefixes, prefix)
 	}
-	if b.Invalid {
+	if block.Invalid {
 		return nil
 	}
-	networks := model.NewClients(prefixes, nil)
+	networks := model.NewIPAllowList(prefixes, nil)
 	if networks == nil {
-		b.Refuse(".clients", "the networks contain every IP address; write only those that you trust, or remove the field")
+		block.Refuse(".clients", "the networks contain every IP address; write only those that you trust, or remove the field")
 	}
 	return networks
 }
 
-func readHost(b *filter.Block, text string) string {
+func readHost(block *filter.Block, text string) string {
 	name, err := model.ParseHostName(strings.ToLower(text))
 	if err != nil {
-		b.Refuse(".host", `%s is not a host name; write one such as "shop.example.com" or "*.example.com", without a port`, problem.Quote(text))
+		block.Refuse(".host", `%s is not a host name; write one such as "shop.example.com" or "*.example.com", without a port`, problem.Quote(text))
 	}
 	return string(name)
 }
 
 // readPrefix validates a path prefix and removes its trailing slash, so "/" becomes "".
-func readPrefix(b *filter.Block, field, text string) string {
-	b.AtMost(field, len(text), maxPrefix)
+func readPrefix(block *filter.Block, field, text string) string {
+	block.CheckMaxLength(field, len(text), maxPrefixLength)
 	clean := strings.TrimSuffix(text, "/")
 	if !strings.HasPrefix(text, "/") || clean == "/" || clean != "" && path.Clean(clean) != clean ||
 		strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl) {
-		b.Refuse(field, `%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`, problem.Quote(text))
+		block.Refuse(field, `%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`, problem.Quote(text))
 	}
 	return clean
 }
 
 // rejectEmptyExceptionFields rejects an empty host or path, and a null clients, in the raw JSON of spec.except. A template produces
 // such values from an unset variable. Treating them as absent would exempt more requests than the author intended.
-func refuseEmptyTexts(b *filter.Block, written any) {
-	entries, _ := written.([]any)
+func rejectEmptyExceptionFields(block *filter.Block, rawExcept any) {
+	entries, _ := rawExcept.([]any)
 	for i, entry := range entries {
 		fields, _ := entry.(map[string]any)
-		if value, written := fields["clients"]; written && value == nil {
-			b.At(".except[%d]", i).Refuse(".clients", "the field has no value; write networks such as [10.0.0.0/8], or remove the entry")
+		if value, present := fields["clients"]; present && value == nil {
+			block.At(".except[%d]", i).Refuse(".clients", "the field has no value; write networks such as [10.0.0.0/8], or remove the entry")
 		}
 		for _, name := range []string{"host", "path"} {
 			if fields[name] == "" {
-				b.At(".except[%d]", i).Refuse("."+name, "the text is empty; write a %s, or remove the field to let the entry cover every %[1]s", name)
+				block.At(".except[%d]", i).Refuse("."+name, "the text is empty; write a %s, or remove the field to let the entry cover every %[1]s", name)
 			}
 		}
 	}

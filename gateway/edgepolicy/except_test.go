@@ -10,33 +10,33 @@ import (
 
 // An entry of spec.except exempts requests from a policy's access checks. The table maps an invalid JSON value of the entry's clients
 // field to a part of the expected message.
-func TestBadClientsOfAnExceptionAreRefused(t *testing.T) {
+func TestExceptionWithInvalidClientsIsRejected(t *testing.T) {
 	for clients, want := range map[string]string{
 		`[]`:                    "spec.except[0].clients: the list is empty",
 		`null`:                  "spec.except[0].clients",
 		`["10.0.0.0/8", "DE"]`:  `spec.except[0].clients[1]: "DE" is not an IP address or a network`,
 		`["0.0.0.0/0", "::/0"]`: "the networks contain every IP address",
 	} {
-		p := read(`{"maintenance": {}, "except": [{"path": "/a", "clients": ` + clients + `}]}`)
-		if got := blocktest.Texts(p.Problems); !p.Invalid || !strings.Contains(got, want) {
-			t.Errorf("%s: invalid: %t\n%swant %q", clients, p.Invalid, got, want)
+		policy := readPolicy(`{"maintenance": {}, "except": [{"path": "/a", "clients": ` + clients + `}]}`)
+		if got := blocktest.Texts(policy.Problems); !policy.Invalid || !strings.Contains(got, want) {
+			t.Errorf("%s: invalid: %t\n%swant %q", clients, policy.Invalid, got, want)
 		}
 	}
 }
 
-func TestAnExceptionForSomeClientsIsNotOneForAll(t *testing.T) {
-	p := read(`{"maintenance": {}, "except": [{"clients": ["10.0.0.0/8"]}, {"clients": ["192.0.2.7"], "path": "/a", "methods": ["get"]}]}`)
-	if got := (filter.Origin{Except: p.Exceptions}).Exceptions(); got != "from 10.0.0.0/8; GET /a from 192.0.2.7" {
+func TestExceptionWithClientsDoesNotExemptOtherClients(t *testing.T) {
+	policy := readPolicy(`{"maintenance": {}, "except": [{"clients": ["10.0.0.0/8"]}, {"clients": ["192.0.2.7"], "path": "/a", "methods": ["get"]}]}`)
+	if got := (filter.Origin{Except: policy.Exceptions}).Exceptions(); got != "from 10.0.0.0/8; GET /a from 192.0.2.7" {
 		t.Errorf("the exceptions are described as %q", got)
 	}
-	if p.Exempts("/a") {
+	if policy.Exempts("/a") {
 		t.Error("the path counts as public")
 	}
 	// During an upgrade, an nginx worker of release 0.3 may receive the exception. It ignores the JSON field "from", which holds the
 	// client IPs. The method "" matches no request, so such a worker exempts nobody instead of everybody.
-	for _, exception := range p.Exceptions {
-		if pushed := string(filter.Encode(exception)); !strings.Contains(pushed, `"methods":[""],"from":{`) {
-			t.Errorf("the exception is pushed as %s", pushed)
+	for _, exception := range policy.Exceptions {
+		if encoded := string(filter.Encode(exception)); !strings.Contains(encoded, `"methods":[""],"from":{`) {
+			t.Errorf("the exception is pushed as %s", encoded)
 		}
 	}
 }

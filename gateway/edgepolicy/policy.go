@@ -32,16 +32,16 @@ type Policy struct {
 	Frame
 	// Exceptions is Frame.Except in the form that is sent to nginx. ExemptNetworks holds the client IP lists of those entries.
 	Exceptions     []filter.Exception
-	ExemptNetworks []*model.Clients
+	ExemptNetworks []*model.IPAllowList
 	// Blocks has the same order as the filter kinds that were passed to Read.
 	Blocks   []Block
 	Problems []problem.Problem
 	// Invalid is set if this version cannot be served.
 	Invalid bool
 	// accessHash is a hash of the raw checks and Frame fields, valid or not. It shows whether an edit has changed access control.
-	guards string
+	accessHash string
 	// mayHideCheck is set if a mistake, such as a misspelled block name, may hide a check that the author intended.
-	unknown bool
+	mayHideCheck bool
 	// Strength says how restrictive the policy's strictest check is.
 	Strength claim.Strength
 	// Closes lists the objects that the policy selects with a field such as targetRefs, as policies of other gateways do. headgate does
@@ -64,24 +64,24 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	frame := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
-	var names []string
+	var knownFields []string
 	// accessFields collects the raw input for accessHash: first the fields of Frame, and then the checks.
-	guards := map[string]any{}
+	accessFields := map[string]any{}
 	for _, f := range filter.SpecFields(reflect.TypeFor[Frame]()) {
-		if names = append(names, f.Name); has(spec, f.Name) {
-			guards[f.Name] = spec[f.Name]
+		if knownFields = append(knownFields, f.Name); hasField(spec, f.Name) {
+			accessFields[f.Name] = spec[f.Name]
 		}
 	}
-	frame.Decode("", guards, &p.Frame)
+	frame.Decode("", accessFields, &p.Frame)
 	p.checkFrame(frame)
-	refuseEmptyTexts(frame, spec["except"])
+	rejectEmptyExceptionFields(frame, spec["except"])
 	for i := range kinds {
 		kind := &kinds[i]
 		if name := kind.Policy.Name; name != "" {
-			if names = append(names, name); has(spec, name) {
+			if knownFields = append(knownFields, name); hasField(spec, name) {
 				p.readBlock(kind, spec[name])
 				if kind.Access != filter.Open {
-					guards[name] = spec[name]
+					accessFields[name] = spec[name]
 				}
 			}
 		}
@@ -89,117 +89,119 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	empty := len(spec) == 0
 	targets := filter.NewBlock(&object.Meta, "spec")
 	refuseTargets(targets, spec)
-	frame.RefuseUnknown(spec, names)
+	frame.RefuseUnknown(spec, knownFields)
 	switch {
 	case empty:
 		frame.Unknown = true
 		frame.Refuse("", "the policy is empty; write a mapping with a block such as authenticate or cache, indented below spec")
-	case len(p.Except) > 0 && !p.Checks() && !frame.Invalid:
+	case len(p.Except) > 0 && !p.HasChecks() && !frame.Invalid:
 		frame.Warn(".except", "the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
 	}
-	p.take(frame.Outcome)
+	p.recordOutcome(frame.Outcome)
 	p.checkObject()
 	// Compute this before recording the problems of targetRefs, which always set mayHideCheck. A policy that clearly restricts nothing,
 	// such as one with only a cache, must not make its targets fail closed.
-	mayRestrict := p.Checks() || len(p.Delegate) > 0 || p.unknown
-	p.take(targets.Outcome)
-	if mayRestrict && p.unknown {
+	mayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
+	p.recordOutcome(targets.Outcome)
+	if mayRestrict && p.mayHideCheck {
 		p.Closes = object.AllTargets()
 	}
-	text, _ := json.Marshal(guards) // This cannot fail, because the values were parsed from JSON.
-	p.guards = filter.Hash(text)
+	text, _ := json.Marshal(accessFields) // This cannot fail, because the values were parsed from JSON.
+	p.accessHash = filter.Hash(text)
 	return p
 }
 
-func has(spec map[string]any, name string) bool {
+func hasField(spec map[string]any, name string) bool {
 	_, found := spec[name]
 	return found
 }
 
 // refuseTargets reports the fields with which other gateways attach their policies. It removes them from spec, so that they are not
 // reported again as unknown fields.
-func refuseTargets(b *filter.Block, spec map[string]any) {
+func refuseTargets(block *filter.Block, spec map[string]any) {
 	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
-		if has(spec, name) {
-			b.Unknown = true
-			b.Refuse("."+name, "a policy has no targets; remove the field, and name the policy in the annotation %s of the Ingress, route or Gateway", snapshot.PoliciesAnnotation)
+		if hasField(spec, name) {
+			block.Unknown = true
+			block.Refuse("."+name, "a policy has no targets; remove the field, and name the policy in the annotation %s of the Ingress, route or Gateway", snapshot.PoliciesAnnotation)
 			delete(spec, name)
 		}
 	}
 }
 
-func (p *Policy) readBlock(kind *filter.Kind, written any) {
-	b := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name)
+func (p *Policy) readBlock(kind *filter.Kind, rawValue any) {
+	block := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name)
 	check := kind.Access != filter.Open
 	if check {
-		b.Origin.Except = p.Exceptions
+		block.Origin.Except = p.Exceptions
 	}
-	kind.Policy.Read(b, written)
-	p.Strength = max(p.Strength, strengthOf(kind, b))
-	p.Blocks = append(p.Blocks, Block{kind.Policy.Name, check, b.Filters})
-	p.take(b.Outcome)
+	kind.Policy.Read(block, rawValue)
+	p.Strength = max(p.Strength, strengthOf(kind, block))
+	p.Blocks = append(p.Blocks, Block{kind.Policy.Name, check, block.Filters})
+	p.recordOutcome(block.Outcome)
 }
 
 // strengthOf ranks a block, from weakest to strongest: no check, a check that admits every client (rate limit), a check that admits
 // unknown clients (deny-list), and a check that admits only known clients (login, allow-list).
-func strengthOf(kind *filter.Kind, b *filter.Block) claim.Strength {
+func strengthOf(kind *filter.Kind, block *filter.Block) claim.Strength {
 	switch {
 	case kind.Access == filter.Open:
 		return claim.Unchecked
 	case kind.AdmitsAll:
 		return claim.Limits
-	case b.AdmitsStrangers:
+	case block.AdmitsAnonymous:
 		return claim.Bans
 	}
 	return claim.Selects
 }
 
 // recordOutcome adds the problems found in one part of the policy to the policy as a whole.
-func (p *Policy) take(o *filter.Outcome) {
-	p.Problems = append(p.Problems, o.Problems...)
-	p.Invalid = p.Invalid || o.Invalid
-	p.unknown = p.unknown || o.Unknown
+func (p *Policy) recordOutcome(outcome *filter.Outcome) {
+	p.Problems = append(p.Problems, outcome.Problems...)
+	p.Invalid = p.Invalid || outcome.Invalid
+	p.mayHideCheck = p.mayHideCheck || outcome.Unknown
 }
 
 // checkObject reports mistakes outside of spec. Any of them may hide a check, for example a block with too little indentation.
 func (p *Policy) checkObject() {
-	b := filter.NewBlock(&p.Meta, "")
+	block := filter.NewBlock(&p.Meta, "")
 	for _, field := range p.Misplaced {
-		b.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
+		block.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
 	}
 	if p.Draft != nil {
-		b.Refuse("", "the policy cannot be used: %s", snapshot.HasDraft)
+		block.Refuse("", "the policy cannot be used: %s", snapshot.HasDraft)
 	}
-	b.Unknown = b.Invalid
-	p.take(b.Outcome)
+	block.Unknown = block.Invalid
+	p.recordOutcome(block.Outcome)
 }
 
-func (p *Policy) checkFrame(b *filter.Block) {
-	checkNamespaces(b.At(".shareWith"), p.ShareWith)
-	readDelegations(b, p.Delegate)
-	b.AtMost(".except", len(p.Except), maxExceptions)
+func (p *Policy) checkFrame(block *filter.Block) {
+	checkNamespaces(block.At(".shareWith"), p.ShareWith)
+	readDelegations(block, p.Delegate)
+	block.CheckMaxLength(".except", len(p.Except), maxExceptions)
 	for i, exception := range p.Except {
-		p.readException(b.At(".except[%d]", i), exception)
+		p.readException(block.At(".except[%d]", i), exception)
 	}
 }
 
-func checkNamespaces(b *filter.Block, patterns []string) {
-	b.AtMost("", len(patterns), maxNamespaces)
+func checkNamespaces(block *filter.Block, patterns []string) {
+	block.CheckMaxLength("", len(patterns), maxNamespaces)
 	for i, pattern := range patterns {
 		if !IsNamespacePattern(pattern) {
-			b.At("[%d]", i).Refuse("", `%s is not a namespace; write a name, or a pattern such as "team-*"`, problem.Quote(pattern))
+			block.At("[%d]", i).Refuse("", `%s is not a namespace; write a name, or a pattern such as "team-*"`, problem.Quote(pattern))
 		}
 	}
 }
 
 // HasChecks reports whether the policy has a block that controls access.
-func (p *Policy) Checks() bool {
+func (p *Policy) HasChecks() bool {
 	return slices.ContainsFunc(p.Blocks, func(b Block) bool { return b.Check })
 }
 
 // CanBeFallbackFor reports whether p may be served in place of a newer, invalid version. That is only safe if the edit changed neither
 // a check nor shareWith, except or delegate.
-func (p *Policy) StandsInFor(newer *Policy) bool { return !newer.unknown && p.guards == newer.guards }
+func (p *Policy) CanBeFallbackFor(newer *Policy) bool {
+	return !newer.mayHideCheck && p.accessHash == newer.accessHash
+}
 
 // SharedWith reports whether objects in the namespace may reference the policy.
 func (p *Policy) SharedWith(namespace string) bool {

@@ -13,13 +13,13 @@ import (
 )
 
 // readPolicy parses the EdgePolicy shop/p with the given JSON as its spec.
-func read(spec string) *Policy {
+func readPolicy(spec string) *Policy {
 	return Read(&snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "p"}}, Spec: []byte(spec)}, all.Kinds())
 }
 
 // This test covers the spec as a whole and the fields shareWith, except and delegate. Feature blocks have their own tests.
 // The table maps an invalid spec to a part of the expected message.
-func TestMistakesOutsideOfBlocks(t *testing.T) {
+func TestInvalidTopLevelFieldsAreRejected(t *testing.T) {
 	for spec, want := range map[string]string{
 		`null`:                                                                "spec: the policy is empty",
 		`["maintenance"]`:                                                     "spec: the policy is empty",
@@ -43,15 +43,15 @@ func TestMistakesOutsideOfBlocks(t *testing.T) {
 		`{"except": [{"host": "a:80"}]}`:                                      "is not a host name",
 		`{"except": [{"path": "/a", "methods":[]}]}`:                          "spec.except[0].methods: the list is empty",
 	} {
-		if p := read(spec); !p.Invalid || !strings.Contains(blocktest.Texts(p.Problems), want) {
+		if p := readPolicy(spec); !p.Invalid || !strings.Contains(blocktest.Texts(p.Problems), want) {
 			t.Errorf("%s: invalid: %t\n%swant %q", spec, p.Invalid, blocktest.Texts(p.Problems), want)
 		}
 	}
 }
 
 // The filter of an access check (here: maintenance) must contain the policy's exceptions, with host, path and methods normalized.
-func TestChecksCarryTheExceptions(t *testing.T) {
-	p := read(`{"maintenance": {}, "except": [{"host": "*.Shop.test", "path": "/docs/", "methods": ["get"]}]}`)
+func TestAccessChecksGetNormalizedExceptions(t *testing.T) {
+	p := readPolicy(`{"maintenance": {}, "except": [{"host": "*.Shop.test", "path": "/docs/", "methods": ["get"]}]}`)
 	want := []filter.Origin{{Policy: "shop/p", Except: []filter.Exception{{Host: "*.shop.test", Path: "/docs", Methods: []string{"GET"}}}}}
 	if got := filter.Origins(p.Blocks[0].Filters[0]); p.Invalid || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\n%s", got, blocktest.Texts(p.Problems))
@@ -59,7 +59,7 @@ func TestChecksCarryTheExceptions(t *testing.T) {
 }
 
 // The table maps a value of the policies annotation to the expected references. "?" stands for an invalid reference.
-func TestNamesInTheAnnotation(t *testing.T) {
+func TestParsePoliciesAnnotation(t *testing.T) {
 	for list, want := range map[string]string{
 		" ":                    "",
 		"a":                    "shop/a",
@@ -72,7 +72,7 @@ func TestNamesInTheAnnotation(t *testing.T) {
 		strings.Repeat("a,", 16) + "a": "?", // more than the limit of 16 policies
 	} {
 		var got []string
-		for _, ref := range Named(claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}}, map[string]string{snapshot.PoliciesAnnotation: list}) {
+		for _, ref := range RefsFromAnnotations(claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}}, map[string]string{snapshot.PoliciesAnnotation: list}) {
 			got = append(got, filter.Either(ref.Invalid == "", ref.String(), "?"))
 		}
 		if strings.Join(got, " ") != want {

@@ -20,10 +20,10 @@ var policyName = regexp.MustCompile(`^(?:([a-z0-9-]{1,63})/)?([a-z0-9][a-z0-9.-]
 
 // ParseRef parses a reference to an EdgePolicy, written as "name" or "namespace/name". referrer and field say where the text was found.
 // For malformed text it returns a reference with Invalid set, so that the referrer fails closed instead of losing its protection.
-func Ref(by claim.Key, field, text string) claim.PolicyRef {
-	ref := claim.PolicyRef{By: by, Field: field}
+func ParseRef(referrer claim.Key, field, text string) claim.PolicyRef {
+	ref := claim.PolicyRef{By: referrer, Field: field}
 	if parts := policyName.FindStringSubmatch(text); parts != nil {
-		ref.Key = claim.Ref{Namespace: parts[1], Name: parts[2]}.In(by.Namespace)
+		ref.Key = claim.Ref{Namespace: parts[1], Name: parts[2]}.In(referrer.Namespace)
 	} else {
 		ref.Invalid = problem.Quote(text) + ` is not the name of a policy; write "name" or "namespace/name", with commas between several`
 	}
@@ -32,44 +32,44 @@ func Ref(by claim.Key, field, text string) claim.PolicyRef {
 
 // RefsFromAnnotations returns the policies that an object's annotations reference. An annotation whose name looks like a misspelling
 // of the policies annotation produces an invalid reference.
-func Named(by claim.Key, written map[string]string) (refs []claim.PolicyRef) {
-	for name := range written {
-		if Misspelled(name) && strings.TrimSpace(written[name]) != "" {
-			refs = append(refs, claim.PolicyRef{By: by, Field: annotations.Field(name), Invalid: fmt.Sprintf(
+func RefsFromAnnotations(referrer claim.Key, objectAnnotations map[string]string) (refs []claim.PolicyRef) {
+	for name := range objectAnnotations {
+		if Misspelled(name) && strings.TrimSpace(objectAnnotations[name]) != "" {
+			refs = append(refs, claim.PolicyRef{By: referrer, Field: annotations.Field(name), Invalid: fmt.Sprintf(
 				"annotation %s is unknown; write %s", problem.Quote(name), snapshot.PoliciesAnnotation)})
 		}
 	}
 	slices.SortFunc(refs, func(a, b claim.PolicyRef) int { return strings.Compare(a.Field, b.Field) })
-	list := strings.TrimSpace(written[snapshot.PoliciesAnnotation])
+	list := strings.TrimSpace(objectAnnotations[snapshot.PoliciesAnnotation])
 	if list == "" {
 		return refs
 	}
 	field := annotations.Field(snapshot.PoliciesAnnotation)
 	if n := strings.Count(list, ",") + 1; n > maxRefs {
-		return append(refs, claim.PolicyRef{By: by, Field: field, Invalid: fmt.Sprintf("the annotation names %d policies; write at most %d", n, maxRefs)})
+		return append(refs, claim.PolicyRef{By: referrer, Field: field, Invalid: fmt.Sprintf("the annotation names %d policies; write at most %d", n, maxRefs)})
 	}
 	for text := range strings.SplitSeq(list, ",") {
-		refs = append(refs, Ref(by, field, strings.TrimSpace(text)))
+		refs = append(refs, ParseRef(referrer, field, strings.TrimSpace(text)))
 	}
 	return refs
 }
 
 // MisplacedRef returns an invalid reference for an object that has the policies annotation outside of metadata.annotations.
-func Misplaced(by claim.Key, field string) claim.PolicyRef {
-	return claim.PolicyRef{By: by, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations"}
+func MisplacedRef(referrer claim.Key, field string) claim.PolicyRef {
+	return claim.PolicyRef{By: referrer, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations"}
 }
 
 // Misspelled reports whether an annotation name is probably a misspelling of snapshot.PoliciesAnnotation.
 func Misspelled(name string) bool {
-	const right, typos = snapshot.PoliciesAnnotation, 2
-	if name == right || len(name) > 2*len(right) {
+	const correct, maxTypos = snapshot.PoliciesAnnotation, 2
+	if name == correct || len(name) > 2*len(correct) {
 		return false
 	}
 	name = strings.ToLower(name)
 	if strings.HasPrefix(name, "headgate") && strings.Contains(name, "polic") || name == "nginx.ingress.kubernetes.io/policies" {
 		return true
 	}
-	return max(len(name)-len(right), len(right)-len(name)) <= typos && spelling.Distance(name, right) <= typos
+	return max(len(name)-len(correct), len(correct)-len(name)) <= maxTypos && spelling.Distance(name, correct) <= maxTypos
 }
 
 // Default is an entry of the list "policies" in headgate.yaml. It attaches a policy to objects that do not reference it themselves.
@@ -97,8 +97,8 @@ func (d Default) AppliesIn(namespace string) bool {
 }
 
 // Targeting lists the policies of the entries that have a matching target.
-func Targeting(all []Default, matches func(claim.Target) bool) (refs []claim.PolicyRef) {
-	for _, d := range all {
+func Targeting(entries []Default, matches func(claim.Target) bool) (refs []claim.PolicyRef) {
+	for _, d := range entries {
 		if slices.ContainsFunc(d.Targets, matches) {
 			refs = append(refs, d.Ref())
 		}
@@ -107,8 +107,8 @@ func Targeting(all []Default, matches func(claim.Target) bool) (refs []claim.Pol
 }
 
 // Defaults lists the policies that the configuration gives to the routes of a namespace.
-func Defaults(all []Default, namespace string) (refs []claim.PolicyRef) {
-	for _, d := range all {
+func Defaults(entries []Default, namespace string) (refs []claim.PolicyRef) {
+	for _, d := range entries {
 		if d.AppliesIn(namespace) {
 			refs = append(refs, d.Ref())
 		}

@@ -13,23 +13,23 @@ import (
 const Unlimited = math.MaxInt64
 
 // reserveDivisor keeps 1/16 of the capacity out of reach of any single owner, so that a small owner can join without displacing anything.
-const reserve = 16
+const reserveDivisor = 16
 
 // MaxPerOwner returns the largest amount that a single owner can get.
-func Most(room int64) int64 { return room - room/reserve }
+func MaxPerOwner(capacity int64) int64 { return capacity - capacity/reserveDivisor }
 
 // ShareLimit returns the highest limit per owner that keeps the total within the capacity, or Unlimited if all demands fit.
 // For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7.
-func Level(asked []int64, room int64) int64 {
-	asked = slices.Clone(asked)
-	slices.Sort(asked)
-	most := Most(room)
-	for i, size := range asked {
-		share := room / int64(len(asked)-i)
-		if size > min(share, most) {
-			return min(share, most)
+func ShareLimit(demands []int64, capacity int64) int64 {
+	demands = slices.Clone(demands)
+	slices.Sort(demands)
+	maxPerOwner := MaxPerOwner(capacity)
+	for i, size := range demands {
+		share := capacity / int64(len(demands)-i)
+		if size > min(share, maxPerOwner) {
+			return min(share, maxPerOwner)
 		}
-		room -= size
+		capacity -= size
 	}
 	return Unlimited
 }
@@ -40,7 +40,7 @@ type Item struct {
 	// Size is the cost of serving the item normally.
 	Size int64
 	// ClosedSize is the cost of a placeholder that responds to the item's requests with an error (fails closed). It is at most Size.
-	Closed int64
+	ClosedSize int64
 }
 
 // Verdict is the result for an Item.
@@ -52,68 +52,68 @@ const (
 	// Closed items only respond with an error, and cost their ClosedSize.
 	Closed
 	// Omitted items are left out completely, and cost nothing.
-	Left
+	Omitted
 )
 
 // Divide returns a verdict for each item, or nil if all items can be served. The items must be sorted from oldest to newest.
 //
 // If an owner exceeds its share, its newest items are closed. If closing all of them is still too expensive, some are omitted and the
 // rest stay closed. None is served then, because it could receive the requests for an omitted item.
-func Divide(items []Item, room int64) []Verdict {
-	owners := map[string]*owner{}
-	for _, i := range items {
-		o := owners[i.Owner]
-		if o == nil {
-			o = &owner{}
-			owners[i.Owner] = o
+func Divide(items []Item, capacity int64) []Verdict {
+	owners := map[string]*ownerBudget{}
+	for _, item := range items {
+		budget := owners[item.Owner]
+		if budget == nil {
+			budget = &ownerBudget{}
+			owners[item.Owner] = budget
 		}
-		o.size += i.Size
-		o.closed += i.Closed
+		budget.size += item.Size
+		budget.closedSize += item.ClosedSize
 	}
-	asked := make([]int64, 0, len(owners))
-	for _, o := range owners {
-		asked = append(asked, o.size)
+	demands := make([]int64, 0, len(owners))
+	for _, budget := range owners {
+		demands = append(demands, budget.size)
 	}
-	level := Level(asked, room)
-	if level == Unlimited {
+	limit := ShareLimit(demands, capacity)
+	if limit == Unlimited {
 		return nil
 	}
 	// Reserve the cost of closing all items first, if it fits. The remainder pays for serving items.
-	for _, o := range owners {
-		o.left = level
-		if o.closed <= level {
-			o.left -= o.closed
+	for _, budget := range owners {
+		budget.remaining = limit
+		if budget.closedSize <= limit {
+			budget.remaining -= budget.closedSize
 		}
 	}
 	verdicts := make([]Verdict, len(items))
-	for n, i := range items {
-		verdicts[n] = owners[i.Owner].divide(i, level)
+	for n, item := range items {
+		verdicts[n] = owners[item.Owner].allocate(item, limit)
 	}
 	return verdicts
 }
 
 // ownerBudget tracks the demand and the remaining share of one owner.
-type owner struct {
-	size, closed int64 // sums of Size and ClosedSize over the owner's items
-	left         int64 // the part of the share that is neither spent nor reserved
+type ownerBudget struct {
+	size, closedSize int64 // sums of Size and ClosedSize over the owner's items
+	remaining        int64 // the part of the share that is neither spent nor reserved
 }
 
 // allocate decides the verdict of the owner's next item, and deducts its cost from the remaining share.
-func (o *owner) divide(i Item, level int64) Verdict {
-	if o.size <= level {
+func (o *ownerBudget) allocate(item Item, limit int64) Verdict {
+	if o.size <= limit {
 		return Served
 	}
-	need := i.Size - i.Closed
-	fits := Served
+	need := item.Size - item.ClosedSize
+	ifItFits := Served
 	otherwise := Closed
-	if o.closed > level {
-		need = i.Closed
-		fits = Closed
-		otherwise = Left
+	if o.closedSize > limit {
+		need = item.ClosedSize
+		ifItFits = Closed
+		otherwise = Omitted
 	}
-	if need > o.left {
+	if need > o.remaining {
 		return otherwise
 	}
-	o.left -= need
-	return fits
+	o.remaining -= need
+	return ifItFits
 }

@@ -8,11 +8,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestLevel(t *testing.T) {
+func TestShareLimit(t *testing.T) {
 	for _, c := range []struct {
-		asked []int64
-		room  int64
-		want  int64 // the limit per owner
+		demands  []int64
+		capacity int64
+		want     int64 // the limit per owner
 	}{
 		{nil, 10, Unlimited},
 		{[]int64{10}, 10, Unlimited},
@@ -27,8 +27,8 @@ func TestLevel(t *testing.T) {
 		{[]int64{1000, 5, 5}, 160, 150},
 		{[]int64{1000, 20}, 160, 140},
 	} {
-		if got := Level(c.asked, c.room); got != c.want {
-			t.Errorf("%v in %d: %d, want %d", c.asked, c.room, got, c.want)
+		if got := ShareLimit(c.demands, c.capacity); got != c.want {
+			t.Errorf("%v in %d: %d, want %d", c.demands, c.capacity, got, c.want)
 		}
 	}
 }
@@ -37,9 +37,9 @@ func TestLevel(t *testing.T) {
 // If not even the placeholder fits, the item is omitted.
 func TestDivide(t *testing.T) {
 	for name, c := range map[string]struct {
-		items string // "owner size closedSize" for each item, oldest first
-		room  int64
-		want  string // one verdict per item: 0 served, 1 closed, 2 omitted; "" if all are served
+		items    string // "owner size closedSize" for each item, oldest first
+		capacity int64
+		want     string // one verdict per item: 0 served, 1 closed, 2 omitted; "" if all are served
 	}{
 		"enough for all": {"a 9 1, b 1 1", 10, ""},
 		"a large owner's newest items are closed": {"a 4 1, b 2 1, a 4 1, a 4 1", 10, "0 0 1 1"},
@@ -50,13 +50,13 @@ func TestDivide(t *testing.T) {
 	} {
 		var items []Item
 		for text := range strings.SplitSeq(c.items, ", ") {
-			var i Item
-			if _, err := fmt.Sscan(text, &i.Owner, &i.Size, &i.Closed); err != nil {
+			var item Item
+			if _, err := fmt.Sscan(text, &item.Owner, &item.Size, &item.ClosedSize); err != nil {
 				t.Fatal(err)
 			}
-			items = append(items, i)
+			items = append(items, item)
 		}
-		if got := strings.Trim(fmt.Sprint(Divide(items, c.room)), "[]"); got != c.want { //nolint:staticcheck // numbers, not text
+		if got := strings.Trim(fmt.Sprint(Divide(items, c.capacity)), "[]"); got != c.want { //nolint:staticcheck // numbers, not text
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 	}
@@ -66,37 +66,37 @@ func TestDivide(t *testing.T) {
 //   - The total cost does not exceed the capacity.
 //   - An owner that needs no more than an equal share has all of its items served.
 //   - No owner has both served and omitted items.
-func TestPropertyNobodyLosesToTheGreedy(t *testing.T) {
+func TestPropertyDivideIsFairAndWithinCapacity(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var items []Item
 		for range rapid.IntRange(1, 30).Draw(t, "items") {
 			size := rapid.Int64Range(0, 50).Draw(t, "size")
 			items = append(items, Item{
-				Owner: rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "owner"), Size: size, Closed: rapid.Int64Range(0, size).Draw(t, "closed"),
+				Owner: rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "owner"), Size: size, ClosedSize: rapid.Int64Range(0, size).Draw(t, "closed"),
 			})
 		}
-		room := rapid.Int64Range(0, 500).Draw(t, "room")
-		verdicts := Divide(items, room)
+		capacity := rapid.Int64Range(0, 500).Draw(t, "room")
+		verdicts := Divide(items, capacity)
 		if verdicts == nil {
 			verdicts = make([]Verdict, len(items))
 		}
-		var sum int64
-		asked, seen := map[string]int64{}, map[string][3]int{}
-		for n, i := range items {
-			asked[i.Owner] += i.Size
-			sum += [...]int64{i.Size, i.Closed, 0}[verdicts[n]] // the cost if served, closed or omitted
-			counts := seen[i.Owner]
+		var totalCost int64
+		demands, verdictCounts := map[string]int64{}, map[string][3]int{}
+		for n, item := range items {
+			demands[item.Owner] += item.Size
+			totalCost += [...]int64{item.Size, item.ClosedSize, 0}[verdicts[n]] // the cost if served, closed or omitted
+			counts := verdictCounts[item.Owner]
 			counts[verdicts[n]]++
-			seen[i.Owner] = counts
+			verdictCounts[item.Owner] = counts
 		}
-		if sum > room {
-			t.Fatalf("%d of %d given: %v", sum, room, verdicts)
+		if totalCost > capacity {
+			t.Fatalf("%d of %d given: %v", totalCost, capacity, verdicts)
 		}
-		for owner, counts := range seen {
-			if asked[owner] <= min(room/int64(len(seen)), Most(room)) && counts[Closed]+counts[Left] > 0 {
+		for owner, counts := range verdictCounts {
+			if demands[owner] <= min(capacity/int64(len(verdictCounts)), MaxPerOwner(capacity)) && counts[Closed]+counts[Omitted] > 0 {
 				t.Fatalf("%s asks for a fair share and does not get it: %v", owner, verdicts)
 			}
-			if counts[Served] > 0 && counts[Left] > 0 {
+			if counts[Served] > 0 && counts[Omitted] > 0 {
 				t.Fatalf("owner %s has both served and omitted items: %v", owner, verdicts)
 			}
 		}

@@ -16,16 +16,16 @@ type BlockReader struct {
 	Name string
 	Spec reflect.Type
 	// Read validates the block, and adds its filters to b. value is the block as ParseJSON returns it.
-	Read func(b *Block, written any)
+	Read func(b *Block, value any)
 }
 
 // ReadsBlock returns a BlockReader that decodes the block into a Spec (see Block.Decode). It calls read only if decoding succeeds.
 func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
-	return BlockReader{Name: name, Spec: reflect.TypeFor[Spec](), Read: func(b *Block, written any) {
+	return BlockReader{Name: name, Spec: reflect.TypeFor[Spec](), Read: func(b *Block, value any) {
 		var spec Spec
-		if list, is := written.([]any); is && len(list) == 0 {
+		if list, isList := value.([]any); isList && len(list) == 0 {
 			b.Refuse("", "the list is empty; write an entry, or remove the field")
-		} else if b.Decode("", written, &spec) {
+		} else if b.Decode("", value, &spec) {
 			read(b, &spec)
 		}
 	}}
@@ -110,8 +110,8 @@ type Outcome struct {
 	// Invalid is set by any error. Unknown is set by an error that may hide a misplaced or misspelled access check,
 	// such as an unknown field.
 	Invalid, Unknown bool
-	// AdmitsStrangers is set by a check that an anonymous client can pass, such as a deny-list.
-	AdmitsStrangers bool
+	// AdmitsAnonymous is set by a check that an anonymous client can pass, such as a deny-list.
+	AdmitsAnonymous bool
 }
 
 // NewBlock begins a block of a policy.
@@ -131,8 +131,8 @@ func (b *Block) Add(f Filter) { b.Filters = append(b.Filters, f) }
 
 // Refuse reports a field that makes the policy invalid. The message says what is wrong, and what to write instead.
 func (b *Block) Refuse(field, format string, args ...any) {
-	const most = 8
-	if !b.Invalid || len(b.Problems) < most {
+	const maxProblems = 8
+	if !b.Invalid || len(b.Problems) < maxProblems {
 		b.Problems = append(b.Problems, b.problem(field, problem.InvalidPolicy, fmt.Sprintf(format, args...)))
 	}
 	b.Invalid = true
@@ -159,37 +159,37 @@ func (b *Block) Ref(name string) claim.Ref {
 
 // Duration parses a duration such as "30s" or "7d", and checks that it is from low to high. It returns 0 for "" or after an error.
 func (b *Block) Duration(field, text string, low, high time.Duration) time.Duration {
-	return within(b.At("%s", field), text, low, high, units.ParseDuration, units.Duration)
+	return parseInRange(b.At("%s", field), text, low, high, units.ParseDuration, units.FormatDuration)
 }
 
 // Size parses a size such as "32MiB", and checks that it is from low to high bytes. It returns 0 for "" or after an error.
 func (b *Block) Size(field, text string, low, high int64) int64 {
-	return within(b.At("%s", field), text, low, high, units.ParseSize, units.Size)
+	return parseInRange(b.At("%s", field), text, low, high, units.ParseSize, units.FormatSize)
 }
 
-func within[T ~int64](b *Block, text string, low, high T, parse func(string) (T, error), write func(T) string) T {
+func parseInRange[T ~int64](b *Block, text string, low, high T, parse func(string) (T, error), format func(T) string) T {
 	switch value, err := parse(text); {
 	case text == "":
 	case err != nil:
 		b.Refuse("", "%v", err)
 	case value < low || value > high:
-		b.Refuse("", "%s is out of range; write from %s to %s", problem.Quote(text), write(low), write(high))
+		b.Refuse("", "%s is out of range; write from %s to %s", problem.Quote(text), format(low), format(high))
 	default:
 		return value
 	}
 	return 0
 }
 
-// AtMost makes the policy invalid if a list or string is longer than maxLength.
-func (b *Block) AtMost(field string, length, most int) {
-	if length > most {
-		b.Refuse(field, "its length is %d; write at most %d", length, most)
+// CheckMaxLength makes the policy invalid if a list or string is longer than maxLength.
+func (b *Block) CheckMaxLength(field string, length, maxLength int) {
+	if length > maxLength {
+		b.Refuse(field, "its length is %d; write at most %d", length, maxLength)
 	}
 }
 
-// Token makes the policy invalid unless text is a valid name for an HTTP header or method.
-func (b *Block) Token(field, text string) {
-	if !token.MatchString(text) {
+// CheckToken makes the policy invalid unless text is a valid name for an HTTP header or method.
+func (b *Block) CheckToken(field, text string) {
+	if !tokenPattern.MatchString(text) {
 		b.Refuse(field, `%s is not a valid name; write letters, digits and "-"`, problem.Quote(text))
 	}
 }

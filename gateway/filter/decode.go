@@ -50,23 +50,23 @@ func SpecFields(t reflect.Type) (fields []SpecField) {
 //
 // It applies the struct tags that SpecField describes. A default is written as JSON, unless the field is a string.
 // A json.RawMessage, an interface, or a type with an UnmarshalJSON method accepts any value.
-func (b *Block) Decode(field string, written, into any) bool {
-	b.At("%s", field).decode(written, reflect.ValueOf(into).Elem())
+func (b *Block) Decode(field string, input, into any) bool {
+	b.At("%s", field).decode(input, reflect.ValueOf(into).Elem())
 	return !b.Invalid
 }
 
-func (b *Block) decode(written any, into reflect.Value) {
-	list, isList := written.([]any)
-	mapping, isMapping := written.(map[string]any)
-	_, custom := into.Addr().Interface().(json.Unmarshaler)
+func (b *Block) decode(input any, into reflect.Value) {
+	list, isList := input.([]any)
+	mapping, isMapping := input.(map[string]any)
+	_, hasUnmarshaler := into.Addr().Interface().(json.Unmarshaler)
 	switch kind := into.Kind(); {
-	case written == nil:
+	case input == nil:
 		b.Refuse("", "the field has no value; write one, or remove the field")
 	case kind == reflect.Pointer:
 		into.Set(reflect.New(into.Type().Elem()))
-		b.decode(written, into.Elem())
-	case custom, kind == reflect.Interface:
-		if err := reencode(written, into); err != nil {
+		b.decode(input, into.Elem())
+	case hasUnmarshaler, kind == reflect.Interface:
+		if err := reencode(input, into); err != nil {
 			b.Refuse("", "%v", err)
 			// A rejected list or mapping may contain a misplaced access check, which b.Unknown records.
 			b.Unknown = b.Unknown || isList || isMapping
@@ -85,26 +85,26 @@ func (b *Block) decode(written any, into reflect.Value) {
 		for i, element := range list {
 			b.At("[%d]", i).decode(element, into.Index(i))
 		}
-	case reencode(written, into) != nil:
-		b.Refuse("", "%s has the wrong type; write %s", describeWritten(written), describeType(into.Type()))
+	case reencode(input, into) != nil:
+		b.Refuse("", "%s has the wrong type; write %s", describeInput(input), describeType(into.Type()))
 		b.Unknown = b.Unknown || isList || isMapping
 	}
 }
 
-func reencode(written any, into reflect.Value) error {
-	text, _ := json.Marshal(written) // it was read from JSON
+func reencode(input any, into reflect.Value) error {
+	text, _ := json.Marshal(input) // it was read from JSON
 	return json.Unmarshal(text, into.Addr().Interface())
 }
 
-func (b *Block) decodeStruct(written map[string]any, into reflect.Value) {
+func (b *Block) decodeStruct(input map[string]any, into reflect.Value) {
 	fields := SpecFields(into.Type())
 	names := make([]string, len(fields))
 	for i, f := range fields {
 		names[i] = f.Name
 	}
-	b.RefuseUnknown(written, names)
+	b.RefuseUnknown(input, names)
 	for _, f := range fields {
-		value, set := written[f.Name]
+		value, set := input[f.Name]
 		switch {
 		case f.Required && (!set || value == ""):
 			b.Refuse("."+f.Name, "the field is required; write %s", describeType(f.Type))
@@ -120,31 +120,31 @@ func (b *Block) decodeStruct(written map[string]any, into reflect.Value) {
 	}
 }
 
-func (b *Block) checkEnum(f SpecField, written any) {
-	values, isList := written.([]any)
+func (b *Block) checkEnum(f SpecField, input any) {
+	values, isList := input.([]any)
 	if !isList {
-		values = []any{written}
+		values = []any{input}
 	}
 	for _, value := range values {
-		if text, is := value.(string); is && len(f.Enum) > 0 && !slices.Contains(f.Enum, text) {
+		if text, isString := value.(string); isString && len(f.Enum) > 0 && !slices.Contains(f.Enum, text) {
 			b.Refuse("."+f.Name, "%s is not known; write one of %s", problem.Quote(text), strings.Join(f.Enum, ", "))
 		}
 	}
 }
 
 // RefuseUnknown refuses the keys of a mapping that are not among the names.
-func (b *Block) RefuseUnknown(written map[string]any, names []string) {
-	for _, key := range slices.Sorted(maps.Keys(written)) {
+func (b *Block) RefuseUnknown(input map[string]any, names []string) {
+	for _, key := range slices.Sorted(maps.Keys(input)) {
 		if slices.Contains(names, key) {
 			continue
 		}
 		b.Unknown = true
 		advice := "write one of " + strings.Join(names, ", ")
-		nearest := 3 // suggest only names that are at most two edits away
+		bestDistance := 3 // suggest only names that are at most two edits away
 		for _, name := range names {
-			if d := spelling.Distance(strings.ToLower(key[:min(len(key), 64)]), strings.ToLower(name)); d < nearest {
+			if d := spelling.Distance(strings.ToLower(key[:min(len(key), 64)]), strings.ToLower(name)); d < bestDistance {
 				advice = fmt.Sprintf("did you mean %q?", name)
-				nearest = d
+				bestDistance = d
 			}
 		}
 		b.Refuse("."+keyInField(key), "the field is unknown; %s", advice)
@@ -153,16 +153,16 @@ func (b *Block) RefuseUnknown(written map[string]any, names []string) {
 
 // keyInField formats a map key for use in a field path. It quotes keys that are long or contain special characters.
 func keyInField(key string) string {
-	if token.MatchString(key) && len(key) <= 64 {
+	if tokenPattern.MatchString(key) && len(key) <= 64 {
 		return key
 	}
 	return problem.Quote(key)
 }
 
-// describeWritten describes a value for an error message. It never quotes a string or number, which may be a credential:
+// describeInput describes a value for an error message. It never quotes a string or number, which may be a credential:
 // users sometimes write `apiKey: KEY` instead of `apiKey: {secret: NAME}`.
-func describeWritten(written any) string {
-	switch written.(type) {
+func describeInput(input any) string {
+	switch input.(type) {
 	case []any:
 		return "a list"
 	case map[string]any:
@@ -172,7 +172,7 @@ func describeWritten(written any) string {
 	case json.Number:
 		return "the number"
 	}
-	return fmt.Sprint(written)
+	return fmt.Sprint(input)
 }
 
 func describeType(t reflect.Type) string {

@@ -29,8 +29,8 @@ type Setting struct {
 type Settings []Setting
 
 // Add appends a setting.
-func (s Settings) Add(name, value, unset string) Settings {
-	return append(s, Setting{Name: name, Value: value, Default: value == unset})
+func (s Settings) Add(name, value, defaultValue string) Settings {
+	return append(s, Setting{Name: name, Value: value, Default: value == defaultValue})
 }
 
 // Derived appends a value that headgate computes. It is marked as a default, so it is only reported when it changes.
@@ -62,8 +62,8 @@ func Either(value bool, yes, no string) string { //nolint:revive // flag-paramet
 func OnOff(value bool) string { return Either(value, "on", "off") }
 
 // Number formats n, or returns defaultValue if n is 0.
-func Number[T ~int | ~int64 | ~uint16](n T, unset string) string {
-	return Either(n == 0, unset, strconv.FormatInt(int64(n), 10))
+func Number[T ~int | ~int64 | ~uint16](n T, defaultValue string) string {
+	return Either(n == 0, defaultValue, strconv.FormatInt(int64(n), 10))
 }
 
 // Milliseconds formats a duration in the syntax of annotations: 2000 becomes "2s", and 1500 becomes "1500ms".

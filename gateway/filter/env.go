@@ -82,45 +82,45 @@ type World interface {
 	// value is only called if no other route has shared that name yet.
 	Share(name string, value func() any)
 	// ShareClients pushes a list of client IPs to the proxy and returns its name. It returns "" for nil.
-	ShareClients(*model.Clients) string
+	ShareClients(*model.IPAllowList) string
 	// Tune overrides proxy settings of Env.Route, such as its timeouts.
 	Tune(*claim.Proxying)
 	Report(problem.Problem)
 }
 
 // Warn reports a questionable setting. The paths are still served.
-func (e *Env) Warn(s claim.Setting, reason problem.Reason, message string) {
-	e.Report(e.Claim.Warning(s.Field, reason, message))
+func (e *Env) Warn(setting claim.Setting, reason problem.Reason, message string) {
+	e.Report(e.Claim.Warning(setting.Field, reason, message))
 }
 
 // Refuse reports an unusable setting that makes the paths fail closed. It returns the error that Resolve should return.
-func (e *Env) Refuse(s claim.Setting, reason problem.Reason, why string) error {
-	return e.RefuseMissing(s, reason, problem.Ref{}, why)
+func (e *Env) Refuse(setting claim.Setting, reason problem.Reason, message string) error {
+	return e.RefuseMissing(setting, reason, problem.Ref{}, message)
 }
 
 // RefuseMissing is Refuse for a setting that references a missing object.
-func (e *Env) RefuseMissing(s claim.Setting, reason problem.Reason, missing problem.Ref, why string) error {
-	why = s.Title + ": " + why
-	p := e.Claim.Problem(s.Field, reason, why)
+func (e *Env) RefuseMissing(setting claim.Setting, reason problem.Reason, missing problem.Ref, message string) error {
+	message = setting.Title + ": " + message
+	p := e.Claim.Problem(setting.Field, reason, message)
 	p.Missing = missing
 	if e.Path != nil { // for a policy, the outcome depends on the block, and gateway/compose adds it
 		p = p.Until(problem.PathsClosed)
 	}
 	e.Report(p)
-	return errors.New(why)
+	return errors.New(message)
 }
 
 // RefuseConfigMap is Refuse for the content of a ConfigMap.
-func (e *Env) RefuseConfigMap(key snapshot.Key, s claim.Setting, why string) error {
-	closed := "ConfigMap " + key.String() + " cannot be used"
-	_ = e.Refuse(s, problem.InvalidConfigMap, closed+": "+why) // the route gets the shorter reason
-	return errors.New(closed)
+func (e *Env) RefuseConfigMap(key snapshot.Key, setting claim.Setting, message string) error {
+	summary := "ConfigMap " + key.String() + " cannot be used"
+	_ = e.Refuse(setting, problem.InvalidConfigMap, summary+": "+message) // the route gets the shorter reason
+	return errors.New(summary)
 }
 
 // Memo caches the results of parsing objects, such as a Secret with passwords, because many paths may use the same object.
 type Memo map[memoKey]memoized
 
-type memoKey struct{ object, how any }
+type memoKey struct{ object, variant any }
 
 type memoized struct {
 	value any
@@ -129,8 +129,8 @@ type memoized struct {
 
 // Once returns the result of parse, and caches it for this version of the object. variant is the rest of the cache key:
 // a comparable value with everything else that the result depends on. parse must not use the Env.
-func Once[T any](e *Env, object snapshot.Object, how any, parse func() (T, error)) (T, error) {
-	key := memoKey{object, how}
+func Once[T any](e *Env, object snapshot.Object, variant any, parse func() (T, error)) (T, error) {
+	key := memoKey{object, variant}
 	if _, known := e.Memo[key]; !known {
 		value, err := parse()
 		e.Memo[key] = memoized{value, err}
@@ -138,11 +138,11 @@ func Once[T any](e *Env, object snapshot.Object, how any, parse func() (T, error
 	return e.Memo[key].value.(T), e.Memo[key].err
 }
 
-// Forget prunes the cache after the configuration has been built. It keeps only the successful results for Secrets that are
+// Prune prunes the cache after the configuration has been built. It keeps only the successful results for Secrets that are
 // still in use, because Secrets may be large and slow to parse.
-func (m Memo) Forget(inUse func(*snapshot.Secret) bool) {
+func (m Memo) Prune(inUse func(*snapshot.Secret) bool) {
 	maps.DeleteFunc(m, func(key memoKey, result memoized) bool {
-		secret, is := key.object.(*snapshot.Secret)
-		return !is || result.err != nil || !inUse(secret)
+		secret, isSecret := key.object.(*snapshot.Secret)
+		return !isSecret || result.err != nil || !inUse(secret)
 	})
 }

@@ -20,7 +20,7 @@ func TestEncode(t *testing.T) {
 		Unset    []string `json:"unset,omitzero"`
 		Zero     *int     `json:"zero,omitzero"`
 		Key      Secret   `json:"key"`
-		Asked    string   `json:"-"`
+		Excluded string   `json:"-"`
 		Untagged string
 	}{inner{8}, "/\xff\"<\t", nil, []string{}, new(0), "k", "a", "b"}
 	if got, want := string(Encode(value)), `{"port":"8","path":"/`+"\xff"+`\"<\u0009","list":[],"zero":0,"key":"k"}`; got != want {
@@ -36,21 +36,21 @@ func TestSecretIsNotPrinted(t *testing.T) {
 	}
 }
 
-func TestOnce(t *testing.T) {
+func TestOnceCachesByObjectAndVariant(t *testing.T) {
 	env, secret, calls := &Env{Memo: Memo{}}, &snapshot.Secret{}, 0
 	// The parse function returns the number of its call, so a repeated number shows a cache hit.
-	read := func(object snapshot.Object, how string, want int) {
+	expectCall := func(object snapshot.Object, variant string, want int) {
 		t.Helper()
-		if got, _ := Once(env, object, how, func() (int, error) { calls++; return calls, nil }); got != want {
+		if got, _ := Once(env, object, variant, func() (int, error) { calls++; return calls, nil }); got != want {
 			t.Errorf("got the result of call %d, want that of call %d", got, want)
 		}
 	}
-	read(secret, "a", 1)
-	read(secret, "b", 2)
-	read(&snapshot.Secret{}, "a", 3)
-	read(&snapshot.ConfigMap{}, "a", 4)
-	env.Memo.Forget(func(s *snapshot.Secret) bool { return s == secret })
-	if read(secret, "a", 1); len(env.Memo) != 2 {
+	expectCall(secret, "a", 1)
+	expectCall(secret, "b", 2)
+	expectCall(&snapshot.Secret{}, "a", 3)
+	expectCall(&snapshot.ConfigMap{}, "a", 4)
+	env.Memo.Prune(func(s *snapshot.Secret) bool { return s == secret })
+	if expectCall(secret, "a", 1); len(env.Memo) != 2 {
 		t.Errorf("%d results are kept, want those of the Secret in use", len(env.Memo))
 	}
 }

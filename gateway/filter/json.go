@@ -85,11 +85,11 @@ type Field struct {
 	inReference      bool // has the tag stored:"no", so it is also written in a reference to a large entry
 }
 
-var fieldsOfTypes sync.Map //nolint:gochecknoglobals // caches immutable results on a hot path
+var fieldCache sync.Map //nolint:gochecknoglobals // caches immutable results on a hot path
 
 // Fields lists the fields of a struct that Encode writes, including the fields of embedded structs.
 func Fields(t reflect.Type) []Field {
-	if known, found := fieldsOfTypes.Load(t); found {
+	if known, found := fieldCache.Load(t); found {
 		return known.([]Field)
 	}
 	var fields []Field
@@ -101,7 +101,7 @@ func Fields(t reflect.Type) []Field {
 			})
 		}
 	}
-	fieldsOfTypes.Store(t, fields)
+	fieldCache.Store(t, fields)
 	return fields
 }
 

@@ -38,18 +38,18 @@ func (o Origin) origin() Origin { return o }
 
 // Exceptions describes the requests that are exempt from the policy, such as "/healthz; GET,HEAD shop.example.com/docs; from 10.0.0.0/8".
 func (o Origin) Exceptions() string {
-	all := make([]string, len(o.Except))
-	for i, e := range o.Except {
-		methods := e.Methods
+	descriptions := make([]string, len(o.Except))
+	for i, exception := range o.Except {
+		methods := exception.Methods
 		var from string
-		if e.From != nil {
-			methods = slices.DeleteFunc(slices.Concat(methods, e.From.Methods), func(method string) bool { return method == NoMethod })
-			from = "from " + e.From.Summary
+		if exception.From != nil {
+			methods = slices.DeleteFunc(slices.Concat(methods, exception.From.Methods), func(method string) bool { return method == NoMethod })
+			from = "from " + exception.From.Summary
 		}
-		requests := strings.TrimSpace(strings.Join(methods, ",") + " " + e.Host + e.Path)
-		all[i] = strings.TrimSpace(requests + " " + from)
+		requests := strings.TrimSpace(strings.Join(methods, ",") + " " + exception.Host + exception.Path)
+		descriptions[i] = strings.TrimSpace(requests + " " + from)
 	}
-	return strings.Join(all, "; ")
+	return strings.Join(descriptions, "; ")
 }
 
 // ExemptLists returns the names of the IP lists in Except. Use them to detect changes: a list's name changes with any of its

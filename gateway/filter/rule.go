@@ -42,12 +42,12 @@ type RuleReader struct {
 // as the filter type, such as RequestRedirect.
 func Reads[T any](name gatewayv1.HTTPRouteFilterType, read func(*Rule, *T)) RuleReader {
 	field, _ := reflect.TypeFor[gatewayv1.HTTPRouteFilter]().FieldByName(string(name))
-	written, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+	jsonName, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 	return RuleReader{name, func(r *Rule, f *gatewayv1.HTTPRouteFilter) {
-		r.Field += "." + written
+		r.Field += "." + jsonName
 		settings := reflect.ValueOf(f).Elem().FieldByIndex(field.Index)
 		if settings.IsNil() {
-			r.Refuse("", "the type of the filter needs the field %s; add it, or change the type", written)
+			r.Refuse("", "the type of the filter needs the field %s; add it, or change the type", jsonName)
 			return
 		}
 		read(r, settings.Interface().(*T))
@@ -70,47 +70,47 @@ func (r *Rule) Refuse(field, format string, args ...any) {
 // Warn reports a questionable field. The rule is still served.
 func (r *Rule) Warn(field, message string) { r.Route.Warn(r.Field+field, message) }
 
-// AtMost makes the rule invalid if a list or string is longer than maxLength. An API server would enforce the same limit.
-func (r *Rule) AtMost(field string, length, most int) {
-	if length > most {
-		r.Refuse(field, "its length is %d; write at most %d", length, most)
+// CheckMaxLength makes the rule invalid if a list or string is longer than maxLength. An API server would enforce the same limit.
+func (r *Rule) CheckMaxLength(field string, length, maxLength int) {
+	if length > maxLength {
+		r.Refuse(field, "its length is %d; write at most %d", length, maxLength)
 	}
 }
 
 // Callee resolves the backendRef of the filter. If Backend.Invalid is set, that has been reported.
 func (r *Rule) Callee(ref gatewayv1.BackendObjectReference) claim.Callee {
-	to := r.Route.Callee(r.Field+".backendRef", ref)
-	r.Filters.Callees = append(r.Filters.Callees, to)
-	return to
+	callee := r.Route.Callee(r.Field+".backendRef", ref)
+	r.Filters.Callees = append(r.Filters.Callees, callee)
+	return callee
 }
 
 // MaxRuleList is the maximum length that the Gateway API CRDs allow for lists of names and origins.
 const MaxRuleList = 64
 
-var token = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$")
+var tokenPattern = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$")
 
-// Token makes the rule invalid unless text is a valid name for an HTTP header or method.
-func (r *Rule) Token(field, text string) {
-	if !token.MatchString(text) {
+// CheckToken makes the rule invalid unless text is a valid name for an HTTP header or method.
+func (r *Rule) CheckToken(field, text string) {
+	if !tokenPattern.MatchString(text) {
 		r.Refuse(field, `%s is not a valid name; write letters, digits and "-"`, model.QuoteWord(text))
 	}
 }
 
 // Tokens validates a list of header or method names, and converts it to strings.
 func Tokens[T ~string](r *Rule, field string, list []T) []string {
-	r.AtMost(field, len(list), MaxRuleList)
+	r.CheckMaxLength(field, len(list), MaxRuleList)
 	var names []string
 	for i, name := range list {
-		r.Token(fmt.Sprintf("%s[%d]", field, i), string(name))
+		r.CheckToken(fmt.Sprintf("%s[%d]", field, i), string(name))
 		names = append(names, string(name))
 	}
 	return names
 }
 
 // Or returns the value of an optional field, or defaultValue if the field is nil.
-func Or[T any](field *T, unset T) T {
+func Or[T any](field *T, defaultValue T) T {
 	if field == nil {
-		return unset
+		return defaultValue
 	}
 	return *field
 }

@@ -87,7 +87,7 @@ func withOrigins(f Filter, edit func(*Origin)) Filter {
 // storedName returns Origin.Stored of an entry in a list, and "" for any other struct.
 func storedName(v reflect.Value) string {
 	if v.CanAddr() && v.CanInterface() {
-		if entry, is := v.Addr().Interface().(policyEntry); is {
+		if entry, ok := v.Addr().Interface().(policyEntry); ok {
 			return entry.editOrigin().Stored
 		}
 	}

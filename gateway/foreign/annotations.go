@@ -28,11 +28,11 @@ func NewReader(prefix string) *Reader {
 }
 
 // Read returns a sorted list of the unenforced annotations of an Ingress, a route, a Gateway or a ListenerSet.
-func (r *Reader) Read(on claim.Key, in map[string]string) []Finding {
+func (r *Reader) Read(object claim.Key, objectAnnotations map[string]string) []Finding {
 	var findings []Finding
-	for name, value := range in {
-		if f, found := r.classify(on.Kind, name, value); found && (on.Kind != "Ingress" || !r.servedToo(name, in)) {
-			f.On, f.Field = on, annotations.Field(name)
+	for name, value := range objectAnnotations {
+		if f, found := r.classify(object.Kind, name, value); found && (object.Kind != "Ingress" || !r.hasEnforcedEquivalent(name, objectAnnotations)) {
+			f.On, f.Field = object, annotations.Field(name)
 			f.Annotation, f.Value = name, value
 			findings = append(findings, f)
 		}
@@ -43,17 +43,17 @@ func (r *Reader) Read(on claim.Key, in map[string]string) []Finding {
 // OfService returns a sorted list of the unenforced access control annotations of a backend's Service.
 func OfService(s *snapshot.Service) []Finding {
 	var findings []Finding
-	all := s.Foreign
+	foreignAnnotations := s.Foreign
 	// A draft is a newer but invalid version of the Service. Include its annotations, so that a new restriction is not missed.
 	if draft, has := s.Draft.(*snapshot.Service); has {
-		all = maps.Collect(maps.All(all))
-		maps.Copy(all, draft.Foreign)
+		foreignAnnotations = maps.Collect(maps.All(foreignAnnotations))
+		maps.Copy(foreignAnnotations, draft.Foreign)
 	}
-	for name, value := range all {
-		for _, p := range snapshot.Products() {
-			if p.Has(p.OfServices, name) && !admitsAll(name, value) {
+	for name, value := range foreignAnnotations {
+		for _, product := range snapshot.Products() {
+			if product.Has(product.ServiceAnnotations, name) && !allowsEveryone(name, value) {
 				findings = append(findings, Finding{
-					On: claim.Key{Kind: "Service", Key: s.Key}, What: describe(name, p.Name), Annotation: name, Value: value,
+					On: claim.Key{Kind: "Service", Key: s.Key}, Description: describeAnnotation(name, product.Name), Annotation: name, Value: value,
 				})
 				break
 			}
@@ -63,41 +63,41 @@ func OfService(s *snapshot.Service) []Finding {
 }
 
 func sortFindings(findings []Finding) []Finding {
-	slices.SortFunc(findings, func(a, b Finding) int { return cmp.Compare(a.What, b.What) })
+	slices.SortFunc(findings, func(a, b Finding) int { return cmp.Compare(a.Description, b.Description) })
 	return findings
 }
 
-func describe(name, product string) string {
+func describeAnnotation(name, product string) string {
 	return fmt.Sprintf("annotation %s (%s)", problem.Quote(name), product)
 }
 
 // classify returns the finding for one annotation on an object of the given kind. It returns false if the annotation is unrelated to
 // access control, is turned off by its value, or is enforced by headgate.
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
-	if strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress" && restricts(snippet.Ingress{Annotations: map[string]string{name: value}}) {
-		return Finding{What: describe(name, "for Ingresses only")}, true
+	if strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress" && snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
+		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
 	}
 	for i := range r.products {
-		p := &r.products[i]
+		product := &r.products[i]
 		// The table of products lists ingress-nginx's annotations under their standard prefix, so translate a custom prefix.
-		known := name
-		bare, served := strings.CutPrefix(name, r.prefix)
-		if served = served && p.Name == snapshot.IngressNginx; served {
-			known = p.Prefixes[0] + bare
+		canonicalName := name
+		shortName, implemented := strings.CutPrefix(name, r.prefix)
+		if implemented = implemented && product.Name == snapshot.IngressNginx; implemented {
+			canonicalName = product.Prefixes[0] + shortName
 		}
-		isSnippet := p.Has(p.Snippets, known)
-		warns := p.Has(p.Warnings, known)
-		if !isSnippet && !warns && !p.Has(p.Annotations, known) {
+		isSnippet := product.Has(product.Snippets, canonicalName)
+		limitsExposure := product.Has(product.Warnings, canonicalName)
+		if !isSnippet && !limitsExposure && !product.Has(product.Annotations, canonicalName) {
 			continue
 		}
-		if served && kind == "Ingress" || admitsAll(name, value) || warns && isPublic(value) {
+		if implemented && kind == "Ingress" || allowsEveryone(name, value) || limitsExposure && isPublic(value) {
 			break
 		}
-		f := Finding{What: describe(name, p.Name)}
-		if warns {
-			f.Effect = Exposes
-		} else if isSnippet && !restricts(asSnippet(name, value)) {
-			f.Effect = Tunes
+		f := Finding{Description: describeAnnotation(name, product.Name)}
+		if limitsExposure {
+			f.Effect = MayExpose
+		} else if isSnippet && !snippetRestrictsAccess(asSnippet(name, value)) {
+			f.Effect = Harmless
 		}
 		return f, true
 	}
@@ -106,17 +106,17 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 
 // hasEnforcedEquivalent reports whether the Ingress has the same annotation and value under the prefix that headgate implements.
 // Helm charts that support several ingress controllers write such duplicates.
-func (r *Reader) servedToo(name string, in map[string]string) bool {
-	_, bare, _ := strings.Cut(name, "/")
-	if isAllowlist(bare) {
-		if bare = "allowlist-source-range"; in[r.prefix+bare] == "" {
-			bare = "whitelist-source-range"
+func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string]string) bool {
+	_, shortName, _ := strings.Cut(name, "/")
+	if isAllowlist(shortName) {
+		if shortName = "allowlist-source-range"; objectAnnotations[r.prefix+shortName] == "" {
+			shortName = "whitelist-source-range"
 		}
 	}
-	if strings.TrimSpace(in[r.prefix+bare]) != strings.TrimSpace(in[name]) {
+	if strings.TrimSpace(objectAnnotations[r.prefix+shortName]) != strings.TrimSpace(objectAnnotations[name]) {
 		return false
 	}
-	return slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == bare })
+	return slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == shortName })
 }
 
 func isAllowlist(name string) bool {
@@ -127,7 +127,7 @@ func isAllowlist(name string) bool {
 
 // allowsEveryone reports whether the value turns the annotation off, as an allow-list with 0.0.0.0/0 does.
 // Helm charts write such values as defaults, and cert-manager writes them on the Ingresses for its ACME challenges.
-func admitsAll(name, value string) bool {
+func allowsEveryone(name, value string) bool {
 	words := strings.Fields(strings.ReplaceAll(value, ",", " "))
 	switch {
 	case len(words) == 0:
@@ -155,7 +155,7 @@ func asSnippet(name, value string) snippet.Ingress {
 }
 
 // snippetRestrictsAccess reports whether nginx snippets restrict access, or contain something that would make the route fail closed.
-func restricts(in snippet.Ingress) bool {
+func snippetRestrictsAccess(in snippet.Ingress) bool {
 	result := new(snippet.Translator).Translate(in)
 	return result != nil && (result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes }))
 }

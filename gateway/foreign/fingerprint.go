@@ -26,7 +26,7 @@ const maxChainMembers = 32
 
 // Objects is an immutable index of the "foreign" objects in a snapshot: the policies and filters of other gateway products.
 type Objects struct {
-	lists  map[string][]*snapshot.ForeignPolicy
+	byKind map[string][]*snapshot.ForeignPolicy
 	unread []snapshot.Unread // the kinds that could not be listed, with the reason
 	// byKey may have two objects for a key, because Traefik 2 serves its kinds in two API groups.
 	byKey map[claim.Key][]*snapshot.ForeignPolicy
@@ -37,7 +37,7 @@ type Objects struct {
 // NewObjects indexes the foreign objects of a snapshot.
 func NewObjects(s *snapshot.Snapshot) *Objects {
 	o := &Objects{
-		lists: s.ForeignPolicies, unread: s.Unread,
+		byKind: s.ForeignPolicies, unread: s.Unread,
 		byKey: map[claim.Key][]*snapshot.ForeignPolicy{}, byTraefikName: map[[2]string][]claim.Key{},
 	}
 	for _, kind := range slices.Sorted(maps.Keys(s.ForeignPolicies)) {
@@ -62,7 +62,7 @@ func ReadSnapshot(manifests []map[string]any) *snapshot.Snapshot {
 		if !found {
 			continue
 		}
-		object, err := decode(kind, manifest)
+		object, err := decodeManifest(kind, manifest)
 		if err != nil {
 			continue
 		}
@@ -93,7 +93,7 @@ func kindOfManifest(manifest map[string]any) (snapshot.Kind, bool) {
 	return snapshot.ForeignKind(apiVersion, name)
 }
 
-func decode(kind snapshot.Kind, manifest map[string]any) (snapshot.Object, error) {
+func decodeManifest(kind snapshot.Kind, manifest map[string]any) (snapshot.Object, error) {
 	text, err := json.Marshal(manifest)
 	if err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func decode(kind snapshot.Kind, manifest map[string]any) (snapshot.Object, error
 
 // Update returns the index for a newer snapshot. If nothing has changed, it returns the receiver. The receiver may be nil.
 func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
-	if o != nil && slices.Equal(o.unread, s.Unread) && maps.EqualFunc(o.lists, s.ForeignPolicies, slices.Equal) {
+	if o != nil && slices.Equal(o.unread, s.Unread) && maps.EqualFunc(o.byKind, s.ForeignPolicies, slices.Equal) {
 		return o, false
 	}
 	return NewObjects(s), true
@@ -114,7 +114,7 @@ func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
 // The fingerprint of a middleware chain is a dot-separated list with one hash for the chain and one for each member. That lets Verify
 // reject a changed member but accept a deleted member. Members are deleted when the old product is uninstalled.
 func (o *Objects) Fingerprint(object string) string {
-	return cmp.Or(strings.Join(o.parts(claim.ParseTarget(object).Object), "."), Unchecked)
+	return cmp.Or(strings.Join(o.fingerprintParts(claim.ParseTarget(object).Object), "."), Unchecked)
 }
 
 // AnnotationFingerprint returns the fingerprint of an annotation. It includes the namespace, because the value may name a Secret, and
@@ -130,7 +130,7 @@ func shortHash(texts ...string) string {
 }
 
 // fingerprintParts returns the hashes of an object and, recursively, of its chain members. It returns nil if the object does not exist.
-func (o *Objects) parts(object claim.Key) []string {
+func (o *Objects) fingerprintParts(object claim.Key) []string {
 	if object.Kind == snapshot.KindIngressRoute {
 		return hashesOf(o.rulesOfIngressRoute(object))
 	}
@@ -138,9 +138,9 @@ func (o *Objects) parts(object claim.Key) []string {
 	queue := []claim.Key{object}
 	for i := 0; i < len(queue) && i <= maxChainMembers+1; i++ {
 		for _, p := range o.byKey[queue[i]] {
-			parts = appendNew(parts, shortHash(queue[i].String(), p.Digest))
+			parts = appendUnique(parts, shortHash(queue[i].String(), p.Digest))
 			for _, member := range p.Members {
-				queue = appendNew(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, p.Namespace)...)
+				queue = appendUnique(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, p.Namespace)...)
 			}
 		}
 	}
@@ -150,7 +150,7 @@ func (o *Objects) parts(object claim.Key) []string {
 // traefikObjectsNamed resolves a reference in a middleware chain or an IngressRoute. namespace is the namespace of the referring object.
 // The returned objects may not exist.
 func (o *Objects) traefikObjectsNamed(kind string, ref snapshot.Key, namespace string) []claim.Key {
-	if name, found := strings.CutSuffix(ref.Name, traefikCRDs); found {
+	if name, found := strings.CutSuffix(ref.Name, traefikCRDSuffix); found {
 		if objects := o.byTraefikName[[2]string{kind, normalizeForTraefik(name)}]; len(objects) > 0 {
 			return objects
 		}
@@ -159,10 +159,10 @@ func (o *Objects) traefikObjectsNamed(kind string, ref snapshot.Key, namespace s
 	return []claim.Key{{Kind: kind, Key: ref}}
 }
 
-func appendNew[T comparable](list []T, more ...T) []T {
-	for _, one := range more {
-		if !slices.Contains(list, one) {
-			list = append(list, one)
+func appendUnique[T comparable](list []T, more ...T) []T {
+	for _, item := range more {
+		if !slices.Contains(list, item) {
+			list = append(list, item)
 		}
 	}
 	return list
@@ -171,29 +171,29 @@ func appendNew[T comparable](list []T, more ...T) []T {
 // Verify returns "" if all objects still match their confirmed fingerprints. Otherwise it returns a message with the problem and the fix.
 // A deleted object is accepted, so that its replacement keeps working after the old product has been uninstalled.
 func (o *Objects) Verify(confirmed claim.Fingerprints) string {
-	for _, r := range confirmed.List() {
-		if why := o.verify(r); why != "" {
+	for _, replaced := range confirmed.List() {
+		if why := o.verifyObject(replaced); why != "" {
 			return why
 		}
 	}
 	return ""
 }
 
-func (o *Objects) verify(r claim.Replaced) string {
-	if r.Fingerprint == Unchecked {
+func (o *Objects) verifyObject(replaced claim.Replaced) string {
+	if replaced.Fingerprint == Unchecked {
 		return ""
 	}
-	name := claim.Target{Object: r.Object}.String()
-	if why := o.whyUnreadable(r.Object); why != "" {
+	name := claim.Target{Object: replaced.Object}.String()
+	if why := o.whyUnreadable(replaced.Object); why != "" {
 		return fmt.Sprintf("%s cannot be read (%s); apply the output of 'headgate rbac', or write fingerprint: %s for it in headgate.yaml",
 			name, why, Unchecked)
 	}
-	parts := o.parts(r.Object)
-	confirmed := strings.Split(r.Fingerprint, ".")
+	parts := o.fingerprintParts(replaced.Object)
+	confirmed := strings.Split(replaced.Fingerprint, ".")
 	switch {
-	case len(parts) > maxChainMembers+1 && r.Object.Kind != snapshot.KindIngressRoute:
+	case len(parts) > maxChainMembers+1 && replaced.Object.Kind != snapshot.KindIngressRoute:
 		return fmt.Sprintf("%s has more than %d members; write fingerprint: %s for it in headgate.yaml", name, maxChainMembers, Unchecked)
-	case r.Fingerprint == "":
+	case replaced.Fingerprint == "":
 		return fmt.Sprintf("the replacement of %s is not confirmed; write fingerprint: %s for it in headgate.yaml",
 			name, o.Fingerprint(name))
 	case slices.ContainsFunc(parts, func(part string) bool { return !slices.Contains(confirmed, part) }):

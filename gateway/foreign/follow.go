@@ -52,34 +52,34 @@ type unservedCheck struct {
 }
 
 // HasSameEffect reports whether FailClosedRefs returns the same results for e and other.
-func (e Edits) ClosesTheSame(other Edits) bool {
+func (e Edits) HasSameEffect(other Edits) bool {
 	return maps.Equal(e.outdated, other.outdated) && reflect.DeepEqual(e.unserved, other.unserved) &&
 		(len(e.unserved) == 0 || maps.Equal(e.copies, other.copies))
 }
 
 // FailClosedRefs returns a placeholder policy reference that makes the object fail closed, or nil if no edit affects the object.
 // Only copies and adopted Ingresses (of a class that headgate has taken over) can be affected.
-func (e Edits) Closing(c *claim.Claim) []claim.PolicyRef {
-	if ref, found := e.outdated[c.Key()]; found {
+func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
+	if ref, found := e.outdated[object.Key()]; found {
 		return []claim.PolicyRef{ref}
 	}
-	original, isCopy := e.copies[c.Key()]
-	if c.ListedClass == "" && !isCopy {
+	original, isCopy := e.copies[object.Key()]
+	if object.ListedClass == "" && !isCopy {
 		return nil
 	}
-	for _, check := range e.unserved[c.Meta.Namespace] {
+	for _, check := range e.unserved[object.Meta.Namespace] {
 		// All paths of an Ingress have the same checks. If it gains a path such as /api, its own copy already enforces them.
 		if check.object == original && original.Kind == "Ingress" {
 			continue
 		}
-		if slices.ContainsFunc(c.Hosts, check.concerns) {
+		if slices.ContainsFunc(object.Hosts, check.appliesToHost) {
 			return []claim.PolicyRef{{Unfollowed: check.why}}
 		}
 	}
 	return nil
 }
 
-func (u unservedCheck) concerns(host claim.Host) bool {
+func (u unservedCheck) appliesToHost(host claim.Host) bool {
 	matches := func(pattern, name string) bool {
 		suffix, isWildcard := strings.CutPrefix(pattern, "*")
 		return pattern == name || isWildcard && strings.HasSuffix(name, suffix)
@@ -98,61 +98,61 @@ func SameOriginals(a, b *snapshot.Snapshot) bool {
 }
 
 // editDetector holds the state of one call of DetectEdits.
-type follower struct {
+type editDetector struct {
 	Edits
 	*Originals
 	rules map[claim.Key][]accessRule // a cache of rulesOf
 	// covered holds, for each original, the hashes of the access rules that a copy or headgate.yaml already handles.
 	// The special hash Unchecked covers all rules of the object.
-	known map[claim.Key]map[string]bool
+	covered map[claim.Key]map[string]bool
 }
 
 // DetectEdits compares the copies with their originals, and looks for objects of the old gateway that have no copy.
 // entries is the list "policies" of headgate.yaml, in which the administrator can declare such an object as replaced.
-func Follow(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.Default) Edits {
-	f := &follower{
+func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.Default) Edits {
+	d := &editDetector{
 		Edits: Edits{
 			outdated: map[claim.Key]claim.PolicyRef{}, unserved: map[string][]unservedCheck{}, copies: map[claim.Key]claim.Key{},
 		},
-		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, known: map[claim.Key]map[string]bool{},
+		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, covered: map[claim.Key]map[string]bool{},
 	}
 	for _, entry := range entries {
 		for _, r := range entry.Replaces {
-			f.accountFor(r)
+			d.markCovered(r)
 		}
 	}
 	for _, name := range routeKinds() {
 		kind, _ := snapshot.KindNamed(name)
 		for route := range kind.All(s) {
-			f.checkCopy(claim.Key{Kind: name, Key: route.Metadata().Key}, route.(snapshot.Route).Marked().Annotations)
+			d.checkCopy(claim.Key{Kind: name, Key: route.Metadata().Key}, route.(snapshot.Route).Marked().Annotations)
 		}
 	}
 	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
-	for _, key := range slices.SortedFunc(maps.Keys(f.known), byName) {
+	for _, key := range slices.SortedFunc(maps.Keys(d.covered), byName) {
 		if isStandardOriginal(key.Kind) && key.Kind != "Gateway" {
-			f.findUnserved(key, f.cachedRules(key), convertAgain)
+			d.findUnserved(key, d.cachedRules(key), convertAgain)
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(objects.byKey), byName) {
-		f.checkForeign(key, objects.byKey[key][0])
+		d.checkForeign(key, objects.byKey[key][0])
 	}
-	if why := f.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
-		f.Problems = append(f.Problems, problem.New(problem.Object{Kind: snapshot.KindIngressRoute, Origin: "cluster"}, "",
+	if why := d.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
+		d.Problems = append(d.Problems, problem.New(problem.Object{Kind: snapshot.KindIngressRoute, Origin: "cluster"}, "",
 			problem.ProtectionNotInForce, "IngressRoutes cannot be read, so headgate does not notice new access rules in them: "+why).AsWarning())
 	}
-	return f.Edits
+	return d.Edits
 }
 
-func (f *follower) accountFor(r claim.Replaced) {
-	if f.known[r.Object] == nil {
-		f.known[r.Object] = map[string]bool{}
+func (f *editDetector) markCovered(r claim.Replaced) {
+	if f.covered[r.Object] == nil {
+		f.covered[r.Object] = map[string]bool{}
 	}
 	for hash := range strings.SplitSeq(r.Fingerprint, ".") {
-		f.known[r.Object][hash] = hash != ""
+		f.covered[r.Object][hash] = hash != ""
 	}
 }
 
-func (f *follower) cachedRules(key claim.Key) []accessRule {
+func (f *editDetector) cachedRules(key claim.Key) []accessRule {
 	if _, cached := f.rules[key]; !cached {
 		f.rules[key] = f.rulesOf(key)
 	}
@@ -161,12 +161,12 @@ func (f *follower) cachedRules(key claim.Key) []accessRule {
 
 // checkCopy marks a route as outdated if one of its originals has changed. It ignores routes that are not copies.
 // Any user can write the annotations. So a copy can only cover originals in its own namespace, and TLSOptions, which namespaces share.
-func (f *follower) checkCopy(route claim.Key, annotations map[string]string) {
+func (f *editDetector) checkCopy(route claim.Key, annotations map[string]string) {
 	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
 	if len(originals) == 0 {
 		// A detached copy covers its original, whatever access rules the original has now.
 		if from := claim.ParseTarget(strings.Replace(annotations[FromAnnotation], " ", "/", 1)).Object; from.Namespace == route.Namespace {
-			f.accountFor(claim.Replaced{Object: from, Fingerprint: Unchecked})
+			f.markCovered(claim.Replaced{Object: from, Fingerprint: Unchecked})
 		}
 		return
 	}
@@ -174,9 +174,9 @@ func (f *follower) checkCopy(route claim.Key, annotations map[string]string) {
 	// Iterate backwards, so that the message of the first changed original wins.
 	for _, original := range slices.Backward(originals) {
 		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
-			f.accountFor(original)
+			f.markCovered(original)
 		}
-		if ref := f.compare(original); ref.Unfollowed != "" {
+		if ref := f.checkOriginal(original); ref.Unfollowed != "" {
 			ref.Unfollowed += "; or detach this copy by removing its annotation " + OriginalsAnnotation
 			f.outdated[route] = ref
 		}
@@ -185,27 +185,27 @@ func (f *follower) checkCopy(route claim.Key, annotations map[string]string) {
 
 // checkOriginal returns a reference that makes the copy fail closed if the original was changed, was deleted or cannot be read.
 // It returns the zero value if the original still has the access rules that were converted.
-func (f *follower) compare(original claim.Replaced) claim.PolicyRef {
+func (f *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	key := original.Object
-	closed := func(format string, args ...any) claim.PolicyRef {
+	failClosed := func(format string, args ...any) claim.PolicyRef {
 		return claim.PolicyRef{Unfollowed: fmt.Sprintf(format, args...)}
 	}
 	if !ValidObject(claim.Target{Object: key}.String()) {
-		return closed("its list of originals is invalid; %s", convertAgain)
+		return failClosed("its list of originals is invalid; %s", convertAgain)
 	}
 	if why := f.whyUnreadable(key); why != "" {
-		return closed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
+		return failClosed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
 	}
-	changed := closed("the access rules of its original %s have changed; %s", key, convertAgain)
+	changed := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
 	if !isOriginal(key.Kind) { // The object has no routes of its own, like the Middleware of a Traefik entry point.
-		if f.verify(original) != "" {
+		if f.verifyObject(original) != "" {
 			return changed
 		}
 		return claim.PolicyRef{}
 	}
 	rules := f.cachedRules(key)
 	if len(rules) == 0 {
-		deleted := closed("its original %s no longer exists; delete this copy, too", key)
+		deleted := failClosed("its original %s no longer exists; delete this copy, too", key)
 		deleted.By = key
 		return deleted
 	}
@@ -224,7 +224,7 @@ func (f *follower) compare(original claim.Replaced) claim.PolicyRef {
 
 // checkForeign warns about a Traefik object whose rules are not covered by a copy or by headgate.yaml.
 // It checks IngressRoutes, and the default TLSOption if that requires client certificates.
-func (f *follower) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
+func (f *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
 	var rules []accessRule
 	switch {
 	case object.Ignored:
@@ -232,31 +232,31 @@ func (f *follower) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
 	case key.Kind == snapshot.KindIngressRoute:
 		rules = f.cachedRules(key)
 	case key.Kind == snapshot.KindTLSOption && key.Name == defaultTLSOption && object.Restricts:
-		rules = []accessRule{{hash: f.parts(key)[0], refuses: true}}
+		rules = []accessRule{{hash: f.fingerprintParts(key)[0], mayReject: true}}
 	default:
 		return
 	}
 	advice := fmt.Sprintf(`%s, or accept the risk with the annotation %s: "true" on %s`, convertAgain, snapshot.IgnoreForeign, key)
-	about := problem.ObjectOf(key.Kind, &object.Meta)
-	about.UID = "" // Suppress Kubernetes Events, because the object still belongs to the old gateway.
+	subject := problem.ObjectOf(key.Kind, &object.Meta)
+	subject.UID = "" // Suppress Kubernetes Events, because the object still belongs to the old gateway.
 	switch unserved := f.findUnserved(key, rules, advice); {
-	case slices.ContainsFunc(unserved, func(r accessRule) bool { return r.refuses }):
-		f.Problems = append(f.Problems, problem.New(about, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
+	case slices.ContainsFunc(unserved, func(r accessRule) bool { return r.mayReject }):
+		f.Problems = append(f.Problems, problem.New(subject, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
 			"rules; the hosts that they concern fail closed in its namespace, but stay open in other namespaces; "+advice).AsWarning())
 	case len(unserved) > 0:
-		f.Problems = append(f.Problems, problem.New(about, "spec", problem.Unsupported,
+		f.Problems = append(f.Problems, problem.New(subject, "spec", problem.Unsupported,
 			"it has routes that were not converted, and headgate does not serve them; "+convertAgain).AsWarning())
 	}
 }
 
 // findUnserved returns the rules of an object that are not covered. It also adds the rules that may reject clients to Edits.unserved.
-func (f *follower) findUnserved(key claim.Key, rules []accessRule, advice string) (unserved []accessRule) {
+func (f *editDetector) findUnserved(key claim.Key, rules []accessRule, advice string) (unserved []accessRule) {
 	for _, rule := range rules {
-		if known := f.known[key]; known[Unchecked] || known[rule.hash] || known[rule.hashWithoutClass] {
+		if known := f.covered[key]; known[Unchecked] || known[rule.hash] || known[rule.hashWithoutClass] {
 			continue
 		}
 		unserved = append(unserved, rule)
-		if rule.refuses {
+		if rule.mayReject {
 			why := fmt.Sprintf("%s has new access rules for a host of this object, and headgate cannot follow them; %s", key, advice)
 			f.unserved[key.Namespace] = append(f.unserved[key.Namespace], unservedCheck{key, rule.hosts, why})
 		}

@@ -19,14 +19,14 @@ const (
 	originalRoute = `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {namespace: shop, name: web},
  spec: {parentRefs: [{name: lan}], hostnames: [web.test], rules: [{backendRefs: [{name: app}]}]}}`
 	originalGateway = `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {namespace: shop, name: lan}, spec: {}}`
-	openingPolicy   = `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: shop, name: open},
+	allowAllPolicy  = `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: shop, name: open},
  spec: {targetRefs: [{kind: HTTPRoute, name: web}], authorization: {defaultAction: Allow}}}`
-	guardedRoute = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {namespace: shop, name: admin},
+	ingressRouteWithLogin = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {namespace: shop, name: admin},
  spec: {routes: [{match: 'Host("web.test")', middlewares: [{name: login@file}]}]}}`
-	defaultOption = `{apiVersion: traefik.io/v1alpha1, kind: TLSOption, metadata: {namespace: shop, name: default}, spec: {clientAuth: {}}}`
+	clientAuthTLSOption = `{apiVersion: traefik.io/v1alpha1, kind: TLSOption, metadata: {namespace: shop, name: default}, spec: {clientAuth: {}}}`
 )
 
-func read(t *testing.T, documents ...string) *snapshot.Snapshot {
+func snapshotFromYAML(t *testing.T, documents ...string) *snapshot.Snapshot {
 	t.Helper()
 	var manifests []map[string]any
 	if err := yaml.Unmarshal([]byte("["+strings.Join(documents, ",")+"]"), &manifests); err != nil {
@@ -36,7 +36,7 @@ func read(t *testing.T, documents ...string) *snapshot.Snapshot {
 }
 
 // copyManifest returns an HTTPRoute named "copy" with one annotation that links it to its originals.
-func copyWith(namespace, annotation, value string) string {
+func copyManifest(namespace, annotation, value string) string {
 	return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, "+
 		"metadata: {namespace: %s, name: copy, annotations: {%s: %q}}}",
 		namespace, annotation, value)
@@ -44,16 +44,16 @@ func copyWith(namespace, annotation, value string) string {
 
 func keyOf(text string) claim.Key { return claim.ParseTarget(text).Object }
 
-func TestACopyClosesOnlyAfterEditsOfAccess(t *testing.T) {
-	objects := originalRoute + "," + originalGateway + "," + openingPolicy
-	before := read(t, objects)
+func TestCopyFailsClosedOnlyIfAccessRulesOfItsOriginalsChange(t *testing.T) {
+	objects := originalRoute + "," + originalGateway + "," + allowAllPolicy
+	before := snapshotFromYAML(t, objects)
 	fingerprints := NewOriginals(before, NewObjects(before)).Fingerprints([]claim.Key{keyOf("HTTPRoute/shop/web"), keyOf("Gateway/shop/lan")})
 	theCopy := &claim.Claim{Kind: "HTTPRoute", Meta: &snapshot.Meta{Key: keyOf("HTTPRoute/shop/copy").Key}}
 	for _, edit := range []struct {
-		from, to string // a text replacement in the originals; replacing a manifest with "{}" deletes it
-		closes   bool
+		from, to       string // a text replacement in the originals; replacing a manifest with "{}" deletes it
+		wantFailClosed bool
 	}{
-		{openingPolicy, "{}", true},
+		{allowAllPolicy, "{}", true},
 		{originalRoute, "{}", true},
 		{originalGateway, "{}", true},
 		{"Allow", "Deny", true},
@@ -68,9 +68,9 @@ func TestACopyClosesOnlyAfterEditsOfAccess(t *testing.T) {
 		{"[web.test]", "[web.test, other.test]", false},
 		{"authorization", "cors: {}, authorization", false},
 	} {
-		s := read(t, strings.Replace(objects, edit.from, edit.to, 1), copyWith("shop", OriginalsAnnotation, string(fingerprints)))
-		if refs := Follow(s, NewObjects(s), nil).Closing(theCopy); len(refs) > 0 != edit.closes {
-			t.Errorf("%s instead of %s: closed by %v, want closed: %t", edit.to, edit.from, refs, edit.closes)
+		s := snapshotFromYAML(t, strings.Replace(objects, edit.from, edit.to, 1), copyManifest("shop", OriginalsAnnotation, string(fingerprints)))
+		if refs := DetectEdits(s, NewObjects(s), nil).FailClosedRefs(theCopy); len(refs) > 0 != edit.wantFailClosed {
+			t.Errorf("%s instead of %s: closed by %v, want closed: %t", edit.to, edit.from, refs, edit.wantFailClosed)
 		}
 	}
 }
@@ -81,59 +81,59 @@ func TestANewPathOfAProtectedIngressLeavesItsOwnCopyOpen(t *testing.T) {
 	const original = `{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {namespace: shop, name: web, annotations: {traefik.ingress.kubernetes.io/router.middlewares: login@file}},
  spec: {rules: [{host: web.test, http: {paths: [{path: /admin}]}}]}}`
-	before := read(t, original)
+	before := snapshotFromYAML(t, original)
 	fingerprints := NewOriginals(before, NewObjects(before)).Fingerprints([]claim.Key{keyOf("Ingress/shop/web")})
-	closes := func(ingress string, c *claim.Claim) bool {
-		s := read(t, ingress, copyWith("shop", OriginalsAnnotation, string(fingerprints)))
-		return len(Follow(s, NewObjects(s), nil).Closing(c)) > 0
+	failsClosed := func(ingress string, c *claim.Claim) bool {
+		s := snapshotFromYAML(t, ingress, copyManifest("shop", OriginalsAnnotation, string(fingerprints)))
+		return len(DetectEdits(s, NewObjects(s), nil).FailClosedRefs(c)) > 0
 	}
 	hosts := []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}}
 	theCopy := &claim.Claim{Kind: "HTTPRoute", Meta: &snapshot.Meta{Key: keyOf("HTTPRoute/shop/copy").Key}, Hosts: hosts}
 	neighbor := &claim.Claim{Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/open").Key}, ListedClass: "traefik", Hosts: hosts}
 
 	withNewPath := strings.Replace(original, "{path: /admin}", "{path: /admin}, {path: /api}", 1)
-	if closes(withNewPath, theCopy) {
+	if failsClosed(withNewPath, theCopy) {
 		t.Error("the copy is closed, although it has the checks of the new path")
 	}
-	if !closes(withNewPath, neighbor) {
+	if !failsClosed(withNewPath, neighbor) {
 		t.Error("another Ingress of the host stays open, although it could serve the new path without the checks")
 	}
-	if !closes(strings.Replace(withNewPath, "login@file", "stricter@file", 1), theCopy) {
+	if !failsClosed(strings.Replace(withNewPath, "login@file", "stricter@file", 1), theCopy) {
 		t.Error("the copy stays open, although the checks have changed, too")
 	}
 }
 
 // A Traefik object with access rules appears after the migration. An Ingress that headgate has adopted from Traefik must fail closed
 // only if the object is in the same namespace, applies to the same host, and has not been converted or accepted.
-func TestALaterObjectClosesOnlyItsOwnNamespace(t *testing.T) {
+func TestUnconvertedObjectAffectsOnlyItsOwnNamespace(t *testing.T) {
 	adopted := &claim.Claim{
 		Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/web").Key}, ListedClass: "traefik",
 		Hosts: []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}},
 	}
 	const accepted = "annotations: {" + snapshot.IgnoreForeign + ": 'true'}, name"
 	for name, c := range map[string]struct {
-		objects          string
-		closes, reported bool
+		objects                     string
+		wantFailClosed, wantProblem bool
 	}{
-		"same namespace":          {guardedRoute, true, true},
-		"other namespace":         {strings.Replace(guardedRoute, "shop", "bank", 1), false, true},
-		"other host":              {strings.Replace(guardedRoute, "web.test", "other.test", 1), false, true},
-		"accepted":                {strings.Replace(guardedRoute, "name", accepted, 1), false, false},
-		"copy from release 0.4":   {guardedRoute + "," + copyWith("shop", FromAnnotation, "IngressRoute shop/admin"), false, false},
-		"copy in other namespace": {guardedRoute + "," + copyWith("bank", FromAnnotation, "IngressRoute shop/admin"), true, true},
-		"default TLSOption":       {defaultOption, true, true},
+		"same namespace":          {ingressRouteWithLogin, true, true},
+		"other namespace":         {strings.Replace(ingressRouteWithLogin, "shop", "bank", 1), false, true},
+		"other host":              {strings.Replace(ingressRouteWithLogin, "web.test", "other.test", 1), false, true},
+		"accepted":                {strings.Replace(ingressRouteWithLogin, "name", accepted, 1), false, false},
+		"copy from release 0.4":   {ingressRouteWithLogin + "," + copyManifest("shop", FromAnnotation, "IngressRoute shop/admin"), false, false},
+		"copy in other namespace": {ingressRouteWithLogin + "," + copyManifest("bank", FromAnnotation, "IngressRoute shop/admin"), true, true},
+		"default TLSOption":       {clientAuthTLSOption, true, true},
 	} {
-		s := read(t, c.objects)
-		edits := Follow(s, NewObjects(s), nil)
-		if refs := edits.Closing(adopted); len(refs) > 0 != c.closes || len(edits.Problems) > 0 != c.reported {
+		s := snapshotFromYAML(t, c.objects)
+		edits := DetectEdits(s, NewObjects(s), nil)
+		if refs := edits.FailClosedRefs(adopted); len(refs) > 0 != c.wantFailClosed || len(edits.Problems) > 0 != c.wantProblem {
 			t.Errorf("%s: closed by %v, with the problems %v", name, refs, edits.Problems)
 		}
 	}
 
 	// The administrator can also declare in headgate.yaml that the object has been replaced.
-	s := read(t, guardedRoute)
+	s := snapshotFromYAML(t, ingressRouteWithLogin)
 	confirmed := claim.Replaced{Object: keyOf("IngressRoute/shop/admin"), Fingerprint: NewObjects(s).Fingerprint("IngressRoute/shop/admin")}
-	if refs := Follow(s, NewObjects(s), []edgepolicy.Default{{Replaces: []claim.Replaced{confirmed}}}).Closing(adopted); refs != nil {
+	if refs := DetectEdits(s, NewObjects(s), []edgepolicy.Default{{Replaces: []claim.Replaced{confirmed}}}).FailClosedRefs(adopted); refs != nil {
 		t.Errorf("an IngressRoute that the configuration confirms closes its host: %v", refs)
 	}
 }

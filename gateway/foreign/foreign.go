@@ -21,10 +21,10 @@ type Effect uint8
 
 // The values of Effect.
 const (
-	Closes   Effect = iota // It may restrict access, so the routes reject all requests.
-	Accepted               // It may restrict access, but the user accepted the risk by annotation or in headgate.yaml.
-	Exposes                // It checks no clients, but may have kept the backend private. This causes a warning.
-	Tunes                  // It does not restrict access. This causes a warning.
+	FailsClosed  Effect = iota // It may restrict access, so the routes reject all requests.
+	RiskAccepted               // It may restrict access, but the user accepted the risk by annotation or in headgate.yaml.
+	MayExpose                  // It checks no clients, but may have kept the backend private. This causes a warning.
+	Harmless                   // It does not restrict access. This causes a warning.
 )
 
 // Finding is one annotation or policy that is not enforced.
@@ -35,7 +35,7 @@ type Finding struct {
 	// Section names the listener or rule that the finding is limited to. It is "" for the whole object.
 	Section string
 	// Description names the finding in messages, for example `annotation "konghq.com/plugins" (Kong)`.
-	What string
+	Description string
 	// Policy is Kind/name of the policy, or "" for an annotation.
 	Policy string
 	Effect Effect
@@ -48,21 +48,21 @@ type Finding struct {
 
 // OfPolicy returns the finding for one target of a policy.
 func OfPolicy(p *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
-	f := Finding{On: on, Section: section, What: fmt.Sprintf("%s %s (%s)", p.Kind, p.Key, p.Product), Policy: p.Kind + "/" + p.Name}
+	f := Finding{On: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", p.Kind, p.Key, p.Product), Policy: p.Kind + "/" + p.Name}
 	f.Object = claim.Key{Kind: p.Kind, Key: p.Key}
 	if !p.Restricts {
-		f.Effect = Tunes
+		f.Effect = Harmless
 	} else if p.Ignored {
-		f.Effect = Accepted
+		f.Effect = RiskAccepted
 	}
 	return f
 }
 
 // AcceptRisk changes the effect FailsClosed to RiskAccepted, so that the routes are served.
-func Accept(findings []Finding) {
+func AcceptRisk(findings []Finding) {
 	for i := range findings {
-		if f := &findings[i]; f.Effect == Closes {
-			f.Effect = Accepted
+		if f := &findings[i]; f.Effect == FailsClosed {
+			f.Effect = RiskAccepted
 		}
 	}
 }
@@ -72,15 +72,15 @@ func Accept(findings []Finding) {
 // and a warning alone would leave it exposed.
 func CloseEntryPoints(findings []Finding) {
 	for i := range findings {
-		if f := &findings[i]; f.Effect == Exposes && strings.HasPrefix(f.Annotation, "traefik.ingress.kubernetes.io/") {
-			f.Effect = Closes
+		if f := &findings[i]; f.Effect == MayExpose && strings.HasPrefix(f.Annotation, "traefik.ingress.kubernetes.io/") {
+			f.Effect = FailsClosed
 		}
 	}
 }
 
 // RemoveReplaced removes the findings whose policy or Service the user has declared as replaced.
 // list is the value of the annotation snapshot.Replaces: "Kind/name" entries, separated by commas or spaces.
-func Unreplaced(findings []Finding, list string) []Finding {
+func RemoveReplaced(findings []Finding, list string) []Finding {
 	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	return slices.DeleteFunc(findings, func(f Finding) bool {
 		return slices.Contains(names, f.Policy) || f.On.Kind == "Service" && f.Policy == "" && slices.Contains(names, "Service/"+f.On.Name)
@@ -88,8 +88,8 @@ func Unreplaced(findings []Finding, list string) []Finding {
 }
 
 // FirstFailClosed returns the first finding that makes the named listener or rule fail closed, or nil.
-func Closing(findings []Finding, section string) *Finding {
-	at := slices.IndexFunc(findings, func(f Finding) bool { return f.Effect == Closes && (f.Section == "" || f.Section == section) })
+func FirstFailClosed(findings []Finding, section string) *Finding {
+	at := slices.IndexFunc(findings, func(f Finding) bool { return f.Effect == FailsClosed && (f.Section == "" || f.Section == section) })
 	if at < 0 {
 		return nil
 	}
@@ -97,43 +97,43 @@ func Closing(findings []Finding, section string) *Finding {
 }
 
 // Why returns a short explanation of why the finding makes requests fail.
-func (f *Finding) Why() string { return fmt.Sprintf("%s on %s is not enforced", f.What, f.On) }
+func (f *Finding) Why() string { return fmt.Sprintf("%s on %s is not enforced", f.Description, f.On) }
 
 // Problem converts the finding to an error or warning on a field of the affected object.
-func (f *Finding) Problem(c *claim.Claim, field string) problem.Problem {
-	what := f.What
-	holder := ""
-	if f.On != c.Key() {
-		what = what + " on " + f.On.String()
-		holder = " there"
+func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
+	subject := f.Description
+	whereToAnnotate := ""
+	if f.On != affected.Key() {
+		subject = subject + " on " + f.On.String()
+		whereToAnnotate = " there"
 	}
 	if f.Section != "" {
-		what += " for section " + problem.Quote(f.Section)
+		subject += " for section " + problem.Quote(f.Section)
 	}
-	result, instead := wordsFor(c.Kind)
+	consequence, alternative := messagePartsFor(affected.Kind)
 	if f.On.Kind == "Service" {
-		result = "that Service gets no traffic"
+		consequence = "that Service gets no traffic"
 	}
 	switch f.Effect {
-	case Tunes:
-		return c.Warning(field, problem.Unsupported, what+" has no effect in headgate; it restricts no access, so requests are served without it")
-	case Exposes:
-		return c.Warning(field, problem.Unsupported, what+" has no effect in headgate, so whoever reaches the gateway reaches the backend; to keep it private, "+instead)
-	case Accepted:
-		return c.Warning(field, problem.Unsupported, what+" may restrict access and is not enforced; that risk was accepted, so requests are served without it")
+	case Harmless:
+		return affected.Warning(field, problem.Unsupported, subject+" has no effect in headgate; it restricts no access, so requests are served without it")
+	case MayExpose:
+		return affected.Warning(field, problem.Unsupported, subject+" has no effect in headgate, so whoever reaches the gateway reaches the backend; to keep it private, "+alternative)
+	case RiskAccepted:
+		return affected.Warning(field, problem.Unsupported, subject+" may restrict access and is not enforced; that risk was accepted, so requests are served without it")
 	default:
 	}
 	if f.Advice != "" {
-		return c.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", what, result, f.Advice))
+		return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", subject, consequence, f.Advice))
 	}
 	// `headgate status` truncates long lines, so the safe fix comes before the annotation that accepts the risk.
-	return c.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
+	return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
 		`%s is not enforced, so %s; removing it lets everybody in, unless you first %s; so does %s: "true"%s`,
-		what, result, instead, snapshot.IgnoreForeign, holder))
+		subject, consequence, alternative, snapshot.IgnoreForeign, whereToAnnotate))
 }
 
 // messagePartsFor returns two phrases for a kind: the consequence of failing closed, and a supported way to restrict access.
-func wordsFor(kind string) (result, instead string) {
+func messagePartsFor(kind string) (consequence, alternative string) {
 	const forRules = "add an ExternalAuth filter"
 	switch kind {
 	case "Ingress":

@@ -40,36 +40,36 @@ type Place struct {
 
 // Replace returns the findings that have no mapping, with advice on how to add one. It also returns the policies that the caller must
 // attach. They come from entries without targets, which apply to every object that references the replaced foreign object.
-func (m Mapper) Replace(findings []Finding, at Place) (rest []Finding, refs []claim.PolicyRef) {
+func (m Mapper) Replace(findings []Finding, place Place) (unresolved []Finding, refs []claim.PolicyRef) {
 	if !m.Adopting {
 		return findings, nil
 	}
 	for _, f := range findings {
 		var unmapped []claim.Replaced
-		for _, needed := range m.Needs(&f) {
-			found, mapped := m.replacementsOf(needed, &f, at)
-			refs = appendNew(refs, found...)
+		for _, needed := range m.RequiredMappings(&f) {
+			found, mapped := m.replacementsOf(needed, &f, place)
+			refs = appendUnique(refs, found...)
 			if !mapped {
 				unmapped = append(unmapped, needed)
 			}
 		}
 		if len(unmapped) > 0 {
 			f.Advice = m.advice(&f, unmapped)
-			rest = append(rest, f)
+			unresolved = append(unresolved, f)
 		}
 	}
-	return rest, refs
+	return unresolved, refs
 }
 
 // RequiredMappings lists everything that needs a mapping to resolve the finding: the foreign policy, the objects that the annotation
 // references, or else the annotation itself. The list is never empty.
-func (m Mapper) Needs(f *Finding) []claim.Replaced {
+func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 	if f.Annotation == "" {
 		return []claim.Replaced{{Object: f.Object}}
 	}
 	var list []claim.Replaced
 	if ReferredKind(f.Annotation) != "" {
-		for _, object := range m.referredBy(f) {
+		for _, object := range m.referencedObjects(f) {
 			list = append(list, claim.Replaced{Object: object})
 		}
 	}
@@ -81,7 +81,7 @@ func (m Mapper) Needs(f *Finding) []claim.Replaced {
 
 // replacementsOf reports whether an entry replaces the needed item, and returns the policies that the caller must attach for it.
 // If an entry already covers the finding through its targets or namespaces, that entry wins and nothing more must be attached.
-func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, at Place) (refs []claim.PolicyRef, mapped bool) {
+func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, place Place) (refs []claim.PolicyRef, mapped bool) {
 	matches := func(r claim.Replaced) bool {
 		if needed.Annotation == "" {
 			return r.Object == needed.Object
@@ -91,7 +91,7 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, at Place) (ref
 	for _, entry := range m.Entries {
 		switch {
 		case !slices.ContainsFunc(entry.Replaces, matches):
-		case covers(entry, f, at):
+		case covers(entry, f, place):
 			return nil, true
 		case entry.WhereNamed && !f.needsTarget():
 			refs = append(refs, entry.Ref())
@@ -105,18 +105,18 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, at Place) (ref
 func (f *Finding) needsTarget() bool { return f.Policy != "" || f.On.Kind == "Service" }
 
 // covers reports whether an entry attaches its policy to all requests that the finding affects.
-func covers(entry edgepolicy.Default, f *Finding, at Place) bool {
+func covers(entry edgepolicy.Default, f *Finding, place Place) bool {
 	if entry.AppliesIn(f.On.Namespace) {
 		return f.On.Kind == "Ingress" || strings.HasSuffix(f.On.Kind, "Route")
 	}
 	return slices.ContainsFunc(entry.Targets, func(t claim.Target) bool {
-		coversSection := t.Section == "" || t.Section == f.Section || slices.Contains(at.Sections, t.Section)
-		return t.Object == at.Class || t.Object == f.On && coversSection
+		coversSection := t.Section == "" || t.Section == f.Section || slices.Contains(place.Sections, t.Section)
+		return t.Object == place.Class || t.Object == f.On && coversSection
 	})
 }
 
 // existsOrIsMapped reports whether a foreign object exists or has a mapping. A mapped object may have been deleted since.
-func (m Mapper) knows(object claim.Key) bool {
+func (m Mapper) existsOrIsMapped(object claim.Key) bool {
 	return m.Objects.byKey[object] != nil || slices.ContainsFunc(m.Entries, func(entry edgepolicy.Default) bool {
 		return slices.ContainsFunc(entry.Replaces, func(r claim.Replaced) bool { return r.Object == object })
 	})

@@ -26,7 +26,7 @@ type accessRule struct {
 	// hosts is empty if the rule may match any host.
 	hosts []string
 	// mayReject is set if the rule may reject clients.
-	refuses bool
+	mayReject bool
 }
 
 func hashesOf(rules []accessRule) (hashes []string) {
@@ -38,20 +38,20 @@ func hashesOf(rules []accessRule) (hashes []string) {
 }
 
 // accessChecks collects the access control that applies to a rule.
-type guards struct {
-	texts   []string // one string that identifies each check
-	refuses bool
+type accessChecks struct {
+	hashInputs []string // one string that identifies each check
+	mayReject  bool
 }
 
-func (g *guards) addCheck(text string) {
-	g.texts = append(slices.Clip(g.texts), text) // Clip forces a copy, because the rules of an object share the initial list.
-	g.refuses = true
+func (g *accessChecks) addCheck(text string) {
+	g.hashInputs = append(slices.Clip(g.hashInputs), text) // Clip forces a copy, because the rules of an object share the initial list.
+	g.mayReject = true
 }
 
 // ruleFor returns the rule that combines these checks with a request matcher. The order of the checks does not affect its hash.
-func (g *guards) on(match ...string) accessRule {
-	texts := slices.Compact(slices.Sorted(slices.Values(g.texts)))
-	return accessRule{hash: shortHash(slices.Concat(match, texts)...), refuses: g.refuses}
+func (g *accessChecks) ruleFor(match ...string) accessRule {
+	texts := slices.Compact(slices.Sorted(slices.Values(g.hashInputs)))
+	return accessRule{hash: shortHash(slices.Concat(match, texts)...), mayReject: g.mayReject}
 }
 
 // maxFiltersOfRule limits how many filters are followed for one rule. A chain that exceeds the limit is assumed to restrict access.
@@ -59,24 +59,24 @@ const maxFiltersOfRule = 256
 
 // addFilters adds the Traefik middlewares or Kong plugins that restrict access, including the members of middleware chains.
 // A filter that cannot be found is assumed to restrict access.
-func (o *Objects) addFilters(g *guards, filters []claim.Key) {
+func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 	queue := slices.Clone(filters)
 	for i := 0; i < len(queue); i++ {
 		if o.byKey[queue[i]] == nil {
-			g.addCheck(queue[i].String())
+			checks.addCheck(queue[i].String())
 		}
 		for _, filter := range o.byKey[queue[i]] {
 			if len(queue)+len(filter.Members) > maxFiltersOfRule {
-				g.addCheck(filter.Digest)
+				checks.addCheck(filter.Digest)
 				continue
 			}
 			for _, member := range filter.Members {
-				queue = appendNew(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, filter.Namespace)...)
+				queue = appendUnique(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, filter.Namespace)...)
 			}
 			if filter.Restricts && len(filter.Members) == 0 {
 				// Include the namespace, because the filter may reference a Secret there.
-				g.texts = append(slices.Clip(g.texts), filter.Namespace+" "+filter.Digest)
-				g.refuses = g.refuses || !filter.AdmitsAll
+				checks.hashInputs = append(slices.Clip(checks.hashInputs), filter.Namespace+" "+filter.Digest)
+				checks.mayReject = checks.mayReject || !filter.AdmitsAll
 			}
 		}
 	}
@@ -85,14 +85,14 @@ func (o *Objects) addFilters(g *guards, filters []claim.Key) {
 func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
 	for _, route := range o.byKey[key] {
 		for _, router := range route.Routers {
-			var g guards
+			var checks accessChecks
 			for _, ref := range router.Middlewares {
-				o.addFilters(&g, o.traefikObjectsNamed(snapshot.KindMiddleware, ref, key.Namespace))
+				o.addFilters(&checks, o.traefikObjectsNamed(snapshot.KindMiddleware, ref, key.Namespace))
 			}
 			if ref := router.TLSOption; ref.Name != "" && ref.Name != defaultTLSOption {
-				o.addFilters(&g, o.traefikObjectsNamed(snapshot.KindTLSOption, ref, key.Namespace))
+				o.addFilters(&checks, o.traefikObjectsNamed(snapshot.KindTLSOption, ref, key.Namespace))
 			}
-			rule := g.on(strings.Join(strings.Fields(router.Match), ""), router.Exposure)
+			rule := checks.ruleFor(strings.Join(strings.Fields(router.Match), ""), router.Exposure)
 			rule.hosts = hostsInMatch(router.Match)
 			rules = append(rules, rule)
 		}
@@ -119,7 +119,7 @@ func hostsInMatch(match string) (hosts []string) {
 		}
 		for _, matcher := range matchers {
 			for name := range strings.SplitSeq(matcher[1], ",") {
-				hosts = appendNew(hosts, strings.ToLower(strings.Trim(name, "`\".")))
+				hosts = appendUnique(hosts, strings.ToLower(strings.Trim(name, "`\".")))
 			}
 		}
 	}
@@ -167,12 +167,12 @@ func isOriginal(kind string) bool {
 func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	var list []claim.Replaced
 	for _, key := range objects {
-		hashes := o.parts(key)
+		hashes := o.fingerprintParts(key)
 		if isOriginal(key.Kind) {
 			hashes = hashesOf(o.rulesOf(key))
 		}
 		if len(hashes) > 0 {
-			list = appendNew(list, claim.Replaced{Object: key, Fingerprint: strings.Join(hashes, ".")})
+			list = appendUnique(list, claim.Replaced{Object: key, Fingerprint: strings.Join(hashes, ".")})
 		}
 	}
 	return claim.FingerprintsOf(list)
@@ -188,8 +188,8 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 	case *snapshot.Ingress:
 		return o.rulesOfIngress(key, object)
 	case *snapshot.Gateway:
-		g := o.guardsOn(key, snapshot.Marks{Labels: object.Labels, Annotations: object.Annotations})
-		return []accessRule{g.on(object.ClientValidation()...)}
+		checks := o.checksOnObject(key, snapshot.Marks{Labels: object.Labels, Annotations: object.Annotations})
+		return []accessRule{checks.ruleFor(object.ClientValidation()...)}
 	case snapshot.Route:
 		return o.rulesOfRoute(key, object)
 	}
@@ -197,44 +197,44 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 }
 
 // checksOnObject returns the access control from an object's annotations and from the policies that target the object.
-func (o *Originals) guardsOn(key claim.Key, marks snapshot.Marks) (g guards) {
+func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks accessChecks) {
 	for _, f := range o.annotations.Read(key, marks.Annotations) {
 		if ReferredKind(f.Annotation) != "" {
-			o.addFilters(&g, Mapper{Objects: o.Objects}.referredBy(&f))
-		} else if f.Effect == Closes {
-			g.addCheck(AnnotationFingerprint(key.Namespace, f.Annotation, f.Value))
+			o.addFilters(&checks, Mapper{Objects: o.Objects}.referencedObjects(&f))
+		} else if f.Effect == FailsClosed {
+			checks.addCheck(AnnotationFingerprint(key.Namespace, f.Annotation, f.Value))
 		}
 	}
 	if names := marks.Annotations[snapshot.PoliciesAnnotation]; names != "" {
-		g.addCheck(names)
+		checks.addCheck(names)
 	}
 	for _, p := range o.policies[key.Namespace] {
 		for _, t := range p.Targets {
 			if cmp.Or(t.Kind, key.Kind) == key.Kind && (t.Name == key.Name || t.Name == "" && t.Selects(marks.Labels)) {
-				g.addCheck(p.Digest + "#" + t.Section)
+				checks.addCheck(p.Digest + "#" + t.Section)
 			}
 		}
 	}
-	return g
+	return checks
 }
 
-func (o *Originals) rulesOfIngress(key claim.Key, in *snapshot.Ingress) (rules []accessRule) {
-	g := o.guardsOn(key, snapshot.Marks{Annotations: in.Annotations})
-	class := *cmp.Or(in.Spec.IngressClassName, new(in.Annotations["kubernetes.io/ingress.class"]))
+func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (rules []accessRule) {
+	checks := o.checksOnObject(key, snapshot.Marks{Annotations: ingress.Annotations})
+	class := *cmp.Or(ingress.Spec.IngressClassName, new(ingress.Annotations["kubernetes.io/ingress.class"]))
 	isDefault := slices.ContainsFunc(o.all.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && c.Name == class })
-	exposure := in.Annotations[traefikRouter+"entrypoints"] + " " + in.Annotations[traefikRouter+"tls"]
+	exposure := ingress.Annotations[traefikRouterPrefix+"entrypoints"] + " " + ingress.Annotations[traefikRouterPrefix+"tls"]
 	add := func(host, path string) {
-		rule := g.on(class, exposure, host, path)
+		rule := checks.ruleFor(class, exposure, host, path)
 		rule.hosts = strings.Fields(host)
 		if isDefault {
-			rule.hashWithoutClass = g.on("", exposure, host, path).hash
+			rule.hashWithoutClass = checks.ruleFor("", exposure, host, path).hash
 		}
 		rules = append(rules, rule)
 	}
-	if in.Spec.DefaultBackend != nil {
+	if ingress.Spec.DefaultBackend != nil {
 		add("", "")
 	}
-	for _, rule := range in.Spec.Rules {
+	for _, rule := range ingress.Spec.Rules {
 		if rule.HTTP == nil {
 			continue
 		}
@@ -247,22 +247,22 @@ func (o *Originals) rulesOfIngress(key claim.Key, in *snapshot.Ingress) (rules [
 }
 
 func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []accessRule) {
-	ofRoute := o.guardsOn(key, *route.Marked())
+	routeChecks := o.checksOnObject(key, *route.Marked())
 	outline := snapshot.OutlineOf(route)
 	// Hash each parent and each hostname separately, so that adding one leaves the existing hashes unchanged.
-	for _, place := range slices.Concat(outline.Parents, outline.Hostnames) {
-		rules = append(rules, accessRule{hash: shortHash(place)})
+	for _, parentOrHostname := range slices.Concat(outline.Parents, outline.Hostnames) {
+		rules = append(rules, accessRule{hash: shortHash(parentOrHostname)})
 	}
-	for _, written := range outline.Rules {
-		g := ofRoute
-		for _, ref := range written.Extensions {
-			o.addFilters(&g, []claim.Key{{Kind: ref.Kind, Key: snapshot.Key{Namespace: key.Namespace, Name: ref.Name}}})
+	for _, routeRule := range outline.Rules {
+		checks := routeChecks
+		for _, ref := range routeRule.Extensions {
+			o.addFilters(&checks, []claim.Key{{Kind: ref.Kind, Key: snapshot.Key{Namespace: key.Namespace, Name: ref.Name}}})
 		}
-		for _, server := range written.AuthServers {
-			g.addCheck(server)
+		for _, server := range routeRule.AuthServers {
+			checks.addCheck(server)
 		}
-		for _, match := range written.Matches {
-			rule := g.on(match, strconv.FormatBool(len(outline.Hostnames) == 0))
+		for _, match := range routeRule.Matches {
+			rule := checks.ruleFor(match, strconv.FormatBool(len(outline.Hostnames) == 0))
 			rule.hosts = outline.Hostnames
 			rules = append(rules, rule)
 		}

@@ -10,19 +10,19 @@ import (
 )
 
 // traefikCRDSuffix marks a Traefik reference to a Kubernetes object, as in "shop-auth@kubernetescrd".
-const traefikCRDs = "@kubernetescrd"
+const traefikCRDSuffix = "@kubernetescrd"
 
 const (
-	traefikRouter = "traefik.ingress.kubernetes.io/router."
+	traefikRouterPrefix = "traefik.ingress.kubernetes.io/router."
 	// RouterMiddlewares is the annotation with which an Ingress references Traefik Middlewares.
-	RouterMiddlewares = traefikRouter + "middlewares"
+	RouterMiddlewares = traefikRouterPrefix + "middlewares"
 )
 
-var objectText = regexp.MustCompile(`^[A-Z][A-Za-z0-9]{0,62}/([a-z0-9-]{1,63}/)?[A-Za-z0-9][A-Za-z0-9._-]{0,252}(@[a-z]{1,32})?$`)
+var objectNamePattern = regexp.MustCompile(`^[A-Z][A-Za-z0-9]{0,62}/([a-z0-9-]{1,63}/)?[A-Za-z0-9][A-Za-z0-9._-]{0,252}(@[a-z]{1,32})?$`)
 
 // ValidObject reports whether the text is a valid way to name another gateway product's object in headgate.yaml, such as
 // "Middleware/shop/auth" or "Middleware/auth@file".
-func ValidObject(text string) bool { return objectText.MatchString(text) }
+func ValidObject(text string) bool { return objectNamePattern.MatchString(text) }
 
 // ReferredKind returns the kind of the objects that an annotation of Traefik, Kong or NGINX references.
 // It returns "" if the annotation's value is not a list of references.
@@ -41,7 +41,7 @@ func ReferredKind(annotation string) string {
 }
 
 // referencedObjects resolves the comma-separated references in a finding's annotation, and keeps their order.
-func (m Mapper) referredBy(f *Finding) []claim.Key {
+func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 	var objects []claim.Key
 	kind := ReferredKind(f.Annotation)
 	for name := range strings.SplitSeq(f.Value, ",") {
@@ -49,49 +49,49 @@ func (m Mapper) referredBy(f *Finding) []claim.Key {
 		switch {
 		case name == "":
 		case kind == snapshot.KindKongPlugin:
-			objects = append(objects, m.kongPlugin(claim.Key{Kind: kind, Key: keyIn(f.On.Namespace, name, ":")}))
+			objects = append(objects, m.resolveKongPlugin(claim.Key{Kind: kind, Key: parseQualifiedName(f.On.Namespace, name, ":")}))
 		case kind == snapshot.KindNginxPolicy:
-			objects = append(objects, claim.Key{Kind: kind, Key: keyIn(f.On.Namespace, name, "/")})
+			objects = append(objects, claim.Key{Kind: kind, Key: parseQualifiedName(f.On.Namespace, name, "/")})
 		default:
-			objects = append(objects, m.traefikObjects(kind, name, f.On.Namespace)...)
+			objects = append(objects, m.resolveTraefikReference(kind, name, f.On.Namespace)...)
 		}
 	}
 	return objects
 }
 
 // parseQualifiedName parses "name" or "namespace<separator>name".
-func keyIn(namespace, name, separator string) snapshot.Key {
-	if other, rest, found := strings.Cut(name, separator); found {
-		return snapshot.Key{Namespace: other, Name: rest}
+func parseQualifiedName(defaultNamespace, name, separator string) snapshot.Key {
+	if explicitNamespace, rest, found := strings.Cut(name, separator); found {
+		return snapshot.Key{Namespace: explicitNamespace, Name: rest}
 	}
-	return snapshot.Key{Namespace: namespace, Name: name}
+	return snapshot.Key{Namespace: defaultNamespace, Name: name}
 }
 
 // resolveKongPlugin prefers a KongPlugin in the namespace to a KongClusterPlugin of the same name, as Kong does.
-func (m Mapper) kongPlugin(local claim.Key) claim.Key {
-	ofCluster := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: local.Name}}
-	if !m.knows(local) && m.knows(ofCluster) {
-		return ofCluster
+func (m Mapper) resolveKongPlugin(local claim.Key) claim.Key {
+	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: local.Name}}
+	if !m.existsOrIsMapped(local) && m.existsOrIsMapped(clusterPlugin) {
+		return clusterPlugin
 	}
 	return local
 }
 
 // resolveTraefikReference resolves a name such as "shop-auth@kubernetescrd". Traefik joins namespace and name with a hyphen, so
 // "a-b-c" may mean a/b-c or a-b/c. The result includes every matching object that exists, or that headgate.yaml lists as replaced.
-func (m Mapper) traefikObjects(kind, written, namespace string) []claim.Key {
-	name, inCluster := strings.CutSuffix(written, traefikCRDs)
+func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []claim.Key {
+	name, inCluster := strings.CutSuffix(reference, traefikCRDSuffix)
 	if !inCluster {
-		if !strings.Contains(written, "@") {
-			written += "@kubernetes" // In an Ingress, a name without a provider belongs to Traefik's Ingress provider.
+		if !strings.Contains(reference, "@") {
+			reference += "@kubernetes" // In an Ingress, a name without a provider belongs to Traefik's Ingress provider.
 		}
-		return []claim.Key{{Kind: kind, Key: snapshot.Key{Name: written}}}
+		return []claim.Key{{Kind: kind, Key: snapshot.Key{Name: reference}}}
 	}
 	name = normalizeForTraefik(name)
-	objects := appendNew(nil, m.Objects.byTraefikName[[2]string{kind, name}]...)
+	objects := appendUnique(nil, m.Objects.byTraefikName[[2]string{kind, name}]...)
 	for _, entry := range m.Entries {
 		for _, r := range entry.Replaces {
 			if r.Object.Kind == kind && r.Object.Namespace != "" && traefikName(r.Object.Key) == name {
-				objects = appendNew(objects, r.Object)
+				objects = appendUnique(objects, r.Object)
 			}
 		}
 	}
@@ -99,7 +99,7 @@ func (m Mapper) traefikObjects(kind, written, namespace string) []claim.Key {
 		return objects
 	}
 	// No object has that name. Guess where the namespace ends, so that the error message can name an object.
-	guess := keyIn(namespace, name, "-")
+	guess := parseQualifiedName(namespace, name, "-")
 	if rest, found := strings.CutPrefix(name, namespace+"-"); found {
 		guess = snapshot.Key{Namespace: namespace, Name: rest}
 	}

@@ -19,7 +19,7 @@ const (
 )
 
 // Validate returns an error if the service cannot safely be turned into kernel rules.
-func (s *Service) Check() error {
+func (s *Service) Validate() error {
 	ip := s.Address.Addr()
 	switch {
 	case s.Transport != model.TCP && s.Transport != model.UDP:
@@ -28,16 +28,16 @@ func (s *Service) Check() error {
 		return fmt.Errorf("the kernel cannot forward from %s: use a port on a routable unicast address", s.Address)
 	case len(s.Peers) > MaxPeers || len(s.Sources) > MaxSources:
 		return fmt.Errorf("the limits are %d endpoints and %d source ranges", MaxPeers, MaxSources)
-	case !s.sharesFit():
+	case !s.sharesAreValid():
 		return fmt.Errorf("the limits are %d backends, each with a weight, and %d endpoints over all of them", maxShares, MaxPeers)
 	case s.Affinity != 0 && (s.Affinity < time.Second || s.Affinity > maxAffinity):
 		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.Affinity, maxAffinity)
-	case slices.ContainsFunc(s.Sources, func(p netip.Prefix) bool { return !p.IsValid() }) || !slices.Equal(s.Sources, disjoint(s.Sources, ip)):
+	case slices.ContainsFunc(s.Sources, func(p netip.Prefix) bool { return !p.IsValid() }) || !slices.Equal(s.Sources, disjointPrefixes(s.Sources, ip)):
 		return errors.New("the source ranges are not sorted, disjoint networks of the service's address family")
 	case !slices.IsSortedFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) }):
 		return errors.New("the endpoints are not sorted")
 	}
-	return s.Direct.check(ip)
+	return s.Direct.validate(ip)
 }
 
 // Routable reports whether an address is unicast and neither loopback, link-local, in 0.0.0.0/8 nor in ::/8.

@@ -10,14 +10,14 @@ import (
 
 // A Service runs in two clusters: "blue" with one pod, and "green" with 30 pods. The 1021 slots of the kernel's hash table must be
 // divided by the weight and health of the clusters, regardless of their numbers of pods.
-func TestClustersShareTheSlots(t *testing.T) {
+func TestSlotsAreDividedByClusterWeightAndHealth(t *testing.T) {
 	type share = model.ClusterShare
-	key := Key{at("192.0.2.1:80"), model.TCP}
+	key := Key{addrPort("192.0.2.1:80"), model.TCP}
 	for name, c := range map[string]struct {
 		blue, green share
 		bluePod     model.Peer
 		// wantSlots is the number of slots that {refuse connections, lead to blue, lead to green}.
-		slots [3]int
+		wantSlots [3]int
 		// keepsBlue says whether blue's pod remains a peer, so that it keeps its UDP flows and its clients with affinity.
 		keepsBlue bool
 	}{
@@ -29,22 +29,22 @@ func TestClustersShareTheSlots(t *testing.T) {
 		"weight 0 is no standby":  {share{Weight: 1}, share{}, model.Peer{Down: true}, [3]int{0, 1021, 0}, true},
 		"no cluster has a weight": {share{}, share{}, model.Peer{}, [3]int{1021, 0, 0}, true},
 	} {
-		c.bluePod.Address = at("10.0.0.1:1")
-		u := &model.Upstream{ID: "a", Peers: []model.Peer{c.bluePod}, Clusters: &model.Clusters{Shares: []share{c.blue, c.green}}}
+		c.bluePod.Address = addrPort("10.0.0.1:1")
+		upstream := &model.Upstream{ID: "a", Peers: []model.Peer{c.bluePod}, Clusters: &model.Clusters{Shares: []share{c.blue, c.green}}}
 		for i := range 30 {
-			u.Peers = append(u.Peers, model.Peer{Address: at(fmt.Sprintf("10.1.0.%d:2", i+1)), Weight: 1, Cluster: 1})
+			upstream.Peers = append(upstream.Peers, model.Peer{Address: addrPort(fmt.Sprintf("10.1.0.%d:2", i+1)), Weight: 1, Cluster: 1})
 		}
-		stream := &model.Stream{Address: key.Address, Transport: key.Transport, Upstream: u.ID}
-		s := Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(u)}).Services[key]
+		stream := &model.Stream{Address: key.Address, Transport: key.Transport, Upstream: upstream.ID}
+		service := Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(upstream)}).Services[key]
 		// The port is the index: 0 for an empty slot, 1 for blue's pod, and 2 for green's pods.
 		var slots [3]int
-		for _, peer := range s.Slots() {
+		for _, peer := range service.Slots() {
 			slots[peer.Port()]++
 		}
-		if err := s.Check(); slots != c.slots || err != nil {
-			t.Errorf("%s: the slots are %v (%v), want %v", name, slots, err, c.slots)
+		if err := service.Validate(); slots != c.wantSlots || err != nil {
+			t.Errorf("%s: the slots are %v (%v), want %v", name, slots, err, c.wantSlots)
 		}
-		if got := s.Has(c.bluePod.Address); got != c.keepsBlue {
+		if got := service.Has(c.bluePod.Address); got != c.keepsBlue {
 			t.Errorf("%s: blue keeps its flows and bound clients: %t, want %t", name, got, c.keepsBlue)
 		}
 	}

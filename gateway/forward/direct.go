@@ -49,8 +49,8 @@ func (d *Direct) Has(node netip.Addr) bool {
 
 // NodesOf computes Direct.Nodes. pods has one entry for each pod, with the address of the pod's node.
 // Only the healthiest pods in the IP family of serviceIP are counted.
-func NodesOf(pods []model.Peer, like netip.Addr) (nodes []Peer) {
-	best := usable(pods, like)
+func NodesOf(pods []model.Peer, serviceIP netip.Addr) (nodes []Peer) {
+	best := usablePeers(pods, serviceIP)
 	slices.SortFunc(best, func(a, b Peer) int { return a.Address.Compare(b.Address) })
 	for _, p := range best[:min(len(best), MaxPeers)] {
 		if last := len(nodes) - 1; last >= 0 && nodes[last].Address == p.Address {
@@ -62,13 +62,13 @@ func NodesOf(pods []model.Peer, like netip.Addr) (nodes []Peer) {
 	return nodes
 }
 
-func (d *Direct) check(like netip.Addr) error {
+func (d *Direct) validate(serviceIP netip.Addr) error {
 	if d == nil {
 		return nil
 	}
 	for i, n := range d.Nodes {
 		ip := n.Address.Addr()
-		valid := Routable(ip) && ip.Is4() == like.Is4() && n.Address.Port() == 0 && n.Weight > 0
+		valid := Routable(ip) && ip.Is4() == serviceIP.Is4() && n.Address.Port() == 0 && n.Weight > 0
 		inOrder := i == 0 || d.Nodes[i-1].Address.Addr().Less(ip)
 		if !valid || !inOrder || i >= MaxPeers {
 			return errors.New("the nodes for direct return are not sorted, routable addresses of the service's family, each with a weight")
@@ -99,7 +99,7 @@ func (v Verdict) Equal(o Verdict) bool {
 }
 
 // SetMasquerade sets Service.Masquerade for all ports of these addresses. It modifies the services, so use it only on a new plan.
-func (d Desired) Masquerade(addresses map[netip.Addr]bool) {
+func (d Desired) SetMasquerade(addresses map[netip.Addr]bool) {
 	if len(addresses) == 0 {
 		return
 	}
@@ -109,7 +109,7 @@ func (d Desired) Masquerade(addresses map[netip.Addr]bool) {
 }
 
 // SetDirectReturn sets Service.Direct for the given ports. It modifies the services, so use it only on a new plan.
-func (d Desired) AskForDirectReturn(ports map[Key]*Direct) {
+func (d Desired) SetDirectReturn(ports map[Key]*Direct) {
 	for key, direct := range ports {
 		if s := d.Services[key]; s != nil {
 			s.Direct = direct

@@ -64,12 +64,12 @@ type Peer struct {
 
 // Equal reports whether both services have the same settings and peers.
 func (s *Service) Equal(o *Service) bool {
-	return s == o || s.EqualButPeers(o) && slices.Equal(s.Peers, o.Peers) && slices.Equal(s.BypassedNodePorts, o.BypassedNodePorts) &&
+	return s == o || s.EqualExceptPeers(o) && slices.Equal(s.Peers, o.Peers) && slices.Equal(s.BypassedNodePorts, o.BypassedNodePorts) &&
 		slices.EqualFunc(s.Shares, o.Shares, func(a, b Share) bool { return a.Weight == b.Weight && slices.Equal(a.Peers, b.Peers) })
 }
 
 // EqualExceptPeers reports whether both services are non-nil and equal, ignoring Peers, Shares and BypassedNodePorts.
-func (s *Service) EqualButPeers(o *Service) bool {
+func (s *Service) EqualExceptPeers(o *Service) bool {
 	return s != nil && o != nil && s.Key == o.Key && s.Local == o.Local && s.Affinity == o.Affinity &&
 		s.Restricted == o.Restricted && slices.Equal(s.Sources, o.Sources) && s.Direct.Equal(o.Direct) && s.Masquerade == o.Masquerade
 }
@@ -100,47 +100,47 @@ func (d Desired) Empty() bool { return len(d.Services)+len(d.Addresses) == 0 && 
 
 // Plan computes the desired kernel state for a model. vips are the virtual IP addresses from headgate.yaml.
 func Plan(m *model.Model, vips ...netip.Addr) Desired {
-	d := Desired{Services: make(map[Key]*Service, len(m.Streams)), Addresses: make(map[netip.Addr]string, len(m.ServiceAddresses))}
-	d.Peering = m.Peering
+	desired := Desired{Services: make(map[Key]*Service, len(m.Streams)), Addresses: make(map[netip.Addr]string, len(m.ServiceAddresses))}
+	desired.Peering = m.Peering
 	for _, a := range m.ServiceAddresses {
-		d.Addresses[a.Address] = a.Interface
+		desired.Addresses[a.Address] = a.Interface
 	}
-	d.openProxyPorts(m)
-	slots := map[string]int{}
+	desired.openProxyPorts(m)
+	slotsByNamespace := map[string]int{}
 	for _, stream := range m.Streams {
-		s := &Service{Key: KeyOf(stream), Local: !stream.InKernel()}
-		ip := s.Address.Addr()
+		service := &Service{Key: KeyOf(stream), Local: !stream.InKernel()}
+		ip := service.Address.Addr()
 		// TLS streams with different server names share a port. The kernel cannot see the name, so it cannot check their source ranges.
-		if s.Restricted = stream.Sources != nil && stream.ServerName == ""; s.Restricted {
-			s.Sources = disjoint(stream.Sources, ip)
-			s.Sources = s.Sources[:min(len(s.Sources), MaxSources+1)] // Keep one too many, so that Validate rejects the service.
+		if service.Restricted = stream.Sources != nil && stream.ServerName == ""; service.Restricted {
+			service.Sources = disjointPrefixes(stream.Sources, ip)
+			service.Sources = service.Sources[:min(len(service.Sources), MaxSources+1)] // Keep one too many, so that Validate rejects the service.
 		}
 		// A local port needs kernel rules only to filter clients, or if its address can move between hosts.
 		// In the second case, the rules keep its connections alive during a planned move.
-		_, pooled := d.Addresses[ip]
-		if s.Local && !pooled && !slices.Contains(vips, ip) && (!s.Restricted || ip.IsLoopback()) {
+		_, pooled := desired.Addresses[ip]
+		if service.Local && !pooled && !slices.Contains(vips, ip) && (!service.Restricted || ip.IsLoopback()) {
 			continue
 		}
-		if backends := stream.AllBackends(); !s.Local {
-			s.setPeers(m, backends, MaxPeers)
+		if backends := stream.AllBackends(); !service.Local {
+			service.setPeers(m, backends, MaxPeers)
 			nodePorts := m.BypassedNodePorts(stream)
-			s.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
-			if slots[stream.Namespace] += s.SlotCount(); slots[stream.Namespace] > namespaceSlots {
-				s.setPeers(m, backends, fewPeers)
+			service.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
+			if slotsByNamespace[stream.Namespace] += service.SlotCount(); slotsByNamespace[stream.Namespace] > maxSlotsPerNamespace {
+				service.setPeers(m, backends, smallTablePeers)
 			}
 		}
-		d.Services[s.Key] = s
+		desired.Services[service.Key] = service
 	}
-	return d
+	return desired
 }
 
 // usablePeers returns the peers in the IP family of serviceIP that should get traffic. It prefers healthy peers, falls back to
 // draining peers, and as a last resort returns peers that fail their health checks.
-func usable(all []model.Peer, like netip.Addr) []Peer {
+func usablePeers(all []model.Peer, serviceIP netip.Addr) []Peer {
 	peers := make([]Peer, 0, len(all))
-	for _, class := range []model.Peer{{}, {Draining: true}, {Down: true}, {Down: true, Draining: true}} {
+	for _, state := range []model.Peer{{}, {Draining: true}, {Down: true}, {Down: true, Draining: true}} {
 		for _, p := range all {
-			if p.Down == class.Down && p.Draining == class.Draining && p.Address.Addr().Is4() == like.Is4() {
+			if p.Down == state.Down && p.Draining == state.Draining && p.Address.Addr().Is4() == serviceIP.Is4() {
 				peers = append(peers, Peer{p.Address, max(p.Weight, 1)})
 			}
 		}
@@ -152,10 +152,10 @@ func usable(all []model.Peer, like netip.Addr) []Peer {
 }
 
 // disjointPrefixes returns the prefixes in the IP family of serviceIP in sorted order. It drops any prefix that another prefix contains.
-func disjoint(all []netip.Prefix, like netip.Addr) []netip.Prefix {
+func disjointPrefixes(all []netip.Prefix, serviceIP netip.Addr) []netip.Prefix {
 	var sorted, list []netip.Prefix
 	for _, p := range all {
-		if p.Addr().Is4() == like.Is4() {
+		if p.Addr().Is4() == serviceIP.Is4() {
 			sorted = append(sorted, p.Masked())
 		}
 	}
@@ -169,7 +169,7 @@ func disjoint(all []netip.Prefix, like netip.Addr) []netip.Prefix {
 }
 
 // Stats holds the kernel's counters for a service on one host. They survive restarts of headgate, but not a reboot.
-type Figures struct {
+type Stats struct {
 	// Error says why the service is not served as desired.
 	Error string `json:"error,omitempty"`
 	// Active counts the open connections and UDP flows that this host forwards. Unprotected counts how many of them a failover would break.
@@ -187,7 +187,7 @@ type Figures struct {
 }
 
 // AddActive counts an open connection or UDP flow to a peer.
-func (f *Figures) AddActive(peer netip.AddrPort) {
+func (f *Stats) AddActive(peer netip.AddrPort) {
 	if f.ActiveByPeer == nil {
 		f.ActiveByPeer = map[netip.AddrPort]uint64{}
 	}

@@ -11,42 +11,42 @@ import (
 	"headgate/internal/sorted"
 )
 
-var at, prefix = netip.MustParseAddrPort, netip.MustParsePrefix
+var addrPort, prefix = netip.MustParseAddrPort, netip.MustParsePrefix
 
 // Each round removes the best remaining endpoint (peer). The plan falls back from the healthy peer to the draining peer, and then to
 // the peer that is down. It never uses the IPv6 peer for an IPv4 port.
 func TestPlanPrefersHealthyPeers(t *testing.T) {
-	peers := []model.Peer{{Address: at("10.0.0.1:80")}, {Address: at("10.0.0.2:80"), Draining: true}, {Address: at("10.0.0.3:80"), Down: true}, {Address: at("[fd00::1]:80")}}
-	key := Key{at("192.0.2.1:80"), model.TCP}
+	peers := []model.Peer{{Address: addrPort("10.0.0.1:80")}, {Address: addrPort("10.0.0.2:80"), Draining: true}, {Address: addrPort("10.0.0.3:80"), Down: true}, {Address: addrPort("[fd00::1]:80")}}
+	key := Key{addrPort("192.0.2.1:80"), model.TCP}
 	for i, want := range []string{"[{10.0.0.1:80 1}]", "[{10.0.0.2:80 1}]", "[{10.0.0.3:80 1}]", "[]"} {
 		s := Plan(&model.Model{
 			Streams:   []*model.Stream{{Address: key.Address, Transport: key.Transport, Upstream: "b"}},
 			Upstreams: sorted.Of(&model.Upstream{ID: "a"}, &model.Upstream{ID: "b", Peers: peers[i:], ClientIP: time.Hour}),
 		}).Services[key]
-		if fmt.Sprint(s.Peers) != want || s.Affinity != time.Hour || s.Check() != nil {
-			t.Errorf("got %+v (%v), want the peers %s", *s, s.Check(), want)
+		if fmt.Sprint(s.Peers) != want || s.Affinity != time.Hour || s.Validate() != nil {
+			t.Errorf("got %+v (%v), want the peers %s", *s, s.Validate(), want)
 		}
 	}
 }
 
 // A port that a local process serves needs kernel rules only if its address can move between hosts, or if the kernel must check source
 // ranges. Here, 192.0.2.1 comes from an address pool, and 192.0.2.100 is a configured virtual IP.
-func TestPlanOfProcessStreams(t *testing.T) {
+func TestPlanIncludesLocalPortsOnlyIfTheyNeedKernelRules(t *testing.T) {
 	for _, c := range []struct {
 		stream model.Stream
 		want   string // the service's Restricted and Sources, or "" if the plan has no service
 	}{
-		{model.Stream{Address: at("0.0.0.0:25")}, ""},
-		{model.Stream{Address: at("192.0.2.1:25")}, "false []"},
-		{model.Stream{Address: at("192.0.2.2:25")}, ""},
-		{model.Stream{Address: at("192.0.2.100:25")}, "false []"},
-		{model.Stream{Address: at("0.0.0.0:443"), ServerName: "a", Sources: []netip.Prefix{}}, ""},
-		{model.Stream{Address: at("0.0.0.0:25"), Sources: []netip.Prefix{prefix("::/0")}}, "true []"},
-		{model.Stream{Address: at("0.0.0.0:25"), Sources: []netip.Prefix{prefix("10.1.0.0/16"), prefix("10.2.3.4/8")}}, "true [10.0.0.0/8]"},
+		{model.Stream{Address: addrPort("0.0.0.0:25")}, ""},
+		{model.Stream{Address: addrPort("192.0.2.1:25")}, "false []"},
+		{model.Stream{Address: addrPort("192.0.2.2:25")}, ""},
+		{model.Stream{Address: addrPort("192.0.2.100:25")}, "false []"},
+		{model.Stream{Address: addrPort("0.0.0.0:443"), ServerName: "a", Sources: []netip.Prefix{}}, ""},
+		{model.Stream{Address: addrPort("0.0.0.0:25"), Sources: []netip.Prefix{prefix("::/0")}}, "true []"},
+		{model.Stream{Address: addrPort("0.0.0.0:25"), Sources: []netip.Prefix{prefix("10.1.0.0/16"), prefix("10.2.3.4/8")}}, "true [10.0.0.0/8]"},
 	} {
 		c.stream.Retry = true // The kernel cannot retry, so a local process must serve the port.
 		got := ""
-		m := &model.Model{Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: at("192.0.2.1:1").Addr()}}}
+		m := &model.Model{Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: addrPort("192.0.2.1:1").Addr()}}}
 		for _, s := range Plan(m, netip.MustParseAddr("192.0.2.100")).Services {
 			got = fmt.Sprint(s.Restricted, s.Sources)
 		}
@@ -56,19 +56,19 @@ func TestPlanOfProcessStreams(t *testing.T) {
 	}
 }
 
-func TestCheckRefuses(t *testing.T) {
-	good := Key{at("192.0.2.1:80"), model.TCP}
+func TestValidateRejectsInvalidServices(t *testing.T) {
+	good := Key{addrPort("192.0.2.1:80"), model.TCP}
 	for _, s := range []Service{
 		{Key: Key{Transport: model.TCP}},
 		{Key: Key{good.Address, "sctp"}},
-		{Key: Key{at("127.0.0.1:80"), model.TCP}},
-		{Key: Key{at("[::ffff:192.0.2.1]:80"), model.TCP}},
+		{Key: Key{addrPort("127.0.0.1:80"), model.TCP}},
+		{Key: Key{addrPort("[::ffff:192.0.2.1]:80"), model.TCP}},
 		{Key: good, Affinity: -1},
 		{Key: good, Sources: []netip.Prefix{{}}},
 		{Key: good, Sources: []netip.Prefix{prefix("::/0")}}, // wrong IP family
 		{Key: good, Peers: make([]Peer, MaxPeers+1)},
 	} {
-		if s.Check() == nil {
+		if s.Validate() == nil {
 			t.Errorf("%#v is accepted", s)
 		}
 	}
@@ -78,31 +78,31 @@ func TestCheckRefuses(t *testing.T) {
 // Port 200 is in another namespace, and keeps all 200 peers.
 func TestPlanBoundsTheSlotsOfANamespace(t *testing.T) {
 	m := &model.Model{Upstreams: sorted.Of(&model.Upstream{ID: "u"})}
-	for _, p := range withPeers(200).Peers {
+	for _, p := range serviceWithPeers(200).Peers {
 		m.Upstreams.Slice()[0].Peers = append(m.Upstreams.Slice()[0].Peers, model.Peer{Address: p.Address})
 	}
-	key := func(port int) Key { return Key{Address: at(fmt.Sprint("192.0.2.1:", port))} }
+	key := func(port int) Key { return Key{Address: addrPort(fmt.Sprint("192.0.2.1:", port))} }
 	for port := range 201 {
 		m.Streams = append(m.Streams, &model.Stream{Namespace: fmt.Sprint(port / 200), Address: key(port).Address, Upstream: "u"})
 	}
-	for port, want := range map[int]int{0: 200, 199: fewPeers, 200: 200} {
+	for port, want := range map[int]int{0: 200, 199: smallTablePeers, 200: 200} {
 		if got := len(Plan(m).Services[key(port)].Peers); got != want {
 			t.Errorf("port %d has %d peers, want %d", port, got, want)
 		}
 	}
 }
 
-func withPeers(n int) *Service {
+func serviceWithPeers(n int) *Service {
 	s := new(Service)
 	for i := range n {
-		s.Peers = append(s.Peers, Peer{at(fmt.Sprintf("10.0.%d.%d:80", i/256, i%256)), 1})
+		s.Peers = append(s.Peers, Peer{addrPort(fmt.Sprintf("10.0.%d.%d:80", i/256, i%256)), 1})
 	}
 	return s
 }
 
 func TestSlotsFollowTheWeights(t *testing.T) {
 	for _, n := range []int{1, 2, 16, 17, 500} {
-		s, got := withPeers(n), map[netip.AddrPort]int{}
+		s, got := serviceWithPeers(n), map[netip.AddrPort]int{}
 		s.Peers[0].Weight = 2
 		for _, p := range s.Slots() {
 			got[p]++
@@ -117,8 +117,8 @@ func TestSlotsFollowTheWeights(t *testing.T) {
 
 // Removing one of ten peers may change at most a fifth of the hash table. The checksum guards against changes to the algorithm.
 func TestSlotsAreStable(t *testing.T) {
-	before, moved := withPeers(10).Slots(), 0
-	for i, p := range withPeers(9).Slots() {
+	before, moved := serviceWithPeers(10).Slots(), 0
+	for i, p := range serviceWithPeers(9).Slots() {
 		if p != before[i] {
 			moved++
 		}

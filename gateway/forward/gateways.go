@@ -13,14 +13,14 @@ func (d Desired) openProxyPorts(m *model.Model) {
 		return
 	}
 	open := func(key Key) { d.Services[key] = &Service{Key: key, Local: true} }
-	for _, p := range m.Gateways.Ports {
-		if _, pooled := d.Addresses[p.Address.Addr()]; !pooled {
+	for _, port := range m.Gateways.Ports {
+		if _, pooled := d.Addresses[port.Address.Addr()]; !pooled {
 			continue
 		}
-		for _, l := range slices.Backward(m.Listeners) { // Go backwards, so that a specific address is tried before 0.0.0.0 or ::.
-			if l.Covers(p.Address) && l.Scheme == p.Scheme {
-				if open(Key{p.Address, model.TCP}); l.HTTP3 {
-					open(Key{p.Address, model.UDP})
+		for _, listener := range slices.Backward(m.Listeners) { // Go backwards, so that a specific address is tried before 0.0.0.0 or ::.
+			if listener.Covers(port.Address) && listener.Scheme == port.Scheme {
+				if open(Key{port.Address, model.TCP}); listener.HTTP3 {
+					open(Key{port.Address, model.UDP})
 				}
 				break
 			}

@@ -16,20 +16,20 @@ type Share struct {
 
 // setPeers fills in the service's Peers and Affinity from its backends, and its Shares if there are several backends.
 // maxPeers is divided equally among the backends.
-func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, most int) {
+func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, maxPeers int) {
 	s.Peers, s.Shares = nil, nil
 	if slices.ContainsFunc(backends, func(b model.StreamBackend) bool { return m.UpstreamNamed(b.Upstream).Clusters != nil }) {
-		s.setClusterPeers(m, backends, most)
+		s.setClusterPeers(m, backends, maxPeers)
 		return
 	}
-	for _, b := range backends {
-		u := m.UpstreamNamed(b.Upstream)
-		peers := usable(u.Peers, s.Address.Addr())
-		peers = peers[:min(len(peers), max(1, most/len(backends)))]
+	for _, backend := range backends {
+		upstream := m.UpstreamNamed(backend.Upstream)
+		peers := usablePeers(upstream.Peers, s.Address.Addr())
+		peers = peers[:min(len(peers), max(1, maxPeers/len(backends)))]
 		s.Peers = append(s.Peers, peers...)
-		s.Affinity = max(s.Affinity, u.ClientIP)
+		s.Affinity = max(s.Affinity, upstream.ClientIP)
 		if len(backends) > 1 {
-			s.Shares = append(s.Shares, Share{b.Weight, peers})
+			s.Shares = append(s.Shares, Share{backend.Weight, peers})
 		}
 	}
 	if s.Shares != nil {
@@ -44,7 +44,7 @@ func (s *Service) sortPeers() {
 }
 
 // sharesAreValid reports whether every share has a weight, and the numbers of shares and peers are within their limits.
-func (s *Service) sharesFit() bool {
+func (s *Service) sharesAreValid() bool {
 	peers := 0
 	for _, share := range s.Shares {
 		if peers += len(share.Peers); share.Weight == 0 {

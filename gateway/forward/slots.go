@@ -10,15 +10,15 @@ import (
 // The kernel picks the backend endpoint (peer) for a connection by hashing into a table of slots. The tables use kernel memory.
 // So once a namespace exceeds maxSlotsPerNamespace, its further services are limited to smallTablePeers peers each.
 const (
-	namespaceSlots = 1 << 20
-	fewPeers       = 16
+	maxSlotsPerNamespace = 1 << 20
+	smallTablePeers      = 16
 )
 
 // SlotCount returns the size of the service's hash table. It is a prime, as Maglev hashing requires, and gives each of up to 1,000
 // peers at least seven slots.
 func (s *Service) SlotCount() int {
 	switch n := len(s.Peers); {
-	case n <= fewPeers && len(s.Shares) == 0: // Weighted shares need a larger table to be accurate.
+	case n <= smallTablePeers && len(s.Shares) == 0: // Weighted shares need a larger table to be accurate.
 		return 127
 	case n <= 128:
 		return 1021
@@ -37,20 +37,20 @@ func (s *Service) Slots() []netip.AddrPort {
 	size := uint32(s.SlotCount())
 	slots := make([]netip.AddrPort, size)
 	if len(s.Shares) == 0 {
-		fill(slots, 0, size, s.Peers)
+		fillSlots(slots, 0, size, s.Peers)
 	}
-	var total, sum uint64
+	var totalWeight, cumulativeWeight uint64
 	for _, share := range s.Shares {
-		total += uint64(share.Weight)
+		totalWeight += uint64(share.Weight)
 	}
 	from := uint32(0)
 	for i, share := range s.Shares {
-		sum += uint64(share.Weight)
+		cumulativeWeight += uint64(share.Weight)
 		// Round to the nearest slot, but give this share and each remaining share at least one slot.
-		proportionalEnd := uint32((sum*uint64(size) + total/2) / total)
+		proportionalEnd := uint32((cumulativeWeight*uint64(size) + totalWeight/2) / totalWeight)
 		remainingShares := uint32(len(s.Shares) - 1 - i)
 		to := min(max(proportionalEnd, from+1), size-remainingShares)
-		fill(slots, from, to, slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.Has(p.Address) }))
+		fillSlots(slots, from, to, slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.Has(p.Address) }))
 		from = to
 	}
 	return slots
@@ -58,29 +58,29 @@ func (s *Service) Slots() []netip.AddrPort {
 
 // fillSlots assigns slots[from:to] to the peers by Maglev hashing (Eisenbud et al., NSDI 2016, section 3.4).
 // Each peer gets slots in proportion to its weight, and adding or removing a peer moves few slots of the other peers.
-func fill(slots []netip.AddrPort, from, to uint32, peers []Peer) {
+func fillSlots(slots []netip.AddrPort, from, to uint32, peers []Peer) {
 	// Each peer visits the slots in its own order, which is derived from its address, and claims the next free slot on its turn.
-	type walk struct{ at, step, credit uint32 }
+	type cursor struct{ slot, step, credit uint32 }
 	size := uint32(len(slots))
-	heaviest := uint32(0)
-	walks := make([]walk, len(peers))
+	maxWeight := uint32(0)
+	cursors := make([]cursor, len(peers))
 	for i, p := range peers {
 		// Hash only the IP address, so that a client with affinity reaches the same pod on all ports of a Service.
 		sum := sha256.Sum256(p.Address.Addr().AsSlice())
-		walks[i] = walk{at: binary.BigEndian.Uint32(sum[:]) % size, step: binary.BigEndian.Uint32(sum[4:])%(size-1) + 1}
-		heaviest = max(heaviest, uint32(p.Weight))
+		cursors[i] = cursor{slot: binary.BigEndian.Uint32(sum[:]) % size, step: binary.BigEndian.Uint32(sum[4:])%(size-1) + 1}
+		maxWeight = max(maxWeight, uint32(p.Weight))
 	}
-	for i, free := 0, to-from; free > 0 && len(peers) > 0; i = (i + 1) % len(walks) {
-		w := &walks[i]
+	for i, free := 0, to-from; free > 0 && len(peers) > 0; i = (i + 1) % len(cursors) {
+		current := &cursors[i]
 		// A peer earns its weight as credit in each round, and a slot costs maxWeight. So lighter peers skip some turns.
-		if w.credit += uint32(peers[i].Weight); w.credit < heaviest {
+		if current.credit += uint32(peers[i].Weight); current.credit < maxWeight {
 			continue
 		}
-		w.credit -= heaviest
-		for w.at < from || w.at >= to || slots[w.at].IsValid() {
-			w.at = (w.at + w.step) % size
+		current.credit -= maxWeight
+		for current.slot < from || current.slot >= to || slots[current.slot].IsValid() {
+			current.slot = (current.slot + current.step) % size
 		}
-		slots[w.at] = peers[i].Address
+		slots[current.slot] = peers[i].Address
 		free--
 	}
 }

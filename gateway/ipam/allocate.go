@@ -31,7 +31,7 @@ type Config struct {
 
 // ServesAtOnce reports whether an object's address is served without waiting for its status.
 // An object that was added with `headgate apply` is not in the cluster, so it never gets a status.
-func (c Config) ServesAtOnce(of *claim.Claim) bool { return !c.ByStatus || of.Meta.Applied() }
+func (c Config) ServesAtOnce(object *claim.Claim) bool { return !c.ByStatus || object.Meta.Applied() }
 
 // APIServer is the owner name in Input.Reserved for the address in the kubeconfig. A Service that was added with `headgate apply` may
 // still request that address, because it may be the load balancer for the API servers.
@@ -86,13 +86,13 @@ type port struct {
 // allocator holds the state of one call of Allocate. Objects with the same sharing key may share an address if their ports differ.
 type allocator struct {
 	Input
-	holders    map[netip.Addr][]*request
-	shared     map[string][]netip.Addr // addresses by sharing key, in the order of their allocation
-	ports      map[port]*request       // the user of each port on an address that can be shared
-	others     map[netip.Addr]string   // the objects whose addresses another controller has assigned
-	namespaces map[string]map[string]string
-	tenants    map[string]map[*request]struct{}
-	problems   []problem.Problem
+	holders            map[netip.Addr][]*request
+	shared             map[string][]netip.Addr // addresses by sharing key, in the order of their allocation
+	ports              map[port]*request       // the user of each port on an address that can be shared
+	foreignOwners      map[netip.Addr]string   // the objects whose addresses another controller has assigned
+	namespaceLabels    map[string]map[string]string
+	holdersByNamespace map[string]map[*request]struct{}
+	problems           []problem.Problem
 
 	// These two maps index Input.History. A higher serial means that the address was released more recently.
 	formerAddresses map[claim.Key][]netip.Addr
@@ -103,13 +103,13 @@ type allocator struct {
 // An object keeps its addresses until it requests different addresses that are available.
 func Allocate(in Input) ([]Lease, []problem.Problem) {
 	a := &allocator{
-		Input: in, holders: map[netip.Addr][]*request{}, shared: map[string][]netip.Addr{}, others: map[netip.Addr]string{},
-		namespaces: map[string]map[string]string{}, tenants: map[string]map[*request]struct{}{}, ports: map[port]*request{},
+		Input: in, holders: map[netip.Addr][]*request{}, shared: map[string][]netip.Addr{}, foreignOwners: map[netip.Addr]string{},
+		namespaceLabels: map[string]map[string]string{}, holdersByNamespace: map[string]map[*request]struct{}{}, ports: map[port]*request{},
 	}
 	a.Pools = slices.SortedStableFunc(slices.Values(in.Pools), comparePools)
 	a.formerAddresses, a.freedSerials = in.History.index()
 	for _, n := range in.Namespaces {
-		a.namespaces[n.Name] = n.Labels
+		a.namespaceLabels[n.Name] = n.Labels
 	}
 	previous := make(map[claim.Key]Lease, len(in.Previous))
 	for _, l := range in.Previous {
@@ -120,10 +120,10 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		requests[i] = &request{Claim: c, previous: previous[c.Key()]}
 	}
 	// Each pass handles all objects before the next begins, so that a stronger right to an address wins regardless of age.
-	for _, round := range []func(*request){a.keep, a.renewOffer, a.assignWanted, a.assignFormer, a.assign} {
+	for _, pass := range []func(*request){a.keepCurrent, a.renewPrevious, a.assignExplicit, a.assignFormer, a.assign} {
 		for _, r := range requests {
 			if !r.done {
-				round(r)
+				pass(r)
 			}
 		}
 	}
@@ -141,7 +141,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 }
 
 // keepCurrent reserves the addresses that an object already has, or marks the object as managed by another controller.
-func (a *allocator) keep(r *request) {
+func (a *allocator) keepCurrent(r *request) {
 	status := r.Addresses.Status
 	current := status.Addresses
 	if a.ServesAtOnce(r.Claim) && len(current) == 0 {
@@ -149,13 +149,13 @@ func (a *allocator) keep(r *request) {
 	}
 	r.foreign = status.Named
 	for _, address := range current {
-		held, ours := a.recognize(r, address)
+		held, ours := a.recognizeAddress(r, address)
 		r.held = append(r.held, held)
 		r.foreign = r.foreign || !ours
 	}
 	if r.foreign {
 		for _, address := range current {
-			a.others[address] = r.Key().String()
+			a.foreignOwners[address] = r.Key().String()
 		}
 		r.done = true
 		other := "another controller"
@@ -168,7 +168,7 @@ func (a *allocator) keep(r *request) {
 		return
 	}
 	for _, held := range r.held {
-		if err := a.sharable(r, held.Address); err != nil {
+		if err := a.checkSharable(r, held.Address); err != nil {
 			a.problems = append(a.problems, r.Warning(r.Addresses.Field, problem.AddressConflict,
 				err.Error()+"; until then both keep it, and a port that both have goes to the older one"))
 		}
@@ -176,28 +176,28 @@ func (a *allocator) keep(r *request) {
 			a.problems = append(a.problems, r.Warning(r.Addresses.Field, problem.AddressOutsidePools,
 				fmt.Sprintf("%s is in no pool any more, and stays in use; to give it up, ask for another address or pool", held.Address)))
 		}
-		a.take(r, held.Address)
+		a.markInUse(r, held.Address)
 	}
 	r.assigned = r.held
 	r.done = r.Addresses.Unreadable // If the object's address settings are invalid, change nothing.
 }
 
 // recognizeAddress adds the pool to an object's current address. It also reports whether headgate assigned the address, or could have.
-func (a *allocator) recognize(r *request, address netip.Addr) (model.ServiceAddress, bool) {
-	at := slices.Index(Addresses(r.previous.Served), address)
-	given := at >= 0 || r.Addresses.Status.Ours
+func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.ServiceAddress, bool) {
+	index := slices.Index(Addresses(r.previous.Served), address)
+	assignedByUs := index >= 0 || r.Addresses.Status.Ours
 	if pool := a.poolOf(address); pool != nil {
-		return pool.lease(address), given || a.Reserved[address] == "" && a.admits(pool, r) == nil
+		return pool.serviceAddress(address), assignedByUs || a.Reserved[address] == "" && a.checkPoolAccess(pool, r) == nil
 	}
-	if at >= 0 {
-		return r.previous.Served[at], true
+	if index >= 0 {
+		return r.previous.Served[index], true
 	}
-	return model.ServiceAddress{Address: address}, given && address.IsGlobalUnicast()
+	return model.ServiceAddress{Address: address}, assignedByUs && address.IsGlobalUnicast()
 }
 
 // renewPrevious repeats the previous assignment if it is still valid. It runs before any new assignment, because the address may be
 // about to appear in the object's status and must not go to a second object.
-func (a *allocator) renewOffer(r *request) {
+func (a *allocator) renewPrevious(r *request) {
 	if len(r.previous.Assigned) == 0 {
 		return
 	}
@@ -207,7 +207,7 @@ func (a *allocator) renewOffer(r *request) {
 }
 
 // assignExplicit handles the objects that request specific addresses.
-func (a *allocator) assignWanted(r *request) {
+func (a *allocator) assignExplicit(r *request) {
 	if len(r.Addresses.Wanted) > 0 {
 		a.assign(r)
 	}
@@ -241,15 +241,15 @@ func (a *allocator) assign(r *request) {
 }
 
 func (a *allocator) grant(r *request, chosen []model.ServiceAddress) {
-	for _, one := range chosen {
-		a.take(r, one.Address)
+	for _, entry := range chosen {
+		a.markInUse(r, entry.Address)
 	}
 	r.assigned = chosen
 	r.done = true
 }
 
 // markInUse records that the object uses the address.
-func (a *allocator) take(r *request, address netip.Addr) {
+func (a *allocator) markInUse(r *request, address netip.Addr) {
 	if slices.Contains(a.holders[address], r) {
 		return
 	}
@@ -262,10 +262,10 @@ func (a *allocator) take(r *request, address netip.Addr) {
 		}
 	}
 	a.holders[address] = append(a.holders[address], r)
-	if a.tenants[r.Meta.Namespace] == nil {
-		a.tenants[r.Meta.Namespace] = map[*request]struct{}{}
+	if a.holdersByNamespace[r.Meta.Namespace] == nil {
+		a.holdersByNamespace[r.Meta.Namespace] = map[*request]struct{}{}
 	}
-	a.tenants[r.Meta.Namespace][r] = struct{}{}
+	a.holdersByNamespace[r.Meta.Namespace][r] = struct{}{}
 }
 
 func (a *allocator) poolOf(address netip.Addr) *Pool {
@@ -277,15 +277,15 @@ func (a *allocator) poolOf(address netip.Addr) *Pool {
 	return nil
 }
 
-func (p *Pool) lease(a netip.Addr) model.ServiceAddress {
+func (p *Pool) serviceAddress(a netip.Addr) model.ServiceAddress {
 	return model.ServiceAddress{Address: a, Pool: p.Name, Interface: p.Interface}
 }
 
 // Addresses returns the IP addresses in the list, without their pools and interfaces.
 func Addresses(list []model.ServiceAddress) []netip.Addr {
 	var addresses []netip.Addr
-	for _, one := range list {
-		addresses = append(addresses, one.Address)
+	for _, entry := range list {
+		addresses = append(addresses, entry.Address)
 	}
 	return addresses
 }

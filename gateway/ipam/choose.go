@@ -14,44 +14,44 @@ import (
 )
 
 // choose selects one IP address per IP family for a Service or Gateway, without reserving them. The error tells the user how to fix it.
-func (a *allocator) choose(r *request) ([]model.ServiceAddress, error) {
-	if len(r.held) == 0 && a.PerNamespace > 0 && len(a.tenants[r.Meta.Namespace]) >= a.PerNamespace {
+func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
+	if len(req.held) == 0 && a.PerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.PerNamespace {
 		return nil, fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
-			r.Meta.Namespace, a.PerNamespace)
+			req.Meta.Namespace, a.PerNamespace)
 	}
-	wish := r.Addresses
-	for _, wanted := range wish.Wanted {
-		if family := snapshot.FamilyOf(wanted); !slices.Contains(wish.Families, family) {
-			return nil, fmt.Errorf("%s is an %s address, and the %s has only %s; ask for an address of that family", wanted, family, r.Kind, wish.Families[0])
+	spec := req.Addresses
+	for _, wanted := range spec.Wanted {
+		if family := snapshot.FamilyOf(wanted); !slices.Contains(spec.Families, family) {
+			return nil, fmt.Errorf("%s is an %s address, and the %s has only %s; ask for an address of that family", wanted, family, req.Kind, spec.Families[0])
 		}
 	}
 	var chosen []model.ServiceAddress
-	var lack error
-	for _, family := range wish.Families {
+	var firstErr error
+	for _, family := range spec.Families {
 		var wanted netip.Addr
-		if at := slices.IndexFunc(wish.Wanted, func(w netip.Addr) bool { return snapshot.FamilyOf(w) == family }); at >= 0 {
-			wanted = wish.Wanted[at]
+		if i := slices.IndexFunc(spec.Wanted, func(w netip.Addr) bool { return snapshot.FamilyOf(w) == family }); i >= 0 {
+			wanted = spec.Wanted[i]
 		}
-		switch one, err := a.chooseOne(r, family, wanted); {
+		switch candidate, err := a.chooseForFamily(req, family, wanted); {
 		case err == nil:
-			chosen = append(chosen, one)
-		case wanted.IsValid() || !wish.AnyFamily:
+			chosen = append(chosen, candidate)
+		case wanted.IsValid() || !spec.AnyFamily:
 			return nil, err
 		default: // This family is optional, so fail only if no family gets an address.
-			lack = cmp.Or(lack, err)
+			firstErr = cmp.Or(firstErr, err)
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, lack
+		return nil, firstErr
 	}
-	return chosen, a.roomFor(chosen)
+	return chosen, a.checkAddressLimit(chosen)
 }
 
 // checkAddressLimit returns an error if the chosen addresses would bring the total above MaxAddresses.
-func (a *allocator) roomFor(chosen []model.ServiceAddress) error {
+func (a *allocator) checkAddressLimit(chosen []model.ServiceAddress) error {
 	count := len(a.holders)
-	for _, one := range chosen {
-		if len(a.holders[one.Address]) == 0 {
+	for _, candidate := range chosen {
+		if len(a.holders[candidate.Address]) == 0 {
 			if count++; count > MaxAddresses {
 				return fmt.Errorf("the edge hosts can have %d addresses, and all are in use; share one with headgate.io/allow-shared-ip", MaxAddresses)
 			}
@@ -63,53 +63,53 @@ func (a *allocator) roomFor(chosen []model.ServiceAddress) error {
 // chooseForFamily selects an address of one IP family. wanted is the address that the object requests, or the zero value.
 // The order of preference is: the current address if it still fits, the requested address, the previously assigned address, an address
 // with the same sharing key, an address that the object has released earlier, and finally any free address.
-func (a *allocator) chooseOne(r *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
-	for _, held := range r.held {
-		inPool := r.Addresses.Pool == "" || r.Addresses.Pool == held.Pool
+func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
+	for _, held := range req.held {
+		inPool := req.Addresses.Pool == "" || req.Addresses.Pool == held.Pool
 		if snapshot.FamilyOf(held.Address) == family && inPool && (!wanted.IsValid() || wanted == held.Address) {
 			return held, nil
 		}
 	}
 	if wanted.IsValid() {
-		return a.chooseWanted(r, wanted)
+		return a.chooseWanted(req, wanted)
 	}
-	pools, err := a.poolsFor(r, family)
+	pools, err := a.poolsFor(req, family)
 	if err != nil {
 		return model.ServiceAddress{}, err
 	}
-	former := slices.DeleteFunc(slices.Clone(a.formerAddresses[r.Key()]), func(address netip.Addr) bool { return !a.isFree(address) })
-	for _, address := range slices.Concat(Addresses(r.previous.Assigned), a.shared[r.Addresses.SharingKey], former) {
+	former := slices.DeleteFunc(slices.Clone(a.formerAddresses[req.Key()]), func(address netip.Addr) bool { return !a.isFree(address) })
+	for _, address := range slices.Concat(Addresses(req.previous.Assigned), a.shared[req.Addresses.SharingKey], former) {
 		pool := a.poolOf(address)
-		if snapshot.FamilyOf(address) == family && slices.Contains(pools, pool) && a.available(r, address) == nil {
-			return pool.lease(address), nil
+		if snapshot.FamilyOf(address) == family && slices.Contains(pools, pool) && a.checkAvailable(req, address) == nil {
+			return pool.serviceAddress(address), nil
 		}
 	}
-	return a.chooseFree(r, family, pools)
+	return a.chooseFree(req, family, pools)
 }
 
 // chooseWanted checks that the object may have the specific address that it requests.
-func (a *allocator) chooseWanted(r *request, wanted netip.Addr) (model.ServiceAddress, error) {
+func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.ServiceAddress, error) {
 	pool := a.poolOf(wanted)
-	switch name := r.Addresses.Pool; {
+	switch name := req.Addresses.Pool; {
 	case pool == nil:
 		return model.ServiceAddress{}, fmt.Errorf("%s is in no pool; ask for an address of a pool, or have the administrator add it to loadBalancer.pools", wanted)
 	case name != "" && name != pool.Name:
 		return model.ServiceAddress{}, fmt.Errorf("%s is in pool %s, not in %s; ask for the address or for the pool", wanted, pool.Name, name)
 	}
-	return pool.lease(wanted), cmp.Or(a.admits(pool, r), a.available(r, wanted))
+	return pool.serviceAddress(wanted), cmp.Or(a.checkPoolAccess(pool, req), a.checkAvailable(req, wanted))
 }
 
 // chooseFree selects a free address from the first pool that has one.
-func (a *allocator) chooseFree(r *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
+func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var offset uint64
 	// Without a status to agree on, start the search at a hash of the name, so that the hosts independently make the same choice.
-	if a.ByHash || r.Meta.Applied() {
-		offset = uint64(crc32.ChecksumIEEE([]byte(cmp.Or(r.Addresses.SharingKey, r.Key().String()))))
+	if a.ByHash || req.Meta.Applied() {
+		offset = uint64(crc32.ChecksumIEEE([]byte(cmp.Or(req.Addresses.SharingKey, req.Key().String()))))
 	}
 	var names []string
 	for _, pool := range pools {
 		if address := a.longestUnused(pool.addresses(family, offset)); address.IsValid() {
-			return pool.lease(address), nil
+			return pool.serviceAddress(address), nil
 		}
 		names = append(names, pool.Name)
 	}
@@ -133,21 +133,21 @@ func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.
 
 // isFree reports whether an address can be assigned automatically.
 func (a *allocator) isFree(address netip.Addr) bool {
-	return len(a.holders[address]) == 0 && a.owner(address) == "" && !slices.Contains(a.VIPs, address)
+	return len(a.holders[address]) == 0 && a.externalOwner(address) == "" && !slices.Contains(a.VIPs, address)
 }
 
 // poolsFor returns the pools from which the object may get an address, in order of preference.
-func (a *allocator) poolsFor(r *request, family snapshot.Family) ([]*Pool, error) {
-	name := r.Addresses.Pool
+func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, error) {
+	name := req.Addresses.Pool
 	var pools []*Pool
 	var refusal error
 	for i := range a.Pools {
 		pool := &a.Pools[i]
 		// Use only the pool that the object names. If it names no pool, use all pools that assign automatically.
-		if !pool.has(family) || pool.Name != name && (name != "" || pool.Manual) {
+		if !pool.hasFamily(family) || pool.Name != name && (name != "" || pool.Manual) {
 			continue
 		}
-		if err := a.admits(pool, r); err != nil {
+		if err := a.checkPoolAccess(pool, req); err != nil {
 			refusal = cmp.Or(refusal, err)
 		} else {
 			pools = append(pools, pool)
@@ -165,10 +165,10 @@ func (a *allocator) poolsFor(r *request, family snapshot.Family) ([]*Pool, error
 }
 
 // checkPoolAccess returns an error if the pool is restricted to other namespaces or labels.
-func (a *allocator) admits(pool *Pool, r *request) error {
-	namespace := r.Meta.Namespace
+func (a *allocator) checkPoolAccess(pool *Pool, req *request) error {
+	namespace := req.Meta.Namespace
 	if len(pool.Namespaces)+len(pool.NamespaceSelectors) > 0 && !slices.Contains(pool.Namespaces, namespace) {
-		labels, known := a.namespaces[namespace]
+		labels, known := a.namespaceLabels[namespace]
 		if !known && len(pool.NamespaceSelectors) > 0 {
 			return fmt.Errorf("pool %s selects namespaces by label, and Namespace %s has not been read; have the administrator apply "+
 				"`headgate rbac` and restart headgate", pool.Name, namespace)
@@ -177,29 +177,29 @@ func (a *allocator) admits(pool *Pool, r *request) error {
 			return fmt.Errorf("pool %s is not for namespace %s; ask for another pool", pool.Name, namespace)
 		}
 	}
-	if len(pool.Selectors) > 0 && !anyMatches(pool.Selectors, r.Addresses.Labels) {
+	if len(pool.Selectors) > 0 && !anyMatches(pool.Selectors, req.Addresses.Labels) {
 		return fmt.Errorf("pool %s is for the labels %q; add them, or ask for another pool", pool.Name, pool.Selectors)
 	}
 	return nil
 }
 
 // externalOwner names the user of an address that headgate did not allocate, such as a node. It returns "" if there is none.
-func (a *allocator) owner(address netip.Addr) string {
-	return cmp.Or(a.others[address], a.Reserved[address])
+func (a *allocator) externalOwner(address netip.Addr) string {
+	return cmp.Or(a.foreignOwners[address], a.Reserved[address])
 }
 
 // checkAvailable returns an error if the address, or a port that the object needs on it, belongs to someone else.
-func (a *allocator) available(r *request, address netip.Addr) error {
-	owner := a.owner(address)
-	balancesAPIServers := owner == APIServer && r.Meta.Applied()
+func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
+	owner := a.externalOwner(address)
+	balancesAPIServers := owner == APIServer && req.Meta.Applied()
 	if owner != "" && len(a.holders[address]) == 0 && !balancesAPIServers {
 		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
 	}
-	if err := a.sharable(r, address); err != nil {
+	if err := a.checkSharable(req, address); err != nil {
 		return err
 	}
-	for _, s := range r.Streams {
-		if other := a.ports[port{address, s.Port, s.Transport}]; other != nil && other != r {
+	for _, s := range req.Streams {
+		if other := a.ports[port{address, s.Port, s.Transport}]; other != nil && other != req {
 			return fmt.Errorf("port %d/%s of %s belongs to %s; write another port, or ask for another address", s.Port, s.Transport, address, other.Key())
 		}
 	}
@@ -207,9 +207,9 @@ func (a *allocator) available(r *request, address netip.Addr) error {
 }
 
 // checkSharable returns an error if another object uses the address, unless both objects have the same sharing key.
-func (a *allocator) sharable(r *request, address netip.Addr) error {
+func (a *allocator) checkSharable(req *request, address netip.Addr) error {
 	for _, other := range a.holders[address] {
-		if key := r.Addresses.SharingKey; other != r && (key == "" || key != other.Addresses.SharingKey) {
+		if key := req.Addresses.SharingKey; other != req && (key == "" || key != other.Addresses.SharingKey) {
 			return fmt.Errorf("%s belongs to %s; ask for another address, or give both the same headgate.io/allow-shared-ip", address, other.Key())
 		}
 	}

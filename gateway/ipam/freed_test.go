@@ -12,7 +12,7 @@ import (
 )
 
 // fakeCluster runs allocations from the pool 192.0.2.20-192.0.2.24, and keeps the results and the history of released addresses.
-type historySite struct {
+type fakeCluster struct {
 	t       *testing.T
 	leases  []Lease
 	history History
@@ -20,7 +20,7 @@ type historySite struct {
 
 // applyAndExpect makes the listed Services the only Services in the cluster, oldest first, and checks their addresses.
 // For example, "db=20 www=21" expects db at 192.0.2.20 and www at 192.0.2.21. "" deletes all Services.
-func (s *historySite) expect(want string) {
+func (s *fakeCluster) applyAndExpect(want string) {
 	s.t.Helper()
 	pool := Pool{Name: "lan", Ranges: []Range{{First: netip.MustParseAddr("192.0.2.20"), Last: netip.MustParseAddr("192.0.2.24")}}}
 	for range 2 { // The first allocation assigns an address. The second finds it in the status, and serves it.
@@ -50,36 +50,36 @@ func (s *historySite) expect(want string) {
 }
 
 func TestRecreatedServicesGetTheirAddressesBack(t *testing.T) {
-	site := &historySite{t: t}
-	site.expect("www=20 mail=21 dns=22 db=23")
-	site.expect("")
+	cluster := &fakeCluster{t: t}
+	cluster.applyAndExpect("www=20 mail=21 dns=22 db=23")
+	cluster.applyAndExpect("")
 	// A new gateway host only knows the history in its text form. It must skip the invalid line, and make the same choices.
-	newHost := &historySite{t: t, history: ParseHistory("not a record\n" + site.history.Text())}
-	for _, host := range []*historySite{site, newHost} {
-		host.expect("db=23")
-		host.expect("db=23 dns=22 mail=21 www=20")
+	newHost := &fakeCluster{t: t, history: ParseHistory("not a record\n" + cluster.history.Text())}
+	for _, host := range []*fakeCluster{cluster, newHost} {
+		host.applyAndExpect("db=23")
+		host.applyAndExpect("db=23 dns=22 mail=21 www=20")
 	}
 }
 
 func TestAFreedAddressIsReusedLast(t *testing.T) {
-	site := &historySite{t: t}
-	site.expect("a=20 b=21 c=22 d=23")
-	site.expect("a=20 b=21 d=23")
-	site.expect("b=21 d=23")
-	site.expect("d=23 new=24")                         // An address that has never been used comes first.
-	site.expect("d=23 new=24 newer=22")                // Next is the address that was released longest ago.
-	site.expect("d=23 new=24 newer=22 newest=21 a=20") // The recreated "a" gets 20 back, although "newest" is older.
-	site.expect("d=23 newer=22 c=20")                  // The former address of "c", 22, is in use.
+	cluster := &fakeCluster{t: t}
+	cluster.applyAndExpect("a=20 b=21 c=22 d=23")
+	cluster.applyAndExpect("a=20 b=21 d=23")
+	cluster.applyAndExpect("b=21 d=23")
+	cluster.applyAndExpect("d=23 new=24")                         // An address that has never been used comes first.
+	cluster.applyAndExpect("d=23 new=24 newer=22")                // Next is the address that was released longest ago.
+	cluster.applyAndExpect("d=23 new=24 newer=22 newest=21 a=20") // The recreated "a" gets 20 back, although "newest" is older.
+	cluster.applyAndExpect("d=23 newer=22 c=20")                  // The former address of "c", 22, is in use.
 }
 
 func TestTheHistoryIsBounded(t *testing.T) {
-	var many History
+	var records History
 	for i := range uint32(2 * maxFreed) {
 		owner := claim.Key{Kind: "Service", Key: snapshot.Key{Namespace: "preview", Name: fmt.Sprint("web-", i)}}
-		many = append(many, Freed{Owner: owner, Address: netip.MustParseAddr("192.0.2.20"), Serial: i + 1})
+		records = append(records, Freed{Owner: owner, Address: netip.MustParseAddr("192.0.2.20"), Serial: i + 1})
 	}
-	history := History(nil).Merge(many)
-	if text := history.Text(); len(history) != maxFreed || len(text) > maxFreedBytes || ParseHistory(text)[0] != many[len(many)-1] {
+	history := History(nil).Merge(records)
+	if text := history.Text(); len(history) != maxFreed || len(text) > maxFreedBytes || ParseHistory(text)[0] != records[len(records)-1] {
 		t.Errorf("%d records and %d bytes, beginning with %v", len(history), len(text), history[0])
 	}
 }

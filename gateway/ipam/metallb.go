@@ -28,12 +28,12 @@ type MetalLB struct {
 func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) MetalLB {
 	m := MetalLB{Pools: slices.Clone(configured), objects: s}
 	byAge := func(a, b *snapshot.IPAddressPool) int { return a.Created.Compare(b.Created) }
-	for _, in := range slices.SortedStableFunc(slices.Values(s.IPAddressPools), byAge) {
-		if in.Namespace != namespace || slices.ContainsFunc(configured, func(p Pool) bool { return p.Name == in.Name }) {
+	for _, ipPool := range slices.SortedStableFunc(slices.Values(s.IPAddressPools), byAge) {
+		if ipPool.Namespace != namespace || slices.ContainsFunc(configured, func(p Pool) bool { return p.Name == ipPool.Name }) {
 			continue
 		}
-		if err := m.addPool(in); err != nil {
-			m.report("IPAddressPool", &in.Meta, problem.InvalidPool, "the pool is not used: "+err.Error())
+		if err := m.addPool(ipPool); err != nil {
+			m.report("IPAddressPool", &ipPool.Meta, problem.InvalidPool, "the pool is not used: "+err.Error())
 		}
 	}
 	if len(m.Peering.Advertisements) > 0 {
@@ -53,7 +53,7 @@ func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
 		!slices.Equal(old.BGPPeers, next.BGPPeers) || !slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) ||
 		!slices.Equal(old.BFDProfiles, next.BFDProfiles) || !slices.Equal(old.Communities, next.Communities) || !slices.Equal(old.Unread, next.Unread) ||
 		old.SecretGrants != next.SecretGrants ||
-		slices.ContainsFunc(m.Secrets, func(key snapshot.Key) bool { return secretOf(old, key) != secretOf(next, key) })
+		slices.ContainsFunc(m.Secrets, func(key snapshot.Key) bool { return findSecret(old, key) != findSecret(next, key) })
 }
 
 func (m *MetalLB) report(kind string, object *snapshot.Meta, reason problem.Reason, message string) {
@@ -61,8 +61,8 @@ func (m *MetalLB) report(kind string, object *snapshot.Meta, reason problem.Reas
 }
 
 // addPool adds a pool. It returns an error if the pool is invalid, or if no L2Advertisement or BGPAdvertisement selects it.
-func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
-	pool, err := fromMetalLB(in)
+func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
+	pool, err := convertIPAddressPool(ipPool)
 	if err != nil {
 		return err
 	}
@@ -71,13 +71,13 @@ func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
 	}
 	var advertised []string // label selectors for the Services that are announced; "" matches all
 	for _, a := range m.objects.L2Advertisements {
-		if selectsPool(&a.Meta, a.PoolSelection, in) {
-			advertised = append(advertised, orAll(a.ServiceSelectors)...)
+		if selectsPool(&a.Meta, a.PoolSelection, ipPool) {
+			advertised = append(advertised, selectorsOrMatchAll(a.ServiceSelectors)...)
 		}
 	}
-	byBGP, routed := m.advertiseByBGP(in, &pool, advertised)
-	if len(byBGP) > 0 {
-		advertised = routed // This list also covers the Services of the L2Advertisements.
+	bgpAdvertisements, combinedSelectors := m.convertBGPAdvertisements(ipPool, &pool, advertised)
+	if len(bgpAdvertisements) > 0 {
+		advertised = combinedSelectors // This list also covers the Services of the L2Advertisements.
 	}
 	if len(advertised) == 0 {
 		remedy := "add one"
@@ -90,14 +90,14 @@ func (m *MetalLB) addPool(in *snapshot.IPAddressPool) error {
 	// advertisement. In a label selector, a comma means AND.
 	if !slices.Contains(advertised, "") {
 		pool.Selectors = nil
-		for _, allowed := range orAll(in.ServiceSelectors) {
+		for _, allowed := range selectorsOrMatchAll(ipPool.ServiceSelectors) {
 			for _, announced := range advertised {
 				pool.Selectors = append(pool.Selectors, Selector(strings.TrimPrefix(allowed+","+announced, ",")))
 			}
 		}
 	}
 	m.Pools = append(m.Pools, pool)
-	m.Peering.Advertisements = append(m.Peering.Advertisements, byBGP...)
+	m.Peering.Advertisements = append(m.Peering.Advertisements, bgpAdvertisements...)
 	return nil
 }
 
@@ -107,15 +107,15 @@ func selectsPool(advertisement *snapshot.Meta, s snapshot.PoolSelection, pool *s
 		(len(s.Pools)+len(s.PoolSelectors) == 0 || slices.Contains(s.Pools, pool.Name) || anyMatches(Selectors(s.PoolSelectors), pool.Labels))
 }
 
-func fromMetalLB(in *snapshot.IPAddressPool) (Pool, error) {
+func convertIPAddressPool(ipPool *snapshot.IPAddressPool) (Pool, error) {
 	pool := Pool{
-		Name: in.Name, Manual: in.Manual, AvoidBuggyIPs: in.AvoidBuggyIPs, Priority: max(0, in.Priority),
-		Namespaces: in.Namespaces, NamespaceSelectors: Selectors(in.NamespaceSelectors), Selectors: Selectors(in.ServiceSelectors),
+		Name: ipPool.Name, Manual: ipPool.Manual, AvoidBuggyIPs: ipPool.AvoidBuggyIPs, Priority: max(0, ipPool.Priority),
+		Namespaces: ipPool.Namespaces, NamespaceSelectors: Selectors(ipPool.NamespaceSelectors), Selectors: Selectors(ipPool.ServiceSelectors),
 	}
-	if len(in.Addresses) == 0 {
+	if len(ipPool.Addresses) == 0 {
 		return Pool{}, errors.New("it has no addresses: write spec.addresses")
 	}
-	for _, text := range in.Addresses {
+	for _, text := range ipPool.Addresses {
 		r, err := ParseRange(text)
 		if err != nil {
 			return Pool{}, err
@@ -126,7 +126,7 @@ func fromMetalLB(in *snapshot.IPAddressPool) (Pool, error) {
 }
 
 // selectorsOrMatchAll returns the selectors, or, if there are none, the empty selector, which matches everything.
-func orAll(selectors []string) []string {
+func selectorsOrMatchAll(selectors []string) []string {
 	if len(selectors) == 0 {
 		return []string{""}
 	}

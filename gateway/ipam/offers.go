@@ -11,13 +11,13 @@ import (
 // It does not check whether that pool has a free address.
 //
 // If the object's Namespace has not been loaded, its labels are unknown. A pool with namespace selectors is then assumed to match.
-func (in *Input) Offers(c *claim.Claim) bool {
-	a := &allocator{namespaces: map[string]map[string]string{}}
-	at, known := slices.BinarySearchFunc(in.Namespaces, snapshot.Key{Name: c.Meta.Namespace}, (*snapshot.Namespace).Compare)
-	if known {
-		a.namespaces[c.Meta.Namespace] = in.Namespaces[at].Labels
+func (in *Input) HasAutomaticPool(object *claim.Claim) bool {
+	a := &allocator{namespaceLabels: map[string]map[string]string{}}
+	index, labelsKnown := slices.BinarySearchFunc(in.Namespaces, snapshot.Key{Name: object.Meta.Namespace}, (*snapshot.Namespace).Compare)
+	if labelsKnown {
+		a.namespaceLabels[object.Meta.Namespace] = in.Namespaces[index].Labels
 	}
 	return slices.ContainsFunc(in.Pools, func(p Pool) bool {
-		return !p.Manual && (!known && len(p.NamespaceSelectors) > 0 || a.admits(&p, &request{Claim: c}) == nil)
+		return !p.Manual && (!labelsKnown && len(p.NamespaceSelectors) > 0 || a.checkPoolAccess(&p, &request{Claim: object}) == nil)
 	})
 }

@@ -57,8 +57,8 @@ func (p *Pool) Size() uint64 {
 	for _, r := range p.Ranges {
 		size += r.size()
 		if p.AvoidBuggyIPs && r.First.Is4() {
-			_, first := halves(r.First)
-			_, last := halves(r.Last)
+			_, first := toUint128(r.First)
+			_, last := toUint128(r.Last)
 			endingIn0 := last/256 - (first-1)/256
 			endingIn255 := (last+1)/256 - first/256
 			size -= endingIn0 + endingIn255
@@ -71,7 +71,7 @@ func (p *Pool) avoids(a netip.Addr) bool {
 	return p.AvoidBuggyIPs && a.Is4() && (a.As4()[3] == 0 || a.As4()[3] == 255)
 }
 
-func (p *Pool) has(family snapshot.Family) bool {
+func (p *Pool) hasFamily(family snapshot.Family) bool {
 	return slices.ContainsFunc(p.Ranges, func(r Range) bool { return snapshot.FamilyOf(r.First) == family })
 }
 
@@ -83,7 +83,7 @@ func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.A
 				continue
 			}
 			for i, size := uint64(0), r.size(); i < size; i++ {
-				if a := r.at((offset + i) % size); !p.avoids(a) && !yield(a) {
+				if a := r.addressAt((offset + i) % size); !p.avoids(a) && !yield(a) {
 					return
 				}
 			}
@@ -142,8 +142,8 @@ func (r Range) ipRange() netipx.IPRange { return model.AddressRange(r).IPRange()
 
 // size returns the number of addresses in the range, capped at 2^32.
 func (r Range) size() uint64 {
-	firstHigh, firstLow := halves(r.First)
-	lastHigh, lastLow := halves(r.Last)
+	firstHigh, firstLow := toUint128(r.First)
+	lastHigh, lastLow := toUint128(r.Last)
 	low, borrow := bits.Sub64(lastLow, firstLow, 0)
 	if lastHigh-firstHigh-borrow > 0 {
 		low = math.MaxUint64
@@ -152,8 +152,8 @@ func (r Range) size() uint64 {
 }
 
 // addressAt returns r.First + index.
-func (r Range) at(index uint64) netip.Addr {
-	high, low := halves(r.First)
+func (r Range) addressAt(index uint64) netip.Addr {
+	high, low := toUint128(r.First)
 	low, carry := bits.Add64(low, index, 0)
 	var raw [16]byte
 	binary.BigEndian.PutUint64(raw[:], high+carry)
@@ -162,7 +162,7 @@ func (r Range) at(index uint64) netip.Addr {
 }
 
 // toUint128 returns the upper and lower 64 bits of an address in its 16-byte form.
-func halves(a netip.Addr) (high, low uint64) {
+func toUint128(a netip.Addr) (high, low uint64) {
 	raw := a.As16()
 	return binary.BigEndian.Uint64(raw[:]), binary.BigEndian.Uint64(raw[8:])
 }
@@ -180,7 +180,7 @@ func Selectors(texts []string) []Selector {
 }
 
 // Validate returns an error if the selector cannot be parsed.
-func (s Selector) Check() error {
+func (s Selector) Validate() error {
 	if _, err := labels.Parse(string(s)); err != nil {
 		return fmt.Errorf(`%q is not a label selector: write one such as "tier=public" or "env in (test,stage),!legacy"`, s)
 	}

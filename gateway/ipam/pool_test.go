@@ -11,7 +11,7 @@ import (
 
 // The table maps the input to a part of the expected result: either "RANGE has SIZE", or an error message.
 // The sizes exclude IPv4 addresses that end in .0 or .255, because the pool sets AvoidBuggyIPs.
-func TestRanges(t *testing.T) {
+func TestParseRangeAndPoolSize(t *testing.T) {
 	for text, want := range map[string]string{
 		"192.0.2.7":             "192.0.2.7/32 has 1",
 		"192.0.2.7/24":          "192.0.2.0/24 has 254",
@@ -28,19 +28,19 @@ func TestRanges(t *testing.T) {
 		"::ffff:192.0.2.1":      "cannot share",
 	} {
 		r, err := ParseRange(text)
-		got, p := fmt.Sprint(err), Pool{Ranges: []Range{r}, AvoidBuggyIPs: true}
+		got, pool := fmt.Sprint(err), Pool{Ranges: []Range{r}, AvoidBuggyIPs: true}
 		if err == nil {
-			got = fmt.Sprintf("%s has %d", r, p.Size())
+			got = fmt.Sprintf("%s has %d", r, pool.Size())
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("%q: got %q, want %q", text, got, want)
 		}
-		if err != nil || p.Size() > 1000 {
+		if err != nil || pool.Size() > 1000 {
 			continue
 		}
 		// Iterating from an arbitrary offset must wrap around and yield the whole pool.
-		all := slices.Collect(p.addresses(snapshot.FamilyOf(r.First), 77))
-		if uint64(len(all)) != p.Size() || len(slices.DeleteFunc(all, p.Contains)) > 0 {
+		all := slices.Collect(pool.addresses(snapshot.FamilyOf(r.First), 77))
+		if uint64(len(all)) != pool.Size() || len(slices.DeleteFunc(all, pool.Contains)) > 0 {
 			t.Errorf("%q: the iterator does not yield the addresses of the pool", text)
 		}
 	}

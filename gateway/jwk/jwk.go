@@ -52,32 +52,32 @@ func (secret) String() string     { return "[redacted]" }
 func (s secret) GoString() string { return s.String() }
 
 var (
-	errNoSet   = errors.New(`it is not a JWK Set; write {"keys": [...]}`)
-	errPrivate = errors.New("it is a private key; write only the public key")
-	errPurpose = errors.New("it is not meant for signatures")
+	errNotJWKSet        = errors.New(`it is not a JWK Set; write {"keys": [...]}`)
+	errPrivate          = errors.New("it is a private key; write only the public key")
+	errNotForSignatures = errors.New("it is not meant for signatures")
 )
 
 // FromProviderSet parses the JWK Set of an identity provider. It skips unusable keys, and fails only if no key remains.
 // It sorts the keys, because some providers return them in a different order each time.
-func Published(text []byte) ([]Key, error) {
-	members, err := membersOf(text)
+func FromProviderSet(text []byte) ([]Key, error) {
+	members, err := splitKeySet(text)
 	if err != nil {
 		return nil, errors.New("it is not a JWK Set")
 	}
 	var keys []Key
-	why := errors.New("it has no keys")
+	lastErr := errors.New("it has no keys")
 	for i, member := range members {
-		switch key, err := parse(member); {
+		switch key, err := parseKey(member); {
 		case err != nil:
-			why = fmt.Errorf("it has no usable key: key %d: %w", i+1, err)
+			lastErr = fmt.Errorf("it has no usable key: key %d: %w", i+1, err)
 		case key.K != "":
-			why = errors.New("it has no usable key: anybody could sign with a published HMAC secret")
+			lastErr = errors.New("it has no usable key: anybody could sign with a published HMAC secret")
 		case len(keys) < MaxKeys:
 			keys = append(keys, key)
 		}
 	}
 	if keys == nil {
-		return nil, why
+		return nil, lastErr
 	}
 	slices.SortStableFunc(keys, func(a, b Key) int { return strings.Compare(a.ID+a.N+a.X, b.ID+b.N+b.X) })
 	return keys, nil
@@ -85,13 +85,13 @@ func Published(text []byte) ([]Key, error) {
 
 // FromSet parses a JWK Set that a user has written. It skips keys that are not meant for signatures, and fails on any other unusable key.
 func FromSet(text []byte) ([]Key, error) {
-	members, err := membersOf(text)
+	members, err := splitKeySet(text)
 	var keys []Key
 	for i, member := range members {
-		switch key, err := parse(member); {
+		switch key, err := parseKey(member); {
 		case err == nil:
 			keys = append(keys, key)
-		case !errors.Is(err, errPurpose):
+		case !errors.Is(err, errNotForSignatures):
 			return nil, fmt.Errorf("key %d: %w", i+1, err)
 		}
 	}
@@ -106,7 +106,7 @@ func FromPEM(text []byte) ([]Key, error) {
 		if err != nil {
 			return nil, err
 		}
-		key, err := convert(jose.JSONWebKey{Key: public})
+		key, err := validateAndConvert(jose.JSONWebKey{Key: public})
 		if err != nil {
 			return nil, err
 		}
@@ -119,42 +119,42 @@ func FromPEM(text []byte) ([]Key, error) {
 }
 
 // FromSecret returns the HMAC key for a shared secret.
-func FromSecret(value []byte) (Key, error) { return convert(jose.JSONWebKey{Key: value}) }
+func FromSecret(value []byte) (Key, error) { return validateAndConvert(jose.JSONWebKey{Key: value}) }
 
-func membersOf(text []byte) ([]json.RawMessage, error) {
+func splitKeySet(text []byte) ([]json.RawMessage, error) {
 	var set struct{ Keys []json.RawMessage }
 	if json.Unmarshal(text, &set) != nil || set.Keys == nil {
-		return nil, errNoSet
+		return nil, errNotJWKSet
 	}
 	return set.Keys, nil
 }
 
 // parseKey parses and validates one JWK. It replaces the errors of the libraries, because they may quote a secret.
-func parse(member json.RawMessage) (Key, error) {
+func parseKey(member json.RawMessage) (Key, error) {
 	// Drop the certificate members (x5c, x5t). They are not needed, and go-jose rejects the malformed x5t that some providers send.
-	var m struct {
+	var fields struct {
 		Key
 		Use        string   `json:"use"`
 		Operations []string `json:"key_ops"`
 		Private    string   `json:"d"`
 	}
 	switch {
-	case json.Unmarshal(member, &m) != nil:
+	case json.Unmarshal(member, &fields) != nil:
 		return Key{}, errors.New("it is not a JWK")
-	case m.Use != "" && m.Use != "sig", m.Operations != nil && !slices.Contains(m.Operations, "verify"):
-		return Key{}, errPurpose
-	case m.Private != "":
+	case fields.Use != "" && fields.Use != "sig", fields.Operations != nil && !slices.Contains(fields.Operations, "verify"):
+		return Key{}, errNotForSignatures
+	case fields.Private != "":
 		return Key{}, errPrivate
 	}
 	// Tolerate base64 padding, although a JWK should not have any.
-	for _, number := range []*string{&m.N, &m.E, &m.X, &m.Y} {
+	for _, number := range []*string{&fields.N, &fields.E, &fields.X, &fields.Y} {
 		*number = strings.TrimRight(*number, "=")
 	}
 	var jwk jose.JSONWebKey
-	if text, err := json.Marshal(m.Key); err != nil || jwk.UnmarshalJSON(text) != nil {
+	if text, err := json.Marshal(fields.Key); err != nil || jwk.UnmarshalJSON(text) != nil {
 		return Key{}, errors.New("it is not a valid JWK of type RSA, EC, OKP or oct")
 	}
-	return convert(jwk)
+	return validateAndConvert(jwk)
 }
 
 func publicKeyOf(block *pem.Block) (public any, err error) {
@@ -177,7 +177,7 @@ func publicKeyOf(block *pem.Block) (public any, err error) {
 	return public, nil
 }
 
-func convert(jwk jose.JSONWebKey) (key Key, err error) {
+func validateAndConvert(jwk jose.JSONWebKey) (key Key, err error) {
 	algorithms, err := algorithmsOf(jwk.Key)
 	switch {
 	case err != nil:

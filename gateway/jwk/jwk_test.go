@@ -30,10 +30,10 @@ func rsaKey(bits uint) *rsa.PublicKey {
 	return &rsa.PublicKey{N: new(big.Int).SetBit(big.NewInt(1), int(bits-1), 1), E: 65537}
 }
 
-func set(keys ...any) []byte { return must(json.Marshal(map[string]any{"keys": keys})) }
+func jwkSet(keys ...any) []byte { return must(json.Marshal(map[string]any{"keys": keys})) }
 
 // describeKeys formats each key as its ID, a colon, its type and its curve, for example "b:ECP-384".
-func names(keys []Key) (all []string) {
+func describeKeys(keys []Key) (all []string) {
 	for _, k := range keys {
 		all = append(all, k.ID+":"+k.Type+k.Curve)
 	}
@@ -42,61 +42,61 @@ func names(keys []Key) (all []string) {
 
 // Only the keys a, b and c are usable, and they must be returned in sorted order. Key a has two flaws that must be tolerated: base64
 // padding and a malformed x5t.
-func TestPublishedLeavesOutWhatCannotBeUsed(t *testing.T) {
-	curve := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
+func TestProviderSetSkipsUnusableKeys(t *testing.T) {
+	ecKey := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
 	padded := map[string]any{"kty": "OKP", "crv": "Ed25519", "kid": "a", "x": strings.Repeat("Zm9v", 10) + "Zm8=", "x5t": "not a hash"}
-	keys, err := Published(set(
-		jose.JSONWebKey{KeyID: "c", Key: rsaKey(2048), Algorithm: "PS256"}, jose.JSONWebKey{KeyID: "b", Key: curve.Public(), Use: "sig"}, padded,
+	keys, err := FromProviderSet(jwkSet(
+		jose.JSONWebKey{KeyID: "c", Key: rsaKey(2048), Algorithm: "PS256"}, jose.JSONWebKey{KeyID: "b", Key: ecKey.Public(), Use: "sig"}, padded,
 		jose.JSONWebKey{KeyID: "short", Key: rsaKey(1024)}, jose.JSONWebKey{KeyID: "encrypts", Key: rsaKey(2048), Use: "enc"},
-		jose.JSONWebKey{KeyID: "confused", Key: rsaKey(2048), Algorithm: "HS256"}, jose.JSONWebKey{KeyID: "private", Key: curve},
+		jose.JSONWebKey{KeyID: "confused", Key: rsaKey(2048), Algorithm: "HS256"}, jose.JSONWebKey{KeyID: "private", Key: ecKey},
 		jose.JSONWebKey{KeyID: "secret", Key: make([]byte, 32)}, map[string]any{"kty": "future"}, 7, nil,
 	))
-	if want := []string{"a:OKPEd25519", "b:ECP-384", "c:RSA"}; err != nil || !slices.Equal(names(keys), want) {
-		t.Errorf("got %q, %v; want %q", names(keys), err, want)
+	if want := []string{"a:OKPEd25519", "b:ECP-384", "c:RSA"}; err != nil || !slices.Equal(describeKeys(keys), want) {
+		t.Errorf("got %q, %v; want %q", describeKeys(keys), err, want)
 	}
-	if keys, _ := Published(set(slices.Repeat([]any{padded}, 100)...)); len(keys) != MaxKeys {
+	if keys, _ := FromProviderSet(jwkSet(slices.Repeat([]any{padded}, 100)...)); len(keys) != MaxKeys {
 		t.Errorf("%d of 100 keys are kept", len(keys))
 	}
 }
 
-func TestPEM(t *testing.T) {
+func TestFromPEMReadsPublicKeysAndCertificates(t *testing.T) {
 	public, private, _ := ed25519.GenerateKey(nil)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
 	keys, err := FromPEM(slices.Concat(
-		block("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(rsaKey(2048)))), block("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(rsaKey(4096))),
-		block("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, template, template, public, private))),
+		pemBlock("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(rsaKey(2048)))), pemBlock("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(rsaKey(4096))),
+		pemBlock("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, template, template, public, private))),
 	))
-	if want := []string{":RSA", ":RSA", ":OKPEd25519"}; err != nil || !slices.Equal(names(keys), want) {
-		t.Errorf("got %q, %v; want %q", names(keys), err, want)
+	if want := []string{":RSA", ":RSA", ":OKPEd25519"}; err != nil || !slices.Equal(describeKeys(keys), want) {
+		t.Errorf("got %q, %v; want %q", describeKeys(keys), err, want)
 	}
 }
 
-func block(kind string, der []byte) []byte {
+func pemBlock(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
 // The key of each case is a part of the expected error message.
-func TestRefusals(t *testing.T) {
+func TestInvalidKeysAreRejected(t *testing.T) {
 	fromSecret := func(value []byte) ([]Key, error) {
 		_, err := FromSecret(value)
 		return nil, err
 	}
-	small := must(ecdsa.GenerateKey(elliptic.P224(), rand.Reader)).Public()
+	p224Key := must(ecdsa.GenerateKey(elliptic.P224(), rand.Reader)).Public()
 	for want, c := range map[string]struct {
 		read func([]byte) ([]Key, error)
 		text []byte
 	}{
-		"not a JWK Set":           {Published, []byte("<html>")},
-		"it has no keys":          {Published, []byte(`{"keys": []}`)},
-		"published HMAC secret":   {Published, set(jose.JSONWebKey{Key: make([]byte, 32)})},
-		"key 2: it has 1024 bits": {FromSet, set(jose.JSONWebKey{Key: rsaKey(2048)}, jose.JSONWebKey{Key: rsaKey(1024)})},
-		"its alg does not fit":    {FromSet, set(jose.JSONWebKey{Key: rsaKey(2048), Algorithm: "none"})},
+		"not a JWK Set":           {FromProviderSet, []byte("<html>")},
+		"it has no keys":          {FromProviderSet, []byte(`{"keys": []}`)},
+		"published HMAC secret":   {FromProviderSet, jwkSet(jose.JSONWebKey{Key: make([]byte, 32)})},
+		"key 2: it has 1024 bits": {FromSet, jwkSet(jose.JSONWebKey{Key: rsaKey(2048)}, jose.JSONWebKey{Key: rsaKey(1024)})},
+		"its alg does not fit":    {FromSet, jwkSet(jose.JSONWebKey{Key: rsaKey(2048), Algorithm: "none"})},
 		`write {"keys"`:           {FromSet, []byte(`{"kty": "RSA"}`)},
-		"it is a private key":     {FromPEM, block("PRIVATE KEY", nil)},
+		"it is a private key":     {FromPEM, pemBlock("PRIVATE KEY", nil)},
 		"it is not PEM":           {FromPEM, []byte("secret")},
-		"type is not supported":   {FromPEM, block("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(small)))},
+		"type is not supported":   {FromPEM, pemBlock("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(p224Key)))},
 		"it has 6 bytes":          {fromSecret, []byte("secret")},
-		"it is PEM":               {fromSecret, block("PUBLIC KEY", make([]byte, 40))},
+		"it is PEM":               {fromSecret, pemBlock("PUBLIC KEY", make([]byte, 40))},
 	} {
 		if _, err := c.read(c.text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

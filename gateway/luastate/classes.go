@@ -43,11 +43,11 @@ func readClasses(ports fields) model.Classes {
 }
 
 // describeClasses appends a human-readable description of the classes to settings.
-func describeClasses(w filter.Settings, ports fields) filter.Settings {
+func describeClasses(settings filter.Settings, ports fields) filter.Settings {
 	for _, f := range read[[]fields](ports, fieldClasses) {
 		class := " of class " + read[string](f, fieldName)
-		w = w.Add("addresses"+class, strings.Join(read[[]string](f, fieldAddresses), ", "), "").
+		settings = settings.Add("addresses"+class, strings.Join(read[[]string](f, fieldAddresses), ", "), "").
 			Add("defaultCertificate"+class, read[string](f, fieldDefaultCertificate), "")
 	}
-	return w
+	return settings
 }

@@ -14,11 +14,11 @@ import (
 const clientsPointer = "setting/" + model.ClientsPrefix
 
 // ClientsName returns the name by which routes and filters reference an allow-list, or "" for an empty ID.
-func ClientsName(id model.ClientsID) string {
+func ClientsName(id model.IPAllowListID) string {
 	return filter.Either(id == "", "", id.Name())
 }
 
-func clientsBefore(a, b *model.Clients) bool { return a.ID < b.ID }
+func clientsBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
 
 // clientsObject encodes an allow-list as the ascending bounds of its ranges. Each range contributes its first address and the
 // address after its end. IPv4 bounds are numbers, and IPv6 bounds are hexadecimal. For 10.0.0.0/8 and 2001:db8::/32, the result is:
@@ -26,28 +26,28 @@ func clientsBefore(a, b *model.Clients) bool { return a.ID < b.ID }
 //	{"ipv4": [167772160, 184549376], "ipv6": ["20010db8", "20010db9"]}
 //
 // An address is allowed if an odd number of its family's bounds is less than or equal to it.
-func clientsObject(c *model.Clients) *Object {
+func clientsObject(c *model.IPAllowList) *Object {
 	var j jsonWriter
 	j.clients(c)
 	return newObject(clientsPointer+string(c.ID), j.buf)
 }
 
-func (j *jsonWriter) clients(c *model.Clients) {
+func (j *jsonWriter) clients(c *model.IPAllowList) {
 	j.object(func() {
 		j.field(fieldIPv4).array(2*len(c.IPv4), func(i int) {
 			r := c.IPv4[i/2]
 			if i%2 == 0 {
-				j.number(numberOf(r.First))
+				j.number(ipv4ToNumber(r.First))
 			} else {
-				j.number(numberOf(r.Last) + 1)
+				j.number(ipv4ToNumber(r.Last) + 1)
 			}
 		})
-		bounds := boundsOf(c.IPv6)
+		bounds := ipv6Bounds(c.IPv6)
 		j.field(fieldIPv6).array(len(bounds), func(i int) { j.text(bounds[i]) })
 	})
 }
 
-func numberOf(a netip.Addr) int64 {
+func ipv4ToNumber(a netip.Addr) int64 {
 	n := int64(0)
 	for _, b := range a.AsSlice() {
 		n = n<<8 | int64(b)
@@ -56,18 +56,18 @@ func numberOf(a netip.Addr) int64 {
 }
 
 // ipv6Bounds returns the bounds of the ranges. A range that ends at the highest address has no upper bound.
-func boundsOf(ranges []model.AddressRange) []string {
+func ipv6Bounds(ranges []model.AddressRange) []string {
 	var bounds []string
 	for _, r := range ranges {
-		bounds = append(bounds, digits(r.First))
-		if behind := r.Last.Next(); behind.IsValid() {
-			bounds = append(bounds, digits(behind))
+		bounds = append(bounds, trimmedHex(r.First))
+		if afterLast := r.Last.Next(); afterLast.IsValid() {
+			bounds = append(bounds, trimmedHex(afterLast))
 		}
 	}
 	return bounds
 }
 
 // trimmedHex returns the address in hexadecimal, without trailing zero bytes.
-func digits(a netip.Addr) string {
+func trimmedHex(a netip.Addr) string {
 	return hex.EncodeToString([]byte(strings.TrimRight(string(a.AsSlice()), "\x00")))
 }

@@ -24,19 +24,19 @@ func encodeClosings(j *jsonWriter, closings []model.Closing) {
 	if len(closings) == 0 {
 		return
 	}
-	match := func(m model.Match) {
+	encodeMatch := func(m model.Match) {
 		encodePath(j, m.Path)
 		encodeConditions(j, m.When)
 	}
 	j.field(fieldClosings).array(len(closings), func(i int) {
 		c := &closings[i]
 		j.object(func() {
-			match(c.Match)
+			encodeMatch(c.Match)
 			j.nonEmpty(fieldClosingHost, string(c.Host))
 			if c.Port != 0 {
 				j.field(fieldClosingPort).number(int64(c.Port))
 			}
-			j.field(fieldClosingExcept).array(len(c.Except), func(k int) { j.object(func() { match(c.Except[k]) }) })
+			j.field(fieldClosingExcept).array(len(c.Except), func(k int) { j.object(func() { encodeMatch(c.Except[k]) }) })
 			encodeSource(j, c.For)
 		})
 	})
@@ -50,8 +50,8 @@ func describeClosings(route fields) filter.Settings {
 		for _, except := range read[[]fields](f, fieldClosingExcept) {
 			c.Except = append(c.Except, readMatch(except))
 		}
-		by := read[[]string](f, fieldSource) // kind, namespace, name
-		texts = append(texts, fmt.Sprintf("%s (protected by %s %s/%s)", &c, at(by, 0), at(by, 1), at(by, 2)))
+		source := read[[]string](f, fieldSource) // kind, namespace, name
+		texts = append(texts, fmt.Sprintf("%s (protected by %s %s/%s)", &c, elementAt(source, 0), elementAt(source, 1), elementAt(source, 2)))
 	}
 	return filter.Settings{}.Add("answers 503 for", strings.Join(texts, "; "), "")
 }

@@ -36,18 +36,18 @@ func encodeShare(j *jsonWriter, share model.ClusterShare, peers []model.Peer) {
 		j.field(fieldName).text(share.Name)
 		j.positive(fieldWeight, int64(share.Weight))
 		if share.Standby {
-			j.yes(fieldStandby)
+			j.trueField(fieldStandby)
 		}
 		j.field(fieldPeers).addresses(peers)
 	})
 }
 
 // testClients returns the allow-list for the setting clusterTestNetworks.
-func testClients(c *model.Clusters) *model.Clients {
-	if clients := model.NewClients(c.TestNetworks, nil); clients != nil {
+func testClients(c *model.Clusters) *model.IPAllowList {
+	if clients := model.NewIPAllowList(c.TestNetworks, nil); clients != nil {
 		return clients
 	}
-	return &model.Clients{ // the networks cover every address
+	return &model.IPAllowList{ // the networks cover every address
 		IPv4: []model.AddressRange{model.RangeOf(netip.PrefixFrom(netip.IPv4Unspecified(), 0))},
 		IPv6: []model.AddressRange{model.RangeOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0))},
 	}

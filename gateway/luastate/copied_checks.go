@@ -39,15 +39,15 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 
 	routes = WithChecksInlined(routes)
 	var total int64
-	paths, rests := RouteSizes(&model.Host{Routes: routes}, defaultProfile)
+	pathSizes, routeSizes := RouteSizes(&model.Host{Routes: routes}, defaultProfile)
 	for i := range routes {
-		total += paths[i] + rests[i]
+		total += pathSizes[i] + routeSizes[i]
 	}
 	largestBody := total
 	if h.Listener != "" { // a Gateway's host is split into pages, so only its largest rule must fit into one
-		largestBody = largestRule(routes, rests)
+		largestBody = largestRule(routes, routeSizes)
 	}
-	if total > c.free || largestBody > HostRoom {
+	if total > c.free || largestBody > MaxHostRouteBytes {
 		return h
 	}
 	c.free -= total
@@ -63,11 +63,11 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 
 // largestRule returns an upper bound for the size of one rule. A rule has one route (variant) per weighted backend.
 func largestRule(routes []*model.Route, sizes []int64) int64 {
-	mostVariants := 1
+	maxVariants := 1
 	for i := range routes {
-		mostVariants = max(mostVariants, variantCount(routes[i:]))
+		maxVariants = max(maxVariants, variantCount(routes[i:]))
 	}
-	return int64(mostVariants) * slices.Max(sizes)
+	return int64(maxVariants) * slices.Max(sizes)
 }
 
 func hasStoredChecks(filters []model.Filter) bool {

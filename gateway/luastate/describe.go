@@ -32,26 +32,26 @@ type References struct {
 
 // Describe turns an object that was encoded for nginx into human-readable settings, with secrets redacted.
 // pointer is the object's key, such as "host/shop.example", and body is its JSON. The result is nil if the body cannot be parsed.
-func Describe(pointer string, body []byte, o References) []Part {
-	var f fields
-	if json.Unmarshal(body, &f) != nil || f == nil {
+func Describe(pointer string, body []byte, refs References) []Part {
+	var object fields
+	if json.Unmarshal(body, &object) != nil || object == nil {
 		return nil
 	}
 	switch kind, _, _ := strings.Cut(pointer, "/"); {
-	case kind == "host" && (f[fieldRuleList] != nil || f[fieldPages] != nil):
-		return describeRuleHost(f, o)
+	case kind == "host" && (object[fieldRuleList] != nil || object[fieldPages] != nil):
+		return describeRuleHost(object, refs)
 	case kind == "host":
-		return describeHost(f, o)
+		return describeHost(object, refs)
 	case kind == "upstream":
-		return describeUpstream(f)
+		return describeUpstream(object)
 	case kind == "cert":
-		return []Part{{Settings: describeCertificate(f)}}
+		return []Part{{Settings: describeCertificate(object)}}
 	case kind == "sni":
-		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](f, fieldCertificate), "")}}
+		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](object, fieldCertificate), "")}}
 	case strings.HasPrefix(pointer, clientsPointer):
-		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), f, "addresses", "all addresses but")}}
-	case sharedAt(pointer) != nil:
-		value := readAs(sharedAt(pointer).Zero, body)
+		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), object, "addresses", "all addresses but")}}
+	case sharedTypeAt(pointer) != nil:
+		value := decodeAs(sharedTypeAt(pointer).Zero, body)
 		settings := value.Describe()
 		for _, origin := range filter.Origins(value) {
 			settings = settings.Add("except of "+origin.Policy, origin.Exceptions(), "")
@@ -59,9 +59,9 @@ func Describe(pointer string, body []byte, o References) []Part {
 		}
 		return []Part{{Settings: settings}}
 	case pointer == settingsPointer:
-		return []Part{{Settings: describeSettings(f)}}
+		return []Part{{Settings: describeSettings(object)}}
 	}
-	return describeGateways(pointer, f)
+	return describeGateways(pointer, object)
 }
 
 func timeText(d time.Duration) string { return filter.Milliseconds(d.Milliseconds()) }

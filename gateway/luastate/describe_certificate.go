@@ -16,32 +16,32 @@ const shownDigits = 16
 
 // describeCertificate turns an encoded certificate into human-readable settings. The private key is added as a secret,
 // so that a comparison reveals only whether it has changed.
-func describeCertificate(f fields) filter.Settings {
-	var w filter.Settings
+func describeCertificate(object fields) filter.Settings {
+	var settings filter.Settings
 	var fingerprints []string
-	for rest := []byte(read[string](f, fieldChain)); ; {
+	for rest := []byte(read[string](object, fieldChain)); ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
 			break
 		}
 		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil && fingerprints == nil {
-			w = w.Add("names", strings.Join(leaf.DNSNames, ", "), "")
-			w = w.Add("valid until", leaf.NotAfter.UTC().Format(time.RFC3339), "")
-			w = w.Add("serial number", leaf.SerialNumber.Text(16), "")
+			settings = settings.Add("names", strings.Join(leaf.DNSNames, ", "), "")
+			settings = settings.Add("valid until", leaf.NotAfter.UTC().Format(time.RFC3339), "")
+			settings = settings.Add("serial number", leaf.SerialNumber.Text(16), "")
 		}
 		sum := sha256.Sum256(block.Bytes)
 		fingerprints = append(fingerprints, hex.EncodeToString(sum[:])[:shownDigits]+"…")
 	}
-	return w.Add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").Secret("private key", read[string](f, fieldKey))
+	return settings.Add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").Secret("private key", read[string](object, fieldKey))
 }
 
 // describeSettings turns the encoded global settings into human-readable settings, named after the keys of headgate.yaml.
-func describeSettings(f fields) filter.Settings {
-	w := filter.Settings{}.Add("publish.httpsPort", filter.Number(read[int64](f, fieldRedirectPort), "443"), "443")
-	w = describeGlobalRules(w, f)
-	w = w.Add("noTLSRedirectLocations", strings.Join(read[[]string](f, fieldNoTLSRedirect), " "), "")
-	for _, name := range read[[]string](f, fieldLoginHosts) {
-		w = w.Add("login cookies on "+filter.Either(name == "", "all hosts", name), "withheld from backends", "")
+func describeSettings(object fields) filter.Settings {
+	settings := filter.Settings{}.Add("publish.httpsPort", filter.Number(read[int64](object, fieldRedirectPort), "443"), "443")
+	settings = describeGlobalRules(settings, object)
+	settings = settings.Add("noTLSRedirectLocations", strings.Join(read[[]string](object, fieldNoTLSRedirect), " "), "")
+	for _, name := range read[[]string](object, fieldLoginHosts) {
+		settings = settings.Add("login cookies on "+filter.Either(name == "", "all hosts", name), "withheld from backends", "")
 	}
-	return w.Add("defaultCertificate", read[string](f, fieldDefaultCertificate), "")
+	return settings.Add("defaultCertificate", read[string](object, fieldDefaultCertificate), "")
 }

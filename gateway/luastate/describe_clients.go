@@ -13,13 +13,13 @@ import (
 )
 
 // maxShownRanges limits how many ranges of an IP allow-list appear in its description.
-const mostRanges = 10
+const maxShownRanges = 10
 
 // describeClientsOfRoute describes the IP allow-list that a route references. If the list cannot be found, it shows only the name.
-func describeClientsOfRoute(name string, o References) filter.Settings {
-	if o.Clients != nil {
+func describeClientsOfRoute(name string, refs References) filter.Settings {
+	if refs.Clients != nil {
 		var f fields
-		if json.Unmarshal(o.Clients("setting/"+name), &f) == nil {
+		if json.Unmarshal(refs.Clients("setting/"+name), &f) == nil {
 			return describeClients(name, f, "allowlist-source-range", "denylist-source-range")
 		}
 	}
@@ -29,9 +29,9 @@ func describeClientsOfRoute(name string, o References) filter.Settings {
 // describeClients describes an encoded allow-list, whose bounds alternate between the first address of a range and the address after it.
 // Normally it shows the allowed ranges under allowedLabel. If the list allows both 0.0.0.0 and ::, it is really a deny-list,
 // so the gaps are shown under deniedLabel.
-func describeClients(name string, f fields, inside, outside string) filter.Settings {
-	v4 := read[[]uint64](f, fieldIPv4)
-	v6 := read[[]string](f, fieldIPv6)
+func describeClients(name string, list fields, allowedLabel, deniedLabel string) filter.Settings {
+	v4 := read[[]uint64](list, fieldIPv4)
+	v6 := read[[]string](list, fieldIPv6)
 	var bounds4, bounds6 []netip.Addr
 	for _, n := range v4 {
 		if n <= 1<<32-1 {
@@ -45,15 +45,15 @@ func describeClients(name string, f fields, inside, outside string) filter.Setti
 			bounds6 = append(bounds6, netip.AddrFrom16(whole))
 		}
 	}
-	label := inside
-	if at(bounds4, 0) == netip.IPv4Unspecified() && at(bounds6, 0) == netip.IPv6Unspecified() {
-		label = outside
+	label := allowedLabel
+	if elementAt(bounds4, 0) == netip.IPv4Unspecified() && elementAt(bounds6, 0) == netip.IPv6Unspecified() {
+		label = deniedLabel
 		bounds4 = bounds4[1:]
 		bounds6 = bounds6[1:]
 	}
 	all := append(rangeTexts(bounds4), rangeTexts(bounds6)...)
-	value := strings.Join(all[:min(len(all), mostRanges)], ",")
-	if more := len(all) - mostRanges; more > 0 {
+	value := strings.Join(all[:min(len(all), maxShownRanges)], ",")
+	if more := len(all) - maxShownRanges; more > 0 {
 		value += fmt.Sprintf(" and %d more (%s)", more, name) // the name is a hash of all of them
 	}
 	if value == "" {
@@ -66,7 +66,7 @@ func describeClients(name string, f fields, inside, outside string) filter.Setti
 func rangeTexts(bounds []netip.Addr) []string {
 	var all []string
 	for pair := range slices.Chunk(bounds, 2) {
-		first, last := pair[0], lastOf(pair[0])
+		first, last := pair[0], highestAddressOfFamily(pair[0])
 		if len(pair) == 2 {
 			last = pair[1].Prev()
 		}
@@ -75,7 +75,7 @@ func rangeTexts(bounds []netip.Addr) []string {
 	return all
 }
 
-func lastOf(a netip.Addr) netip.Addr {
+func highestAddressOfFamily(a netip.Addr) netip.Addr {
 	bytes := a.AsSlice()
 	for i := range bytes {
 		bytes[i] = 0xff
@@ -89,18 +89,18 @@ func rangeText(first, last netip.Addr) string {
 	if first == last {
 		return first.String()
 	}
-	a := first.AsSlice()
-	b := last.AsSlice()
+	firstBytes := first.AsSlice()
+	lastBytes := last.AsSlice()
 	for bits := range first.BitLen() {
 		network := netip.PrefixFrom(first, bits)
 		if network.Masked().Addr() != first {
 			continue
 		}
-		end := slices.Clone(a)
+		end := slices.Clone(firstBytes)
 		for i := bits; i < first.BitLen(); i++ {
 			end[i/8] |= 0x80 >> (i % 8)
 		}
-		if slices.Equal(end, b) {
+		if slices.Equal(end, lastBytes) {
 			return network.String()
 		}
 	}

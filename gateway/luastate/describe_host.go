@@ -13,26 +13,26 @@ import (
 
 // describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first part describes the host,
 // and each further part describes one path. Most settings are named after the annotations that set them.
-func describeHost(f fields, o References) []Part {
-	h := hostReader{routes: read[[]fields](f, fieldRoutes), known: map[int]filter.Settings{}, seen: map[string]bool{}, references: o}
-	h.parts = []Part{{Settings: filter.Settings{}.Add("Strict-Transport-Security", filter.OnOff(read[bool](f, fieldHSTS)), "off")}}
-	h.parts[0].Settings = filter.Settings(h.parts[0].Settings).Add("ssl-passthrough", strconv.FormatBool(read[bool](f, fieldPassed)), "false")
+func describeHost(object fields, refs References) []Part {
+	h := hostReader{routes: read[[]fields](object, fieldRoutes), described: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs}
+	h.parts = []Part{{Settings: filter.Settings{}.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")}}
+	h.parts[0].Settings = filter.Settings(h.parts[0].Settings).Add("ssl-passthrough", strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
 	// "elder" holds the paths that are older than the host's regexes. A regex outranks them only if its literal prefix is longer.
-	elder := read[fields](f, fieldElder)
-	for _, paths := range []fields{f, elder} {
-		h.plain("exact", read[map[string]int](paths, fieldExact))
-		h.plain("prefix", read[map[string]int](paths, fieldPrefix))
+	elder := read[fields](object, fieldElder)
+	for _, paths := range []fields{object, elder} {
+		h.addPaths("exact", read[map[string]int](paths, fieldExact))
+		h.addPaths("prefix", read[map[string]int](paths, fieldPrefix))
 	}
-	under := read[[]string](elder, fieldUnder)
-	for i, regex := range read[[][]json.RawMessage](f, fieldRegex) {
+	literalPrefixes := read[[]string](elder, fieldUnder)
+	for i, regex := range read[[][]json.RawMessage](object, fieldRegex) {
 		var pattern string
-		var n int
-		if len(regex) >= 2 && json.Unmarshal(regex[0], &pattern) == nil && json.Unmarshal(regex[1], &n) == nil {
-			h.add(Part{Name: "path regex " + pattern, Settings: filter.Settings{}.Add("goes before prefixes shorter than", at(under, i), ""), Ordered: true}, n)
+		var routeNumber int
+		if len(regex) >= 2 && json.Unmarshal(regex[0], &pattern) == nil && json.Unmarshal(regex[1], &routeNumber) == nil {
+			h.addPath(Part{Name: "path regex " + pattern, Settings: filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalPrefixes, i), ""), Ordered: true}, routeNumber)
 		}
 	}
-	if rest := read[fields](f, fieldRest); rest != nil {
-		settings := slices.DeleteFunc(describeRoute(rest, o), func(s filter.Setting) bool { return s.Name == "backend" })
+	if rest := read[fields](object, fieldRest); rest != nil {
+		settings := slices.DeleteFunc(describeRoute(rest, refs), func(s filter.Setting) bool { return s.Name == "backend" })
 		h.parts = append(h.parts, Part{Name: "other paths", Settings: settings})
 	}
 	return h.parts
@@ -41,101 +41,101 @@ func describeHost(f fields, o References) []Part {
 // hostReader collects the paths of a host.
 type hostReader struct {
 	routes     []fields
-	known      map[int]filter.Settings // cached descriptions by route number, because many paths share a route
+	described  map[int]filter.Settings // cached descriptions by route number, because many paths share a route
 	seen       map[string]bool
 	references References
 	parts      []Part
 }
 
-func (h *hostReader) plain(kind string, paths map[string]int) {
+func (h *hostReader) addPaths(kind string, paths map[string]int) {
 	for _, path := range slices.Sorted(maps.Keys(paths)) {
 		n := paths[path]
 		if path == "" {
 			path = "/"
 		}
-		h.add(Part{Name: "path " + kind + " " + path}, n)
+		h.addPath(Part{Name: "path " + kind + " " + path}, n)
 	}
 }
 
 // addPath adds a path with the settings of its route. Route numbers start at 1. As in the router, the first of two equal paths wins.
-func (h *hostReader) add(path Part, n int) {
-	if n < 1 || n > len(h.routes) || h.seen[path.Name] {
+func (h *hostReader) addPath(path Part, routeNumber int) {
+	if routeNumber < 1 || routeNumber > len(h.routes) || h.seen[path.Name] {
 		return
 	}
 	h.seen[path.Name] = true
-	settings, known := h.known[n]
+	settings, known := h.described[routeNumber]
 	if !known {
-		settings = describeRoute(h.routes[n-1], h.references)
-		h.known[n] = settings
+		settings = describeRoute(h.routes[routeNumber-1], h.references)
+		h.described[routeNumber] = settings
 	}
 	path.Settings = slices.Concat(settings, path.Settings)
 	h.parts = append(h.parts, path)
 }
 
-func describeRoute(f fields, o References) filter.Settings {
-	source := read[[]string](f, fieldSource) // kind, namespace, name, Service, port
-	closings := describeClosings(f)
+func describeRoute(object fields, refs References) filter.Settings {
+	source := read[[]string](object, fieldSource) // kind, namespace, name, Service, port
+	closings := describeClosings(object)
 	// A route with an allow-list or with filters is nested inside a wrapper object.
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
-		if inner := read[fields](f, wrapper); inner != nil {
-			f = inner
+		if inner := read[fields](object, wrapper); inner != nil {
+			object = inner
 		}
 	}
-	origin := read[string](f, fieldOrigin)
-	w := append(describeBackend(f, source), closings...)
-	if list := read[string](f, fieldClients); list != "" {
-		w = append(w, describeClientsOfRoute(list, o)...)
+	origin := read[string](object, fieldOrigin)
+	settings := append(describeBackend(object, source), closings...)
+	if list := read[string](object, fieldClients); list != "" {
+		settings = append(settings, describeClientsOfRoute(list, refs)...)
 	}
-	redirect := read[fields](f, fieldRedirect)
-	w = w.Add("redirect to https", filter.Number(read[int64](redirect, fieldStatus), "off"), "off")
-	w = w.Add("preserve-trailing-slash", strconv.FormatBool(read[bool](redirect, fieldKeepSlash)), "false")
-	w = w.Add("use-port-in-redirects", strconv.FormatBool(read[bool](redirect, fieldWithPort)), "false")
-	w = w.Add("rewrite-target", origin+rewriteTarget(read[[]any](f, fieldRewrite)), "")
-	w = w.Add("upstream-vhost", read[string](f, fieldPeerHost), "")
-	w = w.Add("session-cookie-path", or(f, fieldCookiePath, "/"), "/")
-	w = w.Add("enable-access-log", strconv.FormatBool(!read[bool](f, fieldNoLog)), "true")
-	w = append(w, describeTrace(f)...)
-	w = append(w, describePolicy(read[string](f, fieldPolicy))...)
-	if read[bool](f, fieldMustBuffer) {
-		w = w.Add("a body without buffer space", "refused", "streamed")
+	redirect := read[fields](object, fieldRedirect)
+	settings = settings.Add("redirect to https", filter.Number(read[int64](redirect, fieldStatus), "off"), "off")
+	settings = settings.Add("preserve-trailing-slash", strconv.FormatBool(read[bool](redirect, fieldKeepSlash)), "false")
+	settings = settings.Add("use-port-in-redirects", strconv.FormatBool(read[bool](redirect, fieldWithPort)), "false")
+	settings = settings.Add("rewrite-target", origin+rewriteTarget(read[[]any](object, fieldRewrite)), "")
+	settings = settings.Add("upstream-vhost", read[string](object, fieldPeerHost), "")
+	settings = settings.Add("session-cookie-path", readOr(object, fieldCookiePath, "/"), "/")
+	settings = settings.Add("enable-access-log", strconv.FormatBool(!read[bool](object, fieldNoLog)), "true")
+	settings = append(settings, describeTrace(object)...)
+	settings = append(settings, describePolicy(read[string](object, fieldPolicy))...)
+	if read[bool](object, fieldMustBuffer) {
+		settings = settings.Add("a body without buffer space", "refused", "streamed")
 	}
-	if read[bool](f, fieldFixedTimeout) {
-		w = w.Add("idle timeout of streams", "the read timeout", "1h")
+	if read[bool](object, fieldFixedTimeout) {
+		settings = settings.Add("idle timeout of streams", "the read timeout", "1h")
 	}
-	w = append(w, describeFilters(read[fields](f, fieldSteps))...)
-	profile := read[string](f, fieldProfile)
-	unset := int64(0)
+	settings = append(settings, describeFilters(read[fields](object, fieldSteps))...)
+	profile := read[string](object, fieldProfile)
+	fallbackLimit := int64(0)
 	if profile == "" {
-		unset = o.MaxBody
+		fallbackLimit = refs.MaxBody
 	}
-	w = w.Add("proxy-body-size", sizeText(or(f, fieldMaxBody, unset)), sizeText(o.DefaultBody))
-	if o.Profile != nil {
-		w = append(w, o.Profile(profile)...)
+	settings = settings.Add("proxy-body-size", sizeText(readOr(object, fieldMaxBody, fallbackLimit)), sizeText(refs.DefaultBody))
+	if refs.Profile != nil {
+		settings = append(settings, refs.Profile(profile)...)
 	}
-	return w.Add("from", fmt.Sprintf("%s %s/%s", at(source, 0), at(source, 1), at(source, 2)), "")
+	return settings.Add("from", fmt.Sprintf("%s %s/%s", elementAt(source, 0), elementAt(source, 1), elementAt(source, 2)), "")
 }
 
 // describeBackend says where requests go. The Service is listed separately only without an upstream, whose name would contain it.
-func describeBackend(f fields, source []string) filter.Settings {
-	to := read[[]string](f, fieldBackends)
-	weights := read[[]int64](f, fieldWeights)
-	for i := range to {
+func describeBackend(object fields, source []string) filter.Settings {
+	backends := read[[]string](object, fieldBackends)
+	weights := read[[]int64](object, fieldWeights)
+	for i := range backends {
 		if len(weights) > 0 {
-			to[i] += " weight " + strconv.FormatInt(at(weights, i), 10)
+			backends[i] += " weight " + strconv.FormatInt(elementAt(weights, i), 10)
 		}
 	}
-	if !read[bool](f, fieldUnavailable) && len(to) > 0 {
-		return filter.Settings{}.Add("backend", strings.Join(to, " and "), "")
+	if !read[bool](object, fieldUnavailable) && len(backends) > 0 {
+		return filter.Settings{}.Add("backend", strings.Join(backends, " and "), "")
 	}
 	value := "none (503)"
-	if read[bool](f, fieldInvalid) {
+	if read[bool](object, fieldInvalid) {
 		value = "none (500)"
 	}
-	if (f[fieldOrigin] != nil || f[fieldSteps] != nil) && !read[bool](f, fieldUnavailable) {
+	if (object[fieldOrigin] != nil || object[fieldSteps] != nil) && !read[bool](object, fieldUnavailable) {
 		value = "none (clients are redirected)"
 	}
-	service := at(source, 3)
-	if port := at(source, 4); port != "" {
+	service := elementAt(source, 3)
+	if port := elementAt(source, 4); port != "" {
 		service += " port " + port
 	}
 	return filter.Settings{}.Add("backend", value, "").Add("service", service, "")
@@ -150,15 +150,15 @@ func describePolicy(text string) filter.Settings {
 			values[i] = n
 		}
 	}
-	var w filter.Settings
+	var settings filter.Settings
 	for i, name := range []string{"proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout", "proxy-next-upstream-tries", "proxy-next-upstream-timeout"} {
 		if name == "proxy-next-upstream-tries" {
-			w = w.Add(name, strconv.FormatInt(values[i], 10), strconv.FormatInt(defaults[i], 10))
+			settings = settings.Add(name, strconv.FormatInt(values[i], 10), strconv.FormatInt(defaults[i], 10))
 		} else {
-			w = w.Add(name, filter.Milliseconds(values[i]), filter.Milliseconds(defaults[i]))
+			settings = settings.Add(name, filter.Milliseconds(values[i]), filter.Milliseconds(defaults[i]))
 		}
 	}
-	return w
+	return settings
 }
 
 // rewriteTarget writes the parts of a rewrite as the annotation has them: literals, and $1 for a capture group.

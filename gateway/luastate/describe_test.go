@@ -10,7 +10,7 @@ import (
 )
 
 // An IP list is encoded as address ranges. Its description must still look like the allow-list or deny-list that the user wrote.
-func TestDescriptionOfClients(t *testing.T) {
+func TestDescribeIPAllowList(t *testing.T) {
 	networks := func(texts ...string) []netip.Prefix {
 		list := []netip.Prefix{}
 		for _, text := range texts {
@@ -19,7 +19,7 @@ func TestDescriptionOfClients(t *testing.T) {
 		return list
 	}
 	many := []netip.Prefix{}
-	for i := range mostRanges + 3 {
+	for i := range maxShownRanges + 3 {
 		many = append(many, netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/24", i)))
 	}
 	for _, c := range []struct {
@@ -35,7 +35,7 @@ func TestDescriptionOfClients(t *testing.T) {
 		{nil, networks("255.255.255.255/32"), "all addresses but 255.255.255.255"},
 		{many, nil, "10.9.0.0/24 and 3 more (clients-"},
 	} {
-		o := clientsObject(model.NewClients(c.allow, c.deny))
+		o := clientsObject(model.NewIPAllowList(c.allow, c.deny))
 		settings := Describe(o.Pointer, o.Body, References{})[0].Settings
 		if got := settings[0].Name + " " + settings[0].Value; len(settings) != 1 || !strings.Contains(got, c.want) {
 			t.Errorf("allow %v, deny %v: got %q, want %q", c.allow, c.deny, got, c.want)
@@ -44,7 +44,7 @@ func TestDescriptionOfClients(t *testing.T) {
 }
 
 // Describe must return nil for a body that is not a JSON object, and must never reveal a private key.
-func TestDescriptionOfNothing(t *testing.T) {
+func TestDescribeMalformedBodies(t *testing.T) {
 	for _, pointer := range []string{"host/a", "upstream/a", "cert/a", "sni/a", "setting/global", "setting/clients-a", "later/a"} {
 		for _, body := range []string{"", "null", `"[redacted]"`, "[1]"} {
 			if parts := Describe(pointer, []byte(body), References{}); parts != nil {

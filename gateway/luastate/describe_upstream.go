@@ -22,40 +22,40 @@ const (
 
 // describeUpstream turns the JSON that nginx gets for an upstream (a Service port) into human-readable settings.
 // Most are named after their annotations. Settings.Add takes the name, the value and the default value.
-func describeUpstream(f fields) []Part {
-	var w filter.Settings
-	algorithm := or(f, fieldAlgorithm, string(model.RoundRobin))
+func describeUpstream(upstream fields) []Part {
+	var settings filter.Settings
+	algorithm := readOr(upstream, fieldAlgorithm, string(model.RoundRobin))
 	if algorithm == string(model.ConsistentHash) {
 		algorithm = "consistent hash"
 	}
-	w = w.Add("load-balance", algorithm, string(model.RoundRobin))
-	w = w.Add("upstream-hash-by", hashBy(read[[][]string](f, fieldHash)), "")
-	w = w.Add("upstream-hash-by-subset-size", filter.Number(read[int64](f, fieldSubset), ""), "")
-	w = w.Add("compat.ingressNginx.sameEndpoints", strconv.FormatBool(read[bool](f, fieldSame)), "false")
-	w = append(w, describeCookie(f)...)
-	w = w.Add("sessionAffinityConfig.clientIP.timeoutSeconds", filter.Number(read[int64](f, fieldClientIP), ""), "")
-	w = append(w, describeLimits(read[fields](f, fieldLimits))...)
-	w = append(w, describeEjection(read[fields](f, fieldEjection))...)
-	budget := read[fields](f, fieldBudget)
-	share := strconv.FormatInt(or[int64](budget, fieldPercent, defaultBudget), 10) + "%"
+	settings = settings.Add("load-balance", algorithm, string(model.RoundRobin))
+	settings = settings.Add("upstream-hash-by", formatHashKey(read[[][]string](upstream, fieldHash)), "")
+	settings = settings.Add("upstream-hash-by-subset-size", filter.Number(read[int64](upstream, fieldSubset), ""), "")
+	settings = settings.Add("compat.ingressNginx.sameEndpoints", strconv.FormatBool(read[bool](upstream, fieldSameEndpoints)), "false")
+	settings = append(settings, describeCookie(upstream)...)
+	settings = settings.Add("sessionAffinityConfig.clientIP.timeoutSeconds", filter.Number(read[int64](upstream, fieldClientIP), ""), "")
+	settings = append(settings, describeLimits(read[fields](upstream, fieldLimits))...)
+	settings = append(settings, describeEjection(read[fields](upstream, fieldEjection))...)
+	budget := read[fields](upstream, fieldBudget)
+	share := strconv.FormatInt(readOr[int64](budget, fieldPercent, defaultBudget), 10) + "%"
 	if read[bool](budget, fieldUnlimited) {
 		share = "off"
 	}
-	w = w.Add("headgate.io/retry-budget", share, strconv.Itoa(defaultBudget)+"%")
-	w = w.Add("retries a second that are always allowed", strconv.FormatInt(or[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
-	w = w.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](f, fieldSlowStartMs)), "0s")
-	w = w.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](f, fieldReconnectMs)))
-	w = w.Derived("endpoints in reserve", strconv.FormatBool(read[bool](f, fieldReserve)))
-	w = w.Derived("endpoints that are not pods", strconv.FormatBool(read[bool](f, fieldOutside)))
-	return slices.Concat([]Part{{Settings: w}}, describeClusters(f), describePeers(f))
+	settings = settings.Add("headgate.io/retry-budget", share, strconv.Itoa(defaultBudget)+"%")
+	settings = settings.Add("retries a second that are always allowed", strconv.FormatInt(readOr[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
+	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
+	settings = settings.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
+	settings = settings.Derived("endpoints in reserve", strconv.FormatBool(read[bool](upstream, fieldReserve)))
+	settings = settings.Derived("endpoints that are not pods", strconv.FormatBool(read[bool](upstream, fieldOutside)))
+	return slices.Concat([]Part{{Settings: settings}}, describeClusters(upstream), describePeers(upstream))
 }
 
 // formatHashKey formats the parts of a hash key in the syntax of the annotation upstream-hash-by, such as "$http_x_user".
-func hashBy(parts [][]string) string {
+func formatHashKey(parts [][]string) string {
 	var b strings.Builder
 	for _, part := range parts {
-		kind := model.HashKind(at(part, 0))
-		name := at(part, 1)
+		kind := model.HashKind(elementAt(part, 0))
+		name := elementAt(part, 1)
 		switch kind {
 		case model.HashLiteral:
 			b.WriteString(name)
@@ -74,61 +74,61 @@ func hashBy(parts [][]string) string {
 	return b.String()
 }
 
-func describeCookie(f fields) filter.Settings {
-	c := read[fields](f, fieldCookie)
-	if c == nil {
+func describeCookie(upstream fields) filter.Settings {
+	cookie := read[fields](upstream, fieldCookie)
+	if cookie == nil {
 		return filter.Settings{}.Add("affinity", "", "")
 	}
-	w := filter.Settings{}.Add("affinity", "cookie", "")
+	settings := filter.Settings{}.Add("affinity", "cookie", "")
 	mode := "balanced"
-	if read[bool](c, fieldPersistent) {
+	if read[bool](cookie, fieldPersistent) {
 		mode = "persistent"
 	}
-	w = w.Add("affinity-mode", mode, "balanced")
-	w = w.Add("session-cookie-name", or(c, fieldName, "INGRESSCOOKIE"), "INGRESSCOOKIE")
-	w = w.Secret("key of the session cookie", read[string](c, fieldKey))
-	w = w.Add("session-cookie-path", read[string](c, fieldPath), "")
-	w = w.Add("session-cookie-domain", read[string](c, fieldDomain), "")
-	w = w.Add("session-cookie-expires", filter.Number(read[int64](c, fieldExpires), ""), "")
-	w = w.Add("session-cookie-max-age", filter.Number(read[int64](c, fieldMaxAge), ""), "")
-	w = w.Add("session-cookie-samesite", read[string](c, fieldSameSite), "")
-	w = w.Add("session-cookie-conditional-samesite-none", strconv.FormatBool(read[bool](c, fieldConditionalNone)), "false")
+	settings = settings.Add("affinity-mode", mode, "balanced")
+	settings = settings.Add("session-cookie-name", readOr(cookie, fieldName, "INGRESSCOOKIE"), "INGRESSCOOKIE")
+	settings = settings.Secret("key of the session cookie", read[string](cookie, fieldKey))
+	settings = settings.Add("session-cookie-path", read[string](cookie, fieldPath), "")
+	settings = settings.Add("session-cookie-domain", read[string](cookie, fieldDomain), "")
+	settings = settings.Add("session-cookie-expires", filter.Number(read[int64](cookie, fieldExpires), ""), "")
+	settings = settings.Add("session-cookie-max-age", filter.Number(read[int64](cookie, fieldMaxAge), ""), "")
+	settings = settings.Add("session-cookie-samesite", read[string](cookie, fieldSameSite), "")
+	settings = settings.Add("session-cookie-conditional-samesite-none", strconv.FormatBool(read[bool](cookie, fieldConditionalNone)), "false")
 	secure := ""
-	if _, said := c[fieldSecure]; said {
-		secure = strconv.FormatBool(read[bool](c, fieldSecure))
+	if _, isSet := cookie[fieldSecure]; isSet {
+		secure = strconv.FormatBool(read[bool](cookie, fieldSecure))
 	}
-	w = w.Add("session-cookie-secure", secure, "")
-	w = w.Add("mark of the canary in the cookie", read[string](c, fieldMark), "")
-	w = w.Add("port of the backend in cookies of ingress-nginx", read[string](c, fieldBackendPort), "")
-	return w.Add("session-cookie-change-on-failure", strconv.FormatBool(read[bool](c, fieldChangeOnFailure)), "false")
+	settings = settings.Add("session-cookie-secure", secure, "")
+	settings = settings.Add("mark of the canary in the cookie", read[string](cookie, fieldMark), "")
+	settings = settings.Add("port of the backend in cookies of ingress-nginx", read[string](cookie, fieldBackendPort), "")
+	return settings.Add("session-cookie-change-on-failure", strconv.FormatBool(read[bool](cookie, fieldChangeOnFailure)), "false")
 }
 
-func describeLimits(l fields) filter.Settings {
-	w := filter.Settings{}.Add("headgate.io/max-requests-per-peer", filter.Number(read[int64](l, fieldPeer), ""), "")
-	w = w.Add("headgate.io/queue", filter.Number(read[int64](l, fieldQueue), "0"), "0")
-	w = w.Add("headgate.io/queue-timeout", filter.Milliseconds(or(l, fieldQueueMs, defaultQueue.Milliseconds())), timeText(defaultQueue))
-	return w.Add("headgate.io/max-requests", filter.Number(read[int64](l, fieldRequests), ""), "")
+func describeLimits(limits fields) filter.Settings {
+	settings := filter.Settings{}.Add("headgate.io/max-requests-per-peer", filter.Number(read[int64](limits, fieldPeer), ""), "")
+	settings = settings.Add("headgate.io/queue", filter.Number(read[int64](limits, fieldQueue), "0"), "0")
+	settings = settings.Add("headgate.io/queue-timeout", filter.Milliseconds(readOr(limits, fieldQueueMs, defaultQueue.Milliseconds())), timeText(defaultQueue))
+	return settings.Add("headgate.io/max-requests", filter.Number(read[int64](limits, fieldRequests), ""), "")
 }
 
-func describeEjection(e fields) filter.Settings {
-	w := filter.Settings{}.Add("headgate.io/eject", filter.OnOff(!read[bool](e, fieldOff)), "on")
-	w = w.Add("headgate.io/eject-failures", strconv.FormatInt(or[int64](e, fieldFailures, defaultEjectFailures), 10), strconv.Itoa(defaultEjectFailures))
-	w = w.Add("headgate.io/eject-time", filter.Milliseconds(or(e, fieldBaseMs, defaultEjectBase.Milliseconds())), timeText(defaultEjectBase))
-	w = w.Add("headgate.io/eject-max-time", filter.Milliseconds(or(e, fieldMaxMs, defaultEjectMax.Milliseconds())), timeText(defaultEjectMax))
+func describeEjection(ejection fields) filter.Settings {
+	settings := filter.Settings{}.Add("headgate.io/eject", filter.OnOff(!read[bool](ejection, fieldOff)), "on")
+	settings = settings.Add("headgate.io/eject-failures", strconv.FormatInt(readOr[int64](ejection, fieldFailures, defaultEjectFailures), 10), strconv.Itoa(defaultEjectFailures))
+	settings = settings.Add("headgate.io/eject-time", filter.Milliseconds(readOr(ejection, fieldBaseMs, defaultEjectBase.Milliseconds())), timeText(defaultEjectBase))
+	settings = settings.Add("headgate.io/eject-max-time", filter.Milliseconds(readOr(ejection, fieldMaxMs, defaultEjectMax.Milliseconds())), timeText(defaultEjectMax))
 	var statuses []string
-	for _, status := range read[[]int](e, fieldStatuses) {
+	for _, status := range read[[]int](ejection, fieldStatuses) {
 		statuses = append(statuses, strconv.Itoa(status))
 	}
-	return w.Add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
+	return settings.Add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
 }
 
-func describePeers(f fields) []Part {
-	ready := read[[]string](f, fieldPeers)
-	draining := read[[]string](f, fieldDraining)
-	down := read[[]string](f, fieldDown)
-	weights := read[[]int64](f, fieldWeights)
-	pods := read[[]string](f, fieldPods)
-	clusters, clusterOf := readClusters(f)
+func describePeers(upstream fields) []Part {
+	ready := read[[]string](upstream, fieldPeers)
+	draining := read[[]string](upstream, fieldDraining)
+	down := read[[]string](upstream, fieldDown)
+	weights := read[[]int64](upstream, fieldWeights)
+	pods := read[[]string](upstream, fieldPods)
+	clusters, clusterOf := readClusters(upstream)
 	var parts []Part
 	for i, address := range append(ready, draining...) {
 		weight := int64(1)

@@ -31,8 +31,8 @@ func (o *Object) dictBytes() int64 {
 	return PointerBytes(o.Pointer) + BodyBytes(len(o.Body))
 }
 
-func entryBytes(key, value int) int64 {
-	n := entryHeaderBytes + key + value
+func entryBytes(keyLength, valueLength int) int64 {
+	n := entryHeaderBytes + keyLength + valueLength
 	if n > slabLargestBytes {
 		return int64((n + SlabPageBytes - 1) / SlabPageBytes * SlabPageBytes)
 	}

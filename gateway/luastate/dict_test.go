@@ -9,11 +9,11 @@ import (
 // or to whole 4,096-byte pages above 2,048 bytes. Most cases lie just below or above such a boundary.
 func TestEntryBytes(t *testing.T) {
 	for _, tc := range []struct {
-		key, value int
-		want       int64
+		keyLength, valueLength int
+		want                   int64
 	}{{11, 32, 128}, {37, 23, 128}, {37, 24, 256}, {37, 1943, 2048}, {37, 1944, 4096}, {37, 4096, 8192}} {
-		if got := entryBytes(tc.key, tc.value); got != tc.want {
-			t.Errorf("entryBytes(%d, %d) = %d, want %d", tc.key, tc.value, got, tc.want)
+		if got := entryBytes(tc.keyLength, tc.valueLength); got != tc.want {
+			t.Errorf("entryBytes(%d, %d) = %d, want %d", tc.keyLength, tc.valueLength, got, tc.want)
 		}
 	}
 }

@@ -4,17 +4,17 @@ package luastate
 // constants, and the Lua code in lua/headgate reads the same names.
 const (
 	// Fields of a virtual host.
-	fieldName    = "name"
-	fieldPassed  = "passthrough"
-	fieldHSTS    = "hsts"
-	fieldExact   = "exact"
-	fieldPrefix  = "prefix"
-	fieldLengths = "lengths" // the distinct lengths of the prefixes
-	fieldElder   = "elder"   // prefixes that a regex may outrank
-	fieldUnder   = "under"   // the literal prefix of each regex
-	fieldRegex   = "regex"
-	fieldRoutes  = "routes"
-	fieldRest    = "rest" // the route for requests that match no path
+	fieldName        = "name"
+	fieldPassthrough = "passthrough"
+	fieldHSTS        = "hsts"
+	fieldExact       = "exact"
+	fieldPrefix      = "prefix"
+	fieldLengths     = "lengths" // the distinct lengths of the prefixes
+	fieldElder       = "elder"   // prefixes that a regex may outrank
+	fieldUnder       = "under"   // the literal prefix of each regex
+	fieldRegex       = "regex"
+	fieldRoutes      = "routes"
+	fieldRest        = "rest" // the route for requests that match no path
 
 	// Fields of a route.
 	fieldBackends    = "backends"
@@ -51,25 +51,25 @@ const (
 	fieldSource     = "source"
 
 	// Fields of an upstream, which is the port of a Service. Its endpoints are called peers.
-	fieldOnly        = "only"
-	fieldAlgorithm   = "algorithm"
-	fieldHash        = "hash"
-	fieldSubset      = "subset"
-	fieldSame        = "sameEndpoints"
-	fieldCookie      = "cookie"
-	fieldClientIP    = "clientIP"
-	fieldLimits      = "limits"
-	fieldEjection    = "ejection"
-	fieldBudget      = "budget"
-	fieldSlowStartMs = "slowStartMs"
-	fieldPeers       = "peers"
-	fieldDraining    = "draining"
-	fieldPods        = "pods"
-	fieldDown        = "down"
-	fieldReconnectMs = "reconnectMs"
-	fieldReserve     = "reserve"
-	fieldOutside     = "outside"
-	fieldClusters    = "clusters"
+	fieldOnly          = "only"
+	fieldAlgorithm     = "algorithm"
+	fieldHash          = "hash"
+	fieldSubset        = "subset"
+	fieldSameEndpoints = "sameEndpoints"
+	fieldCookie        = "cookie"
+	fieldClientIP      = "clientIP"
+	fieldLimits        = "limits"
+	fieldEjection      = "ejection"
+	fieldBudget        = "budget"
+	fieldSlowStartMs   = "slowStartMs"
+	fieldPeers         = "peers"
+	fieldDraining      = "draining"
+	fieldPods          = "pods"
+	fieldDown          = "down"
+	fieldReconnectMs   = "reconnectMs"
+	fieldReserve       = "reserve"
+	fieldOutside       = "outside"
+	fieldClusters      = "clusters"
 
 	// Fields of an upstream's clusters.
 	fieldShares      = "shares"

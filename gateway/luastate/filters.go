@@ -15,7 +15,7 @@ import (
 // encodeFilters writes a route's filters for nginx, as "steps": {kind: settings}. It adds "optional": true if all filters are optional.
 func encodeFilters(j *jsonWriter, filters []model.Filter) {
 	if model.AllOptional(filters) {
-		j.yes(fieldOptional)
+		j.trueField(fieldOptional)
 	}
 	j.field(fieldSteps).object(func() {
 		for _, f := range filters {
@@ -31,7 +31,7 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 
 // describeFilters turns the encoded filters of a route into human-readable settings. It also lists each policy's exceptions,
 // and who attached the policy if that was not the route.
-func describeFilters(pushed fields) (s filter.Settings) {
+func describeFilters(pushed fields) (settings filter.Settings) {
 	exceptions := map[string][]string{} // by policy; each of its checks repeats them
 	owners := map[string]filter.Owner{}
 	exemptLists := map[string][]string{}
@@ -41,14 +41,14 @@ func describeFilters(pushed fields) (s filter.Settings) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(pushed)) {
-		if at := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == name }); at >= 0 {
-			copied, references := splitReferences(pushed[name])
+		if kindIndex := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == name }); kindIndex >= 0 {
+			inlined, references := splitReferences(pushed[name])
 			for _, reference := range references {
-				s = s.Secret(all.Kinds()[at].Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
+				settings = settings.Secret(all.Kinds()[kindIndex].Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
 				noteOwner(reference.Origin)
 			}
-			f := readAs(all.Kinds()[at].Zero, copied)
-			s = append(s, f.Describe()...)
+			f := decodeAs(all.Kinds()[kindIndex].Zero, inlined)
+			settings = append(settings, f.Describe()...)
 			for _, o := range filter.Origins(f) {
 				noteOwner(o)
 				if text := o.Exceptions(); text != "" && !slices.Contains(exceptions[o.Policy], text) {
@@ -59,13 +59,13 @@ func describeFilters(pushed fields) (s filter.Settings) {
 		}
 	}
 	for _, policy := range slices.Sorted(maps.Keys(exceptions)) {
-		s = s.Add("except of "+policy, strings.Join(exceptions[policy], "; "), "")
-		s = describeExemptLists(s, policy, exemptLists[policy])
+		settings = settings.Add("except of "+policy, strings.Join(exceptions[policy], "; "), "")
+		settings = describeExemptLists(settings, policy, exemptLists[policy])
 	}
 	for _, policy := range slices.Sorted(maps.Keys(owners)) {
-		s = s.Add("policy "+policy+" is attached by", owners[policy].String(), "")
+		settings = settings.Add("policy "+policy+" is attached by", owners[policy].String(), "")
 	}
-	return s
+	return settings
 }
 
 // describeExemptLists appends a hash of the networks in a policy's except list. names may have duplicates, one per check of the policy.
@@ -78,19 +78,19 @@ func describeExemptLists(s filter.Settings, policy string, names []string) filte
 }
 
 // storedCheckRef is a route's reference to a large check that is pushed, and described, as a separate object (filter.StoreIfLarge).
-type reference struct {
+type storedCheckRef struct {
 	filter.Origin
 	Name string `json:"stored"`
 }
 
 // splitReferences returns a pushed filter without its references, and one reference for each policy that has some.
-func splitReferences(body []byte) (copied []byte, references []reference) {
+func splitReferences(body []byte) (copied []byte, references []storedCheckRef) {
 	var check struct {
 		List []json.RawMessage `json:"list"`
 	}
 	_ = json.Unmarshal(body, &check) // other filters have no such list
 	check.List = slices.DeleteFunc(check.List, func(entry json.RawMessage) bool {
-		var r reference
+		var r storedCheckRef
 		if json.Unmarshal(entry, &r) != nil || r.Name == "" {
 			return false
 		}
@@ -100,11 +100,11 @@ func splitReferences(body []byte) (copied []byte, references []reference) {
 	if len(references) == 0 {
 		return body, nil
 	}
-	return filter.Encode(check), slices.CompactFunc(references, func(a, b reference) bool { return a.Policy == b.Policy })
+	return filter.Encode(check), slices.CompactFunc(references, func(a, b storedCheckRef) bool { return a.Policy == b.Policy })
 }
 
 // decodeAs decodes JSON into a new value of the same type as zero.
-func readAs(zero filter.Describer, body []byte) filter.Describer {
+func decodeAs(zero filter.Describer, body []byte) filter.Describer {
 	value := reflect.New(reflect.TypeOf(zero)).Interface()
 	_ = json.Unmarshal(body, value) // another release may use other field types; such fields stay zero
 	return value.(filter.Describer)
@@ -121,8 +121,8 @@ func sharedObject(s *model.Shared) *Object {
 }
 
 // sharedTypeAt returns the type of the shared value with the given key, or nil if the key does not belong to a shared value.
-func sharedAt(pointer string) *filter.Shared {
-	if name, is := strings.CutPrefix(pointer, sharedPointer); is {
+func sharedTypeAt(pointer string) *filter.Shared {
+	if name, ok := strings.CutPrefix(pointer, sharedPointer); ok {
 		for _, kind := range all.Kinds() {
 			if prefix := filter.StoredPrefix(kind.Name()); strings.HasPrefix(name, prefix) {
 				return &filter.Shared{Prefix: prefix, Zero: kind.Zero}

@@ -40,16 +40,16 @@ const (
 
 // gatewaySection caches the encoded objects of model.Gateways and model.Classes, sorted by key.
 type gatewaySection struct {
-	part    *model.Gateways
-	classes model.Classes
-	objects []*Object
+	gateways *model.Gateways
+	classes  model.Classes
+	objects  []*Object
 }
 
 func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (changed bool) {
-	if g == s.part && reflect.DeepEqual(classes, s.classes) {
+	if g == s.gateways && reflect.DeepEqual(classes, s.classes) {
 		return false
 	}
-	s.part = g
+	s.gateways = g
 	s.classes = classes
 	s.objects = nil
 	if g == nil && len(classes) == 0 {
@@ -93,7 +93,7 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 			j.field(fieldAlgorithm).text(c.Key)
 			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
 			if c.Only {
-				j.yes(fieldOnly)
+				j.trueField(fieldOnly)
 			}
 		})
 	})
@@ -128,31 +128,31 @@ func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool)
 
 // describeGateways turns one of the objects above into human-readable settings. It returns nil for any other key.
 func describeGateways(pointer string, f fields) []Part {
-	var w filter.Settings
+	var settings filter.Settings
 	switch {
 	case strings.HasPrefix(pointer, AuthoritiesPointer):
-		w = w.Add("certificates in caCertificateRefs", filter.Number(int64(strings.Count(read[string](f, fieldPEM), "-----BEGIN")), ""), "")
+		settings = settings.Add("certificates in caCertificateRefs", filter.Number(int64(strings.Count(read[string](f, fieldPEM), "-----BEGIN")), ""), "")
 	case strings.HasPrefix(pointer, ListenerPointer):
-		w = describeListener(f)
+		settings = describeListener(f)
 	case strings.HasPrefix(pointer, PortPointer):
-		w = w.Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").Add("shared with Ingresses", filter.OnOff(read[bool](f, fieldShared)), "off").
+		settings = settings.Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").Add("shared with Ingresses", filter.OnOff(read[bool](f, fieldShared)), "off").
 			Derived("listeners of protocol TLS", filter.OnOff(read[bool](f, fieldStream)))
 		listeners := read[map[model.HostName]string](f, fieldListeners)
 		for _, name := range slices.Sorted(maps.Keys(listeners)) {
-			w = w.Add("listener for "+name.String(), listeners[name], "")
+			settings = settings.Add("listener for "+name.String(), listeners[name], "")
 		}
 		kept := read[map[model.HostName]string](f, fieldKept)
 		for _, name := range slices.Sorted(maps.Keys(kept)) {
-			w = w.Add("listener that keeps "+name.String(), kept[name], "")
+			settings = settings.Add("listener that keeps "+name.String(), kept[name], "")
 		}
 	case pointer == PortsPointer:
-		w = w.Add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
+		settings = settings.Add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
 			Derived("ports", strings.Join(read[[]string](f, fieldPorts), ", "))
-		w = describeClasses(w, f)
+		settings = describeClasses(settings, f)
 	default:
 		return nil
 	}
-	return []Part{{Settings: w}}
+	return []Part{{Settings: settings}}
 }
 
 func describeListener(f fields) filter.Settings {

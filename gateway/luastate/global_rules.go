@@ -27,40 +27,40 @@ func encodeGlobalRules(j *jsonWriter, r *model.GlobalRules) {
 		j.field(fieldAdmitted)
 		j.buf = append(j.buf, clientsObject(r.Clients).Body...)
 	}
-	textsUnlessEmpty(j, fieldUserAgents, r.UserAgents)
-	textsUnlessEmpty(j, fieldReferers, r.Referers)
-	textsUnlessEmpty(j, fieldUnlogged, r.Unlogged)
-	textsUnlessEmpty(j, fieldHiddenHeaders, r.HiddenHeaders)
+	encodeNonEmptyList(j, fieldUserAgents, r.UserAgents)
+	encodeNonEmptyList(j, fieldReferers, r.Referers)
+	encodeNonEmptyList(j, fieldUnlogged, r.Unlogged)
+	encodeNonEmptyList(j, fieldHiddenHeaders, r.HiddenHeaders)
 	var lines []string
 	for _, h := range r.ResponseHeaders {
 		lines = append(lines, h.Name+": "+string(h.Value))
 	}
-	textsUnlessEmpty(j, fieldSetHeaders, lines)
+	encodeNonEmptyList(j, fieldSetHeaders, lines)
 	if r.RejectUnknownNames {
-		j.yes(fieldRejectUnknown)
+		j.trueField(fieldRejectUnknown)
 	}
 }
 
-func textsUnlessEmpty[T ~string](j *jsonWriter, name string, list []T) {
+func encodeNonEmptyList[T ~string](j *jsonWriter, name string, list []T) {
 	if len(list) > 0 {
 		j.field(name).array(len(list), func(i int) { j.text(string(list[i])) })
 	}
 }
 
 // describeGlobalRules appends the encoded rules as human-readable settings, named after the keys of headgate.yaml.
-func describeGlobalRules(w filter.Settings, f fields) filter.Settings {
+func describeGlobalRules(settings filter.Settings, encoded fields) filter.Settings {
 	blocked := ""
-	if admitted := read[fields](f, fieldAdmitted); admitted != nil {
+	if admitted := read[fields](encoded, fieldAdmitted); admitted != nil {
 		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses, so the labels are inverted.
-		list := describeClients(Hash(f[fieldAdmitted]), admitted, "all but ", "")[0]
+		list := describeClients(Hash(encoded[fieldAdmitted]), admitted, "all but ", "")[0]
 		blocked = list.Name + list.Value
 	}
-	w = w.Add("block.cidrs", blocked, "")
-	for _, list := range [][2]string{
+	settings = settings.Add("block.cidrs", blocked, "")
+	for _, keyAndField := range [][2]string{
 		{"block.userAgents", fieldUserAgents}, {"block.referers", fieldReferers}, {"accessLog.skip", fieldUnlogged},
 		{"headers.response", fieldSetHeaders}, {"headers.hide", fieldHiddenHeaders},
 	} {
-		w = w.Add(list[0], strings.Join(read[[]string](f, list[1]), ", "), "")
+		settings = settings.Add(keyAndField[0], strings.Join(read[[]string](encoded, keyAndField[1]), ", "), "")
 	}
-	return w.Add("tls.rejectUnknownNames", strconv.FormatBool(read[bool](f, fieldRejectUnknown)), "false")
+	return settings.Add("tls.rejectUnknownNames", strconv.FormatBool(read[bool](encoded, fieldRejectUnknown)), "false")
 }

@@ -15,9 +15,9 @@ import (
 // objectRule("a b", rules) shows the fields a and b as they are, and applies the given rules to other fields.
 
 // ruleForPointer returns the redaction rule for the object with the given key, such as "host/shop.example".
-func markOf(pointer string) mark {
-	if shared := sharedAt(pointer); shared != nil {
-		return markOfType(reflect.TypeOf(shared.Zero))
+func ruleForPointer(pointer string) redactionRule {
+	if shared := sharedTypeAt(pointer); shared != nil {
+		return ruleForType(reflect.TypeOf(shared.Zero))
 	}
 	kind, _, _ := strings.Cut(pointer, "/")
 	if IsPage(pointer) {
@@ -29,69 +29,69 @@ func markOf(pointer string) mark {
 			}
 		}
 	}
-	if m, marked := bodyMarks[kind]; marked {
+	if m, marked := rulesByKind[kind]; marked {
 		return m
 	}
-	return unmarked
+	return hideStrings
 }
 
-var bodyMarks = marks{ //nolint:gochecknoglobals // never changed, and needed for every body
-	"host": object("name", marks{
-		"regex": harmless, "elder": object("under", nil), "pages": pageNames, "routes": routeMark(), "rest": routeMark(),
-		"rules": matchMark("regex", nil),
+var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, and needed for every body
+	"host": objectRule("name", redactionRules{
+		"regex": showStrings, "elder": objectRule("under", nil), "pages": redactPageHashes, "routes": routeRule(), "rest": routeRule(),
+		"rules": matchRule("regex", nil),
 	}),
-	"upstream": object("algorithm peers draining down pods", marks{
-		"hash": hashParts, "cookie": object("name path domain sameSite mark port", marks{"key": randomKey}),
-		"clusters": object("first", marks{"shares": object("name peers", nil), "testClients": object("ipv6", nil)}),
+	"upstream": objectRule("algorithm peers draining down pods", redactionRules{
+		"hash": redactHashKey, "cookie": objectRule("name path domain sameSite mark port", redactionRules{"key": hashSecretKey}),
+		"clusters": objectRule("first", redactionRules{"shares": objectRule("name peers", nil), "testClients": objectRule("ipv6", nil)}),
 	}),
-	"cert": object("chain", marks{"key": randomKey}),
-	"sni":  object("certificate", nil),
+	"cert": objectRule("chain", redactionRules{"key": hashSecretKey}),
+	"sni":  objectRule("certificate", nil),
 
-	clientsPointer:     object("ipv6", nil),
-	AuthoritiesPointer: object("pem", nil),
-	ListenerPointer:    object("authorities waiting", marks{"certificates": object("certificate algorithm names", nil)}),
-	PortPointer:        object("", marks{"listeners": harmlessValues, "kept": harmlessValues}),
-	PortsPointer:       object("addresses ports", nil),
-	settingsPointer: object("noTLSRedirect defaultCertificate userAgents referers unlogged hiddenHeaders loginHosts",
-		marks{"admitted": object("ipv6", nil), "setHeaders": headerLines}),
+	clientsPointer:     objectRule("ipv6", nil),
+	AuthoritiesPointer: objectRule("pem", nil),
+	ListenerPointer:    objectRule("authorities waiting", redactionRules{"certificates": objectRule("certificate algorithm names", nil)}),
+	PortPointer:        objectRule("", redactionRules{"listeners": showMapValues, "kept": showMapValues}),
+	PortsPointer:       objectRule("addresses ports", nil),
+	settingsPointer: objectRule("noTLSRedirect defaultCertificate userAgents referers unlogged hiddenHeaders loginHosts",
+		redactionRules{"admitted": objectRule("ipv6", nil), "setHeaders": redactHeaderLines}),
 }
 
 // matchRule returns the rule for an object that has a request match (path, method, headers and query) and the given extra fields.
-func matchMark(harmlessNames string, others marks) mark {
-	both := marks{"headers": namedValues(0, 2), "query": namedValues(0, 2)}
+func matchRule(plainFields string, others redactionRules) redactionRule {
+	both := redactionRules{"headers": nameValueRule(0, 2), "query": nameValueRule(0, 2)}
 	maps.Copy(both, others)
-	return object("type path method "+harmlessNames, both)
+	return objectRule("type path method "+plainFields, both)
 }
 
-func routeMark() mark {
-	const service = "backends clients origin policy profile pool cookiePath peerHost traceName source"
-	served := object(service, marks{"rewrite": rewriteParts, "steps": object("", filterMarks())})
-	closings := matchMark("host source", marks{"except": matchMark("", nil)})
-	return object(service, marks{"rewrite": rewriteParts, "guarded": served, "stepped": served, "closings": closings})
+func routeRule() redactionRule {
+	const plainFields = "backends clients origin policy profile pool cookiePath peerHost traceName source"
+	wrappedRoute := objectRule(plainFields, redactionRules{"rewrite": redactRewrite, "steps": objectRule("", filterRedactionRules())})
+	closings := matchRule("host source", redactionRules{"except": matchRule("", nil)})
+	return objectRule(plainFields, redactionRules{"rewrite": redactRewrite, "guarded": wrappedRoute, "stepped": wrappedRoute, "closings": closings})
 }
 
-func filterMarks() marks {
-	byName := marks{}
+func filterRedactionRules() redactionRules {
+	byName := redactionRules{}
 	for _, kind := range all.Kinds() {
-		byName[kind.Name()] = markOfType(reflect.TypeOf(kind.Zero))
+		byName[kind.Name()] = ruleForType(reflect.TypeOf(kind.Zero))
 	}
 	return byName
 }
 
 // ruleForType derives the rule for a filter's settings from the "show" tags of its struct fields.
-func markOfType(t reflect.Type) mark {
+func ruleForType(t reflect.Type) redactionRule {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
 	if t.Kind() != reflect.Struct {
-		return unmarked
+		return hideStrings
 	}
-	byTag := marks{"plain": harmless, "url": urls, "value": values, "headers": namedValues(0, 1), "edits": namedValues(1, 2), "hash": randomKey, "nothing": whole}
-	byName := marks{}
+	byTag := redactionRules{"plain": showStrings, "url": redactURLs, "value": redactHeaderValues, "headers": nameValueRule(0, 1), "edits": nameValueRule(1, 2), "hash": hashSecretKey, "nothing": hideWholeValue}
+	byName := redactionRules{}
 	for _, f := range filter.Fields(t) {
 		if byName[f.Name] = byTag[f.Show]; byName[f.Name] == nil {
-			byName[f.Name] = markOfType(f.Type)
+			byName[f.Name] = ruleForType(f.Type)
 		}
 	}
-	return object("", byName)
+	return objectRule("", byName)
 }

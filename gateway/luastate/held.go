@@ -11,7 +11,7 @@ import (
 
 // Summary counts the contents of an encoded state. It is used when no model exists yet, for example after a restart, when the daemon
 // has loaded the saved state but has not read the cluster.
-type Held struct {
+type Summary struct {
 	Hosts, Routes, Upstreams, Peers, Certificates int
 	// Ingresses lists the Ingresses whose routes are served, sorted by namespace and name.
 	Ingresses []Owner
@@ -22,21 +22,21 @@ type Owner struct{ Namespace, Name string }
 
 // Summarize counts the objects of an encoded state. pointers maps keys such as "host/shop.example" to hashes, and loadBody returns the
 // JSON for a hash. Unreadable objects are skipped, and the first such error is returned with the partial result.
-func Sum(pointers map[string]string, body func(hash string) ([]byte, error)) (Held, error) {
+func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, error)) (Summary, error) {
 	var (
-		held   Held
-		owners = map[Owner]bool{}
-		failed error
+		summary  Summary
+		owners   = map[Owner]bool{}
+		firstErr error
 		// A large host keeps its routes in pages. Hosts may share a page, so cache the number of routes per page.
 		pageRoutes = map[string]int{}
 	)
 	load := func(pointer string) (f fields) {
-		text, err := body(pointers[pointer])
+		text, err := loadBody(pointers[pointer])
 		if err == nil {
 			err = json.Unmarshal(text, &f)
 		}
-		if err != nil && failed == nil {
-			failed = fmt.Errorf("read %s: %w", pointer, err)
+		if err != nil && firstErr == nil {
+			firstErr = fmt.Errorf("read %s: %w", pointer, err)
 		}
 		return f
 	}
@@ -48,26 +48,26 @@ func Sum(pointers map[string]string, body func(hash string) ([]byte, error)) (He
 				if _, counted := pageRoutes[hash]; !counted {
 					pageRoutes[hash] = len(read[[]fields](load(pagePointer+hash), fieldRoutes))
 				}
-				held.Routes += pageRoutes[hash]
+				summary.Routes += pageRoutes[hash]
 			}
 			routes := read[[]fields](host, fieldRoutes)
-			held.Hosts++
-			held.Routes += len(routes)
+			summary.Hosts++
+			summary.Routes += len(routes)
 			for _, route := range routes {
-				if s := read[[]string](route, fieldSource); len(s) > 2 && s[0] == "Ingress" {
-					owners[Owner{s[1], s[2]}] = true
+				if source := read[[]string](route, fieldSource); len(source) > 2 && source[0] == "Ingress" {
+					owners[Owner{source[1], source[2]}] = true
 				}
 			}
 		case "upstream":
 			upstream := load(pointer)
-			held.Upstreams++
-			held.Peers += len(read[[]string](upstream, fieldPeers)) + len(read[[]string](upstream, fieldDraining))
+			summary.Upstreams++
+			summary.Peers += len(read[[]string](upstream, fieldPeers)) + len(read[[]string](upstream, fieldDraining))
 		case "cert":
-			held.Certificates++
+			summary.Certificates++
 		}
 	}
-	held.Ingresses = slices.SortedFunc(maps.Keys(owners), func(a, b Owner) int {
+	summary.Ingresses = slices.SortedFunc(maps.Keys(owners), func(a, b Owner) int {
 		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 	})
-	return held, failed
+	return summary, firstErr
 }

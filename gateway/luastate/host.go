@@ -32,7 +32,7 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
 	elder := map[string]int{}
-	before := newGoesBefore(h)
+	literals := newRegexPrefixes(h)
 	var regexes []regex
 	routes := newRouteList(names)
 	for _, r := range h.Routes {
@@ -42,7 +42,7 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 			addFirst(exact, r.Match.Path.Value, n)
 		case model.PathPrefix:
 			path := strings.TrimRight(r.Match.Path.Value, "/")
-			if before.some(path) {
+			if literals.outranks(path) {
 				addFirst(elder, path, n)
 			} else {
 				addFirst(prefix, path, n)
@@ -56,15 +56,15 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 	j.object(func() {
 		j.field(fieldName).text(string(h.Name))
 		if h.Passthrough {
-			j.yes(fieldPassed)
+			j.trueField(fieldPassthrough)
 		}
 		if h.HSTS {
-			j.yes(fieldHSTS)
+			j.trueField(fieldHSTS)
 		}
-		plainPaths(&j, exact, prefix)
+		encodePlainPaths(&j, exact, prefix)
 		if len(elder) > 0 {
 			j.field(fieldElder).object(func() {
-				plainPaths(&j, nil, elder)
+				encodePlainPaths(&j, nil, elder)
 				j.field(fieldUnder).array(len(regexes), func(i int) { j.text(regexes[i].path.Under) })
 			})
 		}
@@ -81,10 +81,10 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 }
 
 // regexPrefixes holds the sorted literal prefixes of a host's regexes (model.PathMatch.Under).
-type goesBefore []string
+type regexPrefixes []string
 
-func newGoesBefore(h *model.Host) goesBefore {
-	var under goesBefore
+func newRegexPrefixes(h *model.Host) regexPrefixes {
+	var under regexPrefixes
 	for _, r := range h.Routes {
 		if r.Match.Path.Under != "" {
 			under = append(under, r.Match.Path.Under)
@@ -95,7 +95,7 @@ func newGoesBefore(h *model.Host) goesBefore {
 }
 
 // outranks reports whether some regex is more specific than a prefix path. For example, "/api/v[12]" outranks "/api".
-func (g goesBefore) some(prefix string) bool {
+func (g regexPrefixes) outranks(prefix string) bool {
 	if len(g) == 0 {
 		return false
 	}
@@ -104,23 +104,23 @@ func (g goesBefore) some(prefix string) bool {
 	return at < len(g) && strings.HasPrefix(g[at], below)
 }
 
-func plainPaths(j *jsonWriter, exact, prefix map[string]int) {
+func encodePlainPaths(j *jsonWriter, exact, prefix map[string]int) {
 	j.paths(fieldExact, exact)
 	j.paths(fieldPrefix, prefix)
 	if len(prefix) > 0 {
-		j.field(fieldLengths).numbers(lengths(prefix))
+		j.field(fieldLengths).numbers(prefixLengths(prefix))
 	}
 }
 
 // routeList collects the encoded routes of a host without duplicates.
 type routeList struct {
 	jsonWriter
-	names  *profileNames
-	places map[string]int
+	names        *profileNames
+	numberByJSON map[string]int
 }
 
 func newRouteList(names *profileNames) *routeList {
-	return &routeList{names: names, places: map[string]int{}}
+	return &routeList{names: names, numberByJSON: map[string]int{}}
 }
 
 // add appends a route unless an equal route exists, and returns its number, starting at 1.
@@ -132,12 +132,12 @@ func (l *routeList) add(r *model.Route) int {
 	start := len(l.buf)
 	encodeRoute(&l.jsonWriter, r, l.names)
 	text := l.buf[start:]
-	if n, known := l.places[string(text)]; known {
+	if n, known := l.numberByJSON[string(text)]; known {
 		l.buf = l.buf[:before]
 		return n
 	}
-	l.places[string(text)] = len(l.places) + 1
-	return len(l.places)
+	l.numberByJSON[string(text)] = len(l.numberByJSON) + 1
+	return len(l.numberByJSON)
 }
 
 // regex is a pattern and the number of its route.
@@ -178,7 +178,7 @@ func addFirst(m map[string]int, path string, n int) {
 
 // prefixLengths lists the distinct lengths of the prefixes, longest first. The router looks up a request path once for each of
 // these lengths at which a path segment ends.
-func lengths(prefix map[string]int) []int64 {
+func prefixLengths(prefix map[string]int) []int64 {
 	var all []int64
 	for p := range prefix {
 		all = append(all, int64(len(p)))
@@ -201,18 +201,18 @@ func lengths(prefix map[string]int) []int64 {
 //   - "stepped", for a route with filters ("steps"), because workers that know "guarded" may not know filters.
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
-		if !unavailable(r) && (len(r.Filters) > 0 || r.Clients != "" || r.Elsewhere() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
-			j.yes(fieldUnavailable)
+		if !unavailable(r) && (len(r.Filters) > 0 || r.Clients != "" || r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
+			j.trueField(fieldUnavailable)
 			wrapper := fieldGuarded
 			if len(r.Filters) > 0 {
 				wrapper = fieldStepped
 			}
 			j.field(wrapper).object(func() {
 				j.nonEmpty(fieldClients, ClientsName(r.Clients))
-				encodeService(j, r, names)
+				encodeRouteFields(j, r, names)
 			})
 		} else {
-			encodeService(j, r, names)
+			encodeRouteFields(j, r, names)
 		}
 		encodeClosings(j, r.Closings)
 		encodeSource(j, r.Source)
@@ -225,7 +225,7 @@ func encodeSource(j *jsonWriter, s model.Source) {
 }
 
 // encodeRouteFields writes the fields that say how a route is served.
-func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
+func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	encodeBackends(j, r)
 	for _, f := range r.Inline {
 		encodeInlineFilter(j, f)
@@ -233,19 +233,19 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	if len(r.Filters) > 0 && !unavailable(r) {
 		encodeFilters(j, r.Filters)
 	}
-	if p := policy(r); p != "" {
+	if p := balancerPolicy(r); p != "" {
 		j.field(fieldPolicy).text(p)
 	}
-	named := r.Profile != names.inlined
+	named := r.Profile != names.defaultProfile
 	if named {
 		j.field(fieldProfile).text(names.of(r.Profile))
 	}
-	if named && names.ofRules {
-		encodeInline(j, r.Profile, names.inlined)
+	if named && names.forGateway {
+		encodeInline(j, r.Profile, names.defaultProfile)
 	}
 	j.nonEmpty(fieldPool, r.Profile.Pool())
 	// nginx itself enforces the body size limit of the default profile, for every kind of body.
-	if r.MaxBodyBytes > 0 && (named || r.MaxBodyBytes != names.inlined.BodyClass.Bytes()) {
+	if r.MaxBodyBytes > 0 && (named || r.MaxBodyBytes != names.defaultProfile.BodyClass.Bytes()) {
 		j.field(fieldMaxBody).number(r.MaxBodyBytes)
 	}
 	if r.CookiePath != "/" {
@@ -254,31 +254,31 @@ func encodeService(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.nonEmpty(fieldPeerHost, r.PeerHost)
 	encodeTrace(j, r.Trace)
 	if r.NoAccessLog {
-		j.yes(fieldNoLog)
+		j.trueField(fieldNoLog)
 	}
 	if r.MustBuffer {
-		j.yes(fieldMustBuffer)
+		j.trueField(fieldMustBuffer)
 	}
 	if r.FixedTimeout {
-		j.yes(fieldFixedTimeout)
+		j.trueField(fieldFixedTimeout)
 	}
 }
 
 // unavailable reports whether a route returns 503 to everybody.
 func unavailable(r *model.Route) bool {
 	return r.Unavailable != "" || len(r.Filters) > 0 && !r.Profile.Steps ||
-		!r.Elsewhere() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
+		!r.RespondsItself() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
 }
 
 // profileNames caches the names of profiles, which are hashes. A profile is a set of proxy settings with its own nginx location.
 type profileNames struct {
-	inlined model.Profile // served by "location /", so it needs no name
-	names   map[model.Profile]string
-	ofRules bool // the routes belong to a Gateway's listener
+	defaultProfile model.Profile // served by "location /", so it needs no name
+	names          map[model.Profile]string
+	forGateway     bool // the routes belong to a Gateway's listener
 }
 
 func newProfileNames(inlined model.Profile) *profileNames {
-	return &profileNames{inlined: inlined, names: map[model.Profile]string{}}
+	return &profileNames{defaultProfile: inlined, names: map[model.Profile]string{}}
 }
 
 func (n *profileNames) of(p model.Profile) string {
@@ -302,7 +302,7 @@ func encodeBackends(j *jsonWriter, r *model.Route) {
 	if unavailable(r) {
 		j.field(fieldUnavailable).bool(true)
 		if r.Invalid {
-			j.yes(fieldInvalid)
+			j.trueField(fieldInvalid)
 		}
 		return
 	}
@@ -321,7 +321,7 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 		j.field(fieldRedirect).object(func() {
 			j.field(fieldStatus).number(int64(f.Status))
 			if f.WithPort {
-				j.yes(fieldWithPort)
+				j.trueField(fieldWithPort)
 			}
 			if f.KeepTrailingSlash {
 				j.field(fieldKeepSlash).bool(true)
@@ -349,7 +349,7 @@ func needsWholeConnectTimeout(p *model.Profile) bool {
 // balancerPolicy encodes a route's timeouts and retries as "connect,send,read,tries,total", or "" if all are defaults. Times are in
 // milliseconds, and a total of 0 means no limit. A final ",1" forbids shortening the connect timeout.
 // It is one string, because it reaches the balancer in one nginx variable.
-func policy(r *model.Route) string {
+func balancerPolicy(r *model.Route) string {
 	milliseconds := func(d, unset time.Duration) int64 {
 		if d <= 0 {
 			d = unset
@@ -363,8 +363,8 @@ func policy(r *model.Route) string {
 	connect := milliseconds(r.Timeouts.Connect, defaultConnect)
 	send := milliseconds(r.Timeouts.Send, defaultSend)
 	read := milliseconds(r.Timeouts.Read, defaultRead)
-	patient := needsWholeConnectTimeout(&r.Profile)
-	if !patient && connect == defaultConnect.Milliseconds() && send == defaultSend.Milliseconds() &&
+	fullConnectTimeout := needsWholeConnectTimeout(&r.Profile)
+	if !fullConnectTimeout && connect == defaultConnect.Milliseconds() && send == defaultSend.Milliseconds() &&
 		read == defaultRead.Milliseconds() && tries == defaultTries && r.Retry.Total <= 0 {
 		return ""
 	}
@@ -374,7 +374,7 @@ func policy(r *model.Route) string {
 	}
 	var j jsonWriter
 	values := []int64{connect, send, read, tries, total}
-	if patient {
+	if fullConnectTimeout {
 		values = append(values, 1)
 	}
 	j.numbers(values)

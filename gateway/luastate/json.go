@@ -50,7 +50,7 @@ func (j *jsonWriter) number(n int64) { j.buf = strconv.AppendInt(j.buf, n, 10) }
 func (j *jsonWriter) bool(b bool) { j.buf = strconv.AppendBool(j.buf, b) }
 
 // trueField writes a field with the value true. Callers omit a field that is false.
-func (j *jsonWriter) yes(name string) { j.field(name).bool(true) }
+func (j *jsonWriter) trueField(name string) { j.field(name).bool(true) }
 
 // positive writes a numeric field, unless n is zero or negative.
 func (j *jsonWriter) positive(name string, n int64) {

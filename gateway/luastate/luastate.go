@@ -25,7 +25,7 @@ const settingsPointer = "setting/global"
 
 // HasReferences reports whether the object with this pointer references other objects. A push must set such pointers (host/, sni/)
 // after the pointers that they reference (upstream/, cert/, setting/).
-func Referring(pointer string) bool {
+func HasReferences(pointer string) bool {
 	return strings.HasPrefix(pointer, "host/") || strings.HasPrefix(pointer, "sni/")
 }
 
@@ -43,7 +43,7 @@ type Encoder struct {
 	certificates section[model.Certificate]
 	hosts, snis  section[model.Host]
 	upstreams    upstreamSection
-	clients      section[model.Clients]
+	clients      section[model.IPAllowList]
 	shared       section[model.Shared]
 	gateways     gatewaySection
 	pages        pagedHosts
@@ -62,8 +62,8 @@ func NewEncoder() *Encoder {
 // Encode turns m into its objects. Equal models give equal states. If a model wrongly has a host or certificate twice, the first wins.
 // The returned State is immutable, and the caller must not modify the lists of m afterwards.
 func (e *Encoder) Encode(m *model.Model) State {
-	hostsChanged := !sorted.SameSlice(e.hosts.parts, m.Hosts)
-	if e.profiles.inlined != m.Settings.DefaultProfile {
+	hostsChanged := !sorted.SameSlice(e.hosts.items, m.Hosts)
+	if e.profiles.defaultProfile != m.Settings.DefaultProfile {
 		// The encoding of every route depends on the default profile, so drop the cached hosts.
 		e.hosts, e.profiles = section[model.Host]{}, newProfileNames(m.Settings.DefaultProfile)
 		clear(e.pages)
@@ -71,10 +71,10 @@ func (e *Encoder) Encode(m *model.Model) State {
 	if len(e.profiles.names) > maxProfileNames {
 		clear(e.profiles.names)
 	}
-	var c changes
-	e.certificates.encode(&c, m.Certificates, certificateBefore, certificateObject)
+	var delta changes
+	e.certificates.encode(&delta, m.Certificates, certificateBefore, certificateObject)
 	rules := newRuleEncoding(e.pages, e.profiles)
-	e.hosts.encode(&c, m.Hosts, hostBefore, func(h *model.Host) *Object {
+	e.hosts.encode(&delta, m.Hosts, hostBefore, func(h *model.Host) *Object {
 		e.logins.update(h)
 		if e.copies != nil {
 			h = e.copies.withCopies(h, m.Settings.DefaultProfile)
@@ -83,36 +83,36 @@ func (e *Encoder) Encode(m *model.Model) State {
 			return newObject(HostPointer(h), hostBody(h, e.profiles))
 		}
 		hadPages := e.pages[h.Key()] != nil
-		o := rules.host(h)
-		c.more = c.more || hadPages || e.pages[h.Key()] != nil
+		o := rules.encodeHost(h)
+		delta.needsRebuild = delta.needsRebuild || hadPages || e.pages[h.Key()] != nil
 		return o
 	})
 	if hostsChanged || !slices.Equal(e.loginDomains, m.LoginDomains) {
-		e.pages.forget(m.Hosts)
+		e.pages.dropDeletedHosts(m.Hosts)
 		e.loginNames = e.logins.names(m)
 		e.loginDomains = m.LoginDomains
 	}
-	e.snis.encode(&c, m.Hosts, hostBefore, sniObject)
-	e.upstreams.encode(&c, m.Upstreams)
-	e.clients.encode(&c, m.Clients, clientsBefore, clientsObject)
-	e.shared.encode(&c, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
-	c.more = e.gateways.encode(m.Gateways, m.Settings.Classes) || c.more
+	e.snis.encode(&delta, m.Hosts, hostBefore, sniObject)
+	e.upstreams.encode(&delta, m.Upstreams)
+	e.clients.encode(&delta, m.Clients, clientsBefore, clientsObject)
+	e.shared.encode(&delta, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
+	delta.needsRebuild = e.gateways.encode(m.Gateways, m.Settings.Classes) || delta.needsRebuild
 	settings := newObject(settingsPointer, encodeSettings(m.Settings, e.loginNames))
 	if old := e.last.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
-		c.replaced = append(c.replaced, replacement{old, settings})
+		delta.replaced = append(delta.replaced, replacement{old, settings})
 	} else {
 		settings = old
 	}
-	next, ok := e.last.replace(c.replaced)
-	if c.more || !ok {
-		next = e.together(settings)
+	next, ok := e.last.replace(delta.replaced)
+	if delta.needsRebuild || !ok {
+		next = e.assembleState(settings)
 	}
 	e.last = next
 	return next
 }
 
 // assembleState joins all sections into one list, sorted by pointer. The model's lists are usually sorted, so sorting is rarely needed.
-func (e *Encoder) together(settings *Object) State {
+func (e *Encoder) assembleState(settings *Object) State {
 	var snis []*Object
 	for _, o := range e.snis.objects {
 		if o != nil {
@@ -121,10 +121,10 @@ func (e *Encoder) together(settings *Object) State {
 	}
 	// These pointers all start with "setting/". They need sorting, because shared values can fall anywhere between the others.
 	byPointer := func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) }
-	named := slices.Concat(e.clients.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
-	slices.SortStableFunc(named, byPointer)
-	all := slices.Concat(e.certificates.objects, e.hosts.objects, named, snis, e.upstreams.objects)
-	if !rising(all, e.last.Objects()) {
+	settingObjects := slices.Concat(e.clients.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
+	slices.SortStableFunc(settingObjects, byPointer)
+	all := slices.Concat(e.certificates.objects, e.hosts.objects, settingObjects, snis, e.upstreams.objects)
+	if !isStrictlySorted(all, e.last.Objects()) {
 		slices.SortStableFunc(all, byPointer)
 		all = slices.CompactFunc(all, func(a, b *Object) bool { return a.Pointer == b.Pointer })
 	}
@@ -133,13 +133,13 @@ func (e *Encoder) together(settings *Object) State {
 
 // isStrictlySorted reports whether the pointers of all are ascending and unique. To save string comparisons, it skips each pair
 // of objects that are also neighbours in previous, which is known to be sorted.
-func rising(all, sorted []*Object) bool {
+func isStrictlySorted(all, previous []*Object) bool {
 	for i := 1; i < len(all); i++ {
-		for len(sorted) > 0 && sorted[0] != all[i-1] && sorted[0].Pointer <= all[i-1].Pointer {
-			sorted = sorted[1:]
+		for len(previous) > 0 && previous[0] != all[i-1] && previous[0].Pointer <= all[i-1].Pointer {
+			previous = previous[1:]
 		}
-		if len(sorted) > 1 && sorted[0] == all[i-1] && sorted[1] == all[i] {
-			sorted = sorted[1:]
+		if len(previous) > 1 && previous[0] == all[i-1] && previous[1] == all[i] {
+			previous = previous[1:]
 		} else if all[i-1].Pointer >= all[i].Pointer {
 			return false
 		}

@@ -20,7 +20,7 @@ import (
 )
 
 // newTestRoute returns a route of the Ingress "a" in the namespace "d", which leads to the upstream d/a/80.
-func route(kind model.PathType, path string) *model.Route {
+func newTestRoute(kind model.PathType, path string) *model.Route {
 	return &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: kind, Value: path}},
 		Backends: []model.Backend{{Upstream: "d/a/80", Weight: 1}}, MaxBodyBytes: 1 << 20,
@@ -28,14 +28,14 @@ func route(kind model.PathType, path string) *model.Route {
 	}
 }
 
-func peerOf(s string, weight uint16) model.Peer {
-	return model.Peer{Address: netip.MustParseAddrPort(s), Weight: weight}
+func newTestPeer(address string, weight uint16) model.Peer {
+	return model.Peer{Address: netip.MustParseAddrPort(address), Weight: weight}
 }
 
 // This test pins the exact JSON that nginx's Lua code receives for hosts, upstreams and global settings.
-func TestBodies(t *testing.T) {
+func TestEncodedJSON(t *testing.T) {
 	const source = `"source":["Ingress","d","a","a","80"]`
-	tuned := route(model.PathExact, "/x")
+	tuned := newTestRoute(model.PathExact, "/x")
 	tuned.Backends = []model.Backend{{Upstream: "d/a/80", Weight: 1}, {Upstream: "d/b/80", Weight: 3}, {Upstream: "d/none/80"}}
 	tuned.Inline = []model.Inline{
 		model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true},
@@ -46,7 +46,7 @@ func TestBodies(t *testing.T) {
 	tuned.CookiePath, tuned.NoAccessLog = "/x", true
 	tuned.MaxBodyBytes = 5 << 20
 	tuned.Profile = model.Profile{BodyClass: model.Body16M, Protocol: model.ProtocolHTTPS, Identity: "0123456789ab"}
-	broken := route(model.PathExact, "/x")
+	broken := newTestRoute(model.PathExact, "/x")
 	broken.Unavailable = "its service is gone"
 	for name, c := range map[string]struct {
 		host *model.Host
@@ -54,13 +54,13 @@ func TestBodies(t *testing.T) {
 	}{
 		"paths": {
 			&model.Host{Name: "a.test", Routes: []*model.Route{
-				route(model.PathExact, "/foo"), route(model.PathPrefix, "/foo/bar/"), route(model.PathPrefix, "/foo/bar"), route(model.PathPrefix, "/"),
+				newTestRoute(model.PathExact, "/foo"), newTestRoute(model.PathPrefix, "/foo/bar/"), newTestRoute(model.PathPrefix, "/foo/bar"), newTestRoute(model.PathPrefix, "/"),
 			}},
 			`{"name":"a.test","exact":{"/foo":1},"prefix":{"":1,"/foo/bar":1},"lengths":[8,0],"routes":[` +
 				`{"backends":["d/a/80"],` + source + `}]}`,
 		},
 		"regexes": {
-			&model.Host{Name: "a.test", Regex: true, Routes: []*model.Route{route(model.PathRegex, `/a(/|$)"\`)}},
+			&model.Host{Name: "a.test", Regex: true, Routes: []*model.Route{newTestRoute(model.PathRegex, `/a(/|$)"\`)}},
 			`{"name":"a.test","regex":[["/a(/|$)\"\\",1]],"routes":[{"backends":["d/a/80"],` + source + `}]}`,
 		},
 		"everything a route can say": {
@@ -87,8 +87,8 @@ func TestBodies(t *testing.T) {
 	}
 	// Each key is the JSON that is expected for the upstream.
 	upstreams := map[string]*model.Upstream{
-		`{"peers":["10.0.0.1:80","[2001:db8::1]:80"]}`: {Algorithm: model.RoundRobin, Peers: []model.Peer{peerOf("10.0.0.1:80", 1), peerOf("[2001:db8::1]:80", 1)}},
-		`{"peers":["10.0.0.1:80"],"weights":[5]}`:      {Peers: []model.Peer{peerOf("[::ffff:10.0.0.1]:80", 5)}},
+		`{"peers":["10.0.0.1:80","[2001:db8::1]:80"]}`: {Algorithm: model.RoundRobin, Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1), newTestPeer("[2001:db8::1]:80", 1)}},
+		`{"peers":["10.0.0.1:80"],"weights":[5]}`:      {Peers: []model.Peer{newTestPeer("[::ffff:10.0.0.1]:80", 5)}},
 		`{"peers":[],"draining":["10.0.0.1:80"]}`:      {Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 2, Draining: true}}},
 		`{"algorithm":"ewma","peers":[]}`:              {Algorithm: "ewma"},
 		`{"algorithm":"chash","hash":[["variable","request_uri"],["literal","-"],["header","x-user"]],"subset":3,"peers":[]}`: {
@@ -132,7 +132,7 @@ func TestBodies(t *testing.T) {
 	}
 }
 
-func TestStringsAreData(t *testing.T) {
+func TestJSONWriterEscapesControlsAndKeepsInvalidUTF8(t *testing.T) {
 	for in, want := range map[string]string{
 		"a\"\\/\n\x00\x7f": `"a\"\\/\u000a\u0000\u007f"`,
 		"\xff\xfeé":        "\"\xff\xfeé\"",
@@ -148,10 +148,10 @@ func TestStringsAreData(t *testing.T) {
 func testModel(hosts int) *model.Model {
 	m := &model.Model{Settings: model.Settings{RedirectPort: 443}}
 	for i := range hosts {
-		h := &model.Host{Name: model.HostName(fmt.Sprintf("h%d.test", i)), TLS: true, Certificate: "d/c", Routes: []*model.Route{route(model.PathPrefix, "/")}}
+		h := &model.Host{Name: model.HostName(fmt.Sprintf("h%d.test", i)), TLS: true, Certificate: "d/c", Routes: []*model.Route{newTestRoute(model.PathPrefix, "/")}}
 		m.Hosts = append(m.Hosts, h)
 	}
-	m.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peerOf("10.0.0.1:80", 1)}})
+	m.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1)}})
 	m.Certificates = []*model.Certificate{
 		{ID: "d/c", Chain: [][]byte{[]byte("leaf"), []byte("ca")}, Key: model.Secret("very secret")}, {ID: "d/kept", Keep: true},
 	}
@@ -177,9 +177,9 @@ func TestEncode(t *testing.T) {
 	}
 }
 
-func TestReferring(t *testing.T) {
+func TestHasReferences(t *testing.T) {
 	for pointer, want := range map[string]bool{"host/a": true, "host/": true, "sni/a": true, "upstream/host/sni": false, "cert/a": false, "setting/global": false} {
-		if Referring(pointer) != want {
+		if HasReferences(pointer) != want {
 			t.Errorf("%s", pointer)
 		}
 	}
@@ -201,7 +201,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			case 2:
 				next.Settings.DefaultProfile.Buffering = !next.Settings.DefaultProfile.Buffering
 			case 3:
-				peer := peerOf("10.0.0.2:80", rapid.Uint16Range(1, 3).Draw(t, "weight"))
+				peer := newTestPeer("10.0.0.2:80", rapid.Uint16Range(1, 3).Draw(t, "weight"))
 				next.Upstreams = next.Upstreams.With(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peer}})
 			case 4:
 				next.Certificates[0] = &model.Certificate{ID: "d/c", Keep: rapid.Bool().Draw(t, "keep")}
@@ -275,7 +275,7 @@ func BenchmarkEncode(b *testing.B) {
 
 // The encoder's cache must never affect the result. Each round adds, changes and deletes random hosts, upstreams and certificates,
 // and sometimes shuffles their lists.
-func TestPropertyRememberedEqualsFresh(t *testing.T) {
+func TestCachedEncoderMatchesFreshEncoder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := NewEncoder()
 		hosts, upstreams, certificates := map[int]*model.Host{}, map[int]*model.Upstream{}, map[int]*model.Certificate{}
@@ -306,7 +306,7 @@ func TestPropertyRememberedEqualsFresh(t *testing.T) {
 			if want := NewEncoder().Encode(m); !reflect.DeepEqual(got, want) { // cmp.Diff would take seconds here
 				t.Fatalf("remembered (-fresh +remembered):\n%s", cmp.Diff(want.Objects(), got.Objects()))
 			}
-			if again := e.Encode(m); !slices.Equal(again.runs, got.runs) {
+			if again := e.Encode(m); !slices.Equal(again.chunks, got.chunks) {
 				t.Fatal("encoding the same model again did not reuse the chunks")
 			}
 		}
@@ -343,12 +343,12 @@ func TestEncoderLeavesEarlierModelsAlone(t *testing.T) {
 // During an upgrade, old nginx workers may not know IP allow-lists, and must fail closed. So at its top level, a restricted route must
 // be marked "unavailable" and have no backend. The real route is nested under "guarded", which old workers ignore.
 func TestOlderLuaKeepsRoutesClosed(t *testing.T) {
-	clients := model.NewClients([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil)
+	clients := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil)
 	route := &model.Route{
 		Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}}, Backends: []model.Backend{{Upstream: "ns/s/80", Weight: 1}},
 		Clients: clients.ID, Profile: model.Profile{Buffering: true}, Source: model.Source{Kind: "Ingress", Namespace: "ns", Name: "i"},
 	}
-	state := NewEncoder().Encode(&model.Model{Hosts: []*model.Host{{Name: "h", Routes: []*model.Route{route}}}, Clients: []*model.Clients{clients}})
+	state := NewEncoder().Encode(&model.Model{Hosts: []*model.Host{{Name: "h", Routes: []*model.Route{route}}}, Clients: []*model.IPAllowList{clients}})
 	var pointers []string
 	for _, o := range state.Objects() {
 		pointers = append(pointers, o.Pointer)

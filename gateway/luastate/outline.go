@@ -18,10 +18,10 @@ import (
 // JSON for a hash. Unreadable data is skipped.
 //
 // The filters lack their settings, so the returned model must never be encoded or served.
-func Outline(pointers map[string]string, body func(hash string) ([]byte, error)) *model.Model {
+func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, error)) *model.Model {
 	load := func(pointer string) (f fields) {
-		if hash, there := pointers[pointer]; there {
-			if text, err := body(hash); err == nil {
+		if hash, found := pointers[pointer]; found {
+			if text, err := loadBody(hash); err == nil {
 				_ = json.Unmarshal(text, &f) // unreadable data is skipped
 			}
 		}
@@ -52,25 +52,25 @@ func Outline(pointers map[string]string, body func(hash string) ([]byte, error))
 func outlineRoutes(host fields) []*model.Route {
 	var routes []*model.Route
 	bodies := read[[]fields](host, fieldRoutes)
-	add := func(kind model.PathType, path string, n int) {
-		if n >= 1 && n <= len(bodies) {
-			routes = append(routes, outlineRoute(model.PathMatch{Type: kind, Value: cmp.Or(path, "/")}, bodies[n-1]))
+	add := func(kind model.PathType, path string, routeNumber int) {
+		if routeNumber >= 1 && routeNumber <= len(bodies) {
+			routes = append(routes, outlineRoute(model.PathMatch{Type: kind, Value: cmp.Or(path, "/")}, bodies[routeNumber-1]))
 		}
 	}
-	plain := func(kind model.PathType, paths map[string]int) {
+	addPaths := func(kind model.PathType, paths map[string]int) {
 		for _, path := range slices.Backward(slices.Sorted(maps.Keys(paths))) {
 			add(kind, path, paths[path])
 		}
 	}
-	plain(model.PathExact, read[map[string]int](host, fieldExact))
-	plain(model.PathPrefix, read[map[string]int](host, fieldPrefix))
+	addPaths(model.PathExact, read[map[string]int](host, fieldExact))
+	addPaths(model.PathPrefix, read[map[string]int](host, fieldPrefix))
 	for _, regex := range read[[][]any](host, fieldRegex) {
-		pattern, _ := at(regex, 0).(string)
-		n, _ := at(regex, 1).(float64)
+		pattern, _ := elementAt(regex, 0).(string)
+		n, _ := elementAt(regex, 1).(float64)
 		add(model.PathRegex, pattern, int(n))
 	}
 	// The "elder" prefixes come last, because a regex may outrank them.
-	plain(model.PathPrefix, read[map[string]int](read[fields](host, fieldElder), fieldPrefix))
+	addPaths(model.PathPrefix, read[map[string]int](read[fields](host, fieldElder), fieldPrefix))
 	return routes
 }
 
@@ -80,7 +80,7 @@ type outlinedFilter string
 func (s outlinedFilter) Kind() string { return string(s) }
 
 func outlineRoute(path model.PathMatch, f fields) *model.Route {
-	s := read[[]string](f, fieldSource)
+	source := read[[]string](f, fieldSource)
 	// A route with an allow-list or with filters is nested inside a wrapper object.
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
 		if inner := read[fields](f, wrapper); inner != nil {
@@ -88,8 +88,8 @@ func outlineRoute(path model.PathMatch, f fields) *model.Route {
 		}
 	}
 	r := &model.Route{
-		Match: model.Match{Path: path}, Clients: read[model.ClientsID](f, fieldClients),
-		Source: model.Source{Kind: at(s, 0), Namespace: at(s, 1), Name: at(s, 2), Service: at(s, 3), Port: at(s, 4)},
+		Match: model.Match{Path: path}, Clients: read[model.IPAllowListID](f, fieldClients),
+		Source: model.Source{Kind: elementAt(source, 0), Namespace: elementAt(source, 1), Name: elementAt(source, 2), Service: elementAt(source, 3), Port: elementAt(source, 4)},
 	}
 	if read[bool](f, fieldUnavailable) {
 		r.Unavailable = "it was unavailable in the last known good state"

@@ -8,7 +8,7 @@ type fields map[string]json.RawMessage
 // read decodes one field. It returns the zero value if the field is missing or has another type.
 func read[T any](f fields, name string) T {
 	var value T
-	if text, there := f[name]; there && json.Unmarshal(text, &value) == nil {
+	if text, found := f[name]; found && json.Unmarshal(text, &value) == nil {
 		return value
 	}
 	var none T
@@ -16,15 +16,15 @@ func read[T any](f fields, name string) T {
 }
 
 // readOr is like read, but returns fallback if the field is missing.
-func or[T any](f fields, name string, unset T) T {
-	if _, there := f[name]; there {
+func readOr[T any](f fields, name string, fallback T) T {
+	if _, found := f[name]; found {
 		return read[T](f, name)
 	}
-	return unset
+	return fallback
 }
 
 // elementAt returns list[i], or the zero value if i is out of range.
-func at[T any](list []T, i int) T {
+func elementAt[T any](list []T, i int) T {
 	if i >= 0 && i < len(list) {
 		return list[i]
 	}

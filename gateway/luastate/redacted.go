@@ -19,7 +19,7 @@ import (
 // and every other string that redaction_rules.go does not allow is replaced by a redact.Digest.
 // A short secret can be guessed from its digest, so use Concealed for output that users see.
 func Redacted(s State) []byte {
-	return indented(s, func(o *Object) Object {
+	return renderState(s, func(o *Object) Object {
 		return Object{Pointer: o.Pointer, Hash: o.Hash, Body: RedactedBody(o.Pointer, o.Body)}
 	})
 }
@@ -28,7 +28,7 @@ func Redacted(s State) []byte {
 // the hash of every body that contains a secret. The bodies may already be redacted.
 func Concealed(s State, hide redact.Hider) []byte {
 	unnamed := 0
-	return indented(s, func(o *Object) Object {
+	return renderState(s, func(o *Object) Object {
 		shown := Object{Pointer: ConcealedPointer(o.Pointer, hide), Hash: o.Hash}
 		// Hidden keys all look the same, so number them to keep them unique.
 		if shown.Pointer != o.Pointer && strings.HasSuffix(shown.Pointer, redact.Mark) {
@@ -42,14 +42,14 @@ func Concealed(s State, hide redact.Hider) []byte {
 			shown.Hash = hide(o.Hash)
 			return hide(redact.Digest(secret))
 		}}
-		shown.Body = r.body(o.Pointer, o.Body)
+		shown.Body = r.redactBody(o.Pointer, o.Body)
 		return shown
 	})
 }
 
 // ConcealedPointer hides the part of an object's key that is a hash of possibly secret content.
 func ConcealedPointer(pointer string, hide redact.Hider) string {
-	if shared := sharedAt(pointer); shared != nil && !shared.ShowName {
+	if shared := sharedTypeAt(pointer); shared != nil && !shared.ShowName {
 		// matches the references in routes
 		return sharedPointer + shared.Prefix + hide(redact.Digest(strings.TrimPrefix(pointer, sharedPointer)))
 	}
@@ -65,17 +65,17 @@ func RedactedBody(pointer string, body []byte) []byte {
 		return nil
 	}
 	r := redactor{hide: redact.Digest}
-	return r.body(pointer, body)
+	return r.redactBody(pointer, body)
 }
 
-func indented(s State, show func(*Object) Object) []byte {
+func renderState(s State, show func(*Object) Object) []byte {
 	var j jsonWriter
 	j.object(func() {
 		for _, o := range s.Objects() {
 			shown := show(o)
 			j.field(shown.Pointer).object(func() {
 				if o.Keep {
-					j.yes("keep")
+					j.trueField("keep")
 					return
 				}
 				j.field("hash").text(shown.Hash)
@@ -102,22 +102,22 @@ type redactor struct {
 
 // A redactionRule writes the redacted form of one value of compact JSON. redactionRules holds such rules by field name.
 type (
-	mark  func(r *redactor, value []byte)
-	marks map[string]mark
+	redactionRule  func(r *redactor, value []byte)
+	redactionRules map[string]redactionRule
 )
 
-func (r *redactor) body(pointer string, body []byte) []byte {
+func (r *redactor) redactBody(pointer string, body []byte) []byte {
 	var compact bytes.Buffer
 	if json.Compact(&compact, body) != nil {
 		r.text(redact.Mark)
 	} else {
-		markOf(pointer)(r, compact.Bytes())
+		ruleForPointer(pointer)(r, compact.Bytes())
 	}
 	return r.buf
 }
 
 // splitJSON returns the elements of a JSON array, or the alternating names and values of a JSON object.
-func split(value []byte) [][]byte {
+func splitJSON(value []byte) [][]byte {
 	var parts [][]byte
 	start := 1
 	depth := 0
@@ -150,19 +150,19 @@ func textOf(value []byte) (text string) {
 }
 
 // walk copies a value recursively. It passes each string through show, unless show is nil, and each object field through its rule.
-func (r *redactor) walk(value []byte, show func(string) string, markOfField func(name string) mark) {
+func (r *redactor) walk(value []byte, show func(string) string, ruleForField func(name string) redactionRule) {
 	switch value[0] {
 	case '[':
-		elements := split(value)
-		r.array(len(elements), func(i int) { r.walk(elements[i], show, markOfField) })
+		elements := splitJSON(value)
+		r.array(len(elements), func(i int) { r.walk(elements[i], show, ruleForField) })
 	case '{':
 		r.object(func() {
-			for parts := split(value); len(parts) > 0; parts = parts[2:] {
+			for parts := splitJSON(value); len(parts) > 0; parts = parts[2:] {
 				if r.buf[len(r.buf)-1] != '{' {
 					r.buf = append(r.buf, ',')
 				}
 				r.buf = append(append(r.buf, parts[0]...), ':')
-				markOfField(string(parts[0][1:len(parts[0])-1]))(r, parts[1])
+				ruleForField(string(parts[0][1:len(parts[0])-1]))(r, parts[1])
 			}
 		})
 	default:
@@ -176,83 +176,83 @@ func (r *redactor) walk(value []byte, show func(string) string, markOfField func
 	}
 }
 
-func noField(string) mark { return unmarked }
+func hideEveryField(string) redactionRule { return hideStrings }
 
 // hideStrings is the default rule, which redacts every string.
-func unmarked(r *redactor, value []byte) { r.walk(value, r.hide, noField) }
+func hideStrings(r *redactor, value []byte) { r.walk(value, r.hide, hideEveryField) }
 
 // showStrings shows a string or an array of strings. It still redacts the fields of nested objects.
-func harmless(r *redactor, value []byte) { r.walk(value, nil, noField) }
+func showStrings(r *redactor, value []byte) { r.walk(value, nil, hideEveryField) }
 
 // showMapValues shows all values of an object whose keys are not known in advance.
-func harmlessValues(r *redactor, value []byte) {
-	r.walk(value, r.hide, func(string) mark { return harmless })
+func showMapValues(r *redactor, value []byte) {
+	r.walk(value, r.hide, func(string) redactionRule { return showStrings })
 }
 
 // objectRule returns the rule for an object, or for an array of objects. It shows the fields in the space-separated list plainFields,
 // applies others to their fields, and redacts the rest.
-func object(harmlessNames string, others marks) mark {
-	all := marks{}
-	for name := range strings.FieldsSeq(harmlessNames) {
-		all[name] = harmless
+func objectRule(plainFields string, others redactionRules) redactionRule {
+	all := redactionRules{}
+	for name := range strings.FieldsSeq(plainFields) {
+		all[name] = showStrings
 	}
 	maps.Copy(all, others)
-	markOfField := func(name string) mark {
+	ruleForField := func(name string) redactionRule {
 		if m, marked := all[name]; marked {
 			return m
 		}
-		return unmarked
+		return hideStrings
 	}
-	return func(r *redactor, value []byte) { r.walk(value, r.hide, markOfField) }
+	return func(r *redactor, value []byte) { r.walk(value, r.hide, ruleForField) }
 }
 
-// whole hides even the names and numbers in a value.
-func whole(r *redactor, value []byte) {
+// hideWholeValue hides even the names and numbers in a value.
+func hideWholeValue(r *redactor, value []byte) {
 	r.text(r.hide(cmp.Or(textOf(value), string(value))))
 }
 
-func urls(r *redactor, value []byte)        { r.walk(value, r.hide.URL, noField) }
-func headerLines(r *redactor, value []byte) { r.walk(value, r.hide.Header, noField) }
+func redactURLs(r *redactor, value []byte)        { r.walk(value, r.hide.URL, hideEveryField) }
+func redactHeaderLines(r *redactor, value []byte) { r.walk(value, r.hide.Header, hideEveryField) }
 
 // redactHeaderValues is the rule for strings that are compared with a header, or that are built from headers.
-func values(r *redactor, value []byte) {
-	r.walk(value, func(text string) string { return r.hide.Value("", text) }, noField)
+func redactHeaderValues(r *redactor, value []byte) {
+	r.walk(value, func(text string) string { return r.hide.Value("", text) }, hideEveryField)
 }
 
 // hashSecretKey replaces a secret by its SHA-256. It is only for secrets that are too long to be guessed from their hash.
-func randomKey(r *redactor, value []byte) {
+func hashSecretKey(r *redactor, value []byte) {
 	r.walk(value, func(key string) string {
 		if strings.HasPrefix(key, filter.HashPrefix) {
 			return key
 		}
 		sum := sha256.Sum256([]byte(key))
 		return filter.HashPrefix + hex.EncodeToString(sum[:])
-	}, noField)
+	}, hideEveryField)
 }
 
 // redactPageHashes is the rule for the hashes of a large host's pages. Redacted keeps them, because Describe finds the pages by them.
-func pageNames(r *redactor, value []byte) {
+func redactPageHashes(r *redactor, value []byte) {
 	if r.hidesPages {
-		unmarked(r, value)
+		hideStrings(r, value)
 	} else {
-		harmless(r, value)
+		showStrings(r, value)
 	}
 }
 
 // nameValueRule returns the rule for a list of rows such as ["set", "X-Token", "abc"]. Each row has a header or parameter name at
 // nameIndex, and values from firstValueIndex on.
-func namedValues(name, firstValue int) mark {
+func nameValueRule(nameIndex, firstValueIndex int) redactionRule {
 	return func(r *redactor, list []byte) {
 		r.eachElement(list, func(_ int, row []byte) {
-			var of string
+			var rowName string
 			r.eachElement(row, func(i int, element []byte) {
-				if i == name {
-					of = textOf(element)
+				if i == nameIndex {
+					rowName = textOf(element)
 				}
-				if i < firstValue {
-					harmless(r, element)
+				if i < firstValueIndex {
+					showStrings(r, element)
 				} else {
-					r.walk(element, func(text string) string { return r.hide.Value(of, text) }, noField)
+					r.walk(element, func(text string) string { return r.hide.Value(rowName, text) }, hideEveryField)
 				}
 			})
 		})
@@ -260,20 +260,20 @@ func namedValues(name, firstValue int) mark {
 }
 
 // redactRewrite is the rule for the parts of a rewrite target, such as ["/a?id=", 1, "&key=x"]. All parts after a "?" belong to the query.
-func rewriteParts(r *redactor, parts []byte) {
+func redactRewrite(r *redactor, parts []byte) {
 	inQuery := false
 	r.eachElement(parts, func(_ int, part []byte) {
 		show := r.hide.URL
 		if inQuery {
 			show = func(text string) string { return r.hide.URL("?" + text)[1:] }
 		}
-		r.walk(part, show, noField)
+		r.walk(part, show, hideEveryField)
 		inQuery = inQuery || bytes.Contains(part, []byte("?"))
 	})
 }
 
 // redactHashKey is the rule for the [kind, name] parts of a load-balancing hash key. It hides literal text other than separators.
-func hashParts(r *redactor, parts []byte) {
+func redactHashKey(r *redactor, parts []byte) {
 	r.eachElement(parts, func(_ int, part []byte) {
 		var kind model.HashKind
 		r.eachElement(part, func(i int, element []byte) {
@@ -281,9 +281,9 @@ func hashParts(r *redactor, parts []byte) {
 				kind = model.HashKind(textOf(element))
 			}
 			if i > 0 && kind == model.HashLiteral && strings.Trim(textOf(element), "-_:/|,. ") != "" {
-				unmarked(r, element)
+				hideStrings(r, element)
 			} else {
-				harmless(r, element)
+				showStrings(r, element)
 			}
 		})
 	})
@@ -292,9 +292,9 @@ func hashParts(r *redactor, parts []byte) {
 // eachElement calls write for each element of an array. If the value is unexpectedly not an array, all its strings are redacted.
 func (r *redactor) eachElement(value []byte, write func(i int, element []byte)) {
 	if value[0] != '[' {
-		unmarked(r, value)
+		hideStrings(r, value)
 		return
 	}
-	elements := split(value)
+	elements := splitJSON(value)
 	r.array(len(elements), func(i int) { write(i, elements[i]) })
 }

@@ -11,7 +11,7 @@ import (
 
 // Redaction must hide every string that no rule explicitly allows, including fields that a later version adds.
 // Each case is a key and its JSON. "hunter2" stands for a secret that must disappear, and "shown" must stay visible.
-func TestUnmarkedTextIsHidden(t *testing.T) {
+func TestUnknownStringsAreRedacted(t *testing.T) {
 	for _, c := range [][2]string{
 		{"host/a", `{"name":"shown","new":"hunter2"}`},
 		{"host/a", `{"name":"shown","routes":[{"new":["hunter2"]}]}`},

@@ -31,7 +31,7 @@ const (
 // A condition is [name, model.ValueType, value]. A regex condition has the anchored pattern as a fourth element.
 // An older worker that does not know "rules" matches no path. The hostname is omitted, so that all hosts of an HTTPRoute share one body.
 func rulesBody(all []*model.Route, names *profileNames) []byte {
-	routes := newRouteList(&profileNames{inlined: names.inlined, names: names.names, ofRules: true})
+	routes := newRouteList(&profileNames{defaultProfile: names.defaultProfile, names: names.names, forGateway: true})
 	var rules [][]*model.Route
 	for len(all) > 0 {
 		n := variantCount(all)
@@ -65,7 +65,7 @@ func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
 		}
 		encodeConditions(j, m.When)
 		if m.Vague {
-			j.yes(fieldRuleVague)
+			j.trueField(fieldRuleVague)
 		}
 		if yields := variants[0].Yields; yields != nil {
 			j.field(fieldRuleYields).array(len(*yields), func(i int) { j.text((*yields)[i]) })
@@ -109,14 +109,14 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 
 // encodeInline lets most requests skip the jump to the nginx location of the route's profile (its set of proxy settings).
 // If that profile differs from the default only in the handling of bodies, it writes the largest body that the default location can serve.
-func encodeInline(j *jsonWriter, p, inlined model.Profile) {
-	most := inlined.BodyClass.Bytes()
-	if p.RequestUnbuffered {
-		most = 0
-		p.RequestUnbuffered = false
-		p.BodyMinutes = inlined.BodyMinutes
+func encodeInline(j *jsonWriter, profile, defaultProfile model.Profile) {
+	maxBodyBytes := defaultProfile.BodyClass.Bytes()
+	if profile.RequestUnbuffered {
+		maxBodyBytes = 0
+		profile.RequestUnbuffered = false
+		profile.BodyMinutes = defaultProfile.BodyMinutes
 	}
-	if p.BodyClass = inlined.BodyClass; p == inlined {
-		j.field(fieldInline).number(most)
+	if profile.BodyClass = defaultProfile.BodyClass; profile == defaultProfile {
+		j.field(fieldInline).number(maxBodyBytes)
 	}
 }

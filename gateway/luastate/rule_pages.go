@@ -14,11 +14,11 @@ const pagePointer = "setting/rules/"
 
 const (
 	// maxUnpagedRoutes is the largest number of routes that a host stores without pages.
-	mostUnpaged = 64
+	maxUnpagedRoutes = 64
 	// A page ends after a rule whose hash is divisible by averagePageRules. The boundaries thus depend on content,
 	// and inserting a rule does not shift the other pages.
-	usualPage   = 32
-	longestPage = 256
+	averagePageRules = 32
+	maxPageRoutes    = 256
 )
 
 // IsPage reports whether a key belongs to a page. Describe shows pages as a part of their host.
@@ -48,10 +48,10 @@ func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
 }
 
 // encodeHost encodes a small host with all its rules, and a large host as {"routes": [], "pages": [hash]}.
-func (e ruleEncoding) host(h *model.Host) *Object {
+func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 	pointer := HostPointer(h)
-	if len(h.Routes) <= mostUnpaged {
-		if o := e.whole(h.Routes); len(o.Body) <= MaxValueBytes {
+	if len(h.Routes) <= maxUnpagedRoutes {
+		if o := e.encodeUnpaged(h.Routes); len(o.Body) <= MaxValueBytes {
 			delete(e.paged, h.Key())
 			return &Object{Pointer: pointer, Hash: o.Hash, Body: o.Body}
 		}
@@ -61,8 +61,8 @@ func (e ruleEncoding) host(h *model.Host) *Object {
 	var objects []*Object
 	for rest := h.Routes; len(rest) > 0; {
 		next := known[rest[0]]
-		if !next.begins(rest) {
-			next = e.page(rest)
+		if !next.isFirstPageOf(rest) {
+			next = e.firstPage(rest)
 		}
 		pages[rest[0]] = next
 		objects = append(objects, next.objects...)
@@ -78,7 +78,7 @@ func (e ruleEncoding) host(h *model.Host) *Object {
 }
 
 // encodeUnpaged returns an object that holds all the routes, and has no key yet.
-func (e ruleEncoding) whole(routes []*model.Route) *Object {
+func (e ruleEncoding) encodeUnpaged(routes []*model.Route) *Object {
 	var first *model.Route
 	if len(routes) > 0 {
 		first = routes[0]
@@ -89,10 +89,10 @@ func (e ruleEncoding) whole(routes []*model.Route) *Object {
 	return e.unpaged[first].objects[0]
 }
 
-// page returns the first page of some routes.
-func (e ruleEncoding) page(routes []*model.Route) *page {
+// firstPage returns the first page of some routes.
+func (e ruleEncoding) firstPage(routes []*model.Route) *page {
 	p := e.pages[routes[0]]
-	if !p.begins(routes) {
+	if !p.isFirstPageOf(routes) {
 		p = cutPage(routes)
 		p.objects = pageObjects(p.routes, e.names)
 		e.pages[routes[0]] = p
@@ -101,7 +101,7 @@ func (e ruleEncoding) page(routes []*model.Route) *page {
 }
 
 // isFirstPageOf reports whether cutPage(routes) would return this page again, so that it can be reused. p may be nil.
-func (p *page) begins(routes []*model.Route) bool {
+func (p *page) isFirstPageOf(routes []*model.Route) bool {
 	if p == nil {
 		return false
 	}
@@ -116,7 +116,7 @@ func cutPage(routes []*model.Route) *page {
 	for n < len(routes) && !full {
 		r := routes[n]
 		n += variantCount(routes[n:])
-		full = n >= longestPage || crc32.ChecksumIEEE([]byte(r.Source.Name+r.Match.Path.Value+r.Match.When.String()))%usualPage == 0
+		full = n >= maxPageRoutes || crc32.ChecksumIEEE([]byte(r.Source.Name+r.Match.Path.Value+r.Match.When.String()))%averagePageRules == 0
 	}
 	return &page{routes: slices.Clone(routes[:n]), full: full}
 }
@@ -135,8 +135,8 @@ func pageObjects(routes []*model.Route, names *profileNames) []*Object {
 	return []*Object{o}
 }
 
-// forget drops the pages of hosts that are not in the sorted list.
-func (p pagedHosts) forget(hosts []*model.Host) {
+// dropDeletedHosts drops the pages of hosts that are not in the sorted list.
+func (p pagedHosts) dropDeletedHosts(hosts []*model.Host) {
 	for key := range p {
 		if _, found := model.FindHost(hosts, key); !found {
 			delete(p, key)
@@ -148,8 +148,8 @@ func (p pagedHosts) forget(hosts []*model.Host) {
 func (p pagedHosts) objects() []*Object {
 	var all []*Object
 	for _, pages := range p {
-		for _, one := range pages {
-			all = append(all, one.objects...)
+		for _, hostPage := range pages {
+			all = append(all, hostPage.objects...)
 		}
 	}
 	slices.SortFunc(all, func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) })

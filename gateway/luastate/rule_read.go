@@ -13,7 +13,7 @@ import (
 
 // decodedRule is a Gateway API rule, decoded from the JSON that nginx gets. A rule with several weighted backends has one
 // decodedRule per backend (variant).
-type readRule struct {
+type decodedRule struct {
 	match   model.Match
 	variant model.Variant
 	route   fields
@@ -22,8 +22,8 @@ type readRule struct {
 
 // readRules decodes the rules of a host in order. It calls load for the pages into which a large host is split.
 // An Ingress host has no such rules.
-func readRules(host fields, load func(pointer string) fields) []readRule {
-	var all []readRule
+func readRules(host fields, load func(pointer string) fields) []decodedRule {
+	var all []decodedRule
 	for _, hash := range read[[]string](host, fieldPages) {
 		all = append(all, readRules(load(pagePointer+hash), load)...)
 	}
@@ -32,14 +32,14 @@ func readRules(host fields, load func(pointer string) fields) []readRule {
 	}
 	routes := read[[]fields](host, fieldRoutes)
 	for _, rule := range read[[]fields](host, fieldRuleList) {
-		one := readRule{match: readMatch(rule), yields: read[[]string](rule, fieldRuleYields)}
+		decoded := decodedRule{match: readMatch(rule), yields: read[[]string](rule, fieldRuleYields)}
 		weights := read[[]uint32](rule, fieldWeights)
-		for i, n := range read[[]int](rule, fieldRuleTo) {
+		for i, routeNumber := range read[[]int](rule, fieldRuleTo) {
 			if len(weights) > 0 {
-				one.variant = model.Variant{Number: one.variant.Number + 1, Weight: at(weights, i)}
+				decoded.variant = model.Variant{Number: decoded.variant.Number + 1, Weight: elementAt(weights, i)}
 			}
-			one.route = at(routes, n-1)
-			all = append(all, one)
+			decoded.route = elementAt(routes, routeNumber-1)
+			all = append(all, decoded)
 		}
 	}
 	return all
@@ -48,7 +48,7 @@ func readRules(host fields, load func(pointer string) fields) []readRule {
 func readMatch(rule fields) model.Match {
 	values := func(field string) (all []model.ValueMatch) {
 		for _, v := range read[[][]string](rule, field) {
-			all = append(all, model.ValueMatch{Name: at(v, 0), Type: model.ValueType(at(v, 1)), Value: at(v, 2)})
+			all = append(all, model.ValueMatch{Name: elementAt(v, 0), Type: model.ValueType(elementAt(v, 1)), Value: elementAt(v, 2)})
 		}
 		return all
 	}
@@ -64,10 +64,10 @@ func readMatch(rule fields) model.Match {
 }
 
 // describeRuleHost turns a Gateway API host into human-readable settings, with one part per rule and backend.
-func describeRuleHost(host fields, o References) []Part {
+func describeRuleHost(host fields, refs References) []Part {
 	load := func(pointer string) (f fields) {
-		if o.Clients != nil {
-			_ = json.Unmarshal(RedactedBody(pointer, o.Clients(pointer)), &f) // an unreadable page is skipped
+		if refs.Clients != nil {
+			_ = json.Unmarshal(RedactedBody(pointer, refs.Clients(pointer)), &f) // an unreadable page is skipped
 		}
 		return f
 	}
@@ -85,7 +85,7 @@ func describeRuleHost(host fields, o References) []Part {
 		if r.variant.Number > 0 {
 			weight = strconv.FormatUint(uint64(r.variant.Weight), 10)
 		}
-		settings := filter.Settings(describeRoute(r.route, o)).Add("weight", weight, "").Add("stands in for a broken match", filter.OnOff(r.match.Vague), "off")
+		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "").Add("stands in for a broken match", filter.OnOff(r.match.Vague), "off")
 		settings = settings.Add("delegated to other namespaces", strings.Join(r.yields, ", "), "")
 		for i := range settings {
 			if s := &settings[i]; s.Name == "proxy-body-size" {

@@ -8,33 +8,33 @@ import (
 
 const (
 	// pathOverheadBytes is the JSON overhead of one path, such as its route number and punctuation.
-	linkBytes = 16
+	pathOverheadBytes = 16
 	// MaxHostRouteBytes limits the total encoded size of a host's routes. It leaves 32 KiB for the hostname and the list of prefix lengths.
-	HostRoom = MaxValueBytes - 32<<10
+	MaxHostRouteBytes = MaxValueBytes - 32<<10
 )
 
 // RouteSizes returns upper bounds for the bytes that each route adds to its host's JSON. pathSizes covers the path, and routeSizes
 // covers everything else. Equal routes are stored once, so routeSizes is 0 for all but the first of them.
-func RouteSizes(h *model.Host, inlined model.Profile) (paths, rests []int64) {
+func RouteSizes(h *model.Host, defaultProfile model.Profile) (pathSizes, routeSizes []int64) {
 	// Remember only hashes, because the encoded routes together may be a thousand times larger than a host's limit.
-	names := newProfileNames(inlined)
+	names := newProfileNames(defaultProfile)
 	seen := map[[sha256.Size]byte]bool{}
-	paths = make([]int64, len(h.Routes))
-	rests = make([]int64, len(h.Routes))
+	pathSizes = make([]int64, len(h.Routes))
+	routeSizes = make([]int64, len(h.Routes))
 	var j jsonWriter
 	for i, r := range h.Routes {
 		j.buf = j.buf[:0]
 		encodeRoute(&j, r, names)
 		if hash := sha256.Sum256(j.buf); !seen[hash] {
-			rests[i] = int64(len(j.buf) + min(i, len(",")))
+			routeSizes[i] = int64(len(j.buf) + min(i, len(",")))
 			seen[hash] = true
 		}
 		j.buf = j.buf[:0]
 		j.text(r.Match.Path.Value)
 		j.text(r.Match.Path.Under)
-		paths[i] = int64(len(j.buf) + linkBytes)
+		pathSizes[i] = int64(len(j.buf) + pathOverheadBytes)
 	}
-	return paths, rests
+	return pathSizes, routeSizes
 }
 
 // FiltersSize returns an upper bound for the bytes that the filters of the routes add to their host's JSON.

@@ -9,20 +9,20 @@ import (
 
 // RouteSizes must not underestimate a host's JSON, apart from the fixed reserve for the hostname and the prefix lengths.
 // The test uses a worst case: the longest hostname, and paths of many lengths that are full of quotes, which JSON escapes.
-func TestRouteSizesAreEnough(t *testing.T) {
+func TestRouteSizesAreUpperBounds(t *testing.T) {
 	for name, kind := range map[string]model.PathType{"prefix": model.PathPrefix, "exact": model.PathExact, "regex": model.PathRegex} {
 		h := &model.Host{Name: model.HostName(strings.Repeat("h", 253)), Regex: kind == model.PathRegex}
 		for i := range 2_000 {
-			r := route(kind, "/"+strings.Repeat(`"`, i%500)+strings.Repeat("a", i/500))
+			r := newTestRoute(kind, "/"+strings.Repeat(`"`, i%500)+strings.Repeat("a", i/500))
 			r.CookiePath, r.Profile = r.Match.Path.Value, model.Profile{Buffering: i%2 == 0}
 			h.Routes = append(h.Routes, r)
 		}
 		var sum int64
-		paths, rests := RouteSizes(h, model.Profile{})
-		for i := range paths {
-			sum += paths[i] + rests[i]
+		pathSizes, routeSizes := RouteSizes(h, model.Profile{})
+		for i := range pathSizes {
+			sum += pathSizes[i] + routeSizes[i]
 		}
-		if body := int64(len(hostBody(h, newProfileNames(model.Profile{})))); body > sum+MaxValueBytes-HostRoom {
+		if body := int64(len(hostBody(h, newProfileNames(model.Profile{})))); body > sum+MaxValueBytes-MaxHostRouteBytes {
 			t.Errorf("%s: the JSON has %d bytes, but the estimate is only %d", name, body, sum)
 		}
 	}

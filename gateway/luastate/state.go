@@ -27,28 +27,28 @@ func (o *Object) Kept() bool { return o.Keep || o.TooLarge() }
 // It is stored in chunks, and consecutive States share their unchanged chunks. So changing one of 25,000 objects allocates only 4 KB,
 // and does not touch the other objects.
 type State struct {
-	runs      []*run
+	chunks    []*chunk
 	kept      []*Object
 	dictBytes int64
 }
 
 // chunkLength is the number of objects in every chunk except the last.
-const runLength = 256
+const chunkLength = 256
 
-type run struct {
+type chunk struct {
 	objects []*Object
-	buckets [runLength]uint16 // buckets[i] is bucketOf(objects[i].Hash)
+	buckets [chunkLength]uint16 // buckets[i] is bucketOf(objects[i].Hash)
 	// occupied has a bit for each value in buckets, so that a search for a hash can skip most chunks.
 	occupied [1 << bucketBits / 8]byte
 }
 
-func (r *run) markOccupied() {
+func (r *chunk) markOccupied() {
 	for _, bucket := range r.buckets[:len(r.objects)] {
 		r.occupied[bucket/8] |= 1 << (bucket % 8)
 	}
 }
 
-func (r *run) isOccupied(bucket uint16) bool { return r.occupied[bucket/8]&(1<<(bucket%8)) != 0 }
+func (r *chunk) isOccupied(bucket uint16) bool { return r.occupied[bucket/8]&(1<<(bucket%8)) != 0 }
 
 // bucketBits gives 4,096 buckets, so two given objects rarely share a bucket.
 const bucketBits = 12
@@ -64,8 +64,8 @@ func bucketOf(hash string) (bucket uint16) {
 // NewState makes a State of objects that are sorted by pointer.
 func NewState(objects ...*Object) State {
 	var s State
-	for part := range slices.Chunk(objects, runLength) {
-		r := &run{objects: slices.Clone(part)}
+	for part := range slices.Chunk(objects, chunkLength) {
+		r := &chunk{objects: slices.Clone(part)}
 		for i, o := range part {
 			r.buckets[i] = bucketOf(o.Hash)
 			s.dictBytes += o.dictBytes()
@@ -74,19 +74,19 @@ func NewState(objects ...*Object) State {
 			}
 		}
 		r.markOccupied()
-		s.runs = append(s.runs, r)
+		s.chunks = append(s.chunks, r)
 	}
 	return s
 }
 
 // Objects returns all objects, in a new list.
-func (s State) Objects() []*Object { return s.without(State{}) }
+func (s State) Objects() []*Object { return s.unsharedObjects(State{}) }
 
 // unsharedObjects lists the objects in the chunks that s does not share with other.
-func (s State) without(other State) []*Object {
+func (s State) unsharedObjects(other State) []*Object {
 	var lists [][]*Object
-	for i, r := range s.runs {
-		if i >= len(other.runs) || other.runs[i] != r {
+	for i, r := range s.chunks {
+		if i >= len(other.chunks) || other.chunks[i] != r {
 			lists = append(lists, r.objects)
 		}
 	}
@@ -94,7 +94,7 @@ func (s State) without(other State) []*Object {
 }
 
 // Empty reports that there is no object.
-func (s State) Empty() bool { return len(s.runs) == 0 }
+func (s State) Empty() bool { return len(s.chunks) == 0 }
 
 // Kept returns the objects that are Kept. The list must not be changed.
 func (s State) Kept() []*Object { return s.kept }
@@ -104,28 +104,28 @@ func (s State) DictBytes() int64 { return s.dictBytes }
 
 // Find returns the object of a pointer, or nil.
 func (s State) Find(pointer string) *Object {
-	if r, at, found := s.search(pointer); found {
-		return s.runs[r].objects[at]
+	if chunkIndex, index, found := s.search(pointer); found {
+		return s.chunks[chunkIndex].objects[index]
 	}
 	return nil
 }
 
 func comparePointer(o *Object, pointer string) int { return strings.Compare(o.Pointer, pointer) }
 
-func (s State) search(pointer string) (r, at int, found bool) {
-	r, _ = slices.BinarySearchFunc(s.runs, pointer, func(r *run, pointer string) int {
+func (s State) search(pointer string) (chunkIndex, index int, found bool) {
+	chunkIndex, _ = slices.BinarySearchFunc(s.chunks, pointer, func(r *chunk, pointer string) int {
 		return comparePointer(r.objects[len(r.objects)-1], pointer)
 	})
-	if r < len(s.runs) {
-		at, found = slices.BinarySearchFunc(s.runs[r].objects, pointer, comparePointer)
+	if chunkIndex < len(s.chunks) {
+		index, found = slices.BinarySearchFunc(s.chunks[chunkIndex].objects, pointer, comparePointer)
 	}
-	return r, at, found
+	return chunkIndex, index, found
 }
 
 // EachChange calls change for each pointer whose Object differs in next. old is nil for an addition, and next is nil for a deletion.
 func (s State) EachChange(next State, change func(old, next *Object)) {
-	before := s.without(next)
-	after := next.without(s)
+	before := s.unsharedObjects(next)
+	after := next.unsharedObjects(s)
 	for _, o := range after {
 		for len(before) > 0 && before[0] != o && before[0].Pointer < o.Pointer {
 			change(before[0], nil)
@@ -146,21 +146,21 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 }
 
 // RemoveUsedHashes deletes from the set every hash that a pushed object of this state has, leaving only unused hashes.
-func (s State) RemoveNamed(hashes map[string]struct{}) {
-	var maybe [1 << bucketBits]bool
+func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
+	var isWanted [1 << bucketBits]bool
 	var wanted []uint16
 	for hash := range hashes {
-		if bucket := bucketOf(hash); !maybe[bucket] {
-			maybe[bucket] = true
+		if bucket := bucketOf(hash); !isWanted[bucket] {
+			isWanted[bucket] = true
 			wanted = append(wanted, bucket)
 		}
 	}
-	for _, r := range s.runs {
+	for _, r := range s.chunks {
 		if !slices.ContainsFunc(wanted, r.isOccupied) {
 			continue
 		}
 		for i, bucket := range r.buckets[:len(r.objects)] {
-			if maybe[bucket] && !r.objects[i].Kept() {
+			if isWanted[bucket] && !r.objects[i].Kept() {
 				delete(hashes, r.objects[i].Hash)
 			}
 		}
@@ -176,19 +176,19 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 	if len(list) == 0 {
 		return s, true
 	}
-	s.runs = slices.Clone(s.runs)
+	s.chunks = slices.Clone(s.chunks)
 	for _, c := range list {
 		if c.old == nil || c.next == nil || c.old.Pointer != c.next.Pointer || c.old.Kept() || c.next.Kept() {
 			return State{}, false
 		}
-		r, at, found := s.search(c.old.Pointer)
-		if !found || s.runs[r].objects[at] != c.old {
+		chunkIndex, index, found := s.search(c.old.Pointer)
+		if !found || s.chunks[chunkIndex].objects[index] != c.old {
 			return State{}, false
 		}
-		changed := &run{objects: slices.Clone(s.runs[r].objects), buckets: s.runs[r].buckets}
-		changed.objects[at], changed.buckets[at] = c.next, bucketOf(c.next.Hash)
+		changed := &chunk{objects: slices.Clone(s.chunks[chunkIndex].objects), buckets: s.chunks[chunkIndex].buckets}
+		changed.objects[index], changed.buckets[index] = c.next, bucketOf(c.next.Hash)
 		changed.markOccupied()
-		s.runs[r] = changed
+		s.chunks[chunkIndex] = changed
 		s.dictBytes += c.next.dictBytes() - c.old.dictBytes()
 	}
 	return s, true

@@ -13,10 +13,10 @@ import (
 
 // A State stores its objects in chunks, and shares unchanged chunks with its predecessor. Each turn changes one upstream,
 // which may allocate only one new chunk. Every fifth turn deletes an upstream instead, which may rebuild all chunks.
-func TestStatesShareTheRunsThatStay(t *testing.T) {
+func TestStatesShareUnchangedChunks(t *testing.T) {
 	random := seed.Rand(t)
 	m := &model.Model{}
-	for i := range 3*runLength + 7 {
+	for i := range 3*chunkLength + 7 {
 		m.Upstreams = m.Upstreams.With(&model.Upstream{ID: model.UpstreamID(fmt.Sprintf("u%04d", i))})
 	}
 	e := NewEncoder()
@@ -24,18 +24,18 @@ func TestStatesShareTheRunsThatStay(t *testing.T) {
 	for turn := range 40 {
 		before := last.Objects()
 		id := m.Upstreams.Slice()[random.IntN(m.Upstreams.Len())].ID
-		pointer, wantRuns := "upstream/"+string(id), 1
+		pointer, maxNewChunks := "upstream/"+string(id), 1
 		if turn%5 == 0 {
-			m.Upstreams, wantRuns = m.Upstreams.Without(id.SortKey()), len(last.runs)
+			m.Upstreams, maxNewChunks = m.Upstreams.Without(id.SortKey()), len(last.chunks)
 		} else {
-			m.Upstreams = m.Upstreams.With(&model.Upstream{ID: id, Peers: []model.Peer{peerOf(fmt.Sprintf("10.0.0.%d:80", turn), 1)}})
+			m.Upstreams = m.Upstreams.With(&model.Upstream{ID: id, Peers: []model.Peer{newTestPeer(fmt.Sprintf("10.0.0.%d:80", turn), 1)}})
 		}
 		next := e.Encode(m)
 		if !reflect.DeepEqual(next, NewEncoder().Encode(m)) || !slices.Equal(before, last.Objects()) {
 			t.Fatalf("turn %d: the state differs from a fresh one, or the last one has changed", turn)
 		}
-		if made := slices.DeleteFunc(slices.Clone(next.runs), func(r *run) bool { return slices.Contains(last.runs, r) }); len(made) > wantRuns {
-			t.Errorf("turn %d: %d new chunks, want at most %d", turn, len(made), wantRuns)
+		if newChunks := slices.DeleteFunc(slices.Clone(next.chunks), func(r *chunk) bool { return slices.Contains(last.chunks, r) }); len(newChunks) > maxNewChunks {
+			t.Errorf("turn %d: %d new chunks, want at most %d", turn, len(newChunks), maxNewChunks)
 		}
 		// EachChange must report exactly the edited upstream.
 		var changed []replacement
@@ -52,7 +52,7 @@ func TestStatesShareTheRunsThatStay(t *testing.T) {
 		for _, o := range next.Objects() {
 			delete(want, o.Hash)
 		}
-		if next.RemoveNamed(got); !maps.Equal(got, want) {
+		if next.RemoveUsedHashes(got); !maps.Equal(got, want) {
 			t.Errorf("turn %d: the unused hashes are %v, want %v", turn, got, want)
 		}
 		last = next

@@ -21,7 +21,7 @@ type StoredUpstream struct {
 }
 
 // ReadUpstreams decodes all upstreams of a saved state. pointers maps keys to hashes, and loadBody returns the JSON for a hash.
-func ReadUpstreams(pointers map[string]string, body func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
+func ReadUpstreams(pointers map[string]string, loadBody func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
 	var upstreams []StoredUpstream
 	for pointer, hash := range pointers {
 		id, isUpstream := strings.CutPrefix(pointer, "upstream/")
@@ -29,7 +29,7 @@ func ReadUpstreams(pointers map[string]string, body func(hash string) ([]byte, e
 			continue
 		}
 		u := StoredUpstream{Upstream: &model.Upstream{ID: model.UpstreamID(id)}}
-		text, err := body(hash)
+		text, err := loadBody(hash)
 		if err == nil {
 			err = json.Unmarshal(text, &u.fields)
 		}
@@ -55,10 +55,10 @@ func (u StoredUpstream) readPeers() {
 	pods := read[[]netip.AddrPort](u.fields, fieldPods)
 	for i, address := range slices.Concat(ready, read[[]netip.AddrPort](u.fields, fieldDraining)) {
 		u.Peers = append(u.Peers, model.Peer{
-			Address: address, Weight: max(1, at(weights, i)), Cluster: clusterOf[peer(address)],
+			Address: address, Weight: max(1, elementAt(weights, i)), Cluster: clusterOf[formatPeer(address)],
 			Draining: i >= len(ready), Down: slices.Contains(down, address),
 		})
-		if pod := at(pods, i); pod.IsValid() {
+		if pod := elementAt(pods, i); pod.IsValid() {
 			u.Pods[address] = pod
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // an upstream that never had those endpoints.
 func TestStoredUpstreamWithFewerPeers(t *testing.T) {
 	address := netip.MustParseAddrPort
-	whole := model.Upstream{
+	original := model.Upstream{
 		ID: "shop/web/80", Algorithm: model.EWMA, Cookie: &model.Cookie{Key: "secret"},
 		Peers: []model.Peer{
 			{Address: address("10.0.0.1:30080"), Weight: 3},
@@ -30,12 +30,12 @@ func TestStoredUpstreamWithFewerPeers(t *testing.T) {
 		},
 	}
 	pointers := map[string]string{"upstream/shop/web/80": "hash", "host/shop.test": "other"}
-	stored, err := ReadUpstreams(pointers, func(string) ([]byte, error) { return encodeUpstream(&whole), nil })
-	if err != nil || len(stored) != 1 || !slices.Equal(stored[0].Peers, whole.Peers) {
+	stored, err := ReadUpstreams(pointers, func(string) ([]byte, error) { return encodeUpstream(&original), nil })
+	if err != nil || len(stored) != 1 || !slices.Equal(stored[0].Peers, original.Peers) {
 		t.Fatalf("read %+v, %v", stored, err)
 	}
-	for _, peers := range [][]model.Peer{whole.Peers, whole.Peers[1:], whole.Peers[:1], nil} {
-		built := whole
+	for _, peers := range [][]model.Peer{original.Peers, original.Peers[1:], original.Peers[:1], nil} {
+		built := original
 		built.Peers = peers
 		var got, want any
 		err := errors.Join(json.Unmarshal(stored[0].WithPeers(peers).Body, &got), json.Unmarshal(encodeUpstream(&built), &want))

@@ -11,13 +11,13 @@ func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
 		return
 	}
 	if t.On {
-		j.yes(fieldTraceOn)
+		j.trueField(fieldTraceOn)
 	}
 	if t.Off {
-		j.yes(fieldTraceOff)
+		j.trueField(fieldTraceOff)
 	}
 	if t.Trust {
-		j.yes(fieldTraceTrust)
+		j.trueField(fieldTraceTrust)
 	}
 	j.nonEmpty(fieldTraceName, t.Name)
 }
@@ -34,9 +34,9 @@ func describeTrace(f fields) filter.Settings {
 	if read[bool](f, fieldTraceTrust) {
 		trust = "true"
 	}
-	w := filter.Settings{}.Add("enable-opentelemetry", enabled, "")
+	settings := filter.Settings{}.Add("enable-opentelemetry", enabled, "")
 	if trust != "" { // the value "false" is described by the newtrace filter, under the same name
-		w = w.Add("opentelemetry-trust-incoming-span", trust, "")
+		settings = settings.Add("opentelemetry-trust-incoming-span", trust, "")
 	}
-	return w.Add("opentelemetry-operation-name", read[string](f, fieldTraceName), "")
+	return settings.Add("opentelemetry-operation-name", read[string](f, fieldTraceName), "")
 }

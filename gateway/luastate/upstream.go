@@ -31,10 +31,10 @@ func encodeUpstream(u *model.Upstream) []byte {
 		encodePods(&j, u)
 		encodeClusters(&j, u)
 		if u.Reserve {
-			j.yes(fieldReserve)
+			j.trueField(fieldReserve)
 		}
 		if u.Outside {
-			j.yes(fieldOutside)
+			j.trueField(fieldOutside)
 		}
 	})
 	return j.buf
@@ -52,7 +52,7 @@ func encodeAlgorithm(j *jsonWriter, u *model.Upstream) {
 	}
 	j.positive(fieldSubset, int64(u.Subset))
 	if u.SameEndpoints {
-		j.yes(fieldSame)
+		j.trueField(fieldSameEndpoints)
 	}
 }
 
@@ -63,7 +63,7 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 	j.field(fieldCookie).object(func() {
 		j.nonEmpty(fieldName, c.Name)
 		if c.Persistent {
-			j.yes(fieldPersistent)
+			j.trueField(fieldPersistent)
 		}
 		j.nonEmpty(fieldKey, c.Key)
 		j.nonEmpty(fieldPath, c.Path)
@@ -72,7 +72,7 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 		j.seconds(fieldMaxAge, c.MaxAge)
 		j.nonEmpty(fieldSameSite, string(c.SameSite))
 		if c.ConditionalSameSiteNone {
-			j.yes(fieldConditionalNone)
+			j.trueField(fieldConditionalNone)
 		}
 		if c.Secure != nil {
 			j.field(fieldSecure).bool(*c.Secure)
@@ -80,7 +80,7 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 		j.nonEmpty(fieldMark, c.Mark)
 		j.nonEmpty(fieldBackendPort, c.Port)
 		if c.ChangeOnFailure {
-			j.yes(fieldChangeOnFailure)
+			j.trueField(fieldChangeOnFailure)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func encodeLimits(j *jsonWriter, l model.Limits) {
 func encodeEjection(j *jsonWriter, e model.Ejection) {
 	switch {
 	case e.Off:
-		j.field(fieldEjection).object(func() { j.yes(fieldOff) })
+		j.field(fieldEjection).object(func() { j.trueField(fieldOff) })
 	case e.Failures > 0 || e.Base > 0 || e.Max > 0 || len(e.Statuses) > 0:
 		j.field(fieldEjection).object(func() {
 			j.positive(fieldFailures, int64(e.Failures))
@@ -119,7 +119,7 @@ func encodeBudget(j *jsonWriter, b model.RetryBudget) {
 	}
 	j.field(fieldBudget).object(func() {
 		if b.Unlimited {
-			j.yes(fieldUnlimited)
+			j.trueField(fieldUnlimited)
 			return
 		}
 		j.positive(fieldPercent, int64(b.Percent))
@@ -158,24 +158,24 @@ func encodePods(j *jsonWriter, u *model.Upstream) {
 	if len(u.Pods) == 0 {
 		return
 	}
-	var pods, ofDraining []string
+	var pods, drainingPods []string
 	for _, p := range u.Peers {
 		text := ""
 		if pod, found := u.Pods[p.Address]; found {
-			text = peer(pod)
+			text = formatPeer(pod)
 		}
 		if p.Draining {
-			ofDraining = append(ofDraining, text)
+			drainingPods = append(drainingPods, text)
 		} else {
 			pods = append(pods, text)
 		}
 	}
-	pods = append(pods, ofDraining...)
+	pods = append(pods, drainingPods...)
 	j.field(fieldPods).array(len(pods), func(i int) { j.text(pods[i]) })
 }
 
 func (j *jsonWriter) addresses(peers []model.Peer) {
-	j.array(len(peers), func(i int) { j.text(peer(peers[i].Address)) })
+	j.array(len(peers), func(i int) { j.text(formatPeer(peers[i].Address)) })
 }
 
 // seconds writes a field of whole seconds, at least 1; nothing for zero.
@@ -193,6 +193,6 @@ func (j *jsonWriter) milliseconds(name string, d time.Duration) {
 }
 
 // formatPeer formats an address for nginx. It writes an IPv4-mapped IPv6 address as plain IPv4.
-func peer(a netip.AddrPort) string {
+func formatPeer(a netip.AddrPort) string {
 	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()).String()
 }

@@ -22,10 +22,10 @@ func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstre
 		switch {
 		case next == nil:
 			s.objects = slices.Delete(s.objects, at, at+1)
-			c.more = true
+			c.needsRebuild = true
 		case old == nil:
 			s.objects = slices.Insert(s.objects, at, newObject(pointer, encodeUpstream(next)))
-			c.more = true
+			c.needsRebuild = true
 		default:
 			object := newObject(pointer, encodeUpstream(next))
 			c.replaced = append(c.replaced, replacement{s.objects[at], object})

@@ -11,18 +11,18 @@ import (
 
 // IPAllowListID identifies an allow-list by its content. It is the first 128 bits of a SHA-256, as 32 hex digits.
 // So all routes that allow the same addresses share one list.
-type ClientsID string
+type IPAllowListID string
 
 // ClientsPrefix is the prefix of the name under which nginx stores an allow-list.
 const ClientsPrefix = "clients-"
 
 // Name returns the name by which routes and filters reference the list in the JSON for nginx.
-func (id ClientsID) Name() string { return ClientsPrefix + string(id) }
+func (id IPAllowListID) Name() string { return ClientsPrefix + string(id) }
 
 // IPAllowList holds the client IPs that may use a route; all other clients get 403. A nil list allows everyone, and the zero value
 // allows no one. An IPv4-mapped address such as ::ffff:10.0.0.1 counts as its IPv4 address.
-type Clients struct {
-	ID ClientsID `json:"ID"`
+type IPAllowList struct {
+	ID IPAllowListID `json:"ID"`
 	// IPv4 and IPv6 are sorted; no two ranges overlap or touch.
 	IPv4 []AddressRange `json:"IPv4"`
 	IPv6 []AddressRange `json:"IPv6"`
@@ -36,7 +36,7 @@ type AddressRange struct {
 
 // NewIPAllowList allows the addresses that are in allow and not in deny. A nil allow means every address, and an empty allow means none.
 // It returns nil if every address is allowed.
-func NewClients(allow, deny []netip.Prefix) *Clients {
+func NewIPAllowList(allow, deny []netip.Prefix) *IPAllowList {
 	var allowed netipx.IPSetBuilder
 	if allow == nil {
 		allowed.Complement() // the complement of the empty set contains every address
@@ -47,24 +47,24 @@ func NewClients(allow, deny []netip.Prefix) *Clients {
 	for _, prefix := range deny {
 		allowed.RemovePrefix(unmapPrefix(prefix))
 	}
-	return clientsFromSet(buildSet(&allowed))
+	return allowListFromSet(buildSet(&allowed))
 }
 
 // Intersect returns the addresses that both lists allow. Either list may be nil.
-func (c *Clients) Within(o *Clients) *Clients {
+func (c *IPAllowList) Intersect(other *IPAllowList) *IPAllowList {
 	switch {
-	case c == nil || c == o:
-		return o
-	case o == nil:
+	case c == nil || c == other:
+		return other
+	case other == nil:
 		return c
 	}
 	both := c.setBuilder()
-	both.Intersect(buildSet(o.setBuilder()))
-	return clientsFromSet(buildSet(both))
+	both.Intersect(buildSet(other.setBuilder()))
+	return allowListFromSet(buildSet(both))
 }
 
 // Contains reports whether the list allows an address. A non-nil list never allows an invalid address.
-func (c *Clients) Holds(a netip.Addr) bool {
+func (c *IPAllowList) Contains(a netip.Addr) bool {
 	if c == nil {
 		return true
 	}
@@ -77,7 +77,7 @@ func (c *Clients) Holds(a netip.Addr) bool {
 }
 
 // withID computes the list's ID. It returns nil instead if the list allows every address.
-func (c *Clients) named() *Clients {
+func (c *IPAllowList) withID() *IPAllowList {
 	if slices.Equal(c.IPv4, []AddressRange{wholeIPv4()}) && slices.Equal(c.IPv6, []AddressRange{wholeIPv6()}) {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (c *Clients) named() *Clients {
 	}
 	// Also hash the number of IPv4 ranges. Otherwise four IPv4 ranges could have the same bytes as one IPv6 range.
 	hash.Write([]byte{byte(len(c.IPv4) >> 16), byte(len(c.IPv4) >> 8), byte(len(c.IPv4))})
-	c.ID = ClientsID(hex.EncodeToString(hash.Sum(nil)[:16]))
+	c.ID = IPAllowListID(hex.EncodeToString(hash.Sum(nil)[:16]))
 	return c
 }
 
@@ -116,7 +116,7 @@ func RangeOf(p netip.Prefix) AddressRange { return AddressRange{p.Addr(), netipx
 func (r AddressRange) IPRange() netipx.IPRange { return netipx.IPRangeFrom(r.First, r.Last) }
 
 // setBuilder returns a builder that starts with the addresses of the list.
-func (c *Clients) setBuilder() *netipx.IPSetBuilder {
+func (c *IPAllowList) setBuilder() *netipx.IPSetBuilder {
 	builder := new(netipx.IPSetBuilder)
 	for _, r := range slices.Concat(c.IPv4, c.IPv6) {
 		builder.AddRange(r.IPRange())
@@ -130,9 +130,9 @@ func buildSet(builder *netipx.IPSetBuilder) *netipx.IPSet {
 	return set
 }
 
-// clientsFromSet converts a set to a list with an ID. It returns nil if the set contains every address.
-func clientsFromSet(set *netipx.IPSet) *Clients {
-	list := new(Clients)
+// allowListFromSet converts a set to a list with an ID. It returns nil if the set contains every address.
+func allowListFromSet(set *netipx.IPSet) *IPAllowList {
+	list := new(IPAllowList)
 	for _, r := range set.Ranges() {
 		if r.From().Is4() {
 			list.IPv4 = append(list.IPv4, AddressRange{r.From(), r.To()})
@@ -140,5 +140,5 @@ func clientsFromSet(set *netipx.IPSet) *Clients {
 			list.IPv6 = append(list.IPv6, AddressRange{r.From(), r.To()})
 		}
 	}
-	return list.named()
+	return list.withID()
 }

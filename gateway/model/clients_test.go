@@ -9,7 +9,7 @@ import (
 )
 
 // parseCIDRs parses a space-separated list. "-" gives nil (not configured), whereas "" gives an empty list.
-func prefixes(text string) []netip.Prefix {
+func parseCIDRs(text string) []netip.Prefix {
 	if text == "-" {
 		return nil
 	}
@@ -22,8 +22,8 @@ func prefixes(text string) []netip.Prefix {
 
 // Each case has the allowed CIDRs, the denied CIDRs, addresses that must be admitted, and addresses that must be rejected.
 // Most addresses lie at the boundary of a network.
-func TestClients(t *testing.T) {
-	for name, c := range map[string]struct{ allow, deny, in, out string }{
+func TestIPAllowListContains(t *testing.T) {
+	for name, c := range map[string]struct{ allow, deny, admitted, rejected string }{
 		"nobody is kept out": {"-", "-", "0.0.0.0 255.255.255.255 :: 2001:db8::1", ""},
 		"everybody by name":  {"0.0.0.0/0 ::/0", "-", "0.0.0.0 255.255.255.255 :: ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff", ""},
 		"one family":         {"0.0.0.0/0", "-", "1.2.3.4 ::ffff:1.2.3.4", "::1 2001:db8::1"},
@@ -40,38 +40,38 @@ func TestClients(t *testing.T) {
 		"all denied":       {"10.0.0.0/8", "0.0.0.0/0 ::/0", "", "10.0.0.1 ::1"},
 		"odd lengths":      {"10.32.0.0/11 2001:db8:8000::/33", "-", "10.63.255.255 2001:db8:ffff::", "10.64.0.0 10.31.255.255 2001:db8:7fff:ffff::"},
 	} {
-		list := model.NewClients(prefixes(c.allow), prefixes(c.deny))
-		for a := range strings.FieldsSeq(c.in) {
-			if !list.Holds(netip.MustParseAddr(a)) {
+		list := model.NewIPAllowList(parseCIDRs(c.allow), parseCIDRs(c.deny))
+		for a := range strings.FieldsSeq(c.admitted) {
+			if !list.Contains(netip.MustParseAddr(a)) {
 				t.Errorf("%s: %s is kept out by %+v", name, a, list)
 			}
 		}
-		for a := range strings.FieldsSeq(c.out) {
-			if list.Holds(netip.MustParseAddr(a)) {
+		for a := range strings.FieldsSeq(c.rejected) {
+			if list.Contains(netip.MustParseAddr(a)) {
 				t.Errorf("%s: %s is let in by %+v", name, a, list)
 			}
 		}
-		if list != nil && (list.ID == "" || list.Holds(netip.Addr{})) {
+		if list != nil && (list.ID == "" || list.Contains(netip.Addr{})) {
 			t.Errorf("%s: an invalid address is let in, or there is no ID: %+v", name, list)
 		}
 	}
 }
 
 // Lists of the same addresses must have the same ID, however their CIDRs are written. The test also checks Intersect and nil lists.
-func TestClientsShared(t *testing.T) {
-	one := model.NewClients(prefixes("10.0.0.0/8 192.0.2.0/24"), nil)
-	if same := model.NewClients(prefixes("192.0.2.0/25 10.0.0.0/9 192.0.2.128/25 10.128.0.0/9 10.1.0.0/16"), nil); same.ID != one.ID {
-		t.Errorf("equal lists have the IDs %s and %s", one.ID, same.ID)
+func TestIPAllowListIDAndIntersect(t *testing.T) {
+	list := model.NewIPAllowList(parseCIDRs("10.0.0.0/8 192.0.2.0/24"), nil)
+	if same := model.NewIPAllowList(parseCIDRs("192.0.2.0/25 10.0.0.0/9 192.0.2.128/25 10.128.0.0/9 10.1.0.0/16"), nil); same.ID != list.ID {
+		t.Errorf("equal lists have the IDs %s and %s", list.ID, same.ID)
 	}
-	if other := model.NewClients(prefixes("10.0.0.0/8"), nil); other.ID == one.ID {
+	if other := model.NewIPAllowList(parseCIDRs("10.0.0.0/8"), nil); other.ID == list.ID {
 		t.Error("two lists share an ID")
 	}
-	both := one.Within(model.NewClients(nil, prefixes("10.1.0.0/16")))
-	if both.Holds(netip.MustParseAddr("10.1.0.1")) || !both.Holds(netip.MustParseAddr("10.2.0.1")) || both.Holds(netip.MustParseAddr("1.1.1.1")) {
+	both := list.Intersect(model.NewIPAllowList(nil, parseCIDRs("10.1.0.0/16")))
+	if both.Contains(netip.MustParseAddr("10.1.0.1")) || !both.Contains(netip.MustParseAddr("10.2.0.1")) || both.Contains(netip.MustParseAddr("1.1.1.1")) {
 		t.Errorf("wrong intersection: %+v", both)
 	}
-	var everybody *model.Clients
-	if everybody.Within(one) != one || one.Within(nil) != one || !everybody.Holds(netip.MustParseAddr("1.1.1.1")) {
+	var everybody *model.IPAllowList
+	if everybody.Intersect(list) != list || list.Intersect(nil) != list || !everybody.Contains(netip.MustParseAddr("1.1.1.1")) {
 		t.Error("nil does not let everybody in")
 	}
 }

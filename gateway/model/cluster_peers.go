@@ -34,11 +34,11 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 		clusters[i].ClusterShare = share
 	}
 	for _, p := range peers {
-		switch own := &clusters[p.Cluster]; {
-		case len(own.Peers) == 0 || p.rank() == own.Peers[0].rank():
-			own.Peers = append(own.Peers, p)
-		case p.rank() < own.Peers[0].rank():
-			own.Peers = []Peer{p}
+		switch cluster := &clusters[p.Cluster]; {
+		case len(cluster.Peers) == 0 || p.rank() == cluster.Peers[0].rank():
+			cluster.Peers = append(cluster.Peers, p)
+		case p.rank() < cluster.Peers[0].rank():
+			cluster.Peers = []Peer{p}
 		}
 	}
 	serving := servingClusters(clusters)

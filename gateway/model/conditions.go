@@ -39,9 +39,9 @@ const (
 // WholeRegex converts a Gateway API pattern into the regex that the proxy runs, which is case-sensitive and must match the whole text.
 func WholeRegex(pattern string) string {
 	if s := shapeOf(pattern); s.plain && !s.alternatives { // omit the group, so that LiteralStart can find the literal prefix
-		return inCase + strings.TrimPrefix(pattern, "^") + `\z`
+		return caseSensitivePrefix + strings.TrimPrefix(pattern, "^") + `\z`
 	}
-	return inCase + "(?:" + pattern + `)\z`
+	return caseSensitivePrefix + "(?:" + pattern + `)\z`
 }
 
 // Equal reports whether the conditions are the same. Either may be nil.

@@ -30,14 +30,14 @@ func FilterOf[F Filter](filters []Filter) (f F, found bool) {
 // AllOptional reports whether each of the filters is optional.
 func AllOptional(filters []Filter) bool {
 	return !slices.ContainsFunc(filters, func(f Filter) bool {
-		o, says := f.(interface{ Optional() bool })
-		return !says || !o.Optional()
+		o, implements := f.(interface{ Optional() bool })
+		return !implements || !o.Optional()
 	})
 }
 
 func answersAll(f Filter) bool {
-	a, says := f.(interface{ AnswersAll() bool })
-	return says && a.AnswersAll()
+	a, implements := f.(interface{ AnswersAll() bool })
+	return implements && a.AnswersAll()
 }
 
 // Shared is a value that filters reference by name, such as a list of users. It is sent to nginx only once, and may hold secrets.
@@ -47,8 +47,8 @@ type Shared struct {
 	Value any
 }
 
-// SharedWith returns the values of a sorted list whose names begin with a prefix.
-func SharedWith(prefix string, sorted []*Shared) []*Shared {
+// SharedWithPrefix returns the values of a sorted list whose names begin with a prefix.
+func SharedWithPrefix(prefix string, sorted []*Shared) []*Shared {
 	byName := func(s *Shared, name string) int { return strings.Compare(s.Name, name) }
 	from, _ := slices.BinarySearchFunc(sorted, prefix, byName)
 	to, _ := slices.BinarySearchFunc(sorted, prefix+"\xff", byName)

@@ -11,7 +11,7 @@ import (
 // GlobalRules apply to the requests of all hosts. Lua code enforces them, and nginx.conf only says whether there are any.
 type GlobalRules struct {
 	// Clients is the IP allow-list; nil allows everyone. Requests that match UserAgents or Referers also get 403.
-	Clients    *Clients      `json:"Clients"`
+	Clients    *IPAllowList  `json:"Clients"`
 	UserAgents []TextPattern `json:"UserAgents"`
 	Referers   []TextPattern `json:"Referers"`
 	// Unlogged are the request targets that the access log leaves out.
@@ -23,13 +23,13 @@ type GlobalRules struct {
 	RejectUnknownNames bool `json:"RejectUnknownNames"`
 }
 
-// SeesRequests reports whether a rule runs before the router. r may be nil.
-func (r *GlobalRules) SeesRequests() bool {
+// HasRequestRules reports whether a rule runs before the router. r may be nil.
+func (r *GlobalRules) HasRequestRules() bool {
 	return r != nil && (r.Clients != nil || len(r.UserAgents)+len(r.Referers)+len(r.Unlogged) > 0)
 }
 
-// SeesResponses reports whether a rule changes the headers of responses. r may be nil.
-func (r *GlobalRules) SeesResponses() bool {
+// HasResponseRules reports whether a rule changes the headers of responses. r may be nil.
+func (r *GlobalRules) HasResponseRules() bool {
 	return r != nil && len(r.ResponseHeaders)+len(r.HiddenHeaders) > 0
 }
 
@@ -51,7 +51,7 @@ func ParseTextPattern(text string) (TextPattern, error) {
 	if strings.ContainsFunc(text, unicode.IsControl) {
 		return "", errors.New("the pattern contains a control character; write it on one line")
 	}
-	if regex, is := TextPattern(text).Regex(); is {
+	if regex, isRegex := TextPattern(text).Regex(); isRegex {
 		if _, err := regexp.Compile(pcreGroup.ReplaceAllString(regex, "(?:")); err != nil || regex == "" {
 			return "", fmt.Errorf("%.80q is not a regular expression; write one such as ~*badbot, without back references", text)
 		}

@@ -9,14 +9,14 @@ import (
 // A text is a hostname, optionally followed by a listener ID. "n/g/l" stands for namespace/gateway/listener.
 func TestHostKeysKeepTheirTextsAndOrder(t *testing.T) {
 	texts := []string{"", "*.a", "*.a/n/g/l", "/n/g/l", "a", "a-b", "a.b", "a.b/n/g/l", "a/n/g/l", "a/n/g/l/set", "a/n/h/l", "a0", "ab/n/g/l"}
-	for _, x := range texts {
-		key := ParseHostKey(x)
-		if key.Text() != x || strings.Contains(string(key.Name), "/") {
-			t.Errorf("%q is read as %#v, and written as %q", x, key, key.Text())
+	for _, text := range texts {
+		key := ParseHostKey(text)
+		if key.Text() != text || strings.Contains(string(key.Name), "/") {
+			t.Errorf("%q is read as %#v, and written as %q", text, key, key.Text())
 		}
-		for _, y := range texts {
-			if got, want := key.Compare(ParseHostKey(y)), strings.Compare(x, y); got != want {
-				t.Errorf("%q compared with %q: got %d, want %d", x, y, got, want)
+		for _, otherText := range texts {
+			if got, want := key.Compare(ParseHostKey(otherText)), strings.Compare(text, otherText); got != want {
+				t.Errorf("%q compared with %q: got %d, want %d", text, otherText, got, want)
 			}
 		}
 	}

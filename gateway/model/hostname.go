@@ -110,12 +110,12 @@ func (h HostName) String() string {
 }
 
 // sloppyHostName extracts a hostname from text that may also have a scheme, a port, a path, quotes or spaces.
-var writtenHost = regexp.MustCompile(`^[^\w*]*(?:\w+://)?((?:\*\.)?[\w.-]*\w)\.?(?::\d*)?(?:/.*)?[^\w*]*$`)
+var sloppyHostName = regexp.MustCompile(`^[^\w*]*(?:\w+://)?((?:\*\.)?[\w.-]*\w)\.?(?::\d*)?(?:/.*)?[^\w*]*$`)
 
 // GuessHostName guesses the intended name in a text that ParseHostName rejects, such as "https://shop.example/".
 // Use the result only to block requests (fail closed), never to serve them.
-func MeantHostName(text string) (HostName, bool) {
-	found := writtenHost.FindStringSubmatch(text)
+func GuessHostName(text string) (HostName, bool) {
+	found := sloppyHostName.FindStringSubmatch(text)
 	if found == nil {
 		return "", false
 	}

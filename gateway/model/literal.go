@@ -3,7 +3,7 @@ package model
 import "strings"
 
 // caseSensitivePrefix makes a PCRE pattern case-sensitive. The proxy ignores case in path regexes by default.
-const inCase = "(?-i)"
+const caseSensitivePrefix = "(?-i)"
 
 // Lower converts only ASCII letters to lower case, as the proxy does.
 func Lower(s string) string {
@@ -20,7 +20,7 @@ func Lower(s string) string {
 // For example, `/API/v\d+` gives "/api/v". The router uses the prefix to skip regexes that cannot match.
 // The result is "" if there is no such prefix, or if the pattern is too complex to be sure.
 func LiteralStart(pattern string) (text string, length int) {
-	rest, _ := strings.CutPrefix(pattern, inCase)
+	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
 	if s := shapeOf(rest); !s.plain || s.alternatives {
 		return "", 0
 	}
@@ -59,47 +59,47 @@ func LiteralStart(pattern string) (text string, length int) {
 // Joins reports whether a pattern can safely be joined with others by "|". It must have no named groups or back references, whose meaning
 // would change, and no group with a {n} count, which compiles to a large size. The proxy rules out dozens of joined patterns in one match.
 func Joins(pattern string) bool {
-	rest, _ := strings.CutPrefix(pattern, inCase)
+	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
 	s := shapeOf(rest)
-	return s.plain && !s.refers
+	return s.plain && !s.unjoinable
 }
 
 // regexShape holds the facts about a PCRE pattern that a simple scan can establish.
-type shape struct {
+type regexShape struct {
 	plain        bool // false if it has syntax that the scan does not parse: \Q quoting, comments, options or nested classes
 	alternatives bool // there is a "|" outside of all groups
-	refers       bool // it has a named group, a back reference, or a group with a {n} count
+	unjoinable   bool // it has a named group, a back reference, or a group with a {n} count
 }
 
-func shapeOf(pattern string) shape {
-	var s shape
+func shapeOf(pattern string) regexShape {
+	var s regexShape
 	depth := 0
 	for i := 0; i < len(pattern); i++ {
 		switch rest := pattern[i:]; rest[0] {
 		case '\\':
 			if len(rest) == 1 || strings.IndexByte("QEc", rest[1]) >= 0 {
-				return shape{}
+				return regexShape{}
 			}
-			s.refers = s.refers || strings.IndexByte("123456789gkK", rest[1]) >= 0
+			s.unjoinable = s.unjoinable || strings.IndexByte("123456789gkK", rest[1]) >= 0
 			i++
 		case '[':
 			length := classLength(rest)
 			if length == 0 {
-				return shape{}
+				return regexShape{}
 			}
 			i += length - 1
 		case '(':
 			plain, named := groupKind(rest)
 			if !plain {
-				return shape{}
+				return regexShape{}
 			}
-			s.refers = s.refers || named
+			s.unjoinable = s.unjoinable || named
 			depth++
 		case ')':
 			depth--
-			s.refers = s.refers || strings.HasPrefix(rest, "){")
+			s.unjoinable = s.unjoinable || strings.HasPrefix(rest, "){")
 			if depth < 0 {
-				return shape{}
+				return regexShape{}
 			}
 		case '|':
 			s.alternatives = s.alternatives || depth == 0

@@ -50,7 +50,7 @@ func TestLiteralStart(t *testing.T) {
 			t.Errorf("%s: %q, want %q", pattern, got, want)
 		}
 		// The first length bytes of the pattern, without their backslashes, must spell the same prefix.
-		written := regexp.MustCompile(`\\(.)`).ReplaceAllString(strings.TrimPrefix(pattern[:length], inCase), "$1")
+		written := regexp.MustCompile(`\\(.)`).ReplaceAllString(strings.TrimPrefix(pattern[:length], caseSensitivePrefix), "$1")
 		if strings.ToLower(written) != got {
 			t.Errorf("%s: its first %d bytes write %q", pattern, length, written)
 		}
@@ -72,7 +72,7 @@ func TestJoins(t *testing.T) {
 }
 
 // The router skips a regex if the path lacks its literal prefix. That is safe only if every matching path has the prefix.
-func TestPropertyWhatMatchesBeginsWithTheLiteral(t *testing.T) {
+func TestEveryMatchHasTheLiteralPrefix(t *testing.T) {
 	pieces := []string{"/", "a", "B", ".", `\.`, "(", ")", "(?:", "|", "[", "]", "^", "[^", "?", "*", "+", "{2}", `\d`, `\(`, `\|`, `\]`, "-", "$"}
 	paths := rapid.SliceOfN(rapid.SampledFrom([]string{"/", "a", "A", "b", ".", "(", "|", "]", "1"}), 0, 6)
 	rapid.Check(t, func(t *rapid.T) {

@@ -29,7 +29,7 @@ type Model struct {
 	// FastCGI has the parameter sets that FastCGI profiles reference.
 	FastCGI []*FastCGI
 	// Clients are the IP allow-lists that routes reference, sorted by ID.
-	Clients []*Clients
+	Clients []*IPAllowList
 	// HostTLS are the hosts with client certificates or ciphers of their own.
 	HostTLS HostTLS
 	// Shared are the values that filters reference, sorted by name.
@@ -105,7 +105,7 @@ type Settings struct {
 // LogPhase reports whether Lua must run at the end of each request, for metrics, tracing, load balancing or health checks.
 // A change reloads nginx. So the result is always true if there is a Gateway, and never depends on a Gateway's routes.
 func (m *Model) LogPhase() bool {
-	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || m.Gateways != nil || m.Upstreams.ContainsFunc((*Upstream).SeesEnds)
+	return m.Settings.RequestMetrics || m.Settings.Tracing.Enabled || m.Gateways != nil || m.Upstreams.ContainsFunc((*Upstream).NeedsLogPhase)
 }
 
 // HSTS configures the Strict-Transport-Security header (RFC 6797) in the HTTPS responses of hosts that have Host.HSTS set.
@@ -232,7 +232,7 @@ type Route struct {
 	// Trace is nil if the route follows Settings.Tracing.
 	Trace *RouteTrace `json:",omitempty"`
 	// Clients references the route's IP allow-list. "" allows all clients.
-	Clients ClientsID
+	Clients IPAllowListID
 	Source  Source
 	// Policies lists the route's EdgePolicies as "namespace/name", the most specific last, even if the route is unavailable.
 	// The list is only for display, and is not pushed.
@@ -318,7 +318,7 @@ type RewritePart struct {
 }
 
 // RespondsItself reports whether the route needs no backend, because it sends a redirect or another response to every allowed client.
-func (r *Route) Elsewhere() bool {
+func (r *Route) RespondsItself() bool {
 	return slices.ContainsFunc(r.Filters, answersAll) || slices.ContainsFunc(r.Inline, func(f Inline) bool {
 		rewrite, ok := f.(RewritePath)
 		return ok && rewrite.Origin != ""

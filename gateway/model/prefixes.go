@@ -7,7 +7,7 @@ import (
 
 // Prefixes converts the allow-list to the shortest sorted list of CIDRs. A nil allow-list, which allows everyone, gives nil.
 // An allow-list that allows no one gives an empty, non-nil slice.
-func (c *Clients) Prefixes() []netip.Prefix {
+func (c *IPAllowList) Prefixes() []netip.Prefix {
 	if c == nil {
 		return nil
 	}

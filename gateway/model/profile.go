@@ -69,8 +69,8 @@ const DefaultBufferKiB = 32
 // BufferKiB returns the effective size of each response buffer. Users who set 8 or 16 KiB meant to raise ingress-nginx's default of 4 KiB,
 // so they get our larger default. Sizes up to 4 KiB are used as they are, which saves memory with many WebSockets.
 func (p Profile) BufferKiB() uint16 {
-	const ingressNginx = 4
-	if p.BufferSize > 0 && p.BufferSize <= ingressNginx {
+	const ingressNginxDefault = 4
+	if p.BufferSize > 0 && p.BufferSize <= ingressNginxDefault {
 		return p.BufferSize
 	}
 	return max(p.BufferSize, DefaultBufferKiB)

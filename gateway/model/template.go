@@ -46,7 +46,7 @@ func TemplateVariables() []string {
 }
 
 // ParseTemplate parses printable ASCII with variables in nginx's syntax. extraVariables lists further variables that the caller supports.
-func ParseTemplate(text string, more ...string) (Template, error) {
+func ParseTemplate(text string, extraVariables ...string) (Template, error) {
 	if len(text) > MaxTemplateBytes {
 		return "", fmt.Errorf("the value is %d bytes long; write at most %d", len(text), MaxTemplateBytes)
 	}
@@ -56,7 +56,7 @@ func ParseTemplate(text string, more ...string) (Template, error) {
 	var err error
 	out := templateVariable.ReplaceAllStringFunc(text, func(written string) string {
 		name := strings.ToLower(strings.Trim(written, "${}"))
-		if err == nil && !namedVariable.MatchString(name) && !slices.Contains(TemplateVariables(), name) && !slices.Contains(more, name) {
+		if err == nil && !namedVariable.MatchString(name) && !slices.Contains(TemplateVariables(), name) && !slices.Contains(extraVariables, name) {
 			err = fmt.Errorf("%s is not a supported variable; write $http_NAME, $cookie_NAME, $arg_NAME or one of $%s",
 				QuoteVariable(written), strings.Join(TemplateVariables(), ", $"))
 		}

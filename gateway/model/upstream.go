@@ -55,7 +55,7 @@ type Upstream struct {
 }
 
 // NeedsLogPhase reports whether Lua must run at the end of each request to balance this upstream.
-func (u *Upstream) SeesEnds() bool {
+func (u *Upstream) NeedsLogPhase() bool {
 	return u.Algorithm == LeastConnections || u.Algorithm == PowerOfTwo || u.Algorithm == EWMA ||
 		u.Limits != (Limits{}) || !u.Ejection.Off
 }

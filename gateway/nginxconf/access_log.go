@@ -2,27 +2,27 @@ package nginxconf
 
 // writeAccessLog configures the access log in ingress-nginx's format, in JSON, or in a custom format. The built-in formats omit the query
 // of the request and of the referer, because queries carry tokens and personal data. A route can opt out by setting $headgate_log to 0.
-func (c conf) accessLogs(w *writer) {
+func (c conf) writeAccessLog(w *writer) {
 	if !c.hasAccessLog {
 		w.lines("access_log off;", "")
 		return
 	}
-	c.verdictVariables(w)
+	c.declareVerdictVariables(w)
 	switch {
 	case c.http.LogFormat != "":
-		c.customFormat(w)
+		c.writeCustomLogFormat(w)
 	case c.accessLogFormat == AccessLogJSON:
-		jsonFormat(w)
+		writeJSONFormat(w)
 	default:
-		combinedFormat(w)
+		writeCombinedFormat(w)
 	}
-	c.accessLogFile(w)
+	c.writeAccessLogFile(w)
 	w.lines("")
 }
 
 // declareVerdictVariables declares variables for the authenticated user and for the reason why a policy has rejected the request.
 // Lua sets both (telemetry/verdicts.lua). Without a policy, the user comes from the Authorization header, as in nginx.
-func (c conf) verdictVariables(w *writer) {
+func (c conf) declareVerdictVariables(w *writer) {
 	if c.marksMissingValues() {
 		w.lines(`map $remote_user $headgate_user { default $remote_user; "" -; }`)
 	} else {
@@ -43,16 +43,16 @@ func (c conf) marksMissingValues() bool {
 	return c.accessLogFormat != AccessLogJSON
 }
 
-func (c conf) accessLogFile(w *writer) {
+func (c conf) writeAccessLogFile(w *writer) {
 	w.directive("access_log", c.accessLog, literal("headgate buffer=64k flush=1s if=$headgate_log"))
 }
 
-// combinedFormat starts like nginx's combined format, with "-" for missing values. A map turns a missing value into an empty
+// writeCombinedFormat starts like nginx's combined format, with "-" for missing values. A map turns a missing value into an empty
 // string, so the maps write the "-" themselves. A request line that is not HTTP is not logged: it may be the rest of a body.
 //
 // The patterns run for every request, so they must read a path only once. One that backtracks, such as "[^?]*.* $", takes time that
 // grows with the square of the path's length.
-func combinedFormat(w *writer) {
+func writeCombinedFormat(w *writer) {
 	w.lines(
 		`# HTTP/0.9 names no protocol.`,
 		`map $server_protocol $headgate_logged_protocol { default " $server_protocol"; "" ""; }`,
@@ -74,9 +74,9 @@ func combinedFormat(w *writer) {
 	)
 }
 
-// jsonFormat writes one object per line. Values that are always numbers have no quotes. Upstream values are strings, because they
+// writeJSONFormat writes one object per line. Values that are always numbers have no quotes. Upstream values are strings, because they
 // are lists after a retry.
-func jsonFormat(w *writer) {
+func writeJSONFormat(w *writer) {
 	w.lines(
 		`map $request_uri $headgate_logged_uri {`,
 		`    default $request_uri;`,

@@ -7,7 +7,7 @@ import "path/filepath"
 const ACMESocket = "acme.sock"
 
 // writeACMESettings adds the ACME settings to the Lua configuration table in nginx.conf.
-func (c conf) acme(w *writer) {
+func (c conf) writeACMESettings(w *writer) {
 	if c.settings.ACME {
 		w.lines("acme = true,")
 	}

@@ -6,11 +6,11 @@ import "slices"
 //
 // The Lua router always sets $hg_pool to a TLS keepalive pool, optionally followed by a request target. A pool must not mix connections
 // with and without TLS. So for plain HTTP, the maps replace the pool's name and keep the target.
-func (c conf) autoHTTP(w *writer) {
+func (c conf) writeAutoHTTP(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.AutoHTTP }) {
 		return
 	}
-	c.keptPool(w, literal("headgate_auto"), c.unavailable)
+	c.writeKeepalivePool(w, literal("headgate_auto"), c.unavailable)
 	plainPool := literal("headgate_auto")
 	if c.limited {
 		plainPool = "$headgate_auto_pool"

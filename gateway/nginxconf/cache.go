@@ -10,8 +10,8 @@ import (
 // Cache remembers the last rendered nginx.conf. Most changes, such as a new endpoint, do not affect that file, and rendering costs a
 // fraction of a millisecond per location. The zero value is ready to use. It is not safe for concurrent use.
 type Cache struct {
-	from   *renderInput
-	config Config
+	lastInput *renderInput
+	config    Config
 }
 
 // renderInput is all that Render depends on.
@@ -29,12 +29,12 @@ func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
 	in.model.Hosts = nil
 	in.model.Upstreams = sorted.List[*model.Upstream]{}
 	in.model.Certificates = nil
-	if reflect.DeepEqual(in, c.from) {
+	if reflect.DeepEqual(in, c.lastInput) {
 		return c.config, nil
 	}
 	config, err := Render(m, l)
 	if err == nil {
-		c.from = in
+		c.lastInput = in
 		c.config = config
 	}
 	return config, err

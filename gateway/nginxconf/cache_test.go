@@ -14,12 +14,12 @@ func TestCacheRendersOnlyWhatDiffers(t *testing.T) {
 	var last Config
 	m, layout := model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("127.0.0.1:80")}}, testLayout()
 	host := func(name model.HostName) []*model.Host {
-		return []*model.Host{{Name: name, Routes: []*model.Route{routeOf(model.Profile{Buffering: true})}}}
+		return []*model.Host{{Name: name, Routes: []*model.Route{routeWithProfile(model.Profile{Buffering: true})}}}
 	}
 	for _, step := range []struct {
-		what   string
-		change func()
-		reused bool
+		what       string
+		change     func()
+		wantReused bool
 	}{
 		{"the start", func() {}, false},
 		{"a profile", func() { m.Hosts = host("a.test") }, false},
@@ -33,7 +33,7 @@ func TestCacheRendersOnlyWhatDiffers(t *testing.T) {
 			t.Fatalf("after %s the cache differs from Render: %v", step.what, err)
 		}
 		// A reused result shares its memory with the previous result.
-		if reused := last.Text != nil && &last.Text[0] == &got.Text[0]; reused != step.reused {
+		if reused := last.Text != nil && &last.Text[0] == &got.Text[0]; reused != step.wantReused {
 			t.Errorf("after %s: reused is %t", step.what, reused)
 		}
 		last = got

@@ -7,13 +7,13 @@ const callsSocket = "calls.sock"
 
 // writeCallsServer writes the internal server for callsSocket. It has one location for each profile (set of proxy settings) that
 // is marked with Calls. Lua supplies all headers of these requests.
-func (c conf) callsServer(w *writer) {
+func (c conf) writeCallsServer(w *writer) {
 	if !slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Calls }) {
 		return
 	}
 	w.block(func() {
 		w.directive("listen", path{"unix:" + c.calls.text}, literal("backlog=4096"))
-		c.largerHeaders(w)
+		c.writeLargerHeaderBuffers(w)
 		w.lines(
 			"access_log off;",
 			"gzip off;",
@@ -26,13 +26,13 @@ func (c conf) callsServer(w *writer) {
 		)
 		for _, p := range c.profiles {
 			if p.Calls {
-				w.block(func() { c.directives(w, p) }, "location", literal("@"+p.Name()))
+				w.block(func() { c.writeLocationBody(w, p) }, "location", literal("@"+p.Name()))
 			}
 		}
 	}, "server")
 }
 
 // writeLargerHeaderBuffers raises the header limits of an internal server, because the gateway may have made the request longer.
-func (c conf) largerHeaders(w *writer) {
+func (c conf) writeLargerHeaderBuffers(w *writer) {
 	w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)), formatSize(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
 }

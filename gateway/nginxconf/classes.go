@@ -27,14 +27,14 @@ func (c conf) classListeners() []model.Listener {
 	return slices.DeleteFunc(all, func(l model.Listener) bool { return l.Scheme != model.HTTPS || slices.Contains(c.listeners, l) })
 }
 
-// classSessions gives a class its own cache of TLS sessions, which also holds the keys of its tickets. Otherwise a client that was
+// writeClassSessionCache gives a class its own cache of TLS sessions, which also holds the keys of its tickets. Otherwise a client that was
 // verified for a host name in one class could resume its session for the same name in another.
-func (c conf) classSessions(w *writer, l model.Listener) {
+func (c conf) writeClassSessionCache(w *writer, l model.Listener) {
 	size := c.http.TLS.SessionCacheBytes
-	at := slices.IndexFunc(c.settings.Classes, func(class model.Class) bool { return class.Name == c.classOf(l) })
-	if at < 0 || size == 0 || c.hostTLS.sessions == "" {
+	classIndex := slices.IndexFunc(c.settings.Classes, func(class model.Class) bool { return class.Name == c.classOf(l) })
+	if classIndex < 0 || size == 0 || c.hostTLS.sessions == "" {
 		return
 	}
-	zone := join{literal("shared:headgate_tls_class"), number(at), c.hostTLS.sessions}
+	zone := join{literal("shared:headgate_tls_class"), number(classIndex), c.hostTLS.sessions}
 	w.directive("ssl_session_cache", join{zone, literal(":"), formatSize(size)})
 }

@@ -24,23 +24,23 @@ func (p profile) errorStatuses() []int {
 func errorLocation(status int) value { return join{literal("@headgate_error_"), number(status)} }
 
 // writeErrorPages writes the error_page directives of a location that runs filters.
-func errorPages(w *writer, p profile) {
+func writeErrorPages(w *writer, p profile) {
 	statuses := p.errorStatuses()
 	for _, status := range statuses {
-		errorPage(w, status)
+		writeErrorPage(w, status)
 	}
 	// This handler recovers the real status after a declined retry. With InterceptErrors, it would also replace a backend's own 502.
 	if !p.InterceptErrors && !slices.Contains(statuses, badGateway) {
 		w.lines("error_page 502 = @headgate_refused_steps;")
 	}
-	interceptErrors(w, p)
+	writeInterceptErrors(w, p)
 }
 
-func errorPage(w *writer, status int) {
+func writeErrorPage(w *writer, status int) {
 	w.directive("error_page", number(status), literal("="), errorLocation(status))
 }
 
-func interceptErrors(w *writer, p profile) {
+func writeInterceptErrors(w *writer, p profile) {
 	switch {
 	case !p.InterceptErrors:
 	case p.Protocol == model.ProtocolFastCGI:
@@ -52,7 +52,7 @@ func interceptErrors(w *writer, p profile) {
 
 // writeErrorLocations writes the locations that fetch custom error pages. Each status needs its own location,
 // because nginx loses the status in the internal redirect.
-func (c conf) errorLocations(w *writer) {
+func (c conf) writeErrorLocations(w *writer) {
 	var statuses []int
 	for _, p := range c.profiles {
 		statuses = append(statuses, p.errorStatuses()...)
@@ -62,7 +62,7 @@ func (c conf) errorLocations(w *writer) {
 	for _, status := range slices.Compact(statuses) {
 		w.block(func() {
 			w.block(func() { w.directive("headgate.error_page(", number(status), literal(")")) }, "rewrite_by_lua_block")
-			c.responsePhases(w)
+			c.writeResponsePhases(w)
 			for _, h := range append(c.peerHeaders(), header{"Connection", none}, header{"Content-Length", none}, header{"Transfer-Encoding", none}) {
 				w.directive("proxy_set_header", h.name, h.value)
 			}

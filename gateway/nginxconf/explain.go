@@ -22,13 +22,13 @@ const explainedSocket = "explained.sock"
 
 // writeExplainServers writes one server per scheme for `headgate explain`, with the same routing, certificates and body limits as a real
 // listener. It forwards to a fake backend, and does not wait for a body that is announced but never sent.
-func (c conf) explainServers(w *writer) {
+func (c conf) writeExplainServers(w *writer) {
 	w.block(func() {
 		w.directive("server", path{"unix:" + c.explained.text}, literal("max_fails=0"))
 	}, "upstream headgate_explained")
 	for _, s := range []model.Scheme{model.HTTP, model.HTTPS} {
 		if s == model.HTTP || slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.Scheme == s }) {
-			c.explainServer(w, s)
+			c.writeExplainServer(w, s)
 		}
 	}
 	// This is the fake backend.
@@ -40,7 +40,7 @@ func (c conf) explainServers(w *writer) {
 			"client_max_body_size 0;",
 			"# A rewrite may lengthen what the client sent.",
 		)
-		c.largerHeaders(w)
+		c.writeLargerHeaderBuffers(w)
 		w.lines(
 			"# What nginx would refuse as a peer, another peer might take.",
 			"error_page 400 = /;",
@@ -51,9 +51,9 @@ func (c conf) explainServers(w *writer) {
 	}, "server")
 }
 
-// explainedClient makes nginx take the client's address from the PROXY protocol header. If proxies are trusted, that address is
+// writeExplainClientIP makes nginx take the client's address from the PROXY protocol header. If proxies are trusted, that address is
 // the last entry of X-Forwarded-For instead (luapush.Explainer), and nginx evaluates the header as it does for a listener.
-func (c conf) explainedClient(w *writer) {
+func (c conf) writeExplainClientIP(w *writer) {
 	for _, p := range c.settings.TrustedProxies {
 		if c.addressFromForwardedFor() {
 			w.directive("set_real_ip_from", prefix(p))
@@ -65,15 +65,15 @@ func (c conf) explainedClient(w *writer) {
 	}
 }
 
-func (c conf) explainServer(w *writer, s model.Scheme) {
+func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 	w.block(func() {
-		if s == model.HTTPS {
+		if scheme == model.HTTPS {
 			w.directive("listen", path{"unix:" + c.explainHTTPS.text}, literal("ssl proxy_protocol"))
-			c.certificates(w)
+			c.writeCertificates(w)
 		} else {
 			w.directive("listen", path{"unix:" + c.explainHTTP.text}, literal("proxy_protocol"))
 		}
-		c.explainedClient(w)
+		c.writeExplainClientIP(w)
 		w.lines(
 			`server_name "";`,
 			"access_log off;",
@@ -81,29 +81,29 @@ func (c conf) explainServer(w *writer, s model.Scheme) {
 			"add_header X-Headgate-Explain $headgate_explain always;",
 			"add_header X-Headgate-Reason $headgate_reason always;",
 			cookieHeader,
-			c.router("explain", s),
+			c.routerDirective("explain", scheme),
 			"proxy_request_buffering off;",
 			"proxy_buffering off;",
 			"proxy_buffer_size 64k;",
 			"proxy_buffers 4 64k;",
 			"proxy_next_upstream off;",
 		)
-		const peer = "proxy_pass http://headgate_explained$headgate_target;"
+		const passToFakeBackend = "proxy_pass http://headgate_explained$headgate_target;"
 		w.block(func() {
-			bodyCap(w, c.settings.DefaultProfile.BodyClass)
-			w.lines(peer)
+			writeMaxBodySize(w, c.settings.DefaultProfile.BodyClass)
+			w.lines(passToFakeBackend)
 		}, "location /")
 		for _, p := range c.profiles {
 			w.block(func() {
 				if p.PeerHost || p.Tuning.Headers {
-					c.headerDefaults(w, p)
-					c.requestHeaders(w, c.peerHeadersOf(p))
+					c.writeHeaderDefaults(w, p)
+					c.writeRequestHeaders(w, c.peerHeadersOf(p))
 				}
 				if p.Steps {
 					w.lines(runFilters, "log_by_lua_block { headgate.end_steps() }")
 				}
-				bodyCap(w, p.BodyClass)
-				w.lines(peer)
+				writeMaxBodySize(w, p.BodyClass)
+				w.lines(passToFakeBackend)
 			}, "location", literal("@"+p.Name()))
 		}
 	}, "server")

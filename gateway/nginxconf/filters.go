@@ -8,57 +8,57 @@ const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 
 // writeFilterPhases writes the Lua phases of a profile's location. A profile is a set of proxy settings that routes share,
 // and p.Steps says whether those routes have filters.
-func (c conf) filterPhases(w *writer, p profile) {
+func (c conf) writeFilterPhases(w *writer, p profile) {
 	if !p.Steps {
-		c.bufferingPhase(w, p)
+		c.writeBufferingPhase(w, p)
 		return
 	}
 	w.lines(runFilters)
-	c.responsePhasesWith(w, c.bufferingCall(p))
-	bodyFilter(w, p)
+	c.writeResponsePhasesWith(w, c.bufferingCall(p))
+	writeBodyFilter(w, p)
 	if p.Supervised {
-		failedTries(w, p)
+		writeRetryErrorPages(w, p)
 		return
 	}
-	errorPages(w, p)
+	writeErrorPages(w, p)
 }
 
 // writeResponsePhases writes the header filter and log phases, which override the server's phases.
 // Every location in which a request with filters can end needs them.
-func (c conf) responsePhases(w *writer) { c.responsePhasesWith(w, "") }
+func (c conf) writeResponsePhases(w *writer) { c.writeResponsePhasesWith(w, "") }
 
 // writeResponsePhasesWith is like writeResponsePhases, but appends a Lua call to the header filter.
-func (c conf) responsePhasesWith(w *writer, call literal) {
-	c.headerFilter(w, "headgate.filter_steps() "+call)
+func (c conf) writeResponsePhasesWith(w *writer, call literal) {
+	c.writeHeaderFilter(w, "headgate.filter_steps() "+call)
 	w.lines("log_by_lua_block { headgate.log_steps() }", "lua_transform_underscores_in_response_headers off;")
 }
 
 // writeBodyFilter adds the body filter only if the profile needs it, because it costs a Lua call for each chunk of a response.
-func bodyFilter(w *writer, p profile) {
+func writeBodyFilter(w *writer, p profile) {
 	if p.BodyFilter {
 		w.lines("body_filter_by_lua_block { return headgate.filter_body() }")
 	}
 }
 
-// filterLocations writes the locations that requests with filters go to after an error.
-func (c conf) filterLocations(w *writer) {
+// writeFilterLocations writes the locations that requests with filters go to after an error.
+func (c conf) writeFilterLocations(w *writer) {
 	if !c.hasFilters() {
 		return
 	}
 	w.block(func() {
-		c.responsePhases(w)
-		refusedRetry(w)
+		c.writeResponsePhases(w)
+		writeDeclinedRetryHandler(w)
 	}, "location @headgate_refused_steps")
-	c.errorLocations(w)
+	c.writeErrorLocations(w)
 }
 
 // writePlainFilterProfile tells Lua which profile differs from the default only by having filters.
 // For that profile, the router can often run the filters itself and skip the internal redirect.
-func (c conf) plainSteps(w *writer) {
+func (c conf) writePlainFilterProfile(w *writer) {
 	plain := c.settings.DefaultProfile
 	plain.Steps = true
 	if slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Profile == plain }) {
-		c.assign(w, "plain_steps", name(plain.Name()))
+		c.assignString(w, "plain_steps", name(plain.Name()))
 	}
 }
 

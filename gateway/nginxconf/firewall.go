@@ -17,11 +17,11 @@ type firewall struct {
 }
 
 // newFirewall returns nil if ModSecurity is disabled. module is the path of the nginx module, and rules is a ":"-separated list of files.
-func newFirewall(asked model.Firewall, module, rules string) (*firewall, error) {
-	if !asked.Enabled {
+func newFirewall(settings model.Firewall, module, rules string) (*firewall, error) {
+	if !settings.Enabled {
 		return nil, nil
 	}
-	if module == "" || asked.CoreRules && rules == "" {
+	if module == "" || settings.CoreRules && rules == "" {
 		return nil, errors.New("ModSecurity or its rules are not installed")
 	}
 	var paths []path
@@ -33,27 +33,27 @@ func newFirewall(asked model.Firewall, module, rules string) (*firewall, error) 
 		paths = append(paths, p)
 	}
 	f := &firewall{module: paths[0], rules: paths[1:]}
-	if asked.TransactionID == "" {
+	if settings.TransactionID == "" {
 		return f, nil
 	}
-	id, err := model.ParseTransactionID(string(asked.TransactionID))
+	id, err := model.ParseTransactionID(string(settings.TransactionID))
 	f.transactionID = name(strings.NewReplacer("{request_id}", "{hg_id}", "{req_id}", "{headgate_request_id}").Replace(string(id)))
 	return f, err
 }
 
-func (p profile) inspects() bool { return p.firewall != nil }
+func (p profile) hasFirewall() bool { return p.firewall != nil }
 
 // loadFirewall loads the module only if a profile uses it, because its handlers slow down every request.
 func (c conf) loadFirewall(w *writer) {
-	if at := slices.IndexFunc(c.profiles, profile.inspects); at >= 0 && !slices.Contains(c.modules, c.profiles[at].firewall.module) {
+	if at := slices.IndexFunc(c.profiles, profile.hasFirewall); at >= 0 && !slices.Contains(c.modules, c.profiles[at].firewall.module) {
 		w.directive("load_module", c.profiles[at].firewall.module)
 	}
 }
 
 // writeFirewallRules writes the rules once for all locations, because each copy of the Core Rule Set takes about 20 MiB. We do not use the
 // distribution's modsecurity.conf, which logs whole requests, including credentials, to a folder that headgate does not manage.
-func (c conf) firewallRules(w *writer) {
-	if !slices.ContainsFunc(c.profiles, profile.inspects) {
+func (c conf) writeFirewallRules(w *writer) {
+	if !slices.ContainsFunc(c.profiles, profile.hasFirewall) {
 		return
 	}
 	for _, rule := range []literal{
@@ -69,7 +69,7 @@ func (c conf) firewallRules(w *writer) {
 	} {
 		w.lines("modsecurity_rules '" + rule + "';")
 	}
-	if at := slices.IndexFunc(c.profiles, func(p profile) bool { return p.inspects() && p.Firewall.CoreRules }); at >= 0 {
+	if at := slices.IndexFunc(c.profiles, func(p profile) bool { return p.hasFirewall() && p.Firewall.CoreRules }); at >= 0 {
 		includes := join{literal("'")} // one directive, so that the setup file's defaults apply to the rule files
 		for _, file := range c.profiles[at].firewall.rules {
 			includes = append(includes, literal("Include "), name(file.text), literal(`\n`)) // unquoted, so that globs are expanded
@@ -78,9 +78,9 @@ func (c conf) firewallRules(w *writer) {
 	}
 }
 
-// inspect turns ModSecurity on in the location of a profile.
-func (c conf) inspect(w *writer, p profile) {
-	if !p.inspects() {
+// enableFirewall turns ModSecurity on in the location of a profile.
+func (c conf) enableFirewall(w *writer, p profile) {
+	if !p.hasFirewall() {
 		return
 	}
 	engine := literal("DetectionOnly")

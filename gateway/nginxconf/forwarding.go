@@ -16,17 +16,17 @@ func forwardingHeaders() []name {
 }
 
 // writeForwardingSettings tells forwarding.lua which headers to remove, and which proxies are trusted.
-func (c conf) forwardingSwitches(w *writer) {
+func (c conf) writeForwardingSettings(w *writer) {
 	assignNames(w, "forwarding", forwardingHeaders())
 	var trusted []name
 	for _, network := range c.settings.TrustedProxies {
 		trusted = append(trusted, name(network.Masked().String()))
 	}
 	assignNames(w, "trusted_proxies", trusted)
-	if c.trusts() {
+	if c.trustsProxies() {
 		w.lines("trusts = true,")
 	}
-	if c.trusts() && c.settings.UseForwardedHeaders {
+	if c.trustsProxies() && c.settings.UseForwardedHeaders {
 		w.lines("trusts_headers = true,")
 	}
 }
@@ -34,7 +34,7 @@ func (c conf) forwardingSwitches(w *writer) {
 // clearedForwardingHeaders returns the forwarding headers with empty values, which makes nginx remove them at no cost per request.
 // This works only if no proxy is trusted and the location sets no headers of its own. Otherwise Lua removes them, because one variable
 // per header would slow down all requests, and gRPC has no room for so many headers.
-func cleared() []header {
+func clearedForwardingHeaders() []header {
 	var headers []header
 	for _, h := range forwardingHeaders() {
 		headers = append(headers, header{h, literal(`""`)})
@@ -60,7 +60,7 @@ func (c conf) clientPort(l model.Listener) number {
 
 // declareForwardedPort declares $headgate_port, the client's port as reported to backends. Behind a trusted proxy, it comes from
 // X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto.
-func (c conf) forwardedPorts(w *writer) {
+func (c conf) declareForwardedPort(w *writer) {
 	w.block(func() {
 		w.lines("default $server_port;")
 		seen := map[string]bool{}

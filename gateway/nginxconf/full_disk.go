@@ -10,14 +10,14 @@ import (
 // space.
 // Small or streamed bodies cannot run out. A route's own error page for 500 takes precedence, and with InterceptErrors
 // the handler would also catch a backend's 500.
-func (c conf) outgrows(p profile) bool {
+func (c conf) needsFullDiskPage(p profile) bool {
 	const internalError = 500
 	return c.settings.BodySpaceBytes > 0 && p.BodyClass != model.Body1M && !p.Streams() &&
 		!p.InterceptErrors && !slices.Contains(p.errorStatuses(), internalError)
 }
 
-func (c conf) fullDisk(w *writer, p profile) {
-	if !c.outgrows(p) {
+func (c conf) writeFullDiskPage(w *writer, p profile) {
+	if !c.needsFullDiskPage(p) {
 		return
 	}
 	if !p.Steps {
@@ -27,14 +27,14 @@ func (c conf) fullDisk(w *writer, p profile) {
 }
 
 // writeFullDiskLocation writes the location in which Lua finds out whether a 500 was caused by a lack of disk space.
-func (c conf) fullDiskLocation(w *writer) {
-	if !c.outgrows(c.standard) && !slices.ContainsFunc(c.profiles, c.outgrows) {
+func (c conf) writeFullDiskLocation(w *writer) {
+	if !c.needsFullDiskPage(c.defaultProfile) && !slices.ContainsFunc(c.profiles, c.needsFullDiskPage) {
 		return
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.failed() }")
 		if c.hasFilters() {
-			c.responsePhases(w)
+			c.writeResponsePhases(w)
 		}
 	}, "location @headgate_failed")
 }

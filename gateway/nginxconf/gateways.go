@@ -9,20 +9,20 @@ import (
 
 // writeServers writes one server block for each listener from headgate.yaml. Listeners of Gateways (OpenedBy is set) share a block
 // if they differ only in their IP address, because every block repeats all locations.
-func (c conf) servers(w *writer) {
+func (c conf) writeServers(w *writer) {
 	var groups [][]model.Listener
-	places := map[model.Listener]int{}
+	groupIndex := map[model.Listener]int{}
 	for _, l := range slices.Concat(c.listeners, c.classListeners()) {
 		if l.OpenedBy == "" {
-			c.server(w, l)
+			c.writeServer(w, l)
 			continue
 		}
-		kind := model.Listener{Address: netip.AddrPortFrom(netip.Addr{}, l.Address.Port()), Scheme: l.Scheme, HTTP2: l.HTTP2}
-		if _, known := places[kind]; !known {
-			places[kind] = len(groups)
+		groupKey := model.Listener{Address: netip.AddrPortFrom(netip.Addr{}, l.Address.Port()), Scheme: l.Scheme, HTTP2: l.HTTP2}
+		if _, known := groupIndex[groupKey]; !known {
+			groupIndex[groupKey] = len(groups)
 			groups = append(groups, nil)
 		}
-		groups[places[kind]] = append(groups[places[kind]], l)
+		groups[groupIndex[groupKey]] = append(groups[groupIndex[groupKey]], l)
 	}
 	for _, group := range groups {
 		w.block(func() {
@@ -31,7 +31,7 @@ func (c conf) servers(w *writer) {
 			}
 			c.listen(w, group[0])
 			w.lines(`server_name "";`)
-			c.serverBody(w, group[0])
+			c.writeServerBody(w, group[0])
 		}, "server")
 	}
 }
@@ -57,6 +57,6 @@ func (c conf) gatewayPorts() []name {
 }
 
 // needsClientHelloPhase reports whether a Gateway has a TLS listener or verifies client certificates.
-func seesHellos(g *model.Gateways) bool {
+func needsClientHelloPhase(g *model.Gateways) bool {
 	return g != nil && slices.ContainsFunc(g.Listeners, func(l *model.PortListener) bool { return l.Stream || l.Clients != nil })
 }

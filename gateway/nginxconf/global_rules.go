@@ -8,8 +8,8 @@ import (
 )
 
 // writeGlobalRuleSettings tells global_rules.lua which of the rules for all hosts it must run before routing.
-func (c conf) ruleSwitches(w *writer) {
-	if c.settings.Rules.SeesRequests() {
+func (c conf) writeGlobalRuleSettings(w *writer) {
+	if c.settings.Rules.HasRequestRules() {
 		w.lines("request_rules = true,")
 	}
 	if c.http.Underscores || c.http.InvalidHeaders {
@@ -29,15 +29,15 @@ func (c conf) ruleSwitches(w *writer) {
 }
 
 // writeHeaderFilter writes the header filter phase, if anything needs it. locationCalls is Lua code that runs after the global calls.
-func (c conf) headerFilter(w *writer, last literal) {
+func (c conf) writeHeaderFilter(w *writer, locationCalls literal) {
 	var calls literal
 	if c.settings.StrictAnswers {
 		calls += "headgate.check_answer() "
 	}
-	if c.settings.Rules.SeesResponses() {
+	if c.settings.Rules.HasResponseRules() {
 		calls += "headgate.set_headers() "
 	}
-	if calls += last; calls != "" {
+	if calls += locationCalls; calls != "" {
 		w.lines("header_filter_by_lua_block { " + calls + "}")
 	}
 }
@@ -50,7 +50,7 @@ func (c conf) formatsUse(prefix string) bool {
 }
 
 // declareFormatVariables declares the variables that exist only for the custom log format and for globally configured headers.
-func (c conf) formatVariables(w *writer) {
+func (c conf) declareFormatVariables(w *writer) {
 	if c.formatsUse(model.RouteVariable) {
 		var all literal
 		for _, part := range []literal{"namespace", "name", "service", "port", "path"} {
@@ -69,7 +69,7 @@ func (c conf) formatVariables(w *writer) {
 	const traceparent = "map $http_traceparent"
 	declare(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
 	declare(traceparent, "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
-	if !c.trusts() {
+	if !c.trustsProxies() {
 		declare(`map ""`, "headgate_best_host", "default $headgate_host;")
 		declare(`map ""`, "headgate_scheme", "default $scheme;")
 		declare(`map ""`, "headgate_port", "default $server_port;")
@@ -80,12 +80,12 @@ func (c conf) formatVariables(w *writer) {
 }
 
 // writeCustomLogFormat writes the log format in pieces, because nginx limits a token to 4 KiB. It never splits a variable.
-func (c conf) customFormat(w *writer) {
-	const most = 1000
+func (c conf) writeCustomLogFormat(w *writer) {
+	const maxPieceBytes = 1000
 	values := []value{join{literal("escape="), name(c.http.LogEscape)}}
 	format := strings.ReplaceAll(string(c.http.LogFormat), "${remote_user}", "${headgate_user}")
 	for rest := format; rest != ""; {
-		end := min(len(rest), most)
+		end := min(len(rest), maxPieceBytes)
 		if variable := strings.LastIndexByte(rest[:end], '$'); end < len(rest) && variable > 0 {
 			end = variable
 		}

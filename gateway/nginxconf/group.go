@@ -9,7 +9,7 @@ func (c conf) sharesTickets() bool { return c.inGroup && c.issuesTickets() }
 func (c conf) issuesTickets() bool { return c.http.TLS.SessionTickets && c.hostTLS.sessions == "" }
 
 // writeTicketSettings adds the ticket lifetime to the Lua configuration table in nginx.conf.
-func (c conf) ticketSwitches(w *writer) {
+func (c conf) writeTicketSettings(w *writer) {
 	if c.sharesTickets() {
 		c.assignValue(w, "ticket_seconds", number(c.http.TLS.SessionTimeout.Seconds()))
 	}

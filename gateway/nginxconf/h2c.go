@@ -9,13 +9,13 @@ func (c conf) switchesToH2C(l model.Listener) bool {
 }
 
 // writeRouterPhase writes the directive that runs the Lua router on a listener, and the h2c detection if it is needed.
-func (c conf) routerOf(w *writer, l model.Listener) {
+func (c conf) writeRouterPhase(w *writer, l model.Listener) {
 	if !c.switchesToH2C(l) {
-		w.lines(c.router("route", l.Scheme))
+		w.lines(c.routerDirective("route", l.Scheme))
 		return
 	}
 	// nginx rejects the HTTP/2 preface with 400. That request has no path, so it must go through "/" before it can enter a named location.
-	w.lines(c.router("route_or_h2c", l.Scheme), "error_page 400 /;")
+	w.lines(c.routerDirective("route_or_h2c", l.Scheme), "error_page 400 /;")
 	w.block(func() {
 		if l.ProxyProtocol {
 			w.lines("rewrite_by_lua_block { headgate.switch_to_h2c(true) }")

@@ -19,7 +19,7 @@ func (c conf) standardHeaders() []header {
 	scheme := literal("$scheme")
 	port := value(literal("$server_port"))
 	switch {
-	case c.trusts():
+	case c.trustsProxies():
 		host, scheme, port = "$headgate_best_host", "$headgate_scheme", literal("$headgate_port")
 	case c.listener != nil:
 		// Constants save a lookup for each request.
@@ -52,11 +52,11 @@ func (c conf) peerHeadersOf(p profile) []header {
 }
 
 // writeRequestHeaders writes the proxy_set_header directives for HTTP/1. If the standard headers are unchanged, it uses joinHeaders.
-func (c conf) requestHeaders(w *writer, headers []header) {
+func (c conf) writeRequestHeaders(w *writer, headers []header) {
 	standard := c.standardHeaders()
-	joins := c.listener != nil && !c.trusts() && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
+	canJoin := c.listener != nil && !c.trustsProxies() && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
 	headers = withUpgrade(headers)
-	if joins {
+	if canJoin {
 		joinHeaders(headers[:len(standard)+2]) // plus Upgrade and Connection
 	}
 	setHeaders(w, headers)

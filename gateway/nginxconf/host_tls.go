@@ -42,12 +42,12 @@ var (
 
 // newHostTLS validates the model again, because its values go into nginx.conf. Invalid servers are skipped and recorded in refused.
 func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
-	t := hostTLS{hosts: map[serverKey][]model.HostName{}}
+	result := hostTLS{hosts: map[serverKey][]model.HostName{}}
 	known := map[string]bool{"": true}
-	file := func(name, content string) path {
+	addFile := func(name, content string) path {
 		p := path{dir.text + "/" + name}
 		if content != "" {
-			t.files = append(t.files, File{Path: p.text, Content: model.Secret(content)})
+			result.files = append(result.files, File{Path: p.text, Content: model.Secret(content)})
 		}
 		return p
 	}
@@ -57,7 +57,7 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 			continue
 		}
 		known[s.ID] = true
-		t.servers = append(t.servers, tlsServer{s, file(s.ID+".clients", s.CA), file(s.ID+".crl", s.CRL)})
+		result.servers = append(result.servers, tlsServer{s, addFile(s.ID+".clients", s.CA), addFile(s.ID+".crl", s.CRL)})
 	}
 	var verified []byte
 	for _, h := range m.Hosts {
@@ -68,17 +68,17 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		}
 		server := serverKey{h.Server, h.Class}
 		key := host.In(h.Class).Text()
-		t.hosts[server] = append(t.hosts[server], host)
-		t.authorities = append(t.authorities, name(key+"="+h.Authority))
+		result.hosts[server] = append(result.hosts[server], host)
+		result.authorities = append(result.authorities, name(key+"="+h.Authority))
 		// wildcards sort first; with a wildcard, every entry affects who is verified
 		if h.Authority != "" || m.Hosts[0].Name.Wildcard() {
 			verified = fmt.Appendf(verified, "%s %s\n", key, h.Server)
 		}
 	}
 	if len(verified) > 0 {
-		t.sessions = name("_" + shortHash(verified))
+		result.sessions = name("_" + shortHash(verified))
 	}
-	return t
+	return result
 }
 
 func checkServer(s *model.TLSServer, dir path) error {
@@ -94,8 +94,8 @@ func checkServer(s *model.TLSServer, dir path) error {
 	return err
 }
 
-// serverNames writes one directive for each host. A wildcard of nginx would match several labels, so it becomes a regex.
-func serverNames(w *writer, hosts []model.HostName) {
+// writeServerNames writes one directive for each host. A wildcard of nginx would match several labels, so it becomes a regex.
+func writeServerNames(w *writer, hosts []model.HostName) {
 	for _, h := range hosts {
 		if parent, wildcard := strings.CutPrefix(string(h), "*"); wildcard {
 			w.directive("server_name", join{literal("~^[^.]+"), name(strings.ReplaceAll(parent, ".", "[.]")), literal("$")})
@@ -105,32 +105,32 @@ func serverNames(w *writer, hosts []model.HostName) {
 	}
 }
 
-// tlsServers writes a copy of the https servers for each combination of handshake settings.
-func (c conf) tlsServers(w *writer) {
+// writeTLSServers writes a copy of the https servers for each combination of handshake settings.
+func (c conf) writeTLSServers(w *writer) {
 	if len(c.hostTLS.servers) == 0 {
 		return
 	}
 	w.lines("server_names_hash_bucket_size 2048;", "server_names_hash_max_size 32768;")
-	for _, group := range c.equalListeners() {
+	for _, group := range c.groupHTTPSListeners() {
 		body := &writer{depth: w.depth + 1}
-		c.serverBody(body, group[0])
+		c.writeServerBody(body, group[0])
 		for _, s := range c.hostTLS.servers {
 			hosts := c.hostTLS.hosts[serverKey{s.ID, c.classOf(group[0])}]
 			if len(hosts) == 0 {
 				continue
 			}
 			w.block(func() {
-				c.listenAgain(w, group)
-				serverNames(w, hosts)
-				s.handshake(w)
+				c.writeSecondaryListen(w, group)
+				writeServerNames(w, hosts)
+				s.writeHandshakeSettings(w)
 				w.buf = append(w.buf, body.buf...)
 			}, "server")
 		}
 	}
 }
 
-// equalListeners groups the https listeners whose servers differ in nothing but the address.
-func (c conf) equalListeners() [][]model.Listener {
+// groupHTTPSListeners groups the https listeners whose servers differ in nothing but the address.
+func (c conf) groupHTTPSListeners() [][]model.Listener {
 	var groups [][]model.Listener
 	for _, l := range slices.Concat(c.listeners, c.classListeners()) {
 		if l.Scheme != model.HTTPS || l.OpenedBy != "" {
@@ -149,7 +149,7 @@ func (c conf) equalListeners() [][]model.Listener {
 }
 
 // writeSecondaryListen writes listen directives without socket options, which only the default server may set.
-func (c conf) listenAgain(w *writer, group []model.Listener) {
+func (c conf) writeSecondaryListen(w *writer, group []model.Listener) {
 	for _, l := range group {
 		flags := literal("ssl")
 		if l.HTTP2 && !c.http2Directive {
@@ -165,7 +165,7 @@ func (c conf) listenAgain(w *writer, group []model.Listener) {
 	}
 }
 
-func (s tlsServer) handshake(w *writer) {
+func (s tlsServer) writeHandshakeSettings(w *writer) {
 	if s.List != "" {
 		w.directive("ssl_ciphers", name(s.List))
 	}

@@ -13,7 +13,7 @@ import (
 
 // checkHTTP validates every HTTP setting that is written into nginx.conf without quotes, and stores the settings in c.
 // brotliModule is the path of the Brotli module, or "" if it is not installed.
-func (c *conf) checkHTTP(s *model.HTTPSettings, brotli string) error {
+func (c *conf) checkHTTP(s *model.HTTPSettings, brotliModule string) error {
 	c.http = cmp.Or(s, model.DefaultHTTP())
 	h := c.http
 	_, err := model.ParseCiphers(h.TLS.Ciphers)
@@ -29,8 +29,8 @@ func (c *conf) checkHTTP(s *model.HTTPSettings, brotli string) error {
 	for _, t := range slices.Concat(h.Gzip.Types, h.Brotli.Types) {
 		errs = append(errs, model.CheckMediaType(t))
 	}
-	if h.Brotli.Level > 0 && brotli != "" {
-		module, err := parsePath(brotli)
+	if h.Brotli.Level > 0 && brotliModule != "" {
+		module, err := parsePath(brotliModule)
 		errs = append(errs, err)
 		c.brotli = true
 		if !slices.Contains(c.modules, module) {
@@ -73,8 +73,8 @@ func asNames(checked []string) []value {
 	return values
 }
 
-// clientSettings writes the limits of clients' connections and requests.
-func (c conf) clientSettings(w *writer) {
+// writeClientSettings writes the limits of clients' connections and requests.
+func (c conf) writeClientSettings(w *writer) {
 	h := c.http
 	w.directive("keepalive_timeout", formatDuration(h.KeepAliveTimeout))
 	w.directive("keepalive_requests", number(h.KeepAliveRequests))
@@ -100,7 +100,7 @@ func (c conf) clientSettings(w *writer) {
 	}
 }
 
-func (c conf) globalCompression(w *writer) {
+func (c conf) writeGlobalCompression(w *writer) {
 	write := func(module literal, s model.Compression) {
 		w.lines(module + " on;")
 		w.directive(module+"_comp_level", number(s.Level))
@@ -135,7 +135,7 @@ func (c conf) hasCipherList() bool {
 		slices.ContainsFunc(c.hostTLS.servers, func(s tlsServer) bool { return s.List != "" })
 }
 
-func (c conf) tls(w *writer) {
+func (c conf) writeTLSSettings(w *writer) {
 	t := c.http.TLS
 	w.directive("ssl_protocols", asNames(t.Protocols)...)
 	w.lines("ssl_prefer_server_ciphers on;")
@@ -156,15 +156,15 @@ func (c conf) tls(w *writer) {
 }
 
 // noKeepalive disables keepalive for an upstream. nginx enables it by default since 1.29.7, and older versions reject "keepalive 0".
-const keepNone = literal("keepalive_requests 1;")
+const noKeepalive = literal("keepalive_requests 1;")
 
-func (c conf) keepConnections(w *writer, idle time.Duration) {
+func (c conf) writeKeepalive(w *writer, idle time.Duration) {
 	if p := c.http.Pool; p.Connections > 0 {
 		w.directive("keepalive", number(p.Connections))
 		w.directive("keepalive_time", formatDuration(p.Time))
 		w.directive("keepalive_timeout", formatDuration(idle))
 		w.directive("keepalive_requests", number(p.Requests))
 	} else {
-		w.lines(keepNone)
+		w.lines(noKeepalive)
 	}
 }

@@ -30,7 +30,7 @@ func (c conf) offerHTTP3(w *writer, l model.Listener) {
 
 // declareHostVariable declares $headgate_host, the client's Host header as backends receive it. HTTP/3 has no Host header, and nginx drops
 // the port of :authority, so we append the client's port unless it is 443.
-func (c conf) hostMap(w *writer) {
+func (c conf) declareHostVariable(w *writer) {
 	if !c.hasHTTP3() {
 		w.lines(`map "" $headgate_host { default $http_host; }`)
 		return

@@ -35,39 +35,39 @@ var (
 )
 
 // newIdentity validates the model again, because its values go into nginx.conf. It does not parse the PEM files, which are placed in dir.
-func newIdentity(i *model.Identity, dir path) (*identity, error) {
-	out := &identity{id: name(i.ID), depth: max(1, number(i.Depth)), serverName: i.ServerName}
-	if i.ID == "" || strings.Trim(string(i.ID), "0123456789abcdef") != "" {
+func newIdentity(settings *model.Identity, dir path) (*identity, error) {
+	out := &identity{id: name(settings.ID), depth: max(1, number(settings.Depth)), serverName: settings.ServerName}
+	if settings.ID == "" || strings.Trim(string(settings.ID), "0123456789abcdef") != "" {
 		return nil, errIdentityID
 	}
 	if dir.text == "" {
 		return nil, errNoTLSDir
 	}
-	file := func(suffix string, content []byte) path {
-		p := path{dir.text + "/" + string(i.ID) + suffix}
+	addFile := func(suffix string, content []byte) path {
+		p := path{dir.text + "/" + string(settings.ID) + suffix}
 		out.files = append(out.files, File{Path: p.text, Content: content})
 		return p
 	}
-	if len(i.Certificate) > 0 {
-		certificate := file(".pem", i.Certificate)
-		out.certificate, out.key = &certificate, file(".key", i.Key)
+	if len(settings.Certificate) > 0 {
+		certificate := addFile(".pem", settings.Certificate)
+		out.certificate, out.key = &certificate, addFile(".key", settings.Key)
 	}
-	if i.Verify {
-		ca := file(".ca", i.CA)
+	if settings.Verify {
+		ca := addFile(".ca", settings.CA)
 		out.ca = &ca
 	}
-	if host, err := model.ParseHostName(string(i.Name)); err != nil || strings.HasPrefix(string(host), "*") {
-		return nil, fmt.Errorf("the name of its TLS identity is invalid: %.80q", i.Name)
+	if host, err := model.ParseHostName(string(settings.Name)); err != nil || strings.HasPrefix(string(host), "*") {
+		return nil, fmt.Errorf("the name of its TLS identity is invalid: %.80q", settings.Name)
 	}
-	out.host = name(i.Name)
-	if i.Ciphers != "" {
-		ciphers, err := model.ParseCiphers(i.Ciphers)
+	out.host = name(settings.Name)
+	if settings.Ciphers != "" {
+		ciphers, err := model.ParseCiphers(settings.Ciphers)
 		if err != nil {
 			return nil, err
 		}
 		out.ciphers = name(ciphers)
 	}
-	for _, p := range i.Protocols {
+	for _, p := range settings.Protocols {
 		if !slices.Contains([]string{"TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"}, p) {
 			return nil, fmt.Errorf("%.20q is not a TLS version; write TLSv1, TLSv1.1, TLSv1.2 or TLSv1.3", p)
 		}
@@ -83,7 +83,7 @@ func (i *identity) pool(p model.Protocol) value {
 
 // writeDirectives writes the proxy_ssl_* or grpc_ssl_* directives; module is "proxy" or "grpc". i may be nil.
 // The protocols are always written, because the default of nginx 1.22 lacks TLS 1.3.
-func (i *identity) directives(w *writer, module literal) {
+func (i *identity) writeDirectives(w *writer, module literal) {
 	protocols := []value{literal("TLSv1.2"), literal("TLSv1.3")}
 	if i != nil && len(i.protocols) > 0 {
 		protocols = i.protocols

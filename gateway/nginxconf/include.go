@@ -73,19 +73,19 @@ var includeName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,128}$`)
 func (i Include) Copy() string { return i.Hash + "-" + string(i.Context) + "-" + i.Name }
 
 // directiveRule forbids or allows some directives in some contexts.
-type reservation struct {
+type directiveRule struct {
 	names    *regexp.Regexp
 	contexts []Context
 	advice   string // the error message; "" allows the directives
 }
 
 // directiveRules are tried in order, and the first match decides. A directive that matches no rule is allowed.
-var reservations = sync.OnceValue(func() []reservation { //nolint:gochecknoglobals // never changed
-	rule := func(names, advice string, contexts ...Context) reservation {
-		return reservation{regexp.MustCompile("^(" + names + ")$"), contexts, advice}
+var directiveRules = sync.OnceValue(func() []directiveRule { //nolint:gochecknoglobals // never changed
+	rule := func(names, advice string, contexts ...Context) directiveRule {
+		return directiveRule{regexp.MustCompile("^(" + names + ")$"), contexts, advice}
 	}
 	const http, server, location = HTTPContext, ServerContext, LocationContext
-	return []reservation{
+	return []directiveRule{
 		rule(`include`, "a change of that file would not be tested; put its content here", Contexts()...),
 		rule(`.*_by_lua.*`, "headgate runs its own Lua code; write a plugin", http, server, location),
 		rule(`(proxy|grpc)_set_header|fastcgi_param`, "", location),
@@ -135,8 +135,8 @@ func checkDirectives(context Context, directives []nginxsyntax.Directive) (err e
 }
 
 func checkDirective(context Context, d nginxsyntax.Directive) error {
-	rules := reservations()
-	at := slices.IndexFunc(rules, func(r reservation) bool { return slices.Contains(r.contexts, context) && r.names.MatchString(d.Name) })
+	rules := directiveRules()
+	at := slices.IndexFunc(rules, func(r directiveRule) bool { return slices.Contains(r.contexts, context) && r.names.MatchString(d.Name) })
 	if at < 0 || rules[at].advice == "" {
 		return nil
 	}
@@ -158,12 +158,12 @@ func (c *conf) checkIncludes(l Layout) error {
 		c.includes[i.Context] = append(c.includes[i.Context], copied)
 		c.includesSetChunkSize = c.includesSetChunkSize || i.SetsChunkSize
 		c.includesSetStreamBuffer = c.includesSetStreamBuffer || i.SetsStreamBuffer
-		c.copies = append(c.copies, File{Path: copied.text, Content: i.Text})
+		c.includeFiles = append(c.includeFiles, File{Path: copied.text, Content: i.Text})
 	}
 	return nil
 }
 
-func (c conf) include(w *writer, context Context) {
+func (c conf) writeIncludes(w *writer, context Context) {
 	for _, copied := range c.includes[context] {
 		w.directive("include", copied)
 	}
@@ -173,9 +173,9 @@ func (c conf) include(w *writer, context Context) {
 func (c conf) includeInServer(w *writer) {
 	// repeat our log, because an included access_log would stop its inheritance
 	if c.hasAccessLog && len(c.includes[ServerContext]) > 0 {
-		c.accessLogFile(w)
+		c.writeAccessLogFile(w)
 	}
-	c.include(w, ServerContext)
+	c.writeIncludes(w, ServerContext)
 }
 
 // includeInLocation writes the includes of a location that proxies client requests.
@@ -183,8 +183,8 @@ func (c conf) includeInLocation(w *writer, p profile) {
 	if c.listener == nil || len(c.includes[LocationContext]) == 0 {
 		return
 	}
-	if !p.ownHeaders() { // repeat our headers, because an included proxy_set_header would stop their inheritance
-		c.requestHeaders(w, c.serverHeaders())
+	if !p.setsOwnHeaders() { // repeat our headers, because an included proxy_set_header would stop their inheritance
+		c.writeRequestHeaders(w, c.serverHeaders())
 	}
-	c.include(w, LocationContext)
+	c.writeIncludes(w, LocationContext)
 }

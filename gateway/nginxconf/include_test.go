@@ -32,12 +32,12 @@ func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 }
 
 // caseWithFilters returns a test case with the kinds of locations that only routes with filters need.
-func withFilters() goldenCase {
+func caseWithFilters() goldenCase {
 	tuning := model.Tuning{Headers: true, Replace: true, BodySeconds: 5, SendSeconds: 5, Gzip: model.ToggleOn, SkippedRules: "1-1 "}
 	routes := []*model.Route{
-		routeOf(model.Profile{Steps: true, Cache: true, Buffering: true}),
-		routeOf(model.Profile{Steps: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true}),
-		routeOf(model.Profile{Steps: true, Tuning: tuning, Firewall: model.Firewall{Enabled: true}}),
+		routeWithProfile(model.Profile{Steps: true, Cache: true, Buffering: true}),
+		routeWithProfile(model.Profile{Steps: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true}),
+		routeWithProfile(model.Profile{Steps: true, Tuning: tuning, Firewall: model.Firewall{Enabled: true}}),
 	}
 	return goldenCase{
 		name:   "filters",
@@ -51,16 +51,16 @@ func withFilters() goldenCase {
 func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 	repeatable := []string{"include", "set", "if", "proxy_set_header", "grpc_set_header", "fastcgi_param"}
 	seen := 0
-	for _, c := range append(goldenCases(), withFilters()) {
+	for _, c := range append(goldenCases(), caseWithFilters()) {
 		nginxsyntax.Walk(renderWithIncludes(t, c), func(location nginxsyntax.Directive) {
-			named := func(name string) bool {
+			hasDirective := func(name string) bool {
 				return slices.ContainsFunc(location.Block, func(d nginxsyntax.Directive) bool { return d.Name == name })
 			}
-			if location.Name != "location" || !named("include") {
+			if location.Name != "location" || !hasDirective("include") {
 				return
 			}
 			seen++
-			if named("proxy_pass") && !named("proxy_set_header") {
+			if hasDirective("proxy_pass") && !hasDirective("proxy_set_header") {
 				t.Errorf("%s: a header of the file would replace those of location %s", c.name, location.Args)
 			}
 			for _, d := range location.Block {

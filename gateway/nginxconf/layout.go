@@ -139,14 +139,14 @@ const (
 
 // conf is the input of the renderer: a validated Layout, and the parts of the model that affect nginx.conf.
 type conf struct {
-	settings  model.Settings
-	listeners []model.Listener
-	profiles  []profile
-	standard  profile
-	hostTLS   hostTLS
-	http      *model.HTTPSettings
-	includes  map[Context][]path
-	copies    []File
+	settings       model.Settings
+	listeners      []model.Listener
+	profiles       []profile
+	defaultProfile profile
+	hostTLS        hostTLS
+	http           *model.HTTPSettings
+	includes       map[Context][]path
+	includeFiles   []File
 
 	includesSetChunkSize    bool // see Include.SetsChunkSize
 	includesSetStreamBuffer bool // see Include.SetsStreamBuffer
@@ -186,46 +186,46 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	c.explicitRetries = l.ExplicitRetries
 	c.caPaths = l.CAPaths
 	var errs []error
-	set := func(field, value string, to *path) {
+	setPath := func(field, value string, to *path) {
 		p, err := parsePath(value)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%w: %s: %w", ErrLayout, field, err))
 		}
 		*to = p
 	}
-	optional := func(field, value string, to *path) bool {
+	setOptionalPath := func(field, value string, to *path) bool {
 		if value != "" {
-			set(field, value, to)
+			setPath(field, value, to)
 		}
 		return value != ""
 	}
 
-	c.hasPIDFile = optional("PIDFile", l.PIDFile, &c.pidFile)
-	set("TempDir", l.TempDir, &c.tempDir)
-	set("LuaDir", l.LuaDir, &c.luaDir)
-	set("ControlSocket", l.ControlSocket, &c.control)
+	c.hasPIDFile = setOptionalPath("PIDFile", l.PIDFile, &c.pidFile)
+	setPath("TempDir", l.TempDir, &c.tempDir)
+	setPath("LuaDir", l.LuaDir, &c.luaDir)
+	setPath("ControlSocket", l.ControlSocket, &c.control)
 	for i, to := range []*path{&c.unavailable, &c.unavailableHTTP2, &c.unavailableTLS, &c.explainHTTP, &c.explainHTTPS, &c.explained, &c.retry, &c.calls} {
-		set("ControlSocket", l.Sockets()[i+1], to)
+		setPath("ControlSocket", l.Sockets()[i+1], to)
 	}
 	c.stderr = l.ErrorLog == "stderr"
 	if !c.stderr {
-		set("ErrorLog", l.ErrorLog, &c.errorLog)
+		setPath("ErrorLog", l.ErrorLog, &c.errorLog)
 	}
-	c.hasAccessLog = optional("AccessLog", l.AccessLog, &c.accessLog)
+	c.hasAccessLog = setOptionalPath("AccessLog", l.AccessLog, &c.accessLog)
 	if c.accessLogFormat = l.AccessLogFormat; c.accessLogFormat != AccessLogCombined && c.accessLogFormat != AccessLogJSON {
 		errs = append(errs, fmt.Errorf("%w: AccessLogFormat: %q; write json, or nothing for ingress-nginx's", ErrLayout, l.AccessLogFormat))
 	}
-	c.hasStateLog = optional("StateLog", l.StateLog, &c.stateLog)
-	c.hasErrorQueue = optional("ErrorQueue", l.ErrorQueue, &c.errorQueue)
-	optional("TLSDir", l.TLSDir, &c.tlsDir)
+	c.hasStateLog = setOptionalPath("StateLog", l.StateLog, &c.stateLog)
+	c.hasErrorQueue = setOptionalPath("ErrorQueue", l.ErrorQueue, &c.errorQueue)
+	setOptionalPath("TLSDir", l.TLSDir, &c.tlsDir)
 	for i, module := range orderModules(l.Modules) {
 		c.modules = append(c.modules, path{})
-		set("Modules", module, &c.modules[i])
+		setPath("Modules", module, &c.modules[i])
 	}
 	https := slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.Scheme == model.HTTPS })
 	if https || l.DefaultCertificate != "" || l.DefaultKey != "" {
-		set("DefaultCertificate", l.DefaultCertificate, &c.certificate)
-		set("DefaultKey", l.DefaultKey, &c.key)
+		setPath("DefaultCertificate", l.DefaultCertificate, &c.certificate)
+		setPath("DefaultKey", l.DefaultKey, &c.key)
 	}
 	if longest := c.explainHTTPS.text; len(longest) > maxSocketBytes {
 		errs = append(errs, fmt.Errorf("%w: ControlSocket: %q is too long for a unix socket; choose a runtime directory with a shorter name",

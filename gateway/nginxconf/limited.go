@@ -22,17 +22,17 @@ func (p profile) location() literal {
 }
 
 // writeLimitedLocations writes the "_limited" copies. gRPC needs none, because its servers stop working on a cancelled request.
-func (c conf) limitedLocations(w *writer) {
+func (c conf) writeLimitedLocations(w *writer) {
 	if !c.limited {
 		return
 	}
-	c.standard.limited = true
-	c.defaultLocation(w, "@headgate_limited")
-	c.defaultCopies(w)
+	c.defaultProfile.limited = true
+	c.writeDefaultLocation(w, "@headgate_limited")
+	c.writeDefaultCopies(w)
 	for _, p := range c.profiles {
 		if p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS {
 			p.limited = true
-			c.profileWithCopies(w, p)
+			c.writeProfileWithCopies(w, p)
 		}
 	}
 }
@@ -44,20 +44,20 @@ func ignoreClientAbort(w *writer, module literal, p profile) {
 	}
 }
 
-func (c conf) limitedPools(w *writer) {
+func (c conf) writeLimitedPools(w *writer) {
 	if c.limited {
-		unkeptPool(w, "limited_http", c.unavailable)
-		unkeptPool(w, "limited_https", c.unavailableTLS)
+		writePoolWithoutKeepalive(w, "limited_http", c.unavailable)
+		writePoolWithoutKeepalive(w, "limited_https", c.unavailableTLS)
 	}
 }
 
-// limitedSwitches tells Lua that the copies exist, and above which Content-Length "location /" responds with 413.
-func (c conf) limitedSwitches(w *writer) {
+// writeLimitedSettings tells Lua that the copies exist, and above which Content-Length "location /" responds with 413.
+func (c conf) writeLimitedSettings(w *writer) {
 	if !c.limited {
 		return
 	}
-	bodyLimit := c.standard.BodyClass.Bytes()
-	if c.limitedByBodySpace(c.standard) {
+	bodyLimit := c.defaultProfile.BodyClass.Bytes()
+	if c.limitedByBodySpace(c.defaultProfile) {
 		bodyLimit = c.settings.BodySpaceBytes
 	}
 	w.lines("limited = true,")

@@ -28,7 +28,7 @@ const (
 
 // writeLuaSetup declares the shared dicts, and passes a configuration table to the Lua code. Inline Lua blocks contain only one call each,
 // because nginx -t does not parse Lua. All logic lives in files that the tests compile.
-func (c conf) lua(w *writer, generation name) {
+func (c conf) writeLuaSetup(w *writer, generation name) {
 	separator := ";"
 	if strings.HasPrefix(c.luaPath.text, separator) {
 		separator = ""
@@ -50,17 +50,17 @@ func (c conf) lua(w *writer, generation name) {
 		"lua_malloc_trim 50000;", // the default of 1,000 causes page faults that cost 1 % of a request's time
 		"lua_regex_cache_max_entries 65536;",
 	)
-	c.outboxes(w)
+	c.declareOutboxes(w)
 	w.block(func() {
 		w.block(func() {
 			w.lines("schema = 1,")
-			c.assign(w, "build", c.luaBuild)
-			c.assign(w, "generation", generation)
-			c.countListeners(w)
+			c.assignString(w, "build", c.luaBuild)
+			c.assignString(w, "generation", generation)
+			c.writeListenerCount(w)
 			if c.settings.RequestMetrics {
 				w.lines("metrics = true,")
 			}
-			c.tracing(w)
+			c.writeTracingSettings(w)
 			if c.hasAccessLog {
 				w.lines("access_log = true,")
 			}
@@ -73,11 +73,11 @@ func (c conf) lua(w *writer, generation name) {
 			if c.settings.GuardLoosePaths {
 				w.lines("loose_paths = true,")
 			}
-			c.ruleSwitches(w)
-			c.acme(w)
-			c.ticketSwitches(w)
-			c.forwardingSwitches(w)
-			c.reservedHost(w)
+			c.writeGlobalRuleSettings(w)
+			c.writeACMESettings(w)
+			c.writeTicketSettings(w)
+			c.writeForwardingSettings(w)
+			c.writeReservedHost(w)
 			if c.logPhase {
 				w.lines("log_phase = true,")
 			}
@@ -86,13 +86,13 @@ func (c conf) lua(w *writer, generation name) {
 				c.assignValue(w, "body_most", number(c.settings.DefaultProfile.BodyClass.Bytes()))
 				c.assignValue(w, "body_folder", path{c.tempDir.text + "/client_body"})
 			}
-			c.cacheSwitches(w)
-			c.limitedSwitches(w)
-			c.uploadSwitches(w)
-			if c.explicitRetries || c.standard.RetryOn != 0 || c.standard.RetryNonIdempotent {
+			c.writeCacheSettings(w)
+			c.writeLimitedSettings(w)
+			c.writeUploadSettings(w)
+			if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {
 				w.lines("custom_retries = true,")
 			}
-			c.authorityPaths(w)
+			c.writeCAPaths(w)
 			if c.hasErrorQueue {
 				c.assignValue(w, "error_queue", c.errorQueue)
 			}
@@ -108,11 +108,11 @@ func (c conf) lua(w *writer, generation name) {
 				if p.Streams() {
 					streaming = append(streaming, name(p.Name()))
 				}
-				if p.ownHeaders() {
+				if p.setsOwnHeaders() {
 					ownHeaders = append(ownHeaders, name(p.Name()))
 				}
 			}
-			c.plainSteps(w)
+			c.writePlainFilterProfile(w)
 			assignNames(w, "streaming", streaming)
 			assignNames(w, "own_headers", ownHeaders)
 			assignNames(w, "gateway_ports", c.gatewayPorts())
@@ -130,8 +130,8 @@ func (c conf) lua(w *writer, generation name) {
 	w.lines(`init_worker_by_lua_block { headgate.start() }`, "")
 }
 
-// authorityPaths passes Layout.CAPaths to Lua. It leaves out a path that cannot be written safely, such as a relative one.
-func (c conf) authorityPaths(w *writer) {
+// writeCAPaths passes Layout.CAPaths to Lua. It leaves out a path that cannot be written safely, such as a relative one.
+func (c conf) writeCAPaths(w *writer) {
 	var usable []string
 	for text := range strings.SplitSeq(c.caPaths, ":") {
 		if p, err := parsePath(text); err == nil {
@@ -144,7 +144,7 @@ func (c conf) authorityPaths(w *writer) {
 }
 
 // writeReservedHost tells Lua which hostname only one namespace may serve. It skips an IPv6 address, which no wildcard can match anyway.
-func (c conf) reservedHost(w *writer) {
+func (c conf) writeReservedHost(w *writer) {
 	host, hostErr := parseName(string(c.settings.ReservedHost))
 	if namespace, err := parseName(c.settings.ReservedFor); hostErr == nil && err == nil {
 		assignNames(w, "reserved", []name{host, namespace})
@@ -152,7 +152,7 @@ func (c conf) reservedHost(w *writer) {
 }
 
 // writeListenerCount lets the proxy report whether it has listeners. It has none before its first reload, and must not get traffic then.
-func (c conf) countListeners(w *writer) {
+func (c conf) writeListenerCount(w *writer) {
 	listeners := number(len(c.listeners))
 	if c.private {
 		listeners = 0
@@ -195,7 +195,7 @@ func assignNames(w *writer, key literal, names []name) {
 	w.lines("},")
 }
 
-func (c conf) assign(w *writer, key literal, n name) {
+func (c conf) assignString(w *writer, key literal, n name) {
 	w.indent()
 	w.buf = append(w.buf, key...)
 	w.buf = append(w.buf, ` = "`...)

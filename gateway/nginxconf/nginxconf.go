@@ -77,33 +77,33 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	slices.SortFunc(c.listeners, func(a, b model.Listener) int {
 		return strings.Compare(listenerName(a), listenerName(b))
 	})
-	found := newParts(m, l, c.tlsDir)
-	if c.standard, err = found.resolve(m.Settings.DefaultProfile); err != nil {
+	resolver := newProfileResolver(m, l, c.tlsDir)
+	if c.defaultProfile, err = resolver.resolve(m.Settings.DefaultProfile); err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: the default profile: %w", err)
 	}
 	var refused map[string]string
-	c.profiles, refused = collectProfiles(m, l.KeepProfiles, found)
+	c.profiles, refused = collectProfiles(m, l.KeepProfiles, resolver)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
-	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.caches() || c.countsResponses() || c.hasAccessLog
+	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.usesCache() || c.countsResponses() || c.hasAccessLog
 	c.limited = l.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
-	c.passthrough = passesThrough(m) || seesHellos(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
+	c.passthrough = passesThrough(m) || needsClientHelloPhase(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
 
-	text := c.text(generationMark)
+	text := c.renderFile(generationMark)
 	generation := shortHash(text)
 	// Search with the quotes, because a path may also contain 16 zeros, but never a quote.
 	text = bytes.Replace(text, []byte(`"`+generationMark+`"`), []byte(`"`+generation+`"`), 1)
 
-	config := Config{Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough, Globals: c.globals()}
+	config := Config{Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough, Globals: c.hashGlobalSettings()}
 	for _, p := range c.profiles {
 		w := &writer{}
-		c.profile(w, p)
+		c.writeProfileLocation(w, p)
 		config.Profiles[p.Name()] = shortHash(w.bytes())
 		config.ProfileList = append(config.ProfileList, p.Profile)
 	}
 	config.Limited = c.limited
 	config.HostTLS = m.HostTLS
-	config.Files = slices.Concat(c.hostTLS.files, c.copies)
-	config.keepParts(c.profiles, found)
+	config.Files = slices.Concat(c.hostTLS.files, c.includeFiles)
+	config.addProfileResources(c.profiles, resolver)
 	for _, li := range c.listeners {
 		config.Listeners = append(config.Listeners, listenerName(li))
 	}
@@ -114,18 +114,18 @@ func Render(m *model.Model, l Layout) (Config, error) {
 }
 
 // addProfileResources adds the TLS identities, their files and the FastCGI parameters that the profiles reference, without duplicates.
-func (c *Config) keepParts(profiles []profile, found parts) {
+func (c *Config) addProfileResources(profiles []profile, resolver profileResolver) {
 	identities := map[model.IdentityID]bool{}
 	params := map[model.FastCGIID]bool{}
 	for _, p := range profiles {
 		if p.identity != nil && !identities[p.Identity] {
 			identities[p.Identity] = true
-			c.Identities = append(c.Identities, found.identities[p.Identity])
+			c.Identities = append(c.Identities, resolver.identities[p.Identity])
 			c.Files = append(c.Files, p.identity.files...)
 		}
 		if p.Protocol == model.ProtocolFastCGI && p.FastCGI != "" && !params[p.FastCGI] {
 			params[p.FastCGI] = true
-			c.FastCGI = append(c.FastCGI, found.fastcgi[p.FastCGI])
+			c.FastCGI = append(c.FastCGI, resolver.fastcgi[p.FastCGI])
 		}
 	}
 	slices.SortFunc(c.Identities, func(a, b *model.Identity) int { return cmp.Compare(a.ID, b.ID) })
@@ -134,7 +134,7 @@ func (c *Config) keepParts(profiles []profile, found parts) {
 }
 
 // hashGlobalSettings hashes nginx.conf without the parts that are compared separately, such as listeners and profiles.
-func (c conf) globals() string {
+func (c conf) hashGlobalSettings() string {
 	c.profiles = nil
 	c.logPhase = false
 	c.limited = false
@@ -145,7 +145,7 @@ func (c conf) globals() string {
 	c.luaDir = path{"/lua"}
 	c.luaBuild = "0"
 	c.settings.StateMemoryBytes = minStateBytes
-	return shortHash(c.text(generationMark))
+	return shortHash(c.renderFile(generationMark))
 }
 
 func listenerName(l model.Listener) string {

@@ -48,7 +48,7 @@ func httpsListener(s string) model.Listener {
 }
 
 // routeWithProfile returns a route that needs the profile, which is a set of proxy settings with its own nginx location.
-func routeOf(p model.Profile) *model.Route {
+func routeWithProfile(p model.Profile) *model.Route {
 	return &model.Route{Match: model.Match{Path: model.PathMatch{Type: model.PathExact, Value: "/"}}, Profile: p}
 }
 
@@ -83,7 +83,7 @@ func goldenCases() []goldenCase {
 		{name: "http2-directive", model: model.Model{Settings: testSettings(), Listeners: standard[2:3]}, layout: func(l *Layout) {
 			l.HTTP2Directive, l.Modules = true, nil
 		}},
-		{name: "http3", model: model.Model{Settings: testSettings(), Listeners: overQUIC("0.0.0.0:443", "[::]:8443")}, layout: func(l *Layout) {
+		{name: "http3", model: model.Model{Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443", "[::]:8443")}, layout: func(l *Layout) {
 			l.HTTP2Directive, l.HTTP3, l.Modules = true, true, nil
 		}},
 		{name: "forwarded", model: model.Model{Settings: trusting, Listeners: standard[:1]}},
@@ -91,8 +91,8 @@ func goldenCases() []goldenCase {
 			name: "profiles",
 			model: model.Model{Settings: tuned, Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Hosts: []*model.Host{{
 				Name: "a.test", Routes: []*model.Route{
-					routeOf(model.Profile{}), routeOf(tuned.DefaultProfile), routeOf(model.Profile{RequestUnbuffered: true, BodyClass: model.BodyUnlimited}),
-					routeOf(model.Profile{}), routeOf(model.Profile{BodyClass: model.Body256M, RetryNonIdempotent: true}),
+					routeWithProfile(model.Profile{}), routeWithProfile(tuned.DefaultProfile), routeWithProfile(model.Profile{RequestUnbuffered: true, BodyClass: model.BodyUnlimited}),
+					routeWithProfile(model.Profile{}), routeWithProfile(model.Profile{BodyClass: model.Body256M, RetryNonIdempotent: true}),
 				},
 			}}},
 		},
@@ -109,8 +109,8 @@ func goldenCases() []goldenCase {
 	}
 }
 
-// overQUIC gives listeners for https with HTTP/3.
-func overQUIC(addresses ...string) []model.Listener {
+// http3Listeners gives listeners for https with HTTP/3.
+func http3Listeners(addresses ...string) []model.Listener {
 	var listeners []model.Listener
 	for _, a := range addresses {
 		l := httpsListener(a)
@@ -154,7 +154,7 @@ func protocolModel(s model.Settings) model.Model {
 		{Protocol: model.ProtocolFastCGI},
 		{Protocol: model.ProtocolFastCGI, FastCGI: "cdef01234567", Buffering: true, RetryOn: model.RetryTimeout | model.Retry502 | model.Retry503},
 	} {
-		h.Routes = append(h.Routes, routeOf(p))
+		h.Routes = append(h.Routes, routeWithProfile(p))
 	}
 	m.Hosts = []*model.Host{h}
 	return m
@@ -171,7 +171,7 @@ func bufferModel() model.Model {
 		{Buffering: true, BufferSize: 16, Buffers: 65535, BusyBuffers: 1, MaxTempFile: -1},
 		{Protocol: model.ProtocolFastCGI, Buffering: true, BufferSize: 16, Buffers: 2, BusyBuffers: 65535, RetryOn: model.Retry502},
 	} {
-		h.Routes = append(h.Routes, routeOf(p))
+		h.Routes = append(h.Routes, routeWithProfile(p))
 	}
 	return model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Hosts: []*model.Host{h}}
 }
@@ -212,7 +212,7 @@ func TestGolden(t *testing.T) {
 // Strings from Kubernetes objects must never reach nginx.conf. Appending nginx syntax to each of them must leave the file unchanged.
 func TestNothingFromObjectsIsWritten(t *testing.T) {
 	build := func(evil func(string) string) *model.Model {
-		r := routeOf(model.Profile{Buffering: true})
+		r := routeWithProfile(model.Profile{Buffering: true})
 		r.Match.Path.Value = evil("/")
 		r.Unavailable = evil("reason")
 		r.Backends = []model.Backend{{Upstream: model.UpstreamID(evil("d/a/80")), Weight: 1}}
@@ -247,7 +247,7 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 
 // The daemon decides about reloads by comparing fields of Config. Each case makes one change, and its booleans say which fields must
 // differ.
-func TestFacts(t *testing.T) {
+func TestWhichConfigFieldsChange(t *testing.T) {
 	base := func() (*model.Model, Layout) {
 		return &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}, testLayout()
 	}
@@ -260,20 +260,20 @@ func TestFacts(t *testing.T) {
 		}
 		return c
 	}
-	was := render(func(*model.Model, *Layout) {})
+	baseline := render(func(*model.Model, *Layout) {})
 	for name, c := range map[string]struct {
 		change                       func(*model.Model, *Layout)
 		listeners, profiles, globals bool
 		text                         bool
 	}{
 		"a host": {change: func(m *model.Model, _ *Layout) {
-			m.Hosts = []*model.Host{{Name: "a.test", Routes: []*model.Route{routeOf(model.Profile{})}}}
+			m.Hosts = []*model.Host{{Name: "a.test", Routes: []*model.Route{routeWithProfile(model.Profile{})}}}
 		}},
 		"a listener": {listeners: true, text: true, change: func(m *model.Model, _ *Layout) {
 			m.Listeners = append(m.Listeners, httpsListener("0.0.0.0:443"))
 		}},
 		"a profile": {profiles: true, text: true, change: func(m *model.Model, _ *Layout) {
-			m.Hosts = []*model.Host{{Routes: []*model.Route{routeOf(model.Profile{Buffering: true})}}}
+			m.Hosts = []*model.Host{{Routes: []*model.Route{routeWithProfile(model.Profile{Buffering: true})}}}
 		}},
 		"other Lua files": {text: true, change: func(_ *model.Model, l *Layout) {
 			l.LuaDir, l.LuaBuild = "/run/headgate/lua/f", "f"
@@ -295,11 +295,11 @@ func TestFacts(t *testing.T) {
 		got := render(c.change)
 		// Each pair is {has changed, should have changed}.
 		for what, changed := range map[string][2]bool{
-			"Listeners":  {!slices.Equal(got.Listeners, was.Listeners), c.listeners},
-			"Profiles":   {!cmp.Equal(got.Profiles, was.Profiles), c.profiles},
-			"Globals":    {got.Globals != was.Globals, c.globals},
-			"Text":       {!bytes.Equal(got.Text, was.Text), c.text},
-			"Generation": {got.Generation != was.Generation, c.text},
+			"Listeners":  {!slices.Equal(got.Listeners, baseline.Listeners), c.listeners},
+			"Profiles":   {!cmp.Equal(got.Profiles, baseline.Profiles), c.profiles},
+			"Globals":    {got.Globals != baseline.Globals, c.globals},
+			"Text":       {!bytes.Equal(got.Text, baseline.Text), c.text},
+			"Generation": {got.Generation != baseline.Generation, c.text},
 		} {
 			if changed[0] != changed[1] {
 				t.Errorf("%s: %s changed: %v, want %v", name, what, changed[0], changed[1])
@@ -363,7 +363,7 @@ func TestRefusedProfiles(t *testing.T) {
 		"no protocol":         {profile: model.Profile{Protocol: "http; evil"}, want: "evil"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := &model.Model{Settings: testSettings(), Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{routeOf(c.profile)}}}}
+			m := &model.Model{Settings: testSettings(), Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{routeWithProfile(c.profile)}}}}
 			if c.identity != nil {
 				m.Identities = []*model.Identity{c.identity}
 			}
@@ -508,7 +508,7 @@ func FuzzLayoutPath(f *testing.F) {
 
 // Features that the installed nginx lacks must appear neither in the file nor in the names of the listeners.
 func TestListenersOfOlderProxies(t *testing.T) {
-	m := &model.Model{Settings: testSettings(), Listeners: append(overQUIC("0.0.0.0:443"), model.Listener{
+	m := &model.Model{Settings: testSettings(), Listeners: append(http3Listeners("0.0.0.0:443"), model.Listener{
 		Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP, HTTP2: true,
 	})}
 	for _, c := range []struct {
@@ -537,7 +537,7 @@ func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
 	for _, c := range []struct{ threads, steps bool }{{true, true}, {true, false}, {false, true}} {
 		l := testLayout()
 		l.NoThreads = !c.threads
-		m := &model.Model{Settings: testSettings(), Listeners: overQUIC("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, Steps: c.steps}}}
+		m := &model.Model{Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, Steps: c.steps}}}
 		got, err := Render(m, l)
 		if has := strings.Contains(string(got.Text), "thread_pool"); err != nil || has != (c.threads && c.steps) {
 			t.Errorf("%+v: thread_pool: %t, error %v", c, has, err)

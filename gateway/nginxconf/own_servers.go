@@ -11,7 +11,7 @@ const controlBody = literal("2m")
 
 // writeControlServer writes the server through which the daemon sends configuration to Lua. That includes private keys,
 // so the body buffer is as large as the body limit, and nothing is ever written to a temporary file.
-func (c conf) controlServer(w *writer) {
+func (c conf) writeControlServer(w *writer) {
 	w.block(func() {
 		w.directive("listen", path{"unix:" + c.control.text})
 		w.lines("access_log off;")
@@ -30,8 +30,8 @@ func (c conf) controlServer(w *writer) {
 
 // writeUnavailableServers writes internal servers that respond with 503, one for each backend protocol in use.
 // The balancer sends a request there if its Service has no endpoint.
-func (c conf) unavailableServers(w *writer) {
-	c.unavailableServer(w, c.unavailable)
+func (c conf) writeUnavailableServers(w *writer) {
+	c.writeUnavailableServer(w, c.unavailable)
 	uses := func(protocols ...model.Protocol) bool {
 		return slices.ContainsFunc(c.profiles, func(p profile) bool { return slices.Contains(protocols, p.Protocol) })
 	}
@@ -40,14 +40,14 @@ func (c conf) unavailableServers(w *writer) {
 		http2 = ""
 	}
 	if uses(model.ProtocolGRPC) {
-		c.unavailableServer(w, c.unavailableHTTP2, http2)
+		c.writeUnavailableServer(w, c.unavailableHTTP2, http2)
 	}
 	if uses(model.ProtocolHTTPS, model.ProtocolGRPCS) && c.certificate.text != "" {
-		c.unavailableServer(w, c.unavailableTLS, "ssl", http2)
+		c.writeUnavailableServer(w, c.unavailableTLS, "ssl", http2)
 	}
 }
 
-func (c conf) unavailableServer(w *writer, socket path, options ...literal) {
+func (c conf) writeUnavailableServer(w *writer, socket path, options ...literal) {
 	w.block(func() {
 		listen := []value{path{"unix:" + socket.text}}
 		for _, o := range options {

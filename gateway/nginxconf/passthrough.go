@@ -20,7 +20,7 @@ func (c conf) passthroughSocket() path {
 
 // writeClientHelloPhase writes the phase that handles passthrough and shared session ticket keys. Every HTTPS server needs it,
 // because newer nginx versions select the server before they run the phase.
-func (c conf) passthroughPhase(w *writer) {
+func (c conf) writeClientHelloPhase(w *writer) {
 	if c.passthrough || c.sharesTickets() {
 		w.lines(`ssl_client_hello_by_lua_block { headgate.pass_through() }`)
 	}

@@ -15,27 +15,27 @@ const Pools = 64
 const poolLengths = 8
 
 // writePools writes all upstream blocks. The Lua router picks a pool by hashing the Service, so its connections stay in one pool.
-func (c conf) pools(w *writer) {
+func (c conf) writePools(w *writer) {
 	for i := range Pools {
-		c.keptPool(w, poolName(i), c.unavailable)
+		c.writeKeepalivePool(w, poolName(i), c.unavailable)
 	}
 	for _, p := range []struct {
 		protocol model.Protocol
 		suffix   literal
-		instead  path
+		fallback path
 	}{
 		{model.ProtocolHTTPS, "_https", c.unavailableTLS}, {model.ProtocolGRPC, "_grpc", c.unavailableHTTP2},
 		{model.ProtocolGRPCS, "_grpcs", c.unavailableTLS},
 	} {
 		if slices.ContainsFunc(c.profiles, func(used profile) bool {
-			return used.Protocol == p.protocol && used.identity == nil && !used.pushedTLS()
+			return used.Protocol == p.protocol && used.identity == nil && !used.hasDynamicTLS()
 		}) {
-			c.shardedPools(w, p.suffix, p.instead)
+			c.writeShardedPools(w, p.suffix, p.fallback)
 		}
 	}
-	c.ownPools(w)
-	c.securedPools(w)
-	c.limitedPools(w)
+	c.writeDedicatedPools(w)
+	c.writeDynamicTLSPools(w)
+	c.writeLimitedPools(w)
 }
 
 // poolName returns the name of the i-th pool, as the balancer in Lua computes it. For each request nginx compares the name with
@@ -45,49 +45,49 @@ func poolName(i int) value {
 	return join{number(i / 10), number(i % 10), literal("_http"), literal(strings.Repeat("_", i%poolLengths))}
 }
 
-func (c conf) shardedPools(w *writer, suffix literal, instead path) {
+func (c conf) writeShardedPools(w *writer, suffix literal, fallback path) {
 	for i := range Pools {
-		c.keptPool(w, join{number(i / 10), number(i % 10), suffix}, instead)
+		c.writeKeepalivePool(w, join{number(i / 10), number(i % 10), suffix}, fallback)
 	}
 }
 
 // writeDedicatedPools writes one pool for each TLS identity, and one for FastCGI.
-func (c conf) ownPools(w *writer) {
-	type own struct {
+func (c conf) writeDedicatedPools(w *writer) {
+	type poolKey struct {
 		protocol model.Protocol
 		id       model.IdentityID
 	}
-	seen := map[own]bool{}
+	seen := map[poolKey]bool{}
 	for _, p := range c.profiles {
-		key := own{p.Protocol, p.Identity}
+		key := poolKey{p.Protocol, p.Identity}
 		switch {
 		case p.identity != nil && !seen[key]:
 			seen[key] = true
-			c.keptPool(w, p.pool(), c.unavailableTLS)
-		case p.Protocol == model.ProtocolFastCGI && !seen[own{p.Protocol, ""}]:
-			seen[own{p.Protocol, ""}] = true
-			w.block(func() { picked(w, c.unavailable) }, "upstream", fastCGIPool)
+			c.writeKeepalivePool(w, p.pool(), c.unavailableTLS)
+		case p.Protocol == model.ProtocolFastCGI && !seen[poolKey{p.Protocol, ""}]:
+			seen[poolKey{p.Protocol, ""}] = true
+			w.block(func() { writeLuaBalancer(w, c.unavailable) }, "upstream", fastCGIPool)
 		}
 	}
 }
 
 // writeLuaBalancer lets Lua pick the endpoint. If Lua has no endpoint, nginx uses the fallback socket, which responds with 503.
-func picked(w *writer, instead path) {
-	w.directive("server", path{"unix:" + instead.text}, literal("max_fails=0"))
+func writeLuaBalancer(w *writer, fallback path) {
+	w.directive("server", path{"unix:" + fallback.text}, literal("max_fails=0"))
 	w.lines(`balancer_by_lua_block { headgate.balance() }`)
 }
 
-// unkeptPool writes a pool that closes each connection after its response.
-func unkeptPool(w *writer, name literal, instead path) {
+// writePoolWithoutKeepalive writes a pool that closes each connection after its response.
+func writePoolWithoutKeepalive(w *writer, name literal, fallback path) {
 	w.block(func() {
-		picked(w, instead)
-		w.lines(keepNone)
+		writeLuaBalancer(w, fallback)
+		w.lines(noKeepalive)
 	}, "upstream", name)
 }
 
-func (c conf) keptPool(w *writer, name value, instead path) {
+func (c conf) writeKeepalivePool(w *writer, name value, fallback path) {
 	w.block(func() {
-		picked(w, instead)
-		c.keepConnections(w, c.http.Pool.Timeout)
+		writeLuaBalancer(w, fallback)
+		c.writeKeepalive(w, c.http.Pool.Timeout)
 	}, "upstream", name)
 }

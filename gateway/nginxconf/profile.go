@@ -28,7 +28,7 @@ type profile struct {
 func compareProfiles(a, b profile) int { return strings.Compare(a.Name(), b.Name()) }
 
 // profileResolver looks up the TLS identities, FastCGI parameters and ModSecurity files that profiles reference.
-type parts struct {
+type profileResolver struct {
 	identities             map[model.IdentityID]*model.Identity
 	fastcgi                map[model.FastCGIID]*model.FastCGI
 	tlsDir                 path
@@ -36,8 +36,8 @@ type parts struct {
 }
 
 // newProfileResolver indexes the model, and the entries that are kept from the running configuration. The model takes precedence.
-func newParts(m *model.Model, l Layout, tlsDir path) parts {
-	p := parts{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
+func newProfileResolver(m *model.Model, l Layout, tlsDir path) profileResolver {
+	p := profileResolver{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
 	p.modSecurity = l.ModSecurity
 	p.coreRules = l.CoreRules
 	for _, i := range slices.Concat(l.KeepIdentities, m.Identities) {
@@ -50,52 +50,52 @@ func newParts(m *model.Model, l Layout, tlsDir path) parts {
 }
 
 // resolve validates a profile. The error says which of its references is missing or invalid.
-func (ps parts) resolve(p model.Profile) (profile, error) {
+func (ps profileResolver) resolve(p model.Profile) (profile, error) {
 	firewall, err := newFirewall(p.Firewall, ps.modSecurity, ps.coreRules)
 	if err != nil {
 		return profile{}, err
 	}
-	r := profile{Profile: p, firewall: firewall}
+	resolved := profile{Profile: p, firewall: firewall}
 	switch p.Protocol {
 	case "", model.ProtocolHTTP, model.ProtocolGRPC:
-		return r, nil
+		return resolved, nil
 	case model.ProtocolHTTPS, model.ProtocolGRPCS:
 		if p.Identity == "" {
-			return r, nil
+			return resolved, nil
 		}
 		i, ok := ps.identities[p.Identity]
 		if !ok {
-			return r, fmt.Errorf("its TLS identity %q is missing", p.Identity)
+			return resolved, fmt.Errorf("its TLS identity %q is missing", p.Identity)
 		}
-		r.identity, err = newIdentity(i, ps.tlsDir)
-		return r, err
+		resolved.identity, err = newIdentity(i, ps.tlsDir)
+		return resolved, err
 	case model.ProtocolFastCGI:
 		if p.FastCGI == "" {
-			return r, nil
+			return resolved, nil
 		}
 		f, ok := ps.fastcgi[p.FastCGI]
 		if !ok {
-			return r, fmt.Errorf("its FastCGI parameters %q are missing", p.FastCGI)
+			return resolved, fmt.Errorf("its FastCGI parameters %q are missing", p.FastCGI)
 		}
-		r.fastcgi, err = newFastCGI(f)
-		return r, err
+		resolved.fastcgi, err = newFastCGI(f)
+		return resolved, err
 	case model.ProtocolTCP:
 	}
-	return r, fmt.Errorf("no request is proxied over %q", p.Protocol)
+	return resolved, fmt.Errorf("no request is proxied over %q", p.Protocol)
 }
 
 // collectProfiles returns the distinct profiles that need a location, sorted by name, and the errors of the model's invalid profiles.
 // keep lists the profiles of the running configuration, which are dropped silently if they have become invalid.
-func collectProfiles(m *model.Model, keep []model.Profile, ps parts) (profiles []profile, refused map[string]string) {
+func collectProfiles(m *model.Model, keep []model.Profile, resolver profileResolver) (profiles []profile, refused map[string]string) {
 	byName := map[string]profile{}
 	refused = map[string]string{}
 	add := func(p model.Profile) error {
 		if p == m.Settings.DefaultProfile {
 			return nil
 		}
-		r, err := ps.resolve(p)
+		resolved, err := resolver.resolve(p)
 		if err == nil {
-			byName[p.Name()] = r
+			byName[p.Name()] = resolved
 		}
 		return err
 	}
@@ -134,54 +134,54 @@ func profilesOf(m *model.Model) []model.Profile {
 }
 
 // writeProfileLocation writes the named location of a profile.
-func (c conf) profile(w *writer, p profile) {
+func (c conf) writeProfileLocation(w *writer, p profile) {
 	if p.Calls {
 		return // writeCallsServer writes this location
 	}
 	w.block(func() {
-		c.filterPhases(w, p)
-		c.fullDisk(w, p)
-		c.inspect(w, p)
-		c.tuning(w, p)
-		c.directives(w, p)
+		c.writeFilterPhases(w, p)
+		c.writeFullDiskPage(w, p)
+		c.enableFirewall(w, p)
+		c.writeTuning(w, p)
+		c.writeLocationBody(w, p)
 	}, "location", p.location())
-	c.retries(w, p)
+	c.writeRetryLocation(w, p)
 }
 
-// directives writes the body of a location. client_max_body_size applies to bodies of unknown length in every location, but to a
+// writeLocationBody writes the body of a location. client_max_body_size applies to bodies of unknown length in every location, but to a
 // Content-Length only if nginx itself chose the location. For named locations the router checks the length.
-func (c conf) directives(w *writer, p profile) {
+func (c conf) writeLocationBody(w *writer, p profile) {
 	switch p.Protocol {
 	case model.ProtocolGRPC, model.ProtocolGRPCS:
-		c.grpc(w, p)
+		c.writeGRPCProxy(w, p)
 	case model.ProtocolFastCGI:
-		c.fastCGI(w, p)
+		c.writeFastCGIProxy(w, p)
 	case "", model.ProtocolHTTP, model.ProtocolHTTPS, model.ProtocolTCP:
-		c.proxied(w, p)
+		c.writeHTTPProxy(w, p)
 	}
 	c.includeInLocation(w, p)
 }
 
 // writeHTTPProxy writes the directives for an HTTP/1 backend, with or without TLS.
-func (c conf) proxied(w *writer, p profile) {
+func (c conf) writeHTTPProxy(w *writer, p profile) {
 	if p.HTTP10 {
 		w.lines("proxy_http_version 1.0;")
 	}
 	if p.Cache {
 		setHeaders(w, withUpgrade(c.peerHeadersOf(p))) // nginx builds these only on a cache miss, so Lua does not prepare them
-	} else if p.ownHeaders() {
-		c.requestHeaders(w, c.peerHeadersOf(p)) // a location that sets one header must repeat all of them
+	} else if p.setsOwnHeaders() {
+		c.writeRequestHeaders(w, c.peerHeadersOf(p)) // a location that sets one header must repeat all of them
 	}
-	buffering(w, "proxy", p)
-	cached(w, p)
-	c.requestBody(w, p)
-	nextUpstream(w, "proxy", p)
+	writeResponseBuffers(w, "proxy", p)
+	writeCacheDirectives(w, p)
+	c.writeRequestBodyLimits(w, p)
+	writeRetryConditions(w, "proxy", p)
 	ignoreClientAbort(w, "proxy", p)
 	if p.Protocol != model.ProtocolHTTPS {
 		w.lines("proxy_pass http://$hg_pool;")
 		return
 	}
-	p.peerTLS(w, "proxy")
+	p.writeBackendTLS(w, "proxy")
 	if p.AutoHTTP {
 		w.lines("proxy_pass $headgate_auto;")
 		return
@@ -191,7 +191,7 @@ func (c conf) proxied(w *writer, p profile) {
 
 // setsOwnHeaders reports whether the profile's location sets request headers itself, and so inherits none from the server.
 // Lua must then remove the headers that only trusted proxies may send (forwarding.lua).
-func (p profile) ownHeaders() bool {
+func (p profile) setsOwnHeaders() bool {
 	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS || p.Protocol == model.ProtocolFastCGI
 }
 
@@ -207,12 +207,12 @@ func (p profile) pool() value {
 }
 
 // writeGRPCProxy writes the directives for an HTTP/2 backend. HTTP/2 has no Upgrade, and nginx always streams its bodies.
-func (c conf) grpc(w *writer, p profile) {
+func (c conf) writeGRPCProxy(w *writer, p profile) {
 	w.directive("grpc_buffer_size", join{number(p.BufferKiB()), literal("k")})
 	w.lines("grpc_ignore_headers X-Accel-Redirect;")
-	timeouts(w, "grpc")
-	c.requestBody(w, p)
-	nextUpstream(w, "grpc", p)
+	writeDefaultTimeouts(w, "grpc")
+	c.writeRequestBodyLimits(w, p)
+	writeRetryConditions(w, "grpc", p)
 	for _, h := range c.peerHeadersOf(p) {
 		w.directive("grpc_set_header", h.name, h.value)
 	}
@@ -220,12 +220,12 @@ func (c conf) grpc(w *writer, p profile) {
 		w.directive("grpc_pass", join{literal("grpc://"), p.pool()})
 		return
 	}
-	p.peerTLS(w, "grpc")
+	p.writeBackendTLS(w, "grpc")
 	w.directive("grpc_pass", join{literal("grpcs://"), p.pool()})
 }
 
-// timeouts writes headgate's default timeouts, for modules whose own defaults differ.
-func timeouts(w *writer, module literal) {
+// writeDefaultTimeouts writes headgate's default timeouts, for modules whose own defaults differ.
+func writeDefaultTimeouts(w *writer, module literal) {
 	w.lines(module+"_connect_timeout 5s;", module+"_send_timeout 60s;", module+"_read_timeout 60s;")
 }
 
@@ -238,10 +238,10 @@ const (
 	kibPerMiB        = 1024
 )
 
-// buffering writes the response buffers. nginx refuses the whole file if their sizes are inconsistent, so they are clamped: at
+// writeResponseBuffers writes the response buffers. nginx refuses the whole file if their sizes are inconsistent, so they are clamped: at
 // least two buffers, a busy size between one buffer and all but one, and a temporary file of at least one buffer
 // (ngx_http_proxy_module.c, ngx_http_proxy_merge_loc_conf).
-func buffering(w *writer, module literal, p profile) {
+func writeResponseBuffers(w *writer, module literal, p profile) {
 	w.lines(onOff(module+"_buffering", p.Buffering), onOff(module+"_request_buffering", !p.RequestUnbuffered))
 	size := number(p.BufferKiB())
 	count := max(2, cmp.Or(number(p.Buffers), defaultBuffers))
@@ -262,7 +262,7 @@ func buffering(w *writer, module literal, p profile) {
 }
 
 // writeRetryConditions writes the next_upstream directive. The FastCGI module does not support http_502 and http_504.
-func nextUpstream(w *writer, module literal, p profile) {
+func writeRetryConditions(w *writer, module literal, p profile) {
 	on := cmp.Or(p.RetryOn, model.RetryError|model.RetryTimeout)
 	if on&model.RetryNever != 0 {
 		w.lines(module + "_next_upstream off;")
@@ -297,12 +297,12 @@ func (c conf) limitedByBodySpace(p profile) bool {
 	return p.BodyClass == model.BodyUnlimited && !p.Streams() && c.settings.BodySpaceBytes > 0
 }
 
-// requestBody writes the size limit, the memory buffer and the read timeout of request bodies.
-func (c conf) requestBody(w *writer, p profile) {
+// writeRequestBodyLimits writes the size limit, the memory buffer and the read timeout of request bodies.
+func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	if c.limitedByBodySpace(p) {
 		w.directive("client_max_body_size", number(c.settings.BodySpaceBytes)) // nothing else stops a chunked body before the disk is full
 	} else {
-		bodyCap(w, p.BodyClass)
+		writeMaxBodySize(w, p.BodyClass)
 	}
 	if pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute); p.Streams() && pause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
 		w.directive("client_body_timeout", join{seconds(pause), literal("s")})
@@ -312,7 +312,7 @@ func (c conf) requestBody(w *writer, p profile) {
 	}
 }
 
-func bodyCap(w *writer, c model.BodyClass) {
+func writeMaxBodySize(w *writer, c model.BodyClass) {
 	const mib = 1 << 20
 	var size value
 	switch bytes := number(c.Bytes()); {
@@ -380,24 +380,24 @@ const fastCGIPool = literal("headgate_fastcgi")
 
 // writeFastCGIProxy writes the directives for a FastCGI backend. nginx passes each request header as HTTP_<NAME>, unless a parameter has
 // that name. So we set the headers that identify the client, and "Proxy", to keep clients from forging them.
-func (c conf) fastCGI(w *writer, p profile) {
-	buffering(w, "fastcgi", p)
+func (c conf) writeFastCGIProxy(w *writer, p profile) {
+	writeResponseBuffers(w, "fastcgi", p)
 	w.lines("fastcgi_ignore_headers X-Accel-Redirect;")
-	timeouts(w, "fastcgi")
-	c.requestBody(w, p)
-	nextUpstream(w, "fastcgi", p)
+	writeDefaultTimeouts(w, "fastcgi")
+	c.writeRequestBodyLimits(w, p)
+	writeRetryConditions(w, "fastcgi", p)
 	ignoreClientAbort(w, "fastcgi", p)
 	if p.fastcgi.index != "" {
 		w.directive("fastcgi_index", p.fastcgi.index)
 	}
-	standard := func(n name, v value, flags ...value) {
+	writeDefaultParam := func(n name, v value, flags ...value) {
 		if !p.fastcgi.sets(n) {
 			w.directive("fastcgi_param", append([]value{n, v}, flags...)...)
 		}
 	}
 	scheme := literal("$scheme")
 	https := literal("$https")
-	if c.trusts() {
+	if c.trustsProxies() {
 		scheme = "$headgate_scheme"
 		https = "$headgate_https"
 	}
@@ -412,14 +412,14 @@ func (c conf) fastCGI(w *writer, p profile) {
 		{"REMOTE_PORT", "$remote_port"}, {"SERVER_ADDR", "$server_addr"}, {"SERVER_NAME", "$host"},
 		{"REDIRECT_STATUS", "200"}, // PHP asks for it when it was built with --enable-force-cgi-redirect
 	} {
-		standard(s.name, s.value)
+		writeDefaultParam(s.name, s.value)
 	}
-	standard("HTTPS", https, literal("if_not_empty"))
+	writeDefaultParam("HTTPS", https, literal("if_not_empty"))
 	for _, h := range c.peerHeadersOf(p) {
 		if h.name == "X-Forwarded-Port" {
-			standard("SERVER_PORT", h.value)
+			writeDefaultParam("SERVER_PORT", h.value)
 		}
-		standard(name("HTTP_"+strings.ReplaceAll(strings.ToUpper(string(h.name)), "-", "_")), h.value, literal("if_not_empty"))
+		writeDefaultParam(name("HTTP_"+strings.ReplaceAll(strings.ToUpper(string(h.name)), "-", "_")), h.value, literal("if_not_empty"))
 	}
 	for _, each := range p.fastcgi.params {
 		w.directive("fastcgi_param", each.name, each.value)

@@ -3,7 +3,7 @@ package nginxconf
 import "strings"
 
 // trustsProxies reports whether a trusted proxy in front of the gateway may supply the client's scheme, host or port.
-func (c conf) trusts() bool {
+func (c conf) trustsProxies() bool {
 	return (c.settings.UseForwardedHeaders || c.proxyProtocol) && len(c.settings.TrustedProxies) > 0
 }
 
@@ -16,11 +16,11 @@ func (c conf) addressFromForwardedFor() bool {
 	return c.addressFromHeader() && strings.EqualFold(c.http.ClientHeader, "X-Forwarded-For")
 }
 
-func (c conf) appendsForwardedFor() bool { return c.trusts() && c.http.FullForwardedFor }
+func (c conf) appendsForwardedFor() bool { return c.trustsProxies() && c.http.FullForwardedFor }
 
 // writeRealIP makes nginx replace the address of a trusted proxy with the real client IP.
-func (c conf) realIP(w *writer) {
-	if !c.trusts() && !c.addressFromHeader() {
+func (c conf) writeRealIP(w *writer) {
+	if !c.trustsProxies() && !c.addressFromHeader() {
 		return
 	}
 	for _, p := range c.settings.TrustedProxies {
@@ -40,7 +40,7 @@ func (c conf) realIP(w *writer) {
 
 // headerSenderVariable returns the variable with the address of the party that wrote the HTTP headers. With the PROXY protocol,
 // that is the load balancer's client, because the load balancer only relays bytes.
-func (c conf) sender() literal {
+func (c conf) headerSenderVariable() literal {
 	if c.proxyProtocol {
 		return "$remote_addr"
 	}
@@ -48,7 +48,7 @@ func (c conf) sender() literal {
 }
 
 // declareTrustedFlag declares a variable that is 1 if address belongs to a trusted proxy, and 0 otherwise.
-func (c conf) amongTrusted(w *writer, address, variable literal) {
+func (c conf) declareTrustedFlag(w *writer, address, variable literal) {
 	w.block(func() {
 		w.lines("default 0;")
 		for _, p := range c.settings.TrustedProxies {
@@ -59,20 +59,20 @@ func (c conf) amongTrusted(w *writer, address, variable literal) {
 
 // declareTrustVariables declares $headgate_trusted, which says whether the request's X-Forwarded-* headers are trusted.
 // It also declares the port and scheme that follow from a PROXY protocol header.
-func (c conf) trustedSenders(w *writer) {
+func (c conf) declareTrustVariables(w *writer) {
 	if c.settings.UseForwardedHeaders {
-		c.amongTrusted(w, c.sender(), "$headgate_trusted")
-		c.amongTrusted(w, "$proxy_protocol_addr", "$headgate_explain_trusted")
+		c.declareTrustedFlag(w, c.headerSenderVariable(), "$headgate_trusted")
+		c.declareTrustedFlag(w, "$proxy_protocol_addr", "$headgate_explain_trusted")
 	} else {
 		w.lines(`map "" $headgate_trusted { default 0; }`, `map "" $headgate_explain_trusted { default 0; }`)
 	}
 	if c.appendsForwardedFor() {
-		w.lines(`map $headgate_trusted$http_x_forwarded_for $headgate_forwarded_for { default $remote_addr; "~^1." "$http_x_forwarded_for, ` + c.sender() + `"; }`)
+		w.lines(`map $headgate_trusted$http_x_forwarded_for $headgate_forwarded_for { default $remote_addr; "~^1." "$http_x_forwarded_for, ` + c.headerSenderVariable() + `"; }`)
 	}
 	if !c.proxyProtocol {
 		return
 	}
-	c.amongTrusted(w, "$realip_remote_addr", "$headgate_balancer")
+	c.declareTrustedFlag(w, "$realip_remote_addr", "$headgate_balancer")
 	w.lines(
 		`map $headgate_balancer$proxy_protocol_server_port $headgate_own_port { default $headgate_listener_port; "~^1." $proxy_protocol_server_port; }`,
 		`# As in ingress-nginx: a load balancer that was reached on port 443 has ended TLS.`,

@@ -13,11 +13,11 @@ var namedText = regexp.MustCompile(`(?m)^(\s*(\w+) \$?([^\s"$=]+) ")((?:[^"\\\n]
 // Redacted returns nginx.conf for display: the values of headers and parameters are hidden, unless they are harmless.
 func Redacted(text []byte, hide redact.Hider) []byte {
 	return namedText.ReplaceAllFunc(text, func(line []byte) []byte {
-		m := namedText.FindStringSubmatch(string(line))
-		if harmlessDirective.MatchString(m[2]) {
+		groups := namedText.FindStringSubmatch(string(line))
+		if harmlessDirective.MatchString(groups[2]) {
 			return line
 		}
-		return []byte(m[1] + hide.Value(m[3], m[4]) + m[5])
+		return []byte(groups[1] + hide.Value(groups[3], groups[4]) + groups[5])
 	})
 }
 

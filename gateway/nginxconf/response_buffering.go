@@ -14,7 +14,7 @@ func (p profile) buffersOnDisk() bool {
 // countsResponses reports whether some responses reserve disk space from the budget proxy.bodySpace.
 // The log phase is then needed to release that space.
 func (c conf) countsResponses() bool {
-	return c.settings.BodySpaceBytes > 0 && (c.standard.buffersOnDisk() || slices.ContainsFunc(c.profiles, profile.buffersOnDisk))
+	return c.settings.BodySpaceBytes > 0 && (c.defaultProfile.buffersOnDisk() || slices.ContainsFunc(c.profiles, profile.buffersOnDisk))
 }
 
 // bufferingCall returns the Lua call that reserves disk space for a response, or "" if the profile needs none.
@@ -26,8 +26,8 @@ func (c conf) bufferingCall(p profile) literal {
 }
 
 // writeBufferingPhase writes a header filter with the bufferingCall, for a location that has no Lua filters.
-func (c conf) bufferingPhase(w *writer, p profile) {
+func (c conf) writeBufferingPhase(w *writer, p profile) {
 	if call := c.bufferingCall(p); call != "" {
-		c.headerFilter(w, call)
+		c.writeHeaderFilter(w, call)
 	}
 }

@@ -15,8 +15,8 @@ const (
 	// Zone names are padded to this many different lengths. That speeds up nginx's lookup, which compares only names of equal length.
 	zoneLengths = 32
 	// A cache key takes 128 bytes of shared memory. We reserve one key per 8 KiB of disk space, within these limits per zone.
-	diskPerKeyByte            = (8 << 10) / 128
-	leastKeysKiB, mostKeysKiB = 256, 16 << 10
+	diskPerKeyByte         = (8 << 10) / 128
+	minKeysKiB, maxKeysKiB = 256, 16 << 10
 )
 
 // CacheFolders returns the folders of the response cache in Layout.TempDir. They are not nested, because the daemon's nginx -t
@@ -29,7 +29,7 @@ func CacheFolders() []string {
 	return names
 }
 
-func (c conf) caches() bool {
+func (c conf) usesCache() bool {
 	return !c.private && slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Cache })
 }
 
@@ -37,24 +37,24 @@ func (c conf) cacheSpace() number {
 	return number(cmp.Or(c.settings.CacheSpaceBytes, defaultCacheSpace))
 }
 
-// cacheSwitches tells Lua the size of the cache, and the folder whose disk it is on.
-func (c conf) cacheSwitches(w *writer) {
+// writeCacheSettings tells Lua the size of the cache, and the folder whose disk it is on.
+func (c conf) writeCacheSettings(w *writer) {
 	// written even if unused, so that a new size counts as a change of global settings
-	if c.caches() || c.settings.CacheSpaceBytes > 0 {
+	if c.usesCache() || c.settings.CacheSpaceBytes > 0 {
 		c.assignValue(w, "cache_space", c.cacheSpace())
 	}
-	if c.caches() {
+	if c.usesCache() {
 		c.assignValue(w, "cache_folder", path{c.tempDir.text + "/" + CacheFolders()[0]})
 	}
 }
 
 // writeCacheZones declares the zones, but only if a route uses the cache. Otherwise nginx would start needless cache processes.
-func (c conf) responseCache(w *writer) {
-	if !c.caches() {
+func (c conf) writeCacheZones(w *writer) {
+	if !c.usesCache() {
 		return
 	}
 	size := c.cacheSpace() / cacheZones
-	keys := min(max(size/diskPerKeyByte>>10, leastKeysKiB), mostKeysKiB)
+	keys := min(max(size/diskPerKeyByte>>10, minKeysKiB), maxKeysKiB)
 	for i, folder := range CacheFolders() {
 		zone := folder + strings.Repeat("_", i%zoneLengths)
 		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + folder}, join{literal("keys_zone="), name(zone), literal(":"), keys, literal("k")},
@@ -70,7 +70,7 @@ func (c conf) responseCache(w *writer) {
 
 // writeCacheDirectives enables caching in a location. nginx ignores the backend's cache headers, so it stores a response only if
 // Lua gives it a lifetime.
-func cached(w *writer, p profile) {
+func writeCacheDirectives(w *writer, p profile) {
 	if !p.Cache {
 		return
 	}

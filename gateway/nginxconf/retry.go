@@ -6,7 +6,7 @@ const retrySocket = "retry.sock"
 
 // writeRetryTestServer writes the server for that test. /ask proxies to /answer, which drops any reused connection.
 // The response header Tries lists the attempts that nginx made.
-func (c conf) retryServer(w *writer) {
+func (c conf) writeRetryTestServer(w *writer) {
 	w.block(func() {
 		w.directive("server", path{"unix:" + c.retry.text}, literal("max_fails=0"))
 		w.lines("balancer_by_lua_block { headgate.balance_retry() }", "keepalive 1;")

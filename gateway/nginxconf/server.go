@@ -7,67 +7,67 @@ import (
 )
 
 // writeServer writes the default server block of a listener. It serves all virtual hosts, because Lua does the routing.
-func (c conf) server(w *writer, l model.Listener) {
+func (c conf) writeServer(w *writer, l model.Listener) {
 	w.block(func() {
 		c.listen(w, l)
 		w.lines(`server_name "";`)
 		if l.Scheme == model.HTTPS {
-			serverNames(w, c.hostTLS.hosts[serverKey{class: c.classOf(l)}])
+			writeServerNames(w, c.hostTLS.hosts[serverKey{class: c.classOf(l)}])
 		}
-		c.serverBody(w, l)
+		c.writeServerBody(w, l)
 	}, "server")
 }
 
 // writeServerBody writes the phases and locations that all server blocks of a listener share.
-func (c conf) serverBody(w *writer, l model.Listener) {
+func (c conf) writeServerBody(w *writer, l model.Listener) {
 	c.listener = &l
 	if l.Scheme == model.HTTPS {
-		c.passthroughPhase(w)
-		c.certificates(w)
-		c.classSessions(w, l)
-		c.hsts(w)
+		c.writeClientHelloPhase(w)
+		c.writeCertificates(w)
+		c.writeClassSessionCache(w, l)
+		c.writeHSTSHeader(w)
 		c.offerHTTP3(w, l)
 	}
 	w.lines(cookieHeader)
-	c.routerOf(w, l)
+	c.writeRouterPhase(w, l)
 	if c.logPhase {
 		w.lines(`log_by_lua_block { headgate.log() }`)
 	}
-	c.headerFilter(w, "")
-	if c.settings.Rules.SeesResponses() {
+	c.writeHeaderFilter(w, "")
+	if c.settings.Rules.HasResponseRules() {
 		w.lines("lua_transform_underscores_in_response_headers off;", "lua_use_default_type off;")
 	}
 	w.lines(refusedPage)
-	if !c.trusts() {
-		c.requestHeaders(w, c.serverHeaders())
+	if !c.trustsProxies() {
+		c.writeRequestHeaders(w, c.serverHeaders())
 	}
 	c.includeInServer(w)
-	c.defaultLocation(w, "/")
-	c.defaultCopies(w)
+	c.writeDefaultLocation(w, "/")
+	c.writeDefaultCopies(w)
 	for _, p := range c.profiles {
-		c.profileWithCopies(w, p)
+		c.writeProfileWithCopies(w, p)
 	}
-	c.limitedLocations(w)
-	w.block(func() { refusedRetry(w) }, "location @headgate_refused")
-	c.filterLocations(w)
-	c.fullDiskLocation(w)
+	c.writeLimitedLocations(w)
+	w.block(func() { writeDeclinedRetryHandler(w) }, "location @headgate_refused")
+	c.writeFilterLocations(w)
+	c.writeFullDiskLocation(w)
 }
 
-// defaultLocation writes a location with the default profile.
-func (c conf) defaultLocation(w *writer, name literal) {
+// writeDefaultLocation writes a location with the default profile.
+func (c conf) writeDefaultLocation(w *writer, name literal) {
 	w.block(func() {
-		c.bufferingPhase(w, c.standard)
-		c.fullDisk(w, c.standard)
-		c.directives(w, c.standard)
+		c.writeBufferingPhase(w, c.defaultProfile)
+		c.writeFullDiskPage(w, c.defaultProfile)
+		c.writeLocationBody(w, c.defaultProfile)
 	}, "location", name)
 }
 
 // serverHeaders are the request headers that a location of a server inherits.
 func (c conf) serverHeaders() []header {
-	if c.trusts() {
+	if c.trustsProxies() {
 		return c.peerHeaders()
 	}
-	return slices.Concat(c.peerHeaders(), cleared())
+	return slices.Concat(c.peerHeaders(), clearedForwardingHeaders())
 }
 
 const refusedPage = literal("error_page 502 = @headgate_refused;")
@@ -75,7 +75,7 @@ const refusedPage = literal("error_page 502 = @headgate_refused;")
 // writeDeclinedRetryHandler restores the original error after the Lua balancer has declined a retry. nginx always responds with 502 then
 // (NGX_BUSY in ngx_http_upstream_connect). So the balancer appends a marker to $headgate_peer: "t-" after a timeout,
 // "l-" for a body that is too large, or the status that triggered the retry, such as "503-".
-func refusedRetry(w *writer) {
+func writeDeclinedRetryHandler(w *writer) {
 	w.lines(
 		`if ($headgate_peer ~ "t-$") {`,
 		"    return 504;",
@@ -94,7 +94,7 @@ func refusedRetry(w *writer) {
 // A block with its own add_header inherits no others, so such a block must repeat this line.
 const cookieHeader = literal("add_header Set-Cookie $headgate_cookie always;")
 
-func (c conf) certificates(w *writer) {
+func (c conf) writeCertificates(w *writer) {
 	w.directive("ssl_certificate", c.certificate)
 	w.directive("ssl_certificate_key", c.key)
 	w.lines(`ssl_certificate_by_lua_block { headgate.choose_certificate() }`)
@@ -103,12 +103,12 @@ func (c conf) certificates(w *writer) {
 // routerDirective returns the directive that runs the Lua router, which is the only Lua phase that every request enters.
 // With server_rewrite or access, a request costs 1.07 times as much as in a static nginx; with rewrite or set, 1.09 times.
 // server_rewrite also runs before nginx picks a location, so most requests simply continue in "location /".
-func (c conf) router(phase literal, s model.Scheme) literal {
+func (c conf) routerDirective(luaFunction literal, s model.Scheme) literal {
 	scheme := schemeOf(s)
-	if c.trusts() {
+	if c.trustsProxies() {
 		scheme = "forwarded"
 	}
-	return `server_rewrite_by_lua_block { headgate.` + phase + `("` + scheme + `") }`
+	return `server_rewrite_by_lua_block { headgate.` + luaFunction + `("` + scheme + `") }`
 }
 
 func schemeOf(s model.Scheme) literal {
@@ -143,15 +143,15 @@ func (c conf) listenTCP(w *writer, l model.Listener) {
 	w.directive("listen", values...)
 }
 
-// hsts uses add_header, which costs no Lua phase and also covers errors and redirects. The router decides which hosts get it.
-func (c conf) hsts(w *writer) {
+// writeHSTSHeader uses add_header, which costs no Lua phase and also covers errors and redirects. The router decides which hosts get it.
+func (c conf) writeHSTSHeader(w *writer) {
 	if c.settings.HSTS.Enabled {
 		w.lines("proxy_hide_header Strict-Transport-Security;", "add_header Strict-Transport-Security $headgate_hsts always;")
 	}
 }
 
 // declareHSTSValue declares $headgate_hsts. It is empty, which omits the header, unless the router sets $headgate_secure to 1.
-func (c conf) hstsMap(w *writer) {
+func (c conf) declareHSTSValue(w *writer) {
 	w.lines(`map "" $headgate_secure { default ""; }`)
 	h := c.settings.HSTS
 	if !h.Enabled || !slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }) {

@@ -6,36 +6,36 @@ import (
 )
 
 // renderFile returns the whole nginx.conf. generation is the version hash that the workers report back to the daemon.
-func (c conf) text(generation name) []byte {
+func (c conf) renderFile(generation name) []byte {
 	w := &writer{}
 	w.lines("# Written by headgate. A change here is lost with the next reload.")
-	c.main(w)
-	c.include(w, MainContext)
+	c.writeMainContext(w)
+	c.writeIncludes(w, MainContext)
 	w.block(func() {
 		// multi_accept must stay off. With it, nginx does not rotate its workers, and one worker takes nearly all connections.
 		w.directive("worker_connections", number(c.workerConnections()))
 	}, "events")
 	w.block(func() {
-		c.lua(w, generation)
-		c.base(w)
-		c.tls(w)
-		c.maps(w)
-		c.responseCache(w)
-		c.requestHeaders(w, c.peerHeaders())
+		c.writeLuaSetup(w, generation)
+		c.writeHTTPDefaults(w)
+		c.writeTLSSettings(w)
+		c.declareVariables(w)
+		c.writeCacheZones(w)
+		c.writeRequestHeaders(w, c.peerHeaders())
 		w.lines("")
-		c.pools(w)
-		c.autoHTTP(w)
-		c.firewallRules(w)
-		c.include(w, HTTPContext)
+		c.writePools(w)
+		c.writeAutoHTTP(w)
+		c.writeFirewallRules(w)
+		c.writeIncludes(w, HTTPContext)
 		if !c.private {
-			c.servers(w)
-			c.tlsServers(w)
+			c.writeServers(w)
+			c.writeTLSServers(w)
 		}
-		c.controlServer(w)
-		c.unavailableServers(w)
-		c.explainServers(w)
-		c.retryServer(w)
-		c.callsServer(w)
+		c.writeControlServer(w)
+		c.writeUnavailableServers(w)
+		c.writeExplainServers(w)
+		c.writeRetryTestServer(w)
+		c.writeCallsServer(w)
 	}, "http")
 	return w.bytes()
 }
@@ -50,7 +50,7 @@ func (c conf) workerConnections() int {
 	return min(c.settings.WorkerConnections, (c.openFiles-alwaysOpen)*15/16)
 }
 
-func (c conf) main(w *writer) {
+func (c conf) writeMainContext(w *writer) {
 	for _, m := range c.modules {
 		w.directive("load_module", m)
 	}
@@ -102,7 +102,7 @@ func TempFolders() []string {
 }
 
 // writeHTTPDefaults writes the settings that apply to every server. They follow the defaults of ingress-nginx.
-func (c conf) base(w *writer) {
+func (c conf) writeHTTPDefaults(w *writer) {
 	if c.hasErrorQueue {
 		w.directive("error_log", c.errorQueue, literal("notice"))
 	}
@@ -119,8 +119,8 @@ func (c conf) base(w *writer) {
 		"tcp_nodelay on;",
 		"reset_timedout_connection on;",
 	)
-	c.clientSettings(w)
-	c.globalCompression(w)
+	c.writeClientSettings(w)
+	c.writeGlobalCompression(w)
 	w.lines(
 		"variables_hash_bucket_size 256;",
 		"variables_hash_max_size 2048;",
@@ -144,7 +144,7 @@ func (c conf) base(w *writer) {
 		"proxy_next_upstream_tries 0;",
 		"",
 	)
-	c.accessLogs(w)
+	c.writeAccessLog(w)
 }
 
 // bodyTimeout is the longest pause between two reads of a request body.

@@ -2,7 +2,7 @@ package nginxconf
 
 // declareOutboxes declares the shared dicts in which workers queue data for the daemon (outbox.lua). They have room for about
 // 100,000 per-route, per-second counts, and for the records of 16,000 requests.
-func (c conf) outboxes(w *writer) {
+func (c conf) declareOutboxes(w *writer) {
 	if c.settings.RequestMetrics {
 		w.lines("lua_shared_dict headgate_traffic 16m;", "lua_shared_dict headgate_failures 4m;")
 	}
@@ -15,7 +15,7 @@ func (c conf) outboxes(w *writer) {
 }
 
 // writeTracingSettings adds the settings for tracing.lua to the Lua configuration table in nginx.conf.
-func (c conf) tracing(w *writer) {
+func (c conf) writeTracingSettings(w *writer) {
 	t := c.settings.Tracing
 	if !t.Enabled {
 		return

@@ -10,9 +10,9 @@ import (
 
 // writeTuning writes the directives that the nginx snippets of Ingresses need in a location. No text from a snippet is written here.
 // The directives use variables instead, which lua/headgate/filter/snippet fills for each request.
-func (c conf) tuning(w *writer, p profile) {
+func (c conf) writeTuning(w *writer, p profile) {
 	t := p.Tuning
-	c.headerDefaults(w, p)
+	c.writeHeaderDefaults(w, p)
 	if t.Replace {
 		for i := number(1); i <= model.MaxReplacements; i++ {
 			find := join{literal("$headgate_find_"), i}
@@ -25,17 +25,17 @@ func (c conf) tuning(w *writer, p profile) {
 	}
 	writeNumber(w, "client_body_timeout", t.BodySeconds)
 	writeNumber(w, "send_timeout", t.SendSeconds)
-	c.compression(w, p)
+	c.writeLocationCompression(w, p)
 	for ids := range strings.FieldsSeq(t.SkippedRules) {
 		var first, last number
-		if _, err := fmt.Sscanf(ids, "%d-%d", &first, &last); err == nil && first <= last && p.inspects() {
+		if _, err := fmt.Sscanf(ids, "%d-%d", &first, &last); err == nil && first <= last && p.hasFirewall() {
 			w.directive("modsecurity_rules", join{literal("'SecRuleRemoveById "), first, literal("-"), last, literal("'")})
 		}
 	}
 }
 
 // writeLocationCompression writes the compression settings in which a location differs from the global settings.
-func (c conf) compression(w *writer, p profile) {
+func (c conf) writeLocationCompression(w *writer, p profile) {
 	t := p.Tuning
 	writeToggle(w, "gzip", t.Gzip)
 	writeToggle(w, "gzip_vary", t.GzipVary)
@@ -80,7 +80,7 @@ func (p profile) headerVariable(h header) value {
 }
 
 // writeHeaderDefaults initializes each of those variables with the header's normal value.
-func (c conf) headerDefaults(w *writer, p profile) {
+func (c conf) writeHeaderDefaults(w *writer, p profile) {
 	for _, h := range c.peerHeaders() {
 		if variable := p.headerVariable(h); variable != nil {
 			w.directive("set", variable, h.value)

@@ -51,35 +51,35 @@ func (p profile) asCopy(kind uploadCopy) profile {
 	return p
 }
 
-// profileWithCopies writes the location of a profile, and its copies for uploads.
-func (c conf) profileWithCopies(w *writer, p profile) {
-	c.profile(w, p)
+// writeProfileWithCopies writes the location of a profile, and its copies for uploads.
+func (c conf) writeProfileWithCopies(w *writer, p profile) {
+	c.writeProfileLocation(w, p)
 	for _, kind := range c.uploadCopies(p) {
-		c.profile(w, p.asCopy(kind))
+		c.writeProfileLocation(w, p.asCopy(kind))
 	}
 }
 
-// defaultCopies writes the copies of "location /".
-func (c conf) defaultCopies(w *writer) {
-	original := c.standard
+// writeDefaultCopies writes the copies of "location /".
+func (c conf) writeDefaultCopies(w *writer) {
+	original := c.defaultProfile
 	for _, kind := range c.uploadCopies(original) {
-		c.standard = original.asCopy(kind)
-		c.standard.copyOf = defaultCopyName
-		c.defaultLocation(w, c.standard.location())
+		c.defaultProfile = original.asCopy(kind)
+		c.defaultProfile.copyOf = defaultCopyName
+		c.writeDefaultLocation(w, c.defaultProfile.location())
 	}
 }
 
-// uploadSwitches tells Lua which profiles have which copies.
-func (c conf) uploadSwitches(w *writer) {
-	having := map[uploadCopy][]name{}
-	for _, kind := range c.uploadCopies(c.standard) {
-		having[kind] = append(having[kind], defaultCopyName)
+// writeUploadSettings tells Lua which profiles have which copies.
+func (c conf) writeUploadSettings(w *writer) {
+	profilesByCopy := map[uploadCopy][]name{}
+	for _, kind := range c.uploadCopies(c.defaultProfile) {
+		profilesByCopy[kind] = append(profilesByCopy[kind], defaultCopyName)
 	}
 	for _, p := range c.profiles {
 		for _, kind := range c.uploadCopies(p) {
-			having[kind] = append(having[kind], name(p.Name()))
+			profilesByCopy[kind] = append(profilesByCopy[kind], name(p.Name()))
 		}
 	}
-	assignNames(w, "streamed_copies", having[streamedCopy])
-	assignNames(w, "wide_copies", having[wideCopy])
+	assignNames(w, "streamed_copies", profilesByCopy[streamedCopy])
+	assignNames(w, "wide_copies", profilesByCopy[wideCopy])
 }

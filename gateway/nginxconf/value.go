@@ -34,12 +34,12 @@ func (p path) appendTo(b []byte) []byte {
 // there, or would mislead a reader.
 const forbidden = "\"'\\;{}$`"
 
-func checkPlain(s, without string) error {
+func checkPathCharacters(s, forbiddenBytes string) error {
 	for i := range len(s) {
 		if c := s[i]; c < 0x20 || c == 0x7f {
 			return fmt.Errorf("%q holds a control character; write a path of printable characters", s)
-		} else if strings.IndexByte(without, c) >= 0 {
-			return fmt.Errorf("%q holds %q; write a path without any of %s", s, c, without)
+		} else if strings.IndexByte(forbiddenBytes, c) >= 0 {
+			return fmt.Errorf("%q holds %q; write a path without any of %s", s, c, forbiddenBytes)
 		}
 	}
 	return nil
@@ -52,7 +52,7 @@ func parsePath(s string) (path, error) {
 	if !filepath.IsAbs(s) {
 		return path{}, fmt.Errorf("%q is not absolute; write a path that starts with /", s)
 	}
-	if err := checkPlain(s, forbidden); err != nil {
+	if err := checkPathCharacters(s, forbidden); err != nil {
 		return path{}, err
 	}
 	return path{s}, nil

@@ -4,7 +4,7 @@ package nginxconf
 //
 // `map "" $name { default ...; }` declares a variable that Lua sets. We avoid the set directive, which would run again in subrequests and
 // reset the value. Lua can only set a variable that nginx.conf reads, so dummy maps such as $headgate_declared mention them all.
-func (c conf) maps(w *writer) {
+func (c conf) declareVariables(w *writer) {
 	w.lines(
 		`# Set by the router for the balancer and the log. The last map only has nginx give an index to what Lua sets or reads.`,
 		`map "" $hg_pool { default 00_http; }`,
@@ -22,7 +22,7 @@ func (c conf) maps(w *writer) {
 		`map "$headgate_reason$headgate_failed_at" $headgate_failure { default ""; }`,
 		`# The router sets these where it knows better.`,
 	)
-	c.hostMap(w)
+	c.declareHostVariable(w)
 	// These maps compute request headers. $headgate_upgrade forwards Upgrade only over HTTP/1.1, and never for h2c, which would let a client
 	// bypass routing. $hg_loop is the next CDN-Loop header, and is empty once the request has passed through headgate five times.
 	w.lines(
@@ -50,14 +50,14 @@ func (c conf) maps(w *writer) {
 		`map "" $headgate_explain { default ""; }`,
 		`map "" $headgate_target { default ""; }`,
 	)
-	c.hstsMap(w)
-	c.formatVariables(w)
-	c.realIP(w)
-	if !c.trusts() {
+	c.declareHSTSValue(w)
+	c.declareFormatVariables(w)
+	c.writeRealIP(w)
+	if !c.trustsProxies() {
 		w.lines("")
 		return
 	}
-	c.trustedSenders(w)
+	c.declareTrustVariables(w)
 	w.lines(
 		`map $http_x_forwarded_proto $headgate_forwarded_scheme { default $http_x_forwarded_proto; "" `+c.ownScheme()+`; }`,
 		`map $http_x_forwarded_host $headgate_forwarded_host {`,
@@ -68,6 +68,6 @@ func (c conf) maps(w *writer) {
 		`map $headgate_scheme $headgate_https { default ""; https on; }`,
 		`map $headgate_trusted $headgate_best_host { default $headgate_host; 1 $headgate_forwarded_host; }`,
 	)
-	c.forwardedPorts(w)
+	c.declareForwardedPort(w)
 	w.lines("")
 }

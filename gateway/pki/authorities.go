@@ -11,30 +11,30 @@ const maxAuthorities = 300
 
 // ParseCABundle validates the CA certificates in the ca.crt entry of a Secret or ConfigMap, and returns them re-encoded as PEM.
 // It accepts weak keys and signatures, which would be rejected in a server's certificate chain.
-func Authorities(data []byte) ([]byte, error) {
-	return authorities(data, listRules{most: maxAuthorities, ifLong: "only those that the backend's certificates come from"})
+func ParseCABundle(data []byte) ([]byte, error) {
+	return parseCABundle(data, certListRules{maxCount: maxAuthorities, adviceIfTooLong: "only those that the backend's certificates come from"})
 }
 
 // ParseLenientCABundle is like ParseCABundle, but accepts any number of certificates, and other PEM labels such as "TRUSTED
 // CERTIFICATE". The caller must limit the size of data.
-func LenientAuthorities(data []byte) ([]byte, error) {
-	return authorities(data, listRules{anyLabel: true})
+func ParseLenientCABundle(data []byte) ([]byte, error) {
+	return parseCABundle(data, certListRules{anyLabel: true})
 }
 
-func authorities(data []byte, rules listRules) ([]byte, error) {
-	rules.ifEmpty = "the authorities in PEM"
+func parseCABundle(data []byte, rules certListRules) ([]byte, error) {
+	rules.adviceIfEmpty = "the authorities in PEM"
 	list, err := rules.parse(data)
 	if err != nil {
 		return nil, fmt.Errorf("ca.crt %w", err)
 	}
-	return CertificatesPEM(rawOf(list)), nil
+	return CertificatesPEM(certificatesDER(list)), nil
 }
 
 // ParseRevocationLists validates ca.crl, which holds either CRLs in PEM or a single CRL in DER. It returns them re-encoded as PEM.
-func RevocationLists(data []byte) (string, error) {
-	const sequence = 0x30 // the ASN.1 SEQUENCE tag, with which a CRL in DER begins
+func ParseRevocationLists(data []byte) (string, error) {
+	const derSequenceTag = 0x30 // the ASN.1 SEQUENCE tag, with which a CRL in DER begins
 	blocks, err := pemBlocks(data)
-	if err != nil && data[0] != sequence {
+	if err != nil && data[0] != derSequenceTag {
 		return "", fmt.Errorf("ca.crl %w", err)
 	}
 	if len(blocks) == 0 && len(data) > 0 {

@@ -18,16 +18,16 @@ import (
 
 // Limits for the contents of a TLS Secret. The longest real-world chains have four certificates of 2 KiB each.
 const (
-	maxChainBytes = 128 << 10
-	maxKeyBytes   = 16 << 10 // enough for an RSA key of 16384 bits, OpenSSL's maximum
-	maxChain      = 16
-	minRSABits    = 2048 // the minimum at OpenSSL's usual security level 2
+	maxChainBytes  = 128 << 10
+	maxKeyBytes    = 16 << 10 // enough for an RSA key of 16384 bits, OpenSSL's maximum
+	maxChainLength = 16
+	minRSABits     = 2048 // the minimum at OpenSSL's usual security level 2
 )
 
 // ErrNoCertificate is wrapped by the error of ParsePair if tls.crt is missing or empty.
 var ErrNoCertificate = errors.New("is missing")
 
-var errKindOfKey = errors.New("holds a kind of key that cannot be served; write an RSA, ECDSA or Ed25519 key")
+var errUnsupportedKeyType = errors.New("holds a kind of key that cannot be served; write an RSA, ECDSA or Ed25519 key")
 
 // Pair is a certificate chain with the private key of its leaf certificate.
 type Pair struct {
@@ -50,14 +50,14 @@ func ParseLabelledPair(chainPEM, keyPEM []byte, labels Labels) (Pair, error) {
 	if err != nil {
 		return Pair{}, fmt.Errorf("%s %w", labels.Chain, err)
 	}
-	key, err := PrivateKey(keyPEM)
+	key, err := ParsePrivateKey(keyPEM)
 	if err != nil {
 		return Pair{}, fmt.Errorf("%s %w", labels.Key, err)
 	}
-	if err := checkFit(chain, key, labels); err != nil {
+	if err := checkKeyMatchesLeaf(chain, key, labels); err != nil {
 		return Pair{}, err
 	}
-	return newPair(chain[0], rawOf(chain), key)
+	return newPair(chain[0], certificatesDER(chain), key)
 }
 
 // ParseLenientPair reads tls.crt and tls.key as crypto/tls does: it skips other blocks in the chain, and accepts weak certificates.
@@ -74,20 +74,20 @@ func ParseLenientPair(data map[string][]byte) (Pair, error) {
 func newPair(leaf *x509.Certificate, chain [][]byte, key crypto.PrivateKey) (Pair, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return Pair{}, fmt.Errorf("tls.key %w", errKindOfKey)
+		return Pair{}, fmt.Errorf("tls.key %w", errUnsupportedKeyType)
 	}
 	return Pair{Leaf: leaf, Chain: chain, Key: der}, nil
 }
 
 func parseChain(data []byte) ([]*x509.Certificate, error) {
-	const wanted = "the certificate chain in PEM, the leaf first"
+	const expectedContent = "the certificate chain in PEM, the leaf first"
 	switch {
 	case len(data) == 0:
-		return nil, fmt.Errorf("%w; write %s", ErrNoCertificate, wanted)
+		return nil, fmt.Errorf("%w; write %s", ErrNoCertificate, expectedContent)
 	case len(data) > maxChainBytes:
 		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxChainBytes)
 	}
-	chain, err := listRules{most: maxChain, ifEmpty: wanted, ifLong: "the leaf and its intermediates only"}.parse(data)
+	chain, err := certListRules{maxCount: maxChainLength, adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only"}.parse(data)
 	for i, c := range chain {
 		if err := checkStrength(c); err != nil {
 			return nil, fmt.Errorf("holds a certificate (number %d) that OpenSSL refuses: %w", i+1, err)
@@ -120,7 +120,7 @@ func FromStaging(c *x509.Certificate) bool {
 
 // ParsePrivateKey parses the first private key in PEM data. Its error messages have no subject, so that the caller can put the name of
 // the input in front, as in "tls.key is missing".
-func PrivateKey(data []byte) (crypto.Signer, error) {
+func ParsePrivateKey(data []byte) (crypto.Signer, error) {
 	switch {
 	case len(data) == 0:
 		return nil, errors.New("is missing; write the private key in PEM")
@@ -165,14 +165,14 @@ func parseKeyBlock(block *pem.Block) (crypto.Signer, error) {
 	case ed25519.PrivateKey:
 		return key, nil
 	}
-	return nil, errKindOfKey
+	return nil, errUnsupportedKeyType
 }
 
 // checkKeyMatchesLeaf returns an error unless the key belongs to the first certificate.
-func checkFit(chain []*x509.Certificate, key crypto.Signer, labels Labels) error {
+func checkKeyMatchesLeaf(chain []*x509.Certificate, key crypto.Signer, labels Labels) error {
 	public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool })
 	if !ok {
-		return fmt.Errorf("%s %w", labels.Key, errKindOfKey)
+		return fmt.Errorf("%s %w", labels.Key, errUnsupportedKeyType)
 	}
 	if public.Equal(chain[0].PublicKey) {
 		return nil

@@ -38,17 +38,17 @@ func pemBlocks(data []byte) ([]*pem.Block, error) {
 }
 
 // certListRules holds the options for parsing a list of certificates.
-type listRules struct {
+type certListRules struct {
 	// maxCount limits the number of certificates. 0 means no limit.
-	most int
+	maxCount int
 	// anyLabel accepts certificates in PEM blocks with labels other than CERTIFICATE.
 	anyLabel bool
 	// adviceIfEmpty and adviceIfTooLong complete the advice "write …" in the error messages.
-	ifEmpty, ifLong string
+	adviceIfEmpty, adviceIfTooLong string
 }
 
 // parse returns the certificates in PEM data. An empty list is an error.
-func (r listRules) parse(data []byte) ([]*x509.Certificate, error) {
+func (r certListRules) parse(data []byte) ([]*x509.Certificate, error) {
 	blocks, err := pemBlocks(data)
 	if err != nil {
 		return nil, err
@@ -59,20 +59,20 @@ func (r listRules) parse(data []byte) ([]*x509.Certificate, error) {
 		switch {
 		case block.Type != certificateLabel && (!r.anyLabel || err != nil):
 			return nil, fmt.Errorf("holds a PEM block %s; write only certificates there", textfile.Label(block))
-		case r.most > 0 && len(list) == r.most:
-			return nil, fmt.Errorf("holds more than %d certificates; write %s", r.most, r.ifLong)
+		case r.maxCount > 0 && len(list) == r.maxCount:
+			return nil, fmt.Errorf("holds more than %d certificates; write %s", r.maxCount, r.adviceIfTooLong)
 		case err != nil: // Do not include err, because it may quote the input.
 			return nil, fmt.Errorf("holds a certificate that cannot be read (number %d); check it with openssl x509", len(list)+1)
 		}
 		list = append(list, c)
 	}
 	if len(list) == 0 {
-		return nil, fmt.Errorf("holds no PEM block CERTIFICATE; write %s", r.ifEmpty)
+		return nil, fmt.Errorf("holds no PEM block CERTIFICATE; write %s", r.adviceIfEmpty)
 	}
 	return list, nil
 }
 
-func rawOf(list []*x509.Certificate) (raw [][]byte) {
+func certificatesDER(list []*x509.Certificate) (raw [][]byte) {
 	for _, c := range list {
 		raw = append(raw, c.Raw)
 	}

@@ -26,28 +26,28 @@ func selfSigned(t *testing.T) (certificate, key []byte) {
 }
 
 // Each case has the content of ca.crt, and the expected output of the strict and the lenient parser. nil means an error.
-func TestAuthorities(t *testing.T) {
-	one, key := selfSigned(t)
-	most, tooMany := bytes.Repeat(one, maxAuthorities), bytes.Repeat(one, maxAuthorities+1)
+func TestParseCABundle(t *testing.T) {
+	cert, key := selfSigned(t)
+	atLimit, tooMany := bytes.Repeat(cert, maxAuthorities), bytes.Repeat(cert, maxAuthorities+1)
 	for name, c := range map[string]struct{ text, strict, lenient []byte }{
-		"with a comment": {append([]byte("# ours\n"), one...), one, one},
-		"at the limit":   {most, most, most},
+		"with a comment": {append([]byte("# ours\n"), cert...), cert, cert},
+		"at the limit":   {atLimit, atLimit, atLimit},
 		"too many":       {tooMany, nil, tooMany},
-		"another label":  {bytes.ReplaceAll(one, []byte("CERTIFICATE"), []byte("TRUSTED CERTIFICATE")), nil, one},
-		"with a key":     {append(key, one...), nil, nil},
+		"another label":  {bytes.ReplaceAll(cert, []byte("CERTIFICATE"), []byte("TRUSTED CERTIFICATE")), nil, cert},
+		"with a key":     {append(key, cert...), nil, nil},
 		"damaged":        {CertificatesPEM([][]byte{{1}}), nil, nil},
 		"empty":          {nil, nil, nil},
 	} {
-		if got, err := Authorities(c.text); !bytes.Equal(got, c.strict) || (err == nil) != (got != nil) {
+		if got, err := ParseCABundle(c.text); !bytes.Equal(got, c.strict) || (err == nil) != (got != nil) {
 			t.Errorf("%s: the strict parser returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.strict))
 		}
-		if got, err := LenientAuthorities(c.text); !bytes.Equal(got, c.lenient) || (err == nil) != (got != nil) {
+		if got, err := ParseLenientCABundle(c.text); !bytes.Equal(got, c.lenient) || (err == nil) != (got != nil) {
 			t.Errorf("%s: the lenient parser returns %d bytes and %v, want %d bytes", name, len(got), err, len(c.lenient))
 		}
 	}
 }
 
-func TestKeyInTheChain(t *testing.T) {
+func TestOnlyTheLenientParserAcceptsAPrivateKeyInTheChain(t *testing.T) {
 	certificate, key := selfSigned(t)
 	data := map[string][]byte{"tls.crt": append(certificate, key...), "tls.key": key}
 	if _, err := ParsePair(data); err == nil {
@@ -59,9 +59,9 @@ func TestKeyInTheChain(t *testing.T) {
 	}
 }
 
-func TestDamagedRevocationLists(t *testing.T) {
+func TestDamagedRevocationListsAreRejected(t *testing.T) {
 	for _, text := range []string{"x", "-----BEGIN X509 CRL-----\n!\n", "-----BEGIN X509 CRL-----\neA==\n-----END X509 CRL-----\n"} {
-		if _, err := RevocationLists([]byte(text)); err == nil {
+		if _, err := ParseRevocationLists([]byte(text)); err == nil {
 			t.Errorf("%q is accepted", text)
 		}
 	}

@@ -49,7 +49,7 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 	wanted := make(map[string]struct{}, len(objects)) // hashes that stay
 	seen := 0                                         // pointers that stay
 	for _, o := range objects {
-		have, ok := pointers[o.Pointer]
+		currentHash, ok := pointers[o.Pointer]
 		if ok {
 			seen++
 		}
@@ -60,23 +60,23 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 			keep = true
 		}
 		if keep {
-			hash = have
+			hash = currentHash
 		}
 		if hash == "" {
 			continue
 		}
-		if _, twice := wanted[hash]; !twice {
+		if _, duplicate := wanted[hash]; !duplicate {
 			wanted[hash] = struct{}{}
-			if _, there := bodies[hash]; !there && !keep {
+			if _, stored := bodies[hash]; !stored && !keep {
 				d.Add = append(d.Add, Body{Hash: hash, Data: o.Body})
 			}
 		}
-		if have != hash {
+		if currentHash != hash {
 			d.Set = append(d.Set, Pointer{Name: o.Pointer, Hash: hash})
 		}
 	}
 	if seen < len(pointers) {
-		d.Delete = gone(pointers, objects)
+		d.Delete = obsoletePointers(pointers, objects)
 	}
 	for hash := range bodies {
 		if _, ok := wanted[hash]; !ok {
@@ -94,7 +94,7 @@ func (d *Delta) sort() {
 	slices.Sort(d.Drop)
 }
 
-func gone(pointers map[string]string, objects []*luastate.Object) []string {
+func obsoletePointers(pointers map[string]string, objects []*luastate.Object) []string {
 	want := make(map[string]struct{}, len(objects))
 	for _, o := range objects {
 		want[o.Pointer] = struct{}{}
@@ -117,7 +117,7 @@ func comparePointers(a, b string) int {
 }
 
 func rank(pointer string) int {
-	if luastate.Referring(pointer) {
+	if luastate.HasReferences(pointer) {
 		return 1
 	}
 	return 0

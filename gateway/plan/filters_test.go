@@ -9,22 +9,22 @@ import (
 )
 
 // requiredFilter stands for an access check. Unlike CORS, it is not optional.
-type guard struct{}
+type requiredFilter struct{}
 
-func (guard) Kind() string { return "guard" }
+func (requiredFilter) Kind() string { return "guard" }
 
 // A route gets its first filters, which need a new nginx location (Profile.Steps), but the reload is postponed.
 // Until then, the route may be served without CORS, but must be unavailable if it would lack an access check.
 func TestPostponedFilters(t *testing.T) {
-	with := func(filters ...model.Filter) *model.Model {
+	modelWithFilters := func(filters ...model.Filter) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Filters: filters, Profile: model.Profile{Steps: len(filters) > 0}}}}}}
 	}
-	check := func(m *model.Model, served bool) {
-		next, _ := plan.Postpone(m, with(), func(p model.Profile) bool { return p.Steps })
-		if r := next.Hosts[0].Routes[0]; (r.Unavailable == "") != served || len(r.Filters) > 0 {
-			t.Errorf("want served: %t, got %+v", served, r)
+	check := func(m *model.Model, wantServed bool) {
+		next, _ := plan.Postpone(m, modelWithFilters(), func(p model.Profile) bool { return p.Steps })
+		if r := next.Hosts[0].Routes[0]; (r.Unavailable == "") != wantServed || len(r.Filters) > 0 {
+			t.Errorf("want served: %t, got %+v", wantServed, r)
 		}
 	}
-	check(with(cors.Filter{}), true)
-	check(with(cors.Filter{}, guard{}), false)
+	check(modelWithFilters(cors.Filter{}), true)
+	check(modelWithFilters(cors.Filter{}, requiredFilter{}), false)
 }

@@ -12,19 +12,19 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 	if slices.Equal(applied.Hosts, desired.Hosts) {
 		return nil
 	}
-	gone := map[model.HostKey]model.TLSHost{}
+	unmatched := map[model.HostKey]model.TLSHost{}
 	for _, h := range applied.Hosts {
-		gone[h.Key()] = h
+		unmatched[h.Key()] = h
 	}
 	var changed []model.TLSHost
 	for _, h := range desired.Hosts {
-		if was, known := gone[h.Key()]; !known || was.Server != h.Server || was.Authority != h.Authority {
+		if old, known := unmatched[h.Key()]; !known || old.Server != h.Server || old.Authority != h.Authority {
 			changed = append(changed, h)
 		}
-		delete(gone, h.Key())
+		delete(unmatched, h.Key())
 	}
 	// The remaining hosts go back to the default handshake.
-	for _, h := range gone {
+	for _, h := range unmatched {
 		changed = append(changed, model.TLSHost{Name: h.Name, Class: h.Class, Source: h.Source})
 	}
 	slices.SortFunc(changed, func(a, b model.TLSHost) int { return a.Key().Compare(b.Key()) })

@@ -17,7 +17,7 @@ func needBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
 
 // DictSizeFor returns the size of a new dict for a saved state: minBytes, doubled until the state fits.
 // pointers maps each name to a hash, and bodies maps each hash to the length of its value.
-func HeldBytes(pointers map[string]string, bodies map[string]int, least int64) int64 {
+func DictSizeFor(pointers map[string]string, bodies map[string]int, minBytes int64) int64 {
 	var need int64
 	for pointer := range pointers {
 		need += luastate.PointerBytes(pointer)
@@ -26,7 +26,7 @@ func HeldBytes(pointers map[string]string, bodies map[string]int, least int64) i
 		need += luastate.BodyBytes(length)
 	}
 	need += need / 4
-	size := max(least, luastate.SlabPageBytes)
+	size := max(minBytes, luastate.SlabPageBytes)
 	for size < need && size < MaxStateBytes {
 		size *= 2
 	}
@@ -35,14 +35,14 @@ func HeldBytes(pointers map[string]string, bodies map[string]int, least int64) i
 
 // maxOversizeFactor limits growth after the proxy has rejected an update for lack of memory. If the dict is already this many times
 // larger than the estimate, its size cannot be the cause, and doubling it forever would exhaust the host's memory.
-const refusedGrowth = 8
+const maxOversizeFactor = 8
 
 // stateBytes returns the size that the dict should have: the current one, doubled until the state fits, and doubled once more if
 // the proxy refused a push for lack of memory. It never shrinks.
-func stateBytes(a Applied, d Desired, delta Delta) int64 {
-	size := max(a.StateBytes, d.StateBytes, luastate.SlabPageBytes)
-	need := needBytes(a.Bodies, d.State, delta)
-	if a.MemoryRefused && size < refusedGrowth*need && size < MaxStateBytes {
+func stateBytes(applied Applied, desired Desired, delta Delta) int64 {
+	size := max(applied.StateBytes, desired.StateBytes, luastate.SlabPageBytes)
+	need := needBytes(applied.Bodies, desired.State, delta)
+	if applied.MemoryRefused && size < maxOversizeFactor*need && size < MaxStateBytes {
 		size *= 2
 	}
 	for size < need && size < MaxStateBytes {

@@ -11,7 +11,7 @@ import (
 const (
 	// MaxReloadDelay is the longest time that a namespace must wait after it has used up its share of reloads.
 	// All postponed changes are then applied in one reload.
-	Turn = 10 * time.Minute
+	MaxReloadDelay = 10 * time.Minute
 	// reloadWindow is how long a reload counts against the namespaces that caused it.
 	reloadWindow = time.Hour
 )
@@ -22,32 +22,32 @@ const (
 // generations is limited, and beyond that limit the oldest connections are cut. A namespace may reload at once as long as it has caused
 // fewer reloads in the last hour than there are free slots. So one namespace alone can fill half of the slots, and then has to wait.
 // Without long-lived connections, nothing waits. The zero value is ready to use.
-type Pace struct{ caused []caused }
+type ReloadLimiter struct{ caused []reloadRecord }
 
-type caused struct {
-	at time.Time
-	by []string
+type reloadRecord struct {
+	at         time.Time
+	namespaces []string
 }
 
 // Wait returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
 // now.
-func (p *Pace) Wait(asking []string, draining, most int, now time.Time) time.Duration {
-	p.caused = slices.DeleteFunc(p.caused, func(c caused) bool { return now.Sub(c.at) >= reloadWindow })
-	for _, namespace := range asking {
-		if min(p.count(namespace), draining) < most-draining {
+func (p *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
+	p.caused = slices.DeleteFunc(p.caused, func(c reloadRecord) bool { return now.Sub(c.at) >= reloadWindow })
+	for _, namespace := range namespaces {
+		if min(p.count(namespace), draining) < maxDraining-draining {
 			return 0
 		}
 	}
 	if len(p.caused) == 0 {
 		return 0
 	}
-	return max(0, p.caused[len(p.caused)-1].at.Add(Turn).Sub(now))
+	return max(0, p.caused[len(p.caused)-1].at.Add(MaxReloadDelay).Sub(now))
 }
 
-func (p *Pace) count(namespace string) int {
+func (p *ReloadLimiter) count(namespace string) int {
 	n := 0
 	for _, c := range p.caused {
-		if slices.Contains(c.by, namespace) {
+		if slices.Contains(c.namespaces, namespace) {
 			n++
 		}
 	}
@@ -55,18 +55,18 @@ func (p *Pace) count(namespace string) int {
 }
 
 // Record counts a reload against the namespaces that needed it.
-func (p *Pace) Note(asking []string, now time.Time) {
-	if len(asking) > 0 {
-		p.caused = append(p.caused, caused{now, asking})
+func (p *ReloadLimiter) Record(namespaces []string, now time.Time) {
+	if len(namespaces) > 0 {
+		p.caused = append(p.caused, reloadRecord{now, namespaces})
 	}
 }
 
 // NamespacesNeedingReload returns the sorted namespaces whose routes need a profile that the running nginx.conf lacks.
-func Asking(m *model.Model, lacks func(model.Profile) bool) []string {
-	var asking []string
-	eachLacking(m, lacks, func(_, _ int, r *model.Route) { asking = append(asking, r.Source.Namespace) })
-	slices.Sort(asking)
-	return slices.Compact(asking)
+func NamespacesNeedingReload(m *model.Model, lacks func(model.Profile) bool) []string {
+	var namespaces []string
+	forEachRouteWithMissingProfile(m, lacks, func(_, _ int, r *model.Route) { namespaces = append(namespaces, r.Source.Namespace) })
+	slices.Sort(namespaces)
+	return slices.Compact(namespaces)
 }
 
 // Waiting is a route whose settings wait for a reload.
@@ -77,7 +77,7 @@ type Waiting struct {
 	Served bool
 }
 
-const waits = "its new settings wait for a reload of nginx"
+const waitingMessage = "its new settings wait for a reload of nginx"
 
 // Postpone returns a copy of m that can be served without a reload. A route whose profile nginx lacks keeps its profile from the model
 // before, and gets all its other changes. It responds with 503 if it is new, or if the old profile cannot enforce its access control.
@@ -86,7 +86,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 	next.Hosts = slices.Clone(m.Hosts)
 	next.Profiles = slices.DeleteFunc(slices.Clone(m.Profiles), lacks)
 	var waiting []Waiting
-	eachLacking(m, lacks, func(host, route int, r *model.Route) {
+	forEachRouteWithMissingProfile(m, lacks, func(host, route int, r *model.Route) {
 		h := next.Hosts[host]
 		if h == m.Hosts[host] {
 			changed := *h
@@ -120,7 +120,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 			changed.Profile = m.Settings.DefaultProfile
 			changed.PeerHost = ""
 			changed.Backends = nil
-			changed.Unavailable = waits
+			changed.Unavailable = waitingMessage
 		}
 		if !changed.Profile.Steps {
 			changed.Filters = nil
@@ -151,7 +151,7 @@ func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *mod
 	return nil
 }
 
-func eachLacking(m *model.Model, lacks func(model.Profile) bool, visit func(host, route int, r *model.Route)) {
+func forEachRouteWithMissingProfile(m *model.Model, lacks func(model.Profile) bool, visit func(host, route int, r *model.Route)) {
 	last := m.Settings.DefaultProfile // neighbouring routes usually share a profile, so reuse the last result
 	missing := false
 	for i, h := range m.Hosts {

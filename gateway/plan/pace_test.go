@@ -12,47 +12,47 @@ import (
 
 // Each reload occupies one of eight slots for draining workers. A namespace that keeps requesting reloads gets four at once,
 // and then one every ten minutes. Another namespace does not have to wait, and its reload also applies the postponed changes.
-func TestPace(t *testing.T) {
+func TestReloadLimiter(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	const places = 8
-	var p Pace
-	draining, loads := 0, map[string]int{}
-	ask := func(names string) time.Duration {
+	const slots = 8
+	var limiter ReloadLimiter
+	draining, reloads := 0, map[string]int{}
+	requestReload := func(names string) time.Duration {
 		asking := strings.Fields(names)
-		wait := p.Wait(asking, draining, places, now)
+		wait := limiter.Wait(asking, draining, slots, now)
 		if wait == 0 {
-			p.Note(asking, now)
+			limiter.Record(asking, now)
 			draining++
 			for _, name := range asking {
-				loads[name]++
+				reloads[name]++
 			}
 		}
 		return wait
 	}
 	for range 20 {
-		ask("greedy")
+		requestReload("greedy")
 		now = now.Add(time.Second)
 	}
-	if got := fmt.Sprint(loads); got != "map[greedy:4]" {
+	if got := fmt.Sprint(reloads); got != "map[greedy:4]" {
 		t.Errorf("within seconds: %s", got)
 	}
-	if wait := ask("greedy"); wait < 9*time.Minute || wait > Turn {
+	if wait := requestReload("greedy"); wait < 9*time.Minute || wait > MaxReloadDelay {
 		t.Errorf("waits for %v", wait)
 	}
-	if wait := ask("greedy shop"); wait != 0 {
+	if wait := requestReload("greedy shop"); wait != 0 {
 		t.Errorf("another namespace waits for %v", wait)
 	}
 	for range 3600 {
-		ask("greedy")
+		requestReload("greedy")
 		now = now.Add(time.Second)
 	}
 	// Four reloads at once, one together with "shop", and five or six within the hour.
-	if loads["greedy"] > 4+1+6 || loads["greedy"] < 4+1+5 {
-		t.Errorf("within an hour: %v", loads)
+	if reloads["greedy"] > 4+1+6 || reloads["greedy"] < 4+1+5 {
+		t.Errorf("within an hour: %v", reloads)
 	}
 	for range 20 {
 		draining = 1 // old workers exit quickly, because there are no long-lived connections
-		if wait := ask("greedy"); wait != 0 {
+		if wait := requestReload("greedy"); wait != 0 {
 			t.Errorf("with free slots, it waits for %v", wait)
 		}
 	}
@@ -74,12 +74,12 @@ func TestPostpone(t *testing.T) {
 			Backends: []model.Backend{{Upstream: model.UpstreamID(backend), Weight: 1}}, Source: model.Source{Kind: "Ingress", Namespace: "n", Name: "i"},
 		}
 	}
-	of := func(profiles []model.Profile, routes ...*model.Route) *model.Model {
+	newModel := func(profiles []model.Profile, routes ...*model.Route) *model.Model {
 		return &model.Model{Profiles: profiles, Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{route("/", standard, "x")}}, {Name: "h.test", Routes: routes}}}
 	}
-	before := of(nil, route("/tuned", previous, "old"), route("/secure", standard, "old"))
-	m := of([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"), route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
-	if got := fmt.Sprint(Asking(m, lacks)); got != "[n]" {
+	before := newModel(nil, route("/tuned", previous, "old"), route("/secure", standard, "old"))
+	m := newModel([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"), route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
+	if got := fmt.Sprint(NamespacesNeedingReload(m, lacks)); got != "[n]" {
 		t.Errorf("the namespaces that need a reload are %s", got)
 	}
 	next, waiting := Postpone(m, before, lacks)
@@ -103,25 +103,25 @@ func TestPostpone(t *testing.T) {
 }
 
 // A route that newly needs Lua-controlled TLS to its backend must be unavailable until the reload, whatever its old profile was.
-func TestPushedTLSWaitsClosed(t *testing.T) {
+func TestPostponedBackendTLSFailsClosed(t *testing.T) {
 	secured := model.Profile{Protocol: model.ProtocolHTTPS, Steps: true, Supervised: true}
-	of := func(p model.Profile) *model.Model {
+	newModel := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Filters: []model.Filter{delivery.Filter{}}}}}}}
 	}
 	for _, previous := range []model.Profile{{}, {Steps: true}, {Steps: true, Supervised: true}, {Protocol: model.ProtocolHTTPS, Steps: true}} {
-		if next, _ := Postpone(of(secured), of(previous), func(p model.Profile) bool { return p == secured }); next.Hosts[0].Routes[0].Unavailable == "" {
+		if next, _ := Postpone(newModel(secured), newModel(previous), func(p model.Profile) bool { return p == secured }); next.Hosts[0].Routes[0].Unavailable == "" {
 			t.Errorf("it is served with %+v", previous)
 		}
 	}
 }
 
 // A response body filter may remove secrets, so the route must be unavailable until nginx can run that filter.
-func TestABodyFilterWaitsClosed(t *testing.T) {
-	of := func(p model.Profile) *model.Model {
+func TestPostponedBodyFilterFailsClosed(t *testing.T) {
+	newModel := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p}}}}}
 	}
 	wanted := model.Profile{Steps: true, BodyFilter: true}
-	if next, _ := Postpone(of(wanted), of(model.Profile{Steps: true}), func(p model.Profile) bool { return p == wanted }); next.Hosts[0].Routes[0].Unavailable == "" {
+	if next, _ := Postpone(newModel(wanted), newModel(model.Profile{Steps: true}), func(p model.Profile) bool { return p == wanted }); next.Hosts[0].Routes[0].Unavailable == "" {
 		t.Error("it is served without its phase")
 	}
 }

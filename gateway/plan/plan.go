@@ -97,37 +97,37 @@ func (p Plan) Nothing() bool { return len(p.Reload) == 0 && !p.Push }
 
 // Diff plans the change from applied to desired. If Applied.Known is false, the delta is computed against whatever Applied holds,
 // and Push is set even for an empty delta, because its commit makes the state known.
-func Diff(a Applied, d Desired) Plan {
-	p := Plan{Delta: a.changes(d.State)}
-	p.StateBytes = stateBytes(a, d, p.Delta)
-	p.Reload = reasons(a, d, p.StateBytes)
-	p.Push = !p.Delta.Empty() || !a.Known
+func Diff(applied Applied, desired Desired) Plan {
+	p := Plan{Delta: applied.changes(desired.State)}
+	p.StateBytes = stateBytes(applied, desired, p.Delta)
+	p.Reload = reloadReasons(applied, desired, p.StateBytes)
+	p.Push = !p.Delta.Empty() || !applied.Known
 	return p
 }
 
-func reasons(a Applied, d Desired, size int64) []Reason {
+func reloadReasons(applied Applied, desired Desired, size int64) []Reason {
 	var rs []Reason
 	add := func(r Reason, due bool) {
 		if due {
 			rs = append(rs, r)
 		}
 	}
-	unknown := a.Config.Generation == ""
+	unknown := applied.Config.Generation == ""
 	add(FirstStart, unknown)
-	add(LuaVersion, a.LuaBuild != "" && (a.LuaBuild != d.LuaBuild || a.Schema != luastate.Schema))
+	add(LuaVersion, applied.LuaBuild != "" && (applied.LuaBuild != desired.LuaBuild || applied.Schema != luastate.Schema))
 	if !unknown {
-		add(Listener, !slices.Equal(a.Config.Listeners, d.Config.Listeners) || d.Config.Passthrough && !a.Config.Passthrough)
-		profile, identity := newProfiles(a.Config, d.Config)
-		add(NewProfile, profile || d.Config.Limited && !a.Config.Limited)
+		add(Listener, !slices.Equal(applied.Config.Listeners, desired.Config.Listeners) || desired.Config.Passthrough && !applied.Config.Passthrough)
+		profile, identity := newProfiles(applied.Config, desired.Config)
+		add(NewProfile, profile || desired.Config.Limited && !applied.Config.Limited)
 		add(NewIdentity, identity)
-		add(HostTLS, len(ChangedHandshakes(a.Config.HostTLS, d.Config.HostTLS)) > 0)
+		add(HostTLS, len(ChangedHandshakes(applied.Config.HostTLS, desired.Config.HostTLS)) > 0)
 		// A log phase that is no longer needed stays until the next reload: it costs less than a reload.
-		add(LogPhase, d.Config.LogPhase && !a.Config.LogPhase)
-		add(GlobalSetting, a.Config.Globals != d.Config.Globals)
+		add(LogPhase, desired.Config.LogPhase && !applied.Config.LogPhase)
+		add(GlobalSetting, applied.Config.Globals != desired.Config.Globals)
 	}
-	running := a.StateBytes
+	running := applied.StateBytes
 	if running == 0 && !unknown {
-		running = d.StateBytes
+		running = desired.StateBytes
 	}
 	add(Resize, running > 0 && size > running)
 	return rs
@@ -140,20 +140,20 @@ func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 		return false, false // a shortcut, because Profile.Name is expensive
 	}
 	known := map[model.IdentityID]bool{"": true}
-	of := map[string]model.IdentityID{}
+	identityByProfile := map[string]model.IdentityID{}
 	for _, p := range applied.ProfileList {
 		known[p.Identity] = true
 	}
 	for _, p := range desired.ProfileList {
-		of[p.Name()] = p.Identity
+		identityByProfile[p.Name()] = p.Identity
 	}
 	for name, hash := range desired.Profiles {
 		if have, ok := applied.Profiles[name]; ok && have == hash {
 			continue
 		}
-		fresh := !known[of[name]]
-		identity = identity || fresh
-		profile = profile || !fresh
+		hasNewIdentity := !known[identityByProfile[name]]
+		identity = identity || hasNewIdentity
+		profile = profile || !hasNewIdentity
 	}
 	return profile, identity
 }

@@ -15,11 +15,11 @@ import (
 )
 
 // newObject returns one entry of nginx's shared dict. There, a pointer (a name such as "host/a") leads to a hash, and the hash to a body.
-func object(pointer, hash, body string) *luastate.Object {
+func newObject(pointer, hash, body string) *luastate.Object {
 	return &luastate.Object{Pointer: pointer, Hash: hash, Body: []byte(body)}
 }
 
-func config() nginxconf.Config {
+func baseConfig() nginxconf.Config {
 	return nginxconf.Config{
 		Generation: "g1", Globals: "globals",
 		Profiles:  map[string]string{"p1": "h1", "p2": "h2"},
@@ -28,30 +28,30 @@ func config() nginxconf.Config {
 }
 
 // addProfile adds a profile, which is a set of proxy settings with its own nginx location.
-func use(c *nginxconf.Config, p model.Profile) {
+func addProfile(c *nginxconf.Config, p model.Profile) {
 	c.Profiles[p.Name()] = "hash of " + p.Name()
 	c.ProfileList = append(c.ProfileList, p)
 }
 
 // baseApplied is the state of a running nginx that exactly matches baseDesired. Each test case changes one or both of them.
-func applied() Applied {
+func baseApplied() Applied {
 	return Applied{
-		Config:   config(),
+		Config:   baseConfig(),
 		Pointers: map[string]string{"host/a": "hash-a", "upstream/u": "hash-u"},
 		Bodies:   map[string]int{"hash-a": 1, "hash-u": 1},
 		Known:    true, Revision: 7, LuaBuild: "lua1", Schema: luastate.Schema, BootID: "boot", StateBytes: 1 << 20,
 	}
 }
 
-func desired() Desired {
+func baseDesired() Desired {
 	return Desired{
-		Config: config(), LuaBuild: "lua1", StateBytes: 1 << 20,
-		State: luastate.NewState(object("host/a", "hash-a", "a"), object("upstream/u", "hash-u", "u")),
+		Config: baseConfig(), LuaBuild: "lua1", StateBytes: 1 << 20,
+		State: luastate.NewState(newObject("host/a", "hash-a", "a"), newObject("upstream/u", "hash-u", "u")),
 	}
 }
 
 // putObject adds an object to the desired state, replacing any object with the same pointer.
-func put(d *Desired, o *luastate.Object) {
+func putObject(d *Desired, o *luastate.Object) {
 	objects := append(slices.DeleteFunc(d.State.Objects(), func(old *luastate.Object) bool { return old.Pointer == o.Pointer }), o)
 	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
 	d.State = luastate.NewState(objects...)
@@ -59,7 +59,7 @@ func put(d *Desired, o *luastate.Object) {
 
 // Each case lists the reasons for which nginx must be reloaded; nil means no reload. Removing a profile or the log phase needs no reload.
 // An identity is a set of TLS settings for backends.
-func TestReasons(t *testing.T) {
+func TestReloadReasons(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Applied, *Desired)
 		want   []Reason
@@ -75,20 +75,20 @@ func TestReasons(t *testing.T) {
 		"profile with other text": {
 			func(_ *Applied, d *Desired) { d.Config.Profiles["p2"] = "h2'" }, []Reason{NewProfile}},
 		"new identity": {
-			func(_ *Applied, d *Desired) { use(&d.Config, model.Profile{Identity: "a"}) }, []Reason{NewIdentity}},
+			func(_ *Applied, d *Desired) { addProfile(&d.Config, model.Profile{Identity: "a"}) }, []Reason{NewIdentity}},
 		"new profile of a known identity": {
 			func(a *Applied, d *Desired) {
-				use(&a.Config, model.Profile{Identity: "a"})
-				use(&d.Config, model.Profile{Identity: "a"})
-				use(&d.Config, model.Profile{Identity: "a", Buffering: true})
+				addProfile(&a.Config, model.Profile{Identity: "a"})
+				addProfile(&d.Config, model.Profile{Identity: "a"})
+				addProfile(&d.Config, model.Profile{Identity: "a", Buffering: true})
 			}, []Reason{NewProfile}},
 		"a profile and an identity": {
 			func(_ *Applied, d *Desired) {
-				use(&d.Config, model.Profile{Identity: "a"})
-				use(&d.Config, model.Profile{Buffering: true})
+				addProfile(&d.Config, model.Profile{Identity: "a"})
+				addProfile(&d.Config, model.Profile{Buffering: true})
 			}, []Reason{NewProfile, NewIdentity}},
 		"identity no longer used": {
-			func(a *Applied, _ *Desired) { use(&a.Config, model.Profile{Identity: "a"}) }, nil},
+			func(a *Applied, _ *Desired) { addProfile(&a.Config, model.Profile{Identity: "a"}) }, nil},
 		"the first limit":          {func(_ *Applied, d *Desired) { d.Config.Limited = true }, []Reason{NewProfile}},
 		"the last limit is gone":   {func(a *Applied, _ *Desired) { a.Config.Limited = true }, nil},
 		"log phase":                {func(_ *Applied, d *Desired) { d.Config.LogPhase = true }, []Reason{LogPhase}},
@@ -115,7 +115,7 @@ func TestReasons(t *testing.T) {
 			}, []Reason{LuaVersion, NewProfile, GlobalSetting}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a, d := applied(), desired()
+			a, d := baseApplied(), baseDesired()
 			tc.change(&a, &d)
 			p := Diff(a, d)
 			if diff := cmp.Diff(tc.want, p.Reload); diff != "" {
@@ -142,7 +142,7 @@ func TestDelta(t *testing.T) {
 		"unknown, and the same": {
 			func(a *Applied, _ *Desired) { a.Known = false }, Delta{}, true},
 		"an endpoint": {
-			func(_ *Applied, d *Desired) { put(d, object("upstream/u", "hash-v", "v")) },
+			func(_ *Applied, d *Desired) { putObject(d, newObject("upstream/u", "hash-v", "v")) },
 			Delta{Add: []Body{{"hash-v", []byte("v")}}, Set: []Pointer{{"upstream/u", "hash-v"}}, Drop: []string{"hash-u"}}, true},
 		"contract order": {
 			func(a *Applied, _ *Desired) { a.Pointers, a.Bodies = nil, nil },
@@ -153,8 +153,8 @@ func TestDelta(t *testing.T) {
 			Delta{Delete: []string{"host/a", "upstream/u"}, Drop: []string{"hash-a", "hash-u"}}, true},
 		"a shared body is sent once and stays while one names it": {
 			func(_ *Applied, d *Desired) {
-				d.State = luastate.NewState(object("host/b", "hash-a", "a"), object("host/c", "hash-n", "n"),
-					object("host/d", "hash-n", "n"), object("upstream/u", "hash-u", "u"))
+				d.State = luastate.NewState(newObject("host/b", "hash-a", "a"), newObject("host/c", "hash-n", "n"),
+					newObject("host/d", "hash-n", "n"), newObject("upstream/u", "hash-u", "u"))
 			},
 			Delta{Add: []Body{{"hash-n", []byte("n")}}, Set: []Pointer{{"host/b", "hash-a"}, {"host/c", "hash-n"}, {"host/d", "hash-n"}},
 				Delete: []string{"host/a"}}, true},
@@ -165,23 +165,23 @@ func TestDelta(t *testing.T) {
 		"keep, there": {
 			func(a *Applied, d *Desired) {
 				a.Pointers["cert/c"], a.Bodies["hash-c"] = "hash-c", 5
-				put(d, &luastate.Object{Pointer: "cert/c", Keep: true})
+				putObject(d, &luastate.Object{Pointer: "cert/c", Keep: true})
 			}, Delta{}, false},
 		"keep, not there": {
 			func(_ *Applied, d *Desired) {
-				put(d, &luastate.Object{Pointer: "cert/c", Keep: true})
+				putObject(d, &luastate.Object{Pointer: "cert/c", Keep: true})
 			}, Delta{}, false},
 		"too large: what was there stays": {
 			func(_ *Applied, d *Desired) {
-				put(d, object("host/a", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
+				putObject(d, newObject("host/a", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
 			}, Delta{TooLarge: []string{"host/a"}}, false},
 		"too large, not there": {
 			func(_ *Applied, d *Desired) {
-				put(d, object("upstream/w", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
+				putObject(d, newObject("upstream/w", "hash-huge", strings.Repeat("x", luastate.MaxValueBytes+1)))
 			}, Delta{TooLarge: []string{"upstream/w"}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a, d := applied(), desired()
+			a, d := baseApplied(), baseDesired()
 			tc.change(&a, &d)
 			p := Diff(a, d)
 			if diff := cmp.Diff(tc.want, p.Delta); diff != "" {
@@ -198,7 +198,7 @@ func TestDelta(t *testing.T) {
 }
 
 // A push must add bodies (B), set pointers (P), commit the revision (R), delete pointers (D) and drop bodies (X), in that order.
-func TestRecordsStandInTheOrderOfTheContract(t *testing.T) {
+func TestRecordOrder(t *testing.T) {
 	d := Delta{
 		Add: []Body{{"h", []byte("data")}}, Set: []Pointer{{"upstream/u", "h"}, {"host/a", "h"}},
 		Delete: []string{"host/b"}, Drop: []string{"old"},
@@ -217,12 +217,12 @@ func TestRecordsStandInTheOrderOfTheContract(t *testing.T) {
 // it doubles once more, unless it is already far larger than needed.
 func TestStateBytes(t *testing.T) {
 	// largeState returns a state with n hosts of 64 KiB each.
-	large := func(n int) luastate.State {
-		var os []*luastate.Object
+	largeState := func(n int) luastate.State {
+		var objects []*luastate.Object
 		for i := range n {
-			os = append(os, object(fmt.Sprintf("host/%02d", i), fmt.Sprintf("%032d", i), strings.Repeat("x", 1<<16)))
+			objects = append(objects, newObject(fmt.Sprintf("host/%02d", i), fmt.Sprintf("%032d", i), strings.Repeat("x", 1<<16)))
 		}
-		return luastate.NewState(os...)
+		return luastate.NewState(objects...)
 	}
 	for name, tc := range map[string]struct {
 		change func(*Applied, *Desired)
@@ -230,15 +230,15 @@ func TestStateBytes(t *testing.T) {
 		resize bool
 	}{
 		"fits":                   {func(*Applied, *Desired) {}, 1 << 20, false},
-		"grows by doubling":      {func(_ *Applied, d *Desired) { d.State = large(30) }, 4 << 20, true},
-		"at the first start":     {func(a *Applied, d *Desired) { *a, d.State = Applied{}, large(30) }, 4 << 20, false},
+		"grows by doubling":      {func(_ *Applied, d *Desired) { d.State = largeState(30) }, 4 << 20, true},
+		"at the first start":     {func(a *Applied, d *Desired) { *a, d.State = Applied{}, largeState(30) }, 4 << 20, false},
 		"never shrinks":          {func(a *Applied, _ *Desired) { a.StateBytes = 8 << 20 }, 8 << 20, false},
 		"old and new beside":     {func(a *Applied, _ *Desired) { a.Bodies["old"] = 1 << 20 }, 2 << 20, true},
-		"refused, near the need": {func(a *Applied, d *Desired) { a.MemoryRefused, d.State = true, large(10) }, 2 << 20, true},
+		"refused, near the need": {func(a *Applied, d *Desired) { a.MemoryRefused, d.State = true, largeState(10) }, 2 << 20, true},
 		"refused, far from it":   {func(a *Applied, _ *Desired) { a.MemoryRefused = true }, 1 << 20, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a, d := applied(), desired()
+			a, d := baseApplied(), baseDesired()
 			tc.change(&a, &d)
 			p := Diff(a, d)
 			if p.StateBytes != tc.want {
@@ -251,17 +251,17 @@ func TestStateBytes(t *testing.T) {
 	}
 }
 
-func TestHeldBytes(t *testing.T) {
+func TestDictSizeFor(t *testing.T) {
 	pointers := map[string]string{"host/a": "1", "host/b": "2"}
 	for name, tc := range map[string]struct {
-		bodies      map[string]int
-		least, want int64
+		bodies         map[string]int
+		minBytes, want int64
 	}{
 		"as configured": {map[string]int{"1": 100, "2": 100}, 1 << 20, 1 << 20},
 		"needs more":    {map[string]int{"1": 900_000, "2": 900_000}, 1 << 20, 4 << 20},
 		"nothing held":  {nil, 0, luastate.SlabPageBytes},
 	} {
-		if got := HeldBytes(pointers, tc.bodies, tc.least); got != tc.want {
+		if got := DictSizeFor(pointers, tc.bodies, tc.minBytes); got != tc.want {
 			t.Errorf("%s: %d, want %d", name, got, tc.want)
 		}
 	}
@@ -284,7 +284,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 					continue
 				}
 				b := rapid.SampledFrom([]string{"1", "2", "3", "4"}).Draw(t, "body")
-				objects = append(objects, object(n, "hash-"+b, b))
+				objects = append(objects, newObject(n, "hash-"+b, b))
 			}
 			state := luastate.NewState(objects...)
 			before := map[string]string{}
@@ -297,7 +297,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 				t.Fatalf("looking only at what differs from the last state (-all +fast):\n%s", diff)
 			}
 			last = state
-			check := func(step string) {
+			checkNoDanglingPointer := func(step string) {
 				for n, h := range pointers {
 					if _, ok := bodies[h]; !ok {
 						t.Fatalf("after %s: %s has no body", step, n)
@@ -305,15 +305,15 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 				}
 			}
 			Delta{Add: d.Add}.Apply(pointers, bodies)
-			check("bodies")
+			checkNoDanglingPointer("bodies")
 			for _, p := range d.Set {
 				Delta{Set: []Pointer{p}}.Apply(pointers, bodies)
-				check(p.Name)
+				checkNoDanglingPointer(p.Name)
 			}
 			Delta{Delete: d.Delete}.Apply(pointers, bodies)
-			check("deletes")
+			checkNoDanglingPointer("deletes")
 			Delta{Drop: d.Drop}.Apply(pointers, bodies)
-			check("drops")
+			checkNoDanglingPointer("drops")
 			want := map[string]string{}
 			for _, o := range state.Objects() {
 				if !o.Keep {
@@ -341,11 +341,11 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 
 // BenchmarkDiff measures a full diff in which one of 40,000 upstreams has changed.
 func BenchmarkDiff(b *testing.B) {
-	a, d := applied(), desired()
+	a, d := baseApplied(), baseDesired()
 	a.Pointers, a.Bodies = map[string]string{}, map[string]int{}
 	var objects []*luastate.Object
 	for i := range 40_000 {
-		o := object(fmt.Sprintf("upstream/%06d", i), fmt.Sprintf("%032x", i), "body")
+		o := newObject(fmt.Sprintf("upstream/%06d", i), fmt.Sprintf("%032x", i), "body")
 		a.Pointers[o.Pointer], a.Bodies[o.Hash] = o.Hash, 4
 		objects = append(objects, o)
 	}

@@ -23,7 +23,7 @@ func (e Effect) String() string {
 
 // defaultEffect returns the effect that an error has unless the reporting code overrides it. An unlisted reason gives Refused, the
 // most severe effect, so that `headgate check` never hides a new kind of error.
-func (r Reason) usualEffect() Effect {
+func (r Reason) defaultEffect() Effect {
 	switch r {
 	case BackendNotFound, PortNotFound, InvalidBackend, InvalidExternalName, UnresolvedExternalName, AddressRefused, PodsUnreachable,
 		PodsBlocked, PodsSilent:

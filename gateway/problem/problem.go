@@ -37,7 +37,7 @@ type Problem struct {
 
 // New returns a problem of error severity, with the default effect for its reason.
 func New(object Object, field string, reason Reason, message string) Problem {
-	return Problem{Object: object, Field: field, Reason: reason, Message: message, Effect: reason.usualEffect()}
+	return Problem{Object: object, Field: field, Reason: reason, Message: message, Effect: reason.defaultEffect()}
 }
 
 // AsWarning downgrades the problem to a warning, which means that the object is still served.
@@ -121,7 +121,7 @@ func Compare(a, b Problem) int {
 
 // Text returns "field: message", or only the message if it already begins with the field's name.
 func Text(field, message string) string {
-	if field == "" || Names(message, field) {
+	if field == "" || StartsWithField(message, field) {
 		return message
 	}
 	return field + ": " + message
@@ -129,7 +129,7 @@ func Text(field, message string) string {
 
 // StartsWithField reports whether a message begins with the name of the field. For a map entry such as "metadata.annotations[a/b]", it
 // looks for the key, as in "annotation a/b is unknown".
-func Names(message, field string) bool {
+func StartsWithField(message, field string) bool {
 	if m := mapEntry.FindStringSubmatch(field); m != nil {
 		field = m[1]
 	}
@@ -141,9 +141,9 @@ var mapEntry = regexp.MustCompile(`(?:annotations|data)\[(.+)\]$`)
 
 // Quote quotes a value for a message. It truncates long values, because an annotation can have up to 256 KiB.
 func Quote(value string) string {
-	const most = 80
-	if len(value) <= most {
+	const maxBytes = 80
+	if len(value) <= maxBytes {
 		return fmt.Sprintf("%q", value)
 	}
-	return fmt.Sprintf("%q…", value[:most])
+	return fmt.Sprintf("%q…", value[:maxBytes])
 }

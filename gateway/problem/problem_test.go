@@ -5,7 +5,7 @@ import "testing"
 // Text must put "field: " in front of a message, unless the message already begins with the field's name or map key.
 func TestTextNamesTheFieldOnce(t *testing.T) {
 	const annotation = "metadata.annotations[example.io/auth]"
-	for _, c := range []struct{ field, message, prefix string }{
+	for _, c := range []struct{ field, message, wantPrefix string }{
 		{"", "there is no rule", ""},
 		{annotation, "annotation example.io/auth: the URL is invalid", ""},
 		{annotation, "annotation example.io/auth has no effect", ""},
@@ -18,7 +18,7 @@ func TestTextNamesTheFieldOnce(t *testing.T) {
 		{"spec.rules[0]", "0 is not a weight", "spec.rules[0]: "},
 		{"spec", "write spec.rules", "spec: "},
 	} {
-		if got, want := Text(c.field, c.message), c.prefix+c.message; got != want {
+		if got, want := Text(c.field, c.message), c.wantPrefix+c.message; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

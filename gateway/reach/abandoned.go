@@ -13,38 +13,38 @@ import (
 const (
 	// deadBeforeReset is how long a node must be unreachable, so that connections survive a short network fault.
 	deadBeforeReset = 10 * time.Second
-	// rememberRemoval is how long the node of a removed endpoint stays under watch.
-	rememberRemoval = 10 * time.Minute
-	// announceReset is how long an endpoint stays in Desired.Abandoned, so that a VIP process that is restarting learns of it, too.
-	announceReset = 30 * time.Second
+	// removalRetention is how long the node of a removed endpoint stays under watch.
+	removalRetention = 10 * time.Minute
+	// abandonedRetention is how long an endpoint stays in Desired.Abandoned, so that a VIP process that is restarting learns of it, too.
+	abandonedRetention = 30 * time.Second
 	// maxAbandoned keeps the message to the VIP process small.
 	maxAbandoned = 1 << 14
 )
 
-// removal is an endpoint that the cluster has removed from a node.
-type removal struct {
+// removedEndpoint is an endpoint that the cluster has removed from a node.
+type removedEndpoint struct {
 	address  netip.AddrPort
 	nodePort uint16
 	at       time.Time
 }
 
-// noteRemoval remembers an endpoint whose connections may outlive it.
-func (p *Planner) noteRemoval(n *node, terms *Terms, e Endpoint) {
+// recordRemoval remembers an endpoint whose connections may outlive it.
+func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) {
 	// UDP flows move to another endpoint at once, and a manually written endpoint may not really be on this node.
-	if terms.UDP || e.ByHand {
+	if settings.UDP || e.ByHand {
 		return
 	}
 	if len(n.removals) >= maxPerNode {
 		n.removals = n.removals[1:]
 	}
-	n.removals = append(n.removals, removal{e.Address, terms.NodePort, p.in.Now})
+	n.removals = append(n.removals, removedEndpoint{e.Address, settings.NodePort, p.in.Now})
 }
 
 // findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them. It must run before updateFreeze: a
 // node behind a router is no longer probed once its last endpoint is gone, and updateFreeze then clears its lostSince.
 func (p *Planner) findAbandoned() []netip.AddrPort {
-	for _, n := range p.sorted {
-		for len(n.removals) > 0 && p.in.Now.Sub(n.removals[0].at) > rememberRemoval {
+	for _, n := range p.nodeList {
+		for len(n.removals) > 0 && p.in.Now.Sub(n.removals[0].at) > removalRetention {
 			n.removals = n.removals[1:]
 		}
 		if len(n.removals) > 0 && p.liveness(n) != Up && p.isSurelyDead(n) {
@@ -54,19 +54,19 @@ func (p *Planner) findAbandoned() []netip.AddrPort {
 	if len(p.abandoned) == 0 {
 		return nil
 	}
-	maps.DeleteFunc(p.abandoned, func(_ netip.AddrPort, until time.Time) bool { return !p.before(until) })
-	p.spareEndpointsInUse()
+	maps.DeleteFunc(p.abandoned, func(_ netip.AddrPort, until time.Time) bool { return !p.waitingUntil(until) })
+	p.excludeEndpointsInUse()
 	list := slices.SortedFunc(maps.Keys(p.abandoned), netip.AddrPort.Compare)
 	return list[:min(len(list), maxAbandoned)]
 }
 
 // isSurelyDead reports whether a node has been unreachable for long enough, and the cause is not this host's own network.
 func (p *Planner) isSurelyDead(n *node) bool {
-	return !n.lostSince.IsZero() && !n.cut && !p.held(n) && !p.before(n.lostSince.Add(deadBeforeReset))
+	return !n.lostSince.IsZero() && !n.linkDown && !p.isHeldByFreeze(n) && !p.waitingUntil(n.lostSince.Add(deadBeforeReset))
 }
 
 func (p *Planner) abandonRemovals(n *node) {
-	until := p.in.Now.Add(announceReset)
+	until := p.in.Now.Add(abandonedRetention)
 	for _, r := range n.removals {
 		p.abandoned[r.address] = until
 		if nodePort := n.nodePortFor(r.address, r.nodePort); nodePort.IsValid() {
@@ -81,18 +81,18 @@ func (p *Planner) abandonDeletedNode(n *node) {
 	if !p.isSurelyDead(n) {
 		return
 	}
-	for _, u := range n.uses {
-		p.noteRemoval(n, u.terms, Endpoint{Address: u.address, ByHand: u.byHand})
+	for _, u := range n.endpoints {
+		p.recordRemoval(n, u.settings, Endpoint{Address: u.address, ByHand: u.byHand})
 	}
 	p.abandonRemovals(n)
 }
 
-// spareEndpointsInUse removes addresses from the abandoned set if another Service still lists them, or a new pod has reused them.
-func (p *Planner) spareEndpointsInUse() {
-	for _, n := range p.sorted {
-		for _, u := range n.uses {
+// excludeEndpointsInUse removes addresses from the abandoned set if another Service still lists them, or a new pod has reused them.
+func (p *Planner) excludeEndpointsInUse() {
+	for _, n := range p.nodeList {
+		for _, u := range n.endpoints {
 			delete(p.abandoned, u.address)
-			delete(p.abandoned, n.nodePortFor(u.address, u.terms.NodePort))
+			delete(p.abandoned, n.nodePortFor(u.address, u.settings.NodePort))
 		}
 	}
 }

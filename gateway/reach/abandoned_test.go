@@ -12,16 +12,16 @@ import (
 // applies its steps to a simulated cluster with the nodes n1 to n3, and then compares the addresses to reset. Node n3 is 10.50.0.13,
 // and its pod is 10.244.3.2.
 func TestWhichConnectionsAreReset(t *testing.T) {
-	dies := func(w *world) { w.dead = []string{"n3"} }
-	recovers := func(w *world) { w.dead = nil }
+	dies := func(w *world) { w.deadNodes = []string{"n3"} }
+	recovers := func(w *world) { w.deadNodes = nil }
 	notReady := func(w *world) { w.changeNode(3, func(n *snapshot.Node) { n.Ready = false }) }
-	podsRemoved := func(w *world) { w.dropPods("n3") }
+	podsRemoved := func(w *world) { w.removePods("n3") }
 	nodeDeleted := func(w *world) { w.cluster.Nodes = w.cluster.Nodes[:2] }
 	addressReused := func(w *world) { w.addPod("n1", ip("10.244.3.2")) }
-	allDie := func(w *world) { w.dead = []string{"n1", "n2", "n3"} }
-	later := func(w *world) { w.wait(15 * time.Second) }
+	allDie := func(w *world) { w.deadNodes = []string{"n1", "n2", "n3"} }
+	wait15s := func(w *world) { w.wait(15 * time.Second) }
 	behindRouter := func(w *world) {
-		w.Host = hostOn(60) // 10.60.0.0/24, which is not the nodes' subnet
+		w.Host = hostOnSubnet(60) // 10.60.0.0/24, which is not the nodes' subnet
 		w.routerKnowsPods = true
 	}
 	const podAndNodePort = "[10.50.0.13:30000 10.244.3.2:80]"
@@ -29,16 +29,16 @@ func TestWhichConnectionsAreReset(t *testing.T) {
 		steps []func(*world)
 		want  string
 	}{
-		"dead, then removed":        {[]func(*world){dies, later, notReady, podsRemoved}, podAndNodePort},
-		"removed, then dead":        {[]func(*world){notReady, podsRemoved, later, dies, later}, podAndNodePort},
-		"behind a router":           {[]func(*world){behindRouter, later, dies, later, podsRemoved}, podAndNodePort},
-		"the Node is deleted":       {[]func(*world){dies, later, nodeDeleted}, podAndNodePort},
-		"a new pod has the address": {[]func(*world){dies, later, podsRemoved, addressReused}, "[10.50.0.13:30000]"},
-		"only NotReady":             {[]func(*world){notReady, podsRemoved, later}, "[]"},
-		"dead, but still listed":    {[]func(*world){dies, notReady, later}, "[]"},
-		"a short fault":             {[]func(*world){podsRemoved, dies, recovers, later}, "[]"},
-		"this host is cut off":      {[]func(*world){allDie, later, podsRemoved}, "[]"},
-		"long ago":                  {[]func(*world){dies, later, podsRemoved, later, later}, "[]"},
+		"dead, then removed":        {[]func(*world){dies, wait15s, notReady, podsRemoved}, podAndNodePort},
+		"removed, then dead":        {[]func(*world){notReady, podsRemoved, wait15s, dies, wait15s}, podAndNodePort},
+		"behind a router":           {[]func(*world){behindRouter, wait15s, dies, wait15s, podsRemoved}, podAndNodePort},
+		"the Node is deleted":       {[]func(*world){dies, wait15s, nodeDeleted}, podAndNodePort},
+		"a new pod has the address": {[]func(*world){dies, wait15s, podsRemoved, addressReused}, "[10.50.0.13:30000]"},
+		"only NotReady":             {[]func(*world){notReady, podsRemoved, wait15s}, "[]"},
+		"dead, but still listed":    {[]func(*world){dies, notReady, wait15s}, "[]"},
+		"a short fault":             {[]func(*world){podsRemoved, dies, recovers, wait15s}, "[]"},
+		"this host is cut off":      {[]func(*world){allDie, wait15s, podsRemoved}, "[]"},
+		"long ago":                  {[]func(*world){dies, wait15s, podsRemoved, wait15s, wait15s}, "[]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)

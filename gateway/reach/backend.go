@@ -14,7 +14,7 @@ import (
 // Backend is one port of a Service in one cluster, with its endpoints. It is immutable. An unchanged Backend keeps its pointer, so
 // comparing pointers detects changes.
 type Backend struct {
-	Terms
+	BackendSettings
 	// Endpoints have passed the deny-list, and are sorted by Endpoint.Compare.
 	Endpoints []Endpoint
 	// NeedsCompanion is set if this port can only be reached through a NodePort, but has none. A companion is an additional NodePort
@@ -25,8 +25,8 @@ type Backend struct {
 	HomeOnly string
 }
 
-// Terms are the settings of a Service that decide how one of its ports is reached.
-type Terms struct {
+// BackendSettings are the settings of a Service that decide how one of its ports is reached.
+type BackendSettings struct {
 	Upstream   model.UpstreamID
 	Service    snapshot.Key // Service owns the pods. If Upstream names an ExternalName Service, this is its target.
 	Mode       model.ReachMode
@@ -60,7 +60,7 @@ func (e Endpoint) Compare(o Endpoint) int {
 
 // Equal reports whether two backends, which may be nil, have the same content.
 func (b *Backend) Equal(o *Backend) bool {
-	return b == o || b != nil && o != nil && b.Terms == o.Terms && b.NeedsCompanion == o.NeedsCompanion && b.HomeOnly == o.HomeOnly &&
+	return b == o || b != nil && o != nil && b.BackendSettings == o.BackendSettings && b.NeedsCompanion == o.NeedsCompanion && b.HomeOnly == o.HomeOnly &&
 		slices.Equal(b.Endpoints, o.Endpoints)
 }
 
@@ -69,7 +69,7 @@ func (b *Backend) hasIPv6() bool {
 }
 
 // ID is unique among backends, such as "shop/web/80 in cluster green".
-func (t *Terms) ID() string {
+func (t *BackendSettings) ID() string {
 	if t.Cluster == "" {
 		return string(t.Upstream)
 	}
@@ -84,25 +84,25 @@ func BackendKey(upstream model.UpstreamID, cluster string) sorted.Key {
 // SortKey implements sorted.Element.
 func (b *Backend) SortKey() sorted.Key { return BackendKey(b.Upstream, b.Cluster) }
 
-func (t *Terms) namespace() string {
+func (t *BackendSettings) namespace() string {
 	namespace, _, _ := strings.Cut(string(t.Upstream), "/")
 	return namespace
 }
 
 // wantsPods reports whether pod IPs should be tried. They are also the fallback if the mode is NodePort but there is no NodePort.
-func (t *Terms) wantsPods() bool { return t.Mode != model.ReachNodePort || t.NodePort == 0 }
+func (t *BackendSettings) wantsPods() bool { return t.Mode != model.ReachNodePort || t.NodePort == 0 }
 
-func (t *Terms) allowsNodePort() bool { return t.Mode != model.ReachPod && t.NodePort != 0 }
+func (t *BackendSettings) allowsNodePort() bool { return t.Mode != model.ReachPod && t.NodePort != 0 }
 
-// use is an endpoint in the list of its node, together with the settings of its backend.
-type use struct {
+// nodeEndpoint is an endpoint in the list of its node, together with the settings of its backend.
+type nodeEndpoint struct {
 	address          netip.AddrPort
-	terms            *Terms
+	settings         *BackendSettings
 	draining, byHand bool
 }
 
-// takeBackends updates the endpoint lists of the nodes whose endpoints have changed.
-func (p *Planner) takeBackends(next sorted.List[*Backend]) {
+// updateBackends updates the endpoint lists of the nodes whose endpoints have changed.
+func (p *Planner) updateBackends(next sorted.List[*Backend]) {
 	for old, b := range p.backends.Changes(next) {
 		id := cmp.Or(b, old).ID()
 		var gone, added []Endpoint
@@ -112,44 +112,44 @@ func (p *Planner) takeBackends(next sorted.List[*Backend]) {
 		if b != nil {
 			added = b.Endpoints
 		}
-		before := p.terms[id]
+		oldSettings := p.settings[id]
 		switch {
 		case b == nil:
-			delete(p.terms, id)
-		case old != nil && old.Terms == b.Terms:
-			gone, added = difference(gone, added)
+			delete(p.settings, id)
+		case old != nil && old.BackendSettings == b.BackendSettings:
+			gone, added = diffEndpoints(gone, added)
 		default:
-			p.terms[id] = new(b.Terms) // copy, so that the old Backend's endpoints can be garbage collected
+			p.settings[id] = new(b.BackendSettings) // copy, so that the old Backend's endpoints can be garbage collected
 		}
-		p.dropUses(before, gone)
-		p.addUses(p.terms[id], added)
+		p.removeEndpoints(oldSettings, gone)
+		p.addEndpoints(p.settings[id], added)
 	}
 	p.backends = next
 }
 
-func (p *Planner) addUses(terms *Terms, endpoints []Endpoint) {
+func (p *Planner) addEndpoints(settings *BackendSettings, endpoints []Endpoint) {
 	for _, e := range endpoints {
 		if n := p.nodes[e.Node]; n != nil {
-			n.uses = append(n.uses, use{e.Address, terms, e.Draining, e.ByHand})
+			n.endpoints = append(n.endpoints, nodeEndpoint{e.Address, settings, e.Draining, e.ByHand})
 			n.stale = true
 		}
 	}
 }
 
-func (p *Planner) dropUses(terms *Terms, endpoints []Endpoint) {
-	gone := map[*node]map[use]int{}
+func (p *Planner) removeEndpoints(settings *BackendSettings, endpoints []Endpoint) {
+	gone := map[*node]map[nodeEndpoint]int{}
 	for _, e := range endpoints {
 		if n := p.nodes[e.Node]; n != nil {
 			if gone[n] == nil {
-				gone[n] = map[use]int{}
+				gone[n] = map[nodeEndpoint]int{}
 			}
-			gone[n][use{e.Address, terms, e.Draining, e.ByHand}]++
-			p.noteRemoval(n, terms, e)
+			gone[n][nodeEndpoint{e.Address, settings, e.Draining, e.ByHand}]++
+			p.recordRemoval(n, settings, e)
 		}
 	}
 	for n, counts := range gone {
 		n.stale = true
-		n.uses = slices.DeleteFunc(n.uses, func(u use) bool {
+		n.endpoints = slices.DeleteFunc(n.endpoints, func(u nodeEndpoint) bool {
 			if counts[u] == 0 {
 				return false
 			}
@@ -159,8 +159,8 @@ func (p *Planner) dropUses(terms *Terms, endpoints []Endpoint) {
 	}
 }
 
-// difference returns the endpoints that are only in old, and the endpoints that are only in next. Both lists must be sorted.
-func difference(old, next []Endpoint) (gone, added []Endpoint) {
+// diffEndpoints returns the endpoints that are only in old, and the endpoints that are only in next. Both lists must be sorted.
+func diffEndpoints(old, next []Endpoint) (gone, added []Endpoint) {
 	for len(old) > 0 && len(next) > 0 {
 		switch {
 		case old[0] == next[0]:

@@ -7,33 +7,33 @@ import (
 	"time"
 )
 
-// check is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route or a
+// probeCheck is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route or a
 // NodePort. In each round, the prober opens TCP connections to a few targets. A single pod may be blocked by a NetworkPolicy, so the
 // targets rotate through a longer list of candidates until one accepts.
-type check struct {
+type probeCheck struct {
 	key        ProbeKey
 	candidates []netip.AddrPort // in the order in which they are tried
 	targets    []netip.AddrPort // shared with the prober, so never modified in place
 	stale      bool             // the candidates may have changed
 	// The first sampleSize candidates are the sample, which is tried without pauses while no target responds. failed lists the sample's
 	// candidates that have failed since the last accepted connection.
-	sample int
-	failed []netip.AddrPort
+	sampleSize int
+	failed     []netip.AddrPort
 	// connected is set once a target has accepted a connection. A reset proves less, because a firewall on the way may send it.
 	connected bool
 	// rejected is set by an ICMP rejection, and stays set until the probe succeeds. A node sends only one ICMP error per second, so most
 	// rounds in between simply time out.
 	rejected bool
 	// udpOnly is set if no target listens for TCP, so that a reset is the best possible result.
-	udpOnly  bool
-	nextTurn time.Time // the earliest time to rotate to other candidates; the prober tries new targets at once
-	result   Probe     // has no attempts before the first round
+	udpOnly      bool
+	nextRotation time.Time // the earliest time to rotate to other candidates; the prober tries new targets at once
+	result       Probe     // has no attempts before the first round
 }
 
-func (c *check) active() bool { return len(c.targets) > 0 }
+func (c *probeCheck) active() bool { return len(c.targets) > 0 }
 
-// accepting lists the targets that accepted a connection in the last round.
-func (c *check) accepting() []netip.AddrPort {
+// acceptingTargets lists the targets that accepted a connection in the last round.
+func (c *probeCheck) acceptingTargets() []netip.AddrPort {
 	var list []netip.AddrPort
 	for _, a := range c.result.Attempts {
 		if a.Outcome == ProbeConnected {
@@ -43,57 +43,57 @@ func (c *check) accepting() []netip.AddrPort {
 	return list
 }
 
-func (c *check) accepted() bool { return c.saw(ProbeConnected) }
+func (c *probeCheck) accepted() bool { return c.hadOutcome(ProbeConnected) }
 
-// saw reports whether an attempt of the last round had the outcome.
-func (c *check) saw(outcome Outcome) bool {
+// hadOutcome reports whether an attempt of the last round had the outcome.
+func (c *probeCheck) hadOutcome(outcome Outcome) bool {
 	return slices.ContainsFunc(c.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
 // searching reports whether a failing probe may still succeed: a target has just accepted, or part of the sample is untried.
-func (c *check) searching() bool {
+func (c *probeCheck) searching() bool {
 	if c.accepted() {
 		return !c.result.Up
 	}
-	return len(c.failed) < c.sample
+	return len(c.failed) < c.sampleSize
 }
 
 func without(list, others []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(list), func(a netip.AddrPort) bool { return slices.Contains(others, a) })
 }
 
-func among(list, others []netip.AddrPort) []netip.AddrPort {
+func intersect(list, others []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(list), func(a netip.AddrPort) bool { return !slices.Contains(others, a) })
 }
 
-func (p *Planner) stop(c *check) {
+func (p *Planner) stopCheck(c *probeCheck) {
 	p.targetsChanged = p.targetsChanged || c.active()
-	*c = check{stale: true}
+	*c = probeCheck{stale: true}
 }
 
 // setCandidates sets the endpoints that a check may connect to. While the probe succeeds, it keeps the targets that are still candidates.
-func (p *Planner) setCandidates(c *check, key ProbeKey, uses []use) {
-	if c.key != key || len(uses) == 0 {
-		p.stop(c)
+func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEndpoint) {
+	if c.key != key || len(endpoints) == 0 {
+		p.stopCheck(c)
 	}
-	c.udpOnly = !slices.ContainsFunc(uses, func(u use) bool { return !u.terms.UDP && !u.draining })
-	if isUDP := func(u use) bool { return u.terms.UDP }; !c.udpOnly && slices.ContainsFunc(uses, isUDP) {
-		uses = slices.DeleteFunc(slices.Clone(uses), isUDP)
+	c.udpOnly = !slices.ContainsFunc(endpoints, func(u nodeEndpoint) bool { return !u.settings.UDP && !u.draining })
+	if isUDP := func(u nodeEndpoint) bool { return u.settings.UDP }; !c.udpOnly && slices.ContainsFunc(endpoints, isUDP) {
+		endpoints = slices.DeleteFunc(slices.Clone(endpoints), isUDP)
 	}
 	old := c.candidates
 	c.key = key
 	c.stale = false
-	c.candidates, c.sample = candidatesOf(uses)
-	c.failed = among(c.failed, c.candidates[:c.sample])
+	c.candidates, c.sampleSize = candidatesOf(endpoints)
+	c.failed = intersect(c.failed, c.candidates[:c.sampleSize])
 	if slices.Equal(old, c.candidates) {
 		return
 	}
-	first := among(c.targets, c.candidates)
+	preferred := intersect(c.targets, c.candidates)
 	if len(c.result.Attempts) > 0 && (!c.result.Up || !c.connected) { // a new pod may answer where the old ones did not
-		first = append(among(c.accepting(), c.candidates), without(c.candidates, old)...)
+		preferred = append(intersect(c.acceptingTargets(), c.candidates), without(c.candidates, old)...)
 		p.recheck = append(p.recheck, key)
 	}
-	p.target(c, append(first, c.candidates...))
+	p.setTargets(c, append(preferred, c.candidates...))
 }
 
 // sampledBackends is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four timeouts.
@@ -102,32 +102,32 @@ const sampledBackends = 4 * MaxProbeTargets
 // candidatesOf orders the endpoints for probing, and returns the sample size. One endpoint per namespace comes first, and then one per
 // backend, because a NetworkPolicy usually blocks a whole namespace or Service. Terminating pods are skipped, because their failure to
 // respond says nothing about the network.
-func candidatesOf(uses []use) (candidates []netip.AddrPort, sample int) {
+func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample int) {
 	var ofNamespaces, ofBackends, rest []netip.AddrPort
-	listed := make(map[netip.AddrPort]bool, len(uses))
+	listed := make(map[netip.AddrPort]bool, len(endpoints))
 	namespaces := map[string]bool{}
-	backends := make(map[*Terms]bool, len(uses))
-	for _, u := range uses {
+	backends := make(map[*BackendSettings]bool, len(endpoints))
+	for _, u := range endpoints {
 		list := &rest
-		namespace := u.terms.namespace()
+		namespace := u.settings.namespace()
 		switch {
 		case u.draining || listed[u.address]:
 			continue
 		case !namespaces[namespace]:
 			list = &ofNamespaces
 			namespaces[namespace] = true
-		case !backends[u.terms]:
+		case !backends[u.settings]:
 			list = &ofBackends
 		}
 		if len(*list) < maxPerNode {
-			*list, listed[u.address], backends[u.terms] = append(*list, u.address), true, true
+			*list, listed[u.address], backends[u.settings] = append(*list, u.address), true, true
 		}
 	}
 	return slices.Concat(ofNamespaces, ofBackends, rest), max(len(ofNamespaces), min(len(ofNamespaces)+len(ofBackends), sampledBackends))
 }
 
-// target makes the first MaxProbeTargets distinct addresses of a list the check's targets.
-func (p *Planner) target(c *check, list []netip.AddrPort) {
+// setTargets makes the first MaxProbeTargets distinct addresses of a list the check's targets.
+func (p *Planner) setTargets(c *probeCheck, list []netip.AddrPort) {
 	var targets []netip.AddrPort
 	for _, a := range list {
 		if len(targets) < MaxProbeTargets && !slices.Contains(targets, a) {
@@ -144,8 +144,8 @@ func (p *Planner) target(c *check, list []netip.AddrPort) {
 	}
 }
 
-// evaluate reads the result of a check. If no target accepted a connection, the next round gets the next candidates.
-func (p *Planner) evaluate(c *check) State {
+// evaluateCheck reads the result of a check. If no target accepted a connection, the next round gets the next candidates.
+func (p *Planner) evaluateCheck(c *probeCheck) State {
 	if !c.active() {
 		c.result = Probe{}
 		return Pending
@@ -154,12 +154,12 @@ func (p *Planner) evaluate(c *check) State {
 	if c.result = result; !known {
 		return Pending
 	}
-	c.rejected = !result.Up && (c.rejected || c.saw(ProbeRejected))
+	c.rejected = !result.Up && (c.rejected || c.hadOutcome(ProbeRejected))
 	if c.accepted() {
 		c.connected = true
 		c.failed = nil
 	} else {
-		p.turn(c)
+		p.rotateTargets(c)
 	}
 	if result.Up {
 		return Up
@@ -167,10 +167,10 @@ func (p *Planner) evaluate(c *check) State {
 	return Down
 }
 
-// turn chooses new targets after a failed round. It tries the rest of the sample at once, and then other candidates once per probe
+// rotateTargets chooses new targets after a failed round. It tries the rest of the sample at once, and then other candidates once per probe
 // interval.
-func (p *Planner) turn(c *check) {
-	sample := c.candidates[:c.sample]
+func (p *Planner) rotateTargets(c *probeCheck) {
+	sample := c.candidates[:c.sampleSize]
 	for _, a := range c.result.Attempts {
 		if slices.Contains(sample, a.Target) && !slices.Contains(c.failed, a.Target) {
 			c.failed = append(c.failed, a.Target)
@@ -180,13 +180,13 @@ func (p *Planner) turn(c *check) {
 	case !slices.EqualFunc(c.result.Attempts, c.targets, func(a Attempt, target netip.AddrPort) bool { return a.Target == target }):
 		// The result is for earlier targets, so wait for the next round.
 	case c.searching():
-		p.target(c, append(without(sample, c.failed), c.candidates...))
+		p.setTargets(c, append(without(sample, c.failed), c.candidates...))
 		if c.result.Up && !c.connected { // resets count as success, so the prober would otherwise wait a whole interval
 			p.recheck = append(p.recheck, c.key)
 		}
-	case len(c.candidates) > MaxProbeTargets && !p.before(c.nextTurn):
-		c.nextTurn = p.in.Now.Add(p.in.Options.ProbeInterval)
+	case len(c.candidates) > MaxProbeTargets && !p.waitingUntil(c.nextRotation):
+		c.nextRotation = p.in.Now.Add(p.in.Options.ProbeInterval)
 		next := slices.Index(c.candidates, c.targets[len(c.targets)-1]) + 1
-		p.target(c, slices.Concat(c.candidates[next:], c.candidates[:next]))
+		p.setTargets(c, slices.Concat(c.candidates[next:], c.candidates[:next]))
 	}
 }

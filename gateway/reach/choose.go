@@ -44,51 +44,51 @@ type Peer struct {
 func (t *Table) Choose(b *Backend) Choice {
 	peers := make([]Peer, len(b.Endpoints))
 	for i, e := range b.Endpoints {
-		peers[i] = t.reach(b, e)
+		peers[i] = t.peerFor(b, e)
 	}
-	peers = t.oneForEachPod(b, peers)
-	var c Choice
+	peers = t.dedupeDualStack(b, peers)
+	var choice Choice
 	for _, p := range peers {
 		if n := t.Nodes[p.Node]; p.State == Down && !p.Draining && (n == nil || !n.Dead) {
-			c.Unreached = append(c.Unreached, cmp.Or(p.Node, "(unknown)"))
+			choice.Unreached = append(choice.Unreached, cmp.Or(p.Node, "(unknown)"))
 		}
 	}
-	slices.Sort(c.Unreached)
-	c.Unreached = slices.Compact(c.Unreached)
-	if len(c.Unreached) > 0 && b.allowsNodePort() && !b.Local {
-		if t.bestReady(peers) == Down.rank() {
-			peers = append(peers, t.spares(b)...)
+	slices.Sort(choice.Unreached)
+	choice.Unreached = slices.Compact(choice.Unreached)
+	if len(choice.Unreached) > 0 && b.allowsNodePort() && !b.Local {
+		if t.bestReadyRank(peers) == Down.rank() {
+			peers = append(peers, t.sparePeers(b)...)
 		}
 		if slices.ContainsFunc(peers, func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }) {
-			c.Unreached = nil // with externalTrafficPolicy Cluster, any node forwards to all pods
+			choice.Unreached = nil // with externalTrafficPolicy Cluster, any node forwards to all pods
 		}
 	}
-	c.Rejected = slices.ContainsFunc(c.Unreached, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
-	c.AllDown = len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
-	if !c.AllDown {
-		best := t.bestReady(peers)
+	choice.Rejected = slices.ContainsFunc(choice.Unreached, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
+	choice.AllDown = len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
+	if !choice.AllDown {
+		best := t.bestReadyRank(peers)
 		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.State == Down || !p.Draining && t.rank(p) < best })
 	}
-	c.Peers = mergeNodePorts(slices.DeleteFunc(peers, func(p Peer) bool { return p.ambiguous }))
-	return c
+	choice.Peers = mergeNodePorts(slices.DeleteFunc(peers, func(p Peer) bool { return p.ambiguous }))
+	return choice
 }
 
-// podOf returns the peer for reaching an endpoint at its pod IP.
-func (t *Table) podOf(b *Backend, e Endpoint) Peer {
+// podPeer returns the peer for reaching an endpoint at its pod IP.
+func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
 	if n := t.Nodes[e.Node]; n != nil {
 		pod.Way, pod.State = n.find(e.Address.Addr())
 	}
-	if t.ambiguous(b, pod) {
+	if t.isAmbiguous(b, pod) {
 		pod.State = Down
 		pod.ambiguous = true
 	}
 	return pod
 }
 
-// reach returns the peer for one endpoint: the pod itself if possible, and otherwise its node's NodePort.
-func (t *Table) reach(b *Backend, e Endpoint) Peer {
-	pod := t.podOf(b, e)
+// peerFor returns the peer for one endpoint: the pod itself if possible, and otherwise its node's NodePort.
+func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
+	pod := t.podPeer(b, e)
 	n := t.Nodes[e.Node]
 	// Prefer the NodePort to an unprobed pod if all other probes fail, or if the pod's cluster joined after another cluster.
 	doubtful := (t.Blocked || n != nil && n.Later) && (pod.State == Pending || n == nil && e.Node != "")
@@ -132,7 +132,7 @@ func (t *Table) rank(p Peer) int {
 	return p.State.rank()
 }
 
-func (t *Table) bestReady(peers []Peer) int {
+func (t *Table) bestReadyRank(peers []Peer) int {
 	best := Down.rank()
 	for _, p := range peers {
 		if !p.Draining {
@@ -142,20 +142,20 @@ func (t *Table) bestReady(peers []Peer) int {
 	return best
 }
 
-// oneForEachPod keeps the better address of each dual-stack pod. peers must have the IPv4 addresses first.
-func (t *Table) oneForEachPod(b *Backend, peers []Peer) []Peer {
+// dedupeDualStack keeps the better address of each dual-stack pod. peers must have the IPv4 addresses first.
+func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 	first6 := slices.IndexFunc(peers, func(p Peer) bool { return p.Address.Addr().Is6() })
 	if first6 <= 0 {
 		return peers
 	}
 	type pod struct{ node, name string }
-	place := make(map[pod]int, first6)
+	indexOf := make(map[pod]int, first6)
 	for i, p := range peers[:first6] {
-		place[pod{p.Node, p.Pod}] = i
+		indexOf[pod{p.Node, p.Pod}] = i
 	}
 	out := peers[:first6]
 	for _, v6 := range peers[first6:] {
-		i, both := place[pod{v6.Node, v6.Pod}]
+		i, both := indexOf[pod{v6.Node, v6.Pod}]
 		if !both || v6.Pod == "" {
 			out = append(out, v6)
 			continue
@@ -203,9 +203,9 @@ func (t *Table) preference(p Peer) int {
 	return meritNoRoute
 }
 
-// spares returns the NodePorts of the spare nodes, which are used if a pod's own node is unreachable. The endpoints are sorted, so the
+// sparePeers returns the NodePorts of the spare nodes, which are used if a pod's own node is unreachable. The endpoints are sorted, so the
 // first and the last endpoint cover both IP families, and the better family is chosen.
-func (t *Table) spares(b *Backend) []Peer {
+func (t *Table) sparePeers(b *Backend) []Peer {
 	var peers []Peer
 	for _, name := range t.Spares {
 		if snapshot.QualifierOfNode(name) != b.Cluster {
@@ -227,7 +227,7 @@ func (t *Table) spares(b *Backend) []Peer {
 
 // mergeNodePorts merges the peers with the same NodePort, and weights it by its ready pods. It is draining only if all its pods are.
 func mergeNodePorts(peers []Peer) []Peer {
-	place := map[netip.AddrPort]int{}
+	indexOf := map[netip.AddrPort]int{}
 	out := peers[:0]
 	for _, p := range peers {
 		if p.Way != WayNodePort {
@@ -235,9 +235,9 @@ func mergeNodePorts(peers []Peer) []Peer {
 			continue
 		}
 		p.Pod = ""
-		switch i, listed := place[p.Address]; {
+		switch i, listed := indexOf[p.Address]; {
 		case !listed:
-			place[p.Address] = len(out)
+			indexOf[p.Address] = len(out)
 			out = append(out, p)
 		case out[i].Draining:
 			out[i] = p

@@ -15,8 +15,8 @@ type cluster struct {
 	name      string // "" if only one cluster is configured
 	qualifier string // the prefix of its node names; "" for the home cluster, which defines the routes
 	objects   *snapshot.Snapshot
-	// later is set for every cluster but the one that joined first.
-	later bool
+	// joinedLater is set for every cluster but the one that joined first.
+	joinedLater bool
 	// overlaps names the earlier cluster that has, or may have, the same pod addresses.
 	overlaps string
 	// blocks is the set of the pod CIDRs of its nodes.
@@ -29,7 +29,7 @@ func clustersOf(s *snapshot.Snapshot) []*cluster {
 	}
 	all := make([]*cluster, len(s.Clusters))
 	for i, c := range s.Clusters {
-		all[i] = &cluster{name: c.Name, qualifier: c.Qualifier(), objects: c.Objects, later: i > 0}
+		all[i] = &cluster{name: c.Name, qualifier: c.Qualifier(), objects: c.Objects, joinedLater: i > 0}
 		if c.Home {
 			all[i].objects = s
 		}
@@ -76,7 +76,7 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	if len(clusters) == 1 {
 		return
 	}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		for _, block := range n.blocks {
 			n.cluster.blocks.add(block, true)
 		}
@@ -88,7 +88,7 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 			p.podNetworks[c.qualifier] = PodNetwork{Overlaps: c.overlaps}
 		}
 	}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		if n.cluster.overlaps != "" {
 			n.blocks = nil
 			n.unproven = true
@@ -96,12 +96,12 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	}
 }
 
-// notePodNetworks records the blocks that assignBlocks has accepted.
-func (p *Planner) notePodNetworks() {
+// recordPodNetworks records the blocks that assignBlocks has accepted.
+func (p *Planner) recordPodNetworks() {
 	if p.podNetworks == nil {
 		return
 	}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		network := p.podNetworks[n.cluster.qualifier]
 		network.Blocks = append(network.Blocks, n.blocks...)
 		p.podNetworks[n.cluster.qualifier] = network
@@ -119,8 +119,8 @@ func (n PodNetwork) equal(o PodNetwork) bool {
 	return n.Overlaps == o.Overlaps && slices.Equal(n.Blocks, o.Blocks)
 }
 
-// ambiguous reports whether another cluster might answer at the address of a pod. Such an address is never used, not even as a last resort.
-func (t *Table) ambiguous(b *Backend, pod Peer) bool {
+// isAmbiguous reports whether another cluster might answer at the address of a pod. Such an address is never used, not even as a last resort.
+func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	a := pod.Address.Addr()
 	n := t.Nodes[pod.Node]
 	switch {
@@ -133,7 +133,7 @@ func (t *Table) ambiguous(b *Backend, pod Peer) bool {
 		return false
 	case n.Unproven: // the pod networks overlap or did so earlier, so require a successful probe
 		return pod.Way == WayDirect || pod.State != Up
-	case len(t.PodNetworks) == 0, slices.ContainsFunc(n.Pods, func(s Span) bool { return s.To.Contains(a) }):
+	case len(t.PodNetworks) == 0, slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(a) }):
 		return false
 	}
 	return n.Later || t.inOtherCluster(b.Cluster, a)

@@ -31,9 +31,9 @@ func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.
 	}
 	w.expect(allRoutes, allPods)
 	objects := &snapshot.Snapshot{}
-	green := &reach.Backend{Terms: reach.Terms{Upstream: "shop/web/80", Cluster: "green"}}
+	green := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: "shop/web/80", Cluster: "green"}}
 	for i := 1; i <= 3; i++ {
-		n := nodeNumber(i)
+		n := numberedNode(i)
 		n.UID = "green/" + n.Name
 		n.InternalIPs = []netip.Addr{ip("10.50.0.2%d", i)}
 		n.PodCIDRs = []netip.Prefix{cidr("10.%d.%d.0/24", network, i)}
@@ -63,8 +63,8 @@ func (w *world) expectPeersOf(b *reach.Backend, want string) {
 	for _, p := range w.plan.Table.Choose(b).Peers {
 		got = append(got, p.Address.String())
 	}
-	if short(got) != want {
-		w.t.Fatalf("the peers of %s are %q, want %q", b.ID(), short(got), want)
+	if abbreviate(got) != want {
+		w.t.Fatalf("the peers of %s are %q, want %q", b.ID(), abbreviate(got), want)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
 	w.expectPeersOf(green, greenNodePorts)
 	w.expectWay("green/n1", reach.WayNodePort, "overlaps that of cluster blue")
 
-	w.dead = []string{"green/n1", "green/n2", "green/n3"}
+	w.deadNodes = []string{"green/n1", "green/n2", "green/n3"}
 	w.expect(allRoutes, allPods)
 	w.expectPeersOf(green, greenNodePorts) // even with all its nodes dead, green never falls back to addresses of blue's pods
 }
@@ -166,7 +166,7 @@ func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
 		t.Run(fmt.Sprint(share), func(t *testing.T) {
 			w, _ := withGreen(t, 245, share)
 			w.settle()
-			w.dead = []string{"n1", "n2", "n3"}
+			w.deadNodes = []string{"n1", "n2", "n3"}
 			w.settle()
 			if w.planner.Frozen() != frozen || w.choice().AllDown == frozen {
 				t.Errorf("frozen is %t and blue's peers are down is %t, want frozen %t", w.planner.Frozen(), w.choice().AllDown, frozen)
@@ -181,7 +181,7 @@ func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 	server := netip.MustParseAddrPort("10.245.1.9:80")
 	for name, useServer := range map[string]func(*world){
 		"endpoint": func(w *world) {
-			w.others = append(w.others, &reach.Backend{Terms: reach.Terms{Upstream: "bank/old/80"}, Endpoints: []reach.Endpoint{{Address: server}}})
+			w.others = append(w.others, &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: "bank/old/80"}, Endpoints: []reach.Endpoint{{Address: server}}})
 		},
 		"URL": func(w *world) {
 			w.Upstreams = sorted.Of(&model.Upstream{ID: "bank/auth/80", Peers: []model.Peer{{Address: server}}})

@@ -11,18 +11,18 @@ func (t *Table) NeedsCompanion(b *Backend) bool {
 	if b.NodePort != 0 && !b.Companion || b.Mode == model.ReachPod {
 		return false
 	}
-	podAnswers := false
+	podReachable := false
 	for _, e := range b.Endpoints {
 		n := t.Nodes[e.Node]
 		if n == nil || n.Dead {
 			continue
 		}
-		pod := t.podOf(b, e)
+		pod := t.podPeer(b, e)
 		// If the node rejects the connections, the cause is a NetworkPolicy, and a NodePort would not help.
 		if b.Mode == model.ReachNodePort || pod.State == Down && !n.Rejects {
 			return true
 		}
-		podAnswers = podAnswers || pod.State == Up
+		podReachable = podReachable || pod.State == Up
 	}
-	return b.Companion && !podAnswers
+	return b.Companion && !podReachable
 }

@@ -53,9 +53,9 @@ type ControlPlane struct {
 	Endpoints []netip.AddrPort `json:"endpoints"`
 }
 
-// List decides which addresses must not be used as upstreams. It keeps the author of an EndpointSlice or an ExternalName Service from
+// DenyList decides which addresses must not be used as upstreams. It keeps the author of an EndpointSlice or an ExternalName Service from
 // pointing the gateway at itself or at the API server (SSRF). It is immutable and safe for concurrent use.
-type List struct {
+type DenyList struct {
 	allowLoopback   bool
 	deny, allow     []netip.Prefix
 	own, apiServers map[netip.Addr]struct{}
@@ -64,12 +64,12 @@ type List struct {
 	controlPlane    ControlPlane
 }
 
-// New creates a DenyList. Prefixes and addresses may be IPv4-mapped (::ffff:0:0/96).
-func New(c Config) *List {
-	return &List{
+// NewDenyList creates a DenyList. Prefixes and addresses may be IPv4-mapped (::ffff:0:0/96).
+func NewDenyList(c Config) *DenyList {
+	return &DenyList{
 		allowLoopback: c.AllowLoopback,
-		deny:          plainPrefixes(c.Deny),
-		allow:         plainPrefixes(c.Allow),
+		deny:          normalizePrefixes(c.Deny),
+		allow:         normalizePrefixes(c.Allow),
 		own:           addressSet(c.Own),
 		apiServers:    addressSet(c.APIServers),
 		vips:          addressSet(c.VIPs),
@@ -80,29 +80,29 @@ func New(c Config) *List {
 }
 
 // RefuseAt says why requests must not be sent to a port of an address, or Allowed.
-func (l *List) RefuseAt(a netip.AddrPort) Reason {
+func (l *DenyList) RefuseAt(a netip.AddrPort) Reason {
 	if why := l.Refuse(a.Addr()); why != Allowed {
 		return why
 	}
-	at := plain(a.Addr())
-	if v4, ok := nat64(at); ok {
-		at = v4
+	addr := normalizeAddr(a.Addr())
+	if v4, ok := nat64(addr); ok {
+		addr = v4
 	}
-	if slices.Contains(l.controlPlane.Endpoints, netip.AddrPortFrom(at, a.Port())) {
+	if slices.Contains(l.controlPlane.Endpoints, netip.AddrPortFrom(addr, a.Port())) {
 		return APIServer
 	}
 	if !slices.Contains(l.gatewayPorts, a.Port()) {
 		return Allowed
 	}
-	if _, edge := l.edge[at]; edge && !contains(l.allow, at) {
+	if _, edge := l.edge[addr]; edge && !contains(l.allow, addr) {
 		return Gateway
 	}
 	return Allowed
 }
 
 // IsEdge reports whether clients reach the gateway at an address, on this host or another one.
-func (l *List) IsEdge(a netip.Addr) bool {
-	a = plain(a)
+func (l *DenyList) IsEdge(a netip.Addr) bool {
+	a = normalizeAddr(a)
 	_, vip := l.vips[a]
 	_, own := l.own[a]
 	_, edge := l.edge[a]
@@ -111,21 +111,21 @@ func (l *List) IsEdge(a netip.Addr) bool {
 
 // Refuse says why requests must not be sent to a, whatever the port, or Allowed. An IPv4-mapped or NAT64 address (RFC 6052 section
 // 2.1) is checked as the IPv4 address that it contains.
-func (l *List) Refuse(a netip.Addr) Reason {
+func (l *DenyList) Refuse(a netip.Addr) Reason {
 	if !a.IsValid() {
 		return Invalid
 	}
-	a = plain(a)
-	if r := l.refusePlain(a); r != Allowed {
+	a = normalizeAddr(a)
+	if r := l.refuseNormalized(a); r != Allowed {
 		return r
 	}
 	if v4, ok := nat64(a); ok {
-		return l.refusePlain(v4)
+		return l.refuseNormalized(v4)
 	}
 	return Allowed
 }
 
-func (l *List) refusePlain(a netip.Addr) Reason {
+func (l *DenyList) refuseNormalized(a netip.Addr) Reason {
 	switch {
 	case a.IsUnspecified() || thisNetwork().Contains(a):
 		return Unspecified
@@ -159,14 +159,14 @@ func (l *List) refusePlain(a netip.Addr) Reason {
 }
 
 // refuseNode is Refuse for a next hop or the address of a NodePort. The API server usually runs on a node, so its address is allowed.
-func (l *List) refuseNode(a netip.Addr) Reason {
+func (l *DenyList) refuseNode(a netip.Addr) Reason {
 	why := l.Refuse(a)
 	switch {
 	case a.IsLoopback():
 		return Loopback
 	case why != APIServer:
 		return why
-	case contains(l.deny, plain(a)):
+	case contains(l.deny, normalizeAddr(a)):
 		return Denied
 	}
 	return Allowed
@@ -177,8 +177,8 @@ func thisNetwork() netip.Prefix { return netip.PrefixFrom(netip.IPv4Unspecified(
 
 func broadcast() netip.Addr { return netip.AddrFrom4([4]byte{255, 255, 255, 255}) }
 
-// plain drops the zone and turns ::ffff:a.b.c.d into a.b.c.d.
-func plain(a netip.Addr) netip.Addr { return a.WithZone("").Unmap() }
+// normalizeAddr drops the zone and turns ::ffff:a.b.c.d into a.b.c.d.
+func normalizeAddr(a netip.Addr) netip.Addr { return a.WithZone("").Unmap() }
 
 // nat64 gives the IPv4 address inside 64:ff9b::/96.
 func nat64(a netip.Addr) (netip.Addr, bool) {
@@ -193,7 +193,7 @@ func contains(prefixes []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-func plainPrefixes(in []netip.Prefix) []netip.Prefix {
+func normalizePrefixes(in []netip.Prefix) []netip.Prefix {
 	var out []netip.Prefix
 	for _, p := range in {
 		if p.Addr().Is4In6() && p.Bits() >= 96 {
@@ -207,7 +207,7 @@ func plainPrefixes(in []netip.Prefix) []netip.Prefix {
 func addressSet(in []netip.Addr) map[netip.Addr]struct{} {
 	out := make(map[netip.Addr]struct{}, len(in))
 	for _, a := range in {
-		out[plain(a)] = struct{}{}
+		out[normalizeAddr(a)] = struct{}{}
 	}
 	return out
 }

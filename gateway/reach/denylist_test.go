@@ -9,7 +9,7 @@ import (
 
 // An upstream must not lead back to the gateway on any host. Other ports of the gateway hosts (Edge) stay allowed.
 func TestRefuseTheGateway(t *testing.T) {
-	list := reach.New(reach.Config{
+	list := reach.NewDenyList(reach.Config{
 		VIPs: addrs("192.0.2.10", "2001:db8::10"), Edge: addrs("192.0.2.1", "192.0.2.2", "2001:db8::1"), GatewayPorts: []uint16{80, 443},
 		Allow: prefixes("192.0.2.2/32"),
 	})
@@ -36,7 +36,7 @@ func TestRefuseTheGateway(t *testing.T) {
 }
 
 func TestRefuse(t *testing.T) {
-	list := reach.New(reach.Config{
+	list := reach.NewDenyList(reach.Config{
 		Deny: prefixes("10.9.0.0/16", "::ffff:10.8.0.0/112", "2001:db8:bad::/48"),
 		Allow: prefixes("10.9.1.0/24", "169.254.7.0/24", "192.0.2.10/32", "fe80::5/128",
 			"127.0.0.0/8", "224.0.0.0/4", "0.0.0.0/8"),
@@ -96,7 +96,7 @@ func TestRefuse(t *testing.T) {
 }
 
 func TestAllowLoopback(t *testing.T) {
-	list := reach.New(reach.Config{AllowLoopback: true, Own: addrs("127.0.0.1")})
+	list := reach.NewDenyList(reach.Config{AllowLoopback: true, Own: addrs("127.0.0.1")})
 	for _, address := range addrs("127.0.0.1", "::1", "::ffff:127.0.0.2") {
 		if got := list.Refuse(address); got != reach.Allowed {
 			t.Errorf("Refuse(%s) = %q although loopback is allowed", address, got)
@@ -113,7 +113,7 @@ func FuzzRefuse(f *testing.F) {
 		b := netip.MustParseAddr(a).As4()
 		f.Add(b[:])
 	}
-	list := reach.New(reach.Config{Own: addrs("192.0.2.11")})
+	list := reach.NewDenyList(reach.Config{Own: addrs("192.0.2.11")})
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		a, ok := netip.AddrFromSlice(raw)
 		if !ok || !a.Is4() {

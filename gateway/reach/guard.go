@@ -7,25 +7,25 @@ import (
 	"slices"
 )
 
-// guard decides which IP routes to pods headgate must not add. It is stricter than the deny-list for upstreams, because a route
+// routeGuard decides which IP routes to pods headgate must not add. It is stricter than the deny-list for upstreams, because a route
 // diverts the traffic of the whole host. Here, the setting upstreams.allow only overrides upstreams.deny, and no built-in rule.
-type guard struct {
-	list      *List
+type routeGuard struct {
+	list      *DenyList
 	podCIDRs  []netip.Prefix
-	networks  []netip.Prefix // the connected and the reserved networks
-	essential []essential    // sorted by address
+	networks  []netip.Prefix     // the connected and the reserved networks
+	protected []protectedAddress // sorted by address
 }
 
-// essential is an address whose routing must not change, such as the default gateway's.
-type essential struct {
-	address netip.Addr
-	what    Reason
+// protectedAddress is an address whose routing must not change, such as the default gateway's.
+type protectedAddress struct {
+	address     netip.Addr
+	description Reason
 }
 
-func (p *Planner) newGuard() *guard {
+func (p *Planner) newRouteGuard() *routeGuard {
 	host := &p.in.Host
 	list := p.in.Deny
-	g := &guard{list: list, podCIDRs: plainPrefixes(p.in.Options.PodCIDRs)}
+	g := &routeGuard{list: list, podCIDRs: normalizePrefixes(p.in.Options.PodCIDRs)}
 	for _, reserved := range []string{"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/8", "fe80::/10", "ff00::/8"} {
 		g.networks = append(g.networks, netip.MustParsePrefix(reserved))
 	}
@@ -34,7 +34,7 @@ func (p *Planner) newGuard() *guard {
 	}
 	protect := func(what Reason, addresses ...netip.Addr) {
 		for _, a := range addresses {
-			g.essential = append(g.essential, essential{plain(a), what})
+			g.protected = append(g.protected, protectedAddress{normalizeAddr(a), what})
 		}
 	}
 	protect(VIP, slices.Collect(maps.Keys(list.vips))...)
@@ -45,22 +45,22 @@ func (p *Planner) newGuard() *guard {
 	for _, r := range host.Defaults {
 		protect("the default gateway", r.Via)
 	}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		protect(Reason("the address of node "+n.object.Name), n.sites[ipv4].address, n.sites[ipv6].address)
 	}
-	slices.SortStableFunc(g.essential, func(a, b essential) int { return a.address.Compare(b.address) })
+	slices.SortStableFunc(g.protected, func(a, b protectedAddress) int { return a.address.Compare(b.address) })
 	return g
 }
 
 // refuse says why there must be no route to a destination, or returns "".
-func (g *guard) refuse(to netip.Prefix) string {
+func (g *routeGuard) refuse(to netip.Prefix) string {
 	coversIt := func(outer netip.Prefix) bool { return covers(outer, to) }
-	if to.Bits() < shortest(to) {
-		return fmt.Sprintf("it is larger than a /%d", shortest(to))
+	if to.Bits() < minPrefixLen(to) {
+		return fmt.Sprintf("it is larger than a /%d", minPrefixLen(to))
 	}
-	at, _ := slices.BinarySearchFunc(g.essential, to.Addr(), func(v essential, a netip.Addr) int { return v.address.Compare(a) })
-	if at < len(g.essential) && to.Contains(g.essential[at].address) {
-		return fmt.Sprintf("it covers %s, %s", g.essential[at].address, g.essential[at].what)
+	at, _ := slices.BinarySearchFunc(g.protected, to.Addr(), func(v protectedAddress, a netip.Addr) int { return v.address.Compare(a) })
+	if at < len(g.protected) && to.Contains(g.protected[at].address) {
+		return fmt.Sprintf("it covers %s, %s", g.protected[at].address, g.protected[at].description)
 	}
 	if i := slices.IndexFunc(g.networks, to.Overlaps); i >= 0 {
 		return fmt.Sprintf("it overlaps %s, a connected or reserved network", g.networks[i])
@@ -74,10 +74,10 @@ func (g *guard) refuse(to netip.Prefix) string {
 	return ""
 }
 
-// shortest returns the prefix length of the largest plausible pod CIDR of a node: /12 for IPv4, and /40 for IPv6.
-func shortest(of netip.Prefix) int { return [...]int{12, 40}[familyOf(of.Addr())] }
+// minPrefixLen returns the prefix length of the largest plausible pod CIDR of a node: /12 for IPv4, and /40 for IPv6.
+func minPrefixLen(prefix netip.Prefix) int { return [...]int{12, 40}[familyOf(prefix.Addr())] }
 
-// private reports whether an address is private. This includes 100.64.0.0/10 (RFC 6598), which many clusters use for pods.
-func private(a netip.Addr) bool {
+// isPrivate reports whether an address is private. This includes 100.64.0.0/10 (RFC 6598), which many clusters use for pods.
+func isPrivate(a netip.Addr) bool {
 	return a.IsPrivate() || netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64}), 10).Contains(a)
 }

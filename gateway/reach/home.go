@@ -74,7 +74,7 @@ func (p *Planner) capturedServer(to netip.Prefix) string {
 	at, _ := slices.BinarySearchFunc(p.homeServers, to.Addr(), netip.Addr.Compare)
 	for ; at < len(p.homeServers) && to.Contains(p.homeServers[at]); at++ {
 		// If the address is in a pod block of the home cluster, this is an ordinary overlap, which separateClusters resolves.
-		if _, isPod := p.home.blocks.find(single(p.homeServers[at])); !isPod {
+		if _, isPod := p.home.blocks.find(singleIPPrefix(p.homeServers[at])); !isPod {
 			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeServers[at])
 		}
 	}
@@ -87,13 +87,13 @@ func (p *Planner) dropNodesInHomeBlocks() {
 	if p.home.overlaps != "" { // there are no routes to the home cluster's pods anyway
 		return
 	}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		for _, s := range n.sites {
 			if n.cluster.isHome() || !s.address.IsValid() || s.hop.connected {
 				continue
 			}
-			if block, found := p.home.blocks.find(single(s.address)); found && block.Bits() >= shortest(block) {
-				n.refuse("status.addresses", fmt.Sprintf(
+			if block, found := p.home.blocks.find(singleIPPrefix(s.address)); found && block.Bits() >= minPrefixLen(block) {
+				n.addRefusal("status.addresses", fmt.Sprintf(
 					"the node is not used, because its address %s lies in the pod block %s of the home cluster; correct the address", s.address, block))
 				n.sites = [families]site{}
 				n.blocks = nil
@@ -103,14 +103,14 @@ func (p *Planner) dropNodesInHomeBlocks() {
 	}
 }
 
-// noteOtherNodes records which node addresses belong to other clusters. A deleted node is remembered while an old route leads to it.
-func (p *Planner) noteOtherNodes() {
+// updateOtherNodes records which node addresses belong to other clusters. A deleted node is remembered while an old route leads to it.
+func (p *Planner) updateOtherNodes() {
 	others := map[netip.Addr]bool{}
 	for _, l := range p.leftovers {
 		others[l.route.Via] = p.otherNodes[l.route.Via]
 	}
 	for _, home := range []bool{false, true} { // the home cluster comes last, so it wins a shared address
-		for _, n := range p.sorted {
+		for _, n := range p.nodeList {
 			if n.cluster.isHome() == home {
 				for _, a := range n.addresses {
 					others[a] = !home

@@ -15,7 +15,7 @@ import (
 func TestADualStackPodInTheHostNetwork(t *testing.T) {
 	for name, change := range map[string]func(*world){
 		"this host has no IPv6":     func(w *world) { w.Host.Networks = w.Host.Networks[:1] },
-		"the node's IPv6 is silent": func(w *world) { w.mute = []netip.Addr{ip("fd00:50::12")} },
+		"the node's IPv6 is silent": func(w *world) { w.noARP = []netip.Addr{ip("fd00:50::12")} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -32,13 +32,13 @@ func TestADualStackPodInTheHostNetwork(t *testing.T) {
 // the same range. Its pods must stay in use as long as they respond through the router.
 func TestANodeThatOnlySeemsToBeOnTheLink(t *testing.T) {
 	w := newWorld(t)
-	w.routerKnowsPods, w.mute = true, w.cluster.Nodes[0].InternalIPs
+	w.routerKnowsPods, w.noARP = true, w.cluster.Nodes[0].InternalIPs
 	w.expect("", allPods)
 	w.restart()
 	w.expect("", allPods)
-	w.dead = []string{"n1"}
+	w.deadNodes = []string{"n1"}
 	w.expect("", "2.2 3.2")
-	w.dead = nil
+	w.deadNodes = nil
 	w.expect("", allPods)
 }
 

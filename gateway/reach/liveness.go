@@ -18,18 +18,18 @@ const lossWindow = 5 * time.Second
 // not mistaken for the loss of the whole cluster.
 const referenceNodes = 5
 
-// watched lists the node addresses whose neighbour state must be monitored.
-func (p *Planner) watched() []netip.Addr {
+// addressesToWatch lists the node addresses whose neighbour state must be monitored.
+func (p *Planner) addressesToWatch() []netip.Addr {
 	if !p.in.Options.WatchNodes {
 		return nil
 	}
 	list := make([]netip.Addr, 0, len(p.desired.Watch))
 	ready := map[*cluster]int{}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		if n.object.Ready {
 			ready[n.cluster]++
 		}
-		wanted := len(n.uses)+len(n.removals) > 0 || n.object.Ready && (n.dead || ready[n.cluster] <= referenceNodes)
+		wanted := len(n.endpoints)+len(n.removals) > 0 || n.object.Ready && (n.dead || ready[n.cluster] <= referenceNodes)
 		for f := range families {
 			if a := n.sites[f].neighbour; wanted && a.IsValid() {
 				list = append(list, a)
@@ -43,20 +43,20 @@ func (p *Planner) watched() []netip.Addr {
 // readNeighbours updates a node from the kernel's neighbour states.
 func (p *Planner) readNeighbours(n *node) {
 	alive := false
-	n.cut = false
+	n.linkDown = false
 	for f := range families {
 		s := &n.sites[f]
 		state := p.in.Observed.Neighbours[s.neighbour]
-		n.heard = n.heard || state == NeighbourAlive
-		if state == NeighbourDead && !n.heard && p.answersProbes(n) {
+		n.seenOnLink = n.seenOnLink || state == NeighbourAlive
+		if state == NeighbourDead && !n.seenOnLink && p.answersProbes(n) {
 			state = NeighbourUnknown // the node works without ARP, so it is not really on this link
 		}
 		if n.silent[f] && state != NeighbourDead {
-			n.given(f).state, n.open(f).state = Pending, Pending
+			n.hostRoutedPath(f).state, n.managedPath(f).state = Pending, Pending
 		}
 		n.silent[f] = state == NeighbourDead
 		alive = alive || state == NeighbourAlive
-		n.cut = n.cut || s.hop.down
+		n.linkDown = n.linkDown || s.hop.down
 	}
 	n.dead = !alive && (n.silent[ipv4] || n.silent[ipv6])
 }
@@ -64,7 +64,7 @@ func (p *Planner) readNeighbours(n *node) {
 // answersProbes reports whether a node's pods respond to probes without any route that headgate has added.
 func (p *Planner) answersProbes(n *node) bool {
 	for i := range n.paths {
-		if c := &n.paths[i].check; c.active() && !n.paths[i].own && p.in.Probes[c.key].Up {
+		if c := &n.paths[i].check; c.active() && !n.paths[i].useOwnRoutes && p.in.Probes[c.key].Up {
 			return true
 		}
 	}
@@ -74,7 +74,7 @@ func (p *Planner) answersProbes(n *node) bool {
 // liveness returns Up or Down from the neighbour state if that is known, and otherwise from the probes. It returns Pending if neither
 // is conclusive.
 func (p *Planner) liveness(n *node) State {
-	if n.dead || n.cut {
+	if n.dead || n.linkDown {
 		return Down
 	}
 	up, waiting, down := false, false, false
@@ -82,11 +82,11 @@ func (p *Planner) liveness(n *node) State {
 		if p.in.Observed.Neighbours[n.sites[f].neighbour] == NeighbourAlive {
 			return Up
 		}
-		for _, pa := range []*path{n.given(f), n.open(f)} {
-			up = up || pa.state == Up && pa.check.active() || pa.rejects()
-			down = down || pa.state == Down
+		for _, podPath := range []*podPath{n.hostRoutedPath(f), n.managedPath(f)} {
+			up = up || podPath.state == Up && podPath.check.active() || podPath.rejects()
+			down = down || podPath.state == Down
 		}
-		if n.ports[f].active() {
+		if n.nodePortChecks[f].active() {
 			state := n.state.NodePorts[f]
 			up = up || state == Up
 			waiting = waiting || state == Pending
@@ -96,19 +96,19 @@ func (p *Planner) liveness(n *node) State {
 	switch {
 	case up:
 		return Up
-	case down && !waiting && n.good != nil:
+	case down && !waiting && n.lastGood != nil:
 		return Down
 	}
 	return Pending
 }
 
-// freeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that Kubernetes also reports as not
+// updateFreeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that Kubernetes also reports as not
 // ready do not count. With several clusters, every cluster in use must have lost a majority, because otherwise the healthy clusters
 // take over.
-func (p *Planner) freeze() {
-	lost, judged := 0, 0
-	majority := map[*cluster]int{} // lost nodes minus live nodes
-	for _, n := range p.sorted {
+func (p *Planner) updateFreeze() {
+	lost, counted := 0, 0
+	lossMargin := map[*cluster]int{} // lost nodes minus live nodes
+	for _, n := range p.nodeList {
 		state := p.liveness(n)
 		switch {
 		case state != Down:
@@ -116,42 +116,42 @@ func (p *Planner) freeze() {
 		case n.lostSince.IsZero():
 			n.lostSince = p.in.Now
 		}
-		if state == Up && n.state.serves() {
-			n.good = n.state
+		if state == Up && n.state.anyUp() {
+			n.lastGood = n.state
 		}
 		if n.object.Ready && state != Pending && p.inUse(n.cluster) {
-			judged++
+			counted++
 			if state == Down {
 				lost++
-				majority[n.cluster]++
+				lossMargin[n.cluster]++
 			} else {
-				majority[n.cluster]--
+				lossMargin[n.cluster]--
 			}
 		}
 	}
-	if lost == 0 || slices.Min(slices.Collect(maps.Values(majority))) <= 0 || p.onePolicyExplainsLoss() {
-		p.frozen = ""
+	if lost == 0 || slices.Min(slices.Collect(maps.Values(lossMargin))) <= 0 || p.onePolicyExplainsLoss() {
+		p.freezeReason = ""
 		return
 	}
-	if p.frozen == "" {
+	if p.freezeReason == "" {
 		p.frozenSince = p.in.Now
 	}
-	p.frozen = fmt.Sprintf("%d of %d ready nodes have stopped answering this host", lost, judged)
+	p.freezeReason = fmt.Sprintf("%d of %d ready nodes have stopped answering this host", lost, counted)
 }
 
 // onePolicyExplainsLoss reports whether the only evidence for the lost nodes is that the pods of a single namespace do not respond. A
 // NetworkPolicy in that namespace has the same effect, and a tenant must not be able to make this host look faulty.
 func (p *Planner) onePolicyExplainsLoss() bool {
 	namespaces := map[string]bool{}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		if !n.object.Ready || n.lostSince.IsZero() || !p.inUse(n.cluster) {
 			continue
 		}
-		if n.dead || n.cut {
+		if n.dead || n.linkDown {
 			return false
 		}
-		for _, u := range n.uses {
-			if namespaces[u.terms.namespace()] = true; len(namespaces) > 1 {
+		for _, u := range n.endpoints {
+			if namespaces[u.settings.namespace()] = true; len(namespaces) > 1 {
 				return false
 			}
 		}
@@ -160,46 +160,46 @@ func (p *Planner) onePolicyExplainsLoss() bool {
 }
 
 // Frozen reports whether most nodes are lost at once, which is probably a fault of this host.
-func (p *Planner) Frozen() bool { return p.frozen != "" }
+func (p *Planner) Frozen() bool { return p.freezeReason != "" }
 
-func (s *NodeState) serves() bool {
-	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(span Span) bool { return span.State == Up })
+func (s *NodeState) anyUp() bool {
+	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(span PrefixState) bool { return span.State == Up })
 }
 
-// held reports whether a lost node keeps its last good state because of a freeze. A node that died before the mass failure does not.
-func (p *Planner) held(n *node) bool {
-	return p.frozen != "" && n.good != nil && n.object.Ready && n.lostSince.After(p.frozenSince.Add(-lossWindow-p.in.Options.ProbeInterval))
+// isHeldByFreeze reports whether a lost node keeps its last good state because of a freeze. A node that died before the mass failure does not.
+func (p *Planner) isHeldByFreeze(n *node) bool {
+	return p.freezeReason != "" && n.lastGood != nil && n.object.Ready && n.lostSince.After(p.frozenSince.Add(-lossWindow-p.in.Options.ProbeInterval))
 }
 
-// toShow returns the state of a node that is published in the Table.
-func (p *Planner) toShow(n *node) *NodeState {
+// stateToPublish returns the state of a node that is published in the Table.
+func (p *Planner) stateToPublish(n *node) *NodeState {
 	switch {
-	case p.held(n):
-		return n.good
-	case n.cut && p.frozen == "":
+	case p.isHeldByFreeze(n):
+		return n.lastGood
+	case n.linkDown && p.freezeReason == "":
 		return &NodeState{Dead: true, Unproven: n.state.Unproven, Addresses: n.state.Addresses, NodePorts: n.state.NodePorts}
 	}
 	return n.state
 }
 
-// unreachable lists the addresses whose stalled connections should be aborted.
-func (p *Planner) unreachable() []netip.Prefix {
+// unreachablePrefixes lists the addresses whose stalled connections should be aborted.
+func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
-	for _, n := range p.sorted {
-		if n.good == nil && !n.dead || p.held(n) {
+	for _, n := range p.nodeList {
+		if n.lastGood == nil && !n.dead || p.isHeldByFreeze(n) {
 			continue
 		}
 		for i := range n.paths {
-			pa := &n.paths[i]
-			for k := range pa.destinations {
-				if d := &pa.destinations[k]; pa.state == Down && d.refused == "" && d.blocker == "" && (!d.stray || len(list) < maxRoutes/2) {
+			podPath := &n.paths[i]
+			for k := range podPath.destinations {
+				if d := &podPath.destinations[k]; podPath.state == Down && d.refused == "" && d.blocker == "" && (!d.outsideBlocks || len(list) < maxRoutes/2) {
 					list = append(list, d.to)
 				}
 			}
 		}
 		for f, a := range n.state.Addresses {
-			if a.IsValid() && (n.silent[f] || !n.cut && !n.lostSince.IsZero()) {
-				list = append(list, single(a))
+			if a.IsValid() && (n.silent[f] || !n.linkDown && !n.lostSince.IsZero()) {
+				list = append(list, singleIPPrefix(a))
 			}
 		}
 	}

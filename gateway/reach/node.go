@@ -28,37 +28,37 @@ type node struct {
 	unproven bool
 
 	// removals are the endpoints that were recently removed from the node, oldest first.
-	removals []removal
+	removals []removedEndpoint
 
-	uses  []use
-	stale bool               // the destinations must be recomputed
-	paths [2 * families]path // see hostRoutedPath and managedPath
-	ports [families]check    // the probes of its NodePorts
+	endpoints      []nodeEndpoint
+	stale          bool                  // the destinations must be recomputed
+	paths          [2 * families]podPath // see hostRoutedPath and managedPath
+	nodePortChecks [families]probeCheck  // the probes of its NodePorts
 
-	silent    [families]bool // it does not respond to ARP or NDP
-	heard     bool           // it has responded to ARP or NDP before
-	dead      bool           // silent in all families
-	cut       bool           // this host's link to it is down
-	lostSince time.Time
+	silent     [families]bool // it does not respond to ARP or NDP
+	seenOnLink bool           // it has responded to ARP or NDP before
+	dead       bool           // silent in all families
+	linkDown   bool           // this host's link to it is down
+	lostSince  time.Time
 	// state is the current state. lastGood is the last state in which a pod or NodePort was up. published is the state in the Table.
-	state, good, shown *NodeState
+	state, lastGood, published *NodeState
 }
 
 func newNode(probeName string) *node {
 	n := &node{probeName: probeName}
 	for f := range families {
-		*n.given(f) = path{family: f, given: true, state: Pending}
-		*n.open(f) = path{family: f, state: Pending}
+		*n.hostRoutedPath(f) = podPath{family: f, hostRouted: true, state: Pending}
+		*n.managedPath(f) = podPath{family: f, state: Pending}
 	}
 	return n
 }
 
 // hostRoutedPath holds the destinations for which the host already has an exact route. managedPath holds all other destinations, for
 // which headgate may add routes.
-func (n *node) given(f family) *path { return &n.paths[2*f] }
-func (n *node) open(f family) *path  { return &n.paths[2*f+1] }
+func (n *node) hostRoutedPath(f family) *podPath { return &n.paths[2*f] }
+func (n *node) managedPath(f family) *podPath    { return &n.paths[2*f+1] }
 
-func (n *node) refuse(field, message string) {
+func (n *node) addRefusal(field, message string) {
 	n.problems = append(n.problems, Problem{Node: n.object, Field: field, Refused: true, Message: message})
 }
 
@@ -68,35 +68,35 @@ const maxPerNode = 1024
 
 // destination is a block of a node, or the address of a pod outside its node's blocks.
 type destination struct {
-	to      netip.Prefix
-	hop     hop    // the next hop that the host uses if headgate adds no route
-	refused string // why headgate must not add a route, or ""
-	stray   bool   // the address is in none of its node's blocks
-	lender  *node  // the other node whose block contains the address, if any
-	uses    []use
+	to            netip.Prefix
+	hop           hop    // the next hop that the host uses if headgate adds no route
+	refused       string // why headgate must not add a route, or ""
+	outsideBlocks bool   // the address is in none of its node's blocks
+	lender        *node  // the other node whose block contains the address, if any
+	endpoints     []nodeEndpoint
 	// blocker says why a needed route could not be added. waiting is set while the route is being added.
 	blocker string
 	waiting bool
 }
 
-// place groups the endpoints of a node into destinations, and assigns each destination to one of the node's paths.
-func (p *Planner) place(n *node) {
+// assignDestinations groups the endpoints of a node into destinations, and assigns each destination to one of the node's paths.
+func (p *Planner) assignDestinations(n *node) {
 	n.stale = false
-	slices.SortFunc(n.uses, func(a, b use) int {
-		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.terms.Upstream, b.terms.Upstream))
+	slices.SortFunc(n.endpoints, func(a, b nodeEndpoint) int {
+		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.settings.Upstream, b.settings.Upstream))
 	})
-	wasOpen, hadRoute := n.previousDestinations()
+	wasManaged, hadRoute := n.previousDestinations()
 	var next [len(n.paths)][]destination
-	for _, d := range p.destinations(n) {
+	for _, d := range p.buildDestinations(n) {
 		f := familyOf(d.to.Addr())
 		if d.hop.connected || d.hop.To == d.to {
 			next[2*f] = append(next[2*f], d)
 			continue
 		}
-		d.waiting = !wasOpen[d.to]
+		d.waiting = !wasManaged[d.to]
 		// Somebody has removed the host's route to these pods. Add headgate's route at once, instead of first probing the default route.
 		if hadRoute[d.to] && (d.waiting || d.hop.To.Bits() <= 0) && n.sites[f].route.direct() {
-			n.open(f).own = true
+			n.managedPath(f).useOwnRoutes = true
 		}
 		next[2*f+1] = append(next[2*f+1], d)
 	}
@@ -104,22 +104,22 @@ func (p *Planner) place(n *node) {
 		n.paths[i].destinations = next[i]
 		n.paths[i].check.stale = true
 	}
-	n.ports[ipv4].stale, n.ports[ipv6].stale = true, true
+	n.nodePortChecks[ipv4].stale, n.nodePortChecks[ipv6].stale = true, true
 }
 
 // previousDestinations returns the destinations of the managed paths, and the destinations to which the host had a non-default route.
-func (n *node) previousDestinations() (open, routed map[netip.Prefix]bool) {
-	open = map[netip.Prefix]bool{}
+func (n *node) previousDestinations() (managed, routed map[netip.Prefix]bool) {
+	managed = map[netip.Prefix]bool{}
 	routed = map[netip.Prefix]bool{}
 	for i := range n.paths {
 		for _, d := range n.paths[i].destinations {
-			open[d.to], routed[d.to] = !n.paths[i].given, d.hop.To.Bits() > 0
+			managed[d.to], routed[d.to] = !n.paths[i].hostRouted, d.hop.To.Bits() > 0
 		}
 	}
-	return open, routed
+	return managed, routed
 }
 
-func (p *Planner) destinations(n *node) []destination {
+func (p *Planner) buildDestinations(n *node) []destination {
 	if n.ignored != "" {
 		return nil
 	}
@@ -132,11 +132,11 @@ func (p *Planner) destinations(n *node) []destination {
 		d := destination{to: to}
 		_, d.hop = p.hops.find(to)
 		if _, owner := p.blocks.find(to); owner != n {
-			d.stray, d.lender, d.refused = true, owner, p.guard.refuse(to)
+			d.outsideBlocks, d.lender, d.refused = true, owner, p.guard.refuse(to)
 			if d.refused == "" && !n.cluster.isHome() {
 				d.refused = p.capturedServer(to)
 			}
-			if d.refused == "" && owner == nil && len(p.guard.podCIDRs) == 0 && !private(to.Addr()) {
+			if d.refused == "" && owner == nil && len(p.guard.podCIDRs) == 0 && !isPrivate(to.Addr()) {
 				d.refused = "it is a public address in no node's block; list its network in reach.podCIDRs"
 			}
 		}
@@ -149,41 +149,41 @@ func (p *Planner) destinations(n *node) []destination {
 			add(block)
 		}
 	}
-	for _, u := range n.uses {
+	for _, u := range n.endpoints {
 		if to := p.destinationOf(n, u); to.IsValid() && (len(all) < maxPerNode || !to.IsSingleIP()) {
 			d := add(to)
-			d.uses = append(d.uses, u)
+			d.endpoints = append(d.endpoints, u)
 		}
 	}
 	return all
 }
 
 // destinationOf returns the prefix by which an endpoint is routed, or the zero prefix if the endpoint is not in the pod network.
-func (p *Planner) destinationOf(n *node, u use) netip.Prefix {
+func (p *Planner) destinationOf(n *node, u nodeEndpoint) netip.Prefix {
 	a := u.address.Addr()
-	if !u.terms.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
+	if !u.settings.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
 		return netip.Prefix{}
 	}
-	block, owner := p.blocks.find(single(a))
+	block, owner := p.blocks.find(singleIPPrefix(a))
 	switch {
-	case owner == nil && n.cluster.later, owner != nil && owner.cluster != n.cluster: // the address may belong to another cluster
+	case owner == nil && n.cluster.joinedLater, owner != nil && owner.cluster != n.cluster: // the address may belong to another cluster
 		return netip.Prefix{}
 	case owner != n && u.byHand && (owner != nil || !contains(p.guard.podCIDRs, a)):
 		return netip.Prefix{}
 	case owner != n:
-		return single(a)
+		return singleIPPrefix(a)
 	}
-	if foreign, _ := p.hops.find(single(a)); foreign.Bits() > block.Bits() {
+	if foreign, _ := p.hops.find(singleIPPrefix(a)); foreign.Bits() > block.Bits() {
 		return foreign
 	}
 	return block
 }
 
-// runs reports whether a ready pod of this node has the address.
-func (n *node) runs(a netip.Addr) bool {
-	at, _ := slices.BinarySearchFunc(n.uses, a, func(u use, a netip.Addr) int { return u.address.Addr().Compare(a) })
-	for ; at < len(n.uses) && n.uses[at].address.Addr() == a; at++ {
-		if !n.uses[at].draining {
+// hasReadyPod reports whether a ready pod of this node has the address.
+func (n *node) hasReadyPod(a netip.Addr) bool {
+	at, _ := slices.BinarySearchFunc(n.endpoints, a, func(u nodeEndpoint, a netip.Addr) int { return u.address.Addr().Compare(a) })
+	for ; at < len(n.endpoints) && n.endpoints[at].address.Addr() == a; at++ {
+		if !n.endpoints[at].draining {
 			return true
 		}
 	}
@@ -195,23 +195,23 @@ func (p *Planner) updateNode(n *node) {
 	p.readNeighbours(n)
 	next := NodeState{Dead: n.dead, Avoid: !n.object.Ready || n.object.Excluded, Pods: p.spans[:0]}
 	for i := range n.paths {
-		pa := &n.paths[i]
-		p.follow(n, pa)
-		n.unproven = n.unproven && pa.state != Up
-		next.Rejects = next.Rejects || pa.rejects()
-		for i := range pa.destinations {
-			d := &pa.destinations[i]
-			next.Pods = append(next.Pods, Span{d.to, pa.way, pa.stateOf(d)})
+		podPath := &n.paths[i]
+		p.advancePath(n, podPath)
+		n.unproven = n.unproven && podPath.state != Up
+		next.Rejects = next.Rejects || podPath.rejects()
+		for i := range podPath.destinations {
+			d := &podPath.destinations[i]
+			next.Pods = append(next.Pods, PrefixState{d.to, podPath.way, podPath.stateOf(d)})
 		}
 	}
-	next.Later = n.cluster.later && n.ignored == ""
+	next.Later = n.cluster.joinedLater && n.ignored == ""
 	next.Unproven = n.unproven && n.ignored == ""
 	for f, silent := range n.silent {
 		if silent { // mark the node's own address as down too, for hostNetwork pods
-			next.Pods = append(next.Pods, Span{single(n.sites[f].neighbour), WayNone, Down})
+			next.Pods = append(next.Pods, PrefixState{singleIPPrefix(n.sites[f].neighbour), WayNone, Down})
 		}
 	}
-	slices.SortStableFunc(next.Pods, func(a, b Span) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
+	slices.SortStableFunc(next.Pods, func(a, b PrefixState) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
 	p.spans = next.Pods
 	for f := range families {
 		next.Addresses[f], next.NodePorts[f] = n.sites[f].address, p.updateNodePort(n, f, &next)
@@ -225,48 +225,48 @@ func (p *Planner) updateNode(n *node) {
 // updateNodePort returns the state of a node's NodePorts. They are probed only while some backend needs them.
 func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
 	s := &n.sites[f]
-	c := &n.ports[f]
-	if !s.hop.usable() || n.dead || n.silent[f] || n.cut {
-		p.stop(c)
+	c := &n.nodePortChecks[f]
+	if !s.hop.usable() || n.dead || n.silent[f] || n.linkDown {
+		p.stopCheck(c)
 		return Down
 	}
 	spare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
 	if c.stale || spare || n.state == nil || !slices.Equal(pods.Pods, n.state.Pods) {
-		uses := p.needNodePort(n, f, pods)
+		endpoints := p.endpointsNeedingNodePort(n, f, pods)
 		if spare {
-			uses = append(uses, usesIn(n.cluster, p.sparePorts[f])...)
+			endpoints = append(endpoints, endpointsInCluster(n.cluster, p.sparePorts[f])...)
 		}
-		for i, u := range uses {
-			uses[i].address = netip.AddrPortFrom(s.address, u.terms.NodePort)
+		for i, u := range endpoints {
+			endpoints[i].address = netip.AddrPortFrom(s.address, u.settings.NodePort)
 		}
-		p.setCandidates(c, ProbeKey{n.probeName, f == ipv6, string(WayNodePort) + " " + s.address.String()}, uses)
+		p.setCandidates(c, ProbeKey{n.probeName, f == ipv6, string(WayNodePort) + " " + s.address.String()}, endpoints)
 		c.stale = spare // so that its candidates are updated when it is no longer a spare
 	}
-	state := p.evaluate(c)
+	state := p.evaluateCheck(c)
 	if state == Up && !c.connected && !c.udpOnly {
 		return Down // the node only sends resets, so kube-proxy does not forward the port
 	}
 	return state
 }
 
-func (p *Planner) needNodePort(n *node, f family, pods *NodeState) []use {
-	var uses []use
-	for _, u := range n.uses {
-		if !u.terms.allowsNodePort() || familyOf(u.address.Addr()) != f {
+func (p *Planner) endpointsNeedingNodePort(n *node, f family, pods *NodeState) []nodeEndpoint {
+	var endpoints []nodeEndpoint
+	for _, u := range n.endpoints {
+		if !u.settings.allowsNodePort() || familyOf(u.address.Addr()) != f {
 			continue
 		}
 		way, state := pods.find(u.address.Addr())
 		unsafe := (pods.Later || pods.Unproven) && (way == WayDirect || state != Up)
-		if state == Down || unsafe || !u.terms.wantsPods() {
-			uses = append(uses, u)
+		if state == Down || unsafe || !u.settings.wantsPods() {
+			endpoints = append(endpoints, u)
 		}
 	}
-	return uses
+	return endpoints
 }
 
-// usesIn returns the endpoints of one cluster. This matters because the same NodePort leads to a different Service in each cluster.
-func usesIn(c *cluster, uses []use) []use {
-	return slices.DeleteFunc(slices.Clone(uses), func(u use) bool { return u.terms.Cluster != c.qualifier })
+// endpointsInCluster returns the endpoints of one cluster. This matters because the same NodePort leads to a different Service in each cluster.
+func endpointsInCluster(c *cluster, endpoints []nodeEndpoint) []nodeEndpoint {
+	return slices.DeleteFunc(slices.Clone(endpoints), func(u nodeEndpoint) bool { return u.settings.Cluster != c.qualifier })
 }
 
 // maxSpares is the number of spare nodes per cluster. Their NodePorts are used if a pod's own node is unreachable. Three are enough to
@@ -276,17 +276,17 @@ const maxSpares = 3
 // findSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.
 func (p *Planner) findSpares() bool {
 	var spares []string
-	var ports [families][]use
+	var ports [families][]nodeEndpoint
 	sparesIn := map[*cluster]int{}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		if sparesIn[n.cluster] < maxSpares && !n.state.Avoid && !n.dead && n.ignored == "" {
 			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
 		for f := range families {
-			hasPods := n.ports[f].active() || len(n.open(f).destinations)+len(n.given(f).destinations) > 0
-			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(usesIn(n.cluster, ports[f])) < MaxProbeTargets {
-				ports[f] = append(ports[f], slices.DeleteFunc(p.needNodePort(n, f, n.state), func(u use) bool { return u.terms.Local })...)
+			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
+			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {
+				ports[f] = append(ports[f], slices.DeleteFunc(p.endpointsNeedingNodePort(n, f, n.state), func(u nodeEndpoint) bool { return u.settings.Local })...)
 			}
 		}
 	}

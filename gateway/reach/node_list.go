@@ -31,13 +31,13 @@ func nodesOf(clusters []*cluster) []listedNode {
 	return all
 }
 
-// listNodes syncs the planner's nodes with the snapshot, and keeps the state of the nodes that still exist.
-func (p *Planner) listNodes(clusters []*cluster) {
+// syncNodes syncs the planner's nodes with the snapshot, and keeps the state of the nodes that still exist.
+func (p *Planner) syncNodes(clusters []*cluster) {
 	all := nodesOf(clusters)
 	p.followRenames(all)
 	old := p.nodes
 	p.nodes = map[string]*node{}
-	p.sorted = make([]*node, len(all))
+	p.nodeList = make([]*node, len(all))
 	for i, listed := range all {
 		name := listed.object.Name
 		n := old[name]
@@ -48,14 +48,14 @@ func (p *Planner) listNodes(clusters []*cluster) {
 		delete(old, name)
 		n.object = listed.object
 		n.cluster = listed.cluster
-		p.sorted[i] = n
+		p.nodeList[i] = n
 	}
 	if len(p.nodes) > 0 { // p.nodes has only the new nodes at this point, so only they get endpoints added
 		for b := range p.backends.All() {
-			p.addUses(p.terms[b.ID()], b.Endpoints)
+			p.addEndpoints(p.settings[b.ID()], b.Endpoints)
 		}
 	}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		p.nodes[n.object.Name] = n
 	}
 	for _, n := range old {
@@ -91,15 +91,15 @@ func (p *Planner) followRenames(all []listedNode) {
 		name, stays := names[machineOf(n.object)]
 		return stays && name != n.object.Name
 	}
-	if !slices.ContainsFunc(p.sorted, renamed) {
+	if !slices.ContainsFunc(p.nodeList, renamed) {
 		return
 	}
-	p.takeBackends(sorted.List[*Backend]{}) // drop all endpoints, because they refer to the old node names
+	p.updateBackends(sorted.List[*Backend]{}) // drop all endpoints, because they refer to the old node names
 	p.nodes = map[string]*node{}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		if name, stays := names[machineOf(n.object)]; stays && p.nodes[name] == nil {
 			p.nodes[name] = n
-			n.shown = nil // forces a new Table
+			n.published = nil // forces a new Table
 		} else {
 			p.releaseRoutes(n)
 		}

@@ -20,25 +20,25 @@ const (
 	maxRoutes = 1 << 16
 )
 
-// path is the state machine that decides how this host reaches a group of pod addresses (destinations) on one node, in one IP family.
+// podPath is the state machine that decides how this host reaches a group of pod addresses (destinations) on one node, in one IP family.
 // It first probes through the host's existing routes. If that fails, it adds headgate's "own" routes, either via the node or through
 // flannel's VXLAN. If these do not help either, it may remove them and try again later.
-type path struct {
+type podPath struct {
 	family       family
-	given        bool // the host already has exact routes to the destinations, so headgate adds none
+	hostRouted   bool // the host already has exact routes to the destinations, so headgate adds none
 	destinations []destination
 
-	own    bool
-	routes []Route
+	useOwnRoutes bool
+	routes       []Route
 	// hostWorked is set once a probe has succeeded through the host's routes, and ownWorked once one has through headgate's routes.
 	hostWorked, ownWorked bool
-	trials                int // how often headgate's routes did not help
+	failedTrials          int // how often headgate's routes did not help
 	nextTrial             time.Time
 	brokenSince           time.Time // since when a route has been missing from the kernel
 
 	way   Way   // the current method, such as WayDefault or WayVXLAN
 	via   Route // the next hop that the probes test
-	check check
+	check probeCheck
 	state State
 }
 
@@ -46,12 +46,12 @@ type path struct {
 func (r Route) direct() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
 
 // hostRoute returns the route that the host uses if headgate adds none.
-func (pa *path) hostRoute() *hop {
-	at := slices.IndexFunc(pa.destinations, func(d destination) bool { return len(d.uses) > 0 })
+func (pa *podPath) hostRoute() *hop {
+	at := slices.IndexFunc(pa.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
 	return &pa.destinations[max(at, 0)].hop
 }
 
-func (pa *path) stateOf(d *destination) State {
+func (pa *podPath) stateOf(d *destination) State {
 	switch {
 	case d.blocker != "":
 		return Down
@@ -61,147 +61,147 @@ func (pa *path) stateOf(d *destination) State {
 	return pa.state
 }
 
-// follow advances the state machine of a path.
-func (p *Planner) follow(n *node, pa *path) {
+// advancePath advances the state machine of a path.
+func (p *Planner) advancePath(n *node, path *podPath) {
 	switch {
-	case len(pa.destinations) == 0:
-		p.setRoutes(pa, nil)
-		p.stop(&pa.check)
-		pa.state = Pending
+	case len(path.destinations) == 0:
+		p.setRoutes(path, nil)
+		p.stopCheck(&path.check)
+		path.state = Pending
 		return
-	case n.cut: // probes would only fail; keep the routes for when the link is back
-		p.stop(&pa.check)
-		return
-	}
-	pa.own = pa.own || !pa.given && p.needsRoutes(n, pa)
-	p.route(n, pa)
-	silent := n.dead || n.silent[pa.family]
-	if silent && (n.heard || pa.own) || pa.way == WayNone {
-		p.stop(&pa.check)
-		pa.state = Down
+	case n.linkDown: // probes would only fail; keep the routes for when the link is back
+		p.stopCheck(&path.check)
 		return
 	}
-	switch state := p.probe(n, pa); {
+	path.useOwnRoutes = path.useOwnRoutes || !path.hostRouted && p.needsRoutes(n, path)
+	p.updatePathRoutes(n, path)
+	silent := n.dead || n.silent[path.family]
+	if silent && (n.seenOnLink || path.useOwnRoutes) || path.way == WayNone {
+		p.stopCheck(&path.check)
+		path.state = Down
+		return
+	}
+	switch state := p.probePath(n, path); {
 	case silent: // no ARP reply, but keep probing, because the node may not be on this link at all
-		pa.state = Down
+		path.state = Down
 	case state == Up:
-		pa.state = Up
-		pa.ownWorked = pa.ownWorked || pa.routed()
-		pa.hostWorked = pa.hostWorked || !pa.own
+		path.state = Up
+		path.ownWorked = path.ownWorked || path.hasOwnRoutes()
+		path.hostWorked = path.hostWorked || !path.useOwnRoutes
 	// Decide in the next round, when the new probe results of the other nodes are known.
-	case state == Down && pa.state == Pending && p.round == 0:
+	case state == Down && path.state == Pending && p.round == 0:
 		p.unsettled = true
 	case state == Down:
-		p.fail(n, pa)
-	case pa.state == Down && !slices.ContainsFunc(pa.destinations, func(d destination) bool { return len(d.uses) > 0 }):
-		pa.state = Pending
+		p.handleProbeFailure(n, path)
+	case path.state == Down && !slices.ContainsFunc(path.destinations, func(d destination) bool { return len(d.endpoints) > 0 }):
+		path.state = Pending
 	}
 }
 
 // rejects reports whether the node itself rejects connections to its pods. This is only certain with headgate's own routes, because
 // otherwise a router may have sent the rejection.
-func (pa *path) rejects() bool { return pa.routed() && pa.check.rejected }
+func (pa *podPath) rejects() bool { return pa.hasOwnRoutes() && pa.check.rejected }
 
-func (pa *path) routed() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
+func (pa *podPath) hasOwnRoutes() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
 
-func (p *Planner) canRoute(n *node, pa *path) bool {
-	return !pa.given && n.sites[pa.family].route.Via.IsValid() && p.in.Observed.Unavailable == "" &&
-		slices.ContainsFunc(pa.destinations, func(d destination) bool { return d.refused == "" })
+func (p *Planner) canRoute(n *node, path *podPath) bool {
+	return !path.hostRouted && n.sites[path.family].route.Via.IsValid() && p.in.Observed.Unavailable == "" &&
+		slices.ContainsFunc(path.destinations, func(d destination) bool { return d.refused == "" })
 }
 
 // needsRoutes reports whether it is clear without a probe that the host's own routes do not work.
-func (p *Planner) needsRoutes(n *node, pa *path) bool {
-	for i := range pa.destinations {
+func (p *Planner) needsRoutes(n *node, path *podPath) bool {
+	for i := range path.destinations {
 		// a route is still installed from before a restart, or from before the Node was recreated
-		if p.leftovers[pa.destinations[i].to] != nil {
+		if p.leftovers[path.destinations[i].to] != nil {
 			return true
 		}
 	}
-	if !p.canRoute(n, pa) || p.before(pa.nextTrial) {
+	if !p.canRoute(n, path) || p.waitingUntil(path.nextTrial) {
 		return false
 	}
-	for i := range pa.destinations {
-		d := &pa.destinations[i]
+	for i := range path.destinations {
+		d := &path.destinations[i]
 		if !d.hop.usable() || n.unproven { // the host's own route may still lead to the cluster that had these addresses
 			return true
 		}
 		// d.lender is another node, whose pod CIDR contains this pod's address.
-		if d.lender != nil && (d.lender.open(pa.family).own || slices.Contains(d.lender.addresses, d.hop.Via)) {
+		if d.lender != nil && (d.lender.managedPath(path.family).useOwnRoutes || slices.Contains(d.lender.addresses, d.hop.Via)) {
 			return true // packets would go to the wrong node
 		}
 	}
-	return pa.trials == 0 && !pa.hostWorked && p.evidence[n.hostRouteKey(pa)] == Down
+	return path.failedTrials == 0 && !path.hostWorked && p.evidence[n.hostRouteKey(path)] == Down
 }
 
-// route sets the method of a path and the routes that it needs.
-func (p *Planner) route(n *node, pa *path) {
-	h := pa.hostRoute()
-	via := n.sites[pa.family].route
+// updatePathRoutes sets the method of a path and the routes that it needs.
+func (p *Planner) updatePathRoutes(n *node, path *podPath) {
+	hostHop := path.hostRoute()
+	via := n.sites[path.family].route
 	way := WayExisting
 	switch {
-	case pa.own && via.direct():
+	case path.useOwnRoutes && via.direct():
 		way = WayRoute
-	case pa.own && via.Via.IsValid():
+	case path.useOwnRoutes && via.Via.IsValid():
 		way = WayVXLAN
-	case !h.usable():
+	case !hostHop.usable():
 		way = WayNone
-	case h.To.Bits() == 0:
+	case hostHop.To.Bits() == 0:
 		way = WayDefault
 	}
-	changed := way != pa.way
-	if pa.way = way; !pa.routed() {
-		via = Route{Via: h.Via, Interface: h.Interface}
+	changed := way != path.way
+	if path.way = way; !path.hasOwnRoutes() {
+		via = Route{Via: hostHop.Via, Interface: hostHop.Interface}
 	}
-	pa.check.stale = pa.check.stale || changed || via != pa.via
-	pa.via = via
+	path.check.stale = path.check.stale || changed || via != path.via
+	path.via = via
 	routes := p.routeBuffer[:0]
 	broken := false
-	for i := range pa.destinations {
-		d := &pa.destinations[i]
+	for i := range path.destinations {
+		d := &path.destinations[i]
 		blocker := ""
 		waiting := false
-		if pa.routed() {
-			if blocker = p.obstacle(pa, d); blocker == "" {
+		if path.hasOwnRoutes() {
+			if blocker = p.routeBlocker(path, d); blocker == "" {
 				via.To = d.to
 				routes = append(routes, via)
-				blocker, waiting = p.progress(via)
-				if broken = broken || blocker != ""; blocker != "" && p.repairing(pa) {
+				blocker, waiting = p.installStatus(via)
+				if broken = broken || blocker != ""; blocker != "" && p.repairing(path) {
 					blocker = ""
 					waiting = d.waiting
 				}
 			}
 		}
-		pa.check.stale = pa.check.stale || blocker != d.blocker || waiting != d.waiting
+		path.check.stale = path.check.stale || blocker != d.blocker || waiting != d.waiting
 		d.blocker = blocker
 		d.waiting = waiting
 	}
 	if !broken {
-		pa.brokenSince = time.Time{}
+		path.brokenSince = time.Time{}
 	}
 	p.routeBuffer = routes
-	p.setRoutes(pa, routes)
+	p.setRoutes(path, routes)
 }
 
-// obstacle returns the reason why a destination gets no route, or "". Among other things, it keeps an EndpointSlice from hijacking the
+// routeBlocker returns the reason why a destination gets no route, or "". Among other things, it keeps an EndpointSlice from hijacking the
 // address of another pod.
-func (p *Planner) obstacle(pa *path, d *destination) string {
+func (p *Planner) routeBlocker(path *podPath, d *destination) string {
 	if d.refused != "" {
 		return d.refused
 	}
-	if d.lender != nil && d.lender.runs(d.to.Addr()) {
+	if d.lender != nil && d.lender.hasReadyPod(d.to.Addr()) {
 		return "a pod on node " + d.lender.object.Name + " has the same address"
 	}
-	if holder := p.holders[d.to]; holder != nil && holder != pa {
+	if holder := p.holders[d.to]; holder != nil && holder != path {
 		return "another node has the same address"
 	}
-	if d.stray && len(p.holders)+len(p.leftovers) >= maxRoutes && p.holders[d.to] == nil && p.leftovers[d.to] == nil {
+	if d.outsideBlocks && len(p.holders)+len(p.leftovers) >= maxRoutes && p.holders[d.to] == nil && p.leftovers[d.to] == nil {
 		return "this host has too many routes to single pods"
 	}
 	return ""
 }
 
-// progress returns the error from installing a route, and whether the installation is still pending.
-func (p *Planner) progress(r Route) (failure string, waiting bool) {
+// installStatus returns the error from installing a route, and whether the installation is still pending.
+func (p *Planner) installStatus(r Route) (failure string, waiting bool) {
 	switch o := p.in.Observed.Routes[r.To]; {
 	case o.Route == r:
 		return o.Error, false
@@ -214,76 +214,76 @@ func (p *Planner) progress(r Route) (failure string, waiting bool) {
 const noVIPProcess = "the VIP process, which adds routes, does not answer (systemctl restart headgate-vip)"
 
 // repairing records that a route of the path is missing, and reports whether repairTime is still running.
-func (p *Planner) repairing(pa *path) bool {
-	if pa.brokenSince.IsZero() {
-		pa.brokenSince = p.in.Now
+func (p *Planner) repairing(path *podPath) bool {
+	if path.brokenSince.IsZero() {
+		path.brokenSince = p.in.Now
 	}
-	return p.before(pa.brokenSince.Add(repairTime))
+	return p.waitingUntil(path.brokenSince.Add(repairTime))
 }
 
-// probe checks the pods whose route is installed.
-func (p *Planner) probe(n *node, pa *path) State {
-	c := &pa.check
-	if !pa.brokenSince.IsZero() && p.repairing(pa) {
-		p.stop(c)
+// probePath checks the pods whose route is installed.
+func (p *Planner) probePath(n *node, path *podPath) State {
+	c := &path.check
+	if !path.brokenSince.IsZero() && p.repairing(path) {
+		p.stopCheck(c)
 		return Pending
 	}
 	if c.stale {
-		var uses []use
+		var endpoints []nodeEndpoint
 		// Until headgate's route has been tried, probe only addresses in the node's pod CIDRs. Any other address may be a server elsewhere,
 		// whose response would prove nothing.
 		inBlock := func(d destination) bool {
-			return !d.stray && slices.ContainsFunc(d.uses, func(u use) bool { return !u.draining })
+			return !d.outsideBlocks && slices.ContainsFunc(d.endpoints, func(u nodeEndpoint) bool { return !u.draining })
 		}
-		blocksOnly := !pa.own && pa.trials == 0 && p.canRoute(n, pa) && slices.ContainsFunc(pa.destinations, inBlock)
-		for _, d := range pa.destinations {
-			if d.blocker == "" && !d.waiting && (!blocksOnly || !d.stray) {
-				uses = append(uses, d.uses...)
+		blocksOnly := !path.useOwnRoutes && path.failedTrials == 0 && p.canRoute(n, path) && slices.ContainsFunc(path.destinations, inBlock)
+		for _, d := range path.destinations {
+			if d.blocker == "" && !d.waiting && (!blocksOnly || !d.outsideBlocks) {
+				endpoints = append(endpoints, d.endpoints...)
 			}
 		}
-		method := fmt.Sprintf("%s %t %s %s", pa.way, pa.given, pa.via.Via, pa.via.Tunnel.MAC)
-		p.setCandidates(c, ProbeKey{n.probeName, pa.family == ipv6, method}, uses)
+		method := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.via.Via, path.via.Tunnel.MAC)
+		p.setCandidates(c, ProbeKey{n.probeName, path.family == ipv6, method}, endpoints)
 	}
-	state := p.evaluate(c)
+	state := p.evaluateCheck(c)
 	// On the default route, resets alone are no proof of success, because a firewall may send them.
-	if state == Up && !c.connected && pa.way == WayDefault && !pa.hostWorked && (!c.udpOnly || p.canRoute(n, pa) && p.routeIsLikely(n, pa)) {
+	if state == Up && !c.connected && path.way == WayDefault && !path.hostWorked && (!c.udpOnly || p.canRoute(n, path) && p.routeIsLikely(n, path)) {
 		return Down
 	}
 	return state
 }
 
-// fail marks a path as down, and switches between the host's routes and headgate's routes if that may help.
-func (p *Planner) fail(n *node, pa *path) {
-	first := pa.state != Down
-	pa.state = Down
+// handleProbeFailure marks a path as down, and switches between the host's routes and headgate's routes if that may help.
+func (p *Planner) handleProbeFailure(n *node, path *podPath) {
+	first := path.state != Down
+	path.state = Down
 	switch {
-	case pa.check.searching() && !p.routeIsLikely(n, pa): // try the other pods first
-	case !pa.own && p.canRoute(n, pa) && !p.before(pa.nextTrial):
-		pa.own, p.unsettled = true, true
+	case path.check.searching() && !p.routeIsLikely(n, path): // try the other pods first
+	case !path.useOwnRoutes && p.canRoute(n, path) && !p.waitingUntil(path.nextTrial):
+		path.useOwnRoutes, p.unsettled = true, true
 		if first {
-			pa.state = Pending
+			path.state = Pending
 		}
-	case pa.routed() && !pa.ownWorked && (pa.way == WayVXLAN && !pa.rejects() || pa.hostWorked || p.evidence[n.hostRouteKey(pa)] == Up):
+	case path.hasOwnRoutes() && !path.ownWorked && (path.way == WayVXLAN && !path.rejects() || path.hostWorked || p.evidence[n.hostRouteKey(path)] == Up):
 		// The routes did not help, and would mask a recovery of the host's own route. They never carried a request, so remove them without
 		// draining.
-		routes := pa.routes
-		p.setRoutes(pa, nil)
+		routes := path.routes
+		p.setRoutes(path, nil)
 		for _, r := range routes {
 			delete(p.leftovers, r.To)
 		}
 		firstDelay := trialIntervals * p.in.Options.ProbeInterval
 		backoff := retry.Backoff{Initial: firstDelay, Max: firstDelay << maxDoublings}
-		pa.nextTrial = p.in.Now.Add(backoff.Delay(pa.trials))
-		pa.own = false
+		path.nextTrial = p.in.Now.Add(backoff.Delay(path.failedTrials))
+		path.useOwnRoutes = false
 		p.unsettled = true
-		pa.trials++
+		path.failedTrials++
 	}
 }
 
 // routeIsLikely reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
 // usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
-func (p *Planner) routeIsLikely(n *node, pa *path) bool {
-	return pa.way == WayDefault && n.sites[pa.family].route.direct() && !pa.hostWorked && p.evidence[n.hostRouteKey(pa)] != Up
+func (p *Planner) routeIsLikely(n *node, path *podPath) bool {
+	return path.way == WayDefault && n.sites[path.family].route.direct() && !path.hostWorked && p.evidence[n.hostRouteKey(path)] != Up
 }
 
 // hostRouteKey identifies one of the host's routes, as used for the pods of one cluster.
@@ -292,22 +292,22 @@ type hostRouteKey struct {
 	cluster string
 }
 
-func (n *node) hostRouteKey(pa *path) hostRouteKey {
-	return hostRouteKey{pa.hostRoute().To, n.cluster.name}
+func (n *node) hostRouteKey(path *podPath) hostRouteKey {
+	return hostRouteKey{path.hostRoute().To, n.cluster.name}
 }
 
 // gatherEvidence records for each of the host's routes whether it leads to pods: Up if it works for some node, and Down if only
 // headgate's routes work. The result is applied to nodes that have no pods to probe.
 func (p *Planner) gatherEvidence() map[hostRouteKey]State {
 	evidence := map[hostRouteKey]State{}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		for f := range families {
-			switch pa := n.open(f); {
-			case pa.state != Up:
-			case !pa.own:
-				evidence[n.hostRouteKey(pa)] = Up
-			case pa.ownWorked && evidence[n.hostRouteKey(pa)] == "":
-				evidence[n.hostRouteKey(pa)] = Down
+			switch path := n.managedPath(f); {
+			case path.state != Up:
+			case !path.useOwnRoutes:
+				evidence[n.hostRouteKey(path)] = Up
+			case path.ownWorked && evidence[n.hostRouteKey(path)] == "":
+				evidence[n.hostRouteKey(path)] = Down
 			}
 		}
 	}

@@ -30,7 +30,7 @@ type Options struct {
 // Input is everything that a plan depends on. The planner retains it, so the caller must not modify its contents afterwards.
 type Input struct {
 	Options  Options
-	Deny     *List
+	Deny     *DenyList
 	Snapshot *snapshot.Snapshot
 	Backends sorted.List[*Backend]
 	// Upstreams tell the planner which servers outside the clusters are in use.
@@ -74,13 +74,13 @@ type Planner struct {
 	last Plan
 
 	backends sorted.List[*Backend]
-	terms    map[string]*Terms // by backend ID
+	settings map[string]*BackendSettings // by backend ID
 	nodes    map[string]*node
-	sorted   []*node
+	nodeList []*node
 
 	hops   prefixMap[hop]   // the host's routing table without headgate's routes
 	blocks prefixMap[*node] // the owner of each pod CIDR
-	guard  *guard
+	guard  *routeGuard
 	routed []netip.Prefix // see Table.Routed
 
 	podNetworks map[string]PodNetwork // see Table.PodNetworks
@@ -91,24 +91,24 @@ type Planner struct {
 	otherNodes map[netip.Addr]bool
 
 	adopted   bool                       // the routes from before the daemon's start are known
-	holders   map[netip.Prefix]*path     // the path that owns each route
+	holders   map[netip.Prefix]*podPath  // the path that owns each route
 	leftovers map[netip.Prefix]*leftover // routes that are draining before their removal
 	desired   Desired
 	abandoned map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
 
-	evidence    map[hostRouteKey]State // whether each of the host's routes leads to pods
-	spares      []string               // nodes whose NodePorts serve as a fallback
-	sparePorts  [families][]use
-	frozen      string // if most nodes were lost at once, the reason for keeping their last good state
-	frozenSince time.Time
+	evidence     map[hostRouteKey]State // whether each of the host's routes leads to pods
+	spares       []string               // nodes whose NodePorts serve as a fallback
+	sparePorts   [families][]nodeEndpoint
+	freezeReason string // if most nodes were lost at once, the reason for keeping their last good state
+	frozenSince  time.Time
 
 	// The following fields are the working state of one call of Plan.
 	routesChanged, targetsChanged bool
 	unsettled                     bool // a step for one node may have changed something for another
 	round                         int
 	recheck                       []ProbeKey
-	next                          time.Time
-	spans                         []Span // reused buffer
+	nextPlanAt                    time.Time
+	spans                         []PrefixState // reused buffer
 	routeBuffer                   []Route
 }
 
@@ -116,7 +116,7 @@ type Planner struct {
 func NewPlanner() *Planner {
 	return &Planner{
 		in: Input{Snapshot: &snapshot.Snapshot{}}, last: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
-		terms: map[string]*Terms{}, holders: map[netip.Prefix]*path{}, leftovers: map[netip.Prefix]*leftover{},
+		settings: map[string]*BackendSettings{}, holders: map[netip.Prefix]*podPath{}, leftovers: map[netip.Prefix]*leftover{},
 	}
 }
 
@@ -125,43 +125,43 @@ const maxRounds = 8
 
 // Plan computes the next plan. It visits every node, but examines endpoints only on nodes where something has changed.
 func (p *Planner) Plan(in Input) Plan {
-	before := p.in
+	previous := p.in
 	p.in = in
 	p.recheck = nil
-	p.next = time.Time{}
-	if p.updateHomeServers(&before) || in.movedSince(&before) {
-		p.survey()
+	p.nextPlanAt = time.Time{}
+	if p.updateHomeServers(&previous) || in.topologyChanged(&previous) {
+		p.updateTopology()
 	}
-	p.takeBackends(in.Backends)
-	p.adopt()
-	for _, n := range p.sorted {
+	p.updateBackends(in.Backends)
+	p.adoptInstalledRoutes()
+	for _, n := range p.nodeList {
 		if n.stale {
-			p.place(n)
+			p.assignDestinations(n)
 		}
 	}
-	p.settle()
+	p.updateUntilStable()
 	p.desired.Abandoned = p.findAbandoned()
-	p.freeze()
-	p.sweep()
+	p.updateFreeze()
+	p.sweepLeftovers()
 	p.last = Plan{
-		Table: p.table(), Desired: p.desire(), Targets: p.targets(), Recheck: p.recheck,
-		Problems: p.problems(), Waiting: slices.ContainsFunc(p.sorted, (*node).waiting), Next: p.next,
+		Table: p.buildTable(), Desired: p.buildDesired(), Targets: p.probeTargets(), Recheck: p.recheck,
+		Problems: p.problems(), Waiting: slices.ContainsFunc(p.nodeList, (*node).waiting), Next: p.nextPlanAt,
 	}
 	p.routesChanged = false
 	p.targetsChanged = false
 	return p.last
 }
 
-func (in *Input) movedSince(old *Input) bool {
+func (in *Input) topologyChanged(old *Input) bool {
 	return in.Deny != old.Deny || !sameNodes(in.Snapshot, old.Snapshot) ||
 		!reflect.DeepEqual(in.Host, old.Host) || !reflect.DeepEqual(in.Options, old.Options)
 }
 
-// settle updates all nodes repeatedly until nothing changes, because one node's result can affect the others.
-func (p *Planner) settle() {
+// updateUntilStable updates all nodes repeatedly until nothing changes, because one node's result can affect the others.
+func (p *Planner) updateUntilStable() {
 	for p.round = range maxRounds {
 		p.unsettled = false
-		for _, n := range p.sorted {
+		for _, n := range p.nodeList {
 			p.updateNode(n)
 		}
 		before := p.evidence
@@ -172,50 +172,50 @@ func (p *Planner) settle() {
 	}
 }
 
-// before reports whether t is in the future. If so, it also schedules a new plan for t.
-func (p *Planner) before(t time.Time) bool {
+// waitingUntil reports whether t is in the future. If so, it also schedules a new plan for t.
+func (p *Planner) waitingUntil(t time.Time) bool {
 	if !p.in.Now.Before(t) {
 		return false
 	}
-	if p.next.IsZero() || t.Before(p.next) {
-		p.next = t
+	if p.nextPlanAt.IsZero() || t.Before(p.nextPlanAt) {
+		p.nextPlanAt = t
 	}
 	return true
 }
 
-func (p *Planner) table() *Table {
+func (p *Planner) buildTable() *Table {
 	old := p.last.Table
-	changed := len(old.Nodes) != len(p.sorted)
+	changed := len(old.Nodes) != len(p.nodeList)
 	up := false
 	down := false
-	for _, n := range p.sorted {
-		if s := p.toShow(n); s != n.shown && !s.equal(n.shown) {
-			n.shown = s
+	for _, n := range p.nodeList {
+		if s := p.stateToPublish(n); s != n.published && !s.equal(n.published) {
+			n.published = s
 			changed = true
 		}
-		if n.cluster.later {
+		if n.cluster.joinedLater {
 			continue
 		}
 		for i := range n.paths {
-			pa := &n.paths[i]
-			up, down = up || pa.state == Up && pa.check.active(), down || pa.state == Down && pa.check.active()
+			path := &n.paths[i]
+			up, down = up || path.state == Up && path.check.active(), down || path.state == Down && path.check.active()
 		}
 	}
 	next := &Table{Spares: p.spares, Blocked: down && !up, Routed: p.routed, PodNetworks: p.podNetworks}
-	if p.frozen != "" {
+	if p.freezeReason != "" {
 		next.Blocked = old.Blocked
 	}
-	if !changed && next.equalButNodes(old) {
+	if !changed && next.equalExceptNodes(old) {
 		return old
 	}
-	next.Nodes = make(map[string]*NodeState, len(p.sorted))
+	next.Nodes = make(map[string]*NodeState, len(p.nodeList))
 	for name, n := range p.nodes {
-		next.Nodes[name] = n.shown
+		next.Nodes[name] = n.published
 	}
 	return next
 }
 
-func (p *Planner) desire() *Desired {
+func (p *Planner) buildDesired() *Desired {
 	if !p.adopted {
 		return nil
 	}
@@ -223,22 +223,22 @@ func (p *Planner) desire() *Desired {
 	if p.routesChanged {
 		d.Routes = p.listRoutes()
 	}
-	d.Watch = p.watched()
-	d.Unreachable = p.unreachable()
-	d.LowerPriority = p.frozen
+	d.Watch = p.addressesToWatch()
+	d.Unreachable = p.unreachablePrefixes()
+	d.LowerPriority = p.freezeReason
 	return new(*d)
 }
 
-func (n *node) checks() [3 * families]*check {
-	return [...]*check{&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.ports[ipv4], &n.ports[ipv6]}
+func (n *node) checks() [3 * families]*probeCheck {
+	return [...]*probeCheck{&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.nodePortChecks[ipv4], &n.nodePortChecks[ipv6]}
 }
 
-func (p *Planner) targets() map[ProbeKey][]netip.AddrPort {
+func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {
 	if !p.targetsChanged {
 		return p.last.Targets
 	}
 	targets := make(map[ProbeKey][]netip.AddrPort, len(p.last.Targets))
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		for _, c := range n.checks() {
 			if c.active() {
 				targets[c.key] = c.targets
@@ -254,19 +254,19 @@ func (n *node) waiting() bool {
 			return true
 		}
 	}
-	waits := func(d destination) bool { return d.waiting && len(d.uses) > 0 }
-	return slices.ContainsFunc(n.open(ipv4).destinations, waits) || slices.ContainsFunc(n.open(ipv6).destinations, waits)
+	waits := func(d destination) bool { return d.waiting && len(d.endpoints) > 0 }
+	return slices.ContainsFunc(n.managedPath(ipv4).destinations, waits) || slices.ContainsFunc(n.managedPath(ipv6).destinations, waits)
 }
 
 func (p *Planner) problems() []Problem {
 	var problems []Problem
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		// Problems become Events in the home cluster, so skip the nodes of other clusters. They still appear in the report.
 		if n.cluster.qualifier != "" {
 			continue
 		}
 		problems = append(problems, n.problems...)
-		if n.dead && n.object.Ready && !p.held(n) {
+		if n.dead && n.object.Ready && !p.isHeldByFreeze(n) {
 			problems = append(problems, Problem{Node: n.object, Message: "the node is Ready, but does not answer ARP or neighbor solicitations " +
 				"of the edge host; its pods get no requests while others are left; check the node and its link"})
 		}

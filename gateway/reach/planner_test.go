@@ -37,9 +37,9 @@ func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
 	w.routerKnowsPods = true
 	w.expect("", allPods)
 	w.expectWay("n1", reach.WayDefault, "pods answer")
-	w.drops = pods
+	w.drops = podTraffic
 	w.expect("", allPods) // routes were tried, and did not help
-	w.drops, w.routerKnowsPods = nothing, false
+	w.drops, w.routerKnowsPods = noTraffic, false
 	w.wait(w.plan.Next.Sub(w.Now))
 	w.expect(allRoutes, allPods)
 }
@@ -57,10 +57,10 @@ func TestRoutesMadeByHand(t *testing.T) {
 	w.expect(allRoutes, allPods)
 }
 
-func TestRouteThenProbeThenPeer(t *testing.T) {
+func TestANewPodIsUsedOnlyAfterItsRouteAndProbe(t *testing.T) {
 	w := newWorld(t)
 	w.expect(allRoutes, allPods)
-	w.cluster.Nodes = append(w.cluster.Nodes, nodeNumber(4), nodeNumber(5))
+	w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(4), numberedNode(5))
 	w.addPod("n4", ip("10.244.4.2"))
 	w.replan()
 	w.expectNow(allRoutes, allPods)
@@ -72,7 +72,7 @@ func TestRouteThenProbeThenPeer(t *testing.T) {
 }
 
 // Node n3 is deleted. Its route stays while its pod is listed, then until the proxy has applied the change, and then for the drain time.
-func TestPeerThenDrainThenRoute(t *testing.T) {
+func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
 	w.cluster.Nodes = w.cluster.Nodes[:2]
@@ -80,7 +80,7 @@ func TestPeerThenDrainThenRoute(t *testing.T) {
 		w.wait(time.Hour)
 		w.expect(allRoutes, allPods)
 	}
-	w.dropPods("n3")
+	w.removePods("n3")
 	w.Applied = false
 	for range 3 {
 		w.wait(time.Hour)
@@ -149,7 +149,7 @@ func TestBlocksByCNI(t *testing.T) {
 		"Calico":    {func(w *world) { w.cluster.BlockAffinities = []*snapshot.BlockAffinity{{Node: "n3", CIDR: block[0]}} }, "7.0/26>13"},
 		"Calico v3": {func(w *world) { w.cluster.BlockAffinitiesV3 = []*snapshot.BlockAffinity{{Node: "n3", CIDR: block[0]}} }, "7.0/26>13"},
 		"Cilium": {func(w *world) {
-			w.cluster.CiliumNodes = []*snapshot.CiliumNode{{Meta: nodeNumber(3).Meta, PodCIDRs: block}}
+			w.cluster.CiliumNodes = []*snapshot.CiliumNode{{Meta: numberedNode(3).Meta, PodCIDRs: block}}
 		}, twoRoutes + " 7.0/26>13"},
 		"OVN":     {func(w *world) { w.cluster.Nodes[2].OVN = &snapshot.OVNNode{Subnets: block} }, twoRoutes + " 7.0/26>13"},
 		"unknown": {func(*world) {}, allRoutes + " 7.2/32>13"},
@@ -186,7 +186,7 @@ func TestABorrowedAddress(t *testing.T) {
 	w.replan()
 	w.expectNow(allRoutes, allPods)
 	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9")
-	w.dropPods("n2")
+	w.removePods("n2")
 	w.addPod("n3", ip("10.244.3.9"))
 	w.expect(allRoutes, "1.2 3.2 3.9")
 }
@@ -200,7 +200,7 @@ func TestAPodInTheHostNetworkProvesNothing(t *testing.T) {
 func TestABlockedPodNetwork(t *testing.T) {
 	w := newWorld(t)
 	w.settle()
-	w.drops = pods
+	w.drops = podTraffic
 	w.expect(allRoutes, allPods)
 	if c := w.choice(); !c.AllDown || len(c.Unreached) != 3 || len(w.plan.Desired.Unreachable) != 3 {
 		t.Errorf("without a NodePort: %+v, %+v", c, w.plan.Desired)
@@ -232,9 +232,9 @@ func TestNodePorts(t *testing.T) {
 	w.Options.Mode, w.web.Mode, w.web.NodePort = model.ReachNodePort, model.ReachNodePort, 30000
 	w.expect("", allNodePorts)
 	w.changeNode(1, func(n *snapshot.Node) { n.Excluded = true })
-	w.dropPods("n3")
+	w.removePods("n3")
 	w.expect("", "12:30000")
-	w.dropPods("n2")
+	w.removePods("n2")
 	w.expect("", "11:30000")
 	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.50.0.11") }
 	w.expect("", "12:30000 13:30000") // other nodes forward to the pod on n1
@@ -247,7 +247,7 @@ func TestNodePorts(t *testing.T) {
 // behindARouter returns a world in which the host is on another subnet than the nodes, and the cluster uses flannel's VXLAN.
 func behindARouter(t *testing.T) *world {
 	w := newWorld(t)
-	w.Host, w.web.NodePort = hostOn(60), 30000
+	w.Host, w.web.NodePort = hostOnSubnet(60), 30000
 	for i, n := range w.cluster.Nodes {
 		n.Flannel = &snapshot.FlannelNode{Backend: "vxlan", IPv4: snapshot.FlannelEnd{PublicIP: n.InternalIPs[0], VNI: 1, MAC: [6]byte{0xa2, 5: byte(i)}}}
 	}
@@ -256,10 +256,10 @@ func behindARouter(t *testing.T) *world {
 
 func TestVXLAN(t *testing.T) {
 	w := behindARouter(t)
-	w.drops = pods
+	w.drops = podTraffic
 	w.expect("", allNodePorts)
 	w.expectWay("n1", reach.WayNodePort, "rp_filter")
-	w.drops = nothing
+	w.drops = noTraffic
 	w.wait(30 * time.Second)
 	w.expect(allRoutes, allPods)
 	if r := w.plan.Desired.Routes[1]; r.Tunnel != (reach.Tunnel{VNI: 1, Port: 8472, MAC: "a2:00:00:00:00:01"}) || r.Source != ip("10.60.0.2") {
@@ -271,10 +271,10 @@ func TestVXLAN(t *testing.T) {
 
 func TestAnotherVXLANPortIsTriedAtOnce(t *testing.T) {
 	w := behindARouter(t)
-	w.drops = pods
+	w.drops = podTraffic
 	w.expect("", allNodePorts)
 	w.expectWay("n1", reach.WayNodePort, "4789 on Talos")
-	w.drops, w.Options.VXLANPort = nothing, 4789
+	w.drops, w.Options.VXLANPort = noTraffic, 4789
 	w.expect(allRoutes, allPods)
 }
 
@@ -292,11 +292,11 @@ func TestAPolicyThatRejects(t *testing.T) {
 				}
 			}
 			for range 2 { // from the start, and after the pods have answered
-				w.rejects = anything
+				w.rejects = allTraffic
 				expect(true, "a NetworkPolicy or a firewall rejects")
-				w.drops = anything // the nodes have reached their limit of ICMP errors
+				w.drops = allTraffic // the nodes have reached their limit of ICMP errors
 				expect(true, "a NetworkPolicy or a firewall rejects")
-				w.drops, w.rejects = nothing, nothing
+				w.drops, w.rejects = noTraffic, noTraffic
 				expect(false, "pods answer")
 			}
 		})
@@ -310,7 +310,7 @@ func TestDeathAndFreeze(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := world(t)
 			// Add a second namespace, because the failure of a single namespace could be its NetworkPolicy and causes no freeze.
-			w.others = []*reach.Backend{{Terms: reach.Terms{Upstream: "blog/web/80"}, Endpoints: w.web.Endpoints}}
+			w.others = []*reach.Backend{{BackendSettings: reach.BackendSettings{Upstream: "blog/web/80"}, Endpoints: w.web.Endpoints}}
 			expect := func(peers, frozen string) {
 				t.Helper()
 				if w.expect(allRoutes, peers); strings.SplitN(w.plan.Desired.LowerPriority, " ready", 2)[0] != frozen {
@@ -318,18 +318,18 @@ func TestDeathAndFreeze(t *testing.T) {
 				}
 			}
 			expect(allPods, "")
-			w.dead = []string{"n1"}
+			w.deadNodes = []string{"n1"}
 			expect("2.2 3.2", "")
-			w.dead = []string{"n1", "n2"}
+			w.deadNodes = []string{"n1", "n2"}
 			expect(allPods, "2 of 3")
-			w.dead = []string{"n1"}
+			w.deadNodes = []string{"n1"}
 			w.wait(time.Hour)
-			w.dead = []string{"n1", "n2", "n3"}
+			w.deadNodes = []string{"n1", "n2", "n3"}
 			expect("2.2 3.2", "3 of 3") // n1 died long before the others, so it stays excluded
-			w.dead = []string{"n1", "n2"}
+			w.deadNodes = []string{"n1", "n2"}
 			w.changeNode(1, func(n *snapshot.Node) { n.Ready = false })
 			expect("3.2", "")
-			w.dead = nil
+			w.deadNodes = nil
 			expect(allPods, "")
 		})
 	}
@@ -339,11 +339,11 @@ func TestALinkFlapKeepsRoutesAndPeers(t *testing.T) {
 	w := newWorld(t)
 	w.web.NodePort = 30000
 	w.settle()
-	w.Host = reach.Host{Networks: hostOn(50).Networks[:1]}
-	w.Host.Networks[0].Down, w.drops = true, pods
+	w.Host = reach.Host{Networks: hostOnSubnet(50).Networks[:1]}
+	w.Host.Networks[0].Down, w.drops = true, podTraffic
 	for i := range 10 {
 		if w.Now = w.Now.Add(time.Hour); i == 5 {
-			w.Host, w.drops = hostOn(50), nothing
+			w.Host, w.drops = hostOnSubnet(50), noTraffic
 		}
 		w.step()
 		w.expectNow(allRoutes, allPods)
@@ -359,9 +359,9 @@ func TestADualStackPodIsOnePeer(t *testing.T) {
 	w.expect(routes, "1.2")
 	w.web.PreferIPv6 = true
 	w.expect(routes, "[fd00:244:1::2]")
-	w.drops = func(a netip.AddrPort) bool { return pods(a) && a.Addr().Is6() }
+	w.drops = func(a netip.AddrPort) bool { return podTraffic(a) && a.Addr().Is6() }
 	w.expect(routes, "1.2")
-	w.drops = pods
+	w.drops = podTraffic
 	w.expect(routes, "[fd00:50::11]:30000")
 	w.cluster.Nodes = nil // then the host's routes decide
 	w.expect(routes, "1.2")
@@ -376,11 +376,11 @@ func TestRefusedBlocks(t *testing.T) {
 	} {
 		w := newWorld(t)
 		w.Options.PodCIDRs = []netip.Prefix{cidr("10.0.0.0/8")}
-		w.Deny = reach.New(reach.Config{
+		w.Deny = reach.NewDenyList(reach.Config{
 			VIPs: []netip.Addr{ip("10.1.0.1")}, APIServers: []netip.Addr{ip("10.2.0.1")}, Edge: []netip.Addr{ip("10.3.0.1")}, Deny: []netip.Prefix{cidr("10.4.4.0/24")},
 		})
 		w.cluster.Nodes[2].PodCIDRs = []netip.Prefix{netip.MustParsePrefix(block)}
-		w.dropPods("n3")
+		w.removePods("n3")
 		w.expect(twoRoutes, "1.2 2.2")
 		if p := w.plan.Problems; len(p) != 1 || !strings.Contains(p[0].Message, why) {
 			t.Errorf("%s: %+v, want %q", block, p, why)
@@ -414,11 +414,11 @@ func TestRandomHistories(t *testing.T) {
 				node := fmt.Sprint("n", 1+r.IntN(3))
 				events := []func(){
 					func() { w.addPod(node, ip("10.244.%d.%d", 1+r.IntN(4), 10+i)) },
-					func() { w.dropPods(node) },
-					func() { w.dead = append(w.dead[:r.IntN(len(w.dead)+1)], node) },
+					func() { w.removePods(node) },
+					func() { w.deadNodes = append(w.deadNodes[:r.IntN(len(w.deadNodes)+1)], node) },
 					func() { w.cluster.Nodes = nodes[r.IntN(4):] },
-					func() { w.drops = pods },
-					func() { w.drops, w.dead = nothing, nil },
+					func() { w.drops = podTraffic },
+					func() { w.drops, w.deadNodes = noTraffic, nil },
 					func() { w.web.NodePort, w.web.Mode = uint16(30000*r.IntN(2)), model.ReachModes()[r.IntN(3)] },
 					func() { w.Observed.Unavailable = []string{"", "gone"}[r.IntN(2)] },
 					func() { w.routerKnowsPods = !w.routerKnowsPods },
@@ -431,13 +431,13 @@ func TestRandomHistories(t *testing.T) {
 				}
 				w.planner.Report()
 			}
-			w.drops, w.dead, w.cluster.Nodes, w.Observed.Unavailable, w.web.Mode = nothing, nil, nodes, "", model.ReachAuto
+			w.drops, w.deadNodes, w.cluster.Nodes, w.Observed.Unavailable, w.web.Mode = noTraffic, nil, nodes, "", model.ReachAuto
 			for range 4 {
 				w.wait(time.Hour)
 			}
 			peers, report := w.choice().Peers, w.planner.Report()
 			bad := func(p reach.Peer) bool {
-				return !pods(p.Address) || p.State != reach.Up || !w.arrives(p.Node, p.Address)
+				return !podTraffic(p.Address) || p.State != reach.Up || !w.arrives(p.Node, p.Address)
 			}
 			if len(peers) != len(w.web.Endpoints) || slices.ContainsFunc(peers, bad) || len(report.Leftovers) > 0 || report.Frozen != "" {
 				t.Errorf("%+v\n%+v", peers, report)

@@ -23,8 +23,8 @@ func familyOf(a netip.Addr) family {
 
 func (f family) String() string { return [...]string{"IPv4", "IPv6"}[f] }
 
-// single returns the /32 or /128 prefix of an address.
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+// singleIPPrefix returns the /32 or /128 prefix of an address.
+func singleIPPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 func covers(outer, inner netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())

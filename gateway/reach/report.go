@@ -69,14 +69,14 @@ type Summary struct {
 
 // Summary describes the last plan.
 func (p *Planner) Summary() Summary {
-	s := Summary{Frozen: p.frozen, Ways: map[Way]int{}}
+	s := Summary{Frozen: p.freezeReason, Ways: map[Way]int{}}
 	p.EachWay(func(_, _ string, way Way, state State) {
 		if state == Down {
 			way = WayNone
 		}
 		s.Ways[way]++
 	})
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		if n.dead {
 			s.DeadNodes++
 		}
@@ -93,55 +93,55 @@ func (p *Planner) Summary() Summary {
 
 // EachWay calls visit for the probed nodes of a Report. It is cheaper than Report, because it builds no descriptions.
 func (p *Planner) EachWay(visit func(node, family string, way Way, state State)) {
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		for i := range n.paths {
-			if pa := &n.paths[i]; n.lists(pa) {
-				way, state := n.outcome(pa)
-				visit(n.object.Name, pa.family.String(), way, state)
+			if path := &n.paths[i]; n.isReported(path) {
+				way, state := n.effectiveWay(path)
+				visit(n.object.Name, path.family.String(), way, state)
 			}
 		}
 	}
 }
 
-// lists reports whether a path has a line in the report.
-func (n *node) lists(pa *path) bool {
-	f := pa.family
-	return len(pa.destinations) > 0 || !pa.given && len(n.given(f).destinations) == 0 && n.ports[f].active()
+// isReported reports whether a path has a line in the report.
+func (n *node) isReported(path *podPath) bool {
+	f := path.family
+	return len(path.destinations) > 0 || !path.hostRouted && len(n.hostRoutedPath(f).destinations) == 0 && n.nodePortChecks[f].active()
 }
 
-// outcome returns the method that requests really use, and its state. This is the NodePort if the path to the pods is down.
-func (n *node) outcome(pa *path) (Way, State) {
+// effectiveWay returns the method that requests really use, and its state. This is the NodePort if the path to the pods is down.
+func (n *node) effectiveWay(path *podPath) (Way, State) {
 	state := Down
-	for i := range pa.destinations {
-		if s := pa.stateOf(&pa.destinations[i]); s.rank() > state.rank() && !n.cut {
+	for i := range path.destinations {
+		if s := path.stateOf(&path.destinations[i]); s.rank() > state.rank() && !n.linkDown {
 			state = s
 		}
 	}
-	port := n.state.NodePorts[pa.family]
-	if len(pa.destinations) == 0 || state == Down && port != Down && n.ports[pa.family].active() {
+	port := n.state.NodePorts[path.family]
+	if len(path.destinations) == 0 || state == Down && port != Down && n.nodePortChecks[path.family].active() {
 		return WayNodePort, port
 	}
-	return cmp.Or(pa.way, WayNone), state
+	return cmp.Or(path.way, WayNone), state
 }
 
 // Report describes the last plan, without the Services; see Table.Describe.
 func (p *Planner) Report() Report {
-	r := Report{Mode: cmp.Or(p.in.Options.Mode, model.ReachAuto), Frozen: p.frozen, Nodes: []NodeReport{}}
+	r := Report{Mode: cmp.Or(p.in.Options.Mode, model.ReachAuto), Frozen: p.freezeReason, Nodes: []NodeReport{}}
 	for _, u := range p.in.Snapshot.Unread {
 		if kind, _ := snapshot.KindNamed(u.Kind); u.Cause != snapshot.NotInstalled && !kind.ForGateways() && !kind.Foreign() {
 			r.Notes = append(r.Notes, u.Message)
 		}
 	}
-	if len(p.sorted) == 0 {
+	if len(p.nodeList) == 0 {
 		r.Notes = append(r.Notes, "no Nodes are known: endpoints are used as they are, without routes and probes")
 	} else if why := p.in.Observed.Unavailable; why != "" {
 		r.Notes = append(r.Notes, "routes are not updated, and dead nodes are noticed late: "+why)
 	}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		listed := len(r.Nodes)
 		for i := range n.paths {
-			if n.lists(&n.paths[i]) {
-				r.Nodes = append(r.Nodes, p.describe(n, &n.paths[i]))
+			if n.isReported(&n.paths[i]) {
+				r.Nodes = append(r.Nodes, p.describePath(n, &n.paths[i]))
 			}
 		}
 		if len(r.Nodes) == listed {
@@ -177,65 +177,65 @@ func describeIdle(n *node) NodeReport {
 	return r
 }
 
-func (p *Planner) describe(n *node, pa *path) NodeReport {
-	s := &n.sites[pa.family]
+func (p *Planner) describePath(n *node, path *podPath) NodeReport {
+	s := &n.sites[path.family]
 	r := NodeReport{
-		Node: n.object.Name, Family: pa.family.String(), Address: s.address, Neighbour: p.in.Observed.Neighbours[s.neighbour],
-		Why: p.why(n, pa), BlocksFrom: n.blocksFrom, Probes: pa.check.result.Attempts, NodePortProbes: n.ports[pa.family].result.Attempts,
+		Node: n.object.Name, Family: path.family.String(), Address: s.address, Neighbour: p.in.Observed.Neighbours[s.neighbour],
+		Why: p.explainState(n, path), BlocksFrom: n.blocksFrom, Probes: path.check.result.Attempts, NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
 	}
-	r.Way, r.State = n.outcome(pa)
-	for _, d := range pa.destinations {
+	r.Way, r.State = n.effectiveWay(path)
+	for _, d := range path.destinations {
 		r.Pods = append(r.Pods, d.to)
-		if pa.routed() {
-			route := RouteState{Route: pa.via, Error: d.blocker}
+		if path.hasOwnRoutes() {
+			route := RouteState{Route: path.via, Error: d.blocker}
 			if route.Route.To = d.to; d.blocker == "" && !p.in.Observed.Installed(route.Route) {
 				route.Error = cmp.Or(p.in.Observed.Routes[d.to].Error, "it is being added")
 			}
 			r.Routes = append(r.Routes, route)
 		}
 	}
-	if n.ports[pa.family].active() && n.state.NodePorts[pa.family] == Down {
+	if n.nodePortChecks[path.family].active() && n.state.NodePorts[path.family] == Down {
 		r.Why += "; its NodePorts accept no connection"
 	}
-	switch pods, ports := &pa.check, &n.ports[pa.family]; {
-	case pods.rejected || pods.saw(ProbeRejected) || ports.rejected:
+	switch pods, ports := &path.check, &n.nodePortChecks[path.family]; {
+	case pods.rejected || pods.hadOutcome(ProbeRejected) || ports.rejected:
 		r.Why += "; a NetworkPolicy or a firewall rejects connections from this host"
-	case pods.saw(ProbeTimedOut) || ports.saw(ProbeTimedOut):
+	case pods.hadOutcome(ProbeTimedOut) || ports.hadOutcome(ProbeTimedOut):
 		r.Why += "; a time-out can mean that a NetworkPolicy or a firewall drops connections from this host"
 	}
 	return r
 }
 
-func (p *Planner) why(n *node, pa *path) string {
+func (p *Planner) explainState(n *node, path *podPath) string {
 	switch {
-	case n.cut:
+	case n.linkDown:
 		return "the link of this host to the node is down"
-	case n.dead || n.silent[pa.family]:
+	case n.dead || n.silent[path.family]:
 		return silentNode
 	case n.cluster.overlaps != "":
 		return n.cluster.whyNodePorts()
-	case len(pa.destinations) == 0:
+	case len(path.destinations) == 0:
 		return "only its NodePorts are needed"
 	}
-	through := pa.describeWay()
+	through := path.describeWay()
 	switch {
-	case pa.way == WayNone:
-		return "this host has no route to the pods; " + p.whyNoRoute(n, pa)
-	case !slices.ContainsFunc(pa.destinations, func(d destination) bool { return d.blocker == "" }):
-		return "no route is added: " + pa.destinations[0].blocker
-	case pa.state == Down && pa.routed():
+	case path.way == WayNone:
+		return "this host has no route to the pods; " + p.whyNoRoute(n, path)
+	case !slices.ContainsFunc(path.destinations, func(d destination) bool { return d.blocker == "" }):
+		return "no route is added: " + path.destinations[0].blocker
+	case path.state == Down && path.hasOwnRoutes():
 		return "pods do not answer through " + through
-	case pa.state == Down:
-		return "pods do not answer through " + through + "; " + p.whyNoRoute(n, pa)
-	case !pa.check.active():
+	case path.state == Down:
+		return "pods do not answer through " + through + "; " + p.whyNoRoute(n, path)
+	case !path.check.active():
 		return "there is no served pod to probe through " + through
-	case pa.state == Pending:
+	case path.state == Pending:
 		return "pods are being probed through " + through
 	}
 	return "pods answer through " + through
 }
 
-func (pa *path) describeWay() string {
+func (pa *podPath) describeWay() string {
 	switch h := pa.hostRoute(); {
 	case pa.way == WayRoute:
 		return "headgate's route to the node, which is on the link " + pa.via.Interface
@@ -250,16 +250,16 @@ func (pa *path) describeWay() string {
 	}
 }
 
-func (p *Planner) whyNoRoute(n *node, pa *path) string {
-	switch s := &n.sites[pa.family]; {
-	case pa.given:
-		return "headgate never overrides a route to the same destination: correct or remove that to " + pa.hostRoute().To.String()
+func (p *Planner) whyNoRoute(n *node, path *podPath) string {
+	switch s := &n.sites[path.family]; {
+	case path.hostRouted:
+		return "headgate never overrides a route to the same destination: correct or remove that to " + path.hostRoute().To.String()
 	case s.noRoute != "":
 		return "no route is added: " + s.noRoute
 	case p.in.Observed.Unavailable != "":
 		return noVIPProcess
-	case pa.trials == 0:
-		return "no route is added: " + pa.destinations[0].refused
+	case path.failedTrials == 0:
+		return "no route is added: " + path.destinations[0].refused
 	case s.route.direct():
 		return "a route through the node did not help"
 	}
@@ -337,6 +337,6 @@ func (r Report) Only(name string) Report {
 // CanRoute reports whether a pod has no route but the default one, and could get one through its node.
 func (p *Planner) CanRoute(node string, pod netip.Addr) bool {
 	n := p.nodes[node]
-	existing, _ := p.hops.find(single(pod))
-	return n != nil && existing.Bits() <= 0 && n.sites[familyOf(pod)].route.Via.IsValid() && p.guard.refuse(single(pod)) == ""
+	existing, _ := p.hops.find(singleIPPrefix(pod))
+	return n != nil && existing.Bits() <= 0 && n.sites[familyOf(pod)].route.Via.IsValid() && p.guard.refuse(singleIPPrefix(pod)) == ""
 }

@@ -84,20 +84,20 @@ type Source struct {
 // Source returns the source address that pods see. vip is ServicePath.Shared, and hostAddress is the address from which the host
 // itself connects to these pods. The second result is false if probing is impossible: for a source VIP outside the host's subnets, a
 // router decides which host gets the replies.
-func (s SNAT) Source(host Host, shared, own netip.Addr) (Source, bool) {
-	if !shared.IsValid() || s.Never {
-		return Source{Address: own}, true
+func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
+	if !vip.IsValid() || s.Never {
+		return Source{Address: hostAddress}, true
 	}
-	at := slices.IndexFunc(host.Networks, func(n Network) bool { return n.Prefix.Contains(shared) })
+	at := slices.IndexFunc(host.Networks, func(n Network) bool { return n.Prefix.Contains(vip) })
 	if at < 0 {
-		return Source{Address: own}, !s.Always && !s.BGP
+		return Source{Address: hostAddress}, !s.Always && !s.BGP
 	}
 	link := host.Networks[at].Interface
-	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool { return n.Interface == link && n.Prefix.Contains(own) })
+	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool { return n.Interface == link && n.Prefix.Contains(hostAddress) })
 	if leadsToPods || s.Always {
-		return Source{Address: shared, Interface: link}, true
+		return Source{Address: vip, Interface: link}, true
 	}
-	return Source{Address: own}, true
+	return Source{Address: hostAddress}, true
 }
 
 // ProbesByTCP reports whether TCP probes are meaningful for a backend. A NetworkPolicy for a UDP Service need not allow TCP.

@@ -8,30 +8,30 @@ import (
 
 // A probe must use the source address that pods see for real traffic: either the virtual IP (VIP) or the host's own address, depending
 // on the SNAT setting and on the VIP's subnet.
-func TestTheSourceOfAProbeIsThatOfTheTraffic(t *testing.T) {
-	host := hostOn(50)
+func TestProbesUseTheSameSourceAsTraffic(t *testing.T) {
+	host := hostOnSubnet(50)
 	host.Networks = append(host.Networks, reach.Network{Prefix: cidr("203.0.113.0/24"), Interface: "eth1", Source: ip("203.0.113.2")})
 	// The host's address, and three VIPs: on the nodes' subnet, on another connected subnet, and on no connected subnet.
-	const own, onLAN, public, routed = "10.50.0.2", "10.50.0.150", "203.0.113.9", "198.51.100.1"
+	const hostIP, onLAN, public, routed = "10.50.0.2", "10.50.0.150", "203.0.113.9", "198.51.100.1"
 	for _, test := range []struct {
-		snat         reach.SNAT
-		shared, want string // want is "" if no probe is possible
+		snat      reach.SNAT
+		vip, want string // want is "" if no probe is possible
 	}{
 		{reach.SNAT{}, onLAN, onLAN},
-		{reach.SNAT{}, public, own},
-		{reach.SNAT{}, routed, own},
-		{reach.SNAT{Never: true}, onLAN, own},
+		{reach.SNAT{}, public, hostIP},
+		{reach.SNAT{}, routed, hostIP},
+		{reach.SNAT{Never: true}, onLAN, hostIP},
 		{reach.SNAT{Always: true}, public, public},
 		{reach.SNAT{Always: true}, routed, ""},
 		{reach.SNAT{BGP: true}, routed, ""},
-		{reach.SNAT{BGP: true, Never: true}, routed, own},
+		{reach.SNAT{BGP: true, Never: true}, routed, hostIP},
 	} {
 		got := ""
-		if source, known := test.snat.Source(host, ip("%s", test.shared), ip(own)); known {
+		if source, known := test.snat.Source(host, ip("%s", test.vip), ip(hostIP)); known {
 			got = source.Address.String()
 		}
 		if got != test.want {
-			t.Errorf("%+v, %s: got %q, want %q", test.snat, test.shared, got, test.want)
+			t.Errorf("%+v, %s: got %q, want %q", test.snat, test.vip, got, test.want)
 		}
 	}
 }
@@ -41,7 +41,7 @@ func TestTheSourceOfAProbeIsThatOfTheTraffic(t *testing.T) {
 func TestOneNamespaceCannotFreezeTheHost(t *testing.T) {
 	w := behindARouter(t)
 	w.expect(allRoutes, allPods)
-	w.drops = anything
+	w.drops = allTraffic
 	w.settle()
 	if !w.choice().AllDown || w.planner.Frozen() {
 		t.Errorf("all pods are down: %t, frozen: %t", w.choice().AllDown, w.planner.Frozen())

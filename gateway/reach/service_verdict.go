@@ -55,8 +55,8 @@ const (
 	controlEvery = 20
 )
 
-// ServiceJudge turns the rounds of one ServicePath into a verdict. The zero value has seen no round.
-type ServiceJudge struct {
+// ServiceMonitor turns the rounds of one ServicePath into a verdict. The zero value has seen no round.
+type ServiceMonitor struct {
 	// Verdict has no State before the first result.
 	Verdict ServiceVerdict
 
@@ -69,67 +69,67 @@ type ServiceJudge struct {
 }
 
 // Suspicious reports whether the last round failed, so that the next one should follow soon.
-func (j *ServiceJudge) Suspicious() bool { return j.failures > 0 }
+func (j *ServiceMonitor) Suspicious() bool { return j.failures > 0 }
 
 // WantsControl reports whether the next round should probe the control port even if the Service answers.
-func (j *ServiceJudge) WantsControl() bool { return j.untilControl == 0 }
+func (j *ServiceMonitor) WantsControl() bool { return j.untilControl == 0 }
 
-// Count updates the verdict with the result of a round.
-func (j *ServiceJudge) Count(path ServicePath, r ServiceRound) {
-	if j.Verdict.Source != r.Source.Address {
-		*j = ServiceJudge{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, Shared: path.Shared, Source: r.Source.Address}}
+// RecordRound updates the verdict with the result of a round.
+func (j *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
+	if j.Verdict.Source != round.Source.Address {
+		*j = ServiceMonitor{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, Shared: path.Shared, Source: round.Source.Address}}
 	}
-	controlAnswered := slices.ContainsFunc(r.Controls, Outcome.Answered)
-	rejected := slices.Contains(r.Outcomes, ProbeRejected)
+	controlAnswered := slices.ContainsFunc(round.Controls, Outcome.Answered)
+	rejected := slices.Contains(round.Outcomes, ProbeRejected)
 	switch {
-	case slices.Contains(r.Outcomes, ProbeConnected):
-		j.pass(ServiceOpen, r)
-	case slices.Contains(r.Outcomes, ProbeRefused):
-		j.pass(ServiceRefusing, r)
+	case slices.Contains(round.Outcomes, ProbeConnected):
+		j.recordSuccess(ServiceOpen, round)
+	case slices.Contains(round.Outcomes, ProbeRefused):
+		j.recordSuccess(ServiceRefusing, round)
 	case controlAnswered && !rejected && !j.rejected:
-		j.pass(ServiceFull, r)
-	case rejected || slices.Contains(r.Outcomes, ProbeTimedOut):
+		j.recordSuccess(ServiceFull, round)
+	case rejected || slices.Contains(round.Outcomes, ProbeTimedOut):
 		j.rejected = j.rejected || rejected
-		j.fail(path, r)
+		j.recordFailure(path, round)
 	default: // the pods are gone or have no route, which the probes of their nodes report
-		*j = ServiceJudge{}
+		*j = ServiceMonitor{}
 	}
 }
 
-func (j *ServiceJudge) pass(state ServiceState, r ServiceRound) {
+func (j *ServiceMonitor) recordSuccess(state ServiceState, round ServiceRound) {
 	j.Verdict.State = state
 	j.Verdict.Advice = ""
 	j.failures = 0
 	j.rejected = false
 	j.untilControl = max(j.untilControl-1, 0)
-	if len(r.Controls) > 0 {
-		j.controlClosed = !slices.ContainsFunc(r.Controls, Outcome.Answered)
+	if len(round.Controls) > 0 {
+		j.controlClosed = !slices.ContainsFunc(round.Controls, Outcome.Answered)
 		j.untilControl = controlEvery
 	}
 }
 
-func (j *ServiceJudge) fail(path ServicePath, r ServiceRound) {
+func (j *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	j.untilControl = 0 // the fixed NetworkPolicy may allow other ports, so recheck the control port
 	j.failures++
 	if j.failures < confirmRounds {
 		return
 	}
 	b := path.Backend
-	from := r.Source.Address.String() + " (an edge host)"
-	if r.Source.Interface != "" {
-		from = r.Source.Address.String() + " (the load balancer's address, which the pods see as the source)"
+	from := round.Source.Address.String() + " (an edge host)"
+	if round.Source.Interface != "" {
+		from = round.Source.Address.String() + " (the load balancer's address, which the pods see as the source)"
 	}
 	rule := fmt.Sprintf("add this ingress rule to a NetworkPolicy that selects the pods in namespace %s: %s",
-		b.Service.Namespace, admittingRule(r.Source.Address, b))
-	const either = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
+		b.Service.Namespace, admittingRule(round.Source.Address, b))
+	const possibleCauses = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
 	j.Verdict.State = ServiceSilent
-	switch viaNodePort := r.Sample[0].Way == WayNodePort; {
+	switch viaNodePort := round.Sample[0].Way == WayNodePort; {
 	case viaNodePort && !b.Local: // kube-proxy replaces the source address
 		j.Verdict.Advice = fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
-			b.NodePort, either, b.Service.Namespace)
+			b.NodePort, possibleCauses, b.Service.Namespace)
 	case viaNodePort || j.controlClosed && !j.rejected:
-		j.Verdict.Advice = fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, either, rule)
+		j.Verdict.Advice = fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)
 	default:
 		j.Verdict.State = ServiceBlocked
 		j.Verdict.Advice = fmt.Sprintf("a NetworkPolicy or a firewall blocks connections from %s; %s", from, rule)
@@ -147,5 +147,5 @@ func admittingRule(source netip.Addr, b *Backend) string {
 	for _, number := range slices.Compact(numbers) {
 		ports = append(ports, fmt.Sprintf("{port: %d}", number))
 	}
-	return fmt.Sprintf(`{from: [{ipBlock: {cidr: "%s"}}], ports: [%s]}`, single(source), strings.Join(ports, ", "))
+	return fmt.Sprintf(`{from: [{ipBlock: {cidr: "%s"}}], ports: [%s]}`, singleIPPrefix(source), strings.Join(ports, ", "))
 }

@@ -50,24 +50,24 @@ type site struct {
 	neighbour netip.Addr
 }
 
-// survey finds the addresses and blocks of all nodes. It runs when a node, a block, the host or the options have changed.
-func (p *Planner) survey() {
+// updateTopology finds the addresses and blocks of all nodes. It runs when a node, a block, the host or the options have changed.
+func (p *Planner) updateTopology() {
 	p.hops, p.blocks = hopsOf(p.in.Host), prefixMap[*node]{}
 	clusters := clustersOf(p.in.Snapshot)
-	p.listNodes(clusters)
+	p.syncNodes(clusters)
 	for _, c := range clusters {
-		p.surveyCluster(c)
+		p.readClusterNodes(c)
 	}
 	p.separateClusters(clusters)
 	p.home = clusters[max(0, slices.IndexFunc(clusters, (*cluster).isHome))]
 	p.dropNodesInHomeBlocks()
-	p.noteOtherNodes()
+	p.updateOtherNodes()
 	for _, c := range clusters {
 		c.objects = nil // otherwise the nodes would keep an old snapshot in memory
 	}
-	p.guard = p.newGuard()
+	p.guard = p.newRouteGuard()
 	p.assignBlocks()
-	p.notePodNetworks()
+	p.recordPodNetworks()
 	p.routed = nil
 	for to, h := range p.hops.values {
 		if _, owner := p.blocks.find(to); h.usable() && owner == nil {
@@ -79,56 +79,56 @@ func (p *Planner) survey() {
 	p.targetsChanged = true
 }
 
-// surveyCluster finds the addresses of the nodes of one cluster, and the blocks that they claim.
-func (p *Planner) surveyCluster(c *cluster) {
+// readClusterNodes finds the addresses of the nodes of one cluster, and the blocks that they claim.
+func (p *Planner) readClusterNodes(c *cluster) {
 	calico := c.objects.CalicoBlocks()
 	cilium := map[string]snapshot.CiliumNode{}
 	for _, object := range c.objects.CiliumNodes {
 		cilium[object.Name] = *object
 	}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		if n.cluster != c {
 			continue
 		}
 		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/")
-		switch o := n.object; {
+		switch object := n.object; {
 		case len(cilium[name].PodCIDRs) > 0:
 			n.blocks = cilium[name].PodCIDRs
 			n.blocksFrom = "CiliumNode"
 		case len(calico) > 0: // Calico's own IPAM ignores spec.podCIDRs, also on a node that has no block yet
 			n.blocks = calico[name]
 			n.blocksFrom = "BlockAffinity"
-		case o.OVN != nil && len(o.OVN.Subnets) > 0:
-			n.blocks = o.OVN.Subnets
+		case object.OVN != nil && len(object.OVN.Subnets) > 0:
+			n.blocks = object.OVN.Subnets
 			n.blocksFrom = "k8s.ovn.org/node-subnets"
 		default:
-			n.blocks = o.PodCIDRs
+			n.blocks = object.PodCIDRs
 			n.blocksFrom = "spec.podCIDRs"
 		}
 		n.stale = true
 		n.problems = nil
 		before := n.sites
-		p.locate(n, cilium[name].InternalIPs)
+		p.pickNodeAddresses(n, cilium[name].InternalIPs)
 		for f := range families {
 			if n.sites[f].route != before[f].route { // try a changed route at once, for example after a change of reach.vxlanPort
-				n.open(f).nextTrial = time.Time{}
+				n.managedPath(f).nextTrial = time.Time{}
 			}
 		}
 	}
 }
 
-// locate picks the addresses of a node. A node without a usable address is ignored: its endpoints are used without routes or probes.
-func (p *Planner) locate(n *node, ofCNI []netip.Addr) {
-	o := n.object
+// pickNodeAddresses picks the addresses of a node. A node without a usable address is ignored: its endpoints are used without routes or probes.
+func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
+	object := n.object
 	switch {
-	case o.Flannel != nil:
-		ofCNI = []netip.Addr{o.Flannel.IPv4.PublicIP, o.Flannel.IPv6.PublicIP}
-	case o.Calico != nil:
-		ofCNI = o.Calico.Addresses
-	case o.OVN != nil:
-		ofCNI = o.OVN.Addresses
+	case object.Flannel != nil:
+		cniAddresses = []netip.Addr{object.Flannel.IPv4.PublicIP, object.Flannel.IPv6.PublicIP}
+	case object.Calico != nil:
+		cniAddresses = object.Calico.Addresses
+	case object.OVN != nil:
+		cniAddresses = object.OVN.Addresses
 	}
-	n.addresses = slices.DeleteFunc(slices.Concat(o.InternalIPs, ofCNI, o.ExternalIPs), func(a netip.Addr) bool { return !a.IsValid() })
+	n.addresses = slices.DeleteFunc(slices.Concat(object.InternalIPs, cniAddresses, object.ExternalIPs), func(a netip.Addr) bool { return !a.IsValid() })
 	n.sites = [families]site{}
 	n.ignored = "the node has no address"
 	var usable []netip.Addr
@@ -140,7 +140,7 @@ func (p *Planner) locate(n *node, ofCNI []netip.Addr) {
 			return
 		case why != Allowed:
 			refused = fmt.Sprintf("its address %s is %s", a, why)
-		case slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= shortest(b) }):
+		case slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) }):
 			n.ignored = fmt.Sprintf("its address %s lies in its own pod block", a)
 		default:
 			usable = append(usable, a)
@@ -149,22 +149,22 @@ func (p *Planner) locate(n *node, ofCNI []netip.Addr) {
 	if len(usable) > 0 {
 		n.ignored = ""
 		for f := range families {
-			n.sites[f] = p.siteOf(o, f, usable)
+			n.sites[f] = p.siteOf(object, f, usable)
 		}
 	} else if refused != "" {
 		n.ignored = refused
-		n.refuse("status.addresses", "no route leads through this node, and its NodePorts are not used: "+refused+
+		n.addRefusal("status.addresses", "no route leads through this node, and its NodePorts are not used: "+refused+
 			"; correct the address, or allow it with upstreams.allow")
 	}
 }
 
-func (p *Planner) siteOf(o *snapshot.Node, f family, addresses []netip.Addr) site {
+func (p *Planner) siteOf(object *snapshot.Node, f family, addresses []netip.Addr) site {
 	var s site
 	for _, a := range addresses {
 		if familyOf(a) != f {
 			continue
 		}
-		_, h := p.hops.find(single(a))
+		_, h := p.hops.find(singleIPPrefix(a))
 		// kube-proxy may accept NodePorts on the first address only, while any address will do as a next hop.
 		if !s.hop.usable() {
 			s.address = a
@@ -184,23 +184,23 @@ func (p *Planner) siteOf(o *snapshot.Node, f family, addresses []netip.Addr) sit
 	case !s.hop.usable():
 		s.noRoute = "this host has no route to the node"
 	case !s.neighbour.IsValid():
-		s.route, s.noRoute = p.tunnelTo(o, f, addresses)
+		s.route, s.noRoute = p.tunnelTo(object, f, addresses)
 	}
 	return s
 }
 
 // tunnelTo returns a VXLAN route to a node behind a router, or the reason why there is none. Only flannel is supported: Calico drops
 // packets from unknown tunnel endpoints, and Cilium interprets the VNI as a security identity.
-func (p *Planner) tunnelTo(o *snapshot.Node, f family, allowed []netip.Addr) (Route, string) {
+func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr) (Route, string) {
 	const remote = "the node is behind a router"
-	if o.Flannel == nil || o.Flannel.Backend != "vxlan" {
+	if object.Flannel == nil || object.Flannel.Backend != "vxlan" {
 		return Route{}, remote
 	}
 	if !p.in.Options.VXLAN {
 		return Route{}, remote + ", and reach.vxlan is off"
 	}
-	end := [...]snapshot.FlannelEnd{o.Flannel.IPv4, o.Flannel.IPv6}[f]
-	_, h := p.hops.find(single(end.PublicIP))
+	end := [...]snapshot.FlannelEnd{object.Flannel.IPv4, object.Flannel.IPv6}[f]
+	_, h := p.hops.find(singleIPPrefix(end.PublicIP))
 	if end.VNI == 0 || !slices.Contains(allowed, end.PublicIP) || !h.usable() || !h.Source.IsValid() {
 		return Route{}, remote + ", and flannel names no usable tunnel end"
 	}
@@ -212,7 +212,7 @@ func (p *Planner) tunnelTo(o *snapshot.Node, f family, allowed []netip.Addr) (Ro
 // blocks. With some CNIs, such a network spans the blocks of all nodes.
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
-	for _, n := range p.sorted {
+	for _, n := range p.nodeList {
 		for _, block := range n.blocks {
 			if _, h := p.hops.find(block); n.ignored != "" && h.connected && block.Contains(h.Source) {
 				networks[h.To] = true
@@ -225,7 +225,7 @@ func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 // assignBlocks validates the blocks of all nodes, oldest node first. A block inside an older node's block is refused, because it would
 // hijack that node's traffic.
 func (p *Planner) assignBlocks() {
-	byAge := slices.Clone(p.sorted)
+	byAge := slices.Clone(p.nodeList)
 	slices.SortStableFunc(byAge, func(a, b *node) int { return a.object.Created.Compare(b.object.Created) })
 	podNetworks := p.connectedPodNetworks()
 	for _, n := range byAge {
@@ -245,7 +245,7 @@ func (p *Planner) assignBlocks() {
 				n.blocks = append(n.blocks, block)
 				p.blocks.add(block, n)
 			case p.in.Options.Routes && (h.To != block || h.connected || block.Bits() == 0):
-				n.refuse("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block", block, n.blocksFrom, why))
+				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block", block, n.blocksFrom, why))
 			}
 		}
 	}

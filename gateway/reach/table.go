@@ -45,14 +45,14 @@ type NodeState struct {
 	// Unproven is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
 	Unproven bool `json:"unproven,omitempty"`
 	// Pods is sorted with the longest prefixes first. An endpoint outside all of them is used without a probe.
-	Pods []Span `json:"pods,omitempty"`
+	Pods []PrefixState `json:"pods,omitempty"`
 	// Addresses and NodePorts are by family, IPv4 first.
 	Addresses [families]netip.Addr `json:"addresses"`
 	NodePorts [families]State      `json:"nodePorts"`
 }
 
-// Span is the state of a block of pod addresses, or of a single one.
-type Span struct {
+// PrefixState is the state of a block of pod addresses, or of a single one.
+type PrefixState struct {
 	To    netip.Prefix `json:"to"`
 	Way   Way          `json:"way"`
 	State State        `json:"state"`
@@ -91,7 +91,7 @@ func (s *NodeState) find(a netip.Addr) (Way, State) {
 	return WayDirect, Up
 }
 
-func (t *Table) equalButNodes(o *Table) bool {
+func (t *Table) equalExceptNodes(o *Table) bool {
 	return t.Blocked == o.Blocked && slices.Equal(t.Spares, o.Spares) && slices.Equal(t.Routed, o.Routed) &&
 		maps.EqualFunc(t.PodNetworks, o.PodNetworks, PodNetwork.equal)
 }
@@ -109,11 +109,11 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 			}
 		}
 	}
-	blocked := t.Blocked != old.Blocked
-	routed := !slices.Equal(t.Routed, old.Routed)
-	spares := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changed[name] })
+	blockedChanged := t.Blocked != old.Blocked
+	routesChanged := !slices.Equal(t.Routed, old.Routed)
+	sparesChanged := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changed[name] })
 	return func(b *Backend) bool {
-		return (blocked || spares) && b.allowsNodePort() || routed && b.hasIPv6() ||
+		return (blockedChanged || sparesChanged) && b.allowsNodePort() || routesChanged && b.hasIPv6() ||
 			slices.ContainsFunc(b.Endpoints, func(e Endpoint) bool { return changed[e.Node] })
 	}
 }

@@ -16,7 +16,7 @@ const closedPort = 81
 
 // addService adds another tenant's Service, with endpoints on closedPort.
 func (w *world) addService(namespace, node string, addresses ...netip.Addr) *reach.Backend {
-	b := &reach.Backend{Terms: reach.Terms{Upstream: model.UpstreamID(fmt.Sprintf("%s/s%d/80", namespace, len(w.others)))}}
+	b := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: model.UpstreamID(fmt.Sprintf("%s/s%d/80", namespace, len(w.others)))}}
 	for _, a := range addresses {
 		b.Endpoints = append(b.Endpoints, reach.Endpoint{Address: netip.AddrPortFrom(a, closedPort), Node: node})
 	}
@@ -24,10 +24,10 @@ func (w *world) addService(namespace, node string, addresses ...netip.Addr) *rea
 	return b
 }
 
-// closeNamespaces adds 30 Services on n1, spread over count namespaces, that a NetworkPolicy blocks. Their addresses sort before n1's
+// addBlockedNamespaces adds 30 Services on n1, spread over count namespaces, that a NetworkPolicy blocks. Their addresses sort before n1's
 // only reachable pod, so they are probed first.
-func (w *world) closeNamespaces(count int) {
-	w.dropPods("n1")
+func (w *world) addBlockedNamespaces(count int) {
+	w.removePods("n1")
 	w.addPod("n1", ip("10.244.1.200"))
 	for i := range 30 {
 		w.addService(fmt.Sprint("closed", i%count), "n1", ip("10.244.1.%d", 10+i))
@@ -35,7 +35,7 @@ func (w *world) closeNamespaces(count int) {
 	w.drops = func(a netip.AddrPort) bool { return a.Port() == closedPort }
 }
 
-func TestClosedNamespacesCostOnlyThemselves(t *testing.T) {
+func TestBlockedNamespacesDoNotAffectOthers(t *testing.T) {
 	const peers = "1.200 2.2 3.2"
 	for name, world := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
 		for _, closed := range []int{1, 10} {
@@ -43,7 +43,7 @@ func TestClosedNamespacesCostOnlyThemselves(t *testing.T) {
 				t.Run(fmt.Sprintf("%s, %d closed, routes %q", name, closed, routes), func(t *testing.T) {
 					w := world(t)
 					w.routerKnowsPods = routes == ""
-					w.closeNamespaces(closed)
+					w.addBlockedNamespaces(closed)
 					w.expect(routes, peers)
 					w.restart()
 					for range 10 {
@@ -57,7 +57,7 @@ func TestClosedNamespacesCostOnlyThemselves(t *testing.T) {
 	}
 }
 
-func TestASliceWrittenByHandTakesNoAddressFromANode(t *testing.T) {
+func TestAManualEndpointSliceCannotHijackAPodAddress(t *testing.T) {
 	w := newWorld(t)
 	w.addPod("n2", ip("10.244.3.9")) // a real pod on n2 with an address from n3's CIDR
 	b := w.addService("other", "n1", ip("10.244.3.9"), ip("10.244.3.10"))
@@ -67,8 +67,8 @@ func TestASliceWrittenByHandTakesNoAddressFromANode(t *testing.T) {
 
 func TestAServerElsewhereDoesNotProveTheDefaultRoute(t *testing.T) {
 	w := newWorld(t)
-	w.outside = ip("192.0.2.1")
-	w.addService("other", "n1", w.outside)
+	w.externalServer = ip("192.0.2.1")
+	w.addService("other", "n1", w.externalServer)
 	w.expect(allRoutes, allPods)
 }
 
@@ -83,7 +83,7 @@ func TestEndpointsCauseABoundedNumberOfRoutes(t *testing.T) {
 	}
 	w.restart()
 	w.addService("other", "n1", next)
-	w.cluster.Nodes = append(w.cluster.Nodes, nodeNumber(4))
+	w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(4))
 	w.Host.Defaults = nil
 	w.replan()
 	if added := len(w.plan.Desired.Routes) - len(w.Observed.Routes); added != 1 || w.plan.Desired.Routes[3].To != cidr("10.244.4.0/24") {

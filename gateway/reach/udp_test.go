@@ -5,16 +5,16 @@ import "testing"
 // Probes use TCP, so the port of a UDP Service responds with resets. The planner must accept these as proof of reachability. expect
 // compares the routes that the planner adds and the endpoints that it chooses, in a simulated cluster.
 func TestServicesWithOnlyUDP(t *testing.T) {
-	udp := func(lan int) *world {
+	newUDPWorld := func(subnet int) *world {
 		w := newWorld(t)
-		w.web.UDP, w.web.NodePort, w.Host = true, 30000, hostOn(lan)
+		w.web.UDP, w.web.NodePort, w.Host = true, 30000, hostOnSubnet(subnet)
 		return w
 	}
 	// The host is on the nodes' subnet, 10.50.0.0/16, so it adds routes to the pods.
-	udp(50).expect(allRoutes, allPods)
+	newUDPWorld(50).expect(allRoutes, allPods)
 	// On another subnet, it falls back to NodePorts, unless the router leads to the pods.
-	udp(60).expect("", allNodePorts)
-	w := udp(60)
+	newUDPWorld(60).expect("", allNodePorts)
+	w := newUDPWorld(60)
 	w.routerKnowsPods = true
 	w.expect("", allPods)
 }

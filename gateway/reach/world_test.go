@@ -35,47 +35,47 @@ type world struct {
 	others  []*reach.Backend
 	// routerKnowsPods makes pods reachable by the default route. deadNodes lists node names. drops selects the packets that a firewall drops.
 	routerKnowsPods bool
-	dead            []string
+	deadNodes       []string
 	drops           func(netip.AddrPort) bool
 	// rejects selects the packets that a NetworkPolicy rejects with an ICMP error.
 	rejects func(netip.AddrPort) bool
 	// noARP lists addresses that do not respond to ARP or NDP. externalServer is reachable by the default route.
-	mute    []netip.Addr
-	outside netip.Addr
+	noARP          []netip.Addr
+	externalServer netip.Addr
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, planner: reach.NewPlanner(), drops: nothing, rejects: nothing, web: reach.Backend{Terms: reach.Terms{Upstream: "shop/web/80"}}}
+	w := &world{t: t, planner: reach.NewPlanner(), drops: noTraffic, rejects: noTraffic, web: reach.Backend{BackendSettings: reach.BackendSettings{Upstream: "shop/web/80"}}}
 	w.Input = reach.Input{
 		Options: reach.Options{Routes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, Drain: time.Minute},
-		Deny:    reach.New(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOn(50), Applied: true, Now: time.Unix(1e9, 0),
+		Deny:    reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50), Applied: true, Now: time.Unix(1e9, 0),
 	}
 	for i := 1; i <= 3; i++ {
-		w.cluster.Nodes = append(w.cluster.Nodes, nodeNumber(i))
+		w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(i))
 		w.addPod(fmt.Sprint("n", i), ip("10.244.%d.2", i))
 	}
 	return w
 }
 
 // The following functions are packet filters for world.drops and world.rejects.
-func nothing(netip.AddrPort) bool  { return false }
-func anything(netip.AddrPort) bool { return true }
-func pods(a netip.AddrPort) bool   { return a.Port() == 80 }
+func noTraffic(netip.AddrPort) bool    { return false }
+func allTraffic(netip.AddrPort) bool   { return true }
+func podTraffic(a netip.AddrPort) bool { return a.Port() == 80 }
 
-// hostOn returns a host in 10.<subnet>.0.0/16. The nodes are in subnet 50.
-func hostOn(lan int) reach.Host {
-	source := ip("10.%d.0.2", lan)
+// hostOnSubnet returns a host in 10.<subnet>.0.0/16. The nodes are in subnet 50.
+func hostOnSubnet(subnet int) reach.Host {
+	source := ip("10.%d.0.2", subnet)
 	return reach.Host{
 		Networks: []reach.Network{
-			{Prefix: cidr("10.%d.0.0/16", lan), Interface: "eth0", Source: source},
-			{Prefix: cidr("fd00:%d::/64", lan), Interface: "eth0", Source: ip("fd00:%d::2", lan)},
+			{Prefix: cidr("10.%d.0.0/16", subnet), Interface: "eth0", Source: source},
+			{Prefix: cidr("fd00:%d::/64", subnet), Interface: "eth0", Source: ip("fd00:%d::2", subnet)},
 		},
-		Defaults:  []reach.ForeignRoute{{To: cidr("0.0.0.0/0"), Via: ip("10.%d.0.1", lan), Interface: "eth0", Source: source}},
+		Defaults:  []reach.ForeignRoute{{To: cidr("0.0.0.0/0"), Via: ip("10.%d.0.1", subnet), Interface: "eth0", Source: source}},
 		Addresses: []netip.Addr{source}, Resolvers: []netip.Addr{ip("10.53.0.53")},
 	}
 }
 
-func nodeNumber(i int) *snapshot.Node {
+func numberedNode(i int) *snapshot.Node {
 	return &snapshot.Node{
 		Meta: snapshot.Meta{Key: snapshot.Key{Name: fmt.Sprint("n", i)}}, Ready: true,
 		InternalIPs: []netip.Addr{ip("10.50.0.1%d", i), ip("fd00:50::1%d", i)}, PodCIDRs: []netip.Prefix{cidr("10.244.%d.0/24", i)},
@@ -94,14 +94,14 @@ func (w *world) addPod(node string, addresses ...netip.Addr) {
 	slices.SortFunc(w.web.Endpoints, reach.Endpoint.Compare)
 }
 
-func (w *world) dropPods(node string) {
+func (w *world) removePods(node string) {
 	w.web.Endpoints = slices.DeleteFunc(w.web.Endpoints, func(e reach.Endpoint) bool { return e.Node == node })
 }
 
 func (w *world) replan() {
 	w.Snapshot = new(w.cluster)
 	w.Snapshot.Nodes = slices.Clone(w.cluster.Nodes)
-	w.Backends = sorted.Of(&reach.Backend{Terms: w.web.Terms, Endpoints: slices.Clone(w.web.Endpoints)})
+	w.Backends = sorted.Of(&reach.Backend{BackendSettings: w.web.BackendSettings, Endpoints: slices.Clone(w.web.Endpoints)})
 	w.Backends = w.Backends.With(w.others...)
 	w.plan = w.planner.Plan(w.Input)
 }
@@ -133,7 +133,7 @@ func (w *world) step() {
 			w.t.Fatalf("a destination has two routes: %v", d.Routes)
 		}
 		for _, a := range d.Watch {
-			if w.Observed.Neighbours[a] = reach.NeighbourAlive; slices.Contains(w.dead, w.nodeAt(a)) || slices.Contains(w.mute, a) {
+			if w.Observed.Neighbours[a] = reach.NeighbourAlive; slices.Contains(w.deadNodes, w.nodeAt(a)) || slices.Contains(w.noARP, a) {
 				w.Observed.Neighbours[a] = reach.NeighbourDead
 			}
 		}
@@ -167,13 +167,13 @@ func (w *world) arrives(node string, to netip.AddrPort) bool {
 	for _, s := range w.Observed.Routes {
 		routes = append(routes, reach.ForeignRoute{To: s.Route.To, Via: s.Route.Via})
 	}
-	bits, arrives := 0, w.routerKnowsPods || to.Addr() == w.outside || w.nodeAt(to.Addr()) == node
+	bits, arrives := 0, w.routerKnowsPods || to.Addr() == w.externalServer || w.nodeAt(to.Addr()) == node
 	for _, r := range routes {
 		if r.To.Contains(to.Addr()) && r.To.Bits() > bits {
 			bits, arrives = r.To.Bits(), w.nodeAt(r.Via) == node
 		}
 	}
-	return arrives && !w.drops(to) && !slices.Contains(w.dead, node)
+	return arrives && !w.drops(to) && !slices.Contains(w.deadNodes, node)
 }
 
 // settle runs enough steps for any change to complete, and fails if the plan is still changing.
@@ -202,7 +202,7 @@ func (w *world) routes() string {
 	for _, to := range slices.SortedFunc(maps.Keys(w.Observed.Routes), netip.Prefix.Compare) {
 		list = append(list, fmt.Sprintf("%s>%s", to, w.Observed.Routes[to].Route.Via))
 	}
-	return short(list)
+	return abbreviate(list)
 }
 
 func (w *world) choice() reach.Choice { return w.plan.Table.Choose(&w.web) }
@@ -213,10 +213,10 @@ func (w *world) peers() string {
 	for _, p := range w.choice().Peers {
 		list = append(list, strings.TrimSuffix(fmt.Sprintf("%s*%d", p.Address, p.Weight), "*1"))
 	}
-	return short(list)
+	return abbreviate(list)
 }
 
-func short(list []string) string {
+func abbreviate(list []string) string {
 	return strings.NewReplacer("10.244.", "", "10.50.0.", "", ":80", "").Replace(strings.Join(list, " "))
 }
 

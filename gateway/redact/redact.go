@@ -21,14 +21,14 @@ type Hider func(secret string) string
 func Blank(string) string { return Mark }
 
 var (
-	digest     = regexp.MustCompile(`\[redacted [0-9a-f]{32}\]`)
-	onlyHidden = regexp.MustCompile(`^\[redacted( [0-9a-f]{32})?\]$`)
+	digestPattern   = regexp.MustCompile(`\[redacted [0-9a-f]{32}\]`)
+	alreadyRedacted = regexp.MustCompile(`^\[redacted( [0-9a-f]{32})?\]$`)
 )
 
 // Digest is a Hider that replaces a secret with its hash, so that processes can compare their values. It leaves an already redacted
 // value unchanged. A short secret can be guessed from its hash, so pass any output for users through WithoutDigests.
 func Digest(secret string) string {
-	if onlyHidden.MatchString(secret) {
+	if alreadyRedacted.MatchString(secret) {
 		return secret
 	}
 	sum := sha256.Sum256([]byte(secret))
@@ -36,7 +36,7 @@ func Digest(secret string) string {
 }
 
 // WithoutDigests replaces each Digest in a text by Mark.
-func WithoutDigests(text string) string { return digest.ReplaceAllLiteralString(text, Mark) }
+func WithoutDigests(text string) string { return digestPattern.ReplaceAllLiteralString(text, Mark) }
 
 var (
 	// harmlessName matches the headers, query parameters and FastCGI parameters that hold no credentials.
@@ -56,7 +56,7 @@ var (
 	// The two empty groups mark the position where the parameters begin.
 	pathEnd = regexp.MustCompile(`#()|%3[Ff]()[\w.-]+=`)
 	// pathRegex matches regular expressions that are clearly for a URL path: after any flags and anchors comes "/", and there is no "=".
-	ofPath = regexp.MustCompile(`^(\(\?[a-z-]+\)|\(\?:|[(^\\])*/[^=]*$`)
+	pathRegex = regexp.MustCompile(`^(\(\?[a-z-]+\)|\(\?:|[(^\\])*/[^=]*$`)
 )
 
 // Value redacts the value of a header or parameter, unless its name or the value itself is known to be harmless.
@@ -84,8 +84,8 @@ func (hide Hider) URL(text string) string {
 			text = m[1] + hide(m[2]) + text[len(m[0])-1:]
 		}
 	}
-	if at := pathEnd.FindStringSubmatchIndex(text); at != nil {
-		start := max(at[2], at[4]) // The group that did not match has the index -1.
+	if indexes := pathEnd.FindStringSubmatchIndex(text); indexes != nil {
+		start := max(indexes[2], indexes[4]) // The group that did not match has the index -1.
 		text = text[:start] + hide.parameters(text[start:])
 	}
 	if !hasQuery {
@@ -114,13 +114,13 @@ func (hide Hider) Conditions(c *model.Conditions) *model.Conditions {
 	if c == nil {
 		return nil
 	}
-	shown := func(all []model.ValueMatch) (out []model.ValueMatch) {
+	redactValues := func(all []model.ValueMatch) (out []model.ValueMatch) {
 		for _, v := range all {
 			out = append(out, model.ValueMatch{Name: v.Name, Type: v.Type, Value: hide.Value(v.Name, v.Value)})
 		}
 		return out
 	}
-	return &model.Conditions{Method: c.Method, Headers: shown(c.Headers), Query: shown(c.Query)}
+	return &model.Conditions{Method: c.Method, Headers: redactValues(c.Headers), Query: redactValues(c.Query)}
 }
 
 // URL replaces the secrets in a URL with Mark. See Hider.URL.
@@ -128,17 +128,17 @@ func URL(text string) string { return Hider(Blank).URL(text) }
 
 // Pattern redacts a regular expression, unless it is for a URL path. Any other pattern might contain a token to match against.
 func Pattern(pattern string) string {
-	if ofPath.MatchString(pattern) {
+	if pathRegex.MatchString(pattern) {
 		return pattern
 	}
 	return Mark
 }
 
 // RegexError removes the quoted pattern from a PCRE error message if Pattern would redact that pattern.
-func Verdict(pattern, verdict string) string {
-	if ofPath.MatchString(pattern) {
-		return verdict
+func RegexError(pattern, message string) string {
+	if pathRegex.MatchString(pattern) {
+		return message
 	}
-	verdict, _, _ = strings.Cut(verdict, ` in "`)
-	return verdict
+	message, _, _ = strings.Cut(message, ` in "`)
+	return message
 }

@@ -20,7 +20,7 @@ func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 		{hide.Value("Authorization", "Bearer ${cookie_a}"), Mark},
 		{Pattern(`(?i)^/shop/(.*)`), `(?i)^/shop/(.*)`},
 		{Pattern(`^/shop\?key=k`), Mark},
-		{Verdict("k(", `pcre_compile() failed: missing ) in "k("`), "pcre_compile() failed: missing )"},
+		{RegexError("k(", `pcre_compile() failed: missing ) in "k("`), "pcre_compile() failed: missing )"},
 		{WithoutDigests("a " + Digest("k")), "a " + Mark},
 		{Digest(Digest("k")), Digest("k")},
 	} {

@@ -35,25 +35,25 @@ func (c Check) String() string {
 }
 
 // Checks lists a route's access checks: first the check of the client IP, and then the filters that restrict access, in their order.
-func Checks(r *model.Route) (checks []Check) {
-	if r.Clients != "" {
-		checks = append(checks, Check{Name: SourceRange, Kind: r.Source.Kind, Object: SourceName(r)})
+func Checks(route *model.Route) (checks []Check) {
+	if route.Clients != "" {
+		checks = append(checks, Check{Name: SourceRange, Kind: route.Source.Kind, Object: SourceName(route)})
 	}
 	for _, kind := range all.Kinds() {
-		at := slices.IndexFunc(r.Filters, func(f model.Filter) bool { return f.Kind() == kind.Name() })
-		if at < 0 || kind.Access == filter.Open {
+		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == kind.Name() })
+		if i < 0 || kind.Access == filter.Open {
 			continue
 		}
-		if rules, is := r.Filters[at].(snippet.Filter); is && !rules.Restricts {
+		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.Restricts {
 			continue
 		}
 		// A filter can combine several policies, and has one origin for each of them.
-		origins := filter.Origins(r.Filters[at])
+		origins := filter.Origins(route.Filters[i])
 		for _, o := range origins {
 			checks = append(checks, Check{Name: cmp.Or(kind.Policy.Name, kind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions()})
 		}
 		if len(origins) == 0 && kind.Policy.Name == "" {
-			checks = append(checks, Check{Name: kind.Name(), Kind: r.Source.Kind, Object: SourceName(r)})
+			checks = append(checks, Check{Name: kind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
 		}
 	}
 	return checks
@@ -87,18 +87,18 @@ func (p CheckedPath) String() string {
 // CheckedPaths lists the paths of the routes for which wanted returns true. A path that is identical on several listeners appears once.
 func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths []CheckedPath) {
 	seen := map[[3]string]bool{}
-	written := map[string][]Check{}
-	for _, h := range built.Model.Hosts {
-		for _, r := range h.Routes {
-			if !wanted(r) {
+	checksByPolicy := map[string][]Check{}
+	for _, host := range built.Model.Hosts {
+		for _, route := range host.Routes {
+			if !wanted(route) {
 				continue
 			}
 			p := CheckedPath{
-				Kind: r.Source.Kind, Object: SourceName(r), Checks: append([]Check{}, Checks(r)...), Closed: r.Unavailable,
-				Path: strings.TrimSpace(cmp.Or(string(h.Name), "*") + cmp.Or(r.Match.Path.Value, "/") + " " + redact.Hider(redact.Blank).Conditions(r.Match.When).String()),
+				Kind: route.Source.Kind, Object: SourceName(route), Checks: append([]Check{}, Checks(route)...), Closed: route.Unavailable,
+				Path: strings.TrimSpace(cmp.Or(string(host.Name), "*") + cmp.Or(route.Match.Path.Value, "/") + " " + redact.Hider(redact.Blank).Conditions(route.Match.When).String()),
 			}
 			if p.Closed != "" {
-				p.Checks = writtenChecks(built.Policies, r.Policies, written)
+				p.Checks = declaredChecks(built.Policies, route.Policies, checksByPolicy)
 			}
 			if key := [3]string{p.Kind, p.Object, p.String()}; !seen[key] {
 				seen[key] = true
@@ -110,28 +110,28 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 }
 
 // declaredChecks lists the checks that the named policies declare, in the order of names. cache holds the result for each policy.
-func writtenChecks(policies []*edgepolicy.Status, names []string, known map[string][]Check) []Check {
+func declaredChecks(policies []*edgepolicy.Status, names []string, cache map[string][]Check) []Check {
 	checks := []Check{}
 	for _, name := range names {
-		if _, found := known[name]; !found {
-			known[name] = checksOfPolicy(policies, name)
+		if _, found := cache[name]; !found {
+			cache[name] = checksOfPolicy(policies, name)
 		}
-		checks = append(checks, known[name]...)
+		checks = append(checks, cache[name]...)
 	}
 	return checks
 }
 
 // checksOfPolicy lists the checks in the newest version of a policy, even if that version is not in effect.
 func checksOfPolicy(policies []*edgepolicy.Status, name string) (checks []Check) {
-	at := slices.IndexFunc(policies, func(s *edgepolicy.Status) bool { return s.Object.String() == name })
-	if at < 0 {
+	i := slices.IndexFunc(policies, func(s *edgepolicy.Status) bool { return s.Object.String() == name })
+	if i < 0 {
 		return nil
 	}
-	p := edgepolicy.Read(policies[at].Object, all.Kinds())
-	for _, b := range p.Blocks {
-		if b.Check {
-			except := filter.Origin{Except: p.Exceptions}.Exceptions()
-			checks = append(checks, Check{Name: b.Name, Kind: snapshot.KindEdgePolicy, Object: name, Except: except})
+	policy := edgepolicy.Read(policies[i].Object, all.Kinds())
+	for _, block := range policy.Blocks {
+		if block.Check {
+			except := filter.Origin{Except: policy.Exceptions}.Exceptions()
+			checks = append(checks, Check{Name: block.Name, Kind: snapshot.KindEdgePolicy, Object: name, Except: except})
 		}
 	}
 	return checks

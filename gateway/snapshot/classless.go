@@ -13,10 +13,10 @@ import (
 const ClasslessAnnotation = "headgate.io/served-without-class"
 
 const (
-	// maxClassless limits the size of the list, because Kubernetes allows only 256 KiB of annotations per object.
-	maxClassless = 200 << 10
-	// leaseSilence is how long after its last renewal the holder of the Lease still counts as running. Upgrading all hosts takes less time.
-	leaseSilence = time.Hour
+	// maxClasslessBytes limits the size of the list, because Kubernetes allows only 256 KiB of annotations per object.
+	maxClasslessBytes = 200 << 10
+	// maxLeaseAge is how long after its last renewal the holder of the Lease still counts as running. Upgrading all hosts takes less time.
+	maxLeaseAge = time.Hour
 )
 
 // Classless is the shared record of the served Ingresses that name no class, so that all edge hosts serve the same ones.
@@ -30,14 +30,14 @@ type Classless struct {
 
 // FromLease reads the record from the Lease. The result is never nil.
 func FromLease(in *coordinationv1.Lease, now time.Time) *Classless {
-	text, noted := in.Annotations[ClasslessAnnotation]
-	if !noted {
+	text, annotated := in.Annotations[ClasslessAnnotation]
+	if !annotated {
 		renewed := in.Spec.RenewTime
-		return &Classless{All: renewed != nil && now.Sub(renewed.Time) < leaseSilence}
+		return &Classless{All: renewed != nil && now.Sub(renewed.Time) < maxLeaseAge}
 	}
 	c := &Classless{}
 	for name := range strings.FieldsSeq(text) {
-		if namespace, name, whole := strings.Cut(name, "/"); whole {
+		if namespace, name, ok := strings.Cut(name, "/"); ok {
 			c.Served = append(c.Served, Key{Namespace: namespace, Name: name})
 		}
 	}
@@ -46,11 +46,11 @@ func FromLease(in *coordinationv1.Lease, now time.Time) *Classless {
 }
 
 // ClasslessText returns the value of ClasslessAnnotation for sorted keys, and the number of keys that did not fit.
-func ClasslessText(keys []Key) (text string, left int) {
+func ClasslessText(keys []Key) (text string, omitted int) {
 	var b strings.Builder
 	for i, key := range keys {
 		name := key.String()
-		if b.Len()+1+len(name) > maxClassless {
+		if b.Len()+1+len(name) > maxClasslessBytes {
 			return b.String(), len(keys) - i
 		}
 		if i > 0 {

@@ -12,7 +12,7 @@ import (
 
 // The gateway hosts record in an annotation of their Lease which Ingresses without a class they serve. A recently renewed Lease
 // without that annotation belongs to an older release, which serves all of them. The last case has a malformed annotation.
-func TestWhatALeaseSaysOfIngressesWithoutAClass(t *testing.T) {
+func TestFromLease(t *testing.T) {
 	now := time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 	web, api := Key{"shop", "web"}, Key{"shop", "api"}
 	for name, c := range map[string]struct {
@@ -46,18 +46,18 @@ func TestWhatALeaseSaysOfIngressesWithoutAClass(t *testing.T) {
 }
 
 // Only the full list of 20,000 keys exceeds the size limit of the annotation.
-func TestClasslessTextIsReadAgain(t *testing.T) {
+func TestClasslessTextRoundTrip(t *testing.T) {
 	var keys []Key
 	for i := range 20_000 {
 		keys = append(keys, Key{"namespace", fmt.Sprintf("ingress-%05d", i)})
 	}
 	for _, n := range []int{0, 1, 2, len(keys)} {
-		text, left := ClasslessText(keys[:n])
-		if len(text) > maxClassless || (left > 0) != (n == len(keys)) {
-			t.Errorf("%d keys: %d bytes, %d left", n, len(text), left)
+		text, omitted := ClasslessText(keys[:n])
+		if len(text) > maxClasslessBytes || (omitted > 0) != (n == len(keys)) {
+			t.Errorf("%d keys: %d bytes, %d left", n, len(text), omitted)
 		}
 		got := FromLease(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{ClasslessAnnotation: text}}}, time.Time{})
-		if !slices.Equal(got.Served, keys[:n-left]) {
+		if !slices.Equal(got.Served, keys[:n-omitted]) {
 			t.Errorf("%d keys: %d are read again", n, len(got.Served))
 		}
 	}

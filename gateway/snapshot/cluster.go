@@ -41,7 +41,7 @@ func (c *Cluster) Covers(namespace string) bool {
 
 // ShareIn returns the cluster's share of the Services of a namespace.
 func (c *Cluster) ShareIn(namespace string) Share {
-	if share, shifted := c.NamespaceShares[namespace]; shifted {
+	if share, overridden := c.NamespaceShares[namespace]; overridden {
 		return share
 	}
 	return c.Share

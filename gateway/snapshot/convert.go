@@ -23,8 +23,8 @@ const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 // ServicePrefix is the prefix of the Service annotations that are kept.
 const ServicePrefix = "headgate.io/"
 
-// defaultClientIP is the API server's default for sessionAffinityConfig.clientIP.timeoutSeconds.
-const defaultClientIP = 10800 * time.Second
+// defaultAffinityTimeout is the API server's default for sessionAffinityConfig.clientIP.timeoutSeconds.
+const defaultAffinityTimeout = 10800 * time.Second
 
 // FromIngress makes the trimmed copy of an Ingress.
 func FromIngress(in *networkingv1.Ingress) *Ingress {
@@ -92,9 +92,9 @@ func FromEndpointSlice(in *discoveryv1.EndpointSlice) *EndpointSlice {
 	for i := range in.Ports {
 		p := &in.Ports[i]
 		out.Ports = append(out.Ports, EndpointPort{
-			Name:     intern(value(p.Name)),
-			Number:   portNumber(value(p.Port)),
-			Protocol: fromProtocol(value(p.Protocol)),
+			Name:     intern(valueOrZero(p.Name)),
+			Number:   portNumber(valueOrZero(p.Port)),
+			Protocol: fromProtocol(valueOrZero(p.Protocol)),
 		})
 	}
 	if len(in.Endpoints) > 0 {
@@ -246,11 +246,11 @@ func fromSessionAffinity(in *corev1.ServiceSpec) time.Duration {
 	}
 	const day = 86400
 	if c := in.SessionAffinityConfig; c != nil && c.ClientIP != nil {
-		if s := value(c.ClientIP.TimeoutSeconds); s > 0 && s <= day {
+		if s := valueOrZero(c.ClientIP.TimeoutSeconds); s > 0 && s <= day {
 			return time.Duration(s) * time.Second
 		}
 	}
-	return defaultClientIP
+	return defaultAffinityTimeout
 }
 
 // serviceAnnotations returns the annotations that start with ServicePrefix.
@@ -275,7 +275,7 @@ func fromServicePort(in *corev1.ServicePort) ServicePort {
 		TargetName:   intern(in.TargetPort.StrVal),
 		Protocol:     fromProtocol(in.Protocol),
 		NodePort:     portNumber(in.NodePort),
-		AppProtocol:  intern(value(in.AppProtocol)),
+		AppProtocol:  intern(valueOrZero(in.AppProtocol)),
 	}
 }
 
@@ -284,9 +284,9 @@ func fromEndpoint(in *discoveryv1.Endpoint) Endpoint {
 		Addresses:   endpointAddresses(in.Addresses),
 		Ready:       in.Conditions.Ready == nil || *in.Conditions.Ready,
 		Serving:     in.Conditions.Serving == nil || *in.Conditions.Serving,
-		Terminating: value(in.Conditions.Terminating),
-		Node:        intern(value(in.NodeName)),
-		Zone:        intern(value(in.Zone)),
+		Terminating: valueOrZero(in.Conditions.Terminating),
+		Node:        intern(valueOrZero(in.NodeName)),
+		Zone:        intern(valueOrZero(in.Zone)),
 		Pod:         podName(in.TargetRef),
 	}
 }
@@ -337,7 +337,7 @@ func portNumber(n int32) uint16 {
 	return uint16(n)
 }
 
-func value[T any](p *T) T {
+func valueOrZero[T any](p *T) T {
 	if p == nil {
 		var zero T
 		return zero

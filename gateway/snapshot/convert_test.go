@@ -18,7 +18,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-func read[T any](t *testing.T, text string) *T {
+func parseYAML[T any](t *testing.T, text string) *T {
 	t.Helper()
 	object := new(T)
 	if err := yaml.UnmarshalStrict([]byte(text), object); err != nil {
@@ -28,7 +28,7 @@ func read[T any](t *testing.T, text string) *T {
 }
 
 func TestFromIngress(t *testing.T) {
-	src := read[networkingv1.Ingress](t, `
+	src := parseYAML[networkingv1.Ingress](t, `
 metadata:
   namespace: ns
   name: i
@@ -78,7 +78,7 @@ status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ports: [{port: 80, protocol: T
 }
 
 func TestFromIngressClass(t *testing.T) {
-	got := snapshot.FromIngressClass(read[networkingv1.IngressClass](t, `
+	got := snapshot.FromIngressClass(parseYAML[networkingv1.IngressClass](t, `
 metadata: {name: c, annotations: {ingressclass.kubernetes.io/is-default-class: "true"}}
 spec: {controller: headgate.io/ingress}
 `))
@@ -123,7 +123,7 @@ func TestFromService(t *testing.T) {
 		},
 	} {
 		want.Key = snapshot.Key{Name: "s"}
-		got := snapshot.FromService(read[corev1.Service](t, text))
+		got := snapshot.FromService(parseYAML[corev1.Service](t, text))
 		if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", text, diff)
 		}
@@ -131,7 +131,7 @@ func TestFromService(t *testing.T) {
 }
 
 func TestFromEndpointSlice(t *testing.T) {
-	got := snapshot.FromEndpointSlice(read[discoveryv1.EndpointSlice](t, `
+	got := snapshot.FromEndpointSlice(parseYAML[discoveryv1.EndpointSlice](t, `
 metadata: {namespace: ns, name: s-1, labels: {kubernetes.io/service-name: s,
     endpointslice.kubernetes.io/managed-by: endpointslice-controller.k8s.io}}
 addressType: IPv4

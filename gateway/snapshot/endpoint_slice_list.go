@@ -17,7 +17,7 @@ type endpointSliceList struct {
 
 func newEndpointSliceList() List {
 	var list endpointSliceList
-	list.convert = sliceOfAddresses
+	list.convert = convertEndpointSlice
 	return list
 }
 

@@ -38,17 +38,17 @@ func traefikFilters() []PolicyKind {
 // harmless ones. Rewrites and redirects count, because they decide which paths of a backend are reachable. Setting request headers
 // counts, because a backend may trust them.
 func middlewareRestricts(spec map[string]any) bool {
-	const tuning = "buffering circuitBreaker compress contentType errors grpcWeb headers inFlightReq rateLimit retry"
+	const harmless = "buffering circuitBreaker compress contentType errors grpcWeb headers inFlightReq rateLimit retry"
 	headers, _ := spec["headers"].(map[string]any)
-	return hasMoreThan(tuning)(spec) || mentions("allowedhosts customrequestheaders")(headers)
+	return hasFieldsOtherThan(harmless)(spec) || mentions("allowedhosts customrequestheaders")(headers)
 }
 
 func kongFilters() []PolicyKind {
 	const apiVersion = "configuration.konghq.com/v1"
-	tuning := strings.Fields("correlation-id cors file-log http-log opentelemetry prometheus proxy-cache rate-limiting response-transformer")
+	harmless := strings.Fields("correlation-id cors file-log http-log opentelemetry prometheus proxy-cache rate-limiting response-transformer")
 	restricts := func(spec map[string]any) bool {
 		plugin, _ := spec["plugin"].(string)
-		return !slices.Contains(tuning, plugin)
+		return !slices.Contains(harmless, plugin)
 	}
 	return []PolicyKind{
 		{APIVersion: apiVersion, Kind: KindKongPlugin, Resource: "kongplugins", restricts: restricts},
@@ -90,7 +90,7 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Restricts: k.restricts(rules), Digest: k.digest(rules)}
 	if k.Kind == KindMiddleware {
 		out.Members = decodeLeniently[struct{ Middlewares []Key }](rules["chain"]).Middlewares
-		out.AdmitsAll = !hasMoreThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")(rules)
+		out.AdmitsAll = !hasFieldsOtherThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")(rules)
 	}
 	if k.Kind == KindIngressRoute {
 		out.Routers = readRouters(rules, meta.Annotations)

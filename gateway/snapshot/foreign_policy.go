@@ -78,8 +78,8 @@ func ForeignKind(apiVersion, name string) (Kind, bool) {
 	kinds := slices.DeleteFunc(foreignKinds(), func(k Kind) bool {
 		labels := strings.Split(k.Group, ".")
 		// The second to last label of a group names the project, such as "istio" in security.istio.io.
-		elsewhere := strings.Contains(group, ".") && group != GatewayGroup && !strings.Contains(strings.ToLower(group), labels[len(labels)-2])
-		return elsewhere || !strings.EqualFold(k.BareName(), name)
+		otherProject := strings.Contains(group, ".") && group != GatewayGroup && !strings.Contains(strings.ToLower(group), labels[len(labels)-2])
+		return otherProject || !strings.EqualFold(k.BareName(), name)
 	})
 	if len(kinds) == 0 {
 		return Kind{}, false
@@ -91,7 +91,7 @@ func foreignKinds() []Kind {
 	var kinds []Kind
 	for _, product := range gatewayControllers() {
 		for _, p := range product.Policies {
-			kind := p.asKind(func(in rawPolicy) *ForeignPolicy { return p.read(product.Name, in) })
+			kind := p.asKind(func(in rawPolicy) *ForeignPolicy { return p.readPolicy(product.Name, in) })
 			kind.Feature = ForeignPolicies
 			kind.Why = "With " + product.Name + ": routes under such a policy are not served as if they had none."
 			kinds = append(kinds, kind)
@@ -136,8 +136,8 @@ func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 // policy must not leave its targets unprotected.
 type rawPolicy map[string]any
 
-// read summarizes a policy. It tolerates a misspelt `spec`, and fields that are outside of the spec by mistake.
-func (k PolicyKind) read(product string, in rawPolicy) *ForeignPolicy {
+// readPolicy summarizes a policy. It tolerates a misspelt `spec`, and fields that are outside of the spec by mistake.
+func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
 	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
 	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Ignored: IgnoresForeign(meta.Annotations)}
 	spec := map[string]any{}
@@ -170,7 +170,7 @@ func (k PolicyKind) targets(spec map[string]any) (found []PolicyTarget) {
 			continue
 		}
 		for _, entry := range asList(spec[field]) {
-			if t, ok := k.target(field, entry); ok {
+			if t, ok := k.parseTarget(field, entry); ok {
 				found = append(found, t)
 			}
 		}
@@ -219,9 +219,9 @@ func targetKind(written string) string {
 	return ""
 }
 
-// target parses one entry of a target field: a name, a reference or a label selector. It returns false if the entry cannot refer to an
+// parseTarget parses one entry of a target field: a name, a reference or a label selector. It returns false if the entry cannot refer to an
 // object that headgate serves.
-func (k PolicyKind) target(field string, entry any) (PolicyTarget, bool) {
+func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	if name, ok := entry.(string); ok {
 		return PolicyTarget{Name: name}, name != ""
 	}

@@ -127,44 +127,44 @@ func gatewayKinds() []Kind {
 	kinds := []Kind{{
 		Name: "GatewayClass", Resource: "gatewayclasses", Older: []string{"v1beta1"},
 		Why:  "Which Gateways are ours: the controller of their GatewayClass.",
-		List: listOf(always(fromGatewayClass), func(s *Snapshot) *[]*GatewayClass { return &s.GatewayClasses }),
+		List: listOf(infallible(fromGatewayClass), func(s *Snapshot) *[]*GatewayClass { return &s.GatewayClasses }),
 	}, {
 		Name: "Gateway", Resource: "gateways", Namespaced: true, Older: []string{"v1beta1"},
 		Why:  "Listeners and addresses.",
-		List: listOf(always(fromGateway), func(s *Snapshot) *[]*Gateway { return &s.Gateways }),
+		List: listOf(infallible(fromGateway), func(s *Snapshot) *[]*Gateway { return &s.Gateways }),
 	}, {
 		Name: "ListenerSet", Resource: "listenersets", Namespaced: true,
 		Why:  "More listeners of a Gateway.",
-		List: listOf(always(fromListenerSet), func(s *Snapshot) *[]*ListenerSet { return &s.ListenerSets }),
+		List: listOf(infallible(fromListenerSet), func(s *Snapshot) *[]*ListenerSet { return &s.ListenerSets }),
 	}, {
 		Name: "HTTPRoute", Resource: "httproutes", Namespaced: true, Older: []string{"v1beta1"},
 		Why:  "Matches, filters and backends for HTTP.",
-		List: listOf(always(fromHTTPRoute), func(s *Snapshot) *[]*HTTPRoute { return &s.HTTPRoutes }),
+		List: listOf(infallible(fromHTTPRoute), func(s *Snapshot) *[]*HTTPRoute { return &s.HTTPRoutes }),
 	}, {
 		Name: "GRPCRoute", Resource: "grpcroutes", Namespaced: true, Older: []string{"v1alpha2"},
 		Why:  "Matches, filters and backends for gRPC.",
-		List: listOf(always(fromGRPCRoute), func(s *Snapshot) *[]*GRPCRoute { return &s.GRPCRoutes }),
+		List: listOf(infallible(fromGRPCRoute), func(s *Snapshot) *[]*GRPCRoute { return &s.GRPCRoutes }),
 	}, {
 		Name: "TLSRoute", Resource: "tlsroutes", Namespaced: true, Older: []string{"v1alpha3", "v1alpha2"},
 		Why:  "Backends by TLS server name.",
-		List: listOf(always(fromTLSRoute), func(s *Snapshot) *[]*TLSRoute { return &s.TLSRoutes }),
+		List: listOf(infallible(fromTLSRoute), func(s *Snapshot) *[]*TLSRoute { return &s.TLSRoutes }),
 	}, {
 		Name: "TCPRoute", Resource: "tcproutes", Namespaced: true, Older: []string{"v1alpha2"},
 		Why:  "Backends for TCP.",
-		List: listOf(always(fromTCPRoute), func(s *Snapshot) *[]*TCPRoute { return &s.TCPRoutes }),
+		List: listOf(infallible(fromTCPRoute), func(s *Snapshot) *[]*TCPRoute { return &s.TCPRoutes }),
 	}, {
 		Name: "UDPRoute", Resource: "udproutes", Namespaced: true, Older: []string{"v1alpha2"},
 		Why:  "Backends for UDP.",
-		List: listOf(always(fromUDPRoute), func(s *Snapshot) *[]*UDPRoute { return &s.UDPRoutes }),
+		List: listOf(infallible(fromUDPRoute), func(s *Snapshot) *[]*UDPRoute { return &s.UDPRoutes }),
 	}, {
 		Name: "ReferenceGrant", Resource: "referencegrants", Namespaced: true, Older: []string{"v1beta1", "v1alpha2"},
 		Why:  "Which references may lead into another namespace.",
-		List: listOf(always(fromReferenceGrant), func(s *Snapshot) *[]*ReferenceGrant { return &s.ReferenceGrants }),
+		List: listOf(infallible(fromReferenceGrant), func(s *Snapshot) *[]*ReferenceGrant { return &s.ReferenceGrants }),
 	}, {
 		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, Older: []string{"v1alpha3", "v1alpha2"},
 		Why:       "TLS to backends.",
-		List:      listOf(always(fromBackendTLSPolicy), policies),
-		converted: map[string]List{"v1alpha2": listOf(always(fromBackendTLSPolicyV1alpha2), policies)},
+		List:      listOf(infallible(fromBackendTLSPolicy), policies),
+		converted: map[string]List{"v1alpha2": listOf(infallible(fromBackendTLSPolicyV1alpha2), policies)},
 	}}
 	for i := range kinds {
 		k := &kinds[i]

@@ -19,15 +19,15 @@ func listKinds() []Kind {
 	return append([]Kind{{
 		Name: "IngressClass", Group: "networking.k8s.io", Version: "v1", Resource: "ingressclasses",
 		Why:  "Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.",
-		List: listOf(always(FromIngressClass), func(s *Snapshot) *[]*IngressClass { return &s.IngressClasses }),
+		List: listOf(infallible(FromIngressClass), func(s *Snapshot) *[]*IngressClass { return &s.IngressClasses }),
 	}, {
 		Name: "Ingress", Group: "networking.k8s.io", Version: "v1", Resource: "ingresses", Namespaced: true,
 		Why:  "Hosts, paths and backends.",
-		List: listOf(always(FromIngress), func(s *Snapshot) *[]*Ingress { return &s.Ingresses }),
+		List: listOf(infallible(FromIngress), func(s *Snapshot) *[]*Ingress { return &s.Ingresses }),
 	}, {
 		Name: "Service", Version: "v1", Resource: "services", Namespaced: true,
 		Why:  "Ports of the backends.",
-		List: listOf(always(FromService), func(s *Snapshot) *[]*Service { return &s.Services }),
+		List: listOf(infallible(FromService), func(s *Snapshot) *[]*Service { return &s.Services }),
 	}, {
 		Name: "EndpointSlice", Group: "discovery.k8s.io", Version: "v1", Resource: "endpointslices", Namespaced: true,
 		Why:  "Addresses of the pods.",
@@ -36,34 +36,34 @@ func listKinds() []Kind {
 		Name: "Secret", Version: "v1", Resource: "secrets", Namespaced: true,
 		Selector: "type=kubernetes.io/tls", // keeps other Secrets, such as Helm releases, out of memory
 		Why:      "Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that are named, are asked for; RBAC cannot say so.",
-		List:     listOf(always(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
+		List:     listOf(infallible(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
 	}, {
 		Name: "ConfigMap", Version: "v1", Resource: "configmaps", Namespaced: true, Feature: NamedConfigMaps, ByName: true,
 		Why:  "Headers and FastCGI parameters. Only those that annotations name are asked for; RBAC cannot say so.",
-		List: listOf(always(FromConfigMap), func(s *Snapshot) *[]*ConfigMap { return &s.ConfigMaps }),
+		List: listOf(infallible(FromConfigMap), func(s *Snapshot) *[]*ConfigMap { return &s.ConfigMaps }),
 	}, {
 		Name: "Node", Version: "v1", Resource: "nodes", Feature: NodeAddresses,
 		Why:  "Addresses and pod networks of the nodes, for routes to pods and for NodePorts.",
-		List: listOf(always(FromNode), func(s *Snapshot) *[]*Node { return &s.Nodes }),
+		List: listOf(infallible(FromNode), func(s *Snapshot) *[]*Node { return &s.Nodes }),
 	}, {
 		Name: "BlockAffinity", Group: "crd.projectcalico.org", Version: "v1", Resource: "blockaffinities", Custom: true, Feature: PodBlocks,
 		Why:  "With Calico: the pod networks of each node, for routes to pods.",
-		List: listOf(always(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
+		List: listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
 	}, {
 		Name: BlockAffinityV3, Group: "projectcalico.org", Version: "v3", Resource: "blockaffinities", Custom: true, Feature: PodBlocks,
 		// Without the v3 CRDs, Calico's aggregated API server mirrors the v1 objects in this group, and that server may be down. It serves
 		// no IPAMBlocks, so their presence shows that the real CRDs are installed.
-		Beside: "ipamblocks",
-		Why:    "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
-		List:   listOf(always(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinitiesV3 }),
+		RequiredSibling: "ipamblocks",
+		Why:             "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
+		List:            listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinitiesV3 }),
 	}, {
 		Name: "CiliumNode", Group: "cilium.io", Version: "v2", Resource: "ciliumnodes", Custom: true, Feature: PodBlocks,
 		Why:  "With Cilium: the pod networks of each node, for routes to pods.",
-		List: listOf(always(fromCiliumNode), func(s *Snapshot) *[]*CiliumNode { return &s.CiliumNodes }),
+		List: listOf(infallible(fromCiliumNode), func(s *Snapshot) *[]*CiliumNode { return &s.CiliumNodes }),
 	}, {
 		Name: "Namespace", Version: "v1", Resource: "namespaces", Feature: NamespaceLabels,
 		Why:  "Labels of namespaces, for address pools and Gateways that select by them.",
-		List: listOf(always(fromNamespace), func(s *Snapshot) *[]*Namespace { return &s.Namespaces }),
+		List: listOf(infallible(fromNamespace), func(s *Snapshot) *[]*Namespace { return &s.Namespaces }),
 	}, {
 		Name: "IPAddressPool", Group: "metallb.io", Version: "v1beta1", Resource: "ipaddresspools", Namespaced: true, Custom: true, Feature: MetalLBPools,
 		Why:  "The address pools of MetalLB, for Services of type LoadBalancer.",
@@ -89,8 +89,8 @@ type Kind struct {
 	converted map[string]List
 	// Custom is true for a custom resource. It may not be installed. Outside Gateway API its Go type has only the fields that are read.
 	Custom bool
-	// Beside names another resource of the same group and version. The kind counts as installed only if discovery lists both.
-	Beside string
+	// RequiredSibling names another resource of the same group and version. The kind counts as installed only if discovery lists both.
+	RequiredSibling string
 	// Selector is a field selector that limits what is watched; "" means everything.
 	Selector string
 	// Feature makes the kind optional: it is watched and granted only where the feature is in use, and a snapshot is
@@ -157,12 +157,12 @@ func (k Kind) APIVersion() string {
 	return k.Group + "/" + k.Version
 }
 
-// always adapts a conversion that cannot fail.
-func always[API, T any](convert func(*API) *T) func(*API) (*T, error) {
+// infallible adapts a conversion that cannot fail.
+func infallible[API, T any](convert func(*API) *T) func(*API) (*T, error) {
 	return func(in *API) (*T, error) { return convert(in), nil }
 }
 
-func sliceOfAddresses(in *discoveryv1.EndpointSlice) (*EndpointSlice, error) {
+func convertEndpointSlice(in *discoveryv1.EndpointSlice) (*EndpointSlice, error) {
 	if out := FromEndpointSlice(in); out != nil {
 		return out, nil
 	}

@@ -26,8 +26,8 @@ const (
 // AddressAnnotations returns all full names of an address annotation such as "loadBalancerIPs", in order of precedence: headgate's,
 // MetalLB's, and then Cilium's. They apply to Services and Gateways.
 func AddressAnnotations(name string) []string {
-	ofCilium := map[string]string{"address-pool": "pool", "allow-shared-ip": "sharing-key", "loadBalancerIPs": "ips"}[name]
-	return []string{ServicePrefix + name, MetalLBPrefix + name, OldMetalLBPrefix + name, ciliumPrefix + ofCilium, oldCiliumPrefix + ofCilium}
+	ciliumName := map[string]string{"address-pool": "pool", "allow-shared-ip": "sharing-key", "loadBalancerIPs": "ips"}[name]
+	return []string{ServicePrefix + name, MetalLBPrefix + name, OldMetalLBPrefix + name, ciliumPrefix + ciliumName, oldCiliumPrefix + ciliumName}
 }
 
 // LoadBalancer holds the fields that only a Service of type LoadBalancer has. Its strings are not validated.
@@ -76,9 +76,9 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	if in.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return nil
 	}
-	policy := value(in.Spec.IPFamilyPolicy)
+	policy := valueOrZero(in.Spec.IPFamilyPolicy)
 	out := &LoadBalancer{
-		Class: intern(value(in.Spec.LoadBalancerClass)), IP: in.Spec.LoadBalancerIP, SourceRanges: slices.Clone(in.Spec.LoadBalancerSourceRanges),
+		Class: intern(valueOrZero(in.Spec.LoadBalancerClass)), IP: in.Spec.LoadBalancerIP, SourceRanges: slices.Clone(in.Spec.LoadBalancerSourceRanges),
 		DualStack: policy != "" && policy != corev1.IPFamilyPolicySingleStack, RequireDualStack: policy == corev1.IPFamilyPolicyRequireDualStack,
 		Labels: maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
 	}
@@ -90,7 +90,7 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		if a, err := netip.ParseAddr(entry.IP); err == nil {
 			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
 			out.Status.LacksModes = entry.IPMode == nil
-			if value(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
+			if valueOrZero(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
 				out.Status.Direct = append(out.Status.Direct, a.Unmap().WithZone(""))
 			}
 		} else {

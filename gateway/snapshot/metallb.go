@@ -62,16 +62,16 @@ type rawL2Advertisement struct {
 }
 
 func fromIPAddressPool(in *rawIPAddressPool) (*IPAddressPool, error) {
-	to := &in.Spec.Allocation
-	namespaces, namespacesErr := selectors("spec.serviceAllocation.namespaceSelectors", to.NamespaceSelectors)
-	services, servicesErr := selectors("spec.serviceAllocation.serviceSelectors", to.ServiceSelectors)
+	allocation := &in.Spec.Allocation
+	namespaces, namespacesErr := selectorStrings("spec.serviceAllocation.namespaceSelectors", allocation.NamespaceSelectors)
+	services, servicesErr := selectorStrings("spec.serviceAllocation.serviceSelectors", allocation.ServiceSelectors)
 	if err := errors.Join(namespacesErr, servicesErr); err != nil {
 		return nil, err
 	}
 	return &IPAddressPool{
 		Meta: unversioned(fromMeta(&in.ObjectMeta)), Labels: in.Labels, Addresses: in.Spec.Addresses,
 		Manual: in.Spec.AutoAssign != nil && !*in.Spec.AutoAssign, AvoidBuggyIPs: in.Spec.AvoidBuggyIPs,
-		Priority: to.Priority, Namespaces: to.Namespaces, NamespaceSelectors: namespaces, ServiceSelectors: services,
+		Priority: allocation.Priority, Namespaces: allocation.Namespaces, NamespaceSelectors: namespaces, ServiceSelectors: services,
 	}, nil
 }
 
@@ -83,14 +83,14 @@ func fromL2Advertisement(in *rawL2Advertisement) (*L2Advertisement, error) {
 	return &L2Advertisement{Meta: unversioned(fromMeta(&in.ObjectMeta)), PoolSelection: selection, Interfaces: in.Spec.Interfaces}, nil
 }
 
-func poolSelection(names []string, ofPools, ofServices []metav1.LabelSelector) (PoolSelection, error) {
-	pools, poolsErr := selectors("spec.ipAddressPoolSelectors", ofPools)
-	services, servicesErr := selectors("spec.serviceSelectors", ofServices)
+func poolSelection(names []string, poolSelectors, serviceSelectors []metav1.LabelSelector) (PoolSelection, error) {
+	pools, poolsErr := selectorStrings("spec.ipAddressPoolSelectors", poolSelectors)
+	services, servicesErr := selectorStrings("spec.serviceSelectors", serviceSelectors)
 	return PoolSelection{names, pools, services}, errors.Join(poolsErr, servicesErr)
 }
 
-// selectors converts label selectors to the syntax of kubectl --selector. field is used in error messages.
-func selectors(field string, in []metav1.LabelSelector) ([]string, error) {
+// selectorStrings converts label selectors to the syntax of kubectl --selector. field is used in error messages.
+func selectorStrings(field string, in []metav1.LabelSelector) ([]string, error) {
 	var out []string
 	for i := range in {
 		selector, err := metav1.LabelSelectorAsSelector(&in[i])

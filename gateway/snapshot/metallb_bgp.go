@@ -79,11 +79,11 @@ func metalLBKinds() []Kind {
 	}, {
 		Name: "BFDProfile", Resource: "bfdprofiles",
 		Why:  "The BFD timers of MetalLB's BGP peers.",
-		List: listOf(always(fromBFDProfile), func(s *Snapshot) *[]*BFDProfile { return &s.BFDProfiles }),
+		List: listOf(infallible(fromBFDProfile), func(s *Snapshot) *[]*BFDProfile { return &s.BFDProfiles }),
 	}, {
 		Name: "Community", Resource: "communities",
 		Why:  "The names of BGP communities in MetalLB's advertisements.",
-		List: listOf(always(fromCommunity), func(s *Snapshot) *[]*Community { return &s.Communities }),
+		List: listOf(infallible(fromCommunity), func(s *Snapshot) *[]*Community { return &s.Communities }),
 	}}
 	for i := range kinds {
 		k := &kinds[i]
@@ -123,7 +123,7 @@ type rawBGPPeer struct {
 
 func fromBGPPeer(in *rawBGPPeer) (*BGPPeer, error) {
 	spec := &in.Spec
-	nodes, err := selectors("spec.nodeSelectors", spec.NodeSelectors)
+	nodes, err := selectorStrings("spec.nodeSelectors", spec.NodeSelectors)
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ type rawBGPAdvertisement struct {
 func fromBGPAdvertisement(in *rawBGPAdvertisement) (*BGPAdvertisement, error) {
 	spec := &in.Spec
 	selection, selectionErr := poolSelection(spec.Pools, spec.PoolSelectors, spec.ServiceSelectors)
-	nodes, nodesErr := selectors("spec.nodeSelectors", spec.NodeSelectors)
+	nodes, nodesErr := selectorStrings("spec.nodeSelectors", spec.NodeSelectors)
 	if err := errors.Join(selectionErr, nodesErr); err != nil {
 		return nil, err
 	}

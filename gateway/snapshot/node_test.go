@@ -11,8 +11,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// parsed turns a parser of one string into a parser of a list.
-func parsed[T any](parse func(string) T) func(...string) []T {
+// listParser turns a parser of one string into a parser of a list.
+func listParser[T any](parse func(string) T) func(...string) []T {
 	return func(texts ...string) (out []T) {
 		for _, text := range texts {
 			out = append(out, parse(text))
@@ -24,7 +24,7 @@ func parsed[T any](parse func(string) T) func(...string) []T {
 // Each case converts an object from YAML, and compares the addresses and pod CIDRs that are kept. A nil result means that the object
 // is dropped.
 func TestNodesAndTheirBlocks(t *testing.T) {
-	addresses, prefixes := parsed(netip.MustParseAddr), parsed(netip.MustParsePrefix)
+	addresses, prefixes := listParser(netip.MustParseAddr), listParser(netip.MustParsePrefix)
 	v4, v6 := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")
 	flannel := func(data string) string {
 		return `

@@ -19,9 +19,9 @@ type Product struct {
 	// Warnings lists the annotations that limit exposure without checking clients: they select an entry point or a private load balancer,
 	// or they redirect.
 	Warnings []string
-	// OfServices lists the annotations that restrict access when they are set on a backend's Service.
-	OfServices []string
-	Policies   []PolicyKind
+	// ServiceAnnotations lists the annotations that restrict access when they are set on a backend's Service.
+	ServiceAnnotations []string
+	Policies           []PolicyKind
 	// Filters are the kinds that its annotations, or the ExtensionRef filters of routes, refer to by name.
 	Filters []PolicyKind
 }
@@ -56,27 +56,27 @@ func ingressControllers() []Product {
 		Snippets:    words("configuration-snippet server-snippet"),
 	}, {
 		Name: "Kong", Prefixes: words("konghq.com/"),
-		Annotations: words("plugins methods headers.* override"), OfServices: words("plugins"), Filters: kongFilters(),
+		Annotations: words("plugins methods headers.* override"), ServiceAnnotations: words("plugins"), Filters: kongFilters(),
 	}, {
 		Name: "Kong, early releases", Prefixes: []string{""},
-		Annotations: words("plugins.konghq.com configuration.konghq.com"), OfServices: words("plugins.konghq.com"),
+		Annotations: words("plugins.konghq.com configuration.konghq.com"), ServiceAnnotations: words("plugins.konghq.com"),
 	}, {
 		Name: "Traefik", Prefixes: words("traefik.ingress.kubernetes.io/"),
-		Annotations: words("router.middlewares router.tls.options whitelist-source-range auth-type auth-secret auth-url"), OfServices: words("service.middlewares"),
+		Annotations: words("router.middlewares router.tls.options whitelist-source-range auth-type auth-secret auth-url"), ServiceAnnotations: words("service.middlewares"),
 		Warnings: words("router.entrypoints frontend-entry-points"), Filters: traefikFilters(),
 	}, {
 		Name: "NGINX Ingress Controller", Prefixes: words("nginx.org/ nginx.com/ appprotect.f5.com/"),
 		Annotations: words("policies basic-auth-secret jwt-key app-protect-enable"), Snippets: words("location-snippets server-snippets"),
 		Filters: []PolicyKind{
-			{APIVersion: "k8s.nginx.org/v1", Kind: KindNginxPolicy, Resource: "policies", restricts: hasMoreThan("cache cors rateLimit")},
+			{APIVersion: "k8s.nginx.org/v1", Kind: KindNginxPolicy, Resource: "policies", restricts: hasFieldsOtherThan("cache cors rateLimit")},
 		},
 	}, {
 		Name: "HAProxy Kubernetes Ingress Controller", Prefixes: words("haproxy.org/ haproxy.com/ ingress.kubernetes.io/"),
-		Annotations: words("allow-list whitelist deny-list blacklist auth-type auth-secret backend-config-snippet"),
-		OfServices:  words("backend-config-snippet"),
+		Annotations:        words("allow-list whitelist deny-list blacklist auth-type auth-secret backend-config-snippet"),
+		ServiceAnnotations: words("backend-config-snippet"),
 	}, {
 		Name: "HAProxy Ingress", Prefixes: words("haproxy-ingress.github.io/ ingress.kubernetes.io/"),
-		Annotations: haproxyIngress, OfServices: haproxyIngress,
+		Annotations: haproxyIngress, ServiceAnnotations: haproxyIngress,
 	}, {
 		Name: "OpenShift", Prefixes: words("haproxy.router.openshift.io/"), Annotations: words("ip_allowlist ip_whitelist"),
 	}, {
@@ -102,30 +102,30 @@ func gatewayControllers() []Product {
 	kind := func(apiVersion, name, resource string, restricts func(map[string]any) bool) PolicyKind {
 		return PolicyKind{APIVersion: apiVersion, Kind: name, Resource: resource, restricts: restricts}
 	}
-	all := func(map[string]any) bool { return true }
-	none := func(map[string]any) bool { return false }
+	alwaysRestricts := func(map[string]any) bool { return true }
+	neverRestricts := func(map[string]any) bool { return false }
 	envoyFilters := mentions("rbac ext_authz ext_proc _auth jwt oauth lua wasm golang dynamic_module client_certificate direct_response")
 	glooOptions := mentions("extauth extproc jwt rbac waf")
 	return []Product{{
 		Name: "Envoy Gateway", Policies: []PolicyKind{
-			kind(envoy, "SecurityPolicy", "securitypolicies", hasMoreThan("cors mergeType")),
-			kind(envoy, "EnvoyExtensionPolicy", "envoyextensionpolicies", hasMoreThan("mergeType")),
+			kind(envoy, "SecurityPolicy", "securitypolicies", hasFieldsOtherThan("cors mergeType")),
+			kind(envoy, "EnvoyExtensionPolicy", "envoyextensionpolicies", hasFieldsOtherThan("mergeType")),
 			kind(envoy, "EnvoyPatchPolicy", "envoypatchpolicies", envoyFilters),
 			kind(envoy, "ClientTrafficPolicy", "clienttrafficpolicies", mentions("clientvalidation")),
-			kind(envoy, "BackendTrafficPolicy", "backendtrafficpolicies", none),
+			kind(envoy, "BackendTrafficPolicy", "backendtrafficpolicies", neverRestricts),
 		},
-		Filters: []PolicyKind{kind(envoy, "HTTPRouteFilter", "httproutefilters", all)},
+		Filters: []PolicyKind{kind(envoy, "HTTPRouteFilter", "httproutefilters", alwaysRestricts)},
 	}, {
 		Name: "Istio", Prefixes: []string{"networking.istio.io/"}, Warnings: []string{"service-type"},
 		Policies: []PolicyKind{
 			kind(istio, "AuthorizationPolicy", "authorizationpolicies", func(spec map[string]any) bool { return spec["action"] != "AUDIT" }),
-			kind(istio, "RequestAuthentication", "requestauthentications", all),
-			kind("extensions.istio.io/v1alpha1", "WasmPlugin", "wasmplugins", all),
+			kind(istio, "RequestAuthentication", "requestauthentications", alwaysRestricts),
+			kind("extensions.istio.io/v1alpha1", "WasmPlugin", "wasmplugins", alwaysRestricts),
 			kind("networking.istio.io/v1alpha3", "EnvoyFilter", "envoyfilters", envoyFilters),
 		},
 	}, {
 		Name: "kgateway", Policies: []PolicyKind{
-			kind(kgateway, "TrafficPolicy", "trafficpolicies", hasMoreThan(
+			kind(kgateway, "TrafficPolicy", "trafficpolicies", hasFieldsOtherThan(
 				"autoHostRewrite buffer compression cors faultInjection headerModifiers rateLimit retry timeouts tracing transformation urlRewrite")),
 			kind(kgateway, "ListenerPolicy", "listenerpolicies", mentions("clientcertificatevalidation rbac")),
 			kind("agentgateway.dev/v1alpha1", "AgentgatewayPolicy", "agentgatewaypolicies", mentions("authentication authorization csrf extauth extproc directresponse")),
@@ -137,49 +137,49 @@ func gatewayControllers() []Product {
 		},
 	}, {
 		Name: "NGINX Gateway Fabric", Policies: []PolicyKind{
-			kind(fabric, "AccessPolicy", "accesspolicies", all),
-			kind(fabric, "SnippetsPolicy", "snippetspolicies", all),
-			kind(fabric, "WAFPolicy", "wafpolicies", all),
-			kind(fabric, "ClientSettingsPolicy", "clientsettingspolicies", none),
-			kind(fabric, "ProxySettingsPolicy", "proxysettingspolicies", none),
-			kind(fabric, "RateLimitPolicy", "ratelimitpolicies", none),
+			kind(fabric, "AccessPolicy", "accesspolicies", alwaysRestricts),
+			kind(fabric, "SnippetsPolicy", "snippetspolicies", alwaysRestricts),
+			kind(fabric, "WAFPolicy", "wafpolicies", alwaysRestricts),
+			kind(fabric, "ClientSettingsPolicy", "clientsettingspolicies", neverRestricts),
+			kind(fabric, "ProxySettingsPolicy", "proxysettingspolicies", neverRestricts),
+			kind(fabric, "RateLimitPolicy", "ratelimitpolicies", neverRestricts),
 		},
 		Filters: []PolicyKind{
-			kind(fabric, "AuthenticationFilter", "authenticationfilters", all),
-			kind(fabric, "SnippetsFilter", "snippetsfilters", all),
+			kind(fabric, "AuthenticationFilter", "authenticationfilters", alwaysRestricts),
+			kind(fabric, "SnippetsFilter", "snippetsfilters", alwaysRestricts),
 		},
 	}, {
 		Name: "Kuadrant", Policies: []PolicyKind{
-			kind("kuadrant.io/v1", "AuthPolicy", "authpolicies", all),
-			kind("extensions.kuadrant.io/v1alpha1", "OIDCPolicy", "oidcpolicies", all),
-			kind("kuadrant.io/v1", "RateLimitPolicy", "ratelimitpolicies", none),
+			kind("kuadrant.io/v1", "AuthPolicy", "authpolicies", alwaysRestricts),
+			kind("extensions.kuadrant.io/v1alpha1", "OIDCPolicy", "oidcpolicies", alwaysRestricts),
+			kind("kuadrant.io/v1", "RateLimitPolicy", "ratelimitpolicies", neverRestricts),
 		},
 	}, {
 		Name: "GKE", Prefixes: strings.Fields("cloud.google.com/ beta.cloud.google.com/ networking.gke.io/"),
-		Warnings: []string{"load-balancer-type"}, OfServices: []string{"backend-config"},
+		Warnings: []string{"load-balancer-type"}, ServiceAnnotations: []string{"backend-config"},
 		Policies: []PolicyKind{
 			{
 				APIVersion: "networking.gke.io/v1", Kind: "GCPBackendPolicy", Resource: "gcpbackendpolicies",
 				restricts: mentions(`"iap" securitypolicy`), onServices: true,
 			},
-			kind("networking.gke.io/v1", "GCPAuthzPolicy", "gcpauthzpolicies", all),
-			kind("networking.gke.io/v1", "GCPTrafficExtension", "gcptrafficextensions", all),
+			kind("networking.gke.io/v1", "GCPAuthzPolicy", "gcpauthzpolicies", alwaysRestricts),
+			kind("networking.gke.io/v1", "GCPTrafficExtension", "gcptrafficextensions", alwaysRestricts),
 		},
 	}, {
 		Name: "AWS", Prefixes: []string{"alb.ingress.kubernetes.io/"},
-		Annotations: strings.Fields("auth-type inbound-cidrs mutual-authentication security-groups wafv2-acl-arn"), OfServices: []string{"auth-type"},
+		Annotations: strings.Fields("auth-type inbound-cidrs mutual-authentication security-groups wafv2-acl-arn"), ServiceAnnotations: []string{"auth-type"},
 		Warnings: []string{"scheme"},
-		Policies: []PolicyKind{kind("application-networking.k8s.aws/v1alpha1", "IAMAuthPolicy", "iamauthpolicies", all)},
+		Policies: []PolicyKind{kind("application-networking.k8s.aws/v1alpha1", "IAMAuthPolicy", "iamauthpolicies", alwaysRestricts)},
 	}}
 }
 
-// hasMoreThan returns a function for PolicyKind.restricts. Every field that is not in the space-separated list counts as a
+// hasFieldsOtherThan returns a function for PolicyKind.restricts. Every field that is not in the space-separated list counts as a
 // restriction, even a new or misspelt one. The exception is a field that only disables something, such as {disable: {}}.
-func hasMoreThan(tuning string) func(map[string]any) bool {
+func hasFieldsOtherThan(harmless string) func(map[string]any) bool {
 	return func(spec map[string]any) bool {
 		for field, value := range spec {
 			settings, _ := value.(map[string]any)
-			if off := len(settings) == 1 && settings["disable"] != nil; value != nil && !off && !slices.Contains(strings.Fields(tuning), field) {
+			if off := len(settings) == 1 && settings["disable"] != nil; value != nil && !off && !slices.Contains(strings.Fields(harmless), field) {
 				return true
 			}
 		}
@@ -202,8 +202,8 @@ func (p *Product) Has(list []string, annotation string) bool {
 	return slices.ContainsFunc(p.Prefixes, func(prefix string) bool {
 		name, found := strings.CutPrefix(annotation, prefix)
 		return found && slices.ContainsFunc(list, func(known string) bool {
-			start, open := strings.CutSuffix(known, "*")
-			return name == known || open && strings.HasPrefix(name, start)
+			start, isWildcard := strings.CutSuffix(known, "*")
+			return name == known || isWildcard && strings.HasPrefix(name, start)
 		})
 	})
 }
@@ -215,7 +215,7 @@ func foreignAnnotations(in map[string]string) (out map[string]string) {
 	}
 	for _, p := range Products() {
 		for name, value := range in {
-			if p.Has(p.OfServices, name) {
+			if p.Has(p.ServiceAnnotations, name) {
 				if out == nil {
 					out = map[string]string{}
 				}

@@ -20,12 +20,12 @@ func ServiceOfName(host string) (key Key, certain bool) {
 	return Key{Namespace: labels[1], Name: labels[0]}, len(labels) == 3 || len(labels) == 4 && labels[3] == "cluster.local"
 }
 
-// ServiceMeantBy returns the key of the Service that a DNS name refers to. The Service need not exist, and resolution may be nil. An
+// ServiceForDNSName returns the key of the Service that a DNS name refers to. The Service need not exist, and resolution may be nil. An
 // ambiguous name counts as a Service only after DNS has reported that it does not exist. Otherwise anybody could create a Service that
 // hijacks a real server such as auth.eu.svc.example.com.
-func ServiceMeantBy(name string, answer *Resolution) (Key, bool) {
+func ServiceForDNSName(name string, resolution *Resolution) (Key, bool) {
 	key, certain := ServiceOfName(name)
-	return key, certain || key != Key{} && answer != nil && answer.Unknown && len(answer.Addresses) == 0
+	return key, certain || key != Key{} && resolution != nil && resolution.Unknown && len(resolution.Addresses) == 0
 }
 
 // ExternalHost returns spec.externalName in the form in which it is resolved: in lower case and without a final dot.

@@ -68,11 +68,11 @@ func OutlineOf(route Route) RouteOutline {
 	for _, ref := range spec.ParentRefs {
 		outline.Parents = append(outline.Parents, cmp.Or(ref.Namespace, route.Metadata().Namespace)+"/"+ref.Name+"#"+ref.SectionName)
 	}
-	for _, written := range spec.Rules {
-		for _, backend := range written.BackendRefs {
-			written.Filters = append(written.Filters, backend.Filters...)
+	for _, specRule := range spec.Rules {
+		for _, backend := range specRule.BackendRefs {
+			specRule.Filters = append(specRule.Filters, backend.Filters...)
 		}
-		outline.Rules = append(outline.Rules, outlineOfRule(written.Matches, written.Filters))
+		outline.Rules = append(outline.Rules, outlineOfRule(specRule.Matches, specRule.Filters))
 	}
 	return outline
 }

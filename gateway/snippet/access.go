@@ -33,7 +33,7 @@ func addressRule(text, value string) (model.AddressRule, error) {
 	if !network.IsValid() {
 		return model.AddressRule{}, fmt.Errorf("%.50q is not an address; write one address, one network such as 192.0.2.0/24, or all", text)
 	}
-	clients := model.NewClients([]netip.Prefix{network}, nil)
+	clients := model.NewIPAllowList([]netip.Prefix{network}, nil)
 	format := "4%x"
 	ranges := clients.IPv4
 	if len(ranges) == 0 {
@@ -43,7 +43,7 @@ func addressRule(text, value string) (model.AddressRule, error) {
 	return model.AddressRule{First: fmt.Sprintf(format, ranges[0].First.AsSlice()), Last: fmt.Sprintf(format, ranges[0].Last.AsSlice()), Value: value}, nil
 }
 
-func (b block) address(d directive) error {
+func (b block) allowOrDeny(d directive) error {
 	rule, err := addressRule(d.Args[0], d.Name)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (b block) limitExcept(d directive) (err error) {
 		return err
 	}
 	var others model.Scope
-	b.inner(inLimitExcept, &others, "methods other than "+strings.Join(b.scope.Methods, ", ")).read(d.Block)
+	b.inner(inLimitExcept, &others, "methods other than "+strings.Join(b.scope.Methods, ", ")).translateAll(d.Block)
 	b.scope.OtherMethods = others.Access
 	return nil
 }
@@ -92,10 +92,10 @@ func (b block) internal(directive) error {
 	return nil
 }
 
-func parseNumber(text string, least, most int) (int, error) {
+func parseNumber(text string, lowest, highest int) (int, error) {
 	n, err := strconv.Atoi(text)
-	if err != nil || n < least || n > most {
-		return 0, fmt.Errorf("%.20q is not valid; write a number from %d to %d", text, least, most)
+	if err != nil || n < lowest || n > highest {
+		return 0, fmt.Errorf("%.20q is not valid; write a number from %d to %d", text, lowest, highest)
 	}
 	return n, nil
 }
@@ -116,7 +116,7 @@ func (b block) limitOf(d directive, name string) (limit model.Limit, zone direct
 
 var rateOption = regexp.MustCompile(`^((zone|burst|delay)=.+|nodelay)$`)
 
-func (b block) limitRate(d directive) error {
+func (b block) limitReq(d directive) error {
 	limit, zone, err := b.limitOf(d, option(d.Args, "zone"))
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func (b block) limitRate(d directive) error {
 	return nil
 }
 
-func (b block) limitInFlight(d directive) error {
+func (b block) limitConn(d directive) error {
 	limit, _, err := b.limitOf(d, d.Args[0])
 	if err != nil {
 		return err
@@ -156,8 +156,8 @@ func (b block) limitInFlight(d directive) error {
 
 func (b block) limitStatus(d directive) error {
 	status, err := parseStatus(d.Args[0])
-	if err != nil || status < firstError {
-		return harmless("the status is not an error; write one from 400 to 599")
+	if err != nil || status < firstErrorStatus {
+		return harmlessError("the status is not an error; write one from 400 to 599")
 	}
 	if d.Name == "limit_req_status" {
 		b.scope.RateStatus = status

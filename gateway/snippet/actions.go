@@ -15,18 +15,18 @@ import (
 
 // This file translates the directives of nginx snippets that control the flow of a request, such as set, if, return, rewrite and
 // error_page, into actions that the proxy's Lua code interprets. b.summarize describes each for `headgate explain`.
-const movedPermanently, found, firstError, notFound = 301, 302, 400, 404
+const statusMovedPermanently, statusFound, firstErrorStatus, statusNotFound = 301, 302, 400, 404
 
 var absoluteURL = regexp.MustCompile(`^(https?://|\$scheme)`)
 
-// act appends an action to the block, and records whether the snippet can affect routing.
-func (b block) act(a model.Action) {
-	b.scope.Actions = append(b.scope.Actions, a)
-	b.Rules.Routes = b.Rules.Routes || a.Verb != model.DoSet && a.Verb != model.DoIf
+// addAction appends an action to the block, and records whether the snippet can affect routing.
+func (b block) addAction(action model.Action) {
+	b.scope.Actions = append(b.scope.Actions, action)
+	b.Rules.Routes = b.Rules.Routes || action.Verb != model.DoSet && action.Verb != model.DoIf
 }
 
 func (b block) set(d directive) error {
-	name, err := b.settable(d.Args[0])
+	name, err := b.settableName(d.Args[0])
 	if err != nil {
 		return err
 	}
@@ -34,13 +34,13 @@ func (b block) set(d directive) error {
 	if err != nil {
 		return err
 	}
-	b.act(model.Action{Verb: model.DoSet, Name: name, Value: value, Escape: d.Name == "set_escape_uri"})
+	b.addAction(model.Action{Verb: model.DoSet, Name: name, Value: value, Escape: d.Name == "set_escape_uri"})
 	b.summarize("set $%s", name)
 	return nil
 }
 
-func (b block) stop(directive) error {
-	b.act(model.Action{Verb: model.DoBreak})
+func (b block) breakDirective(directive) error {
+	b.addAction(model.Action{Verb: model.DoBreak})
 	b.summarize("skip the remaining rewrites")
 	return nil
 }
@@ -56,35 +56,35 @@ func parseStatus(text string) (int, error) {
 
 func isRedirect(status int) bool { return slices.Contains([]int{301, 302, 303, 307, 308}, status) }
 
-func (b block) answer(d directive) (err error) {
+func (b block) returnDirective(d directive) (err error) {
 	args := d.Args
 	if len(args) == 1 && absoluteURL.MatchString(args[0]) {
-		args = []string{strconv.Itoa(found), args[0]}
+		args = []string{strconv.Itoa(statusFound), args[0]}
 	}
-	a := model.Action{Verb: model.DoAnswer}
-	if a.Status, err = parseStatus(args[0]); err != nil {
+	action := model.Action{Verb: model.DoAnswer}
+	if action.Status, err = parseStatus(args[0]); err != nil {
 		return err
 	}
-	if a.Value, err = b.template(strings.Join(args[1:], "")); err != nil {
+	if action.Value, err = b.template(strings.Join(args[1:], "")); err != nil {
 		return err
 	}
-	if isRedirect(a.Status) && a.Value != "" {
-		a.Verb = model.DoRedirect
-		b.summarize("redirect (%d) to %s", a.Status, withoutQuery(args[1]))
+	if isRedirect(action.Status) && action.Value != "" {
+		action.Verb = model.DoRedirect
+		b.summarize("redirect (%d) to %s", action.Status, withoutQuery(args[1]))
 	} else {
-		b.summarize("answer %d", a.Status)
+		b.summarize("answer %d", action.Status)
 	}
-	b.act(a)
+	b.addAction(action)
 	return nil
 }
 
-const singlePage = "proxy_intercept_errors on; error_page 404 =200 /index.html;"
+const singlePageAppAdvice = "proxy_intercept_errors on; error_page 404 =200 /index.html;"
 
 // tryFiles validates a try_files directive. As in ingress-nginx, no file ever exists, so only the last argument matters.
 // block.location adds the resulting response.
 func (b block) tryFiles(d directive) error {
 	if b.level != inLocation || statusWithoutFiles(d) == 0 {
-		return errors.New(`the gateway has no files; for a single-page application write "` + singlePage + `"`)
+		return errors.New(`the gateway has no files; for a single-page application write "` + singlePageAppAdvice + `"`)
 	}
 	b.summarize("answer %d, because there are no files", statusWithoutFiles(d))
 	return nil
@@ -96,7 +96,7 @@ func statusWithoutFiles(d directive) int {
 		return 0
 	}
 	text, isStatus := strings.CutPrefix(d.Args[len(d.Args)-1], "=")
-	if status, _ := parseStatus(text); isStatus && status >= firstError {
+	if status, _ := parseStatus(text); isStatus && status >= firstErrorStatus {
 		return status
 	}
 	return 0
@@ -111,56 +111,56 @@ func withoutQuery(target string) string {
 func (b block) rewrite(d directive) error {
 	target, drop := strings.CutSuffix(d.Args[1], "?")
 	path, query, _ := strings.Cut(target, "?")
-	a := model.Action{Verb: model.DoRewrite, DropQuery: drop}
+	action := model.Action{Verb: model.DoRewrite, DropQuery: drop}
 	if absoluteURL.MatchString(target) {
-		a.Status = found
+		action.Status = statusFound
 	}
 	switch flag := strings.Join(d.Args[2:], ""); flag {
 	case "", "last", "break":
-		a.Stop = flag
+		action.Stop = flag
 	case "redirect":
-		a.Status = found
+		action.Status = statusFound
 	case "permanent":
-		a.Status = movedPermanently
+		action.Status = statusMovedPermanently
 	default:
 		// headgate's own annotations (typed sources) may also give a redirect status as the flag.
-		if a.Status, _ = strconv.Atoi(flag); !b.src.typed || !isRedirect(a.Status) {
+		if action.Status, _ = strconv.Atoi(flag); !b.src.typed || !isRedirect(action.Status) {
 			return fmt.Errorf("%.20q is not a flag; write last, break, redirect or permanent", flag)
 		}
 	}
 	var errs [3]error
-	a.Pattern, errs[0] = b.pattern("~", d.Args[0])
-	a.Value, errs[1] = b.template(path)
-	a.Query, errs[2] = b.template(query)
+	action.Pattern, errs[0] = b.pattern("~", d.Args[0])
+	action.Value, errs[1] = b.template(path)
+	action.Query, errs[2] = b.template(query)
 	if err := cmp.Or(errs[:]...); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
-	b.act(a)
-	if a.Status != 0 {
-		b.summarize("redirect (%d) %s to %s", a.Status, d.Args[0], withoutQuery(path))
+	b.addAction(action)
+	if action.Status != 0 {
+		b.summarize("redirect (%d) %s to %s", action.Status, d.Args[0], withoutQuery(path))
 	} else {
 		b.summarize("rewrite %s to %s", d.Args[0], path)
 	}
 	return nil
 }
 
-// public matches the variables that are never compared with a secret. In all other conditions, the summary hides the operand.
-var public = regexp.MustCompile(`^\$(host|http_host|scheme|uri|request_method|remote_addr|http_x_forwarded_proto|http_origin|http_user_agent)$`)
+// nonSecretVariable matches the variables that are never compared with a secret. In all other conditions, the summary hides the operand.
+var nonSecretVariable = regexp.MustCompile(`^\$(host|http_host|scheme|uri|request_method|remote_addr|http_x_forwarded_proto|http_origin|http_user_agent)$`)
 
-func (b block) condition(d directive) error {
+func (b block) ifDirective(d directive) error {
 	words := withoutParentheses(d.Args)
-	a, err := b.comparison(words)
+	action, err := b.parseCondition(words)
 	if err != nil {
 		return err
 	}
-	if len(words) == 3 && !public.MatchString(words[0]) && (words[0] != "$request_uri" || strings.Contains(words[2], "=")) {
+	if len(words) == 3 && !nonSecretVariable.MatchString(words[0]) && (words[0] != "$request_uri" || strings.Contains(words[2], "=")) {
 		words[2] = "(hidden)"
 	}
 	// A condition that blocks a raw URI is also tested against the normalized path, so that encoding cannot evade it.
-	a.Normalized = a.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
-	b.inner(inIf, a.Then, "if "+strings.Join(words, " ")).read(d.Block)
-	b.act(a)
-	if s := a.Then; b.level == inServer && len(s.Add)+len(s.Set)+len(s.Input)+len(s.Expires)+len(s.Target) > 0 && !slices.ContainsFunc(d.Block, named("return")) {
+	action.Normalized = action.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
+	b.inner(inIf, action.Then, "if "+strings.Join(words, " ")).translateAll(d.Block)
+	b.addAction(action)
+	if s := action.Then; b.level == inServer && len(s.Add)+len(s.Set)+len(s.Input)+len(s.Expires)+len(s.Target) > 0 && !slices.ContainsFunc(d.Block, named("return")) {
 		return errors.New(`in server-snippet it can change headers only together with "return"; move it to configuration-snippet`)
 	}
 	return nil
@@ -185,26 +185,26 @@ func withoutParentheses(args []string) []string {
 	return words
 }
 
-func (b block) comparison(words []string) (a model.Action, err error) {
-	wrong := errors.New("the condition is not supported; write ($variable), or compare one variable with =, !=, ~, ~*, !~ or !~*")
+func (b block) parseCondition(words []string) (action model.Action, err error) {
+	errUnsupported := errors.New("the condition is not supported; write ($variable), or compare one variable with =, !=, ~, ~*, !~ or !~*")
 	if len(words) != 1 && len(words) != 3 || !oneVariable.MatchString(words[0]) {
-		return a, wrong
+		return action, errUnsupported
 	}
-	a = model.Action{Verb: model.DoIf, Then: &model.Scope{}}
-	if a.Value, err = b.template(words[0]); err != nil || len(words) == 1 {
-		return a, err
+	action = model.Action{Verb: model.DoIf, Then: &model.Scope{}}
+	if action.Value, err = b.template(words[0]); err != nil || len(words) == 1 {
+		return action, err
 	}
 	var operator string
-	switch operator, a.Negated = strings.CutPrefix(words[1], "!"); operator {
+	switch operator, action.Negated = strings.CutPrefix(words[1], "!"); operator {
 	case "=":
-		a.Equals = new(model.Template)
-		*a.Equals, err = b.template(words[2])
+		action.Equals = new(model.Template)
+		*action.Equals, err = b.template(words[2])
 	case "~", "~*":
-		a.Pattern, err = b.pattern(operator, words[2])
+		action.Pattern, err = b.pattern(operator, words[2])
 	default:
-		err = wrong
+		err = errUnsupported
 	}
-	return a, err
+	return action, err
 }
 
 func (b block) errorPage(d directive) (err error) {
@@ -225,7 +225,7 @@ func (b block) errorPage(d directive) (err error) {
 		}
 		rule.Statuses = append(rule.Statuses, status)
 	}
-	if strings.HasPrefix(target, "@") && !b.named[target] {
+	if strings.HasPrefix(target, "@") && !b.locationNames[target] {
 		return fmt.Errorf("there is no location %.40q; add it to server-snippet, or write the annotation custom-http-errors", target)
 	}
 	if rule.Value, err = b.template(target); err != nil {

@@ -23,7 +23,7 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 			continue
 		}
 		if d.Name != "proxy_set_header" || len(d.Args) != 2 || d.HasBlock {
-			return nil, fmt.Errorf("%s cannot be translated; write only proxy_set_header with a name, a value and a semicolon", mention(d, false))
+			return nil, fmt.Errorf("%s cannot be translated; write only proxy_set_header with a name, a value and a semicolon", describeDirective(d, false))
 		}
 		header, err := model.ParseTemplateHeader(d.Args[0], strings.ReplaceAll(d.Args[1], "$proxy_add_x_forwarded_for", "$remote_addr"))
 		if err != nil {

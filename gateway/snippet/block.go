@@ -40,31 +40,31 @@ func (b block) inner(at level, scope *model.Scope, title string) block {
 	return block{b.translation, at, scope, b.within + title + ": "}
 }
 
-func (b block) read(list []directive) {
+func (b block) translateAll(list []directive) {
 	for _, d := range list {
 		if err := b.translate(d); err != nil {
-			b.fail(d, err)
+			b.recordFailure(d, err)
 		}
 	}
 }
 
-// mention names a directive in an error message. A single unknown word is not quoted, because it may be the rest of a secret that
+// describeDirective names a directive in an error message. A single unknown word is not quoted, because it may be the rest of a secret that
 // contains ";".
-func mention(d directive, known bool) string { //nolint:revive // flag-parameter: a property of the directive
+func describeDirective(d directive, known bool) string { //nolint:revive // flag-parameter: a property of the directive
 	if !known && len(d.Args) == 0 && !d.HasBlock && d.Lua == "" {
 		return "a directive without arguments"
 	}
 	return fmt.Sprintf("directive %.40q", d.Name)
 }
 
-// fail records that a directive could not be translated, with the facts that decide later whether the route must fail closed.
-func (b block) fail(d directive, err error) {
+// recordFailure records that a directive could not be translated, with the facts that decide later whether the route must fail closed.
+func (b block) recordFailure(d directive, err error) {
 	if !b.src.typed {
 		_, known := b.kinds[d.Name]
-		err = fmt.Errorf("line %d: %s: %w", d.Line, mention(d, known), err)
+		err = fmt.Errorf("line %d: %s: %w", d.Line, describeDirective(d, known), err)
 	}
 	shared := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
-	dispensable := errors.As(err, new(harmless)) && (b.src.global || b.standsAlone(d) && !restricts(d))
+	dispensable := errors.As(err, new(harmlessError)) && (b.src.global || b.standsAlone(d) && !restricts(d))
 	b.failures = append(b.failures, failure{b.src, err, shared, dispensable})
 }
 
@@ -73,12 +73,12 @@ func (b block) fail(d directive, err error) {
 func (b block) standsAlone(d directive) bool {
 	return !d.HasBlock && !slices.ContainsFunc(d.Args, func(arg string) bool {
 		_, known := b.kinds[arg]
-		return known || guardName.MatchString(arg)
+		return known || accessDirective.MatchString(arg)
 	})
 }
 
 func (b block) translate(d directive) error {
-	if name := swallowed(d); name != "" && !b.src.typed {
+	if name := swallowedDirective(d); name != "" && !b.src.typed {
 		return fmt.Errorf(`its arguments run into %q; add the missing ";"`, name)
 	}
 	if passesSplitCookie(d) {
@@ -87,22 +87,22 @@ func (b block) translate(d directive) error {
 	k, known := b.kinds[d.Name]
 	switch {
 	case !known:
-		return refuse(d)
+		return explainUnsupported(d)
 	case k.levels&b.level == 0:
 		return errors.New("it is not valid in this place; move it to the top level of configuration-snippet")
-	case len(d.Args) < k.least || len(d.Args) > k.most || d.HasBlock != strings.HasSuffix(k.usage, "}"):
+	case len(d.Args) < k.minArgs || len(d.Args) > k.maxArgs || d.HasBlock != strings.HasSuffix(k.usage, "}"):
 		return fmt.Errorf(`its arguments are wrong, or a ";" is missing; write %s %s`, d.Name, k.usage)
 	}
 	b.at = d
-	return k.read(b, d)
+	return k.translate(b, d)
 }
 
 // summarize adds a line to the snippet's summary, which `headgate explain` shows.
 func (b block) summarize(format string, args ...any) {
-	b.Rules.Summary = append(b.Rules.Summary, b.line(fmt.Sprintf(format, args...)))
+	b.Rules.Summary = append(b.Rules.Summary, b.summaryLine(fmt.Sprintf(format, args...)))
 }
 
-func (b block) line(text string) string {
+func (b block) summaryLine(text string) string {
 	name := b.src.name
 	if b.src.global {
 		name = "global " + name
@@ -116,33 +116,33 @@ func (b block) line(text string) string {
 }
 
 func (b block) location(d directive) error {
-	l, err := b.locationMatch(d.Args)
+	loc, err := b.parseLocationMatch(d.Args)
 	if err != nil {
 		return err
 	}
-	inner := b.inner(inLocation, &l.Scope, "path "+strings.Join(d.Args, " "))
-	failed := len(b.failures)
-	if l.Match == "" && l.Path == "/" {
+	inner := b.inner(inLocation, &loc.Scope, "path "+strings.Join(d.Args, " "))
+	failuresBefore := len(b.failures)
+	if loc.Match == "" && loc.Path == "/" {
 		inner.within = b.within
 	}
-	inner.read(d.Block)
+	inner.translateAll(d.Block)
 	b.Rules.Routes = true
 	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
-	lost := slices.ContainsFunc(b.failures[failed:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
-	l.Proxies = l.Match != "@" && !answersAll(d.Block) && (lost || slices.ContainsFunc(d.Block, expectsBackend))
-	for _, one := range d.Block {
-		status := statusWithoutFiles(one)
-		l.Proxies = l.Proxies && status == 0
+	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
+	loc.Proxies = loc.Match != "@" && !answersAll(d.Block) && (incomplete || slices.ContainsFunc(d.Block, expectsBackend))
+	for _, child := range d.Block {
+		status := statusWithoutFiles(child)
+		loc.Proxies = loc.Proxies && status == 0
 		// 404 needs no action: a location without a backend responds with 404 anyway, after its allow and deny rules.
-		if status != 0 && (status != notFound || l.Match == "@") {
-			inner.act(model.Action{Verb: model.DoAnswer, Status: status})
+		if status != 0 && (status != statusNotFound || loc.Match == "@") {
+			inner.addAction(model.Action{Verb: model.DoAnswer, Status: status})
 		}
 	}
-	b.scope.Locations = append(b.scope.Locations, l)
+	b.scope.Locations = append(b.scope.Locations, loc)
 	switch {
-	case b.outside(l):
+	case b.isOutsideIngress(loc):
 		return remark("it lies outside the paths of this Ingress, and a snippet affects only those, or for the oldest Ingress of a host also what no rule matches; add the path, or move the location to the Ingress that has it")
-	case l.Proxies && !lost && !slices.ContainsFunc(d.Block, named("proxy_pass")):
+	case loc.Proxies && !incomplete && !slices.ContainsFunc(d.Block, named("proxy_pass")):
 		return remark(`the backend gets the requests that it admits, while ingress-nginx answers 404; add "proxy_pass http://upstream_balancer;" or "return 404;" to say which is meant`)
 	}
 	return nil
@@ -161,35 +161,35 @@ func expectsBackend(d directive) bool {
 	return !slices.Contains([]string{"location", "access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page"}, d.Name)
 }
 
-// outside reports whether a location's path is outside of all paths of the Ingress.
-func (b block) outside(l model.Location) bool {
-	return l.Match != "~" && l.Match != "@" && !l.Internal && b.in.Paths != nil && !slices.ContainsFunc(b.in.Paths, func(own string) bool {
-		return strings.HasPrefix(l.Path, strings.TrimSuffix(own, "/"))
+// isOutsideIngress reports whether a location's path is outside of all paths of the Ingress.
+func (b block) isOutsideIngress(loc model.Location) bool {
+	return loc.Match != "~" && loc.Match != "@" && !loc.Internal && b.in.Paths != nil && !slices.ContainsFunc(b.in.Paths, func(own string) bool {
+		return strings.HasPrefix(loc.Path, strings.TrimSuffix(own, "/"))
 	})
 }
 
-func (b block) locationMatch(args []string) (l model.Location, err error) {
-	l.Path = args[len(args)-1]
+func (b block) parseLocationMatch(args []string) (loc model.Location, err error) {
+	loc.Path = args[len(args)-1]
 	if len(args) == 2 {
-		l.Match = args[0]
+		loc.Match = args[0]
 	}
 	for _, modifier := range []string{"=", "^~", "~*", "~", "@"} {
-		if rest, found := strings.CutPrefix(l.Path, modifier); found && l.Match == "" {
-			l.Match = modifier
-			l.Path = rest
+		if rest, found := strings.CutPrefix(loc.Path, modifier); found && loc.Match == "" {
+			loc.Match = modifier
+			loc.Path = rest
 		}
 	}
-	switch l.Match {
+	switch loc.Match {
 	case "~", "~*":
-		l.Path, err = b.pattern(l.Match, l.Path)
-		l.Match = "~"
+		loc.Path, err = b.pattern(loc.Match, loc.Path)
+		loc.Match = "~"
 	case "", "=", "^~":
-		if !strings.HasPrefix(l.Path, "/") {
+		if !strings.HasPrefix(loc.Path, "/") {
 			err = errors.New(`the path can never match; begin it with "/", or write "~" before a regular expression`)
 		}
 	case "@":
 	default:
-		err = fmt.Errorf("%.20q is not a modifier; write =, ^~, ~ or ~*", l.Match)
+		err = fmt.Errorf("%.20q is not a modifier; write =, ^~, ~ or ~*", loc.Match)
 	}
-	return l, err
+	return loc, err
 }

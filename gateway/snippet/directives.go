@@ -16,55 +16,55 @@ import (
 // many is the maximum number of arguments for a directive that takes a list.
 const many = 100
 
-type reader func(block, directive) error
+type translateFunc func(block, directive) error
 
-// kind describes directives that are translated in the same way. The rows of the tables below have these fields in order.
-type kind struct {
-	names       string // separated by spaces
-	usage       string // the syntax for error messages; it ends in "}" for a block
-	least, most int
-	levels      level  // the contexts in which it is allowed
-	difference  string // how its behaviour differs from ingress-nginx
-	read        reader
+// directiveKind describes directives that are translated in the same way. The rows of the tables below have these fields in order.
+type directiveKind struct {
+	names            string // separated by spaces
+	usage            string // the syntax for error messages; it ends in "}" for a block
+	minArgs, maxArgs int
+	levels           level  // the contexts in which it is allowed
+	difference       string // how its behaviour differs from ingress-nginx
+	translate        translateFunc
 }
 
-func nothing(block, directive) error { return nil }
+func skipDirective(block, directive) error { return nil }
 
-func requestKinds() []kind {
+func requestKinds() []directiveKind {
 	const inLocations = inPaths | inLocation
-	return []kind{
-		{"if", "(CONDITION) { … }", 1, 5, inServer | inLocations, "No tests of files. A ban on $request_uri also matches the decoded path.", block.condition},
+	return []directiveKind{
+		{"if", "(CONDITION) { … }", 1, 5, inServer | inLocations, "No tests of files. A ban on $request_uri also matches the decoded path.", block.ifDirective},
 		{"location", "[MODIFIER] PATH { … }", 1, 2, inServer | inLocations,
 			"Only within the paths of its Ingress, and also where these are regular expressions. One that sets headers or admits clients passes requests to the backend.", block.location},
 		{"set", "$name VALUE", 2, 2, inScript, "Annotations cannot read the variable. Those of ingress-nginx itself cannot be set.", block.set},
 		{"set_escape_uri", "$name [VALUE]", 1, 2, inScript, "", block.set},
-		{"return", "STATUS [TEXT]", 1, 2, inScript, "", block.answer},
+		{"return", "STATUS [TEXT]", 1, 2, inScript, "", block.returnDirective},
 		{"rewrite", "REGEX TARGET [FLAG]", 2, 3, inScript, "A new path that belongs to another namespace gets 404.", block.rewrite},
-		{"break", "alone", 0, 0, inScript, "", block.stop},
+		{"break", "alone", 0, 0, inScript, "", block.breakDirective},
 		{"proxy_pass", "http://upstream_balancer", 1, 1, inLocations | inIf, "Only to upstream_balancer, the backend of the path.", block.proxyPass},
 		{"try_files", "FILES =STATUS", 2, many, inScript,
-			`Only in a location and with a status from 400, which it answers: the gateway has no files. For a single-page application write "` + singlePage + `".`, block.tryFiles},
+			`Only in a location and with a status from 400, which it answers: the gateway has no files. For a single-page application write "` + singlePageAppAdvice + `".`, block.tryFiles},
 		{"proxy_set_header grpc_set_header", "NAME VALUE", 2, 2, inBlocks,
-			"Replaces Host and X-Forwarded-* instead of sending a second line. The gateway alone sets Connection and Upgrade.", block.sendHeader},
+			"Replaces Host and X-Forwarded-* instead of sending a second line. The gateway alone sets Connection and Upgrade.", block.proxySetHeader},
 		{"more_set_input_headers more_clear_input_headers", `"NAME: VALUE"`, 1, many, anywhere, "", block.moreHeaders},
-		{"auth_request_set", "$name VALUE", 2, 2, inBlocks, "", block.fromAuth},
-		{"allow deny", "ADDRESS", 1, 1, anywhere | inLimitExcept, "Also valid within if.", block.address},
+		{"auth_request_set", "$name VALUE", 2, 2, inBlocks, "", block.authRequestSet},
+		{"allow deny", "ADDRESS", 1, 1, anywhere | inLimitExcept, "Also valid within if.", block.allowOrDeny},
 		{"limit_except", "METHODS { … }", 1, many, inLocations, "", block.limitExcept},
 		{"internal", "alone", 0, 0, inLocations, "", block.internal},
-		{"limit_req", "zone=NAME [burst=N] [nodelay]", 1, 3, inBlocks, "Each namespace has its own counters. A request that would wait over a minute is refused.", block.limitRate},
-		{"limit_conn", "ZONE NUMBER", 2, 2, inBlocks, "Each namespace has its own counters.", block.limitInFlight},
+		{"limit_req", "zone=NAME [burst=N] [nodelay]", 1, 3, inBlocks, "Each namespace has its own counters. A request that would wait over a minute is refused.", block.limitReq},
+		{"limit_conn", "ZONE NUMBER", 2, 2, inBlocks, "Each namespace has its own counters.", block.limitConn},
 		{"limit_req_status limit_conn_status", "STATUS", 1, 1, inBlocks, "", block.limitStatus},
 		// The following definitions are translated when a limit or a variable refers to them.
-		{"limit_req_zone limit_conn_zone", "KEY zone=NAME:SIZE [rate=RATE]", 2, 3, inBlocks, "Also valid in annotations. The size is ignored.", nothing},
-		{"map geo", "VALUE $name { … }", 1, 2, inBlocks, "Also valid in annotations. No include, volatile, ranges or proxy.", nothing},
+		{"limit_req_zone limit_conn_zone", "KEY zone=NAME:SIZE [rate=RATE]", 2, 3, inBlocks, "Also valid in annotations. The size is ignored.", skipDirective},
+		{"map geo", "VALUE $name { … }", 1, 2, inBlocks, "Also valid in annotations. No include, volatile, ranges or proxy.", skipDirective},
 	}
 }
 
-func responseKinds() []kind {
-	flag := func(name, title string, set func(block, model.Toggle)) kind {
-		return kind{name, "on|off", 1, 1, anywhere, "", forAll(toggle(title, set))}
+func responseKinds() []directiveKind {
+	flag := func(name, title string, set func(block, model.Toggle)) directiveKind {
+		return directiveKind{name, "on|off", 1, 1, anywhere, "", routeWide(toggle(title, set))}
 	}
-	return []kind{
+	return []directiveKind{
 		{"add_header", "NAME VALUE [always]", 2, 3, anywhere, "Content-Type and Strict-Transport-Security are replaced, not sent twice.", block.addHeader},
 		{"more_set_headers more_clear_headers", `"NAME: VALUE"`, 1, many, anywhere, "", block.moreHeaders},
 		{"proxy_hide_header grpc_hide_header fastcgi_hide_header", "NAME", 1, 1, inBlocks, "", block.hideHeader},
@@ -72,14 +72,14 @@ func responseKinds() []kind {
 		{"expires", "TIME", 1, 2, anywhere, "No modified and no time of day.", block.expires},
 		{"default_type", "TYPE", 1, 1, anywhere, "", block.defaultType},
 		{"proxy_cookie_flags", "COOKIE FLAGS", 1, 4, inBlocks, "", block.cookieFlags},
-		{"proxy_redirect", "FROM TO", 1, 2, inBlocks, "One prefix; no regular expression.", forAll(block.proxyRedirect)},
+		{"proxy_redirect", "FROM TO", 1, 2, inBlocks, "One prefix; no regular expression.", routeWide(block.proxyRedirect)},
 		{"error_page", "STATUSES [=STATUS] TARGET", 2, many, anywhere,
 			"Statuses from 400. A page of another Ingress must be in the same namespace, with a plain HTTP backend and no access control.", block.errorPage},
-		{"sub_filter", "TEXT REPLACEMENT", 2, 2, inBlocks, "At most 16.", block.replace},
-		{"sub_filter_types", "TYPES", 1, many, inBlocks, "", block.replaceTypes},
-		{"gzip_types gzip_proxied", "WORDS", 1, many, inBlocks, "About 60 common media types, or *.", forAll(block.gzipWords)},
-		{"gzip_comp_level", "NUMBER", 1, 1, inBlocks, "", forAll(block.gzipLevel)},
-		{"gzip_min_length", "SIZE", 1, 1, inBlocks, "", forAll(block.gzipMinLength)},
+		{"sub_filter", "TEXT REPLACEMENT", 2, 2, inBlocks, "At most 16.", block.subFilter},
+		{"sub_filter_types", "TYPES", 1, many, inBlocks, "", block.subFilterTypes},
+		{"gzip_types gzip_proxied", "WORDS", 1, many, inBlocks, "About 60 common media types, or *.", routeWide(block.gzipWords)},
+		{"gzip_comp_level", "NUMBER", 1, 1, inBlocks, "", routeWide(block.gzipLevel)},
+		{"gzip_min_length", "SIZE", 1, 1, inBlocks, "", routeWide(block.gzipMinLength)},
 		{"access_log", "off", 1, many, anywhere, "Only off.", block.accessLog},
 		flag("gzip", "compression", func(b block, v model.Toggle) { b.Tuning.Gzip = v }),
 		flag("gzip_vary", "Vary with compression", func(b block, v model.Toggle) { b.Tuning.GzipVary = v }),
@@ -92,51 +92,53 @@ func responseKinds() []kind {
 
 // settingKinds lists the directives that change proxy settings. sameAsAnnotation takes the directives' names, the equivalent
 // annotation, and a title for the summary.
-func settingKinds() []kind {
-	return []kind{
-		{"client_body_timeout send_timeout", "TIME", 1, 1, inBlocks, "At most a day.", forAll(block.clientTimeout)},
-		{"proxy_buffers", "NUMBER SIZE", 2, 2, inBlocks, "The size is that of proxy_buffer_size, if that is set. Otherwise it also limits the headers of a response.", forAll(block.buffers)},
-		like("satisfy", "satisfy", "satisfy"),
-		like("client_max_body_size", "proxy-body-size", "request body limit"),
-		like("client_body_buffer_size", "client-body-buffer-size", "request body buffer"),
-		like("proxy_connect_timeout grpc_connect_timeout", "proxy-connect-timeout", "connect time-out"),
-		like("proxy_send_timeout grpc_send_timeout", "proxy-send-timeout", "upstream send time-out"),
-		like("proxy_read_timeout grpc_read_timeout", "proxy-read-timeout", "response time-out"),
-		like("proxy_buffering", "proxy-buffering", "response buffering"),
-		like("proxy_request_buffering", "proxy-request-buffering", "request buffering"),
-		like("proxy_buffer_size grpc_buffer_size", "proxy-buffer-size", "response header buffer"),
-		like("proxy_busy_buffers_size", "proxy-busy-buffers-size", "busy response buffers"),
-		like("proxy_max_temp_file_size", "proxy-max-temp-file-size", "temporary file limit"),
-		like("proxy_http_version", "proxy-http-version", "upstream HTTP version"),
-		like("proxy_next_upstream grpc_next_upstream", "proxy-next-upstream", "retry conditions"),
-		like("proxy_next_upstream_tries grpc_next_upstream_tries", "proxy-next-upstream-tries", "tries"),
-		like("proxy_next_upstream_timeout grpc_next_upstream_timeout", "proxy-next-upstream-timeout", "retry time-out"),
-		like("proxy_cookie_path", "proxy-cookie-path", "cookie path"),
-		like("proxy_cookie_domain", "proxy-cookie-domain", "cookie domain"),
-		like("proxy_ssl_name grpc_ssl_name", "proxy-ssl-name", "upstream TLS name"),
-		like("proxy_ssl_server_name grpc_ssl_server_name", "proxy-ssl-server-name", "upstream SNI"),
-		like("proxy_ssl_verify grpc_ssl_verify", "proxy-ssl-verify", "upstream TLS verification"),
-		like("proxy_ssl_verify_depth", "proxy-ssl-verify-depth", "upstream TLS verification depth"),
-		like("proxy_ssl_protocols", "proxy-ssl-protocols", "upstream TLS protocols"),
-		like("proxy_ssl_ciphers", "proxy-ssl-ciphers", "upstream TLS ciphers"),
+func settingKinds() []directiveKind {
+	return []directiveKind{
+		{"client_body_timeout send_timeout", "TIME", 1, 1, inBlocks, "At most a day.", routeWide(block.clientTimeout)},
+		{"proxy_buffers", "NUMBER SIZE", 2, 2, inBlocks, "The size is that of proxy_buffer_size, if that is set. Otherwise it also limits the headers of a response.", routeWide(block.buffers)},
+		sameAsAnnotation("satisfy", "satisfy", "satisfy"),
+		sameAsAnnotation("client_max_body_size", "proxy-body-size", "request body limit"),
+		sameAsAnnotation("client_body_buffer_size", "client-body-buffer-size", "request body buffer"),
+		sameAsAnnotation("proxy_connect_timeout grpc_connect_timeout", "proxy-connect-timeout", "connect time-out"),
+		sameAsAnnotation("proxy_send_timeout grpc_send_timeout", "proxy-send-timeout", "upstream send time-out"),
+		sameAsAnnotation("proxy_read_timeout grpc_read_timeout", "proxy-read-timeout", "response time-out"),
+		sameAsAnnotation("proxy_buffering", "proxy-buffering", "response buffering"),
+		sameAsAnnotation("proxy_request_buffering", "proxy-request-buffering", "request buffering"),
+		sameAsAnnotation("proxy_buffer_size grpc_buffer_size", "proxy-buffer-size", "response header buffer"),
+		sameAsAnnotation("proxy_busy_buffers_size", "proxy-busy-buffers-size", "busy response buffers"),
+		sameAsAnnotation("proxy_max_temp_file_size", "proxy-max-temp-file-size", "temporary file limit"),
+		sameAsAnnotation("proxy_http_version", "proxy-http-version", "upstream HTTP version"),
+		sameAsAnnotation("proxy_next_upstream grpc_next_upstream", "proxy-next-upstream", "retry conditions"),
+		sameAsAnnotation("proxy_next_upstream_tries grpc_next_upstream_tries", "proxy-next-upstream-tries", "tries"),
+		sameAsAnnotation("proxy_next_upstream_timeout grpc_next_upstream_timeout", "proxy-next-upstream-timeout", "retry time-out"),
+		sameAsAnnotation("proxy_cookie_path", "proxy-cookie-path", "cookie path"),
+		sameAsAnnotation("proxy_cookie_domain", "proxy-cookie-domain", "cookie domain"),
+		sameAsAnnotation("proxy_ssl_name grpc_ssl_name", "proxy-ssl-name", "upstream TLS name"),
+		sameAsAnnotation("proxy_ssl_server_name grpc_ssl_server_name", "proxy-ssl-server-name", "upstream SNI"),
+		sameAsAnnotation("proxy_ssl_verify grpc_ssl_verify", "proxy-ssl-verify", "upstream TLS verification"),
+		sameAsAnnotation("proxy_ssl_verify_depth", "proxy-ssl-verify-depth", "upstream TLS verification depth"),
+		sameAsAnnotation("proxy_ssl_protocols", "proxy-ssl-protocols", "upstream TLS protocols"),
+		sameAsAnnotation("proxy_ssl_ciphers", "proxy-ssl-ciphers", "upstream TLS ciphers"),
 	}
 }
 
 // ineffectiveKind lists directives that have no visible effect on clients or backends.
-func ineffectiveKind() kind {
-	return kind{
+func ineffectiveKind() directiveKind {
+	return directiveKind{
 		"server_tokens log_not_found etag http2_push http2_push_preload port_in_redirect server_name_in_redirect chunked_transfer_encoding " +
 			"sendfile tcp_nodelay tcp_nopush gzip_disable gzip_buffers gzip_http_version gzip_static proxy_cache_bypass proxy_no_cache " +
 			"proxy_socket_keepalive grpc_socket_keepalive proxy_ssl_session_reuse proxy_headers_hash_max_size proxy_headers_hash_bucket_size " +
 			"proxy_temp_file_write_size limit_req_log_level limit_conn_log_level",
-		"VALUE", 1, many, anywhere, "Accepted without a report.", nothing,
+		"VALUE", 1, many, anywhere, "Accepted without a report.", skipDirective,
 	}
 }
 
-func translatedKinds() []kind { return slices.Concat(requestKinds(), responseKinds(), settingKinds()) }
+func translatedKinds() []directiveKind {
+	return slices.Concat(requestKinds(), responseKinds(), settingKinds())
+}
 
-var kindsByName = sync.OnceValue(func() map[string]kind { //nolint:gochecknoglobals // never changed, and needed for every snippet
-	byName := map[string]kind{}
+var kindsByName = sync.OnceValue(func() map[string]directiveKind { //nolint:gochecknoglobals // never changed, and needed for every snippet
+	byName := map[string]directiveKind{}
 	for _, k := range append(translatedKinds(), ineffectiveKind()) {
 		for name := range strings.FieldsSeq(k.names) {
 			byName[name] = k
@@ -145,18 +147,18 @@ var kindsByName = sync.OnceValue(func() map[string]kind { //nolint:gochecknoglob
 	return byName
 })
 
-// refusal holds the advice for unsupported directives. Names may have wildcards. An error of type harmlessError means that the route
+// unsupportedDirective holds the advice for unsupported directives. Names may have wildcards. An error of type harmlessError means that the route
 // is safe to serve without the directive.
-type refusal struct {
+type unsupportedDirective struct {
 	names string
 	why   error
 }
 
-func refusals() []refusal {
+func unsupportedDirectives() []unsupportedDirective {
 	const listener = "it concerns the whole listener; ask the administrator, who can set it in headgate.yaml or in the ConfigMap of ingress-nginx"
-	return []refusal{
-		{"client_header_buffer_size large_client_header_buffers http2_max_*", harmless(listener + " (large-client-header-buffers)")},
-		{"client_header_timeout keepalive_* ssl_protocols ssl_session_* ssl_stapling* brotli* resolver*", harmless(listener)},
+	return []unsupportedDirective{
+		{"client_header_buffer_size large_client_header_buffers http2_max_*", harmlessError(listener + " (large-client-header-buffers)")},
+		{"client_header_timeout keepalive_* ssl_protocols ssl_session_* ssl_stapling* brotli* resolver*", harmlessError(listener)},
 		{"underscores_in_headers ignore_invalid_headers", errors.New(listener + " (enable-underscores-in-headers, ignore-invalid-headers)")},
 		{"merge_slashes", errors.New("paths are always matched with merged slashes, and the backend gets them as they came; remove it")},
 		{"set_real_ip_from real_ip_*", errors.New("only the administrator decides what a client's address is; ask for trustedProxies and useForwardedHeaders in headgate.yaml")},
@@ -164,35 +166,35 @@ func refusals() []refusal {
 		{"auth_basic*", errors.New("it names a file of the gateway; write the annotations auth-type and auth-secret")},
 		{"auth_request", errors.New("a snippet cannot send requests; write the annotation auth-url")},
 		{"ssl_verify_* ssl_client_certificate ssl_crl", errors.New("it needs a file of the gateway; write the annotation auth-tls-secret")},
-		{"ssl_ciphers ssl_prefer_server_ciphers", harmless("it concerns the whole host; write the annotation ssl-ciphers")},
+		{"ssl_ciphers ssl_prefer_server_ciphers", harmlessError("it concerns the whole host; write the annotation ssl-ciphers")},
 		{"proxy_ssl_certificate* proxy_ssl_trusted_certificate", errors.New("it names a file of the gateway; write the annotation proxy-ssl-secret")},
 		{"modsecurity*", errors.New("rules are not taken from here; write the annotations enable-modsecurity and modsecurity-snippet")},
 		{"valid_referers", errors.New("it is not translated; write an if on $http_referer")},
-		{"index fastcgi_buffer* fastcgi_busy_buffers_size fastcgi_*_timeout", harmless("the gateway serves no files, and buffers and time-outs are those of the proxy-* annotations; remove it")},
+		{"index fastcgi_buffer* fastcgi_busy_buffers_size fastcgi_*_timeout", harmlessError("the gateway serves no files, and buffers and time-outs are those of the proxy-* annotations; remove it")},
 		{"root alias autoindex types fastcgi_*", errors.New("the gateway serves no files; serve them from a pod, or write return with a text")},
 		{"include", errors.New("files of the gateway are not read; write their directives into the snippet")},
-		{"proxy_cache* proxy_ignore_headers", harmless("write the block cache of an EdgePolicy instead")},
-		{"mirror*", harmless("a snippet cannot send requests; write the annotation mirror-target")},
-		{"limit_rate*", harmless("it is not translated; write the annotations limit-rate and limit-rate-after")},
-		{"error_log rewrite_log log_format", harmless("the administrator sets up the logs; run headgate explain to see how a request is routed")},
-		{"charset*", harmless("it is not translated; write more_set_headers with a Content-Type")},
-		{"opentracing* opentelemetry*", harmless("the administrator sets up tracing; remove it")},
+		{"proxy_cache* proxy_ignore_headers", harmlessError("write the block cache of an EdgePolicy instead")},
+		{"mirror*", harmlessError("a snippet cannot send requests; write the annotation mirror-target")},
+		{"limit_rate*", harmlessError("it is not translated; write the annotations limit-rate and limit-rate-after")},
+		{"error_log rewrite_log log_format", harmlessError("the administrator sets up the logs; run headgate explain to see how a request is routed")},
+		{"charset*", harmlessError("it is not translated; write more_set_headers with a Content-Type")},
+		{"opentracing* opentelemetry*", harmlessError("the administrator sets up tracing; remove it")},
 		{"server_name", errors.New("a snippet cannot add hosts; write the annotation server-alias")},
-		{"server listen upstream", harmless("a snippet cannot add servers; write listeners in headgate.yaml, and the annotation force-ssl-redirect for a redirect to https")},
-		{"load_module env thread_pool worker_*", harmless("it concerns the nginx process; see the proxy settings of headgate.yaml")},
+		{"server listen upstream", harmlessError("a snippet cannot add servers; write listeners in headgate.yaml, and the annotation force-ssl-redirect for a redirect to https")},
+		{"load_module env thread_pool worker_*", harmlessError("it concerns the nginx process; see the proxy settings of headgate.yaml")},
 	}
 }
 
-// refuse returns the error for a directive that is not translated, or nil if the directive only repeats a default.
-func refuse(d directive) error {
+// explainUnsupported returns the error for a directive that is not translated, or nil if the directive only repeats a default.
+func explainUnsupported(d directive) error {
 	switch d.Name + " " + strings.Join(d.Args, " ") {
 	case "proxy_cache off", "autoindex off", "rewrite_log off", "opentracing off", "merge_slashes on", "proxy_pass_request_headers on",
 		"proxy_pass_request_body on", "proxy_ignore_client_abort off", "grpc_intercept_errors off":
 		return nil
 	case "auth_basic off", "auth_request off", "modsecurity off":
-		return harmless("a snippet cannot turn protection off; write an Ingress of its own for the open path")
+		return harmlessError("a snippet cannot turn protection off; write an Ingress of its own for the open path")
 	}
-	for _, r := range refusals() {
+	for _, r := range unsupportedDirectives() {
 		for pattern := range strings.FieldsSeq(r.names) {
 			if matches, _ := path.Match(pattern, d.Name); matches {
 				return r.why
@@ -222,7 +224,7 @@ func Directives() []Support {
 		add(k.names, "translated", k.difference, "TestSnippetCases")
 	}
 	add(ineffectiveKind().names, "no effect", ineffectiveKind().difference, "TestUntranslatedDirectives")
-	for _, r := range refusals() {
+	for _, r := range unsupportedDirectives() {
 		why := r.why.Error()
 		add(r.names, "reported", strings.ToUpper(why[:1])+why[1:]+".", "TestUntranslatedDirectives")
 	}

@@ -11,9 +11,9 @@ import (
 // closed with 503. Otherwise they are served without that part. Both cases are reported as a Finding.
 //
 // harmlessError is the error of a directive that cannot affect access control, so the paths do not fail closed.
-type harmless string
+type harmlessError string
 
-func (h harmless) Error() string { return string(h) }
+func (h harmlessError) Error() string { return string(h) }
 
 // remark is a warning about a directive that is translated, but may not behave as its author expects.
 type remark string
@@ -31,12 +31,12 @@ type failure struct {
 }
 
 const (
-	servedWithout = "; until then the paths are served without it"
-	closed        = "; until then the paths return 503, because the snippet may restrict access"
+	servedWithoutSuffix = "; until then the paths are served without it"
+	failClosedSuffix    = "; until then the paths return 503, because the snippet may restrict access"
 )
 
-// report turns the failures into Findings. Their number is limited, but the first one that closes the paths is always included.
-func (x *translation) report() {
+// reportFailures turns the failures into Findings. Their number is limited, but the first one that closes the paths is always included.
+func (x *translation) reportFailures() {
 	closes := false
 	for _, failed := range x.failures {
 		s := failed.src
@@ -49,9 +49,9 @@ func (x *translation) report() {
 			f.Closes = s.restricts
 		case !failed.dispensable && (s.restricts || failed.shared && x.Rules.Restricts):
 			f.Closes = true
-			f.Message = f.Message + closed
+			f.Message = f.Message + failClosedSuffix
 		default:
-			f.Message += servedWithout
+			f.Message += servedWithoutSuffix
 		}
 		if len(x.Findings) < maxFindings || f.Invalid || f.Closes && !closes {
 			x.Findings = append(x.Findings, f)
@@ -60,29 +60,29 @@ func (x *translation) report() {
 	}
 }
 
-// ignore reports that a snippet is skipped because snippets are turned off. For a headgate.io annotation, which still applies, it
+// ignoreSnippet reports that a snippet is skipped because snippets are turned off. For a headgate.io annotation, which still applies, it
 // returns false.
-func (x *translation) ignore(s source) bool {
+func (x *translation) ignoreSnippet(s source) bool {
 	if s.typed {
 		return false
 	}
 	const off = "snippets are turned off (snippets: ignore, or allow-snippet-annotations); write annotations instead"
-	f := Finding{Source: s.name, Message: off + servedWithout, Cause: off}
+	f := Finding{Source: s.name, Message: off + servedWithoutSuffix, Cause: off}
 	if s.restricts {
 		f.Closes = true
-		f.Message = off + closed
+		f.Message = off + failClosedSuffix
 	}
 	x.Findings = append(x.Findings, f)
 	return true
 }
 
 var (
-	// guardName matches the names of directives that restrict access, including directives of modules that headgate does not know.
-	guardName = regexp.MustCompile(`(?i)^(deny|internal|include|limit_(except|req|conn)|more_clear_input_headers|valid_referers|` +
+	// accessDirective matches the names of directives that restrict access, including directives of modules that headgate does not know.
+	accessDirective = regexp.MustCompile(`(?i)^(deny|internal|include|limit_(except|req|conn)|more_clear_input_headers|valid_referers|` +
 		`ssl_(verify_client|client_certificate|crl|reject_handshake)|(proxy|grpc)_ssl_verify|js_(access|content)|perl|Sec(Rule|Action)|` +
 		`modsecurity(_rules.*)?|(auth_|secure_link|app_protect|(access|rewrite|server_rewrite|content)_by_lua).*|.*(waf|jwt|oidc).*)$`)
-	// routing matches conditions on the requested resource, as opposed to the client.
-	routing = regexp.MustCompile(`^[( ]*\$(host|http_host|server_name|server_port|scheme|https|uri|request_uri|request_method|is_args|` +
+	// routingCondition matches conditions on the requested resource, as opposed to the client.
+	routingCondition = regexp.MustCompile(`^[( ]*\$(host|http_host|server_name|server_port|scheme|https|uri|request_uri|request_method|is_args|` +
 		`http_x_forwarded_(proto|port|host)|http_accept\w*|http_origin|http_user_agent)\b`)
 	harmlessReturn = regexp.MustCompile(`^([23]\d\d$|https?://|\$scheme)`)
 )
@@ -93,11 +93,11 @@ func restricts(d directive) bool {
 	case d.Name == "server" || d.Name == "map" || d.Name == "geo" || passesSplitCookie(d):
 		return false
 	case strings.EqualFold(d.Name, "return"):
-		return len(d.Args) == 0 || !harmlessReturn.MatchString(d.Args[0]) || swallowed(d) != ""
-	case d.Name == "if" && !routing.MatchString(strings.Join(d.Args, " ")) && slices.ContainsFunc(d.Block, diverts):
+		return len(d.Args) == 0 || !harmlessReturn.MatchString(d.Args[0]) || swallowedDirective(d) != ""
+	case d.Name == "if" && !routingCondition.MatchString(strings.Join(d.Args, " ")) && slices.ContainsFunc(d.Block, diverts):
 		return true // such as a redirect to a login page
 	}
-	return guardName.MatchString(strings.TrimFunc(d.Name, notASCII)) && !slices.Equal(d.Args, []string{"off"}) || swallowed(d) != "" ||
+	return accessDirective.MatchString(strings.TrimFunc(d.Name, notASCII)) && !slices.Equal(d.Args, []string{"off"}) || swallowedDirective(d) != "" ||
 		strings.Contains(d.Lua, "ngx.exit") || slices.ContainsFunc(d.Block, restricts)
 }
 
@@ -110,9 +110,9 @@ func diverts(d directive) bool {
 
 var swallowedName = regexp.MustCompile(`^(deny|return|limit_(except|req|conn)|auth_(basic|request)|access_by_lua\w*|include)$`)
 
-// swallowed detects a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;". It returns
+// swallowedDirective detects a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;". It returns
 // the name of that rule, or "".
-func swallowed(d directive) string {
+func swallowedDirective(d directive) string {
 	if d.Name == "if" {
 		return ""
 	}

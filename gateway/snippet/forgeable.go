@@ -10,9 +10,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// noteForgeable records a warning if the current directive of a snippet (x.at) bases a condition or a limit on a header such as
+// recordForgeableHeader records a warning if the current directive of a snippet (x.at) bases a condition or a limit on a header such as
 // X-Forwarded-For. Only proxies should send such headers, but conditions and limits see the client's own value, which may be forged.
-func (x *translation) noteForgeable(variable string) {
+func (x *translation) recordForgeableHeader(variable string) {
 	name, isHeader := strings.CutPrefix(variable, "http_")
 	if !isHeader || !slices.Contains([]string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}, x.at.Name) {
 		return

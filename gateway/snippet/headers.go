@@ -16,15 +16,15 @@ import (
 // b.scope, and a line to the summary that `headgate explain` shows.
 var (
 	lineBreak = regexp.MustCompile(`\s*[\r\n]\s*`)
-	// framing matches the headers that only the gateway may set, because they delimit messages or prevent request loops.
-	framing = regexp.MustCompile(`(?i)^(connection|content[-_]length|transfer[-_]encoding|upgrade|expect|keep-alive|cdn-loop|proxy)$`)
-	// usualHeader matches the arguments of a proxy_set_header that only repeats a header that the gateway sends anyway.
-	usualHeader = regexp.MustCompile(`(?i)^((upgrade|connection) .*|(proxy|expect|keep-alive) |(host|x-forwarded-host) \$(host|http_host|best_http_host)|` +
+	// reservedHeader matches the headers that only the gateway may set, because they delimit messages or prevent request loops.
+	reservedHeader = regexp.MustCompile(`(?i)^(connection|content[-_]length|transfer[-_]encoding|upgrade|expect|keep-alive|cdn-loop|proxy)$`)
+	// redundantHeader matches the arguments of a proxy_set_header that only repeats a header that the gateway sends anyway.
+	redundantHeader = regexp.MustCompile(`(?i)^((upgrade|connection) .*|(proxy|expect|keep-alive) |(host|x-forwarded-host) \$(host|http_host|best_http_host)|` +
 		`x-(real-ip|forwarded-for) \$remote_addr|x-forwarded-for \$proxy_add_x_forwarded_for|x-request-id \$req_id|` +
 		`x-(forwarded-proto|forwarded-scheme|scheme) \$(pass_access_)?scheme|x-forwarded-port \$(server|pass)_port|content-length \$content_length)$`)
 )
 
-func (b block) header(name, value string) (model.HeaderRule, error) {
+func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 	if b.headers++; b.headers > maxHeaders {
 		return model.HeaderRule{}, fmt.Errorf("too many headers are changed; write at most %d", maxHeaders)
 	}
@@ -32,16 +32,16 @@ func (b block) header(name, value string) (model.HeaderRule, error) {
 	if err != nil {
 		return model.HeaderRule{}, err
 	}
-	if framing.MatchString(name) {
-		return model.HeaderRule{}, harmless("only the gateway sets header " + name + "; remove it")
+	if reservedHeader.MatchString(name) {
+		return model.HeaderRule{}, harmlessError("only the gateway sets header " + name + "; remove it")
 	}
 	text, err := b.template(h.Value)
 	return model.HeaderRule{Name: name, Value: text}, err
 }
 
-// request appends a rule for a request header to list. If nginx.conf sets that header from a variable, as for Host, the rule goes to
+// addRequestRule appends a rule for a request header to list. If nginx.conf sets that header from a variable, as for Host, the rule goes to
 // scope.Send instead. The summary omits the value, which may be a token.
-func (b block) request(list *[]model.HeaderRule, rule model.HeaderRule) {
+func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
 	if rule.Variable = model.HeaderVariable(rule.Name); rule.Variable != "" && (rule.Value != "" || list == &b.scope.Send) {
 		list = &b.scope.Send
 		b.Tuning.Headers = true
@@ -54,17 +54,17 @@ func (b block) request(list *[]model.HeaderRule, rule model.HeaderRule) {
 	}
 }
 
-func (b block) sendHeader(d directive) error {
-	if !b.src.typed && (usualHeader.MatchString(strings.Join(d.Args, " ")) || b.in.GRPC != (d.Name == "grpc_set_header")) {
+func (b block) proxySetHeader(d directive) error {
+	if !b.src.typed && (redundantHeader.MatchString(strings.Join(d.Args, " ")) || b.in.GRPC != (d.Name == "grpc_set_header")) {
 		return nil
 	}
 	if b.level < inPaths {
 		return remark("as in ingress-nginx it has no effect here; move it to configuration-snippet")
 	}
-	rule, err := b.header(d.Args[0], d.Args[1])
+	rule, err := b.headerRule(d.Args[0], d.Args[1])
 	// If only the value is invalid, add the rule anyway. It then removes the header, so the backend cannot get the client's value instead.
 	if err == nil || rule.Name != "" && model.HeaderVariable(rule.Name) == "" {
-		b.request(&b.scope.Send, rule)
+		b.addRequestRule(&b.scope.Send, rule)
 	}
 	return err
 }
@@ -76,30 +76,30 @@ func (b block) addHeader(d directive) error {
 	if strings.EqualFold(d.Args[0], "Content-Length") && d.Args[1] == "0" {
 		return nil // common in responses to CORS preflights, and unnecessary
 	}
-	rule, err := b.header(strings.TrimSuffix(d.Args[0], ":"), d.Args[1])
+	rule, err := b.headerRule(strings.TrimSuffix(d.Args[0], ":"), d.Args[1])
 	if err != nil {
 		return err
 	}
 	rule.Always = len(d.Args) == 3
 	b.scope.Add = append(b.scope.Add, rule)
-	remark := ""
+	note := ""
 	if !rule.Always {
-		remark = " (not to errors)"
+		note = " (not to errors)"
 	}
-	b.summarize("add response header %s%s", shown(rule), remark)
+	b.summarize("add response header %s%s", displayHeader(rule), note)
 	return nil
 }
 
-// shown formats a header for the summary, without its value if that may be a secret.
-func shown(rule model.HeaderRule) string {
+// displayHeader formats a header for the summary, without its value if that may be a secret.
+func displayHeader(rule model.HeaderRule) string {
 	if value := string(rule.Value); redact.Hider(redact.Blank).Value(rule.Name, value) != value {
 		return rule.Name
 	}
 	return rule.Name + ": " + string(rule.Value)
 }
 
-// moreOptions reads the options of the module headers-more, and returns the other arguments.
-func moreOptions(args []string) (options model.HeaderRule, lines []string, err error) {
+// parseHeadersMoreOptions reads the options of the module headers-more, and returns the other arguments.
+func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []string, err error) {
 	for ; len(args) > 0; args = args[1:] {
 		switch arg := args[0]; {
 		case arg == "-r":
@@ -112,9 +112,9 @@ func moreOptions(args []string) (options model.HeaderRule, lines []string, err e
 		case arg == "-s" && len(args) > 1:
 			args = args[1:]
 			for word := range strings.FieldsSeq(args[0]) {
-				status, wrong := parseNumber(word, 100, 599)
+				status, parseErr := parseNumber(word, 100, 599)
 				options.Statuses = append(options.Statuses, status)
-				err = cmp.Or(err, wrong)
+				err = cmp.Or(err, parseErr)
 			}
 		case strings.HasPrefix(arg, "-"):
 			err = fmt.Errorf("option %.10q is not valid; write -s STATUSES or -t TYPES", arg)
@@ -133,7 +133,7 @@ var headerLine = regexp.MustCompile(`(?s)^([^\s:]*)\s*:?\s*(.*)$`)
 
 // moreHeaders translates more_set_headers, more_clear_headers and their variants for input (request) headers.
 func (b block) moreHeaders(d directive) error {
-	options, lines, err := moreOptions(d.Args)
+	options, lines, err := parseHeadersMoreOptions(d.Args)
 	if err != nil {
 		return err
 	}
@@ -148,21 +148,21 @@ func (b block) moreHeaders(d directive) error {
 			name = strings.TrimSuffix(name, "*")
 			value = ""
 		}
-		read, wrong := b.header(name, value)
+		parsed, parseErr := b.headerRule(name, value)
 		rule := options
 		rule.Name = parts[1]
-		rule.Value = read.Value
-		err = cmp.Or(err, wrong)
+		rule.Value = parsed.Value
+		err = cmp.Or(err, parseErr)
 		switch {
-		case strings.Contains(d.Name, "input") && read.Name != "":
-			b.request(&b.scope.Input, rule)
-		case wrong != nil:
+		case strings.Contains(d.Name, "input") && parsed.Name != "":
+			b.addRequestRule(&b.scope.Input, rule)
+		case parseErr != nil:
 		case value == "":
 			b.scope.Set = append(b.scope.Set, rule)
 			b.summarize("remove response header %s", rule.Name)
 		default:
 			b.scope.Set = append(b.scope.Set, rule)
-			b.summarize("set response header %s", shown(rule))
+			b.summarize("set response header %s", displayHeader(rule))
 		}
 	}
 	return err
@@ -170,9 +170,9 @@ func (b block) moreHeaders(d directive) error {
 
 func (b block) hideHeader(d directive) error {
 	if strings.EqualFold(d.Args[0], "Upgrade") {
-		return harmless("WebSockets need header Upgrade; remove the directive")
+		return harmlessError("WebSockets need header Upgrade; remove the directive")
 	}
-	rule, err := b.header(d.Args[0], "")
+	rule, err := b.headerRule(d.Args[0], "")
 	if err == nil {
 		b.scope.Hide = append(b.scope.Hide, rule.Name)
 		b.summarize("hide the backend's header %s", rule.Name)
@@ -214,7 +214,7 @@ func (b block) cookieFlags(d directive) (err error) {
 	var rule model.CookieRule
 	for _, flag := range d.Args[1:] {
 		flag = strings.ToLower(flag)
-		written, known := map[string]string{
+		attribute, known := map[string]string{
 			"secure": "; Secure", "httponly": "; HttpOnly", "nosecure": "", "nohttponly": "", "nosamesite": "",
 			"samesite=strict": "; SameSite=Strict", "samesite=lax": "; SameSite=Lax", "samesite=none": "; SameSite=None",
 		}[flag]
@@ -223,7 +223,7 @@ func (b block) cookieFlags(d directive) (err error) {
 		}
 		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "no"), "=")
 		rule.Remove = append(rule.Remove, name)
-		rule.Append = rule.Append + written
+		rule.Append = rule.Append + attribute
 	}
 	operator, name := cutOperator(d.Args[0])
 	if operator == "" {
@@ -236,10 +236,10 @@ func (b block) cookieFlags(d directive) (err error) {
 	return err
 }
 
-func (b block) replace(d directive) error {
+func (b block) subFilter(d directive) error {
 	from, err := b.template(d.Args[0])
-	to, wrong := b.template(d.Args[1])
-	if err = cmp.Or(err, wrong); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
+	to, parseErr := b.template(d.Args[1])
+	if err = cmp.Or(err, parseErr); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
 	const longest = 255 // see lua/headgate/filter/snippet/response.lua
@@ -251,7 +251,7 @@ func (b block) replace(d directive) error {
 	return nil
 }
 
-func (b block) replaceTypes(d directive) error {
+func (b block) subFilterTypes(d directive) error {
 	b.scope.ReplaceTypes = append(b.scope.ReplaceTypes, strings.Fields(strings.ToLower(strings.Join(d.Args, " ")))...)
 	return nil
 }

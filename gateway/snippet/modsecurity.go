@@ -17,13 +17,13 @@ var (
 	ruleIDs = regexp.MustCompile(`^([1-9]\d{0,8})(?:-([1-9]\d{0,8}))?$`)
 	// passingRule matches the actions that only log or relax the checks, and blockingRule the actions that can block a request.
 	passingRule  = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
-	refusingRule = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
+	blockingRule = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
 	chainedRule  = regexp.MustCompile(`["',]\s*chain\b`)
 	engineOption = regexp.MustCompile(`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
 )
 
-// secLines parses ModSecurity's syntax into directives with lower-case arguments. Continued lines and chained rules become one directive.
-func secLines(text string) []directive {
+// parseModSecurity parses ModSecurity's syntax into directives with lower-case arguments. Continued lines and chained rules become one directive.
+func parseModSecurity(text string) []directive {
 	var list []directive
 	continued, chained := false, false
 	for i, line := range strings.Split(text, "\n") {
@@ -51,37 +51,37 @@ func (x *translation) readModSecurity() {
 	x.src = &source{name: ModSecurity}
 	x.failures = nil
 	b := block{translation: x}
-	said := len(x.Rules.Summary)
+	summaryLen := len(x.Rules.Summary)
 	if err := checkText(x.in.ModSecurity); err != nil {
 		x.failures = []failure{{src: x.src, err: err}}
 	} else {
-		for _, d := range secLines(x.in.ModSecurity) {
+		for _, d := range parseModSecurity(x.in.ModSecurity) {
 			if err := b.secDirective(d); err != nil {
-				b.fail(d, err)
+				b.recordFailure(d, err)
 			}
 		}
 	}
 	x.src.restricts = x.Engine != "off" && x.Engine != "detectiononly" &&
-		slices.ContainsFunc(x.failures, func(f failure) bool { return !errors.As(f.err, new(harmless)) })
+		slices.ContainsFunc(x.failures, func(f failure) bool { return !errors.As(f.err, new(harmlessError)) })
 	if x.in.Ignore {
-		x.ignore(source{name: ModSecurity, restricts: x.src.restricts || x.Engine == "on" && x.in.Firewall})
+		x.ignoreSnippet(source{name: ModSecurity, restricts: x.src.restricts || x.Engine == "on" && x.in.Firewall})
 	} else {
 		if !x.in.Firewall && x.Engine != "off" {
 			x.failures = append(x.failures, failure{src: x.src, err: remark(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)})
 		}
-		x.report()
+		x.reportFailures()
 	}
 	// If snippets or ModSecurity are turned off, undo the translation.
 	if x.in.Ignore || !x.in.Firewall {
 		x.Engine = ""
 		x.CoreRules = false
 		x.Tuning.SkippedRules = ""
-		x.Rules.Summary = x.Rules.Summary[:said]
+		x.Rules.Summary = x.Rules.Summary[:summaryLen]
 	}
 }
 
 func (b block) secDirective(d directive) error {
-	const ownRules = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
+	const customRulesAdvice = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
 	name := strings.ToLower(d.Name)
 	text := strings.Join(d.Args, " ")
 	switch value := strings.Trim(text, `"'`); {
@@ -96,14 +96,14 @@ func (b block) secDirective(d directive) error {
 	case name == "include" && value == "/etc/nginx/modsecurity/modsecurity.conf", name == "secrequestbodyaccess" && value == "on",
 		value == "off" && slices.Contains([]string{"secauditengine", "secresponsebodyaccess", "secstatusengine"}, name):
 		// These lines only repeat the gateway's own settings.
-	case refusingRule.MatchString(text) || slices.Contains(d.Args, "secruleengine"):
-		return errors.New(ownRules)
+	case blockingRule.MatchString(text) || slices.Contains(d.Args, "secruleengine"):
+		return errors.New(customRulesAdvice)
 	case engineOption.MatchString(name):
-		return harmless("the gateway's settings of ModSecurity hold for all paths; remove it")
+		return harmlessError("the gateway's settings of ModSecurity hold for all paths; remove it")
 	case passingRule.MatchString(text):
-		return harmless(ownRules)
+		return harmlessError(customRulesAdvice)
 	default:
-		return errors.New(ownRules)
+		return errors.New(customRulesAdvice)
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func (b block) skipRules(words []string) error {
 			return fmt.Errorf("%.20q is not the ID of a rule; write numbers, or ranges such as 100-199", word)
 		}
 		if strings.Count(b.Tuning.SkippedRules, " ") == maxSkippedRules {
-			return harmless(fmt.Sprintf("there are too many IDs; write at most %d, or ranges", maxSkippedRules))
+			return harmlessError(fmt.Sprintf("there are too many IDs; write at most %d, or ranges", maxSkippedRules))
 		}
 		b.Tuning.SkippedRules += ids[1] + "-" + cmp.Or(ids[2], ids[1]) + " "
 	}

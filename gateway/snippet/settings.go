@@ -20,7 +20,7 @@ var timePart = regexp.MustCompile(`^(\d{1,10})(ms|[smhdwMy]|$) *`)
 
 // parseTime parses a duration in nginx's syntax, such as "90" or "1h30m".
 func parseTime(text string) (time.Duration, error) {
-	const most = 68 * 365 * day // about 2^31 seconds
+	const maxDuration = 68 * 365 * day // about 2^31 seconds
 	units := map[string]time.Duration{
 		"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": 365 * day,
 	}
@@ -28,7 +28,7 @@ func parseTime(text string) (time.Duration, error) {
 	for rest := text; timePart.MatchString(rest); {
 		part := timePart.FindStringSubmatch(rest)
 		n, _ := strconv.ParseInt(part[1], 10, 64)
-		if time.Duration(n) > (most-total)/units[part[2]] {
+		if time.Duration(n) > (maxDuration-total)/units[part[2]] {
 			break
 		}
 		total += time.Duration(n) * units[part[2]]
@@ -36,11 +36,11 @@ func parseTime(text string) (time.Duration, error) {
 			return total, nil
 		}
 	}
-	return 0, harmless(fmt.Sprintf("%.20q is not a time; write one such as 30s, 1h or 7d", text))
+	return 0, harmlessError(fmt.Sprintf("%.20q is not a time; write one such as 30s, 1h or 7d", text))
 }
 
-// forAll wraps the translation of a directive that applies to a whole route, and rejects it inside a location or an if.
-func forAll(read reader) reader {
+// routeWide wraps the translation of a directive that applies to a whole route, and rejects it inside a location or an if.
+func routeWide(read translateFunc) translateFunc {
 	return func(b block, d directive) error {
 		const advice = "it cannot depend on a location or condition; move it out of the block, or write an Ingress of its own for that path"
 		switch {
@@ -49,35 +49,35 @@ func forAll(read reader) reader {
 		case restricts(d) || d.Name == "satisfy":
 			return errors.New(advice)
 		}
-		return harmless(advice)
+		return harmlessError(advice)
 	}
 }
 
-// setting records a directive as if the equivalent annotation had been set. The caller of Translate parses the value.
-func (b block) setting(d directive, annotation, value, title string) {
+// addSetting records a directive as if the equivalent annotation had been set. The caller of Translate parses the value.
+func (b block) addSetting(d directive, annotation, value, title string) {
 	if strings.HasPrefix(d.Name, "grpc_") && !b.in.GRPC {
 		return
 	}
 	b.Settings = append(b.Settings, Setting{
 		Source: b.src.name, Global: b.src.global, Directive: d.Name, Annotation: annotation, Value: value,
-		Summary: b.line(title + ": " + strings.Join(d.Args, " ")), Required: b.src.restricts && !b.src.global,
+		Summary: b.summaryLine(title + ": " + strings.Join(d.Args, " ")), Required: b.src.restricts && !b.src.global,
 	})
 }
 
 // flagsInPath matches an old idiom for adding cookie flags, as in: proxy_cookie_path / "/; Secure".
 var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
 
-// like describes directives that are equivalent to an annotation. title names the setting in the summary.
-func like(names, annotation, title string) kind {
-	return kind{names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.", forAll(func(b block, d directive) error {
+// sameAsAnnotation describes directives that are equivalent to an annotation. title names the setting in the summary.
+func sameAsAnnotation(names, annotation, title string) directiveKind {
+	return directiveKind{names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.", routeWide(func(b block, d directive) error {
 		value := strings.Join(d.Args, " ")
 		switch {
 		case strings.HasSuffix(d.Name, "_timeout"):
-			length, err := parseTime(value)
+			duration, err := parseTime(value)
 			if err != nil {
 				return err
 			}
-			value = length.String()
+			value = duration.String()
 		case annotation == "proxy-next-upstream" && value != "off":
 			value = strings.Join(slices.Compact(slices.Sorted(strings.FieldsSeq("error timeout "+value))), " ")
 		case annotation == "proxy-ssl-verify" && value == "off":
@@ -89,15 +89,15 @@ func like(names, annotation, title string) kind {
 		case annotation == "satisfy" && value != "any" && value != "all":
 			return errors.New("the value is wrong; write any or all")
 		}
-		b.setting(d, annotation, value, title)
+		b.addSetting(d, annotation, value, title)
 		return nil
 	})}
 }
 
 func (b block) buffers(d directive) error {
-	b.setting(d, "proxy-buffers-number", d.Args[0], "response buffers")
+	b.addSetting(d, "proxy-buffers-number", d.Args[0], "response buffers")
 	if !slices.ContainsFunc(b.Settings, func(s Setting) bool { return s.Annotation == "proxy-buffer-size" }) {
-		b.setting(d, "proxy-buffer-size", d.Args[1], "response buffers")
+		b.addSetting(d, "proxy-buffer-size", d.Args[1], "response buffers")
 	}
 	return nil
 }
@@ -105,17 +105,17 @@ func (b block) buffers(d directive) error {
 func (b block) proxyRedirect(d directive) error {
 	switch {
 	case len(d.Args) == 2 && !strings.HasPrefix(d.Args[0], "~"):
-		b.setting(d, "proxy-redirect-from", d.Args[0], "rewrite redirects of the backend")
-		b.setting(d, "proxy-redirect-to", d.Args[1], "rewrite redirects of the backend")
+		b.addSetting(d, "proxy-redirect-from", d.Args[0], "rewrite redirects of the backend")
+		b.addSetting(d, "proxy-redirect-to", d.Args[1], "rewrite redirects of the backend")
 	case d.Args[0] != "off":
-		return harmless("only a prefix can be replaced; write proxy_redirect FROM TO")
+		return harmlessError("only a prefix can be replaced; write proxy_redirect FROM TO")
 	}
 	return nil
 }
 
 func (b block) accessLog(d directive) error {
 	if d.Args[0] != "off" {
-		return harmless("there is one access log; ask the administrator, who sets accessLog in headgate.yaml")
+		return harmlessError("there is one access log; ask the administrator, who sets accessLog in headgate.yaml")
 	}
 	b.scope.NoLog = true
 	b.summarize("access log: off")
@@ -123,11 +123,11 @@ func (b block) accessLog(d directive) error {
 }
 
 // toggle returns the translation function for a directive whose value is on or off.
-func toggle(title string, set func(block, model.Toggle)) reader {
+func toggle(title string, set func(block, model.Toggle)) translateFunc {
 	return func(b block, d directive) error {
 		value := map[string]model.Toggle{"on": model.ToggleOn, "off": model.ToggleOff}[strings.ToLower(d.Args[0])]
 		if value == 0 {
-			return harmless("the value is wrong; write on or off")
+			return harmlessError("the value is wrong; write on or off")
 		}
 		set(b, value)
 		b.summarize("%s: %s", title, d.Args[0])
@@ -136,7 +136,7 @@ func toggle(title string, set func(block, model.Toggle)) reader {
 }
 
 func (b block) clientTimeout(d directive) error {
-	length, err := parseTime(d.Args[0])
+	duration, err := parseTime(d.Args[0])
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (b block) clientTimeout(d directive) error {
 		into = &b.Tuning.SendSeconds
 		title = "send time-out"
 	}
-	*into = uint32(min(max(length, time.Second), day) / time.Second)
+	*into = uint32(min(max(duration, time.Second), day) / time.Second)
 	b.summarize("%s: %ds", title, *into)
 	return nil
 }
@@ -185,7 +185,7 @@ func (b block) gzipWords(d directive) (err error) {
 		if at := slices.Index(words, strings.ToLower(arg)); at >= 0 {
 			*into |= 1 << at
 		} else {
-			err = harmless(fmt.Sprintf(`%.50q is not known; remove it, or write "*" for all types`, arg))
+			err = harmlessError(fmt.Sprintf(`%.50q is not known; remove it, or write "*" for all types`, arg))
 		}
 	}
 	b.summarize("%s: %s", title, strings.Join(into.Of(words), " "))

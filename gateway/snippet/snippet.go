@@ -211,7 +211,7 @@ func (t *Translator) translate(in Ingress, own []source) *Result {
 	x.Rules.Program = x.program
 	x.Patterns = map[string]string{}
 	if in.Ignore {
-		own = slices.DeleteFunc(own, x.ignore)
+		own = slices.DeleteFunc(own, x.ignoreSnippet)
 	}
 	sources := slices.Concat(own, t.global)
 	slices.SortStableFunc(sources, func(a, b source) int { return cmp.Compare(a.level, b.level) })
@@ -219,10 +219,10 @@ func (t *Translator) translate(in Ingress, own []source) *Result {
 		x.declare(s.list)
 	}
 	for i := range sources {
-		x.read(&sources[i])
+		x.translateSource(&sources[i])
 	}
 	x.reportForgeable()
-	x.report()
+	x.reportFailures()
 	x.readModSecurity()
 	if more := len(x.Rules.Summary) - maxSummary; more > 0 {
 		x.Rules.Summary = append(x.Rules.Summary[:maxSummary:maxSummary], fmt.Sprintf("and %d more", more))
@@ -230,13 +230,13 @@ func (t *Translator) translate(in Ingress, own []source) *Result {
 	return &x.Result
 }
 
-func (x *translation) read(s *source) {
+func (x *translation) translateSource(s *source) {
 	x.src = s
 	if s.err != nil {
 		x.failures = append(x.failures, failure{src: s, err: s.err})
 	}
 	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inPaths: &x.program.Paths}
-	block{translation: x, level: s.level, scope: scopes[s.level]}.read(s.list)
+	block{translation: x, level: s.level, scope: scopes[s.level]}.translateAll(s.list)
 	x.Rules.Restricts = x.Rules.Restricts || s.restricts
 	everywhere := !s.global && slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
 	x.Rules.Everywhere = x.Rules.Everywhere || everywhere

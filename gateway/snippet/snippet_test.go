@@ -178,11 +178,11 @@ func FuzzTranslate(f *testing.F) {
 			in.Annotations[TypedPrefix+a.Name] = text
 		}
 		r = translate(in)
-		said := r.Rules.Summary
+		messages := r.Rules.Summary
 		for _, finding := range r.Findings {
-			said = append(said, finding.Message)
+			messages = append(messages, finding.Message)
 		}
-		for _, line := range said {
+		for _, line := range messages {
 			if len(line) > 1500 || strings.ContainsFunc(line, unicode.IsControl) {
 				t.Errorf("%q gives %q", text, line)
 			}

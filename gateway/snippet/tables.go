@@ -42,7 +42,7 @@ func (x *translation) useTable(name string) error {
 	return nil
 }
 
-func wrongRow(row directive) error {
+func unsupportedRow(row directive) error {
 	return fmt.Errorf("its line %d is not supported; write a key and a value", row.Line)
 }
 
@@ -56,7 +56,7 @@ func (x *translation) readMap(d directive, t *model.Table) (err error) {
 	t.Exact = map[string]model.Template{}
 	for _, row := range mapRows(d.Block) {
 		if len(row.Args) != 1 || row.HasBlock || row.Name == "include" {
-			return wrongRow(row)
+			return unsupportedRow(row)
 		}
 		value, err := x.template(row.Args[0])
 		if err != nil {
@@ -120,7 +120,7 @@ func readGeo(d directive, t *model.Table) error {
 	}
 	for _, row := range d.Block {
 		if len(row.Args) != 1 || strings.Contains(row.Args[0], "$") {
-			return wrongRow(row)
+			return unsupportedRow(row)
 		}
 		if row.Name == "default" {
 			t.Default = model.Template(row.Args[0])

@@ -36,22 +36,26 @@ var (
 	replaceLine  = regexp.MustCompile(`^(.+?) => ?(.*)$`)
 )
 
-func one(name string, args ...string) []directive { return []directive{{Name: name, Args: args}} }
+func singleDirective(name string, args ...string) []directive {
+	return []directive{{Name: name, Args: args}}
+}
 
-func listed(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
-func when(variable, operator, operand string, then []directive) []directive {
+func ifBlock(variable, operator, operand string, then []directive) []directive {
 	return []directive{{Name: "if", Args: []string{"(", variable, operator, operand, ")"}, HasBlock: true, Block: then}}
 }
 
 // withGroups returns a build function for a directive whose arguments are the capture groups, followed by more.
 func withGroups(name string, more ...string) func([]string) []directive {
-	return func(g []string) []directive { return one(name, slices.Concat(g, more)...) }
+	return func(groups []string) []directive { return singleDirective(name, slices.Concat(groups, more)...) }
 }
 
 // withList returns a build function for a directive whose arguments are first, followed by the items of a comma-separated list.
 func withList(name string, first ...string) func([]string) []directive {
-	return func(g []string) []directive { return one(name, slices.Concat(first, listed(g[0]))...) }
+	return func(groups []string) []directive {
+		return singleDirective(name, slices.Concat(first, splitList(groups[0]))...)
+	}
 }
 
 // Typed lists the annotations, without their prefix, in the order in which they apply. Each row has the fields of Annotation in order:
@@ -62,14 +66,16 @@ func Typed() []Annotation {
 		{"allow-methods", "methods", "Other methods get 405. GET includes HEAD.", "GET, POST", inServer, true, methodList, allowMethods},
 		{"deny-paths", "paths", "These paths and all below them get 403, in any case and encoding.", "/metrics, /admin", inServer, true, pathList, denyPaths},
 		{"deny-user-agents", "one regular expression per line", "A User-Agent that matches, in any case, gets 403.", "bot|crawler", inServer, true, anyLine,
-			func(g []string) []directive { return when("$http_user_agent", "~*", g[0], one("return", "403")) }},
+			func(groups []string) []directive {
+				return ifBlock("$http_user_agent", "~*", groups[0], singleDirective("return", "403"))
+			}},
 		{"require-headers", "one `Name: value` per line", "Requests that lack one of them get 403.", "X-Edge-Key: k-100", inServer, true, nameAndValue,
-			func(g []string) []directive {
-				return when("$http_"+strings.ReplaceAll(g[0], "-", "_"), "!~", "^"+regexp.QuoteMeta(g[1])+"$", one("return", "403"))
+			func(groups []string) []directive {
+				return ifBlock("$http_"+strings.ReplaceAll(groups[0], "-", "_"), "!~", "^"+regexp.QuoteMeta(groups[1])+"$", singleDirective("return", "403"))
 			}},
 		{"respond", "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break", "Fixed answers. They need no authentication.", `/robots.txt 200 text/plain Disallow: /\n`,
-			inPaths, false, responseLine, func(g []string) []directive {
-				return when("$uri", "=", g[0], append(one("more_set_headers", "Content-Type: "+g[2]), one("return", g[1], strings.ReplaceAll(g[3], `\n`, "\n"))...))
+			inPaths, false, responseLine, func(groups []string) []directive {
+				return ifBlock("$uri", "=", groups[0], append(singleDirective("more_set_headers", "Content-Type: "+groups[2]), singleDirective("return", groups[1], strings.ReplaceAll(groups[3], `\n`, "\n"))...))
 			}},
 		{"redirects", "one `REGEX TARGET STATUS` per line", "Redirects paths that match. The query is kept unless the target ends in `?`.", "^/old/(.*) /new/$1 308",
 			inPaths, false, redirectLine, withGroups("rewrite")},
@@ -79,47 +85,49 @@ func Typed() []Annotation {
 		{"request-headers", headers, "Sets headers for the backend.", "X-Tenant: north", inPaths, false, nameAndValue, withGroups("proxy_set_header")},
 		{"remove-response-headers", names, "Removes headers from every response.", "X-Powered-By", inServer, false, headerList, withList("more_clear_headers")},
 		{"response-headers", headers, "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.", "X-Frame-Options: DENY",
-			inServer, false, nameAndValue, func(g []string) []directive { return one("more_set_headers", g[0]+": "+g[1]) }},
+			inServer, false, nameAndValue, func(groups []string) []directive {
+				return singleDirective("more_set_headers", groups[0]+": "+groups[1])
+			}},
 		{"cache-time", "a time, max or epoch", "Sets Cache-Control and Expires, except on errors.", "7d", inPaths, false, oneWord, withGroups("expires")},
 		{"cookie-flags", "secure, httponly, samesite=strict, lax or none", "Sets attributes of all cookies of the backend.", "secure, samesite=lax",
 			inPaths, false, anyLine, withList("proxy_cookie_flags", "~")},
 		{"gzip", "media types, `*`, or off", "Compresses responses of these types and HTML.", "application/json, text/css", inPaths, false, anyLine, gzipTypes},
 		{"replace-body", "one `TEXT => REPLACEMENT` per line", "Replaces each occurrence in HTML. The backend is asked not to compress.", `href="/ => href="/shop/`,
-			inPaths, false, replaceLine, func(g []string) []directive {
-				return slices.Concat(one("sub_filter", g...), one("sub_filter_once", "off"), one("proxy_set_header", "Accept-Encoding", ""))
+			inPaths, false, replaceLine, func(groups []string) []directive {
+				return slices.Concat(singleDirective("sub_filter", groups...), singleDirective("sub_filter_once", "off"), singleDirective("proxy_set_header", "Accept-Encoding", ""))
 			}},
 		{"client-body-timeout", "a time, up to 1d", "How long a client may pause while it sends a body.", "5m", inPaths, false, oneWord, withGroups("client_body_timeout")},
 		{"client-send-timeout", "a time, up to 1d", "How long a client may pause while it reads a response.", "5m", inPaths, false, oneWord, withGroups("send_timeout")},
 	}
 }
 
-func allowMethods(g []string) []directive {
-	methods, _ := parseMethods(listed(g[0])) // methodList has checked them
-	refusal := append(one("more_set_headers", "Allow: "+strings.Join(methods, ", ")), one("return", "405")...)
-	return when("$request_method", "!~", "^("+strings.Join(methods, "|")+")$", refusal)
+func allowMethods(groups []string) []directive {
+	methods, _ := parseMethods(splitList(groups[0])) // methodList has checked them
+	refusal := append(singleDirective("more_set_headers", "Allow: "+strings.Join(methods, ", ")), singleDirective("return", "405")...)
+	return ifBlock("$request_method", "!~", "^("+strings.Join(methods, "|")+")$", refusal)
 }
 
-func denyPaths(g []string) []directive {
-	paths := listed(g[0])
+func denyPaths(groups []string) []directive {
+	paths := splitList(groups[0])
 	for i, p := range paths {
 		paths[i] = regexp.QuoteMeta(strings.TrimRight(p, "/"))
 	}
-	return when("$uri", "~*", "^("+strings.Join(paths, "|")+")([/;]|$)", one("return", "403"))
+	return ifBlock("$uri", "~*", "^("+strings.Join(paths, "|")+")([/;]|$)", singleDirective("return", "403"))
 }
 
-func gzipTypes(g []string) []directive {
-	if g[0] == "off" {
-		return one("gzip", "off")
+func gzipTypes(groups []string) []directive {
+	if groups[0] == "off" {
+		return singleDirective("gzip", "off")
 	}
-	return slices.Concat(one("gzip", "on"), one("gzip_vary", "on"), one("gzip_types", listed(g[0])...))
+	return slices.Concat(singleDirective("gzip", "on"), singleDirective("gzip_vary", "on"), singleDirective("gzip_types", splitList(groups[0])...))
 }
 
 func typedSources(in Ingress) []source {
-	some := false
+	hasTyped := false
 	for name := range in.Annotations {
-		some = some || strings.HasPrefix(name, TypedPrefix)
+		hasTyped = hasTyped || strings.HasPrefix(name, TypedPrefix)
 	}
-	if !some {
+	if !hasTyped {
 		return nil
 	}
 	var sources []source

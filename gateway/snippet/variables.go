@@ -33,9 +33,9 @@ var (
 
 // definitions holds the names that directives can refer to. They are collected from all snippets before the translation starts.
 type definitions struct {
-	kinds         map[string]kind // the supported directives
-	declared      map[string]bool // the variables that snippets set
-	named         map[string]bool
+	kinds         map[string]directiveKind // the supported directives
+	declared      map[string]bool          // the variables that snippets set
+	locationNames map[string]bool
 	tables, zones map[string]directive // map and geo blocks; limit_req_zone and limit_conn_zone
 	// tableErrors has an entry for each table that was read.
 	tableErrors map[string]error
@@ -54,7 +54,7 @@ func isBuiltIn(name string) bool {
 // declare collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace the
 // administrator's.
 func (x *definitions) declare(list []directive) {
-	first := func(into map[string]directive, name string, d directive) {
+	addIfNew := func(into map[string]directive, name string, d directive) {
 		if _, taken := into[name]; !taken {
 			into[name] = d
 		}
@@ -70,12 +70,12 @@ func (x *definitions) declare(list []directive) {
 		case "set", "set_escape_uri", "auth_request_set":
 			x.declared[variableName(d.Args[0])] = true
 		case "map", "geo":
-			first(x.tables, variableName(d.Args[len(d.Args)-1]), d)
+			addIfNew(x.tables, variableName(d.Args[len(d.Args)-1]), d)
 		case "limit_req_zone", "limit_conn_zone":
 			name, _, _ := strings.Cut(option(d.Args, "zone"), ":")
-			first(x.zones, name, d)
+			addIfNew(x.zones, name, d)
 		case "location":
-			x.named[d.Args[0]] = true
+			x.locationNames[d.Args[0]] = true
 		}
 		x.declare(d.Block)
 	}
@@ -91,8 +91,8 @@ func option(args []string, name string) string {
 	return ""
 }
 
-// settable returns the name of a variable, or an error if a snippet may not set it.
-func (x *translation) settable(written string) (string, error) {
+// settableName returns the name of a variable, or an error if a snippet may not set it.
+func (x *translation) settableName(written string) (string, error) {
 	name := variableName(written)
 	if !oneVariable.MatchString(written) {
 		return "", errors.New("the first argument is not a variable; write $name")
@@ -111,7 +111,7 @@ func (x *translation) template(text string) (model.Template, error) {
 	var err error
 	out := variable.ReplaceAllStringFunc(text, func(written string) string {
 		name := variableName(written)
-		err = cmp.Or(err, x.use(written))
+		err = cmp.Or(err, x.useVariable(written))
 		return "${" + name + "}"
 	})
 	if err != nil {
@@ -120,14 +120,14 @@ func (x *translation) template(text string) (model.Template, error) {
 	return model.Template(out), nil
 }
 
-func (x *translation) use(written string) error {
+func (x *translation) useVariable(written string) error {
 	name := variableName(written)
 	_, derived := x.tables[name]
 	switch {
 	case name == "":
 		return errors.New(`a "$" has no name behind it; remove it`)
 	case isBuiltIn(name) && (!derived || !shadowable.MatchString(name)):
-		x.noteForgeable(name)
+		x.recordForgeableHeader(name)
 	case derived:
 		return x.useTable(name)
 	case !x.declared[name]:
@@ -144,7 +144,7 @@ func (x *translation) pattern(operator, text string) (string, error) {
 		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes", maxPatterns, model.MaxTemplateBytes)
 	}
 	for _, group := range namedGroup.FindAllStringSubmatch(text, -1) {
-		if _, err := x.settable("$" + group[1]); err != nil {
+		if _, err := x.settableName("$" + group[1]); err != nil {
 			return "", err
 		}
 	}
@@ -160,8 +160,8 @@ func (x *translation) pattern(operator, text string) (string, error) {
 
 var authHeader = regexp.MustCompile(`\$\{upstream_http_(\w+)\}`)
 
-func (b block) fromAuth(d directive) error {
-	name, err := b.settable(d.Args[0])
+func (b block) authRequestSet(d directive) error {
+	name, err := b.settableName(d.Args[0])
 	if err != nil {
 		return err
 	}

@@ -26,13 +26,13 @@ const (
 	interval = 5 * time.Second // between two rounds of comparison
 	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only after both sides have been unchanged for
 	// settleTime (two rounds), or after one side has been unchanged for stuckTime.
-	settled, stuck = 8 * time.Second, time.Minute
+	settleTime, stuckTime = 8 * time.Second, time.Minute
 	// maxNames is the maximum number of items that a Difference lists.
 	maxNames = 5
 	// olderRelease is reported as the version of a host that is too old to take part in the comparison.
 	olderRelease = "an older release"
 	// noResponse is reported as the state of a host whose daemon has not responded for settleTime. Its proxy may be serving an old state.
-	noAnswer = "its daemon does not answer"
+	noResponse = "its daemon does not answer"
 )
 
 // Config holds the dependencies of a Comparer.
@@ -63,7 +63,7 @@ func (d Difference) String() string {
 	switch {
 	case d.Part == Version:
 		return fmt.Sprintf("the version on %s differs from this host's: %s", hosts, items)
-	case items == noAnswer:
+	case items == noResponse:
 		return fmt.Sprintf("the daemon on %s does not answer, so the served state there may be outdated", hosts)
 	}
 	subject := map[Part]string{
@@ -84,29 +84,31 @@ func (d Difference) String() string {
 
 // mismatch is a bucket whose checksum differs between this host and another member. In the arrays, index 0 is this host.
 type mismatch struct {
-	values [2]string    // the two checksums, or the two versions
-	since  [2]time.Time // when each value last changed
-	names  []string     // the items that differ
-	named  bool         // whether names is up to date
+	values     [2]string    // the two checksums, or the two versions
+	since      [2]time.Time // when each value last changed
+	names      []string     // the items that differ
+	namesKnown bool         // whether names is up to date
 }
 
-func (m *mismatch) lasting() bool {
+func (m *mismatch) isPersistent() bool {
 	ours := time.Since(m.since[0])
 	theirs := time.Since(m.since[1])
-	return min(ours, theirs) >= settled || max(ours, theirs) >= stuck
+	return min(ours, theirs) >= settleTime || max(ours, theirs) >= stuckTime
 }
 
 // member is this host's knowledge of another host.
 type member struct {
-	told       bool // whether that host has received our current summary
-	pause      time.Duration
-	retry      time.Time
-	summary    *summary  // nil while it is not known
-	silent     time.Time // zero while the host responds
-	mismatches map[place]*mismatch
+	hasOurSummary bool // whether that host has received our current summary
+	backoff       time.Duration
+	nextAttempt   time.Time
+	summary       *summary  // nil while it is not known
+	silentSince   time.Time // zero while the host responds
+	mismatches    map[bucketID]*mismatch
 }
 
-func (m *member) staysSilent() bool { return !m.silent.IsZero() && time.Since(m.silent) >= settled }
+func (m *member) isUnresponsive() bool {
+	return !m.silentSince.IsZero() && time.Since(m.silentSince) >= settleTime
+}
 
 // Comparer compares this host with the other hosts. It is safe for concurrent use.
 type Comparer struct {
@@ -130,14 +132,14 @@ func (c *Comparer) Run(ctx context.Context) error {
 			return nil
 		case <-tick.After(interval):
 		}
-		limited, cancel := context.WithTimeout(ctx, interval)
+		roundCtx, cancel := context.WithTimeout(ctx, interval)
 		// On an error, the list is empty and all hosts are forgotten, because their changes could be missed meanwhile.
-		names, _ := c.cfg.Channel.Members(limited)
+		names, _ := c.cfg.Channel.Members(roundCtx)
 		if now := c.cfg.Stamp(); now != stamp && len(names) > 0 {
 			stamp = now
 			c.setFacts(c.cfg.Facts())
 		}
-		c.round(limited, names)
+		c.runRound(roundCtx, names)
 		cancel()
 	}
 }
@@ -151,30 +153,30 @@ func (c *Comparer) setFacts(f Facts) {
 	}
 	c.summary = &s
 	for _, m := range c.others {
-		m.told = false
-		c.learn(m, m.summary)
+		m.hasOurSummary = false
+		c.updateMismatches(m, m.summary)
 	}
 }
 
 // runRound sends our summary to each host that lacks it, and fetches the item names of persistent mismatches.
-func (c *Comparer) round(ctx context.Context, names []string) {
-	var asking sync.WaitGroup
-	defer asking.Wait()
+func (c *Comparer) runRound(ctx context.Context, names []string) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.others, func(name string, _ *member) bool { return !slices.Contains(names, name) })
 	for _, name := range names {
-		m := c.member(name)
-		if !m.told && !time.Now().Before(m.retry) {
-			asking.Go(func() { c.tell(ctx, name, m) })
+		m := c.getOrAddMember(name)
+		if !m.hasOurSummary && !time.Now().Before(m.nextAttempt) {
+			requests.Go(func() { c.exchangeSummaries(ctx, name, m) })
 		}
-		for _, p := range m.unnamed() {
-			asking.Go(func() { c.name(ctx, name, m, p) })
+		for _, id := range m.bucketsWithoutNames() {
+			requests.Go(func() { c.fetchDifferingNames(ctx, name, m, id) })
 		}
 	}
 }
 
-func (c *Comparer) member(name string) *member {
+func (c *Comparer) getOrAddMember(name string) *member {
 	if c.others[name] == nil {
 		c.others[name] = new(member)
 	}
@@ -182,123 +184,123 @@ func (c *Comparer) member(name string) *member {
 }
 
 // updateMismatches stores a member's summary, and compares it with ours. For each mismatch, it tracks when each side last changed.
-func (c *Comparer) learn(m *member, s *summary) {
+func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 	before := m.mismatches
-	if m.summary, m.mismatches = s, map[place]*mismatch{}; s == nil || c.summary == nil {
+	if m.summary, m.mismatches = theirs, map[bucketID]*mismatch{}; theirs == nil || c.summary == nil {
 		return
 	}
-	for p, values := range c.summary.mismatches(*s) {
+	for id, values := range c.summary.mismatches(*theirs) {
 		next := mismatch{}
-		if before[p] != nil {
-			next = *before[p]
+		if before[id] != nil {
+			next = *before[id]
 		}
 		for side, value := range values {
 			if next.values[side] != value || next.since[side].IsZero() {
 				next.values[side] = value
 				next.since[side] = time.Now()
-				next.named = p.Part == Version
+				next.namesKnown = id.Part == Version
 			}
 		}
-		if p.Part == Version {
-			next.names = []string{s.Version}
+		if id.Part == Version {
+			next.names = []string{theirs.Version}
 		}
-		m.mismatches[p] = &next
+		m.mismatches[id] = &next
 	}
 }
 
 // request either carries the sender's summary and asks for the receiver's, or asks for the items of the bucket List.
-type question struct {
-	From    string   `json:"from"`
-	Summary *summary `json:"summary,omitempty"`
-	List    *place   `json:"list,omitempty"`
+type request struct {
+	From    string    `json:"from"`
+	Summary *summary  `json:"summary,omitempty"`
+	List    *bucketID `json:"list,omitempty"`
 }
 
-type answer struct {
+type response struct {
 	Summary *summary `json:"summary,omitempty"`
 	listing
 }
 
 // exchangeSummaries sends our summary to a member, and stores the summary in its response.
-func (c *Comparer) tell(ctx context.Context, name string, m *member) {
+func (c *Comparer) exchangeSummaries(ctx context.Context, name string, m *member) {
 	c.mu.Lock()
-	q := question{From: c.cfg.Host, Summary: c.summary}
+	q := request{From: c.cfg.Host, Summary: c.summary}
 	c.mu.Unlock()
-	a, err := group.Ask[answer](ctx, c.cfg.Channel, name, group.Message[question]{Head: q})
+	reply, err := group.SendMessage[response](ctx, c.cfg.Channel, name, group.Message[request]{Head: q})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if m.told = err == nil; m.told {
-		m.pause = 0
+	if m.hasOurSummary = err == nil; m.hasOurSummary {
+		m.backoff = 0
 	} else {
-		m.pause = group.Backoff(m.pause, err)
-		m.retry = time.Now().Add(m.pause)
+		m.backoff = group.Backoff(m.backoff, err)
+		m.nextAttempt = time.Now().Add(m.backoff)
 	}
 	if errors.Is(err, gossip.ErrOlderRelease) {
-		a.Head.Summary = &summary{Version: olderRelease}
+		reply.Head.Summary = &summary{Version: olderRelease}
 		err = nil
 	}
 	if err == nil {
-		m.silent = time.Time{}
-	} else if m.silent.IsZero() {
-		m.silent = time.Now()
+		m.silentSince = time.Time{}
+	} else if m.silentSince.IsZero() {
+		m.silentSince = time.Now()
 	}
-	c.learn(m, a.Head.Summary)
+	c.updateMismatches(m, reply.Head.Summary)
 }
 
 // persistentBuckets returns up to maxNames buckets of a part that have a persistent mismatch, and whether there are more.
-func (m *member) firstPlaces(part Part) (places []place, more bool) {
-	for bucket := range buckets {
-		if found := m.mismatches[place{part, bucket}]; found != nil && found.lasting() {
-			places = append(places, place{part, bucket})
+func (m *member) persistentBuckets(part Part) (ids []bucketID, more bool) {
+	for bucket := range bucketCount {
+		if found := m.mismatches[bucketID{part, bucket}]; found != nil && found.isPersistent() {
+			ids = append(ids, bucketID{part, bucket})
 		}
 	}
-	return places[:min(len(places), maxNames)], len(places) > maxNames
+	return ids[:min(len(ids), maxNames)], len(ids) > maxNames
 }
 
-func (m *member) unnamed() (places []place) {
+func (m *member) bucketsWithoutNames() (ids []bucketID) {
 	for _, part := range Parts() {
-		first, _ := m.firstPlaces(part)
-		places = append(places, slices.DeleteFunc(first, func(p place) bool { return m.mismatches[p].named })...)
+		first, _ := m.persistentBuckets(part)
+		ids = append(ids, slices.DeleteFunc(first, func(id bucketID) bool { return m.mismatches[id].namesKnown })...)
 	}
-	return places
+	return ids
 }
 
 // fetchDifferingNames finds out which items of a bucket differ. If the member does not respond, the next round tries again.
-func (c *Comparer) name(ctx context.Context, hostName string, m *member, p place) {
-	a, err := group.Ask[answer](ctx, c.cfg.Channel, hostName, group.Message[question]{Head: question{From: c.cfg.Host, List: &p}})
+func (c *Comparer) fetchDifferingNames(ctx context.Context, hostName string, m *member, id bucketID) {
+	reply, err := group.SendMessage[response](ctx, c.cfg.Channel, hostName, group.Message[request]{Head: request{From: c.cfg.Host, List: &id}})
 	if err != nil {
 		return
 	}
-	names := c.list(p).differing(a.Head.listing)
+	names := c.listBucket(id).differingNames(reply.Head.listing)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if found := m.mismatches[p]; found != nil {
+	if found := m.mismatches[id]; found != nil {
 		found.names = names
-		found.named = true
+		found.namesKnown = true
 	}
 }
 
-func (c *Comparer) list(p place) listing {
+func (c *Comparer) listBucket(id bucketID) listing {
 	c.mu.Lock()
 	facts := c.facts
 	c.mu.Unlock()
-	return facts.list(p)
+	return facts.listBucket(id)
 }
 
 // Handler responds to the requests of the other hosts.
 func (c *Comparer) Handler() http.Handler {
-	return group.Handler(func(_ context.Context, q group.Message[question]) (a group.Message[answer]) {
-		if q.Head.List != nil {
-			a.Head.listing = c.list(*q.Head.List)
-			return a
+	return group.Handler(func(_ context.Context, received group.Message[request]) (reply group.Message[response]) {
+		if received.Head.List != nil {
+			reply.Head.listing = c.listBucket(*received.Head.List)
+			return reply
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		m := c.member(q.Head.From)
-		m.retry = time.Time{}
-		m.silent = time.Time{}
-		a.Head.Summary = c.summary
-		c.learn(m, q.Head.Summary)
-		return a
+		m := c.getOrAddMember(received.Head.From)
+		m.nextAttempt = time.Time{}
+		m.silentSince = time.Time{}
+		reply.Head.Summary = c.summary
+		c.updateMismatches(m, received.Head.Summary)
+		return reply
 	})
 }
 
@@ -307,7 +309,7 @@ func (c *Comparer) Differences() (compared int, list []Difference) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, m := range c.others {
-		if m.summary != nil || m.staysSilent() {
+		if m.summary != nil || m.isUnresponsive() {
 			compared++
 		}
 	}
@@ -329,14 +331,14 @@ func (c *Comparer) Differences() (compared int, list []Difference) {
 }
 
 func (m *member) difference(part Part) (d Difference, differs bool) {
-	if part == State && m.staysSilent() {
-		return Difference{Part: part, Items: []string{noAnswer}}, true
+	if part == State && m.isUnresponsive() {
+		return Difference{Part: part, Items: []string{noResponse}}, true
 	}
-	places, more := m.firstPlaces(part)
+	ids, more := m.persistentBuckets(part)
 	names := []string{}
-	for _, p := range places {
-		names = append(names, m.mismatches[p].names...)
+	for _, id := range ids {
+		names = append(names, m.mismatches[id].names...)
 	}
 	slices.Sort(names)
-	return Difference{Part: part, Items: names[:min(len(names), maxNames)], More: more || len(names) > maxNames}, len(places) > 0
+	return Difference{Part: part, Items: names[:min(len(names), maxNames)], More: more || len(names) > maxNames}, len(ids) > 0
 }

@@ -21,9 +21,9 @@ import (
 // host is one of two simulated edge hosts that compare their state. It also implements the channel to the other host.
 type host struct {
 	*Comparer
-	other *host
-	asked atomic.Int32
-	older atomic.Bool // simulates a release that does not know the comparison
+	other            *host
+	requestsReceived atomic.Int32
+	older            atomic.Bool // simulates a release that does not know the comparison
 	// down simulates a stopped daemon.
 	down atomic.Bool
 
@@ -42,18 +42,18 @@ func newPair(t *testing.T) (a, b *host) {
 		for i := range 1000 {
 			h.state[fmt.Sprint("host ", i)] = "1"
 		}
-		h.Comparer = New(Config{Host: name, Channel: h, Stamp: h.stamp, Facts: h.read})
+		h.Comparer = New(Config{Host: name, Channel: h, Stamp: h.stamp, Facts: h.readFacts})
 	}
 	for _, h := range []*host{a, b} {
 		go func() { _ = h.Run(t.Context()) }()
-		pass(2 * time.Second)
+		advanceTime(2 * time.Second)
 	}
-	pass(3 * interval)
+	advanceTime(3 * interval)
 	return a, b
 }
 
 // advanceTime moves synctest's fake clock forward, and waits until all goroutines are idle.
-func pass(d time.Duration) {
+func advanceTime(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
 }
@@ -64,7 +64,7 @@ func (h *host) stamp() any {
 	return h.edits
 }
 
-func (h *host) read() Facts {
+func (h *host) readFacts() Facts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.state == nil {
@@ -85,7 +85,7 @@ func (h *host) set(name, value string) {
 func (h *host) Members(context.Context) ([]string, error) { return []string{h.other.cfg.Host}, nil }
 
 func (h *host) Ask(_ context.Context, _ string, text []byte) ([]byte, error) {
-	if h.other.asked.Add(1); h.other.older.Load() || h.older.Load() {
+	if h.other.requestsReceived.Add(1); h.other.older.Load() || h.older.Load() {
 		return nil, gossip.ErrOlderRelease
 	}
 	if h.other.down.Load() || h.down.Load() {
@@ -97,7 +97,7 @@ func (h *host) Ask(_ context.Context, _ string, text []byte) ([]byte, error) {
 }
 
 // requireDifferences checks the text of the differences that the host reports. An empty text means none.
-func (h *host) says(t *testing.T, want string) {
+func (h *host) requireDifferences(t *testing.T, want string) {
 	t.Helper()
 	if compared, list := h.Differences(); compared != 1 || strings.Trim(fmt.Sprint(list), "[]") != want {
 		t.Fatalf("%s says of %d hosts %v, want %q", h.cfg.Host, compared, list, want)
@@ -108,62 +108,62 @@ func (h *host) says(t *testing.T, want string) {
 func TestChangesThatSpreadAreNoDifference(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)
-		before := b.asked.Load()
-		if pass(time.Hour); b.asked.Load() != before {
+		before := b.requestsReceived.Load()
+		if advanceTime(time.Hour); b.requestsReceived.Load() != before {
 			t.Error("a quiet pair sends messages")
 		}
 		for i := range 200 {
 			for _, h := range []*host{a, b} {
 				h.set("host 1", fmt.Sprint(i))
 				h.set(fmt.Sprint("host ", i), "2")
-				pass(700 * time.Millisecond)
-				a.says(t, "")
-				b.says(t, "")
+				advanceTime(700 * time.Millisecond)
+				a.requireDifferences(t, "")
+				b.requireDifferences(t, "")
 			}
 		}
 	})
 }
 
-func TestADifferenceIsNamedUntilItEnds(t *testing.T) {
+func TestDifferenceIsReportedUntilResolved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)
 		b.set("host 7", "2")
 		b.set("host new", "1")
-		pass(20 * time.Second)
-		a.says(t, "the served state on b differs from this host's: host 7, host new")
+		advanceTime(20 * time.Second)
+		a.requireDifferences(t, "the served state on b differs from this host's: host 7, host new")
 		a.set("host 7", "2")
 		a.set("host new", "1")
-		pass(interval)
-		a.says(t, "")
-		b.says(t, "")
+		advanceTime(interval)
+		a.requireDifferences(t, "")
+		b.requireDifferences(t, "")
 	})
 }
 
-func TestAHostThatIsStuckIsFoundWhileTheOtherNeverRests(t *testing.T) {
+func TestStuckHostIsReportedWhileItemKeepsChanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newPair(t)
 		for i := range 80 {
 			a.set("host 7", fmt.Sprint("edit ", i))
-			pass(time.Second)
+			advanceTime(time.Second)
 		}
-		a.says(t, "the served state on b differs from this host's: host 7")
+		a.requireDifferences(t, "the served state on b differs from this host's: host 7")
 	})
 }
 
 // A host whose daemon is down keeps serving its old state. That becomes a difference only when the other host's state changes.
-func TestAHostWhoseDaemonIsDownIsNamedOnceItMissesAChange(t *testing.T) {
+func TestDownDaemonIsReportedAfterMissedChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)
 		b.down.Store(true)
-		pass(time.Minute)
-		a.says(t, "")
+		advanceTime(time.Minute)
+		a.requireDifferences(t, "")
 		a.set("host 7", "2")
-		pass(20 * time.Second)
-		a.says(t, "the daemon on b does not answer, so the served state there may be outdated")
+		advanceTime(20 * time.Second)
+		a.requireDifferences(t, "the daemon on b does not answer, so the served state there may be outdated")
 		b.set("host 7", "2")
 		b.down.Store(false)
-		pass(20 * time.Second)
-		a.says(t, "")
+		advanceTime(20 * time.Second)
+		a.requireDifferences(t, "")
 	})
 }
 
@@ -174,9 +174,9 @@ func TestAPartThatOneHostDoesNotKnowIsNoDifference(t *testing.T) {
 		b.state = nil
 		b.edits++
 		b.mu.Unlock()
-		pass(2 * time.Minute)
-		a.says(t, "")
-		b.says(t, "")
+		advanceTime(2 * time.Minute)
+		a.requireDifferences(t, "")
+		b.requireDifferences(t, "")
 	})
 }
 
@@ -184,11 +184,11 @@ func TestOtherReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newPair(t)
 		b.set("version", "0.4")
-		pass(20 * time.Second)
-		a.says(t, "the version on b differs from this host's: 0.4")
+		advanceTime(20 * time.Second)
+		a.requireDifferences(t, "the version on b differs from this host's: 0.4")
 		b.older.Store(true)
 		a.set("host 7", "2")
-		pass(20 * time.Second)
-		a.says(t, "the version on b differs from this host's: an older release")
+		advanceTime(20 * time.Second)
+		a.requireDifferences(t, "the version on b differs from this host's: an older release")
 	})
 }

@@ -35,8 +35,8 @@ type Facts struct {
 const (
 	// bucketCount is the number of buckets into which a part's items are hashed by name. Buckets are compared separately, so an item that
 	// changes constantly cannot hide a difference in other buckets. They also keep each list of names small enough for one message.
-	buckets  = 256
-	sumBytes = 4
+	bucketCount = 256
+	sumBytes    = 4
 	// maxListBytes limits the JSON size of one bucket's listing.
 	maxListBytes = 24 << 10
 )
@@ -48,14 +48,14 @@ type summary struct {
 	Sums    map[Part][]byte `json:"sums"`
 }
 
-func bucketOf(name string) int { return int(crc32.ChecksumIEEE([]byte(name)) % buckets) }
+func bucketOf(name string) int { return int(crc32.ChecksumIEEE([]byte(name)) % bucketCount) }
 
 func checksum(name, value string) uint32 { return crc32.ChecksumIEEE([]byte(name + "\x00" + value)) }
 
 func (f Facts) summarize() summary {
 	s := summary{f.Version, map[Part][]byte{}}
 	for part, items := range f.Items {
-		sums := make([]byte, buckets*sumBytes)
+		sums := make([]byte, bucketCount*sumBytes)
 		for name, value := range items {
 			sum := sums[bucketOf(name)*sumBytes:]
 			binary.LittleEndian.PutUint32(sum, binary.LittleEndian.Uint32(sum)+checksum(name, value))
@@ -66,16 +66,16 @@ func (f Facts) summarize() summary {
 }
 
 // bucketID identifies one bucket of one part.
-type place struct {
+type bucketID struct {
 	Part   Part `json:"part"`
 	Bucket int  `json:"bucket"`
 }
 
 // mismatches yields each bucket in which two summaries differ, with both values.
 // If the versions differ, it yields that too, and skips the part State, because releases may encode the same state differently.
-func (s summary) mismatches(other summary) iter.Seq2[place, [2]string] {
-	return func(yield func(place, [2]string) bool) {
-		if s.Version != other.Version && !yield(place{Part: Version}, [2]string{s.Version, other.Version}) {
+func (s summary) mismatches(other summary) iter.Seq2[bucketID, [2]string] {
+	return func(yield func(bucketID, [2]string) bool) {
+		if s.Version != other.Version && !yield(bucketID{Part: Version}, [2]string{s.Version, other.Version}) {
 			return
 		}
 		for part, ours := range s.Sums {
@@ -83,10 +83,10 @@ func (s summary) mismatches(other summary) iter.Seq2[place, [2]string] {
 			if len(theirs) != len(ours) || part == State && s.Version != other.Version {
 				continue
 			}
-			for bucket := range buckets {
+			for bucket := range bucketCount {
 				a := ours[bucket*sumBytes:][:sumBytes]
 				b := theirs[bucket*sumBytes:][:sumBytes]
-				if !slices.Equal(a, b) && !yield(place{part, bucket}, [2]string{string(a), string(b)}) {
+				if !slices.Equal(a, b) && !yield(bucketID{part, bucket}, [2]string{string(a), string(b)}) {
 					return
 				}
 			}
@@ -98,21 +98,21 @@ func (s summary) mismatches(other summary) iter.Seq2[place, [2]string] {
 type listing struct {
 	Checksums map[string]uint32 `json:"checksums,omitempty"`
 	// Truncated is true if items were omitted because of maxListBytes.
-	Cut bool `json:"cut,omitempty"`
+	Truncated bool `json:"cut,omitempty"`
 }
 
-func (f Facts) list(p place) listing {
+func (f Facts) listBucket(id bucketID) listing {
 	l := listing{Checksums: map[string]uint32{}}
 	bytes := 0
-	if f.Items[p.Part] == nil {
+	if f.Items[id.Part] == nil {
 		return l
 	}
-	for name, value := range f.Items[p.Part] {
-		if bucketOf(name) != p.Bucket {
+	for name, value := range f.Items[id.Part] {
+		if bucketOf(name) != id.Bucket {
 			continue
 		}
 		if bytes += len(name) + len(`"":4294967295,`); bytes > maxListBytes {
-			l.Cut = true
+			l.Truncated = true
 			break
 		}
 		l.Checksums[name] = checksum(name, value)
@@ -121,14 +121,14 @@ func (f Facts) list(p place) listing {
 }
 
 // differingNames returns the items that differ, or that only one side has. An item that is missing from a truncated listing is ignored.
-func (l listing) differing(other listing) (names []string) {
+func (l listing) differingNames(other listing) (names []string) {
 	for name, ours := range l.Checksums {
-		if theirs, found := other.Checksums[name]; found && theirs != ours || !found && !other.Cut {
+		if theirs, found := other.Checksums[name]; found && theirs != ours || !found && !other.Truncated {
 			names = append(names, name)
 		}
 	}
 	for name := range other.Checksums {
-		if _, found := l.Checksums[name]; !found && !l.Cut {
+		if _, found := l.Checksums[name]; !found && !l.Truncated {
 			names = append(names, name)
 		}
 	}

@@ -16,29 +16,29 @@ import (
 // ErrUnreachable means that no process with gossip responds on the local Unix socket, or that the caller may not open the socket.
 var ErrUnreachable = errors.New("no process that gossips answers")
 
-const maxAnswer = 1 << 20
+const maxAdminResponseBytes = 1 << 20
 
 // FetchStatus returns the gossip status of the local process that serves Handler on a Unix socket. Any error wraps ErrUnreachable.
-func Ask(ctx context.Context, path string) (Status, error) {
+func FetchStatus(ctx context.Context, socketPath string) (Status, error) {
 	var s Status
-	return s, call(ctx, path, http.MethodGet, StatusPath, &s)
+	return s, callAdminSocket(ctx, socketPath, http.MethodGet, StatusPath, &s)
 }
 
 // RequestRotation makes the local process replace the group's shared key on all hosts (see RotateKey).
 // The error wraps ErrUnreachable or ErrRotation. With ErrRotation, the returned Rotation has the outcome for each host.
-func AskToRotate(ctx context.Context, path string) (Rotation, error) {
-	return askForRotation(ctx, path, RotatePath)
+func RequestRotation(ctx context.Context, socketPath string) (Rotation, error) {
+	return postRotation(ctx, socketPath, RotatePath)
 }
 
 // RequestFinishRotation makes the local process complete an interrupted rotation (see FinishRotation).
 // It returns the same errors as RequestRotation.
-func AskToFinish(ctx context.Context, path string) (Rotation, error) {
-	return askForRotation(ctx, path, FinishPath)
+func RequestFinishRotation(ctx context.Context, socketPath string) (Rotation, error) {
+	return postRotation(ctx, socketPath, FinishPath)
 }
 
-func askForRotation(ctx context.Context, path, question string) (Rotation, error) {
+func postRotation(ctx context.Context, socketPath, urlPath string) (Rotation, error) {
 	var r Reply
-	if err := call(ctx, path, http.MethodPost, question, &r); err != nil {
+	if err := callAdminSocket(ctx, socketPath, http.MethodPost, urlPath, &r); err != nil {
 		return Rotation{}, err
 	}
 	// Errors cross the socket as text. Wrap ErrRotation again, without repeating its message.
@@ -51,25 +51,25 @@ func askForRotation(ctx context.Context, path, question string) (Rotation, error
 	return r.Rotation, nil
 }
 
-func call(ctx context.Context, path, method, question string, into any) error {
-	request, err := http.NewRequestWithContext(ctx, method, "http://gossip"+question, nil)
+func callAdminSocket(ctx context.Context, socketPath, method, urlPath string, result any) error {
+	request, err := http.NewRequestWithContext(ctx, method, "http://gossip"+urlPath, nil)
 	if err != nil {
-		return fmt.Errorf("ask for %s: %w", question, err)
+		return fmt.Errorf("ask for %s: %w", urlPath, err)
 	}
-	response, err := socket.Client(path, rotationLimit+controlTimeout).Do(request)
+	response, err := socket.Client(socketPath, rotationTimeout+controlTimeout).Do(request)
 	if err != nil {
-		return fmt.Errorf("%w on %s: %w", ErrUnreachable, path, err)
+		return fmt.Errorf("%w on %s: %w", ErrUnreachable, socketPath, err)
 	}
 	defer func() { _ = response.Body.Close() }() // the body was only read, so closing cannot lose data
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxAdminResponseBytes))
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w on %s: %w", ErrUnreachable, path, err)
+		return fmt.Errorf("%w on %s: %w", ErrUnreachable, socketPath, err)
 	case response.StatusCode == http.StatusNotFound:
-		return fmt.Errorf("%w on %s: the process there does not gossip: configure gossip, and restart it", ErrUnreachable, path)
+		return fmt.Errorf("%w on %s: the process there does not gossip: configure gossip, and restart it", ErrUnreachable, socketPath)
 	}
-	if err := json.NewDecoder(bytes.NewReader(body)).Decode(into); err != nil {
-		return fmt.Errorf("%w on %s: status %d and no answer of ours", ErrUnreachable, path, response.StatusCode)
+	if err := json.NewDecoder(bytes.NewReader(body)).Decode(result); err != nil {
+		return fmt.Errorf("%w on %s: status %d and no answer of ours", ErrUnreachable, socketPath, response.StatusCode)
 	}
 	return nil
 }

@@ -46,7 +46,7 @@ func channelConfig(secret Secret, us greeting) (*tls.Config, error) {
 		ClientAuth:             tls.RequireAnyClientCert,
 		InsecureSkipVerify:     true, // there is no CA: the key is pinned
 		SessionTicketsDisabled: true,
-		VerifyConnection:       func(state tls.ConnectionState) error { return greetingOf(state).check() },
+		VerifyConnection:       func(state tls.ConnectionState) error { return greetingOf(state).validate() },
 	}, nil
 }
 
@@ -97,7 +97,7 @@ func (c Caller) checkServer(state tls.ConnectionState) error {
 	case them.Cluster != c.Cluster:
 		them.Verdict = otherCluster
 	case them.Retired != "":
-		them.Verdict = retiredKeyed
+		them.Verdict = keyWasRetired
 	case !provesSecret(state, c.Secret):
 		them.Verdict = unknownKey
 	default:

@@ -54,22 +54,22 @@ func (c *channelClient) close() { c.transport.CloseIdleConnections() }
 
 // exchange sends one request. It returns the server's identity (its greeting) and its response.
 // If the server has another key or group, the error is nil, and the greeting's Verdict gives the reason.
-func (c *channelClient) exchange(ctx context.Context, r request) (greeting, answer, error) {
+func (c *channelClient) exchange(ctx context.Context, r request) (greeting, peerResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
 	response, err := c.post(ctx, r)
 	if refused, ok := errors.AsType[*refusedError](err); ok {
-		return refused.greeting, answer{}, nil
+		return refused.greeting, peerResponse{}, nil
 	}
 	if err != nil {
 		c.close() // if a firewall has dropped this connection, the idle ones are probably dead too
-		return greeting{}, answer{}, err
+		return greeting{}, peerResponse{}, err
 	}
 	defer response.Body.Close()
 	them := greetingOf(*response.TLS)
 	them.Verdict = welcome
-	a, err := readAnswer(r.Op, response)
-	return them, a, err
+	result, err := readResponse(r.Op, response)
+	return them, result, err
 }
 
 // post sends the request with the method POST, which net/http never retries once it was sent.
@@ -88,21 +88,21 @@ func (c *channelClient) post(ctx context.Context, r request) (*http.Response, er
 	return c.transport.RoundTrip(post)
 }
 
-func readAnswer(op operation, response *http.Response) (a answer, err error) {
+func readResponse(op operation, response *http.Response) (result peerResponse, err error) {
 	body, err := io.ReadAll(io.LimitReader(response.Body, MaxQueryBytes+1))
 	switch {
 	case err != nil:
-		return a, fmt.Errorf("read the response: %w", err)
+		return result, fmt.Errorf("read the response: %w", err)
 	case len(body) > MaxQueryBytes:
-		a.Error = "its response is too large"
+		result.Error = "its response is too large"
 	case response.StatusCode == http.StatusNotFound:
-		a.Error = unknownOperation(op).Error()
+		result.Error = unknownOperation(op).Error()
 	case response.StatusCode != http.StatusOK:
-		a.Error = cmp.Or(string(bytes.TrimSpace(body)), response.Status)
+		result.Error = cmp.Or(string(bytes.TrimSpace(body)), response.Status)
 	case op.isControl():
-		err = json.Unmarshal(body, &a)
+		err = json.Unmarshal(body, &result)
 	default:
-		a.Payload = body
+		result.Payload = body
 	}
-	return a, err
+	return result, err
 }

@@ -99,16 +99,16 @@ func (s *channelServer) serveControl(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the body is not a control request", http.StatusBadRequest)
 		return
 	}
-	reply(w, http.StatusOK, s.gossip.handleControl(hostOf(r.RemoteAddr), greetingOf(*r.TLS), control))
+	writeJSON(w, http.StatusOK, s.gossip.handleControl(hostOf(r.RemoteAddr), greetingOf(*r.TLS), control))
 }
 
 func (s *channelServer) serveTopic(w http.ResponseWriter, r *http.Request) {
-	question, err := io.ReadAll(r.Body)
+	query, err := io.ReadAll(r.Body)
 	if err != nil {
 		http.Error(w, "the request is incomplete or too large", http.StatusBadRequest)
 		return
 	}
-	payload, err := s.gossip.answerQuery(Topic(r.PathValue("topic")), question)
+	payload, err := s.gossip.handleQuery(Topic(r.PathValue("topic")), query)
 	switch {
 	case errors.Is(err, ErrOlderRelease):
 		http.NotFound(w, r)

@@ -29,11 +29,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// echoPair returns two hosts with the same secret. They have not joined; b echoes queries.
-func echoPair(t *testing.T) (a, b *running) {
+// startEchoPair returns two hosts with the same secret. They have not joined; b echoes queries.
+func startEchoPair(t *testing.T) (a, b *testHost) {
 	s := NewSecret()
-	a = start(t, host{name: "a", secret: s})
-	b = start(t, host{name: "b", secret: s})
+	a = startHost(t, hostSpec{name: "a", secret: s})
+	b = startHost(t, hostSpec{name: "b", secret: s})
 	b.HandleQueries(echo)
 	return a, b
 }
@@ -45,12 +45,12 @@ const (
 )
 
 // setMember tells the host the address and metadata of a member, as memberlist would.
-func (r *running) learn(name string, at netip.AddrPort, meta string) {
-	(&delegate{r.Gossip}).NotifyUpdate(&memberlist.Node{Name: name, Addr: at.Addr().AsSlice(), Port: at.Port(), Meta: []byte(meta)})
+func (r *testHost) setMember(name string, address netip.AddrPort, meta string) {
+	(&delegate{r.Gossip}).NotifyUpdate(&memberlist.Node{Name: name, Addr: address.Addr().AsSlice(), Port: address.Port(), Meta: []byte(meta)})
 }
 
 // startMockServer listens on a loopback port, and passes one connection at a time to serve.
-func mockPort(t *testing.T, serve func(net.Conn)) netip.AddrPort {
+func startMockServer(t *testing.T, serve func(net.Conn)) netip.AddrPort {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
@@ -69,11 +69,11 @@ func mockPort(t *testing.T, serve func(net.Conn)) netip.AddrPort {
 
 // startLegacyServer starts a mock server that speaks only the legacy protocol. respond builds each response from the server's random
 // bytes and the request. received lists the operations requested so far, which the server decrypts with secret.
-func legacyPort(t *testing.T, secret Secret, respond func([]byte, envelope) envelope) (at netip.AddrPort, received func() []operation) {
+func startLegacyServer(t *testing.T, secret Secret, respond func([]byte, envelope) envelope) (address netip.AddrPort, received func() []operation) {
 	var mu sync.Mutex
 	var operations []operation
-	at = mockPort(t, func(conn net.Conn) {
-		if head, _ := readHead(conn); string(head) != legacyMagic {
+	address = startMockServer(t, func(conn net.Conn) {
+		if head, _ := readHeader(conn); string(head) != legacyMagic {
 			return
 		}
 		_ = conn.SetDeadline(time.Time{})
@@ -87,7 +87,7 @@ func legacyPort(t *testing.T, secret Secret, respond func([]byte, envelope) enve
 		mu.Unlock()
 		_ = writeFrame(conn, respond(random, e))
 	})
-	return at, func() []operation {
+	return address, func() []operation {
 		mu.Lock()
 		defer mu.Unlock()
 		return slices.Clone(operations)
@@ -96,8 +96,8 @@ func legacyPort(t *testing.T, secret Secret, respond func([]byte, envelope) enve
 
 // The test sends 20 queries before a key rotation and 20 after it. Connections must be reused, but not across the rotation.
 // Each connection needs a full key exchange, which keeps recorded traffic confidential if the gossip key leaks later.
-func TestQueriesUseOneConnectionWithAKeyExchangeForEachKey(t *testing.T) {
-	a, b := echoPair(t)
+func TestQueriesReuseConnectionsAndHaveForwardSecrecy(t *testing.T) {
+	a, b := startEchoPair(t)
 	a.join(t.Context(), b.Address())
 	connections := map[net.Conn]int{}
 	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { connections[c.Conn]++ }})
@@ -126,9 +126,9 @@ func TestQueriesUseOneConnectionWithAKeyExchangeForEachKey(t *testing.T) {
 }
 
 func TestBadQueriesAreRejected(t *testing.T) {
-	a, b := echoPair(t)
-	a.learn("b", b.Address(), currentMeta)
-	a.learn("c", b.Address(), currentMeta)
+	a, b := startEchoPair(t)
+	a.setMember("b", b.Address(), currentMeta)
+	a.setMember("c", b.Address(), currentMeta)
 	for _, topic := range []Topic{"", "a/b", Topic(opRetire)} {
 		if _, err := a.Query(t.Context(), "b", topic, nil); err == nil || topic.ForDaemon() {
 			t.Errorf("the topic %q is accepted", topic)
@@ -142,9 +142,9 @@ func TestBadQueriesAreRejected(t *testing.T) {
 	}
 }
 
-func TestAnOpenConnectionEndsWithItsKey(t *testing.T) {
-	a, b := echoPair(t)
-	a.learn("b", b.Address(), currentMeta)
+func TestOpenConnectionIsRejectedAfterItsKeyIsRetired(t *testing.T) {
+	a, b := startEchoPair(t)
+	a.setMember("b", b.Address(), currentMeta)
 	_, err := a.Query(t.Context(), "b", "example", nil)
 	must(t, err)
 	_, err = b.RotateKey(t.Context()) // b does not know a, so a keeps the old key
@@ -156,8 +156,8 @@ func TestAnOpenConnectionEndsWithItsKey(t *testing.T) {
 
 // Group names and key IDs are public. Host c presents the correct values but has another secret. It must receive no data, first as a
 // client of b, then as a server that a queries.
-func TestTheRightNamesWithAnotherKeyGetNoData(t *testing.T) {
-	a, b := echoPair(t)
+func TestHostWithWrongSecretGetsNoData(t *testing.T) {
+	a, b := startEchoPair(t)
 	config, err := channelConfig(NewSecret(), greeting{Cluster: "test", Host: "c", KeyID: a.Secrets()[0].ID()})
 	must(t, err)
 	config.ServerName = a.Secrets()[0].ID()
@@ -166,12 +166,12 @@ func TestTheRightNamesWithAnotherKeyGetNoData(t *testing.T) {
 	must(t, err)
 	defer client.Close()
 	_, _ = io.WriteString(client, "POST "+topicPath+"example HTTP/1.0\r\n\r\n")
-	if got, _ := io.ReadAll(client); len(got) > 0 || !b.has(WrongKey, `host "c"`) {
+	if got, _ := io.ReadAll(client); len(got) > 0 || !b.hasCondition(WrongKey, `host "c"`) {
 		t.Errorf("the client gets %q; conditions: %v", got, b.Status().Conditions)
 	}
 
 	received := make(chan []byte, 1)
-	a.learn("c", mockPort(t, func(conn net.Conn) {
+	a.setMember("c", startMockServer(t, func(conn net.Conn) {
 		got, _ := io.ReadAll(tls.Server(conn, config))
 		received <- got
 	}), currentMeta)
@@ -182,19 +182,19 @@ func TestTheRightNamesWithAnotherKeyGetNoData(t *testing.T) {
 }
 
 func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
-	a, b := echoPair(t)
-	at, received := legacyPort(t, a.Secrets()[0], func(random []byte, e envelope) envelope { return b.replyLegacy("a", random, e) })
-	a.learn("b", at, legacyMeta)
+	a, b := startEchoPair(t)
+	address, received := startLegacyServer(t, a.Secrets()[0], func(random []byte, e envelope) envelope { return b.replyLegacy("a", random, e) })
+	a.setMember("b", address, legacyMeta)
 
-	b.learn("a", a.Address(), legacyMeta)
+	b.setMember("a", a.Address(), legacyMeta)
 	if got, err := a.Query(t.Context(), "b", "example", []byte("x")); err != nil || string(got) != "x" {
 		t.Errorf("between legacy members: %q, %v", got, err)
 	}
-	b.learn("a", a.Address(), currentMeta)
+	b.setMember("a", a.Address(), currentMeta)
 	if _, err := a.Query(t.Context(), "b", "example", nil); err == nil || !strings.Contains(err.Error(), "legacy") {
 		t.Errorf("a legacy query from a current member: %v", err)
 	}
-	a.learn("b", at, currentMeta)
+	a.setMember("b", address, currentMeta)
 	if _, err := a.Query(t.Context(), "b", "other", nil); err == nil {
 		t.Error("a falls back after TLS has failed")
 	}
@@ -206,9 +206,9 @@ func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 // Both hosts support TLS, but a has outdated metadata that lists b as a legacy member. Host a may send a hello in the legacy protocol,
 // but no query and no key.
 func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
-	a, b := echoPair(t)
-	a.learn("b", b.Address(), legacyMeta)
-	caller, hello := a.prepare(request{Op: opHello})
+	a, b := startEchoPair(t)
+	a.setMember("b", b.Address(), legacyMeta)
+	caller, hello := a.prepareRequest(request{Op: opHello})
 	if _, _, err := caller.exchangeLegacy(t.Context(), b.Address().String(), hello); !errors.Is(err, errSupportsTLS) {
 		t.Errorf("two current hosts use the legacy protocol: %v", err)
 	}
@@ -216,12 +216,12 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	must(t, err)
 
 	// This mock proxy hides the marker by which b advertises TLS, and claims that b has accepted the request.
-	at, received := legacyPort(t, caller.Secret, func(random []byte, e envelope) envelope {
+	address, received := startLegacyServer(t, caller.Secret, func(random []byte, e envelope) envelope {
 		response := b.replyLegacy("a", append([]byte(tlsMarker), random[len(tlsMarker):]...), e)
 		response.Greeting.Verdict = welcome
 		return response
 	})
-	a.learn("b", at, legacyMeta)
+	a.setMember("b", address, legacyMeta)
 	_, queryErr := a.Query(t.Context(), "b", "example", []byte("private"))
 	_, rotationErr := a.RotateKey(t.Context())
 	if queryErr == nil || rotationErr == nil || !slices.Equal(slices.Compact(received()), []operation{opHello}) {
@@ -232,15 +232,15 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 // Before the first legacy query, a hello verifies the member. Here the member responds to the hello and to one query, and then fails.
 // After the failed second query, the remaining two attempts must get no further than a new hello.
 func TestALegacyMemberMustAnswerAHelloAgainAfterAFailure(t *testing.T) {
-	a, b := echoPair(t)
+	a, b := startEchoPair(t)
 	responses := 0
-	at, received := legacyPort(t, a.Secrets()[0], func(random []byte, e envelope) envelope {
+	address, received := startLegacyServer(t, a.Secrets()[0], func(random []byte, e envelope) envelope {
 		if responses++; responses > 2 {
 			return envelope{} // the old process has gone
 		}
 		return b.replyLegacy("a", random, e)
 	})
-	a.learn("b", at, legacyMeta)
+	a.setMember("b", address, legacyMeta)
 	for range 4 {
 		_, _ = a.Query(t.Context(), "b", "example", nil)
 	}

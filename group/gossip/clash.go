@@ -16,24 +16,24 @@ import (
 const (
 	// clashTieWindow is the age difference below which the random instance number decides instead.
 	// Smaller differences are unreliable, because the two ages are measured at different moments.
-	clashTies = time.Second
+	clashTieWindow = time.Second
 	// newProcessAge is the age up to which a process refuses to serve as soon as it sees its name elsewhere, even before it has contacted
 	// the other process.
-	clashYoung = 30 * time.Second
+	newProcessAge = 30 * time.Second
 	// maxClashPollFailures is the number of consecutive failed polls after which the other process counts as gone.
-	clashTries = 3
+	maxClashPollFailures = 3
 )
 
 // clash is the state of a name clash with another process. The zero value means that there is none.
 type clash struct {
-	address string // the other process's address
-	asked   int
-	refused bool // this host refuses to serve, because it has lost or the result is still open
-	message string
+	address     string // the other process's address
+	failedPolls int
+	refused     bool // this host refuses to serve, because it has lost or the result is still open
+	message     string
 }
 
 // clashParty describes one of the two processes that have the same name.
-type namesake struct {
+type clashParty struct {
 	address  string
 	instance uint64
 	age      time.Duration
@@ -50,53 +50,53 @@ func (g *Gossip) Clash() string {
 	return g.clash.message
 }
 
-func (g *Gossip) refused() bool { return g.Clash() != "" }
+func (g *Gossip) refusesToServe() bool { return g.Clash() != "" }
 
 // suspectClash is called when memberlist sees our name at another address. That may just be an earlier address of this host, so
 // watchClash checks it. suspectClash does not block.
-func (g *Gossip) suspectClash(at netip.AddrPort) {
+func (g *Gossip) suspectClash(address netip.AddrPort) {
 	g.mu.Lock()
 	if g.clash.address == "" {
-		g.clash.address = at.String()
-		if g.age() < clashYoung {
+		g.clash.address = address.String()
+		if g.age() < newProcessAge {
 			g.clash.refused = true
-			g.clash.message = fmt.Sprintf("the host at %s bears the name %s already, or did until now: asking it", at, g.cfg.Host)
+			g.clash.message = fmt.Sprintf("the host at %s bears the name %s already, or did until now: asking it", address, g.cfg.Host)
 		}
 	}
 	g.mu.Unlock()
-	wakeup.Send(g.rivals)
+	wakeup.Send(g.clashSuspected)
 	wakeup.Send(g.changed)
 }
 
 // decideClash decides a clash with another process that has proven to know the secret.
-func (g *Gossip) decideClash(r namesake) {
-	ours := namesake{instance: g.instance, age: g.age(), refused: g.refused()}
-	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own", r.address, g.cfg.Host)
-	lost := loses(ours, r)
+func (g *Gossip) decideClash(theirs clashParty) {
+	ours := clashParty{instance: g.instance, age: g.age(), refused: g.refusesToServe()}
+	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own", theirs.address, g.cfg.Host)
+	lost := losesClash(ours, theirs)
 	if !lost {
-		message = fmt.Sprintf("the host at %s bears the name of this one, %s, and is younger: it does not serve; give it a name of its own", r.address, g.cfg.Host)
+		message = fmt.Sprintf("the host at %s bears the name of this one, %s, and is younger: it does not serve; give it a name of its own", theirs.address, g.cfg.Host)
 	}
 	g.mu.Lock()
 	if g.clash.address == "" {
-		g.clash.address = r.address
+		g.clash.address = theirs.address
 	}
-	g.clash.asked = 0
+	g.clash.failedPolls = 0
 	g.clash.refused = lost
 	g.clash.message = message
 	g.mu.Unlock()
-	g.conditions.note(NameClash, r.address, message)
-	wakeup.Send(g.rivals)
+	g.conditions.record(NameClash, theirs.address, message)
+	wakeup.Send(g.clashSuspected)
 	wakeup.Send(g.changed)
 }
 
 // losesClash reports whether our process must give way. The other process computes the opposite result.
 // A process that already refuses to serve keeps doing so while the other serves. That also settles a near tie that the two judged
 // differently.
-func loses(ours, theirs namesake) bool {
+func losesClash(ours, theirs clashParty) bool {
 	if ours.refused != theirs.refused {
 		return ours.refused
 	}
-	if d := ours.age - theirs.age; d > clashTies || d < -clashTies {
+	if d := ours.age - theirs.age; d > clashTieWindow || d < -clashTieWindow {
 		return d < 0
 	}
 	return ours.instance < theirs.instance
@@ -106,17 +106,17 @@ func loses(ours, theirs namesake) bool {
 func (g *Gossip) watchClash(ctx context.Context) {
 	for {
 		g.mu.Lock()
-		at := g.clash.address
+		address := g.clash.address
 		g.mu.Unlock()
-		if at == "" {
+		if address == "" {
 			select {
 			case <-ctx.Done():
 				return
-			case <-g.rivals:
+			case <-g.clashSuspected:
 				continue
 			}
 		}
-		g.askRival(ctx, at)
+		g.pollClashingHost(ctx, address)
 		if !retry.Sleep(ctx, g.cfg.JoinInterval) {
 			return
 		}
@@ -125,29 +125,29 @@ func (g *Gossip) watchClash(ctx context.Context) {
 
 // pollClashingHost sends a hello to the suspected address. It decides the clash if another process with our name responds.
 // It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
-func (g *Gossip) askRival(ctx context.Context, at string) {
-	who, a, err := g.introduce(ctx, at)
+func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
+	them, response, err := g.introduce(ctx, address)
 	switch {
 	case ctx.Err() != nil:
-	case err == nil && who.Verdict == welcome && who.Host == g.cfg.Host && a.Instance != g.instance:
-		g.decideClash(namesake{address: at, instance: a.Instance, age: time.Duration(a.AgeMs) * time.Millisecond, refused: a.Refused})
-	case err == nil && who.Host != g.cfg.Host || err == nil && a.Instance == g.instance:
-		g.forgetRival(at)
+	case err == nil && them.Verdict == welcome && them.Host == g.cfg.Host && response.Instance != g.instance:
+		g.decideClash(clashParty{address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused})
+	case err == nil && them.Host != g.cfg.Host || err == nil && response.Instance == g.instance:
+		g.endClash(address)
 	default:
 		g.mu.Lock()
-		g.clash.asked++
-		gone := g.clash.asked >= clashTries
+		g.clash.failedPolls++
+		gone := g.clash.failedPolls >= maxClashPollFailures
 		g.mu.Unlock()
 		if gone {
-			g.forgetRival(at)
+			g.endClash(address)
 		}
 	}
 }
 
-func (g *Gossip) forgetRival(at string) {
+func (g *Gossip) endClash(address string) {
 	g.mu.Lock()
 	g.clash = clash{}
 	g.mu.Unlock()
-	g.conditions.clear(at, NameClash)
+	g.conditions.clear(address, NameClash)
 	wakeup.Send(g.changed)
 }

@@ -49,9 +49,9 @@ const (
 	// maxConditions limits the memory that packets with forged source addresses can use up.
 	maxConditions = 32
 	// conditionLogInterval is the minimum time between two log lines about a condition whose message keeps changing.
-	conditionLog = time.Minute
+	conditionLogInterval = time.Minute
 	// conditionTTL is how long a condition remains after the fault was last seen.
-	conditionLife = time.Minute
+	conditionTTL = time.Minute
 )
 
 type conditionKey struct {
@@ -60,39 +60,39 @@ type conditionKey struct {
 }
 
 // conditionTracker holds the current conditions. It logs when each one begins and ends, and counts the occurrences by kind.
-type conditions struct {
+type conditionTracker struct {
 	log *slog.Logger
 
 	mu     sync.Mutex // guards the fields below
-	now    map[conditionKey]*kept
+	active map[conditionKey]*trackedCondition
 	counts map[Kind]uint64
 }
 
-type kept struct {
+type trackedCondition struct {
 	Condition
 	logged time.Time
 }
 
-func newConditions(log *slog.Logger) *conditions {
-	return &conditions{log: log, now: map[conditionKey]*kept{}, counts: map[Kind]uint64{}}
+func newConditionTracker(log *slog.Logger) *conditionTracker {
+	return &conditionTracker{log: log, active: map[conditionKey]*trackedCondition{}, counts: map[Kind]uint64{}}
 }
 
 // record reports one occurrence of a fault. It starts the condition, or renews it.
-func (c *conditions) note(k Kind, peer, message string) {
+func (c *conditionTracker) record(k Kind, peer, message string) {
 	now := time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.counts[k]++
 	key := conditionKey{k, peer}
-	known := c.now[key]
+	known := c.active[key]
 	if known == nil {
-		if len(c.now) >= maxConditions {
+		if len(c.active) >= maxConditions {
 			return // the occurrence is counted, but not stored
 		}
-		known = &kept{Condition: Condition{Kind: k, Peer: peer, Since: now}}
-		c.now[key] = known
+		known = &trackedCondition{Condition: Condition{Kind: k, Peer: peer, Since: now}}
+		c.active[key] = known
 	}
-	if known.Message != message && (known.logged.IsZero() || now.Sub(known.logged) >= conditionLog) {
+	if known.Message != message && (known.logged.IsZero() || now.Sub(known.logged) >= conditionLogInterval) {
 		known.logged = now
 		c.log.Warn("gossip problem", "condition", string(k), "peer", peer, "message", message)
 	}
@@ -102,7 +102,7 @@ func (c *conditions) note(k Kind, peer, message string) {
 }
 
 // clear ends a peer's conditions of the given kinds.
-func (c *conditions) clear(peer string, kinds ...Kind) {
+func (c *conditionTracker) clear(peer string, kinds ...Kind) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, k := range kinds {
@@ -111,33 +111,33 @@ func (c *conditions) clear(peer string, kinds ...Kind) {
 }
 
 // expire ends the conditions that have not occurred for conditionTTL.
-func (c *conditions) expire() {
+func (c *conditionTracker) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for key, known := range c.now {
-		if time.Since(known.Last) > conditionLife {
+	for key, known := range c.active {
+		if time.Since(known.Last) > conditionTTL {
 			c.drop(key)
 		}
 	}
 }
 
-func (c *conditions) drop(key conditionKey) {
-	if known := c.now[key]; known != nil {
-		delete(c.now, key)
+func (c *conditionTracker) drop(key conditionKey) {
+	if known := c.active[key]; known != nil {
+		delete(c.active, key)
 		c.log.Info("gossip problem resolved", "condition", string(key.kind), "peer", key.peer, "took", time.Since(known.Since).Round(time.Millisecond))
 	}
 }
 
-func (c *conditions) list() []Condition {
+func (c *conditionTracker) list() []Condition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	list := make([]Condition, 0, len(c.now))
+	list := make([]Condition, 0, len(c.active))
 	now := time.Now()
-	for _, known := range c.now {
-		told := known.Condition
+	for _, known := range c.active {
+		reported := known.Condition
 		// Recompute the times from the monotonic clock, so that they stay correct if the wall clock was set in the meantime.
-		told.Since, told.Last = now.Add(told.Since.Sub(now)), now.Add(told.Last.Sub(now))
-		list = append(list, told)
+		reported.Since, reported.Last = now.Add(reported.Since.Sub(now)), now.Add(reported.Last.Sub(now))
+		list = append(list, reported)
 	}
 	slices.SortFunc(list, func(a, b Condition) int {
 		return strings.Compare(string(a.Kind)+" "+a.Peer, string(b.Kind)+" "+b.Peer)
@@ -145,7 +145,7 @@ func (c *conditions) list() []Condition {
 	return list
 }
 
-func (c *conditions) counted() map[Kind]uint64 {
+func (c *conditionTracker) countsByKind() map[Kind]uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return maps.Clone(c.counts)

@@ -13,7 +13,7 @@ import (
 // The requests are the same over TLS (channel.go) and in the protocol of older releases (legacy.go).
 const (
 	controlTimeout = 3 * time.Second
-	maxName        = 63
+	maxNameLength  = 63
 )
 
 // greeting is the identity that a host presents. It cannot be trusted until the host has proven that it knows the secret.
@@ -30,10 +30,10 @@ type greeting struct {
 type verdict string
 
 const (
-	welcome      verdict = "welcome"
-	otherCluster verdict = "otherCluster"
-	unknownKey   verdict = "unknownKey"
-	retiredKeyed verdict = "retiredKey"
+	welcome       verdict = "welcome"
+	otherCluster  verdict = "otherCluster"
+	unknownKey    verdict = "unknownKey"
+	keyWasRetired verdict = "retiredKey"
 )
 
 // operation is the type of a request: one of the control operations below, or a Topic.
@@ -68,7 +68,7 @@ type request struct {
 }
 
 // peerResponse is the response to a request. Instance, AgeMs, Refused and Turn describe the responding process.
-type answer struct {
+type peerResponse struct {
 	Error    string `json:"error,omitempty"`
 	Instance uint64 `json:"instance"`
 	AgeMs    int64  `json:"ageMs"`
@@ -79,9 +79,9 @@ type answer struct {
 	Payload []byte   `json:"payload,omitempty"`
 }
 
-func (g greeting) check() error {
+func (g greeting) validate() error {
 	for _, text := range []string{g.Cluster, g.Host, g.KeyID, g.Retired} {
-		if len(text) > maxName {
+		if len(text) > maxNameLength {
 			return errors.New("a name in the greeting is too long")
 		}
 		for _, r := range text {
@@ -94,19 +94,19 @@ func (g greeting) check() error {
 }
 
 // prepareRequest fills in the fields of r that describe this process. It also returns the identity with which to send r.
-func (g *Gossip) prepare(r request) (Caller, request) {
+func (g *Gossip) prepareRequest(r request) (Caller, request) {
 	ring := g.ring.Load()
 	r.Instance = g.instance
 	r.AgeMs = g.age().Milliseconds()
-	r.Refused = g.refused()
+	r.Refused = g.refusesToServe()
 	r.Address = g.address.String()
 	r.Turn = ring.Turn
 	return Caller{Cluster: g.cfg.Cluster, Host: g.cfg.Host, Secret: ring.Secrets[0]}, r
 }
 
 // introduce sends this host's hello to an address that does not have to be a member.
-func (g *Gossip) introduce(ctx context.Context, address string) (greeting, answer, error) {
-	caller, hello := g.prepare(request{Op: opHello})
+func (g *Gossip) introduce(ctx context.Context, address string) (greeting, peerResponse, error) {
+	caller, hello := g.prepareRequest(request{Op: opHello})
 	return caller.sendHello(ctx, address, hello)
 }
 
@@ -128,15 +128,15 @@ func (g *Gossip) authenticate(peer string, them greeting, proves func(Secret) bo
 	switch {
 	case them.Cluster != us.Cluster:
 		us.Verdict = otherCluster
-		g.conditions.note(OtherCluster, peer, fmt.Sprintf("host %q says that its group is %q, and ours is %q: "+
+		g.conditions.record(OtherCluster, peer, fmt.Sprintf("host %q says that its group is %q, and ours is %q: "+
 			"write the same gossip.group, or keep the groups apart", them.Host, them.Cluster, us.Cluster))
 	case us.Retired != "":
-		us.Verdict = retiredKeyed
-		g.conditions.note(RetiredKey, peer, fmt.Sprintf("host %q comes with the key %s, which was retired at %s while it was away: "+
+		us.Verdict = keyWasRetired
+		g.conditions.record(RetiredKey, peer, fmt.Sprintf("host %q comes with the key %s, which was retired at %s while it was away: "+
 			"copy the keyring of a host to it, as its secret file", them.Host, them.KeyID, us.Retired))
 	case !accepted || !proves(secret):
 		us.Verdict = unknownKey
-		g.conditions.note(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: "+
+		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: "+
 			"give all hosts the same secret", them.Host, them.KeyID, us.KeyID))
 	default:
 		us.Verdict = welcome
@@ -147,24 +147,24 @@ func (g *Gossip) authenticate(peer string, them greeting, proves func(Secret) bo
 
 // handleControl performs the control request of an authenticated client. A client whose hello shows that it has missed a rotation gets
 // the current secrets.
-func (g *Gossip) handleControl(peer string, them greeting, r request) answer {
-	a := g.perform(r)
+func (g *Gossip) handleControl(peer string, them greeting, r request) peerResponse {
+	response := g.applyOperation(r)
 	if them.Host == g.cfg.Host && r.Instance != g.instance {
 		if _, err := netip.ParseAddrPort(r.Address); err != nil {
 			r.Address = peer
 		}
 		age := time.Duration(r.AgeMs) * time.Millisecond
-		g.decideClash(namesake{address: r.Address, instance: r.Instance, age: age, refused: r.Refused})
+		g.decideClash(clashParty{address: r.Address, instance: r.Instance, age: age, refused: r.Refused})
 	}
 	ring := g.ring.Load()
-	a.Instance = g.instance
-	a.AgeMs = g.age().Milliseconds()
-	a.Refused = g.refused()
-	a.Turn = ring.Turn
+	response.Instance = g.instance
+	response.AgeMs = g.age().Milliseconds()
+	response.Refused = g.refusesToServe()
+	response.Turn = ring.Turn
 	if r.Op == opHello && ring.Turn > r.Turn {
 		for _, s := range ring.Secrets {
-			a.Secrets = append(a.Secrets, s.Reveal())
+			response.Secrets = append(response.Secrets, s.Reveal())
 		}
 	}
-	return a
+	return response
 }

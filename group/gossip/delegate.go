@@ -18,8 +18,8 @@ type delegate struct{ g *Gossip }
 // A node's metadata consists of metaVersion (1 byte), the process's random instance number (8 bytes), the bytes given to SetMeta, and
 // the suffix supportsTLS.
 const (
-	metaVersion = 1
-	metaHead    = 1 + 8
+	metaVersion     = 1
+	metaHeaderBytes = 1 + 8
 	// supportsTLS is not sent by release 0.3 and older. Those releases split the metadata into words, and ignore unknown words.
 	supportsTLS = " tls"
 )
@@ -34,17 +34,17 @@ func (d *delegate) NodeMeta(limit int) []byte {
 
 // parseMeta returns the bytes that the other host passed to SetMeta. It returns nil if the metadata has an unknown format.
 func parseMeta(b []byte) []byte {
-	if len(b) < metaHead || b[0] != metaVersion {
+	if len(b) < metaHeaderBytes || b[0] != metaVersion {
 		return nil
 	}
-	return append([]byte{}, bytes.TrimSuffix(b[metaHead:], []byte(supportsTLS))...)
+	return append([]byte{}, bytes.TrimSuffix(b[metaHeaderBytes:], []byte(supportsTLS))...)
 }
 
 func processOf(n *memberlist.Node) process {
 	p := process{host: n.Name, address: addressOf(n).String()}
-	if len(n.Meta) >= metaHead && n.Meta[0] == metaVersion {
+	if len(n.Meta) >= metaHeaderBytes && n.Meta[0] == metaVersion {
 		p.instance = binary.BigEndian.Uint64(n.Meta[1:])
-		p.legacy = !bytes.HasSuffix(n.Meta[metaHead:], []byte(supportsTLS))
+		p.legacy = !bytes.HasSuffix(n.Meta[metaHeaderBytes:], []byte(supportsTLS))
 	}
 	return p
 }
@@ -64,7 +64,7 @@ func (*delegate) MergeRemoteState([]byte, bool) {}
 // NotifyJoin implements memberlist.EventDelegate.
 func (d *delegate) NotifyJoin(n *memberlist.Node) {
 	m := memberOf(n)
-	d.set(n)
+	d.updateMember(n)
 	if m.Name == d.g.cfg.Host {
 		return
 	}
@@ -75,7 +75,7 @@ func (d *delegate) NotifyJoin(n *memberlist.Node) {
 }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.set(n) }
+func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.updateMember(n) }
 
 // NotifyLeave implements memberlist.EventDelegate.
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
@@ -91,7 +91,7 @@ func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	}
 }
 
-func (d *delegate) set(n *memberlist.Node) {
+func (d *delegate) updateMember(n *memberlist.Node) {
 	d.g.mu.Lock()
 	d.g.members[n.Name] = memberOf(n)
 	d.g.setLink(processOf(n))
@@ -110,12 +110,12 @@ func addressOf(n *memberlist.Node) netip.AddrPort {
 
 // NotifyConflict implements memberlist.ConflictDelegate.
 func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
-	name, here, there := existing.Name, addressOf(existing), addressOf(other)
+	name, existingAddress, otherAddress := existing.Name, addressOf(existing), addressOf(other)
 	if name == d.g.cfg.Host {
-		d.g.suspectClash(there)
+		d.g.suspectClash(otherAddress)
 		return
 	}
-	d.g.conditions.note(NameClash, there.String(), "this host and the one at "+here.String()+" are both called "+name+": give each a name of its own; the one at "+here.String()+" keeps it")
+	d.g.conditions.record(NameClash, otherAddress.String(), "this host and the one at "+existingAddress.String()+" are both called "+name+": give each a name of its own; the one at "+existingAddress.String()+" keeps it")
 }
 
 // AckPayload implements memberlist.PingDelegate.

@@ -63,17 +63,17 @@ type Config struct {
 }
 
 const (
-	defaultJoin = 5 * time.Second
-	defaultMTU  = 1500
-	headers     = 48   // IPv6 and UDP
-	packetMost  = 1400 // memberlist's default
-	lookupLimit = 2 * time.Second
-	leaveLimit  = 500 * time.Millisecond
+	defaultJoinInterval = 5 * time.Second
+	defaultMTU          = 1500
+	packetHeaderBytes   = 48   // IPv6 and UDP
+	maxPacketBytes      = 1400 // memberlist's default
+	lookupTimeout       = 2 * time.Second
+	leaveTimeout        = 500 * time.Millisecond
 )
 
 func (c Config) withDefaults() Config {
 	if c.JoinInterval == 0 {
-		c.JoinInterval = defaultJoin
+		c.JoinInterval = defaultJoinInterval
 	}
 	if c.MTU == 0 {
 		c.MTU = defaultMTU
@@ -95,12 +95,12 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func (c Config) check() error {
+func (c Config) validate() error {
 	switch {
 	case !validName(c.Cluster):
-		return fmt.Errorf("group %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Cluster, maxName)
+		return fmt.Errorf("group %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Cluster, maxNameLength)
 	case !validName(c.Host):
-		return fmt.Errorf("host %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Host, maxName)
+		return fmt.Errorf("host %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Host, maxNameLength)
 	case !c.Bind.IsValid():
 		return errors.New("bind: write an address and a port, such as 10.0.0.1:7946")
 	case len(c.Secrets) == 0 && c.Keyring == "" || slices.ContainsFunc(c.Secrets, Secret.IsZero):
@@ -121,7 +121,7 @@ func (c Config) check() error {
 }
 
 func validName(text string) bool {
-	return text != "" && len(text) <= maxName && strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") == ""
+	return text != "" && len(text) <= maxNameLength && strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") == ""
 }
 
 // splitPeer parses "host", "host:port", "1.2.3.4", "fe80::1" or "[fe80::1]:port". port is the default port.
@@ -164,7 +164,7 @@ const KnowsPolicies = "policies"
 type Gossip struct {
 	cfg        Config
 	instance   uint64 // a random number that tells two processes with one name apart
-	begun      time.Time
+	started    time.Time
 	address    netip.AddrPort // advertised to the others
 	list       *memberlist.Memberlist
 	keys       *memberlist.Keyring
@@ -172,15 +172,15 @@ type Gossip struct {
 	meta       atomic.Pointer[[]byte]
 	queries    atomic.Pointer[QueryHandler]
 	channel    *channelServer
-	conditions *conditions
+	conditions *conditionTracker
 
-	ringMu    sync.Mutex    // serializes changes of the keyring
-	rotating  sync.Mutex    // one rotation at a time
-	changed   chan struct{} // see Changed; this and the next two channels are wake-up signals with capacity 1
-	metaSet   chan struct{} // wakes publishMeta
-	rivals    chan struct{} // wakes watchClash when another process may have our name
-	joined    chan struct{} // closed after the first attempt to join all peers
-	closeOnce sync.Once
+	ringMu         sync.Mutex    // serializes changes of the keyring
+	rotating       sync.Mutex    // one rotation at a time
+	changed        chan struct{} // see Changed; this and the next two channels are wake-up signals with capacity 1
+	metaSet        chan struct{} // wakes publishMeta
+	clashSuspected chan struct{} // wakes watchClash when another process may have our name
+	joined         chan struct{} // closed after the first attempt to join all peers
+	closeOnce      sync.Once
 
 	mu      sync.Mutex // guards the fields below
 	members map[string]Member
@@ -192,7 +192,7 @@ type Gossip struct {
 // Call Run to join the peers; it closes the Gossip when it returns. If you never call Run, call Close.
 func New(cfg Config) (*Gossip, error) {
 	cfg = cfg.withDefaults()
-	if err := cfg.check(); err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	ring, err := openKeyring(cfg.Keyring, cfg.Secrets, cfg.Log)
@@ -203,8 +203,8 @@ func New(cfg Config) (*Gossip, error) {
 	var random [8]byte
 	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
 	g := &Gossip{
-		cfg: cfg, instance: binary.BigEndian.Uint64(random[:]), begun: time.Now(), conditions: newConditions(cfg.Log),
-		changed: make(chan struct{}, 1), metaSet: make(chan struct{}, 1), rivals: make(chan struct{}, 1), joined: make(chan struct{}),
+		cfg: cfg, instance: binary.BigEndian.Uint64(random[:]), started: time.Now(), conditions: newConditionTracker(cfg.Log),
+		changed: make(chan struct{}, 1), metaSet: make(chan struct{}, 1), clashSuspected: make(chan struct{}, 1), joined: make(chan struct{}),
 		members: map[string]Member{}, links: map[string]*link{},
 	}
 	g.ring.Store(&ring)
@@ -229,21 +229,21 @@ func (g *Gossip) open() error {
 	if g.keys, err = memberlist.NewKeyring(accepted, accepted[0]); err != nil {
 		return fmt.Errorf("keyring: %w", err)
 	}
-	logger := newLines(g.cfg.Log, g.conditions.note)
+	logger := newMemberlistLogger(g.cfg.Log, g.conditions.record)
 	t, err := newTransport(g.cfg, logger)
 	if err != nil {
 		return err
 	}
 	conf := g.memberlistConfig(t)
 	conf.Logger = logger
-	g.address, err = g.advertised(context.Background(), t) //nolint:forbidigo // New has no context, and the call has a timeout
+	g.address, err = g.advertisedAddress(context.Background(), t) //nolint:forbidigo // New has no context, and the call has a timeout
 	if err != nil {
 		return errors.Join(err, t.Shutdown())
 	}
 	conf.AdvertiseAddr = g.address.Addr().String()
 	conf.AdvertisePort = int(g.address.Port())
 	g.channel = startChannelServer(g)
-	t.start(g.conditions.note, g.channel.handshake, g.serveLegacy)
+	t.start(g.conditions.record, g.channel.handshake, g.serveLegacy)
 	if g.list, err = memberlist.Create(conf); err != nil {
 		g.channel.stop()
 		return errors.Join(err, t.Shutdown())
@@ -267,7 +267,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.SuspicionMult = 2                   // 3 would wait for confirmations that three hosts cannot give
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second
-	conf.UDPBufferSize = min(packetMost, g.cfg.MTU-headers)
+	conf.UDPBufferSize = min(maxPacketBytes, g.cfg.MTU-packetHeaderBytes)
 	d := &delegate{g}
 	conf.Delegate = d
 	conf.Events = d
@@ -277,7 +277,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 }
 
 // advertisedAddress returns the address under which the other hosts can reach this host.
-func (g *Gossip) advertised(ctx context.Context, t *transport) (netip.AddrPort, error) {
+func (g *Gossip) advertisedAddress(ctx context.Context, t *transport) (netip.AddrPort, error) {
 	if g.cfg.Advertise.IsValid() {
 		return g.cfg.Advertise, nil
 	}
@@ -286,12 +286,12 @@ func (g *Gossip) advertised(ctx context.Context, t *transport) (netip.AddrPort, 
 		return netip.AddrPortFrom(ip, port), nil
 	}
 	for _, p := range g.cfg.Peers {
-		host, at, err := splitPeer(p, port)
+		host, peerPort, err := splitPeer(p, port)
 		if err != nil {
 			continue // cannot happen, because the configuration was validated
 		}
 		// Connecting a UDP socket sends no packet, but reveals the source address of the route to the peer.
-		conn, err := (&net.Dialer{Timeout: lookupLimit}).DialContext(ctx, "udp", net.JoinHostPort(host, strconv.Itoa(int(at))))
+		conn, err := (&net.Dialer{Timeout: lookupTimeout}).DialContext(ctx, "udp", net.JoinHostPort(host, strconv.Itoa(int(peerPort))))
 		if err != nil {
 			continue
 		}
@@ -310,7 +310,7 @@ func (g *Gossip) Address() netip.AddrPort { return g.address }
 func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
-		if !g.refused() {
+		if !g.refusesToServe() {
 			if err := g.spread(g.list.Leave); err != nil {
 				g.cfg.Log.Info("the others may see this host leave late", "err", err)
 			}
@@ -382,4 +382,4 @@ func (g *Gossip) publishMeta(ctx context.Context) {
 	}
 }
 
-func (g *Gossip) age() time.Duration { return time.Since(g.begun) }
+func (g *Gossip) age() time.Duration { return time.Since(g.started) }

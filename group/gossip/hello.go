@@ -28,29 +28,29 @@ type Agreement struct {
 // Hello checks whether the host at a gossip address has the same group name and secret as the caller, without joining the group.
 // On a mismatch, that host records a fault, just as for a failed join. An error means that it is unreachable or is not a headgate host.
 func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, error) {
-	them, _, err := c.sendHello(ctx, address.String(), probe())
+	them, _, err := c.sendHello(ctx, address.String(), probeHello())
 	if err != nil {
 		return Agreement{}, err
 	}
-	a := Agreement{Host: them.Host, Cluster: them.Cluster, KeyID: them.KeyID}
+	agreement := Agreement{Host: them.Host, Cluster: them.Cluster, KeyID: them.KeyID}
 	switch them.Verdict {
 	case welcome:
-		a.Agrees = true
+		agreement.Agrees = true
 	case otherCluster:
-		a.Kind = OtherCluster
+		agreement.Kind = OtherCluster
 	case unknownKey:
-		a.Kind = WrongKey
-	case retiredKeyed:
-		a.Kind = RetiredKey
+		agreement.Kind = WrongKey
+	case keyWasRetired:
+		agreement.Kind = RetiredKey
 	default:
-		a.Kind = JoinFailed
+		agreement.Kind = JoinFailed
 	}
-	return a, nil
+	return agreement, nil
 }
 
 // probeHello returns a hello request with the highest possible keyring version.
 // A host sends its secrets to a client whose keyring is older, so this keeps secrets out of the response.
-func probe() request { return request{Op: opHello, Turn: math.MaxUint64} }
+func probeHello() request { return request{Op: opHello, Turn: math.MaxUint64} }
 
 func (c Caller) greeting() greeting {
 	return greeting{Cluster: c.Cluster, Host: c.Host, KeyID: c.Secret.ID()}
@@ -58,10 +58,10 @@ func (c Caller) greeting() greeting {
 
 // sendHello sends a hello to a host whose release is unknown. It tries the legacy protocol first, because an old release would report
 // a TLS connection as a fault. A newer host signals TLS support before the request is sent, and the request then goes over TLS.
-func (c Caller) sendHello(ctx context.Context, address string, hello request) (greeting, answer, error) {
-	them, a, err := c.exchangeLegacy(ctx, address, hello)
+func (c Caller) sendHello(ctx context.Context, address string, hello request) (greeting, peerResponse, error) {
+	them, response, err := c.exchangeLegacy(ctx, address, hello)
 	if !errors.Is(err, errSupportsTLS) {
-		return them, a, err
+		return them, response, err
 	}
 	client := newChannelClient(c, address, "")
 	defer client.close()

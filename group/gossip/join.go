@@ -18,8 +18,8 @@ import (
 // That is necessary because memberlist never contacts a host again once it has declared it dead.
 func (g *Gossip) keepJoining(ctx context.Context) {
 	for first := true; ; first = false {
-		for _, at := range g.missing(ctx) {
-			g.join(ctx, at)
+		for _, address := range g.missingPeers(ctx) {
+			g.join(ctx, address)
 		}
 		g.conditions.expire()
 		if ctx.Err() != nil {
@@ -35,17 +35,17 @@ func (g *Gossip) keepJoining(ctx context.Context) {
 }
 
 // missingPeers returns the addresses of the configured peers that are neither members nor this host.
-func (g *Gossip) missing(ctx context.Context) []netip.AddrPort {
+func (g *Gossip) missingPeers(ctx context.Context) []netip.AddrPort {
 	seen := map[netip.AddrPort]bool{g.address: true}
 	for _, m := range g.Members() {
 		seen[m.Address] = true
 	}
 	var list []netip.AddrPort
 	for _, p := range g.cfg.Peers {
-		for _, at := range g.resolve(ctx, p) {
-			if !seen[at] {
-				seen[at] = true
-				list = append(list, at)
+		for _, address := range g.resolve(ctx, p) {
+			if !seen[address] {
+				seen[address] = true
+				list = append(list, address)
 			}
 		}
 	}
@@ -61,14 +61,14 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.AddrPort{netip.AddrPortFrom(ip, port)}
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupLimit)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	ips, err := g.cfg.Lookup(ctx, host)
 	if err == nil && len(ips) == 0 {
 		err = errors.New("the name has no address")
 	}
 	if err != nil {
-		g.conditions.note(Unresolved, peer, "look up the host: "+err.Error())
+		g.conditions.record(Unresolved, peer, "look up the host: "+err.Error())
 		return nil
 	}
 	g.conditions.clear(peer, Unresolved)
@@ -81,49 +81,49 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 
 // join tries to join one peer. It first sends a hello request, for two reasons: the response explains why a join cannot work, such as
 // a wrong key, and it supplies the current key if this host has missed a rotation.
-func (g *Gossip) join(ctx context.Context, at netip.AddrPort) {
-	peer := at.String()
+func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
+	peer := address.String()
 	defer func() {
 		// The peer may have joined while this attempt failed. A member is not tried again, so nothing else would end the condition.
-		if slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Address == at }) {
+		if slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Address == address }) {
 			g.conditions.clear(peer, Unreachable, JoinFailed)
 		}
 	}()
-	who, a, err := g.introduce(ctx, peer)
+	them, response, err := g.introduce(ctx, peer)
 	switch {
 	case ctx.Err() != nil:
 		return
-	case err != nil && unreachable(err):
-		g.conditions.note(Unreachable, peer, "no connection to the host: "+rootOf(err).Error())
+	case err != nil && isDialError(err):
+		g.conditions.record(Unreachable, peer, "no connection to the host: "+rootCause(err).Error())
 		return
 	case err != nil:
-		g.conditions.note(JoinFailed, peer, "the host does not speak headgate's protocol: "+err.Error())
+		g.conditions.record(JoinFailed, peer, "the host does not speak headgate's protocol: "+err.Error())
 		return
 	}
 	g.conditions.clear(peer, Unreachable)
-	if !g.handleVerdict(peer, who, a) {
+	if !g.handleVerdict(peer, them, response) {
 		return
 	}
-	if who.Host == g.cfg.Host {
-		if a.Instance != g.instance {
-			g.decideClash(namesake{address: peer, instance: a.Instance, age: time.Duration(a.AgeMs) * time.Millisecond, refused: a.Refused})
+	if them.Host == g.cfg.Host {
+		if response.Instance != g.instance {
+			g.decideClash(clashParty{address: peer, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused})
 		}
 		return // the peer is this process itself, or another process with our name
 	}
-	if _, err := g.list.Join([]string{net.JoinHostPort(at.Addr().String(), strconv.Itoa(int(at.Port())))}); err != nil {
-		g.conditions.note(JoinFailed, peer, "join: "+err.Error())
+	if _, err := g.list.Join([]string{net.JoinHostPort(address.Addr().String(), strconv.Itoa(int(address.Port())))}); err != nil {
+		g.conditions.record(JoinFailed, peer, "join: "+err.Error())
 		return
 	}
 	g.conditions.clear(peer, JoinFailed)
 }
 
-func unreachable(err error) bool {
+func isDialError(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
 // rootCause returns the innermost error. The outer errors only repeat details, such as the address, that the report already has.
-func rootOf(err error) error {
+func rootCause(err error) error {
 	for {
 		next := errors.Unwrap(err)
 		if next == nil {
@@ -135,36 +135,36 @@ func rootOf(err error) error {
 
 // handleVerdict processes the peer's response to a hello, and reports whether the join can continue.
 // If the peer has accepted this host, it adopts the peer's newer keys, if any. Otherwise it records why the peer has refused.
-func (g *Gossip) handleVerdict(peer string, who greeting, a answer) bool {
+func (g *Gossip) handleVerdict(peer string, them greeting, response peerResponse) bool {
 	ours := g.ring.Load()
-	switch who.Verdict {
+	switch them.Verdict {
 	case welcome:
 		g.conditions.clear(peer, WrongKey, RetiredKey, BehindKey, OtherCluster)
-		if a.Error != "" {
-			g.conditions.note(JoinFailed, peer, a.Error)
+		if response.Error != "" {
+			g.conditions.record(JoinFailed, peer, response.Error)
 			return false
 		}
-		if err := g.catchUp(a); err != nil {
-			g.conditions.note(JoinFailed, peer, "take over the keys of the host: "+err.Error())
+		if err := g.adoptPeerKeyring(response); err != nil {
+			g.conditions.record(JoinFailed, peer, "take over the keys of the host: "+err.Error())
 			return false
 		}
 		return true
 	case otherCluster:
-		g.conditions.note(OtherCluster, peer, fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or remove it from gossip.members", who.Host, who.Cluster, g.cfg.Cluster))
-	case retiredKeyed:
-		g.conditions.note(RetiredKey, peer, fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file", who.Host, ours.Secrets[0].ID(), who.Retired))
+		g.conditions.record(OtherCluster, peer, fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or remove it from gossip.members", them.Host, them.Cluster, g.cfg.Cluster))
+	case keyWasRetired:
+		g.conditions.record(RetiredKey, peer, fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file", them.Host, ours.Secrets[0].ID(), them.Retired))
 	case unknownKey:
-		if _, accepted := ours.byID(who.KeyID); accepted {
-			g.conditions.note(BehindKey, peer, fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host", who.Host, who.KeyID))
+		if _, accepted := ours.byID(them.KeyID); accepted {
+			g.conditions.record(BehindKey, peer, fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host", them.Host, them.KeyID))
 			return false
 		}
-		if at, retired := ours.retiredAt(who.KeyID); retired {
-			g.conditions.note(RetiredKey, peer, fmt.Sprintf("host %q still has the key %s, which was retired at %s: copy our keyring to it, as its secret file", who.Host, who.KeyID, at.UTC().Format(time.RFC3339)))
+		if at, retired := ours.retiredAt(them.KeyID); retired {
+			g.conditions.record(RetiredKey, peer, fmt.Sprintf("host %q still has the key %s, which was retired at %s: copy our keyring to it, as its secret file", them.Host, them.KeyID, at.UTC().Format(time.RFC3339)))
 			return false
 		}
-		g.conditions.note(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: give all hosts the same secret", who.Host, who.KeyID, ours.Secrets[0].ID()))
+		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: give all hosts the same secret", them.Host, them.KeyID, ours.Secrets[0].ID()))
 	default:
-		g.conditions.note(JoinFailed, peer, fmt.Sprintf("host %q gives no verdict that this version knows", who.Host))
+		g.conditions.record(JoinFailed, peer, fmt.Sprintf("host %q gives no verdict that this version knows", them.Host))
 	}
 	return false
 }

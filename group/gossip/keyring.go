@@ -35,11 +35,11 @@ type retiredKey struct {
 	At time.Time
 }
 
-const keyringHead = "# headgate's gossip keyring, kept by the daemon: the first secret is in use, the others are accepted.\n"
+const keyringFileHeader = "# headgate's gossip keyring, kept by the daemon: the first secret is in use, the others are accepted.\n"
 
 func (k keyring) text() string {
 	var b strings.Builder
-	b.WriteString(keyringHead)
+	b.WriteString(keyringFileHeader)
 	for _, s := range k.Secrets {
 		b.WriteString(s.Reveal() + "\n")
 	}
@@ -122,7 +122,7 @@ func (k *keyring) retire(id string, at time.Time) {
 
 // withSecrets returns a copy of the keyring that has exactly these secrets.
 // It marks the removed secrets as retired, and clears that mark for secrets that are valid again.
-func (k keyring) keep(secrets []Secret, now time.Time) keyring {
+func (k keyring) withSecrets(secrets []Secret, now time.Time) keyring {
 	next := keyring{Secrets: secrets, Retired: slices.Clone(k.Retired), Seed: k.Seed, Turn: k.Turn}
 	for _, s := range k.Secrets {
 		if !slices.Contains(secrets, s) {
@@ -153,34 +153,34 @@ func (k keyring) retiredAt(id string) (time.Time, bool) {
 // secrets since the file was created, they take precedence, and the file's secrets remain accepted.
 // A damaged file is logged, set aside and replaced.
 func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, error) {
-	fresh := keyring{Secrets: configured, Seed: idList(configured)}
+	fresh := keyring{Secrets: configured, Seed: joinSecretIDs(configured)}
 	if path == "" {
 		return fresh, nil
 	}
 	if len(configured) == 0 {
 		return readKeyring(path)
 	}
-	b, err := readClosed(path)
+	content, err := readPrivateFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return fresh, writeKeyring(path, fresh)
 	}
 	if err != nil {
 		return keyring{}, err
 	}
-	k, err := parseKeyring(string(b))
+	stored, err := parseKeyring(string(content))
 	switch {
 	case err != nil:
-		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path, "aside", statefile.Aside(path), "err", statefile.SetAside(path, err))
+		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path, "aside", statefile.AsidePath(path), "err", statefile.SetAside(path, err))
 		return fresh, writeKeyring(path, fresh)
-	case k.Seed == fresh.Seed:
-		return k, nil
+	case stored.Seed == fresh.Seed:
+		return stored, nil
 	}
-	next := keyring{Secrets: slices.Clone(configured), Retired: k.Retired, Seed: fresh.Seed, Turn: k.Turn}
-	if configured[0] != k.Secrets[0] {
+	next := keyring{Secrets: slices.Clone(configured), Retired: stored.Retired, Seed: fresh.Seed, Turn: stored.Turn}
+	if configured[0] != stored.Secrets[0] {
 		next.Turn++
 		log.Warn("the configured secret was changed: it is used from now on, and the secrets of the keyring are still accepted", "path", path, "uses", configured[0].ID())
 	}
-	for _, s := range k.Secrets {
+	for _, s := range stored.Secrets {
 		if len(next.Secrets) < maxSecrets && !slices.Contains(next.Secrets, s) {
 			next.Secrets = append(next.Secrets, s)
 		}

@@ -27,10 +27,10 @@ import (
 // A frame is a two-byte length followed by an envelope in JSON. Sealing is AES-256-GCM, with a key that HKDF derives from the shared
 // secret and both random values. The greeting (host name, group name and key ID) is authenticated but not encrypted.
 const (
-	legacyMagic = "HGK1"
-	legacyLabel = "gossip control"
-	randomBytes = 16
-	maxFrame    = 60 << 10
+	legacyMagic   = "HGK1"
+	legacyLabel   = "gossip control"
+	randomBytes   = 16
+	maxFrameBytes = 60 << 10
 	// tlsMarker begins the random bytes of a server that supports the TLS channel. Old clients ignore it. It cannot be removed in transit,
 	// because both sides derive the key from these bytes.
 	tlsMarker = "TLS3"
@@ -46,34 +46,34 @@ type envelope struct {
 }
 
 // exchangeLegacy sends one request. The response is authenticated only if the error is nil and the greeting's Verdict is welcome.
-func (c Caller) exchangeLegacy(ctx context.Context, address string, r request) (greeting, answer, error) {
+func (c Caller) exchangeLegacy(ctx context.Context, address string, r request) (greeting, peerResponse, error) {
 	dialer := net.Dialer{Timeout: controlTimeout}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
-		return greeting{}, answer{}, fmt.Errorf("connect: %w", err)
+		return greeting{}, peerResponse{}, fmt.Errorf("connect: %w", err)
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	serverRandom, err := beginLegacy(conn)
 	if err != nil {
-		return greeting{}, answer{}, err
+		return greeting{}, peerResponse{}, err
 	}
 
 	sent := envelope{Greeting: c.greeting(), Random: newRandom()}
 	seal := newSealer(c.Secret, serverRandom, sent.Random)
 	if sent.Sealed, err = seal.seal(fromClient, sent.Greeting, r); err != nil {
-		return greeting{}, answer{}, err
+		return greeting{}, peerResponse{}, err
 	}
 	if err := writeFrame(conn, sent); err != nil {
-		return greeting{}, answer{}, err
+		return greeting{}, peerResponse{}, err
 	}
 	received, err := readFrame(conn)
-	var a answer
+	var response peerResponse
 	if err == nil && received.Greeting.Verdict == welcome {
-		err = seal.open(fromServer, received, &a)
+		err = seal.open(fromServer, received, &response)
 	}
-	return received.Greeting, a, err
+	return received.Greeting, response, err
 }
 
 // beginLegacy returns the server's random bytes, or errSupportsTLS.
@@ -137,24 +137,24 @@ func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envel
 
 // handleLegacy accepts a hello from every host that has the key, because an old host needs it to join. Other requests must come from a
 // member that runs an old release.
-func (g *Gossip) handleLegacy(peer string, them greeting, r request) answer {
+func (g *Gossip) handleLegacy(peer string, them greeting, r request) peerResponse {
 	g.mu.Lock()
 	legacyMember := g.members[them.Host].LegacyProtocol
 	g.mu.Unlock()
 	if r.Op != opHello && !legacyMember {
-		return answer{Error: "it does not list this host as a member that needs the legacy protocol: see headgate gossip status there"}
+		return peerResponse{Error: "it does not list this host as a member that needs the legacy protocol: see headgate gossip status there"}
 	}
 	if r.Op.isControl() {
 		return g.handleControl(peer, them, r)
 	}
-	payload, err := g.answerQuery(Topic(r.Op), r.Payload)
+	payload, err := g.handleQuery(Topic(r.Op), r.Payload)
 	if errors.Is(err, ErrOlderRelease) {
 		err = unknownOperation(r.Op)
 	}
 	if err != nil {
-		return answer{Error: err.Error()}
+		return peerResponse{Error: err.Error()}
 	}
-	return answer{Payload: payload}
+	return peerResponse{Payload: payload}
 }
 
 func writeFrame(w io.Writer, e envelope) error {
@@ -162,7 +162,7 @@ func writeFrame(w io.Writer, e envelope) error {
 	if err != nil {
 		return fmt.Errorf("encode: %w", err)
 	}
-	if len(b) > maxFrame {
+	if len(b) > maxFrameBytes {
 		return fmt.Errorf("a frame of %d bytes", len(b))
 	}
 	if _, err := w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(b))), b...)); err != nil {
@@ -177,7 +177,7 @@ func readFrame(r io.Reader) (envelope, error) {
 		return envelope{}, fmt.Errorf("read: %w", err)
 	}
 	length := int(binary.BigEndian.Uint16(head[:]))
-	if length > maxFrame {
+	if length > maxFrameBytes {
 		return envelope{}, fmt.Errorf("a frame of %d bytes", length)
 	}
 	b := make([]byte, length)
@@ -192,7 +192,7 @@ func parseEnvelope(b []byte) (envelope, error) {
 	if err := json.Unmarshal(b, &e); err != nil {
 		return envelope{}, errors.New("no frame of ours")
 	}
-	return e, e.Greeting.check()
+	return e, e.Greeting.validate()
 }
 
 // sealer encrypts and decrypts the two messages of one exchange. Its fixed nonces are safe, because each exchange has its own key, and

@@ -30,18 +30,18 @@ type link struct {
 
 // send sends a request to a member, and returns its identity (greeting) and its response.
 // The response is authenticated only if the error is nil and the greeting's Verdict is welcome.
-func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, answer, error) {
+func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, peerResponse, error) {
 	g.mu.Lock()
 	l := g.links[host]
 	g.mu.Unlock()
 	if l == nil {
-		return greeting{}, answer{}, errNoMember
+		return greeting{}, peerResponse{}, errNoMember
 	}
-	caller, r := g.prepare(r)
+	caller, r := g.prepareRequest(r)
 	if l.legacy {
-		them, a, err := l.sendLegacy(ctx, caller, r)
+		them, response, err := l.sendLegacy(ctx, caller, r)
 		if !errors.Is(err, errSupportsTLS) { // otherwise the member was upgraded, and its new metadata is still on the way
-			return them, a, err
+			return them, response, err
 		}
 	}
 	if Topic(r.Op) == Connect {
@@ -57,19 +57,19 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, an
 // sendLegacy sends a request in the legacy protocol. To prevent a downgrade, it does not trust the metadata alone, because an attacker
 // could replay gossip from before an upgrade. It first sends a hello without secrets, to which only an old release with our key can
 // respond.
-func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, answer, error) {
+func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, peerResponse, error) {
 	if !l.legacyConfirmed.Load() {
-		them, _, err := caller.exchangeLegacy(ctx, l.address, probe())
+		them, _, err := caller.exchangeLegacy(ctx, l.address, probeHello())
 		if err != nil || them.Verdict != welcome {
-			return them, answer{}, err
+			return them, peerResponse{}, err
 		}
 		if them.Host != l.host {
-			return them, answer{}, fmt.Errorf("host %q answers at %s", them.Host, l.address)
+			return them, peerResponse{}, fmt.Errorf("host %q answers at %s", them.Host, l.address)
 		}
 	}
-	them, a, err := caller.exchangeLegacy(ctx, l.address, r)
+	them, response, err := caller.exchangeLegacy(ctx, l.address, r)
 	l.legacyConfirmed.Store(err == nil && them.Verdict == welcome && them.Host == l.host)
-	return them, a, err
+	return them, response, err
 }
 
 // clientFor returns the client that uses the caller's key. After a rotation, it replaces the client of the old key.

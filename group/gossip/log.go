@@ -13,21 +13,21 @@ import (
 
 // memberlistLogWriter passes memberlist's log lines, such as "[ERR] memberlist: Decrypt packet failed: … from=10.0.0.3:7946", to slog.
 // Lines that describe a known fault become conditions in the gossip status instead. Similar lines are logged at most once per logInterval.
-type lines struct {
-	log  *slog.Logger
-	note func(Kind, string, string) // takes the kind, the peer and the message
+type memberlistLogWriter struct {
+	log             *slog.Logger
+	recordCondition func(Kind, string, string) // takes the kind, the peer and the message
 
-	mu   sync.Mutex // guards lastLogged
-	last map[string]time.Time
+	mu         sync.Mutex // guards lastLogged
+	lastLogged map[string]time.Time
 }
 
 const (
-	linePause = time.Minute
-	maxLines  = 64
+	logInterval        = time.Minute
+	maxRememberedLines = 64
 )
 
-func newLines(to *slog.Logger, note func(Kind, string, string)) *log.Logger { //nolint:forbidigo // the type that memberlist asks for
-	return log.New(&lines{log: to, note: note, last: map[string]time.Time{}}, "", 0) //nolint:forbidigo // memberlist needs a *log.Logger
+func newMemberlistLogger(to *slog.Logger, note func(Kind, string, string)) *log.Logger { //nolint:forbidigo // the type that memberlist asks for
+	return log.New(&memberlistLogWriter{log: to, recordCondition: note, lastLogged: map[string]time.Time{}}, "", 0) //nolint:forbidigo // memberlist needs a *log.Logger
 }
 
 var (
@@ -38,7 +38,7 @@ var (
 )
 
 // Write handles one log line.
-func (l *lines) Write(b []byte) (int, error) {
+func (l *memberlistLogWriter) Write(b []byte) (int, error) {
 	text := string(bytes.TrimSpace(b))
 	level := slog.LevelInfo
 	rest := text
@@ -49,13 +49,13 @@ func (l *lines) Write(b []byte) (int, error) {
 		}
 	}
 	rest = strings.TrimPrefix(rest, "memberlist: ")
-	if !l.condition(rest) && l.due(rest) {
+	if !l.handleAsCondition(rest) && l.allowLine(rest) {
 		l.write(level, rest)
 	}
 	return len(b), nil
 }
 
-func (l *lines) write(level slog.Level, text string) {
+func (l *memberlistLogWriter) write(level slog.Level, text string) {
 	switch level {
 	case slog.LevelWarn:
 		l.log.Warn("memberlist", "text", text)
@@ -76,9 +76,9 @@ func lineLevel(word string) slog.Level {
 }
 
 // handleAsCondition records a condition if the line describes one. It returns true if the line does not need to be logged.
-func (l *lines) condition(text string) bool {
+func (l *memberlistLogWriter) handleAsCondition(text string) bool {
 	if m := udpPattern.FindStringSubmatch(text); m != nil {
-		l.note(UDPBlocked, m[1], "the host answers by TCP and not by UDP: let UDP pass on the gossip port")
+		l.recordCondition(UDPBlocked, m[1], "the host answers by TCP and not by UDP: let UDP pass on the gossip port")
 		return true
 	}
 	m := fromPattern.FindStringSubmatch(text)
@@ -88,7 +88,7 @@ func (l *lines) condition(text string) bool {
 	peer := hostOf(m[1])
 	switch {
 	case decryptPattern.MatchString(text):
-		l.note(WrongKey, peer, "packets cannot be decrypted: the host has another gossip secret, or belongs to another group")
+		l.recordCondition(WrongKey, peer, "packets cannot be decrypted: the host has another gossip secret, or belongs to another group")
 		return true
 	case labelPattern.MatchString(text):
 		return true // a packet from another group, which the transport already reports
@@ -106,7 +106,7 @@ func hostOf(address string) string {
 }
 
 // allowLine rate-limits the log. Lines that differ only in their digits count as the same line.
-func (l *lines) due(text string) bool {
+func (l *memberlistLogWriter) allowLine(text string) bool {
 	key := strings.Map(func(r rune) rune {
 		if r >= '0' && r <= '9' {
 			return -1
@@ -116,12 +116,12 @@ func (l *lines) due(text string) bool {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if at, known := l.last[key]; known && now.Sub(at) < linePause {
+	if at, known := l.lastLogged[key]; known && now.Sub(at) < logInterval {
 		return false
 	}
-	if len(l.last) >= maxLines {
-		clear(l.last)
+	if len(l.lastLogged) >= maxRememberedLines {
+		clear(l.lastLogged)
 	}
-	l.last[key] = now
+	l.lastLogged[key] = now
 	return true
 }

@@ -40,33 +40,33 @@ var ErrOlderRelease = errors.New("it runs an older release: upgrade it, and rest
 const MaxQueryBytes = 32 << 10
 
 // QueryHandler must respond to a query within three seconds. It must return ErrOlderRelease for an unknown topic.
-type QueryHandler func(topic Topic, question []byte) ([]byte, error)
+type QueryHandler func(topic Topic, payload []byte) ([]byte, error)
 
 // HandleQueries sets the handler for the queries of other hosts.
 func (g *Gossip) HandleQueries(handler QueryHandler) { g.queries.Store(&handler) }
 
 // Query sends a payload to a member and returns the response, without retrying. Each may have up to MaxQueryBytes, but only 3 KiB for
 // topics that release 0.2 supports. Errors omit changing details, so repeated failures have the same message.
-func (g *Gossip) Query(ctx context.Context, host string, topic Topic, question []byte) ([]byte, error) {
+func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []byte) ([]byte, error) {
 	if !topic.valid() {
 		return nil, fmt.Errorf("%q is not a valid topic", string(topic))
 	}
-	them, a, err := g.send(ctx, host, request{Op: operation(topic), Payload: question})
+	them, response, err := g.send(ctx, host, request{Op: operation(topic), Payload: payload})
 	switch {
 	case errors.Is(err, errNoMember):
 		return nil, err
 	case err != nil || them.Verdict != welcome:
 		g.cfg.Log.Debug("a query failed", "host", host, "verdict", string(them.Verdict), "err", err)
 		return nil, errors.New("it does not answer: see headgate gossip status")
-	case a.Error == unknownOperation(operation(topic)).Error():
+	case response.Error == unknownOperation(operation(topic)).Error():
 		return nil, ErrOlderRelease
-	case a.Error != "":
-		return nil, errors.New(a.Error)
+	case response.Error != "":
+		return nil, errors.New(response.Error)
 	}
-	return a.Payload, nil
+	return response.Payload, nil
 }
 
-func (g *Gossip) answerQuery(topic Topic, question []byte) ([]byte, error) {
+func (g *Gossip) handleQuery(topic Topic, payload []byte) ([]byte, error) {
 	handler := g.queries.Load()
 	switch {
 	case handler == nil:
@@ -74,7 +74,7 @@ func (g *Gossip) answerQuery(topic Topic, question []byte) ([]byte, error) {
 	case !topic.valid():
 		return nil, ErrOlderRelease
 	}
-	return (*handler)(topic, question)
+	return (*handler)(topic, payload)
 }
 
 // unknownOperation returns the error for an unsupported operation. Its text must not change, because other hosts compare it.

@@ -11,8 +11,8 @@ import (
 // The first query must return b's response. The second must fail with a hint that b runs an older release.
 func TestQueries(t *testing.T) {
 	s := NewSecret()
-	a := start(t, host{"a", s, nil})
-	b := start(t, host{"b", s, nil}, a)
+	a := startHost(t, hostSpec{"a", s, nil})
+	b := startHost(t, hostSpec{"b", s, nil}, a)
 	b.HandleQueries(func(topic Topic, question []byte) ([]byte, error) {
 		if topic != Holder {
 			return nil, ErrOlderRelease
@@ -20,8 +20,8 @@ func TestQueries(t *testing.T) {
 		return append(question, '!'), nil
 	})
 	netns.Eventually(t, waitTimeout, "an answer", func() bool {
-		answer, err := a.Query(t.Context(), "b", Holder, []byte("here"))
-		return err == nil && string(answer) == "here!"
+		response, err := a.Query(t.Context(), "b", Holder, []byte("here"))
+		return err == nil && string(response) == "here!"
 	})
 	// Hosts recognize an unsupported topic by this exact error text, which releases 0.1 and 0.2 send.
 	if text := unknownOperation(operation(Connect)).Error(); text != `this version does not know "connect"` {

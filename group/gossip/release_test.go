@@ -18,7 +18,7 @@ const (
 )
 
 func TestControlMessagesOfRelease04(t *testing.T) {
-	samples.DecodeExchanges[request, answer](t, control04)
+	samples.DecodeExchanges[request, peerResponse](t, control04)
 	for _, sample := range samples.Messages(t, control04, "request") {
 		if op := samples.Decode[request](t, sample).Op; !op.isControl() {
 			t.Errorf("the operation %q is no longer known", op)

@@ -53,40 +53,40 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 	}
 	defer g.rotating.Unlock()
 	ring := *g.ring.Load()
-	old, fresh := ring.Secrets[0], NewSecret()
-	r := Rotation{Old: old.ID(), New: fresh.ID()}
-	if err := g.mayRotate(ring); err != nil {
-		return r, err
+	oldSecret, newSecret := ring.Secrets[0], NewSecret()
+	rotation := Rotation{Old: oldSecret.ID(), New: newSecret.ID()}
+	if err := g.checkCanRotate(ring); err != nil {
+		return rotation, err
 	}
-	if err := g.change(func(k keyring) (keyring, error) { return accept(k, fresh) }); err != nil {
-		return r, fmt.Errorf("%w: %w", ErrRotation, err)
+	if err := g.updateKeyring(func(k keyring) (keyring, error) { return acceptKey(k, newSecret) }); err != nil {
+		return rotation, fmt.Errorf("%w: %w", ErrRotation, err)
 	}
-	added, failed := g.onMembers(ctx, request{Op: opAdd, Secret: fresh.Reveal()})
+	addOutcomes, failed := g.sendToOtherMembers(ctx, request{Op: opAdd, Secret: newSecret.Reveal()})
 	if failed {
-		g.onMembers(ctx, request{Op: opForget, ID: fresh.ID()})
-		err := g.change(func(k keyring) (keyring, error) { return forget(k, fresh.ID()) })
-		r.Hosts = added
-		return r, errors.Join(fmt.Errorf("%w: a member could not take the new key, so it was taken back everywhere", ErrRotation), err)
+		g.sendToOtherMembers(ctx, request{Op: opForget, ID: newSecret.ID()})
+		err := g.updateKeyring(func(k keyring) (keyring, error) { return forgetKey(k, newSecret.ID()) })
+		rotation.Hosts = addOutcomes
+		return rotation, errors.Join(fmt.Errorf("%w: a member could not take the new key, so it was taken back everywhere", ErrRotation), err)
 	}
-	if err := g.change(func(k keyring) (keyring, error) { return use(k, fresh.ID(), time.Now()) }); err != nil {
-		return r, fmt.Errorf("%w: %w", ErrRotation, err)
+	if err := g.updateKeyring(func(k keyring) (keyring, error) { return useKey(k, newSecret.ID(), time.Now()) }); err != nil {
+		return rotation, fmt.Errorf("%w: %w", ErrRotation, err)
 	}
-	r.Used = true
-	outcomes, failed := g.onMembers(ctx, request{Op: opUse, ID: fresh.ID()})
-	r.Hosts = append([]Outcome{{Host: g.cfg.Host, OK: true, Message: "uses the new key"}}, outcomes...)
-	away := g.away(ctx)
-	r.Hosts = append(r.Hosts, away...)
-	if failed || len(away) > 0 {
-		return r, nil
+	rotation.Used = true
+	outcomes, failed := g.sendToOtherMembers(ctx, request{Op: opUse, ID: newSecret.ID()})
+	rotation.Hosts = append([]Outcome{{Host: g.cfg.Host, OK: true, Message: "uses the new key"}}, outcomes...)
+	absentPeers := g.absentPeerOutcomes(ctx)
+	rotation.Hosts = append(rotation.Hosts, absentPeers...)
+	if failed || len(absentPeers) > 0 {
+		return rotation, nil
 	}
-	return g.retireOld(ctx, r)
+	return g.retireOldKeys(ctx, rotation)
 }
 
-func (g *Gossip) mayRotate(ring keyring) error {
+func (g *Gossip) checkCanRotate(ring keyring) error {
 	switch {
 	case g.cfg.Keyring == "":
 		return fmt.Errorf("%w: no keyring file is configured, so a restart would bring the old key back", ErrRotation)
-	case g.refused():
+	case g.refusesToServe():
 		return fmt.Errorf("%w: %s", ErrRotation, g.Clash())
 	case len(ring.Secrets) > 1:
 		return fmt.Errorf("%w: the rotation before is not finished (%d keys are accepted): finish it first", ErrRotation, len(ring.Secrets))
@@ -103,70 +103,70 @@ func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 	}
 	defer g.rotating.Unlock()
 	ring := g.ring.Load()
-	r := Rotation{New: ring.Secrets[0].ID(), Used: true}
+	rotation := Rotation{New: ring.Secrets[0].ID(), Used: true}
 	if len(ring.Secrets) > 1 {
-		r.Old = ring.Secrets[1].ID()
+		rotation.Old = ring.Secrets[1].ID()
 	}
-	used, failed := g.onMembers(ctx, request{Op: opUse, ID: r.New})
+	useOutcomes, failed := g.sendToOtherMembers(ctx, request{Op: opUse, ID: rotation.New})
 	if failed {
-		r.Hosts = used
-		return r, fmt.Errorf("%w: a member does not use the key %s", ErrRotation, r.New)
+		rotation.Hosts = useOutcomes
+		return rotation, fmt.Errorf("%w: a member does not use the key %s", ErrRotation, rotation.New)
 	}
-	r, err := g.retireOld(ctx, r)
-	for _, o := range g.away(ctx) {
-		o.Message = "away: it is refused until it gets the keyring of a host as its secret file, unless it had the new key already"
-		r.Hosts = append(r.Hosts, o)
+	rotation, err := g.retireOldKeys(ctx, rotation)
+	for _, outcome := range g.absentPeerOutcomes(ctx) {
+		outcome.Message = "away: it is refused until it gets the keyring of a host as its secret file, unless it had the new key already"
+		rotation.Hosts = append(rotation.Hosts, outcome)
 	}
-	return r, err
+	return rotation, err
 }
 
 // retireOldKeys makes the other members, and then this host, stop accepting all keys except rotation.New.
-func (g *Gossip) retireOld(ctx context.Context, r Rotation) (Rotation, error) {
-	outcomes, failed := g.onMembers(ctx, request{Op: opRetire, ID: r.New})
+func (g *Gossip) retireOldKeys(ctx context.Context, rotation Rotation) (Rotation, error) {
+	outcomes, failed := g.sendToOtherMembers(ctx, request{Op: opRetire, ID: rotation.New})
 	own := Outcome{Host: g.cfg.Host, OK: true, Message: "accepts the new key alone"}
-	if err := g.change(func(k keyring) (keyring, error) { return retire(k, r.New, time.Now()) }); err != nil {
+	if err := g.updateKeyring(func(k keyring) (keyring, error) { return retireOtherKeys(k, rotation.New, time.Now()) }); err != nil {
 		own = Outcome{Host: g.cfg.Host, Message: err.Error()}
 		failed = true
 	}
-	r.Hosts = append([]Outcome{own}, outcomes...)
-	r.Finished = !failed
-	return r, nil
+	rotation.Hosts = append([]Outcome{own}, outcomes...)
+	rotation.Finished = !failed
+	return rotation, nil
 }
 
 // sendToOtherMembers sends the request to each other member in turn. The boolean result is true if it failed on any member.
-func (g *Gossip) onMembers(ctx context.Context, r request) ([]Outcome, bool) {
-	var list []Outcome
+func (g *Gossip) sendToOtherMembers(ctx context.Context, req request) ([]Outcome, bool) {
+	var outcomes []Outcome
 	failed := false
 	for _, m := range g.Members() {
 		if m.Name == g.cfg.Host {
 			continue
 		}
-		o := g.onMember(ctx, m, r)
-		failed = failed || !o.OK
-		list = append(list, o)
+		outcome := g.sendToMember(ctx, m, req)
+		failed = failed || !outcome.OK
+		outcomes = append(outcomes, outcome)
 	}
-	return list, failed
+	return outcomes, failed
 }
 
-func (g *Gossip) onMember(ctx context.Context, m Member, r request) Outcome {
-	who, a, err := g.send(ctx, m.Name, r)
-	o := Outcome{Host: m.Name}
+func (g *Gossip) sendToMember(ctx context.Context, m Member, req request) Outcome {
+	identity, response, err := g.send(ctx, m.Name, req)
+	outcome := Outcome{Host: m.Name}
 	switch {
 	case err != nil:
-		o.Message = fmt.Sprintf("%s: %v", r.Op, err)
-	case who.Verdict != welcome:
-		o.Message = fmt.Sprintf("%s: refused (%s)", r.Op, who.Verdict)
-	case who.Host != m.Name:
-		o.Message = fmt.Sprintf("%s: host %q answers at %s", r.Op, who.Host, m.Address)
-	case a.Error != "":
-		o.Message = fmt.Sprintf("%s: %s", r.Op, a.Error)
+		outcome.Message = fmt.Sprintf("%s: %v", req.Op, err)
+	case identity.Verdict != welcome:
+		outcome.Message = fmt.Sprintf("%s: refused (%s)", req.Op, identity.Verdict)
+	case identity.Host != m.Name:
+		outcome.Message = fmt.Sprintf("%s: host %q answers at %s", req.Op, identity.Host, m.Address)
+	case response.Error != "":
+		outcome.Message = fmt.Sprintf("%s: %s", req.Op, response.Error)
 	default:
-		o.OK, o.Message = true, done(r.Op)
+		outcome.OK, outcome.Message = true, successMessage(req.Op)
 	}
-	return o
+	return outcome
 }
 
-func done(op operation) string {
+func successMessage(op operation) string {
 	switch op {
 	case opAdd:
 		return "accepts the new key"
@@ -182,61 +182,61 @@ func done(op operation) string {
 }
 
 // absentPeerOutcomes returns an Outcome for each configured peer that is not currently a member.
-func (g *Gossip) away(ctx context.Context) []Outcome {
-	var list []Outcome
-	for _, at := range g.missing(ctx) {
-		list = append(list, Outcome{Host: at.String(), Message: "away: it fetches the new key when it comes back, until 'headgate gossip rotate-key --finish'"})
+func (g *Gossip) absentPeerOutcomes(ctx context.Context) []Outcome {
+	var outcomes []Outcome
+	for _, address := range g.missingPeers(ctx) {
+		outcomes = append(outcomes, Outcome{Host: address.String(), Message: "away: it fetches the new key when it comes back, until 'headgate gossip rotate-key --finish'"})
 	}
-	return list
+	return outcomes
 }
 
 // applyOperation carries out the rotation step that another host requests. The caller must have authenticated that host.
-func (g *Gossip) perform(r request) answer {
+func (g *Gossip) applyOperation(req request) peerResponse {
 	var err error
-	switch r.Op {
+	switch req.Op {
 	case opHello:
 	case opAdd:
 		var s Secret
-		if s, err = ParseSecret(r.Secret); err == nil {
-			err = g.change(func(k keyring) (keyring, error) { return accept(k, s) })
+		if s, err = ParseSecret(req.Secret); err == nil {
+			err = g.updateKeyring(func(k keyring) (keyring, error) { return acceptKey(k, s) })
 		}
 	case opUse:
-		err = g.change(func(k keyring) (keyring, error) { return use(k, r.ID, time.Now()) })
+		err = g.updateKeyring(func(k keyring) (keyring, error) { return useKey(k, req.ID, time.Now()) })
 	case opRetire:
-		err = g.change(func(k keyring) (keyring, error) { return retire(k, r.ID, time.Now()) })
+		err = g.updateKeyring(func(k keyring) (keyring, error) { return retireOtherKeys(k, req.ID, time.Now()) })
 	case opForget:
-		err = g.change(func(k keyring) (keyring, error) { return forget(k, r.ID) })
+		err = g.updateKeyring(func(k keyring) (keyring, error) { return forgetKey(k, req.ID) })
 	default:
-		err = unknownOperation(r.Op)
+		err = unknownOperation(req.Op)
 	}
 	if err != nil {
-		return answer{Error: err.Error()}
+		return peerResponse{Error: err.Error()}
 	}
-	return answer{}
+	return peerResponse{}
 }
 
 // The next four functions are the steps of a rotation. Each returns a new keyring, and is pure and idempotent.
 // The first secret of a keyring is the key in use. The other secrets are only accepted from peers.
 
 // acceptKey adds s to the accepted keys.
-func accept(k keyring, s Secret) (keyring, error) {
+func acceptKey(k keyring, s Secret) (keyring, error) {
 	switch {
 	case slices.Contains(k.Secrets, s):
 		return k, nil
 	case len(k.Secrets) > 1:
 		return k, fmt.Errorf("the rotation before is not finished here (%d keys are accepted)", len(k.Secrets))
 	}
-	return k.keep(append(slices.Clone(k.Secrets), s), time.Time{}), nil
+	return k.withSecrets(append(slices.Clone(k.Secrets), s), time.Time{}), nil
 }
 
 // useKey makes an accepted key the key in use. If that is a change, it increments Turn, the version of the keyring.
-func use(k keyring, id string, now time.Time) (keyring, error) {
+func useKey(k keyring, id string, now time.Time) (keyring, error) {
 	s, ok := k.byID(id)
 	if !ok {
 		return k, fmt.Errorf("the key %s is not accepted here", id)
 	}
 	others := slices.DeleteFunc(slices.Clone(k.Secrets), func(other Secret) bool { return other == s })
-	next := k.keep(append([]Secret{s}, others...), now)
+	next := k.withSecrets(append([]Secret{s}, others...), now)
 	if k.Secrets[0] != s {
 		next.Turn++
 	}
@@ -244,15 +244,15 @@ func use(k keyring, id string, now time.Time) (keyring, error) {
 }
 
 // retireOtherKeys retires all keys except id, which must be the key in use.
-func retire(k keyring, id string, now time.Time) (keyring, error) {
+func retireOtherKeys(k keyring, id string, now time.Time) (keyring, error) {
 	if k.Secrets[0].ID() != id {
 		return k, fmt.Errorf("the key in use here is %s, not %s", k.Secrets[0].ID(), id)
 	}
-	return k.keep(k.Secrets[:1:1], now), nil
+	return k.withSecrets(k.Secrets[:1:1], now), nil
 }
 
 // forgetKey undoes acceptKey. It removes the key without recording it as retired.
-func forget(k keyring, id string) (keyring, error) {
+func forgetKey(k keyring, id string) (keyring, error) {
 	if k.Secrets[0].ID() == id {
 		return k, fmt.Errorf("the key %s is in use here", id)
 	}
@@ -261,31 +261,31 @@ func forget(k keyring, id string) (keyring, error) {
 }
 
 // adoptPeerKeyring takes the secrets from a peer's response if the peer's keyring is newer than the local keyring.
-func (g *Gossip) catchUp(a answer) error {
-	if len(a.Secrets) == 0 || len(a.Secrets) > maxSecrets {
+func (g *Gossip) adoptPeerKeyring(response peerResponse) error {
+	if len(response.Secrets) == 0 || len(response.Secrets) > maxSecrets {
 		return nil
 	}
-	var fresh []Secret
-	for _, text := range a.Secrets {
+	var peerSecrets []Secret
+	for _, text := range response.Secrets {
 		s, err := ParseSecret(text)
 		if err != nil {
 			return err
 		}
-		fresh = append(fresh, s)
+		peerSecrets = append(peerSecrets, s)
 	}
-	return g.change(func(k keyring) (keyring, error) {
-		if a.Turn <= k.Turn {
+	return g.updateKeyring(func(k keyring) (keyring, error) {
+		if response.Turn <= k.Turn {
 			return k, nil // a rotation has updated this host in the meantime
 		}
-		next := k.keep(fresh, time.Now())
-		next.Turn = a.Turn
+		next := k.withSecrets(peerSecrets, time.Now())
+		next.Turn = response.Turn
 		return next, nil
 	})
 }
 
 // updateKeyring applies step to the keyring. All keyring changes go through this method. It first writes the keyring file, then
 // updates memberlist, and finally calls OnKeys for the components that derive their own keys from the secrets.
-func (g *Gossip) change(step func(keyring) (keyring, error)) error {
+func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
 	g.ringMu.Lock()
 	defer g.ringMu.Unlock()
 	k := *g.ring.Load()
@@ -298,19 +298,19 @@ func (g *Gossip) change(step func(keyring) (keyring, error)) error {
 			return err
 		}
 	}
-	if err := g.install(next); err != nil {
+	if err := g.installKeys(next); err != nil {
 		return err
 	}
 	g.ring.Store(&next)
 	g.cfg.OnKeys(slices.Clone(next.Secrets))
-	g.cfg.Log.Info("gossip keys changed", "uses", next.Secrets[0].ID(), "accepts", idList(next.Secrets))
+	g.cfg.Log.Info("gossip keys changed", "uses", next.Secrets[0].ID(), "accepts", joinSecretIDs(next.Secrets))
 	wakeup.Send(g.changed)
 	return nil
 }
 
 // installKeys updates the encryption keys of memberlist. It only ever removes the last key of memberlist's list, to avoid a data race:
 // in v0.7.0, removing any other key modifies a slice that concurrent readers still hold.
-func (g *Gossip) install(next keyring) error {
+func (g *Gossip) installKeys(next keyring) error {
 	wanted := make([][]byte, 0, len(next.Secrets))
 	for _, s := range next.Secrets {
 		key := s.Key(gossipLabel)

@@ -19,7 +19,7 @@ const secretBytes = 32
 
 // Secret is the random value that all hosts of a group share. It is never used as a key directly: Key derives a separate key for each
 // purpose. A Secret prints as [redacted]. The zero value means that there is no secret.
-type Secret struct{ text string }
+type Secret struct{ raw string }
 
 const redacted = "[redacted]"
 
@@ -40,17 +40,17 @@ func ParseSecret(text string) (Secret, error) {
 }
 
 // Reveal returns the secret in base64. Store the result only in files that just root and the daemon can read.
-func (s Secret) Reveal() string { return base64.StdEncoding.EncodeToString([]byte(s.text)) }
+func (s Secret) Reveal() string { return base64.StdEncoding.EncodeToString([]byte(s.raw)) }
 
 // IsZero reports whether s is the zero value.
-func (s Secret) IsZero() bool { return s.text == "" }
+func (s Secret) IsZero() bool { return s.raw == "" }
 
 // Key derives a 32-byte key with HKDF-SHA256 (RFC 5869). The label names the purpose, such as "gossip" or "heartbeat", and is the info
 // parameter of HKDF.
 func (s Secret) Key(label string) []byte { return s.derive(nil, label) }
 
 func (s Secret) derive(salt []byte, label string) []byte {
-	key, err := hkdf.Key(sha256.New, []byte(s.text), salt, label, sha256.Size)
+	key, err := hkdf.Key(sha256.New, []byte(s.raw), salt, label, sha256.Size)
 	if err != nil {
 		panic(err) // HKDF fails only if more than 255 blocks are requested
 	}
@@ -88,7 +88,7 @@ func ReadSecretFile(path string) ([]Secret, error) {
 }
 
 func readKeyring(path string) (keyring, error) {
-	b, err := readClosed(path)
+	b, err := readPrivateFile(path)
 	if err != nil {
 		return keyring{}, err
 	}
@@ -100,10 +100,10 @@ func readKeyring(path string) (keyring, error) {
 }
 
 // maxSecretFileBytes guards against a path that points to a large file by mistake.
-const maxFile = 64 << 10
+const maxSecretFileBytes = 64 << 10
 
 // readPrivateFile reads a small, regular text file. It fails if the file mode is more permissive than 0640.
-func readClosed(path string) ([]byte, error) {
+func readPrivateFile(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the gossip secret: %w", err)
@@ -113,7 +113,7 @@ func readClosed(path string) ([]byte, error) {
 		return nil, fmt.Errorf("read the gossip secret: %s is not a regular file", path)
 	case mode.Perm()&^0o640 != 0:
 		return nil, fmt.Errorf("read the gossip secret: %s has mode %04o, so that others can read or change it: run chmod 0640 %s", path, mode.Perm(), path)
-	case info.Size() > maxFile:
+	case info.Size() > maxSecretFileBytes:
 		return nil, fmt.Errorf("read the gossip secret: %s has %d bytes: that is too large for a file of secrets", path, info.Size())
 	}
 	b, err := os.ReadFile(path)
@@ -133,16 +133,16 @@ func WriteSecretFile(path string, s Secret) error {
 	if err != nil {
 		return fmt.Errorf("write the gossip secret: %w", err)
 	}
-	_, err = f.WriteString(secretFileHead + s.Reveal() + "\n")
+	_, err = f.WriteString(secretFileHeader + s.Reveal() + "\n")
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return fmt.Errorf("write the gossip secret: %w", errors.Join(err, os.Remove(path)))
 	}
 	return nil
 }
 
-const secretFileHead = "# The secret of headgate's hosts. Copy this file to each of them; mode 0600 or 0640.\n"
+const secretFileHeader = "# The secret of headgate's hosts. Copy this file to each of them; mode 0600 or 0640.\n"
 
-func ids(secrets []Secret) []string {
+func secretIDs(secrets []Secret) []string {
 	list := make([]string, 0, len(secrets))
 	for _, s := range secrets {
 		list = append(list, s.ID())
@@ -150,4 +150,4 @@ func ids(secrets []Secret) []string {
 	return list
 }
 
-func idList(secrets []Secret) string { return strings.Join(ids(secrets), ",") }
+func joinSecretIDs(secrets []Secret) string { return strings.Join(secretIDs(secrets), ",") }

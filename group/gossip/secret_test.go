@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestASecretNeverShows(t *testing.T) {
+func TestSecretIsRedactedInLogsJSONAndFmt(t *testing.T) {
 	s := NewSecret()
 	var log strings.Builder
 	slog.New(slog.NewTextHandler(&log, nil)).Info("x", "secret", s, "list", []Secret{s})
@@ -22,22 +22,22 @@ func TestASecretNeverShows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown := []string{log.String(), string(b)}
+	outputs := []string{log.String(), string(b)}
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d"} {
-		shown = append(shown, fmt.Sprintf(verb, s), fmt.Sprintf(verb, struct{ S Secret }{s}), fmt.Sprintf(verb, []Secret{s}))
+		outputs = append(outputs, fmt.Sprintf(verb, s), fmt.Sprintf(verb, struct{ S Secret }{s}), fmt.Sprintf(verb, []Secret{s}))
 	}
-	raw := s.text
-	for _, text := range shown {
+	raw := s.raw
+	for _, text := range outputs {
 		if strings.Contains(text, s.Reveal()) || strings.Contains(text, raw) || strings.Contains(text, fmt.Sprintf("%x", raw)) {
 			t.Errorf("shows the secret: %s", text)
 		}
 	}
 }
 
-func TestASecretSurvivesItsText(t *testing.T) {
+func TestSecretEncodingAndDerivedValues(t *testing.T) {
 	s := NewSecret()
-	again, err := ParseSecret(s.Reveal())
-	if err != nil || again != s {
+	parsed, err := ParseSecret(s.Reveal())
+	if err != nil || parsed != s {
 		t.Fatalf("the parsed secret differs from the original; error: %v", err)
 	}
 	if s.ID() == NewSecret().ID() || len(s.ID()) != 8 {
@@ -60,7 +60,7 @@ const (
 
 // The key derivation must never change, because hosts of different releases have to derive the same keys.
 // The expected keys were checked with a second implementation of RFC 5869 (openssl kdf HKDF, SHA-256, no salt).
-func TestTheKeyOfAKnownSecret(t *testing.T) {
+func TestKeyDerivationIsStable(t *testing.T) {
 	s := Secret{strings.Repeat("\x01", secretBytes)}
 	if got, want := fmt.Sprintf("%x", s.Key("gossip")), knownGossipKey; got != want {
 		t.Errorf("key %s, want %s", got, want)
@@ -70,7 +70,7 @@ func TestTheKeyOfAKnownSecret(t *testing.T) {
 	}
 }
 
-func TestSecretFilesThatOthersCanRead(t *testing.T) {
+func TestSecretFilePermissions(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	s := NewSecret()
 	if err := WriteSecretFile(path, s); err != nil {
@@ -79,15 +79,15 @@ func TestSecretFilesThatOthersCanRead(t *testing.T) {
 	if err := WriteSecretFile(path, s); !errors.Is(err, os.ErrExist) {
 		t.Errorf("writing over an existing file: %v, want ErrExist", err)
 	}
-	for mode, ok := range map[os.FileMode]bool{0o600: true, 0o640: true, 0o400: true, 0o440: true, 0o644: false, 0o660: false, 0o604: false, 0o700: false} {
+	for mode, wantAccepted := range map[os.FileMode]bool{0o600: true, 0o640: true, 0o400: true, 0o440: true, 0o644: false, 0o660: false, 0o604: false, 0o700: false} {
 		if err := os.Chmod(path, mode); err != nil {
 			t.Fatal(err)
 		}
 		got, err := ReadSecretFile(path)
 		switch {
-		case ok && (err != nil || len(got) != 1 || got[0] != s):
+		case wantAccepted && (err != nil || len(got) != 1 || got[0] != s):
 			t.Errorf("mode %04o: %d secrets, %v", mode, len(got), err)
-		case !ok && (err == nil || !strings.Contains(err.Error(), "chmod 0640 "+path)):
+		case !wantAccepted && (err == nil || !strings.Contains(err.Error(), "chmod 0640 "+path)):
 			t.Errorf("mode %04o: error %v does not say what to run", mode, err)
 		}
 	}
@@ -98,7 +98,7 @@ func TestSecretFilesThatOthersCanRead(t *testing.T) {
 
 // A keyring file stores a host's secrets across key rotations, one per line. It also has metadata lines: "retired ID TIME" for a
 // former key, "turn N" for the version of the keyring, and "seed IDS" for the configured secrets that it started from.
-func TestKeyringsThatAreRefused(t *testing.T) {
+func TestInvalidKeyringsAreRejected(t *testing.T) {
 	good := NewSecret().Reveal()
 	for text, want := range map[string]string{
 		"":                                     "no secret",
@@ -120,7 +120,7 @@ func TestKeyringsThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestAKeyringComesBackAsItWas(t *testing.T) {
+func TestKeyringRoundTrip(t *testing.T) {
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	k := keyring{Secrets: []Secret{NewSecret(), NewSecret()}, Seed: "0123abcd", Turn: 3, Retired: []retiredKey{{"aaaaaaaa", at}, {"bbbbbbbb", at}}}
 	got, err := parseKeyring(k.text())
@@ -157,7 +157,7 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	first, second := NewSecret(), NewSecret()
 	path := filepath.Join(t.TempDir(), "keyring")
 	log := slog.New(slog.DiscardHandler)
-	open := func(configured ...Secret) keyring {
+	startWith := func(configured ...Secret) keyring {
 		t.Helper()
 		k, err := openKeyring(path, configured, log)
 		if err != nil {
@@ -165,27 +165,27 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 		}
 		return k
 	}
-	if k := open(first); k.Secrets[0] != first {
+	if k := startWith(first); k.Secrets[0] != first {
 		t.Error("a new keyring does not begin with the configured secret")
 	}
 	// Simulate a completed rotation from the first secret to the second.
-	rotated := keyring{Secrets: []Secret{second}, Seed: idList([]Secret{first}), Turn: 1}
+	rotated := keyring{Secrets: []Secret{second}, Seed: joinSecretIDs([]Secret{first}), Turn: 1}
 	rotated.retire(first.ID(), time.Unix(1000, 0).UTC())
 	if err := writeKeyring(path, rotated); err != nil {
 		t.Fatal(err)
 	}
-	if k := open(first); k.Secrets[0] != second || len(k.Secrets) != 1 {
+	if k := startWith(first); k.Secrets[0] != second || len(k.Secrets) != 1 {
 		t.Error("a secret that was retired came back by a restart")
 	}
-	if k := open(); k.Secrets[0] != second || k.Seed != rotated.Seed {
+	if k := startWith(); k.Secrets[0] != second || k.Seed != rotated.Seed {
 		t.Error("without a configured secret, the keyring is not used as it is")
 	}
 	third := NewSecret()
-	k := open(third)
+	k := startWith(third)
 	if len(k.Secrets) != 2 || k.Secrets[0] != third || k.Secrets[1] != second || k.Turn != 2 {
 		t.Errorf("a secret changed by hand: %d secrets, turn %d; want it in front of the one before, turn 2", len(k.Secrets), k.Turn)
 	}
-	if again := open(third); again.Turn != 2 {
+	if again := startWith(third); again.Turn != 2 {
 		t.Errorf("a restart with the same secret changed the keyring version to %d", again.Turn)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
@@ -194,7 +194,7 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	if err := os.WriteFile(path, []byte("garbage"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if k := open(first); k.Secrets[0] != first {
+	if k := startWith(first); k.Secrets[0] != first {
 		t.Error("a damaged keyring is not replaced by the configured secret")
 	}
 	if b, err := os.ReadFile(path + ".refused"); err != nil || string(b) != "garbage" {
@@ -206,19 +206,19 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 // The secrets are test data.
 func TestTheKeyringOfTheFirstRelease(t *testing.T) {
 	dir := t.TempDir()
-	key, ring := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "gossip.keyring")
-	if err := errors.Join(os.CopyFS(dir, os.DirFS("testdata/first-release")), os.Chmod(key, 0o600), os.Chmod(ring, 0o600)); err != nil {
+	secretPath, keyringPath := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "gossip.keyring")
+	if err := errors.Join(os.CopyFS(dir, os.DirFS("testdata/first-release")), os.Chmod(secretPath, 0o600), os.Chmod(keyringPath, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	configured, err := ReadSecretFile(key)
+	configured, err := ReadSecretFile(secretPath)
 	if err != nil {
 		t.Fatal(err)
 	}
-	k, err := openKeyring(ring, configured, slog.New(slog.DiscardHandler))
+	k, err := openKeyring(keyringPath, configured, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, retired := k.retiredAt("bfedfa2b"); !retired || k.Turn != 1 || idList(k.Secrets) != "9efa711d,9e685967" {
-		t.Errorf("secrets %s, turn %d, retired %v", idList(k.Secrets), k.Turn, k.Retired)
+	if _, retired := k.retiredAt("bfedfa2b"); !retired || k.Turn != 1 || joinSecretIDs(k.Secrets) != "9efa711d,9e685967" {
+		t.Errorf("secrets %s, turn %d, retired %v", joinSecretIDs(k.Secrets), k.Turn, k.Retired)
 	}
 }

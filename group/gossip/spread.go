@@ -34,5 +34,5 @@ func (g *Gossip) spread(broadcast func(timeout time.Duration) error) error {
 			}
 		})
 	}
-	return broadcast(leaveLimit)
+	return broadcast(leaveTimeout)
 }

@@ -34,8 +34,8 @@ type RetiredKeyID struct {
 func (g *Gossip) Status() Status {
 	ring := g.ring.Load()
 	s := Status{
-		Cluster: g.cfg.Cluster, Host: g.cfg.Host, Address: g.address.String(), Keys: ids(ring.Secrets),
-		Members: g.Members(), Clash: g.Clash(), Conditions: g.conditions.list(), Counts: g.conditions.counted(),
+		Cluster: g.cfg.Cluster, Host: g.cfg.Host, Address: g.address.String(), Keys: secretIDs(ring.Secrets),
+		Members: g.Members(), Clash: g.Clash(), Conditions: g.conditions.list(), Counts: g.conditions.countsByKind(),
 	}
 	for _, r := range ring.Retired {
 		s.Retired = append(s.Retired, RetiredKeyID(r))
@@ -66,43 +66,43 @@ type Reply struct {
 func (g *Gossip) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+StatusPath, func(w http.ResponseWriter, _ *http.Request) {
-		reply(w, http.StatusOK, g.Status())
+		writeJSON(w, http.StatusOK, g.Status())
 	})
 	mux.HandleFunc("POST "+RotatePath, func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := uninterrupted(r.Context())
+		ctx, cancel := newRotationContext(r.Context())
 		defer cancel()
 		rotation, err := g.RotateKey(ctx)
-		replyRotation(w, rotation, err)
+		writeRotationResult(w, rotation, err)
 	})
 	mux.HandleFunc("POST "+FinishPath, func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := uninterrupted(r.Context())
+		ctx, cancel := newRotationContext(r.Context())
 		defer cancel()
 		rotation, err := g.FinishRotation(ctx)
-		replyRotation(w, rotation, err)
+		writeRotationResult(w, rotation, err)
 	})
 	return mux
 }
 
 // rotationTimeout is long enough for every host to time out in every step of a rotation.
-const rotationLimit = 2 * time.Minute
+const rotationTimeout = 2 * time.Minute
 
 // newRotationContext returns a context that lets a rotation finish even if the client disconnects.
-func uninterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), rotationLimit)
+func newRotationContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), rotationTimeout)
 }
 
-func replyRotation(w http.ResponseWriter, r Rotation, err error) {
+func writeRotationResult(w http.ResponseWriter, r Rotation, err error) {
 	switch {
 	case err == nil:
-		reply(w, http.StatusOK, Reply{Rotation: r})
+		writeJSON(w, http.StatusOK, Reply{Rotation: r})
 	case errors.Is(err, ErrRotation):
-		reply(w, http.StatusConflict, Reply{Rotation: r, Error: err.Error()})
+		writeJSON(w, http.StatusConflict, Reply{Rotation: r, Error: err.Error()})
 	default:
-		reply(w, http.StatusInternalServerError, Reply{Rotation: r, Error: err.Error()})
+		writeJSON(w, http.StatusInternalServerError, Reply{Rotation: r, Error: err.Error()})
 	}
 }
 
-func reply(w http.ResponseWriter, code int, body any) {
+func writeJSON(w http.ResponseWriter, code int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	_ = json.NewEncoder(w).Encode(body) // an error means that the client has disconnected

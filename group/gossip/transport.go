@@ -18,21 +18,21 @@ import (
 //   - memberlist labels its traffic with the name of the group. The transport drops traffic with another label, and reports the sender.
 type transport struct {
 	*memberlist.NetTransport
-	label       string                     // the name of this host's group
-	note        func(Kind, string, string) // reports a problem: its kind, the peer and a message
-	serveTLS    func(net.Conn)
-	serveLegacy func(net.Conn)
-	packets     chan *memberlist.Packet
-	streams     chan net.Conn
-	slots       chan struct{} // a semaphore that limits concurrent calls of dispatch
-	done        chan struct{}
-	closing     sync.Once
-	running     sync.WaitGroup
+	label           string                     // the name of this host's group
+	recordCondition func(Kind, string, string) // reports a problem: its kind, the peer and a message
+	serveTLS        func(net.Conn)
+	serveLegacy     func(net.Conn)
+	packets         chan *memberlist.Packet
+	streams         chan net.Conn
+	slots           chan struct{} // a semaphore that limits concurrent calls of dispatch
+	done            chan struct{}
+	closing         sync.Once
+	running         sync.WaitGroup
 }
 
 const (
-	maxLooks    = 32
-	lookTimeout = time.Second
+	maxConcurrentDispatches = 32
+	headerTimeout           = time.Second
 )
 
 func newTransport(cfg Config, logger *log.Logger) (*transport, error) { //nolint:forbidigo // the type that memberlist asks for
@@ -45,7 +45,7 @@ func newTransport(cfg Config, logger *log.Logger) (*transport, error) { //nolint
 	return &transport{
 		NetTransport: inner, label: cfg.Cluster,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
-		slots: make(chan struct{}, maxLooks), done: make(chan struct{}),
+		slots: make(chan struct{}, maxConcurrentDispatches), done: make(chan struct{}),
 	}, nil
 }
 
@@ -63,11 +63,11 @@ func bindError(cfg Config, err error) error {
 
 // start sets the callbacks, and begins to forward incoming packets and connections.
 func (t *transport) start(recordCondition func(Kind, string, string), serveTLS, serveLegacy func(net.Conn)) {
-	t.note = recordCondition
+	t.recordCondition = recordCondition
 	t.serveTLS = serveTLS
 	t.serveLegacy = serveLegacy
-	t.running.Go(t.passPackets)
-	t.running.Go(t.passStreams)
+	t.running.Go(t.forwardPackets)
+	t.running.Go(t.forwardStreams)
 }
 
 // PacketCh implements memberlist.Transport.
@@ -88,13 +88,13 @@ func (t *transport) Shutdown() error {
 	return err
 }
 
-func (t *transport) passPackets() {
+func (t *transport) forwardPackets() {
 	for {
 		select {
 		case <-t.done:
 			return
 		case p := <-t.NetTransport.PacketCh():
-			if !t.ours(p) {
+			if !t.checkPacketLabel(p) {
 				continue
 			}
 			select {
@@ -107,23 +107,23 @@ func (t *transport) passPackets() {
 }
 
 // checkPacketLabel reports whether the packet belongs to this host's group. If not, it records a condition about the sender.
-func (t *transport) ours(p *memberlist.Packet) bool {
-	label := labelOf(p.Buf)
+func (t *transport) checkPacketLabel(p *memberlist.Packet) bool {
+	label := parseLabel(p.Buf)
 	if label == t.label {
 		return true
 	}
-	t.note(OtherCluster, hostOf(p.From.String()), t.otherLabel(label))
+	t.recordCondition(OtherCluster, hostOf(p.From.String()), t.describeForeignLabel(label))
 	return false
 }
 
-func (t *transport) otherLabel(label string) string {
+func (t *transport) describeForeignLabel(label string) string {
 	if label == "" {
 		return "a packet without a group name arrived at the gossip port: its sender is not headgate"
 	}
 	return fmt.Sprintf("gossip of the group %q comes to this one, which is %q: write the same gossip.group, or keep the groups apart", label, t.label)
 }
 
-func (t *transport) passStreams() {
+func (t *transport) forwardStreams() {
 	for {
 		select {
 		case <-t.done:
@@ -156,7 +156,7 @@ func (t *transport) dispatch(conn net.Conn) {
 		case <-finished:
 		}
 	})
-	head, err := readHead(conn)
+	head, err := readHeader(conn)
 	if err != nil {
 		_ = conn.Close() // a port scan, or a peer that has disconnected
 		return
@@ -169,8 +169,8 @@ func (t *transport) dispatch(conn net.Conn) {
 		t.serveTLS(&peekedConn{Conn: conn, head: head})
 		return
 	}
-	if label := labelOf(head); label != t.label {
-		t.note(OtherCluster, hostOf(conn.RemoteAddr().String()), t.otherLabel(label))
+	if label := parseLabel(head); label != t.label {
+		t.recordCondition(OtherCluster, hostOf(conn.RemoteAddr().String()), t.describeForeignLabel(label))
 		_ = conn.Close()
 		return
 	}
@@ -182,8 +182,8 @@ func (t *transport) dispatch(conn net.Conn) {
 }
 
 // readHeader reads enough bytes to identify the protocol: four bytes, plus the rest of memberlist's label if there is one.
-func readHead(conn net.Conn) ([]byte, error) {
-	if err := conn.SetReadDeadline(time.Now().Add(lookTimeout)); err != nil {
+func readHeader(conn net.Conn) ([]byte, error) {
+	if err := conn.SetReadDeadline(time.Now().Add(headerTimeout)); err != nil {
 		return nil, fmt.Errorf("set a deadline: %w", err)
 	}
 	head := make([]byte, len(legacyMagic))
@@ -201,7 +201,7 @@ func readHead(conn net.Conn) ([]byte, error) {
 }
 
 // parseLabel returns the memberlist label at the start of head, or "" if there is none. A group name is never empty.
-func labelOf(head []byte) string {
+func parseLabel(head []byte) string {
 	if len(head) < 2 || head[0] != labelByte || len(head) < 2+int(head[1]) {
 		return ""
 	}

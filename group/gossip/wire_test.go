@@ -27,7 +27,7 @@ func FuzzEnvelope(f *testing.F) {
 			return
 		}
 		for _, text := range []string{e.Greeting.Cluster, e.Greeting.Host, e.Greeting.KeyID, e.Greeting.Retired} {
-			if len(text) > maxName || strings.ContainsAny(text, "\n\r\x00\x1b") {
+			if len(text) > maxNameLength || strings.ContainsAny(text, "\n\r\x00\x1b") {
 				t.Fatalf("accepted an unsafe name: %q", text)
 			}
 		}
@@ -60,7 +60,7 @@ func FuzzLabel(f *testing.F) {
 	f.Add([]byte{labelByte, 1, 'x', 0})
 	f.Add([]byte{labelByte, 255})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if label := labelOf(b); label != "" && !bytes.Contains(b, []byte(label)) {
+		if label := parseLabel(b); label != "" && !bytes.Contains(b, []byte(label)) {
 			t.Fatalf("label %q", label)
 		}
 		if len(parseMeta(b)) > len(b) {
@@ -70,10 +70,10 @@ func FuzzLabel(f *testing.F) {
 }
 
 // A sealed message must be rejected if it is modified, replayed in another exchange, or reflected back to its sender.
-func TestWhatIsSealedCannotBeChangedOrReplayed(t *testing.T) {
-	s, server, client := NewSecret(), bytes.Repeat([]byte{1}, randomBytes), bytes.Repeat([]byte{2}, randomBytes)
-	seal := newSealer(s, server, client)
-	g := greeting{Cluster: "c", Host: "h", KeyID: s.ID()}
+func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
+	secret, serverRandom, clientRandom := NewSecret(), bytes.Repeat([]byte{1}, randomBytes), bytes.Repeat([]byte{2}, randomBytes)
+	seal := newSealer(secret, serverRandom, clientRandom)
+	g := greeting{Cluster: "c", Host: "h", KeyID: secret.ID()}
 	sealed, err := seal.seal(fromClient, g, request{Op: opRetire, ID: "x"})
 	if err != nil {
 		t.Fatal(err)
@@ -83,25 +83,25 @@ func TestWhatIsSealedCannotBeChangedOrReplayed(t *testing.T) {
 	if err := seal.open(fromClient, good, &r); err != nil || r.Op != opRetire {
 		t.Fatalf("the unmodified message: %+v, %v", r, err)
 	}
-	renamed, cut, turned := good, good, good
+	renamed, truncated, bitFlipped := good, good, good
 	renamed.Greeting.Host = "other"
-	cut.Sealed = sealed[1:]
-	turned.Sealed = bytes.Clone(sealed)
-	turned.Sealed[0] ^= 1
+	truncated.Sealed = sealed[1:]
+	bitFlipped.Sealed = bytes.Clone(sealed)
+	bitFlipped.Sealed[0] ^= 1
 	for name, c := range map[string]struct {
-		with      sealer
+		receiver  sealer
 		direction byte
-		e         envelope
+		message   envelope
 	}{
 		"another name":       {seal, fromClient, renamed},
-		"cut":                {seal, fromClient, cut},
-		"one bit":            {seal, fromClient, turned},
+		"cut":                {seal, fromClient, truncated},
+		"one bit":            {seal, fromClient, bitFlipped},
 		"the other way":      {seal, fromServer, good},
-		"another exchange":   {newSealer(s, client, client), fromClient, good},
-		"another secret":     {newSealer(NewSecret(), server, client), fromClient, good},
+		"another exchange":   {newSealer(secret, clientRandom, clientRandom), fromClient, good},
+		"another secret":     {newSealer(NewSecret(), serverRandom, clientRandom), fromClient, good},
 		"nothing was sealed": {seal, fromClient, envelope{Greeting: g}},
 	} {
-		if err := c.with.open(c.direction, c.e, &r); err == nil {
+		if err := c.receiver.open(c.direction, c.message, &r); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
@@ -110,7 +110,7 @@ func TestWhatIsSealedCannotBeChangedOrReplayed(t *testing.T) {
 // Some log lines of memberlist become conditions, which are problems shown in the gossip status. The expected value is "KIND PEER" for
 // a condition, "logged" for a line that goes to the log, and "" for a line that does neither. Each line is written twice, and may be
 // logged only once.
-func TestLinesOfMemberlistThatAreConditions(t *testing.T) {
+func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 	for line, want := range map[string]string{
 		"[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=10.0.0.3:7946":         "WrongKey 10.0.0.3",
 		"[ERR] memberlist: failed to receive: no installed keys could decrypt the message from=[fe80::1%eth0]:4711":       "WrongKey fe80::1%eth0",
@@ -124,9 +124,9 @@ func TestLinesOfMemberlistThatAreConditions(t *testing.T) {
 	} {
 		var log strings.Builder
 		got := ""
-		to := &lines{log: slog.New(slog.NewTextHandler(&log, nil)), last: map[string]time.Time{}, note: func(k Kind, peer, _ string) { got = string(k) + " " + peer }}
+		writer := &memberlistLogWriter{log: slog.New(slog.NewTextHandler(&log, nil)), lastLogged: map[string]time.Time{}, recordCondition: func(k Kind, peer, _ string) { got = string(k) + " " + peer }}
 		for range 2 {
-			if _, err := io.WriteString(to, line+"\n"); err != nil {
+			if _, err := io.WriteString(writer, line+"\n"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -144,33 +144,33 @@ func TestLinesOfMemberlistThatAreConditions(t *testing.T) {
 
 // When two processes have the same host name, exactly one must lose the clash and refuse to serve. This must hold even if their ages
 // are only seconds apart, and whether or not they have refused before.
-func TestOneOfTwoRivalsRefuses(t *testing.T) {
+func TestExactlyOneProcessLosesNameClash(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		a := namesake{instance: rapid.Uint64().Draw(t, "a"), age: time.Duration(rapid.Int64Range(0, 1e12).Draw(t, "ageA"))}
-		b := namesake{instance: rapid.Uint64().Draw(t, "b"), age: a.age + time.Duration(rapid.Int64Range(-5e9, 5e9).Draw(t, "difference"))}
+		a := clashParty{instance: rapid.Uint64().Draw(t, "a"), age: time.Duration(rapid.Int64Range(0, 1e12).Draw(t, "ageA"))}
+		b := clashParty{instance: rapid.Uint64().Draw(t, "b"), age: a.age + time.Duration(rapid.Int64Range(-5e9, 5e9).Draw(t, "difference"))}
 		a.refused, b.refused = rapid.Bool().Draw(t, "refusedA"), rapid.Bool().Draw(t, "refusedB")
 		if a.instance == b.instance {
 			t.Skip("one process")
 		}
-		if loses(a, b) == loses(b, a) {
+		if losesClash(a, b) == losesClash(b, a) {
 			t.Fatalf("%+v and %+v both win or both lose", a, b)
 		}
 	})
 }
 
-func TestTheYoungerProcessRefuses(t *testing.T) {
-	old, young := namesake{instance: 1, age: time.Hour}, namesake{instance: 2, age: time.Minute}
-	if loses(old, young) || !loses(young, old) {
+func TestYoungerProcessLosesNameClash(t *testing.T) {
+	old, young := clashParty{instance: 1, age: time.Hour}, clashParty{instance: 2, age: time.Minute}
+	if losesClash(old, young) || !losesClash(young, old) {
 		t.Error("want only the younger process to lose")
 	}
 	old.refused = true
-	if !loses(old, young) {
+	if !losesClash(old, young) {
 		t.Error("a process that already refuses to serve wins against a serving process")
 	}
 }
 
 // The expected value is "HOST PORT", or "!" for an invalid address.
-func TestPeersAsTheyAreWritten(t *testing.T) {
+func TestSplitPeer(t *testing.T) {
 	for text, want := range map[string]string{
 		"10.0.0.2": "10.0.0.2 7946", "10.0.0.2:1": "10.0.0.2 1", "fd00::2": "fd00::2 7946", "[fd00::2]": "fd00::2 7946", "[fd00::2]:5": "fd00::2 5",
 		"edge.example.com": "edge.example.com 7946", "edge:99": "edge 99",
@@ -189,9 +189,9 @@ func TestPeersAsTheyAreWritten(t *testing.T) {
 
 // Each step of a key rotation must be idempotent, and must never remove the key in use.
 func TestStepsOfARotation(t *testing.T) {
-	old, fresh := NewSecret(), NewSecret()
-	k := keyring{Secrets: []Secret{old}, Seed: "s"}
-	step := func(what string, f func(keyring) (keyring, error)) {
+	oldSecret, newSecret := NewSecret(), NewSecret()
+	k := keyring{Secrets: []Secret{oldSecret}, Seed: "s"}
+	applyTwice := func(what string, f func(keyring) (keyring, error)) {
 		t.Helper()
 		for range 2 {
 			var err error
@@ -201,44 +201,44 @@ func TestStepsOfARotation(t *testing.T) {
 		}
 	}
 	// expectKeyring checks the version (turn) of the keyring and its secrets. The first secret is the key in use.
-	want := func(turn uint64, secrets ...Secret) {
+	expectKeyring := func(turn uint64, secrets ...Secret) {
 		t.Helper()
-		if idList(k.Secrets) != idList(secrets) || k.Turn != turn || k.Seed != "s" {
-			t.Fatalf("keys %s, turn %d; want %s, turn %d", idList(k.Secrets), k.Turn, idList(secrets), turn)
+		if joinSecretIDs(k.Secrets) != joinSecretIDs(secrets) || k.Turn != turn || k.Seed != "s" {
+			t.Fatalf("keys %s, turn %d; want %s, turn %d", joinSecretIDs(k.Secrets), k.Turn, joinSecretIDs(secrets), turn)
 		}
 	}
-	step("accept", func(k keyring) (keyring, error) { return accept(k, fresh) })
-	want(0, old, fresh)
-	if _, err := accept(k, NewSecret()); err == nil {
+	applyTwice("accept", func(k keyring) (keyring, error) { return acceptKey(k, newSecret) })
+	expectKeyring(0, oldSecret, newSecret)
+	if _, err := acceptKey(k, NewSecret()); err == nil {
 		t.Error("a third key is accepted before the rotation is finished")
 	}
-	if _, err := retire(k, fresh.ID(), time.Now()); err == nil {
+	if _, err := retireOtherKeys(k, newSecret.ID(), time.Now()); err == nil {
 		t.Error("the key in use is retired")
 	}
-	step("use", func(k keyring) (keyring, error) { return use(k, fresh.ID(), time.Now()) })
-	want(1, fresh, old)
-	if _, err := forget(k, fresh.ID()); err == nil {
+	applyTwice("use", func(k keyring) (keyring, error) { return useKey(k, newSecret.ID(), time.Now()) })
+	expectKeyring(1, newSecret, oldSecret)
+	if _, err := forgetKey(k, newSecret.ID()); err == nil {
 		t.Error("the key in use is forgotten")
 	}
-	step("retire", func(k keyring) (keyring, error) { return retire(k, fresh.ID(), time.Now()) })
-	want(1, fresh)
-	if _, ok := k.retiredAt(old.ID()); !ok {
+	applyTwice("retire", func(k keyring) (keyring, error) { return retireOtherKeys(k, newSecret.ID(), time.Now()) })
+	expectKeyring(1, newSecret)
+	if _, ok := k.retiredAt(oldSecret.ID()); !ok {
 		t.Error("the old key is not noted as retired")
 	}
-	if _, err := use(k, old.ID(), time.Now()); err == nil {
+	if _, err := useKey(k, oldSecret.ID(), time.Now()); err == nil {
 		t.Error("a retired key is used again")
 	}
-	step("accept the old one again", func(k keyring) (keyring, error) { return accept(k, old) })
-	if _, retired := k.retiredAt(old.ID()); retired {
+	applyTwice("accept the old one again", func(k keyring) (keyring, error) { return acceptKey(k, oldSecret) })
+	if _, retired := k.retiredAt(oldSecret.ID()); retired {
 		t.Error("a valid key is noted as retired")
 	}
-	step("forget", func(k keyring) (keyring, error) { return forget(k, old.ID()) })
-	want(1, fresh)
+	applyTwice("forget", func(k keyring) (keyring, error) { return forgetKey(k, oldSecret.ID()) })
+	expectKeyring(1, newSecret)
 }
 
-func TestNothingThatIsShownHoldsASecret(t *testing.T) {
+func TestStatusJSONContainsNoSecret(t *testing.T) {
 	s := NewSecret()
-	b, err := json.Marshal(Status{Keys: ids([]Secret{s}), Members: []Member{{Name: "a"}}})
+	b, err := json.Marshal(Status{Keys: secretIDs([]Secret{s}), Members: []Member{{Name: "a"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,10 +23,10 @@ import (
 
 const (
 	// A new host polls at fastPollInterval during its first fastPollPeriod, so that it has the list before it takes a virtual IP.
-	eagerTime     = time.Minute
-	eagerInterval = 250 * time.Millisecond
-	interval      = 5 * time.Second
-	askTimeout    = 2 * time.Second
+	fastPollPeriod   = time.Minute
+	fastPollInterval = 250 * time.Millisecond
+	pollInterval     = 5 * time.Second
+	requestTimeout   = 2 * time.Second
 	// maxListBytes limits the list of names, so that a response fits into one message.
 	maxListBytes = 24 << 10
 )
@@ -51,7 +51,7 @@ type expectation struct {
 	Files []string `json:"files,omitempty"`
 }
 
-func (e expectation) met() bool { return !e.Unasked && len(e.Files) == 0 }
+func (e expectation) isMet() bool { return !e.Unasked && len(e.Files) == 0 }
 
 // Checker tracks the files that the local host is missing. It is safe for concurrent use.
 type Checker struct {
@@ -73,7 +73,7 @@ func (c *Checker) Start(context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expected = stored
-	if c.cfg.IsNew && stored.met() {
+	if c.cfg.IsNew && stored.isMet() {
 		c.store(expectation{Unasked: true})
 	}
 	return nil
@@ -81,16 +81,16 @@ func (c *Checker) Start(context.Context) error {
 
 // Run polls the other hosts until no file is missing. It returns when ctx ends.
 func (c *Checker) Run(ctx context.Context) error {
-	for started := time.Now(); !c.current().met(); {
-		pause := interval
-		if c.current().Unasked && time.Since(started) < eagerTime {
-			pause = eagerInterval
+	for started := time.Now(); !c.current().isMet(); {
+		pause := pollInterval
+		if c.current().Unasked && time.Since(started) < fastPollPeriod {
+			pause = fastPollInterval
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.After(pause):
-			c.check(ctx)
+			c.refresh(ctx)
 		}
 	}
 	<-ctx.Done()
@@ -100,17 +100,17 @@ func (c *Checker) Run(ctx context.Context) error {
 // CatchUp polls the other hosts immediately. Otherwise `headgate status --wait` could report success just before the host learns that
 // files are missing.
 func (c *Checker) CatchUp(ctx context.Context) error {
-	if !c.current().met() {
-		c.check(ctx)
+	if !c.current().isMet() {
+		c.refresh(ctx)
 	}
 	return nil
 }
 
 // AwaitsFileList reports whether this host is new and has not yet received the file list of any other host.
-func (c *Checker) Unasked() bool { return c.current().Unasked }
+func (c *Checker) AwaitsFileList() bool { return c.current().Unasked }
 
-// Lacks returns the expected files that are not installed, sorted.
-func (c *Checker) Lacks() []string {
+// Missing returns the expected files that are not installed, sorted.
+func (c *Checker) Missing() []string {
 	expected := c.current().Files
 	if len(expected) == 0 {
 		return nil
@@ -130,18 +130,18 @@ func (c *Checker) current() expectation {
 
 // refresh fetches the file lists of the other hosts and updates the expectation. The first response sets the expected files.
 // From then on, the list only shrinks.
-func (c *Checker) check(ctx context.Context) {
-	theirs, answered, silent := c.askMembers(ctx)
+func (c *Checker) refresh(ctx context.Context) {
+	peerFiles, responded, failed := c.fetchPeerFiles(ctx)
 	installed, _ := c.cfg.Installed() // empty while the daemon is starting, so all files stay expected
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next := c.expected
 	switch {
-	case answered == 0: // no new information
+	case responded == 0: // no new information
 	case next.Unasked:
-		next = expectation{Files: theirs}
-	case silent == 0:
-		gone := without(next.Files, theirs) // the administrator has removed these from all other hosts
+		next = expectation{Files: peerFiles}
+	case failed == 0:
+		gone := without(next.Files, peerFiles) // the administrator has removed these from all other hosts
 		next.Files = without(next.Files, gone)
 	}
 	next.Files = without(next.Files, installed)
@@ -154,7 +154,7 @@ func (c *Checker) check(ctx context.Context) {
 func (c *Checker) store(next expectation) {
 	c.expected = next
 	var err error
-	if next.met() {
+	if next.isMet() {
 		err = statefile.Remove(c.cfg.File)
 	} else {
 		err = statefile.Save(c.cfg.File, next, 0o640)
@@ -173,46 +173,46 @@ func without(names, unwanted []string) (rest []string) {
 	return rest
 }
 
-type question struct{}
+type listRequest struct{}
 
-type answer struct {
+type listResponse struct {
 	Files []string `json:"files"`
 }
 
 // fetchPeerFiles returns the sorted union of the other hosts' files, and the numbers of hosts that responded and failed.
-func (c *Checker) askMembers(ctx context.Context) (files []string, answered, silent int) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (c *Checker) fetchPeerFiles(ctx context.Context) (files []string, responded, failed int) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	// CallAll fails until the VIP process, which tracks the group's members, is running. There are no results then, so Run retries.
-	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[answer](c.cfg.Channel, question{}))
+	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[listResponse](c.cfg.Channel, listRequest{}))
 	for _, result := range results {
 		// A host of release 0.3 cannot list its files, and counts as having none. If this host waited for its upgrade, the list could arrive
 		// in the middle of a later rollout, whose files would wrongly count as missing.
 		if result.Err != nil && !result.Unsupported() {
-			silent++
+			failed++
 			continue
 		}
-		answered++
+		responded++
 		files = append(files, result.Response.Files...)
 	}
 	slices.Sort(files)
-	return slices.Compact(files), answered, silent
+	return slices.Compact(files), responded, failed
 }
 
 // Handler tells a new host the names of this host's files.
 func (c *Checker) Handler() http.Handler {
-	return group.Handler(func(context.Context, group.Message[question]) (a group.Message[answer]) {
+	return group.Handler(func(context.Context, group.Message[listRequest]) (response group.Message[listResponse]) {
 		installed, known := c.cfg.Installed()
 		if !known {
-			a.Error = "it has not read its source yet"
-			return a
+			response.Error = "it has not read its source yet"
+			return response
 		}
-		bytes := 0
+		listBytes := 0
 		for _, name := range installed {
-			if bytes += len(name) + len(`"",`); bytes <= maxListBytes {
-				a.Head.Files = append(a.Head.Files, name)
+			if listBytes += len(name) + len(`"",`); listBytes <= maxListBytes {
+				response.Head.Files = append(response.Head.Files, name)
 			}
 		}
-		return a
+		return response
 	})
 }

@@ -21,34 +21,34 @@ type member struct {
 	name string
 	stop func()
 	// outbox buffers one second of messages, so that a host that stalls briefly misses none.
-	messages chan []byte
+	outbox chan []byte
 	// These channels are wake-up signals with capacity 1:
 	//   - recordsMissed: the member has missed records of this host, and must be told so.
 	//   - pullNeeded: this host has missed records of the member, and must fetch them.
 	//   - reachable: the member has contacted this host, so a failed push can be retried immediately.
-	missed, behind, back chan struct{}
+	recordsMissed, pullNeeded, reachable chan struct{}
 
 	origin           string    // the ID under which the member's proxy counts quotas
-	heard            time.Time // when the member last sent records
+	lastRecordsAt    time.Time // when the member last sent records
 	pushErr, pullErr error
 }
 
 // startMember starts the goroutines for a new member. Both hosts may have missed records, so both begin with a full pull.
 func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, name string) *member {
 	m := &member{
-		name: name, messages: make(chan []byte, time.Second/shortestRound),
-		missed: make(chan struct{}, 1), behind: make(chan struct{}, 1), back: make(chan struct{}, 1),
+		name: name, outbox: make(chan []byte, time.Second/shortestRound),
+		recordsMissed: make(chan struct{}, 1), pullNeeded: make(chan struct{}, 1), reachable: make(chan struct{}, 1),
 	}
 	ctx, m.stop = context.WithCancel(ctx)
-	wakeup.Send(m.missed)
-	wakeup.Send(m.behind)
+	wakeup.Send(m.recordsMissed)
+	wakeup.Send(m.pullNeeded)
 	running.Go(func() { r.push(ctx, m) })
 	running.Go(func() { r.pull(ctx, m) })
 	return m
 }
 
 // errorText returns the text of the current push or pull error, or "" if there is none.
-func (m *member) trouble() string {
+func (m *member) errorText() string {
 	for _, err := range []error{m.pushErr, m.pullErr} {
 		if err != nil {
 			return err.Error()
@@ -60,52 +60,52 @@ func (m *member) trouble() string {
 // push sends the queued messages to the member until ctx ends. A failed message is not resent. Instead, push retries a Missed notice
 // with backoff, and resumes once the notice is delivered. The notice makes the member pull the current state.
 func (r *Replicator) push(ctx context.Context, m *member) {
-	var pause time.Duration
+	var backoff time.Duration
 	for {
-		q := group.Message[question]{Head: question{From: r.cfg.Host}}
-		if pause == 0 {
+		req := group.Message[request]{Head: request{From: r.cfg.Host}}
+		if backoff == 0 {
 			select {
 			case <-ctx.Done():
 				return
-			case q.Body = <-m.messages:
-			case <-m.missed:
-				q.Head.Missed = true
+			case req.Body = <-m.outbox:
+			case <-m.recordsMissed:
+				req.Head.Missed = true
 			}
 		} else {
-			q.Head.Missed = true
-			if !retry.SleepOrWake(ctx, pause, m.back) {
+			req.Head.Missed = true
+			if !retry.SleepOrWake(ctx, backoff, m.reachable) {
 				return
 			}
 		}
-		for pause > 0 && len(m.messages) > 0 {
-			<-m.messages // discard: the rate limit usage in this message is stale by now
+		for backoff > 0 && len(m.outbox) > 0 {
+			<-m.outbox // discard: the rate limit usage in this message is stale by now
 		}
-		_, err := group.Ask[answer](ctx, r.cfg.Channel, m.name, q)
-		pause = r.note(m, &m.pushErr, err, pause, len(q.Body))
+		_, err := group.SendMessage[response](ctx, r.cfg.Channel, m.name, req)
+		backoff = r.recordResult(m, &m.pushErr, err, backoff, len(req.Body))
 	}
 }
 
 // pull fetches all quota counts and TLS ticket keys of the member whenever pullNeeded is signalled. It fetches one page per round,
 // which is the interval between two messages.
 func (r *Replicator) pull(ctx context.Context, m *member) {
-	var pause time.Duration
+	var backoff time.Duration
 	for cursor := ""; ; {
-		if cursor == "" && pause == 0 {
+		if cursor == "" && backoff == 0 {
 			select {
 			case <-ctx.Done():
 				return
-			case <-m.behind:
+			case <-m.pullNeeded:
 			}
 		}
 		next, err := r.pullPage(ctx, m, cursor)
-		pause = r.note(m, &m.pullErr, err, pause, 0)
-		var early chan struct{}
+		backoff = r.recordResult(m, &m.pullErr, err, backoff, 0)
+		var wakeEarly chan struct{}
 		if err == nil {
 			cursor = next
 		} else if errors.Is(err, gossip.ErrOlderRelease) {
-			cursor, early = "", m.behind // after its upgrade, the member sends a Missed notice, which ends the backoff
+			cursor, wakeEarly = "", m.pullNeeded // after its upgrade, the member sends a Missed notice, which ends the backoff
 		}
-		if !retry.SleepOrWake(ctx, cmp.Or(pause, r.round()), early) {
+		if !retry.SleepOrWake(ctx, cmp.Or(backoff, r.roundInterval()), wakeEarly) {
 			return
 		}
 	}
@@ -114,44 +114,44 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 // pullPage copies one page of the member's records to the local proxy. It skips the counts that originate from other reachable
 // members, because this host pulls them directly. The counts of departed hosts are therefore fetched from every member.
 func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (next string, err error) {
-	q := question{From: r.cfg.Host, List: true, Cursor: cursor}
+	req := request{From: r.cfg.Host, List: true, Cursor: cursor}
 	r.mu.Lock()
-	for _, other := range r.others {
+	for _, other := range r.members {
 		if other != m && other.origin != "" && other.pullErr == nil {
-			q.Skip = append(q.Skip, other.origin)
+			req.Skip = append(req.Skip, other.origin)
 		}
 	}
 	r.mu.Unlock()
-	a, err := group.Ask[answer](ctx, r.cfg.Channel, m.name, group.Message[question]{Head: q})
+	resp, err := group.SendMessage[response](ctx, r.cfg.Channel, m.name, group.Message[request]{Head: req})
 	if err != nil {
 		return "", err
 	}
 	r.mu.Lock()
-	m.origin = a.Head.Origin
+	m.origin = resp.Head.Origin
 	r.mu.Unlock()
-	if len(a.Body) > 0 {
-		if err := r.cfg.Proxy.PutRecords(ctx, a.Body, 2); err != nil { // 2 hosts share the counts: this host and the member
+	if len(resp.Body) > 0 {
+		if err := r.cfg.Proxy.PutRecords(ctx, resp.Body, 2); err != nil { // 2 hosts share the counts: this host and the member
 			return "", fmt.Errorf("the proxy of this host does not take its counts: %w", err)
 		}
 	}
-	return a.Head.Next, nil
+	return resp.Head.Next, nil
 }
 
 // recordResult updates the statistics after a request, and stores err in *lastErr. It returns the next backoff, which is 0 after a
 // success.
-func (r *Replicator) note(m *member, last *error, err error, pause time.Duration, bytes int) time.Duration {
+func (r *Replicator) recordResult(m *member, lastErr *error, err error, backoff time.Duration, bytes int) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
-		*last = nil
-		r.counts.SentMessages++
-		r.counts.SentBytes += uint64(bytes)
+		*lastErr = nil
+		r.stats.SentMessages++
+		r.stats.SentBytes += uint64(bytes)
 		return 0
 	}
-	if *last == nil {
+	if *lastErr == nil {
 		r.cfg.Log.Debug("counts are not exchanged with a host", "host", m.name, "err", err)
 	}
-	*last = err
-	r.counts.FailedMessages++
-	return group.Backoff(pause, err)
+	*lastErr = err
+	r.stats.FailedMessages++
+	return group.Backoff(backoff, err)
 }

@@ -11,19 +11,19 @@ import (
 
 // recordKind is the type of a record. Records are the updates that the proxies of a group exchange.
 // The kinds and the binary format must match lua/headgate/group/records.lua.
-type kind byte
+type recordKind byte
 
 const (
-	start     kind = iota // the local proxy has started with empty state; not sent to other hosts
-	rate                  // usage of a rate limit bucket
-	quota                 // one host's count for a quota
-	ticketKey             // a key for TLS session tickets
-	login                 // the state of a login session
-	binding               // the pod to which session affinity binds a client
-	kinds
+	kindProxyStart recordKind = iota // the local proxy has started with empty state; not sent to other hosts
+	kindRate                         // usage of a rate limit bucket
+	kindQuota                        // one host's count for a quota
+	kindTicketKey                    // a key for TLS session tickets
+	kindLogin                        // the state of a login session
+	kindBinding                      // the pod to which session affinity binds a client
+	kindCount
 
 	// The header is little-endian: kind (1 byte), key length (1), text length (2), a (4) and b (4). The key and the text follow it.
-	headBytes = 12
+	headerBytes = 12
 	// maxPending limits the queue of each kind to this many records, or about 4 MiB.
 	maxPending = 20_000
 )
@@ -35,12 +35,12 @@ const (
 //	quota   name of quota file   count                      end of the period, in Unix seconds
 //	others  value                TTL, in seconds            unused
 type record struct {
-	kind      kind
+	kind      recordKind
 	key, text string
 	a, b      uint32
 }
 
-func (r *record) size() int { return headBytes + len(r.key) + len(r.text) }
+func (r *record) size() int { return headerBytes + len(r.key) + len(r.text) }
 
 func (r *record) appendTo(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint16(append(b, byte(r.kind), byte(len(r.key))), uint16(len(r.text)))
@@ -49,15 +49,15 @@ func (r *record) appendTo(b []byte) []byte {
 }
 
 // parseRecords decodes a sequence of records. It stops at a truncated record.
-func parse(b []byte) (records []record) {
-	for len(b) >= headBytes {
-		text := headBytes + int(b[1])
-		end := text + int(binary.LittleEndian.Uint16(b[2:]))
+func parseRecords(b []byte) (records []record) {
+	for len(b) >= headerBytes {
+		textStart := headerBytes + int(b[1])
+		end := textStart + int(binary.LittleEndian.Uint16(b[2:]))
 		if end > len(b) {
 			break
 		}
 		records = append(records, record{
-			kind(b[0]), string(b[headBytes:text]), string(b[text:end]), binary.LittleEndian.Uint32(b[4:]), binary.LittleEndian.Uint32(b[8:]),
+			recordKind(b[0]), string(b[headerBytes:textStart]), string(b[textStart:end]), binary.LittleEndian.Uint32(b[4:]), binary.LittleEndian.Uint32(b[8:]),
 		})
 		b = b[end:]
 	}
@@ -65,76 +65,78 @@ func parse(b []byte) (records []record) {
 }
 
 // queuedRecord is the result of merging all unsent records with the same kind and key.
-type waiting struct {
+type queuedRecord struct {
 	record
-	since time.Time
+	queuedAt time.Time
 	// urgency determines the sending order. For a rate, it is proportional to the used fraction of the bucket.
 	// For other kinds, it grows with each merged record, and with each message that had no room for the record.
 	urgency float64
 }
 
 // sendQueue holds the unsent records, by kind and key.
-type pending [kinds]map[string]*waiting
+type sendQueue [kindCount]map[string]*queuedRecord
 
 // add queues a record, or returns false if the queue is full. If the key is already queued, rates are summed, the higher quota count
 // wins, and other kinds are replaced.
-func (p *pending) add(r record, now time.Time) bool {
-	if r.kind >= kinds {
+func (p *sendQueue) add(r record, now time.Time) bool {
+	if r.kind >= kindCount {
 		return true // ignore an unknown kind, which comes from a newer proxy
 	}
-	w := p[r.kind][r.key]
+	queued := p[r.kind][r.key]
 	switch {
-	case w == nil && len(p[r.kind]) >= maxPending:
+	case queued == nil && len(p[r.kind]) >= maxPending:
 		return false
-	case w == nil:
-		w = &waiting{since: now}
+	case queued == nil:
+		queued = &queuedRecord{queuedAt: now}
 		if p[r.kind] == nil {
-			p[r.kind] = map[string]*waiting{}
+			p[r.kind] = map[string]*queuedRecord{}
 		}
-		p[r.kind][r.key] = w
-	case r.kind == rate:
-		r.a = uint32(min(uint64(r.a)+uint64(w.a), math.MaxUint32))
-	case r.kind == quota:
-		r.a = max(r.a, w.a)
+		p[r.kind][r.key] = queued
+	case r.kind == kindRate:
+		r.a = uint32(min(uint64(r.a)+uint64(queued.a), math.MaxUint32))
+	case r.kind == kindQuota:
+		r.a = max(r.a, queued.a)
 	}
-	w.record = r
-	w.urgency = w.urgency + 1
-	if r.kind == rate {
-		w.urgency = float64(r.a) / float64(max(1, r.b))
+	queued.record = r
+	queued.urgency = queued.urgency + 1
+	if r.kind == kindRate {
+		queued.urgency = float64(r.a) / float64(max(1, r.b))
 	}
 	return true
 }
 
-func (p *pending) empty() bool {
-	return !slices.ContainsFunc(p[:], func(m map[string]*waiting) bool { return len(m) > 0 })
+func (p *sendQueue) empty() bool {
+	return !slices.ContainsFunc(p[:], func(m map[string]*queuedRecord) bool { return len(m) > 0 })
 }
 
 // takeMessage removes the most urgent records from the queue, and encodes them in at most maxBytes. Each kind in turn may use an equal
 // share of the remaining space.
 //
 // It first drops the rate records that have waited longer than the depth of their bucket, because that usage has already expired.
-func (p *pending) next(room int, now time.Time) (message []byte, dropped int) {
-	dropped = len(p[rate])
-	maps.DeleteFunc(p[rate], func(_ string, w *waiting) bool { return now.Sub(w.since) > time.Duration(w.b)*time.Millisecond })
-	dropped -= len(p[rate])
-	order := slices.DeleteFunc([]kind{ticketKey, login, binding, quota, rate}, func(k kind) bool { return len(p[k]) == 0 })
+func (p *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dropped int) {
+	dropped = len(p[kindRate])
+	maps.DeleteFunc(p[kindRate], func(_ string, queued *queuedRecord) bool {
+		return now.Sub(queued.queuedAt) > time.Duration(queued.b)*time.Millisecond
+	})
+	dropped -= len(p[kindRate])
+	order := slices.DeleteFunc([]recordKind{kindTicketKey, kindLogin, kindBinding, kindQuota, kindRate}, func(k recordKind) bool { return len(p[k]) == 0 })
 	for i, k := range order {
-		share := len(message) + (room-len(message))/(len(order)-i)
-		list := slices.SortedFunc(maps.Values(p[k]), func(a, b *waiting) int {
+		shareEnd := len(message) + (maxBytes-len(message))/(len(order)-i)
+		byUrgency := slices.SortedFunc(maps.Values(p[k]), func(a, b *queuedRecord) int {
 			return cmp.Or(cmp.Compare(b.urgency, a.urgency), cmp.Compare(a.text, b.text))
 		})
-		file := ""
-		for _, w := range list {
-			r := w.record
-			if k == quota && r.text == file {
+		previousText := ""
+		for _, queued := range byUrgency {
+			r := queued.record
+			if k == kindQuota && r.text == previousText {
 				r.text = "" // an empty name means the same quota file as in the previous record
 			}
-			if len(message) < share && len(message)+r.size() <= room {
+			if len(message) < shareEnd && len(message)+r.size() <= maxBytes {
 				message = r.appendTo(message)
-				file = w.text
-				delete(p[k], w.key)
-			} else if k != rate {
-				w.urgency++
+				previousText = queued.text
+				delete(p[k], queued.key)
+			} else if k != kindRate {
+				queued.urgency++
 			}
 		}
 		if len(p[k]) == 0 {

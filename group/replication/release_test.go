@@ -14,12 +14,12 @@ import (
 // their records must encode back to the same bytes. A message is a line of JSON, followed by binary records.
 func TestMessagesOfRelease04(t *testing.T) {
 	const file = "testdata/0.4/records.txt"
-	samples.DecodeExchanges[group.Message[question], group.Message[answer]](t, file)
-	found := map[kind]bool{}
+	samples.DecodeExchanges[group.Message[request], group.Message[response]](t, file)
+	found := map[recordKind]bool{}
 	for _, sample := range slices.Concat(samples.Messages(t, file, "request"), samples.Messages(t, file, "response")) {
 		_, body, _ := bytes.Cut(sample, []byte("\n"))
 		var encoded []byte
-		for _, r := range parse(body) {
+		for _, r := range parseRecords(body) {
 			found[r.kind] = true
 			encoded = r.appendTo(encoded)
 		}
@@ -27,7 +27,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 			t.Errorf("the records %q became %q", body, encoded)
 		}
 	}
-	if !found[quota] || !found[rate] || !found[login] {
+	if !found[kindQuota] || !found[kindRate] || !found[kindLogin] {
 		t.Errorf("found the kinds %v, want a quota, a rate and a login", found)
 	}
 }
@@ -36,10 +36,10 @@ func TestMessagesOfRelease04(t *testing.T) {
 func TestTicketKeyAndBindingOfRelease04(t *testing.T) {
 	const keyName = "0123456789abcdef"
 	want := []record{
-		{kind: ticketKey, key: keyName, text: strings.Repeat(keyName, 5), a: 4260},
-		{kind: binding, key: "1c291ca3\xc6\x33\x64\x07", text: "10.244.1.5:8080", a: 10800},
+		{kind: kindTicketKey, key: keyName, text: strings.Repeat(keyName, 5), a: 4260},
+		{kind: kindBinding, key: "1c291ca3\xc6\x33\x64\x07", text: "10.244.1.5:8080", a: 10800},
 	}
-	if got := parse(samples.File(t, "testdata/0.4/ticket-key-and-binding.bin")); !slices.Equal(got, want) {
+	if got := parseRecords(samples.File(t, "testdata/0.4/ticket-key-and-binding.bin")); !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -46,8 +46,8 @@ type Config struct {
 	Channel group.Channel
 	Proxy   Proxy
 	// InGroup reports whether other hosts are configured. MayHaveGroupLimits reports whether any limit may be counted across hosts.
-	InGroup, MayCount func() bool
-	Log               *slog.Logger
+	InGroup, MayHaveGroupLimits func() bool
+	Log                         *slog.Logger
 }
 
 // Statistics holds the counters since the Replicator started, and its current errors.
@@ -65,23 +65,23 @@ type Statistics struct {
 type Replicator struct {
 	cfg Config
 
-	mu     sync.Mutex         // guards the rest, and the fields of each member
-	others map[string]*member // the other hosts, by name
-	listed time.Time
-	counts Statistics
+	mu                 sync.Mutex         // guards the rest, and the fields of each member
+	members            map[string]*member // the other hosts, by name
+	membersRefreshedAt time.Time
+	stats              Statistics
 }
 
 // New returns a Replicator, which sends nothing until Run is called.
-func New(c Config) *Replicator { return &Replicator{cfg: c, others: map[string]*member{}} }
+func New(c Config) *Replicator { return &Replicator{cfg: c, members: map[string]*member{}} }
 
 // Statistics returns a copy of the current statistics.
 func (r *Replicator) Statistics() Statistics {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := r.counts
+	s := r.stats
 	s.Behind = map[string]string{}
-	for name, m := range r.others {
-		if why := m.trouble(); why != "" {
+	for name, m := range r.members {
+		if why := m.errorText(); why != "" {
 			s.Behind[name] = why
 		}
 	}
@@ -92,96 +92,96 @@ func (r *Replicator) Statistics() Statistics {
 func (r *Replicator) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
-	var queue pending
-	var active, taken time.Time
+	var queue sendQueue
+	var lastSentAt, lastPolledAt time.Time
 	for {
 		interval := idleInterval
-		if time.Since(active) < activeFor || r.cfg.InGroup() && r.cfg.MayCount() {
-			interval = r.round()
+		if time.Since(lastSentAt) < activeFor || r.cfg.InGroup() && r.cfg.MayHaveGroupLimits() {
+			interval = r.roundInterval()
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.After(interval):
 		}
-		r.followMembers(ctx, &running)
+		r.refreshMembers(ctx, &running)
 		if !r.cfg.InGroup() {
 			continue
 		}
 		if records, dropped, err := r.cfg.Proxy.TakeRecords(ctx); err == nil {
-			list := parse(records)
-			if time.Since(taken) > 2*idleInterval { // after a gap in polling, the rate records may be stale
-				list = slices.DeleteFunc(list, func(r record) bool { return r.kind == rate })
+			list := parseRecords(records)
+			if time.Since(lastPolledAt) > 2*idleInterval { // after a gap in polling, the rate records may be stale
+				list = slices.DeleteFunc(list, func(r record) bool { return r.kind == kindRate })
 			}
-			taken = time.Now()
+			lastPolledAt = time.Now()
 			r.enqueue(&queue, list, dropped)
 		}
 		if !queue.empty() {
-			active = time.Now()
-			r.broadcast(queue.next(group.MaxBodyBytes, active))
+			lastSentAt = time.Now()
+			r.broadcast(queue.takeMessage(group.MaxBodyBytes, lastSentAt))
 		}
 	}
 }
 
-func (r *Replicator) round() time.Duration {
+func (r *Replicator) roundInterval() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return max(shortestRound, time.Duration(len(r.others))*roundPerHost)
+	return max(shortestRound, time.Duration(len(r.members))*roundPerHost)
 }
 
 // refreshMembers starts replication for hosts that have joined, and stops it for hosts that have left.
 // The member list comes from the VIP process. While that process is unavailable, the known members are kept.
-func (r *Replicator) followMembers(ctx context.Context, running *sync.WaitGroup) {
+func (r *Replicator) refreshMembers(ctx context.Context, running *sync.WaitGroup) {
 	r.mu.Lock()
-	due := time.Since(r.listed) >= membersInterval || len(r.others) == 0
+	due := time.Since(r.membersRefreshedAt) >= membersInterval || len(r.members) == 0
 	r.mu.Unlock()
 	if !due {
 		return
 	}
-	asking, cancel := context.WithTimeout(ctx, time.Second)
+	listCtx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	names, err := r.cfg.Channel.Members(asking)
+	names, err := r.cfg.Channel.Members(listCtx)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.listed = time.Now(); err != nil {
+	if r.membersRefreshedAt = time.Now(); err != nil {
 		return
 	}
-	for name, m := range r.others {
+	for name, m := range r.members {
 		if !slices.Contains(names, name) {
 			m.stop()
-			delete(r.others, name)
+			delete(r.members, name)
 		}
 	}
 	for _, name := range names {
-		if r.others[name] == nil {
-			r.others[name] = r.startMember(ctx, running, name)
+		if r.members[name] == nil {
+			r.members[name] = r.startMember(ctx, running, name)
 		}
 	}
 }
 
 // enqueue queues the records of the local proxy for sending. dropped is the loss that the proxy itself reports.
 // If the proxy has restarted, this host pulls from all members. If quota counts may have been lost, all members are told to pull.
-func (r *Replicator) enqueue(queue *pending, records []record, dropped uint64) {
+func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64) {
 	now := time.Now()
-	started := false
-	missed := dropped > 0
+	proxyStarted := false
+	quotasLost := dropped > 0
 	for _, record := range records {
-		if record.kind == start {
-			started = true
+		if record.kind == kindProxyStart {
+			proxyStarted = true
 		} else if !queue.add(record, now) {
 			dropped = dropped + 1
-			missed = missed || record.kind == quota
+			quotasLost = quotasLost || record.kind == kindQuota
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.counts.DroppedRecords += dropped
-	for _, m := range r.others {
-		if started {
-			wakeup.Send(m.behind)
+	r.stats.DroppedRecords += dropped
+	for _, m := range r.members {
+		if proxyStarted {
+			wakeup.Send(m.pullNeeded)
 		}
-		if missed {
-			wakeup.Send(m.missed)
+		if quotasLost {
+			wakeup.Send(m.recordsMissed)
 		}
 	}
 }
@@ -190,18 +190,18 @@ func (r *Replicator) enqueue(queue *pending, records []record, dropped uint64) {
 func (r *Replicator) broadcast(message []byte, dropped int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.counts.DroppedRecords += uint64(dropped)
-	for _, m := range r.others {
+	r.stats.DroppedRecords += uint64(dropped)
+	for _, m := range r.members {
 		select {
-		case m.messages <- message:
+		case m.outbox <- message:
 		default:
-			wakeup.Send(m.missed)
+			wakeup.Send(m.recordsMissed)
 		}
 	}
 }
 
 // request is the header of a message to another host. The message either delivers records in its body, or sets List to fetch a page.
-type question struct {
+type request struct {
 	From string `json:"from"`
 	// Missed tells the receiver that it has missed records of the sender, and should pull.
 	Missed bool     `json:"missed,omitempty"`
@@ -211,49 +211,49 @@ type question struct {
 }
 
 // response is the header of a page of records.
-type answer struct {
+type response struct {
 	Origin string `json:"origin,omitempty"` // the ID under which the responding proxy counts quotas
 	Next   string `json:"next,omitempty"`   // the cursor of the next page, or empty on the last page
 }
 
 // Handler serves the requests of the other hosts.
 func (r *Replicator) Handler() http.Handler {
-	return group.Handler(func(ctx context.Context, q group.Message[question]) (a group.Message[answer]) {
-		if !q.Head.List {
-			r.receive(ctx, q.Head, q.Body)
-			return a
+	return group.Handler(func(ctx context.Context, req group.Message[request]) (resp group.Message[response]) {
+		if !req.Head.List {
+			r.receive(ctx, req.Head, req.Body)
+			return resp
 		}
 		var err error
-		if a.Body, a.Head.Origin, a.Head.Next, err = r.cfg.Proxy.ListRecords(ctx, q.Head.Cursor, q.Head.Skip); err != nil {
-			a.Error = "its proxy does not answer, or has not learned of the group: run headgate reload and headgate status there"
+		if resp.Body, resp.Head.Origin, resp.Head.Next, err = r.cfg.Proxy.ListRecords(ctx, req.Head.Cursor, req.Head.Skip); err != nil {
+			resp.Error = "its proxy does not answer, or has not learned of the group: run headgate reload and headgate status there"
 		}
-		return a
+		return resp
 	})
 }
 
 // receive passes another host's records to the local proxy. If that fails, or if the sender reports missed records, it schedules a pull.
-func (r *Replicator) receive(ctx context.Context, q question, records []byte) {
+func (r *Replicator) receive(ctx context.Context, req request, records []byte) {
 	r.mu.Lock()
-	from := r.others[q.From]
-	busy := 1 // this host
-	if from == nil {
+	sender := r.members[req.From]
+	activeHosts := 1 // this host
+	if sender == nil {
 		// The sender is not known yet. Use a placeholder and force a refresh of the members, which starts a full pull from the sender.
-		from, r.listed = new(member), time.Time{}
+		sender, r.membersRefreshedAt = new(member), time.Time{}
 	}
 	if len(records) > 0 {
-		from.heard = time.Now()
+		sender.lastRecordsAt = time.Now()
 	}
-	for _, m := range r.others {
-		if time.Since(m.heard) < activeFor {
-			busy++
+	for _, m := range r.members {
+		if time.Since(m.lastRecordsAt) < activeFor {
+			activeHosts++
 		}
 	}
 	r.mu.Unlock()
-	if q.Missed {
-		wakeup.Send(from.back)
+	if req.Missed {
+		wakeup.Send(sender.reachable)
 	}
-	putFailed := len(records) > 0 && r.cfg.Proxy.PutRecords(ctx, records, max(2, busy)) != nil
-	if putFailed || q.Missed {
-		wakeup.Send(from.behind)
+	putFailed := len(records) > 0 && r.cfg.Proxy.PutRecords(ctx, records, max(2, activeHosts)) != nil
+	if putFailed || req.Missed {
+		wakeup.Send(sender.pullNeeded)
 	}
 }

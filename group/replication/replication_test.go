@@ -31,39 +31,39 @@ type network struct {
 // The fake proxy sums the rate records that it receives, and keeps the highest count of each quota.
 type host struct {
 	*Replicator
-	net    *network
-	name   string
-	queue  []byte // encoded records that the Replicator has not taken yet
-	own    map[string]uint32
-	counts map[string]uint32 // the counts from other hosts, by key
+	net         *network
+	name        string
+	queue       []byte // encoded records that the Replicator has not taken yet
+	localQuotas map[string]uint32
+	received    map[string]uint32 // the counts from other hosts, by key
 }
 
 // newNetwork starts size hosts, and waits until their initial exchange is over.
 func newNetwork(t *testing.T, size int) *network {
 	n := &network{hosts: map[string]*host{}, faults: map[string]error{}}
 	for i := range size {
-		h := &host{net: n, name: fmt.Sprint(i), own: map[string]uint32{}, counts: map[string]uint32{}}
+		h := &host{net: n, name: fmt.Sprint(i), localQuotas: map[string]uint32{}, received: map[string]uint32{}}
 		yes := func() bool { return true }
-		h.Replicator = New(Config{Host: h.name, Channel: h, Proxy: h, InGroup: yes, MayCount: yes, Log: slog.New(slog.DiscardHandler)})
+		h.Replicator = New(Config{Host: h.name, Channel: h, Proxy: h, InGroup: yes, MayHaveGroupLimits: yes, Log: slog.New(slog.DiscardHandler)})
 		n.hosts[h.name] = h
 	}
 	for _, h := range n.hosts {
 		go func() { _ = h.Run(t.Context()) }()
 	}
-	n.pass(10 * time.Second)
+	n.advance(10 * time.Second)
 	return n
 }
 
 // advance moves the fake clock forward by d, and returns the number of messages sent in that time.
-func (n *network) pass(d time.Duration) (messages int) {
-	n.with(func() { n.messages = 0 })
+func (n *network) advance(d time.Duration) (messages int) {
+	n.withLock(func() { n.messages = 0 })
 	<-time.After(d)
 	synctest.Wait()
-	n.with(func() { messages = n.messages })
+	n.withLock(func() { messages = n.messages })
 	return messages
 }
 
-func (n *network) with(f func()) {
+func (n *network) withLock(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f()
@@ -74,7 +74,7 @@ func (h *host) Members(context.Context) ([]string, error) {
 }
 
 func (h *host) Ask(_ context.Context, to string, text []byte) (_ []byte, err error) {
-	h.net.with(func() {
+	h.net.withLock(func() {
 		h.net.messages++
 		err = errors.Join(h.net.faults[to], h.net.faults[h.name])
 	})
@@ -90,39 +90,39 @@ func (h *host) Ask(_ context.Context, to string, text []byte) (_ []byte, err err
 }
 
 // recordUsage queues a record, as the proxy does when a client uses a limit. A rate record stays valid for 60 seconds.
-func (h *host) count(k kind, key string, amount uint32) {
-	h.net.with(func() {
+func (h *host) recordUsage(k recordKind, key string, amount uint32) {
+	h.net.withLock(func() {
 		h.queue = (&record{kind: k, key: key, a: amount, b: 60_000}).appendTo(h.queue)
-		if k == quota {
-			h.own[key] = amount
+		if k == kindQuota {
+			h.localQuotas[key] = amount
 		}
 	})
 }
 
-func (h *host) knows(key string) (n uint32) {
-	h.net.with(func() { n = h.counts[key] })
+func (h *host) receivedCount(key string) (n uint32) {
+	h.net.withLock(func() { n = h.received[key] })
 	return n
 }
 
 func (h *host) TakeRecords(context.Context) (records []byte, _ uint64, _ error) {
-	h.net.with(func() { records, h.queue = h.queue, nil })
+	h.net.withLock(func() { records, h.queue = h.queue, nil })
 	return records, 0, nil
 }
 
 func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
-	h.net.with(func() {
-		for _, r := range parse(records) {
-			h.counts[r.key] = map[kind]uint32{rate: h.counts[r.key] + r.a, quota: max(h.counts[r.key], r.a)}[r.kind]
+	h.net.withLock(func() {
+		for _, r := range parseRecords(records) {
+			h.received[r.key] = map[recordKind]uint32{kindRate: h.received[r.key] + r.a, kindQuota: max(h.received[r.key], r.a)}[r.kind]
 		}
 	})
 	return nil
 }
 
 func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (records []byte, origin, next string, _ error) {
-	h.net.with(func() {
-		for _, key := range slices.Sorted(maps.Keys(h.own)) {
+	h.net.withLock(func() {
+		for _, key := range slices.Sorted(maps.Keys(h.localQuotas)) {
 			if key > cursor && len(records) < group.MaxBodyBytes-100 {
-				records, next = (&record{quota, key, "", h.own[key], 1}).appendTo(records), key
+				records, next = (&record{kindQuota, key, "", h.localQuotas[key], 1}).appendTo(records), key
 			}
 		}
 	})
@@ -131,25 +131,25 @@ func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (record
 
 // Each of 16 hosts counts 50 requests over 5 seconds. Every host must learn of all requests of the other 15, while it sends only about
 // 33 messages a second. An idle group must send nothing.
-func TestSixteenHostsSendLittle(t *testing.T) {
+func TestMessageRateIsBoundedWithSixteenHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 16)
-		if got := n.pass(time.Minute); got != 0 {
+		if got := n.advance(time.Minute); got != 0 {
 			t.Errorf("an idle group sends %d messages", got)
 		}
 		messages := 0
 		for range 50 {
 			for _, h := range n.hosts {
-				h.count(rate, "client", 1)
+				h.recordUsage(kindRate, "client", 1)
 			}
-			messages += n.pass(time.Second / 10)
+			messages += n.advance(time.Second / 10)
 		}
 		if perHost := messages / 16 / 5; perHost > 34 {
 			t.Errorf("a host sends %d messages a second", perHost)
 		}
-		n.pass(time.Second)
+		n.advance(time.Second)
 		for _, h := range n.hosts {
-			if got := h.knows("client"); got != 15*50 {
+			if got := h.receivedCount("client"); got != 15*50 {
 				t.Errorf("%s knows of %d requests", h.name, got)
 			}
 		}
@@ -160,8 +160,8 @@ func TestSixteenHostsSendLittle(t *testing.T) {
 func TestTheFirstCountOfAnIdleHostArrivesWithinARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)
-		n.hosts["0"].count(rate, "client", 1)
-		if n.pass(shortestRound); n.hosts["1"].knows("client") != 1 {
+		n.hosts["0"].recordUsage(kindRate, "client", 1)
+		if n.advance(shortestRound); n.hosts["1"].receivedCount("client") != 1 {
 			t.Error("the count has not reached the other host")
 		}
 	})
@@ -173,30 +173,30 @@ func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 3)
 		a, b, c := n.hosts["0"], n.hosts["1"], n.hosts["2"]
-		n.with(func() { n.faults[c.name] = errors.New("cut off") })
-		a.count(rate, "rate", 5)
-		a.count(quota, "quota", 7)
-		n.pass(time.Minute)
-		if got := a.Statistics().Behind; b.knows("rate") != 5 || !maps.Equal(got, map[string]string{c.name: "cut off"}) {
-			t.Errorf("b knows of %d requests, and a says %v", b.knows("rate"), got)
+		n.withLock(func() { n.faults[c.name] = errors.New("cut off") })
+		a.recordUsage(kindRate, "rate", 5)
+		a.recordUsage(kindQuota, "quota", 7)
+		n.advance(time.Minute)
+		if got := a.Statistics().Behind; b.receivedCount("rate") != 5 || !maps.Equal(got, map[string]string{c.name: "cut off"}) {
+			t.Errorf("b knows of %d requests, and a says %v", b.receivedCount("rate"), got)
 		}
-		n.with(func() { clear(n.faults) })
-		n.pass(11 * time.Second)
-		if c.knows("rate") != 0 || c.knows("quota") != 7 || b.knows("rate") != 5 || len(a.Statistics().Behind) > 0 || n.pass(time.Minute) > 0 {
-			t.Errorf("b knows %v, c %v, and a says %+v", b.counts, c.counts, a.Statistics())
+		n.withLock(func() { clear(n.faults) })
+		n.advance(11 * time.Second)
+		if c.receivedCount("rate") != 0 || c.receivedCount("quota") != 7 || b.receivedCount("rate") != 5 || len(a.Statistics().Behind) > 0 || n.advance(time.Minute) > 0 {
+			t.Errorf("b knows %v, c %v, and a says %+v", b.received, c.received, a.Statistics())
 		}
 	})
 }
 
 // A host whose release does not support replication gets at most two messages in two minutes.
-func TestAnOlderHostIsLeftAlone(t *testing.T) {
+func TestOlderReleaseIsRarelyRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)
-		n.with(func() { n.faults["1"] = gossip.ErrOlderRelease })
+		n.withLock(func() { n.faults["1"] = gossip.ErrOlderRelease })
 		messages := 0
 		for range 120 {
-			n.hosts["0"].count(rate, "client", 1)
-			messages += n.pass(time.Second)
+			n.hosts["0"].recordUsage(kindRate, "client", 1)
+			messages += n.advance(time.Second)
 		}
 		if messages > 2 {
 			t.Errorf("the older host got %d messages", messages)
@@ -206,23 +206,23 @@ func TestAnOlderHostIsLeftAlone(t *testing.T) {
 
 // Host a has far more records than fit into a message, and 1000 more quotas than fit into its queue.
 // The heaviest client must be sent first. The dropped quotas must still arrive, because b pulls them.
-func TestManyKeys(t *testing.T) {
+func TestQueueOverflowPrioritizesHeavyClientsAndRecoversQuotas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)
 		a, b := n.hosts["0"], n.hosts["1"]
 		for i := range maxPending + 1000 {
-			a.count(quota, fmt.Sprintf("%08d", i), 1)
+			a.recordUsage(kindQuota, fmt.Sprintf("%08d", i), 1)
 			if i < 5000 {
-				a.count(rate, fmt.Sprint("light", i), 1)
+				a.recordUsage(kindRate, fmt.Sprint("light", i), 1)
 			}
 		}
-		a.count(rate, "heavy", 1000)
-		if n.pass(shortestRound); b.knows("heavy") != 1000 {
+		a.recordUsage(kindRate, "heavy", 1000)
+		if n.advance(shortestRound); b.receivedCount("heavy") != 1000 {
 			t.Error("the first message lacks the heaviest client")
 		}
-		n.pass(10 * time.Second)
-		if last := fmt.Sprintf("%08d", maxPending+999); b.knows(last) != 1 || a.Statistics().DroppedRecords != 1000 {
-			t.Errorf("the last quota is %d after %+v", b.knows(last), a.Statistics())
+		n.advance(10 * time.Second)
+		if last := fmt.Sprintf("%08d", maxPending+999); b.receivedCount(last) != 1 || a.Statistics().DroppedRecords != 1000 {
+			t.Errorf("the last quota is %d after %+v", b.receivedCount(last), a.Statistics())
 		}
 	})
 }

@@ -56,12 +56,12 @@ func Owner(folders ...string) (a Account, ok bool) {
 }
 
 func find(root string, wanted func(name string, uid int) bool) (a Account, ok bool) {
-	const name, number, gid, members = 0, 2, 3, 3 // column indexes in passwd(5) and group(5)
-	for _, f := range readColonFile(filepath.Join("/", root, "etc/passwd")) {
-		uid, uidErr := strconv.Atoi(f[number])
-		group, groupErr := strconv.Atoi(f[gid])
-		if errors.Join(uidErr, groupErr) == nil && wanted(f[name], uid) {
-			a = Account{Name: f[name], UID: uid, GID: group}
+	const nameColumn, idColumn, gidColumn, membersColumn = 0, 2, 3, 3 // column indexes in passwd(5) and group(5)
+	for _, fields := range readColonFile(filepath.Join("/", root, "etc/passwd")) {
+		uid, uidErr := strconv.Atoi(fields[idColumn])
+		group, groupErr := strconv.Atoi(fields[gidColumn])
+		if errors.Join(uidErr, groupErr) == nil && wanted(fields[nameColumn], uid) {
+			a = Account{Name: fields[nameColumn], UID: uid, GID: group}
 			ok = true
 			break
 		}
@@ -69,8 +69,8 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 	if !ok {
 		return a, false
 	}
-	for _, f := range readColonFile(filepath.Join("/", root, "etc/group")) {
-		if n, err := strconv.ParseUint(f[number], 10, 32); err == nil && slices.Contains(strings.Split(f[members], ","), a.Name) {
+	for _, fields := range readColonFile(filepath.Join("/", root, "etc/group")) {
+		if n, err := strconv.ParseUint(fields[idColumn], 10, 32); err == nil && slices.Contains(strings.Split(fields[membersColumn], ","), a.Name) {
 			a.Groups = append(a.Groups, uint32(n))
 		}
 	}
@@ -79,18 +79,18 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 
 // readColonFile parses a file like /etc/passwd. It skips lines with fewer than four fields.
 func readColonFile(name string) [][]string {
-	const least = 4
+	const minFields = 4
 	text, err := os.ReadFile(name) //nolint:gosec // only the passwd and group files are read
 	if err != nil {
 		return nil
 	}
-	var all [][]string
+	var rows [][]string
 	for line := range strings.Lines(string(text)) {
-		if f := strings.Split(strings.TrimSpace(line), ":"); len(f) >= least {
-			all = append(all, f)
+		if fields := strings.Split(strings.TrimSpace(line), ":"); len(fields) >= minFields {
+			rows = append(rows, fields)
 		}
 	}
-	return all
+	return rows
 }
 
 // Credential returns the credentials for starting a process as the account.
@@ -100,13 +100,13 @@ func (a Account) Credential() *syscall.Credential {
 
 // WithFileAccess runs f with the account's file permissions instead of root's (see "Effect of user ID changes on capabilities" in
 // capabilities(7)). Only root may call it. The change applies to one thread, so f must not access files from other goroutines.
-func (a Account) Look(f func() error) error {
-	answer := make(chan error)
+func (a Account) WithFileAccess(f func() error) error {
+	result := make(chan error)
 	go func() {
 		// The thread is never unlocked, so Go discards it when this goroutine ends, and no other code runs with the changed user.
 		// Functions such as syscall.Setuid are unsuitable, because they change all threads.
 		runtime.LockOSThread()
-		err := a.takeGroups()
+		err := a.setThreadGroups()
 		if err == nil {
 			err = errors.Join(unix.Setfsgid(a.GID), unix.Setfsuid(a.UID))
 		}
@@ -115,9 +115,9 @@ func (a Account) Look(f func() error) error {
 		} else {
 			err = fmt.Errorf("look at files as %s: %w", a.Name, err)
 		}
-		answer <- err
+		result <- err
 	}()
-	return <-answer
+	return <-result
 }
 
 // AsOwner runs read with the file permissions of the folders' owner (see Owner), if this process is root and the owner is not.
@@ -126,16 +126,16 @@ func AsOwner(read func() error, folders ...string) error {
 	if os.Geteuid() != 0 {
 		return read()
 	}
-	owner, other := Owner(folders...)
-	if !other {
+	owner, found := Owner(folders...)
+	if !found {
 		return read()
 	}
-	return owner.Look(read)
+	return owner.WithFileAccess(read)
 }
 
 // ReadFile reads a regular file with the account's rights. It refuses anything else, such as a pipe that would block.
 func (a Account) ReadFile(path string) (text []byte, err error) {
-	err = a.Look(func() error {
+	err = a.WithFileAccess(func() error {
 		text, err = readRegular(path)
 		return err
 	})
@@ -143,7 +143,7 @@ func (a Account) ReadFile(path string) (text []byte, err error) {
 }
 
 // ReadAsFolderOwner reads a regular file. If this process is root, it uses the permissions of the owner of the file's folder.
-func ReadOwned(path string) (text []byte, err error) {
+func ReadAsFolderOwner(path string) (text []byte, err error) {
 	err = AsOwner(func() error {
 		text, err = readRegular(path)
 		return err
@@ -169,22 +169,22 @@ func readRegular(path string) ([]byte, error) {
 
 // ShareNewFiles makes the files that this process creates readable for the account's group, until restore is called.
 // It changes the effective group and the umask of the process. Only root may call it.
-func (a Account) Share() (end func(), err error) {
-	group := os.Getegid()
-	mask := syscall.Umask(umask)
-	end = func() {
-		_ = syscall.Setregid(-1, group) // root may always switch back
-		syscall.Umask(mask)
+func (a Account) ShareNewFiles() (restore func(), err error) {
+	previousGID := os.Getegid()
+	previousUmask := syscall.Umask(umask)
+	restore = func() {
+		_ = syscall.Setregid(-1, previousGID) // root may always switch back
+		syscall.Umask(previousUmask)
 	}
 	if err := syscall.Setregid(-1, a.GID); err != nil {
-		syscall.Umask(mask)
+		syscall.Umask(previousUmask)
 		return func() {}, fmt.Errorf("take the group of %s: %w", a.Name, err)
 	}
-	return end, nil
+	return restore, nil
 }
 
 // setThreadGroups sets the supplementary groups of the current thread. It uses a raw system call to leave the other threads unchanged.
-func (a Account) takeGroups() error {
+func (a Account) setThreadGroups() error {
 	var first *uint32
 	if len(a.Groups) > 0 {
 		first = &a.Groups[0]

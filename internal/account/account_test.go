@@ -17,17 +17,17 @@ import (
 )
 
 // reexecVariable is set in the environment when Reexec starts the test binary. The binary then prints its credentials instead of testing.
-const again = "HEADGATE_TEST_AGAIN"
+const reexecVariable = "HEADGATE_TEST_AGAIN"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(again) != "" {
-		os.Exit(tellRights())
+	if os.Getenv(reexecVariable) != "" {
+		os.Exit(printCredentials())
 	}
 	os.Exit(m.Run())
 }
 
 // printCredentials prints the IDs and capabilities of this process. It returns the arbitrary exit code 7, which the test expects.
-func tellRights() int {
+func printCredentials() int {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return 1
@@ -44,20 +44,20 @@ func tellRights() int {
 }
 
 // testAccount returns an account whose IDs belong to no real user.
-func somebody() Account {
+func testAccount() Account {
 	return Account{Name: "somebody", UID: 4711, GID: 4712, Groups: []uint32{4714}}
 }
 
-func asRoot(t *testing.T) {
+func requireRoot(t *testing.T) {
 	t.Helper()
 	needs.OrSkip(t, needs.Root()) // only root may switch users
 }
 
-func TestAgainHasTheRightsOfTheAccountAlone(t *testing.T) {
-	asRoot(t)
-	t.Setenv(again, "1")
+func TestReexecDropsPrivileges(t *testing.T) {
+	requireRoot(t)
+	t.Setenv(reexecVariable, "1")
 	var out bytes.Buffer
-	code, err := somebody().Reexec(t.Context(), []int{unix.CAP_NET_BIND_SERVICE}, &out, io.Discard)
+	code, err := testAccount().Reexec(t.Context(), []int{unix.CAP_NET_BIND_SERVICE}, &out, io.Discard)
 	if err != nil || code != 7 {
 		t.Fatalf("exit code %d, %v", code, err)
 	}
@@ -77,7 +77,7 @@ terminal: false
 }
 
 func TestFilesAreReadWithTheRightsOfTheAccount(t *testing.T) {
-	asRoot(t)
+	requireRoot(t)
 	dir := t.TempDir()
 	for d := dir; d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
 		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // the account must be able to traverse the folder
@@ -90,13 +90,13 @@ func TestFilesAreReadWithTheRightsOfTheAccount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, err := somebody().ReadFile(own); err != nil || string(text) != "content" {
+	if text, err := testAccount().ReadFile(own); err != nil || string(text) != "content" {
 		t.Errorf("the account's own file: %q, %v", text, err)
 	}
-	if text, err := somebody().ReadFile(link); !errors.Is(err, fs.ErrPermission) {
+	if text, err := testAccount().ReadFile(link); !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("a link to a file that only root may read: %q, %v", text, err)
 	}
-	if _, err := somebody().ReadFile(pipe); err == nil || !strings.Contains(err.Error(), "not a regular file") {
+	if _, err := testAccount().ReadFile(pipe); err == nil || !strings.Contains(err.Error(), "not a regular file") {
 		t.Errorf("a pipe: %v", err)
 	}
 	if _, err := os.ReadFile(secret); err != nil {
@@ -105,15 +105,15 @@ func TestFilesAreReadWithTheRightsOfTheAccount(t *testing.T) {
 }
 
 func TestOwner(t *testing.T) {
-	asRoot(t)
-	mine, his := t.TempDir(), t.TempDir()
-	if err := os.Chown(his, 4711, 4712); err != nil {
+	requireRoot(t)
+	rootDir, userDir := t.TempDir(), t.TempDir()
+	if err := os.Chown(userDir, 4711, 4712); err != nil {
 		t.Fatal(err)
 	}
-	if a, ok := Owner(mine, filepath.Join(his, "not there")); ok {
+	if a, ok := Owner(rootDir, filepath.Join(userDir, "not there")); ok {
 		t.Errorf("root's folders belong to %+v", a)
 	}
-	if a, ok := Owner(mine, his); !ok || a.UID != 4711 || a.GID != 4712 {
+	if a, ok := Owner(rootDir, userDir); !ok || a.UID != 4711 || a.GID != 4712 {
 		t.Errorf("%+v, %v", a, ok)
 	}
 }

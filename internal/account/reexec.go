@@ -16,7 +16,7 @@ import (
 )
 
 // selfExecutable refers to the running binary, even if its file was replaced or the account cannot access its folder.
-const program = "/proc/self/exe"
+const selfExecutable = "/proc/self/exe"
 
 // umask matches the packaged systemd units. It lets nginx, which runs as another user, read the files that the daemon writes.
 const umask = 0o022
@@ -31,7 +31,7 @@ const outputTimeout = 200 * time.Millisecond
 // SIGTERM when ctx ends.
 func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.Writer) (code int, err error) {
 	syscall.Umask(umask)
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), program) // cancellation would send SIGKILL
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), selfExecutable) // cancellation would send SIGKILL
 	cmd.Args = os.Args
 	cmd.Stdout = lossyWriter{out}
 	cmd.Stderr = lossyWriter{errOut}
@@ -42,7 +42,7 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 		signal.Notify(hangups, syscall.SIGHUP)
 		defer signal.Stop(hangups)
 	}
-	err = a.permanently(capabilities, func() error {
+	err = a.withDroppedPrivileges(capabilities, func() error {
 		if err := cmd.Start(); err != nil {
 			return fmt.Errorf("run as %s: %w", a.Name, err)
 		}
@@ -74,8 +74,8 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 // ReplaceProcess is like Reexec, but replaces this process, so that systemd sees the same PID. It returns only on an error.
 func (a Account) ReplaceProcess(capabilities []int) error {
 	syscall.Umask(umask)
-	return a.permanently(capabilities, func() error {
-		return fmt.Errorf("run as %s: %w", a.Name, unix.Exec(program, os.Args, os.Environ()))
+	return a.withDroppedPrivileges(capabilities, func() error {
+		return fmt.Errorf("run as %s: %w", a.Name, unix.Exec(selfExecutable, os.Args, os.Environ()))
 	})
 }
 
@@ -99,24 +99,24 @@ func (c lossyWriter) Write(p []byte) (int, error) {
 
 // withDroppedPrivileges runs f on a thread that has irreversibly switched to the account and the given capabilities.
 // Processes that f starts inherit these credentials, and cannot regain privileges even through a set-user-ID program.
-func (a Account) permanently(capabilities []int, f func() error) error {
-	answer := make(chan error)
+func (a Account) withDroppedPrivileges(capabilities []int, f func() error) error {
+	result := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so Go discards the thread when this goroutine ends
-		err := a.become(capabilities)
+		err := a.dropThreadPrivileges(capabilities)
 		if err != nil {
 			err = fmt.Errorf("become %s: %w", a.Name, err)
 		} else {
 			err = f()
 		}
-		answer <- err
+		result <- err
 	}()
-	return <-answer
+	return <-result
 }
 
 // dropThreadPrivileges switches the current thread to the account, and keeps only the given capabilities.
 // See credentials(7) and capabilities(7).
-func (a Account) become(capabilities []int) error {
+func (a Account) dropThreadPrivileges(capabilities []int) error {
 	var set [2]unix.CapUserData // the kernel splits the 64 capability bits into two 32-bit words
 	for _, c := range capabilities {
 		bit := uint32(1) << (c % 32)
@@ -134,7 +134,7 @@ func (a Account) become(capabilities []int) error {
 		}
 	}
 	if err := errors.Join(
-		unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), unix.Prctl(unix.PR_SET_KEEPCAPS, 1, 0, 0, 0), a.takeGroups(),
+		unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), unix.Prctl(unix.PR_SET_KEEPCAPS, 1, 0, 0, 0), a.setThreadGroups(),
 	); err != nil {
 		return err
 	}

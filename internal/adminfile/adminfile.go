@@ -26,7 +26,7 @@ func List(folder, suffix string) ([]string, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {
-		return nil, explain(err)
+		return nil, userFacingError(err)
 	}
 	var names []string
 	for _, e := range entries {
@@ -42,7 +42,7 @@ func Read(path string, limit int64) ([]byte, error) {
 	// Without O_NONBLOCK, opening a FIFO would wait for a writer.
 	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // the administrator chooses the path
 	if err != nil {
-		return nil, explain(err)
+		return nil, userFacingError(err)
 	}
 	defer file.Close()
 	info, err := file.Stat()
@@ -50,10 +50,10 @@ func Read(path string, limit int64) ([]byte, error) {
 		return nil, errors.New("it is not a regular file")
 	}
 	if err := checkOwner(info, err); err != nil {
-		return nil, explain(err)
+		return nil, userFacingError(err)
 	}
 	text, err := io.ReadAll(io.LimitReader(file, limit))
-	return text, explain(err)
+	return text, userFacingError(err)
 }
 
 // checkOwner takes the results of a Stat call. It fails if anyone but root or the current user can modify the file.
@@ -69,12 +69,12 @@ func checkOwner(info fs.FileInfo, err error) error {
 }
 
 // userFacingError adds advice to a permission error, and removes the path from other errors.
-func explain(err error) error {
+func userFacingError(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return errors.New("permission denied; let the group headgate read it")
 	}
-	if inner, is := errors.AsType[*fs.PathError](err); is {
-		return inner.Err
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return pathErr.Err
 	}
 	return err
 }

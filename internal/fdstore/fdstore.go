@@ -21,10 +21,10 @@ import (
 
 const (
 	socketVariable = "NOTIFY_SOCKET"
-	name           = "carrier"
+	carrierFDName  = "carrier"
 	// fdsPerMessage is the kernel's limit SCM_MAX_FD. The payload of a message lists the keys of its descriptors, with keyBytes for each key.
-	perMessage = 253
-	keyBytes   = 4
+	fdsPerMessage = 253
+	keyBytes      = 4
 )
 
 // Available reports whether systemd runs this process.
@@ -41,7 +41,7 @@ func Put(fds map[int]int) error {
 			return fmt.Errorf("create a socket for the descriptors: %w", err)
 		}
 		carriers = append(carriers, pair[0])
-		keys, err = fill(pair[1], keys, fds)
+		keys, err = fillCarrier(pair[1], keys, fds)
 		if err = errors.Join(err, unix.Close(pair[1])); err != nil {
 			return fmt.Errorf("send descriptors: %w", err)
 		}
@@ -51,31 +51,31 @@ func Put(fds map[int]int) error {
 }
 
 // fillCarrier sends descriptors until the socket's buffer is full, and returns the keys that it has not sent.
-func fill(socket int, keys []int, fds map[int]int) ([]int, error) {
-	for some := range slices.Chunk(keys, perMessage) {
-		var text []byte
-		var rights []int
-		for _, key := range some {
-			text = binary.NativeEndian.AppendUint32(text, uint32(key))
-			rights = append(rights, fds[key])
+func fillCarrier(socket int, keys []int, fds map[int]int) ([]int, error) {
+	for batch := range slices.Chunk(keys, fdsPerMessage) {
+		var payload []byte
+		var descriptors []int
+		for _, key := range batch {
+			payload = binary.NativeEndian.AppendUint32(payload, uint32(key))
+			descriptors = append(descriptors, fds[key])
 		}
-		err := unix.Sendmsg(socket, text, unix.UnixRights(rights...), nil, unix.MSG_DONTWAIT)
+		err := unix.Sendmsg(socket, payload, unix.UnixRights(descriptors...), nil, unix.MSG_DONTWAIT)
 		if errors.Is(err, unix.EAGAIN) {
 			break
 		}
 		if err != nil {
 			return nil, err
 		}
-		keys = keys[len(some):]
+		keys = keys[len(batch):]
 	}
 	return keys, nil
 }
 
 // Take empties the store, and returns the descriptors that the previous process passed to Put, by key.
 // The descriptors have new numbers. The caller must close them.
-func Take() (map[int]int, error) { return unload(activation.Files(true)) }
+func Take() (map[int]int, error) { return unloadCarriers(activation.Files(true)) }
 
-func unload(carriers []*os.File) (map[int]int, error) {
+func unloadCarriers(carriers []*os.File) (map[int]int, error) {
 	fds := map[int]int{}
 	if len(carriers) == 0 {
 		return fds, nil
@@ -83,34 +83,34 @@ func unload(carriers []*os.File) (map[int]int, error) {
 	// Remove the carriers from systemd first, so that a broken carrier cannot also affect the next process.
 	errs := []error{notify("FDSTOREREMOVE=1", nil)}
 	for _, carrier := range carriers {
-		errs = append(errs, empty(int(carrier.Fd()), fds), carrier.Close())
+		errs = append(errs, drainCarrier(int(carrier.Fd()), fds), carrier.Close())
 	}
 	return fds, errors.Join(errs...)
 }
 
 // drainCarrier receives all descriptors that wait in the socket, and adds them to the map by key.
-func empty(socket int, into map[int]int) error {
-	text := make([]byte, keyBytes*perMessage)
-	control := make([]byte, unix.CmsgSpace(4*perMessage))
+func drainCarrier(socket int, into map[int]int) error {
+	payload := make([]byte, keyBytes*fdsPerMessage)
+	control := make([]byte, unix.CmsgSpace(4*fdsPerMessage))
 	for {
-		n, controlLength, _, _, err := unix.Recvmsg(socket, text, control, unix.MSG_DONTWAIT|unix.MSG_CMSG_CLOEXEC)
+		n, controlLength, _, _, err := unix.Recvmsg(socket, payload, control, unix.MSG_DONTWAIT|unix.MSG_CMSG_CLOEXEC)
 		if err != nil {
 			return fmt.Errorf("receive descriptors: %w", err)
 		}
 		if n == 0 {
 			return nil
 		}
-		var rights []int
+		var descriptors []int
 		if messages, _ := unix.ParseSocketControlMessage(control[:controlLength]); len(messages) > 0 {
-			rights, _ = unix.ParseUnixRights(&messages[0]) // the length check below catches a failure
+			descriptors, _ = unix.ParseUnixRights(&messages[0]) // the length check below catches a failure
 		}
 		// The kernel delivers fewer descriptors than keys if this process has reached its limit of open files.
-		if len(rights)*keyBytes != n {
-			closeAll(rights)
+		if len(descriptors)*keyBytes != n {
+			closeAll(descriptors)
 			return fmt.Errorf("receive descriptors: %w", unix.EMFILE)
 		}
-		for i, fd := range rights {
-			into[int(int32(binary.NativeEndian.Uint32(text[i*keyBytes:])))] = fd
+		for i, fd := range descriptors {
+			into[int(int32(binary.NativeEndian.Uint32(payload[i*keyBytes:])))] = fd
 		}
 	}
 }
@@ -119,7 +119,7 @@ func empty(socket int, into map[int]int) error {
 func notify(state string, rights []byte) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {
-		err = errors.Join(unix.Sendmsg(fd, []byte(state+"\nFDNAME="+name), rights, &unix.SockaddrUnix{Name: os.Getenv(socketVariable)}, 0), unix.Close(fd))
+		err = errors.Join(unix.Sendmsg(fd, []byte(state+"\nFDNAME="+carrierFDName), rights, &unix.SockaddrUnix{Name: os.Getenv(socketVariable)}, 0), unix.Close(fd))
 	}
 	if err != nil {
 		return fmt.Errorf("notify systemd: %w", err)

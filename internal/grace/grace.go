@@ -8,16 +8,16 @@ import (
 
 // After returns a context that keeps the values of parent, but outlives it by period.
 // If parent is already cancelled, the period starts now.
-func After(stop context.Context, period time.Duration) (context.Context, context.CancelFunc) {
-	longer, cancel := context.WithCancel(context.WithoutCancel(stop))
-	unregister := context.AfterFunc(stop, func() {
+func After(parent context.Context, period time.Duration) (context.Context, context.CancelFunc) {
+	extended, cancel := context.WithCancel(context.WithoutCancel(parent))
+	unregister := context.AfterFunc(parent, func() {
 		select {
 		case <-time.After(period):
 			cancel()
-		case <-longer.Done():
+		case <-extended.Done():
 		}
 	})
-	return longer, func() {
+	return extended, func() {
 		unregister()
 		cancel()
 	}

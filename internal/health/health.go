@@ -66,7 +66,7 @@ func (c Condition) About(subject string) Condition {
 	return c
 }
 
-// WithRemedy replaces the catalog's remedy by a more specific one. Quote any name in it with shell.Word.
+// WithRemedy replaces the catalog's remedy by a more specific one. Quote any name in it with shell.Quote.
 func (c Condition) WithRemedy(command string) Condition {
 	c.Remedy = command
 	return c

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	capacity = 4096
+	maxQueuedLines = 4096
 	// writeTimeout is how long a caller waits for its line to be written. As long as the destination is fast, no line is lost even if the
 	// process crashes right after logging.
 	writeTimeout = 5 * time.Millisecond
@@ -34,7 +34,7 @@ type Queue struct {
 // stalled destination does not delay later callers.
 func (q *Queue) add(write func()) {
 	q.mu.Lock()
-	if len(q.waiting) < capacity {
+	if len(q.waiting) < maxQueuedLines {
 		q.waiting = append(q.waiting, write)
 	} else {
 		q.dropped++
@@ -46,7 +46,7 @@ func (q *Queue) add(write func()) {
 	}
 	q.mu.Unlock()
 	if wasIdle {
-		q.wait(writeTimeout)
+		q.waitUntilDrained(writeTimeout)
 	}
 }
 
@@ -76,7 +76,7 @@ func (q *Queue) next() func() {
 	return nil
 }
 
-func (q *Queue) wait(maxWait time.Duration) {
+func (q *Queue) waitUntilDrained(maxWait time.Duration) {
 	q.mu.Lock()
 	drained := q.drained
 	q.mu.Unlock()
@@ -89,7 +89,7 @@ func (q *Queue) wait(maxWait time.Duration) {
 }
 
 // Flush waits up to two seconds for the queued lines. Call it before the process exits.
-func (q *Queue) Flush() { q.wait(flushTimeout) }
+func (q *Queue) Flush() { q.waitUntilDrained(flushTimeout) }
 
 // Writer returns a writer that passes each call of Write through the queue.
 func (q *Queue) Writer(destination io.Writer) io.Writer { return writer{q, destination} }

@@ -32,7 +32,7 @@ func TestAStalledLogDropsLinesAndCountsThem(t *testing.T) {
 			queue.OnRecovery = func(dropped int) { log.Warn("dropped", "lines", dropped) }
 			// The slice changes after each call. A queued line must keep the value that the slice had when the line was logged.
 			changing := []int{0}
-			for i := range 1 + capacity + 7 { // the first line is stuck in Write, and does not occupy the queue
+			for i := range 1 + maxQueuedLines + 7 { // the first line is stuck in Write, and does not occupy the queue
 				changing[0] = i
 				log.Info("line", "value", changing)
 			}
@@ -41,7 +41,7 @@ func TestAStalledLogDropsLinesAndCountsThem(t *testing.T) {
 			queue.Flush()
 			lines := strings.Split(strings.TrimSpace(destination.written.String()), "\n")
 			last := lines[len(lines)-1]
-			if len(lines) != capacity+2 || !strings.HasSuffix(lines[5], "value=[5]") || !strings.HasSuffix(last, "lines=7") {
+			if len(lines) != maxQueuedLines+2 || !strings.HasSuffix(lines[5], "value=[5]") || !strings.HasSuffix(last, "lines=7") {
 				t.Errorf("%s: %d lines, with %q and %q", name, len(lines), lines[5], last)
 			}
 		})

@@ -34,7 +34,7 @@ func New(c syscall.Conn) (Conn, error) {
 
 // Read implements io.Reader. It returns io.EOF for an empty datagram, too.
 func (c Conn) Read(b []byte) (int, error) {
-	n, err := c.await("read", func(fd uintptr) (uintptr, syscall.Errno) {
+	n, err := c.readWhenReady("read", func(fd uintptr) (uintptr, syscall.Errno) {
 		n, _, errno := unix.RawSyscall(unix.SYS_READ, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)))
 		return n, errno
 	})
@@ -47,7 +47,7 @@ func (c Conn) Read(b []byte) (int, error) {
 // ReadFrom waits for a UDP datagram. It returns IPv4-mapped senders as plain IPv4, and an IPv6 zone as an interface index.
 func (c Conn) ReadFrom(b []byte) (int, netip.AddrPort, error) {
 	var from sockaddr
-	n, err := c.await("recvfrom", func(fd uintptr) (uintptr, syscall.Errno) {
+	n, err := c.readWhenReady("recvfrom", func(fd uintptr) (uintptr, syscall.Errno) {
 		size := uint32(len(from))
 		n, _, errno := unix.RawSyscall6(unix.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), 0,
 			uintptr(unsafe.Pointer(&from)), uintptr(unsafe.Pointer(&size)))
@@ -57,7 +57,7 @@ func (c Conn) ReadFrom(b []byte) (int, netip.AddrPort, error) {
 }
 
 // readWhenReady runs a read system call, and repeats it after EAGAIN once the file is readable. name is the call's name for errors.
-func (c Conn) await(name string, call func(fd uintptr) (uintptr, syscall.Errno)) (int, error) {
+func (c Conn) readWhenReady(name string, call func(fd uintptr) (uintptr, syscall.Errno)) (int, error) {
 	var n uintptr
 	var errno syscall.Errno
 	err := c.raw.Read(func(fd uintptr) bool {

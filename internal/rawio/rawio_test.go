@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func view(t *testing.T, c syscall.Conn) Conn {
+func mustWrap(t *testing.T, c syscall.Conn) Conn {
 	t.Helper()
 	v, err := New(c)
 	if err != nil {
@@ -23,14 +23,14 @@ func view(t *testing.T, c syscall.Conn) Conn {
 }
 
 // listen opens a UDP socket, and returns it with its port.
-func listen(t *testing.T, at string) (Conn, uint16) {
+func listen(t *testing.T, address string) (Conn, uint16) {
 	t.Helper()
-	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(at)))
+	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(address)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	return view(t, c), c.LocalAddr().(*net.UDPAddr).AddrPort().Port()
+	return mustWrap(t, c), c.LocalAddr().(*net.UDPAddr).AddrPort().Port()
 }
 
 func TestDatagramsCarryTheirAddresses(t *testing.T) {
@@ -38,14 +38,14 @@ func TestDatagramsCarryTheirAddresses(t *testing.T) {
 		{"127.0.0.1:0", "127.0.0.1"}, {"[::1]:0", "::1"}, {"[::]:0", "127.0.0.1"}, {"[::]:0", "::1"},
 	} {
 		ip := netip.MustParseAddr(c.loopback)
-		sender, from := listen(t, c.bound)
-		receiver, to := listen(t, c.bound)
-		if err := sender.SendTo([]byte("beat"), netip.AddrPortFrom(ip, to)); err != nil {
+		sender, senderPort := listen(t, c.bound)
+		receiver, receiverPort := listen(t, c.bound)
+		if err := sender.SendTo([]byte("beat"), netip.AddrPortFrom(ip, receiverPort)); err != nil {
 			t.Fatal(err)
 		}
 		b := make([]byte, 16)
 		n, got, err := receiver.ReadFrom(b)
-		if want := netip.AddrPortFrom(ip, from); err != nil || string(b[:n]) != "beat" || got != want {
+		if want := netip.AddrPortFrom(ip, senderPort); err != nil || string(b[:n]) != "beat" || got != want {
 			t.Errorf("%+v: read %q from %s, %v; want it from %s", c, b[:n], got, err, want)
 		}
 	}
@@ -64,14 +64,14 @@ func TestZones(t *testing.T) {
 }
 
 // TestStreamSocket checks the errors of a stream: a read deadline, a full send buffer, and a closed peer.
-func TestAStream(t *testing.T) {
+func TestStreamSocket(t *testing.T) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	left, right := os.NewFile(uintptr(fds[0]), "left"), os.NewFile(uintptr(fds[1]), "right")
 	defer right.Close()
-	sender, receiver := view(t, left), view(t, right)
+	sender, receiver := mustWrap(t, left), mustWrap(t, right)
 
 	_ = right.SetReadDeadline(time.Now().Add(time.Millisecond))
 	if _, err := receiver.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {

@@ -15,24 +15,24 @@ type sockaddr [unix.SizeofSockaddrInet6]byte
 
 // These are the byte offsets of the struct's fields. The address family is at offset 0.
 const (
-	portAt  = 2
-	ipv4At  = 4
-	ipv6At  = 8
-	scopeAt = 24
+	portOffset  = 2
+	ipv4Offset  = 4
+	ipv6Offset  = 8
+	scopeOffset = 24
 )
 
 func sockaddrOf(a netip.AddrPort) (s sockaddr, err error) {
-	binary.BigEndian.PutUint16(s[portAt:], a.Port())
+	binary.BigEndian.PutUint16(s[portOffset:], a.Port())
 	ip := a.Addr().Unmap()
 	if ip.Is4() {
 		binary.NativeEndian.PutUint16(s[:], unix.AF_INET)
-		copy(s[ipv4At:], ip.AsSlice())
+		copy(s[ipv4Offset:], ip.AsSlice())
 		return s, nil
 	}
 	binary.NativeEndian.PutUint16(s[:], unix.AF_INET6)
-	copy(s[ipv6At:], ip.AsSlice())
+	copy(s[ipv6Offset:], ip.AsSlice())
 	scope, err := scopeOf(ip.Zone())
-	binary.NativeEndian.PutUint32(s[scopeAt:], uint32(scope))
+	binary.NativeEndian.PutUint32(s[scopeOffset:], uint32(scope))
 	return s, err
 }
 
@@ -52,12 +52,12 @@ func scopeOf(zone string) (int, error) {
 }
 
 func (s *sockaddr) addrPort() netip.AddrPort {
-	port := binary.BigEndian.Uint16(s[portAt:])
+	port := binary.BigEndian.Uint16(s[portOffset:])
 	if binary.NativeEndian.Uint16(s[:]) == unix.AF_INET {
-		return netip.AddrPortFrom(netip.AddrFrom4([4]byte(s[ipv4At:])), port)
+		return netip.AddrPortFrom(netip.AddrFrom4([4]byte(s[ipv4Offset:])), port)
 	}
-	ip := netip.AddrFrom16([16]byte(s[ipv6At:])).Unmap()
-	if scope := binary.NativeEndian.Uint32(s[scopeAt:]); scope != 0 {
+	ip := netip.AddrFrom16([16]byte(s[ipv6Offset:])).Unmap()
+	if scope := binary.NativeEndian.Uint32(s[scopeOffset:]); scope != 0 {
 		ip = ip.WithZone(strconv.Itoa(int(scope)))
 	}
 	return netip.AddrPortFrom(ip, port)

@@ -7,11 +7,11 @@ import (
 )
 
 // needsNoQuotes matches text without any character that is special to a shell.
-var plain = regexp.MustCompile(`^[A-Za-z0-9_./:@%+,=-]+$`)
+var needsNoQuotes = regexp.MustCompile(`^[A-Za-z0-9_./:@%+,=-]+$`)
 
 // Quote returns text as a single shell word. It adds single quotes only if necessary (POSIX Shell Command Language, section 2.2.2).
-func Word(text string) string {
-	if plain.MatchString(text) {
+func Quote(text string) string {
+	if needsNoQuotes.MatchString(text) {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"

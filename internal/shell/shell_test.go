@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestWord(t *testing.T) {
+func TestQuote(t *testing.T) {
 	for text, want := range map[string]string{
 		"/etc/headgate/headgate.yaml": "/etc/headgate/headgate.yaml",
 		"":                            "''",
@@ -17,17 +17,17 @@ func TestWord(t *testing.T) {
 		"$(reboot)":                   "'$(reboot)'",
 		"~/x":                         "'~/x'",
 	} {
-		if got := Word(text); got != want {
+		if got := Quote(text); got != want {
 			t.Errorf("%q is written %s, want %s", text, got, want)
 		}
 	}
 }
 
 // A real shell must turn the quoted text back into the original. The "." in the format would reveal a split into several words.
-func TestAShellReadsItBack(t *testing.T) {
+func TestQuoteRoundTripsThroughAShell(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.StringMatching(`[ -~\n\täöü✓]{0,20}`).Draw(t, "text")
-		out, err := exec.Command("sh", "-c", "printf %s. "+Word(text)).Output() //nolint:gosec // passing random text to a shell is the point of the test
+		out, err := exec.Command("sh", "-c", "printf %s. "+Quote(text)).Output() //nolint:gosec // passing random text to a shell is the point of the test
 		if got, _ := strings.CutSuffix(string(out), "."); err != nil || got != text {
 			t.Fatalf("%q came back as %q, %v", text, got, err)
 		}

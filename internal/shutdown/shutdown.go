@@ -11,18 +11,18 @@ import (
 
 // StartStage runs each task in g with the stage's context. When all tasks have returned, it calls cancelNextStage.
 // As usual for an errgroup, an error of any task cancels the group's context.
-func Go(ctx context.Context, g *errgroup.Group, next func(), runs ...func(context.Context) error) {
-	var left sync.WaitGroup
-	left.Add(len(runs))
-	for _, run := range runs {
+func StartStage(ctx context.Context, g *errgroup.Group, cancelNextStage func(), tasks ...func(context.Context) error) {
+	var running sync.WaitGroup
+	running.Add(len(tasks))
+	for _, task := range tasks {
 		g.Go(func() error {
-			defer left.Done()
-			return run(ctx)
+			defer running.Done()
+			return task(ctx)
 		})
 	}
 	g.Go(func() error {
-		left.Wait()
-		next()
+		running.Wait()
+		cancelNextStage()
 		return nil
 	})
 }

@@ -12,7 +12,7 @@ import (
 
 // The second stage must keep running until every task of the first stage has returned. That holds whether the shutdown begins with a
 // cancellation or with a failed task.
-func TestOrder(t *testing.T) {
+func TestStagesStopInOrder(t *testing.T) {
 	failure := errors.New("failed")
 	for _, c := range []struct {
 		name string
@@ -21,14 +21,14 @@ func TestOrder(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			g, first := errgroup.WithContext(ctx)
-			second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
-			defer endSecond()
+			g, firstStage := errgroup.WithContext(ctx)
+			secondStage, cancelSecondStage := context.WithCancel(context.WithoutCancel(ctx))
+			defer cancelSecondStage()
 			var mu sync.Mutex // guards ended
 			var ended []string
-			slow := make(chan struct{})
+			releaseSlowTask := make(chan struct{})
 			// newTask returns a task that runs until its stage is cancelled, then waits for the optional channel, and records its name.
-			part := func(name string, wait <-chan struct{}) func(context.Context) error {
+			newTask := func(name string, wait <-chan struct{}) func(context.Context) error {
 				return func(ctx context.Context) error {
 					<-ctx.Done()
 					if wait != nil {
@@ -40,26 +40,26 @@ func TestOrder(t *testing.T) {
 					return nil
 				}
 			}
-			begin := make(chan struct{})
-			Go(first, g, endSecond, part("quick", nil), part("slow", slow), func(ctx context.Context) error {
+			triggerFailure := make(chan struct{})
+			StartStage(firstStage, g, cancelSecondStage, newTask("quick", nil), newTask("slow", releaseSlowTask), func(ctx context.Context) error {
 				select {
-				case <-begin:
+				case <-triggerFailure:
 					return c.fail
 				case <-ctx.Done():
 					return nil
 				}
 			})
-			Go(second, g, func() {}, part("last", nil))
+			StartStage(secondStage, g, func() {}, newTask("last", nil))
 			if c.fail == nil {
 				cancel()
 			} else {
-				close(begin)
+				close(triggerFailure)
 			}
-			<-first.Done()
-			if second.Err() != nil {
+			<-firstStage.Done()
+			if secondStage.Err() != nil {
 				t.Error("the second stage was stopped before the first had ended")
 			}
-			close(slow)
+			close(releaseSlowTask)
 			if err := g.Wait(); !errors.Is(err, c.fail) {
 				t.Errorf("%v, want %v", err, c.fail)
 			}

@@ -31,7 +31,7 @@ func OnBehalfOf(ctx context.Context, who string) context.Context {
 }
 
 // SetUserHeader adds the caller's name to a request, unless it is a read-only GET. Under sudo, it uses the original user's name.
-func Introduce(r *http.Request) {
+func SetUserHeader(r *http.Request) {
 	if r.Method == http.MethodGet {
 		return
 	}
@@ -47,7 +47,7 @@ func Introduce(r *http.Request) {
 // Caller describes the sender of a request that Serve has received, for example as "headgate (pid 7) for alice".
 // The user and the PID come from the kernel. The name after "for" comes from the header, and is not verified.
 func Caller(r *http.Request) string {
-	peer := peerOf(r.Context())
+	peer := peerCredentials(r.Context())
 	if peer == nil {
 		return "unknown"
 	}
@@ -61,11 +61,11 @@ func Caller(r *http.Request) string {
 
 // FromOwner reports whether root or the user of this process has sent a request, and not merely a member of the socket's group.
 func FromOwner(r *http.Request) bool {
-	peer := peerOf(r.Context())
+	peer := peerCredentials(r.Context())
 	return peer != nil && (peer.Uid == 0 || int(peer.Uid) == os.Geteuid())
 }
 
-func peerOf(ctx context.Context) (peer *unix.Ucred) {
+func peerCredentials(ctx context.Context) (peer *unix.Ucred) {
 	conn, ok := ctx.Value(connectionKey{}).(*net.UnixConn)
 	if !ok {
 		return nil

@@ -17,29 +17,29 @@ import (
 // If root dials a path that another user controls, Dial connects with that user's permissions. Otherwise the user could replace the
 // socket with a symlink, and make root send requests to a socket that the user may not access.
 func Dial(ctx context.Context, path string) (net.Conn, error) {
-	owner, other := ownerOf(path)
-	if !other || unix.Geteuid() != 0 {
+	owner, ownedByUser := ownerOf(path)
+	if !ownedByUser || unix.Geteuid() != 0 {
 		return new(net.Dialer).DialContext(ctx, "unix", path)
 	}
-	type answer struct {
+	type dialResult struct {
 		conn net.Conn
 		err  error
 	}
-	answers := make(chan answer)
+	results := make(chan dialResult)
 	go func() {
 		// The thread is never unlocked, so Go does not reuse it with its changed groups.
 		runtime.LockOSThread()
-		var a answer
-		if a.err = become(owner); a.err == nil {
-			a.conn, a.err = new(net.Dialer).DialContext(ctx, "unix", path)
+		var result dialResult
+		if result.err = switchThreadTo(owner); result.err == nil {
+			result.conn, result.err = new(net.Dialer).DialContext(ctx, "unix", path)
 		}
 		// Switch back to root, because the thread lives on for a moment, or forever if it is the main thread.
 		// Calls that apply to all threads, such as syscall.Setregid, crash the process if one thread lacks the permission.
 		_, _, _ = unix.RawSyscall(unix.SYS_SETRESUID, unchanged, 0, unchanged) // allowed, because the saved UID is still 0
-		answers <- a
+		results <- result
 	}()
-	a := <-answers
-	return a.conn, a.err
+	result := <-results
+	return result.conn, result.err
 }
 
 // ownerOf finds a user other than root who owns the path or its folder. ok is false if there is no such user.
@@ -57,17 +57,17 @@ const unchanged = ^uintptr(0)
 
 // switchThreadTo sets this thread's effective user and group to the owner of a file, and clears its supplementary groups.
 // It uses raw system calls, because the standard library would change all threads.
-func become(owner unix.Stat_t) error {
+func switchThreadTo(owner unix.Stat_t) error {
 	// The calls are setgroups(0, NULL), setresgid(-1, gid, -1) and setresuid(-1, uid, -1).
 	for _, call := range []struct {
-		name         string
-		number, a, b uintptr
+		name                         string
+		number, outerArgs, middleArg uintptr
 	}{
 		{"setgroups", unix.SYS_SETGROUPS, 0, 0},
 		{"setresgid", unix.SYS_SETRESGID, unchanged, uintptr(owner.Gid)},
 		{"setresuid", unix.SYS_SETRESUID, unchanged, uintptr(owner.Uid)},
 	} {
-		if _, _, errno := unix.RawSyscall(call.number, call.a, call.b, call.a); errno != 0 {
+		if _, _, errno := unix.RawSyscall(call.number, call.outerArgs, call.middleArg, call.outerArgs); errno != 0 {
 			return fmt.Errorf("connect as user %d: %s: %w", owner.Uid, call.name, errno)
 		}
 	}

@@ -13,45 +13,45 @@ import (
 )
 
 // serveAsRoot serves h on a socket that belongs to root, in a folder that all users can enter.
-func asked(t *testing.T, h http.HandlerFunc) (p place, end func()) {
+func serveAsRoot(t *testing.T, h http.HandlerFunc) (paths socketPaths, stop func()) {
 	t.Helper()
 	needs.OrSkip(t, needs.Root()) // only root can connect as another user
-	p = newPlace(t)
-	for d := filepath.Dir(p.socket); d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
+	paths = newSocketPaths(t)
+	for d := filepath.Dir(paths.socket); d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
 		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // other users must reach the socket
 			t.Fatal(err)
 		}
 	}
-	return p, p.serve(t, h)
+	return paths, paths.serve(t, h)
 }
 
 // If root dials another user's symlink, it must connect with that user's permissions. So the connection fails while the target socket
 // belongs to root, and succeeds once it belongs to the user.
-func TestRootFollowsNobody(t *testing.T) {
-	const somebody = 4711
-	p, end := asked(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
-	defer end()
-	if status, _, err := p.ask(t, "/"); err != nil || status != http.StatusNoContent {
+func TestRootConnectsAsTheOwnerOfThePath(t *testing.T) {
+	const otherUID = 4711
+	paths, stop := serveAsRoot(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
+	defer stop()
+	if status, _, err := paths.get(t, "/"); err != nil || status != http.StatusNoContent {
 		t.Fatalf("root's own socket: %d, %v", status, err)
 	}
-	his := place{socket: filepath.Join(filepath.Dir(p.socket), "link")}
-	if err := errors.Join(os.Symlink(p.socket, his.socket), os.Lchown(his.socket, somebody, somebody)); err != nil {
+	userLink := socketPaths{socket: filepath.Join(filepath.Dir(paths.socket), "link")}
+	if err := errors.Join(os.Symlink(paths.socket, userLink.socket), os.Lchown(userLink.socket, otherUID, otherUID)); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := his.ask(t, "/"); !errors.Is(err, fs.ErrPermission) {
+	if _, _, err := userLink.get(t, "/"); !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("a link of another user to root's socket: %v", err)
 	}
-	if err := os.Chown(p.socket, somebody, somebody); err != nil {
+	if err := os.Chown(paths.socket, otherUID, otherUID); err != nil {
 		t.Fatal(err)
 	}
-	for _, way := range []place{p, his} {
-		if status, _, err := way.ask(t, "/"); err != nil || status != http.StatusNoContent {
-			t.Errorf("%s, which the other user owns: %d, %v", way.socket, status, err)
+	for _, target := range []socketPaths{paths, userLink} {
+		if status, _, err := target.get(t, "/"); err != nil || status != http.StatusNoContent {
+			t.Errorf("%s, which the other user owns: %d, %v", target.socket, status, err)
 		}
 	}
 	// Dial must switch its thread back to root. Otherwise Setregid, which applies to all threads, would crash the process.
 	for range 200 {
-		conn, err := Dial(t.Context(), p.socket)
+		conn, err := Dial(t.Context(), paths.socket)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,31 +66,31 @@ func TestRootFollowsNobody(t *testing.T) {
 
 // FromOwner protects privileged requests, such as installing a plugin. It must reject other users who may connect to the socket.
 func TestFromOwner(t *testing.T) {
-	p, end := asked(t, func(w http.ResponseWriter, r *http.Request) {
+	paths, stop := serveAsRoot(t, func(w http.ResponseWriter, r *http.Request) {
 		if !FromOwner(r) {
 			w.WriteHeader(http.StatusForbidden)
 		}
 	})
-	defer end()
+	defer stop()
 	for user, want := range map[int]int{0: http.StatusOK, 4711: http.StatusForbidden} {
-		if err := os.Chown(p.socket, user, 0); err != nil { // Dial connects as that user
+		if err := os.Chown(paths.socket, user, 0); err != nil { // Dial connects as that user
 			t.Fatal(err)
 		}
-		if status, _, err := p.ask(t, "/"); err != nil || status != want {
+		if status, _, err := paths.get(t, "/"); err != nil || status != want {
 			t.Errorf("user %d: got %d and %v, want %d", user, status, err, want)
 		}
 	}
 }
 
 func TestNoRedirect(t *testing.T) {
-	p, end := asked(t, func(w http.ResponseWriter, r *http.Request) {
+	paths, stop := serveAsRoot(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/" {
 			t.Errorf("%s %s was asked for", r.Method, r.URL)
 		}
 		http.Redirect(w, r, "/other", http.StatusTemporaryRedirect)
 	})
-	defer end()
-	if status, _, err := p.ask(t, "/"); err != nil || status != http.StatusTemporaryRedirect {
+	defer stop()
+	if status, _, err := paths.get(t, "/"); err != nil || status != http.StatusTemporaryRedirect {
 		t.Errorf("%d, %v", status, err)
 	}
 }

@@ -32,13 +32,13 @@ func (e *HeldError) Error() string { return fmt.Sprintf("PID %s holds %s", e.PID
 // AcquireLock locks the file at path, and writes this process's PID into it. Closing the file or exiting releases the lock.
 // Never delete the file, because two processes could then each lock a different file of the same name.
 // It returns a *HeldError if another process has the lock, and wraps fs.ErrNotExist if the folder is missing.
-func Claim(path string) (*os.File, error) {
+func AcquireLock(path string) (*os.File, error) {
 	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640) //nolint:gosec // the group may read the PID
 	if err != nil {
 		return nil, fmt.Errorf("open the lock: %w", err)
 	}
 	if err := lockExclusively(int(lock.Fd())); err != nil { //nolint:gosec // a file descriptor fits
-		pid := noted(lock)
+		pid := readPID(lock)
 		_ = lock.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
 			return nil, &HeldError{Lock: path, PID: pid}
@@ -77,7 +77,7 @@ func lockExclusively(fd int) error {
 }
 
 // readPID returns the PID that the holder has written into the lock file.
-func noted(lock *os.File) string {
+func readPID(lock *os.File) string {
 	text := make([]byte, 20)
 	n, _ := lock.ReadAt(text, 0) // the PID is only for messages
 	return strings.TrimSpace(string(text[:n]))
@@ -96,7 +96,7 @@ func Holder(path string) string {
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_SH|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) { //nolint:gosec // a file descriptor fits
 		return ""
 	}
-	return noted(lock)
+	return readPID(lock)
 }
 
 // Socket is a listening Unix socket together with its lock file.
@@ -107,7 +107,7 @@ type Socket struct {
 
 // Open acquires the lock, and listens at path with mode 0660. The folder must exist. See AcquireLock for the errors of locking.
 func Open(ctx context.Context, path, lockPath string) (*Socket, error) {
-	lock, err := Claim(lockPath)
+	lock, err := AcquireLock(lockPath)
 	if err != nil {
 		return nil, err
 	}
@@ -130,10 +130,10 @@ func (s *Socket) Serve(ctx context.Context, h http.Handler) error { return Serve
 
 // Close closes the socket and releases the lock. It is safe to call twice.
 func (s *Socket) Close() error {
-	return errors.Join(open(s.listener.Close()), open(s.lock.Close()))
+	return errors.Join(ignoreAlreadyClosed(s.listener.Close()), ignoreAlreadyClosed(s.lock.Close()))
 }
 
-func open(err error) error {
+func ignoreAlreadyClosed(err error) error {
 	if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrClosed) {
 		return nil
 	}
@@ -182,7 +182,7 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 }
 
 // Request is an HTTP request to the process that listens at Socket.
-type Question struct {
+type Request struct {
 	Socket  string
 	Method  string
 	Path    string // including any query, such as "/v1/status"
@@ -193,29 +193,29 @@ type Question struct {
 }
 
 // Call sends the request, and returns the status code and the body of the response.
-func Ask(ctx context.Context, q Question) (int, []byte, error) {
-	request, err := http.NewRequestWithContext(ctx, q.Method, "http://headgate"+q.Path, q.Body)
+func Call(ctx context.Context, req Request) (int, []byte, error) {
+	httpRequest, err := http.NewRequestWithContext(ctx, req.Method, "http://headgate"+req.Path, req.Body)
 	if err != nil {
 		return 0, nil, fmt.Errorf("make request: %w", err)
 	}
-	maps.Copy(request.Header, q.Header)
-	Introduce(request)
-	res, err := Client(q.Socket, q.Timeout).Do(request)
+	maps.Copy(httpRequest.Header, req.Header)
+	SetUserHeader(httpRequest)
+	res, err := Client(req.Socket, req.Timeout).Do(httpRequest)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(res.Body, q.Most))
+	body, err := io.ReadAll(io.LimitReader(res.Body, req.Most))
 	return res.StatusCode, body, err
 }
 
 // DescribeError turns an error of Call into a message for the user. It returns notRunning if no process listens on the socket.
-func Reason(err error, absent string) string {
+func DescribeError(err error, notRunning string) string {
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return "permission denied: run this as root or as a member of the folder's group"
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ECONNREFUSED):
-		return absent
+		return notRunning
 	}
 	return err.Error()
 }

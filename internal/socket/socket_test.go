@@ -22,16 +22,16 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // socketPaths holds the paths of a socket and its lock file.
-type place struct{ socket, lock string }
+type socketPaths struct{ socket, lock string }
 
-func newPlace(t *testing.T) place {
+func newSocketPaths(t *testing.T) socketPaths {
 	t.Helper()
 	dir := t.TempDir()
-	return place{filepath.Join(dir, "s"), filepath.Join(dir, "lock")}
+	return socketPaths{filepath.Join(dir, "s"), filepath.Join(dir, "lock")}
 }
 
 // serve serves h on the socket, and returns a function that stops the server.
-func (p place) serve(t *testing.T, h http.HandlerFunc) (end func()) {
+func (p socketPaths) serve(t *testing.T, h http.HandlerFunc) (stop func()) {
 	t.Helper()
 	s, err := Open(t.Context(), p.socket, p.lock)
 	if err != nil {
@@ -50,36 +50,36 @@ func (p place) serve(t *testing.T, h http.HandlerFunc) (end func()) {
 }
 
 // get returns the status code and the first 100 bytes of the body.
-func (p place) ask(t *testing.T, path string) (int, string, error) {
+func (p socketPaths) get(t *testing.T, path string) (int, string, error) {
 	t.Helper()
-	status, body, err := Ask(t.Context(), Question{Socket: p.socket, Method: http.MethodGet, Path: path, Timeout: 10 * time.Second, Most: 100})
+	status, body, err := Call(t.Context(), Request{Socket: p.socket, Method: http.MethodGet, Path: path, Timeout: 10 * time.Second, Most: 100})
 	return status, string(body), err
 }
 
-func TestOneHolds(t *testing.T) {
-	p := newPlace(t)
+func TestOnlyOneProcessCanOpenTheSocket(t *testing.T) {
+	p := newSocketPaths(t)
 	if got := Holder(p.lock); got != "" {
 		t.Errorf("without a lock: held by %q", got)
 	}
-	end := p.serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
-	if status, body, err := p.ask(t, "/"); err != nil || status != http.StatusOK || body != "hello" {
+	stop := p.serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
+	if status, body, err := p.get(t, "/"); err != nil || status != http.StatusOK || body != "hello" {
 		t.Errorf("%d %q %v", status, body, err)
 	}
 	if info, err := os.Stat(p.socket); err != nil || info.Mode().Perm() != 0o660 {
 		t.Errorf("socket %v, %v; want 0660", info.Mode(), err)
 	}
-	me := fmt.Sprint(os.Getpid())
-	if got := Holder(p.lock); got != me {
-		t.Errorf("held by %q, want %s", got, me)
+	ownPID := fmt.Sprint(os.Getpid())
+	if got := Holder(p.lock); got != ownPID {
+		t.Errorf("held by %q, want %s", got, ownPID)
 	}
 	var held *HeldError
-	if _, err := Open(t.Context(), p.socket, p.lock); !errors.As(err, &held) || held.PID != me || held.Lock != p.lock {
+	if _, err := Open(t.Context(), p.socket, p.lock); !errors.As(err, &held) || held.PID != ownPID || held.Lock != p.lock {
 		t.Errorf("a second Open returned %v, want a HeldError", err)
 	}
-	if _, _, err := p.ask(t, "/"); err != nil {
+	if _, _, err := p.get(t, "/"); err != nil {
 		t.Errorf("the first server no longer responds: %v", err)
 	}
-	end()
+	stop()
 	if _, err := os.Stat(p.socket); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the socket is left: %v", err)
 	}
@@ -91,8 +91,8 @@ func TestOneHolds(t *testing.T) {
 }
 
 // The socket file and the lock file of a killed process must not block the next process.
-func TestWhatADeadOneLeft(t *testing.T) {
-	p := newPlace(t)
+func TestOpenReplacesStaleFiles(t *testing.T) {
+	p := newSocketPaths(t)
 	l, err := net.Listen("unix", p.socket)
 	if err != nil {
 		t.Fatal(err)
@@ -102,12 +102,12 @@ func TestWhatADeadOneLeft(t *testing.T) {
 	if err := os.WriteFile(p.lock, []byte("999999999999\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := p.ask(t, "/"); err == nil || Reason(err, "nobody") != "nobody" {
+	if _, _, err := p.get(t, "/"); err == nil || DescribeError(err, "nobody") != "nobody" {
 		t.Errorf("a dead socket: %v", err)
 	}
-	end := p.serve(t, http.NotFound)
-	defer end()
-	if status, _, err := p.ask(t, "/"); err != nil || status != http.StatusNotFound {
+	stop := p.serve(t, http.NotFound)
+	defer stop()
+	if status, _, err := p.get(t, "/"); err != nil || status != http.StatusNotFound {
 		t.Errorf("%d, %v", status, err)
 	}
 	if text, err := os.ReadFile(p.lock); err != nil || string(text) != fmt.Sprintln(os.Getpid()) {
@@ -116,7 +116,7 @@ func TestWhatADeadOneLeft(t *testing.T) {
 }
 
 func TestOpenRefuses(t *testing.T) {
-	p := newPlace(t)
+	p := newSocketPaths(t)
 	if _, err := Open(t.Context(), p.socket, filepath.Join(p.lock, "none")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no folder: %v", err)
 	}
@@ -129,7 +129,7 @@ func TestOpenRefuses(t *testing.T) {
 }
 
 // At shutdown, a running request gets one second to finish, and is then aborted.
-func TestTheEndWaitsForRequestsNotForEver(t *testing.T) {
+func TestShutdownHasAGracePeriod(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		work func(w http.ResponseWriter, r *http.Request)
@@ -142,19 +142,19 @@ func TestTheEndWaitsForRequestsNotForEver(t *testing.T) {
 		{"one without end", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, ", answered false"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := newPlace(t)
+			p := newSocketPaths(t)
 			began := make(chan struct{})
-			end := p.serve(t, func(w http.ResponseWriter, r *http.Request) {
+			stop := p.serve(t, func(w http.ResponseWriter, r *http.Request) {
 				close(began)
 				c.work(w, r)
 			})
 			answered := make(chan string, 1)
 			go func() {
-				_, body, err := p.ask(t, "/")
+				_, body, err := p.get(t, "/")
 				answered <- fmt.Sprintf("%s, answered %t", body, err == nil)
 			}()
 			<-began
-			end() // without the time limit, this would hang on the endless request
+			stop() // without the time limit, this would hang on the endless request
 			if got := <-answered; got != c.want {
 				t.Errorf("%q, want %q", got, c.want)
 			}
@@ -162,8 +162,8 @@ func TestTheEndWaitsForRequestsNotForEver(t *testing.T) {
 	}
 }
 
-func TestAnswers(t *testing.T) {
-	p := newPlace(t)
+func TestResponses(t *testing.T) {
+	p := newSocketPaths(t)
 	defer p.serve(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/json":
@@ -174,21 +174,21 @@ func TestAnswers(t *testing.T) {
 			_, _ = io.WriteString(w, strings.Repeat("x", 1000))
 		}
 	})()
-	if status, body, err := p.ask(t, "/json?a=b%20c"); err != nil || status != http.StatusConflict || body != "{\n  \"query\": \"a=b%20c\"\n}\n" {
+	if status, body, err := p.get(t, "/json?a=b%20c"); err != nil || status != http.StatusConflict || body != "{\n  \"query\": \"a=b%20c\"\n}\n" {
 		t.Errorf("%d %q %v", status, body, err)
 	}
-	if status, _, err := p.ask(t, "/wrong"); err != nil || status != http.StatusInternalServerError {
+	if status, _, err := p.get(t, "/wrong"); err != nil || status != http.StatusInternalServerError {
 		t.Errorf("%d %v", status, err)
 	}
-	if _, body, err := p.ask(t, "/large"); err != nil || len(body) != 100 {
+	if _, body, err := p.get(t, "/large"); err != nil || len(body) != 100 {
 		t.Errorf("%d bytes, %v", len(body), err)
 	}
-	if _, _, err := Ask(t.Context(), Question{Socket: p.socket, Method: "no method", Path: "/"}); err == nil {
+	if _, _, err := Call(t.Context(), Request{Socket: p.socket, Method: "no method", Path: "/"}); err == nil {
 		t.Error("an invalid method was accepted")
 	}
 }
 
-func TestReason(t *testing.T) {
+func TestDescribeError(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want string
@@ -197,25 +197,25 @@ func TestReason(t *testing.T) {
 		{fs.ErrNotExist, "nobody"},
 		{errors.New("other"), "other"},
 	} {
-		if got := Reason(c.err, "nobody"); got != c.want {
+		if got := DescribeError(c.err, "nobody"); got != c.want {
 			t.Errorf("%v: %q, want %q", c.err, got, c.want)
 		}
 	}
 }
 
 // A script may poll `headgate status` while the daemon starts. That command calls Holder, which shares the lock for a moment.
-func TestClaimWhileAnotherProcessLooksForTheHolder(t *testing.T) {
-	path := newPlace(t).lock
+func TestAcquireLockWaitsForASharedLock(t *testing.T) {
+	path := newSocketPaths(t).lock
 	synctest.Test(t, func(t *testing.T) {
 		probe, err := os.Create(path)
 		if err = errors.Join(err, unix.Flock(int(probe.Fd()), unix.LOCK_SH)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Claim(path); !errors.As(err, new(*HeldError)) {
+		if _, err := AcquireLock(path); !errors.As(err, new(*HeldError)) {
 			t.Errorf("a probe that never ends: got %v, want a HeldError", err)
 		}
 		time.AfterFunc(100*time.Millisecond, func() { _ = probe.Close() })
-		lock, err := Claim(path)
+		lock, err := AcquireLock(path)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -42,7 +42,7 @@ func Of[E Element](elements ...E) List[E] {
 	for i, e := range elements {
 		leaves[i] = newLeaf(e)
 	}
-	return List[E]{link(leaves)}
+	return List[E]{buildTree(leaves)}
 }
 
 // With returns a list with the elements added. They replace existing elements with the same keys.

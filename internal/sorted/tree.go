@@ -44,7 +44,7 @@ func (n *node[E]) withChildren(left, right *node[E]) *node[E] {
 }
 
 // buildTree builds a tree from single nodes that are sorted by key.
-func link[E Element](leaves []*node[E]) *node[E] {
+func buildTree[E Element](leaves []*node[E]) *node[E] {
 	if len(leaves) == 0 {
 		return nil
 	}
@@ -54,7 +54,7 @@ func link[E Element](leaves []*node[E]) *node[E] {
 			top = i
 		}
 	}
-	return leaves[top].withChildren(link(leaves[:top]), link(leaves[top+1:]))
+	return leaves[top].withChildren(buildTree(leaves[:top]), buildTree(leaves[top+1:]))
 }
 
 // split returns the trees of the smaller and the greater keys, and the node of the key itself if there is one.

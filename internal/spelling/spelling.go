@@ -5,23 +5,23 @@ package spelling
 // bytes (optimal string alignment). It takes O(len(a) * len(b)), so callers must limit the length of untrusted input.
 func Distance(a, b string) int {
 	// Only the last three rows of the distance matrix are needed.
-	older := make([]int, len(b)+1)
-	last := make([]int, len(b)+1)
+	twoRowsBack := make([]int, len(b)+1)
+	previousRow := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}
 	for i := range len(a) {
-		older, last, row = last, row, older
+		twoRowsBack, previousRow, row = previousRow, row, twoRowsBack
 		row[0] = i + 1
 		for j := range len(b) {
-			change := last[j]
+			replaceCost := previousRow[j]
 			if a[i] != b[j] {
-				change++
+				replaceCost++
 			}
-			row[j+1] = min(change, row[j]+1, last[j+1]+1)
+			row[j+1] = min(replaceCost, row[j]+1, previousRow[j+1]+1)
 			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
-				row[j+1] = min(row[j+1], older[j-1]+1)
+				row[j+1] = min(row[j+1], twoRowsBack[j-1]+1)
 			}
 		}
 	}

@@ -50,14 +50,14 @@ func JSON[T any](text []byte) (value T, err error) {
 var ErrStillThere = errors.New("not set aside")
 
 // AsidePath returns the path to which SetAside renames a damaged file.
-func Aside(path string) string { return path + ".refused" }
+func AsidePath(path string) string { return path + ".refused" }
 
 // SetAside renames a damaged file. It returns an error that wraps cause, and gives either the new path or why the rename failed.
 func SetAside(path string, cause error) error {
-	if err := os.Rename(path, Aside(path)); err != nil {
+	if err := os.Rename(path, AsidePath(path)); err != nil {
 		return fmt.Errorf("%w; %w: %w", cause, ErrStillThere, err)
 	}
-	return fmt.Errorf("%w; set aside as %s", cause, Aside(path))
+	return fmt.Errorf("%w; set aside as %s", cause, AsidePath(path))
 }
 
 // Write replaces a file atomically, so that a crash leaves the old or the new content. An existing file keeps its mode.

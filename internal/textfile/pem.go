@@ -22,48 +22,48 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 		return nil, err
 	}
 	var blocks []*pem.Block
-	var open []byte // the lines of the current block; nil between blocks
+	var current []byte // the lines of the current block; nil between blocks
 	buffer := make([]byte, 0, len(text)+1)
-	number, begin := 0, 0
-	for whole := range bytes.Lines(text) {
-		number++
-		if bytes.HasPrefix(bytes.TrimSpace(whole), []byte("#")) {
+	lineNumber, beginLine := 0, 0
+	for rawLine := range bytes.Lines(text) {
+		lineNumber++
+		if bytes.HasPrefix(bytes.TrimSpace(rawLine), []byte("#")) {
 			continue
 		}
 		// Fast path for lines without a marker. Running the regexes on them would take a quarter of the time to process a TLS Secret.
-		if !bytes.Contains(whole, []byte("--")) {
-			if open != nil {
-				open = append(append(open, bytes.TrimSpace(whole)...), '\n')
+		if !bytes.Contains(rawLine, []byte("--")) {
+			if current != nil {
+				current = append(append(current, bytes.TrimSpace(rawLine)...), '\n')
 			}
 			continue
 		}
-		if bytes.LastIndex(whole, []byte("-----BEGIN ")) > 0 {
-			whole = joinedBlocks.ReplaceAll(whole, []byte("-----\n-----BEGIN "))
+		if bytes.LastIndex(rawLine, []byte("-----BEGIN ")) > 0 {
+			rawLine = joinedBlocks.ReplaceAll(rawLine, []byte("-----\n-----BEGIN "))
 		}
-		for line := range bytes.Lines(whole) {
-			mark := boundary.FindSubmatch(line)
-			if open == nil && mark == nil {
+		for line := range bytes.Lines(rawLine) {
+			marker := boundary.FindSubmatch(line)
+			if current == nil && marker == nil {
 				continue
 			}
-			if open == nil {
-				open = buffer
-				begin = number
-			} else if mark != nil && string(mark[1]) == "BEGIN" {
-				return nil, damagedBlock(begin)
+			if current == nil {
+				current = buffer
+				beginLine = lineNumber
+			} else if marker != nil && string(marker[1]) == "BEGIN" {
+				return nil, damagedBlock(beginLine)
 			}
-			open = append(append(open, bytes.TrimSpace(line)...), '\n')
-			if mark != nil && string(mark[1]) == "END" {
-				block, _ := pem.Decode(open)
+			current = append(append(current, bytes.TrimSpace(line)...), '\n')
+			if marker != nil && string(marker[1]) == "END" {
+				block, _ := pem.Decode(current)
 				if block == nil {
-					return nil, damagedBlock(begin)
+					return nil, damagedBlock(beginLine)
 				}
 				blocks = append(blocks, block)
-				open = nil
+				current = nil
 			}
 		}
 	}
-	if open != nil {
-		return nil, damagedBlock(begin)
+	if current != nil {
+		return nil, damagedBlock(beginLine)
 	}
 	return blocks, nil
 }

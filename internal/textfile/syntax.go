@@ -14,7 +14,7 @@ import (
 
 // safeYAMLMessages lists the error messages of the YAML libraries that never quote the input, one per line.
 // They can be shown as they are, even if the input contains secrets.
-const harmlessYAML = `block sequence entries are not allowed in this context
+const safeYAMLMessages = `block sequence entries are not allowed in this context
 could not find expected ':'
 did not find expected ',' or ']'
 did not find expected ',' or '}'
@@ -45,7 +45,7 @@ var (
 	wrongTag      = regexp.MustCompile(`(?s)^cannot decode .* as a (!!\w+)$|^(!!binary) value`)
 	repeatedKey   = regexp.MustCompile(`^(?:mapping )?key (.*) already (?:set in map|defined)`)
 	// wellKnownKey matches the keys that are safe to name in a message. Any other key could be part of an unquoted secret value.
-	usualKey = regexp.MustCompile(`^"(metadata|name|namespace|labels|annotations|spec|rules|hosts?|paths?|ports?|tls|type|data|stringData)"$`)
+	wellKnownKey = regexp.MustCompile(`^"(metadata|name|namespace|labels|annotations|spec|rules|hosts?|paths?|ports?|tls|type|data|stringData)"$`)
 )
 
 // YAMLError converts an error of a YAML library into a line number and a message that reveals no values from text.
@@ -62,17 +62,17 @@ func YAMLError(err error, text []byte) *Error {
 		// An error at the end of the text is not adjusted, so that it stays on the last line.
 		line++
 	}
-	return &Error{line, reason + invisibleCause(text, line)}
+	return &Error{line, reason + whitespaceHint(text, line)}
 }
 
 var (
-	tabIndent    = regexp.MustCompile(`^ *\t`)
-	strangeBlank = regexp.MustCompile(`(^[ -]*|:)\x{A0}`)
+	tabIndent        = regexp.MustCompile(`^ *\t`)
+	nonBreakingSpace = regexp.MustCompile(`(^[ -]*|:)\x{A0}`)
 )
 
 // whitespaceHint returns a hint if an invisible character may have caused the error: a tab in the indentation of the line, or a
 // non-breaking space in that line or the line before.
-func invisibleCause(text []byte, line int) string {
+func whitespaceHint(text []byte, line int) string {
 	number := 0
 	for content := range bytes.Lines(text) {
 		switch number++; {
@@ -80,7 +80,7 @@ func invisibleCause(text []byte, line int) string {
 			return ""
 		case number == line && tabIndent.Match(content):
 			return "; indent with spaces, not tabs"
-		case number >= line-1 && strangeBlank.Match(content):
+		case number >= line-1 && nonBreakingSpace.Match(content):
 			return "; replace the non-breaking space in this line or the one before it"
 		}
 	}
@@ -90,7 +90,7 @@ func invisibleCause(text []byte, line int) string {
 // explainYAML returns a safe replacement for a library's message. Some messages have no line number, so it also returns the likely
 // byte offset of the mistake, or -1.
 func explainYAML(message string, text []byte) (reason string, offset int) {
-	if slices.Contains(strings.Split(harmlessYAML, "\n"), message) {
+	if slices.Contains(strings.Split(safeYAMLMessages, "\n"), message) {
 		return message, -1
 	}
 	if m := unknownAnchor.FindStringSubmatch(message); m != nil {
@@ -110,7 +110,7 @@ func explainYAML(message string, text []byte) (reason string, offset int) {
 	case message == "did not find expected <document start>":
 		return "text follows the end of a document: correct the indentation, or write --- between documents", -1
 	}
-	if reason, offset = forbiddenCharacter(text); offset >= 0 {
+	if reason, offset = findForbiddenCharacter(text); offset >= 0 {
 		return reason, offset
 	}
 	return "a value cannot be read: put values with special characters into quotes", -1
@@ -120,14 +120,14 @@ func explainRepeatedKey(quoted string) string {
 	switch {
 	case quoted == `"apiVersion"` || quoted == `"kind"`:
 		return "key " + quoted + " already set in map: remove one, or write --- between documents"
-	case usualKey.MatchString(quoted):
+	case wellKnownKey.MatchString(quoted):
 		return "key " + quoted + " already set in map: remove one"
 	}
 	return "a key is already set in this map: remove one"
 }
 
 // findForbiddenCharacter finds the first character that YAML does not allow (YAML 1.2 section 5.1). The offset is -1 if there is none.
-func forbiddenCharacter(text []byte) (reason string, offset int) {
+func findForbiddenCharacter(text []byte) (reason string, offset int) {
 	for offset < len(text) {
 		r, size := utf8.DecodeRune(text[offset:])
 		switch {

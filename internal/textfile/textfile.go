@@ -36,10 +36,10 @@ func Decode(data []byte) ([]byte, error) {
 	afterCR := false
 	for len(data) > 0 {
 		var line []byte
-		if order = byteOrder(data, order); order == nil {
+		if order = detectUTF16(data, order); order == nil {
 			line, data = cutLine(data)
 		} else {
-			line, data = cutWideLine(data, order)
+			line, data = cutUTF16Line(data, order)
 		}
 		// In UTF-16, the LF of a CRLF arrives as a separate line. Skip it, because the CR has already become an LF.
 		if !afterCR || order == nil || line[0] != '\n' {
@@ -49,15 +49,15 @@ func Decode(data []byte) ([]byte, error) {
 			text[len(text)-1] = '\n'
 		}
 	}
-	if at := bytes.IndexByte(text, 0); at >= 0 {
-		return text, &Error{lineAt(text, at), "it is binary data, UTF-32 or damaged UTF-16: save it as UTF-8 text"}
+	if offset := bytes.IndexByte(text, 0); offset >= 0 {
+		return text, &Error{lineAt(text, offset), "it is binary data, UTF-32 or damaged UTF-16: save it as UTF-8 text"}
 	}
 	return text, nil
 }
 
 // detectUTF16 returns the byte order if the first line of data is UTF-16, and otherwise nil.
 // If the bytes are inconclusive, it returns previous, the result for the line before.
-func byteOrder(data []byte, last binary.ByteOrder) binary.ByteOrder {
+func detectUTF16(data []byte, previous binary.ByteOrder) binary.ByteOrder {
 	// Sixteen ASCII bytes could also be eight Chinese characters in UTF-16, but no line in the supported formats begins with that many.
 	const sample = 16
 	switch start := data[:min(len(data), sample)]; {
@@ -66,7 +66,7 @@ func byteOrder(data []byte, last binary.ByteOrder) binary.ByteOrder {
 	case bytes.HasPrefix(start, []byte{0xfe, 0xff}):
 		return binary.BigEndian
 	case len(start) < 4:
-		return last
+		return previous
 	case isASCII(start[0]) && start[1] == 0 && isASCII(start[2]) && start[3] == 0:
 		return binary.LittleEndian
 	case start[0] == 0 && isASCII(start[1]) && start[2] == 0 && isASCII(start[3]):
@@ -74,7 +74,7 @@ func byteOrder(data []byte, last binary.ByteOrder) binary.ByteOrder {
 	case bytes.HasPrefix(start, []byte(BOM)), !slices.ContainsFunc(start, func(c byte) bool { return !isASCII(c) }):
 		return nil
 	}
-	return last
+	return previous
 }
 
 func isASCII(c byte) bool { return c > 0 && c < utf8.RuneSelf }
@@ -93,7 +93,7 @@ func cutLine(data []byte) (line, rest []byte) {
 
 // cutUTF16Line splits UTF-16 data after the first CR or LF, and converts the line to UTF-8.
 // Invalid input becomes a NUL byte, which Decode reports as an error.
-func cutWideLine(data []byte, order binary.ByteOrder) (line, rest []byte) {
+func cutUTF16Line(data []byte, order binary.ByteOrder) (line, rest []byte) {
 	for len(data) >= 2 {
 		r := rune(order.Uint16(data))
 		if data = data[2:]; utf16.IsSurrogate(r) && len(data) >= 2 {

@@ -9,7 +9,7 @@ import (
 	"unicode/utf16"
 )
 
-func wide(order binary.AppendByteOrder, text string) string {
+func encodeUTF16(order binary.AppendByteOrder, text string) string {
 	var out []byte
 	for _, unit := range utf16.Encode([]rune(text)) {
 		out = order.AppendUint16(out, unit)
@@ -18,12 +18,12 @@ func wide(order binary.AppendByteOrder, text string) string {
 }
 
 // allEncodings returns text in every combination of line ending, byte order mark, and UTF-8 or UTF-16.
-func saved(text string) []string {
+func allEncodings(text string) []string {
 	var all []string
 	for _, end := range []string{"\n", "\r\n", "\r"} {
 		for _, mark := range []string{"", BOM} {
 			form := mark + strings.ReplaceAll(text, "\n", end)
-			all = append(all, form, wide(binary.LittleEndian, form), wide(binary.BigEndian, form))
+			all = append(all, form, encodeUTF16(binary.LittleEndian, form), encodeUTF16(binary.BigEndian, form))
 		}
 	}
 	return all
@@ -31,8 +31,8 @@ func saved(text string) []string {
 
 func TestDecodeOfAnyTwoFilesJoined(t *testing.T) {
 	const first, second = "a: Köln 😀\n\n# 上传为\n  b: c\n", "---\nd: e\n"
-	for _, a := range saved(first) {
-		for _, b := range saved(second) {
+	for _, a := range allEncodings(first) {
+		for _, b := range allEncodings(second) {
 			if got, err := Decode([]byte(a + b)); err != nil || string(got) != first+second {
 				t.Errorf("%q: got %q, %v", a+b, got, err)
 			}
@@ -41,8 +41,8 @@ func TestDecodeOfAnyTwoFilesJoined(t *testing.T) {
 }
 
 // The inputs are UTF-16 with an odd length, UTF-16 with an unpaired surrogate, UTF-32, and binary zeros.
-func TestDecodeNamesWhatItCannotRead(t *testing.T) {
-	start := wide(binary.LittleEndian, BOM+"a\nb")
+func TestDecodeReportsTheLineOfInvalidData(t *testing.T) {
+	start := encodeUTF16(binary.LittleEndian, BOM+"a\nb")
 	for data, line := range map[string]string{
 		start + "c":                     "line 2: ",
 		start + "\x00\xd8c\x00":         "line 2: ",
@@ -56,21 +56,21 @@ func TestDecodeNamesWhatItCannotRead(t *testing.T) {
 }
 
 // pemBlock returns a PEM block with dummy content. For a single character, the block has four lines.
-func block(content string) string {
+func pemBlock(content string) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: bytes.Repeat([]byte(content), 60)}))
 }
 
 func TestPEMKeepsEveryBlock(t *testing.T) {
-	leaf, issuer := block("l"), block("i")
+	leaf, issuer := pemBlock("l"), pemBlock("i")
 	texts := []string{
 		strings.TrimSpace(leaf) + issuer,                       // no newline between the blocks
 		strings.TrimSpace(leaf) + BOM + issuer,                 // the same, with a byte order mark
 		leaf + "  " + strings.ReplaceAll(issuer, "\n", "\n  "), // an indented block
 		// Latin-1 text, a block that is commented out, and a trailing NUL byte.
-		"subject=K\xf6ln\n" + leaf + "# " + strings.ReplaceAll(block("old"), "\n", "\n# ") + "\n" + issuer + "\x00",
+		"subject=K\xf6ln\n" + leaf + "# " + strings.ReplaceAll(pemBlock("old"), "\n", "\n# ") + "\n" + issuer + "\x00",
 	}
-	for _, a := range saved(leaf) {
-		for _, b := range saved(issuer) {
+	for _, a := range allEncodings(leaf) {
+		for _, b := range allEncodings(issuer) {
 			texts = append(texts, a+b)
 		}
 	}
@@ -83,7 +83,7 @@ func TestPEMKeepsEveryBlock(t *testing.T) {
 
 // Each damaged block begins on line 5. "hunter2" stands for a secret, which no message may reveal.
 func TestADamagedBlockIsAnError(t *testing.T) {
-	good := block("x")
+	good := pemBlock("x")
 	for _, damaged := range []string{
 		strings.Replace(good, "eHh4", "hunter2!", 1),
 		strings.Replace(good, "-----BEGIN", "----BEGIN", 1),

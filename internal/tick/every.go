@@ -22,9 +22,9 @@ var (
 
 // timer runs all callbacks that have the same period. They share one goroutine, because each further goroutine would wake another thread.
 type timer struct {
-	file  *os.File      // the timerfd
-	calls []*func()     // the newest first
-	ended chan struct{} // closed when the goroutine has ended
+	file      *os.File      // the timerfd
+	callbacks []*func()     // the newest first
+	ended     chan struct{} // closed when the goroutine has ended
 }
 
 // Every calls f at each multiple of the period, and returns when ctx ends. f must not block, because it runs in sequence with the
@@ -38,14 +38,14 @@ func Every(ctx context.Context, period time.Duration, f func()) error {
 			f()
 		}
 	}
-	t, err := join(period, &call)
+	t, err := subscribe(period, &call)
 	if err != nil {
 		return err
 	}
 	<-ctx.Done()
 	mu.Lock()
-	t.calls = slices.DeleteFunc(t.calls, func(other *func()) bool { return other == &call })
-	last := len(t.calls) == 0
+	t.callbacks = slices.DeleteFunc(t.callbacks, func(other *func()) bool { return other == &call })
+	last := len(t.callbacks) == 0
 	if last {
 		delete(timers, period)
 	}
@@ -58,7 +58,7 @@ func Every(ctx context.Context, period time.Duration, f func()) error {
 }
 
 // subscribe adds a callback to the period's timer, and creates the timer if necessary. The pointer identifies the callback for removal.
-func join(period time.Duration, call *func()) (t *timer, err error) {
+func subscribe(period time.Duration, call *func()) (t *timer, err error) {
 	mu.Lock()
 	defer mu.Unlock()
 	if t = timers[period]; t == nil {
@@ -67,7 +67,7 @@ func join(period time.Duration, call *func()) (t *timer, err error) {
 		}
 		timers[period] = t
 	}
-	t.calls = slices.Insert(t.calls, 0, call)
+	t.callbacks = slices.Insert(t.callbacks, 0, call)
 	return t, nil
 }
 
@@ -97,7 +97,7 @@ func (t *timer) run(expirations rawio.Conn) {
 			return
 		}
 		mu.Lock()
-		for _, call := range t.calls {
+		for _, call := range t.callbacks {
 			(*call)()
 		}
 		mu.Unlock()

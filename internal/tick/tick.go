@@ -5,11 +5,13 @@ package tick
 
 import "time"
 
-var start = time.Now() //nolint:gochecknoglobals // all tasks must count from the same time
+var processStart = time.Now() //nolint:gochecknoglobals // all tasks must count from the same time
 
 // Until returns the time until the next multiple of the period: more than 0, and at most the period. With the fake clock of testing/synctest it
 // is always the period, so that tests do not depend on when their process started.
-func Until(period time.Duration) time.Duration { return period - max(time.Since(start), 0)%period }
+func Until(period time.Duration) time.Duration {
+	return period - max(time.Since(processStart), 0)%period
+}
 
 // After is time.After for the next multiple of the period.
 func After(period time.Duration) <-chan time.Time { return time.After(Until(period)) }

@@ -10,7 +10,7 @@ import (
 func TestUntilEndsAtAMultiple(t *testing.T) {
 	for _, period := range []time.Duration{50 * time.Millisecond, time.Second, time.Hour} {
 		// Until reads the clock between "before" and "after". So a multiple of the period must lie between before+wait and after+wait.
-		before, wait, after := time.Since(start), Until(period), time.Since(start)
+		before, wait, after := time.Since(processStart), Until(period), time.Since(processStart)
 		if multiple := (after + wait).Truncate(period); multiple < before+wait || wait <= 0 || wait > period {
 			t.Errorf("between %s and %s, the next multiple of %s is in %s", before, after, period, wait)
 		}
@@ -26,7 +26,7 @@ func TestAFakeClockWaitsTheWholePeriod(t *testing.T) {
 	})
 }
 
-func TestEveryCallsUntilTheEnd(t *testing.T) {
+func TestEveryStopsWhenCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	calls := 0
@@ -44,7 +44,7 @@ func TestEveryCallsUntilTheEnd(t *testing.T) {
 }
 
 // Two callers with the same period share a timer. It must keep running when one caller stops, and be removed when both have stopped.
-func TestOneCallerEndsAndTheOtherGoesOn(t *testing.T) {
+func TestSharedTimerRunsUntilItsLastCallerStops(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	called, ended := make(chan struct{}), make(chan error)
 	go func() {

@@ -40,7 +40,7 @@ func ParseSize(text string) (int64, error) {
 }
 
 // FormatSize formats a size in the largest unit that gives a whole number.
-func Size(bytes int64) string {
+func FormatSize(bytes int64) string {
 	for _, u := range sizeUnits() {
 		if bytes != 0 && bytes%u.bytes == 0 {
 			return strconv.FormatInt(bytes/u.bytes, 10) + u.suffix
@@ -64,7 +64,7 @@ func ParseDuration(text string) (time.Duration, error) {
 }
 
 // FormatDuration formats a duration in the largest unit that gives a whole number: "24h" instead of "24h0m0s".
-func Duration(d time.Duration) string {
+func FormatDuration(d time.Duration) string {
 	for _, unit := range []struct {
 		length time.Duration
 		name   string

@@ -20,7 +20,7 @@ func TestDurations(t *testing.T) {
 
 func TestSizes(t *testing.T) {
 	for _, text := range []string{"0", "100B", "1025KiB", "32MiB", "2GiB"} {
-		if got, err := ParseSize(text); Size(got) != text || err != nil {
+		if got, err := ParseSize(text); FormatSize(got) != text || err != nil {
 			t.Errorf("%s: %d, %v", text, got, err)
 		}
 	}

@@ -34,16 +34,16 @@ func (e *KubeconfigError) Unwrap() error { return e.Err }
 
 // dynamicClient creates a client with a request timeout of one minute, which suits listing but not watching.
 func dynamicClient(kubeconfig, headgateVersion string) (dynamic.Interface, *rest.Config, error) {
-	cluster, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Version: headgateVersion})
+	restConfig, err := kubewatch.ClientConfig(kubewatch.Config{Kubeconfig: kubeconfig, Version: headgateVersion})
 	if err != nil {
 		return nil, nil, err
 	}
-	cluster.Timeout = time.Minute
-	client, err := dynamic.NewForConfig(cluster)
+	restConfig.Timeout = time.Minute
+	client, err := dynamic.NewForConfig(restConfig)
 	if err != nil {
 		return nil, nil, fmt.Errorf("use %s: %w", kubeconfig, err)
 	}
-	return client, cluster, nil
+	return client, restConfig, nil
 }
 
 // Reader reads the objects of a cluster for a migration.
@@ -66,11 +66,11 @@ type ObjectHandler func(framework.Kind, *unstructured.Unstructured) error
 
 // NewReader asks the cluster which kinds it serves.
 func NewReader(kubeconfig, headgateVersion string, onUnreadable func(framework.Kind, report.Finding)) (*Reader, error) {
-	client, cluster, err := dynamicClient(kubeconfig, headgateVersion)
+	client, restConfig, err := dynamicClient(kubeconfig, headgateVersion)
 	if err != nil {
 		return nil, &KubeconfigError{err}
 	}
-	finder, err := discovery.NewDiscoveryClientForConfig(cluster)
+	discoveryClient, err := discovery.NewDiscoveryClientForConfig(restConfig)
 	if err != nil {
 		return nil, &KubeconfigError{fmt.Errorf("use %s: %w", kubeconfig, err)}
 	}
@@ -78,8 +78,8 @@ func NewReader(kubeconfig, headgateVersion string, onUnreadable func(framework.K
 		client: client, onUnreadable: onUnreadable,
 		versions: map[schema.GroupResource]string{}, failedGroups: map[string]error{}, reported: map[schema.GroupResource]bool{},
 	}
-	lists, err := finder.ServerPreferredResources()
-	if partial, is := errors.AsType[*discovery.ErrGroupDiscoveryFailed](err); is {
+	lists, err := discoveryClient.ServerPreferredResources()
+	if partial, isPartial := errors.AsType[*discovery.ErrGroupDiscoveryFailed](err); isPartial {
 		for version := range partial.Groups {
 			r.failedGroups[version.Group] = apierrors.NewServiceUnavailable("the API " + version.String() + " is unavailable")
 		}

@@ -17,11 +17,11 @@ import (
 //
 // convertAccessControl adds all checks to a rule. A route's settings override those of its virtual host, so each rule gets its own
 // policies.
-func (h *host) restrict(rule *framework.Rule, r *route) {
-	h.filterAddresses(rule, r.field)
-	h.limitRate(rule, r.field)
-	h.verifyTokens(rule, r.field.Get("jwtVerificationPolicy"))
-	h.authorize(rule, h.spec.Get("authorization"), r.field.Get("authPolicy"))
+func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
+	h.convertIPFilters(rule, r.field)
+	h.convertRateLimit(rule, r.field)
+	h.convertJWT(rule, r.field.Get("jwtVerificationPolicy"))
+	h.convertAuthorization(rule, h.spec.Get("authorization"), r.field.Get("authPolicy"))
 }
 
 // noteOverridden marks the virtual host's checks that no route uses, so that they do not count as unconverted. With a tcpproxy they
@@ -42,14 +42,14 @@ func (h *host) noteOverridden() {
 	}
 }
 
-// keep records that a rule depends on a field.
-func (h *host) keep(rule *framework.Rule, field framework.Field) {
+// addSourceField records that a rule depends on a field.
+func (h *host) addSourceField(rule *framework.Rule, field framework.Field) {
 	if rule.From = append(rule.From, field); field.Object() == h.root {
 		h.used[field.Path()] = true
 	}
 }
 
-func (h *host) filterAddresses(rule *framework.Rule, holder framework.Field) {
+func (h *host) convertIPFilters(rule *framework.Rule, holder framework.Field) {
 	if len(holder.Get("ipAllowPolicy").Items())+len(holder.Get("ipDenyPolicy").Items()) == 0 {
 		holder = h.spec
 	}
@@ -61,20 +61,20 @@ func (h *host) filterAddresses(rule *framework.Rule, holder framework.Field) {
 			networks = append(networks, item.Get("cidr").Text())
 		}
 		if networks != nil {
-			h.keep(rule, field)
+			h.addSourceField(rule, field)
 			rule.Policies = append(rule.Policies, h.Policy(field, holder.Object().Name+"-clients", framework.Map{"clients": framework.Map{pair[1]: networks}}))
 		}
 	}
 }
 
-func (h *host) limitRate(rule *framework.Rule, route framework.Field) {
+func (h *host) convertRateLimit(rule *framework.Rule, route framework.Field) {
 	local := route.Get("rateLimitPolicy.local")
-	ofHost := h.spec.Get("rateLimitPolicy")
+	hostPolicy := h.spec.Get("rateLimitPolicy")
 	if !local.Exists() {
-		local = ofHost.Get("local")
-		h.keep(rule, ofHost)
+		local = hostPolicy.Get("local")
+		h.addSourceField(rule, hostPolicy)
 	}
-	for _, global := range []framework.Field{route.Get("rateLimitPolicy.global"), ofHost.Get("global")} {
+	for _, global := range []framework.Field{route.Get("rateLimitPolicy.global"), hostPolicy.Get("global")} {
 		if global.Exists() && !global.Get("disabled").Bool() {
 			global.Differs("headgate asks no rate limit service, so this limit does not apply; write limits in an EdgePolicy")
 		}
@@ -86,7 +86,7 @@ func (h *host) limitRate(rule *framework.Rule, route framework.Field) {
 	}
 }
 
-func (h *host) verifyTokens(rule *framework.Rule, policy framework.Field) {
+func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	required := policy.Get("require").Text()
 	providers := h.spec.Get("jwtProviders").Items()
 	if policy.Get("disabled").Bool() && required == "" {
@@ -104,7 +104,7 @@ func (h *host) verifyTokens(rule *framework.Rule, policy framework.Field) {
 		return
 	}
 	provider := providers[at]
-	h.keep(rule, provider)
+	h.addSourceField(rule, provider)
 	if !provider.Get("forwardJWT").Bool() {
 		framework.SetHeader(rule.RequestHeaders(), "Authorization", "")
 	}
@@ -145,48 +145,48 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 	return jwt
 }
 
-// authorize adds the virtual host's authorization server to a rule, or else the global server, unless authorization is disabled.
-func (h *host) authorize(rule *framework.Rule, ofHost, ofRoute framework.Field) {
+// convertAuthorization adds the virtual host's authorization server to a rule, or else the global server, unless authorization is disabled.
+func (h *host) convertAuthorization(rule *framework.Rule, hostPolicy, routePolicy framework.Field) {
 	server := h.authorization
-	if ofHost.Get("extensionRef.name").Text() != "" {
-		server = ofHost
+	if hostPolicy.Get("extensionRef.name").Text() != "" {
+		server = hostPolicy
 	}
 	disabled := h.authorization.Get("authPolicy.disabled").Bool()
-	if ofHost.Exists() { // an authorization section enables the global server even without an authPolicy
-		disabled = ofHost.Get("authPolicy.disabled").Bool()
+	if hostPolicy.Exists() { // an authorization section enables the global server even without an authPolicy
+		disabled = hostPolicy.Get("authPolicy.disabled").Bool()
 	}
-	if ofRoute.Exists() {
-		disabled = ofRoute.Get("disabled").Bool()
+	if routePolicy.Exists() {
+		disabled = routePolicy.Get("disabled").Bool()
 	}
 	if disabled || !server.Exists() {
-		ofRoute.Use()
+		routePolicy.Use()
 		return
 	}
-	h.keep(rule, ofHost)
-	if context := ofRoute.Get("context"); len(context.Keys()) > 0 {
+	h.addSourceField(rule, hostPolicy)
+	if context := routePolicy.Get("context"); len(context.Keys()) > 0 {
 		context.Close(noContext)
 	}
-	h.askServer(rule, server)
+	h.addExternalAuth(rule, server)
 }
 
-func (c *converter) asksGlobalServer() bool {
+func (c *converter) hasGlobalAuth() bool {
 	return c.authorization.Exists() && !c.authorization.Get("authPolicy.disabled").Bool()
 }
 
-// askGlobalServer adds globalExtAuth to a rule of an Ingress or a Gateway API route, which cannot name its own server.
-func (c *converter) askGlobalServer(rule *framework.Rule) {
-	if c.asksGlobalServer() {
-		c.askServer(rule, c.authorization)
+// addGlobalAuth adds globalExtAuth to a rule of an Ingress or a Gateway API route, which cannot name its own server.
+func (c *converter) addGlobalAuth(rule *framework.Rule) {
+	if c.hasGlobalAuth() {
+		c.addExternalAuth(rule, c.authorization)
 	}
 }
 
 const noContext = "ExternalAuth sends no context, and the server may decide by it; have the server decide by host and path, and remove the field"
 
-func (c *converter) askServer(rule *framework.Rule, server framework.Field) {
+func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field) {
 	rule.From = append(rule.From, server)
 	ref := server.Get("extensionRef")
 	ref.Get("apiVersion").AcceptText()
-	key := keyIn(cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace), cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text()))
+	key := parseKey(cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace), cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text()))
 	extension := c.Find(kindExtension, key.Namespace, key.Name)
 	if extension == nil || extension.Get("spec.services").Items() == nil {
 		server.Close("ExtensionService %s is not in the input, or has no services; add it", key)
@@ -243,7 +243,7 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 	case server.Get("serviceType").Text() != "http": // a gRPC server gets HTTP/2 anyway
 		protocol = map[string]string{"h2": "tls"}[protocol]
 	}
-	c.speak(spec, backend, protocol)
+	c.convertBackendProtocol(spec, backend, protocol)
 	return backend.BackendObjectReference
 }
 

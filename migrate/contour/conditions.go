@@ -112,9 +112,9 @@ func (c conditions) key() string {
 	return fmt.Sprint(c.kind, cmp.Or(c.path, "/"), slices.Compact(values))
 }
 
-// settleConditions resolves the interactions between the routes of a host. Of two routes with equal conditions, the later one wins. A
+// resolveRouteOverlaps resolves the interactions between the routes of a host. Of two routes with equal conditions, the later one wins. A
 // match on a missing header is only possible if another route takes the requests that have the header.
-func (h *host) settleConditions() {
+func (h *host) resolveRouteOverlaps() {
 	routes := h.routes()
 	byKey := map[string]*route{}
 	for _, r := range routes {
@@ -160,7 +160,7 @@ func (h *host) keepBarePaths() {
 			continue
 		}
 		outer := outerRoute(routes, bare)
-		if outer == nil || outer.kind != byPrefix || outer.checks() == r.checks() {
+		if outer == nil || outer.kind != byPrefix || outer.accessKey() == r.accessKey() {
 			continue
 		}
 		exact := *outer
@@ -194,8 +194,8 @@ func outerRoute(routes []*route, path string) (found *route) {
 	return found
 }
 
-// checks returns a string that is equal for routes with the same access control.
-func (r *route) checks() string {
+// accessKey returns a string that is equal for routes with the same access control.
+func (r *route) accessKey() string {
 	text := strconv.FormatBool(r.broken)
 	for _, key := range []string{"ipAllowPolicy", "ipDenyPolicy", "jwtVerificationPolicy", "authPolicy", "directResponsePolicy"} {
 		text += fmt.Sprint(key, r.field.Get(key).Peek())

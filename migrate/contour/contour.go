@@ -11,14 +11,14 @@ const (
 	group  = "projectcontour.io"
 	prefix = group + "/"
 
-	usualClass = "contour"
+	defaultClass = "contour"
 
 	kindProxy, kindDelegation, kindExtension, kindConfiguration = "HTTPProxy", "TLSCertificateDelegation", "ExtensionService", "ContourConfiguration"
 	// kindDeployment has the configuration for the Gateway provisioner.
 	kindDeployment = "ContourDeployment"
 
-	// toHTTPS is the status with which Envoy redirects to HTTPS.
-	toHTTPS = 301
+	// httpsRedirectStatus is the status with which Envoy redirects to HTTPS.
+	httpsRedirectStatus = 301
 )
 
 // Product tells the migration framework how to recognize and convert a Contour installation.
@@ -26,7 +26,7 @@ func Product() framework.Product {
 	return framework.Product{
 		Name: "Contour", Command: "contour",
 		Kinds: []framework.Kind{
-			{Group: group, Kind: kindProxy, Resource: "httpproxies", Routes: true, Tunes: tunes()},
+			{Group: group, Kind: kindProxy, Resource: "httpproxies", Routes: true, Tunes: tuningFields()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
 			{Group: group, Kind: kindExtension, Resource: "extensionservices", Tunes: []string{
 				"spec.loadBalancerPolicy", "spec.timeoutPolicy", "spec.circuitBreakerPolicy",
@@ -34,16 +34,16 @@ func Product() framework.Product {
 			{Group: group, Kind: kindConfiguration, Resource: "contourconfigurations", Tunes: []string{"spec"}},
 			{Group: group, Kind: kindDeployment, Resource: "contourdeployments", Tunes: []string{"spec"}},
 		},
-		Controllers: []string{prefix}, Classes: []string{usualClass},
+		Controllers: []string{prefix}, Classes: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
 		GuardingValues: []string{"configInline", "existingConfigMap"},
 		Annotations:    []string{prefix}, Tunes: []string{prefix + "max-*", prefix + "num-retries", prefix + "per-try-timeout"},
-		Convert: convert, Table: table(),
+		Convert: convert, Table: conversionTable(),
 	}
 }
 
-// tunes lists the fields of an HTTPProxy that cannot restrict access. If they are not converted, the route is still served.
-func tunes() []string {
+// tuningFields lists the fields of an HTTPProxy that cannot restrict access. If they are not converted, the route is still served.
+func tuningFields() []string {
 	return []string{
 		"spec.virtualhost.corsPolicy", "spec.virtualhost.rateLimitPolicy", "spec.tcpproxy.loadBalancerPolicy", "spec.tcpproxy.healthCheckPolicy",
 		"spec.tcpproxy.services.healthPort", "spec.routes.timeoutPolicy", "spec.routes.retryPolicy", "spec.routes.healthCheckPolicy",
@@ -70,11 +70,11 @@ func convert(conversion *framework.Conversion) {
 	}
 	for _, r := range c.Routes() { // so far, these are the Gateway API routes that were copied from the input
 		for _, rule := range r.Rules {
-			if r.HTTP() {
-				c.askGlobalServer(rule)
+			if r.IsHTTP() {
+				c.addGlobalAuth(rule)
 			}
 		}
-		if r.Kind == "GRPCRoute" && c.asksGlobalServer() {
+		if r.Kind == "GRPCRoute" && c.hasGlobalAuth() {
 			r.Source.Get("spec.rules").Close("globalExtAuth applies to it, and a GRPCRoute has no ExternalAuth filter; write an HTTPRoute")
 		}
 	}
@@ -83,18 +83,18 @@ func convert(conversion *framework.Conversion) {
 		c.convertIngress(ingress)
 	}
 	c.readServices()
-	c.delegate(hosts)
+	c.delegatePaths(hosts)
 	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
-	if c.asksGlobalServer() {
+	if c.hasGlobalAuth() {
 		for _, in := range c.OwnInstallations() {
 			// Record that all routes need this check, because ExternalAuth cannot be set on a whole Gateway.
-			in.Guard(&framework.Check{From: c.authorization})
+			in.AddCheck(&framework.Check{From: c.authorization})
 		}
 	}
 }
 
-// table returns the rows of the manual's table of conversions.
-func table() []framework.Row {
+// conversionTable returns the rows of the manual's table of conversions.
+func conversionTable() []framework.Row {
 	return []framework.Row{
 		{
 			From: "HTTPProxy, `includes`",

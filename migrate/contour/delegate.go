@@ -16,10 +16,10 @@ var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 // maxDelegated is how many hosts one policy may have.
 const maxDelegated = 256
 
-// delegate preserves Contour's isolation of teams: a namespace may only define routes below the prefixes at which a root HTTPProxy
+// delegatePaths preserves Contour's isolation of teams: a namespace may only define routes below the prefixes at which a root HTTPProxy
 // includes it. It adds EdgePolicies with a `delegate` block to the Gateways. Hosts without includes from other namespaces get an entry
 // too, because the shared HTTP listener would otherwise let any team attach routes to them.
-func (c *converter) delegate(hosts []*host) {
+func (c *converter) delegatePaths(hosts []*host) {
 	entries := map[string][]framework.Map{}
 	add := func(h *host) {
 		// Skip invalid and duplicate hostnames, because an invalid policy would make the whole Gateway fail closed. The routes of duplicate
@@ -42,9 +42,9 @@ func (c *converter) delegate(hosts []*host) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		g := c.Gateway(name)
-		for some := range slices.Chunk(entries[name], maxDelegated) {
+		for chunk := range slices.Chunk(entries[name], maxDelegated) {
 			// The policy is linked to no source field, so that an error in one HTTPProxy cannot make the whole Gateway fail closed.
-			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": some}))
+			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": chunk}))
 		}
 		if g.Namespace != c.OwnNamespace() {
 			c.Step("Give Gateway " + g.Namespace + "/" + g.Name + " an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. " +
@@ -73,7 +73,7 @@ func (h *host) delegatedPaths() map[string][]string {
 			}
 		}
 		if path == "" {
-			path, namespaces = "/", append(namespaces, h.neighbours()...)
+			path, namespaces = "/", append(namespaces, h.namespacesSharingHost()...)
 		}
 		slices.Sort(namespaces)
 		paths[path] = slices.Compact(namespaces)
@@ -81,9 +81,9 @@ func (h *host) delegatedPaths() map[string][]string {
 	return paths
 }
 
-// neighbours returns the namespaces that have other routes for this hostname: from Ingresses, from other root HTTPProxies, or from
+// namespacesSharingHost returns the namespaces that have other routes for this hostname: from Ingresses, from other root HTTPProxies, or from
 // wildcards.
-func (h *host) neighbours() (namespaces []string) {
+func (h *host) namespacesSharingHost() (namespaces []string) {
 	for _, r := range h.Routes() {
 		covers := func(name string) bool {
 			return name == h.name && (r.Source.Kind != kindProxy || r.Source.Get("spec.virtualhost").Exists()) || strings.HasPrefix(name, "*") && name != h.name && strings.HasSuffix(h.name, name[1:])

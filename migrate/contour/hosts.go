@@ -61,10 +61,10 @@ func (c *converter) convertProxies() (hosts []*host) {
 		}
 	}
 	for _, h := range hosts {
-		twin := slices.IndexFunc(hosts, func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway })
+		duplicate := slices.IndexFunc(hosts, func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway })
 		switch fqdn := h.spec.Get("fqdn"); {
-		case twin >= 0:
-			fqdn.Close("%s has the same host name, so Contour serves neither; remove one of them", hosts[twin].root)
+		case duplicate >= 0:
+			fqdn.Close("%s has the same host name, so Contour serves neither; remove one of them", hosts[duplicate].root)
 		case c.rootNamespaces != nil && !slices.Contains(c.rootNamespaces, h.root.Namespace):
 			fqdn.Close("the namespace is not among Contour's root namespaces, so Contour does not serve the host")
 		}
@@ -97,17 +97,17 @@ func classOf(o *framework.Object) string {
 // gatewayOf returns the Gateway for an object. Each ingress class gets its own, because one Contour installation may be private.
 func (c *converter) gatewayOf(o *framework.Object) string {
 	class, label := classOf(o), ""
-	if class != usualClass {
-		label = strings.TrimPrefix(class, usualClass+"-")
+	if class != defaultClass {
+		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
 	return c.SeparateGateway(o, class, label)
 }
 
 func (h *host) convert() {
 	// Routes can override these fields, so only the rules that really use them depend on them.
-	ofRules := []string{"authorization", "jwtProviders", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"}
+	overridable := []string{"authorization", "jwtProviders", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"}
 	for _, key := range h.spec.Keys() {
-		if !slices.Contains(ofRules, key) {
+		if !slices.Contains(overridable, key) {
 			h.from = append(h.from, h.spec.Key(key))
 		}
 	}
@@ -121,7 +121,7 @@ func (h *host) convert() {
 	}
 	secure := h.secureListener()
 	h.include(&member{proxy: h.root}, nil)
-	h.settleConditions()
+	h.resolveRouteOverlaps()
 	h.keepBarePaths()
 	if h.root.Get("spec.tcpproxy").Exists() {
 		h.convertTCP(secure)
@@ -134,8 +134,8 @@ func (h *host) convert() {
 
 // include adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier one,
 // as in Contour.
-func (h *host) include(m *member, above []*framework.Object) {
-	h.included[m.proxy], above = true, append(slices.Clip(above), m.proxy)
+func (h *host) include(m *member, ancestors []*framework.Object) {
+	h.included[m.proxy], ancestors = true, append(slices.Clip(ancestors), m.proxy)
 	classOf(m.proxy) // only marks the class as read; the root's class applies
 	var seen []string
 	for _, include := range m.proxy.Get("spec.includes").Items() {
@@ -152,15 +152,15 @@ func (h *host) include(m *member, above []*framework.Object) {
 			include.Close("an include may have no exact or regex condition, so Contour ignores it")
 		case child == nil:
 			include.Close("HTTPProxy %s/%s is not in the input; add it, or remove the include", namespace, name)
-		case slices.Contains(above, child):
+		case slices.Contains(ancestors, child):
 			include.Close("%s includes itself this way; remove the include", child)
 		case child.Get("spec.virtualhost").Exists():
 			include.Close("%s has a virtualhost, and Contour includes no root; remove the include", child)
-		case len(h.members)+len(above) > maxMembers:
+		case len(h.members)+len(ancestors) > maxMembers:
 			include.Close("the host has more than %d includes; split it", maxMembers)
 		default:
 			seen = append(seen, key)
-			h.include(&member{proxy: child, conditions: all, via: append(slices.Clip(m.via), include)}, above)
+			h.include(&member{proxy: child, conditions: all, via: append(slices.Clip(m.via), include)}, ancestors)
 			continue
 		}
 		m.routes = append(m.routes, &route{field: include, conditions: all, namespace: m.proxy.Namespace, broken: true})
@@ -192,9 +192,9 @@ func (h *host) addRoutes(m *member, secure *framework.Listener) {
 			continue
 		}
 		if insecure := r.field.Get("permitInsecure").Bool(); secure != nil && (!insecure || h.alwaysSecure) {
-			redirected = append(redirected, h.rule(m, r))
+			redirected = append(redirected, h.convertRoute(m, r))
 		} else {
-			direct = append(direct, h.rule(m, r))
+			direct = append(direct, h.convertRoute(m, r))
 		}
 	}
 	name := ""
@@ -207,13 +207,13 @@ func (h *host) addRoutes(m *member, secure *framework.Listener) {
 	case redirected == nil:
 	case len(on) == 1: // the tcpproxy takes all TLS traffic, so these rules only redirect
 		for _, rule := range redirected {
-			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(toHTTPS))
+			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(httpsRedirectStatus))
 			rule.BackendRefs = nil
 			rule.Policies = nil
 		}
 		direct = append(direct, redirected...)
 	default:
-		h.RedirectToHTTPS(add(redirected), toHTTPS)
+		h.RedirectToHTTPS(add(redirected), httpsRedirectStatus)
 		name = m.proxy.Name + "-insecure"
 	}
 	if direct != nil {

@@ -15,15 +15,15 @@ import (
 func (c *converter) convertIngress(ingress *framework.Object) {
 	annotation := func(name string) framework.Field { return ingress.Annotation(prefix + name) }
 	annotation("websocket-routes").AcceptText() // needs no conversion, because headgate always allows WebSockets
-	limitVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
+	warnAboutTLSVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
 	gateway := c.gatewayOf(ingress)
-	certificates := annotation("tls-cert-namespace")
-	certificates.AcceptText()
+	certNamespace := annotation("tls-cert-namespace")
+	certNamespace.AcceptText()
 	ingresses.Convert(c.Conversion, ingress, func(r *framework.Route) {
 		for i := range r.On {
 			l := &r.On[i]
-			if l.Gateway = gateway; l.Secret.Name != "" && certificates.Text() != "" {
-				l.Secret = c.delegated(certificates, keyIn(certificates.Text(), l.Secret.Name))
+			if l.Gateway = gateway; l.Secret.Name != "" && certNamespace.Text() != "" {
+				l.Secret = c.requireDelegation(certNamespace, parseKey(certNamespace.Text(), l.Secret.Name))
 			}
 		}
 		for _, rule := range r.Rules {
@@ -31,7 +31,7 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 		}
 		switch allowHTTP := ingress.Annotation("kubernetes.io/ingress.allow-http"); {
 		case ingress.Annotation("ingress.kubernetes.io/force-ssl-redirect").Text() == "true":
-			c.RedirectToHTTPS(r, toHTTPS)
+			c.RedirectToHTTPS(r, httpsRedirectStatus)
 		case allowHTTP.Text() != "false": // HTTP stays allowed
 		case len(r.On) == 1: // HTTP is forbidden, but there is no HTTPS listener
 			allowHTTP.Close("a host of the Ingress has no TLS either, so Contour does not serve it")
@@ -49,12 +49,12 @@ func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object)
 	if kind != "Prefix" && kind != "Exact" && strings.ContainsAny(path, "^+*[]%") {
 		rule.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(path)}
 	}
-	limitTime(rule, ingress.Annotation(prefix+"response-timeout"))
+	setRequestTimeout(rule, ingress.Annotation(prefix+"response-timeout"))
 	if on := ingress.Annotation(prefix + "retry-on"); on.Text() != "" {
-		retry(rule, ingress.Annotation(prefix+"num-retries"), ingress.Annotation(prefix+"per-try-timeout"), retriedCodes(on, list(on.Text()), nil))
+		setRetries(rule, ingress.Annotation(prefix+"num-retries"), ingress.Annotation(prefix+"per-try-timeout"), retriedCodes(on, splitList(on.Text()), nil))
 	}
 	if c.headersOfIngresses {
 		editHeaders(rule, c.requestHeaders, c.responseHeaders, variablesOf(ingress.Namespace, rule.BackendRefs))
 	}
-	c.askGlobalServer(rule)
+	c.addGlobalAuth(rule)
 }

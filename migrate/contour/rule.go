@@ -14,13 +14,13 @@ import (
 	"headgate/migrate/framework"
 )
 
-// rule converts one route of an HTTPProxy (m) into a Gateway API rule. Reading a framework.Field marks it as converted. Field.Note and
+// convertRoute converts one route of an HTTPProxy (m) into a Gateway API rule. Reading a framework.Field marks it as converted. Field.Note and
 // Field.Differs add a line to the migration report, for harmless and for changed behaviour.
-func (h *host) rule(m *member, r *route) *framework.Rule {
+func (h *host) convertRoute(m *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
 	if !r.broken {
-		h.fill(rule, r)
+		h.convertRouteSettings(rule, r)
 	}
 	// In Contour, the prefix /app also matches /apple. StringPrefix preserves that, except for the prefix that is delegated to another
 	// namespace.
@@ -34,24 +34,24 @@ func (h *host) rule(m *member, r *route) *framework.Rule {
 	return rule
 }
 
-func (h *host) fill(rule *framework.Rule, r *route) {
+func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 	field := r.field
 	field.Get("enableWebsockets").AcceptBool() // headgate always allows WebSockets
 	h.convertCORS(rule)
-	h.restrict(rule, r)
+	h.convertAccessControl(rule, r)
 	switch redirect, direct := field.Get("requestRedirectPolicy"), field.Get("directResponsePolicy"); {
 	case redirect.Exists():
 		rule.Filters = append(rule.Filters, r.redirect(redirect))
 	case direct.Exists():
-		answer := framework.Map{"status": direct.Get("statusCode").Int()}
+		response := framework.Map{"status": direct.Get("statusCode").Int()}
 		if body := direct.Get("body").Text(); body != "" {
-			answer["body"] = body
+			response["body"] = body
 		}
-		rule.Policies = append(rule.Policies, h.Policy(direct, field.Object().Name+"-answer", framework.Map{"respond": answer}))
+		rule.Policies = append(rule.Policies, h.Policy(direct, field.Object().Name+"-answer", framework.Map{"respond": response}))
 	default:
 		h.addBackends(rule, r)
 		r.rewrite(rule)
-		h.tune(rule, field)
+		h.applyProxySettings(rule, field)
 	}
 	variables := variablesOf(r.namespace, rule.BackendRefs)
 	editHeaders(rule, h.requestHeaders, h.responseHeaders, variables)
@@ -105,15 +105,15 @@ func (r *route) redirect(field framework.Field) gatewayv1.HTTPRouteFilter {
 	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to}
 }
 
-func (h *host) tune(rule *framework.Rule, field framework.Field) {
+func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 	h.noteAffinityCookie(field)
-	limitTime(rule, field.Get("timeoutPolicy.response"))
+	setRequestTimeout(rule, field.Get("timeoutPolicy.response"))
 	idle := field.Get("timeoutPolicy.idle")
-	if d, set := timeout(idle); set {
-		rule.Policies = append(rule.Policies, h.Policy(idle, field.Object().Name+"-idle", framework.Map{"proxy": framework.Map{"idleTimeout": longest(d)}}))
+	if d, set := parseTimeout(idle); set {
+		rule.Policies = append(rule.Policies, h.Policy(idle, field.Object().Name+"-idle", framework.Map{"proxy": framework.Map{"idleTimeout": finiteTimeout(d)}}))
 	}
-	if kept := field.Get("timeoutPolicy.idleConnection"); kept.Exists() {
-		kept.Note("upstreamKeepAlive.timeout sets that for all backends")
+	if idleConnection := field.Get("timeoutPolicy.idleConnection"); idleConnection.Exists() {
+		idleConnection.Note("upstreamKeepAlive.timeout sets that for all backends")
 	}
 	if policy := field.Get("retryPolicy"); policy.Exists() {
 		on := policy.Get("retryOn")
@@ -125,22 +125,22 @@ func (h *host) tune(rule *framework.Rule, field framework.Field) {
 		for _, status := range policy.Get("retriableStatusCodes").Items() {
 			statuses = append(statuses, status.Int())
 		}
-		retry(rule, policy.Get("count"), policy.Get("perTryTimeout"), retriedCodes(on, conditions, statuses))
+		setRetries(rule, policy.Get("count"), policy.Get("perTryTimeout"), retriedCodes(on, conditions, statuses))
 	}
 }
 
 // noteAffinityCookie accepts a cookie rewrite for Contour's session cookie if headgate's session cookie already has the same attributes.
 func (h *host) noteAffinityCookie(route framework.Field) {
-	usual := framework.Map{"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists()}
+	defaults := framework.Map{"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists()}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
-		if !slices.ContainsFunc(policy.Keys(), func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), usual[key]) }) {
+		if !slices.ContainsFunc(policy.Keys(), func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), defaults[key]) }) {
 			policy.Note("the session cookie of headgate has these attributes")
 		}
 	}
 }
 
-// timeout parses a Contour timeout. "infinity" gives (0, true). An empty value and "0s" count as not set.
-func timeout(field framework.Field) (d time.Duration, set bool) {
+// parseTimeout parses a Contour timeout. "infinity" gives (0, true). An empty value and "0s" count as not set.
+func parseTimeout(field framework.Field) (d time.Duration, set bool) {
 	if text := field.Text(); text == "" || text == "infinity" || text == "infinite" {
 		return 0, text != ""
 	}
@@ -148,11 +148,11 @@ func timeout(field framework.Field) (d time.Duration, set bool) {
 	return d, d > 0
 }
 
-// longest formats a timeout for a setting that cannot be turned off. Zero (infinity) becomes 24 hours.
-func longest(d time.Duration) string { return units.Duration(cmp.Or(d, 24*time.Hour)) }
+// finiteTimeout formats a timeout for a setting that cannot be turned off. Zero (infinity) becomes 24 hours.
+func finiteTimeout(d time.Duration) string { return units.FormatDuration(cmp.Or(d, 24*time.Hour)) }
 
-func limitTime(rule *framework.Rule, field framework.Field) {
-	if d, set := timeout(field); set {
+func setRequestTimeout(rule *framework.Rule, field framework.Field) {
+	if d, set := parseTimeout(field); set {
 		rule.Timeouts = &gatewayv1.HTTPRouteTimeouts{Request: framework.Duration(d)}
 	}
 }
@@ -177,10 +177,10 @@ func retriedCodes(field framework.Field, conditions []string, retriable []int) (
 	return slices.Compact(codes)
 }
 
-// retry sets the retries of a rule. Call it after setRequestTimeout, because the timeout per try must not exceed the request timeout.
-func retry(rule *framework.Rule, count, perTry framework.Field, codes []int) {
+// setRetries sets the retries of a rule. Call it after setRequestTimeout, because the timeout per try must not exceed the request timeout.
+func setRetries(rule *framework.Rule, count, perTry framework.Field, codes []int) {
 	attempts := cmp.Or(count.Int(), 1)
-	if d, set := timeout(perTry); set && d > 0 {
+	if d, set := parseTimeout(perTry); set && d > 0 {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		if whole := rule.Timeouts.Request; whole != nil {
 			limit, _ := time.ParseDuration(string(*whole)) // framework.Duration wrote it

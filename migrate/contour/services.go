@@ -23,7 +23,7 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 	}
 	for _, service := range services {
 		backend := h.backend(service)
-		h.speak(service, backend, service.Get("protocol").Text())
+		h.convertBackendProtocol(service, backend, service.Get("protocol").Text())
 		if service.Get("mirror").Bool() {
 			mirror := &gatewayv1.HTTPRequestMirrorFilter{BackendRef: backend.BackendObjectReference}
 			if percent := service.Get("weight").Int(); percent > 0 {
@@ -33,13 +33,13 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 			continue
 		}
 		// Collect the backend's own header filters in a temporary rule.
-		var own framework.Rule
-		own.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
-		editHeaders(&own, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"), variablesOf(r.namespace, own.BackendRefs))
-		backend.Filters, backend.Weight = own.Filters, weightOf(service, services)
+		var scratch framework.Rule
+		scratch.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
+		editHeaders(&scratch, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"), variablesOf(r.namespace, scratch.BackendRefs))
+		backend.Filters, backend.Weight = scratch.Filters, weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
-	h.balance(rule, r.field, "http")
+	h.convertLoadBalancing(rule, r.field, "http")
 }
 
 // backend converts one entry of a `services` list into a backend reference.
@@ -61,8 +61,8 @@ func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 	return fmt.Sprintf("%s/%s:%d", namespace, backend.Name, *backend.Port)
 }
 
-// speak sets the protocol and the TLS verification of a backend. holder is the object with the fields `protocol` and `validation`.
-func (c *converter) speak(holder framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
+// convertBackendProtocol sets the protocol and the TLS verification of a backend. holder is the object with the fields `protocol` and `validation`.
+func (c *converter) convertBackendProtocol(holder framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
 	namespace := holder.Object().Namespace
 	name := string(backend.Name)
 	port := int(*backend.Port)
@@ -80,7 +80,7 @@ func (c *converter) speak(holder framework.Field, backend gatewayv1.HTTPBackendR
 		if first := validation.Get("subjectName").Text(); first != "" && !slices.Contains(names, first) {
 			names = slices.Insert(names, 0, first)
 		}
-		c.VerifyBackend(validation, keyIn(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
+		c.VerifyBackend(validation, parseKey(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
 		protocol = map[string]string{"h2": "h2c"}[protocol] // the BackendTLSPolicy adds TLS, so only HTTP/2 remains to be set
 	}
 	c.ownProtocol[portKey(namespace, backend)] = true
@@ -113,10 +113,10 @@ func (c *converter) annotatedProtocol(namespace, name string, port int) (protoco
 			names = append(names, p.Get("name").Text())
 		}
 	}
-	for _, one := range []string{"h2", "h2c", "tls"} {
-		field := service.Annotation(prefix + "upstream-protocol." + one)
-		if slices.ContainsFunc(list(field.Text()), func(listed string) bool { return slices.Contains(names, listed) }) {
-			protocol = one
+	for _, candidate := range []string{"h2", "h2c", "tls"} {
+		field := service.Annotation(prefix + "upstream-protocol." + candidate)
+		if slices.ContainsFunc(splitList(field.Text()), func(listed string) bool { return slices.Contains(names, listed) }) {
+			protocol = candidate
 			annotation = field
 		}
 	}
@@ -150,8 +150,8 @@ func (c *converter) readServices() {
 	}
 }
 
-// balance converts the load balancing and the health check of a route or a tcpproxy into Service annotations. check is "http" or "tcp".
-func (c *converter) balance(rule *framework.Rule, holder framework.Field, check string) {
+// convertLoadBalancing converts the load balancing and the health check of a route or a tcpproxy into Service annotations. check is "http" or "tcp".
+func (c *converter) convertLoadBalancing(rule *framework.Rule, holder framework.Field, check string) {
 	annotate := func(field framework.Field, name, value string) {
 		for _, backend := range rule.BackendRefs {
 			c.AnnotateService(field, holder.Object().Namespace, string(backend.Name), "headgate.io/"+name, value)
@@ -177,7 +177,7 @@ func (c *converter) balance(rule *framework.Rule, holder framework.Field, check 
 		if name := health.Get("host").Text(); name != "" {
 			annotate(health, "health-check-host", name)
 		}
-		if slices.ContainsFunc(holder.Get("services").Items(), c.speaksTLS) {
+		if slices.ContainsFunc(holder.Get("services").Items(), c.usesTLS) {
 			check = "https"
 		}
 	}
@@ -192,7 +192,7 @@ func (c *converter) balance(rule *framework.Rule, holder framework.Field, check 
 	}
 }
 
-func (c *converter) speaksTLS(service framework.Field) bool {
+func (c *converter) usesTLS(service framework.Field) bool {
 	annotated, _ := c.annotatedProtocol(service.Object().Namespace, service.Get("name").Text(), service.Get("port").Int())
 	protocol := cmp.Or(service.Get("protocol").Text(), annotated)
 	return protocol == "tls" || protocol == "h2"

@@ -64,7 +64,7 @@ func (c *converter) readSettings() {
 		c.readConfiguration(spec, func(_, inResource string) framework.Field { return spec.Get(inResource) })
 		c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
 		if proxyProtocol := spec.Get("envoy.listener.useProxyProtocol"); proxyProtocol.Bool() {
-			c.behindProxy(proxyProtocol, "listeners.proxyProtocol")
+			c.warnBehindLoadBalancer(proxyProtocol, "listeners.proxyProtocol")
 		}
 	}
 	for _, workload := range c.Workloads() {
@@ -76,7 +76,7 @@ func (c *converter) readSettings() {
 			if slices.Contains(args.Texts(), "serve") {
 				c.addInstallation(container, framework.Flags(args))
 			}
-			if c.readFlags(args); len(files)+len(specs) == 0 && !c.Runs() && slices.ContainsFunc(args.Texts(), namesConfiguration) {
+			if c.readFlags(args); len(files)+len(specs) == 0 && !c.Runs() && slices.ContainsFunc(args.Texts(), isConfigFlag) {
 				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
 			}
 		}
@@ -89,7 +89,7 @@ var harmlessFlag = regexp.MustCompile(`^(xds-|contour-|envoy-|leader-election-|k
 
 func (c *converter) addInstallation(from framework.Field, flags framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
-		Classes:    list(cmp.Or(flags.Take("ingress-class-name").Value, usualClass)),
+		Classes:    splitList(cmp.Or(flags.Take("ingress-class-name").Value, defaultClass)),
 		Namespaces: flags.Take("watch-namespaces").Namespaces(),
 	}})
 	c.ListUnknown(from, flags, harmlessFlag)
@@ -104,7 +104,7 @@ func (c *converter) addRelease(values framework.Field) {
 	c.addInstallation(values, flags)
 }
 
-func namesConfiguration(arg string) bool {
+func isConfigFlag(arg string) bool {
 	name, _, _ := strings.Cut(arg, "=")
 	return name == "-c" || name == "--config-path" || name == "--contour-config-name"
 }
@@ -117,31 +117,31 @@ func (c *converter) readFlags(field framework.Field) {
 			if !joined && i+1 < len(args) {
 				value = args[i+1]
 			}
-			c.rootNamespaces = append(c.rootNamespaces, list(value)...)
+			c.rootNamespaces = append(c.rootNamespaces, splitList(value)...)
 		case "--use-proxy-protocol":
-			c.behindProxy(field, "listeners.proxyProtocol")
+			c.warnBehindLoadBalancer(field, "listeners.proxyProtocol")
 		}
 	}
 }
 
-func (c *converter) behindProxy(field framework.Field, key string) {
+func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
 	field.Differs("Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
 }
 
 // readConfiguration converts one configuration. contour.yaml and the custom resource spell most keys differently, so get takes both
 // spellings and returns the right field.
-func (c *converter) readConfiguration(whole framework.Field, get func(inFile, inResource string) framework.Field) {
+func (c *converter) readConfiguration(config framework.Field, get func(inFile, inResource string) framework.Field) {
 	c.alwaysSecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.alwaysSecure
-	if auth := whole.Get("globalExtAuth"); len(auth.Keys()) > 0 {
+	if auth := config.Get("globalExtAuth"); len(auth.Keys()) > 0 {
 		if first := c.authorization; !first.Exists() {
 			c.authorization = auth
 		} else if auth.Use(); !reflect.DeepEqual(first.Peek(), auth.Peek()) {
 			c.CloseAll(auth, "%s has another server, and nothing says which routes each one checks; give the files of one installation at a time", first.Object())
 		}
 	}
-	if whole.Get("policy").Exists() {
+	if config.Get("policy").Exists() {
 		c.requestHeaders, c.responseHeaders = get("policy.request-headers", "policy.requestHeaders"), get("policy.response-headers", "policy.responseHeaders")
-		c.headersOfIngresses = whole.Get("policy.applyToIngress").Bool()
+		c.headersOfIngresses = config.Get("policy.applyToIngress").Bool()
 	}
 	if version := get("tls.minimum-protocol-version", "envoy.listener.tls.minimumProtocolVersion"); version.Text() == "1.3" {
 		c.Set(version, "tls.protocols", "TLSv1.3")
@@ -150,7 +150,7 @@ func (c *converter) readConfiguration(whole framework.Field, get func(inFile, in
 		c.Set(secret, "defaultCertificate", secret.Get("namespace").Text()+"/"+secret.Get("name").Text())
 	}
 	if hops := get("network.num-trusted-hops", "envoy.network.numTrustedHops"); hops.Int() > 0 {
-		c.behindProxy(hops, "useForwardedHeaders")
+		c.warnBehindLoadBalancer(hops, "useForwardedHeaders")
 	}
 	// Each row has the key in contour.yaml, in the custom resource, and in headgate.yaml.
 	for _, t := range [][3]string{
@@ -159,20 +159,20 @@ func (c *converter) readConfiguration(whole framework.Field, get func(inFile, in
 		{"connection-idle-timeout", "connectionIdleTimeout", "http.keepAliveTimeout"},
 	} {
 		field := get("timeouts."+t[0], "envoy.timeouts."+t[1])
-		if d, set := timeout(field); set {
-			c.Set(field, t[2], longest(d))
+		if d, set := parseTimeout(field); set {
+			c.Set(field, t[2], finiteTimeout(d))
 		}
 	}
-	ownProcess := []string{
+	controllerOnlyKeys := []string{
 		"incluster", "kubeconfig", "kubernetesClientQPS", "kubernetesClientBurst", "server", "xdsServer", "gateway", "leaderelection", "debug", "health", "metrics",
 		"envoy-service-name", "envoy-service-namespace", "ingress-status-address", "ingress", "enableExternalNameService", "featureFlags",
 	}
-	for _, key := range whole.Keys() {
-		if slices.Contains(ownProcess, key) || strings.HasPrefix(key, "accesslog-") || key == "json-fields" {
-			whole.Key(key).Note("it changes no answer")
+	for _, key := range config.Keys() {
+		if slices.Contains(controllerOnlyKeys, key) || strings.HasPrefix(key, "accesslog-") || key == "json-fields" {
+			config.Key(key).Note("it changes no answer")
 		}
 	}
 }
 
-// list splits a comma-separated list.
-func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+// splitList splits a comma-separated list.
+func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }

@@ -15,7 +15,7 @@ import (
 // report. Field.Close makes the affected routes fail closed, and so does an access setting that is never read.
 //
 // parseKey parses "namespace/name", or a plain name in the given namespace.
-func keyIn(namespace, text string) snapshot.Key {
+func parseKey(namespace, text string) snapshot.Key {
 	if other, name, qualified := strings.Cut(text, "/"); qualified {
 		return snapshot.Key{Namespace: other, Name: name}
 	}
@@ -24,12 +24,12 @@ func keyIn(namespace, text string) snapshot.Key {
 
 // secret returns the key of the Secret that a field names, or the zero key if the field's object may not use that Secret.
 func (c *converter) secret(field framework.Field) snapshot.Key {
-	return c.delegated(field, keyIn(field.Object().Namespace, field.Text()))
+	return c.requireDelegation(field, parseKey(field.Object().Namespace, field.Text()))
 }
 
-// delegated returns the Secret's key if it is in the same namespace or a TLSCertificateDelegation allows its use. Otherwise it returns
+// requireDelegation returns the Secret's key if it is in the same namespace or a TLSCertificateDelegation allows its use. Otherwise it returns
 // the zero key, so that no ReferenceGrant is generated for it.
-func (c *converter) delegated(field framework.Field, secret snapshot.Key) snapshot.Key {
+func (c *converter) requireDelegation(field framework.Field, secret snapshot.Key) snapshot.Key {
 	user := field.Object().Namespace
 	if secret.Namespace == user {
 		return secret
@@ -64,7 +64,7 @@ func (h *host) secureListener() *framework.Listener {
 	if name := tls.Get("secretName"); name.Text() != "" && !l.Passthrough {
 		l.Secret = h.secret(name)
 	}
-	limitVersions(tls.Get("minimumProtocolVersion"), tls.Get("maximumProtocolVersion"))
+	warnAboutTLSVersions(tls.Get("minimumProtocolVersion"), tls.Get("maximumProtocolVersion"))
 	if fallback := tls.Get("enableFallbackCertificate"); fallback.Bool() {
 		fallback.Differs("a client that sends no server name does not reach a listener with a host name")
 	}
@@ -75,7 +75,7 @@ func (h *host) secureListener() *framework.Listener {
 	return &l
 }
 
-func limitVersions(lowest, highest framework.Field) {
+func warnAboutTLSVersions(lowest, highest framework.Field) {
 	const message = "all hosts offer the same versions of TLS; set them with tls.protocols"
 	if lowest.Text() == "1.3" {
 		lowest.Differs(message)
@@ -136,12 +136,12 @@ func (h *host) convertTCP(secure *framework.Listener) {
 		if protocol := service.Get("protocol"); protocol.Text() == "tls" && !service.Get("validation").Exists() {
 			protocol.Close("headgate speaks TLS to the backend of a TLSRoute only if it can verify it; add validation")
 		} else if protocol.Text() == "tls" {
-			h.speak(service, backend, "tls")
+			h.convertBackendProtocol(service, backend, "tls")
 		}
 		backend.Weight = weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
-	h.balance(rule, field, "tcp")
+	h.convertLoadBalancing(rule, field, "tcp")
 	rule.From, out.Rules = []framework.Field{field}, []*framework.Rule{rule}
 	h.AddRoute(out)
 }

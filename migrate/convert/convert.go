@@ -65,7 +65,7 @@ type Report struct {
 
 // Ready reports whether the migration needs no manual review.
 func (r *Report) Ready() bool {
-	return report.Decisions(r.Findings) == 0 && r.Summary.Alike == r.Summary.Total()
+	return report.CountActionable(r.Findings) == 0 && r.Summary.Alike == r.Summary.Total()
 }
 
 // Page converts the report for display.
@@ -90,53 +90,53 @@ func (r *Report) Page() *report.Page {
 type migration struct {
 	Options
 	*framework.Result
-	in      *framework.Input
-	file    settings.File
-	changed []framework.Map // the input's Services with the planned changes applied
-	report  Report
+	in              *framework.Input
+	configFile      settings.File
+	patchedServices []framework.Map // the input's Services with the planned changes applied
+	report          Report
 }
 
 // Run performs a migration. It fails if the input contains none of the products, or if the options are invalid.
 func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	o.GatewayClass = cmp.Or(o.GatewayClass, "headgate")
 	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
-	m := &migration{Options: o, in: in, file: settings.New()}
-	m.file.Derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
+	m := &migration{Options: o, in: in, configFile: settings.New()}
+	m.configFile.Derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
 	whyStatus := "only the new objects have the class of headgate, so no status of the old gateway is overwritten"
 	if o.InPlace != nil {
 		whyStatus = "headgate writes no status for a class or a Gateway as long as it has shadow: true"
 	}
-	m.file.Derive("status.enabled", whyStatus, "true")
-	if err := m.file.Override(o.Set); err != nil {
+	m.configFile.Derive("status.enabled", whyStatus, "true")
+	if err := m.configFile.Override(o.Set); err != nil {
 		return nil, err
 	}
-	edge := assemble.Build(m.file.Config)
+	edge := assemble.BuildOptions(m.configFile.Config)
 	m.Result = framework.Convert(in, o.Products, framework.Options{
-		Gateway: o.Gateway, OwnNamespace: m.file.Status.LeaseNamespace, GatewayClass: o.GatewayClass, Controller: cmp.Or(m.file.ControllerNames...),
+		Gateway: o.Gateway, OwnNamespace: m.configFile.Status.LeaseNamespace, GatewayClass: o.GatewayClass, Controller: cmp.Or(m.configFile.ControllerNames...),
 		TakeOver: o.TakeOver, WithSecrets: o.WithSecrets, Listeners: edge.Listeners, HostPorts: edge.HostPorts,
-		Members: m.file.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.file.IngressClass,
+		Members: m.configFile.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.configFile.IngressClass,
 		InPlace: o.InPlace,
 		Set: func(key, origin string, values ...string) bool {
-			return slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") }) || m.file.Derive(key, origin, values...)
+			return slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") }) || m.configFile.Derive(key, origin, values...)
 		},
 	})
 	m.reviewInput()
 	if len(m.Result.Products) == 0 {
-		return nil, m.nothingFound()
+		return nil, m.noProductError()
 	}
 	if err := m.writeAdoption(); err != nil {
 		return nil, err
 	}
-	m.report.Settings = m.file.Finish()
-	m.changed = m.changedServices()
-	m.judge(ctx)
-	m.plan()
-	m.sumUp()
-	return m.publish()
+	m.report.Settings = m.configFile.Finish()
+	m.patchedServices = m.patchServices()
+	m.validateOutput(ctx)
+	m.writePlan()
+	m.summarize()
+	return m.renderOutput()
 }
 
 // addGeneralFinding adds a finding that belongs to no particular route, unless the report already has it.
-func (m *migration) say(level report.Level, subject, format string, args ...any) {
+func (m *migration) addGeneralFinding(level report.Level, subject, format string, args ...any) {
 	f := report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)}
 	if !slices.ContainsFunc(m.Findings, func(other report.Finding) bool { return other.Subject == f.Subject && other.Message == f.Message }) {
 		m.Findings = append(m.Findings, f)
@@ -148,7 +148,7 @@ func (m *migration) reviewInput() {
 	if slices.ContainsFunc(m.Others, func(o *framework.Object) bool {
 		return o.Kind == "Ingress" && (framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0)
 	}) {
-		m.say(report.Alike, "ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
+		m.addGeneralFinding(report.Alike, "ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
 	m.findSharedHosts()
 	charts := 0
@@ -160,7 +160,7 @@ func (m *migration) reviewInput() {
 		}
 	}
 	if charts > 0 && !m.in.Live {
-		m.say(report.Different, "Helm releases", "the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", charts)
+		m.addGeneralFinding(report.Different, "Helm releases", "the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", charts)
 	}
 }
 
@@ -175,14 +175,14 @@ func (m *migration) findSharedHosts() {
 	}
 	for _, o := range m.Others {
 		for _, rule := range o.Get("spec.rules").Items() {
-			if host, _ := rule.Get("host").Peek().(string); converted[host] && slices.Contains([]string{"nginx", m.file.IngressClass}, framework.ClassOf(o)) {
-				m.say(report.Different, o.String(), "a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
+			if host, _ := rule.Get("host").Peek().(string); converted[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
+				m.addGeneralFinding(report.Different, o.String(), "a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
 			}
 		}
 	}
 }
 
-func (m *migration) nothingFound() error {
+func (m *migration) noProductError() error {
 	var names []string
 	for _, p := range m.Options.Products {
 		names = append(names, p.Name)
@@ -195,7 +195,7 @@ func (m *migration) nothingFound() error {
 	return errors.New(text)
 }
 
-func (m *migration) sumUp() {
+func (m *migration) summarize() {
 	r := &m.report
 	for _, p := range m.Result.Products {
 		r.Products = append(r.Products, p.Name)
@@ -208,7 +208,7 @@ func (m *migration) sumUp() {
 			continue
 		}
 		for _, f := range v.Findings {
-			m.say(f.Level, strings.TrimSuffix(source.String()+", "+f.Subject, ", "), "%s", f.Message)
+			m.addGeneralFinding(f.Level, strings.TrimSuffix(source.String()+", "+f.Subject, ", "), "%s", f.Message)
 		}
 	}
 	m.Accepted.ApplyToRoutes(r.Routes)
@@ -216,42 +216,42 @@ func (m *migration) sumUp() {
 	r.Summary.Others, r.ServedWhole = len(m.Others), 100*r.Summary.Alike/max(1, r.Summary.Total())
 	r.Findings = append(append([]report.Finding{}, m.in.Findings...), m.Findings...)
 	m.Accepted.Apply(r.Findings)
-	r.Findings = report.Sorted(append(r.Findings, m.Accepted.Unmet()...))
+	r.Findings = report.Sorted(append(r.Findings, m.Accepted.Unmatched()...))
 }
 
 // renderOutput produces the final report and files. All output passes through here, so that Secret values are redacted, and template
 // variables are restored.
-func (m *migration) publish() (*Report, error) {
-	hider := m.in.Hider()
+func (m *migration) renderOutput() (*Report, error) {
+	hider := m.in.Redactor()
 	restore := cmp.Or(m.Restore, strings.NewReplacer()).Replace
-	public := func(text string) string { return restore(hider.Replace(text)) }
+	sanitize := func(text string) string { return restore(hider.Replace(text)) }
 	// Convert the report to generic JSON and back, in order to sanitize every string in it.
-	var whole any
+	var generic any
 	out := &Report{Services: m.Services}
-	if err := json.Unmarshal([]byte(report.Compact(m.report)), &whole); err != nil {
+	if err := json.Unmarshal([]byte(report.Compact(m.report)), &generic); err != nil {
 		return nil, fmt.Errorf("write the report: %w", err)
 	}
-	if err := json.Unmarshal([]byte(report.Compact(mapTexts(whole, public))), out); err != nil {
+	if err := json.Unmarshal([]byte(report.Compact(mapStrings(generic, sanitize))), out); err != nil {
 		return nil, fmt.Errorf("write the report: %w", err)
 	}
-	config, err := m.file.Text("'headgate migrate' for " + strings.Join(out.Products, ", "))
+	config, err := m.configFile.Text("'headgate migrate' for " + strings.Join(out.Products, ", "))
 	if err != nil {
 		return nil, err
 	}
-	out.Config, out.Roles = []byte(public(string(config))), m.roles()
+	out.Config, out.Roles = []byte(sanitize(string(config))), m.rbacManifest()
 	if m.WhyPool != "" {
 		out.Config = append(out.Config, "\n# Each Gateway needs an address of its own, and is not served without one:\n"+
 			"# loadBalancer: {pools: [{name: "+framework.Pool+", addresses: [192.0.2.20-192.0.2.29]}]}\n"...)
 	}
-	if out.Objects, err = documents(m.Manifests, public); err != nil || !m.WithSecrets {
+	if out.Objects, err = encodeManifests(m.Manifests, sanitize); err != nil || !m.WithSecrets {
 		return out, err
 	}
-	out.Secrets, err = documents(m.secrets(), restore)
+	out.Secrets, err = encodeManifests(m.secretManifests(), restore)
 	return out, err
 }
 
 // secretManifests returns the new Secrets for which the input has all values.
-func (m *migration) secrets() (all []*framework.Manifest) {
+func (m *migration) secretManifests() (all []*framework.Manifest) {
 	for _, s := range m.Secrets {
 		if manifest := s.Manifest(m.in); manifest != nil {
 			all = append(all, manifest)
@@ -260,8 +260,8 @@ func (m *migration) secrets() (all []*framework.Manifest) {
 	return all
 }
 
-func (m *migration) roles() []byte {
-	options := rbac.From(m.file.Config)
+func (m *migration) rbacManifest() []byte {
+	options := rbac.From(m.configFile.Config)
 	if !m.usesGatewayAPI() {
 		return rbac.YAML(options, "headgate rbac --config headgate.yaml")
 	}

@@ -19,7 +19,7 @@ import (
 // start in shadow mode, in which headgate writes no status.
 //
 // hasAdoption reports whether any class or Gateway is adopted.
-func (m *migration) adopts() bool {
+func (m *migration) hasAdoption() bool {
 	return m.Adoption != nil && len(m.Adoption.Classes)+len(m.Adoption.Gateways) > 0
 }
 
@@ -29,21 +29,21 @@ func (m *migration) writeAdoption() error {
 		return nil
 	}
 	m.reportUnusedAddresses()
-	m.file.Derive("followOldGateway",
+	m.configFile.Derive("followOldGateway",
 		"fail closed after later edits of access rules; remove this before you uninstall the old gateway", "true")
 	m.sharePublishedAddresses()
-	m.file.IngressClasses = m.Adoption.Classes
-	m.file.Gateways = m.Adoption.Gateways
-	m.file.Policies = m.Adoption.Policies
+	m.configFile.IngressClasses = m.Adoption.Classes
+	m.configFile.Gateways = m.Adoption.Gateways
+	m.configFile.Policies = m.Adoption.Policies
 	err := errors.Join(
-		m.file.WriteList("ingressClasses", "the classes that are served in place; each Ingress in except is copied, or was not reachable"),
-		m.file.WriteList("gateways", "the Gateways that have addresses on the edge hosts"),
-		m.file.WriteList("policies", "the EdgePolicies for unchanged objects, and the objects of the old gateway that they replace"),
+		m.configFile.WriteList("ingressClasses", "the classes that are served in place; each Ingress in except is copied, or was not reachable"),
+		m.configFile.WriteList("gateways", "the Gateways that have addresses on the edge hosts"),
+		m.configFile.WriteList("policies", "the EdgePolicies for unchanged objects, and the objects of the old gateway that they replace"),
 	)
 	if err != nil {
 		return err
 	}
-	if err := m.file.Check(); err != nil {
+	if err := m.configFile.Check(); err != nil {
 		return fmt.Errorf("--in-place: correct --class-address, --gateway-address or --set:\n%w", err)
 	}
 	return nil
@@ -52,9 +52,9 @@ func (m *migration) writeAdoption() error {
 // sharePublishedAddresses makes a Gateway's address non-exclusive if Ingresses are published on the same address.
 func (m *migration) sharePublishedAddresses() {
 	for i, g := range m.Adoption.Gateways {
-		if slices.ContainsFunc(g.Addresses, m.file.Publishes) {
+		if slices.ContainsFunc(g.Addresses, m.configFile.Publishes) {
 			m.Adoption.Gateways[i].Exclusive = false
-			m.say(report.Alike, "Gateway "+g.Name, "its address is in publish.addresses, so it also serves Ingresses and other Gateways")
+			m.addGeneralFinding(report.Alike, "Gateway "+g.Name, "its address is in publish.addresses, so it also serves Ingresses and other Gateways")
 		}
 	}
 }
@@ -63,23 +63,23 @@ func (m *migration) reportUnusedAddresses() {
 	for _, name := range slices.Sorted(maps.Keys(m.InPlace.ClassAddresses)) {
 		hasName := func(c config.IngressClass) bool { return c.Name == name || slices.Contains(c.Aliases, name) }
 		if !slices.ContainsFunc(m.Adoption.Classes, hasName) {
-			m.say(report.Different, "--class-address "+name, "no class of this name is served in place, so the address is not used")
+			m.addGeneralFinding(report.Different, "--class-address "+name, "no class of this name is served in place, so the address is not used")
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.InPlace.GatewayAddresses)) {
 		hasAddresses := func(g config.Gateway) bool { return slices.Equal(g.Addresses, m.InPlace.GatewayAddresses[name]) }
 		if !slices.ContainsFunc(m.Adoption.Gateways, hasAddresses) {
-			m.say(report.Different, "--gateway-address "+name, "the old gateway has no Gateway of this name, so the address is not used")
+			m.addGeneralFinding(report.Different, "--gateway-address "+name, "the old gateway has no Gateway of this name, so the address is not used")
 		}
 	}
 }
 
 // validateAdopted lints the unchanged objects with the new configuration, and reports those that the daemon would reject or block.
-func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
-	if !m.adopts() {
+func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.File) {
+	if !m.hasAdoption() {
 		return
 	}
-	files := slices.Clone(beside)
+	files := slices.Clone(dependencies)
 	byFile := map[string]*framework.Object{}
 	add := func(manifest framework.Map) string {
 		name := fmt.Sprint("in-place-", len(files))
@@ -95,19 +95,19 @@ func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 			policies[add(o.Map())] = o
 		}
 	}
-	edge := m.file.Config
-	edge.FollowOldGateway = false // The converted copies are not among these files.
-	edge.IngressClasses = slices.Clone(edge.IngressClasses)
-	edge.Gateways = slices.Clone(edge.Gateways)
-	for i := range edge.IngressClasses { // Turn shadow mode off, because it reduces all problems to warnings.
-		edge.IngressClasses[i].Shadow = false
+	lintConfig := m.configFile.Config
+	lintConfig.FollowOldGateway = false // The converted copies are not among these files.
+	lintConfig.IngressClasses = slices.Clone(lintConfig.IngressClasses)
+	lintConfig.Gateways = slices.Clone(lintConfig.Gateways)
+	for i := range lintConfig.IngressClasses { // Turn shadow mode off, because it reduces all problems to warnings.
+		lintConfig.IngressClasses[i].Shadow = false
 	}
-	for i := range edge.Gateways {
-		edge.Gateways[i].Shadow = false
+	for i := range lintConfig.Gateways {
+		lintConfig.Gateways[i].Shadow = false
 	}
-	for _, f := range lint.Run(ctx, files, lint.Options{Config: edge, GatewayClass: m.GatewayClass}, m.Now).Findings {
+	for _, f := range lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now).Findings {
 		if o := byFile[f.File]; o != nil {
-			m.addFindingOfKept(o, f)
+			m.addAdoptedFinding(o, f)
 		} else if policy := policies[f.File]; policy != nil {
 			m.addFinding(policy, f)
 		}
@@ -115,7 +115,7 @@ func (m *migration) judgeKept(ctx context.Context, beside []lint.File) {
 }
 
 // addAdoptedFinding adds a lint finding about an unchanged object to the report.
-func (m *migration) addFindingOfKept(o *framework.Object, f lint.Finding) {
+func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: f.Field, Message: f.Message}
 	verdict := m.Verdicts[o]
 	switch reason := problem.Reason(f.Reason); {
@@ -127,21 +127,21 @@ func (m *migration) addFindingOfKept(o *framework.Object, f lint.Finding) {
 		return // Skip warnings: the converter has already reported any difference in behaviour.
 	}
 	if verdict != nil {
-		verdict.Judge(finding)
+		verdict.AddFindings(finding)
 	} else {
-		m.say(finding.Level, strings.TrimSuffix(o.String()+", "+f.Field, ", "), "%s", f.Message)
+		m.addGeneralFinding(finding.Level, strings.TrimSuffix(o.String()+", "+f.Field, ", "), "%s", f.Message)
 	}
 }
 
 // planInPlace lists the steps that follow the installation of headgate. apply is the command that applies objects.yaml.
 func (m *migration) planInPlace(apply string) {
 	if len(m.Manifests) > 0 {
-		m.step("Apply the new objects. None of your own objects changes, and no client is affected.", apply)
+		m.addStep("Apply the new objects. None of your own objects changes, and no client is affected.", apply)
 	}
 	if m.TakeOver {
-		m.step("Stop the old controller from writing statuses, or the two will overwrite each other's addresses. Keep it serving. " +
+		m.addStep("Stop the old controller from writing statuses, or the two will overwrite each other's addresses. Keep it serving. " +
 			"For Traefik, turn off providers.kubernetesIngress.publishedService in its chart.")
-		m.step("Move the clients: install the new headgate.yaml on each edge host, and restart headgate. It now writes its address into "+
+		m.addStep("Move the clients: install the new headgate.yaml on each edge host, and restart headgate. It now writes its address into "+
 			"the status of your objects, and external-dns follows. Without external-dns, change the DNS records yourself.",
 			"install -m 644 headgate.yaml /etc/headgate/headgate.yaml", "systemctl restart headgate", "headgate status --wait")
 	} else {
@@ -155,11 +155,11 @@ func (m *migration) planInPlace(apply string) {
 		if m.copiesRoutes() {
 			commands = append(commands, "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
 		}
-		m.step("Compare the responses. headgate now serves your objects beside the old gateway, and writes no status to them.", commands...)
-		m.step("Move the clients: run this command again with --take-over --force, and follow its plan.")
+		m.addStep("Compare the responses. headgate now serves your objects beside the old gateway, and writes no status to them.", commands...)
+		m.addStep("Move the clients: run this command again with --take-over --force, and follow its plan.")
 	}
 	m.planDetaching()
-	m.step("When the old gateway gets no more requests, uninstall it. Keep your Ingresses, routes and Gateways, the Secrets that they " +
+	m.addStep("When the old gateway gets no more requests, uninstall it. Keep your Ingresses, routes and Gateways, the Secrets that they " +
 		"name, and the CRDs of the old gateway as long as a chart creates such objects.")
 	m.report.WayBack = []report.Step{
 		{Text: "Set shadow: true for each class and Gateway in headgate.yaml, and restart headgate. It keeps serving, but writes no status."},
@@ -169,8 +169,8 @@ func (m *migration) planInPlace(apply string) {
 
 // planDetaching adds the step that stops headgate from watching the old gateway's objects. It must precede any step that deletes them.
 func (m *migration) planDetaching() {
-	if m.file.FollowOldGateway {
-		m.step("Before you delete any object of the old gateway, detach the copies, or they fail closed: fix the problems that " +
+	if m.configFile.FollowOldGateway {
+		m.addStep("Before you delete any object of the old gateway, detach the copies, or they fail closed: fix the problems that " +
 			"'headgate status' lists, remove followOldGateway from headgate.yaml, and run 'headgate reload' on each edge host.")
 	}
 }
@@ -181,5 +181,5 @@ func (m *migration) copiesRoutes() bool {
 
 // usesGatewayAPI is false if headgate serves only Ingresses in place.
 func (m *migration) usesGatewayAPI() bool {
-	return !m.adopts() || len(m.Adoption.Gateways) > 0 || m.copiesRoutes()
+	return !m.hasAdoption() || len(m.Adoption.Gateways) > 0 || m.copiesRoutes()
 }

@@ -18,14 +18,14 @@ import (
 
 // validateOutput lints the generated objects together with the input objects that they reference, and adds the findings to the report.
 // Each Gateway is linted separately, because it will have its own address.
-func (m *migration) judge(ctx context.Context) {
-	beside := m.named()
-	m.judgeKept(ctx, beside)
+func (m *migration) validateOutput(ctx context.Context) {
+	dependencies := m.dependencyFiles()
+	m.validateAdopted(ctx, dependencies)
 	for _, gateway := range m.Manifests {
 		if gateway.Kind != "Gateway" {
 			continue
 		}
-		files := slices.Clone(beside)
+		files := slices.Clone(dependencies)
 		byFile := map[string]*framework.Manifest{}
 		for i, o := range m.Manifests {
 			isRoute := slices.Contains(framework.RouteKinds(), o.Kind)
@@ -35,14 +35,14 @@ func (m *migration) judge(ctx context.Context) {
 			name := fmt.Sprint("output-", i)
 			byFile[name], files = o, append(files, lint.File{Name: name, Content: []byte(report.Compact(withoutAddress(o)))})
 		}
-		edge := m.file.Config
-		edge.Gateways = nil           // Gateways that are served in place are not among these files.
-		edge.FollowOldGateway = false // Neither are the old gateway's objects.
+		lintConfig := m.configFile.Config
+		lintConfig.Gateways = nil           // Gateways that are served in place are not among these files.
+		lintConfig.FollowOldGateway = false // Neither are the old gateway's objects.
 		if gateway.OwnAddress != "" {
 			// Use a large dummy pool, because lint also assigns addresses to the Gateways that it assumes to exist.
-			edge.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
+			lintConfig.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
-		for _, f := range lint.Run(ctx, files, lint.Options{Config: edge, GatewayClass: m.GatewayClass}, m.Now).Findings {
+		for _, f := range lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now).Findings {
 			if o := byFile[f.File]; o != nil {
 				m.addFinding(o, f)
 			}
@@ -65,12 +65,12 @@ func withoutAddress(o *framework.Manifest) framework.Map {
 	return whole
 }
 
-// served returns the objects of the output, and those of the input that are served in place.
-func (m *migration) served() (all []*framework.Object) {
+// servedObjects returns the objects of the output, and those of the input that are served in place.
+func (m *migration) servedObjects() (all []*framework.Object) {
 	for _, o := range m.Manifests {
 		all = append(all, framework.NewObject("", o.Map(), o.Namespace))
 	}
-	if m.adopts() {
+	if m.hasAdoption() {
 		all = append(all, m.Adoption.Kept...)
 	}
 	return all
@@ -78,26 +78,26 @@ func (m *migration) served() (all []*framework.Object) {
 
 // dependencyFiles returns the input objects that the output may reference. As an approximation, an object counts as referenced if its
 // name appears as a word anywhere in the output.
-func (m *migration) named() (files []lint.File) {
+func (m *migration) dependencyFiles() (files []lint.File) {
 	words := map[string]bool{}
 	secrets := map[snapshot.Key]bool{}
-	for _, o := range m.served() {
-		mapTexts(o.Copy(), func(text string) string {
+	for _, o := range m.servedObjects() {
+		mapStrings(o.Copy(), func(text string) string {
 			for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("/,: ", r) }) {
 				first, _, _ := strings.Cut(word, ".") // "web" in a hostname such as web.shop.svc
 				words[word], words[first] = true, true
 			}
 			return text
 		})
-		secretsIn(o.Copy(), "", o.Namespace, secrets)
+		collectSecretRefs(o.Copy(), "", o.Namespace, secrets)
 	}
 	add := func(manifest framework.Map) {
 		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.Compact(manifest))})
 	}
-	for _, service := range m.changed { // Add these first, because lint uses the first of two objects with the same name.
+	for _, service := range m.patchedServices { // Add these first, because lint uses the first of two objects with the same name.
 		add(service)
 	}
-	for _, s := range m.secrets() {
+	for _, s := range m.secretManifests() {
 		add(s.Map())
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(secrets), snapshot.Key.Compare) {
@@ -105,13 +105,13 @@ func (m *migration) named() (files []lint.File) {
 			add(m.in.Secret(key).Copy())
 		}
 		if o := m.in.Secret(key); o != nil && !framework.IsReadable(o) {
-			m.say(report.NotServed, o.String(), "headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
+			m.addGeneralFinding(report.NotServed, o.String(), "headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
 		}
 	}
 	for _, k := range framework.Kinds(m.Options.Products) {
 		_, policy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		_, filter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
-		always := policy || filter && m.adopts() || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
+		always := policy || filter && m.hasAdoption() || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
 		for _, o := range m.in.Objects(k.Kind) {
 			if o.Group == k.Group && (always || words[o.Name] && slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)) {
 				add(o.Copy())
@@ -122,7 +122,7 @@ func (m *migration) named() (files []lint.File) {
 }
 
 // collectSecretRefs adds the Secrets that a part of a manifest references to found. key is the name of the field that holds value.
-func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
+func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]bool) {
 	switch value := value.(type) {
 	case framework.Map:
 		name, _ := value["name"].(string)
@@ -131,11 +131,11 @@ func secretsIn(value any, key, namespace string, found map[snapshot.Key]bool) {
 			found[snapshot.Key{Namespace: cmp.Or(other, namespace), Name: name}] = true
 		}
 		for key, inner := range value {
-			secretsIn(inner, key, namespace, found)
+			collectSecretRefs(inner, key, namespace, found)
 		}
 	case []any:
 		for _, inner := range value {
-			secretsIn(inner, key, namespace, found)
+			collectSecretRefs(inner, key, namespace, found)
 		}
 	case string:
 		if key == "secret" {
@@ -157,7 +157,7 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 		return // reported already, or only the running daemon can tell
 	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && !f.Missing.IsZero():
 		if finding.Level = report.Alike; !m.in.Live {
-			m.say(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
+			m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
 			return
 		}
 		if slices.ContainsFunc(m.Secrets, func(s framework.Secret) bool { return f.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }) {
@@ -172,7 +172,7 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 	}
 	for _, l := range specOf(o).Key("listeners").Items() {
 		if finding.Level == report.NotServed && strings.HasPrefix(f.Field, l.Path()) {
-			m.loseListener(o, l, finding)
+			m.reportRejectedListener(o, l, finding)
 		}
 	}
 	routes := o.Routes
@@ -182,10 +182,10 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 		routes = []*framework.Object{o.From}
 	}
 	for _, source := range routes {
-		m.Verdicts[source].Judge(finding)
+		m.Verdicts[source].AddFindings(finding)
 	}
 	if len(routes) == 0 {
-		m.say(finding.Level, finding.Subject, "%s", finding.Message)
+		m.addGeneralFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
 }
 
@@ -195,17 +195,17 @@ func specOf(o *framework.Manifest) framework.Field {
 
 // reportRejectedListener adds the finding about a rejected listener to its routes. A route that does not name the listener is only
 // marked as Different, because other listeners may still serve it.
-func (m *migration) loseListener(parent *framework.Manifest, l framework.Field, finding report.Finding) {
-	port := l.Key("port").Int()
+func (m *migration) reportRejectedListener(parent *framework.Manifest, listener framework.Field, finding report.Finding) {
+	port := listener.Key("port").Int()
 	for _, o := range m.Manifests {
 		spec := specOf(o)
 		for _, ref := range spec.Key("parentRefs").Items() {
 			switch section := ref.Key("sectionName").Text(); {
 			case ref.Key("name").Text() != parent.Name, cmp.Or(ref.Key("namespace").Text(), o.Namespace) != parent.Namespace:
-			case section == l.Key("name").Text():
-				m.Verdicts[o.From].Judge(finding)
-			case section == "" && cmp.Or(ref.Key("port").Int(), port) == port && overlaps(spec.Key("hostnames").Texts(), l.Key("hostname").Text()):
-				m.Verdicts[o.From].Judge(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
+			case section == listener.Key("name").Text():
+				m.Verdicts[o.From].AddFindings(finding)
+			case section == "" && cmp.Or(ref.Key("port").Int(), port) == port && overlaps(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
+				m.Verdicts[o.From].AddFindings(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
 			}
 		}
 	}

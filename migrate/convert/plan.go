@@ -13,14 +13,14 @@ import (
 	"headgate/migrate/report"
 )
 
-func (m *migration) step(text string, lines ...string) {
-	m.report.Plan = append(m.report.Plan, report.Step{Text: text, Lines: lines})
+func (m *migration) addStep(text string, commands ...string) {
+	m.report.Plan = append(m.report.Plan, report.Step{Text: text, Lines: commands})
 }
 
 // writePlan adds the instructions to the report: the steps that the user follows to move traffic to headgate, and the steps to roll back.
-func (m *migration) plan() {
+func (m *migration) writePlan() {
 	if m.WhyPool != "" {
-		m.say(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.WhyPool)
+		m.addGeneralFinding(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.WhyPool)
 	}
 	crds := "Install the CRDs of Gateway API, if the cluster lacks them"
 	if fields := m.experimentalFields(); fields != nil {
@@ -29,9 +29,9 @@ func (m *migration) plan() {
 	if crds += " (docs/start/first-gateway.md). "; !m.usesGatewayAPI() {
 		crds = ""
 	}
-	m.step(crds+"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
+	m.addStep(crds+"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
 		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", "headgate", "--duration=8760h"))
-	m.step("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
+	m.addStep("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
 		"install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
 		"headgate doctor", "systemctl enable --now headgate && systemctl restart headgate-vip")
 	m.report.Plan = append(m.report.Plan, m.Steps...)
@@ -39,7 +39,7 @@ func (m *migration) plan() {
 	m.planServices()
 	// Do a dry run first. kubectl continues after a rejected object, and if that is a protected route, a public route would get its requests.
 	apply := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml") + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
-	if m.adopts() {
+	if m.hasAdoption() {
 		m.planInPlace(apply)
 		return
 	}
@@ -50,15 +50,15 @@ func (m *migration) plan() {
 			text += " The Gateways ask for the addresses of the old ones: give headgate those in a pool once the old gateway has let them go."
 		}
 		m.planDetaching()
-		m.step(text, apply, "headgate status --wait")
+		m.addStep(text, apply, "headgate status --wait")
 	} else {
-		m.step("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, and external-dns passes over them.",
+		m.addStep("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, and external-dns passes over them.",
 			apply, "headgate status --wait")
-		m.step("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
-		m.step("Move the clients: run this command again with --take-over --force, and follow its plan.")
+		m.addStep("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
+		m.addStep("Move the clients: run this command again with --take-over --force, and follow its plan.")
 		m.planDetaching()
 	}
-	m.step("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
+	m.addStep("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
 	m.report.WayBack = []report.Step{
 		{Text: "Apply the old routes again if you have deleted them, and give the old gateway its addresses and DNS records back."},
 		{Text: "When headgate gets no more requests, delete the new objects.", Lines: []string{report.Kubectl("", "delete", "-f", "objects.yaml")}},
@@ -84,13 +84,13 @@ func (m *migration) planSecrets() {
 		case m.WithSecrets && s.Manifest(m.in) != nil:
 			lines = append([]string{report.Kubectl("", "apply", "-f", "secrets.yaml")}, lines...)
 		case line == "":
-			m.say(report.Different, "Secret "+s.String(), "it is made from values that no output shows; give --with-secrets, and apply secrets.yaml")
+			m.addGeneralFinding(report.Different, "Secret "+s.String(), "it is made from values that no output shows; give --with-secrets, and apply secrets.yaml")
 		default:
 			lines = append(lines, line)
 		}
 	}
 	if len(lines) > 0 {
-		m.step("Create the Secrets that headgate needs in another form; the commands are for bash. They are copies, so repeat this when the originals change.", slices.Compact(lines)...)
+		m.addStep("Create the Secrets that headgate needs in another form; the commands are for bash. They are copies, so repeat this when the originals change.", slices.Compact(lines)...)
 	}
 }
 
@@ -108,10 +108,10 @@ func copyCommand(s framework.Secret) string {
 				field := "jsonpath={.data." + strings.ReplaceAll(v.Key, ".", `\.`) + "}"
 				parts = append(parts, report.Kubectl(cmp.Or(v.Namespace, s.Namespace), "get", "secret", v.Secret, "-o", field)+" | base64 -d")
 			default:
-				parts = append(parts, "printf %s "+shell.Word(v.Text))
+				parts = append(parts, "printf %s "+shell.Quote(v.Text))
 			}
 		}
-		command += " " + shell.Word("--from-file="+key+"=") + "<(" + strings.Join(parts, "; echo; ") + ")"
+		command += " " + shell.Quote("--from-file="+key+"=") + "<(" + strings.Join(parts, "; echo; ") + ")"
 	}
 	// Server-side apply is repeatable, and does not copy the values into the last-applied-configuration annotation.
 	return command + " --dry-run=client -o yaml | kubectl apply --server-side -f -"
@@ -138,13 +138,13 @@ func (m *migration) planServices() {
 		}
 	}
 	if len(lines) > 0 {
-		m.step("headgate reads balancing, health checks and protocols from the Services. Write these there, or into their manifests.", lines...)
+		m.addStep("headgate reads balancing, health checks and protocols from the Services. Write these there, or into their manifests.", lines...)
 	}
 }
 
 // patchServices returns copies of the input's Services with the planned changes applied. A generated Service is changed directly, so
 // it needs no command in the plan.
-func (m *migration) changedServices() (all []framework.Map) {
+func (m *migration) patchServices() (all []framework.Map) {
 	for _, key := range m.servicesToChange() {
 		change := m.Services[key]
 		same := func(namespace, name string) bool { return namespace == key.Namespace && name == key.Name }
@@ -156,7 +156,7 @@ func (m *migration) changedServices() (all []framework.Map) {
 		}
 		for _, o := range m.in.Objects("Service") {
 			if same(o.Namespace, o.Name) {
-				all = append(all, Changed(o.Copy(), change))
+				all = append(all, ApplyServiceChange(o.Copy(), change))
 			}
 		}
 	}
@@ -164,7 +164,7 @@ func (m *migration) changedServices() (all []framework.Map) {
 }
 
 // ApplyServiceChange adds the planned annotations and protocols to a Service manifest. It modifies and returns the manifest.
-func Changed(service framework.Map, change *framework.ServiceChange) framework.Map {
+func ApplyServiceChange(service framework.Map, change *framework.ServiceChange) framework.Map {
 	meta, _ := service["metadata"].(framework.Map) // Every object has metadata, because it has a name.
 	annotations, _ := meta["annotations"].(framework.Map)
 	if annotations == nil {

@@ -22,16 +22,16 @@ const firstKeys = `apiVersion group kind metadata type name namespace sectionNam
 	from shareWith clients authenticate allow issuer requests per`
 
 // needsQuotes matches the strings that Kubernetes, which reads YAML 1.1, would parse as booleans or numbers, such as "no" or "12:30".
-var otherType = regexp.MustCompile(`(?i)^(y|n|yes|no|on|off|[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+)$`)
+var needsQuotes = regexp.MustCompile(`(?i)^(y|n|yes|no|on|off|[-+]?[0-9][0-9_]*(:[0-5]?[0-9])+)$`)
 
 // encodeManifests writes the manifests as YAML documents. sanitize is applied to each scalar, for example to redact secrets.
-func documents(all []*framework.Manifest, public func(string) string) ([]byte, error) {
+func encodeManifests(manifests []*framework.Manifest, sanitize func(string) string) ([]byte, error) {
 	var b bytes.Buffer
-	for _, m := range all {
+	for _, m := range manifests {
 		b.WriteString("---\n")
 		encoder := yaml.NewEncoder(&b)
 		encoder.SetIndent(2)
-		root := node(m.Map(), public)
+		root := toYAMLNode(m.Map(), sanitize)
 		if err := errors.Join(encoder.Encode(root), encoder.Close()); err != nil {
 			return nil, fmt.Errorf("write %s %s: %w", m.Kind, m.Name, err)
 		}
@@ -40,7 +40,7 @@ func documents(all []*framework.Manifest, public func(string) string) ([]byte, e
 }
 
 // toYAMLNode converts a decoded JSON value. A short list or mapping of scalars is written on one line.
-func node(value any, public func(string) string) *yaml.Node {
+func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode}
 	switch value := value.(type) {
 	case framework.Map:
@@ -49,28 +49,28 @@ func node(value any, public func(string) string) *yaml.Node {
 		// An unlisted key has index -1, which wraps around and sorts last.
 		rank := func(key string) uint { return uint(slices.Index(order, key)) }
 		for _, key := range slices.SortedFunc(maps.Keys(value), func(a, b string) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) }) {
-			inner := node(value[key], public)
+			inner := toYAMLNode(value[key], sanitize)
 			if key == "annotations" || key == "labels" || key == "spec" || key == "data" || key == "stringData" {
 				inner.Style &^= yaml.FlowStyle
 			}
-			n.Content = append(n.Content, node(key, public), inner)
+			n.Content = append(n.Content, toYAMLNode(key, sanitize), inner)
 		}
 	case []any:
 		n.Kind = yaml.SequenceNode
 		for _, item := range value {
-			n.Content = append(n.Content, node(item, public))
+			n.Content = append(n.Content, toYAMLNode(item, sanitize))
 		}
 	case string:
-		if n.Tag, n.Value = "!!str", public(value); otherType.MatchString(n.Value) {
+		if n.Tag, n.Value = "!!str", sanitize(value); needsQuotes.MatchString(n.Value) {
 			n.Style = yaml.DoubleQuotedStyle
 		}
 		return n
 	default:
-		n.Value = public(report.Compact(value))
+		n.Value = sanitize(report.Compact(value))
 		return n
 	}
-	const longest = 80
-	if len(report.Compact(value)) <= longest && !slices.ContainsFunc(n.Content, func(inner *yaml.Node) bool {
+	const maxFlowLength = 80
+	if len(report.Compact(value)) <= maxFlowLength && !slices.ContainsFunc(n.Content, func(inner *yaml.Node) bool {
 		return inner.Kind != yaml.ScalarNode || strings.ContainsAny(inner.Value, "{\n")
 	}) {
 		n.Style = yaml.FlowStyle
@@ -79,15 +79,15 @@ func node(value any, public func(string) string) *yaml.Node {
 }
 
 // mapStrings applies a function to every string value in decoded JSON, in place.
-func mapTexts(value any, change func(string) string) any {
+func mapStrings(value any, change func(string) string) any {
 	switch value := value.(type) {
 	case framework.Map:
 		for key, inner := range value {
-			value[key] = mapTexts(inner, change)
+			value[key] = mapStrings(inner, change)
 		}
 	case []any:
 		for i, inner := range value {
-			value[i] = mapTexts(inner, change)
+			value[i] = mapStrings(inner, change)
 		}
 	case string:
 		return change(value)

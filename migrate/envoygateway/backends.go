@@ -18,7 +18,7 @@ import (
 // Peek does not. Note and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
 //
 // convertRouteFilters converts the directResponse of a rule's HTTPRouteFilters into EdgePolicies.
-func (c conversion) filters(r *framework.Route, rule *framework.Rule) {
+func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule) {
 	for _, e := range rule.Extensions {
 		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
 		if o == nil || e.Kind != "HTTPRouteFilter" {
@@ -28,25 +28,27 @@ func (c conversion) filters(r *framework.Route, rule *framework.Rule) {
 		rule.From = append(rule.From, o.Field)
 		if f := o.Get("spec.directResponse"); f.Exists() {
 			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, framework.Map{"respond": withoutEmpty(framework.Map{
-				"status": cmp.Or(f.Key("statusCode").Int(), 200), "body": c.body(f.Key("body")), "contentType": f.Key("contentType").Text(),
+				"status": cmp.Or(f.Key("statusCode").Int(), 200), "body": c.responseBody(f.Key("body")), "contentType": f.Key("contentType").Text(),
 			})}))
 		}
 	}
 }
 
-// variable matches the variables that Envoy expands in header values, such as %REQ(Host)%.
-var variable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
+// envoyVariable matches the variables that Envoy expands in header values, such as %REQ(Host)%.
+var envoyVariable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
 
-func listVariables(r *framework.Route, rule *framework.Rule) {
-	if found := variable.FindString(report.Compact(rule.Filters)); found != "" {
+func reportHeaderVariables(r *framework.Route, rule *framework.Rule) {
+	if found := envoyVariable.FindString(report.Compact(rule.Filters)); found != "" {
 		r.Source.Get("metadata.name").Differs("headgate sends %s as it is written; remove that header, or write a fixed value", found)
 	}
 }
 
-func (c conversion) body(f framework.Field) string { return c.text(f, "response.body") }
+func (c conversion) responseBody(f framework.Field) string {
+	return c.inlineOrConfigMap(f, "response.body")
+}
 
-// text returns a value that is either inline or in a ConfigMap. In a ConfigMap, it reads the given key, or the only key.
-func (c conversion) text(f framework.Field, key string) string {
+// inlineOrConfigMap returns a value that is either inline or in a ConfigMap. In a ConfigMap, it reads the given key, or the only key.
+func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 	f.Key("type").Use()
 	ref := f.Key("valueRef")
 	if !ref.Exists() {
@@ -63,9 +65,9 @@ func (c conversion) text(f framework.Field, key string) string {
 	return ""
 }
 
-// backend replaces a reference to a Backend by a reference to a generated Service, if the route may use that Backend. The framework
+// convertBackendRef replaces a reference to a Backend by a reference to a generated Service, if the route may use that Backend. The framework
 // makes any remaining Backend references fail closed.
-func (c conversion) backend(r *framework.Route, rule *framework.Rule, ref *gatewayv1.BackendObjectReference) {
+func (c conversion) convertBackendRef(r *framework.Route, rule *framework.Rule, ref *gatewayv1.BackendObjectReference) {
 	namespace := r.NamespaceOf(*ref)
 	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
 		return
@@ -106,7 +108,7 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 			"ports": spec["ports"], "endpoints": []framework.Map{{"addresses": []string{host}}},
 		})
 	}
-	c.verify(o, service, number, endpoint.Get("fqdn.hostname").Text())
+	c.addBackendTLSPolicy(o, service, number, endpoint.Get("fqdn.hostname").Text())
 	return c.Backend(namespace, service.Name, number).BackendObjectReference, true
 }
 
@@ -124,9 +126,9 @@ func appProtocol(spec framework.Field) string {
 	return ""
 }
 
-// verify generates a BackendTLSPolicy for the new Service. It copies a policy that targets the Backend, or else converts the Backend's
+// addBackendTLSPolicy generates a BackendTLSPolicy for the new Service. It copies a policy that targets the Backend, or else converts the Backend's
 // spec.tls.
-func (c conversion) verify(backend *framework.Object, service snapshot.Key, port int, host string) {
+func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snapshot.Key, port int, host string) {
 	for _, p := range c.Objects("BackendTLSPolicy") {
 		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool {
 			return t.Key("kind").Peek() == "Backend" && t.Key("name").Peek() == backend.Name
@@ -155,12 +157,12 @@ func (c conversion) verify(backend *framework.Object, service snapshot.Key, port
 	}
 }
 
-// listBackendTLS reports that backendTLS of an EnvoyProxy is not converted. It is a warning only for rules that may use TLS to a backend.
-func (c conversion) listBackendTLS(r *framework.Route, rule *framework.Rule) {
+// reportBackendTLS reports that backendTLS of an EnvoyProxy is not converted. It is a warning only for rules that may use TLS to a backend.
+func (c conversion) reportBackendTLS(r *framework.Route, rule *framework.Rule) {
 	for _, g := range r.Gateways {
 		for _, from := range g.From {
 			if f := from.Get("spec.backendTLS"); f.Exists() {
-				if f.Note("it is left out; it concerns only backends with TLS"); c.maySpeakTLS(rule) {
+				if f.Note("it is left out; it concerns only backends with TLS"); c.mayUseBackendTLS(rule) {
 					r.Source.Get("metadata.name").Differs("backendTLS of %s is not converted", f.Object())
 				}
 			}
@@ -168,8 +170,8 @@ func (c conversion) listBackendTLS(r *framework.Route, rule *framework.Rule) {
 	}
 }
 
-// maySpeakTLS reports whether a rule uses a Backend, or mentions any target of a BackendTLSPolicy.
-func (c conversion) maySpeakTLS(rule *framework.Rule) bool {
+// mayUseBackendTLS reports whether a rule uses a Backend, or mentions any target of a BackendTLSPolicy.
+func (c conversion) mayUseBackendTLS(rule *framework.Rule) bool {
 	written := report.Compact(rule.HTTPRouteRule)
 	return slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) ||
 		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *framework.Object) bool {

@@ -14,12 +14,12 @@ import (
 // the affected routes fail closed.
 //
 // tokenPolicy returns the EdgePolicy spec for oidc and jwt, or nil if neither is set.
-func (c conversion) tokens(spec framework.Field, r *framework.Route) framework.Map {
+func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framework.Map {
 	var methods []framework.Map
 	login := spec.Key("oidc")
 	forward := framework.Map{}
 	if login.Exists() {
-		methods = append(methods, c.oidc(login))
+		methods = append(methods, c.oidcMethod(login))
 	}
 	if f := spec.Get("jwt.optional"); f.Exists() && f.Bool() {
 		f.Differs("requests without a token are refused")
@@ -27,22 +27,22 @@ func (c conversion) tokens(spec framework.Field, r *framework.Route) framework.M
 	if f := spec.Get("jwt.failOpen"); f.Bool() {
 		f.Differs("requests without a valid token are refused")
 	}
-	for i, p := range spec.Get("jwt.providers").Items() {
-		p.Key("name").Use()
+	for i, provider := range spec.Get("jwt.providers").Items() {
+		provider.Key("name").Use()
 		if login.Exists() {
-			acceptIDToken(p, login)
+			acceptIDToken(provider, login)
 		} else {
-			methods = append(methods, c.jwt(p)...)
+			methods = append(methods, c.jwtMethods(provider)...)
 		}
-		own := framework.Map{}
-		for _, pair := range p.Key("claimToHeaders").Items() {
-			own[pair.Key("header").Text()] = pair.Key("claim").Text()
+		claimHeaders := framework.Map{}
+		for _, pair := range provider.Key("claimToHeaders").Items() {
+			claimHeaders[pair.Key("header").Text()] = pair.Key("claim").Text()
 		}
-		if i > 0 && !maps.Equal(own, forward) {
-			p.Close("the claims of all providers go into the same headers; give them the same claimToHeaders")
+		if i > 0 && !maps.Equal(claimHeaders, forward) {
+			provider.Close("the claims of all providers go into the same headers; give them the same claimToHeaders")
 		}
-		forward = own
-		c.recompute(p, r, slices.Collect(maps.Keys(own)))
+		forward = claimHeaders
+		c.checkRecomputeRoute(provider, r, slices.Collect(maps.Keys(claimHeaders)))
 	}
 	if len(methods) == 0 {
 		return nil
@@ -53,18 +53,18 @@ func (c conversion) tokens(spec framework.Field, r *framework.Route) framework.M
 	return framework.Map{"authenticate": methods, "forward": forward}
 }
 
-func (c conversion) oidc(f framework.Field) framework.Map {
+func (c conversion) oidcMethod(f framework.Field) framework.Map {
 	id := []framework.Value{{Text: f.Key("clientID").Text()}}
 	if ref := f.Key("clientIDRef"); ref.Exists() {
 		id = c.secretKey(ref, "client-id")
 	}
-	secret := c.secret(f, "-oidc", map[string][]framework.Value{"clientID": id, "clientSecret": c.secretKey(f.Key("clientSecret"), "client-secret")})
+	secret := c.generateSecret(f, "-oidc", map[string][]framework.Value{"clientID": id, "clientSecret": c.secretKey(f.Key("clientSecret"), "client-secret")})
 	f.Key("redirectURL").Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
 	f.Key("logoutPath").Use()
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
-		asUsual(f.Key(name), false)
+		acceptIfValue(f.Key(name), false)
 	}
-	asUsual(f.Key("refreshToken"), true)
+	acceptIfValue(f.Key("refreshToken"), true)
 	for _, name := range []string{"cookieConfig", "csrfTokenTTL"} {
 		if cookies := f.Key(name); cookies.Exists() {
 			cookies.Note("headgate has cookies of its own")
@@ -87,13 +87,13 @@ func (c conversion) oidc(f framework.Field) framework.Map {
 
 // acceptIDToken handles a JWT provider next to oidc. If the provider only reads the login's ID token, it needs no conversion, because
 // headgate's login provides these claims anyway. Any other provider fails closed.
-func acceptIDToken(p, login framework.Field) {
-	cookies := p.Get("extractFrom.cookies").Texts()
-	audiences := p.Key("audiences").Texts()
-	p.Key("remoteJWKS").Use()
-	if !slices.Equal(cookies, []string{login.Get("cookieNames.idToken").Text()}) || p.Key("issuer").Text() != login.Get("provider.issuer").Text() ||
+func acceptIDToken(provider, login framework.Field) {
+	cookies := provider.Get("extractFrom.cookies").Texts()
+	audiences := provider.Key("audiences").Texts()
+	provider.Key("remoteJWKS").Use()
+	if !slices.Equal(cookies, []string{login.Get("cookieNames.idToken").Text()}) || provider.Key("issuer").Text() != login.Get("provider.issuer").Text() ||
 		len(audiences) > 0 && !slices.Contains(audiences, login.Key("clientID").Text()) {
-		p.Close("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, and with clientID as its audience")
+		provider.Close("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, and with clientID as its audience")
 	}
 }
 
@@ -114,24 +114,24 @@ func keySetValue(text string) framework.Value {
 	return framework.Value{Text: text}
 }
 
-// jwt converts a JWT provider into one authentication method for each header or cookie that may hold the token. The claims exp and sub
+// jwtMethods converts a JWT provider into one authentication method for each header or cookie that may hold the token. The claims exp and sub
 // are optional, as in Envoy.
-func (c conversion) jwt(p framework.Field) (methods []framework.Map) {
-	audiences := p.Key("audiences").Texts()
+func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Map) {
+	audiences := provider.Key("audiences").Texts()
 	optional := []string{"exp", "sub"}
 	if audiences == nil {
 		optional = append([]string{"aud"}, optional...)
 	}
-	method := withoutEmpty(framework.Map{"issuer": p.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional, "jwksURL": p.Get("remoteJWKS.uri").Text()})
-	leaveOut(p, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration")
-	if keys := c.text(p.Key("localJWKS"), "jwks"); keys != "" {
-		method["secret"] = c.secret(p, "-keys", map[string][]framework.Value{"jwks.json": {keySetValue(keys)}})
+	method := withoutEmpty(framework.Map{"issuer": provider.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional, "jwksURL": provider.Get("remoteJWKS.uri").Text()})
+	skipTuningFields(provider, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration")
+	if keys := c.inlineOrConfigMap(provider.Key("localJWKS"), "jwks"); keys != "" {
+		method["secret"] = c.generateSecret(provider, "-keys", map[string][]framework.Value{"jwks.json": {keySetValue(keys)}})
 	}
 	if method["issuer"] == nil || method["jwksURL"] == nil && method["secret"] == nil {
-		p.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
+		provider.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
 		return nil
 	}
-	from := p.Key("extractFrom")
+	from := provider.Key("extractFrom")
 	var places []string
 	for _, header := range from.Key("headers").Items() {
 		name := header.Key("name").Text()
@@ -167,26 +167,26 @@ func (c conversion) jwt(p framework.Field) (methods []framework.Map) {
 	return methods
 }
 
-// authorization converts authorization rules into the blocks `clients` and `allow` of the policy `out`. Envoy applies the first
+// convertAuthorization converts authorization rules into the blocks `clients` and `allow` of the policy `out`. Envoy applies the first
 // matching rule, but headgate applies all deny rules first. That can only be stricter.
-func (c conversion) authorization(f framework.Field, r *framework.Route, out framework.Map) {
+func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, out framework.Map) {
 	var deny, networks []string
 	var allow []framework.Map
 	onlyNetworks := true
 	for _, rule := range f.Key("rules").Items() {
 		rule.Key("name").Use()
-		own := rule.Get("principal.clientCIDRs").Texts()
-		if len(own) > 0 && slices.ContainsFunc(r.Gateways, c.misjudges) {
+		cidrs := rule.Get("principal.clientCIDRs").Texts()
+		if len(cidrs) > 0 && slices.ContainsFunc(r.Gateways, c.clientIPMayDiffer) {
 			rule.Close("headgate may find another address for a client than Envoy does; give all Gateways the same trustedCIDRs in a ClientTrafficPolicy, and no other detection")
 		}
 		if rule.Key("action").Text() == "Allow" {
-			entry := admission(rule, own)
+			entry := allowRule(rule, cidrs)
 			allow = append(allow, entry)
-			networks = append(networks, own...)
-			onlyNetworks = onlyNetworks && len(entry) == 1 && len(own) > 0
+			networks = append(networks, cidrs...)
+			onlyNetworks = onlyNetworks && len(entry) == 1 && len(cidrs) > 0
 			continue
 		}
-		if deny = append(deny, own...); len(own) == 0 {
+		if deny = append(deny, cidrs...); len(cidrs) == 0 {
 			rule.Close("a rule that denies is converted only if it has nothing but clientCIDRs")
 		} else if len(allow) > 0 {
 			rule.Key("action").Differs("it also denies the clients that an earlier rule allows")
@@ -206,27 +206,27 @@ func (c conversion) authorization(f framework.Field, r *framework.Route, out fra
 	}
 }
 
-// admission converts a rule with the action Allow into an entry of the `allow` block.
-func admission(rule framework.Field, networks []string) framework.Map {
+// allowRule converts a rule with the action Allow into an entry of the `allow` block.
+func allowRule(rule framework.Field, networks []string) framework.Map {
 	methods := rule.Get("operation.methods").Texts()
 	if slices.Contains(methods, "GET") && !slices.Contains(methods, "HEAD") {
 		rule.Get("operation.methods").Differs("headgate takes GET to include HEAD")
 	}
 	entry := withoutEmpty(framework.Map{"clients": networks, "methods": methods})
 	if f := rule.Get("principal.jwt"); f.Exists() {
-		entry["claims"] = claims(f)
+		entry["claims"] = requiredClaims(f)
 	} else if len(entry) == 0 {
 		rule.Close("only rules with methods, clientCIDRs or jwt are converted")
 	}
 	return entry
 }
 
-// claims converts a JWT principal into the required values of each claim. An allow rule cannot name a provider, so it identifies the
+// requiredClaims converts a JWT principal into the required values of each claim. An allow rule cannot name a provider, so it identifies the
 // provider by its issuer and, if needed, its audiences.
-func claims(f framework.Field) map[string][]string {
+func requiredClaims(f framework.Field) map[string][]string {
 	all := map[string][]string{}
 	providers := f.Object().Get("spec.jwt.providers").Items()
-	at := slices.IndexFunc(providers, func(p framework.Field) bool { return p.Key("name").Text() == f.Key("provider").Text() })
+	at := slices.IndexFunc(providers, func(provider framework.Field) bool { return provider.Key("name").Text() == f.Key("provider").Text() })
 	if at < 0 {
 		f.Close("jwt.providers of this policy lacks its provider")
 		return all
@@ -238,8 +238,8 @@ func claims(f framework.Field) map[string][]string {
 		if i == at || other.Key("issuer").Text() != issuer {
 			continue
 		}
-		theirs := other.Key("audiences").Texts()
-		if all["aud"] = audiences; len(audiences)*len(theirs) == 0 || slices.ContainsFunc(theirs, func(a string) bool { return slices.Contains(audiences, a) }) {
+		otherAudiences := other.Key("audiences").Texts()
+		if all["aud"] = audiences; len(audiences)*len(otherAudiences) == 0 || slices.ContainsFunc(otherAudiences, func(a string) bool { return slices.Contains(audiences, a) }) {
 			f.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
 			delete(all, "aud")
 		}

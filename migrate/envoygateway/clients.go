@@ -19,9 +19,9 @@ const (
 	privateNetworks = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 fc00::/7"
 )
 
-// clientTraffic converts a ClientTrafficPolicy for one of its targets.
-func (c conversion) clientTraffic(spec framework.Field, t framework.Target) {
-	leaveOut(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent timeout.tcp.tlsHandshakeTimeout timeout.tcp.connectionInspectionTimeout")
+// convertClientTraffic converts a ClientTrafficPolicy for one of its targets.
+func (c conversion) convertClientTraffic(spec framework.Field, t framework.Target) {
+	skipTuningFields(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent timeout.tcp.tlsHandshakeTimeout timeout.tcp.connectionInspectionTimeout")
 	if f := spec.Key("http3"); f.Exists() {
 		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
 	}
@@ -30,29 +30,29 @@ func (c conversion) clientTraffic(spec framework.Field, t framework.Target) {
 	} else if f.Text() == "1.0" || f.Text() == "1.1" {
 		f.Differs("headgate wants TLS 1.2 unless tls.protocols says otherwise")
 	}
-	asUsual(spec.Get("tls.maxVersion"), "1.3", "Auto")
-	asUsual(spec.Get("path.escapedSlashesAction"), "KeepUnchanged")
+	acceptIfValue(spec.Get("tls.maxVersion"), "1.3", "Auto")
+	acceptIfValue(spec.Get("path.escapedSlashesAction"), "KeepUnchanged")
 	if f := spec.Get("headers.withUnderscoresAction"); f.Peek() == "Allow" {
 		c.Set(f, "headers.underscores", "true")
 		f.Use()
 	} else {
-		asUsual(f, "DropHeader")
+		acceptIfValue(f, "DropHeader")
 	}
-	usualRequests(spec, t.Gateway)
+	acceptDefaultRequestSettings(spec, t.Gateway)
 	c.clientTimeouts(spec.Get("timeout.http"))
-	c.trust(spec)
+	c.convertClientIPDetection(spec)
 	if f := spec.Get("tls.clientValidation"); f.Exists() {
-		c.clientValidation(f, t)
+		c.convertClientValidation(f, t)
 	}
 }
 
-// usualRequests accepts the request settings whose values match headgate's normal behaviour.
-func usualRequests(spec framework.Field, g *framework.Gateway) {
+// acceptDefaultRequestSettings accepts the request settings whose values match headgate's normal behaviour.
+func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 	for path := range strings.FieldsSeq("http1.enableTrailers http1.preserveHeaderCase headers.enableEnvoyHeaders headers.disableRateLimitHeaders") {
-		asUsual(spec.Get(path), false)
+		acceptIfValue(spec.Get(path), false)
 	}
-	asUsual(spec.Get("headers.requestID"), "PreserveOrGenerate")
-	asUsual(spec.Get("headers.preserveXRequestID"), true)
+	acceptIfValue(spec.Get("headers.requestID"), "PreserveOrGenerate")
+	acceptIfValue(spec.Get("headers.preserveXRequestID"), true)
 	if f := spec.Get("path.disableMergeSlashes"); f.Peek() == true {
 		f.Note("the backend gets all slashes, but headgate merges them to choose the rule")
 	}
@@ -118,29 +118,29 @@ func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ..
 // trustedCIDRs. With numTrustedHops: 1, Envoy trusts any sender, which is approximated by the private networks. That approximation is
 // not used if it could undermine the IP rules of another Gateway or product.
 func (c conversion) trustedProxies() []string {
-	var behindOne []*framework.Gateway
+	var withOneHop []*framework.Gateway
 	for _, o := range c.Objects("ClientTrafficPolicy") {
 		for _, t := range c.Targets(o) {
 			if f := o.Key("spec").Get(trustedCIDRs); f.Exists() {
 				return f.Texts()
 			}
 			if o.Key("spec").Get(trustedHops).Peek() == 1.0 {
-				behindOne = append(behindOne, t.Gateway)
+				withOneHop = append(withOneHop, t.Gateway)
 			}
 		}
 	}
 	uses := func(kind, field string) bool {
 		return slices.ContainsFunc(c.Objects(kind), func(o *framework.Object) bool { return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`) })
 	}
-	others := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(behindOne, g) })
-	if len(behindOne) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") || others && uses("SecurityPolicy", "clientCIDRs") {
+	others := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
+	if len(withOneHop) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") || others && uses("SecurityPolicy", "clientCIDRs") {
 		return nil
 	}
 	return strings.Fields(privateNetworks)
 }
 
-// trust converts the settings with which Envoy determines the client IP.
-func (c conversion) trust(spec framework.Field) {
+// convertClientIPDetection converts the settings with which Envoy determines the client IP.
+func (c conversion) convertClientIPDetection(spec framework.Field) {
 	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRs)) {
 		networks := c.trusted
 		switch {
@@ -175,8 +175,8 @@ func otherDetections(spec framework.Field) (all []framework.Field) {
 	return all
 }
 
-// misjudges reports whether headgate may determine different client IPs on a Gateway than Envoy does.
-func (c conversion) misjudges(g *framework.Gateway) bool {
+// clientIPMayDiffer reports whether headgate may determine different client IPs on a Gateway than Envoy does.
+func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 	agrees := c.trusted == nil
 	for _, f := range g.From {
 		if f.Object().Kind != "ClientTrafficPolicy" {
@@ -191,8 +191,8 @@ func (c conversion) misjudges(g *framework.Gateway) bool {
 	return !agrees
 }
 
-// lateHeaders converts lateResponseHeaders, which override the rule's own response header filter.
-func lateHeaders(f framework.Field, rule *framework.Rule) {
+// convertLateHeaders converts lateResponseHeaders, which override the rule's own response header filter.
+func convertLateHeaders(f framework.Field, rule *framework.Rule) {
 	for _, name := range f.Key("remove").Texts() {
 		framework.SetHeader(rule.ResponseHeaders(), name, "")
 	}

@@ -17,8 +17,8 @@ import (
 // Product tells the migration framework how to recognize and convert Envoy Gateway. Table is published in the manual.
 func Product() framework.Product {
 	// tuningFields lists the fields that cannot restrict access, so routes are still served if they are not converted.
-	kind := func(name, resource, tunes string) framework.Kind {
-		return framework.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Tunes: strings.Fields(tunes)}
+	kind := func(name, resource, tuningFields string) framework.Kind {
+		return framework.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Tunes: strings.Fields(tuningFields)}
 	}
 	return framework.Product{
 		Name: "Envoy Gateway", Command: "envoy-gateway", Controllers: []string{"gateway.envoyproxy.io/"}, Classes: []string{"eg", "envoy"}, Convert: convert,
@@ -76,36 +76,36 @@ func convert(all *framework.Conversion) {
 	c := conversion{Conversion: all, applied: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{}}
 	c.trusted = c.trustedProxies()
 	for _, o := range c.Objects("EnvoyProxy") {
-		leaveOutOperation(o.Key("spec"))
+		skipDeploymentFields(o.Key("spec"))
 	}
-	clients := c.attach("ClientTrafficPolicy")
-	c.attach("EnvoyExtensionPolicy")
-	c.attach("EnvoyPatchPolicy")
+	clients := c.attachPolicies("ClientTrafficPolicy")
+	c.attachPolicies("EnvoyExtensionPolicy")
+	c.attachPolicies("EnvoyPatchPolicy")
 	for _, o := range c.Objects("EnvoyPatchPolicy") {
-		compressorPatches(o.Key("spec"))
+		acceptCompressorPatches(o.Key("spec"))
 	}
 	for _, g := range c.Gateways() {
 		c.installations[g] = c.AddInstallation(&framework.Installation{From: g.Source.Field, Gateways: []*framework.Gateway{g}})
-		c.proxy(g)
+		c.convertEnvoyService(g)
 	}
-	traffic := c.attach("BackendTrafficPolicy")
-	security := c.attach("SecurityPolicy")
+	traffic := c.attachPolicies("BackendTrafficPolicy")
+	security := c.attachPolicies("SecurityPolicy")
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
-			c.filters(r, rule)
+			c.convertRouteFilters(r, rule)
 			for i := range rule.BackendRefs {
-				c.backend(r, rule, &rule.BackendRefs[i].BackendObjectReference)
+				c.convertBackendRef(r, rule, &rule.BackendRefs[i].BackendObjectReference)
 			}
-			if specs := inForce(traffic[rule]); len(specs) > 0 {
-				c.backendTraffic(specs, r, rule)
+			if specs := effectivePolicies(traffic[rule]); len(specs) > 0 {
+				c.convertBackendTraffic(specs, r, rule)
 			}
-			c.secure(security[rule], r, rule)
-			if len(clients[rule]) > 0 && r.HTTP() {
-				lateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule)
+			c.applySecurityPolicies(security[rule], r, rule)
+			if len(clients[rule]) > 0 && r.IsHTTP() {
+				convertLateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule)
 			}
 			dropRealIP(rule)
-			listVariables(r, rule)
-			c.listBackendTLS(r, rule)
+			reportHeaderVariables(r, rule)
+			c.reportBackendTLS(r, rule)
 		}
 	}
 	c.guardGateways()
@@ -135,9 +135,9 @@ const (
 	onNothing
 )
 
-// attach returns, for each rule, the policies of a kind that cover it: the most specific first, and then the oldest. It also records
+// attachPolicies returns, for each rule, the policies of a kind that cover it: the most specific first, and then the oldest. It also records
 // that the targets depend on these policies, and converts ClientTrafficPolicies.
-func (c conversion) attach(kind string) map[*framework.Rule][]attachment {
+func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment {
 	all := map[*framework.Rule][]attachment{}
 	for _, o := range c.Objects(kind) {
 		targets := c.Targets(o)
@@ -148,10 +148,10 @@ func (c conversion) attach(kind string) map[*framework.Rule][]attachment {
 			if t.Gateway == nil {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else if t.Gateway.From = append(t.Gateway.From, o.Field); kind == "ClientTrafficPolicy" {
-				c.clientTraffic(o.Key("spec"), t)
+				c.convertClientTraffic(o.Key("spec"), t)
 			}
 			for _, r := range c.Routes() {
-				rules, distance := reach(o, t, r)
+				rules, distance := coveredRules(o, t, r)
 				for _, rule := range rules {
 					if !slices.ContainsFunc(all[rule], func(a attachment) bool { return a.spec.Object() == o }) {
 						all[rule] = append(all[rule], attachment{o.Key("spec"), distance})
@@ -168,8 +168,8 @@ func (c conversion) attach(kind string) map[*framework.Rule][]attachment {
 	return all
 }
 
-// reach returns the rules of a route that a policy's target covers, and the distance of that target.
-func reach(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
+// coveredRules returns the rules of a route that a policy's target covers, and the distance of that target.
+func coveredRules(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
 	const wider = "it holds for all of %s, and not only for the section %s"
 	if r == t.Route {
 		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *framework.Rule) bool { return rule.Name == nil || string(*rule.Name) != t.Section })
@@ -200,9 +200,9 @@ func reach(policy *framework.Object, t framework.Target, r *framework.Route) (ru
 // layers holds the specs of the policies that apply to a rule, the most specific first.
 type layers []framework.Field
 
-// inForce selects the policies that apply, as Envoy Gateway does. The most specific policy replaces all others, unless its mergeType
+// effectivePolicies selects the policies that apply, as Envoy Gateway does. The most specific policy replaces all others, unless its mergeType
 // merges it with the Gateway's policy.
-func inForce(all []attachment) (specs layers) {
+func effectivePolicies(all []attachment) (specs layers) {
 	for i, a := range all {
 		if i > 0 && a.distance < onListener {
 			continue
@@ -219,8 +219,8 @@ func (l layers) get(path string) framework.Field {
 	return l[max(0, slices.IndexFunc(l, func(spec framework.Field) bool { return spec.Get(path).Exists() }))].Get(path)
 }
 
-// granted returns the namespace of a reference. If the reference lacks a ReferenceGrant, it fails closed and ok is false.
-func (c conversion) granted(ref framework.Field, kind string) (namespace string, ok bool) {
+// checkGrant returns the namespace of a reference. If the reference lacks a ReferenceGrant, it fails closed and ok is false.
+func (c conversion) checkGrant(ref framework.Field, kind string) (namespace string, ok bool) {
 	from := ref.Object()
 	name := ref.Key("name").Text()
 	ref.Key("group").Use()
@@ -234,7 +234,7 @@ func (c conversion) granted(ref framework.Field, kind string) (namespace string,
 
 // secretKey returns a reference to one key of a Secret, or nil if the policy may not read that Secret.
 func (c conversion) secretKey(ref framework.Field, key string) []framework.Value {
-	if namespace, ok := c.granted(ref, "Secret"); ok {
+	if namespace, ok := c.checkGrant(ref, "Secret"); ok {
 		return []framework.Value{{Namespace: namespace, Secret: ref.Key("name").Text(), Key: key}}
 	}
 	return nil
@@ -249,15 +249,15 @@ func withoutEmpty(m framework.Map) framework.Map {
 	return m
 }
 
-// asUsual marks a field as converted if it has one of the given values, which match headgate's normal behaviour.
-func asUsual(f framework.Field, values ...any) {
+// acceptIfValue marks a field as converted if it has one of the given values, which match headgate's normal behaviour.
+func acceptIfValue(f framework.Field, values ...any) {
 	if slices.ContainsFunc(values, func(value any) bool { return report.Compact(value) == report.Compact(f.Peek()) }) {
 		f.Use()
 	}
 }
 
-// leaveOut reports that the space-separated fields are skipped, because they only tune Envoy's connections.
-func leaveOut(spec framework.Field, paths string) {
+// skipTuningFields reports that the space-separated fields are skipped, because they only tune Envoy's connections.
+func skipTuningFields(spec framework.Field, paths string) {
 	for path := range strings.FieldsSeq(paths) {
 		if f := spec.Get(path); f.Exists() {
 			f.Note("it tunes the connections of Envoy, and is left out")

@@ -16,16 +16,16 @@ import (
 // routes fail closed.
 //
 // convertClientValidation converts tls.clientValidation of a ClientTrafficPolicy into the Gateway's tls.frontend.
-func (c conversion) clientValidation(f framework.Field, t framework.Target) {
+func (c conversion) convertClientValidation(f framework.Field, t framework.Target) {
 	spec := &t.Gateway.Spec
 	validation := &gatewayv1.FrontendTLSValidation{}
-	if asUsual(f.Key("mode"), "RequireAndVerify"); f.Key("optional").Bool() {
+	if acceptIfValue(f.Key("mode"), "RequireAndVerify"); f.Key("optional").Bool() {
 		validation.Mode = gatewayv1.AllowInsecureFallback
 	}
 	for _, ref := range f.Key("caCertificateRefs").Items() {
 		kind := cmp.Or(ref.Key("kind").Text(), "Secret")
 		name := ref.Key("name").Text()
-		switch namespace, ok := c.granted(ref, kind); {
+		switch namespace, ok := c.checkGrant(ref, kind); {
 		case !ok:
 			return
 		case namespace == t.Gateway.Namespace:
@@ -57,8 +57,8 @@ func (c conversion) clientValidation(f framework.Field, t framework.Target) {
 	}
 }
 
-// leaveOutOperation accepts the fields of an EnvoyProxy that only configure how Envoy is deployed. The framework reports all other fields.
-func leaveOutOperation(spec framework.Field) {
+// skipDeploymentFields accepts the fields of an EnvoyProxy that only configure how Envoy is deployed. The framework reports all other fields.
+func skipDeploymentFields(spec framework.Field) {
 	for name := range strings.FieldsSeq(`provider logging telemetry concurrency shutdown routingType mergeBackends mergeType
 		lua luaValidation dynamicModules geoIP`) {
 		if spec.Key(name).Exists() {
@@ -90,8 +90,8 @@ func (c conversion) proxiesOf(g *framework.Gateway) (specs layers) {
 	return specs
 }
 
-// proxy converts the envoyService settings of a Gateway's EnvoyProxy: its exposure, source ranges, addresses and DNS annotations.
-func (c conversion) proxy(g *framework.Gateway) {
+// convertEnvoyService converts the envoyService settings of a Gateway's EnvoyProxy: its exposure, source ranges, addresses and DNS annotations.
+func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	specs := c.proxiesOf(g)
 	if len(specs) == 0 {
 		return
@@ -110,12 +110,12 @@ func (c conversion) proxy(g *framework.Gateway) {
 		f.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
 	}
 	if f := specs.get(service + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
-		c.sourceRanges(f, g)
+		c.convertSourceRanges(f, g)
 	}
-	if len(framework.ListInternal(specs.get(service+"annotations"))) > 0 {
+	if len(framework.ReportInternal(specs.get(service+"annotations"))) > 0 {
 		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
 	}
-	addresses := specs.get(service+"loadBalancerIP").Text() + "," + annotate(g, specs.get(service+"annotations"))
+	addresses := specs.get(service+"loadBalancerIP").Text() + "," + convertServiceAnnotations(g, specs.get(service+"annotations"))
 	if len(g.Spec.Addresses) > 0 {
 		return
 	}
@@ -126,9 +126,9 @@ func (c conversion) proxy(g *framework.Gateway) {
 	}
 }
 
-// annotate copies the external-dns annotations of Envoy's Service to the Gateway. It returns the addresses that other annotations
+// convertServiceAnnotations copies the external-dns annotations of Envoy's Service to the Gateway. It returns the addresses that other annotations
 // request, separated by commas.
-func annotate(g *framework.Gateway, annotations framework.Field) (addresses string) {
+func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field) (addresses string) {
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
 		case strings.HasSuffix(name, "source-ranges"):
@@ -147,9 +147,9 @@ func annotate(g *framework.Gateway, annotations framework.Field) (addresses stri
 	return addresses
 }
 
-// sourceRanges converts loadBalancerSourceRanges into a `clients` policy. With trusted proxies, the two are not equivalent: the ranges
+// convertSourceRanges converts loadBalancerSourceRanges into a `clients` policy. With trusted proxies, the two are not equivalent: the ranges
 // check the connection's source, but the policy checks the forwarded client IP.
-func (c conversion) sourceRanges(f framework.Field, g *framework.Gateway) {
+func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway) {
 	if c.trusted != nil {
 		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
 		return
@@ -157,7 +157,7 @@ func (c conversion) sourceRanges(f framework.Field, g *framework.Gateway) {
 	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, framework.Map{"clients": framework.Map{"allow": f.Texts()}})
 	g.Policies = append(g.Policies, policy)
 	for _, r := range c.Routes() {
-		if !r.HTTP() && slices.Contains(r.Gateways, g) {
+		if !r.IsHTTP() && slices.Contains(r.Gateways, g) {
 			r.Policies = append(r.Policies, policy) // Only HTTP routes support policies, so the framework makes this route fail closed.
 		}
 	}

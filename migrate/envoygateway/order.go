@@ -38,17 +38,17 @@ func (c conversion) preserveOrder() {
 
 // claimsOf lists the matches of a route in their written order. A Claim is a match together with the rule that it belongs to.
 func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
-	for _, own := range r.Rules {
-		matches := own.Matches
+	for _, routeRule := range r.Rules {
+		matches := routeRule.Matches
 		if len(matches) == 0 {
 			matches = []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}
 		}
 		for _, written := range matches {
-			m, err := rule.Read(written)
+			m, err := rule.FromGatewayAPI(written)
 			if err != nil {
 				r.Source.Get("spec.rules").Close("the order of its rules cannot be kept: %v; correct the regular expression", err)
 			}
-			claims = append(claims, rule.Claim[*framework.Rule]{Match: m, Target: own})
+			claims = append(claims, rule.Claim[*framework.Rule]{Match: m, Target: routeRule})
 		}
 	}
 	return claims
@@ -58,28 +58,28 @@ func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 func orderRules(r *framework.Route) {
 	matches := map[*framework.Rule][]gatewayv1.HTTPRouteMatch{}
 	for _, claim := range rule.Order(claimsOf(r), func(first, second *framework.Rule) bool { return first == second }) {
-		if claim.Takes != nil {
+		if claim.StealsFrom != nil {
 			claim.Target.From[0].Close("it would take requests of an earlier rule; make the matches of the two rules disjoint")
 		}
-		matches[claim.Target] = append(matches[claim.Target], claim.Written())
+		matches[claim.Target] = append(matches[claim.Target], claim.ToGatewayAPI())
 	}
-	r.Rules = slices.DeleteFunc(r.Rules, func(own *framework.Rule) bool {
-		if len(matches[own]) == 0 {
-			own.From[0].Note("it is left out, because earlier rules get all its requests")
+	r.Rules = slices.DeleteFunc(r.Rules, func(routeRule *framework.Rule) bool {
+		if len(matches[routeRule]) == 0 {
+			routeRule.From[0].Note("it is left out, because earlier rules get all its requests")
 			return true
 		}
-		own.Matches = matches[own]
-		if kind, _ := framework.PathOf(own.Matches[0]); replacesPrefix(own) && (len(own.Matches) > 1 || kind != gatewayv1.PathMatchPathPrefix) {
-			own.From[0].Close("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
-			own.Filters = nil // the API server would refuse the route
+		routeRule.Matches = matches[routeRule]
+		if kind, _ := framework.PathOf(routeRule.Matches[0]); replacesPrefix(routeRule) && (len(routeRule.Matches) > 1 || kind != gatewayv1.PathMatchPathPrefix) {
+			routeRule.From[0].Close("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
+			routeRule.Filters = nil // the API server would refuse the route
 		}
 		return false
 	})
 }
 
-func replacesPrefix(own *framework.Rule) bool {
+func replacesPrefix(routeRule *framework.Rule) bool {
 	replaces := func(path *gatewayv1.HTTPPathModifier) bool { return path != nil && path.ReplacePrefixMatch != nil }
-	return slices.ContainsFunc(own.Filters, func(f gatewayv1.HTTPRouteFilter) bool {
+	return slices.ContainsFunc(routeRule.Filters, func(f gatewayv1.HTTPRouteFilter) bool {
 		return f.URLRewrite != nil && replaces(f.URLRewrite.Path) || f.RequestRedirect != nil && replaces(f.RequestRedirect.Path)
 	})
 }
@@ -98,7 +98,7 @@ func competes(a, b *framework.Route) bool {
 	}
 	return slices.ContainsFunc(claimsOf(a), func(own rule.Claim[*framework.Rule]) bool {
 		return slices.ContainsFunc(claimsOf(b), func(other rule.Claim[*framework.Rule]) bool {
-			_, overlaps := own.Meet(other.Match)
+			_, overlaps := own.Intersect(other.Match)
 			return overlaps
 		})
 	})
@@ -110,10 +110,10 @@ func reportCompetitor(r, other *framework.Route) {
 	const message = "%s matches some of its requests, and with preserveRouteOrder their order decides instead of the longest match; " +
 		"put the rules of both into one route, and convert again"
 	lacksCheck := func(guarded *framework.Rule) bool {
-		return slices.ContainsFunc(r.Rules, func(own *framework.Rule) bool {
-			asks := guarded.Has(gatewayv1.HTTPRouteFilterExternalAuth) && !own.Has(gatewayv1.HTTPRouteFilterExternalAuth)
-			missing := func(p *framework.Policy) bool { return p.Checks() && !slices.Contains(own.Policies, p) }
-			return asks || slices.ContainsFunc(guarded.Policies, missing)
+		return slices.ContainsFunc(r.Rules, func(routeRule *framework.Rule) bool {
+			lacksExternalAuth := guarded.Has(gatewayv1.HTTPRouteFilterExternalAuth) && !routeRule.Has(gatewayv1.HTTPRouteFilterExternalAuth)
+			missing := func(p *framework.Policy) bool { return p.RestrictsAccess() && !slices.Contains(routeRule.Policies, p) }
+			return lacksExternalAuth || slices.ContainsFunc(guarded.Policies, missing)
 		})
 	}
 	if at := r.Source.Get("metadata.name"); slices.ContainsFunc(other.Rules, lacksCheck) {

@@ -17,8 +17,8 @@ import (
 //
 // applySecurityPolicies converts the policies that cover a rule; `all` has the most specific first. Sometimes the winner depends on
 // the listener or on the policies' age, which manifest files do not show. To be safe, the checks of all candidates then apply.
-func (c conversion) secure(all []attachment, r *framework.Route, rule *framework.Rule) {
-	specs := inForce(all)
+func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, rule *framework.Rule) {
+	specs := effectivePolicies(all)
 	for i, a := range slices.Backward(all) {
 		merged := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
 		if !merged && len(specs) == 1 && all[0].distance < min(a.distance, onListener) {
@@ -30,15 +30,15 @@ func (c conversion) secure(all []attachment, r *framework.Route, rule *framework
 		})) {
 			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
 		}
-		for _, block := range c.checks(a.spec, r) {
+		for _, block := range c.accessPolicies(a.spec, r) {
 			rule.Policies = append(rule.Policies, c.Policy(a.spec, a.spec.Object().Name, block))
 		}
-		if f := a.spec.Key("extAuth"); f.Exists() && r.HTTP() {
-			c.external(f, r, rule)
+		if f := a.spec.Key("extAuth"); f.Exists() && r.IsHTTP() {
+			c.convertExtAuth(f, r, rule)
 		}
 	}
 	if len(specs) > 0 && specs.get("cors").Exists() {
-		cors(specs.get("cors"), r, rule)
+		convertCORS(specs.get("cors"), r, rule)
 	}
 }
 
@@ -52,31 +52,31 @@ func (c conversion) guardGateways() {
 			}
 			spec, in := o.Key("spec"), c.installations[t.Gateway]
 			laterRoute := &framework.Route{Source: t.Gateway.Source, Kind: "HTTPRoute", Gateways: []*framework.Gateway{t.Gateway}}
-			for _, block := range c.checks(spec, laterRoute) {
-				in.Guard(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
+			for _, block := range c.accessPolicies(spec, laterRoute) {
+				in.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
 			}
 			if server := spec.Key("extAuth"); server.Exists() { // ExternalAuth is a filter of a rule, so there is no policy for it
 				if !c.applied[o] {
 					server.Use()
 				}
-				in.Guard(&framework.Check{From: server})
+				in.AddCheck(&framework.Check{From: server})
 			}
 		}
 	}
 }
 
-// checks converts a SecurityPolicy into EdgePolicy specs. Each authentication method gets its own policy, because a client must pass
+// accessPolicies converts a SecurityPolicy into EdgePolicy specs. Each authentication method gets its own policy, because a client must pass
 // all of them, and methods within one policy are alternatives.
-func (c conversion) checks(spec framework.Field, r *framework.Route) (policies []framework.Map) {
+func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (policies []framework.Map) {
 	if f := spec.Key("basicAuth"); f.Exists() {
-		secret := c.secret(f, "-users", map[string][]framework.Value{"auth": c.secretKey(f.Key("users"), ".htpasswd")})
+		secret := c.generateSecret(f, "-users", map[string][]framework.Value{"auth": c.secretKey(f.Key("users"), ".htpasswd")})
 		basic := framework.Map{"secret": secret, "forwardPassword": true} // Envoy leaves the header in the request
-		policies = append(policies, identify([]framework.Map{{"basic": basic}}, f.Key("forwardUsernameHeader")))
+		policies = append(policies, authenticationPolicy([]framework.Map{{"basic": basic}}, f.Key("forwardUsernameHeader")))
 	}
 	if f := spec.Key("apiKeyAuth"); f.Exists() {
-		policies = append(policies, identify(c.apiKeys(f), f.Key("forwardClientIDHeader")))
+		policies = append(policies, authenticationPolicy(c.apiKeys(f), f.Key("forwardClientIDHeader")))
 	}
-	if token := c.tokens(spec, r); token != nil {
+	if token := c.tokenPolicy(spec, r); token != nil {
 		policies = append(policies, token)
 	}
 	policies = slices.DeleteFunc(policies, func(p framework.Map) bool { return p == nil })
@@ -84,24 +84,24 @@ func (c conversion) checks(spec framework.Field, r *framework.Route) (policies [
 		if len(policies) == 0 {
 			policies = []framework.Map{{}}
 		}
-		c.authorization(f, r, policies[len(policies)-1])
+		c.convertAuthorization(f, r, policies[len(policies)-1])
 	}
 	return slices.DeleteFunc(policies, func(p framework.Map) bool { return len(p) == 0 })
 }
 
-// secret generates a Secret and returns its name. If a source Secret may not be read, the policy already fails closed, and a
+// generateSecret generates a Secret and returns its name. If a source Secret may not be read, the policy already fails closed, and a
 // placeholder is returned.
-func (c conversion) secret(f framework.Field, ending string, keys map[string][]framework.Value) string {
+func (c conversion) generateSecret(f framework.Field, suffix string, keys map[string][]framework.Value) string {
 	for _, values := range keys {
 		if values == nil {
 			return framework.ClosedPolicy
 		}
 	}
-	return c.Secret(f, f.Object().Namespace, f.Object().Name+ending, keys)
+	return c.Secret(f, f.Object().Namespace, f.Object().Name+suffix, keys)
 }
 
-// identify returns a policy spec with authentication methods. If header is set, the backend gets the user name in that header.
-func identify(methods []framework.Map, header framework.Field) framework.Map {
+// authenticationPolicy returns a policy spec with authentication methods. If header is set, the backend gets the user name in that header.
+func authenticationPolicy(methods []framework.Map, header framework.Field) framework.Map {
 	if len(methods) == 0 {
 		return nil
 	}
@@ -128,15 +128,15 @@ func (c conversion) apiKeys(f framework.Field) (methods []framework.Map) {
 	}
 	var clients []string
 	for _, ref := range f.Key("credentialRefs").Items() {
-		if namespace, _ := c.granted(ref, "Secret"); namespace != f.Object().Namespace {
+		if namespace, _ := c.checkGrant(ref, "Secret"); namespace != f.Object().Namespace {
 			ref.Close("an EdgePolicy reads only the Secrets of its namespace; copy this one there")
 			continue
 		}
-		own, _ := c.SecretKeys(f.Object().Namespace, ref.Key("name").Text())
-		if slices.ContainsFunc(own, func(client string) bool { return slices.Contains(clients, client) }) {
+		secretClients, _ := c.SecretKeys(f.Object().Namespace, ref.Key("name").Text())
+		if slices.ContainsFunc(secretClients, func(client string) bool { return slices.Contains(clients, client) }) {
 			ref.Close("an earlier Secret has one of its clients, and headgate would admit both keys; remove one")
 		}
-		clients = append(clients, own...)
+		clients = append(clients, secretClients...)
 		for _, header := range headers {
 			methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": ref.Key("name").Text(), "from": header}})
 		}
@@ -147,7 +147,7 @@ func (c conversion) apiKeys(f framework.Field) (methods []framework.Map) {
 	return methods
 }
 
-func cors(f framework.Field, r *framework.Route, rule *framework.Rule) {
+func convertCORS(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	if r.Kind != "HTTPRoute" {
 		r.Source.Get("metadata.name").Differs("only an HTTPRoute has the filter CORS, so that of %s is left out", f.Object())
 		return
@@ -166,7 +166,7 @@ func cors(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	}
 }
 
-func (c conversion) external(f framework.Field, r *framework.Route, rule *framework.Rule) {
+func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	server := f.Key("http")
 	headers := f.Key("headersToExtAuth").Texts()
 	filter := &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: &gatewayv1.HTTPAuthConfig{
@@ -179,7 +179,7 @@ func (c conversion) external(f framework.Field, r *framework.Route, rule *framew
 		}
 	}
 	if http := filter.HTTPAuthConfig; http != nil {
-		c.recompute(f, r, http.AllowedResponseHeaders)
+		c.checkRecomputeRoute(f, r, http.AllowedResponseHeaders)
 		http.AllowedResponseHeaders = framework.OnlyHeaders(http.AllowedResponseHeaders)
 	} else if field := f.Key("recomputeRoute"); field.Bool() {
 		field.Close("headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
@@ -194,7 +194,7 @@ func (c conversion) external(f framework.Field, r *framework.Route, rule *framew
 	} else if timeout.Exists() {
 		timeout.Note("headgate waits %s for the server", authTimeout)
 	}
-	asUsual(f.Key("includeRouteMetadata"), false)
+	acceptIfValue(f.Key("includeRouteMetadata"), false)
 	if f.Key("failOpen").Bool() {
 		f.Key("failOpen").Differs("requests fail while the server does not answer")
 	}
@@ -204,7 +204,7 @@ func (c conversion) external(f framework.Field, r *framework.Route, rule *framew
 	ref := append(server.Key("backendRefs").Items(), server.Key("backendRef"))[0]
 	kind := cmp.Or(ref.Key("kind").Text(), "Service")
 	name := ref.Key("name").Text()
-	namespace, ok := c.granted(ref, kind)
+	namespace, ok := c.checkGrant(ref, kind)
 	if !ok {
 		return
 	}
@@ -218,7 +218,7 @@ func (c conversion) external(f framework.Field, r *framework.Route, rule *framew
 	case r.Kind == "GRPCRoute":
 		r.Source.Get("metadata.name").Close("a GRPCRoute has no filter ExternalAuth for %s", f.Object())
 	default:
-		c.keepRefused(r.Source.Namespace, namespace, filter.BackendRef.Name)
+		c.closeUngrantedReferences(r.Source.Namespace, namespace, filter.BackendRef.Name)
 		rule.Filters = append([]gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: filter}}, rule.Filters...)
 	}
 }
@@ -226,9 +226,9 @@ func (c conversion) external(f framework.Field, r *framework.Route, rule *framew
 // authTimeout is the fixed timeout of headgate's ExternalAuth filter.
 const authTimeout = 10 * time.Second
 
-// recompute checks the setting recomputeRoute of f, with which Envoy routes a request again after authentication has set headers.
+// checkRecomputeRoute checks the setting recomputeRoute of f, with which Envoy routes a request again after authentication has set headers.
 // headgate routes only once, so the setting fails closed if a route of the same Gateway matches on one of these headers.
-func (c conversion) recompute(f framework.Field, r *framework.Route, headers []string) {
+func (c conversion) checkRecomputeRoute(f framework.Field, r *framework.Route, headers []string) {
 	field := f.Key("recomputeRoute")
 	if !field.Bool() {
 		return
@@ -256,9 +256,9 @@ func matchedHeaders(route *framework.Object) (names []string) {
 	return names
 }
 
-// keepRefused prevents a side effect of the ReferenceGrant that is generated for an authentication server. That grant covers all
+// closeUngrantedReferences prevents a side effect of the ReferenceGrant that is generated for an authentication server. That grant covers all
 // routes of a namespace, so it would also enable existing references to the server that had no grant. These references fail closed.
-func (c conversion) keepRefused(from, namespace string, server gatewayv1.ObjectName) {
+func (c conversion) closeUngrantedReferences(from, namespace string, server gatewayv1.ObjectName) {
 	for _, r := range c.Routes() {
 		if r.Source.Namespace != from || c.Granted(r.Source, "Service", namespace, string(server)) {
 			continue

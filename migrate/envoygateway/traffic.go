@@ -20,11 +20,11 @@ import (
 // and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
 //
 // convertBackendTraffic applies the policies in specs, the most specific first, to one rule.
-func (c conversion) backendTraffic(specs layers, r *framework.Route, rule *framework.Rule) {
+func (c conversion) convertBackendTraffic(specs layers, r *framework.Route, rule *framework.Rule) {
 	for _, spec := range specs {
 		c.applied[spec.Object()] = true
-		leaveOut(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
-		asUsual(spec.Key("useClientProtocol"), false)
+		skipTuningFields(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
+		acceptIfValue(spec.Key("useClientProtocol"), false)
 	}
 	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
 	annotate := func(from framework.Field, name, value string) {
@@ -39,13 +39,13 @@ func (c conversion) backendTraffic(specs layers, r *framework.Route, rule *frame
 			}
 		}
 	}
-	balance(specs.get("loadBalancer"), r, rule, annotate)
-	healthCheck(specs.get("healthCheck.active"), annotate)
-	if !r.HTTP() {
+	convertLoadBalancer(specs.get("loadBalancer"), r, rule, annotate)
+	convertHealthCheck(specs.get("healthCheck.active"), annotate)
+	if !r.IsHTTP() {
 		return
 	}
 	if r.Kind == "HTTPRoute" {
-		timing(specs, rule)
+		convertTimeoutsAndRetry(specs, rule)
 	}
 	if f := specs.get("faultInjection.abort"); f.Exists() {
 		if share, given := f.Key("percentage").Peek().(float64); !given || share >= 100 {
@@ -63,12 +63,12 @@ func (c conversion) backendTraffic(specs layers, r *framework.Route, rule *frame
 		out["proxy"] = proxy
 	}
 	nearest := specs[0].Object()
-	if all := append(limits(specs.get("rateLimit.local"), ""), limits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
+	if all := append(convertRateLimits(specs.get("rateLimit.local"), ""), convertRateLimits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
 		// Each route has separate counters, so it needs its own policy.
 		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", framework.Map{"limits": all}))
 	}
 	if f := specs.get("responseOverride"); f.Exists() {
-		if pages := c.pages(f); len(pages) > 0 {
+		if pages := c.errorPages(f); len(pages) > 0 {
 			out["pages"] = framework.Map{"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages})}
 		}
 	}
@@ -77,19 +77,19 @@ func (c conversion) backendTraffic(specs layers, r *framework.Route, rule *frame
 	}
 }
 
-// ofCompressor matches a JSONPath to the settings of Envoy's compressor filter.
-var ofCompressor = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envoy\.filters\.http\.compressor[.\w]*["']\)\]\.typed_config$`)
+// compressorPath matches a JSONPath to the settings of Envoy's compressor filter.
+var compressorPath = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envoy\.filters\.http\.compressor[.\w]*["']\)\]\.typed_config$`)
 
-// compressorPatches accepts the patches of an EnvoyPatchPolicy that only tune compression. Any other patch stays unread, and so fails
+// acceptCompressorPatches accepts the patches of an EnvoyPatchPolicy that only tune compression. Any other patch stays unread, and so fails
 // closed.
-func compressorPatches(spec framework.Field) {
-	asUsual(spec.Key("type"), "JSONPatch")
+func acceptCompressorPatches(spec framework.Field) {
+	acceptIfValue(spec.Key("type"), "JSONPatch")
 	spec.Key("priority").Use()
 	for _, patch := range spec.Key("jsonPatches").Items() {
 		operation := patch.Key("operation")
 		path, _ := operation.Key("jsonPath").Peek().(string)
 		kind, typed := operation.Get("value.@type").Peek().(string) // another type would make it another filter
-		if ofCompressor.MatchString(path) && !operation.Key("from").Exists() && (!typed || strings.HasSuffix(kind, ".Compressor")) {
+		if compressorPath.MatchString(path) && !operation.Key("from").Exists() && (!typed || strings.HasSuffix(kind, ".Compressor")) {
 			patch.Note("it tunes a compressor of Envoy; answers are compressed with gzip")
 		}
 	}
@@ -99,31 +99,31 @@ func proxyBlock(specs layers) framework.Map {
 	proxy := framework.Map{}
 	if f := specs.get("requestBuffer.limit"); f.Exists() {
 		if size, err := resource.ParseQuantity(f.Text()); err == nil && size.Value() > 0 {
-			proxy["maxBodySize"], proxy["bufferRequests"] = units.Size(size.Value()), true
+			proxy["maxBodySize"], proxy["bufferRequests"] = units.FormatSize(size.Value()), true
 		} else {
 			f.Differs("it is not a size such as 4Mi, so bodies have no limit")
 		}
 	}
 	if f := specs.get("timeout.http.streamIdleTimeout"); f.Text() != "" {
 		const longest = 24 * time.Hour
-		proxy["idleTimeout"] = units.Duration(min(max(cmp.Or(f.Duration(), longest).Round(time.Second), time.Second), longest))
+		proxy["idleTimeout"] = units.FormatDuration(min(max(cmp.Or(f.Duration(), longest).Round(time.Second), time.Second), longest))
 	}
 	return proxy
 }
 
-func timing(specs layers, rule *framework.Rule) {
+func convertTimeoutsAndRetry(specs layers, rule *framework.Rule) {
 	if f := specs.get("timeout.http.requestTimeout"); f.Text() != "" {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, framework.Duration(f.Duration()))
 	}
-	asUsual(specs.get("timeout.http.maxStreamDuration"), "0s")
+	acceptIfValue(specs.get("timeout.http.maxStreamDuration"), "0s")
 	if f := specs.get("retry"); f.Exists() {
-		retry(f, rule)
+		convertRetry(f, rule)
 	}
 }
 
-// retry converts a retry policy, with Envoy Gateway's defaults made explicit. A rule's own retry setting takes precedence.
-func retry(f framework.Field, rule *framework.Rule) {
+// convertRetry converts a retry policy, with Envoy Gateway's defaults made explicit. A rule's own retry setting takes precedence.
+func convertRetry(f framework.Field, rule *framework.Rule) {
 	codes := retriedStatuses(f.Key("retryOn"))
 	attempts := 2
 	if f.Key("numRetries").Exists() {
@@ -168,7 +168,7 @@ func retriedStatuses(on framework.Field) (codes []int) {
 // annotator sets a headgate.io annotation on all Services of a rule.
 type annotator func(from framework.Field, name, value string)
 
-func balance(f framework.Field, r *framework.Route, rule *framework.Rule, annotate annotator) {
+func convertLoadBalancer(f framework.Field, r *framework.Route, rule *framework.Rule, annotate annotator) {
 	if !f.Exists() {
 		return
 	}
@@ -176,7 +176,7 @@ func balance(f framework.Field, r *framework.Route, rule *framework.Rule, annota
 	switch hash := f.Key("consistentHash"); {
 	case method != "":
 		annotate(f, "load-balance", method)
-	case hash.Key("type").Text() == "Cookie" && r.HTTP():
+	case hash.Key("type").Text() == "Cookie" && r.IsHTTP():
 		hash.Note("headgate binds clients to pods by a cookie of its own")
 		rule.SessionPersistence = cmp.Or(rule.SessionPersistence, &gatewayv1.SessionPersistence{})
 	default:
@@ -187,8 +187,8 @@ func balance(f framework.Field, r *framework.Route, rule *framework.Rule, annota
 	}
 }
 
-// healthCheck converts an active health check into Service annotations, with Envoy Gateway's defaults made explicit.
-func healthCheck(f framework.Field, annotate annotator) {
+// convertHealthCheck converts an active health check into Service annotations, with Envoy Gateway's defaults made explicit.
+func convertHealthCheck(f framework.Field, annotate annotator) {
 	if kind := f.Key("type").Peek(); kind != "HTTP" && kind != "TCP" {
 		return
 	}
@@ -210,8 +210,8 @@ func healthCheck(f framework.Field, annotate annotator) {
 	}
 }
 
-// limits converts rate limit rules into entries of a `limits` block. The scope "group" counts across all gateway hosts.
-func limits(f framework.Field, scope string) (all []framework.Map) {
+// convertRateLimits converts rate limit rules into entries of a `limits` block. The scope "group" counts across all gateway hosts.
+func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 	for _, rule := range f.Key("rules").Items() {
 		f.Object().Get("spec.rateLimit.type").Use()
 		selectors := rule.Key("clientSelectors").Items()
@@ -221,7 +221,7 @@ func limits(f framework.Field, scope string) (all []framework.Map) {
 		case requests == 0 && rule.Get("limit.requests").Exists():
 			rule.Close("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
 			continue
-		case requests < 1 || per == "year" || len(selectors) > 1 || len(selectors) == 1 && !eachAddress(selectors[0]):
+		case requests < 1 || per == "year" || len(selectors) > 1 || len(selectors) == 1 && !isPerClientIP(selectors[0]):
 			rule.Differs("this limit is left out; headgate counts the requests of each address or consumer, for a month at most")
 			continue
 		case len(selectors) == 0:
@@ -232,19 +232,19 @@ func limits(f framework.Field, scope string) (all []framework.Map) {
 	return all
 }
 
-func eachAddress(selector framework.Field) bool {
+func isPerClientIP(selector framework.Field) bool {
 	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" && strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
 }
 
-// pages converts responseOverride into error pages, by file names such as "404.html" or "5xx.json". The first override for a status wins.
-func (c conversion) pages(f framework.Field) map[string]string {
+// errorPages converts responseOverride into error pages, by file names such as "404.html" or "5xx.json". The first override for a status wins.
+func (c conversion) errorPages(f framework.Field) map[string]string {
 	pages := map[string]string{}
 	for _, item := range f.Items() {
 		response := item.Key("response")
-		asUsual(item.Key("source"), "All")
+		acceptIfValue(item.Key("source"), "All")
 		media, _, _ := strings.Cut(response.Key("contentType").Text(), ";")
-		ending, body := map[string]string{"text/html": ".html", "application/json": ".json"}[media], c.body(response.Key("body"))
-		if ending == "" || body == "" {
+		extension, body := map[string]string{"text/html": ".html", "application/json": ".json"}[media], c.responseBody(response.Key("body"))
+		if extension == "" || body == "" {
 			item.Differs("only a body of text/html or application/json replaces an error")
 			continue
 		}
@@ -257,8 +257,8 @@ func (c conversion) pages(f framework.Field) map[string]string {
 			}
 			if len(status) != 3 || !slices.Contains([]byte("45"), status[0]) {
 				code.Differs("a page is for one status from 400 to 599, or for 400 to 499, or for 500 to 599")
-			} else if pages[status[:1]+"xx"+ending] == "" {
-				pages[status+ending] = cmp.Or(pages[status+ending], body)
+			} else if pages[status[:1]+"xx"+extension] == "" {
+				pages[status+extension] = cmp.Or(pages[status+extension], body)
 			}
 		}
 	}

@@ -14,14 +14,14 @@ import (
 
 // ReadKeepalived reads a keepalived.conf, or reads input if name is "-". It reads at most one byte more than keepalived.MaxBytes, so
 // that the importer can detect and reject an oversized input.
-func ReadKeepalived(name string, in io.Reader) (keepalived.Source, error) {
+func ReadKeepalived(name string, input io.Reader) (keepalived.Source, error) {
 	if name != "-" {
 		// Opening a named pipe would block, and reading a folder gives an unhelpful error.
-		s, err := os.Stat(name)
+		info, err := os.Stat(name)
 		if err != nil {
 			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
 		}
-		if !s.Mode().IsRegular() {
+		if !info.Mode().IsRegular() {
 			return keepalived.Source{}, fmt.Errorf("%s is not a file: give a keepalived.conf", name)
 		}
 		f, err := os.Open(name) //nolint:gosec // the administrator's file
@@ -29,9 +29,9 @@ func ReadKeepalived(name string, in io.Reader) (keepalived.Source, error) {
 			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
 		}
 		defer func() { _ = f.Close() }()
-		in = f
+		input = f
 	}
-	text, err := io.ReadAll(io.LimitReader(in, keepalived.MaxBytes+1))
+	text, err := io.ReadAll(io.LimitReader(input, keepalived.MaxBytes+1))
 	if err != nil {
 		return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
 	}
@@ -39,12 +39,12 @@ func ReadKeepalived(name string, in io.Reader) (keepalived.Source, error) {
 }
 
 // ReadKeepalivedIncludes reads the files that an include pattern matches, relative to the including file and sorted as by glob(3).
-func ReadKeepalivedIncludes(from, pattern string) ([]keepalived.Source, error) {
+func ReadKeepalivedIncludes(includingFile, pattern string) ([]keepalived.Source, error) {
 	if strings.ContainsAny(pattern, "{}") {
 		return nil, errors.New("braces in a file name are not expanded: write an include for each")
 	}
 	if !filepath.IsAbs(pattern) {
-		pattern = filepath.Join(filepath.Dir(from), pattern)
+		pattern = filepath.Join(filepath.Dir(includingFile), pattern)
 	}
 	names, err := filepath.Glob(pattern)
 	if err != nil {
@@ -53,7 +53,7 @@ func ReadKeepalivedIncludes(from, pattern string) ([]keepalived.Source, error) {
 	slices.Sort(names)
 	var files []keepalived.Source
 	for _, name := range names {
-		if s, err := os.Stat(name); err == nil && s.IsDir() {
+		if info, err := os.Stat(name); err == nil && info.IsDir() {
 			continue // as keepalived does
 		}
 		f, err := ReadKeepalived(name, nil)

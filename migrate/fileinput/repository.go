@@ -19,7 +19,7 @@ var errOutsideRepository = errors.New("the file is outside the named folders and
 // overlay. It leaves out folders that are read anyway, through the paths on the command line.
 func PossibleOverlays(skipped []manifestfiles.SkippedFolder, paths []string) (folders []string) {
 	for _, folder := range skipped {
-		if mayHoldOverlay(folder) && !isNamed(folder.Path, paths) {
+		if mayHoldOverlay(folder) && !isCoveredByPaths(folder.Path, paths) {
 			folders = append(folders, folder.Path)
 		}
 	}
@@ -41,12 +41,12 @@ func hasKustomization(folder string) (found bool) {
 }
 
 // isCoveredByPaths reports whether folder resolves to one of the paths, or to a non-hidden folder below one of them.
-func isNamed(folder string, paths []string) bool {
+func isCoveredByPaths(folder string, paths []string) bool {
 	target, err := filepath.EvalSymlinks(folder)
 	return err == nil && slices.ContainsFunc(paths, func(path string) bool {
-		named, _ := filepath.EvalSymlinks(path)
-		rest, err := filepath.Rel(named, target)
-		return err == nil && filepath.IsLocal(rest) && (rest == "." || !strings.Contains("/"+rest, "/."))
+		root, _ := filepath.EvalSymlinks(path)
+		relative, err := filepath.Rel(root, target)
+		return err == nil && filepath.IsLocal(relative) && (relative == "." || !strings.Contains("/"+relative, "/."))
 	})
 }
 
@@ -87,15 +87,15 @@ func (*Repository) Root(path string) string {
 	return ""
 }
 
-// confine resolves the symbolic links in a path, and fails if the result may not be read.
-func (r *Repository) confine(path string) (string, error) {
+// resolveAllowed resolves the symbolic links in a path, and fails if the result may not be read.
+func (r *Repository) resolveAllowed(path string) (string, error) {
 	resolved, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return "", err
 	}
 	for _, folder := range r.folders {
-		rest, err := filepath.Rel(folder, resolved)
-		if err == nil && filepath.IsLocal(rest) && !slices.Contains(strings.Split(rest, "/"), ".git") {
+		relative, err := filepath.Rel(folder, resolved)
+		if err == nil && filepath.IsLocal(relative) && !slices.Contains(strings.Split(relative, "/"), ".git") {
 			return resolved, nil
 		}
 	}
@@ -103,7 +103,7 @@ func (r *Repository) confine(path string) (string, error) {
 }
 
 func (r *Repository) ReadFile(path string) ([]byte, error) {
-	resolved, err := r.confine(path)
+	resolved, err := r.resolveAllowed(path)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (r *Repository) ReadFile(path string) ([]byte, error) {
 }
 
 func (r *Repository) ReadDir(path string) ([]fs.DirEntry, error) {
-	resolved, err := r.confine(path)
+	resolved, err := r.resolveAllowed(path)
 	if err != nil {
 		return nil, err
 	}

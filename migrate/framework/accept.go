@@ -27,7 +27,7 @@ func (f *finding) reviewedValue() string {
 }
 
 // downgradeIfAccepted turns a finding into a mere note (level Alike) if the user has accepted it. It then blocks no route.
-func (f *finding) noteIfAccepted() {
+func (f *finding) downgradeIfAccepted() {
 	if f.level != report.Closed && f.level != report.Different {
 		return
 	}
@@ -41,12 +41,12 @@ func (f *finding) noteIfAccepted() {
 }
 
 // setAccepted applies the accepted causes to the existing findings, and stores them for later findings.
-func (in *Input) accept(causes report.Accepted) {
+func (in *Input) setAccepted(causes report.Accepted) {
 	in.accepted = causes
 	for _, o := range in.objects {
 		o.accepted = causes
 		for _, f := range o.findings {
-			f.noteIfAccepted()
+			f.downgradeIfAccepted()
 		}
 	}
 }

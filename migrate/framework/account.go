@@ -39,27 +39,27 @@ func (c *Conversion) checkRules(r *Route) {
 			}
 			if service := c.Find("Service", key.Namespace, key.Name); service != nil {
 				for _, name := range service.Annotations("") {
-					if hasPrefix(name, c.product.Annotations) {
+					if hasAnyPrefix(name, c.product.Annotations) {
 						rule.From = append(rule.From, service.Annotation(name))
 					}
 				}
 			}
 		}
-		if !r.HTTP() && slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).Checks) {
+		if !r.IsHTTP() && slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess) {
 			at.Close("an EdgePolicy checks only requests, and this is a %s", r.Kind)
 		}
 	}
 }
 
 // RestrictsAccess reports whether the policy may reject a client.
-func (p *Policy) Checks() bool {
+func (p *Policy) RestrictsAccess() bool {
 	return slices.ContainsFunc(strings.Fields("clients maintenance authenticate allow plugins"), func(block string) bool { return p.Spec[block] != nil })
 }
 
 // restrictsAccess reports whether a rule may reject a client.
-func (r *Route) guards(rule *Rule) bool {
+func (r *Route) restrictsAccess(rule *Rule) bool {
 	return rule.closed || rule.Has(gatewayv1.HTTPRouteFilterExternalAuth) ||
-		slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).Checks)
+		slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess)
 }
 
 func (r *Route) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r.Policies)...) }
@@ -69,7 +69,7 @@ func (r *Rule) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r
 func (g *Gateway) fields() []Field { return append(slices.Clone(g.From), fieldsOf(g.Policies)...) }
 
 // findingsAffecting returns the findings on the fields, on their children and parents, and on their objects as a whole (metadata.name).
-func reaching(fields []Field) (all []*finding) {
+func findingsAffecting(fields []Field) (all []*finding) {
 	for _, from := range fields {
 		if from.object == nil {
 			continue
@@ -85,78 +85,78 @@ func reaching(fields []Field) (all []*finding) {
 
 // assignVerdicts finishes a conversion. It reports the input fields that no converter has read, closes the rules that depend on them,
 // and gives each source object its verdict in the report.
-func (c *Conversion) account() {
+func (c *Conversion) assignVerdicts() {
 	routesOf := map[*Object][]*Route{}
 	for _, r := range c.routes {
 		r.From = slices.Concat(r.From, c.unknown)
 		c.checkRules(r)
 		if c.options.InPlace == nil { // An in-place migration does this later, only for the objects that it copies.
-			nameWriter(r.Source)
+			warnIfManaged(r.Source)
 		}
 		c.owners[r.Source] = c
 		routesOf[r.Source] = append(routesOf[r.Source], r)
 	}
-	reached := c.reachedObjects()
-	c.reviewInput(reached)
+	used := c.usedObjects()
+	c.reviewInput(used)
 	for _, r := range c.routes {
 		c.closeRules(r, routesOf[r.Source])
 		c.reviewNetworkPolicies(r)
 	}
 	c.closeOpenDuplicates()
-	c.continuePrefixes()
-	c.judgeSourcesWithoutRoutes(reached)
+	c.expandStringPrefixes()
+	c.reportSourcesWithoutRoutes(used)
 }
 
-// reachedObjects returns the input objects that contribute to a route or a Gateway.
-func (c *Conversion) reachedObjects() map[*Object]bool {
-	reached := map[*Object]bool{}
+// usedObjects returns the input objects that contribute to a route or a Gateway.
+func (c *Conversion) usedObjects() map[*Object]bool {
+	used := map[*Object]bool{}
 	for _, r := range c.routes {
 		fields := append(r.fields(), r.Source.Field)
 		for _, rule := range r.Rules {
 			fields = append(fields, rule.fields()...)
 		}
 		for _, f := range fields {
-			reached[f.object] = true
+			used[f.object] = true
 		}
 	}
 	for _, in := range c.installations {
 		for _, check := range in.Checks {
-			reached[check.From.object] = true
+			used[check.From.object] = true
 		}
 	}
 	for _, g := range c.gateways {
 		for _, f := range g.fields() {
-			reached[f.object] = true
+			used[f.object] = true
 		}
 	}
-	return reached
+	return used
 }
 
 // reviewInput reports the unused objects and unread fields, and collects the objects that define routes.
-func (c *Conversion) reviewInput(reached map[*Object]bool) {
+func (c *Conversion) reviewInput(used map[*Object]bool) {
 	for _, o := range c.in.all() {
-		k := c.kindOf(o)
-		asksForRoutes := k != nil && k.Routes || c.owners[o] == c && o.Kind != "Gateway" && o.Kind != "ListenerSet"
+		kind := c.kindOf(o)
+		definesRoutes := kind != nil && kind.Routes || c.owners[o] == c && o.Kind != "Gateway" && o.Kind != "ListenerSet"
 		switch {
-		case k != nil && !k.Routes && !reached[o] && !o.Touched():
+		case kind != nil && !kind.Routes && !used[o] && !o.Touched():
 			o.Note("no route uses it, so it is not converted")
-		case k != nil || reached[o] || c.owners[o] == c:
-			c.listUnread(o)
+		case kind != nil || used[o] || c.owners[o] == c:
+			c.reportUnreadFields(o)
 		}
-		if asksForRoutes {
+		if definesRoutes {
 			c.sources = append(c.sources, o)
 		}
 	}
 }
 
-func (c *Conversion) judgeSourcesWithoutRoutes(reached map[*Object]bool) {
+func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 	for _, o := range c.sources {
-		if _, judged := c.Verdicts[o]; judged || !c.converts(o) {
+		if _, judged := c.Verdicts[o]; judged || !c.convertsWhole(o) {
 			continue
 		}
-		c.judge(o, o.findings)
-		if v := c.Verdicts[o]; !reached[o] && (len(o.findings) == 0 || v.Verdict != report.Alike) {
-			v.Judge(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
+		c.addToVerdict(o, o.findings)
+		if v := c.Verdicts[o]; !used[o] && (len(o.findings) == 0 || v.Verdict != report.Alike) {
+			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
 		}
 	}
 }
@@ -164,7 +164,7 @@ func (c *Conversion) judgeSourcesWithoutRoutes(reached map[*Object]bool) {
 // closeRules closes the rules of r that a closing finding applies to. siblings are all routes that were made from the same source.
 // A finding on the source that belongs to none of their rules applies to the whole route.
 func (c *Conversion) closeRules(r *Route, siblings []*Route) {
-	all := reaching(r.fields())
+	all := findingsAffecting(r.fields())
 	for _, f := range r.Source.findings {
 		if !slices.ContainsFunc(siblings, func(other *Route) bool {
 			return slices.ContainsFunc(other.Rules, func(rule *Rule) bool {
@@ -175,35 +175,35 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 		}
 	}
 	for _, g := range r.Gateways { // Mere notes about a Gateway are not repeated under each route.
-		all = append(all, slices.DeleteFunc(reaching(g.fields()), func(f *finding) bool { return f.level == report.Alike })...)
+		all = append(all, slices.DeleteFunc(findingsAffecting(g.fields()), func(f *finding) bool { return f.level == report.Alike })...)
 	}
 	closes := func(f *finding) bool { return f.level == report.Closed }
-	whole := slices.ContainsFunc(all, closes)
+	wholeRouteClosed := slices.ContainsFunc(all, closes)
 	for _, rule := range r.Rules {
-		own := reaching(rule.fields())
-		rule.closed = whole || slices.ContainsFunc(own, closes)
+		own := findingsAffecting(rule.fields())
+		rule.closed = wholeRouteClosed || slices.ContainsFunc(own, closes)
 		all = append(all, own...)
 	}
-	c.judge(r.Source, all)
+	c.addToVerdict(r.Source, all)
 	v := c.Verdicts[r.Source]
 	v.Hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(v.Hosts, r.Hostnames))))
 }
 
 // addToVerdict lists findings under a source object in the report, which updates its verdict.
-func (r *run) judge(source *Object, findings []*finding) {
+func (r *run) addToVerdict(source *Object, findings []*finding) {
 	if r.Verdicts[source] == nil {
 		r.Verdicts[source] = &report.Route{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name, Origin: source.Origin}
 	}
 	var shown []report.Finding
 	for _, f := range findings {
 		f.listed = true
-		shown = append(shown, f.shown(source))
+		shown = append(shown, f.toReport(source))
 	}
-	r.Verdicts[source].Judge(shown...)
+	r.Verdicts[source].AddFindings(shown...)
 }
 
 // toReport converts a finding for the report. The subject names the finding's object, unless the finding is listed under that object.
-func (f *finding) shown(under *Object) report.Finding {
+func (f *finding) toReport(under *Object) report.Finding {
 	at := f.at
 	if at.path == "metadata.name" {
 		at.path = ""

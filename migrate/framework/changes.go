@@ -13,7 +13,7 @@ import (
 // This file collects the changes that a migration needs besides routes: settings in headgate.yaml, edits to Services, and new Secrets.
 //
 // settingRequest asks for a value in headgate.yaml. from is the input field that needs it.
-type wish struct {
+type settingRequest struct {
 	from   Field
 	key    string
 	values []string
@@ -24,26 +24,28 @@ func (c *Conversion) Set(from Field, key string, values ...string) {
 	first := c.settings[key]
 	switch {
 	case first == nil:
-		c.settings[key] = &wish{from, key, values}
-		c.wishes = append(c.wishes, c.settings[key])
+		c.settings[key] = &settingRequest{from, key, values}
+		c.pendingSettings = append(c.pendingSettings, c.settings[key])
 	case strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s"): // Lists such as acme.domains are merged.
 		first.values = slices.Compact(slices.Sorted(slices.Values(slices.Concat(first.values, values))))
-		c.wishes = append(c.wishes, first)
+		c.pendingSettings = append(c.pendingSettings, first)
 	case !slices.Equal(first.values, values):
 		from.Differs("%s of headgate.yaml holds for all Gateways, and has the value of %s", key, first.from.origin())
 	}
 }
 
 // applySettings applies the requested settings. It retries as long as it makes progress, because some keys are valid only after others.
-func (c *Conversion) grantWishes() {
-	for before := 0; before != len(c.wishes); {
-		before = len(c.wishes)
-		c.wishes = slices.DeleteFunc(c.wishes, func(w *wish) bool { return c.options.Set(w.key, w.from.origin(), w.values...) })
+func (c *Conversion) applySettings() {
+	for before := 0; before != len(c.pendingSettings); {
+		before = len(c.pendingSettings)
+		c.pendingSettings = slices.DeleteFunc(c.pendingSettings, func(request *settingRequest) bool {
+			return c.options.Set(request.key, request.from.origin(), request.values...)
+		})
 	}
-	for _, w := range c.wishes {
-		w.from.Differs("headgate does not accept its value for %s; give --set %[1]s=VALUE", w.key)
+	for _, request := range c.pendingSettings {
+		request.from.Differs("headgate does not accept its value for %s; give --set %[1]s=VALUE", request.key)
 	}
-	c.wishes = nil
+	c.pendingSettings = nil
 }
 
 // ServiceChange lists the edits that an existing Service needs.
@@ -91,10 +93,10 @@ type Secret struct {
 func (c *Conversion) Secret(from Field, namespace, name string, keys map[string][]Value) string {
 	for _, values := range keys {
 		for _, v := range values {
-			c.in.lent[strings.TrimSpace(v.Hidden)] = true // Redact this value in the output.
+			c.in.secretLines[strings.TrimSpace(v.Hidden)] = true // Redact this value in the output.
 		}
 	}
-	name, isNew := c.name(id{"", "Secret", namespace, name + suffix}, keys)
+	name, isNew := c.reserveName(objectID{"", "Secret", namespace, name + copySuffix}, keys)
 	if isNew {
 		c.Secrets = append(c.Secrets, Secret{snapshot.Key{Namespace: namespace, Name: name}, from.object, keys})
 	}
@@ -116,7 +118,7 @@ func (c *Conversion) ReadableSecret(from Field, secret snapshot.Key, keys ...str
 
 // IsReadable reports whether a Secret has a type that the daemon reads from a cluster.
 func IsReadable(secret *Object) bool {
-	name := secret.Key("type").text()
+	name := secret.Key("type").peekText()
 	return name == "" || compose.ReadsSecretType(name)
 }
 
@@ -137,5 +139,5 @@ func (s Secret) Manifest(in *Input) *Manifest {
 		}
 		data[key] = strings.Join(lines, "\n")
 	}
-	return newManifest(s.From, "v1", id{"", "Secret", s.Namespace, s.Name}, Map{"stringData": data})
+	return newManifest(s.From, "v1", objectID{"", "Secret", s.Namespace, s.Name}, Map{"stringData": data})
 }

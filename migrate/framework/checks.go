@@ -33,28 +33,28 @@ type Check struct {
 	Rules []*Rule
 }
 
-// Guard adds a gateway-wide check to the installation.
-func (in *Installation) Guard(check *Check) { in.Checks = append(in.Checks, check) }
+// AddCheck adds a gateway-wide check to the installation.
+func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, check) }
 
-// isOn reports whether a rule has the check.
-func (k *Check) isOn(r *Route, rule *Rule) bool {
+// appliesToRule reports whether a rule has the check.
+func (k *Check) appliesToRule(r *Route, rule *Rule) bool {
 	return slices.Contains(k.Rules, rule) || k.Policy != nil && slices.Contains(slices.Concat(r.Policies, rule.Policies), k.Policy) ||
 		k.Policy == nil && slices.ContainsFunc(rule.From, k.From.contains)
 }
 
-// closes reports whether the check could not be converted.
-func (k *Check) closes() bool {
+// failedToConvert reports whether the check could not be converted.
+func (k *Check) failedToConvert() bool {
 	return k.From.Closes() || k.Policy != nil && closesRoutes(k.Policy.from...)
 }
 
-// concerns reports whether a Gateway of the installation has a listener that the check guards.
-func (k *Check) concerns(g *Gateway) bool {
+// appliesToGateway reports whether a Gateway of the installation has a listener that the check guards.
+func (k *Check) appliesToGateway(g *Gateway) bool {
 	if len(k.Ports) == 0 {
 		return true
 	}
 	if g.Source == nil { // The Gateway is generated, so decide by its routes instead of its ports.
 		return slices.ContainsFunc(g.routes, func(r *Route) bool {
-			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return k.isOn(r, rule) })
+			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return k.appliesToRule(r, rule) })
 		})
 	}
 	listeners := slices.Concat(append(slices.Collect(maps.Values(g.listeners)), g.Spec.Listeners)...)
@@ -62,12 +62,12 @@ func (k *Check) concerns(g *Gateway) bool {
 }
 
 // requireReview adds a finding about the installation as a whole. It changes no route's verdict, but it changes the exit code.
-func (c *Conversion) needsPerson(at Field, format string, args ...any) {
-	said := &finding{at: at, level: report.Different, message: fmt.Sprintf(format, args...)}
+func (c *Conversion) requireReview(at Field, format string, args ...any) {
+	added := &finding{at: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
-		said.noteIfAccepted()
+		added.downgradeIfAccepted()
 	}
-	shown := said.shown(nil)
+	shown := added.toReport(nil)
 	same := func(other report.Finding) bool {
 		return other.Subject == shown.Subject && other.Message == shown.Message
 	}
@@ -80,7 +80,7 @@ func (c *Conversion) needsPerson(at Field, format string, args ...any) {
 func (f Field) Closes() bool { return closesRoutes(f) }
 
 func closesRoutes(fields ...Field) bool {
-	return slices.ContainsFunc(reaching(fields), func(f *finding) bool { return f.level == report.Closed })
+	return slices.ContainsFunc(findingsAffecting(fields), func(f *finding) bool { return f.level == report.Closed })
 }
 
 // gatewayCheck is a check on one Gateway.
@@ -95,8 +95,10 @@ type gatewayCheck struct {
 // sourcesWithout returns the objects with a rule that reaches a backend without the check.
 func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	for _, r := range g.routes {
-		if slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed && len(rule.BackendRefs) > 0 && !check.isOn(r, rule) }) {
-			sources = appendNew(sources, r.Source)
+		if slices.ContainsFunc(r.Rules, func(rule *Rule) bool {
+			return !rule.closed && len(rule.BackendRefs) > 0 && !check.appliesToRule(r, rule)
+		}) {
+			sources = appendUnique(sources, r.Source)
 		}
 	}
 	return sources
@@ -104,7 +106,7 @@ func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 
 // warnAbout defers a call of requireReview until the Gateway is written to the output, which an in-place migration may avoid.
 func (c *Conversion) warnAbout(g *Gateway, at Field, format string, args ...any) {
-	g.warnings = append(g.warnings, func() { c.needsPerson(at, format, args...) })
+	g.warnings = append(g.warnings, func() { c.requireReview(at, format, args...) })
 }
 
 func (c *Conversion) reportGatewayWarnings() {
@@ -123,25 +125,25 @@ type placement struct {
 
 // attachChecksToGateways moves the checks of each installation to its Gateways, and closes the Gateways whose checks cannot be
 // converted. It runs after the routes have their verdicts.
-func (c *Conversion) guardGateways() {
+func (c *Conversion) attachChecksToGateways() {
 	exempt := map[placement][]string{}
-	for _, in := range c.installations {
-		for _, g := range in.Gateways {
+	for _, installation := range c.installations {
+		for _, g := range installation.Gateways {
 			g.Closed = g.Closed || closesRoutes(slices.Concat(c.unknown, g.fields())...)
-			for _, check := range in.Checks {
-				if _, placed := exempt[placement{g, check.Policy}]; placed || !check.concerns(g) {
+			for _, check := range installation.Checks {
+				if _, placed := exempt[placement{g, check.Policy}]; placed || !check.appliesToGateway(g) {
 					continue
 				}
 				onGateway := gatewayCheck{Check: check, lacking: g.sourcesWithout(check)}
-				if check.Policy == nil || check.closes() {
+				if check.Policy == nil || check.failedToConvert() {
 					c.refuseNewHosts(g, check)
-				} else if hosts, placed := c.place(g, check); placed {
+				} else if hosts, placed := c.attachCheck(g, check); placed {
 					exempt[placement{g, check.Policy}] = hosts
 					onGateway.complete = len(hosts) == 0
 				}
 				g.checks = append(g.checks, onGateway)
 			}
-			in.Closed = in.Closed || g.Closed
+			installation.Closed = installation.Closed || g.Closed
 		}
 	}
 	for _, r := range c.routes {
@@ -151,9 +153,9 @@ func (c *Conversion) guardGateways() {
 
 // attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. A Gateway's policy applies to all
 // its routes, so the hosts of routes that did not have the check must be exempt.
-func (c *Conversion) place(g *Gateway, check *Check) (exempt []string, placed bool) {
+func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, placed bool) {
 	exempt = g.hostsWithout(check)
-	if why := g.whyUnguardable(exempt); why != "" {
+	if why := g.whyCannotAttach(exempt); why != "" {
 		c.warnAbout(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
 			"each route that you add later must name the EdgePolicy %s itself", g.Namespace, g.Name, why, check.Policy.Name)
 		return nil, false
@@ -170,10 +172,10 @@ func (c *Conversion) place(g *Gateway, check *Check) (exempt []string, placed bo
 	return exempt, true
 }
 
-// whyUnguardable says why the Gateway cannot have a check that exempts these hosts, or returns "".
-func (g *Gateway) whyUnguardable(exempt []string) string {
+// whyCannotAttach says why the Gateway cannot have a check that exempts these hosts, or returns "".
+func (g *Gateway) whyCannotAttach(exempt []string) string {
 	for _, r := range g.routes {
-		if !r.HTTP() && slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed }) {
+		if !r.IsHTTP() && slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed }) {
 			return fmt.Sprintf("a check on a Gateway refuses all connections to its %s", r.Kind)
 		}
 	}
@@ -193,10 +195,10 @@ func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
 	onlyAddresses := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {
-			answersItself := len(rule.BackendRefs) == 0
+			hasNoBackend := len(rule.BackendRefs) == 0
 			switch {
-			case !r.HTTP(), rule.closed, check.isOn(r, rule), answersItself && onlyAddresses:
-			case answersItself && len(r.Hostnames) == 0: // the redirect of a whole port
+			case !r.IsHTTP(), rule.closed, check.appliesToRule(r, rule), hasNoBackend && onlyAddresses:
+			case hasNoBackend && len(r.Hostnames) == 0: // the redirect of a whole port
 				hosts = append(hosts, g.servedHosts()...)
 			default:
 				hosts = append(hosts, g.hostsOf(r)...)
@@ -228,7 +230,7 @@ func (g *Gateway) hostsOf(r *Route) (hosts []string) {
 func (g *Gateway) servedHosts() (hosts []string) {
 	for _, r := range g.routes {
 		hasBackend := slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return len(rule.BackendRefs) > 0 })
-		if r.HTTP() && (hasBackend || len(r.Hostnames) > 0) {
+		if r.IsHTTP() && (hasBackend || len(r.Hostnames) > 0) {
 			hosts = append(hosts, g.hostsOf(r)...)
 		}
 	}
@@ -241,11 +243,11 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	anyOpen := slices.ContainsFunc(g.routes, func(r *Route) bool {
 		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed && len(rule.BackendRefs) > 0 })
 	})
-	if g.Closed = g.Closed || check.closes() && !anyOpen; g.Closed {
+	if g.Closed = g.Closed || check.failedToConvert() && !anyOpen; g.Closed {
 		return
 	}
 	hosts := g.servedHosts()
-	if g.whyUnguardable(hosts) != "" {
+	if g.whyCannotAttach(hosts) != "" {
 		c.warnAbout(g, check.From, "it guards all routes, but a Gateway cannot have this check; "+
 			"copy it to each route that you add later to Gateway %s/%s", g.Namespace, g.Name)
 		return
@@ -279,7 +281,7 @@ func withExceptions(spec Map, hosts []string) Map {
 // exempt hosts of each policy on a Gateway.
 func dropInherited(r *Route, exempt map[placement][]string) {
 	inherited := func(p *Policy) bool {
-		return r.HTTP() && !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool {
+		return r.IsHTTP() && !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool {
 			hosts, placed := exempt[placement{g, p}]
 			return !placed || len(hosts) > 0 && ShareHost(g.hostsOf(r), hosts)
 		})

@@ -16,11 +16,11 @@ import (
 // and adds the converted routes, Gateways and policies. To "close" a route means to make it reject all requests.
 type Conversion struct {
 	*run
-	product  Product
-	routes   []*Route
-	gateways []*Gateway
-	policies []*Policy
-	wishes   []*wish
+	product         Product
+	routes          []*Route
+	gateways        []*Gateway
+	policies        []*Policy
+	pendingSettings []*settingRequest
 	// classless is set if this product serves the Ingresses that name no class.
 	classless bool
 	// values caches the result of Values.
@@ -60,7 +60,7 @@ func (c *Conversion) Find(kind, namespace, name string) *Object {
 		if k.Cluster {
 			namespace = ""
 		}
-		if o := c.in.objects[id{k.Group, kind, namespace, name}]; o != nil {
+		if o := c.in.objects[objectID{k.Group, kind, namespace, name}]; o != nil {
 			return o
 		}
 	}
@@ -75,22 +75,22 @@ func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
 	}
 	return from.Namespace == namespace || slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
 		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), func(f Field) bool {
-			return f.Key("group").text() == from.Group && f.Key("kind").text() == from.Kind && f.Key("namespace").text() == from.Namespace
+			return f.Key("group").peekText() == from.Group && f.Key("kind").peekText() == from.Kind && f.Key("namespace").peekText() == from.Namespace
 		}) && slices.ContainsFunc(g.Get("spec.to").Items(), func(f Field) bool {
-			return f.Key("group").text() == group && f.Key("kind").text() == kind && cmp.Or(f.Key("name").text(), name) == name
+			return f.Key("group").peekText() == group && f.Key("kind").peekText() == kind && cmp.Or(f.Key("name").peekText(), name) == name
 		})
 	})
 }
 
-func (c *Conversion) annotated(o *Object) bool {
-	return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return hasPrefix(name, c.product.Annotations) })
+func (c *Conversion) hasProductAnnotation(o *Object) bool {
+	return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return hasAnyPrefix(name, c.product.Annotations) })
 }
 
 // ownsClass reports whether an IngressClass or GatewayClass belongs to the product. If the input lacks the class, known is false, and
 // owns is guessed from its name.
 func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
 	if class := c.Find(kind, "", name); class != nil {
-		return hasPrefix(cmp.Or(class.Get("spec.controller").text(), class.Get("spec.controllerName").text()), c.product.Controllers), true
+		return hasAnyPrefix(cmp.Or(class.Get("spec.controller").peekText(), class.Get("spec.controllerName").peekText()), c.product.Controllers), true
 	}
 	return slices.Contains(c.product.Classes, name) || slices.ContainsFunc(c.product.Classes, func(class string) bool {
 		return slices.Contains(strings.Split(name, "-"), class)
@@ -99,32 +99,32 @@ func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
 
 // ClassOf returns the class that an Ingress names, or "".
 func ClassOf(ingress *Object) string {
-	return cmp.Or(ingress.Get("spec.ingressClassName").text(), ingress.Annotation("kubernetes.io/ingress.class").text())
+	return cmp.Or(ingress.Get("spec.ingressClassName").peekText(), ingress.Annotation("kubernetes.io/ingress.class").peekText())
 }
 
 // Ingresses returns the Ingresses that the product serves.
 func (c *Conversion) Ingresses() []*Object {
-	var byDefault string
+	var defaultClass string
 	for _, class := range c.Objects("IngressClass") {
-		if class.Annotation("ingressclass.kubernetes.io/is-default-class").text() == "true" {
-			byDefault = class.Name
+		if class.Annotation("ingressclass.kubernetes.io/is-default-class").peekText() == "true" {
+			defaultClass = class.Name
 		}
 	}
 	// The function returns true to drop an Ingress. If its class is not in the input, its annotations decide.
 	return slices.DeleteFunc(c.Objects("Ingress"), func(o *Object) bool {
-		class := cmp.Or(ClassOf(o), byDefault)
+		class := cmp.Or(ClassOf(o), defaultClass)
 		owns, known := c.ownsClass("IngressClass", class)
 		switch owner := c.owners[o]; {
 		case owner != nil, isSolver(o):
 			return owner != c
 		case known:
 			return !owns
-		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.annotated(o): // Two products use the class "nginx".
+		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.hasProductAnnotation(o): // Two products use the class "nginx".
 			return !owns || strings.Contains(class, "nginx")
-		case strings.Contains(class, "nginx") && !c.annotated(o):
-			return !owns || len(c.Workloads())+len(c.Values()) == 0 && !slices.ContainsFunc(c.Objects("Ingress"), c.annotated)
+		case strings.Contains(class, "nginx") && !c.hasProductAnnotation(o):
+			return !owns || len(c.Workloads())+len(c.Values()) == 0 && !slices.ContainsFunc(c.Objects("Ingress"), c.hasProductAnnotation)
 		}
-		return !owns && !c.annotated(o) && (class != "" || !c.classless)
+		return !owns && !c.hasProductAnnotation(o) && (class != "" || !c.classless)
 	})
 }
 
@@ -134,7 +134,7 @@ func isSolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-sol
 // Workloads returns the Deployments and DaemonSets that run the product. Fields that the converter ignores in them are not reported.
 func (c *Conversion) Workloads() []*Object {
 	return slices.DeleteFunc(append(c.Objects("Deployment"), c.Objects("DaemonSet")...), func(o *Object) bool {
-		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), func(f Field) bool { return hasPart(f.Key("image").text(), c.product.Images) })
+		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), func(f Field) bool { return containsAny(f.Key("image").peekText(), c.product.Images) })
 	})
 }
 
@@ -146,17 +146,17 @@ func (c *Conversion) Values() []Field {
 	}
 	c.values = []Field{}
 	// addRelease adds the first existing candidate in values, if the chart is the product's or wraps it.
-	add := func(chart string, elsewhere Field, values ...Field) {
+	addRelease := func(chart string, externalValues Field, values ...Field) {
 		chart, _, _ = strings.Cut(chart[strings.LastIndexByte(chart, '/')+1:], ".tgz")
 		key, wraps := c.product.Wrappers[chart]
-		wraps = wraps && hasPart(report.Compact(elsewhere.object.value), c.product.Charts) // An unrelated chart may have the same name.
+		wraps = wraps && containsAny(report.Compact(externalValues.object.value), c.product.Charts) // An unrelated chart may have the same name.
 		if !wraps && !slices.Contains(c.product.Charts, chart) {
 			return
 		}
 		// Values in other files may restrict access. That does not apply to a product without annotations, whose chart only installs its
 		// controller.
-		if len(elsewhere.Items()) > 0 && !c.Runs() && len(c.product.Annotations) > 0 {
-			c.CloseAll(elsewhere, "these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
+		if len(externalValues.Items()) > 0 && !c.Runs() && len(c.product.Annotations) > 0 {
+			c.CloseAll(externalValues, "these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
 				"or give the output of 'helm template' in place of the release")
 		}
 		own := values[max(0, slices.IndexFunc(values, Field.Exists))].YAML()
@@ -166,18 +166,18 @@ func (c *Conversion) Values() []Field {
 		c.values = append(c.values, own)
 	}
 	for _, o := range c.Objects("HelmRelease") {
-		add(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
+		addRelease(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
 	}
 	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) {
-		chart := o.Get("spec.chart").text()
+		chart := o.Get("spec.chart").peekText()
 		if chart == "" || strings.Contains(chart, "/static/charts/") { // k3s names its own charts with their versions
 			chart = o.Name
 		}
-		add(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
+		addRelease(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
 	}
 	for _, o := range c.Objects("Application") {
 		for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
-			add(source.Key("chart").text(), source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
+			addRelease(source.Key("chart").peekText(), source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
 		}
 	}
 	return c.values
@@ -186,15 +186,15 @@ func (c *Conversion) Values() []Field {
 // chartOf returns the name or the URL of a HelmRelease's chart.
 func (c *Conversion) chartOf(release *Object) string {
 	ref := release.Get("spec.chartRef")
-	name := ref.Key("name").text()
-	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").text(), release.Namespace), name)
+	name := ref.Key("name").peekText()
+	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
 	if source != nil && !slices.Contains(c.product.Charts, name) {
-		return source.Get("spec.url").text()
+		return source.Get("spec.url").peekText()
 	}
 	if ref.Exists() && slices.Contains(c.product.Charts, release.Name) {
 		return release.Name
 	}
-	return cmp.Or(release.Get("spec.chart.spec.chart").text(), name)
+	return cmp.Or(release.Get("spec.chart.spec.chart").peekText(), name)
 }
 
 // Installs reports whether the input is a cluster, or has a workload or a release of a product.
@@ -212,7 +212,7 @@ func (c *Conversion) addChartObjects() {
 	for _, values := range c.Values() {
 		release := values.object
 		for _, manifest := range c.product.ChartObjects(values) {
-			if o := NewObject(release.Origin, Plain(manifest), targetNamespace(release)); c.Find(o.Kind, o.Namespace, o.Name) == nil {
+			if o := NewObject(release.Origin, ToMap(manifest), targetNamespace(release)); c.Find(o.Kind, o.Namespace, o.Name) == nil {
 				c.in.Add(o)
 			}
 		}
@@ -243,8 +243,8 @@ func (c *Conversion) SecretKeys(namespace, name string) ([]string, bool) {
 	return append(o.Key("data").Keys(), o.Key("stringData").Keys()...), true
 }
 
-// found reports whether the input shows that the product is in use.
-func (c *Conversion) found() bool {
+// productInUse reports whether the input shows that the product is in use.
+func (c *Conversion) productInUse() bool {
 	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return len(c.Objects(k.Kind)) > 0 }) ||
 		len(c.Ingresses())+len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Gateway"), c.ownsGateway)
 }
@@ -258,8 +258,8 @@ func (c *Conversion) Port(namespace, service string, port Field) int {
 	}
 	ports := c.portsOf(namespace, service)
 	for _, p := range ports {
-		if p.Key("name").text() == name || name == "" && len(ports) == 1 {
-			number, _ := strconv.Atoi(p.Key("port").text()) // the API server has checked it
+		if p.Key("name").peekText() == name || name == "" && len(ports) == 1 {
+			number, _ := strconv.Atoi(p.Key("port").peekText()) // the API server has checked it
 			return number
 		}
 	}
@@ -285,7 +285,7 @@ func (c *Conversion) Backend(namespace, service string, port int) (ref gatewayv1
 func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca gatewayv1.LocalObjectReference, names ...string) {
 	target := Map{"group": "", "kind": "Service", "name": service.Name}
 	for _, p := range c.portsOf(service.Namespace, service.Name) {
-		if name := p.Key("name").text(); name != "" && p.Key("port").text() == strconv.Itoa(port) {
+		if name := p.Key("name").peekText(); name != "" && p.Key("port").peekText() == strconv.Itoa(port) {
 			target["sectionName"] = name
 		}
 	}
@@ -309,7 +309,7 @@ func (c *Conversion) SecretData(namespace, name string) (map[string]string, bool
 	data, found := c.in.SecretData(snapshot.Key{Namespace: namespace, Name: name})
 	for _, value := range data {
 		for line := range strings.Lines(value) {
-			c.in.lent[strings.TrimSpace(line)] = true
+			c.in.secretLines[strings.TrimSpace(line)] = true
 		}
 	}
 	return data, found

@@ -22,15 +22,15 @@ const policyGroup = "headgate.io"
 // ownsGateway reports whether a Gateway belongs to the product. If the input lacks its class, and the class name suggests no other
 // well-known product, it assumes so when the input has policies of this product.
 func (c *Conversion) ownsGateway(o *Object) bool {
-	class := o.Get("spec.gatewayClassName").text()
+	class := o.Get("spec.gatewayClassName").peekText()
 	owns, known := c.ownsClass("GatewayClass", class)
 	if owner := c.owners[o]; owner != nil {
 		return owner == c
 	}
-	return owns || !known && !hasPart(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) &&
+	return owns || !known && !containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) &&
 		slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
-			_, attaches := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
-			return attaches && len(c.Objects(k.Kind)) > 0
+			_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
+			return isPolicy && len(c.Objects(k.Kind)) > 0
 		})
 }
 
@@ -48,7 +48,7 @@ func (c *Conversion) copyGatewayAPI() {
 		}
 	}
 	for _, o := range c.Objects("ListenerSet") {
-		if g, _ := c.parent(o, o.Get("spec.parentRef")); g != nil {
+		if g, _ := c.findParent(o, o.Get("spec.parentRef")); g != nil {
 			c.owners[o], g.sets, g.From = c, append(g.sets, o), append(g.From, o.Field)
 			o.Key("spec").Use()
 			var listeners []gatewayv1.Listener
@@ -79,8 +79,8 @@ func dropCoreGroup(listeners []gatewayv1.Listener) {
 }
 
 // findParent resolves a parentRef. It returns the product's Gateway, or nil, and the referenced Gateway or ListenerSet object, or nil.
-func (c *Conversion) parent(of *Object, ref Field) (*Gateway, *Object) {
-	o := c.Find(cmp.Or(ref.Key("kind").text(), "Gateway"), cmp.Or(ref.Key("namespace").text(), of.Namespace), ref.Key("name").text())
+func (c *Conversion) findParent(child *Object, ref Field) (*Gateway, *Object) {
+	o := c.Find(cmp.Or(ref.Key("kind").peekText(), "Gateway"), cmp.Or(ref.Key("namespace").peekText(), child.Namespace), ref.Key("name").peekText())
 	for _, g := range c.gateways {
 		if o != nil && (g.Source == o || slices.Contains(g.sets, o)) {
 			return g, o
@@ -95,18 +95,18 @@ func (c *Conversion) copyRoute(o *Object) {
 	var others, missing []Field
 	for _, f := range spec.Key("parentRefs").Items() {
 		var ref gatewayv1.ParentReference
-		switch g, parent := c.parent(o, f); {
+		switch g, parent := c.findParent(o, f); {
 		case g != nil:
 			f.Decode(&ref)
 			r.Parents = append(r.Parents, ref)
 			r.Gateways = append(r.Gateways, g)
-		case parent == nil && cmp.Or(f.Key("kind").text(), "Gateway") == "Gateway":
+		case parent == nil && cmp.Or(f.Key("kind").peekText(), "Gateway") == "Gateway":
 			missing = append(missing, f)
 		default:
 			others = append(others, f)
 		}
 	}
-	if len(r.Parents) == 0 && (c.in.Live || c.owners[o] != nil || !r.HTTP() || !c.claimsParent(o, missing)) {
+	if len(r.Parents) == 0 && (c.in.Live || c.owners[o] != nil || !r.IsHTTP() || !c.ownsMissingParent(o, missing)) {
 		return
 	}
 	c.owners[o] = c
@@ -132,11 +132,11 @@ func (c *Conversion) copyRoute(o *Object) {
 }
 
 // ownsMissingParent guesses whether a parent Gateway that is not in the input files belongs to the product. A Helm chart may create it.
-func (c *Conversion) claimsParent(o *Object, missing []Field) bool {
+func (c *Conversion) ownsMissingParent(o *Object, missing []Field) bool {
 	rules := report.Compact(o.Get("spec.rules").value)
 	return slices.ContainsFunc(missing, func(f Field) bool {
-		owns, _ := c.ownsClass("", f.Key("name").text())
-		return owns || c.annotated(o) || slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return strings.Contains(rules, `"group":"`+k.Group+`"`) })
+		owns, _ := c.ownsClass("", f.Key("name").peekText())
+		return owns || c.hasProductAnnotation(o) || slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return strings.Contains(rules, `"group":"`+k.Group+`"`) })
 	})
 }
 
@@ -167,7 +167,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 	}
 	rule.eachBackend(func(b *gatewayv1.BackendObjectReference) {
 		if isService(b) {
-			r.named = append(r.named, serviceOf(r, b))
+			r.originalBackends = append(r.originalBackends, serviceOf(r, b))
 		}
 	})
 	return rule
@@ -175,8 +175,8 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 
 func (r *Rule) copyFilters(list Field) {
 	for _, f := range list.Items() {
-		if ref := f.Key("extensionRef"); ref.Exists() && ref.Key("group").text() != policyGroup {
-			r.Extensions = append(r.Extensions, Extension{ref.Key("group").text(), ref.Key("kind").text(), ref.Key("name").text(), f})
+		if ref := f.Key("extensionRef"); ref.Exists() && ref.Key("group").peekText() != policyGroup {
+			r.Extensions = append(r.Extensions, Extension{ref.Key("group").peekText(), ref.Key("kind").peekText(), ref.Key("name").peekText(), f})
 			continue
 		}
 		var filter gatewayv1.HTTPRouteFilter
@@ -218,8 +218,8 @@ type Target struct {
 
 // foreignPolicy parses another product's policy in the same way as the daemon. It returns nil if the object is no such policy.
 func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
-	kind, is := snapshot.ForeignKind(o.APIVersion, o.Kind)
-	if !is {
+	kind, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind)
+	if !isPolicy {
 		return nil
 	}
 	raw := kind.New()
@@ -240,21 +240,21 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 		o.Key("spec").Key(name).Use()
 	}
 	for _, t := range policy.Targets {
-		means := func(x *Object) bool {
+		isTarget := func(x *Object) bool {
 			return x != nil && x.Namespace == cmp.Or(t.Namespace, o.Namespace) && x.Namespace == o.Namespace && cmp.Or(t.Kind, x.Kind) == x.Kind &&
 				(t.Name == x.Name || t.Name == "" && t.Selects(x.Labels))
 		}
 		for _, g := range c.gateways {
-			onSet := slices.ContainsFunc(g.sets, means)
+			onSet := slices.ContainsFunc(g.sets, isTarget)
 			if onSet && policy.Restricts {
 				o.Get("spec.targetRefs").Close("a policy on a ListenerSet is not converted")
 			}
-			if means(g.Source) || onSet || g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName) {
+			if isTarget(g.Source) || onSet || g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName) {
 				all = append(all, Target{Gateway: g, Section: t.Section})
 			}
 		}
 		for _, r := range c.routes {
-			if means(r.Source) {
+			if isTarget(r.Source) {
 				all = append(all, Target{Route: r, Section: t.Section})
 			}
 		}

@@ -17,8 +17,8 @@ func (c *Conversion) closeOpenDuplicates() {
 	protected := map[string]*Route{}
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
-			for _, key := range r.requestsOf(rule) {
-				if r.guards(rule) {
+			for _, key := range r.matchKeys(rule) {
+				if r.restrictsAccess(rule) {
 					protected[key] = cmp.Or(protected[key], r)
 				}
 			}
@@ -26,18 +26,18 @@ func (c *Conversion) closeOpenDuplicates() {
 	}
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
-			for _, key := range r.requestsOf(rule) {
-				if other := protected[key]; other != nil && other != r && !r.guards(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+			for _, key := range r.matchKeys(rule) {
+				if other := protected[key]; other != nil && other != r && !r.restrictsAccess(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 					rule.closed = true
-					c.Verdicts[r.Source].Judge(report.Finding{Level: report.Closed, Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", other.Source)})
+					c.Verdicts[r.Source].AddFindings(report.Finding{Level: report.Closed, Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", other.Source)})
 				}
 			}
 		}
 	}
 }
 
-// requestsOf returns a key for each listener, host and match of a rule.
-func (r *Route) requestsOf(rule *Rule) (keys []string) {
+// matchKeys returns a key for each listener, host and match of a rule.
+func (r *Route) matchKeys(rule *Rule) (keys []string) {
 	matches := rule.Matches
 	hosts := r.Hostnames
 	if len(matches) == 0 {
@@ -49,7 +49,7 @@ func (r *Route) requestsOf(rule *Rule) (keys []string) {
 	for i, parent := range r.Parents {
 		for _, host := range hosts {
 			for _, m := range matches {
-				keys = append(keys, report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normal(m), rule.methods}))
+				keys = append(keys, report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.methods}))
 			}
 		}
 	}
@@ -63,7 +63,7 @@ func PathOf(m gatewayv1.HTTPRouteMatch) (gatewayv1.PathMatchType, string) {
 }
 
 // normalizeMatch returns a canonical form of a match, so that equivalent matches compare as equal.
-func normal(m gatewayv1.HTTPRouteMatch) (parts []string) {
+func normalizeMatch(m gatewayv1.HTTPRouteMatch) (parts []string) {
 	kind, value := PathOf(m)
 	if kind == gatewayv1.PathMatchPathPrefix {
 		value = strings.TrimSuffix(value, "/")

@@ -22,19 +22,19 @@ const (
 )
 
 // adminService matches the names of Services for the proxy's admin API, dashboard or metrics, which carry no client traffic.
-var sideService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
+var adminService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
 
 // ExposureOf determines a proxy's exposure from the Services that select it, and from its pod template. It also returns the deciding
 // field.
 func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
-	outer := slices.DeleteFunc(slices.Clone(services), isPrivateService)
-	leadsToRoutes := slices.ContainsFunc(outer, func(s *Object) bool { return !sideService.MatchString(s.Name) })
-	if at := slices.IndexFunc(services, isPrivateService); at >= 0 && !leadsToRoutes && !onHost(pods, "") {
+	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
+	leadsToRoutes := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
+	if at := slices.IndexFunc(services, isPrivateService); at >= 0 && !leadsToRoutes && !listensOnNode(pods, "") {
 		return Private, services[at].Get("spec.type")
 	}
-	for _, s := range outer {
-		if asking := internalAnnotations(s.Get("metadata.annotations")); len(asking) > 0 {
-			return Internal, asking[0]
+	for _, s := range external {
+		if found := internalAnnotations(s.Get("metadata.annotations")); len(found) > 0 {
+			return Internal, found[0]
 		}
 	}
 	return Public, Field{}
@@ -49,14 +49,14 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	if exposure, at := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
 		c.closePrivate(proxy, at)
 	}
-	outer := slices.DeleteFunc(slices.Clone(services), isPrivateService)
-	for _, s := range outer {
-		c.listInternal(proxy, s.Get("metadata.annotations"))
+	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
+	for _, s := range external {
+		c.markIfInternal(proxy, s.Get("metadata.annotations"))
 	}
-	if len(outer) == 0 {
+	if len(external) == 0 {
 		return services
 	}
-	return outer
+	return external
 }
 
 // ChartExposure is like ReadExposure, but reads the values of a Helm chart. service is the section that describes the proxy's Service.
@@ -64,7 +64,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if c.Runs() {
 		return nil
 	}
-	c.listInternal(values.object, service.Key("annotations"))
+	c.markIfInternal(values.object, service.Key("annotations"))
 	if !IsPrivate(service, "LoadBalancer") {
 		return nil
 	}
@@ -72,10 +72,10 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	ports := map[string]bool{}
 	for _, s := range services {
 		for _, p := range s.Get("spec.ports").Items() {
-			ports[p.Key("port").text()] = true
+			ports[p.Key("port").peekText()] = true
 		}
 	}
-	if (!ports["80"] || !ports["443"]) && !onHost(values, "") {
+	if (!ports["80"] || !ports["443"]) && !listensOnNode(values, "") {
 		c.closePrivate(values.object, service.Key("type"))
 	}
 	return services
@@ -87,17 +87,17 @@ func (c *Conversion) ReplaceService(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
 	labels := map[string][]string{
-		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").text(), c.product.Charts[0])},
-		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").text(), release+"-"+namespace)},
+		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").peekText(), c.product.Charts[0])},
+		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").peekText(), release+"-"+namespace)},
 		"app.kubernetes.io/component": {"app", "envoy"}, // of Kong and Contour
 	}
 	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
 		selector := s.Get("spec.selector")
-		return s.Namespace != namespace || IsPrivate(s.Key("spec"), "ClusterIP") || sideService.MatchString(s.Name) || !selector.Key("app.kubernetes.io/name").Exists() ||
-			slices.ContainsFunc(selector.Keys(), func(key string) bool { return !slices.Contains(labels[key], selector.Key(key).text()) })
+		return s.Namespace != namespace || IsPrivate(s.Key("spec"), "ClusterIP") || adminService.MatchString(s.Name) || !selector.Key("app.kubernetes.io/name").Exists() ||
+			slices.ContainsFunc(selector.Keys(), func(key string) bool { return !slices.Contains(labels[key], selector.Key(key).peekText()) })
 	})
 	for _, s := range services {
-		c.listInternal(values.object, s.Get("metadata.annotations"))
+		c.markIfInternal(values.object, s.Get("metadata.annotations"))
 	}
 	c.replaced[values.object.Namespace+"/"+values.object.Name] = services
 	return services
@@ -105,36 +105,36 @@ func (c *Conversion) ReplaceService(values Field) []*Object {
 
 func releaseName(release *Object) string {
 	name := release.Name
-	if target := release.Get("spec.targetNamespace").text(); target != "" && release.Kind == "HelmRelease" {
+	if target := release.Get("spec.targetNamespace").peekText(); target != "" && release.Kind == "HelmRelease" {
 		name = target + "-" + name
 	}
-	return cmp.Or(release.Get("spec.releaseName").text(), release.Get("spec.source.helm.releaseName").text(), name)
+	return cmp.Or(release.Get("spec.releaseName").peekText(), release.Get("spec.source.helm.releaseName").peekText(), name)
 }
 
 func targetNamespace(release *Object) string {
-	return cmp.Or(release.Get("spec.targetNamespace").text(), release.Get("spec.destination.namespace").text(), release.Namespace)
+	return cmp.Or(release.Get("spec.targetNamespace").peekText(), release.Get("spec.destination.namespace").peekText(), release.Namespace)
 }
 
 // IsPrivate reports whether a Service is reachable only from the cluster or through Tailscale. It accepts a Service's spec, or the
 // equivalent section of a chart's values.
 func IsPrivate(service Field, defaultType string) bool {
-	return cmp.Or(service.Key("type").text(), defaultType) == "ClusterIP" && len(service.Key("externalIPs").Items()) == 0 ||
-		service.Key("loadBalancerClass").text() == "tailscale" || service.Key("enabled").value == false || service.Key("create").value == false
+	return cmp.Or(service.Key("type").peekText(), defaultType) == "ClusterIP" && len(service.Key("externalIPs").Items()) == 0 ||
+		service.Key("loadBalancerClass").peekText() == "tailscale" || service.Key("enabled").value == false || service.Key("create").value == false
 }
 
 // internalAnnotations returns the annotations of a Service that ask a cloud for an internal load balancer.
 func internalAnnotations(annotations Field) (all []Field) {
 	for _, name := range annotations.Keys() {
-		asks := strings.Contains(name, "internal") && !strings.HasPrefix(name, "external-dns")
-		if f := annotations.Key(name); asks && f.text() != "false" || strings.EqualFold(f.text(), "internal") {
+		meansInternal := strings.Contains(name, "internal") && !strings.HasPrefix(name, "external-dns")
+		if f := annotations.Key(name); meansInternal && f.peekText() != "false" || strings.EqualFold(f.peekText(), "internal") {
 			all = append(all, f)
 		}
 	}
 	return all
 }
 
-// ListInternal reports and returns the annotations of a Service that ask a cloud for an internal load balancer.
-func ListInternal(annotations Field) []Field {
+// ReportInternal reports and returns the annotations of a Service that ask a cloud for an internal load balancer.
+func ReportInternal(annotations Field) []Field {
 	all := internalAnnotations(annotations)
 	for _, f := range all {
 		f.Differs("the load balancer may have been private; give the copy an address that is as private")
@@ -143,9 +143,9 @@ func ListInternal(annotations Field) []Field {
 }
 
 // markIfInternal records that a proxy is behind an internal load balancer, if the annotations say so. proxy is a workload or Helm release.
-func (c *Conversion) listInternal(proxy *Object, annotations Field) {
-	if asking := ListInternal(annotations); len(asking) > 0 {
-		c.unknown = append(c.unknown, asking...)
+func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
+	if found := ReportInternal(annotations); len(found) > 0 {
+		c.unknown = append(c.unknown, found...)
 		c.exposures[proxy] = max(c.exposures[proxy], Internal)
 	}
 }
@@ -163,26 +163,26 @@ func (c *Conversion) ReleasesIn(namespace string) []*Object {
 }
 
 // HasHostPorts reports whether a pod spec, or the values of a chart, expose individual host ports rather than using hostNetwork.
-func HasHostPorts(f Field) bool { return onHost(f, "") && f.Key("hostNetwork").value != true }
+func HasHostPorts(f Field) bool { return listensOnNode(f, "") && f.Key("hostNetwork").value != true }
 
 // listensOnNode searches a pod spec or a chart's values for hostPort or hostNetwork, ignoring admin ports. key is the name of the field f.
-func onHost(f Field, key string) bool {
+func listensOnNode(f Field, key string) bool {
 	switch {
-	case sideService.MatchString("-" + key), sideService.MatchString("-"+f.Key("name").text()) && f.Key("containerPort").Exists(), f.Key("hostIP").text() == "127.0.0.1":
+	case adminService.MatchString("-" + key), adminService.MatchString("-"+f.Key("name").peekText()) && f.Key("containerPort").Exists(), f.Key("hostIP").peekText() == "127.0.0.1":
 		return false
 	case key == "hostNetwork", key == "hostPort", key == "useHostPort":
 		port, _ := f.value.(float64)
 		return port > 0 || f.value == true || slices.ContainsFunc(f.Keys(), func(name string) bool { return name != "metrics" && f.Key(name).value == true })
 	}
-	return slices.ContainsFunc(f.Keys(), func(name string) bool { return onHost(f.Key(name), name) }) ||
-		slices.ContainsFunc(f.Items(), func(item Field) bool { return onHost(item, "") })
+	return slices.ContainsFunc(f.Keys(), func(name string) bool { return listensOnNode(f.Key(name), name) }) ||
+		slices.ContainsFunc(f.Items(), func(item Field) bool { return listensOnNode(item, "") })
 }
 
 // closeForParameters closes a Gateway whose settings are in an object that the converter cannot read. That object may give the Gateway
 // a Service of type ClusterIP, for example.
 func (c *Conversion) closeForParameters(g *Gateway) {
 	check := func(ref Field, namespace string) {
-		kind, name := ref.Key("kind").text(), ref.Key("name").text()
+		kind, name := ref.Key("kind").peekText(), ref.Key("name").peekText()
 		switch at := g.Source.Get("spec.listeners"); {
 		case !ref.Exists():
 		case !slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }):
@@ -194,6 +194,6 @@ func (c *Conversion) closeForParameters(g *Gateway) {
 	}
 	check(g.Source.Get("spec.infrastructure.parametersRef"), g.Namespace)
 	if class := c.Find("GatewayClass", "", string(g.Spec.GatewayClassName)); class != nil {
-		check(class.Get("spec.parametersRef"), class.Get("spec.parametersRef.namespace").text())
+		check(class.Get("spec.parametersRef"), class.Get("spec.parametersRef.namespace").peekText())
 	}
 }

@@ -72,7 +72,7 @@ func (f Field) Items() (items []Field) {
 
 // YAML parses a string field that contains YAML, and returns it as a mapping with the same path. Other fields are returned unchanged.
 func (f Field) YAML() Field {
-	if text, is := f.value.(string); is {
+	if text, ok := f.value.(string); ok {
 		var parsed Map
 		if yaml.Unmarshal([]byte(text), &parsed) != nil {
 			f.Differs("it is not valid YAML, so the settings in it are not converted")
@@ -125,7 +125,7 @@ func (f Field) Unread() (all []Field) {
 }
 
 // peekText is like Text, but does not mark the field as converted.
-func (f Field) text() string {
+func (f Field) peekText() string {
 	switch value := f.value.(type) {
 	case string:
 		return value
@@ -142,33 +142,33 @@ func (f Field) Text() string {
 	f.Use()
 	switch f.value.(type) {
 	case Map, []any:
-		f.unfit("a text")
+		f.reportWrongType("a text")
 	}
-	return f.text()
+	return f.peekText()
 }
 
-func parse[T any](f Field, what string, read func(string) (T, error)) (value T) {
+func parseField[T any](f Field, expected string, read func(string) (T, error)) (value T) {
 	text := strings.TrimSpace(f.Text())
 	if text == "" {
 		return value
 	}
 	parsed, err := read(text)
 	if err != nil {
-		f.unfit(what)
+		f.reportWrongType(expected)
 		return value
 	}
 	return parsed
 }
 
 // Int reads an integer, which may be written as a string.
-func (f Field) Int() int { return parse(f, "a whole number", strconv.Atoi) }
+func (f Field) Int() int { return parseField(f, "a whole number", strconv.Atoi) }
 
 // Bool reads a boolean, which may be written as a string.
-func (f Field) Bool() bool { return parse(f, "true or false", strconv.ParseBool) }
+func (f Field) Bool() bool { return parseField(f, "true or false", strconv.ParseBool) }
 
 // Duration reads a time such as 1m30s, or a number of seconds.
 func (f Field) Duration() time.Duration {
-	return parse(f, "a time such as 30s", func(text string) (time.Duration, error) {
+	return parseField(f, "a time such as 30s", func(text string) (time.Duration, error) {
 		if _, err := strconv.ParseFloat(text, 64); err == nil {
 			text += "s"
 		}
@@ -179,8 +179,8 @@ func (f Field) Duration() time.Duration {
 // Texts reads a list of strings.
 func (f Field) Texts() (all []string) {
 	f.Use()
-	if _, is := f.value.([]any); !is && f.Exists() {
-		f.unfit("a list")
+	if _, ok := f.value.([]any); !ok && f.Exists() {
+		f.reportWrongType("a list")
 	}
 	for _, item := range f.Items() {
 		all = append(all, item.Text())
@@ -191,8 +191,8 @@ func (f Field) Texts() (all []string) {
 // TextMap reads a mapping. The result is never nil.
 func (f Field) TextMap() map[string]string {
 	f.Use()
-	if _, is := f.value.(Map); !is && f.Exists() {
-		f.unfit("a mapping")
+	if _, ok := f.value.(Map); !ok && f.Exists() {
+		f.reportWrongType("a mapping")
 	}
 	all := map[string]string{}
 	for _, name := range f.Keys() {
@@ -210,23 +210,29 @@ func (f Field) Decode(into any) bool {
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)
 	if err != nil {
-		f.say(undecided, "it cannot be read: "+textfile.ValueError(err))
+		f.addFinding(undecided, "it cannot be read: "+textfile.ValueError(err))
 	}
 	return err == nil
 }
 
 // Note adds an informational finding to the migration report. The field's routes still count as fully converted.
-func (f Field) Note(format string, args ...any) { f.say(report.Alike, fmt.Sprintf(format, args...)) }
+func (f Field) Note(format string, args ...any) {
+	f.addFinding(report.Alike, fmt.Sprintf(format, args...))
+}
 
 // Differs adds a finding that the field's routes are served, but behave differently than before.
 func (f Field) Differs(format string, args ...any) {
-	f.say(report.Different, fmt.Sprintf(format, args...))
+	f.addFinding(report.Different, fmt.Sprintf(format, args...))
 }
 
 // Close adds a finding that makes the rules converted from the field fail closed: they reject all requests.
-func (f Field) Close(format string, args ...any) { f.say(report.Closed, fmt.Sprintf(format, args...)) }
+func (f Field) Close(format string, args ...any) {
+	f.addFinding(report.Closed, fmt.Sprintf(format, args...))
+}
 
-func (f Field) unfit(what string) { f.say(undecided, "its value is not "+what) }
+func (f Field) reportWrongType(expected string) {
+	f.addFinding(undecided, "its value is not "+expected)
+}
 
 // undecided is the level of a finding that is classified later. Its routes fail closed, unless the field is known to be mere tuning.
 const undecided report.Level = ""
@@ -241,23 +247,23 @@ type finding struct {
 	acceptedAs string
 }
 
-func (f Field) say(level report.Level, message string) {
+func (f Field) addFinding(level report.Level, message string) {
 	if f.Use(); f.object == nil {
 		return
 	}
 	if !slices.ContainsFunc(f.object.findings, func(other *finding) bool { return other.at.path == f.path && other.message == message }) {
-		said := &finding{at: f, level: level, message: message}
-		said.noteIfAccepted()
-		f.object.findings = append(f.object.findings, said)
+		added := &finding{at: f, level: level, message: message}
+		added.downgradeIfAccepted()
+		f.object.findings = append(f.object.findings, added)
 	}
 }
 
 // contains reports whether another field is this one, or below it.
 func (f Field) contains(other Field) bool {
-	return f.object == other.object && below(other.path, f.path)
+	return f.object == other.object && isWithin(other.path, f.path)
 }
 
-func below(path, outer string) bool {
+func isWithin(path, outer string) bool {
 	rest, found := strings.CutPrefix(path, outer)
 	return found && (outer == "" || rest == "" || rest[0] == '.' || rest[0] == '[')
 }

@@ -48,11 +48,11 @@ func OnlyHeaders(names []string) []string {
 
 // SetRetry makes a rule retry failed connections and the given status codes. Unsupported values are reported at the input field from.
 func (r *Rule) SetRetry(from Field, attempts int, codes []int) {
-	const most = 8
-	if attempts > most {
-		from.Differs("a request is retried at most %d times", most)
+	const maxAttempts = 8
+	if attempts > maxAttempts {
+		from.Differs("a request is retried at most %d times", maxAttempts)
 	}
-	r.Retry = &gatewayv1.HTTPRouteRetry{Attempts: new(min(attempts, most))}
+	r.Retry = &gatewayv1.HTTPRouteRetry{Attempts: new(min(attempts, maxAttempts))}
 	for _, code := range codes {
 		if code < 400 || code > 599 {
 			from.Differs("status %d is not retried; headgate retries only 400 to 599", code)

@@ -23,15 +23,15 @@ func Flags(args Field) Settings {
 	flags := Settings{}
 	words := args.Items()
 	for i, word := range words {
-		if !strings.HasPrefix(word.text(), "-") {
+		if !strings.HasPrefix(word.peekText(), "-") {
 			continue
 		}
-		name, value, hasValue := strings.Cut(strings.TrimLeft(word.text(), "-"), "=")
+		name, value, hasValue := strings.Cut(strings.TrimLeft(word.peekText(), "-"), "=")
 		name, _, _ = strings.Cut(name, " ") // "--name value" may be a single argument. Names appear in the report, and values must not.
 		if !hasValue {
 			value = "true"
-			if i+1 < len(words) && !strings.HasPrefix(words[i+1].text(), "-") {
-				value = words[i+1].text()
+			if i+1 < len(words) && !strings.HasPrefix(words[i+1].peekText(), "-") {
+				value = words[i+1].peekText()
 			}
 		}
 		if earlier, repeated := flags[name]; repeated {
@@ -68,7 +68,7 @@ func (s Setting) Namespaces() []string {
 func (c *Conversion) ListUnknown(at Field, settings Settings, harmless *regexp.Regexp) {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), harmless.MatchString)
 	if len(names) > 0 {
-		c.needsPerson(at, "these settings of %s are not converted, and may change which routes are served or who is admitted; "+
+		c.requireReview(at, "these settings of %s are not converted, and may change which routes are served or who is admitted; "+
 			"check what each one does: %s", c.product.Name, strings.Join(names, ", "))
 	}
 }

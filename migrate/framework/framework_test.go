@@ -17,7 +17,7 @@ import (
 // fakeProduct returns a converter for a made-up gateway. Its kind Site has hosts and rules. Each rule has a path, and optionally an IP
 // allow-list ("clients"), a Secret, and a "suffix" for its backend's namespace. "colour" is declared as harmless. The converter reads
 // no other field. In these tests, a "closed" rule rejects all requests.
-func product() framework.Product {
+func fakeProduct() framework.Product {
 	return framework.Product{
 		Name: "Acme", Command: "acme", Classes: []string{"acme"}, Annotations: []string{"acme.test/"}, Tunes: []string{"acme.test/buffer-*"},
 		Kinds: []framework.Kind{{Group: "acme.test", Kind: "Site", Routes: true, Tunes: []string{"spec.rules.colour"}}},
@@ -31,14 +31,14 @@ func product() framework.Product {
 					r.On = []framework.Listener{framework.HTTPS(site.Namespace, name)}
 				}
 				for _, f := range site.Get("spec.rules").Items() {
-					r.Rules = append(r.Rules, ruleOf(c, f))
+					r.Rules = append(r.Rules, convertRule(c, f))
 				}
 			}
 		},
 	}
 }
 
-func ruleOf(c *framework.Conversion, f framework.Field) *framework.Rule {
+func convertRule(c *framework.Conversion, f framework.Field) *framework.Rule {
 	rule, namespace := &framework.Rule{From: []framework.Field{f}}, f.Object().Namespace
 	rule.Matches = []gatewayv1.HTTPRouteMatch{framework.Prefix(f.Get("path").Text())}
 	rule.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(namespace+f.Get("suffix").Text(), "web", 80)}
@@ -68,7 +68,7 @@ type outcome struct {
 
 func convert(t *testing.T, options framework.Options, manifests ...string) outcome {
 	t.Helper()
-	products := []framework.Product{product()}
+	products := []framework.Product{fakeProduct()}
 	in := framework.NewInput(products)
 	for i, text := range manifests {
 		var manifest framework.Map
@@ -86,12 +86,12 @@ func (o outcome) object(kind, name string) string {
 	o.t.Helper()
 	at := slices.IndexFunc(o.Manifests, func(m *framework.Manifest) bool { return m.Kind == kind && m.Name == name })
 	if at < 0 {
-		o.t.Fatalf("the output has no %s %s:\n%s", kind, name, o.all())
+		o.t.Fatalf("the output has no %s %s:\n%s", kind, name, o.allObjects())
 	}
 	return report.Compact(o.Manifests[at].Map())
 }
 
-func (o outcome) all() (text string) {
+func (o outcome) allObjects() (text string) {
 	for _, m := range o.Manifests {
 		text += report.Compact(m.Map()) + "\n"
 	}
@@ -109,7 +109,7 @@ func (o outcome) verdict(name string) string {
 }
 
 // closedRules returns one character for each rule of a route: "x" if it is closed, and "-" if it is served.
-func (o outcome) closed(name string) (marks string) {
+func (o outcome) closedRules(name string) (marks string) {
 	o.t.Helper()
 	var route gatewayv1.HTTPRoute
 	if err := yaml.Unmarshal([]byte(o.object("HTTPRoute", name)), &route); err != nil {
@@ -126,7 +126,7 @@ func (o outcome) closed(name string) (marks string) {
 }
 
 // expectContains checks that the text contains each part. A part that starts with "!" must be absent.
-func expect(t *testing.T, text string, parts ...string) {
+func expectContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if part, missing := strings.CutPrefix(part, "!"); strings.Contains(text, part) == missing {
@@ -135,7 +135,7 @@ func expect(t *testing.T, text string, parts ...string) {
 	}
 }
 
-func TestAnUnreadFieldIsListedAndClosesUnlessItOnlyTunes(t *testing.T) {
+func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 	for _, c := range []struct{ annotations, spec, closed, verdict string }{
 		{"", "rules: [{path: /}, {path: /a}]", "--", "is alike[]"},
 		{"", "rules: [{path: /}, {path: /a, guard: null, lock: '', list: []}]", "--", "is alike[]"},
@@ -150,17 +150,17 @@ func TestAnUnreadFieldIsListedAndClosesUnlessItOnlyTunes(t *testing.T) {
 		{"nginx.ingress.kubernetes.io/auth-url: x", "rules: [{path: /}, {path: /a}]", "xx", "may restrict access"},
 	} {
 		o := convert(t, framework.Options{}, site("a", c.annotations, c.spec))
-		if got := o.closed("a"); got != c.closed {
+		if got := o.closedRules("a"); got != c.closed {
 			t.Errorf("%s %s: the closed rules are %s, want %s", c.annotations, c.spec, got, c.closed)
 		}
-		expect(t, o.verdict("a"), c.verdict)
+		expectContains(t, o.verdict("a"), c.verdict)
 	}
 }
 
-func TestAnOpenTwinOfAProtectedRuleIsClosed(t *testing.T) {
+func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 	for path, want := range map[string]string{"/admin": "x", "/admin/": "x", "/admin/public": "-"} {
 		o := convert(t, framework.Options{}, site("a", "", "rules: [{path: "+path+"}]"), site("b", "", "rules: [{path: /admin, clients: [10.0.0.0/8]}]"))
-		if got := o.closed("a") + o.closed("b"); got != want+"-" {
+		if got := o.closedRules("a") + o.closedRules("b"); got != want+"-" {
 			t.Errorf("%s beside a protected /admin: the closed rules are %s", path, got)
 		}
 	}
@@ -168,15 +168,15 @@ func TestAnOpenTwinOfAProtectedRuleIsClosed(t *testing.T) {
 
 func TestASecondVersionOfAnObjectClosesIt(t *testing.T) {
 	open := site("a", "", "rules: [{path: /}]")
-	expect(t, convert(t, framework.Options{}, open, open).verdict("a"), "is alike")
-	expect(t, convert(t, framework.Options{}, open, site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")).verdict("a"), "is closed", "also in file-1")
+	expectContains(t, convert(t, framework.Options{}, open, open).verdict("a"), "is alike")
+	expectContains(t, convert(t, framework.Options{}, open, site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")).verdict("a"), "is closed", "also in file-1")
 }
 
 func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
 	for name, want := range map[string]string{"acme": "also in file-1", "other": "!also in"} {
 		version := "{apiVersion: v1, kind: ConfigMap, metadata: {name: " + name + "}, data: {mode: %s}}"
 		o := convert(t, framework.Options{}, fmt.Sprintf(version, "open"), fmt.Sprintf(version, "strict"), site("a", "", "rules: [{path: /}]"))
-		expect(t, fmt.Sprint(o.Findings), want)
+		expectContains(t, fmt.Sprint(o.Findings), want)
 	}
 }
 
@@ -190,21 +190,21 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 		gatewayAPI("HTTPRoute", "web-headgate", "", "parentRefs: [{name: mesh, kind: Service}]"),
 	}
 	o := convert(t, framework.Options{}, input...)
-	expect(t, o.object("Gateway", "main-headgate"), `"gatewayClassName":"headgate"`, "cert-manager.io/issuer", "!192.0.2.50", "!metallb.io")
-	expect(t, o.object("HTTPRoute", "web-headgate-2"), `"namespace":"shop"`, `"parentRefs":[{"name":"main-headgate"}]`, `"team":"a"`, "external-dns.alpha.kubernetes.io/ttl",
+	expectContains(t, o.object("Gateway", "main-headgate"), `"gatewayClassName":"headgate"`, "cert-manager.io/issuer", "!192.0.2.50", "!metallb.io")
+	expectContains(t, o.object("HTTPRoute", "web-headgate-2"), `"namespace":"shop"`, `"parentRefs":[{"name":"main-headgate"}]`, `"team":"a"`, "external-dns.alpha.kubernetes.io/ttl",
 		`external-dns.alpha.kubernetes.io/controller":"none"`, "!app.kubernetes.io/instance", "!helm.sh")
 
 	o = convert(t, framework.Options{TakeOver: true}, input...)
-	expect(t, o.object("Gateway", "main-headgate"), "192.0.2.50", "metallb.io/address-pool")
-	expect(t, o.object("HTTPRoute", "web-headgate-2"), "external-dns.alpha.kubernetes.io/ttl", "!/controller")
+	expectContains(t, o.object("Gateway", "main-headgate"), "192.0.2.50", "metallb.io/address-pool")
+	expectContains(t, o.object("HTTPRoute", "web-headgate-2"), "external-dns.alpha.kubernetes.io/ttl", "!/controller")
 }
 
 func TestSeveralGatewaysShareNoAddress(t *testing.T) {
 	private := gatewayAPI("Gateway", "private", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]")
-	expect(t, convert(t, framework.Options{}, private).all(), "!"+framework.PoolAnnotation)
+	expectContains(t, convert(t, framework.Options{}, private).allObjects(), "!"+framework.PoolAnnotation)
 	o := convert(t, framework.Options{}, private, site("a", "", "rules: [{path: /}]"))
-	expect(t, o.object("Gateway", "private-headgate"), framework.PoolAnnotation)
-	expect(t, o.object("Gateway", "acme"), framework.PoolAnnotation)
+	expectContains(t, o.object("Gateway", "private-headgate"), framework.PoolAnnotation)
+	expectContains(t, o.object("Gateway", "acme"), framework.PoolAnnotation)
 }
 
 func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
@@ -212,26 +212,26 @@ func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),
 		gatewayAPI("HTTPRoute", "web", "", "parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]"),
 		"{apiVersion: kuadrant.io/v1, kind: AuthPolicy, metadata: {name: login}, spec: {targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: main}, rules: {a: b}}}")
-	expect(t, o.closed("web-headgate"), "x", "!-")
-	expect(t, o.verdict("web"), "is closed", "AuthPolicy shop/login")
+	expectContains(t, o.closedRules("web-headgate"), "x", "!-")
+	expectContains(t, o.verdict("web"), "is closed", "AuthPolicy shop/login")
 }
 
 // The Site could already reach its backend in another namespace, so it gets a ReferenceGrant. The HTTPRoute had no grant, so its copy
 // must not get one.
-func TestOnlyWhatTheProductReachedIsGranted(t *testing.T) {
+func TestReferenceGrantsAddNoNewAccess(t *testing.T) {
 	o := convert(t, framework.Options{}, site("a", "", "rules: [{path: /, suffix: -shared}]"),
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),
 		gatewayAPI("HTTPRoute", "web", "", "parentRefs: [{name: main}], rules: [{backendRefs: [{name: db, namespace: vault, port: 80}]}]"))
-	expect(t, o.object("ReferenceGrant", "routes-of-shop"), `"namespace":"shop-shared"`, `"name":"web"`)
-	if n := strings.Count(o.all(), `"kind":"ReferenceGrant"`); n != 1 {
-		t.Errorf("there are %d grants, and the original route had none:\n%s", n, o.all())
+	expectContains(t, o.object("ReferenceGrant", "routes-of-shop"), `"namespace":"shop-shared"`, `"name":"web"`)
+	if n := strings.Count(o.allObjects(), `"kind":"ReferenceGrant"`); n != 1 {
+		t.Errorf("there are %d grants, and the original route had none:\n%s", n, o.allObjects())
 	}
 }
 
 func TestASecondCertificateOfAHostIsListed(t *testing.T) {
 	o := convert(t, framework.Options{}, site("a", "", "certificate: one, rules: [{path: /a}]"), site("b", "", "certificate: two, rules: [{path: /b}]"))
-	expect(t, o.object("Gateway", "acme"), `"name":"one"`, `!"name":"two"`)
-	expect(t, o.verdict("b"), "Secret shop/two is not used")
+	expectContains(t, o.object("Gateway", "acme"), `"name":"one"`, `!"name":"two"`)
+	expectContains(t, o.verdict("b"), "Secret shop/two is not used")
 }
 
 func TestALongRouteIsSplitWithItsPolicies(t *testing.T) {
@@ -240,17 +240,17 @@ func TestALongRouteIsSplitWithItsPolicies(t *testing.T) {
 		rules = append(rules, fmt.Sprintf("{path: /%d, clients: [10.0.0.0/8]}", i))
 	}
 	o := convert(t, framework.Options{}, site("a", "", "rules: ["+strings.Join(rules, ", ")+"]"))
-	if got := o.closed("a") + " " + o.closed("a-2"); got != strings.Repeat("-", framework.MaxRules)+" -" {
+	if got := o.closedRules("a") + " " + o.closedRules("a-2"); got != strings.Repeat("-", framework.MaxRules)+" -" {
 		t.Errorf("the rules are %s", got)
 	}
-	expect(t, o.object("HTTPRoute", "a-2"), `"headgate.io/policies":"clients"`)
+	expectContains(t, o.object("HTTPRoute", "a-2"), `"headgate.io/policies":"clients"`)
 }
 
 func TestTheOutputDependsNeitherOnOrderNorOnEarlierOutput(t *testing.T) {
 	input := []string{site("a", "", "rules: [{path: /a, clients: [10.0.0.1]}]"), site("b", "", "rules: [{path: /b, clients: [10.0.0.2], suffix: -b}]")}
-	first := convert(t, framework.Options{}, input...).all()
+	first := convert(t, framework.Options{}, input...).allObjects()
 	slices.Reverse(input)
-	if second := convert(t, framework.Options{}, append(input, strings.Split(strings.TrimSpace(first), "\n")...)...).all(); second != first {
+	if second := convert(t, framework.Options{}, append(input, strings.Split(strings.TrimSpace(first), "\n")...)...).allObjects(); second != first {
 		t.Errorf("first:\n%s\nsecond:\n%s", first, second)
 	}
 }
@@ -259,7 +259,7 @@ func TestTheOutputDependsNeitherOnOrderNorOnEarlierOutput(t *testing.T) {
 func TestValuesOfSecretsAreHidden(t *testing.T) {
 	o := convert(t, framework.Options{}, site("a", "", "rules: [{path: /public-name, secret: keys}]"),
 		`{apiVersion: v1, kind: Secret, metadata: {name: keys}, data: {a: Zmlyc3QtbGluZQpzZWNvbmQtbGluZQ==}, stringData: {b: public-name}}`)
-	if got, want := o.in.Hider().Replace("second-line, first-line and public-name"), "HIDDEN, HIDDEN and public-name"; got != want {
+	if got, want := o.in.Redactor().Replace("second-line, first-line and public-name"), "HIDDEN, HIDDEN and public-name"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

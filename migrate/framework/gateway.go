@@ -88,17 +88,17 @@ func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gateway
 }
 
 // attachRoutes chooses the final names of the Gateways, and points the parentRefs of all routes to them.
-func (c *Conversion) attach() {
+func (c *Conversion) attachRoutes() {
 	c.dropRefusedListeners()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
 	c.createGateways()
 	renamed := map[*Object]string{}
 	for _, g := range c.gateways {
-		g.Name, _ = c.name(id{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name}, nil)
+		g.Name, _ = c.reserveName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name}, nil)
 		g.layout.Key = snapshot.Key{Namespace: g.Namespace, Name: g.Name}
 		renamed[g.Source] = g.Name
 		for _, set := range g.sets {
-			renamed[set], _ = c.name(id{set.Group, set.Kind, set.Namespace, set.Name}, nil)
+			renamed[set], _ = c.reserveName(objectID{set.Group, set.Kind, set.Namespace, set.Name}, nil)
 		}
 	}
 	for _, r := range c.routes {
@@ -110,13 +110,13 @@ func (c *Conversion) attach() {
 		}
 	}
 	maps.Copy(c.renamed, renamed)
-	c.layOut()
+	c.generateListeners()
 }
 
-// layOut makes the listeners of the generated Gateways, and attaches the routes to them.
-func (c *Conversion) layOut() {
-	c.eachListener(c.listen)
-	c.eachListener(c.listenByDefault)
+// generateListeners makes the listeners of the generated Gateways, and attaches the routes to them.
+func (c *Conversion) generateListeners() {
+	c.eachListener(c.addListener)
+	c.eachListener(c.addDefaultListener)
 	c.eachListener(func(r *Route, l Listener, host string, g *Gateway) {
 		ref := g.layout.Attach(l.Port, l.Protocol, host, r.Source.Namespace)
 		if !slices.ContainsFunc(r.Parents, func(other gatewayv1.ParentReference) bool { return report.Compact(other) == report.Compact(ref) }) {
@@ -188,7 +188,7 @@ func usesTLS(l Listener) bool {
 }
 
 // addListener adds a listener, unless it needs the default certificate.
-func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
+func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) {
 	switch {
 	case !usesTLS(l):
 		g.layout.Listen(l.Port, l.Protocol, "", nil)
@@ -199,7 +199,7 @@ func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
 		if g.secrets[at] = cmp.Or(g.secrets[at], l.Secret); g.secrets[at] != l.Secret {
 			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s", l.Secret, g.secrets[at])
 		}
-		g.layout.Listen(l.Port, l.Protocol, host, terminate(l.Protocol, l.Secret))
+		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
 	case l.ACME && host != "" && !c.ordersCertificates():
 		r.Source.Get("metadata.name").Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
 	case l.ACME && host != "":
@@ -215,12 +215,12 @@ func (c *Conversion) listen(r *Route, l Listener, host string, g *Gateway) {
 // ordersCertificates reports whether headgate.yaml has a valid acme.email, which enables ACME.
 func (c *Conversion) ordersCertificates() bool {
 	// The placeholder is invalid, so it succeeds only if --set overrides it.
-	w := cmp.Or(c.settings["acme.email"], &wish{values: []string{"missing"}})
-	return c.options.Set("acme.email", w.from.origin(), w.values...)
+	email := cmp.Or(c.settings["acme.email"], &settingRequest{values: []string{"missing"}})
+	return c.options.Set("acme.email", email.from.origin(), email.values...)
 }
 
 // terminateTLS returns the TLS settings of a listener. For the protocol TLS, the CRD requires an explicit mode.
-func terminate(protocol gatewayv1.ProtocolType, secret snapshot.Key) *gatewayv1.ListenerTLSConfig {
+func terminateTLS(protocol gatewayv1.ProtocolType, secret snapshot.Key) *gatewayv1.ListenerTLSConfig {
 	tls := gateways.Terminate(secret)
 	if protocol == gatewayv1.TLSProtocolType {
 		tls.Mode = new(gatewayv1.TLSModeTerminate)
@@ -229,7 +229,7 @@ func terminate(protocol gatewayv1.ProtocolType, secret snapshot.Key) *gatewayv1.
 }
 
 // addDefaultListener adds a listener with the default certificate, unless another listener already covers the host.
-func (c *Conversion) listenByDefault(_ *Route, l Listener, host string, g *Gateway) {
+func (c *Conversion) addDefaultListener(_ *Route, l Listener, host string, g *Gateway) {
 	if g.layout.Covers(l.Port, l.Protocol, host) {
 		return
 	}
@@ -242,16 +242,16 @@ func (c *Conversion) listenByDefault(_ *Route, l Listener, host string, g *Gatew
 	if l.Protocol == gatewayv1.HTTPSProtocolType {
 		host = ""
 	}
-	g.layout.Listen(l.Port, l.Protocol, host, terminate(l.Protocol, g.DefaultCertificate))
+	g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, g.DefaultCertificate))
 }
 
 func (c *Conversion) writeGateway(g *Gateway) {
 	g.Spec.GatewayClassName = gatewayv1.ObjectName(c.options.GatewayClass)
 	add := func(kind, namespace, name string, spec any) *Manifest {
 		if kind == "ReferenceGrant" {
-			name, _ = c.name(id{snapshot.GatewayGroup, kind, namespace, name}, nil)
+			name, _ = c.reserveName(objectID{snapshot.GatewayGroup, kind, namespace, name}, nil)
 		}
-		m := newManifest(g.Source, gatewayAPI, id{snapshot.GatewayGroup, kind, namespace, name}, Map{"spec": spec})
+		m := newManifest(g.Source, gatewayAPI, objectID{snapshot.GatewayGroup, kind, namespace, name}, Map{"spec": spec})
 		if g.Source == nil {
 			m.Annotations[FromAnnotation] = c.product.Name
 		}
@@ -265,21 +265,21 @@ func (c *Conversion) writeGateway(g *Gateway) {
 		add("Gateway", g.Namespace, g.Name, g.Spec)
 	}
 	m := c.Manifests[first]
-	c.inherit(m, g.Source)
+	c.inheritMetadata(m, g.Source)
 	maps.Copy(m.Annotations, g.Annotations)
 	if g.Closed {
-		m.list(policiesAnnotation, ClosedPolicy)
+		m.appendToAnnotation(policiesAnnotation, ClosedPolicy)
 	}
-	c.namePolicies(m, g.Policies, sourcesOf(g.routes))
-	c.nameReplaced(m, g.From, g.Policies)
-	c.holdAddresses(m)
-	c.giveAddresses(m, g)
+	c.annotatePolicies(m, g.Policies, sourcesOf(g.routes))
+	c.annotateReplaced(m, g.From, g.Policies)
+	c.withholdAddresses(m)
+	c.assignAddresses(m, g)
 	m.Routes = sourcesOf(g.routes)
 	for _, set := range g.sets {
-		spec := Plain(set.Key("spec").value)
+		spec := ToMap(set.Key("spec").value)
 		spec["listeners"] = g.listeners[set]
 		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
-		c.inherit(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
+		c.inheritMetadata(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
 	}
 	for _, part := range c.Manifests[first:] {
 		m.OwnAddress = cmp.Or(m.OwnAddress, c.whyOwnAddress(part))
@@ -295,26 +295,26 @@ func sourcesOf(routes []*Route) (all []*Object) {
 
 // AsksForAddress reports whether an annotation or label chooses the address of a load balancer.
 func AsksForAddress(annotation string) bool {
-	return hasPrefix(annotation, []string{"lbipam.cilium.io/", "io.cilium/lb-ipam-", "metallb.io/", "metallb.universe.tf/", "kube-vip.io/", snapshot.ServicePrefix + "loadBalancerIPs"})
+	return hasAnyPrefix(annotation, []string{"lbipam.cilium.io/", "io.cilium/lb-ipam-", "metallb.io/", "metallb.universe.tf/", "kube-vip.io/", snapshot.ServicePrefix + "loadBalancerIPs"})
 }
 
 // withholdAddresses removes the address requests and DNS names from a copied Gateway, unless --take-over is given. Until then they
 // belong to the original.
-func (c *Conversion) holdAddresses(m *Manifest) {
+func (c *Conversion) withholdAddresses(m *Manifest) {
 	spec, _ := m.Body["spec"].(Map)
 	infrastructure, _ := spec["infrastructure"].(Map)
-	inner, _ := infrastructure["annotations"].(Map)
+	annotations, _ := infrastructure["annotations"].(Map)
 	labels, _ := infrastructure["labels"].(Map)
 	delete(infrastructure, "parametersRef")
-	asks := spec["addresses"] != nil
-	for _, names := range [][]string{slices.Collect(maps.Keys(inner)), slices.Collect(maps.Keys(labels)), slices.Collect(maps.Keys(m.Annotations))} {
-		asks = asks || slices.ContainsFunc(names, AsksForAddress)
+	requestsAddress := spec["addresses"] != nil
+	for _, names := range [][]string{slices.Collect(maps.Keys(annotations)), slices.Collect(maps.Keys(labels)), slices.Collect(maps.Keys(m.Annotations))} {
+		requestsAddress = requestsAddress || slices.ContainsFunc(names, AsksForAddress)
 	}
-	c.HasAddresses = c.HasAddresses || asks
-	if m.addressed = asks && c.options.TakeOver; !c.options.TakeOver {
+	c.HasAddresses = c.HasAddresses || requestsAddress
+	if m.addressed = requestsAddress && c.options.TakeOver; !c.options.TakeOver {
 		delete(spec, "addresses")
 		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return AsksForAddress(name) })
-		maps.DeleteFunc(inner, func(name string, _ any) bool { return AsksForAddress(name) || strings.HasPrefix(name, "external-dns") })
+		maps.DeleteFunc(annotations, func(name string, _ any) bool { return AsksForAddress(name) || strings.HasPrefix(name, "external-dns") })
 		maps.DeleteFunc(labels, func(name string, _ any) bool { return AsksForAddress(name) })
 	}
 	maps.DeleteFunc(infrastructure, func(_ string, part any) bool { return report.Compact(part) == "{}" })

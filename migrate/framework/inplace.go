@@ -39,10 +39,10 @@ func (a *Adoption) Keeps(o *Object) bool { return a != nil && slices.Contains(a.
 
 // servesClass reports whether an Ingress class is adopted. "" stands for the Ingresses without a class. The receiver may be nil.
 func (a *Adoption) servesClass(name string) bool {
-	return a != nil && slices.ContainsFunc(a.Classes, func(class config.IngressClass) bool { return includes(class, name) })
+	return a != nil && slices.ContainsFunc(a.Classes, func(class config.IngressClass) bool { return classIncludes(class, name) })
 }
 
-func includes(class config.IngressClass, name string) bool {
+func classIncludes(class config.IngressClass, name string) bool {
 	return class.Name == name || slices.Contains(class.Aliases, name) || name == "" && class.WatchIngressWithoutClass
 }
 
@@ -55,7 +55,7 @@ func (c *Conversion) adopt(originals map[any]string) {
 	c.dropUnusedGateways()
 	c.confirmUncopied()
 	for _, r := range c.routes {
-		nameWriter(r.Source)
+		warnIfManaged(r.Source)
 	}
 }
 
@@ -77,7 +77,7 @@ func (c *Conversion) dropUnusedGateways() {
 		in.Gateways = slices.DeleteFunc(in.Gateways, unused)
 	}
 	c.forgetListeners()
-	c.layOut()
+	c.generateListeners()
 }
 
 // isPortRedirect reports whether a route stands for a setting of the installation, such as the redirect of port 80 to HTTPS.
@@ -98,16 +98,16 @@ func (c *Conversion) routesOf(source *Object) []*Route {
 	return slices.DeleteFunc(c.Routes(), func(r *Route) bool { return r.Source != source })
 }
 
-// sayCopied explains in the report why an object is not served in place.
-func sayCopied(o *Object, why string) {
+// reportCopied explains in the report why an object is not served in place.
+func reportCopied(o *Object, why string) {
 	o.Get("metadata.name").Note("it is copied, and not served in place, because %s; convert again after each change to it", why)
 }
 
 // needsSeparateAddress reports whether an output Gateway needs its own address. That is the case if the shared addresses serve an
 // adopted class or Gateway that used to have a different address from it.
-func (r *run) meetsAdopted(gateway *Manifest) bool {
-	if own := r.sharesAddresses; own != nil {
-		return own.Namespace != gateway.Namespace || own.Name != gateway.Name
+func (r *run) needsSeparateAddress(gateway *Manifest) bool {
+	if sharing := r.sharesAddresses; sharing != nil {
+		return sharing.Namespace != gateway.Namespace || sharing.Name != gateway.Name
 	}
 	if r.Adoption == nil {
 		return false

@@ -71,9 +71,9 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 		if why := copied[g]; why == "" {
 			c.keepGateway(g)
 		} else if len(g.routes) == 0 {
-			sayCopied(g.Source, why)
+			reportCopied(g.Source, why)
 		} else {
-			c.needsPerson(g.Source.Field, "it is copied with all its routes, and not served in place, because %s", why)
+			c.requireReview(g.Source.Field, "it is copied with all its routes, and not served in place, because %s", why)
 		}
 	}
 }
@@ -92,7 +92,7 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
 	for _, f := range c.foreignPolicies(g.Source) {
-		if f.Effect == foreign.Closes && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.Object) {
+		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.Object) {
 			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.Object)
 		}
 	}
@@ -112,16 +112,16 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 
 func (c *Conversion) whyRouteIsCopied(r *Route) string {
 	for _, rule := range r.Rules {
-		if !r.HTTP() && rule.closed {
+		if !r.IsHTTP() && rule.closed {
 			return fmt.Sprintf("%s must fail closed, and cannot have a policy", r.Source)
 		}
 		// A policy needs the rule's name. Its index would not be safe, because a chart upgrade may insert a rule and so shift the protection.
-		if rule.Name == nil && !r.hasUniformChecks() && !c.followsFilters(r, rule) {
+		if rule.Name == nil && !r.hasUniformChecks() && !c.policiesFollowFilters(r, rule) {
 			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
 		}
 		for _, b := range rule.BackendRefs {
 			key := serviceOf(r, &b.BackendObjectReference)
-			if service := c.Find("Service", key.Namespace, key.Name); service != nil && restrictsService(service) {
+			if service := c.Find("Service", key.Namespace, key.Name); service != nil && hasAccessControl(service) {
 				return fmt.Sprintf("Service %s has access control of %s", key, c.product.Name)
 			}
 		}
@@ -135,8 +135,8 @@ func (r *Route) hasUniformChecks() bool {
 
 // policiesFollowFilters reports whether all policies of a rule replace its ExtensionRef filters, so that they can be attached wherever
 // those filters are referenced.
-func (c *Conversion) followsFilters(r *Route, rule *Rule) bool {
-	return c.followsNames(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filtersOf(r, rule)})
+func (c *Conversion) policiesFollowFilters(r *Route, rule *Rule) bool {
+	return c.matchesFilterPolicies(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filtersOf(r, rule)})
 }
 
 func filtersOf(r *Route, rule *Rule) (findings []foreign.Finding) {
@@ -177,7 +177,7 @@ func (c *Conversion) keepGateway(g *Gateway) {
 
 // assignAddresses gives the copy of a Gateway the addresses that the user chose for its original, and reserves them in headgate.yaml.
 // They are also written into spec.addresses, so that a host with an older headgate.yaml does not serve the copy on all addresses.
-func (c *Conversion) giveAddresses(m *Manifest, g *Gateway) {
+func (c *Conversion) assignAddresses(m *Manifest, g *Gateway) {
 	spec, _ := m.Body["spec"].(Map)
 	if len(g.addresses) == 0 || spec == nil {
 		return
@@ -194,7 +194,7 @@ func (c *Conversion) giveAddresses(m *Manifest, g *Gateway) {
 
 func (c *Conversion) keepRoute(r *Route) {
 	c.Adoption.Kept = append(c.Adoption.Kept, r.Source)
-	if !r.HTTP() {
+	if !r.IsHTTP() {
 		return
 	}
 	findings := append(c.foreignAnnotations(r.Source), c.foreignPolicies(r.Source)...)
@@ -205,7 +205,7 @@ func (c *Conversion) keepRoute(r *Route) {
 	// Policies that all rules have go onto the route, so that they also cover a rule that is added later.
 	common := slices.DeleteFunc(r.policiesOf(r.Rules[0]), func(p *Policy) bool {
 		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool {
-			return !slices.Contains(r.policiesOf(rule), p) || len(rule.Extensions) > 0 && c.followsFilters(r, rule)
+			return !slices.Contains(r.policiesOf(rule), p) || len(rule.Extensions) > 0 && c.policiesFollowFilters(r, rule)
 		})
 	})
 	c.attachTo(r.Source, attachment{policies: common, findings: findings})

@@ -34,13 +34,13 @@ type classPlan struct {
 
 func (c *Conversion) adoptClasses() {
 	var plans []*classPlan
-	for _, in := range c.installations {
-		p := c.planClass(in)
+	for _, installation := range c.installations {
+		p := c.planClass(installation)
 		if len(p.ingresses) == 0 {
 			continue
 		}
 		if why := p.whyNotAdopted(); why != "" {
-			c.needsPerson(in.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.names[0], why)
+			c.requireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.names[0], why)
 			continue
 		}
 		plans = append(plans, p)
@@ -51,30 +51,30 @@ func (c *Conversion) adoptClasses() {
 	mode := c.chooseRedirectMode(plans)
 	for _, p := range plans {
 		p.copied = p.findCopies(mode)
-		p.write()
+		p.writeClass()
 		for _, risk := range p.installation.RisksInPlace {
-			c.needsPerson(p.installation.From, "%s", risk)
+			c.requireReview(p.installation.From, "%s", risk)
 		}
-		p.reportGuardsWithoutHost()
+		p.reportProtectedCatchAlls()
 	}
 	c.setIngressDefaults(plans[0].installation.From, mode)
 }
 
 // reportProtectedCatchAlls reports the protected routes that match every host. The old gateway may let such a route win over an
 // Ingress that is added later, whereas in headgate a specific hostname always wins.
-func (p *classPlan) reportGuardsWithoutHost() {
+func (p *classPlan) reportProtectedCatchAlls() {
 	for _, r := range p.routes {
-		if r.Installation == p.installation && r.HTTP() && len(r.Hostnames) == 0 && slices.ContainsFunc(r.Rules, r.guards) {
-			p.needsPerson(p.installation.From, "%s protects its paths on every host, but headgate does not apply it to an Ingress that "+
+		if r.Installation == p.installation && r.IsHTTP() && len(r.Hostnames) == 0 && slices.ContainsFunc(r.Rules, r.restrictsAccess) {
+			p.requireReview(p.installation.From, "%s protects its paths on every host, but headgate does not apply it to an Ingress that "+
 				"is added later; attach a policy to the class instead, or protect such an Ingress itself", r.Source)
 		}
 	}
 }
 
-func (c *Conversion) planClass(in *Installation) *classPlan {
-	p := &classPlan{Conversion: c, installation: in, names: slices.Clone(in.Scope.Classes)}
+func (c *Conversion) planClass(installation *Installation) *classPlan {
+	p := &classPlan{Conversion: c, installation: installation, names: slices.Clone(installation.Scope.Classes)}
 	for _, r := range c.routes {
-		if r.Installation != in || r.Source.Kind != "Ingress" || slices.Contains(p.ingresses, r.Source) {
+		if r.Installation != installation || r.Source.Kind != "Ingress" || slices.Contains(p.ingresses, r.Source) {
 			continue
 		}
 		p.ingresses = append(p.ingresses, r.Source)
@@ -89,7 +89,7 @@ func (c *Conversion) planClass(in *Installation) *classPlan {
 		p.addresses = append(p.addresses, c.options.InPlace.ClassAddresses[name]...)
 	}
 	// Pick the main Gateway, which has the shortest label. Others exist, for example, for an internal load balancer.
-	for _, g := range in.Gateways {
+	for _, g := range installation.Gateways {
 		if g.Source == nil && g.Spec.TLS == nil && (p.gateway == nil || len(g.label) < len(p.gateway.label)) {
 			p.gateway = g
 		}
@@ -114,7 +114,7 @@ func (p *classPlan) whyNotAdopted() string {
 		return p.installation.PrivateDefault
 	case p.gateway == nil:
 		return "all of them ask for client certificates"
-	case !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return k.Policy == nil || k.closes() }):
+	case !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return k.Policy == nil || k.failedToConvert() }):
 		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
 	case len(p.addresses) == 0 && (p.gateway.label != "" || len(p.installations) > 1 || len(p.Products) > 1):
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+
@@ -194,7 +194,7 @@ func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object 
 	for _, r := range p.routes {
 		inPlace := slices.Contains(p.ingresses, r.Source) && copied[r.Source] == ""
 		switch {
-		case inPlace, !slices.Contains(r.Gateways, p.gateway), !r.HTTP() && r.Kind != "TLSRoute":
+		case inPlace, !slices.Contains(r.Gateways, p.gateway), !r.IsHTTP() && r.Kind != "TLSRoute":
 		case p.isPortRedirect(r):
 			redirects = append(redirects, r)
 		case len(r.Hostnames) == 0:
@@ -224,14 +224,14 @@ func (p *classPlan) whyCopied(o *Object) string {
 	}
 	var checks []string
 	for _, r := range p.routesOf(o) {
-		if why := p.whyOtherListener(r); why != "" {
+		if why := p.whyListenerNeedsCopy(r); why != "" {
 			return why
 		}
 		for _, rule := range r.Rules {
 			if redirectsToHTTPS(rule) {
 				continue
 			}
-			if why := p.whyOtherRule(r, rule); why != "" {
+			if why := p.whyRuleNeedsCopy(r, rule); why != "" {
 				return why
 			}
 			checks = append(checks, r.checksOf(rule))
@@ -248,7 +248,7 @@ func (c *Conversion) servesIngressNginx() bool {
 	return slices.ContainsFunc(c.in.Objects("Ingress"), func(o *Object) bool { return c.owners[o] == nil && ClassOf(o) == "nginx" })
 }
 
-func (p *classPlan) whyOtherListener(r *Route) string {
+func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 	if r.Kind != "" && r.Kind != "HTTPRoute" {
 		return "it needs a " + r.Kind
 	}
@@ -274,14 +274,14 @@ func (p *classPlan) secretsFor(host string) (secrets []snapshot.Key) {
 		}
 		for _, tls := range o.Get("spec.tls").Items() {
 			if ShareHost(tls.Key("hosts").Texts(), []string{host}) {
-				secrets = append(secrets, snapshot.Key{Namespace: o.Namespace, Name: tls.Key("secretName").text()})
+				secrets = append(secrets, snapshot.Key{Namespace: o.Namespace, Name: tls.Key("secretName").peekText()})
 			}
 		}
 	}
 	return secrets
 }
 
-func (p *classPlan) whyOtherRule(r *Route, rule *Rule) string {
+func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 	switch {
 	case len(rule.Filters) > 0:
 		return fmt.Sprintf("it needs the filter %s, which no policy can add to an Ingress", rule.Filters[0].Type)
@@ -296,26 +296,26 @@ func (p *classPlan) whyOtherRule(r *Route, rule *Rule) string {
 		}
 	}
 	key := serviceOf(r, &rule.BackendRefs[0].BackendObjectReference)
-	if service := p.Find("Service", key.Namespace, key.Name); p.Services[key] != nil || service != nil && restrictsService(service) {
+	if service := p.Find("Service", key.Namespace, key.Name); p.Services[key] != nil || service != nil && hasAccessControl(service) {
 		return fmt.Sprintf("Service %s needs another protocol or has settings for %s", key, p.product.Name)
 	}
 	return ""
 }
 
-// write adds the class to the configuration, and attaches the policies of its Ingresses.
-func (p *classPlan) write() {
+// writeClass adds the class to the configuration, and attaches the policies of its Ingresses.
+func (p *classPlan) writeClass() {
 	class := config.IngressClass{Name: p.names[0], Aliases: p.names[1:], Addresses: p.addresses, Shadow: !p.options.TakeOver}
 	for _, o := range p.ingresses {
 		if why := p.copied[o]; why != "" {
-			sayCopied(o, why)
+			reportCopied(o, why)
 			continue
 		}
 		class.WatchIngressWithoutClass = class.WatchIngressWithoutClass || ClassOf(o) == ""
-		p.keep(o)
+		p.keepIngress(o)
 	}
 	// Exclude all Ingresses that are not served in place, even those without routes, such as one on a port that clients cannot reach.
 	for _, o := range p.in.Objects("Ingress") {
-		if includes(class, ClassOf(o)) && !p.Adoption.Keeps(o) && !isSolver(o) {
+		if classIncludes(class, ClassOf(o)) && !p.Adoption.Keeps(o) && !isSolver(o) {
 			class.Except = append(class.Except, o.Namespace+"/"+o.Name)
 		}
 	}
@@ -333,8 +333,8 @@ func (p *classPlan) write() {
 	p.Adoption.Classes = append(p.Adoption.Classes, class)
 }
 
-// keep serves an Ingress in place.
-func (p *classPlan) keep(o *Object) {
+// keepIngress serves an Ingress in place.
+func (p *classPlan) keepIngress(o *Object) {
 	p.Adoption.Kept = append(p.Adoption.Kept, o)
 	for _, note := range slices.Sorted(maps.Keys(p.compareRequests(o, p.redirects).notes)) {
 		o.Get("metadata.name").Note("%s", note)
@@ -355,8 +355,8 @@ func (c *Conversion) foreignAnnotations(o *Object) []foreign.Finding {
 	values := map[string]string{}
 	for _, name := range o.Annotations("") {
 		// The conversion has reviewed only the annotations of its own product. Those of others stay unmapped, and fail closed.
-		if hasPrefix(name, c.product.Annotations) {
-			values[name] = o.Annotation(name).text()
+		if hasAnyPrefix(name, c.product.Annotations) {
+			values[name] = o.Annotation(name).peekText()
 		}
 	}
 	return foreign.NewReader(unusedPrefix).Read(keyOf(o), values)
@@ -374,9 +374,9 @@ func (c *Conversion) setIngressDefaults(from Field, mode redirectMode) {
 		c.Set(from, key, value)
 	}
 	// The converters set the old gateway's body limit for HTTPRoutes. Ingresses have a separate key, so copy the value.
-	c.Set(from, "maxBodySize", cmp.Or(c.settings["httpRouteMaxBodySize"], &wish{values: []string{"0"}}).values...)
+	c.Set(from, "maxBodySize", cmp.Or(c.settings["httpRouteMaxBodySize"], &settingRequest{values: []string{"0"}}).values...)
 	if !c.servesIngressNginx() {
 		c.Set(from, "annotationsPrefix", unusedPrefix)
 	}
-	c.grantWishes()
+	c.applySettings()
 }

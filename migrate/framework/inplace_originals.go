@@ -26,7 +26,7 @@ func (r *run) originals() *foreign.Originals {
 }
 
 // annotateOriginals adds to a copied route the fingerprints of all objects that control access to it.
-func (c *Conversion) nameOriginals(m *Manifest, r *Route) {
+func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 	if c.Adoption == nil || c.isPortRedirect(r) {
 		return
 	}

@@ -41,15 +41,15 @@ func (r *run) mapper() foreign.Mapper {
 }
 
 // matchesFilterPolicies reports whether the attachment's policies are exactly the equivalents of the filters that the object references.
-func (c *Conversion) followsNames(a attachment) bool {
+func (c *Conversion) matchesFilterPolicies(a attachment) bool {
 	var expected []*Policy
 	for _, f := range a.findings {
-		for _, needed := range c.mapper().Needs(&f) {
+		for _, needed := range c.mapper().RequiredMappings(&f) {
 			policies, known := c.equivalents[needed.Object]
 			if !known {
 				return false
 			}
-			expected = appendNew(expected, policies...)
+			expected = appendUnique(expected, policies...)
 		}
 	}
 	return !a.closed && slices.Equal(expected, a.policies)
@@ -62,10 +62,10 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	}
 	// headgate blocks an Ingress whose Traefik entry point has an unusual name, because it may be private. The converter has checked its
 	// port, so confirm the annotation.
-	choosesEntryPoint := func(f foreign.Finding) bool { return f.Effect == foreign.Exposes }
+	choosesEntryPoint := func(f foreign.Finding) bool { return f.Effect == foreign.MayExpose }
 	for _, f := range a.findings {
 		if choosesEntryPoint(f) {
-			replaced := c.withFingerprint(o, c.mapper().Needs(&f)[0])
+			replaced := c.withFingerprint(o, c.mapper().RequiredMappings(&f)[0])
 			c.addEntry(config.DefaultPolicy{Targets: target(""), Replaces: []config.Replaced{replaced}})
 		}
 	}
@@ -76,9 +76,9 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 		for _, p := range a.policies {
 			c.addEntry(c.entryFor(p, o, target(a.section)))
 		}
-	case c.followsNames(a):
+	case c.matchesFilterPolicies(a):
 		for _, f := range a.findings {
-			for _, needed := range c.mapper().Needs(&f) {
+			for _, needed := range c.mapper().RequiredMappings(&f) {
 				c.mapEverywhere(o, needed.Object)
 			}
 		}
@@ -90,7 +90,7 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 			c.addEntry(entry)
 		}
 		for _, f := range a.findings {
-			for _, needed := range c.mapper().Needs(&f) {
+			for _, needed := range c.mapper().RequiredMappings(&f) {
 				if replaced := c.withFingerprint(o, needed); !slices.Contains(mapped, replaced) {
 					c.addEntry(config.DefaultPolicy{Targets: target(cmp.Or(f.Section, a.section)), Replaces: []config.Replaced{replaced}})
 				}
@@ -106,7 +106,7 @@ func (c *Conversion) mapEverywhere(user *Object, filter claim.Key) {
 		c.addEntry(config.DefaultPolicy{Replaces: replaces})
 	}
 	for _, p := range c.equivalents[filter] {
-		c.addEntry(config.DefaultPolicy{Use: c.qualified(p, user), Replaces: replaces})
+		c.addEntry(config.DefaultPolicy{Use: c.usePolicyFor(p, user), Replaces: replaces})
 	}
 }
 
@@ -116,8 +116,8 @@ func (c *Conversion) mapEverywhere(user *Object, filter claim.Key) {
 func (p *classPlan) classPolicies() []*Policy {
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
 	for _, placed := range p.gateway.checks {
-		if placed.Policy != nil && !placed.closes() {
-			policies = appendNew(policies, placed.Policy)
+		if placed.Policy != nil && !placed.failedToConvert() {
+			policies = appendUnique(policies, placed.Policy)
 		}
 	}
 	return policies
@@ -131,7 +131,7 @@ func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 	for _, policy := range p.classPolicies() {
 		entries = append(entries, p.entryFor(policy, p.ingresses[0], nil))
 		for _, o := range p.ingresses[1:] {
-			p.qualified(policy, o)
+			p.usePolicyFor(policy, o)
 		}
 	}
 	for _, object := range readableObjects(p.installation.Defaults) {
@@ -143,7 +143,7 @@ func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 
 // entryFor attaches a policy in place of the foreign objects that it was made from.
 func (c *Conversion) entryFor(p *Policy, user *Object, targets []string) config.DefaultPolicy {
-	entry := config.DefaultPolicy{Use: c.qualified(p, user), Targets: targets}
+	entry := config.DefaultPolicy{Use: c.usePolicyFor(p, user), Targets: targets}
 	for _, object := range foreignSources([]*Policy{p}) {
 		entry.Replaces = append(entry.Replaces, c.withFingerprint(user, claim.Replaced{Object: object}))
 	}
@@ -151,12 +151,12 @@ func (c *Conversion) entryFor(p *Policy, user *Object, targets []string) config.
 }
 
 // usePolicyFor adds a policy to the output, makes it available to the given object, and returns its "namespace/name".
-func (c *Conversion) qualified(p *Policy, user *Object) string {
+func (c *Conversion) usePolicyFor(p *Policy, user *Object) string {
 	var dependents []*Object
 	if c.Verdicts[user] != nil {
 		dependents = append(dependents, user)
 	}
-	c.use(p, user.Namespace, dependents)
+	c.usePolicy(p, user.Namespace, dependents)
 	return p.Namespace + "/" + p.manifest.Name
 }
 
@@ -167,7 +167,7 @@ func foreignSources(policies []*Policy) []claim.Key { return readableObjects(fie
 func readableObjects(fields []Field) (objects []claim.Key) {
 	for _, f := range fields {
 		if f.object != nil && foreign.Readable(keyOf(f.object)) {
-			objects = appendNew(objects, keyOf(f.object))
+			objects = appendUnique(objects, keyOf(f.object))
 		}
 	}
 	return objects
@@ -192,10 +192,10 @@ func (c *Conversion) addEntry(entry config.DefaultPolicy) {
 	}
 }
 
-func appendNew[T comparable](list []T, more ...T) []T {
-	for _, one := range more {
-		if !slices.Contains(list, one) {
-			list = append(list, one)
+func appendUnique[T comparable](list []T, more ...T) []T {
+	for _, item := range more {
+		if !slices.Contains(list, item) {
+			list = append(list, item)
 		}
 	}
 	return list

@@ -33,13 +33,13 @@ func pathsOf(ingress *Object) (paths []ingressPath) {
 	for _, rule := range ingress.Get("spec.rules").Items() {
 		for _, f := range rule.Get("http.paths").Items() {
 			paths = append(paths, ingressPath{
-				ingress: ingress, host: rule.Key("host").text(), path: cmp.Or(f.Key("path").text(), "/"),
-				service: f.Get("backend.service.name").text(), exact: f.Key("pathType").text() == "Exact",
+				ingress: ingress, host: rule.Key("host").peekText(), path: cmp.Or(f.Key("path").peekText(), "/"),
+				service: f.Get("backend.service.name").peekText(), exact: f.Key("pathType").peekText() == "Exact",
 			})
 		}
 	}
 	if backend := ingress.Get("spec.defaultBackend"); backend.Exists() {
-		paths = append(paths, ingressPath{ingress: ingress, path: "/", service: backend.Get("service.name").text()})
+		paths = append(paths, ingressPath{ingress: ingress, path: "/", service: backend.Get("service.name").peekText()})
 	}
 	return paths
 }
@@ -53,7 +53,7 @@ type comparison struct {
 }
 
 // matchedRule is the converted rule that gets a request. The zero value means 404.
-type choice struct {
+type matchedRule struct {
 	route *Route
 	rule  *Rule
 }
@@ -73,16 +73,16 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 		}
 		redirects := mode == redirectAlways || mode == redirectWithTLS && len(p.secretsFor(own.host)) > 0
 		for _, path := range p.samplePaths(own.host, neighbors) {
-			now := chooseIngressPath(neighbors, path)
+			inHeadgate := chooseIngressPath(neighbors, path)
 			plain := p.chooseRule(gatewayv1.HTTPProtocolType, own.host, path)
 			secure := p.chooseRule(gatewayv1.HTTPSProtocolType, own.host, path)
-			if other := cmp.Or(secure.route, plain.route); now.ingress == nil && other != nil && !p.isPortRedirect(other) && other.Source != o {
+			if other := cmp.Or(secure.route, plain.route); inHeadgate.ingress == nil && other != nil && !p.isPortRedirect(other) && other.Source != o {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", other.Source)] = true
 			}
-			if now.ingress != o && !plain.isOf(o) && !secure.isOf(o) {
+			if inHeadgate.ingress != o && !plain.comesFrom(o) && !secure.comesFrom(o) {
 				continue
 			}
-			p.compareSchemes(&result, sample{own.host, path, now, redirects}, plain, secure)
+			p.compareSchemes(&result, sample{own.host, path, inHeadgate, redirects}, plain, secure)
 			if result.conflict != "" {
 				return result
 			}
@@ -94,15 +94,15 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 // sample is a request, and what headgate does with it if the Ingresses are served in place.
 type sample struct {
 	host, path string
-	now        ingressPath
+	inHeadgate ingressPath
 	redirected bool
 }
 
 // compareSchemes compares a sample with the old gateway's rules for HTTP (plain) and for HTTPS (secure).
-func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure choice) {
+func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure matchedRule) {
 	servedPlain := plain.rule != nil && !redirectsToHTTPS(plain.rule)
 	switch {
-	case s.now.ingress == nil:
+	case s.inHeadgate.ingress == nil:
 	case servedPlain && s.redirected:
 		result.conflict = "it is served over HTTP, and headgate would redirect that to HTTPS, as for the other Ingresses"
 		return
@@ -124,22 +124,22 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure c
 	}
 }
 
-func (p *classPlan) compareBackends(result *comparison, s sample, before choice) {
+func (p *classPlan) compareBackends(result *comparison, s sample, before matchedRule) {
 	request := cmp.Or(s.host, "HOST") + s.path
-	sameChecks := before.rule != nil && s.now.ingress != nil && before.route.checksOf(before.rule) == p.checksOfIngress(s.now.ingress)
+	sameChecks := before.rule != nil && s.inHeadgate.ingress != nil && before.route.checksOf(before.rule) == p.checksOfIngress(s.inHeadgate.ingress)
 	switch {
-	case before.rule == nil && s.now.ingress == nil:
-	case sameChecks && before.leadsTo(s.now):
-	case before.rule == nil && strings.TrimSuffix(s.now.path, "/") == s.path:
+	case before.rule == nil && s.inHeadgate.ingress == nil:
+	case sameChecks && before.leadsTo(s.inHeadgate):
+	case before.rule == nil && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path:
 		result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
 	case before.rule == nil:
 		result.conflict = fmt.Sprintf("headgate would serve %s, which gets 404 today", request)
-	case (sameChecks || s.now.ingress == nil) && before.continuesSegment(s.path):
+	case (sameChecks || s.inHeadgate.ingress == nil) && before.continuesSegment(s.path):
 		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
 		result.notes[fmt.Sprintf(note, request)] = true
-	case sameChecks && strings.TrimSuffix(s.now.path, "/") == s.path:
-		result.notes[fmt.Sprintf("%s now goes to the path %s", request, s.now.path)] = true
-	case sameChecks || s.now.ingress == nil:
+	case sameChecks && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path:
+		result.notes[fmt.Sprintf("%s now goes to the path %s", request, s.inHeadgate.path)] = true
+	case sameChecks || s.inHeadgate.ingress == nil:
 		result.conflict = fmt.Sprintf("headgate would not send %s to the same backend", request)
 	default:
 		result.conflict = fmt.Sprintf("headgate would not apply the same policies to %s", request)
@@ -182,20 +182,20 @@ func chooseIngressPath(paths []ingressPath, request string) (best ingressPath) {
 		if p.exact && p.path == request {
 			return p
 		}
-		if !p.exact && hasSegments(request, p.path) && len(p.path) > len(best.path) {
+		if !p.exact && hasPathPrefix(request, p.path) && len(p.path) > len(best.path) {
 			best = p
 		}
 	}
 	return best
 }
 
-func hasSegments(request, prefix string) bool {
+func hasPathPrefix(request, prefix string) bool {
 	return strings.HasPrefix(request+"/", strings.TrimSuffix(prefix, "/")+"/")
 }
 
 // chooseRule returns the converted rule for a GET request without special headers. As in headgate, the most specific hostname goes
 // first. Among its rules, an exact path goes before a pattern, a pattern before a prefix, and a longer one before a shorter one.
-func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path string) (best choice) {
+func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path string) (best matchedRule) {
 	var bestRank []int
 	for _, r := range p.gateway.routes {
 		hostRank, serves := rankHost(r.Hostnames, host)
@@ -211,7 +211,7 @@ func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path strin
 				kindRank, matched := rankMatch(m, path)
 				_, value := PathOf(m)
 				if rank := []int{hostRank, kindRank, len(value)}; matched && slices.Compare(rank, bestRank) > 0 {
-					best = choice{r, rule}
+					best = matchedRule{r, rule}
 					bestRank = rank
 				}
 			}
@@ -242,12 +242,14 @@ func rankMatch(m gatewayv1.HTTPRouteMatch, path string) (rank int, matched bool)
 		// A pattern that only PCRE understands is assumed to match. That can cause a needless copy, but it hides no rule.
 		return 1, err != nil || pattern.MatchString(path)
 	}
-	return 0, hasSegments(path, value)
+	return 0, hasPathPrefix(path, value)
 }
 
-func (c choice) isOf(source *Object) bool { return c.route != nil && c.route.Source == source }
+func (c matchedRule) comesFrom(source *Object) bool {
+	return c.route != nil && c.route.Source == source
+}
 
-func (c choice) leadsTo(path ingressPath) bool {
+func (c matchedRule) leadsTo(path ingressPath) bool {
 	if len(c.rule.BackendRefs) != 1 {
 		return false
 	}
@@ -256,7 +258,7 @@ func (c choice) leadsTo(path ingressPath) bool {
 }
 
 // continuesSegment reports whether the request only reached the rule because the old gateway compares prefixes as strings.
-func (c choice) continuesSegment(request string) bool {
+func (c matchedRule) continuesSegment(request string) bool {
 	return slices.ContainsFunc(pathsOf(c.route.Source), func(p ingressPath) bool { return request == p.path+"~" && p.path != "/" })
 }
 

@@ -55,13 +55,13 @@ func NewObject(origin string, manifest Map, namespace string) *Object {
 	o := &Object{Origin: origin, Labels: map[string]string{}, used: map[string]bool{}, entered: map[string]bool{}}
 	o.Field = Field{object: o, value: manifest}
 	meta := o.Key("metadata")
-	o.APIVersion, o.Kind, o.Name, o.Namespace = o.Key("apiVersion").text(), o.Key("kind").text(), meta.Key("name").text(), cmp.Or(meta.Key("namespace").text(), namespace)
+	o.APIVersion, o.Kind, o.Name, o.Namespace = o.Key("apiVersion").peekText(), o.Key("kind").peekText(), meta.Key("name").peekText(), cmp.Or(meta.Key("namespace").peekText(), namespace)
 	if group, _, grouped := strings.Cut(o.APIVersion, "/"); grouped {
 		o.Group = group
 	}
-	o.Created, _ = time.Parse(time.RFC3339, meta.Key("creationTimestamp").text()) // files have none
+	o.Created, _ = time.Parse(time.RFC3339, meta.Key("creationTimestamp").peekText()) // files have none
 	for _, name := range meta.Key("labels").Keys() {
-		o.Labels[name] = meta.Key("labels").Key(name).text()
+		o.Labels[name] = meta.Key("labels").Key(name).peekText()
 	}
 	return o
 }
@@ -71,21 +71,21 @@ func (o *Object) Touched() bool { return o.entered[""] }
 
 // Copy returns a deep copy of the manifest, with its namespace filled in.
 func (o *Object) Copy() Map {
-	manifest := Plain(o.value)
-	if meta, is := manifest["metadata"].(Map); is && o.Namespace != "" {
+	manifest := ToMap(o.value)
+	if meta, ok := manifest["metadata"].(Map); ok && o.Namespace != "" {
 		meta["namespace"] = o.Namespace
 	}
 	return manifest
 }
 
 // ToMap converts a struct or map to generic JSON values, which also makes a deep copy.
-func Plain(value any) Map {
+func ToMap(value any) Map {
 	out := Map{}
 	_ = json.Unmarshal([]byte(report.Compact(value)), &out) // callers pass structs and mappings
 	return out
 }
 
-type id struct{ group, kind, namespace, name string }
+type objectID struct{ group, kind, namespace, name string }
 
 // Input holds the objects for one conversion.
 type Input struct {
@@ -101,19 +101,19 @@ type Input struct {
 	Versions map[string]string
 
 	kinds   []Kind
-	objects map[id]*Object
+	objects map[objectID]*Object
 	sorted  map[string][]*Object // by kind; filled on demand
 	secrets map[snapshot.Key]*Object
 	// secretLines holds the lines of Secrets that a converter has read. They are redacted in the output, unless they are in disclosed.
-	lent, disclosed map[string]bool
-	accepted        report.Accepted
+	secretLines, disclosed map[string]bool
+	accepted               report.Accepted
 }
 
 // NewInput returns an empty Input that accepts Secrets and the kinds that the products need.
 func NewInput(products []Product) *Input {
 	return &Input{
-		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[id]*Object{}, sorted: map[string][]*Object{},
-		secrets: map[snapshot.Key]*Object{}, lent: map[string]bool{}, disclosed: map[string]bool{},
+		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[objectID]*Object{}, sorted: map[string][]*Object{},
+		secrets: map[snapshot.Key]*Object{}, secretLines: map[string]bool{}, disclosed: map[string]bool{},
 	}
 }
 
@@ -143,24 +143,24 @@ func (in *Input) Add(o *Object) {
 	if o.Group == snapshot.GatewayGroup {
 		in.Versions[o.Kind] = cmp.Or(in.Versions[o.Kind], o.APIVersion)
 	}
-	key := id{o.Group, o.Kind, o.Namespace, o.Name}
+	key := objectID{o.Group, o.Kind, o.Namespace, o.Name}
 	if first := in.objects[key]; first == nil {
 		o.accepted = in.accepted
 		in.objects[key] = o
 		delete(in.sorted, o.Kind)
 	} else if o.Origin != "" && report.Compact(first.Copy()) != report.Compact(o.Copy()) {
-		first.twin(o, in.kinds[at])
+		first.reportDuplicate(o, in.kinds[at])
 	}
 }
 
 // reportDuplicate reports a second, different version of an object. If the ignored version might restrict access, routes fail closed.
-func (o *Object) twin(other *Object, of Kind) {
+func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
 	at := Field{object: o, path: "metadata.name"}
-	notes := func(x *Object) string { return report.Compact(x.Get("metadata.annotations").value) }
+	annotationsOf := func(x *Object) string { return report.Compact(x.Get("metadata.annotations").value) }
 	_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
 	differs := func(name string) bool {
-		return productOf(name) != nil && o.Annotation(name).text() != other.Annotation(name).text()
+		return productOf(name) != nil && o.Annotation(name).peekText() != other.Annotation(name).peekText()
 	}
 	switch {
 	case o.Kind == "Service" && slices.ContainsFunc(append(o.Annotations(""), other.Annotations("")...), differs):
@@ -168,9 +168,9 @@ func (o *Object) twin(other *Object, of Kind) {
 	case netpol.Reads(o.Group, o.Kind),
 		slices.Contains([]string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}, o.Kind):
 		o.Doubt = fmt.Sprintf(message, other.Origin)
-	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(of.Tunes, "spec"):
+	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(kind.Tunes, "spec"):
 		at.Differs(message, other.Origin)
-	case policy, notes(o) != notes(other), o.Kind != "Ingress":
+	case policy, annotationsOf(o) != annotationsOf(other), o.Kind != "Ingress":
 		at.Close(message, other.Origin)
 	default:
 		at.Differs(message, other.Origin)
@@ -218,32 +218,32 @@ func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
 		return nil, false
 	}
 	for _, name := range o.Key("data").Keys() {
-		value, err := base64.StdEncoding.DecodeString(o.Key("data").Key(name).text())
+		value, err := base64.StdEncoding.DecodeString(o.Key("data").Key(name).peekText())
 		if err != nil { // a placeholder
 			return nil, false
 		}
 		data[name] = string(value)
 	}
 	for _, name := range o.Key("stringData").Keys() {
-		data[name] = o.Key("stringData").Key(name).text()
+		data[name] = o.Key("stringData").Key(name).peekText()
 	}
 	return data, true
 }
 
 // Redactor returns a replacer that hides the Secret values that converters have read. It skips values that also appear in ordinary
 // objects, and short values, which would match by chance.
-func (in *Input) Hider() *strings.Replacer {
-	const shortest = 8
+func (in *Input) Redactor() *strings.Replacer {
+	const minLength = 8
 	var public strings.Builder
 	for _, o := range in.objects {
-		if len(in.lent) > 0 {
+		if len(in.secretLines) > 0 {
 			public.WriteString(report.Compact(o.value))
 		}
 	}
 	var pairs []string
 	// Reverse order replaces a longer line before its own prefix.
-	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.lent))) {
-		if len(line) >= shortest && !in.disclosed[line] && !strings.Contains(public.String(), line) {
+	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.secretLines))) {
+		if len(line) >= minLength && !in.disclosed[line] && !strings.Contains(public.String(), line) {
 			pairs = append(pairs, line, "HIDDEN")
 		}
 	}

@@ -68,14 +68,14 @@ func Selector(from Field, text string) labels.Selector {
 }
 
 // AddInstallation registers an installation of the product, and returns it.
-func (c *Conversion) AddInstallation(in *Installation) *Installation {
-	in.Product = c.product.Name
-	if in.Name == "" && in.From.object != nil {
-		in.Name = in.From.object.Name
+func (c *Conversion) AddInstallation(installation *Installation) *Installation {
+	installation.Product = c.product.Name
+	if installation.Name == "" && installation.From.object != nil {
+		installation.Name = installation.From.object.Name
 	}
-	c.installations = append(c.installations, in)
-	c.Installations = append(c.Installations, in)
-	return in
+	c.installations = append(c.installations, installation)
+	c.Installations = append(c.Installations, installation)
+	return installation
 }
 
 // OwnInstallations returns the installations of this product.
@@ -83,8 +83,8 @@ func (c *Conversion) OwnInstallations() []*Installation { return slices.Clone(c.
 
 // installationsOf returns the installations that serve a class. Any of them may serve an object without a class.
 func (c *Conversion) installationsOf(class string) []*Installation {
-	return slices.DeleteFunc(c.OwnInstallations(), func(in *Installation) bool {
-		return class != "" && !slices.Contains(in.Scope.Classes, class)
+	return slices.DeleteFunc(c.OwnInstallations(), func(installation *Installation) bool {
+		return class != "" && !slices.Contains(installation.Scope.Classes, class)
 	})
 }
 
@@ -95,9 +95,9 @@ func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	if len(candidates) == 0 {
 		return c.AddInstallation(&Installation{Name: cmp.Or(class, c.product.Command), Scope: Scope{Classes: strings.Fields(class)}})
 	}
-	for _, in := range candidates {
-		if in.Scope.Includes(o) {
-			return in
+	for _, installation := range candidates {
+		if installation.Scope.Includes(o) {
+			return installation
 		}
 	}
 	return nil
@@ -106,15 +106,15 @@ func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 // SeparateGateway returns the label of the generated Gateway that should serve an object. label is the converter's choice for the
 // class. If several installations share that class, each one after the first gets its own Gateway, because it may be private.
 func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
-	in := c.InstallationOf(o, class)
-	if in == nil {
+	installation := c.InstallationOf(o, class)
+	if installation == nil {
 		return label
 	}
-	position := slices.Index(c.installationsOf(cmp.Or(in.Scope.Classes...)), in)
+	position := slices.Index(c.installationsOf(cmp.Or(installation.Scope.Classes...)), installation)
 	if position <= 0 {
 		return label
 	}
-	return strings.Trim(label+"-"+in.From.object.Namespace+"-"+in.Name, "-")
+	return strings.Trim(label+"-"+installation.From.object.Namespace+"-"+installation.Name, "-")
 }
 
 // Assign gives each route its installation. classOf returns the class that a route asks for.
@@ -142,28 +142,28 @@ func (c *Conversion) LeaveUnwatched(o *Object) {
 func (c *Conversion) completeInstallations() {
 	for _, g := range c.gateways {
 		for _, r := range g.routes {
-			if in := r.Installation; in != nil && !slices.Contains(in.Gateways, g) {
-				in.Gateways = append(in.Gateways, g)
+			if installation := r.Installation; installation != nil && !slices.Contains(installation.Gateways, g) {
+				installation.Gateways = append(installation.Gateways, g)
 			}
 		}
 	}
 	for _, g := range c.gateways {
-		if slices.ContainsFunc(c.installations, func(in *Installation) bool { return slices.Contains(in.Gateways, g) }) {
+		if slices.ContainsFunc(c.installations, func(installation *Installation) bool { return slices.Contains(installation.Gateways, g) }) {
 			continue
 		}
 		// A Gateway without routes does not show which installation serves it, so it gets the checks of all.
-		for _, in := range c.installations {
-			in.Gateways = append(in.Gateways, g)
+		for _, installation := range c.installations {
+			installation.Gateways = append(installation.Gateways, g)
 		}
 	}
-	for _, in := range c.installations {
-		in.Gateways = slices.DeleteFunc(in.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
+	for _, installation := range c.installations {
+		installation.Gateways = slices.DeleteFunc(installation.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
 		for proxy, exposure := range c.exposures {
 			// Kong and Contour run proxies and controllers as separate workloads, and the input does not show which belong together. So a proxy
 			// that is not an installation itself counts for all of them.
 			ofAnother := slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })
-			if in.From.object == proxy || !ofAnother {
-				in.Exposure = max(in.Exposure, exposure)
+			if installation.From.object == proxy || !ofAnother {
+				installation.Exposure = max(installation.Exposure, exposure)
 			}
 		}
 	}

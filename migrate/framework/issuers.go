@@ -30,9 +30,9 @@ func (c *Conversion) planCertificates() {
 	}
 	for _, issuer := range append(c.Objects("ClusterIssuer"), c.Objects("Issuer")...) {
 		for i, solver := range issuer.Get("spec.acme.solvers").Items() {
-			at := fmt.Sprintf("/spec/acme/solvers/%d/http01", i)
-			c.planIngressSolver(issuer, solver.Get("http01.ingress"), at+"/ingress")
-			c.planGatewaySolver(issuer, solver.Get("http01.gatewayHTTPRoute"), at+"/gatewayHTTPRoute")
+			pointer := fmt.Sprintf("/spec/acme/solvers/%d/http01", i)
+			c.planIngressSolver(issuer, solver.Get("http01.ingress"), pointer+"/ingress")
+			c.planGatewaySolver(issuer, solver.Get("http01.gatewayHTTPRoute"), pointer+"/gatewayHTTPRoute")
 		}
 	}
 }
@@ -42,7 +42,7 @@ func (c *Conversion) planCertificates() {
 func (c *Conversion) detachCertificates(ingress *Object) {
 	const withoutOwner = `{"metadata":{"ownerReferences":null}}`
 	for _, tls := range ingress.Get("spec.tls").Items() {
-		if name := tls.Key("secretName").text(); name != "" {
+		if name := tls.Key("secretName").peekText(); name != "" {
 			c.Step("Detach the Certificates of cert-manager from their Ingresses. Otherwise they are deleted with the Ingresses, "+
 				"and are no longer renewed. If you keep your manifests in Git, add the Certificates there.",
 				report.Kubectl(ingress.Namespace, "patch", "certificate", name, "--type=merge", "-p", withoutOwner))
@@ -54,7 +54,7 @@ func (c *Conversion) detachCertificates(ingress *Object) {
 func (c *Conversion) planMissingIssuer(ingress *Object) {
 	for _, pair := range [][2]string{{"ClusterIssuer", "cluster-issuer"}, {"Issuer", "issuer"}} {
 		kind := pair[0]
-		name := ingress.Annotation(certManagerPrefix + pair[1]).text()
+		name := ingress.Annotation(certManagerPrefix + pair[1]).peekText()
 		if name != "" && c.Find(kind, ingress.Namespace, name) == nil {
 			c.Step(fmt.Sprintf("%s %s is not in the input. If it has an HTTP-01 solver for the Ingress class of %s, change that to "+
 				"'class: %s' when you move the clients. Otherwise its certificates are no longer renewed.",
@@ -64,8 +64,8 @@ func (c *Conversion) planMissingIssuer(ingress *Object) {
 }
 
 // planIngressSolver handles a solver that creates an Ingress for each challenge. pointer is the solver's JSON pointer in the issuer.
-func (c *Conversion) planIngressSolver(issuer *Object, solver Field, at string) {
-	class := cmp.Or(solver.Key("ingressClassName").text(), solver.Key("class").text())
+func (c *Conversion) planIngressSolver(issuer *Object, solver Field, pointer string) {
+	class := cmp.Or(solver.Key("ingressClassName").peekText(), solver.Key("class").peekText())
 	if owns, _ := c.ownsClass("IngressClass", class); !solver.Exists() || class != "" && !owns || len(c.Ingresses())+len(c.routes) == 0 {
 		return
 	}
@@ -77,23 +77,23 @@ func (c *Conversion) planIngressSolver(issuer *Object, solver Field, at string) 
 	}
 	// Use the field "class", which unlike "ingressClassName" needs no IngressClass. Drop "name", which makes cert-manager edit an old
 	// Ingress.
-	replacement := Plain(solver.value)
+	replacement := ToMap(solver.value)
 	delete(replacement, "ingressClassName")
 	delete(replacement, "name")
 	replacement["class"] = c.options.IngressClass
-	c.planSolver(issuer, at, replacement)
+	c.planSolver(issuer, pointer, replacement)
 }
 
 // planGatewaySolver handles a solver that attaches an HTTPRoute to a Gateway for each challenge.
-func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, at string) {
+func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer string) {
 	for i, ref := range solver.Key("parentRefs").Items() {
 		// In a ClusterIssuer, a reference without a namespace means the namespace of each Certificate, so it can match any Gateway.
-		namespace := cmp.Or(ref.Key("namespace").text(), issuer.Namespace)
+		namespace := cmp.Or(ref.Key("namespace").peekText(), issuer.Namespace)
 		for _, in := range c.installations {
 			for _, g := range in.Gateways {
-				if g.Source != nil && g.Source.Name == ref.Key("name").text() && cmp.Or(namespace, g.Namespace) == g.Namespace {
+				if g.Source != nil && g.Source.Name == ref.Key("name").peekText() && cmp.Or(namespace, g.Namespace) == g.Namespace {
 					in.addIssuer(issuer)
-					c.planSolver(issuer, fmt.Sprintf("%s/parentRefs/%d/name", at, i), g.Name)
+					c.planSolver(issuer, fmt.Sprintf("%s/parentRefs/%d/name", pointer, i), g.Name)
 				}
 			}
 		}
@@ -106,8 +106,8 @@ func (in *Installation) addIssuer(issuer *Object) {
 	}
 }
 
-func (c *Conversion) planSolver(issuer *Object, at string, value any) {
-	patch := report.Compact([]Map{{"op": "replace", "path": at, "value": value}})
+func (c *Conversion) planSolver(issuer *Object, pointer string, value any) {
+	patch := report.Compact([]Map{{"op": "replace", "path": pointer, "value": value}})
 	c.Step(fmt.Sprintf("%s sends its HTTP-01 challenges to %s. When you move the clients, and not earlier, send them to headgate. "+
 		"Otherwise its certificates are no longer renewed. Each host needs an HTTP listener on port 80.", issuer, c.product.Name),
 		report.Kubectl(issuer.Namespace, "patch", strings.ToLower(issuer.Kind), issuer.Name, "--type=json", "-p", patch))

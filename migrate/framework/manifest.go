@@ -15,7 +15,7 @@ import (
 const (
 	gatewayAPI = snapshot.GatewayGroup + "/v1"
 	// copySuffix is appended to the name of an output object if the input has an object of the same kind and name.
-	suffix             = "-headgate"
+	copySuffix         = "-headgate"
 	policiesAnnotation = snapshot.ServicePrefix + "policies"
 )
 
@@ -34,9 +34,9 @@ type Manifest struct {
 	addressed bool // a Gateway that asks for an address
 }
 
-func newManifest(from *Object, apiVersion string, at id, body Map) *Manifest {
+func newManifest(from *Object, apiVersion string, at objectID, body Map) *Manifest {
 	m := &Manifest{
-		APIVersion: apiVersion, Kind: at.kind, Namespace: at.namespace, Name: at.name, Body: Plain(body), From: from,
+		APIVersion: apiVersion, Kind: at.kind, Namespace: at.namespace, Name: at.name, Body: ToMap(body), From: from,
 		Labels: map[string]string{}, Annotations: map[string]string{FromAnnotation: "headgate migrate"},
 	}
 	if from != nil {
@@ -56,18 +56,18 @@ func (m *Manifest) Map() Map {
 	}
 	whole := Map{"apiVersion": m.APIVersion, "kind": m.Kind, "metadata": meta}
 	maps.Copy(whole, m.Body)
-	return Plain(whole)
+	return ToMap(whole)
 }
 
 // Add adds an arbitrary object to the output, and returns its final name. body holds the top-level fields except metadata; labels may
 // be passed under the key "labels". Adding an identical object again has no effect.
 func (c *Conversion) Add(from *Object, apiVersion, kind, namespace, name string, body Map) string {
-	at := id{kind: kind, namespace: namespace, name: name}
+	at := objectID{kind: kind, namespace: namespace, name: name}
 	if group, _, grouped := strings.Cut(apiVersion, "/"); grouped {
 		at.group = group
 	}
 	var isNew bool
-	if at.name, isNew = c.name(at, body); isNew {
+	if at.name, isNew = c.reserveName(at, body); isNew {
 		m := newManifest(from, apiVersion, at, body)
 		m.Labels = Field{value: m.Body["labels"]}.TextMap()
 		delete(m.Body, "labels")
@@ -76,19 +76,19 @@ func (c *Conversion) Add(from *Object, apiVersion, kind, namespace, name string,
 	return at.name
 }
 
-var notInNames = regexp.MustCompile(`[^a-z0-9.-]+`)
+var invalidNameChars = regexp.MustCompile(`[^a-z0-9.-]+`)
 
 // reserveName returns a valid name that neither the input nor the output uses. A second call with the same content returns the same
 // name, unless content is nil.
-func (r *run) name(wanted id, content any) (name string, isNew bool) {
-	longest := 230 // The limit is 253; leave room for suffixes.
-	if wanted.name = notInNames.ReplaceAllString(strings.ToLower(wanted.name), "-"); wanted.kind == "Service" {
-		longest = 50 // A Service's name is a DNS label of at most 63 characters.
+func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool) {
+	maxLength := 230 // The limit is 253; leave room for suffixes.
+	if wanted.name = invalidNameChars.ReplaceAllString(strings.ToLower(wanted.name), "-"); wanted.kind == "Service" {
+		maxLength = 50 // A Service's name is a DNS label of at most 63 characters.
 		wanted.name = strings.ReplaceAll(wanted.name, ".", "-")
 	}
-	wanted.name = cmp.Or(strings.Trim(wanted.name[:min(len(wanted.name), longest)], ".-"), "converted")
+	wanted.name = cmp.Or(strings.Trim(wanted.name[:min(len(wanted.name), maxLength)], ".-"), "converted")
 	if r.in.objects[wanted] != nil {
-		wanted.name += suffix
+		wanted.name += copySuffix
 	}
 	text := report.Compact(content)
 	for n, at := 2, wanted; ; n++ {
@@ -106,18 +106,18 @@ func (r *run) name(wanted id, content any) (name string, isNew bool) {
 
 // isOwnershipMarker reports whether a label or annotation marks an object as managed by a tool such as Helm or Argo CD. The tool would
 // delete a copy that has it.
-func bookkeeping(name string) bool {
-	return hasPart(name, strings.Fields(`kubectl.kubernetes.io/ helm.sh/ argocd.argoproj.io/ toolkit.fluxcd.io/ cattle.io/ kapp.k14s.io/
+func isOwnershipMarker(name string) bool {
+	return containsAny(name, strings.Fields(`kubectl.kubernetes.io/ helm.sh/ argocd.argoproj.io/ toolkit.fluxcd.io/ cattle.io/ kapp.k14s.io/
 		app.kubernetes.io/managed-by app.kubernetes.io/instance kubernetes.io/ingress.class`))
 }
 
-// inherit gives m the labels and annotations of its source, except those that configure a gateway. source may be nil.
-func (c *Conversion) inherit(m *Manifest, source *Object) {
+// inheritMetadata gives m the labels and annotations of its source, except those that configure a gateway. source may be nil.
+func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 	if source == nil {
 		return
 	}
 	for name, value := range source.Labels {
-		if !bookkeeping(name) {
+		if !isOwnershipMarker(name) {
 			m.Labels[name] = value
 		}
 	}
@@ -125,8 +125,8 @@ func (c *Conversion) inherit(m *Manifest, source *Object) {
 		if source.Kind == "Ingress" && isForCertManager(name) { // cert-manager does not read it on a route
 			continue
 		}
-		if !bookkeeping(name) && !hasPrefix(name, c.product.Annotations) && (source.Kind == "Gateway" || productOf(name) == nil) {
-			m.Annotations[name] = source.Annotation(name).text()
+		if !isOwnershipMarker(name) && !hasAnyPrefix(name, c.product.Annotations) && (source.Kind == "Gateway" || productOf(name) == nil) {
+			m.Annotations[name] = source.Annotation(name).peekText()
 		}
 	}
 }
@@ -138,7 +138,7 @@ func productOf(annotation string) (found *snapshot.Product) {
 		if p.Has(p.Annotations, annotation) || p.Has(p.Snippets, annotation) {
 			return &p
 		}
-		if p.Prefixes != nil && p.Prefixes[0] != "" && hasPrefix(annotation, p.Prefixes) {
+		if p.Prefixes != nil && p.Prefixes[0] != "" && hasAnyPrefix(annotation, p.Prefixes) {
 			found = cmp.Or(found, &p)
 		}
 	}
@@ -146,7 +146,7 @@ func productOf(annotation string) (found *snapshot.Product) {
 }
 
 // hideFromExternalDNS makes external-dns ignore a route until --take-over. external-dns skips objects that name another controller.
-func (c *Conversion) holdDNS(m *Manifest) {
+func (c *Conversion) hideFromExternalDNS(m *Manifest) {
 	if !c.options.TakeOver {
 		m.Annotations["external-dns.alpha.kubernetes.io/controller"] = "none"
 		m.Annotations["external-dns.kubernetes.io/controller"] = "none"
@@ -154,10 +154,10 @@ func (c *Conversion) holdDNS(m *Manifest) {
 }
 
 // usePolicy adds a policy to the output on first use, and shares it with a namespace. It returns the reference to use in that namespace.
-func (c *Conversion) use(p *Policy, namespace string, routes []*Object) string {
+func (c *Conversion) usePolicy(p *Policy, namespace string, routes []*Object) string {
 	if p.manifest == nil {
-		at := id{policyGroup, snapshot.KindEdgePolicy, p.Namespace, p.Name}
-		at.name, _ = c.name(at, nil)
+		at := objectID{policyGroup, snapshot.KindEdgePolicy, p.Namespace, p.Name}
+		at.name, _ = c.reserveName(at, nil)
 		var from *Object
 		if len(p.from) > 0 {
 			from = p.from[0].object
@@ -169,21 +169,21 @@ func (c *Conversion) use(p *Policy, namespace string, routes []*Object) string {
 	if p.Namespace == namespace {
 		return p.manifest.Name
 	}
-	if spec, is := p.manifest.Body["spec"].(Map); is {
-		shared := append(Field{value: Plain(spec)["shareWith"]}.Texts(), namespace)
+	if spec, ok := p.manifest.Body["spec"].(Map); ok {
+		shared := append(Field{value: ToMap(spec)["shareWith"]}.Texts(), namespace)
 		spec["shareWith"] = slices.Compact(slices.Sorted(slices.Values(shared)))
 	}
 	return p.Namespace + "/" + p.manifest.Name
 }
 
-func (c *Conversion) namePolicies(m *Manifest, policies []*Policy, routes []*Object) {
+func (c *Conversion) annotatePolicies(m *Manifest, policies []*Policy, routes []*Object) {
 	for _, p := range policies {
-		m.list(policiesAnnotation, c.use(p, m.Namespace, routes))
+		m.appendToAnnotation(policiesAnnotation, c.usePolicy(p, m.Namespace, routes))
 	}
 }
 
 // appendToAnnotation adds an entry to a comma-separated annotation, unless it is already there.
-func (m *Manifest) list(annotation, entry string) {
+func (m *Manifest) appendToAnnotation(annotation, entry string) {
 	if !slices.Contains(strings.Split(m.Annotations[annotation], ", "), entry) {
 		m.Annotations[annotation] = strings.TrimPrefix(m.Annotations[annotation]+", "+entry, ", ")
 	}
@@ -191,23 +191,23 @@ func (m *Manifest) list(annotation, entry string) {
 
 // annotateReplaced lists the old gateway's policies and annotated Services that were converted into m. The daemon would otherwise
 // block m for access control that it cannot enforce.
-func (c *Conversion) nameReplaced(m *Manifest, from []Field, policies []*Policy) {
+func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Policy) {
 	for _, f := range append(slices.Clone(from), fieldsOf(policies)...) {
 		o := f.object
 		if o == nil {
 			continue
 		}
 		_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
-		if policy && o.Namespace == m.Namespace && c.kindOf(o) != nil || o.Kind == "Service" && o.Namespace == m.Namespace && restrictsService(o) {
-			m.list(snapshot.Replaces, o.Kind+"/"+o.Name)
+		if policy && o.Namespace == m.Namespace && c.kindOf(o) != nil || o.Kind == "Service" && o.Namespace == m.Namespace && hasAccessControl(o) {
+			m.appendToAnnotation(snapshot.Replaces, o.Kind+"/"+o.Name)
 		}
 	}
 }
 
 // hasAccessControl reports whether a Service has an annotation with which another product restricts access.
-func restrictsService(o *Object) bool {
+func hasAccessControl(o *Object) bool {
 	return slices.ContainsFunc(snapshot.Products(), func(p snapshot.Product) bool {
-		return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return p.Has(p.OfServices, name) })
+		return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return p.Has(p.ServiceAnnotations, name) })
 	})
 }
 

@@ -41,7 +41,7 @@ func (c *Conversion) reviewNetworkPolicies(r *Route) {
 		for _, b := range rule.BackendRefs {
 			if isService(&b.BackendObjectReference) && b.Port != nil {
 				port := netpol.Port{Number: *b.Port, UDP: r.Kind == "UDPRoute"}
-				c.Verdicts[r.Source].Judge(c.networkPolicies.Review(serviceOf(r, &b.BackendObjectReference), port)...)
+				c.Verdicts[r.Source].AddFindings(c.networkPolicies.Review(serviceOf(r, &b.BackendObjectReference), port)...)
 			}
 		}
 	}

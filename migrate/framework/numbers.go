@@ -31,39 +31,39 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 	lowest := map[string]Map{}
 	for _, limit := range limits {
 		requests, _ := limit["requests"].(int)
-		most := maxQuota
+		maxRequests := maxQuota
 		if slices.Contains([]any{"second", "minute"}, limit["per"]) {
-			most = maxRate
+			maxRequests = maxRate
 		}
 		if requests < 1 {
 			from.Close("a limit of %d admits no request; write 1 or more", requests)
-		} else if requests > most {
-			from.Differs("a client may send at most %d requests per %s", most, limit["per"])
+		} else if requests > maxRequests {
+			from.Differs("a client may send at most %d requests per %s", maxRequests, limit["per"])
 		}
 		limit = maps.Clone(limit)
 		delete(limit, "requests")
-		counted := report.Compact(limit)
-		if earlier, known := lowest[counted]["requests"].(int); known {
-			most = earlier
+		key := report.Compact(limit)
+		if earlier, known := lowest[key]["requests"].(int); known {
+			maxRequests = earlier
 		} else {
-			lowest[counted] = limit
+			lowest[key] = limit
 			valid = append(valid, limit)
 		}
-		lowest[counted]["requests"] = min(max(1, requests), most)
+		lowest[key]["requests"] = min(max(1, requests), maxRequests)
 	}
 	return valid
 }
 
 // checkNetworks validates the IP ranges of a policy. If one is malformed, it reports that, and changes the policy to deny all clients.
 func checkNetworks(from Field, spec Map) {
-	written := Field{value: Plain(spec)}
+	written := Field{value: ToMap(spec)}
 	entries := append(written.Get("clients.allow").Items(), written.Get("clients.deny").Items()...)
 	for _, rule := range written.Key("allow").Items() {
 		entries = append(entries, rule.Key("clients").Items()...)
 	}
 	for _, entry := range entries {
-		if _, err := annotations.ParseNetwork(entry.text()); err != nil {
-			from.Close("%q is not a network; write one such as 10.0.0.0/8, and convert again", entry.text())
+		if _, err := annotations.ParseNetwork(entry.peekText()); err != nil {
+			from.Close("%q is not a network; write one such as 10.0.0.0/8, and convert again", entry.peekText())
 			delete(spec, "allow")
 			spec["clients"] = Map{"deny": []string{"0.0.0.0/0", "::/0"}}
 		}

@@ -28,7 +28,7 @@ func (r *run) reservedBy(port int) string {
 }
 
 // whyPortRefused explains why headgate cannot open a listener on any address, or returns "".
-func (r *run) refusal(port int, protocol gatewayv1.ProtocolType) string {
+func (r *run) whyPortRefused(port int, protocol gatewayv1.ProtocolType) string {
 	if r.reservedBy(port) == "" || schemeOf(protocol) == "" {
 		return ""
 	}
@@ -40,20 +40,20 @@ func (r *run) refusal(port int, protocol gatewayv1.ProtocolType) string {
 // because the whole port is then not served.
 func (c *Conversion) dropRefusedListeners() {
 	for _, r := range c.routes {
-		lose := func(port int, protocol gatewayv1.ProtocolType) bool {
-			why := c.refusal(port, protocol)
+		reportIfRefused := func(port int, protocol gatewayv1.ProtocolType) bool {
+			why := c.whyPortRefused(port, protocol)
 			if why != "" {
 				r.Source.Get("metadata.name").Differs("%s", why)
 			}
 			return why != ""
 		}
-		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return lose(l.Port, l.Protocol) })
+		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return reportIfRefused(l.Port, l.Protocol) })
 		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
 			// Find the parent's listeners that can serve this kind of route, and drop the parent if all of them are refused.
-			own := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
-				return !Attaches(ref, l) || r.HTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
+			listeners := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
+				return !Attaches(ref, l) || r.IsHTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
 			})
-			if len(own) > 0 && len(slices.DeleteFunc(own, func(l gatewayv1.Listener) bool { return lose(int(l.Port), l.Protocol) })) == 0 {
+			if len(listeners) > 0 && len(slices.DeleteFunc(listeners, func(l gatewayv1.Listener) bool { return reportIfRefused(int(l.Port), l.Protocol) })) == 0 {
 				r.Parents = slices.Delete(slices.Clone(r.Parents), i, i+1)
 				r.Gateways = slices.Delete(slices.Clone(r.Gateways), i, i+1)
 			}
@@ -73,7 +73,7 @@ func (c *Conversion) dropRefusedListeners() {
 // withoutRefused returns the usable listeners of a Gateway or ListenerSet, and adds a note for each of the others.
 func (r *run) withoutRefused(source *Object, listeners []gatewayv1.Listener) (kept []gatewayv1.Listener) {
 	for i, l := range listeners {
-		if why := r.refusal(int(l.Port), l.Protocol); why != "" {
+		if why := r.whyPortRefused(int(l.Port), l.Protocol); why != "" {
 			source.Get("spec.listeners").Items()[i].Note("%s", why)
 		} else {
 			kept = append(kept, l)

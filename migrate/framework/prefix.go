@@ -15,36 +15,36 @@ import (
 // only whole segments, so each such rule gets an additional regex, such as /admin[^/].*. If a regex cannot reproduce the old
 // behaviour, the route is reported as different. A rule that restricts access then responds to those paths with 404, so that they
 // cannot reach an unprotected rule.
-func (c *Conversion) continuePrefixes() {
+func (c *Conversion) expandStringPrefixes() {
 	added := map[*Rule]*Rule{} // Applied afterwards, so that the new regexes do not count as competing with each other.
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			if rule.StringPrefix == "" || strings.HasSuffix(rule.StringPrefix, "/") {
 				continue
 			}
-			pattern, obstacle := c.continuation(r, rule)
-			more := &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.DeepCopy().Matches}, From: rule.From, closed: rule.closed}
-			for i := range more.Matches {
-				more.Matches[i].Path = Regex(pattern).Path
+			pattern, obstacle := c.continuationRegex(r, rule)
+			extra := &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.DeepCopy().Matches}, From: rule.From, closed: rule.closed}
+			for i := range extra.Matches {
+				extra.Matches[i].Path = Regex(pattern).Path
 			}
 			outcome := "go to other rules"
 			if obstacle == "" {
-				added[rule] = more
+				added[rule] = extra
 				continue
-			} else if r.guards(rule) {
+			} else if r.restrictsAccess(rule) {
 				outcome = "get 404"
-				added[rule] = more
-				more.Policies = append(slices.Clone(rule.Policies), c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}}))
+				added[rule] = extra
+				extra.Policies = append(slices.Clone(rule.Policies), c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}}))
 			}
-			c.Verdicts[r.Source].Judge(report.Finding{Level: report.Different, Message: PrefixDiffers(rule.StringPrefix, outcome, obstacle)})
+			c.Verdicts[r.Source].AddFindings(report.Finding{Level: report.Different, Message: PrefixDiffers(rule.StringPrefix, outcome, obstacle)})
 		}
 	}
 	for _, r := range c.routes {
 		for _, rule := range slices.Clone(r.Rules) {
-			if more := added[rule]; more != nil && more.Policies != nil {
-				r.Rules = append(r.Rules, more)
-			} else if more != nil {
-				rule.Matches = slices.Concat(rule.Matches, more.Matches)
+			if extra := added[rule]; extra != nil && extra.Policies != nil {
+				r.Rules = append(r.Rules, extra)
+			} else if extra != nil {
+				rule.Matches = slices.Concat(rule.Matches, extra.Matches)
 			}
 		}
 	}
@@ -60,12 +60,12 @@ const WholeSegments = "Gateway API replaces only whole segments"
 
 // continuationRegex returns the regex for the paths that extend the prefix's last segment, and the reason why the rule cannot use it,
 // if any. A regex wins over all prefixes and all shorter regexes, so it must not match their paths.
-func (c *Conversion) continuation(r *Route, rule *Rule) (pattern, obstacle string) {
-	own := rule.StringPrefix
+func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle string) {
+	prefix := rule.StringPrefix
 	var longer, patterns []string
-	c.eachRival(r, func(other *Route, rival *Rule, m gatewayv1.HTTPRouteMatch) {
+	c.eachCompetingMatch(r, func(other *Route, rival *Rule, m gatewayv1.HTTPRouteMatch) {
 		path := *m.Path.Value
-		rest, continues := strings.CutPrefix(path, own)
+		rest, continues := strings.CutPrefix(path, prefix)
 		switch {
 		case *m.Path.Type == gatewayv1.PathMatchRegularExpression:
 			patterns = append(patterns, path)
@@ -78,14 +78,14 @@ func (c *Conversion) continuation(r *Route, rule *Rule) (pattern, obstacle strin
 			longer = append(longer, regexp.QuoteMeta(strings.TrimSuffix(rest, "/"))+"(/|$)")
 		}
 	})
-	pattern = regexp.QuoteMeta(own)
+	pattern = regexp.QuoteMeta(prefix)
 	if slices.Sort(longer); len(longer) > 0 {
 		// A negative lookahead leaves longer prefixes, such as /administrator, to their own rules.
 		pattern += "(?!" + strings.Join(slices.Compact(longer), "|") + ")"
 	}
 	pattern += "[^/].*"
 	for _, rival := range patterns {
-		if lead := LiteralPrefix(rival); len(rival) <= len(pattern) && (strings.HasPrefix(own, lead) || strings.HasPrefix(lead, own) && lead[len(own)] != '/') {
+		if lead := LiteralPrefix(rival); len(rival) <= len(pattern) && (strings.HasPrefix(prefix, lead) || strings.HasPrefix(lead, prefix) && lead[len(prefix)] != '/') {
 			obstacle = "a pattern for them would go before " + rival
 		}
 	}
@@ -96,7 +96,7 @@ func (c *Conversion) continuation(r *Route, rule *Rule) (pattern, obstacle strin
 }
 
 // eachCompetingMatch visits the path matches of all routes that share a Gateway and a hostname with r.
-func (c *Conversion) eachRival(r *Route, visit func(*Route, *Rule, gatewayv1.HTTPRouteMatch)) {
+func (c *Conversion) eachCompetingMatch(r *Route, visit func(*Route, *Rule, gatewayv1.HTTPRouteMatch)) {
 	for _, other := range c.routes {
 		if !slices.ContainsFunc(other.Gateways, func(g *Gateway) bool { return slices.Contains(r.Gateways, g) }) ||
 			len(r.Hostnames)+len(other.Hostnames) > 0 && !slices.ContainsFunc(other.Hostnames, func(host string) bool { return slices.Contains(r.Hostnames, host) }) {

@@ -118,10 +118,10 @@ func Kinds(products []Product) []Kind {
 	return all
 }
 
-func hasPrefix(text string, prefixes []string) bool {
+func hasAnyPrefix(text string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(text, prefix) })
 }
 
-func hasPart(text string, parts []string) bool {
+func containsAny(text string, parts []string) bool {
 	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 }

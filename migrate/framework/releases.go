@@ -29,26 +29,26 @@ func (in *Input) Releases(p Product) (all []Release) {
 		var unread []Field
 		switch o.Kind {
 		case "HelmRelease":
-			if target := o.Get("spec.targetNamespace").text(); target != "" {
+			if target := o.Get("spec.targetNamespace").peekText(); target != "" {
 				r.Name = target + "-" + o.Name
 			}
-			r.Name = cmp.Or(o.Get("spec.releaseName").text(), r.Name)
-			r.Version = o.Get("spec.chart.spec.version").text()
+			r.Name = cmp.Or(o.Get("spec.releaseName").peekText(), r.Name)
+			r.Version = o.Get("spec.chart.spec.version").peekText()
 			ref := o.Get("spec.chartRef")
-			if source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").text(), o.Namespace), ref.Key("name").text()); source != nil {
-				r.Version = source.Get("spec.ref.tag").text()
+			if source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), o.Namespace), ref.Key("name").peekText()); source != nil {
+				r.Version = source.Get("spec.ref.tag").peekText()
 			}
 			unread = []Field{o.Get("spec.valuesFrom"), o.Get("spec.postRenderers")}
 		case "Application":
 			for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
 				if strings.HasPrefix(values.path, source.path+".") {
-					r.Name = cmp.Or(source.Get("helm.releaseName").text(), o.Name)
-					r.Version = source.Key("targetRevision").text()
+					r.Name = cmp.Or(source.Get("helm.releaseName").peekText(), o.Name)
+					r.Version = source.Key("targetRevision").peekText()
 					unread = []Field{source.Get("helm.valueFiles"), source.Get("helm.parameters")}
 				}
 			}
 		default:
-			r.Version = o.Get("spec.version").text()
+			r.Version = o.Get("spec.version").peekText()
 			unread = []Field{o.Get("spec.valuesSecrets"), o.Get("spec.set")}
 		}
 		r.Unread = slices.DeleteFunc(unread, func(f Field) bool { return len(f.Items())+len(f.Keys()) == 0 })

@@ -38,7 +38,7 @@ type Route struct {
 	Gateways []*Gateway
 
 	// originalBackends are the Services that the original route references. They need no new ReferenceGrants.
-	named []snapshot.Key
+	originalBackends []snapshot.Key
 }
 
 // NamespaceOf returns the namespace of a backend, which is that of the route's source unless the reference names one.
@@ -143,24 +143,24 @@ func (c *Conversion) Routes() []*Route { return slices.Clone(c.routes) }
 // RedirectToHTTPS removes a finished route from its HTTP listeners. It adds and returns a second route that redirects the same matches
 // on those listeners to HTTPS.
 func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
-	to := &Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
+	redirect := &Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool {
 		if l.Protocol == gatewayv1.HTTPProtocolType {
-			to.On = append(to.On, l)
+			redirect.On = append(redirect.On, l)
 		}
 		return l.Protocol == gatewayv1.HTTPProtocolType
 	})
 	for _, rule := range r.Rules {
-		to.Rules = append(to.Rules, &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches, Filters: []gatewayv1.HTTPRouteFilter{ToHTTPS(status)}}, StringPrefix: rule.StringPrefix})
+		redirect.Rules = append(redirect.Rules, &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches, Filters: []gatewayv1.HTTPRouteFilter{ToHTTPS(status)}}, StringPrefix: rule.StringPrefix})
 	}
-	if len(to.On) > 0 {
-		c.AddRoute(to)
+	if len(redirect.On) > 0 {
+		c.AddRoute(redirect)
 	}
-	return to
+	return redirect
 }
 
 // IsHTTP reports whether the route is an HTTPRoute or GRPCRoute.
-func (r *Route) HTTP() bool { return r.Kind == "" || r.Kind == "HTTPRoute" || r.Kind == "GRPCRoute" }
+func (r *Route) IsHTTP() bool { return r.Kind == "" || r.Kind == "HTTPRoute" || r.Kind == "GRPCRoute" }
 
 func pathMatch(kind gatewayv1.PathMatchType, value string) gatewayv1.HTTPRouteMatch {
 	return gatewayv1.HTTPRouteMatch{Path: &gatewayv1.HTTPPathMatch{Type: &kind, Value: &value}}
@@ -200,7 +200,7 @@ func Duration(d time.Duration) *gatewayv1.Duration {
 }
 
 // ensureFilter returns the rule's filter with the same type as empty. If there is none, it adds empty.
-func (r *Rule) filter(empty gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRouteFilter {
+func (r *Rule) ensureFilter(empty gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRouteFilter {
 	if at := slices.IndexFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.Type == empty.Type }); at >= 0 {
 		return r.Filters[at]
 	}
@@ -210,19 +210,19 @@ func (r *Rule) filter(empty gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRouteFilter
 
 // RequestHeaders returns the rule's RequestHeaderModifier, and adds one if needed.
 func (r *Rule) RequestHeaders() *gatewayv1.HTTPHeaderFilter {
-	f := r.filter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &gatewayv1.HTTPHeaderFilter{}})
+	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &gatewayv1.HTTPHeaderFilter{}})
 	return cmp.Or(f.RequestHeaderModifier, &gatewayv1.HTTPHeaderFilter{})
 }
 
 // ResponseHeaders returns the rule's ResponseHeaderModifier, and adds one if needed.
 func (r *Rule) ResponseHeaders() *gatewayv1.HTTPHeaderFilter {
-	f := r.filter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterResponseHeaderModifier, ResponseHeaderModifier: &gatewayv1.HTTPHeaderFilter{}})
+	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterResponseHeaderModifier, ResponseHeaderModifier: &gatewayv1.HTTPHeaderFilter{}})
 	return cmp.Or(f.ResponseHeaderModifier, &gatewayv1.HTTPHeaderFilter{})
 }
 
 // Rewrite returns the rule's URLRewrite, and adds one if needed.
 func (r *Rule) Rewrite() *gatewayv1.HTTPURLRewriteFilter {
-	f := r.filter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterURLRewrite, URLRewrite: &gatewayv1.HTTPURLRewriteFilter{}})
+	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterURLRewrite, URLRewrite: &gatewayv1.HTTPURLRewriteFilter{}})
 	return cmp.Or(f.URLRewrite, &gatewayv1.HTTPURLRewriteFilter{})
 }
 
@@ -239,7 +239,7 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 	var all []gatewayv1.GRPCRouteRule
 	for _, r := range rules {
 		rule := gatewayv1.GRPCRouteRule{Name: r.Name, SessionPersistence: r.SessionPersistence}
-		everything := false
+		matchesAll := false
 		for _, m := range r.Matches {
 			path := cmp.Or(m.Path, Prefix("/").Path)
 			parts := grpcPath.FindStringSubmatch(*cmp.Or(path.Value, new("/")))
@@ -247,7 +247,7 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 				return nil
 			}
 			method := &gatewayv1.GRPCMethodMatch{Service: &parts[1]}
-			if everything = everything || parts[1] == "" && len(m.Headers) == 0; parts[2] != "" {
+			if matchesAll = matchesAll || parts[1] == "" && len(m.Headers) == 0; parts[2] != "" {
 				method.Method = &parts[2]
 			} else if parts[1] == "" {
 				method = nil
@@ -258,7 +258,7 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 			}
 			rule.Matches = append(rule.Matches, match)
 		}
-		if everything {
+		if matchesAll {
 			rule.Matches = nil
 		}
 		for _, f := range r.Filters {

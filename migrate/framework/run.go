@@ -76,9 +76,9 @@ type run struct {
 	owners  map[*Object]*Conversion
 	sources []*Object
 	// names holds the reserved output names, each with its object's content. renamed holds the new names of Gateways and ListenerSets.
-	names    map[id]string
+	names    map[objectID]string
 	renamed  map[*Object]string
-	settings map[string]*wish
+	settings map[string]*settingRequest
 	grants   map[grant][][2]string // the route kinds and Service names that need a ReferenceGrant
 
 	networkPolicies *netpol.Policies
@@ -94,19 +94,19 @@ type run struct {
 func Convert(in *Input, products []Product, o Options) *Result {
 	r := &run{
 		Result: Result{Verdicts: map[*Object]*report.Route{}, Uncounted: map[*Object]bool{}, Services: map[snapshot.Key]*ServiceChange{}},
-		in:     in, options: o, owners: map[*Object]*Conversion{}, names: map[id]string{}, renamed: map[*Object]string{},
-		settings: map[string]*wish{}, grants: map[grant][][2]string{}, equivalents: map[claim.Key][]*Policy{},
+		in:     in, options: o, owners: map[*Object]*Conversion{}, names: map[objectID]string{}, renamed: map[*Object]string{},
+		settings: map[string]*settingRequest{}, grants: map[grant][][2]string{}, equivalents: map[claim.Key][]*Policy{},
 	}
 	if o.InPlace != nil {
 		r.Adoption = &Adoption{}
 	}
-	in.accept(o.Accepted)
+	in.setAccepted(o.Accepted)
 	r.networkPolicies = in.NetworkPolicies(o.Members)
 	var found []*Conversion
 	for _, p := range products {
 		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, classless: len(products) == 1 && len(p.Annotations) > 0}
 		c.exposures = map[*Object]Exposure{}
-		if c.addChartObjects(); c.found() {
+		if c.addChartObjects(); c.productInUse() {
 			found = append(found, c)
 			r.Products = append(r.Products, p)
 			c.claimIngresses()
@@ -116,17 +116,17 @@ func Convert(in *Input, products []Product, o Options) *Result {
 		c.classless = len(c.product.Annotations) > 0
 		c.claimIngresses()
 		c.copyGatewayAPI()
-		c.listSingleValues()
+		c.reportValueOverrides()
 		originals := c.describeGatewayAPI()
 		c.product.Convert(c)
-		c.attach()
+		c.attachRoutes()
 		c.completeInstallations()
 		if !c.product.ReadsSourceRanges {
-			c.keepSourceRanges()
+			c.convertSourceRanges()
 		}
-		c.grantWishes()
-		c.account()
-		c.guardGateways()
+		c.applySettings()
+		c.assignVerdicts()
+		c.attachChecksToGateways()
 		if o.InPlace != nil {
 			c.adopt(originals)
 		}
@@ -154,7 +154,7 @@ func (r *run) finish() {
 	r.writeGrants()
 	for _, o := range r.in.all() {
 		if r.owners[o] == nil && !isSolver(o) && (o.Kind == "Ingress" || slices.Contains(RouteKinds(), o.Kind)) {
-			r.leaveOut(o)
+			r.recordUnconverted(o)
 			continue
 		}
 		if o.Doubt != "" && o.Touched() && o.Kind != "Service" {
@@ -165,20 +165,20 @@ func (r *run) finish() {
 				continue
 			}
 			if r.Verdicts[o] != nil {
-				r.judge(o, []*finding{f})
+				r.addToVerdict(o, []*finding{f})
 				continue
 			}
-			shown := f.shown(nil)
+			shown := f.toReport(nil)
 			if shown.Level == report.Closed || shown.Level == undecided { // No route was made from the object, so nothing fails closed.
 				shown.Level = report.Different
 			}
 			r.Findings = append(r.Findings, shown)
 		}
 	}
-	all := slices.DeleteFunc(slices.Clone(r.Manifests), func(m *Manifest) bool { return m.Kind != "Gateway" })
-	for _, m := range all {
+	gatewayManifests := slices.DeleteFunc(slices.Clone(r.Manifests), func(m *Manifest) bool { return m.Kind != "Gateway" })
+	for _, m := range gatewayManifests {
 		why := m.OwnAddress
-		if len(all) > 1 || r.meetsAdopted(m) {
+		if len(gatewayManifests) > 1 || r.needsSeparateAddress(m) {
 			why = "on one address, the routes of a private Gateway would become public"
 		}
 		if why != "" && !m.addressed {
@@ -186,8 +186,8 @@ func (r *run) finish() {
 			r.WhyPool = why
 		}
 	}
-	class := id{snapshot.GatewayGroup, "GatewayClass", "", r.options.GatewayClass}
-	if len(all) > 0 && r.in.objects[class] == nil {
+	class := objectID{snapshot.GatewayGroup, "GatewayClass", "", r.options.GatewayClass}
+	if len(gatewayManifests) > 0 && r.in.objects[class] == nil {
 		r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, class, Map{"spec": Map{"controllerName": r.options.Controller}}))
 	}
 	// Use the API versions that the cluster serves, except for BackendTLSPolicy v1alpha2, which has different fields.
@@ -212,14 +212,14 @@ func (r *run) finish() {
 
 // recordUnconverted handles an Ingress or route that no product has converted. Usually it belongs to another controller. If the input
 // files lack its Gateway, it may belong to the product after all, and is reported as not served.
-func (r *run) leaveOut(o *Object) {
+func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
 	if r.in.Live || len(parents) == 0 || slices.ContainsFunc(parents, func(f Field) bool {
-		at := id{snapshot.GatewayGroup, cmp.Or(f.Key("kind").text(), "Gateway"), cmp.Or(f.Key("namespace").text(), o.Namespace), f.Key("name").text()}
+		at := objectID{snapshot.GatewayGroup, cmp.Or(f.Key("kind").peekText(), "Gateway"), cmp.Or(f.Key("namespace").peekText(), o.Namespace), f.Key("name").peekText()}
 		return at.kind != "Gateway" || r.in.objects[at] != nil
 	}) {
 		r.Others = append(r.Others, o)
 		return
 	}
-	r.judge(o, []*finding{{at: parents[0], level: report.NotServed, message: "the input lacks this Gateway; add it, or read the cluster"}})
+	r.addToVerdict(o, []*finding{{at: parents[0], level: report.NotServed, message: "the input lacks this Gateway; add it, or read the cluster"}})
 }

@@ -13,24 +13,24 @@ func (c *Conversion) servicesOf(workload *Object) []*Object {
 	return slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
 		selector := s.Get("spec.selector")
 		return s.Namespace != workload.Namespace || len(selector.Keys()) == 0 ||
-			slices.ContainsFunc(selector.Keys(), func(key string) bool { return selector.Key(key).text() != labels.Key(key).text() })
+			slices.ContainsFunc(selector.Keys(), func(key string) bool { return selector.Key(key).peekText() != labels.Key(key).peekText() })
 	})
 }
 
 func isSourceRanges(name string) bool {
-	return hasPart(name, []string{"loadBalancerSourceRanges", "load-balancer-source-ranges"})
+	return containsAny(name, []string{"loadBalancerSourceRanges", "load-balancer-source-ranges"})
 }
 
 // reportValueOverrides reports the chart settings that the migration does not read: single values set by Argo CD or k3s, and Flux's
 // post-render patches. If one of them may restrict access, all routes fail closed.
-func (c *Conversion) listSingleValues() {
-	list := func(f Field, name, value, place string) {
+func (c *Conversion) reportValueOverrides() {
+	reportValue := func(f Field, name, value, readField string) {
 		switch {
-		case hasPrefix(name, c.product.GuardingValues) || isSourceRanges(name) || strings.HasSuffix(name, ".type") && value == "ClusterIP",
-			strings.HasSuffix(name, ".loadBalancerClass"), hasPart(name, []string{"service.enabled", "service.create"}) && value == "false":
-			c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", place)
+		case hasAnyPrefix(name, c.product.GuardingValues) || isSourceRanges(name) || strings.HasSuffix(name, ".type") && value == "ClusterIP",
+			strings.HasSuffix(name, ".loadBalancerClass"), containsAny(name, []string{"service.enabled", "service.create"}) && value == "false":
+			c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", readField)
 		case !strings.HasPrefix(name, "global."): // k3s sets its image registry under "global.".
-			f.Differs("this value is not read; write it into %s, and convert again", place)
+			f.Differs("this value is not read; write it into %s, and convert again", readField)
 		}
 	}
 	if c.Runs() { // A live cluster has the rendered objects.
@@ -38,19 +38,19 @@ func (c *Conversion) listSingleValues() {
 	}
 	for _, values := range c.Values() {
 		release := values.object
-		if f := release.Get("spec.postRenderers"); hasPart(report.Compact(f.value), strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")) {
+		if f := release.Get("spec.postRenderers"); containsAny(report.Compact(f.value), strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")) {
 			c.CloseAll(f, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
 		}
 		for _, name := range release.Get("spec.set").Keys() {
 			f := release.Get("spec.set").Key(name)
-			list(f, name, f.text(), "valuesContent")
+			reportValue(f, name, f.peekText(), "valuesContent")
 		}
 		for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
 			if !source.contains(values) {
 				continue
 			}
 			for _, f := range append(source.Get("helm.parameters").Items(), source.Get("helm.fileParameters").Items()...) {
-				list(f, f.Key("name").text(), f.Key("value").text(), "helm.valuesObject")
+				reportValue(f, f.Key("name").peekText(), f.Key("value").peekText(), "helm.valuesObject")
 			}
 		}
 	}
@@ -70,19 +70,19 @@ func SourceRangesIn(f Field) (all []Field) {
 
 // NetworksOf returns the sorted IP ranges in a list or a comma-separated string.
 func NetworksOf(f Field) []string {
-	networks := strings.Fields(strings.ReplaceAll(f.text(), ",", " "))
+	networks := strings.Fields(strings.ReplaceAll(f.peekText(), ",", " "))
 	for _, item := range f.Items() {
-		networks = append(networks, strings.TrimSpace(item.text()))
+		networks = append(networks, strings.TrimSpace(item.peekText()))
 	}
 	return slices.Sorted(slices.Values(networks))
 }
 
-// balancers returns the source ranges of each load balancer of the product, by the name of its Service or release.
-func (c *Conversion) balancers() map[string][]Field {
+// sourceRangesByBalancer returns the source ranges of each load balancer of the product, by the name of its Service or release.
+func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 	all := map[string][]Field{}
 	for _, workload := range c.Workloads() {
 		for _, s := range c.servicesOf(workload) {
-			if s.Get("spec.type").text() == "LoadBalancer" {
+			if s.Get("spec.type").peekText() == "LoadBalancer" {
 				all[s.String()] = SourceRangesIn(s.Field)
 			}
 		}
@@ -110,19 +110,19 @@ func (c *Conversion) balancers() map[string][]Field {
 // All routes fail closed instead in two cases. If the load balancers have different ranges, it is unknown which routes were behind
 // which. And with trusted proxies, source ranges apply to the connection, whereas the allow-list would apply to the forwarded client
 // IP.
-func (c *Conversion) keepSourceRanges() {
+func (c *Conversion) convertSourceRanges() {
 	var lists []Field
-	alike := c.settings["trustedProxies"] == nil
-	for _, own := range c.balancers() {
-		lists = append(lists, own...)
-		alike = alike && len(own) > 0
+	convertible := c.settings["trustedProxies"] == nil
+	for _, ranges := range c.sourceRangesByBalancer() {
+		lists = append(lists, ranges...)
+		convertible = convertible && len(ranges) > 0
 	}
 	if len(lists) == 0 || len(c.gateways) == 0 {
 		return
 	}
 	slices.SortFunc(lists, func(a, b Field) int { return strings.Compare(a.origin(), b.origin()) })
 	first, networks := lists[0], NetworksOf(lists[0])
-	if !alike || slices.ContainsFunc(lists, func(f Field) bool { return !slices.Equal(NetworksOf(f), networks) }) {
+	if !convertible || slices.ContainsFunc(lists, func(f Field) bool { return !slices.Equal(NetworksOf(f), networks) }) {
 		c.CloseAll(first, "it is not converted beside trusted proxies, or a load balancer with another list or none; "+
 			"convert one installation at a time, or restrict the address in a firewall and remove the list from the input")
 		return
@@ -133,7 +133,7 @@ func (c *Conversion) keepSourceRanges() {
 		g.Policies = append(g.Policies, policy)
 	}
 	for _, r := range c.routes {
-		if !r.HTTP() {
+		if !r.IsHTTP() {
 			r.Policies = append(r.Policies, policy) // A policy cannot be enforced on TCP, UDP or TLS routes, so they fail closed.
 		}
 	}

@@ -8,13 +8,13 @@ import (
 	"headgate/migrate/report"
 )
 
-var indexes = regexp.MustCompile(`\[\d+\]`)
+var listIndexes = regexp.MustCompile(`\[\d+\]`)
 
 // reportUnreadFields reports each field of an input object that the converter has not read. An unknown field might restrict access, so
 // its routes fail closed, unless the field is known to be harmless.
-func (c *Conversion) listUnread(o *Object) {
+func (c *Conversion) reportUnreadFields(o *Object) {
 	harmless := c.harmlessPaths(o)
-	if c.converts(o) && !o.used[""] { // The path "" stands for the whole object.
+	if c.convertsWhole(o) && !o.used[""] { // The path "" stands for the whole object.
 		for _, name := range o.Keys() {
 			if !slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, name) {
 				reportUnread(o.Key(name), harmless)
@@ -22,22 +22,22 @@ func (c *Conversion) listUnread(o *Object) {
 		}
 	}
 	for _, name := range o.Annotations("") {
-		if hasPrefix(name, c.product.Annotations) {
+		if hasAnyPrefix(name, c.product.Annotations) {
 			reportUnread(o.Annotation(name), harmless)
-		} else if c.converts(o) && o.Kind != "Gateway" {
+		} else if c.convertsWhole(o) && o.Kind != "Gateway" {
 			reportForeignAnnotation(o, name)
 		}
 	}
 	for _, f := range o.findings {
 		if f.level == undecided {
 			f.decideLevel(harmless)
-			f.noteIfAccepted()
+			f.downgradeIfAccepted()
 		}
 	}
 }
 
 // convertsWhole reports whether the whole object is converted. For other objects, such as Services, only the annotations are.
-func (c *Conversion) converts(o *Object) bool { return c.owners[o] == c || c.kindOf(o) != nil }
+func (c *Conversion) convertsWhole(o *Object) bool { return c.owners[o] == c || c.kindOf(o) != nil }
 
 // harmlessPaths returns the fields and annotations of an object that are known not to restrict access.
 func (c *Conversion) harmlessPaths(o *Object) (paths []string) {
@@ -68,8 +68,8 @@ func reportUnread(f Field, harmless []string) {
 	if isEmpty || f.object.used[f.path] {
 		return
 	}
-	path := indexes.ReplaceAllString(f.path, "")
-	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != path && below(h, path) })
+	path := listIndexes.ReplaceAllString(f.path, "")
+	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != path && isWithin(h, path) })
 	partlyRead := f.object.entered[f.path]
 	if (isMap || isList) && (partlyRead || partlyHarmless || f.path == "spec") {
 		for _, child := range children {
@@ -77,14 +77,14 @@ func reportUnread(f Field, harmless []string) {
 		}
 		return
 	}
-	f.say(undecided, "it is not converted")
+	f.addFinding(undecided, "it is not converted")
 }
 
 // reportForeignAnnotation reports an unread annotation that belongs to a third product.
 func reportForeignAnnotation(o *Object, name string) {
 	f := o.Annotation(name)
 	other := productOf(name)
-	if other == nil || o.used[f.path] || f.text() == "" {
+	if other == nil || o.used[f.path] || f.peekText() == "" {
 		return
 	}
 	if other.Has(other.Annotations, name) || other.Has(other.Snippets, name) {
@@ -96,8 +96,8 @@ func reportForeignAnnotation(o *Object, name string) {
 
 // decideLevel makes the finding close its routes, unless its field is known to be harmless.
 func (f *finding) decideLevel(harmless []string) {
-	path := indexes.ReplaceAllString(f.at.path, "")
-	if slices.ContainsFunc(harmless, func(h string) bool { return below(path, h) }) {
+	path := listIndexes.ReplaceAllString(f.at.path, "")
+	if slices.ContainsFunc(harmless, func(h string) bool { return isWithin(path, h) }) {
 		f.level = report.Different
 		return
 	}

@@ -26,7 +26,7 @@ const (
 const ClosedPolicy = "not-converted"
 
 // routePart holds the rules of one output object, and the policies that its annotation references.
-type part struct {
+type routePart struct {
 	rules    []*Rule
 	policies []*Policy
 	matches  int
@@ -34,26 +34,26 @@ type part struct {
 
 // split divides a route into parts that fit Gateway API's limits. Policies move from the rules to the part's annotation if all rules
 // share them, or if one is in another namespace, which a rule's filter cannot reference.
-func (r *Route) split() (parts []*part) {
+func (r *Route) split() (parts []*routePart) {
 	uniform := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
-	for _, whole := range r.Rules {
-		var lifted []*Policy
-		if uniform || slices.ContainsFunc(whole.Policies, func(p *Policy) bool { return p.Namespace != r.Source.Namespace }) {
-			lifted = whole.Policies
+	for _, original := range r.Rules {
+		var routePolicies []*Policy
+		if uniform || slices.ContainsFunc(original.Policies, func(p *Policy) bool { return p.Namespace != r.Source.Namespace }) {
+			routePolicies = original.Policies
 		}
-		for from := 0; from == 0 || from < len(whole.Matches); from += maxMatches {
-			rule := *whole
-			rule.Matches = whole.Matches[from:min(len(whole.Matches), from+maxMatches)]
-			if lifted != nil {
+		for from := 0; from == 0 || from < len(original.Matches); from += maxMatches {
+			rule := *original
+			rule.Matches = original.Matches[from:min(len(original.Matches), from+maxMatches)]
+			if routePolicies != nil {
 				rule.Policies = nil
 			}
-			at := slices.IndexFunc(parts, func(p *part) bool {
+			at := slices.IndexFunc(parts, func(p *routePart) bool {
 				// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
-				return slices.Equal(p.policies, lifted) && len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= 2*maxMatches-MaxRules
+				return slices.Equal(p.policies, routePolicies) && len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= 2*maxMatches-MaxRules
 			})
 			if at < 0 {
 				at = len(parts)
-				parts = append(parts, &part{policies: lifted})
+				parts = append(parts, &routePart{policies: routePolicies})
 			}
 			parts[at].rules, parts[at].matches = append(parts[at].rules, &rule), parts[at].matches+len(rule.Matches)
 		}
@@ -73,18 +73,18 @@ func (c *Conversion) writeRoute(r *Route) {
 	}
 }
 
-func (c *Conversion) writePart(r *Route, p *part, hosts []string) {
-	at := id{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}
+func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
+	at := objectID{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}
 	sources := []*Object{r.Source}
 	var rules []gatewayv1.HTTPRouteRule
 	from := slices.Clone(r.From)
 	for _, rule := range p.rules {
-		rules, from = append(rules, c.finished(r, rule)), slices.Concat(from, rule.From, fieldsOf(rule.Policies))
+		rules, from = append(rules, c.finalizeRule(r, rule)), slices.Concat(from, rule.From, fieldsOf(rule.Policies))
 	}
 	spec := Map{"parentRefs": r.parentsFor(hosts), "rules": rules}
 	switch {
 	case at.kind == "GRPCRoute" && r.Source.Kind == at.kind:
-		spec["rules"] = copiedGRPC(p.rules, rules)
+		spec["rules"] = restoreGRPCMatches(p.rules, rules)
 	case at.kind == "GRPCRoute" && GRPCRules(rules) != nil:
 		spec["rules"] = GRPCRules(rules)
 	case at.kind == "GRPCRoute": // The rules have no gRPC equivalent, so use an HTTPRoute with h2c backends.
@@ -95,26 +95,26 @@ func (c *Conversion) writePart(r *Route, p *part, hosts []string) {
 				c.AppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, int(*cmp.Or(b.Port, new(gatewayv1.PortNumber))), "kubernetes.io/h2c")
 			}
 		}
-	case !r.HTTP():
+	case !r.IsHTTP():
 		spec["rules"] = []Map{{"backendRefs": rules[0].BackendRefs}}
 	}
 	if len(hosts) > 0 && at.kind != "TCPRoute" && at.kind != "UDPRoute" {
 		spec["hostnames"] = hosts
 	}
-	at.name, _ = c.name(at, nil)
+	at.name, _ = c.reserveName(at, nil)
 	m := newManifest(r.Source, gatewayAPI, at, Map{"spec": spec})
 	if r.Source.Kind == at.kind {
 		m.APIVersion = r.Source.APIVersion
 	}
 	dropDefaults(m)
-	c.inherit(m, r.Source)
+	c.inheritMetadata(m, r.Source)
 	maps.Copy(m.Annotations, r.Annotations)
-	c.holdDNS(m)
-	if policies := slices.Concat(r.Policies, p.policies); r.HTTP() {
-		c.namePolicies(m, policies, sources)
+	c.hideFromExternalDNS(m)
+	if policies := slices.Concat(r.Policies, p.policies); r.IsHTTP() {
+		c.annotatePolicies(m, policies, sources)
 	}
-	c.nameReplaced(m, from, slices.Concat(r.Policies, p.policies))
-	c.nameOriginals(m, r)
+	c.annotateReplaced(m, from, slices.Concat(r.Policies, p.policies))
+	c.annotateOriginals(m, r)
 	m.Routes = sources
 	c.Manifests = append(c.Manifests, m)
 }
@@ -134,39 +134,39 @@ func policyFilter(name string) gatewayv1.HTTPRouteFilter {
 }
 
 // finalizeRule returns a rule in its output form, and records the ReferenceGrants that it needs.
-func (c *Conversion) finished(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
+func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
 	out := &Rule{HTTPRouteRule: *rule.DeepCopy()}
 	out.BackendRefs = slices.DeleteFunc(out.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
 		return !isService(&b.BackendObjectReference) || b.Port == nil || *b.Port < 1 || *b.Port > math.MaxUint16
 	})
-	if !r.HTTP() && (rule.closed || len(out.BackendRefs) == 0) { // The CRDs require a backend, so use one that does not exist.
+	if !r.IsHTTP() && (rule.closed || len(out.BackendRefs) == 0) { // The CRDs require a backend, so use one that does not exist.
 		out.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(r.Source.Namespace, ClosedPolicy, 1)}
 	}
 	out.eachBackend(func(b *gatewayv1.BackendObjectReference) {
 		key := serviceOf(r, b)
 		if key.Namespace == r.Source.Namespace {
 			b.Namespace = nil
-		} else if !slices.Contains(r.named, key) {
+		} else if !slices.Contains(r.originalBackends, key) {
 			at := grant{key.Namespace, r.Source.Namespace}
 			c.grants[at] = append(c.grants[at], [2]string{cmp.Or(r.Kind, "HTTPRoute"), key.Name})
 		}
 	})
-	var first []gatewayv1.HTTPRouteFilter
-	if rule.closed && r.HTTP() {
-		first = append(first, policyFilter(ClosedPolicy))
+	var policyFilters []gatewayv1.HTTPRouteFilter
+	if rule.closed && r.IsHTTP() {
+		policyFilters = append(policyFilters, policyFilter(ClosedPolicy))
 	}
 	for _, p := range rule.Policies {
-		first = append(first, policyFilter(c.use(p, r.Source.Namespace, []*Object{r.Source})))
+		policyFilters = append(policyFilters, policyFilter(c.usePolicy(p, r.Source.Namespace, []*Object{r.Source})))
 	}
-	out.Filters = append(first, out.Filters...)
+	out.Filters = append(policyFilters, out.Filters...)
 	return out.HTTPRouteRule
 }
 
 // restoreGRPCMatches returns the rules of a copied GRPCRoute with their original matches. A GRPCRoute has no timeouts or retries.
-func copiedGRPC(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
+func restoreGRPCMatches(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
 	for i, rule := range rules {
 		rule.Timeouts, rule.Retry = nil, nil
-		if all = append(all, Plain(rule)); from[i].methods != nil {
+		if all = append(all, ToMap(rule)); from[i].methods != nil {
 			all[i]["matches"] = from[i].methods
 		}
 	}
@@ -206,8 +206,8 @@ func (r *run) writeGrants() {
 			kinds["HTTPRoute"] = true
 		}
 		for _, spec := range gateways.Grants(slices.Sorted(maps.Keys(kinds)), at.from, "Service", slices.Sorted(maps.Keys(names))) {
-			key := id{snapshot.GatewayGroup, "ReferenceGrant", at.to, "routes-of-" + at.from}
-			key.name, _ = r.name(key, nil)
+			key := objectID{snapshot.GatewayGroup, "ReferenceGrant", at.to, "routes-of-" + at.from}
+			key.name, _ = r.reserveName(key, nil)
 			r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, key, Map{"spec": spec}))
 		}
 	}

@@ -2,13 +2,13 @@ package framework
 
 // warnIfManaged warns if Helm or a controller manages an object that the migration copies. The copy will follow neither the next `helm
 // upgrade` nor, for example, the weights of a Flagger canary.
-func nameWriter(source *Object) {
+func warnIfManaged(source *Object) {
 	const frozen = "and the copy does not follow its changes"
 	for _, owner := range source.Get("metadata.ownerReferences").Items() {
-		if owner.Key("controller").text() == "true" {
+		if owner.Key("controller").peekText() == "true" {
 			source.Get("metadata.ownerReferences").Differs("%s %s/%s writes it, %s; once the clients have moved, "+
 				"name the new class or Gateway in that object, and delete the copy",
-				owner.Key("kind").text(), source.Namespace, owner.Key("name").text(), frozen)
+				owner.Key("kind").peekText(), source.Namespace, owner.Key("name").peekText(), frozen)
 			return
 		}
 	}
@@ -22,7 +22,7 @@ const managedByLabel = "app.kubernetes.io/managed-by"
 
 // helmRelease describes the release that an object belongs to, or returns "". The output of `helm template` has only the labels.
 func helmRelease(o *Object) string {
-	name := o.Annotation("meta.helm.sh/release-name").text()
+	name := o.Annotation("meta.helm.sh/release-name").peekText()
 	if name == "" && o.Labels[managedByLabel] != "Helm" {
 		return ""
 	}

@@ -27,8 +27,8 @@ type Layout struct {
 	// Key names the Gateway.
 	Key snapshot.Key
 	// listeners holds all listeners. The first maxListeners go into the Gateway, and the rest into ListenerSets.
-	listeners []gatewayv1.Listener
-	users     [][]string // for each listener, the namespaces of its routes
+	listeners       []gatewayv1.Listener
+	routeNamespaces [][]string // for each listener, the namespaces of its routes
 }
 
 // Label makes a hostname usable in the name of a listener or object. For example, "*.a.test" becomes "wildcard.a.test".
@@ -57,7 +57,7 @@ func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, 
 	if host != "" {
 		l.Hostname = new(gatewayv1.Hostname(host))
 	}
-	long := fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), port)
+	protocolAndPort := fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), port)
 	switch {
 	case port == 80 && protocol == gatewayv1.HTTPProtocolType:
 		l.Name = "http"
@@ -65,12 +65,12 @@ func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, 
 		l.Name = gatewayv1.SectionName(Label(host))
 	}
 	if l.Name == "" || slices.ContainsFunc(y.listeners, func(other gatewayv1.Listener) bool { return other.Name == l.Name }) {
-		if l.Name = gatewayv1.SectionName(long); host != "" {
+		if l.Name = gatewayv1.SectionName(protocolAndPort); host != "" {
 			l.Name += gatewayv1.SectionName("-" + Label(host))
 		}
 	}
 	y.listeners = append(y.listeners, l)
-	y.users = append(y.users, nil)
+	y.routeNamespaces = append(y.routeNamespaces, nil)
 }
 
 // Covers reports whether a listener would get the requests for a host.
@@ -104,7 +104,7 @@ func (y *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, 
 	if i < 0 {
 		return nil
 	}
-	y.users[i] = append(y.users[i], namespaces...)
+	y.routeNamespaces[i] = append(y.routeNamespaces[i], namespaces...)
 	ref := &gatewayv1.ParentReference{
 		Namespace: new(gatewayv1.Namespace(y.Key.Namespace)), Name: gatewayv1.ObjectName(y.holder(i)), SectionName: new(y.listeners[i].Name),
 	}
@@ -140,7 +140,7 @@ func (y *Layout) allowed(namespaces []string) *gatewayv1.AllowedRoutes {
 func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
 	secrets := map[string][]string{}
 	for i, l := range y.listeners {
-		y.listeners[i].AllowedRoutes = y.allowed(y.users[i])
+		y.listeners[i].AllowedRoutes = y.allowed(y.routeNamespaces[i])
 		for _, ref := range cmp.Or(l.TLS, Passthrough()).CertificateRefs {
 			if namespace := string(*ref.Namespace); namespace != y.Key.Namespace && !slices.Contains(secrets[namespace], string(ref.Name)) {
 				secrets[namespace] = append(secrets[namespace], string(ref.Name))

@@ -62,7 +62,7 @@ func (b *build) without(files map[string]bool) *build {
 }
 
 // buildDeployment builds one deployment. If that fails, the result has the reason, and the objects without any patches.
-func (f *Files) build(d deployment) *build {
+func (f *Files) buildDeployment(d deployment) *build {
 	b := &build{deployment: d, files: map[string]bool{}}
 	if d.Folder == "" {
 		level := report.Alike
@@ -82,7 +82,7 @@ func (f *Files) build(d deployment) *build {
 	// Argo CD does not run Kustomize on a folder without a kustomization.
 	plain := d.By == byArgo && top.file == top.folder && len(s.folders) == 1
 	if b.failure == "" && !plain {
-		if err := s.run(top); err != nil {
+		if err := s.runKustomize(top); err != nil {
 			s.failWith(top, err)
 		}
 	}
@@ -97,7 +97,7 @@ func (f *Files) build(d deployment) *build {
 }
 
 // runKustomize runs Kustomize on the in-memory copy of the files. Its default options allow neither plugins nor Helm.
-func (s *stage) run(top *stagedFolder) (err error) {
+func (s *stage) runKustomize(top *stagedFolder) (err error) {
 	defer func() {
 		if recover() != nil { // Kustomize panics on some invalid input, such as a broken OpenAPI schema
 			err = errors.New("an object or schema is malformed")
@@ -133,7 +133,7 @@ func (s *stage) run(top *stagedFolder) (err error) {
 // sourceOf traces a built manifest back to its input object, through a temporary annotation that holds the object's index. It removes
 // that annotation.
 func (s *stage) sourceOf(manifest framework.Map, top *stagedFolder) object {
-	o := object{file: top.file, origin: s.shown(top.file)}
+	o := object{file: top.file, origin: s.displayName(top.file)}
 	metadata, _ := manifest["metadata"].(framework.Map)
 	annotations, _ := metadata["annotations"].(framework.Map)
 	if index, err := strconv.Atoi(fmt.Sprint(annotations[sourceAnnotation])); err == nil && index >= 0 && index < len(s.inputs) {
@@ -154,7 +154,7 @@ func (s *stage) reportUnknownHashes(lacking []object) {
 	for _, generated := range lacking {
 		name := framework.NewObject("", generated.manifest, "").Name
 		for _, o := range s.objects {
-			if name != generated.generator && s.routes(o.kind) && strings.Contains(report.Compact(o.manifest), name) {
+			if name != generated.generator && s.affectsRouting(o.kind) && strings.Contains(report.Compact(o.manifest), name) {
 				s.notes.add(report.Different, o.origin, "it references the generated %s %s, whose data is missing or encrypted, "+
 					"so the hash in that name is wrong; correct the name in the output, or read the cluster",
 					generated.kind, generated.generator)
@@ -197,7 +197,7 @@ func withoutContent(text string) string {
 
 // finishObject applies the steps that follow Kustomize: Flux's variable substitution, and the default namespace. It returns at most
 // one document.
-func (f *Files) finish(b *build, o object, found *notes) []Document {
+func (f *Files) finishObject(b *build, o object, found *notes) []Document {
 	text, err := yaml.Marshal(o.manifest)
 	meta := framework.NewObject("", o.manifest, "")
 	const optOut = fluxGroup + "/substitute"
@@ -208,7 +208,7 @@ func (f *Files) finish(b *build, o object, found *notes) []Document {
 	if err != nil || fault != nil || len(objects) != 1 {
 		if f.in.Reads(o.kind) {
 			found.add(report.NotServed, o.origin, "this %s is not valid YAML once its variables are substituted, so it is left out", o.kind)
-			found.losePolicy(o.kind, o.origin, string(text))
+			found.recordUnreadablePolicy(o.kind, o.origin, string(text))
 		}
 		return nil
 	}

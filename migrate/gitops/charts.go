@@ -13,16 +13,16 @@ import (
 	"headgate/migrate/report"
 )
 
-// charts replaces the helmCharts of a kustomization by HelmReleases with the same values, because Helm is never run.
-func (s *stage) charts(at *stagedFolder, k *types.Kustomization) {
+// replaceHelmCharts replaces the helmCharts of a kustomization by HelmReleases with the same values, because Helm is never run.
+func (s *stage) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) {
 	for _, c := range k.HelmCharts {
 		r := release{chart: c.Name, name: cmp.Or(c.ReleaseName, c.Name), namespace: c.Namespace, version: c.Version, values: c.ValuesInline}
 		r.files = slices.DeleteFunc(append([]string{c.ValuesFile}, c.AdditionalValuesFiles...), func(name string) bool { return name == "" })
 		manifest := r.manifest(func(name string) []byte {
-			content, _ := s.read(resolve(at.folder, name)) // a missing file stays in valuesFrom
+			content, _ := s.readFile(resolve(folder.folder, name)) // a missing file stays in valuesFrom
 			return content
 		})
-		k.Resources = append(k.Resources, s.write(at, s.object(at, at.file, s.shown(at.file), manifest)))
+		k.Resources = append(k.Resources, s.write(folder, s.stageObject(folder, folder.file, s.displayName(folder.file), manifest)))
 		s.incomplete = true
 	}
 	k.HelmCharts = nil
@@ -39,8 +39,8 @@ type release struct {
 // manifest returns the release as a Flux HelmRelease, with the values of its files inlined. An unreadable file stays in valuesFrom.
 func (r release) manifest(read func(file string) []byte) framework.Map {
 	chart := framework.Map{"spec": framework.Map{"chart": r.chart, "version": r.version}}
-	spec := framework.Plain(framework.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.files, "values": r.values})
-	inline(spec, "valuesFrom", "values", func(ref any) []byte {
+	spec := framework.ToMap(framework.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.files, "values": r.values})
+	inlineValues(spec, "valuesFrom", "values", func(ref any) []byte {
 		file, _ := ref.(string)
 		return read(file)
 	})
@@ -62,11 +62,11 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 		name := p.Charts[0]
 		word := regexp.QuoteMeta(name)
 		// This matches, for example, kong/values.yaml, kong/helm/values.yaml, kong-values.yaml, values-kong.yaml and values/kong.yaml.
-		named := regexp.MustCompile(`(^|/)(` + word + `/(helm/)?[^/]*values[^/]*|([^/]*[-_.])?` + word + `[-_.][^/]*values[^/]*|[^/]*values[-_.]` + word + `|values/` + word + `)\.ya?ml$`)
+		valuesFile := regexp.MustCompile(`(^|/)(` + word + `/(helm/)?[^/]*values[^/]*|([^/]*[-_.])?` + word + `[-_.][^/]*values[^/]*|[^/]*values[-_.]` + word + `|values/` + word + `)\.ya?ml$`)
 		var files []string
 		content := map[string][]byte{}
 		for _, file := range f.order {
-			if shown := f.shown(file); named.MatchString(shown) && len(kindsIn(f.content[file])) == 0 {
+			if shown := f.displayName(file); valuesFile.MatchString(shown) && len(kindsIn(f.content[file])) == 0 {
 				files = append(files, shown)
 				content[shown] = f.content[file]
 			}
@@ -79,13 +79,13 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 		if len(files) > 1 {
 			level = report.Different
 		}
-		f.say(level, strings.Join(files, ", "), "nothing names these values, so they are taken for those of %s; leave out a file that is not in use", p.Name)
+		f.addFinding(level, strings.Join(files, ", "), "nothing names these values, so they are taken for those of %s; leave out a file that is not in use", p.Name)
 		manifest := release{chart: name, name: name, namespace: name, files: files}.manifest(func(file string) []byte {
 			var values framework.Map
 			text := f.substitute(content[file], nil)
 			// A wrapper chart nests the values under the name of the product's chart.
 			if yaml.Unmarshal(text, &values) == nil && (values[name] != nil || values == nil) {
-				return []byte(report.Compact(framework.Plain(values[name])))
+				return []byte(report.Compact(framework.ToMap(values[name])))
 			}
 			return text
 		})

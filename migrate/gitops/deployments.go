@@ -167,21 +167,21 @@ func (f *Files) argoDeployments(d Document) (all []deployment) {
 // A build may create or patch the objects that ask for other builds. For example, a Flux Kustomization often adds postBuild to its
 // children. So buildAll repeats until the list of deployments no longer changes.
 func (f *Files) buildAll() []*build {
-	const mostRounds = 20
+	const maxRounds = 20
 	tops := f.topFolders()
-	done := map[string]*build{}
+	cache := map[string]*build{}
 	run := func(d deployment) *build {
 		key := report.Compact(d)
-		if done[key] == nil {
-			done[key] = f.build(d)
+		if cache[key] == nil {
+			cache[key] = f.buildDeployment(d)
 		}
-		return done[key]
+		return cache[key]
 	}
 	var builds []*build
 	previous := ""
-	for range mostRounds {
+	for range maxRounds {
 		deployments := f.findDeployments(builds)
-		current := report.Compact([]any{deployments, f.known})
+		current := report.Compact([]any{deployments, f.configMapVariables})
 		if current == previous {
 			return builds
 		}
@@ -200,7 +200,7 @@ func (f *Files) buildAll() []*build {
 			}
 		}
 	}
-	f.say(report.NotServed, "the input",
+	f.addFinding(report.NotServed, "the input",
 		"its Flux Kustomizations or Argo CD Applications keep changing each other; read the cluster instead")
 	return builds
 }
@@ -251,14 +251,14 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 	for _, b := range builds {
 		for _, o := range b.objects {
 			if slices.Contains(kinds, o.kind) {
-				documents = append(documents, f.finish(b, o, &notes{})...)
+				documents = append(documents, f.finishObject(b, o, &notes{})...)
 			}
 		}
 	}
 	deployed := filesOf(builds)
 	for _, file := range f.order {
 		mentions := func(word string) bool { return bytes.Contains(f.content[file], []byte(word)) }
-		if !deployed[file] && (mentions(fluxGroup) || mentions("argoproj.io") || f.flux && mentions("ConfigMap")) {
+		if !deployed[file] && (mentions(fluxGroup) || mentions("argoproj.io") || f.usesFlux && mentions("ConfigMap")) {
 			documents = append(documents, f.looseDocuments(file, &notes{})...)
 		}
 	}
@@ -271,8 +271,8 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 		case group == "argoproj.io" && d.Kind == "Application":
 			found = f.argoDeployments(d)
 		}
-		for _, one := range found {
-			unique[report.Compact(one)] = one
+		for _, candidate := range found {
+			unique[report.Compact(candidate)] = candidate
 		}
 	}
 	for _, key := range sortedKeys(unique) {
@@ -283,14 +283,14 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 			all[i].Resources = f.resourcesIn(d.Folder, all)
 		}
 	}
-	f.readSettings(documents, all)
+	f.readVariables(documents, all)
 	return all
 }
 
 // resourcesIn lists what Flux deploys from a folder without a kustomization: all manifests below it, and the subfolders that have
 // a kustomization. It skips subfolders that have a deployment of their own.
 func (f *Files) resourcesIn(folder string, deployments []deployment) []string {
-	files, folders := f.list(folder)
+	files, folders := f.listFolder(folder)
 	resources := slices.DeleteFunc(files, func(file string) bool {
 		return !slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(file)) || isKustomization(file)
 	})
@@ -307,9 +307,9 @@ func (f *Files) resourcesIn(folder string, deployments []deployment) []string {
 }
 
 // readVariables reads the variables from the ConfigMaps that Flux references. A variable with conflicting values stays undefined.
-func (f *Files) readSettings(documents []Document, deployments []deployment) {
+func (f *Files) readVariables(documents []Document, deployments []deployment) {
 	known := map[string]string{}
-	disputed := map[string]bool{}
+	conflicting := map[string]bool{}
 	for _, d := range documents {
 		referenced := func(by deployment) bool { return slices.Contains(by.Settings, d.Key.Name) }
 		var o struct{ Data map[string]string }
@@ -318,11 +318,11 @@ func (f *Files) readSettings(documents []Document, deployments []deployment) {
 		}
 		for name, value := range o.Data {
 			if first, seen := known[name]; seen && first != value {
-				disputed[name] = true
+				conflicting[name] = true
 			}
 			known[name] = value
 		}
 	}
-	maps.DeleteFunc(known, func(name, _ string) bool { return disputed[name] })
-	f.known = known
+	maps.DeleteFunc(known, func(name, _ string) bool { return conflicting[name] })
+	f.configMapVariables = known
 }

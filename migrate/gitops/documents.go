@@ -38,7 +38,7 @@ func (n *notes) add(level report.Level, subject, format string, args ...any) {
 
 // recordUnreadablePolicy records a document that could not be read, if it is a policy that may restrict access. Every route that its
 // text mentions will fail closed.
-func (n *notes) losePolicy(kind, origin, text string) {
+func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
 	if _, policy := snapshot.ForeignKind("", kind); policy && kind != "BackendTrafficPolicy" {
 		n.merge(notes{unreadable: map[string]string{origin: text}})
 	}
@@ -74,8 +74,8 @@ func kindsIn(content []byte) (all []string) {
 
 // parseFile parses each YAML document of a file separately, so that a template or a syntax error affects only that document. It
 // reports whether all documents were valid.
-func (f *Files) parse(file string, content []byte, as role, found *notes) (objects []manifests.Raw, valid bool) {
-	name := f.shown(file)
+func (f *Files) parseFile(file string, content []byte, fileRole role, found *notes) (objects []manifests.Raw, valid bool) {
+	name := f.displayName(file)
 	valid = true
 	linesBefore := 0
 	start := 0
@@ -83,11 +83,11 @@ func (f *Files) parse(file string, content []byte, as role, found *notes) (objec
 		text := content[start:end[0]]
 		origin := fmt.Sprintf("%s:%d", name, linesBefore+1)
 		// Pad the document with newlines, so that errors have the file's line numbers.
-		own, fault := manifests.Split(name, append(bytes.Repeat([]byte("\n"), linesBefore), text...))
+		parsed, fault := manifests.Split(name, append(bytes.Repeat([]byte("\n"), linesBefore), text...))
 		hasBraces := bytes.Contains(text, []byte("{{"))
-		unnamed := slices.ContainsFunc(own, func(o manifests.Raw) bool { return o.Key.Name == "" || strings.Contains(o.Key.String(), "{{") })
+		unnamed := slices.ContainsFunc(parsed, func(o manifests.Raw) bool { return o.Key.Name == "" || strings.Contains(o.Key.String(), "{{") })
 		switch {
-		case hasBraces && (fault != nil || unnamed || as == discovered && (len(own) == 0 || strings.Contains("/"+name, "/templates/"))):
+		case hasBraces && (fault != nil || unnamed || fileRole == discovered && (len(parsed) == 0 || strings.Contains("/"+name, "/templates/"))):
 			// The document looks like a Helm template.
 			valid = false
 			if !f.reportTemplate(origin, text, found) && fault != nil {
@@ -96,13 +96,13 @@ func (f *Files) parse(file string, content []byte, as role, found *notes) (objec
 		case fault != nil:
 			valid = false
 			f.reportSyntaxError(origin, text, fault, found)
-		case len(own) == 0:
+		case len(parsed) == 0:
 			f.reportMissingKind(origin, text, found)
-		case strings.HasPrefix(own[0].Kind, sopsValue):
+		case strings.HasPrefix(parsed[0].Kind, sopsValue):
 			found.add(report.Different, origin, "SOPS has encrypted even the kind of this object, so it is left out; "+
 				"if it is a route or a policy, pass the output of 'sops decrypt' instead")
 		default:
-			objects = append(objects, own...)
+			objects = append(objects, parsed...)
 		}
 		linesBefore += bytes.Count(content[start:end[1]], []byte("\n"))
 		start = end[1]
@@ -113,20 +113,20 @@ func (f *Files) parse(file string, content []byte, as role, found *notes) (objec
 // reportTemplate reports a template of a route or a policy. It returns false for any other template.
 func (f *Files) reportTemplate(origin string, text []byte, found *notes) bool {
 	kinds := kindsIn(text)
-	at := slices.IndexFunc(kinds, f.routes)
+	at := slices.IndexFunc(kinds, f.affectsRouting)
 	if at >= 0 {
 		found.add(report.NotServed, origin,
 			"this %s is a template, and is left out; give the output of 'helm template', or read the cluster", kinds[at])
-		found.losePolicy(kinds[at], origin, string(text))
+		found.recordUnreadablePolicy(kinds[at], origin, string(text))
 	}
 	return at >= 0
 }
 
 func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fault, found *notes) {
 	kinds := kindsIn(text)
-	if at := slices.IndexFunc(kinds, f.routes); at >= 0 {
+	if at := slices.IndexFunc(kinds, f.affectsRouting); at >= 0 {
 		found.add(report.NotServed, fault.Origin, "%s; this %s is left out", fault.Message, kinds[at])
-		found.losePolicy(kinds[at], origin, string(text))
+		found.recordUnreadablePolicy(kinds[at], origin, string(text))
 	} else if f.ReportAllSyntaxErrors {
 		found.add(report.NotServed, fault.Origin, "%s; this document is left out", fault.Message)
 	}
@@ -144,15 +144,15 @@ func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
 			"the object %q has no field kind, so it is left out; add the field, or correct its spelling", o.Name)
 		for _, value := range fields {
 			if kind, isText := value.(string); isText {
-				found.losePolicy(kind, origin, string(text))
+				found.recordUnreadablePolicy(kind, origin, string(text))
 			}
 		}
 	}
 }
 
 // reportIfMisspelt adds a finding and returns true if an object's kind or group is a near miss of a known one, such as "Ingres".
-func (f *Files) isMisspelt(d Document, found *notes) bool {
-	const mostTypos = 2
+func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
+	const maxTypos = 2
 	group, _, grouped := strings.Cut(d.APIVersion, "/")
 	if !grouped {
 		group = ""
@@ -162,11 +162,11 @@ func (f *Files) isMisspelt(d Document, found *notes) bool {
 		return false
 	}
 	var meant framework.Kind
-	fewest := mostTypos + 1
+	fewest := maxTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
 		// UDPIngress is not a typo of TCPIngress.
-		otherProtocol := typos == mostTypos && strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
+		otherProtocol := typos == maxTypos && strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		if typos < fewest && !otherProtocol && (k.Group == group || strings.EqualFold(k.Kind, d.Kind)) {
 			meant = k
 			fewest = typos
@@ -181,7 +181,7 @@ func (f *Files) isMisspelt(d Document, found *notes) bool {
 	}
 	found.add(report.NotServed, d.Origin, "there is no kind %s in apiVersion %s, so %q is left out; did you mean %s?",
 		d.Kind, d.APIVersion, d.Key.Name, advice)
-	found.losePolicy(meant.Kind, d.Origin, string(d.JSON))
+	found.recordUnreadablePolicy(meant.Kind, d.Origin, string(d.JSON))
 	return true
 }
 

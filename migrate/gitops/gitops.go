@@ -48,10 +48,10 @@ type Files struct {
 
 	// configMapVariables are the variables from the ConfigMaps that Flux references. standIns are the placeholders for variables without
 	// a value.
-	known, standIns map[string]string
-	nextStandIn     int
-	used            map[string]bool
-	flux            bool
+	configMapVariables, standIns map[string]string
+	nextStandIn                  int
+	used                         map[string]bool
+	usesFlux                     bool
 }
 
 // Document is one object as it would be deployed. Its Key has the final namespace.
@@ -89,13 +89,13 @@ func (f *Files) Add(name string, content []byte) {
 func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.in = in
 	for _, folder := range f.SkippedFolders {
-		f.say(report.Different, folder, "this folder is hidden or a symbolic link, so it is not searched; "+
+		f.addFinding(report.Different, folder, "this folder is hidden or a symbolic link, so it is not searched; "+
 			"if it has overlays of the input, name it, too")
 	}
 	f.used = map[string]bool{}
 	f.standIns = map[string]string{}
 	f.sources = map[*framework.Object]Document{}
-	f.flux = slices.ContainsFunc(f.order, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
+	f.usesFlux = slices.ContainsFunc(f.order, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
 
 	builds := f.buildAll()
 	found := &notes{}
@@ -103,7 +103,7 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	for _, b := range builds {
 		found.merge(b.notes)
 		for _, o := range b.objects {
-			f.documents = append(f.documents, f.finish(b, o, found)...)
+			f.documents = append(f.documents, f.finishObject(b, o, found)...)
 		}
 	}
 	for _, file := range f.order {
@@ -111,9 +111,9 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 			f.readLooseFile(file, found)
 		}
 	}
-	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.isMisspelt(d, found) })
+	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.reportIfMisspelt(d, found) })
 	for _, finding := range found.findings {
-		f.say(finding.Level, finding.Subject, "%s", finding.Message)
+		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
 	maps.Copy(in.Unreadable, found.unreadable)
 	// Add unreliable objects first, because the input keeps the first of two equal objects. If one overlay of a base builds and another
@@ -136,16 +136,16 @@ func (f *Files) Documents() []Document { return f.documents }
 
 // readLooseFile reads a file that no kustomization uses.
 func (f *Files) readLooseFile(file string, found *notes) {
-	listedElsewhere := slices.ContainsFunc(kustomizationsOf(path.Dir(file)), func(name string) bool { return f.names[name] != "" })
-	if !listedElsewhere || f.names[file] == "stdin" {
+	folderHasKustomization := slices.ContainsFunc(kustomizationsOf(path.Dir(file)), func(name string) bool { return f.names[name] != "" })
+	if !folderHasKustomization || f.names[file] == "stdin" {
 		f.documents = append(f.documents, f.looseDocuments(file, found)...)
-	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.routes) {
-		found.add(report.Alike, f.shown(file), "the kustomization of its folder does not list it, so it is left out")
+	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {
+		found.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
 	}
 }
 
 func (f *Files) looseDocuments(file string, found *notes) (all []Document) {
-	objects, _ := f.parse(file, f.substitute(f.content[file], nil), discovered, found) // found has the errors
+	objects, _ := f.parseFile(file, f.substitute(f.content[file], nil), discovered, found) // found has the errors
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
 		all = append(all, Document{Raw: raw, file: file, scope: path.Dir(file)})
@@ -168,19 +168,19 @@ func (f *Files) addObject(d Document) {
 	o.Namespace = d.Key.Namespace
 	switch {
 	case d.Unreliable == "":
-	case f.routes(o.Kind), o.Kind == "Service":
+	case f.affectsRouting(o.Kind), o.Kind == "Service":
 		o.Get("metadata.name").Close("%s", d.Unreliable)
 	default:
 		o.Doubt = d.Unreliable
 	}
-	if !o.Annotation(framework.FromAnnotation).Exists() && f.routes(o.Kind) {
-		f.noteStandIns(string(d.JSON))
+	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {
+		f.recordUsedStandIns(string(d.JSON))
 	}
 	f.sources[o] = d
 	f.in.Add(o)
 }
 
-func (f *Files) say(level report.Level, subject, format string, args ...any) {
+func (f *Files) addFinding(level report.Level, subject, format string, args ...any) {
 	finding := report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)}
 	same := func(other report.Finding) bool { return other.Subject == subject && other.Message == finding.Message }
 	if !slices.ContainsFunc(f.in.Findings, same) {
@@ -189,7 +189,7 @@ func (f *Files) say(level report.Level, subject, format string, args ...any) {
 }
 
 // affectsRouting reports whether a kind is a route, Gateway, policy or similar, which determines how requests are served.
-func (f *Files) routes(kind string) bool {
+func (f *Files) affectsRouting(kind string) bool {
 	const others = `ConfigMap Deployment DaemonSet Service EndpointSlice Namespace Certificate Issuer ClusterIssuer
 		ValidatingWebhookConfiguration HelmRelease OCIRepository HelmChart HelmChartConfig Application`
 	return f.in.Reads(kind) && !slices.Contains(strings.Fields(others), kind) && !strings.HasSuffix(kind, "NetworkPolicy")

@@ -17,7 +17,7 @@ import (
 
 // readArchive reads the files of a txtar archive, and returns a line for each finding and each resulting object. An object's line
 // starts with "unreliable" if its build has failed, so that its routes fail closed, and otherwise with "object".
-func read(archive string) string {
+func readArchive(archive string) string {
 	files := &gitops.Files{Namespace: "default"}
 	for _, file := range txtar.Parse([]byte(archive)).Files {
 		files.Add(file.Name, file.Data)
@@ -39,9 +39,9 @@ func read(archive string) string {
 }
 
 // expectOutput checks that the result of readArchive contains each text. A text that begins with "!" must be absent.
-func expect(t *testing.T, archive string, texts ...string) {
+func expectOutput(t *testing.T, archive string, texts ...string) {
 	t.Helper()
-	got := read(archive)
+	got := readArchive(archive)
 	for _, text := range texts {
 		if text, absent := strings.CutPrefix(text, "!"); strings.Contains(got, text) == absent {
 			t.Errorf("%q should be absent: %t; the result is\n%s", text, absent, got)
@@ -70,15 +70,15 @@ patches:
 		"{target: {annotationSelector: a=b}, " + remove + "}",
 		"{patch: '{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web, namespace: test}, spec: {guard: null}}'}",
 	} {
-		expect(t, site+"- "+patch, "of-prod", "!of-test", "object IngressRoute test/web from site.yaml:3", "!headgate-source")
+		expectOutput(t, site+"- "+patch, "of-prod", "!of-test", "object IngressRoute test/web from site.yaml:3", "!headgate-source")
 	}
-	expect(t, site+"- {target: {group: other.io}, "+remove+"}\n- {target: {version: v2}, "+remove+"}", "of-prod", "of-test")
+	expectOutput(t, site+"- {target: {group: other.io}, "+remove+"}\n- {target: {version: v2}, "+remove+"}", "of-prod", "of-test")
 }
 
 func TestFluxBuildsAFolderWithoutAKustomization(t *testing.T) {
 	const spec = `{path: ./apps/shop, targetNamespace: shop, components: [../../login], postBuild: {substitute: {APP: cart}},
 		patches: [{target: {kind: IngressRoute}, patch: '[{"op": "replace", "path": "/spec/host", "value": "${APP}.${DOMAIN}"}]'}]}`
-	expect(t, "-- cluster/shop.yaml --\n"+fmt.Sprintf(flux, "shop", spec)+"-- apps/shop/deep/route.yaml --\n"+route+`
+	expectOutput(t, "-- cluster/shop.yaml --\n"+fmt.Sprintf(flux, "shop", spec)+"-- apps/shop/deep/route.yaml --\n"+route+`
 -- apps/shop/literal.yaml --
 {apiVersion: v1, kind: ConfigMap, metadata: {name: c, labels: {kustomize.toolkit.fluxcd.io/substitute: disabled}}, data: {a: "keep ${APP}"}}
 -- login/kustomization.yaml --
@@ -92,7 +92,7 @@ func TestAFluxKustomizationPatchesItsChildren(t *testing.T) {
 	const parent = `{path: ./clusters/apps, patches: [{target: {kind: Kustomization}, patch: '[{"op": "add", "path": "/spec/targetNamespace",
 		"value": "shop"},
 		{"op": "add", "path": "/spec/postBuild", "value": {"substituteFrom": [{"kind": "ConfigMap", "name": "vars"}]}}]'}]}`
-	expect(t, "-- root.yaml --\n"+fmt.Sprintf(flux, "root", parent)+
+	expectOutput(t, "-- root.yaml --\n"+fmt.Sprintf(flux, "root", parent)+
 		"-- clusters/apps/shop.yaml --\n"+fmt.Sprintf(flux, "shop", "{path: ./apps/shop}")+`
 -- settings/kustomization.yaml --
 configMapGenerator: [{name: vars, literals: [HOST=shop.test], options: {disableNameSuffixHash: true}}]
@@ -101,7 +101,7 @@ configMapGenerator: [{name: vars, literals: [HOST=shop.test], options: {disableN
 }
 
 func TestArgoOptionsAreApplied(t *testing.T) {
-	expect(t, `-- app.yaml --
+	expectOutput(t, `-- app.yaml --
 {apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: a},
   spec: {destination: {namespace: shop}, source: {path: apps/shop, kustomize: {namePrefix: prod-}}}}
 -- apps/shop/kustomization.yaml --
@@ -124,7 +124,7 @@ func TestAFailedBuildIsReportedAndFailsClosed(t *testing.T) {
 		"secretGenerator: [{name: a, literals: [s3cret]}]":                                                "",
 		"transformers: ['{apiVersion: example.com/v1, kind: Sed, metadata: {name: a}}']":                  "Sed is a plugin",
 	} {
-		expect(t, "-- kustomization.yaml --\n{namespace: shop, resources: [base]}\n-- base/route.yaml --\n"+route+
+		expectOutput(t, "-- kustomization.yaml --\n{namespace: shop, resources: [base]}\n-- base/route.yaml --\n"+route+
 			"-- base/kustomization.yaml --\nresources: [route.yaml]\n"+kustomization,
 			"notServed: base/kustomization.yaml: it cannot be built", reason, "unreliable IngressRoute shop/web", "!object ", "!s3cret")
 	}
@@ -133,14 +133,14 @@ func TestAFailedBuildIsReportedAndFailsClosed(t *testing.T) {
 func TestTheBaseOfAnOverlayWithInvalidYAMLFailsClosed(t *testing.T) {
 	const base = "-- base/route.yaml --\n" + route + "-- base/kustomization.yaml --\nresources: [route.yaml]\n"
 	for _, resources := range []string{"[../base]", "\n- ../base/", "['../base/route.yaml']"} {
-		expect(t, base+"-- prod/kustomization.yaml --\nresources: "+resources+"\npatches: [",
+		expectOutput(t, base+"-- prod/kustomization.yaml --\nresources: "+resources+"\npatches: [",
 			"notServed: prod/kustomization.yaml: it cannot be built", "unreliable IngressRoute default/web")
 	}
-	expect(t, base+"-- prod/kustomization.yaml --\nresources: [../base]\npatches: [", "!object IngressRoute")
+	expectOutput(t, base+"-- prod/kustomization.yaml --\nresources: [../base]\npatches: [", "!object IngressRoute")
 }
 
 func TestTheChildrenOfAFailedBuildFailClosed(t *testing.T) {
-	expect(t, "-- cluster/kustomization.yaml --\n{resources: [shop.yaml], patches: [{path: gone.yaml}]}\n-- cluster/shop.yaml --\n"+
+	expectOutput(t, "-- cluster/kustomization.yaml --\n{resources: [shop.yaml], patches: [{path: gone.yaml}]}\n-- cluster/shop.yaml --\n"+
 		fmt.Sprintf(flux, "shop", "{path: ./apps/shop}")+"-- apps/shop/route.yaml --\n"+route,
 		"unreliable IngressRoute", "!object IngressRoute")
 }
@@ -163,7 +163,7 @@ func TestNothingIsDownloaded(t *testing.T) {
 		"generators: " + plugin("ConfigMapGenerator", "files: [URL]"),
 	} {
 		field = strings.ReplaceAll(field, "URL", `"`+strings.Replace(server.URL, "//", "//ann:s3cret@", 1)+`/a.yaml"`)
-		expect(t, "-- route.yaml --\n"+route+"-- kustomization.yaml --\nresources: [route.yaml]\n"+field,
+		expectOutput(t, "-- route.yaml --\n"+route+"-- kustomization.yaml --\nresources: [route.yaml]\n"+field,
 			"migrate downloads nothing", "IngressRoute default/web", "!s3cret", "!alike: ")
 	}
 	if n := requests.Load(); n > 0 {
@@ -172,7 +172,7 @@ func TestNothingIsDownloaded(t *testing.T) {
 }
 
 func TestEncryptedFiles(t *testing.T) {
-	expect(t, `-- kustomization.yaml --
+	expectOutput(t, `-- kustomization.yaml --
 resources: [all.yaml]
 secretGenerator: [{name: users, files: [auth.enc]}]
 -- auth.enc --
@@ -188,7 +188,7 @@ secretGenerator: [{name: users, files: [auth.enc]}]
 }
 
 func TestAPatchForAChartDoesNotCloseTheRoutesBesideIt(t *testing.T) {
-	expect(t, "-- route.yaml --\n"+route+`-- kustomization.yaml --
+	expectOutput(t, "-- route.yaml --\n"+route+`-- kustomization.yaml --
 resources: [route.yaml]
 helmCharts: [{name: wiki}]
 patches: [{patch: '{apiVersion: apps/v1, kind: Deployment, metadata: {name: wiki}}'}]
@@ -205,13 +205,13 @@ func TestMisspeltKinds(t *testing.T) {
 		"apiVersion: networking.k8s.io/v1, Kind: Ingress":                 "has no field kind",
 	} {
 		file := "-- a.yaml --\n{" + head + ", metadata: {name: a}}\n"
-		expect(t, file, "notServed: a.yaml:1", want)
-		expect(t, file+"-- kustomization.yaml --\nresources: [a.yaml]", "notServed: a.yaml:1", want)
+		expectOutput(t, file, "notServed: a.yaml:1", want)
+		expectOutput(t, file+"-- kustomization.yaml --\nresources: [a.yaml]", "notServed: a.yaml:1", want)
 	}
 	for _, head := range []string{
 		"apiVersion: v1, kind: Endpoints", "apiVersion: serving.knative.dev/v1, kind: Service", "apiVersion: apps/v1, kind: StatefulSet",
 		"apiVersion: configuration.konghq.com/v1beta1, kind: UDPIngress", "apiVersion: source.toolkit.fluxcd.io/v1, kind: GitRepository",
 	} {
-		expect(t, "-- a.yaml --\n{"+head+", metadata: {name: a}}\n", "!notServed")
+		expectOutput(t, "-- a.yaml --\n{"+head+", metadata: {name: a}}\n", "!notServed")
 	}
 }

@@ -28,8 +28,8 @@ func resolve(folder, name string) string {
 	return path.Join(folder, name)
 }
 
-// shown returns the name of a file or folder for the report.
-func (f *Files) shown(file string) string {
+// displayName returns the name of a file or folder for the report.
+func (f *Files) displayName(file string) string {
 	relative, err := filepath.Rel(cmp.Or(f.WorkDir, "/"), file)
 	if err != nil {
 		relative = file
@@ -51,7 +51,7 @@ func (f *Files) load(file string) (content []byte, found bool) {
 }
 
 // listFolder returns the files and subfolders in a folder, sorted. It skips hidden entries, unless the user has added them.
-func (f *Files) list(folder string) (files, folders []string) {
+func (f *Files) listFolder(folder string) (files, folders []string) {
 	for _, file := range f.order {
 		if rest, below := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/"); below {
 			if first, _, nested := strings.Cut(rest, "/"); nested {
@@ -79,7 +79,7 @@ func (f *Files) list(folder string) (files, folders []string) {
 }
 
 func (f *Files) hasFolder(folder string) bool {
-	files, folders := f.list(folder)
+	files, folders := f.listFolder(folder)
 	return len(files)+len(folders) > 0
 }
 

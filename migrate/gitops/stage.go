@@ -23,11 +23,11 @@ import (
 // Kustomize keeps annotations with this prefix even if a patch replaces all others.
 const sourceAnnotation = "internal.config.kubernetes.io/headgate-source"
 
-// mostFolders limits one build. Overlays that include each other several times would otherwise grow exponentially.
-const mostFolders = 5000
+// maxFolders limits one build. Overlays that include each other several times would otherwise grow exponentially.
+const maxFolders = 5000
 
-// remote matches the beginning of a URL or of a Git address.
-var remote = regexp.MustCompile(`(?i)^([a-z:]+://|[^/]+@|github\.com[/:])`)
+// remoteAddress matches the beginning of a URL or of a Git address.
+var remoteAddress = regexp.MustCompile(`(?i)^([a-z:]+://|[^/]+@|github\.com[/:])`)
 
 // pathLike matches a word that may be a relative path.
 var pathLike = regexp.MustCompile(`[\w.][\w./-]*`)
@@ -42,8 +42,8 @@ type stage struct {
 	*build
 	memory filesys.FileSystem
 	// folders are the copies, in the order of their numbers.
-	folders []*stagedFolder
-	written int
+	folders   []*stagedFolder
+	fileCount int
 	// inputs holds the objects before Kustomize has changed them, and kinds is the set of their kinds.
 	inputs []object
 	kinds  map[string]bool
@@ -67,13 +67,13 @@ type stagedFolder struct {
 // fail records that the build cannot succeed. Staging continues, to find all objects that must fail closed.
 func (s *stage) fail(file, format string, args ...any) {
 	if s.failure == "" {
-		s.failedFile = s.shown(file)
+		s.failedFile = s.displayName(file)
 		s.failure = fmt.Sprintf(format, args...)
 	}
 }
 
 // readFile reads a file, and records that the build uses it. It substitutes variables, except for Flux, which does that after the build.
-func (s *stage) read(file string) ([]byte, bool) {
+func (s *stage) readFile(file string) ([]byte, bool) {
 	content, found := s.load(file)
 	if !found {
 		return nil, false
@@ -86,34 +86,34 @@ func (s *stage) read(file string) ([]byte, bool) {
 }
 
 // write adds a file to the copy of a folder, and returns its name.
-func (s *stage) write(at *stagedFolder, content []byte) string {
-	s.written++
-	name := "f" + strconv.Itoa(s.written)
-	s.writeAs(at, name, content)
+func (s *stage) write(staged *stagedFolder, content []byte) string {
+	s.fileCount++
+	name := "f" + strconv.Itoa(s.fileCount)
+	s.writeAs(staged, name, content)
 	return name
 }
 
-func (s *stage) writeAs(at *stagedFolder, name string, content []byte) {
-	if err := s.memory.WriteFile(path.Join("/", at.name, name), content); err != nil {
-		s.fail(at.file, "%v", err)
+func (s *stage) writeAs(staged *stagedFolder, name string, content []byte) {
+	if err := s.memory.WriteFile(path.Join("/", staged.name, name), content); err != nil {
+		s.fail(staged.file, "%v", err)
 	}
 }
 
 // copyFile copies a file that the build cannot do without, such as a patch, and returns its new name.
-func (s *stage) copyFile(at *stagedFolder, name string) string {
-	return s.write(at, s.requiredFile(at, name))
+func (s *stage) copyFile(staged *stagedFolder, name string) string {
+	return s.write(staged, s.requiredFile(staged, name))
 }
 
-func (s *stage) requiredFile(at *stagedFolder, name string) []byte {
-	content, found := s.read(resolve(at.folder, name))
+func (s *stage) requiredFile(staged *stagedFolder, name string) []byte {
+	content, found := s.readFile(resolve(staged.folder, name))
 	if !found {
-		s.fail(at.file, "%s", whyMissing(name))
+		s.fail(staged.file, "%s", whyMissing(name))
 	}
 	return content
 }
 
 func whyMissing(name string) string {
-	if !remote.MatchString(name) {
+	if !remoteAddress.MatchString(name) {
 		return fmt.Sprintf("the input lacks %s", name)
 	}
 	name, _, _ = strings.Cut(name, "?") // The query and the user info may contain a token.
@@ -122,50 +122,50 @@ func whyMissing(name string) string {
 
 // copyFolder copies a folder with its kustomization, and returns the copy. parent is nil for the folder that is deployed.
 func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
-	at := &stagedFolder{folder: folder, file: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
-	at.name = "k" + strconv.Itoa(len(s.folders))
-	s.folders = append(s.folders, at)
+	staged := &stagedFolder{folder: folder, file: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
+	staged.name = "k" + strconv.Itoa(len(s.folders))
+	s.folders = append(s.folders, staged)
 	for above := parent; above != nil; above = above.parent {
-		if above.folder == folder || len(s.folders) > mostFolders {
-			s.fail(parent.file, "it includes itself, or more than %d folders", mostFolders)
-			return at
+		if above.folder == folder || len(s.folders) > maxFolders {
+			s.fail(parent.file, "it includes itself, or more than %d folders", maxFolders)
+			return staged
 		}
 	}
-	k, as := s.kustomization(at)
+	k, fileRole := s.readKustomization(staged)
 	if parent == nil {
-		merge(k, s.Additions)
+		mergeAdditions(k, s.Additions)
 	}
-	at.namespace = cmp.Or(cmp.Or(parent, at).namespace, k.Namespace)
+	staged.namespace = cmp.Or(cmp.Or(parent, staged).namespace, k.Namespace)
 
-	s.resources(at, k, as)
-	s.charts(at, k)
-	s.generators(at, k)
+	s.copyResources(staged, k, fileRole)
+	s.replaceHelmCharts(staged, k)
+	s.copyGenerators(staged, k)
 	for i, name := range k.Components {
 		component := resolve(folder, name)
 		if s.kustomizationIn(component) == "" {
-			s.fail(at.file, "%s", whyMissing(name))
+			s.fail(staged.file, "%s", whyMissing(name))
 			continue
 		}
-		k.Components[i] = "../" + s.copyFolder(component, at).name
+		k.Components[i] = "../" + s.copyFolder(component, staged).name
 	}
-	s.patches(at, k)
-	s.plugins(at, k)
-	s.configuration(at, k)
-	s.writeAs(at, "kustomization.yaml", []byte(report.Compact(k)))
-	return at
+	s.copyPatches(staged, k)
+	s.copyAllPlugins(staged, k)
+	s.copyConfiguration(staged, k)
+	s.writeAs(staged, "kustomization.yaml", []byte(report.Compact(k)))
+	return staged
 }
 
 // readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's files.
-func (s *stage) kustomization(at *stagedFolder) (*types.Kustomization, role) {
-	if at.file == at.folder {
+func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
+	if staged.file == staged.folder {
 		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, discovered
 	}
-	content, _ := s.read(at.file) // kustomizationIn has loaded it
+	content, _ := s.readFile(staged.file) // kustomizationIn has loaded it
 	k := &types.Kustomization{}
 	if err := k.Unmarshal(content); err != nil {
-		s.fail(at.file, "%s", withoutContent(err.Error()))
+		s.fail(staged.file, "%s", withoutContent(err.Error()))
 		if k = (&types.Kustomization{}); yaml.Unmarshal(content, k) != nil {
-			resources := slices.Concat(s.resourcesIn(at.folder, nil), s.guessBases(at.folder, content))
+			resources := slices.Concat(s.resourcesIn(staged.folder, nil), s.guessBases(staged.folder, content))
 			slices.Sort(resources)
 			return &types.Kustomization{Resources: slices.Compact(resources)}, discovered
 		}
@@ -186,8 +186,8 @@ func (f *Files) guessBases(folder string, invalid []byte) (bases []string) {
 	return bases
 }
 
-// merge adds the settings of a Flux Kustomization or an Argo CD Application to a kustomization, as those tools do.
-func merge(k *types.Kustomization, additions types.Kustomization) {
+// mergeAdditions adds the settings of a Flux Kustomization or an Argo CD Application to a kustomization, as those tools do.
+func mergeAdditions(k *types.Kustomization, additions types.Kustomization) {
 	k.Namespace = cmp.Or(additions.Namespace, k.Namespace)
 	k.NamePrefix = cmp.Or(additions.NamePrefix, k.NamePrefix)
 	k.NameSuffix = cmp.Or(additions.NameSuffix, k.NameSuffix)
@@ -202,50 +202,50 @@ func merge(k *types.Kustomization, additions types.Kustomization) {
 }
 
 // copyResources copies the files and folders listed under "resources". A missing one is reported, and the build continues without it.
-func (s *stage) resources(at *stagedFolder, k *types.Kustomization, as role) {
+func (s *stage) copyResources(staged *stagedFolder, k *types.Kustomization, fileRole role) {
 	names := k.Resources
 	k.Resources = nil
 	for _, name := range names {
-		resource := resolve(at.folder, name)
-		switch content, isFile := s.read(resource); {
+		resource := resolve(staged.folder, name)
+		switch content, isFile := s.readFile(resource); {
 		case isFile:
-			k.Resources = append(k.Resources, s.copyManifests(at, resource, content, as))
+			k.Resources = append(k.Resources, s.copyManifests(staged, resource, content, fileRole))
 		case s.kustomizationIn(resource) != "":
-			k.Resources = append(k.Resources, "../"+s.copyFolder(resource, at).name)
+			k.Resources = append(k.Resources, "../"+s.copyFolder(resource, staged).name)
 		case s.hasFolder(resource):
-			s.fail(at.file, "the folder %s has no kustomization.yaml", name)
+			s.fail(staged.file, "the folder %s has no kustomization.yaml", name)
 			for _, file := range s.resourcesIn(resource, nil) {
-				content, _ := s.read(file)
-				s.copyManifests(at, file, content, discovered)
+				content, _ := s.readFile(file)
+				s.copyManifests(staged, file, content, discovered)
 			}
 		default:
 			s.incomplete = true
-			s.notes.add(report.Different, s.shown(at.file),
+			s.notes.add(report.Different, s.displayName(staged.file),
 				"%s; its objects may restrict access, so pass the output of 'kubectl kustomize' instead, or read the cluster",
 				whyMissing(name))
 		}
 	}
 }
 
-func (s *stage) copyManifests(at *stagedFolder, file string, content []byte, as role) string {
-	objects, valid := s.parse(file, content, as, &s.notes)
-	if !valid && as == listed {
-		s.fail(at.file, "%s is not valid YAML", s.shown(file))
+func (s *stage) copyManifests(staged *stagedFolder, file string, content []byte, fileRole role) string {
+	objects, valid := s.parseFile(file, content, fileRole, &s.notes)
+	if !valid && fileRole == listed {
+		s.fail(staged.file, "%s is not valid YAML", s.displayName(file))
 	}
 	var text []byte
 	for _, raw := range objects {
 		manifest := framework.Map{}
-		if json.Unmarshal(raw.JSON, &manifest) == nil && (as == listed || raw.Key.Name != "") {
-			text = append(text, s.object(at, file, raw.Origin, manifest)...)
+		if json.Unmarshal(raw.JSON, &manifest) == nil && (fileRole == listed || raw.Key.Name != "") {
+			text = append(text, s.stageObject(staged, file, raw.Origin, manifest)...)
 		}
 	}
-	return s.write(at, text)
+	return s.write(staged, text)
 }
 
-// object records a manifest in inputs, and returns it as a YAML document with the sourceAnnotation.
-func (s *stage) object(at *stagedFolder, file, origin string, manifest framework.Map) []byte {
+// stageObject records a manifest in inputs, and returns it as a YAML document with the sourceAnnotation.
+func (s *stage) stageObject(staged *stagedFolder, file, origin string, manifest framework.Map) []byte {
 	kind, _ := manifest["kind"].(string)
-	index := s.addInput(object{kind: kind, file: file, origin: origin, namespace: at.namespace, manifest: framework.Plain(manifest)})
+	index := s.addInput(object{kind: kind, file: file, origin: origin, namespace: staged.namespace, manifest: framework.ToMap(manifest)})
 	if metadata, found := manifest["metadata"].(framework.Map); found {
 		if metadata["annotations"] == nil {
 			metadata["annotations"] = framework.Map{}
@@ -256,7 +256,7 @@ func (s *stage) object(at *stagedFolder, file, origin string, manifest framework
 	}
 	text, err := yaml.Marshal(manifest)
 	if err != nil {
-		s.fail(at.file, "%s cannot be read", origin)
+		s.fail(staged.file, "%s cannot be read", origin)
 	}
 	return append([]byte("---\n"), text...)
 }
@@ -268,18 +268,18 @@ func (s *stage) addInput(o object) string {
 	return strconv.Itoa(len(s.inputs) - 1)
 }
 
-// configuration copies the files that configure Kustomize itself, and removes the settings that only affect its output format.
-func (s *stage) configuration(at *stagedFolder, k *types.Kustomization) {
+// copyConfiguration copies the files that configure Kustomize itself, and removes the settings that only affect its output format.
+func (s *stage) copyConfiguration(staged *stagedFolder, k *types.Kustomization) {
 	for _, names := range [][]string{k.Configurations, k.Crds} {
 		for i, name := range names {
-			names[i] = s.copyFile(at, name)
+			names[i] = s.copyFile(staged, name)
 		}
 	}
 	if name, found := k.OpenAPI["path"]; found {
-		k.OpenAPI["path"] = s.copyFile(at, name)
+		k.OpenAPI["path"] = s.copyFile(staged, name)
 	}
 	s.ownSchema = s.ownSchema || len(k.OpenAPI) > 0
 	k.BuildMetadata = nil
 	k.SortOptions = nil
-	k.MetaData = &types.ObjectMeta{Name: at.name} // Kustomize refuses a file without any field
+	k.MetaData = &types.ObjectMeta{Name: staged.name} // Kustomize refuses a file without any field
 }

@@ -19,20 +19,20 @@ import (
 // functions here copy the files that each field of a kustomization references, and rewrite the references.
 //
 // copyGenerators copies the files of configMapGenerator and secretGenerator.
-func (s *stage) generators(at *stagedFolder, k *types.Kustomization) {
+func (s *stage) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
 	for i := range k.ConfigMapGenerator {
-		s.generator(at, "ConfigMap", &k.ConfigMapGenerator[i].GeneratorArgs)
+		s.copyGenerator(staged, "ConfigMap", &k.ConfigMapGenerator[i].GeneratorArgs)
 	}
 	for i := range k.SecretGenerator {
-		s.generator(at, "Secret", &k.SecretGenerator[i].GeneratorArgs)
+		s.copyGenerator(staged, "Secret", &k.SecretGenerator[i].GeneratorArgs)
 	}
 }
 
-// generator copies the files of one generator. If one is missing or encrypted, the generated object is removed after the build.
-func (s *stage) generator(at *stagedFolder, kind string, g *types.GeneratorArgs) {
-	generated := object{kind: kind, file: at.file, origin: s.shown(at.file), generator: g.Name}
+// copyGenerator copies the files of one generator. If one is missing or encrypted, the generated object is removed after the build.
+func (s *stage) copyGenerator(staged *stagedFolder, kind string, g *types.GeneratorArgs) {
+	generated := object{kind: kind, file: staged.file, origin: s.displayName(staged.file), generator: g.Name}
 	copyData := func(name string) string {
-		content, found := s.read(resolve(at.folder, name))
+		content, found := s.readFile(resolve(staged.folder, name))
 		if !found {
 			s.notes.add(report.Different, generated.origin, "%s, so %s %s is left out; add the file, or read the cluster",
 				whyMissing(name), kind, g.Name)
@@ -41,7 +41,7 @@ func (s *stage) generator(at *stagedFolder, kind string, g *types.GeneratorArgs)
 			generated.lacksData = true
 			content = nil
 		}
-		return s.write(at, content)
+		return s.write(staged, content)
 	}
 	for i, source := range g.FileSources {
 		key, name := keyAndFile(source)
@@ -65,16 +65,16 @@ func keyAndFile(source string) (key, file string) {
 	return path.Base(source), source
 }
 
-// patches copies the files of all kinds of patches, and of replacements.
-func (s *stage) patches(at *stagedFolder, k *types.Kustomization) {
+// copyPatches copies the files of all kinds of patches, and of replacements.
+func (s *stage) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 	var patches []types.Patch
 	for _, p := range k.Patches {
 		text := []byte(p.Patch)
 		if p.Path != "" {
-			text = s.requiredFile(at, p.Path)
-			p.Path = s.write(at, text)
+			text = s.requiredFile(staged, p.Path)
+			p.Path = s.write(staged, text)
 		}
-		if p.Target != nil || !s.patchesMissingObject(at, text) {
+		if p.Target != nil || !s.patchesMissingObject(staged, text) {
 			patches = append(patches, p)
 		}
 	}
@@ -82,30 +82,30 @@ func (s *stage) patches(at *stagedFolder, k *types.Kustomization) {
 
 	var merges []types.PatchStrategicMerge
 	for _, entry := range k.PatchesStrategicMerge { //nolint:staticcheck // repositories still use the deprecated field
-		if text := s.inlineOrFile(at, string(entry)); !s.patchesMissingObject(at, text) {
-			merges = append(merges, types.PatchStrategicMerge(s.write(at, text)))
+		if text := s.inlineOrFile(staged, string(entry)); !s.patchesMissingObject(staged, text) {
+			merges = append(merges, types.PatchStrategicMerge(s.write(staged, text)))
 		}
 	}
 	k.PatchesStrategicMerge = merges //nolint:staticcheck // as above
 
 	for i, p := range k.PatchesJson6902 { //nolint:staticcheck // repositories still use the deprecated field
 		if p.Path != "" {
-			k.PatchesJson6902[i].Path = s.copyFile(at, p.Path) //nolint:staticcheck // as above
+			k.PatchesJson6902[i].Path = s.copyFile(staged, p.Path) //nolint:staticcheck // as above
 		}
 	}
 	for i, r := range k.Replacements {
 		if r.Path != "" {
-			k.Replacements[i].Path = s.copyFile(at, r.Path)
+			k.Replacements[i].Path = s.copyFile(staged, r.Path)
 		}
 	}
 }
 
 // inlineOrFile returns the text of an entry that is either YAML or the path of a file.
-func (s *stage) inlineOrFile(at *stagedFolder, entry string) []byte {
+func (s *stage) inlineOrFile(staged *stagedFolder, entry string) []byte {
 	if isInline(entry) {
 		return []byte(entry)
 	}
-	return s.requiredFile(at, entry)
+	return s.requiredFile(staged, entry)
 }
 
 func isInline(entry string) bool {
@@ -114,14 +114,14 @@ func isInline(entry string) bool {
 
 // patchesMissingObject reports whether a patch can only be meant for resources that were left out, such as the Deployment of a chart.
 // Kustomize would fail because the patch has no target, and the routes beside the chart would fail closed for no reason.
-func (s *stage) patchesMissingObject(at *stagedFolder, patch []byte) bool {
+func (s *stage) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	targets, _ := manifests.Split("", patch) // Kustomize reports an invalid patch
 	if !s.incomplete || len(targets) == 0 || slices.ContainsFunc(targets, func(o manifests.Raw) bool { return s.kinds[o.Kind] }) {
 		return false
 	}
 	for _, o := range targets {
 		if s.in.Reads(o.Kind) {
-			s.notes.add(report.Different, s.shown(at.file),
+			s.notes.add(report.Different, s.displayName(staged.file),
 				"its patch for %s %s is not applied, because that object comes from a chart or a missing resource; read the cluster instead",
 				o.Kind, o.Key.Name)
 		}
@@ -129,22 +129,22 @@ func (s *stage) patchesMissingObject(at *stagedFolder, patch []byte) bool {
 	return true
 }
 
-// plugins copies the configurations in the fields generators, transformers and validators. Only those built into Kustomize are run.
-func (s *stage) plugins(at *stagedFolder, k *types.Kustomization) {
+// copyAllPlugins copies the configurations in the fields generators, transformers and validators. Only those built into Kustomize are run.
+func (s *stage) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 	generators := k.Generators
 	k.Generators = nil
 	for _, entry := range generators {
-		if name, plugin := s.copyPlugins(at, entry); plugin == "" {
+		if name, plugin := s.copyPlugins(staged, entry); plugin == "" {
 			k.Generators = append(k.Generators, name)
 		} else {
-			s.notes.add(report.Different, s.shown(at.file), "its generator %s is a plugin, and migrate runs no plugins; "+
+			s.notes.add(report.Different, s.displayName(staged.file), "its generator %s is a plugin, and migrate runs no plugins; "+
 				"if it generates routes or policies, pass the output of 'kustomize build' instead", plugin)
 		}
 	}
 	for i, entry := range k.Transformers {
-		name, plugin := s.copyPlugins(at, entry)
+		name, plugin := s.copyPlugins(staged, entry)
 		if plugin != "" {
-			s.fail(at.file, "its transformer %s is a plugin, and migrate runs no plugins", plugin)
+			s.fail(staged.file, "its transformer %s is a plugin, and migrate runs no plugins", plugin)
 		}
 		k.Transformers[i] = name
 	}
@@ -152,17 +152,17 @@ func (s *stage) plugins(at *stagedFolder, k *types.Kustomization) {
 }
 
 // copyPlugins copies one entry, and returns the name of the copy. It also returns the kind of a plugin that cannot be run, or "".
-func (s *stage) copyPlugins(at *stagedFolder, entry string) (name, refused string) {
+func (s *stage) copyPlugins(staged *stagedFolder, entry string) (name, refused string) {
 	const builtIn = `AnnotationsTransformer ConfigMapGenerator HashTransformer ImageTagTransformer LabelTransformer NamespaceTransformer
 		PatchJson6902Transformer PatchStrategicMergeTransformer PatchTransformer PrefixSuffixTransformer PrefixTransformer
 		ReplacementTransformer ReplicaCountTransformer SecretGenerator SuffixTransformer`
-	if !isInline(entry) && s.hasFolder(resolve(at.folder, entry)) {
-		s.fail(at.file, "%s is a folder, and migrate reads generators and transformers only from files", entry)
+	if !isInline(entry) && s.hasFolder(resolve(staged.folder, entry)) {
+		s.fail(staged.file, "%s is a folder, and migrate reads generators and transformers only from files", entry)
 		return "", ""
 	}
-	configs, fault := manifests.Split(entry, s.inlineOrFile(at, entry))
+	configs, fault := manifests.Split(entry, s.inlineOrFile(staged, entry))
 	if fault != nil {
-		s.fail(at.file, "one of its generators or transformers is not valid YAML")
+		s.fail(staged.file, "one of its generators or transformers is not valid YAML")
 	}
 	var text []byte
 	for _, raw := range configs {
@@ -170,32 +170,32 @@ func (s *stage) copyPlugins(at *stagedFolder, entry string) (name, refused strin
 		if raw.APIVersion != "builtin" || !slices.Contains(strings.Fields(builtIn), raw.Kind) || json.Unmarshal(raw.JSON, &config) != nil {
 			return "", raw.Kind
 		}
-		s.copyPluginFiles(at, config)
+		s.copyPluginFiles(staged, config)
 		text = append(text, "---\n"+report.Compact(config)+"\n"...)
 	}
-	return s.write(at, text), ""
+	return s.write(staged, text), ""
 }
 
 // copyPluginFiles rewrites every field in which a built-in plugin takes a path. Kustomize ignores the case of these names.
-func (s *stage) copyPluginFiles(at *stagedFolder, config framework.Map) {
+func (s *stage) copyPluginFiles(staged *stagedFolder, config framework.Map) {
 	for _, key := range sortedKeys(config) {
-		is := func(name string) bool { return strings.EqualFold(key, name) }
-		if (is("path") || is("env")) && config[key] != nil && config[key] != "" {
+		keyIs := func(name string) bool { return strings.EqualFold(key, name) }
+		if (keyIs("path") || keyIs("env")) && config[key] != nil && config[key] != "" {
 			name, _ := config[key].(string)
-			config[key] = s.copyFile(at, name)
+			config[key] = s.copyFile(staged, name)
 		}
 		items, _ := config[key].([]any)
 		for i, item := range items {
 			entry, _ := item.(string)
 			switch {
-			case is("paths"), is("envs"):
-				items[i] = s.write(at, s.inlineOrFile(at, entry))
-			case is("files"):
+			case keyIs("paths"), keyIs("envs"):
+				items[i] = s.write(staged, s.inlineOrFile(staged, entry))
+			case keyIs("files"):
 				dataKey, name := keyAndFile(entry)
-				items[i] = dataKey + "=" + s.copyFile(at, name)
-			case is("replacements"):
+				items[i] = dataKey + "=" + s.copyFile(staged, name)
+			case keyIs("replacements"):
 				replacement, _ := item.(framework.Map)
-				s.copyPluginFiles(at, replacement)
+				s.copyPluginFiles(staged, replacement)
 			}
 		}
 	}

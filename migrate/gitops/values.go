@@ -18,7 +18,7 @@ import (
 func (f *Files) InlineValues(in *framework.Input) {
 	for _, o := range in.Objects("HelmRelease") {
 		spec, _ := o.Key("spec").Peek().(framework.Map)
-		inline(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
+		inlineValues(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
 	}
 	for _, o := range in.Objects("Application") {
 		spec, _ := o.Key("spec").Peek().(framework.Map)
@@ -26,15 +26,15 @@ func (f *Files) InlineValues(in *framework.Input) {
 		for _, source := range sources {
 			fields, _ := source.(framework.Map)
 			helm, _ := fields["helm"].(framework.Map)
-			inline(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(f.sources[o].file, ref) })
+			inlineValues(helm, "valueFiles", "valuesObject", func(ref any) []byte { return f.valueFile(f.sources[o].file, ref) })
 		}
 	}
 }
 
 // inlineValues resolves the references in spec[refsKey], and merges their values into spec[valuesKey] as Helm does: later references
 // override earlier ones, and the inline values override them all. Unresolved references stay in the list.
-func inline(holder framework.Map, from, to string, find func(ref any) []byte) {
-	refs, _ := holder[from].([]any)
+func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref any) []byte) {
+	refs, _ := spec[refsKey].([]any)
 	if len(refs) == 0 {
 		return
 	}
@@ -55,13 +55,13 @@ func inline(holder framework.Map, from, to string, find func(ref any) []byte) {
 			missing = append(missing, ref)
 		}
 	}
-	own := report.Compact(holder[to])
+	inlineText := report.Compact(spec[valuesKey])
 	// Argo CD also accepts the inline values as a YAML string.
-	if text, is := holder["values"].(string); is && holder[to] == nil {
-		own = text
+	if text, isString := spec["values"].(string); isString && spec[valuesKey] == nil {
+		inlineText = text
 	}
-	if merge([]byte(own)) || own == "null" || own == "" {
-		holder[from], holder[to] = missing, framework.Plain(json.RawMessage(merged))
+	if merge([]byte(inlineText)) || inlineText == "null" || inlineText == "" {
+		spec[refsKey], spec[valuesKey] = missing, framework.ToMap(json.RawMessage(merged))
 	}
 }
 
@@ -88,8 +88,8 @@ func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object
 	if source, isFile := f.sources[release]; isFile {
 		for _, d := range f.documents {
 			var o struct{ Data map[string]string }
-			beside := d.Kind == "ConfigMap" && d.scope == source.scope && d.Key.Namespace == release.Namespace
-			if beside && (d.Key.Name == ref.Name || d.generator == ref.Name) && json.Unmarshal(d.JSON, &o) == nil {
+			sameScope := d.Kind == "ConfigMap" && d.scope == source.scope && d.Key.Namespace == release.Namespace
+			if sameScope && (d.Key.Name == ref.Name || d.generator == ref.Name) && json.Unmarshal(d.JSON, &o) == nil {
 				return []byte(o.Data[key])
 			}
 		}

@@ -13,18 +13,18 @@ import (
 var (
 	// variable matches ${NAME} and ${NAME:=default}, whose default may be another variable. $${NAME} is an escaped, literal ${NAME}. The
 	// other patterns guess the type of a variable from its name.
-	variable  = regexp.MustCompile(`\$?\$\{(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*))?\}`)
-	ofAddress = regexp.MustCompile(`(?i)(^|_)(IPS?|IPV4|VIP|ADDR|ADDRESS)(_|$)`)
-	ofNetwork = regexp.MustCompile(`(?i)CIDR|SUBNET|(^|_)(NETWORK|RANGE)S?(_|$)`)
-	ofEmail   = regexp.MustCompile(`(?i)MAIL(_ADDRESS)?$`)
-	ofPort    = regexp.MustCompile(`(?i)(^|_)PORT$`)
+	variable    = regexp.MustCompile(`\$?\$\{(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*))?\}`)
+	addressName = regexp.MustCompile(`(?i)(^|_)(IPS?|IPV4|VIP|ADDR|ADDRESS)(_|$)`)
+	networkName = regexp.MustCompile(`(?i)CIDR|SUBNET|(^|_)(NETWORK|RANGE)S?(_|$)`)
+	emailName   = regexp.MustCompile(`(?i)MAIL(_ADDRESS)?$`)
+	portName    = regexp.MustCompile(`(?i)(^|_)PORT$`)
 )
 
 // standInFor returns a placeholder for a variable without a value, so that the manifests can be validated. The placeholder occurs in
 // no input file, and has the type that the name suggests, such as an IP address for LB_IP. It returns "" if the text is probably not a
 // variable, such as the regex group ${1}.
 func (f *Files) standInFor(name string) string {
-	if name[0] <= '9' || !f.flux && (f.KeepVariables || name != strings.ToUpper(name)) {
+	if name[0] <= '9' || !f.usesFlux && (f.KeepVariables || name != strings.ToUpper(name)) {
 		return ""
 	}
 	for f.standIns[name] == "" {
@@ -41,13 +41,13 @@ func (f *Files) standInFor(name string) string {
 // the benchmarking range of RFC 2544.
 func standIn(name string, n int) string {
 	switch {
-	case ofEmail.MatchString(name):
+	case emailName.MatchString(name):
 		return fmt.Sprintf("xvar%04dx@example.com", n)
-	case ofNetwork.MatchString(name):
+	case networkName.MatchString(name):
 		return fmt.Sprintf("198.19.%d.%d/32", 100+n/100, 100+n%100)
-	case ofAddress.MatchString(name):
+	case addressName.MatchString(name):
 		return fmt.Sprintf("198.18.%d.%d", 100+n/100, 100+n%100)
-	case ofPort.MatchString(name):
+	case portName.MatchString(name):
 		return fmt.Sprint(57000 + n)
 	}
 	return fmt.Sprintf("xvar%04dx", n)
@@ -55,16 +55,16 @@ func standIn(name string, n int) string {
 
 // substitute replaces each variable by its value, its default or a placeholder. The user's values take precedence over those of the
 // deployment, and those over the values from ConfigMaps.
-func (f *Files) substitute(content []byte, own map[string]string) []byte {
+func (f *Files) substitute(content []byte, deploymentValues map[string]string) []byte {
 	return variable.ReplaceAllFunc(content, func(whole []byte) []byte {
 		parts := variable.FindSubmatch(whole)
 		if whole[1] == '$' {
-			if f.flux {
+			if f.usesFlux {
 				return whole[1:]
 			}
 			return whole
 		}
-		for _, values := range []map[string]string{f.Variables, own, f.known} {
+		for _, values := range []map[string]string{f.Variables, deploymentValues, f.configMapVariables} {
 			if value, known := values[string(parts[1])]; known {
 				return []byte(strings.ReplaceAll(value, "\n", " "))
 			}
@@ -73,14 +73,14 @@ func (f *Files) substitute(content []byte, own map[string]string) []byte {
 		case text == "":
 			return whole
 		case len(parts[2]) > 0:
-			return f.substitute(parts[3], own)
+			return f.substitute(parts[3], deploymentValues)
 		default:
 			return []byte(text)
 		}
 	})
 }
 
-func (f *Files) noteStandIns(text string) {
+func (f *Files) recordUsedStandIns(text string) {
 	for name, standIn := range f.standIns {
 		if strings.Contains(text, standIn) {
 			f.used[name] = true
@@ -100,7 +100,7 @@ func (f *Files) variablesForStandIns() *strings.Replacer {
 // restorer reports the variables that stay in the output, and returns the replacer that restores them.
 func (f *Files) restorer() *strings.Replacer {
 	if len(f.used) > 0 {
-		f.say(report.Alike, "variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
+		f.addFinding(report.Alike, "variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
 			strings.Join(sortedKeys(f.used), ", "))
 	}
 	return f.variablesForStandIns()

@@ -20,30 +20,30 @@ var translated = regexp.MustCompile(`^(affinity|app-root|backend-protocol|canary
 	`server-alias|session-cookie-(name|max-age|expires)|ssl-passthrough|upstream-vhost|use-regex|x-forwarded-prefix)$`)
 
 // reportUntranslated reports the annotations of an Ingress that the conversion to Gateway API loses, and the errors in the Ingress.
-func (t *translation) listUntranslated(c *claim.Claim, in *snapshot.Ingress) {
-	for full := range in.Annotations {
-		switch prefix, name, _ := strings.Cut(full, "/"); prefix {
+func (t *translation) reportUntranslated(c *claim.Claim, in *snapshot.Ingress) {
+	for fullName := range in.Annotations {
+		switch prefix, name, _ := strings.Cut(fullName, "/"); prefix {
 		case cmp.Or(t.Source.AnnotationPrefix, annotations.DefaultPrefix), annotations.ServicePrefix:
 			if !translated.MatchString(name) && !t.access[c].converts(name) {
-				report(&t.Lost, c, "annotation %s: %s", name, advice(name))
+				addFinding(&t.Lost, c, "annotation %s: %s", name, adviceFor(name))
 			}
 		case "cert-manager.io":
-			report(&t.Lost, c, "cert-manager stops renewing the certificate when the Ingress is deleted; write a Certificate for its Secret")
+			addFinding(&t.Lost, c, "cert-manager stops renewing the certificate when the Ingress is deleted; write a Certificate for its Secret")
 		default:
 			if strings.Contains(prefix, "ingress") || strings.Contains(prefix, "nginx") || strings.Contains(prefix, "haproxy") || prefix == "konghq.com" {
-				report(&t.Lost, c, "annotation %s is for another controller; check that it does not control access", full)
+				addFinding(&t.Lost, c, "annotation %s is for another controller; check that it does not control access", fullName)
 			}
 		}
 	}
 	for _, p := range c.Problems {
 		if !p.Warning {
-			report(&t.Lost, c, "%s", problem.Text(p.Field, p.Message))
+			addFinding(&t.Lost, c, "%s", problem.Text(p.Field, p.Message))
 		}
 	}
 }
 
 // adviceFor suggests a manual replacement for an annotation.
-func advice(name string) string {
+func adviceFor(name string) string {
 	switch name {
 	case "acme":
 		return "write the same annotation on the Gateway, and give it an HTTPS listener for each host"
@@ -75,8 +75,8 @@ func snippetOf(p *claim.Path) snippetfilter.Filter {
 	return f
 }
 
-// guard returns the reason why access to a path is restricted, or "".
-func guard(c *claim.Claim, p *claim.Path) string {
+// whyRestricted returns the reason why access to a path is restricted, or "".
+func whyRestricted(c *claim.Claim, p *claim.Path) string {
 	_, authenticates := model.FilterOf[basicauth.Filter](p.Filters.List)
 	switch {
 	case c.Invalid != "":

@@ -18,20 +18,20 @@ import (
 // maxWeight is the largest backend weight that Gateway API allows.
 const maxWeight = 1_000_000
 
-func reference(service string, port uint16) gatewayv1.BackendObjectReference {
+func serviceReference(service string, port uint16) gatewayv1.BackendObjectReference {
 	return gatewayv1.BackendObjectReference{Name: gatewayv1.ObjectName(service), Port: new(gatewayv1.PortNumber(port))}
 }
 
-func (p path) speaks(protocols ...model.Protocol) bool {
+func (p path) usesProtocol(protocols ...model.Protocol) bool {
 	return p.Settings.Proxying != nil && slices.Contains(protocols, p.Settings.Proxying.Protocol)
 }
 
 // backendPort returns the name and number of a backend's port. One of them may be missing if the Service is not in the input.
-func (t *translation) port(p path) snapshot.ServicePort {
+func (t *translation) backendPort(p path) snapshot.ServicePort {
 	b := p.Backend
-	if service := t.services[snapshot.Key{Namespace: p.of.Meta.Namespace, Name: b.Service}]; service != nil {
+	if service := t.services[snapshot.Key{Namespace: p.ingress.Meta.Namespace, Name: b.Service}]; service != nil {
 		if service.Type == snapshot.ServiceExternalName {
-			report(&t.Notes, p.of, "Service %s is of type ExternalName; check the condition ResolvedRefs of the route", b.Service)
+			addFinding(&t.Notes, p.ingress, "Service %s is of type ExternalName; check the condition ResolvedRefs of the route", b.Service)
 		}
 		for _, port := range service.Ports {
 			if port.Number == b.PortNumber || port.Name == b.PortName && b.PortName != "" {
@@ -46,56 +46,56 @@ func (t *translation) port(p path) snapshot.ServicePort {
 }
 
 // convertBackend converts the backend of an Ingress path. If that is impossible, it returns the reason, and the rule must fail closed.
-func (t *translation) backend(p path) (ref gatewayv1.HTTPBackendRef, closed string) {
-	port := t.port(p)
+func (t *translation) convertBackend(p path) (ref gatewayv1.HTTPBackendRef, reason string) {
+	port := t.backendPort(p)
 	switch {
 	case p.Backend.Invalid != "":
 		return ref, p.Backend.Invalid
 	case port.Number == 0:
 		return ref, fmt.Sprintf("the number of port %s is unknown; add Service %s to the input", port.Name, p.Backend.Service)
-	case p.speaks(model.ProtocolFastCGI) || p.Settings.Proxying != nil && p.Settings.Proxying.AutoHTTP:
+	case p.usesProtocol(model.ProtocolFastCGI) || p.Settings.Proxying != nil && p.Settings.Proxying.AutoHTTP:
 		return ref, "Gateway API lacks its backend-protocol"
 	}
-	ref.BackendObjectReference = reference(p.Backend.Service, port.Number)
+	ref.BackendObjectReference = serviceReference(p.Backend.Service, port.Number)
 	return ref, ""
 }
 
 // addBackendTLSPolicy adds a BackendTLSPolicy for an HTTPS or GRPCS backend, once per Service port.
-func (t *translation) secure(p path) {
-	namespace, service, port := p.of.Meta.Namespace, p.Backend.Service, t.port(p).Name
+func (t *translation) addBackendTLSPolicy(p path) {
+	namespace, service, port := p.ingress.Meta.Namespace, p.Backend.Service, t.backendPort(p).Name
 	key := namespace + "/" + service + "/" + port
-	if !p.speaks(model.ProtocolHTTPS, model.ProtocolGRPCS) || t.secured[key] {
+	if !p.usesProtocol(model.ProtocolHTTPS, model.ProtocolGRPCS) || t.backendsWithTLS[key] {
 		return
 	}
-	t.secured[key] = true
+	t.backendsWithTLS[key] = true
 	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{})
 	name := cmp.Or(string(tls.Name), service+"."+namespace+".svc")
 	ca := cmp.Or(tls.Secret, service+"-ca")
-	report(&t.Lost, p.of, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s", ca, name)
+	addFinding(&t.Lost, p.ingress, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s", ca, name)
 	if tls.Secret != "" {
-		report(&t.Lost, p.of, "proxy-ssl-secret: a client certificate goes into spec.tls.backend of the Gateway, for all its backends")
+		addFinding(&t.Lost, p.ingress, "proxy-ssl-secret: a client certificate goes into spec.tls.backend of the Gateway, for all its backends")
 	}
 	spec := gatewayv1.BackendTLSPolicySpec{
 		TargetRefs: []gatewayv1.LocalPolicyTargetReferenceWithSectionName{{
 			LocalPolicyTargetReference: gatewayv1.LocalPolicyTargetReference{Kind: "Service", Name: gatewayv1.ObjectName(service)},
-			SectionName:                unlessZero(gatewayv1.SectionName(port)),
+			SectionName:                pointerOrNil(gatewayv1.SectionName(port)),
 		}},
 		Validation: gatewayv1.BackendTLSPolicyValidation{
 			Hostname: gatewayv1.PreciseHostname(name), CACertificateRefs: []gatewayv1.LocalObjectReference{{Kind: "ConfigMap", Name: gatewayv1.ObjectName(ca)}},
 		},
 	}
-	t.out.Add(t.source(p.of), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, framework.Map{"spec": spec})
+	t.out.Add(t.source(p.ingress), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, framework.Map{"spec": spec})
 }
 
-func (t *translation) session(p path) *gatewayv1.SessionPersistence {
+func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersistence {
 	b := p.Settings.Balancing
 	if b == nil || !b.Affinity {
 		return nil
 	}
-	report(&t.Notes, p.of, "sessionPersistence needs the experimental CRDs; sessions start anew, and each rule needs a cookie name of its own")
+	addFinding(&t.Notes, p.ingress, "sessionPersistence needs the experimental CRDs; sessions start anew, and each rule needs a cookie name of its own")
 	s := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
-	if len(p.of.Hosts) == 1 && len(p.of.Hosts[0].Paths) == 1 {
-		s.SessionName = unlessZero(b.Cookie.Name)
+	if len(p.ingress.Hosts) == 1 && len(p.ingress.Hosts[0].Paths) == 1 {
+		s.SessionName = pointerOrNil(b.Cookie.Name)
 	}
 	if life := cmp.Or(b.Cookie.MaxAge, b.Cookie.Expires); life > 0 {
 		s.AbsoluteTimeout = new(gatewayv1.Duration(min(life, 99999*time.Hour).String()))
@@ -105,57 +105,57 @@ func (t *translation) session(p path) *gatewayv1.SessionPersistence {
 }
 
 // isCanaryOf reports whether p is a convertible canary of the main path. A canary with its own access control is not converted.
-func (p path) canaryOf(main path) bool {
-	c := p.of
-	return p.sameMatch(main) && c.Meta.Namespace == main.of.Meta.Namespace && !c.Canary.Guarded && !c.Canary.Restricted && c.Invalid == ""
+func (p path) isCanaryOf(main path) bool {
+	c := p.ingress
+	return p.sameMatch(main) && c.Meta.Namespace == main.ingress.Meta.Namespace && !c.Canary.Guarded && !c.Canary.Restricted && c.Invalid == ""
 }
 
 // withCanaries converts the canary Ingresses of a path. A canary by weight becomes a weighted backend of the main rule. A canary by
 // header or cookie becomes a separate rule in front of it.
 func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
 	var rules []gatewayv1.HTTPRouteRule
-	own := slices.Clone(main.BackendRefs)
+	mainBackends := slices.Clone(main.BackendRefs)
 	total := 0
-	left := 0
-	when := func(kind gatewayv1.HeaderMatchType, name, value string, to ...gatewayv1.HTTPBackendRef) {
+	mainWeight := 0
+	addHeaderRule := func(kind gatewayv1.HeaderMatchType, name, value string, to ...gatewayv1.HTTPBackendRef) {
 		rules = append(rules, gatewayv1.HTTPRouteRule{Filters: main.Filters, BackendRefs: to, Matches: []gatewayv1.HTTPRouteMatch{{
 			Path: main.Matches[0].Path, Headers: []gatewayv1.HTTPHeaderMatch{{Type: &kind, Name: gatewayv1.HTTPHeaderName(name), Value: value}},
 		}}})
 	}
 	for _, other := range h.canaries {
-		if !other.canaryOf(p) || len(own) == 0 {
+		if !other.isCanaryOf(p) || len(mainBackends) == 0 {
 			continue
 		}
-		c := other.of.Canary
-		inherited := path{&claim.Path{Backend: other.Backend, Settings: p.Settings}, other.of}
-		backend, why := t.backend(inherited)
+		c := other.ingress.Canary
+		inherited := path{&claim.Path{Backend: other.Backend, Settings: p.Settings}, other.ingress}
+		backend, why := t.convertBackend(inherited)
 		if why != "" {
-			report(&t.Lost, other.of, "%s", why)
+			addFinding(&t.Lost, other.ingress, "%s", why)
 			continue
 		}
-		t.secure(inherited)
+		t.addBackendTLSPolicy(inherited)
 		switch {
 		case c.Header == "":
 		case c.Value != "":
-			when(gatewayv1.HeaderMatchExact, c.Header, c.Value, backend)
+			addHeaderRule(gatewayv1.HeaderMatchExact, c.Header, c.Value, backend)
 		case c.Pattern != "":
-			when(gatewayv1.HeaderMatchRegularExpression, c.Header, ".*(?:"+c.Pattern+").*", backend)
+			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, c.Header, ".*(?:"+c.Pattern+").*", backend)
 		default:
-			when(gatewayv1.HeaderMatchExact, c.Header, "always", backend)
-			when(gatewayv1.HeaderMatchExact, c.Header, "never", own...)
+			addHeaderRule(gatewayv1.HeaderMatchExact, c.Header, "always", backend)
+			addHeaderRule(gatewayv1.HeaderMatchExact, c.Header, "never", mainBackends...)
 		}
 		if cookie := `(.*; ?)?` + regexp.QuoteMeta(c.Cookie); c.Cookie != "" {
-			when(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", backend)
-			when(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", own...)
+			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", backend)
+			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", mainBackends...)
 		}
 		if c.Weight > 0 {
 			if total == 0 {
 				total = min(c.Total, maxWeight)
-				left = min(c.Total, maxWeight)
+				mainWeight = min(c.Total, maxWeight)
 			}
 			weight := max(1, min(c.Weight, c.Total)*total/c.Total)
-			left = max(0, left-weight)
-			backend.Weight, main.BackendRefs[0].Weight = new(int32(weight)), new(int32(left))
+			mainWeight = max(0, mainWeight-weight)
+			backend.Weight, main.BackendRefs[0].Weight = new(int32(weight)), new(int32(mainWeight))
 			main.BackendRefs = append(main.BackendRefs, backend)
 		}
 	}

@@ -10,13 +10,13 @@ import (
 // noteRequestBodies warns that an HTTPRoute lacks two defaults of an Ingress: request buffering and a body size limit. The notes do
 // not name the Ingress, so each appears only once in the report. If an annotation sets either value, it is reported as not translated.
 func (t *translation) noteRequestBodies(p path) {
-	own := cmp.Or(p.Settings.Proxying, &claim.Proxying{})
-	buffers := *cmp.Or(own.RequestBuffering, new(true)) && !(model.Profile{Protocol: own.Protocol}).Streams()
+	settings := cmp.Or(p.Settings.Proxying, &claim.Proxying{})
+	buffers := *cmp.Or(settings.RequestBuffering, new(true)) && !(model.Profile{Protocol: settings.Protocol}).Streams()
 	if buffers {
 		t.Notes = append(t.Notes, "request bodies are no longer buffered, so pods get chunked bodies and slow uploads; "+
 			"for servers such as gunicorn, attach an EdgePolicy with proxy: {bufferRequests: true}")
 	}
-	if own.MaxBody == nil {
+	if settings.MaxBody == nil {
 		t.Notes = append(t.Notes, "the body size limit of Ingresses (maxBodySize, 1 MiB by default) does not apply to routes; "+
 			"to keep it, attach an EdgePolicy with proxy: {maxBodySize: 1MiB}")
 	}

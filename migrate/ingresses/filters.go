@@ -14,7 +14,7 @@ import (
 )
 
 // splitList splits a comma-separated header value for a CORS filter. Gateway API rejects duplicates, and any other entry next to "*".
-func set[T ~string](text string) []T {
+func splitList[T ~string](text string) []T {
 	var all []T
 	for word := range strings.FieldsSeq(strings.ReplaceAll(text, ",", " ")) {
 		if word == "*" {
@@ -28,39 +28,39 @@ func set[T ~string](text string) []T {
 }
 
 // convertCORS converts the CORS annotations of an Ingress path into an HTTPRoute filter.
-func (t *translation) cors(p path) []gatewayv1.HTTPRouteFilter {
+func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
 	c, found := model.FilterOf[cors.Filter](p.Filters.List)
 	if !found {
 		return nil
 	}
 	f := &gatewayv1.HTTPCORSFilter{
-		AllowMethods: set[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(c.Methods)), MaxAge: int32(min(max(1, c.MaxAge), math.MaxInt32)),
-		AllowHeaders: set[gatewayv1.HTTPHeaderName](c.Headers), ExposeHeaders: set[gatewayv1.HTTPHeaderName](c.Expose),
+		AllowMethods: splitList[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(c.Methods)), MaxAge: int32(min(max(1, c.MaxAge), math.MaxInt32)),
+		AllowHeaders: splitList[gatewayv1.HTTPHeaderName](c.Headers), ExposeHeaders: splitList[gatewayv1.HTTPHeaderName](c.Expose),
 		// An Ingress sends a literal "*", which browsers reject for requests with credentials. The filter would echo each origin instead,
 		// and so allow credentials from all of them.
-		AllowCredentials: unlessZero(c.Credentials && !slices.Contains(c.Origins, "*")),
+		AllowCredentials: pointerOrNil(c.Credentials && !slices.Contains(c.Origins, "*")),
 	}
-	for _, origin := range set[string](strings.Join(c.Origins, ",")) {
+	for _, origin := range splitList[string](strings.Join(c.Origins, ",")) {
 		if origin != "*" && !strings.HasPrefix(origin, "http://") && !strings.HasPrefix(origin, "https://") {
-			report(&t.Lost, p.of, "cors-allow-origin %s: Gateway API knows only http and https", origin)
+			addFinding(&t.Lost, p.ingress, "cors-allow-origin %s: Gateway API knows only http and https", origin)
 			continue
 		}
 		if strings.Contains(origin, "*.") {
-			report(&t.Notes, p.of, "the wildcard in the origin %s now stands for any number of labels", origin)
+			addFinding(&t.Notes, p.ingress, "the wildcard in the origin %s now stands for any number of labels", origin)
 		}
 		f.AllowOrigins = append(f.AllowOrigins, gatewayv1.CORSOrigin(origin))
 	}
 	return []gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterCORS, CORS: f}}
 }
 
-func (t *translation) headers(p path) []gatewayv1.HTTPRouteFilter {
+func (t *translation) convertRequestHeaders(p path) []gatewayv1.HTTPRouteFilter {
 	request, _ := model.FilterOf[headers.Request](p.Filters.List)
 	var f gatewayv1.HTTPHeaderFilter
 	for _, h := range request.Set {
 		name := h[0]
 		value := h[1]
 		if strings.Contains(value, "$") {
-			report(&t.Lost, p.of, "header %s: a filter cannot fill in variables", name)
+			addFinding(&t.Lost, p.ingress, "header %s: a filter cannot fill in variables", name)
 		} else {
 			f.Set = append(f.Set, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 		}
@@ -71,17 +71,17 @@ func (t *translation) headers(p path) []gatewayv1.HTTPRouteFilter {
 	return []gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &f}}
 }
 
-func (t *translation) mirror(p path) []gatewayv1.HTTPRouteFilter {
+func (t *translation) convertMirror(p path) []gatewayv1.HTTPRouteFilter {
 	m, found := model.FilterOf[mirror.Filter](p.Filters.List)
 	if !found {
 		return nil
 	}
-	service, own := strings.CutSuffix(strings.TrimSuffix(m.URL.Host, ".cluster.local"), "."+p.of.Meta.Namespace+".svc")
-	if !own || !m.Body || m.URL.TLS || m.Target != requestURI {
-		report(&t.Lost, p.of, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
+	service, sameNamespace := strings.CutSuffix(strings.TrimSuffix(m.URL.Host, ".cluster.local"), "."+p.ingress.Meta.Namespace+".svc")
+	if !sameNamespace || !m.Body || m.URL.TLS || m.Target != requestURI {
+		addFinding(&t.Lost, p.ingress, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
 		return nil
 	}
 	return []gatewayv1.HTTPRouteFilter{{
-		Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: &gatewayv1.HTTPRequestMirrorFilter{BackendRef: reference(service, m.URL.Port)},
+		Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: &gatewayv1.HTTPRequestMirrorFilter{BackendRef: serviceReference(service, m.URL.Port)},
 	}}
 }

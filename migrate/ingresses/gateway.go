@@ -23,7 +23,7 @@ func (t *translation) convert(claims []*claim.Claim) {
 		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix}, ReadsSourceRanges: true,
 		Convert: func(c *framework.Conversion) {
 			t.out = c
-			hosts := t.hosts(claims)
+			hosts := t.collectHosts(claims)
 			for _, h := range hosts {
 				t.addRoutes(h, t.secureListener(h, hosts))
 			}
@@ -88,10 +88,10 @@ func (t *translation) secureListener(h *host, all []*host) *framework.Listener {
 	covers := func(other *host) bool {
 		suffix, isWildcard := strings.CutPrefix(string(other.name), "*")
 		matches := other.name == model.AnyHost || isWildcard && strings.HasSuffix(string(h.name), suffix)
-		return matches && other.tls != nil && other.passed == nil
+		return matches && other.tls != nil && other.passthrough == nil
 	}
 	switch {
-	case h.passed != nil:
+	case h.passthrough != nil:
 		return nil
 	case h.tls == nil && slices.ContainsFunc(all, covers):
 		return new(framework.HTTPS("", ""))
@@ -100,7 +100,7 @@ func (t *translation) secureListener(h *host, all []*host) *framework.Listener {
 	}
 	if h.secret.Name == "" {
 		h.secret = snapshot.Key{Namespace: t.Gateway.Namespace, Name: "default-certificate"}
-		report(&t.Lost, h.tls, "a listener has no default certificate; create Secret %s", h.secret)
+		addFinding(&t.Lost, h.tls, "a listener has no default certificate; create Secret %s", h.secret)
 	}
 	t.Notes = append(t.Notes, "routes send no Strict-Transport-Security header; a ResponseHeaderModifier can set it")
 	return new(framework.HTTPS(h.secret.Namespace, h.secret.Name))

@@ -25,7 +25,7 @@ func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.
 			}
 		}
 	})
-	hosts := t.hosts(claims)
+	hosts := t.collectHosts(claims)
 	for _, h := range hosts {
 		r := &framework.Route{Source: o, On: []framework.Listener{framework.HTTP()}}
 		if len(hosts) > 1 {
@@ -48,18 +48,18 @@ func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.
 
 // plainRule converts one path without its annotations. It returns nil if no request can match the path, such as "/a//b".
 func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p path) *framework.Rule {
-	at := o.Get("spec.defaultBackend")
+	pathField := o.Get("spec.defaultBackend")
 	backend := o.Get("spec.defaultBackend")
 	if !p.IsFallback() {
-		at = o.Get("spec.rules").Items()[p.Rule].Get("http.paths").Items()[p.Index]
-		backend = at.Key("backend")
+		pathField = o.Get("spec.rules").Items()[p.Rule].Get("http.paths").Items()[p.Index]
+		backend = pathField.Key("backend")
 	}
-	match := t.match(p)
+	match := t.convertMatch(p)
 	if unmatchable.MatchString(*match.Value) {
-		at.Note("it is left out, because no request matches it")
+		pathField.Note("it is left out, because no request matches it")
 		return nil
 	}
-	rule := &framework.Rule{From: []framework.Field{at}}
+	rule := &framework.Rule{From: []framework.Field{pathField}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{{Path: match}}
 	if p.Backend.Invalid == "" {
 		port := int(p.Backend.PortNumber)

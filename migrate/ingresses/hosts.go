@@ -22,19 +22,19 @@ type host struct {
 	// closed is the reason why all converted rules of the host must fail closed, or "".
 	closed string
 	// passthrough is the path whose backend gets the host's TLS connections (ssl-passthrough), or nil.
-	passed *path
+	passthrough *path
 }
 
 // path is one path together with its parsed Ingress.
 type path struct {
 	*claim.Path
-	of *claim.Claim
+	ingress *claim.Claim
 }
 
 // collectHosts groups the paths of the Ingresses by hostname, including aliases. The result is sorted by name.
-func (t *translation) hosts(claims []*claim.Claim) []*host {
+func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	all := map[model.HostName]*host{}
-	each := func(visit func(*claim.Claim, *claim.Host, *host)) {
+	eachHost := func(visit func(*claim.Claim, *claim.Host, *host)) {
 		for _, c := range claims {
 			for i := range c.Hosts {
 				name := c.Hosts[i].Name
@@ -43,7 +43,7 @@ func (t *translation) hosts(claims []*claim.Claim) []*host {
 			}
 		}
 	}
-	each(func(c *claim.Claim, from *claim.Host, h *host) {
+	eachHost(func(c *claim.Claim, from *claim.Host, h *host) {
 		h.readTLS(c)
 		if c.Listener.ClientCertificates != nil {
 			h.closed = "its host asks for client certificates"
@@ -54,13 +54,13 @@ func (t *translation) hosts(claims []*claim.Claim) []*host {
 		}
 	})
 	// Default backends come last, because they lose to any explicit path.
-	each(func(c *claim.Claim, from *claim.Host, h *host) { t.addPath(h, path{from.Fallback, c}) })
+	eachHost(func(c *claim.Claim, from *claim.Host, h *host) { t.addPath(h, path{from.Fallback, c}) })
 	for _, h := range all {
 		t.applyToHost(h)
 	}
-	each(func(c *claim.Claim, from *claim.Host, h *host) {
+	eachHost(func(c *claim.Claim, from *claim.Host, h *host) {
 		for _, a := range from.Aliases {
-			all[a.Name] = cmp.Or(all[a.Name], h.alias(c, a))
+			all[a.Name] = cmp.Or(all[a.Name], h.aliasHost(c, a))
 		}
 	})
 	sorted := slices.SortedFunc(maps.Values(all), func(a, b *host) int { return cmp.Compare(a.name, b.name) })
@@ -72,14 +72,14 @@ func (t *translation) addPath(h *host, p path) {
 		return
 	}
 	switch at := slices.IndexFunc(h.paths, p.sameMatch); {
-	case p.of.Canary != nil:
+	case p.ingress.Canary != nil:
 		h.canaries = append(h.canaries, p)
 	case at < 0:
 		h.paths = append(h.paths, p)
 	case !p.IsFallback():
-		report(&t.Notes, p.of, "path %s%s is left out: %s has it first", string(h.name), p.Value, h.paths[at].of.Key())
+		addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, h.paths[at].ingress.Key())
 		// Files rarely have creation times, so the winner is unknown.
-		if p.of.Meta.Created.Equal(h.paths[at].of.Meta.Created) && guard(p.of, p.Path) != "" {
+		if p.ingress.Meta.Created.Equal(h.paths[at].ingress.Meta.Created) && whyRestricted(p.ingress, p.Path) != "" {
 			h.closed = "two Ingresses have the same path of its host, and one restricts it"
 		}
 	}
@@ -90,7 +90,7 @@ func (p path) sameMatch(o path) bool {
 }
 
 func (h *host) readTLS(c *claim.Claim) {
-	named := c.Listener.TLSNaming(h.name)
+	named := c.Listener.TLSForHost(h.name)
 	for i, s := range c.Listener.TLS {
 		if len(s.Hosts) == 0 || slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) }) {
 			named = cmp.Or(named, &c.Listener.TLS[i])
@@ -109,32 +109,32 @@ func (t *translation) applyToHost(h *host) {
 		switch {
 		case snippetOf(p.Path).HostWide != "":
 			h.closed = "a server-snippet restricts its host"
-		case regex && guard(p.of, p.Path) != "":
+		case regex && whyRestricted(p.ingress, p.Path) != "":
 			h.closed = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
 		}
-		if p.of.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost {
-			h.passed = cmp.Or(h.passed, &p)
+		if p.ingress.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost {
+			h.passthrough = cmp.Or(h.passthrough, &p)
 		}
 		if p.Filters.ToHTTPS == claim.RedirectAlways {
-			h.tls = cmp.Or(h.tls, p.of)
+			h.tls = cmp.Or(h.tls, p.ingress)
 		}
 		if h.name == model.AnyHost || h.name.Wildcard() {
-			report(&t.Notes, p.of, "the rules for host %q also get deeper names, and requests for other hosts that no rule of theirs matches", string(h.name))
+			addFinding(&t.Notes, p.ingress, "the rules for host %q also get deeper names, and requests for other hosts that no rule of theirs matches", string(h.name))
 		}
 	}
 	for _, c := range h.canaries {
-		if !slices.ContainsFunc(h.paths, c.canaryOf) {
-			report(&t.Lost, c.of, "canary %s%s has access control of its own, or no main path", string(h.name), c.Value)
+		if !slices.ContainsFunc(h.paths, c.isCanaryOf) {
+			addFinding(&t.Lost, c.ingress, "canary %s%s has access control of its own, or no main path", string(h.name), c.Value)
 		}
 	}
 }
 
 // aliasHost returns a copy of the host under an alias, or a host that redirects to it (from-to-www-redirect).
-func (h *host) alias(c *claim.Claim, a claim.Alias) *host {
+func (h *host) aliasHost(c *claim.Claim, a claim.Alias) *host {
 	other := *h
 	other.name = a.Name
 	other.secret.Name = ""
-	other.passed = nil
+	other.passthrough = nil
 	if other.readTLS(c); other.secret.Name == "" {
 		other.secret = h.secret
 	}

@@ -86,7 +86,7 @@ type translation struct {
 	Options
 	services map[snapshot.Key]*snapshot.Service
 	// backendsWithTLS holds the Service ports that already have a BackendTLSPolicy.
-	secured map[string]bool
+	backendsWithTLS map[string]bool
 	// access has the access control of each Ingress.
 	access map[*claim.Claim]*access
 
@@ -99,12 +99,12 @@ type translation struct {
 func Translate(s *snapshot.Snapshot, o Options) (*Migration, error) {
 	t := &translation{
 		Migration: Migration{Closed: []string{}, Lost: []string{}, Notes: []string{}},
-		Options:   o, services: map[snapshot.Key]*snapshot.Service{}, secured: map[string]bool{}, access: map[*claim.Claim]*access{},
+		Options:   o, services: map[snapshot.Key]*snapshot.Service{}, backendsWithTLS: map[string]bool{}, access: map[*claim.Claim]*access{},
 	}
 	for _, service := range s.Services {
 		t.services[service.Key] = service
 	}
-	claims, err := t.read(s)
+	claims, err := t.readIngresses(s)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func Translate(s *snapshot.Snapshot, o Options) (*Migration, error) {
 }
 
 // readIngresses selects the Ingresses by class, and returns their parsed form (claims), oldest first.
-func (t *translation) read(s *snapshot.Snapshot) ([]*claim.Claim, error) {
+func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error) {
 	for _, f := range s.Faults {
 		if !f.Warning { // The unreadable file might hold an Ingress that protects a path.
 			return nil, fmt.Errorf("%s: %s", f.Origin, f.Message)
@@ -145,12 +145,12 @@ func (t *translation) read(s *snapshot.Snapshot) ([]*claim.Claim, error) {
 	t.Source.NewReader().Read(&snapshot.Snapshot{Ingresses: sorted}, func(key claim.Key, c *claim.Claim) {
 		claims = append(claims, c)
 		t.access[c] = t.readAccess(c, chosen[key.Key])
-		t.listUntranslated(c, chosen[key.Key])
+		t.reportUntranslated(c, chosen[key.Key])
 	})
 	slices.SortFunc(claims, claim.CompareAge)
 	return claims, nil
 }
 
-func report(list *[]string, c *claim.Claim, format string, args ...any) {
+func addFinding(list *[]string, c *claim.Claim, format string, args ...any) {
 	*list = append(*list, c.Key().String()+": "+fmt.Sprintf(format, args...))
 }

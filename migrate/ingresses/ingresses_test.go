@@ -19,7 +19,7 @@ import (
 
 // newIngress returns an Ingress in the namespace "shop" that has TLS and one rule for host and path. pairs alternates annotation names
 // and values. A name without a slash gets the prefix of ingress-nginx.
-func ingress(t *testing.T, name, host, path string, pairs ...string) *snapshot.Ingress {
+func newIngress(t *testing.T, name, host, path string, pairs ...string) *snapshot.Ingress {
 	t.Helper()
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Annotations: map[string]string{}}
 	for i := 0; i < len(pairs); i += 2 {
@@ -70,7 +70,7 @@ func TestAnnotationsBecomePolicies(t *testing.T) {
 			"limit-rps", "5", "limit-allowlist", "10.0.0.0/8",
 		},
 	} {
-		m := translate(t, ingress(t, "web", "a.test", "/", pairs...))
+		m := translate(t, newIngress(t, "web", "a.test", "/", pairs...))
 		got := report.Compact(m)
 		if !strings.Contains(got, want) || !strings.Contains(got, snapshot.PoliciesAnnotation) || len(m.Closed)+len(m.Lost) > 0 {
 			t.Errorf("%q should give %s, but gives %s", pairs, want, got)
@@ -81,14 +81,14 @@ func TestAnnotationsBecomePolicies(t *testing.T) {
 // Each Ingress has an IP allow-list, which can become a policy, and a second access restriction, which cannot be converted. The route
 // must fail closed, because the allow-list alone would admit too many requests.
 func TestAPolicyDoesNotHideOtherAccessControl(t *testing.T) {
-	for _, other := range [][]string{
+	for _, unconvertible := range [][]string{
 		{"auth-url", "http://auth.shop.svc/check"}, {"auth-tls-secret", "shop/ca"}, {"configuration-snippet", "deny all;"},
 		{"auth-type", "digest", "auth-secret", "users"}, {"auth-type", "basic", "auth-secret", "users", "satisfy", "any"},
 		{"auth-type", "basic", "auth-secret", "users", "auth-url", "http://auth.shop.svc/check"}, {"enable-modsecurity", "true"},
 	} {
-		m := translate(t, ingress(t, "web", "a.test", "/", append(other, "allowlist-source-range", "10.0.0.0/8")...))
+		m := translate(t, newIngress(t, "web", "a.test", "/", append(unconvertible, "allowlist-source-range", "10.0.0.0/8")...))
 		if got := report.Compact(m.Objects); len(m.Closed) != 1 || !strings.Contains(got, `"name":"not-converted"`) {
-			t.Errorf("%q should fail closed, but gives %q and %s", other, m.Closed, got)
+			t.Errorf("%q should fail closed, but gives %q and %s", unconvertible, m.Closed, got)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func TestAPolicyDoesNotHideOtherAccessControl(t *testing.T) {
 // An Ingress that restricts access must never become an unprotected route. Each restricted Ingress is converted alone, and together
 // with unrestricted Ingresses for the same host. Every resulting rule must reference a policy, by annotation or by filter. A TLSRoute
 // counts as unprotected.
-func TestAccessControlNeverOpens(t *testing.T) {
+func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
 	for _, pairs := range [][]string{
 		{"whitelist-source-range", "10.0.0.0/8"}, {"denylist-source-range", "10.0.0.0/8"}, {"whitelist-source-range", "wrong"},
 		{"auth-type", "basic", "auth-secret", "users"}, {"auth-url", "http://auth.shop.svc/check"}, {"auth-tls-secret", "shop/ca"},
@@ -104,23 +104,23 @@ func TestAccessControlNeverOpens(t *testing.T) {
 		{"server-snippet", "location /admin { return 403; }"}, {"enable-modsecurity", "true"}, {"headgate.io/policies", "login"},
 		{"ssl-passthrough", "true", "whitelist-source-range", "10.0.0.0/8"}, {"rewrite-target", "/public/$1/a"},
 	} {
-		guarded := ingress(t, "guarded", "a.test", "/", pairs...)
-		inputs := [][]*snapshot.Ingress{{guarded}, {guarded, ingress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")}}
+		restricted := newIngress(t, "guarded", "a.test", "/", pairs...)
+		inputs := [][]*snapshot.Ingress{{restricted}, {restricted, newIngress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")}}
 		if pairs[0] != "rewrite-target" {
-			inputs = append(inputs, []*snapshot.Ingress{guarded, ingress(t, "twin", "a.test", "/")},
-				[]*snapshot.Ingress{guarded, ingress(t, "regex", "a.test", "/[a-z]", "use-regex", "true")})
+			inputs = append(inputs, []*snapshot.Ingress{restricted, newIngress(t, "twin", "a.test", "/")},
+				[]*snapshot.Ingress{restricted, newIngress(t, "regex", "a.test", "/[a-z]", "use-regex", "true")})
 		}
 		for i, input := range inputs {
-			open := false
+			unprotected := false
 			for _, o := range translate(t, input...).Objects {
-				open = open || o.Kind == "TLSRoute"
+				unprotected = unprotected || o.Kind == "TLSRoute"
 				for _, rule := range specOf[gatewayv1.HTTPRouteSpec](t, o).Rules {
 					hasPolicy := o.Metadata.Annotations[snapshot.PoliciesAnnotation] != "" ||
 						len(rule.Filters) > 0 && rule.Filters[0].ExtensionRef != nil
-					open = open || !hasPolicy
+					unprotected = unprotected || !hasPolicy
 				}
 			}
-			if open {
+			if unprotected {
 				t.Errorf("%q, input %d: a route has no access control", pairs, i)
 			}
 		}
@@ -129,8 +129,8 @@ func TestAccessControlNeverOpens(t *testing.T) {
 
 // Every known annotation must change the output, either because it is converted or because the output lists it as not converted.
 func TestNoAnnotationIsDroppedSilently(t *testing.T) {
-	text := func(pairs ...string) string {
-		out, err := translate(t, ingress(t, "web", "a.test", "/", pairs...)).YAML()
+	convertToYAML := func(pairs ...string) string {
+		out, err := translate(t, newIngress(t, "web", "a.test", "/", pairs...)).YAML()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,14 +138,14 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 	}
 	// Annotations whose names contain one of these fragments are exempt. They have no effect without another annotation, or their example
 	// value equals the default.
-	const idle = "canary- cors- proxy-ssl- session-cookie- -redirect-code preserve-trailing-slash ssl-redirect x-forwarded-prefix"
-	plain := text()
+	const exemptNameParts = "canary- cors- proxy-ssl- session-cookie- -redirect-code preserve-trailing-slash ssl-redirect x-forwarded-prefix"
+	withoutAnnotations := convertToYAML()
 	for _, a := range all.Annotations() {
-		seen := text(a.Name, a.Example) != plain
-		for part := range strings.FieldsSeq(idle) {
-			seen = seen || strings.Contains(a.Name, part)
+		accountedFor := convertToYAML(a.Name, a.Example) != withoutAnnotations
+		for part := range strings.FieldsSeq(exemptNameParts) {
+			accountedFor = accountedFor || strings.Contains(a.Name, part)
 		}
-		if !seen {
+		if !accountedFor {
 			t.Errorf("%s is neither translated nor listed", a.Name)
 		}
 	}
@@ -155,23 +155,23 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 func TestManyHostsGoIntoListenerSets(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 70 {
-		all = append(all, ingress(t, fmt.Sprint("web-", 100+i), fmt.Sprintf("h%02d.test", i), "/"))
+		all = append(all, newIngress(t, fmt.Sprint("web-", 100+i), fmt.Sprintf("h%02d.test", i), "/"))
 	}
 	objects := translate(t, all...).Objects
 	set := objects[slices.IndexFunc(objects, func(o ingresses.Object) bool { return o.Kind == "ListenerSet" })]
-	last := specOf[gatewayv1.HTTPRouteSpec](t, objects[len(objects)-1]).ParentRefs[1]
-	n := len(specOf[gatewayv1.ListenerSetSpec](t, set).Listeners)
-	if n != 7 || string(last.Name) != set.Metadata.Name || *last.SectionName != "h69.test" {
-		t.Errorf("%s has %d listeners, and the last route has the parent %+v", set.Metadata.Name, n, last)
+	lastParent := specOf[gatewayv1.HTTPRouteSpec](t, objects[len(objects)-1]).ParentRefs[1]
+	listenerCount := len(specOf[gatewayv1.ListenerSetSpec](t, set).Listeners)
+	if listenerCount != 7 || string(lastParent.Name) != set.Metadata.Name || *lastParent.SectionName != "h69.test" {
+		t.Errorf("%s has %d listeners, and the last route has the parent %+v", set.Metadata.Name, listenerCount, lastParent)
 	}
 }
 
 func TestDifferencesOfRequestBodiesAreListed(t *testing.T) {
-	plain := strings.Join(translate(t, ingress(t, "web", "a.test", "/")).Notes, "\n")
+	plain := strings.Join(translate(t, newIngress(t, "web", "a.test", "/")).Notes, "\n")
 	if !strings.Contains(plain, "bufferRequests: true") || !strings.Contains(plain, "maxBodySize: 1MiB") {
 		t.Errorf("the notes should name the lost buffering and size limit:\n%s", plain)
 	}
-	m := translate(t, ingress(t, "web", "a.test", "/", "proxy-request-buffering", "off", "proxy-body-size", "5m"))
+	m := translate(t, newIngress(t, "web", "a.test", "/", "proxy-request-buffering", "off", "proxy-body-size", "5m"))
 	if strings.Contains(fmt.Sprint(m.Notes), "attach an EdgePolicy") || !strings.Contains(fmt.Sprint(m.Lost), "proxy.maxBodySize") {
 		t.Errorf("annotations should replace the notes on the defaults: %q, %q", m.Notes, m.Lost)
 	}

@@ -19,8 +19,8 @@ type access struct {
 	// checks and limits are the specs of two EdgePolicies, and may be empty. They are separate because limit-allowlist must exempt
 	// a client only from the limits.
 	checks, limits framework.Map
-	// named are the policies that the Ingress references.
-	named []string
+	// policyRefs are the policies that the Ingress references.
+	policyRefs []string
 	// converted are the annotations that the fields above replace, without their prefix.
 	converted []string
 	// rest is the Ingress, parsed again without those annotations.
@@ -37,9 +37,9 @@ func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 		return a
 	}
 	a.readClients(c, in)
-	a.readNamed(c)
+	a.readPolicyRefs(c)
 	if paths := pathsOf(c); len(paths) > 0 { // all paths of an Ingress have the same annotations
-		a.readPassword(c, paths[0])
+		a.readBasicAuth(c, paths[0])
 		a.readLimits(paths[0])
 	}
 	rest := *in
@@ -62,7 +62,7 @@ func pathsOf(c *claim.Claim) (all []*claim.Path) {
 	return all
 }
 
-func networks(clients *model.Clients) (all []string) {
+func networks(clients *model.IPAllowList) (all []string) {
 	for _, prefix := range clients.Prefixes() {
 		all = append(all, prefix.String())
 	}
@@ -90,18 +90,18 @@ func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 	}
 }
 
-func (a *access) readNamed(c *claim.Claim) {
+func (a *access) readPolicyRefs(c *claim.Claim) {
 	if slices.ContainsFunc(c.Policies, func(ref claim.PolicyRef) bool { return ref.Invalid != "" }) {
 		return
 	}
 	a.converted = append(a.converted, "policies")
 	for _, ref := range c.Policies {
-		a.named = append(a.named, strings.TrimPrefix(ref.String(), c.Meta.Namespace+"/"))
+		a.policyRefs = append(a.policyRefs, strings.TrimPrefix(ref.String(), c.Meta.Namespace+"/"))
 	}
 }
 
 // readBasicAuth converts basic authentication, but only with an htpasswd file in the same namespace and without "satisfy: any".
-func (a *access) readPassword(c *claim.Claim, p *claim.Path) {
+func (a *access) readBasicAuth(c *claim.Claim, p *claim.Path) {
 	f, _ := model.FilterOf[basicauth.Filter](p.Filters.List)
 	password := f.Password
 	if password == nil || f.Any || len(f.Except) > 0 || password.Digest || password.Map || password.Key != "" ||
@@ -142,7 +142,7 @@ func (a *access) readLimits(p *claim.Path) {
 }
 
 // whyUnconverted describes the access control of a path that its EdgePolicies do not cover, or returns "".
-func (a *access) unconverted(p path) string {
+func (a *access) whyUnconverted(p path) string {
 	// Check the original path, because removing annotations can change how a snippet is classified.
 	if !snippetOf(p.Path).Optional() {
 		return "a snippet may control access"
@@ -150,17 +150,17 @@ func (a *access) unconverted(p path) string {
 	rest := pathsOf(a.rest)
 	at := slices.IndexFunc(rest, func(other *claim.Path) bool { return other.Position == p.Position })
 	if at < 0 {
-		return guard(p.of, p.Path)
+		return whyRestricted(p.ingress, p.Path)
 	}
-	return guard(a.rest, rest[at])
+	return whyRestricted(a.rest, rest[at])
 }
 
 // routeAnnotations returns the annotation with which the converted routes reference the same policies as the Ingress.
-func (a *access) annotations() map[string]string {
-	if len(a.named) == 0 {
+func (a *access) routeAnnotations() map[string]string {
+	if len(a.policyRefs) == 0 {
 		return nil
 	}
-	return map[string]string{snapshot.PoliciesAnnotation: strings.Join(a.named, ", ")}
+	return map[string]string{snapshot.PoliciesAnnotation: strings.Join(a.policyRefs, ", ")}
 }
 
 // policies returns the EdgePolicies for the rules of an Ingress.
@@ -172,7 +172,7 @@ func (t *translation) policies(c *claim.Claim) (all []*framework.Policy) {
 	}
 	if len(a.limits) > 0 {
 		all = append(all, t.out.Policy(from, c.Meta.Name+"-limits", a.limits))
-		report(&t.Notes, c, "a request over the rate limit now gets status 429, and a burst may be no larger than the limit itself")
+		addFinding(&t.Notes, c, "a request over the rate limit now gets status 429, and a burst may be no larger than the limit itself")
 	}
 	if len(all) > 0 {
 		t.Notes = append(t.Notes, "EdgePolicies need their CRD; install it with: headgate crd | kubectl apply -f -")

@@ -16,7 +16,7 @@ const permanentRedirect = 308
 
 // route holds the rules of one Ingress for one host.
 type route struct {
-	of        *claim.Claim
+	ingress   *claim.Claim
 	onlyHTTPS bool
 	rules     []*framework.Rule
 	redirects []*framework.Rule // the HTTPS redirects for port 80, used if onlyHTTPS is set
@@ -35,10 +35,10 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 	}
 	for _, r := range routes {
 		out := &framework.Route{
-			Source: t.source(r.of), Kind: kind, Name: r.of.Meta.Name, Hostnames: names, Rules: r.rules,
-			Annotations: t.access[r.of].annotations(),
+			Source: t.source(r.ingress), Kind: kind, Name: r.ingress.Meta.Name, Hostnames: names, Rules: r.rules,
+			Annotations: t.access[r.ingress].routeAnnotations(),
 		}
-		if len(r.of.Hosts) > 1 || r.of.Hosts[0].Name != h.name {
+		if len(r.ingress.Hosts) > 1 || r.ingress.Hosts[0].Name != h.name {
 			out.Name += "-" + h.label()
 		}
 		if !r.onlyHTTPS {
@@ -54,20 +54,20 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 			})
 		}
 	}
-	if h.passed != nil {
+	if h.passthrough != nil {
 		t.addPassthrough(h, names)
 	}
 }
 
 func (t *translation) addPassthrough(h *host, names []string) {
-	p := *h.passed
-	backend, why := t.backend(p)
-	if why = cmp.Or(guard(p.of, p.Path), h.closed, why); why != "" { // an EdgePolicy checks only HTTP requests
-		report(&t.Lost, p.of, "host %s gets no TLSRoute: %s", h.name, why)
+	p := *h.passthrough
+	backend, why := t.convertBackend(p)
+	if why = cmp.Or(whyRestricted(p.ingress, p.Path), h.closed, why); why != "" { // an EdgePolicy checks only HTTP requests
+		addFinding(&t.Lost, p.ingress, "host %s gets no TLSRoute: %s", h.name, why)
 		return
 	}
 	t.out.AddRoute(&framework.Route{
-		Source: t.source(p.of), Kind: "TLSRoute", Hostnames: names,
+		Source: t.source(p.ingress), Kind: "TLSRoute", Hostnames: names,
 		On:    []framework.Listener{{Port: 443, Protocol: gatewayv1.TLSProtocolType, Passthrough: true}},
 		Rules: []*framework.Rule{{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: []gatewayv1.HTTPBackendRef{backend}}}},
 	})
@@ -76,19 +76,19 @@ func (t *translation) addPassthrough(h *host, names []string) {
 func (t *translation) routesOf(h *host) []*route {
 	var routes []*route
 	for _, p := range h.paths {
-		rules := t.rules(h, p)
+		rules := t.convertPath(h, p)
 		if len(rules) == 0 {
 			continue
 		}
-		_, answers := model.FilterOf[redirect.Filter](p.Filters.List)
-		onlyHTTPS := h.tls != nil && p.Filters.ToHTTPS != claim.RedirectNever && !answers
+		_, isRedirect := model.FilterOf[redirect.Filter](p.Filters.List)
+		onlyHTTPS := h.tls != nil && p.Filters.ToHTTPS != claim.RedirectNever && !isRedirect
 		// Keep the rules of a path and its canaries in one route, because their order matters.
 		at := slices.IndexFunc(routes, func(r *route) bool {
-			return r.of == p.of && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= framework.MaxRules
+			return r.ingress == p.ingress && r.onlyHTTPS == onlyHTTPS && len(r.rules)+len(rules) <= framework.MaxRules
 		})
 		if at < 0 {
 			at = len(routes)
-			routes = append(routes, &route{of: p.of, onlyHTTPS: onlyHTTPS})
+			routes = append(routes, &route{ingress: p.ingress, onlyHTTPS: onlyHTTPS})
 		}
 		r := routes[at]
 		r.rules = append(r.rules, rules...)
@@ -103,7 +103,7 @@ func (t *translation) routesOf(h *host) []*route {
 // fitsGRPC reports whether GRPCRoutes can express all rules of a host. It is all or nothing, because other Gateway API implementations
 // may not let GRPCRoutes and HTTPRoutes share a hostname.
 func (t *translation) fitsGRPC(h *host, routes []*route) bool {
-	fits := !slices.ContainsFunc(h.paths, func(p path) bool { return !p.speaks(model.ProtocolGRPC, model.ProtocolGRPCS) })
+	fits := !slices.ContainsFunc(h.paths, func(p path) bool { return !p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) })
 	for _, r := range routes {
 		var rules []gatewayv1.HTTPRouteRule
 		for _, rule := range r.rules {
@@ -112,15 +112,15 @@ func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 		fits = fits && framework.GRPCRules(rules) != nil && r.onlyHTTPS == routes[0].onlyHTTPS
 	}
 	for _, p := range h.paths {
-		if !fits && p.speaks(model.ProtocolGRPC, model.ProtocolGRPCS) {
-			report(&t.Lost, p.of, "backend-protocol: the host needs an HTTPRoute; write appProtocol: kubernetes.io/h2c on port %s of Service %s",
+		if !fits && p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) {
+			addFinding(&t.Lost, p.ingress, "backend-protocol: the host needs an HTTPRoute; write appProtocol: kubernetes.io/h2c on port %s of Service %s",
 				p.Backend.Port(), p.Backend.Service)
 		}
 	}
 	return fits
 }
 
-func unlessZero[T comparable](v T) *T {
+func pointerOrNil[T comparable](v T) *T {
 	var zero T
 	if v == zero {
 		return nil

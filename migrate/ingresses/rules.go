@@ -30,27 +30,27 @@ var (
 
 func withoutSlash(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/") }
 
-func encoded(p string) string { return (&url.URL{Path: p}).EscapedPath() }
+func escapePath(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
 // convertPath converts an Ingress path into HTTPRoute rules. The rules for its canaries come first, and its own rule last.
-func (t *translation) rules(h *host, p path) []*framework.Rule {
-	match := t.match(p)
+func (t *translation) convertPath(h *host, p path) []*framework.Rule {
+	match := t.convertMatch(p)
 	if *match.Type != gatewayv1.PathMatchRegularExpression && unmatchable.MatchString(*match.Value) {
-		report(&t.Notes, p.of, "path %s is left out: no request matches it", p.Value)
+		addFinding(&t.Notes, p.ingress, "path %s is left out: no request matches it", p.Value)
 		return nil
 	}
-	rule := gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{{Path: match}}, Filters: t.cors(p)}
-	var closed string
+	rule := gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{{Path: match}}, Filters: t.convertCORS(p)}
+	var closedReason string
 	var policies []*framework.Policy
 	if to, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
-		closed = t.redirect(p, to, &rule) // An Ingress redirects before it checks access.
+		closedReason = t.addRedirect(p, to, &rule) // An Ingress redirects before it checks access.
 	} else {
-		closed = cmp.Or(t.access[p.of].unconverted(p), h.closed, t.forward(h, p, &rule))
-		policies = t.policies(p.of)
+		closedReason = cmp.Or(t.access[p.ingress].whyUnconverted(p), h.closed, t.addBackend(h, p, &rule))
+		policies = t.policies(p.ingress)
 	}
-	if closed != "" {
-		report(&t.Closed, p.of, "%s%s: %s", string(h.name), p.Value, closed)
-		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{t.closeRule(p.of, closed)}}}
+	if closedReason != "" {
+		addFinding(&t.Closed, p.ingress, "%s%s: %s", string(h.name), p.Value, closedReason)
+		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{t.closeRule(p.ingress, closedReason)}}}
 	}
 	var converted []*framework.Rule
 	for _, variant := range t.withCanaries(h, p, rule) {
@@ -59,85 +59,85 @@ func (t *translation) rules(h *host, p path) []*framework.Rule {
 	return converted
 }
 
-func (t *translation) match(p path) *gatewayv1.HTTPPathMatch {
-	kind, value := gatewayv1.PathMatchPathPrefix, encoded(withoutSlash(p.Value))
+func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
+	kind, value := gatewayv1.PathMatchPathPrefix, escapePath(withoutSlash(p.Value))
 	switch parts := prefixPattern.FindStringSubmatch(p.Value); {
 	case p.Exact && (!p.Regex || p.Plain()):
-		kind, value = gatewayv1.PathMatchExact, encoded(p.Value)
+		kind, value = gatewayv1.PathMatchExact, escapePath(p.Value)
 	case !p.Regex:
 	case parts != nil:
 		value = withoutSlash(parts[1])
-		report(&t.Notes, p.of, "path %s becomes the prefix %s, which compares whole elements and is case-sensitive", p.Value, value)
+		addFinding(&t.Notes, p.ingress, "path %s becomes the prefix %s, which compares whole elements and is case-sensitive", p.Value, value)
 	default:
 		kind = gatewayv1.PathMatchRegularExpression
 		value = "(?i)(?:" + p.Value + ").*"
-		report(&t.Notes, p.of, "path %s stays a regular expression, which now goes before longer prefixes", p.Value)
+		addFinding(&t.Notes, p.ingress, "path %s stays a regular expression, which now goes before longer prefixes", p.Value)
 	}
 	return &gatewayv1.HTTPPathMatch{Type: &kind, Value: &value}
 }
 
 // addRedirect adds a RequestRedirect filter to a rule. If that is impossible, it returns the reason, and the rule must fail closed.
-func (t *translation) redirect(p path, r redirect.Filter, rule *gatewayv1.HTTPRouteRule) (closed string) {
+func (t *translation) addRedirect(p path, r redirect.Filter, rule *gatewayv1.HTTPRouteRule) (closedReason string) {
 	parts := redirectURL.FindStringSubmatch(string(r.To))
 	if parts == nil || !slices.Contains([]int{301, 302, 303, 307, 308}, r.Status) {
 		return "a RequestRedirect cannot have the status, query or variables of its redirect"
 	}
 	port, _ := strconv.ParseUint(parts[3], 10, 16) // 0 if the URL has no port
 	f := &gatewayv1.HTTPRequestRedirectFilter{
-		Scheme: unlessZero(parts[1]), Hostname: unlessZero(gatewayv1.PreciseHostname(parts[2])), Port: unlessZero(gatewayv1.PortNumber(port)), StatusCode: &r.Status,
+		Scheme: pointerOrNil(parts[1]), Hostname: pointerOrNil(gatewayv1.PreciseHostname(parts[2])), Port: pointerOrNil(gatewayv1.PortNumber(port)), StatusCode: &r.Status,
 	}
 	if parts[4] != requestURI {
 		f.Path = &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(cmp.Or(parts[4], "/"))}
-		report(&t.Notes, p.of, "the redirect to %s keeps the query of the request", r.To)
+		addFinding(&t.Notes, p.ingress, "the redirect to %s keeps the query of the request", r.To)
 	}
 	rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: f})
 	return ""
 }
 
 // addBackend adds the backend and the request filters to a rule. It returns a reason if the rule must fail closed.
-func (t *translation) forward(h *host, p path, rule *gatewayv1.HTTPRouteRule) (closed string) {
-	backend, closed := t.backend(p)
-	if closed != "" {
-		return closed
+func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule) (closedReason string) {
+	backend, closedReason := t.convertBackend(p)
+	if closedReason != "" {
+		return closedReason
 	}
-	if h.passed == nil { // A BackendTLSPolicy would also apply to the passthrough TLSRoute.
-		t.secure(p)
+	if h.passthrough == nil { // A BackendTLSPolicy would also apply to the passthrough TLSRoute.
+		t.addBackendTLSPolicy(p)
 	}
 	t.noteRequestBodies(p)
-	rule.BackendRefs, rule.SessionPersistence = []gatewayv1.HTTPBackendRef{backend}, t.session(p)
-	rule.Filters = slices.Concat(rule.Filters, t.mirror(p), t.headers(p))
+	rule.BackendRefs, rule.SessionPersistence = []gatewayv1.HTTPBackendRef{backend}, t.convertSessionAffinity(p)
+	rule.Filters = slices.Concat(rule.Filters, t.convertMirror(p), t.convertRequestHeaders(p))
 	var rewrite gatewayv1.HTTPURLRewriteFilter
 	if p.Regex && p.Filters.Rewrite.Text != "" {
-		if rewrite.Path = newPath(p); rewrite.Path == nil {
-			closed = "its rewrite-target replaces neither a prefix nor the whole path"
+		if rewrite.Path = convertRewrite(p); rewrite.Path == nil {
+			closedReason = "its rewrite-target replaces neither a prefix nor the whole path"
 		}
 	}
 	fields := map[claim.PeerHostField]string{
-		claim.RequestHost: cmp.Or(string(h.name), "*"), claim.RouteNamespace: p.of.Meta.Namespace, claim.RouteName: p.of.Meta.Name,
+		claim.RequestHost: cmp.Or(string(h.name), "*"), claim.RouteNamespace: p.ingress.Meta.Namespace, claim.RouteName: p.ingress.Meta.Name,
 		claim.RouteService: p.Backend.Service, claim.RoutePort: p.Backend.Port(),
 	}
-	name := p.Settings.PeerHost.Text(func(f claim.PeerHostField) string { return fields[f] })
+	name := p.Settings.PeerHost.Expand(func(f claim.PeerHostField) string { return fields[f] })
 	if strings.ContainsAny(name, ":*_") {
-		closed = "its upstream-vhost is not a plain host name"
+		closedReason = "its upstream-vhost is not a plain host name"
 	} else {
-		rewrite.Hostname = unlessZero(gatewayv1.PreciseHostname(strings.ToLower(name)))
+		rewrite.Hostname = pointerOrNil(gatewayv1.PreciseHostname(strings.ToLower(name)))
 	}
-	if f := unlessZero(rewrite); f != nil {
+	if f := pointerOrNil(rewrite); f != nil {
 		rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterURLRewrite, URLRewrite: f})
 	}
-	return closed
+	return closedReason
 }
 
 // convertRewrite converts rewrite-target. It returns nil unless the target is a fixed path, or replaces a prefix, as "/v2/$2" does for
 // the path "/api(/|$)(.*)".
-func newPath(p path) *gatewayv1.HTTPPathModifier {
+func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	target := p.Filters.Rewrite
 	if target.Origin != "" || strings.Contains(target.Text, "?") {
 		return nil
 	}
 	start, group, hasGroup := strings.Cut("/"+strings.TrimPrefix(target.Text, "/"), "$")
 	if !hasGroup {
-		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(encoded(start))}
+		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(escapePath(start))}
 	}
 	parts := prefixPattern.FindStringSubmatch(p.Value)
 	if parts == nil || group != strconv.Itoa(strings.Count(parts[2], "(")) {
@@ -147,5 +147,5 @@ func newPath(p path) *gatewayv1.HTTPPathModifier {
 	if inGroup := parts[2] == "(.*)" || parts[2] == "(/.*)"; !inGroup && !strings.HasSuffix(start, "/") {
 		return nil
 	}
-	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(encoded(withoutSlash(start)))}
+	return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(escapePath(withoutSlash(start)))}
 }

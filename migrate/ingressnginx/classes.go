@@ -17,7 +17,7 @@ import (
 
 // groupMigration migrates several ingress-nginx controllers to one group of edge hosts, the machines that run headgate. Each
 // controller becomes a class: an entry of ingressClasses in headgate.yaml, with its own addresses.
-type group struct {
+type groupMigration struct {
 	// The embedded migration holds the merged configuration and the report. It belongs to the primary controller, whose ConfigMap all
 	// classes share.
 	*migration
@@ -27,25 +27,25 @@ type group struct {
 
 // migrateGroup derives the configuration keys for each controller separately, and merges them into one headgate.yaml. It then reports
 // how each controller's behaviour would change under the merged file.
-func migrateGroup(in *Input, controllers []*controller, o Options) (*Report, error) {
-	g := &group{}
+func migrateGroup(in *Input, controllers []*controller, options Options) (*Report, error) {
+	g := &groupMigration{}
 	all := in.snapshot()
 	for _, old := range controllers {
-		part := newMigration(in, all, old, o)
+		part := newMigration(in, all, old, options)
 		// Drop the findings about the input, because the group reports them only once.
 		part.report.Findings = part.report.Findings[len(in.findings):]
 		part.class = &config.IngressClass{}
 		part.deriveKeys()
 		g.parts = append(g.parts, part)
 	}
-	g.migration = newMigration(in, all, g.leader().old, o)
+	g.migration = newMigration(in, all, g.primary().controller, options)
 	if err := g.configureClasses(); err != nil {
 		return nil, err
 	}
 	for _, part := range g.parts {
 		part.file = g.file
 		part.review()
-		g.collect(part)
+		g.mergeReport(part)
 	}
 	g.planGroup()
 	return g.finish()
@@ -53,7 +53,7 @@ func migrateGroup(in *Input, controllers []*controller, o Options) (*Report, err
 
 // primary returns the migration of the controller whose ConfigMap supplies nginx's global settings. It prefers a controller that
 // trusts no proxy, because such settings cannot let the clients of another class forge their IP addresses.
-func (g *group) leader() *migration {
+func (g *groupMigration) primary() *migration {
 	if at := slices.IndexFunc(g.parts, func(part *migration) bool { return !part.trustsProxy() }); at >= 0 {
 		return g.parts[at]
 	}
@@ -61,19 +61,19 @@ func (g *group) leader() *migration {
 }
 
 // configureClasses builds the merged headgate.yaml, with one class for each controller.
-func (g *group) configureClasses() error {
+func (g *groupMigration) configureClasses() error {
 	if err := g.checkCompatible(); err != nil {
 		return err
 	}
 	g.mergeKeys()
-	if name := g.old.flag("configmap"); name != "" {
-		g.derive("compat.ingressNginx.configMap", "the settings that nginx has only once come from "+g.old.String(), name)
+	if name := g.controller.flag("configmap"); name != "" {
+		g.setKey("compat.ingressNginx.configMap", "the settings that nginx has only once come from "+g.controller.String(), name)
 	}
 	for _, part := range g.parts {
 		g.report.Findings = append(g.report.Findings, part.report.Findings...)
 		part.report.Findings = nil
 	}
-	if err := g.override(); err != nil {
+	if err := g.applyOverrides(); err != nil {
 		return err
 	}
 	if err := g.assignAddresses(); err != nil {
@@ -81,7 +81,7 @@ func (g *group) configureClasses() error {
 	}
 	var classes []config.IngressClass
 	for _, part := range g.parts {
-		g.dropSharedNames(part)
+		g.dropAmbiguousNames(part)
 		classes = append(classes, *part.class)
 	}
 	if err := g.file.DeriveClasses("one class for each controller; a class is served only on its own addresses", classes); err != nil {
@@ -93,28 +93,28 @@ func (g *group) configureClasses() error {
 
 // checkCompatible returns an error if two controllers cannot share a configuration, because an Ingress could then be served without
 // its access control or on the wrong address.
-func (g *group) checkCompatible() error {
+func (g *groupMigration) checkCompatible() error {
 	for i, a := range g.parts {
 		for _, b := range g.parts[:i] {
-			why := ""
+			conflict := ""
 			switch {
-			case a.old.flag("annotations-prefix") != b.old.flag("annotations-prefix"):
-				why = "have different values of --annotations-prefix"
-			case slices.ContainsFunc(g.all.IngressClasses, func(c *snapshot.IngressClass) bool { return a.owns(c) && b.owns(c) }):
-				why = "serve the same IngressClass"
+			case a.controller.flag("annotations-prefix") != b.controller.flag("annotations-prefix"):
+				conflict = "have different values of --annotations-prefix"
+			case slices.ContainsFunc(g.objects.IngressClasses, func(c *snapshot.IngressClass) bool { return a.ownsClass(c) && b.ownsClass(c) }):
+				conflict = "serve the same IngressClass"
 			case a.class.Name == b.class.Name:
-				why = "have the same class"
+				conflict = "have the same class"
 			default:
 				continue
 			}
-			return fmt.Errorf("%s and %s %s, so they cannot share edge hosts; choose one:%s", b.old, a.old, why, g.in.listControllers())
+			return fmt.Errorf("%s and %s %s, so they cannot share edge hosts; choose one:%s", b.controller, a.controller, conflict, g.input.listControllers())
 		}
 	}
 	return nil
 }
 
 // mergeKeys merges every configuration key that was derived for at least one controller.
-func (g *group) mergeKeys() {
+func (g *groupMigration) mergeKeys() {
 	var keys []string
 	for _, part := range g.parts {
 		for _, key := range part.file.Keys() {
@@ -130,56 +130,56 @@ func (g *group) mergeKeys() {
 
 // mergeKey sets a key if all controllers need the same value, or if their values can be combined. Otherwise it adds a finding that
 // asks the user to decide. The origin of a key is a text that explains where its value comes from.
-func (g *group) mergeKey(key string) {
+func (g *groupMigration) mergeKey(key string) {
 	var origin string
 	var values [][]string
-	var lacking []*migration
+	var partsWithoutKey []*migration
 	for _, part := range g.parts {
-		own, texts := part.file.Derived(key)
-		if own == "" {
-			lacking = append(lacking, part)
+		partOrigin, partValues := part.file.Lookup(key)
+		if partOrigin == "" {
+			partsWithoutKey = append(partsWithoutKey, part)
 			continue
 		}
-		origin = cmp.Or(origin, own)
-		values = append(values, texts)
+		origin = cmp.Or(origin, partOrigin)
+		values = append(values, partValues)
 	}
-	agreed := len(lacking) == 0 && len(slices.CompactFunc(slices.Clone(values), slices.Equal)) == 1
+	agreed := len(partsWithoutKey) == 0 && len(slices.CompactFunc(slices.Clone(values), slices.Equal)) == 1
 	switch {
 	case agreed:
-		g.derive(key, origin, values[0]...)
+		g.setKey(key, origin, values[0]...)
 	case key == "sharedConfigMaps", key == "proxy.workerProcesses":
-		g.derive(key, origin, unique(slices.Concat(values...))...)
+		g.setKey(key, origin, sortedUnique(slices.Concat(values...))...)
 	case key == "namespaces":
-		if len(lacking) == 0 {
-			g.derive(key, "the namespaces of all controllers", unique(slices.Concat(values...))...)
+		if len(partsWithoutKey) == 0 {
+			g.setKey(key, "the namespaces of all controllers", sortedUnique(slices.Concat(values...))...)
 		}
-		g.say(Different, key, "the controllers watch different namespaces, but headgate has one list for all classes; "+
+		g.addFinding(Different, key, "the controllers watch different namespaces, but headgate has one list for all classes; "+
 			"an Ingress of any watched namespace can then use any class, so restrict the classes with an admission policy if that matters")
 	case key == "snippets":
 		g.askToIgnoreSnippets()
 	default:
-		g.askFor(key, Different, key, fmt.Sprintf("the controllers need different values (%s), but headgate has one for all classes; "+
+		g.askForKey(key, Different, key, fmt.Sprintf("the controllers need different values (%s), but headgate has one for all classes; "+
 			"headgate.yaml has the default, so choose a value with --set %s=VALUE", origin, key))
 	}
 }
 
 // askToIgnoreSnippets handles the case that only some controllers run the nginx snippets of Ingresses. The key "snippets" in
 // headgate.yaml would apply to all classes, so the user is asked to forbid snippets in the ConfigMaps of the other controllers.
-func (g *group) askToIgnoreSnippets() {
+func (g *groupMigration) askToIgnoreSnippets() {
 	for _, part := range g.parts {
 		key, _ := config.ParseKey(part.class.ConfigMap)
 		if part.file.Snippets != config.IgnoreSnippets {
 			continue
 		}
-		patch := report.Compact(object{"data": object{"allow-snippet-annotations": "false"}})
-		g.say(Different, part.old.String(), "it runs no snippets of Ingresses, but headgate translates them unless the ConfigMap forbids it",
+		patch := report.Compact(jsonObject{"data": jsonObject{"allow-snippet-annotations": "false"}})
+		g.addFinding(Different, part.controller.String(), "it runs no snippets of Ingresses, but headgate translates them unless the ConfigMap forbids it",
 			report.Kubectl(key.Namespace, "patch", "configmap", cmp.Or(key.Name, "CONFIGMAP"), "--type", "merge", "-p", patch))
 	}
 }
 
 // assignAddresses gives each class its IP addresses. It takes them from --class-address if given, otherwise from the controller's
 // Service, and uses a placeholder as a last resort.
-func (g *group) assignAddresses() error {
+func (g *groupMigration) assignAddresses() error {
 	for _, pair := range g.ClassAddresses {
 		name, text, _ := strings.Cut(pair, "=")
 		at := slices.IndexFunc(g.parts, func(part *migration) bool { return part.class.Name == name })
@@ -196,25 +196,25 @@ func (g *group) assignAddresses() error {
 		}
 		advice := "give --class-address " + class.Name + "=ADDRESS"
 		if class.Addresses = part.movableAddresses(); len(class.Addresses) > 0 {
-			g.say(Alike, "class "+class.Name, "it has the addresses of "+part.front.subject()+", so it gets requests only when those move; "+
+			g.addFinding(Alike, "class "+class.Name, "it has the addresses of "+part.exposure.subject()+", so it gets requests only when those move; "+
 				"to run beside ingress-nginx on a free address first, "+advice)
 			continue
 		}
 		// A class without an address would be served together with the other classes. The placeholder comes from 198.51.100.0/24, which is
 		// reserved for documentation.
 		class.Addresses = []netip.Addr{netip.AddrFrom4([4]byte{198, 51, 100, byte(i + 1)})}
-		g.say(NotServed, "class "+class.Name, "its address is not known, so headgate.yaml has a placeholder; "+advice)
+		g.addFinding(NotServed, "class "+class.Name, "its address is not known, so headgate.yaml has a placeholder; "+advice)
 	}
 	return nil
 }
 
 // movableAddresses are the addresses of the controller's Service that an edge host could take over.
 func (m *migration) movableAddresses() []netip.Addr {
-	if m.front.service == nil || m.front.inCloud() {
+	if m.exposure.service == nil || m.exposure.isCloudLoadBalancer() {
 		return nil
 	}
 	var all []netip.Addr
-	for _, text := range unique(addressesOf(m.front.service)) {
+	for _, text := range sortedUnique(externalAddresses(m.exposure.service)) {
 		if a, err := netip.ParseAddr(text); err == nil {
 			all = append(all, a)
 		}
@@ -225,81 +225,81 @@ func (m *migration) movableAddresses() []netip.Addr {
 // dropAmbiguousNames removes the aliases of a class that another controller also serves, such as the chart's default for
 // --ingress-class. It treats the option to serve Ingresses without a class in the same way. The affected Ingresses are then not served
 // by this class, which is safer than guessing their class.
-func (g *group) dropSharedNames(part *migration) {
+func (g *groupMigration) dropAmbiguousNames(part *migration) {
 	others := slices.DeleteFunc(slices.Clone(g.parts), func(other *migration) bool { return other == part })
 	part.class.Aliases = slices.DeleteFunc(part.class.Aliases, func(name string) bool {
-		return slices.ContainsFunc(others, func(other *migration) bool { return other.class.Name == name || other.old.class() == name })
+		return slices.ContainsFunc(others, func(other *migration) bool { return other.class.Name == name || other.controller.class() == name })
 	})
 	const classless = "watch-ingress-without-class"
-	if part.old.on(classless) && slices.ContainsFunc(others, func(other *migration) bool { return other.old.on(classless) }) {
+	if part.controller.flagEnabled(classless) && slices.ContainsFunc(others, func(other *migration) bool { return other.controller.flagEnabled(classless) }) {
 		part.class.WatchIngressWithoutClass = false
-		g.say(Different, "--"+classless, "several controllers serve the Ingresses without a class, and headgate gives each Ingress only one; "+
+		g.addFinding(Different, "--"+classless, "several controllers serve the Ingresses without a class, and headgate gives each Ingress only one; "+
 			"write spec.ingressClassName into those Ingresses")
 	}
 }
 
 // mergeReport adds one controller's report to the group's report, without duplicates.
-func (g *group) collect(part *migration) {
-	r := &g.report
+func (g *groupMigration) mergeReport(part *migration) {
+	merged := &g.report
 	for _, f := range part.report.Findings {
-		if !slices.ContainsFunc(r.Findings, func(known Finding) bool { return known.Subject == f.Subject && known.Message == f.Message }) {
-			r.Findings = append(r.Findings, f)
+		if !slices.ContainsFunc(merged.Findings, func(known Finding) bool { return known.Subject == f.Subject && known.Message == f.Message }) {
+			merged.Findings = append(merged.Findings, f)
 		}
 	}
 	for _, ing := range part.report.Ingresses {
-		at := slices.IndexFunc(r.Ingresses, func(known Ingress) bool { return known.Namespace == ing.Namespace && known.Name == ing.Name })
+		at := slices.IndexFunc(merged.Ingresses, func(known Ingress) bool { return known.Namespace == ing.Namespace && known.Name == ing.Name })
 		if at < 0 {
-			r.Ingresses = append(r.Ingresses, ing)
-		} else if !part.takes(snapshot.Key{Namespace: ing.Namespace, Name: ing.Name}) {
+			merged.Ingresses = append(merged.Ingresses, ing)
+		} else if !part.headgateServes(snapshot.Key{Namespace: ing.Namespace, Name: ing.Name}) {
 			// Two controllers serve this Ingress today. Keep the verdict for the controller whose class will no longer serve it.
-			r.Ingresses[at] = ing
+			merged.Ingresses[at] = ing
 		}
 	}
 	for _, a := range part.report.Annotations {
-		if at := slices.IndexFunc(r.Annotations, func(known report.Annotation) bool { return known.Name == a.Name }); at >= 0 {
-			r.Annotations[at].Ingresses += a.Ingresses
+		if at := slices.IndexFunc(merged.Annotations, func(known report.Annotation) bool { return known.Name == a.Name }); at >= 0 {
+			merged.Annotations[at].Ingresses += a.Ingresses
 		} else {
-			r.Annotations = append(r.Annotations, a)
+			merged.Annotations = append(merged.Annotations, a)
 		}
 	}
-	r.Controllers = append(r.Controllers, part.describeController())
-	r.Summary = report.Summarize(r.Ingresses)
-	r.Summary.Others = max(0, len(g.all.Ingresses)-len(r.Ingresses))
-	if part.old == g.old {
+	merged.Controllers = append(merged.Controllers, part.describeController())
+	merged.Summary = report.Summarize(merged.Ingresses)
+	merged.Summary.Others = max(0, len(g.objects.Ingresses)-len(merged.Ingresses))
+	if part.controller == g.controller {
 		g.effective = part.effective
 	}
 }
 
 // planGroup writes the migration steps and their rollback. headgate takes over writing the status of all Ingresses in one step,
 // because status.enabled applies to all classes. The clients then move one class at a time.
-func (g *group) planGroup() {
+func (g *groupMigration) planGroup() {
 	g.planManualChanges()
 	var comparisons []string
-	var status, statusBack Step
+	var statusStep, statusRollback Step
 	for _, part := range g.parts {
 		comparisons = append(comparisons, part.compareCommand()+" --class "+part.class.Name)
-		if part.old.on("update-status") {
-			forth, back := part.statusSteps()
-			status = Step{Text: forth.Text, Lines: append(status.Lines, forth.Lines...)}
-			statusBack = Step{Text: back.Text, Lines: append(statusBack.Lines, back.Lines...)}
+		if part.controller.flagEnabled("update-status") {
+			forward, rollback := part.statusSteps()
+			statusStep = Step{Text: forward.Text, Lines: append(statusStep.Lines, forward.Lines...)}
+			statusRollback = Step{Text: rollback.Text, Lines: append(statusRollback.Lines, rollback.Lines...)}
 		}
 	}
 	g.planSideBySide(comparisons...)
-	if status.Text != "" {
-		g.step(status, statusBack)
+	if statusStep.Text != "" {
+		g.addStep(statusStep, statusRollback)
 	}
 	for _, stage := range []func(*migration){(*migration).planClients, (*migration).planRemoval} {
 		for _, part := range g.parts {
 			part.report.Plan = nil
 			part.report.WayBack = nil
 			stage(part)
-			g.report.Plan = append(g.report.Plan, forClass(part.class.Name, part.report.Plan)...)
-			g.report.WayBack = append(forClass(part.class.Name, part.report.WayBack), g.report.WayBack...)
+			g.report.Plan = append(g.report.Plan, prefixWithClass(part.class.Name, part.report.Plan)...)
+			g.report.WayBack = append(prefixWithClass(part.class.Name, part.report.WayBack), g.report.WayBack...)
 		}
 	}
 }
 
-func forClass(name string, steps []Step) []Step {
+func prefixWithClass(name string, steps []Step) []Step {
 	for i := range steps {
 		steps[i].Text = "Class " + name + ": " + steps[i].Text
 	}
@@ -310,25 +310,25 @@ func forClass(name string, steps []Step) []Step {
 func (m *migration) setClass() {
 	class := m.class
 	class.Name = m.className()
-	for _, other := range m.all.IngressClasses {
-		if m.owns(other) && other.Name != class.Name {
+	for _, other := range m.objects.IngressClasses {
+		if m.ownsClass(other) && other.Name != class.Name {
 			class.Aliases = append(class.Aliases, other.Name)
 		}
 	}
 	// Add the value of --ingress-class as an alias, unless an IngressClass has that name: an alias also matches spec.ingressClassName, so
 	// it could capture the Ingresses of another controller. Add the flag's default value only if an Ingress uses it.
-	value := m.old.class()
-	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == value }
-	isClass := func(c *snapshot.IngressClass) bool { return c.Name == value }
-	if !slices.ContainsFunc(m.all.IngressClasses, isClass) && (value != defaultClass || slices.ContainsFunc(m.all.Ingresses, isInUse)) {
-		class.Aliases = append(class.Aliases, value)
+	annotationClass := m.controller.class()
+	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == annotationClass }
+	isClass := func(c *snapshot.IngressClass) bool { return c.Name == annotationClass }
+	if !slices.ContainsFunc(m.objects.IngressClasses, isClass) && (annotationClass != defaultClass || slices.ContainsFunc(m.objects.Ingresses, isInUse)) {
+		class.Aliases = append(class.Aliases, annotationClass)
 	}
-	class.WatchIngressWithoutClass = m.old.on("watch-ingress-without-class")
-	class.PublishAddresses = settings.SplitList(m.old.flag("publish-status-address"))
-	class.ConfigMap = m.old.flag("configmap")
-	class.TCPServices = m.old.flag("tcp-services-configmap")
-	class.UDPServices = m.old.flag("udp-services-configmap")
-	class.DefaultCertificate = m.old.flag("default-ssl-certificate")
+	class.WatchIngressWithoutClass = m.controller.flagEnabled("watch-ingress-without-class")
+	class.PublishAddresses = settings.SplitList(m.controller.flag("publish-status-address"))
+	class.ConfigMap = m.controller.flag("configmap")
+	class.TCPServices = m.controller.flag("tcp-services-configmap")
+	class.UDPServices = m.controller.flag("udp-services-configmap")
+	class.DefaultCertificate = m.controller.flag("default-ssl-certificate")
 }
 
 // restrictClass turns the source ranges of the controller's Service into an EdgePolicy for its class. The key block.cidrs is no
@@ -336,17 +336,17 @@ func (m *migration) setClass() {
 func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-source-ranges"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})
-	spec := object{"clients": object{"allow": allowed}}
-	manifest := report.Compact(object{
+	spec := jsonObject{"clients": jsonObject{"allow": allowed}}
+	manifest := report.Compact(jsonObject{
 		"apiVersion": snapshot.PolicyGroup + "/" + snapshot.PolicyVersion, "kind": snapshot.KindEdgePolicy,
-		"metadata": object{"namespace": key.Namespace, "name": key.Name}, "spec": spec,
+		"metadata": jsonObject{"namespace": key.Namespace, "name": key.Name}, "spec": spec,
 	})
-	m.say(Different, m.front.subject(), reason+"class "+m.class.Name+" answers 503 until you create this policy, which gives other HTTP "+
+	m.addFinding(Different, m.exposure.subject(), reason+"class "+m.class.Name+" answers 503 until you create this policy, which gives other HTTP "+
 		"clients 403; restrict TCP and UDP ports in the firewall of the edge hosts, and note that a policy turns TLS passthrough off",
 		"headgate crd | kubectl apply -f -", "echo '"+manifest+"' | kubectl apply -f -")
 
 	// Add the policy to the known objects, so that the Ingresses are evaluated as if the user had already created it.
 	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
 	policy := &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: key}, Spec: json.RawMessage(report.Compact(spec))}
-	kind.Patch(m.all, map[snapshot.Key]snapshot.Object{key: policy})
+	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{key: policy})
 }

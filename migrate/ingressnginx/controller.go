@@ -17,7 +17,7 @@ import (
 )
 
 // controllerBinary is the name of the ingress-nginx executable.
-const program = "nginx-ingress-controller"
+const controllerBinary = "nginx-ingress-controller"
 
 // workload has the fields that Deployments and DaemonSets share.
 type workload struct {
@@ -35,43 +35,43 @@ type controller struct {
 	replicas      int32
 	pod           corev1.PodTemplateSpec
 	// containerIndex is the position of the ingress-nginx container among the pod's containers.
-	index int
+	containerIndex int
 	// flags holds the command-line flags by name, with variables expanded. A boolean flag without a value is stored as "true".
 	flags map[string]string
 }
 
 func (c *controller) String() string { return c.kind + " " + c.Key.String() }
 
-func (c *controller) container() *corev1.Container { return &c.pod.Spec.Containers[c.index] }
+func (c *controller) container() *corev1.Container { return &c.pod.Spec.Containers[c.containerIndex] }
 
 var (
 	officialImage = regexp.MustCompile(`(^|/)ingress-nginx/controller(-chroot)?([:@]|$)`)
 	imageVersion  = regexp.MustCompile(`:(?:v|nginx-)?([01]\.\d+\.\d+)[^/]*$`)
-	variable      = regexp.MustCompile(`\$\$|\$\([^)]+\)`)
+	envReference  = regexp.MustCompile(`\$\$|\$\([^)]+\)`)
 )
 
 // asController returns the workload as an ingress-nginx controller, which it recognizes by the command or the image. It returns nil if
 // the workload runs something else or has an invalid name.
-func (w *workload) controller(ref Ref) *controller {
+func (w *workload) asController(ref Ref) *controller {
 	if _, valid := config.ParseKey(ref.Key.String()); !valid {
 		return nil
 	}
 	for i, container := range w.Spec.Template.Spec.Containers {
 		words := commandLine(container)
-		at := slices.IndexFunc(words, func(word string) bool {
-			return word == program || strings.HasPrefix(word, "/") && strings.HasSuffix(word, "/"+program)
+		binaryIndex := slices.IndexFunc(words, func(word string) bool {
+			return word == controllerBinary || strings.HasPrefix(word, "/") && strings.HasSuffix(word, "/"+controllerBinary)
 		})
-		if at < 0 && !officialImage.MatchString(container.Image) {
+		if binaryIndex < 0 && !officialImage.MatchString(container.Image) {
 			continue
 		}
-		c := &controller{Key: ref.Key, kind: ref.Kind, replicas: 1, pod: w.Spec.Template, index: i}
+		c := &controller{Key: ref.Key, kind: ref.Kind, replicas: 1, pod: w.Spec.Template, containerIndex: i}
 		if w.Spec.Replicas != nil && *w.Spec.Replicas > 0 {
 			c.replicas = *w.Spec.Replicas
 		}
 		if found := imageVersion.FindStringSubmatch(container.Image); found != nil {
 			c.version = found[1]
 		}
-		c.flags = parseFlags(words[at+1:], environment(container, ref.Namespace))
+		c.flags = parseFlags(words[binaryIndex+1:], environment(container, ref.Namespace))
 		return c
 	}
 	return nil
@@ -82,7 +82,7 @@ func (w *workload) controller(ref Ref) *controller {
 func commandLine(c corev1.Container) []string {
 	var words []string
 	for _, word := range slices.Concat(c.Command, c.Args) {
-		if strings.HasPrefix(word, "-") || !strings.Contains(word, program+" ") {
+		if strings.HasPrefix(word, "-") || !strings.Contains(word, controllerBinary+" ") {
 			words = append(words, word)
 			continue
 		}
@@ -101,7 +101,7 @@ func environment(c corev1.Container, namespace string) map[string]string {
 	for _, v := range c.Env {
 		switch from := v.ValueFrom; {
 		case from == nil:
-			env[v.Name] = expand(v.Value, env)
+			env[v.Name] = expandVariables(v.Value, env)
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
 			env[v.Name] = namespace
 		default:
@@ -112,8 +112,8 @@ func environment(c corev1.Container, namespace string) map[string]string {
 }
 
 // expandVariables replaces $(NAME) as the kubelet does: a reference to an unknown variable stays unchanged, and $$ becomes $.
-func expand(text string, env map[string]string) string {
-	return variable.ReplaceAllStringFunc(text, func(found string) string {
+func expandVariables(text string, env map[string]string) string {
+	return envReference.ReplaceAllStringFunc(text, func(found string) string {
 		if found == "$$" {
 			return "$"
 		}
@@ -129,19 +129,19 @@ func parseFlags(words []string, env map[string]string) map[string]string {
 	flags := map[string]string{}
 	known := knownFlags()
 	for i := 0; i < len(words); i++ {
-		word := expand(words[i], env)
+		word := expandVariables(words[i], env)
 		if !strings.HasPrefix(word, "-") {
 			continue
 		}
 		name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
 		// A manifest may have "--name value" in one argument. Cut off the value, which may be secret, because the report prints flag names.
 		name, _, _ = strings.Cut(name, " ")
-		f, isKnown := known[name]
+		definition, isKnown := known[name]
 		switch {
 		case hasValue:
-		case isKnown && !f.isSwitch && i+1 < len(words):
+		case isKnown && !definition.isBool && i+1 < len(words):
 			i++
-			value = expand(words[i], env)
+			value = expandVariables(words[i], env)
 		default:
 			value = "true"
 		}
@@ -163,7 +163,7 @@ func (c *controller) flag(name string) string {
 	}[name]
 }
 
-func (c *controller) on(name string) bool { return isTrue(c.flag(name)) }
+func (c *controller) flagEnabled(name string) bool { return isTrue(c.flag(name)) }
 
 func isTrue(text string) bool {
 	on, _ := strconv.ParseBool(text) // anything else counts as false
@@ -173,10 +173,10 @@ func isTrue(text string) bool {
 func (c *controller) class() string { return c.flag("ingress-class") }
 
 // versionAtLeast reports whether the controller is known to have version 1.<minor> or later.
-func (c *controller) atLeast(minor int) bool {
-	var own int
-	_, err := fmt.Sscanf(c.version, "1.%d", &own)
-	return err == nil && own >= minor
+func (c *controller) versionAtLeast(minor int) bool {
+	var actualMinor int
+	_, err := fmt.Sscanf(c.version, "1.%d", &actualMinor)
+	return err == nil && actualMinor >= minor
 }
 
 // listControllers formats the controllers for an error message. Each line shows the --controller flag that selects one controller.
@@ -189,24 +189,24 @@ func (in *Input) listControllers() string {
 }
 
 // selectControllers returns the controller with the given [kind/]namespace/name, or all controllers if name is empty.
-func (in *Input) choose(name string) ([]*controller, error) {
+func (in *Input) selectControllers(name string) ([]*controller, error) {
 	slices.SortFunc(in.controllers, func(a, b *controller) int { return Ref{a.kind, a.Key}.compare(Ref{b.kind, b.Key}) })
-	var fitting []*controller
+	var matches []*controller
 	for _, c := range in.controllers {
 		full := strings.ToLower(c.kind) + "/" + c.Key.String()
 		if name == "" || name == c.Key.String() || strings.EqualFold(name, full) {
-			fitting = append(fitting, c)
+			matches = append(matches, c)
 		}
 	}
 	switch {
-	case len(fitting) == 1, len(fitting) > 1 && name == "":
-		return fitting, nil
-	case len(fitting) > 1:
-		return nil, fmt.Errorf("%d controllers have the name %q; choose one:%s", len(fitting), name, in.listControllers())
+	case len(matches) == 1, len(matches) > 1 && name == "":
+		return matches, nil
+	case len(matches) > 1:
+		return nil, fmt.Errorf("%d controllers have the name %q; choose one:%s", len(matches), name, in.listControllers())
 	case len(in.controllers) > 0:
 		return nil, fmt.Errorf("there is no controller %q; choose one of these:%s", name, in.listControllers())
 	}
-	text := "found no Deployment or DaemonSet that runs /" + program + "; add its manifest, the output of 'helm get manifest', or --kubeconfig FILE"
+	text := "found no Deployment or DaemonSet that runs /" + controllerBinary + "; add its manifest, the output of 'helm get manifest', or --kubeconfig FILE"
 	for _, f := range slices.Concat(in.findings, in.faultFindings()) {
 		text += "\n  " + report.Printable(f.Subject+": "+f.Message)
 	}
@@ -216,20 +216,20 @@ func (in *Input) choose(name string) ([]*controller, error) {
 // reviewPod reports the parts of the installation that are not migrated: files mounted below /etc/nginx, sidecars, and the controllers
 // that the user has not selected.
 func (m *migration) reviewPod() {
-	for _, mount := range m.old.container().VolumeMounts {
+	for _, mount := range m.controller.container().VolumeMounts {
 		if strings.Contains(mount.MountPath+"/", "/etc/nginx/") {
-			m.say(Different, m.old.String(), fmt.Sprintf(
+			m.addFinding(Different, m.controller.String(), fmt.Sprintf(
 				"it mounts %q; templates, Lua plugins and other files of nginx are not carried over, so check what they do", mount.MountPath))
 		}
 	}
-	for i, c := range m.old.pod.Spec.Containers {
-		if i != m.old.index {
-			m.say(Alike, m.old.String(), fmt.Sprintf("the sidecar %q does not run on the edge hosts", c.Name))
+	for i, c := range m.controller.pod.Spec.Containers {
+		if i != m.controller.containerIndex {
+			m.addFinding(Alike, m.controller.String(), fmt.Sprintf("the sidecar %q does not run on the edge hosts", c.Name))
 		}
 	}
-	for _, c := range m.in.controllers {
-		if c != m.old && m.class == nil {
-			m.say(Alike, c.String(), fmt.Sprintf(
+	for _, c := range m.input.controllers {
+		if c != m.controller && m.class == nil {
+			m.addFinding(Alike, c.String(), fmt.Sprintf(
 				"this controller, of class %q, stays as it is; leave out --controller to move all of them together", c.class()))
 		}
 	}

@@ -24,8 +24,8 @@ import (
 type comparison struct {
 	*migration
 	// builtHosts holds the virtual hosts that headgate would serve, by hostname.
-	built map[string]model.Host
-	paths map[[2]string]bool // host and path of every rule
+	builtHosts map[string]model.Host
+	paths      map[[2]string]bool // host and path of every rule
 	// serverSnippets has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
 	serverSnippets map[string][]snapshot.Key
 	endpoints      map[snapshot.Key][]*snapshot.EndpointSlice
@@ -33,24 +33,24 @@ type comparison struct {
 	risky []string
 }
 
-func (m *migration) newComparison(listed []*snapshot.Ingress, result *compose.Result) *comparison {
+func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose.Result) *comparison {
 	c := &comparison{m, map[string]model.Host{}, map[[2]string]bool{}, map[string][]snapshot.Key{}, map[snapshot.Key][]*snapshot.EndpointSlice{}, m.riskyAnnotations()}
 	for _, host := range result.Model.Hosts {
 		if m.class == nil || string(host.Class) == m.class.Name {
-			c.built[string(host.Name)] = *host
+			c.builtHosts[string(host.Name)] = *host
 		}
 	}
-	for _, ing := range listed {
-		for host, path := range paths(ing) {
+	for _, ing := range ingresses {
+		for host, path := range ingressPaths(ing) {
 			c.paths[[2]string{host, path.Path}] = true
 		}
 		if m.annotation(ing, "server-snippet") != "" && m.effective.Snippets != config.IgnoreSnippets {
-			for _, host := range hosts(ing) {
+			for _, host := range ingressHosts(ing) {
 				c.serverSnippets[host] = append(c.serverSnippets[host], ing.Key)
 			}
 		}
 	}
-	for slice := range m.all.EndpointSlices.All() {
+	for slice := range m.objects.EndpointSlices.All() {
 		c.endpoints[slice.Service] = append(c.endpoints[slice.Service], slice)
 	}
 	return c
@@ -59,18 +59,18 @@ func (m *migration) newComparison(listed []*snapshot.Ingress, result *compose.Re
 // riskyAnnotations returns the annotations whose risk exceeds the setting annotations-risk-level. The setting defaults to High since
 // ingress-nginx 1.12. Earlier versions default to Critical, which allows all annotations. An unknown level counts as Low.
 func (m *migration) riskyAnnotations() (names []string) {
-	const highSince = 12
-	level := m.setting("annotations-risk-level")
+	const defaultHighSinceMinor = 12
+	level := m.configMapValue("annotations-risk-level")
 	if level == "" {
-		if !m.knowsSettings() || !m.old.atLeast(highSince) {
+		if !m.knowsSettings() || !m.controller.versionAtLeast(defaultHighSinceMinor) {
 			return nil
 		}
 		level = string(annotations.High)
 	}
 	risks := []annotations.Risk{annotations.Low, annotations.Medium, annotations.High, annotations.Critical}
-	most := max(0, slices.IndexFunc(risks, func(r annotations.Risk) bool { return strings.EqualFold(string(r), level) }))
+	maxAllowedRisk := max(0, slices.IndexFunc(risks, func(r annotations.Risk) bool { return strings.EqualFold(string(r), level) }))
 	for _, a := range filters.Annotations() {
-		if _, known := m.Difference(a.Name); known && slices.Index(risks, a.Risk) > most {
+		if _, known := m.Difference(a.Name); known && slices.Index(risks, a.Risk) > maxAllowedRisk {
 			names = append(names, a.Name)
 		}
 	}
@@ -78,7 +78,7 @@ func (m *migration) riskyAnnotations() (names []string) {
 }
 
 // ingressPaths yields the hostname and path of every rule of an Ingress.
-func paths(ing *snapshot.Ingress) iter.Seq2[string, networkingv1.HTTPIngressPath] {
+func ingressPaths(ing *snapshot.Ingress) iter.Seq2[string, networkingv1.HTTPIngressPath] {
 	return func(yield func(string, networkingv1.HTTPIngressPath) bool) {
 		for _, rule := range ing.Spec.Rules {
 			for i := 0; rule.HTTP != nil && i < len(rule.HTTP.Paths); i++ {
@@ -90,17 +90,17 @@ func paths(ing *snapshot.Ingress) iter.Seq2[string, networkingv1.HTTPIngressPath
 	}
 }
 
-func hosts(ing *snapshot.Ingress) []string {
+func ingressHosts(ing *snapshot.Ingress) []string {
 	var all []string
 	for _, rule := range ing.Spec.Rules {
 		if rule.Host != "" {
 			all = append(all, rule.Host)
 		}
 	}
-	return unique(all)
+	return sortedUnique(all)
 }
 
-func backends(ing *snapshot.Ingress) []networkingv1.IngressServiceBackend {
+func ingressBackends(ing *snapshot.Ingress) []networkingv1.IngressServiceBackend {
 	var all []networkingv1.IngressServiceBackend
 	add := func(b *networkingv1.IngressBackend) {
 		if b != nil && b.Service != nil && !slices.Contains(all, *b.Service) {
@@ -108,101 +108,101 @@ func backends(ing *snapshot.Ingress) []networkingv1.IngressServiceBackend {
 		}
 	}
 	add(ing.Spec.DefaultBackend)
-	for _, path := range paths(ing) {
+	for _, path := range ingressPaths(ing) {
 		add(&path.Backend)
 	}
 	return all
 }
 
-func different(format string, args ...any) Finding {
+func newDifference(format string, args ...any) Finding {
 	return Finding{Level: Different, Message: fmt.Sprintf(format, args...)}
 }
 
 func (c *comparison) differences(ing *snapshot.Ingress) []Finding {
-	return slices.Concat(c.ofPaths(ing), c.ofHosts(ing), c.ofAnnotations(ing), c.ofBackends(ing))
+	return slices.Concat(c.pathDifferences(ing), c.hostDifferences(ing), c.annotationDifferences(ing), c.backendDifferences(ing))
 }
 
-func (c *comparison) ofPaths(ing *snapshot.Ingress) (findings []Finding) {
-	for host, path := range paths(ing) {
+func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding) {
+	for host, path := range ingressPaths(ing) {
 		exact := path.PathType != nil && *path.PathType == networkingv1.PathTypeExact
-		bare, slash := strings.CutSuffix(path.Path, "/")
+		withoutSlash, hasTrailingSlash := strings.CutSuffix(path.Path, "/")
 		switch {
-		case slash && bare != "" && !c.built[host].Regex && !c.paths[[2]string{host, bare}]:
-			instead := "serves it without a redirect, which can break relative links"
+		case hasTrailingSlash && withoutSlash != "" && !c.builtHosts[host].Regex && !c.paths[[2]string{host, withoutSlash}]:
+			headgateBehavior := "serves it without a redirect, which can break relative links"
 			if exact {
-				instead = "does not send it to this rule"
+				headgateBehavior = "does not send it to this rule"
 			}
-			findings = append(findings, different("ingress-nginx redirects %s to %s; headgate %s", problem.Quote(bare), problem.Quote(path.Path), instead))
-		case !slash && !exact && path.Path != "" && path.Path == c.annotation(ing, "rewrite-target"):
-			findings = append(findings, different("rewrite-target equals the path %s, so ingress-nginx cuts off what follows it, and headgate does not; "+
+			findings = append(findings, newDifference("ingress-nginx redirects %s to %s; headgate %s", problem.Quote(withoutSlash), problem.Quote(path.Path), headgateBehavior))
+		case !hasTrailingSlash && !exact && path.Path != "" && path.Path == c.annotation(ing, "rewrite-target"):
+			findings = append(findings, newDifference("rewrite-target equals the path %s, so ingress-nginx cuts off what follows it, and headgate does not; "+
 				"without the annotation neither does", problem.Quote(path.Path)))
 		}
 	}
 	return findings
 }
 
-func (c *comparison) ofHosts(ing *snapshot.Ingress) (findings []Finding) {
-	for _, host := range hosts(ing) {
-		_, parent, _ := strings.Cut(host, ".")
-		if own, built := c.built[host]; built && !own.TLS && own.Certificate == "" && c.built["*."+parent].TLS {
-			findings = append(findings, different("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
-				"copy the Secret into this one, and add spec.tls", host, parent))
+func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding) {
+	for _, host := range ingressHosts(ing) {
+		_, parentDomain, _ := strings.Cut(host, ".")
+		if builtHost, built := c.builtHosts[host]; built && !builtHost.TLS && builtHost.Certificate == "" && c.builtHosts["*."+parentDomain].TLS {
+			findings = append(findings, newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
+				"copy the Secret into this one, and add spec.tls", host, parentDomain))
 		}
 		for _, other := range c.serverSnippets[host] {
 			if !slices.Contains(c.serverSnippets[host], ing.Key) {
-				findings = append(findings, different(
+				findings = append(findings, newDifference(
 					"the server-snippet of Ingress %s also covers these paths of %s in ingress-nginx, but not in headgate; copy its restrictions and headers into a configuration-snippet here", other, host))
 			}
 		}
 	}
-	if ing.Spec.DefaultBackend != nil && c.old.on("disable-catch-all") {
-		findings = append(findings, different("ingress-nginx ignores it because of --disable-catch-all; headgate serves it"))
+	if ing.Spec.DefaultBackend != nil && c.controller.flagEnabled("disable-catch-all") {
+		findings = append(findings, newDifference("ingress-nginx ignores it because of --disable-catch-all; headgate serves it"))
 	}
 	return findings
 }
 
-func (c *comparison) ofAnnotations(ing *snapshot.Ingress) (findings []Finding) {
-	has := func(names ...string) bool {
+func (c *comparison) annotationDifferences(ing *snapshot.Ingress) (findings []Finding) {
+	hasAnyAnnotation := func(names ...string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return c.annotation(ing, name) != "" })
 	}
-	if at := slices.IndexFunc(c.risky, func(name string) bool { return has(name) }); at >= 0 {
-		findings = append(findings, different("ingress-nginx ignores the whole Ingress, because %s is above its annotations-risk-level; "+
+	if at := slices.IndexFunc(c.risky, func(name string) bool { return hasAnyAnnotation(name) }); at >= 0 {
+		findings = append(findings, newDifference("ingress-nginx ignores the whole Ingress, because %s is above its annotations-risk-level; "+
 			"headgate has no such limit, so delete the Ingress if it must stay unreachable", c.risky[at]))
 	}
-	if isTrue(c.annotation(ing, "ssl-passthrough")) && !c.old.on("enable-ssl-passthrough") {
-		f := different("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; remove the annotation to keep today's behaviour")
-		f.Lines = []string{report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, c.prefixed("ssl-passthrough")+"-")}
+	if isTrue(c.annotation(ing, "ssl-passthrough")) && !c.controller.flagEnabled("enable-ssl-passthrough") {
+		f := newDifference("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; remove the annotation to keep today's behaviour")
+		f.Lines = []string{report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, c.fullAnnotationName("ssl-passthrough")+"-")}
 		findings = append(findings, f)
 	}
-	if target := c.annotation(ing, "rewrite-target"); has("auth-type", "auth-url") && (strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://")) {
-		findings = append(findings, different("ingress-nginx redirects to the URL of rewrite-target before it authenticates; headgate authenticates first"))
+	if target := c.annotation(ing, "rewrite-target"); hasAnyAnnotation("auth-type", "auth-url") && (strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://")) {
+		findings = append(findings, newDifference("ingress-nginx redirects to the URL of rewrite-target before it authenticates; headgate authenticates first"))
 	}
-	if has("auth-signin") && (has("custom-http-errors") || len(c.effective.IngressDefaults.CustomHTTPErrors) > 0) {
-		findings = append(findings, different("beside custom-http-errors, ingress-nginx also redirects to auth-signin when the backend answers 401; headgate does so only for the authentication server"))
+	if hasAnyAnnotation("auth-signin") && (hasAnyAnnotation("custom-http-errors") || len(c.effective.IngressDefaults.CustomHTTPErrors) > 0) {
+		findings = append(findings, newDifference("beside custom-http-errors, ingress-nginx also redirects to auth-signin when the backend answers 401; headgate does so only for the authentication server"))
 	}
-	if c.hidesClients() && has("allowlist-source-range", "whitelist-source-range", "denylist-source-range") {
-		findings = append(findings, different("its source ranges usually meet the addresses of nodes today (externalTrafficPolicy: Cluster), and those of clients in headgate; check that they name the clients"))
+	if c.hidesClientIPs() && hasAnyAnnotation("allowlist-source-range", "whitelist-source-range", "denylist-source-range") {
+		findings = append(findings, newDifference("its source ranges usually meet the addresses of nodes today (externalTrafficPolicy: Cluster), and those of clients in headgate; check that they name the clients"))
 	}
 	return findings
 }
 
-func (c *comparison) ofBackends(ing *snapshot.Ingress) (findings []Finding) {
-	for _, backend := range backends(ing) {
+func (c *comparison) backendDifferences(ing *snapshot.Ingress) (findings []Finding) {
+	for _, backend := range ingressBackends(ing) {
 		key := snapshot.Key{Namespace: ing.Namespace, Name: backend.Name}
-		service, exists := c.in.objects["Service"][key].(*snapshot.Service)
+		service, exists := c.input.objects["Service"][key].(*snapshot.Service)
 		// If the input comes from files, a missing Service may still exist, because Helm charts create Services. Check its network policies
 		// anyway.
-		if exists || !c.in.live {
+		if exists || !c.input.fromCluster {
 			port := netpol.Port{Number: backend.Port.Number, Name: backend.Port.Name}
-			findings = append(findings, c.in.policies.Review(key, port)...)
+			findings = append(findings, c.input.networkPolicies.Review(key, port)...)
 		}
 		if !exists {
 			continue
 		}
-		if service.Type == snapshot.ServiceExternalName && c.old.on("disable-svc-external-name") {
-			findings = append(findings, different("ingress-nginx refuses Service %s because of --disable-svc-external-name; headgate sends requests to its external name", key))
+		if service.Type == snapshot.ServiceExternalName && c.controller.flagEnabled("disable-svc-external-name") {
+			findings = append(findings, newDifference("ingress-nginx refuses Service %s because of --disable-svc-external-name; headgate sends requests to its external name", key))
 		}
-		if name, lacks := c.lacksPort(service, backend.Port); lacks {
+		if name, missing := c.missingEndpointPort(service, backend.Port); missing {
 			findings = append(findings, Finding{Level: NotServed,
 				Message: fmt.Sprintf("no EndpointSlice of Service %s has a port named %q, as the Service has; headgate answers 503; give both ports the same name", key, name),
 				Lines:   []string{report.Kubectl(key.Namespace, "edit", "endpointslice", c.endpoints[key][0].Name)}})
@@ -213,7 +213,7 @@ func (c *comparison) ofBackends(ing *snapshot.Ingress) (findings []Finding) {
 
 // missingEndpointPort detects a Service without a selector whose manually written EndpointSlices lack the name of the Service port.
 // ingress-nginx still matches such ports by number, but headgate matches them only by name.
-func (c *comparison) lacksPort(s *snapshot.Service, port networkingv1.ServiceBackendPort) (name string, lacks bool) {
+func (c *comparison) missingEndpointPort(s *snapshot.Service, port networkingv1.ServiceBackendPort) (name string, missing bool) {
 	at := slices.IndexFunc(s.Ports, func(p snapshot.ServicePort) bool {
 		return port.Name != "" && p.Name == port.Name || int32(p.Number) == port.Number
 	})

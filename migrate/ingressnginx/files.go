@@ -16,11 +16,11 @@ import (
 // product describes ingress-nginx to the shared migration framework: its Helm chart, its images, and the Kubernetes kinds that must be
 // read in addition to the common ones.
 func product() framework.Product {
-	p := framework.Product{Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", program}}
+	p := framework.Product{Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", controllerBinary}}
 	common := append(framework.Kinds(nil), framework.SecretKind())
-	for _, own := range allKinds() {
-		if !slices.ContainsFunc(common, func(k framework.Kind) bool { return k.Kind == own.Kind }) {
-			p.Kinds = append(p.Kinds, own)
+	for _, kind := range allKinds() {
+		if !slices.ContainsFunc(common, func(k framework.Kind) bool { return k.Kind == kind.Kind }) {
+			p.Kinds = append(p.Kinds, kind)
 		}
 	}
 	return p
@@ -31,34 +31,34 @@ func product() framework.Product {
 func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 	files.KeepVariables = true
 	files.ReportAllSyntaxErrors = true
-	shared := framework.NewInput([]framework.Product{product()})
-	in.restore = files.Read(shared)
-	files.InlineValues(shared)
-	for _, d := range files.Documents() {
-		in.addDocument(d)
+	frameworkInput := framework.NewInput([]framework.Product{product()})
+	in.restore = files.Read(frameworkInput)
+	files.InlineValues(frameworkInput)
+	for _, document := range files.Documents() {
+		in.addDocument(document)
 	}
 	if len(in.controllers) == 0 {
 		// No manifest defines a controller, so try the Helm values files that no release references.
-		files.AddLoneValues(shared, []framework.Product{product()})
+		files.AddLoneValues(frameworkInput, []framework.Product{product()})
 	}
-	in.findings = append(in.findings, shared.Findings...)
-	return shared.Releases(product())
+	in.findings = append(in.findings, frameworkInput.Findings...)
+	return frameworkInput.Releases(product())
 }
 
 // addDocument adds one object. If an Ingress or a controller could not be read reliably, it also adds a finding with the reason.
-func (in *Input) addDocument(d gitops.Document) {
-	ref, added := in.addRaw(d.Raw)
+func (in *Input) addDocument(document gitops.Document) {
+	ref, added := in.addRaw(document.Raw)
 	if !added {
 		return
 	}
 	isController := slices.ContainsFunc(in.controllers, func(c *controller) bool { return c.Key == ref.Key })
-	if d.Unreliable != "" && (d.Kind == "Ingress" || isController) {
-		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: d.Unreliable})
+	if document.Unreliable != "" && (document.Kind == "Ingress" || isController) {
+		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: document.Unreliable})
 	}
 	for i := range in.faults[ref] {
 		// In a generated document, such as Kustomize's output, an error's line number matches no file. Point to the document's source instead.
-		if d.Built {
-			in.faults[ref][i].Origin = d.Origin
+		if document.Built {
+			in.faults[ref][i].Origin = document.Origin
 		}
 	}
 }
@@ -66,22 +66,24 @@ func (in *Input) addDocument(d gitops.Document) {
 // AddReleases adds the objects that the chart would create for each release. It skips releases whose controller is already in the input.
 // Do not call it if a cluster is read, because the cluster has the real objects.
 func (in *Input) AddReleases(releases []framework.Release) {
-	written := slices.Clone(in.controllers)
-	for _, r := range releases {
-		c := newChart(r)
-		same := func(other *controller) bool { return other.Namespace == c.namespace && other.class() == c.class() }
-		if slices.ContainsFunc(written, same) {
+	knownControllers := slices.Clone(in.controllers)
+	for _, release := range releases {
+		helmChart := newChart(release)
+		isSameController := func(other *controller) bool {
+			return other.Namespace == helmChart.namespace && other.class() == helmChart.class()
+		}
+		if slices.ContainsFunc(knownControllers, isSameController) {
 			continue
 		}
-		source := r.Values.Object()
+		source := release.Values.Object()
 		in.findings = append(in.findings, Finding{Level: Alike, Subject: source.String(),
 			Message: "the controller's flags, ConfigMaps and Services are derived from these values; --kubeconfig reads the real ones"})
-		for _, f := range r.Unread {
+		for _, f := range release.Unread {
 			in.findings = append(in.findings, Finding{Level: NotServed, Subject: source.String() + ", " + f.Path(),
 				Message: "this part of the release is not read, and may restrict access; add the files or ConfigMaps that it references, " +
 					"or pass the output of 'helm get manifest'"})
 		}
-		for _, manifest := range c.manifests() {
+		for _, manifest := range helmChart.manifests() {
 			objects, _ := manifests.Split(source.Origin, []byte(report.Compact(manifest))) // generated JSON cannot have syntax errors
 			for _, raw := range objects {
 				raw.Origin = source.Origin
@@ -93,7 +95,7 @@ func (in *Input) AddReleases(releases []framework.Release) {
 
 // restoreVariables puts variables such as ${DOMAIN} back into the report and the generated files. They were replaced with placeholders
 // when the input files were read.
-func (in *Input) withVariables(r *Report) (*Report, error) {
+func (in *Input) restoreVariables(r *Report) (*Report, error) {
 	restore := cmp.Or(in.restore, strings.NewReplacer()).Replace
 	r.Config = []byte(restore(string(r.Config)))
 	r.Roles = []byte(restore(string(r.Roles)))

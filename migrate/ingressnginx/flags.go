@@ -9,7 +9,7 @@ import (
 // controllerFlag describes how the migration treats a command-line flag of ingress-nginx. The report never shows a flag's value,
 // because the value may be a licence key or a URL with a password.
 type controllerFlag struct {
-	isSwitch bool
+	isBool bool
 	// note explains to the user what happens to a flag that is not converted. It is empty for converted flags.
 	// level is Alike if the note is only informational, and Different if the user must review a change in behaviour.
 	note  string
@@ -22,8 +22,8 @@ func knownFlags() map[string]controllerFlag {
 	flags := map[string]controllerFlag{}
 	add := func(level Level, names, note string) {
 		for name := range strings.FieldsSeq(names) {
-			name, isSwitch := strings.CutSuffix(name, "?")
-			flags[name] = controllerFlag{isSwitch, note, level}
+			name, isBool := strings.CutSuffix(name, "?")
+			flags[name] = controllerFlag{isBool, note, level}
 		}
 	}
 	// These flags need no note, because they are reflected in headgate.yaml, in the report on each Ingress or in the migration plan.
@@ -66,21 +66,21 @@ func (m *migration) reviewFlags() {
 	known := knownFlags()
 	var order []controllerFlag
 	names := map[controllerFlag][]string{}
-	for _, name := range slices.Sorted(maps.Keys(m.old.flags)) {
-		f, isKnown := known[name]
+	for _, name := range slices.Sorted(maps.Keys(m.controller.flags)) {
+		definition, isKnown := known[name]
 		switch {
 		case !isKnown:
-			f = controllerFlag{note: "ingress-nginx v1.15 has no such flag, and it is not carried over; check what it does in your build", level: Different}
-		case f.note == "", f.level != Alike && f.isSwitch && !m.old.on(name):
+			definition = controllerFlag{note: "ingress-nginx v1.15 has no such flag, and it is not carried over; check what it does in your build", level: Different}
+		case definition.note == "", definition.level != Alike && definition.isBool && !m.controller.flagEnabled(name):
 			continue // the flag is converted, or the feature that would differ is turned off
 		}
-		f.isSwitch = false // group by note and level only
-		if names[f] == nil {
-			order = append(order, f)
+		definition.isBool = false // group by note and level only
+		if names[definition] == nil {
+			order = append(order, definition)
 		}
-		names[f] = append(names[f], "--"+name)
+		names[definition] = append(names[definition], "--"+name)
 	}
-	for _, f := range order {
-		m.say(f.level, strings.Join(names[f], ", "), f.note)
+	for _, definition := range order {
+		m.addFinding(definition.level, strings.Join(names[definition], ", "), definition.note)
 	}
 }

@@ -65,16 +65,16 @@ type Report struct {
 
 // Ready reports whether the migration needs no manual decision or change.
 func (r *Report) Ready() bool {
-	return report.Decisions(r.Findings)+r.Summary.Different+r.Summary.NotServed == 0
+	return report.CountActionable(r.Findings)+r.Summary.Different+r.Summary.NotServed == 0
 }
 
 // migration holds the state of one controller's migration.
 type migration struct {
 	Options
-	in    *Input
-	all   *snapshot.Snapshot
-	old   *controller // the ingress-nginx controller that is replaced
-	front front       // how clients reach that controller today
+	input      *Input
+	objects    *snapshot.Snapshot
+	controller *controller // the ingress-nginx controller that is replaced
+	exposure   exposure    // how clients reach that controller today
 	// class is the controller's entry of ingressClasses in headgate.yaml. It is nil unless several controllers are migrated together.
 	class *config.IngressClass
 	// built holds the routes and problems that headgate would compute from the objects.
@@ -83,36 +83,36 @@ type migration struct {
 	file      settings.File
 	effective config.Config
 	// accountName is the name of headgate's ServiceAccount.
-	name   string
-	report Report
+	accountName string
+	report      Report
 }
 
 // Migrate converts the selected controllers and returns the report. If there are several controllers, each becomes an ingress class.
 // It returns an error if the options are invalid or match no controller in the input.
-func Migrate(in *Input, o Options) (*Report, error) {
-	controllers, err := in.choose(o.Controller)
+func Migrate(in *Input, options Options) (*Report, error) {
+	controllers, err := in.selectControllers(options.Controller)
 	switch {
 	case err != nil:
 		return nil, err
 	case len(controllers) > 1:
-		return migrateGroup(in, controllers, o)
-	case len(o.ClassAddresses) > 0:
+		return migrateGroup(in, controllers, options)
+	case len(options.ClassAddresses) > 0:
 		return nil, errors.New("--class-address is for several controllers; for one, give --set vip.addresses=ADDRESS")
 	}
-	m := newMigration(in, in.snapshot(), controllers[0], o)
+	m := newMigration(in, in.snapshot(), controllers[0], options)
 	if err := m.configure(); err != nil {
 		return nil, err
 	}
 	m.review()
-	m.plan()
+	m.buildPlan()
 	return m.finish()
 }
 
-func newMigration(in *Input, all *snapshot.Snapshot, old *controller, o Options) *migration {
-	m := &migration{Options: o, in: in, all: all, old: old, file: settings.New(), name: "headgate"}
+func newMigration(in *Input, objects *snapshot.Snapshot, oldController *controller, options Options) *migration {
+	m := &migration{Options: options, input: in, objects: objects, controller: oldController, file: settings.New(), accountName: "headgate"}
 	m.report = Report{Findings: slices.Clone(in.findings), Ingresses: []Ingress{}, Annotations: []report.Annotation{}}
 	m.assumeClass()
-	m.front = m.findFront()
+	m.exposure = m.findExposure()
 	return m
 }
 
@@ -120,27 +120,27 @@ func newMigration(in *Input, all *snapshot.Snapshot, old *controller, o Options)
 func (m *migration) review() {
 	m.reviewFlags()
 	m.reviewPod()
-	m.in.policies.SetEdgeHosts(m.file.Gossip.Peers)
-	m.judge()
-	m.reviewFront()
+	m.input.networkPolicies.SetEdgeHosts(m.file.Gossip.Peers)
+	m.evaluateIngresses()
+	m.reviewExposure()
 }
 
 // finish completes the report: it adds the generated files, applies the accepted differences and sorts the findings.
 func (m *migration) finish() (_ *Report, err error) {
-	if m.report.Config, err = m.configText(); err != nil {
+	if m.report.Config, err = m.renderConfig(); err != nil {
 		return nil, err
 	}
-	m.report.Roles = m.roles()
+	m.report.Roles = m.renderRoles()
 	m.report.Controller = m.describeController()
 	m.Accepted.Apply(m.report.Findings)
-	m.report.Findings = report.Sorted(append(append([]Finding{}, m.report.Findings...), m.Accepted.Unmet()...))
-	return m.in.withVariables(&m.report)
+	m.report.Findings = report.Sorted(append(append([]Finding{}, m.report.Findings...), m.Accepted.Unmatched()...))
+	return m.input.restoreVariables(&m.report)
 }
 
 func (m *migration) describeController() Controller {
 	c := Controller{
-		Kind: m.old.kind, Namespace: m.old.Namespace, Name: m.old.Name, Version: m.old.version, Class: m.old.class(),
-		Service: m.front.name(), Addresses: m.front.addresses,
+		Kind: m.controller.kind, Namespace: m.controller.Namespace, Name: m.controller.Name, Version: m.controller.version, Class: m.controller.class(),
+		Service: m.exposure.name(), Addresses: m.exposure.addresses,
 	}
 	if m.class != nil {
 		c.Class = m.class.Name
@@ -149,19 +149,19 @@ func (m *migration) describeController() Controller {
 }
 
 // addFinding adds a finding about the installation as a whole. lines are printed below the message, for example commands to run.
-func (m *migration) say(level Level, subject, message string, lines ...string) {
+func (m *migration) addFinding(level Level, subject, message string, lines ...string) {
 	m.report.Findings = append(m.report.Findings, Finding{Level: level, Subject: subject, Message: message, Lines: lines})
 }
 
 // renderRoles returns the content of rbac.yaml. The roles allow status updates from the start, so that the user need not change them
 // when a later step turns status updates on.
-func (m *migration) roles() []byte {
+func (m *migration) renderRoles() []byte {
 	options := rbac.From(m.file.Config)
 	options.Status = true
-	options.Account.Name = m.name
+	options.Account.Name = m.accountName
 	command := "headgate rbac --config headgate.yaml --set status.enabled=true"
-	if m.name != "headgate" {
-		command += fmt.Sprintf(" --service-account %s/%s", options.Account.Namespace, m.name)
+	if m.accountName != "headgate" {
+		command += fmt.Sprintf(" --service-account %s/%s", options.Account.Namespace, m.accountName)
 	}
 	return rbac.YAML(options, command)
 }

@@ -23,7 +23,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the expected parts of testdata")
 
 // testOptions returns options with a fixed time. They treat every annotation as known, and have a compatibility note for limit-rps.
-func options() Options {
+func testOptions() Options {
 	return Options{Now: time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), Difference: func(name string) (string, bool) {
 		return map[string]string{"limit-rps": "Counted for each edge host."}[name], true
 	}}
@@ -45,8 +45,8 @@ func TestGoldens(t *testing.T) {
 			want := string(txtar.Format(archive))
 			archive.Files = slices.DeleteFunc(archive.Files, func(f txtar.File) bool { return strings.HasPrefix(f.Name, "want/") })
 			report := migrateArchive(t, archive)
-			accepted(t, report)
-			discreet(t, report)
+			loadGeneratedConfig(t, report)
+			assertNoSecrets(t, report)
 			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: report.Config}, txtar.File{Name: "want/report.txt", Data: report.Page().Text()})
 			if *update {
 				if err := os.WriteFile(name, txtar.Format(archive), 0o600); err != nil {
@@ -61,15 +61,15 @@ func TestGoldens(t *testing.T) {
 
 func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
 	t.Helper()
-	o, in, namespace := options(), NewInput(), "default"
+	opts, in, namespace := testOptions(), NewInput(), "default"
 	for line := range strings.Lines(string(archive.Comment)) {
 		switch name, value, _ := strings.Cut(strings.TrimSpace(line), " "); name {
 		case "--controller":
-			o.Controller = value
+			opts.Controller = value
 		case "--class-address":
-			o.ClassAddresses = append(o.ClassAddresses, value)
+			opts.ClassAddresses = append(opts.ClassAddresses, value)
 		case "--set":
-			o.Set = append(o.Set, value)
+			opts.Set = append(opts.Set, value)
 		case "--namespace":
 			namespace = value
 		}
@@ -77,7 +77,7 @@ func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
 	for _, f := range archive.Files {
 		in.AddFile(f.Name, f.Data, namespace)
 	}
-	report, err := Migrate(in, o)
+	report, err := Migrate(in, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,13 +85,13 @@ func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
 }
 
 // loadGeneratedConfig loads the generated headgate.yaml as the daemon does, and fails the test if it is invalid.
-func accepted(t *testing.T, r *Report) config.Config {
+func loadGeneratedConfig(t *testing.T, r *Report) config.Config {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	if err := os.WriteFile(file, r.Config, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c, err := config.Load(file, nil, config.Source)
+	c, err := config.Load(file, nil, config.SourceRequired)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, r.Config)
 	}
@@ -99,7 +99,7 @@ func accepted(t *testing.T, r *Report) config.Config {
 }
 
 // assertNoSecrets checks that no output contains "hunter2", in plain text or base64. The test inputs use this word for every secret.
-func discreet(t *testing.T, r *Report) {
+func assertNoSecrets(t *testing.T, r *Report) {
 	t.Helper()
 	page, err := r.Page().HTML()
 	if err != nil {
@@ -120,11 +120,11 @@ func discreet(t *testing.T, r *Report) {
 }
 
 // deployment returns the manifest of a Deployment in the namespace "edge". containerFields is inline YAML for its only container.
-func deployment(name, fields string) string {
-	return "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: edge, name: " + name + "}, spec: {template: {spec: {containers: [{name: c, " + fields + "}]}}}}\n"
+func deployment(name, containerFields string) string {
+	return "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: edge, name: " + name + "}, spec: {template: {spec: {containers: [{name: c, " + containerFields + "}]}}}}\n"
 }
 
-const plain = "args: [/nginx-ingress-controller]"
+const defaultArgs = "args: [/nginx-ingress-controller]"
 
 func inputOf(text string) *Input {
 	in := NewInput()
@@ -133,7 +133,7 @@ func inputOf(text string) *Input {
 }
 
 // Each case starts the controller in a different way, and gives the value that must be parsed for --configmap.
-func TestArguments(t *testing.T) {
+func TestControllerFlagsAreParsed(t *testing.T) {
 	const env = "env: [{name: NS, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}, {name: MAP, value: $(NS)/settings}], "
 	for fields, want := range map[string]string{
 		`args: [/nginx-ingress-controller, --configmap=$(NS)/settings]`:                                  "edge/settings",
@@ -143,7 +143,7 @@ func TestArguments(t *testing.T) {
 		`image: "mirror.test/ingress-nginx/controller:v1.15.1", args: [--configmap=$(MAP)]`:              "edge/settings",
 		`args: [/nginx-ingress-controller, --configmap=$$(NS)/$(OTHER)]`:                                 "$(NS)/$(OTHER)",
 	} {
-		c, err := inputOf(deployment("a", env+fields)).choose("")
+		c, err := inputOf(deployment("a", env+fields)).selectControllers("")
 		if err != nil || c[0].flag("configmap") != want {
 			t.Errorf("%s: got %+v and %v, want %s", fields, c, err, want)
 		}
@@ -151,14 +151,14 @@ func TestArguments(t *testing.T) {
 }
 
 func TestChoosingAController(t *testing.T) {
-	others := deployment("f5", "image: nginx/nginx-ingress, args: [-nginx-configmaps=a/b]") + deployment("dns", "args: [--service, edge/nginx-ingress-controller]")
-	two := deployment("a", plain) + deployment("b", plain)
+	unrelatedDeployments := deployment("f5", "image: nginx/nginx-ingress, args: [-nginx-configmaps=a/b]") + deployment("dns", "args: [--service, edge/nginx-ingress-controller]")
+	twoControllers := deployment("a", defaultArgs) + deployment("b", defaultArgs)
 	for _, c := range []struct{ manifests, controller, wantErr string }{
-		{others, "", "found no Deployment or DaemonSet"},
+		{unrelatedDeployments, "", "found no Deployment or DaemonSet"},
 		{"kind: [", "", "in.yaml:1: this is not YAML"},
-		{two, "", "--controller deployment/edge/b"},
-		{two, "edge/c", `there is no controller "edge/c"`},
-		{two, "daemonset/edge/a", "there is no controller"},
+		{twoControllers, "", "--controller deployment/edge/b"},
+		{twoControllers, "edge/c", `there is no controller "edge/c"`},
+		{twoControllers, "daemonset/edge/a", "there is no controller"},
 	} {
 		_, err := Migrate(inputOf(c.manifests), Options{Controller: c.controller})
 		if err == nil || !strings.Contains(err.Error(), c.wantErr) {
@@ -166,7 +166,7 @@ func TestChoosingAController(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"edge/b", "Deployment/edge/b"} {
-		if c, err := inputOf(others + two).choose(name); err != nil || c[0].Name != "b" {
+		if c, err := inputOf(unrelatedDeployments + twoControllers).selectControllers(name); err != nil || c[0].Name != "b" {
 			t.Errorf("%s: got %v and %v", name, c, err)
 		}
 	}
@@ -176,8 +176,8 @@ func TestChoosingAController(t *testing.T) {
 // whole controller, its ConfigMap and thus its global authentication would be lost. An identical copy is harmless.
 //
 // The table maps the expected finding ("" for none) to the files, each given as name and content.
-func TestFilesThatAreNotTheWholeObjectsNeedAPerson(t *testing.T) {
-	base := [2]string{"base/controller.yaml", deployment("a", plain)}
+func TestConflictingManifestsNeedUserDecision(t *testing.T) {
+	base := [2]string{"base/controller.yaml", deployment("a", defaultArgs)}
 	for want, files := range map[string][][2]string{
 		"": {base, {"copy.yaml", base[1]}},
 		"base/controller.yaml:2: Deployment edge/a is also in patch.yaml:2": {{"patch.yaml", deployment("a", "image: ingress-nginx/controller")}, base},
@@ -186,11 +186,11 @@ func TestFilesThatAreNotTheWholeObjectsNeedAPerson(t *testing.T) {
 		for _, file := range files {
 			in.AddFile(file[0], []byte(file[1]), "default")
 		}
-		r, err := Migrate(in, options())
+		r, err := Migrate(in, testOptions())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if report.Decisions(r.Findings) != min(len(want), 1) || !strings.Contains(string(r.Page().Text()), want) {
+		if report.CountActionable(r.Findings) != min(len(want), 1) || !strings.Contains(string(r.Page().Text()), want) {
 			t.Errorf("want %q:\n%s", want, r.Page().Text())
 		}
 	}
@@ -214,7 +214,7 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 ---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/`+c.annotation+`}},
     spec: {ingressClassName: nginx,
-  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`), options())
+  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`), testOptions())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -224,31 +224,31 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 	}
 }
 
-func TestSet(t *testing.T) {
-	o, want := options(), config.Default()
+func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
+	opts, want := testOptions(), config.Default()
 	for key, value := range map[string]string{
 		"manifests": "/srv/a, /srv/b", "ingressClass": "123", "listeners.http": "[::1]:8080", "trustedProxies": "10.0.0.0/8", "reservedPorts": "22,9100",
 		"maxBodySize": "0", "upstreams.readTimeout": "5m", "status.enabled": "true", "vip.priority": "150", "metrics.listen": "",
 	} {
-		o.Set = append(o.Set, key+"="+value)
+		opts.Set = append(opts.Set, key+"="+value)
 		if err := want.Set(key, settings.SplitList(value)...); err != nil {
 			t.Fatal(err)
 		}
 	}
-	r, err := Migrate(inputOf(deployment("a", plain)), o)
+	r, err := Migrate(inputOf(deployment("a", defaultArgs)), opts)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want.TakeOverIngressNginx, want.Compat.IngressNginx.SameEndpoints = true, true
-	if changed := want.Changes(accepted(t, r)); len(changed) > 0 {
+	if changed := want.Changes(loadGeneratedConfig(t, r)); len(changed) > 0 {
 		t.Errorf("these keys are not as set: %v\n%s", changed, r.Config)
 	}
 	for set, want := range map[string]string{
 		"vip": "write key=value", "vip.adresses=x": "unknown key", "vip.groups=x": "afterwards", "vip.priority=high": "not a number", "vip.priority=999": "out of range",
 	} {
-		o := options()
-		o.Set = []string{set}
-		if _, err := Migrate(inputOf(deployment("a", plain)), o); err == nil || !strings.Contains(err.Error(), want) {
+		opts := testOptions()
+		opts.Set = []string{set}
+		if _, err := Migrate(inputOf(deployment("a", defaultArgs)), opts); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", set, err, want)
 		}
 	}
@@ -290,14 +290,14 @@ data:
 		text += strings.ReplaceAll("---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: "+name+", annotations: {P/"+annotations+"}}, spec: {ingressClassName: nginx, rules: [{host: "+
 			name+".test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}\n", "P/", "nginx.ingress.kubernetes.io/")
 	}
-	r, err := Migrate(inputOf(text), options())
+	r, err := Migrate(inputOf(text), testOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(r.Ingresses) != 7 || r.Summary.NotServed == 0 {
 		t.Errorf("the input does not have the intended problems:\n%s", r.Page().Text())
 	}
-	discreet(t, r)
+	assertNoSecrets(t, r)
 }
 
 func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
@@ -306,7 +306,7 @@ func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 		`---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a},
     spec: {ingressClassName: nginx, rules: [{host: "<script>"}]}}`), "default")
-	r, err := Migrate(in, options())
+	r, err := Migrate(in, testOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -324,19 +324,19 @@ func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 	}
 }
 
-func TestOutsideIsTheComplement(t *testing.T) {
+func TestSubtractNetworksReturnsTheComplement(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	address := func(last int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(last)}) }
+	address := func(lastOctet int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(lastOctet)}) }
 	for range 100 {
 		var allowed []netip.Prefix
 		for range random.IntN(4) {
 			allowed = append(allowed, netip.PrefixFrom(address(random.IntN(256)), 24+random.IntN(9)).Masked())
 		}
-		blocked := outside(netip.MustParsePrefix("0.0.0.0/0"), allowed)
-		for last := range 256 {
-			has := func(network netip.Prefix) bool { return network.Contains(address(last)) }
+		blocked := subtractNetworks(netip.MustParsePrefix("0.0.0.0/0"), allowed)
+		for lastOctet := range 256 {
+			has := func(network netip.Prefix) bool { return network.Contains(address(lastOctet)) }
 			if slices.ContainsFunc(allowed, has) == slices.ContainsFunc(blocked, has) {
-				t.Fatalf("%v is in both or neither of %v and %v", address(last), allowed, blocked)
+				t.Fatalf("%v is in both or neither of %v and %v", address(lastOctet), allowed, blocked)
 			}
 		}
 	}

@@ -26,15 +26,15 @@ import (
 // ListedKinds returns the Kubernetes kinds that the migration lists when it reads a cluster. ConfigMaps and non-TLS Secrets are not
 // listed: the caller fetches only those that MissingReferences returns. IfUnreadable tells the user the consequence if listing fails.
 func ListedKinds() []framework.Kind {
-	const controllers = "controllers of this kind are not found"
+	const controllersNotFound = "controllers of this kind are not found"
 	certificates := framework.SecretKind()
 	certificates.FieldSelector = "type=kubernetes.io/tls"
 	return append([]framework.Kind{
 		{Kind: "Ingress", Group: "networking.k8s.io", Resource: "ingresses"},
 		{Kind: "IngressClass", Group: "networking.k8s.io", Resource: "ingressclasses"},
 		{Kind: "Service", Resource: "services"},
-		{Kind: "Deployment", Group: "apps", Resource: "deployments", IfUnreadable: controllers},
-		{Kind: "DaemonSet", Group: "apps", Resource: "daemonsets", IfUnreadable: controllers},
+		{Kind: "Deployment", Group: "apps", Resource: "deployments", IfUnreadable: controllersNotFound},
+		{Kind: "DaemonSet", Group: "apps", Resource: "daemonsets", IfUnreadable: controllersNotFound},
 		certificates,
 		{Kind: "Namespace", Resource: "namespaces", IfUnreadable: "--watch-namespace-selector cannot be followed"},
 		{Kind: "EndpointSlice", Group: "discovery.k8s.io", Resource: "endpointslices",
@@ -70,29 +70,29 @@ func (r Ref) compare(o Ref) int { return cmp.Or(r.Compare(o.Key), cmp.Compare(r.
 // Input collects the Kubernetes objects of an ingress-nginx installation from files and from a cluster. If two objects have the same
 // kind, namespace and name, the first one wins.
 type Input struct {
-	live    bool // at least one object came from an API server
-	seen    map[Ref]bool
-	objects map[string]map[snapshot.Key]snapshot.Object // by kind, then by name
-	faults  map[Ref][]snapshot.Fault                    // errors in the manifests of invalid objects
+	fromCluster bool // at least one object came from an API server
+	seen        map[Ref]bool
+	objects     map[string]map[snapshot.Key]snapshot.Object // by kind, then by name
+	faults      map[Ref][]snapshot.Fault                    // errors in the manifests of invalid objects
 	// unreadableKinds holds the kinds that could not be read from the cluster.
-	unread   map[string]bool
-	findings []Finding
+	unreadableKinds map[string]bool
+	findings        []Finding
 	// firstManifests holds the first manifest of each object in the files, to detect duplicates.
-	written map[Ref]manifests.Raw
+	firstManifests map[Ref]manifests.Raw
 	// restore turns the placeholders of variables back into the variables, such as ${DOMAIN}, for the report. It may be nil.
 	restore *strings.Replacer
 
-	controllers []*controller
-	services    map[snapshot.Key]*corev1.Service
-	policies    *netpol.Policies
-	webhooks    []*admissionregistrationv1.ValidatingWebhookConfiguration
+	controllers     []*controller
+	services        map[snapshot.Key]*corev1.Service
+	networkPolicies *netpol.Policies
+	webhooks        []*admissionregistrationv1.ValidatingWebhookConfiguration
 }
 
 // NewInput returns an empty Input.
 func NewInput() *Input {
 	return &Input{
-		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, faults: map[Ref][]snapshot.Fault{}, unread: map[string]bool{},
-		services: map[snapshot.Key]*corev1.Service{}, policies: netpol.New(), written: map[Ref]manifests.Raw{},
+		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, faults: map[Ref][]snapshot.Fault{}, unreadableKinds: map[string]bool{},
+		services: map[snapshot.Key]*corev1.Service{}, networkPolicies: netpol.New(), firstManifests: map[Ref]manifests.Raw{},
 	}
 }
 
@@ -105,12 +105,12 @@ func (in *Input) AddFile(name string, content []byte, namespace string) {
 
 // addRaw adds an object of a file, and reports whether it is new and of a kind that the migration reads.
 func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
-	in.policies.Add(raw.Key.Namespace, raw.JSON)
+	in.networkPolicies.Add(raw.Key.Namespace, raw.JSON)
 	if slices.Contains([]string{"IngressClass", "Namespace", "ValidatingWebhookConfiguration"}, raw.Kind) {
 		raw.Key.Namespace = ""
 	}
 	ref = Ref{raw.Kind, raw.Key}
-	if !isRead(raw) || in.repeats(ref, raw) {
+	if !isRelevantKind(raw) || in.isDuplicate(ref, raw) {
 		return ref, false
 	}
 	object, faults := raw.Read()
@@ -125,10 +125,10 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 
 // isDuplicate records a manifest, and reports whether the files have already defined the same object. If the two manifests differ, it
 // adds a finding, because the first one, which wins, may be only a patch for the second.
-func (in *Input) repeats(ref Ref, raw manifests.Raw) bool {
-	first, found := in.written[ref]
+func (in *Input) isDuplicate(ref Ref, raw manifests.Raw) bool {
+	first, found := in.firstManifests[ref]
 	if !found {
-		in.written[ref] = manifests.Raw{Origin: raw.Origin, JSON: raw.JSON} // without its parsed document
+		in.firstManifests[ref] = manifests.Raw{Origin: raw.Origin, JSON: raw.JSON} // without its parsed document
 	} else if !bytes.Equal(first.JSON, raw.JSON) {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: raw.Origin,
 			Message: fmt.Sprintf("%s is also in %s, with other content, and only that one is used; give each object once, as the cluster has it", ref, first.Origin)})
@@ -138,22 +138,22 @@ func (in *Input) repeats(ref Ref, raw manifests.Raw) bool {
 
 // isRelevantKind reports whether the migration reads a manifest's kind. It also compares the API group, to skip other products' kinds
 // of the same name, such as Knative's Service.
-func isRead(raw manifests.Raw) bool {
-	group, _, grouped := strings.Cut(raw.APIVersion, "/")
+func isRelevantKind(raw manifests.Raw) bool {
+	group, _, hasGroup := strings.Cut(raw.APIVersion, "/")
 	return slices.ContainsFunc(allKinds(), func(k framework.Kind) bool {
 		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
 			// Only the package netpol reads this kind. A Ref has no API group, so it would confuse Calico's NetworkPolicy with the standard kind.
 			return false
 		}
-		return k.Kind == raw.Kind && (!grouped || group == k.Group || group == "extensions")
+		return k.Kind == raw.Kind && (!hasGroup || group == k.Group || group == "extensions")
 	})
 }
 
 // AddLive adds an object that an API server has sent, unless the files have an object of the same kind and name.
 func (in *Input) AddLive(k framework.Kind, key snapshot.Key, content []byte) error {
-	in.live = true
-	if !in.policies.Has(k.Group, k.Kind, key) {
-		in.policies.Add(key.Namespace, content)
+	in.fromCluster = true
+	if !in.networkPolicies.Has(k.Group, k.Kind, key) {
+		in.networkPolicies.Add(key.Namespace, content)
 	}
 	ref := Ref{k.Kind, key}
 	if k.OnlyForNetworkPolicies || in.seen[ref] {
@@ -161,11 +161,11 @@ func (in *Input) AddLive(k framework.Kind, key snapshot.Key, content []byte) err
 	}
 	var object snapshot.Object
 	if kind, known := snapshot.KindNamed(ref.Kind); known {
-		api := kind.New()
-		if err := json.Unmarshal(content, api); err != nil {
+		apiObject := kind.New()
+		if err := json.Unmarshal(content, apiObject); err != nil {
 			return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
 		}
-		object, _ = kind.Trim(api) // skip an unusable object, as the daemon does
+		object, _ = kind.Trim(apiObject) // skip an unusable object, as the daemon does
 	}
 	if err := in.add(ref, object, content); err != nil {
 		return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
@@ -175,7 +175,7 @@ func (in *Input) AddLive(k framework.Kind, key snapshot.Key, content []byte) err
 
 // AddUnreadable records that a kind could not be read from the cluster, with the finding that tells the user.
 func (in *Input) AddUnreadable(k framework.Kind, finding Finding) {
-	in.unread[k.Kind] = true
+	in.unreadableKinds[k.Kind] = true
 	in.findings = append(in.findings, finding)
 }
 
@@ -199,7 +199,7 @@ func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 		})
 	case "Deployment", "DaemonSet":
 		return decode(ref, content, func(w *workload) {
-			if c := w.controller(ref); c != nil {
+			if c := w.asController(ref); c != nil {
 				in.controllers = append(in.controllers, c)
 			}
 		})
@@ -215,13 +215,13 @@ func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 func decode[T any, P interface {
 	*T
 	SetNamespace(string)
-}](ref Ref, content []byte, keep func(P)) error {
+}](ref Ref, content []byte, store func(P)) error {
 	object := P(new(T))
 	if err := json.Unmarshal(content, object); err != nil {
 		return err
 	}
 	object.SetNamespace(ref.Namespace)
-	keep(object)
+	store(object)
 	return nil
 }
 
@@ -235,21 +235,21 @@ func (in *Input) snapshot() *snapshot.Snapshot {
 
 // MissingReferences lists the objects, such as Secrets and ConfigMaps, that the controllers or their Ingresses reference but that the
 // input lacks. A ConfigMap may reference further ConfigMaps, so call it again after adding the results.
-func (in *Input) Wanted(o Options) ([]Ref, error) {
-	controllers, err := in.choose(o.Controller)
+func (in *Input) MissingReferences(o Options) ([]Ref, error) {
+	controllers, err := in.selectControllers(o.Controller)
 	if err != nil {
 		return nil, err
 	}
 	var all []Ref
 	for _, old := range controllers {
-		all = append(all, in.wantedBy(old)...)
+		all = append(all, in.missingReferencesOf(old)...)
 	}
 	slices.SortFunc(all, Ref.compare)
 	return slices.Compact(all), nil
 }
 
-func (in *Input) wantedBy(old *controller) []Ref {
-	m := &migration{in: in, all: in.snapshot(), old: old}
+func (in *Input) missingReferencesOf(old *controller) []Ref {
+	m := &migration{input: in, objects: in.snapshot(), controller: old}
 	wanted := map[Ref]bool{}
 	want := func(kind string, names ...string) {
 		for _, name := range names {
@@ -260,9 +260,9 @@ func (in *Input) wantedBy(old *controller) []Ref {
 	}
 	want("Secret", old.flag("default-ssl-certificate"))
 	want("ConfigMap", old.flag("configmap"), old.flag("tcp-services-configmap"), old.flag("udp-services-configmap"))
-	want("ConfigMap", m.setting("add-headers"), m.setting("proxy-set-headers"))
-	for _, ing := range m.all.Ingresses {
-		if m.served(ing) {
+	want("ConfigMap", m.configMapValue("add-headers"), m.configMapValue("proxy-set-headers"))
+	for _, ing := range m.objects.Ingresses {
+		if m.controllerServes(ing) {
 			for _, r := range m.references(ing) {
 				want(r.Kind, r.Key.String())
 			}
@@ -274,8 +274,8 @@ func (in *Input) wantedBy(old *controller) []Ref {
 
 // describeMissing returns the end of a sentence about a missing object. It claims that the object does not exist only if its kind
 // could be read from a cluster.
-func (in *Input) lacks(r Ref) string {
-	if in.live && !in.unread[r.Kind] {
+func (in *Input) describeMissing(r Ref) string {
+	if in.fromCluster && !in.unreadableKinds[r.Kind] {
 		return "does not exist"
 	}
 	return "is not in the input"

@@ -17,16 +17,16 @@ import (
 // and serves its ingress class, so they keep applying, even to Ingresses that are added later.
 func (m *migration) installation() *framework.Installation {
 	var services []*framework.Object
-	for _, key := range slices.SortedFunc(maps.Keys(m.in.services), snapshot.Key.Compare) {
-		if s := m.in.services[key]; m.old.selectedBy(s) || s == m.front.service {
-			services = append(services, framework.NewObject("", framework.Plain(s), s.Namespace))
+	for _, key := range slices.SortedFunc(maps.Keys(m.input.services), snapshot.Key.Compare) {
+		if s := m.input.services[key]; m.controller.selectedBy(s) || s == m.exposure.service {
+			services = append(services, framework.NewObject("", framework.ToMap(s), s.Namespace))
 		}
 	}
-	pods := framework.NewObject("", framework.Plain(m.old.pod), m.old.Namespace)
+	pods := framework.NewObject("", framework.ToMap(m.controller.pod), m.controller.Namespace)
 	exposure, _ := framework.ExposureOf(services, pods.Field)
 	return &framework.Installation{
-		Product: "ingress-nginx", Name: m.old.Name, Exposure: exposure,
-		Scope: framework.Scope{Classes: []string{m.old.class()}, Namespaces: m.file.Namespaces},
+		Product: "ingress-nginx", Name: m.controller.Name, Exposure: exposure,
+		Scope: framework.Scope{Classes: []string{m.controller.class()}, Namespaces: m.file.Namespaces},
 	}
 }
 
@@ -35,18 +35,18 @@ func (m *migration) installation() *framework.Installation {
 // the user decides who may connect. A load balancer that might be internal only causes a warning.
 func (m *migration) keepPrivate() {
 	const key = "block.cidrs"
-	switch in := m.installation(); in.Exposure {
+	switch installation := m.installation(); installation.Exposure {
 	case framework.Private:
 		if m.class != nil {
-			m.closeClass()
+			m.blockClass()
 			return
 		}
-		m.derive(key, "all networks, because "+m.old.String()+" is private", "0.0.0.0/0", "::/0")
-		m.askFor(key, NotServed, m.old.String(), fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
+		m.setKey(key, "all networks, because "+m.controller.String()+" is private", "0.0.0.0/0", "::/0")
+		m.askForKey(key, NotServed, m.controller.String(), fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
 			"is on the edge, so %[2]s gives all HTTP clients 403; restrict the edge hosts in their firewall, also for TCP, UDP and TLS "+
-			"passthrough, and then give --set %[2]s=", in.Scope.Classes[0], key))
+			"passthrough, and then give --set %[2]s=", installation.Scope.Classes[0], key))
 	case framework.Internal:
-		m.say(Different, m.old.String(), "its load balancer may be an internal one; give headgate an address that is as private")
+		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; give headgate an address that is as private")
 	case framework.Public:
 	}
 }
@@ -54,10 +54,10 @@ func (m *migration) keepPrivate() {
 // blockClass rejects all requests to a private controller's ingress class when several controllers are migrated together. The global
 // key block.cidrs would block the public classes too. Instead, the class references an EdgePolicy that does not exist yet, so it fails
 // closed until the user creates that policy.
-func (m *migration) closeClass() {
+func (m *migration) blockClass() {
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-private"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})
-	m.say(NotServed, m.old.String(), fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate is on the "+
+	m.addFinding(NotServed, m.controller.String(), fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate is on the "+
 		"edge, so the class fails closed; create the EdgePolicy %s with the networks of its clients in clients.allow, and restrict TCP "+
 		"and UDP ports in the firewall of the edge hosts", m.class.Name, key))
 }

@@ -28,27 +28,27 @@ const (
 
 // Page converts the report into the form that is rendered as text or HTML.
 func (r *Report) Page() *report.Page {
-	s := r.Summary
+	summary := r.Summary
 	noun := "Ingresses"
-	if s.Total() == 1 {
+	if summary.Total() == 1 {
 		noun = "Ingress"
 	}
-	counts := fmt.Sprintf("%d %s: %d alike, %d different, %d not served", s.Total(), noun, s.Alike, s.Different, s.NotServed)
-	if s.Others > 0 {
-		counts += fmt.Sprintf("; %d more of other classes or namespaces", s.Others)
+	counts := fmt.Sprintf("%d %s: %d alike, %d different, %d not served", summary.Total(), noun, summary.Alike, summary.Different, summary.NotServed)
+	if summary.Others > 0 {
+		counts += fmt.Sprintf("; %d more of other classes or namespaces", summary.Others)
 	}
 	installation := r.Controller.String()
 	if len(r.Controllers) > 0 {
-		var each []string
+		var descriptions []string
 		for _, c := range r.Controllers {
-			each = append(each, c.String())
+			descriptions = append(descriptions, c.String())
 		}
-		installation = strings.Join(each, "; ")
+		installation = strings.Join(descriptions, "; ")
 	}
 	return &report.Page{
 		From: "ingress-nginx", Installation: installation, Title: r.Controller.Namespace + "/" + r.Controller.Name,
 		Noun: "Ingresses", Counts: counts,
-		Summary: s, Findings: r.Findings, Routes: r.Ingresses, Annotations: r.Annotations, Settings: r.Settings, Plan: r.Plan, WayBack: r.WayBack,
+		Summary: summary, Findings: r.Findings, Routes: r.Ingresses, Annotations: r.Annotations, Settings: r.Settings, Plan: r.Plan, WayBack: r.WayBack,
 	}
 }
 

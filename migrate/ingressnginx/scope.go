@@ -20,73 +20,73 @@ const (
 )
 
 // controllerServes reports whether the ingress-nginx controller that is being migrated serves an Ingress today.
-func (m *migration) served(ing *snapshot.Ingress) bool {
-	if !m.watches(ing.Namespace) {
+func (m *migration) controllerServes(ing *snapshot.Ingress) bool {
+	if !m.watchesNamespace(ing.Namespace) {
 		return false
 	}
 	if name := ing.Spec.IngressClassName; name != nil {
-		class, exists := m.in.objects["IngressClass"][snapshot.Key{Name: *name}].(*snapshot.IngressClass)
-		return exists && m.owns(class) || !exists && *name == m.old.class()
+		class, exists := m.input.objects["IngressClass"][snapshot.Key{Name: *name}].(*snapshot.IngressClass)
+		return exists && m.ownsClass(class) || !exists && *name == m.controller.class()
 	}
 	if class, annotated := ing.Annotations[annotations.IngressClass]; annotated {
-		return class == m.old.class()
+		return class == m.controller.class()
 	}
 	// An Ingress without a UID has not been applied to a cluster yet. When it is, the API server will assign it the default class.
-	return m.old.on("watch-ingress-without-class") ||
-		ing.UID == "" && slices.ContainsFunc(m.all.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && m.owns(c) })
+	return m.controller.flagEnabled("watch-ingress-without-class") ||
+		ing.UID == "" && slices.ContainsFunc(m.objects.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && m.ownsClass(c) })
 }
 
-func (m *migration) owns(class *snapshot.IngressClass) bool {
-	return class.Controller == m.old.flag("controller-class") || m.old.on("ingress-class-by-name") && class.Name == m.old.class()
+func (m *migration) ownsClass(class *snapshot.IngressClass) bool {
+	return class.Controller == m.controller.flag("controller-class") || m.controller.flagEnabled("ingress-class-by-name") && class.Name == m.controller.class()
 }
 
-func (m *migration) watches(namespace string) bool {
-	if only := m.old.flag("watch-namespace"); only != "" {
-		return namespace == only
+func (m *migration) watchesNamespace(namespace string) bool {
+	if watchedNamespace := m.controller.flag("watch-namespace"); watchedNamespace != "" {
+		return namespace == watchedNamespace
 	}
-	text := m.old.flag("watch-namespace-selector")
+	text := m.controller.flag("watch-namespace-selector")
 	if text == "" {
 		return true
 	}
 	selector, err := labels.Parse(text)
-	found, exists := m.in.objects["Namespace"][snapshot.Key{Name: namespace}].(*snapshot.Namespace)
+	found, exists := m.input.objects["Namespace"][snapshot.Key{Name: namespace}].(*snapshot.Namespace)
 	return err == nil && exists && selector.Matches(labels.Set(found.Labels))
 }
 
 // assumeClass adds the controller's IngressClass to the known objects if the input consists of files that lack it.
 func (m *migration) assumeClass() {
-	ref := Ref{"IngressClass", snapshot.Key{Name: m.old.class()}}
-	if m.in.live || m.in.seen[ref] || slices.ContainsFunc(m.all.IngressClasses, m.owns) {
+	ref := Ref{"IngressClass", snapshot.Key{Name: m.controller.class()}}
+	if m.input.fromCluster || m.input.seen[ref] || slices.ContainsFunc(m.objects.IngressClasses, m.ownsClass) {
 		return
 	}
 	kind, _ := snapshot.KindNamed(ref.Kind)
-	kind.Patch(m.all, map[snapshot.Key]snapshot.Object{ref.Key: &snapshot.IngressClass{Meta: snapshot.Meta{Key: ref.Key}, Controller: m.old.flag("controller-class")}})
-	m.say(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
+	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{ref.Key: &snapshot.IngressClass{Meta: snapshot.Meta{Key: ref.Key}, Controller: m.controller.flag("controller-class")}})
+	m.addFinding(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
 }
 
 // setClassNames configures headgate to serve the same ingress class and controller names as ingress-nginx. Each configuration key is
 // recorded with its origin, a text that tells the user where the value comes from.
-func (m *migration) setClasses() {
-	names := []string{m.old.flag("controller-class")}
+func (m *migration) setClassNames() {
+	names := []string{m.controller.flag("controller-class")}
 	origin := "--controller-class"
-	for _, class := range m.all.IngressClasses {
-		if m.owns(class) && !slices.Contains(names, class.Controller) {
+	for _, class := range m.objects.IngressClasses {
+		if m.ownsClass(class) && !slices.Contains(names, class.Controller) {
 			names = append(names, class.Controller)
 			origin = origin + ", and that of the IngressClass that --ingress-class-by-name selects"
 		}
 	}
-	if len(names) == 1 && names[0] == defaultController && m.old.class() == defaultClass {
-		m.derive("takeOverIngressNginx", "--controller-class and --ingress-class have their usual values", "true")
+	if len(names) == 1 && names[0] == defaultController && m.controller.class() == defaultClass {
+		m.setKey("takeOverIngressNginx", "--controller-class and --ingress-class have their usual values", "true")
 	} else {
-		if len(m.in.controllers) == 1 {
+		if len(m.input.controllers) == 1 {
 			names = append(names, m.file.ControllerNames...)
 			origin += ", beside headgate's own name"
 		}
-		m.derive("ingressClass", "--ingress-class", m.old.class())
-		m.derive("controllerNames", origin, names...)
+		m.setKey("ingressClass", "--ingress-class", m.controller.class())
+		m.setKey("controllerNames", origin, names...)
 	}
-	if m.old.on("watch-ingress-without-class") {
-		m.derive("watchIngressWithoutClass", "--watch-ingress-without-class", "true")
+	if m.controller.flagEnabled("watch-ingress-without-class") {
+		m.setKey("watchIngressWithoutClass", "--watch-ingress-without-class", "true")
 	}
 }
 
@@ -94,39 +94,39 @@ func (m *migration) setClasses() {
 // be determined, it uses the controller's own namespace, because an empty list would mean all namespaces.
 func (m *migration) setNamespaces() {
 	const selector = "--watch-namespace-selector"
-	switch only := m.old.flag("watch-namespace"); {
-	case only != "":
-		if !m.derive("namespaces", "--watch-namespace", only) {
-			m.derive("namespaces", "the controller's own namespace, because --watch-namespace cannot be read", m.old.Namespace)
+	switch watchedNamespace := m.controller.flag("watch-namespace"); {
+	case watchedNamespace != "":
+		if !m.setKey("namespaces", "--watch-namespace", watchedNamespace) {
+			m.setKey("namespaces", "the controller's own namespace, because --watch-namespace cannot be read", m.controller.Namespace)
 		}
-	case m.old.flag("watch-namespace-selector") != "":
+	case m.controller.flag("watch-namespace-selector") != "":
 		var names []string
-		for _, namespace := range m.all.Namespaces {
-			if m.watches(namespace.Name) {
+		for _, namespace := range m.objects.Namespaces {
+			if m.watchesNamespace(namespace.Name) {
 				names = append(names, namespace.Name)
 			}
 		}
 		if len(names) == 0 {
-			m.derive("namespaces", "the controller's own namespace, because "+selector+" matches none", m.old.Namespace)
-			m.askFor("namespaces", NotServed, selector,
+			m.setKey("namespaces", "the controller's own namespace, because "+selector+" matches none", m.controller.Namespace)
+			m.askForKey("namespaces", NotServed, selector,
 				"it matches no Namespace of the input; add the Namespaces to it, or give --set namespaces=NAME,NAME")
 			return
 		}
-		m.derive("namespaces", "the namespaces that "+selector+" matches now", names...)
-		m.say(Different, selector, fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and apply 'headgate rbac' again", strings.Join(names, ", ")))
+		m.setKey("namespaces", "the namespaces that "+selector+" matches now", names...)
+		m.addFinding(Different, selector, fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and apply 'headgate rbac' again", strings.Join(names, ", ")))
 	}
 }
 
 // knowsSettings reports whether the controller's settings are known: either its ConfigMap is in the input, or it uses no ConfigMap.
 func (m *migration) knowsSettings() bool {
-	name, named := config.ParseKey(m.old.flag("configmap"))
-	return !named || m.in.seen[Ref{"ConfigMap", name}]
+	name, named := config.ParseKey(m.controller.flag("configmap"))
+	return !named || m.input.seen[Ref{"ConfigMap", name}]
 }
 
-// setting returns a value of the controller's ConfigMap.
-func (m *migration) setting(key string) string {
-	name, _ := config.ParseKey(m.old.flag("configmap"))
-	if found := m.all.ConfigMap(name); found != nil {
+// configMapValue returns a value of the controller's ConfigMap.
+func (m *migration) configMapValue(key string) string {
+	name, _ := config.ParseKey(m.controller.flag("configmap"))
+	if found := m.objects.ConfigMap(name); found != nil {
 		return strings.TrimSpace(found.Data[key])
 	}
 	return ""
@@ -134,11 +134,11 @@ func (m *migration) setting(key string) string {
 
 // annotation returns the value of an ingress-nginx annotation on an Ingress. name has no prefix, for example "auth-url".
 func (m *migration) annotation(ing *snapshot.Ingress, name string) string {
-	return strings.TrimSpace(ing.Annotations[m.prefixed(name)])
+	return strings.TrimSpace(ing.Annotations[m.fullAnnotationName(name)])
 }
 
-func (m *migration) prefixed(name string) string {
-	return m.old.flag("annotations-prefix") + "/" + name
+func (m *migration) fullAnnotationName(name string) string {
+	return m.controller.flag("annotations-prefix") + "/" + name
 }
 
 // reference is an object that an Ingress refers to. annotation names the annotation that holds the reference, and is empty if the
@@ -160,7 +160,7 @@ func (m *migration) references(ing *snapshot.Ingress) []reference {
 			all = append(all, r)
 		}
 	}
-	for _, backend := range backends(ing) {
+	for _, backend := range ingressBackends(ing) {
 		add("Service", backend.Name, "")
 	}
 	for _, tls := range ing.Spec.TLS {

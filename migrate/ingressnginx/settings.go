@@ -13,10 +13,10 @@ import (
 // configure generates the settings of headgate.yaml from the ingress-nginx controller and the user's --set options.
 func (m *migration) configure() error {
 	m.deriveKeys()
-	if err := m.override(); err != nil {
+	if err := m.applyOverrides(); err != nil {
 		return err
 	}
-	m.setPublished()
+	m.setPublishAddresses()
 	m.report.Settings = m.file.Finish()
 	return nil
 }
@@ -24,12 +24,12 @@ func (m *migration) configure() error {
 // deriveKeys sets the configuration keys that follow from the controller's flags, ConfigMap and Service. If several controllers are
 // migrated together, some settings go into this controller's entry of ingressClasses (m.class) instead.
 func (m *migration) deriveKeys() {
-	m.derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
+	m.setKey("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
 	m.setNamespaces()
 	if m.class != nil {
 		m.setClass()
 	} else {
-		m.setClasses()
+		m.setClassNames()
 	}
 	for _, mapping := range []struct{ flag, key string }{
 		{"annotations-prefix", "annotationsPrefix"},
@@ -40,12 +40,12 @@ func (m *migration) deriveKeys() {
 		{"default-backend-service", "errorBackend"},
 	} {
 		isInClass := m.class != nil && (strings.HasPrefix(mapping.key, "compat.") || mapping.key == "defaultCertificate")
-		if value := m.old.flags[mapping.flag]; value != "" && !isInClass {
-			m.derive(mapping.key, "--"+mapping.flag, value)
+		if value := m.controller.flags[mapping.flag]; value != "" && !isInClass {
+			m.setKey(mapping.key, "--"+mapping.flag, value)
 		}
 	}
-	m.derive("compat.ingressNginx.sameEndpoints", "session cookies and upstream-hash-by pick the pods that ingress-nginx picks, so both can serve side by side", "true")
-	m.setByConfigMap()
+	m.setKey("compat.ingressNginx.sameEndpoints", "session cookies and upstream-hash-by pick the pods that ingress-nginx picks, so both can serve side by side", "true")
+	m.overrideConfigMap()
 	m.setSharedConfigMaps()
 	m.setListeners()
 	m.setSourceRanges()
@@ -55,26 +55,26 @@ func (m *migration) deriveKeys() {
 
 // setKey sets a key of headgate.yaml. origin tells the user where the value comes from. If the value is invalid for headgate, setKey
 // returns false and adds a finding, which does not show the value.
-func (m *migration) derive(key, origin string, texts ...string) bool {
-	if !m.file.Derive(key, origin, texts...) {
-		why := "its value is not valid for headgate"
-		if strings.Contains(strings.Join(texts, ""), "$(") {
-			why = "its value has a variable that the manifest does not determine"
+func (m *migration) setKey(key, origin string, values ...string) bool {
+	if !m.file.Derive(key, origin, values...) {
+		reason := "its value is not valid for headgate"
+		if strings.Contains(strings.Join(values, ""), "$(") {
+			reason = "its value has a variable that the manifest does not determine"
 		}
-		m.askFor(key, NotServed, origin, fmt.Sprintf("%s, so headgate.yaml lacks %s; give --set %[2]s=VALUE", why, key))
+		m.askForKey(key, NotServed, origin, fmt.Sprintf("%s, so headgate.yaml lacks %s; give --set %[2]s=VALUE", reason, key))
 		return false
 	}
 	return true
 }
 
 // overrideConfigMap sets the keys for which headgate would behave wrongly if it simply followed the ingress-nginx ConfigMap.
-func (m *migration) setByConfigMap() {
+func (m *migration) overrideConfigMap() {
 	const snippetsOffSince = 9 // ingress-nginx 1.9 turned snippets off by default
-	if m.knowsSettings() && m.setting("allow-snippet-annotations") == "" && m.old.atLeast(snippetsOffSince) {
-		m.derive("snippets", "ingress-nginx "+m.old.version+" runs no snippets of Ingresses without allow-snippet-annotations", string(config.IgnoreSnippets))
+	if m.knowsSettings() && m.configMapValue("allow-snippet-annotations") == "" && m.controller.versionAtLeast(snippetsOffSince) {
+		m.setKey("snippets", "ingress-nginx "+m.controller.version+" runs no snippets of Ingresses without allow-snippet-annotations", string(config.IgnoreSnippets))
 	}
-	if workers := m.setting("worker-processes"); workers != "" && workers != "auto" {
-		m.derive("proxy.workerProcesses", "one worker per core; worker-processes of the ConfigMap was chosen for a pod", "0")
+	if workers := m.configMapValue("worker-processes"); workers != "" && workers != "auto" {
+		m.setKey("proxy.workerProcesses", "one worker per core; worker-processes of the ConfigMap was chosen for a pod", "0")
 	}
 }
 
@@ -82,65 +82,67 @@ func (m *migration) setByConfigMap() {
 func (m *migration) setSharedConfigMaps() {
 	var names, origins []string
 	for _, key := range []string{"add-headers", "proxy-set-headers"} {
-		if name, ok := config.ParseKey(m.setting(key)); ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
+		if name, ok := config.ParseKey(m.configMapValue(key)); ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
 			names = append(names, name.String())
 			origins = append(origins, key+" of the ConfigMap")
 		}
 	}
-	for _, ing := range m.all.Ingresses {
+	for _, ing := range m.objects.Ingresses {
 		for _, r := range m.references(ing) {
-			allowed := r.annotation == "custom-headers" || m.crossesNamespaces()
-			if r.Kind == "ConfigMap" && r.Namespace != ing.Namespace && allowed && m.served(ing) {
+			allowed := r.annotation == "custom-headers" || m.allowsCrossNamespace()
+			if r.Kind == "ConfigMap" && r.Namespace != ing.Namespace && allowed && m.controllerServes(ing) {
 				names = append(names, r.Key.String())
 				origins = append(origins, "annotation "+r.annotation)
 			}
 		}
 	}
 	if len(names) > 0 {
-		m.derive("sharedConfigMaps", "named from other namespaces by "+strings.Join(unique(origins), ", "), unique(names)...)
+		m.setKey("sharedConfigMaps", "named from other namespaces by "+strings.Join(sortedUnique(origins), ", "), sortedUnique(names)...)
 	}
 }
 
 // allowsCrossNamespace returns the controller's setting allow-cross-namespace-resources, which was on by default before version 1.12.
-func (m *migration) crossesNamespaces() bool {
-	const offSince = 12
-	if value := m.setting("allow-cross-namespace-resources"); value != "" {
+func (m *migration) allowsCrossNamespace() bool {
+	const offSinceMinor = 12
+	if value := m.configMapValue("allow-cross-namespace-resources"); value != "" {
 		return isTrue(value)
 	}
-	return m.old.version != "" && !m.old.atLeast(offSince)
+	return m.controller.version != "" && !m.controller.versionAtLeast(offSinceMinor)
 }
 
-func unique(texts []string) []string { return slices.Compact(slices.Sorted(slices.Values(texts))) }
+func sortedUnique(texts []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(texts)))
+}
 
 // setStatus turns headgate's updates of the Ingress status off at first. If only one of several controllers is migrated, it also makes
 // the names of the Lease and the ServiceAccount unique, so that separate migrations do not share them.
 func (m *migration) setStatus() {
 	origin := "ingress-nginx writes the status of the Ingresses; the plan says when to turn this on"
-	if !m.old.on("update-status") {
+	if !m.controller.flagEnabled("update-status") {
 		origin = "--update-status=false"
 	}
-	m.derive("status.enabled", origin, "false")
-	if len(m.in.controllers) == 1 || m.class != nil {
+	m.setKey("status.enabled", origin, "false")
+	if len(m.input.controllers) == 1 || m.class != nil {
 		return
 	}
-	suffix := "-" + m.old.Namespace
-	if slices.ContainsFunc(m.in.controllers, func(c *controller) bool { return c != m.old && c.Namespace == m.old.Namespace }) {
-		suffix += "." + m.old.Name
+	suffix := "-" + m.controller.Namespace
+	if slices.ContainsFunc(m.input.controllers, func(c *controller) bool { return c != m.controller && c.Namespace == m.controller.Namespace }) {
+		suffix += "." + m.controller.Name
 	}
-	m.name += suffix
-	m.derive("status.leaseName", "the cluster has several controllers, and the edge hosts of each need their own Lease", m.file.Status.LeaseName+suffix)
+	m.accountName += suffix
+	m.setKey("status.leaseName", "the cluster has several controllers, and the edge hosts of each need their own Lease", m.file.Status.LeaseName+suffix)
 }
 
 // setPublishAddresses chooses the addresses that headgate writes into the Ingress status. It does not use the address of the
 // controller's Service, which disappears with ingress-nginx unless the user makes it a VIP.
-func (m *migration) setPublished() {
+func (m *migration) setPublishAddresses() {
 	if len(m.file.Publish.Addresses) > 0 {
 		return
 	}
-	if fixed := m.old.flag("publish-status-address"); fixed != "" {
-		m.derive("publish.addresses", "--publish-status-address", settings.SplitList(fixed)...)
+	if fixed := m.controller.flag("publish-status-address"); fixed != "" {
+		m.setKey("publish.addresses", "--publish-status-address", settings.SplitList(fixed)...)
 	} else if vips := m.vips(); len(vips) > 0 {
-		m.derive("publish.addresses", "the VIPs, in place of the addresses of ingress-nginx", vips...)
+		m.setKey("publish.addresses", "the VIPs, in place of the addresses of ingress-nginx", vips...)
 	}
 }
 
@@ -160,13 +162,13 @@ func (m *migration) vips() []string {
 	return all
 }
 
-// askFor adds a finding that the user resolves by giving a configuration key with --set.
-func (m *migration) askFor(key string, level report.Level, subject, message string) {
+// askForKey adds a finding that the user resolves by giving a configuration key with --set.
+func (m *migration) askForKey(key string, level report.Level, subject, message string) {
 	m.report.Findings = append(m.report.Findings, Finding{Level: level, Subject: subject, Message: message, Setting: key})
 }
 
 // applyOverrides applies the user's --set options, and removes the findings that asked the user to set these keys.
-func (m *migration) override() error {
+func (m *migration) applyOverrides() error {
 	for _, pair := range m.Set {
 		key, _, _ := strings.Cut(pair, "=")
 		m.report.Findings = slices.DeleteFunc(m.report.Findings, func(f Finding) bool { return key != "" && f.Setting == key })
@@ -174,8 +176,8 @@ func (m *migration) override() error {
 	return m.file.Override(m.Set)
 }
 
-func (m *migration) configText() ([]byte, error) {
-	source := m.old.String()
+func (m *migration) renderConfig() ([]byte, error) {
+	source := m.controller.String()
 	if n := len(m.report.Controllers); n > 0 {
 		source = fmt.Sprintf("%d controllers", n)
 	}

@@ -18,45 +18,45 @@ import (
 
 // evaluateIngresses computes the routes that headgate would serve with the generated configuration. It then gives each Ingress a
 // verdict in the report, relative to ingress-nginx: Alike, Different or NotServed.
-func (m *migration) judge() {
-	result := m.build()
+func (m *migration) evaluateIngresses() {
+	result := m.buildRoutes()
 	problems := map[Ref][]problem.Problem{}
 	for _, p := range result.Problems {
 		ref := Ref{p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
-		if slice, is := m.in.objects[ref.Kind][ref.Key].(*snapshot.EndpointSlice); is {
+		if slice, isSlice := m.input.objects[ref.Kind][ref.Key].(*snapshot.EndpointSlice); isSlice {
 			ref = Ref{"Service", slice.Service}
 		}
 		problems[ref] = append(problems[ref], p)
 	}
-	var listed []*snapshot.Ingress
+	var relevantIngresses []*snapshot.Ingress
 	m.built = result
-	for _, ing := range m.all.Ingresses {
-		if m.served(ing) || m.takes(ing.Key) {
-			listed = append(listed, ing)
+	for _, ing := range m.objects.Ingresses {
+		if m.controllerServes(ing) || m.headgateServes(ing.Key) {
+			relevantIngresses = append(relevantIngresses, ing)
 		}
 	}
-	c := m.newComparison(listed, result)
-	for _, ing := range listed {
-		findings := m.fromProblems(ing, problems)
+	comparer := m.newComparison(relevantIngresses, result)
+	for _, ing := range relevantIngresses {
+		findings := m.problemFindings(ing, problems)
 		switch {
-		case !m.served(ing):
-			findings = []Finding{different("this controller does not serve it, but headgate would, because of its class; give it another class if it must not be served here")}
-		case !m.takes(ing.Key) && len(findings) == 0:
+		case !m.controllerServes(ing):
+			findings = []Finding{newDifference("this controller does not serve it, but headgate would, because of its class; give it another class if it must not be served here")}
+		case !m.headgateServes(ing.Key) && len(findings) == 0:
 			findings = append(findings, Finding{Level: NotServed, Message: "headgate.yaml does not select its class or namespace"})
 		}
-		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: hosts(ing)}, append(findings, c.differences(ing)...))
+		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: ingressHosts(ing)}, append(findings, comparer.differences(ing)...))
 	}
 	m.reportFaults()
 	m.reviewSettings(problems)
-	m.reviewDefaultBackend(listed)
-	m.countAnnotations(listed)
+	m.reviewDefaultBackend(relevantIngresses)
+	m.countAnnotations(relevantIngresses)
 	m.Accepted.ApplyToRoutes(m.report.Ingresses)
 	m.report.Summary = report.Summarize(m.report.Ingresses)
-	m.report.Summary.Others = len(m.all.Ingresses) - len(listed)
+	m.report.Summary.Others = len(m.objects.Ingresses) - len(relevantIngresses)
 }
 
 // headgateServes reports whether headgate would serve an Ingress as the replacement for this controller.
-func (m *migration) takes(key snapshot.Key) bool {
+func (m *migration) headgateServes(key snapshot.Key) bool {
 	if m.class != nil {
 		return m.built.ListedClasses[key] == m.class.Name
 	}
@@ -82,58 +82,58 @@ func (m *migration) configMaps() []snapshot.Key {
 // buildRoutes computes routes and problems with the same code as the headgate daemon, and sets m.effective. It assumes that
 // ModSecurity is available, because the migration plan installs it. It also assumes that all regular expressions are valid, because
 // ingress-nginx compiles them with the same library.
-func (m *migration) build() *compose.Result {
-	s := *m.all
+func (m *migration) buildRoutes() *compose.Result {
+	objects := *m.objects
 	if namespaces := m.file.Namespaces; len(namespaces) > 0 {
-		s.Ingresses = slices.DeleteFunc(slices.Clone(s.Ingresses), func(o *snapshot.Ingress) bool { return !slices.Contains(namespaces, o.Namespace) })
-		s.Services = slices.DeleteFunc(slices.Clone(s.Services), func(o *snapshot.Service) bool { return !slices.Contains(namespaces, o.Namespace) })
+		objects.Ingresses = slices.DeleteFunc(slices.Clone(objects.Ingresses), func(o *snapshot.Ingress) bool { return !slices.Contains(namespaces, o.Namespace) })
+		objects.Services = slices.DeleteFunc(slices.Clone(objects.Services), func(o *snapshot.Service) bool { return !slices.Contains(namespaces, o.Namespace) })
 	}
-	applied := configmap.Apply(m.file.Config, &s, configmap.Kept{}, nil)
+	applied := configmap.Apply(m.file.Config, &objects, configmap.Kept{}, nil)
 	m.effective = applied.Config
 	if m.class != nil && applied.Config.OfClass[m.class.Name] != nil {
 		m.effective = *applied.Config.OfClass[m.class.Name]
 	}
-	options := assemble.Build(applied.Config)
+	options := assemble.BuildOptions(applied.Config)
 	options.Firewall.HasModule = true
 	options.Firewall.HasCoreRules = true
 	options.Firewall.Block = m.effective.ModSecurity.Block
 	builder := compose.New(options)
-	result := builder.Build(&s, m.Now)
+	result := builder.Build(&objects, m.Now)
 	if len(result.UnknownRegexes) > 0 {
 		valid := map[string]string{}
 		for _, pattern := range result.UnknownRegexes {
 			valid[pattern] = "" // no error message
 		}
 		builder.LearnRegexes(valid)
-		result = builder.Build(&s, m.Now)
+		result = builder.Build(&objects, m.Now)
 	}
 	return assemble.WithProblems(result, applied.Problems)
 }
 
 func (m *migration) addVerdict(ing Ingress, findings []Finding) {
-	ing.Judge(findings...)
+	ing.AddFindings(findings...)
 	m.report.Ingresses = append(m.report.Ingresses, ing)
 }
 
 // problemFindings converts the problems of an Ingress, and of the objects that it references, into findings for the report.
-func (m *migration) fromProblems(ing *snapshot.Ingress, problems map[Ref][]problem.Problem) []Finding {
+func (m *migration) problemFindings(ing *snapshot.Ingress, problems map[Ref][]problem.Problem) []Finding {
 	var findings []Finding
 	references := m.references(ing)
 	for _, p := range problems[Ref{"Ingress", ing.Key}] {
-		f := m.finding(p)
+		f := m.problemToFinding(p)
 		// If the problem concerns a Secret in another namespace, suggest the commands that copy the Secret.
 		at := slices.IndexFunc(references, func(r reference) bool {
-			return r.Kind == "Secret" && r.Namespace != ing.Namespace && p.Field == annotations.Field(m.prefixed(r.annotation))
+			return r.Kind == "Secret" && r.Namespace != ing.Namespace && p.Field == annotations.Field(m.fullAnnotationName(r.annotation))
 		})
 		if at >= 0 {
-			f.Lines = m.copySecret(ing, references[at])
+			f.Lines = m.copySecretCommands(ing, references[at])
 		}
 		findings = append(findings, f)
 	}
 	for _, r := range references {
 		for _, p := range problems[r.Ref] {
 			if r.Kind != "ConfigMap" { // problems of ConfigMaps concern the controller's settings; see reviewSettings
-				f := m.finding(p)
+				f := m.problemToFinding(p)
 				f.Subject = r.String()
 				findings = append(findings, f)
 			}
@@ -144,30 +144,30 @@ func (m *migration) fromProblems(ing *snapshot.Ingress, problems map[Ref][]probl
 
 // copySecretCommands returns the commands that copy a Secret into the namespace of an Ingress and point the annotation at the copy.
 // The annotation gets the form namespace/name, which ingress-nginx requires for auth-tls-secret.
-func (m *migration) copySecret(ing *snapshot.Ingress, r reference) []string {
+func (m *migration) copySecretCommands(ing *snapshot.Ingress, r reference) []string {
 	return []string{
 		report.Kubectl(r.Namespace, "get", "secret", r.Name, "-o", "json") + " | jq '.metadata |= {name}' | " + report.Kubectl(ing.Namespace, "create", "-f", "-"),
-		report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, "--overwrite", m.prefixed(r.annotation)+"="+ing.Namespace+"/"+r.Name),
+		report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, "--overwrite", m.fullAnnotationName(r.annotation)+"="+ing.Namespace+"/"+r.Name),
 	}
 }
 
 // problemToFinding converts a problem into a finding. A problem that also exists under ingress-nginx, such as an expired certificate,
 // gets the level Alike, because the migration changes nothing about it.
-func (m *migration) finding(p problem.Problem) Finding {
+func (m *migration) problemToFinding(p problem.Problem) Finding {
 	f := Finding{Level: NotServed, Message: problem.Text(p.Field, p.Message)}
 	if p.Warning {
 		f.Level = Different
 	}
 	switch p.Reason {
 	case problem.BackendNotFound, problem.SecretNotFound, problem.InvalidConfigMap:
-		if ref := (Ref{p.Missing.Kind, p.Missing.Key}); !p.Missing.IsZero() && !m.in.seen[ref] {
-			return m.missing(ref)
+		if ref := (Ref{p.Missing.Kind, p.Missing.Key}); !p.Missing.IsZero() && !m.input.seen[ref] {
+			return m.missingObjectFinding(ref)
 		}
 	case problem.PathConflict, problem.NoRules:
 		f.Level = Alike
 	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress,
 		problem.CertificateMismatch, problem.CertificateExpired, problem.CertificateNotYetValid:
-		if p.Warning && p.Field != annotations.Field(m.prefixed("ssl-passthrough")) {
+		if p.Warning && p.Field != annotations.Field(m.fullAnnotationName("ssl-passthrough")) {
 			f.Level = Alike
 		}
 	default:
@@ -178,12 +178,12 @@ func (m *migration) finding(p problem.Problem) Finding {
 	return f
 }
 
-func (m *migration) missing(ref Ref) Finding {
+func (m *migration) missingObjectFinding(ref Ref) Finding {
 	consequence := "; ingress-nginx lacks it, too"
-	if !m.in.live || m.in.unread[ref.Kind] {
+	if !m.input.fromCluster || m.input.unreadableKinds[ref.Kind] {
 		consequence = ", so what depends on it is not checked"
 	}
-	return Finding{Level: Alike, Message: ref.String() + " " + m.in.lacks(ref) + consequence}
+	return Finding{Level: Alike, Message: ref.String() + " " + m.input.describeMissing(ref) + consequence}
 }
 
 // faultFindings returns a finding for each error in a manifest, except for Ingresses, which get a verdict instead.
@@ -201,8 +201,8 @@ func (in *Input) faultFindings() []Finding {
 
 // reportFaults adds the invalid manifests to the report. An invalid Ingress gets the verdict NotServed.
 func (m *migration) reportFaults() {
-	m.report.Findings = append(m.report.Findings, m.in.faultFindings()...)
-	for ref, faults := range m.in.faults {
+	m.report.Findings = append(m.report.Findings, m.input.faultFindings()...)
+	for ref, faults := range m.input.faults {
 		if ref.Kind != "Ingress" {
 			continue
 		}
@@ -215,82 +215,82 @@ func (m *migration) reportFaults() {
 }
 
 // noticeableIgnoredKeys lists the ConfigMap keys that headgate ignores and whose loss clients or administrators may notice.
-const missedKeys = `main-snippet stream-snippet modsecurity-snippet annotation-value-word-blocklist limit-conn-zone-variable
+const noticeableIgnoredKeys = `main-snippet stream-snippet modsecurity-snippet annotation-value-word-blocklist limit-conn-zone-variable
 	forwarded-host-header bind-address use-geoip2 enable-ocsp enable-syslog`
 
 // reviewSettings reports the problems of the ConfigMaps and the default certificate that the controller's flags reference.
 func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 	for _, key := range m.configMaps() {
 		ref := Ref{"ConfigMap", key}
-		if !m.in.seen[ref] {
-			m.reportMissing(ref)
+		if !m.input.seen[ref] {
+			m.reportMissingConfigMap(ref)
 			continue
 		}
 		for _, p := range problems[ref] {
-			f := m.finding(p)
+			f := m.problemToFinding(p)
 			name := strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]")
-			missed := slices.Contains(strings.Fields(missedKeys), name) && m.setting(name) != "false"
+			isNoticeable := slices.Contains(strings.Fields(noticeableIgnoredKeys), name) && m.configMapValue(name) != "false"
 			switch {
 			case p.Reason == problem.OverriddenSetting:
 				continue // the generated headgate.yaml already explains the override
-			case p.Reason == problem.UnusedSetting && !missed:
+			case p.Reason == problem.UnusedSetting && !isNoticeable:
 				f.Level = Alike
 				f.Lines = nil
 			case p.Reason == problem.InvalidConfigMap && f.Level == Alike:
 				f.Level = Different
 				f.Message = name + ": " + f.Message
 			}
-			m.say(f.Level, ref.String(), f.Message, f.Lines...)
+			m.addFinding(f.Level, ref.String(), f.Message, f.Lines...)
 		}
 	}
 	if key, named := config.ParseKey(m.defaultCertificate()); named {
 		for _, p := range problems[Ref{"Secret", key}] {
-			f := m.finding(p)
-			m.say(f.Level, "--default-ssl-certificate", f.Message, f.Lines...)
+			f := m.problemToFinding(p)
+			m.addFinding(f.Level, "--default-ssl-certificate", f.Message, f.Lines...)
 		}
 	}
 }
 
-func (m *migration) reportMissing(ref Ref) {
-	if m.in.live && !m.in.unread[ref.Kind] {
-		m.say(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it empty", report.Kubectl(ref.Namespace, "create", "configmap", ref.Name))
+func (m *migration) reportMissingConfigMap(ref Ref) {
+	if m.input.fromCluster && !m.input.unreadableKinds[ref.Kind] {
+		m.addFinding(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it empty", report.Kubectl(ref.Namespace, "create", "configmap", ref.Name))
 		return
 	}
-	m.say(Different, ref.String(), "it is not in the input; headgate will read it, but this report lacks its settings, such as global authentication or ports; add it")
+	m.addFinding(Different, ref.String(), "it is not in the input; headgate will read it, but this report lacks its settings, such as global authentication or ports; add it")
 }
 
 // reviewDefaultBackend reports the changes for --default-backend-service. In ingress-nginx, that Service serves both the error pages
 // and the requests that match no rule. headgate's errorBackend serves only the error pages.
-func (m *migration) reviewDefaultBackend(listed []*snapshot.Ingress) {
+func (m *migration) reviewDefaultBackend(relevantIngresses []*snapshot.Ingress) {
 	const flag = "--default-backend-service"
-	key, named := config.ParseKey(m.old.flag(strings.TrimPrefix(flag, "--")))
+	key, named := config.ParseKey(m.controller.flag(strings.TrimPrefix(flag, "--")))
 	switch {
 	case !named:
 	case len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, key.Namespace):
-		m.say(Different, flag, "its namespace is not watched, so headgate sends its own error pages; move the Service into a watched one")
-	case !slices.ContainsFunc(listed, func(ing *snapshot.Ingress) bool { return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0 }):
+		m.addFinding(Different, flag, "its namespace is not watched, so headgate sends its own error pages; move the Service into a watched one")
+	case !slices.ContainsFunc(relevantIngresses, func(ing *snapshot.Ingress) bool { return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0 }):
 		port := "80"
-		if s := m.in.services[key]; s != nil && len(s.Spec.Ports) > 0 {
+		if s := m.input.services[key]; s != nil && len(s.Spec.Ports) > 0 {
 			port = itoa(s.Spec.Ports[0].Port)
 		}
-		m.say(Different, flag, "it serves the error pages, but requests that match no rule get headgate's own 404; this Ingress sends it those for unknown hosts",
+		m.addFinding(Different, flag, "it serves the error pages, but requests that match no rule get headgate's own 404; this Ingress sends it those for unknown hosts",
 			report.Kubectl(key.Namespace, "create", "ingress", "default-backend", "--class", m.className(), "--default-backend", key.Name+":"+port))
 	}
 }
 
 // className returns an IngressClass of the controller.
 func (m *migration) className() string {
-	if at := slices.IndexFunc(m.all.IngressClasses, m.owns); at >= 0 {
-		return m.all.IngressClasses[at].Name
+	if at := slices.IndexFunc(m.objects.IngressClasses, m.ownsClass); at >= 0 {
+		return m.objects.IngressClasses[at].Name
 	}
-	return m.old.class()
+	return m.controller.class()
 }
 
-func (m *migration) countAnnotations(listed []*snapshot.Ingress) {
+func (m *migration) countAnnotations(relevantIngresses []*snapshot.Ingress) {
 	counts := map[string]int{}
-	for _, ing := range listed {
-		for full := range ing.Annotations {
-			if name, ours := strings.CutPrefix(full, m.prefixed("")); ours {
+	for _, ing := range relevantIngresses {
+		for fullName := range ing.Annotations {
+			if name, hasPrefix := strings.CutPrefix(fullName, m.fullAnnotationName("")); hasPrefix {
 				counts[name]++
 			}
 		}

@@ -79,9 +79,9 @@ const (
 
 // findings collects Findings. It merges equal findings from several lines into one.
 type findings struct {
-	list  []Finding
-	index map[string]int // by kind and message
-	lost  int
+	list    []Finding
+	index   map[string]int // by kind and message
+	dropped int
 }
 
 func (f *findings) add(k Kind, at Place, format string, args ...any) {
@@ -94,7 +94,7 @@ func (f *findings) add(k Kind, at Place, format string, args ...any) {
 		return
 	}
 	if len(f.list) == maxFindings {
-		f.lost++
+		f.dropped++
 		return
 	}
 	if f.index == nil {
@@ -121,8 +121,8 @@ func (f *findings) sorted() []Finding {
 		}
 		return comparePlaces(a.Places[0], b.Places[0])
 	})
-	if f.lost > 0 {
-		list = append(list, Finding{Kind: LeftOut, Message: fmt.Sprintf("%d further findings are not shown: fix these, and import again", f.lost)})
+	if f.dropped > 0 {
+		list = append(list, Finding{Kind: LeftOut, Message: fmt.Sprintf("%d further findings are not shown: fix these, and import again", f.dropped)})
 	}
 	return list
 }
@@ -133,8 +133,8 @@ func comparePlaces(a, b Place) int {
 
 var simpleName = regexp.MustCompile(`^[A-Za-z0-9_.:@/%+-]+$`)
 
-// shown makes a name from the file safe for a message or comment: one line of limited length.
-func shown(name string) string {
+// displayName makes a name from the file safe for a message or comment: one line of limited length.
+func displayName(name string) string {
 	if len(name) > maxShown {
 		name = name[:maxShown] + "..."
 	}

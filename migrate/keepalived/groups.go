@@ -17,14 +17,14 @@ import (
 // group becomes an entry of vip.groups: virtual IP addresses (VIPs) on one interface that fail over together.
 type group struct {
 	iface     string
-	from      []*instance // one instance, or several of the same vrrp_sync_group
+	instances []*instance // one instance, or several of the same vrrp_sync_group
 	addresses []address
 }
 
-// main returns the instance that provides the group's name and settings. It has the lowest router ID, so all hosts choose the same
+// primary returns the instance that provides the group's name and settings. It has the lowest router ID, so all hosts choose the same
 // instance regardless of the order in their files.
-func (g *group) main() *instance {
-	return slices.MinFunc(g.from, func(a, b *instance) int {
+func (g *group) primary() *instance {
+	return slices.MinFunc(g.instances, func(a, b *instance) int {
 		return cmp.Or(cmp.Compare(a.vrid, b.vrid), cmp.Compare(a.name, b.name))
 	})
 }
@@ -35,62 +35,62 @@ const (
 	maxAddresses = 2000
 )
 
-func (t *translator) config() config.Config {
+func (t *translator) buildConfig() config.Config {
 	c := config.Default()
-	groups := t.groups()
+	groups := t.buildGroups()
 	names := map[string]bool{}
 	for _, g := range groups {
-		i := g.main()
-		v := config.VIPGroup{Name: t.nameOf(g, names), Interface: g.iface, Priority: i.priority, NoPreempt: i.nopreempt.Line > 0}
-		if i.delay != nil {
-			v.PreemptDelay = config.Duration(*i.delay)
+		inst := g.primary()
+		v := config.VIPGroup{Name: t.nameOf(g, names), Interface: g.iface, Priority: inst.priority, NoPreempt: inst.nopreempt.Line > 0}
+		if inst.delay != nil {
+			v.PreemptDelay = config.Duration(*inst.delay)
 		}
 		for _, a := range g.addresses {
-			v.Addresses = append(v.Addresses, written(a.prefix))
+			v.Addresses = append(v.Addresses, formatVIP(a.prefix))
 		}
 		c.VIP.Groups = append(c.VIP.Groups, v)
 		t.origins = append(t.origins, origin(g))
-		t.compare(g)
+		t.reportDifferences(g)
 	}
-	t.delays(&c.VIP, groups)
-	hoist(&c.VIP)
+	t.applyPreemptDelays(&c.VIP, groups)
+	hoistSharedSettings(&c.VIP)
 	c.VIP.Notify = t.notify.argv
-	t.gossip(&c)
+	t.configureMembers(&c)
 	return c
 }
 
-// groups returns one group for each interface of an instance or vrrp_sync_group, in the order of the file.
-func (t *translator) groups() []*group {
+// buildGroups returns one group for each interface of an instance or vrrp_sync_group, in the order of the file.
+func (t *translator) buildGroups() []*group {
 	type key struct {
 		set   int // index of the sync group; negative for an instance without one
 		iface string
 	}
-	sets := t.membership()
+	sets := t.syncGroupIndexes()
 	byKey := map[key]*group{}
 	taken := map[netip.Addr]Place{}
 	var all []*group
-	for n, i := range t.instances {
-		set, member := sets[i]
+	for n, inst := range t.instances {
+		set, member := sets[inst]
 		if !member {
 			set = -1 - n
 		}
-		for _, a := range i.addresses {
-			k := key{set, cmp.Or(a.dev, i.iface)}
-			if !t.free(taken, a, i) {
+		for _, a := range inst.addresses {
+			k := key{set, cmp.Or(a.dev, inst.iface)}
+			if !t.canImport(taken, a, inst) {
 				continue
 			}
 			g := byKey[k]
 			switch {
 			case g == nil && len(all) == maxGroups:
-				t.findings.add(LeftOut, i.place, "more than %d VIPs that move on their own: write addresses that move together into one of vip.groups", maxGroups)
+				t.findings.add(LeftOut, inst.place, "more than %d VIPs that move on their own: write addresses that move together into one of vip.groups", maxGroups)
 				continue
 			case g == nil:
 				g = &group{iface: k.iface}
 				byKey[k] = g
 				all = append(all, g)
 			}
-			if !slices.Contains(g.from, i) {
-				g.from = append(g.from, i)
+			if !slices.Contains(g.instances, inst) {
+				g.instances = append(g.instances, inst)
 			}
 			g.addresses = append(g.addresses, a)
 			taken[a.prefix.Addr()] = a.place
@@ -99,10 +99,10 @@ func (t *translator) groups() []*group {
 	return all
 }
 
-// free reports whether an address can be imported, and adds a finding if it is a duplicate or exceeds the limit.
-func (t *translator) free(taken map[netip.Addr]Place, a address, i *instance) bool {
+// canImport reports whether an address can be imported, and adds a finding if it is a duplicate or exceeds the limit.
+func (t *translator) canImport(taken map[netip.Addr]Place, a address, inst *instance) bool {
 	if first, found := taken[a.prefix.Addr()]; found {
-		t.findings.add(LeftOut, a.place, "%s: %s is already in line %d: it is imported once", i, a.prefix.Addr(), first.Line)
+		t.findings.add(LeftOut, a.place, "%s: %s is already in line %d: it is imported once", inst, a.prefix.Addr(), first.Line)
 		return false
 	}
 	if len(taken) == maxAddresses {
@@ -112,30 +112,30 @@ func (t *translator) free(taken map[netip.Addr]Place, a address, i *instance) bo
 	return true
 }
 
-// membership maps each member of a vrrp_sync_group to the index of that sync group.
-func (t *translator) membership() map[*instance]int {
+// syncGroupIndexes maps each member of a vrrp_sync_group to the index of that sync group.
+func (t *translator) syncGroupIndexes() map[*instance]int {
 	sets := map[*instance]int{}
 	named := map[string]*instance{}
-	for _, i := range t.instances {
-		named[i.name] = i
+	for _, inst := range t.instances {
+		named[inst.name] = inst
 	}
-	for n, set := range t.sets {
+	for n, set := range t.syncGroups {
 		ifaces := map[string]bool{}
 		for _, name := range set.members {
-			i := named[name]
-			if i == nil {
-				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: there is no vrrp_instance %s", shown(set.name), shown(name))
+			inst := named[name]
+			if inst == nil {
+				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: there is no vrrp_instance %s", displayName(set.name), displayName(name))
 				continue
 			}
-			if _, other := sets[i]; other {
-				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: %s is in another one already", shown(set.name), i)
+			if _, other := sets[inst]; other {
+				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: %s is in another one already", displayName(set.name), inst)
 				continue
 			}
-			sets[i] = n
-			ifaces[i.iface] = true
+			sets[inst] = n
+			ifaces[inst.iface] = true
 		}
 		if len(ifaces) > 1 {
-			t.findings.add(Differs, set.place, "vrrp_sync_group %s: a VIP of headgate is on one interface: those on each of its %d interfaces move together, and on their own when only their link fails", shown(set.name), len(ifaces))
+			t.findings.add(Differs, set.place, "vrrp_sync_group %s: a VIP of headgate is on one interface: those on each of its %d interfaces move together, and on their own when only their link fails", displayName(set.name), len(ifaces))
 		}
 	}
 	return sets
@@ -144,14 +144,14 @@ func (t *translator) membership() map[*instance]int {
 // nameOf returns an unused name for a group, such as "vrrp-51". The name is based on the virtual router ID, because it must be the
 // same on all hosts.
 func (t *translator) nameOf(g *group, taken map[string]bool) string {
-	i := g.main()
-	base := fmt.Sprintf("vrrp-%d", i.vrid)
-	if i.vrid == 0 {
-		base = "vrrp-" + plain(i.name)
-		t.findings.add(Differs, i.place, "%s: no virtual_router_id: the VIP is called %s; it must have the same name on all hosts", i, base)
+	inst := g.primary()
+	base := fmt.Sprintf("vrrp-%d", inst.vrid)
+	if inst.vrid == 0 {
+		base = "vrrp-" + sanitizeName(inst.name)
+		t.findings.add(Differs, inst.place, "%s: no virtual_router_id: the VIP is called %s; it must have the same name on all hosts", inst, base)
 	}
-	names := []string{base, base + "-" + plain(g.iface)}
-	if g.iface != i.iface {
+	names := []string{base, base + "-" + sanitizeName(g.iface)}
+	if g.iface != inst.iface {
 		names = names[1:]
 	}
 	if !slices.ContainsFunc(g.addresses, func(a address) bool { return a.prefix.Addr().Is4() }) {
@@ -165,16 +165,16 @@ func (t *translator) nameOf(g *group, taken map[string]bool) string {
 			}
 		}
 		names = append(names, base+"-"+strconv.Itoa(n))
-		t.findings.add(Differs, i.place, "%s: several instances with the virtual_router_id %d: its VIP must have the same name on all hosts, look at that", i, i.vrid)
+		t.findings.add(Differs, inst.place, "%s: several instances with the virtual_router_id %d: its VIP must have the same name on all hosts, look at that", inst, inst.vrid)
 	}
 }
 
-// plain reduces a name to the characters and length that the name of a VIP allows.
-func plain(name string) string {
-	const most = 24
+// sanitizeName reduces a name to the characters and length that the name of a VIP allows.
+func sanitizeName(name string) string {
+	const maxLength = 24
 	out := []byte("")
 	for _, c := range []byte(name) {
-		if len(out) == most {
+		if len(out) == maxLength {
 			break
 		}
 		if c >= '0' && c <= '9' || c >= 'A' && c <= 'Z' || c >= 'a' && c <= 'z' {
@@ -189,8 +189,8 @@ func plain(name string) string {
 	return string(out)
 }
 
-// written formats an address for headgate.yaml, without a prefix length for /32 and /128.
-func written(p netip.Prefix) string {
+// formatVIP formats an address for headgate.yaml, without a prefix length for /32 and /128.
+func formatVIP(p netip.Prefix) string {
 	if p.Bits() == p.Addr().BitLen() {
 		return p.Addr().String()
 	}
@@ -200,85 +200,85 @@ func written(p netip.Prefix) string {
 // origin names the instances of a group, for a comment in the generated YAML.
 func origin(g *group) string {
 	text := "vrrp_instance"
-	for n, i := range g.from {
+	for n, inst := range g.instances {
 		if n > 0 {
 			text += ","
 		}
-		text += " " + shown(i.name)
+		text += " " + displayName(inst.name)
 	}
 	return text
 }
 
-// compare reports where the group behaves differently from its instances.
-func (t *translator) compare(g *group) {
-	i := g.main()
-	for _, other := range g.from {
-		if other.priority != i.priority {
-			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so its priority becomes %d", other, i, i.priority)
+// reportDifferences reports where the group behaves differently from its instances.
+func (t *translator) reportDifferences(g *group) {
+	inst := g.primary()
+	for _, other := range g.instances {
+		if other.priority != inst.priority {
+			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so its priority becomes %d", other, inst, inst.priority)
 		}
-		if (other.nopreempt.Line > 0) != (i.nopreempt.Line > 0) {
-			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so nopreempt is as there", other, i)
+		if (other.nopreempt.Line > 0) != (inst.nopreempt.Line > 0) {
+			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so nopreempt is as there", other, inst)
 		}
 	}
-	if g.iface != i.iface {
-		t.findings.add(Differs, g.addresses[0].place, "%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", i, shown(g.iface))
+	if g.iface != inst.iface {
+		t.findings.add(Differs, g.addresses[0].place, "%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", inst, displayName(g.iface))
 	}
-	if i.nopreempt.Line > 0 {
-		t.findings.add(Differs, i.nopreempt, "nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
+	if inst.nopreempt.Line > 0 {
+		t.findings.add(Differs, inst.nopreempt, "nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
 	}
-	if i.delay != nil {
-		t.findings.add(Differs, i.delayed, "preempt_delay: the owner of a VIP waits that long for a better host to stay ready: write the same on all hosts")
+	if inst.delay != nil {
+		t.findings.add(Differs, inst.delayPlace, "preempt_delay: the owner of a VIP waits that long for a better host to stay ready: write the same on all hosts")
 	}
 }
 
-// delays handles "preempt_delay 0". In an entry of vip.groups, 0 means "inherit". So the global delay is set to 0, and groups without
+// applyPreemptDelays handles "preempt_delay 0". In an entry of vip.groups, 0 means "inherit". So the global delay is set to 0, and groups without
 // a delay get the default explicitly.
-func (t *translator) delays(v *config.VIP, groups []*group) {
-	zero := slices.ContainsFunc(groups, func(g *group) bool { d := g.main().delay; return d != nil && *d == 0 })
-	none := slices.ContainsFunc(groups, func(g *group) bool { return g.main().delay == nil && g.main().nopreempt.Line == 0 })
-	usual := v.PreemptDelay
-	if none {
-		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); keepalived gives them back at once unless preempt_delay is written", time.Duration(usual))
+func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
+	anyZero := slices.ContainsFunc(groups, func(g *group) bool { d := g.primary().delay; return d != nil && *d == 0 })
+	anyUnset := slices.ContainsFunc(groups, func(g *group) bool { return g.primary().delay == nil && g.primary().nopreempt.Line == 0 })
+	defaultDelay := v.PreemptDelay
+	if anyUnset {
+		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); keepalived gives them back at once unless preempt_delay is written", time.Duration(defaultDelay))
 	}
-	if !zero {
+	if !anyZero {
 		return
 	}
 	v.PreemptDelay = 0
 	for n, g := range groups {
-		if g.main().delay == nil {
-			v.Groups[n].PreemptDelay = usual
+		if g.primary().delay == nil {
+			v.Groups[n].PreemptDelay = defaultDelay
 		}
 	}
 }
 
-// hoist moves the settings that all groups share up into vip.
-func hoist(v *config.VIP) {
+// hoistSharedSettings moves the settings that all groups share up into vip.
+func hoistSharedSettings(v *config.VIP) {
 	if len(v.Groups) == 0 {
 		return
 	}
 	first := v.Groups[0]
-	same := func(what func(config.VIPGroup) bool) bool {
-		return !slices.ContainsFunc(v.Groups, func(g config.VIPGroup) bool { return !what(g) })
+	allGroups := func(matches func(config.VIPGroup) bool) bool {
+		return !slices.ContainsFunc(v.Groups, func(g config.VIPGroup) bool { return !matches(g) })
 	}
-	if same(func(g config.VIPGroup) bool { return g.Interface == first.Interface }) {
+	if allGroups(func(g config.VIPGroup) bool { return g.Interface == first.Interface }) {
 		v.Interface = first.Interface
 		for i := range v.Groups {
 			v.Groups[i].Interface = ""
 		}
 	}
-	if same(func(g config.VIPGroup) bool { return g.Priority == first.Priority }) {
+	if allGroups(func(g config.VIPGroup) bool { return g.Priority == first.Priority }) {
 		v.Priority = first.Priority
 		for i := range v.Groups {
 			v.Groups[i].Priority = 0
 		}
 	}
-	if same(func(g config.VIPGroup) bool { return g.NoPreempt }) {
+	if allGroups(func(g config.VIPGroup) bool { return g.NoPreempt }) {
 		v.NoPreempt = true
 		for i := range v.Groups {
 			v.Groups[i].NoPreempt = false
 		}
 	}
-	if first.PreemptDelay != 0 && same(func(g config.VIPGroup) bool { return g.PreemptDelay == first.PreemptDelay }) {
+	if first.PreemptDelay != 0 && allGroups(func(g config.VIPGroup) bool { return g.PreemptDelay == first.PreemptDelay }) {
 		v.PreemptDelay = first.PreemptDelay
 		for i := range v.Groups {
 			v.Groups[i].PreemptDelay = 0
@@ -286,20 +286,20 @@ func hoist(v *config.VIP) {
 	}
 }
 
-// gossip builds the list of hosts that share the VIPs. It is sorted, so that it is the same on all hosts.
-func (t *translator) gossip(c *config.Config) {
+// configureMembers builds the list of hosts that share the VIPs. It is sorted, so that it is the same on all hosts.
+func (t *translator) configureMembers(c *config.Config) {
 	slices.SortFunc(t.hosts, netip.Addr.Compare)
 	hosts := slices.DeleteFunc(slices.Compact(t.hosts), func(a netip.Addr) bool { return t.isVIP(c, a) })
-	fours := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is6)
-	sixes := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is4)
-	if len(fours) > 0 && len(sixes) > 0 {
+	hostsV4 := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is6)
+	hostsV6 := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is4)
+	if len(hostsV4) > 0 && len(hostsV6) > 0 {
 		t.findings.add(Differs, Place{}, "gossip.members names each host once: the file has addresses of IPv4 and IPv6, and those of one family are left out")
 	}
-	hosts, six := fours, len(sixes) > len(fours)
-	if six {
-		hosts = sixes
+	hosts, useIPv6 := hostsV4, len(hostsV6) > len(hostsV4)
+	if useIPv6 {
+		hosts = hostsV6
 	}
-	if six {
+	if useIPv6 {
 		c.Gossip.Listen = netip.AddrPortFrom(netip.IPv6Unspecified(), c.Gossip.Listen.Port())
 		c.VIP.Listen = netip.AddrPortFrom(netip.IPv6Unspecified(), c.VIP.Listen.Port())
 	}
@@ -307,7 +307,7 @@ func (t *translator) gossip(c *config.Config) {
 		c.Gossip.Peers = append(c.Gossip.Peers, h.String())
 	}
 	for _, p := range t.multicast {
-		if t.told {
+		if t.peersGiven {
 			break
 		}
 		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: give --member for each host, or write gossip.members; a host without other members is alone")

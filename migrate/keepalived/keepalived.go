@@ -46,7 +46,7 @@ var ErrNothing = errors.New("no vrrp_instance with an address that headgate can 
 // usable VIP.
 func Import(main Source, o Options) (Result, error) {
 	r := newReader(o)
-	if err := r.file(main, 0); err != nil {
+	if err := r.readFile(main, 0); err != nil {
 		return Result{}, err
 	}
 	block, err := parse(r.lines)
@@ -54,8 +54,8 @@ func Import(main Source, o Options) (Result, error) {
 		return Result{}, err
 	}
 	t := newTranslator(&r.findings, o.Peers)
-	t.file(block)
-	c := t.config()
+	t.translateFile(block)
+	c := t.buildConfig()
 	result := Result{Config: c, Findings: r.findings.sorted()}
 	if len(c.VIP.Groups) == 0 {
 		return result, ErrNothing
@@ -63,6 +63,6 @@ func Import(main Source, o Options) (Result, error) {
 	if err := c.Check(); err != nil {
 		return Result{}, fmt.Errorf("the translation of %s is invalid: %w", main.Name, err)
 	}
-	result.Text = text(c, t.origins)
+	result.Text = renderYAML(c, t.origins)
 	return result, nil
 }

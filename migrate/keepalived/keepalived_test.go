@@ -31,19 +31,19 @@ func TestImport(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			result, err := Import(Source{"keepalived.conf", member(archive, "keepalived.conf")}, optionsOf(t, archive))
-			got := map[string]string{"headgate.yaml": string(result.Text), "findings": told(result, err)}
+			result, err := Import(Source{"keepalived.conf", archiveFile(archive, "keepalived.conf")}, optionsOf(t, archive))
+			got := map[string]string{"headgate.yaml": string(result.Text), "findings": formatFindings(result, err)}
 			if *update {
-				rewrite(t, name, archive, got)
+				updateGolden(t, name, archive, got)
 				return
 			}
 			for file, text := range got {
-				if diff := cmp.Diff(string(member(archive, file)), text); diff != "" {
+				if diff := cmp.Diff(string(archiveFile(archive, file)), text); diff != "" {
 					t.Errorf("%s (-want +got):\n%s", file, diff)
 				}
 			}
 			if err == nil {
-				accepted(t, result)
+				checkConfigLoads(t, result)
 			}
 		})
 	}
@@ -61,7 +61,7 @@ func optionsOf(t *testing.T, archive *txtar.Archive) Options {
 			o.Peers = append(o.Peers, netip.MustParseAddr(value))
 		case "include":
 			o.Include = func(_, pattern string) ([]Source, error) {
-				text := member(archive, pattern)
+				text := archiveFile(archive, pattern)
 				if text == nil {
 					return nil, errors.New("no such file")
 				}
@@ -72,7 +72,7 @@ func optionsOf(t *testing.T, archive *txtar.Archive) Options {
 	return o
 }
 
-func member(archive *txtar.Archive, name string) []byte {
+func archiveFile(archive *txtar.Archive, name string) []byte {
 	for _, f := range archive.Files {
 		if f.Name == name {
 			return f.Data
@@ -81,7 +81,7 @@ func member(archive *txtar.Archive, name string) []byte {
 	return nil
 }
 
-func told(result Result, err error) string {
+func formatFindings(result Result, err error) string {
 	var b strings.Builder
 	for _, f := range result.Findings {
 		b.WriteString(f.String() + "\n")
@@ -92,7 +92,7 @@ func told(result Result, err error) string {
 	return b.String()
 }
 
-func rewrite(t *testing.T, name string, archive *txtar.Archive, got map[string]string) {
+func updateGolden(t *testing.T, name string, archive *txtar.Archive, got map[string]string) {
 	t.Helper()
 	var kept []txtar.File
 	for _, f := range archive.Files {
@@ -106,14 +106,14 @@ func rewrite(t *testing.T, name string, archive *txtar.Archive, got map[string]s
 	}
 }
 
-// accepted loads the generated YAML as the daemon would, and checks that it equals result.Config.
-func accepted(t *testing.T, result Result) {
+// checkConfigLoads loads the generated YAML as the daemon would, and checks that it equals result.Config.
+func checkConfigLoads(t *testing.T, result Result) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	if err := os.WriteFile(file, result.Text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c, err := config.Load(file, nil, config.NoSource)
+	c, err := config.Load(file, nil, config.SourceOptional)
 	if err != nil {
 		t.Fatalf("the configuration is refused: %v\n%s", err, result.Text)
 	}
@@ -135,7 +135,7 @@ func TestSyntaxErrors(t *testing.T) {
 		{"deep", strings.Repeat("a {\n", maxDepth+1), "k.conf:17: blocks are more than 16 deep"},
 		{"large", strings.Repeat("#", MaxBytes+1), "k.conf: larger than 1048576 bytes"},
 		{"parameter of itself", "$A=${A}${A}\nb ${A}", "k.conf:2: parameters ($) stand for more text than a configuration has"},
-		{"many parameters", definitions(maxDefinition + 1), "more than 1000 parameters"},
+		{"many parameters", manyParameters(maxParameters + 1), "more than 1000 parameters"},
 		{"doubling", doubling(40), "parameters ($) stand for more text"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -151,7 +151,7 @@ func TestSyntaxErrors(t *testing.T) {
 	}
 }
 
-func definitions(n int) string {
+func manyParameters(n int) string {
 	var b strings.Builder
 	for i := range n {
 		b.WriteString("$P")
@@ -175,7 +175,7 @@ func doubling(n int) string {
 	return b.String()
 }
 
-func TestIncludesEnd(t *testing.T) {
+func TestIncludesAreLimited(t *testing.T) {
 	self := func(string, string) ([]Source, error) {
 		return []Source{{"b.conf", []byte("include b.conf\n")}}, nil
 	}
@@ -232,10 +232,10 @@ func TestLimits(t *testing.T) {
 	if addresses != maxAddresses || len(result.Config.VIP.Groups) > maxGroups {
 		t.Errorf("%d groups, %d addresses", len(result.Config.VIP.Groups), addresses)
 	}
-	if !strings.Contains(told(result, nil), "more than 2000 addresses") {
-		t.Errorf("the dropped addresses are not reported:\n%s", told(result, nil))
+	if !strings.Contains(formatFindings(result, nil), "more than 2000 addresses") {
+		t.Errorf("the dropped addresses are not reported:\n%s", formatFindings(result, nil))
 	}
-	accepted(t, result)
+	checkConfigLoads(t, result)
 }
 
 // Text from the input file must never reach the YAML or a message unescaped, and the password must never appear.
@@ -267,8 +267,8 @@ auth_pass hunter2
 	if err != nil {
 		t.Fatal(err)
 	}
-	accepted(t, result)
-	all := string(result.Text) + told(result, nil)
+	checkConfigLoads(t, result)
+	all := string(result.Text) + formatFindings(result, nil)
 	if strings.Contains(all, "hunter2") {
 		t.Errorf("the password is shown:\n%s", all)
 	}
@@ -293,9 +293,9 @@ func TestCommands(t *testing.T) {
 		{raw: `notify '/bin/x a'`, argv: []string{"/bin/x", "a"}},
 		{raw: `notify "/bin/x \"a\" \\ \x41\102\cA\t1"`, argv: []string{"/bin/x", `"a"`, `\`, "AB\x01", "1"}},
 		{raw: `notify abc" efg h "jkl`, argv: []string{"abc", "efg", "h", "jkl"}},
-		{raw: `notify`, err: errNone},
-		{raw: `notify ""`, err: errNone},
-		{raw: `notify "''"`, err: errNone},
+		{raw: `notify`, err: errNoProgram},
+		{raw: `notify ""`, err: errNoProgram},
+		{raw: `notify "''"`, err: errNoProgram},
 		{raw: `notify 'x`, err: errQuote},
 		{raw: `notify "x 'y"`, err: errQuote},
 		{raw: `notify x\`, err: errEscape},
@@ -318,11 +318,11 @@ func TestDeterministic(t *testing.T) {
 	}
 	var first string
 	for range 20 {
-		result, err := Import(Source{"keepalived.conf", member(archive, "keepalived.conf")}, Options{})
+		result, err := Import(Source{"keepalived.conf", archiveFile(archive, "keepalived.conf")}, Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := string(result.Text) + told(result, nil); first == "" {
+		if got := string(result.Text) + formatFindings(result, nil); first == "" {
 			first = got
 		} else if got != first {
 			t.Fatalf("another result:\n%s\nthan\n%s", got, first)
@@ -341,7 +341,7 @@ func FuzzImport(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		f.Add(member(archive, "keepalived.conf"))
+		f.Add(archiveFile(archive, "keepalived.conf"))
 	}
 	f.Add([]byte("vrrp_instance \"\\n- x\" {\nvirtual_ipaddress { 192.0.2.1/24 dev eth0\n 2001:db8::1 }\nnotify \"/x \\xff\" }"))
 	f.Fuzz(func(t *testing.T, text []byte) {
@@ -353,7 +353,7 @@ func FuzzImport(f *testing.F) {
 		case err != nil:
 			t.Fatal(err)
 		}
-		accepted(t, result)
+		checkConfigLoads(t, result)
 		for _, finding := range result.Findings {
 			if strings.ContainsFunc(finding.String(), func(c rune) bool { return c < ' ' || c == 0x7f }) {
 				t.Errorf("control characters: %q", finding.String())

@@ -8,11 +8,11 @@ import (
 
 // statement is one statement of keepalived.conf: a keyword, its arguments, and optionally a block of nested statements.
 type statement struct {
-	place  Place
-	words  []string // at least one
-	raw    string   // the unsplit text up to any brace; script commands need it, because they have other quoting rules
-	opened bool     // true even if the block is empty
-	block  []*statement
+	place    Place
+	words    []string // at least one
+	raw      string   // the unsplit text up to any brace; script commands need it, because they have other quoting rules
+	hasBlock bool     // true even if the block is empty
+	block    []*statement
 }
 
 func (s *statement) keyword() string { return s.words[0] }
@@ -39,12 +39,12 @@ const maxDepth = 16
 
 // parse builds the tree of statements. A block's opening brace may be on the keyword's line or on the next line.
 func parse(lines []line) ([]*statement, error) {
-	root := &statement{opened: true}
+	root := &statement{hasBlock: true}
 	open := []*statement{root} // the stack of unclosed blocks
 	for _, l := range lines {
 		for rest := l.text; rest != ""; {
-			end := brace(rest)
-			words, err := split(rest[:end])
+			end := indexBrace(rest)
+			words, err := splitWords(rest[:end])
 			if err != "" {
 				return nil, &SyntaxError{l.place, err}
 			}
@@ -56,7 +56,7 @@ func parse(lines []line) ([]*statement, error) {
 				break
 			}
 			if rest[end] == '{' {
-				open, err = enter(open)
+				open, err = openBlock(open)
 			} else if open = open[:len(open)-1]; len(open) == 0 {
 				err = "a } without its {: remove it"
 			}
@@ -68,29 +68,29 @@ func parse(lines []line) ([]*statement, error) {
 	}
 	if len(open) > 1 {
 		s := open[len(open)-1]
-		return nil, &SyntaxError{s.place, fmt.Sprintf("the block of %s is not closed: write its }", shown(s.keyword()))}
+		return nil, &SyntaxError{s.place, fmt.Sprintf("the block of %s is not closed: write its }", displayName(s.keyword()))}
 	}
 	return root.block, nil
 }
 
-// enter pushes the most recent statement onto the stack of open blocks. It returns the new stack, and an error message or "".
-func enter(open []*statement) (deeper []*statement, mistake string) {
+// openBlock pushes the most recent statement onto the stack of open blocks. It returns the new stack, and an error message or "".
+func openBlock(open []*statement) (deeper []*statement, mistake string) {
 	block := open[len(open)-1].block
-	if len(block) == 0 || block[len(block)-1].opened {
+	if len(block) == 0 || block[len(block)-1].hasBlock {
 		return open, "a { without a keyword in front of it"
 	}
 	if len(open) > maxDepth {
 		return open, fmt.Sprintf("blocks are more than %d deep: this is not a keepalived.conf", maxDepth)
 	}
 	s := block[len(block)-1]
-	s.opened = true
+	s.hasBlock = true
 	return append(open, s), ""
 }
 
-var braced = regexp.MustCompile(`^\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
+var bracedParameter = regexp.MustCompile(`^\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
 
-// brace returns the index of the first { or } outside double quotes and ${…}, or the length of the text.
-func brace(text string) int {
+// indexBrace returns the index of the first { or } outside double quotes and ${…}, or the length of the text.
+func indexBrace(text string) int {
 	quoted := false
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
@@ -100,7 +100,7 @@ func brace(text string) int {
 			quoted = !quoted
 		case quoted:
 		case c == '$':
-			if at := braced.FindStringIndex(text[i:]); at != nil {
+			if at := bracedParameter.FindStringIndex(text[i:]); at != nil {
 				i += at[1] - 1
 			}
 		case c == '{' || c == '}':
@@ -110,15 +110,15 @@ func brace(text string) int {
 	return len(text)
 }
 
-// split splits a text at white space outside of double quotes. It also returns an error message or "".
-func split(text string) (words []string, mistake string) {
+// splitWords splits a text at white space outside of double quotes. It also returns an error message or "".
+func splitWords(text string) (words []string, mistake string) {
 	for {
 		text = strings.TrimLeft(text, " \t\r")
 		if text == "" {
 			return words, ""
 		}
 		if rest, quoted := strings.CutPrefix(text, `"`); quoted {
-			end := upTo(rest, `"`)
+			end := indexUnescaped(rest, `"`)
 			if end == len(rest) {
 				return nil, `a double quote (") without its partner: close it`
 			}
@@ -126,14 +126,14 @@ func split(text string) (words []string, mistake string) {
 			text = rest[end+1:]
 			continue
 		}
-		end := upTo(text, " \t\r\"")
+		end := indexUnescaped(text, " \t\r\"")
 		words = append(words, text[:end])
 		text = text[end:]
 	}
 }
 
-// upTo is like strings.IndexAny, but skips escaped characters, and returns len(text) if there is no match.
-func upTo(text, characters string) int {
+// indexUnescaped is like strings.IndexAny, but skips escaped characters, and returns len(text) if there is no match.
+func indexUnescaped(text, characters string) int {
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case c == '\\':

@@ -27,13 +27,13 @@ func (e *SyntaxError) Error() string {
 // Limits on the input. The largest real files have a few thousand lines.
 const (
 	// MaxBytes bounds a file together with all that it includes.
-	MaxBytes      = 1 << 20
-	maxExpanded   = 1 << 20 // the total bytes that parameter substitution may produce
-	stepCost      = 64      // added for each substitution, so that their number is limited too
-	maxLines      = 100_000 // after substitution
-	maxFiles      = 100
-	maxIncludes   = 8
-	maxDefinition = 1000
+	MaxBytes        = 1 << 20
+	maxExpanded     = 1 << 20 // the total bytes that parameter substitution may produce
+	stepCost        = 64      // added for each substitution, so that their number is limited too
+	maxLines        = 100_000 // after substitution
+	maxFiles        = 100
+	maxIncludeDepth = 8
+	maxParameters   = 1000
 )
 
 // line is a line of input with its position.
@@ -61,8 +61,8 @@ func newReader(o Options) *reader {
 	return r
 }
 
-// file preprocesses one file, and appends the result to r.lines. depth is its include depth.
-func (r *reader) file(s Source, depth int) error {
+// readFile preprocesses one file, and appends the result to r.lines. depth is its include depth.
+func (r *reader) readFile(s Source, depth int) error {
 	whole := Place{File: s.Name}
 	r.budget.bytes -= len(s.Text)
 	r.budget.files--
@@ -71,19 +71,19 @@ func (r *reader) file(s Source, depth int) error {
 		return &SyntaxError{whole, fmt.Sprintf("larger than %d bytes, with all that is included: this is not a keepalived.conf", MaxBytes)}
 	case r.budget.files < 0:
 		return &SyntaxError{whole, fmt.Sprintf("more than %d files are included", maxFiles)}
-	case depth > maxIncludes:
-		return &SyntaxError{whole, fmt.Sprintf("files include each other more than %d deep: is there a circle?", maxIncludes)}
+	case depth > maxIncludeDepth:
+		return &SyntaxError{whole, fmt.Sprintf("files include each other more than %d deep: is there a circle?", maxIncludeDepth)}
 	}
 	r.params["_PWD"] = path.Dir(s.Name)
-	raw, err := clean(s)
+	raw, err := stripComments(s)
 	if err != nil {
 		return err
 	}
-	return r.work(r.definitions(raw), s.Name, depth)
+	return r.processLines(r.joinDefinitions(raw), s.Name, depth)
 }
 
-// clean removes comments. Control characters are an error.
-func clean(s Source) ([]line, error) {
+// stripComments removes comments. Control characters are an error.
+func stripComments(s Source) ([]line, error) {
 	var lines []line
 	for i, b := range bytes.Split(s.Text, []byte("\n")) {
 		at := Place{s.Name, i + 1}
@@ -132,12 +132,12 @@ func uncomment(text string) (rest, mistake string) {
 	return b.String(), ""
 }
 
-// definitions joins multi-line parameter definitions, whose lines end with a backslash, and drops empty lines.
-func (r *reader) definitions(raw []line) []line {
+// joinDefinitions joins multi-line parameter definitions, whose lines end with a backslash, and drops empty lines.
+func (r *reader) joinDefinitions(raw []line) []line {
 	var out []line
 	for i := 0; i < len(raw); i++ {
 		l := raw[i]
-		_, text := r.condition(l)
+		_, text := r.evalCondition(l)
 		if body, more := strings.CutSuffix(l.text, `\`); more && definition.MatchString(text) {
 			lines := []string{strings.TrimRight(body, " \t")}
 			for more && i+1 < len(raw) {
@@ -163,8 +163,8 @@ var (
 	includes   = regexp.MustCompile(`^include[rmwba]?[ \t]+(.+)$`)
 )
 
-// condition evaluates a leading "@id" or "@^id". It reports whether the line applies to this host, and returns the rest of the line.
-func (r *reader) condition(l line) (ours bool, text string) {
+// evalCondition evaluates a leading "@id" or "@^id". It reports whether the line applies to this host, and returns the rest of the line.
+func (r *reader) evalCondition(l line) (applies bool, text string) {
 	id, conditional := strings.CutPrefix(l.text, "@")
 	if !conditional {
 		return true, l.text
@@ -177,29 +177,29 @@ func (r *reader) condition(l line) (ours bool, text string) {
 	return (id[:end] == r.id && r.id != "") != negated, strings.TrimLeft(id[end:], " \t")
 }
 
-// work processes lines in order. The lines of a multi-line parameter are processed in its place.
-func (r *reader) work(queue []line, file string, depth int) error {
+// processLines processes lines in order. The lines of a multi-line parameter are processed in its place.
+func (r *reader) processLines(queue []line, file string, depth int) error {
 	slices.Reverse(queue) // used as a stack: the next line is the last element
 	for len(queue) > 0 {
 		l := queue[len(queue)-1]
 		queue = queue[:len(queue)-1]
-		ours, text := r.condition(l)
-		if !ours {
-			r.findings.add(Note, l.place, "lines of other configuration ids (@) are left out: this host is %s; give --config-id if it is another one", shown(r.id))
+		applies, text := r.evalCondition(l)
+		if !applies {
+			r.findings.add(Note, l.place, "lines of other configuration ids (@) are left out: this host is %s; give --config-id if it is another one", displayName(r.id))
 			continue
 		}
 		if text == "" {
 			continue
 		}
 		if d := definition.FindStringSubmatch(text); d != nil {
-			if len(r.params) == maxDefinition {
-				return &SyntaxError{l.place, fmt.Sprintf("more than %d parameters", maxDefinition)}
+			if len(r.params) == maxParameters {
+				return &SyntaxError{l.place, fmt.Sprintf("more than %d parameters", maxParameters)}
 			}
 			r.params[d[1]] = strings.TrimLeft(d[2], "\n")
 			continue
 		}
 		if found := includes.FindStringSubmatch(text); found != nil {
-			if err := r.included(l.place, found[1], depth); err != nil {
+			if err := r.readInclude(l.place, found[1], depth); err != nil {
 				return err
 			}
 			r.params["_PWD"] = path.Dir(file)
@@ -254,19 +254,19 @@ func (r *reader) expand(at Place, text string) ([]line, error) {
 	return nil, nil
 }
 
-func (r *reader) included(at Place, pattern string, depth int) error {
+func (r *reader) readInclude(at Place, pattern string, depth int) error {
 	pattern = strings.Trim(pattern, `"`)
 	if r.include == nil {
-		r.findings.add(LeftOut, at, "include %s: not read; give --include to follow it", shown(pattern))
+		r.findings.add(LeftOut, at, "include %s: not read; give --include to follow it", displayName(pattern))
 		return nil
 	}
 	files, err := r.include(at.File, pattern)
 	if err != nil {
-		r.findings.add(LeftOut, at, "include %s: %v", shown(pattern), err)
+		r.findings.add(LeftOut, at, "include %s: %v", displayName(pattern), err)
 		return nil
 	}
 	for _, f := range files {
-		if err := r.file(f, depth+1); err != nil {
+		if err := r.readFile(f, depth+1); err != nil {
 			return err
 		}
 	}

@@ -7,9 +7,9 @@ import (
 
 // The errors from parsing a script command in keepalived.conf.
 var (
-	errQuote  = errors.New("a quote without its partner")
-	errEscape = errors.New("a backslash at the end")
-	errNone   = errors.New("no program")
+	errQuote     = errors.New("a quote without its partner")
+	errEscape    = errors.New("a backslash at the end")
+	errNoProgram = errors.New("no program")
 )
 
 // command is a script with its arguments.
@@ -25,17 +25,17 @@ func readCommand(raw string) (command, error) {
 		return command{}, err
 	}
 	if len(words) < 2 {
-		return command{}, errNone
+		return command{}, errNoProgram
 	}
-	argv, err := arguments(words[1])
+	argv, err := splitArguments(words[1])
 	if err != nil {
 		return command{}, err
 	}
 	return command{argv, words[2:]}, nil
 }
 
-// arguments splits at white space outside single quotes.
-func arguments(text string) ([]string, error) {
+// splitArguments splits at white space outside single quotes.
+func splitArguments(text string) ([]string, error) {
 	var argv []string
 	for {
 		text = strings.TrimLeft(text, " \t")
@@ -59,7 +59,7 @@ func arguments(text string) ([]string, error) {
 		argv = append(argv, word.String())
 	}
 	if len(argv) == 0 || argv[0] == "" {
-		return nil, errNone
+		return nil, errNoProgram
 	}
 	return argv, nil
 }
@@ -86,7 +86,7 @@ func shellWords(text string) ([]string, error) {
 					return nil, errEscape
 				}
 				var b byte
-				b, text = escaped(text)
+				b, text = decodeEscape(text)
 				word.WriteByte(b)
 			case c == quote:
 				quote = 0
@@ -103,16 +103,16 @@ func shellWords(text string) ([]string, error) {
 	}
 }
 
-// escaped decodes the escape sequence after a backslash: \xHH, \cX (a control character), octal digits, or a letter such as \n. It
+// decodeEscape decodes the escape sequence after a backslash: \xHH, \cX (a control character), octal digits, or a letter such as \n. It
 // returns the byte and the remaining text.
-func escaped(text string) (c byte, rest string) {
+func decodeEscape(text string) (c byte, rest string) {
 	switch c = text[0]; {
-	case c == 'x' && len(text) > 1 && digit(text[1]) < hexadecimal:
-		return number(text[1:], hexadecimal, len(text))
+	case c == 'x' && len(text) > 1 && digitValue(text[1]) < hexadecimal:
+		return parseDigits(text[1:], hexadecimal, len(text))
 	case c == 'c' && len(text) > 1:
 		return text[1] & 0x1f, text[2:]
-	case digit(c) < octal:
-		return number(text, octal, 3)
+	case digitValue(c) < octal:
+		return parseDigits(text, octal, 3)
 	}
 	if i := strings.IndexByte("abEfnrtv", c); i >= 0 {
 		c = "\a\b\x1b\f\n\r\t\v"[i]
@@ -126,16 +126,16 @@ const (
 	noDigit     = 255
 )
 
-func number(text string, base byte, most int) (c byte, rest string) {
+func parseDigits(text string, base byte, maxDigits int) (c byte, rest string) {
 	i := 0
-	for i < most && i < len(text) && digit(text[i]) < base {
-		c = c*base + digit(text[i])
+	for i < maxDigits && i < len(text) && digitValue(text[i]) < base {
+		c = c*base + digitValue(text[i])
 		i++
 	}
 	return c, text[i:]
 }
 
-func digit(c byte) byte {
+func digitValue(c byte) byte {
 	switch {
 	case c >= '0' && c <= '9':
 		return c - '0'

@@ -8,11 +8,11 @@ import (
 	"headgate/config"
 )
 
-// text renders the imported sections gossip and vip of headgate.yaml, and omits most keys that have their default value. origins[i]
+// renderYAML renders the imported sections gossip and vip of headgate.yaml, and omits most keys that have their default value. origins[i]
 // names the vrrp_instances of the i-th VIP group, and becomes a comment.
-func text(c config.Config, origins []string) []byte {
+func renderYAML(c config.Config, origins []string) []byte {
 	var b bytes.Buffer
-	usual := config.Default()
+	defaults := config.Default()
 	b.WriteString("# Imported from keepalived by 'headgate migrate keepalived': the sections gossip and vip of headgate.yaml.\n\ngossip:\n")
 	if len(c.Gossip.Peers) == 0 {
 		b.WriteString("  # Write the addresses of the hosts, this one among them: without them it is alone.\n")
@@ -21,7 +21,7 @@ func text(c config.Config, origins []string) []byte {
 	}
 	fmt.Fprintf(&b, "  # peers is the former name of members, which release 0.2 can read, too.\n  peers: %s\n", config.QuoteList(c.Gossip.Peers))
 	fmt.Fprintf(&b, "  # In place of auth_pass: 'headgate gossip genkey --out %s', the same file on all hosts.\n  keyFile: %s\n", c.Gossip.KeyFile, config.Quote(c.Gossip.KeyFile))
-	if c.Gossip.Listen != usual.Gossip.Listen {
+	if c.Gossip.Listen != defaults.Gossip.Listen {
 		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(c.Gossip.Listen.String()))
 	}
 	v := c.VIP
@@ -29,16 +29,16 @@ func text(c config.Config, origins []string) []byte {
 	if v.Interface != "" {
 		fmt.Fprintf(&b, "  interface: %s\n", config.Quote(v.Interface))
 	}
-	if v.Priority != usual.VIP.Priority {
+	if v.Priority != defaults.VIP.Priority {
 		fmt.Fprintf(&b, "  priority: %d\n", v.Priority)
 	}
 	if v.NoPreempt {
 		b.WriteString("  nopreempt: true\n")
 	}
-	if v.PreemptDelay != usual.VIP.PreemptDelay {
+	if v.PreemptDelay != defaults.VIP.PreemptDelay {
 		fmt.Fprintf(&b, "  preemptDelay: %s\n", config.Quote(time.Duration(v.PreemptDelay).String()))
 	}
-	if v.Listen != usual.VIP.Listen {
+	if v.Listen != defaults.VIP.Listen {
 		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(v.Listen.String()))
 	}
 	if len(v.Notify) > 0 {

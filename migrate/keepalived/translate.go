@@ -10,22 +10,22 @@ import (
 // translator converts the parsed statements of keepalived.conf into instances, and then into headgate's configuration. It adds a
 // finding for everything that is left out or behaves differently.
 type translator struct {
-	findings  *findings
-	scripts   map[string]*checkScript
-	instances []*instance
-	sets      []*syncGroup
-	usual     string
-	hosts     []netip.Addr
-	told      bool    // Options.Peers names the members
-	multicast []Place // the instances without unicast_peer
-	notify    notification
-	origins   []string // for each VIP group, the instances that it came from
-	keywords  struct{ top, global, instance map[string]remark }
-	options   map[string]option
+	findings         *findings
+	scripts          map[string]*checkScript
+	instances        []*instance
+	syncGroups       []*syncGroup
+	defaultInterface string
+	hosts            []netip.Addr
+	peersGiven       bool    // Options.Peers names the members
+	multicast        []Place // the instances without unicast_peer
+	notify           notification
+	origins          []string // for each VIP group, the instances that it came from
+	keywords         struct{ top, global, instance map[string]remark }
+	options          map[string]option
 }
 
 func newTranslator(f *findings, peers []netip.Addr) *translator {
-	t := &translator{findings: f, scripts: map[string]*checkScript{}, usual: "eth0", hosts: slices.Clone(peers), told: len(peers) > 0}
+	t := &translator{findings: f, scripts: map[string]*checkScript{}, defaultInterface: "eth0", hosts: slices.Clone(peers), peersGiven: len(peers) > 0}
 	t.keywords.top, t.keywords.global, t.keywords.instance = topKeywords(), globalKeywords(), instanceKeywords()
 	t.options = addressOptions()
 	return t
@@ -33,11 +33,11 @@ func newTranslator(f *findings, peers []netip.Addr) *translator {
 
 // checkScript is a vrrp_script or a vrrp_track_process.
 type checkScript struct {
-	place   Place
-	what    string // keyword and name, for messages
-	proxy   bool   // it checks the proxy, which headgate does by itself
-	used    bool
-	weighed bool
+	place       Place
+	title       string // keyword and name, for messages
+	checksProxy bool   // it checks the proxy, which headgate does by itself
+	used        bool
+	hasWeight   bool
 }
 
 // syncGroup is a vrrp_sync_group.
@@ -47,68 +47,68 @@ type syncGroup struct {
 	members []string
 }
 
-// file translates the top-level statements. Scripts and global_defs are read first, because an instance may refer to a script that is
+// translateFile translates the top-level statements. Scripts and global_defs are read first, because an instance may refer to a script that is
 // defined after it.
-func (t *translator) file(block []*statement) {
+func (t *translator) translateFile(block []*statement) {
 	for _, s := range block {
 		switch s.keyword() {
 		case "vrrp_script", "vrrp_track_process":
-			t.script(s)
+			t.readScript(s)
 		case "global_defs":
-			t.global(s)
+			t.readGlobalDefs(s)
 		}
 	}
 	for _, s := range block {
 		switch s.keyword() {
 		case "vrrp_script", "vrrp_track_process", "global_defs":
 		case "vrrp_instance":
-			t.instance(s)
+			t.readInstance(s)
 		case "vrrp_sync_group":
-			t.syncGroup(s)
+			t.readSyncGroup(s)
 		default:
-			t.remark(s, t.keywords.top)
+			t.reportKeyword(s, t.keywords.top)
 		}
 	}
 	for _, c := range t.scripts {
 		if !c.used {
-			t.findings.add(Note, c.place, "%s: left out, because nothing tracks it", c.what)
+			t.findings.add(Note, c.place, "%s: left out, because nothing tracks it", c.title)
 		}
 	}
 }
 
-// remark adds the finding for a keyword that has no counterpart in headgate.
-func (t *translator) remark(s *statement, table map[string]remark) {
-	name := shown(s.keyword())
+// reportKeyword adds the finding for a keyword that has no counterpart in headgate.
+func (t *translator) reportKeyword(s *statement, table map[string]remark) {
+	name := displayName(s.keyword())
 	r, known := table[s.keyword()]
 	switch {
 	case !known:
 		t.findings.add(LeftOut, s.place, "%s: no keyword that is known here (keepalived.conf(5) of version 2.2.7); is it misspelt?", name)
-	case r.say != "" && r.kind == LeftOut:
-		t.findings.add(r.kind, s.place, "%s: %s", name, strings.TrimPrefix(r.say, "left out: "))
-	case r.say != "":
-		t.findings.add(r.kind, s.place, "%s: %s", name, r.say)
+	case r.message != "" && r.kind == LeftOut:
+		t.findings.add(r.kind, s.place, "%s: %s", name, strings.TrimPrefix(r.message, "left out: "))
+	case r.message != "":
+		t.findings.add(r.kind, s.place, "%s: %s", name, r.message)
 	}
 }
 
-func (t *translator) global(s *statement) {
+func (t *translator) readGlobalDefs(s *statement) {
 	for _, inner := range s.block {
 		if inner.keyword() == "default_interface" && interfaceName.MatchString(inner.word(1)) {
-			t.usual = inner.word(1)
+			t.defaultInterface = inner.word(1)
 			continue
 		}
-		t.remark(inner, t.keywords.global)
+		t.reportKeyword(inner, t.keywords.global)
 	}
 }
 
-func (t *translator) script(s *statement) {
-	c := &checkScript{place: s.place, what: s.keyword() + " " + shown(s.word(1))}
+func (t *translator) readScript(s *statement) {
+	c := &checkScript{place: s.place, title: s.keyword() + " " + displayName(s.word(1))}
 	for _, inner := range s.block {
 		switch inner.keyword() {
 		case "script", "process":
 			command := strings.Join(inner.words[1:], " ")
-			c.proxy = proxyName.MatchString(command) || localURL.MatchString(command)
+			c.checksProxy = proxyName.MatchString(command) || localURL.MatchString(command)
 		case "weight":
-			c.weighed = inner.word(1) != "0"
+			c.hasWeight = inner.word(1) != "0"
 		}
 	}
 	t.scripts[s.word(1)] = c
@@ -121,57 +121,57 @@ var (
 	localURL = regexp.MustCompile(`(?i)\bhttps?://(localhost|127\.[0-9.]+|\[::1\])([:/ ]|$)`)
 )
 
-// track adds the findings for a track_script or track_process block. owner names the enclosing block.
-func (t *translator) track(s *statement, of string) {
+// reportTrackedScripts adds the findings for a track_script or track_process block. owner names the enclosing block.
+func (t *translator) reportTrackedScripts(s *statement, owner string) {
 	for _, inner := range s.block {
 		name := inner.keyword()
 		c, found := t.scripts[name]
 		if !found {
-			t.findings.add(LeftOut, inner.place, "%s: %s: there is no such vrrp_script or vrrp_track_process", of, shown(name))
+			t.findings.add(LeftOut, inner.place, "%s: %s: there is no such vrrp_script or vrrp_track_process", owner, displayName(name))
 			continue
 		}
 		c.used = true
-		weighed := c.weighed || inner.word(1) == "weight" && inner.word(2) != "0"
+		hasWeight := c.hasWeight || inner.word(1) == "weight" && inner.word(2) != "0"
 		switch {
-		case !c.proxy:
-			t.findings.add(LeftOut, c.place, "%s: headgate runs no scripts: let a systemd timer run it, and call 'headgate drain' when it fails and 'headgate undrain' when it succeeds again", c.what)
-		case weighed:
-			t.findings.add(Differs, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout), and not a matter of weight: a host whose proxy is dead or hung owns no VIP", c.what)
+		case !c.checksProxy:
+			t.findings.add(LeftOut, c.place, "%s: headgate runs no scripts: let a systemd timer run it, and call 'headgate drain' when it fails and 'headgate undrain' when it succeeds again", c.title)
+		case hasWeight:
+			t.findings.add(Differs, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout), and not a matter of weight: a host whose proxy is dead or hung owns no VIP", c.title)
 		default:
-			t.findings.add(Note, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout); if the script looks at more than that, let it call 'headgate drain' and 'headgate undrain'", c.what)
+			t.findings.add(Note, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout); if the script looks at more than that, let it call 'headgate drain' and 'headgate undrain'", c.title)
 		}
 	}
 }
 
-func (t *translator) syncGroup(s *statement) {
+func (t *translator) readSyncGroup(s *statement) {
 	set := &syncGroup{place: s.place, name: s.word(1)}
-	of := "vrrp_sync_group " + shown(set.name)
+	owner := "vrrp_sync_group " + displayName(set.name)
 	for _, inner := range s.block {
 		switch inner.keyword() {
 		case "group":
 			set.members = append(set.members, inner.values()...)
 		case "track_script", "track_process":
-			t.track(inner, of)
+			t.reportTrackedScripts(inner, owner)
 		case "track_interface":
-			t.trackInterface(inner, of, nil)
+			t.trackInterface(inner, owner, nil)
 		case "notify", "notify_master", "notify_backup", "notify_fault", "notify_stop":
-			t.hook(inner, of)
+			t.readNotify(inner, owner)
 		default:
-			t.remark(inner, t.keywords.instance)
+			t.reportKeyword(inner, t.keywords.instance)
 		}
 	}
-	t.sets = append(t.sets, set)
+	t.syncGroups = append(t.syncGroups, set)
 }
 
 // trackInterface adds the findings for a track_interface block. headgate watches only the interfaces that carry VIPs.
-func (t *translator) trackInterface(s *statement, of string, own map[string]bool) {
+func (t *translator) trackInterface(s *statement, owner string, vipInterfaces map[string]bool) {
 	for _, inner := range s.block {
 		name := inner.keyword()
 		switch {
-		case !own[name]:
-			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches the link that carries the VIP, and no other: if a host without this one must not serve, let a script call 'headgate drain'", of, shown(name))
+		case !vipInterfaces[name]:
+			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches the link that carries the VIP, and no other: if a host without this one must not serve, let a script call 'headgate drain'", owner, displayName(name))
 		case inner.word(1) == "weight" && inner.word(2) != "0":
-			t.findings.add(Differs, inner.place, "%s: track_interface %s: its weight is left out: a host whose link is down owns no VIP on it", of, shown(name))
+			t.findings.add(Differs, inner.place, "%s: track_interface %s: its weight is left out: a host whose link is down owns no VIP on it", owner, displayName(name))
 		}
 	}
 }
@@ -182,29 +182,29 @@ type notification struct {
 	place Place
 }
 
-func (t *translator) hook(s *statement, of string) {
+func (t *translator) readNotify(s *statement, owner string) {
 	c, err := readCommand(s.raw)
 	switch {
 	case err != nil:
-		t.findings.add(LeftOut, s.place, "%s: %s: %v: write the program into vip.notify", of, s.keyword(), err)
+		t.findings.add(LeftOut, s.place, "%s: %s: %v: write the program into vip.notify", owner, s.keyword(), err)
 		return
 	case !safeProgram.MatchString(c.argv[0]) || slices.ContainsFunc(c.argv, unprintable):
-		t.findings.add(LeftOut, s.place, "%s: %s: vip.notify wants an absolute path of letters, digits and ._+-, and arguments without control characters: call this program from one", of, s.keyword())
+		t.findings.add(LeftOut, s.place, "%s: %s: vip.notify wants an absolute path of letters, digits and ._+-, and arguments without control characters: call this program from one", owner, s.keyword())
 		return
 	case s.keyword() != "notify":
 		state := strings.ToUpper(strings.TrimPrefix(s.keyword(), "notify_"))
-		t.findings.add(LeftOut, s.place, "%s: %s: headgate runs one program for all states (vip.notify): let that one call this script when its last argument but one is %s", of, s.keyword(), state)
+		t.findings.add(LeftOut, s.place, "%s: %s: headgate runs one program for all states (vip.notify): let that one call this script when its last argument but one is %s", owner, s.keyword(), state)
 		return
 	}
 	if len(c.user) > 0 {
-		t.findings.add(Differs, s.place, "%s: notify: user and group are left out: vip.notify runs as the user of the VIP process (headgate)", of)
+		t.findings.add(Differs, s.place, "%s: notify: user and group are left out: vip.notify runs as the user of the VIP process (headgate)", owner)
 	}
 	switch {
 	case t.notify.argv == nil:
 		t.notify = notification{c.argv, s.place}
 		t.findings.add(Differs, s.place, "notify: vip.notify runs without a shell and without privileges, and gets the same four arguments for every VIP: INSTANCE, the name of the VIP as it is called here, MASTER, BACKUP, FAULT or STOP, and the priority")
 	case !slices.Equal(t.notify.argv, c.argv):
-		t.findings.add(LeftOut, s.place, "%s: notify: there is one vip.notify for all VIPs, and it is that of line %d: let that program look at its last argument but two, the name of the VIP", of, t.notify.place.Line)
+		t.findings.add(LeftOut, s.place, "%s: notify: there is one vip.notify for all VIPs, and it is that of line %d: let that program look at its last argument but two, the name of the VIP", owner, t.notify.place.Line)
 	}
 }
 

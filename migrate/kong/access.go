@@ -23,11 +23,11 @@ type consumer struct {
 	keys    []framework.Value // API keys
 	groups  []string
 	signers []signer // JWT credentials
-	// lost names the Secrets of the JWT credentials that headgate cannot use.
-	lost []string
+	// unusableJWTs names the Secrets of the JWT credentials that headgate cannot use.
+	unusableJWTs []string
 	// logins are htpasswd lines. hasAlias is set if a login's user name differs from the consumer's name.
-	logins []framework.Value
-	alias  bool
+	logins   []framework.Value
+	hasAlias bool
 }
 
 const usernameHeader = "X-Consumer-Username"
@@ -81,13 +81,13 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	case basicAuth:
 		sum := sha1.Sum([]byte(data["password"])) // a salt would change the output with each run
 		user.logins = append(user.logins, framework.Value{Hidden: data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])})
-		user.alias = user.alias || data["username"] != user.name
+		user.hasAlias = user.hasAlias || data["username"] != user.name
 		return data["username"] != "" && data["password"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
 	case jwt:
 		if s, usable := readSigner(data, framework.Value{Namespace: user.Namespace, Secret: secret}); usable {
 			user.signers = append(user.signers, s)
 		} else {
-			user.lost = append(user.lost, secret)
+			user.unusableJWTs = append(user.unusableJWTs, secret)
 		}
 		return true
 	case acl:
@@ -98,8 +98,8 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	}
 }
 
-// admits reports whether the rule's acl plugin allows a consumer. Without that plugin, all consumers are allowed.
-func (r *rule) admits(user *consumer) bool {
+// aclAllows reports whether the rule's acl plugin allows a consumer. Without that plugin, all consumers are allowed.
+func (r *rule) aclAllows(user *consumer) bool {
 	if r.plugins[acl] == nil {
 		return true
 	}
@@ -110,36 +110,36 @@ func (r *rule) admits(user *consumer) bool {
 	return !slices.ContainsFunc(deny, member) && (slices.ContainsFunc(allow, member) || allow == nil && deny != nil)
 }
 
-// admitGroups only validates the acl plugin. The converters of the authentication plugins apply it.
-func (r *rule) admitGroups(config framework.Field) {
-	r.admits(&consumer{}) // marks allow and deny as read
+// convertACL only validates the acl plugin. The converters of the authentication plugins apply it.
+func (r *rule) convertACL(config framework.Field) {
+	r.aclAllows(&consumer{}) // marks allow and deny as read
 	if hide := config.Key("hide_groups_header"); !hide.Bool() {
 		hide.Differs("backends do not get X-Consumer-Groups")
 	}
-	if r.methods() == 0 {
-		r.close(r.at, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted")
+	if r.authPluginCount() == 0 {
+		r.failClosed(r.at, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted")
 	}
 }
 
-// methods counts the rule's authentication plugins.
-func (r *rule) methods() int {
+// authPluginCount counts the rule's authentication plugins.
+func (r *rule) authPluginCount() int {
 	return len(slices.DeleteFunc([]string{keyAuth, basicAuth, jwt}, func(kind string) bool { return r.plugins[kind] == nil }))
 }
 
 // consumersWith returns the consumers that have a certain type of credential, and converts their own plugins.
 func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) {
 	if r.class == "" {
-		r.close(r.at, "each of the classes %s has its own consumers, and it names none; convert one installation at a time", strings.Join(r.classes, ", "))
+		r.failClosed(r.at, "each of the classes %s has its own consumers, and it names none; convert one installation at a time", strings.Join(r.classes, ", "))
 		return nil
 	}
 	for _, user := range r.consumersOf(r.class) {
 		r.From = append(r.From, user.Field)
 		if user.Annotation(prefix + "plugins").Use(); credential(user) {
-			r.applyOwnPlugins(user)
+			r.applyConsumerPlugins(user)
 			all = append(all, user)
 		}
-		if r.plugins[jwt] != nil && len(user.lost) > 0 {
-			r.at.Differs("the jwt credential %s of %s is left out; it needs a key, and either a public key or a secret of 32 bytes or more", user.lost[0], user)
+		if r.plugins[jwt] != nil && len(user.unusableJWTs) > 0 {
+			r.at.Differs("the jwt credential %s of %s is left out; it needs a key, and either a public key or a secret of 32 bytes or more", user.unusableJWTs[0], user)
 		}
 	}
 	return all
@@ -153,11 +153,11 @@ func (r *rule) readPreflight(config framework.Field) {
 	}
 }
 
-func (r *rule) askKey(config framework.Field) {
+func (r *rule) convertKeyAuth(config framework.Field) {
 	keys := map[string][]framework.Value{}
 	admitted := []string{}
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.keys) > 0 }) {
-		if keys[user.name] = user.keys; r.admits(user) {
+		if keys[user.name] = user.keys; r.aclAllows(user) {
 			admitted = append(admitted, user.name)
 		}
 	}
@@ -179,7 +179,7 @@ func (r *rule) askKey(config framework.Field) {
 	if headers == nil {
 		headers = []string{"apikey"}
 	}
-	if !r.identifies(len(admitted)) {
+	if !r.prepareAuthentication(len(admitted)) {
 		return
 	}
 	secret := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys)
@@ -195,23 +195,23 @@ func (r *rule) askKey(config framework.Field) {
 	}
 }
 
-// askPassword converts basic-auth. The generated Secret has only the users that the acl allows. An allow rule cannot be used, because
+// convertBasicAuth converts basic-auth. The generated Secret has only the users that the acl allows. An allow rule cannot be used, because
 // it would reveal user names that come from Secrets.
-func (r *rule) askPassword(config framework.Field) {
+func (r *rule) convertBasicAuth(config framework.Field) {
 	var logins []framework.Value
 	alias := false
 	name := r.class + "-users"
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.logins) > 0 }) {
-		if r.admits(user) {
+		if r.aclAllows(user) {
 			logins = append(logins, user.logins...)
-			alias = alias || user.alias
+			alias = alias || user.hasAlias
 		}
 	}
 	basic := framework.Map{"realm": cmp.Or(config.Key("realm").Text(), "service")}
 	if !config.Key("hide_credentials").Bool() {
 		basic["forwardPassword"] = true
 	}
-	if !r.identifies(len(logins)) {
+	if !r.prepareAuthentication(len(logins)) {
 		return
 	}
 	if groups := r.plugins[acl]; groups != nil {
@@ -221,13 +221,13 @@ func (r *rule) askPassword(config framework.Field) {
 	basic["secret"] = r.Secret(config, r.Gateway("").Namespace, name, map[string][]framework.Value{"auth": logins})
 	r.spec["authenticate"] = []framework.Map{{"basic": basic}}
 	if alias {
-		r.loseUsernames(config)
+		r.dropUsernameHeader(config)
 	} else {
 		r.spec["forward"] = framework.Map{usernameHeader: "sub"}
 	}
 }
 
-func (r *rule) loseUsernames(config framework.Field) {
+func (r *rule) dropUsernameHeader(config framework.Field) {
 	config.Object().Key("plugin").Differs("some credentials have other names than their consumers; backends get no %s, and a consumer's own limit misses them", usernameHeader)
 	framework.SetHeader(r.RequestHeaders(), usernameHeader, "")
 }
@@ -240,15 +240,15 @@ func (r *rule) consumerClaim() string {
 	return "sub"
 }
 
-// identifies reports whether the rule has exactly one authentication plugin and at least one allowed consumer. Otherwise the rule
+// prepareAuthentication reports whether the rule has exactly one authentication plugin and at least one allowed consumer. Otherwise the rule
 // fails closed. It also removes Kong's identity headers from requests, because backends trust them.
-func (r *rule) identifies(admitted int) bool {
+func (r *rule) prepareAuthentication(admitted int) bool {
 	switch {
 	case r.class == "": // it is closed
-	case r.methods() > 1:
-		r.close(r.at, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
+	case r.authPluginCount() > 1:
+		r.failClosed(r.at, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
 	case admitted == 0:
-		r.close(r.at, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster", r.class)
+		r.failClosed(r.at, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster", r.class)
 	default:
 		for name := range strings.FieldsSeq("X-Consumer-ID X-Consumer-Custom-ID X-Consumer-Groups X-Credential-Identifier X-Anonymous-Consumer X-Authenticated-Groups") {
 			if name != "X-Credential-Identifier" || r.plugins[jwt] == nil { // with jwt, the policy sets this header itself
@@ -261,9 +261,9 @@ func (r *rule) identifies(admitted int) bool {
 	return false
 }
 
-// applyOwnPlugins converts the plugins that are attached to a consumer. If a plugin is also attached to some routes or Services, Kong
+// applyConsumerPlugins converts the plugins that are attached to a consumer. If a plugin is also attached to some routes or Services, Kong
 // applies it only on those.
-func (r *rule) applyOwnPlugins(user *consumer) {
+func (r *rule) applyConsumerPlugins(user *consumer) {
 	field := user.Annotation(prefix + "plugins")
 	for _, o := range r.pluginsOf(user.Object) {
 		switch {
@@ -271,22 +271,22 @@ func (r *rule) applyOwnPlugins(user *consumer) {
 			field.Close(missingPlugin)
 		case o.Key("disabled").Bool():
 			o.Note("it is disabled, and is left out")
-		case slices.Contains(r.attached[r.class], o) && !slices.Contains(r.named, o):
+		case slices.Contains(r.attached[r.class], o) && !slices.Contains(r.referenced, o):
 		case o.Key("plugin").Text() == rateLimiting:
 			r.From = append(r.From, o.Field)
 			r.addLimits(o.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
-			if listRest(o); r.plugins[rateLimiting] != nil {
+			if reportUnreadConfig(o); r.plugins[rateLimiting] != nil {
 				field.Differs("the limit of a route applies beside this one, and is not replaced")
 			}
-		case onlyTunes(o.Key("plugin").Text()):
+		case isHarmless(o.Key("plugin").Text()):
 			field.Differs("%s is not converted for one consumer", o)
 		default:
-			r.close(r.at, "%s of %s may restrict access, and is not converted for one consumer", o, user)
+			r.failClosed(r.at, "%s of %s may restrict access, and is not converted for one consumer", o, user)
 		}
 	}
 }
 
-func (r *rule) admitAddresses(config framework.Field) {
+func (r *rule) convertIPRestriction(config framework.Field) {
 	clients := framework.Map{}
 	for _, key := range []string{"allow", "deny"} {
 		if addresses := config.Key(key).Texts(); addresses != nil {

@@ -12,12 +12,12 @@ import (
 // Routes that are added after the migration need these checks too. A Check without a Policy is one that cannot be put on the Gateway.
 func (c *converter) guardGateways(rules []*rule) {
 	if len(c.OwnInstallations()) == 0 { // the input has neither a controller nor a route
-		class := cmp.Or(cmp.Or(c.classes...), usualClass)
+		class := cmp.Or(cmp.Or(c.classes...), defaultClass)
 		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
 	}
 	for _, in := range c.OwnInstallations() {
 		for _, policy := range c.sourceRanges {
-			in.Guard(&framework.Check{From: policy.From(), Policy: policy})
+			in.AddCheck(&framework.Check{From: policy.From(), Policy: policy})
 		}
 		c.guardByPlugins(in, rules)
 	}
@@ -28,40 +28,40 @@ func (c *converter) guardGateways(rules []*rule) {
 func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
 	// Findings about the placeholder are not reported, because it is not part of the input.
 	source := framework.NewObject("", framework.Map{}, "")
-	later := &rule{
+	placeholder := &rule{
 		converter: c, Rule: &framework.Rule{}, route: &framework.Route{Source: source}, class: cmp.Or(in.Scope.Classes...), at: source.Field,
 		plugins: map[string]*framework.Object{}, spec: framework.Map{}, proxy: framework.Map{},
 	}
-	global := slices.DeleteFunc(later.globalPlugins(), func(o *framework.Object) bool { return !mayRestrict(o) })
+	global := slices.DeleteFunc(placeholder.globalPlugins(), func(o *framework.Object) bool { return !mayRestrict(o) })
 	if len(global) == 0 {
 		return
 	}
-	later.choose(later.at, global)
-	later.applyPlugins()
+	placeholder.overridePlugins(placeholder.at, global)
+	placeholder.applyPlugins()
 	// a plugin could not be converted
 	if at := slices.IndexFunc(global, func(o *framework.Object) bool { return o.Closes() }); at >= 0 {
-		in.Guard(&framework.Check{From: global[at].Field})
+		in.AddCheck(&framework.Check{From: global[at].Field})
 		return
 	}
 	// These cannot be enforced on a Gateway: a redirect is a filter of a rule, and a route's own `respond` would override the Gateway's.
-	if source.Closes() || later.plugins["redirect"] != nil || later.spec["respond"] != nil {
-		in.Guard(&framework.Check{From: global[0].Field})
+	if source.Closes() || placeholder.plugins["redirect"] != nil || placeholder.spec["respond"] != nil {
+		in.AddCheck(&framework.Check{From: global[0].Field})
 		return
 	}
-	delete(later.spec, "limits") // a consumer's limits stay with the rules, so that no request is counted twice
-	if len(later.spec) == 0 {
+	delete(placeholder.spec, "limits") // a consumer's limits stay with the rules, so that no request is counted twice
+	if len(placeholder.spec) == 0 {
 		return
 	}
 	check := &framework.Check{From: global[0].Field}
 	for _, o := range global { // Every call returns the same policy, and links one more plugin to it.
-		check.Policy = c.PolicyIn("", o.Field, "kong-global", later.spec)
+		check.Policy = c.PolicyIn("", o.Field, "kong-global", placeholder.spec)
 	}
 	// List the existing rules whose own policies already contain all these plugins.
 	for _, r := range rules {
-		replaced := func(kind string) bool { return r.plugins[kind] != later.plugins[kind] }
-		if !slices.ContainsFunc(slices.Collect(maps.Keys(later.plugins)), replaced) {
+		replaced := func(kind string) bool { return r.plugins[kind] != placeholder.plugins[kind] }
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(placeholder.plugins)), replaced) {
 			check.Rules = append(check.Rules, r.Rule)
 		}
 	}
-	in.Guard(check)
+	in.AddCheck(check)
 }

@@ -73,7 +73,7 @@ func (c *converter) readControllers() {
 
 func (c *converter) addController(from framework.Field, options framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
-		Classes:    []string{cmp.Or(options.Take("ingress-class").Value, usualClass)},
+		Classes:    []string{cmp.Or(options.Take("ingress-class").Value, defaultClass)},
 		Namespaces: options.Take("watch-namespace").Namespaces(),
 	}})
 	c.ListUnknown(from, options, harmlessOption)
@@ -135,7 +135,7 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 	if !has {
 		return
 	}
-	networks := list(peek(trusted))
+	networks := splitList(peek(trusted))
 	header := cmp.Or(peek(settings["real_ip_header"]), "X-Real-IP")
 	if len(networks) == 0 || header == "proxy_protocol" || slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") }) {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")

@@ -14,7 +14,7 @@ import (
 
 const (
 	group, prefix = "configuration.konghq.com", "konghq.com/"
-	usualClass    = "kong"
+	defaultClass  = "kong"
 
 	controllerImage = "kong/kubernetes-ingress-controller"
 
@@ -37,12 +37,12 @@ func Product() framework.Product {
 			{Group: group, Kind: "TCPIngress", Resource: "tcpingresses", Routes: true},
 			{Group: group, Kind: "UDPIngress", Resource: "udpingresses", Routes: true},
 		},
-		Controllers: []string{"ingress-controllers.konghq.com/", prefix}, Classes: []string{usualClass},
+		Controllers: []string{"ingress-controllers.konghq.com/", prefix}, Classes: []string{defaultClass},
 		Images: []string{controllerImage}, Charts: []string{"kong"}, Wrappers: map[string]string{"ingress": "gateway"},
 		GuardingValues: []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"}, ReadsSourceRanges: true,
 		Annotations: []string{prefix, "plugins.konghq.com", group},
 		Tunes:       []string{prefix + "connect-timeout", prefix + "upstream-policy", prefix + "path-handling"},
-		Convert:     convert, Table: table(),
+		Convert:     convert, Table: conversionTable(),
 	}
 }
 
@@ -83,7 +83,7 @@ func convert(conversion *framework.Conversion) {
 	routes := c.Routes()
 	var rules []*rule
 	for _, r := range routes {
-		c.prepare(r)
+		c.prepareRoute(r)
 		rules = append(rules, c.rulesOf(r)...)
 	}
 	for _, r := range rules {
@@ -123,13 +123,13 @@ func (c *converter) classOf(r *framework.Route) string {
 	if own := framework.ClassOf(r.Source); own != "" || len(c.classes) > 1 {
 		return own
 	}
-	return cmp.Or(cmp.Or(c.classes...), usualClass)
+	return cmp.Or(cmp.Or(c.classes...), defaultClass)
 }
 
-// prepare converts the settings that apply to a whole route. Each class gets its own Gateway, because one of them may be private.
-func (c *converter) prepare(r *framework.Route) {
+// prepareRoute converts the settings that apply to a whole route. Each class gets its own Gateway, because one of them may be private.
+func (c *converter) prepareRoute(r *framework.Route) {
 	class, label := c.classOf(r), ""
-	if len(c.classes) > 1 && class != usualClass {
+	if len(c.classes) > 1 && class != defaultClass {
 		label = cmp.Or(class, "default")
 	}
 	for i := range r.On {
@@ -138,7 +138,7 @@ func (c *converter) prepare(r *framework.Route) {
 	if r.Source.Kind == "HTTPRoute" {
 		widenPatterns(r)
 	}
-	if r.HTTP() {
+	if r.IsHTTP() {
 		addAliases(r)
 	}
 	r.Policies = append(r.Policies, c.sourceRanges...)
@@ -158,11 +158,11 @@ func noteIgnored(o *framework.Object, names string) {
 	}
 }
 
-// list splits an annotation at its commas.
-func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+// splitList splits an annotation at its commas.
+func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
-// table returns the rows of the manual's table of conversions.
-func table() []framework.Row {
+// conversionTable returns the rows of the manual's table of conversions.
+func conversionTable() []framework.Row {
 	return []framework.Row{
 		{From: "`plugins` on Ingresses, routes and Services; `ExtensionRef` filters; global KongClusterPlugins", To: "an EdgePolicy and filters for each rule", Note: "Of each type the most specific plugin counts. One that is missing or unknown, that Kong may not load, or that has `configFrom`, `configPatches` or `ordering` closes"},
 		{From: "`key-auth`, `basic-auth`, KongConsumer", To: "`authenticate`, with a Secret in the namespace of `--gateway`", Note: "Keys in the query are not read. Passwords need `--with-secrets`. A consumer with a Secret that the input lacks is left out. `anonymous`, `consumerGroups` and several methods on one route close"},

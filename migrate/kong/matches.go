@@ -28,8 +28,8 @@ func startsWith(pattern string) *gatewayv1.HTTPPathMatch {
 // contains converts one of Kong's header regexes, which are not anchored.
 func contains(pattern string) string { return ".*(?:" + pattern + ").*" }
 
-// marker returns the prefix that marks an Ingress path as a regular expression.
-func marker(ingress *framework.Object) string {
+// regexMarker returns the prefix that marks an Ingress path as a regular expression.
+func regexMarker(ingress *framework.Object) string {
 	if field := ingress.Annotation(prefix + "regex-prefix"); field.Exists() {
 		return field.Text()
 	}
@@ -38,13 +38,13 @@ func marker(ingress *framework.Object) string {
 
 // matchIngress gives the rules of an Ingress the matches that Kong makes of its paths and annotations.
 func matchIngress(r *framework.Route) {
-	closeLostPatterns(r, marker(r.Source))
+	closeLostPatterns(r, regexMarker(r.Source))
 	headers := headerMatches(r.Source)
 	methods := methodsOf(r.Source)
 	for _, rule := range r.Rules {
 		match := gatewayv1.HTTPRouteMatch{Path: pathMatch(rule), Headers: headers}
-		if at := rule.From[0]; *match.Path.Type == gatewayv1.PathMatchPathPrefix && at.Key("pathType").Text() != "Prefix" {
-			rule.StringPrefix, _ = url.PathUnescape(at.Key("path").Text()) // an undecodable path matches no request anyway
+		if pathField := rule.From[0]; *match.Path.Type == gatewayv1.PathMatchPathPrefix && pathField.Key("pathType").Text() != "Prefix" {
+			rule.StringPrefix, _ = url.PathUnescape(pathField.Key("path").Text()) // an undecodable path matches no request anyway
 		}
 		rule.Matches = nil
 		for _, method := range methods {
@@ -60,11 +60,11 @@ func matchIngress(r *framework.Route) {
 // pathMatch converts the path of an Ingress rule. Kong's controller inserts Exact and Prefix paths into a regex without escaping them,
 // so metacharacters take effect there too.
 func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
-	at := rule.From[0]
+	pathField := rule.From[0]
 	plain := rule.Matches[0].Path
-	path := at.Key("path").Text()
-	kind := at.Key("pathType").Text()
-	pattern, marked := strings.CutPrefix(path, marker(at.Object()))
+	path := pathField.Key("path").Text()
+	kind := pathField.Key("pathType").Text()
+	pattern, marked := strings.CutPrefix(path, regexMarker(pathField.Object()))
 	switch special := patternSyntax.MatchString(path); {
 	case path == "":
 	case kind == "Prefix" && marked:
@@ -78,7 +78,7 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	case marked:
 		return startsWith(pattern)
 	case special:
-		at.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; write /~ before a regular expression")
+		pathField.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; write /~ before a regular expression")
 		if _, err := regexp.Compile(path); err == nil {
 			return startsWith(path)
 		}
@@ -94,11 +94,11 @@ var percentEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 // rule that fails closed for each, so that their requests do not fall through to another rule.
 func closeLostPatterns(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
-		for _, at := range entry.Get("http.paths").Items() {
-			if peek(entry.Key("host")) == strings.Join(r.Hostnames, "") && strings.HasPrefix(peek(at.Key("path")), marker) &&
-				!slices.ContainsFunc(r.Rules, func(rule *framework.Rule) bool { return rule.From[0].Path() == at.Path() }) {
-				at.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
-				r.Rules = append(r.Rules, &framework.Rule{From: []framework.Field{at}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}}})
+		for _, pathField := range entry.Get("http.paths").Items() {
+			if peek(entry.Key("host")) == strings.Join(r.Hostnames, "") && strings.HasPrefix(peek(pathField.Key("path")), marker) &&
+				!slices.ContainsFunc(r.Rules, func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }) {
+				pathField.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
+				r.Rules = append(r.Rules, &framework.Rule{From: []framework.Field{pathField}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}}})
 			}
 		}
 	}
@@ -108,7 +108,7 @@ func closeLostPatterns(r *framework.Route, marker string) {
 // because the API server would reject the whole route.
 func methodsOf(ingress *framework.Object) []string {
 	field := ingress.Annotation(prefix + "methods")
-	methods := list(strings.ToUpper(field.Text()))
+	methods := splitList(strings.ToUpper(field.Text()))
 	for _, method := range methods {
 		if !slices.Contains(strings.Fields("GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH"), method) {
 			field.Close("Gateway API cannot match the method %s; remove it, or the annotation", method)
@@ -161,7 +161,7 @@ func widenPatterns(r *framework.Route) {
 // addAliases adds the host-aliases to a route's hostnames. As in Kong, a route without a host then matches only its aliases.
 func addAliases(r *framework.Route) {
 	field := r.Source.Annotation(prefix + "host-aliases")
-	for _, alias := range list(strings.ToLower(field.Text())) {
+	for _, alias := range splitList(strings.ToLower(field.Text())) {
 		if !hostName.MatchString(alias) {
 			field.Close("Gateway API cannot match the host %s; write whole names, or a wildcard at the start", alias)
 		} else if !slices.Contains(r.Hostnames, alias) {

@@ -17,8 +17,8 @@ const (
 	missingPlugin = "a plugin that it names may restrict access, and the input lacks it, or its ReferenceGrant if it is in another namespace; add them"
 )
 
-// onlyTunes reports whether a type of plugin cannot restrict access, so that a route is safe to serve without it.
-func onlyTunes(kind string) bool {
+// isHarmless reports whether a type of plugin cannot restrict access, so that a route is safe to serve without it.
+func isHarmless(kind string) bool {
 	return slices.Contains(strings.Fields(`rate-limiting cors proxy-cache correlation-id prometheus opentelemetry zipkin datadog statsd
 		file-log http-log tcp-log udp-log syslog loggly`), kind)
 }
@@ -44,7 +44,7 @@ func (c *converter) findPlugin(from *framework.Object, name string) *framework.O
 
 // pluginsOf returns the plugins in an object's annotation, with nil for each missing plugin. It does not mark the annotation as converted.
 func (c *converter) pluginsOf(o *framework.Object) (all []*framework.Object) {
-	for _, name := range list(peek(o.Annotation(prefix + "plugins"))) {
+	for _, name := range splitList(peek(o.Annotation(prefix + "plugins"))) {
 		all = append(all, c.findPlugin(o, name))
 	}
 	return all
@@ -66,14 +66,14 @@ func (r *rule) globalPlugins() []*framework.Object {
 // mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients.
 func mayRestrict(plugin *framework.Object) bool {
 	kind := peek(plugin.Key("plugin"))
-	return plugin.Key("disabled").Peek() != true && !onlyTunes(kind) && !strings.HasSuffix(kind, "-transformer") &&
+	return plugin.Key("disabled").Peek() != true && !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") &&
 		kind != "request-size-limiting"
 }
 
 // choosePlugins selects one plugin of each type. As in Kong, the route's plugins override the Service's, which override the global ones.
 func (r *rule) choosePlugins() {
 	r.plugins = map[string]*framework.Object{}
-	r.choose(r.at, r.globalPlugins())
+	r.overridePlugins(r.at, r.globalPlugins())
 	for _, o := range []*framework.Object{r.service, r.route.Source} {
 		if o == nil {
 			continue
@@ -87,18 +87,18 @@ func (r *rule) choosePlugins() {
 				field, plugins = r.at, append(plugins, r.findPlugin(o, e.Name))
 			}
 		}
-		r.choose(field, plugins)
-		r.named = append(r.named, plugins...)
-		r.own = plugins
+		r.overridePlugins(field, plugins)
+		r.referenced = append(r.referenced, plugins...)
+		r.routePlugins = plugins
 	}
 }
 
-// choose adds the plugins of one level (global, Service or route) to r.plugins, replacing earlier plugins of the same type.
-func (r *rule) choose(field framework.Field, plugins []*framework.Object) {
+// overridePlugins adds the plugins of one level (global, Service or route) to r.plugins, replacing earlier plugins of the same type.
+func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Object) {
 	chosen := map[string]*framework.Object{}
 	for _, o := range plugins {
 		if o == nil {
-			r.close(field, missingPlugin)
+			r.failClosed(field, missingPlugin)
 			continue
 		}
 		if o.Key("disabled").Bool() {
@@ -106,17 +106,17 @@ func (r *rule) choose(field framework.Field, plugins []*framework.Object) {
 			continue
 		}
 		kind := o.Key("plugin").Text()
-		shared := o.Labels["global"] != "true" && slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
+		consumerScoped := o.Labels["global"] != "true" && slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
 			return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), o)
 		})
 		switch {
-		case shared && onlyTunes(kind): // Kong runs it only for that consumer
-		case shared:
-			r.close(field, "%s holds only for the consumers that name it, which is not converted", o)
+		case consumerScoped && isHarmless(kind): // Kong runs it only for that consumer
+		case consumerScoped:
+			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", o)
 		case o.Kind == kindClusterPlugin && r.plugins[kind] != o && (r.isForeign(o) || framework.ClassOf(o) == "" && r.plugins[kind] != nil):
-			r.close(field, "Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
+			r.failClosed(field, "Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
 		case chosen[kind] != nil && chosen[kind] != o:
-			r.close(field, "%s and %s are of the same type; remove one", chosen[kind], o)
+			r.failClosed(field, "%s and %s are of the same type; remove one", chosen[kind], o)
 		default:
 			chosen[kind] = o
 		}
@@ -126,8 +126,8 @@ func (r *rule) choose(field framework.Field, plugins []*framework.Object) {
 
 func (r *rule) applyPlugins() {
 	converters := map[string]func(framework.Field){
-		keyAuth: r.askKey, basicAuth: r.askPassword, jwt: r.askToken, acl: r.admitGroups, "ip-restriction": r.admitAddresses, rateLimiting: r.limitRate,
-		"cors": r.allowOrigins, "proxy-cache": r.cache, "request-size-limiting": r.limitSize, "request-termination": r.terminate, "redirect": r.redirect,
+		keyAuth: r.convertKeyAuth, basicAuth: r.convertBasicAuth, jwt: r.convertJWT, acl: r.convertACL, "ip-restriction": r.convertIPRestriction, rateLimiting: r.convertRateLimit,
+		"cors": r.convertCORS, "proxy-cache": r.convertProxyCache, "request-size-limiting": r.convertSizeLimit, "request-termination": r.convertTermination, "redirect": r.convertRedirect,
 		"request-transformer": r.transformRequest, "response-transformer": r.transformResponse,
 	}
 	kinds := slices.Sorted(maps.Keys(r.plugins))
@@ -136,16 +136,16 @@ func (r *rule) applyPlugins() {
 	}
 	for _, kind := range kinds {
 		o := r.plugins[kind]
-		if r.From = append(r.From, o.Field); !onlyTunes(kind) && !strings.HasSuffix(kind, "-transformer") {
-			r.checks += o.String()
+		if r.From = append(r.From, o.Field); !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") {
+			r.accessKey += o.String()
 		}
 		switch convert := converters[kind]; {
 		case convert != nil:
 			convert(o.Key("config"))
-			listRest(o)
+			reportUnreadConfig(o)
 		case kind == "prometheus":
 			o.Note("headgate has metrics of its own for each route")
-		case onlyTunes(kind):
+		case isHarmless(kind):
 			o.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", kind)
 		default:
 			o.Close("the plugin %s has no equivalent, and may restrict access; write an EdgePolicy in its place", kind)
@@ -153,8 +153,8 @@ func (r *rule) applyPlugins() {
 	}
 }
 
-// listRest reports the settings in a plugin's config that its converter has not read. Unread fields outside of config fail closed.
-func listRest(o *framework.Object) {
+// reportUnreadConfig reports the settings in a plugin's config that its converter has not read. Unread fields outside of config fail closed.
+func reportUnreadConfig(o *framework.Object) {
 	o.Key("instance_name").AcceptText()
 	if field := o.Key("protocols"); field.Exists() && (!slices.Contains(field.Texts(), "http") || !slices.Contains(field.Texts(), "https")) {
 		field.Close("a policy holds for both http and https; list both, or remove the field")
@@ -162,7 +162,7 @@ func listRest(o *framework.Object) {
 	for _, field := range o.Key("config").Unread() {
 		switch items, isList := field.Peek().([]any); {
 		case isList && len(items) == 0:
-		case onlyTunes(o.Key("plugin").Text()):
+		case isHarmless(o.Key("plugin").Text()):
 			field.Differs("it is not converted")
 		default:
 			field.Close("it is not converted, and may restrict access")

@@ -22,8 +22,8 @@ type selector struct {
 	// stem is the literal prefix of all paths that it matches.
 	stem, method              string
 	length, headers, priority int // the length of the written path; the number of header conditions; regex-priority
-	// lost counts the conditions that could not be converted. Such a rule fails closed.
-	lost int
+	// unconverted counts the conditions that could not be converted. Such a rule fails closed.
+	unconverted int
 }
 
 // keepPrecedence makes a rule fail closed if it would get requests that Kong sends to a rule with different access checks. This can
@@ -31,16 +31,16 @@ type selector struct {
 func keepPrecedence(rules []*rule) {
 	var all []selector
 	for _, r := range rules {
-		if r.route.HTTP() {
+		if r.route.IsHTTP() {
 			all = append(all, r.selectors()...)
 		}
 	}
 	for _, s := range slices.CompactFunc(slices.Clone(all), func(a, b selector) bool { return a.rule == b.rule }) {
-		s.refuseStem(all)
+		s.blockBarePath(all)
 	}
 	for _, guarded := range all {
 		for _, s := range all {
-			if guarded.checks == "" || guarded.checks == s.checks || len(s.BackendRefs) == 0 || !guarded.overlaps(s) ||
+			if guarded.accessKey == "" || guarded.accessKey == s.accessKey || len(s.BackendRefs) == 0 || !guarded.overlaps(s) ||
 				slices.Compare(guarded.rankInKong(s), s.rankInKong(guarded)) <= 0 {
 				continue
 			}
@@ -52,11 +52,11 @@ func keepPrecedence(rules []*rule) {
 	}
 }
 
-// refuseStem handles a prefix such as /a/, which in Gateway API also matches /a. If Kong sends /a to a rule with different access
+// blockBarePath handles a prefix such as /a/, which in Gateway API also matches /a. If Kong sends /a to a rule with different access
 // checks, an extra rule responds to /a with 404.
-func (s selector) refuseStem(all []selector) {
+func (s selector) blockBarePath(all []selector) {
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.stem == "/" || !slices.ContainsFunc(all, func(other selector) bool {
-		return other.checks != "" && other.checks != s.checks && other.overlaps(s) && other.stem != s.stem && other.reaches(s.stem)
+		return other.accessKey != "" && other.accessKey != s.accessKey && other.overlaps(s) && other.stem != s.stem && other.mayMatch(s.stem)
 	}) {
 		return
 	}
@@ -78,8 +78,8 @@ func (r *rule) selectors() (all []selector) {
 	if o := r.route.Source; o.Kind != "Ingress" {
 		lost += len(o.Annotations(prefix+"methods")) + min(1, len(o.Annotations(prefix+"headers.")))
 	}
-	for _, s := range r.places() {
-		s.rule, s.lost, s.priority = r, lost, r.annotation("regex-priority").Int()
+	for _, s := range r.hostsAndListeners() {
+		s.rule, s.unconverted, s.priority = r, lost, r.annotation("regex-priority").Int()
 		for _, m := range matches {
 			s.kind, s.stem = framework.PathOf(m)
 			s.length, s.headers, s.method = len(s.stem), len(m.Headers), string(*cmp.Or(m.Method, new(gatewayv1.HTTPMethod)))
@@ -92,8 +92,8 @@ func (r *rule) selectors() (all []selector) {
 	return all
 }
 
-// places returns a selector for each host and listener.
-func (r *rule) places() (all []selector) {
+// hostsAndListeners returns a selector for each host and listener.
+func (r *rule) hostsAndListeners() (all []selector) {
 	hosts := r.route.Hostnames
 	if len(hosts) == 0 {
 		hosts = []string{""}
@@ -141,11 +141,11 @@ func sharesHost(r, other *framework.Route) bool {
 func (s selector) overlaps(other selector) bool {
 	return (s.installation == other.installation || (s.gateway == nil) != (other.gateway == nil)) &&
 		(covers(s.host, other.host) || covers(other.host, s.host)) && (s.method == other.method || s.method == "" || other.method == "") &&
-		(s.reaches(other.stem) || other.reaches(s.stem))
+		(s.mayMatch(other.stem) || other.mayMatch(s.stem))
 }
 
-// reaches reports whether the selector may match a path.
-func (s selector) reaches(path string) bool {
+// mayMatch reports whether the selector may match a path.
+func (s selector) mayMatch(path string) bool {
 	switch {
 	case s.kind == gatewayv1.PathMatchExact:
 		return path == s.stem
@@ -173,7 +173,7 @@ func (s selector) rankInKong(rival selector) []int {
 		length = 0
 	}
 	plainHost := min(1, len(host)) - strings.Count(host, "*")
-	return []int{min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.lost, plainHost, s.headers, pattern, priority, length}
+	return []int{min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.unconverted, plainHost, s.headers, pattern, priority, length}
 }
 
 // rank returns the selector's sort key in headgate; the higher key wins.

@@ -9,7 +9,7 @@ import (
 	"headgate/migrate/framework"
 )
 
-const found, upgradeRequired = 302, 426
+const statusFound, statusUpgradeRequired = 302, 426
 
 // shareTLS adds an HTTPS listener to each converted Ingress whose host another Ingress serves over HTTPS. Kong serves all Ingresses on
 // both protocols, so without this, the other Ingress would get the HTTPS requests. r.On lists a route's listeners, and has one entry
@@ -36,14 +36,14 @@ func shareTLS(routes []*framework.Route) {
 // httpsStatus returns the status for plain HTTP requests if a route requires HTTPS, and otherwise 0. There is no opposite case,
 // because Kong serves an HTTP-only route over HTTPS too.
 func httpsStatus(r *framework.Route) int {
-	names := list(r.Source.Annotation(prefix + "protocols").Text())
-	status := upgradeRequired
+	names := splitList(r.Source.Annotation(prefix + "protocols").Text())
+	status := statusUpgradeRequired
 	if r.Source.Annotation("ingress.kubernetes.io/force-ssl-redirect").Bool() {
 		names = []string{"https"}
-		status = found
+		status = statusFound
 	}
-	if own := r.Source.Annotation(prefix + "https-redirect-status-code").Int(); slices.Contains([]int{301, 302, 307, 308, upgradeRequired}, own) {
-		status = own
+	if annotated := r.Source.Annotation(prefix + "https-redirect-status-code").Int(); slices.Contains([]int{301, 302, 307, 308, statusUpgradeRequired}, annotated) {
+		status = annotated
 	}
 	if len(names) == 0 || slices.Contains(names, "http") || slices.Contains(names, "grpc") {
 		return 0
@@ -54,7 +54,7 @@ func httpsStatus(r *framework.Route) int {
 // requireHTTPS removes an HTTPS-only route from its HTTP listeners. It adds a second route there that redirects to HTTPS or responds
 // with 426. Where that is not possible, field.Close makes the route fail closed.
 func (c *converter) requireHTTPS(r *framework.Route) {
-	if !r.HTTP() {
+	if !r.IsHTTP() {
 		return
 	}
 	field := r.Source.Annotation(prefix + "protocols")
@@ -62,9 +62,9 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	if status == 0 {
 		return
 	}
-	to := &framework.Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
+	httpRoute := &framework.Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	if len(r.On) > 0 {
-		to.On, r.On = r.On[:1], r.On[1:]
+		httpRoute.On, r.On = r.On[:1], r.On[1:]
 	}
 	parents := r.Parents
 	gateways := r.Gateways
@@ -75,21 +75,21 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	r.Parents, r.Gateways = nil, nil
 	for i, ref := range parents {
 		for _, l := range gateways[i].Spec.Listeners {
-			side := map[gatewayv1.ProtocolType]*framework.Route{gatewayv1.HTTPProtocolType: to, gatewayv1.HTTPSProtocolType: r}[l.Protocol]
-			if one := ref; side != nil && framework.Attaches(ref, l) {
-				one.SectionName = &l.Name
-				side.Parents, side.Gateways = append(side.Parents, one), append(side.Gateways, gateways[i])
+			target := map[gatewayv1.ProtocolType]*framework.Route{gatewayv1.HTTPProtocolType: httpRoute, gatewayv1.HTTPSProtocolType: r}[l.Protocol]
+			if listenerRef := ref; target != nil && framework.Attaches(ref, l) {
+				listenerRef.SectionName = &l.Name
+				target.Parents, target.Gateways = append(target.Parents, listenerRef), append(target.Gateways, gateways[i])
 			}
 		}
 	}
 	for _, rule := range r.Rules {
-		answer := &framework.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches}, StringPrefix: rule.StringPrefix}
-		if to.Rules = append(to.Rules, answer); status != upgradeRequired {
-			answer.Filters = []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(status)}
+		httpRule := &framework.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches}, StringPrefix: rule.StringPrefix}
+		if httpRoute.Rules = append(httpRoute.Rules, httpRule); status != statusUpgradeRequired {
+			httpRule.Filters = []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(status)}
 			continue
 		}
-		spec := framework.Map{"respond": message(status, "Please use HTTPS protocol")}
-		answer.Policies = []*framework.Policy{c.Policy(r.Source.Get("metadata.name"), "https-only", spec)}
+		spec := framework.Map{"respond": jsonResponse(status, "Please use HTTPS protocol")}
+		httpRule.Policies = []*framework.Policy{c.Policy(r.Source.Get("metadata.name"), "https-only", spec)}
 	}
-	c.AddRoute(to)
+	c.AddRoute(httpRoute)
 }

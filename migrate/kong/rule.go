@@ -30,12 +30,12 @@ type rule struct {
 	service *framework.Object
 	// plugins has the effective plugin of each type. referenced lists all plugins of the route and its Service, and routePlugins only the
 	// route's.
-	plugins    map[string]*framework.Object
-	named, own []*framework.Object
+	plugins                  map[string]*framework.Object
+	referenced, routePlugins []*framework.Object
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
-	// checks is equal for rules with the same access control.
-	checks string
+	// accessKey is equal for rules with the same access control.
+	accessKey string
 }
 
 // rulesOf creates the rules of a route. It also records which plugins they reference, because that decides where the plugins of
@@ -51,7 +51,7 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 			}
 			r.findService()
 			r.choosePlugins()
-			c.attached[r.class] = append(c.attached[r.class], r.named...)
+			c.attached[r.class] = append(c.attached[r.class], r.referenced...)
 			all = append(all, r)
 			route.Rules = append(route.Rules, part)
 		}
@@ -81,25 +81,25 @@ func (r *rule) annotation(name string) framework.Field {
 	return r.route.Source.Annotation(prefix + name)
 }
 
-func (r *rule) ofService(name string) framework.Field {
+func (r *rule) serviceAnnotation(name string) framework.Field {
 	if r.service == nil {
 		return framework.Field{}
 	}
 	return r.service.Annotation(prefix + name)
 }
 
-// close makes the rule fail closed, because a field may restrict access and cannot be converted.
-func (r *rule) close(field framework.Field, format string, args ...any) {
-	r.checks += fmt.Sprint(field.Object(), field.Path())
+// failClosed makes the rule fail closed, because a field may restrict access and cannot be converted.
+func (r *rule) failClosed(field framework.Field, format string, args ...any) {
+	r.accessKey += fmt.Sprint(field.Object(), field.Path())
 	r.From = append(r.From, field)
 	field.Close(format, args...)
 }
 
 func (r *rule) convert() {
-	if !r.route.HTTP() {
+	if !r.route.IsHTTP() {
 		for kind, plugin := range r.plugins {
-			if !onlyTunes(kind) {
-				r.close(r.at, "plugins are not converted for a %s, and may restrict access", r.route.Kind)
+			if !isHarmless(kind) {
+				r.failClosed(r.at, "plugins are not converted for a %s, and may restrict access", r.route.Kind)
 			}
 			r.From = append(r.From, plugin.Field)
 		}
@@ -108,11 +108,11 @@ func (r *rule) convert() {
 	// these stay unread, so the rule fails closed
 	for _, name := range []string{prefix + "snis", prefix + "override", "plugins.konghq.com", group} {
 		if r.route.Source.Annotation(name).Exists() || r.service != nil && r.service.Annotation(name).Exists() {
-			r.checks += r.route.Source.String()
+			r.accessKey += r.route.Source.String()
 		}
 	}
 	r.rewritePath()
-	r.tuneBackend()
+	r.applyProxySettings()
 	r.applyPlugins()
 	if len(r.proxy) > 0 {
 		r.spec["proxy"] = r.proxy
@@ -133,23 +133,23 @@ func (r *rule) convert() {
 func (r *rule) findService() {
 	var settings []string
 	for _, b := range r.BackendRefs {
-		own := ""
+		annotations := ""
 		if service := r.Find("Service", r.route.NamespaceOf(b.BackendObjectReference), string(b.Name)); service == nil {
 			r.reportMissingService(r.route.NamespaceOf(b.BackendObjectReference), string(b.Name))
 		} else {
 			r.service, r.From = cmp.Or(r.service, service), append(r.From, service.Get("metadata.name"))
 			noteIgnored(service, routeAnnotations)
 			for _, name := range service.Annotations(prefix) {
-				own += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
+				annotations += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
 				if service != r.service { // only the first Service's annotations are converted
 					service.Annotation(name).Use()
 				}
 			}
 		}
-		settings = append(settings, own)
+		settings = append(settings, annotations)
 	}
 	if len(slices.Compact(settings)) > 1 {
-		r.close(r.at, "its Services differ in their annotations for Kong; give them the same ones")
+		r.failClosed(r.at, "its Services differ in their annotations for Kong; give them the same ones")
 	}
 }
 
@@ -159,7 +159,7 @@ func (r *rule) reportMissingService(namespace, name string) {
 	const remedy = "add the Service to the input, or read the cluster"
 	for _, release := range r.ReleasesIn(namespace) {
 		if strings.Contains(report.Compact(release.Peek()), prefix+"plugins") {
-			r.close(r.at, "the input lacks Service %s, and %s may give it plugins that restrict access; %s", name, release, remedy)
+			r.failClosed(r.at, "the input lacks Service %s, and %s may give it plugins that restrict access; %s", name, release, remedy)
 			return
 		}
 	}
@@ -176,7 +176,7 @@ func (r *rule) reportMissingService(namespace, name string) {
 // rewritePath converts the annotations strip-path and path into a URLRewrite filter.
 func (r *rule) rewritePath() {
 	strip := r.annotation("strip-path").Bool()
-	base := strings.TrimSuffix(r.ofService("path").Text(), "/")
+	base := strings.TrimSuffix(r.serviceAnnotation("path").Text(), "/")
 	kind, kept := framework.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
 	if base == "" && (!strip || kept == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
@@ -186,7 +186,7 @@ func (r *rule) rewritePath() {
 	}
 	switch {
 	case kind == gatewayv1.PathMatchRegularExpression || r.Rewrite().Path != nil:
-		r.close(r.at, "strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
+		r.failClosed(r.at, "strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
 	case kind == gatewayv1.PathMatchExact:
 		r.Rewrite().Path = framework.ReplacePath(cmp.Or(base+kept, "/"))
 	default:
@@ -194,26 +194,26 @@ func (r *rule) rewritePath() {
 	}
 }
 
-func (r *rule) tuneBackend() {
-	if host, preserve := r.ofService("host-header").Text(), r.annotation("preserve-host"); preserve.Exists() && !preserve.Bool() {
+func (r *rule) applyProxySettings() {
+	if host, preserve := r.serviceAnnotation("host-header").Text(), r.annotation("preserve-host"); preserve.Exists() && !preserve.Bool() {
 		if host == "" {
 			preserve.Differs("the backend gets the client's Host, and not its own address; write a hostname in URLRewrite")
 		} else if !r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 			r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host))
 		}
 	}
-	if idle := time.Duration(max(r.ofService("read-timeout").Int(), r.ofService("write-timeout").Int())) * time.Millisecond; idle > 0 {
-		r.proxy["idleTimeout"] = units.Duration(min(max(idle.Round(time.Second), time.Second), 24*time.Hour))
+	if idle := time.Duration(max(r.serviceAnnotation("read-timeout").Int(), r.serviceAnnotation("write-timeout").Int())) * time.Millisecond; idle > 0 {
+		r.proxy["idleTimeout"] = units.FormatDuration(min(max(idle.Round(time.Second), time.Second), 24*time.Hour))
 	}
 	if buffer := r.annotation("request-buffering"); buffer.Exists() {
 		r.proxy["bufferRequests"] = buffer.Bool()
 	}
-	if retries := r.ofService("retries"); retries.Int() > 0 {
+	if retries := r.serviceAnnotation("retries"); retries.Int() > 0 {
 		r.SetRetry(retries, retries.Int(), nil)
 	} else if retries.Exists() {
 		retries.Differs("headgate's own settings for retries apply")
 	}
-	field := r.ofService("protocol")
+	field := r.serviceAnnotation("protocol")
 	protocol := map[string]string{"https": "https", "grpc": "kubernetes.io/h2c"}[field.Text()]
 	if protocol == "" && field.Exists() && field.Text() != "http" {
 		field.Close("only http, https and grpc are converted; give the Service an appProtocol and a BackendTLSPolicy")

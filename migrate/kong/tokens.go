@@ -33,13 +33,13 @@ func readSigner(data map[string]string, key framework.Value) (signer, bool) {
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
 }
 
-// askToken creates one authentication method for each credential that the acl plugin allows. Each issuer then has only its own key, so
+// convertJWT creates one authentication method for each credential that the acl plugin allows. Each issuer then has only its own key, so
 // no consumer can sign tokens for another.
-func (r *rule) askToken(config framework.Field) {
+func (r *rule) convertJWT(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
 	alias := false
-	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }), func(user *consumer) bool { return !r.admits(user) })
+	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }), func(user *consumer) bool { return !r.aclAllows(user) })
 	r.readPreflight(config)
 	optional := []string{"aud", "sub"}
 	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
@@ -53,13 +53,13 @@ func (r *rule) askToken(config framework.Field) {
 		field.Close("headgate does not limit how long a token is valid; remove it if that is acceptable")
 	}
 	config.Key("realm").AcceptText()
-	if !r.identifies(len(users)) {
+	if !r.prepareAuthentication(len(users)) {
 		return
 	}
 	for _, user := range users {
 		for _, s := range user.signers {
 			if s.issuer != user.name && !r.Disclose(s.issuer) {
-				r.close(r.at, "its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
+				r.failClosed(r.at, "its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
 				return
 			}
 			alias = alias || s.issuer != user.name
@@ -70,7 +70,7 @@ func (r *rule) askToken(config framework.Field) {
 		}
 	}
 	if len(methods) == 0 || len(methods) > maxMethods {
-		r.close(r.at, "its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider", len(methods), maxMethods)
+		r.failClosed(r.at, "its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider", len(methods), maxMethods)
 		return
 	}
 	if groups := r.plugins[acl]; groups != nil {
@@ -79,7 +79,7 @@ func (r *rule) askToken(config framework.Field) {
 	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"}
 	if alias {
 		delete(forward, usernameHeader)
-		r.loseUsernames(config)
+		r.dropUsernameHeader(config)
 	}
 	r.spec["authenticate"], r.spec["forward"] = methods, forward
 }

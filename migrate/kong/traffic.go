@@ -21,10 +21,10 @@ import (
 //
 // convertRateLimit converts rate-limiting. In Kong, routes share the counter of a global plugin or of a Service's plugin. The
 // converted routes count separately, which is reported.
-func (r *rule) limitRate(config framework.Field) {
-	if !slices.Contains(r.own, config.Object()) {
+func (r *rule) convertRateLimit(config framework.Field) {
+	if !slices.Contains(r.routePlugins, config.Object()) {
 		counter := [2]*framework.Object{config.Object()}
-		if slices.Contains(r.named, config.Object()) {
+		if slices.Contains(r.referenced, config.Object()) {
 			counter[1] = r.service
 		}
 		if r.counters[counter] = cmp.Or(r.counters[counter], r.route.Source); r.counters[counter] != r.route.Source {
@@ -38,7 +38,7 @@ func (r *rule) limitRate(config framework.Field) {
 func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	switch by := config.Key("limit_by"); by.Text() {
 	case "", "consumer", "credential":
-		if r.methods() > 0 {
+		if r.authPluginCount() > 0 {
 			common["by"] = r.consumerClaim()
 		}
 	case "ip":
@@ -71,7 +71,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 
 var plainOrigin = regexp.MustCompile(`^(\*|https?://[-.a-zA-Z0-9]+(:\d+)?)$`)
 
-func (r *rule) allowOrigins(config framework.Field) {
+func (r *rule) convertCORS(config framework.Field) {
 	orAll := func(key string) []string {
 		if values := config.Key(key).Texts(); values != nil {
 			return values
@@ -97,9 +97,9 @@ func (r *rule) allowOrigins(config framework.Field) {
 	}
 }
 
-func (r *rule) cache(config framework.Field) {
-	const usualSeconds = 300
-	cache := framework.Map{"ttl": units.Duration(time.Duration(cmp.Or(config.Key("cache_ttl").Int(), usualSeconds)) * time.Second)}
+func (r *rule) convertProxyCache(config framework.Field) {
+	const defaultSeconds = 300
+	cache := framework.Map{"ttl": units.FormatDuration(time.Duration(cmp.Or(config.Key("cache_ttl").Int(), defaultSeconds)) * time.Second)}
 	if headers := config.Key("vary_headers").Texts(); headers != nil {
 		cache["keyHeaders"] = headers
 	}
@@ -108,29 +108,29 @@ func (r *rule) cache(config framework.Field) {
 	r.spec["cache"] = cache
 }
 
-func (r *rule) limitSize(config framework.Field) {
-	const usualSize = 128
+func (r *rule) convertSizeLimit(config framework.Field) {
+	const defaultSize = 128
 	unit := map[string]int64{"": 1 << 20, "megabytes": 1 << 20, "kilobytes": 1 << 10, "bytes": 1}[config.Key("size_unit").Text()]
-	size := unit * int64(cmp.Or(config.Key("allowed_payload_size").Int(), usualSize))
+	size := unit * int64(cmp.Or(config.Key("allowed_payload_size").Int(), defaultSize))
 	if size <= 0 {
 		config.Close("it names no size; write a positive allowed_payload_size, in bytes, kilobytes or megabytes")
 		return
 	}
-	r.proxy["maxBodySize"] = units.Size(size)
+	r.proxy["maxBodySize"] = units.FormatSize(size)
 }
 
-// message returns a `respond` block with Kong's JSON error format.
-func message(status int, text string) framework.Map {
+// jsonResponse returns a `respond` block with Kong's JSON error format.
+func jsonResponse(status int, text string) framework.Map {
 	return framework.Map{"status": status, "body": report.Compact(framework.Map{"message": text}), "contentType": "application/json"}
 }
 
-func (r *rule) terminate(config framework.Field) {
+func (r *rule) convertTermination(config framework.Field) {
 	const unavailable = 503
 	status := cmp.Or(config.Key("status_code").Int(), unavailable)
-	usual := map[int]string{401: "Unauthorized", 404: "Not found", 405: "Method not allowed", 500: "An unexpected error occurred", 502: "Bad gateway", 503: "Service unavailable"}
+	defaultMessages := map[int]string{401: "Unauthorized", 404: "Not found", 405: "Method not allowed", 500: "An unexpected error occurred", 502: "Bad gateway", 503: "Service unavailable"}
 	respond := framework.Map{"status": status}
-	if text := cmp.Or(config.Key("message").Text(), usual[status]); text != "" {
-		respond = message(status, text)
+	if text := cmp.Or(config.Key("message").Text(), defaultMessages[status]); text != "" {
+		respond = jsonResponse(status, text)
 	}
 	if body, kind := config.Key("body").Text(), config.Key("content_type").Text(); body != "" {
 		respond["body"], respond["contentType"] = body, cmp.Or(kind, "application/json")
@@ -140,7 +140,7 @@ func (r *rule) terminate(config framework.Field) {
 
 var location = regexp.MustCompile(`^(https?)://([-.a-z0-9]+)(?::(\d{1,5}))?(/[^?#]*)?$`)
 
-func (r *rule) redirect(config framework.Field) {
+func (r *rule) convertRedirect(config framework.Field) {
 	const movedPermanently = 301
 	status := cmp.Or(config.Key("status_code").Int(), movedPermanently)
 	keepPath := config.Key("keep_incoming_path").Bool()

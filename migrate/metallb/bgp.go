@@ -9,9 +9,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// portable returns copies of MetalLB's BGP peers without their passwords and node selectors, which cannot be carried over to
+// portablePeers returns copies of MetalLB's BGP peers without their passwords and node selectors, which cannot be carried over to
 // headgate.yaml. convertPeer tells the user about both.
-func portable(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
+func portablePeers(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 	for _, p := range peers {
 		bare := *p
 		bare.Password = nil
@@ -22,19 +22,19 @@ func portable(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 	return list
 }
 
-// bgp returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP. It reports the settings that cannot be converted.
-func (m *Migration) bgp(read ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
+// convertBGP returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP. It reports the settings that cannot be converted.
+func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
 	if len(read.Peering.Advertisements) == 0 {
 		return nil
 	}
 	if len(s.BGPPeers) == 0 && !read.Peering.ReplacesARP() {
-		m.note("the input has no BGPPeer, so the pools with both kinds of advertisement are announced by ARP only")
+		m.addNote("the input has no BGPPeer, so the pools with both kinds of advertisement are announced by ARP only")
 		return nil
 	}
 	out := &config.BGP{}
 	for _, p := range read.Peering.Peers {
 		if p.ASN == 0 {
-			m.lose("BGPPeer %s has dynamicASN: external; write the router into bgp.peers, with its asn", p.Name)
+			m.reportNotServed("BGPPeer %s has dynamicASN: external; write the router into bgp.peers, with its asn", p.Name)
 			continue
 		}
 		if out.ASN == 0 {
@@ -42,44 +42,44 @@ func (m *Migration) bgp(read ipam.MetalLB, s *snapshot.Snapshot, namespace strin
 		}
 		key := snapshot.Key{Namespace: namespace, Name: p.Name}
 		at := slices.IndexFunc(s.BGPPeers, func(in *snapshot.BGPPeer) bool { return in.Key == key })
-		out.Peers = append(out.Peers, m.peer(p, s.BGPPeers[at], out.ASN))
+		out.Peers = append(out.Peers, m.convertPeer(p, s.BGPPeers[at], out.ASN))
 	}
 	if len(out.Peers) == 0 {
-		m.lose("there is no BGPPeer that can be used; write the routers into bgp.peers")
+		m.reportNotServed("there is no BGPPeer that can be used; write the routers into bgp.peers")
 	}
 	for _, a := range read.Peering.Advertisements {
-		ad, heard := advertisement(a, read.Pools, out.Peers)
+		ad, hasPeer := convertAdvertisement(a, read.Pools, out.Peers)
 		if a.From == bgpconfig.ARPOwner {
-			m.note("pool %s is announced by both ARP and BGP, from one host at a time; if no client is in its subnet, write from: all",
+			m.addNote("pool %s is announced by both ARP and BGP, from one host at a time; if no client is in its subnet, write from: all",
 				ad.Pools[0])
 		}
-		if !heard {
-			m.lose("a BGPAdvertisement of pool %s is only for the peers %q, which are not translated", ad.Pools[0], a.Peers)
+		if !hasPeer {
+			m.reportNotServed("a BGPAdvertisement of pool %s is only for the peers %q, which are not translated", ad.Pools[0], a.Peers)
 		}
 		out.Advertisements = append(out.Advertisements, ad)
 	}
 	for _, a := range s.BGPAdvertisements {
 		if len(a.NodeSelectors) > 0 {
-			m.note("BGPAdvertisement %s is for the nodes %q; all edge hosts announce it, unless you add hosts", a.Key, a.NodeSelectors)
+			m.addNote("BGPAdvertisement %s is for the nodes %q; all edge hosts announce it, unless you add hosts", a.Key, a.NodeSelectors)
 		}
 	}
-	m.note("the routers must accept the edge hosts as neighbors")
+	m.addNote("the routers must accept the edge hosts as neighbors")
 	return out
 }
 
-func (m *Migration) peer(p bgpconfig.Peer, in *snapshot.BGPPeer, usualASN int) config.BGPPeer {
+func (m *Migration) convertPeer(p bgpconfig.Peer, in *snapshot.BGPPeer, defaultASN int) config.BGPPeer {
 	out := config.BGPPeer{
-		Name: p.Name, Address: p.Address.Addr().String(), ASN: int(p.ASN), Multihop: p.Multihop, Families: texts(p.Families), HoldTime: config.Duration(in.HoldTime),
+		Name: p.Name, Address: p.Address.Addr().String(), ASN: int(p.ASN), Multihop: p.Multihop, Families: toStrings(p.Families), HoldTime: config.Duration(in.HoldTime),
 	}
 	if p.Unnumbered() {
 		out.Address = ""
 		out.Interface = p.Interface()
-		m.note("BGPPeer %s is on the interface %s of the nodes; change that name if it differs on the edge hosts", in.Key, out.Interface)
+		m.addNote("BGPPeer %s is on the interface %s of the nodes; change that name if it differs on the edge hosts", in.Key, out.Interface)
 	}
 	if p.Address.Port() != bgpconfig.DefaultPort {
 		out.Port = int(p.Address.Port())
 	}
-	if int(p.LocalASN) != usualASN {
+	if int(p.LocalASN) != defaultASN {
 		out.LocalASN = int(p.LocalASN)
 	}
 	if p.BFD != (bgpconfig.BFD{}) {
@@ -87,22 +87,22 @@ func (m *Migration) peer(p bgpconfig.Peer, in *snapshot.BGPPeer, usualASN int) c
 	}
 	if in.Password != nil || in.PasswordSecret != "" {
 		out.PasswordFile = "/etc/headgate/bgp-" + p.Name + ".password"
-		m.note("BGPPeer %s has a password; write it into %s on each edge host, with mode 0640 and the group headgate", in.Key, out.PasswordFile)
+		m.addNote("BGPPeer %s has a password; write it into %s on each edge host, with mode 0640 and the group headgate", in.Key, out.PasswordFile)
 	}
 	if len(in.NodeSelectors) > 0 {
-		m.note("BGPPeer %s is for the nodes %q; all edge hosts connect to it, unless you add hosts", in.Key, in.NodeSelectors)
+		m.addNote("BGPPeer %s is for the nodes %q; all edge hosts connect to it, unless you add hosts", in.Key, in.NodeSelectors)
 	}
 	if in.Source != "" || in.RouterID != "" {
-		m.note("BGPPeer %s has the sourceAddress or routerID of a node; each edge host uses its own address", in.Key)
+		m.addNote("BGPPeer %s has the sourceAddress or routerID of a node; each edge host uses its own address", in.Key)
 	}
 	return out
 }
 
-// advertisement converts an advertisement, and reports whether any converted peer receives it. If none does, the unknown peer names
+// convertAdvertisement converts an advertisement, and reports whether any converted peer receives it. If none does, the unknown peer names
 // are kept, so that headgate.yaml is rejected. An empty list would announce the pool to all peers.
-func advertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, heard bool) {
+func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, hasPeer bool) {
 	pool := pools[slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })]
-	out := config.BGPAdvertisement{Pools: []string{pool.Name}, Communities: texts(a.Communities), Peers: a.Peers}
+	out := config.BGPAdvertisement{Pools: []string{pool.Name}, Communities: toStrings(a.Communities), Peers: a.Peers}
 	if a.From == bgpconfig.ARPOwner {
 		out.From = string(a.From)
 	}

@@ -26,7 +26,7 @@ type Migration struct {
 }
 
 // loadBalancerSection is the loadBalancer section of the generated headgate.yaml.
-type section struct {
+type loadBalancerSection struct {
 	Class        string        `yaml:"class,omitempty"`
 	WithoutClass bool          `yaml:"withoutClass"`
 	DirectReturn bool          `yaml:"directReturn,omitempty"`
@@ -36,28 +36,28 @@ type section struct {
 // Translate converts the MetalLB objects in a snapshot. It returns an error if the input has no address pool.
 func Translate(objects *snapshot.Snapshot) (Migration, error) {
 	m := Migration{Lost: []string{}, Notes: []string{}}
-	for _, f := range objects.Faults {
-		if !f.Warning {
-			m.lose("%s: %s", f.Origin, f.Message)
+	for _, fault := range objects.Faults {
+		if !fault.Warning {
+			m.reportNotServed("%s: %s", fault.Origin, fault.Message)
 		}
 	}
-	s := m.withOldConfig(*objects)
-	if len(s.IPAddressPools) == 0 {
+	input := m.withLegacyConfig(*objects)
+	if len(input.IPAddressPools) == 0 {
 		return m, errors.New(strings.Join(append(m.Lost, "there is no IPAddressPool in the input: give the output of "+
 			"kubectl get ipaddresspools,l2advertisements,bgpadvertisements,bgppeers,bfdprofiles,communities,services -A -o yaml"), "\n"))
 	}
-	pools, bgp := m.pools(&s)
-	out := m.services(s.Services, pools)
+	pools, bgp := m.convertPoolsAndBGP(&input)
+	loadBalancer := m.reviewServices(input.Services, pools)
 	for _, p := range pools {
-		out.Pools = append(out.Pools, written(p))
+		loadBalancer.Pools = append(loadBalancer.Pools, toConfigPool(p))
 	}
 	var text strings.Builder
 	encoder := yaml.NewEncoder(&text)
 	encoder.SetIndent(2)
 	file := struct {
-		LoadBalancer section     `yaml:"loadBalancer"`
-		BGP          *config.BGP `yaml:"bgp,omitempty"`
-	}{out, bgp}
+		LoadBalancer loadBalancerSection `yaml:"loadBalancer"`
+		BGP          *config.BGP         `yaml:"bgp,omitempty"`
+	}{loadBalancer, bgp}
 	if err := encoder.Encode(file); err != nil {
 		return m, fmt.Errorf("write the configuration: %w", err)
 	}
@@ -78,78 +78,78 @@ func (m Migration) String() string {
 	return b.String() + m.Config
 }
 
-func (m *Migration) lose(format string, args ...any) {
+func (m *Migration) reportNotServed(format string, args ...any) {
 	m.Lost = append(m.Lost, fmt.Sprintf(format, args...))
 }
 
-func (m *Migration) note(format string, args ...any) {
+func (m *Migration) addNote(format string, args ...any) {
 	m.Notes = append(m.Notes, fmt.Sprintf(format, args...))
 }
 
 // convertPoolsAndBGP returns the address pools and the BGP configuration. Like MetalLB, it reads only one namespace: metallb-system if
 // that has a pool, and otherwise the namespace of the first pool.
-func (m *Migration) pools(s *snapshot.Snapshot) ([]ipam.Pool, *config.BGP) {
-	usual := slices.IndexFunc(s.IPAddressPools, func(p *snapshot.IPAddressPool) bool { return p.Namespace == "metallb-system" })
-	namespace := s.IPAddressPools[max(usual, 0)].Namespace
-	for _, p := range s.IPAddressPools {
+func (m *Migration) convertPoolsAndBGP(input *snapshot.Snapshot) ([]ipam.Pool, *config.BGP) {
+	defaultIndex := slices.IndexFunc(input.IPAddressPools, func(p *snapshot.IPAddressPool) bool { return p.Namespace == "metallb-system" })
+	namespace := input.IPAddressPools[max(defaultIndex, 0)].Namespace
+	for _, p := range input.IPAddressPools {
 		if p.Namespace != namespace {
-			m.lose("IPAddressPool %s: only the pools of namespace %s are taken; give those of one installation", p.Key, namespace)
+			m.reportNotServed("IPAddressPool %s: only the pools of namespace %s are taken; give those of one installation", p.Key, namespace)
 		}
 	}
 	// The passwords and node selectors of BGP peers cannot be carried over to headgate.yaml, so parse a copy without them.
-	bare := *s
-	bare.BGPPeers = portable(s.BGPPeers)
-	read := ipam.WithMetalLB(nil, &bare, namespace)
-	for _, p := range read.Problems {
-		m.lose("%s: %s", p.Object, p.Message)
+	stripped := *input
+	stripped.BGPPeers = portablePeers(input.BGPPeers)
+	parsed := ipam.WithMetalLB(nil, &stripped, namespace)
+	for _, p := range parsed.Problems {
+		m.reportNotServed("%s: %s", p.Object, p.Message)
 	}
-	for _, a := range s.L2Advertisements {
+	for _, a := range input.L2Advertisements {
 		if len(a.Interfaces) > 0 {
-			m.note("L2Advertisement %s names the interfaces %q of the nodes; an edge host uses the one whose network holds the address, "+
+			m.addNote("L2Advertisement %s names the interfaces %q of the nodes; an edge host uses the one whose network holds the address, "+
 				"unless the pool has the key interface", a.Key, a.Interfaces)
 		}
 	}
-	return read.Pools, m.bgp(read, s, namespace)
+	return parsed.Pools, m.convertBGP(parsed, input, namespace)
 }
 
 // reviewServices reports how each LoadBalancer Service would be affected. It returns the settings that these Services need: the load
 // balancer class, and whether to enable direct server return. The caller adds the pools.
-func (m *Migration) services(all []*snapshot.Service, pools []ipam.Pool) section {
-	var out section
+func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) loadBalancerSection {
+	var out loadBalancerSection
 	classes := map[string]bool{}
-	for _, s := range all {
-		lb := s.LoadBalancer
+	for _, service := range all {
+		lb := service.LoadBalancer
 		if lb == nil || len(lb.Status.Addresses) == 0 {
 			continue
 		}
-		pooled := true
+		inPools := true
 		for _, a := range lb.Status.Addresses {
-			pooled = pooled && slices.ContainsFunc(pools, func(p ipam.Pool) bool { return p.Contains(a) })
+			inPools = inPools && slices.ContainsFunc(pools, func(p ipam.Pool) bool { return p.Contains(a) })
 		}
-		if !pooled {
-			m.note("Service %s has %v, which is not in these pools; headgate leaves it to its controller", s.Key, lb.Status.Addresses)
+		if !inPools {
+			m.addNote("Service %s has %v, which is not in these pools; headgate leaves it to its controller", service.Key, lb.Status.Addresses)
 			continue
 		}
 		classes[lb.Class], out.Class = true, cmp.Or(out.Class, lb.Class)
 		if lb.Class != "" && lb.Class != out.Class {
-			m.lose("Service %s has the class %s, and headgate serves only one; recreate it with %s", s.Key, lb.Class, out.Class)
+			m.reportNotServed("Service %s has the class %s, and headgate serves only one; recreate it with %s", service.Key, lb.Class, out.Class)
 		}
-		if s.LocalTraffic {
+		if service.LocalTraffic {
 			out.DirectReturn = true
-			m.note("Service %s has externalTrafficPolicy: Local; its pods see the addresses of clients only if their nodes are on a link of the edge hosts", s.Key)
+			m.addNote("Service %s has externalTrafficPolicy: Local; its pods see the addresses of clients only if their nodes are on a link of the edge hosts", service.Key)
 		}
-		if slices.ContainsFunc(s.Ports, func(p snapshot.ServicePort) bool { return p.Protocol == "SCTP" }) {
-			m.lose("Service %s has SCTP ports; only TCP and UDP are served", s.Key)
+		if slices.ContainsFunc(service.Ports, func(p snapshot.ServicePort) bool { return p.Protocol == "SCTP" }) {
+			m.reportNotServed("Service %s has SCTP ports; only TCP and UDP are served", service.Key)
 		}
 	}
 	out.WithoutClass = classes[""] || len(classes) == 0
 	return out
 }
 
-func written(p ipam.Pool) config.Pool {
+func toConfigPool(p ipam.Pool) config.Pool {
 	out := config.Pool{
-		Name: p.Name, Addresses: texts(p.Ranges), AvoidBuggyIPs: p.AvoidBuggyIPs, Priority: p.Priority,
-		Namespaces: p.Namespaces, NamespaceSelectors: texts(p.NamespaceSelectors), ServiceSelectors: texts(p.Selectors),
+		Name: p.Name, Addresses: toStrings(p.Ranges), AvoidBuggyIPs: p.AvoidBuggyIPs, Priority: p.Priority,
+		Namespaces: p.Namespaces, NamespaceSelectors: toStrings(p.NamespaceSelectors), ServiceSelectors: toStrings(p.Selectors),
 	}
 	if p.Manual {
 		out.AutoAssign = new(false)
@@ -157,7 +157,7 @@ func written(p ipam.Pool) config.Pool {
 	return out
 }
 
-func texts[T any](list []T) []string {
+func toStrings[T any](list []T) []string {
 	var out []string
 	for _, v := range list {
 		out = append(out, fmt.Sprint(v))

@@ -11,14 +11,14 @@ import (
 	"headgate/internal/textfile"
 )
 
-// oldConfig is the content of the ConfigMap that MetalLB read before version 0.13.
-type oldConfig struct {
+// legacyConfig is the content of the ConfigMap that MetalLB read before version 0.13.
+type legacyConfig struct {
 	Pools []struct {
 		Name, Protocol string
 		Addresses      []string
-		AutoAssign     *bool              `yaml:"auto-assign"`
-		AvoidBuggyIPs  bool               `yaml:"avoid-buggy-ips"`
-		Advertisements []oldAdvertisement `yaml:"bgp-advertisements"`
+		AutoAssign     *bool                 `yaml:"auto-assign"`
+		AvoidBuggyIPs  bool                  `yaml:"avoid-buggy-ips"`
+		Advertisements []legacyAdvertisement `yaml:"bgp-advertisements"`
 	} `yaml:"address-pools"`
 	Peers []struct {
 		Address       string        `yaml:"peer-address"`
@@ -42,7 +42,7 @@ type oldConfig struct {
 	} `yaml:"bfd-profiles"`
 }
 
-type oldAdvertisement struct {
+type legacyAdvertisement struct {
 	Length4     *int   `yaml:"aggregation-length"`
 	Length6     *int   `yaml:"aggregation-length-v6"`
 	LocalPref   uint32 `yaml:"localpref"`
@@ -51,54 +51,54 @@ type oldAdvertisement struct {
 
 // withLegacyConfig converts each legacy ConfigMap in the snapshot into the custom resources that newer MetalLB versions use, such as
 // IPAddressPool and BGPPeer. It returns the snapshot with these objects added.
-func (m *Migration) withOldConfig(s snapshot.Snapshot) snapshot.Snapshot {
-	for _, c := range s.ConfigMaps {
-		if !strings.Contains(c.Data["config"], "address-pools") {
+func (m *Migration) withLegacyConfig(s snapshot.Snapshot) snapshot.Snapshot {
+	for _, configMap := range s.ConfigMaps {
+		if !strings.Contains(configMap.Data["config"], "address-pools") {
 			continue
 		}
-		var old oldConfig
-		if err := yaml.Unmarshal([]byte(c.Data["config"]), &old); err != nil {
-			m.lose("ConfigMap %s: data.config: %v", c.Key, textfile.YAMLError(err, []byte(c.Data["config"])))
+		var old legacyConfig
+		if err := yaml.Unmarshal([]byte(configMap.Data["config"]), &old); err != nil {
+			m.reportNotServed("ConfigMap %s: data.config: %v", configMap.Key, textfile.YAMLError(err, []byte(configMap.Data["config"])))
 			continue
 		}
-		named := func(name string) snapshot.Meta {
-			meta := c.Meta
+		metaWithName := func(name string) snapshot.Meta {
+			meta := configMap.Meta
 			meta.Name = name
 			return meta
 		}
-		old.addPools(&s, named)
-		old.addPeers(&s, named)
-		s.Communities = append(s.Communities, &snapshot.Community{Meta: c.Meta, Values: old.Communities})
+		old.addPools(&s, metaWithName)
+		old.addPeers(&s, metaWithName)
+		s.Communities = append(s.Communities, &snapshot.Community{Meta: configMap.Meta, Values: old.Communities})
 	}
 	return s
 }
 
-func (old *oldConfig) addPools(s *snapshot.Snapshot, named func(string) snapshot.Meta) {
+func (old *legacyConfig) addPools(s *snapshot.Snapshot, metaWithName func(string) snapshot.Meta) {
 	for _, p := range old.Pools {
-		meta := named(p.Name)
-		only := snapshot.PoolSelection{Pools: []string{p.Name}}
+		meta := metaWithName(p.Name)
+		thisPool := snapshot.PoolSelection{Pools: []string{p.Name}}
 		s.IPAddressPools = append(s.IPAddressPools, &snapshot.IPAddressPool{
 			Meta: meta, Addresses: p.Addresses, Manual: p.AutoAssign != nil && !*p.AutoAssign, AvoidBuggyIPs: p.AvoidBuggyIPs,
 		})
 		if p.Protocol == "layer2" {
-			s.L2Advertisements = append(s.L2Advertisements, &snapshot.L2Advertisement{Meta: meta, PoolSelection: only})
+			s.L2Advertisements = append(s.L2Advertisements, &snapshot.L2Advertisement{Meta: meta, PoolSelection: thisPool})
 		} else if p.Protocol == "bgp" && p.Advertisements == nil {
 			// A BGP pool that lists no advertisements gets one with the default settings.
-			p.Advertisements = []oldAdvertisement{{}}
+			p.Advertisements = []legacyAdvertisement{{}}
 		}
 		for _, a := range p.Advertisements {
 			s.BGPAdvertisements = append(s.BGPAdvertisements, &snapshot.BGPAdvertisement{
-				Meta: meta, PoolSelection: only, Length4: a.Length4, Length6: a.Length6, LocalPref: a.LocalPref, Communities: a.Communities,
+				Meta: meta, PoolSelection: thisPool, Length4: a.Length4, Length6: a.Length6, LocalPref: a.LocalPref, Communities: a.Communities,
 			})
 		}
 	}
 }
 
-func (old *oldConfig) addPeers(s *snapshot.Snapshot, named func(string) snapshot.Meta) {
+func (old *legacyConfig) addPeers(s *snapshot.Snapshot, metaWithName func(string) snapshot.Meta) {
 	for i, p := range old.Peers {
 		peer := &snapshot.BGPPeer{
-			Meta: named(fmt.Sprint("peer", i+1)), Address: p.Address, Port: p.Port, ASN: p.ASN, LocalASN: p.MyASN, HoldTime: p.HoldTime,
-			Multihop: p.Multihop, BFDProfile: p.BFDProfile, Source: p.Source, RouterID: p.RouterID, NodeSelectors: texts(p.NodeSelectors),
+			Meta: metaWithName(fmt.Sprint("peer", i+1)), Address: p.Address, Port: p.Port, ASN: p.ASN, LocalASN: p.MyASN, HoldTime: p.HoldTime,
+			Multihop: p.Multihop, BFDProfile: p.BFDProfile, Source: p.Source, RouterID: p.RouterID, NodeSelectors: toStrings(p.NodeSelectors),
 		}
 		if p.Password.Value != "" {
 			peer.Password = snapshot.SecretData{snapshot.PasswordKey: []byte(p.Password.Value)}
@@ -106,6 +106,6 @@ func (old *oldConfig) addPeers(s *snapshot.Snapshot, named func(string) snapshot
 		s.BGPPeers = append(s.BGPPeers, peer)
 	}
 	for _, p := range old.BFDProfiles {
-		s.BFDProfiles = append(s.BFDProfiles, snapshot.NewBFDProfile(named(p.Name), p.Transmit, p.Receive, p.Multiplier))
+		s.BFDProfiles = append(s.BFDProfiles, snapshot.NewBFDProfile(metaWithName(p.Name), p.Transmit, p.Receive, p.Multiplier))
 	}
 }

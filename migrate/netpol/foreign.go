@@ -10,15 +10,15 @@ import (
 
 // thirdPartyPolicy is a network policy whose rules this package cannot evaluate, such as a CiliumNetworkPolicy. The user is asked to
 // review it for each Service, unless it clearly does not apply to that Service.
-type foreignPolicy struct {
+type thirdPartyPolicy struct {
 	// name includes the kind, as in "CiliumNetworkPolicy shop/web". namespace is "" for a cluster-wide policy.
 	name, namespace string
 	// specs is empty if the policy cannot be decoded.
-	specs []foreignSpec
+	specs []thirdPartySpec
 }
 
 // thirdPartySpec holds the fields that show whether a Cilium, Calico, Antrea or admin network policy can affect incoming traffic.
-type foreignSpec struct {
+type thirdPartySpec struct {
 	Ingress     []any    `json:"ingress"`
 	IngressDeny []any    `json:"ingressDeny"`
 	Egress      []any    `json:"egress"`
@@ -30,35 +30,35 @@ type foreignSpec struct {
 	} `json:"endpointSelector"`
 }
 
-func readForeign(kind Kind, key snapshot.Key, manifest []byte) foreignPolicy {
-	policy := foreignPolicy{name: kind.Kind + " " + key.Name}
+func parseThirdPartyPolicy(kind Kind, key snapshot.Key, manifest []byte) thirdPartyPolicy {
+	policy := thirdPartyPolicy{name: kind.Kind + " " + key.Name}
 	if !kind.Cluster {
-		policy = foreignPolicy{name: kind.Kind + " " + key.String(), namespace: key.Namespace}
+		policy = thirdPartyPolicy{name: kind.Kind + " " + key.String(), namespace: key.Namespace}
 	}
-	var written struct {
-		Spec  *foreignSpec  `json:"spec"`
-		Specs []foreignSpec `json:"specs"`
+	var decoded struct {
+		Spec  *thirdPartySpec  `json:"spec"`
+		Specs []thirdPartySpec `json:"specs"`
 	}
-	if json.Unmarshal(manifest, &written) == nil {
-		policy.specs = written.Specs
-		if written.Spec != nil {
-			policy.specs = append(policy.specs, *written.Spec)
+	if json.Unmarshal(manifest, &decoded) == nil {
+		policy.specs = decoded.Specs
+		if decoded.Spec != nil {
+			policy.specs = append(policy.specs, *decoded.Spec)
 		}
 	}
 	return policy
 }
 
 // mayRestrict reports whether the policy might block traffic to the target pods in a namespace. In doubt it returns true.
-func (p foreignPolicy) mayRestrict(namespace string, target pods) bool {
+func (p thirdPartyPolicy) mayRestrict(namespace string, target targetPods) bool {
 	if p.namespace != "" && p.namespace != namespace {
 		return false
 	}
-	return len(p.specs) == 0 || slices.ContainsFunc(p.specs, func(s foreignSpec) bool { return s.concernsIngress() && s.maySelect(target) })
+	return len(p.specs) == 0 || slices.ContainsFunc(p.specs, func(s thirdPartySpec) bool { return s.concernsIngress() && s.maySelect(target) })
 }
 
 // concernsIngress reports whether the policy applies to incoming traffic. That includes a policy without any rule, because Calico then
 // denies all incoming traffic.
-func (s foreignSpec) concernsIngress() bool {
+func (s thirdPartySpec) concernsIngress() bool {
 	if len(s.Types) > 0 {
 		return slices.Contains(s.Types, "Ingress")
 	}
@@ -67,7 +67,7 @@ func (s foreignSpec) concernsIngress() bool {
 
 // maySelect reports whether the policy might select the target pods. It returns false only if the pods have one of the selector's
 // labels with a different value. A missing label proves nothing, because Cilium adds its own labels to pods.
-func (s foreignSpec) maySelect(target pods) bool {
+func (s thirdPartySpec) maySelect(target targetPods) bool {
 	for key, wanted := range s.EndpointSelector.MatchLabels {
 		key = strings.TrimPrefix(strings.TrimPrefix(key, "k8s:"), "any:")
 		if target.labels.Has(key) && target.labels.Get(key) != wanted {

@@ -48,8 +48,8 @@ func PolicyKinds() []Kind {
 
 func policyKind(group, kind string) (Kind, bool) {
 	kinds := PolicyKinds()
-	if at := slices.IndexFunc(kinds, func(k Kind) bool { return k.Group == group && k.Kind == kind }); at >= 0 {
-		return kinds[at], true
+	if i := slices.IndexFunc(kinds, func(k Kind) bool { return k.Group == group && k.Kind == kind }); i >= 0 {
+		return kinds[i], true
 	}
 	return Kind{}, false
 }
@@ -66,12 +66,12 @@ func Reads(group, kind string) bool {
 
 // Policies holds the network policies of a cluster.
 type Policies struct {
-	edges     []netip.Addr
-	services  map[snapshot.Key]corev1.ServiceSpec
-	templates map[string][]corev1.PodTemplateSpec     // by namespace
-	standard  map[string][]networkingv1.NetworkPolicy // by namespace
-	foreign   []foreignPolicy
-	added     map[objectID]bool
+	edgeIPs      []netip.Addr
+	services     map[snapshot.Key]corev1.ServiceSpec
+	podTemplates map[string][]corev1.PodTemplateSpec     // by namespace
+	standard     map[string][]networkingv1.NetworkPolicy // by namespace
+	thirdParty   []thirdPartyPolicy
+	added        map[objectID]bool
 }
 
 // objectID includes the API group, because Kubernetes, Calico and Antrea each have a kind named NetworkPolicy.
@@ -88,7 +88,7 @@ func (p *Policies) Has(group, kind string, key snapshot.Key) bool {
 // New returns a set without policies.
 func New() *Policies {
 	return &Policies{
-		services: map[snapshot.Key]corev1.ServiceSpec{}, templates: map[string][]corev1.PodTemplateSpec{},
+		services: map[snapshot.Key]corev1.ServiceSpec{}, podTemplates: map[string][]corev1.PodTemplateSpec{},
 		standard: map[string][]networkingv1.NetworkPolicy{}, added: map[objectID]bool{},
 	}
 }
@@ -96,12 +96,12 @@ func New() *Policies {
 // SetEdgeHosts sets the IP addresses from which headgate connects. members is the setting gossip.members of headgate.yaml, with
 // entries such as "192.0.2.1" or "192.0.2.2:7946". Hostnames are ignored, because a policy can only allow IP addresses.
 func (p *Policies) SetEdgeHosts(members []string) {
-	p.edges = nil
+	p.edgeIPs = nil
 	for _, member := range members {
 		if address, err := netip.ParseAddr(member); err == nil {
-			p.edges = append(p.edges, address)
+			p.edgeIPs = append(p.edgeIPs, address)
 		} else if withPort, err := netip.ParseAddrPort(member); err == nil {
-			p.edges = append(p.edges, withPort.Addr())
+			p.edgeIPs = append(p.edgeIPs, withPort.Addr())
 		}
 	}
 }
@@ -131,9 +131,9 @@ func (p *Policies) Add(namespace string, manifest []byte) {
 	case isPolicy && group == networkingv1.GroupName && json.Unmarshal(manifest, &standard) == nil:
 		p.standard[namespace] = append(p.standard[namespace], standard)
 	case isPolicy:
-		p.foreign = append(p.foreign, readForeign(kind, key, manifest))
+		p.thirdParty = append(p.thirdParty, parseThirdPartyPolicy(kind, key, manifest))
 	case isWorkload(group, head.Kind) && json.Unmarshal(manifest, &workload) == nil:
-		p.templates[namespace] = append(p.templates[namespace], workload.Spec.Template)
+		p.podTemplates[namespace] = append(p.podTemplates[namespace], workload.Spec.Template)
 	case group == "" && head.Kind == "Service" && json.Unmarshal(manifest, &service) == nil:
 		p.services[key] = service.Spec
 	}
@@ -152,29 +152,29 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 	if known && len(spec.Selector) == 0 {
 		return nil // A Service without a selector does not point to pods of its own namespace.
 	}
-	all := p.podsOf(service.Namespace, spec, port)
-	worst := verdict{admits: yes}
-	for _, pods := range all {
-		if v := p.judge(service.Namespace, pods); v.admits < worst.admits {
-			worst = v
+	workloads := p.podsOf(service.Namespace, spec, port)
+	strictest := verdict{admits: yes}
+	for _, pods := range workloads {
+		if v := p.evaluate(service.Namespace, pods); v.admits < strictest.admits {
+			strictest = v
 		}
 	}
-	names := strings.Join(worst.policies, ", ")
-	switch worst.admits {
+	names := strings.Join(strictest.policies, ", ")
+	switch strictest.admits {
 	case no:
 		findings = append(findings, report.Finding{
-			Level: report.NotServed, Lines: p.admitEdges(service, spec),
+			Level: report.NotServed, Lines: p.allowEdgeHostsCommand(service, spec),
 			Message: fmt.Sprintf("the pods of Service %s admit no edge host because of NetworkPolicy %s; add one that does", service, names),
 		})
-	case perhaps:
+	case unknown:
 		findings = append(findings, report.Finding{
 			Level: report.Different, Subject: "NetworkPolicy " + names + " in " + service.Namespace,
-			Message: "not judged, and may lock the edge hosts out; " + p.adviceOnDoubt(),
+			Message: "not judged, and may lock the edge hosts out; " + p.missingInputAdvice(),
 		})
 	case yes:
 	}
-	for _, policy := range p.foreign {
-		if slices.ContainsFunc(all, func(pods pods) bool { return policy.mayRestrict(service.Namespace, pods) }) {
+	for _, policy := range p.thirdParty {
+		if slices.ContainsFunc(workloads, func(pods targetPods) bool { return policy.mayRestrict(service.Namespace, pods) }) {
 			findings = append(findings, report.Finding{
 				Level: report.Different, Subject: policy.name,
 				Message: "not judged, and may lock the edge hosts out; check that it admits their addresses " +
@@ -186,23 +186,23 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 }
 
 // missingInputAdvice tells the user which additional input would allow an undecided policy to be evaluated.
-func (p *Policies) adviceOnDoubt() string {
-	const objects = "add the Services and their workloads to the input"
-	if len(p.edges) == 0 {
-		return "give the addresses of the edge hosts with --set gossip.members=ADDRESS,ADDRESS, and " + objects
+func (p *Policies) missingInputAdvice() string {
+	const addObjects = "add the Services and their workloads to the input"
+	if len(p.edgeIPs) == 0 {
+		return "give the addresses of the edge hosts with --set gossip.members=ADDRESS,ADDRESS, and " + addObjects
 	}
-	return objects
+	return addObjects
 }
 
 // allowEdgeHostsCommand returns a kubectl command that creates a NetworkPolicy to allow traffic from the edge hosts to the Service's
 // pods. It returns nil if the Service's selector is unknown.
-func (p *Policies) admitEdges(service snapshot.Key, spec corev1.ServiceSpec) []string {
+func (p *Policies) allowEdgeHostsCommand(service snapshot.Key, spec corev1.ServiceSpec) []string {
 	if len(spec.Selector) == 0 {
 		return nil
 	}
 	type object = map[string]any
 	var from []object
-	for _, edge := range p.edges {
+	for _, edge := range p.edgeIPs {
 		from = append(from, object{"ipBlock": object{"cidr": netip.PrefixFrom(edge, edge.BitLen()).String()}})
 	}
 	if from == nil {
@@ -212,5 +212,5 @@ func (p *Policies) admitEdges(service snapshot.Key, spec corev1.ServiceSpec) []s
 		"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": object{"name": service.Name + "-from-the-edge"},
 		"spec": object{"podSelector": object{"matchLabels": spec.Selector}, "ingress": []object{{"from": from}}},
 	}
-	return []string{"echo " + shell.Word(report.Compact(policy)) + " | " + report.Kubectl(service.Namespace, "apply", "-f", "-")}
+	return []string{"echo " + shell.Quote(report.Compact(policy)) + " | " + report.Kubectl(service.Namespace, "apply", "-f", "-")}
 }

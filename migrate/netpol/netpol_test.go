@@ -15,17 +15,17 @@ const (
 	service  = `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}`
 	workload = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: web}, spec: {template: {
 		metadata: {labels: {app: web, tier: front}}, spec: {containers: [{name: web, ports: [{name: http, containerPort: 8080}]}]}}}}`
-	fromOldGateway = `{from: [{namespaceSelector: {matchLabels: {name: ingress}}}]}`
-	bothEdges      = `from: [{ipBlock: {cidr: 192.0.2.0/24}}]`
+	fromOldGateway    = `{from: [{namespaceSelector: {matchLabels: {name: ingress}}}]}`
+	fromBothEdgeHosts = `from: [{ipBlock: {cidr: 192.0.2.0/24}}]`
 )
 
 // networkPolicy returns the YAML of a standard NetworkPolicy with the given pod selector and ingress rules.
-func policy(selector string, rules ...string) string {
+func networkPolicy(selector string, rules ...string) string {
 	const format = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p}, spec: {podSelector: {%s}, ingress: [%s]}}`
 	return fmt.Sprintf(format, selector, strings.Join(rules, ", "))
 }
 
-func foreign(apiVersion, kind, spec string) string {
+func policyOfKind(apiVersion, kind, spec string) string {
 	return fmt.Sprintf(`{apiVersion: %s, kind: %s, metadata: {name: p}, spec: {%s}}`, apiVersion, kind, spec)
 }
 
@@ -52,30 +52,30 @@ func review(t *testing.T, members []string, objects ...string) string {
 // Each policy is reviewed twice: with and without the StatefulSet in the input. Without it, the pods' label "tier" and the name of
 // their port are unknown, so a policy that depends on them must be left to the user for review.
 func TestPoliciesThatLockTheEdgeHostsOut(t *testing.T) {
-	const admitted, lockedOut, notJudged = "", "notServed", "different"
+	const admitted, lockedOut, needsReview = "", "notServed", "different"
 	const cilium, calico = "cilium.io/v2", "crd.projectcalico.org/v1"
-	const front = "matchLabels: {tier: front}"
+	const frontTier = "matchLabels: {tier: front}"
 	for name, c := range map[string]struct{ policy, withWorkload, withoutWorkload string }{
-		"only the old gateway":    {policy("", fromOldGateway), lockedOut, lockedOut},
-		"no rule":                 {policy(""), lockedOut, lockedOut},
-		"all clients":             {policy("", "{}"), admitted, admitted},
-		"another port is open":    {policy("", fromOldGateway, "{ports: [{port: 9090}]}"), lockedOut, lockedOut},
-		"the Service's own port":  {policy("", "{ports: [{port: 80}]}"), lockedOut, lockedOut},
-		"the port over UDP":       {policy("", "{ports: [{port: 8080, protocol: UDP}]}"), lockedOut, lockedOut},
-		"a range of ports":        {policy("", "{"+bothEdges+", ports: [{port: 8000, endPort: 9000}]}"), admitted, admitted},
-		"a named port":            {policy("", "{"+bothEdges+", ports: [{port: http}]}"), admitted, notJudged},
-		"one of two edge hosts":   {policy("", "{from: [{ipBlock: {cidr: 192.0.2.0/24, except: [192.0.2.2/32]}}]}"), lockedOut, lockedOut},
-		"a label of the pods":     {policy(front, fromOldGateway), lockedOut, notJudged},
-		"all clients, by a label": {policy(front, "{}"), admitted, admitted},
-		"other pods":              {policy("matchLabels: {app: db}"), admitted, admitted},
-		"only egress":             {foreign("networking.k8s.io/v1", "NetworkPolicy", "policyTypes: [Egress]"), admitted, admitted},
-		"an invalid policy":       {foreign("networking.k8s.io/v1", "NetworkPolicy", "ingress: all"), notJudged, notJudged},
-		"Cilium":                  {foreign(cilium, "CiliumNetworkPolicy", "ingress: [{}]"), notJudged, notJudged},
-		"Cilium, for egress":      {foreign(cilium, "CiliumNetworkPolicy", "egress: [{}]"), admitted, admitted},
+		"only the old gateway":    {networkPolicy("", fromOldGateway), lockedOut, lockedOut},
+		"no rule":                 {networkPolicy(""), lockedOut, lockedOut},
+		"all clients":             {networkPolicy("", "{}"), admitted, admitted},
+		"another port is open":    {networkPolicy("", fromOldGateway, "{ports: [{port: 9090}]}"), lockedOut, lockedOut},
+		"the Service's own port":  {networkPolicy("", "{ports: [{port: 80}]}"), lockedOut, lockedOut},
+		"the port over UDP":       {networkPolicy("", "{ports: [{port: 8080, protocol: UDP}]}"), lockedOut, lockedOut},
+		"a range of ports":        {networkPolicy("", "{"+fromBothEdgeHosts+", ports: [{port: 8000, endPort: 9000}]}"), admitted, admitted},
+		"a named port":            {networkPolicy("", "{"+fromBothEdgeHosts+", ports: [{port: http}]}"), admitted, needsReview},
+		"one of two edge hosts":   {networkPolicy("", "{from: [{ipBlock: {cidr: 192.0.2.0/24, except: [192.0.2.2/32]}}]}"), lockedOut, lockedOut},
+		"a label of the pods":     {networkPolicy(frontTier, fromOldGateway), lockedOut, needsReview},
+		"all clients, by a label": {networkPolicy(frontTier, "{}"), admitted, admitted},
+		"other pods":              {networkPolicy("matchLabels: {app: db}"), admitted, admitted},
+		"only egress":             {policyOfKind("networking.k8s.io/v1", "NetworkPolicy", "policyTypes: [Egress]"), admitted, admitted},
+		"an invalid policy":       {policyOfKind("networking.k8s.io/v1", "NetworkPolicy", "ingress: all"), needsReview, needsReview},
+		"Cilium":                  {policyOfKind(cilium, "CiliumNetworkPolicy", "ingress: [{}]"), needsReview, needsReview},
+		"Cilium, for egress":      {policyOfKind(cilium, "CiliumNetworkPolicy", "egress: [{}]"), admitted, admitted},
 		"Cilium, for other pods": {
-			foreign(cilium, "CiliumNetworkPolicy", "endpointSelector: {matchLabels: {app: db}}, ingress: [{}]"), admitted, admitted,
+			policyOfKind(cilium, "CiliumNetworkPolicy", "endpointSelector: {matchLabels: {app: db}}, ingress: [{}]"), admitted, admitted,
 		},
-		"Calico": {foreign(calico, "GlobalNetworkPolicy", "types: [Ingress]"), notJudged, notJudged},
+		"Calico": {policyOfKind(calico, "GlobalNetworkPolicy", "types: [Ingress]"), needsReview, needsReview},
 	} {
 		members := []string{"192.0.2.1", "192.0.2.2:7946"}
 		if got := review(t, members, service, workload, c.policy); got != c.withWorkload {
@@ -87,13 +87,13 @@ func TestPoliciesThatLockTheEdgeHostsOut(t *testing.T) {
 	}
 }
 
-func TestAnAddressRuleIsNotJudgedWhileTheEdgeHostsAreUnknown(t *testing.T) {
+func TestIPBlockNeedsReviewIfEdgeHostAddressesAreUnknown(t *testing.T) {
 	for rule, want := range map[string]string{
-		"{" + bothEdges + "}":                    "different",
+		"{" + fromBothEdgeHosts + "}":            "different",
 		"{from: [{ipBlock: {cidr: 0.0.0.0/0}}]}": "",
 		fromOldGateway:                           "notServed",
 	} {
-		if got := review(t, nil, service, policy("", rule)); got != want {
+		if got := review(t, nil, service, networkPolicy("", rule)); got != want {
 			t.Errorf("%s: got %q, want %q", rule, got, want)
 		}
 	}

@@ -16,65 +16,65 @@ import (
 // connect to a Service's pods. The input can be incomplete, so the result can be unknown.
 
 // tristate is a truth value that may be unknown. The values are ordered so that min is AND, max is OR, and yes-x is NOT x.
-type answer int
+type tristate int
 
 const (
-	no answer = iota
-	perhaps
+	no tristate = iota
+	unknown
 	yes
 )
 
-func answerOf(holds bool) answer { //nolint:revive // flag-parameter: this converts the value
-	if holds {
+func tristateOf(value bool) tristate { //nolint:revive // flag-parameter: this converts the value
+	if value {
 		return yes
 	}
 	return no
 }
 
-// pods describes the pods of one workload behind a port of a Service.
-type pods struct {
+// targetPods describes the pods of one workload behind a port of a Service.
+type targetPods struct {
 	labels labels.Set
 	// hasTemplate is false if the input lacks the workload's pod template. The pods may then have more labels than the Service selects,
 	// and either the name or the number of their port is unknown.
-	complete   bool
-	portNumber int32
-	portName   string
-	protocol   corev1.Protocol
+	hasTemplate bool
+	portNumber  int32
+	portName    string
+	protocol    corev1.Protocol
 }
 
 // podsOf returns an entry for each workload that a Service selects. If the input has no such workload, it returns a single entry that
 // is derived from the Service alone. spec is empty if the input lacks the Service.
-func (p *Policies) podsOf(namespace string, spec corev1.ServiceSpec, port Port) (all []pods) {
-	target := pods{labels: spec.Selector, protocol: corev1.ProtocolTCP}
+func (p *Policies) podsOf(namespace string, spec corev1.ServiceSpec, port Port) (all []targetPods) {
+	target := targetPods{labels: spec.Selector, protocol: corev1.ProtocolTCP}
 	if port.UDP {
 		target.protocol = corev1.ProtocolUDP
 	}
-	for _, own := range spec.Ports {
-		isMeant := own.Port == port.Number || port.Name != "" && own.Name == port.Name
-		if !isMeant || cmp.Or(own.Protocol, corev1.ProtocolTCP) != target.protocol {
+	for _, servicePort := range spec.Ports {
+		isRequested := servicePort.Port == port.Number || port.Name != "" && servicePort.Name == port.Name
+		if !isRequested || cmp.Or(servicePort.Protocol, corev1.ProtocolTCP) != target.protocol {
 			continue
 		}
-		if own.TargetPort.Type == intstr.String {
-			target.portName = own.TargetPort.StrVal
+		if servicePort.TargetPort.Type == intstr.String {
+			target.portName = servicePort.TargetPort.StrVal
 		} else {
-			target.portNumber = cmp.Or(own.TargetPort.IntVal, own.Port)
+			target.portNumber = cmp.Or(servicePort.TargetPort.IntVal, servicePort.Port)
 		}
 	}
-	for _, template := range p.templates[namespace] {
+	for _, template := range p.podTemplates[namespace] {
 		if len(spec.Selector) > 0 && labels.SelectorFromSet(spec.Selector).Matches(labels.Set(template.Labels)) {
-			all = append(all, target.completedBy(template))
+			all = append(all, target.withTemplate(template))
 		}
 	}
 	if all == nil {
-		return []pods{target}
+		return []targetPods{target}
 	}
 	return all
 }
 
 // withTemplate returns a copy of p with the labels, port name and port number filled in from a pod template.
-func (p pods) completedBy(template corev1.PodTemplateSpec) pods {
+func (p targetPods) withTemplate(template corev1.PodTemplateSpec) targetPods {
 	p.labels = template.Labels
-	p.complete = true
+	p.hasTemplate = true
 	for _, container := range slices.Concat(template.Spec.Containers, template.Spec.InitContainers) {
 		for _, port := range container.Ports {
 			isTarget := port.ContainerPort == p.portNumber || port.Name != "" && port.Name == p.portName
@@ -88,52 +88,52 @@ func (p pods) completedBy(template corev1.PodTemplateSpec) pods {
 }
 
 // selectedBy reports whether a policy with this selector applies to the pods.
-func (p pods) selectedBy(written *metav1.LabelSelector) answer {
-	selector, err := metav1.LabelSelectorAsSelector(written)
+func (p targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
+	selector, err := metav1.LabelSelectorAsSelector(podSelector)
 	if err != nil {
-		return perhaps
+		return unknown
 	}
 	requirements, _ := selector.Requirements()
 	result := yes
 	for _, requirement := range requirements {
-		if p.complete || p.labels.Has(requirement.Key()) {
-			result = min(result, answerOf(requirement.Matches(p.labels)))
+		if p.hasTemplate || p.labels.Has(requirement.Key()) {
+			result = min(result, tristateOf(requirement.Matches(p.labels)))
 		} else {
-			result = min(result, perhaps)
+			result = min(result, unknown)
 		}
 	}
 	return result
 }
 
 // matchesPort reports whether a port entry of a policy rule covers the pods' target port.
-func (p pods) listensOn(port networkingv1.NetworkPolicyPort) answer {
+func (p targetPods) matchesPort(port networkingv1.NetworkPolicyPort) tristate {
 	switch {
 	case *cmp.Or(port.Protocol, new(corev1.ProtocolTCP)) != p.protocol:
 		return no
 	case port.Port == nil:
 		return yes
-	case port.Port.Type == intstr.String && (p.portName != "" || p.complete):
-		return answerOf(port.Port.StrVal == p.portName)
+	case port.Port.Type == intstr.String && (p.portName != "" || p.hasTemplate):
+		return tristateOf(port.Port.StrVal == p.portName)
 	case port.Port.Type == intstr.Int && p.portNumber != 0:
-		return answerOf(port.Port.IntVal <= p.portNumber && p.portNumber <= *cmp.Or(port.EndPort, &port.Port.IntVal))
+		return tristateOf(port.Port.IntVal <= p.portNumber && p.portNumber <= *cmp.Or(port.EndPort, &port.Port.IntVal))
 	}
-	return perhaps
+	return unknown
 }
 
 // verdict says whether all edge hosts may connect. If not, policies names the policies that block or might block them.
 type verdict struct {
-	admits   answer
+	admits   tristate
 	policies []string
 }
 
 // evaluate decides whether all edge hosts may connect to the target pods. It follows Kubernetes' rule: a pod that any policy selects
 // is isolated, and accepts only the traffic that at least one of the selecting policies allows.
-func (p *Policies) judge(namespace string, target pods) verdict {
-	edges := p.edges
+func (p *Policies) evaluate(namespace string, target targetPods) verdict {
+	edges := p.edgeIPs
 	if len(edges) == 0 {
 		edges = []netip.Addr{{}} // one host whose address is unknown
 	}
-	v := verdict{admits: yes}
+	result := verdict{admits: yes}
 	for _, edge := range edges {
 		isolated, admitted := no, no
 		for _, policy := range p.standard[namespace] {
@@ -147,26 +147,26 @@ func (p *Policies) judge(namespace string, target pods) verdict {
 				continue
 			}
 			isolated = max(isolated, selected)
-			v.policies = append(v.policies, policy.Name)
+			result.policies = append(result.policies, policy.Name)
 		}
 		// This host may connect if a policy admits it, or if the pods are not isolated.
-		v.admits = min(v.admits, max(admitted, yes-isolated))
+		result.admits = min(result.admits, max(admitted, yes-isolated))
 	}
-	v.policies = slices.Compact(slices.Sorted(slices.Values(v.policies)))
-	return v
+	result.policies = slices.Compact(slices.Sorted(slices.Values(result.policies)))
+	return result
 }
 
 // rulesAdmit reports whether any rule allows both the edge host's address and the target port. An empty list of sources or ports in a
 // rule allows all.
-func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, target pods) answer {
+func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, target targetPods) tristate {
 	result := no
 	for _, rule := range rules {
-		source, port := answerOf(len(rule.From) == 0), answerOf(len(rule.Ports) == 0)
+		source, port := tristateOf(len(rule.From) == 0), tristateOf(len(rule.Ports) == 0)
 		for _, peer := range rule.From {
-			source = max(source, blockHas(peer.IPBlock, edge))
+			source = max(source, ipBlockContains(peer.IPBlock, edge))
 		}
-		for _, written := range rule.Ports {
-			port = max(port, target.listensOn(written))
+		for _, rulePort := range rule.Ports {
+			port = max(port, target.matchesPort(rulePort))
 		}
 		result = max(result, min(source, port))
 	}
@@ -174,7 +174,7 @@ func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, 
 }
 
 // ipBlockContains reports whether an ipBlock includes an edge host's address. The zero Addr means that the address is unknown.
-func blockHas(block *networkingv1.IPBlock, edge netip.Addr) answer {
+func ipBlockContains(block *networkingv1.IPBlock, edge netip.Addr) tristate {
 	contains := func(cidr string) bool {
 		network, err := netip.ParsePrefix(cidr)
 		return err == nil && network.Contains(edge)
@@ -183,9 +183,9 @@ func blockHas(block *networkingv1.IPBlock, edge netip.Addr) answer {
 	case block == nil:
 		return no
 	case edge.IsValid():
-		return answerOf(contains(block.CIDR) && !slices.ContainsFunc(block.Except, contains))
+		return tristateOf(contains(block.CIDR) && !slices.ContainsFunc(block.Except, contains))
 	case block.CIDR == "0.0.0.0/0" && len(block.Except) == 0:
 		return yes
 	}
-	return perhaps
+	return unknown
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // isAnnotationDefault reports whether a key of the controller's ConfigMap sets the default for the Ingress annotation of the same name.
-func isDefault(key string) bool {
+func isAnnotationDefault(key string) bool {
 	return strings.HasPrefix(key, "hsts") || slices.Contains([]string{
 		"proxy-hide-headers", "add-header", "ssl-redirect", "redirect-to-https", "http-redirect-code", "location-snippets", "server-snippets",
 	}, key)
@@ -16,38 +16,38 @@ func isDefault(key string) bool {
 
 // convertConfigMap converts the entries of the NGINX Ingress Controller's ConfigMap into settings of headgate.yaml, and reports the
 // entries that have no equivalent. Raw nginx configuration might restrict access, so it makes the affected routes fail closed.
-func (c *converter) readConfigMap(entries framework.Field) {
+func (c *converter) convertConfigMap(entries framework.Field) {
 	// Both tables map a key of the ConfigMap to a key of headgate.yaml.
-	plain := map[string]string{
+	plainSettings := map[string]string{
 		"ssl-ciphers": "tls.ciphers", "keepalive-requests": "http.keepAliveRequests", "proxy-protocol": "listeners.proxyProtocol", "server-tokens": "headers.serverTokens",
 	}
-	times := map[string]string{
+	durationSettings := map[string]string{
 		"proxy-connect-timeout": "upstreams.connectTimeout", "proxy-read-timeout": "upstreams.readTimeout", "proxy-send-timeout": "upstreams.sendTimeout",
 		"keepalive-timeout": "http.keepAliveTimeout",
 	}
 	for _, key := range entries.Keys() {
 		switch field := entries.Key(key); {
-		case isDefault(key): // These keys are converted together with each Ingress.
+		case isAnnotationDefault(key): // These keys are converted together with each Ingress.
 		case key == "proxy-protocol" || key == "server-tokens":
-			c.Set(field, plain[key], strings.ToLower(field.Text()))
-		case plain[key] != "":
-			c.Set(field, plain[key], field.Text())
-		case times[key] != "":
-			c.Set(field, times[key], timeText(field))
+			c.Set(field, plainSettings[key], strings.ToLower(field.Text()))
+		case plainSettings[key] != "":
+			c.Set(field, plainSettings[key], field.Text())
+		case durationSettings[key] != "":
+			c.Set(field, durationSettings[key], timeText(field))
 		case key == "client-max-body-size":
 			c.Set(field, "httpRouteMaxBodySize", sizeText(field))
 		case key == "ssl-protocols":
 			c.Set(field, "tls.protocols", strings.Fields(field.Text())...)
 		case key == "set-real-ip-from":
-			c.Set(field, "trustedProxies", list(field.Text())...)
+			c.Set(field, "trustedProxies", splitList(field.Text())...)
 		case key == "real-ip-header" && field.Text() != "proxy_protocol":
 			c.Set(field, "headers.realIP", "true")
 			c.Set(field, "headers.forwardedFor", field.Text())
-		case key == "lb-method" && algorithm(field) != "":
-			c.Set(field, "upstreams.loadBalance", algorithm(field))
+		case key == "lb-method" && balancingAlgorithm(field) != "":
+			c.Set(field, "upstreams.loadBalance", balancingAlgorithm(field))
 		case strings.HasSuffix(key, "-snippets") || strings.HasSuffix(key, "-template"):
 			field.Close("it may restrict access, and is not converted; write what it does as a policy or in headgate.yaml, and remove it from the input")
-		case changesNoAnswer(key):
+		case isTuningOnly(key):
 			field.Note("it changes no answer")
 		default:
 			field.Differs("it is not converted")
@@ -56,18 +56,18 @@ func (c *converter) readConfigMap(entries framework.Field) {
 }
 
 // globalSnippetKeys lists the ConfigMap keys that hold raw nginx configuration for all HTTP routes.
-func globalKeys() []string {
+func globalSnippetKeys() []string {
 	return []string{"main-template", "http-snippets", "ingress-template", "virtualserver-template"}
 }
 
 // globalSnippets returns the ConfigMap entries whose raw nginx configuration applies to all routes of an object.
-func (c *converter) globalCode(o *framework.Object) (fields []framework.Field) {
-	keys := globalKeys()
-	if o.Kind == kindTransport {
+func (c *converter) globalSnippets(object *framework.Object) (fields []framework.Field) {
+	keys := globalSnippetKeys()
+	if object.Kind == kindTransport {
 		keys = []string{"main-template", "stream-snippets", "transportserver-template"}
 	}
 	for _, key := range keys {
-		if field := c.defaultsOf(o).Key(key); field.Exists() {
+		if field := c.defaultsOf(object).Key(key); field.Exists() {
 			fields = append(fields, field)
 		}
 	}
@@ -75,7 +75,7 @@ func (c *converter) globalCode(o *framework.Object) (fields []framework.Field) {
 }
 
 // isTuningOnly reports whether a ConfigMap key has no effect on responses, as is true of log formats and buffer sizes.
-func changesNoAnswer(key string) bool {
+func isTuningOnly(key string) bool {
 	return slices.ContainsFunc([]string{
 		"log", "worker-", "hash-", "buffer", "temp-file", "zone", "resolver-", "otel-", "keepalive", "http2", "real-ip-", "ssl-dhparam", "ssl-prefer-", "usage-report",
 	}, func(part string) bool { return strings.Contains(key, part) })

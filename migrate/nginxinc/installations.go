@@ -15,7 +15,7 @@ import (
 // This file finds the installations of the NGINX Ingress Controller in a cluster. Each has its own ingress class, ConfigMap and
 // address. Their routes must stay separate, because an installation may be meant for internal clients only.
 
-const usualClass = "nginx"
+const defaultClass = "nginx"
 
 // findInstallations registers each controller and finds its ConfigMap entries. They come from the Helm values, from the ConfigMap that
 // the controller's flags name, or else from the ConfigMap nginx-config of the product's standard manifests.
@@ -24,8 +24,8 @@ func (c *converter) findInstallations() {
 	c.configMaps = map[string]framework.Field{}
 	for _, values := range c.Values() {
 		class, _ := values.Get("controller.ingressClass").Peek().(string) // older charts
-		class = cmp.Or(class, values.Get("controller.ingressClass.name").Text(), usualClass)
-		c.configMaps[class] = c.entriesOf(values)
+		class = cmp.Or(class, values.Get("controller.ingressClass.name").Text(), defaultClass)
+		c.configMaps[class] = c.helmConfigEntries(values)
 		if len(c.Workloads()) == 0 {
 			setting := func(path string) framework.Setting {
 				return framework.Setting{Value: values.Get(path).Text(), From: values.Get(path)}
@@ -46,33 +46,33 @@ func (c *converter) findInstallations() {
 		// Many applications store the files of their own nginx in a ConfigMap named nginx-config. Keys such as "nginx.conf" reveal that.
 		isFile := func(key string) bool { return strings.Contains(key, ".") }
 		data := configMap.Get("data")
-		class := cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), usualClass)
+		class := cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), defaultClass)
 		if configMap.Name == "nginx-config" && len(c.configMaps) < 2 && !c.configMaps[class].Exists() && !slices.ContainsFunc(data.Keys(), isFile) && !c.Runs() {
 			c.configMaps[class] = data
 		}
 	}
-	for _, o := range slices.Concat(c.Ingresses(), c.Objects(kindServer), c.Objects(kindTransport)) {
-		if class := framework.ClassOf(o); class != "" && !slices.Contains(c.classes, class) {
+	for _, object := range slices.Concat(c.Ingresses(), c.Objects(kindServer), c.Objects(kindTransport)) {
+		if class := framework.ClassOf(object); class != "" && !slices.Contains(c.classes, class) {
 			c.classes = append(c.classes, class)
 		}
-		if _, known := c.configMaps[classOf(o)]; len(c.configMaps) > 1 && !known {
-			o.Get("metadata.name").Close("several controllers run, and nothing says whose ConfigMap applies to it; write the class of one into spec.ingressClassName")
+		if _, known := c.configMaps[classOf(object)]; len(c.configMaps) > 1 && !known {
+			object.Get("metadata.name").Close("several controllers run, and nothing says whose ConfigMap applies to it; write the class of one into spec.ingressClassName")
 		}
 	}
 }
 
 // helmConfigEntries returns the ConfigMap entries of a Helm release. They are either in the values or in a custom ConfigMap.
-func (c *converter) entriesOf(values framework.Field) framework.Field {
+func (c *converter) helmConfigEntries(values framework.Field) framework.Field {
 	custom := values.Get("controller.customConfigMap")
 	if custom.Text() == "" || c.Runs() { // In a live cluster, readFlags finds the custom ConfigMap.
 		return values.Get("controller.config.entries")
 	}
-	named := slices.DeleteFunc(c.Objects("ConfigMap"), func(o *framework.Object) bool { return o.Name != custom.Text() })
-	if len(named) != 1 {
-		c.CloseAll(custom, "the input has %d ConfigMaps of this name, and its snippets may restrict access; give the one of the controller", len(named))
+	candidates := slices.DeleteFunc(c.Objects("ConfigMap"), func(object *framework.Object) bool { return object.Name != custom.Text() })
+	if len(candidates) != 1 {
+		c.CloseAll(custom, "the input has %d ConfigMaps of this name, and its snippets may restrict access; give the one of the controller", len(candidates))
 		return framework.Field{}
 	}
-	return named[0].Get("data")
+	return candidates[0].Get("data")
 }
 
 // addInstallation registers a controller for an ingress class. The last two arguments limit the namespaces that it watches, by name
@@ -104,15 +104,15 @@ var harmlessFlag = regexp.MustCompile(`^(enable-|nginx-(status|plus|debug|reload
 func (c *converter) readFlags(args framework.Field) {
 	flags := framework.Flags(args)
 	class := flags.Take("ingress-class").Value
-	c.addInstallation(args, cmp.Or(class, usualClass), flags.Take("watch-namespace"), flags.Take("watch-namespace-label"))
-	own := args.Object().Namespace
-	namespace, name := reference(own, flags.Take("nginx-configmaps").Value)
+	c.addInstallation(args, cmp.Or(class, defaultClass), flags.Take("watch-namespace"), flags.Take("watch-namespace-label"))
+	controllerNamespace := args.Object().Namespace
+	namespace, name := parseReference(controllerNamespace, flags.Take("nginx-configmaps").Value)
 	c.ListUnknown(args, flags, harmlessFlag)
 	if strings.HasPrefix(namespace, "$") { // a variable such as $(POD_NAMESPACE)
-		namespace = own
+		namespace = controllerNamespace
 	}
 	if configMap := c.Find("ConfigMap", namespace, name); configMap != nil {
-		class = cmp.Or(class, usualClass)
+		class = cmp.Or(class, defaultClass)
 		if other := c.configMaps[class].Object(); other != nil && other.Kind == "ConfigMap" && other != configMap {
 			c.CloseAll(args, "another controller has the same class and uses %s; convert one installation at a time", other)
 		}
@@ -124,15 +124,17 @@ func (c *converter) readFlags(args framework.Field) {
 	}
 }
 
-func classOf(o *framework.Object) string { return cmp.Or(framework.ClassOf(o), usualClass) }
+func classOf(object *framework.Object) string { return cmp.Or(framework.ClassOf(object), defaultClass) }
 
 // defaultsOf returns the entries of the ConfigMap that applies to an object.
-func (c *converter) defaultsOf(o *framework.Object) framework.Field { return c.entriesFor(classOf(o)) }
+func (c *converter) defaultsOf(object *framework.Object) framework.Field {
+	return c.entriesForClass(classOf(object))
+}
 
 // entriesForClass returns the ConfigMap entries of an ingress class. If there is only one ConfigMap, it applies to all classes.
-func (c *converter) entriesFor(wanted string) framework.Field {
+func (c *converter) entriesForClass(wanted string) framework.Field {
 	for class, entries := range c.configMaps {
-		if len(c.configMaps) == 1 || class == cmp.Or(wanted, usualClass) {
+		if len(c.configMaps) == 1 || class == cmp.Or(wanted, defaultClass) {
 			return entries
 		}
 	}
@@ -141,27 +143,27 @@ func (c *converter) entriesFor(wanted string) framework.Field {
 
 // gatewayOf returns the label of the generated Gateway that serves an object, such as "internal" for the class nginx-internal. The
 // main Gateway has the label "". It serves the default class, or the only class if there is just one.
-func (c *converter) gatewayOf(o *framework.Object) string {
+func (c *converter) gatewayOf(object *framework.Object) string {
 	label := ""
-	if class := classOf(o); class != usualClass && (len(c.classes) > 1 || len(c.configMaps) > 1) {
-		label = strings.TrimPrefix(class, usualClass+"-")
+	if class := classOf(object); class != defaultClass && (len(c.classes) > 1 || len(c.configMaps) > 1) {
+		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
-	return c.SeparateGateway(o, framework.ClassOf(o), label)
+	return c.SeparateGateway(object, framework.ClassOf(object), label)
 }
 
 // addGatewayChecks converts the snippets (raw nginx directives) in each ConfigMap into access checks for the whole Gateway, because
 // the controller applies them to every route that has no snippet of its own.
-func (c *converter) guardGateways() {
-	for _, in := range c.OwnInstallations() {
-		entries := c.entriesFor(cmp.Or(in.Scope.Classes...))
-		for _, key := range globalKeys() {
+func (c *converter) addGatewayChecks() {
+	for _, installation := range c.OwnInstallations() {
+		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...))
+		for _, key := range globalSnippetKeys() {
 			if entries.Key(key).Closes() {
-				in.Guard(&framework.Check{From: entries.Key(key)})
+				installation.AddCheck(&framework.Check{From: entries.Key(key)})
 			}
 		}
 		for _, key := range []string{"server-snippets", "location-snippets"} {
 			if snippet := entries.Key(key); snippet.Exists() {
-				c.guardBySnippet(in, snippet)
+				c.addSnippetCheck(installation, snippet)
 			}
 		}
 	}
@@ -169,9 +171,9 @@ func (c *converter) guardGateways() {
 
 // addSnippetCheck adds a Gateway-wide check if a snippet results in a policy or cannot be converted. To find out, it converts the
 // snippet for a placeholder rule, which stands for the routes that are created after the migration.
-func (c *converter) guardBySnippet(in *framework.Installation, snippet framework.Field) {
-	later := &location{converter: c, Rule: &framework.Rule{}, of: snippet.Object()}
-	later.convertSnippet(snippet)
+func (c *converter) addSnippetCheck(installation *framework.Installation, snippet framework.Field) {
+	placeholder := &location{converter: c, Rule: &framework.Rule{}, source: snippet.Object()}
+	placeholder.convertSnippet(snippet)
 	check := &framework.Check{From: snippet}
 	isSnippet := func(f framework.Field) bool { return f.Object() == snippet.Object() && f.Path() == snippet.Path() }
 	for _, r := range c.Routes() {
@@ -181,10 +183,10 @@ func (c *converter) guardBySnippet(in *framework.Installation, snippet framework
 			}
 		}
 	}
-	if len(later.Policies) > 0 {
-		check.Policy = later.Policies[0]
+	if len(placeholder.Policies) > 0 {
+		check.Policy = placeholder.Policies[0]
 	}
 	if check.Policy != nil || snippet.Closes() {
-		in.Guard(check)
+		installation.AddCheck(check)
 	}
 }

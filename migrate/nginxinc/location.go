@@ -25,25 +25,25 @@ type location struct {
 	*converter
 	*framework.Rule
 	// source is the object that the rule comes from.
-	of *framework.Object
+	source *framework.Object
 	// pattern is the location's regular expression as the user wrote it, or "" for other kinds of paths.
 	pattern string
 	// These settings go into the "proxy" block of an EdgePolicy. proxySource is the last input field that set one of them.
 	maxBody, headerBuffer string
-	idle                  time.Duration
-	tuned                 framework.Field
+	idleTimeout           time.Duration
+	proxySource           framework.Field
 	// priorityPrefix is the path prefix, if it must take precedence over regular expressions (nginx's ^~). wasRegex means that the prefix
 	// replaces a regular expression, and so takes precedence only over the regular expressions that follow it.
-	beforeRegexes string
-	wasRegex      bool
+	priorityPrefix string
+	wasRegex       bool
 	// clientCertPolicy is the Policy that asks for client certificates. clientCA is the Secret with the CA that verifies them.
-	verifies  framework.Field
-	authority snapshot.Key
-	mode      gatewayv1.FrontendValidationModeType
+	clientCertPolicy framework.Field
+	clientCA         snapshot.Key
+	clientCertMode   gatewayv1.FrontendValidationModeType
 }
 
 // dependOn records an input field as a source of the rule, so that findings about the field apply to the rule. It returns the field.
-func (l *location) from(field framework.Field) framework.Field {
+func (l *location) dependOn(field framework.Field) framework.Field {
 	if field.Exists() {
 		l.From = append(l.From, field)
 	}
@@ -51,13 +51,13 @@ func (l *location) from(field framework.Field) framework.Field {
 }
 
 // addPolicy attaches an EdgePolicy to the rule. The policy is created in the namespace of the field's object.
-func (l *location) check(field framework.Field, name string, spec framework.Map) {
+func (l *location) addPolicy(field framework.Field, name string, spec framework.Map) {
 	l.Policies = append(l.Policies, l.Policy(field, name, spec))
 }
 
 // failClosed makes the rule reject all requests. Use it for a field that restricts access and cannot be converted.
-func (l *location) close(field framework.Field, format string, args ...any) {
-	l.from(field).Close(format, args...)
+func (l *location) failClosed(field framework.Field, format string, args ...any) {
+	l.dependOn(field).Close(format, args...)
 }
 
 // matchRegex makes the rule match a regular expression. nginx searches for the pattern anywhere in the path, but a route must match
@@ -65,12 +65,12 @@ func (l *location) close(field framework.Field, format string, args ...any) {
 func (l *location) matchRegex(flags, pattern string) {
 	l.pattern = pattern
 	inner, anchored := strings.CutPrefix(pattern, "^")
-	switch whole, ends := strings.CutSuffix(inner, "$"); {
+	switch withoutDollar, endsWithDollar := strings.CutSuffix(inner, "$"); {
 	case strings.Contains(withoutGroups(pattern), "|"): // In "^a|b$", each anchor belongs to only one alternative.
 		inner = "(?:" + pattern + ").*"
 		anchored = false
-	case ends && !strings.HasSuffix(whole, `\`):
-		inner = whole
+	case endsWithDollar && !strings.HasSuffix(withoutDollar, `\`):
+		inner = withoutDollar
 	case !strings.HasSuffix(strings.TrimSuffix(inner, ")"), ".*"):
 		inner += ".*"
 	}
@@ -81,12 +81,12 @@ func (l *location) matchRegex(flags, pattern string) {
 }
 
 // innermostGroup matches an escaped character, a character class, or a group with nothing nested in it.
-var innermost = regexp.MustCompile(`\\.|\[[^\]]*\]|\([^()\\\[]*\)`)
+var innermostGroup = regexp.MustCompile(`\\.|\[[^\]]*\]|\([^()\\\[]*\)`)
 
 // withoutGroups removes all groups, character classes and escapes from a pattern, leaving only its top level.
 func withoutGroups(pattern string) string {
 	for {
-		next := innermost.ReplaceAllString(pattern, "")
+		next := innermostGroup.ReplaceAllString(pattern, "")
 		if next == pattern {
 			return pattern
 		}
@@ -97,27 +97,27 @@ func withoutGroups(pattern string) string {
 var (
 	// prefixThenGroup matches a pattern such as `/app(/|$)(.*)`: a literal prefix, an optional separator, and a group for the rest of the
 	// path. It captures the prefix and the separator.
-	restInGroup = regexp.MustCompile(`^\^?((?:/[\w~-]+)*)(/|/\?|\(/\|\$\)|\(\?:/\|\$\))?\(/?\.[*+]\)\$?$`)
+	prefixThenGroup = regexp.MustCompile(`^\^?((?:/[\w~-]+)*)(/|/\?|\(/\|\$\)|\(\?:/\|\$\))?\(/?\.[*+]\)\$?$`)
 	// endsInGroup matches a rewrite target such as `/v2/$2`. It captures the literal part and the group number.
 	endsInGroup = regexp.MustCompile(`^([^$?]*)\$(\d)$`)
 )
 
 // rewritePath converts a rewrite of the whole path. A target that refers to a capture group can be converted only if it amounts to
 // replacing a prefix, as with the pattern `/app/(.*)` and the target `/v2/$1`.
-func (l *location) rewrite(field framework.Field, target string) {
-	from := restInGroup.FindStringSubmatch(l.pattern)
-	to := endsInGroup.FindStringSubmatch(target)
+func (l *location) rewritePath(field framework.Field, target string) {
+	patternParts := prefixThenGroup.FindStringSubmatch(l.pattern)
+	targetParts := endsInGroup.FindStringSubmatch(target)
 	switch {
 	case !strings.ContainsAny(target, "$?"):
 		l.Rewrite().Path = framework.ReplacePath(target)
-	case from != nil && to != nil && to[2] == strconv.Itoa(1+strings.Count(from[2], "(/")):
+	case patternParts != nil && targetParts != nil && targetParts[2] == strconv.Itoa(1+strings.Count(patternParts[2], "(/")):
 		// The target uses the pattern's last group. That is $2 if the separator is a capture group too, and otherwise $1.
-		l.Matches[0].Path = framework.Prefix(cmp.Or(from[1], "/")).Path
+		l.Matches[0].Path = framework.Prefix(cmp.Or(patternParts[1], "/")).Path
 		l.pattern = ""
-		l.beforeRegexes = from[1] + "/"
+		l.priorityPrefix = patternParts[1] + "/"
 		l.wasRegex = true
-		field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(from[1], "/"))
-		l.replacePrefix(cmp.Or(to[1], "/"))
+		field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(patternParts[1], "/"))
+		l.replacePrefix(cmp.Or(targetParts[1], "/"))
 	default:
 		field.Close("a route can replace a prefix or the whole path, but cannot use groups or variables; write such a rewrite, or an Ingress with headgate.io/rewrites")
 	}
@@ -133,20 +133,20 @@ func (l *location) replacePrefix(replacement string) {
 
 // setRequestHeader converts a header that nginx sets on requests to the backend. It skips headers that headgate sends anyway.
 func (l *location) setRequestHeader(field framework.Field, name, value string) {
-	usual := map[string][]string{
+	sentByDefault := map[string][]string{
 		"host": {"$host", "$http_host"}, "x-real-ip": {"$remote_addr"}, "x-forwarded-for": {"$proxy_add_x_forwarded_for", "$remote_addr"},
 		"x-forwarded-proto": {"$scheme"}, "x-forwarded-host": {"$host", "$http_host"}, "x-forwarded-port": {"$server_port"},
 	}
-	lower := strings.ToLower(name)
-	bare := strings.NewReplacer("{", "", "}", "").Replace(value)
+	lowerName := strings.ToLower(name)
+	withoutBraces := strings.NewReplacer("{", "", "}", "").Replace(value)
 	switch {
-	case lower == "connection" || lower == "upgrade" || slices.Contains(usual[lower], bare) || bare == "$http_"+strings.ReplaceAll(lower, "-", "_"):
+	case lowerName == "connection" || lowerName == "upgrade" || slices.Contains(sentByDefault[lowerName], withoutBraces) || withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_"):
 	case strings.Contains(value, "$"):
 		field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
-		if lower != "host" {
+		if lowerName != "host" {
 			framework.SetHeader(l.RequestHeaders(), name, "")
 		}
-	case lower == "host":
+	case lowerName == "host":
 		l.Rewrite().Hostname = new(gatewayv1.PreciseHostname(value))
 	default:
 		framework.SetHeader(l.RequestHeaders(), name, value)
@@ -168,30 +168,30 @@ func (l *location) setHSTS(seconds int, directives ...string) {
 
 // applyProxySetting records a size or a timeout for the rule. directive is its name in nginx, such as "client_max_body_size". The read
 // and send timeouts are merged into one idle timeout, for which the longer value wins.
-func (l *location) tune(field framework.Field, name, value string) {
-	const usualHeader, longestIdle = 32 << 10, 24 * time.Hour
+func (l *location) applyProxySetting(field framework.Field, directive, value string) {
+	const defaultHeaderBuffer, maxIdleTimeout = 32 << 10, 24 * time.Hour
 	size, isSize := parseSize(value)
-	wait, isTime := parseTime(value)
+	timeout, isTime := parseTime(value)
 	switch {
 	case value == "":
 		return
-	case name == "client_max_body_size" && isSize:
-		l.maxBody = units.Size(size)
-	case name == "proxy_buffer_size" && isSize:
-		if size > usualHeader {
-			l.headerBuffer = units.Size(size)
+	case directive == "client_max_body_size" && isSize:
+		l.maxBody = units.FormatSize(size)
+	case directive == "proxy_buffer_size" && isSize:
+		if size > defaultHeaderBuffer {
+			l.headerBuffer = units.FormatSize(size)
 		}
-	case strings.HasSuffix(name, "_timeout") && isTime:
-		l.idle = min(max(l.idle, wait, time.Second), longestIdle)
+	case strings.HasSuffix(directive, "_timeout") && isTime:
+		l.idleTimeout = min(max(l.idleTimeout, timeout, time.Second), maxIdleTimeout)
 	default:
-		field.Differs("the value of %s is neither a size nor a time as nginx writes it", name)
+		field.Differs("the value of %s is neither a size nor a time as nginx writes it", directive)
 		return
 	}
-	l.tuned = field
+	l.proxySource = field
 }
 
 // annotateBackend requests the annotation headgate.io/<name> on a backend's Service.
-func (l *location) annotate(field framework.Field, backend gatewayv1.HTTPBackendRef, name, value string) {
+func (l *location) annotateBackend(field framework.Field, backend gatewayv1.HTTPBackendRef, name, value string) {
 	l.AnnotateService(field, l.namespaceOf(backend), string(backend.Name), "headgate.io/"+name, value)
 }
 
@@ -199,55 +199,55 @@ func (l *location) namespaceOf(backend gatewayv1.HTTPBackendRef) string {
 	if backend.Namespace != nil {
 		return string(*backend.Namespace)
 	}
-	return l.of.Namespace
+	return l.source.Namespace
 }
 
 // convertLoadBalancing converts the balancing method and the failure and connection limits of an upstream. get looks up a setting by
 // its name, which is the same in annotations and in VirtualServers.
-func (l *location) balance(backend gatewayv1.HTTPBackendRef, get func(name string) framework.Field) {
-	if method := get("lb-method"); algorithm(method) != "" {
-		l.annotate(method, backend, "load-balance", algorithm(method))
+func (l *location) convertLoadBalancing(backend gatewayv1.HTTPBackendRef, get func(name string) framework.Field) {
+	if method := get("lb-method"); balancingAlgorithm(method) != "" {
+		l.annotateBackend(method, backend, "load-balance", balancingAlgorithm(method))
 	} else if method.Exists() {
 		method.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, or sessionAffinity in the Service")
 	}
 	if fails := get("max-fails"); fails.Int() > 0 {
-		l.annotate(fails, backend, "eject-failures", fails.Text())
+		l.annotateBackend(fails, backend, "eject-failures", fails.Text())
 	} else if fails.Exists() {
-		l.annotate(fails, backend, "eject", "off")
+		l.annotateBackend(fails, backend, "eject", "off")
 	}
-	if pause := get("fail-timeout"); pause.Text() != "" {
-		l.annotate(pause, backend, "eject-time", timeText(pause))
+	if failTimeout := get("fail-timeout"); failTimeout.Text() != "" {
+		l.annotateBackend(failTimeout, backend, "eject-time", timeText(failTimeout))
 	}
-	if most := get("max-conns"); most.Int() > 0 {
-		l.annotate(most, backend, "max-requests-per-peer", most.Text())
+	if maxConns := get("max-conns"); maxConns.Int() > 0 {
+		l.annotateBackend(maxConns, backend, "max-requests-per-peer", maxConns.Text())
 	}
 }
 
 // convertRetries converts nginx's proxy_next_upstream settings. get looks one up by the suffix of its name: "", "-tries" or
 // "-timeout". Retries after an error or a timeout need no conversion, because headgate, like nginx, tries another pod by default.
-func (l *location) retry(get func(rest string) framework.Field) {
-	on := get("")
+func (l *location) convertRetries(get func(suffix string) framework.Field) {
+	conditions := get("")
 	tries := get("-tries")
 	var codes []int
-	for word := range strings.FieldsSeq(on.Text()) {
+	for word := range strings.FieldsSeq(conditions.Text()) {
 		if code, err := strconv.Atoi(strings.TrimPrefix(word, "http_")); err == nil {
 			codes = append(codes, code)
 		} else if word != "error" && word != "timeout" && word != "invalid_header" {
-			on.Differs("%s is not converted; a request whose connection fails is sent to another pod", word)
+			conditions.Differs("%s is not converted; a request whose connection fails is sent to another pod", word)
 		}
 	}
 	if limit, _ := parseTime(get("-timeout").Text()); limit > 0 {
 		get("-timeout").Differs("only the number of tries is limited")
 	}
-	const usualTries = 3 // nginx has no limit
+	const defaultTries = 3 // nginx has no limit
 	if n := tries.Int(); codes != nil || n > 0 {
-		l.SetRetry(tries, cmp.Or(n, usualTries)-1, codes)
+		l.SetRetry(tries, cmp.Or(n, defaultTries)-1, codes)
 	}
 }
 
 // setBackendProtocol sets the appProtocol of a backend. tls and grpc are the input fields that enable these protocols; pass an empty
 // field for a protocol that is off.
-func (l *location) speak(backend gatewayv1.HTTPBackendRef, tls, grpc framework.Field) {
+func (l *location) setBackendProtocol(backend gatewayv1.HTTPBackendRef, tls, grpc framework.Field) {
 	switch namespace, name, port := l.namespaceOf(backend), string(backend.Name), int(*backend.Port); {
 	case tls.Exists():
 		if l.AppProtocol(tls, namespace, name, port, "https"); grpc.Exists() {
@@ -259,17 +259,17 @@ func (l *location) speak(backend gatewayv1.HTTPBackendRef, tls, grpc framework.F
 }
 
 // addProxyPolicy attaches an EdgePolicy with the sizes and the timeout that applyProxySetting has recorded, if any.
-func (l *location) finish() {
+func (l *location) addProxyPolicy() {
 	proxy := framework.Map{}
 	for key, value := range map[string]string{"maxBodySize": l.maxBody, "headerBuffer": l.headerBuffer} {
 		if value != "" {
 			proxy[key] = value
 		}
 	}
-	if l.idle > 0 {
-		proxy["idleTimeout"] = units.Duration(l.idle)
+	if l.idleTimeout > 0 {
+		proxy["idleTimeout"] = units.FormatDuration(l.idleTimeout)
 	}
 	if len(proxy) > 0 {
-		l.Policies = append(l.Policies, l.PolicyIn(l.of.Namespace, l.tuned, l.of.Name+"-proxy", framework.Map{"proxy": proxy}))
+		l.Policies = append(l.Policies, l.PolicyIn(l.source.Namespace, l.proxySource, l.source.Name+"-proxy", framework.Map{"proxy": proxy}))
 	}
 }

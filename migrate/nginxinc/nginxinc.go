@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	group = "k8s.nginx.org"
+	apiGroup = "k8s.nginx.org"
 	// Annotations with orgPrefix work in all editions of the controller. Annotations with plusPrefix need NGINX Plus.
-	org, plus = "nginx.org/", "nginx.com/"
+	orgPrefix, plusPrefix = "nginx.org/", "nginx.com/"
 
 	kindServer      = "VirtualServer"
 	kindServerRoute = "VirtualServerRoute"
@@ -19,30 +19,30 @@ const (
 	kindPolicy      = "Policy"
 	kindGlobal      = "GlobalConfiguration"
 
-	movedPermanently, found = 301, 302
+	statusMovedPermanently, statusFound = 301, 302
 )
 
 // Product tells the migration framework how to recognize the controller and convert its objects. The Tunes lists name the fields and
 // annotations that never restrict access. GuardingValues names the Helm values that can.
 func Product() framework.Product {
-	upstreams := []string{"spec.gunzip", "spec.externalDNS", "spec.routes.errorPages", "spec.subroutes.errorPages", "spec.upstreams"}
+	tuningFields := []string{"spec.gunzip", "spec.externalDNS", "spec.routes.errorPages", "spec.subroutes.errorPages", "spec.upstreams"}
 	return framework.Product{
 		Name: "NGINX Ingress Controller", Command: "nginx-inc",
 		Kinds: []framework.Kind{
-			{Group: group, Kind: kindServer, Resource: "virtualservers", Routes: true, Tunes: upstreams},
-			{Group: group, Kind: kindServerRoute, Resource: "virtualserverroutes", Routes: true, Tunes: upstreams},
-			{Group: group, Kind: kindTransport, Resource: "transportservers", Routes: true, Tunes: []string{"spec.upstreams", "spec.upstreamParameters", "spec.sessionParameters"}},
-			{Group: group, Kind: kindPolicy, Resource: "policies", Tunes: []string{"spec.cache", "spec.rateLimit", "spec.cors", "spec.hsts"}},
-			{Group: group, Kind: kindGlobal, Resource: "globalconfigurations"},
+			{Group: apiGroup, Kind: kindServer, Resource: "virtualservers", Routes: true, Tunes: tuningFields},
+			{Group: apiGroup, Kind: kindServerRoute, Resource: "virtualserverroutes", Routes: true, Tunes: tuningFields},
+			{Group: apiGroup, Kind: kindTransport, Resource: "transportservers", Routes: true, Tunes: []string{"spec.upstreams", "spec.upstreamParameters", "spec.sessionParameters"}},
+			{Group: apiGroup, Kind: kindPolicy, Resource: "policies", Tunes: []string{"spec.cache", "spec.rateLimit", "spec.cors", "spec.hsts"}},
+			{Group: apiGroup, Kind: kindGlobal, Resource: "globalconfigurations"},
 		},
-		Controllers: []string{org + "ingress-controller"}, Images: []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
-		Classes: []string{usualClass}, Charts: []string{"nginx-ingress"}, GuardingValues: []string{"controller.config", "controller.customConfigMap"},
-		Annotations: []string{org, plus, "appprotect.f5.com/", "appprotectdos.f5.com/"},
+		Controllers: []string{orgPrefix + "ingress-controller"}, Images: []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
+		Classes: []string{defaultClass}, Charts: []string{"nginx-ingress"}, GuardingValues: []string{"controller.config", "controller.customConfigMap"},
+		Annotations: []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
 		Tunes: []string{
-			org + "proxy-*", org + "limit-req-*", org + "hsts*", org + "add-header*", org + "custom-http-errors", org + "use-cluster-ip", org + "ssl-ciphers",
-			org + "ssl-prefer-server-ciphers", org + "basic-auth-realm", plus + "health-checks*", plus + "slow-start", "appprotect.f5.com/app-protect-security-log*",
+			orgPrefix + "proxy-*", orgPrefix + "limit-req-*", orgPrefix + "hsts*", orgPrefix + "add-header*", orgPrefix + "custom-http-errors", orgPrefix + "use-cluster-ip", orgPrefix + "ssl-ciphers",
+			orgPrefix + "ssl-prefer-server-ciphers", orgPrefix + "basic-auth-realm", plusPrefix + "health-checks*", plusPrefix + "slow-start", "appprotect.f5.com/app-protect-security-log*",
 		},
-		Convert: convert, Table: table(),
+		Convert: convert, Table: conversionTable(),
 	}
 }
 
@@ -54,28 +54,28 @@ type converter struct {
 	// classes lists the ingress classes that the input objects use.
 	classes []string
 	// owners maps each host of a controller to the object that the controller serves it from.
-	owners map[site]*framework.Object
+	owners map[gatewayHost]*framework.Object
 }
 
 func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion}
 	c.findInstallations()
 	for _, class := range slices.Sorted(maps.Keys(c.configMaps)) {
-		c.readConfigMap(c.configMaps[class])
+		c.convertConfigMap(c.configMaps[class])
 	}
-	c.settleHosts()
+	c.assignHostOwners()
 	c.convertIngresses()
 	c.convertVirtualServers()
 	for _, server := range slices.DeleteFunc(c.Objects(kindTransport), rejected) {
 		c.convertTransportServer(server)
 	}
 	c.Assign(func(r *framework.Route) string { return framework.ClassOf(r.Source) })
-	c.guardGateways()
+	c.addGatewayChecks()
 }
 
 // conversionTable returns the manual's table of how each feature is converted. In its notes, "closes" means that the route rejects all
 // requests, and "is listed" means that the feature is only reported to the user.
-func table() []framework.Row {
+func conversionTable() []framework.Row {
 	return []framework.Row{
 		{From: "paths, `path-regex`", To: "matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced. Regular expressions keep their order"},
 		{From: "`ingressClassName`", To: "a Gateway for each class, with the defaults of its ConfigMap"},

@@ -19,8 +19,8 @@ import (
 // explicit Close. Differs and Note only add a finding to the migration report.
 
 const (
-	noIssuer = "headgate checks the issuer and the audience of every token, and they are not named here; write an EdgePolicy with authenticate"
-	noWAF    = "App Protect has no equivalent; remove it from the input to serve the route without it"
+	noIssuerMessage = "headgate checks the issuer and the audience of every token, and they are not named here; write an EdgePolicy with authenticate"
+	noWAFMessage    = "App Protect has no equivalent; remove it from the input to serve the route without it"
 )
 
 // policyRef is a reference to a Policy, with the input field that contains the reference.
@@ -31,57 +31,57 @@ type policyRef struct {
 
 // applyPolicies converts the policies of a location and of its server. The location's policies replace server policies of the same
 // type. A policy's type is the key in its spec, such as rateLimit.
-func (l *location) applyPolicies(ofServer, own []policyRef) {
+func (l *location) applyPolicies(serverRefs, locationRefs []policyRef) {
 	byType := map[string][]framework.Field{}
 	var types []string
-	for _, refs := range [][]policyRef{ofServer, own} {
+	for _, refs := range [][]policyRef{serverRefs, locationRefs} {
 		var replaced []string
 		for _, ref := range refs {
 			policy := l.Find(kindPolicy, ref.namespace, ref.name)
 			if policy == nil {
-				l.close(ref.field, "Policy %s/%s is not in the input; add it", ref.namespace, ref.name)
+				l.failClosed(ref.field, "Policy %s/%s is not in the input; add it", ref.namespace, ref.name)
 				continue
 			}
 			policy.Get("spec.ingressClassName").AcceptText()
-			for _, key := range policy.Get("spec").Keys() {
-				if !slices.Contains(replaced, key) {
-					replaced = append(replaced, key)
-					byType[key] = nil
+			for _, policyType := range policy.Get("spec").Keys() {
+				if !slices.Contains(replaced, policyType) {
+					replaced = append(replaced, policyType)
+					byType[policyType] = nil
 				}
-				types = append(types, key)
-				byType[key] = append(byType[key], policy.Get("spec").Key(key))
+				types = append(types, policyType)
+				byType[policyType] = append(byType[policyType], policy.Get("spec").Key(policyType))
 			}
 		}
 	}
 	slices.Sort(types)
-	for _, key := range slices.Compact(types) {
-		l.applyType(key, byType[key])
+	for _, policyType := range slices.Compact(types) {
+		l.applyPoliciesOfType(policyType, byType[policyType])
 	}
 }
 
 // applyPoliciesOfType converts the policies of one type. Except for accessControl and rateLimit, only the first policy counts. An
 // unknown type stays unread, so the rule fails closed.
-func (l *location) applyType(key string, specs []framework.Field) {
-	spec := l.from(specs[0])
+func (l *location) applyPoliciesOfType(policyType string, specs []framework.Field) {
+	spec := l.dependOn(specs[0])
 	name := specs[0].Object().Name
-	switch key {
+	switch policyType {
 	case "accessControl":
-		l.controlAccess(specs)
+		l.convertIPLists(specs)
 	case "rateLimit":
-		for _, s := range specs {
-			l.limitRate(s.Object().Name, rateLimit{
-				rate: l.from(s).Get("rate"), key: s.Get("key"), burst: s.Get("burst"), dryRun: s.Get("dryRun"), status: s.Get("rejectCode"), condition: s.Get("condition"),
-				scale: s.Get("scale"), harmless: []framework.Field{s.Get("zoneSize"), s.Get("logLevel"), s.Get("noDelay"), s.Get("delay")},
+		for _, limit := range specs {
+			l.convertRateLimit(limit.Object().Name, rateLimit{
+				rate: l.dependOn(limit).Get("rate"), key: limit.Get("key"), burst: limit.Get("burst"), dryRun: limit.Get("dryRun"), status: limit.Get("rejectCode"), condition: limit.Get("condition"),
+				scale: limit.Get("scale"), ignored: []framework.Field{limit.Get("zoneSize"), limit.Get("logLevel"), limit.Get("noDelay"), limit.Get("delay")},
 			})
 		}
 	case "basicAuth":
-		l.askPassword(spec.Get("secret"), spec.Get("realm"), name)
+		l.convertBasicAuth(spec.Get("secret"), spec.Get("realm"), name)
 	case "apiKey":
-		l.askKey(spec)
+		l.convertAPIKey(spec)
 	case "externalAuth":
-		l.askServer(spec)
+		l.convertExternalAuth(spec)
 	case "cors":
-		l.allowOrigins(spec)
+		l.convertCORS(spec)
 	case "hsts":
 		var directives []string
 		for _, directive := range []string{"includeSubDomains", "preload"} {
@@ -92,38 +92,38 @@ func (l *location) applyType(key string, specs []framework.Field) {
 		spec.Get("behindProxy").AcceptBool() // It makes no difference, because browsers ignore HSTS over plain HTTP.
 		l.setHSTS(spec.Get("maxAge").Int(), directives...)
 	case "ingressMTLS":
-		l.verifyClients(spec)
+		l.convertIngressMTLS(spec)
 	case "egressMTLS":
-		l.verifyBackends(spec)
+		l.convertEgressMTLS(spec)
 	case "jwt", "oidc":
-		l.close(spec, noIssuer)
+		l.failClosed(spec, noIssuerMessage)
 	case "waf":
 		if spec.Use(); spec.Get("enable").Bool() {
-			l.close(spec, noWAF)
+			l.failClosed(spec, noWAFMessage)
 		}
 	}
 }
 
 // convertIPLists merges the IP lists of all accessControl policies. If there is any allow list, the deny lists are ignored.
-func (l *location) controlAccess(specs []framework.Field) {
+func (l *location) convertIPLists(specs []framework.Field) {
 	var allow, deny []string
 	for _, spec := range specs {
-		allow, deny = append(allow, l.from(spec).Get("allow").Texts()...), append(deny, spec.Get("deny").Texts()...)
+		allow, deny = append(allow, l.dependOn(spec).Get("allow").Texts()...), append(deny, spec.Get("deny").Texts()...)
 	}
 	if allow != nil {
-		l.check(specs[0], specs[0].Object().Name, framework.Map{"clients": framework.Map{"allow": allow}})
+		l.addPolicy(specs[0], specs[0].Object().Name, framework.Map{"clients": framework.Map{"allow": allow}})
 	} else if deny != nil {
-		l.check(specs[0], specs[0].Object().Name, framework.Map{"clients": framework.Map{"deny": deny}})
+		l.addPolicy(specs[0], specs[0].Object().Name, framework.Map{"clients": framework.Map{"deny": deny}})
 	}
 }
 
-func (l *location) authenticate(field framework.Field, name, method string, spec framework.Map) {
-	l.check(field, name, framework.Map{"authenticate": []framework.Map{{method: spec}}})
+func (l *location) addAuthPolicy(field framework.Field, name, method string, spec framework.Map) {
+	l.addPolicy(field, name, framework.Map{"authenticate": []framework.Map{{method: spec}}})
 }
 
 // resolveSecret returns a Secret that headgate can use in place of the one that a field names. The controller requires its own Secret
 // types, such as nginx.org/ca, so the result is usually a copy with the given keys.
-func (l *location) secret(name framework.Field, keys ...string) snapshot.Key {
+func (l *location) resolveSecret(name framework.Field, keys ...string) snapshot.Key {
 	key := snapshot.Key{Namespace: name.Object().Namespace, Name: name.Text()}
 	if key.Name != "" {
 		key.Name = l.ReadableSecret(name, key, keys...)
@@ -131,48 +131,48 @@ func (l *location) secret(name framework.Field, keys ...string) snapshot.Key {
 	return key
 }
 
-func (l *location) askPassword(secret, realm framework.Field, name string) {
+func (l *location) convertBasicAuth(secret, realm framework.Field, policyName string) {
 	// Forward the password, because nginx also passes the Authorization header to the backend.
-	basic := framework.Map{"secret": l.secret(secret, "htpasswd").Name, "forwardPassword": true}
+	basic := framework.Map{"secret": l.resolveSecret(secret, "htpasswd").Name, "forwardPassword": true}
 	if realm.Text() != "" {
 		basic["realm"] = realm.Text()
 	}
-	l.authenticate(secret, name, "basic", basic)
+	l.addAuthPolicy(secret, policyName, "basic", basic)
 }
 
-func (l *location) askKey(spec framework.Field) {
+func (l *location) convertAPIKey(spec framework.Field) {
 	secret := spec.Get("clientSecret")
-	clients, _ := l.SecretKeys(spec.Object().Namespace, secret.Text())
-	if clients == nil {
-		l.close(spec, "Secret %s must be copied, and the input lacks it or its keys; add it, or read the cluster", secret.Text())
+	clientIDs, _ := l.SecretKeys(spec.Object().Namespace, secret.Text())
+	if clientIDs == nil {
+		l.failClosed(spec, "Secret %s must be copied, and the input lacks it or its keys; add it, or read the cluster", secret.Text())
 		return
 	}
 	var methods []framework.Map
 	for _, header := range spec.Get("suppliedIn.header").Texts() {
-		methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": l.secret(secret, clients...).Name, "from": header}})
+		methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": l.resolveSecret(secret, clientIDs...).Name, "from": header}})
 	}
 	if methods == nil {
-		l.close(spec, "headgate reads API keys from headers only; add one to suppliedIn")
+		l.failClosed(spec, "headgate reads API keys from headers only; add one to suppliedIn")
 		return
 	}
 	if query := spec.Get("suppliedIn.query"); query.Exists() {
 		query.Differs("a key in the query is not read, so such requests get 401")
 	}
-	l.check(spec, spec.Object().Name, framework.Map{"authenticate": methods})
+	l.addPolicy(spec, spec.Object().Name, framework.Map{"authenticate": methods})
 }
 
 // convertExternalAuth converts an externalAuth policy. It deliberately leaves authSnippets and the TLS settings unread, so that a
 // policy with those fields fails closed.
-func (l *location) askServer(spec framework.Field) {
-	namespace, service := reference(spec.Object().Namespace, spec.Get("authServiceName").Text())
+func (l *location) convertExternalAuth(spec framework.Field) {
+	namespace, service := parseReference(spec.Object().Namespace, spec.Get("authServiceName").Text())
 	ports := spec.Get("authServicePorts").Items()
-	if known := l.Find("Service", namespace, service); ports == nil && known != nil {
-		for _, port := range known.Get("spec.ports").Items() {
+	if authService := l.Find("Service", namespace, service); ports == nil && authService != nil {
+		for _, port := range authService.Get("spec.ports").Items() {
 			ports = append(ports, port.Get("port"))
 		}
 	}
 	if spec.Get("sslEnabled").Bool() || ports == nil {
-		l.close(spec, "the server speaks TLS, or its port is unknown; write authServicePorts, or an EdgePolicy with authenticate.external")
+		l.failClosed(spec, "the server speaks TLS, or its port is unknown; write authServicePorts, or an EdgePolicy with authenticate.external")
 		return
 	}
 	spec.Get("authServicePorts").Use()
@@ -182,10 +182,10 @@ func (l *location) askServer(spec framework.Field) {
 		signIn.Differs("clients that are not signed in get 401; add a route for %s to the server, and write its URL into external.signIn",
 			cmp.Or(spec.Get("authSigninRedirectBasePath").Text(), "/oauth2"))
 	}
-	l.authenticate(spec, spec.Object().Name, "external", external)
+	l.addAuthPolicy(spec, spec.Object().Name, "external", external)
 }
 
-func (l *location) allowOrigins(spec framework.Field) {
+func (l *location) convertCORS(spec framework.Field) {
 	cors := &gatewayv1.HTTPCORSFilter{
 		AllowOrigins:  framework.As[gatewayv1.CORSOrigin](spec.Get("allowOrigin").Texts()),
 		AllowMethods:  framework.As[gatewayv1.HTTPMethodWithWildcard](spec.Get("allowMethods").Texts()),
@@ -201,7 +201,7 @@ func (l *location) allowOrigins(spec framework.Field) {
 
 // convertIngressMTLS records that the host verifies client certificates. It deliberately leaves crlFileName unread, so that a policy
 // with a revocation list fails closed.
-func (l *location) verifyClients(spec framework.Field) {
+func (l *location) convertIngressMTLS(spec framework.Field) {
 	mode := spec.Get("verifyClient").Text()
 	secret := snapshot.Key{Namespace: spec.Object().Namespace, Name: spec.Get("clientCertSecret").Text()}
 	if data, _ := l.SecretData(secret.Namespace, secret.Name); data["ca.crl"] != "" {
@@ -213,13 +213,13 @@ func (l *location) verifyClients(spec framework.Field) {
 	switch mode {
 	case "off":
 	case "optional", "optional_no_ca":
-		l.verifies, l.authority, l.mode = spec, l.secret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowInsecureFallback
+		l.clientCertPolicy, l.clientCA, l.clientCertMode = spec, l.resolveSecret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowInsecureFallback
 	default:
-		l.verifies, l.authority, l.mode = spec, l.secret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowValidOnly
+		l.clientCertPolicy, l.clientCA, l.clientCertMode = spec, l.resolveSecret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowValidOnly
 	}
 }
 
-func (l *location) verifyBackends(spec framework.Field) {
+func (l *location) convertEgressMTLS(spec framework.Field) {
 	if certificate := spec.Get("tlsSecret"); certificate.Text() != "" {
 		certificate.Differs("backends get no client certificate; write it into spec.tls.backend of the Gateway, which then shows it to all its backends")
 	}
@@ -237,29 +237,29 @@ func (l *location) verifyBackends(spec framework.Field) {
 	for _, backend := range l.BackendRefs {
 		namespace := l.namespaceOf(backend)
 		service := string(backend.Name)
-		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), l.secret(ca, "ca.crt"), cmp.Or(name, service+"."+namespace+".svc"))
+		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), l.resolveSecret(ca, "ca.crt"), cmp.Or(name, service+"."+namespace+".svc"))
 	}
 }
 
 // rateLimit holds the input fields of a rate limit, which have different names in annotations and in Policies.
 type rateLimit struct {
 	rate, key, burst, dryRun, status, condition, scale framework.Field
-	harmless                                           []framework.Field
+	ignored                                            []framework.Field
 }
 
 var (
-	rateForm  = regexp.MustCompile(`^(\d{1,9})r/([sm])$`)
-	byAddress = regexp.MustCompile(`^(\$\{?(binary_)?remote_addr\}?)?$`)
+	ratePattern        = regexp.MustCompile(`^(\d{1,9})r/([sm])$`)
+	clientIPKeyPattern = regexp.MustCompile(`^(\$\{?(binary_)?remote_addr\}?)?$`)
 )
 
-func (l *location) limitRate(name string, limit rateLimit) {
+func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 	if !limit.rate.Exists() {
 		return
 	}
-	for _, field := range limit.harmless {
+	for _, field := range limit.ignored {
 		field.AcceptText() // headgate neither delays requests nor has nginx's zone settings.
 	}
-	parts := rateForm.FindStringSubmatch(strings.ToLower(limit.rate.Text()))
+	parts := ratePattern.FindStringSubmatch(strings.ToLower(limit.rate.Text()))
 	burst := limit.burst.Int()
 	status := limit.status.Int()
 	key := limit.key.Text()
@@ -273,7 +273,7 @@ func (l *location) limitRate(name string, limit rateLimit) {
 	case limit.condition.Exists():
 		limit.condition.Differs("a limit with a condition is left out; write limits with claims in an EdgePolicy")
 		return
-	case !byAddress.MatchString(key):
+	case !clientIPKeyPattern.MatchString(key):
 		limit.key.Differs("the limit counts for each client address instead")
 	}
 	requests, _ := strconv.Atoi(parts[1]) // The pattern allows at most nine digits, so this cannot fail.
@@ -287,5 +287,5 @@ func (l *location) limitRate(name string, limit rateLimit) {
 	if limit.scale.Bool() { // The controller's pods shared the rate, so the edge hosts share it too.
 		entry["scope"] = "group"
 	}
-	l.Policies = append(l.Policies, l.Policy(limit.rate, name, framework.Map{"limits": []framework.Map{entry}}))
+	l.Policies = append(l.Policies, l.Policy(limit.rate, policyName, framework.Map{"limits": []framework.Map{entry}}))
 }

@@ -11,25 +11,25 @@ import (
 )
 
 // splitList splits text at commas and whitespace.
-func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 // parseReference parses "name" or "namespace/name".
-func reference(namespace, text string) (inNamespace, name string) {
+func parseReference(defaultNamespace, text string) (inNamespace, name string) {
 	if other, name, qualified := strings.Cut(text, "/"); qualified {
 		return other, name
 	}
-	return namespace, text
+	return defaultNamespace, text
 }
 
 var (
-	sizeForm = regexp.MustCompile(`^(\d{1,9})([kmg]?)$`)
+	sizePattern = regexp.MustCompile(`^(\d{1,9})([kmg]?)$`)
 	// timePattern captures the days, the part that time.ParseDuration understands, and a final number of seconds without a unit.
-	timeForm = regexp.MustCompile(`^(?:(\d{1,4})d)?((?:\d{1,9}(?:h|ms|m|s))*)(\d{0,9})$`)
+	timePattern = regexp.MustCompile(`^(?:(\d{1,4})d)?((?:\d{1,9}(?:h|ms|m|s))*)(\d{0,9})$`)
 )
 
 // parseSize parses an nginx size, such as "512", "16k" or "10m".
 func parseSize(text string) (bytes int64, ok bool) {
-	parts := sizeForm.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
+	parts := sizePattern.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
 	if parts == nil {
 		return 0, false
 	}
@@ -39,7 +39,7 @@ func parseSize(text string) (bytes int64, ok bool) {
 
 // parseTime parses an nginx duration, such as "1d 2h" or "500ms". A number without a unit means seconds.
 func parseTime(text string) (d time.Duration, ok bool) {
-	parts := timeForm.FindStringSubmatch(strings.ReplaceAll(text, " ", ""))
+	parts := timePattern.FindStringSubmatch(strings.ReplaceAll(text, " ", ""))
 	if parts == nil || parts[0] == "" {
 		return 0, false
 	}
@@ -51,7 +51,7 @@ func parseTime(text string) (d time.Duration, ok bool) {
 // sizeText converts an nginx size to headgate's notation. It returns an invalid value unchanged, so that validation rejects it later.
 func sizeText(field framework.Field) string {
 	if bytes, ok := parseSize(field.Text()); ok {
-		return units.Size(bytes)
+		return units.FormatSize(bytes)
 	}
 	return field.Text()
 }
@@ -59,13 +59,13 @@ func sizeText(field framework.Field) string {
 // timeText is like sizeText, for a duration.
 func timeText(field framework.Field) string {
 	if d, ok := parseTime(field.Text()); ok {
-		return units.Duration(d)
+		return units.FormatDuration(d)
 	}
 	return field.Text()
 }
 
 // balancingAlgorithm returns headgate's name for an nginx load-balancing method, or "" if routes have no equivalent.
-func algorithm(field framework.Field) string {
+func balancingAlgorithm(field framework.Field) string {
 	switch method := strings.Join(strings.Fields(field.Text()), " "); {
 	case method == "round_robin" || method == "least_conn" || method == "random":
 		return method

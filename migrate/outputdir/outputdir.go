@@ -58,7 +58,7 @@ func ClosingCausesOf(routes []report.Route) ClosingCauses {
 }
 
 // routesWithNewCauses returns the routes that fail closed for a cause that they did not have in the earlier run.
-func (c ClosingCauses) newSince(earlier ClosingCauses) (routes []string) {
+func (c ClosingCauses) routesWithNewCauses(earlier ClosingCauses) (routes []string) {
 	for route, causes := range c {
 		if slices.ContainsFunc(causes, func(id string) bool { return !slices.Contains(earlier[route], id) }) {
 			routes = append(routes, route)
@@ -96,22 +96,22 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	finding := func(level report.Level, message string) report.Finding {
 		return report.Finding{Level: level, Subject: ObjectsFile, Message: message}
 	}
-	const again = "; make them again, with the help of the backup"
+	const redoHint = "; make them again, with the help of the backup"
 	if last.Digests[ObjectsFile] == "" {
-		return generated, []report.Finding{finding(report.Alike, "the folder has no record of the last run, so no edits are kept"+again)}
+		return generated, []report.Finding{finding(report.Alike, "the folder has no record of the last run, so no edits are kept"+redoHint)}
 	}
-	merged, err := edits.Keep([]byte(last.Objects), current, generated, closed.newSince(last.Closed))
+	merged, err := edits.Keep([]byte(last.Objects), current, generated, closed.routesWithNewCauses(last.Closed))
 	if err != nil {
-		return generated, []report.Finding{finding(report.Different, "your edits are not kept, because "+err.Error()+again)}
+		return generated, []report.Finding{finding(report.Different, "your edits are not kept, because "+err.Error()+redoHint)}
 	}
 	var findings []report.Finding
 	if len(merged.Lost) > 0 {
 		findings = append(findings, finding(report.Different,
-			"your edits of "+strings.Join(merged.Lost, ", ")+" are not kept, because the same fields have changed in the input"+again))
+			"your edits of "+strings.Join(merged.Lost, ", ")+" are not kept, because the same fields have changed in the input"+redoHint))
 	}
 	if len(merged.ClosedAgain) > 0 {
 		findings = append(findings, finding(report.Different, "your edits of "+strings.Join(merged.ClosedAgain, ", ")+
-			" are not kept, because those routes fail closed for a cause that the last run did not have; review their causes"+again))
+			" are not kept, because those routes fail closed for a cause that the last run did not have; review their causes"+redoHint))
 	}
 	if len(merged.Kept) > 0 {
 		findings = append(findings, finding(report.Alike, "your edits of "+strings.Join(merged.Kept, ", ")+
@@ -124,7 +124,7 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 // close its routes. Write backs up headgate.yaml and each file that a person has edited, and records this run for the next one.
 func Write(folder string, names []string, files map[string][]byte, generated []byte, closed ClosingCauses) (backups []string, err error) {
 	last := readLastRun(folder)
-	this := lastRun{Digests: map[string]string{}, Objects: string(generated), Closed: closed}
+	thisRun := lastRun{Digests: map[string]string{}, Objects: string(generated), Closed: closed}
 	for _, name := range names {
 		path := filepath.Join(folder, name)
 		mode := fs.FileMode(0o644)
@@ -144,8 +144,8 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 		if backup != "" {
 			backups = append(backups, filepath.Base(backup))
 		}
-		this.Digests[name] = digestOf(files[name])
+		thisRun.Digests[name] = digestOf(files[name])
 	}
-	this.Digests[ObjectsFile] = digestOf(generated) // hash the unedited version, so that the next run sees the edits again
-	return backups, statefile.Save(filepath.Join(folder, lastRunFile), this, 0o600)
+	thisRun.Digests[ObjectsFile] = digestOf(generated) // hash the unedited version, so that the next run sees the edits again
+	return backups, statefile.Save(filepath.Join(folder, lastRunFile), thisRun, 0o600)
 }

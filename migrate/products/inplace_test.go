@@ -39,8 +39,8 @@ func TestInPlace(t *testing.T) {
 			got := convertInPlace(t, input)
 			title, _, _ := strings.Cut(input, "\n")
 			for line := range strings.Lines(input) {
-				mark, demand, _ := strings.Cut(strings.TrimSpace(line), " ")
-				subject, want, _ := strings.Cut(demand, ": ")
+				mark, expectation, _ := strings.Cut(strings.TrimSpace(line), " ")
+				subject, want, _ := strings.Cut(expectation, ": ")
 				if found := strings.Contains(got[subject], want); mark == "#=" && !found || mark == "#!" && found {
 					t.Errorf("%s, %q: %s fails for:\n%s", file, title, strings.TrimSpace(line), got[subject])
 				}
@@ -68,23 +68,23 @@ func convertInPlace(t *testing.T, manifests string) map[string]string {
 	files := &gitops.Files{Namespace: "shop"}
 	files.Add("in.yaml", []byte(manifests))
 	input := framework.NewInput(All())
-	r, err := convert.Run(t.Context(), input, convert.Options{
+	result, err := convert.Run(t.Context(), input, convert.Options{
 		Products: All(), Restore: files.Read(input), Now: time.Now(), InPlace: inPlace,
 		Set: []string{"vip.interface=eth0", "vip.addresses=192.0.2.20,192.0.2.21"},
 	})
 	if err != nil {
 		t.Fatalf("%.80q: %v", manifests, err)
 	}
-	texts := map[string]string{"objects": string(r.Objects), "findings": fmt.Sprint(r.Findings), "plan": fmt.Sprint(r.Plan)}
+	outputs := map[string]string{"objects": string(result.Objects), "findings": fmt.Sprint(result.Findings), "plan": fmt.Sprint(result.Plan)}
 	var keys framework.Map
-	if err := yaml.Unmarshal(r.Config, &keys); err != nil {
+	if err := yaml.Unmarshal(result.Config, &keys); err != nil {
 		t.Fatal(err)
 	}
 	for key, value := range keys {
-		texts[key] = report.Compact(value)
+		outputs[key] = report.Compact(value)
 	}
-	for _, route := range r.Routes {
-		texts[route.Kind+" "+route.Name] = fmt.Sprint("is ", route.Verdict, route.Findings)
+	for _, route := range result.Routes {
+		outputs[route.Kind+" "+route.Name] = fmt.Sprint("is ", route.Verdict, route.Findings)
 	}
-	return texts
+	return outputs
 }

@@ -27,11 +27,11 @@ func TestWrittenObjects(t *testing.T) {
 			t.Fatal(err)
 		}
 		for input := range strings.SplitSeq(string(text), "\n...\n") {
-			got := convertedTexts(t, input)
+			got := convertToText(t, input)
 			for line := range strings.Lines(input) {
-				demand, is := strings.CutPrefix(strings.TrimSpace(line), "#= ")
-				if name, want, _ := strings.Cut(demand, ": "); is && !strings.Contains(got[name], want) {
-					t.Errorf("%s, %.60q: %s lacks %s:\n%s", file, input, name, want, got[name])
+				expectation, isExpectation := strings.CutPrefix(strings.TrimSpace(line), "#= ")
+				if subject, want, _ := strings.Cut(expectation, ": "); isExpectation && !strings.Contains(got[subject], want) {
+					t.Errorf("%s, %.60q: %s lacks %s:\n%s", file, input, subject, want, got[subject])
 				}
 			}
 		}
@@ -42,7 +42,7 @@ func TestWrittenObjects(t *testing.T) {
 //   - "KIND NAMESPACE/NAME": the JSON of a generated object, or the verdict and findings of an input object.
 //   - A key of headgate.yaml: the values that the conversion sets.
 //   - "plan" and "findings": the steps of the migration plan, and the general findings.
-func convertedTexts(t *testing.T, manifests string) map[string]string {
+func convertToText(t *testing.T, manifests string) map[string]string {
 	in := framework.NewInput(All())
 	for text := range strings.SplitSeq(manifests, "\n---\n") {
 		var manifest framework.Map
@@ -51,19 +51,19 @@ func convertedTexts(t *testing.T, manifests string) map[string]string {
 		}
 		in.Add(framework.NewObject("", manifest, "shop"))
 	}
-	texts := map[string]string{}
-	set := func(key, _ string, values ...string) bool {
-		texts[key] = strings.Join(values, " ")
+	outputs := map[string]string{}
+	recordSetting := func(key, _ string, values ...string) bool {
+		outputs[key] = strings.Join(values, " ")
 		return true
 	}
-	result := framework.Convert(in, All(), framework.Options{Gateway: snapshot.Key{Namespace: "edge"}, IngressClass: "headgate", Set: set})
+	result := framework.Convert(in, All(), framework.Options{Gateway: snapshot.Key{Namespace: "edge"}, IngressClass: "headgate", Set: recordSetting})
 	for _, m := range result.Manifests {
-		texts[m.Kind+" "+m.Namespace+"/"+m.Name] = report.Compact(m.Map())
+		outputs[m.Kind+" "+m.Namespace+"/"+m.Name] = report.Compact(m.Map())
 	}
-	texts["plan"] = fmt.Sprint(result.Steps)
-	texts["findings"] = fmt.Sprint(result.Findings)
+	outputs["plan"] = fmt.Sprint(result.Steps)
+	outputs["findings"] = fmt.Sprint(result.Findings)
 	for source, verdict := range result.Verdicts {
-		texts[source.String()] = fmt.Sprint("is ", verdict.Verdict, verdict.Findings)
+		outputs[source.String()] = fmt.Sprint("is ", verdict.Verdict, verdict.Findings)
 	}
-	return texts
+	return outputs
 }

@@ -32,7 +32,7 @@ func Causes(routes []Route) []Cause {
 				index[k] = len(causes)
 				causes = append(causes, Cause{Finding: Finding{Level: f.Level, Subject: f.Subject, Message: f.Message, Cause: f.Cause}})
 			}
-			causes[index[k]].add(r, f.Lines)
+			causes[index[k]].addRoute(r, f.Lines)
 		}
 	}
 	slices.SortStableFunc(causes, func(a, b Cause) int {
@@ -41,7 +41,7 @@ func Causes(routes []Route) []Cause {
 	return causes
 }
 
-func (c *Cause) add(r Route, commands []string) {
+func (c *Cause) addRoute(r Route, commands []string) {
 	c.Routes = append(c.Routes, r)
 	for _, command := range commands {
 		if !slices.Contains(c.Lines, command) {
@@ -51,7 +51,7 @@ func (c *Cause) add(r Route, commands []string) {
 }
 
 // summaryLine returns the number of affected routes and, if applicable, how to accept the cause.
-func (c Cause) extent() string {
+func (c Cause) summaryLine() string {
 	count := fmt.Sprintf("%d routes", len(c.Routes))
 	if len(c.Routes) == 1 {
 		count = "1 route"
@@ -84,23 +84,23 @@ func CauseID(subject, message string) string {
 // Accepted holds the IDs of the causes that the user has declared harmless.
 type Accepted struct {
 	// matched has an entry for each accepted ID. The entry becomes true when a finding with that ID is seen.
-	met map[string]bool
+	matched map[string]bool
 }
 
 // Accept builds the set from the values of --accept.
 func Accept(ids []string) Accepted {
-	a := Accepted{met: map[string]bool{}}
+	a := Accepted{matched: map[string]bool{}}
 	for _, id := range ids {
-		a.met[strings.ToLower(id)] = false
+		a.matched[strings.ToLower(id)] = false
 	}
 	return a
 }
 
 // Has reports whether a cause is accepted, and records that its ID has matched a finding.
 func (a Accepted) Has(id string) bool {
-	_, accepted := a.met[id]
+	_, accepted := a.matched[id]
 	if accepted {
-		a.met[id] = true
+		a.matched[id] = true
 	}
 	return accepted
 }
@@ -128,14 +128,14 @@ func (a Accepted) Apply(findings []Finding) {
 func (a Accepted) ApplyToRoutes(routes []Route) {
 	for i := range routes {
 		a.Apply(routes[i].Findings)
-		routes[i].Judge()
+		routes[i].AddFindings()
 	}
 }
 
 // Unmatched returns a note for each accepted ID that matched no finding. Call it after all findings have been processed.
-func (a Accepted) Unmet() (notes []Finding) {
-	for _, id := range slices.Sorted(maps.Keys(a.met)) {
-		if !a.met[id] {
+func (a Accepted) Unmatched() (notes []Finding) {
+	for _, id := range slices.Sorted(maps.Keys(a.matched)) {
+		if !a.matched[id] {
 			notes = append(notes, Finding{Level: Alike, Subject: "--accept " + id,
 				Message: "no cause has this ID, so it changes nothing; the cause may be gone, or have another ID now"})
 		}

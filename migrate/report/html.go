@@ -16,7 +16,7 @@ var style string
 // attributes holds HTML attributes as alternating names and values.
 type attributes []string
 
-func styled(name string) attributes { return attributes{"class", name} }
+func cssClass(name string) attributes { return attributes{"class", name} }
 
 // element builds an HTML element. Each part may be attributes, a child node or a slice of child nodes. Any other value becomes text,
 // which html.Render escapes.
@@ -42,10 +42,10 @@ func element(name string, parts ...any) *html.Node {
 }
 
 // renderEach renders every item as a node, followed by a newline in the HTML source.
-func each[T any](items []T, node func(T) *html.Node) []*html.Node {
+func renderEach[T any](items []T, render func(T) *html.Node) []*html.Node {
 	var nodes []*html.Node
 	for _, item := range items {
-		nodes = append(nodes, node(item), &html.Node{Type: html.TextNode, Data: "\n"})
+		nodes = append(nodes, render(item), &html.Node{Type: html.TextNode, Data: "\n"})
 	}
 	return nodes
 }
@@ -62,15 +62,15 @@ func (r *Page) HTML() ([]byte, error) {
 		element("title", "From ", r.From, ": ", r.Title),
 		element("style", style))
 	b := bytes.NewBufferString("<!DOCTYPE html>\n")
-	if err := html.Render(b, element("html", attributes{"lang", "en"}, head, r.body())); err != nil {
+	if err := html.Render(b, element("html", attributes{"lang", "en"}, head, r.htmlBody())); err != nil {
 		return nil, fmt.Errorf("write the report as HTML: %w", err)
 	}
 	return append(b.Bytes(), '\n'), nil
 }
 
-func (r *Page) body() *html.Node {
-	count := func(level Level, n int, what string) *html.Node {
-		return element("div", element("b", styled(string(level)), n), what)
+func (r *Page) htmlBody() *html.Node {
+	count := func(level Level, n int, caption string) *html.Node {
+		return element("div", element("b", cssClass(string(level)), n), caption)
 	}
 	var closed []*html.Node
 	if r.Summary.Closed > 0 {
@@ -79,42 +79,42 @@ func (r *Page) body() *html.Node {
 	nav := element("nav")
 	body := element("body",
 		element("h1", "From ", r.From, " to headgate"),
-		element("p", styled("dim"), r.Installation, element("br"), r.Counts),
-		element("div", styled("counts"), closed,
+		element("p", cssClass("dim"), r.Installation, element("br"), r.Counts),
+		element("div", cssClass("counts"), closed,
 			count(NotServed, r.Summary.NotServed, "not served, in whole or in part"),
 			count(Different, r.Summary.Different, "served differently"),
 			count(Alike, r.Summary.Alike, "served alike"),
-			count("", Decisions(r.Findings), "settings that need a person")),
+			count("", CountActionable(r.Findings), "settings that need a person")),
 		nav)
 	// addSection adds a section and its navigation link, unless the section has no items.
-	section := func(id, title string, items int, content any) {
-		if items > 0 {
-			short, _, _ := strings.Cut(title, ",")
-			nav.AppendChild(element("a", attributes{"href", "#" + id}, short))
+	addSection := func(id, title string, itemCount int, content any) {
+		if itemCount > 0 {
+			linkText, _, _ := strings.Cut(title, ",")
+			nav.AppendChild(element("a", attributes{"href", "#" + id}, linkText))
 			body.AppendChild(element("section", element("h2", attributes{"id", id}, title), content))
 		}
 	}
 	causes := Causes(r.Routes)
 	// Causes that make routes fail closed are sorted first, so their count splits the list.
-	closing := len(slices.DeleteFunc(slices.Clone(causes), func(c Cause) bool { return c.Level != Closed }))
-	section("closed", "Closed, so that nothing opens", closing, each(causes[:closing], Cause.node))
-	section("installation", "The installation", len(r.Findings), each(r.Findings, Finding.node))
-	section("causes", "Differences and notes", len(causes)-closing, each(causes[closing:], Cause.node))
-	section(strings.ToLower(r.Noun), r.Noun, len(r.Routes), each(r.Routes, Route.node))
-	section("annotations", "Annotations in use", len(r.Annotations), table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
+	closedCount := len(slices.DeleteFunc(slices.Clone(causes), func(c Cause) bool { return c.Level != Closed }))
+	addSection("closed", "Closed, so that nothing opens", closedCount, renderEach(causes[:closedCount], Cause.node))
+	addSection("installation", "The installation", len(r.Findings), renderEach(r.Findings, Finding.htmlNode))
+	addSection("causes", "Differences and notes", len(causes)-closedCount, renderEach(causes[closedCount:], Cause.node))
+	addSection(strings.ToLower(r.Noun), r.Noun, len(r.Routes), renderEach(r.Routes, Route.htmlNode))
+	addSection("annotations", "Annotations in use", len(r.Annotations), table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
 		func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} }))
-	section("settings", "headgate.yaml", len(r.Settings), table(r.Settings, []string{"key", "value", "origin"},
+	addSection("settings", "headgate.yaml", len(r.Settings), table(r.Settings, []string{"key", "value", "origin"},
 		func(s Setting) []any { return []any{element("code", s.Key), element("code", s.Value), s.Origin} }))
-	section("plan", "The plan", len(r.Plan), element("ol", each(r.Plan, Step.node)))
-	section("back", wayBack, len(r.WayBack), element("ol", each(r.WayBack, Step.node)))
+	addSection("plan", "The plan", len(r.Plan), element("ol", renderEach(r.Plan, Step.htmlNode)))
+	addSection("back", rollbackHeading, len(r.WayBack), element("ol", renderEach(r.WayBack, Step.htmlNode)))
 	return body
 }
 
 func table[T any](rows []T, titles []string, cells func(T) []any) *html.Node {
 	return element("table",
-		element("tr", each(titles, func(title string) *html.Node { return element("th", title) })),
-		each(rows, func(row T) *html.Node {
-			return element("tr", each(cells(row), func(cell any) *html.Node { return element("td", cell) }))
+		element("tr", renderEach(titles, func(title string) *html.Node { return element("th", title) })),
+		renderEach(rows, func(row T) *html.Node {
+			return element("tr", renderEach(cells(row), func(cell any) *html.Node { return element("td", cell) }))
 		}))
 }
 
@@ -125,18 +125,18 @@ func commandBlock(lines []string) []*html.Node {
 	return []*html.Node{element("pre", strings.Join(lines, "\n"))}
 }
 
-func (f Finding) node() *html.Node { return f.row(f.acceptHint()) }
+func (f Finding) htmlNode() *html.Node { return f.htmlRow(f.acceptHint()) }
 
 func (c Cause) node() *html.Node {
 	var names []string
 	for _, r := range c.Routes {
 		names = append(names, r.name())
 	}
-	return c.row(c.extent(), strings.Join(names, ", "))
+	return c.htmlRow(c.summaryLine(), strings.Join(names, ", "))
 }
 
 // htmlRow renders a finding, with the non-empty lines of details below it.
-func (f Finding) row(details ...string) *html.Node {
+func (f Finding) htmlRow(details ...string) *html.Node {
 	color := string(f.Level)
 	sentence := element("p", f.Message)
 	if f.Level == Alike {
@@ -146,17 +146,17 @@ func (f Finding) row(details ...string) *html.Node {
 		sentence = element("p", element("b", f.Subject), ": ", f.Message)
 	}
 	details = slices.DeleteFunc(details, func(line string) bool { return line == "" })
-	below := each(details, func(line string) *html.Node { return element("p", styled("dim"), line) })
-	return element("div", styled("row"), element("span", styled(color), f.label()), element("div", sentence, commandBlock(f.Lines), below))
+	below := renderEach(details, func(line string) *html.Node { return element("p", cssClass("dim"), line) })
+	return element("div", cssClass("row"), element("span", cssClass(color), f.label()), element("div", sentence, commandBlock(f.Lines), below))
 }
 
-func (r Route) node() *html.Node {
+func (r Route) htmlNode() *html.Node {
 	details := strings.Join(r.Hosts, " ")
 	if r.Origin != "" {
 		details += " (" + r.Origin + ")"
 	}
-	title := element("p", element("b", r.name()), " ", element("span", styled("dim"), details))
-	return element("div", styled("row"), element("span", styled(string(r.Verdict)), r.Verdict.words()), title)
+	title := element("p", element("b", r.name()), " ", element("span", cssClass("dim"), details))
+	return element("div", cssClass("row"), element("span", cssClass(string(r.Verdict)), r.Verdict.displayName()), title)
 }
 
-func (s Step) node() *html.Node { return element("li", s.Text, commandBlock(s.Lines)) }
+func (s Step) htmlNode() *html.Node { return element("li", s.Text, commandBlock(s.Lines)) }

@@ -48,7 +48,7 @@ func Sorted(findings []Finding) []Finding {
 }
 
 // CountActionable counts the findings that the user must review, which are all except notes.
-func Decisions(findings []Finding) (n int) {
+func CountActionable(findings []Finding) (n int) {
 	for _, f := range findings {
 		if f.Level != Alike {
 			n++
@@ -70,7 +70,7 @@ type Route struct {
 }
 
 // AddFindings adds findings to the route, removes duplicates, and updates the verdict.
-func (r *Route) Judge(findings ...Finding) {
+func (r *Route) AddFindings(findings ...Finding) {
 	all := Sorted(slices.Concat(r.Findings, findings))
 	r.Findings = nil
 	r.Verdict = Alike
@@ -155,7 +155,7 @@ func Kubectl(namespace string, args ...string) string {
 	}
 	line := "kubectl"
 	for _, arg := range args {
-		line += " " + shell.Word(arg)
+		line += " " + shell.Quote(arg)
 	}
 	return line
 }

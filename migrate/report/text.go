@@ -8,10 +8,10 @@ import (
 	"headgate/internal/textfile"
 )
 
-const wayBack = "The way back, from the step that you have reached"
+const rollbackHeading = "The way back, from the step that you have reached"
 
 // displayName returns the level as it is shown in a report.
-func (l Level) words() string {
+func (l Level) displayName() string {
 	if l == NotServed {
 		return "not served"
 	}
@@ -23,7 +23,7 @@ func (f Finding) label() string {
 	if f.Level == Alike {
 		return "note"
 	}
-	return f.Level.words()
+	return f.Level.displayName()
 }
 
 // Printable replaces control characters with "?", so that text from the input cannot inject line breaks or terminal escape sequences.
@@ -32,46 +32,46 @@ func Printable(text string) string {
 }
 
 // textWriter builds the plain-text version of the migration report.
-type text struct{ bytes.Buffer }
+type textWriter struct{ bytes.Buffer }
 
-func (t *text) line(format string, args ...any) {
+func (t *textWriter) writeLine(format string, args ...any) {
 	t.WriteString(strings.TrimRight(Printable(fmt.Sprintf(format, args...)), " ") + "\n")
 }
 
-func (t *text) heading(title string) {
+func (t *textWriter) writeHeading(title string) {
 	t.WriteString("\n" + title + "\n")
 }
 
 // writeFindings writes a list of findings. If consecutive findings have the same commands, they are written once, after the last.
-func (t *text) findings(indent string, all []Finding) {
+func (t *textWriter) writeFindings(indent string, all []Finding) {
 	for i, f := range all {
-		t.line("%s%-11s %s", indent, f.label(), f.sentence())
+		t.writeLine("%s%-11s %s", indent, f.label(), f.fullMessage())
 		if hint := f.acceptHint(); hint != "" {
-			t.line("%s%-11s %s", indent, "", hint)
+			t.writeLine("%s%-11s %s", indent, "", hint)
 		}
 		if i+1 == len(all) || fmt.Sprint(all[i+1].Lines) != fmt.Sprint(f.Lines) {
-			t.commands(indent+strings.Repeat(" ", 14), f.Lines)
+			t.writeCommands(indent+strings.Repeat(" ", 14), f.Lines)
 		}
 	}
 }
 
-func (t *text) commands(indent string, lines []string) {
+func (t *textWriter) writeCommands(indent string, lines []string) {
 	for _, line := range lines {
-		t.line("%s%s", indent, line)
+		t.writeLine("%s%s", indent, line)
 	}
 }
 
-func (t *text) steps(title string, steps []Step) {
-	t.heading(title)
+func (t *textWriter) writeSteps(title string, steps []Step) {
+	t.writeHeading(title)
 	for i, s := range steps {
-		t.line("  %d. %s", i+1, s.Text)
-		t.commands("       ", s.Lines)
+		t.writeLine("  %d. %s", i+1, s.Text)
+		t.writeCommands("       ", s.Lines)
 	}
 }
 
 // writeCauses writes the causes of one level, under a heading if there are any. A cause is a finding that routes have in common; it is
 // followed by the commands that resolve it and by the affected routes.
-func (t *text) causes(all []Cause, level Level) {
+func (t *textWriter) writeCauses(all []Cause, level Level) {
 	heading := map[Level]string{
 		Closed:    "Closed, in whole or in part, so that nothing opens",
 		NotServed: "Not served, in whole or in part", Different: "Served differently", Alike: "Notes",
@@ -81,34 +81,34 @@ func (t *text) causes(all []Cause, level Level) {
 			continue
 		}
 		if heading != "" {
-			t.heading(heading)
+			t.writeHeading(heading)
 			heading = ""
 		}
-		t.line("  %s", c.sentence())
-		t.commands("      ", c.Lines)
-		t.line("    %s", c.extent())
+		t.writeLine("  %s", c.fullMessage())
+		t.writeCommands("      ", c.Lines)
+		t.writeLine("    %s", c.summaryLine())
 		for _, r := range c.Routes {
-			t.line("      %s  %s", r.name(), r.Origin)
+			t.writeLine("      %s  %s", r.name(), r.Origin)
 		}
 	}
 }
 
 // writeUnchangedRoutes lists the routes that will behave as before.
-func (t *text) alike(all []Route) {
+func (t *textWriter) writeUnchangedRoutes(all []Route) {
 	heading := "Served alike"
 	for _, r := range all {
 		if r.Verdict != Alike {
 			continue
 		}
 		if heading != "" {
-			t.heading(heading)
+			t.writeHeading(heading)
 			heading = ""
 		}
-		t.line("  %s  %s", r.name(), r.Origin)
+		t.writeLine("  %s  %s", r.name(), r.Origin)
 	}
 }
 
-func (f Finding) sentence() string {
+func (f Finding) fullMessage() string {
 	if f.Subject == "" {
 		return f.Message
 	}
@@ -119,34 +119,34 @@ func (r Route) name() string { return strings.TrimSpace(r.Kind + " " + r.Namespa
 
 // Text returns the report for a terminal.
 func (r *Page) Text() []byte {
-	var t text
-	t.line("From %s: %s", r.From, r.Installation)
-	t.line("%s", r.Counts)
-	if n := Decisions(r.Findings); n > 0 {
-		t.line("Settings that need a person: %d", n)
+	var out textWriter
+	out.writeLine("From %s: %s", r.From, r.Installation)
+	out.writeLine("%s", r.Counts)
+	if n := CountActionable(r.Findings); n > 0 {
+		out.writeLine("Settings that need a person: %d", n)
 	}
 	causes := Causes(r.Routes)
-	t.causes(causes, Closed)
+	out.writeCauses(causes, Closed)
 	if len(r.Findings) > 0 {
-		t.heading("The installation")
-		t.findings("  ", r.Findings)
+		out.writeHeading("The installation")
+		out.writeFindings("  ", r.Findings)
 	}
 	for _, level := range []Level{NotServed, Different, Alike} {
-		t.causes(causes, level)
+		out.writeCauses(causes, level)
 	}
-	t.alike(r.Routes)
+	out.writeUnchangedRoutes(r.Routes)
 	title := "Annotations in use that have limits"
 	for _, a := range r.Annotations {
 		if a.Difference == "" {
 			continue
 		}
 		if title != "" {
-			t.heading(title)
+			out.writeHeading(title)
 			title = ""
 		}
-		t.line("  %s (%d): %s", a.Name, a.Ingresses, a.Difference)
+		out.writeLine("  %s (%d): %s", a.Name, a.Ingresses, a.Difference)
 	}
-	t.steps("The plan", r.Plan)
-	t.steps(wayBack, r.WayBack)
-	return t.Bytes()
+	out.writeSteps("The plan", r.Plan)
+	out.writeSteps(rollbackHeading, r.WayBack)
+	return out.Bytes()
 }

@@ -15,10 +15,10 @@ func (f *File) Keys() []string {
 
 // Lookup returns the values of a key, and its origin: the setting of the old gateway that the key was derived from. origin is "" if
 // the key is not set.
-func (f *File) Derived(key string) (origin string, texts []string) {
+func (f *File) Lookup(key string) (origin string, values []string) {
 	for _, e := range f.entries {
 		if e.key == key {
-			return e.origin, e.texts
+			return e.origin, e.values
 		}
 	}
 	return "", nil

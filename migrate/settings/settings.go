@@ -26,7 +26,7 @@ type File struct {
 
 type entry struct {
 	key, origin string
-	texts       []string
+	values      []string
 	// node is used instead of values if the key holds a list of objects.
 	node *yaml.Node
 }
@@ -36,13 +36,13 @@ func New() File { return File{Config: config.Default()} }
 
 // Derive sets a key to values that were derived from origin. If that would make the configuration invalid, it changes nothing and
 // returns false.
-func (f *File) Derive(key, origin string, texts ...string) bool {
-	trial := f.Config
-	if err := trial.Set(key, texts...); err != nil || trial.Check() != nil {
+func (f *File) Derive(key, origin string, values ...string) bool {
+	candidate := f.Config
+	if err := candidate.Set(key, values...); err != nil || candidate.Check() != nil {
 		return false
 	}
-	f.Config = trial
-	f.note(entry{key: key, origin: origin, texts: texts})
+	f.Config = candidate
+	f.putEntry(entry{key: key, origin: origin, values: values})
 	return true
 }
 
@@ -56,13 +56,13 @@ func (f *File) WriteList(key, origin string) error {
 	if err := node.Encode(list); err != nil {
 		return fmt.Errorf("write %s: %w", key, err)
 	}
-	f.note(entry{key: key, origin: origin, node: node})
+	f.putEntry(entry{key: key, origin: origin, node: node})
 	return nil
 }
 
-func (f *File) note(e entry) {
-	if at := slices.IndexFunc(f.entries, func(other entry) bool { return other.key == e.key }); at >= 0 {
-		f.entries[at] = e
+func (f *File) putEntry(e entry) {
+	if i := slices.IndexFunc(f.entries, func(other entry) bool { return other.key == e.key }); i >= 0 {
+		f.entries[i] = e
 	} else {
 		f.entries = append(f.entries, e)
 	}
@@ -71,7 +71,7 @@ func (f *File) note(e entry) {
 // Finish records in Config which keys the file sets explicitly, and returns them for the migration report, with secrets redacted.
 func (f *File) Finish() (all []report.Setting) {
 	for _, e := range f.entries {
-		all = append(all, report.Setting{Key: e.key, Value: fmt.Sprint(f.Shown(e.key, redact.Blank)), Origin: e.origin})
+		all = append(all, report.Setting{Key: e.key, Value: fmt.Sprint(f.RedactedValue(e.key, redact.Blank)), Origin: e.origin})
 		f.Written = append(f.Written, e.key)
 	}
 	return all
@@ -83,23 +83,23 @@ func (f *File) Override(pairs []string) error {
 	keys := config.Keys()
 	for _, pair := range pairs {
 		key, value, found := strings.Cut(pair, "=")
-		at := slices.IndexFunc(keys, func(k config.Key) bool { return k.Name == key })
+		index := slices.IndexFunc(keys, func(k config.Key) bool { return k.Name == key })
 		switch {
 		case !found:
 			return fmt.Errorf("--set %s: write key=value, such as --set vip.interface=eth0", key)
-		case at < 0:
+		case index < 0:
 			return fmt.Errorf("--set %s: unknown key; 'headgate help keys' lists them", key)
-		case strings.Contains(keys[at].Values, "{"):
+		case strings.Contains(keys[index].Values, "{"):
 			return fmt.Errorf("--set %s: its entries have fields; write it into headgate.yaml afterwards", key)
 		}
-		texts := []string{value}
+		values := []string{value}
 		if reflect.TypeOf(f.Value(key)).Kind() == reflect.Slice {
-			texts = SplitList(value)
+			values = SplitList(value)
 		}
-		if err := f.Set(key, texts...); err != nil {
+		if err := f.Set(key, values...); err != nil {
 			return fmt.Errorf("--set %s: %w", key, err)
 		}
-		f.note(entry{key: key, origin: "--set", texts: texts})
+		f.putEntry(entry{key: key, origin: "--set", values: values})
 	}
 	// A host that does not read its objects from a cluster needs no cluster settings.
 	if len(f.Manifests) > 0 || f.Standalone {
@@ -125,23 +125,23 @@ func SplitList(text string) []string {
 }
 
 // Text returns the file as YAML, with each key's origin in a comment above it. generator names the command in the file's header.
-func (f *File) Text(by string) ([]byte, error) {
+func (f *File) Text(generator string) ([]byte, error) {
 	root := &yaml.Node{Kind: yaml.MappingNode}
-	for _, s := range f.entries {
+	for _, setting := range f.entries {
 		parent := root
-		path := strings.Split(s.key, ".")
+		path := strings.Split(setting.key, ".")
 		for _, name := range path[:len(path)-1] {
-			parent = section(parent, name)
+			parent = ensureSection(parent, name)
 		}
-		key := &yaml.Node{Kind: yaml.ScalarNode, Value: path[len(path)-1], HeadComment: s.origin}
-		value := s.node
+		key := &yaml.Node{Kind: yaml.ScalarNode, Value: path[len(path)-1], HeadComment: setting.origin}
+		value := setting.node
 		if value == nil {
-			value = valueNode(reflect.TypeOf(f.Value(s.key)), s.texts)
+			value = valueNode(reflect.TypeOf(f.Value(setting.key)), setting.values)
 		}
 		parent.Content = append(parent.Content, key, value)
 	}
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "# Written by %s.\n# The comment above each key is its origin.\n\n", by)
+	fmt.Fprintf(&b, "# Written by %s.\n# The comment above each key is its origin.\n\n", generator)
 	encoder := yaml.NewEncoder(&b)
 	encoder.SetIndent(2)
 	if err := errors.Join(encoder.Encode(root), encoder.Close()); err != nil {
@@ -167,7 +167,7 @@ func (f *File) Text(by string) ([]byte, error) {
 }
 
 // ensureSection returns the mapping under a key of parent, and creates it if needed. Content alternates between keys and values.
-func section(parent *yaml.Node, name string) *yaml.Node {
+func ensureSection(parent *yaml.Node, name string) *yaml.Node {
 	for i := 0; i < len(parent.Content); i += 2 {
 		if parent.Content[i].Value == name {
 			return parent.Content[i+1]
@@ -178,21 +178,21 @@ func section(parent *yaml.Node, name string) *yaml.Node {
 	return inner
 }
 
-func valueNode(of reflect.Type, texts []string) *yaml.Node {
-	const mostOnOneLine = 4
-	switch of.Kind() {
+func valueNode(valueType reflect.Type, values []string) *yaml.Node {
+	const maxInlineItems = 4
+	switch valueType.Kind() {
 	case reflect.Slice:
 		list := &yaml.Node{Kind: yaml.SequenceNode}
-		if len(texts) <= mostOnOneLine {
+		if len(values) <= maxInlineItems {
 			list.Style = yaml.FlowStyle
 		}
-		for _, text := range texts {
-			list.Content = append(list.Content, valueNode(of.Elem(), []string{text}))
+		for _, text := range values {
+			list.Content = append(list.Content, valueNode(valueType.Elem(), []string{text}))
 		}
 		return list
 	case reflect.Bool, reflect.Int:
-		return &yaml.Node{Kind: yaml.ScalarNode, Value: texts[0]}
+		return &yaml.Node{Kind: yaml.ScalarNode, Value: values[0]}
 	default:
-		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: texts[0]}
+		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: values[0]}
 	}
 }

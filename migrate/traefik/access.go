@@ -15,96 +15,96 @@ import (
 // and Note only add a finding to the migration report.
 
 // convertIPAllowList converts an ipAllowList middleware, and records whether it checks the connection's address or X-Forwarded-For.
-func (t *translation) allowList(s scope, f framework.Field) framework.Map {
+func (t *translation) convertIPAllowList(s scope, config framework.Field) framework.Map {
 	var trusted []string
 	for _, e := range s.entryPoints {
-		trusted = append(trusted, networks(e.option("forwardedheaders.trustedips").list())...)
+		trusted = append(trusted, toCIDRs(e.option("forwardedheaders.trustedips").list())...)
 	}
 	// headgate finds the client in X-Forwarded-For only behind trusted proxies. If the strategy relies on other proxies, headgate would
 	// check a proxy's address instead of the client's. Allow lists often include that address, so fail closed.
-	strategy := f.Get("ipStrategy")
+	strategy := config.Get("ipStrategy")
 	depth := strategy.Get("depth").Int()
-	excluded := networks(strategy.Get("excludedIPs").Texts())
+	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
 	switch untrusted := slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) }); {
 	case depth > 1 || depth == 1 && len(trusted) == 0 || depth <= 0 && untrusted:
 		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry point, write depth: 1, and convert again")
 	case depth <= 0 && len(excluded) == 0:
-		t.checksOfPeer = append(t.checksOfPeer, f)
+		t.connectionIPChecks = append(t.connectionIPChecks, config)
 	default:
 		t.checksForwardedIP = true
 	}
-	if status := f.Get("rejectStatusCode"); status.Int() != 0 && status.Int() != 403 {
+	if status := config.Get("rejectStatusCode"); status.Int() != 0 && status.Int() != 403 {
 		status.Differs("other clients get 403")
 	}
-	ranges := f.Get("sourceRange").Texts()
+	ranges := config.Get("sourceRange").Texts()
 	if len(ranges) == 0 {
-		f.Close("Traefik does not serve a list without sourceRange")
+		config.Close("Traefik does not serve a list without sourceRange")
 		return nil
 	}
-	return framework.Map{"clients": framework.Map{"allow": networks(ranges)}}
+	return framework.Map{"clients": framework.Map{"allow": toCIDRs(ranges)}}
 }
 
 // convertBasicAuth converts a basicAuth middleware. If the users are listed inline, or in a Secret with the keys username and
 // password, it creates a new Secret in htpasswd format.
-func (t *translation) basicAuth(st *step, d definition, f framework.Field) framework.Map {
-	secret := f.Get("secret").Text()
-	var lines []framework.Value
-	if data, _ := t.SecretData(d.namespace, secret); data["username"] != "" && data["password"] != "" {
-		lines = append(lines, framework.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
+func (t *translation) convertBasicAuth(result *step, middleware middlewareDefinition, config framework.Field) framework.Map {
+	secret := config.Get("secret").Text()
+	var htpasswdLines []framework.Value
+	if data, _ := t.SecretData(middleware.namespace, secret); data["username"] != "" && data["password"] != "" {
+		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
 	}
-	for _, user := range f.Get("users").Texts() { // Traefik's file provider lists users inline.
-		lines = append(lines, framework.Value{Hidden: user})
+	for _, user := range config.Get("users").Texts() { // Traefik's file provider lists users inline.
+		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: user})
 	}
-	if lines != nil {
-		secret = t.Secret(f, d.namespace, strings.ToLower(normalize(d.name))+"-users", map[string][]framework.Value{"auth": lines})
+	if htpasswdLines != nil {
+		secret = t.Secret(config, middleware.namespace, strings.ToLower(normalize(middleware.name))+"-users", map[string][]framework.Value{"auth": htpasswdLines})
 	}
 	if secret == "" {
-		f.Close("it names no Secret")
+		config.Close("it names no Secret")
 		return nil
 	}
-	basic := framework.Map{"secret": secret, "realm": cmp.Or(f.Get("realm").Text(), "traefik")}
-	if !f.Get("removeHeader").Bool() {
+	basic := framework.Map{"secret": secret, "realm": cmp.Or(config.Get("realm").Text(), "traefik")}
+	if !config.Get("removeHeader").Bool() {
 		basic["forwardPassword"] = true
 	}
 	spec := framework.Map{"authenticate": []framework.Map{{"basic": basic}}}
-	if name := f.Get("headerField").Text(); name != "" {
+	if name := config.Get("headerField").Text(); name != "" {
 		spec["forward"] = framework.Map{name: "sub"} // The claim "sub" holds the user name.
-		st.identity = []string{name}
+		result.identityHeaders = []string{name}
 	}
 	return spec
 }
 
 // unforwardableHeader matches the header names that an EdgePolicy may not set for the backend in its "forward" block.
-var notForwarded = regexp.MustCompile(`(?i)^(authorization|cookie|host|x-request-id|x-real-ip|x-forwarded-(for|host|port|proto|scheme))$|_`)
+var unforwardableHeader = regexp.MustCompile(`(?i)^(authorization|cookie|host|x-request-id|x-real-ip|x-forwarded-(for|host|port|proto|scheme))$|_`)
 
 // convertForwardAuth converts a forwardAuth middleware, which asks an external server whether to allow each request.
-func (t *translation) forwardAuth(st *step, s scope, d definition, f framework.Field) framework.Map {
-	address, err := url.Parse(f.Get("address").Text())
+func (t *translation) convertForwardAuth(result *step, s scope, middleware middlewareDefinition, config framework.Field) framework.Map {
+	address, err := url.Parse(config.Get("address").Text())
 	if err != nil || address.Host == "" || address.User != nil {
-		f.Close("its address must be a URL without a password")
+		config.Close("its address must be a URL without a password")
 		return nil
 	}
-	host := t.clusterName(strings.TrimSuffix(address.Hostname(), "."), cmp.Or(s.installation.namespace, d.namespace), d.namespace)
+	host := t.qualifyServiceHost(strings.TrimSuffix(address.Hostname(), "."), cmp.Or(s.installation.namespace, middleware.namespace), middleware.namespace)
 	address.Host = strings.Replace(address.Host, address.Hostname(), host, 1)
 	server := framework.Map{"url": address.String(), "style": "forward-auth"}
-	if signIn := f.Get("authSigninURL").Text(); signIn != "" {
+	if signIn := config.Get("authSigninURL").Text(); signIn != "" {
 		server["signIn"] = signIn
 	}
 	// To pass on a header of the auth server's response, the policy stores it as a claim, and forwards that claim to the backend.
 	claims, forward := framework.Map{}, framework.Map{}
-	for _, item := range f.Get("authResponseHeaders").Items() {
+	for _, item := range config.Get("authResponseHeaders").Items() {
 		switch name := item.Text(); {
-		case notForwarded.MatchString(name):
+		case unforwardableHeader.MatchString(name):
 			item.Differs("the backend does not get header %s from the server", name)
 			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
 				// Remove the header from the request, so that a client cannot forge it.
-				st.request = append(st.request, header{name: name})
+				result.requestHeaders = append(result.requestHeaders, header{name: name})
 			}
 		case claims[strings.ToLower(name)] == nil:
 			claim := strings.ToLower(name)
 			claims[claim] = name
 			forward[name] = claim
-			st.identity = append(st.identity, name)
+			result.identityHeaders = append(result.identityHeaders, name)
 		}
 	}
 	spec := framework.Map{"authenticate": []framework.Map{{"external": server}}}
@@ -112,26 +112,26 @@ func (t *translation) forwardAuth(st *step, s scope, d definition, f framework.F
 		server["claims"] = claims
 		spec["forward"] = forward
 	}
-	listTuning(f)
+	reportDroppedAuthOptions(config)
 	for _, key := range []string{"forwardBody", "preserveRequestMethod"} {
-		if f.Get(key).Bool() {
-			f.Get(key).Close("the server is asked with GET and without the body; write an ExternalAuth filter")
+		if config.Get(key).Bool() {
+			config.Get(key).Close("the server is asked with GET and without the body; write an ExternalAuth filter")
 		}
 	}
-	if only := f.Get("authRequestHeaders"); len(only.Texts()) > 0 {
-		only.Note("the server gets all headers of the request")
+	if requestHeaders := config.Get("authRequestHeaders"); len(requestHeaders.Texts()) > 0 {
+		requestHeaders.Note("the server gets all headers of the request")
 	}
-	if skip := f.Get("tls.insecureSkipVerify"); skip.Bool() && address.Scheme == "https" {
+	if skip := config.Get("tls.insecureSkipVerify"); skip.Bool() && address.Scheme == "https" {
 		skip.Differs("the server's certificate is verified; name a ConfigMap with its authority in external.ca of the EdgePolicy")
 	}
-	if pattern := f.Get("authResponseHeadersRegex"); pattern.Text() != "" {
+	if pattern := config.Get("authResponseHeadersRegex"); pattern.Text() != "" {
 		pattern.Close("clients could forge these headers; list them in authResponseHeaders, and convert again")
 	}
 	return spec
 }
 
 // reportDroppedAuthOptions reports the fields of forwardAuth that are not converted but do not affect who gets access.
-func listTuning(f framework.Field) {
+func reportDroppedAuthOptions(config framework.Field) {
 	for _, pair := range [][2]string{
 		{"trustForwardHeader", "trustedProxies and useForwardedHeaders in headgate.yaml decide whose X-Forwarded headers are believed"},
 		{"preserveLocationHeader", "let the server redirect to absolute URLs"},
@@ -139,11 +139,11 @@ func listTuning(f framework.Field) {
 		{"maxResponseBodySize", "an EdgePolicy has no such setting"},
 		{"maxBodySize", "the server gets no body"},
 	} {
-		if field := f.Get(pair[0]); field.Text() != "" && field.Text() != "false" {
+		if field := config.Get(pair[0]); field.Text() != "" && field.Text() != "false" {
 			field.Note("it is left out; %s", pair[1])
 		}
 	}
-	if cookies := f.Get("addAuthCookiesToResponse"); len(cookies.Texts()) > 0 {
+	if cookies := config.Get("addAuthCookiesToResponse"); len(cookies.Texts()) > 0 {
 		cookies.Differs("it is left out; check that sessions which the server renews with these cookies last")
 	}
 }
@@ -151,7 +151,7 @@ func listTuning(f framework.Field) {
 // qualifyServiceHost expands a short Service name, such as "auth" or "auth.shop", to "auth.shop.svc". headgate runs outside the
 // cluster, and so lacks the DNS search path of a pod. A bare name gets the first of the namespaces that has such a Service, or else
 // the first namespace. Other hostnames are returned unchanged.
-func (t *translation) clusterName(host string, namespaces ...string) string {
+func (t *translation) qualifyServiceHost(host string, namespaces ...string) string {
 	switch service, namespace, dotted := strings.Cut(host, "."); {
 	case dotted && (slices.Contains(namespaces, namespace) || t.Find("Service", namespace, service) != nil):
 		return host + ".svc"

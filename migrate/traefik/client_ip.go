@@ -10,23 +10,23 @@ import (
 )
 
 // readTrustedProxies reads which proxies may tell a Traefik entry point the client IP, by X-Forwarded-For or by the PROXY protocol.
-func (t *translation) readTrust(e *entryPoint) {
-	if all := e.option("forwardedheaders.insecure"); all.on() {
-		all.from.Note("headgate trusts only the proxies that you list; set trustedProxies and useForwardedHeaders")
+func (t *translation) readTrustedProxies(e *entryPoint) {
+	if trustAll := e.option("forwardedheaders.insecure"); trustAll.isTrue() {
+		trustAll.from.Note("headgate trusts only the proxies that you list; set trustedProxies and useForwardedHeaders")
 	}
 	if trusted := e.option("forwardedheaders.trustedips"); trusted.value != "" {
-		t.trusting = append(t.trusting, trusted)
-		if !e.terminates() {
+		t.trustedProxyOptions = append(t.trustedProxyOptions, trusted)
+		if !e.terminatesTLS() {
 			trusted.from.Note("a redirect to https also answers a proxy that has ended TLS itself, which is a loop; " +
 				"let such a proxy use port 443")
 		}
 	}
 	const risk = "until then, lists of client IPs check the address of the load balancer"
-	if all := e.option("proxyprotocol.insecure"); all.on() {
-		all.from.Differs("headgate trusts only the proxies that you list; set trustedProxies and listeners.proxyProtocol; %s", risk)
+	if trustAll := e.option("proxyprotocol.insecure"); trustAll.isTrue() {
+		trustAll.from.Differs("headgate trusts only the proxies that you list; set trustedProxies and listeners.proxyProtocol; %s", risk)
 	}
 	if trusted := e.option("proxyprotocol.trustedips"); trusted.value != "" {
-		t.collect(trusted.from, "trustedProxies", networks(trusted.list())...)
+		t.addSettingValues(trusted.from, "trustedProxies", toCIDRs(trusted.list())...)
 		trusted.from.Differs("if all connections begin with a PROXY header, set listeners.proxyProtocol, which demands one; %s", risk)
 	}
 }
@@ -34,23 +34,23 @@ func (t *translation) readTrust(e *entryPoint) {
 // chooseClientIPSource decides whether headgate trusts X-Forwarded-For. In Traefik, each ipAllowList makes that choice: without an
 // ipStrategy, it checks the address of the connection. headgate uses one client IP for all checks. So if both kinds of lists exist,
 // the header is trusted, and the lists that check the connection fail closed.
-func (t *translation) settleClientIP() {
-	if len(t.trusting) == 0 {
+func (t *translation) chooseClientIPSource() {
+	if len(t.trustedProxyOptions) == 0 {
 		return
 	}
-	if len(t.checksOfPeer) > 0 && !t.checksForwardedIP {
-		for _, trusted := range t.trusting {
+	if len(t.connectionIPChecks) > 0 && !t.checksForwardedIP {
+		for _, trusted := range t.trustedProxyOptions {
 			trusted.from.Differs("it is left out, because %s checks the address of the connection, and headgate would check the one in "+
 				"X-Forwarded-For; so backends see the proxy as the client. To check the forwarded address, give each ipAllowList "+
-				"ipStrategy.depth: 1, and convert again", t.checksOfPeer[0].Object())
+				"ipStrategy.depth: 1, and convert again", t.connectionIPChecks[0].Object())
 		}
 		return
 	}
-	for _, trusted := range t.trusting {
-		t.collect(trusted.from, "trustedProxies", networks(trusted.list())...)
-		t.collect(trusted.from, "useForwardedHeaders", "true")
+	for _, trusted := range t.trustedProxyOptions {
+		t.addSettingValues(trusted.from, "trustedProxies", toCIDRs(trusted.list())...)
+		t.addSettingValues(trusted.from, "useForwardedHeaders", "true")
 	}
-	for _, check := range t.checksOfPeer {
+	for _, check := range t.connectionIPChecks {
 		check.Close("it checks the address of the connection, while another list checks the one in X-Forwarded-For, and headgate has " +
 			"one client IP for both; use an ipAllowList with ipStrategy.depth: 1 here, too, and convert again")
 	}
@@ -61,47 +61,49 @@ func (t *translation) settleClientIP() {
 // everyone else.
 // Gateway API cannot route by client IP, so the exempt router takes over the fallback's checks, with an exception for its networks.
 // routers must be sorted by descending priority.
-func (t *translation) exemptClients(routers []*router) {
-	for i, office := range routers {
-		clients, others := office.fallsTo(routers[i+1:])
-		if others == nil {
+func (t *translation) convertClientIPExemptions(routers []*router) {
+	for i, exempt := range routers {
+		clients, fallback := exempt.findFallback(routers[i+1:])
+		if fallback == nil {
 			continue
 		}
-		steps, possible := t.exemptSteps(office, others, clients)
+		steps, possible := t.mergeExemptSteps(exempt, fallback, clients)
 		if !possible {
 			continue
 		}
-		merged := *office
+		merged := *exempt
 		// Depend on the fallback's input, so that the merged router fails closed whenever the fallback does.
-		merged.steps = append(steps, &step{from: others.from})
-		merged.matches = slices.Clone(office.matches)
+		merged.steps = append(steps, &step{from: fallback.from})
+		merged.matches = slices.Clone(exempt.matches)
 		for j := range merged.matches {
 			merged.matches[j].Clients = ""
 		}
 		routers[i] = &merged
-		t.merged[others.source] = true
-		t.checksOfPeer = append(t.checksOfPeer, office.from.Get("match"))
+		t.merged[fallback.source] = true
+		t.connectionIPChecks = append(t.connectionIPChecks, exempt.from.Get("match"))
 	}
 }
 
 // findFallback returns the networks in the router's ClientIP matcher, and the lower-priority router that receives the same requests
 // from all other clients. The fallback is nil unless exactly one such router exists and it has the same backends.
-func (r *router) fallsTo(lower []*router) (clients string, next *router) {
+func (r *router) findFallback(lowerPriority []*router) (clients string, fallback *router) {
 	for _, m := range r.matches {
-		own := r.clientsOf(m)
-		at := slices.IndexFunc(lower, func(other *router) bool {
-			return slices.ContainsFunc(other.matches, func(o rule.Match) bool { _, overlaps := o.Meet(m); return overlaps })
+		matchClients := r.clientsOf(m)
+		firstOverlap := slices.IndexFunc(lowerPriority, func(other *router) bool {
+			return slices.ContainsFunc(other.matches, func(o rule.Match) bool { _, overlaps := o.Intersect(m); return overlaps })
 		})
-		if own == "" || len(m.Refused) > 0 || at < 0 || next != nil && (lower[at] != next || own != clients) {
+		if matchClients == "" || len(m.DeniedClients) > 0 || firstOverlap < 0 || fallback != nil && (lowerPriority[firstOverlap] != fallback || matchClients != clients) {
 			return "", nil
 		}
-		clients, next = own, lower[at]
-		takesAll := func(o rule.Match) bool { return o.Covers(m) && o.Clients == "" && len(o.Refused) == 0 && o.Vague == "" }
-		if !slices.ContainsFunc(next.matches, takesAll) || !sameBackends(r.service, next.service) {
+		clients, fallback = matchClients, lowerPriority[firstOverlap]
+		coversAllRequests := func(o rule.Match) bool {
+			return o.Covers(m) && o.Clients == "" && len(o.DeniedClients) == 0 && o.OmittedMatcher == ""
+		}
+		if !slices.ContainsFunc(fallback.matches, coversAllRequests) || !sameBackends(r.service, fallback.service) {
 			return "", nil
 		}
 	}
-	return clients, next
+	return clients, fallback
 }
 
 func sameBackends(a, b *service) bool {
@@ -110,25 +112,25 @@ func sameBackends(a, b *service) bool {
 
 // mergeExemptSteps returns the steps (converted middlewares) of the merged router. Each access check that only the fallback has gets
 // an exception for the networks in clients. possible is false if the two routers differ in anything but such checks.
-func (t *translation) exemptSteps(office, others *router, clients string) (steps []*step, possible bool) {
-	acts := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
-	shared := slices.DeleteFunc(slices.Clone(office.steps), func(st *step) bool { return !acts(st) })
-	for _, st := range office.steps {
-		if !acts(st) { // An empty step only records an input that the router depends on.
+func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string) (steps []*step, possible bool) {
+	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
+	shared := slices.DeleteFunc(slices.Clone(exempt.steps), func(st *step) bool { return !hasEffect(st) })
+	for _, st := range exempt.steps {
+		if !hasEffect(st) { // An empty step only records an input that the router depends on.
 			steps = append(steps, st)
 		}
 	}
-	for _, st := range others.steps {
+	for _, st := range fallback.steps {
 		switch {
-		case !acts(st):
+		case !hasEffect(st):
 			steps = append(steps, st)
 		case len(shared) > 0 && shared[0] == st:
 			steps, shared = append(steps, st), shared[1:]
-		case st.guards && st.policy != nil:
+		case st.restrictsAccess && st.policy != nil:
 			spec := maps.Clone(st.policy.Spec)
-			spec["except"] = []framework.Map{{"clients": networks(commaList(clients))}}
+			spec["except"] = []framework.Map{{"clients": toCIDRs(commaList(clients))}}
 			exempting := *st
-			exempting.policy = t.PolicyIn(st.policy.Namespace, st.from, st.policy.Name+"-"+office.source.Name, spec)
+			exempting.policy = t.PolicyIn(st.policy.Namespace, st.from, st.policy.Name+"-"+exempt.source.Name, spec)
 			steps = append(steps, &exempting)
 		default:
 			return nil, false

@@ -9,7 +9,7 @@ import (
 
 // registerEquivalents tells the migration framework which Traefik Middlewares can be fully replaced by EdgePolicies, such as a chain
 // of basicAuth and rateLimit. An in-place migration can then map each such Middleware once, for all routes that reference it.
-func (t *translation) listEquivalents() {
+func (t *translation) registerEquivalents() {
 	// With several Traefik installations, a Middleware may behave differently in each, for example if they trust different proxies.
 	if len(t.installations) > 1 {
 		return
@@ -33,6 +33,6 @@ func (t *translation) listEquivalents() {
 // needsMoreThanPolicy reports whether a step (a converted middleware) does something that its policy does not cover: it edits headers,
 // rewrites or redirects, handles CORS, retries, restricts hostnames, or restricts access without a policy.
 func (st *step) needsMoreThanPolicy() bool {
-	editsHeaders := len(st.request)+len(st.response)+len(st.secure) > 0
-	return editsHeaders || st.move != nil || st.cors != nil || st.retry != nil || len(st.only) > 0 || st.guards && st.policy == nil
+	editsHeaders := len(st.requestHeaders)+len(st.responseHeaders)+len(st.tlsResponseHeaders) > 0
+	return editsHeaders || st.urlTransform != nil || st.cors != nil || st.retry != nil || len(st.allowedHosts) > 0 || st.restrictsAccess && st.policy == nil
 }

@@ -13,145 +13,145 @@ import (
 // that cannot be read might restrict access, so the converted routes then fail closed: they reject all requests.
 
 // closeForUnreadableConfig makes all routes fail closed, because a field refers to configuration that cannot be read.
-func (t *translation) lacks(at framework.Field, remedy string) {
-	t.CloseAll(at, "this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
+func (t *translation) closeForUnreadableConfig(field framework.Field, remedy string) {
+	t.CloseAll(field, "this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
 }
 
 // readEnvFrom reads Traefik options from the ConfigMaps in a container's envFrom. For a Secret, it only checks that none of the keys
 // is a Traefik option.
-func (t *translation) readEnvFrom(in *installation, list framework.Field) {
+func (t *translation) readEnvFrom(install *installation, list framework.Field) {
 	// Traefik ignores its environment if it has command-line flags, so a missing object does not matter then.
-	lacks := func(ref framework.Field, remedy string) {
-		if !in.flags {
-			t.lacks(ref, remedy)
+	reportMissing := func(ref framework.Field, remedy string) {
+		if !install.hasFlags {
+			t.closeForUnreadableConfig(ref, remedy)
 		}
 	}
 	for _, ref := range list.Items() {
 		prefix := ref.Get("prefix").Text()
 		if secret := ref.Get("secretRef.name").Text(); secret != "" {
-			if keys, found := t.SecretKeys(in.namespace, secret); !found {
-				lacks(ref, "add Secret "+secret+" to the input, where its values may be empty")
-			} else if slices.ContainsFunc(keys, func(key string) bool { _, is := optionOf(prefix + key); return is }) {
-				t.lacks(ref, "move the variables that begin with TRAEFIK_ into env")
+			if keys, found := t.SecretKeys(install.namespace, secret); !found {
+				reportMissing(ref, "add Secret "+secret+" to the input, where its values may be empty")
+			} else if slices.ContainsFunc(keys, func(key string) bool { _, isOption := optionOf(prefix + key); return isOption }) {
+				t.closeForUnreadableConfig(ref, "move the variables that begin with TRAEFIK_ into env")
 			}
 			continue
 		}
-		configMap := ref.Get("configMapRef.name").Text()
-		o := t.Find("ConfigMap", in.namespace, configMap)
-		if o == nil {
-			lacks(ref, "add ConfigMap "+configMap+" to the input")
+		configMapName := ref.Get("configMapRef.name").Text()
+		object := t.Find("ConfigMap", install.namespace, configMapName)
+		if object == nil {
+			reportMissing(ref, "add ConfigMap "+configMapName+" to the input")
 			continue
 		}
-		for _, name := range o.Get("data").Keys() {
+		for _, name := range object.Get("data").Keys() {
 			if key, found := optionOf(prefix + name); found {
-				f := o.Get("data").Key(name)
-				in.options[key] = &option{value: f.Text(), from: f}
+				f := object.Get("data").Key(name)
+				install.options[key] = &option{value: f.Text(), from: f}
 			}
 		}
 	}
 }
 
 // unreadableMount is a volume mount of a Secret, or of a ConfigMap that is missing from the input.
-type unread struct {
+type unreadableMount struct {
 	mount  framework.Field
 	remedy string
 }
 
 // readVolumes reads the ConfigMaps among the volumes of a pod, and returns the mounts that it cannot read.
-func (t *translation) readVolumes(in *installation, volumes framework.Field, mounts []framework.Field) (all []unread) {
+func (t *translation) readVolumes(install *installation, volumes framework.Field, mounts []framework.Field) (unreadable []unreadableMount) {
 	for _, volume := range volumes.Items() {
 		for _, source := range append(volume.Get("projected.sources").Items(), volume) {
-			remedy := t.readFiles(in, source.Get("configMap.name"))
+			remedy := t.readConfigMapFiles(install, source.Get("configMap.name"))
 			if source.Get("secret").Exists() {
-				remedy = giveSecret
+				remedy = secretMountRemedy
 			}
 			for _, mount := range mounts {
 				if remedy != "" && mount.Get("name").Text() == volume.Get("name").Text() {
-					all = append(all, unread{mount, remedy})
+					unreadable = append(unreadable, unreadableMount{mount, remedy})
 				}
 			}
 		}
 	}
-	return all
+	return unreadable
 }
 
-const giveSecret = "give the files of this Secret as a mounted ConfigMap"
+const secretMountRemedy = "give the files of this Secret as a mounted ConfigMap"
 
 // checkMounts makes all routes fail closed if an unreadable mount may overlap a path from which Traefik loads configuration. Other
 // mounts are assumed to hold certificates, users or plugins. Call it after the options are read, because they name these paths.
-func (t *translation) checkMounts(in *installation, mounts []unread) {
-	places := []string{"/etc/traefik/traefik.yaml", "/etc/traefik/dynamic"} // The Helm chart uses the second path.
+func (t *translation) checkMounts(install *installation, mounts []unreadableMount) {
+	configPaths := []string{"/etc/traefik/traefik.yaml", "/etc/traefik/dynamic"} // The Helm chart uses the second path.
 	for _, key := range []string{"configfile", "providers.file.filename", "providers.file.directory"} {
-		if o := in.options[key]; o != nil && o.value != "" {
-			places = append(places, path.Join("/", o.value))
+		if o := install.options[key]; o != nil && o.value != "" {
+			configPaths = append(configPaths, path.Join("/", o.value))
 		}
 	}
 	for _, m := range mounts {
-		at := path.Join("/", m.mount.Get("mountPath").Text())
-		if defaultFile.MatchString(at) || slices.ContainsFunc(places, func(place string) bool {
+		mountPath := path.Join("/", m.mount.Get("mountPath").Text())
+		if defaultConfigPath.MatchString(mountPath) || slices.ContainsFunc(configPaths, func(configPath string) bool {
 			// A path with "$" contains a variable, and so could point anywhere.
-			return at == "/" || strings.Contains(place+at, "$") || strings.HasPrefix(place+"/", at+"/") || strings.HasPrefix(at, place+"/")
+			return mountPath == "/" || strings.Contains(configPath+mountPath, "$") || strings.HasPrefix(configPath+"/", mountPath+"/") || strings.HasPrefix(mountPath, configPath+"/")
 		}) {
-			t.lacks(m.mount, m.remedy)
+			t.closeForUnreadableConfig(m.mount, m.remedy)
 		}
 	}
 }
 
 // defaultConfigPath matches the paths where Traefik looks for its static configuration by default.
-var defaultFile = regexp.MustCompile(`/(traefik\.(ya?ml|toml)|\.config)$`)
+var defaultConfigPath = regexp.MustCompile(`/(traefik\.(ya?ml|toml)|\.config)$`)
 
 // readConfigMapFiles reads Traefik's static and dynamic configuration from a mounted ConfigMap. If the ConfigMap is missing from the
 // input, it returns advice for the user.
-func (t *translation) readFiles(in *installation, configMap framework.Field) (remedy string) {
+func (t *translation) readConfigMapFiles(install *installation, configMap framework.Field) (remedy string) {
 	if !configMap.Exists() {
 		return ""
 	}
-	o := t.Find("ConfigMap", in.namespace, configMap.Text())
-	if o == nil {
+	object := t.Find("ConfigMap", install.namespace, configMap.Text())
+	if object == nil {
 		return "add ConfigMap " + configMap.Text() + " to the input"
 	}
-	for _, name := range o.Get("data").Keys() {
-		switch f := o.Get("data").Key(name); {
+	for _, name := range object.Get("data").Keys() {
+		switch f := object.Get("data").Key(name); {
 		case strings.HasSuffix(name, ".toml"):
 			f.Note("TOML is not read; write it as YAML, and convert again")
 			t.closeIfRestricting(f)
 		case strings.HasSuffix(name, ".yaml") || strings.HasSuffix(name, ".yml"):
-			t.readFile(in, f)
+			t.readFile(install, f)
 		}
 	}
 	return ""
 }
 
 // readFile records a YAML file as dynamic configuration. If the file defines entry points, it is read as static configuration too.
-func (t *translation) readFile(in *installation, text framework.Field) {
+func (t *translation) readFile(install *installation, text framework.Field) {
 	file := text.YAML()
 	if len(file.Keys()) == 0 {
 		t.closeIfRestricting(text)
 	}
-	in.files = append(in.files, file)
+	install.files = append(install.files, file)
 	if !file.Get("entryPoints").Exists() && !file.Get("entrypoints").Exists() {
 		return
 	}
 	for _, key := range file.Keys() {
 		if key != "http" && key != "tls" {
-			in.flatten(key, file.Key(key))
+			install.flatten(key, file.Key(key))
 		}
 	}
 }
 
 // globalRestriction matches settings that can restrict a route which does not reference them: the middlewares of an entry point, and
 // client certificate checks.
-var restricting = regexp.MustCompile(`(?is)clientAuth|entryPoints(\.|\]|:\s*\n\s*\w+:).*middlewares\s*[=:]`)
+var globalRestriction = regexp.MustCompile(`(?is)clientAuth|entryPoints(\.|\]|:\s*\n\s*\w+:).*middlewares\s*[=:]`)
 
 // closeIfRestricting searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it may restrict access.
 func (t *translation) closeIfRestricting(file framework.Field) {
-	if text, _ := file.Peek().(string); restricting.MatchString(text) {
+	if text, _ := file.Peek().(string); globalRestriction.MatchString(text) {
 		t.CloseAll(file, "it may give entry points middlewares, or demand client certificates; write it as plain YAML, and convert again")
 	}
 }
 
 // findInFiles returns the first definition of a name in a section such as "http.middlewares", as Traefik's file provider does.
-func (in *installation) inFiles(section, name string) framework.Field {
+func (in *installation) findInFiles(section, name string) framework.Field {
 	for _, file := range in.files {
 		if spec := file.Get(section).Key(name); spec.Exists() {
 			return spec

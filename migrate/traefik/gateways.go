@@ -14,12 +14,12 @@ import (
 // and on the settings of its entry points (listening ports). Calling Close on an input field makes the route reject all requests.
 
 // gatewayAPIInstallation returns the Traefik installation that has the Gateway API provider enabled, or else the first installation.
-func (t *translation) ofGateways() *installation {
+func (t *translation) gatewayAPIInstallation() *installation {
 	if len(t.installations) == 0 {
-		t.assume("")
+		t.addAssumedInstallation("")
 	}
 	return t.installations[max(0, slices.IndexFunc(t.installations, func(in *installation) bool {
-		return in.get("providers.kubernetesgateway").on() || in.get("providers.kubernetesgateway.enabled").on()
+		return in.get("providers.kubernetesgateway").isTrue() || in.get("providers.kubernetesgateway.enabled").isTrue()
 	}))]
 }
 
@@ -27,7 +27,7 @@ func (t *translation) ofGateways() *installation {
 // a Gateway name the container port.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
-		if e.port != 0 && e.udp == udp && (e.inner == port || e.port == port) {
+		if e.port != 0 && e.udp == udp && (e.containerPort == port || e.port == port) {
 			return e
 		}
 	}
@@ -35,13 +35,13 @@ func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:
 }
 
 // isUnreachable reports whether a listener is on an entry point that clients outside the cluster cannot reach.
-func (in *installation) hides(l gatewayv1.Listener) bool {
+func (in *installation) isUnreachable(l gatewayv1.Listener) bool {
 	return !in.assumed && !in.from.Get("hostNetwork").Bool() && in.entryPointAt(int(l.Port), l.Protocol == gatewayv1.UDPProtocolType) == nil &&
-		slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.inner == int(l.Port) })
+		slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.containerPort == int(l.Port) })
 }
 
 // externalPort maps a listener's port to the port that clients use, for example 8443 to 443.
-func (in *installation) outerPort(port gatewayv1.PortNumber, udp bool) gatewayv1.PortNumber {
+func (in *installation) externalPort(port gatewayv1.PortNumber, udp bool) gatewayv1.PortNumber {
 	if e := in.entryPointAt(int(port), udp); e != nil {
 		return gatewayv1.PortNumber(e.port)
 	}
@@ -49,49 +49,49 @@ func (in *installation) outerPort(port gatewayv1.PortNumber, udp bool) gatewayv1
 }
 
 // routeAdapter holds the state for adapting one Gateway API route.
-type extension struct {
+type routeAdapter struct {
 	*translation
-	in    *installation
-	route *framework.Route
+	install *installation
+	route   *framework.Route
 	// entryPointSteps are the converted middlewares of the route's entry points.
-	outer []*step
+	entryPointSteps []*step
 	// redirects has a route for each entry point that redirects all requests.
 	redirects map[*entryPoint]*framework.Route
 }
 
 // applyEntryPoint applies the middlewares and TLS options of a listener's entry point to the route. If the entry point redirects all
 // requests, it returns a redirect route, which the caller attaches to the listener instead. Otherwise it returns nil.
-func (x *extension) enter(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route { //nolint:revive // flag-parameter: a fact about the route
-	e := x.in.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
-	if e == nil {
-		e = &entryPoint{installation: x.in}
+func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route { //nolint:revive // flag-parameter: a fact about the route
+	entry := x.install.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
+	if entry == nil {
+		entry = &entryPoint{installation: x.install}
 	}
 	if protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType && !passthrough {
-		x.closeForClientCertificates(e)
+		x.closeForClientCertificates(entry)
 	}
-	if !x.route.HTTP() {
+	if !x.route.IsHTTP() {
 		return nil
 	}
-	r := e.redirection()
-	if r == nil || protocol != gatewayv1.HTTPProtocolType {
-		x.outer = append(x.outer, x.named(x.in, e.option("http.middlewares").value, e.option("http.middlewares").from)...)
+	redirectRouter := entry.newRedirectRouter()
+	if redirectRouter == nil || protocol != gatewayv1.HTTPProtocolType {
+		x.entryPointSteps = append(x.entryPointSteps, x.resolveMiddlewareNames(x.install, entry.option("http.middlewares").value, entry.option("http.middlewares").from)...)
 		return nil
 	}
-	if x.redirects[e] == nil {
-		out := &framework.Rule{From: []framework.Field{r.from}}
-		apply(out, r.steps, r.chain(rule.Match{}).branches(rule.Match{}, "http", e.port)[0], "http")
-		x.redirects[e] = x.AddRoute(&framework.Route{Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*framework.Rule{out}})
+	if x.redirects[entry] == nil {
+		redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
+		applySteps(redirectRule, redirectRouter.steps, redirectRouter.chain(rule.Match{}).branches(rule.Match{}, "http", entry.port)[0], "http")
+		x.redirects[entry] = x.AddRoute(&framework.Route{Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*framework.Rule{redirectRule}})
 	}
-	return x.redirects[e]
+	return x.redirects[entry]
 }
 
 // closeForClientCertificates makes the route fail closed if the entry point's TLS options ask for client certificates.
-func (x *extension) closeForClientCertificates(e *entryPoint) {
-	if named := e.option("http.tls.options"); named.value != "" {
-		x.route.From = append(x.route.From, named.from)
+func (x *routeAdapter) closeForClientCertificates(e *entryPoint) {
+	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
+		x.route.From = append(x.route.From, optionsRef.from)
 	}
-	options := x.optionsFor(e, "", nil)
-	x.noteVersions(options)
+	options := x.tlsOptionsFor(e, "", nil)
+	x.recordMinTLSVersions(options)
 	for _, f := range options {
 		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
 			x.route.Source.Get("spec.parentRefs").Close("%s asks for client certificates on its listener; write tls.frontend into the Gateway", f.Object())
@@ -101,107 +101,107 @@ func (x *extension) closeForClientCertificates(e *entryPoint) {
 
 // attachToParent attaches the route to a Gateway. If some listeners redirect or are unreachable, it replaces the parent reference with
 // one reference for each remaining listener.
-func (x *extension) enterParent(ref gatewayv1.ParentReference, g *framework.Gateway) {
+func (x *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *framework.Gateway) {
 	if ref.Port != nil {
-		ref.Port = new(x.in.outerPort(*ref.Port, x.route.Kind == "UDPRoute"))
+		ref.Port = new(x.install.externalPort(*ref.Port, x.route.Kind == "UDPRoute"))
 	}
 	var kept []gatewayv1.ParentReference
-	whole := true
-	listeners := g.ListenersOf(x.route, ref)
-	for j, l := range listeners {
-		port := x.in.outerPort(l.Port, l.Protocol == gatewayv1.UDPProtocolType)
+	keepsAllListeners := true
+	listeners := gateway.ListenersOf(x.route, ref)
+	for j, listener := range listeners {
+		port := x.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
 		listeners[j].Port = port
-		forRequests := l.Protocol == gatewayv1.HTTPProtocolType || l.Protocol == gatewayv1.HTTPSProtocolType
-		if ref.SectionName != nil && *ref.SectionName != l.Name || ref.Port != nil && *ref.Port != port || forRequests != x.route.HTTP() {
+		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
+		if ref.SectionName != nil && *ref.SectionName != listener.Name || ref.Port != nil && *ref.Port != port || isHTTP != x.route.IsHTTP() {
 			continue
 		}
-		if x.in.hides(l) {
-			x.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there", l.Name)
-			whole = false
+		if x.install.isUnreachable(listener) {
+			x.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there", listener.Name)
+			keepsAllListeners = false
 			continue
 		}
-		one := ref
-		one.SectionName = &l.Name
-		if to := x.enter(int(port), l.Protocol, l.TLS != nil && l.TLS.Mode != nil && *l.TLS.Mode == gatewayv1.TLSModePassthrough); to != nil {
-			to.Parents = append(to.Parents, one)
-			to.Gateways = append(to.Gateways, g)
-			whole = false
+		listenerRef := ref
+		listenerRef.SectionName = &listener.Name
+		if redirectRoute := x.applyEntryPoint(int(port), listener.Protocol, listener.TLS != nil && listener.TLS.Mode != nil && *listener.TLS.Mode == gatewayv1.TLSModePassthrough); redirectRoute != nil {
+			redirectRoute.Parents = append(redirectRoute.Parents, listenerRef)
+			redirectRoute.Gateways = append(redirectRoute.Gateways, gateway)
+			keepsAllListeners = false
 		} else {
-			kept = append(kept, one)
+			kept = append(kept, listenerRef)
 		}
 	}
-	if whole {
+	if keepsAllListeners {
 		kept = []gatewayv1.ParentReference{ref}
 	}
-	for _, one := range kept {
-		x.route.Parents = append(x.route.Parents, one)
-		x.route.Gateways = append(x.route.Gateways, g)
+	for _, listenerRef := range kept {
+		x.route.Parents = append(x.route.Parents, listenerRef)
+		x.route.Gateways = append(x.route.Gateways, gateway)
 	}
 }
 
 // adaptGatewayRoute converts the Middlewares that a route references in ExtensionRef filters. They run after the middlewares of its
 // entry points.
-func (t *translation) extend(r *framework.Route) {
-	x := &extension{translation: t, in: t.ofGateways(), route: r, redirects: map[*entryPoint]*framework.Route{}}
+func (t *translation) adaptGatewayRoute(route *framework.Route) {
+	adapter := &routeAdapter{translation: t, install: t.gatewayAPIInstallation(), route: route, redirects: map[*entryPoint]*framework.Route{}}
 	// Check only the namespace, because this provider's label selector applies to GatewayClasses, not to routes.
-	if !x.in.scopeOf("kubernetesgateway").IncludesNamespace(r.Source.Namespace) {
-		t.LeaveUnwatched(r.Source)
+	if !adapter.install.scopeOf("kubernetesgateway").IncludesNamespace(route.Source.Namespace) {
+		t.LeaveUnwatched(route.Source)
 		return
 	}
-	r.Installation = x.in.model
+	route.Installation = adapter.install.model
 	scheme := "https"
-	parents := r.Parents
-	gateways := r.Gateways
-	r.Parents, r.Gateways = nil, nil
+	parents := route.Parents
+	gateways := route.Gateways
+	route.Parents, route.Gateways = nil, nil
 	for i, ref := range parents {
-		x.enterParent(ref, gateways[i])
+		adapter.attachToParent(ref, gateways[i])
 	}
-	r.On = slices.DeleteFunc(r.On, func(l framework.Listener) bool {
-		to := x.enter(l.Port, l.Protocol, l.Passthrough)
-		if to != nil {
-			to.On = append(to.On, l)
+	route.On = slices.DeleteFunc(route.On, func(l framework.Listener) bool {
+		redirectRoute := adapter.applyEntryPoint(l.Port, l.Protocol, l.Passthrough)
+		if redirectRoute != nil {
+			redirectRoute.On = append(redirectRoute.On, l)
 		}
-		return to != nil
+		return redirectRoute != nil
 	})
-	for i, ref := range r.Parents {
-		if slices.ContainsFunc(r.Gateways[i].ListenersOf(r, ref), func(l gatewayv1.Listener) bool {
+	for i, ref := range route.Parents {
+		if slices.ContainsFunc(route.Gateways[i].ListenersOf(route, ref), func(l gatewayv1.Listener) bool {
 			return ref.SectionName != nil && *ref.SectionName == l.Name && l.Protocol == gatewayv1.HTTPProtocolType
 		}) {
 			scheme = "http"
 		}
 	}
-	for _, out := range r.Rules {
-		steps := slices.Clone(x.outer)
-		for _, e := range out.Extensions {
-			if e.Kind == "Middleware" && strings.HasPrefix(e.Group, "traefik.") {
-				e.Field.Use()
-				steps = append(steps, t.middleware(scope{installation: x.in, namespace: r.Source.Namespace}, e.Name, "", e.Field, nil)...)
+	for _, routeRule := range route.Rules {
+		steps := slices.Clone(adapter.entryPointSteps)
+		for _, extensionRef := range routeRule.Extensions {
+			if extensionRef.Kind == "Middleware" && strings.HasPrefix(extensionRef.Group, "traefik.") {
+				extensionRef.Field.Use()
+				steps = append(steps, t.resolveMiddleware(scope{installation: adapter.install, namespace: route.Source.Namespace}, extensionRef.Name, "", extensionRef.Field, nil)...)
 			}
 		}
-		if slices.ContainsFunc(steps, func(st *step) bool { return !st.admits(r.Hostnames...) }) {
-			r.Source.Get("spec.hostnames").Close("allowedHosts of a middleware does not list all hosts of the route")
+		if slices.ContainsFunc(steps, func(st *step) bool { return !st.allowsHosts(route.Hostnames...) }) {
+			route.Source.Get("spec.hostnames").Close("allowedHosts of a middleware does not list all hosts of the route")
 		}
-		extendRule(out, steps, scheme)
+		applyStepsToExistingRule(routeRule, steps, scheme)
 	}
 }
 
 // applyStepsToExistingRule adds converted middlewares to a copied rule. The rule is never split, so a middleware that rewrites or
 // redirects must have the same effect on all its paths. Otherwise the rule fails closed.
-func extendRule(out *framework.Rule, steps []*step, scheme string) {
-	var only branch
-	if slices.ContainsFunc(steps, func(st *step) bool { return st.move != nil }) {
+func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme string) {
+	var singleBranch branch
+	if slices.ContainsFunc(steps, func(st *step) bool { return st.urlTransform != nil }) {
 		var m rule.Match
-		plain := len(out.Matches) <= 1
-		if len(out.Matches) == 1 && out.Matches[0].Path != nil && out.Matches[0].Path.Value != nil {
-			path := out.Matches[0].Path
-			m.Path, plain = rule.NewPath(rule.Element, *path.Value), path.Type == nil || *path.Type == "PathPrefix"
+		isSinglePrefix := len(routeRule.Matches) <= 1
+		if len(routeRule.Matches) == 1 && routeRule.Matches[0].Path != nil && routeRule.Matches[0].Path.Value != nil {
+			path := routeRule.Matches[0].Path
+			m.Path, isSinglePrefix = rule.NewPath(rule.SegmentPrefix, *path.Value), path.Type == nil || *path.Type == "PathPrefix"
 		}
-		all := chain{steps, out.From[0], true}.branches(m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
-		if plain && len(all) == 1 && !out.Has("URLRewrite") && !out.Has("RequestRedirect") {
-			only = all[0]
+		branches := chain{steps, routeRule.From[0], true}.branches(m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
+		if isSinglePrefix && len(branches) == 1 && !routeRule.Has("URLRewrite") && !routeRule.Has("RequestRedirect") {
+			singleBranch = branches[0]
 		} else {
-			out.From[0].Close("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
+			routeRule.From[0].Close("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
 		}
 	}
-	apply(out, steps, only, scheme)
+	applySteps(routeRule, steps, singleBranch, scheme)
 }

@@ -12,31 +12,31 @@ import (
 
 // noteIdle records why a router receives no requests on an entry point.
 func (t *translation) noteIdle(r *router, format string, args ...any) {
-	t.idle[r.source] = append(t.idle[r.source], fmt.Sprintf(format, args...))
+	t.idleReasons[r.source] = append(t.idleReasons[r.source], fmt.Sprintf(format, args...))
 }
 
 // noteWrongScheme records that a router uses TLS on a plain HTTP entry point, or the reverse.
 func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
-	const plain = "it does not ask for TLS, so Traefik gives it only plain HTTP on entry point %s, which is converted as HTTPS; %s"
+	const noTLSFormat = "it does not ask for TLS, so Traefik gives it only plain HTTP on entry point %s, which is converted as HTTPS; %s"
 	switch {
 	case r.tls != nil:
 		t.noteIdle(r, "it asks for TLS, but entry point %s is converted as plain HTTP; name an entry point with TLS", e.name)
 	case r.source.Kind == "Ingress":
-		t.noteIdle(r, plain, e.name, "spec.tls only loads certificates, so set "+annotationPrefix+`router.tls to "true"`)
+		t.noteIdle(r, noTLSFormat, e.name, "spec.tls only loads certificates, so set "+annotationPrefix+`router.tls to "true"`)
 	default:
-		t.noteIdle(r, plain, e.name, "add spec.tls")
+		t.noteIdle(r, noTLSFormat, e.name, "add spec.tls")
 	}
 }
 
 // noteShadowed records the routers whose requests go to an earlier router of another object. routers must be sorted by descending
 // priority.
-func (t *translation) noteHidden(e *entryPoint, routers []*router) {
+func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
 	for i, r := range routers {
 		for _, m := range r.matches {
-			if at := slices.IndexFunc(routers[:i], func(first *router) bool {
-				return first.source != r.source && slices.ContainsFunc(first.matches, func(other rule.Match) bool { return other.Covers(m) })
-			}); at >= 0 {
-				t.noteIdle(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them", e.name, routers[at].source)
+			if winner := slices.IndexFunc(routers[:i], func(earlier *router) bool {
+				return earlier.source != r.source && slices.ContainsFunc(earlier.matches, func(other rule.Match) bool { return other.Covers(m) })
+			}); winner >= 0 {
+				t.noteIdle(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them", e.name, routers[winner].source)
 			}
 		}
 	}
@@ -44,14 +44,14 @@ func (t *translation) noteHidden(e *entryPoint, routers []*router) {
 
 // reportIdle adds the recorded reasons to the migration report. It skips objects that did produce a route, or whose router was merged
 // into another.
-func (t *translation) explainIdle() {
+func (t *translation) reportIdle() {
 	for _, r := range t.Routes() {
-		delete(t.idle, r.Source)
+		delete(t.idleReasons, r.Source)
 	}
 	for source := range t.merged {
-		delete(t.idle, source)
+		delete(t.idleReasons, source)
 	}
-	for source, reasons := range t.idle {
+	for source, reasons := range t.idleReasons {
 		for _, reason := range reasons {
 			source.Get("metadata.name").Differs("%s", reason)
 		}

@@ -22,12 +22,12 @@ type installation struct {
 	from    framework.Field
 	assumed bool
 	// hasFlags is true if Traefik has command-line flags. It then ignores options in environment variables.
-	flags bool
+	hasFlags bool
 	// gateway is the label of the Gateway that is generated for the installation. The first installation uses the main Gateway, "".
 	gateway     string
 	entryPoints []*entryPoint
 	// privateServices marks the chart's Services that cannot be reached from outside the cluster. The main Service has the key "default".
-	private map[string]bool
+	privateServices map[string]bool
 	// services are the public Services that expose Traefik in place of a private main Service.
 	services []*framework.Object
 	// files are the documents of the file provider.
@@ -39,8 +39,8 @@ type entryPoint struct {
 	*installation
 	name string
 	// port is the external port that clients use, or 0 if the entry point is not exposed.
-	port, inner int
-	udp         bool
+	port, containerPort int
+	udp                 bool
 	// service names the Service that exposes the entry point, unless that is the main Service.
 	service string
 
@@ -51,38 +51,38 @@ type entryPoint struct {
 func (e *entryPoint) option(key string) *option { return e.get("entrypoints." + e.name + "." + key) }
 
 // terminatesTLS reports whether the entry point enables TLS for all its routers.
-func (e *entryPoint) terminates() bool {
+func (e *entryPoint) terminatesTLS() bool {
 	tls := e.option("http.tls").value
-	return tls != "false" && (tls != "" || len(e.below("entrypoints."+e.name+".http.tls")) > 0)
+	return tls != "false" && (tls != "" || len(e.childNames("entrypoints."+e.name+".http.tls")) > 0)
 }
 
 func (e *entryPoint) gatewayName() string { return cmp.Or(e.service, e.gateway) }
 
 // readInstallations finds the installations in the input. It uses Helm values only if the input has no Traefik workload.
 func (t *translation) readInstallations() {
-	named := func(o *framework.Object, from framework.Field, defaults options) *installation {
+	findOrAdd := func(o *framework.Object, from framework.Field, defaults options) *installation {
 		for _, in := range t.installations { // In k3s, a HelmChart and a HelmChartConfig of the same name describe one installation.
 			if in.name == o.Name && in.namespace == o.Namespace {
 				return in
 			}
 		}
-		t.installations = append(t.installations, &installation{options: defaults, private: map[string]bool{}, name: o.Name, namespace: o.Namespace, from: from})
+		t.installations = append(t.installations, &installation{options: defaults, privateServices: map[string]bool{}, name: o.Name, namespace: o.Namespace, from: from})
 		return t.installations[len(t.installations)-1]
 	}
 	for _, o := range t.Workloads() {
-		if in := named(o, o.Get("spec.template.spec"), options{}); !t.readWorkload(in, o) {
+		if in := findOrAdd(o, o.Get("spec.template.spec"), options{}); !t.readWorkload(in, o) {
 			t.installations = slices.DeleteFunc(t.installations, func(other *installation) bool { return other == in })
 		}
 	}
-	runs := len(t.installations) > 0
-	for _, own := range t.Values() {
-		if !runs {
-			t.readChart(named(own.Object(), own, ofChart()), own)
+	hasWorkloads := len(t.installations) > 0
+	for _, values := range t.Values() {
+		if !hasWorkloads {
+			t.readChart(findOrAdd(values.Object(), values, defaultChartOptions()), values)
 		}
 	}
 	for i, in := range t.installations {
-		if !runs {
-			in.readEntryPoints(in.exposedByChart)
+		if !hasWorkloads {
+			in.readEntryPoints(in.setPortFromChart)
 		}
 		if i > 0 {
 			in.gateway = in.name
@@ -96,22 +96,22 @@ func (t *translation) readInstallations() {
 
 // readChart reads an installation's options, Services and configuration files from Helm values.
 func (t *translation) readChart(in *installation, values framework.Field) {
-	in.flags = true
+	in.hasFlags = true
 	t.readEnvFrom(in, values.Get("envFrom"))
-	in.addValues(values)
+	in.addHelmValues(values)
 	t.readExposure(in, values)
-	others := values.Get("service.additionalServices")
-	for _, name := range others.Keys() {
-		in.private[strings.ToLower(name)] = framework.IsPrivate(others.Key(name), "") || framework.IsPrivate(others.Key(name).Key("spec"), "")
+	additionalServices := values.Get("service.additionalServices")
+	for _, name := range additionalServices.Keys() {
+		in.privateServices[strings.ToLower(name)] = framework.IsPrivate(additionalServices.Key(name), "") || framework.IsPrivate(additionalServices.Key(name).Key("spec"), "")
 	}
 	in.get("providers.file.content") // marks the option as converted
 	t.readFile(in, values.Get("providers.file.content"))
 	mounts := t.readVolumes(in, values.Get("deployment.additionalVolumes"), values.Get("additionalVolumeMounts").Items())
 	for _, volume := range values.Get("volumes").Items() {
 		if strings.EqualFold(volume.Get("type").Text(), "secret") {
-			mounts = append(mounts, unread{volume, giveSecret})
-		} else if remedy := t.readFiles(in, volume.Get("name")); remedy != "" {
-			mounts = append(mounts, unread{volume, remedy})
+			mounts = append(mounts, unreadableMount{volume, secretMountRemedy})
+		} else if remedy := t.readConfigMapFiles(in, volume.Get("name")); remedy != "" {
+			mounts = append(mounts, unreadableMount{volume, remedy})
 		}
 	}
 	t.checkMounts(in, mounts)
@@ -123,9 +123,9 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
 		if framework.IsPrivate(service, "") {
 			in.services = t.ReplaceService(values)
-			in.private["default"] = len(in.services) > 0 && !values.Get("hostNetwork").Bool() || framework.HasHostPorts(values)
+			in.privateServices["default"] = len(in.services) > 0 && !values.Get("hostNetwork").Bool() || framework.HasHostPorts(values)
 		}
-		if !in.private["default"] {
+		if !in.privateServices["default"] {
 			t.ChartExposure(values, service)
 		}
 	}
@@ -140,16 +140,16 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	for _, container := range containers {
 		ports, mounts = append(ports, container.Get("ports").Items()...), append(mounts, container.Get("volumeMounts").Items()...)
 	}
-	others := t.readVolumes(in, pod.Get("volumes"), mounts)
+	unreadableMounts := t.readVolumes(in, pod.Get("volumes"), mounts)
 	for _, container := range containers {
-		in.flags = slices.ContainsFunc(container.Get("args").Items(), func(arg framework.Field) bool { return strings.HasPrefix(arg.Text(), "--") })
+		in.hasFlags = slices.ContainsFunc(container.Get("args").Items(), func(arg framework.Field) bool { return strings.HasPrefix(arg.Text(), "--") })
 		t.readEnvFrom(in, container.Get("envFrom"))
 		in.addEnvironment(container.Get("env"))
 		in.addArguments(container.Get("command"))
 		in.addArguments(container.Get("args"))
 	}
-	t.checkMounts(in, others)
-	in.readEntryPoints(func(e *entryPoint) { e.exposedByServices(t.ReadExposure(o), ports) })
+	t.checkMounts(in, unreadableMounts)
+	in.readEntryPoints(func(e *entryPoint) { e.setPortFromServices(t.ReadExposure(o), ports) })
 	return len(in.entryPoints) > 0
 }
 
@@ -157,63 +157,63 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 var addressPort = regexp.MustCompile(`(\d+)(?:/(\w+))?$`)
 
 // readEntryPoints creates the entry points from the options, and calls setExternalPort for each.
-func (in *installation) readEntryPoints(expose func(*entryPoint)) {
-	for _, name := range in.below("entrypoints") {
+func (in *installation) readEntryPoints(setExternalPort func(*entryPoint)) {
+	for _, name := range in.childNames("entrypoints") {
 		e := &entryPoint{installation: in, name: name}
 		if parts := addressPort.FindStringSubmatch(e.option("address").value); parts != nil {
-			e.inner, _ = strconv.Atoi(parts[1]) // The pattern matches only digits.
+			e.containerPort, _ = strconv.Atoi(parts[1]) // The pattern matches only digits.
 			e.udp = strings.EqualFold(cmp.Or(e.option("protocol").value, parts[2]), "udp")
-			expose(e)
+			setExternalPort(e)
 			in.entryPoints = append(in.entryPoints, e)
 		}
 	}
 }
 
 // setPortFromChart sets an entry point's external port from the Helm values.
-func (in *installation) exposedByChart(e *entryPoint) {
-	exposed := e.option("expose").on() && !in.private["default"]
-	for _, service := range in.below("entrypoints." + e.name + ".expose") {
-		if e.option("expose."+service).on() && !exposed && !in.private[service] {
+func (in *installation) setPortFromChart(e *entryPoint) {
+	exposed := e.option("expose").isTrue() && !in.privateServices["default"]
+	for _, service := range in.childNames("entrypoints." + e.name + ".expose") {
+		if e.option("expose."+service).isTrue() && !exposed && !in.privateServices[service] {
 			exposed = true
 			e.service = in.name + "-" + service
 		}
 	}
-	onHost, _ := strconv.Atoi(e.option("hostport").value)
+	hostPort, _ := strconv.Atoi(e.option("hostport").value)
 	port, _ := strconv.Atoi(e.option("exposedport").value)
-	if e.port = onHost; exposed {
-		e.port = cmp.Or(port, e.inner)
+	if e.port = hostPort; exposed {
+		e.port = cmp.Or(port, e.containerPort)
 	} else if len(in.services) > 0 {
-		e.exposedByServices(in.services, nil, e.name)
+		e.setPortFromServices(in.services, nil, e.name)
 	}
 }
 
 // setPortFromServices sets the external port from the first Service that targets the entry point, or else from a host port.
-func (e *entryPoint) exposedByServices(services []*framework.Object, containerPorts []framework.Field, portNames ...string) {
-	targets := append([]string{strconv.Itoa(e.inner)}, portNames...)
+func (e *entryPoint) setPortFromServices(services []*framework.Object, containerPorts []framework.Field, portNames ...string) {
+	targets := append([]string{strconv.Itoa(e.containerPort)}, portNames...)
 	for _, p := range containerPorts {
-		if p.Get("containerPort").Int() == e.inner {
+		if p.Get("containerPort").Int() == e.containerPort {
 			targets, e.port = append(targets, p.Get("name").Text()), cmp.Or(p.Get("hostPort").Int(), e.port)
 		}
 	}
-	for i, s := range services {
-		if framework.IsPrivate(s.Key("spec"), "ClusterIP") && framework.HasHostPorts(e.from) {
+	for i, svc := range services {
+		if framework.IsPrivate(svc.Key("spec"), "ClusterIP") && framework.HasHostPorts(e.from) {
 			continue
 		}
-		for _, p := range s.Get("spec.ports").Items() {
+		for _, p := range svc.Get("spec.ports").Items() {
 			if slices.Contains(targets, cmp.Or(p.Get("targetPort").Text(), p.Get("port").Text())) && (p.Get("protocol").Text() == "UDP") == e.udp {
-				if e.port = p.Get("port").Int(); i > 0 && (e.port == 80 || e.port == 443 || strings.Contains(s.Name, "internal")) {
+				if e.port = p.Get("port").Int(); i > 0 && (e.port == 80 || e.port == 443 || strings.Contains(svc.Name, "internal")) {
 					// An additional Service with a web port, or for internal clients, gets a separate Gateway.
-					e.service = s.Name
+					e.service = svc.Name
 				}
 				return
 			}
 		}
 	}
 	// On the host network, clients use the container port. If the input has no Services, assume the chart's port mapping.
-	onHost := e.from.Get("hostNetwork").Bool()
-	if e.port == 0 && (onHost || len(services) == 0) && !e.isInternal() {
-		if e.port = e.inner; !onHost {
-			e.port = cmp.Or(map[int]int{8000: 80, 8443: 443}[e.inner], e.inner)
+	hostNetwork := e.from.Get("hostNetwork").Bool()
+	if e.port == 0 && (hostNetwork || len(services) == 0) && !e.isInternal() {
+		if e.port = e.containerPort; !hostNetwork {
+			e.port = cmp.Or(map[int]int{8000: 80, 8443: 443}[e.containerPort], e.containerPort)
 		}
 	}
 }
@@ -221,8 +221,8 @@ func (e *entryPoint) exposedByServices(services []*framework.Object, containerPo
 func (e *entryPoint) isInternal() bool { return e.name == "traefik" || e.name == "metrics" }
 
 // addAssumedInstallation adds an installation with the chart's defaults, for a class whose Traefik is not in the input.
-func (t *translation) assume(class string) *installation {
-	in := &installation{options: ofChart(), name: cmp.Or(class, "traefik"), assumed: true}
+func (t *translation) addAssumedInstallation(class string) *installation {
+	in := &installation{options: defaultChartOptions(), name: cmp.Or(class, "traefik"), assumed: true}
 	if in.name != "traefik" {
 		in.options["providers.kubernetescrd.ingressclass"] = &option{value: class}
 		in.options["providers.kubernetesingress.ingressclass"] = &option{value: class}
@@ -230,7 +230,7 @@ func (t *translation) assume(class string) *installation {
 	if len(t.installations) > 0 {
 		in.gateway = in.name
 	}
-	in.readEntryPoints(in.exposedByChart)
+	in.readEntryPoints(in.setPortFromChart)
 	t.installations = append(t.installations, in)
 	t.register(in)
 	t.Step("The Deployment or Helm values of " + in.name + " are not in the input, so the defaults of the chart are assumed. " +
@@ -240,10 +240,10 @@ func (t *translation) assume(class string) *installation {
 
 // selectEntryPoints returns the exposed entry points among names, or the default entry points if names is empty. Unknown and unexposed
 // entry points are reported as findings on field.
-func (in *installation) selected(names []string, field framework.Field) (found []*entryPoint) {
-	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").on() })
+func (in *installation) selectEntryPoints(names []string, field framework.Field) (found []*entryPoint) {
+	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").isTrue() })
 	for _, e := range in.entryPoints {
-		if len(names) == 0 && e.port != 0 && !e.isInternal() && (!anyDefault || e.option("asdefault").on()) {
+		if len(names) == 0 && e.port != 0 && !e.isInternal() && (!anyDefault || e.option("asdefault").isTrue()) {
 			found = append(found, e)
 		}
 	}
@@ -272,23 +272,23 @@ func (in *installation) selected(names []string, field framework.Field) (found [
 
 // allows reports whether a provider option such as allowCrossNamespace is on. An assumed installation allows whatever the objects use.
 func (in *installation) allows(provider, key string) bool {
-	return in.get("providers."+provider+"."+key).on() || in.assumed
+	return in.get("providers."+provider+"."+key).isTrue() || in.assumed
 }
 
 // convertGlobalOptions converts the options that have an equivalent in headgate.yaml, and reports the others.
-func (t *translation) configure(in *installation) {
+func (t *translation) convertGlobalOptions(in *installation) {
 	for _, e := range in.entryPoints {
 		if e.port == 0 {
 			continue
 		}
-		t.readTrust(e)
-		t.guardGateways(e)
-		if on := e.option("http3.enabled"); on.on() || e.option("http3").on() {
-			t.collect(in.from, "listeners.http3", "true")
+		t.readTrustedProxies(e)
+		t.addGatewayChecks(e)
+		if http3 := e.option("http3.enabled"); http3.isTrue() || e.option("http3").isTrue() {
+			t.addSettingValues(in.from, "listeners.http3", "true")
 		}
 	}
-	if wait := in.get("serverstransport.forwardingtimeouts.responseheadertimeout"); wait.value != "" {
-		t.waitForBackends(wait)
+	if timeout := in.get("serverstransport.forwardingtimeouts.responseheadertimeout"); timeout.value != "" {
+		t.convertResponseTimeout(timeout)
 	}
 	for _, file := range in.files {
 		for _, key := range []string{"http.routers", "tcp.routers", "udp.routers", "tls.certificates", "tls.stores"} {
@@ -298,7 +298,7 @@ func (t *translation) configure(in *installation) {
 		}
 	}
 	if !in.assumed {
-		t.listUnread(in)
+		t.reportUnconverted(in)
 	}
 }
 
@@ -314,10 +314,10 @@ var harmlessOption = regexp.MustCompile(`^(` + strings.Join([]string{
 }, "|") + `)`)
 
 // reportUnconverted reports the options that were not converted. Options of an unexposed entry point count as harmless.
-func (t *translation) listUnread(in *installation) {
+func (t *translation) reportUnconverted(in *installation) {
 	var harmless []string
 	unknown := framework.Settings{}
-	for _, key := range in.unread() {
+	for _, key := range in.unreadKeys() {
 		unreachable := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool {
 			return e.port == 0 && strings.HasPrefix(key, "entrypoints."+e.name+".")
 		})
@@ -336,20 +336,20 @@ func (t *translation) listUnread(in *installation) {
 
 // convertResponseTimeout raises headgate's read timeout if Traefik waits more than a minute for a response. The option is a duration
 // or a number of seconds. 0 means no limit, and becomes headgate's maximum of 576h.
-func (t *translation) waitForBackends(wait *option) {
-	text := wait.value
+func (t *translation) convertResponseTimeout(timeout *option) {
+	text := timeout.value
 	if _, err := strconv.Atoi(text); err == nil {
 		text += "s"
 	}
 	if d, err := time.ParseDuration(text); err == nil && d == 0 {
-		t.collect(wait.from, readTimeout, "576h")
+		t.addSettingValues(timeout.from, readTimeoutKey, "576h")
 	} else if d > time.Minute {
-		t.collect(wait.from, readTimeout, string(*framework.Duration(d)))
+		t.addSettingValues(timeout.from, readTimeoutKey, string(*framework.Duration(d)))
 	}
 }
 
 // toCIDRs appends /32 or /128 to the entries that are single IP addresses.
-func networks(list []string) (all []string) {
+func toCIDRs(list []string) (cidrs []string) {
 	for _, text := range list {
 		switch text = strings.TrimSpace(text); {
 		case strings.Contains(text, "/"):
@@ -358,7 +358,7 @@ func networks(list []string) (all []string) {
 		case strings.Contains(text, "."):
 			text += "/32"
 		}
-		all = append(all, text)
+		cidrs = append(cidrs, text)
 	}
-	return all
+	return cidrs
 }

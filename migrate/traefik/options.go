@@ -30,7 +30,7 @@ func (o options) get(key string) *option {
 	return found
 }
 
-func (o *option) on() bool { return strings.EqualFold(o.value, "true") }
+func (o *option) isTrue() bool { return strings.EqualFold(o.value, "true") }
 
 func (o *option) list() []string { return commaList(o.value) }
 
@@ -39,7 +39,7 @@ func commaList(text string) []string {
 }
 
 // childNames returns the sorted names directly below a prefix. For "entrypoints", these could be "web" and "websecure".
-func (o options) below(prefix string) (names []string) {
+func (o options) childNames(prefix string) (names []string) {
 	for key := range o {
 		if rest, found := strings.CutPrefix(key, prefix+"."); found {
 			name, _, _ := strings.Cut(rest, ".")
@@ -51,20 +51,20 @@ func (o options) below(prefix string) (names []string) {
 }
 
 // flatten adds each value in a YAML tree as an option with a dotted key. An empty mapping, as in "tls: {}", means "true".
-func (o options) flatten(key string, f framework.Field) {
+func (o options) flatten(key string, node framework.Field) {
 	key = strings.ToLower(key)
-	switch value := f.Peek().(type) {
+	switch value := node.Peek().(type) {
 	case nil:
 	case map[string]any:
 		if len(value) == 0 {
-			o[key] = &option{value: "true", from: f}
+			o[key] = &option{value: "true", from: node}
 		}
-		for _, name := range f.Keys() {
-			o.flatten(strings.TrimPrefix(key+"."+name, "."), f.Key(name))
+		for _, name := range node.Keys() {
+			o.flatten(strings.TrimPrefix(key+"."+name, "."), node.Key(name))
 		}
 	case []any:
 		var texts []string
-		for i, item := range f.Items() {
+		for i, item := range node.Items() {
 			if _, isMap := item.Peek().(map[string]any); isMap {
 				o.flatten(fmt.Sprintf("%s[%d]", key, i), item)
 			} else {
@@ -72,10 +72,10 @@ func (o options) flatten(key string, f framework.Field) {
 			}
 		}
 		if texts != nil {
-			o[key] = &option{value: strings.Join(texts, ","), from: f}
+			o[key] = &option{value: strings.Join(texts, ","), from: node}
 		}
 	default:
-		o[key] = &option{value: f.Text(), from: f}
+		o[key] = &option{value: node.Text(), from: node}
 	}
 }
 
@@ -91,8 +91,8 @@ func (o options) addArguments(list framework.Field) {
 			}
 		}
 		key = strings.ToLower(key)
-		if known := o[key]; known != nil && (strings.HasSuffix(key, "middlewares") || strings.HasSuffix(key, "ips")) {
-			value = known.value + "," + value // Repeating a list flag appends to the list.
+		if previous := o[key]; previous != nil && (strings.HasSuffix(key, "middlewares") || strings.HasSuffix(key, "ips")) {
+			value = previous.value + "," + value // Repeating a list flag appends to the list.
 		}
 		if isFlag {
 			o[key] = &option{value: strings.Trim(value, `"'`), from: arg}
@@ -126,7 +126,7 @@ const chartDefaults = `entrypoints.web.address=:8000 entrypoints.web.exposedport
 	entrypoints.traefik.address=:8080 entrypoints.metrics.address=:9100
 	providers.kubernetescrd=true providers.kubernetesingress=true`
 
-func ofChart() options {
+func defaultChartOptions() options {
 	o := options{}
 	for pair := range strings.FieldsSeq(chartDefaults) {
 		key, value, _ := strings.Cut(pair, "=")
@@ -136,9 +136,9 @@ func ofChart() options {
 }
 
 // addHelmValues adds the options that Helm values set. It supports chart versions 10 and later.
-func (o options) addValues(values framework.Field) {
+func (o options) addHelmValues(values framework.Field) {
 	// Each pair is a pattern and its replacement. Applied in order, they turn the key of a Helm value into the name of an option.
-	renamed := [][2]string{
+	keyRewrites := [][2]string{
 		{`^certresolvers\.([^.]+)\.`, "certificatesresolvers.$1.acme."},
 		{`^(ports\.[^.]+)\.(redirections|tls|middlewares)`, "$1.http.$2"},
 		{`^(ports\.[^.]+)\.redirectto(\.port)?$`, "$1.http.redirections.entrypoint.to"},
@@ -148,13 +148,13 @@ func (o options) addValues(values framework.Field) {
 		{`^(ports\.[^.]+)\.port$`, "$1.address"},
 		{`^ports\.`, "entrypoints."},
 	}
-	written := options{}
+	flattened := options{}
 	for _, key := range []string{"ports", "certResolvers", "certificatesResolvers", "providers", "experimental", "ingressClass"} {
-		written.flatten(key, values.Get(key))
+		flattened.flatten(key, values.Get(key))
 	}
-	for _, key := range slices.Sorted(maps.Keys(written)) {
-		value := written[key]
-		for _, pair := range renamed {
+	for _, key := range slices.Sorted(maps.Keys(flattened)) {
+		value := flattened[key]
+		for _, pair := range keyRewrites {
 			key = regexp.MustCompile(pair[0]).ReplaceAllString(key, pair[1])
 		}
 		o[key] = value
@@ -172,7 +172,7 @@ func (o options) addValues(values framework.Field) {
 }
 
 // unreadKeys returns the sorted keys of the options that were never read, and so not converted.
-func (o options) unread() (keys []string) {
+func (o options) unreadKeys() (keys []string) {
 	for _, key := range slices.Sorted(maps.Keys(o)) {
 		if !o[key].read {
 			keys = append(keys, key)

@@ -29,67 +29,67 @@ type router struct {
 }
 
 // annotation looks up a Traefik annotation by its name without the prefix. Like Traefik, it ignores case.
-func annotation(o *framework.Object, name string) framework.Field {
-	for _, written := range o.Annotations(annotationPrefix) {
-		if strings.EqualFold(written, annotationPrefix+name) {
-			return o.Annotation(written)
+func annotation(object *framework.Object, name string) framework.Field {
+	for _, fullName := range object.Annotations(annotationPrefix) {
+		if strings.EqualFold(fullName, annotationPrefix+name) {
+			return object.Annotation(fullName)
 		}
 	}
-	return o.Annotation(annotationPrefix + name)
+	return object.Annotation(annotationPrefix + name)
 }
 
 // supportedAnnotation matches the annotations that Traefik 2 and 3 read. accessAnnotation matches names that suggest access control.
 var (
-	readAnnotation  = regexp.MustCompile(`(?i)/(router|service)\.`)
-	checkAnnotation = regexp.MustCompile(`(?i)/.*(auth|list|allow|deny|source|cert|secur|snippet|middleware|entry-?points)`)
+	supportedAnnotation = regexp.MustCompile(`(?i)/(router|service)\.`)
+	accessAnnotation    = regexp.MustCompile(`(?i)/.*(auth|list|allow|deny|source|cert|secur|snippet|middleware|entry-?points)`)
 )
 
 // reportIgnoredAnnotations reports annotations that have Traefik's prefix but no effect, such as leftovers from Traefik 1 or names
 // copied from other products.
-func noteIgnored(o *framework.Object) {
-	for _, name := range o.Annotations(annotationPrefix) {
+func reportIgnoredAnnotations(object *framework.Object) {
+	for _, name := range object.Annotations(annotationPrefix) {
 		switch {
-		case readAnnotation.MatchString(name):
-		case checkAnnotation.MatchString(name):
-			o.Annotation(name).Close("Traefik 2 and 3 ignore it, but it may be meant to restrict access; remove it, or write a Middleware")
+		case supportedAnnotation.MatchString(name):
+		case accessAnnotation.MatchString(name):
+			object.Annotation(name).Close("Traefik 2 and 3 ignore it, but it may be meant to restrict access; remove it, or write a Middleware")
 		default:
-			o.Annotation(name).Note("Traefik 2 and 3 ignore it")
+			object.Annotation(name).Note("Traefik 2 and 3 ignore it")
 		}
 	}
 }
 
 // readRoutes creates the routers of an Ingress or IngressRoute, and adds them to the entry points of the Traefik that serves it.
-func (t *translation) readRoutes(o *framework.Object) {
+func (t *translation) readRoutes(object *framework.Object) {
 	provider := "kubernetescrd"
-	if o.Kind == "Ingress" {
+	if object.Kind == "Ingress" {
 		provider = "kubernetesingress"
 	}
-	switch in, unwatched := t.installationFor(o, provider); {
+	switch in, unwatched := t.installationFor(object, provider); {
 	case unwatched:
-		t.LeaveUnwatched(o)
+		t.LeaveUnwatched(object)
 	case in == nil:
-		o.Get("spec").Close("it names no class, and each Traefik of the input serves only its own")
-	case o.Kind == "Ingress":
-		t.readIngress(in, o)
+		object.Get("spec").Close("it names no class, and each Traefik of the input serves only its own")
+	case object.Kind == "Ingress":
+		t.readIngress(in, object)
 	default:
-		t.readIngressRoute(scope{installation: in, namespace: o.Namespace}, o)
+		t.readIngressRoute(scope{installation: in, namespace: object.Namespace}, object)
 	}
 }
 
 // restrictsAccess reports whether the router has middlewares that may deny requests. If so, its requests must never fall through to
 // another router.
-func (r *router) restricts() bool {
-	return guarded(r.steps) || slices.ContainsFunc(r.steps, func(st *step) bool { return !st.admits() }) ||
+func (r *router) restrictsAccess() bool {
+	return anyRestrictsAccess(r.steps) || slices.ContainsFunc(r.steps, func(st *step) bool { return !st.allowsHosts() }) ||
 		r.source.Kind == "IngressRouteTCP" && len(r.from.Get("middlewares").Items()) > 0
 }
 
 // parseRule sets the router's matches and priority. r.steps must already be set. An invalid rule gets no matches, unless the router
 // restricts access: then it matches everything that the rule could mean, and fails closed.
-func (r *router) parse(text string, priority int) {
+func (r *router) parseRule(text string, priority int) {
 	var err error
 	if r.matches, err = rule.Parse(text); errors.Is(err, rule.ErrTooLarge) {
-		r.matches = []rule.Match{{Vague: "so many alternatives"}}
-	} else if err != nil && r.restricts() {
+		r.matches = []rule.Match{{OmittedMatcher: "so many alternatives"}}
+	} else if err != nil && r.restrictsAccess() {
 		r.matches = rule.Widen(text)
 		r.from.Close("its middlewares may restrict access, so all that its rule may mean is closed; correct the rule, and convert again: %v", err)
 	} else if err != nil {
@@ -98,33 +98,33 @@ func (r *router) parse(text string, priority int) {
 	r.priority = cmp.Or(priority, len(text))
 }
 
-func (t *translation) readIngressRoute(s scope, o *framework.Object) {
-	entryPoints := s.selected(o.Get("spec.entryPoints").Texts(), o.Get("spec.entryPoints"))
+func (t *translation) readIngressRoute(s scope, object *framework.Object) {
+	entryPoints := s.selectEntryPoints(object.Get("spec.entryPoints").Texts(), object.Get("spec.entryPoints"))
 	var tls *routerTLS
-	if f := o.Get("spec.tls"); f.Exists() {
+	if f := object.Get("spec.tls"); f.Exists() {
 		tls = t.readTLS(s, f)
 	}
 	// The report does not count an object whose routes all lead to Traefik's internal services, such as its dashboard.
-	t.Uncounted[o] = len(o.Get("spec.routes").Items()) > 0
-	for _, f := range o.Get("spec.routes").Items() {
-		r := &router{source: o, from: f, tls: tls, matches: []rule.Match{{}}}
+	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
+	for _, route := range object.Get("spec.routes").Items() {
+		r := &router{source: object, from: route, tls: tls, matches: []rule.Match{{}}}
 		for _, key := range []string{"kind", "syntax", "observability"} {
-			f.Get(key).Use()
+			route.Get(key).Use()
 		}
-		r.service = t.readServices(s, f.Get("services").Items(), 0)
-		t.Uncounted[o] = t.Uncounted[o] && r.service.internal
-		if o.Kind == "IngressRoute" {
-			r.steps = append(t.referenced(s, f.Get("middlewares"), nil), r.service.steps...)
-		} else if list := f.Get("middlewares"); len(list.Items()) > 0 {
+		r.service = t.readServices(s, route.Get("services").Items(), 0)
+		t.Uncounted[object] = t.Uncounted[object] && r.service.internal
+		if object.Kind == "IngressRoute" {
+			r.steps = append(t.resolveMiddlewareRefs(s, route.Get("middlewares"), nil), r.service.steps...)
+		} else if list := route.Get("middlewares"); len(list.Items()) > 0 {
 			list.Close("a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
 		}
-		if o.Kind != "IngressRouteUDP" {
-			r.parse(f.Get("match").Text(), f.Get("priority").Int())
+		if object.Kind != "IngressRouteUDP" {
+			r.parseRule(route.Get("match").Text(), route.Get("priority").Int())
 		}
-		if r.service.internal && r.restricts() && len(entryPoints) > 0 {
-			f.Close("it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
+		if r.service.internal && r.restrictsAccess() && len(entryPoints) > 0 {
+			route.Close("it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
 		} else if r.service.internal {
-			f.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
+			route.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
 			continue
 		}
 		for _, m := range r.matches {
@@ -133,9 +133,9 @@ func (t *translation) readIngressRoute(s scope, o *framework.Object) {
 			}
 		}
 		for _, e := range entryPoints {
-			if o.Kind == "IngressRoute" && !e.udp {
+			if object.Kind == "IngressRoute" && !e.udp {
 				e.routers = append(e.routers, r)
-			} else if e.udp == (o.Kind == "IngressRouteUDP") {
+			} else if e.udp == (object.Kind == "IngressRouteUDP") {
 				e.streams = append(e.streams, r)
 			}
 		}
@@ -144,7 +144,7 @@ func (t *translation) readIngressRoute(s scope, o *framework.Object) {
 
 // pathMatcher returns the path condition of a Traefik rule, such as PathPrefix("/app").
 func (in *installation) pathMatcher(matcher, path string) string {
-	if in.get("providers.kubernetesingress.strictprefixmatching").on() && matcher == "PathPrefix" && path != "/" {
+	if in.get("providers.kubernetesingress.strictprefixmatching").isTrue() && matcher == "PathPrefix" && path != "/" {
 		path = strings.TrimSuffix(path, "/")
 		return fmt.Sprintf("(Path(%q) || PathPrefix(%q))", path, path+"/")
 	}
@@ -153,18 +153,18 @@ func (in *installation) pathMatcher(matcher, path string) string {
 
 // readIngress creates a router for each path of an Ingress. It builds the same rule text as Traefik does, because the length of that
 // text is the default priority.
-func (t *translation) readIngress(in *installation, o *framework.Object) {
-	named := annotation(o, "router.entrypoints")
-	middlewares := annotation(o, "router.middlewares")
-	entryPoints := in.selected(commaList(named.Text()), named)
-	steps := t.named(in, middlewares.Text(), middlewares)
-	priority := annotation(o, "router.priority").Int()
-	ownMatcher := annotation(o, "router.pathmatcher").Text()
-	tls := t.readIngressTLS(in, o)
-	annotation(o, "router.rulesyntax").Use()
-	noteIgnored(o)
-	add := func(f, backend framework.Field) *router {
-		r := &router{source: o, from: f, tls: tls, service: t.readIngressBackend(in, o.Namespace, backend)}
+func (t *translation) readIngress(in *installation, object *framework.Object) {
+	entryPointNames := annotation(object, "router.entrypoints")
+	middlewares := annotation(object, "router.middlewares")
+	entryPoints := in.selectEntryPoints(commaList(entryPointNames.Text()), entryPointNames)
+	steps := t.resolveMiddlewareNames(in, middlewares.Text(), middlewares)
+	priority := annotation(object, "router.priority").Int()
+	annotatedMatcher := annotation(object, "router.pathmatcher").Text()
+	tls := t.readIngressTLS(in, object)
+	annotation(object, "router.rulesyntax").Use()
+	reportIgnoredAnnotations(object)
+	addRouter := func(f, backend framework.Field) *router {
+		r := &router{source: object, from: f, tls: tls, service: t.readIngressBackend(in, object.Namespace, backend)}
 		r.steps = slices.Concat(steps, r.service.steps)
 		for _, e := range entryPoints {
 			if !e.udp {
@@ -173,33 +173,33 @@ func (t *translation) readIngress(in *installation, o *framework.Object) {
 		}
 		return r
 	}
-	rules := o.Get("spec.rules").Items()
-	if f := o.Get("spec.defaultBackend"); f.Exists() && len(rules) == 0 {
-		add(f, f).parse(`PathPrefix("/")`, math.MinInt32)
+	rules := object.Get("spec.rules").Items()
+	if f := object.Get("spec.defaultBackend"); f.Exists() && len(rules) == 0 {
+		addRouter(f, f).parseRule(`PathPrefix("/")`, math.MinInt32)
 	} else if f.Exists() {
 		f.Note("Traefik ignores it beside rules")
 	}
-	for _, host := range rules {
-		name := host.Get("host").Text()
-		for _, f := range host.Get("http.paths").Items() {
-			matcher := cmp.Or(map[string]string{"Exact": "Path", "Prefix": "PathPrefix"}[f.Get("pathType").Text()], ownMatcher, "PathPrefix")
+	for _, ingressRule := range rules {
+		hostname := ingressRule.Get("host").Text()
+		for _, ingressPath := range ingressRule.Get("http.paths").Items() {
+			matcher := cmp.Or(map[string]string{"Exact": "Path", "Prefix": "PathPrefix"}[ingressPath.Get("pathType").Text()], annotatedMatcher, "PathPrefix")
 			var parts []string
-			if name != "" {
-				parts = append(parts, fmt.Sprintf("Host(%q)", name))
+			if hostname != "" {
+				parts = append(parts, fmt.Sprintf("Host(%q)", hostname))
 			}
-			if path := f.Get("path").Text(); path != "" || name == "" {
+			if path := ingressPath.Get("path").Text(); path != "" || hostname == "" {
 				parts = append(parts, in.pathMatcher(matcher, cmp.Or(path, "/")))
 			}
-			add(f, f.Get("backend")).parse(strings.Join(parts, " && "), priority)
+			addRouter(ingressPath, ingressPath.Get("backend")).parseRule(strings.Join(parts, " && "), priority)
 		}
 	}
-	for _, f := range o.Get("spec.tls").Items() {
-		if hosts, name := f.Get("hosts").Texts(), f.Get("secretName").Text(); name != "" {
+	for _, tlsEntry := range object.Get("spec.tls").Items() {
+		if hosts, name := tlsEntry.Get("hosts").Texts(), tlsEntry.Get("secretName").Text(); name != "" {
 			// A TLS entry without hosts applies to the hosts of all rules.
-			for i := 0; len(f.Get("hosts").Items()) == 0 && i < len(rules); i++ {
+			for i := 0; len(tlsEntry.Get("hosts").Items()) == 0 && i < len(rules); i++ {
 				hosts = append(hosts, rules[i].Get("host").Text())
 			}
-			t.certificates = append(t.certificates, certificate{snapshot.Key{Namespace: o.Namespace, Name: name}, hosts})
+			t.certificates = append(t.certificates, certificate{snapshot.Key{Namespace: object.Namespace, Name: name}, hosts})
 		}
 	}
 }

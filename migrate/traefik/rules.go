@@ -14,126 +14,126 @@ import (
 
 // addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
 // the route already has an otherwise identical rule, only the match is added to that rule.
-func (t *translation) addRule(route *framework.Route, c rule.Claim[target], scheme string) {
-	to := c.Target
-	out := &framework.Rule{From: []framework.Field{to.router.from}}
-	out.BackendRefs = to.service.backends
-	out.Filters = slices.Clone(to.service.mirrors)
-	out.SessionPersistence = to.service.session
+func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], scheme string) {
+	handler := claim.Target
+	routeRule := &framework.Rule{From: []framework.Field{handler.router.from}}
+	routeRule.BackendRefs = handler.service.backends
+	routeRule.Filters = slices.Clone(handler.service.mirrors)
+	routeRule.SessionPersistence = handler.service.session
 	// Gateway API cannot match on the client IP, so Traefik's ClientIP matcher becomes an allow or deny list.
-	if to.clients+to.refused != "" {
+	if handler.allowedClients+handler.deniedClients != "" {
 		clients := framework.Map{}
-		for key, list := range map[string]string{"allow": to.clients, "deny": to.refused} {
+		for key, list := range map[string]string{"allow": handler.allowedClients, "deny": handler.deniedClients} {
 			if list != "" {
-				clients[key] = networks(commaList(list))
+				clients[key] = toCIDRs(commaList(list))
 			}
 		}
-		t.checksOfPeer = append(t.checksOfPeer, to.router.from.Get("match"))
-		to.router.from.Get("match").Differs("clients that ClientIP does not match get 403, and no other route")
-		out.Policies = append(out.Policies, t.Policy(to.router.from, to.source.Name+"-clients", framework.Map{"clients": clients}))
+		t.connectionIPChecks = append(t.connectionIPChecks, handler.router.from.Get("match"))
+		handler.router.from.Get("match").Differs("clients that ClientIP does not match get 403, and no other route")
+		routeRule.Policies = append(routeRule.Policies, t.Policy(handler.router.from, handler.source.Name+"-clients", framework.Map{"clients": clients}))
 	}
-	for _, st := range to.steps {
+	for _, middleware := range handler.steps {
 		switch {
-		case st.admits(c.Host.Name):
-		case c.Host.IsExact():
-			out.BackendRefs, out.Filters = nil, nil
-			to.router.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", c.Host.Name)
+		case middleware.allowsHosts(claim.Host.Name):
+		case claim.Host.IsExact():
+			routeRule.BackendRefs, routeRule.Filters = nil, nil
+			handler.router.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", claim.Host.Name)
 		default:
-			to.router.from.Close("allowedHosts of its middleware does not list the host")
+			handler.router.from.Close("allowedHosts of its middleware does not list the host")
 		}
 	}
-	byPrefix := apply(out, to.steps, branch{c.Match, to.effect}, scheme)
-	for _, known := range route.Rules {
+	replacesPrefix := applySteps(routeRule, handler.steps, branch{claim.Match, handler.effect}, scheme)
+	for _, existing := range route.Rules {
 		// Borrow the existing matches, so that the comparison ignores them.
-		if out.Matches = known.Matches; !byPrefix && reflect.DeepEqual(out, known) {
-			known.Matches = append(known.Matches, c.Written())
+		if routeRule.Matches = existing.Matches; !replacesPrefix && reflect.DeepEqual(routeRule, existing) {
+			existing.Matches = append(existing.Matches, claim.ToGatewayAPI())
 			return
 		}
 	}
-	out.Matches = []gatewayv1.HTTPRouteMatch{c.Written()}
-	route.Rules = append(route.Rules, out)
+	routeRule.Matches = []gatewayv1.HTTPRouteMatch{claim.ToGatewayAPI()}
+	route.Rules = append(route.Rules, routeRule)
 }
 
 // pathModifier returns the path change for a branch, which is a match together with the rewrite or redirect that applies to it. The
 // modifier is nil if the path is unchanged. The second result is false if no filter can express the change.
-func (b branch) newPath() (*gatewayv1.HTTPPathModifier, bool) {
-	switch kind, path := b.Path.Written(); {
-	case !b.whole && b.path == b.from:
+func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
+	switch kind, path := b.Path.ToGatewayAPI(); {
+	case !b.replacesWholePath && b.path == b.oldPrefix:
 		return nil, true
-	case b.whole || kind == rule.Exact:
-		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(b.on(path).path)}, true
-	case kind == rule.Element: // a Gateway API PathPrefix
-		prefix := strings.TrimSuffix(b.on(strings.TrimSuffix(path, "/")+"/").path, "/")
-		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(rooted(prefix))}, true
+	case b.replacesWholePath || kind == rule.Exact:
+		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(b.applyTo(path).path)}, true
+	case kind == rule.SegmentPrefix: // a Gateway API PathPrefix
+		prefix := strings.TrimSuffix(b.applyTo(strings.TrimSuffix(path, "/")+"/").path, "/")
+		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(withLeadingSlash(prefix))}, true
 	}
 	return nil, false
 }
 
 // applySteps adds the policies and filters of converted middlewares to a rule. It reports whether the rule replaces a path prefix, in
 // which case Gateway API allows it only one match.
-func apply(out *framework.Rule, steps []*step, b branch, scheme string) bool {
-	path, possible := b.newPath()
+func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme string) bool {
+	path, convertible := b.pathModifier()
 	if b.status != 0 {
 		// The request is redirected, so it reaches neither the later middlewares nor a backend.
-		steps = steps[:b.stop+1]
-		out.BackendRefs = nil
-		out.Filters = nil
-		out.SessionPersistence = nil
+		steps = steps[:b.redirectStep+1]
+		routeRule.BackendRefs = nil
+		routeRule.Filters = nil
+		routeRule.SessionPersistence = nil
 	}
-	var request, response []header
-	for i, st := range steps {
-		if st.asks && path != nil && b.status == 0 && slices.ContainsFunc(steps[:i], func(earlier *step) bool { return earlier.move != nil && earlier.rewrites }) {
-			out.From[0].Close("its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
-		} else if st.asks && len(request) > 0 {
-			out.From[0].Note("its authentication server gets the headers before they are changed")
+	var requestHeaders, responseHeaders []header
+	for i, middleware := range steps {
+		if middleware.callsAuthServer && path != nil && b.status == 0 && slices.ContainsFunc(steps[:i], func(earlier *step) bool { return earlier.urlTransform != nil && earlier.rewrites }) {
+			routeRule.From[0].Close("its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
+		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
+			routeRule.From[0].Note("its authentication server gets the headers before they are changed")
 		}
-		if out.From = append(out.From, st.from); scheme == "https" {
-			response = slices.Concat(st.secure, response)
+		if routeRule.From = append(routeRule.From, middleware.from); scheme == "https" {
+			responseHeaders = slices.Concat(middleware.tlsResponseHeaders, responseHeaders)
 		}
 		// Responses pass the middlewares in reverse order, so an earlier middleware overrides a later one.
-		response = slices.Concat(st.response, response)
+		responseHeaders = slices.Concat(middleware.responseHeaders, responseHeaders)
 		// Drop edits of the headers in which this middleware's policy passes the user's identity to the backend.
-		request = slices.DeleteFunc(append(request, st.request...), func(h header) bool {
-			return slices.ContainsFunc(st.identity, func(name string) bool { return strings.EqualFold(name, h.name) })
+		requestHeaders = slices.DeleteFunc(append(requestHeaders, middleware.requestHeaders...), func(h header) bool {
+			return slices.ContainsFunc(middleware.identityHeaders, func(name string) bool { return strings.EqualFold(name, h.name) })
 		})
-		if st.policy != nil && (b.status == 0 || st.guards) && !slices.Contains(out.Policies, st.policy) {
-			out.Policies = append(out.Policies, st.policy)
+		if middleware.policy != nil && (b.status == 0 || middleware.restrictsAccess) && !slices.Contains(routeRule.Policies, middleware.policy) {
+			routeRule.Policies = append(routeRule.Policies, middleware.policy)
 		}
 		if b.status != 0 {
 			continue
 		}
-		if st.cors != nil && !out.Has(gatewayv1.HTTPRouteFilterCORS) {
-			out.Filters = append(out.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: st.cors})
+		if middleware.cors != nil && !routeRule.Has(gatewayv1.HTTPRouteFilterCORS) {
+			routeRule.Filters = append(routeRule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: middleware.cors})
 		}
-		if st.retry != nil {
-			out.Retry = st.retry
+		if middleware.retry != nil {
+			routeRule.Retry = middleware.retry
 		}
 	}
-	edit(out.ResponseHeaders, response)
+	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaders)
 	switch {
-	case !possible:
-		out.BackendRefs = nil
-		out.From[0].Key("rewrite").Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
+	case !convertible:
+		routeRule.BackendRefs = nil
+		routeRule.From[0].Key("rewrite").Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
 	case b.status != 0:
-		out.Filters = append(out.Filters, b.redirectFilter(path))
+		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(path))
 	default:
-		if b.stripped != "" {
-			request = append(request, header{"X-Forwarded-Prefix", b.stripped})
+		if b.strippedPrefix != "" {
+			requestHeaders = append(requestHeaders, header{"X-Forwarded-Prefix", b.strippedPrefix})
 		}
-		if edit(out.RequestHeaders, request); path != nil {
-			out.Rewrite().Path = path
+		if applyHeaderEdits(routeRule.RequestHeaders, requestHeaders); path != nil {
+			routeRule.Rewrite().Path = path
 		}
 	}
 	return path != nil && path.ReplacePrefixMatch != nil
 }
 
 func (b branch) redirectFilter(path *gatewayv1.HTTPPathModifier) gatewayv1.HTTPRouteFilter {
-	to := &gatewayv1.HTTPRequestRedirectFilter{Scheme: &b.scheme, Path: path, StatusCode: &b.status}
+	redirect := &gatewayv1.HTTPRequestRedirectFilter{Scheme: &b.scheme, Path: path, StatusCode: &b.status}
 	if b.host != "" {
-		to.Hostname = new(gatewayv1.PreciseHostname(b.host))
+		redirect.Hostname = new(gatewayv1.PreciseHostname(b.host))
 	}
 	if port, err := strconv.Atoi(b.port); err == nil {
-		to.Port = new(gatewayv1.PortNumber(port))
+		redirect.Port = new(gatewayv1.PortNumber(port))
 	}
-	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to}
+	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: redirect}
 }

@@ -13,9 +13,9 @@ import (
 // created later, so that an in-place migration, which keeps the existing Ingress classes, does not expose them by accident.
 
 // register adds an installation to the migration framework, with the classes, namespaces and labels that its Ingress provider watches.
-func (t *translation) register(in *installation) {
-	scope := in.scopeOf("kubernetesingress")
-	class := cmp.Or(in.get("providers.kubernetesingress.ingressclass").value, in.get("ingressclass.name").value)
+func (t *translation) register(install *installation) {
+	scope := install.scopeOf("kubernetesingress")
+	class := cmp.Or(install.get("providers.kubernetesingress.ingressclass").value, install.get("ingressclass.name").value)
 	scope.Classes = strings.Fields(class)
 	if class == "" { // Without a class, Traefik serves every IngressClass that names it as the controller.
 		for _, o := range t.Objects("IngressClass") {
@@ -27,10 +27,10 @@ func (t *translation) register(in *installation) {
 	if len(scope.Classes) == 0 {
 		scope.Classes = []string{"traefik"}
 	}
-	in.scopeOf("kubernetescrd") // Reading these options marks them as converted, even if the input has no Traefik custom resources.
-	in.model = t.AddInstallation(&framework.Installation{Name: in.name, From: in.from, Scope: scope})
-	in.model.PrivateDefault = in.privateDefault()
-	in.model.RisksInPlace = in.misleadingEntryPoints()
+	install.scopeOf("kubernetescrd") // Reading these options marks them as converted, even if the input has no Traefik custom resources.
+	install.model = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: scope})
+	install.model.PrivateDefault = install.privateDefaultReason()
+	install.model.RisksInPlace = install.misleadingEntryPoints()
 }
 
 // onMainAddress reports whether clients reach the entry point through the main Service of its installation.
@@ -38,10 +38,10 @@ func (e *entryPoint) onMainAddress() bool { return e.port != 0 && e.service == "
 
 // privateDefaultReason explains why an Ingress that names no entry point is private, or returns "" if it is public. It is private if
 // some entry points are marked asDefault, and none of them is port 80 or 443 of the main Service.
-func (in *installation) privateDefault() string {
+func (in *installation) privateDefaultReason() string {
 	var defaults []string
 	for _, e := range in.entryPoints {
-		if !e.option("asdefault").on() {
+		if !e.option("asdefault").isTrue() {
 			continue
 		}
 		if e.onMainAddress() && (e.port == 80 || e.port == 443) {
@@ -88,52 +88,52 @@ func (in *installation) lacksProvider(provider string) bool {
 			return true
 		}
 	}
-	named := in.below("providers")
+	configured := in.childNames("providers")
 	isForKubernetes := func(name string) bool { return strings.HasPrefix(name, "kubernetes") }
-	return !slices.Contains(named, provider) && slices.ContainsFunc(named, isForKubernetes)
+	return !slices.Contains(configured, provider) && slices.ContainsFunc(configured, isForKubernetes)
 }
 
 // installationFor returns the installation that serves an object, or nil. provider is kubernetescrd or kubernetesingress.
 // unwatched is set if some installation has the object's class, but watches other kinds, namespaces or labels.
-func (t *translation) installationFor(o *framework.Object, provider string) (_ *installation, unwatched bool) {
-	byName := o.Get("spec.ingressClassName").Text()
-	class := cmp.Or(byName, o.Annotation("kubernetes.io/ingress.class").Text())
+func (t *translation) installationFor(object *framework.Object, provider string) (_ *installation, unwatched bool) {
+	specClass := object.Get("spec.ingressClassName").Text()
+	class := cmp.Or(specClass, object.Annotation("kubernetes.io/ingress.class").Text())
 	isIngress := provider == "kubernetesingress"
 	// An installation that is configured for the object's class is preferred over one that has no class.
-	var named, fallbacks []*installation
-	for _, in := range t.installations {
-		switch own := in.get("providers." + provider + ".ingressclass").value; {
-		case class != "" && (own == class || own == "" && isIngress && (in.name == class || in.get("ingressclass.name").value == class)):
-			named = append(named, in)
-		case own == "" && (class == "" || class == "traefik" || isIngress && byName != "" && !in.assumed):
-			fallbacks = append(fallbacks, in)
+	var withClass, fallbacks []*installation
+	for _, install := range t.installations {
+		switch installClass := install.get("providers." + provider + ".ingressclass").value; {
+		case class != "" && (installClass == class || installClass == "" && isIngress && (install.name == class || install.get("ingressclass.name").value == class)):
+			withClass = append(withClass, install)
+		case installClass == "" && (class == "" || class == "traefik" || isIngress && specClass != "" && !install.assumed):
+			fallbacks = append(fallbacks, install)
 		}
 	}
-	candidates := slices.Concat(named, fallbacks)
-	watching := slices.DeleteFunc(slices.Clone(candidates), func(in *installation) bool {
-		return !in.scopeOf(provider).Includes(o) || in.lacksProvider(provider)
+	candidates := slices.Concat(withClass, fallbacks)
+	watching := slices.DeleteFunc(slices.Clone(candidates), func(install *installation) bool {
+		return !install.scopeOf(provider).Includes(object) || install.lacksProvider(provider)
 	})
 	if len(watching) > 0 {
 		if len(watching) > 1 && class == "" {
-			o.Get("metadata.name").Differs("both %s and %s serve it, and it is converted only for the first; "+
+			object.Get("metadata.name").Differs("both %s and %s serve it, and it is converted only for the first; "+
 				"add the other Gateway to parentRefs if its clients need the route", watching[0].name, watching[1].name)
 		}
 		return watching[0], false
 	}
-	if len(candidates) > 0 || class == "" && slices.ContainsFunc(t.installations, func(in *installation) bool { return !in.assumed }) {
+	if len(candidates) > 0 || class == "" && slices.ContainsFunc(t.installations, func(install *installation) bool { return !install.assumed }) {
 		return nil, len(candidates) > 0
 	}
-	return t.assume(class), false
+	return t.addAssumedInstallation(class), false
 }
 
 // addGatewayChecks turns the entry point's access control middlewares into checks for every route on its port.
-func (t *translation) guardGateways(e *entryPoint) {
+func (t *translation) addGatewayChecks(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
-	for _, st := range t.named(e.installation, middlewares.value, middlewares.from) {
+	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
 		// A middleware that cannot be converted makes its routes fail closed, unless the user has accepted it as harmless.
-		if st.guards && (st.policy != nil || st.from.Closes()) || len(st.only) > 0 {
-			e.model.Guard(&framework.Check{From: st.from, Policy: st.policy, Ports: []int{e.port, e.inner}})
+		if middleware.restrictsAccess && (middleware.policy != nil || middleware.from.Closes()) || len(middleware.allowedHosts) > 0 {
+			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.port, e.containerPort}})
 		}
 	}
 }
@@ -144,7 +144,7 @@ func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 	if !e.onMainAddress() || e.port != 443 {
 		return
 	}
-	for _, option := range t.optionsFor(e, "", nil) {
+	for _, option := range t.tlsOptionsFor(e, "", nil) {
 		e.model.Defaults = append(e.model.Defaults, option)
 		if option.Get("clientAuth").Exists() && option.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
 			e.model.PrivateDefault = "its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"

@@ -23,26 +23,26 @@ type target struct {
 	*router
 	effect
 	// The comma-separated networks of the rule's ClientIP and !ClientIP matchers.
-	clients, refused string
+	allowedClients, deniedClients string
 }
 
 func (x target) guarded() bool {
-	return guarded(x.steps) || x.clients+x.refused != ""
+	return anyRestrictsAccess(x.steps) || x.allowedClients+x.deniedClients != ""
 }
 
 // interchangeable reports whether second may receive requests that also match first. That holds for routers of equal priority, whose
 // order Traefik leaves undefined, unless it would bypass the access checks of first.
-func alike(first, second target) bool {
+func interchangeable(first, second target) bool {
 	return first == second || first.router != second.router && first.priority == second.priority && (!first.guarded() || second.guarded())
 }
 
 // sortByPriority puts the highest priority first. On a tie, routers with access checks come first.
-func byPriority(routers []*router) {
+func sortByPriority(routers []*router) {
 	slices.SortStableFunc(routers, func(a, b *router) int {
 		switch {
-		case a.priority != b.priority || guarded(a.steps) == guarded(b.steps):
+		case a.priority != b.priority || anyRestrictsAccess(a.steps) == anyRestrictsAccess(b.steps):
 			return cmp.Compare(b.priority, a.priority)
-		case guarded(a.steps):
+		case anyRestrictsAccess(a.steps):
 			return -1
 		}
 		return 1
@@ -50,7 +50,7 @@ func byPriority(routers []*router) {
 }
 
 // newRedirectRouter returns the catch-all router that implements an entry point's redirection, usually to HTTPS, or nil if there is none.
-func (e *entryPoint) redirection() *router {
+func (e *entryPoint) newRedirectRouter() *router {
 	const prefix = "http.redirections.entrypoint."
 	to := e.option(prefix + "to")
 	if to.value == "" {
@@ -63,14 +63,14 @@ func (e *entryPoint) redirection() *router {
 		}
 	}
 	priority, _ := strconv.Atoi(e.option(prefix + "priority").value)
-	move := toScheme(cmp.Or(e.option(prefix+"scheme").value, "https"), port, redirectStatus(e.option(prefix+"permanent").value != "false"))
+	redirect := redirectToScheme(cmp.Or(e.option(prefix+"scheme").value, "https"), port, redirectStatus(e.option(prefix+"permanent").value != "false"))
 	// Traefik's workload or Helm release becomes the route's source. Mark all of it as read, so that its other fields are not reported.
 	to.from.Object().Use()
-	return &router{source: to.from.Object(), from: to.from, matches: []rule.Match{{}}, priority: cmp.Or(priority, math.MaxInt), steps: []*step{{move: move}}, service: &service{}}
+	return &router{source: to.from.Object(), from: to.from, matches: []rule.Match{{}}, priority: cmp.Or(priority, math.MaxInt), steps: []*step{{urlTransform: redirect}}, service: &service{}}
 }
 
 // hasCatchAllTCPRouter reports whether a TCP router takes all connections. On ports 80 and 443, such a router is assumed to be a mistake.
-func (e *entryPoint) takenByStream() bool {
+func (e *entryPoint) hasCatchAllTCPRouter() bool {
 	return e.port != 80 && e.port != 443 && slices.ContainsFunc(e.streams, func(r *router) bool {
 		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
 	})
@@ -78,65 +78,65 @@ func (e *entryPoint) takenByStream() bool {
 
 // convertHTTPRouters creates the routes for an entry point's HTTP routers. The entry point becomes either an HTTP or an HTTPS
 // listener, and routers for the other scheme are left out.
-func (t *translation) serveRequests(e *entryPoint) {
-	if e.takenByStream() {
+func (t *translation) convertHTTPRouters(e *entryPoint) {
+	if e.hasCatchAllTCPRouter() {
 		for _, r := range e.routers {
 			t.noteIdle(r, "a TCP router takes all connections of entry point %s", e.name)
 		}
 		e.routers = nil
 	}
-	l := framework.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
+	listener := framework.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
 	scheme := "http"
-	if e.terminates() || e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil }) {
-		l.Protocol = gatewayv1.HTTPSProtocolType
+	if e.terminatesTLS() || e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil }) {
+		listener.Protocol = gatewayv1.HTTPSProtocolType
 		scheme = "https"
 	}
 	var routers []*router
 	for _, r := range e.routers {
-		if (r.tls != nil || e.terminates()) == (scheme == "https") {
-			own, outer := *r, e.option("http.middlewares")
-			own.steps = slices.Concat(t.named(e.installation, outer.value, outer.from), r.steps)
-			routers = append(routers, &own)
+		if (r.tls != nil || e.terminatesTLS()) == (scheme == "https") {
+			combined, entryMiddlewares := *r, e.option("http.middlewares")
+			combined.steps = slices.Concat(t.resolveMiddlewareNames(e.installation, entryMiddlewares.value, entryMiddlewares.from), r.steps)
+			routers = append(routers, &combined)
 		} else {
 			t.noteWrongScheme(r, e)
 		}
 	}
-	if r := e.redirection(); r != nil && e.port != 0 {
+	if r := e.newRedirectRouter(); r != nil && e.port != 0 {
 		routers = append(routers, r)
 		t.Uncounted[r.source] = true
 	}
-	byPriority(routers)
-	t.exemptClients(routers)
-	t.noteHidden(e, routers)
-	for _, c := range rule.Order(claimsOf(routers, scheme, e.port), alike) {
-		r := c.Target.router
-		on := l
-		if c.Takes != nil {
-			r.from.Close("it would take requests of %s, which has a higher priority; make the two rules disjoint", c.Takes.source)
+	sortByPriority(routers)
+	t.convertClientIPExemptions(routers)
+	t.noteShadowed(e, routers)
+	for _, claim := range rule.Order(claimsOf(routers, scheme, e.port), interchangeable) {
+		r := claim.Target.router
+		hostListener := listener
+		if claim.StealsFrom != nil {
+			r.from.Close("it would take requests of %s, which has a higher priority; make the two rules disjoint", claim.StealsFrom.source)
 		}
 		var from []framework.Field
 		if scheme == "https" {
-			from = t.secure(&on, e, c.Host.Name, routers)
+			from = t.configureListenerTLS(&hostListener, e, claim.Host.Name, routers)
 		}
-		route := t.routeFor(r.source, t.kindFor(c), c.Host.Name, on, from)
+		route := t.routeFor(r.source, t.chooseRouteKind(claim), claim.Host.Name, hostListener, from)
 		route.Installation = e.model
-		t.addRule(route, c, scheme)
+		t.addRule(route, claim, scheme)
 	}
 }
 
 // chooseRouteKind returns "GRPCRoute" for a rule that selects gRPC requests by Content-Type and has an h2c backend. A GRPCRoute uses
 // HTTP/2 even if other rules use HTTP/1 for the same port. Otherwise it returns "" (an HTTPRoute), and sets the appProtocol of h2c
 // backends.
-func (t *translation) kindFor(c rule.Claim[target]) string {
-	to := c.Target
-	if len(to.service.h2c) > 0 && (rule.Match{Path: c.Path}).Covers(rule.Match{}) && c.Method == "" && len(c.Query) == 0 &&
-		slices.ContainsFunc(c.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") }) &&
-		!slices.ContainsFunc(to.steps, func(st *step) bool { return st.move != nil || st.cors != nil }) {
+func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
+	handler := claim.Target
+	if len(handler.service.h2c) > 0 && (rule.Match{Path: claim.Path}).Covers(rule.Match{}) && claim.Method == "" && len(claim.Query) == 0 &&
+		slices.ContainsFunc(claim.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") }) &&
+		!slices.ContainsFunc(handler.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil }) {
 		return "GRPCRoute"
 	}
-	for _, p := range to.service.h2c {
-		if t.AppProtocol(to.router.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c"); t.plain[p] {
-			to.router.from.Differs("all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule", p.port, p.Key)
+	for _, p := range handler.service.h2c {
+		if t.AppProtocol(handler.router.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c"); t.http1Ports[p] {
+			handler.router.from.Differs("all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule", p.port, p.Key)
 		}
 	}
 	return ""
@@ -154,9 +154,9 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 	}
 	for i, r := range routers {
 		for _, m := range r.matches {
-			m = r.review(m, routers[i+1:])
+			m = r.reviewMatch(m, routers[i+1:])
 			for _, b := range r.chain(m).branches(m, scheme, port) {
-				claims = append(claims, claimsFor(target{r, b.effect, r.clientsOf(m), strings.Join(m.Refused, ",")}, b.Match, hosts)...)
+				claims = append(claims, claimsFor(target{r, b.effect, r.clientsOf(m), strings.Join(m.DeniedClients, ",")}, b.Match, hosts)...)
 			}
 		}
 	}
@@ -165,34 +165,34 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 
 // reviewMatch reports how Gateway API would interpret a match differently than Traefik. If a negated method would let requests bypass
 // an access check, it makes the rule fail closed and returns the match widened to all methods.
-func (r *router) review(m rule.Match, lower []*router) rule.Match {
+func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 	if m.NotMethod {
-		all := m
-		if all.Method = ""; r.restricts() && slices.ContainsFunc(lower, func(other *router) bool {
-			return !other.restricts() && slices.ContainsFunc(other.matches, func(open rule.Match) bool {
-				both, found := open.Meet(all)
+		anyMethod := m
+		if anyMethod.Method = ""; r.restrictsAccess() && slices.ContainsFunc(lowerPriority, func(other *router) bool {
+			return !other.restrictsAccess() && slices.ContainsFunc(other.matches, func(open rule.Match) bool {
+				both, found := open.Intersect(anyMethod)
 				return found && both.Method == ""
 			})
 		}) {
 			r.from.Close("methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
-			return all
+			return anyMethod
 		}
 		r.from.Note("it does not get the methods that Gateway API lacks, such as PROPFIND")
 	}
-	if m.Vague != "" {
-		r.from.Close("Gateway API cannot match by %s", m.Vague)
+	if m.OmittedMatcher != "" {
+		r.from.Close("Gateway API cannot match by %s", m.OmittedMatcher)
 	}
 	if m.Host.IsWider() {
 		r.from.Note("it gets all names below %s that have no route, at any depth", m.Host.Name[2:])
 	}
-	if kind, path := m.Path.Written(); kind == rule.Element && !m.Path.Has(path) {
+	if kind, path := m.Path.ToGatewayAPI(); kind == rule.SegmentPrefix && !m.Path.Has(path) {
 		r.from.Note("it also gets %s, unless another rule has that path", path)
 	}
 	return m
 }
 
 func (r *router) chain(m rule.Match) chain {
-	return chain{r.steps, r.from, r.restricts() || m.Clients != "" || len(m.Refused) > 0}
+	return chain{r.steps, r.from, r.restrictsAccess() || m.Clients != "" || len(m.DeniedClients) > 0}
 }
 
 // clientsOf returns the comma-separated networks that may use a match, or "" for all clients. It merges the alternatives of a rule
@@ -200,7 +200,7 @@ func (r *router) chain(m rule.Match) chain {
 func (r *router) clientsOf(m rule.Match) string {
 	var all []string
 	for _, other := range r.matches {
-		if other.Covers(m) && slices.Equal(other.Refused, m.Refused) {
+		if other.Covers(m) && slices.Equal(other.DeniedClients, m.DeniedClients) {
 			if other.Clients == "" {
 				return ""
 			}
@@ -212,28 +212,28 @@ func (r *router) clientsOf(m rule.Match) string {
 
 // claimsFor returns the claims for one match. A wildcard match is repeated for each of the hosts that it includes, because such a host
 // may get its own HTTPS listener. A redirect is split by method: GET gets 301 or 302, and other methods get 308 or 307.
-func claimsFor(to target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[target]) {
+func claimsFor(handler target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[target]) {
 	for _, host := range hosts {
-		if part, found := m.Meet(rule.Match{Host: host}); found && !m.Host.IsExact() {
-			claims = append(claims, claimsFor(to, part, nil)...)
+		if part, found := m.Intersect(rule.Match{Host: host}); found && !m.Host.IsExact() {
+			claims = append(claims, claimsFor(handler, part, nil)...)
 		}
 	}
-	if to.status != 0 && m.Method != "GET" {
-		if get, found := m.Meet(rule.Match{Method: "GET"}); found {
-			claims = append(claims, rule.Claim[target]{Match: get, Target: to})
+	if handler.status != 0 && m.Method != "GET" {
+		if get, found := m.Intersect(rule.Match{Method: "GET"}); found {
+			claims = append(claims, rule.Claim[target]{Match: get, Target: handler})
 		}
-		to.status = map[int]int{301: 308, 302: 307}[to.status]
+		handler.status = map[int]int{301: 308, 302: 307}[handler.status]
 	}
-	return append(claims, rule.Claim[target]{Match: m, Target: to})
+	return append(claims, rule.Claim[target]{Match: m, Target: handler})
 }
 
 // convertStreamRouters creates the TCPRoutes, TLSRoutes and UDPRoutes of an entry point.
-func (t *translation) serveStreams(e *entryPoint) {
-	byPriority(e.streams)
+func (t *translation) convertStreamRouters(e *entryPoint) {
+	sortByPriority(e.streams)
 	var claims []rule.Claim[target]
 	for _, r := range e.streams {
 		for _, m := range r.matches {
-			if m.Clients != "" || len(m.Refused) > 0 || m.Vague != "" {
+			if m.Clients != "" || len(m.DeniedClients) > 0 || m.OmittedMatcher != "" {
 				r.from.Close("a route for streams can match only by names and wildcards")
 			}
 			if m.Host.Name == "" && len(e.routers) > 0 || m.Host.Name != "" && r.tls == nil {
@@ -243,55 +243,55 @@ func (t *translation) serveStreams(e *entryPoint) {
 			claims = append(claims, rule.Claim[target]{Match: rule.Match{Host: m.Host}, Target: target{router: r}})
 		}
 	}
-	for _, c := range rule.Order(claims, alike) {
-		r, kind, l := c.Target.router, "TCPRoute", framework.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
+	for _, claim := range rule.Order(claims, interchangeable) {
+		r, kind, listener := claim.Target.router, "TCPRoute", framework.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
 		var from []framework.Field
 		switch {
 		case e.udp:
 			kind = "UDPRoute"
-			l.Protocol = gatewayv1.UDPProtocolType
-		case r.tls != nil && c.Host.Name != "":
+			listener.Protocol = gatewayv1.UDPProtocolType
+		case r.tls != nil && claim.Host.Name != "":
 			kind = "TLSRoute"
-			l.Protocol = gatewayv1.TLSProtocolType
-			l.Passthrough = r.tls.passthrough
+			listener.Protocol = gatewayv1.TLSProtocolType
+			listener.Passthrough = r.tls.passthrough
 		case r.tls != nil && !r.tls.passthrough:
-			l.Protocol = gatewayv1.TLSProtocolType
+			listener.Protocol = gatewayv1.TLSProtocolType
 		}
-		if l.Protocol == gatewayv1.TLSProtocolType && !l.Passthrough {
-			from = t.secure(&l, e, c.Host.Name, e.streams)
+		if listener.Protocol == gatewayv1.TLSProtocolType && !listener.Passthrough {
+			from = t.configureListenerTLS(&listener, e, claim.Host.Name, e.streams)
 		}
-		route := t.routeFor(r.source, kind, c.Host.Name, l, from)
+		route := t.routeFor(r.source, kind, claim.Host.Name, listener, from)
 		route.Installation = e.model
 		route.Rules = append(route.Rules, &framework.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []framework.Field{r.from}})
 	}
 }
 
 // routeFor finds or creates the route of a source object for one host on one listener.
-func (t *translation) routeFor(source *framework.Object, kind, host string, l framework.Listener, from []framework.Field) *framework.Route {
+func (t *translation) routeFor(source *framework.Object, kind, host string, listener framework.Listener, from []framework.Field) *framework.Route {
 	for _, r := range t.routes {
-		if r.Source == source && r.Kind == kind && r.On[0] == l && cmp.Or(r.Hostnames...) == host {
+		if r.Source == source && r.Kind == kind && r.On[0] == listener && cmp.Or(r.Hostnames...) == host {
 			return r
 		}
 	}
-	t.routes = append(t.routes, &framework.Route{Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []framework.Listener{l}, From: from})
+	t.routes = append(t.routes, &framework.Route{Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []framework.Listener{listener}, From: from})
 	return t.routes[len(t.routes)-1]
 }
 
 // copyHTTPRoutesToMTLSGateways handles hosts that were moved to a separate Gateway because they require client certificates. A
 // hostname resolves to only one Gateway, so that Gateway must serve the host's plain HTTP routes too.
-func (t *translation) followTLS() {
+func (t *translation) copyHTTPRoutesToMTLSGateways() {
 	for _, plain := range slices.Clone(t.routes) {
 		for _, secure := range slices.Clone(t.routes) {
 			host := cmp.Or(secure.Hostnames...)
-			l := plain.On[0]
-			base, verifies := t.verifying[secure.On[0].Gateway]
-			if !verifies || base != l.Gateway || l.Protocol != gatewayv1.HTTPProtocolType || !(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
+			listener := plain.On[0]
+			base, verifies := t.mtlsGateways[secure.On[0].Gateway]
+			if !verifies || base != listener.Gateway || listener.Protocol != gatewayv1.HTTPProtocolType || !(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
 				continue
 			}
-			l.Gateway = secure.On[0].Gateway
-			if own := t.routeFor(plain.Source, plain.Kind, cmp.Or(plain.Hostnames...), l, plain.From); own.Rules == nil {
-				own.Rules = plain.Rules
-				own.Installation = plain.Installation
+			listener.Gateway = secure.On[0].Gateway
+			if copied := t.routeFor(plain.Source, plain.Kind, cmp.Or(plain.Hostnames...), listener, plain.From); copied.Rules == nil {
+				copied.Rules = plain.Rules
+				copied.Installation = plain.Installation
 			}
 		}
 	}
@@ -300,12 +300,12 @@ func (t *translation) followTLS() {
 // addRoutes adds the routes to the output. It first merges the routes of a source object that differ only in their listeners, and then
 // the routes that differ only in their hostnames.
 func (t *translation) addRoutes() {
-	t.followTLS()
-	join := func(try func(into, r *framework.Route) bool) {
+	t.copyHTTPRoutesToMTLSGateways()
+	mergeRoutes := func(tryMerge func(into, r *framework.Route) bool) {
 		var kept []*framework.Route
 		for _, r := range t.routes {
 			if at := slices.IndexFunc(kept, func(into *framework.Route) bool {
-				return into.Source == r.Source && into.Kind == r.Kind && reflect.DeepEqual(into.Rules, r.Rules) && try(into, r)
+				return into.Source == r.Source && into.Kind == r.Kind && reflect.DeepEqual(into.Rules, r.Rules) && tryMerge(into, r)
 			}); at >= 0 {
 				kept[at].From = append(kept[at].From, r.From...)
 			} else {
@@ -314,13 +314,13 @@ func (t *translation) addRoutes() {
 		}
 		t.routes = kept
 	}
-	join(func(into, r *framework.Route) (same bool) {
+	mergeRoutes(func(into, r *framework.Route) (same bool) {
 		if same = slices.Equal(into.Hostnames, r.Hostnames); same {
 			into.On = append(into.On, r.On...)
 		}
 		return same
 	})
-	join(func(into, r *framework.Route) (same bool) {
+	mergeRoutes(func(into, r *framework.Route) (same bool) {
 		if same = slices.Equal(into.On, r.On) && len(into.Hostnames) > 0 && len(r.Hostnames) > 0; same {
 			into.Hostnames = append(into.Hostnames, r.Hostnames...)
 		}

@@ -35,115 +35,115 @@ type servicePort struct {
 
 // readServices flattens a list of weighted services into one. depth is the nesting level of TraefikServices.
 func (t *translation) readServices(s scope, items []framework.Field, depth int) *service {
-	all := &service{}
+	combined := &service{}
 	total := 0.0
-	weight := func(f framework.Field) float64 {
-		if !f.Get("weight").Exists() {
+	weight := func(ref framework.Field) float64 {
+		if !ref.Get("weight").Exists() {
 			return 1
 		}
-		return float64(max(0, f.Get("weight").Int()))
+		return float64(max(0, ref.Get("weight").Int()))
 	}
-	for _, f := range items {
-		total += weight(f)
+	for _, ref := range items {
+		total += weight(ref)
 	}
-	for _, f := range items {
-		one := t.readService(s, f, depth)
-		for _, share := range one.shares {
-			all.shares = append(all.shares, share*weight(f)/max(1, total))
+	for _, ref := range items {
+		member := t.readService(s, ref, depth)
+		for _, share := range member.shares {
+			combined.shares = append(combined.shares, share*weight(ref)/max(1, total))
 		}
-		all.backends = append(all.backends, one.backends...)
-		all.mirrors = append(all.mirrors, one.mirrors...)
-		all.steps = append(all.steps, one.steps...)
-		all.session = cmp.Or(all.session, one.session)
-		all.h2c = append(all.h2c, one.h2c...)
-		all.internal = one.internal && len(items) == 1
-		if len(items) > 1 && (len(f.Get("middlewares").Items()) > 0 || f.Get("passHostHeader").Peek() == false) {
-			f.Differs("its middlewares and its Host apply to all backends of the rule")
+		combined.backends = append(combined.backends, member.backends...)
+		combined.mirrors = append(combined.mirrors, member.mirrors...)
+		combined.steps = append(combined.steps, member.steps...)
+		combined.session = cmp.Or(combined.session, member.session)
+		combined.h2c = append(combined.h2c, member.h2c...)
+		combined.internal = member.internal && len(items) == 1
+		if len(items) > 1 && (len(ref.Get("middlewares").Items()) > 0 || ref.Get("passHostHeader").Peek() == false) {
+			ref.Differs("its middlewares and its Host apply to all backends of the rule")
 		}
 	}
 	// With several backends, express the shares in thousandths. Round up, so that a small share does not become 0.
-	for i := 0; i < len(all.backends) && len(all.backends) > 1; i++ {
-		all.backends[i].Weight = new(int32(all.shares[i]*1000 + 0.999))
+	for i := 0; i < len(combined.backends) && len(combined.backends) > 1; i++ {
+		combined.backends[i].Weight = new(int32(combined.shares[i]*1000 + 0.999))
 	}
-	return all
+	return combined
 }
 
 // readService converts a reference to a Kubernetes Service or a TraefikService.
-func (t *translation) readService(s scope, f framework.Field, depth int) *service {
-	name := f.Get("name").Text()
-	namespace := cmp.Or(f.Get("namespace").Text(), s.namespace)
+func (t *translation) readService(s scope, ref framework.Field, depth int) *service {
+	name := ref.Get("name").Text()
+	namespace := cmp.Or(ref.Get("namespace").Text(), s.namespace)
 	for _, key := range []string{"nativeLB", "nodePortLB", "responseForwarding"} {
-		f.Get(key).Use()
+		ref.Get(key).Use()
 	}
-	if f.Get("kind").Text() == "TraefikService" || strings.Contains(name, "@") {
-		if f.Get("port").Use(); strings.HasSuffix(name, "@internal") {
+	if ref.Get("kind").Text() == "TraefikService" || strings.Contains(name, "@") {
+		if ref.Get("port").Use(); strings.HasSuffix(name, "@internal") {
 			if name == "noop@internal" {
-				f.Note("a request that no middleware answers gets 500 instead of 418")
+				ref.Note("a request that no middleware answers gets 500 instead of 418")
 			}
 			return &service{internal: name != "noop@internal"}
 		}
-		return t.readTraefikService(s, t.find(s, "TraefikService", name, namespace, f), depth)
+		return t.readTraefikService(s, t.resolveObject(s, "TraefikService", name, namespace, ref), depth)
 	}
-	if !t.mayRefer(s, namespace, f) {
+	if !t.mayRefer(s, namespace, ref) {
 		return &service{}
 	}
 	key := snapshot.Key{Namespace: namespace, Name: name}
-	port := t.Port(namespace, name, f.Get("port"))
-	out := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, name, port)}, shares: []float64{1}}
-	if f.Object().Kind == "IngressRouteTCP" || f.Object().Kind == "IngressRouteUDP" {
-		if proxy := f.Get("proxyProtocol"); proxy.Exists() {
-			t.AnnotateService(f, namespace, name, "headgate.io/proxy-protocol", "v"+cmp.Or(proxy.Get("version").Text(), "2"))
+	port := t.Port(namespace, name, ref.Get("port"))
+	result := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, name, port)}, shares: []float64{1}}
+	if ref.Object().Kind == "IngressRouteTCP" || ref.Object().Kind == "IngressRouteUDP" {
+		if proxy := ref.Get("proxyProtocol"); proxy.Exists() {
+			t.AnnotateService(ref, namespace, name, "headgate.io/proxy-protocol", "v"+cmp.Or(proxy.Get("version").Text(), "2"))
 		}
-		return out
+		return result
 	}
 	if o := t.Find("Service", namespace, name); o != nil {
 		for _, key := range o.Annotations(annotationPrefix) {
 			o.Annotation(key).Use() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
-	if strategy := f.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
+	if strategy := ref.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
 		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
 	}
 	s.namespace = namespace
-	out.session, out.steps = sticky(f.Get("sticky.cookie"), f.Get("sticky.cookie.name")), t.referenced(s, f.Get("middlewares"), nil)
-	t.connect(out, s, servicePort{key, port}, f.Get("scheme"), f.Get("serversTransport"), f.Get("passHostHeader"))
-	return out
+	result.session, result.steps = convertStickyCookie(ref.Get("sticky.cookie"), ref.Get("sticky.cookie.name")), t.resolveMiddlewareRefs(s, ref.Get("middlewares"), nil)
+	t.convertTransport(result, s, servicePort{key, port}, ref.Get("scheme"), ref.Get("serversTransport"), ref.Get("passHostHeader"))
+	return result
 }
 
 func (t *translation) readTraefikService(s scope, o *framework.Object, depth int) *service {
-	out := &service{}
+	result := &service{}
 	if o == nil {
-		return out
+		return result
 	}
 	s.namespace = o.Namespace
 	switch weighted, mirroring := o.Get("spec.weighted"), o.Get("spec.mirroring"); {
 	case depth > 4:
 		o.Get("spec").Close("it is nested too deeply, or contains itself")
 	case weighted.Exists():
-		out = t.readServices(s, weighted.Get("services").Items(), depth+1)
-		out.session = cmp.Or(sticky(weighted.Get("sticky.cookie"), weighted.Get("sticky.cookie.name")), out.session)
+		result = t.readServices(s, weighted.Get("services").Items(), depth+1)
+		result.session = cmp.Or(convertStickyCookie(weighted.Get("sticky.cookie"), weighted.Get("sticky.cookie.name")), result.session)
 	case mirroring.Exists():
-		out = t.readService(s, mirroring, depth+1)
-		for _, f := range mirroring.Get("mirrors").Items() {
-			percent := int32(min(max(0, f.Get("percent").Int()), 100))
-			to := t.readService(s, f, depth+1)
-			out.h2c = append(out.h2c, to.h2c...)
-			for _, b := range to.backends {
+		result = t.readService(s, mirroring, depth+1)
+		for _, ref := range mirroring.Get("mirrors").Items() {
+			percent := int32(min(max(0, ref.Get("percent").Int()), 100))
+			mirrorService := t.readService(s, ref, depth+1)
+			result.h2c = append(result.h2c, mirrorService.h2c...)
+			for _, b := range mirrorService.backends {
 				mirror := &gatewayv1.HTTPRequestMirrorFilter{BackendRef: b.BackendObjectReference, Percent: &percent}
-				out.mirrors = append(out.mirrors, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
+				result.mirrors = append(result.mirrors, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
 			}
 		}
 	}
-	out.steps = append(out.steps, &step{from: o.Field})
-	return out
+	result.steps = append(result.steps, &step{from: o.Field})
+	return result
 }
 
 // convertStickyCookie returns nil if sticky sessions are off.
-func sticky(on, name framework.Field) *gatewayv1.SessionPersistence {
-	if !on.Exists() || on.Peek() == "false" {
+func convertStickyCookie(cookie, name framework.Field) *gatewayv1.SessionPersistence {
+	if !cookie.Exists() || cookie.Peek() == "false" {
 		return nil
 	}
-	on.Note("sessions start anew, with a cookie of the browser's session that is HttpOnly; sessionPersistence needs the experimental CRDs")
+	cookie.Note("sessions start anew, with a cookie of the browser's session that is HttpOnly; sessionPersistence needs the experimental CRDs")
 	session := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
 	if name.Text() != "" {
 		session.SessionName = new(name.Text())
@@ -151,108 +151,108 @@ func sticky(on, name framework.Field) *gatewayv1.SessionPersistence {
 	return session
 }
 
-func (t *translation) readIngressBackend(in *installation, namespace string, f framework.Field) *service {
-	key := snapshot.Key{Namespace: namespace, Name: f.Get("service.name").Text()}
-	at := f.Get("service.port.number")
-	if !at.Exists() {
-		at = f.Get("service.port.name")
+func (t *translation) readIngressBackend(in *installation, namespace string, ref framework.Field) *service {
+	key := snapshot.Key{Namespace: namespace, Name: ref.Get("service.name").Text()}
+	portField := ref.Get("service.port.number")
+	if !portField.Exists() {
+		portField = ref.Get("service.port.name")
 	}
-	port := t.Port(namespace, key.Name, at)
-	out := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, key.Name, port)}}
-	of := func(name string) framework.Field {
-		annotation(f.Object(), name).Use() // Traefik ignores the annotation on the Ingress itself, so only mark it as read there.
+	port := t.Port(namespace, key.Name, portField)
+	result := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, key.Name, port)}}
+	serviceAnnotation := func(name string) framework.Field {
+		annotation(ref.Object(), name).Use() // Traefik ignores the annotation on the Ingress itself, so only mark it as read there.
 		if o := t.Find("Service", namespace, key.Name); o != nil {
 			return annotation(o, name)
 		}
-		return f.Key(name) // an empty field
+		return ref.Key(name) // an empty field
 	}
-	of("service.nativelb").Use()
-	out.session, out.steps = sticky(of("service.sticky.cookie"), of("service.sticky.cookie.name")), t.named(in, of("service.middlewares").Text(), of("service.middlewares"))
-	t.connect(out, scope{installation: in}, servicePort{key, port}, of("service.serversscheme"), of("service.serverstransport"), of("service.passhostheader"))
-	return out
+	serviceAnnotation("service.nativelb").Use()
+	result.session, result.steps = convertStickyCookie(serviceAnnotation("service.sticky.cookie"), serviceAnnotation("service.sticky.cookie.name")), t.resolveMiddlewareNames(in, serviceAnnotation("service.middlewares").Text(), serviceAnnotation("service.middlewares"))
+	t.convertTransport(result, scope{installation: in}, servicePort{key, port}, serviceAnnotation("service.serversscheme"), serviceAnnotation("service.serverstransport"), serviceAnnotation("service.passhostheader"))
+	return result
 }
 
 const noALPN = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
 
 // convertTransport converts how Traefik connects to a Service's port: the protocol, TLS verification, timeout and Host header.
-func (t *translation) connect(out *service, s scope, to servicePort, schemeAt, transportAt, passHost framework.Field) {
-	key, port, scheme, external := to.Key, to.port, schemeAt.Text(), ""
+func (t *translation) convertTransport(result *service, s scope, backend servicePort, schemeField, transportField, passHost framework.Field) {
+	key, port, scheme, externalName := backend.Key, backend.port, schemeField.Text(), ""
 	if o := t.Find("Service", key.Namespace, key.Name); o != nil {
-		external = o.Get("spec.externalName").Text()
+		externalName = o.Get("spec.externalName").Text()
 		for _, p := range o.Get("spec.ports").Items() {
 			if p.Get("port").Int() == port && strings.HasPrefix(p.Get("name").Text(), "https") {
 				scheme = cmp.Or(scheme, "https")
 			}
 		}
 	}
-	if external != "" && !s.allows("kubernetescrd", "allowexternalnameservices") && !s.allows("kubernetesingress", "allowexternalnameservices") {
-		schemeAt.Close("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
+	if externalName != "" && !s.allows("kubernetescrd", "allowexternalnameservices") && !s.allows("kubernetesingress", "allowexternalnameservices") {
+		schemeField.Close("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
 	}
 	if passHost.Exists() && !passHost.Bool() {
 		passHost.Note("Host is the name of the Service, and not the address of a pod")
-		out.steps = append(out.steps, &step{from: passHost, request: []header{{"Host", cmp.Or(external, key.Name+"."+key.Namespace+".svc")}}})
+		result.steps = append(result.steps, &step{from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, key.Name+"."+key.Namespace+".svc")}}})
 	}
-	transport := schemeAt.Key("none") // an empty field, unless a ServersTransport is found below
-	insecure := s.get("serverstransport.insecureskipverify").on() || s.assumed
-	if name := transportAt.Text(); name != "" {
-		if o := t.find(s, "ServersTransport", name, "", transportAt); o != nil {
+	transport := schemeField.Key("none") // an empty field, unless a ServersTransport is found below
+	insecure := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
+	if name := transportField.Text(); name != "" {
+		if o := t.resolveObject(s, "ServersTransport", name, "", transportField); o != nil {
 			transport, insecure = o.Get("spec"), o.Get("spec.insecureSkipVerify").Bool()
-			out.steps = append(out.steps, &step{from: o.Field, policy: t.timeoutPolicy(o)})
+			result.steps = append(result.steps, &step{from: o.Field, policy: t.timeoutPolicy(o)})
 		}
 	}
 	for _, name := range []string{"forwardingTimeouts", "maxIdleConnsPerHost", "disableHTTP2"} {
-		if f := transport.Get(name); f.Exists() {
-			f.Note("the keys below upstreams in headgate.yaml decide this; only a responseHeaderTimeout of 0 or over a minute is converted")
+		if ref := transport.Get(name); ref.Exists() {
+			ref.Note("the keys below upstreams in headgate.yaml decide this; only a responseHeaderTimeout of 0 or over a minute is converted")
 		}
 	}
-	serverName := cmp.Or(transport.Get("serverName").Text(), external)
-	ca := authorityOf(transport)
-	if own := transport.Get("certificatesSecrets"); len(own.Items()) > 0 {
-		own.Differs("the backend gets no client certificate; name one for all backends in tls.backend of the Gateway")
+	serverName := cmp.Or(transport.Get("serverName").Text(), externalName)
+	ca := firstRootCA(transport)
+	if clientCerts := transport.Get("certificatesSecrets"); len(clientCerts.Items()) > 0 {
+		clientCerts.Differs("the backend gets no client certificate; name one for all backends in tls.backend of the Gateway")
 	}
 	switch {
 	case scheme == "h2c":
-		out.h2c = []servicePort{to}
+		result.h2c = []servicePort{backend}
 	case scheme != "https" && (scheme != "" || port != 443):
-		t.plain[to] = true
+		t.http1Ports[backend] = true
 	case insecure:
-		schemeAt.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
-		schemeAt.Note(noALPN)
-		t.AppProtocol(schemeAt, key.Namespace, key.Name, port, "https")
+		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
+		schemeField.Note(noALPN)
+		t.AppProtocol(schemeField, key.Namespace, key.Name, port, "https")
 	default:
-		schemeAt.Note(noALPN)
-		t.BackendTLS(schemeAt, key, port, ca, serverName)
+		schemeField.Note(noALPN)
+		t.BackendTLS(schemeField, key, port, ca, serverName)
 	}
 }
 
 // timeoutPolicy returns a policy that raises the timeout if a ServersTransport waits longer than headgate's default of one minute.
 // Otherwise it returns nil. Traefik's value 0, for no limit, becomes 24 hours.
 func (t *translation) timeoutPolicy(o *framework.Object) *framework.Policy {
-	f := o.Get("spec.forwardingTimeouts.responseHeaderTimeout")
-	wait := cmp.Or(f.Duration(), 24*time.Hour)
-	if !f.Exists() || wait <= time.Minute {
+	ref := o.Get("spec.forwardingTimeouts.responseHeaderTimeout")
+	timeout := cmp.Or(ref.Duration(), 24*time.Hour)
+	if !ref.Exists() || timeout <= time.Minute {
 		return nil
 	}
-	return t.Policy(o.Field, o.Name, framework.Map{"proxy": framework.Map{"idleTimeout": *framework.Duration(wait)}})
+	return t.Policy(o.Field, o.Name, framework.Map{"proxy": framework.Map{"idleTimeout": *framework.Duration(timeout)}})
 }
 
 // firstRootCA returns the first CA that a ServersTransport trusts, and reports any others as not converted.
-func authorityOf(transport framework.Field) gatewayv1.LocalObjectReference {
-	var all []gatewayv1.LocalObjectReference
+func firstRootCA(transport framework.Field) gatewayv1.LocalObjectReference {
+	var cas []gatewayv1.LocalObjectReference
 	add := func(kind gatewayv1.Kind, name framework.Field) {
 		if name.Text() == "" {
 			return
 		}
-		if all = append(all, gatewayv1.LocalObjectReference{Kind: kind, Name: gatewayv1.ObjectName(name.Text())}); len(all) > 1 {
-			name.Differs("only %s %s is trusted; put all authorities into it", all[0].Kind, all[0].Name)
+		if cas = append(cas, gatewayv1.LocalObjectReference{Kind: kind, Name: gatewayv1.ObjectName(name.Text())}); len(cas) > 1 {
+			name.Differs("only %s %s is trusted; put all authorities into it", cas[0].Kind, cas[0].Name)
 		}
 	}
-	for _, f := range transport.Get("rootCAsSecrets").Items() {
-		add("Secret", f)
+	for _, ref := range transport.Get("rootCAsSecrets").Items() {
+		add("Secret", ref)
 	}
-	for _, f := range transport.Get("rootCAs").Items() {
-		add("Secret", f.Get("secret"))
-		add("ConfigMap", f.Get("configMap"))
+	for _, ref := range transport.Get("rootCAs").Items() {
+		add("Secret", ref.Get("secret"))
+		add("ConfigMap", ref.Get("configMap"))
 	}
-	return cmp.Or(all...)
+	return cmp.Or(cas...)
 }

@@ -41,7 +41,7 @@ func (t *translation) readTLS(s scope, f framework.Field) *routerTLS {
 	f.Get("store").Use()   // Traefik has only the default store.
 	f.Get("domains").Use() // headgate orders a separate certificate for each host.
 	if name, namespace := f.Get("options.name").Text(), f.Get("options.namespace").Text(); name != "" && name != "default" {
-		tls.option = t.findOption(s, name, namespace, f.Get("options"))
+		tls.option = t.findTLSOption(s, name, namespace, f.Get("options"))
 	}
 	return tls
 }
@@ -54,7 +54,7 @@ func (t *translation) readIngressTLS(in *installation, o *framework.Object) *rou
 		o.Annotation(name).Use()
 	}
 	if name := options.Text(); name != "" && name != "default" {
-		tls.option = t.findOption(scope{installation: in}, name, "", options)
+		tls.option = t.findTLSOption(scope{installation: in}, name, "", options)
 	}
 	if !annotation(o, "router.tls").Bool() && tls.resolver == "" && !options.Exists() {
 		return nil
@@ -64,19 +64,19 @@ func (t *translation) readIngressTLS(in *installation, o *framework.Object) *rou
 
 // findTLSOption resolves a reference to TLS options in a file, in the Helm values or in a TLSOption object. A reference that cannot be
 // resolved fails closed.
-func (t *translation) findOption(s scope, name, namespace string, at framework.Field) framework.Field {
-	if plain, isFile := strings.CutSuffix(name, "@file"); isFile && s.inFiles("tls.options", plain).Exists() {
-		return s.inFiles("tls.options", plain)
+func (t *translation) findTLSOption(s scope, name, namespace string, refField framework.Field) framework.Field {
+	if bareName, isFile := strings.CutSuffix(name, "@file"); isFile && s.findInFiles("tls.options", bareName).Exists() {
+		return s.findInFiles("tls.options", bareName)
 	}
 	for _, values := range slices.Backward(t.Values()) {
-		own := values.Object().Namespace
+		releaseNamespace := values.Object().Namespace
 		for _, key := range values.Get("tlsOptions").Keys() {
-			if name == normalize(own+"-"+key)+"@kubernetescrd" || name == key && cmp.Or(namespace, s.namespace) == own {
+			if name == normalize(releaseNamespace+"-"+key)+"@kubernetescrd" || name == key && cmp.Or(namespace, s.namespace) == releaseNamespace {
 				return values.Get("tlsOptions").Key(key)
 			}
 		}
 	}
-	if o := t.find(s, "TLSOption", name, namespace, at); o != nil {
+	if o := t.resolveObject(s, "TLSOption", name, namespace, refField); o != nil {
 		return o.Get("spec")
 	}
 	return framework.Field{}
@@ -84,28 +84,28 @@ func (t *translation) findOption(s scope, name, namespace string, at framework.F
 
 // tlsOptionsFor returns all TLS options that may apply to a host with the given routers. The default options are appended unless all
 // routers agree on the same options, because Traefik falls back to the defaults in a conflict.
-func (t *translation) optionsFor(e *entryPoint, host string, routers []*router) (options []framework.Field) {
-	var shared framework.Field
-	if named := e.option("http.tls.options"); named.value != "" && named.value != "default" {
-		shared = t.findOption(scope{installation: e.installation}, named.value, "", named.from)
+func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*router) (options []framework.Field) {
+	var entryPointOption framework.Field
+	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" && optionsRef.value != "default" {
+		entryPointOption = t.findTLSOption(scope{installation: e.installation}, optionsRef.value, "", optionsRef.from)
 	}
-	byDefault := host == ""
+	usesDefault := host == ""
 	for _, r := range routers {
-		option := shared
+		option := entryPointOption
 		if r.tls != nil && r.tls.option.Exists() {
 			option = r.tls.option
 		}
-		byDefault = byDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists()
+		usesDefault = usesDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists()
 		if option.Exists() &&
 			!slices.ContainsFunc(options, func(f framework.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }) {
 			options = append(options, option)
 		}
 	}
-	if len(routers) == 0 && shared.Exists() {
-		options = append(options, shared)
+	if len(routers) == 0 && entryPointOption.Exists() {
+		options = append(options, entryPointOption)
 	}
-	if byDefault || len(routers) == 0 || len(options) != 1 {
-		options = append(options, t.defaults(e.installation, "TLSOption", "tlsOptions", "tls.options")...)
+	if usesDefault || len(routers) == 0 || len(options) != 1 {
+		options = append(options, t.defaultSpecs(e.installation, "TLSOption", "tlsOptions", "tls.options")...)
 	}
 	return options
 }
@@ -120,7 +120,7 @@ func (t *translation) secretFor(host string) snapshot.Key {
 		}
 	}
 	for _, c := range t.certificates {
-		names := append(t.namesIn(c.secret), c.hosts...)
+		names := append(t.dnsNamesOf(c.secret), c.hosts...)
 		if slices.Contains(names, host) || slices.Contains(names, "*."+parent) {
 			return c.secret
 		}
@@ -129,8 +129,8 @@ func (t *translation) secretFor(host string) snapshot.Key {
 }
 
 // dnsNamesOf returns the DNS names of a Secret's certificate, if the input has the Secret or its cert-manager Certificate.
-func (t *translation) namesIn(secret snapshot.Key) []string {
-	names, known := t.names[secret]
+func (t *translation) dnsNamesOf(secret snapshot.Key) []string {
+	names, known := t.dnsNames[secret]
 	if known {
 		return names
 	}
@@ -145,13 +145,13 @@ func (t *translation) namesIn(secret snapshot.Key) []string {
 			names = append(names, o.Get("spec.dnsNames").Texts()...)
 		}
 	}
-	t.names[secret] = slices.Clip(names)
-	return t.names[secret]
+	t.dnsNames[secret] = slices.Clip(names)
+	return t.dnsNames[secret]
 }
 
 // configureListenerTLS applies a host's TLS options to its listener, and chooses a certificate Secret or ACME. It returns the input
 // fields that affect the handshake, so that findings about them apply to the host's routes.
-func (t *translation) secure(l *framework.Listener, e *entryPoint, host string, routers []*router) (from []framework.Field) {
+func (t *translation) configureListenerTLS(listener *framework.Listener, e *entryPoint, host string, routers []*router) (from []framework.Field) {
 	resolver := e.option("http.tls.certresolver").value
 	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool {
 		return !slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") })
@@ -161,75 +161,75 @@ func (t *translation) secure(l *framework.Listener, e *entryPoint, host string, 
 			resolver = cmp.Or(r.tls.resolver, resolver)
 		}
 	}
-	if named := e.option("http.tls.options"); named.value != "" {
-		from = append(from, named.from)
+	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
+		from = append(from, optionsRef.from)
 	}
-	options := t.optionsFor(e, host, routers)
-	t.noteVersions(options)
+	options := t.tlsOptionsFor(e, host, routers)
+	t.recordMinTLSVersions(options)
 	for _, f := range options {
 		from = append(from, f)
-		t.readOption(l, f)
+		t.applyTLSOption(listener, f)
 	}
-	var unknown []framework.Field
-	for _, f := range t.defaults(e.installation, "TLSStore", "tlsStore", "") {
-		if name := f.Get("defaultCertificate.secretName").Text(); name != "" {
-			t.Gateway(l.Gateway).DefaultCertificate = snapshot.Key{Namespace: f.Object().Namespace, Name: name}
+	var certsWithoutNames []framework.Field
+	for _, store := range t.defaultSpecs(e.installation, "TLSStore", "tlsStore", "") {
+		if name := store.Get("defaultCertificate.secretName").Text(); name != "" {
+			t.Gateway(listener.Gateway).DefaultCertificate = snapshot.Key{Namespace: store.Object().Namespace, Name: name}
 		}
-		for _, more := range f.Get("certificates").Items() {
-			key := snapshot.Key{Namespace: f.Object().Namespace, Name: more.Get("secretName").Text()}
+		for _, storeCert := range store.Get("certificates").Items() {
+			key := snapshot.Key{Namespace: store.Object().Namespace, Name: storeCert.Get("secretName").Text()}
 			if !slices.ContainsFunc(t.certificates, func(c certificate) bool { return c.secret == key }) {
 				t.certificates = append(t.certificates, certificate{secret: key})
 			}
-			if len(t.namesIn(key)) == 0 {
-				unknown = append(unknown, more)
+			if len(t.dnsNamesOf(key)) == 0 {
+				certsWithoutNames = append(certsWithoutNames, storeCert)
 			}
 		}
 	}
-	if l.Secret = t.secretFor(host); l.Secret.Name != "" {
+	if listener.Secret = t.secretFor(host); listener.Secret.Name != "" {
 		return from
 	}
-	for _, more := range unknown {
-		more.Differs("the hosts of this certificate are unknown, so it is not offered; add its Secret or its Certificate to the input")
+	for _, storeCert := range certsWithoutNames {
+		storeCert.Differs("the hosts of this certificate are unknown, so it is not offered; add its Secret or its Certificate to the input")
 	}
 	if resolver != "" {
-		l.ACME = true
-		t.readResolver(e.installation, "certificatesresolvers."+resolver+".acme.")
+		listener.ACME = true
+		t.convertACMEResolver(e.installation, "certificatesresolvers."+resolver+".acme.")
 	}
-	return append(from, unknown...)
+	return append(from, certsWithoutNames...)
 }
 
 // defaultSpecs returns the definitions named "default": among the objects of a kind, under valuesKey in the Helm values, and under
 // fileKey in configuration files.
-func (t *translation) defaults(in *installation, kind, inValues, inFile string) (all []framework.Field) {
+func (t *translation) defaultSpecs(in *installation, kind, valuesKey, fileKey string) (all []framework.Field) {
 	for _, o := range t.Objects(kind) {
 		if o.Name == "default" {
 			all = append(all, o.Get("spec"))
 		}
 	}
 	for _, values := range t.Values() {
-		all = append(all, values.Get(inValues+".default"))
+		all = append(all, values.Get(valuesKey+".default"))
 	}
 	for _, file := range in.files {
-		all = append(all, file.Get(inFile+".default"))
+		all = append(all, file.Get(fileKey+".default"))
 	}
 	return slices.DeleteFunc(all, func(f framework.Field) bool { return !f.Exists() })
 }
 
 // recordMinTLSVersions records whether the TLS options of one host require TLS 1.3.
-func (t *translation) noteVersions(options []framework.Field) {
-	before := len(t.modern)
+func (t *translation) recordMinTLSVersions(options []framework.Field) {
+	before := len(t.tls13Fields)
 	for _, f := range options {
 		if version := f.Get("minVersion"); version.Text() == "VersionTLS13" {
-			t.modern = append(t.modern, version)
+			t.tls13Fields = append(t.tls13Fields, version)
 		}
 	}
-	t.anyOlder = t.anyOlder || len(options) == 0 || len(t.modern) < before+len(options)
+	t.allowsOlderTLS = t.allowsOlderTLS || len(options) == 0 || len(t.tls13Fields) < before+len(options)
 }
 
 // applyMinTLSVersion requires TLS 1.3 only if every host does, because headgate has one setting for all hosts.
-func (t *translation) settleVersions() {
-	for _, version := range t.modern {
-		if t.anyOlder {
+func (t *translation) applyMinTLSVersion() {
+	for _, version := range t.tls13Fields {
+		if t.allowsOlderTLS {
 			version.Differs("TLS 1.2 is offered, too; tls.protocols of headgate.yaml holds for all hosts")
 		} else {
 			t.Set(version, "tls.protocols", "TLSv1.3")
@@ -239,30 +239,30 @@ func (t *translation) settleVersions() {
 
 // applyTLSOption converts one set of TLS options. A listener that requires client certificates moves to a separate Gateway, because a
 // Gateway can require them only for a whole port.
-func (t *translation) readOption(l *framework.Listener, f framework.Field) {
-	if version := f.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
+func (t *translation) applyTLSOption(listener *framework.Listener, spec framework.Field) {
+	if version := spec.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
 		version.Differs("clients need TLS 1.2; tls.protocols of headgate.yaml can admit older ones for all hosts")
 	}
 	for key := range strings.FieldsSeq("maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
-		if f.Get(key).Exists() {
-			f.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
+		if spec.Get(key).Exists() {
+			spec.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
 		}
 	}
-	if f.Object().Kind != "TLSOption" {
-		f.Get("labels").Use() // The chart only copies these labels to the TLSOption that it creates.
-		defer closeUnread(f)
+	if spec.Object().Kind != "TLSOption" {
+		spec.Get("labels").Use() // The chart only copies these labels to the TLSOption that it creates.
+		defer closeUnread(spec)
 	}
-	secrets := f.Get("clientAuth.secretNames").Texts()
-	namespace := f.Object().Namespace
-	switch kind := f.Get("clientAuth.clientAuthType"); {
-	case kind.Text() == "NoClientCert" || !f.Get("clientAuth").Exists():
-	case kind.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || l.Protocol != gatewayv1.HTTPSProtocolType:
-		kind.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
+	secrets := spec.Get("clientAuth.secretNames").Texts()
+	namespace := spec.Object().Namespace
+	switch authType := spec.Get("clientAuth.clientAuthType"); {
+	case authType.Text() == "NoClientCert" || !spec.Get("clientAuth").Exists():
+	case authType.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || listener.Protocol != gatewayv1.HTTPSProtocolType:
+		authType.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
 	default:
-		base := l.Gateway
-		l.Gateway = strings.TrimPrefix(base+"-"+namespace+"-"+secrets[0], "-")
-		t.verifying[l.Gateway] = base
-		g := t.Gateway(l.Gateway)
+		base := listener.Gateway
+		listener.Gateway = strings.TrimPrefix(base+"-"+namespace+"-"+secrets[0], "-")
+		t.mtlsGateways[listener.Gateway] = base
+		g := t.Gateway(listener.Gateway)
 		validation := &gatewayv1.FrontendTLSValidation{}
 		g.Namespace = namespace
 		for _, name := range secrets {
@@ -273,7 +273,7 @@ func (t *translation) readOption(l *framework.Listener, f framework.Field) {
 }
 
 // convertACMEResolver converts the certificate resolver whose options start with prefix, and adds its manual steps to the migration plan.
-func (t *translation) readResolver(in *installation, prefix string) {
+func (t *translation) convertACMEResolver(in *installation, prefix string) {
 	storage := cmp.Or(in.get(prefix+"storage").value, "/data/acme.json") // the path in the Helm chart's examples
 	t.Step("Import the certificates that Traefik has ordered, on one edge host. Without them, https fails from the moment you move the "+
 		"clients until new certificates are issued (docs/howto/import-certificates.md).",
@@ -291,7 +291,7 @@ func (t *translation) readResolver(in *installation, prefix string) {
 		t.Step("Put the API token of Cloudflare into /etc/headgate/cloudflare-token on each edge host, readable by the group headgate.")
 	case dns.value != "":
 		dns.from.Differs("names are checked on port 80; for this provider of DNS, write acme.dns.acmeSh or acme.dns.rfc2136")
-	case tls.on():
+	case tls.isTrue():
 		t.Set(tls.from, "acme.challenge", "tls-alpn-01")
 	}
 }

@@ -13,20 +13,20 @@ import (
 
 const (
 	annotationPrefix = "traefik.ingress.kubernetes.io/"
-	readTimeout      = "upstreams.readTimeout"
+	readTimeoutKey   = "upstreams.readTimeout"
 )
 
 // Product tells the migration framework how to recognize Traefik and convert its objects. The Tunes lists name the fields and
 // annotations that never restrict access. GuardingValues holds the prefixes of the Helm values that can.
 func Product() framework.Product {
-	p := framework.Product{
+	product := framework.Product{
 		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, Classes: []string{"traefik"},
 		Images: []string{"traefik:", "traefik@"}, Charts: []string{"traefik"}, Annotations: []string{annotationPrefix},
 		GuardingValues: strings.Fields("ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
-		ChartObjects:   chartObjects, Convert: convert, Table: table(),
+		ChartObjects:   chartObjects, Convert: convert, Table: conversionTable(),
 	}
 	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {
-		p.Tunes = append(p.Tunes, annotationPrefix+name)
+		product.Tunes = append(product.Tunes, annotationPrefix+name)
 	}
 	balancing := strings.Fields("spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
 	for _, group := range []string{"traefik.io", "traefik.containo.us"} {
@@ -35,15 +35,15 @@ func Product() framework.Product {
 			if kind == "ServersTransport" || kind == "TLSStore" {
 				k.Tunes = []string{"spec"}
 			}
-			p.Kinds = append(p.Kinds, k)
+			product.Kinds = append(product.Kinds, k)
 		}
 	}
-	return p
+	return product
 }
 
 // conversionTable returns the manual's table of how each feature is converted. In its notes, "closes" means that the route rejects all
 // requests.
-func table() []framework.Row {
+func conversionTable() []framework.Row {
 	return []framework.Row{
 		{From: "IngressRoute, Ingress", To: "HTTPRoute", Note: "Rules of Traefik 2 and 3. `PathPrefix` `/api` also gets a pattern for `/apis`; where it is stripped, such paths are listed as different. Further matches keep the priorities. A negated header or host is not converted. Backends get a path as the client has spelled it"},
 		{From: "IngressRouteTCP, IngressRouteUDP", To: "TCPRoute, TLSRoute, UDPRoute", Note: "`ClientIP`, `ALPN` and a MiddlewareTCP close"},
@@ -75,53 +75,53 @@ type translation struct {
 	steps        map[string][]*step
 	certificates []certificate
 	// dnsNames caches the DNS names of each certificate Secret.
-	names map[snapshot.Key][]string
+	dnsNames map[snapshot.Key][]string
 	// pendingSettings holds keys of headgate.yaml whose values are collected from several places, such as trustedProxies.
-	lists  map[string]*list
-	routes []*framework.Route
+	pendingSettings map[string]*pendingSetting
+	routes          []*framework.Route
 	// mtlsGateways maps each Gateway that requires client certificates to the Gateway that it was split from.
-	verifying map[string]string
+	mtlsGateways map[string]string
 	// http1Ports marks the Service ports that some router reaches with plain HTTP/1.
-	plain map[servicePort]bool
+	http1Ports map[servicePort]bool
 	// tls13Fields are the input fields that require TLS 1.3. allowsOlderTLS is true if any host accepts an older version.
-	modern   []framework.Field
-	anyOlder bool
+	tls13Fields    []framework.Field
+	allowsOlderTLS bool
 	// idleReasons explains, for each input object, why its routers may receive no requests.
-	idle map[*framework.Object][]string
+	idleReasons map[*framework.Object][]string
 	// merged marks the objects whose router was merged into a router with a ClientIP matcher.
 	merged map[*framework.Object]bool
 	// trustedProxyOptions are the options that list the proxies whose X-Forwarded headers Traefik trusts.
-	trusting []*option
+	trustedProxyOptions []*option
 	// connectionIPChecks are the IP checks that use the connection's address. checksForwardedIP is true if any check uses X-Forwarded-For.
-	checksOfPeer      []framework.Field
-	checksForwardedIP bool
+	connectionIPChecks []framework.Field
+	checksForwardedIP  bool
 }
 
-type list struct {
+type pendingSetting struct {
 	from   framework.Field
 	values []string
 }
 
 // addSettingValues adds values to a key of headgate.yaml, without duplicates. The key is set at the end of the conversion.
-func (t *translation) collect(from framework.Field, key string, values ...string) {
-	if t.lists[key] == nil {
-		t.lists[key] = &list{from: from}
+func (t *translation) addSettingValues(from framework.Field, key string, values ...string) {
+	if t.pendingSettings[key] == nil {
+		t.pendingSettings[key] = &pendingSetting{from: from}
 	}
-	t.lists[key].values = slices.Compact(slices.Sorted(slices.Values(append(t.lists[key].values, values...))))
+	t.pendingSettings[key].values = slices.Compact(slices.Sorted(slices.Values(append(t.pendingSettings[key].values, values...))))
 }
 
 func convert(c *framework.Conversion) {
 	t := &translation{
-		Conversion: c, steps: map[string][]*step{}, lists: map[string]*list{}, idle: map[*framework.Object][]string{},
-		verifying: map[string]string{}, plain: map[servicePort]bool{}, names: map[snapshot.Key][]string{},
+		Conversion: c, steps: map[string][]*step{}, pendingSettings: map[string]*pendingSetting{}, idleReasons: map[*framework.Object][]string{},
+		mtlsGateways: map[string]string{}, http1Ports: map[servicePort]bool{}, dnsNames: map[snapshot.Key][]string{},
 		merged: map[*framework.Object]bool{},
 	}
 	t.readInstallations()
 	for _, r := range c.Routes() {
-		t.extend(r)
+		t.adaptGatewayRoute(r)
 	}
 	for _, g := range c.Gateways() {
-		in := t.ofGateways().model
+		in := t.gatewayAPIInstallation().model
 		in.Gateways = append(in.Gateways, g)
 	}
 	for _, o := range slices.Concat(c.Objects("IngressRoute"), c.Objects("IngressRouteTCP"), c.Objects("IngressRouteUDP"), c.Ingresses()) {
@@ -129,20 +129,20 @@ func convert(c *framework.Conversion) {
 	}
 	for _, in := range t.installations {
 		for _, e := range in.entryPoints {
-			t.serveRequests(e)
-			t.serveStreams(e)
+			t.convertHTTPRouters(e)
+			t.convertStreamRouters(e)
 		}
-		t.configure(in)
+		t.convertGlobalOptions(in)
 	}
-	t.settleClientIP()
+	t.chooseClientIPSource()
 	t.addRoutes()
-	t.listEquivalents()
-	t.explainIdle()
-	t.settleVersions()
-	if t.lists[readTimeout] == nil {
-		c.Step("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeout + " in headgate.yaml, or give its rule timeouts.")
+	t.registerEquivalents()
+	t.reportIdle()
+	t.applyMinTLSVersion()
+	if t.pendingSettings[readTimeoutKey] == nil {
+		c.Step("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey + " in headgate.yaml, or give its rule timeouts.")
 	}
-	for _, key := range slices.Sorted(maps.Keys(t.lists)) {
-		c.Set(t.lists[key].from, key, t.lists[key].values...)
+	for _, key := range slices.Sorted(maps.Keys(t.pendingSettings)) {
+		c.Set(t.pendingSettings[key].from, key, t.pendingSettings[key].values...)
 	}
 }

@@ -26,14 +26,14 @@ type Loader struct {
 	NamedFile string
 	// Overrides returns the keys that flags such as --set override, or the mistake in such a flag.
 	Overrides func() ([]config.Override, error)
-	// Load loads the configuration file with these overrides, without any fallback. config.Need says whether the file must name a source
+	// Load loads the configuration file with these overrides, without any fallback. config.SourceRequirement says whether the file must name a source
 	// of objects, such as a kubeconfig.
-	Load func(config.Need) (config.Config, error)
+	Load func(config.SourceRequirement) (config.Config, error)
 }
 
 // LastAccepted loads the daemon's copy of the last accepted configuration. Flags and environment variables apply to the copy too. The
 // error is errNeverAccepted if there is no copy that this user may use.
-func (l Loader) LastAccepted(need config.Need) (config.Config, error) {
+func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, error) {
 	_, stateDir := l.SalvageFolders()
 	if stateDir == "" || l.NamedFile == os.DevNull {
 		return config.Config{}, errNeverAccepted
@@ -47,18 +47,18 @@ func (l Loader) LastAccepted(need config.Need) (config.Config, error) {
 		return config.Config{}, errNeverAccepted
 	}
 	overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
-	return assemble.Host().Load(accepted, overrides, need)
+	return assemble.DetectHost().Load(accepted, overrides, need)
 }
 
 // ForStart loads the configuration that a unit starts with. If the file on disk is invalid, it returns the last accepted
 // configuration, and the mistake as refused. All units decide in this one function, so they start with the same configuration.
-func (l Loader) ForStart(need config.Need) (c config.Config, refused, err error) {
-	if accepted, err := l.LastAccepted(config.Source); err == nil {
+func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, refused, err error) {
+	if accepted, err := l.LastAccepted(config.SourceRequired); err == nil {
 		// If the accepted configuration names a source, the file must name one too, even for units that need none. This catches a file that
 		// was emptied by accident.
-		if c, refused = l.Load(config.Source); refused == nil {
+		if c, refused = l.Load(config.SourceRequired); refused == nil {
 			file, _ := l.Path() // Load has already ruled out an error.
-			refused = checkSuccessor(file, accepted, c)
+			refused = checkReplacement(file, accepted, c)
 		}
 		if refused != nil {
 			return accepted, refused, nil
@@ -81,10 +81,10 @@ func (l Loader) ForStart(need config.Need) (c config.Config, refused, err error)
 // ForStartOrDefaults is like ForStart, but falls back to the defaults if no configuration was ever accepted. nginx then starts without
 // listeners and waits for the daemon.
 func (l Loader) ForStartOrDefaults() (c config.Config, refused, err error) {
-	if c, refused, err = l.ForStart(config.NoSource); err == nil {
+	if c, refused, err = l.ForStart(config.SourceOptional); err == nil {
 		return c, refused, nil
 	}
-	if _, acceptedErr := l.LastAccepted(config.NoSource); !errors.Is(acceptedErr, errNeverAccepted) {
+	if _, acceptedErr := l.LastAccepted(config.SourceOptional); !errors.Is(acceptedErr, errNeverAccepted) {
 		return c, nil, err
 	}
 	c = config.Default()
@@ -97,7 +97,7 @@ func (l Loader) ForStartOrDefaults() (c config.Config, refused, err error) {
 // ForClient loads the configuration for a command that only talks to a running process, such as status or drain. An invalid
 // file must not stop such a command, so ForClient then returns the last accepted configuration, and the mistake as refused.
 func (l Loader) ForClient() (c config.Config, refused, err error) {
-	c, refused = l.Load(config.NoSource)
+	c, refused = l.Load(config.SourceOptional)
 	if refused == nil || !l.isFaultOfFile() {
 		return c, nil, refused
 	}
@@ -109,7 +109,7 @@ func (l Loader) ForClient() (c config.Config, refused, err error) {
 	// These commands run no program from the configuration, so even root may use the copy. It reads the copy with its owner's permissions.
 	_ = account.AsOwner(func() error {
 		overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
-		accepted, err := assemble.Host().Load(assemble.AcceptedFile(stateDir), overrides, config.NoSource)
+		accepted, err := assemble.DetectHost().Load(assemble.AcceptedFile(stateDir), overrides, config.SourceOptional)
 		if err == nil {
 			c = accepted
 		}
@@ -127,7 +127,7 @@ func (l Loader) isFaultOfFile() bool {
 	if err != nil || l.NamedFileIsMissing() {
 		return false
 	}
-	_, err = assemble.Host().Load(os.DevNull, overrides, config.NoSource)
+	_, err = assemble.DetectHost().Load(os.DevNull, overrides, config.SourceOptional)
 	return err == nil
 }
 

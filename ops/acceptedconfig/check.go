@@ -18,7 +18,7 @@ const PoolsKey = "loadBalancer.pools"
 
 // checkReplacement checks whether a valid configuration can safely replace the last accepted one on this host. It finds mistakes that
 // depend on the host's state, such as a misspelled path to the kubeconfig.
-func checkSuccessor(file string, accepted, next config.Config) error {
+func checkReplacement(file string, accepted, next config.Config) error {
 	if err := CheckNewPaths(file, accepted, next); err != nil || !accepted.LoadBalancer.Enabled() {
 		return err
 	}

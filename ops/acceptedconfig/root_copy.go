@@ -33,7 +33,7 @@ func (l Loader) loadRootCopy() (config.Config, error) {
 	if err != nil {
 		return config.Config{}, err
 	}
-	return assemble.Host().Load(l.RootCopyPath(), overrides, config.NoSource)
+	return assemble.DetectHost().Load(l.RootCopyPath(), overrides, config.SourceOptional)
 }
 
 // SaveRootCopy replaces root's copy with the configuration file. It does nothing while that file is invalid.
@@ -69,7 +69,7 @@ func (l Loader) SaveRootCopy() error {
 // isWorthSaving reports whether the file is valid and may replace root's copy. The template that the package installs, which has only
 // comments, is never saved.
 func (l Loader) isWorthSaving(file string) bool {
-	c, err := l.Load(config.NoSource)
+	c, err := l.Load(config.SourceOptional)
 	if err != nil {
 		return false
 	}

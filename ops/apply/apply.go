@@ -56,16 +56,16 @@ type Config struct {
 type Service struct {
 	Config
 	// Changes run one at a time, and so do previews. They have separate locks, so that previews cannot delay a change.
-	changing, asking turn
+	changeLock, previewLock contextLock
 }
 
 // New makes a Service.
-func New(c Config) Service { return Service{c, make(turn, 1), make(turn, 1)} }
+func New(c Config) Service { return Service{c, make(contextLock, 1), make(contextLock, 1)} }
 
 // contextLock is a mutex for which a caller stops waiting when its context ends.
-type turn chan struct{}
+type contextLock chan struct{}
 
-func (t turn) take(ctx context.Context) error {
+func (t contextLock) acquire(ctx context.Context) error {
 	select {
 	case t <- struct{}{}:
 		return nil
@@ -74,35 +74,35 @@ func (t turn) take(ctx context.Context) error {
 	}
 }
 
-func (t turn) release() { <-t }
+func (t contextLock) release() { <-t }
 
 // drafter prepares a put, delete or rollback without storing it.
 type drafter func(manifeststore.Request) (*manifeststore.Draft, error)
 
 // applyChange drafts, validates and stores a change, and then waits for the proxy to serve it.
-func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Result, error) {
+func (s *Service) applyChange(ctx context.Context, in changeInput, prepare drafter) (Result, error) {
 	if !s.Allowed() {
 		return Result{}, api.Errorf(http.StatusForbidden, "this host does not accept manifests: allowApply is false in its configuration")
 	}
-	if err := s.changing.take(ctx); err != nil {
+	if err := s.changeLock.acquire(ctx); err != nil {
 		return Result{}, err
 	}
-	defer s.changing.release()
+	defer s.changeLock.release()
 	exchange := api.ExchangeOf(ctx)
-	d, err := draft(manifeststore.Request{
+	pending, err := prepare(manifeststore.Request{
 		Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch, MayInstall: exchange.Caller.Owner,
 	})
 	if err != nil {
 		return Result{}, err
 	}
-	result := Result{Version: d.Version, Changed: d.Changed, DryRun: in.DryRun}
-	if d.Changed {
-		if result.Diff, err = s.commit(ctx, in, d); err != nil {
+	result := Result{Version: pending.Version, Changed: pending.Changed, DryRun: in.DryRun}
+	if pending.Changed {
+		if result.Diff, err = s.validateAndCommit(ctx, in, pending); err != nil {
 			return Result{}, err
 		}
 	}
 	if !in.DryRun {
-		exchange.Header.Set("Etag", d.Version.ETag())
+		exchange.Header.Set("Etag", pending.Version.ETag())
 		ctx, cancel := context.WithTimeout(ctx, servedTimeout)
 		defer cancel()
 		result.Served = s.Manifests.AwaitServed(ctx, in.Name)
@@ -111,37 +111,37 @@ func (s *Service) change(ctx context.Context, in changeInput, draft drafter) (Re
 }
 
 // validateAndCommit checks that a drafted change can be served, and stores it unless this is a dry run.
-func (s *Service) commit(ctx context.Context, in changeInput, d *manifeststore.Draft) (*diffreport.Report, error) {
-	if d.Plugin != nil {
-		if mistake, answered := pluginfile.Try(ctx, s.Proxy, d.Plugin); mistake != nil {
+func (s *Service) validateAndCommit(ctx context.Context, in changeInput, pending *manifeststore.Draft) (*diffreport.Report, error) {
+	if pending.Plugin != nil {
+		if mistake, responded := pluginfile.TryLoad(ctx, s.Proxy, pending.Plugin); mistake != nil {
 			return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "the proxy cannot load the plugin", []string{mistake.Error()})
-		} else if !answered {
+		} else if !responded {
 			return nil, api.Errorf(http.StatusServiceUnavailable, "nothing is changed: the proxy is not running, or too old to check a plugin: see `headgate status`")
 		}
 	}
-	report, built, err := s.Compare(ctx, d.Snapshot)
+	report, built, err := s.Compare(ctx, pending.Snapshot)
 	if err != nil {
 		return nil, err
 	}
-	if found := objections(d, report, built); len(found) > 0 && !in.Force {
+	if found := blockingProblems(pending, report, built); len(found) > 0 && !in.Force {
 		return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "applied objects would not be served as written; correct them, or use force", found)
 	}
 	if in.DryRun {
 		return &report, nil
 	}
-	return &report, s.Manifests.Commit(d)
+	return &report, s.Manifests.Commit(pending)
 }
 
 // blockingProblems lists the new errors that the change would cause in objects from `headgate apply`. Errors in the cluster's objects
 // do not block it, because a tenant must not be able to block the administrator.
-func objections(d *manifeststore.Draft, report diffreport.Report, built *compose.Result) []string {
+func blockingProblems(pending *manifeststore.Draft, report diffreport.Report, built *compose.Result) []string {
 	var found []string
 	for _, p := range report.Problems.New {
 		if strings.HasPrefix(p.Origin, snapshot.AppliedOrigin) && isMistake(p) {
 			found = append(found, p.Line())
 		}
 	}
-	for _, o := range d.Objects {
+	for _, o := range pending.Objects {
 		_, ours := slices.BinarySearchFunc(built.Served[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !ours && len(found) == 0 {
 			found = append(found, fmt.Sprintf("%s %s: its class is not one of this gateway: remove the class", o.Metadata().Origin, o.ID()))

@@ -57,14 +57,14 @@ type diffInput struct {
 	}
 }
 
-type versions = api.Page[manifeststore.Version]
+type versionPage = api.Page[manifeststore.Version]
 
 // Operations returns the API endpoints for manifests. It may be called on a zero Service, because only the handlers use its fields.
 func (s *Service) Operations() []api.Operation {
 	return []api.Operation{
-		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.", s.whatIf).For(api.Admin),
+		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.", s.whatIf).WithRole(api.Admin),
 		api.Read("listManifests", "GET /manifests", "The applied manifests, as `headgate get`.", s.list),
-		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.", s.get).For(api.Admin),
+		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.", s.get).WithRole(api.Admin),
 		api.Read("listManifestVersions", "GET /manifests/{name}/versions", "The versions that are kept of a manifest, newest first.", s.history),
 		api.Write("applyManifest", "PUT /manifests/{name}", "Create or replace a manifest: Kubernetes objects in YAML or JSON.", s.put),
 		api.Write("deleteManifest", "DELETE /manifests/{name}", "Stop serving a manifest.", s.remove),
@@ -73,10 +73,10 @@ func (s *Service) Operations() []api.Operation {
 }
 
 func (s *Service) whatIf(ctx context.Context, in diffInput) (diffreport.Report, error) {
-	if err := s.asking.take(ctx); err != nil {
+	if err := s.previewLock.acquire(ctx); err != nil {
 		return diffreport.Report{}, err
 	}
-	defer s.asking.release()
+	defer s.previewLock.release()
 	objects, err := s.Manifests.WhatIf([]byte(in.Body.Manifests))
 	if err != nil {
 		return diffreport.Report{}, err
@@ -85,7 +85,7 @@ func (s *Service) whatIf(ctx context.Context, in diffInput) (diffreport.Report, 
 	return report, err
 }
 
-func (s *Service) list(_ context.Context, in api.Paging) (versions, error) {
+func (s *Service) list(_ context.Context, in api.Paging) (versionPage, error) {
 	return api.Paginate(in, s.Manifests.List(), func(v manifeststore.Version) string { return v.Name }), nil
 }
 
@@ -97,21 +97,21 @@ func (s *Service) get(ctx context.Context, in getInput) (manifeststore.Manifest,
 	return m, err
 }
 
-func (s *Service) history(_ context.Context, in historyInput) (versions, error) {
+func (s *Service) history(_ context.Context, in historyInput) (versionPage, error) {
 	list, err := s.Manifests.History(in.Name)
 	// The function gives the text that a search in the list is matched against.
 	return api.Paginate(in.Paging, list, func(v manifeststore.Version) string { return v.By }), err
 }
 
 func (s *Service) put(ctx context.Context, in putInput) (Result, error) {
-	return s.change(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) {
+	return s.applyChange(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) {
 		r.Plugin = in.Plugin
 		return s.Manifests.Put(r, in.Body)
 	})
 }
 
 func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {
-	result, err := s.change(ctx, in.changeInput, s.Manifests.Delete)
+	result, err := s.applyChange(ctx, in.changeInput, s.Manifests.Delete)
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Status == http.StatusNotFound && in.IgnoreNotFound {
 		return Result{Version: manifeststore.Version{Name: in.Name, Deleted: true}, DryRun: in.DryRun, Served: true}, nil
 	}
@@ -122,5 +122,5 @@ func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {
 }
 
 func (s *Service) rollback(ctx context.Context, in rollbackInput) (Result, error) {
-	return s.change(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) { return s.Manifests.Rollback(r, in.To) })
+	return s.applyChange(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) { return s.Manifests.Rollback(r, in.To) })
 }

@@ -9,7 +9,7 @@ import (
 
 // FetchList fetches the list of all upstreams from the daemon's admin socket in runtimeDir, page by page. It returns errors from
 // admin.Call unchanged.
-func AskList(ctx context.Context, runtimeDir string) (List, error) {
+func FetchList(ctx context.Context, runtimeDir string) (List, error) {
 	all := List{Upstreams: []Upstream{}}
 	for {
 		var page struct {

@@ -51,7 +51,7 @@ var ErrUnknown = errors.New("no such upstream")
 // returns the currently configured upstreams.
 func Handler(proxy Proxy, known func() []*model.Upstream) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		response, err := answer(r.Context(), proxy, known(), r.URL.Query().Get("upstream"))
+		response, err := buildResponse(r.Context(), proxy, known(), r.URL.Query().Get("upstream"))
 		switch {
 		case errors.Is(err, ErrUnknown):
 			http.Error(w, err.Error(), http.StatusBadRequest)
@@ -65,50 +65,50 @@ func Handler(proxy Proxy, known func() []*model.Upstream) http.Handler {
 	})
 }
 
-func answer(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (any, error) {
+func buildResponse(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (any, error) {
 	if name == "" {
-		return All(ctx, proxy, known)
+		return ListAll(ctx, proxy, known)
 	}
-	return One(ctx, proxy, known, name)
+	return PeersOf(ctx, proxy, known, name)
 }
 
 // PeersOf returns the peers of the named upstream. The error wraps ErrUnknown if there is no such upstream.
-func One(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (luapush.UpstreamPeers, error) {
-	id, err := find(known, name)
+func PeersOf(ctx context.Context, proxy Proxy, known []*model.Upstream, name string) (luapush.UpstreamPeers, error) {
+	id, err := resolveName(known, name)
 	if err != nil {
 		return luapush.UpstreamPeers{}, err
 	}
 	view, err := proxy.View(ctx, id)
-	if refused := (*luapush.Refused)(nil); errors.As(err, &refused) && refused.Status == http.StatusNotFound {
+	if refused := (*luapush.ResponseError)(nil); errors.As(err, &refused) && refused.Status == http.StatusNotFound {
 		return view, fmt.Errorf("%w in the proxy: %s is not pushed yet; ask again", ErrUnknown, id)
 	}
 	return view, err
 }
 
 // ListAll summarizes all configured upstreams, adding live figures for the upstreams that the proxy has used.
-func All(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error) {
+func ListAll(ctx context.Context, proxy Proxy, known []*model.Upstream) (List, error) {
 	overview, err := proxy.Overview(ctx)
 	if err != nil {
 		return List{}, err
 	}
-	told := make(map[string]luapush.UpstreamSummary, len(overview.Upstreams))
+	liveByName := make(map[string]luapush.UpstreamSummary, len(overview.Upstreams))
 	for _, u := range overview.Upstreams {
-		told[u.Upstream] = u
+		liveByName[u.Upstream] = u
 	}
 	out := List{Revision: overview.Revision, Upstreams: []Upstream{}}
 	for _, u := range known {
-		one := count(u)
-		seen := told[one.Upstream]
-		one.Ejected = seen.Ejected
-		one.InFlight = seen.InFlight
-		one.Panic = seen.Panic
-		one.FailureReason = seen.FailureReason
-		out.Upstreams = append(out.Upstreams, one)
+		summary := summarize(u)
+		live := liveByName[summary.Upstream]
+		summary.Ejected = live.Ejected
+		summary.InFlight = live.InFlight
+		summary.Panic = live.Panic
+		summary.FailureReason = live.FailureReason
+		out.Upstreams = append(out.Upstreams, summary)
 	}
 	return out, nil
 }
 
-func count(u *model.Upstream) Upstream {
+func summarize(u *model.Upstream) Upstream {
 	out := Upstream{Upstream: string(u.ID), Peers: len(u.Peers), Clusters: luapush.ClusterSharesOf(u)}
 	for i := range u.Peers {
 		if u.Peers[i].Draining {
@@ -123,7 +123,7 @@ func count(u *model.Upstream) Upstream {
 
 // resolveName returns the ID of the upstream that equals name, or of the only one that starts with it. For example, "shop/web" can
 // stand for "shop/web/80#0a1b2c3d".
-func find(known []*model.Upstream, name string) (string, error) {
+func resolveName(known []*model.Upstream, name string) (string, error) {
 	var matches []string
 	for _, u := range known {
 		id := string(u.ID)
@@ -141,11 +141,11 @@ func find(known []*model.Upstream, name string) (string, error) {
 	case 1:
 		return matches[0], nil
 	}
-	const most = 10
+	const maxListed = 10
 	more := ""
-	if len(matches) > most {
-		more = fmt.Sprintf(" and %d more", len(matches)-most)
-		matches = matches[:most]
+	if len(matches) > maxListed {
+		more = fmt.Sprintf(" and %d more", len(matches)-maxListed)
+		matches = matches[:maxListed]
 	}
 	return "", fmt.Errorf("%w: %q stands for several; write one of %s%s", ErrUnknown, name, strings.Join(matches, ", "), more)
 }

@@ -20,20 +20,20 @@ import (
 type fakeProxy struct {
 	views    map[string]luapush.UpstreamPeers
 	overview luapush.Overview
-	away     error
+	err      error
 }
 
 func (p *fakeProxy) View(_ context.Context, upstream string) (luapush.UpstreamPeers, error) {
 	v, ok := p.views[upstream]
-	if p.away == nil && !ok {
-		return v, &luapush.Refused{Status: http.StatusNotFound, Detail: "unknown"}
+	if p.err == nil && !ok {
+		return v, &luapush.ResponseError{Status: http.StatusNotFound, Detail: "unknown"}
 	}
-	return v, p.away
+	return v, p.err
 }
 
-func (p *fakeProxy) Overview(context.Context) (luapush.Overview, error) { return p.overview, p.away }
+func (p *fakeProxy) Overview(context.Context) (luapush.Overview, error) { return p.overview, p.err }
 
-func known() []*model.Upstream {
+func configuredUpstreams() []*model.Upstream {
 	peer := func(a string, draining, down bool) model.Peer {
 		return model.Peer{Address: netip.MustParseAddrPort(a), Weight: 1, Draining: draining, Down: down}
 	}
@@ -53,13 +53,13 @@ func TestHandler(t *testing.T) {
 		views:    map[string]luapush.UpstreamPeers{"shop/web2/80": {Upstream: "shop/web2/80", Peers: []luapush.PeerView{{Address: "10.0.0.9:80", Share: 1}}}},
 		overview: luapush.Overview{Revision: 5, Upstreams: []luapush.UpstreamSummary{{Upstream: "shop/web/80", Ejected: 1, InFlight: 3, Panic: true}, {Upstream: "gone/x/1"}}},
 	}
-	h := Handler(proxy, known)
-	ask := func(query string) (int, string) {
+	h := Handler(proxy, configuredUpstreams)
+	get := func(query string) (int, string) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/peers"+query, nil))
 		return w.Code, strings.TrimSpace(w.Body.String())
 	}
-	_, body := ask("")
+	_, body := get("")
 	var got List
 	if err := json.Unmarshal([]byte(body), &got); err != nil {
 		t.Fatal(err)
@@ -83,13 +83,13 @@ func TestHandler(t *testing.T) {
 		{"?upstream=shop/we", 400, `no such upstream: "shop/we"; write one of those that ` + "`headgate backends` lists"},
 		{"?upstream=shop/web/80", 400, "shop/web/80 is not pushed yet; ask again"},
 	} {
-		if status, body := ask(c.query); status != c.status || !strings.Contains(body, c.want) {
+		if status, body := get(c.query); status != c.status || !strings.Contains(body, c.want) {
 			t.Errorf("%s: %d %s, want %d %s", c.query, status, body, c.status, c.want)
 		}
 	}
-	proxy.away = errors.New("nobody answers")
+	proxy.err = errors.New("nobody answers")
 	for _, query := range []string{"", "?upstream=shop/web2"} {
-		if status, body := ask(query); status != http.StatusBadGateway || body != "nobody answers" {
+		if status, body := get(query); status != http.StatusBadGateway || body != "nobody answers" {
 			t.Errorf("%s: %d %s", query, status, body)
 		}
 	}

@@ -19,15 +19,15 @@ type clusterPart struct {
 
 // splitByCluster returns a part for each cluster of an upstream. s holds the objects of the main (home) cluster, and s.Clusters those
 // of the others.
-func partsOf(u *model.Upstream, s *snapshot.Snapshot) []clusterPart {
+func splitByCluster(u *model.Upstream, s *snapshot.Snapshot) []clusterPart {
 	if u.Clusters == nil {
 		return []clusterPart{{objects: s, upstream: u}}
 	}
 	var parts []clusterPart
 	for _, share := range u.Clusters.Shares {
-		own := *u
-		own.Peers = slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return u.ClusterOf(p) != share.Name })
-		part := clusterPart{name: share.Name, objects: s, upstream: &own}
+		filtered := *u
+		filtered.Peers = slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return u.ClusterOf(p) != share.Name })
+		part := clusterPart{name: share.Name, objects: s, upstream: &filtered}
 		for _, c := range s.Clusters {
 			if c.Name == share.Name && !c.Home {
 				part.qualifier = c.Qualifier()

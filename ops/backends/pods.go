@@ -68,19 +68,19 @@ type Service struct {
 
 // ListWorstFirst lists all upstreams: first those without a usable peer, then those with some unusable peers, then the rest. If the
 // proxy does not respond, load and ejections are 0.
-func Troubled(ctx context.Context, proxy Proxy, known []*model.Upstream) []Upstream {
-	l, err := All(ctx, proxy, known)
+func ListWorstFirst(ctx context.Context, proxy Proxy, known []*model.Upstream) []Upstream {
+	list, err := ListAll(ctx, proxy, known)
 	if err != nil {
 		for _, u := range known {
-			l.Upstreams = append(l.Upstreams, count(u))
+			list.Upstreams = append(list.Upstreams, summarize(u))
 		}
 	}
-	slices.SortStableFunc(l.Upstreams, func(a, b Upstream) int { return b.trouble() - a.trouble() })
-	return l.Upstreams
+	slices.SortStableFunc(list.Upstreams, func(a, b Upstream) int { return b.severity() - a.severity() })
+	return list.Upstreams
 }
 
 // severity is 2 if the upstream has run out of usable peers, 1 if some peers are down or ejected, and 0 otherwise.
-func (u Upstream) trouble() int {
+func (u Upstream) severity() int {
 	if u.Panic || u.Down == u.Peers {
 		return 2
 	}
@@ -89,14 +89,14 @@ func (u Upstream) trouble() int {
 
 // Pods lists all pods of the named upstream with their states, failing pods first. built is the current routing configuration, and
 // objects is the snapshot that it was built from, or nil. The error wraps ErrUnknown.
-func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snapshot, name string) (Service, []Pod, error) {
-	id, err := find(r.Model.Upstreams.Slice(), name)
+func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snapshot.Snapshot, name string) (Service, []Pod, error) {
+	id, err := resolveName(built.Model.Upstreams.Slice(), name)
 	if err != nil {
 		return Service{}, nil, err
 	}
-	u := r.Model.UpstreamNamed(model.UpstreamID(id))
+	u := built.Model.UpstreamNamed(model.UpstreamID(id))
 	var view luapush.UpstreamPeers
-	stream := slices.ContainsFunc(r.Model.Streams, func(s *model.Stream) bool {
+	stream := slices.ContainsFunc(built.Model.Streams, func(s *model.Stream) bool {
 		return slices.ContainsFunc(s.AllBackends(), func(b model.StreamBackend) bool { return b.Upstream == u.ID })
 	})
 	if !stream {
@@ -105,7 +105,7 @@ func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snaps
 	key := serviceOf(id)
 	service := Service{
 		Upstream: id, Stream: stream, Algorithm: view.Algorithm, Panic: view.Panic, Queued: view.Queued,
-		Problems: assemble.ProblemsOf(r.Problems, "Service", key.Namespace, key.Name),
+		Problems: assemble.ProblemsOf(built.Problems, "Service", key.Namespace, key.Name),
 	}
 	if err != nil {
 		service.ProxyError = err.Error()
@@ -113,16 +113,16 @@ func Pods(ctx context.Context, proxy Proxy, r *compose.Result, s *snapshot.Snaps
 	if service.Clusters = view.Clusters; service.Clusters == nil {
 		service.Clusters = luapush.ClusterSharesOf(u)
 	}
-	s = cmp.Or(s, &snapshot.Snapshot{})
-	for slice := range s.EndpointSlices.All() {
+	objects = cmp.Or(objects, &snapshot.Snapshot{})
+	for slice := range objects.EndpointSlices.All() {
 		if slice.Service == key {
-			service.Problems = append(service.Problems, assemble.ProblemsOf(r.Problems, "EndpointSlice", slice.Namespace, slice.Name)...)
+			service.Problems = append(service.Problems, assemble.ProblemsOf(built.Problems, "EndpointSlice", slice.Namespace, slice.Name)...)
 		}
 	}
 	var pods []Pod
-	for _, part := range partsOf(u, s) {
+	for _, part := range splitByCluster(u, objects) {
 		endpoints := part.endpoints(key)
-		for _, pod := range slices.Concat(ofPeers(part.upstream, view, endpoints), leftOut(r, part, endpoints)) {
+		for _, pod := range slices.Concat(podsOfPeers(part.upstream, view, endpoints), nonPeerPods(built, part, endpoints)) {
 			pod.Cluster = part.name
 			pods = append(pods, pod)
 		}
@@ -138,10 +138,10 @@ func serviceOf(upstream string) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: name}
 }
 
-func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot.Endpoint) []Pod {
-	seen := map[string]*luapush.PeerView{}
+func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot.Endpoint) []Pod {
+	liveByAddress := map[string]*luapush.PeerView{}
 	for i := range view.Peers {
-		seen[view.Peers[i].Address] = &view.Peers[i]
+		liveByAddress[view.Peers[i].Address] = &view.Peers[i]
 	}
 	byAddress := map[netip.Addr]snapshot.Endpoint{}
 	for _, e := range endpoints {
@@ -150,7 +150,7 @@ func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot
 	pods := make([]Pod, len(u.Peers))
 	for i, peer := range u.Peers {
 		e := byAddress[peer.Address.Addr()]
-		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: seen[peer.Address.String()]}
+		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: liveByAddress[peer.Address.String()]}
 		switch {
 		case peer.Down && u.Clusters != nil:
 			p.State = Down
@@ -174,21 +174,21 @@ func ofPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snapshot
 }
 
 // nonPeerPods lists the Service's endpoints that are not peers, with the reason. A dual-stack pod is listed once.
-func leftOut(r *compose.Result, part clusterPart, endpoints []snapshot.Endpoint) []Pod {
+func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.Endpoint) []Pod {
 	u := part.upstream
 	isPeer := map[netip.Addr]bool{}
-	offered := map[netip.Addr]bool{}
+	eligible := map[netip.Addr]bool{}
 	listed := map[string]bool{}
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
-	if backend := r.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
+	if backend := built.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
 		for _, e := range backend.Endpoints {
-			offered[e.Address.Addr()] = true
+			eligible[e.Address.Addr()] = true
 		}
 	}
 	// A peer that is not a pod address must be a NodePort or the ClusterIP.
-	indirect := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !offered[p.Address.Addr()] })
+	indirect := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !eligible[p.Address.Addr()] })
 	identity := func(e snapshot.Endpoint) string { return cmp.Or(e.Pod, e.Addresses[0].String()) }
 	for _, e := range endpoints {
 		if isPeer[e.Addresses[0].Unmap()] {
@@ -209,7 +209,7 @@ func leftOut(r *compose.Result, part clusterPart, endpoints []snapshot.Endpoint)
 		case !e.Ready:
 			p.State = NotReady
 			p.Why = "Kubernetes reports it as not ready; see `kubectl describe pod`"
-		case !offered[e.Addresses[0].Unmap()]:
+		case !eligible[e.Addresses[0].Unmap()]:
 			p.State = Unused
 			p.Why = "it does not have this port, or its address is refused"
 		case indirect:

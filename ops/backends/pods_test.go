@@ -17,22 +17,22 @@ import (
 )
 
 // ejectingProxy is a fake proxy that has ejected the endpoint 10.0.0.2 after failed requests. Its Overview always fails.
-type ejecting struct{}
+type ejectingProxy struct{}
 
-func (ejecting) View(context.Context, string) (luapush.UpstreamPeers, error) {
+func (ejectingProxy) View(context.Context, string) (luapush.UpstreamPeers, error) {
 	return luapush.UpstreamPeers{Peers: []luapush.PeerView{{Address: "10.0.0.2:80", EjectedMs: 4000}}}, nil
 }
 
-func (ejecting) Overview(context.Context) (luapush.Overview, error) {
+func (ejectingProxy) Overview(context.Context) (luapush.Overview, error) {
 	return luapush.Overview{}, errors.New("away")
 }
 
 // The pods get the addresses 10.0.0.1 and up, and the proxy balances over the first three. "failing" is ejected, "sick" fails its
 // health check, "far" is unreachable, and "starting" is not ready. Every state but "up" must come with a reason, and failing pods are
 // listed first.
-func TestPodsSayWhyTheyAreOut(t *testing.T) {
-	u := &model.Upstream{ID: "shop/web/80"}
-	backend := &reach.Backend{Terms: reach.Terms{Upstream: u.ID}}
+func TestPodsHaveStateAndReason(t *testing.T) {
+	upstream := &model.Upstream{ID: "shop/web/80"}
+	backend := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: upstream.ID}}
 	slice := &snapshot.EndpointSlice{Service: snapshot.Key{Namespace: "shop", Name: "web"}}
 	// "well" has two addresses, and must be listed once.
 	for i, pod := range []string{"well", "failing", "sick", "far", "starting", "well"} {
@@ -40,11 +40,11 @@ func TestPodsSayWhyTheyAreOut(t *testing.T) {
 		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address.Addr()}, Pod: pod, Ready: pod != "starting"})
 		backend.Endpoints = append(backend.Endpoints, reach.Endpoint{Address: address})
 		if i < 3 {
-			u.Peers = append(u.Peers, model.Peer{Address: address, Down: pod == "sick"})
+			upstream.Peers = append(upstream.Peers, model.Peer{Address: address, Down: pod == "sick"})
 		}
 	}
-	r := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(u)}, Backends: sorted.Of(backend)}
-	_, pods, err := backends.Pods(t.Context(), ejecting{}, r, &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)}, "shop/web")
+	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}, Backends: sorted.Of(backend)}
+	_, pods, err := backends.Pods(t.Context(), ejectingProxy{}, built, &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)}, "shop/web")
 	var got []string
 	for _, p := range pods {
 		if got = append(got, p.Name+" "+string(p.State)); (p.Why == "") != (p.State == backends.Up) {
@@ -57,8 +57,8 @@ func TestPodsSayWhyTheyAreOut(t *testing.T) {
 }
 
 // Upstream "c" has no endpoints, "b" has one that is down, and "a" is healthy.
-func TestTroubledComeFirstAlsoWithoutTheProxy(t *testing.T) {
-	got := backends.Troubled(t.Context(), ejecting{}, []*model.Upstream{{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"}})
+func TestWorstUpstreamsComeFirstEvenIfProxyIsDown(t *testing.T) {
+	got := backends.ListWorstFirst(t.Context(), ejectingProxy{}, []*model.Upstream{{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"}})
 	if len(got) != 3 || got[0].Upstream != "c" || got[1].Upstream != "b" {
 		t.Errorf("%+v", got)
 	}
@@ -68,14 +68,14 @@ func TestTroubledComeFirstAlsoWithoutTheProxy(t *testing.T) {
 // NodePort, which is listed without a pod name. The two pods must not be confused.
 func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 	pod := netip.MustParseAddrPort("10.0.0.1:80")
-	u := &model.Upstream{
+	upstream := &model.Upstream{
 		ID: "shop/web/80", Peers: []model.Peer{{Address: pod}, {Address: netip.MustParseAddrPort("192.0.2.1:30080"), Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue", Weight: 3}, {Name: "green", Weight: 1}}},
 	}
-	r := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(u)}}
+	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}}
 	withPod := func(qualifier, name string) *snapshot.Snapshot {
-		terms := reach.Terms{Upstream: u.ID, Cluster: qualifier}
-		r.Backends = r.Backends.With(&reach.Backend{Terms: terms, Endpoints: []reach.Endpoint{{Address: pod}}})
+		terms := reach.BackendSettings{Upstream: upstream.ID, Cluster: qualifier}
+		built.Backends = built.Backends.With(&reach.Backend{BackendSettings: terms, Endpoints: []reach.Endpoint{{Address: pod}}})
 		return &snapshot.Snapshot{EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
 			Service:   snapshot.Key{Namespace: "shop", Name: "web"},
 			Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{pod.Addr()}, Pod: name, Ready: true}},
@@ -83,7 +83,7 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 	}
 	s := withPod("", "old")
 	s.Clusters = []*snapshot.Cluster{{Name: "blue", Home: true}, {Name: "green", Objects: withPod("green", "new")}}
-	service, pods, err := backends.Pods(t.Context(), ejecting{}, r, s, "shop/web")
+	service, pods, err := backends.Pods(t.Context(), ejectingProxy{}, built, s, "shop/web")
 	var got []string
 	for _, p := range pods {
 		got = append(got, p.Cluster+"/"+p.Name+" "+string(p.State))

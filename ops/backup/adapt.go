@@ -35,24 +35,24 @@ type adapter struct {
 }
 
 // newAdapter decides this host's member name, and whether it replaces the host of the backup or is another member.
-func newAdapter(h Host, a *Archive, c config.Config, o Options) (*adapter, error) {
-	d := &adapter{archive: a, config: c, options: o, interfaces: h.ownInterfaces(c), hostname: h.Hostname, member: a.Member}
-	sharesAddress := slices.ContainsFunc(addressesOf(a.Interfaces), d.isOwnAddress)
+func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*adapter, error) {
+	d := &adapter{archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member}
+	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), d.isOwnAddress)
 	switch {
-	case o.SameHost:
+	case opts.SameHost:
 		if c.Gossip.Host == "" {
-			d.member = h.Hostname
+			d.member = host.Hostname
 		}
-	case o.Name != "":
-		d.member = o.Name
-		d.fromPartner = o.Name != a.Member
-	case h.Hostname != a.Hostname:
-		d.member = h.Hostname
-		d.fromPartner = h.Hostname != a.Member
+	case opts.Name != "":
+		d.member = opts.Name
+		d.fromPartner = opts.Name != archive.Member
+	case host.Hostname != archive.Hostname:
+		d.member = host.Hostname
+		d.fromPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
 		// Hosts that set gossip.host may all have the same host name, such as localhost, so that name proves nothing.
 		return nil, fmt.Errorf("the backup is of the member %s, and this host has other addresses: give --same-host if it replaces %s, "+
-			"or else its own name with --name", a.Member, a.Member)
+			"or else its own name with --name", archive.Member, archive.Member)
 	}
 	return d, nil
 }

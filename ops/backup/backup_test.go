@@ -49,7 +49,7 @@ users: [{name: u, user: {tokenFile: /srv/secrets/token}}]
 `
 
 // restoredEverywhere are the files of the host edge2 that must be restored on any host.
-var carried = map[string]string{
+var restoredEverywhere = map[string]string{
 	"/etc/headgate/kubeconfig":             kubeconfig,
 	"/etc/headgate/gossip.key":             "key",
 	"/etc/headgate/hook.env":               "TOKEN=1",
@@ -79,7 +79,7 @@ var carried = map[string]string{
 // hostOnly are the credentials that must be restored on edge2 itself, but not on a partner (another host of its group).
 var hostOnly = map[string]string{"/var/lib/headgate/credentials.json": "[]", "/var/lib/headgate/default.key": "key"}
 
-var neverCarried = map[string]string{
+var neverBackedUp = map[string]string{
 	"/etc/passwd":                        "root",
 	"/usr/bin/python3":                   "\x7fELF",
 	"/var/lib/headgate/state.log":        "old pod addresses",
@@ -105,7 +105,7 @@ func newHost(t *testing.T, name, iface string, addresses ...string) Host {
 		i.Addresses = append(i.Addresses, netip.MustParsePrefix(address))
 	}
 	h := Host{Root: t.TempDir(), Hostname: name, Interfaces: []setup.Interface{i}}
-	put(t, h, map[string]string{config.DefaultFile: "# the packaged file\n", "/var/lib/headgate/": ""})
+	writeFiles(t, h, map[string]string{config.DefaultFile: "# the packaged file\n", "/var/lib/headgate/": ""})
 	return h
 }
 
@@ -114,8 +114,8 @@ func newHost(t *testing.T, name, iface string, addresses ...string) Host {
 func newEdge2(t *testing.T) Host {
 	t.Helper()
 	h := newHost(t, "edge2", "eth0", "192.0.2.12/24", "192.0.2.10/24", "192.0.2.20/32")
-	for _, files := range []map[string]string{carried, hostOnly, neverCarried, logs, {config.DefaultFile: edge2Config}} {
-		put(t, h, files)
+	for _, files := range []map[string]string{restoredEverywhere, hostOnly, neverBackedUp, logs, {config.DefaultFile: edge2Config}} {
+		writeFiles(t, h, files)
 	}
 	return h
 }
@@ -127,8 +127,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// put writes files, and creates a folder for a path that ends in a slash.
-func put(t *testing.T, h Host, files map[string]string) {
+// writeFiles writes files, and creates a folder for a path that ends in a slash.
+func writeFiles(t *testing.T, h Host, files map[string]string) {
 	t.Helper()
 	for path, content := range files {
 		must(t, os.MkdirAll(filepath.Dir(h.Root+path), 0o755))
@@ -153,33 +153,33 @@ func filesOf(t *testing.T, h Host) map[string]string {
 	return files
 }
 
-func encode(t *testing.T, a *Archive) []byte {
+func encode(t *testing.T, archive *Archive) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	must(t, a.Write(&b))
+	must(t, archive.Write(&b))
 	return b.Bytes()
 }
 
 // backUp returns the host's archive after a round trip through its file format.
 func backUp(t *testing.T, h Host) *Archive {
 	t.Helper()
-	c, err := config.Load(h.Root+config.DefaultFile, nil, config.NoSource)
+	c, err := config.Load(h.Root+config.DefaultFile, nil, config.SourceOptional)
 	must(t, err)
-	a, err := h.Collect(Subject{ConfigFile: config.DefaultFile, Config: c, Version: "0.4.0", Now: time.Now()})
+	archive, err := h.Collect(Subject{ConfigFile: config.DefaultFile, Config: c, Version: "0.4.0", Now: time.Now()})
 	must(t, err)
-	a, err = Read(bytes.NewReader(encode(t, a)))
+	archive, err = Read(bytes.NewReader(encode(t, archive)))
 	must(t, err)
-	return a
+	return archive
 }
 
 // restore plans and applies a restore. saved is the path of the archive with the files that it replaced.
-func restore(t *testing.T, h Host, a *Archive, o Options) (p *Plan, saved string) {
+func restore(t *testing.T, h Host, archive *Archive, o Options) (plan *Plan, saved string) {
 	t.Helper()
-	p, err := h.Plan(a, o)
+	plan, err := h.Plan(archive, o)
 	must(t, err)
-	saved, err = p.Apply(time.Now())
+	saved, err = plan.Apply(time.Now())
 	must(t, err)
-	return p, saved
+	return plan, saved
 }
 
 func wantLines(t *testing.T, lines []string, parts ...string) {
@@ -206,26 +206,26 @@ func needRoot(t *testing.T) {
 }
 
 func TestRestoreOnAFreshHostBringsEverything(t *testing.T) {
-	a := backUp(t, newEdge2(t))
-	if len(a.Warnings) > 0 {
-		t.Errorf("warnings: %q", a.Warnings)
+	archive := backUp(t, newEdge2(t))
+	if len(archive.Warnings) > 0 {
+		t.Errorf("warnings: %q", archive.Warnings)
 	}
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
-	p, saved := restore(t, fresh, a, Options{})
-	if p.FromPartner || len(p.Conflicts)+len(p.Changes) > 0 {
-		t.Errorf("from a partner: %v, conflicts: %q, changes: %q", p.FromPartner, p.Conflicts, p.Changes)
+	plan, saved := restore(t, fresh, archive, Options{})
+	if plan.FromPartner || len(plan.Conflicts)+len(plan.Changes) > 0 {
+		t.Errorf("from a partner: %v, conflicts: %q, changes: %q", plan.FromPartner, plan.Conflicts, plan.Changes)
 	}
 	want := map[string]string{config.DefaultFile: edge2Config, "/var/log/headgate/access.log": "", "/var/log/headgate/own.log": ""}
-	maps.Copy(want, carried)
+	maps.Copy(want, restoredEverywhere)
 	maps.Copy(want, hostOnly)
 	got := filesOf(t, fresh)
 	delete(got, saved)
 	if !maps.Equal(got, want) {
 		t.Errorf("restored %q\nwant %q", got, want)
 	}
-	wantLines(t, p.Todo, "install /usr/bin/python3, which vip.notify needs", "install /usr/bin/perl", "systemctl daemon-reload")
+	wantLines(t, plan.Todo, "install /usr/bin/python3, which vip.notify needs", "install /usr/bin/perl", "systemctl daemon-reload")
 
-	if again, saved := restore(t, fresh, a, Options{}); len(again.Steps) > 0 || saved != "" {
+	if again, saved := restore(t, fresh, archive, Options{}); len(again.Steps) > 0 || saved != "" {
 		t.Errorf("a second restore has the steps %v, and saved %q", again.Steps, saved)
 	}
 	if slices.ContainsFunc(backUp(t, fresh).Entries, func(e Entry) bool { return e.Path == saved }) {
@@ -245,14 +245,14 @@ func TestRestoreKeepsOwnersAndModes(t *testing.T) {
 		must(t, os.Chmod(old.Root+path, mode))
 	}
 	must(t, os.Chmod(old.Root+"/usr/local/bin/dns-hook", fs.ModeSetuid|0o750)) // must not be restored
-	a := backUp(t, old)
-	for i, e := range a.Entries {
+	archive := backUp(t, old)
+	for i, e := range archive.Entries {
 		if e.Owner.User != "" {
-			a.Entries[i].Owner.UID = 4711 // The restore must go by user name, because IDs differ between hosts.
+			archive.Entries[i].Owner.UID = 4711 // The restore must go by user name, because IDs differ between hosts.
 		}
 	}
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
-	restore(t, fresh, a, Options{})
+	restore(t, fresh, archive, Options{})
 	for path, mode := range modes {
 		info, err := os.Stat(fresh.Root + path)
 		must(t, err)
@@ -264,8 +264,8 @@ func TestRestoreKeepsOwnersAndModes(t *testing.T) {
 
 func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 	edge1 := newHost(t, "edge1", "ens3", "192.0.2.11/24")
-	p, _ := restore(t, edge1, backUp(t, newEdge2(t)), Options{})
-	c, err := config.Load(edge1.Root+config.DefaultFile, nil, config.Source)
+	plan, _ := restore(t, edge1, backUp(t, newEdge2(t)), Options{})
+	c, err := config.Load(edge1.Root+config.DefaultFile, nil, config.SourceRequired)
 	must(t, err)
 	for key, want := range map[string]string{
 		"metrics.remote.listen": "192.0.2.11:9789", "bgp.routerID": "192.0.2.11", "vip.interface": "ens3", "gossip.host": "",
@@ -275,11 +275,11 @@ func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 			t.Errorf("%s is %s, want %s", key, got, want)
 		}
 	}
-	wantLines(t, p.Changes, `metrics.remote.listen: "192.0.2.12:9789" is now "192.0.2.11:9789"`, "vip.interface", "bgp.routerID")
-	wantLines(t, p.Todo, "check vip.priority", "check /etc/headgate/nginx/http/own.conf", "API tokens", `applied plugin "audit.lua"`)
+	wantLines(t, plan.Changes, `metrics.remote.listen: "192.0.2.12:9789" is now "192.0.2.11:9789"`, "vip.interface", "bgp.routerID")
+	wantLines(t, plan.Todo, "check vip.priority", "check /etc/headgate/nginx/http/own.conf", "API tokens", `applied plugin "audit.lua"`)
 	got := filesOf(t, edge1)
 	wantLines(t, []string{got[config.DefaultFile]}, "# All features at once.")
-	for path, want := range carried {
+	for path, want := range restoredEverywhere {
 		if got[path] != want {
 			t.Errorf("%s has %q, want %q", path, got[path], want)
 		}
@@ -294,56 +294,56 @@ func TestAPartnersBackupSetsUpAReplacement(t *testing.T) {
 // Each case backs up the host edge2 (eth0, 192.0.2.12/24) with the given configuration, and plans a restore on a host with the given
 // hostname, interface and address. It expects either an error, or a line among the plan's changes and to-dos.
 func TestHostSpecificValues(t *testing.T) {
-	const named = "standalone: true\ngossip: {host: left, listen: '192.0.2.12:7946', members: [192.0.2.12, 192.0.2.13]}\n" +
+	const namedLeft = "standalone: true\ngossip: {host: left, listen: '192.0.2.12:7946', members: [192.0.2.12, 192.0.2.13]}\n" +
 		"vip: {interface: eth0, addresses: [192.0.2.10]}\n"
-	const farAway = "198.51.100.5/24"
+	const otherSubnet = "198.51.100.5/24"
 	elsewhere := []netip.Addr{netip.MustParseAddr("198.51.100.5")}
 	for name, test := range map[string]struct {
 		config, hostname, iface, address string
 		options                          Options
 		wantError, wantLine              string
 	}{
-		"the partner's name is replaced": {named, "edge1", "eth0", "192.0.2.11/24", Options{}, "", `gossip.host: "left" is now "edge1"`},
-		"a new address is no member yet": {named, "edge1", "eth0", "192.0.2.11/24", Options{}, "", "gossip.members has no address"},
-		"equal host names prove nothing": {named, "edge2", "eth0", "192.0.2.11/24", Options{}, "give --same-host", ""},
-		"--same-host":                    {named, "edge2", "eth0", "192.0.2.11/24", Options{SameHost: true}, "", `now "192.0.2.11:7946"`},
+		"the partner's name is replaced": {namedLeft, "edge1", "eth0", "192.0.2.11/24", Options{}, "", `gossip.host: "left" is now "edge1"`},
+		"a new address is no member yet": {namedLeft, "edge1", "eth0", "192.0.2.11/24", Options{}, "", "gossip.members has no address"},
+		"equal host names prove nothing": {namedLeft, "edge2", "eth0", "192.0.2.11/24", Options{}, "give --same-host", ""},
+		"--same-host":                    {namedLeft, "edge2", "eth0", "192.0.2.11/24", Options{SameHost: true}, "", `now "192.0.2.11:7946"`},
 		"--name adds the key":            {"standalone: true", "edge2", "eth0", "192.0.2.11/24", Options{Name: "right"}, "", `now "right"`},
-		"an invalid --name":              {named, "edge1", "eth0", "192.0.2.11/24", Options{Name: "a: b"}, "check --name", ""},
-		"another subnet":                 {named, "edge1", "eth0", farAway, Options{}, "with --address", ""},
-		"--address":                      {named, "edge1", "eth0", farAway, Options{Addresses: elsewhere}, "", "198.51.100.5:7946"},
-		"no such interface":              {named, "edge1", "ens3", farAway, Options{Addresses: elsewhere}, "with --interface", ""},
-		"--interface":                    {named, "edge1", "ens3", "192.0.2.11/24", Options{Interface: "bond0"}, "", `now "bond0"`},
+		"an invalid --name":              {namedLeft, "edge1", "eth0", "192.0.2.11/24", Options{Name: "a: b"}, "check --name", ""},
+		"another subnet":                 {namedLeft, "edge1", "eth0", otherSubnet, Options{}, "with --address", ""},
+		"--address":                      {namedLeft, "edge1", "eth0", otherSubnet, Options{Addresses: elsewhere}, "", "198.51.100.5:7946"},
+		"no such interface":              {namedLeft, "edge1", "ens3", otherSubnet, Options{Addresses: elsewhere}, "with --interface", ""},
+		"--interface":                    {namedLeft, "edge1", "ens3", "192.0.2.11/24", Options{Interface: "bond0"}, "", `now "bond0"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			old := newHost(t, "edge2", "eth0", "192.0.2.12/24")
-			put(t, old, map[string]string{config.DefaultFile: test.config})
-			p, err := newHost(t, test.hostname, test.iface, test.address).Plan(backUp(t, old), test.options)
+			writeFiles(t, old, map[string]string{config.DefaultFile: test.config})
+			plan, err := newHost(t, test.hostname, test.iface, test.address).Plan(backUp(t, old), test.options)
 			if test.wantError != "" {
 				wantError(t, err, test.wantError)
 				return
 			}
 			must(t, err)
-			wantLines(t, slices.Concat(p.Changes, p.Todo), test.wantLine)
+			wantLines(t, slices.Concat(plan.Changes, plan.Todo), test.wantLine)
 		})
 	}
 }
 
 // A restore on a host in use must save every file that it replaces or removes, and must leave extra plugins, system files and logs alone.
 func TestRestoreLosesNoExistingFile(t *testing.T) {
-	a := backUp(t, newEdge2(t))
+	archive := backUp(t, newEdge2(t))
 	used := newHost(t, "edge2", "eth0", "192.0.2.12/24")
 	displaced := map[string]string{
 		config.DefaultFile: "standalone: true", "/etc/headgate/plugins/tenant.lua": "newer",
 		"/var/lib/headgate/gossip.keyring": "newer", "/var/lib/headgate/applied-manifests/blog/00000001.json": "newer",
 	}
 	kept := map[string]string{"/etc/headgate/plugins/extra.lua": "x", "/etc/ssl/certs/bundle.crt": "x", "/var/log/headgate/own.log": "x"}
-	put(t, used, displaced)
-	put(t, used, kept)
-	p, saved := restore(t, used, a, Options{})
-	if want := []string{config.DefaultFile, "/etc/headgate/plugins/tenant.lua"}; !slices.Equal(p.Conflicts, want) {
-		t.Errorf("conflicts: %q, want %q", p.Conflicts, want)
+	writeFiles(t, used, displaced)
+	writeFiles(t, used, kept)
+	plan, saved := restore(t, used, archive, Options{})
+	if want := []string{config.DefaultFile, "/etc/headgate/plugins/tenant.lua"}; !slices.Equal(plan.Conflicts, want) {
+		t.Errorf("conflicts: %q, want %q", plan.Conflicts, want)
 	}
-	wantLines(t, p.Todo, "check /etc/headgate/plugins/extra.lua", "check /etc/ssl/certs/bundle.crt")
+	wantLines(t, plan.Todo, "check /etc/headgate/plugins/extra.lua", "check /etc/ssl/certs/bundle.crt")
 	got := filesOf(t, used)
 	for path, content := range kept {
 		if got[path] != content {
@@ -374,8 +374,8 @@ func TestRestoreLosesNoExistingFile(t *testing.T) {
 func TestReadRefusesAnInvalidArchive(t *testing.T) {
 	host := newEdge2(t)
 	withFile := func(path string, mode fs.FileMode) func(*Archive) {
-		return func(a *Archive) {
-			a.Entries = append(a.Entries, Entry{Path: path, Kind: File, Mode: mode, SHA256: checksum(nil)})
+		return func(archive *Archive) {
+			archive.Entries = append(archive.Entries, Entry{Path: path, Kind: File, Mode: mode, SHA256: checksum(nil)})
 		}
 	}
 	for want, edit := range map[string]func(*Archive){
@@ -384,13 +384,13 @@ func TestReadRefusesAnInvalidArchive(t *testing.T) {
 		"listed twice":               withFile(config.DefaultFile, 0o600),
 		"is not listed":              withFile(config.DefaultFile+"/x", 0o600),
 		"has the mode":               withFile("/etc/x", fs.ModeSetuid|0o755),
-		"wrong checksum":             func(a *Archive) { a.Entries[len(a.Entries)-1].Content = []byte("x") },
-		"install headgate":           func(a *Archive) { a.Format++ },
-		"configuration file":         func(a *Archive) { a.ConfigFile = "/etc/x" },
+		"wrong checksum":             func(archive *Archive) { archive.Entries[len(archive.Entries)-1].Content = []byte("x") },
+		"install headgate":           func(archive *Archive) { archive.Format++ },
+		"configuration file":         func(archive *Archive) { archive.ConfigFile = "/etc/x" },
 	} {
-		a := backUp(t, host)
-		edit(a)
-		_, err := Read(bytes.NewReader(encode(t, a)))
+		archive := backUp(t, host)
+		edit(archive)
+		_, err := Read(bytes.NewReader(encode(t, archive)))
 		wantError(t, err, want)
 	}
 	whole := encode(t, backUp(t, host))
@@ -405,18 +405,18 @@ func TestReadRefusesAnInvalidArchive(t *testing.T) {
 	wantError(t, err, "extract it with tar")
 }
 
-func TestPlanRefusesWhatCannotBeRestored(t *testing.T) {
-	a := backUp(t, newEdge2(t))
-	at := slices.IndexFunc(a.Entries, func(e Entry) bool { return e.Path == config.DefaultFile })
+func TestPlanRejectsUnknownOwnerTypeConflictAndInvalidConfig(t *testing.T) {
+	archive := backUp(t, newEdge2(t))
+	at := slices.IndexFunc(archive.Entries, func(e Entry) bool { return e.Path == config.DefaultFile })
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
-	put(t, fresh, map[string]string{"/opt/notify.py/": ""})
-	a.Entries[at].Owner.User = "no-such-user"
-	_, err := fresh.Plan(a, Options{})
+	writeFiles(t, fresh, map[string]string{"/opt/notify.py/": ""})
+	archive.Entries[at].Owner.User = "no-such-user"
+	_, err := fresh.Plan(archive, Options{})
 	wantError(t, err, `"no-such-user" is not a user of this host`)
 	wantError(t, err, "/opt/notify.py is a folder")
 
-	a.Entries[at].Content = []byte("keyOfALaterRelease: true")
-	_, err = fresh.Plan(a, Options{})
+	archive.Entries[at].Content = []byte("keyOfALaterRelease: true")
+	_, err = fresh.Plan(archive, Options{})
 	wantError(t, err, config.DefaultFile+":1")
 }
 
@@ -429,15 +429,15 @@ func plantLink(t *testing.T, h Host, path, target string) {
 
 func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
 	needRoot(t)
-	a := backUp(t, newEdge2(t))
+	archive := backUp(t, newEdge2(t))
 	for link, target := range map[string]string{"acme": "../../../private", "gossip.keyring": "../../../private/file"} {
 		fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
-		put(t, fresh, map[string]string{"/private/file": "of root"})
+		writeFiles(t, fresh, map[string]string{"/private/file": "of root"})
 		before := filesOf(t, fresh)
-		plan, err := fresh.Plan(a, Options{})
+		plan, err := fresh.Plan(archive, Options{})
 		must(t, err)
 		plantLink(t, fresh, "/var/lib/headgate/"+link, target)
-		_, err = fresh.Plan(a, Options{})
+		_, err = fresh.Plan(archive, Options{})
 		wantError(t, err, "is a symbolic link of the user")
 
 		// The link has appeared after the first plan was made. A link in place of a file is replaced, and one in place of a folder fails.
@@ -455,34 +455,34 @@ func TestRestoreFollowsNoLinkOfAnotherUser(t *testing.T) {
 func TestBackupFollowsOnlyTrustedLinks(t *testing.T) {
 	needRoot(t)
 	h := newEdge2(t)
-	put(t, h, map[string]string{"/private/file": "of root", "/srv/shared.lua": "shared"})
+	writeFiles(t, h, map[string]string{"/private/file": "of root", "/srv/shared.lua": "shared"})
 	must(t, os.Symlink("/srv/shared.lua", h.Root+"/etc/headgate/plugins/shared.lua"))
 	plantLink(t, h, "/var/lib/headgate/acme/stolen", "../../../../private/file")
 	must(t, syscall.Mkfifo(h.Root+"/var/lib/headgate/pipe", 0o600))
-	a := backUp(t, h)
+	archive := backUp(t, h)
 	contents := map[string]string{}
-	for _, e := range a.Entries {
+	for _, e := range archive.Entries {
 		contents[e.Path] = string(e.Content)
 	}
 	if slices.Contains(slices.Collect(maps.Values(contents)), "of root") || contents["/etc/headgate/plugins/shared.lua"] != "shared" {
 		t.Errorf("the backup has %q", contents)
 	}
-	wantLines(t, a.Warnings, "acme/stolen is a symbolic link", "pipe: it is neither")
+	wantLines(t, archive.Warnings, "acme/stolen is a symbolic link", "pipe: it is neither")
 }
 
-func TestBackupWarnsOfWhatARestoredHostWouldLack(t *testing.T) {
+func TestBackupWarnsAboutFilesThatItCannotInclude(t *testing.T) {
 	h := newEdge2(t)
 	must(t, os.Remove(h.Root+"/var/lib/GeoIP/country.mmdb"))
 	must(t, os.Remove(h.Root+"/var/log/headgate/own.log"))
-	put(t, h, map[string]string{
+	writeFiles(t, h, map[string]string{
 		"/etc/headgate/plugins/tenant.lua":  "a mistake",
 		"/etc/headgate/caf\xe9":             "a name in Latin-1",
 		"/etc/headgate/nginx/http/own.conf": "server { root /var/www; }",
 		"/var/lib/headgate/includes.json":   `[{"context": "server", "name": "site.conf", "text": "ZGVueSBhbGw7"}]`,
 	})
-	p, err := newHost(t, "edge2", "eth0", "192.0.2.12/24").Plan(backUp(t, h), Options{})
+	plan, err := newHost(t, "edge2", "eth0", "192.0.2.12/24").Plan(backUp(t, h), Options{})
 	must(t, err)
-	wantLines(t, p.Todo, "geoipDatabase names /var/lib/GeoIP/country.mmdb, which does not exist", "install /var/log/headgate/own.log",
+	wantLines(t, plan.Todo, "geoipDatabase names /var/lib/GeoIP/country.mmdb, which does not exist", "install /var/log/headgate/own.log",
 		`tenant.lua" differs from the version`, `site.conf" differs from the version`, "/var/www, which is not in the backup", "not UTF-8")
 }
 
@@ -493,17 +493,17 @@ func TestBackupHasTheFilesOfAcmeSh(t *testing.T) {
 		"/srv/secrets/dns.env":    "NSUPDATE_KEY=/srv/secrets/update.key\nPASSWORD=/begins-with-a-slash\n",
 		"/srv/secrets/update.key": "key",
 	}
-	put(t, h, files)
-	put(t, h, map[string]string{config.DefaultFile: "acme: {dns: {acmeSh: {provider: dns_nsupdate, credentialsFile: /srv/secrets/dns.env}}}"})
+	writeFiles(t, h, files)
+	writeFiles(t, h, map[string]string{config.DefaultFile: "acme: {dns: {acmeSh: {provider: dns_nsupdate, credentialsFile: /srv/secrets/dns.env}}}"})
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
-	p, _ := restore(t, fresh, backUp(t, h), Options{})
+	plan, _ := restore(t, fresh, backUp(t, h), Options{})
 	for path, want := range files {
 		if got := filesOf(t, fresh)[path]; got != want {
 			t.Errorf("%s: got %q, want %q", path, got, want)
 		}
 	}
-	wantLines(t, p.Todo, "install acme.sh, which acme.dns.acmeSh.provider needs")
-	if todo := strings.Join(p.Todo, "\n"); strings.Contains(todo, "begins-with-a-slash") {
+	wantLines(t, plan.Todo, "install acme.sh, which acme.dns.acmeSh.provider needs")
+	if todo := strings.Join(plan.Todo, "\n"); strings.Contains(todo, "begins-with-a-slash") {
 		t.Errorf("the plan shows a password:\n%s", todo)
 	}
 }

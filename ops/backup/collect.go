@@ -45,7 +45,7 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 	}
 	c.add(s.Config.StateDir)
 	for _, named := range s.Config.Paths() {
-		c.addNamed(named)
+		c.addConfiguredPaths(named)
 	}
 	for _, path := range s.Include {
 		if !c.add(path) {
@@ -117,7 +117,7 @@ func (c *collector) addPackagedFolders() {
 
 // addConfiguredPaths handles the paths in one configuration key. Depending on their kind, they are archived or only recorded as
 // requirements that a new host must install.
-func (c *collector) addNamed(named config.NamedPaths) {
+func (c *collector) addConfiguredPaths(named config.NamedPaths) {
 	if named.Kind == config.CommandPath {
 		c.addCommand(named.Paths[0], named.Paths[1:], named.Key)
 		return
@@ -182,7 +182,7 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 	}
 	c.entries[path] = e
 	for _, name := range names {
-		if child := filepath.Join(path, name); !c.state.excludes(child) && !isClutter(name) {
+		if child := filepath.Join(path, name); !c.state.excludes(child) && !isExcludedName(name) {
 			c.addAtDepth(child, depth+1) // a file that was removed in the meantime is not needed
 		}
 	}
@@ -195,7 +195,7 @@ func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors
 //   - Root's copy of the accepted configuration, which has this host's addresses. The restored host saves its own.
 //   - .git, lost+found, and the internal folders of a Kubernetes volume, such as ..data.
 //   - The archives that earlier restores have saved.
-func isClutter(name string) bool {
+func isExcludedName(name string) bool {
 	if strings.HasPrefix(name, ".") && strings.HasSuffix(name, ".accepted") {
 		return true
 	}
@@ -217,7 +217,7 @@ func (c *collector) read(path string) (e Entry, names []string, err error) {
 		slices.Sort(names)
 		return e, names, err
 	}
-	if isOfDistribution(path) {
+	if isDistributionPath(path) {
 		e.Kind = SystemFile
 	}
 	e.Content, err = readContent(file, MaxBytes-c.totalBytes)
@@ -241,13 +241,13 @@ func (c *collector) open(path string) (*os.File, error) {
 	if os.Geteuid() != 0 {
 		err = openWithoutWaiting()
 	} else {
-		err = account.Account{Name: "the owner of " + link.path, UID: link.uid, GID: link.gid}.Look(openWithoutWaiting)
+		err = account.Account{Name: "the owner of " + link.path, UID: link.uid, GID: link.gid}.WithFileAccess(openWithoutWaiting)
 	}
 	return file, err
 }
 
 // isDistributionPath reports whether a path is in a folder that the Linux distribution's packages manage.
-func isOfDistribution(path string) bool {
+func isDistributionPath(path string) bool {
 	return isBelow(path, "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl/certs", "/etc/pki") && !isBelow(path, "/usr/local")
 }
 

@@ -72,23 +72,23 @@ type Plan struct {
 }
 
 // Plan compares an archive with this host. It returns an error if anything stands in the way of a complete restore.
-func (h Host) Plan(a *Archive, o Options) (*Plan, error) {
-	entries := slices.Clone(a.Entries)
-	configEntry := &entries[slices.IndexFunc(entries, func(e Entry) bool { return e.Path == a.ConfigFile })]
+func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
+	entries := slices.Clone(archive.Entries)
+	configEntry := &entries[slices.IndexFunc(entries, func(e Entry) bool { return e.Path == archive.ConfigFile })]
 	original, err := parseConfig(*configEntry)
 	if err != nil {
-		return nil, fmt.Errorf("this host refuses the configuration in the backup, which headgate %s made:\n%w", a.Version, err)
+		return nil, fmt.Errorf("this host refuses the configuration in the backup, which headgate %s made:\n%w", archive.Version, err)
 	}
-	d, err := newAdapter(h, a, original, o)
+	configAdapter, err := newAdapter(h, archive, original, o)
 	if err != nil {
 		return nil, err
 	}
-	if configEntry.Content, err = d.adapt(configEntry.Content); err != nil {
+	if configEntry.Content, err = configAdapter.adapt(configEntry.Content); err != nil {
 		return nil, err
 	}
 	p := &Plan{
-		Member: d.member, FromPartner: d.fromPartner, Changes: d.changes, Todo: d.todo,
-		tree: tree(h.Root), configFile: a.ConfigFile,
+		Member: configAdapter.member, FromPartner: configAdapter.fromPartner, Changes: configAdapter.changes, Todo: configAdapter.todo,
+		tree: tree(h.Root), configFile: archive.ConfigFile,
 	}
 	if p.Config, err = parseConfig(*configEntry); err != nil {
 		return nil, fmt.Errorf("the configuration is invalid for this host; check --name, --address and --interface:\n%w", err)
@@ -100,26 +100,26 @@ func (h Host) Plan(a *Archive, o Options) (*Plan, error) {
 		if p.FromPartner && state.isHostOnly(e.Path) {
 			continue
 		}
-		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && d.mentionsOldAddress(string(e.Content)) {
-			p.addTodo("check %s: it has an address of %s", e.Path, a.Member)
+		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && configAdapter.mentionsOldAddress(string(e.Content)) {
+			p.addTodo("check %s: it has an address of %s", e.Path, archive.Member)
 		}
 		if state.isAppliedPlugin(e) {
 			p.addTodo("check the applied plugin %q with 'headgate get': the daemon's user could have changed it", filepath.Base(e.Path))
 		}
 		errs = append(errs, p.planEntry(e))
 	}
-	if err := errors.Join(distinct(errs)...); err != nil {
+	if err := errors.Join(distinctErrors(errs)...); err != nil {
 		return nil, err
 	}
 	if err := p.planLeftovers(h, entries); err != nil {
 		return nil, err
 	}
-	p.listRemainingWork(a)
+	p.listRemainingWork(archive)
 	return p, nil
 }
 
-// distinct drops errors whose cause was reported already, such as an unknown user who owns many files.
-func distinct(errs []error) []error {
+// distinctErrors drops errors whose cause was reported already, such as an unknown user who owns many files.
+func distinctErrors(errs []error) []error {
 	seen := map[string]bool{}
 	return filter(errs, func(err error) bool {
 		cause := errors.Unwrap(err)
@@ -143,7 +143,7 @@ func parseConfig(e Entry) (config.Config, error) {
 	if err := os.WriteFile(file, e.Content, 0o600); err != nil {
 		return config.Config{}, err
 	}
-	c, err := assemble.Host().Load(file, nil, config.NoSource)
+	c, err := assemble.DetectHost().Load(file, nil, config.SourceOptional)
 	if err != nil {
 		return c, errors.New(strings.ReplaceAll(err.Error(), file, e.Path))
 	}
@@ -156,7 +156,7 @@ func (p *Plan) addTodo(format string, args ...any) {
 
 // planEntry adds the step for one entry, if the host does not have it already.
 func (p *Plan) planEntry(e Entry) error {
-	old, err := p.existing(e)
+	old, err := p.readExisting(e)
 	exists := err == nil
 	switch {
 	case !exists && !errors.Is(err, os.ErrNotExist):
@@ -177,7 +177,7 @@ func (p *Plan) planEntry(e Entry) error {
 		p.Steps = append(p.Steps, Step{Action: Create, Entry: e})
 	case !bytes.Equal(old.Content, e.Content):
 		p.Steps = append(p.Steps, Step{Action: Replace, Entry: e, old: old})
-		isPackagedConfig := e.Path == p.configFile && setup.SetsNoKey(old.Content)
+		isPackagedConfig := e.Path == p.configFile && setup.HasNoSettings(old.Content)
 		if !isPackagedConfig && !isBelow(e.Path, p.Config.StateDir) {
 			p.Conflicts = append(p.Conflicts, e.Path)
 		}
@@ -188,7 +188,7 @@ func (p *Plan) planEntry(e Entry) error {
 }
 
 // readExisting returns the file or folder that this host has at an entry's path. The content of a log is not read.
-func (p *Plan) existing(e Entry) (Entry, error) {
+func (p *Plan) readExisting(e Entry) (Entry, error) {
 	file, err := p.tree.open(e.Path)
 	if err != nil {
 		return Entry{}, err

@@ -22,22 +22,22 @@ type stateFolder struct {
 func stateFolderOf(c config.Config) stateFolder {
 	paths := assemble.PathsOf(c)
 	vipPaths := vipclient.PathsOf(c)
-	in := func(name string) string { return filepath.Join(c.StateDir, name) }
+	inStateDir := func(name string) string { return filepath.Join(c.StateDir, name) }
 
 	// The daemon rebuilds these files from the cluster and the other hosts. Old versions would do harm, because a pod's address may
 	// belong to another pod by now.
 	rebuilt := []string{
 		paths.StateLog, paths.Applied, paths.Streams, paths.Guard, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
-		vipPaths.Routes, vipPaths.Services, in("expected-files.json"), paths.Served, in("clusters/endpoints"), paths.HomeCopy,
+		vipPaths.Routes, vipPaths.Services, inStateDir("expected-files.json"), paths.Served, inStateDir("clusters/endpoints"), paths.HomeCopy,
 		paths.Quarantine,
 	}
 	// The daemon's unprivileged user writes these copies of code and configuration. A restored host uses root's originals instead.
-	lastGoodCode := []string{paths.Includes, in(pluginCopies), assemble.AcceptedFile(c.StateDir)}
+	lastGoodCode := []string{paths.Includes, inStateDir(pluginCopies), assemble.AcceptedFile(c.StateDir)}
 
 	return stateFolder{
 		path:     c.StateDir,
 		excluded: slices.Concat(rebuilt, lastGoodCode),
-		hostOnly: []string{in("credentials.json"), in("default.crt"), in("default.key")},
+		hostOnly: []string{inStateDir("credentials.json"), inStateDir("default.crt"), inStateDir("default.key")},
 	}
 }
 
@@ -53,7 +53,7 @@ func (s stateFolder) isAppliedPlugin(e Entry) bool {
 // excludes reports whether a state file is left out of backups. Temporary files, locks and damaged files always are.
 func (s stateFolder) excludes(path string) bool {
 	isTemporary := strings.HasPrefix(filepath.Base(path), ".") || strings.HasSuffix(path, ".lock")
-	isDamaged := strings.HasSuffix(path, statefile.Aside(""))
+	isDamaged := strings.HasSuffix(path, statefile.AsidePath(""))
 	return isBelow(path, s.path) && (isTemporary || isDamaged || isBelow(path, s.excluded...))
 }
 

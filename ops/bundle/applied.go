@@ -15,7 +15,7 @@ import (
 
 // collectState returns the routing state that the daemon has pushed to nginx, for the support bundle. The daemon already redacts it,
 // but it is redacted again: the daemon's hashes could confirm a guessed secret, and an older daemon may hide less.
-func state(ctx context.Context, g *gathering) ([]byte, error) {
+func collectState(ctx context.Context, g *collector) ([]byte, error) {
 	text, err := admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state"})
 	if err != nil {
 		return nil, err
@@ -36,35 +36,35 @@ func state(ctx context.Context, g *gathering) ([]byte, error) {
 	return luastate.Concealed(luastate.NewState(list...), g.scrubber.hash), nil
 }
 
-func nginxConf(_ context.Context, g *gathering) ([]byte, error) {
-	text, err := g.ours(func() ([]byte, error) { return file(assemble.PathsOf(g.Config).Conf) })
+func collectNginxConf(_ context.Context, g *collector) ([]byte, error) {
+	text, err := g.readAsDaemonUser(func() ([]byte, error) { return readFile(assemble.PathsOf(g.Config).Conf) })
 	return nginxconf.Redacted(text, g.scrubber.hash), err
 }
 
 // safeAppliedPath matches the JSON paths in the daemon's report of its applied configuration that hold no secrets. /options is not
 // among them, because it has headers and snippets; config.txt shows its safe parts.
-var harmlessApplied = regexp.MustCompile(`^/(version|luaBuild|identities|streams|leases|refusedPorts|takenUDP|layout/(?:Lua\w+|Modules|\w+Dir)|resolutions|ways|` +
+var safeAppliedPath = regexp.MustCompile(`^/(version|luaBuild|identities|streams|leases|refusedPorts|takenUDP|layout/(?:Lua\w+|Modules|\w+Dir)|resolutions|ways|` +
 	`stateDir|lastGood|manifests|ingressNginx|problems|config/(Generation|Profiles|ProfileList|Refused|Listeners|Globals|FastCGI/(Index|Params/(Name|Variable))))(/|$)`)
 
 // collectApplied returns the daemon's report of its applied configuration, redacted.
-func applied(ctx context.Context, g *gathering) ([]byte, error) {
-	text, err := admin.AskApplied(ctx, g.Config.RuntimeDir, "")
+func collectApplied(ctx context.Context, g *collector) ([]byte, error) {
+	text, err := admin.FetchApplied(ctx, g.Config.RuntimeDir, "")
 	if err != nil {
 		return nil, err
 	}
-	var answer any
+	var response any
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
-	if err := decoder.Decode(&answer); err != nil {
+	if err := decoder.Decode(&response); err != nil {
 		return nil, fmt.Errorf("read what the daemon has applied: %w", err)
 	}
-	return json.Marshal(g.scrubber.applied("", answer))
+	return json.Marshal(g.scrubber.redactApplied("", response))
 }
 
 // redactApplied replaces every string outside the safe paths with a hash. path is the JSON path of value. The keys below /pointers and
 // /bodies are redacted too, because they can contain hashes of secret content.
-func (s *scrubber) applied(place string, value any) any {
-	if harmlessApplied.MatchString(place) {
+func (s *scrubber) redactApplied(path string, value any) any {
+	if safeAppliedPath.MatchString(path) {
 		return value
 	}
 	switch value := value.(type) {
@@ -74,13 +74,13 @@ func (s *scrubber) applied(place string, value any) any {
 		}
 	case []any:
 		for i := range value {
-			value[i] = s.applied(place, value[i])
+			value[i] = s.redactApplied(path, value[i])
 		}
 	case map[string]any:
 		shown := make(map[string]any, len(value))
 		for name, inner := range value {
-			inner = s.applied(place+"/"+name, inner)
-			switch place {
+			inner = s.redactApplied(path+"/"+name, inner)
+			switch path {
 			case "/pointers":
 				name = luastate.ConcealedPointer(name, s.hash)
 			case "/bodies":

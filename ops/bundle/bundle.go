@@ -40,71 +40,71 @@ const manifestName = "manifest.json"
 
 // part is a file of the bundle.
 type part struct {
-	name   string
-	gather func(context.Context, *gathering) ([]byte, error)
+	name    string
+	collect func(context.Context, *collector) ([]byte, error)
 	// scrub removes secrets. Logs need a stricter function, because they contain text from clients.
 	scrub func(*scrubber, []byte) []byte
 }
 
 // collector holds the state for writing one bundle.
-type gathering struct {
+type collector struct {
 	Subject
 	scrubber *scrubber
 }
 
 // errNotApplicable means that a file does not apply to this host. It is skipped without being reported.
-var errNone = errors.New("there is none")
+var errNotApplicable = errors.New("there is none")
 
 // partTimeout limits the time to collect one file. It is long because doctor waits for unresponsive hosts.
 const partTimeout = 90 * time.Second
 
 // Write collects all files and writes them to w as tar.gz. It fails only if writing fails.
 func Write(ctx context.Context, w io.Writer, s Subject) (Manifest, error) {
-	g := &gathering{Subject: s, scrubber: newScrubber()}
+	g := &collector{Subject: s, scrubber: newScrubber()}
 	learnSecrets(g.scrubber, s.Config)
-	m := Manifest{Made: s.Now.UTC(), Files: []string{}, Missing: map[string]string{}}
+	manifest := Manifest{Made: s.Now.UTC(), Files: []string{}, Missing: map[string]string{}}
 	zipped := gzip.NewWriter(w)
 	archive := tar.NewWriter(zipped)
 	for _, p := range parts() {
-		text, err := g.one(ctx, p)
-		if errors.Is(err, errNone) {
+		text, err := g.collectPart(ctx, p)
+		if errors.Is(err, errNotApplicable) {
 			continue
 		}
 		if err != nil {
-			m.Missing[p.name] = string(g.scrubber.text([]byte(err.Error())))
+			manifest.Missing[p.name] = string(g.scrubber.scrubText([]byte(err.Error())))
 		}
 		if len(text) == 0 {
 			continue
 		}
-		if err := g.add(archive, p.name, text); err != nil {
-			return m, err
+		if err := g.addFile(archive, p.name, text); err != nil {
+			return manifest, err
 		}
-		m.Files = append(m.Files, p.name)
+		manifest.Files = append(manifest.Files, p.name)
 	}
-	text, err := json.MarshalIndent(m, "", "  ")
+	text, err := json.MarshalIndent(manifest, "", "  ")
 	if err != nil {
-		return m, fmt.Errorf("encode the manifest: %w", err)
+		return manifest, fmt.Errorf("encode the manifest: %w", err)
 	}
-	if err := g.add(archive, manifestName, append(text, '\n')); err != nil {
-		return m, err
+	if err := g.addFile(archive, manifestName, append(text, '\n')); err != nil {
+		return manifest, err
 	}
 	if err := errors.Join(archive.Close(), zipped.Close()); err != nil {
-		return m, fmt.Errorf("write the bundle: %w", err)
+		return manifest, fmt.Errorf("write the bundle: %w", err)
 	}
-	return m, nil
+	return manifest, nil
 }
 
-func (g *gathering) one(ctx context.Context, p part) ([]byte, error) {
+func (g *collector) collectPart(ctx context.Context, p part) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-	text, err := p.gather(ctx, g)
+	text, err := p.collect(ctx, g)
 	return p.scrub(g.scrubber, text), err
 }
 
 // folder is the top-level folder in the archive.
 const folder = "headgate-support/"
 
-func (g *gathering) add(archive *tar.Writer, name string, text []byte) error {
+func (g *collector) addFile(archive *tar.Writer, name string, text []byte) error {
 	head := &tar.Header{Name: folder + name, Mode: 0o600, Size: int64(len(text)), ModTime: g.Now, Format: tar.FormatPAX}
 	if err := archive.WriteHeader(head); err != nil {
 		return fmt.Errorf("write the bundle: %w", err)
@@ -116,7 +116,7 @@ func (g *gathering) add(archive *tar.Writer, name string, text []byte) error {
 }
 
 // indentedJSON encodes v, or passes err through. That allows calls such as indentedJSON(fetch()).
-func indented(v any, err error) ([]byte, error) {
+func indentedJSON(v any, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -69,7 +69,7 @@ func privateKey(t *testing.T) string {
 }
 
 // formsOf returns the forms of a secret that must not appear in a bundle: plain, base64, quoted, and each of its long lines.
-func secretsOf(secret string) []string {
+func formsOf(secret string) []string {
 	list := []string{secret, base64.StdEncoding.EncodeToString([]byte(secret)), strings.Trim(fmt.Sprintf("%q", secret), `"`)}
 	for line := range strings.Lines(secret) {
 		if line = strings.TrimSpace(line); len(line) > 16 && !strings.HasPrefix(line, "-----") {
@@ -80,7 +80,7 @@ func secretsOf(secret string) []string {
 }
 
 // hostWithSecrets returns a configuration whose files contain every kind of secret, and the list of these secrets.
-func fixture(t *testing.T) (c config.Config, secrets []string) {
+func hostWithSecrets(t *testing.T) (c config.Config, secrets []string) {
 	t.Helper()
 	dir := t.TempDir()
 	write := func(name, text string) string {
@@ -128,7 +128,7 @@ users:
 }
 
 func TestNoSecretIsInABundle(t *testing.T) {
-	c, secrets := fixture(t)
+	c, secrets := hostWithSecrets(t)
 	unknownKey := privateKey(t)
 	jwt := "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJoZWFkZ2F0ZSJ9.c2lnbmF0dXJlLXNpZ25hdHVyZQ"
 	// Simulate the worst case: doctor's output leaks all known secrets, plus others that can only be recognized by their shape.
@@ -152,7 +152,7 @@ func TestNoSecretIsInABundle(t *testing.T) {
 	files := unpack(t, &out)
 	for name, text := range files {
 		for _, secret := range secrets {
-			for _, form := range secretsOf(secret) {
+			for _, form := range formsOf(secret) {
 				if strings.Contains(text, form) {
 					t.Errorf("%s holds %q", name, form)
 				}
@@ -170,23 +170,23 @@ func TestNoSecretIsInABundle(t *testing.T) {
 			t.Errorf("%s does not hold %q:\n%.2000s", name, want, files[name])
 		}
 	}
-	var read Manifest
-	if err := json.Unmarshal([]byte(files[manifestName]), &read); err != nil {
+	var stored Manifest
+	if err := json.Unmarshal([]byte(files[manifestName]), &stored); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(read.Files, manifest.Files) || len(read.Files)+1 != len(files) || !read.Made.Equal(subject.Now) {
-		t.Errorf("the manifest names %v; there are %d files", read.Files, len(files))
+	if !slices.Equal(stored.Files, manifest.Files) || len(stored.Files)+1 != len(files) || !stored.Made.Equal(subject.Now) {
+		t.Errorf("the manifest names %v; there are %d files", stored.Files, len(files))
 	}
-	if !strings.Contains(read.Missing["doctor.json"], "it leaks, too: [secret ") {
-		t.Errorf("%q", read.Missing["doctor.json"])
+	if !strings.Contains(stored.Missing["doctor.json"], "it leaks, too: [secret ") {
+		t.Errorf("%q", stored.Missing["doctor.json"])
 	}
 }
 
-func TestHashesTellEqualFromUnequalAndNothingElse(t *testing.T) {
+func TestHashesMatchOnlyForEqualSecretsInOneBundle(t *testing.T) {
 	s, other := newScrubber(), newScrubber()
 	s.learn("first-secret")
 	s.learn("second-secret")
-	text := string(s.text([]byte("a first-secret, b second-secret, c first-secret")))
+	text := string(s.scrubText([]byte("a first-secret, b second-secret, c first-secret")))
 	words := strings.Split(text, ", ")
 	// [2:] skips the labels "a ", "b " and "c ".
 	if words[0][2:] != words[2][2:] || words[0][2:] == words[1][2:] {
@@ -199,7 +199,7 @@ func TestHashesTellEqualFromUnequalAndNothingElse(t *testing.T) {
 
 // After scrubbing in, the text must contain mustKeep and must not contain mustDrop.
 func TestScrubbedTexts(t *testing.T) {
-	for _, c := range []struct{ name, in, keeps, drops string }{
+	for _, c := range []struct{ name, in, mustKeep, mustDrop string }{
 		{"query", `request: "GET /cart?token=abc&x=1 HTTP/1.1", host: "shop"`, `GET /cart?[secret `, "abc"},
 		{"key in JSON", `{"key":"-----BEGIN EC PRIVATE KEY-----\nMHcCAQ\n-----END EC PRIVATE KEY-----\n"}`, `{"key":"[secret `, "MHcCAQ"},
 		{"key cut off", "x -----BEGIN PRIVATE KEY-----\nMHcCAQ", "x [secret ", "MHcCAQ"},
@@ -212,8 +212,8 @@ func TestScrubbedTexts(t *testing.T) {
 		{"words", "the token expires on Sunday, the secret shop/tls is missing", "the token expires on Sunday, the secret shop/tls is missing", "[secret"},
 		{"certificate", "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----", "MIIB", "[secret"},
 	} {
-		got := string(newScrubber().log([]byte(c.in)))
-		if !strings.Contains(got, c.keeps) || strings.Contains(got, c.drops) {
+		got := string(newScrubber().scrubLog([]byte(c.in)))
+		if !strings.Contains(got, c.mustKeep) || strings.Contains(got, c.mustDrop) {
 			t.Errorf("%s: %q", c.name, got)
 		}
 	}
@@ -232,7 +232,7 @@ func TestEveryFormOfASecretIsFound(t *testing.T) {
 		secret, string(quoted), fmt.Sprintf("%q", secret), fmt.Sprintf("%+q", secret), url.QueryEscape(secret), url.PathEscape(secret), url.UserPassword("u", secret).String(),
 		base64.StdEncoding.EncodeToString([]byte(secret)), hex.EncodeToString([]byte(secret)),
 	} {
-		if got := string(s.text([]byte("before " + form + " after"))); !strings.HasPrefix(got, "before ") || !strings.Contains(got, "[secret ") || !strings.HasSuffix(got, " after") || strings.Contains(got, "d&1") {
+		if got := string(s.scrubText([]byte("before " + form + " after"))); !strings.HasPrefix(got, "before ") || !strings.Contains(got, "[secret ") || !strings.HasSuffix(got, " after") || strings.Contains(got, "d&1") {
 			t.Errorf("%s became %s", form, got)
 		}
 	}
@@ -251,7 +251,7 @@ func FuzzScrub(f *testing.F) {
 		}
 		s := newScrubber()
 		s.learn(secret)
-		if out := string(s.log([]byte(before + secret + after))); strings.Contains(out, secret) {
+		if out := string(s.scrubLog([]byte(before + secret + after))); strings.Contains(out, secret) {
 			t.Errorf("%q holds %q", out, secret)
 		}
 	})

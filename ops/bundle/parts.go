@@ -31,76 +31,76 @@ import (
 // that removes secrets from it.
 func parts() []part {
 	return []part{
-		{"version.json", func(_ context.Context, g *gathering) ([]byte, error) { return indented(g.Version, nil) }, (*scrubber).text},
-		{"host.txt", host, (*scrubber).text},
-		{"config.txt", func(_ context.Context, g *gathering) ([]byte, error) {
-			return configuration(g.scrubber, g.Config, g.File)
-		}, (*scrubber).text},
-		{"kubeconfig.txt", kubeconfigs, (*scrubber).text},
-		{"doctor.json", func(ctx context.Context, g *gathering) ([]byte, error) { return g.Doctor(ctx) }, (*scrubber).text},
-		{"status.json", status, (*scrubber).text},
-		{"problems.json", problems, (*scrubber).text},
-		{"reload.json", operation("/reload"), (*scrubber).text},
-		{"applied.json", applied, (*scrubber).text},
-		{"state.json", state, (*scrubber).text},
-		{"peers.json", func(ctx context.Context, g *gathering) ([]byte, error) {
-			return indented(backends.AskList(ctx, g.Config.RuntimeDir))
-		}, (*scrubber).text},
-		{"reach.json", operation("/reach"), (*scrubber).text},
-		{"clusters.json", clusterList, (*scrubber).text},
-		{"gateways.json", gatewayList, (*scrubber).text},
-		{"goroutines.txt", func(ctx context.Context, g *gathering) ([]byte, error) {
+		{"version.json", func(_ context.Context, g *collector) ([]byte, error) { return indentedJSON(g.Version, nil) }, (*scrubber).scrubText},
+		{"host.txt", collectHostInfo, (*scrubber).scrubText},
+		{"config.txt", func(_ context.Context, g *collector) ([]byte, error) {
+			return describeConfig(g.scrubber, g.Config, g.File)
+		}, (*scrubber).scrubText},
+		{"kubeconfig.txt", collectKubeconfigs, (*scrubber).scrubText},
+		{"doctor.json", func(ctx context.Context, g *collector) ([]byte, error) { return g.Doctor(ctx) }, (*scrubber).scrubText},
+		{"status.json", collectStatus, (*scrubber).scrubText},
+		{"problems.json", collectProblems, (*scrubber).scrubText},
+		{"reload.json", collectFromAPI("/reload"), (*scrubber).scrubText},
+		{"applied.json", collectApplied, (*scrubber).scrubText},
+		{"state.json", collectState, (*scrubber).scrubText},
+		{"peers.json", func(ctx context.Context, g *collector) ([]byte, error) {
+			return indentedJSON(backends.FetchList(ctx, g.Config.RuntimeDir))
+		}, (*scrubber).scrubText},
+		{"reach.json", collectFromAPI("/reach"), (*scrubber).scrubText},
+		{"clusters.json", collectClusters, (*scrubber).scrubText},
+		{"gateways.json", collectGateways, (*scrubber).scrubText},
+		{"goroutines.txt", func(ctx context.Context, g *collector) ([]byte, error) {
 			return admin.Send(ctx, g.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/goroutine?debug=2"})
-		}, (*scrubber).text},
-		{"metrics.txt", func(ctx context.Context, g *gathering) ([]byte, error) {
-			return metrics(ctx, g.Config.Metrics.Listen)
-		}, (*scrubber).text},
-		{"vip.json", vipStatus, (*scrubber).text},
-		{"gossip.json", gossipStatus, (*scrubber).text},
-		{"vip-metrics.txt", vipMetrics, (*scrubber).text},
-		{"nginx.conf", nginxConf, (*scrubber).text},
-		{"files.txt", files, (*scrubber).text},
-		{"network.txt", network, (*scrubber).text},
-		{"journal.log", journal, (*scrubber).log},
-		{"error.log", func(_ context.Context, g *gathering) ([]byte, error) {
+		}, (*scrubber).scrubText},
+		{"metrics.txt", func(ctx context.Context, g *collector) ([]byte, error) {
+			return fetchMetrics(ctx, g.Config.Metrics.Listen)
+		}, (*scrubber).scrubText},
+		{"vip.json", collectVIPStatus, (*scrubber).scrubText},
+		{"gossip.json", collectGossipStatus, (*scrubber).scrubText},
+		{"vip-metrics.txt", collectVIPMetrics, (*scrubber).scrubText},
+		{"nginx.conf", collectNginxConf, (*scrubber).scrubText},
+		{"files.txt", listFiles, (*scrubber).scrubText},
+		{"network.txt", collectNetwork, (*scrubber).scrubText},
+		{"journal.log", collectJournal, (*scrubber).scrubLog},
+		{"error.log", func(_ context.Context, g *collector) ([]byte, error) {
 			p := assemble.PathsOf(g.Config)
 			if !filepath.IsAbs(p.ErrorLog) {
-				return nil, errNone // The log goes to the journal.
+				return nil, errNotApplicable // The log goes to the journal.
 			}
-			return g.ours(func() ([]byte, error) { return tail(p.ErrorLog) })
-		}, (*scrubber).log},
-		{"nginx.out", func(_ context.Context, g *gathering) ([]byte, error) {
+			return g.readAsDaemonUser(func() ([]byte, error) { return readLogTail(p.ErrorLog) })
+		}, (*scrubber).scrubLog},
+		{"nginx.out", func(_ context.Context, g *collector) ([]byte, error) {
 			if g.Config.Proxy.Mode == config.External {
-				return nil, errNone // The output goes to the journal.
+				return nil, errNotApplicable // The output goes to the journal.
 			}
-			return g.ours(func() ([]byte, error) { return tail(assemble.PathsOf(g.Config).Output) })
-		}, (*scrubber).log},
+			return g.readAsDaemonUser(func() ([]byte, error) { return readLogTail(assemble.PathsOf(g.Config).Output) })
+		}, (*scrubber).scrubLog},
 	}
 }
 
 // collectFromAPI returns a function that fetches a path of the daemon's admin API.
-func operation(path string) func(context.Context, *gathering) ([]byte, error) {
-	return func(ctx context.Context, g *gathering) ([]byte, error) {
-		var answer json.RawMessage
-		err := admin.Call(ctx, g.Config.RuntimeDir, admin.Request{Path: path}, &answer)
-		return indented(answer, err)
+func collectFromAPI(path string) func(context.Context, *collector) ([]byte, error) {
+	return func(ctx context.Context, g *collector) ([]byte, error) {
+		var response json.RawMessage
+		err := admin.Call(ctx, g.Config.RuntimeDir, admin.Request{Path: path}, &response)
+		return indentedJSON(response, err)
 	}
 }
 
-func status(ctx context.Context, g *gathering) ([]byte, error) {
-	return indented(admin.Ask(ctx, g.Config.RuntimeDir))
+func collectStatus(ctx context.Context, g *collector) ([]byte, error) {
+	return indentedJSON(admin.FetchStatus(ctx, g.Config.RuntimeDir))
 }
 
-func problems(ctx context.Context, g *gathering) ([]byte, error) {
-	s, err := admin.Ask(ctx, g.Config.RuntimeDir)
-	return indented(s.Problems, err)
+func collectProblems(ctx context.Context, g *collector) ([]byte, error) {
+	s, err := admin.FetchStatus(ctx, g.Config.RuntimeDir)
+	return indentedJSON(s.Problems, err)
 }
 
 // collectKubeconfigs summarizes the kubeconfig of each cluster. If one cannot be read, the others are still returned.
-func kubeconfigs(_ context.Context, g *gathering) ([]byte, error) {
+func collectKubeconfigs(_ context.Context, g *collector) ([]byte, error) {
 	paths := g.Config.Kubeconfigs()
 	if len(paths) == 0 {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
 	summaries := make([][]byte, len(paths))
 	errs := make([]error, len(paths))
@@ -110,50 +110,50 @@ func kubeconfigs(_ context.Context, g *gathering) ([]byte, error) {
 	return bytes.Join(summaries, []byte("\n")), errors.Join(errs...)
 }
 
-func clusterList(ctx context.Context, g *gathering) ([]byte, error) {
+func collectClusters(ctx context.Context, g *collector) ([]byte, error) {
 	if len(g.Config.Clusters) == 0 {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
-	return operation("/clusters")(ctx, g)
+	return collectFromAPI("/clusters")(ctx, g)
 }
 
-func gatewayList(ctx context.Context, g *gathering) ([]byte, error) {
+func collectGateways(ctx context.Context, g *collector) ([]byte, error) {
 	var list gateways.List
 	err := admin.Call(ctx, g.Config.RuntimeDir, admin.Request{Method: http.MethodGet, Path: "/gateways"}, &list)
 	if err == nil && len(list.Gateways) == 0 {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
-	return indented(list, err)
+	return indentedJSON(list, err)
 }
 
-func vipStatus(ctx context.Context, g *gathering) ([]byte, error) {
+func collectVIPStatus(ctx context.Context, g *collector) ([]byte, error) {
 	if !g.Config.SharesAddresses() {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
-	return indented(vipclient.Ask(ctx, vipclient.PathsOf(g.Config)))
+	return indentedJSON(vipclient.FetchStatus(ctx, vipclient.PathsOf(g.Config)))
 }
 
-func gossipStatus(ctx context.Context, g *gathering) ([]byte, error) {
+func collectGossipStatus(ctx context.Context, g *collector) ([]byte, error) {
 	if !g.Config.SharesAddresses() || len(g.Config.Gossip.Peers) == 0 {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
-	return indented(gossip.Ask(ctx, vipclient.PathsOf(g.Config).Socket))
+	return indentedJSON(gossip.FetchStatus(ctx, vipclient.PathsOf(g.Config).Socket))
 }
 
-func vipMetrics(ctx context.Context, g *gathering) ([]byte, error) {
+func collectVIPMetrics(ctx context.Context, g *collector) ([]byte, error) {
 	if !g.Config.SharesAddresses() {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
-	return metrics(ctx, g.Config.VIP.MetricsListen)
+	return fetchMetrics(ctx, g.Config.VIP.MetricsListen)
 }
 
 // maxFileBytes limits how much is read from a file or a metrics endpoint.
-const mostBytes = 16 << 20
+const maxFileBytes = 16 << 20
 
 // fetchMetrics fetches the Prometheus metrics from a local listen address.
-func metrics(ctx context.Context, listen string) ([]byte, error) {
+func fetchMetrics(ctx context.Context, listen string) ([]byte, error) {
 	if listen == "" {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+listen+"/metrics", nil)
 	if err != nil {
@@ -165,12 +165,12 @@ func metrics(ctx context.Context, listen string) ([]byte, error) {
 		return nil, fmt.Errorf("ask for metrics: %w", err)
 	}
 	defer func() { _ = res.Body.Close() }()
-	return io.ReadAll(io.LimitReader(res.Body, mostBytes))
+	return io.ReadAll(io.LimitReader(res.Body, maxFileBytes))
 }
 
 // readAsDaemonUser calls read with the permissions of the user who owns headgate's folders. That user can write there, and could
 // otherwise make root read any file through a symbolic link.
-func (g *gathering) ours(read func() ([]byte, error)) (text []byte, err error) {
+func (g *collector) readAsDaemonUser(read func() ([]byte, error)) (text []byte, err error) {
 	err = account.AsOwner(func() error {
 		text, err = read()
 		return err
@@ -179,20 +179,20 @@ func (g *gathering) ours(read func() ([]byte, error)) (text []byte, err error) {
 }
 
 // readFile reads up to maxFileBytes. O_NONBLOCK keeps it from hanging on a FIFO.
-func file(path string) ([]byte, error) {
+func readFile(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the path is fixed or comes from the configuration
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	return io.ReadAll(io.LimitReader(f, mostBytes))
+	return io.ReadAll(io.LimitReader(f, maxFileBytes))
 }
 
-// tail reads the end of a log.
-func tail(path string) ([]byte, error) {
+// readLogTail reads the end of a log.
+func readLogTail(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the path comes from the configuration
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
 	if err != nil {
 		return nil, err
@@ -202,37 +202,37 @@ func tail(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if over := info.Size() - mostBytes; over > 0 {
+	if over := info.Size() - maxFileBytes; over > 0 {
 		if _, err := f.Seek(over, io.SeekStart); err != nil {
 			return nil, err
 		}
 	}
-	return io.ReadAll(io.LimitReader(f, mostBytes))
+	return io.ReadAll(io.LimitReader(f, maxFileBytes))
 }
 
 // collectJournal returns the recent log of headgate's systemd units, if the host has a journal.
-func journal(ctx context.Context, _ *gathering) ([]byte, error) {
+func collectJournal(ctx context.Context, _ *collector) ([]byte, error) {
 	const lines = "20000"
 	path, err := exec.LookPath("journalctl")
 	if err != nil {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
 	cmd := exec.CommandContext(ctx, path, "--no-pager", "--quiet", "--utc", "--output=short-iso-precise", "--lines="+lines,
 		"--unit=headgate.service", "--unit=headgate-proxy.service", "--unit=headgate-vip.service", "--unit=headgate-stream.service")
-	var out, complaint bytes.Buffer
+	var out, stderr bytes.Buffer
 	cmd.Stdout = &out
-	cmd.Stderr = &complaint
+	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
-		return out.Bytes(), fmt.Errorf("read the journal: %w: %s", err, strings.TrimSpace(complaint.String()))
+		return out.Bytes(), fmt.Errorf("read the journal: %w: %s", err, strings.TrimSpace(stderr.String()))
 	}
 	if out.Len() == 0 {
-		return nil, errNone
+		return nil, errNotApplicable
 	}
 	return out.Bytes(), nil
 }
 
 // collectHostInfo describes the kernel, the distribution, the load and the resource limits.
-func host(context.Context, *gathering) ([]byte, error) {
+func collectHostInfo(context.Context, *collector) ([]byte, error) {
 	var b bytes.Buffer
 	var name unix.Utsname
 	if err := unix.Uname(&name); err == nil {
@@ -241,7 +241,7 @@ func host(context.Context, *gathering) ([]byte, error) {
 	}
 	var missing []error
 	for _, path := range []string{"/etc/os-release", "/proc/loadavg", "/proc/uptime", "/proc/meminfo", "/proc/net/sockstat", "/proc/self/limits"} {
-		text, err := file(path)
+		text, err := readFile(path)
 		if err != nil {
 			missing = append(missing, err)
 			continue
@@ -252,7 +252,7 @@ func host(context.Context, *gathering) ([]byte, error) {
 }
 
 // listFiles lists headgate's folders with modes, owners and sizes. It omits the contents, which include private keys.
-func files(_ context.Context, g *gathering) ([]byte, error) {
+func listFiles(_ context.Context, g *collector) ([]byte, error) {
 	var b bytes.Buffer
 	var missing []error
 	for _, dir := range []string{filepath.Dir(g.File), g.Config.StateDir, g.Config.RuntimeDir} {
@@ -289,7 +289,7 @@ func ownerOf(path string) string {
 }
 
 // collectNetwork lists the kernel's links, addresses, routes, routing rules and neighbours.
-func network(context.Context, *gathering) ([]byte, error) {
+func collectNetwork(context.Context, *collector) ([]byte, error) {
 	var b bytes.Buffer
 	links, linkErr := netlink.LinkList()
 	names := map[int]string{}

@@ -32,7 +32,7 @@ func newScrubber() *scrubber {
 
 // minSecretLength is the shortest secret that is searched for, because shorter strings would match everywhere. Short secrets are
 // protected only by never being written to the bundle.
-const leastSecret = 6
+const minSecretLength = 6
 
 // learn registers a secret and its encodings. Each long line also counts as a secret, because a key may appear with other line breaks
 // or indentation.
@@ -40,7 +40,7 @@ func (s *scrubber) learn(secret string) {
 	secret = strings.TrimSpace(secret)
 	forms := []string{
 		secret, base64.StdEncoding.EncodeToString([]byte(secret)), base64.RawURLEncoding.EncodeToString([]byte(secret)),
-		hex.EncodeToString([]byte(secret)), escaped(secret), strings.Trim(strconv.Quote(secret), `"`), strings.Trim(strconv.QuoteToASCII(secret), `"`),
+		hex.EncodeToString([]byte(secret)), jsonEscaped(secret), strings.Trim(strconv.Quote(secret), `"`), strings.Trim(strconv.QuoteToASCII(secret), `"`),
 		url.UserPassword("", secret).String()[1:], url.PathEscape(secret), url.QueryEscape(secret),
 	}
 	for line := range strings.Lines(secret) {
@@ -49,7 +49,7 @@ func (s *scrubber) learn(secret string) {
 		}
 	}
 	for _, form := range forms {
-		if len(form) >= leastSecret && !slices.Contains(s.known, form) {
+		if len(form) >= minSecretLength && !slices.Contains(s.known, form) {
 			s.known = append(s.known, form)
 		}
 	}
@@ -57,7 +57,7 @@ func (s *scrubber) learn(secret string) {
 }
 
 // jsonEscaped returns the secret as it appears inside a JSON string.
-func escaped(secret string) string {
+func jsonEscaped(secret string) string {
 	text, err := json.Marshal(secret)
 	if err != nil {
 		return secret
@@ -76,43 +76,45 @@ func (s *scrubber) hash(secret string) string {
 // credentials (RFC 9110 section 11.4), credentials in URLs, cookies, and assignments such as "password=...". If a pattern has capture
 // groups, the second one is the secret.
 var (
-	pemKey      = regexp.MustCompile(`(?s)-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----.*?(?:-----END [A-Z0-9 ]*PRIVATE KEY-----|\z)`)
-	webToken    = regexp.MustCompile(`\beyJ[A-Za-z0-9_-]{6,}\.[A-Za-z0-9_-]{6,}\.[A-Za-z0-9_-]*`)
-	credentials = regexp.MustCompile(`(?i)\b((?:bearer|basic|digest) +)([A-Za-z0-9+/._~=-]{8,})`)
-	inURL       = regexp.MustCompile(`(://[^/@\s:"']*:)([^/@\s"']+)(@)`)
-	userInURL   = regexp.MustCompile(`(://)([^/@\s:"'\[]+)(@)`) // Some servers accept a token as the user name.
-	cookie      = regexp.MustCompile(`(?i)\b((?:set-)?cookie"?: *"?)([^"\r\n]{4,})`)
-	valued      = regexp.MustCompile(`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)([^\s"',;&}]{3,})`)
-	joining     = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`)
-	userList    = regexp.MustCompile(`\busers-[0-9a-f]{16,}`) // A user list's name is a hash of its passwords.
-	query       = regexp.MustCompile(`(\?)([^\s"'<>]+)`)
+	pemKey           = regexp.MustCompile(`(?s)-----BEGIN [A-Z0-9 ]*PRIVATE KEY-----.*?(?:-----END [A-Z0-9 ]*PRIVATE KEY-----|\z)`)
+	webToken         = regexp.MustCompile(`\beyJ[A-Za-z0-9_-]{6,}\.[A-Za-z0-9_-]{6,}\.[A-Za-z0-9_-]*`)
+	credentials      = regexp.MustCompile(`(?i)\b((?:bearer|basic|digest) +)([A-Za-z0-9+/._~=-]{8,})`)
+	passwordInURL    = regexp.MustCompile(`(://[^/@\s:"']*:)([^/@\s"']+)(@)`)
+	userInURL        = regexp.MustCompile(`(://)([^/@\s:"'\[]+)(@)`) // Some servers accept a token as the user name.
+	cookie           = regexp.MustCompile(`(?i)\b((?:set-)?cookie"?: *"?)([^"\r\n]{4,})`)
+	secretAssignment = regexp.MustCompile(`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)([^\s"',;&}]{3,})`)
+	joinToken        = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`)
+	userList         = regexp.MustCompile(`\busers-[0-9a-f]{16,}`) // A user list's name is a hash of its passwords.
+	query            = regexp.MustCompile(`(\?)([^\s"'<>]+)`)
 )
 
 // scrubText replaces all known and suspected secrets in a file.
-func (s *scrubber) text(in []byte) []byte {
+func (s *scrubber) scrubText(in []byte) []byte {
 	out := string(in)
 	for _, secret := range s.known {
 		if strings.Contains(out, secret) {
 			out = strings.ReplaceAll(out, secret, s.hash(secret))
 		}
 	}
-	for _, whole := range []*regexp.Regexp{pemKey, webToken, joining, userList} {
+	for _, whole := range []*regexp.Regexp{pemKey, webToken, joinToken, userList} {
 		out = whole.ReplaceAllStringFunc(out, s.hash)
 	}
-	for _, part := range []*regexp.Regexp{credentials, inURL, userInURL, cookie, valued} {
-		out = s.second(part, out)
+	for _, part := range []*regexp.Regexp{credentials, passwordInURL, userInURL, cookie, secretAssignment} {
+		out = s.hashSecondGroup(part, out)
 	}
 	return []byte(out)
 }
 
 // scrubLog is like scrubText, but also hides query strings, because clients put all kinds of tokens there.
-func (s *scrubber) log(in []byte) []byte { return []byte(s.second(query, string(s.text(in)))) }
+func (s *scrubber) scrubLog(in []byte) []byte {
+	return []byte(s.hashSecondGroup(query, string(s.scrubText(in))))
+}
 
 // hashSecondGroup replaces the second capture group of each match with its hash, unless the group is already a placeholder.
-func (s *scrubber) second(r *regexp.Regexp, text string) string {
+func (s *scrubber) hashSecondGroup(pattern *regexp.Regexp, text string) string {
 	var out bytes.Buffer
 	last := 0
-	for _, m := range r.FindAllStringSubmatchIndex(text, -1) {
+	for _, m := range pattern.FindAllStringSubmatchIndex(text, -1) {
 		out.WriteString(text[last:m[4]])
 		if value := text[m[4]:m[5]]; strings.HasPrefix(value, "[secret ") || strings.HasPrefix(value, "[redacted") {
 			out.WriteString(value)

@@ -26,20 +26,20 @@ import (
 // learnSecrets tells the scrubber this host's secrets, so that it can remove them from a support bundle. Unreadable files are skipped.
 // Their secrets could only appear in the output of headgate's processes, which redact them already.
 func learnSecrets(s *scrubber, c config.Config) {
-	learnRing(s, c.Gossip.KeyFile)
+	learnGossipKeys(s, c.Gossip.KeyFile)
 	_ = account.AsOwner(func() error {
-		learnRing(s, vipclient.PathsOf(c).Keyring)
+		learnGossipKeys(s, vipclient.PathsOf(c).Keyring)
 		learnFile(s, filepath.Join(c.StateDir, "default.key"))
 		return filepath.WalkDir(assemble.PathsOf(c).TLS, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.Type().IsRegular() {
-				learnKeys(s, path)
+				learnPrivateKeys(s, path)
 			}
 			return nil // Keep walking after an error.
 		})
 	}, c.RuntimeDir, c.StateDir)
 	for _, command := range [][]string{c.VIP.Notify, c.VIP.Hook} {
 		for n, argument := range command {
-			if n > 0 && len(argument) >= leastArgument {
+			if n > 0 && len(argument) >= minSecretArgument {
 				s.learn(argument)
 			}
 		}
@@ -51,9 +51,9 @@ func learnSecrets(s *scrubber, c config.Config) {
 
 // minSecretArgument is the length from which an argument of the commands vip.notify and vip.hook is treated as a secret. Shorter
 // arguments are usually ordinary words.
-const leastArgument = 8
+const minSecretArgument = 8
 
-func learnRing(s *scrubber, path string) {
+func learnGossipKeys(s *scrubber, path string) {
 	secrets, err := gossip.ReadSecretFile(path)
 	if err != nil {
 		return
@@ -64,14 +64,14 @@ func learnRing(s *scrubber, path string) {
 }
 
 func learnFile(s *scrubber, path string) {
-	if text, err := file(path); err == nil {
+	if text, err := readFile(path); err == nil {
 		s.learn(string(text))
 	}
 }
 
 // learnPrivateKeys registers the private keys in a PEM file, but not its certificates, which are public.
-func learnKeys(s *scrubber, path string) {
-	text, err := file(path)
+func learnPrivateKeys(s *scrubber, path string) {
+	text, err := readFile(path)
 	if err != nil {
 		return
 	}
@@ -87,8 +87,8 @@ func learnKubeconfig(s *scrubber, path string) {
 	if err != nil {
 		return
 	}
-	for _, a := range c.AuthInfos {
-		learnUser(s, a)
+	for _, user := range c.AuthInfos {
+		learnUser(s, user)
 	}
 	for _, cluster := range c.Clusters {
 		if u, err := url.Parse(cluster.Server); err == nil {
@@ -98,22 +98,22 @@ func learnKubeconfig(s *scrubber, path string) {
 	}
 }
 
-func learnUser(s *scrubber, a *api.AuthInfo) {
-	s.learn(a.Token)
-	s.learn(a.Password)
-	s.learn(string(a.ClientKeyData))
-	for _, file := range []string{a.TokenFile, a.ClientKey} {
+func learnUser(s *scrubber, user *api.AuthInfo) {
+	s.learn(user.Token)
+	s.learn(user.Password)
+	s.learn(string(user.ClientKeyData))
+	for _, file := range []string{user.TokenFile, user.ClientKey} {
 		if file != "" {
 			learnFile(s, file)
 		}
 	}
-	if a.Exec != nil {
-		for _, e := range a.Exec.Env {
+	if user.Exec != nil {
+		for _, e := range user.Exec.Env {
 			s.learn(e.Value)
 		}
 	}
-	if a.AuthProvider != nil {
-		for _, value := range a.AuthProvider.Config {
+	if user.AuthProvider != nil {
+		for _, value := range user.AuthProvider.Config {
 			s.learn(value)
 		}
 	}
@@ -131,7 +131,7 @@ func kubeconfigSummary(s *scrubber, path string) ([]byte, error) {
 	}
 	for _, name := range sortedKeys(c.Clusters) {
 		cluster := c.Clusters[name]
-		fmt.Fprintf(&b, "cluster %s: server %s, CA of %d bytes %s, insecure %v\n", name, withoutUser(cluster.Server),
+		fmt.Fprintf(&b, "cluster %s: server %s, CA of %d bytes %s, insecure %v\n", name, withoutPassword(cluster.Server),
 			len(cluster.CertificateAuthorityData), cluster.CertificateAuthority, cluster.InsecureSkipTLSVerify)
 	}
 	for _, name := range sortedKeys(c.AuthInfos) {
@@ -140,31 +140,31 @@ func kubeconfigSummary(s *scrubber, path string) ([]byte, error) {
 	return []byte(b.String()), nil
 }
 
-func userSummary(s *scrubber, a *api.AuthInfo) string {
+func userSummary(s *scrubber, user *api.AuthInfo) string {
 	var b strings.Builder
-	secret := func(what, value string) {
+	writeHashed := func(label, value string) {
 		if value != "" {
-			fmt.Fprintf(&b, " %s %s", what, s.hash(value))
+			fmt.Fprintf(&b, " %s %s", label, s.hash(value))
 		}
 	}
-	secret("token", a.Token)
-	secret("password", a.Password)
-	secret("client-key", string(a.ClientKeyData))
-	if a.TokenFile != "" {
-		fmt.Fprintf(&b, " tokenFile %s", a.TokenFile)
+	writeHashed("token", user.Token)
+	writeHashed("password", user.Password)
+	writeHashed("client-key", string(user.ClientKeyData))
+	if user.TokenFile != "" {
+		fmt.Fprintf(&b, " tokenFile %s", user.TokenFile)
 	}
-	if block, _ := pem.Decode(a.ClientCertificateData); block != nil {
+	if block, _ := pem.Decode(user.ClientCertificateData); block != nil {
 		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
 			fmt.Fprintf(&b, " certificate of %s until %s", leaf.Subject, leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
-	if a.Exec != nil {
-		fmt.Fprintf(&b, " plug-in %s", a.Exec.Command)
+	if user.Exec != nil {
+		fmt.Fprintf(&b, " plug-in %s", user.Exec.Command)
 	}
 	return b.String()
 }
 
-func withoutUser(server string) string {
+func withoutPassword(server string) string {
 	u, err := url.Parse(server)
 	if err != nil {
 		return "(no URL)"
@@ -182,11 +182,11 @@ func sortedKeys[V any](m map[string]V) []string {
 }
 
 // describeConfig lists each configuration key that differs from its default, with hashes in place of secret values.
-func configuration(s *scrubber, c config.Config, file string) ([]byte, error) {
+func describeConfig(s *scrubber, c config.Config, file string) ([]byte, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# in force after file, environment and flags; file %s. Only what differs from the defaults.\n", file)
 	for _, k := range config.Default().Changes(c) {
-		text, err := json.Marshal(c.Shown(k.Name, s.hash))
+		text, err := json.Marshal(c.RedactedValue(k.Name, s.hash))
 		if err != nil {
 			return nil, fmt.Errorf("write %s: %w", k.Name, err)
 		}

@@ -56,7 +56,7 @@ func Read(paths []string, stdin io.Reader) []Found {
 			s.open(path, s.readNamed)
 		}
 	}
-	s.pair()
+	s.pairChainsWithKeys()
 	slices.SortStableFunc(s.found, func(a, b Found) int { return b.leaf.NotAfter.Compare(a.leaf.NotAfter) })
 	return append(s.failed, s.found...)
 }
@@ -67,7 +67,7 @@ type search struct {
 	// The certificate chains, private keys and CA bundles from PEM files, which are paired at the end.
 	chains  []Found
 	keys    []keyFile
-	bundles []bundle
+	bundles []caBundle
 }
 
 func (s *search) fail(source string, err error) {

@@ -18,7 +18,7 @@ import (
 	"headgate/ops/certfiles"
 )
 
-func block(label string, der []byte) string {
+func pemBlock(label string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: label, Bytes: der}))
 }
 
@@ -32,7 +32,7 @@ func certificate(t *testing.T, days int, names ...string) (certPEM, keyPEM strin
 		t.Fatal(err)
 	}
 	keyDER, _ := x509.MarshalPKCS8PrivateKey(key)
-	return block("CERTIFICATE", der), block("PRIVATE KEY", keyDER)
+	return pemBlock("CERTIFICATE", der), pemBlock("PRIVATE KEY", keyDER)
 }
 
 // inFolder writes files into a new working directory. A content that starts with "-> " makes a symbolic link.
@@ -60,7 +60,7 @@ func traefikEntry(domain, chain, key string) string {
 
 // certbot keeps all versions in archive/, and links the current one into live/. Whichever path is given, only the current one may be
 // found.
-func TestCertbotsFolder(t *testing.T) {
+func TestCertbotFolder(t *testing.T) {
 	issuer, _ := certificate(t, 900)
 	leaf, key := certificate(t, 60, "a.test")
 	old, oldKey := certificate(t, -30, "a.test")
@@ -81,8 +81,8 @@ func TestCertbotsFolder(t *testing.T) {
 	}
 }
 
-// threeLevels returns a root, an intermediate, a certificate for a.test and its key, in PEM.
-func threeLevels(t *testing.T) (root, intermediate, leaf, key string) {
+// threeLevelChain returns a root, an intermediate, a certificate for a.test and its key, in PEM.
+func threeLevelChain(t *testing.T) (root, intermediate, leaf, key string) {
 	t.Helper()
 	var certificates []string
 	var parent *x509.Certificate
@@ -100,16 +100,16 @@ func threeLevels(t *testing.T) (root, intermediate, leaf, key string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		certificates = append(certificates, block("CERTIFICATE", der))
+		certificates = append(certificates, pemBlock("CERTIFICATE", der))
 		parent, parentKey = template, private
 	}
 	keyDER, _ := x509.MarshalPKCS8PrivateKey(parentKey)
-	return certificates[0], certificates[1], certificates[2], block("PRIVATE KEY", keyDER)
+	return certificates[0], certificates[1], certificates[2], pemBlock("PRIVATE KEY", keyDER)
 }
 
 // The chain must be assembled in the right order from separate or unordered files, leaving out unrelated CAs.
 func TestTheFilesOfACommercialCA(t *testing.T) {
-	root, intermediate, leaf, key := threeLevels(t)
+	root, intermediate, leaf, key := threeLevelChain(t)
 	unrelated, _ := certificate(t, 900)
 	inFolder(t, map[string]string{
 		"zip/a.crt": leaf, "zip/a.key": key, "zip/a.ca-bundle": root + unrelated + intermediate,
@@ -134,7 +134,7 @@ func TestOneFileWithKeyAndChainFromWindows(t *testing.T) {
 	}
 }
 
-func TestTraefiksFile(t *testing.T) {
+func TestTraefikACMEFile(t *testing.T) {
 	short, shortKey := certificate(t, 30, "a.test")
 	long, longKey := certificate(t, 60, "b.test")
 	text := fmt.Sprintf(`{"dns": {"Account": null, "Certificates": null}, "le": {"Account": {"Email": "x"}, "Certificates": [%s, %s, %s]}}`,
@@ -152,14 +152,14 @@ func TestTraefiksFile(t *testing.T) {
 	}
 }
 
-func TestOddInputs(t *testing.T) {
+func TestInvalidInputsGiveHelpfulErrors(t *testing.T) {
 	issuer, _ := certificate(t, 900)
 	leaf, key := certificate(t, 60, "a.test")
 	_, otherKey := certificate(t, 60, "a.test")
 	der, _ := pem.Decode([]byte(leaf))
 	inFolder(t, map[string]string{
 		"a.crt": leaf, "a.key": key, "other.key": otherKey, "chain.pem": issuer, "a.der": string(der.Bytes), "empty.json": "",
-		"locked.key": block("ENCRYPTED PRIVATE KEY", []byte("x")), "cut.key": key[:len(key)/2], "bad.crt": block("CERTIFICATE", []byte("x")),
+		"locked.key": pemBlock("ENCRYPTED PRIVATE KEY", []byte("x")), "cut.key": key[:len(key)/2], "bad.crt": pemBlock("CERTIFICATE", []byte("x")),
 		"v1.json": `{"Account": {}, "Certificates": []}`, "none.json": `{"le": {}}`, "other.json": `{"name": "x"}`,
 		"cut.json": `{"le": {"Certificates": [{"key": "c2VjcmV0`, "texts/notes.txt": "x", "copied/privkey.pem": "-> ../../archive/privkey1.pem",
 		"loop/again": "-> .",
@@ -183,14 +183,14 @@ func TestOddInputs(t *testing.T) {
 		"loop":            "loop: the folder has no certificate",
 		"copied":          "copied/privkey.pem: it is a link to a file that does not exist",
 	} {
-		var said bytes.Buffer
+		var messages bytes.Buffer
 		found := certfiles.Read(strings.Fields(paths), nil)
 		for _, f := range found {
-			fmt.Fprintf(&said, "%s: %v\n", f.Source, f.Err)
+			fmt.Fprintf(&messages, "%s: %v\n", f.Source, f.Err)
 		}
-		quotesKey := strings.Contains(said.String(), strings.Split(key, "\n")[1][:20]) || strings.Contains(said.String(), "c2VjcmV0")
-		if len(found) != 1 || !strings.Contains(said.String(), want) || quotesKey {
-			t.Errorf("%s: want one error with %q, and no key in it; got\n%s", paths, want, &said)
+		quotesKey := strings.Contains(messages.String(), strings.Split(key, "\n")[1][:20]) || strings.Contains(messages.String(), "c2VjcmV0")
+		if len(found) != 1 || !strings.Contains(messages.String(), want) || quotesKey {
+			t.Errorf("%s: want one error with %q, and no key in it; got\n%s", paths, want, &messages)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // caBundle is a PEM file with only CA certificates. Commercial CAs deliver their intermediates in such a file, for example ca_bundle.crt.
-type bundle struct {
+type caBundle struct {
 	source       string
 	certificates []*x509.Certificate
 	// named is true if the user named the file on the command line, rather than a folder that contains it.

@@ -51,7 +51,7 @@ func (s *search) readPEM(source string, text []byte) error {
 				chain.leaf = c
 			}
 		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
-			key, err := pki.PrivateKey(encoded)
+			key, err := pki.ParsePrivateKey(encoded)
 			if err != nil {
 				return fmt.Errorf("the key %w", err)
 			}
@@ -64,7 +64,7 @@ func (s *search) readPEM(source string, text []byte) error {
 		s.addChain(chain)
 	case hasKey:
 	case chain.Chain != nil:
-		s.bundles = append(s.bundles, bundle{source: source, certificates: chain.certificates})
+		s.bundles = append(s.bundles, caBundle{source: source, certificates: chain.certificates})
 		return errOnlyAuthorities
 	default:
 		return errUnknownFormat
@@ -85,7 +85,7 @@ func (s *search) addChain(chain Found) {
 }
 
 // pairChainsWithKeys matches each chain with its private key and its intermediates, and reports the chains without a key.
-func (s *search) pair() {
+func (s *search) pairChainsWithKeys() {
 	s.reportUselessBundles()
 	for _, chain := range s.chains {
 		if at := slices.IndexFunc(s.keys, func(k keyFile) bool { return k.belongsTo(chain.leaf) }); at >= 0 {
@@ -93,7 +93,7 @@ func (s *search) pair() {
 			chain.Chain = s.completeChain(chain)
 			s.found = append(s.found, chain)
 		} else {
-			s.fail(chain.Source, s.missingKey(chain))
+			s.fail(chain.Source, s.missingKeyError(chain))
 		}
 	}
 	if len(s.chains)+len(s.found)+len(s.failed) == 0 && len(s.keys) > 0 {
@@ -102,7 +102,7 @@ func (s *search) pair() {
 }
 
 // missingKeyError returns the error for a chain without a key. If an unused key was probably meant for it, the error names that file.
-func (s *search) missingKey(chain Found) error {
+func (s *search) missingKeyError(chain Found) error {
 	for _, key := range s.keys {
 		isSpare := !slices.ContainsFunc(s.chains, func(other Found) bool { return key.belongsTo(other.leaf) })
 		if isSpare && (len(s.keys) == 1 || filepath.Dir(key.source) == filepath.Dir(chain.Source)) {

@@ -86,14 +86,14 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 // WithManaged adds the ACME state to the list, including hostnames that have no certificate yet. Failing orders come first, and then
 // pending ones.
 func WithManaged(uses []Use, managed []acme.Managed) []Use {
-	at := make(map[model.CertificateID]int, len(uses))
+	indexByID := make(map[model.CertificateID]int, len(uses))
 	for i, u := range uses {
-		at[u.certificate.ID] = i
+		indexByID[u.certificate.ID] = i
 	}
 	for i := range managed {
 		id := model.CertificateID(claim.IssuedKey(model.HostName(managed[i].Name)).String())
-		if place, served := at[id]; served {
-			uses[place].managed = &managed[i]
+		if index, served := indexByID[id]; served {
+			uses[index].managed = &managed[i]
 		} else {
 			uses = append(uses, Use{certificate: &model.Certificate{ID: id}, managed: &managed[i]})
 		}

@@ -53,13 +53,13 @@ type record struct {
 }
 
 // recordList is a bounded list of records, oldest first.
-type list struct {
+type recordList struct {
 	records []*record
 	bytes   int
 }
 
 // add appends a record. Beyond maxEntries it drops the oldest record, and beyond maxBytes it drops the oldest records' bodies.
-func (l *list) add(r *record) {
+func (l *recordList) add(r *record) {
 	if len(l.records) == maxEntries {
 		l.bytes -= l.records[0].bytes
 		l.records = slices.Delete(l.records, 0, 1)
@@ -75,7 +75,7 @@ func (l *list) add(r *record) {
 }
 
 // takeLast removes and returns the newest record if wanted accepts it. Otherwise it returns nil.
-func (l *list) takeLast(wanted func(*record) bool) *record {
+func (l *recordList) takeLast(wanted func(*record) bool) *record {
 	n := len(l.records)
 	if n == 0 || !wanted(l.records[n-1]) {
 		return nil
@@ -93,7 +93,7 @@ type History struct {
 
 	mu sync.Mutex // guards all below
 	// Pods change often, so changes of upstreams have their own list and cannot evict the rarer changes.
-	upstreams, others list
+	upstreams, others recordList
 	lastID            uint64
 	glossary          *diff.Glossary
 	generation        string // the generation of nginx.conf that glossary belongs to
@@ -128,7 +128,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	}
 	r := &record{Entry: Entry{Time: p.Time, TookMs: milliseconds(p.Took), Revision: p.Revision, Objects: p.Objects}}
 	for _, e := range p.Edits {
-		r.add(e)
+		r.addEdit(e)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -150,7 +150,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 func isUpstream(e reconcile.Edit) bool { return strings.HasPrefix(e.Pointer, "upstream/") }
 
 // addEdit records the change of one object. It drops the bodies if they are too large, or if the old body is unknown.
-func (r *record) add(e reconcile.Edit) {
+func (r *record) addEdit(e reconcile.Edit) {
 	action := diffreport.Edit
 	switch {
 	case !e.Existed:

@@ -13,10 +13,10 @@ import (
 	"headgate/sync/reconcile"
 )
 
-func history() *History { return New(func() int64 { return 0 }, func(Entry) {}) }
+func newTestHistory() *History { return New(func() int64 { return 0 }, func(Entry) {}) }
 
 // editPush returns a push (a live update of nginx) that changes the JSON body of one object, such as "host/a".
-func edit(pointer, before, after string) reconcile.Push {
+func editPush(pointer, before, after string) reconcile.Push {
 	return reconcile.Push{Revision: 7, Objects: 1, Edits: []reconcile.Edit{{Pointer: pointer, Existed: true, Before: []byte(before), After: []byte(after)}}}
 }
 
@@ -34,15 +34,15 @@ func details(t *testing.T, h *History, id uint64) string {
 // one entry, and a push must merge with the reload of the same pass only. Entries are shown as ID, reload reasons, object count and
 // error.
 func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
-	h := history()
+	h := newTestHistory()
 	reasons := []plan.Reason{plan.NewProfile}
 	for pass := range uint64(3) {
 		h.Reloaded(pass, reconcile.Reload{Reasons: reasons, Err: errors.New("no")})
 	}
 	h.Reloaded(3, reconcile.Reload{Reasons: reasons})
-	h.Pushed(3, edit("host/a", `{}`, `{"hsts":true}`))
+	h.Pushed(3, editPush("host/a", `{}`, `{"hsts":true}`))
 	h.Reloaded(4, reconcile.Reload{Reasons: reasons})
-	h.Pushed(5, edit("host/a", `{"hsts":true}`, `{}`))
+	h.Pushed(5, editPush("host/a", `{"hsts":true}`, `{}`))
 	var got []string
 	for _, e := range h.List(All) {
 		got = append(got, fmt.Sprint(e.ID, e.Reload, e.Objects, e.Error))
@@ -59,10 +59,10 @@ func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 }
 
 // A flood of large upstream changes must evict only older upstream changes, and must stay within the memory limit.
-func TestPodsDoNotPushOutOtherChanges(t *testing.T) {
-	h := history()
-	h.Pushed(0, edit("host/a", `{}`, `{"hsts":true}`))
-	large := edit("upstream/a/b/80", `{"peers":[]}`+strings.Repeat(" ", 100_000), `{"peers":["10.0.0.1:80"]}`)
+func TestUpstreamChangesDoNotEvictOtherChanges(t *testing.T) {
+	h := newTestHistory()
+	h.Pushed(0, editPush("host/a", `{}`, `{"hsts":true}`))
+	large := editPush("upstream/a/b/80", `{"peers":[]}`+strings.Repeat(" ", 100_000), `{"peers":["10.0.0.1:80"]}`)
 	for range 2 * maxEntries {
 		h.Pushed(1, large)
 	}
@@ -85,9 +85,9 @@ func TestPodsDoNotPushOutOtherChanges(t *testing.T) {
 }
 
 func TestNoSecretIsShownAndNoPrivateKeyKept(t *testing.T) {
-	h := history()
-	h.Pushed(1, edit("cert/a/b", `{"chain":"","key":"SECRET1"}`, `{"chain":"","key":"SECRET2"}`))
-	h.Pushed(2, edit("upstream/a/b/80", `{"cookie":{"key":"SECRET1"}}`, `{"cookie":{"key":"SECRET2"}}`))
+	h := newTestHistory()
+	h.Pushed(1, editPush("cert/a/b", `{"chain":"","key":"SECRET1"}`, `{"chain":"","key":"SECRET2"}`))
+	h.Pushed(2, editPush("upstream/a/b/80", `{"cookie":{"key":"SECRET1"}}`, `{"cookie":{"key":"SECRET2"}}`))
 	for _, got := range []string{details(t, h, 1), details(t, h, 2)} {
 		if strings.Contains(got, "SECRET") || !strings.Contains(got, "changed") {
 			t.Error(got)
@@ -99,10 +99,10 @@ func TestNoSecretIsShownAndNoPrivateKeyKept(t *testing.T) {
 }
 
 // The first call sets the baseline and the second changes nothing. Only the third, which enables retries on the TCP port, adds an entry.
-func TestPorts(t *testing.T) {
-	h, same := history(), &model.Stream{Transport: model.UDP}
+func TestOnlyChangedPortsAreRecorded(t *testing.T) {
+	h, unchanged := newTestHistory(), &model.Stream{Transport: model.UDP}
 	for _, retry := range []bool{false, false, true} {
-		h.Ports(time.Time{}, []*model.Stream{same, {Transport: model.TCP, Retry: retry}})
+		h.RecordPorts(time.Time{}, []*model.Stream{unchanged, {Transport: model.TCP, Retry: retry}})
 	}
 	if all := h.List(Routing); len(all) != 1 || all[0].Objects != 1 || !strings.Contains(details(t, h, 1), "+ tries another endpoint") {
 		t.Errorf("%+v", all)

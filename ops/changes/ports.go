@@ -18,7 +18,7 @@ const (
 
 // RecordPorts adds a history entry if the TCP and UDP ports (streams) have changed since the previous call. The first call only sets
 // the baseline. Ports need their own method because they are not part of the state that is pushed to nginx.
-func (h *History) Ports(now time.Time, streams []*model.Stream) {
+func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	before := h.streams
@@ -33,20 +33,20 @@ func (h *History) Ports(now time.Time, streams []*model.Stream) {
 		return
 	}
 	h.lastID++
-	e := Entry{ID: h.lastID, Time: now, Objects: len(changed), Pushes: slices.Clone(changed[:min(len(changed), maxPorts)])}
-	for n := range e.Pushes {
-		c := &e.Pushes[n]
-		if more := len(c.Details) - maxPortLines; more > 0 {
-			c.Details = append(slices.Clone(c.Details[:maxPortLines]), fmt.Sprintf("and %d more", more))
+	entry := Entry{ID: h.lastID, Time: now, Objects: len(changed), Pushes: slices.Clone(changed[:min(len(changed), maxPorts)])}
+	for n := range entry.Pushes {
+		change := &entry.Pushes[n]
+		if more := len(change.Details) - maxPortLines; more > 0 {
+			change.Details = append(slices.Clone(change.Details[:maxPortLines]), fmt.Sprintf("and %d more", more))
 		}
-		for i, line := range c.Details {
+		for i, line := range change.Details {
 			if len(line) > maxPortLine {
-				c.Details[i] = line[:maxPortLine] + "…"
+				change.Details[i] = line[:maxPortLine] + "…"
 			}
 		}
 	}
-	h.others.add(&record{Entry: e})
-	h.announce(e)
+	h.others.add(&record{Entry: entry})
+	h.announce(entry)
 }
 
 // without returns the streams that are not in others. It compares pointers, because an unchanged stream keeps its pointer.

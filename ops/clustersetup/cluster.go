@@ -68,7 +68,7 @@ func New(admin *rest.Config, w io.Writer) (*Cluster, error) {
 
 // reportf prints a line such as "created    Role shop/headgate-edge". It ignores write errors, because a closed terminal must not
 // leave the cluster half prepared.
-func (c *Cluster) say(verb, format string, args ...any) {
+func (c *Cluster) reportf(verb, format string, args ...any) {
 	_, _ = fmt.Fprintf(c.report, "%-10s %s\n", verb, fmt.Sprintf(format, args...))
 }
 
@@ -181,7 +181,7 @@ func (c *Cluster) applyClasses(ctx context.Context, plan Plan) error {
 			stored, err = c.createIfMissing(ctx, class)
 		}
 		if class.GetKind() == "GatewayClass" && apierrors.IsNotFound(err) {
-			c.say("skipped", "%s: the CRDs of Gateway API are not installed; if you install them, run this command again", describe(class))
+			c.reportf("skipped", "%s: the CRDs of Gateway API are not installed; if you install them, run this command again", describe(class))
 			continue
 		}
 		if err != nil {
@@ -189,7 +189,7 @@ func (c *Cluster) applyClasses(ctx context.Context, plan Plan) error {
 		}
 		controller, _, _ := unstructured.NestedString(stored.Object, "spec", controllerField(class.GetKind()))
 		if !slices.Contains(plan.Controllers, controller) {
-			c.say("WARNING", "%s belongs to the controller %q, so headgate does not serve it; choose another name with --ingress-class",
+			c.reportf("WARNING", "%s belongs to the controller %q, so headgate does not serve it; choose another name with --ingress-class",
 				describe(class), controller)
 		}
 	}
@@ -231,7 +231,7 @@ func (c *Cluster) applyPolicy(ctx context.Context, policy *unstructured.Unstruct
 	case policy.GetName() == account.CompanionPolicy():
 		return fmt.Errorf("%w; companions need Kubernetes 1.30 or newer: leave out --companions, and turn reach.companions off", err)
 	case policy.GetKind() == "ValidatingAdmissionPolicy":
-		c.say("WARNING", "%s needs Kubernetes 1.30; without it, a stolen token can change more than statuses, such as the allow-list "+
+		c.reportf("WARNING", "%s needs Kubernetes 1.30; without it, a stolen token can change more than statuses, such as the allow-list "+
 			"of any Ingress; run this command again after you have upgraded the cluster", describe(policy))
 	}
 	return nil
@@ -246,13 +246,13 @@ func (c *Cluster) overwrite(ctx context.Context, o *unstructured.Unstructured) e
 	after, err := c.resourceOf(o).Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: fieldManager, Force: true})
 	switch {
 	case err != nil:
-		return failure("apply", o, err)
+		return objectError("apply", o, err)
 	case before == nil:
-		c.say("created", "%s", describe(o))
+		c.reportf("created", "%s", describe(o))
 	case before.GetGeneration() != after.GetGeneration():
-		c.say("updated", "%s", describe(o))
+		c.reportf("updated", "%s", describe(o))
 	default:
-		c.say("unchanged", "%s", describe(o))
+		c.reportf("unchanged", "%s", describe(o))
 	}
 	return nil
 }
@@ -266,7 +266,7 @@ func (c *Cluster) createIfMissing(ctx context.Context, o *unstructured.Unstructu
 	if stored == nil {
 		return o, c.create(ctx, o)
 	}
-	c.say("unchanged", "%s", describe(o))
+	c.reportf("unchanged", "%s", describe(o))
 	return stored, nil
 }
 
@@ -276,7 +276,7 @@ func (c *Cluster) get(ctx context.Context, o *unstructured.Unstructured) (*unstr
 	if apierrors.IsNotFound(err) {
 		return nil, nil
 	}
-	return stored, failure("read", o, err)
+	return stored, objectError("read", o, err)
 }
 
 func (c *Cluster) create(ctx context.Context, o *unstructured.Unstructured) error {
@@ -285,15 +285,15 @@ func (c *Cluster) create(ctx context.Context, o *unstructured.Unstructured) erro
 		return fmt.Errorf("create %s: the namespace does not exist; run kubectl create namespace %s", describe(o), o.GetNamespace())
 	}
 	if err == nil {
-		c.say("created", "%s", describe(o))
+		c.reportf("created", "%s", describe(o))
 	}
-	return failure("create", o, err)
+	return objectError("create", o, err)
 }
 
 // update fails if somebody else has changed the object since it was read.
 func (c *Cluster) update(ctx context.Context, o *unstructured.Unstructured) error {
 	_, err := c.resourceOf(o).Update(ctx, o, metav1.UpdateOptions{FieldManager: fieldManager})
-	return failure("update", o, err)
+	return objectError("update", o, err)
 }
 
 func (c *Cluster) resourceOf(o *unstructured.Unstructured) dynamic.ResourceInterface {
@@ -310,7 +310,7 @@ func describe(o *unstructured.Unstructured) string {
 }
 
 // objectError adds the action and the object to an error. It returns nil if err is nil.
-func failure(action string, o *unstructured.Unstructured, err error) error {
+func objectError(action string, o *unstructured.Unstructured, err error) error {
 	return withAdvice(action+" "+describe(o), err)
 }
 

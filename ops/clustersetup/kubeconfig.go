@@ -48,9 +48,9 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 		return nil, err
 	}
 	expires := token.Status.ExpirationTimestamp.UTC()
-	c.say("created", "a token for %s, valid until %s", cluster.Server, expires.Format(time.RFC3339))
+	c.reportf("created", "a token for %s, valid until %s", cluster.Server, expires.Format(time.RFC3339))
 	if granted := token.Spec.ExpirationSeconds; granted != nil && *granted < int64(lifetime.Seconds()) {
-		c.say("WARNING", "the API server limits tokens to %s (its flag --service-account-max-token-expiration); renew the kubeconfig in time",
+		c.reportf("WARNING", "the API server limits tokens to %s (its flag --service-account-max-token-expiration); renew the kubeconfig in time",
 			time.Duration(*granted)*time.Second)
 	}
 	text, err := clientcmd.Write(api.Config{
@@ -72,17 +72,17 @@ func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluste
 	if err := rest.LoadTLSFiles(admin); err != nil {
 		return nil, fmt.Errorf("read the CA of the kubeconfig: %w", err)
 	}
-	own, _, err := rest.DefaultServerUrlFor(admin)
+	adminServer, _, err := rest.DefaultServerUrlFor(admin)
 	if err != nil {
 		return nil, fmt.Errorf("read the server of the kubeconfig: %w", err)
 	}
-	own.User = nil
-	rancher := strings.Contains(own.Path, "/k8s/clusters/")
-	cluster := &api.Cluster{Server: own.String(), TLSServerName: admin.ServerName, CertificateAuthorityData: admin.CAData}
+	adminServer.User = nil
+	rancher := strings.Contains(adminServer.Path, "/k8s/clusters/")
+	cluster := &api.Cluster{Server: adminServer.String(), TLSServerName: admin.ServerName, CertificateAuthorityData: admin.CAData}
 	switch {
 	case chosen != "":
 		cluster.Server = chosen
-	case rancher || isLoopback(own):
+	case rancher || isLoopback(adminServer):
 		listed, err := kubewatch.ListServers(ctx, c.client)
 		if len(listed) > 0 {
 			cluster.Server = "https://" + listed[0].String()
@@ -91,11 +91,11 @@ func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluste
 			return nil, errors.Join(errors.New("your kubeconfig names Rancher's proxy, which by default refuses the tokens of ServiceAccounts: "+
 				"name the cluster's own API server with --api-server https://NODE:6443"), err)
 		} else {
-			c.say("WARNING", "only this machine can reach %s; for other edge hosts, pass --api-server https://NODE:6443", own)
+			c.reportf("WARNING", "only this machine can reach %s; for other edge hosts, pass --api-server https://NODE:6443", adminServer)
 		}
 	}
 	// Fetch the cluster's CA if the administrator's kubeconfig has none, or has the CA of Rancher's proxy.
-	if changed := cluster.Server != own.String(); admin.Insecure || changed && (rancher || len(admin.CAData) == 0) {
+	if changed := cluster.Server != adminServer.String(); admin.Insecure || changed && (rancher || len(admin.CAData) == 0) {
 		cluster.CertificateAuthorityData, err = c.rootCA(ctx)
 	}
 	return cluster, err
@@ -134,7 +134,7 @@ func (c *Cluster) verify(ctx context.Context, cluster *api.Cluster, token string
 			"name the cluster's own API server with --api-server https://NODE:6443", cluster.Server)
 	}
 	if err != nil {
-		c.say("WARNING", "the new kubeconfig does not work from this machine: %v; test it on an edge host with headgate doctor", err)
+		c.reportf("WARNING", "the new kubeconfig does not work from this machine: %v; test it on an edge host with headgate doctor", err)
 	}
 	return nil
 }

@@ -24,14 +24,14 @@ type rbacFields struct {
 func fieldsOf(o *unstructured.Unstructured) (rbacFields, error) {
 	var fields rbacFields
 	err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &fields)
-	return fields, failure("decode", o, err)
+	return fields, objectError("decode", o, err)
 }
 
 // rewrite stores the rules or subjects in an existing object, and keeps its labels and annotations.
 func (c *Cluster) rewrite(ctx context.Context, stored *unstructured.Unstructured, fields rbacFields) error {
 	encoded, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&fields)
 	if err != nil {
-		return failure("encode", stored, err)
+		return objectError("encode", stored, err)
 	}
 	for name, value := range encoded {
 		stored.Object[name] = value
@@ -58,24 +58,24 @@ func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured
 	}
 	missing := subtract(want.Rules, have.Rules)
 	extra := subtract(have.Rules, want.Rules)
-	extraIs := "kept"
+	extraOutcome := "kept"
 	switch {
 	case plan.Prune && len(extra) > 0:
-		extraIs = "removed"
+		extraOutcome = "removed"
 		err = c.rewrite(ctx, stored, want)
 	case len(missing) > 0:
 		err = c.rewrite(ctx, stored, rbacFields{Rules: append(have.Rules, missing...)})
 	case len(extra) == 0:
-		c.say("unchanged", "%s", describe(role))
+		c.reportf("unchanged", "%s", describe(role))
 	}
 	if err != nil {
 		return err
 	}
 	for _, rule := range missing {
-		c.say("added", "%s: %s", describe(role), describeRule(rule))
+		c.reportf("added", "%s: %s", describe(role), describeRule(rule))
 	}
 	for _, rule := range extra {
-		c.say(extraIs, "%s: %s (not needed with these options)", describe(role), describeRule(rule))
+		c.reportf(extraOutcome, "%s: %s (not needed with these options)", describe(role), describeRule(rule))
 	}
 	return nil
 }
@@ -90,14 +90,14 @@ func subtract(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
 		}
 		for _, group := range rule.APIGroups {
 			for _, resource := range rule.Resources {
-				one := rbacv1.PolicyRule{APIGroups: []string{group}, Resources: []string{resource}, ResourceNames: rule.ResourceNames}
+				remaining := rbacv1.PolicyRule{APIGroups: []string{group}, Resources: []string{resource}, ResourceNames: rule.ResourceNames}
 				for _, verb := range rule.Verbs {
-					if !slices.ContainsFunc(others, func(other rbacv1.PolicyRule) bool { return allows(other, one, verb) }) {
-						one.Verbs = append(one.Verbs, verb)
+					if !slices.ContainsFunc(others, func(other rbacv1.PolicyRule) bool { return allows(other, remaining, verb) }) {
+						remaining.Verbs = append(remaining.Verbs, verb)
 					}
 				}
-				if len(one.Verbs) > 0 {
-					rest = append(rest, one)
+				if len(remaining.Verbs) > 0 {
+					rest = append(rest, remaining)
 				}
 			}
 		}
@@ -143,13 +143,13 @@ func (c *Cluster) applyBinding(ctx context.Context, binding *unstructured.Unstru
 		return fmt.Errorf("%s: roleRef names the %s %s, and cannot be changed; delete the binding, and run this command again",
 			describe(binding), have.RoleRef.Kind, have.RoleRef.Name)
 	case slices.Contains(have.Subjects, want.Subjects[0]):
-		c.say("unchanged", "%s", describe(binding))
+		c.reportf("unchanged", "%s", describe(binding))
 		return nil
 	}
 	if err := c.rewrite(ctx, stored, rbacFields{Subjects: append(have.Subjects, want.Subjects...)}); err != nil {
 		return err
 	}
-	c.say("added", "%s: the ServiceAccount %s/%s", describe(binding), want.Subjects[0].Namespace, want.Subjects[0].Name)
+	c.reportf("added", "%s: the ServiceAccount %s/%s", describe(binding), want.Subjects[0].Namespace, want.Subjects[0].Name)
 	return nil
 }
 
@@ -197,19 +197,19 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 			continue
 		}
 		if !plan.Prune {
-			c.say("kept", "%s (not needed with these options)", name)
+			c.reportf("kept", "%s (not needed with these options)", name)
 			continue
 		}
 		if len(g.otherSubjects) > 0 {
 			err = c.rewrite(ctx, g.binding, rbacFields{Subjects: g.otherSubjects})
 			name += ": the ServiceAccount"
 		} else {
-			err = failure("delete", g.binding, c.resourceOf(g.binding).Delete(ctx, g.binding.GetName(), metav1.DeleteOptions{}))
+			err = objectError("delete", g.binding, c.resourceOf(g.binding).Delete(ctx, g.binding.GetName(), metav1.DeleteOptions{}))
 		}
 		if err != nil {
 			return err
 		}
-		c.say("removed", "%s (not needed with these options)", name)
+		c.reportf("removed", "%s (not needed with these options)", name)
 	}
 	return nil
 }

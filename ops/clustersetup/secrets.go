@@ -34,11 +34,11 @@ func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Acc
 		return false, err
 	}
 	// The mode shows in a ClusterRole that exists but is not bound cluster-wide.
-	evidence := account.NoSecretsRole()
+	markerRole := account.NoSecretsRole()
 	if bindsRole(grants, account.ReadRole()) {
-		evidence = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role
+		markerRole = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role
 	}
-	role, err := c.get(ctx, clusterObject("ClusterRole", evidence))
+	role, err := c.get(ctx, clusterObject("ClusterRole", markerRole))
 	return role != nil || bindsRole(grants, account.NoSecretsRole()), err
 }
 
@@ -75,7 +75,7 @@ func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured
 			return err
 		}
 		if removed {
-			c.say("WARNING", "Secrets without a grant now count as missing, and hosts of release 0.4 or older stop following the cluster; "+
+			c.reportf("WARNING", "Secrets without a grant now count as missing, and hosts of release 0.4 or older stop following the cluster; "+
 				"check headgate status in a minute, or go back with --secrets all")
 		}
 	}
@@ -100,9 +100,9 @@ func (c *Cluster) unbind(ctx context.Context, account rbac.Account, role string)
 func (c *Cluster) remove(ctx context.Context, o *unstructured.Unstructured) error {
 	err := c.resourceOf(o).Delete(ctx, o.GetName(), metav1.DeleteOptions{})
 	if err == nil {
-		c.say("removed", "%s", describe(o))
+		c.reportf("removed", "%s", describe(o))
 	}
-	return failure("delete", o, err)
+	return objectError("delete", o, err)
 }
 
 // refuseKeptSecrets fails if the plan limits Secrets to grants, but the Roles of an earlier run with --namespaces would still allow them.
@@ -130,13 +130,13 @@ func (c *Cluster) reportSecrets(ctx context.Context, plan Plan) error {
 	case err != nil:
 		return err
 	case bindsRole(grants, account.SecretsRole()):
-		c.say("NOTE", "whoever holds an edge host can read every Secret of the cluster, including those of kube-system; "+
+		c.reportf("NOTE", "whoever holds an edge host can read every Secret of the cluster, including those of kube-system; "+
 			"to limit that to the namespaces that you grant, pass --secrets granted")
 	case plan.Roles.GrantedSecrets:
-		c.say("NOTE", "the edge hosts can read Secrets only in the namespaces that you grant: %s",
+		c.reportf("NOTE", "the edge hosts can read Secrets only in the namespaces that you grant: %s",
 			snapshot.GrantSecretsCommand(snapshot.Key(account), "NAMESPACE"))
 	default:
-		c.say("NOTE", "whoever holds an edge host can read every Secret in these namespaces: %s", strings.Join(plan.Roles.Namespaces, ", "))
+		c.reportf("NOTE", "whoever holds an edge host can read every Secret in these namespaces: %s", strings.Join(plan.Roles.Namespaces, ", "))
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ func (c *Cluster) warnAboutVersions(ctx context.Context) {
 	warnings := []kubewatch.VersionWarning{kubewatch.KubernetesVersions().Check(server.GitVersion), kubewatch.CheckGatewayAPI(ctx, c.client)}
 	for _, warning := range warnings {
 		if warning.Message != "" {
-			c.say("WARNING", "%s; %s", warning.Message, warning.Fix)
+			c.reportf("WARNING", "%s; %s", warning.Message, warning.Fix)
 		}
 	}
 }

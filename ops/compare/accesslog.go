@@ -15,7 +15,7 @@ import (
 )
 
 // maxLogLine limits the length of a log line. It is far above the request size that nginx accepts.
-const longestLine = 1 << 20
+const maxLogLine = 1 << 20
 
 // FromLog adds the requests in an access log to the plan, so that they can be replayed against both gateways. It reads the combined
 // format, the formats of ingress-nginx and headgate, and JSON, optionally gzipped. If requests differ only in their query values, only
@@ -32,19 +32,19 @@ func (p *Plan) FromLog(name string, log io.Reader) error {
 		log = unpacked
 	}
 	lines := bufio.NewScanner(log)
-	lines.Buffer(nil, longestLine)
-	leftOut := map[string]int{}
+	lines.Buffer(nil, maxLogLine)
+	skippedByReason := map[string]int{}
 	for lines.Scan() {
 		if line := strings.TrimSpace(lines.Text()); line != "" {
-			leftOut[p.addLine(line)]++
+			skippedByReason[p.addLine(line)]++
 		}
 	}
 	if err := lines.Err(); err != nil {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
-	delete(leftOut, "")
-	for _, why := range slices.Sorted(maps.Keys(leftOut)) {
-		p.Note("%s: lines left out %s: %d", name, why, leftOut[why])
+	delete(skippedByReason, "")
+	for _, why := range slices.Sorted(maps.Keys(skippedByReason)) {
+		p.Note("%s: lines left out %s: %d", name, why, skippedByReason[why])
 	}
 	return nil
 }
@@ -69,22 +69,22 @@ func (p *Plan) addLine(line string) string {
 	for _, host := range hosts {
 		r := request{method: e.method, scheme: e.scheme, host: host, target: e.target, object: p.objectFor(host, path)}
 		// String hides the query values, so similar requests get the same key.
-		shape := "logged " + r.String()
-		if p.seen[shape] {
+		dedupKey := "logged " + r.String()
+		if p.seen[dedupKey] {
 			continue
 		}
 		if p.MaxFromLog > 0 && len(p.requests) >= p.MaxFromLog {
 			return "because of --max-requests"
 		}
 		p.add(r)
-		p.seen[shape] = true
+		p.seen[dedupKey] = true
 	}
 	return ""
 }
 
 // hostsFor returns the hostnames to replay a logged request on. Most formats do not log the host, so it is inferred from the upstream
 // and the path. It never just tries all hosts, because the query may hold a token that other applications must not receive.
-func (p *Plan) hostsFor(e entry, path string) []string {
+func (p *Plan) hostsFor(e logEntry, path string) []string {
 	if e.host != "" {
 		if len(p.Hosts) > 0 && !slices.Contains(p.Hosts, e.host) {
 			return nil
@@ -115,8 +115,8 @@ func (p *Plan) hostsFor(e entry, path string) []string {
 	return hosts
 }
 
-// entry is one line of a log. Only method and target are always known.
-type entry struct{ method, target, scheme, host, upstream string }
+// logEntry is one line of a log. Only method and target are always known.
+type logEntry struct{ method, target, scheme, host, upstream string }
 
 var (
 	// textLine matches the combined log format, optionally with the host in front and ingress-nginx's extra fields at the end. It
@@ -124,13 +124,13 @@ var (
 	textLine = regexp.MustCompile(`(?:^([A-Za-z][\w.-]*(?::\d+)?) )?\S+ \S+ \S+ \[[^\]]+\] "([A-Z]+) (\S+)(?: HTTP/[\d.]+)?" \d{3} ` +
 		`(?:\S+ "[^"]*" "[^"]*" \d+ [\d.]+ \[-?([^\]]*)\])?`)
 	// escapedByte matches nginx's notation for a byte that is not printable ASCII.
-	escaped     = regexp.MustCompile(`\\x([0-9A-Fa-f]{2})`)
+	escapedByte = regexp.MustCompile(`\\x([0-9A-Fa-f]{2})`)
 	validTarget = regexp.MustCompile(`^/[^\x00-\x20\x7f]*$`)
 )
 
-func parseLine(line string) (e entry, ok bool) {
+func parseLine(line string) (e logEntry, ok bool) {
 	if m := textLine.FindStringSubmatch(line); m != nil {
-		e = entry{host: m[1], method: m[2], target: escaped.ReplaceAllString(m[3], "%$1"), upstream: m[4]}
+		e = logEntry{host: m[1], method: m[2], target: escapedByte.ReplaceAllString(m[3], "%$1"), upstream: m[4]}
 	} else if start := strings.IndexByte(line, '{'); start >= 0 {
 		e = parseJSON(line[start:])
 	}
@@ -139,7 +139,7 @@ func parseLine(line string) (e entry, ok bool) {
 			e.scheme, e.host, e.target = u.Scheme, u.Host, u.RequestURI()
 		}
 	}
-	if e.scheme != plain && e.scheme != secure {
+	if e.scheme != schemeHTTP && e.scheme != schemeHTTPS {
 		e.scheme = ""
 	}
 	e.host, _ = splitPorts(strings.ToLower(e.host))
@@ -150,10 +150,10 @@ func parseLine(line string) (e entry, ok bool) {
 }
 
 // parseJSON parses a JSON log line. It accepts headgate's keys, the keys from ingress-nginx's manual, and the names of nginx's variables.
-func parseJSON(line string) entry {
+func parseJSON(line string) logEntry {
 	var fields map[string]any
 	if json.Unmarshal([]byte(line), &fields) != nil {
-		return entry{}
+		return logEntry{}
 	}
 	first := func(keys ...string) string {
 		for _, key := range keys {
@@ -166,7 +166,7 @@ func parseJSON(line string) entry {
 	if inner, ok := parseLine(strings.TrimSpace(first("log", "line", "message"))); ok {
 		return inner // Docker and log shippers wrap the line
 	}
-	e := entry{
+	e := logEntry{
 		method: first("method", "request_method"), target: first("request_uri", "path", "uri"), scheme: first("scheme"),
 		host: first("vhost", "http_host", "host"), upstream: first("upstream", "proxy_upstream_name"),
 	}

@@ -15,8 +15,8 @@ type Address struct {
 }
 
 const (
-	plain  = "http"
-	secure = "https"
+	schemeHTTP  = "http"
+	schemeHTTPS = "https"
 )
 
 var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9._-]{0,251}[a-z0-9])?$`)
@@ -50,9 +50,9 @@ func ParseAddress(text string) (Address, error) {
 	case !hasScheme && n == 2:
 		return Address{host, ports[0], ports[1]}, nil
 	case n > 1: // any other list of ports is invalid
-	case scheme == secure || !hasScheme && ports[0] == 443:
+	case scheme == schemeHTTPS || !hasScheme && ports[0] == 443:
 		return Address{Host: host, HTTPS: append(ports, 443)[0]}, nil // the given port, or else 443
-	case scheme == plain || !hasScheme:
+	case scheme == schemeHTTP || !hasScheme:
 		return Address{Host: host, HTTP: append(ports, 80)[0]}, nil
 	}
 	return Address{}, invalid
@@ -71,7 +71,7 @@ func splitPorts(text string) (host string, ports []string) {
 }
 
 func (a Address) port(scheme string) uint16 {
-	if scheme == secure {
+	if scheme == schemeHTTPS {
 		return a.HTTPS
 	}
 	return a.HTTP

@@ -17,7 +17,7 @@ import (
 )
 
 // responseSummary is a gateway's response, normalized so that it can be compared with the response of another gateway product.
-type answer struct {
+type responseSummary struct {
 	failure     string // why no response arrived, or ""
 	status      int
 	certificate fact
@@ -36,16 +36,16 @@ type fact struct{ value, shown string }
 
 const (
 	// maxBodyBytes is how much of a body is compared.
-	longestBody = 1 << 20
-	// longestShown is how many characters of a header are printed.
-	longestShown = 200
+	maxBodyBytes = 1 << 20
+	// maxShownChars is how many characters of a header are printed.
+	maxShownChars = 200
 	// builtIn replaces the body of a redirect or of a gateway's own error page, which differs between products.
 	builtIn = "a built-in page"
 )
 
 var (
 	// ignoredHeaders matches headers that depend on the connection, the time or the gateway product, or that are compared separately.
-	ownHeaders = regexp.MustCompile(`^(age|alt-svc|connection|content-length|date|keep-alive|location|server|server-timing|set-cookie|transfer-encoding|via|` +
+	ignoredHeaders = regexp.MustCompile(`^(age|alt-svc|connection|content-length|date|keep-alive|location|server|server-timing|set-cookie|transfer-encoding|via|` +
 		`traceparent|tracestate|x-(request|correlation|trace)-id|x-(runtime|response-time)|x-(b3|envoy|kong)-.*)$`)
 	// secretHeaders are compared, but their values are not shown.
 	secretHeaders = regexp.MustCompile(`authorization|^x-.*auth|cookie|token|secret|session|key|passw|jwt|csrf|xsrf|signature|query|args`)
@@ -54,41 +54,41 @@ var (
 		`\d{3} [A-Z][A-Za-z -]+(?:: [^\n]*)?|404 page not found|default backend - 404|no healthy upstream|no available server|)\s*$`)
 )
 
-// reading collects the facts of one response.
-type reading struct {
+// factCollector collects the facts of one response.
+type factCollector struct {
 	facts   map[aspect]fact
 	secrets secrets
 }
 
 // summarizeResponse extracts the facts of a response. sent holds the request's secrets, which are redacted if the response echoes them.
-func read(r request, sent secrets, response *http.Response, from Address) answer {
-	in := reading{facts: map[aspect]fact{}, secrets: sent}
-	in.cookies(response.Header.Values("Set-Cookie"))
+func summarizeResponse(r request, sent secrets, response *http.Response, gatewayAddress Address) responseSummary {
+	c := factCollector{facts: map[aspect]fact{}, secrets: sent}
+	c.addCookies(response.Header.Values("Set-Cookie"))
 	if location := response.Header.Get("Location"); location != "" {
-		in.redirect(absolute(location, r, from))
+		c.addRedirect(normalizeLocation(location, r, gatewayAddress))
 	}
-	in.body(response)
+	c.addBody(response)
 	if response.TLS == nil || response.TLS.PeerCertificates[0].VerifyHostname(r.host) != nil {
 		response.Header.Del("Strict-Transport-Security") // clients ignore it without a valid certificate (RFC 6797 section 8.1)
 	}
-	in.headers(response.Header)
-	a := answer{status: response.StatusCode, facts: in.facts}
+	c.addHeaders(response.Header)
+	a := responseSummary{status: response.StatusCode, facts: c.facts}
 	if response.TLS != nil {
-		a.certificate = certificate(response.TLS.PeerCertificates, r.host)
+		a.certificate = certificateFact(response.TLS.PeerCertificates, r.host)
 	}
 	return a
 }
 
-func (in *reading) set(cause Cause, subject, value, shown string) {
+func (in *factCollector) set(cause Cause, subject, value, shown string) {
 	shown = in.secrets.hide(shown)
-	if letters := []rune(shown); len(letters) > longestShown {
-		shown = string(letters[:longestShown]) + hidden
+	if letters := []rune(shown); len(letters) > maxShownChars {
+		shown = string(letters[:maxShownChars]) + hidden
 	}
 	in.facts[aspect{cause, subject}] = fact{"=" + value, shown} // The "=" distinguishes an empty value from an absent one.
 }
 
 // addCookies records the name and attributes of each cookie. It leaves out the value and the time in Expires, which always differ.
-func (in *reading) cookies(lines []string) {
+func (in *factCollector) addCookies(lines []string) {
 	byName := map[string][]string{}
 	for _, line := range lines {
 		pair, rest, _ := strings.Cut(line, ";")
@@ -124,15 +124,15 @@ func (in *reading) cookies(lines []string) {
 
 // normalizeLocation resolves a Location header as a client would. It drops the default port and the gateway's own port, which may
 // differ between the two gateways.
-func absolute(location string, r request, from Address) string {
+func normalizeLocation(location string, r request, gatewayAddress Address) string {
 	base := &url.URL{Scheme: r.scheme, Host: r.host}
 	base.Path, _, _ = strings.Cut(r.target, "?")
 	u, err := base.Parse(location)
 	if err != nil {
 		return location
 	}
-	usual := Address{HTTP: 80, HTTPS: 443}
-	if port := u.Port(); port == strconv.Itoa(int(usual.port(u.Scheme))) || port == strconv.Itoa(int(from.port(u.Scheme))) && u.Hostname() == r.host {
+	defaults := Address{HTTP: 80, HTTPS: 443}
+	if port := u.Port(); port == strconv.Itoa(int(defaults.port(u.Scheme))) || port == strconv.Itoa(int(gatewayAddress.port(u.Scheme))) && u.Hostname() == r.host {
 		u.Host = strings.TrimSuffix(u.Host, ":"+port)
 	}
 	u.Path = cmp.Or(u.Path, "/") // RFC 3986 section 6.2.3
@@ -141,12 +141,12 @@ func absolute(location string, r request, from Address) string {
 
 // addRedirect records the target and each query parameter as separate facts, so that a random "state" parameter cannot mask a wrong
 // "redirect_uri".
-func (in *reading) redirect(location string) {
+func (in *factCollector) addRedirect(location string) {
 	rest, fragment, _ := strings.Cut(location, "#")
 	page, query, _ := strings.Cut(rest, "?")
 	in.set(Redirect, "", hideQuery(page), hideQuery(location))
 	values := map[string]string{}
-	for _, p := range parameters(query) {
+	for _, p := range splitQuery(query) {
 		decoded, err := url.QueryUnescape(p.value)
 		if err != nil {
 			decoded = p.value
@@ -162,16 +162,16 @@ func (in *reading) redirect(location string) {
 }
 
 // addBody records a hash of the body. All pages that gateways generate themselves count as equal.
-func (in *reading) body(response *http.Response) {
+func (in *factCollector) addBody(response *http.Response) {
 	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") || response.StatusCode == http.StatusSwitchingProtocols {
 		return // The body never ends.
 	}
-	content, err := io.ReadAll(io.LimitReader(response.Body, longestBody))
+	content, err := io.ReadAll(io.LimitReader(response.Body, maxBodyBytes))
 	text := fmt.Sprintf("%d bytes", len(content))
 	digest := fmt.Sprintf("%x", sha256.Sum256(content))
 	switch status := response.StatusCode; {
 	case err != nil:
-		text = "incomplete: " + failure(err)
+		text = "incomplete: " + describeFailure(err)
 		digest = "incomplete"
 	case status/100 == 3 && response.Header.Get("Location") != "",
 		status >= 400 && (builtInPage.Match(content) || string(bytes.TrimSpace(content)) == http.StatusText(status)):
@@ -183,10 +183,10 @@ func (in *reading) body(response *http.Response) {
 }
 
 // addHeaders records each header. For headers that are lists, order and case are ignored.
-func (in *reading) headers(header http.Header) {
+func (in *factCollector) addHeaders(header http.Header) {
 	for name, values := range header {
 		lower := strings.ToLower(name)
-		if ownHeaders.MatchString(lower) {
+		if ignoredHeaders.MatchString(lower) {
 			continue
 		}
 		text := strings.Join(values, ", ")
@@ -208,7 +208,7 @@ func (in *reading) headers(header http.Header) {
 
 // certificateFact describes the server's certificate. Self-signed certificates for other names all count as equal, because each
 // gateway generates its own placeholder for hosts without a certificate.
-func certificate(chain []*x509.Certificate, host string) fact {
+func certificateFact(chain []*x509.Certificate, host string) fact {
 	leaf := chain[0] // crypto/tls guarantees at least one certificate.
 	covers := leaf.VerifyHostname(host) == nil
 	if !covers && bytes.Equal(leaf.RawIssuer, leaf.RawSubject) {

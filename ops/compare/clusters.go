@@ -16,10 +16,10 @@ const noSuchCluster = "no_such_cluster"
 // selectsCluster reports whether the cluster header affects a request that got the given status. It repeats the request for a
 // nonexistent cluster, which must cause a server error. The response stays the same if this client may not use the header, or if it
 // comes from the gateway itself, from its cache, or from a Service that runs only in the main cluster.
-func (r *run) selectsCluster(ctx context.Context, q request, status int) bool {
-	nowhere := *r.after
-	nowhere.cluster = noSuchCluster
-	control := r.ask(ctx, &nowhere, q)
+func (r *runner) selectsCluster(ctx context.Context, req request, status int) bool {
+	probe := *r.newGateway
+	probe.cluster = noSuchCluster
+	control := r.send(ctx, &probe, req)
 	return control.status >= http.StatusInternalServerError && control.status != status
 }
 

@@ -36,7 +36,7 @@ const (
 	// workers is the maximum number of concurrent requests.
 	workers = 8
 	// maxRechecks is how often a request is repeated if a difference may be random.
-	rechecks = 3
+	maxRechecks = 3
 )
 
 // Run compares the gateways. If ctx ends early, the report covers the requests so far. Any error other than ErrNoCommonScheme means
@@ -46,26 +46,26 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	if len(schemes) == 0 {
 		return Report{}, ErrNoCommonScheme
 	}
-	requests := slices.DeleteFunc(slices.Clone(p.requests), func(q request) bool { return !slices.Contains(schemes, q.scheme) })
+	requests := slices.DeleteFunc(slices.Clone(p.requests), func(req request) bool { return !slices.Contains(schemes, req.scheme) })
 	if o.Progress != nil {
 		o.Progress(0, len(requests))
 	}
-	r := run{Options: o, before: connect(ctx, o.Old, schemes, o.Timeout), after: connect(ctx, o.New, schemes, o.Timeout)}
-	defer r.before.close()
-	defer r.after.close()
-	if len(r.before.transports) == 0 {
-		return Report{}, fmt.Errorf("the old gateway does not answer: %w", r.before.closed[schemes[0]])
+	r := runner{Options: o, oldGateway: connect(ctx, o.Old, schemes, o.Timeout), newGateway: connect(ctx, o.New, schemes, o.Timeout)}
+	defer r.oldGateway.close()
+	defer r.newGateway.close()
+	if len(r.oldGateway.transports) == 0 {
+		return Report{}, fmt.Errorf("the old gateway does not answer: %w", r.oldGateway.closed[schemes[0]])
 	}
-	if len(r.after.transports) == 0 {
-		return Report{}, fmt.Errorf("the new gateway does not answer: %w", r.after.closed[schemes[0]])
+	if len(r.newGateway.transports) == 0 {
+		return Report{}, fmt.Errorf("the new gateway does not answer: %w", r.newGateway.closed[schemes[0]])
 	}
-	r.before.cluster, r.after.cluster = o.OldCluster, o.NewCluster
+	r.oldGateway.cluster, r.newGateway.cluster = o.OldCluster, o.NewCluster
 	if o.NewCluster != "" {
 		p.Note("old is cluster %s, and new is cluster %s", o.OldCluster, o.NewCluster)
 	} else if o.Old == o.New {
 		p.Note("both addresses are the same, so this proves nothing")
 	}
-	verdicts := r.all(ctx, requests)
+	verdicts := r.compareAll(ctx, requests)
 	report := summarize(requests, verdicts, o.Ignore)
 	if o.NewCluster != "" {
 		report.Untested = untestedObjects(requests, verdicts)
@@ -78,7 +78,7 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 }
 
 func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
-	for _, scheme := range []string{plain, secure} {
+	for _, scheme := range []string{schemeHTTP, schemeHTTPS} {
 		switch {
 		case !slices.ContainsFunc(p.requests, func(r request) bool { return r.scheme == scheme }):
 		case a.port(scheme) == 0 || b.port(scheme) == 0:
@@ -90,17 +90,17 @@ func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
 	return schemes
 }
 
-type run struct {
+type runner struct {
 	Options
-	before, after *gateway
-	turns         <-chan time.Time // each request waits for a tick, which enforces the rate
+	oldGateway, newGateway *gateway
+	ticks                  <-chan time.Time // each request waits for a tick, which enforces the rate
 }
 
 // compareAll returns a verdict for each request. The verdict is nil if ctx ended before the request was done.
-func (r *run) all(ctx context.Context, requests []request) []*verdict {
+func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict {
 	ticker := time.NewTicker(time.Duration(float64(time.Second) / r.Rate))
 	defer ticker.Stop()
-	r.turns = ticker.C
+	r.ticks = ticker.C
 	verdicts := make([]*verdict, len(requests))
 	next := make(chan int)
 	var (
@@ -111,7 +111,7 @@ func (r *run) all(ctx context.Context, requests []request) []*verdict {
 	for range workers {
 		group.Go(func() {
 			for i := range next {
-				v := r.one(ctx, requests[i])
+				v := r.compareOne(ctx, requests[i])
 				v.unselected = r.NewCluster != "" && v.status != 0 && !r.selectsCluster(ctx, requests[i], v.status)
 				if ctx.Err() != nil {
 					continue
@@ -135,29 +135,29 @@ func (r *run) all(ctx context.Context, requests []request) []*verdict {
 
 // compareOne sends a request to the old gateway, the new one, and the old one again. Anything that differs between the old gateway's
 // own responses, such as a timestamp, counts as noise.
-func (r *run) one(ctx context.Context, q request) verdict {
-	olds := []answer{r.ask(ctx, r.before, q)}
-	var news []answer
+func (r *runner) compareOne(ctx context.Context, req request) verdict {
+	oldResponses := []responseSummary{r.send(ctx, r.oldGateway, req)}
+	var newResponses []responseSummary
 	for round := 0; ; round++ {
-		news = append(news, r.ask(ctx, r.after, q))
-		olds = append(olds, r.ask(ctx, r.before, q))
-		v := judge(olds, news)
+		newResponses = append(newResponses, r.send(ctx, r.newGateway, req))
+		oldResponses = append(oldResponses, r.send(ctx, r.oldGateway, req))
+		v := compareResponses(oldResponses, newResponses)
 		// Recheck only an uncertain difference that is not ignored, and only for methods without side effects.
-		if !v.doubtful || round == rechecks || q.method != http.MethodGet && q.method != http.MethodHead ||
+		if !v.needsRecheck || round == maxRechecks || req.method != http.MethodGet && req.method != http.MethodHead ||
 			!slices.ContainsFunc(v.findings, func(f finding) bool { return !r.Ignore.has(f.aspect) }) {
 			return v
 		}
 	}
 }
 
-func (r *run) ask(ctx context.Context, g *gateway, q request) answer {
-	if err := g.closed[q.scheme]; err != nil {
-		return answer{failure: failure(err)} // Do not retry a closed port: behind a firewall, every attempt would wait for the timeout.
+func (r *runner) send(ctx context.Context, g *gateway, req request) responseSummary {
+	if err := g.closed[req.scheme]; err != nil {
+		return responseSummary{failure: describeFailure(err)} // Do not retry a closed port: behind a firewall, every attempt would wait for the timeout.
 	}
 	select {
-	case <-r.turns:
-		return g.ask(ctx, q, r.Header)
+	case <-r.ticks:
+		return g.send(ctx, req, r.Header)
 	case <-ctx.Done():
-		return answer{failure: "interrupted"}
+		return responseSummary{failure: "interrupted"}
 	}
 }

@@ -46,18 +46,18 @@ func selfSigned(t *testing.T, name string) tls.Certificate {
 
 // startGateway starts a fake gateway with an HTTP and an HTTPS port. It has a certificate for each name, chosen by SNI; the first is
 // the default.
-func serve(t *testing.T, handler http.HandlerFunc, names ...string) Address {
-	open, secured := httptest.NewServer(handler), httptest.NewUnstartedServer(handler)
+func startGateway(t *testing.T, handler http.HandlerFunc, names ...string) Address {
+	httpServer, httpsServer := httptest.NewServer(handler), httptest.NewUnstartedServer(handler)
 	// Discard the handshake errors that the port probe causes.
-	secured.TLS, secured.Config.ErrorLog = &tls.Config{}, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	httpsServer.TLS, httpsServer.Config.ErrorLog = &tls.Config{}, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	for _, name := range names {
-		secured.TLS.Certificates = append(secured.TLS.Certificates, selfSigned(t, name))
+		httpsServer.TLS.Certificates = append(httpsServer.TLS.Certificates, selfSigned(t, name))
 	}
-	secured.StartTLS()
-	t.Cleanup(open.Close)
-	t.Cleanup(secured.Close)
+	httpsServer.StartTLS()
+	t.Cleanup(httpServer.Close)
+	t.Cleanup(httpsServer.Close)
 	port := func(s *httptest.Server) uint16 { return netip.MustParseAddrPort(s.Listener.Addr().String()).Port() }
-	return Address{"127.0.0.1", port(open), port(secured)}
+	return Address{"127.0.0.1", port(httpServer), port(httpsServer)}
 }
 
 // reply returns a handler with a fixed response. Headers have the form "Name: value". The word RANDOM becomes new random text each time.
@@ -74,18 +74,18 @@ func reply(status int, body string, headers ...string) http.HandlerFunc {
 }
 
 // roundRobin uses the handlers in turn, like pods that respond differently.
-func inTurn(handlers ...http.HandlerFunc) http.HandlerFunc {
+func roundRobin(handlers ...http.HandlerFunc) http.HandlerFunc {
 	var turn atomic.Int64
 	return func(w http.ResponseWriter, r *http.Request) { handlers[int(turn.Add(1)-1)%len(handlers)](w, r) }
 }
 
 func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
-func options(before, after Address) Options {
+func testOptions(before, after Address) Options {
 	return Options{Old: before, New: after, Rate: 10000, Timeout: time.Minute}
 }
 
-func compared(t *testing.T, o Options, requests ...request) Report {
+func runComparison(t *testing.T, o Options, requests ...request) Report {
 	t.Helper()
 	p := &Plan{}
 	for _, r := range requests {
@@ -98,7 +98,7 @@ func compared(t *testing.T, o Options, requests ...request) Report {
 	return report
 }
 
-func titles(r Report) string {
+func differenceTitles(r Report) string {
 	var list []string
 	for _, d := range r.Differences {
 		list = append(list, d.Title())
@@ -112,47 +112,47 @@ func get(scheme, target string) request {
 }
 
 // Each case has the old gateway's handler, the new gateway's handler, and the expected differences, or "" for none.
-func TestWhatDiffers(t *testing.T) {
+func TestReportedDifferences(t *testing.T) {
 	const nginx404 = "<html>\r\n<head><title>404 Not Found</title></head>\r\n<body>\r\n<center><h1>404 Not Found</h1></center>\r\n<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n"
 	const nosniff = "X-Content-Type-Options: nosniff"
-	ok, a, b := reply(200, "ok"), reply(200, "a"), reply(200, "b")
-	to := func(location string) http.HandlerFunc { return reply(302, "RANDOM", "Location: "+location) }
-	with := func(headers ...string) http.HandlerFunc { return reply(200, "ok", headers...) }
+	ok, bodyA, bodyB := reply(200, "ok"), reply(200, "a"), reply(200, "b")
+	redirectTo := func(location string) http.HandlerFunc { return reply(302, "RANDOM", "Location: "+location) }
+	withHeaders := func(headers ...string) http.HandlerFunc { return reply(200, "ok", headers...) }
 	for name, c := range map[string]struct {
 		before, after http.HandlerFunc
 		want          string
 	}{
-		"the product's own headers":    {with("Server: a", "X-Request-Id: 1"), with("Server: b", "Via: c"), ""},
-		"only the status is reported":  {with("X-Team: a"), reply(503, "busy"), "status 200 -> 503"},
+		"the product's own headers":    {withHeaders("Server: a", "X-Request-Id: 1"), withHeaders("Server: b", "Via: c"), ""},
+		"only the status is reported":  {withHeaders("X-Team: a"), reply(503, "busy"), "status 200 -> 503"},
 		"no answer":                    {ok, hangUp, "no-answer 200 -> connection closed"},
-		"a status that the old has":    {inTurn(ok, reply(429, "")), ok, ""},
-		"a status that the old lacks":  {inTurn(ok, reply(429, "")), reply(404, ""), "status 200 -> 404"},
-		"a body":                       {a, b, "body"},
+		"a status that the old has":    {roundRobin(ok, reply(429, "")), ok, ""},
+		"a status that the old lacks":  {roundRobin(ok, reply(429, "")), reply(404, ""), "status 200 -> 404"},
+		"a body":                       {bodyA, bodyB, "body"},
 		"a random body":                {reply(200, "RANDOM"), reply(200, "RANDOM"), ""},
-		"another pod of the old":       {inTurn(a, a, b), b, ""},
-		"another pod of the new":       {a, inTurn(b, a), ""},
+		"another pod of the old":       {roundRobin(bodyA, bodyA, bodyB), bodyB, ""},
+		"another pod of the new":       {bodyA, roundRobin(bodyB, bodyA), ""},
 		"built-in pages":               {reply(404, nginx404), reply(404, "404 page not found\n"), ""},
 		"headgate's page":              {reply(404, nginx404), reply(404, "404 Not Found\n"), ""},
 		"the header of Traefik's page": {reply(404, "404 page not found\n", nosniff), reply(404, "404 Not Found\n"), ""},
-		"that header of a backend":     {with(nosniff), ok, "header X-Content-Type-Options"},
+		"that header of a backend":     {withHeaders(nosniff), ok, "header X-Content-Type-Options"},
 		"the challenge on a page":      {reply(401, "", "WWW-Authenticate: Basic"), reply(401, ""), "header Www-Authenticate"},
-		"HSTS over http":               {with("Strict-Transport-Security: max-age=1"), ok, ""},
-		"a redirect without a path":    {to("https://shop.test/"), to("https://shop.test"), ""},
+		"HSTS over http":               {withHeaders("Strict-Transport-Security: max-age=1"), ok, ""},
+		"a redirect without a path":    {redirectTo("https://shop.test/"), redirectTo("https://shop.test"), ""},
 		"the page of an application":   {reply(404, "<html><p>No such article</p></html>"), reply(404, nginx404), "body"},
-		"headers":                      {with("X-Team: a", "X-Frame-Options: DENY"), with("X-Team: b", "Vary: Origin"), "header Vary; header X-Frame-Options; header X-Team"},
-		"the order within a header":    {with("Vary: Origin, Accept"), with("Vary: accept", "Vary: origin"), ""},
-		"a random header":              {with("X-Nonce: RANDOM"), with("X-Nonce: RANDOM"), ""},
-		"a random header that is lost": {with("X-Nonce: RANDOM"), ok, "header X-Nonce"},
-		"the value of a cookie":        {with("Set-Cookie: id=1; Path=/; Expires=a"), with("Set-Cookie: id=2; expires=b; path=/"), ""},
-		"the attributes of a cookie":   {with("Set-Cookie: id=1; Secure"), with("Set-Cookie: id=1"), "cookie id"},
-		"a relative redirect":          {to("http://shop.test:80/login"), to("login"), ""},
-		"another redirect":             {to("/login?a=1"), to("/signin?b=1"), "redirect"},
-		"a random parameter":           {to("/login?state=RANDOM&rd=%2Fa"), to("/login?state=RANDOM&rd=/a"), ""},
-		"a parameter beside it":        {to("/login?state=RANDOM&rd=a"), to("/login?state=RANDOM&rd=b"), "redirect parameter rd=…"},
+		"headers":                      {withHeaders("X-Team: a", "X-Frame-Options: DENY"), withHeaders("X-Team: b", "Vary: Origin"), "header Vary; header X-Frame-Options; header X-Team"},
+		"the order within a header":    {withHeaders("Vary: Origin, Accept"), withHeaders("Vary: accept", "Vary: origin"), ""},
+		"a random header":              {withHeaders("X-Nonce: RANDOM"), withHeaders("X-Nonce: RANDOM"), ""},
+		"a random header that is lost": {withHeaders("X-Nonce: RANDOM"), ok, "header X-Nonce"},
+		"the value of a cookie":        {withHeaders("Set-Cookie: id=1; Path=/; Expires=a"), withHeaders("Set-Cookie: id=2; expires=b; path=/"), ""},
+		"the attributes of a cookie":   {withHeaders("Set-Cookie: id=1; Secure"), withHeaders("Set-Cookie: id=1"), "cookie id"},
+		"a relative redirect":          {redirectTo("http://shop.test:80/login"), redirectTo("login"), ""},
+		"another redirect":             {redirectTo("/login?a=1"), redirectTo("/signin?b=1"), "redirect"},
+		"a random parameter":           {redirectTo("/login?state=RANDOM&rd=%2Fa"), redirectTo("/login?state=RANDOM&rd=/a"), ""},
+		"a parameter beside it":        {redirectTo("/login?state=RANDOM&rd=a"), redirectTo("/login?state=RANDOM&rd=b"), "redirect parameter rd=…"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := compared(t, options(serve(t, c.before), serve(t, c.after)), get(plain, "/"))
-			if got := titles(r); got != c.want || r.Alike+r.Different != 1 || (r.Alike == 1) != (c.want == "") {
+			r := runComparison(t, testOptions(startGateway(t, c.before), startGateway(t, c.after)), get(schemeHTTP, "/"))
+			if got := differenceTitles(r); got != c.want || r.Alike+r.Different != 1 || (r.Alike == 1) != (c.want == "") {
 				t.Errorf("%q, want %q: %+v", got, c.want, r)
 			}
 		})
@@ -167,8 +167,8 @@ func TestCertificatesAreChosenByName(t *testing.T) {
 		{"fake.old shop.test", "fake.new shop.test", ""},
 		{"fake.old shop.test", "fake.new", "certificate"},
 	} {
-		o := options(serve(t, ok, strings.Fields(c.before)...), serve(t, ok, strings.Fields(c.after)...))
-		if got := titles(compared(t, o, get("", "/"))); got != c.want {
+		o := testOptions(startGateway(t, ok, strings.Fields(c.before)...), startGateway(t, ok, strings.Fields(c.after)...))
+		if got := differenceTitles(runComparison(t, o, get("", "/"))); got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}
@@ -176,8 +176,8 @@ func TestCertificatesAreChosenByName(t *testing.T) {
 
 func TestHSTSCountsOnlyWithACertificateForTheHost(t *testing.T) {
 	for name, want := range map[string]string{"shop.test": "header Strict-Transport-Security", "other.test": ""} {
-		o := options(serve(t, reply(200, "ok", "Strict-Transport-Security: max-age=1"), name), serve(t, reply(200, "ok"), name))
-		if got := titles(compared(t, o, get(secure, "/"))); got != want {
+		o := testOptions(startGateway(t, reply(200, "ok", "Strict-Transport-Security: max-age=1"), name), startGateway(t, reply(200, "ok"), name))
+		if got := differenceTitles(runComparison(t, o, get(schemeHTTPS, "/"))); got != want {
 			t.Errorf("with a certificate for %s: %q, want %q", name, got, want)
 		}
 	}
@@ -186,7 +186,7 @@ func TestHSTSCountsOnlyWithACertificateForTheHost(t *testing.T) {
 // Neither a redirect, HTTP_PROXY nor a path that looks like a host may reach a third server. Targets must arrive unchanged and without
 // stored cookies: twice at the old gateway, and once at the new one.
 func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
-	third := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("a third server got a request") })
+	third := startGateway(t, func(http.ResponseWriter, *http.Request) { t.Error("a third server got a request") })
 	elsewhere := fmt.Sprintf("127.0.0.1:%d", third.HTTP)
 	var mu sync.Mutex
 	got := map[string]int{}
@@ -203,10 +203,10 @@ func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 	want := map[string]int{}
 	var requests []request
 	for _, target := range targets {
-		requests = append(requests, get(plain, target))
+		requests = append(requests, get(schemeHTTP, target))
 		want["old shop.test"+target], want["new shop.test"+target] = 2, 1
 	}
-	compared(t, options(serve(t, record("old")), serve(t, record("new"))), requests...)
+	runComparison(t, testOptions(startGateway(t, record("old")), startGateway(t, record("new"))), requests...)
 	mu.Lock()
 	defer mu.Unlock()
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -234,9 +234,9 @@ func TestNoSecretIsReported(t *testing.T) {
 		}
 	}
 	for _, after := range []http.HandlerFunc{leak("b"), reply(200, ""), broken} {
-		o := options(serve(t, leak("a")), serve(t, after))
+		o := testOptions(startGateway(t, leak("a")), startGateway(t, after))
 		o.Header = http.Header{"Cookie": {"a=SECRETone; b=SECRETtwo"}}
-		r := compared(t, o, get(plain, "/x?token=SECRET%2Fquery&SECRETbare&SECRETpad="))
+		r := runComparison(t, o, get(schemeHTTP, "/x?token=SECRET%2Fquery&SECRETbare&SECRETpad="))
 		text, err := json.Marshal(r)
 		if err != nil || r.Different != 1 || strings.Contains(strings.ToUpper(string(text)), "SECRET") || !strings.Contains(string(text), "/x?token=…") {
 			t.Errorf("%s, %v", text, err)
@@ -259,10 +259,10 @@ func closedPort(t *testing.T) uint16 {
 	return uint16(name.(*syscall.SockaddrInet4).Port)
 }
 
-func TestPorts(t *testing.T) {
+func TestDifferentAndClosedPorts(t *testing.T) {
 	redirecting := func() Address {
 		var port atomic.Uint32
-		a := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		a := startGateway(t, func(w http.ResponseWriter, r *http.Request) {
 			reply(308, "", fmt.Sprintf("Location: https://shop.test:%d/", port.Load()))(w, r)
 		})
 		port.Store(uint32(a.HTTPS))
@@ -270,51 +270,51 @@ func TestPorts(t *testing.T) {
 	}
 	before, after := redirecting(), redirecting()
 	closed := closedPort(t)
-	if r := compared(t, options(before, after), get("", "/")); r.Alike != 2 {
+	if r := runComparison(t, testOptions(before, after), get("", "/")); r.Alike != 2 {
 		t.Errorf("each redirects to its own port: %+v", r)
 	}
-	if r := compared(t, options(before, Address{after.Host, closed, after.HTTPS}), get("", "/")); titles(r) != "no-answer 308 -> connection refused" {
+	if r := runComparison(t, testOptions(before, Address{after.Host, closed, after.HTTPS}), get("", "/")); differenceTitles(r) != "no-answer 308 -> connection refused" {
 		t.Errorf("one port is closed: %+v", r)
 	}
-	if r := compared(t, options(before, Address{Host: after.Host, HTTPS: after.HTTPS}), get("", "/")); r.Requests != 1 || len(r.Notes) != 1 {
+	if r := runComparison(t, testOptions(before, Address{Host: after.Host, HTTPS: after.HTTPS}), get("", "/")); r.Requests != 1 || len(r.Notes) != 1 {
 		t.Errorf("one scheme: %+v", r)
 	}
 	p := &Plan{}
-	p.add(get(plain, "/"))
-	if _, err := Run(t.Context(), p, options(before, Address{after.Host, closed, closed})); err == nil || !strings.HasPrefix(err.Error(), "the new gateway") {
+	p.add(get(schemeHTTP, "/"))
+	if _, err := Run(t.Context(), p, testOptions(before, Address{after.Host, closed, closed})); err == nil || !strings.HasPrefix(err.Error(), "the new gateway") {
 		t.Errorf("all ports are closed: %v", err)
 	}
-	if _, err := Run(t.Context(), p, options(before, Address{Host: after.Host, HTTPS: after.HTTPS})); !errors.Is(err, ErrNoCommonScheme) {
+	if _, err := Run(t.Context(), p, testOptions(before, Address{Host: after.Host, HTTPS: after.HTTPS})); !errors.Is(err, ErrNoCommonScheme) {
 		t.Errorf("no common scheme: %v", err)
 	}
 }
 
 // failingTransport counts requests and fails them without using the network, so that synctest's fake clock can advance.
-type refusing struct{ requests atomic.Int64 }
+type failingTransport struct{ requests atomic.Int64 }
 
-func (r *refusing) RoundTrip(*http.Request) (*http.Response, error) {
+func (r *failingTransport) RoundTrip(*http.Request) (*http.Response, error) {
 	r.requests.Add(1)
 	return nil, io.EOF
 }
 
 func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		wire, transport := &refusing{}, &http.Transport{}
-		transport.RegisterProtocol(plain, wire)
-		g := &gateway{timeout: time.Second, transports: map[string]*http.Transport{plain: transport}}
+		wire, transport := &failingTransport{}, &http.Transport{}
+		transport.RegisterProtocol(schemeHTTP, wire)
+		g := &gateway{timeout: time.Second, transports: map[string]*http.Transport{schemeHTTP: transport}}
 		done := 0
-		r := run{Options: Options{Rate: 20, Progress: func(n, _ int) { done = n }}, before: g, after: g}
+		r := runner{Options: Options{Rate: 20, Progress: func(n, _ int) { done = n }}, oldGateway: g, newGateway: g}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second+time.Millisecond)
 		defer cancel()
-		requests := slices.Repeat([]request{get(plain, "/")}, 1000)
-		report := summarize(requests, r.all(ctx, requests), nil)
+		requests := slices.Repeat([]request{get(schemeHTTP, "/")}, 1000)
+		report := summarize(requests, r.compareAll(ctx, requests), nil)
 		if sent := wire.requests.Load(); sent != 200 || done == 0 || report.Requests != done || report.Unanswered != done {
 			t.Errorf("%d requests in 10 s, progress %d: %+v", sent, done, report)
 		}
 	})
 }
 
-func TestReport(t *testing.T) {
+func TestReportMatchesGoldenFile(t *testing.T) {
 	before := reply(200, "RANDOM", "X-Team: a", "Vary: Origin")
 	after := func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -326,9 +326,9 @@ func TestReport(t *testing.T) {
 			reply(200, "RANDOM", "X-Team: a")(w, r)
 		}
 	}
-	p := planOf(Plan{}, objects)
+	p := newTestPlan(Plan{}, testManifests)
 	p.FromObjects()
-	o := options(serve(t, before, "fake.old", "blog.test"), serve(t, after, "fake.new"))
+	o := testOptions(startGateway(t, before, "fake.old", "blog.test"), startGateway(t, after, "fake.new"))
 	var err error
 	if o.Ignore, err = ParseIgnore([]string{"header:vary"}); err != nil {
 		t.Fatal(err)

@@ -62,11 +62,11 @@ func (g *gateway) close() {
 }
 
 // send sends a request with extra headers, and summarizes the response. A network error is part of the summary, so it is compared too.
-func (g *gateway) ask(ctx context.Context, r request, more http.Header) answer {
+func (g *gateway) send(ctx context.Context, r request, extraHeaders http.Header) responseSummary {
 	ctx, cancel := context.WithTimeout(ctx, g.timeout)
 	defer cancel()
-	out := &http.Request{Method: r.method, URL: r.url(), Header: http.Header{"User-Agent": {madeUp}, "Accept": {"*/*"}}}
-	maps.Copy(out.Header, more)
+	out := &http.Request{Method: r.method, URL: r.url(), Header: http.Header{"User-Agent": {probeLabel}, "Accept": {"*/*"}}}
+	maps.Copy(out.Header, extraHeaders)
 	maps.Copy(out.Header, r.header)
 	sent := secretsOf(r.target, out.Header)
 	if g.cluster != "" {
@@ -74,10 +74,10 @@ func (g *gateway) ask(ctx context.Context, r request, more http.Header) answer {
 	}
 	response, err := g.transports[r.scheme].RoundTrip(out.WithContext(ctx))
 	if err != nil {
-		return answer{failure: failure(err)}
+		return responseSummary{failure: describeFailure(err)}
 	}
 	defer func() { _ = response.Body.Close() }()
-	return read(r, sent, response, g.Address)
+	return summarizeResponse(r, sent, response, g.Address)
 }
 
 // url returns the request's URL in a form that net/http sends without normalizing or re-encoding the path.
@@ -96,7 +96,7 @@ func (r request) url() *url.URL {
 }
 
 // describeFailure maps an error to a fixed phrase, because the error's own text may quote the request or the response.
-func failure(err error) string {
+func describeFailure(err error) string {
 	var (
 		network net.Error
 		op      *net.OpError

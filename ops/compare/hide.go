@@ -25,7 +25,7 @@ var (
 // parameter is one part of a query. A part that does not look like name=value may be a bare token, so all of it counts as the value.
 type parameter struct{ name, value string }
 
-func parameters(query string) (list []parameter) {
+func splitQuery(query string) (list []parameter) {
 	for part := range strings.SplitSeq(query, "&") {
 		name, value, _ := strings.Cut(part, "=")
 		if strings.Trim(value, "=") == "" || !parameterName.MatchString(name) {
@@ -48,7 +48,7 @@ func hideQuery(link string) string {
 	link = encodedQuery.ReplaceAllString(link, "${1}"+hidden)
 	if hasQuery {
 		var parts []string
-		for _, p := range parameters(query) {
+		for _, p := range splitQuery(query) {
 			parts = append(parts, strings.TrimPrefix(p.name+"="+hidden, "="))
 		}
 		link += "?" + strings.Join(parts, "&")
@@ -71,7 +71,7 @@ func secretsOf(target string, header http.Header) (s secrets) {
 			query += "&" + strings.NewReplacer(";", "&", " ", "&").Replace(strings.Join(values, "&"))
 		}
 	}
-	for _, p := range parameters(query) {
+	for _, p := range splitQuery(query) {
 		s.add(p.value)
 	}
 	return s
@@ -92,13 +92,13 @@ func (s *secrets) add(value string) {
 // hide redacts each secret, ignoring case, and the values of any query in the text. A short secret is redacted only as a whole word;
 // otherwise "page=1" would garble every number.
 func (s secrets) hide(text string) string {
-	const short = 4
+	const minSubstringLength = 4
 	for _, secret := range s {
 		if !strings.Contains(strings.ToLower(text), strings.ToLower(secret)) {
 			continue
 		}
 		pattern := regexp.QuoteMeta(secret)
-		if len(secret) < short {
+		if len(secret) < minSubstringLength {
 			pattern = `\b` + pattern + `\b`
 		}
 		if found, err := regexp.Compile("(?i)" + pattern); err == nil {

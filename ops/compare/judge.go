@@ -17,7 +17,7 @@ type verdict struct {
 	findings []finding // the aspects that differ
 	noise    []aspect  // the aspects that were skipped because they vary on the old gateway itself
 	// needsRecheck is true if a finding may be random, for example because the pods of a Service respond differently.
-	doubtful bool
+	needsRecheck bool
 }
 
 type finding struct {
@@ -27,80 +27,80 @@ type finding struct {
 
 // compareResponses compares repeated responses of both gateways to the same request. If the status differs, it compares nothing else
 // except the certificate.
-func judge(olds, news []answer) verdict {
-	v := verdict{status: news[0].status}
-	answered := func(a answer) bool { return a.failure == "" }
-	if i := slices.IndexFunc(olds, answered); i >= 0 && answered(news[0]) {
-		shown := news[0].certificate
-		if !slices.ContainsFunc(olds, func(a answer) bool { return answered(a) && a.certificate.value == shown.value }) {
-			v.add(aspect{Certificate, ""}, olds[i].certificate.shown, shown.shown)
+func compareResponses(oldResponses, newResponses []responseSummary) verdict {
+	v := verdict{status: newResponses[0].status}
+	responded := func(a responseSummary) bool { return a.failure == "" }
+	if i := slices.IndexFunc(oldResponses, responded); i >= 0 && responded(newResponses[0]) {
+		newCertificate := newResponses[0].certificate
+		if !slices.ContainsFunc(oldResponses, func(a responseSummary) bool { return responded(a) && a.certificate.value == newCertificate.value }) {
+			v.add(aspect{Certificate, ""}, oldResponses[i].certificate.shown, newCertificate.shown)
 		}
 	}
-	sameStatus := func(list []answer) []answer {
-		return slices.DeleteFunc(slices.Clone(list), func(a answer) bool { return a.status != v.status })
+	sameStatus := func(list []responseSummary) []responseSummary {
+		return slices.DeleteFunc(slices.Clone(list), func(a responseSummary) bool { return a.status != v.status })
 	}
-	switch like := sameStatus(olds); {
-	case len(like) == 0:
+	switch matchingOld := sameStatus(oldResponses); {
+	case len(matchingOld) == 0:
 		cause := Status
-		if !answered(olds[0]) || !answered(news[0]) {
+		if !responded(oldResponses[0]) || !responded(newResponses[0]) {
 			cause = NoAnswer
 		}
-		v.add(aspect{cause, olds[0].outcome() + " -> " + news[0].outcome()}, olds[0].summary(), news[0].summary())
-	case len(like) == 1:
+		v.add(aspect{cause, oldResponses[0].outcome() + " -> " + newResponses[0].outcome()}, oldResponses[0].summary(), newResponses[0].summary())
+	case len(matchingOld) == 1:
 		// The old status varies, and a single matching response cannot show which other aspects are noise.
 		v.noise = append(v.noise, aspect{Status, ""})
 	default:
-		v.compareFacts(like, sameStatus(news))
+		v.compareFacts(matchingOld, sameStatus(newResponses))
 	}
 	return v
 }
 
 // compareFacts compares all aspects of responses that have the same status.
-func (v *verdict) compareFacts(olds, news []answer) {
+func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 	all := map[aspect]fact{}
-	for _, a := range slices.Concat(olds, news) {
+	for _, a := range slices.Concat(oldResponses, newResponses) {
 		maps.Copy(all, a.facts)
 	}
-	for _, at := range slices.SortedFunc(maps.Keys(all), aspect.compare) {
-		before := olds[0].facts[at]
-		after := news[0].facts[at]
-		same := func(a answer) bool { return a.facts[at].value == before.value }
-		other := func(a answer) bool { return !same(a) }
-		lacks := func(a answer) bool { return a.facts[at].value == "" }
+	for _, part := range slices.SortedFunc(maps.Keys(all), aspect.compare) {
+		before := oldResponses[0].facts[part]
+		after := newResponses[0].facts[part]
+		same := func(a responseSummary) bool { return a.facts[part].value == before.value }
+		differs := func(a responseSummary) bool { return !same(a) }
+		lacks := func(a responseSummary) bool { return a.facts[part].value == "" }
 		// A header whose value varies is noise, unless the new gateway does not send it at all.
-		lost := after.value == "" && !slices.ContainsFunc(olds, lacks)
+		lost := after.value == "" && !slices.ContainsFunc(oldResponses, lacks)
 		switch {
-		case at == aspect{Header, "Content-Type"} && (olds[0].hasBuiltInPage() || news[0].hasBuiltInPage()):
-		case at == aspect{Header, "X-Content-Type-Options"} && olds[0].hasBuiltInPage() && news[0].hasBuiltInPage():
+		case part == aspect{Header, "Content-Type"} && (oldResponses[0].hasBuiltInPage() || newResponses[0].hasBuiltInPage()):
+		case part == aspect{Header, "X-Content-Type-Options"} && oldResponses[0].hasBuiltInPage() && newResponses[0].hasBuiltInPage():
 			// These two headers belong to a gateway's built-in error page, which is not compared. Traefik sends the second with its 404.
-		case slices.ContainsFunc(olds, other) && !lost:
-			v.noise = append(v.noise, at)
-		case at.cause == Redirect && slices.ContainsFunc(v.findings, func(f finding) bool { return f.aspect == aspect{Redirect, ""} }):
+		case slices.ContainsFunc(oldResponses, differs) && !lost:
+			v.noise = append(v.noise, part)
+		case part.cause == Redirect && slices.ContainsFunc(v.findings, func(f finding) bool { return f.aspect == aspect{Redirect, ""} }):
 			// The redirect's target already differs, so its parameters add nothing.
-		case !slices.ContainsFunc(news, same):
-			v.add(at, before.shown, after.shown)
-			v.doubtful = v.doubtful || before.value != "" && after.value != ""
+		case !slices.ContainsFunc(newResponses, same):
+			v.add(part, before.shown, after.shown)
+			v.needsRecheck = v.needsRecheck || before.value != "" && after.value != ""
 		}
 	}
 }
 
-func (v *verdict) add(at aspect, before, after string) {
+func (v *verdict) add(part aspect, before, after string) {
 	// Different values can look the same after redaction.
 	if after == before {
 		after += " (another value)"
 	}
-	v.findings = append(v.findings, finding{at, cmp.Or(before, "(none)"), cmp.Or(after, "(none)")})
+	v.findings = append(v.findings, finding{part, cmp.Or(before, "(none)"), cmp.Or(after, "(none)")})
 }
 
 func (a aspect) compare(b aspect) int {
 	return cmp.Or(cmp.Compare(slices.Index(Causes(), a.cause), slices.Index(Causes(), b.cause)), cmp.Compare(a.subject, b.subject))
 }
 
-func (a answer) hasBuiltInPage() bool { return a.facts[aspect{Body, ""}].value == builtIn }
+func (a responseSummary) hasBuiltInPage() bool { return a.facts[aspect{Body, ""}].value == builtIn }
 
-func (a answer) outcome() string { return cmp.Or(a.failure, strconv.Itoa(a.status)) }
+func (a responseSummary) outcome() string { return cmp.Or(a.failure, strconv.Itoa(a.status)) }
 
-func (a answer) summary() string {
+func (a responseSummary) summary() string {
 	if to := a.facts[aspect{Redirect, ""}].shown; to != "" {
 		return a.outcome() + " to " + to
 	}

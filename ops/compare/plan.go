@@ -50,7 +50,7 @@ func (r request) String() string {
 
 // probeLabel fills in for a wildcard label in a hostname, and for a path element below a prefix. It also shows readers of an access
 // log where the request came from.
-const madeUp = "headgate-compare"
+const probeLabel = "headgate-compare"
 
 // Len is the number of requests.
 func (p *Plan) Len() int { return len(p.requests) }
@@ -97,9 +97,9 @@ func (p *Plan) FromObjects() {
 // namesFor returns the concrete hostnames to request for a rule's host, which may be a wildcard or "" for any host.
 func (p *Plan) namesFor(host string) []string {
 	if len(p.Hosts) > 0 {
-		return slices.DeleteFunc(slices.Clone(p.Hosts), func(name string) bool { return p.servedAs(name) != host })
+		return slices.DeleteFunc(slices.Clone(p.Hosts), func(name string) bool { return p.matchingRuleHost(name) != host })
 	}
-	name := strings.Replace(cmp.Or(host, "*.invalid"), "*", madeUp, 1)
+	name := strings.Replace(cmp.Or(host, "*.invalid"), "*", probeLabel, 1)
 	if !hostName.MatchString(name) {
 		p.Note("%q is not a host name, and is not asked", host)
 		return nil
@@ -108,7 +108,7 @@ func (p *Plan) namesFor(host string) []string {
 }
 
 // matchingRuleHost returns the host whose rules apply to a hostname: the name itself, the longest matching wildcard, or "".
-func (p *Plan) servedAs(name string) string {
+func (p *Plan) matchingRuleHost(name string) string {
 	for host := name; ; {
 		if len(p.byHost[host]) > 0 {
 			return host
@@ -139,7 +139,7 @@ func (r *rule) targets() []string {
 	if r.isRegex {
 		paths = samples(r.path)
 	} else if !r.exact {
-		paths = append(paths, strings.TrimSuffix(r.path, "/")+"/"+madeUp)
+		paths = append(paths, strings.TrimSuffix(r.path, "/")+"/"+probeLabel)
 	}
 	var targets []string
 	for _, path := range paths {
@@ -158,7 +158,7 @@ func (r *rule) targets() []string {
 // objectFor returns the object with the longest path that matches, or "". That is a guess, because gateways differ in their precedence.
 func (p *Plan) objectFor(host, path string) string {
 	best := &rule{}
-	for _, r := range p.byHost[p.servedAs(host)] {
+	for _, r := range p.byHost[p.matchingRuleHost(host)] {
 		if len(r.path) > len(best.path) && len(r.header)+len(r.query) == 0 && r.matches(path) {
 			best = r
 		}
@@ -169,7 +169,7 @@ func (p *Plan) objectFor(host, path string) string {
 // add adds a request unless it is a duplicate. A request without a scheme is added for both HTTP and HTTPS.
 func (p *Plan) add(r request) {
 	if r.scheme == "" {
-		for _, r.scheme = range []string{plain, secure} {
+		for _, r.scheme = range []string{schemeHTTP, schemeHTTPS} {
 			p.add(r)
 		}
 		return

@@ -15,7 +15,7 @@ import (
 
 // testManifests are the objects from which these tests derive a Plan, the list of requests that `headgate compare` sends to two
 // gateways. They are an Ingress of class nginx, an Ingress without a class, and a Gateway of class envoy with its HTTPRoute.
-const objects = `
+const testManifests = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -60,7 +60,7 @@ spec:
 `
 
 // newTestPlan fills in the defaults of p and loads the YAML manifests in text into it.
-func planOf(p Plan, text string) *Plan {
+func newTestPlan(p Plan, text string) *Plan {
 	p.AnnotationPrefix = "nginx.ingress.kubernetes.io"
 	if p.Methods == nil {
 		p.Methods = []string{"GET", "HEAD"}
@@ -71,9 +71,9 @@ func planOf(p Plan, text string) *Plan {
 
 // describePlan returns one line for each planned HTTPS request, followed by the plan's notes. A line has the method, the host and
 // path, the X-Beta header if any, and the source object, for example "GET shop.test/cart Ingress shop/web".
-func listed(p *Plan) (lines []string) {
+func describePlan(p *Plan) (lines []string) {
 	for _, r := range p.requests {
-		if r.scheme == secure {
+		if r.scheme == schemeHTTPS {
 			lines = append(lines, strings.Join(strings.Fields(r.method+" "+r.host+r.target+" "+r.header.Get("X-Beta")+" "+r.object), " "))
 		}
 	}
@@ -84,9 +84,9 @@ func listed(p *Plan) (lines []string) {
 // The class "-" selects Ingresses without a class. "headgate-compare" is the placeholder that fills wildcards.
 func TestFromObjects(t *testing.T) {
 	const (
-		post    = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
-		noClass = "Ingresses that are not asked without --class=-: 1"
-		nginx   = "Ingresses that are not asked without --class=nginx: 1"
+		postSkippedNote      = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
+		classlessSkippedNote = "Ingresses that are not asked without --class=-: 1"
+		nginxSkippedNote     = "Ingresses that are not asked without --class=nginx: 1"
 	)
 	for name, c := range map[string]struct {
 		plan Plan
@@ -94,24 +94,24 @@ func TestFromObjects(t *testing.T) {
 	}{
 		"by class": {Plan{Classes: []string{"nginx"}}, []string{
 			"GET shop.test/cart Ingress shop/web", "GET www.shop.test/cart Ingress shop/web", "GET spare.test/ Ingress shop/web",
-			"GET shop.test/ Ingress shop/web", "GET www.shop.test/ Ingress shop/web", noClass,
+			"GET shop.test/ Ingress shop/web", "GET www.shop.test/ Ingress shop/web", classlessSkippedNote,
 		}},
 		"wildcards and regular expressions": {Plan{Classes: []string{"-"}}, []string{
 			"GET headgate-compare.api.test/v1/ Ingress shop/api", "GET headgate-compare.api.test/v1/x Ingress shop/api", "GET headgate-compare.api.test/v1 Ingress shop/api",
 			"GET headgate-compare.invalid/caf%C3%A9 Ingress shop/api", "GET headgate-compare.invalid/caf%C3%A9/headgate-compare Ingress shop/api",
-			"GET headgate-compare.api.test/ Ingress shop/api", "GET headgate-compare.invalid/ Ingress shop/api", nginx,
+			"GET headgate-compare.api.test/ Ingress shop/api", "GET headgate-compare.invalid/ Ingress shop/api", nginxSkippedNote,
 		}},
 		"by host": {Plan{Hosts: []string{"eu.api.test"}, Methods: []string{"HEAD"}}, []string{
 			"HEAD eu.api.test/v1/ Ingress shop/api", "HEAD eu.api.test/v1/x Ingress shop/api", "HEAD eu.api.test/v1 Ingress shop/api", "HEAD eu.api.test/ Ingress shop/api",
 		}},
-		"a route": {Plan{Classes: []string{"envoy"}}, []string{"GET blog.test/feed?page=1 yes HTTPRoute blog/posts", "GET blog.test/ HTTPRoute blog/posts", noClass, nginx, post}},
+		"a route": {Plan{Classes: []string{"envoy"}}, []string{"GET blog.test/feed?page=1 yes HTTPRoute blog/posts", "GET blog.test/ HTTPRoute blog/posts", classlessSkippedNote, nginxSkippedNote, postSkippedNote}},
 		"other methods": {Plan{Hosts: []string{"blog.test"}, Methods: []string{"POST"}}, []string{
 			"POST blog.test/feed?page=1 yes HTTPRoute blog/posts", "POST blog.test/new HTTPRoute blog/posts", "POST blog.test/ HTTPRoute blog/posts",
 		}},
 	} {
-		p := planOf(c.plan, objects)
+		p := newTestPlan(c.plan, testManifests)
 		p.FromObjects()
-		if diff := cmp.Diff(c.want, listed(p)); diff != "" {
+		if diff := cmp.Diff(c.want, describePlan(p)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}
@@ -121,48 +121,48 @@ func TestFromObjects(t *testing.T) {
 // host, the plan infers it from --host, from the upstream name in brackets, or from the path.
 func TestFromLog(t *testing.T) {
 	// logLine returns a line in nginx's combined log format, with extraFields appended.
-	line := func(request, rest string) string {
-		return `198.51.100.7 - - [26/Dec/2026:10:00:00 +0000] "` + request + ` HTTP/1.1" 200 5 "-" "curl/8"` + rest + "\n"
+	logLine := func(request, extraFields string) string {
+		return `198.51.100.7 - - [26/Dec/2026:10:00:00 +0000] "` + request + ` HTTP/1.1" 200 5 "-" "curl/8"` + extraFields + "\n"
 	}
-	const unknown = "log: lines left out because their host is unknown (give --host, or the objects): 1"
-	shop := Plan{Hosts: []string{"shop.test"}}
+	const unknownHostNote = "log: lines left out because their host is unknown (give --host, or the objects): 1"
+	shopOnly := Plan{Hosts: []string{"shop.test"}}
 	for name, c := range map[string]struct {
 		plan Plan
 		log  string
 		want []string
 	}{
-		"ingress-nginx": {Plan{}, "[pod/controller-1/controller] " + line("GET /cart?id=1", " 80 0.002 [shop-web-http] [] 10.244.0.5:80 5 0.002 200 ab12"),
+		"ingress-nginx": {Plan{}, "[pod/controller-1/controller] " + logLine("GET /cart?id=1", " 80 0.002 [shop-web-http] [] 10.244.0.5:80 5 0.002 200 ab12"),
 			[]string{"GET shop.test/cart?id=1 Ingress shop/web", "GET www.shop.test/cart?id=1 Ingress shop/web"}},
-		"wrapped by Docker": {Plan{}, `{"stream":"stdout","log":` + strconv.Quote(line("GET /v1", " 80 0.002 [shop-api-80] [] - - - - ab12")) + "}",
+		"wrapped by Docker": {Plan{}, `{"stream":"stdout","log":` + strconv.Quote(logLine("GET /v1", " 80 0.002 [shop-api-80] [] - - - - ab12")) + "}",
 			[]string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
-		"an unknown upstream": {Plan{}, line("GET /cart", " 80 0.002 [upstream-default-backend] [] - - - - ab12"), []string{unknown}},
-		"headgate": {Plan{}, line("HEAD /v1/users", " 80 0.002 [shop/api/80#1f] [] 10.244.0.5:80 5 0.002 200 ab12"),
+		"an unknown upstream": {Plan{}, logLine("GET /cart", " 80 0.002 [upstream-default-backend] [] - - - - ab12"), []string{unknownHostNote}},
+		"headgate": {Plan{}, logLine("HEAD /v1/users", " 80 0.002 [shop/api/80#1f] [] 10.244.0.5:80 5 0.002 200 ab12"),
 			[]string{"HEAD headgate-compare.api.test/v1/users Ingress shop/api"}},
 		"headgate's JSON": {Plan{}, `{"scheme":"https","method":"GET","host":"shop.test","path":"/cart","status":200}` + "\n" +
 			`{"scheme":"http","method":"GET","host":"shop.test","path":"/plain"}`, []string{"GET shop.test/cart Ingress shop/web"}},
 		"ingress-nginx's JSON":     {Plan{}, `{"vhost":"a.test:443","path":"/a b","request_query":"q=1","method":"GET"}`, []string{"GET a.test/a%20b?q=1"}},
-		"combined with --host":     {shop, line(`GET /caf\xC3\xA9`, ""), []string{"GET shop.test/caf%C3%A9"}},
-		"combined with its host":   {shop, "shop.test:443 " + line("GET /a", "") + "b.test " + line("GET /b", ""), []string{"GET shop.test/a"}},
-		"a path of one host":       {Plan{}, line("GET /v1", ""), []string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
-		"a path of several hosts":  {Plan{}, line("GET /cart?token=1", ""), []string{unknown}},
-		"the absolute form":        {Plan{}, line("GET https://b.test:8443/x?y=1", ""), []string{"GET b.test/x?y=1"}},
-		"only other query values":  {shop, line("GET /?a=1", "") + line("GET /?a=2", "") + line("GET /?b=1", ""), []string{"GET shop.test/?a=1", "GET shop.test/?b=1"}},
-		"more than --max-requests": {Plan{Hosts: shop.Hosts, MaxFromLog: 2}, line("GET /a", "") + line("GET /b", ""), []string{"GET shop.test/a", "log: lines left out because of --max-requests: 1"}},
-		"other lines": {shop, line("DELETE /a", "") + "I1226 10:00:00 controller.go:1] reloading {\n\n" + line(`\x16\x03`, ""), []string{
+		"combined with --host":     {shopOnly, logLine(`GET /caf\xC3\xA9`, ""), []string{"GET shop.test/caf%C3%A9"}},
+		"combined with its host":   {shopOnly, "shop.test:443 " + logLine("GET /a", "") + "b.test " + logLine("GET /b", ""), []string{"GET shop.test/a"}},
+		"a path of one host":       {Plan{}, logLine("GET /v1", ""), []string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
+		"a path of several hosts":  {Plan{}, logLine("GET /cart?token=1", ""), []string{unknownHostNote}},
+		"the absolute form":        {Plan{}, logLine("GET https://b.test:8443/x?y=1", ""), []string{"GET b.test/x?y=1"}},
+		"only other query values":  {shopOnly, logLine("GET /?a=1", "") + logLine("GET /?a=2", "") + logLine("GET /?b=1", ""), []string{"GET shop.test/?a=1", "GET shop.test/?b=1"}},
+		"more than --max-requests": {Plan{Hosts: shopOnly.Hosts, MaxFromLog: 2}, logLine("GET /a", "") + logLine("GET /b", ""), []string{"GET shop.test/a", "log: lines left out because of --max-requests: 1"}},
+		"other lines": {shopOnly, logLine("DELETE /a", "") + "I1226 10:00:00 controller.go:1] reloading {\n\n" + logLine(`\x16\x03`, ""), []string{
 			"log: lines left out because --methods does not have their method: 1", "log: lines left out because they are not requests in a known format: 2",
 		}},
 	} {
-		var packed bytes.Buffer
-		w := gzip.NewWriter(&packed)
+		var gzipped bytes.Buffer
+		w := gzip.NewWriter(&gzipped)
 		if _, err := w.Write([]byte(c.log)); err != nil || w.Close() != nil {
 			t.Fatal(err)
 		}
-		for _, log := range []string{c.log, packed.String()} {
-			p := planOf(c.plan, objects)
+		for _, log := range []string{c.log, gzipped.String()} {
+			p := newTestPlan(c.plan, testManifests)
 			if err := p.FromLog("log", strings.NewReader(log)); err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(c.want, listed(p)); diff != "" {
+			if diff := cmp.Diff(c.want, describePlan(p)); diff != "" {
 				t.Errorf("%s (-want +got):\n%s", name, diff)
 			}
 		}

@@ -59,7 +59,7 @@ type Example struct {
 }
 
 // maxExamples is how many examples an Object keeps.
-const examples = 3
+const maxExamples = 3
 
 // Cause is a kind of difference.
 type Cause string
@@ -104,19 +104,19 @@ func (list Ignore) has(a aspect) bool {
 
 // summarize builds the report from the verdict of each request. A nil verdict means that the run was interrupted before that request.
 func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
-	r := Report{Statuses: map[int]int{}, Differences: []Difference{}, Noise: map[string]int{}, Ignored: map[string]int{}}
+	report := Report{Statuses: map[int]int{}, Differences: []Difference{}, Noise: map[string]int{}, Ignored: map[string]int{}}
 	groups := map[aspect]map[string]Object{}
 	for i, v := range verdicts {
 		if v == nil {
 			continue
 		}
-		for _, at := range v.noise {
-			r.Noise[at.String()]++
+		for _, part := range v.noise {
+			report.Noise[part.String()]++
 		}
 		differs := false
 		for _, f := range v.findings {
 			if ignore.has(f.aspect) {
-				r.Ignored[f.String()]++
+				report.Ignored[f.String()]++
 				continue
 			}
 			differs = true
@@ -125,28 +125,28 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 			}
 			addExample(groups[f.aspect], requests[i], f)
 		}
-		r.Requests++
+		report.Requests++
 		switch {
 		case differs:
-			r.Different++
+			report.Different++
 		case v.status == 0:
-			r.Unanswered++
+			report.Unanswered++
 		case v.unselected:
-			r.Unselected++
+			report.Unselected++
 		default:
-			r.Alike++
-			r.Statuses[v.status]++
+			report.Alike++
+			report.Statuses[v.status]++
 		}
 	}
-	for _, at := range slices.SortedFunc(maps.Keys(groups), aspect.compare) {
-		d := Difference{Cause: at.cause, Subject: at.subject}
-		for _, name := range slices.Sorted(maps.Keys(groups[at])) {
-			d.Objects = append(d.Objects, groups[at][name])
-			d.Requests += groups[at][name].Requests
+	for _, part := range slices.SortedFunc(maps.Keys(groups), aspect.compare) {
+		d := Difference{Cause: part.cause, Subject: part.subject}
+		for _, name := range slices.Sorted(maps.Keys(groups[part])) {
+			d.Objects = append(d.Objects, groups[part][name])
+			d.Requests += groups[part][name].Requests
 		}
-		r.Differences = append(r.Differences, d)
+		report.Differences = append(report.Differences, d)
 	}
-	return r
+	return report
 }
 
 func addExample(objects map[string]Object, r request, f finding) {
@@ -154,7 +154,7 @@ func addExample(objects map[string]Object, r request, f finding) {
 	o := objects[name]
 	o.Name = name
 	o.Requests++
-	if len(o.Examples) < examples {
+	if len(o.Examples) < maxExamples {
 		o.Examples = append(o.Examples, Example{r.String(), f.before, f.after})
 	}
 	objects[name] = o

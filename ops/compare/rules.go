@@ -35,7 +35,7 @@ type rule struct {
 	query  url.Values
 }
 
-func (r *rule) setRegex() { r.isRegex, r.matcher = true, anchored(r.path) }
+func (r *rule) setRegex() { r.isRegex, r.matcher = true, compilePathRegex(r.path) }
 
 func (r *rule) matches(path string) bool {
 	switch {
@@ -54,17 +54,17 @@ func (p *Plan) AddObjects(s *snapshot.Snapshot) {
 			p.Note("%s has a mistake, so its paths may be missing; headgate render shows it", f.Origin)
 		}
 	}
-	others := map[string]int{}
+	skippedByClass := map[string]int{}
 	for _, in := range s.Ingresses {
-		if class := cmp.Or(value(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], "-"); p.wants(class) {
+		if class := cmp.Or(deref(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], "-"); p.wants(class) {
 			p.addIngress(in)
 		} else {
-			others[class]++
+			skippedByClass[class]++
 		}
 	}
 	// Mention the skipped classes, because the old controller may serve those Ingresses too.
-	for _, class := range slices.Sorted(maps.Keys(others)) {
-		p.Note("Ingresses that are not asked without --class=%s: %d", class, others[class])
+	for _, class := range slices.Sorted(maps.Keys(skippedByClass)) {
+		p.Note("Ingresses that are not asked without --class=%s: %d", class, skippedByClass[class])
 	}
 	for _, route := range s.HTTPRoutes {
 		for _, host := range p.routeHosts(s, route.Namespace, route.Spec.Hostnames, route.Spec.ParentRefs) {
@@ -126,7 +126,7 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 			if fallback.host = base.host; r.HTTP == nil || in.Spec.DefaultBackend != nil {
 				p.addRule(fallback)
 			}
-			for _, path := range value(r.HTTP).Paths {
+			for _, path := range deref(r.HTTP).Paths {
 				p.addRule(ingressRule(base, in.Namespace, path))
 			}
 		}
@@ -142,7 +142,7 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 }
 
 func ingressRule(r rule, namespace string, path networkingv1.HTTPIngressPath) rule {
-	r.path, r.exact = cmp.Or(path.Path, "/"), value(path.PathType) == networkingv1.PathTypeExact
+	r.path, r.exact = cmp.Or(path.Path, "/"), deref(path.PathType) == networkingv1.PathTypeExact
 	r.upstreams = upstreamsOf(namespace, &path.Backend)
 	// Detect a regular expression by its characters. The annotation use-regex is not reliable, because in ingress-nginx it also affects
 	// other Ingresses with the same host.
@@ -153,7 +153,7 @@ func ingressRule(r rule, namespace string, path networkingv1.HTTPIngressPath) ru
 }
 
 func upstreamsOf(namespace string, backend *networkingv1.IngressBackend) []string {
-	service := value(backend).Service
+	service := deref(backend).Service
 	if service == nil {
 		return nil
 	}
@@ -162,7 +162,7 @@ func upstreamsOf(namespace string, backend *networkingv1.IngressBackend) []strin
 
 // routeHosts returns a route's hostnames, or the hostnames of its listeners if it has none. It returns nil for a route of an unwanted
 // class.
-func (p *Plan) routeHosts(s *snapshot.Snapshot, namespace string, own []gatewayv1.Hostname, parents []gatewayv1.ParentReference) []string {
+func (p *Plan) routeHosts(s *snapshot.Snapshot, namespace string, routeHostnames []gatewayv1.Hostname, parents []gatewayv1.ParentReference) []string {
 	wanted := len(p.Classes) == 0
 	var hosts []string
 	for _, parent := range parents {
@@ -175,9 +175,9 @@ func (p *Plan) routeHosts(s *snapshot.Snapshot, namespace string, own []gatewayv
 	if !wanted {
 		return nil
 	}
-	if len(own) > 0 {
+	if len(routeHostnames) > 0 {
 		hosts = nil
-		for _, name := range own {
+		for _, name := range routeHostnames {
 			hosts = append(hosts, string(name))
 		}
 	}
@@ -190,14 +190,14 @@ func (p *Plan) routeHosts(s *snapshot.Snapshot, namespace string, own []gatewayv
 
 // listenersOf returns the class of a Gateway or ListenerSet, and the host names of the listeners that the reference selects.
 func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentReference) (class string, hosts []string) {
-	key := snapshot.Key{Namespace: cmp.Or(string(value(ref.Namespace)), namespace), Name: string(ref.Name)}
+	key := snapshot.Key{Namespace: cmp.Or(string(deref(ref.Namespace)), namespace), Name: string(ref.Name)}
 	add := func(name gatewayv1.SectionName, host *gatewayv1.Hostname) {
 		if ref.SectionName == nil || *ref.SectionName == name {
-			hosts = append(hosts, string(value(host)))
+			hosts = append(hosts, string(deref(host)))
 		}
 	}
 	for _, set := range s.ListenerSets {
-		if set.Key == key && value(ref.Kind) == "ListenerSet" {
+		if set.Key == key && deref(ref.Kind) == "ListenerSet" {
 			class, _ = listenersOf(s, key.Namespace, gatewayv1.ParentReference{Namespace: set.Spec.ParentRef.Namespace, Name: set.Spec.ParentRef.Name})
 			for _, l := range set.Spec.Listeners {
 				add(l.Name, l.Hostname)
@@ -205,7 +205,7 @@ func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentRef
 		}
 	}
 	for _, g := range s.Gateways {
-		if g.Key == key && cmp.Or(value(ref.Kind), "Gateway") == "Gateway" {
+		if g.Key == key && cmp.Or(deref(ref.Kind), "Gateway") == "Gateway" {
 			class = string(g.Spec.GatewayClassName)
 			for _, l := range g.Spec.Listeners {
 				add(l.Name, l.Hostname)
@@ -216,33 +216,33 @@ func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentRef
 }
 
 func (p *Plan) addHTTPRoute(route *snapshot.HTTPRoute, host string) {
-	for _, r := range orZero(route.Spec.Rules) {
+	for _, r := range orDefaultEntry(route.Spec.Rules) {
 		base := rule{object: "HTTPRoute " + route.String(), host: host}
 		for _, b := range r.BackendRefs {
-			base.upstreams = append(base.upstreams, fmt.Sprintf("%s/%s/%d", cmp.Or(string(value(b.Namespace)), route.Namespace), b.Name, value(b.Port)))
+			base.upstreams = append(base.upstreams, fmt.Sprintf("%s/%s/%d", cmp.Or(string(deref(b.Namespace)), route.Namespace), b.Name, deref(b.Port)))
 		}
-		for _, match := range orZero(r.Matches) {
+		for _, match := range orDefaultEntry(r.Matches) {
 			p.addRule(routeRule(base, match))
 		}
 	}
 }
 
 func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
-	path := value(match.Path)
-	r.path, r.exact, r.method = cmp.Or(value(path.Value), "/"), value(path.Type) == gatewayv1.PathMatchExact, string(value(match.Method))
-	if value(path.Type) == gatewayv1.PathMatchRegularExpression {
+	path := deref(match.Path)
+	r.path, r.exact, r.method = cmp.Or(deref(path.Value), "/"), deref(path.Type) == gatewayv1.PathMatchExact, string(deref(match.Method))
+	if deref(path.Type) == gatewayv1.PathMatchRegularExpression {
 		r.setRegex()
 	}
 	r.header = http.Header{}
 	r.query = url.Values{}
 	for _, h := range match.Headers {
-		if value(h.Type) == gatewayv1.HeaderMatchRegularExpression {
+		if deref(h.Type) == gatewayv1.HeaderMatchRegularExpression {
 			h.Value = sample(h.Value)
 		}
 		r.header.Set(string(h.Name), h.Value)
 	}
 	for _, q := range match.QueryParams {
-		if value(q.Type) == gatewayv1.QueryParamMatchRegularExpression {
+		if deref(q.Type) == gatewayv1.QueryParamMatchRegularExpression {
 			q.Value = sample(q.Value)
 		}
 		r.query.Set(string(q.Name), q.Value)
@@ -254,7 +254,7 @@ func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
 func sample(pattern string) string { return cmp.Or(samples(pattern)...) }
 
 // deref returns *p, or the zero value if p is nil.
-func value[T any](p *T) (v T) {
+func deref[T any](p *T) (v T) {
 	if p != nil {
 		v = *p
 	}
@@ -262,7 +262,7 @@ func value[T any](p *T) (v T) {
 }
 
 // orDefaultEntry returns a list with one zero entry in place of an empty list, as Gateway API does for rules and matches.
-func orZero[T any](list []T) []T {
+func orDefaultEntry[T any](list []T) []T {
 	if len(list) == 0 {
 		return make([]T, 1)
 	}

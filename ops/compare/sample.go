@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// alternatives is how many branches of a regular expression get a sample.
-	alternatives = 4
+	// maxBranches is how many branches of a regular expression get a sample.
+	maxBranches = 4
 	// maxSampleLength stops nested repetitions from producing huge samples.
-	longestSample = 1024
+	maxSampleLength = 1024
 )
 
 // samples generates strings that a regular expression matches, for use as request paths. For each branch, it makes one string without
@@ -20,12 +20,12 @@ const (
 func samples(pattern string) []string {
 	pattern = withoutLookarounds(pattern)
 	tree, err := syntax.Parse(pattern, syntax.Perl)
-	matcher := anchored(pattern)
+	matcher := compilePathRegex(pattern)
 	if err != nil || matcher == nil {
 		return nil
 	}
 	var found []string
-	for branch := range alternatives {
+	for branch := range maxBranches {
 		for repeats := range 2 {
 			s := sampler{branch: branch, repeats: repeats}
 			s.write(tree)
@@ -39,7 +39,7 @@ func samples(pattern string) []string {
 
 // compilePathRegex compiles a pattern as ingress-nginx treats a path: anchored at the start and case-insensitive. It returns nil if
 // the pattern needs PCRE features that Go lacks.
-func anchored(pattern string) *regexp.Regexp {
+func compilePathRegex(pattern string) *regexp.Regexp {
 	matcher, _ := regexp.Compile("(?i)^(?:" + withoutLookarounds(pattern) + ")") // An error gives nil.
 	return matcher
 }
@@ -76,7 +76,7 @@ type sampler struct {
 }
 
 func (s *sampler) write(re *syntax.Regexp) {
-	if s.text.Len() > longestSample {
+	if s.text.Len() > maxSampleLength {
 		return
 	}
 	times := 1
@@ -90,7 +90,7 @@ func (s *sampler) write(re *syntax.Regexp) {
 	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
 		s.text.WriteByte('x')
 	case syntax.OpCharClass:
-		s.text.WriteRune(member(re.Rune))
+		s.text.WriteRune(pickFromClass(re.Rune))
 	case syntax.OpAlternate:
 		s.write(re.Sub[s.branch%len(re.Sub)])
 		return
@@ -110,7 +110,7 @@ func (s *sampler) write(re *syntax.Regexp) {
 }
 
 // pickFromClass picks a character from a character class, given as pairs of range bounds. It prefers characters that need no URL encoding.
-func member(ranges []rune) rune {
+func pickFromClass(ranges []rune) rune {
 	for _, r := range "x1abcdefghijklmnopqrstuvwyz023456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-_/." {
 		for bounds := range slices.Chunk(ranges, 2) {
 			if bounds[0] <= r && r <= bounds[1] {

@@ -27,7 +27,7 @@ import (
 
 // Applied is the response to GET /v1/applied. It describes the state that the daemon has applied to nginx, and has the inputs that
 // another process needs to repeat the daemon's build.
-type Answer struct {
+type Applied struct {
 	Version  string `json:"version"`
 	Revision uint64 `json:"revision"`
 	// Known is false until the daemon has learned which state nginx currently holds.
@@ -74,35 +74,35 @@ type Answer struct {
 
 	// IngressNginx and IngressClasses name the ConfigMaps that Options depend on. PreviewSettings computes the Options that would result
 	// from editing those ConfigMaps.
-	IngressNginx   config.IngressNginx   `json:"ingressNginx,omitzero"`
-	IngressClasses []config.IngressClass `json:"ingressClasses,omitempty"`
-	Foresee        Foresee               `json:"-"`
+	IngressNginx    config.IngressNginx   `json:"ingressNginx,omitzero"`
+	IngressClasses  []config.IngressClass `json:"ingressClasses,omitempty"`
+	PreviewSettings PreviewSettings       `json:"-"`
 
 	Problems []admin.Problem `json:"problems"`
 }
 
 // DaemonState is the daemon's state at one point in time: the summary that it sends to clients, and the objects for nginx that
 // Applied.Pointers refers to.
-type Moment struct {
-	Answer Answer
+type DaemonState struct {
+	Answer Applied
 	State  luastate.State
 }
 
 // Handler serves GET /v1/applied. By default the response is an Applied. With ?pointer=NAME it is the pushed object of that name, and
 // with ?state it is all pushed objects. Private keys in objects are replaced by their hashes.
-func Handler(tell func(context.Context) (Moment, error)) http.Handler {
+func Handler(currentState func(context.Context) (DaemonState, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		moment, err := tell(r.Context())
+		current, err := currentState(r.Context())
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 		var body []byte
 		if r.URL.Query().Has("state") {
-			body = luastate.Redacted(moment.State)
+			body = luastate.Redacted(current.State)
 		} else if pointer := r.URL.Query().Get("pointer"); pointer != "" {
-			body = luastate.Redacted(only(moment.State, pointer))
-		} else if body, err = json.Marshal(moment.Answer); err != nil {
+			body = luastate.Redacted(selectObject(current.State, pointer))
+		} else if body, err = json.Marshal(current.Answer); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
@@ -112,7 +112,7 @@ func Handler(tell func(context.Context) (Moment, error)) http.Handler {
 }
 
 // selectObject returns a state that contains only the named object, or an empty state if s has no such object.
-func only(s luastate.State, pointer string) luastate.State {
+func selectObject(s luastate.State, pointer string) luastate.State {
 	if o := s.Find(pointer); o != nil {
 		return luastate.NewState(o)
 	}

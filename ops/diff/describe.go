@@ -57,15 +57,15 @@ func kindRank(kind string) int {
 
 // displayName converts a pointer to the kind and name that the report shows. For example, "cert/shop/tls" becomes "certificate" and
 // "shop/tls".
-func words(pointer string) (kind, name string) {
+func displayName(pointer string) (kind, name string) {
 	prefix, name, _ := strings.Cut(luastate.ConcealedPointer(pointer, redact.Blank), "/")
 	kind = map[string]string{
 		"host": hostKind, "sni": sniKind, "upstream": upstreamKind, "cert": certificateKind, "setting": settingKind,
 	}[prefix]
-	if id, is := strings.CutPrefix(pointer, luastate.ListenerPointer); is {
+	if id, ok := strings.CutPrefix(pointer, luastate.ListenerPointer); ok {
 		return listenerKind, printable(id)
 	}
-	if address, is := strings.CutPrefix(pointer, luastate.PortPointer); is {
+	if address, ok := strings.CutPrefix(pointer, luastate.PortPointer); ok {
 		return portKind, address
 	}
 	// The key of a host can include a listener or an Ingress class. Show such a key in its readable form.
@@ -80,7 +80,7 @@ func words(pointer string) (kind, name string) {
 
 // parts splits the object into its parts. It redacts secrets again, because an older daemon may have sent them. It returns nil if the
 // object is nil or cannot be decoded.
-func (o *object) describe(pointer string, references luastate.References) []luastate.Part {
+func (o *object) parts(pointer string, references luastate.References) []luastate.Part {
 	if o == nil {
 		return nil
 	}
@@ -92,34 +92,34 @@ const unknownFields = "~ fields that this version of headgate does not know"
 
 // diffParts returns one line for each difference between two versions of an object. before is nil for a new object, and after is nil
 // for a removed object. The part without a name holds the settings of the object itself.
-func describe(before, after []luastate.Part) []string {
+func diffParts(before, after []luastate.Part) []string {
 	lines := []string{}
-	was := map[string]luastate.Part{}
+	unmatched := map[string]luastate.Part{}
 	for _, part := range before {
-		was[part.Name] = part
+		unmatched[part.Name] = part
 	}
 	for _, part := range after {
-		old, there := was[part.Name]
-		delete(was, part.Name)
+		old, existed := unmatched[part.Name]
+		delete(unmatched, part.Name)
 		switch {
 		case part.Name == "":
-			lines = append(lines, differ(old.Settings, part.Settings)...)
-		case !there:
-			lines = append(lines, whole("+", part))
+			lines = append(lines, formatSettingLines(old.Settings, part.Settings)...)
+		case !existed:
+			lines = append(lines, formatPart("+", part))
 		default:
-			if changes := edits(old.Settings, part.Settings); len(changes) > 0 {
+			if changes := formatInlineChanges(old.Settings, part.Settings); len(changes) > 0 {
 				lines = append(lines, "~ "+part.Name+": "+strings.Join(changes, ", "))
 			}
 		}
 	}
 	for _, part := range before {
-		if _, gone := was[part.Name]; gone && part.Name == "" {
-			lines = append(lines, differ(part.Settings, nil)...)
+		if _, gone := unmatched[part.Name]; gone && part.Name == "" {
+			lines = append(lines, formatSettingLines(part.Settings, nil)...)
 		} else if gone {
-			lines = append(lines, whole("-", part))
+			lines = append(lines, formatPart("-", part))
 		}
 	}
-	if order(before, after) != order(after, before) {
+	if commonPartOrder(before, after) != commonPartOrder(after, before) {
 		lines = append(lines, "~ the order in which regular expressions or conditions are tried")
 	}
 	if len(lines) == 0 && len(before) > 0 && len(after) > 0 {
@@ -133,14 +133,14 @@ func describe(before, after []luastate.Part) []string {
 
 // commonPartOrder joins the names of the order-sensitive parts that also occur in others. Leaving out the rest ensures that adding or
 // removing a part does not count as reordering.
-func order(parts, others []luastate.Part) string {
-	there := map[string]bool{}
+func commonPartOrder(parts, others []luastate.Part) string {
+	inOthers := map[string]bool{}
 	for _, part := range others {
-		there[part.Name] = true
+		inOthers[part.Name] = true
 	}
 	var names []string
 	for _, part := range parts {
-		if part.Ordered && there[part.Name] {
+		if part.Ordered && inOthers[part.Name] {
 			names = append(names, part.Name)
 		}
 	}
@@ -148,62 +148,62 @@ func order(parts, others []luastate.Part) string {
 }
 
 // formatPart returns the line for an added or removed part, including its non-default settings.
-func whole(sign string, part luastate.Part) string {
-	var said []string
+func formatPart(sign string, part luastate.Part) string {
+	var settings []string
 	for _, s := range part.Settings {
 		if !s.Default {
-			said = append(said, s.Name+" "+s.Value)
+			settings = append(settings, s.Name+" "+s.Value)
 		}
 	}
-	if len(said) == 0 {
+	if len(settings) == 0 {
 		return sign + " " + part.Name
 	}
-	return sign + " " + part.Name + ": " + strings.Join(said, ", ")
+	return sign + " " + part.Name + ": " + strings.Join(settings, ", ")
 }
 
 // settingChange holds the old and the new version of a setting. A version in which the setting does not exist is the zero value.
-type pair struct {
+type settingChange struct {
 	name          string
 	before, after filter.Setting
 }
 
 // hidden reports whether the change cannot be displayed, because the value is secret or only a redacted piece of it differs.
-func (p pair) hidden() bool {
+func (p settingChange) hidden() bool {
 	return p.after.Secret || redact.WithoutDigests(p.before.Value) == redact.WithoutDigests(p.after.Value)
 }
 
 // changedSettings returns the settings that differ, in the order of after, followed by the removed settings. It skips a setting that
 // exists in only one version and has its default value there.
-func pairs(before, after filter.Settings) []pair {
-	was := map[string]filter.Setting{}
+func changedSettings(before, after filter.Settings) []settingChange {
+	unmatched := map[string]filter.Setting{}
 	for _, s := range before {
-		was[s.Name] = s
+		unmatched[s.Name] = s
 	}
-	var all []pair
-	add := func(p pair) {
+	var all []settingChange
+	add := func(p settingChange) {
 		if p.before.Value != p.after.Value {
 			all = append(all, p)
 		}
 	}
 	for _, s := range after {
-		old, there := was[s.Name]
-		delete(was, s.Name)
-		if there || !s.Default {
-			add(pair{s.Name, old, s})
+		old, existed := unmatched[s.Name]
+		delete(unmatched, s.Name)
+		if existed || !s.Default {
+			add(settingChange{s.Name, old, s})
 		}
 	}
 	for _, s := range before {
-		if _, gone := was[s.Name]; gone && !s.Default {
-			add(pair{s.Name, s, filter.Setting{}})
+		if _, gone := unmatched[s.Name]; gone && !s.Default {
+			add(settingChange{s.Name, s, filter.Setting{}})
 		}
 	}
 	return all
 }
 
 // formatSettingLines returns a separate "+", "-" or "~" line for each setting that differs.
-func differ(before, after filter.Settings) []string {
+func formatSettingLines(before, after filter.Settings) []string {
 	var lines []string
-	for _, p := range pairs(before, after) {
+	for _, p := range changedSettings(before, after) {
 		switch {
 		case p.hidden():
 			lines = append(lines, "~ "+p.name+": changed")
@@ -220,9 +220,9 @@ func differ(before, after filter.Settings) []string {
 
 // formatInlineChanges returns a phrase such as "proxy-buffering off -> on" for each setting that differs. The caller joins them into
 // the line of one part.
-func edits(before, after filter.Settings) []string {
+func formatInlineChanges(before, after filter.Settings) []string {
 	var changes []string
-	for _, p := range pairs(before, after) {
+	for _, p := range changedSettings(before, after) {
 		if p.hidden() {
 			changes = append(changes, p.name+" changed")
 			continue

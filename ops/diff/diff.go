@@ -39,61 +39,61 @@ type Daemon interface {
 // Compare builds the manifests in folders as the daemon would, and compares the result with the daemon's current state. Like the
 // daemon, it adds the plugins, the manifests stored by `headgate apply` and the ACME certificates. An error means that nothing could
 // be compared, for example because a folder cannot be read.
-func Compare(ctx context.Context, a Answer, folders []string, daemon Daemon, now time.Time) (diffreport.Report, error) {
-	objects, err := read(a, folders, now)
+func Compare(ctx context.Context, current Applied, folders []string, daemon Daemon, now time.Time) (diffreport.Report, error) {
+	objects, err := readManifests(current, folders, now)
 	if err != nil {
 		return diffreport.Report{}, err
 	}
-	objects = pluginfolder.Read(ctx, a.PluginDir, a.StateDir, objects)
-	objects.Clusters = a.Clusters
-	objects.ClusterTestNetworks = a.ClusterTestNetworks
-	applied, unread := manifeststore.Open(a.StateDir)
-	if unread == nil {
-		objects = applied.Over(objects)
+	objects = pluginfolder.Read(ctx, current.PluginDir, current.StateDir, objects)
+	objects.Clusters = current.Clusters
+	objects.ClusterTestNetworks = current.ClusterTestNetworks
+	store, storeErr := manifeststore.Open(current.StateDir)
+	if storeErr == nil {
+		objects = store.Over(objects)
 	}
-	if a.ACMEDir != "" {
-		if objects, err = acme.ReadOver(a.ACMEDir, objects); err != nil { // otherwise all ACME certificates would be shown as removed
+	if current.ACMEDir != "" {
+		if objects, err = acme.ReadOver(current.ACMEDir, objects); err != nil { // otherwise all ACME certificates would be shown as removed
 			return diffreport.Report{}, fmt.Errorf("%w; run this as root or as the daemon's user", err)
 		}
 	}
-	report, _, err := compareObjects(ctx, a, objects, daemon, now)
-	if unread != nil {
+	report, _, err := compareObjects(ctx, current, objects, daemon, now)
+	if storeErr != nil {
 		report.Notes = append(report.Notes, "the manifests of headgate apply cannot be read, and are left out: run this as root or as the daemon's user")
 	}
 	return report, err
 }
 
 // compareObjects builds the Kubernetes objects in s, and returns the differences from the current state and the build result.
-func compareObjects(ctx context.Context, a Answer, s *snapshot.Snapshot, daemon Daemon, now time.Time) (diffreport.Report, *compose.Result, error) {
-	report := diffreport.Report{Revision: a.Revision, Pushes: []diffreport.Change{}, Reloads: []diffreport.Reload{}, Notes: []string{},
+func compareObjects(ctx context.Context, current Applied, s *snapshot.Snapshot, daemon Daemon, now time.Time) (diffreport.Report, *compose.Result, error) {
+	report := diffreport.Report{Revision: current.Revision, Pushes: []diffreport.Change{}, Reloads: []diffreport.Reload{}, Notes: []string{},
 		Problems: diffreport.Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
 	objects := new(*s)
 	// Reuse the daemon's DNS results, health check results and identity providers instead of fetching them again.
-	objects.Resolutions = a.Resolutions
-	objects.Verdicts = a.Verdicts
-	objects.Providers = a.Providers
-	c := comparison{answer: a, daemon: daemon, report: &report}
-	if !a.Known {
-		c.note("the daemon has not applied anything yet: all of it would be pushed")
+	objects.Resolutions = current.Resolutions
+	objects.Verdicts = current.Verdicts
+	objects.Providers = current.Providers
+	c := comparison{current: current, daemon: daemon, report: &report}
+	if !current.Known {
+		c.addNote("the daemon has not applied anything yet: all of it would be pushed")
 	}
 	result := c.build(ctx, objects, now)
-	desired, err := c.desired(result)
+	desired, err := c.desiredState(result)
 	if err != nil {
 		return report, nil, err
 	}
-	p := plan.Diff(c.applied(), desired)
-	c.reloads(p, desired)
-	c.pushes(ctx, p.Delta, desired.State, c.references(ctx, desired, result.Model.Settings.DefaultProfile))
-	report.Pushes = append(report.Pushes, PortChanges(a.Streams, result.Model.Streams)...)
-	c.problems(result.Problems, result.Orders)
-	c.noteOrders(objects, result.Orders)
+	p := plan.Diff(c.appliedState(), desired)
+	c.reportReloads(p, desired)
+	c.reportPushes(ctx, p.Delta, desired.State, c.references(ctx, desired, result.Model.Settings.DefaultProfile))
+	report.Pushes = append(report.Pushes, PortChanges(current.Streams, result.Model.Streams)...)
+	c.reportProblems(result.Problems, result.Orders)
+	c.notePendingCertificates(objects, result.Orders)
 	return report, result, nil
 }
 
 // readManifests loads the folders. It takes the time at which each object was first seen from the daemon's state directory, because
 // the older object wins a conflict.
-func read(a Answer, folders []string, now time.Time) (*snapshot.Snapshot, error) {
-	s, err := manifests.Read(manifests.Config{Folders: folders, StateDir: a.StateDir}, now)
+func readManifests(current Applied, folders []string, now time.Time) (*snapshot.Snapshot, error) {
+	s, err := manifests.Read(manifests.Config{Folders: folders, StateDir: current.StateDir}, now)
 	if err != nil {
 		// The user may lack permission to read the state directory. Continue without it: only conflicts that are decided by age can come out
 		// differently.
@@ -106,115 +106,115 @@ func read(a Answer, folders []string, now time.Time) (*snapshot.Snapshot, error)
 
 // comparison holds the state of one call to Compare.
 type comparison struct {
-	answer Answer
-	daemon Daemon
-	report *diffreport.Report
+	current Applied
+	daemon  Daemon
+	report  *diffreport.Report
 	// fetchCount is the number of calls to fetchObject so far.
-	fetched int
+	fetchCount int
 }
 
-func (c *comparison) note(format string, args ...any) {
+func (c *comparison) addNote(format string, args ...any) {
 	c.report.Notes = append(c.report.Notes, fmt.Sprintf(format, args...))
 }
 
 // build computes the routing model for s with the daemon's options. It adds a note to the report for each input that it cannot reproduce.
 func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.Time) *compose.Result {
-	ofConfigMap := c.useConfigMap(ctx, s)
-	options := c.answer.Options.Options
+	configMapProblems := c.useConfigMap(ctx, s)
+	options := c.current.Options.Options
 	options.ProfileName = nginxconf.ProfileName
 	options.Addresses.ByStatus = false // show new IP addresses as served without waiting for the Kubernetes status
 	builder := compose.New(options)
-	if c.answer.Ways != nil {
-		builder.UseWays(c.answer.Ways, nil)
+	if c.current.Ways != nil {
+		builder.UseWays(c.current.Ways, nil)
 	}
 	// The daemon keeps serving the last valid version of a broken object, so this build needs those versions too.
-	kept, err := lastgood.Read(c.answer.LastGood)
+	lastGood, err := lastgood.Read(c.current.LastGood)
 	if errors.Is(err, fs.ErrPermission) { // other errors need no note: the daemon itself reports a damaged file
-		c.note("what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
+		c.addNote("what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
-	kept.Leases = c.answer.Leases
+	lastGood.Leases = c.current.Leases
 	if len(s.HTTPRoutes)+len(s.GRPCRoutes)+len(s.TLSRoutes)+len(s.TCPRoutes)+len(s.UDPRoutes) > 0 {
-		c.addValidRoutes(&kept.Kept, now)
+		c.addValidRoutes(&lastGood.Kept, now)
 	}
-	builder.Remember(kept)
-	builder.RefusePorts(c.answer.RefusedPorts)
-	builder.ReportTakenUDP(c.answer.TakenUDP)
+	builder.Remember(lastGood)
+	builder.RefusePorts(c.current.RefusedPorts)
+	builder.ReportTakenUDP(c.current.TakenUDP)
 	result := builder.Build(s, now)
 	// Only nginx can validate regular expressions. Send it the unchecked patterns, then build again with the results.
 	if unknown := result.UnknownRegexes; len(unknown) > 0 {
-		verdicts, err := c.daemon.CheckRegexes(ctx, unknown)
+		regexErrors, err := c.daemon.CheckRegexes(ctx, unknown)
 		if err != nil {
-			c.note("%d regular expressions are not validated, and taken for good: %v", len(unknown), err)
-			verdicts = map[string]string{}
+			c.addNote("%d regular expressions are not validated, and taken for good: %v", len(unknown), err)
+			regexErrors = map[string]string{}
 			for _, pattern := range unknown {
-				verdicts[pattern] = ""
+				regexErrors[pattern] = ""
 			}
 		}
-		builder.LearnRegexes(verdicts)
+		builder.LearnRegexes(regexErrors)
 		result = builder.Build(s, now)
 	}
-	known := func(name string) bool {
+	isResolved := func(name string) bool {
 		return slices.ContainsFunc(s.Resolutions, func(r *snapshot.Resolution) bool { return r.Name == name })
 	}
 	for _, name := range result.ExternalNames {
-		if !known(name) {
-			c.note("the external name %s is not resolved: its endpoints are not compared", name)
+		if !isResolved(name) {
+			c.addNote("the external name %s is not resolved: its endpoints are not compared", name)
 		}
 	}
 	if provider.Pending(result.Providers) {
-		c.note("an identity provider has not been fetched: its keys and endpoints are not compared")
+		c.addNote("an identity provider has not been fetched: its keys and endpoints are not compared")
 	}
-	return assemble.WithProblems(result, ofConfigMap)
+	return assemble.WithProblems(result, configMapProblems)
 }
 
 // desiredState renders nginx.conf and encodes the objects to push. It never shrinks nginx's shared memory below its current size.
-func (c *comparison) desired(result *compose.Result) (plan.Desired, error) {
-	size := max(result.Model.Settings.StateMemoryBytes, c.answer.StateBytes)
+func (c *comparison) desiredState(result *compose.Result) (plan.Desired, error) {
+	size := max(result.Model.Settings.StateMemoryBytes, c.current.StateBytes)
 	sized := *result.Model
 	sized.Settings.StateMemoryBytes = size
-	conf, err := nginxconf.Render(&sized, c.answer.Layout)
+	conf, err := nginxconf.Render(&sized, c.current.Layout)
 	if err != nil {
 		return plan.Desired{}, err
 	}
 	state := luastate.NewEncoder().Encode(result.Model)
-	return plan.Desired{Config: conf, State: state, LuaBuild: c.answer.Layout.LuaBuild, StateBytes: size}, nil
+	return plan.Desired{Config: conf, State: state, LuaBuild: c.current.Layout.LuaBuild, StateBytes: size}, nil
 }
 
-func (c *comparison) applied() plan.Applied {
-	a := c.answer
+func (c *comparison) appliedState() plan.Applied {
+	current := c.current
 	return plan.Applied{
-		Config: a.Config, Pointers: a.Pointers, Bodies: a.Bodies, Known: a.Known, Revision: a.Revision,
-		LuaBuild: a.LuaBuild, Schema: a.Schema, StateBytes: a.StateBytes, MemoryRefused: a.MemoryRefused,
+		Config: current.Config, Pointers: current.Pointers, Bodies: current.Bodies, Known: current.Known, Revision: current.Revision,
+		LuaBuild: current.LuaBuild, Schema: current.Schema, StateBytes: current.StateBytes, MemoryRefused: current.MemoryRefused,
 	}
 }
 
 // reportReloads adds each reason for an nginx reload to the report, with details such as the listeners that change.
-func (c *comparison) reloads(p plan.Plan, d plan.Desired) {
+func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 	for _, reason := range p.Reload {
 		detail := ""
 		switch reason {
 		case plan.NewProfile: // a profile is a set of proxy settings that must be written into nginx.conf
 			var names []string
-			for name, hash := range d.Config.Profiles {
-				if c.answer.Config.Profiles[name] != hash {
+			for name, hash := range desired.Config.Profiles {
+				if c.current.Config.Profiles[name] != hash {
 					names = append(names, name)
 				}
 			}
 			slices.Sort(names)
-			if d.Config.Limited && !c.answer.Config.Limited {
+			if desired.Config.Limited && !c.current.Config.Limited {
 				names = append(names, "the first concurrency limit")
 			}
 			detail = strings.Join(names, ", ")
 		case plan.HostTLS:
 			var names []string
-			for _, h := range plan.ChangedHandshakes(c.answer.Config.HostTLS, d.Config.HostTLS) {
+			for _, h := range plan.ChangedHandshakes(c.current.Config.HostTLS, desired.Config.HostTLS) {
 				names = append(names, string(h.Name))
 			}
 			detail = strings.Join(names, ", ")
 		case plan.Listener:
-			detail = strings.Join(changes(c.answer.Config.Listeners, d.Config.Listeners), ", ")
+			detail = strings.Join(diffLists(c.current.Config.Listeners, desired.Config.Listeners), ", ")
 		case plan.Resize:
-			detail = fmt.Sprintf("%d MiB to %d MiB", d.StateBytes>>20, p.StateBytes>>20)
+			detail = fmt.Sprintf("%d MiB to %d MiB", desired.StateBytes>>20, p.StateBytes>>20)
 		default: // the other reasons need no details
 		}
 		c.report.Reloads = append(c.report.Reloads, diffreport.Reload{Reason: reason, Detail: detail})
@@ -223,37 +223,37 @@ func (c *comparison) reloads(p plan.Plan, d plan.Desired) {
 
 // reportPushes adds a readable description of each added, edited and removed object to the report. It skips pages (separately pushed
 // pieces of a host's rules), because they are described with their host.
-func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.State, references luastate.References) {
-	bodies := bodiesOf(desired)
-	for _, p := range d.Set {
+func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired luastate.State, references luastate.References) {
+	bodies := bodiesByPointer(desired)
+	for _, p := range delta.Set {
 		if luastate.IsPage(p.Name) {
 			continue
 		}
-		was, exists := c.answer.Pointers[p.Name]
+		oldHash, exists := c.current.Pointers[p.Name]
 		change := diffreport.Change{Action: diffreport.Add}
 		var old *object
 		if exists {
 			change.Action = diffreport.Edit
-			old = c.fetch(ctx, p.Name, was)
+			old = c.fetchObject(ctx, p.Name, oldHash)
 		}
-		change.Kind, change.Name = words(p.Name)
+		change.Kind, change.Name = displayName(p.Name)
 		if change.Details = []string{}; old != nil || !exists {
-			change.Details = describe(old.describe(p.Name, references), objectOf(bodies[p.Name]).describe(p.Name, references))
+			change.Details = diffParts(old.parts(p.Name, references), objectOf(bodies[p.Name]).parts(p.Name, references))
 		}
 		c.report.Pushes = append(c.report.Pushes, change)
 	}
-	for _, pointer := range d.Delete {
+	for _, pointer := range delta.Delete {
 		if luastate.IsPage(pointer) {
 			continue
 		}
 		change := diffreport.Change{Action: diffreport.Remove}
-		change.Kind, change.Name = words(pointer)
-		change.Details = describe(c.fetch(ctx, pointer, c.answer.Pointers[pointer]).describe(pointer, references), nil)
+		change.Kind, change.Name = displayName(pointer)
+		change.Details = diffParts(c.fetchObject(ctx, pointer, c.current.Pointers[pointer]).parts(pointer, references), nil)
 		c.report.Pushes = append(c.report.Pushes, change)
 	}
-	for _, pointer := range d.TooLarge {
-		kind, name := words(pointer)
-		c.note("%s %s is too large for the proxy: what it has stays", kind, name)
+	for _, pointer := range delta.TooLarge {
+		kind, name := displayName(pointer)
+		c.addNote("%s %s is too large for the proxy: what it has stays", kind, name)
 	}
 	slices.SortStableFunc(c.report.Pushes, func(a, b diffreport.Change) int {
 		if d := kindRank(a.Kind) - kindRank(b.Kind); d != 0 {
@@ -264,14 +264,14 @@ func (c *comparison) pushes(ctx context.Context, d plan.Delta, desired luastate.
 }
 
 // maxFetchedObjects limits how many objects are fetched from the daemon, because each costs a request.
-const mostFetched = 500
+const maxFetchedObjects = 500
 
 // fetchObject returns the daemon's version of an object. It returns nil if the limit is reached, the request fails, or the object has
 // been removed or no longer has the given hash.
-func (c *comparison) fetch(ctx context.Context, pointer, hash string) *object {
-	if c.fetched++; c.fetched > mostFetched {
-		if c.fetched == mostFetched+1 {
-			c.note("so much changes that only %d objects were looked into", mostFetched)
+func (c *comparison) fetchObject(ctx context.Context, pointer, hash string) *object {
+	if c.fetchCount++; c.fetchCount > maxFetchedObjects {
+		if c.fetchCount == maxFetchedObjects+1 {
+			c.addNote("so much changes that only %d objects were looked into", maxFetchedObjects)
 		}
 		return nil
 	}
@@ -286,7 +286,7 @@ func (c *comparison) fetch(ctx context.Context, pointer, hash string) *object {
 	return o
 }
 
-func bodiesOf(s luastate.State) map[string][]byte {
+func bodiesByPointer(s luastate.State) map[string][]byte {
 	bodies := map[string][]byte{}
 	for _, o := range s.Objects() {
 		bodies[o.Pointer] = o.Body
@@ -310,26 +310,26 @@ func foundOnlyByDaemon(p admin.Problem, orders []claim.Order) bool {
 
 // reportProblems adds the problems that would appear and disappear to the report. A problem that only the daemon can detect is not
 // reported as gone merely because this build did not find it.
-func (c *comparison) problems(now []problem.Problem, orders []claim.Order) {
-	want := map[admin.Problem]admin.Problem{}
-	for _, p := range now {
+func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Order) {
+	after := map[admin.Problem]admin.Problem{}
+	for _, p := range built {
 		// Skip problems of certificates issued through ACME. The daemon reports those as problems of the ACME order.
-		if told := assemble.Problem(p); p.Object.Namespace != claim.IssuedNamespace {
-			want[identity(told)] = told
+		if converted := assemble.Problem(p); p.Object.Namespace != claim.IssuedNamespace {
+			after[problemKey(converted)] = converted
 		}
 	}
-	have := map[admin.Problem]admin.Problem{}
-	for _, p := range c.answer.Problems {
-		if _, stays := want[identity(p)]; stays || !foundOnlyByDaemon(p, orders) {
-			have[identity(p)] = p
+	before := map[admin.Problem]admin.Problem{}
+	for _, p := range c.current.Problems {
+		if _, stays := after[problemKey(p)]; stays || !foundOnlyByDaemon(p, orders) {
+			before[problemKey(p)] = p
 		}
 	}
-	c.report.Problems.New = missing(want, have)
-	c.report.Problems.Gone = missing(have, want)
+	c.report.Problems.New = subtractProblems(after, before)
+	c.report.Problems.Gone = subtractProblems(before, after)
 }
 
 // notePendingCertificates adds a note that lists the certificates which ACME has not issued yet, because their effect cannot be shown.
-func (c *comparison) noteOrders(s *snapshot.Snapshot, orders []claim.Order) {
+func (c *comparison) notePendingCertificates(s *snapshot.Snapshot, orders []claim.Order) {
 	secrets, _ := snapshot.KindNamed("Secret")
 	var names []string
 	for _, o := range orders {
@@ -338,13 +338,13 @@ func (c *comparison) noteOrders(s *snapshot.Snapshot, orders []claim.Order) {
 		}
 	}
 	if len(names) > 0 {
-		c.note("certificates are still to come from ACME, and are not compared: %s", strings.Join(slices.Compact(names), ", "))
+		c.addNote("certificates are still to come from ACME, and are not compared: %s", strings.Join(slices.Compact(names), ", "))
 	}
 }
 
 // problemKey returns the key by which problems are matched. It drops the file and line, so that the same problem matches in another
 // folder. A problem without an object name keeps them, because nothing else identifies it.
-func identity(p admin.Problem) admin.Problem {
+func problemKey(p admin.Problem) admin.Problem {
 	if p.Name != "" {
 		p.Origin = ""
 	}
@@ -352,10 +352,10 @@ func identity(p admin.Problem) admin.Problem {
 }
 
 // subtractProblems returns the problems that are in a but not in b, sorted.
-func missing(a, b map[admin.Problem]admin.Problem) []admin.Problem {
+func subtractProblems(a, b map[admin.Problem]admin.Problem) []admin.Problem {
 	list := []admin.Problem{}
 	for key, p := range a {
-		if _, there := b[key]; !there {
+		if _, found := b[key]; !found {
 			list = append(list, p)
 		}
 	}
@@ -364,7 +364,7 @@ func missing(a, b map[admin.Problem]admin.Problem) []admin.Problem {
 }
 
 // diffLists returns a line "+ x" for each added item and "- y" for each removed item.
-func changes(before, after []string) []string {
+func diffLists(before, after []string) []string {
 	var lines []string
 	add := func(sign string, these, others []string) {
 		others = slices.Sorted(slices.Values(others))

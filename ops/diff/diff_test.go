@@ -33,38 +33,38 @@ var now = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
 
 // fakeDaemon is a Daemon that has applied a folder of manifests. Its responses go through the real HTTP handler and JSON encoding. The
 // tests edit the manifests and check what Compare reports.
-type daemon struct {
-	t       *testing.T
-	moment  Moment
-	regexes error
+type fakeDaemon struct {
+	t               *testing.T
+	state           DaemonState
+	checkRegexesErr error
 }
 
-func (d *daemon) Object(_ context.Context, pointer string) ([]byte, error) {
+func (d *fakeDaemon) Object(_ context.Context, pointer string) ([]byte, error) {
 	return d.get("/v1/applied?pointer=" + url.QueryEscape(pointer)), nil
 }
 
-func (d *daemon) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
-	verdicts := map[string]string{}
+func (d *fakeDaemon) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
+	regexErrors := map[string]string{}
 	for _, p := range patterns {
-		verdicts[p] = ""
+		regexErrors[p] = ""
 		if strings.Contains(p, "(") && !strings.Contains(p, ")") {
-			verdicts[p] = "missing )"
+			regexErrors[p] = "missing )"
 		}
 	}
-	return verdicts, d.regexes
+	return regexErrors, d.checkRegexesErr
 }
 
-func (d *daemon) get(path string) []byte {
+func (d *fakeDaemon) get(path string) []byte {
 	d.t.Helper()
 	w := httptest.NewRecorder()
-	Handler(func(context.Context) (Moment, error) { return d.moment, nil }).ServeHTTP(w, httptest.NewRequest("GET", path, nil))
+	Handler(func(context.Context) (DaemonState, error) { return d.state, nil }).ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 	return w.Body.Bytes()
 }
 
 // fetchApplied returns the daemon's applied state as a client decodes it.
-func (d *daemon) answer() Answer {
+func (d *fakeDaemon) fetchApplied() Applied {
 	d.t.Helper()
-	var a Answer
+	var a Applied
 	if err := json.Unmarshal(d.get("/v1/applied"), &a); err != nil {
 		d.t.Fatal(err)
 	}
@@ -72,11 +72,11 @@ func (d *daemon) answer() Answer {
 }
 
 // newFakeDaemon returns a daemon that has applied the manifests in folder, at revision 7.
-func serves(t *testing.T, folder string) *daemon {
+func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	t.Helper()
 	c := config.Default()
 	c.StateDir, c.RuntimeDir = t.TempDir(), "/run/headgate"
-	options := assemble.Build(c)
+	options := assemble.BuildOptions(c)
 	options.ProfileName = nginxconf.ProfileName
 	s, err := manifests.Read(manifests.Config{Folders: []string{folder}}, now)
 	if err != nil {
@@ -92,7 +92,7 @@ func serves(t *testing.T, folder string) *daemon {
 	}
 	conf.Text = nil
 	state := luastate.NewEncoder().Encode(result.Model)
-	a := Answer{
+	a := Applied{
 		Version: "v1", Revision: 7, Known: true, Config: conf, LuaBuild: "abc", Schema: luastate.Schema, StateBytes: 32 << 20,
 		Pointers: map[string]string{}, Bodies: map[string]int{}, Options: Options{Options: options}, Layout: layout,
 		StateDir: c.StateDir, LastGood: filepath.Join(c.StateDir, "last-good.json"),
@@ -103,12 +103,12 @@ func serves(t *testing.T, folder string) *daemon {
 	for _, p := range result.Problems {
 		a.Problems = append(a.Problems, assemble.Problem(p))
 	}
-	return &daemon{t: t, moment: Moment{Answer: a, State: state}}
+	return &fakeDaemon{t: t, state: DaemonState{Answer: a, State: state}}
 }
 
 // shopManifests are the manifests that the daemon starts with. The path /gone points to a missing Service, so that there is one
 // problem from the start.
-const site = `
+const shopManifests = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: web, namespace: shop, annotations: {kubernetes.io/ingress.class: headgate}}
@@ -134,7 +134,7 @@ endpoints: [{addresses: [192.0.2.10]}]
 `
 
 // writeManifests writes text to site.yaml in a new temporary folder, and returns the folder.
-func folder(t *testing.T, text string) string {
+func writeManifests(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "site.yaml"), []byte(text), 0o600); err != nil {
@@ -143,9 +143,9 @@ func folder(t *testing.T, text string) string {
 	return dir
 }
 
-func compare(t *testing.T, d *daemon, text string) diffreport.Report {
+func compareManifests(t *testing.T, d *fakeDaemon, text string) diffreport.Report {
 	t.Helper()
-	report, err := Compare(t.Context(), d.answer(), []string{folder(t, text)}, d, now)
+	report, err := Compare(t.Context(), d.fetchApplied(), []string{writeManifests(t, text)}, d, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +153,7 @@ func compare(t *testing.T, d *daemon, text string) diffreport.Report {
 }
 
 // formatReport renders the changes and problems of a report as text, so that a test can match several lines with one string.
-func outline(r diffreport.Report) string {
+func formatReport(r diffreport.Report) string {
 	var lines []string
 	for _, c := range r.Pushes {
 		head := map[diffreport.Action]string{diffreport.Add: "+ ", diffreport.Edit: "~ ", diffreport.Remove: "- "}[c.Action] + c.Kind + " " + c.Name
@@ -170,15 +170,15 @@ func outline(r diffreport.Report) string {
 
 // TestUnchangedManifestsGiveEmptyReport also shows that the build inputs survive JSON encoding, because a lost input would cause a
 // difference.
-func TestTheSameIsNothing(t *testing.T) {
-	report := compare(t, serves(t, folder(t, site)), site)
+func TestUnchangedManifestsGiveEmptyReport(t *testing.T) {
+	report := compareManifests(t, newFakeDaemon(t, writeManifests(t, shopManifests)), shopManifests)
 	if !report.Empty() || report.Revision != 7 || len(report.Notes) > 0 {
 		t.Errorf("%+v", report)
 	}
 }
 
 // TestReportDescribesEdits makes one edit to the manifests per case and looks for its description. None of the edits may reload nginx.
-func TestWords(t *testing.T) {
+func TestReportDescribesEdits(t *testing.T) {
 	for name, c := range map[string]struct {
 		edit func(string) string
 		want string
@@ -222,8 +222,8 @@ func TestWords(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			report := compare(t, serves(t, folder(t, site)), c.edit(site))
-			if got := outline(report); !strings.Contains(got, c.want) {
+			report := compareManifests(t, newFakeDaemon(t, writeManifests(t, shopManifests)), c.edit(shopManifests))
+			if got := formatReport(report); !strings.Contains(got, c.want) {
 				t.Errorf("want\n%s\ngot\n%s", c.want, got)
 			}
 			if len(report.Reloads) > 0 || report.Empty() {
@@ -235,7 +235,7 @@ func TestWords(t *testing.T) {
 
 // TestReportUsesAnnotationNames checks that the report shows a new annotation with the name and value that the user wrote. The
 // headgate.io annotations are added to the Service, and the others to the Ingress.
-func TestWordsOfAuthors(t *testing.T) {
+func TestReportUsesAnnotationNames(t *testing.T) {
 	for annotation, want := range map[string]string{
 		`enable-access-log: "false"`:                 "    ~ path prefix /: enable-access-log true -> false\n",
 		`upstream-vhost: shop.internal`:              "    ~ path prefix /: upstream-vhost (none) -> shop.internal\n",
@@ -251,11 +251,11 @@ func TestWordsOfAuthors(t *testing.T) {
 		`headgate.io/eject: "off"`:                   "~ upstream shop/web/80\n    ~ headgate.io/eject: on -> off\n",
 		`headgate.io/max-requests-per-peer: "9"`:     "~ upstream shop/web/80\n    + headgate.io/max-requests-per-peer: 9\n",
 	} {
-		text := strings.Replace(site, "kubernetes.io/ingress.class: headgate", "kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/"+annotation, 1)
+		text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate", "kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/"+annotation, 1)
 		if strings.HasPrefix(annotation, "headgate.io/") {
-			text = strings.Replace(site, "kind: Service\nmetadata: {name: web, namespace: shop", "kind: Service\nmetadata: {name: web, namespace: shop, annotations: {"+annotation+"}", 1)
+			text = strings.Replace(shopManifests, "kind: Service\nmetadata: {name: web, namespace: shop", "kind: Service\nmetadata: {name: web, namespace: shop, annotations: {"+annotation+"}", 1)
 		}
-		if got := outline(compare(t, serves(t, folder(t, site)), text)); !strings.Contains(got, want) {
+		if got := formatReport(compareManifests(t, newFakeDaemon(t, writeManifests(t, shopManifests)), text)); !strings.Contains(got, want) {
 			t.Errorf("%s: want\n%s\ngot\n%s", annotation, want, got)
 		}
 	}
@@ -263,28 +263,28 @@ func TestWordsOfAuthors(t *testing.T) {
 
 // TestReloadReasons checks the reason and detail that are reported for an nginx reload. Each case leaves the manifests alone and
 // alters the daemon's state so that exactly one reason applies.
-func TestReloads(t *testing.T) {
+func TestReloadReasons(t *testing.T) {
 	for reason, c := range map[plan.Reason]struct {
-		change func(*daemon)
+		change func(*fakeDaemon)
 		detail string
 	}{
-		plan.FirstStart: {func(d *daemon) { d.moment.Answer.Config = nginxconf.Config{} }, ""},
-		plan.LuaVersion: {func(d *daemon) { d.moment.Answer.LuaBuild = "old" }, ""},
-		plan.NewProfile: {func(d *daemon) {
+		plan.FirstStart: {func(d *fakeDaemon) { d.state.Answer.Config = nginxconf.Config{} }, ""},
+		plan.LuaVersion: {func(d *fakeDaemon) { d.state.Answer.LuaBuild = "old" }, ""},
+		plan.NewProfile: {func(d *fakeDaemon) {
 			p := model.Profile{Buffering: true}
-			d.moment.Answer.Layout.KeepProfiles = []model.Profile{p}
+			d.state.Answer.Layout.KeepProfiles = []model.Profile{p}
 		}, nginxconf.ProfileName(model.Profile{Buffering: true})},
-		plan.Listener: {func(d *daemon) {
-			d.moment.Answer.Options.Listeners = append(d.moment.Answer.Options.Listeners,
+		plan.Listener: {func(d *fakeDaemon) {
+			d.state.Answer.Options.Listeners = append(d.state.Answer.Options.Listeners,
 				model.Listener{Address: netip.MustParseAddrPort("127.0.0.1:81"), Scheme: model.HTTP})
 		}, "+ http 127.0.0.1:81"},
-		plan.Resize: {func(d *daemon) {
-			d.moment.Answer.Bodies["a hash"] = 64 << 20
+		plan.Resize: {func(d *fakeDaemon) {
+			d.state.Answer.Bodies["a hash"] = 64 << 20
 		}, "32 MiB to "},
 	} {
-		d := serves(t, folder(t, site))
+		d := newFakeDaemon(t, writeManifests(t, shopManifests))
 		c.change(d)
-		report := compare(t, d, site)
+		report := compareManifests(t, d, shopManifests)
 		if len(report.Reloads) != 1 || report.Reloads[0].Reason != reason || !strings.HasPrefix(report.Reloads[0].Detail, c.detail) {
 			t.Errorf("%s: %+v", reason, report.Reloads)
 		}
@@ -294,10 +294,10 @@ func TestReloads(t *testing.T) {
 // TestNotes checks the notes about an incomplete comparison: the daemon has applied nothing, nginx cannot check regular expressions,
 // and an ExternalName is unresolved.
 func TestNotes(t *testing.T) {
-	d := serves(t, folder(t, site))
-	d.moment.Answer.Known = false
-	d.regexes = errors.New("away")
-	text := strings.Replace(site, "kubernetes.io/ingress.class: headgate", `kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"`, 1)
+	d := newFakeDaemon(t, writeManifests(t, shopManifests))
+	d.state.Answer.Known = false
+	d.checkRegexesErr = errors.New("away")
+	text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate", `kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"`, 1)
 	text = strings.Replace(text, "path: /gone, pathType: Exact", "path: '/go.*', pathType: ImplementationSpecific", 1) + `
 ---
 apiVersion: v1
@@ -305,7 +305,7 @@ kind: Service
 metadata: {name: nobody, namespace: shop}
 spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 `
-	report := compare(t, d, text)
+	report := compareManifests(t, d, text)
 	got := strings.Join(report.Notes, "\n")
 	for _, want := range []string{"the daemon has not applied anything yet", "regular expressions are not validated, and taken for good: away", "the external name api.example.com is not resolved"} {
 		if !strings.Contains(got, want) {
@@ -313,8 +313,8 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 		}
 	}
 	// Once the daemon has resolved the name, its note disappears.
-	d.moment.Answer.Resolutions = []*snapshot.Resolution{{Name: "api.example.com", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.80")}}}
-	report = compare(t, d, text)
+	d.state.Answer.Resolutions = []*snapshot.Resolution{{Name: "api.example.com", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.80")}}}
+	report = compareManifests(t, d, text)
 	if strings.Contains(strings.Join(report.Notes, "\n"), "api.example.com") {
 		t.Errorf("notes %q", report.Notes)
 	}
@@ -322,11 +322,11 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 
 // TestObjectChangedDuringComparison checks that an edit is reported without details if the daemon no longer has the old version of the
 // object.
-func TestObjectsThatMovedOn(t *testing.T) {
-	d := serves(t, folder(t, site))
-	a := d.answer()
-	d.moment.State = luastate.State{} // simulates a rebuild after the applied state was fetched
-	report, err := Compare(t.Context(), a, []string{folder(t, strings.Replace(site, "192.0.2.10", "192.0.2.11", 1))}, d, now)
+func TestObjectChangedDuringComparison(t *testing.T) {
+	d := newFakeDaemon(t, writeManifests(t, shopManifests))
+	a := d.fetchApplied()
+	d.state.State = luastate.State{} // simulates a rebuild after the applied state was fetched
+	report, err := Compare(t.Context(), a, []string{writeManifests(t, strings.Replace(shopManifests, "192.0.2.10", "192.0.2.11", 1))}, d, now)
 	if err != nil || len(report.Pushes) != 1 || report.Pushes[0].Action != diffreport.Edit || len(report.Pushes[0].Details) > 0 {
 		t.Errorf("%+v, %v", report.Pushes, err)
 	}
@@ -334,26 +334,26 @@ func TestObjectsThatMovedOn(t *testing.T) {
 
 // TestManyChanges checks that all changes are listed, but that only a limited number of objects is fetched from the daemon for details.
 func TestManyChanges(t *testing.T) {
-	d := serves(t, folder(t, site))
-	for i := range 2 * mostFetched {
-		d.moment.Answer.Pointers[fmt.Sprintf("host/%d.test", i)] = "a hash"
+	d := newFakeDaemon(t, writeManifests(t, shopManifests))
+	for i := range 2 * maxFetchedObjects {
+		d.state.Answer.Pointers[fmt.Sprintf("host/%d.test", i)] = "a hash"
 	}
-	report := compare(t, d, site)
-	if len(report.Pushes) != 2*mostFetched || len(report.Notes) != 1 || !strings.Contains(report.Notes[0], "only 500 objects") {
+	report := compareManifests(t, d, shopManifests)
+	if len(report.Pushes) != 2*maxFetchedObjects || len(report.Notes) != 1 || !strings.Contains(report.Notes[0], "only 500 objects") {
 		t.Errorf("%d changes, notes %q", len(report.Pushes), report.Notes)
 	}
 }
 
-func TestAFolderThatIsNotThere(t *testing.T) {
-	d := serves(t, folder(t, site))
-	if _, err := Compare(t.Context(), d.answer(), []string{filepath.Join(t.TempDir(), "absent")}, d, now); err == nil || !strings.Contains(err.Error(), "absent") {
+func TestMissingFolderIsAnError(t *testing.T) {
+	d := newFakeDaemon(t, writeManifests(t, shopManifests))
+	if _, err := Compare(t.Context(), d.fetchApplied(), []string{filepath.Join(t.TempDir(), "absent")}, d, now); err == nil || !strings.Contains(err.Error(), "absent") {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestHandlerRefuses(t *testing.T) {
+func TestHandlerReturns503WithoutState(t *testing.T) {
 	w := httptest.NewRecorder()
-	Handler(func(context.Context) (Moment, error) { return Moment{}, errors.New("busy") }).ServeHTTP(w, httptest.NewRequest("GET", "/v1/applied", nil))
+	Handler(func(context.Context) (DaemonState, error) { return DaemonState{}, errors.New("busy") }).ServeHTTP(w, httptest.NewRequest("GET", "/v1/applied", nil))
 	if w.Code != 503 || !strings.Contains(w.Body.String(), "busy") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
@@ -361,17 +361,17 @@ func TestHandlerRefuses(t *testing.T) {
 
 // TestHandlerNeverSendsPrivateKeys checks that no response contains a certificate's private key, even if the certificate object is
 // malformed (cert/shop/odd). "c2VjcmV0" is "secret" in base64.
-func TestNoKeyLeaves(t *testing.T) {
-	d := serves(t, folder(t, site))
+func TestHandlerNeverSendsPrivateKeys(t *testing.T) {
+	d := newFakeDaemon(t, writeManifests(t, shopManifests))
 	const key = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----\n"
 	body, err := json.Marshal(map[string]string{"chain": "", "key": key})
 	if err != nil {
 		t.Fatal(err)
 	}
-	objects := append(d.moment.State.Objects(), &luastate.Object{Pointer: "cert/shop/tls", Hash: luastate.Hash(body), Body: body},
+	objects := append(d.state.State.Objects(), &luastate.Object{Pointer: "cert/shop/tls", Hash: luastate.Hash(body), Body: body},
 		&luastate.Object{Pointer: "cert/shop/odd", Hash: "x", Body: []byte(`"` + "c2VjcmV0" + `"`)})
 	slices.SortStableFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
-	d.moment.State = luastate.NewState(objects...)
+	d.state.State = luastate.NewState(objects...)
 	for _, path := range []string{"/v1/applied", "/v1/applied?pointer=cert/shop/tls", "/v1/applied?pointer=cert/shop/odd", "/v1/applied?pointer=none"} {
 		if text := string(d.get(path)); strings.Contains(text, "c2VjcmV0") || strings.Contains(text, "PRIVATE KEY") {
 			t.Errorf("%s: %s", path, text)
@@ -379,15 +379,15 @@ func TestNoKeyLeaves(t *testing.T) {
 	}
 }
 
-func TestProblemsOfAnotherFolder(t *testing.T) {
+func TestProblemKeyIgnoresFileOfNamedObject(t *testing.T) {
 	p := admin.Problem{Kind: "Ingress", Namespace: "a", Name: "b", Origin: "a.yaml:1", Reason: "X", Message: "m"}
 	q := p
 	q.Origin = "b.yaml:9"
-	if identity(p) != identity(q) {
+	if problemKey(p) != problemKey(q) {
 		t.Error("moving an object to another file changed the key of its problem")
 	}
 	p.Name, q.Name = "", ""
-	if identity(p) == identity(q) {
+	if problemKey(p) == problemKey(q) {
 		t.Error("problems without an object name must be distinguished by file and line")
 	}
 }
@@ -401,13 +401,13 @@ func FuzzDescribe(f *testing.F) {
 	f.Add("setting/a", `{"setting/a":{"hash":"h","body":{"x":"y\u001b[31m"}}}`)
 	f.Add("sni/a", `{"sni/a":null}`)
 	f.Fuzz(func(t *testing.T, pointer, text string) {
-		parts := parseObject([]byte(text), pointer).describe(pointer, luastate.References{})
-		for _, line := range append(describe(nil, parts), describe(parts, nil)...) {
+		parts := parseObject([]byte(text), pointer).parts(pointer, luastate.References{})
+		for _, line := range append(diffParts(nil, parts), diffParts(parts, nil)...) {
 			if strings.ContainsAny(line, "\n\x1b\x00") {
 				t.Errorf("%q", line)
 			}
 		}
-		if lines := describe(parts, parts); len(parts) > 0 && !slices.Equal(lines, []string{unknownFields}) {
+		if lines := diffParts(parts, parts); len(parts) > 0 && !slices.Equal(lines, []string{unknownFields}) {
 			t.Errorf("an object differs from itself: %q", lines)
 		}
 	})

@@ -17,7 +17,7 @@ import (
 
 // EffectiveSettings are the settings that the daemon would use after an edit to its ingress-nginx-style ConfigMap. That ConfigMap
 // holds global settings, so a diff must apply it before it builds the other manifests.
-type Effective struct {
+type EffectiveSettings struct {
 	Options  Options           `json:"options"`
 	Layout   nginxconf.Layout  `json:"layout"`
 	Problems []problem.Problem `json:"problems"`
@@ -27,68 +27,68 @@ type Effective struct {
 
 // PreviewSettings computes the settings that would result from the ConfigMaps in a snapshot, without applying them. The computation
 // runs in the daemon, because it depends on the daemon's configuration file, its nginx and the last valid values.
-type Foresee func(context.Context, *snapshot.Snapshot) (Effective, error)
+type PreviewSettings func(context.Context, *snapshot.Snapshot) (EffectiveSettings, error)
 
 // ServeHTTP serves POST /v1/applied. The request carries the ConfigMaps, and the response is the EffectiveSettings.
-func (f Foresee) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	const mostBytes = 16 << 20
-	var sent struct {
+func (f PreviewSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	const maxBodyBytes = 16 << 20
+	var request struct {
 		ConfigMaps []snapshot.ConfigMap `json:"ConfigMaps"`
 		Faults     []snapshot.Fault     `json:"Faults"`
 	}
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, mostBytes)).Decode(&sent); err != nil {
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodyBytes)).Decode(&request); err != nil {
 		http.Error(w, "decode the ConfigMaps: "+err.Error(), http.StatusBadRequest)
 		return
 	}
-	inputs := &snapshot.Snapshot{Faults: sent.Faults}
-	for i := range sent.ConfigMaps {
-		inputs.ConfigMaps = append(inputs.ConfigMaps, &sent.ConfigMaps[i])
+	inputs := &snapshot.Snapshot{Faults: request.Faults}
+	for i := range request.ConfigMaps {
+		inputs.ConfigMaps = append(inputs.ConfigMaps, &request.ConfigMaps[i])
 	}
-	e, err := f(r.Context(), inputs)
+	settings, err := f(r.Context(), inputs)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(e) // fails only if the client has disconnected
+	_ = json.NewEncoder(w).Encode(settings) // fails only if the client has disconnected
 }
 
 // remotePreview returns a PreviewSettings that calls the daemon through its admin socket in runtimeDir.
-func foreseeBy(runtimeDir string) Foresee {
-	return func(ctx context.Context, inputs *snapshot.Snapshot) (e Effective, err error) {
+func remotePreview(runtimeDir string) PreviewSettings {
+	return func(ctx context.Context, inputs *snapshot.Snapshot) (settings EffectiveSettings, err error) {
 		body, err := admin.Send(ctx, runtimeDir, admin.Request{Method: http.MethodPost, Path: "/v1/applied", Body: inputs})
 		if err == nil {
-			err = json.Unmarshal(body, &e)
+			err = json.Unmarshal(body, &settings)
 		}
 		if err != nil {
-			return e, fmt.Errorf("ask the daemon: %w", err)
+			return settings, fmt.Errorf("ask the daemon: %w", err)
 		}
-		return e, nil
+		return settings, nil
 	}
 }
 
 // useConfigMap replaces the comparison's build options and nginx layout with the ones that result from the ConfigMaps in s. It returns
 // the problems found in those ConfigMaps.
 func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []problem.Problem {
-	a := &c.answer
-	file := config.Config{Compat: config.Compat{IngressNginx: a.IngressNginx}, IngressClasses: a.IngressClasses}
+	current := &c.current
+	file := config.Config{Compat: config.Compat{IngressNginx: current.IngressNginx}, IngressClasses: current.IngressClasses}
 	names := strings.Join(file.SettingsConfigMaps(), " or ")
-	if names == "" || a.Foresee == nil {
+	if names == "" || current.PreviewSettings == nil {
 		return nil
 	}
 	inputs, _ := configmap.Inputs(file, s)
-	e, err := a.Foresee(ctx, inputs)
+	settings, err := current.PreviewSettings(ctx, inputs)
 	if err != nil {
-		c.note("ConfigMap %s is not compared: %v", names, err)
+		c.addNote("ConfigMap %s is not compared: %v", names, err)
 		return nil
 	}
 	// These addresses do not depend on the ConfigMaps, so keep the daemon's current values.
-	e.Options.OwnAddresses = a.Options.OwnAddresses
-	e.Options.APIServers = a.Options.APIServers
-	a.Options = e.Options
-	a.Layout = e.Layout
-	if len(e.Changed) > 0 {
-		c.note("ConfigMap %s changes %s", names, strings.Join(e.Changed, ", "))
+	settings.Options.OwnAddresses = current.Options.OwnAddresses
+	settings.Options.APIServers = current.Options.APIServers
+	current.Options = settings.Options
+	current.Layout = settings.Layout
+	if len(settings.Changed) > 0 {
+		c.addNote("ConfigMap %s changes %s", names, strings.Join(settings.Changed, ", "))
 	}
-	return e.Problems
+	return settings.Problems
 }

@@ -36,20 +36,20 @@ import (
 // the model's fields one at a time. They check that `headgate diff` describes each change, and that Lua reads each pushed field.
 //
 // newFilledValue returns a value of the same type as zero, with sample data in every pushed field.
-func filled(zero any) any {
+func newFilledValue(zero any) any {
 	value := reflect.New(reflect.TypeOf(zero)).Elem()
-	fill(value, "")
+	fillWithSamples(value, "")
 	return value.Interface()
 }
 
 // fillWithSamples recursively sets v to non-zero sample data. showTag is the field's struct tag "show", which says how much of the
 // value may be displayed. Every part that must stay hidden contains the word "very", so that a test can detect a leak.
-func fill(v reflect.Value, show string) {
+func fillWithSamples(v reflect.Value, showTag string) {
 	switch kind := v.Kind(); {
 	case v.Type() == reflect.TypeFor[json.RawMessage]():
 		v.SetBytes([]byte(`"very secret"`))
 	case kind == reflect.String:
-		v.SetString(cmp.Or(map[string]string{"plain": "a", "url": "/a?key=very"}[show], "very secret"))
+		v.SetString(cmp.Or(map[string]string{"plain": "a", "url": "/a?key=very"}[showTag], "very secret"))
 	case kind == reflect.Bool:
 		v.SetBool(true)
 	case v.CanInt():
@@ -58,41 +58,41 @@ func fill(v reflect.Value, show string) {
 		v.SetUint(1)
 	case kind == reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		fill(v.Elem(), show)
+		fillWithSamples(v.Elem(), showTag)
 	case kind == reflect.Struct:
 		for i := range v.NumField() {
 			if tag := v.Type().Field(i).Tag; tag.Get("json") != "-" {
-				fill(v.Field(i), tag.Get("show"))
+				fillWithSamples(v.Field(i), tag.Get("show"))
 			}
 		}
 	case kind == reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
-		fill(v.Index(0), show)
+		fillWithSamples(v.Index(0), showTag)
 	case kind == reflect.Array:
 		for i := range v.Len() {
 			// In a header or a header edit, only the last element, the value, is secret.
-			isName := (show == "headers" || show == "edits") && i < v.Len()-1
-			fill(v.Index(i), filter.Either(isName, "plain", show))
+			isName := (showTag == "headers" || showTag == "edits") && i < v.Len()-1
+			fillWithSamples(v.Index(i), filter.Either(isName, "plain", showTag))
 		}
 	}
 }
 
 // sampleFilters returns one filter of each kind that has a Lua module, and one value of each type that filters share.
-func filtersOfEverything() (filters []model.Filter, shared []*model.Shared) {
+func sampleFilters() (filters []model.Filter, shared []*model.Shared) {
 	for _, kind := range all.Kinds() {
 		if kind.Module != "" {
-			filters = append(filters, filled(kind.Zero).(model.Filter))
+			filters = append(filters, newFilledValue(kind.Zero).(model.Filter))
 		}
 		for _, s := range kind.Shared {
-			shared = append(shared, &model.Shared{Name: s.Prefix + "ab", Value: filled(s.Zero)})
+			shared = append(shared, &model.Shared{Name: s.Prefix + "ab", Value: newFilledValue(s.Zero)})
 		}
 	}
 	return filters, shared
 }
 
 // fullModel returns a model that uses every pushed field at least once. certificate is in DER form.
-func everything(certificate []byte) *model.Model {
-	clients := model.NewClients([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}, nil)
+func fullModel(certificate []byte) *model.Model {
+	clients := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}, nil)
 	identity := &model.Identity{
 		ID: "0123456789abcdef0123456789abcdef", Certificate: []byte("certificate"), Key: model.Secret("key"), CA: []byte("authority"), Verify: true,
 		Depth: 2, Name: "peers.test", ServerName: true, Protocols: []string{"TLSv1.3"}, Ciphers: "HIGH",
@@ -113,26 +113,26 @@ func everything(certificate []byte) *model.Model {
 			Source: model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "web", Port: "80"},
 		}
 	}
-	guarded := route(model.PathPrefix, "/guarded")
-	guarded.Clients, guarded.PeerHost, guarded.Profile.PeerHost = clients.ID, "$host.internal", true
-	guarded.Profile.Protocol, guarded.Profile.Identity, guarded.Profile.FastCGI = model.ProtocolFastCGI, "", fastCGI.ID
-	guarded.Closings = []model.Closing{{
+	restricted := route(model.PathPrefix, "/guarded")
+	restricted.Clients, restricted.PeerHost, restricted.Profile.PeerHost = clients.ID, "$host.internal", true
+	restricted.Profile.Protocol, restricted.Profile.Identity, restricted.Profile.FastCGI = model.ProtocolFastCGI, "", fastCGI.ID
+	restricted.Closings = []model.Closing{{
 		Host: "a.example", Port: 80, For: model.Source{Kind: "HTTPRoute", Namespace: "shop", Name: "admin"},
 		Match:  model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/guarded/admin"}, When: &model.Conditions{Method: "POST"}},
 		Except: []model.Match{{Path: model.PathMatch{Type: model.PathExact, Value: "/guarded/admin/health"}}},
 	}}
-	renamed := route(model.PathPrefix, "/renamed")
-	renamed.Trace = &model.RouteTrace{On: true, Trust: true, Name: "checkout"}
-	renamed.PeerHost, renamed.Profile.PeerHost = "shop.internal", true
-	pattern := route(model.PathRegex, "/new(/|$)(.*)")
-	pattern.Trace = &model.RouteTrace{Off: true}
-	pattern.Match.Path.Under = "/new/"
-	pattern.Inline = append(pattern.Inline, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
-	elsewhere := route(model.PathRegex, "/away(.*)")
-	elsewhere.Backends, elsewhere.Inline = nil, []model.Inline{model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}}}
-	stepped := route(model.PathExact, "/stepped")
-	filters, shared := filtersOfEverything()
-	stepped.Filters, stepped.Profile.Steps = filters, true
+	hostOverride := route(model.PathPrefix, "/renamed")
+	hostOverride.Trace = &model.RouteTrace{On: true, Trust: true, Name: "checkout"}
+	hostOverride.PeerHost, hostOverride.Profile.PeerHost = "shop.internal", true
+	regexRewrite := route(model.PathRegex, "/new(/|$)(.*)")
+	regexRewrite.Trace = &model.RouteTrace{Off: true}
+	regexRewrite.Match.Path.Under = "/new/"
+	regexRewrite.Inline = append(regexRewrite.Inline, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
+	externalRewrite := route(model.PathRegex, "/away(.*)")
+	externalRewrite.Backends, externalRewrite.Inline = nil, []model.Inline{model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}}}
+	withFilters := route(model.PathExact, "/stepped")
+	filters, shared := sampleFilters()
+	withFilters.Filters, withFilters.Profile.Steps = filters, true
 	broken := route(model.PathExact, "/broken")
 	broken.Unavailable, broken.Backends = "its Service is missing", nil
 
@@ -144,7 +144,7 @@ func everything(certificate []byte) *model.Model {
 		Settings: model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/.well-known/"}, DefaultCertificate: "shop/default"},
 		Hosts: []*model.Host{
 			{Name: "a.test", TLS: true, HSTS: true, Passthrough: true, Certificate: "shop/tls", Routes: []*model.Route{
-				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), guarded, renamed, pattern, elsewhere, broken, stepped,
+				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), restricted, hostOverride, regexRewrite, externalRewrite, broken, withFilters,
 			}, Rest: &model.Route{Inline: []model.Inline{model.RedirectHTTPS{Status: 308}}, Source: broken.Source}},
 		},
 		Upstreams: sorted.Of(
@@ -167,13 +167,13 @@ func everything(certificate []byte) *model.Model {
 			&model.Upstream{ID: "shop/web/80", Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true}},
 		),
 		Certificates: []*model.Certificate{{ID: "shop/tls", Chain: [][]byte{certificate, certificate}, Key: model.Secret("very secret")}},
-		Clients:      []*model.Clients{clients},
+		Clients:      []*model.IPAllowList{clients},
 		Shared:       shared,
 		Identities:   []*model.Identity{identity}, FastCGI: []*model.FastCGI{fastCGI},
 	}
 }
 
-func selfSigned(t *testing.T) []byte {
+func selfSignedCertificate(t *testing.T) []byte {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -188,22 +188,22 @@ func selfSigned(t *testing.T) []byte {
 }
 
 // diffModels returns the pushes that `headgate diff` reports if the daemon serves the model before and the manifests give the model after.
-func pushed(t *testing.T, before, after *model.Model) []diffreport.Change {
+func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 	t.Helper()
 	state := luastate.NewEncoder().Encode(before)
-	answer := Answer{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}, Config: configOf(before), Identities: Identities(before.Identities)}
+	daemonState := Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}, Config: minimalNginxConfig(before), Identities: Identities(before.Identities)}
 	for _, o := range state.Objects() {
-		answer.Pointers[o.Pointer], answer.Bodies[o.Hash] = o.Hash, len(o.Body)
+		daemonState.Pointers[o.Pointer], daemonState.Bodies[o.Hash] = o.Hash, len(o.Body)
 	}
 	var report diffreport.Report
-	c := comparison{answer: answer, daemon: &daemon{t: t, moment: Moment{State: state}}, report: &report}
-	desired := plan.Desired{Config: configOf(after), State: luastate.NewEncoder().Encode(after)}
-	c.pushes(t.Context(), plan.Diff(c.applied(), desired).Delta, desired.State, c.references(t.Context(), desired, after.Settings.DefaultProfile))
+	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: state}}, report: &report}
+	desired := plan.Desired{Config: minimalNginxConfig(after), State: luastate.NewEncoder().Encode(after)}
+	c.reportPushes(t.Context(), plan.Diff(c.appliedState(), desired).Delta, desired.State, c.references(t.Context(), desired, after.Settings.DefaultProfile))
 	return report.Pushes
 }
 
 // minimalNginxConfig returns only the parts of the nginx configuration that are needed to describe the pushed objects of m.
-func configOf(m *model.Model) nginxconf.Config {
+func minimalNginxConfig(m *model.Model) nginxconf.Config {
 	c := nginxconf.Config{Identities: m.Identities, FastCGI: m.FastCGI}
 	for _, h := range m.Hosts {
 		for _, r := range h.Routes {
@@ -214,16 +214,16 @@ func configOf(m *model.Model) nginxconf.Config {
 }
 
 // fieldMutator walks through all values of a model and changes exactly one of them.
-type editor struct {
-	n, at int    // the index of the value to change, and the number of values visited so far
-	path  string // the path of the changed value, such as "Hosts[0].TLS"; empty if targetIndex is past the last value
+type fieldMutator struct {
+	targetIndex, visited int    // the index of the value to change, and the number of values visited so far
+	path                 string // the path of the changed value, such as "Hosts[0].TLS"; empty if targetIndex is past the last value
 }
 
 // visit calls mutateIfTarget for every leaf value and every non-empty slice in v.
-func (e *editor) visit(v reflect.Value, path string) {
+func (e *fieldMutator) visit(v reflect.Value, path string) {
 	switch v.Interface().(type) {
 	case netip.Addr, netip.AddrPort, netip.Prefix, time.Time, []byte, model.Secret, json.RawMessage:
-		e.change(v, path)
+		e.mutateIfTarget(v, path)
 		return
 	case sorted.List[*model.Upstream]:
 		upstreams := v.Interface().(sorted.List[*model.Upstream]).Slice()
@@ -247,33 +247,33 @@ func (e *editor) visit(v reflect.Value, path string) {
 			e.visit(v.Index(i), path+"["+strconv.Itoa(i)+"]")
 		}
 		if v.Len() > 0 {
-			e.change(v, path)
+			e.mutateIfTarget(v, path)
 		}
 	case reflect.Map:
 		for _, key := range v.MapKeys() {
-			own := reflect.New(v.Type().Elem()).Elem()
-			own.Set(v.MapIndex(key))
-			e.visit(own, path)
-			v.SetMapIndex(key, own)
+			settableCopy := reflect.New(v.Type().Elem()).Elem()
+			settableCopy.Set(v.MapIndex(key))
+			e.visit(settableCopy, path)
+			v.SetMapIndex(key, settableCopy)
 		}
 	case reflect.Pointer:
 		if !v.IsNil() {
 			e.visit(v.Elem(), path)
 		}
 	case reflect.Interface:
-		own := reflect.New(v.Elem().Type()).Elem()
-		own.Set(v.Elem())
-		e.visit(own, path)
-		v.Set(own)
+		settableCopy := reflect.New(v.Elem().Type()).Elem()
+		settableCopy.Set(v.Elem())
+		e.visit(settableCopy, path)
+		v.Set(settableCopy)
 	default:
-		e.change(v, path)
+		e.mutateIfTarget(v, path)
 	}
 }
 
 // mutateIfTarget counts v as visited. If v is the target, it gets a small change: for example, a number grows by 1, and a slice loses
 // its last element.
-func (e *editor) change(v reflect.Value, path string) {
-	if e.at++; e.at-1 != e.n {
+func (e *fieldMutator) mutateIfTarget(v reflect.Value, path string) {
+	if e.visited++; e.visited-1 != e.targetIndex {
 		return
 	}
 	e.path = path
@@ -313,22 +313,22 @@ func (e *editor) change(v reflect.Value, path string) {
 }
 
 // forEachMutation calls check once per value of fullModel, with the original model and a copy in which only that value differs.
-func eachEdit(t *testing.T, check func(path string, before, after *model.Model)) {
+func forEachMutation(t *testing.T, check func(path string, before, after *model.Model)) {
 	t.Helper()
-	certificate := selfSigned(t)
+	certificate := selfSignedCertificate(t)
 	for n := 0; ; n++ {
-		e, before, after := editor{n: n}, everything(certificate), everything(certificate)
-		e.visit(reflect.ValueOf(after), "")
-		if e.path == "" {
+		mutator, before, after := fieldMutator{targetIndex: n}, fullModel(certificate), fullModel(certificate)
+		mutator.visit(reflect.ValueOf(after), "")
+		if mutator.path == "" {
 			return
 		}
-		check(e.path, before, after)
+		check(mutator.path, before, after)
 	}
 }
 
 // unpushedFields lists the fields that can change without a push, because nginx workers do not need them. Each key is a regular
 // expression for field paths, and its value documents the reason.
-func notPushed() map[string]string {
+func unpushedFields() map[string]string {
 	return map[string]string{
 		`Settings\..*`:                  "settings that Lua does not need are only in nginx.conf",
 		`Identities.*|FastCGI.*`:        "these are in nginx.conf, and a real change also changes their ID",
@@ -351,7 +351,7 @@ func notPushed() map[string]string {
 
 // derivedFields lists the fields that need no description of their own, because in practice they only change together with something
 // else. Each key is a regular expression for field paths. Its value names the annotation or field that the diff describes instead.
-func impliedBy() map[string]string {
+func derivedFields() map[string]string {
 	return map[string]string{
 		`.*\.Profile\.BodyClass`:   "proxy-body-size",
 		`.*\.Profile\.Calls`:       "the backend of a filter",
@@ -378,8 +378,8 @@ func impliedBy() map[string]string {
 	}
 }
 
-func listed(list map[string]string, path string) bool {
-	for pattern := range list {
+func matchesAnyKey(patterns map[string]string, path string) bool {
+	for pattern := range patterns {
 		if regexp.MustCompile("^(" + pattern + ")$").MatchString(path) {
 			return true
 		}
@@ -388,19 +388,19 @@ func listed(list map[string]string, path string) bool {
 }
 
 // TestEveryFieldChangeIsDescribed also checks that no description reveals a secret or the hash of a secret.
-func TestEveryEditHasWords(t *testing.T) {
-	hash := sha256.Sum256([]byte("very secret"))
-	eachEdit(t, func(path string, before, after *model.Model) {
-		changes := pushed(t, before, after)
-		if len(changes) == 0 && !listed(notPushed(), path) {
+func TestEveryFieldChangeIsDescribed(t *testing.T) {
+	secretHash := sha256.Sum256([]byte("very secret"))
+	forEachMutation(t, func(path string, before, after *model.Model) {
+		changes := diffModels(t, before, after)
+		if len(changes) == 0 && !matchesAnyKey(unpushedFields(), path) {
 			t.Errorf("%s is not pushed: encode it in gateway/luastate, or say here why not", path)
 		}
 		for _, change := range changes {
 			text := strings.Join(change.Details, "\n")
-			if change.Action == diffreport.Edit && (text == "" || text == unknownFields && !listed(impliedBy(), path)) {
+			if change.Action == diffreport.Edit && (text == "" || text == unknownFields && !matchesAnyKey(derivedFields(), path)) {
 				t.Errorf("%s: no description of the %s %s: add it to Describe of its filter, or of gateway/luastate", path, change.Kind, change.Name)
 			}
-			if strings.Contains(text, "secret\n") || strings.Contains(text, "very") || strings.Contains(text, hex.EncodeToString(hash[:4])) {
+			if strings.Contains(text, "secret\n") || strings.Contains(text, "very") || strings.Contains(text, hex.EncodeToString(secretHash[:4])) {
 				t.Errorf("%s: reveals a secret: %s", path, text)
 			}
 		}
@@ -409,7 +409,7 @@ func TestEveryEditHasWords(t *testing.T) {
 
 // TestDescriptionsNameOnlyRealAnnotations checks the setting names in a diff. If a name looks like an annotation, such as
 // "proxy-body-size", that annotation must exist.
-func TestWordsAreThoseOfAnnotations(t *testing.T) {
+func TestDescriptionsNameOnlyRealAnnotations(t *testing.T) {
 	known := map[string]bool{}
 	for _, a := range all.Annotations() {
 		known[a.Name] = true
@@ -417,18 +417,18 @@ func TestWordsAreThoseOfAnnotations(t *testing.T) {
 	for _, a := range annotations.OfService() {
 		known[annotations.ServicePrefix+"/"+a.Name] = true
 	}
-	looksSo := regexp.MustCompile(`^(headgate\.io/.*|[a-z]+(-[a-z]+)+)$`)
-	eachEdit(t, func(path string, _, m *model.Model) {
+	annotationLike := regexp.MustCompile(`^(headgate\.io/.*|[a-z]+(-[a-z]+)+)$`)
+	forEachMutation(t, func(path string, _, m *model.Model) {
 		// the setting names of a filter depend on its values, so try each mutation of a filter
 		if !strings.Contains(path, ".Filters[") {
 			return
 		}
-		desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: configOf(m)}
+		desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: minimalNginxConfig(m)}
 		references := (&comparison{}).references(t.Context(), desired, model.Profile{})
 		for _, o := range desired.State.Objects() {
 			for _, part := range luastate.Describe(o.Pointer, o.Body, references) {
 				for _, s := range part.Settings {
-					if looksSo.MatchString(s.Name) && !known[s.Name] {
+					if annotationLike.MatchString(s.Name) && !known[s.Name] {
 						t.Errorf("%s: there is no annotation %s", o.Pointer, s.Name)
 					}
 				}
@@ -438,12 +438,12 @@ func TestWordsAreThoseOfAnnotations(t *testing.T) {
 }
 
 // fieldsUnreadByLua lists the exceptions to TestLuaReadsEveryField, each with the reason why it is pushed. There are none at present.
-func notRead() map[string]string { return map[string]string{} }
+func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 
 // luaVariableNames maps the path of a pushed JSON object to the names of the Lua variables that hold it, as a regular expression. A
 // path is the kind of the pushed object followed by JSON keys. For example, "host rules": "rule" means that Lua reads the field x of
 // an element of a host's "rules" as rule.x.
-func readers() map[string]string {
+func luaVariableNames() map[string]string {
 	return map[string]string{
 		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded", "host routes guarded": "pushed|decoded",
 		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
@@ -458,12 +458,12 @@ func readers() map[string]string {
 func TestLuaReadsEveryField(t *testing.T) {
 	lua := luaSource(t)
 	// The router lists the route fields that requests use in its table FIELDS. Lua reads these fields as route.<name>.
-	requests := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
-	if requests == nil {
+	routeFieldList := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
+	if routeFieldList == nil {
 		t.Fatal("router.lua has no list of the fields that requests read")
 	}
-	found := map[string]map[string]bool{}
-	eachEdit(t, func(_ string, _, after *model.Model) {
+	fieldsByPath := map[string]map[string]bool{}
+	forEachMutation(t, func(_ string, _, after *model.Model) {
 		for _, o := range luastate.NewEncoder().Encode(after).Objects() {
 			if o.Keep {
 				continue
@@ -476,11 +476,11 @@ func TestLuaReadsEveryField(t *testing.T) {
 			if err := json.Unmarshal(o.Body, &body); err != nil {
 				t.Fatal(err)
 			}
-			collect(found, kind, body)
+			collectFieldNames(fieldsByPath, kind, body)
 		}
 	})
-	if len(found) < len(readers()) {
-		t.Errorf("only %d kinds of objects are pushed", len(found))
+	if len(fieldsByPath) < len(luaVariableNames()) {
+		t.Errorf("only %d kinds of objects are pushed", len(fieldsByPath))
 	}
 	// Searching all of the source once for each field would take most of this package's time.
 	linesWith := func(name string) string {
@@ -492,24 +492,24 @@ func TestLuaReadsEveryField(t *testing.T) {
 		}
 		return lines.String()
 	}
-	for holder, names := range found {
+	for objectPath, names := range fieldsByPath {
 		// Objects under the key "stepped" are read like objects under "guarded", and a host's fallback route ("rest") is read like its other
 		// routes.
-		holder = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(holder)
+		objectPath = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(objectPath)
 		for name := range names {
 			// Filters ("steps") and their shared values are read by many modules, so accept any variable name.
-			if strings.HasPrefix(holder, "host routes guarded steps") || strings.HasPrefix(holder, "shared") {
+			if strings.HasPrefix(objectPath, "host routes guarded steps") || strings.HasPrefix(objectPath, "shared") {
 				if !regexp.MustCompile(`[."]` + name + `\b`).MatchString(linesWith(name)) {
-					t.Errorf("%s in %q is not read by Lua", name, holder)
+					t.Errorf("%s in %q is not read by Lua", name, objectPath)
 				}
 				continue
 			}
-			read := regexp.MustCompile(`\b(` + readers()[holder] + `)\.` + name + `\b`).MatchString(linesWith(name))
-			if (holder == "host routes" || holder == "host routes guarded") && strings.Contains(requests[1], `"`+name+`"`) {
+			read := regexp.MustCompile(`\b(` + luaVariableNames()[objectPath] + `)\.` + name + `\b`).MatchString(linesWith(name))
+			if (objectPath == "host routes" || objectPath == "host routes guarded") && strings.Contains(routeFieldList[1], `"`+name+`"`) {
 				read = regexp.MustCompile(`\broute\.` + name + `\b`).MatchString(linesWith(name))
 			}
-			if _, excused := notRead()[holder+" "+name]; readers()[holder] == "" || read == excused {
-				t.Errorf("%s in %q: read by Lua %t, listed as not read %t", name, holder, read, excused)
+			if _, excused := fieldsUnreadByLua()[objectPath+" "+name]; luaVariableNames()[objectPath] == "" || read == excused {
+				t.Errorf("%s in %q: read by Lua %t, listed as not read %t", name, objectPath, read, excused)
 			}
 		}
 	}
@@ -517,20 +517,20 @@ func TestLuaReadsEveryField(t *testing.T) {
 
 // collectFieldNames adds the keys of every JSON object in value to found, under the object's path. It skips the contents of "exact"
 // and "prefix", whose keys are URL paths and not field names.
-func collect(found map[string]map[string]bool, holder string, value any) {
+func collectFieldNames(found map[string]map[string]bool, objectPath string, value any) {
 	switch value := value.(type) {
 	case []any:
 		for _, element := range value {
-			collect(found, holder, element)
+			collectFieldNames(found, objectPath, element)
 		}
 	case map[string]any:
-		if found[holder] == nil {
-			found[holder] = map[string]bool{}
+		if found[objectPath] == nil {
+			found[objectPath] = map[string]bool{}
 		}
 		for name, inner := range value {
-			found[holder][name] = true
+			found[objectPath][name] = true
 			if name != "exact" && name != "prefix" {
-				collect(found, holder+" "+name, inner)
+				collectFieldNames(found, objectPath+" "+name, inner)
 			}
 		}
 	}

@@ -22,15 +22,15 @@ type Glossary struct {
 // References returns the lookup functions that luastate.Describe needs. They share a cache and are not safe for concurrent use.
 // clients must return the JSON of the named list of client IP ranges, or nil if it is unknown.
 func (g *Glossary) References(clients func(pointer string) []byte) luastate.References {
-	p := profiles{
-		all: map[string]model.Profile{"": g.Default}, identities: map[model.IdentityID]Identity{}, fastCGI: map[model.FastCGIID]*model.FastCGI{},
+	p := profileDescriber{
+		byName: map[string]model.Profile{"": g.Default}, identities: map[model.IdentityID]Identity{}, fastCGI: map[model.FastCGIID]*model.FastCGI{},
 		cache: map[string]filter.Settings{},
 	}
 	for _, i := range g.Identities {
 		p.identities[i.ID] = i
 	}
 	for _, profile := range g.Profiles {
-		p.all[profile.Name()] = profile
+		p.byName[profile.Name()] = profile
 	}
 	for _, f := range g.FastCGI {
 		p.fastCGI[f.ID] = f
@@ -40,12 +40,12 @@ func (g *Glossary) References(clients func(pointer string) []byte) luastate.Refe
 
 // ChangeOf returns a report entry without details for a pushed object. pointer is the object's name, such as "host/shop.test".
 func ChangeOf(action diffreport.Action, pointer string) diffreport.Change {
-	kind, name := words(pointer)
+	kind, name := displayName(pointer)
 	return diffreport.Change{Action: action, Kind: kind, Name: name, Details: []string{}}
 }
 
 // Details returns one line for each difference between two JSON bodies of an object, with secrets redacted. before is nil for a new
 // object, and after is nil for a removed object.
 func Details(pointer string, before, after []byte, references luastate.References) []string {
-	return describe(objectOf(before).describe(pointer, references), objectOf(after).describe(pointer, references))
+	return diffParts(objectOf(before).parts(pointer, references), objectOf(after).parts(pointer, references))
 }

@@ -14,7 +14,7 @@ import (
 func TestOptionsSurviveJSON(t *testing.T) {
 	c := config.Default()
 	c.ACME.Email, c.ACME.Domains = "ops@example.com", []string{"example.com"}
-	want := Options{assemble.Build(c)}
+	want := Options{assemble.BuildOptions(c)}
 	text, err := json.Marshal(want)
 	if err != nil {
 		t.Fatal(err)

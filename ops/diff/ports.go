@@ -21,7 +21,7 @@ func PortChanges(before, after []*model.Stream) []diffreport.Change {
 	maps.Copy(all, next)
 	var list []diffreport.Change
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		change := diffreport.Change{Action: diffreport.Edit, Kind: portKind, Name: name, Details: changes(old[name], next[name])}
+		change := diffreport.Change{Action: diffreport.Edit, Kind: portKind, Name: name, Details: diffLists(old[name], next[name])}
 		switch {
 		case len(change.Details) == 0:
 			continue
@@ -38,7 +38,7 @@ func PortChanges(before, after []*model.Stream) []diffreport.Change {
 // describePorts maps the display name of each port to lines that describe its owner, targets, forwarding method and features. Two
 // versions of a port are compared by these lines.
 func describePorts(streams []*model.Stream) map[string][]string {
-	facts := make(map[string][]string, len(streams))
+	descriptions := make(map[string][]string, len(streams))
 	for _, s := range streams {
 		owner := fmt.Sprintf("of %s %s/%s", s.Kind, s.Namespace, s.Name)
 		name := services.URL(s)
@@ -50,7 +50,7 @@ func describePorts(streams []*model.Stream) map[string][]string {
 		for _, host := range s.ServerNames {
 			lines = append(lines, "for "+string(host))
 		}
-		facts[name] = append(facts[name], lines...)
+		descriptions[name] = append(descriptions[name], lines...)
 	}
-	return facts
+	return descriptions
 }

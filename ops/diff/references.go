@@ -23,17 +23,17 @@ import (
 // table serves both the old and the new state.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
 	glossary := Glossary{
-		Default: defaults, DefaultBody: c.answer.Options.DefaultMaxBodyBytes,
-		Profiles:   slices.Concat(c.answer.Config.ProfileList, desired.Config.ProfileList),
-		Identities: slices.Concat(c.answer.Identities, Identities(desired.Config.Identities)),
-		FastCGI:    slices.Concat(c.answer.Config.FastCGI, desired.Config.FastCGI),
+		Default: defaults, DefaultBody: c.current.Options.DefaultMaxBodyBytes,
+		Profiles:   slices.Concat(c.current.Config.ProfileList, desired.Config.ProfileList),
+		Identities: slices.Concat(c.current.Identities, Identities(desired.Config.Identities)),
+		FastCGI:    slices.Concat(c.current.Config.FastCGI, desired.Config.FastCGI),
 	}
-	lists := bodiesOf(desired.State)
+	lists := bodiesByPointer(desired.State)
 	// A list that exists only in the old state is fetched from the daemon, once.
 	clients := func(pointer string) []byte {
 		body, known := lists[pointer]
 		if !known {
-			if o := c.fetch(ctx, pointer, c.answer.Pointers[pointer]); o != nil {
+			if o := c.fetchObject(ctx, pointer, c.current.Pointers[pointer]); o != nil {
 				body = o.Body
 			}
 			lists[pointer] = body
@@ -70,8 +70,8 @@ func Identities(all []*model.Identity) []Identity {
 }
 
 // profileDescriber translates profiles back into the annotations that produce them.
-type profiles struct {
-	all        map[string]model.Profile // the default profile has the name ""
+type profileDescriber struct {
+	byName     map[string]model.Profile // the default profile has the name ""
 	identities map[model.IdentityID]Identity
 	fastCGI    map[model.FastCGIID]*model.FastCGI
 	cache      map[string]filter.Settings
@@ -79,16 +79,16 @@ type profiles struct {
 
 // describe returns the settings of the named profile, and marks each that has the same value in the default profile. For an unknown
 // profile it returns only the name.
-func (p profiles) describe(name string) filter.Settings {
+func (p profileDescriber) describe(name string) filter.Settings {
 	if settings, known := p.cache[name]; known {
 		return settings
 	}
-	profile, known := p.all[name]
+	profile, known := p.byName[name]
 	if !known {
 		return filter.Settings{{Name: "profile", Value: name}}
 	}
-	settings := p.words(profile)
-	defaults := p.words(p.all[""])
+	settings := p.listSettings(profile)
+	defaults := p.listSettings(p.byName[""])
 	for i := range settings {
 		settings[i].Default = settings[i].Value == defaults[i].Value
 	}
@@ -99,52 +99,52 @@ func (p profiles) describe(name string) filter.Settings {
 // listSettings returns the same settings in the same order for every profile, so that two lists can be compared by index. Unset fields
 // are shown with their default values. It omits fields that are derived from annotations shown elsewhere: the body size limit, whether
 // upstream-vhost is set, and the client timeouts.
-func (p profiles) words(of model.Profile) filter.Settings {
-	protocol := strings.ToUpper(string(cmp.Or(of.Protocol, model.ProtocolHTTP)))
-	if of.Protocol == model.ProtocolFastCGI {
+func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
+	protocol := strings.ToUpper(string(cmp.Or(profile.Protocol, model.ProtocolHTTP)))
+	if profile.Protocol == model.ProtocolFastCGI {
 		protocol = "FCGI"
 	}
-	if of.AutoHTTP {
+	if profile.AutoHTTP {
 		protocol = "AUTO_HTTP"
 	}
 	version := "1.1"
-	if of.HTTP10 {
+	if profile.HTTP10 {
 		version = "1.0"
 	}
-	size := of.BufferKiB()
+	size := profile.BufferKiB()
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
-		{Name: "errors of the backend are replaced", Value: strconv.FormatBool(of.InterceptErrors)},
-		{Name: "compress", Value: compression(of)},
-		{Name: "enable-modsecurity", Value: strconv.FormatBool(of.Firewall.Enabled)},
-		{Name: "enable-owasp-core-rules", Value: strconv.FormatBool(of.Firewall.CoreRules)},
-		{Name: "modsecurity.block", Value: strconv.FormatBool(of.Firewall.Block)},
-		{Name: "modsecurity-transaction-id", Value: string(of.Firewall.TransactionID)},
+		{Name: "errors of the backend are replaced", Value: strconv.FormatBool(profile.InterceptErrors)},
+		{Name: "compress", Value: compression(profile)},
+		{Name: "enable-modsecurity", Value: strconv.FormatBool(profile.Firewall.Enabled)},
+		{Name: "enable-owasp-core-rules", Value: strconv.FormatBool(profile.Firewall.CoreRules)},
+		{Name: "modsecurity.block", Value: strconv.FormatBool(profile.Firewall.Block)},
+		{Name: "modsecurity-transaction-id", Value: string(profile.Firewall.TransactionID)},
 		{Name: "proxy-http-version", Value: version},
-		{Name: "proxy-buffering", Value: onOff(of.Buffering)},
-		{Name: "proxy-request-buffering", Value: onOff(!of.RequestUnbuffered)},
-		{Name: "proxy-next-upstream", Value: annotations.NextUpstream(of.RetryOn, of.RetryNonIdempotent)},
-		{Name: "client-body-buffer-size", Value: fmt.Sprintf("%dk", cmp.Or(of.BodyBuffer, 8))},
+		{Name: "proxy-buffering", Value: onOff(profile.Buffering)},
+		{Name: "proxy-request-buffering", Value: onOff(!profile.RequestUnbuffered)},
+		{Name: "proxy-next-upstream", Value: annotations.FormatNextUpstream(profile.RetryOn, profile.RetryNonIdempotent)},
+		{Name: "client-body-buffer-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BodyBuffer, 8))},
 		{Name: "proxy-buffer-size", Value: fmt.Sprintf("%dk", size)},
-		{Name: "proxy-buffers-number", Value: strconv.Itoa(int(cmp.Or(of.Buffers, 4)))},
-		{Name: "proxy-busy-buffers-size", Value: fmt.Sprintf("%dk", cmp.Or(of.BusyBuffers, 2*size))},
-		{Name: "proxy-max-temp-file-size", Value: fmt.Sprintf("%dm", max(0, cmp.Or(of.MaxTempFile, 1024)))},
+		{Name: "proxy-buffers-number", Value: strconv.Itoa(int(cmp.Or(profile.Buffers, 4)))},
+		{Name: "proxy-busy-buffers-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BusyBuffers, 2*size))},
+		{Name: "proxy-max-temp-file-size", Value: fmt.Sprintf("%dm", max(0, cmp.Or(profile.MaxTempFile, 1024)))},
 	}
-	return append(append(settings, p.identity(of.Identity)...), p.parameters(of.FastCGI)...)
+	return append(append(settings, p.backendTLSSettings(profile.Identity)...), p.fastCGISettings(profile.FastCGI)...)
 }
 
 // compression returns the value of the compress annotation that produces this profile, or "" if the annotation is not set.
-func compression(of model.Profile) string {
+func compression(profile model.Profile) string {
 	switch {
-	case of.NoBrotli:
+	case profile.NoBrotli:
 		return "false"
-	case of.Tuning.Gzip == model.ToggleOn:
+	case profile.Tuning.Gzip == model.ToggleOn:
 		return "true"
 	}
 	return ""
 }
 
-func (p profiles) identity(id model.IdentityID) filter.Settings {
+func (p profileDescriber) backendTLSSettings(id model.IdentityID) filter.Settings {
 	i, known := p.identities[id]
 	if !known {
 		i.Content = string(id) // an older daemon sends only the ID
@@ -165,7 +165,7 @@ func (p profiles) identity(id model.IdentityID) filter.Settings {
 }
 
 // fastCGISettings returns the FastCGI index and parameters, with sensitive values replaced by digests.
-func (p profiles) parameters(id model.FastCGIID) filter.Settings {
+func (p profileDescriber) fastCGISettings(id model.FastCGIID) filter.Settings {
 	f := p.fastCGI[id]
 	if f == nil {
 		return filter.Settings{{Name: "fastcgi-index"}, {Name: "parameters of FastCGI", Value: string(id)}}

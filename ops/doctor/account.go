@@ -19,7 +19,7 @@ import (
 // daemonAccount returns the user account that the packaged daemon runs as. File checks must use that account, because root can read
 // files that the daemon cannot. ok is false if the caller is not root, if the account does not exist, or if nginx does not run as its
 // own systemd unit.
-func (r *run) daemon() (a account.Account, ok bool) {
+func (r *checker) daemonAccount() (a account.Account, ok bool) {
 	if r.Host.UID != 0 || r.Config.Proxy.Mode != config.External {
 		return account.Account{}, false
 	}
@@ -28,7 +28,7 @@ func (r *run) daemon() (a account.Account, ok bool) {
 
 // nginxUser returns the unprivileged account under which root should run nginx for a check. Unlike daemonAccount, it also applies when
 // the daemon manages nginx itself.
-func (r *run) nginxUser() (a account.Account, ok bool) {
+func (r *checker) nginxUser() (a account.Account, ok bool) {
 	if r.Host.UID != 0 {
 		return account.Account{}, false
 	}
@@ -37,16 +37,16 @@ func (r *run) nginxUser() (a account.Account, ok bool) {
 
 // readAsDaemon reads a file that the daemon or the proxy can write. It drops root's privileges, because the file could have been
 // replaced with a symlink to a file that only root may read.
-func (r *run) readOurs(path string) ([]byte, error) {
-	if daemon, ok := r.daemon(); ok {
+func (r *checker) readAsDaemon(path string) ([]byte, error) {
+	if daemon, ok := r.daemonAccount(); ok {
 		return daemon.ReadFile(path)
 	}
 	return os.ReadFile(path) //nolint:gosec // the path is one of headgate's own files
 }
 
 // proxyPID returns the PID from nginx's PID file, or 0 if the file is missing, invalid or names another program.
-func (r *run) proxyPID() int {
-	text, err := r.readOurs(assemble.PathsOf(r.Config).PID)
+func (r *checker) proxyPID() int {
+	text, err := r.readAsDaemon(assemble.PathsOf(r.Config).PID)
 	if err != nil {
 		return 0
 	}
@@ -54,7 +54,7 @@ func (r *run) proxyPID() int {
 	if err != nil || pid < 0 {
 		return 0
 	}
-	if name := r.process(pid).name; name != "nginx" && name != unknownProcess {
+	if name := r.describeProcess(pid).name; name != "nginx" && name != unknownProcess {
 		return 0 // another program has that PID by now
 	}
 	return pid
@@ -62,21 +62,21 @@ func (r *run) proxyPID() int {
 
 // accessAs checks whether the account has a permission such as unix.R_OK on path, and returns unix.EACCES if not. It asks the kernel,
 // so access control lists are respected. Only root can call it.
-func access(a account.Account, path string, mode uint32) error {
-	return a.Look(func() error { return unix.Faccessat2(unix.AT_FDCWD, path, mode, unix.AT_EACCESS) })
+func accessAs(a account.Account, path string, mode uint32) error {
+	return a.WithFileAccess(func() error { return unix.Faccessat2(unix.AT_FDCWD, path, mode, unix.AT_EACCESS) })
 }
 
 // blockingPath returns the topmost parent folder that the account cannot enter. If it can enter all of them, it returns path itself.
-func obstacle(a account.Account, path string) string {
+func blockingPath(a account.Account, path string) string {
 	if absolute, err := filepath.Abs(path); err == nil {
 		path = absolute
 	}
-	var above []string
+	var parents []string
 	for dir := filepath.Dir(path); dir != "/" && dir != "."; dir = filepath.Dir(dir) {
-		above = append([]string{dir}, above...)
+		parents = append([]string{dir}, parents...)
 	}
-	for _, dir := range above {
-		if errors.Is(access(a, dir, unix.X_OK), unix.EACCES) {
+	for _, dir := range parents {
+		if errors.Is(accessAs(a, dir, unix.X_OK), unix.EACCES) {
 			return dir
 		}
 	}
@@ -84,39 +84,39 @@ func obstacle(a account.Account, path string) string {
 }
 
 // checkSecretFile checks that the daemon can read a file with secrets, and that other users cannot. description names its content.
-func (r *run) secretFile(path, what string) {
-	if daemon, ok := r.daemon(); ok && !r.readable(daemon, path, what) {
+func (r *checker) checkSecretFile(path, description string) {
+	if daemon, ok := r.daemonAccount(); ok && !r.checkReadable(daemon, path, description) {
 		return
 	}
 	var stat unix.Stat_t
 	if err := unix.Stat(path, &stat); err != nil {
 		return // the check that reads the file reports this error
 	}
-	word := shell.Word(path)
-	fix := "chmod 0600 " + word
-	others := stat.Mode & 0o077
+	quotedPath := shell.Quote(path)
+	fix := "chmod 0600 " + quotedPath
+	excessPermissions := stat.Mode & 0o077
 	if daemon, ok := account.Find(r.Host.Root, account.Daemon); ok {
-		fix = "chgrp " + account.Daemon + " " + word + " && chmod 0640 " + word
+		fix = "chgrp " + account.Daemon + " " + quotedPath + " && chmod 0640 " + quotedPath
 		if int(stat.Gid) == daemon.GID {
-			others = stat.Mode & 0o007 // the daemon's own group may have access
+			excessPermissions = stat.Mode & 0o007 // the daemon's own group may have access
 		}
 	}
-	if others != 0 {
-		r.warn(fix, "%s holds %s and may be read by others (mode %04o)", path, what, stat.Mode&0o7777)
+	if excessPermissions != 0 {
+		r.warn(fix, "%s holds %s and may be read by others (mode %04o)", path, description, stat.Mode&0o7777)
 	}
 }
 
 // checkReadable adds a failure and returns false if the daemon lacks permission to read a file. Other errors are left to other checks.
-func (r *run) readable(daemon account.Account, path, what string) bool {
-	if err := access(daemon, path, unix.R_OK); !errors.Is(err, unix.EACCES) {
+func (r *checker) checkReadable(daemon account.Account, path, description string) bool {
+	if err := accessAs(daemon, path, unix.R_OK); !errors.Is(err, unix.EACCES) {
 		return true
 	}
-	if in := obstacle(daemon, path); in != path {
-		r.fail(fmt.Sprintf("install -o root -g %s -m 0640 %s /etc/headgate/, and name that copy; or chmod o+x %s", account.Daemon, shell.Word(path), shell.Word(in)),
-			"the daemon (user %s) cannot read %s, %s: it may not enter %s", daemon.Name, path, what, in)
+	if blocked := blockingPath(daemon, path); blocked != path {
+		r.fail(fmt.Sprintf("install -o root -g %s -m 0640 %s /etc/headgate/, and name that copy; or chmod o+x %s", account.Daemon, shell.Quote(path), shell.Quote(blocked)),
+			"the daemon (user %s) cannot read %s, %s: it may not enter %s", daemon.Name, path, description, blocked)
 		return false
 	}
-	word := shell.Word(path)
-	r.fail("chgrp "+account.Daemon+" "+word+" && chmod 0640 "+word, "the daemon (user %s) cannot read %s, %s", daemon.Name, path, what)
+	quotedPath := shell.Quote(path)
+	r.fail("chgrp "+account.Daemon+" "+quotedPath+" && chmod 0640 "+quotedPath, "the daemon (user %s) cannot read %s, %s", daemon.Name, path, description)
 	return false
 }

@@ -22,19 +22,19 @@ import (
 //   - 4711 is the daemon's user, headgate, and 4712 is its group.
 //   - 4714 is nginx's user and group, headgate-proxy. The daemon's user is also in this group.
 //   - 10 is an unrelated group.
-const accounts = "root:x:0:0:root:/root:/bin/sh\nbroken\nheadgate:x:4711:4712:headgate daemon:/var/lib/headgate:/usr/sbin/nologin\nheadgate-proxy:x:4714:4714::/:/usr/sbin/nologin\n"
+const packagePasswd = "root:x:0:0:root:/root:/bin/sh\nbroken\nheadgate:x:4711:4712:headgate daemon:/var/lib/headgate:/usr/sbin/nologin\nheadgate-proxy:x:4714:4714::/:/usr/sbin/nologin\n"
 
-const groups = "root:x:0:\nheadgate:x:4712:\nheadgate-proxy:x:4714:ann,headgate\nwheel:x:10:ann\n"
+const packageGroups = "root:x:0:\nheadgate:x:4712:\nheadgate-proxy:x:4714:ann,headgate\nwheel:x:10:ann\n"
 
 // newPackagedHostChecker returns a checker that runs as root on a host with the package's accounts.
-func packaged(t *testing.T) *run {
+func newPackagedHostChecker(t *testing.T) *checker {
 	t.Helper()
 	needs.OrSkip(t, needs.Root()) // only root can test file access as another user
-	return subject(t, host(t, map[string]string{"etc/passwd": accounts, "etc/group": groups}))
+	return newTestChecker(t, writeFileTree(t, map[string]string{"etc/passwd": packagePasswd, "etc/group": packageGroups}))
 }
 
 // createOwnedFile creates a file with the given mode and owner, in a temporary folder that every user may enter. It returns the path.
-func owned(t *testing.T, name string, mode fs.FileMode, uid, gid int) string {
+func createOwnedFile(t *testing.T, name string, mode fs.FileMode, uid, gid int) string {
 	t.Helper()
 	dir := t.TempDir()
 	for d := dir; d != os.TempDir() && d != "/"; d = filepath.Dir(d) {
@@ -46,11 +46,11 @@ func owned(t *testing.T, name string, mode fs.FileMode, uid, gid int) string {
 	if err := os.WriteFile(path, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	give(t, path, mode, uid, gid)
+	setModeAndOwner(t, path, mode, uid, gid)
 	return path
 }
 
-func give(t *testing.T, path string, mode fs.FileMode, uid, gid int) {
+func setModeAndOwner(t *testing.T, path string, mode fs.FileMode, uid, gid int) {
 	t.Helper()
 	if err := os.Chown(path, uid, gid); err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func give(t *testing.T, path string, mode fs.FileMode, uid, gid int) {
 
 // A secret file must be readable by the daemon's user, and not by other users. The check runs as root, which can read every file, so
 // it must not rely on its own access.
-func TestSecretFiles(t *testing.T) {
+func TestSecretFileMustBeReadableOnlyByDaemon(t *testing.T) {
 	for name, c := range map[string]struct {
 		mode     fs.FileMode
 		uid, gid int
@@ -77,67 +77,67 @@ func TestSecretFiles(t *testing.T) {
 		"open, but for the daemon": {0o604, 0, 4712, "fail the daemon (user headgate) cannot read FILE"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := packaged(t)
-			file := owned(t, "kubeconfig", c.mode, c.uid, c.gid)
-			r.secretFile(file, "credentials")
+			r := newPackagedHostChecker(t)
+			file := createOwnedFile(t, "kubeconfig", c.mode, c.uid, c.gid)
+			r.checkSecretFile(file, "credentials")
 			if c.want == "" {
-				says(t, r)
+				expectFindings(t, r)
 				return
 			}
-			says(t, r, strings.ReplaceAll(c.want, "FILE", file))
+			expectFindings(t, r, strings.ReplaceAll(c.want, "FILE", file))
 		})
 	}
 }
 
-func TestAFolderKeepsTheDaemonOut(t *testing.T) {
-	r := packaged(t)
-	file := owned(t, "kubeconfig", 0o640, 0, 4712)
-	give(t, filepath.Dir(file), 0o700, 0, 0)
-	r.secretFile(file, "credentials")
-	says(t, r, "fail the daemon (user headgate) cannot read "+file+", credentials: it may not enter "+filepath.Dir(file)+" -> install -o root -g headgate -m 0640 "+file+" /etc/headgate/")
+func TestSecretFileInInaccessibleFolderFails(t *testing.T) {
+	r := newPackagedHostChecker(t)
+	file := createOwnedFile(t, "kubeconfig", 0o640, 0, 4712)
+	setModeAndOwner(t, filepath.Dir(file), 0o700, 0, 0)
+	r.checkSecretFile(file, "credentials")
+	expectFindings(t, r, "fail the daemon (user headgate) cannot read "+file+", credentials: it may not enter "+filepath.Dir(file)+" -> install -o root -g headgate -m 0640 "+file+" /etc/headgate/")
 }
 
 // File access is checked as the current user in two cases: if the host has no headgate account, and in managed mode, in which the
 // daemon starts nginx itself.
-func TestNobodyElseToLookFor(t *testing.T) {
-	file := owned(t, "kubeconfig", 0o600, os.Geteuid(), os.Getegid())
-	alone := subject(t, host(t, map[string]string{"etc/passwd": "root:x:0:0::/:/bin/sh\n"}))
-	alone.secretFile(file, "credentials")
-	says(t, alone)
-	managed := subject(t, host(t, map[string]string{"etc/passwd": accounts, "etc/group": groups}))
+func TestAccessCheckFallsBackToCurrentUser(t *testing.T) {
+	file := createOwnedFile(t, "kubeconfig", 0o600, os.Geteuid(), os.Getegid())
+	withoutAccount := newTestChecker(t, writeFileTree(t, map[string]string{"etc/passwd": "root:x:0:0::/:/bin/sh\n"}))
+	withoutAccount.checkSecretFile(file, "credentials")
+	expectFindings(t, withoutAccount)
+	managed := newTestChecker(t, writeFileTree(t, map[string]string{"etc/passwd": packagePasswd, "etc/group": packageGroups}))
 	managed.Config.Proxy.Mode = config.Managed
-	managed.secretFile(file, "credentials")
-	says(t, managed)
+	managed.checkSecretFile(file, "credentials")
+	expectFindings(t, managed)
 	if err := os.Chmod(file, 0o644); err != nil { //nolint:gosec // the check must detect this mode
 		t.Fatal(err)
 	}
-	alone.secretFile(file, "credentials")
-	says(t, alone, "warn "+file+" holds credentials and may be read by others (mode 0644) -> chmod 0600 "+file)
+	withoutAccount.checkSecretFile(file, "credentials")
+	expectFindings(t, withoutAccount, "warn "+file+" holds credentials and may be read by others (mode 0644) -> chmod 0600 "+file)
 }
 
 func TestManagedProxyIsAcceptedOnAHostWithThePackage(t *testing.T) {
-	r := packaged(t)
+	r := newPackagedHostChecker(t)
 	r.Config.Proxy.Mode = config.Managed
 	r.Config.Listeners.HTTP = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:18089")} // nginx -t accepts a port that is in use
-	found, err := nginxproc.Detect(t.Context(), assemble.Search(r.Config))
+	nginx, err := nginxproc.Detect(t.Context(), assemble.NginxSearch(r.Config))
 	needs.OrSkip(t, err)
-	if err := r.try(t.Context(), found); err != nil {
+	if err := r.testNginxConf(t.Context(), nginx); err != nil {
 		t.Error(err)
 	}
 }
 
 // The daemon must also be able to read the files that the kubeconfig's current context refers to. All four belong to root, and only
 // ca.crt is readable by others. The missing file of the unused cluster "other" must not be reported.
-func TestFilesThatAKubeconfigNames(t *testing.T) {
-	r := packaged(t)
-	file := owned(t, "kubeconfig", 0o644, 0, 0)
+func TestFilesReferencedByKubeconfigMustBeReadable(t *testing.T) {
+	r := newPackagedHostChecker(t)
+	file := createOwnedFile(t, "kubeconfig", 0o644, 0, 0)
 	dir := filepath.Dir(file)
 	for name, mode := range map[string]fs.FileMode{"token": 0o600, "client.key": 0o640, "client.crt": 0o600, "ca.crt": 0o644} {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		give(t, path, mode, 0, 0)
+		setModeAndOwner(t, path, mode, 0, 0)
 	}
 	text := `{apiVersion: v1, kind: Config, current-context: a, contexts: [{name: a, context: {cluster: c, user: u}}],
 clusters: [{name: c, cluster: {server: "https://192.0.2.1", certificate-authority: ca.crt}},
@@ -146,9 +146,9 @@ users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certif
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	give(t, file, 0o644, 0, 0)
-	r.kubeconfigFiles(file, &rest.Config{BearerTokenFile: filepath.Join(dir, "token"), TLSClientConfig: rest.TLSClientConfig{KeyData: []byte("x")}})
-	says(t, r,
+	setModeAndOwner(t, file, 0o644, 0, 0)
+	r.checkKubeconfigFiles(file, &rest.Config{BearerTokenFile: filepath.Join(dir, "token"), TLSClientConfig: rest.TLSClientConfig{KeyData: []byte("x")}})
+	expectFindings(t, r,
 		"fail the daemon (user headgate) cannot read "+dir+"/token, the token -> chgrp headgate",
 		"fail the daemon (user headgate) cannot read "+dir+"/client.key, the key of the client certificate -> chgrp headgate",
 		"fail the daemon (user headgate) cannot read "+dir+"/client.crt, which the kubeconfig names -> chgrp headgate",
@@ -156,30 +156,30 @@ users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certif
 }
 
 // The commands that start nginx also read the configuration, and they run as headgate-proxy.
-func TestTheConfigurationIsForBothUsers(t *testing.T) {
-	r := packaged(t)
-	r.File = owned(t, "headgate.yaml", 0o640, 0, 4712)
-	r.readableConfig()
-	says(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.File+" is closed to it -> chmod 0644 "+r.File)
+func TestConfigurationMustBeReadableByProxyUser(t *testing.T) {
+	r := newPackagedHostChecker(t)
+	r.File = createOwnedFile(t, "headgate.yaml", 0o640, 0, 4712)
+	r.checkConfigReadable()
+	expectFindings(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.File+" is closed to it -> chmod 0644 "+r.File)
 }
 
 // The state folder is first missing, then owned by root, and then owned by the daemon. Setting r.lines to nil discards the findings of
 // the previous step.
-func TestFoldersOfTheDaemon(t *testing.T) {
-	r := packaged(t)
-	dir := filepath.Join(filepath.Dir(owned(t, "x", 0o600, 0, 0)), "state")
-	r.folder(dir, private)
-	says(t, r, "fail "+dir+" does not exist and cannot be made in "+filepath.Dir(dir)+" by the daemon: permission denied -> install -d -m 0750 -o headgate "+dir)
+func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
+	r := newPackagedHostChecker(t)
+	dir := filepath.Join(filepath.Dir(createOwnedFile(t, "x", 0o600, 0, 0)), "state")
+	r.checkFolder(dir, privateMode)
+	expectFindings(t, r, "fail "+dir+" does not exist and cannot be made in "+filepath.Dir(dir)+" by the daemon: permission denied -> install -d -m 0750 -o headgate "+dir)
 	if err := os.Mkdir(dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
 	r.lines = nil
-	r.folder(dir, private)
-	says(t, r, "fail "+dir+" cannot be written by the daemon (user headgate): permission denied -> chown headgate "+dir)
-	give(t, dir, 0o750, 4711, 0)
+	r.checkFolder(dir, privateMode)
+	expectFindings(t, r, "fail "+dir+" cannot be written by the daemon (user headgate): permission denied -> chown headgate "+dir)
+	setModeAndOwner(t, dir, 0o750, 4711, 0)
 	r.lines = nil
-	r.folder(dir, private)
-	says(t, r, "ok "+dir+" is writable, mode 0750")
+	r.checkFolder(dir, privateMode)
+	expectFindings(t, r, "ok "+dir+" is writable, mode 0750")
 
 	// For a symlink that the daemon's user has created, the fix must not be chown. That would give the user the link's target, here /etc.
 	link := filepath.Join(dir, "proxy")
@@ -187,8 +187,8 @@ func TestFoldersOfTheDaemon(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.lines = nil
-	r.folder(link, private)
-	says(t, r, "fail "+link+" is a link of user 4711, and should be a folder -> rm "+link)
+	r.checkFolder(link, privateMode)
+	expectFindings(t, r, "fail "+link+" is a link of user 4711, and should be a folder -> rm "+link)
 
 	// A folder of manifests that only root may enter is reported, too.
 	r.lines = nil
@@ -196,15 +196,15 @@ func TestFoldersOfTheDaemon(t *testing.T) {
 	if err := os.Mkdir(r.Config.Manifests[0], 0o700); err != nil {
 		t.Fatal(err)
 	}
-	r.manifests(t.Context())
-	says(t, r, "fail the daemon (user headgate) may not enter "+dir+"/site -> chmod o+rx "+dir+"/site", "ok "+dir+"/site: 0 Ingresses")
+	r.checkManifests(t.Context())
+	expectFindings(t, r, "fail the daemon (user headgate) may not enter "+dir+"/site -> chmod o+rx "+dir+"/site", "ok "+dir+"/site: 0 Ingresses")
 }
 
 // If an administrator runs "nginx -t" as root, nginx gives its temporary folders to the user "nobody". The running proxy then cannot
 // write to them.
 func TestFoldersThatNginxCannotWriteTo(t *testing.T) {
-	r := packaged(t)
-	r.Config.RuntimeDir = filepath.Dir(owned(t, "x", 0o644, 0, 0))
+	r := newPackagedHostChecker(t)
+	r.Config.RuntimeDir = filepath.Dir(createOwnedFile(t, "x", 0o644, 0, 0))
 	body := filepath.Join(r.Config.RuntimeDir, "temp", "client_body")
 	for _, dir := range []string{filepath.Join(r.Config.RuntimeDir, "proxy"), body} {
 		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the daemon's user must be able to enter
@@ -214,11 +214,11 @@ func TestFoldersThatNginxCannotWriteTo(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid"), []byte("700\n"), 0o644); err != nil { //nolint:gosec // as nginx does
 		t.Fatal(err)
 	}
-	give(t, body, 0o700, 4714, 4714)
-	r.temporaryFolders()
-	says(t, r)
+	setModeAndOwner(t, body, 0o700, 4714, 4714)
+	r.checkTempFolders()
+	expectFindings(t, r)
 	const nobody = 65534
-	give(t, body, 0o700, nobody, 4714)
-	r.temporaryFolders()
-	says(t, r, "fail client_body in "+filepath.Dir(body)+" belong to another user than nginx's (headgate-proxy)")
+	setModeAndOwner(t, body, 0o700, nobody, 4714)
+	r.checkTempFolders()
+	expectFindings(t, r, "fail client_body in "+filepath.Dir(body)+" belong to another user than nginx's (headgate-proxy)")
 }

@@ -15,8 +15,8 @@ import (
 
 // checkAcmeSh checks that the daemon can use one of acme.sh's DNS provider scripts for DNS-01 challenges. It reads the scripts but
 // never runs them, because the check usually runs as root and must not change a DNS zone.
-func (r *run) acmeSh(settings config.AcmeSh) {
-	credentials := r.acmeShCredentials(settings.CredentialsFile)
+func (r *checker) checkAcmeSh(settings config.AcmeSh) {
+	credentials := r.checkAcmeShCredentials(settings.CredentialsFile)
 	linesBefore := len(r.lines)
 	installed, err := dns01.FindAcmeSh(settings)
 	var script []byte
@@ -30,27 +30,27 @@ func (r *run) acmeSh(settings config.AcmeSh) {
 		r.fail("install acme.sh (apt install acme.sh, or unpack it in /opt), and correct the key", "%v", err)
 		return
 	}
-	if r.visibleToDaemon(installed.Program, "the program acme.sh") {
-		r.visibleToDaemon(installed.Script, "the script of the DNS provider")
+	if r.checkVisibleToDaemon(installed.Program, "the program acme.sh") {
+		r.checkVisibleToDaemon(installed.Script, "the script of the DNS provider")
 	}
-	mentions := func(word string) bool { return regexp.MustCompile(`\b` + regexp.QuoteMeta(word) + `\b`).Match(script) }
+	scriptMentions := func(word string) bool { return regexp.MustCompile(`\b` + regexp.QuoteMeta(word) + `\b`).Match(script) }
 	for _, function := range []string{settings.Provider + "_add", settings.Provider + "_rm"} {
-		if !mentions(function) {
+		if !scriptMentions(function) {
 			r.fail("install acme.sh again", "acme.dns.acmeSh.provider: %s does not define the function %s", installed.Script, function)
 		}
 	}
-	if len(credentials) > 0 && !slices.ContainsFunc(credentials, func(v dns01.Variable) bool { return mentions(v.Name) }) {
+	if len(credentials) > 0 && !slices.ContainsFunc(credentials, func(v dns01.Variable) bool { return scriptMentions(v.Name) }) {
 		r.warn("write the variables that the first lines of that script list; upper and lower case differ",
 			"acme.dns.acmeSh.credentialsFile: %s uses none of the variables in %s", installed.Script, settings.CredentialsFile)
 	}
-	r.acmeShTools(settings.Provider)
+	r.checkAcmeShTools(settings.Provider)
 	if len(r.lines) == linesBefore {
 		r.ok("acme.sh has the DNS provider %s, in %s", settings.Provider, filepath.Dir(installed.Script))
 	}
 }
 
 // checkAcmeShCredentials checks the credentials file and any files that its variables point to. It returns the variables.
-func (r *run) acmeShCredentials(path string) []dns01.Variable {
+func (r *checker) checkAcmeShCredentials(path string) []dns01.Variable {
 	if path == "" {
 		return nil // some providers get their credentials from the cloud that the host runs in
 	}
@@ -60,47 +60,47 @@ func (r *run) acmeShCredentials(path string) []dns01.Variable {
 	} else if err != nil {
 		r.fail("correct the file, or its name", "acme.dns.acmeSh.credentialsFile: %v", err)
 	}
-	if r.visibleToDaemon(path, "the credentials of the DNS provider") {
-		r.secretFile(path, "a credential")
+	if r.checkVisibleToDaemon(path, "the credentials of the DNS provider") {
+		r.checkSecretFile(path, "a credential")
 	}
 	for _, v := range credentials {
 		if file := v.File("/"); file != "" {
-			r.visibleToDaemon(file, "the file that "+v.Name+" names")
+			r.checkVisibleToDaemon(file, "the file that "+v.Name+" names")
 		}
 	}
 	return credentials
 }
 
 // checkAcmeShTools checks that the programs which the provider's script calls are installed.
-func (r *run) acmeShTools(provider string) {
-	has := func(program string) bool {
+func (r *checker) checkAcmeShTools(provider string) {
+	isInstalled := func(program string) bool {
 		_, err := exec.LookPath(program)
 		return err == nil
 	}
 	if provider == "dns_nsupdate" {
-		if !has("nsupdate") {
+		if !isInstalled("nsupdate") {
 			r.fail("install bind9-dnsutils or bind-utils, or use acme.dns.rfc2136 instead", "dns_nsupdate of acme.sh needs the program nsupdate")
 		}
 		return
 	}
-	if !has("curl") && !has("wget") {
+	if !isInstalled("curl") && !isInstalled("wget") {
 		r.fail("install curl", "acme.sh needs curl or wget to call the API of the DNS provider")
 	}
-	if !has("openssl") {
+	if !isInstalled("openssl") {
 		r.fail("install openssl", "acme.sh needs openssl to sign and encode its requests")
 	}
 }
 
 // checkVisibleToDaemon adds a failure and returns false if the daemon cannot read a file from inside its systemd sandbox.
-func (r *run) visibleToDaemon(path, what string) bool {
-	daemon, packaged := r.daemon()
+func (r *checker) checkVisibleToDaemon(path, description string) bool {
+	daemon, packaged := r.daemonAccount()
 	if !packaged {
 		return true
 	}
 	if folder := hiddenFromUnits(path); folder != "" {
 		r.fail("keep acme.sh in /opt or /usr, and its credentials in /etc/headgate",
-			"the sandbox of headgate.service hides %s, so the daemon cannot read %s, %s", folder, path, what)
+			"the sandbox of headgate.service hides %s, so the daemon cannot read %s, %s", folder, path, description)
 		return false
 	}
-	return r.readable(daemon, path, what)
+	return r.checkReadable(daemon, path, description)
 }

@@ -8,7 +8,7 @@ import (
 
 // headgate reads MetalLB's resources. The check warns about an address pool that is advertised both on layer 2 (ARP) and by BGP. Here,
 // that is the pool named "both", whenever the L2Advertisement exists.
-func TestCheckNamesPoolsThatGainBGP(t *testing.T) {
+func TestPoolAdvertisedByBothARPAndBGPIsReported(t *testing.T) {
 	const pools = `---
 {apiVersion: metallb.io/v1beta1, kind: IPAddressPool, metadata: {namespace: metallb, name: both}, spec: {addresses: [192.0.2.16/28]}}
 ---
@@ -29,14 +29,14 @@ func TestCheckNamesPoolsThatGainBGP(t *testing.T) {
 		pools + layer2:        {"warn …this host has no BGP peer: both -> create a BGPPeer"},
 		pools + peer:          nil,
 	} {
-		r := subject(t, t.TempDir())
+		r := newTestChecker(t, t.TempDir())
 		r.Config.LoadBalancer.MetalLBNamespace = "metallb"
-		r.Config.Manifests = []string{host(t, map[string]string{"metallb.yaml": manifests})}
+		r.Config.Manifests = []string{writeFileTree(t, map[string]string{"metallb.yaml": manifests})}
 		// checkProtection loads the manifests, which checkMetalLBPools needs. Its own findings are discarded.
-		r.protection(t.Context())
+		r.checkProtection(t.Context())
 		r.lines = nil
-		r.poolsWithBoth(t.Context())
-		says(t, r, want...)
+		r.checkMetalLBPools(t.Context())
+		expectFindings(t, r, want...)
 	}
 }
 
@@ -56,11 +56,11 @@ func TestDoctorFindsRoutingDaemonThatAnnouncesLoopback(t *testing.T) {
 		{"bird", bird, "protocol direct { disabled; ipv4; }", nil},
 		{"bird", bird, "protocol direct { ipv4 { import where net !~ [ 198.51.100.0/24+ ]; }; }", nil},
 	} {
-		r := subject(t, host(t, map[string]string{"proc/7/comm": c.process + "\n", c.file: c.text}))
-		r.routingDaemons(t.Context())
-		says(t, r) // no findings while headgate announces nothing by BGP
+		r := newTestChecker(t, writeFileTree(t, map[string]string{"proc/7/comm": c.process + "\n", c.file: c.text}))
+		r.checkRoutingDaemons(t.Context())
+		expectFindings(t, r) // no findings while headgate announces nothing by BGP
 		r.Config.BGP.Advertisements = []config.BGPAdvertisement{{}}
-		r.routingDaemons(t.Context())
-		says(t, r, c.want...)
+		r.checkRoutingDaemons(t.Context())
+		expectFindings(t, r, c.want...)
 	}
 }

@@ -81,7 +81,7 @@ type Host struct {
 }
 
 // LocalHost returns the Host for the machine that this process runs on.
-func This() Host { return Host{UID: os.Geteuid()} }
+func LocalHost() Host { return Host{UID: os.Geteuid()} }
 
 // Subject is the configuration and the host to check.
 type Subject struct {
@@ -94,11 +94,11 @@ type Subject struct {
 }
 
 // checker collects the report's lines, and holds the results that later checks need from earlier ones.
-type run struct {
+type checker struct {
 	Subject
 	installed *nginxproc.Installation // the installed nginx; nil until it has accepted the configuration
 	deep      bool                    // true for Doctor, which runs more checks than Run
-	tried     vipclient.Trial         // the result of the connectivity test between the hosts; zero without a VIP process
+	portTest  vipclient.PortCheck     // the result of the connectivity test between the hosts; zero without a VIP process
 	chains    *firewall.Chains        // cached by firewallChains
 	chainsErr error
 	openings  []firewall.Opening // cached by hostOpenings
@@ -112,65 +112,65 @@ type run struct {
 	conditions   health.List
 
 	// endpointsCluster is set while checking an additional cluster, from which headgate reads only endpoints. It holds the cluster's name.
-	endpointsOf string
+	endpointsCluster string
 }
 
 // Run implements `headgate check`. It runs the basic checks in order.
 func Run(ctx context.Context, s Subject) Report {
-	r := start(s)
-	r.askDaemon(ctx)
-	for _, part := range parts() {
+	r := newChecker(s)
+	r.fetchDaemonStatus(ctx)
+	for _, part := range basicChecks() {
 		r.area = part.area
-		part.look(r, ctx)
+		part.check(r, ctx)
 	}
 	return Report{Lines: r.lines}
 }
 
-func start(s Subject) *run {
+func newChecker(s Subject) *checker {
 	if s.Host.Bind == nil {
-		s.Host.Bind = bind
+		s.Host.Bind = bindTCP
 	}
 	if s.Host.BindUDP == nil {
 		s.Host.BindUDP = bindUDP
 	}
 	if s.Host.Probe == nil {
-		s.Host.Probe = probe
+		s.Host.Probe = probeAddress
 	}
 	if s.Host.Now == nil {
 		s.Host.Now = time.Now
 	}
-	return &run{Subject: s}
+	return &checker{Subject: s}
 }
 
-type part struct {
-	area string
-	look func(*run, context.Context)
+type areaCheck struct {
+	area  string
+	check func(*checker, context.Context)
 }
 
-func parts() []part {
-	return []part{
-		{"config", (*run).configuration},
-		{"proxy", (*run).proxy},
-		{"listeners", (*run).listeners},
-		{"metrics", (*run).remoteMetrics},
-		{"folders", (*run).folders},
-		{"limits", (*run).limits},
-		{"kubeconfig", (*run).kubeconfig},
-		{"clusters", (*run).severalClusters},
-		{"manifests", (*run).manifests},
-		{"plugins", (*run).plugins},
-		{"protection", (*run).protection},
-		{"classes", (*run).ingressClasses},
-		{"pools", (*run).poolsWithBoth},
-		{"dns", (*run).nameServers},
-		{"geoip", (*run).countries},
-		{"acme", (*run).acmeFiles},
+func basicChecks() []areaCheck {
+	return []areaCheck{
+		{"config", (*checker).checkConfiguration},
+		{"proxy", (*checker).checkProxy},
+		{"listeners", (*checker).checkListeners},
+		{"metrics", (*checker).checkRemoteMetrics},
+		{"folders", (*checker).checkFolders},
+		{"limits", (*checker).checkOpenFileLimit},
+		{"kubeconfig", (*checker).checkKubeconfig},
+		{"clusters", (*checker).checkOtherClusters},
+		{"manifests", (*checker).checkManifests},
+		{"plugins", (*checker).checkPlugins},
+		{"protection", (*checker).checkProtection},
+		{"classes", (*checker).checkIngressClasses},
+		{"pools", (*checker).checkMetalLBPools},
+		{"dns", (*checker).checkNameServers},
+		{"geoip", (*checker).checkGeoIPDatabase},
+		{"acme", (*checker).checkACMEFiles},
 	}
 }
 
 // InvalidConfigReport returns the report for a configuration that cannot be loaded, with one line per error. No other check runs.
-func Refused(err error) Report {
-	var r run
+func InvalidConfigReport(err error) Report {
+	var r checker
 	r.area = "config"
 	all := []error{err}
 	var joined interface{ Unwrap() []error }
@@ -192,21 +192,25 @@ func Refused(err error) Report {
 	return Report{Lines: r.lines}
 }
 
-func (r *run) add(v Verdict, fix, message string) {
+func (r *checker) add(v Verdict, fix, message string) {
 	if r.deep {
 		fix = strings.ReplaceAll(fix, "headgate check", "headgate doctor") // the user ran doctor, and should run that again
 	}
 	r.lines = append(r.lines, Line{Area: r.area, Verdict: v, Message: oneLine(message), Fix: oneLine(fix)})
 }
 
-func (r *run) ok(format string, args ...any) { r.add(OK, "", fmt.Sprintf(format, args...)) }
+func (r *checker) ok(format string, args ...any) { r.add(OK, "", fmt.Sprintf(format, args...)) }
 
-func (r *run) warn(fix, format string, args ...any) { r.add(Warn, fix, fmt.Sprintf(format, args...)) }
+func (r *checker) warn(fix, format string, args ...any) {
+	r.add(Warn, fix, fmt.Sprintf(format, args...))
+}
 
-func (r *run) fail(fix, format string, args ...any) { r.add(Fail, fix, fmt.Sprintf(format, args...)) }
+func (r *checker) fail(fix, format string, args ...any) {
+	r.add(Fail, fix, fmt.Sprintf(format, args...))
+}
 
 // path returns the location of a system file below Host.Root.
-func (r *run) path(name string) string { return filepath.Join(r.Host.Root, name) }
+func (r *checker) path(name string) string { return filepath.Join(r.Host.Root, name) }
 
 func oneLine(text string) string {
 	return textfile.Printable(strings.ReplaceAll(strings.TrimSpace(text), "\n", "; "), ' ')

@@ -28,11 +28,11 @@ import (
 )
 
 // testNow is the fixed time that the checks see in these tests.
-var morning = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
+var testNow = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
 
 // writeFileTree writes files, given as path and content, to a temporary folder and returns that folder. Most tests use it as the root
 // of a fake host, with its own /proc and /etc. A path that ends in "@" becomes a symlink, and the content is its target.
-func host(t *testing.T, files map[string]string) string {
+func writeFileTree(t *testing.T, files map[string]string) string {
 	t.Helper()
 	root := t.TempDir()
 	for name, text := range files {
@@ -56,29 +56,29 @@ func host(t *testing.T, files map[string]string) string {
 // newTestChecker returns a checker, which runs the checks of "headgate check" and collects their findings in its field lines. It reads
 // the host's files below root, believes that it has UID 0, and finds every port free. Its configuration is the default, except for
 // temporary state and runtime folders and a single listener on port 80.
-func subject(t *testing.T, root string) *run {
+func newTestChecker(t *testing.T, root string) *checker {
 	t.Helper()
 	c := config.Default()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
 	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:80")}, nil
-	return &run{Subject: Subject{Config: c, Host: Host{
-		Root: root, UID: 0, Now: func() time.Time { return morning }, Bind: func(netip.AddrPort) error { return nil },
+	return &checker{Subject: Subject{Config: c, Host: Host{
+		Root: root, UID: 0, Now: func() time.Time { return testNow }, Bind: func(netip.AddrPort) error { return nil },
 	}}}
 }
 
 // expectFindings checks that the checker has exactly one finding for each pattern in want, in that order. A finding is formatted as
 // "verdict message -> fix", where the verdict is ok, warn or fail. It must contain the pattern, in which "…" stands for omitted text.
-func says(t *testing.T, r *run, want ...string) {
+func expectFindings(t *testing.T, r *checker, want ...string) {
 	t.Helper()
 	var got []string
-	for _, l := range r.lines {
-		line := string(l.Verdict) + " " + l.Message
-		if l.Fix != "" {
-			line += " -> " + l.Fix
+	for _, finding := range r.lines {
+		line := string(finding.Verdict) + " " + finding.Message
+		if finding.Fix != "" {
+			line += " -> " + finding.Fix
 		}
 		// Warnings and failures must suggest a fix, and successes must not. Findings which say that something is "not known" are exempt.
-		if (l.Fix == "") != (l.Verdict == OK) && !strings.Contains(l.Message, "not known") {
-			t.Errorf("finding %q has the fix %q, which does not fit its verdict", l.Message, l.Fix)
+		if (finding.Fix == "") != (finding.Verdict == OK) && !strings.Contains(finding.Message, "not known") {
+			t.Errorf("finding %q has the fix %q, which does not fit its verdict", finding.Message, finding.Fix)
 		}
 		got = append(got, line)
 	}
@@ -97,7 +97,7 @@ func says(t *testing.T, r *run, want ...string) {
 
 // procNetTCP is a sample of /proc/net/tcp. It has listeners (state 0A) on 0.0.0.0:80 and 127.0.0.1:8080, with the inodes 4001 and
 // 4002, and one established connection.
-const tcp = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
+const procNetTCP = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 00000000:0050 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4001 1 0000000000000000 100 0 0 10 0
    1: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4002 1 0000000000000000 100 0 0 10 0
    2: 0100007F:0050 0100007F:9999 01 00000000:00000000 00:00000000 00000000     0        0 4003 1 0000000000000000 100 0 0 10 0
@@ -105,7 +105,7 @@ broken line
 `
 
 // procNetTCP6 is a sample of /proc/net/tcp6, with listeners on [::]:443 and [2001:db8::1]:80.
-const tcp6 = `  sl  local_address                         remote_address                        st ` +
+const procNetTCP6 = `  sl  local_address                         remote_address                        st ` +
 	`tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 00000000000000000000000000000000:01BB 00000000000000000000000000000000:0000 0A ` +
 	`00000000:00000000 00:00000000 00000000     0        0 4004 1 0000000000000000 100 0 0 10 0
@@ -115,7 +115,7 @@ const tcp6 = `  sl  local_address                         remote_address        
 
 func TestParseSockets(t *testing.T) {
 	got := map[string]string{}
-	for _, s := range parseSockets(tcp+tcp6, listen) {
+	for _, s := range parseSockets(procNetTCP+procNetTCP6, listen) {
 		got[s.address.String()] = fmt.Sprint(s.inode)
 	}
 	want := map[string]string{"0.0.0.0:80": "4001", "127.0.0.1:8080": "4002", "[::]:443": "4004", "[2001:db8::1]:80": "4005"}
@@ -125,8 +125,8 @@ func TestParseSockets(t *testing.T) {
 }
 
 func FuzzParseSockets(f *testing.F) {
-	f.Add(tcp)
-	f.Add(tcp6)
+	f.Add(procNetTCP)
+	f.Add(procNetTCP6)
 	f.Add("0: 0:0 0 0A 0 0 0 0 0 1")
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, s := range parseSockets(text, listen) {
@@ -137,10 +137,10 @@ func FuzzParseSockets(f *testing.F) {
 	})
 }
 
-func TestConflict(t *testing.T) {
+func TestAddressesConflict(t *testing.T) {
 	for _, c := range []struct {
-		want, have string
-		conflict   bool
+		toBind, inUse string
+		conflict      bool
 	}{
 		{"0.0.0.0:80", "0.0.0.0:80", true},
 		{"0.0.0.0:80", "127.0.0.1:80", true},
@@ -153,32 +153,32 @@ func TestConflict(t *testing.T) {
 		{"[::1]:80", "[2001:db8::1]:80", false},
 		{"127.0.0.1:80", "[::ffff:127.0.0.1]:80", true},
 	} {
-		if got := conflict(netip.MustParseAddrPort(c.want), netip.MustParseAddrPort(c.have)); got != c.conflict {
-			t.Errorf("%s beside %s: %v", c.want, c.have, got)
+		if got := addressesConflict(netip.MustParseAddrPort(c.toBind), netip.MustParseAddrPort(c.inUse)); got != c.conflict {
+			t.Errorf("%s beside %s: %v", c.toBind, c.inUse, got)
 		}
 	}
 }
 
 // On the fake host, the distribution's nginx (PIDs 700 and 701) listens on port 80, and python3 (PID 702) on port 8080. No visible
 // process owns the socket on port 443.
-func TestListeners(t *testing.T) {
-	root := host(t, map[string]string{
-		"proc/net/tcp": tcp, "proc/net/tcp6": tcp6,
+func TestUnavailableListenAddressesAreExplained(t *testing.T) {
+	root := writeFileTree(t, map[string]string{
+		"proc/net/tcp": procNetTCP, "proc/net/tcp6": procNetTCP6,
 		"proc/700/fd/6@": "socket:[4001]", "proc/700/comm": "nginx\n", "proc/700/cgroup": "0::/system.slice/nginx.service\n",
 		"proc/700/cmdline": "nginx: master process /usr/sbin/nginx -g daemon on;",
 		"proc/701/fd/6@":   "socket:[4001]", "proc/701/comm": "nginx\n",
 		"proc/702/fd/9@": "socket:[4002]", "proc/702/comm": "python3\n", "proc/702/fd/1@": "/dev/null",
 		"proc/702/cgroup": "0::/user.slice/user@1000.service\n",
 	})
-	r := subject(t, root)
-	refuse := map[string]error{"0.0.0.0:80": unix.EADDRINUSE, "127.0.0.1:8080": unix.EADDRINUSE, "[::]:443": unix.EADDRINUSE, "192.0.2.1:80": unix.EADDRNOTAVAIL, "[::]:8443": unix.EAFNOSUPPORT}
-	r.Host.Bind = func(a netip.AddrPort) error { return refuse[a.String()] }
+	r := newTestChecker(t, root)
+	bindErrors := map[string]error{"0.0.0.0:80": unix.EADDRINUSE, "127.0.0.1:8080": unix.EADDRINUSE, "[::]:443": unix.EADDRINUSE, "192.0.2.1:80": unix.EADDRNOTAVAIL, "[::]:8443": unix.EAFNOSUPPORT}
+	r.Host.Bind = func(a netip.AddrPort) error { return bindErrors[a.String()] }
 	r.Config.Listeners.HTTP = nil
 	for _, a := range []string{"0.0.0.0:80", "127.0.0.1:8080", "[::]:443", "192.0.2.1:80", "[::]:8443", "0.0.0.0:8081"} {
 		r.Config.Listeners.HTTP = append(r.Config.Listeners.HTTP, netip.MustParseAddrPort(a))
 	}
-	r.listeners(t.Context())
-	says(t, r,
+	r.checkListeners(t.Context())
+	expectFindings(t, r,
 		"fail 0.0.0.0:80 is taken by nginx (PID 700, unit nginx.service) -> systemctl disable --now nginx.service",
 		"fail 127.0.0.1:8080 is taken by python3 (PID 702) -> kill 702, or",
 		"fail [::]:443 is taken by another process -> run headgate check as root",
@@ -189,18 +189,18 @@ func TestListeners(t *testing.T) {
 	)
 
 	// An nginx that was started with the nginx.conf in headgate's runtime folder is headgate's own proxy, and may hold the port.
-	ours := subject(t, root)
-	ours.Host.Bind = r.Host.Bind
-	if err := os.WriteFile(filepath.Join(root, "proc/700/cmdline"), []byte("nginx: master process /usr/sbin/nginx -p x -c "+ours.Config.RuntimeDir+"/nginx.conf"), 0o600); err != nil {
+	withOwnProxy := newTestChecker(t, root)
+	withOwnProxy.Host.Bind = r.Host.Bind
+	if err := os.WriteFile(filepath.Join(root, "proc/700/cmdline"), []byte("nginx: master process /usr/sbin/nginx -p x -c "+withOwnProxy.Config.RuntimeDir+"/nginx.conf"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	ours.listeners(t.Context())
-	says(t, ours, "ok held by our own proxy: 0.0.0.0:80", "ok ports below 1024")
+	withOwnProxy.checkListeners(t.Context())
+	expectFindings(t, withOwnProxy, "ok held by our own proxy: 0.0.0.0:80", "ok ports below 1024")
 }
 
 // A user other than root can open port 80 only if a sysctl allows it, or with CAP_NET_BIND_SERVICE (bit 0x400 of CapEff). In managed
 // mode, headgate starts nginx itself, so the check fails. In external mode, nginx is started separately, so the check only warns.
-func TestPrivileges(t *testing.T) {
+func TestPrivilegedPorts(t *testing.T) {
 	for name, c := range map[string]struct {
 		files map[string]string
 		mode  config.ProxyMode
@@ -209,14 +209,14 @@ func TestPrivileges(t *testing.T) {
 		"nothing":    {nil, config.Managed, []string{"fail ports below 1024 (80) need root or CAP_NET_BIND_SERVICE, and this user (UID 1000)… -> run headgate as root"}},
 		"external":   {nil, config.External, []string{"warn ports below 1024 (80) need root"}},
 		"sysctl":     {map[string]string{"proc/sys/net/ipv4/ip_unprivileged_port_start": "80\n"}, config.Managed, nil},
-		"capability": {ownStatus("Name:\tx\nCapEff:\t0000000000000400\n"), config.Managed, []string{"ok ports below 1024"}},
-		"another":    {ownStatus("CapEff:\t0000000000000200\n"), config.Managed, []string{"fail ports below 1024"}},
+		"capability": {procSelfStatus("Name:\tx\nCapEff:\t0000000000000400\n"), config.Managed, []string{"ok ports below 1024"}},
+		"another":    {procSelfStatus("CapEff:\t0000000000000200\n"), config.Managed, []string{"fail ports below 1024"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := subject(t, host(t, c.files))
+			r := newTestChecker(t, writeFileTree(t, c.files))
 			r.Host.UID, r.Config.Proxy.Mode = 1000, c.mode
-			r.privileges(r.Config.Listeners.HTTP)
-			says(t, r, c.want...)
+			r.checkPrivilegedPorts(r.Config.Listeners.HTTP)
+			expectFindings(t, r, c.want...)
 		})
 	}
 }
@@ -227,58 +227,58 @@ func TestBindOnThisHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	taken := netip.MustParseAddrPort(l.Addr().String())
-	if err := bind(taken); !errors.Is(err, unix.EADDRINUSE) {
+	if err := bindTCP(taken); !errors.Is(err, unix.EADDRINUSE) {
 		t.Errorf("binding a port in use: got %v, want EADDRINUSE", err)
 	}
 	_ = l.Close()
-	if err := bind(taken); err != nil {
+	if err := bindTCP(taken); err != nil {
 		t.Errorf("binding a free port: %v", err)
 	}
-	if err := bind(netip.MustParseAddrPort("192.0.2.1:80")); !errors.Is(err, unix.EADDRNOTAVAIL) {
+	if err := bindTCP(netip.MustParseAddrPort("192.0.2.1:80")); !errors.Is(err, unix.EADDRNOTAVAIL) {
 		t.Errorf("binding another host's address: got %v, want EADDRNOTAVAIL", err)
 	}
 }
 
 func TestProxyIsMissing(t *testing.T) {
-	debian := subject(t, host(t, map[string]string{"usr/bin/apt-get": ""}))
-	debian.proxy(t.Context())
-	says(t, debian, "fail no nginx found… -> apt-get install nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson")
-	other := subject(t, host(t, nil))
-	other.proxy(t.Context())
-	says(t, other, "fail no nginx found… -> install OpenResty, or nginx with its Lua module")
+	debian := newTestChecker(t, writeFileTree(t, map[string]string{"usr/bin/apt-get": ""}))
+	debian.checkProxy(t.Context())
+	expectFindings(t, debian, "fail no nginx found… -> apt-get install nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson")
+	other := newTestChecker(t, writeFileTree(t, nil))
+	other.checkProxy(t.Context())
+	expectFindings(t, other, "fail no nginx found… -> install OpenResty, or nginx with its Lua module")
 }
 
 // An enabled nginx.service or openresty.service gets a warning if it would compete with headgate for port 80.
-func TestStockService(t *testing.T) {
-	root := host(t, map[string]string{"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service"})
-	r := subject(t, root)
-	r.stockServices()
-	says(t, r, "warn nginx.service is enabled and takes port 80… -> systemctl disable --now nginx.service")
-	r = subject(t, root)
+func TestEnabledStockNginxServiceIsReported(t *testing.T) {
+	root := writeFileTree(t, map[string]string{"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service"})
+	r := newTestChecker(t, root)
+	r.checkStockServices()
+	expectFindings(t, r, "warn nginx.service is enabled and takes port 80… -> systemctl disable --now nginx.service")
+	r = newTestChecker(t, root)
 	r.Config.Listeners.HTTP = []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:8080")}
-	r.stockServices()
-	says(t, r)
+	r.checkStockServices()
+	expectFindings(t, r)
 
 	// The headgate package installs a systemd drop-in that keeps nginx.service from starting. The warning returns if the drop-in is masked.
 	const dropIn = "systemd/system/nginx.service.d/50-headgate.conf"
 	enabled := map[string]string{"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service", "usr/lib/" + dropIn: ""}
-	r = subject(t, host(t, enabled))
-	r.stockServices()
-	says(t, r)
+	r = newTestChecker(t, writeFileTree(t, enabled))
+	r.checkStockServices()
+	expectFindings(t, r)
 	enabled["etc/"+dropIn+"@"] = "/dev/null"
-	r = subject(t, host(t, enabled))
-	r.stockServices()
-	says(t, r, "warn nginx.service is enabled")
+	r = newTestChecker(t, writeFileTree(t, enabled))
+	r.checkStockServices()
+	expectFindings(t, r, "warn nginx.service is enabled")
 
-	r = subject(t, host(t, map[string]string{"etc/systemd/system/multi-user.target.wants/openresty.service@": "/lib/systemd/system/openresty.service"}))
-	r.stockServices()
-	says(t, r, "warn openresty.service is enabled and takes port 80… -> systemctl disable --now openresty.service")
+	r = newTestChecker(t, writeFileTree(t, map[string]string{"etc/systemd/system/multi-user.target.wants/openresty.service@": "/lib/systemd/system/openresty.service"}))
+	r.checkStockServices()
+	expectFindings(t, r, "warn openresty.service is enabled and takes port 80… -> systemctl disable --now openresty.service")
 }
 
 // If both nginx and OpenResty are installed, the check says which binary is used and why. It fails if the other binary is running.
-func TestWhichProxyRuns(t *testing.T) {
+func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 	const nginx, openResty = "/usr/sbin/nginx", "/usr/local/openresty/nginx/sbin/nginx"
-	r := subject(t, host(t, map[string]string{"proc/700/comm": "nginx", "proc/700/cmdline": "nginx: master process " + nginx + " -c /run/headgate/nginx.conf"}))
+	r := newTestChecker(t, writeFileTree(t, map[string]string{"proc/700/comm": "nginx", "proc/700/cmdline": "nginx: master process " + nginx + " -c /run/headgate/nginx.conf"}))
 	for _, c := range []struct {
 		found nginxproc.Installation
 		want  []string
@@ -289,64 +289,64 @@ func TestWhichProxyRuns(t *testing.T) {
 		{nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsCurrent}, []string{"warn " + nginx + " is used until this host boots… -> write proxy.binary"}},
 	} {
 		r.lines = nil
-		r.choice(c.found)
-		says(t, r, c.want...)
+		r.reportBinaryChoice(c.found)
+		expectFindings(t, r, c.want...)
 	}
 	// With this PID file, process 700 counts as the running proxy.
-	pid := filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid")
-	if err := errors.Join(os.MkdirAll(filepath.Dir(pid), 0o700), os.WriteFile(pid, []byte("700\n"), 0o600)); err != nil {
+	pidFile := filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(pidFile), 0o700), os.WriteFile(pidFile, []byte("700\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	r.lines = nil
-	r.choice(nginxproc.Installation{Binary: nginx})
-	says(t, r)
-	r.choice(nginxproc.Installation{Binary: openResty, Others: []string{nginx}})
-	says(t, r, "fail "+nginx+" runs (PID 700), but "+openResty+" should… -> systemctl restart headgate-proxy headgate")
+	r.reportBinaryChoice(nginxproc.Installation{Binary: nginx})
+	expectFindings(t, r)
+	r.reportBinaryChoice(nginxproc.Installation{Binary: openResty, Others: []string{nginx}})
+	expectFindings(t, r, "fail "+nginx+" runs (PID 700), but "+openResty+" should… -> systemctl restart headgate-proxy headgate")
 }
 
 func TestProxyLacksFeatures(t *testing.T) {
-	r := subject(t, "")
+	r := newTestChecker(t, "")
 	old := nginxproc.Installation{Binary: "/usr/sbin/nginx", Version: "1.22.1"}
-	r.lacking(old)
-	says(t, r)
+	r.reportMissingFeatures(old)
+	expectFindings(t, r)
 	r.Config.Listeners.HTTP3 = true
-	r.lacking(old)
-	says(t, r, "warn listeners.http3 is on, but /usr/sbin/nginx does not support HTTP/3… -> install OpenResty 1.27.1 or newer")
+	r.reportMissingFeatures(old)
+	expectFindings(t, r, "warn listeners.http3 is on, but /usr/sbin/nginx does not support HTTP/3… -> install OpenResty 1.27.1 or newer")
 	r.lines = nil
 	r.Config.Listeners.H2C = true
-	r.lacking(nginxproc.Installation{Binary: "/usr/sbin/nginx", Features: nginxproc.Features{HTTP3: true}})
-	says(t, r)
+	r.reportMissingFeatures(nginxproc.Installation{Binary: "/usr/sbin/nginx", Features: nginxproc.Features{HTTP3: true}})
+	expectFindings(t, r)
 }
 
-func TestPortsOfHTTP3(t *testing.T) {
-	const head = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode ref pointer drops\n"
+func TestHTTP3PortInUseIsReported(t *testing.T) {
+	const columnTitles = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode ref pointer drops\n"
 	// caddy holds UDP port 443 (01BB in hexadecimal).
-	root := host(t, map[string]string{
-		"proc/net/tcp": "", "proc/net/udp": head + "  1: 00000000:01BB 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 5001 2 0 0\n",
+	root := writeFileTree(t, map[string]string{
+		"proc/net/tcp": "", "proc/net/udp": columnTitles + "  1: 00000000:01BB 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 5001 2 0 0\n",
 		"proc/800/fd/6@": "socket:[5001]", "proc/800/comm": "caddy\n", "proc/800/cmdline": "caddy run",
 	})
-	r := subject(t, root)
+	r := newTestChecker(t, root)
 	r.Config.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:443")}
 	r.Host.BindUDP = func(netip.AddrPort) error { return unix.EADDRINUSE }
-	r.datagrams()
-	says(t, r) // HTTP/3 is off
+	r.checkHTTP3Ports()
+	expectFindings(t, r) // HTTP/3 is off
 	r.Config.Listeners.HTTP3 = true
-	r.datagrams()
-	says(t, r, "fail UDP port 0.0.0.0:443 is taken by caddy (PID 800), and HTTP/3 needs it -> stop caddy, or write http3: false")
+	r.checkHTTP3Ports()
+	expectFindings(t, r, "fail UDP port 0.0.0.0:443 is taken by caddy (PID 800), and HTTP/3 needs it -> stop caddy, or write http3: false")
 	r.lines = nil
 	if err := os.WriteFile(filepath.Join(root, "proc/800/cmdline"), []byte("nginx: master process /usr/sbin/nginx -p x -c "+r.Config.RuntimeDir+"/nginx.conf"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.datagrams()
-	says(t, r) // the port now belongs to headgate's own proxy
+	r.checkHTTP3Ports()
+	expectFindings(t, r) // the port now belongs to headgate's own proxy
 }
 
 func TestFolders(t *testing.T) {
 	// Missing folders are fine, and the check must not create them.
-	r := subject(t, "")
-	r.folders(t.Context())
+	r := newTestChecker(t, "")
+	r.checkFolders(t.Context())
 	missing := " does not exist; the daemon makes it"
-	says(t, r, "ok "+r.Config.StateDir+missing, "ok "+r.Config.RuntimeDir+missing, "MiB are left for ")
+	expectFindings(t, r, "ok "+r.Config.StateDir+missing, "ok "+r.Config.RuntimeDir+missing, "MiB are left for ")
 	for _, dir := range []string{r.Config.StateDir, r.Config.RuntimeDir} {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("the check created %s", dir)
@@ -354,34 +354,34 @@ func TestFolders(t *testing.T) {
 	}
 
 	// Wrong modes are reported, and so is a file in the place of a folder.
-	open := subject(t, "")
-	for path, mode := range map[string]fs.FileMode{open.Config.StateDir: 0o755, open.Config.RuntimeDir: 0o700, open.Config.RuntimeDir + "/proxy": 0o750} {
+	misconfigured := newTestChecker(t, "")
+	for path, mode := range map[string]fs.FileMode{misconfigured.Config.StateDir: 0o755, misconfigured.Config.RuntimeDir: 0o700, misconfigured.Config.RuntimeDir + "/proxy": 0o750} {
 		if err := errors.Join(os.MkdirAll(path, 0o700), os.Chmod(path, mode)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := os.WriteFile(open.Config.RuntimeDir+"/admin", nil, 0o600); err != nil {
+	if err := os.WriteFile(misconfigured.Config.RuntimeDir+"/admin", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	open.folders(t.Context())
-	says(t, open,
-		"fail "+open.Config.StateDir+" is open to all users of this host (mode 0755)… -> chmod 0750 "+open.Config.StateDir,
-		"warn "+open.Config.RuntimeDir+" is closed to the proxy's workers (mode 0700)… -> chmod 0755 "+open.Config.RuntimeDir,
-		"ok "+open.Config.RuntimeDir+"/proxy is writable, mode 0750",
-		"fail "+open.Config.RuntimeDir+"/admin is not a folder -> mv ",
+	misconfigured.checkFolders(t.Context())
+	expectFindings(t, misconfigured,
+		"fail "+misconfigured.Config.StateDir+" is open to all users of this host (mode 0755)… -> chmod 0750 "+misconfigured.Config.StateDir,
+		"warn "+misconfigured.Config.RuntimeDir+" is closed to the proxy's workers (mode 0700)… -> chmod 0755 "+misconfigured.Config.RuntimeDir,
+		"ok "+misconfigured.Config.RuntimeDir+"/proxy is writable, mode 0750",
+		"fail "+misconfigured.Config.RuntimeDir+"/admin is not a folder -> mv ",
 		"MiB are left for ")
 
 	// A folder cannot be created below a regular file.
-	below := subject(t, "")
-	file := filepath.Join(host(t, map[string]string{"file": ""}), "file")
-	below.folder(file+"/state", private)
-	says(t, below, "fail "+file+"/state cannot be made: "+file+" is not a folder -> mv "+file)
+	belowFile := newTestChecker(t, "")
+	file := filepath.Join(writeFileTree(t, map[string]string{"file": ""}), "file")
+	belowFile.checkFolder(file+"/state", privateMode)
+	expectFindings(t, belowFile, "fail "+file+"/state cannot be made: "+file+" is not a folder -> mv "+file)
 }
 
 // In managed mode, the hard limit of the current process counts. In external mode, the soft limit of the running nginx (PID 77)
 // counts. The default of 16384 connections needs 33792 files: two per connection, and 1024 spare.
-func TestLimits(t *testing.T) {
-	limits := func(soft, hard string) string {
+func TestOpenFileLimit(t *testing.T) {
+	procLimits := func(soft, hard string) string {
 		return "Limit                     Soft Limit           Hard Limit           Units     \n" +
 			fmt.Sprintf("Max open files            %-20s %-20s files     \n", soft, hard)
 	}
@@ -390,46 +390,46 @@ func TestLimits(t *testing.T) {
 		mode  config.ProxyMode
 		want  string
 	}{
-		"managed":   {map[string]string{"proc/self/limits": limits("1024", "1048576")}, config.Managed, "ok this user may open 1048576 files"},
-		"unlimited": {map[string]string{"proc/self/limits": limits("unlimited", "unlimited")}, config.Managed, "ok this user may open"},
-		"too few":   {map[string]string{"proc/self/limits": limits("1024", "4096")}, config.Managed, "warn this user may open 4096 files… need 33792… -> write LimitNOFILE=33792 into headgate.service"},
-		"external":  {map[string]string{"proc/77/limits": limits("1024", "1048576")}, config.External, "warn the running proxy may open 1024 files… -> write LimitNOFILE=33792 into headgate-proxy.service"},
+		"managed":   {map[string]string{"proc/self/limits": procLimits("1024", "1048576")}, config.Managed, "ok this user may open 1048576 files"},
+		"unlimited": {map[string]string{"proc/self/limits": procLimits("unlimited", "unlimited")}, config.Managed, "ok this user may open"},
+		"too few":   {map[string]string{"proc/self/limits": procLimits("1024", "4096")}, config.Managed, "warn this user may open 4096 files… need 33792… -> write LimitNOFILE=33792 into headgate.service"},
+		"external":  {map[string]string{"proc/77/limits": procLimits("1024", "1048576")}, config.External, "warn the running proxy may open 1024 files… -> write LimitNOFILE=33792 into headgate-proxy.service"},
 		"broken":    {map[string]string{"proc/self/limits": "Max open files many\n"}, config.Managed, "ok 16384 connections per worker; the limit of open files of this user cannot be read"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := subject(t, host(t, c.files))
+			r := newTestChecker(t, writeFileTree(t, c.files))
 			r.Config.Proxy.Mode = c.mode
 			if c.mode == config.External {
-				pid := assemble.PathsOf(r.Config).PID
-				if err := errors.Join(os.MkdirAll(filepath.Dir(pid), 0o700), os.WriteFile(pid, []byte("77\n"), 0o600)); err != nil {
+				pidFile := assemble.PathsOf(r.Config).PID
+				if err := errors.Join(os.MkdirAll(filepath.Dir(pidFile), 0o700), os.WriteFile(pidFile, []byte("77\n"), 0o600)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			r.limits(t.Context())
-			says(t, r, c.want)
+			r.checkOpenFileLimit(t.Context())
+			expectFindings(t, r, c.want)
 		})
 	}
 }
 
 // fakeJWT returns a JWT with the given claims and a dummy signature. The checks do not verify signatures.
-func token(claims string) string {
+func fakeJWT(claims string) string {
 	encode := base64.RawURLEncoding.EncodeToString
 	return encode([]byte(`{"alg":"RS256"}`)) + "." + encode([]byte(claims)) + "." + encode([]byte("signature"))
 }
 
-func TestCredentials(t *testing.T) {
-	at := func(d time.Duration) string { return token(fmt.Sprintf(`{"exp":%d}`, morning.Add(d).Unix())) }
+func TestKubeconfigCredentials(t *testing.T) {
+	tokenExpiringIn := func(d time.Duration) string { return fakeJWT(fmt.Sprintf(`{"exp":%d}`, testNow.Add(d).Unix())) }
 	file := filepath.Join(t.TempDir(), "token")
-	if err := os.WriteFile(file, []byte(at(time.Hour)+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(tokenExpiringIn(time.Hour)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
 		config rest.Config
 		want   string
 	}{
-		"good":       {rest.Config{BearerToken: at(90 * 24 * time.Hour)}, "ok the token is valid until 2027-02-27T06:00:00Z"},
-		"soon":       {rest.Config{BearerToken: at(48 * time.Hour)}, "warn the token expires on 2026-12-01T06:00:00Z, in 48h0m0s -> install -m 0640 NEW "},
-		"over":       {rest.Config{BearerToken: at(-time.Hour)}, "fail the token expired on 2026-11-29T05:00:00Z -> "},
+		"good":       {rest.Config{BearerToken: tokenExpiringIn(90 * 24 * time.Hour)}, "ok the token is valid until 2027-02-27T06:00:00Z"},
+		"soon":       {rest.Config{BearerToken: tokenExpiringIn(48 * time.Hour)}, "warn the token expires on 2026-12-01T06:00:00Z, in 48h0m0s -> install -m 0640 NEW "},
+		"over":       {rest.Config{BearerToken: tokenExpiringIn(-time.Hour)}, "fail the token expired on 2026-11-29T05:00:00Z -> "},
 		"renewed":    {rest.Config{BearerTokenFile: file}, "ok the token is valid until 2026-11-29T07:00:00Z"},
 		"no file":    {rest.Config{BearerTokenFile: file + "x"}, "fail the token file cannot be read"},
 		"opaque":     {rest.Config{BearerToken: "opaque"}, "ok the token has no expiry date"},
@@ -438,13 +438,13 @@ func TestCredentials(t *testing.T) {
 		"basic auth": {rest.Config{Username: "u", Password: "p"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := subject(t, "")
-			r.credentials(&c.config)
+			r := newTestChecker(t, "")
+			r.checkCredentials(&c.config)
 			if c.want == "" {
-				says(t, r)
+				expectFindings(t, r)
 				return
 			}
-			says(t, r, c.want)
+			expectFindings(t, r, c.want)
 			for _, l := range r.lines {
 				if strings.Contains(l.Message+l.Fix, "secret-key") || c.config.BearerToken != "" && strings.Contains(l.Message+l.Fix, c.config.BearerToken) {
 					t.Errorf("a secret is shown: %+v", l)
@@ -454,7 +454,7 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
-func TestClock(t *testing.T) {
+func TestClockSkew(t *testing.T) {
 	for skew, want := range map[time.Duration]string{
 		0:                 "ok the clock agrees",
 		4 * time.Second:   "ok the clock agrees",
@@ -462,26 +462,26 @@ func TestClock(t *testing.T) {
 		-20 * time.Second: "warn the clocks differ: this host is 20s behind",
 		5 * time.Minute:   "fail the clocks differ: this host is 5m0s ahead",
 	} {
-		r := subject(t, "")
+		r := newTestChecker(t, "")
 		// The arguments are the API server's Date header, and the local times of the request and of the response.
-		r.clock(morning.Add(-skew).Format(http.TimeFormat), morning, morning.Add(time.Second))
-		says(t, r, want)
+		r.checkClockSkew(testNow.Add(-skew).Format(http.TimeFormat), testNow, testNow.Add(time.Second))
+		expectFindings(t, r, want)
 	}
 	// An invalid Date header produces no finding.
-	r := subject(t, "")
-	r.clock("yesterday", morning, morning)
-	says(t, r)
+	r := newTestChecker(t, "")
+	r.checkClockSkew("yesterday", testNow, testNow)
+	expectFindings(t, r)
 }
 
-func TestJudgeVersion(t *testing.T) {
+func TestKubernetesVersion(t *testing.T) {
 	for body, want := range map[string]string{
 		`{"major":"1","minor":"36","gitVersion":"v1.36.3"}`:  "ok the API server answers: Kubernetes v1.36.3",
 		`{"major":"1","minor":"20+","gitVersion":"v1.20.1"}`: "fail Kubernetes v1.20.1 does not serve discovery.k8s.io/v1 -> upgrade",
 		`<html>`: "warn the server does not report its version",
 	} {
-		r := subject(t, "")
-		r.judgeVersion([]byte(body))
-		says(t, r, want)
+		r := newTestChecker(t, "")
+		r.checkKubernetesVersion([]byte(body))
+		expectFindings(t, r, want)
 	}
 }
 
@@ -492,14 +492,14 @@ func TestUnsupportedKubernetes(t *testing.T) {
 		"v1.37.9":      nil,
 		"v1.38.0-rc.1": {"warn Kubernetes v1.38.0-rc.1 is not supported…upgrade headgate"},
 	} {
-		r := subject(t, "")
-		r.judgeVersion([]byte(`{"gitVersion":"` + version + `"}`))
-		says(t, r, append([]string{"ok the API server answers"}, warnings...)...)
+		r := newTestChecker(t, "")
+		r.checkKubernetesVersion([]byte(`{"gitVersion":"` + version + `"}`))
+		expectFindings(t, r, append([]string{"ok the API server answers"}, warnings...)...)
 	}
 }
 
 func TestManifests(t *testing.T) {
-	root := host(t, map[string]string{
+	root := writeFileTree(t, map[string]string{
 		"good/a.yaml": "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {ports: [{port: 80}]}\n",
 		"bad/a.yaml":  "kind: Service\n  metadata: [",
 	})
@@ -508,16 +508,16 @@ func TestManifests(t *testing.T) {
 		"bad":    "fail a.yaml… -> edit a.yaml",
 		"absent": "fail …/absent… -> install -d ",
 	} {
-		r := subject(t, "")
+		r := newTestChecker(t, "")
 		r.Config.Manifests = []string{filepath.Join(root, folder)}
-		r.manifests(t.Context())
-		says(t, r, want)
+		r.checkManifests(t.Context())
+		expectFindings(t, r, want)
 	}
 }
 
 // startNameServer runs a DNS server on loopback until the test ends. It responds to every query with REFUSED, which is enough to count
 // as reachable.
-func nameServer(t *testing.T) netip.AddrPort {
+func startNameServer(t *testing.T) netip.AddrPort {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -539,43 +539,43 @@ func TestNameServers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	gone := netip.MustParseAddrPort(silent.LocalAddr().String())
+	deadServer := netip.MustParseAddrPort(silent.LocalAddr().String())
 	_ = silent.Close()
-	answers := nameServer(t)
+	liveServer := startNameServer(t)
 
-	r := subject(t, "")
-	r.Config.DNS.Servers = []netip.AddrPort{gone, answers}
-	r.nameServers(t.Context())
-	says(t, r, "warn name server "+gone.String()+" does not answer", "ok name server "+answers.String()+" answers")
+	r := newTestChecker(t, "")
+	r.Config.DNS.Servers = []netip.AddrPort{deadServer, liveServer}
+	r.checkNameServers(t.Context())
+	expectFindings(t, r, "warn name server "+deadServer.String()+" does not answer", "ok name server "+liveServer.String()+" answers")
 
-	r = subject(t, "")
-	r.Config.DNS.Servers = []netip.AddrPort{gone}
-	r.nameServers(t.Context())
-	says(t, r, "warn name server", "fail none of dns.servers answers… -> correct dns.servers")
+	r = newTestChecker(t, "")
+	r.Config.DNS.Servers = []netip.AddrPort{deadServer}
+	r.checkNameServers(t.Context())
+	expectFindings(t, r, "warn name server", "fail none of dns.servers answers… -> correct dns.servers")
 
-	r = subject(t, host(t, map[string]string{"etc/resolv.conf": "# nothing\n"}))
-	r.nameServers(t.Context())
-	says(t, r, "warn …/etc/resolv.conf names no server")
+	r = newTestChecker(t, writeFileTree(t, map[string]string{"etc/resolv.conf": "# nothing\n"}))
+	r.checkNameServers(t.Context())
+	expectFindings(t, r, "warn …/etc/resolv.conf names no server")
 }
 
 // Each error in the configuration file becomes a failure whose fix names the line.
-func TestRefused(t *testing.T) {
+func TestInvalidConfigReport(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	if err := os.WriteFile(file, []byte("typo: 1\nlog: {level: loud}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, err := config.Load(file, nil, config.NoSource)
-	report := Refused(err)
+	_, err := config.Load(file, nil, config.SourceOptional)
+	report := InvalidConfigReport(err)
 	if report.Count(Fail) != 2 || report.Count(Warn) != 1 || report.Lines[0].Fix != "correct "+file+":1" {
 		t.Errorf("%+v", report.Lines)
 	}
-	if report := Refused(errors.New("one")); report.Count(Fail) != 1 || report.Lines[0].Message != "one" {
+	if report := InvalidConfigReport(errors.New("one")); report.Count(Fail) != 1 || report.Lines[0].Message != "one" {
 		t.Errorf("%+v", report.Lines)
 	}
 }
 
 func TestEachFindingIsOneLine(t *testing.T) {
-	var r run
+	var r checker
 	r.area = "proxy"
 	r.ok("fine")
 	r.fail("apt-get install x", "first\nsecond \x1b[31m")
@@ -593,7 +593,7 @@ func TestEachFindingIsOneLine(t *testing.T) {
 
 // Run must report on every area, even on a host that has neither nginx nor a kubeconfig.
 func TestEveryAreaIsLookedAt(t *testing.T) {
-	r := subject(t, host(t, map[string]string{"proc/net/tcp": tcp}))
+	r := newTestChecker(t, writeFileTree(t, map[string]string{"proc/net/tcp": procNetTCP}))
 	r.Config.Kubeconfig = filepath.Join(t.TempDir(), "kubeconfig")
 	report := Run(context.WithoutCancel(t.Context()), r.Subject)
 	var areas []string
@@ -609,56 +609,56 @@ func TestEveryAreaIsLookedAt(t *testing.T) {
 }
 
 func TestSubnet(t *testing.T) {
-	have := []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24"), netip.MustParsePrefix("fe80::1/64"), netip.MustParsePrefix("192.0.2.10/32")}
+	subnets := []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24"), netip.MustParsePrefix("fe80::1/64"), netip.MustParsePrefix("192.0.2.10/32")}
 	for vip, want := range map[string]string{
 		"10.0.0.9":    "ok 10.0.0.9 is in the network 10.0.0.0/24 of eth0",
 		"192.0.2.10":  "fail 192.0.2.10 is in no network of eth0 (IPv4: 10.0.0.0/24)… -> write an address of the interface's network",
 		"2001:db8::1": "fail 2001:db8::1 is in no network of eth0 (IPv6: none)",
 	} {
-		r := subject(t, "")
-		r.judgeSubnet(netip.MustParseAddr(vip), "eth0", have)
-		says(t, r, want)
+		r := newTestChecker(t, "")
+		r.reportVIPSubnet(netip.MustParseAddr(vip), "eth0", subnets)
+		expectFindings(t, r, want)
 	}
 }
 
 // The process that manages the virtual IPs needs three Linux capabilities. In the hexadecimal mask CapEff, 0x1000 is CAP_NET_ADMIN,
 // 0x2000 is CAP_NET_RAW and 0x800000 is CAP_SYS_NICE. The process is called "x" here.
 func TestCapabilities(t *testing.T) {
-	effective := func(set string) (uint64, bool) {
-		status, err := subject(t, host(t, ownStatus("Name:\tx\nCapEff:\t"+set+"\n"))).procFS().Self().Status()
+	parseCapEff := func(hexMask string) (uint64, bool) {
+		status, err := newTestChecker(t, writeFileTree(t, procSelfStatus("Name:\tx\nCapEff:\t"+hexMask+"\n"))).procFS().Self().Status()
 		return status.CapEff, err == nil
 	}
-	for set, want := range map[string][]string{
+	for hexMask, want := range map[string][]string{
 		"0000000000803000": {"ok x has CAP_NET_ADMIN, CAP_NET_RAW, CAP_SYS_NICE"},
 		"0000000000002000": {
 			"fail x lacks CAP_NET_ADMIN: it takes addresses -> write AmbientCapabilities=CAP_NET_ADMIN into headgate-vip.service",
 			"warn x lacks CAP_SYS_NICE… -> …vip.realtime: false", "ok x has CAP_NET_RAW",
 		},
 	} {
-		r := subject(t, "")
-		number, ok := effective(set)
+		r := newTestChecker(t, "")
+		mask, ok := parseCapEff(hexMask)
 		if !ok {
-			t.Fatal(set)
+			t.Fatal(hexMask)
 		}
-		r.judgeCapabilities("x", number)
-		says(t, r, want...)
+		r.reportCapabilities("x", mask)
+		expectFindings(t, r, want...)
 	}
-	if _, ok := effective("many"); ok {
+	if _, ok := parseCapEff("many"); ok {
 		t.Error("a broken status was read")
 	}
-	r := subject(t, "")
-	r.capabilities(t.Context())
-	says(t, r, "ok no VIP is configured")
-	r = subject(t, "")
+	r := newTestChecker(t, "")
+	r.checkCapabilities(t.Context())
+	expectFindings(t, r, "ok no VIP is configured")
+	r = newTestChecker(t, "")
 	r.Config.VIP.Interface, r.Config.VIP.Addresses, r.Host.UID = "eth0", []string{"192.0.2.10"}, 1000
-	r.capabilities(t.Context())
-	says(t, r, "warn no VIP process answers… -> run headgate doctor as root")
+	r.checkCapabilities(t.Context())
+	expectFindings(t, r, "warn no VIP process answers… -> run headgate doctor as root")
 }
 
 // keepalived and haproxy compete with headgate for addresses or ports. systemd-networkd removes headgate's routes and rules from an
 // interface that it manages, unless it is configured not to. The file netif/links/1 is networkd's state of the interface lo.
-func TestServices(t *testing.T) {
-	const wants = "etc/systemd/system/multi-user.target.wants/"
+func TestConflictingServices(t *testing.T) {
+	const enabledUnitsDir = "etc/systemd/system/multi-user.target.wants/"
 	for name, c := range map[string]struct {
 		files map[string]string
 		vips  []string
@@ -667,7 +667,7 @@ func TestServices(t *testing.T) {
 		"nothing":          {nil, []string{"192.0.2.10"}, []string{"ok no other service gets in the way"}},
 		"keepalived":       {map[string]string{"proc/44/comm": "keepalived\n"}, []string{"192.0.2.10"}, []string{"fail keepalived runs (PID 44)… -> systemctl disable --now keepalived.service"}},
 		"without a VIP":    {map[string]string{"proc/44/comm": "keepalived\n"}, nil, []string{"warn keepalived runs (PID 44)"}},
-		"only enabled":     {map[string]string{wants + "keepalived.service@": "/lib/systemd/system/keepalived.service"}, nil, []string{"warn keepalived.service starts when this host boots"}},
+		"only enabled":     {map[string]string{enabledUnitsDir + "keepalived.service@": "/lib/systemd/system/keepalived.service"}, nil, []string{"warn keepalived.service starts when this host boots"}},
 		"haproxy":          {map[string]string{"proc/45/comm": "haproxy\n"}, []string{"192.0.2.10"}, []string{"warn haproxy runs (PID 45)"}},
 		"networkd":         {map[string]string{"run/systemd/netif/links/1": "NETWORK_FILE=/etc/systemd/network/x.network\n"}, []string{"192.0.2.10"}, []string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)… -> …ManageForeignRoutes=no", "warn systemd-networkd has lo"}},
 		"networkd is told": {map[string]string{"run/systemd/netif/links/1": "NETWORK_FILE=x\n", "usr/lib/systemd/networkd.conf.d/50-headgate.conf": "[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules = off\n"}, []string{"192.0.2.10"}, []string{"ok no other service"}},
@@ -678,10 +678,10 @@ func TestServices(t *testing.T) {
 		"networkd without it": {map[string]string{"run/systemd/netif/links/1": "ADMIN_STATE=unmanaged\n"}, []string{"192.0.2.10"}, []string{"ok no other service"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := subject(t, host(t, c.files))
+			r := newTestChecker(t, writeFileTree(t, c.files))
 			r.Config.VIP.Interface, r.Config.VIP.Addresses = "lo", c.vips
-			r.services(t.Context())
-			says(t, r, c.want...)
+			r.checkConflictingServices(t.Context())
+			expectFindings(t, r, c.want...)
 		})
 	}
 }
@@ -692,12 +692,12 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 		t.Fatal(err)
 	}
 	open := netip.MustParseAddrPort(l.Addr().String())
-	gone, err := net.Listen("tcp", "127.0.0.1:0")
+	closedListener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	closed := netip.MustParseAddrPort(gone.Addr().String())
-	_ = gone.Close()
+	closed := netip.MustParseAddrPort(closedListener.Addr().String())
+	_ = closedListener.Close()
 	defer func() { _ = l.Close() }()
 	// Each pod is given as its address, its node and its Service.
 	for want, pods := range map[string][]pod{
@@ -706,9 +706,9 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 		"warn 1 of 2 pods are not reached: " + closed.String() + " of a/c on node n2… -> route the pods' network": {{open, "n1", "a/b"}, {closed, "n2", "a/c"}},
 		"fail no pod is reached from this host… -> route the pods' network":                                       {{closed, "n2", "a/c"}},
 	} {
-		r := subject(t, "")
-		r.tryPods(t.Context(), pods)
-		says(t, r, want)
+		r := newTestChecker(t, "")
+		r.connectToPods(t.Context(), pods)
+		expectFindings(t, r, want)
 	}
 	// The sample is spread over as many nodes as possible. It takes several pods from one node only if there are too few nodes.
 	var many []pod
@@ -718,33 +718,33 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 		}
 	}
 	nodes := map[string]bool{}
-	for _, p := range sample(many) {
+	for _, p := range chooseSample(many) {
 		nodes[p.node] = true
 	}
-	if len(nodes) != samplePods {
+	if len(nodes) != maxSampledPods {
 		t.Errorf("%d nodes are tried", len(nodes))
 	}
-	if got := sample(many[:3]); len(got) != 3 {
+	if got := chooseSample(many[:3]); len(got) != 3 {
 		t.Errorf("%d pods of one node", len(got))
 	}
 }
 
 func TestARepeatedSocketCountsOnce(t *testing.T) {
-	want := len(parseSockets(tcp, listen))
-	if got := len(parseSockets(tcp+tcp, listen)); got != want || got == 0 {
+	want := len(parseSockets(procNetTCP, listen))
+	if got := len(parseSockets(procNetTCP+procNetTCP, listen)); got != want || got == 0 {
 		t.Errorf("got %d sockets, want %d", got, want)
 	}
 }
 
-func TestEstablished(t *testing.T) {
+func TestEstablishedCountsConnectionsButNotListeners(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	at := netip.MustParseAddrPort(l.Addr().String())
+	address := netip.MustParseAddrPort(l.Addr().String())
 	count := func() int {
-		n, err := Established(func(local netip.AddrPort) bool { return local == at })
+		n, err := Established(func(local netip.AddrPort) bool { return local == address })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -753,7 +753,7 @@ func TestEstablished(t *testing.T) {
 	if n := count(); n != 0 {
 		t.Errorf("%d connections of a listener", n)
 	}
-	conn, err := net.Dial("tcp", at.String())
+	conn, err := net.Dial("tcp", address.String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -763,7 +763,7 @@ func TestEstablished(t *testing.T) {
 	_ = conn.Close()
 }
 
-// ownStatus returns the files of a host on which /proc/self/status has the given text.
-func ownStatus(text string) map[string]string {
+// procSelfStatus returns the files of a host on which /proc/self/status has the given text.
+func procSelfStatus(text string) map[string]string {
 	return map[string]string{"proc/self@": "9", "proc/9/status": text}
 }

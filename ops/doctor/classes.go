@@ -13,37 +13,39 @@ import (
 
 // checkIngressClasses reports where each configured Ingress class is served. It warns if a class has an address that is neither local
 // nor a virtual IP (VIP), and if a published address is reserved for one class while Ingresses of unlisted classes need it too.
-func (r *run) ingressClasses(context.Context) {
+func (r *checker) checkIngressClasses(context.Context) {
 	if len(r.Config.IngressClasses) == 0 {
 		return
 	}
-	vips := assemble.Build(r.Config).VIPs
+	vips := assemble.BuildOptions(r.Config).VIPs
 	for _, class := range r.Config.IngressClasses {
-		for _, a := range class.Addresses {
-			if !slices.Contains(vips, a) && !r.hasAddress(a) {
+		for _, address := range class.Addresses {
+			if !slices.Contains(vips, address) && !r.hasAddress(address) {
 				r.warn("add it to vip.addresses, or correct ingressClasses",
-					"class %s: %s is neither a VIP nor an address of this host, so no connection arrives there", class.Name, a)
+					"class %s: %s is neither a VIP nor an address of this host, so no connection arrives there", class.Name, address)
 			}
 		}
 		r.ok("class %s: %s", class.Name, r.describeClass(class))
 	}
 	for _, text := range r.Config.Publish.Addresses {
-		a, _ := netip.ParseAddr(text) // a DNS name belongs to no class
-		if class := assemble.Settings(r.Config).Classes.At(a); class != "" && r.servesUnlistedClasses() {
+		address, _ := netip.ParseAddr(text) // a DNS name belongs to no class
+		if class := assemble.Settings(r.Config).Classes.At(address); class != "" && r.servesUnlistedClasses() {
 			r.warn("write a shared address into publish.addresses, or add the other classes to ingressClasses",
-				"publish.addresses has %s, which serves only class %s, so it is the wrong address for the other Ingresses", a, class)
+				"publish.addresses has %s, which serves only class %s, so it is the wrong address for the other Ingresses", address, class)
 		}
 	}
 }
 
 // hasAddress reports whether the address is local, by testing whether a socket can bind to it.
-func (r *run) hasAddress(a netip.Addr) bool { return r.Host.Bind(netip.AddrPortFrom(a, 0)) == nil }
+func (r *checker) hasAddress(address netip.Addr) bool {
+	return r.Host.Bind(netip.AddrPortFrom(address, 0)) == nil
+}
 
-func (r *run) servesUnlistedClasses() bool {
+func (r *checker) servesUnlistedClasses() bool {
 	return r.built != nil && len(r.built.Served["Ingress"]) > len(r.built.ListedClasses)
 }
 
-func (r *run) describeClass(class config.IngressClass) string {
+func (r *checker) describeClass(class config.IngressClass) string {
 	where := "the shared addresses"
 	if len(class.Addresses) > 0 {
 		where = strings.ReplaceAll(strings.Trim(fmt.Sprint(class.Addresses), "[]"), " ", ", ") // turns "[a b]" into "a, b"

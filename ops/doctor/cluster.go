@@ -37,45 +37,45 @@ const oldestMinor = 21
 
 // checkCluster checks the API server's version and clock, the permissions of the credentials, and the settings in ConfigMaps. For
 // `headgate doctor`, it also checks the token and the connectivity to pods.
-func (r *run) cluster(ctx context.Context, config *rest.Config) {
+func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 	config = rest.CopyConfig(config)
 	config.Timeout = apiTimeout
 	config.QPS = -1 // no client-side rate limit is needed, because the requests are sequential
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
-		r.fail(r.newKubeconfig(), "no client can be made from the kubeconfig: %v", err)
+		r.fail(r.replaceKubeconfigCommand(), "no client can be made from the kubeconfig: %v", err)
 		return
 	}
 	defer client.CloseIdleConnections()
-	if !r.version(ctx, config, client) {
+	if !r.checkAPIServer(ctx, config, client) {
 		return
 	}
 	clientset, err := kubernetes.NewForConfigAndClient(config, client)
 	if err != nil {
-		r.fail(r.newKubeconfig(), "no client can be made from the kubeconfig: %v", err)
+		r.fail(r.replaceKubeconfigCommand(), "no client can be made from the kubeconfig: %v", err)
 		return
 	}
 	r.warnAboutVersion(kubewatch.CheckGatewayAPI(ctx, clientset))
 	r.checkCARotation(ctx, config, client)
 	r.area = "rbac"
-	r.rights(ctx, clientset, config)
-	r.excessRights(ctx, clientset)
-	r.companionPolicy(ctx, clientset)
+	r.checkPermissions(ctx, clientset, config)
+	r.checkExcessPermissions(ctx, clientset)
+	r.checkCompanionPolicy(ctx, clientset)
 	if r.deep {
-		r.token(ctx, clientset, config)
+		r.checkTokenExposure(ctx, clientset, config)
 	}
-	if r.endpointsOf != "" {
+	if r.endpointsCluster != "" {
 		return
 	}
-	r.configMap(ctx, r.readConfigMaps(ctx, clientset))
+	r.checkConfigMaps(ctx, r.readConfigMaps(ctx, clientset))
 	if r.deep {
-		r.pods(ctx, clientset)
+		r.checkPods(ctx, clientset)
 	}
 }
 
 // checkAPIServer requests /version, which needs no permissions, and checks the version and the response's Date header. It returns
 // false if further requests would be pointless.
-func (r *run) version(ctx context.Context, config *rest.Config, client *http.Client) bool {
+func (r *checker) checkAPIServer(ctx context.Context, config *rest.Config, client *http.Client) bool {
 	base, _, err := rest.DefaultServerUrlFor(config)
 	if err != nil {
 		r.fail("correct the server's URL in the kubeconfig", "the API server's URL cannot be read: %v", err)
@@ -92,25 +92,25 @@ func (r *run) version(ctx context.Context, config *rest.Config, client *http.Cli
 	sent := r.Host.Now()
 	res, err := client.Do(request)
 	if err != nil {
-		r.fail(adviceOnConnection(err, config.Host), "the API server does not answer: %v", err)
+		r.fail(fixForConnectionError(err, config.Host), "the API server does not answer: %v", err)
 		return false
 	}
 	defer func() { _ = res.Body.Close() }() // a close error does not affect the result
-	r.clock(res.Header.Get("Date"), sent, r.Host.Now())
+	r.checkClockSkew(res.Header.Get("Date"), sent, r.Host.Now())
 	body, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
 	switch {
 	case res.StatusCode == http.StatusUnauthorized:
-		r.fail(r.adviceOnRefusal(config.Host), "the API server refuses our credentials (401)")
+		r.fail(r.fixForUnauthorized(config.Host), "the API server refuses our credentials (401)")
 		return false
 	case err != nil || res.StatusCode != http.StatusOK:
-		r.warn("check whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Word(r.Config.Kubeconfig)+" version)", "the API server does not report its version: status %d", res.StatusCode)
+		r.warn("check whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Quote(r.Config.Kubeconfig)+" version)", "the API server does not report its version: status %d", res.StatusCode)
 		return true
 	}
-	r.judgeVersion(body)
+	r.checkKubernetesVersion(body)
 	return true
 }
 
-func (r *run) judgeVersion(body []byte) {
+func (r *checker) checkKubernetesVersion(body []byte) {
 	var info version.Info
 	if err := json.Unmarshal(body, &info); err != nil {
 		r.warn("check whether the URL in the kubeconfig is that of an API server", "the server does not report its version: %v", err)
@@ -125,7 +125,7 @@ func (r *run) judgeVersion(body []byte) {
 	r.warnAboutVersion(kubewatch.KubernetesVersions().Check(info.GitVersion))
 }
 
-func (r *run) warnAboutVersion(warning kubewatch.VersionWarning) {
+func (r *checker) warnAboutVersion(warning kubewatch.VersionWarning) {
 	if warning.Message != "" {
 		r.warn(warning.Fix, "%s", warning.Message)
 	}
@@ -133,32 +133,32 @@ func (r *run) warnAboutVersion(warning kubewatch.VersionWarning) {
 
 // checkClockSkew compares the server's Date header with the local time halfway through the request. The header is truncated to whole
 // seconds, so half a second is added to it.
-func (r *run) clock(date string, sent, received time.Time) {
-	there, err := http.ParseTime(date)
+func (r *checker) checkClockSkew(date string, sent, received time.Time) {
+	serverTime, err := http.ParseTime(date)
 	if err != nil {
 		return // without a Date header, there is nothing to compare
 	}
-	here := sent.Add(received.Sub(sent) / 2)
-	skew := here.Sub(there.Add(500 * time.Millisecond)).Round(time.Second)
+	localTime := sent.Add(received.Sub(sent) / 2)
+	skew := localTime.Sub(serverTime.Add(500 * time.Millisecond)).Round(time.Second)
 	const fix = "timedatectl set-ntp true, on the host whose clock is wrong"
 	switch {
 	case skew.Abs() > skewToFail:
-		r.fail(fix, "the clocks differ: this host is %s relative to the API server; tokens, certificates and the Lease depend on them", signed(skew))
+		r.fail(fix, "the clocks differ: this host is %s relative to the API server; tokens, certificates and the Lease depend on them", describeSkew(skew))
 	case skew.Abs() > skewToWarn:
-		r.warn(fix, "the clocks differ: this host is %s relative to the API server", signed(skew))
+		r.warn(fix, "the clocks differ: this host is %s relative to the API server", describeSkew(skew))
 	default:
 		r.ok("the clock agrees with the API server's")
 	}
 }
 
-func signed(d time.Duration) string {
+func describeSkew(d time.Duration) string {
 	if d < 0 {
 		return (-d).String() + " behind"
 	}
 	return d.String() + " ahead"
 }
 
-func adviceOnConnection(err error, host string) string {
+func fixForConnectionError(err error, host string) string {
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
 	var invalid x509.CertificateInvalidError
@@ -174,17 +174,17 @@ func adviceOnConnection(err error, host string) string {
 }
 
 // fixForUnauthorized returns the fix for a 401. If the URL points to Rancher's proxy, a new token would not help.
-func (r *run) adviceOnRefusal(host string) string {
+func (r *checker) fixForUnauthorized(host string) string {
 	if strings.Contains(host, "/k8s/clusters/") {
 		return "the server in the kubeconfig is Rancher's proxy, which by default refuses the tokens of ServiceAccounts: " +
 			"name the cluster's own API server, with headgate bootstrap --api-server https://NODE:6443 --out NEW"
 	}
-	return r.newKubeconfig()
+	return r.replaceKubeconfigCommand()
 }
 
 // checkExcessPermissions warns if the credentials may do everything. An attacker on the gateway host would then control the cluster.
-func (r *run) excessRights(ctx context.Context, client kubernetes.Interface) {
-	if everything, err := may(ctx, client, rbac.Rule{Group: "*", Resource: "*"}, "*"); err == nil && everything {
+func (r *checker) checkExcessPermissions(ctx context.Context, client kubernetes.Interface) {
+	if everything, err := isAllowed(ctx, client, rbac.Rule{Group: "*", Resource: "*"}, "*"); err == nil && everything {
 		r.warn("use the kubeconfig of headgate bootstrap --out NEW; if you already do, turn on RBAC in the cluster (microk8s enable rbac)",
 			"the credentials may do everything in the cluster: they are an administrator's, or the cluster does not enforce RBAC")
 	}
@@ -192,7 +192,7 @@ func (r *run) excessRights(ctx context.Context, client kubernetes.Interface) {
 
 // checkPermissions tests each RBAC rule that headgate needs with a SelfSubjectAccessReview, which every user may create. It skips the
 // rules for kinds that are not installed in the cluster.
-func (r *run) rights(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
+func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
 	options := r.neededRoles(ctx, client)
 	options.Account = rbac.Account(kubewatch.AccountOf(config))
 	options.GrantedSecrets = !options.EndpointsOnly && r.grantsSecretsByNamespace(ctx, client)
@@ -209,28 +209,28 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface, config *r
 	}
 	missing := 0
 	for _, rule := range rules {
-		var verbs []string
+		var deniedVerbs []string
 		for _, verb := range rule.Verbs {
-			allowed, err := may(ctx, client, rule, verb)
+			allowed, err := isAllowed(ctx, client, rule, verb)
 			if err != nil {
 				fix := "check the health of the API server"
 				if apierrors.IsUnauthorized(err) {
-					fix = r.adviceOnRefusal(config.Host)
+					fix = r.fixForUnauthorized(config.Host)
 				}
 				r.fail(fix, "the API server does not say what we may do: %v", err)
 				return
 			}
 			if !allowed {
-				verbs = append(verbs, verb)
+				deniedVerbs = append(deniedVerbs, verb)
 			}
 		}
-		if len(verbs) > 0 {
+		if len(deniedVerbs) > 0 {
 			missing++
 			report := r.fail
 			if rule.Optional() {
 				report = r.warn
 			}
-			report(r.grant(flags...), "may not %s %s: %s", strings.Join(verbs, ", "), where(rule), rule.Why)
+			report(r.grantCommand(flags...), "may not %s %s: %s", strings.Join(deniedVerbs, ", "), describeResource(rule), rule.Why)
 		}
 	}
 	if missing == 0 {
@@ -238,13 +238,13 @@ func (r *run) rights(ctx context.Context, client kubernetes.Interface, config *r
 	}
 }
 
-func may(ctx context.Context, client kubernetes.Interface, rule rbac.Rule, verb string) (bool, error) {
+func isAllowed(ctx context.Context, client kubernetes.Interface, rule rbac.Rule, verb string) (bool, error) {
 	p := kubewatch.Permission{Verb: verb, Group: rule.Group, Resource: rule.Resource, Namespace: rule.Namespace, Name: rule.OnlyName()}
 	return p.Allowed(ctx, client.AuthorizationV1())
 }
 
 // describeResource returns text such as "leases.coordination.k8s.io in namespace default".
-func where(rule rbac.Rule) string {
+func describeResource(rule rbac.Rule) string {
 	text := rule.Resource
 	if rule.Group != "" {
 		text += "." + rule.Group
@@ -259,13 +259,13 @@ func where(rule rbac.Rule) string {
 }
 
 // grantCommand returns the command that adds the missing RBAC rules. It needs an administrator's kubeconfig.
-func (r *run) grant(flags ...string) string {
-	if r.endpointsOf != "" {
-		return r.grantEndpoints()
+func (r *checker) grantCommand(flags ...string) string {
+	if r.endpointsCluster != "" {
+		return r.grantEndpointsCommand()
 	}
 	text := strings.Join(append([]string{"headgate rbac"}, flags...), " ")
 	if r.File != "" {
-		text += " --config " + shell.Word(r.File)
+		text += " --config " + shell.Quote(r.File)
 	}
 	return text + " | kubectl apply -f - (with an administrator's kubeconfig; --service-account NS/NAME if it is not headgate-system/headgate)"
 }

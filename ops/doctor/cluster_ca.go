@@ -13,7 +13,7 @@ import (
 
 // checkCARotation reports whether headgate would follow a rotation of the cluster's CA without a new kubeconfig. It can do so if it
 // may read the ConfigMap in which Kubernetes publishes that CA. Only `headgate doctor` runs this check.
-func (r *run) checkCARotation(ctx context.Context, config *rest.Config, client *http.Client) {
+func (r *checker) checkCARotation(ctx context.Context, config *rest.Config, client *http.Client) {
 	namespace := kubewatch.OwnNamespace(config)
 	if namespace == "" || !r.deep {
 		return

@@ -13,7 +13,7 @@ import (
 // policy, kubectl apply installs the permission without the limit.
 //
 // The check tries to create an ordinary Service as a dry run, so it changes nothing.
-func (r *run) companionPolicy(ctx context.Context, client kubernetes.Interface) {
+func (r *checker) checkCompanionPolicy(ctx context.Context, client kubernetes.Interface) {
 	if !r.Config.Reach.Companions {
 		return
 	}

@@ -15,17 +15,17 @@ const daemonTimeout = 5 * time.Second
 // Conditions returns only the first part of Doctor's report. It lists the conditions of the running host, which are the health
 // problems that the daemon reports itself, such as a full disk.
 func Conditions(ctx context.Context, s Subject) Report {
-	r := start(s)
-	r.askDaemon(ctx)
+	r := newChecker(s)
+	r.fetchDaemonStatus(ctx)
 	r.reportConditions()
 	return Report{Lines: r.lines}
 }
 
 // fetchDaemonStatus fetches the status once for all checks. If the daemon holds its lock but does not respond, it adds a condition.
-func (r *run) askDaemon(ctx context.Context) {
+func (r *checker) fetchDaemonStatus(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, daemonTimeout)
 	defer cancel()
-	status, err := admin.Ask(ctx, r.Config.RuntimeDir)
+	status, err := admin.FetchStatus(ctx, r.Config.RuntimeDir)
 	if err == nil {
 		r.daemonStatus = &status
 		r.conditions = status.AllConditions()
@@ -36,7 +36,7 @@ func (r *run) askDaemon(ctx context.Context) {
 
 // reportConditions adds a line for each condition. Only critical conditions of this host are failures. A failing application or the
 // loss of another gateway host is a warning.
-func (r *run) reportConditions() {
+func (r *checker) reportConditions() {
 	r.area = "health"
 	if r.daemonStatus != nil && len(r.conditions) == 0 {
 		r.ok("nothing needs attention on the running host")
@@ -50,7 +50,7 @@ func (r *run) reportConditions() {
 	}
 }
 
-func (r *run) addCondition(verdict Verdict, c health.Condition) {
+func (r *checker) addCondition(verdict Verdict, c health.Condition) {
 	fix := c.Remedy
 	if fix == health.RunDoctor {
 		fix = "see the other findings of this report"
@@ -60,7 +60,7 @@ func (r *run) addCondition(verdict Verdict, c health.Condition) {
 
 // reportVIPConditions adds the conditions of the VIP process that the daemon has not reported, for example because no daemon runs.
 // They are only warnings, because such a host is probably still being set up.
-func (r *run) reportVIPConditions(conditions health.List) {
+func (r *checker) reportVIPConditions(conditions health.List) {
 	for _, c := range conditions {
 		if !r.reportedElsewhere(c) {
 			r.addCondition(Warn, c)
@@ -69,7 +69,7 @@ func (r *run) reportVIPConditions(conditions health.List) {
 }
 
 // reportedElsewhere is true for a condition of the VIP process that another area of the report covers.
-func (r *run) reportedElsewhere(c health.Condition) bool {
+func (r *checker) reportedElsewhere(c health.Condition) bool {
 	return r.conditions.Has(c.Code) || c.Code == health.BGPSessionFailing || c.Code == health.ForwardingBlocked ||
-		c.Code == health.ForwardingFirewalled && len(r.tried.Drops) > 0
+		c.Code == health.ForwardingFirewalled && len(r.portTest.Drops) > 0
 }

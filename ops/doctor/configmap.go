@@ -16,23 +16,23 @@ import (
 
 // checkConfigMaps reports problems in the ingress-nginx ConfigMaps from which headgate takes settings. If nginx is installed, it also
 // has nginx verify the resulting TLS settings.
-func (r *run) configMap(ctx context.Context, s *snapshot.Snapshot) {
+func (r *checker) checkConfigMaps(ctx context.Context, objects *snapshot.Snapshot) {
 	if len(r.Config.SettingsConfigMaps()) == 0 {
 		return
 	}
 	defer func(area string) { r.area = area }(r.area)
 	r.area = "configmap"
-	kept, _ := configmap.Load(r.Config) // the caller may lack access to the stored values; invalid keys are reported anyway
-	result := configmap.Apply(r.Config, s, kept, configmap.VerifyTLS(r.Config.TLS, func(c config.Config) error {
+	lastGood, _ := configmap.Load(r.Config) // the caller may lack access to the stored values; invalid keys are reported anyway
+	result := configmap.Apply(r.Config, objects, lastGood, configmap.VerifyTLS(r.Config.TLS, func(c config.Config) error {
 		if r.installed == nil {
 			return nil
 		}
 		trial := *r
 		trial.Config = c
-		return trial.try(ctx, *r.installed)
+		return trial.testNginxConf(ctx, *r.installed)
 	}))
 	if r.installed != nil {
-		assemble.WarnOfLacks(&result, r.installed.Features)
+		assemble.WarnOfMissingFeatures(&result, r.installed.Features)
 	}
 	for _, p := range result.Problems {
 		report := r.fail
@@ -52,7 +52,7 @@ func (r *run) configMap(ctx context.Context, s *snapshot.Snapshot) {
 }
 
 // readConfigMaps fetches the ConfigMaps that the configuration needs. Like the daemon, it uses a list request for each name.
-func (r *run) readConfigMaps(ctx context.Context, client kubernetes.Interface) *snapshot.Snapshot {
+func (r *checker) readConfigMaps(ctx context.Context, client kubernetes.Interface) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	for range 2 { // the second pass fetches the ConfigMaps that the first ones refer to
 		_, wanted := configmap.Inputs(r.Config, s)

@@ -24,14 +24,14 @@ const (
 
 // checkConfiguration runs after the configuration has been loaded successfully. It checks that the services can read the file, and
 // whether a running daemon uses a different configuration.
-func (r *run) configuration(ctx context.Context) {
+func (r *checker) checkConfiguration(ctx context.Context) {
 	file := r.File
 	if _, err := os.Stat(file); err != nil {
 		file = "no file"
 	}
 	r.ok("the configuration is valid (%s)", file)
-	if _, packaged := r.daemon(); packaged {
-		r.readableConfig()
+	if _, packaged := r.daemonAccount(); packaged {
+		r.checkConfigReadable()
 	}
 	switch {
 	case r.daemonStatus != nil:
@@ -45,8 +45,8 @@ func (r *run) configuration(ctx context.Context) {
 }
 
 // compareWithDaemon warns if the running daemon has another version or configuration than the one that is checked.
-func (r *run) compareWithDaemon(ctx context.Context, status admin.Status) {
-	asking, cancel := context.WithTimeout(ctx, daemonTimeout)
+func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
+	requestCtx, cancel := context.WithTimeout(ctx, daemonTimeout)
 	defer cancel()
 	if status.Version != r.Version {
 		r.warn(byRestart, "the running daemon (PID %d) is version %s, this binary is %s", status.PID, status.Version, r.Version)
@@ -56,29 +56,29 @@ func (r *run) compareWithDaemon(ctx context.Context, status admin.Status) {
 	if status.Source.Kind == "cluster" != (r.Config.Kubeconfig != "") {
 		r.warn(byRestart, "the running daemon reads %s %s, and the configuration says otherwise", status.Source.Kind, status.Source.Detail)
 	}
-	r.changes(asking, status)
+	r.checkPendingChanges(requestCtx, status)
 }
 
 // checkConfigReadable checks that the accounts of the daemon and the proxy can read the configuration file. The file holds no secrets,
 // so the fix makes it readable for all users.
-func (r *run) readableConfig() {
+func (r *checker) checkConfigReadable() {
 	for _, name := range []string{account.Daemon, account.Proxy} {
 		user, ok := account.Find(r.Host.Root, name)
-		if !ok || !errors.Is(access(user, r.File, unix.R_OK), unix.EACCES) {
+		if !ok || !errors.Is(accessAs(user, r.File, unix.R_OK), unix.EACCES) {
 			continue
 		}
-		in := obstacle(user, r.File)
+		blocked := blockingPath(user, r.File)
 		fix := "chmod o+x "
-		if info, err := os.Stat(in); err == nil && !info.IsDir() {
+		if info, err := os.Stat(blocked); err == nil && !info.IsDir() {
 			fix = "chmod 0644 "
 		}
-		r.fail(fix+shell.Word(in), "the user %s, whom a unit of the package runs as, cannot read the configuration: %s is closed to it", name, in)
+		r.fail(fix+shell.Quote(blocked), "the user %s, whom a unit of the package runs as, cannot read the configuration: %s is closed to it", name, blocked)
 	}
 }
 
 // checkPendingChanges asks the daemon which keys have changed since it read its file. Only the daemon can tell, because its flags and
 // environment variables can override keys.
-func (r *run) changes(ctx context.Context, status admin.Status) {
+func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) {
 	var changed admin.Reconfiguration
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reload"}, &changed)
 	switch {
@@ -89,8 +89,8 @@ func (r *run) changes(ctx context.Context, status admin.Status) {
 		r.warn(byRestart, "the running daemon (PID %d) does not say whether it knows this configuration: %v", status.PID, err)
 		return
 	}
-	if ours, err := filepath.Abs(r.File); err == nil && changed.File != "" && changed.File != ours {
-		r.warn("headgate check --config "+shell.Word(changed.File), "the running daemon (PID %d) reads %s, not %s", status.PID, changed.File, ours)
+	if checkedFile, err := filepath.Abs(r.File); err == nil && changed.File != "" && changed.File != checkedFile {
+		r.warn("headgate check --config "+shell.Quote(changed.File), "the running daemon (PID %d) reads %s, not %s", status.PID, changed.File, checkedFile)
 	}
 	if len(changed.Reload) > 0 {
 		r.warn(byReload, "keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(changed.Reload, ", "))

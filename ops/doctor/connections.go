@@ -8,17 +8,17 @@ import (
 )
 
 // VIPConnections counts the established client connections to the HTTP and HTTPS ports of the configured virtual IP addresses (VIPs).
-func VIPConnections(c config.Config) (int, error) { return Established(toVIPs(c)) }
+func VIPConnections(c config.Config) (int, error) { return Established(vipListenerMatcher(c)) }
 
 // vipListenerMatcher returns a function that reports whether a socket's local address is one of those VIPs and ports.
-func toVIPs(c config.Config) func(netip.AddrPort) bool {
+func vipListenerMatcher(c config.Config) func(netip.AddrPort) bool {
 	ports := map[uint16]bool{}
 	for _, a := range slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS) {
 		ports[a.Port()] = true
 	}
 	vips := map[netip.Addr]bool{}
-	for _, g := range c.VIP.All() {
-		for _, text := range g.Addresses {
+	for _, group := range c.VIP.All() {
+		for _, text := range group.Addresses {
 			if p, err := config.ParseVIP(text); err == nil {
 				vips[p.Addr()] = true
 			}

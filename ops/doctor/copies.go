@@ -7,7 +7,7 @@ import (
 // checkMigratedCopies looks for HTTPRoutes that a migration copied from another gateway's objects, and that still refer to those
 // originals. With followOldGateway, a copy fails closed when the access rules of its original change. Without that setting, such a
 // change would go unnoticed, so this check warns once.
-func (r *run) unfollowedCopies() {
+func (r *checker) checkMigratedCopies() {
 	if r.Config.FollowOldGateway {
 		return
 	}

@@ -14,29 +14,29 @@ const dnsTimeout = 2 * time.Second
 
 // checkNameServers queries each DNS server in parallel. Only ExternalName Services and an API server with a DNS name need them, so a
 // silent server is just a warning, unless all servers in dns.servers are silent.
-func (r *run) nameServers(ctx context.Context) {
+func (r *checker) checkNameServers(ctx context.Context) {
 	servers := r.Config.DNS.Servers
-	written := true
+	explicitlyConfigured := true
 	if len(servers) == 0 {
-		written = false
+		explicitlyConfigured = false
 		file := r.path("/etc/resolv.conf")
-		read, err := dns.ClientConfigFromFile(file)
-		if err != nil || len(read.Servers) == 0 {
+		resolvConf, err := dns.ClientConfigFromFile(file)
+		if err != nil || len(resolvConf.Servers) == 0 {
 			r.warn("write dns.servers, or nameserver lines into "+file, "%s names no server: ExternalName services get no addresses", file)
 			return
 		}
-		for _, text := range read.Servers {
+		for _, text := range resolvConf.Servers {
 			if a, err := netip.ParseAddr(text); err == nil {
 				servers = append(servers, netip.AddrPortFrom(a, 53))
 			}
 		}
 	}
 	errs := make([]error, len(servers))
-	var asked sync.WaitGroup
+	var queries sync.WaitGroup
 	for i, s := range servers {
-		asked.Go(func() { errs[i] = ask(ctx, s) })
+		queries.Go(func() { errs[i] = queryRootZone(ctx, s) })
 	}
-	asked.Wait()
+	queries.Wait()
 	silent := 0
 	for i, err := range errs {
 		if err != nil {
@@ -46,13 +46,13 @@ func (r *run) nameServers(ctx context.Context) {
 		}
 		r.ok("name server %s answers", servers[i])
 	}
-	if written && silent == len(servers) {
+	if explicitlyConfigured && silent == len(servers) {
 		r.fail("correct dns.servers", "none of dns.servers answers: ExternalName services get no addresses")
 	}
 }
 
 // queryRootZone asks a server for the root zone's NS records. Any response counts as success, even an error code.
-func ask(ctx context.Context, server netip.AddrPort) error {
+func queryRootZone(ctx context.Context, server netip.AddrPort) error {
 	ctx, cancel := context.WithTimeout(ctx, dnsTimeout)
 	defer cancel()
 	question := new(dns.Msg)

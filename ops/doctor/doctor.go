@@ -13,37 +13,37 @@ import (
 // These checks send a few packets: probes for the VIPs, a handshake and pings to the other hosts, connections to some pods, and
 // connections between the hosts to each port that they serve.
 func Doctor(ctx context.Context, s Subject) Report {
-	r := start(s)
+	r := newChecker(s)
 	r.deep = true
-	r.askDaemon(ctx)
+	r.fetchDaemonStatus(ctx)
 	r.reportConditions()
 	// The other hosts are contacted first, so that the kernel knows their hardware addresses, which identify the owner of a VIP.
-	for _, p := range append(parts(), []part{
-		{"privileges", (*run).capabilities},
-		{"gossip", (*run).gossip},
-		{"ports", (*run).trial},
-		{"mtu", (*run).pathMTU},
-		{"redirects", (*run).checkRedirects},
-		{"vip", (*run).vips},
-		{"bgp", (*run).bgp},
-		{"bgp", (*run).routingDaemons},
-		{"streams", (*run).streamProcess},
-		{"forwarding", (*run).forwarding},
-		{"services", (*run).services},
+	for _, p := range append(basicChecks(), []areaCheck{
+		{"privileges", (*checker).checkCapabilities},
+		{"gossip", (*checker).checkGossip},
+		{"ports", (*checker).checkPortsBetweenHosts},
+		{"mtu", (*checker).checkPathMTU},
+		{"redirects", (*checker).checkRedirects},
+		{"vip", (*checker).checkVIPs},
+		{"bgp", (*checker).checkBGP},
+		{"bgp", (*checker).checkRoutingDaemons},
+		{"streams", (*checker).checkStreamProcess},
+		{"forwarding", (*checker).checkForwarding},
+		{"services", (*checker).checkConflictingServices},
 	}...) {
 		r.area = p.area
-		p.look(r, ctx)
+		p.check(r, ctx)
 	}
 	return Report{Lines: r.lines}
 }
 
 // localAddresses returns the IP addresses of this host, each mapped to the name of its interface.
-func own() (map[netip.Addr]string, error) {
+func localAddresses() (map[netip.Addr]string, error) {
 	all, err := net.Interfaces()
 	if err != nil {
 		return nil, err
 	}
-	list := map[netip.Addr]string{}
+	interfaceByAddress := map[netip.Addr]string{}
 	for _, i := range all {
 		addresses, err := i.Addrs()
 		if err != nil {
@@ -51,9 +51,9 @@ func own() (map[netip.Addr]string, error) {
 		}
 		for _, a := range addresses {
 			if p, err := netip.ParsePrefix(a.String()); err == nil {
-				list[p.Addr().Unmap()] = i.Name
+				interfaceByAddress[p.Addr().Unmap()] = i.Name
 			}
 		}
 	}
-	return list, nil
+	return interfaceByAddress, nil
 }

@@ -16,7 +16,7 @@ import (
 // This file builds the fixes for blocked ports. Where possible, a fix is the exact command for the host's firewall.
 //
 // firewallChains reads the host's firewall chains on its first call, and caches the result.
-func (r *run) firewalls(ctx context.Context) (firewall.Chains, error) {
+func (r *checker) firewallChains(ctx context.Context) (firewall.Chains, error) {
 	if r.chains == nil {
 		r.chains = new(firewall.Chains)
 		*r.chains, r.chainsErr = firewall.Read(ctx)
@@ -25,40 +25,40 @@ func (r *run) firewalls(ctx context.Context) (firewall.Chains, error) {
 }
 
 // firewallFix returns the command that makes the openings on this host. If there is none, it returns advice that uses description.
-func (r *run) remedy(ctx context.Context, openings []firewall.Opening, words string) string {
-	chains, err := r.firewalls(ctx)
-	switch command := chains.Open(openings); {
+func (r *checker) firewallFix(ctx context.Context, openings []firewall.Opening, description string) string {
+	chains, err := r.firewallChains(ctx)
+	switch command := chains.OpenCommand(openings); {
 	case command != "":
 		return command
 	case err != nil:
-		return "open " + words + "; as root, headgate doctor prints the command"
+		return "open " + description + "; as root, headgate doctor prints the command"
 	}
-	return "open " + words + ": this host has no firewall that drops by default or by port, so look at 'nft list ruleset', at the other host, and at the network"
+	return "open " + description + ": this host has no firewall that drops by default or by port, so look at 'nft list ruleset', at the other host, and at the network"
 }
 
 // anyAddressOf returns 0.0.0.0 or ::, depending on the family of a. In a firewall rule, it stands for all clients.
-func everybody(a netip.Addr) netip.Addr { return netip.PrefixFrom(a, 0).Masked().Addr() }
+func anyAddressOf(a netip.Addr) netip.Addr { return netip.PrefixFrom(a, 0).Masked().Addr() }
 
 // fixForClientPorts returns the fix that opens TCP ports to all clients. With HTTP/3, it also opens the UDP port of an HTTPS listener.
-func (r *run) openToClients(ctx context.Context, ports []netip.AddrPort) string {
-	here, _ := own() // without an interface, the command uses firewalld's default zone
+func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort) string {
+	interfaceByAddress, _ := localAddresses() // without an interface, the command uses firewalld's default zone
 	var openings []firewall.Opening
-	for _, at := range ports {
-		o := firewall.Opening{From: everybody(at.Addr()), Protocol: "tcp", Port: at.Port(), Interface: here[at.Addr()]}
-		if o.Interface == "" || o.Interface == loopback {
-			o.Interface = r.Config.VIP.Interface
+	for _, address := range ports {
+		opening := firewall.Opening{From: anyAddressOf(address.Addr()), Protocol: "tcp", Port: address.Port(), Interface: interfaceByAddress[address.Addr()]}
+		if opening.Interface == "" || opening.Interface == loopback {
+			opening.Interface = r.Config.VIP.Interface
 		}
-		openings = append(openings, o)
-		if r.Config.Listeners.HTTP3 && slices.ContainsFunc(r.Config.Listeners.HTTPS, func(l netip.AddrPort) bool { return l.Port() == at.Port() }) {
-			o.Protocol = "udp"
-			openings = append(openings, o)
+		openings = append(openings, opening)
+		if r.Config.Listeners.HTTP3 && slices.ContainsFunc(r.Config.Listeners.HTTPS, func(l netip.AddrPort) bool { return l.Port() == address.Port() }) {
+			opening.Protocol = "udp"
+			openings = append(openings, opening)
 		}
 	}
-	return r.remedy(ctx, openings, "TCP "+portList(ports))
+	return r.firewallFix(ctx, openings, "TCP "+portList(ports))
 }
 
 // describeHostPorts lists the ports that the gateway hosts use among themselves: for gossip, heartbeats and connection sync.
-func (r *run) hostPorts() string {
+func (r *checker) describeHostPorts() string {
 	text := fmt.Sprintf("TCP and UDP ports %d and %d", r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port())
 	if port := r.Config.VIP.FlowPort; port != 0 && len(r.Config.BGP.Peers) > 0 {
 		text += fmt.Sprintf(" and %d", port)
@@ -70,26 +70,26 @@ func (r *run) hostPorts() string {
 
 // hostOpenings returns the firewall openings that let the gateway hosts reach each other, and caches them. They include this host as a
 // source, so that the same command works on every host.
-func (r *run) hostOpenings(ctx context.Context) []firewall.Opening {
+func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	if r.openings != nil {
 		return r.openings
 	}
 	r.openings = []firewall.Opening{}
 	var hosts []netip.Addr
 	// If the VIP process is not running, only the configured hosts are known.
-	status, _ := gossip.Ask(ctx, vipclient.PathsOf(r.Config).Socket)
+	status, _ := gossip.FetchStatus(ctx, vipclient.PathsOf(r.Config).Socket)
 	for _, m := range status.Members {
 		hosts = append(hosts, m.Address.Addr())
 	}
-	peers, _ := r.peers(ctx) // checkGossip reports names that do not resolve
-	here, _ := own()         // without an interface, the command uses firewalld's default zone
+	peers, _ := r.resolvePeers(ctx)           // checkGossip reports names that do not resolve
+	interfaceByAddress, _ := localAddresses() // without an interface, the command uses firewalld's default zone
 	iface := ""
 	for _, p := range peers {
-		hosts = append(hosts, p.at.Addr())
+		hosts = append(hosts, p.address.Addr())
 		// Connecting a UDP socket sends no packet, but reveals the source address for that host.
-		if route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(p.at)); err == nil {
+		if route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(p.address)); err == nil {
 			if source, err := netip.ParseAddrPort(route.LocalAddr().String()); err == nil {
-				hosts, iface = append(hosts, source.Addr()), here[source.Addr()]
+				hosts, iface = append(hosts, source.Addr()), interfaceByAddress[source.Addr()]
 			}
 			_ = route.Close() // nothing was written
 		}
@@ -114,35 +114,35 @@ func (r *run) hostOpenings(ctx context.Context) []firewall.Opening {
 
 // fixForOtherHosts returns the fix for blocked ports on another gateway host. That host's firewall is unknown, so the fix offers the
 // command for this host's firewall, which is usually the same.
-func (r *run) openElsewhere(ctx context.Context) string {
-	chains, _ := r.firewalls(ctx) // after an error, the fix just has no command
-	if command := chains.Open(r.hostOpenings(ctx)); command != "" {
-		return "open " + r.hostPorts() + "; on each host with the firewall of this one: " + command
+func (r *checker) fixForOtherHosts(ctx context.Context) string {
+	chains, _ := r.firewallChains(ctx) // after an error, the fix just has no command
+	if command := chains.OpenCommand(r.hostOpenings(ctx)); command != "" {
+		return "open " + r.describeHostPorts() + "; on each host with the firewall of this one: " + command
 	}
-	return "open " + r.hostPorts() + "; headgate doctor on a host with a firewall prints the command"
+	return "open " + r.describeHostPorts() + "; headgate doctor on a host with a firewall prints the command"
 }
 
 func portList(addresses []netip.AddrPort) string {
 	var ports []uint16
-	for _, at := range addresses {
-		ports = append(ports, at.Port())
+	for _, address := range addresses {
+		ports = append(ports, address.Port())
 	}
 	slices.Sort(ports)
 	if ports = slices.Compact(ports); len(ports) == 1 {
 		return fmt.Sprint("port ", ports[0])
 	}
-	return "ports " + some(ports)
+	return "ports " + shortList(ports)
 }
 
 // shortList formats a list as "a, b, c, d and 3 more".
-func some[T any](all []T) string {
-	const most = 4
+func shortList[T any](all []T) string {
+	const maxItems = 4
 	var texts []string
-	for _, one := range all[:min(most, len(all))] {
-		texts = append(texts, fmt.Sprint(one))
+	for _, item := range all[:min(maxItems, len(all))] {
+		texts = append(texts, fmt.Sprint(item))
 	}
-	if len(all) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(texts, ", "), len(all)-most)
+	if len(all) > maxItems {
+		return fmt.Sprintf("%s and %d more", strings.Join(texts, ", "), len(all)-maxItems)
 	}
 	return strings.Join(texts, ", ")
 }

@@ -19,101 +19,101 @@ import (
 
 // checkFolders checks that the daemon can create and write its folders, that other users cannot enter the folders with keys and
 // sockets, and that there is enough disk space.
-func (r *run) folders(context.Context) {
+func (r *checker) checkFolders(context.Context) {
 	p := assemble.PathsOf(r.Config)
 	for _, f := range []struct {
 		path string
 		mode fs.FileMode
 	}{
-		{r.Config.StateDir, private},
-		{r.Config.RuntimeDir, passable},
-		{p.ProxyDir, private},
-		{filepath.Join(r.Config.RuntimeDir, "admin"), private},
+		{r.Config.StateDir, privateMode},
+		{r.Config.RuntimeDir, traversableMode},
+		{p.ProxyDir, privateMode},
+		{filepath.Join(r.Config.RuntimeDir, "admin"), privateMode},
 	} {
 		if _, err := os.Stat(filepath.Dir(f.path)); err != nil && filepath.Dir(f.path) == r.Config.RuntimeDir {
 			continue // the missing runtime folder has its own line in the report
 		}
-		r.folder(f.path, f.mode)
+		r.checkFolder(f.path, f.mode)
 	}
-	r.diskSpace(r.Config.StateDir)
+	r.checkDiskSpace(r.Config.StateDir)
 }
 
 // privateMode is for folders with keys or sockets. traversableMode is for the runtime folder, which nginx's workers must enter.
 const (
-	private  fs.FileMode = 0o750
-	passable fs.FileMode = 0o755
+	privateMode     fs.FileMode = 0o750
+	traversableMode fs.FileMode = 0o755
 )
 
-func (r *run) folder(path string, wanted fs.FileMode) {
-	if r.foreignLink(path) {
+func (r *checker) checkFolder(path string, wanted fs.FileMode) {
+	if r.reportUntrustedSymlink(path) {
 		return
 	}
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ENOTDIR):
-		r.missingFolder(path, wanted)
+		r.checkMissingFolder(path, wanted)
 	case err != nil:
 		r.fail("run headgate check as the user who runs the daemon", "%s: %v", path, err)
 	case !info.IsDir():
-		r.fail("mv "+shell.Word(path)+" "+shell.Word(path+".old"), "%s is not a folder", path)
+		r.fail("mv "+shell.Quote(path)+" "+shell.Quote(path+".old"), "%s is not a folder", path)
 	default:
-		r.existingFolder(path, info.Mode().Perm(), wanted)
+		r.checkExistingFolder(path, info.Mode().Perm(), wanted)
 	}
 }
 
 // reportUntrustedSymlink adds a failure and returns true if root finds another user's symlink instead of a folder. The usual fixes
 // must not be suggested then, because chown and chmod would change the link's target.
-func (r *run) foreignLink(path string) bool {
+func (r *checker) reportUntrustedSymlink(path string) bool {
 	var s unix.Stat_t
 	if r.Host.UID != 0 || unix.Lstat(path, &s) != nil || s.Mode&unix.S_IFMT != unix.S_IFLNK || s.Uid == 0 {
 		return false
 	}
-	r.fail("rm "+shell.Word(path), "%s is a link of user %d, and should be a folder", path, s.Uid)
+	r.fail("rm "+shell.Quote(path), "%s is a link of user %d, and should be a folder", path, s.Uid)
 	return true
 }
 
-func (r *run) missingFolder(path string, wanted fs.FileMode) {
-	parent := existing(path)
+func (r *checker) checkMissingFolder(path string, wanted fs.FileMode) {
+	parent := nearestExisting(path)
 	info, err := os.Stat(parent)
 	if err == nil && !info.IsDir() {
-		r.fail("mv "+shell.Word(parent)+" "+shell.Word(parent+".old"), "%s cannot be made: %s is not a folder", path, parent)
+		r.fail("mv "+shell.Quote(parent)+" "+shell.Quote(parent+".old"), "%s cannot be made: %s is not a folder", path, parent)
 		return
 	}
 	if err == nil {
-		err = r.writable(parent)
+		err = r.testWriteAccess(parent)
 	}
 	if err != nil {
 		owner := strconv.Itoa(r.Host.UID)
-		if _, ok := r.daemon(); ok {
+		if _, ok := r.daemonAccount(); ok {
 			owner = account.Daemon
 		}
-		r.fail(fmt.Sprintf("install -d -m %04o -o %s %s", wanted, owner, shell.Word(path)), "%s does not exist and cannot be made in %s by the daemon: %v", path, parent, err)
+		r.fail(fmt.Sprintf("install -d -m %04o -o %s %s", wanted, owner, shell.Quote(path)), "%s does not exist and cannot be made in %s by the daemon: %v", path, parent, err)
 		return
 	}
 	r.ok("%s does not exist; the daemon makes it", path)
 }
 
-func (r *run) existingFolder(path string, mode, wanted fs.FileMode) {
-	err := r.writable(path)
-	daemon, asDaemon := r.daemon()
+func (r *checker) checkExistingFolder(path string, mode, wanted fs.FileMode) {
+	err := r.testWriteAccess(path)
+	daemon, asDaemon := r.daemonAccount()
 	switch {
 	case errors.Is(err, unix.EROFS):
-		r.fail("mount -o remount,rw "+shell.Word(path), "%s is on a file system that is mounted read-only", path)
+		r.fail("mount -o remount,rw "+shell.Quote(path), "%s is on a file system that is mounted read-only", path)
 	case err != nil && asDaemon:
-		r.fail("chown "+daemon.Name+" "+shell.Word(path), "%s cannot be written by the daemon (user %s): %v", path, daemon.Name, err)
+		r.fail("chown "+daemon.Name+" "+shell.Quote(path), "%s cannot be written by the daemon (user %s): %v", path, daemon.Name, err)
 	case err != nil:
-		r.fail("chown "+strconv.Itoa(r.Host.UID)+" "+shell.Word(path), "%s cannot be written by this user (UID %d): %v", path, r.Host.UID, err)
-	case wanted == private && mode&0o007 != 0:
-		r.fail("chmod 0750 "+shell.Word(path), "%s is open to all users of this host (mode %04o): it holds keys or sockets", path, mode)
-	case wanted == passable && mode&0o001 == 0:
-		r.warn("chmod 0755 "+shell.Word(path), "%s is closed to the proxy's workers (mode %04o), which pass through", path, mode)
+		r.fail("chown "+strconv.Itoa(r.Host.UID)+" "+shell.Quote(path), "%s cannot be written by this user (UID %d): %v", path, r.Host.UID, err)
+	case wanted == privateMode && mode&0o007 != 0:
+		r.fail("chmod 0750 "+shell.Quote(path), "%s is open to all users of this host (mode %04o): it holds keys or sockets", path, mode)
+	case wanted == traversableMode && mode&0o001 == 0:
+		r.warn("chmod 0755 "+shell.Quote(path), "%s is closed to the proxy's workers (mode %04o), which pass through", path, mode)
 	default:
 		r.ok("%s is writable, mode %04o", path, mode)
 	}
 }
 
 // nearestExisting returns path if it exists, and otherwise its closest existing parent.
-func existing(path string) string {
+func nearestExisting(path string) string {
 	for path != "/" {
 		if _, err := os.Stat(path); err == nil {
 			return path
@@ -125,9 +125,9 @@ func existing(path string) string {
 
 // testWriteAccess returns an error if the daemon's account cannot write to a folder. If that account is unknown, it tests the current
 // user. It does not write anything.
-func (r *run) writable(path string) error {
-	if daemon, ok := r.daemon(); ok {
-		return access(daemon, path, unix.W_OK|unix.X_OK)
+func (r *checker) testWriteAccess(path string) error {
+	if daemon, ok := r.daemonAccount(); ok {
+		return accessAs(daemon, path, unix.W_OK|unix.X_OK)
 	}
 	return unix.Faccessat(unix.AT_FDCWD, path, unix.W_OK|unix.X_OK, unix.AT_EACCESS)
 }
@@ -135,13 +135,13 @@ func (r *run) writable(path string) error {
 // These constants size the disk space for the state log, the file in which the daemon saves the proxy's configuration. While it is
 // compacted, two copies and an old version exist at the same time.
 const (
-	logCopies  = 3
-	leastSpace = 16 * config.MiB
-	leastNodes = 64
+	logCopies     = 3
+	minFreeSpace  = 16 * config.MiB
+	minFreeInodes = 64
 )
 
-func (r *run) diskSpace(path string) {
-	path = existing(path)
+func (r *checker) checkDiskSpace(path string) {
+	path = nearestExisting(path)
 	var s unix.Statfs_t
 	if err := unix.Statfs(path, &s); err != nil {
 		r.warn("", "the space left in %s is not known: %v", path, err)
@@ -151,7 +151,7 @@ func (r *run) diskSpace(path string) {
 	wanted := logCopies * r.Config.Proxy.StateMemory
 	mib := func(n config.Size) int64 { return int64(n / config.MiB) }
 	switch {
-	case free < leastSpace, s.Files > 0 && s.Ffree < leastNodes:
+	case free < minFreeSpace, s.Files > 0 && s.Ffree < minFreeInodes:
 		r.fail("make room on the file system of "+path, "%d MiB and %d files are left for %s: the state log cannot be written", mib(free), s.Ffree, path)
 	case free < wanted:
 		r.warn("make room on the file system of "+path, "%d MiB are left for %s; a full state log needs %d MiB while it is compacted", mib(free), path, mib(wanted))

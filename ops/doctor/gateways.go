@@ -16,9 +16,9 @@ import (
 
 // neededRoles determines which RBAC roles headgate needs. It adds the roles for Gateway API if a GatewayClass names one of headgate's
 // controller names. A missing permission to list GatewayClasses causes no warning, because the CRDs may belong to another controller.
-func (r *run) neededRoles(ctx context.Context, client kubernetes.Interface) rbac.Options {
+func (r *checker) neededRoles(ctx context.Context, client kubernetes.Interface) rbac.Options {
 	options := rbac.From(r.Config)
-	if r.endpointsOf != "" {
+	if r.endpointsCluster != "" {
 		return options.ForEndpoints()
 	}
 	kind, _ := snapshot.KindNamed("GatewayClass")

@@ -8,7 +8,7 @@ import (
 
 // checkGeoIPDatabase checks that the daemon's account can read the country database. A failure is only a warning, because the daemon
 // keeps using the last good database. Without any, only the routes whose policies filter by country fail closed.
-func (r *run) countries(context.Context) {
+func (r *checker) checkGeoIPDatabase(context.Context) {
 	path := r.Config.GeoIPDatabase
 	if path == "" {
 		return
@@ -18,8 +18,8 @@ func (r *run) countries(context.Context) {
 		return err
 	}
 	var err error
-	if daemon, ok := r.daemon(); ok {
-		err = daemon.Look(read)
+	if daemon, ok := r.daemonAccount(); ok {
+		err = daemon.WithFileAccess(read)
 	} else {
 		err = read()
 	}

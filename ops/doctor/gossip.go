@@ -23,52 +23,52 @@ import (
 // peer is another gateway host from the setting gossip.members. The hosts share virtual IP addresses (VIPs), and their VIP processes
 // find each other with a gossip protocol that uses a shared secret.
 type peer struct {
-	name string // as written in the configuration
-	at   netip.AddrPort
+	name    string // as written in the configuration
+	address netip.AddrPort
 }
 
 func (p peer) String() string {
-	if strings.HasPrefix(p.name, p.at.Addr().String()) {
+	if strings.HasPrefix(p.name, p.address.Addr().String()) {
 		return p.name
 	}
-	return p.name + " (" + p.at.Addr().String() + ")"
+	return p.name + " (" + p.address.Addr().String() + ")"
 }
 
 // checkGossip checks the shared secret and the other hosts. If the VIP process is running, it reports that process's view. Otherwise,
 // it checks that the gossip ports are free, and contacts the other hosts itself.
-func (r *run) gossip(ctx context.Context) {
+func (r *checker) checkGossip(ctx context.Context) {
 	g := r.Config.Gossip
 	if !r.Config.SharesAddresses() || len(g.Peers) == 0 {
 		r.ok("this host shares no VIP with others")
 		return
 	}
-	secret, err := r.secret()
+	secret, err := r.currentSecret()
 	if err != nil {
-		r.fail("headgate gossip genkey --out "+shell.Word(g.KeyFile)+" on one host and a copy on the others, or headgate join STRING; chgrp headgate and chmod 0640 on the file", "%v", err)
+		r.fail("headgate gossip genkey --out "+shell.Quote(g.KeyFile)+" on one host and a copy on the others, or headgate join STRING; chgrp headgate and chmod 0640 on the file", "%v", err)
 	} else {
 		r.ok("the secret of the hosts can be read: key %s", secret.ID())
-		r.secretFile(g.KeyFile, "the secret of the hosts")
+		r.checkSecretFile(g.KeyFile, "the secret of the hosts")
 	}
-	status, askErr := gossip.Ask(ctx, vipclient.PathsOf(r.Config).Socket)
-	if askErr == nil {
-		r.members(ctx, status)
+	status, statusErr := gossip.FetchStatus(ctx, vipclient.PathsOf(r.Config).Socket)
+	if statusErr == nil {
+		r.reportMembers(ctx, status)
 		return
 	}
 	r.ok("no VIP process runs on this host: the other hosts are asked from here")
-	r.ports()
+	r.checkGossipPorts()
 	if err != nil {
 		return
 	}
-	peers, unresolved := r.peers(ctx)
+	peers, unresolved := r.resolvePeers(ctx)
 	for name, err := range unresolved {
 		r.fail("write the address of "+name+" into gossip.members, or its name into /etc/hosts", "%s has no address: %v", name, err)
 	}
-	r.greet(ctx, peers, secret)
+	r.contactPeers(ctx, peers, secret)
 }
 
 // currentSecret returns the active secret. After a key rotation, it comes from the keyring instead of the configured key file.
-func (r *run) secret() (gossip.Secret, error) {
-	secrets, err := r.keyring()
+func (r *checker) currentSecret() (gossip.Secret, error) {
+	secrets, err := r.readKeyring()
 	if errors.Is(err, fs.ErrNotExist) {
 		secrets, err = gossip.ReadSecretFile(r.Config.Gossip.KeyFile)
 	}
@@ -79,13 +79,13 @@ func (r *run) secret() (gossip.Secret, error) {
 }
 
 // readKeyring reads the keyring without root's privileges, because the VIP process can write the file and could replace it with a symlink.
-func (r *run) keyring() (secrets []gossip.Secret, err error) {
+func (r *checker) readKeyring() (secrets []gossip.Secret, err error) {
 	read := func() error {
 		secrets, err = gossip.ReadSecretFile(vipclient.PathsOf(r.Config).Keyring)
 		return err
 	}
-	if daemon, ok := r.daemon(); ok {
-		err = daemon.Look(read)
+	if daemon, ok := r.daemonAccount(); ok {
+		err = daemon.WithFileAccess(read)
 		return secrets, err
 	}
 	err = read()
@@ -93,19 +93,19 @@ func (r *run) keyring() (secrets []gossip.Secret, err error) {
 }
 
 // reportMembers reports the members and the problems that the running VIP process knows.
-func (r *run) members(ctx context.Context, s gossip.Status) {
-	if s.Clash != "" {
-		r.fail("write another gossip.host on one of them, and restart headgate-vip there", "%s", s.Clash)
+func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
+	if status.Clash != "" {
+		r.fail("write another gossip.host on one of them, and restart headgate-vip there", "%s", status.Clash)
 	}
-	for _, c := range s.Conditions {
+	for _, c := range status.Conditions {
 		if c.Kind == gossip.Unreachable {
-			r.unreachableMember(r.adviceOnGossip(ctx, c.Kind, c.Peer), c.Peer, c.Peer+": "+c.Message)
+			r.reportUnreachableMember(r.fixForGossipProblem(ctx, c.Kind, c.Peer), c.Peer, c.Peer+": "+c.Message)
 			continue
 		}
-		r.fail(r.adviceOnGossip(ctx, c.Kind, c.Peer), "%s: %s", c.Peer, c.Message)
+		r.fail(r.fixForGossipProblem(ctx, c.Kind, c.Peer), "%s: %s", c.Peer, c.Message)
 	}
-	for _, m := range s.Members {
-		if m.Name != s.Host {
+	for _, m := range status.Members {
+		if m.Name != status.Host {
 			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
 		}
 		if len(m.Meta) > 0 && !slices.Contains(strings.Fields(string(m.Meta)), gossip.KnowsPolicies) {
@@ -113,30 +113,30 @@ func (r *run) members(ctx context.Context, s gossip.Status) {
 				"%s runs a release that is too old for EdgePolicies: it serves an Ingress with headgate.io/policies without their checks", m.Name)
 		}
 	}
-	if len(s.Members) <= 1 && len(s.Conditions) == 0 {
-		r.warn("start headgate-vip on the other hosts", "no other host is a member of the group %s", s.Cluster)
+	if len(status.Members) <= 1 && len(status.Conditions) == 0 {
+		r.warn("start headgate-vip on the other hosts", "no other host is a member of the group %s", status.Cluster)
 	}
 }
 
 // reportUnreachableMember adds a failure if the host has been a member before. Otherwise it only warns, because the first host of a
 // group is set up before the others exist.
-func (r *run) unreachableMember(fix, address, message string) {
-	text, err := r.readOurs(vipclient.PathsOf(r.Config).Members)
-	var earlier []string
+func (r *checker) reportUnreachableMember(fix, address, message string) {
+	text, err := r.readAsDaemon(vipclient.PathsOf(r.Config).Members)
+	var formerMembers []string
 	if err == nil {
-		err = json.Unmarshal(text, &earlier)
+		err = json.Unmarshal(text, &formerMembers)
 	}
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !slices.Contains(earlier, address) {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && !slices.Contains(formerMembers, address) {
 		r.warn(fix, "%s; it has never joined this host, which is expected until it is set up", message)
 		return
 	}
 	r.fail(fix, "%s", message)
 }
 
-func (r *run) adviceOnGossip(ctx context.Context, k gossip.Kind, peer string) string {
+func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer string) string {
 	switch k {
 	case gossip.Unreachable:
-		return "systemctl start headgate-vip on " + peer + "; if it runs, " + r.openElsewhere(ctx)
+		return "systemctl start headgate-vip on " + peer + "; if it runs, " + r.fixForOtherHosts(ctx)
 	case gossip.Unresolved:
 		return "write the address into gossip.members"
 	case gossip.WrongKey:
@@ -150,15 +150,15 @@ func (r *run) adviceOnGossip(ctx context.Context, k gossip.Kind, peer string) st
 	case gossip.NameClash:
 		return "write another gossip.host on one of them"
 	case gossip.UDPBlocked:
-		return r.openElsewhere(ctx)
+		return r.fixForOtherHosts(ctx)
 	case gossip.JoinFailed:
 	}
 	return "headgate version on both hosts, and journalctl -u headgate-vip there"
 }
 
 // checkGossipPorts checks that the VIP process could bind its TCP and UDP ports.
-func (r *run) ports() {
-	held, _ := r.held() // only used to name the process that has a port
+func (r *checker) checkGossipPorts() {
+	held, _ := r.listeningSockets() // only used to name the process that has a port
 	var free []string
 	for _, p := range []struct {
 		key string
@@ -186,8 +186,8 @@ func (r *run) ports() {
 }
 
 // resolvePeers returns the addresses of the configured hosts, except this host's own.
-func (r *run) peers(ctx context.Context) (list []peer, unresolved map[string]error) {
-	ours, _ := own() // after an error, this host is simply contacted like the others
+func (r *checker) resolvePeers(ctx context.Context) (list []peer, unresolved map[string]error) {
+	local, _ := localAddresses() // after an error, this host is simply contacted like the others
 	unresolved = map[string]error{}
 	for _, name := range r.Config.Gossip.Peers {
 		host, port, err := gossip.PeerAddress(name, r.Config.Gossip.Listen.Port())
@@ -198,15 +198,15 @@ func (r *run) peers(ctx context.Context) (list []peer, unresolved map[string]err
 		if a, err := netip.ParseAddr(host); err == nil {
 			addresses = append(addresses, a)
 		} else {
-			looking, cancel := context.WithTimeout(ctx, dnsTimeout)
-			addresses, err = net.DefaultResolver.LookupNetIP(looking, "ip", host)
+			lookupCtx, cancel := context.WithTimeout(ctx, dnsTimeout)
+			addresses, err = net.DefaultResolver.LookupNetIP(lookupCtx, "ip", host)
 			cancel()
 			if err != nil {
 				unresolved[name] = err
 			}
 		}
 		for _, a := range addresses {
-			if _, here := ours[a.Unmap()]; !here {
+			if _, isLocal := local[a.Unmap()]; !isLocal {
 				list = append(list, peer{name, netip.AddrPortFrom(a.Unmap(), port)})
 			}
 		}
@@ -215,39 +215,39 @@ func (r *run) peers(ctx context.Context) (list []peer, unresolved map[string]err
 }
 
 // contactPeers checks all hosts in parallel: each must have the same group name and secret, and an open heartbeat port.
-func (r *run) greet(ctx context.Context, peers []peer, secret gossip.Secret) {
-	type found struct {
-		agreement     gossip.Agreement
-		err, heartErr error
+func (r *checker) contactPeers(ctx context.Context, peers []peer, secret gossip.Secret) {
+	type peerResult struct {
+		agreement         gossip.Agreement
+		err, heartbeatErr error
 	}
-	results := make([]found, len(peers))
-	var asked sync.WaitGroup
+	results := make([]peerResult, len(peers))
+	var requests sync.WaitGroup
 	for i, p := range peers {
-		asked.Go(func() {
+		requests.Go(func() {
 			caller := gossip.Caller{Cluster: r.Config.Gossip.Cluster, Secret: secret, Host: "headgate doctor"}
-			results[i].agreement, results[i].err = gossip.Hello(ctx, caller, p.at)
+			results[i].agreement, results[i].err = gossip.Hello(ctx, caller, p.address)
 			if results[i].err == nil {
-				results[i].heartErr = connectTo(ctx, netip.AddrPortFrom(p.at.Addr(), r.Config.VIP.Listen.Port()))
+				results[i].heartbeatErr = connectTo(ctx, netip.AddrPortFrom(p.address.Addr(), r.Config.VIP.Listen.Port()))
 			}
 		})
 	}
-	asked.Wait()
+	requests.Wait()
 	for i, p := range peers {
-		switch f := results[i]; {
-		case f.err != nil:
-			message := fmt.Sprintf("%s does not answer on %s: %v", p, p.at, f.err)
-			r.unreachableMember(r.adviceOnGossip(ctx, gossip.Unreachable, p.name), p.at.String(), message)
-		case !f.agreement.Agrees:
-			r.fail(r.adviceOnGossip(ctx, f.agreement.Kind, p.name), "%s", disagreement(p, f.agreement, r.Config.Gossip.Cluster, secret))
-		case f.heartErr != nil:
-			r.fail(r.openElsewhere(ctx), "%s has our key, and the port of its heartbeats is closed: %v", p, f.heartErr)
+		switch result := results[i]; {
+		case result.err != nil:
+			message := fmt.Sprintf("%s does not answer on %s: %v", p, p.address, result.err)
+			r.reportUnreachableMember(r.fixForGossipProblem(ctx, gossip.Unreachable, p.name), p.address.String(), message)
+		case !result.agreement.Agrees:
+			r.fail(r.fixForGossipProblem(ctx, result.agreement.Kind, p.name), "%s", describeMismatch(p, result.agreement, r.Config.Gossip.Cluster, secret))
+		case result.heartbeatErr != nil:
+			r.fail(r.fixForOtherHosts(ctx), "%s has our key, and the port of its heartbeats is closed: %v", p, result.heartbeatErr)
 		default:
-			r.ok("%s is host %s of the group %s, with our key", p, f.agreement.Host, f.agreement.Cluster)
+			r.ok("%s is host %s of the group %s, with our key", p, result.agreement.Host, result.agreement.Cluster)
 		}
 	}
 }
 
-func disagreement(p peer, a gossip.Agreement, cluster string, secret gossip.Secret) string {
+func describeMismatch(p peer, a gossip.Agreement, cluster string, secret gossip.Secret) string {
 	switch a.Kind {
 	case gossip.OtherCluster:
 		return fmt.Sprintf("%s says that it is host %q of the group %q, and ours is %q", p, a.Host, a.Cluster, cluster)

@@ -13,8 +13,8 @@ import (
 // Edge hosts list their features in their gossip metadata. A host whose metadata lacks the word "policies" cannot enforce
 // EdgePolicies, and gets a warning. A host that is still starting has no metadata yet, and gets no warning.
 func TestHostsThatAreTooOldForPoliciesAreNamed(t *testing.T) {
-	r := &run{}
-	r.members(t.Context(), gossip.Status{Host: "new", Members: []gossip.Member{
+	r := &checker{}
+	r.reportMembers(t.Context(), gossip.Status{Host: "new", Members: []gossip.Member{
 		{Name: "new", Meta: []byte("vip=7947 policies 192.0.2.1")}, {Name: "old", Meta: []byte("vip=7947 192.0.2.2")}, {Name: "starting"},
 	}})
 	var warnings []string
@@ -31,15 +31,15 @@ func TestHostsThatAreTooOldForPoliciesAreNamed(t *testing.T) {
 // An unreachable host that has never joined the gossip cluster may not be installed yet, so it only gets a warning. It is a failure if
 // the host is in the saved list of members.
 func TestAnUnreachableHostFailsOnlyIfItHasBeenAMember(t *testing.T) {
-	r := subject(t, t.TempDir())
+	r := newTestChecker(t, t.TempDir())
 	r.chains = new(firewall.Chains) // no firewall rules; keeps the check from reading the real firewall
 	status := gossip.Status{Conditions: []gossip.Condition{
 		{Kind: gossip.Unreachable, Peer: "192.0.2.12:7946", Message: "no connection"},
 		{Kind: gossip.Unreachable, Peer: "192.0.2.13:7946", Message: "no connection"},
 	}}
-	r.members(t.Context(), status)
+	r.reportMembers(t.Context(), status)
 	// Each string describes one finding as "verdict message -> fix". "…" stands for omitted text.
-	says(t, r, "warn 192.0.2.12:7946: …never joined", "warn 192.0.2.13:7946: …never joined")
+	expectFindings(t, r, "warn 192.0.2.12:7946: …never joined", "warn 192.0.2.13:7946: …never joined")
 
 	// Record the first host as a former member, discard the findings, and check again.
 	r.Config.StateDir = t.TempDir()
@@ -47,6 +47,6 @@ func TestAnUnreachableHostFailsOnlyIfItHasBeenAMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.lines = nil
-	r.members(t.Context(), status)
-	says(t, r, "fail 192.0.2.12:7946: no connection -> systemctl start", "warn 192.0.2.13:7946: …never joined")
+	r.reportMembers(t.Context(), status)
+	expectFindings(t, r, "fail 192.0.2.12:7946: no connection -> systemctl start", "warn 192.0.2.13:7946: …never joined")
 }

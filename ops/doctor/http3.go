@@ -8,25 +8,25 @@ import (
 
 // checkHTTP3Ports checks that the UDP ports of the HTTPS listeners are free for HTTP/3. Another program can use a UDP port even if the
 // TCP port with the same number is free.
-func (r *run) datagrams() {
+func (r *checker) checkHTTP3Ports() {
 	if !r.Config.Listeners.HTTP3 {
 		return
 	}
-	held, err := r.sockets(unconnected, "/proc/net/udp", "/proc/net/udp6")
+	udpSockets, err := r.readSockets(unconnected, "/proc/net/udp", "/proc/net/udp6")
 	if err != nil {
 		r.warn("", "cannot list the UDP ports in use: %v", err)
 	}
-	for _, a := range r.Config.Listeners.HTTPS {
-		if !errors.Is(r.Host.BindUDP(a), unix.EADDRINUSE) {
+	for _, address := range r.Config.Listeners.HTTPS {
+		if !errors.Is(r.Host.BindUDP(address), unix.EADDRINUSE) {
 			continue // the port is free, or the check of the TCP listener reports the same error
 		}
-		who := holderOf(a, held, r.ours)
+		portOwner := holderOf(address, udpSockets, r.isOwnProxy)
 		switch {
-		case who != nil && who.ours: // headgate's own nginx has the port
-		case who != nil && who.pid != 0:
-			r.fail("stop "+who.name+", or write http3: false in listeners", "UDP port %s is taken by %s (PID %d), and HTTP/3 needs it", a, who.name, who.pid)
+		case portOwner != nil && portOwner.ours: // headgate's own nginx has the port
+		case portOwner != nil && portOwner.pid != 0:
+			r.fail("stop "+portOwner.name+", or write http3: false in listeners", "UDP port %s is taken by %s (PID %d), and HTTP/3 needs it", address, portOwner.name, portOwner.pid)
 		case r.Host.UID == 0: // other users cannot see the owner, which may be headgate's nginx
-			r.fail("stop it (ss -lunp), or write http3: false in listeners", "UDP port %s is taken by another process, and HTTP/3 needs it", a)
+			r.fail("stop it (ss -lunp), or write http3: false in listeners", "UDP port %s is taken by another process, and HTTP/3 needs it", address)
 		}
 	}
 }

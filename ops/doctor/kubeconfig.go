@@ -18,102 +18,102 @@ import (
 )
 
 // checkKubeconfig checks the kubeconfig's file permissions and the expiry of its credentials, and then the cluster that it points to.
-func (r *run) kubeconfig(ctx context.Context) {
+func (r *checker) checkKubeconfig(ctx context.Context) {
 	file := r.Config.Kubeconfig
 	if file == "" {
 		return
 	}
 	// The daemon records the cluster's other API servers in this file, to fail over to them.
 	serversFile := assemble.PathsOf(r.Config).APIServers
-	if r.endpointsOf != "" {
-		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsOf)
+	if r.endpointsCluster != "" {
+		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsCluster)
 	}
 	client, err := kubewatch.ClientConfig(kubewatch.Config{
 		Kubeconfig: file, Namespaces: r.Config.Namespaces, Secrets: assemble.Secrets(r.Config), Version: r.Version, ServersFile: serversFile,
 	})
 	if err != nil {
-		r.fail(r.newKubeconfig(), "%v", err)
+		r.fail(r.replaceKubeconfigCommand(), "%v", err)
 		return
 	}
 	r.ok("%s can be read: API server %s", file, client.Host)
-	r.kubeconfigFiles(file, client)
+	r.checkKubeconfigFiles(file, client)
 	if client.Insecure {
 		r.warn("write certificate-authority-data into "+file, "insecure-skip-tls-verify: whoever is between here and the API server can read Secrets")
 	}
-	r.credentials(client)
+	r.checkCredentials(client)
 	r.area = "cluster"
 	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, client)
 	if working.Host != client.Host {
 		r.warn("repair that API server, or write another one into "+file,
 			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", client.Host, working.Host)
 	}
-	r.cluster(ctx, working)
+	r.checkCluster(ctx, working)
 }
 
 // replaceKubeconfigCommand returns the command that installs a new kubeconfig with the right owner and mode.
-func (r *run) newKubeconfig() string {
+func (r *checker) replaceKubeconfigCommand() string {
 	owner := ""
 	if _, ok := account.Find(r.Host.Root, account.Daemon); ok {
 		owner = "-o root -g " + account.Daemon + " "
 	}
-	return "install " + owner + "-m 0640 NEW " + shell.Word(r.Config.Kubeconfig) + " (headgate bootstrap --out NEW makes one)"
+	return "install " + owner + "-m 0640 NEW " + shell.Quote(r.Config.Kubeconfig) + " (headgate bootstrap --out NEW makes one)"
 }
 
 // checkKubeconfigFiles checks that the daemon can read the kubeconfig and the files that it refers to, and that other users cannot
 // read any file with a secret.
-func (r *run) kubeconfigFiles(file string, client *rest.Config) {
-	named := r.filesIn(file)
+func (r *checker) checkKubeconfigFiles(file string, client *rest.Config) {
+	named := r.filesReferencedBy(file)
 	// The kubeconfig itself is a secret if it embeds a token, a private key or a password.
 	if client.BearerToken != "" && client.BearerTokenFile == "" || len(client.KeyData) > 0 && named.key == "" || client.Password != "" {
-		r.secretFile(file, "credentials")
-	} else if daemon, ok := r.daemon(); ok {
-		r.readable(daemon, file, "the kubeconfig")
+		r.checkSecretFile(file, "credentials")
+	} else if daemon, ok := r.daemonAccount(); ok {
+		r.checkReadable(daemon, file, "the kubeconfig")
 	}
 	if client.BearerTokenFile != "" {
-		r.secretFile(client.BearerTokenFile, "the token")
+		r.checkSecretFile(client.BearerTokenFile, "the token")
 	}
 	if named.key != "" {
-		r.secretFile(named.key, "the key of the client certificate")
+		r.checkSecretFile(named.key, "the key of the client certificate")
 	}
-	daemon, ok := r.daemon()
+	daemon, ok := r.daemonAccount()
 	if !ok {
 		return
 	}
-	for _, open := range named.open {
-		r.readable(daemon, open, "which the kubeconfig names")
+	for _, publicFile := range named.public {
+		r.checkReadable(daemon, publicFile, "which the kubeconfig names")
 	}
 }
 
 // referencedFiles holds the paths of the key and certificate files that a kubeconfig refers to. Embedded data has no path.
-type namedFiles struct {
-	key  string
-	open []string // certificates, which are not secret
+type referencedFiles struct {
+	key    string
+	public []string // certificates, which are not secret
 }
 
 // filesReferencedBy returns the files of a kubeconfig's current context, or none if the kubeconfig is invalid.
-func (r *run) filesIn(kubeconfig string) namedFiles {
-	var n namedFiles
+func (r *checker) filesReferencedBy(kubeconfig string) referencedFiles {
+	var files referencedFiles
 	c, err := kubewatch.ReadKubeconfig(kubeconfig)
 	if err != nil || api.MinifyConfig(c) != nil {
-		return n
+		return files
 	}
 	for _, u := range c.AuthInfos {
-		n.key = u.ClientKey
-		n.open = append(n.open, u.ClientCertificate)
+		files.key = u.ClientKey
+		files.public = append(files.public, u.ClientCertificate)
 	}
 	for _, cluster := range c.Clusters {
-		n.open = append(n.open, cluster.CertificateAuthority)
+		files.public = append(files.public, cluster.CertificateAuthority)
 	}
-	n.open = slices.DeleteFunc(n.open, func(path string) bool { return path == "" })
-	return n
+	files.public = slices.DeleteFunc(files.public, func(path string) bool { return path == "" })
+	return files
 }
 
 // checkCredentials reports when the client certificate and the token expire. It never shows any other content of a token.
-func (r *run) credentials(client *rest.Config) {
+func (r *checker) checkCredentials(client *rest.Config) {
 	found := false
 	if len(client.CertData) > 0 {
 		found = true
-		r.certificate(client)
+		r.checkClientCertificate(client)
 	}
 	if client.BearerToken != "" || client.BearerTokenFile != "" {
 		found = true
@@ -125,18 +125,18 @@ func (r *run) credentials(client *rest.Config) {
 		case token.Kind == "":
 			r.ok("the token has no expiry date")
 		default:
-			r.expiry(token.Kind, token.Expires, token.Notice)
+			r.reportExpiry(token.Kind, token.Expires, token.Notice)
 		}
 	}
 	switch {
 	case client.ExecProvider != nil || client.AuthProvider != nil:
 		r.ok("the credentials come from a plug-in, which renews them")
 	case !found && client.Username == "":
-		r.warn(r.newKubeconfig(), "the kubeconfig holds no credentials: the API server sees an anonymous user")
+		r.warn(r.replaceKubeconfigCommand(), "the kubeconfig holds no credentials: the API server sees an anonymous user")
 	}
 }
 
-func (r *run) certificate(client *rest.Config) {
+func (r *checker) checkClientCertificate(client *rest.Config) {
 	pair, err := tls.X509KeyPair(client.CertData, client.KeyData)
 	if err != nil {
 		r.fail("write the certificate and the key that belong together", "the client certificate cannot be used: %v", err)
@@ -148,24 +148,24 @@ func (r *run) certificate(client *rest.Config) {
 		return
 	}
 	if now := r.Host.Now(); now.Before(leaf.NotBefore) {
-		r.fail("set the clock of this host (timedatectl set-ntp true)", "the client certificate is not valid before %s, and it is %s here", stamp(leaf.NotBefore), stamp(now))
+		r.fail("set the clock of this host (timedatectl set-ntp true)", "the client certificate is not valid before %s, and it is %s here", formatTime(leaf.NotBefore), formatTime(now))
 		return
 	}
-	r.expiry("client certificate", leaf.NotAfter, kubewatch.ExpiryNotice)
+	r.reportExpiry("client certificate", leaf.NotAfter, kubewatch.ExpiryNotice)
 }
 
 // reportExpiry adds a failure if a credential has expired, and a warning if it expires within warnWithin.
-func (r *run) expiry(what string, end time.Time, within time.Duration) {
-	fix := r.newKubeconfig() + "; a running daemon takes it without a restart"
-	left := end.Sub(r.Host.Now())
+func (r *checker) reportExpiry(credentialName string, expiresAt time.Time, warnWithin time.Duration) {
+	fix := r.replaceKubeconfigCommand() + "; a running daemon takes it without a restart"
+	left := expiresAt.Sub(r.Host.Now())
 	switch {
 	case left <= 0:
-		r.fail(fix, "the %s expired on %s", what, stamp(end))
-	case left < within:
-		r.warn(fix, "the %s expires on %s, in %s", what, stamp(end), left.Round(time.Minute))
+		r.fail(fix, "the %s expired on %s", credentialName, formatTime(expiresAt))
+	case left < warnWithin:
+		r.warn(fix, "the %s expires on %s, in %s", credentialName, formatTime(expiresAt), left.Round(time.Minute))
 	default:
-		r.ok("the %s is valid until %s", what, stamp(end))
+		r.ok("the %s is valid until %s", credentialName, formatTime(expiresAt))
 	}
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

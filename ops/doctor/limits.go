@@ -12,11 +12,11 @@ import (
 
 // checkOpenFileLimit checks that nginx may open enough files for its configured connections. If the daemon starts nginx, nginx can
 // raise its limit up to the daemon's hard limit. If nginx runs as its own systemd unit, that unit's limit applies.
-func (r *run) limits(context.Context) {
+func (r *checker) checkOpenFileLimit(context.Context) {
 	wanted := uint64(assemble.WantedFiles(r.Config)) //nolint:gosec // config keeps it positive
 	connections := r.Config.Proxy.WorkerConnections
 	process := "self"
-	whose := "this user"
+	limitOwner := "this user"
 	unit := "headgate.service"
 	column := hardLimit
 	if r.Config.Proxy.Mode == config.External {
@@ -26,22 +26,22 @@ func (r *run) limits(context.Context) {
 			return
 		}
 		process = strconv.Itoa(pid)
-		whose = "the running proxy"
+		limitOwner = "the running proxy"
 		unit = "headgate-proxy.service"
 		column = softLimit
 	}
 	text, err := os.ReadFile(r.path("/proc/" + process + "/limits"))
-	limit, found := openFiles(string(text), column)
+	limit, found := parseOpenFileLimit(string(text), column)
 	if err != nil || !found {
-		r.ok("%d connections per worker; the limit of open files of %s cannot be read", connections, whose)
+		r.ok("%d connections per worker; the limit of open files of %s cannot be read", connections, limitOwner)
 		return
 	}
 	if limit >= wanted {
-		r.ok("%s may open %d files, and %d connections per worker need %d", whose, limit, connections, wanted)
+		r.ok("%s may open %d files, and %d connections per worker need %d", limitOwner, limit, connections, wanted)
 		return
 	}
 	r.warn("write LimitNOFILE="+strconv.FormatUint(wanted, 10)+" into "+unit+", or a smaller proxy.workerConnections",
-		"%s may open %d files, and %d connections per worker (each with one to an upstream) need %d: the rest is refused", whose, limit, connections, wanted)
+		"%s may open %d files, and %d connections per worker (each with one to an upstream) need %d: the rest is refused", limitOwner, limit, connections, wanted)
 }
 
 // These are the indexes of the columns that follow a limit's name in /proc/PID/limits (see proc(5)).
@@ -52,7 +52,7 @@ const (
 
 // parseOpenFileLimit returns the soft or hard limit of open files from the text of /proc/PID/limits. The procfs library cannot be
 // used, because it only provides the soft limit.
-func openFiles(text string, column int) (uint64, bool) {
+func parseOpenFileLimit(text string, column int) (uint64, bool) {
 	for line := range strings.Lines(text) {
 		rest, ok := strings.CutPrefix(line, "Max open files")
 		if !ok {

@@ -19,27 +19,27 @@ import (
 
 // checkListeners checks that nginx can bind each HTTP and HTTPS address: the IP address must be available, the port must be free or
 // already in use by headgate's nginx, and a privileged port needs the right permissions.
-func (r *run) listeners(context.Context) {
-	held, err := r.held()
+func (r *checker) checkListeners(context.Context) {
+	openSockets, err := r.listeningSockets()
 	if err != nil {
 		r.warn("", "cannot list the ports in use: %v", err)
 	}
 	addresses := slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS)
 	var free, ours []string
-	for _, a := range addresses {
-		err := r.Host.Bind(a)
-		who := holderOf(a, held, r.ours)
+	for _, address := range addresses {
+		err := r.Host.Bind(address)
+		portOwner := holderOf(address, openSockets, r.isOwnProxy)
 		switch {
-		case err == nil, errors.Is(err, unix.EACCES) && who == nil: // checkPrivilegedPorts reports a missing permission
-			free = append(free, a.String())
+		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil: // checkPrivilegedPorts reports a missing permission
+			free = append(free, address.String())
 		case !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EACCES):
-			r.addressRefused(a, err)
-		case who == nil:
-			r.taken(a, holder{})
-		case who.ours:
-			ours = append(ours, a.String())
+			r.reportBindError(address, err)
+		case portOwner == nil:
+			r.reportPortInUse(address, holder{})
+		case portOwner.ours:
+			ours = append(ours, address.String())
 		default:
-			r.taken(a, *who)
+			r.reportPortInUse(address, *portOwner)
 		}
 	}
 	if len(free) > 0 {
@@ -48,48 +48,48 @@ func (r *run) listeners(context.Context) {
 	if len(ours) > 0 {
 		r.ok("held by our own proxy: %s", strings.Join(ours, ", "))
 	}
-	r.datagrams()
-	r.privileges(addresses)
+	r.checkHTTP3Ports()
+	r.checkPrivilegedPorts(addresses)
 }
 
-func (r *run) addressRefused(a netip.AddrPort, err error) {
+func (r *checker) reportBindError(address netip.AddrPort, err error) {
 	switch {
 	case errors.Is(err, unix.EADDRNOTAVAIL):
-		r.fail(fmt.Sprintf("ip address add %s dev INTERFACE, or write another address in listeners", a.Addr()), "%s: no interface has the address %s", a, a.Addr())
+		r.fail(fmt.Sprintf("ip address add %s dev INTERFACE, or write another address in listeners", address.Addr()), "%s: no interface has the address %s", address, address.Addr())
 	case errors.Is(err, unix.EAFNOSUPPORT):
-		r.fail("remove it from listeners", "%s: this kernel has no IPv6", a)
+		r.fail("remove it from listeners", "%s: this kernel has no IPv6", address)
 	default:
-		r.fail("write another address in listeners", "%s: %v", a, err)
+		r.fail("write another address in listeners", "%s: %v", address, err)
 	}
 }
 
-func (r *run) taken(a netip.AddrPort, h holder) {
+func (r *checker) reportPortInUse(address netip.AddrPort, h holder) {
 	switch {
 	case h.pid == 0:
-		r.takenUnseen(a)
+		r.reportUnknownPortOwner(address)
 	case h.unit != "":
-		r.fail("systemctl disable --now "+h.unit, "%s is taken by %s (PID %d, unit %s)", a, h.name, h.pid, h.unit)
+		r.fail("systemctl disable --now "+h.unit, "%s is taken by %s (PID %d, unit %s)", address, h.name, h.pid, h.unit)
 	default:
-		r.fail(fmt.Sprintf("kill %d, or write another port in listeners", h.pid), "%s is taken by %s (PID %d)", a, h.name, h.pid)
+		r.fail(fmt.Sprintf("kill %d, or write another port in listeners", h.pid), "%s is taken by %s (PID %d)", address, h.name, h.pid)
 	}
 }
 
 // reportUnknownPortOwner handles a port whose process this user cannot see in /proc. The kernel still tells every user which systemd
 // unit owns a socket.
-func (r *run) takenUnseen(a netip.AddrPort) {
-	h, ok := nginxproc.HolderOf(a)
+func (r *checker) reportUnknownPortOwner(address netip.AddrPort) {
+	h, ok := nginxproc.HolderOf(address)
 	if r.Host.Root != "" || !ok {
-		r.fail("run headgate check as root to see by whom", "%s is taken by another process", a)
+		r.fail("run headgate check as root to see by whom", "%s is taken by another process", address)
 		return
 	}
-	r.fail(h.Remedy(), "%s is taken by %s", a, h)
+	r.fail(h.Remedy(), "%s is taken by %s", address, h)
 }
 
 // bindTCP tests whether a socket with nginx's options can bind to the address. It never listens, so it cannot accept a real client.
-func bind(a netip.AddrPort) (err error) {
-	family, address := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Port: int(a.Port()), Addr: as4(a.Addr())})
-	if a.Addr().Is6() {
-		family, address = unix.AF_INET6, &unix.SockaddrInet6{Port: int(a.Port()), Addr: a.Addr().As16()}
+func bindTCP(address netip.AddrPort) (err error) {
+	family, sockaddr := unix.AF_INET, unix.Sockaddr(&unix.SockaddrInet4{Port: int(address.Port()), Addr: as4(address.Addr())})
+	if address.Addr().Is6() {
+		family, sockaddr = unix.AF_INET6, &unix.SockaddrInet6{Port: int(address.Port()), Addr: address.Addr().As16()}
 	}
 	fd, err := unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -104,7 +104,7 @@ func bind(a netip.AddrPort) (err error) {
 			return fmt.Errorf("prepare a socket: %w", err)
 		}
 	}
-	return unix.Bind(fd, address)
+	return unix.Bind(fd, sockaddr)
 }
 
 func as4(a netip.Addr) [4]byte {
@@ -116,40 +116,40 @@ func as4(a netip.Addr) [4]byte {
 
 // checkPrivilegedPorts checks that whoever starts nginx may bind its low ports. In external mode, systemd starts nginx, so the
 // caller's own lack of privileges is only a warning.
-func (r *run) privileges(addresses []netip.AddrPort) {
-	limit := 1024
+func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
+	firstUnprivileged := 1024
 	if text, err := os.ReadFile(r.path("/proc/sys/net/ipv4/ip_unprivileged_port_start")); err == nil {
 		if n, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
-			limit = n
+			firstUnprivileged = n
 		}
 	}
-	var low []string
-	for _, a := range addresses {
-		if int(a.Port()) < limit {
-			low = append(low, strconv.Itoa(int(a.Port())))
+	var privileged []string
+	for _, address := range addresses {
+		if int(address.Port()) < firstUnprivileged {
+			privileged = append(privileged, strconv.Itoa(int(address.Port())))
 		}
 	}
-	slices.Sort(low)
-	low = slices.Compact(low)
+	slices.Sort(privileged)
+	privileged = slices.Compact(privileged)
 	switch {
-	case len(low) == 0:
-	case r.Host.UID == 0 || r.mayBind():
-		r.ok("ports below %d (%s) can be opened", limit, strings.Join(low, ", "))
+	case len(privileged) == 0:
+	case r.Host.UID == 0 || r.hasBindCapability():
+		r.ok("ports below %d (%s) can be opened", firstUnprivileged, strings.Join(privileged, ", "))
 	case r.Config.Proxy.Mode == config.External:
-		r.warn("run headgate check as root", "ports below %d (%s) need root or CAP_NET_BIND_SERVICE in the proxy's unit, which this user cannot look into", limit, strings.Join(low, ", "))
+		r.warn("run headgate check as root", "ports below %d (%s) need root or CAP_NET_BIND_SERVICE in the proxy's unit, which this user cannot look into", firstUnprivileged, strings.Join(privileged, ", "))
 	default:
-		r.fail("run headgate as root, or write ports from "+strconv.Itoa(limit)+" on in listeners",
-			"ports below %d (%s) need root or CAP_NET_BIND_SERVICE, and this user (UID %d) has neither", limit, strings.Join(low, ", "), r.Host.UID)
+		r.fail("run headgate as root, or write ports from "+strconv.Itoa(firstUnprivileged)+" on in listeners",
+			"ports below %d (%s) need root or CAP_NET_BIND_SERVICE, and this user (UID %d) has neither", firstUnprivileged, strings.Join(privileged, ", "), r.Host.UID)
 	}
 }
 
 // hasBindCapability reports whether this process has CAP_NET_BIND_SERVICE.
-func (r *run) mayBind() bool {
+func (r *checker) hasBindCapability() bool {
 	status, err := r.procFS().Self().Status()
 	return err == nil && status.CapEff&(1<<unix.CAP_NET_BIND_SERVICE) != 0
 }
 
 // isOwnProxy reports whether a command line belongs to an nginx that runs headgate's nginx.conf.
-func (r *run) ours(commandLine string) bool {
+func (r *checker) isOwnProxy(commandLine string) bool {
 	return strings.Contains(commandLine, " -c "+assemble.PathsOf(r.Config).Conf+" ")
 }

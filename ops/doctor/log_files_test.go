@@ -7,11 +7,11 @@ import (
 
 // If nginx cannot open a log file, the suggested fix depends on the path. The default log folder is created by systemd-tmpfiles, while
 // a custom path comes from the setting accessLog.path.
-func TestALogThatNginxCannotOpenHasARemedy(t *testing.T) {
-	r := subject(t, host(t, nil))
+func TestFixIsSuggestedForUnwritableLogFile(t *testing.T) {
+	r := newTestChecker(t, writeFileTree(t, nil))
 	r.Config.AccessLog.Path = "/srv/logs/access.log"
 	for path, want := range map[string]string{"/var/log/headgate/access.log": "systemd-tmpfiles", "/srv/logs/access.log": "accessLog.path"} {
-		if advice := r.adviceOn(`open() "` + path + `" failed (13: Permission denied)`); !strings.Contains(advice, want) {
+		if advice := r.fixForNginxError(`open() "` + path + `" failed (13: Permission denied)`); !strings.Contains(advice, want) {
 			t.Errorf("the advice for %s is %q, want one with %s", path, advice, want)
 		}
 	}

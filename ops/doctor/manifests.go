@@ -14,19 +14,19 @@ import (
 
 // checkManifests checks that the daemon can read the folders of manifests, and that the files can be parsed. It does not validate the
 // objects' content; `headgate render` does that.
-func (r *run) manifests(ctx context.Context) {
+func (r *checker) checkManifests(ctx context.Context) {
 	if len(r.Config.Manifests) == 0 {
 		return
 	}
 	snapshot, err := manifests.Read(manifests.Config{Folders: r.Config.Manifests}, r.Host.Now())
 	if err != nil {
-		r.fail("install -d "+words(r.Config.Manifests), "%v", err)
+		r.fail("install -d "+shellWords(r.Config.Manifests), "%v", err)
 		return
 	}
-	if daemon, ok := r.daemon(); ok {
+	if daemon, ok := r.daemonAccount(); ok {
 		for _, folder := range r.Config.Manifests {
-			if err := access(daemon, folder, unix.R_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
-				r.fail("chmod o+rx "+shell.Word(obstacle(daemon, folder)), "the daemon (user %s) may not enter %s", daemon.Name, obstacle(daemon, folder))
+			if err := accessAs(daemon, folder, unix.R_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
+				r.fail("chmod o+rx "+shell.Quote(blockingPath(daemon, folder)), "the daemon (user %s) may not enter %s", daemon.Name, blockingPath(daemon, folder))
 			}
 		}
 	}
@@ -48,13 +48,13 @@ func (r *run) manifests(ctx context.Context) {
 		r.ok("%s: %d Ingresses,%s %d Services, %d Secrets", strings.Join(r.Config.Manifests, ", "),
 			len(snapshot.Ingresses), gateways, len(snapshot.Services), len(snapshot.Secrets))
 	}
-	r.configMap(ctx, snapshot)
+	r.checkConfigMaps(ctx, snapshot)
 }
 
-func words(list []string) string {
+func shellWords(list []string) string {
 	quoted := make([]string, len(list))
 	for i, text := range list {
-		quoted[i] = shell.Word(text)
+		quoted[i] = shell.Quote(text)
 	}
 	return strings.Join(quoted, " ")
 }

@@ -11,7 +11,7 @@ import (
 // checkMetalLBPools reports the MetalLB address pools that have both an L2Advertisement and a BGPAdvertisement. headgate 0.3 announced
 // such pools only by ARP, so after an upgrade the hosts start to connect to routers and announce new routes. The check warns about
 // that until a BGP session is established.
-func (r *run) poolsWithBoth(ctx context.Context) {
+func (r *checker) checkMetalLBPools(ctx context.Context) {
 	if r.built == nil {
 		return
 	}
@@ -26,7 +26,7 @@ func (r *run) poolsWithBoth(ctx context.Context) {
 		return
 	}
 	host, _ := r.Config.Gossip.Name() // checkGossip reports this error
-	peers := r.Config.Peering().With(fromMetalLB).PeersOf(host)
+	peers := r.Config.BGPPlan().Merge(fromMetalLB).PeersOf(host)
 	names := strings.Join(pools, ", ")
 	switch {
 	case len(peers) == 0:
@@ -46,7 +46,7 @@ func (r *run) poolsWithBoth(ctx context.Context) {
 
 // alreadyAddsBGP reports whether the running VIP process announces pools by both ARP and BGP, and has an established session. It is
 // always false for a process of release 0.3, even if that has sessions for other pools.
-func (r *run) alreadyAddsBGP(ctx context.Context) bool {
-	running, err := vipclient.AskBGP(ctx, vipclient.PathsOf(r.Config))
+func (r *checker) alreadyAddsBGP(ctx context.Context) bool {
+	running, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(r.Config))
 	return err == nil && running.AddsToARP && bgpconfig.Status{Sessions: running.Sessions}.Established()
 }

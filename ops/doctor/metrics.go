@@ -13,44 +13,44 @@ import (
 )
 
 // checkRemoteMetrics checks the address and the TLS files of the optional listener that a remote Prometheus scrapes.
-func (r *run) remoteMetrics(context.Context) {
-	a := r.Config.Metrics.Remote.Address()
-	before := len(r.lines)
-	if !a.IsValid() {
+func (r *checker) checkRemoteMetrics(context.Context) {
+	address := r.Config.Metrics.Remote.Address()
+	linesBefore := len(r.lines)
+	if !address.IsValid() {
 		return
 	}
-	r.scrapeAddress(a)
-	r.scrapeFiles()
-	if len(r.lines) == before {
-		r.ok("%s is for Prometheus; a firewall must open it to metrics.remote.allow", a)
+	r.checkMetricsAddress(address)
+	r.checkMetricsTLSFiles()
+	if len(r.lines) == linesBefore {
+		r.ok("%s is for Prometheus; a firewall must open it to metrics.remote.allow", address)
 	}
 }
 
 // checkMetricsAddress checks that the address is local and its port is free. It searches the interfaces instead of relying on a bind,
 // because headgate's packages set ip_nonlocal_bind, which lets a socket bind any address.
-func (r *run) scrapeAddress(a netip.AddrPort) {
-	ip := a.Addr().Unmap().WithZone("")
-	if here, err := own(); err == nil && here[ip] == "" && !ip.IsUnspecified() && !ip.IsLoopback() {
+func (r *checker) checkMetricsAddress(address netip.AddrPort) {
+	ip := address.Addr().Unmap().WithZone("")
+	if local, err := localAddresses(); err == nil && local[ip] == "" && !ip.IsUnspecified() && !ip.IsLoopback() {
 		r.warn("write an address of this host in metrics.remote.listen", "no interface has the address %s, so Prometheus cannot scrape this host", ip)
 	}
-	if !errors.Is(r.Host.Bind(a), unix.EADDRINUSE) {
+	if !errors.Is(r.Host.Bind(address), unix.EADDRINUSE) {
 		return
 	}
-	held, _ := r.held() // checkListeners reports this error
+	held, _ := r.listeningSockets() // checkListeners reports this error
 	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") }
 	// An unknown owner (PID 0) is not reported, because it may be the daemon itself.
-	if who := holderOf(a, held, isDaemon); who != nil && who.pid != 0 && !who.ours {
+	if portOwner := holderOf(address, held, isDaemon); portOwner != nil && portOwner.pid != 0 && !portOwner.ours {
 		r.fail("write another port in metrics.remote.listen",
-			"%s is taken by %s (PID %d), so Prometheus cannot scrape this host", a, who.name, who.pid)
+			"%s is taken by %s (PID %d), so Prometheus cannot scrape this host", address, portOwner.name, portOwner.pid)
 	}
 }
 
-func (r *run) scrapeFiles() {
+func (r *checker) checkMetricsTLSFiles() {
 	remote := r.Config.Metrics.Remote
-	daemon, packaged := r.daemon()
+	daemon, packaged := r.daemonAccount()
 	for _, file := range []string{remote.CertificateFile, remote.KeyFile, remote.ClientCAFile} {
 		if packaged && file != "" {
-			r.readable(daemon, file, "which metrics.remote names")
+			r.checkReadable(daemon, file, "which metrics.remote names")
 		}
 	}
 	switch err := remotemetrics.CheckFiles(remote); {

@@ -14,28 +14,28 @@ import (
 func TestRemoteMetrics(t *testing.T) {
 	// In this fake /proc, the headgate daemon listens on 0.0.0.0:80 (socket 4001), and python3 on 127.0.0.1:8080 (socket 4002). [::]:443
 	// is in use, but its process is not visible. A path that ends in "@" is a symlink.
-	root := host(t, map[string]string{
-		"proc/net/tcp": tcp, "proc/net/tcp6": tcp6, "empty.crt": "",
+	root := writeFileTree(t, map[string]string{
+		"proc/net/tcp": procNetTCP, "proc/net/tcp6": procNetTCP6, "empty.crt": "",
 		"proc/700/fd/6@": "socket:[4001]", "proc/700/comm": "headgate\n", "proc/700/cmdline": "/usr/bin/headgate\x00run\x00",
 		"proc/702/fd/9@": "socket:[4002]", "proc/702/comm": "python3\n",
 	})
-	const free = "0.0.0.0:9789"
+	const freeAddress = "0.0.0.0:9789"
 	empty, missing := filepath.Join(root, "empty.crt"), filepath.Join(root, "missing.crt")
 	for name, c := range map[string]struct {
 		remote config.RemoteMetrics
 		want   []string // the findings, as "verdict message -> fix"; "…" stands for omitted text
 	}{
 		"off":                {},
-		"free":               {config.RemoteMetrics{Listen: free}, []string{"ok " + free}},
+		"free":               {config.RemoteMetrics{Listen: freeAddress}, []string{"ok " + freeAddress}},
 		"held by the daemon": {config.RemoteMetrics{Listen: "0.0.0.0:80"}, []string{"ok 0.0.0.0:80"}},
 		"holder not seen":    {config.RemoteMetrics{Listen: "[::]:443"}, []string{"ok [::]:443"}},
 		"taken":              {config.RemoteMetrics{Listen: "127.0.0.1:8080"}, []string{"fail 127.0.0.1:8080 is taken by python3 (PID 702)… -> write another port"}},
 		"another host's":     {config.RemoteMetrics{Listen: "[2001:db8::99]:9789"}, []string{"warn no interface has the address 2001:db8::99… -> write"}},
-		"no certificate":     {config.RemoteMetrics{Listen: free, CertificateFile: missing, KeyFile: missing}, []string{"fail …missing.crt…no such file"}},
-		"no authority":       {config.RemoteMetrics{Listen: free, ClientCAFile: empty}, []string{"fail …empty.crt has no certificate"}},
+		"no certificate":     {config.RemoteMetrics{Listen: freeAddress, CertificateFile: missing, KeyFile: missing}, []string{"fail …missing.crt…no such file"}},
+		"no authority":       {config.RemoteMetrics{Listen: freeAddress, ClientCAFile: empty}, []string{"fail …empty.crt has no certificate"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := subject(t, root)
+			r := newTestChecker(t, root)
 			r.Config.Metrics.Remote = c.remote
 			r.Host.Bind = func(a netip.AddrPort) error {
 				if a.Port() == 9789 {
@@ -43,8 +43,8 @@ func TestRemoteMetrics(t *testing.T) {
 				}
 				return unix.EADDRINUSE
 			}
-			r.remoteMetrics(t.Context())
-			says(t, r, c.want...)
+			r.checkRemoteMetrics(t.Context())
+			expectFindings(t, r, c.want...)
 		})
 	}
 }

@@ -19,60 +19,60 @@ import (
 
 // These are sizes in bytes.
 const (
-	icmpHeader = 8
-	ip4Header  = 20
-	ip6Header  = 40
-	smallest   = 576  // every IPv4 host must accept this size (RFC 791)
-	leastMTU   = 1280 // the lowest allowed value of gossip.mtu
+	icmpHeader   = 8
+	ip4Header    = 20
+	ip6Header    = 40
+	minIPv4Size  = 576  // every IPv4 host must accept this size (RFC 791)
+	minGossipMTU = 1280 // the lowest allowed value of gossip.mtu
 )
 
 // A ping that is not answered in time is sent once more.
 const (
-	pings    = 2
-	pingWait = 400 * time.Millisecond
+	pingAttempts = 2
+	pingTimeout  = 400 * time.Millisecond
 )
 
 // checkPathMTU checks that packets of gossip.mtu bytes reach every other gateway host without fragmentation. The hosts' gossip and
 // heartbeat packets have that size.
-func (r *run) pathMTU(ctx context.Context) {
+func (r *checker) checkPathMTU(ctx context.Context) {
 	if !r.Config.SharesAddresses() || len(r.Config.Gossip.Peers) == 0 {
 		return
 	}
-	peers, _ := r.peers(ctx) // checkGossip reports names that do not resolve
+	peers, _ := r.resolvePeers(ctx) // checkGossip reports names that do not resolve
 	results := make([]int, len(peers))
 	errs := make([]error, len(peers))
-	var asked sync.WaitGroup
+	var measurements sync.WaitGroup
 	for i, p := range peers {
-		asked.Go(func() { results[i], errs[i] = largest(ctx, p.at.Addr(), r.Config.Gossip.MTU) })
+		measurements.Go(func() { results[i], errs[i] = measurePathMTU(ctx, p.address.Addr(), r.Config.Gossip.MTU) })
 	}
-	asked.Wait()
+	measurements.Wait()
 	for i, p := range peers {
-		r.judgeMTU(p, results[i], errs[i])
+		r.reportMTU(p, results[i], errs[i])
 	}
 }
 
-func (r *run) judgeMTU(p peer, carried int, err error) {
+func (r *checker) reportMTU(p peer, measured int, err error) {
 	wanted := r.Config.Gossip.MTU
 	switch {
 	case errors.Is(err, os.ErrPermission):
 		r.warn("run headgate doctor as root", "the path MTU to %s is not measured: this user may not send pings", p)
 	case err != nil:
-		r.warn("ping "+p.at.Addr().String(), "the path MTU to %s is not measured: %v", p, err)
-	case carried == 0:
-		r.warn("ping "+p.at.Addr().String()+"; let ICMP through, the kernel needs it to learn the MTU", "%s answers no ping: the path MTU is not known", p)
-	case carried < wanted:
-		advice := fmt.Sprintf("write gossip.mtu: %d on all hosts, or fix the MTU on the path", carried)
-		if carried < leastMTU {
-			advice = fmt.Sprintf("fix the MTU on the path: gossip needs %d", leastMTU)
+		r.warn("ping "+p.address.Addr().String(), "the path MTU to %s is not measured: %v", p, err)
+	case measured == 0:
+		r.warn("ping "+p.address.Addr().String()+"; let ICMP through, the kernel needs it to learn the MTU", "%s answers no ping: the path MTU is not known", p)
+	case measured < wanted:
+		advice := fmt.Sprintf("write gossip.mtu: %d on all hosts, or fix the MTU on the path", measured)
+		if measured < minGossipMTU {
+			advice = fmt.Sprintf("fix the MTU on the path: gossip needs %d", minGossipMTU)
 		}
-		r.fail(advice, "packets of %d bytes do not reach %s; the largest that do have %d", wanted, p, carried)
+		r.fail(advice, "packets of %d bytes do not reach %s; the largest that do have %d", wanted, p, measured)
 	default:
 		r.ok("packets of %d bytes reach %s", wanted, p)
 	}
 }
 
 // measurePathMTU returns the size of the largest ping, up to wanted, that gets a reply, or 0 if none does. It uses a binary search.
-func largest(ctx context.Context, to netip.Addr, wanted int) (int, error) {
+func measurePathMTU(ctx context.Context, to netip.Addr, wanted int) (int, error) {
 	p, err := openPinger(to)
 	if err != nil {
 		return 0, err
@@ -81,9 +81,9 @@ func largest(ctx context.Context, to netip.Addr, wanted int) (int, error) {
 	if answered, err := p.ping(ctx, wanted); answered || err != nil {
 		return wanted, err
 	}
-	low := min(smallest, wanted)
+	low := min(minIPv4Size, wanted)
 	if to.Is6() {
-		low = min(leastMTU, wanted)
+		low = min(minGossipMTU, wanted)
 	}
 	if answered, err := p.ping(ctx, low); !answered || err != nil {
 		return 0, err
@@ -126,11 +126,11 @@ func openPinger(to netip.Addr) (*pinger, error) {
 	}
 	raw, err := conn.SyscallConn()
 	if err == nil {
-		var set error
+		var setErr error
 		err = raw.Control(func(fd uintptr) {
-			set = unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE)
+			setErr = unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE)
 		})
-		err = errors.Join(err, set)
+		err = errors.Join(err, setErr)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("forbid fragments: %w", err), conn.Close())
@@ -140,27 +140,27 @@ func openPinger(to netip.Addr) (*pinger, error) {
 
 // ping reports whether a packet of this total size gets a reply. A packet that exceeds the interface's MTU counts as unanswered.
 func (p *pinger) ping(ctx context.Context, size int) (bool, error) {
-	for range pings {
+	for range pingAttempts {
 		p.sequence++
-		text, err := p.request(size)
+		packet, err := p.encodeRequest(size)
 		if err != nil {
 			return false, err
 		}
-		if _, err := p.conn.Write(text); errors.Is(err, unix.EMSGSIZE) {
+		if _, err := p.conn.Write(packet); errors.Is(err, unix.EMSGSIZE) {
 			return false, nil
 		} else if errors.Is(err, unix.EHOSTUNREACH) || errors.Is(err, unix.ENETUNREACH) {
 			return false, nil
 		} else if err != nil {
 			return false, fmt.Errorf("send a ping: %w", err)
 		}
-		if answered, err := p.await(ctx); answered || err != nil {
+		if answered, err := p.awaitReply(ctx); answered || err != nil {
 			return answered, err
 		}
 	}
 	return false, nil
 }
 
-func (p *pinger) request(size int) ([]byte, error) {
+func (p *pinger) encodeRequest(size int) ([]byte, error) {
 	message := icmp.Message{Type: ipv4.ICMPTypeEcho}
 	headers := ip4Header + icmpHeader
 	if p.to.Is6() {
@@ -168,16 +168,16 @@ func (p *pinger) request(size int) ([]byte, error) {
 		headers = ip6Header + icmpHeader
 	}
 	message.Body = &icmp.Echo{ID: int(p.id), Seq: int(p.sequence), Data: make([]byte, size-headers)}
-	text, err := message.Marshal(nil) // for ICMPv6, the kernel fills in the checksum
+	packet, err := message.Marshal(nil) // for ICMPv6, the kernel fills in the checksum
 	if err != nil {
 		return nil, fmt.Errorf("write a ping: %w", err)
 	}
-	return text, nil
+	return packet, nil
 }
 
 // awaitReply waits for the reply to the last ping.
-func (p *pinger) await(ctx context.Context) (bool, error) {
-	deadline := time.Now().Add(pingWait)
+func (p *pinger) awaitReply(ctx context.Context) (bool, error) {
+	deadline := time.Now().Add(pingTimeout)
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
 		deadline = d
 	}
@@ -194,14 +194,14 @@ func (p *pinger) await(ctx context.Context) (bool, error) {
 			return false, nil
 		case err != nil:
 			return false, fmt.Errorf("read an answer: %w", err)
-		case p.answers(buffer[:n]):
+		case p.isReply(buffer[:n]):
 			return true, nil
 		}
 	}
 }
 
 // isReply reports whether the packet is the reply to the last ping (RFC 792, RFC 4443 section 4.2).
-func (p *pinger) answers(packet []byte) bool {
+func (p *pinger) isReply(packet []byte) bool {
 	kind := byte(0) // echo reply
 	if p.to.Is6() {
 		kind = byte(ipv6.ICMPTypeEchoReply)

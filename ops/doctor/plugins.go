@@ -10,7 +10,7 @@ import (
 
 // checkPlugins parses the Lua plugins in pluginDir. It reports each invalid file or, if all are valid, lists the plugins. Without
 // plugins, it adds nothing to the report.
-func (r *run) plugins(ctx context.Context) {
+func (r *checker) checkPlugins(ctx context.Context) {
 	found := pluginfolder.Read(ctx, r.Config.PluginDir, r.Config.StateDir, &snapshot.Snapshot{})
 	for _, f := range found.Faults {
 		r.fail("edit "+f.Origin, "%s: %s", f.Origin, f.Message)

@@ -15,22 +15,22 @@ import (
 
 // These constants limit how many EndpointSlices one request lists, and how many pods the check connects to.
 const (
-	sampleSlices = 500
-	samplePods   = 8
+	maxSlices      = 500
+	maxSampledPods = 8
 )
 
 // pod is an endpoint that should accept connections.
 type pod struct {
-	at      netip.AddrPort
+	address netip.AddrPort
 	node    string
 	service string // namespace/name
 }
 
 // checkPods checks that this host can reach the cluster's pods. It uses the running daemon's results if there are any. Otherwise, it
 // opens TCP connections to a sample of ready endpoints, on as many different nodes as possible.
-func (r *run) pods(ctx context.Context, client kubernetes.Interface) {
+func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 	r.area = "pods"
-	if r.ways(ctx) {
+	if r.checkDaemonReachability(ctx) {
 		return
 	}
 	namespaces := r.Config.Namespaces
@@ -39,34 +39,34 @@ func (r *run) pods(ctx context.Context, client kubernetes.Interface) {
 	}
 	var all []pod
 	for _, n := range namespaces {
-		asking, cancel := context.WithTimeout(ctx, apiTimeout)
-		list, err := client.DiscoveryV1().EndpointSlices(n).List(asking, metav1.ListOptions{Limit: sampleSlices})
+		listCtx, cancel := context.WithTimeout(ctx, apiTimeout)
+		list, err := client.DiscoveryV1().EndpointSlices(n).List(listCtx, metav1.ListOptions{Limit: maxSlices})
 		cancel()
 		if err != nil {
-			r.warn(r.grant(), "no pods are tried: their addresses cannot be read: %v", err)
+			r.warn(r.grantCommand(), "no pods are tried: their addresses cannot be read: %v", err)
 			return
 		}
 		for i := range list.Items {
-			all = append(all, ready(&list.Items[i])...)
+			all = append(all, readyPods(&list.Items[i])...)
 		}
 	}
 	if len(all) > 0 {
-		if all = r.foreseeWays(ctx, client, all); len(all) == 0 {
+		if all = r.podsToTestDirectly(ctx, client, all); len(all) == 0 {
 			return
 		}
 	}
-	r.tryPods(ctx, sample(all))
+	r.connectToPods(ctx, chooseSample(all))
 }
 
 // readyPods returns the ready endpoints of an EndpointSlice, with the slice's first TCP port.
-func ready(s *discoveryv1.EndpointSlice) []pod {
-	port := slices.IndexFunc(s.Ports, func(p discoveryv1.EndpointPort) bool {
+func readyPods(s *discoveryv1.EndpointSlice) []pod {
+	portIndex := slices.IndexFunc(s.Ports, func(p discoveryv1.EndpointPort) bool {
 		return p.Port != nil && *p.Port > 0 && *p.Port < 1<<16 && (p.Protocol == nil || *p.Protocol == "TCP")
 	})
-	if port < 0 {
+	if portIndex < 0 {
 		return nil
 	}
-	number := uint16(*s.Ports[port].Port) //nolint:gosec // the range was checked above
+	number := uint16(*s.Ports[portIndex].Port) //nolint:gosec // the range was checked above
 	var list []pod
 	for _, e := range s.Endpoints {
 		if e.Conditions.Ready != nil && !*e.Conditions.Ready || len(e.Addresses) == 0 {
@@ -76,7 +76,7 @@ func ready(s *discoveryv1.EndpointSlice) []pod {
 		if err != nil || !a.IsGlobalUnicast() {
 			continue
 		}
-		p := pod{at: netip.AddrPortFrom(a.Unmap(), number), service: s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]}
+		p := pod{address: netip.AddrPortFrom(a.Unmap(), number), service: s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]}
 		if e.NodeName != nil {
 			p.node = *e.NodeName
 		}
@@ -86,7 +86,7 @@ func ready(s *discoveryv1.EndpointSlice) []pod {
 }
 
 // chooseSample returns up to maxSampledPods pods. It takes one pod from each node before it takes a second from any.
-func sample(all []pod) []pod {
+func chooseSample(all []pod) []pod {
 	var first, rest []pod
 	nodes := map[string]bool{}
 	for _, p := range all {
@@ -98,10 +98,10 @@ func sample(all []pod) []pod {
 		first = append(first, p)
 	}
 	chosen := append(first, rest...)
-	return chosen[:min(len(chosen), samplePods)]
+	return chosen[:min(len(chosen), maxSampledPods)]
 }
 
-func (r *run) tryPods(ctx context.Context, pods []pod) {
+func (r *checker) connectToPods(ctx context.Context, pods []pod) {
 	if len(pods) == 0 {
 		r.ok("there is no ready pod to try")
 		return
@@ -109,23 +109,23 @@ func (r *run) tryPods(ctx context.Context, pods []pod) {
 	errs := make([]error, len(pods))
 	var tried sync.WaitGroup
 	for i, p := range pods {
-		tried.Go(func() { errs[i] = connectTo(ctx, p.at) })
+		tried.Go(func() { errs[i] = connectTo(ctx, p.address) })
 	}
 	tried.Wait()
-	var reached, lost []string
+	var reached, unreachable []string
 	for i, p := range pods {
 		if errs[i] == nil {
-			reached = append(reached, p.at.String())
+			reached = append(reached, p.address.String())
 			continue
 		}
-		lost = append(lost, fmt.Sprintf("%s of %s on node %s (%v)", p.at, p.service, p.node, errs[i]))
+		unreachable = append(unreachable, fmt.Sprintf("%s of %s on node %s (%v)", p.address, p.service, p.node, errs[i]))
 	}
 	const fix = "route the pods' network to the nodes and open firewalls and NetworkPolicies to this host, or give the Services the type NodePort"
 	switch {
 	case len(reached) == 0:
-		r.fail(fix, "no pod is reached from this host: %s", strings.Join(lost, "; "))
-	case len(lost) > 0:
-		r.warn(fix+"; or check the health of the pods", "%d of %d pods are not reached: %s", len(lost), len(pods), strings.Join(lost, "; "))
+		r.fail(fix, "no pod is reached from this host: %s", strings.Join(unreachable, "; "))
+	case len(unreachable) > 0:
+		r.warn(fix+"; or check the health of the pods", "%d of %d pods are not reached: %s", len(unreachable), len(pods), strings.Join(unreachable, "; "))
 	default:
 		r.ok("all of %d pods on as many nodes as there are were reached: %s", len(pods), strings.Join(reached, ", "))
 	}

@@ -9,13 +9,13 @@ import (
 
 // checkPolicyTargets checks the setting "policies", which applies EdgePolicies to named objects such as Service/shop/admin. It warns
 // about each target that does not exist, because a misspelled name leaves the intended object unprotected.
-func (r *run) policyTargets() {
+func (r *checker) checkPolicyTargets() {
 	for i, policy := range r.Config.Policies {
-		for _, written := range policy.Targets {
-			target := claim.ParseTarget(written).Object
+		for _, targetName := range policy.Targets {
+			target := claim.ParseTarget(targetName).Object
 			if kind, known := snapshot.KindNamed(target.Kind); known && kind.Find(r.objects, target.Key) == nil {
 				r.warn(fmt.Sprintf("correct policies[%d].targets, unless the object is still to be created", i),
-					"the target %s does not exist, so its entry of policies protects nothing there", written)
+					"the target %s does not exist, so its entry of policies protects nothing there", targetName)
 			}
 		}
 	}

@@ -11,10 +11,10 @@ import (
 // Service unprotected, so the check must warn about it.
 func TestAMisspeltTargetOfAPolicyIsReported(t *testing.T) {
 	const service = "---\n{apiVersion: v1, kind: Service, metadata: {namespace: shop, name: admin}, spec: {ports: [{port: 80}]}}\n"
-	r := subject(t, t.TempDir())
-	r.Config.Manifests = []string{host(t, map[string]string{"site.yaml": service})}
+	r := newTestChecker(t, t.TempDir())
+	r.Config.Manifests = []string{writeFileTree(t, map[string]string{"site.yaml": service})}
 	r.Config.Policies = []config.DefaultPolicy{{Use: "shop/login", Targets: []string{"Service/shop/admin", "Service/shop/admins"}}}
-	r.protection(t.Context())
+	r.checkProtection(t.Context())
 
 	var reported []string
 	for _, line := range r.lines {

@@ -22,17 +22,17 @@ import (
 // attempts is a list of connection attempts from that test.
 type attempts []vipclient.Attempt
 
-func (all attempts) where(is func(vipclient.Attempt) bool) attempts {
-	return slices.DeleteFunc(slices.Clone(all), func(a vipclient.Attempt) bool { return !is(a) })
+func (all attempts) filter(keep func(vipclient.Attempt) bool) attempts {
+	return slices.DeleteFunc(slices.Clone(all), func(a vipclient.Attempt) bool { return !keep(a) })
 }
 
 // failedFor returns the failed attempts on ports with one of the given uses.
-func (all attempts) closed(uses ...vipclient.Use) attempts {
-	return all.where(func(a vipclient.Attempt) bool { return a.Outcome.Closed() && slices.Contains(uses, a.Use) })
+func (all attempts) failedFor(uses ...vipclient.Use) attempts {
+	return all.filter(func(a vipclient.Attempt) bool { return a.Outcome.Closed() && slices.Contains(uses, a.Use) })
 }
 
 // groupBy splits the attempts by a key, and sorts the groups by that key.
-func (all attempts) groups(key func(vipclient.Attempt) string) (list []attempts) {
+func (all attempts) groupBy(key func(vipclient.Attempt) string) (list []attempts) {
 	by := map[string]attempts{}
 	for _, a := range all {
 		by[key(a)] = append(by[key(a)], a)
@@ -51,7 +51,7 @@ func (all attempts) addresses() (list []netip.AddrPort) {
 }
 
 // describeFailure returns text such as "edge2 cannot connect to 192.0.2.10:80", followed by the errors. The list must not be empty.
-func (all attempts) failure() string {
+func (all attempts) describeFailure() string {
 	var hosts, outcomes []string
 	for _, a := range all {
 		hosts = append(hosts, a.From)
@@ -59,73 +59,73 @@ func (all attempts) failure() string {
 	}
 	slices.Sort(hosts)
 	slices.Sort(outcomes)
-	return fmt.Sprintf("%s cannot connect to %s (%s)", some(slices.Compact(hosts)), some(all.addresses()), strings.Join(slices.Compact(outcomes), ", "))
+	return fmt.Sprintf("%s cannot connect to %s (%s)", shortList(slices.Compact(hosts)), shortList(all.addresses()), strings.Join(slices.Compact(outcomes), ", "))
 }
 
 // checkPortsBetweenHosts has the VIP process run the port test, and reports the results. checkForwarding later reports the results for
 // the services that this host's kernel forwards.
-func (r *run) trial(ctx context.Context) {
-	t, err := vipclient.Try(ctx, vipclient.PathsOf(r.Config))
-	r.tried = t
+func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
+	result, err := vipclient.CheckPorts(ctx, vipclient.PathsOf(r.Config))
+	r.portTest = result
 	switch {
 	case err != nil && !errors.Is(err, vipclient.ErrUnreachable) && len(r.Config.Gossip.Peers) > 0:
 		r.warn("systemctl restart headgate-vip", "not tried: %v", err)
 		return
-	case len(t.Outbound) == 0:
-		r.alone(ctx)
+	case len(result.Outbound) == 0:
+		r.reportNoPortTest(ctx)
 		return
 	}
-	for _, host := range slices.Sorted(maps.Keys(t.Unasked)) {
-		r.warn("headgate doctor on "+host+" connects to this host, unless it is of an older release", "not tried: %s cannot be asked to connect to this host: %s", host, t.Unasked[host])
+	for _, host := range slices.Sorted(maps.Keys(result.Unasked)) {
+		r.warn("headgate doctor on "+host+" connects to this host, unless it is of an older release", "not tried: %s cannot be asked to connect to this host: %s", host, result.Unasked[host])
 	}
-	r.inbound(ctx, t.Inbound)
-	r.daemonPorts(ctx, t.Inbound)
-	r.outbound(ctx, t.Outbound)
-	all := attempts(slices.Concat(t.Inbound, t.Outbound))
-	succeeded := all.where(func(a vipclient.Attempt) bool { return a.Outcome == vipclient.Open })
-	for _, g := range succeeded.groups(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
-		r.ok("%s has connected to %s at %s", g[0].From, g[0].Host, some(g.addresses()))
+	r.reportInbound(ctx, result.Inbound)
+	r.reportDaemonPorts(ctx, result.Inbound)
+	r.reportOutbound(ctx, result.Outbound)
+	all := attempts(slices.Concat(result.Inbound, result.Outbound))
+	succeeded := all.filter(func(a vipclient.Attempt) bool { return a.Outcome == vipclient.Open })
+	for _, g := range succeeded.groupBy(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
+		r.ok("%s has connected to %s at %s", g[0].From, g[0].Host, shortList(g.addresses()))
 	}
-	skipped := all.where(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
-	for _, g := range skipped.groups(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
-		r.ok("not tried from %s: %s: %s", g[0].From, some(g.addresses()), g[0].Outcome)
+	skipped := all.filter(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
+	for _, g := range skipped.groupBy(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
+		r.ok("not tried from %s: %s: %s", g[0].From, shortList(g.addresses()), g[0].Outcome)
 	}
 }
 
 // reportNoPortTest explains that the test needs a second host. A connection from this host to itself would not test the firewall.
-func (r *run) alone(ctx context.Context) {
+func (r *checker) reportNoPortTest(ctx context.Context) {
 	const text = "not tried: headgate-vip must be running on this host and on another one"
-	chains, _ := r.firewalls(ctx) // checkForwarding reports this error
+	chains, _ := r.firewallChains(ctx) // checkForwarding reports this error
 	if closed := chains.Closed(firewall.Input); len(closed) > 0 {
 		listeners := slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS)
 		for _, l := range vipclient.DaemonListeners(r.Config) {
 			listeners = append(listeners, l.Address)
 		}
-		r.ok("%s. Make sure that TCP %s can pass %s", text, portList(listeners), some(closed))
+		r.ok("%s. Make sure that TCP %s can pass %s", text, portList(listeners), shortList(closed))
 		return
 	}
 	r.ok(text)
 }
 
 // reportInbound reports the ports of this host's processes that other hosts could not connect to.
-func (r *run) inbound(ctx context.Context, all attempts) {
+func (r *checker) reportInbound(ctx context.Context, all attempts) {
 	// To another host, a rejecting firewall looks like a port without a listener. A local connection tells the two apart.
-	deaf := all.closed(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener).where(func(a vipclient.Attempt) bool {
+	notListening := all.failedFor(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener).filter(func(a vipclient.Attempt) bool {
 		return a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
 	})
-	all = all.where(func(a vipclient.Attempt) bool { return !slices.Contains(deaf, a) })
-	if deaf = deaf.closed(vipclient.BetweenHosts, vipclient.InProcess); len(deaf) > 0 {
-		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", deaf.failure())
+	all = all.filter(func(a vipclient.Attempt) bool { return !slices.Contains(notListening, a) })
+	if notListening = notListening.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(notListening) > 0 {
+		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", notListening.describeFailure())
 	}
-	if closed := all.closed(vipclient.BetweenHosts); len(closed) > 0 {
-		r.fail(r.remedy(ctx, r.hostOpenings(ctx), r.hostPorts()), "%s on this host: open sessions go on, but the hosts may not find each other after a restart", closed.failure())
+	if closed := all.failedFor(vipclient.BetweenHosts); len(closed) > 0 {
+		r.fail(r.firewallFix(ctx, r.hostOpenings(ctx), r.describeHostPorts()), "%s on this host: open sessions go on, but the hosts may not find each other after a restart", closed.describeFailure())
 	}
-	if closed := all.closed(vipclient.InProcess); len(closed) > 0 {
-		r.fail(r.openToClients(ctx, closed.addresses()), "%s, although this host listens there", closed.failure())
+	if closed := all.failedFor(vipclient.InProcess); len(closed) > 0 {
+		r.fail(r.fixForClientPorts(ctx, closed.addresses()), "%s, although this host listens there", closed.describeFailure())
 	}
 	// If a listener could not be tested on a VIP, its result on the host's own address stands in. A failure there is only a warning,
 	// because the firewall may open the port just for the VIPs.
-	standIns := all.closed(vipclient.OwnListener).where(func(own vipclient.Attempt) bool {
+	standIns := all.failedFor(vipclient.OwnListener).filter(func(own vipclient.Attempt) bool {
 		return !slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
 			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == own.Address.Port()
 		})
@@ -134,46 +134,46 @@ func (r *run) inbound(ctx context.Context, all attempts) {
 		listeners := slices.DeleteFunc(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS), func(l netip.AddrPort) bool {
 			return !slices.ContainsFunc(standIns, func(a vipclient.Attempt) bool { return a.Address.Port() == l.Port() })
 		})
-		r.warn(r.openToClients(ctx, listeners), "%s on this host: unless the firewall treats the VIPs differently, no client can while they are here", standIns.failure())
+		r.warn(r.fixForClientPorts(ctx, listeners), "%s on this host: unless the firewall treats the VIPs differently, no client can while they are here", standIns.describeFailure())
 	}
 }
 
 // reportDaemonPorts reports blocked ports of the admission webhook and of metrics.remote. They are only warnings, because a firewall
 // may deliberately allow the API servers or Prometheus, but not the other gateway hosts.
-func (r *run) daemonPorts(ctx context.Context, all attempts) {
+func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
 	consequences := map[vipclient.Use]string{
 		vipclient.Webhook:       "webhook.listen: unless the firewall admits the API servers, the admission webhook checks nothing",
 		vipclient.RemoteMetrics: "metrics.remote.listen: unless the firewall admits Prometheus, it cannot scrape this host",
 	}
 	for _, listener := range vipclient.DaemonListeners(r.Config) {
-		tried := all.where(func(a vipclient.Attempt) bool { return a.Use == listener.Use && a.Tried() })
-		if exact := tried.where(func(a vipclient.Attempt) bool { return a.Address == listener.Address }); len(exact) > 0 {
+		tried := all.filter(func(a vipclient.Attempt) bool { return a.Use == listener.Use && a.Tried() })
+		if exact := tried.filter(func(a vipclient.Attempt) bool { return a.Address == listener.Address }); len(exact) > 0 {
 			tried = exact
 		}
 		// If this host is refused as well, then nothing listens on that address, and the firewall is not the reason.
-		blocked := tried.closed(listener.Use).where(func(a vipclient.Attempt) bool {
+		blocked := tried.failedFor(listener.Use).filter(func(a vipclient.Attempt) bool {
 			return a.Outcome != vipclient.Refused || !errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
 		})
 		if len(blocked) > 0 {
-			r.warn(r.openToClients(ctx, blocked.addresses()), "%s, the port of %s", blocked.failure(), consequences[listener.Use])
+			r.warn(r.fixForClientPorts(ctx, blocked.addresses()), "%s, the port of %s", blocked.describeFailure(), consequences[listener.Use])
 		}
 	}
 }
 
 // reportOutbound reports the ports of other hosts that this host could not connect to.
-func (r *run) outbound(ctx context.Context, all attempts) {
-	for _, ofHost := range all.groups(func(a vipclient.Attempt) string { return a.Host }) {
+func (r *checker) reportOutbound(ctx context.Context, all attempts) {
+	for _, ofHost := range all.groupBy(func(a vipclient.Attempt) string { return a.Host }) {
 		host := ofHost[0].Host
 		// A refusal on FlowPort, which syncs connection state, is normal. A host only listens there once it has a TCP or UDP service, and
 		// release 0.1 never does.
-		between := ofHost.closed(vipclient.BetweenHosts).where(func(a vipclient.Attempt) bool {
+		between := ofHost.failedFor(vipclient.BetweenHosts).filter(func(a vipclient.Attempt) bool {
 			return a.Outcome != vipclient.Refused || int(a.Address.Port()) != r.Config.VIP.FlowPort
 		})
 		if len(between) > 0 {
-			r.fail(r.openElsewhere(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart", between.failure(), host)
+			r.fail(r.fixForOtherHosts(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart", between.describeFailure(), host)
 		}
-		if served := ofHost.closed(vipclient.InProcess, vipclient.InKernel); len(served) > 0 {
-			r.fail("headgate doctor on "+host+" finds the reason, and prints the command", "%s, which %s serves", served.failure(), host)
+		if served := ofHost.failedFor(vipclient.InProcess, vipclient.InKernel); len(served) > 0 {
+			r.fail("headgate doctor on "+host+" finds the reason, and prints the command", "%s, which %s serves", served.describeFailure(), host)
 		}
 	}
 }

@@ -11,19 +11,19 @@ import (
 // For "headgate doctor", the edge hosts try to connect to each other's ports. Here, host b has tried the admission webhook and the
 // metrics port of host a. 192.0.2.10 is the virtual IP (VIP) on which the webhook listens, and 192.0.2.11 is host a's own address. A
 // timeout on the own address matters only if the VIP was not tested, as on a standby host that does not hold the VIP.
-func TestClosedPortsOfTheWebhookAndOfMetricsAreNamed(t *testing.T) {
+func TestBlockedWebhookAndMetricsPortsAreReported(t *testing.T) {
 	attempt := func(use vipclient.Use, address string, outcome vipclient.Outcome) vipclient.Attempt {
 		target := vipclient.Target{Address: netip.MustParseAddrPort(address), Use: use, Host: "a"}
 		return vipclient.Attempt{Target: target, From: "b", Outcome: outcome}
 	}
-	ownAddress := attempt(vipclient.Webhook, "192.0.2.11:9443", vipclient.Silent)
+	ownAddressTimeout := attempt(vipclient.Webhook, "192.0.2.11:9443", vipclient.Silent)
 	for name, c := range map[string]struct {
 		attempts attempts
 		want     []string // the findings, as "verdict message -> fix"; "…" stands for omitted text
 	}{
 		"both are closed": {
 			attempts{
-				ownAddress, attempt(vipclient.Webhook, "192.0.2.10:9443", vipclient.Silent),
+				ownAddressTimeout, attempt(vipclient.Webhook, "192.0.2.10:9443", vipclient.Silent),
 				attempt(vipclient.RemoteMetrics, "192.0.2.11:9789", vipclient.Silent),
 			},
 			[]string{
@@ -31,16 +31,16 @@ func TestClosedPortsOfTheWebhookAndOfMetricsAreNamed(t *testing.T) {
 				"warn b cannot connect to 192.0.2.11:9789 (no answer), the port of metrics.remote.listen… -> open TCP port 9789",
 			},
 		},
-		"open for the VIP alone": {attempts{ownAddress, attempt(vipclient.Webhook, "192.0.2.10:9443", vipclient.Open)}, nil},
-		"closed on the standby":  {attempts{ownAddress}, []string{"warn b cannot connect to 192.0.2.11:9443"}},
+		"open for the VIP alone": {attempts{ownAddressTimeout, attempt(vipclient.Webhook, "192.0.2.10:9443", vipclient.Open)}, nil},
+		"closed on the standby":  {attempts{ownAddressTimeout}, []string{"warn b cannot connect to 192.0.2.11:9443"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := subject(t, t.TempDir())
+			r := newTestChecker(t, t.TempDir())
 			r.chains = new(firewall.Chains) // no firewall rules; keeps the check from reading the real firewall
 			r.Config.Webhook.Listen = "192.0.2.10:9443"
 			r.Config.Metrics.Remote.Listen = "192.0.2.11:9789"
-			r.daemonPorts(t.Context(), c.attempts)
-			says(t, r, c.want...)
+			r.reportDaemonPorts(t.Context(), c.attempts)
+			expectFindings(t, r, c.want...)
 		})
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 // checkProgram checks that headgate's systemd units can execute a configured program, such as a hook script. key is the name of the
 // setting. It adds a line to the report only if there is a problem.
-func (r *run) program(key, path string) {
+func (r *checker) checkProgram(key, path string) {
 	if _, err := exec.LookPath(path); errors.Is(err, fs.ErrPermission) && r.Host.UID != 0 {
 		r.warn("run headgate check as root, or correct the file's mode", "%s: %v", key, err)
 		return
@@ -25,29 +25,29 @@ func (r *run) program(key, path string) {
 		r.fail("correct the file, or its name", "%s: %v", key, err)
 		return
 	}
-	daemon, packaged := r.daemon()
+	daemon, packaged := r.daemonAccount()
 	if !packaged {
 		return
 	}
-	word := shell.Word(path)
-	install := "install -o root -g " + account.Daemon + " -m 0750 " + word + " /etc/headgate/, and name that copy"
+	quotedPath := shell.Quote(path)
+	installFix := "install -o root -g " + account.Daemon + " -m 0750 " + quotedPath + " /etc/headgate/, and name that copy"
 	// A script needs both read and execute permission, while a binary needs only execute permission.
-	if errors.Is(access(daemon, path, unix.R_OK|unix.X_OK), unix.EACCES) && !runsAsBinary(daemon, path) {
-		if folder := obstacle(daemon, path); folder != path {
-			r.fail(install, "%s: the user %s cannot run %s, because it may not enter %s", key, daemon.Name, path, folder)
+	if errors.Is(accessAs(daemon, path, unix.R_OK|unix.X_OK), unix.EACCES) && !runsAsBinary(daemon, path) {
+		if folder := blockingPath(daemon, path); folder != path {
+			r.fail(installFix, "%s: the user %s cannot run %s, because it may not enter %s", key, daemon.Name, path, folder)
 		} else {
-			r.fail("chgrp "+account.Daemon+" "+word+" && chmod 0750 "+word, "%s: the user %s cannot run %s", key, daemon.Name, path)
+			r.fail("chgrp "+account.Daemon+" "+quotedPath+" && chmod 0750 "+quotedPath, "%s: the user %s cannot run %s", key, daemon.Name, path)
 		}
 		return
 	}
 	if folder := hiddenFromUnits(path); folder != "" {
-		r.warn(install, "%s: the sandbox of the packaged units hides %s, so they cannot run %s", key, folder, path)
+		r.warn(installFix, "%s: the sandbox of the packaged units hides %s, so they cannot run %s", key, folder, path)
 	}
 }
 
 // runsAsBinary reports whether the account may execute the file, and the file is not a script.
 func runsAsBinary(a account.Account, path string) bool {
-	if access(a, path, unix.X_OK) != nil {
+	if accessAs(a, path, unix.X_OK) != nil {
 		return false
 	}
 	file, err := os.Open(path) //nolint:gosec // the administrator's program

@@ -28,21 +28,21 @@ const listTimeout = 30 * time.Second
 
 // checkProtection builds the routes that this version would serve. It lists the paths that would fail closed, which means that they
 // would return errors because their access control cannot be enforced. It is skipped if the cluster cannot be read.
-func (r *run) protection(ctx context.Context) {
+func (r *checker) checkProtection(ctx context.Context) {
 	if slices.ContainsFunc(r.lines, func(l Line) bool {
 		return l.Verdict == Fail && slices.Contains([]string{"kubeconfig", "cluster", "rbac"}, l.Area)
 	}) {
 		return
 	}
-	result, defaults, err := r.build(ctx)
+	result, defaults, err := r.buildModel(ctx)
 	if err != nil {
 		r.warn("", "it is not known which paths would be closed: %v", err)
 		return
 	}
 	r.built = result
-	r.policyTargets()
-	r.unfollowedCopies()
-	closed := closures(result)
+	r.checkPolicyTargets()
+	r.checkMigratedCopies()
+	closed := protectionProblems(result)
 	for _, p := range closed {
 		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
 	}
@@ -57,7 +57,7 @@ func (r *run) protection(ctx context.Context) {
 }
 
 // protectionProblems returns the problems that make the gateway reject requests, or that leave an access check unenforced.
-func closures(result *compose.Result) (found []problem.Problem) {
+func protectionProblems(result *compose.Result) (found []problem.Problem) {
 	explained := map[problem.Object]bool{}
 	for _, p := range result.Problems {
 		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have.
@@ -84,7 +84,7 @@ func closures(result *compose.Result) (found []problem.Problem) {
 }
 
 // buildModel builds the routing model as the daemon would after a restart.
-func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
+func (r *checker) buildModel(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	if r.Config.Kubeconfig != "" {
 		return r.buildFromCluster(ctx)
 	}
@@ -92,14 +92,14 @@ func (r *run) build(ctx context.Context) (_ *compose.Result, defaults config.Ing
 }
 
 // buildFrom adds the manifests, plugins and last good versions of this host to a snapshot, and builds the model.
-func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.Result, defaults config.IngressDefaults, err error) {
+func (r *checker) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
-	var kept compose.Kept
-	var values configmap.Kept
+	var lastGoodObjects compose.Kept
+	var lastGoodSettings configmap.Kept
 	err = account.AsOwner(func() error {
 		// The caller may not be allowed to read the state folder. All objects are then treated as new.
-		kept, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
-		values, _ = configmap.Load(c)
+		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
+		lastGoodSettings, _ = configmap.Load(c)
 		if len(c.Manifests) > 0 {
 			if s, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now()); err != nil {
 				s, err = manifests.Read(manifests.Config{Folders: c.Manifests}, r.Host.Now())
@@ -108,7 +108,7 @@ func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.R
 		if err == nil {
 			s = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, s)
 		}
-		if applied, unread := manifeststore.Open(c.StateDir); err == nil && unread == nil {
+		if applied, openErr := manifeststore.Open(c.StateDir); err == nil && openErr == nil {
 			s = applied.Over(s)
 		}
 		return err
@@ -117,9 +117,9 @@ func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.R
 		return nil, defaults, err
 	}
 	r.objects = s
-	c = configmap.Apply(c, s, values, nil).Config
-	builder := compose.New(assemble.Build(c))
-	builder.Remember(kept)
+	c = configmap.Apply(c, s, lastGoodSettings, nil).Config
+	builder := compose.New(assemble.BuildOptions(c))
+	builder.Remember(lastGoodObjects)
 	result := builder.Build(s, r.Host.Now())
 	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. An invalid one brings back
 	// an object's last good version, whose expressions need a second round.
@@ -134,7 +134,7 @@ func (r *run) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.R
 
 // buildFromCluster reads what the daemon would watch. Password files, client CAs and ConfigMaps are read only by name, so it
 // builds again until it has all those that the objects reference.
-func (r *run) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
+func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
 	source, err := kubewatch.New(kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: r.Version, Features: c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames,

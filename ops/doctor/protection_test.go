@@ -10,7 +10,7 @@ import (
 // check must report each such Ingress. In the cases below, "absent" names a missing object, and "garbled" a Secret with invalid
 // content.
 func TestProtectionListsEveryClosedPath(t *testing.T) {
-	const site = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
+	const manifestTemplate = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: app}, spec: {ports: [{port: 80}]}}
 ---
@@ -24,27 +24,27 @@ spec:
   rules: [{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
 `
 	// These are the two possible findings. "…" stands for omitted text.
-	const closed, open = "Ingress default/shop…503", "ok no path is closed"
+	const failsClosed, staysOpen = "Ingress default/shop…503", "ok no path is closed"
 	// "@" abbreviates the annotation prefix of ingress-nginx.
-	for written, want := range map[string]string{
-		"@auth-type: basic, @auth-secret: garbled":            closed,
-		"@auth-type: basic, @auth-secret: absent":             closed,
-		"@auth-tls-secret: default/garbled":                   closed,
-		"@auth-tls-secret: default/absent":                    closed,
-		"@auth-url: 'http://absent.default.svc/'":             closed,
-		"@configuration-snippet: 'auth_jwt shop;'":            closed,
-		"@whitelist-source-range: office":                     closed,
-		"@custom-headers: absent":                             closed,
-		"@backend-protocol: HTTPS, @proxy-ssl-secret: absent": closed,
-		"@mirror-target: 'http://absent.default.svc/'":        open,
-		"@whitelist-source-range: 192.0.2.0/24":               open,
+	for annotations, want := range map[string]string{
+		"@auth-type: basic, @auth-secret: garbled":            failsClosed,
+		"@auth-type: basic, @auth-secret: absent":             failsClosed,
+		"@auth-tls-secret: default/garbled":                   failsClosed,
+		"@auth-tls-secret: default/absent":                    failsClosed,
+		"@auth-url: 'http://absent.default.svc/'":             failsClosed,
+		"@configuration-snippet: 'auth_jwt shop;'":            failsClosed,
+		"@whitelist-source-range: office":                     failsClosed,
+		"@custom-headers: absent":                             failsClosed,
+		"@backend-protocol: HTTPS, @proxy-ssl-secret: absent": failsClosed,
+		"@mirror-target: 'http://absent.default.svc/'":        staysOpen,
+		"@whitelist-source-range: 192.0.2.0/24":               staysOpen,
 	} {
-		t.Run(written, func(t *testing.T) {
-			manifest := "---\n" + fmt.Sprintf(site, strings.ReplaceAll(written, "@", "nginx.ingress.kubernetes.io/"))
-			r := subject(t, t.TempDir())
-			r.Config.Manifests = []string{host(t, map[string]string{"site.yaml": manifest})}
-			r.protection(t.Context())
-			says(t, r, want)
+		t.Run(annotations, func(t *testing.T) {
+			manifest := "---\n" + fmt.Sprintf(manifestTemplate, strings.ReplaceAll(annotations, "@", "nginx.ingress.kubernetes.io/"))
+			r := newTestChecker(t, t.TempDir())
+			r.Config.Manifests = []string{writeFileTree(t, map[string]string{"site.yaml": manifest})}
+			r.checkProtection(t.Context())
+			expectFindings(t, r, want)
 		})
 	}
 }

@@ -20,123 +20,123 @@ import (
 )
 
 // debianPackages lists all Debian packages that the proxy needs.
-const packages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
+const debianPackages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
 
 // checkProxy finds the installed nginx, has it validate the nginx.conf that it would start with, and starts a test worker.
-func (r *run) proxy(ctx context.Context) {
+func (r *checker) checkProxy(ctx context.Context) {
 	if err := assemble.CheckBinary(r.Config.Proxy.Binary); err != nil {
-		r.fail(r.install(), "%v", err)
+		r.fail(r.installProxyFix(), "%v", err)
 		return
 	}
-	search := assemble.Search(r.Config)
+	search := assemble.NginxSearch(r.Config)
 	search.Root = r.Host.Root
-	if a, ok := r.nginxUser(); ok {
-		search.As = a.Credential()
+	if nginxAccount, ok := r.nginxUser(); ok {
+		search.RunAs = nginxAccount.Credential()
 	}
-	found, err := nginxproc.Detect(ctx, search)
+	nginx, err := nginxproc.Detect(ctx, search)
 	if err != nil {
-		r.fail(r.install(), "%v", err)
+		r.fail(r.installProxyFix(), "%v", err)
 		return
 	}
 	name := "nginx"
-	if found.OpenResty {
+	if nginx.OpenResty {
 		name = "OpenResty"
 	}
 	modules := "with Lua built in"
-	if len(found.Modules) > 0 {
-		modules = "with " + strings.Join(found.Modules, ", ")
+	if len(nginx.Modules) > 0 {
+		modules = "with " + strings.Join(nginx.Modules, ", ")
 	}
-	r.ok("%s %s (%s) %s; Lua files in %s and %s", name, found.Version, found.Binary, modules, found.LuaPath, found.LuaCPath)
-	r.lacking(found)
-	r.warnOfDelayedHeaders(found)
-	r.choice(found)
-	r.stockServices()
-	r.temporaryFolders()
+	r.ok("%s %s (%s) %s; Lua files in %s and %s", name, nginx.Version, nginx.Binary, modules, nginx.LuaPath, nginx.LuaCPath)
+	r.reportMissingFeatures(nginx)
+	r.warnOfDelayedHeaders(nginx)
+	r.reportBinaryChoice(nginx)
+	r.checkStockServices()
+	r.checkTempFolders()
 
-	err = r.try(ctx, found)
+	err = r.testNginxConf(ctx, nginx)
 	var refused *nginxproc.ConfError
 	switch {
 	case err == nil:
-		r.installed = &found
+		r.installed = &nginx
 		r.ok("nginx accepts the configuration that it would start with")
-		r.startWorker(ctx, found)
+		r.checkTestWorker(ctx, nginx)
 	case errors.As(err, &refused) && r.Host.UID != 0 && strings.Contains(refused.Message, "Permission denied") && strings.Contains(refused.Message, "bind()"):
 		// This may be harmless, because nginx may be started by another user. checkListeners looks into that.
 		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
 	case errors.As(err, &refused):
-		r.fail(r.adviceOn(refused.Message), "%v", err)
+		r.fail(r.fixForNginxError(refused.Message), "%v", err)
 	default:
-		r.fail("check whether there is room in "+os.TempDir()+" and "+found.Binary+" -V runs", "trying the configuration: %v", err)
+		r.fail("check whether there is room in "+os.TempDir()+" and "+nginx.Binary+" -V runs", "trying the configuration: %v", err)
 	}
 }
 
 // reportMissingFeatures warns about settings that the installed nginx does not support, such as HTTP/3.
-func (r *run) lacking(found nginxproc.Installation) {
-	for _, l := range assemble.Lacking(r.Config, found.Features) {
-		r.warn("install "+l.Needed+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only", l.Key, found.Binary, l.Feature, l.Served)
+func (r *checker) reportMissingFeatures(nginx nginxproc.Installation) {
+	for _, l := range assemble.MissingFeatures(r.Config, nginx.Features) {
+		r.warn("install "+l.Needed+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only", l.Key, nginx.Binary, l.Feature, l.Served)
 	}
 }
 
 // warnOfDelayedHeaders reports a limitation of old nginx versions. `headgate check` omits it, because the configuration is not at fault.
-func (r *run) warnOfDelayedHeaders(found nginxproc.Installation) {
-	if r.deep && found.DelaysHTTP2Headers() {
+func (r *checker) warnOfDelayedHeaders(nginx nginxproc.Installation) {
+	if r.deep && nginx.DelaysHTTP2Headers() {
 		r.warn("if you serve gRPC or event streams, install nginx 1.23 or newer (Debian 13 has 1.26), or OpenResty 1.25 or newer",
-			"nginx %s delays HTTP/2 response headers until the body begins, so a gRPC client that waits for metadata hangs", found.Version)
+			"nginx %s delays HTTP/2 response headers until the body begins, so a gRPC client that waits for metadata hangs", nginx.Version)
 	}
 }
 
 // reportBinaryChoice fails if the running nginx is not the selected binary. If several are installed, it explains which one is used.
-func (r *run) choice(found nginxproc.Installation) {
+func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
-		_, line, _ := strings.Cut(r.process(pid).line, "master process ")
-		if running, _, _ := strings.Cut(line, " "); running != "" && !nginxproc.SameProgram(running, found.Binary) {
-			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), but %s should; the restart refuses no request", running, pid, found.Binary)
+		_, line, _ := strings.Cut(r.describeProcess(pid).commandLine, "master process ")
+		if running, _, _ := strings.Cut(line, " "); running != "" && !nginxproc.SameProgram(running, nginx.Binary) {
+			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), but %s should; the restart refuses no request", running, pid, nginx.Binary)
 			return
 		}
 	}
-	if len(found.Others) == 0 {
+	if len(nginx.Others) == 0 {
 		return
 	}
-	others := strings.Join(found.Others, ", ")
-	switch found.Reason {
+	others := strings.Join(nginx.Others, ", ")
+	switch nginx.Reason {
 	case nginxproc.IsSet:
-		r.ok("%s is used and not %s: proxy.binary names it", found.Binary, others)
+		r.ok("%s is used and not %s: proxy.binary names it", nginx.Binary, others)
 	case nginxproc.IsCurrent:
 		r.warn("write proxy.binary, with the one that you want, and systemctl restart headgate-proxy headgate",
-			"%s is used until this host boots, and %s from then on, which was installed meanwhile", found.Binary, found.Others[0])
+			"%s is used until this host boots, and %s from then on, which was installed meanwhile", nginx.Binary, nginx.Others[0])
 	case nginxproc.IsFirst:
-		r.ok("%s is used and not %s: OpenResty is preferred to nginx, unless proxy.binary names another", found.Binary, others)
+		r.ok("%s is used and not %s: OpenResty is preferred to nginx, unless proxy.binary names another", nginx.Binary, others)
 	}
 }
 
 // installProxyFix returns the command or the advice for installing nginx with Lua.
-func (r *run) install() string {
+func (r *checker) installProxyFix() string {
 	if _, err := os.Stat(r.path("/usr/bin/apt-get")); err == nil {
-		return "apt-get install " + packages
+		return "apt-get install " + debianPackages
 	}
 	return "install OpenResty, or nginx with its Lua module, lua-resty-core, lua-resty-lrucache and lua-cjson; if they are elsewhere, " +
 		"set proxy.binary, proxy.modules, proxy.luaPath and proxy.luaCPath"
 }
 
 // fixForNginxError returns a fix for the nginx errors whose message does not make the fix obvious, and "" for all others.
-func (r *run) adviceOn(complaint string) string {
+func (r *checker) fixForNginxError(message string) string {
 	switch {
-	case strings.Contains(complaint, "is not binary compatible"):
-		return "the module was built for another nginx: " + r.install()
-	case strings.Contains(complaint, "dlopen()"):
-		return r.install()
-	case strings.Contains(complaint, "bind()"):
+	case strings.Contains(message, "is not binary compatible"):
+		return "the module was built for another nginx: " + r.installProxyFix()
+	case strings.Contains(message, "dlopen()"):
+		return r.installProxyFix()
+	case strings.Contains(message, "bind()"):
 		return "see the lines on listeners"
-	case strings.Contains(complaint, `open() "`+assemble.LogDir+"/"):
+	case strings.Contains(message, `open() "`+assemble.LogDir+"/"):
 		return "systemd-tmpfiles --create headgate.conf, which repairs " + assemble.LogDir + "; then headgate reload"
-	case r.Config.AccessLog.Path != "" && strings.Contains(complaint, `open() "`+r.Config.AccessLog.Path):
+	case r.Config.AccessLog.Path != "" && strings.Contains(message, `open() "`+r.Config.AccessLog.Path):
 		return "set accessLog.path to a file in " + assemble.LogDir + ", or create its folder and let the proxy write there"
 	}
 	return ""
 }
 
 // testNginxConf renders an nginx.conf without any routes into a temporary folder, and runs `nginx -t` on it.
-func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error) {
+func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installation) (err error) {
 	dir, err := assemble.TemporaryFolder("headgate-check-")
 	if err != nil {
 		return err
@@ -148,19 +148,19 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 	paths := assemble.PathsOf(c)
 	// Put nginx's PID file and log into ProxyDir, which an unprivileged nginx user will own.
 	paths.PID, paths.ErrorLog = filepath.Join(paths.ProxyDir, "nginx.pid"), filepath.Join(paths.ProxyDir, "error.log")
-	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: found.Binary, Output: paths.Output}
-	a, other := r.nginxUser()
-	if other {
-		end, err := a.Share()
+	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
+	nginxAccount, dropPrivileges := r.nginxUser()
+	if dropPrivileges {
+		end, err := nginxAccount.ShareNewFiles()
 		if err != nil {
 			return err
 		}
 		defer end()
-		cfg.As = a.Credential()
+		cfg.RunAs = nginxAccount.Credential()
 		// Managed mode would prepare the folders for an nginx that starts as root, and this user could not enter them.
 		c.Proxy.Mode = config.External
 	}
-	machine, err := assemble.Prepare(c, paths, found, r.Host.Now())
+	machine, err := assemble.Prepare(c, paths, nginx, r.Host.Now())
 	if err != nil {
 		return err
 	}
@@ -170,8 +170,8 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 	if err != nil {
 		return err
 	}
-	if other {
-		if err := errors.Join(os.Chown(paths.ProxyDir, a.UID, a.GID), os.Chown(paths.Temp, a.UID, a.GID)); err != nil {
+	if dropPrivileges {
+		if err := errors.Join(os.Chown(paths.ProxyDir, nginxAccount.UID, nginxAccount.GID), os.Chown(paths.Temp, nginxAccount.UID, nginxAccount.GID)); err != nil {
 			return fmt.Errorf("give nginx its folders: %w", err)
 		}
 	}
@@ -180,10 +180,10 @@ func (r *run) try(ctx context.Context, found nginxproc.Installation) (err error)
 }
 
 // checkTestWorker starts a real worker, to find the Lua errors that `nginx -t` misses because it runs no Lua.
-func (r *run) startWorker(ctx context.Context, found nginxproc.Installation) {
-	trial := proxyupdate.Trial{Installation: found, User: r.Config.Proxy.User}
-	if a, other := r.nginxUser(); other {
-		trial.As = &a
+func (r *checker) checkTestWorker(ctx context.Context, nginx nginxproc.Installation) {
+	trial := proxyupdate.Trial{Installation: nginx, User: r.Config.Proxy.User}
+	if nginxAccount, dropPrivileges := r.nginxUser(); dropPrivileges {
+		trial.As = &nginxAccount
 	}
 	lacking, err := trial.Run(ctx)
 	if err != nil {
@@ -197,37 +197,37 @@ func (r *run) startWorker(ctx context.Context, found nginxproc.Installation) {
 }
 
 // checkTempFolders checks that the running nginx still owns its temporary folders. Running `nginx -t` as root changes their owner.
-func (r *run) temporaryFolders() {
+func (r *checker) checkTempFolders() {
 	proxy, ok := account.Find(r.Host.Root, account.Proxy)
-	if _, packaged := r.daemon(); !packaged || !ok || r.proxyPID() == 0 {
+	if _, packaged := r.daemonAccount(); !packaged || !ok || r.proxyPID() == 0 {
 		return
 	}
 	paths := assemble.PathsOf(r.Config)
 	for _, dir := range []string{paths.Temp, paths.Bodies} {
-		if foreign, err := nginxproc.Foreign(dir, proxy.UID); err == nil && len(foreign) > 0 {
+		if foreign, err := nginxproc.EntriesNotOwnedBy(dir, proxy.UID); err == nil && len(foreign) > 0 {
 			r.fail("headgate proxy repair", "%s in %s belong to another user than nginx's (%s): requests with large bodies are answered with 500",
-				firstFew(foreign), dir, proxy.Name)
+				joinFirstFew(foreign), dir, proxy.Name)
 		}
 	}
 }
 
 // checkStockServices warns if the service that comes with the nginx or OpenResty package would take port 80 at the next boot.
 // headgate's package normally prevents that with a systemd drop-in.
-func (r *run) stockServices() {
+func (r *checker) checkStockServices() {
 	for _, name := range []string{"nginx.service", "openresty.service"} {
-		r.stockService(name)
+		r.checkStockService(name)
 	}
 }
 
-func (r *run) stockService(name string) {
+func (r *checker) checkStockService(name string) {
 	dropIn := "/systemd/system/" + name + ".d/50-headgate.conf"
 	enabled, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name))
 	if err != nil || enabled == nil {
 		return
 	}
 	// The drop-in works if it exists in /usr/lib and no file in /etc overrides it.
-	_, kept := os.Stat(r.path("/usr/lib" + dropIn))
-	if _, masked := os.Lstat(r.path("/etc" + dropIn)); kept == nil && masked != nil {
+	_, dropInErr := os.Stat(r.path("/usr/lib" + dropIn))
+	if _, overrideErr := os.Lstat(r.path("/etc" + dropIn)); dropInErr == nil && overrideErr != nil {
 		return
 	}
 	for _, l := range assemble.Listeners(r.Config) {

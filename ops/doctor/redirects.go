@@ -8,7 +8,7 @@ import (
 )
 
 // checkRedirects warns if an ICMP redirect from a booting node could override this host's routes to pods.
-func (r *run) checkRedirects(context.Context) {
+func (r *checker) checkRedirects(context.Context) {
 	if r.Config.Kubeconfig == "" {
 		return
 	}
@@ -27,11 +27,11 @@ func (r *run) checkRedirects(context.Context) {
 	}
 	r.warn("set net.ipv4.conf.*.accept_redirects and net.ipv6.conf.*.accept_redirects to 0, as /usr/lib/sysctl.d/50-headgate.conf does; "+
 		"remove what overrides that file, and run systemctl restart systemd-sysctl",
-		"ICMP redirects are accepted on %s, so the reboot of a node can cut this host off from its pods for five minutes", firstFew(accepting))
+		"ICMP redirects are accepted on %s, so the reboot of a node can cut this host off from its pods for five minutes", joinFirstFew(accepting))
 }
 
 // acceptsRedirects combines the settings as the kernel does; see its Documentation/networking/ip-sysctl.rst.
-func (r *run) acceptsRedirects(family, iface string) bool {
+func (r *checker) acceptsRedirects(family, iface string) bool {
 	isOn := func(scope, setting string) bool {
 		text, err := os.ReadFile(r.path(filepath.Join("/proc/sys/net", family, "conf", scope, setting)))
 		return err == nil && strings.TrimSpace(string(text)) != "0"

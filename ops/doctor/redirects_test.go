@@ -8,7 +8,7 @@ import (
 // The doctor warns if an interface accepts ICMP redirects, with which a neighbour could divert this host's traffic. Each case lists
 // the sysctls that are set to 1 in a fake /proc, and the start of the expected finding. Loopback does not count, and enabling
 // forwarding on eth0 makes the kernel ignore redirects in these cases.
-func TestRedirects(t *testing.T) {
+func TestAcceptedICMPRedirectsAreReported(t *testing.T) {
 	for settingsThatAreOn, want := range map[string]string{
 		"ipv4/conf/lo/accept_redirects":                             "ok ICMP redirects cannot",
 		"ipv4/conf/eth0/accept_redirects":                           "warn ICMP redirects are accepted on eth0 (ipv4)",
@@ -21,9 +21,9 @@ func TestRedirects(t *testing.T) {
 		for setting := range strings.FieldsSeq(settingsThatAreOn) {
 			files["proc/sys/net/"+setting] = "1\n"
 		}
-		r := subject(t, host(t, files))
+		r := newTestChecker(t, writeFileTree(t, files))
 		r.Config.Kubeconfig = "/etc/headgate/kubeconfig"
 		r.checkRedirects(t.Context())
-		says(t, r, want)
+		expectFindings(t, r, want)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // checkStreamProcess checks headgate-stream, the TCP proxy for TLS passthrough and the PROXY protocol. The check is skipped if the
 // daemon has stored no configuration for that process.
-func (r *run) streamProcess(ctx context.Context) {
+func (r *checker) checkStreamProcess(ctx context.Context) {
 	paths := assemble.PathsOf(r.Config)
 	if _, err := os.Stat(paths.Streams); err != nil {
 		return
@@ -22,7 +22,7 @@ func (r *run) streamProcess(ctx context.Context) {
 	if r.Config.Proxy.Mode == config.Managed {
 		fix = "start the daemon; if it runs, read " + filepath.Join(r.Config.RuntimeDir, "stream.out")
 	}
-	status, err := relay.Ask(ctx, paths.ProxyDir)
+	status, err := relay.FetchStatus(ctx, paths.ProxyDir)
 	switch {
 	case errors.Is(err, os.ErrPermission):
 		r.warn("run this as root", "this user may not ask the stream process")

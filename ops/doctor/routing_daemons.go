@@ -25,13 +25,13 @@ var (
 // checkRoutingDaemons warns if FRR or BIRD runs on this host and announces the addresses of the loopback interface (lo). headgate
 // keeps its BGP addresses on lo even while it cannot serve them, so that daemon's routes would keep attracting traffic after headgate
 // has withdrawn its own.
-func (r *run) routingDaemons(context.Context) {
+func (r *checker) checkRoutingDaemons(context.Context) {
 	fromMetalLB := r.built != nil && r.built.Model.Peering.ReplacesARP()
-	if !r.Config.Peering().ReplacesARP() && !fromMetalLB {
+	if !r.Config.BGPPlan().ReplacesARP() && !fromMetalLB {
 		return
 	}
 	const effect = "so it also announces headgate's addresses on lo, even while this host cannot serve them"
-	running := r.processNames()
+	running := r.pidsByName()
 	if running["zebra"] != 0 { // zebra is FRR's main process
 		for file, text := range r.routerFiles("/etc/frr/*.conf") {
 			if statement := frrRedistributesAll.FindString(text); statement != "" {
@@ -53,7 +53,7 @@ func (r *run) routingDaemons(context.Context) {
 }
 
 // routerFiles yields the name and the text, without comments, of each readable file that matches a pattern.
-func (r *run) routerFiles(patterns ...string) iter.Seq2[string, string] {
+func (r *checker) routerFiles(patterns ...string) iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for _, pattern := range patterns {
 			files, _ := filepath.Glob(r.path(pattern)) // only an invalid pattern can fail

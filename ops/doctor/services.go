@@ -11,15 +11,15 @@ import (
 )
 
 // conflictingService is a program that can compete with headgate for virtual IP addresses (VIPs) or ports.
-type rival struct {
+type conflictingService struct {
 	process, unit string
-	what          string
+	effect        string
 	// takesVIPs is true if the program always manages addresses, so that it must not run on a host where headgate has VIPs.
 	takesVIPs bool
 }
 
-func rivals() []rival {
-	return []rival{
+func conflictingServices() []conflictingService {
+	return []conflictingService{
 		{"keepalived", "keepalived.service", "moves addresses of its own between hosts", true},
 		{"ucarp", "ucarp.service", "moves addresses of its own between hosts", true},
 		{"corosync", "corosync.service", "may move addresses of its own between hosts", false},
@@ -28,30 +28,30 @@ func rivals() []rival {
 }
 
 // checkConflictingServices looks for such programs, whether running or enabled at boot. checkListeners reports actual port conflicts.
-func (r *run) services(context.Context) {
-	before := len(r.lines)
-	names := r.processNames()
-	for _, s := range rivals() {
+func (r *checker) checkConflictingServices(context.Context) {
+	linesBefore := len(r.lines)
+	names := r.pidsByName()
+	for _, s := range conflictingServices() {
 		_, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + s.unit))
 		switch {
 		case names[s.process] != 0 && s.takesVIPs && len(r.Config.VIP.All()) > 0:
-			r.fail("systemctl disable --now "+s.unit, "%s runs (PID %d) and %s: two of them fight over one VIP", s.process, names[s.process], s.what)
+			r.fail("systemctl disable --now "+s.unit, "%s runs (PID %d) and %s: two of them fight over one VIP", s.process, names[s.process], s.effect)
 		case names[s.process] != 0:
-			r.warn("systemctl disable --now "+s.unit+", unless it is meant", "%s runs (PID %d): it %s", s.process, names[s.process], s.what)
+			r.warn("systemctl disable --now "+s.unit+", unless it is meant", "%s runs (PID %d): it %s", s.process, names[s.process], s.effect)
 		case err == nil:
-			r.warn("systemctl disable "+s.unit+", unless it is meant", "%s starts when this host boots: it %s", s.unit, s.what)
+			r.warn("systemctl disable "+s.unit+", unless it is meant", "%s starts when this host boots: it %s", s.unit, s.effect)
 		}
 	}
 	if len(r.Config.VIP.All()) > 0 {
-		r.networkd()
+		r.checkNetworkd()
 	}
-	if len(r.lines) == before {
+	if len(r.lines) == linesBefore {
 		r.ok("no other service gets in the way")
 	}
 }
 
 // pidsByName returns one PID for each name of a running process.
-func (r *run) processNames() map[string]int {
+func (r *checker) pidsByName() map[string]int {
 	names := map[string]int{}
 	all, _ := r.procFS().All() // without /proc, no process is found
 	for _, p := range all {
@@ -64,7 +64,7 @@ func (r *run) processNames() map[string]int {
 
 // checkNetworkd finds the VIP interfaces that systemd-networkd manages. networkd must then be configured to leave other programs'
 // routes and routing rules alone (see networkd.conf(5) and systemd.network(5)).
-func (r *run) networkd() {
+func (r *checker) checkNetworkd() {
 	for _, name := range r.Config.OnLink().Interfaces() {
 		link, err := net.InterfaceByName(name)
 		if err != nil {
@@ -74,13 +74,13 @@ func (r *run) networkd() {
 		if err != nil || !strings.Contains(string(text), "NETWORK_FILE=") {
 			continue
 		}
-		r.networkdSettings(name)
+		r.checkNetworkdSettings(name)
 	}
 }
 
-func (r *run) networkdSettings(iface string) {
+func (r *checker) checkNetworkdSettings(iface string) {
 	for _, key := range []string{"ManageForeignRoutes", "ManageForeignRoutingPolicyRules"} {
-		if no(r.networkdSetting(key)) {
+		if isSystemdFalse(r.networkdSetting(key)) {
 			continue
 		}
 		r.warn(`install -d /etc/systemd/networkd.conf.d && printf '[Network]\n`+key+`=no\n' > /etc/systemd/networkd.conf.d/50-headgate-`+strings.ToLower(key)+`.conf && systemctl restart systemd-networkd`,
@@ -89,13 +89,13 @@ func (r *run) networkdSettings(iface string) {
 }
 
 // isSystemdFalse reports whether systemd reads the value as false (see systemd.syntax(7)). An unset value is not false.
-func no(value string) bool {
+func isSystemdFalse(value string) bool {
 	return slices.Contains([]string{"no", "false", "off", "0", "n", "f"}, strings.ToLower(value))
 }
 
 // networkdSetting returns the effective value of a key in the [Network] section of networkd.conf. As in systemd, drop-ins are read in
 // the order of their names, the last value wins, and a file in /etc replaces a file of the same name in /run or /usr/lib.
-func (r *run) networkdSetting(key string) string {
+func (r *checker) networkdSetting(key string) string {
 	dropIns := map[string]string{}
 	for _, dir := range []string{"/usr/lib", "/run", "/etc"} {
 		files, _ := filepath.Glob(r.path(dir + "/systemd/networkd.conf.d/*.conf")) // only an invalid pattern can fail
@@ -126,14 +126,14 @@ func (r *run) networkdSetting(key string) string {
 }
 
 func iniValue(text, section, key string) (value string, found bool) {
-	in := ""
+	currentSection := ""
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		if strings.HasPrefix(line, "[") {
-			in = line
+			currentSection = line
 		}
 		name, v, ok := strings.Cut(line, "=")
-		if ok && in == section && strings.TrimSpace(name) == key {
+		if ok && currentSection == section && strings.TrimSpace(name) == key {
 			value = strings.TrimSpace(v)
 			found = true
 		}

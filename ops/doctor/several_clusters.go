@@ -14,7 +14,7 @@ import (
 // checkOtherClusters applies to a gateway in front of several clusters. The home cluster supplies the routes and has already been
 // checked. The others supply only endpoints, and are checked in parallel, because each unreachable API server costs a timeout. The
 // function then adds the running daemon's findings about all clusters.
-func (r *run) severalClusters(ctx context.Context) {
+func (r *checker) checkOtherClusters(ctx context.Context) {
 	if len(r.Config.Clusters) == 0 {
 		return
 	}
@@ -22,7 +22,7 @@ func (r *run) severalClusters(ctx context.Context) {
 	var checking sync.WaitGroup
 	for i, cluster := range r.Config.Clusters {
 		if cluster.Kubeconfig != r.Config.Kubeconfig {
-			checking.Go(func() { lines[i] = r.otherCluster(ctx, cluster) })
+			checking.Go(func() { lines[i] = r.checkOtherCluster(ctx, cluster) })
 		}
 	}
 	checking.Wait()
@@ -34,7 +34,7 @@ func (r *run) severalClusters(ctx context.Context) {
 		return
 	}
 	for _, cluster := range overview.Clusters {
-		r.judgeCluster(cluster)
+		r.reportCluster(cluster)
 	}
 	for _, host := range overview.Hosts {
 		if host.Error != "" {
@@ -44,11 +44,11 @@ func (r *run) severalClusters(ctx context.Context) {
 }
 
 // checkOtherCluster runs the kubeconfig checks for one additional cluster, and prefixes each line with the cluster's name.
-func (r *run) otherCluster(ctx context.Context, cluster config.Cluster) []Line {
-	other := &run{Subject: r.Subject, deep: r.deep, endpointsOf: cluster.Name}
+func (r *checker) checkOtherCluster(ctx context.Context, cluster config.Cluster) []Line {
+	other := &checker{Subject: r.Subject, deep: r.deep, endpointsCluster: cluster.Name}
 	other.Config.Kubeconfig = cluster.Kubeconfig
 	other.Config.Namespaces = clusters.WatchedNamespaces(&r.Config, cluster)
-	other.kubeconfig(ctx)
+	other.checkKubeconfig(ctx)
 	for i := range other.lines {
 		other.lines[i].Area = r.area
 		other.lines[i].Message = cluster.Name + ": " + other.lines[i].Message
@@ -58,7 +58,7 @@ func (r *run) otherCluster(ctx context.Context, cluster config.Cluster) []Line {
 
 // grantEndpointsCommand returns the command that adds the missing RBAC rules in an additional cluster. It uses `headgate bootstrap`
 // instead of kubectl apply, because that keeps any rules that the cluster needs to become the home cluster later.
-func (r *run) grantEndpoints() string {
+func (r *checker) grantEndpointsCommand() string {
 	text := "headgate bootstrap --endpoints-only"
 	if r.Config.Reach.Companions {
 		text += " --companions"
@@ -66,11 +66,11 @@ func (r *run) grantEndpoints() string {
 	if len(r.Config.Namespaces) > 0 {
 		text += " --namespaces " + strings.Join(r.Config.Namespaces, ",")
 	}
-	return text + " (with an administrator's kubeconfig of cluster " + r.endpointsOf + ")"
+	return text + " (with an administrator's kubeconfig of cluster " + r.endpointsCluster + ")"
 }
 
 // reportCluster adds the daemon's findings about one cluster. Its problems are failures only if it is in use.
-func (r *run) judgeCluster(c clusters.Details) {
+func (r *checker) reportCluster(c clusters.Details) {
 	report := r.warn
 	if c.InUse {
 		report = r.fail

@@ -22,18 +22,18 @@ type socket struct {
 }
 
 // ownedSocket is a socket with the processes that have it open. The lowest PID comes first, which for nginx is the master process.
-type listening struct {
+type ownedSocket struct {
 	socket
 	holders []holder
 }
 
 // holder describes a process that has a socket open. The zero value is an unknown process.
 type holder struct {
-	pid  int
-	name string
-	unit string // its systemd service, or ""
-	line string // with a space after every word, including the last
-	ours bool   // the socket belongs to headgate
+	pid         int
+	name        string
+	unit        string // its systemd service, or ""
+	commandLine string // with a space after every word, including the last
+	ours        bool   // the socket belongs to headgate
 }
 
 // These are socket states as /proc/net shows them (see include/net/tcp_states.h in the kernel).
@@ -58,29 +58,29 @@ func parseSockets(text, wanted string) []socket {
 }
 
 // listeningSockets returns all listening TCP sockets of this network namespace, with the processes that this user can see.
-func (r *run) held() ([]listening, error) {
-	return r.sockets(listen, "/proc/net/tcp", "/proc/net/tcp6")
+func (r *checker) listeningSockets() ([]ownedSocket, error) {
+	return r.readSockets(listen, "/proc/net/tcp", "/proc/net/tcp6")
 }
 
 // readSockets returns the sockets in one state from an IPv4 and an IPv6 table, with their processes.
-func (r *run) sockets(state, ip4, ip6 string) ([]listening, error) {
-	var all []listening
-	for _, name := range []string{ip4, ip6} {
+func (r *checker) readSockets(state, ipv4Table, ipv6Table string) ([]ownedSocket, error) {
+	var all []ownedSocket
+	for _, name := range []string{ipv4Table, ipv6Table} {
 		text, err := os.ReadFile(r.path(name))
-		if errors.Is(err, os.ErrNotExist) && name == ip6 {
+		if errors.Is(err, os.ErrNotExist) && name == ipv6Table {
 			continue // no IPv6
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the sockets: %w", err)
 		}
 		for _, s := range parseSockets(string(text), state) {
-			all = append(all, listening{socket: s})
+			all = append(all, ownedSocket{socket: s})
 		}
 	}
-	owners := r.owners()
+	owners := r.pidsBySocket()
 	for i := range all {
 		for _, pid := range owners[all[i].inode] {
-			all[i].holders = append(all[i].holders, r.process(pid))
+			all[i].holders = append(all[i].holders, r.describeProcess(pid))
 		}
 	}
 	return all, nil
@@ -107,7 +107,7 @@ func Established(wanted func(local netip.AddrPort) bool) (int, error) {
 }
 
 // pidsBySocket maps each socket's inode to the PIDs that have the socket open, in ascending order.
-func (r *run) owners() map[uint64][]int {
+func (r *checker) pidsBySocket() map[uint64][]int {
 	owners := map[uint64][]int{}
 	all, _ := r.procFS().All() // without /proc, the owners stay unknown
 	for _, p := range all {
@@ -122,16 +122,16 @@ func (r *run) owners() map[uint64][]int {
 }
 
 // procFS returns the proc file system of the host that is being checked.
-func (r *run) procFS() process.FS { return process.FS(r.path("/proc")) }
+func (r *checker) procFS() process.FS { return process.FS(r.path("/proc")) }
 
 // unknownProcess replaces the name of a process if the name cannot be read.
 const unknownProcess = "a process"
 
 // describeProcess reads a process's name, command line and systemd unit, as far as they are readable.
-func (r *run) process(pid int) holder {
+func (r *checker) describeProcess(pid int) holder {
 	p := r.procFS().ByPID(pid)
 	commandLine, _ := p.CommandLine()
-	h := holder{pid: pid, name: cmp.Or(p.Name(), unknownProcess), line: commandLine + " "}
+	h := holder{pid: pid, name: cmp.Or(p.Name(), unknownProcess), commandLine: commandLine + " "}
 	for _, cgroup := range p.Cgroups() {
 		if base := filepath.Base(cgroup); strings.HasSuffix(base, ".service") && !strings.HasPrefix(base, "user@") {
 			h.unit = base
@@ -142,17 +142,17 @@ func (r *run) process(pid int) holder {
 
 // holderOf returns the process whose socket prevents binding to address, or nil. If there are several, it prefers a process that does
 // not belong to headgate.
-func holderOf(a netip.AddrPort, all []listening, ours func(commandLine string) bool) *holder {
+func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(commandLine string) bool) *holder {
 	var found *holder
 	for _, l := range all {
-		if !conflict(a, l.address) {
+		if !addressesConflict(address, l.address) {
 			continue
 		}
 		h := holder{}
 		if len(l.holders) > 0 {
 			h = l.holders[0]
 		}
-		h.ours = slices.ContainsFunc(l.holders, func(h holder) bool { return ours(h.line) })
+		h.ours = slices.ContainsFunc(l.holders, func(h holder) bool { return isHeadgate(h.commandLine) })
 		if found == nil || found.ours {
 			found = &h
 		}
@@ -162,17 +162,17 @@ func holderOf(a netip.AddrPort, all []listening, ours func(commandLine string) b
 
 // addressesConflict reports whether an existing socket on have prevents binding to want. An IPv6 wildcard is assumed to cover IPv4
 // too, because /proc does not show IPV6_V6ONLY. nginx sets that option, but headgate's own sockets are never reported as conflicts.
-func conflict(want, have netip.AddrPort) bool {
+func addressesConflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {
 		return false
 	}
-	w := want.Addr().Unmap()
-	h := have.Addr()
-	if w.Is4() && h.Is6() {
-		return h.IsUnspecified() || h.Unmap() == w
+	wantIP := want.Addr().Unmap()
+	haveIP := have.Addr()
+	if wantIP.Is4() && haveIP.Is6() {
+		return haveIP.IsUnspecified() || haveIP.Unmap() == wantIP
 	}
-	if w.Is4() != h.Is4() {
+	if wantIP.Is4() != haveIP.Is4() {
 		return false
 	}
-	return w == h || w.IsUnspecified() || h.IsUnspecified()
+	return wantIP == haveIP || wantIP.IsUnspecified() || haveIP.IsUnspecified()
 }

@@ -21,19 +21,19 @@ import (
 )
 
 // checkTokenExposure reports what an attacker could do with this host's kubeconfig, and whether its token can be revoked separately.
-func (r *run) token(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
-	before := r.area
-	defer func() { r.area = before }()
+func (r *checker) checkTokenExposure(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
+	previousArea := r.area
+	defer func() { r.area = previousArea }()
 	r.area = "token"
 	if secret, bound := kubewatch.BoundSecret(config); bound {
-		r.ok("the token can be revoked by itself: kubectl -n %s delete secret %s", shell.Word(secret.Namespace), shell.Word(secret.Name))
+		r.ok("the token can be revoked by itself: kubectl -n %s delete secret %s", shell.Quote(secret.Namespace), shell.Quote(secret.Name))
 	} else {
 		r.ok("the credentials cannot be revoked for this host alone; headgate bootstrap --hosts makes a token for each host")
 	}
-	if err := r.readableSecrets(ctx, client, config); err != nil {
+	if err := r.reportReadableSecrets(ctx, client, config); err != nil {
 		r.warn("check the health of the API server", "the API server does not say which Secrets the credentials can read: %v", err)
 	}
-	r.statusPolicy(ctx, client)
+	r.checkStatusPolicy(ctx, client)
 }
 
 // mayReadSecrets tries all verbs that return the values of Secrets. An empty namespace or name means all of them.
@@ -43,22 +43,22 @@ func mayReadSecrets(ctx context.Context, client kubernetes.Interface, scope snap
 
 // grantsSecretsByNamespace reports whether access to Secrets is granted selectively. That is the case if the credentials can watch
 // Ingresses, but not read all Secrets, in one of the served namespaces or in the whole cluster.
-func (r *run) grantsSecretsByNamespace(ctx context.Context, client kubernetes.Interface) bool {
+func (r *checker) grantsSecretsByNamespace(ctx context.Context, client kubernetes.Interface) bool {
 	return slices.ContainsFunc(r.servedNamespaces(), func(namespace string) bool {
-		ingresses, _ := may(ctx, client, rbac.Rule{Namespace: namespace, Group: "networking.k8s.io", Resource: "ingresses"}, "watch")
+		ingresses, _ := isAllowed(ctx, client, rbac.Rule{Namespace: namespace, Group: "networking.k8s.io", Resource: "ingresses"}, "watch")
 		secrets, err := mayReadSecrets(ctx, client, snapshot.Key{Namespace: namespace})
 		return ingresses && !secrets && err == nil
 	})
 }
 
-func (r *run) servedNamespaces() []string {
+func (r *checker) servedNamespaces() []string {
 	if len(r.Config.Namespaces) == 0 {
 		return []string{metav1.NamespaceAll}
 	}
 	return r.Config.Namespaces
 }
 
-func (r *run) readableSecrets(ctx context.Context, client kubernetes.Interface, config *rest.Config) error {
+func (r *checker) reportReadableSecrets(ctx context.Context, client kubernetes.Interface, config *rest.Config) error {
 	all, err := mayReadSecrets(ctx, client, snapshot.Key{})
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (r *run) readableSecrets(ctx context.Context, client kubernetes.Interface, 
 
 // knownNamespaces returns all namespaces if the credentials may list them. Otherwise, it returns the namespaces that the configuration
 // names or that contain a Service.
-func (r *run) knownNamespaces(ctx context.Context, config *rest.Config) []string {
+func (r *checker) knownNamespaces(ctx context.Context, config *rest.Config) []string {
 	names := append([]string{metav1.NamespaceSystem, kubewatch.AccountOf(config).Namespace, r.Config.ACME.SecretNamespace},
 		r.Config.Namespaces...)
 	if client, err := metadata.NewForConfig(config); err == nil {
@@ -109,7 +109,7 @@ func (r *run) knownNamespaces(ctx context.Context, config *rest.Config) []string
 
 // checkStatusPolicy warns if the credentials can change an Ingress's annotations through its status subresource, which an admission
 // policy should prevent. The request is a dry run, so it changes nothing.
-func (r *run) statusPolicy(ctx context.Context, client kubernetes.Interface) {
+func (r *checker) checkStatusPolicy(ctx context.Context, client kubernetes.Interface) {
 	list, err := client.NetworkingV1().Ingresses(r.servedNamespaces()[0]).List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil || len(list.Items) == 0 {
 		return

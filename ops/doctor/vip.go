@@ -28,54 +28,54 @@ import (
 //   - By ARP or NDP: the interface must be up, the VIP must be in one of its subnets, and only an edge host may answer for the VIP.
 //   - By BGP: see checkBGPGroup.
 //   - By a hosting provider's routing: see checkFloatingIP.
-func (r *run) vips(ctx context.Context) {
+func (r *checker) checkVIPs(ctx context.Context) {
 	if !r.Config.SharesAddresses() {
 		r.ok("no VIP is configured")
 		return
 	}
-	here, err := own()
+	interfaceByAddress, err := localAddresses()
 	if err != nil {
 		// The first argument of warn and fail is the suggested fix. The finding follows it.
 		r.warn("ip address", "the addresses of this host are not known: %v", err)
 	}
-	look := vipLook{run: r, here: here}
-	if status, err := vipclient.Ask(ctx, vipclient.PathsOf(r.Config)); err == nil {
-		look.status = &status
+	check := vipCheck{checker: r, interfaceByAddress: interfaceByAddress}
+	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config)); err == nil {
+		check.status = &status
 		if status.StartedWithoutVIPs(r.Config) {
 			r.fail("systemctl restart headgate-vip", "the VIP process was started before a VIP was configured")
 		}
 		r.reportVIPConditions(status.AllConditions())
 	}
 	if hook := r.Config.VIP.Hook; len(hook) > 0 {
-		r.program("vip.hook", hook[0])
+		r.checkProgram("vip.hook", hook[0])
 	}
-	plan := r.Config.Peering()
-	for _, g := range r.Config.VIP.All() {
-		if g.Mode(plan) != bgpconfig.ARP {
-			look.routed(g)
+	peering := r.Config.BGPPlan()
+	for _, group := range r.Config.VIP.All() {
+		if group.Mode(peering) != bgpconfig.ARP {
+			check.checkBGPGroup(group)
 			continue
 		}
-		link, ok := r.vipInterface(g.Interface)
+		link, ok := r.checkVIPInterface(group.Interface)
 		if !ok {
 			continue
 		}
-		for _, text := range g.Addresses {
-			p, err := config.ParseVIP(text)
+		for _, text := range group.Addresses {
+			vipPrefix, err := config.ParseVIP(text)
 			if err != nil {
 				continue // cannot happen: the configuration was validated when it was loaded
 			}
 			if len(r.Config.VIP.Hook) > 0 {
-				look.floating(g, p.Addr())
+				check.checkFloatingIP(group, vipPrefix.Addr())
 				continue
 			}
-			r.subnet(p, link)
-			look.at(ctx, g, p, link)
+			r.checkVIPSubnet(vipPrefix, link)
+			check.checkHolder(ctx, group, vipPrefix, link)
 		}
 	}
 }
 
 // checkVIPInterface looks up an interface and reports its problems. It returns false if the interface is missing or down.
-func (r *run) vipInterface(name string) (*net.Interface, bool) {
+func (r *checker) checkVIPInterface(name string) (*net.Interface, bool) {
 	link, err := net.InterfaceByName(name)
 	switch {
 	case err != nil:
@@ -92,7 +92,7 @@ func (r *run) vipInterface(name string) (*net.Interface, bool) {
 
 // checkVIPSubnet checks that the VIP is in a subnet of the interface, because neighbours only send ARP or NDP requests for such
 // addresses. A VIP that is configured with a prefix length, such as 192.0.2.10/24, adds its own subnet and always passes.
-func (r *run) subnet(vip netip.Prefix, link *net.Interface) {
+func (r *checker) checkVIPSubnet(vip netip.Prefix, link *net.Interface) {
 	if vip.Bits() < vip.Addr().BitLen() {
 		r.ok("%s brings its network to %s", vip, link.Name)
 		return
@@ -104,18 +104,18 @@ func (r *run) subnet(vip netip.Prefix, link *net.Interface) {
 	}
 	// Ignore subnets that come from another VIP, because they disappear when that VIP moves.
 	vips := map[netip.Addr]bool{}
-	for _, g := range r.Config.VIP.All() {
-		for _, text := range g.Addresses {
+	for _, group := range r.Config.VIP.All() {
+		for _, text := range group.Addresses {
 			if p, err := config.ParseVIP(text); err == nil {
 				vips[p.Addr()] = true
 			}
 		}
 	}
-	own := slices.DeleteFunc(prefixes(addresses), func(p netip.Prefix) bool { return vips[p.Addr()] })
-	r.judgeSubnet(vip.Addr(), link.Name, own)
+	permanent := slices.DeleteFunc(toPrefixes(addresses), func(p netip.Prefix) bool { return vips[p.Addr()] })
+	r.reportVIPSubnet(vip.Addr(), link.Name, permanent)
 }
 
-func prefixes(addresses []net.Addr) []netip.Prefix {
+func toPrefixes(addresses []net.Addr) []netip.Prefix {
 	var list []netip.Prefix
 	for _, a := range addresses {
 		if p, err := netip.ParsePrefix(a.String()); err == nil {
@@ -126,9 +126,9 @@ func prefixes(addresses []net.Addr) []netip.Prefix {
 }
 
 // reportVIPSubnet reports whether one of the interface's subnets contains the VIP.
-func (r *run) judgeSubnet(vip netip.Addr, iface string, have []netip.Prefix) {
+func (r *checker) reportVIPSubnet(vip netip.Addr, iface string, subnets []netip.Prefix) {
 	var networks []string
-	for _, p := range have {
+	for _, p := range subnets {
 		if p.Addr() == vip || p.Addr().Is4() != vip.Is4() || p.Addr().IsLinkLocalUnicast() {
 			continue
 		}
@@ -139,26 +139,26 @@ func (r *run) judgeSubnet(vip netip.Addr, iface string, have []netip.Prefix) {
 		networks = append(networks, p.Masked().String())
 	}
 	family := "IPv4"
-	of := "none"
+	networkList := "none"
 	if vip.Is6() {
 		family = "IPv6"
 	}
 	if len(networks) > 0 {
-		of = strings.Join(networks, ", ")
+		networkList = strings.Join(networks, ", ")
 	}
 	r.fail("write an address of the interface's network, the interface of its network, or with a prefix ("+vip.String()+"/24) if the VIP brings a network of its own",
-		"%s is in no network of %s (%s: %s): neighbours do not look for it there", vip, iface, family, of)
+		"%s is in no network of %s (%s: %s): neighbours do not look for it there", vip, iface, family, networkList)
 }
 
 // vipCheck holds the state that the checks of all VIPs share.
-type vipLook struct {
-	*run
-	here   map[netip.Addr]string // the addresses of this host, each with the name of its interface
-	status *vipclient.Status     // from the local VIP process (headgate-vip); nil if that process does not respond
+type vipCheck struct {
+	*checker
+	interfaceByAddress map[netip.Addr]string // the addresses of this host, each with the name of its interface
+	status             *vipclient.Status     // from the local VIP process (headgate-vip); nil if that process does not respond
 }
 
 // owner returns the host that owns the named VIP group according to the VIP process, or "" if the group has no owner.
-func (l vipLook) owner(name string) string {
+func (l vipCheck) owner(name string) string {
 	for _, v := range l.status.VIPs {
 		if v.Name == name {
 			return string(v.Owner)
@@ -169,15 +169,15 @@ func (l vipLook) owner(name string) string {
 
 // checkFloatingIP checks a VIP that a hosting provider routes to one host, at the request of the program in vip.hook. Such an address
 // need not be in a local subnet, and ARP does not reveal its owner, so the check relies on the status of the VIP process.
-func (l vipLook) floating(g config.VIPGroup, ip netip.Addr) {
+func (l vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
 	if l.status == nil {
 		l.ok("%s is a floating IP: vip.hook assigns it once the VIP process runs", ip)
 	} else if l.status.Hook == nil {
 		l.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
-	} else if a, _ := l.status.Assignment(g.Name); a.State == floating.Assigned {
-		l.ok("%s is a floating IP: %s", ip, a)
-	} else if a.State != "" && a.State != floating.Failing { // reportVIPConditions covers the other states
-		l.warn("headgate vip status on "+a.Owner, "%s", a)
+	} else if assignment, _ := l.status.Assignment(group.Name); assignment.State == floating.Assigned {
+		l.ok("%s is a floating IP: %s", ip, assignment)
+	} else if assignment.State != "" && assignment.State != floating.Failing { // reportVIPConditions covers the other states
+		l.warn("headgate vip status on "+assignment.Owner, "%s", assignment)
 	}
 }
 
@@ -185,40 +185,40 @@ const loopback = "lo"
 
 // checkBGPGroup checks a group of VIPs that are announced by BGP. They belong on the loopback interface, outside the host's subnets.
 // If something prevents this host from announcing them, reportVIPConditions has already said so.
-func (l vipLook) routed(g config.VIPGroup) {
+func (l vipCheck) checkBGPGroup(group config.VIPGroup) {
 	addresses, _ := net.InterfaceAddrs() // checkVIPs has already reported this error
-	networks := slices.DeleteFunc(prefixes(addresses), netip.Prefix.IsSingleIP)
-	for _, text := range g.Addresses {
-		p, err := config.ParseVIP(text)
+	networks := slices.DeleteFunc(toPrefixes(addresses), netip.Prefix.IsSingleIP)
+	for _, text := range group.Addresses {
+		vipPrefix, err := config.ParseVIP(text)
 		if err != nil {
 			continue // cannot happen: the configuration was validated when it was loaded
 		}
-		if iface, is := l.here[p.Addr()]; is && iface != loopback {
-			l.fail(fmt.Sprintf("ip address del %s dev %s", p, iface), "%s is announced by BGP, but is also on %s, where this host answers for it", p.Addr(), iface)
-		} else if at := slices.IndexFunc(networks, func(n netip.Prefix) bool { return n.Contains(p.Addr()) }); at >= 0 {
+		if iface, isLocal := l.interfaceByAddress[vipPrefix.Addr()]; isLocal && iface != loopback {
+			l.fail(fmt.Sprintf("ip address del %s dev %s", vipPrefix, iface), "%s is announced by BGP, but is also on %s, where this host answers for it", vipPrefix.Addr(), iface)
+		} else if i := slices.IndexFunc(networks, func(n netip.Prefix) bool { return n.Contains(vipPrefix.Addr()) }); i >= 0 {
 			l.warn("write an address outside the networks of the edge hosts, or take it out of bgp.advertisements",
-				"%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer", p.Addr(), networks[at].Masked())
+				"%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer", vipPrefix.Addr(), networks[i].Masked())
 		}
 	}
 	if l.status == nil {
-		l.ok("%s is announced by BGP once the VIP process runs", g.Name)
+		l.ok("%s is announced by BGP once the VIP process runs", group.Name)
 		return
 	}
 	for _, v := range l.status.VIPs {
 		switch hosts := v.ServingHosts(); {
-		case v.Name != g.Name:
+		case v.Name != group.Name:
 		case !v.Mode.BGP():
-			l.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", g.Name)
+			l.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", group.Name)
 		case len(hosts) > 0 && !v.Unrouted:
-			l.ok("%s is announced by BGP from %s", g.Name, strings.Join(hosts, ", "))
+			l.ok("%s is announced by BGP from %s", group.Name, strings.Join(hosts, ", "))
 		}
 	}
 }
 
 // keptForOpenConnections reports whether the VIP has moved to another host, but stays on the local loopback interface so that existing
 // connections can finish (the setting vip.keepFlows). It also returns the time at which that ends.
-func (l vipLook) kept(ip netip.Addr) (until time.Time, is bool) {
-	if l.status == nil || l.here[ip] != loopback {
+func (l vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept bool) {
+	if l.status == nil || l.interfaceByAddress[ip] != loopback {
 		return until, false
 	}
 	for _, f := range l.status.Flows {
@@ -231,16 +231,16 @@ func (l vipLook) kept(ip netip.Addr) (until time.Time, is bool) {
 
 // checkHolder finds out which machine holds the VIP, and reports whether it should. Unless the VIP is active on this host, the check
 // sends an ARP or NDP probe.
-func (l vipLook) at(ctx context.Context, g config.VIPGroup, p netip.Prefix, link *net.Interface) {
-	ip := p.Addr()
-	if until, kept := l.kept(ip); kept {
+func (l vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPrefix netip.Prefix, link *net.Interface) {
+	ip := vipPrefix.Addr()
+	if until, kept := l.keptForOpenConnections(ip); kept {
 		l.ok("%s stays on %s until %s, for the connections that were open when it moved", ip, loopback, until.Format(time.TimeOnly))
-	} else if iface, is := l.here[ip]; is {
+	} else if iface, isLocal := l.interfaceByAddress[ip]; isLocal {
 		switch {
 		case l.status == nil:
-			l.fail(fmt.Sprintf("headgate vip cleanup, or ip address del %s dev %s", p, iface),
+			l.fail(fmt.Sprintf("headgate vip cleanup, or ip address del %s dev %s", vipPrefix, iface),
 				"%s is on %s of this host, and no VIP process runs here: another host may have it, too", ip, iface)
-		case l.owner(g.Name) != string(l.status.Host):
+		case l.owner(group.Name) != string(l.status.Host):
 			l.warn("headgate vip status", "%s is on %s of this host, which does not own it", ip, iface)
 		default:
 			l.ok("%s is here: this host owns it", ip)
@@ -254,9 +254,9 @@ func (l vipLook) at(ctx context.Context, g config.VIPGroup, p netip.Prefix, link
 	case err != nil:
 		l.warn("headgate doctor, again", "who has %s is not known: %v", ip, err)
 	case answered:
-		l.answered(ctx, g, ip, link, mac)
-	case l.status != nil && l.owner(g.Name) != "" && l.owner(g.Name) != string(l.status.Host):
-		l.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s", ip, l.owner(g.Name), link.Name)
+		l.identifyResponder(ctx, group, ip, link, mac)
+	case l.status != nil && l.owner(group.Name) != "" && l.owner(group.Name) != string(l.status.Host):
+		l.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s", ip, l.owner(group.Name), link.Name)
 	default:
 		l.ok("nobody has %s", ip)
 	}
@@ -264,9 +264,9 @@ func (l vipLook) at(ctx context.Context, g config.VIPGroup, p netip.Prefix, link
 
 // identifyResponder reports on the machine that responded to the probe for a VIP. An edge host is fine. Any other machine is an
 // address conflict.
-func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr, link *net.Interface, mac net.HardwareAddr) {
+func (l vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, ip netip.Addr, link *net.Interface, mac net.HardwareAddr) {
 	if l.status != nil {
-		if owner := l.owner(g.Name); owner != "" {
+		if owner := l.owner(group.Name); owner != "" {
 			l.ok("%s is at %s (hardware address %s)", ip, owner, mac)
 			return
 		}
@@ -275,17 +275,17 @@ func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr,
 			return
 		}
 	}
-	if name := l.peerWith(ctx, link, mac); name != "" {
+	if name := l.findPeerByMAC(ctx, link, mac); name != "" {
 		l.ok("%s is at %s (hardware address %s)", ip, name, mac)
 		return
 	}
 	fix := fmt.Sprintf("take %s off the machine with the hardware address %s, or write another address into vip", ip, mac)
 	// A peer whose configured address is on another network cannot be recognized by its MAC address on this link. If such a peer exists,
 	// it may be the responder, so the finding is only a warning.
-	addresses, _ := link.Addrs() // after an error, every peer counts as being on another network
-	peers, _ := l.peers(ctx)     // checkGossip has already reported this error
+	addresses, _ := link.Addrs()    // after an error, every peer counts as being on another network
+	peers, _ := l.resolvePeers(ctx) // checkGossip has already reported this error
 	for _, p := range peers {
-		if !slices.ContainsFunc(prefixes(addresses), func(n netip.Prefix) bool { return n.Contains(p.at.Addr()) }) {
+		if !slices.ContainsFunc(toPrefixes(addresses), func(n netip.Prefix) bool { return n.Contains(p.address.Addr()) }) {
 			l.warn("look for "+mac.String()+" in 'ip link' on the other edge hosts; only if none has it, "+fix,
 				"the machine with the hardware address %s on %s answers for %s, and may be %s, whose gossip uses another network", mac, link.Name, ip, p)
 			return
@@ -295,16 +295,16 @@ func (l vipLook) answered(ctx context.Context, g config.VIPGroup, ip netip.Addr,
 }
 
 // findPeerByMAC returns the name of the other edge host that has the MAC address in the kernel's neighbour table, or "" if none has.
-func (l vipLook) peerWith(ctx context.Context, link *net.Interface, mac net.HardwareAddr) string {
+func (l vipCheck) findPeerByMAC(ctx context.Context, link *net.Interface, mac net.HardwareAddr) string {
 	neighbours, err := netlink.NeighList(link.Index, netlink.FAMILY_ALL)
 	if err != nil {
 		return ""
 	}
-	peers, _ := l.peers(ctx) // checkGossip has already reported this error
+	peers, _ := l.resolvePeers(ctx) // checkGossip has already reported this error
 	for _, p := range peers {
 		if slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool {
 			ip, ok := netip.AddrFromSlice(n.IP)
-			return ok && ip.Unmap() == p.at.Addr() && bytes.Equal(n.HardwareAddr, mac)
+			return ok && ip.Unmap() == p.address.Addr() && bytes.Equal(n.HardwareAddr, mac)
 		}) {
 			return p.String()
 		}
@@ -314,20 +314,20 @@ func (l vipLook) peerWith(ctx context.Context, link *net.Interface, mac net.Hard
 
 // probeAddress sends an ARP probe (RFC 5227 section 2.1.1) or a neighbour solicitation (RFC 4861 section 7.2.2) for ip. It returns the
 // responder's MAC address, and whether any machine responded.
-func probe(ctx context.Context, iface string, ip netip.Addr) (net.HardwareAddr, bool, error) {
+func probeAddress(ctx context.Context, iface string, ip netip.Addr) (net.HardwareAddr, bool, error) {
 	log := slog.New(slog.DiscardHandler)
 	if ip.Is6() {
-		l, err := ndp.Open(iface, log)
+		ndpLink, err := ndp.Open(iface, log)
 		if err != nil {
 			return nil, false, err
 		}
-		defer func() { _ = l.Close() }()
-		return l.Probe(ctx, ip)
+		defer func() { _ = ndpLink.Close() }()
+		return ndpLink.Probe(ctx, ip)
 	}
-	l, err := arp.Open(iface, log)
+	arpLink, err := arp.Open(iface, log)
 	if err != nil {
 		return nil, false, err
 	}
-	defer func() { _ = l.Close() }()
-	return l.Probe(ctx, ip)
+	defer func() { _ = arpLink.Close() }()
+	return arpLink.Probe(ctx, ip)
 }

@@ -21,99 +21,99 @@ import (
 // checkDaemonReachability asks the running daemon whether it can reach the pods on each Kubernetes node, and adds the results to the
 // findings of "headgate doctor". It returns false if the daemon does not respond or probes no node. The caller then tests the pods
 // itself.
-func (r *run) ways(ctx context.Context) bool {
+func (r *checker) checkDaemonReachability(ctx context.Context) bool {
 	var report reach.Report
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reach"}, &report)
 	// A node's Way is the method by which its pods are reached, such as a route or a NodePort. The method "direct" is never probed.
 	if err != nil || !slices.ContainsFunc(report.Nodes, func(n reach.NodeReport) bool { return n.Way != reach.WayDirect }) {
 		return false
 	}
-	r.judgeWays(report)
+	r.reportReachability(report)
 	return true
 }
 
 // reportReachability turns the daemon's report into findings. The first argument of r.warn and r.fail is the suggested fix.
-func (r *run) judgeWays(report reach.Report) {
-	const look = "headgate reach"
+func (r *checker) reportReachability(report reach.Report) {
+	const detailsCommand = "headgate reach"
 	// Frozen is set if most nodes became unreachable at once, which points to a fault of this host.
 	if report.Frozen != "" {
 		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.Frozen)
 	}
 	for _, note := range report.Notes {
-		r.warn(look, "%s", note)
+		r.warn(detailsCommand, "%s", note)
 	}
-	working := map[reach.Way][]string{}
-	var down, lost []string
-	for _, n := range report.Nodes {
-		name := strings.TrimSpace(n.Node + " " + n.Family)
-		if n.State == reach.Up {
-			working[n.Way] = append(working[n.Way], name)
+	reachableNodes := map[reach.Way][]string{}
+	var unreachableNodes, unreachableServices []string
+	for _, node := range report.Nodes {
+		name := strings.TrimSpace(node.Node + " " + node.Family)
+		if node.State == reach.Up {
+			reachableNodes[node.Way] = append(reachableNodes[node.Way], name)
 		}
-		if n.State == reach.Down {
-			down = append(down, fmt.Sprintf("%s (%s)", name, n.Why))
-		}
-	}
-	for _, way := range slices.Sorted(maps.Keys(working)) {
-		r.ok("pods are reached by the method %q on %s", way, firstFew(working[way]))
-	}
-	if len(down) > 0 {
-		r.warn(look, "pods are not reached on %s", firstFew(down))
-	}
-	for _, s := range report.Services {
-		if s.Unreachable && s.Cluster == "" { // checkOtherClusters covers the Services of other clusters
-			lost = append(lost, string(s.Upstream))
+		if node.State == reach.Down {
+			unreachableNodes = append(unreachableNodes, fmt.Sprintf("%s (%s)", name, node.Why))
 		}
 	}
-	if len(lost) > 0 {
+	for _, way := range slices.Sorted(maps.Keys(reachableNodes)) {
+		r.ok("pods are reached by the method %q on %s", way, joinFirstFew(reachableNodes[way]))
+	}
+	if len(unreachableNodes) > 0 {
+		r.warn(detailsCommand, "pods are not reached on %s", joinFirstFew(unreachableNodes))
+	}
+	for _, service := range report.Services {
+		if service.Unreachable && service.Cluster == "" { // checkOtherClusters covers the Services of other clusters
+			unreachableServices = append(unreachableServices, string(service.Upstream))
+		}
+	}
+	if len(unreachableServices) > 0 {
 		r.fail("open the pod network to this host, or give these Services the type NodePort; headgate reach shows the probes",
-			"no endpoint answers for %s", firstFew(lost))
+			"no endpoint answers for %s", joinFirstFew(unreachableServices))
 	}
-	r.judgeServices(report.Services)
-	if len(working)+len(down) == 0 {
+	r.reportBlockedServices(report.Services)
+	if len(reachableNodes)+len(unreachableNodes) == 0 {
 		r.ok("there is no served pod to probe yet")
 	}
 }
 
 // reportBlockedServices reports the Services that a NetworkPolicy blocks or may block. One policy can affect many Services, so only
 // the first few are listed, and the rest are counted.
-func (r *run) judgeServices(services []reach.ServiceReport) {
-	const most = 5
-	found := 0
-	for _, s := range services {
-		for _, v := range s.Verdicts {
-			if !v.Failing() {
+func (r *checker) reportBlockedServices(services []reach.ServiceReport) {
+	const maxListed = 5
+	failing := 0
+	for _, service := range services {
+		for _, verdict := range service.Verdicts {
+			if !verdict.Failing() {
 				continue
 			}
-			found++
+			failing++
 			switch {
-			case found > most: // only counted, for the summary below
-			case v.State == reach.ServiceBlocked:
-				r.fail(v.Advice, "Service %s is blocked for connections from %s", s.Upstream, v.Source)
+			case failing > maxListed: // only counted, for the summary below
+			case verdict.State == reach.ServiceBlocked:
+				r.fail(verdict.Advice, "Service %s is blocked for connections from %s", service.Upstream, verdict.Source)
 			default:
-				r.warn(v.Advice, "Service %s does not answer connections from %s", s.Upstream, v.Source)
+				r.warn(verdict.Advice, "Service %s does not answer connections from %s", service.Upstream, verdict.Source)
 			}
 		}
 	}
-	if found > most {
-		r.warn("headgate reach", "%d more Services are blocked or do not answer", found-most)
+	if failing > maxListed {
+		r.warn("headgate reach", "%d more Services are blocked or do not answer", failing-maxListed)
 	}
 }
 
 // joinFirstFew abbreviates a list, for example to "a, b, c and 2 more".
-func firstFew(list []string) string {
-	const most = 3
-	if len(list) <= most {
+func joinFirstFew(list []string) string {
+	const maxListed = 3
+	if len(list) <= maxListed {
 		return strings.Join(list, ", ")
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(list[:most], ", "), len(list)-most)
+	return fmt.Sprintf("%s and %d more", strings.Join(list[:maxListed], ", "), len(list)-maxListed)
 }
 
 // podsToTestDirectly returns the pods that should be reachable even before the daemon runs. It leaves out the pods for which the
 // daemon will add a route or use a NodePort, because a failed connection to them would be a false alarm.
-func (r *run) foreseeWays(ctx context.Context, client kubernetes.Interface, pods []pod) (rest []pod) {
-	asking, cancel := context.WithTimeout(ctx, apiTimeout)
+func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Interface, pods []pod) (toTest []pod) {
+	listCtx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
-	list, err := client.CoreV1().Nodes().List(asking, metav1.ListOptions{ResourceVersion: "0"})
+	nodeList, err := client.CoreV1().Nodes().List(listCtx, metav1.ListOptions{ResourceVersion: "0"})
 	if err != nil {
 		return pods // checkPermissions reports a missing permission to list nodes
 	}
@@ -122,29 +122,29 @@ func (r *run) foreseeWays(ctx context.Context, client kubernetes.Interface, pods
 		return nil
 	}
 	// Run the daemon's route planner to learn which routes it would add. This does not change the host's routes.
-	o := assemble.Build(r.Config)
-	host, err := hostnet.Read(assemble.Reach(r.Config).VIPs)
+	options := assemble.BuildOptions(r.Config)
+	hostNetwork, err := hostnet.Read(assemble.ReachOptions(r.Config).VIPs)
 	if err != nil {
 		return pods
 	}
-	s := &snapshot.Snapshot{}
-	for i := range list.Items {
-		s.Nodes = append(s.Nodes, snapshot.FromNode(&list.Items[i]))
+	nodeSnapshot := &snapshot.Snapshot{}
+	for i := range nodeList.Items {
+		nodeSnapshot.Nodes = append(nodeSnapshot.Nodes, snapshot.FromNode(&nodeList.Items[i]))
 	}
 	planner := reach.NewPlanner()
 	planner.Plan(reach.Input{
-		Options: assemble.Reach(r.Config), Deny: reach.New(reach.Config{Deny: o.Deny, Allow: o.Allow, VIPs: o.VIPs}), Snapshot: s, Host: host,
+		Options: assemble.ReachOptions(r.Config), Deny: reach.NewDenyList(reach.Config{Deny: options.Deny, Allow: options.Allow, VIPs: options.VIPs}), Snapshot: nodeSnapshot, Host: hostNetwork,
 	})
-	var nodes []string
+	var routedNodes []string
 	for _, p := range pods {
-		if !planner.CanRoute(p.node, p.at.Addr()) {
-			rest = append(rest, p)
-		} else if !slices.Contains(nodes, p.node) {
-			nodes = append(nodes, p.node)
+		if !planner.CanRoute(p.node, p.address.Addr()) {
+			toTest = append(toTest, p)
+		} else if !slices.Contains(routedNodes, p.node) {
+			routedNodes = append(routedNodes, p.node)
 		}
 	}
-	if len(nodes) > 0 {
-		r.ok("once it runs, headgate adds the routes that the pods on %s need; headgate reach then shows the probes", firstFew(nodes))
+	if len(routedNodes) > 0 {
+		r.ok("once it runs, headgate adds the routes that the pods on %s need; headgate reach then shows the probes", joinFirstFew(routedNodes))
 	}
-	return rest
+	return toTest
 }

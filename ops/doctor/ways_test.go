@@ -10,9 +10,9 @@ import (
 
 // The daemon reports whether it reaches the pods on each node, and by which method (Way). The doctor turns a reachable node into "ok",
 // an unreachable node into a warning, and a Service without a reachable endpoint into a failure. It omits n3, whose probe is pending.
-func TestTheWaysOfTheDaemonAreJudged(t *testing.T) {
-	r := &run{}
-	r.judgeWays(reach.Report{
+func TestReachabilityReportBecomesFindings(t *testing.T) {
+	r := &checker{}
+	r.reportReachability(reach.Report{
 		Nodes: []reach.NodeReport{
 			{Node: "n1", Family: "IPv4", Way: reach.WayRoute, State: reach.Up},
 			{Node: "n2", Family: "IPv4", Way: reach.WayDefault, State: reach.Down, Why: "pods do not answer"},

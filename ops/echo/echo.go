@@ -16,7 +16,7 @@ import (
 )
 
 // Response is the JSON body in which the backend describes a request. It is indented, because people also read it.
-type Answer struct {
+type Response struct {
 	Name   string      `json:"name"`   // the name of this backend
 	Method string      `json:"method"` // as received
 	URI    string      `json:"uri"`    // request target, byte for byte
@@ -48,15 +48,15 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		status = n
 	}
-	if r.URL.Path == "/delay" && !wait(w, r) {
+	if r.URL.Path == "/delay" && !waitForDelay(w, r) {
 		return
 	}
-	h.answer(w, r, status)
+	h.writeResponse(w, r, status)
 }
 
 // waitForDelay sleeps for the time in the query parameter "ms". It returns false if the caller must not respond, because the delay was
 // rejected as invalid or the client has disconnected.
-func wait(w http.ResponseWriter, r *http.Request) bool {
+func waitForDelay(w http.ResponseWriter, r *http.Request) bool {
 	ms, err := strconv.ParseUint(r.URL.Query().Get("ms"), 10, 32)
 	delay := time.Duration(ms) * time.Millisecond //nolint:gosec // 32 bits of milliseconds fit
 	if err != nil || delay > maxDelay {
@@ -73,8 +73,8 @@ func wait(w http.ResponseWriter, r *http.Request) bool {
 	}
 }
 
-func (h Handler) answer(w http.ResponseWriter, r *http.Request, status int) {
-	body, err := json.MarshalIndent(Answer{
+func (h Handler) writeResponse(w http.ResponseWriter, r *http.Request, status int) {
+	body, err := json.MarshalIndent(Response{
 		Name: h.Name, Method: r.Method, URI: r.RequestURI, Host: r.Host, Proto: r.Proto, Remote: r.RemoteAddr, Header: r.Header,
 	}, "", "  ")
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func TestAnswers(t *testing.T) {
+func TestHTTPResponses(t *testing.T) {
 	server := httptest.NewServer(Handler{Name: "web-1"})
 	defer server.Close()
 	for _, c := range []struct {
@@ -48,7 +48,7 @@ func TestAnswers(t *testing.T) {
 			if c.name == "" {
 				return
 			}
-			var got Answer
+			var got Response
 			if err := json.NewDecoder(res.Body).Decode(&got); err != nil {
 				t.Fatal(err)
 			}
@@ -60,22 +60,22 @@ func TestAnswers(t *testing.T) {
 }
 
 // TestComputeAcceptKey uses the example of RFC 6455 section 1.3.
-func TestAccept(t *testing.T) {
-	if got, want := accept("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo="; got != want {
+func TestComputeAcceptKey(t *testing.T) {
+	if got, want := computeAcceptKey("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo="; got != want {
 		t.Errorf("accept = %s, want %s", got, want)
 	}
 }
 
 // clientFrame builds a masked WebSocket frame whose first byte is head. The masking key is all zeros, so the payload stays unchanged.
-func masked(head byte, payload string) []byte {
+func clientFrame(head byte, payload string) []byte {
 	var frame bytes.Buffer
 	if err := writeFrame(&frame, head, []byte(payload)); err != nil {
 		panic(err)
 	}
 	b := frame.Bytes()
 	b[1] |= 0x80 // the MASK bit
-	at := len(b) - len(payload)
-	return append(append(append([]byte{}, b[:at]...), 0, 0, 0, 0), payload...)
+	headerLength := len(b) - len(payload)
+	return append(append(append([]byte{}, b[:headerLength]...), 0, 0, 0, 0), payload...)
 }
 
 func TestWebSocket(t *testing.T) {
@@ -103,7 +103,7 @@ func TestWebSocket(t *testing.T) {
 		{0x89, "ping", 0x8A},                     // a ping gets a pong
 		{0x88, "", 0x88},                         // close
 	} {
-		if _, err := conn.Write(masked(c.send, c.text)); err != nil {
+		if _, err := conn.Write(clientFrame(c.send, c.text)); err != nil {
 			t.Fatal(err)
 		}
 		var want bytes.Buffer
@@ -122,8 +122,8 @@ func TestWebSocket(t *testing.T) {
 }
 
 func FuzzReadFrame(f *testing.F) {
-	f.Add(masked(0x81, "hello"))
-	f.Add(masked(0x82, strings.Repeat("x", 300)))
+	f.Add(clientFrame(0x81, "hello"))
+	f.Add(clientFrame(0x82, strings.Repeat("x", 300)))
 	f.Add([]byte{0x81, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, payload, err := readFrame(bytes.NewReader(data))

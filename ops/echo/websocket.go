@@ -23,16 +23,16 @@ const (
 	opPong  = 0xA
 )
 
-// maxFrame bounds the payload of one frame.
-const maxFrame = 1 << 20
+// maxPayloadBytes bounds the payload of one frame.
+const maxPayloadBytes = 1 << 20
 
 // idleTimeout closes a WebSocket that receives no frames. It is longer than any test keeps a WebSocket open.
-const idle = 10 * time.Minute
+const idleTimeout = 10 * time.Minute
 
-var errFrame = errors.New("a frame that no client may send")
+var errInvalidFrame = errors.New("a frame that no client may send")
 
 // computeAcceptKey returns the value of Sec-WebSocket-Accept for a client's Sec-WebSocket-Key.
-func accept(key string) string {
+func computeAcceptKey(key string) string {
 	sum := sha1.Sum([]byte(key + acceptGUID)) //nolint:gosec // RFC 6455 requires SHA-1
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
@@ -51,7 +51,7 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 	defer func() { _ = conn.Close() }()
 	head := "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nX-Echo-Name: " +
-		w.Header().Get("X-Echo-Name") + "\r\nSec-WebSocket-Accept: " + accept(key) + "\r\n\r\n"
+		w.Header().Get("X-Echo-Name") + "\r\nSec-WebSocket-Accept: " + computeAcceptKey(key) + "\r\n\r\n"
 	if _, err := io.WriteString(conn, head); err != nil {
 		return
 	}
@@ -61,7 +61,7 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request) {
 // echoFrames sends frames back until the client closes the connection, times out or violates the protocol. A ping gets a pong.
 func echoFrames(conn net.Conn, from *bufio.Reader) error {
 	for {
-		if err := conn.SetDeadline(time.Now().Add(idle)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(idleTimeout)); err != nil {
 			return fmt.Errorf("set deadline: %w", err)
 		}
 		head, payload, err := readFrame(from)
@@ -91,19 +91,19 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 		return 0, nil, fmt.Errorf("read frame: %w", err)
 	}
 	if head[1]&0x80 == 0 {
-		return 0, nil, fmt.Errorf("%w: it is not masked", errFrame)
+		return 0, nil, fmt.Errorf("%w: it is not masked", errInvalidFrame)
 	}
 	size := uint64(head[1] & 0x7F)
 	// The values 126 and 127 mean that the real length follows in the next 2 or 8 bytes.
 	if extra := map[uint64]int{126: 2, 127: 8}[size]; extra > 0 {
-		var long [8]byte
-		if _, err := io.ReadFull(from, long[8-extra:]); err != nil {
+		var extendedLength [8]byte
+		if _, err := io.ReadFull(from, extendedLength[8-extra:]); err != nil {
 			return 0, nil, fmt.Errorf("read length of frame: %w", err)
 		}
-		size = binary.BigEndian.Uint64(long[:])
+		size = binary.BigEndian.Uint64(extendedLength[:])
 	}
-	if size > maxFrame {
-		return 0, nil, fmt.Errorf("%w: %d bytes", errFrame, size)
+	if size > maxPayloadBytes {
+		return 0, nil, fmt.Errorf("%w: %d bytes", errInvalidFrame, size)
 	}
 	masked := make([]byte, 4+size) // a 4-byte masking key precedes the payload
 	if _, err := io.ReadFull(from, masked); err != nil {

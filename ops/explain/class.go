@@ -16,18 +16,18 @@ import (
 // hostname, and otherwise takes the first class that serves it.
 func (e *explainer) chooseClass() (model.Class, bool) {
 	classes := e.Settings.Classes
-	owners := e.classesWithHost()
-	chosen := classes.ReachedBy(e.asked.to)
-	if !e.asked.to.IsValid() && len(owners) > 0 && !e.sharedAddressesHaveHost() {
-		chosen = owners[0].Name
+	servingClasses := e.classesWithHost()
+	chosen := classes.ReachedBy(e.input.destination)
+	if !e.input.destination.IsValid() && len(servingClasses) > 0 && !e.sharedAddressesHaveHost() {
+		chosen = servingClasses[0].Name
 	}
-	for _, other := range owners {
+	for _, other := range servingClasses {
 		if other.Name != chosen {
-			e.hint("class %s has host %s on %s; --address %[3]s explains a request there", other.Name, e.asked.hostName(), other.Addresses[0])
+			e.hint("class %s has host %s on %s; --address %[3]s explains a request there", other.Name, e.input.hostName(), other.Addresses[0])
 		}
 	}
 	if chosen != "" && e.sharedAddressesHaveHost() {
-		e.hint("the shared addresses have host %s, but class %s serves only its own Ingresses", e.asked.hostName(), chosen)
+		e.hint("the shared addresses have host %s, but class %s serves only its own Ingresses", e.input.hostName(), chosen)
 	}
 	e.Class = string(chosen)
 	return classes.Named(chosen), chosen != ""
@@ -36,7 +36,7 @@ func (e *explainer) chooseClass() (model.Class, bool) {
 // classesWithHost lists the classes that serve the request's hostname, exactly or through a wildcard.
 func (e *explainer) classesWithHost() []model.Class {
 	return slices.DeleteFunc(slices.Clone(e.Settings.Classes), func(c model.Class) bool {
-		return e.ingressHost(e.asked.hostName(), c.Name) == nil
+		return e.ingressHost(e.input.hostName(), c.Name) == nil
 	})
 }
 
@@ -46,7 +46,7 @@ func (e *explainer) sharedAddressesHaveHost() bool {
 	if e.Result == nil || len(e.Settings.Classes) == 0 {
 		return false
 	}
-	name := model.HostName(e.asked.hostName())
+	name := model.HostName(e.input.hostName())
 	onListener := func(h *model.Host) bool { return h.Listener != "" && h.Name == name }
 	return e.ingressHost(string(name), "") != nil || slices.ContainsFunc(e.Result.Model.Hosts, onListener)
 }
@@ -59,23 +59,23 @@ func (e *explainer) ingressHost(name string, class model.ClassName) *model.Host 
 	}
 	hosts := e.Result.Model.Hosts
 	_, parent, _ := strings.Cut(name, ".")
-	return cmp.Or(hostOf(hosts, model.HostName(name).In(class)), hostOf(hosts, model.HostName("*."+parent).In(class)))
+	return cmp.Or(findHost(hosts, model.HostName(name).In(class)), findHost(hosts, model.HostName("*."+parent).In(class)))
 }
 
 // findClassListener returns the listener that receives the request on a dedicated address of class. If the user gave a client IP, the
 // listener must have the same IP family. Otherwise the request gets a placeholder client IP of the listener's family.
-func (e *explainer) arrivalInClass(class model.Class) (model.Listener, bool) {
-	if slices.Contains(class.Addresses, e.asked.to) {
-		class.Addresses = []netip.Addr{e.asked.to}
+func (e *explainer) findClassListener(class model.Class) (model.Listener, bool) {
+	if slices.Contains(class.Addresses, e.input.destination) {
+		class.Addresses = []netip.Addr{e.input.destination}
 	}
 	listeners := class.Listeners(e.Listeners)
-	if !e.asked.nobody {
-		listeners = slices.DeleteFunc(listeners, func(l model.Listener) bool { return l.Address.Addr().Is4() != e.asked.client.Is4() })
+	if !e.input.clientOmitted {
+		listeners = slices.DeleteFunc(listeners, func(l model.Listener) bool { return l.Address.Addr().Is4() != e.input.client.Is4() })
 	}
-	l, ok := e.asked.listener(listeners)
-	if ok && e.asked.nobody {
-		e.asked.client = nobody(l.Address.Addr())
-		e.Request.Client = e.asked.client.String()
+	l, ok := e.input.chooseListener(listeners)
+	if ok && e.input.clientOmitted {
+		e.input.client = placeholderIP(l.Address.Addr())
+		e.Request.Client = e.input.client.String()
 	}
 	return l, ok
 }

@@ -26,28 +26,28 @@ func streamUpstream(id string, u *model.Upstream) *Upstream {
 //
 // A client in clusterTestNetworks can select a cluster with the header model.ClusterHeader. The proxy's dry run of the request stops
 // before the load balancer, which reads that header, so this function works out the header's effect itself.
-func (e *explainer) clusters() {
+func (e *explainer) explainClusterChoice() {
 	if e.Upstream == nil || e.Result == nil {
 		return
 	}
-	u := e.Result.Model.UpstreamNamed(model.UpstreamID(e.Upstream.ID))
+	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(e.Upstream.ID))
 	if e.Upstream.Clusters == nil {
-		e.Upstream.Clusters = luapush.ClusterSharesOf(u)
+		e.Upstream.Clusters = luapush.ClusterSharesOf(upstream)
 	}
-	if e.Reason == NoEndpoints && u.Clusters != nil && len(u.Peers) > 0 {
+	if e.Reason == NoEndpoints && upstream.Clusters != nil && len(upstream.Peers) > 0 {
 		e.Why = "only clusters at weight 0 have endpoints for the Service"
 		e.Hints = nil // the earlier hints only cover the EndpointSlices of the home cluster
 		e.hint("`headgate clusters shift` gives a cluster a share")
 	}
 	e.hintHomeOnly()
-	name, given := e.asked.clusterHeader()
+	name, given := e.input.clusterHeader()
 	switch {
 	case !given:
-	case u.Clusters == nil:
+	case upstream.Clusters == nil:
 		e.hint("the header %s is ignored, because only the home cluster serves this Service", model.ClusterHeader)
-	case !slices.ContainsFunc(u.Clusters.TestNetworks, func(p netip.Prefix) bool { return p.Contains(e.asked.client) }):
+	case !slices.ContainsFunc(upstream.Clusters.TestNetworks, func(p netip.Prefix) bool { return p.Contains(e.input.client) }):
 		e.hint("the header %s is ignored, because %s is not in clusterTestNetworks; --client names another address",
-			model.ClusterHeader, e.asked.client)
+			model.ClusterHeader, e.input.client)
 	case e.Outcome == Backend:
 		e.selectCluster(name)
 	}
@@ -76,7 +76,7 @@ func (e *explainer) selectCluster(name string) {
 	}
 }
 
-func (p *parsed) clusterHeader() (value string, given bool) {
+func (p *parsedQuestion) clusterHeader() (value string, given bool) {
 	for _, line := range p.header {
 		if name, value, _ := strings.Cut(line, ":"); strings.EqualFold(name, model.ClusterHeader) {
 			return strings.TrimSpace(value), true

@@ -17,7 +17,7 @@ func (e *explainer) hintAtDroppedHeaders() {
 	if settings.InvalidHeaders { // nginx is configured to forward headers with any name
 		return
 	}
-	for _, line := range e.asked.header {
+	for _, line := range e.input.header {
 		switch name, _, _ := strings.Cut(line, ":"); {
 		case unusualInHeaderName.MatchString(name):
 			e.hint("the header %q is dropped because of its name; to pass it on, set headers.ignoreInvalid: false in headgate.yaml", name)

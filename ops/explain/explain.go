@@ -30,10 +30,10 @@ type Outcome string
 
 // The outcomes.
 const (
-	Backend  Outcome = "backend"  // the request is forwarded to an endpoint
-	Redirect Outcome = "redirect" // the gateway sends the client elsewhere
-	Answer   Outcome = "answer"   // the gateway sends its own response, which is not an error
-	Failure  Outcome = "error"    // the gateway responds with an error
+	Backend        Outcome = "backend"  // the request is forwarded to an endpoint
+	Redirect       Outcome = "redirect" // the gateway sends the client elsewhere
+	DirectResponse Outcome = "answer"   // the gateway sends its own response, which is not an error
+	Failure        Outcome = "error"    // the gateway responds with an error
 )
 
 // Reason is why a request gets an error.
@@ -201,15 +201,15 @@ type Certificate struct {
 
 // Proxy queries the running nginx. Explain routes a probe request, and Peers returns the endpoints of an upstream.
 type Proxy interface {
-	Explain(context.Context, luapush.Probe) (luapush.Sighting, error)
+	Explain(context.Context, luapush.Probe) (luapush.ProbeResult, error)
 	Peers(ctx context.Context, upstream string) (json.RawMessage, error)
 }
 
 // DaemonState is the daemon's configuration and its view of the Kubernetes objects. With the zero value, an explanation relies on the
 // proxy alone.
-type Knowledge struct {
+type DaemonState struct {
 	Listeners []model.Listener
-	// GatewayListeners are the sockets that the proxy has opened for Gateways. They are only used while Result is nil.
+	// Opened are the sockets that the proxy has opened for Gateways. They are only used while Result is nil.
 	Opened []model.Listener
 	// Settings hold the default profile.
 	Settings model.Settings
@@ -223,60 +223,60 @@ type Knowledge struct {
 }
 
 // Explain sends the proxy a probe for the request q and describes the result. If q is not a valid request, the error wraps ErrQuestion
-// or luapush.ErrProbe. If the proxy does not respond, the error wraps luapush.ErrUnreachable.
-func Explain(ctx context.Context, q Question, proxy Proxy, k Knowledge) (Explanation, error) {
-	p, err := q.parse()
+// or luapush.ErrInvalidProbe. If the proxy does not respond, the error wraps luapush.ErrUnreachable.
+func Explain(ctx context.Context, q Question, proxy Proxy, state DaemonState) (Explanation, error) {
+	request, err := q.parse()
 	if err != nil {
 		return Explanation{}, err
 	}
-	e := &explainer{Knowledge: k, asked: p}
-	e.Request = Request{Method: p.method, URL: q.URL, Client: p.client.String(), Header: q.Header}
+	e := &explainer{DaemonState: state, input: request}
+	e.Request = Request{Method: request.method, URL: q.URL, Client: request.client.String(), Header: q.Header}
 	e.Problems = []admin.Problem{}
 	e.Hints = []string{}
-	if k.Result == nil {
+	if state.Result == nil {
 		e.hint("the daemon has not read its source yet: the proxy serves the last known good state")
 	}
-	if p.transport != "" {
-		e.connection(ctx)
+	if request.transport != "" {
+		e.explainConnection(ctx)
 		return e.Explanation, nil
 	}
-	l, port, ok := e.arrival()
+	listener, port, ok := e.findListener()
 	if !ok {
-		e.nobodyListens()
-		e.gatewayProblems()
+		e.explainNoListener()
+		e.addGatewayProblems()
 		return e.Explanation, nil
 	}
-	e.Listener = listenerName(l)
+	e.Listener = listenerName(listener)
 	// TLSRoutes and TLS passthrough bypass the HTTP router, so they need no probe.
-	if e.routedByServerName(ctx, port) || e.openToIngresses(port) && e.passedThrough(l) {
+	if e.explainTLSRoute(ctx, port) || e.openToIngresses(port) && e.explainPassthrough(listener) {
 		return e.Explanation, nil
 	}
-	s, err := proxy.Explain(ctx, e.asked.probe(l))
+	probeResult, err := proxy.Explain(ctx, e.input.buildProbe(listener))
 	if err != nil {
 		return Explanation{}, err
 	}
-	e.seen = s
-	if err := e.upstream(ctx, proxy); err != nil {
+	e.probeResult = probeResult
+	if err := e.addUpstream(ctx, proxy); err != nil {
 		return Explanation{}, err
 	}
-	e.certificate()
-	e.route()
-	e.outcome()
+	e.addCertificate()
+	e.addRoute()
+	e.addOutcome()
 	e.addFailures()
-	e.clusters()
-	e.problems()
-	e.warnOfProvider()
+	e.explainClusterChoice()
+	e.addProblems()
+	e.hintAtUnavailableProvider()
 	e.hintAtDroppedHeaders()
-	e.gatewayProblems()
+	e.addGatewayProblems()
 	return e.Explanation, nil
 }
 
 // explainer builds the Explanation of one request step by step.
 type explainer struct {
 	Explanation
-	Knowledge
-	asked parsed           // the request as the user described it
-	seen  luapush.Sighting // how the proxy handled the probe
+	DaemonState
+	input       parsedQuestion      // the request as the user described it
+	probeResult luapush.ProbeResult // how the proxy handled the probe
 }
 
 func listenerName(l model.Listener) string {
@@ -290,20 +290,20 @@ func listenerName(l model.Listener) string {
 	return name
 }
 
-func (e *explainer) nobodyListens() {
+func (e *explainer) explainNoListener() {
 	var all []string
 	for _, l := range e.Listeners {
 		all = append(all, listenerName(l))
 	}
 	e.Outcome = Failure
 	e.Reason = NoListener
-	where := string(e.asked.scheme)
-	if e.asked.port != 0 {
-		where += fmt.Sprintf(" on port %d", e.asked.port)
+	where := string(e.input.scheme)
+	if e.input.port != 0 {
+		where += fmt.Sprintf(" on port %d", e.input.port)
 	}
 	e.Why = fmt.Sprintf("nothing listens for %s; the listeners are %s", where, strings.Join(all, ", "))
-	if e.ofGatewaysAlone() {
-		e.Why = fmt.Sprintf("no Gateway on %s listens for %s", e.asked.to, where)
+	if e.targetsGatewayOnlyAddress() {
+		e.Why = fmt.Sprintf("no Gateway on %s listens for %s", e.input.destination, where)
 	}
 	if e.Result != nil && e.Result.Model.Gateways != nil {
 		e.hint("`headgate gateways` lists the listeners of Gateways")
@@ -311,20 +311,20 @@ func (e *explainer) nobodyListens() {
 }
 
 // addUpstream adds the chosen upstream, and fetches its current endpoints from an nginx worker.
-func (e *explainer) upstream(ctx context.Context, proxy Proxy) error {
-	r := e.seen.Router
-	if r == nil || r.Upstream == nil {
+func (e *explainer) addUpstream(ctx context.Context, proxy Proxy) error {
+	routing := e.probeResult.Router
+	if routing == nil || routing.Upstream == nil {
 		return nil
 	}
-	u := &Upstream{ID: r.Upstream.ID, Algorithm: r.Upstream.Algorithm, Peers: []luapush.Peer{}}
-	if r.Route != nil && len(r.Route.Backends) > 1 {
-		u.Among = r.Route.Backends
+	upstream := &Upstream{ID: routing.Upstream.ID, Algorithm: routing.Upstream.Algorithm, Peers: []luapush.Peer{}}
+	if routing.Route != nil && len(routing.Route.Backends) > 1 {
+		upstream.Among = routing.Route.Backends
 	}
-	e.Upstream = u
-	if r.Upstream.Count == 0 {
+	e.Upstream = upstream
+	if routing.Upstream.Count == 0 {
 		return nil
 	}
-	raw, err := proxy.Peers(ctx, u.ID)
+	raw, err := proxy.Peers(ctx, upstream.ID)
 	if err != nil {
 		return err
 	}
@@ -332,73 +332,73 @@ func (e *explainer) upstream(ctx context.Context, proxy Proxy) error {
 	if err := json.Unmarshal(raw, &view); err != nil {
 		return fmt.Errorf("decode the endpoints: %w", err)
 	}
-	u.Clusters = view.Clusters
-	u.Troubled = e.troubledEndpoints(view.Peers)
+	upstream.Clusters = view.Clusters
+	upstream.Troubled = e.troubledEndpoints(view.Peers)
 	peers, err := luapush.ParsePeers(raw)
-	u.Peers = append(u.Peers, peers...)
+	upstream.Peers = append(upstream.Peers, peers...)
 	return err
 }
 
 // addRoute adds the listener, host and rule that the router chose, and the settings of that route.
-func (e *explainer) route() {
-	r := e.seen.Router
-	if r == nil {
+func (e *explainer) addRoute() {
+	routing := e.probeResult.Router
+	if routing == nil {
 		return
 	}
-	e.Revision = r.Revision
-	e.Request.Host = r.Name
-	e.Request.Path = r.Path
-	e.nameListener(model.ListenerID(r.Listener))
-	if r.Host != nil {
-		e.Host = &Host{Name: string(model.ParseHostKey(*r.Host).Name)}
+	e.Revision = routing.Revision
+	e.Request.Host = routing.Name
+	e.Request.Path = routing.Path
+	e.addGatewayListener(model.ListenerID(routing.Listener))
+	if routing.Host != nil {
+		e.Host = &Host{Name: string(model.ParseHostKey(*routing.Host).Name)}
 		if h := e.modelHost(); h != nil {
-			e.Host.TLS = h.TLS || e.Gateway != nil && e.asked.scheme == model.HTTPS
+			e.Host.TLS = h.TLS || e.Gateway != nil && e.input.scheme == model.HTTPS
 		}
 	}
-	if r.Route != nil && r.Route.Type == restOfHost && e.seen.Status == http.StatusNotFound {
-		r.Route = nil // the fallback route did not handle the request either, so report that nothing matched
+	if routing.Route != nil && routing.Route.Type == restOfHost && e.probeResult.Status == http.StatusNotFound {
+		routing.Route = nil // the fallback route did not handle the request either, so report that nothing matched
 	}
-	v := r.Route
-	if v == nil {
+	matched := routing.Route
+	if matched == nil {
 		return
 	}
-	e.Match = &Match{Type: v.Type, Path: v.Path, When: e.shownConditions(v.When)}
-	if v.Type == string(model.PathPrefix) && v.Path == "" {
+	e.Match = &Match{Type: matched.Type, Path: matched.Path, When: e.redactConditions(matched.When)}
+	if matched.Type == string(model.PathPrefix) && matched.Path == "" {
 		e.Match.Path = "/"
 	}
-	e.nameSource(Source{Kind: v.Source[0], Namespace: v.Source[1], Name: v.Source[2], Service: v.Source[3], Port: v.Source[4]})
-	e.nameRule()
-	e.profile(v)
-	e.Filters = r.Notes
+	e.addSource(Source{Kind: matched.Source[0], Namespace: matched.Source[1], Name: matched.Source[2], Service: matched.Source[3], Port: matched.Source[4]})
+	e.addRule()
+	e.addProfile(matched)
+	e.Filters = routing.Notes
 	if route := e.modelRoute(); route != nil {
 		e.Policies = route.Policies
 		e.Checks = routecheck.Checks(route)
 	}
-	if s := e.seen.Sent; s != nil {
-		e.Sent = &Sent{Method: s.Method, URI: e.shownURL(s.URI), Host: s.Host, Rewritten: v.Rewrites}
+	if s := e.probeResult.Sent; s != nil {
+		e.Sent = &Sent{Method: s.Method, URI: e.redactURL(s.URI), Host: s.Host, Rewritten: matched.Rewrites}
 	}
 }
 
-func (e *explainer) profile(v *luapush.RouteView) {
-	e.Profile = &Profile{Name: v.Profile, MaxBodyBytes: e.maxBody()}
+func (e *explainer) addProfile(matched *luapush.RouteView) {
+	e.Profile = &Profile{Name: matched.Profile, MaxBodyBytes: e.maxBodyBytes()}
 	profile := e.Settings.DefaultProfile
 	if route := e.modelRoute(); route != nil {
 		profile = route.Profile
 	}
 	e.Profile.StreamsRequests = profile.Streams()
 	e.Profile.BuffersResponses = profile.Buffering
-	if v.Policy != "" {
+	if matched.Policy != "" {
 		// The router encodes the policy as "connect,send,read,tries". Values that cannot be parsed stay 0 and are not shown.
-		_, _ = fmt.Sscanf(v.Policy, "%d,%d,%d,%d", &e.Profile.ConnectMs, &e.Profile.SendMs, &e.Profile.ReadMs, &e.Profile.Tries)
+		_, _ = fmt.Sscanf(matched.Policy, "%d,%d,%d,%d", &e.Profile.ConnectMs, &e.Profile.SendMs, &e.Profile.ReadMs, &e.Profile.Tries)
 	}
 }
 
 // maxBodyBytes returns the size limit for request bodies. It prefers the router's value, then the model's route, then the default profile.
-func (e *explainer) maxBody() int64 {
-	v := e.seen.Router.Route
+func (e *explainer) maxBodyBytes() int64 {
+	matched := e.probeResult.Router.Route
 	switch r := e.modelRoute(); {
-	case v.MaxBody > 0:
-		return v.MaxBody
+	case matched.MaxBody > 0:
+		return matched.MaxBody
 	case r != nil:
 		return r.MaxBodyBytes
 	}
@@ -407,19 +407,19 @@ func (e *explainer) maxBody() int64 {
 
 // modelHost looks up the host that the proxy chose in the daemon's model. It returns nil if there is none.
 func (e *explainer) modelHost() *model.Host {
-	r := e.seen.Router
+	r := e.probeResult.Router
 	if e.Result == nil || r == nil || r.Host == nil {
 		return nil
 	}
-	return hostOf(e.Result.Model.Hosts, model.ParseHostKey(*r.Host))
+	return findHost(e.Result.Model.Hosts, model.ParseHostKey(*r.Host))
 }
 
 // findIngressHost returns the virtual host that Ingresses define under exactly this name, or nil.
-func hostNamed(hosts []*model.Host, name string) *model.Host {
-	return hostOf(hosts, model.HostKey{Name: model.HostName(name)})
+func findIngressHost(hosts []*model.Host, name string) *model.Host {
+	return findHost(hosts, model.HostKey{Name: model.HostName(name)})
 }
 
-func hostOf(hosts []*model.Host, key model.HostKey) *model.Host {
+func findHost(hosts []*model.Host, key model.HostKey) *model.Host {
 	if at, found := model.FindHost(hosts, key); found {
 		return hosts[at]
 	}
@@ -430,13 +430,13 @@ func hostOf(hosts []*model.Host, key model.HostKey) *model.Host {
 // changed since.
 func (e *explainer) modelRoute() *model.Route {
 	h := e.modelHost()
-	r := e.seen.Router
+	r := e.probeResult.Router
 	if h == nil || r.Route == nil {
 		return nil
 	}
 	for _, route := range h.Routes {
 		s := route.Source
-		if leadsTo(route.Match.Path, r.Route) && route.Match.When.String() == r.Route.When && [5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} == r.Route.Source {
+		if isSamePathMatch(route.Match.Path, r.Route) && route.Match.When.String() == r.Route.When && [5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} == r.Route.Source {
 			return route
 		}
 	}
@@ -444,7 +444,7 @@ func (e *explainer) modelRoute() *model.Route {
 }
 
 // isSamePathMatch reports whether p, from the daemon's model, equals the path match of the route that the proxy found.
-func leadsTo(p model.PathMatch, found *luapush.RouteView) bool {
+func isSamePathMatch(p model.PathMatch, found *luapush.RouteView) bool {
 	value := p.Value
 	if p.Type == model.PathPrefix {
 		value = strings.TrimRight(value, "/") // the proxy stores prefixes without a trailing slash
@@ -453,38 +453,38 @@ func leadsTo(p model.PathMatch, found *luapush.RouteView) bool {
 }
 
 // addCertificate describes the certificate of the probe's TLS handshake, and adds a hint if clients would reject it.
-func (e *explainer) certificate() {
-	leaf := e.seen.Certificate
-	if leaf == nil || e.seen.Router != nil && e.seen.Router.Closed {
+func (e *explainer) addCertificate() {
+	leaf := e.probeResult.Certificate
+	if leaf == nil || e.probeResult.Router != nil && e.probeResult.Router.Closed {
 		return
 	}
-	c := &Certificate{
+	cert := &Certificate{
 		Subject: leaf.Subject.String(), Names: leaf.DNSNames, NotAfter: leaf.NotAfter,
-		Fits: leaf.VerifyHostname(e.asked.name) == nil, Expired: e.Now.After(leaf.NotAfter),
+		Fits: leaf.VerifyHostname(e.input.urlHost) == nil, Expired: e.Now.After(leaf.NotAfter),
 	}
 	for _, ip := range leaf.IPAddresses {
-		c.Names = append(c.Names, ip.String())
+		cert.Names = append(cert.Names, ip.String())
 	}
-	if c.Names == nil {
-		c.Names = []string{}
+	if cert.Names == nil {
+		cert.Names = []string{}
 	}
 	if leaf.Subject.CommonName == "headgate default certificate" {
-		c.ID = "default"
+		cert.ID = "default"
 	}
 	if e.Result != nil {
 		for _, known := range e.Result.Model.Certificates {
 			if len(known.Chain) > 0 && string(known.Chain[0]) == string(leaf.Raw) {
-				c.ID = string(known.ID)
+				cert.ID = string(known.ID)
 				break
 			}
 		}
 	}
-	e.Certificate = c
-	if !c.Fits {
-		e.hint("clients will reject the certificate: it is not valid for %s", e.asked.name)
+	e.Certificate = cert
+	if !cert.Fits {
+		e.hint("clients will reject the certificate: it is not valid for %s", e.input.urlHost)
 	}
-	if c.Expired {
-		e.hint("clients will reject the certificate: it expired on %s", c.NotAfter.UTC().Format(time.DateOnly))
+	if cert.Expired {
+		e.hint("clients will reject the certificate: it expired on %s", cert.NotAfter.UTC().Format(time.DateOnly))
 	}
 }
 
@@ -494,45 +494,45 @@ func (e *explainer) hint(format string, args ...any) {
 
 // addProblems adds the problems of the objects that handle the request. Other Ingresses for the same hostname are included if no route
 // matched, or if their problem is a conflict over a host or path.
-func (e *explainer) problems() {
+func (e *explainer) addProblems() {
 	if e.Result == nil {
 		return
 	}
 	type object struct{ kind, namespace, name string }
-	met := map[object]bool{}
+	involved := map[object]bool{}
 	if s := e.Source; s != nil {
-		met[object{s.Kind, s.Namespace, s.Name}] = true
+		involved[object{s.Kind, s.Namespace, s.Name}] = true
 		if s.Service != "" {
-			met[object{"Service", s.ServiceKey().Namespace, s.ServiceKey().Name}] = true
-			for _, slice := range e.slices(s) {
-				met[object{"EndpointSlice", slice.Namespace, slice.Name}] = true
+			involved[object{"Service", s.ServiceKey().Namespace, s.ServiceKey().Name}] = true
+			for _, slice := range e.endpointSlicesOf(s) {
+				involved[object{"EndpointSlice", slice.Namespace, slice.Name}] = true
 			}
 		}
 	}
 	for _, policy := range e.Policies {
 		namespace, name, _ := strings.Cut(policy, "/")
-		met[object{snapshot.KindEdgePolicy, namespace, name}] = true
+		involved[object{snapshot.KindEdgePolicy, namespace, name}] = true
 	}
-	named := map[object]bool{}
+	sameHost := map[object]bool{}
 	for _, i := range e.ingressesOfHost() {
-		named[object{"Ingress", i.Namespace, i.Name}] = true
+		sameHost[object{"Ingress", i.Namespace, i.Name}] = true
 	}
 	if c := e.Certificate; c != nil {
 		ids := []string{c.ID}
-		if h := hostOf(e.Result.Model.Hosts, model.HostName(strings.ToLower(e.asked.name)).In(model.ClassName(e.Class))); h != nil {
+		if h := findHost(e.Result.Model.Hosts, model.HostName(strings.ToLower(e.input.urlHost)).In(model.ClassName(e.Class))); h != nil {
 			// a problem with the host's own Secret may explain why another certificate was presented
 			ids = append(ids, string(h.Certificate))
 		}
 		for _, id := range ids {
 			namespace, name, _ := strings.Cut(id, "/")
-			met[object{"Secret", namespace, name}] = true
+			involved[object{"Secret", namespace, name}] = true
 		}
 	}
 	for _, p := range e.Result.Problems {
 		o := object{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		switch {
-		case met[o]:
-		case named[o] && (e.Source == nil || p.Reason == problem.HostConflict || p.Reason == problem.PathConflict):
+		case involved[o]:
+		case sameHost[o] && (e.Source == nil || p.Reason == problem.HostConflict || p.Reason == problem.PathConflict):
 			// Without its problem, this Ingress might have served the request.
 		case e.Source == nil && p.Reason == problem.UnreadableInput:
 			// The unreadable file might contain the missing route.
@@ -553,7 +553,7 @@ func (e *explainer) problems() {
 	})
 }
 
-func (e *explainer) slices(s *Source) []*snapshot.EndpointSlice {
+func (e *explainer) endpointSlicesOf(s *Source) []*snapshot.EndpointSlice {
 	if e.Snapshot == nil {
 		return nil
 	}
@@ -571,13 +571,13 @@ func (e *explainer) ingressesOfHost() []*snapshot.Ingress {
 	if e.Snapshot == nil {
 		return nil
 	}
-	name := cmp.Or(e.Request.Host, strings.ToLower(e.asked.name))
+	name := cmp.Or(e.Request.Host, strings.ToLower(e.input.urlHost))
 	_, parent, _ := strings.Cut(name, ".")
 	var found []*snapshot.Ingress
-	for _, i := range e.Snapshot.Ingresses {
-		for _, rule := range i.Spec.Rules {
+	for _, ingress := range e.Snapshot.Ingresses {
+		for _, rule := range ingress.Spec.Rules {
 			if host := strings.ToLower(rule.Host); host == name || host == "*."+parent {
-				found = append(found, i)
+				found = append(found, ingress)
 				break
 			}
 		}

@@ -32,16 +32,16 @@ var update = flag.Bool("update", false, "rewrite the expected texts")
 // fakeProxy replaces nginx. Explain sends the proxy a probe, which is a dry run of a request. fakeProxy records the last probe and
 // returns a fixed result.
 type fakeProxy struct {
-	seen  luapush.Sighting
-	peers string // the JSON list of an upstream's endpoints
-	err   error
-	probe luapush.Probe
+	result luapush.ProbeResult
+	peers  string // the JSON list of an upstream's endpoints
+	err    error
+	probe  luapush.Probe
 }
 
 // Explain implements Proxy.
-func (f *fakeProxy) Explain(_ context.Context, p luapush.Probe) (luapush.Sighting, error) {
+func (f *fakeProxy) Explain(_ context.Context, p luapush.Probe) (luapush.ProbeResult, error) {
 	f.probe = p
-	return f.seen, f.err
+	return f.result, f.err
 }
 
 // Peers implements Proxy.
@@ -51,7 +51,7 @@ func (f *fakeProxy) Peers(context.Context, string) (json.RawMessage, error) {
 
 func noon() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
-func listeners() []model.Listener {
+func testListeners() []model.Listener {
 	return []model.Listener{
 		{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP},
 		{Address: netip.MustParseAddrPort("[::]:80"), Scheme: model.HTTP},
@@ -63,7 +63,7 @@ func listeners() []model.Listener {
 // testDaemonState returns the fixture for all tests. The host shop.test has a working route (/cart), a route whose Service is missing
 // (/broken) and a route without usable endpoints (/empty). The Ingress "late" conflicts with "web". The Ingresses "foreign" and
 // "plain" are not served, because they have another class or no class.
-func knowledge() Knowledge {
+func testDaemonState() DaemonState {
 	source := func(service string) model.Source {
 		return model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: service, Port: "80"}
 	}
@@ -80,8 +80,8 @@ func knowledge() Knowledge {
 			Object: problem.Object{Kind: kind, Namespace: "shop", Name: name}, Reason: reason, Message: "mend " + name, Warning: warning,
 		}
 	}
-	return Knowledge{
-		Listeners: listeners(), Now: noon(),
+	return DaemonState{
+		Listeners: testListeners(), Now: noon(),
 		Result: &compose.Result{
 			Model: &model.Model{
 				Hosts: []*model.Host{
@@ -122,30 +122,30 @@ func knowledge() Knowledge {
 }
 
 // routerResult returns the router's report for a request that matched host. route and upstream are nil if routing did not get that far.
-func routed(host string, route *luapush.RouteView, upstream *luapush.UpstreamView) *luapush.RouterView {
+func routerResult(host string, route *luapush.RouteView, upstream *luapush.UpstreamView) *luapush.RouterView {
 	return &luapush.RouterView{Revision: 41, Name: host, Host: &host, Path: "/cart", Route: route, Upstream: upstream}
 }
 
 // cartRoute returns the proxy's view of the route /cart. Policy holds the connect, send and read timeouts in milliseconds, and the
 // number of tries.
-func cart() *luapush.RouteView {
+func cartRoute() *luapush.RouteView {
 	return &luapush.RouteView{
 		Type: "prefix", Path: "/cart", Source: [5]string{"Ingress", "shop", "web", "cart", "80"},
 		Backends: []string{"shop/cart/80"}, Policy: "1000,60000,60000,2", Profile: "headgate_profile_x", MaxBody: 5 << 20,
 	}
 }
 
-func leaf(after time.Time, names ...string) *x509.Certificate {
-	return &x509.Certificate{Raw: []byte("leaf"), Subject: pkix.Name{CommonName: "shop"}, DNSNames: names, NotAfter: after}
+func leafCertificate(notAfter time.Time, names ...string) *x509.Certificate {
+	return &x509.Certificate{Raw: []byte("leaf"), Subject: pkix.Name{CommonName: "shop"}, DNSNames: names, NotAfter: notAfter}
 }
 
 func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
-	k := knowledge()
-	k.Result.Problems = []problem.Problem{{
+	state := testDaemonState()
+	state.Result.Problems = []problem.Problem{{
 		Object: problem.Object{Kind: "Ingress", Namespace: "shop", Name: "web"}, Reason: problem.ProviderUnavailable, Warning: true,
 	}}
-	c := textCases()[0] // a request that reaches its backend
-	got, err := Explain(t.Context(), c.q, &fakeProxy{seen: c.seen, peers: c.peers}, k)
+	c := goldenCases()[0] // a request that reaches its backend
+	got, err := Explain(t.Context(), c.question, &fakeProxy{result: c.probeResult, peers: c.peers}, state)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,103 +155,103 @@ func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
 }
 
 // goldenCase is a request together with the proxy's result for it. The expected explanation is in testdata/<name>.json.
-type textCase struct {
-	name   string
-	q      Question
-	seen   luapush.Sighting
-	peers  string
-	bare   bool // the daemon has not read any Kubernetes objects yet
-	expect Outcome
+type goldenCase struct {
+	name        string
+	question    Question
+	probeResult luapush.ProbeResult
+	peers       string
+	noObjects   bool // the daemon has not read any Kubernetes objects yet
+	wantOutcome Outcome
 }
 
-func textCases() []textCase {
-	up := func(n int) *luapush.UpstreamView {
-		return &luapush.UpstreamView{ID: "shop/cart/80", Known: true, Count: n, Algorithm: "round_robin"}
+func goldenCases() []goldenCase {
+	upstreamWith := func(endpointCount int) *luapush.UpstreamView {
+		return &luapush.UpstreamView{ID: "shop/cart/80", Known: true, Count: endpointCount, Algorithm: "round_robin"}
 	}
 	url := func(u string) Question { return Question{URL: u} }
-	any1 := ""
-	weighted := cart()
+	catchAllHost := ""
+	weighted := cartRoute()
 	weighted.Backends = []string{"shop/cart/80", "shop/new/80"}
-	rewrites := cart()
+	rewrites := cartRoute()
 	rewrites.Rewrites, rewrites.Policy, rewrites.Profile, rewrites.MaxBody = true, "", "", 0
-	broken := *cart()
+	broken := *cartRoute()
 	broken.Path, broken.Unavailable, broken.Source[3] = "/broken", true, "nobody" // Source[3] is the Service name
-	empty := *cart()
+	empty := *cartRoute()
 	empty.Path, empty.Source[3], empty.MaxBody = "/empty", "empty", 0
-	sent := &luapush.Sent{Method: "GET", URI: "/cart?a=b", Host: "shop.test"}
-	return []textCase{
+	sent := &luapush.BackendRequest{Method: "GET", URI: "/cart?a=b", Host: "shop.test"}
+	return []goldenCase{
 		{
-			name: "backend", q: url("https://shop.test/cart?a=b"), expect: Backend,
-			seen:  luapush.Sighting{Status: 200, Router: routed("shop.test", cart(), up(2)), Sent: sent, Certificate: leaf(noon().Add(time.Hour), "shop.test")},
-			peers: `{"peers":[{"address":"10.0.0.1:80","weight":1},{"address":"10.0.0.2:80","weight":3,"draining":true}]}`,
+			name: "backend", question: url("https://shop.test/cart?a=b"), wantOutcome: Backend,
+			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("shop.test", cartRoute(), upstreamWith(2)), Sent: sent, Certificate: leafCertificate(noon().Add(time.Hour), "shop.test")},
+			peers:       `{"peers":[{"address":"10.0.0.1:80","weight":1},{"address":"10.0.0.2:80","weight":3,"draining":true}]}`,
 		},
 		{
-			name: "weighted", q: url("http://shop.test/cart"), expect: Backend, peers: `{"peers":{}}`,
-			seen: luapush.Sighting{Status: 200, Router: routed("shop.test", weighted, up(1)), Sent: sent},
+			name: "weighted", question: url("http://shop.test/cart"), wantOutcome: Backend, peers: `{"peers":{}}`,
+			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("shop.test", weighted, upstreamWith(1)), Sent: sent},
 		},
 		{
-			name: "rewritten", q: url("http://shop.test/cart"), expect: Backend, peers: manyPeers(), bare: true,
-			seen: luapush.Sighting{Status: 200, Router: routed("", rewrites, up(12)), Sent: sent},
+			name: "rewritten", question: url("http://shop.test/cart"), wantOutcome: Backend, peers: twelveEndpointsJSON(), noObjects: true,
+			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("", rewrites, upstreamWith(12)), Sent: sent},
 		},
 		{
-			name: "redirect", q: url("http://shop.test/cart"), expect: Redirect,
-			seen: luapush.Sighting{Status: 308, Location: "https://shop.test/cart", Router: routed("shop.test", cart(), nil)},
+			name: "redirect", question: url("http://shop.test/cart"), wantOutcome: Redirect,
+			probeResult: luapush.ProbeResult{Status: 308, Location: "https://shop.test/cart", Router: routerResult("shop.test", cartRoute(), nil)},
 		},
 		{
-			name: "certificate", q: url("https://other.test/cart"), expect: Failure,
-			seen: luapush.Sighting{Status: 404, Router: &luapush.RouterView{Name: "other.test"}, Certificate: leaf(noon().Add(-time.Hour), "shop.test")},
+			name: "certificate", question: url("https://other.test/cart"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "other.test"}, Certificate: leafCertificate(noon().Add(-time.Hour), "shop.test")},
 		},
-		{name: "no-listener", q: url("http://shop.test:81/"), expect: Failure},
-		{name: "refused", q: url("http://shop.test/%zz"), seen: luapush.Sighting{Status: 400}, expect: Failure},
-		{name: "method", q: Question{URL: "http://shop.test/", Method: "TRACE"}, seen: luapush.Sighting{Status: 405}, expect: Failure},
+		{name: "no-listener", question: url("http://shop.test:81/"), wantOutcome: Failure},
+		{name: "refused", question: url("http://shop.test/%zz"), probeResult: luapush.ProbeResult{Status: 400}, wantOutcome: Failure},
+		{name: "method", question: Question{URL: "http://shop.test/", Method: "TRACE"}, probeResult: luapush.ProbeResult{Status: 405}, wantOutcome: Failure},
 		{
-			name: "no-host", q: url("http://foreign.test/"), expect: Failure,
-			seen: luapush.Sighting{Status: 404, Router: &luapush.RouterView{Name: "foreign.test"}},
-		},
-		{
-			name: "deep-wildcard", q: url("http://a.b.wild.test/"), expect: Failure,
-			seen: luapush.Sighting{Status: 404, Router: &luapush.RouterView{Name: "a.b.wild.test"}},
+			name: "no-host", question: url("http://foreign.test/"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "foreign.test"}},
 		},
 		{
-			name: "host-unusable", q: url("http://shop.test/"), expect: Failure,
-			seen: luapush.Sighting{Status: 503, Router: &luapush.RouterView{Name: "shop.test", Broken: true}},
+			name: "deep-wildcard", question: url("http://a.b.wild.test/"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "a.b.wild.test"}},
 		},
 		{
-			name: "no-path", q: url("http://shop.test/cart"), expect: Failure,
-			seen: luapush.Sighting{Status: 404, Router: routed("shop.test", nil, nil)},
+			name: "host-unusable", question: url("http://shop.test/"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 503, Router: &luapush.RouterView{Name: "shop.test", Broken: true}},
 		},
 		{
-			name: "no-path-any-host", q: url("http://shop.test/cart"), expect: Failure,
-			seen: luapush.Sighting{Status: 404, Router: &luapush.RouterView{Name: "shop.test", Host: &any1, Path: "/cart"}},
+			name: "no-path", question: url("http://shop.test/cart"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 404, Router: routerResult("shop.test", nil, nil)},
 		},
 		{
-			name: "regex", q: url("http://shop.test/cart"), expect: Failure,
-			seen: luapush.Sighting{Status: 503, Router: &luapush.RouterView{Name: "shop.test", Host: &any1, Path: "/", Error: "pcre_exec() failed: -8"}},
+			name: "no-path-any-host", question: url("http://shop.test/cart"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "shop.test", Host: &catchAllHost, Path: "/cart"}},
 		},
 		{
-			name: "broken", q: url("http://shop.test/broken"), expect: Failure,
-			seen: luapush.Sighting{Status: 503, Router: routed("shop.test", &broken, nil)},
+			name: "regex", question: url("http://shop.test/cart"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 503, Router: &luapush.RouterView{Name: "shop.test", Host: &catchAllHost, Path: "/", Error: "pcre_exec() failed: -8"}},
 		},
 		{
-			name: "too-large", q: Question{URL: "http://shop.test/cart", Method: "PUT", Header: []string{"Content-Length: 99999999"}}, expect: Failure,
-			seen: luapush.Sighting{Status: 413, Router: routed("shop.test", cart(), nil)},
+			name: "broken", question: url("http://shop.test/broken"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 503, Router: routerResult("shop.test", &broken, nil)},
 		},
 		{
-			name: "no-endpoints", q: url("http://shop.test/empty"), expect: Failure,
-			seen: luapush.Sighting{Status: 503, Router: routed("shop.test", &empty, up(0))},
+			name: "too-large", question: Question{URL: "http://shop.test/cart", Method: "PUT", Header: []string{"Content-Length: 99999999"}}, wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 413, Router: routerResult("shop.test", cartRoute(), nil)},
 		},
 		{
-			name: "unexplained", q: url("http://shop.test/cart"), expect: Failure, peers: `{"peers":{}}`,
-			seen: luapush.Sighting{Status: 502, Router: routed("shop.test", cart(), up(1))},
+			name: "no-endpoints", question: url("http://shop.test/empty"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 503, Router: routerResult("shop.test", &empty, upstreamWith(0))},
 		},
 		{
-			name: "control-bytes", q: url("http://shop.test/\x1b[31m"), expect: Failure,
-			seen: luapush.Sighting{Status: 404, Router: &luapush.RouterView{Name: "shop.test\n"}},
+			name: "unexplained", question: url("http://shop.test/cart"), wantOutcome: Failure, peers: `{"peers":{}}`,
+			probeResult: luapush.ProbeResult{Status: 502, Router: routerResult("shop.test", cartRoute(), upstreamWith(1))},
+		},
+		{
+			name: "control-bytes", question: url("http://shop.test/\x1b[31m"), wantOutcome: Failure,
+			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "shop.test\n"}},
 		},
 	}
 }
 
-func manyPeers() string {
+func twelveEndpointsJSON() string {
 	var list []string
 	for i := range 12 {
 		list = append(list, fmt.Sprintf(`{"address":"10.0.0.%d:80","weight":1}`, i))
@@ -260,19 +260,19 @@ func manyPeers() string {
 }
 
 // The tests of cmd/headgate/text use the same golden files as input for the text output.
-func TestJSON(t *testing.T) {
-	for _, c := range textCases() {
+func TestExplanationsMatchGoldenFiles(t *testing.T) {
+	for _, c := range goldenCases() {
 		t.Run(c.name, func(t *testing.T) {
-			k := knowledge()
-			if c.bare {
-				k = Knowledge{Listeners: listeners(), Now: noon()}
+			state := testDaemonState()
+			if c.noObjects {
+				state = DaemonState{Listeners: testListeners(), Now: noon()}
 			}
-			e, err := Explain(t.Context(), c.q, &fakeProxy{seen: c.seen, peers: c.peers}, k)
+			e, err := Explain(t.Context(), c.question, &fakeProxy{result: c.probeResult, peers: c.peers}, state)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if e.Outcome != c.expect || (e.Reason != "") != (c.expect == Failure) {
-				t.Errorf("outcome %s (%s), want %s", e.Outcome, e.Reason, c.expect)
+			if e.Outcome != c.wantOutcome || (e.Reason != "") != (c.wantOutcome == Failure) {
+				t.Errorf("outcome %s (%s), want %s", e.Outcome, e.Reason, c.wantOutcome)
 			}
 			out, err := json.MarshalIndent(e, "", "  ")
 			if err != nil {
@@ -297,9 +297,9 @@ func TestJSON(t *testing.T) {
 }
 
 // The daemon sends an explanation to the command as JSON. Nothing may get lost, and empty lists must be [] instead of null.
-func TestSurvivesJSON(t *testing.T) {
-	for _, c := range textCases() {
-		e, err := Explain(t.Context(), c.q, &fakeProxy{seen: c.seen, peers: c.peers}, knowledge())
+func TestExplanationSurvivesJSON(t *testing.T) {
+	for _, c := range goldenCases() {
+		e, err := Explain(t.Context(), c.question, &fakeProxy{result: c.probeResult, peers: c.peers}, testDaemonState())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -323,7 +323,7 @@ func TestSurvivesJSON(t *testing.T) {
 }
 
 // 192.0.2.1 and 2001:db8::1 are the placeholders for an unknown client or destination address. The client port is always 50000.
-func TestProbe(t *testing.T) {
+func TestProbeIsBuiltFromQuestion(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		q    Question
@@ -351,8 +351,8 @@ func TestProbe(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			proxy := &fakeProxy{seen: luapush.Sighting{Status: 400}}
-			if _, err := Explain(t.Context(), c.q, proxy, Knowledge{Listeners: listeners()}); err != nil {
+			proxy := &fakeProxy{result: luapush.ProbeResult{Status: 400}}
+			if _, err := Explain(t.Context(), c.q, proxy, DaemonState{Listeners: testListeners()}); err != nil {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(c.want, proxy.probe, cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })); diff != "" {
@@ -362,7 +362,7 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-func TestQuestionsThatAreNone(t *testing.T) {
+func TestInvalidQuestionsAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		q    Question
 		want string
@@ -390,8 +390,8 @@ func TestQuestionsThatAreNone(t *testing.T) {
 	}
 }
 
-func TestProxyThatDoesNotAnswer(t *testing.T) {
-	_, err := Explain(t.Context(), Question{URL: "http://shop.test/"}, &fakeProxy{err: luapush.ErrUnreachable}, knowledge())
+func TestUnreachableProxyIsAnError(t *testing.T) {
+	_, err := Explain(t.Context(), Question{URL: "http://shop.test/"}, &fakeProxy{err: luapush.ErrUnreachable}, testDaemonState())
 	if !errors.Is(err, luapush.ErrUnreachable) {
 		t.Error(err)
 	}
@@ -413,11 +413,11 @@ func FuzzQuestion(f *testing.F) {
 			}
 			return
 		}
-		l, ok := p.listener(listeners())
+		l, ok := p.chooseListener(testListeners())
 		if !ok {
 			return
 		}
-		probe := p.probe(l)
+		probe := p.buildProbe(l)
 		for _, line := range slices.Concat([]string{probe.Method, probe.Target}, probe.Header) {
 			if strings.ContainsAny(line, "\r\n") {
 				t.Errorf("%q of %q holds a line end", line, url)

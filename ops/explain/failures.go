@@ -17,7 +17,7 @@ type History interface {
 // addFailures adds the failure reason of the probe, if it failed, and the recent failures of real requests on the same route.
 func (e *explainer) addFailures() {
 	if e.Outcome == Failure {
-		e.FailureReason = e.seen.Reason
+		e.FailureReason = e.probeResult.Reason
 		// nginx rejected the body before Lua could set a reason
 		if e.FailureReason == "" && e.Status == http.StatusRequestEntityTooLarge {
 			e.FailureReason = failure.BodyTooLarge

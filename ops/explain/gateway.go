@@ -31,7 +31,7 @@ type Gateway struct {
 }
 
 // addGatewayListener sets e.Gateway. If a ListenerSet owns the listener, the parent Gateway is taken from the ListenerSet's status.
-func (e *explainer) nameListener(id model.ListenerID) {
+func (e *explainer) addGatewayListener(id model.ListenerID) {
 	if id == "" {
 		return
 	}
@@ -53,7 +53,7 @@ func (e *explainer) nameListener(id model.ListenerID) {
 }
 
 // findSourceObject returns the Kubernetes object that s refers to, or nil if the daemon does not know it.
-func (e *explainer) object(s *Source) snapshot.Object {
+func (e *explainer) findSourceObject(s *Source) snapshot.Object {
 	kind, known := snapshot.KindNamed(s.Kind)
 	if !known || e.Snapshot == nil {
 		return nil
@@ -62,54 +62,54 @@ func (e *explainer) object(s *Source) snapshot.Object {
 }
 
 // addSource records the object that defines the matching route, and where that object was read from.
-func (e *explainer) nameSource(s Source) {
+func (e *explainer) addSource(s Source) {
 	e.Source = &s
-	if o := e.object(e.Source); o != nil {
+	if o := e.findSourceObject(e.Source); o != nil {
 		s.Origin = o.Metadata().Origin
 	}
 }
 
 // addRule records which rule of an HTTPRoute or GRPCRoute matched. If the rule splits its traffic by weight, a hint lists the shares.
-func (e *explainer) nameRule() {
-	r := e.modelRoute()
-	if r == nil || r.Rule == 0 {
+func (e *explainer) addRule() {
+	matched := e.modelRoute()
+	if matched == nil || matched.Rule == 0 {
 		return
 	}
-	e.Source.Rule = r.RuleField()
-	route := e.object(e.Source)
+	e.Source.Rule = matched.RuleField()
+	routeObject := e.findSourceObject(e.Source)
 	version := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
 	// After an invalid edit, the last good version of the object (Fallback) is served, so the rule number refers to that version.
 	if s := gatewayapi.FindStatus(gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind], routeKey); s != nil && s.Fallback != nil {
-		route = s.Fallback
+		routeObject = s.Fallback
 		version = " of " + gatewayapi.ServedRules(s.Fallback)
 	}
-	if name := gatewayapi.RuleName(route, int(r.Rule)-1); name != "" {
+	if name := gatewayapi.RuleName(routeObject, int(matched.Rule)-1); name != "" {
 		e.Source.Rule += " (" + name + ")"
 	}
 	e.Source.Rule += version
-	if r.Variant.Number == 0 {
+	if matched.Variant.Number == 0 {
 		return
 	}
 	// Each share of the split is a route of its own, called a variant. Variants are adjacent and numbered from 1, so the slice below
 	// starts at the rule's first variant.
 	routes := e.modelHost().Routes
 	var shares []string
-	for _, v := range model.Variants(routes[slices.Index(routes, r)+1-int(r.Variant.Number):]) {
-		to := "an error"
-		if v.Elsewhere() {
-			to = "a redirect"
-		} else if len(v.Backends) > 0 {
-			to = string(v.Backends[0].Upstream)
+	for _, variant := range model.Variants(routes[slices.Index(routes, matched)+1-int(matched.Variant.Number):]) {
+		destination := "an error"
+		if variant.RespondsItself() {
+			destination = "a redirect"
+		} else if len(variant.Backends) > 0 {
+			destination = string(variant.Backends[0].Upstream)
 		}
-		shares = append(shares, fmt.Sprintf("%d to %s", v.Variant.Weight, to))
+		shares = append(shares, fmt.Sprintf("%d to %s", variant.Variant.Weight, destination))
 	}
 	e.hint("the rule shares its requests by weight, and this is one pick: %s", strings.Join(shares, ", "))
 }
 
 // explainListenerRefusal sets the reason for a request that was rejected while its listener was chosen, before any route was tried.
-func (e *explainer) refusedByListener() {
-	r := e.seen.Router
+func (e *explainer) explainListenerRefusal() {
+	r := e.probeResult.Router
 	e.Reason, e.Why = HostNotFound, r.Refusal
 	switch {
 	case r.Closed:
@@ -123,8 +123,8 @@ func (e *explainer) refusedByListener() {
 
 // explainNoMatchingRule sets the reason for a request that matches no rule on its listener. A hint lists the rules that were tried,
 // including the rules of less specific hostnames such as wildcards.
-func (e *explainer) noRuleOnListener() {
-	id := model.ListenerID(e.seen.Router.Listener)
+func (e *explainer) explainNoMatchingRule() {
+	id := model.ListenerID(e.probeResult.Router.Listener)
 	if e.Host == nil {
 		e.Reason = HostNotFound
 		e.Why = fmt.Sprintf("no route that is attached to %s serves host %q", id.Describe(), e.Request.Host)
@@ -143,21 +143,21 @@ func (e *explainer) noRuleOnListener() {
 			}
 		}
 	}
-	if more := len(matches) - mostListed; more > 0 {
-		matches = append(matches[:mostListed], fmt.Sprintf("and %d more", more))
+	if more := len(matches) - maxListed; more > 0 {
+		matches = append(matches[:maxListed], fmt.Sprintf("and %d more", more))
 	}
 	e.hint("its rules are: %s", strings.Join(matches, "; "))
 }
 
 // addGatewayProblems helps with a request that matched no route. It adds the problems of the listeners and routes that were meant to
 // serve the request's hostname and port.
-func (e *explainer) gatewayProblems() {
+func (e *explainer) addGatewayProblems() {
 	if e.Result == nil || e.Snapshot == nil || e.Source != nil {
 		return
 	}
-	port := cmp.Or(e.asked.port, defaultPort(e.asked.scheme))
-	name := model.HostName(e.asked.hostName())
-	e.portProblems(func(p problem.Problem) bool {
+	port := cmp.Or(e.input.port, defaultPort(e.input.scheme))
+	name := model.HostName(e.input.hostName())
+	e.addMatchingProblems(func(p problem.Problem) bool {
 		key := claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
 		return gatewayapi.MayPrevent(e.Snapshot, key, p.Field, name, port) && !slices.Contains(e.Problems, assemble.Problem(p))
 	})

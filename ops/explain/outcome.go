@@ -14,58 +14,58 @@ import (
 
 // addOutcome decides whether the request being explained is forwarded, redirected, served by the gateway itself, or rejected. For a
 // rejection it also sets the reason. It works from the result of the probe, which is the proxy's dry run of the request.
-func (e *explainer) outcome() {
-	if e.seen.Sent != nil && e.Upstream != nil {
+func (e *explainer) addOutcome() {
+	if e.probeResult.Sent != nil && e.Upstream != nil {
 		e.Outcome = Backend
 		return
 	}
-	e.Status = e.seen.Status
-	if e.seen.Location != "" {
+	e.Status = e.probeResult.Status
+	if e.probeResult.Location != "" {
 		e.Outcome = Redirect
-		e.Location = e.shownURL(e.seen.Location)
+		e.Location = e.redactURL(e.probeResult.Location)
 		return
 	}
 	e.Outcome = Failure
 	// The cases roughly follow the stages of routing: listener, host, route, access checks, upstream. Notes are messages that filters
 	// left during the probe.
-	switch r := e.seen.Router; {
-	case r == nil:
-		e.refused()
-	case r.Route == nil && e.Status == http.StatusOK:
-		e.Outcome = Answer
-		e.Hints = append(e.Hints, r.Notes...)
-	case r.Host == nil && len(r.Notes) > 0:
-		e.answeredByStep(r.Notes[0])
-	case r.Refusal != "":
-		e.refusedByListener()
-	case r.Listener != "" && r.Route == nil && !r.Broken && r.Error == "":
-		e.noRuleOnListener()
-	case r.Host == nil:
-		e.noHost(r.Broken)
-	case r.Route == nil:
-		e.noRoute(r.Error)
-	case r.Route.Protected:
+	switch routing := e.probeResult.Router; {
+	case routing == nil:
+		e.explainInvalidRequest()
+	case routing.Route == nil && e.Status == http.StatusOK:
+		e.Outcome = DirectResponse
+		e.Hints = append(e.Hints, routing.Notes...)
+	case routing.Host == nil && len(routing.Notes) > 0:
+		e.explainFilterResponse(routing.Notes[0])
+	case routing.Refusal != "":
+		e.explainListenerRefusal()
+	case routing.Listener != "" && routing.Route == nil && !routing.Broken && routing.Error == "":
+		e.explainNoMatchingRule()
+	case routing.Host == nil:
+		e.explainNoHost(routing.Broken)
+	case routing.Route == nil:
+		e.explainNoRoute(routing.Error)
+	case routing.Route.Protected:
 		e.Reason = RouteUnavailable
 		e.Why = "the " + e.Source.Kind + " restricts access to this request, but the route of another object would serve it without that check"
-	case r.Route.Unavailable:
+	case routing.Route.Unavailable:
 		e.Reason = RouteUnavailable
 		e.Why = "the " + e.Source.Kind + " cannot be served as it is"
 		if route := e.modelRoute(); route != nil && route.Unavailable != "" {
 			e.Why = route.Unavailable
 		}
-	case r.Ambiguity != "":
+	case routing.Ambiguity != "":
 		e.Reason = Ambiguous
-		e.Why = r.Ambiguity
+		e.Why = routing.Ambiguity
 		e.hint("have the client send the URL in its plain form, or give both paths the same checks")
-	case e.Status == http.StatusForbidden && r.Client != "" && !e.listAdmits(r.Client):
-		e.clientRefused(r.Client)
+	case e.Status == http.StatusForbidden && routing.Client != "" && !e.allowListAdmits(routing.Client):
+		e.explainClientRefused(routing.Client)
 	case e.Status == http.StatusRequestEntityTooLarge:
 		e.Reason = BodyTooLarge
 		e.Why = fmt.Sprintf("the Content-Length is larger than the %d bytes that the route allows", e.Profile.MaxBodyBytes)
-	case r.Upstream != nil && r.Upstream.Count == 0:
-		e.noEndpoints()
-	case len(r.Notes) > 0:
-		e.answeredByStep(r.Notes[len(r.Notes)-1])
+	case routing.Upstream != nil && routing.Upstream.Count == 0:
+		e.explainNoEndpoints()
+	case len(routing.Notes) > 0:
+		e.explainFilterResponse(routing.Notes[len(routing.Notes)-1])
 	default:
 		e.Reason = Unexplained
 		e.Why = fmt.Sprintf("the proxy answers %d %s by itself; its error log says more", e.Status, http.StatusText(e.Status))
@@ -74,7 +74,7 @@ func (e *explainer) outcome() {
 
 // hintAtUnavailableProvider warns if the route's identity provider is unavailable. The probe skips authentication, so it can succeed
 // where a real request would fail.
-func (e *explainer) warnOfProvider() {
+func (e *explainer) hintAtUnavailableProvider() {
 	if e.Outcome != Backend {
 		return
 	}
@@ -87,9 +87,9 @@ func (e *explainer) warnOfProvider() {
 }
 
 // explainFilterResponse handles a response that a filter produced. A status of 400 or more counts as a rejection with the reason why.
-func (e *explainer) answeredByStep(why string) {
+func (e *explainer) explainFilterResponse(why string) {
 	if e.Status < http.StatusBadRequest {
-		e.Outcome = Answer
+		e.Outcome = DirectResponse
 		return
 	}
 	e.Reason = FilterRefused
@@ -97,39 +97,39 @@ func (e *explainer) answeredByStep(why string) {
 }
 
 // allowListAdmits reports whether the route's IP allow-list is known to contain the client. If so, a 403 must come from a later check.
-func (e *explainer) listAdmits(client string) bool {
+func (e *explainer) allowListAdmits(client string) bool {
 	route := e.modelRoute()
 	address, err := netip.ParseAddr(client)
 	return route != nil && err == nil &&
-		slices.ContainsFunc(e.Result.Model.Clients, func(c *model.Clients) bool { return c.ID == route.Clients && c.Holds(address) })
+		slices.ContainsFunc(e.Result.Model.Clients, func(c *model.IPAllowList) bool { return c.ID == route.Clients && c.Contains(address) })
 }
 
 // explainClientRefused reports that the IP allow-list rejected address. Behind a trusted proxy, this client IP can differ from the
 // connection's source address.
-func (e *explainer) clientRefused(address string) {
+func (e *explainer) explainClientRefused(address string) {
 	e.Reason = ClientRefused
 	e.Why = fmt.Sprintf("client %s is not among the addresses that %s %s/%s lets in (allowlist-source-range, denylist-source-range)",
 		address, e.Source.Kind, e.Source.Namespace, e.Source.Name)
 	if address != e.Request.Client {
 		e.hint("a trusted proxy names the client: the connection is from %s", e.Request.Client)
 	}
-	if e.asked.nobody {
+	if e.input.clientOmitted {
 		e.hint("no client was named, so an unassigned address was used; --client names one")
 	}
 }
 
 // explainInvalidRequest handles a request that nginx rejected before the router ran.
-func (e *explainer) refused() {
+func (e *explainer) explainInvalidRequest() {
 	e.Reason = Refused
 	e.Why = fmt.Sprintf("nginx refuses the request before any route is looked for (%d %s): "+
 		"its request line, Host or headers are not well-formed, or too large", e.Status, http.StatusText(e.Status))
 	if e.Status == http.StatusMethodNotAllowed {
-		e.Why = "nginx serves no method " + e.asked.method
+		e.Why = "nginx serves no method " + e.input.method
 	}
 }
 
 // explainNoHost handles a request for which the router found no virtual host. broken is true if the host's entry exists but is unreadable.
-func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, not a switch
+func (e *explainer) explainNoHost(broken bool) { //nolint:revive // an observed fact, not a switch
 	name := e.Request.Host
 	if broken {
 		e.Reason = HostUnusable
@@ -144,87 +144,87 @@ func (e *explainer) noHost(broken bool) { //nolint:revive // an observed fact, n
 	}
 	e.Reason = HostNotFound
 	e.Why = fmt.Sprintf("no served Ingress or route matches host %q, and there is no catch-all rule", name)
-	e.unserved()
+	e.hintAtUnservedIngresses()
 	if _, parent, found := strings.Cut(name, "."); found && e.Result != nil {
 		for _, h := range e.Result.Model.Hosts {
-			wildcard, is := strings.CutPrefix(string(h.Name), "*.")
-			if is && h.Listener == "" && string(h.Class) == e.Class && wildcard != parent && strings.HasSuffix(name, "."+wildcard) {
-				e.hint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcard, name)
+			wildcardDomain, isWildcard := strings.CutPrefix(string(h.Name), "*.")
+			if isWildcard && h.Listener == "" && string(h.Class) == e.Class && wildcardDomain != parent && strings.HasSuffix(name, "."+wildcardDomain) {
+				e.hint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcardDomain, name)
 			}
 		}
 	}
 }
 
 // explainNoRoute handles a request whose host is known, but whose path matched no rule.
-func (e *explainer) noRoute(regexError string) {
-	what := fmt.Sprintf("host %q", e.Host.Name)
+func (e *explainer) explainNoRoute(regexError string) {
+	hostText := fmt.Sprintf("host %q", e.Host.Name)
 	if e.Host.Name == "" {
-		what = "the entry for any host"
+		hostText = "the entry for any host"
 	}
 	if regexError != "" {
 		e.Reason = RegexFailed
-		e.Why = fmt.Sprintf("a regular expression of %s cannot be run on this path: %s", what, regexError)
+		e.Why = fmt.Sprintf("a regular expression of %s cannot be run on this path: %s", hostText, regexError)
 		return
 	}
 	e.Reason = PathNotFound
-	e.Why = fmt.Sprintf("no rule of %s matches path %q", what, e.Request.Path)
+	e.Why = fmt.Sprintf("no rule of %s matches path %q", hostText, e.Request.Path)
 	h := e.modelHost()
 	if h == nil {
 		return
 	}
-	const most = 10
+	const maxRules = 10
 	var rules []string
 	for i, r := range h.Routes {
-		if i == most {
-			rules = append(rules, fmt.Sprintf("and %d more", len(h.Routes)-most))
+		if i == maxRules {
+			rules = append(rules, fmt.Sprintf("and %d more", len(h.Routes)-maxRules))
 			break
 		}
 		rules = append(rules, string(r.Match.Path.Type)+" "+r.Match.Path.Value)
 	}
 	e.hint("its rules are: %s", strings.Join(rules, ", "))
-	e.unserved()
+	e.hintAtUnservedIngresses()
 }
 
 // hintAtUnservedIngresses names the Ingresses that have the request's hostname but that headgate does not serve. The usual cause is a
 // wrong or missing Ingress class.
-func (e *explainer) unserved() {
+func (e *explainer) hintAtUnservedIngresses() {
 	if e.Result == nil {
 		return
 	}
-	for _, i := range e.ingressesOfHost() {
-		if slices.Contains(e.Result.Served[ingress.Kind], i.Key) {
+	for _, candidate := range e.ingressesOfHost() {
+		if slices.Contains(e.Result.Served[ingress.Kind], candidate.Key) {
 			continue
 		}
-		class := i.Annotations["kubernetes.io/ingress.class"]
-		if name := i.Spec.IngressClassName; name != nil && *name != "" {
+		class := candidate.Annotations["kubernetes.io/ingress.class"]
+		if name := candidate.Spec.IngressClassName; name != nil && *name != "" {
 			class = *name
 		}
 		why := fmt.Sprintf("its class is %s, and no IngressClass of that name selects this gateway", class)
 		if class == "" {
 			why = "it names no class; write spec.ingressClassName: a default IngressClass counts only when an Ingress is created"
 		}
-		e.hint("Ingress %s has this hostname, but is not served: %s", i.Key, why)
+		e.hint("Ingress %s has this hostname, but is not served: %s", candidate.Key, why)
 	}
 }
 
-func (e *explainer) noEndpoints() {
+func (e *explainer) explainNoEndpoints() {
 	e.Reason = NoEndpoints
-	s := e.Source
-	service := fmt.Sprintf("Service %s", s.ServiceKey())
-	if port := s.Port; port != "" {
+	source := e.Source
+	service := fmt.Sprintf("Service %s", source.ServiceKey())
+	if port := source.Port; port != "" {
 		service += " port " + port
 	}
 	e.Why = service + " has no ready endpoint"
 	if e.Snapshot == nil {
 		return
 	}
-	all := e.slices(s)
-	if len(all) == 0 {
+	endpointSlices := e.endpointSlicesOf(source)
+	if len(endpointSlices) == 0 {
 		e.hint("there is no EndpointSlice of the Service: its selector matches no pod, or it has none")
 		return
 	}
 	total, ready := 0, 0
-	for _, slice := range all {
+	for _, slice := range endpointSlices {
 		for _, endpoint := range slice.Endpoints {
 			total++
 			if endpoint.Ready {

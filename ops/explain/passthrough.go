@@ -12,12 +12,12 @@ import (
 // explainPassthrough fills in the explanation if the request goes to an Ingress with ssl-passthrough, and returns false otherwise.
 // nginx does not terminate TLS for such a host. It hands the connection to the headgate-stream process, which forwards it as a TCP
 // stream.
-func (e *explainer) passedThrough(l model.Listener) bool {
-	if e.Result == nil || l.Scheme != model.HTTPS {
+func (e *explainer) explainPassthrough(listener model.Listener) bool {
+	if e.Result == nil || listener.Scheme != model.HTTPS {
 		return false
 	}
-	m := e.Result.Model
-	name := strings.TrimSuffix(strings.ToLower(e.asked.name), ".")
+	routingModel := e.Result.Model
+	name := strings.TrimSuffix(strings.ToLower(e.input.urlHost), ".")
 	host := e.ingressHost(name, model.ClassName(e.Class))
 	if host == nil || !host.Passthrough {
 		return false
@@ -26,13 +26,13 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	e.Host = &Host{Name: string(host.Name)}
 	e.hint("TLS is passed through (ssl-passthrough): the backend shows its own certificate, and the gateway sees neither path nor headers")
 	stream := &model.Stream{} // stays empty if the host has no stream on this listener
-	if at := slices.IndexFunc(m.Streams, func(s *model.Stream) bool {
-		return s.ServerName == host.Name && s.Address == l.Address && s.Listener == ""
+	if at := slices.IndexFunc(routingModel.Streams, func(s *model.Stream) bool {
+		return s.ServerName == host.Name && s.Address == listener.Address && s.Listener == ""
 	}); at >= 0 {
-		stream = m.Streams[at]
-		e.passthroughBackend(stream)
+		stream = routingModel.Streams[at]
+		e.addPassthroughBackend(stream)
 	}
-	client := e.asked.client
+	client := e.input.client
 	e.Outcome = Failure
 	switch {
 	case stream.Sources != nil && !slices.ContainsFunc(stream.Sources, func(p netip.Prefix) bool { return p.Contains(client) }):
@@ -41,19 +41,19 @@ func (e *explainer) passedThrough(l model.Listener) bool {
 	case e.Upstream == nil:
 		e.Reason = RouteUnavailable
 		e.Why = "the connection is closed, because the Ingress or its Service has a problem"
-	case len(m.UpstreamNamed(stream.Upstream).PeersInUse()) == 0:
+	case len(routingModel.UpstreamNamed(stream.Upstream).PeersInUse()) == 0:
 		e.Reason = NoEndpoints
 		e.Why = "the connection is closed, because the Service has no endpoints"
 	default:
 		e.Outcome = Backend
 	}
-	e.problems()
+	e.addProblems()
 	return true
 }
 
 // addPassthroughBackend adds the stream's Ingress, Service and endpoints to the explanation.
-func (e *explainer) passthroughBackend(s *model.Stream) {
-	e.nameSource(Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name})
+func (e *explainer) addPassthroughBackend(s *model.Stream) {
+	e.addSource(Source{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name})
 	upstream := e.Result.Model.Upstreams.Find(s.Upstream.SortKey())
 	if upstream == nil {
 		return

@@ -34,14 +34,14 @@ type Question struct {
 // ErrQuestion is wrapped by every error about an invalid Question.
 var ErrQuestion = errors.New("the request cannot be explained")
 
-func wrong(format string, args ...any) error {
+func invalidQuestion(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrQuestion, fmt.Sprintf(format, args...))
 }
 
 // placeholderIP returns an address that is reserved for documentation (RFC 5737, RFC 3849). It is IPv6 if sameFamilyAs is, and
 // otherwise IPv4.
-func nobody(like netip.Addr) netip.Addr {
-	if like.Is6() {
+func placeholderIP(sameFamilyAs netip.Addr) netip.Addr {
+	if sameFamilyAs.Is6() {
 		return netip.MustParseAddr("2001:db8::1")
 	}
 	return netip.MustParseAddr("192.0.2.1")
@@ -54,36 +54,36 @@ func (q Question) Check() error {
 }
 
 // parsedQuestion is a validated Question with its defaults applied.
-type parsed struct {
-	scheme  model.Scheme
-	name    string // the URL's host without its port and brackets
-	host    string // the Host header that follows from the URL
-	port    uint16 // 0 if the URL has no port
-	target  string
-	method  string
-	header  []string
-	client  netip.Addr
-	to      netip.Addr // invalid if it is not known
-	address bool       // urlHost is an IP address
-	nobody  bool       // the user gave no client IP, so client is a placeholder
+type parsedQuestion struct {
+	scheme        model.Scheme
+	urlHost       string // the URL's host without its port and brackets
+	hostHeader    string // the Host header that follows from the URL
+	port          uint16 // 0 if the URL has no port
+	target        string
+	method        string
+	header        []string
+	client        netip.Addr
+	destination   netip.Addr // invalid if it is not known
+	hostIsIP      bool       // urlHost is an IP address
+	clientOmitted bool       // the user gave no client IP, so client is a placeholder
 
 	transport model.Transport // "" for HTTP
 }
 
-func (q Question) parse() (parsed, error) {
+func (q Question) parse() (parsedQuestion, error) {
 	scheme, rest, found := strings.Cut(q.URL, "://")
 	if t := model.Transport(strings.ToLower(scheme)); t == model.TCP || t == model.UDP {
-		return q.parsePort(t, rest)
+		return q.parsePortURL(t, rest)
 	}
-	p := parsed{scheme: model.Scheme(strings.ToLower(scheme)), method: q.Method}
+	p := parsedQuestion{scheme: model.Scheme(strings.ToLower(scheme)), method: q.Method}
 	if !found || p.scheme != model.HTTP && p.scheme != model.HTTPS {
-		return p, wrong("%q: write a URL such as https://shop.example.com/cart", q.URL)
+		return p, invalidQuestion("%q: write a URL such as https://shop.example.com/cart", q.URL)
 	}
 	end := strings.IndexAny(rest, "/?#")
 	if end < 0 {
 		end = len(rest)
 	}
-	if err := p.authority(rest[:end]); err != nil {
+	if err := p.parseAuthority(rest[:end]); err != nil {
 		return p, err
 	}
 	p.target, _, _ = strings.Cut(rest[end:], "#") // clients do not send the fragment
@@ -96,36 +96,36 @@ func (q Question) parse() (parsed, error) {
 	if p.method == "" {
 		p.method = "GET"
 	}
-	if err := p.headers(q.Header); err != nil {
+	if err := p.parseHeaders(q.Header); err != nil {
 		return p, err
 	}
-	return p, p.between(q.Client, q.Address)
+	return p, p.parseAddresses(q.Client, q.Address)
 }
 
 // parseAuthority parses the "host" or "host:port" part of a URL.
-func (p *parsed) authority(text string) error {
+func (p *parsedQuestion) parseAuthority(text string) error {
 	if strings.Contains(text, "@") {
-		return wrong("%q holds credentials: leave them out", text)
+		return invalidQuestion("%q holds credentials: leave them out", text)
 	}
-	p.host = text
-	p.name = text
+	p.hostHeader = text
+	p.urlHost = text
 	if at := strings.LastIndexByte(text, ':'); at >= 0 && !strings.HasSuffix(text, "]") {
 		port, err := strconv.ParseUint(text[at+1:], 10, 16)
 		if err != nil || port == 0 {
-			return wrong("%q: write a port from 1 to 65535", text)
+			return invalidQuestion("%q: write a port from 1 to 65535", text)
 		}
-		p.name = text[:at]
+		p.urlHost = text[:at]
 		p.port = uint16(port)
 		if p.port == defaultPort(p.scheme) {
-			p.host = p.name // clients omit the default port from the Host header
+			p.hostHeader = p.urlHost // clients omit the default port from the Host header
 		}
 	}
-	if p.name == "" {
-		return wrong("the URL has no host")
+	if p.urlHost == "" {
+		return invalidQuestion("the URL has no host")
 	}
-	p.name = strings.TrimSuffix(strings.TrimPrefix(p.name, "["), "]")
-	_, err := netip.ParseAddr(p.name)
-	p.address = err == nil
+	p.urlHost = strings.TrimSuffix(strings.TrimPrefix(p.urlHost, "["), "]")
+	_, err := netip.ParseAddr(p.urlHost)
+	p.hostIsIP = err == nil
 	return nil
 }
 
@@ -137,71 +137,71 @@ func defaultPort(s model.Scheme) uint16 {
 }
 
 // parseHeaders stores the header lines and adds a Host header if there is none. It rejects line breaks in the method, target and headers.
-func (p *parsed) headers(lines []string) error {
-	named := false
+func (p *parsedQuestion) parseHeaders(lines []string) error {
+	hasHost := false
 	for _, line := range lines {
 		name, _, found := strings.Cut(line, ":")
 		if !found {
-			return wrong("header %q: write 'Name: value'", line)
+			return invalidQuestion("header %q: write 'Name: value'", line)
 		}
-		named = named || strings.EqualFold(name, "Host")
+		hasHost = hasHost || strings.EqualFold(name, "Host")
 		p.header = append(p.header, line)
 	}
-	if !named {
-		p.header = slices.Insert(p.header, 0, "Host: "+p.host)
+	if !hasHost {
+		p.header = slices.Insert(p.header, 0, "Host: "+p.hostHeader)
 	}
 	for _, text := range append([]string{p.method, p.target}, p.header...) {
 		if strings.ContainsAny(text, "\r\n") {
-			return wrong("%q holds a line end", text)
+			return invalidQuestion("%q holds a line end", text)
 		}
 	}
 	return nil
 }
 
 // serverName is the SNI that a client sends for the URL.
-func (p parsed) serverName() string {
-	if p.address {
+func (p parsedQuestion) serverName() string {
+	if p.hostIsIP {
 		return ""
 	}
-	return strings.TrimSuffix(strings.ToLower(p.name), ".")
+	return strings.TrimSuffix(strings.ToLower(p.urlHost), ".")
 }
 
 // hostName returns the lower-case name in the Host header, or else the name in the URL. It returns "" for an IP address.
-func (p parsed) hostName() string {
+func (p parsedQuestion) hostName() string {
 	for _, line := range p.header {
-		var named parsed
-		if name, value, _ := strings.Cut(line, ":"); strings.EqualFold(name, "Host") && named.authority(strings.TrimSpace(value)) == nil {
-			return named.serverName()
+		var fromHeader parsedQuestion
+		if name, value, _ := strings.Cut(line, ":"); strings.EqualFold(name, "Host") && fromHeader.parseAuthority(strings.TrimSpace(value)) == nil {
+			return fromHeader.serverName()
 		}
 	}
 	return p.serverName()
 }
 
 // parseAddresses sets the client IP and the destination IP. Both arguments may be empty.
-func (p *parsed) between(client, address string) error {
-	to, err := netip.ParseAddr(cmp.Or(address, p.name))
+func (p *parsedQuestion) parseAddresses(client, address string) error {
+	to, err := netip.ParseAddr(cmp.Or(address, p.urlHost))
 	if address != "" && (err != nil || to.Zone() != "") {
-		return wrong("address %q: write an IP address, and the port in the URL", address)
+		return invalidQuestion("address %q: write an IP address, and the port in the URL", address)
 	}
-	p.to = to.Unmap()
-	if err := p.from(client); err != nil {
+	p.destination = to.Unmap()
+	if err := p.parseClientIP(client); err != nil {
 		return err
 	}
-	if address != "" && !p.nobody && p.to.Is4() != p.client.Is4() {
-		return wrong("client %s cannot connect to %s: write addresses of one family", p.client, p.to)
+	if address != "" && !p.clientOmitted && p.destination.Is4() != p.client.Is4() {
+		return invalidQuestion("client %s cannot connect to %s: write addresses of one family", p.client, p.destination)
 	}
 	return nil
 }
 
-func (p *parsed) from(client string) error {
+func (p *parsedQuestion) parseClientIP(client string) error {
 	if client == "" {
-		p.client = nobody(netip.Addr{})
-		p.nobody = true
+		p.client = placeholderIP(netip.Addr{})
+		p.clientOmitted = true
 		return nil
 	}
 	a, err := netip.ParseAddr(client)
 	if err != nil || a.Zone() != "" {
-		return wrong("client %q: write an IP address", client)
+		return invalidQuestion("client %q: write an IP address", client)
 	}
 	p.client = a.Unmap()
 	return nil
@@ -209,7 +209,7 @@ func (p *parsed) from(client string) error {
 
 // chooseListener picks the listener that receives the request. If several fit, it prefers the scheme's default port, and then the
 // client's IP family. ok is false if no listener has the URL's scheme and port.
-func (p parsed) listener(all []model.Listener) (l model.Listener, ok bool) {
+func (p parsedQuestion) chooseListener(all []model.Listener) (l model.Listener, ok bool) {
 	var found []model.Listener
 	for _, l := range all {
 		if l.Scheme == p.scheme && (p.port == 0 || l.Address.Port() == p.port) {
@@ -219,7 +219,7 @@ func (p parsed) listener(all []model.Listener) (l model.Listener, ok bool) {
 	if len(found) == 0 {
 		return model.Listener{}, false
 	}
-	rank := func(l model.Listener) int {
+	penalty := func(l model.Listener) int {
 		r := 0
 		if l.Address.Port() != defaultPort(p.scheme) {
 			r += 2
@@ -229,22 +229,22 @@ func (p parsed) listener(all []model.Listener) (l model.Listener, ok bool) {
 		}
 		return r
 	}
-	return slices.MinFunc(found, func(a, b model.Listener) int { return rank(a) - rank(b) }), true
+	return slices.MinFunc(found, func(a, b model.Listener) int { return penalty(a) - penalty(b) }), true
 }
 
 // buildProbe returns the dry-run request that the proxy routes as if it had arrived at the listener l.
-func (p parsed) probe(l model.Listener) luapush.Probe {
-	const anyPort = 50000 // arbitrary, because routing does not depend on it
+func (p parsedQuestion) buildProbe(l model.Listener) luapush.Probe {
+	const clientPort = 50000 // arbitrary, because routing does not depend on it
 	probe := luapush.Probe{
-		TLS: p.scheme == model.HTTPS, Client: netip.AddrPortFrom(p.client, anyPort), Listener: l.Address,
+		TLS: p.scheme == model.HTTPS, Client: netip.AddrPortFrom(p.client, clientPort), Listener: l.Address,
 		Method: p.method, Target: p.target, Header: p.header,
 	}
-	if probe.TLS && !p.address {
-		probe.ServerName = p.name
+	if probe.TLS && !p.hostIsIP {
+		probe.ServerName = p.urlHost
 	}
 	if local := l.Address.Addr(); local.IsUnspecified() || local.Is4() != p.client.Is4() {
 		// The real destination address is unknown, so use a placeholder of the client's IP family.
-		probe.Listener = netip.AddrPortFrom(nobody(p.client), l.Address.Port())
+		probe.Listener = netip.AddrPortFrom(placeholderIP(p.client), l.Address.Port())
 	}
 	return probe
 }

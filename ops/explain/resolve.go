@@ -10,20 +10,20 @@ import (
 //
 // WithDNSLookup then calls explain again for each address of the name, until it finds a service. If it finds none, it returns the
 // guess, because the name may point to a router in front of this host.
-func Resolving(q Question, ask func(Question) (Explanation, error), lookup func(name string) ([]netip.Addr, error)) (Explanation, error) {
-	guess, err := ask(q)
+func WithDNSLookup(q Question, explain func(Question) (Explanation, error), lookup func(name string) ([]netip.Addr, error)) (Explanation, error) {
+	guess, err := explain(q)
 	if err != nil || guess.Unresolved == "" {
 		return guess, err
 	}
 	addresses, lookupErr := lookup(guess.Unresolved)
-	for i := range addresses[:min(len(addresses), mostListed)] {
+	for i := range addresses[:min(len(addresses), maxListed)] {
 		addresses[i] = addresses[i].Unmap()
 		if q.Address = addresses[i].String(); q.Check() != nil { // the address and the client have different IP families
 			continue
 		}
-		if e, err := ask(q); err != nil || e.Reason != NoListener {
-			e.Hints = append(e.Hints, fmt.Sprintf("%s resolves to %s; --address chooses another address", guess.Unresolved, q.Address))
-			return e, err
+		if explanation, err := explain(q); err != nil || explanation.Reason != NoListener {
+			explanation.Hints = append(explanation.Hints, fmt.Sprintf("%s resolves to %s; --address chooses another address", guess.Unresolved, q.Address))
+			return explanation, err
 		}
 	}
 	hint := fmt.Sprintf("%s resolves to %v, where no service has this port", guess.Unresolved, addresses)

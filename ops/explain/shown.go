@@ -9,14 +9,14 @@ import (
 
 // redactURL hides possible credentials that a redirect or rewrite rule has put into a URL, such as the value in "?token=abc". Values
 // that also appear in the URL that the user passed to `headgate explain` stay visible, because the user already knows them.
-func (e *explainer) shownURL(text string) string {
-	asked := string(e.asked.scheme) + "://" + e.asked.host + e.asked.target
-	decoded := unescaped(asked)
-	if r := e.seen.Router; r != nil {
+func (e *explainer) redactURL(text string) string {
+	userURL := string(e.input.scheme) + "://" + e.input.hostHeader + e.input.target
+	decoded := unescapeIfValid(userURL)
+	if r := e.probeResult.Router; r != nil {
 		decoded += " " + r.Path // a rewrite takes its capture groups from this normalised path
 	}
 	return redact.Hider(func(value string) string {
-		if strings.Contains(asked, value) || strings.Contains(decoded, unescaped(value)) {
+		if strings.Contains(userURL, value) || strings.Contains(decoded, unescapeIfValid(value)) {
 			return value
 		}
 		return redact.Mark
@@ -24,7 +24,7 @@ func (e *explainer) shownURL(text string) string {
 }
 
 // unescapeIfValid percent-decodes text, and returns it unchanged if the encoding is invalid.
-func unescaped(text string) string {
+func unescapeIfValid(text string) string {
 	if plain, err := url.PathUnescape(text); err == nil {
 		return plain
 	}
@@ -33,9 +33,9 @@ func unescaped(text string) string {
 
 // redactConditions prepares the header and query conditions of the matching rule for display. An exact value is safe to show, because
 // the user's request contained it. A regular expression, marked by "~", could reveal other accepted values, so it is redacted.
-func (e *explainer) shownConditions(met string) string {
-	if !strings.Contains(met, "~") {
-		return met
+func (e *explainer) redactConditions(conditions string) string {
+	if !strings.Contains(conditions, "~") {
+		return conditions
 	}
 	if route := e.modelRoute(); route != nil {
 		return redact.Hider(redact.Blank).Conditions(route.Match.When).String()

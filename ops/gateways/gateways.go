@@ -111,21 +111,21 @@ type Query struct {
 
 // summarizeConditions derives an object's state from its conditions. The state is NotServing if the condition requiredType is not
 // true, and Degraded if another condition reports a fault.
-func judge(conditions []metav1.Condition, vital string) Verdict {
+func summarizeConditions(conditions []metav1.Condition, requiredType string) Verdict {
 	v := Verdict{State: Serving}
 	for _, c := range conditions {
 		switch {
 		case c.Reason == c.Type || c.Reason == string(gatewayv1.ListenerReasonNoConflicts):
 			continue // a healthy condition, such as type Accepted with reason Accepted
-		case c.Type == vital && c.Status != metav1.ConditionTrue:
+		case c.Type == requiredType && c.Status != metav1.ConditionTrue:
 			v.State = NotServing
 		case c.Type == string(gatewayv1.ListenerConditionOverlappingTLSConfig), c.Type == string(gatewayv1.GatewayConditionInsecureFrontendValidationMode):
 			// These two conditions are only warnings. They are listed, but do not change the state.
 		case v.State == Serving:
 			v.State = Degraded
 		}
-		if one := (Condition{c.Type, string(c.Status), c.Reason, c.Message}); !slices.Contains(v.Conditions, one) {
-			v.Conditions = append(v.Conditions, one)
+		if condition := (Condition{c.Type, string(c.Status), c.Reason, c.Message}); !slices.Contains(v.Conditions, condition) {
+			v.Conditions = append(v.Conditions, condition)
 		}
 	}
 	return v
@@ -134,42 +134,42 @@ func judge(conditions []metav1.Condition, vital string) Verdict {
 const programmed = string(gatewayv1.GatewayConditionProgrammed)
 
 // listBuilder attaches listeners, routes and policies to their Gateways.
-type lister struct {
+type listBuilder struct {
 	problems   []problem.Problem
 	byParent   map[claim.Key]*Gateway // the key is a Gateway or one of its ListenerSets
 	byListener map[model.ListenerID]*Gateway
-	closed     map[model.ListenerID]bool
+	notServing map[model.ListenerID]bool
 }
 
 // Of lists the Gateways that match q. result is the outcome of translating the Kubernetes objects into the routing model.
-func Of(r *compose.Result, q Query) List {
-	all := gatewayapi.StatusesOf(r.Report)
-	l := lister{r.Problems, map[claim.Key]*Gateway{}, map[model.ListenerID]*Gateway{}, map[model.ListenerID]bool{}}
+func Of(result *compose.Result, q Query) List {
+	statuses := gatewayapi.StatusesOf(result.Report)
+	builder := listBuilder{result.Problems, map[claim.Key]*Gateway{}, map[model.ListenerID]*Gateway{}, map[model.ListenerID]bool{}}
 	var found []*Gateway
-	for _, s := range all.Gateways {
+	for _, s := range statuses.Gateways {
 		if q.Name == "" || q.Name == s.Namespace || q.Name == s.String() {
-			found = append(found, l.addGateway(s))
+			found = append(found, builder.addGateway(s))
 		}
 	}
-	for _, s := range all.ListenerSets {
-		l.addSet(s)
+	for _, s := range statuses.ListenerSets {
+		builder.addListenerSet(s)
 	}
 	for _, kind := range gatewayapi.RouteKinds() {
-		for _, s := range all.Routes[kind] {
-			l.addRoute(kind, s)
+		for _, s := range statuses.Routes[kind] {
+			builder.addRoute(kind, s)
 		}
 	}
-	for _, s := range all.Policies {
+	for _, s := range statuses.Policies {
 		for _, a := range s.Status.Ancestors {
-			if g := l.byParent[gatewayapi.ParentKey(s.Namespace, a.AncestorRef)]; g != nil {
-				g.Policies = append(g.Policies, Part{Name: s.String(), Verdict: judge(a.Conditions, string(gatewayv1.PolicyConditionAccepted))})
+			if g := builder.byParent[gatewayapi.ParentKey(s.Namespace, a.AncestorRef)]; g != nil {
+				g.Policies = append(g.Policies, Part{Name: s.String(), Verdict: summarizeConditions(a.Conditions, string(gatewayv1.PolicyConditionAccepted))})
 			}
 		}
 	}
 	list := List{Gateways: []Gateway{}}
 	order := []State{NotServing, Degraded, Serving}
 	for _, g := range found {
-		if g.State == NotServing && slices.ContainsFunc(g.Listeners, func(one Listener) bool { return one.State != NotServing }) {
+		if g.State == NotServing && slices.ContainsFunc(g.Listeners, func(listener Listener) bool { return listener.State != NotServing }) {
 			g.State = Degraded // some listeners still serve on the Gateway's previous address
 		}
 		slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(order, a.State) - slices.Index(order, b.State) })
@@ -181,14 +181,14 @@ func Of(r *compose.Result, q Query) List {
 	return list
 }
 
-func (l lister) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *Gateway {
-	g := &Gateway{Name: s.String(), Origin: s.Origin, Class: string(s.Gateway.Spec.GatewayClassName), Verdict: judge(s.Status.Conditions, programmed), OnHosts: s.OnHosts}
+func (l listBuilder) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *Gateway {
+	g := &Gateway{Name: s.String(), Origin: s.Origin, Class: string(s.Gateway.Spec.GatewayClassName), Verdict: summarizeConditions(s.Status.Conditions, programmed), OnHosts: s.OnHosts}
 	for _, a := range s.Status.Addresses {
 		g.Addresses = append(g.Addresses, Address{Value: a.Value})
 	}
-	for _, wish := range s.Wishes {
-		if wish.Refused != "" && wish.Value != "" {
-			g.Addresses = append(g.Addresses, Address(wish))
+	for _, requested := range s.Wishes {
+		if requested.Refused != "" && requested.Value != "" {
+			g.Addresses = append(g.Addresses, Address(requested))
 		}
 	}
 	key := claim.Key{Kind: gatewayapi.KindGateway, Key: s.Key}
@@ -199,39 +199,39 @@ func (l lister) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *Gatew
 	return g
 }
 
-func (l lister) addSet(s *gatewayapi.Status[gatewayv1.ListenerSetStatus]) {
+func (l listBuilder) addListenerSet(s *gatewayapi.Status[gatewayv1.ListenerSetStatus]) {
 	g := l.byParent[claim.Key{Kind: gatewayapi.KindGateway, Key: s.Gateway.Key}]
 	if g == nil {
 		return
 	}
 	key := claim.Key{Kind: gatewayapi.KindListenerSet, Key: s.Key}
-	l.byParent[key], g.ListenerSets = g, append(g.ListenerSets, Part{Name: s.String(), Verdict: judge(s.Status.Conditions, programmed)})
+	l.byParent[key], g.ListenerSets = g, append(g.ListenerSets, Part{Name: s.String(), Verdict: summarizeConditions(s.Status.Conditions, programmed)})
 	for i, status := range s.Status.Listeners {
 		l.addListener(key, s.Listeners[i], gatewayv1.ListenerStatus(status))
 	}
 }
 
-func (l lister) addListener(owner claim.Key, spec gatewayv1.Listener, status gatewayv1.ListenerStatus) {
-	one := Listener{
+func (l listBuilder) addListener(owner claim.Key, spec gatewayv1.Listener, status gatewayv1.ListenerStatus) {
+	listener := Listener{
 		ID: model.NewListenerID(owner.Kind, owner.Namespace, owner.Name, string(spec.Name)), Name: string(spec.Name),
-		Protocol: string(spec.Protocol), Port: spec.Port, AttachedRoutes: status.AttachedRoutes, Verdict: judge(status.Conditions, programmed),
+		Protocol: string(spec.Protocol), Port: spec.Port, AttachedRoutes: status.AttachedRoutes, Verdict: summarizeConditions(status.Conditions, programmed),
 	}
 	if spec.Hostname != nil {
-		one.Hostname = string(*spec.Hostname)
+		listener.Hostname = string(*spec.Hostname)
 	}
 	if owner.Kind == gatewayapi.KindListenerSet {
-		one.ListenerSet = owner.Key.String()
+		listener.ListenerSet = owner.Key.String()
 	}
 	g := l.byParent[owner]
-	g.Listeners = append(g.Listeners, one)
-	if l.byListener[one.ID] == nil { // a manifest may repeat a name
-		l.byListener[one.ID] = g
-		l.closed[one.ID] = one.State == NotServing
+	g.Listeners = append(g.Listeners, listener)
+	if l.byListener[listener.ID] == nil { // a manifest may repeat a name
+		l.byListener[listener.ID] = g
+		l.notServing[listener.ID] = listener.State == NotServing
 	}
 }
 
 // addRoute adds a route to each of its Gateways once, even if several of its parentRefs lead to the same Gateway.
-func (l lister) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus]) {
+func (l listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus]) {
 	conditions := map[*Gateway][]metav1.Condition{}
 	for _, p := range s.Status.Parents {
 		if g := l.byParent[gatewayapi.ParentKey(s.Namespace, p.ParentRef)]; g != nil {
@@ -240,19 +240,19 @@ func (l lister) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus
 	}
 	problems := assemble.ProblemsOf(l.problems, kind, s.Namespace, s.Name)
 	// The conditions already show errors in parentRefs. Find the first other error, which they may not show.
-	hidden := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[") })
+	otherErrorIndex := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[") })
 	for g := range conditions {
-		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: judge(conditions[g], "")}
-		open := false
+		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditions[g], "")}
+		hasServingListener := false
 		for _, id := range s.On {
 			if _, name := id.Owner(); l.byListener[id] == g {
-				r.Listeners, open = append(r.Listeners, name), open || !l.closed[id]
+				r.Listeners, hasServingListener = append(r.Listeners, name), hasServingListener || !l.notServing[id]
 			}
 		}
-		if r.State == Serving && hidden >= 0 {
-			r.State, r.Problem = Degraded, problems[hidden].Message
+		if r.State == Serving && otherErrorIndex >= 0 {
+			r.State, r.Problem = Degraded, problems[otherErrorIndex].Message
 		}
-		if !open {
+		if !hasServingListener {
 			r.State = NotServing
 		}
 		g.Routes = append(g.Routes, r)

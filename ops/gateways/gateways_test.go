@@ -14,31 +14,31 @@ import (
 //   - The TCPRoute a/second loses its listener to a/first.
 //   - The Gateway b/other does not admit the route a/both, which is in another namespace.
 //   - The BackendTLSPolicy refers to a missing ConfigMap.
-func TestWhatIsNotServedComesFirst(t *testing.T) {
+func TestUnservedRoutesAreListedFirst(t *testing.T) {
 	const toApp = "rules: [{backendRefs: [{name: app, port: 80}]}]"
 	// Spec adds an object with the given YAML as its spec. "us" is headgate's GatewayClass.
-	w := composetest.NewWorld()
-	w.Spec("Service a/app", "ports: [{port: 80}]")
-	w.Spec("Service a/secure", "ports: [{port: 80}]")
-	w.Spec("Gateway b/other", "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}]")
-	w.Spec("Gateway a/edge", "gatewayClassName: us, allowedListeners: {namespaces: {from: Same}}",
+	world := composetest.NewWorld()
+	world.Spec("Service a/app", "ports: [{port: 80}]")
+	world.Spec("Service a/secure", "ports: [{port: 80}]")
+	world.Spec("Gateway b/other", "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}]")
+	world.Spec("Gateway a/edge", "gatewayClassName: us, allowedListeners: {namespaces: {from: Same}}",
 		"listeners: [{name: mail, port: 25, protocol: TCP}, {name: bare, port: 443, protocol: HTTPS}]")
-	w.Spec("ListenerSet a/team", "parentRef: {name: edge}, listeners: [{name: web, port: 80, protocol: HTTP}]")
-	w.Spec("HTTPRoute a/both", "parentRefs: [{name: team, kind: ListenerSet}, {name: other, namespace: b}]", toApp)
-	w.Spec("HTTPRoute a/closed", "parentRefs: [{name: edge}], rules: [{backendRefs: [{name: secure, port: 80}]}]")
-	w.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: secure}], validation: {hostname: a.test, caCertificateRefs: [{kind: ConfigMap, name: none}]}")
-	w.Spec("TCPRoute a/first", "parentRefs: [{name: edge}]", toApp)
-	w.Spec("TCPRoute a/second", "parentRefs: [{name: edge}]", toApp)
+	world.Spec("ListenerSet a/team", "parentRef: {name: edge}, listeners: [{name: web, port: 80, protocol: HTTP}]")
+	world.Spec("HTTPRoute a/both", "parentRefs: [{name: team, kind: ListenerSet}, {name: other, namespace: b}]", toApp)
+	world.Spec("HTTPRoute a/closed", "parentRefs: [{name: edge}], rules: [{backendRefs: [{name: secure, port: 80}]}]")
+	world.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: secure}], validation: {hostname: a.test, caCertificateRefs: [{kind: ConfigMap, name: none}]}")
+	world.Spec("TCPRoute a/first", "parentRefs: [{name: edge}]", toApp)
+	world.Spec("TCPRoute a/second", "parentRefs: [{name: edge}]", toApp)
 
 	// Each expected text has "gateway state routeCount", then "route [listeners] state" per route, then "policy state" per policy.
-	for q, want := range map[Query]string{
+	for query, want := range map[Query]string{
 		{Name: "a"}:                 "a/edge degraded 4; a/closed [bare] not serving; a/second [mail] degraded; a/both [web] serving; a/first [mail] serving; a/tls not serving",
 		{Name: "a/edge", Routes: 1}: "a/edge degraded 4; a/closed [bare] not serving; a/tls not serving",
 		{Name: "b/other"}:           "b/other serving 1; a/both [] not serving",
 		{Name: "edge"}:              "",
 	} {
 		var lines []string
-		for _, g := range Of(w.Build(), q).Gateways {
+		for _, g := range Of(world.Build(), query).Gateways {
 			lines = append(lines, fmt.Sprintf("%s %s %d", g.Name, g.State, g.RouteCount))
 			for _, r := range g.Routes {
 				lines = append(lines, fmt.Sprintf("%s %v %s", r.Name, r.Listeners, r.State))
@@ -48,7 +48,7 @@ func TestWhatIsNotServedComesFirst(t *testing.T) {
 			}
 		}
 		if got := strings.Join(lines, "; "); got != want {
-			t.Errorf("%+v:\n got %s\nwant %s\n%s", q, got, want, composetest.Problems(w.Build()))
+			t.Errorf("%+v:\n got %s\nwant %s\n%s", query, got, want, composetest.Problems(world.Build()))
 		}
 	}
 }

@@ -23,12 +23,12 @@ const (
 // that exist only in the cluster, so lint assumes that they exist. An assumed object has an empty Origin (file and line).
 type assumptions struct {
 	*snapshot.Snapshot
-	config    config.Config
-	listeners map[string]snapshot.Key // routes that refer to the same missing listener share one assumed Gateway
-	ports     gatewayv1.PortNumber
-	warnings  []problem.Problem
+	config             config.Config
+	gatewayByParentRef map[string]snapshot.Key // routes that refer to the same missing listener share one assumed Gateway
+	lastPort           gatewayv1.PortNumber
+	warnings           []problem.Problem
 	// missingParents records the original target of each reference that was redirected to an assumed Gateway.
-	parents map[reference]problem.Ref
+	missingParents map[reference]problem.Ref
 }
 
 // reference is a field of an object, such as spec.parentRefs[0] of a route.
@@ -40,36 +40,36 @@ type reference struct {
 // addAssumedObjects adds headgate's IngressClass and GatewayClass to s. For each missing parent of a route or ListenerSet, it also
 // adds a Gateway that admits all namespaces. Without these objects, lint would ignore the Ingresses and routes of a typical Helm
 // chart.
-func assume(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
-	a := &assumptions{Snapshot: s, config: c, listeners: map[string]snapshot.Key{}, ports: firstAssumedPort}
-	a.parents = map[reference]problem.Ref{}
+func addAssumedObjects(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
+	a := &assumptions{Snapshot: s, config: c, gatewayByParentRef: map[string]snapshot.Key{}, lastPort: firstAssumedPort}
+	a.missingParents = map[reference]problem.Ref{}
 	controller := cmp.Or(c.ControllerNames...)
-	a.add("IngressClass", &snapshot.IngressClass{Meta: clusterWide(c.IngressClass), Controller: controller})
+	a.addIfMissing("IngressClass", &snapshot.IngressClass{Meta: clusterWide(c.IngressClass), Controller: controller})
 	if c.TakeOverIngressNginx {
-		a.add("IngressClass", &snapshot.IngressClass{Meta: clusterWide("nginx"), Controller: controller})
+		a.addIfMissing("IngressClass", &snapshot.IngressClass{Meta: clusterWide("nginx"), Controller: controller})
 	}
 	for _, name := range []string{gatewayClass, assumedClass} {
-		a.add(gatewayapi.KindGatewayClass, &snapshot.GatewayClass{
+		a.addIfMissing(gatewayapi.KindGatewayClass, &snapshot.GatewayClass{
 			Meta: clusterWide(name), Spec: gatewayv1.GatewayClassSpec{ControllerName: gatewayv1.GatewayController(controller)},
 		})
 	}
 	for _, set := range s.ListenerSets {
-		a.attachSet(set)
+		a.attachListenerSet(set)
 	}
 	for _, r := range s.HTTPRoutes {
-		a.attach(gatewayapi.KindHTTPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.HTTPProtocolType)
+		a.attachRoute(gatewayapi.KindHTTPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.HTTPProtocolType)
 	}
 	for _, r := range s.GRPCRoutes {
-		a.attach(gatewayapi.KindGRPCRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.HTTPProtocolType)
+		a.attachRoute(gatewayapi.KindGRPCRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.HTTPProtocolType)
 	}
 	for _, r := range s.TLSRoutes {
-		a.attach(gatewayapi.KindTLSRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.TLSProtocolType)
+		a.attachRoute(gatewayapi.KindTLSRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.TLSProtocolType)
 	}
 	for _, r := range s.TCPRoutes {
-		a.attach(gatewayapi.KindTCPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.TCPProtocolType)
+		a.attachRoute(gatewayapi.KindTCPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.TCPProtocolType)
 	}
 	for _, r := range s.UDPRoutes {
-		a.attach(gatewayapi.KindUDPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.UDPProtocolType)
+		a.attachRoute(gatewayapi.KindUDPRoute, &r.Meta, r.Spec.ParentRefs, gatewayv1.UDPProtocolType)
 	}
 	return a
 }
@@ -77,34 +77,34 @@ func assume(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumpt
 func clusterWide(name string) snapshot.Meta { return snapshot.Meta{Key: snapshot.Key{Name: name}} }
 
 // addIfMissing adds o, unless the files already define an object of that kind and name.
-func (a *assumptions) add(kindName string, o snapshot.Object) {
+func (a *assumptions) addIfMissing(kindName string, o snapshot.Object) {
 	kind, _ := snapshot.KindNamed(kindName)
 	if key := o.Metadata().Key; kind.Find(a.Snapshot, key) == nil {
 		kind.Patch(a.Snapshot, map[snapshot.Key]snapshot.Object{key: o})
 	}
 }
 
-// attach points each reference to a missing parent at a listener of an assumed Gateway.
-func (a *assumptions) attach(routeKind string, route *snapshot.Meta, refs []gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) {
+// attachRoute points each reference to a missing parent at a listener of an assumed Gateway.
+func (a *assumptions) attachRoute(routeKind string, route *snapshot.Meta, refs []gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) {
 	for i := range refs {
-		if key, assumed := a.standIn(problem.ObjectOf(routeKind, route), fmt.Sprintf("spec.parentRefs[%d]", i), refs[i], protocol); assumed {
+		if key, assumed := a.assumeParent(problem.ObjectOf(routeKind, route), fmt.Sprintf("spec.parentRefs[%d]", i), refs[i], protocol); assumed {
 			refs[i] = gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
 		}
 	}
 }
 
 // attachListenerSet points a ListenerSet at an assumed Gateway if its own Gateway is missing.
-func (a *assumptions) attachSet(set *snapshot.ListenerSet) {
-	to := &set.Spec.ParentRef
-	ref := gatewayv1.ParentReference{Group: to.Group, Kind: to.Kind, Namespace: to.Namespace, Name: to.Name}
-	if key, assumed := a.standIn(problem.ObjectOf(gatewayapi.KindListenerSet, &set.Meta), "spec.parentRef", ref, gatewayv1.HTTPProtocolType); assumed {
-		*to = gatewayv1.ParentGatewayReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
+func (a *assumptions) attachListenerSet(set *snapshot.ListenerSet) {
+	parentRef := &set.Spec.ParentRef
+	ref := gatewayv1.ParentReference{Group: parentRef.Group, Kind: parentRef.Kind, Namespace: parentRef.Namespace, Name: parentRef.Name}
+	if key, assumed := a.assumeParent(problem.ObjectOf(gatewayapi.KindListenerSet, &set.Meta), "spec.parentRef", ref, gatewayv1.HTTPProtocolType); assumed {
+		*parentRef = gatewayv1.ParentGatewayReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
 	}
 }
 
 // assumeParent checks whether ref names a Gateway or ListenerSet that the files do not contain. If so, it records a warning and
 // returns the assumed Gateway that replaces this parent.
-func (a *assumptions) standIn(child problem.Object, field string, ref gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) (_ snapshot.Key, assumed bool) {
+func (a *assumptions) assumeParent(child problem.Object, field string, ref gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) (_ snapshot.Key, assumed bool) {
 	parent := gatewayapi.ParentKey(child.Namespace, ref)
 	kind, _ := snapshot.KindNamed(parent.Kind)
 	if kind.Name != gatewayapi.KindGateway && kind.Name != gatewayapi.KindListenerSet || kind.Find(a.Snapshot, parent.Key) != nil ||
@@ -112,19 +112,19 @@ func (a *assumptions) standIn(child problem.Object, field string, ref gatewayv1.
 		return snapshot.Key{}, false
 	}
 	missing := problem.Ref{Kind: parent.Kind, Key: parent.Key}
-	a.parents[reference{child, field}] = missing
+	a.missingParents[reference{child, field}] = missing
 	a.warnings = append(a.warnings, problem.Problem{
 		Object: child, Field: field, Reason: problem.NoMatchingParent, Warning: true, Missing: missing,
 		Message: fmt.Sprintf("the files have no %s, so it is assumed to admit the %s; add its manifest to check that", parent, child.Kind),
 	})
-	written := fmt.Sprintln(parent, protocol, valueOf(ref.SectionName), valueOf(ref.Port))
-	if _, known := a.listeners[written]; !known {
-		a.listeners[written] = a.newGateway(parent.Key, protocol)
+	refKey := fmt.Sprintln(parent, protocol, valueOrZero(ref.SectionName), valueOrZero(ref.Port))
+	if _, known := a.gatewayByParentRef[refKey]; !known {
+		a.gatewayByParentRef[refKey] = a.addGateway(parent.Key, protocol)
 	}
-	return a.listeners[written], true
+	return a.gatewayByParentRef[refKey], true
 }
 
-func valueOf[T any](field *T) (value T) {
+func valueOrZero[T any](field *T) (value T) {
 	if field != nil {
 		return *field
 	}
@@ -132,17 +132,17 @@ func valueOf[T any](field *T) (value T) {
 }
 
 // addGateway adds an assumed Gateway with one listener to the namespace of the missing parent.
-func (a *assumptions) newGateway(parent snapshot.Key, protocol gatewayv1.ProtocolType) snapshot.Key {
-	a.ports++
+func (a *assumptions) addGateway(parent snapshot.Key, protocol gatewayv1.ProtocolType) snapshot.Key {
+	a.lastPort++
 	listener := gatewayv1.Listener{
-		Name: "assumed", Port: a.ports, Protocol: protocol,
+		Name: "assumed", Port: a.lastPort, Protocol: protocol,
 		AllowedRoutes: &gatewayv1.AllowedRoutes{Namespaces: &gatewayv1.RouteNamespaces{From: new(gatewayv1.NamespacesFromAll)}},
 	}
 	if protocol == gatewayv1.TLSProtocolType {
 		listener.TLS = &gatewayv1.ListenerTLSConfig{Mode: new(gatewayv1.TLSModePassthrough)}
 	}
-	key := snapshot.Key{Namespace: parent.Namespace, Name: fmt.Sprint("assumed-", a.ports)}
-	a.add(gatewayapi.KindGateway, &snapshot.Gateway{
+	key := snapshot.Key{Namespace: parent.Namespace, Name: fmt.Sprint("assumed-", a.lastPort)}
+	a.addIfMissing(gatewayapi.KindGateway, &snapshot.Gateway{
 		Meta: snapshot.Meta{Key: key},
 		Spec: gatewayv1.GatewaySpec{
 			GatewayClassName: assumedClass, Listeners: []gatewayv1.Listener{listener},
@@ -154,7 +154,7 @@ func (a *assumptions) newGateway(parent snapshot.Key, protocol gatewayv1.Protoco
 
 // adjustProblems handles the errors that may only exist because lint cannot see the cluster and the edge hosts. It drops them or turns
 // them into warnings. The result also contains the warnings about assumed parents.
-func (a *assumptions) apply(problems []problem.Problem) []problem.Problem {
+func (a *assumptions) adjustProblems(problems []problem.Problem) []problem.Problem {
 	namespaces, _ := snapshot.KindNamed("Namespace")
 	for _, p := range problems {
 		switch p.Reason {
@@ -168,7 +168,7 @@ func (a *assumptions) apply(problems []problem.Problem) []problem.Problem {
 			p.Warning = p.Warning || labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces)
 		default:
 		}
-		p.Missing = cmp.Or(p.Missing, a.parents[reference{p.Object, p.Field}])
+		p.Missing = cmp.Or(p.Missing, a.missingParents[reference{p.Object, p.Field}])
 		a.warnings = append(a.warnings, p)
 	}
 	return a.warnings
@@ -176,6 +176,6 @@ func (a *assumptions) apply(problems []problem.Problem) []problem.Problem {
 
 func selectsNamespaces(g *snapshot.Gateway) bool {
 	return slices.ContainsFunc(g.Spec.Listeners, func(l gatewayv1.Listener) bool {
-		return valueOf(valueOf(l.AllowedRoutes).Namespaces).Selector != nil
+		return valueOrZero(valueOrZero(l.AllowedRoutes).Namespaces).Selector != nil
 	})
 }

@@ -89,39 +89,39 @@ type Finding struct {
 }
 
 // Run validates the objects as if they were created in the order in which they appear in the files.
-func Run(ctx context.Context, files []File, o Options, now time.Time) Report {
-	s := read(files, o.Namespace, now)
+func Run(ctx context.Context, files []File, options Options, now time.Time) Report {
+	objects := parseFiles(files, options.Namespace, now)
 	// Load the installed plugins, but ignore errors in the plugin folder.
-	s.Plugins = pluginfolder.Read(ctx, o.Config.PluginDir, o.Config.StateDir, &snapshot.Snapshot{}).Plugins
-	effective := configmap.Apply(o.Config, s, configmap.Kept{}, nil)
-	c := effective.Config
-	c.WatchIngressWithoutClass = true // the default class of the cluster is not known
-	invalidValues := checkSchemas(s)  // must run before addAssumedObjects rewrites the references to missing parents
-	assumed := assume(s, c, o.GatewayClass)
-	settings := admission.Config{Options: assemble.Build(c), StrictPathTypes: c.Webhook.StrictPathTypes}
-	verdict, built := admission.New(settings).All(ctx, s, now)
-	if len(verdict.Unchecked) > 0 && o.WithProxy != nil {
-		err := o.WithProxy(ctx, c, func(proxy admission.Proxy) {
+	objects.Plugins = pluginfolder.Read(ctx, options.Config.PluginDir, options.Config.StateDir, &snapshot.Snapshot{}).Plugins
+	effective := configmap.Apply(options.Config, objects, configmap.Kept{}, nil)
+	cfg := effective.Config
+	cfg.WatchIngressWithoutClass = true    // the default class of the cluster is not known
+	invalidValues := checkSchemas(objects) // must run before addAssumedObjects rewrites the references to missing parents
+	assumed := addAssumedObjects(objects, cfg, options.GatewayClass)
+	settings := admission.Config{Options: assemble.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
+	verdict, built := admission.New(settings).ReviewAll(ctx, objects, now)
+	if len(verdict.Unchecked) > 0 && options.WithProxy != nil {
+		err := options.WithProxy(ctx, cfg, func(proxy admission.Proxy) {
 			settings.Proxy = proxy
-			verdict, built = admission.New(settings).All(ctx, s, now)
+			verdict, built = admission.New(settings).ReviewAll(ctx, objects, now)
 		})
 		if err != nil {
 			verdict.Unchecked = append(verdict.Unchecked, "no proxy was started: "+err.Error())
 		}
 	}
-	r := Report{Findings: []Finding{}, Notes: []string{}}
-	r.count(s, built)
-	r.Notes = append(r.Notes, verdict.Unchecked...)
-	r.add(files, addSchemaProblems(assumed.apply(verdict.Problems), invalidValues, built))
-	if o.Checks {
-		r.Paths = routecheck.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(admission.Kinds(), route.Source.Kind) })
+	report := Report{Findings: []Finding{}, Notes: []string{}}
+	report.countObjects(objects, built)
+	report.Notes = append(report.Notes, verdict.Unchecked...)
+	report.addFindings(files, addSchemaProblems(assumed.adjustProblems(verdict.Problems), invalidValues, built))
+	if options.Checks {
+		report.Paths = routecheck.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(admission.Kinds(), route.Source.Kind) })
 	}
-	return r
+	return report
 }
 
 // parseFiles merges the objects of all files into one snapshot. If an object is defined twice, the first definition wins and the
 // second is reported.
-func read(files []File, namespace string, now time.Time) *snapshot.Snapshot {
+func parseFiles(files []File, namespace string, now time.Time) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	for _, f := range files {
@@ -154,7 +154,7 @@ func read(files []File, namespace string, now time.Time) *snapshot.Snapshot {
 
 // countObjects counts the checked objects. It adds a note for each object of another controller, so that a wrong class does not look
 // like a clean result.
-func (r *Report) count(s *snapshot.Snapshot, built *compose.Result) {
+func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 	for _, name := range admission.Kinds() {
 		kind, _ := snapshot.KindNamed(name)
 		for o := range kind.All(s) {
@@ -172,24 +172,24 @@ func (r *Report) count(s *snapshot.Snapshot, built *compose.Result) {
 }
 
 // addFindings converts problems to findings, sorted by file and line. An object's Origin has the form "file:line".
-func (r *Report) add(files []File, problems []problem.Problem) {
-	order := map[string]int{}
+func (r *Report) addFindings(files []File, problems []problem.Problem) {
+	fileIndex := map[string]int{}
 	lines := map[string]manifests.Lines{}
 	for i, f := range slices.Backward(files) {
-		order[f.Name] = i
+		fileIndex[f.Name] = i
 	}
 	for _, p := range problems {
 		colon := strings.LastIndexByte(p.Object.Origin, ':')
 		if colon < 0 { // not from a file: a placeholder, or an object that only the configuration names
 			continue
 		}
-		file := files[order[p.Object.Origin[:colon]]]
-		first, _ := strconv.Atoi(p.Object.Origin[colon+1:]) // the parser always writes a valid number
+		file := files[fileIndex[p.Object.Origin[:colon]]]
+		objectLine, _ := strconv.Atoi(p.Object.Origin[colon+1:]) // the parser always writes a valid number
 		if _, indexed := lines[file.Name]; !indexed {
 			lines[file.Name] = manifests.LinesOf(file.Name, file.Content)
 		}
 		f := Finding{
-			File: file.Name, Line: lines[file.Name].Of(first, p.Field), Template: templateAt(file.Content, first), Severity: Error,
+			File: file.Name, Line: lines[file.Name].Of(objectLine, p.Field), Template: templateAt(file.Content, objectLine), Severity: Error,
 			Field: p.Field, Reason: string(p.Reason), Message: p.Message, Missing: p.Missing,
 		}
 		if p.Object.Name != "" {
@@ -205,7 +205,7 @@ func (r *Report) add(files []File, problems []problem.Problem) {
 		}
 		r.Findings = append(r.Findings, f)
 	}
-	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Or(order[a.File]-order[b.File], a.Line-b.Line) })
+	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Or(fileIndex[a.File]-fileIndex[b.File], a.Line-b.Line) })
 }
 
 // templateAt returns the Helm template that produced the given line, or "". `helm template` starts each YAML document with a comment

@@ -64,11 +64,11 @@ func (c *schemaCheck) walk(field, parent, name string, value any) {
 // addSchemaProblems appends the schema violations in invalid to problems. It skips objects that headgate does not serve, and fields
 // for which problems already has an error.
 func addSchemaProblems(problems, invalid []problem.Problem, built *compose.Result) []problem.Problem {
-	ofBuild := problems
+	existing := problems
 	for _, p := range invalid {
 		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
 		_, ours := slices.BinarySearchFunc(built.Served[p.Object.Kind], key, snapshot.Key.Compare)
-		reported := slices.ContainsFunc(ofBuild, func(other problem.Problem) bool {
+		reported := slices.ContainsFunc(existing, func(other problem.Problem) bool {
 			return !other.Warning && other.Object == p.Object && (strings.HasPrefix(p.Field, other.Field) || strings.HasPrefix(other.Field, p.Field))
 		})
 		if ours && !reported {

@@ -34,7 +34,7 @@ func rulesFor(kind string) map[string]valueRule {
 	case "TLSRoute", "TCPRoute", "UDPRoute":
 		list = append(gatewayRules(), fieldRule{maxEntries(1024), "spec.hostnames"})
 	default:
-		list = append(gatewayRules(), fieldRule{maxEntries(16), "spec.hostnames"}, fieldRule{routeRules, "spec.rules"})
+		list = append(gatewayRules(), fieldRule{maxEntries(16), "spec.hostnames"}, fieldRule{checkRouteRules, "spec.rules"})
 	}
 	rules := map[string]valueRule{}
 	for _, entry := range list {
@@ -47,12 +47,12 @@ func rulesFor(kind string) map[string]valueRule {
 
 func ingressRules() []fieldRule {
 	return []fieldRule{
-		{ingressHost, "rules[].host"},
-		{hostName, "tls[].hosts[]"},
-		{dnsName, "spec.ingressClassName tls[].secretName"},
-		{dnsLabel, "service.name"},
-		{portName, "port.name"},
-		{ingressPath, "http.paths[]"},
+		{checkIngressHost, "rules[].host"},
+		{checkHostName, "tls[].hosts[]"},
+		{checkDNSName, "spec.ingressClassName tls[].secretName"},
+		{checkDNSLabel, "service.name"},
+		{checkPortName, "port.name"},
+		{checkIngressPath, "http.paths[]"},
 	}
 }
 
@@ -92,14 +92,14 @@ func gatewayRules() []fieldRule {
 		{length(1, 1024), "queryParams[].value"},
 		{length(1, 4096), "add[].value set[].value headers[].value"},
 
-		{hostName, "spec.hostnames[] listeners[].hostname"},
-		{dnsName, "listeners[].name rules[].name parentRefs[].sectionName requestRedirect.hostname urlRewrite.hostname"},
-		{dnsLabel, references("namespace")},
-		{duration, "timeouts.request timeouts.backendRequest retry.backoff sessionPersistence.absoluteTimeout"},
+		{checkHostName, "spec.hostnames[] listeners[].hostname"},
+		{checkDNSName, "listeners[].name rules[].name parentRefs[].sectionName requestRedirect.hostname urlRewrite.hostname"},
+		{checkDNSLabel, references("namespace")},
+		{checkDuration, "timeouts.request timeouts.backendRequest retry.backoff sessionPersistence.absoluteTimeout"},
 		{oneOf("GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"), "matches[].method"},
 		{oneOf("All", "None"), "spec.defaultScope spec.useDefaultGateways"},
-		{backendPort, "rules[].backendRefs[] requestMirror.backendRef externalAuth.backendRef"},
-		{routePath, "matches[].path"},
+		{checkBackendPort, "rules[].backendRefs[] requestMirror.backendRef externalAuth.backendRef"},
+		{checkRoutePath, "matches[].path"},
 	}
 }
 
@@ -141,35 +141,35 @@ func oneOf(allowed ...string) valueRule {
 	}
 }
 
-func dnsLabel(value any) string {
+func checkDNSLabel(value any) string {
 	if len(validation.IsDNS1123Label(as[string](value))) > 0 {
 		return `write at most 63 lower-case letters, digits and "-"`
 	}
 	return ""
 }
 
-func dnsName(value any) string {
+func checkDNSName(value any) string {
 	if len(validation.IsDNS1123Subdomain(as[string](value))) > 0 {
 		return `write at most 253 lower-case letters, digits, "-" and "."`
 	}
 	return ""
 }
 
-func hostName(value any) string {
-	if dnsName(strings.TrimPrefix(as[string](value), "*.")) != "" {
+func checkHostName(value any) string {
+	if checkDNSName(strings.TrimPrefix(as[string](value), "*.")) != "" {
 		return "write a host name in lower case, such as shop.example.com or *.example.com"
 	}
 	return ""
 }
 
-func ingressHost(value any) string {
+func checkIngressHost(value any) string {
 	if _, err := netip.ParseAddr(as[string](value)); err == nil {
 		return "write a host name instead of an IP address, or leave the host out"
 	}
-	return hostName(value)
+	return checkHostName(value)
 }
 
-func portName(value any) string {
+func checkPortName(value any) string {
 	if len(validation.IsValidPortName(as[string](value))) > 0 {
 		return `write a port name of at most 15 lower-case letters, digits and "-", or use the field number`
 	}
@@ -178,14 +178,14 @@ func portName(value any) string {
 
 var durationSyntax = regexp.MustCompile(`^(\d{1,5}(ms|[hms])){1,4}$`)
 
-func duration(value any) string {
+func checkDuration(value any) string {
 	if !durationSyntax.MatchString(as[string](value)) {
 		return "write whole numbers with the units h, m, s or ms, such as 1m30s"
 	}
 	return ""
 }
 
-func backendPort(value any) string {
+func checkBackendPort(value any) string {
 	ref := as[map[string]any](value)
 	isService := as[string](ref["group"]) == "" && (ref["kind"] == nil || ref["kind"] == "Service")
 	if isService && ref["port"] == nil {
@@ -194,8 +194,8 @@ func backendPort(value any) string {
 	return ""
 }
 
-// routeRules checks the list of rules of an HTTPRoute or GRPCRoute.
-func routeRules(value any) string {
+// checkRouteRules checks the list of rules of an HTTPRoute or GRPCRoute.
+func checkRouteRules(value any) string {
 	const maxRules, maxMatches = 16, 128
 	matches := 0
 	for _, rule := range as[[]any](value) {
@@ -213,23 +213,23 @@ var (
 	uriPath = regexp.MustCompile(`^(%[[:xdigit:]]{2}|[\w/.~:@!$&'()*+,;=-])*$`)
 )
 
-const normalizePath = `write the path without "//", "%2F", and the segments "." and ".."`
+const normalizePathAdvice = `write the path without "//", "%2F", and the segments "." and ".."`
 
-func ingressPath(value any) string {
+func checkIngressPath(value any) string {
 	path := as[map[string]any](value)
 	if path["pathType"] != "ImplementationSpecific" && unnormalizedPath.MatchString(as[string](path["path"])) {
-		return normalizePath
+		return normalizePathAdvice
 	}
 	return ""
 }
 
-func routePath(value any) string {
+func checkRoutePath(value any) string {
 	path := as[map[string]any](value)
 	switch text := as[string](path["value"]); {
 	case path["type"] == "RegularExpression":
 		return ""
 	case unnormalizedPath.MatchString(text):
-		return normalizePath
+		return normalizePathAdvice
 	case !uriPath.MatchString(text):
 		return "percent-encode the special characters of the path, or write type: RegularExpression"
 	}

@@ -27,7 +27,7 @@ func TestValuesThatTheAPIServerRefuses(t *testing.T) {
 	}
 	const web = "name: web, port: {number: 80}"
 	// Each manifest maps to the prefix of the field that must have the error, or to "" if the manifest is valid.
-	for manifest, want := range map[string]string{
+	for manifest, wantField := range map[string]string{
 		rule("backendRefs: [{name: web, port: 80}]"):                 "",
 		rule("backendRefs: [{name: web, port: 99999}]"):              "spec.rules[0].backendRefs[0].port",
 		rule("backendRefs: [{name: web}]"):                           "spec.rules[0].backendRefs[0]",
@@ -43,9 +43,9 @@ func TestValuesThatTheAPIServerRefuses(t *testing.T) {
 	} {
 		options := Options{Config: config.Default(), GatewayClass: "headgate"}
 		report := Run(t.Context(), []File{{Name: "in.yaml", Content: []byte(manifest)}}, options, time.Unix(1e9, 0))
-		refused := slices.ContainsFunc(report.Findings, func(f Finding) bool { return f.Severity == Error && strings.HasPrefix(f.Field, want) })
-		if refused != (want != "") || report.Errors > 1 {
-			t.Errorf("%s\nwant one error at %q, got %+v", manifest, want, report.Findings)
+		refused := slices.ContainsFunc(report.Findings, func(f Finding) bool { return f.Severity == Error && strings.HasPrefix(f.Field, wantField) })
+		if refused != (wantField != "") || report.Errors > 1 {
+			t.Errorf("%s\nwant one error at %q, got %+v", manifest, wantField, report.Findings)
 		}
 	}
 }
@@ -87,22 +87,22 @@ func TestRulesHaveTheBoundsOfTheCRDs(t *testing.T) {
 // compareBounds checks recursively that, for each limit in s, a rule accepts the value at the limit and rejects the next value. Rules
 // are keyed by "parent.name", the last two elements of the field's path.
 func compareBounds(t *testing.T, rules map[string]valueRule, parent, name string, s *crdSchema) {
-	expect := func(bound string, inside, outside any) {
-		if rule := rules[parent+"."+name]; rule == nil || rule(inside) != "" || rule(outside) == "" {
+	expectLimit := func(bound string, valid, invalid any) {
+		if rule := rules[parent+"."+name]; rule == nil || rule(valid) != "" || rule(invalid) == "" {
 			t.Errorf("the rule for %s.%s lacks the %s of the CRD", parent, name, bound)
 		}
 	}
 	if s.Minimum != nil {
-		expect("minimum", *s.Minimum, *s.Minimum-1)
+		expectLimit("minimum", *s.Minimum, *s.Minimum-1)
 	}
 	if s.Maximum != nil {
-		expect("maximum", *s.Maximum, *s.Maximum+1)
+		expectLimit("maximum", *s.Maximum, *s.Maximum+1)
 	}
 	if s.MaxItems > 0 {
-		expect("maxItems", make([]any, s.MaxItems), make([]any, s.MaxItems+1))
+		expectLimit("maxItems", make([]any, s.MaxItems), make([]any, s.MaxItems+1))
 	}
 	if s.MaxLength > 0 {
-		expect("maxLength", strings.Repeat("a", s.MaxLength), strings.Repeat("a", s.MaxLength+1))
+		expectLimit("maxLength", strings.Repeat("a", s.MaxLength), strings.Repeat("a", s.MaxLength+1))
 	}
 	for key, inner := range s.Properties {
 		compareBounds(t, rules, name, key, inner)

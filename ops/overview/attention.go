@@ -14,33 +14,33 @@ import (
 )
 
 // maxItemsPerCategory limits the attention list, so that a thousand broken Ingresses do not hide an expiring certificate.
-const perKind = 5
+const maxItemsPerCategory = 5
 
-type kind struct {
+type category struct {
 	severity Severity
 	topic    string
 }
 
 // attentionList collects the issues that the dashboard and `headgate top` show as needing an operator's attention.
-type agenda struct {
-	items  []Attention
-	counts map[kind]int
-	more   int // the number of items that exceeded maxItemsPerCategory
+type attentionList struct {
+	items   []Attention
+	counts  map[category]int
+	omitted int // the number of items that exceeded maxItemsPerCategory
 }
 
-// admit counts an item, and reports whether the list has room for it.
-func (a *agenda) admit(severity Severity, topic string) bool {
-	k := kind{severity, topic}
-	if a.counts[k]++; a.counts[k] > perKind {
-		a.more++
+// reserveSlot counts an item, and reports whether the list has room for it.
+func (a *attentionList) reserveSlot(severity Severity, topic string) bool {
+	k := category{severity, topic}
+	if a.counts[k]++; a.counts[k] > maxItemsPerCategory {
+		a.omitted++
 		return false
 	}
 	return true
 }
 
 // add lists an item about a single object. It calls describe only if there is room for the item.
-func (a *agenda) add(severity Severity, topic string, describe func() (subject, sentence, remedy string)) {
-	if a.admit(severity, topic) {
+func (a *attentionList) add(severity Severity, topic string, describe func() (subject, sentence, remedy string)) {
+	if a.reserveSlot(severity, topic) {
 		subject, sentence, remedy := describe()
 		a.items = append(a.items, Attention{severity, topic, subject, admin.OneLine(sentence), admin.OneLine(remedy), ""})
 	}
@@ -48,17 +48,17 @@ func (a *agenda) add(severity Severity, topic string, describe func() (subject, 
 
 // listAttentionItems returns the host's health conditions, the expiring certificates and the problems of Kubernetes objects, with
 // critical items first.
-func attention(f Facts) (items []Attention, more int) {
-	a := &agenda{items: []Attention{}, counts: map[kind]int{}}
+func listAttentionItems(f Facts) (items []Attention, omitted int) {
+	a := &attentionList{items: []Attention{}, counts: map[category]int{}}
 	for _, c := range f.conditions() {
-		if topic := string(c.Topic); a.admit(c.Severity, topic) {
+		if topic := string(c.Topic); a.reserveSlot(c.Severity, topic) {
 			a.items = append(a.items, Attention{c.Severity, topic, c.Subject, admin.OneLine(c.Message), admin.OneLine(c.Remedy), c.Code})
 		}
 	}
-	a.certificates(f.Status)
-	a.problems(f.Status.Problems)
+	a.addExpiringCertificates(f.Status)
+	a.addProblems(f.Status.Problems)
 	slices.SortStableFunc(a.items, func(x, y Attention) int { return cmp.Compare(x.Severity, y.Severity) })
-	return a.items, a.more
+	return a.items, a.omitted
 }
 
 // conditions returns the host's health conditions. It recomputes the conditions about failing routes from the traffic that the
@@ -71,16 +71,16 @@ func (f Facts) conditions() health.List {
 	return append(f.Status.AllConditions().Without(health.RouteFailing), symptoms.FailingRoutes(shown.Failing, shown.Failures, f.Closed)...)
 }
 
-func (a *agenda) certificates(s admin.Status) {
-	var due []admin.Certificate
+func (a *attentionList) addExpiringCertificates(s admin.Status) {
+	var expiring []admin.Certificate
 	for _, c := range s.Certificates {
 		// The ID of a Secret is "namespace/name". This skips the generated default certificate, whose ID has no slash.
 		if c.ExpiresSoon(s.Time) && !c.NotAfter.IsZero() && strings.Contains(c.ID, "/") {
-			due = append(due, c)
+			expiring = append(expiring, c)
 		}
 	}
-	slices.SortStableFunc(due, func(x, y admin.Certificate) int { return x.NotAfter.Compare(y.NotAfter) })
-	for _, c := range due {
+	slices.SortStableFunc(expiring, func(x, y admin.Certificate) int { return x.NotAfter.Compare(y.NotAfter) })
+	for _, c := range expiring {
 		severity := Warning
 		verb := "expires"
 		if c.NotAfter.Before(s.Time) {
@@ -95,14 +95,14 @@ func (a *agenda) certificates(s admin.Status) {
 				remedy = "headgate certificates" // headgate obtains this certificate itself; the command shows why it was not renewed
 			} else if s.Source.Kind == "cluster" {
 				remedy = fmt.Sprintf("kubectl -n %s create secret tls %s --cert=tls.crt --key=tls.key --dry-run=client -o yaml | kubectl apply -f -",
-					shell.Word(namespace), shell.Word(name))
+					shell.Quote(namespace), shell.Quote(name))
 			}
 			return c.ID, fmt.Sprintf("the certificate %s %s on %s", c.ID, verb, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC")), remedy
 		})
 	}
 }
 
-func (a *agenda) problems(list []admin.Problem) {
+func (a *attentionList) addProblems(list []admin.Problem) {
 	for i := range list {
 		p := &list[i]
 		severity := Critical
@@ -123,9 +123,9 @@ func whereToEdit(p *admin.Problem) string {
 	if p.Name == "" {
 		return "headgate doctor"
 	}
-	command := "kubectl edit " + shell.Word(strings.ToLower(p.Kind)+"/"+p.Name)
+	command := "kubectl edit " + shell.Quote(strings.ToLower(p.Kind)+"/"+p.Name)
 	if p.Namespace != "" {
-		command += " -n " + shell.Word(p.Namespace)
+		command += " -n " + shell.Quote(p.Namespace)
 	}
 	return command
 }

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	maxVIPs = 50
-	drained = "it takes VIPs only if no other host can"
+	maxVIPs       = 50
+	drainedReason = "it takes VIPs only if no other host can"
 )
 
 // Facts is the input from which Of builds the Overview for the dashboard and `headgate top`.
@@ -47,33 +47,33 @@ type Group struct {
 
 // Of builds the overview.
 func Of(f Facts) Overview {
-	s := f.Status
-	all := f.Group.VIPs
-	o := Overview{
-		Time: s.Time, Host: cmp.Or(string(f.Group.Host), f.Host), Version: s.Version, Started: s.Started, Source: s.Source,
-		Clusters: s.Clusters,
-		Revision: s.Revision.Applied, Counts: s.Counts, Resources: s.Resources, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,
-		VIPs: f.Group.describe(all[:min(len(all), maxVIPs)]), MoreVIPs: max(0, len(all)-maxVIPs),
+	status := f.Status
+	allVIPs := f.Group.VIPs
+	result := Overview{
+		Time: status.Time, Host: cmp.Or(string(f.Group.Host), f.Host), Version: status.Version, Started: status.Started, Source: status.Source,
+		Clusters: status.Clusters,
+		Revision: status.Revision.Applied, Counts: status.Counts, Resources: status.Resources, Traffic: f.Traffic, GroupTraffic: f.GroupTraffic,
+		VIPs: f.Group.describeVIPs(allVIPs[:min(len(allVIPs), maxVIPs)]), MoreVIPs: max(0, len(allVIPs)-maxVIPs),
 	}
-	nameUsers(o.VIPs, f.Leases)
-	o.Services, o.Pods = f.countBackends()
-	o.Attention, o.MoreAttention = attention(f)
-	self := EdgeHost{Name: o.Host, Self: true, State: s.AllConditions().State(), Since: s.Started, Grade: s.Grade}
-	self.Health, self.Reason = f.health()
-	o.Hosts = []EdgeHost{self}
-	for _, m := range f.Group.Members {
-		h := EdgeHost{Name: string(m.Host), State: vipclient.StateOf(m), Since: m.Since, Grade: m.Grade}
-		h.Health, h.Reason = healthOf(m)
-		o.Hosts = append(o.Hosts, h)
+	fillUsedBy(result.VIPs, f.Leases)
+	result.Services, result.Pods = f.countBackends()
+	result.Attention, result.MoreAttention = listAttentionItems(f)
+	self := EdgeHost{Name: result.Host, Self: true, State: status.AllConditions().State(), Since: status.Started, Grade: status.Grade}
+	self.Health, self.Reason = f.localHealth()
+	result.Hosts = []EdgeHost{self}
+	for _, member := range f.Group.Members {
+		h := EdgeHost{Name: string(member.Host), State: vipclient.StateOf(member), Since: member.Since, Grade: member.Grade}
+		h.Health, h.Reason = memberHealth(member)
+		result.Hosts = append(result.Hosts, h)
 	}
-	for i := range o.Hosts {
-		for j := range all {
-			if slices.Contains(all[j].ServingHosts(), o.Hosts[i].Name) {
-				o.Hosts[i].Owns++
+	for i := range result.Hosts {
+		for j := range allVIPs {
+			if slices.Contains(allVIPs[j].ServingHosts(), result.Hosts[i].Name) {
+				result.Hosts[i].Owns++
 			}
 		}
 	}
-	return o
+	return result
 }
 
 // countBackends counts the distinct Services and pods. Until the daemon has built a model, it uses the totals of the state saved on disk.
@@ -99,7 +99,7 @@ func (f Facts) countBackends() (services, pods int) {
 }
 
 // localHealth returns the health of this host, and the reason if it is not healthy.
-func (f Facts) health() (health, reason string) {
+func (f Facts) localHealth() (health, reason string) {
 	degraded := f.Status.Degraded()
 	switch g := f.Group; {
 	case !f.Status.Proxy.Reachable:
@@ -107,7 +107,7 @@ func (f Facts) health() (health, reason string) {
 	case len(g.VIPs) > 0 && !g.Ready:
 		return "unready", g.Health
 	case g.Draining:
-		return "drained", drained
+		return "drained", drainedReason
 	case g.Err != nil:
 		return "degraded", "its VIP process does not answer"
 	case len(degraded) > 0:
@@ -119,7 +119,7 @@ func (f Facts) health() (health, reason string) {
 }
 
 // memberHealth returns the health of a group member, and the reason if it is not healthy.
-func healthOf(m speaker.MemberStatus) (health, reason string) {
+func memberHealth(m speaker.MemberStatus) (health, reason string) {
 	switch {
 	case !m.Alive:
 		return "down", vipclient.WhyDown(m)
@@ -130,7 +130,7 @@ func healthOf(m speaker.MemberStatus) (health, reason string) {
 	case !m.Ready:
 		return "unready", "its proxy cannot serve"
 	case m.Draining:
-		return "drained", drained
+		return "drained", drainedReason
 	case m.Grade.Grade.Level() > 0:
 		return "degraded", m.Grade.Why()
 	}

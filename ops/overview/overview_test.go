@@ -25,7 +25,7 @@ var (
 )
 
 // healthyFacts returns the overview's input for a single edge host on which nothing is wrong.
-func healthy() Facts {
+func healthyFacts() Facts {
 	return Facts{Host: "edge-1", Closed: func(traffic.RouteKey) string { return "" }, Status: admin.Status{
 		Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
 	}}
@@ -33,31 +33,31 @@ func healthy() Facts {
 
 // The group has three hosts: edge-1 is draining, edge-2 owns the virtual IP, and edge-3 is down. In addition, the certificate shop/old
 // expires soon, two Ingresses have problems, and 20% of a route's requests fail.
-func TestATroubledGroup(t *testing.T) {
-	f := healthy()
-	f.Status.Certificates = []admin.Certificate{
+func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
+	facts := healthyFacts()
+	facts.Status.Certificates = []admin.Certificate{
 		{ID: "shop/new", NotBefore: now.AddDate(0, -1, 0), NotAfter: now.AddDate(0, 2, 0)},
 		{ID: "shop/old", NotBefore: now.AddDate(0, 0, -87), NotAfter: now.AddDate(0, 0, 3)},
 		{ID: "shop/short-lived", NotBefore: now.AddDate(0, 0, -3), NotAfter: now.AddDate(0, 0, 3)},
 	}
-	f.Status.Problems = []admin.Problem{
+	facts.Status.Problems = []admin.Problem{
 		// The name needs shell quoting, and the message has control characters.
 		{Kind: "Ingress", Namespace: "shop", Name: "a;b", Message: "two\nlines\x1b[31m", Warning: true},
 		{Kind: "Ingress", Namespace: "blog", Name: "web", Origin: "blog.yaml:12", Field: "spec.rules[0].host", Message: "write a DNS name"},
 	}
-	f.Group.Status.Status = speaker.Status{
+	facts.Group.Status.Status = speaker.Status{
 		Host: "edge-1", Ready: true, Draining: true,
 		Members: []speaker.MemberStatus{{Host: "edge-2", Alive: true, Ready: true}, {Host: "edge-3", Reason: "silent"}},
 		VIPs: []speaker.VIPStatus{{Name: "192.0.2.10", Owner: "edge-2", OwnerSince: now.Add(-time.Minute), Views: []speaker.View{
 			{Host: "edge-1", Able: true, Priority: 150}, {Host: "edge-2", Able: true, Priority: 100}, {Host: "edge-3", Able: true, Priority: 200},
 		}}},
 	}
-	f.Status.Conditions = f.Group.AllConditions()
+	facts.Status.Conditions = facts.Group.AllConditions()
 	figures := traffic.Figures{Requests: 3000, Rate: 100, ErrorShare: 0.2, P50Ms: 3, P99Ms: 1800}
 	// A route label consists of the host, the Ingress, the Service and the port.
 	routes := []traffic.RouteFigures{{RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: figures}}
-	f.Traffic = traffic.Traffic{Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}}}
-	got, err := json.MarshalIndent(Of(f), "", "  ")
+	facts.Traffic = traffic.Traffic{Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}}}
+	got, err := json.MarshalIndent(Of(facts), "", "  ")
 	const file = "testdata/troubled.json"
 	if got = append(got, '\n'); err == nil && *update {
 		err = os.WriteFile(file, got, 0o600)
@@ -72,11 +72,11 @@ func TestATroubledGroup(t *testing.T) {
 }
 
 // Each fault must produce exactly one attention item, whose remedy is the command in the map's key.
-func TestRemedies(t *testing.T) {
-	if o := Of(healthy()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
+func TestEachFaultHasARemedy(t *testing.T) {
+	if o := Of(healthyFacts()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
 		t.Errorf("%+v", o)
 	}
-	for want, fault := range map[string]func(*Facts){
+	for wantRemedy, injectFault := range map[string]func(*Facts){
 		"systemctl restart headgate-proxy": func(f *Facts) { f.Status.Proxy.Reachable = false },
 		"systemctl restart headgate-vip":   func(f *Facts) { f.Status.VIPProcess = &admin.Process{Error: "no answer"} },
 		"headgate accept":                  func(f *Facts) { f.Status.LossGuard.Held = &admin.Held{} },
@@ -85,54 +85,54 @@ func TestRemedies(t *testing.T) {
 		"journalctl -u headgate -n 50":     func(f *Facts) { f.Status.Error = "no reload" },
 		"headgate backends 'a/b/80#1'":     func(f *Facts) { f.Status.Health.AllDown = []string{"a/b/80#1"} },
 	} {
-		f := healthy()
-		fault(&f)
-		if got := Of(f).Attention; len(got) != 1 || got[0].Remedy != want {
-			t.Errorf("got %+v, want %q", got, want)
+		facts := healthyFacts()
+		injectFault(&facts)
+		if got := Of(facts).Attention; len(got) != 1 || got[0].Remedy != wantRemedy {
+			t.Errorf("got %+v, want %q", got, wantRemedy)
 		}
 	}
 }
 
 // No host announces the first VIP, and the owner of the second has lost its BGP session. Both VIPs are unreachable, which is critical.
 // The lost session itself is only a warning. Each expected string is "<is critical> <remedy>".
-func TestAVIPThatNoRouterKnowsIsCritical(t *testing.T) {
-	f := healthy()
-	f.Group.Status.Status = speaker.Status{Host: "edge-1", Ready: true, VIPs: []speaker.VIPStatus{
+func TestUnannouncedVIPIsCritical(t *testing.T) {
+	facts := healthyFacts()
+	facts.Group.Status.Status = speaker.Status{Host: "edge-1", Ready: true, VIPs: []speaker.VIPStatus{
 		{Name: "192.0.2.10", Mode: speaker.ByAll, State: speaker.Backup},
 		{Name: "192.0.2.11", Mode: speaker.ByOwner, State: speaker.Active, Owner: "edge-1", Unrouted: true},
 	}}
-	f.Group.BGP = []bgpconfig.Session{{Peer: "tor", Fault: bgpconfig.Lost, Message: "the port is closed"}}
-	f.Status.Conditions = f.Group.AllConditions()
+	facts.Group.BGP = []bgpconfig.Session{{Peer: "tor", Fault: bgpconfig.Lost, Message: "the port is closed"}}
+	facts.Status.Conditions = facts.Group.AllConditions()
 	var got []string
-	for _, a := range Of(f).Attention {
+	for _, a := range Of(facts).Attention {
 		got = append(got, fmt.Sprint(a.Severity == Critical, " ", a.Remedy))
 	}
 	if want := []string{"true headgate vip status", "true headgate bgp status", "false headgate bgp status"}; !slices.Equal(got, want) {
-		t.Errorf("got %q of %q", got, f.Status.Conditions.Messages())
+		t.Errorf("got %q of %q", got, facts.Status.Conditions.Messages())
 	}
 }
 
 // The gateway "closes" a path, rejecting all its requests, if the path's access check is invalid. The attention item must give that
 // reason for the errors instead of pointing to the Service.
 func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
-	f := healthy()
-	f.Traffic.Failing = []traffic.RouteFigures{{
+	facts := healthyFacts()
+	facts.Traffic.Failing = []traffic.RouteFigures{{
 		RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: traffic.Figures{Requests: 100, ErrorShare: 1},
 	}}
-	f.Closed = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
+	facts.Closed = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
 	want := []Attention{{Critical, "route", "shop.test",
 		"100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: its allow-list is invalid",
 		"headgate status", health.RouteFailing}}
-	if diff := cmp.Diff(want, Of(f).Attention); diff != "" {
+	if diff := cmp.Diff(want, Of(facts).Attention); diff != "" {
 		t.Error(diff)
 	}
 }
 
 // The list shows only a few of the 1000 object problems, so that the one tracing error still appears.
 func TestManyProblemsHideNothingElse(t *testing.T) {
-	f := healthy()
-	f.Status.Problems, f.Status.Tracing.Error = slices.Repeat([]admin.Problem{{Name: "a"}}, 1000), "refused"
-	if o := Of(f); len(o.Attention) != perKind+1 || o.MoreAttention != 1000-perKind {
+	facts := healthyFacts()
+	facts.Status.Problems, facts.Status.Tracing.Error = slices.Repeat([]admin.Problem{{Name: "a"}}, 1000), "refused"
+	if o := Of(facts); len(o.Attention) != maxItemsPerCategory+1 || o.MoreAttention != 1000-maxItemsPerCategory {
 		t.Errorf("%d items and %d more", len(o.Attention), o.MoreAttention)
 	}
 }
@@ -141,7 +141,7 @@ func TestManyProblemsHideNothingElse(t *testing.T) {
 // which counts as two moves. Each expected string is "from>to reason", newest first.
 func TestAFailoverIsOneMoveAndAnOutageTwo(t *testing.T) {
 	var got []string
-	for _, m := range moves([]speaker.OwnerChange{
+	for _, m := range summarizeMoves([]speaker.OwnerChange{
 		{At: now, From: "a", Reason: speaker.OwnerSilent}, {At: now.Add(time.Second), To: "b", Reason: speaker.Vacant},
 		{At: now.Add(time.Minute), From: "b", Reason: speaker.LinkDown}, {At: now.Add(time.Hour), To: "a", Reason: speaker.Vacant},
 	}) {

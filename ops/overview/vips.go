@@ -13,18 +13,18 @@ import (
 
 // maxFailoverGap separates a failover from an outage. If a VIP loses its owner and another host takes over within this time, both
 // events are shown as one move.
-const failover = 3 * time.Second
+const maxFailoverGap = 3 * time.Second
 
 // Owners returns the group's virtual IP addresses (VIPs), with the host that owns each, the hosts that could take over, and recent moves.
 func (g Group) Owners() VIPs {
-	v := VIPs{VIPs: g.describe(g.VIPs), Moves: moves(g.OwnerChanges), BGP: g.BGP}
+	v := VIPs{VIPs: g.describeVIPs(g.VIPs), Moves: summarizeMoves(g.OwnerChanges), BGP: g.BGP}
 	if g.Err != nil {
 		v.Unavailable = g.Err.Error()
 	}
 	return v
 }
 
-func (g Group) describe(list []speaker.VIPStatus) []VIP {
+func (g Group) describeVIPs(list []speaker.VIPStatus) []VIP {
 	hosts := map[election.Host]speaker.MemberStatus{
 		g.Host: {Alive: true, Ready: g.Ready, Draining: g.Draining, Leaving: g.Stopping, Grade: g.Grade},
 	}
@@ -33,7 +33,7 @@ func (g Group) describe(list []speaker.VIPStatus) []VIP {
 	}
 	vips := make([]VIP, len(list))
 	for i, v := range list {
-		vips[i] = VIP{Name: v.Name, Addresses: v.Addresses, Owner: strings.Join(v.ServingHosts(), ", "), Since: v.OwnerSince, Candidates: candidates(v, g.Host, hosts)}
+		vips[i] = VIP{Name: v.Name, Addresses: v.Addresses, Owner: strings.Join(v.ServingHosts(), ", "), Since: v.OwnerSince, Candidates: rankCandidates(v, g.Host, hosts)}
 		vips[i].ECMP = v.Mode == speaker.ByAll
 	}
 	return vips
@@ -41,7 +41,7 @@ func (g Group) describe(list []speaker.VIPStatus) []VIP {
 
 // fillUsedBy adds the Gateways and Services that hold each VIP's addresses. It is needed because a VIP from an address pool has a
 // generated name, such as services-ipv4-4, that does not say what the VIP is for.
-func nameUsers(vips []VIP, leases []ipam.Lease) {
+func fillUsedBy(vips []VIP, leases []ipam.Lease) {
 	users := map[string][]string{}
 	for _, lease := range leases {
 		for _, served := range lease.Served {
@@ -61,12 +61,12 @@ func nameUsers(vips []VIP, leases []ipam.Lease) {
 
 // rankCandidates lists the hosts that have the VIP configured. Eligible hosts come first, in election order. Each entry of v.Views is
 // one host's report about the VIP.
-func candidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host]speaker.MemberStatus) []Candidate {
+func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host]speaker.MemberStatus) []Candidate {
 	var eligible []election.Candidate
-	var others []Candidate
+	var ineligible []Candidate
 	for _, view := range v.Views {
 		host := hosts[view.Host]
-		_, reason := healthOf(host)
+		_, reason := memberHealth(host)
 		switch {
 		case !host.Alive || !host.Ready || host.Leaving: // ineligible, and the host's health is the reason
 		case view.Able:
@@ -79,34 +79,34 @@ func candidates(v speaker.VIPStatus, self election.Host, hosts map[election.Host
 		default:
 			reason = "it cannot take the address; 'headgate vip status' there says why"
 		}
-		others = append(others, Candidate{Host: string(view.Host), Priority: int(view.Priority), Reason: reason})
+		ineligible = append(ineligible, Candidate{Host: string(view.Host), Priority: int(view.Priority), Reason: reason})
 	}
 	list := make([]Candidate, 0, len(v.Views))
 	for _, c := range election.Rank(v.Name, eligible) {
-		_, reason := healthOf(hosts[c.Host])
+		_, reason := memberHealth(hosts[c.Host])
 		list = append(list, Candidate{Host: string(c.Host), Priority: int(c.Priority), Eligible: true, Reason: reason})
 	}
-	return append(list, others...)
+	return append(list, ineligible...)
 }
 
 // summarizeMoves turns owner changes, oldest first, into moves, newest first. It merges the two changes of a failover into one move.
-func moves(changes []speaker.OwnerChange) []VIPMove {
+func summarizeMoves(changes []speaker.OwnerChange) []VIPMove {
 	list := make([]VIPMove, 0, len(changes))
-	last := map[string]int{}
+	lastMoveIndex := map[string]int{}
 	for _, c := range changes {
-		if i, found := last[c.VIP]; found && list[i].To == "" && list[i].From != string(c.To) && c.At.Sub(list[i].Time) < failover {
+		if i, found := lastMoveIndex[c.VIP]; found && list[i].To == "" && list[i].From != string(c.To) && c.At.Sub(list[i].Time) < maxFailoverGap {
 			list[i].To = string(c.To)
 			continue
 		}
-		last[c.VIP] = len(list)
-		list = append(list, VIPMove{Time: c.At, VIP: c.VIP, From: string(c.From), To: string(c.To), Reason: string(c.Reason), Sentence: why(c)})
+		lastMoveIndex[c.VIP] = len(list)
+		list = append(list, VIPMove{Time: c.At, VIP: c.VIP, From: string(c.From), To: string(c.To), Reason: string(c.Reason), Sentence: describeOwnerChange(c)})
 	}
 	slices.Reverse(list)
 	return list
 }
 
 // describeOwnerChange explains in a sentence why the owner changed. In the texts, "it" is the VIP.
-func why(c speaker.OwnerChange) string {
+func describeOwnerChange(c speaker.OwnerChange) string {
 	text := string(c.Reason)
 	switch c.Reason {
 	case speaker.Started:

@@ -27,18 +27,18 @@ var templatePlugin []byte
 var templateCases []byte
 
 // CasesPath returns the path of a plugin's test cases, for example "tenant.test.yaml" for "tenant.lua".
-func CasesOf(path string) string {
+func CasesPath(path string) string {
 	return strings.TrimSuffix(path, pluginfile.Extension) + ".test.yaml"
 }
 
 // WriteTemplate writes a plugin and its cases, unless one of the files exists.
 func WriteTemplate(path string) error {
-	for _, name := range []string{path, CasesOf(path)} {
+	for _, name := range []string{path, CasesPath(path)} {
 		if _, err := os.Lstat(name); err == nil {
 			return fmt.Errorf("%s exists already: choose another name, or remove it", name)
 		}
 	}
-	return errors.Join(os.WriteFile(path, templatePlugin, 0o644), os.WriteFile(CasesOf(path), templateCases, 0o644))
+	return errors.Join(os.WriteFile(path, templatePlugin, 0o644), os.WriteFile(CasesPath(path), templateCases, 0o644))
 }
 
 // Suite is a plugin with its cases.
@@ -103,60 +103,60 @@ type message struct {
 
 // Read reads a plugin and its test cases. If the plugin itself is invalid, the error is a *pluginfile.Error.
 func Read(path string) (*Suite, error) {
-	name, is := strings.CutSuffix(filepath.Base(path), pluginfile.Extension)
-	if !is {
+	name, isLua := strings.CutSuffix(filepath.Base(path), pluginfile.Extension)
+	if !isLua {
 		return nil, fmt.Errorf("%s is not a plugin: name a file that ends in .lua", path)
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	plugin, mistake := pluginfile.Parse(name, path, text)
-	if mistake != nil {
-		return nil, mistake
+	plugin, parseErr := pluginfile.Parse(name, path, text)
+	if parseErr != nil {
+		return nil, parseErr
 	}
 	s := &Suite{plugin: plugin}
-	if text, err = os.ReadFile(CasesOf(path)); err != nil {
+	if text, err = os.ReadFile(CasesPath(path)); err != nil {
 		return nil, fmt.Errorf("%w; 'headgate plugin new' writes an example of such a file", err)
 	}
 	if err := yaml.UnmarshalStrict(text, &s.cases); err != nil {
-		return nil, fmt.Errorf("%s: %w", CasesOf(path), err)
+		return nil, fmt.Errorf("%s: %w", CasesPath(path), err)
 	}
 	if len(s.cases) == 0 || slices.ContainsFunc(s.cases, func(c *testCase) bool { return c == nil || !c.valid() }) {
-		return nil, fmt.Errorf("%s: write a list of cases, each with a name; a path begins with /, and a status is from 200 to 599", CasesOf(path))
+		return nil, fmt.Errorf("%s: write a list of cases, each with a name; a path begins with /, and a status is from 200 to 599", CasesPath(path))
 	}
 	return s, nil
 }
 
 func (c *testCase) valid() bool {
-	status := func(r response) bool { return r.Status == 0 || r.Status >= 200 && r.Status <= 599 }
-	return c.Name != "" && (c.Request.Path == "" || c.Request.Path[0] == '/') && status(c.Backend) && status(c.Service)
+	validStatus := func(r response) bool { return r.Status == 0 || r.Status >= 200 && r.Status <= 599 }
+	return c.Name != "" && (c.Request.Path == "" || c.Request.Path[0] == '/') && validStatus(c.Backend) && validStatus(c.Service)
 }
 
 // differences lists how actual differs from e. actual is nil if no request arrived. Each line starts with label, such as "backend".
-func (e *expected) differences(of string, m *message) (found []string) {
+func (e *expected) differences(label string, actual *message) (found []string) {
 	if e == nil {
 		return nil
 	}
-	if m == nil {
-		return []string{of + ": no request has come"}
+	if actual == nil {
+		return []string{label + ": no request has come"}
 	}
-	compare := func(what string, got, want, unset any) {
+	compare := func(field string, got, want, unset any) {
 		if want != unset && got != want {
-			found = append(found, fmt.Sprintf("%s: %s is %#v, expected %#v", of, what, got, want))
+			found = append(found, fmt.Sprintf("%s: %s is %#v, expected %#v", label, field, got, want))
 		}
 	}
-	compare("method", m.method, e.Method, "")
-	compare("path", m.path, e.Path, "")
-	compare("status", m.status, e.Status, 0)
+	compare("method", actual.method, e.Method, "")
+	compare("path", actual.path, e.Path, "")
+	compare("status", actual.status, e.Status, 0)
 	for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
-		compare(name, strings.Join(m.header.Values(name), ", "), e.Headers[name], nil)
+		compare(name, strings.Join(actual.header.Values(name), ", "), e.Headers[name], nil)
 	}
 	if e.Body != nil {
-		compare("body", m.body, *e.Body, nil)
+		compare("body", actual.body, *e.Body, nil)
 	}
-	if !strings.Contains(m.body, e.Contains) {
-		found = append(found, fmt.Sprintf("%s: body is %.500q, expected it to contain %q", of, m.body, e.Contains))
+	if !strings.Contains(actual.body, e.Contains) {
+		found = append(found, fmt.Sprintf("%s: body is %.500q, expected it to contain %q", label, actual.body, e.Contains))
 	}
 	return found
 }

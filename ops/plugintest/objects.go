@@ -27,20 +27,20 @@ func meta(namespace, name string) object { return object{"namespace": namespace,
 // buildManifest returns the Kubernetes objects for one plugin test case as YAML. Each case has its own namespace, with an Ingress for
 // the host <namespace>.test, an EdgePolicy that runs the plugin, and the case's Secrets. If the case has claims, buildManifest also
 // generates the JWT signing key.
-func (t *trial) manifest() []byte {
-	entry := object{"name": t.plugin.Name, "optional": t.Optional}
+func (t *caseRunner) buildManifest() []byte {
+	pluginEntry := object{"name": t.plugin.Name, "optional": t.Optional}
 	if t.Config != nil {
-		entry["config"] = t.Config
+		pluginEntry["config"] = t.Config
 	}
-	spec := object{"plugins": []any{entry}}
+	spec := object{"plugins": []any{pluginEntry}}
 	secrets := maps.Clone(t.Secrets)
 	if t.Claims != nil {
-		t.key = rand.Text() + rand.Text()
-		secrets = map[string]map[string]string{issuer: {"key.hmac": t.key}}
+		t.jwtKey = rand.Text() + rand.Text()
+		secrets = map[string]map[string]string{issuer: {"key.hmac": t.jwtKey}}
 		maps.Copy(secrets, t.Secrets)
 		spec["authenticate"] = []any{object{"jwt": object{"issuer": issuer, "audiences": []string{issuer}, "secret": issuer, "from": tokenHeader}}}
 	}
-	objects := append(route(t.namespace, t.backend.address),
+	objects := append(routingObjects(t.namespace, t.backend.address),
 		object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(t.namespace, "test"), "spec": spec})
 	for name, data := range secrets {
 		objects = append(objects, object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(t.namespace, name), "stringData": data})
@@ -55,34 +55,34 @@ func (t *trial) manifest() []byte {
 }
 
 // routingObjects returns the objects that route <namespace>.test to backend, through the EdgePolicy "test".
-func route(namespace string, backend netip.AddrPort) []object {
-	ingress := meta(namespace, "test")
-	slice := meta(namespace, "backend")
-	ingress["annotations"] = object{"headgate.io/policies": "test"}
-	slice["labels"] = object{"kubernetes.io/service-name": "backend"}
+func routingObjects(namespace string, backend netip.AddrPort) []object {
+	ingressMeta := meta(namespace, "test")
+	endpointSliceMeta := meta(namespace, "backend")
+	ingressMeta["annotations"] = object{"headgate.io/policies": "test"}
+	endpointSliceMeta["labels"] = object{"kubernetes.io/service-name": "backend"}
 	path := object{"path": "/", "pathType": "Prefix", "backend": object{"service": object{"name": "backend", "port": object{"number": 80}}}}
 	return []object{{
 		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": namespace}, "spec": object{"controller": "headgate.io/ingress"},
 	}, {
-		"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": ingress,
+		"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": ingressMeta,
 		"spec": object{"ingressClassName": namespace, "rules": []any{object{"host": namespace + ".test", "http": object{"paths": []any{path}}}}},
 	}, {
 		"apiVersion": "v1", "kind": "Service", "metadata": meta(namespace, "backend"), "spec": object{"ports": []any{object{"port": 80}}},
 	}, {
-		"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": slice, "addressType": "IPv4",
+		"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": endpointSliceMeta, "addressType": "IPv4",
 		"ports": []any{object{"port": backend.Port()}}, "endpoints": []any{object{"addresses": []any{backend.Addr()}}},
 	}}
 }
 
 // signToken returns a JWT (RFC 7519) with the claims of the test case.
-func (t *trial) token() string {
+func (t *caseRunner) signToken() string {
 	claims := object{"sub": "test"}
 	maps.Copy(claims, t.Claims)
 	claims["iss"], claims["aud"], claims["exp"] = issuer, issuer, time.Now().Add(time.Hour).Unix()
 	payload, _ := json.Marshal(claims) // cannot fail, because the claims were decoded from YAML
 	encode := base64.RawURLEncoding.EncodeToString
 	signed := encode([]byte(`{"alg":"HS256"}`)) + "." + encode(payload)
-	mac := hmac.New(sha256.New, []byte(t.key))
+	mac := hmac.New(sha256.New, []byte(t.jwtKey))
 	mac.Write([]byte(signed))
 	return signed + "." + encode(mac.Sum(nil))
 }

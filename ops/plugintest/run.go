@@ -30,44 +30,44 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 		return "", 0, fmt.Errorf("make a folder: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	var trials []*trial
+	var runners []*caseRunner
 	defer func() {
-		for _, t := range trials {
+		for _, t := range runners {
 			t.close()
 		}
 	}()
 	for _, s := range suites {
-		if slices.ContainsFunc(trials, func(t *trial) bool { return t.plugin.Name == s.plugin.Name }) {
+		if slices.ContainsFunc(runners, func(t *caseRunner) bool { return t.plugin.Name == s.plugin.Name }) {
 			return "", 0, fmt.Errorf("two plugins are called %s: test them one after the other", s.plugin.Name)
 		}
 		if err := os.WriteFile(filepath.Join(dir, s.plugin.Name+pluginfile.Extension), []byte(s.plugin.Source), 0o600); err != nil {
 			return "", 0, err
 		}
 		for _, c := range s.cases {
-			t := newTrial(c, s.plugin, fmt.Sprintf("case-%d", len(trials)+1))
-			trials = append(trials, t)
-			if err := os.WriteFile(filepath.Join(dir, t.namespace+".yaml"), t.manifest(), 0o600); err != nil {
+			t := newCaseRunner(c, s.plugin, fmt.Sprintf("case-%d", len(runners)+1))
+			runners = append(runners, t)
+			if err := os.WriteFile(filepath.Join(dir, t.namespace+".yaml"), t.buildManifest(), 0o600); err != nil {
 				return "", 0, err
 			}
 		}
 	}
-	c, address, err := configuration(ctx, proxy, dir)
+	c, address, err := gatewayConfig(ctx, proxy, dir)
 	if err != nil {
 		return "", 0, err
 	}
 	var report strings.Builder
-	var unloadable error
+	var loadErr error
 	err = start(ctx, c, func(problems []problem.Problem, errorLog string) {
-		if unloadable = mistakeIn(problems, dir); unloadable == nil {
-			failures = runAll(ctx, trials, gateway{address, errorLog, problems}, &report)
+		if loadErr = pluginLoadError(problems, dir); loadErr == nil {
+			failures = runAll(ctx, runners, gateway{address, errorLog, problems}, &report)
 		}
 	})
-	return report.String(), failures, cmp.Or(err, unloadable)
+	return report.String(), failures, cmp.Or(err, loadErr)
 }
 
 // gatewayConfig returns the configuration of the temporary gateway, and the free loopback address on which it listens. The gateway
 // reads both manifests and plugins from dir.
-func configuration(ctx context.Context, proxy config.Proxy, dir string) (config.Config, netip.AddrPort, error) {
+func gatewayConfig(ctx context.Context, proxy config.Proxy, dir string) (config.Config, netip.AddrPort, error) {
 	c := config.Default()
 	free, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -88,7 +88,7 @@ func configuration(ctx context.Context, proxy config.Proxy, dir string) (config.
 }
 
 // pluginLoadError returns an error for the first plugin that the proxy could not load, or nil.
-func mistakeIn(problems []problem.Problem, dir string) error {
+func pluginLoadError(problems []problem.Problem, dir string) error {
 	for _, p := range problems {
 		if p.Reason == problem.InvalidPlugin {
 			return fmt.Errorf("%s: %s", strings.TrimPrefix(p.Object.Origin, dir+"/"), p.Cause())
@@ -97,8 +97,8 @@ func mistakeIn(problems []problem.Problem, dir string) error {
 	return nil
 }
 
-func runAll(ctx context.Context, trials []*trial, g gateway, report *strings.Builder) (failures int) {
-	for _, t := range trials {
+func runAll(ctx context.Context, runners []*caseRunner, g gateway, report *strings.Builder) (failures int) {
+	for _, t := range runners {
 		differences, logged := t.run(ctx, g)
 		verdict := "ok  "
 		if len(differences) > 0 {
@@ -113,6 +113,6 @@ func runAll(ctx context.Context, trials []*trial, g gateway, report *strings.Bui
 			fmt.Fprintf(report, "       log: %s\n", line)
 		}
 	}
-	fmt.Fprintf(report, "%d passed, %d failed\n", len(trials)-failures, failures)
+	fmt.Fprintf(report, "%d passed, %d failed\n", len(runners)-failures, failures)
 	return failures
 }

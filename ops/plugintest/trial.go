@@ -26,8 +26,8 @@ const requestTimeout = 10 * time.Second
 
 // A plugin can have a background task. taskTimeout limits the wait for its first run, during which the log is read every taskPollInterval.
 const (
-	taskTimeout = time.Minute
-	taskPoll    = 20 * time.Millisecond
+	taskTimeout      = time.Minute
+	taskPollInterval = 20 * time.Millisecond
 )
 
 // To simulate a client IP, a request is sent from proxyAddress, which the gateway trusts as a proxy, with that IP in clientHeader.
@@ -51,50 +51,50 @@ type gateway struct {
 
 // caseRunner runs one test case of a Lua plugin. It has two stub servers: the route's backend, and an external service that the plugin
 // can call.
-type trial struct {
+type caseRunner struct {
 	*testCase
-	plugin           *snapshot.Plugin
-	namespace, key   string
-	backend, service *server
+	plugin            *snapshot.Plugin
+	namespace, jwtKey string
+	backend, service  *stubServer
 }
 
-func newTrial(c *testCase, plugin *snapshot.Plugin, namespace string) *trial {
-	return &trial{testCase: c, plugin: plugin, namespace: namespace, backend: serve(c.Backend), service: serve(c.Service)}
+func newCaseRunner(c *testCase, plugin *snapshot.Plugin, namespace string) *caseRunner {
+	return &caseRunner{testCase: c, plugin: plugin, namespace: namespace, backend: startStubServer(c.Backend), service: startStubServer(c.Service)}
 }
 
-func (t *trial) close() {
+func (t *caseRunner) close() {
 	t.backend.Close()
 	t.service.Close()
 }
 
 // stubServer sends the same response to every request, and records the last request.
-type server struct {
+type stubServer struct {
 	*httptest.Server
-	address netip.AddrPort
-	last    atomic.Pointer[message]
-	asked   chan struct{} // signals that at least one request has arrived
+	address     netip.AddrPort
+	lastRequest atomic.Pointer[message]
+	received    chan struct{} // signals that at least one request has arrived
 }
 
-func serve(answer response) *server {
-	s := &server{asked: make(chan struct{}, 1)}
+func startStubServer(reply response) *stubServer {
+	s := &stubServer{received: make(chan struct{}, 1)}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // a truncated body shows up in the comparison
-		s.last.Store(&message{method: r.Method, path: r.RequestURI, header: r.Header, body: string(body)})
-		wakeup.Send(s.asked)
-		for name, value := range answer.Headers {
+		s.lastRequest.Store(&message{method: r.Method, path: r.RequestURI, header: r.Header, body: string(body)})
+		wakeup.Send(s.received)
+		for name, value := range reply.Headers {
 			w.Header().Set(name, value)
 		}
-		w.WriteHeader(cmp.Or(answer.Status, http.StatusOK))
-		_, _ = io.WriteString(w, answer.Body) // a truncated body shows up in the comparison
+		w.WriteHeader(cmp.Or(reply.Status, http.StatusOK))
+		_, _ = io.WriteString(w, reply.Body) // a truncated body shows up in the comparison
 	}))
 	s.address = netip.MustParseAddrPort(s.Listener.Addr().String())
 	return s
 }
 
 // run executes the test case. It returns the unmet expectations, and the lines that the plugin wrote to nginx's error log.
-func (t *trial) run(ctx context.Context, g gateway) (differences, logged []string) {
+func (t *caseRunner) run(ctx context.Context, g gateway) (differences, logged []string) {
 	// No request is sent if the plugin's configuration was rejected, or if the case expects it to be rejected.
-	if refusals := t.refusals(g.problems); t.Expect.Problem != "" && !slices.ContainsFunc(refusals, containing(t.Expect.Problem)) {
+	if refusals := t.configErrors(g.problems); t.Expect.Problem != "" && !slices.ContainsFunc(refusals, containing(t.Expect.Problem)) {
 		return append(refusals, fmt.Sprintf("expected a problem with %q", t.Expect.Problem)), nil
 	} else if t.Expect.Problem != "" {
 		return nil, nil
@@ -102,34 +102,34 @@ func (t *trial) run(ctx context.Context, g gateway) (differences, logged []strin
 		return refusals, nil
 	}
 	if err := t.awaitTask(ctx, g); err != nil {
-		return []string{err.Error()}, t.logged(g.errorLog)
+		return []string{err.Error()}, t.readPluginLog(g.errorLog)
 	}
-	var answer *message
+	var lastResponse *message
 	for range max(1, t.Repeat) {
-		t.backend.last.Store(nil)
+		t.backend.lastRequest.Store(nil)
 		var err error
-		if answer, err = t.send(ctx, g, t.namespace+".test"); err != nil {
+		if lastResponse, err = t.send(ctx, g, t.namespace+".test"); err != nil {
 			differences = []string{err.Error()}
 		}
 	}
 	// The plugin's log hook runs after the response was sent. nginx has only one worker here, so the hook has finished once the worker
 	// has responded to another request.
 	_, _ = t.send(ctx, g, "unknown.test")
-	if answer != nil {
-		differences = append(differences, t.Expect.differences("response", answer)...)
+	if lastResponse != nil {
+		differences = append(differences, t.Expect.differences("response", lastResponse)...)
 	}
 	if t.Expect.Service != nil {
 		select {
-		case <-t.service.asked:
+		case <-t.service.received:
 		case <-time.After(requestTimeout):
 		}
 	}
-	differences = slices.Concat(differences, t.Expect.Backend.differences("backend", t.backend.last.Load()),
-		t.Expect.Service.differences("service", t.service.last.Load()))
-	if len(differences) > 0 && answer != nil && t.Expect.Status == 0 {
-		differences = append(differences, fmt.Sprintf("(the response has the status %d)", answer.status))
+	differences = slices.Concat(differences, t.Expect.Backend.differences("backend", t.backend.lastRequest.Load()),
+		t.Expect.Service.differences("service", t.service.lastRequest.Load()))
+	if len(differences) > 0 && lastResponse != nil && t.Expect.Status == 0 {
+		differences = append(differences, fmt.Sprintf("(the response has the status %d)", lastResponse.status))
 	}
-	logged = slices.DeleteFunc(t.logged(g.errorLog), func(line string) bool { return line == taskSucceeded })
+	logged = slices.DeleteFunc(t.readPluginLog(g.errorLog), func(line string) bool { return line == taskSucceeded })
 	if t.Expect.Log != "" && !slices.ContainsFunc(logged, containing(t.Expect.Log)) {
 		differences = append(differences, fmt.Sprintf("expected a line with %q in the log", t.Expect.Log))
 	} else if t.Expect.Log == "" && slices.ContainsFunc(logged, func(line string) bool { return strings.HasPrefix(line, "has failed: ") }) {
@@ -139,18 +139,18 @@ func (t *trial) run(ctx context.Context, g gateway) (differences, logged []strin
 }
 
 // awaitTask waits until the plugin's task, if it has one, has run once.
-func (t *trial) awaitTask(ctx context.Context, g gateway) error {
+func (t *caseRunner) awaitTask(ctx context.Context, g gateway) error {
 	if !slices.Contains(t.plugin.Hooks, "task") {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, taskTimeout)
 	defer cancel()
 	hasRun := func(line string) bool { return line == taskSucceeded || strings.HasPrefix(line, taskFailed) }
-	for !slices.ContainsFunc(t.logged(g.errorLog), hasRun) {
+	for !slices.ContainsFunc(t.readPluginLog(g.errorLog), hasRun) {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("the task has not finished: %w", ctx.Err())
-		case <-time.After(taskPoll):
+		case <-time.After(taskPollInterval):
 		}
 	}
 	return nil
@@ -161,7 +161,7 @@ func containing(part string) func(string) bool {
 }
 
 // configErrors returns the errors in this case's objects other than the Ingress, such as an invalid plugin configuration.
-func (t *trial) refusals(problems []problem.Problem) (lines []string) {
+func (t *caseRunner) configErrors(problems []problem.Problem) (lines []string) {
 	for _, p := range problems {
 		if p.Object.Namespace == t.namespace && p.Object.Kind != "Ingress" && !p.Warning {
 			lines = append(lines, problem.Text(strings.TrimPrefix(p.Field, "spec.plugins[0]."), p.Message))
@@ -170,7 +170,7 @@ func (t *trial) refusals(problems []problem.Problem) (lines []string) {
 	return lines
 }
 
-func (t *trial) send(ctx context.Context, g gateway, host string) (*message, error) {
+func (t *caseRunner) send(ctx context.Context, g gateway, host string) (*message, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, t.Request.Method, "http://"+g.address.String()+t.Request.Path, strings.NewReader(t.Request.Body))
@@ -182,7 +182,7 @@ func (t *trial) send(ctx context.Context, g gateway, host string) (*message, err
 		r.Header.Set(name, value)
 	}
 	if t.Claims != nil {
-		r.Header.Set(tokenHeader, t.token())
+		r.Header.Set(tokenHeader, t.signToken())
 	}
 	var dialer net.Dialer
 	if t.Request.Client.IsValid() {
@@ -202,10 +202,10 @@ func (t *trial) send(ctx context.Context, g gateway, host string) (*message, err
 }
 
 // readPluginLog returns the messages that this case's plugin wrote to the error log, without the context that nginx adds to each line.
-func (t *trial) logged(errorLog string) (lines []string) {
+func (t *caseRunner) readPluginLog(errorLog string) (lines []string) {
 	text, _ := os.ReadFile(errorLog) // nginx may not have written one
-	own := regexp.MustCompile(`(?m) of policy ` + t.namespace + `/test:? (.*?)(?: while [a-z ]+)?(?:, client: .*|, context: .*)?$`)
-	for _, found := range own.FindAllSubmatch(text, -1) {
+	pluginLine := regexp.MustCompile(`(?m) of policy ` + t.namespace + `/test:? (.*?)(?: while [a-z ]+)?(?:, client: .*|, context: .*)?$`)
+	for _, found := range pluginLine.FindAllSubmatch(text, -1) {
 		lines = append(lines, string(found[1]))
 	}
 	return slices.Compact(lines)

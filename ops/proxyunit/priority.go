@@ -14,23 +14,23 @@ import (
 
 // proxyTimeSlice is nginx's CPU scheduler time slice, and the shortest that Linux allows. A short slice lowers latency: nginx preempts
 // a running process instead of waiting 1.4 ms or more for that process's slice to end. nginx's share of the CPU does not change.
-const proxySlice = 100 * time.Microsecond
+const proxyTimeSlice = 100 * time.Microsecond
 
 // startWithTimeSlice calls start on a thread with the given time slice, which child processes inherit. Kernels before 6.12 accept the
 // slice but ignore it (sched_setattr(2), sched-eevdf). If the kernel rejects the slice, onError gets the error and start runs anyway.
-func startWithSlice(slice time.Duration, start func() error, refused func(error)) error {
+func startWithTimeSlice(slice time.Duration, start func() error, onError func(error)) error {
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so that Go discards the modified thread
-		if err := setSlice(slice); err != nil {
-			refused(err)
+		if err := setTimeSlice(slice); err != nil {
+			onError(err)
 		}
 		done <- start()
 	}()
 	return <-done
 }
 
-func setSlice(slice time.Duration) error {
+func setTimeSlice(slice time.Duration) error {
 	attr, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
 		return fmt.Errorf("read the scheduler's settings: %w", err)
@@ -45,17 +45,17 @@ func setSlice(slice time.Duration) error {
 // setSessionNiceness copies this process's niceness, which the systemd unit sets, to the session of pid. With autogroup scheduling
 // (sched(7)), the session's niceness alone decides the priority relative to other services. A negative value needs RLIMIT_NICE or
 // CAP_SYS_NICE. Without autogroup, the function does nothing.
-func raiseSession(ctx context.Context, pid int) error {
+func setSessionNiceness(ctx context.Context, pid int) error {
 	// Without CAP_SYS_ADMIN, the kernel allows ten such changes per second for the whole host, so retry on EAGAIN.
 	const maxWait = 2 * time.Second
-	const pause = 50 * time.Millisecond
+	const retryInterval = 50 * time.Millisecond
 	attr, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
 		return fmt.Errorf("read the niceness: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	tick := time.NewTicker(pause)
+	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
 	for {
 		err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(strconv.Itoa(int(attr.Nice))), 0)
@@ -75,12 +75,12 @@ func raiseSession(ctx context.Context, pid int) error {
 
 // launch starts nginx with a raised scheduling priority. If the kernel does not allow that, nginx runs with the normal priority.
 func (u *Proxy) launch(ctx context.Context) error {
-	refused := func(err error) { u.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
-	if err := startWithSlice(proxySlice, func() error { return u.proxy.Launch(ctx) }, refused); err != nil {
+	logFailure := func(err error) { u.log.Info("cannot raise the scheduling priority of nginx", "err", err) }
+	if err := startWithTimeSlice(proxyTimeSlice, func() error { return u.nginx.Launch(ctx) }, logFailure); err != nil {
 		return err
 	}
-	if err := raiseSession(ctx, u.proxy.Condition().MasterPID); err != nil {
-		refused(err)
+	if err := setSessionNiceness(ctx, u.nginx.Condition().MasterPID); err != nil {
+		logFailure(err)
 	}
 	return nil
 }

@@ -16,39 +16,39 @@ import (
 
 // The child process must inherit the scheduler time slice, the caller's thread must keep its own, and the callback's error must be
 // returned.
-func TestStartWithSlice(t *testing.T) {
+func TestStartWithTimeSlice(t *testing.T) {
 	const slice = 3 * time.Millisecond // differs from the kernel's default
-	own, err := unix.SchedGetAttr(0, 0)
+	original, err := unix.SchedGetAttr(0, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if own.Runtime == 0 {
+	if original.Runtime == 0 {
 		t.Skip("Linux before 6.12 has no per-process time slices")
 	}
 	child := exec.CommandContext(t.Context(), "sleep", "60")
-	wrong := errors.New("error from the start callback")
-	err = startWithSlice(slice, func() error { return errors.Join(wrong, child.Start()) }, func(err error) { t.Error(err) })
-	if !errors.Is(err, wrong) || child.Process == nil {
+	startErr := errors.New("error from the start callback")
+	err = startWithTimeSlice(slice, func() error { return errors.Join(startErr, child.Start()) }, func(err error) { t.Error(err) })
+	if !errors.Is(err, startErr) || child.Process == nil {
 		t.Fatalf("error %v, want the error from the start callback", err)
 	}
-	defer stop(t, child)
+	defer killAndWait(t, child)
 	got, err := unix.SchedGetAttr(child.Process.Pid, 0)
-	if err != nil || got.Runtime != uint64(slice) || got.Policy != own.Policy || got.Nice != own.Nice {
-		t.Errorf("the child has %+v, %v, want a slice of %s and otherwise %+v", got, err, slice, own)
+	if err != nil || got.Runtime != uint64(slice) || got.Policy != original.Policy || got.Nice != original.Nice {
+		t.Errorf("the child has %+v, %v, want a slice of %s and otherwise %+v", got, err, slice, original)
 	}
-	if now, err := unix.SchedGetAttr(0, 0); err != nil || now.Runtime != own.Runtime {
-		t.Errorf("the thread of the caller has %+v, %v, had %+v", now, err, own)
+	if now, err := unix.SchedGetAttr(0, 0); err != nil || now.Runtime != original.Runtime {
+		t.Errorf("the thread of the caller has %+v, %v, had %+v", now, err, original)
 	}
 }
 
 // A new session starts with an autogroup niceness of 0, regardless of its process's niceness. It must get the caller's niceness.
-func TestRaiseSession(t *testing.T) {
+func TestSetSessionNiceness(t *testing.T) {
 	child := exec.CommandContext(t.Context(), "sleep", "60")
 	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := child.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer stop(t, child)
+	defer killAndWait(t, child)
 	file := fmt.Sprintf("/proc/%d/autogroup", child.Process.Pid)
 	before, err := os.ReadFile(file)
 	if err != nil || !strings.HasSuffix(strings.TrimSpace(string(before)), " nice 0") {
@@ -58,7 +58,7 @@ func TestRaiseSession(t *testing.T) {
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the low-priority thread ends with this goroutine
-		done <- errors.Join(unix.Setpriority(unix.PRIO_PROCESS, 0, niceness), raiseSession(t.Context(), child.Process.Pid))
+		done <- errors.Join(unix.Setpriority(unix.PRIO_PROCESS, 0, niceness), setSessionNiceness(t.Context(), child.Process.Pid))
 	}()
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -69,17 +69,17 @@ func TestRaiseSession(t *testing.T) {
 	}
 }
 
-func TestRaiseSessionOfAnEndedProcess(t *testing.T) {
+func TestSetSessionNicenessIgnoresExitedProcess(t *testing.T) {
 	child := exec.CommandContext(t.Context(), "true")
 	if err := child.Run(); err != nil {
 		t.Fatal(err)
 	}
-	if err := raiseSession(t.Context(), child.Process.Pid); err != nil {
+	if err := setSessionNiceness(t.Context(), child.Process.Pid); err != nil {
 		t.Errorf("error %v, want none", err)
 	}
 }
 
-func stop(t *testing.T, child *exec.Cmd) {
+func killAndWait(t *testing.T, child *exec.Cmd) {
 	t.Helper()
 	if err := child.Process.Kill(); err != nil {
 		t.Error(err)

@@ -26,32 +26,32 @@ const stopTimeout = 10 * time.Second
 
 // Proxy controls the nginx process of the systemd unit.
 type Proxy struct {
-	config  config.Config
-	paths   assemble.Paths
-	found   nginxproc.Installation
-	control *luapush.Client
-	process nginxproc.Config
-	proxy   *nginxproc.Proxy
-	log     *slog.Logger
+	config        config.Config
+	paths         assemble.Paths
+	installation  nginxproc.Installation
+	control       *luapush.Client
+	processConfig nginxproc.Config
+	nginx         *nginxproc.Proxy
+	log           *slog.Logger
 	// configErr is set if the configuration file is invalid. config then holds the last accepted configuration.
-	refused error
+	configErr error
 }
 
 // Open finds the installed nginx. If the configuration file is invalid, pass the last accepted configuration as c and the file's error
 // as configErr.
-func Open(ctx context.Context, c config.Config, refused error, log *slog.Logger) (*Proxy, error) {
-	found, err := nginxproc.Detect(ctx, assemble.Search(c))
+func Open(ctx context.Context, c config.Config, configErr error, log *slog.Logger) (*Proxy, error) {
+	found, err := nginxproc.Detect(ctx, assemble.NginxSearch(c))
 	if err != nil {
 		return nil, err
 	}
-	u := &Proxy{config: c, refused: refused, paths: assemble.PathsOf(c), found: found, log: log.With("component", "nginxproc")}
+	u := &Proxy{config: c, configErr: configErr, paths: assemble.PathsOf(c), installation: found, log: log.With("component", "nginxproc")}
 	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
-	u.process = nginxproc.Config{
+	u.processConfig = nginxproc.Config{
 		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID,
 		Candidate: u.paths.Conf + ".boot", Sockets: assemble.Layout(c, u.paths, assemble.Machine{}).Sockets(),
 		StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: u.control, Log: u.log, LogDir: assemble.LogDir,
 	}
-	u.proxy = nginxproc.New(u.process)
+	u.nginx = nginxproc.New(u.processConfig)
 	return u, nil
 }
 
@@ -61,31 +61,31 @@ func (u *Proxy) Close() { u.control.Close() }
 // Bootstrap writes the nginx.conf that nginx starts with, unless a valid one exists. If nginx refuses the current settings, Bootstrap
 // tries the last accepted configuration, which loadAccepted returns.
 func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
-	u.process.ProxyDir = u.paths.ProxyDir // unlike the unit's other commands, this one runs as the daemon's user
-	u.proxy = nginxproc.New(u.process)
-	acceptedconfig.LogRefused(u.log, u.refused)
-	machine, err := assemble.Prepare(u.config, u.paths, u.found, time.Now())
+	u.processConfig.ProxyDir = u.paths.ProxyDir // unlike the unit's other commands, this one runs as the daemon's user
+	u.nginx = nginxproc.New(u.processConfig)
+	acceptedconfig.LogRefused(u.log, u.configErr)
+	machine, err := assemble.Prepare(u.config, u.paths, u.installation, time.Now())
 	if err != nil {
 		return err
 	}
-	if err := u.proxy.ClearSockets(ctx); err != nil {
+	if err := u.nginx.ClearSockets(ctx); err != nil {
 		return err
 	}
 	// nginx cannot start with the existing nginx.conf if one of its Gateway ports has become unavailable.
-	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.proxy, AppliedFile: u.paths.Applied})
-	if err := u.proxy.Check(ctx); err == nil && !portsLost {
+	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(u.config), Ports: u.nginx, AppliedFile: u.paths.Applied})
+	if err := u.nginx.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
 	}
-	cfg, known, err := u.installLastApplied(ctx, u.config, machine)
+	cfg, everApplied, err := u.installLastApplied(ctx, u.config, machine)
 	if accepted, acceptedErr := loadAccepted(); err != nil && acceptedErr == nil && len(accepted.Changes(u.config)) > 0 {
 		// The file may have a mistake that only nginx finds, such as an unknown cipher.
-		refused := err
-		if cfg, known, err = u.installLastApplied(ctx, accepted, machine); err == nil {
-			acceptedconfig.LogRefused(u.log, refused)
+		installErr := err
+		if cfg, everApplied, err = u.installLastApplied(ctx, accepted, machine); err == nil {
+			acceptedconfig.LogRefused(u.log, installErr)
 		}
 	}
 	switch {
-	case err == nil && known:
+	case err == nil && everApplied:
 		u.log.Info("nginx.conf is the one that was applied last")
 		return nil
 	case err == nil:
@@ -100,38 +100,38 @@ func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 	if err != nil {
 		return err
 	}
-	return u.proxy.Install(ctx, conf)
+	return u.nginx.Install(ctx, conf)
 }
 
 // installLastApplied writes the nginx.conf for the state that the daemon applied last, with the settings of c. everApplied is false if
 // the daemon has never applied any state.
 func (u *Proxy) installLastApplied(
 	ctx context.Context, c config.Config, machine assemble.Machine,
-) (cfg reconcile.Config, known bool, err error) {
-	kept, lost := configmap.Load(c)
-	c = configmap.Restore(c, kept).Config
-	machine.OpenFiles = assemble.OpenFiles(c)
+) (cfg reconcile.Config, everApplied bool, err error) {
+	savedConfigMap, configMapErr := configmap.Load(c)
+	c = configmap.Restore(c, savedConfigMap).Config
+	machine.OpenFiles = assemble.OpenFilesLimit(c)
 	cfg = reconcile.Config{
 		Layout: assemble.Layout(c, u.paths, machine), Settings: assemble.Settings(c),
-		Listeners: assemble.Listeners(c), Ports: u.proxy, AppliedFile: u.paths.Applied,
+		Listeners: assemble.Listeners(c), Ports: u.nginx, AppliedFile: u.paths.Applied,
 	}
-	included, unread := includes.Load(u.paths.Includes)
+	included, includesErr := includes.Load(u.paths.Includes)
 	cfg.Layout.Includes = included
-	conf, known, err := reconcile.LastApplied(cfg)
+	conf, everApplied, err := reconcile.LastApplied(cfg)
 	// Fail closed if the saved ConfigMap or the included files cannot be read, because they may restrict access.
-	if err = errors.Join(err, lost, unread); err == nil {
-		err = u.proxy.Install(ctx, conf)
+	if err = errors.Join(err, configMapErr, includesErr); err == nil {
+		err = u.nginx.Install(ctx, conf)
 	}
-	return cfg, known, err
+	return cfg, everApplied, err
 }
 
 // Start starts nginx in the background, and returns when nginx is serving.
 func (u *Proxy) Start(ctx context.Context) error {
 	// The daemon's `nginx -t` creates the temporary folders at each boot. Taking ownership of them is therefore routine, and is not logged.
-	if _, err := nginxproc.OwnFolder(u.paths.Temp); err != nil {
+	if _, err := nginxproc.EnsureOwnedFolders(u.paths.Temp); err != nil {
 		return err
 	}
-	_, err := nginxproc.OwnFolder(u.paths.Bodies)
+	_, err := nginxproc.EnsureOwnedFolders(u.paths.Bodies)
 	if err == nil {
 		err = assemble.PlaceBodies(u.paths, assemble.Account{})
 	}
@@ -151,10 +151,10 @@ func (u *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err er
 		u.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", u.paths.Bodies, "err", err)
 	}
 	if proxyupdate.TakeRequest(u.paths) {
-		result, err := proxyupdate.Upgrade{Config: u.config, Proxy: u.proxy, Control: u.control}.Run(ctx)
+		result, err := proxyupdate.Upgrade{Config: u.config, Proxy: u.nginx, Control: u.control}.Run(ctx)
 		return &result, err
 	}
-	return nil, u.proxy.HangUp(ctx)
+	return nil, u.nginx.CheckAndReload(ctx)
 }
 
 // Upgrade replaces the running nginx with the binary on disk. With force, it does so even if the new nginx fails its test run.
@@ -162,7 +162,7 @@ func (u *Proxy) Upgrade(ctx context.Context, force bool) (proxyupdate.Result, er
 	if err := u.RepairFolders(); err != nil {
 		return proxyupdate.Result{}, err
 	}
-	return proxyupdate.Upgrade{Config: u.config, Proxy: u.proxy, Control: u.control, Force: force}.Run(ctx)
+	return proxyupdate.Upgrade{Config: u.config, Proxy: u.nginx, Control: u.control, Force: force}.Run(ctx)
 }
 
 // RepairFolders makes nginx the owner of its temporary folders again. See assemble.PlaceBodies for their two locations.
@@ -172,7 +172,7 @@ func (u *Proxy) RepairFolders() error {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 			continue // nginx has not run yet
 		}
-		repaired, err := nginxproc.OwnFolder(dir)
+		repaired, err := nginxproc.EnsureOwnedFolders(dir)
 		if len(repaired) > 0 {
 			u.log.Info("folders of temporary files belonged to another user, and belong to nginx again", "folder", dir, "names", repaired)
 		}
@@ -188,7 +188,7 @@ func (u *Proxy) Stop(ctx context.Context) error {
 		u.log.Warn("cannot query systemd: assuming a stop", "err", err)
 	}
 	if stop || err != nil {
-		return u.proxy.Quit(ctx)
+		return u.nginx.Quit(ctx)
 	}
-	return u.proxy.Abandon(ctx)
+	return u.nginx.KillMaster(ctx)
 }

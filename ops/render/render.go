@@ -29,7 +29,7 @@ import (
 )
 
 // Output is the generated configuration and the problems found in the manifests.
-type Page struct {
+type Output struct {
 	NginxConf string          `json:"nginxConf"`
 	State     json.RawMessage `json:"state"`
 	Problems  []admin.Problem `json:"problems"`
@@ -42,7 +42,7 @@ type Page struct {
 }
 
 // Errors counts the problems that are not warnings.
-func (p Page) Errors() int {
+func (p Output) Errors() int {
 	n := 0
 	for _, problem := range p.Problems {
 		if !problem.Warning {
@@ -53,101 +53,101 @@ func (p Page) Errors() int {
 }
 
 // Summary returns a line such as "2 hosts, 5 routes".
-func (p Page) Summary() string {
-	return fmt.Sprintf("%s, %s", count(p.hosts, "host"), count(p.routes, "route"))
+func (p Output) Summary() string {
+	return fmt.Sprintf("%s, %s", pluralize(p.hosts, "host"), pluralize(p.routes, "route"))
 }
 
 // Notes returns one line per problem, followed by lines about the values that could not be checked.
-func (p Page) Notes() []string {
+func (p Output) Notes() []string {
 	var lines []string
 	for _, problem := range p.Problems {
 		lines = append(lines, problem.Line())
 	}
 	if n := len(p.NotValidated); n > 0 {
-		lines = append(lines, fmt.Sprintf("%s not validated, for want of a proxy: %q", count(n, "regular expression"), p.NotValidated))
+		lines = append(lines, fmt.Sprintf("%s not validated, for want of a proxy: %q", pluralize(n, "regular expression"), p.NotValidated))
 	}
 	if n := len(p.NotResolved); n > 0 {
-		lines = append(lines, fmt.Sprintf("%s not resolved: %q", count(n, "external name"), p.NotResolved))
+		lines = append(lines, fmt.Sprintf("%s not resolved: %q", pluralize(n, "external name"), p.NotResolved))
 	}
 	return lines
 }
 
-func count(n int, what string) string {
+func pluralize(n int, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // Render reads c.Manifests once. An error means that nothing could be rendered; a mistake in one object is listed as a problem.
-func Render(ctx context.Context, c config.Config) (Page, error) {
+func Render(ctx context.Context, c config.Config) (Output, error) {
 	snapshot, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now())
 	if err != nil {
-		return Page{}, err
+		return Output{}, err
 	}
 	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot)
 	// Add the stored ACME certificates. A user who cannot read them gets the output as if none had been issued yet.
 	snapshot, _ = acme.ReadOver(assemble.PathsOf(c).ACME, snapshot)
 	effective := configmap.Apply(c, snapshot, configmap.Kept{}, nil)
 	c = effective.Config
-	options := assemble.Build(c)
-	here := layout(ctx, c)
-	options.Firewall = assemble.Firewall(c, here)
+	options := assemble.BuildOptions(c)
+	hostLayout := detectLayout(ctx, c)
+	options.Firewall = assemble.Firewall(c, hostLayout)
 	builder := compose.New(options)
 	result := builder.Build(snapshot, time.Now())
-	unknown := result.UnknownRegexes
-	if len(unknown) > 0 {
+	uncheckedRegexes := result.UnknownRegexes
+	if len(uncheckedRegexes) > 0 {
 		// Only nginx can validate regular expressions. Mark them as valid (no compile error) and build again, so that their routes are shown.
-		verdicts := make(map[string]string, len(unknown))
-		for _, pattern := range unknown {
-			verdicts[pattern] = ""
+		compileErrors := make(map[string]string, len(uncheckedRegexes))
+		for _, pattern := range uncheckedRegexes {
+			compileErrors[pattern] = ""
 		}
-		builder.LearnRegexes(verdicts)
+		builder.LearnRegexes(compileErrors)
 		result = builder.Build(snapshot, time.Now())
 	}
-	conf, err := nginxconf.Render(result.Model, here)
+	conf, err := nginxconf.Render(result.Model, hostLayout)
 	if err != nil {
-		return Page{}, err
+		return Output{}, err
 	}
-	page := Page{
+	output := Output{
 		NginxConf: string(nginxconf.Redacted(conf.Text, redact.Blank)), State: luastate.Concealed(luastate.NewEncoder().Encode(result.Model), redact.Blank),
-		Problems: []admin.Problem{}, NotValidated: slices.Clone(unknown), NotResolved: result.ExternalNames, hosts: len(result.Model.Hosts),
+		Problems: []admin.Problem{}, NotValidated: slices.Clone(uncheckedRegexes), NotResolved: result.ExternalNames, hosts: len(result.Model.Hosts),
 	}
-	for i, pattern := range unknown {
-		page.NotValidated[i] = redact.Pattern(pattern)
+	for i, pattern := range uncheckedRegexes {
+		output.NotValidated[i] = redact.Pattern(pattern)
 	}
 	for _, host := range result.Model.Hosts {
-		page.routes += len(host.Routes)
+		output.routes += len(host.Routes)
 	}
 	for _, problem := range assemble.WithProblems(result, effective.Problems).Problems {
-		page.Problems = append(page.Problems, assemble.Problem(problem))
+		output.Problems = append(output.Problems, assemble.Problem(problem))
 	}
-	return page, nil
+	return output, nil
 }
 
 // detectLayout returns the file paths and modules to use in nginx.conf. They come from the installed nginx, or from Debian's defaults
 // if nginx is not installed.
-func layout(ctx context.Context, c config.Config) nginxconf.Layout {
-	p := assemble.PathsOf(c)
-	m := assemble.Machine{
+func detectLayout(ctx context.Context, c config.Config) nginxconf.Layout {
+	paths := assemble.PathsOf(c)
+	machine := assemble.Machine{
 		LuaPath: "/usr/share/lua/5.1/?.lua", LuaCPath: "/usr/lib/x86_64-linux-gnu/lua/5.1/?.so",
 		Modules: []string{"/usr/lib/nginx/modules/ndk_http_module.so", "/usr/lib/nginx/modules/ngx_http_lua_module.so"},
-		LuaDir:  lua.Dir(p.Lua), LuaBuild: lua.Build(),
+		LuaDir:  lua.Dir(paths.Lua), LuaBuild: lua.Build(),
 		Certificate: defaultcert.Files{Certificate: filepath.Join(c.StateDir, "default.crt"), Key: filepath.Join(c.StateDir, "default.key")},
 	}
-	search := assemble.Search(c)
+	search := assemble.NginxSearch(c)
 	// Do not run the nginx binary as root if the daemon's account exists.
 	if a, ok := account.Find("", account.Daemon); ok && os.Geteuid() == 0 {
-		search.As = a.Credential()
+		search.RunAs = a.Credential()
 	}
 	if found, err := nginxproc.Detect(ctx, search); err == nil {
-		m.Features = found.Features
-		m.Modules = found.Modules
-		m.LuaPath = found.LuaPath
-		m.LuaCPath = found.LuaCPath
+		machine.Features = found.Features
+		machine.Modules = found.Modules
+		machine.LuaPath = found.LuaPath
+		machine.LuaCPath = found.LuaCPath
 	}
-	if worker, err := assemble.Worker(c); err == nil {
-		m.Worker = worker
+	if worker, err := assemble.LookupWorkerAccount(c); err == nil {
+		machine.Worker = worker
 	}
-	return assemble.Layout(c, p, m)
+	return assemble.Layout(c, paths, machine)
 }

@@ -78,8 +78,8 @@ func (t Table) Describe(hit Hit) Route {
 	h := hit.host
 	r := hit.route
 	out := Route{
-		Host: h.Name, Listener: h.Listener, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, When: conditions(r), Rule: r.RuleField(),
-		Class: h.Class, Kind: r.Source.Kind, Object: routecheck.SourceName(r), Traffic: t.figures(hit),
+		Host: h.Name, Listener: h.Listener, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, When: redactedConditions(r), Rule: r.RuleField(),
+		Class: h.Class, Kind: r.Source.Kind, Object: routecheck.SourceName(r), Traffic: t.trafficOf(hit),
 	}
 	if port := t.portOf(out.Listener); port != nil {
 		out.Port = port.Address.Port()
@@ -87,18 +87,18 @@ func (t Table) Describe(hit Hit) Route {
 	}
 	t.addVariants(&out, hit)
 	for _, c := range canaries(r) {
-		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.peers(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source()))})
+		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.countEndpoints(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source()))})
 	}
 	return out
 }
 
-var tagKey = rand.Text() //nolint:gochecknoglobals // must stay the same while the process runs
+var redactionSalt = rand.Text() //nolint:gochecknoglobals // must stay the same while the process runs
 
 // redactedConditions formats the route's match conditions, and hides values that may be tokens. Each hidden value becomes a salted
 // hash, so that rules that differ only in such a value can still be told apart.
-func conditions(r *model.Route) string {
+func redactedConditions(r *model.Route) string {
 	return redact.Hider(func(secret string) string {
-		sum := sha256.Sum256([]byte(tagKey + secret))
+		sum := sha256.Sum256([]byte(redactionSalt + secret))
 		return fmt.Sprintf("[redacted %x]", sum[:4])
 	}).Conditions(r.Match.When).String()
 }
@@ -108,11 +108,13 @@ func canaries(r *model.Route) []canary.Canary {
 	return f.List
 }
 
-func (t Table) peers(id model.UpstreamID) int { return len(t.Model.UpstreamNamed(id).PeersInUse()) }
+func (t Table) countEndpoints(id model.UpstreamID) int {
+	return len(t.Model.UpstreamNamed(id).PeersInUse())
+}
 
-func (t Table) unavailable(r *model.Route) string {
-	served := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.peers(b.Upstream) > 0 })
-	if r.Unavailable == "" && len(r.Backends) > 0 && !served && !r.Elsewhere() {
+func (t Table) unavailableReason(r *model.Route) string {
+	served := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.countEndpoints(b.Upstream) > 0 })
+	if r.Unavailable == "" && len(r.Backends) > 0 && !served && !r.RespondsItself() {
 		return "its Service has no ready endpoints"
 	}
 	return r.Unavailable
@@ -168,7 +170,7 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	return found
 }
 
-func appendFilters(names []string, h *model.Host, r *model.Route) []string {
+func appendFilterNames(names []string, h *model.Host, r *model.Route) []string {
 	if h.Passthrough {
 		names = append(names, "tls_passthrough")
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // ingressRoute returns a route of the Ingress shop/<name> that leads to port 80 of the Service with the same name.
-func route(kind model.PathType, path, name string, filters ...model.Filter) *model.Route {
+func ingressRoute(kind model.PathType, path, name string, filters ...model.Filter) *model.Route {
 	return &model.Route{
 		Match: model.Match{Path: model.PathMatch{Type: kind, Value: path}}, Filters: filters, Profile: model.Profile{Steps: len(filters) > 0},
 		Source:   model.Source{Kind: "Ingress", Namespace: "shop", Name: name, Service: name, Port: "80"},
@@ -30,12 +30,12 @@ func route(kind model.PathType, path, name string, filters ...model.Filter) *mod
 //   - a.test/Cart has a CORS filter and no traffic, and its Service has a problem.
 //   - a.test/ is healthy and has the most traffic. The problem of its Ingress concerns another path.
 //   - b.test/x+ has no endpoints, and all its requests fail.
-func shop() Table {
+func shopTable() Table {
 	return Table{
 		Model: &model.Model{
 			Hosts: []*model.Host{
-				{Name: "a.test", Routes: []*model.Route{route(model.PathExact, "/Cart", "cart", cors.Filter{}), route(model.PathPrefix, "/", "web")}},
-				{Name: "b.test", Regex: true, Routes: []*model.Route{route(model.PathRegex, "/x+", "empty")}},
+				{Name: "a.test", Routes: []*model.Route{ingressRoute(model.PathExact, "/Cart", "cart", cors.Filter{}), ingressRoute(model.PathPrefix, "/", "web")}},
+				{Name: "b.test", Regex: true, Routes: []*model.Route{ingressRoute(model.PathRegex, "/x+", "empty")}},
 			},
 			Upstreams: sorted.Of(
 				&model.Upstream{ID: "shop/cart/80", Peers: make([]model.Peer, 1)},
@@ -56,8 +56,8 @@ func shop() Table {
 
 // A path is "closed" if the gateway itself rejects its requests. Here the route of /Cart has an invalid allow-list, and the catch-all
 // route must not serve /Cart in its place.
-func TestClosed(t *testing.T) {
-	table := shop()
+func TestClosedExplainsRejectedPaths(t *testing.T) {
+	table := shopTable()
 	cart, web := table.Model.Hosts[0].Routes[0], table.Model.Hosts[0].Routes[1]
 	cart.Unavailable = "its allow-list is invalid"
 	web.Closings = []model.Closing{{Match: cart.Match, For: cart.Source}}
@@ -86,22 +86,22 @@ func TestSearch(t *testing.T) {
 		{Sort: "rate"}:                 "3: / /x+",
 		{Sort: "errors"}:               "3: /x+ /Cart",
 	} {
-		hits, total, err := shop().Search(q, 2)
+		hits, total, err := shopTable().Search(q, 2)
 		var paths []string
 		for _, hit := range hits {
-			paths = append(paths, shop().Describe(hit).Path)
+			paths = append(paths, shopTable().Describe(hit).Path)
 		}
 		if got := fmt.Sprintf("%d: %s", total, strings.Join(paths, " ")); got != want || err != nil {
 			t.Errorf("%+v: %q, %v; want %q", q, got, err, want)
 		}
 	}
-	if _, _, err := shop().Search(Query{Sort: "size"}, 1); err == nil {
+	if _, _, err := shopTable().Search(Query{Sort: "size"}, 1); err == nil {
 		t.Error("an unknown order is accepted")
 	}
 }
 
 func TestSettingsAreNamedAfterAnnotations(t *testing.T) {
-	table := shop()
+	table := shopTable()
 	hit, _ := table.Find(Route{Host: "a.test", Type: model.PathExact, Path: "/Cart"})
 	hit.route.Timeouts.Read, hit.route.Profile.Buffering = 7*time.Second, true
 	got := table.Settings(hit, 0)
@@ -121,37 +121,37 @@ func TestAnOutlineListsTheSameRoutes(t *testing.T) {
 		}
 		return all
 	}
-	table, pointers, bodies := shop(), map[string]string{}, map[string][]byte{}
+	table, pointers, bodies := shopTable(), map[string]string{}, map[string][]byte{}
 	for _, o := range luastate.NewEncoder().Encode(table.Model).Objects() {
 		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
 	}
 	table.Model = luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
-	if d := cmp.Diff(list(shop()), list(table)); d != "" {
+	if d := cmp.Diff(list(shopTable()), list(table)); d != "" {
 		t.Error(d)
 	}
 }
 
 // largeTable returns shopTable with 50,000 more routes, on 10,000 hosts.
-func large() Table {
-	table := shop()
+func largeTable() Table {
+	table := shopTable()
 	for i := range 10_000 {
 		name := fmt.Sprint("site-", i)
 		table.Model.Hosts = append(table.Model.Hosts, &model.Host{
-			Name: model.HostName(name + ".example.com"), Routes: slices.Repeat([]*model.Route{route(model.PathPrefix, "/api/v1", name)}, 5),
+			Name: model.HostName(name + ".example.com"), Routes: slices.Repeat([]*model.Route{ingressRoute(model.PathPrefix, "/api/v1", name)}, 5),
 		})
 	}
 	return table
 }
 
 func TestASearchAllocatesNothingPerRoute(t *testing.T) {
-	table := large()
+	table := largeTable()
 	if n := testing.AllocsPerRun(1, func() { _, _, _ = table.Search(Query{Words: "site api"}, 50) }); n > 500 {
 		t.Errorf("%.0f allocations", n)
 	}
 }
 
 func BenchmarkSearch(b *testing.B) {
-	table := large()
+	table := largeTable()
 	for b.Loop() {
 		_, _, _ = table.Search(Query{Words: "site-77 api"}, 50)
 	}

@@ -29,8 +29,8 @@ type Hit struct {
 	host  *model.Host
 	route *model.Route
 	// variants holds all routes of the same rule, starting with route. A rule that splits its traffic has one route per backend.
-	variants []*model.Route
-	rank     float64
+	variants  []*model.Route
+	sortValue float64
 }
 
 func hitAt(h *model.Host, at int) Hit {
@@ -38,8 +38,8 @@ func hitAt(h *model.Host, at int) Hit {
 }
 
 // Search returns the first limit routes that match q, and the total number of matches. It fails only if q is invalid.
-func (t Table) Search(q Query, wanted int) (hits []Hit, total int, err error) {
-	rank, known := map[string]func(traffic.Figures) float64{
+func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
+	sortValueOf, known := map[string]func(traffic.Figures) float64{
 		"":       nil,
 		"rate":   func(f traffic.Figures) float64 { return f.Rate },
 		"errors": func(f traffic.Figures) float64 { return f.ErrorShare },
@@ -52,28 +52,28 @@ func (t Table) Search(q Query, wanted int) (hits []Hit, total int, err error) {
 	// Only the hits with a positive sort value need sorting. All other hits follow them in their original order.
 	var ranked []Hit
 	for _, h := range t.Model.Hosts {
-		fits := func(r *model.Route) bool {
-			return m.matches(h, r) && (!q.Troubled || t.unavailable(r) != "" || len(t.problems(h, r)) > 0)
+		matchesQuery := func(r *model.Route) bool {
+			return m.matches(h, r) && (!q.Troubled || t.unavailableReason(r) != "" || len(t.problems(h, r)) > 0)
 		}
 		for i, r := range h.Routes {
 			hit := hitAt(h, i)
 			// A rule with several variants is listed once, at its first variant.
-			if r.Variant.Follows() || !slices.ContainsFunc(hit.variants, fits) {
+			if r.Variant.Follows() || !slices.ContainsFunc(hit.variants, matchesQuery) {
 				continue
 			}
 			total++
-			if rank != nil {
-				hit.rank = rank(t.figures(hit))
+			if sortValueOf != nil {
+				hit.sortValue = sortValueOf(t.trafficOf(hit))
 			}
-			if hit.rank > 0 {
+			if hit.sortValue > 0 {
 				ranked = append(ranked, hit)
-			} else if len(hits) < wanted {
+			} else if len(hits) < limit {
 				hits = append(hits, hit)
 			}
 		}
 	}
-	slices.SortStableFunc(ranked, func(a, b Hit) int { return cmp.Compare(b.rank, a.rank) })
-	return append(ranked, hits...)[:min(total, wanted)], total, nil
+	slices.SortStableFunc(ranked, func(a, b Hit) int { return cmp.Compare(b.sortValue, a.sortValue) })
+	return append(ranked, hits...)[:min(total, limit)], total, nil
 }
 
 // matcher joins the searchable names of a route into one text, and looks for the search terms in it. It reuses its buffers, so that a
@@ -97,35 +97,35 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	if len(m.words) == 0 {
 		return true
 	}
-	m.text, m.filters = m.text[:0], appendFilters(m.filters[:0], h, r)
+	m.text, m.filters = m.text[:0], appendFilterNames(m.filters[:0], h, r)
 	if h.Listener != "" {
-		m.add(string(h.Listener), " ", strings.ToLower(r.Source.Kind+" "+redact.Hider(redact.Blank).Conditions(r.Match.When).String()))
+		m.appendText(string(h.Listener), " ", strings.ToLower(r.Source.Kind+" "+redact.Hider(redact.Blank).Conditions(r.Match.When).String()))
 	}
 	if h.Class != "" {
-		m.add(strings.ToLower(string(h.Class)))
+		m.appendText(strings.ToLower(string(h.Class)))
 	}
-	m.add(string(h.Name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
-	m.add(r.Source.Namespace, "/", r.Source.Name)
+	m.appendText(string(h.Name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
+	m.appendText(r.Source.Namespace, "/", r.Source.Name)
 	if len(r.Backends) == 0 {
-		m.add(r.Source.Namespace, "/", r.Source.Service)
+		m.appendText(r.Source.Namespace, "/", r.Source.Service)
 	}
 	for _, b := range r.Backends {
-		m.add(string(b.Upstream))
+		m.appendText(string(b.Upstream))
 	}
 	for _, c := range canaries(r) {
-		m.add(string(c.Upstream), " ", c.Source().Namespace, "/", c.Source().Name)
+		m.appendText(string(c.Upstream), " ", c.Source().Namespace, "/", c.Source().Name)
 	}
 	for _, name := range m.filters {
-		m.add(name)
+		m.appendText(name)
 	}
 	for _, name := range r.Policies {
-		m.add(name)
+		m.appendText(name)
 	}
 	return !slices.ContainsFunc(m.words, func(word []byte) bool { return !bytes.Contains(m.text, word) })
 }
 
 // appendText adds the concatenated parts and a space to the searchable text.
-func (m *matcher) add(parts ...string) {
+func (m *matcher) appendText(parts ...string) {
 	for _, part := range parts {
 		m.text = append(m.text, part...)
 	}

@@ -27,13 +27,13 @@ type Setting struct {
 
 // Find returns the first route with the same host, class, listener, path and conditions as want. If want.Object is set, it must match
 // too. The conditions may be in redacted or in plain form.
-func (t Table) Find(like Route) (hit Hit, found bool) {
-	if at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: like.Host, Listener: like.Listener, Class: like.Class}); known {
+func (t Table) Find(want Route) (hit Hit, found bool) {
+	if at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: want.Host, Listener: want.Listener, Class: want.Class}); known {
 		h := t.Model.Hosts[at]
 		for i, r := range h.Routes {
-			if r.Match.Path.Type == like.Type && r.Match.Path.Value == like.Path &&
-				(like.Object == "" || like.Object == routecheck.SourceName(r)) &&
-				(conditions(r) == like.When || r.Match.When.String() == like.When) {
+			if r.Match.Path.Type == want.Type && r.Match.Path.Value == want.Path &&
+				(want.Object == "" || want.Object == routecheck.SourceName(r)) &&
+				(redactedConditions(r) == want.When || r.Match.When.String() == want.When) {
 				return hitAt(h, i), true
 			}
 		}
@@ -45,7 +45,7 @@ func (t Table) Find(like Route) (hit Hit, found bool) {
 func (t Table) Detail(hit Hit) Detail {
 	d := Detail{Route: t.Describe(hit), Certificate: hit.host.Certificate}
 	for _, r := range hit.variants {
-		d.Checks = appendNew(d.Checks, routecheck.Checks(r))
+		d.Checks = appendMissing(d.Checks, routecheck.Checks(r))
 	}
 	return d
 }
@@ -55,26 +55,26 @@ func (t Table) Detail(hit Hit) Detail {
 //
 // t.Model must be complete. A model from luastate.Outline lacks the filter settings. defaultMaxBodyBytes is the request body limit
 // that applies without an annotation.
-func (t Table) Settings(hit Hit, defaultBody int64) []Setting {
-	alone := &model.Model{Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}}}
-	host := alone.Hosts[0]
+func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
+	singleRouteModel := &model.Model{Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}}}
+	host := singleRouteModel.Hosts[0]
 	if hit.host.Listener != "" {
 		host.Name = hit.host.Name
 		host.Listener = hit.host.Listener
 		host.Routes = hit.variants
 	}
 	host.Routes = luastate.WithChecksInlined(host.Routes)
-	if at := slices.IndexFunc(t.Model.Clients, func(c *model.Clients) bool { return c.ID == hit.route.Clients }); at >= 0 {
-		alone.Clients = t.Model.Clients[at : at+1]
+	if at := slices.IndexFunc(t.Model.Clients, func(c *model.IPAllowList) bool { return c.ID == hit.route.Clients }); at >= 0 {
+		singleRouteModel.Clients = t.Model.Clients[at : at+1]
 	}
 	// A "pointer" is the name of an encoded object, and a "body" is its JSON.
 	bodies := map[string][]byte{}
-	for _, o := range luastate.NewEncoder().Encode(alone).Objects() {
+	for _, o := range luastate.NewEncoder().Encode(singleRouteModel).Objects() {
 		bodies[o.Pointer] = luastate.RedactedBody(o.Pointer, o.Body)
 	}
 	// The encoded route refers to proxy settings and TLS identities by ID. The glossary resolves these IDs.
 	glossary := diff.Glossary{
-		Default: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultBody: defaultBody,
+		Default: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultBody: defaultMaxBodyBytes,
 		Identities: diff.Identities(t.Model.Identities), FastCGI: t.Model.FastCGI,
 	}
 	for _, r := range hit.variants[1:] {

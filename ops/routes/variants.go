@@ -11,36 +11,36 @@ import (
 // by weight is stored as one model.Route per backend, called a variant. The list shows such a rule as one entry, so addVariants merges
 // all variants of the search result hit into out.
 func (t Table) addVariants(out *Route, hit Hit) {
-	served := false
-	for _, r := range hit.variants {
-		out.Filters = appendNew(out.Filters, appendFilters(nil, hit.host, r))
-		out.Problems = appendNew(out.Problems, t.problems(hit.host, r))
-		out.Policies = appendNew(out.Policies, slices.Clone(r.Policies))
+	anyAvailable := false
+	for _, variant := range hit.variants {
+		out.Filters = appendMissing(out.Filters, appendFilterNames(nil, hit.host, variant))
+		out.Problems = appendMissing(out.Problems, t.problems(hit.host, variant))
+		out.Policies = appendMissing(out.Policies, slices.Clone(variant.Policies))
 		var weight *uint32
-		if r.Variant.Number > 0 { // 0 means that the rule has no traffic split
-			weight = &r.Variant.Weight
+		if variant.Variant.Number > 0 { // 0 means that the rule has no traffic split
+			weight = &variant.Variant.Weight
 		}
-		for _, b := range r.Backends {
-			out.Backends = append(out.Backends, Backend{Upstream: b.Upstream, Peers: t.peers(b.Upstream), Weight: weight})
+		for _, b := range variant.Backends {
+			out.Backends = append(out.Backends, Backend{Upstream: b.Upstream, Peers: t.countEndpoints(b.Upstream), Weight: weight})
 		}
-		if why := t.unavailable(r); why == "" {
-			served = true
+		if reason := t.unavailableReason(variant); reason == "" {
+			anyAvailable = true
 		} else if out.Unavailable == "" {
-			out.Unavailable = why
-			out.Invalid = r.Invalid
+			out.Unavailable = reason
+			out.Invalid = variant.Invalid
 		}
 	}
-	out.Partly = served && out.Unavailable != ""
+	out.Partly = anyAvailable && out.Unavailable != ""
 }
 
 // appendMissing appends the elements of more that list does not contain yet. It modifies more.
-func appendNew[T comparable](list, more []T) []T {
-	return append(list, slices.DeleteFunc(more, func(one T) bool { return slices.Contains(list, one) })...)
+func appendMissing[T comparable](list, more []T) []T {
+	return append(list, slices.DeleteFunc(more, func(element T) bool { return slices.Contains(list, element) })...)
 }
 
 // trafficOf returns the combined traffic statistics of all backends of a rule. The proxy counts by hostname, so the result covers all
 // listeners.
-func (t Table) figures(hit Hit) traffic.Figures {
+func (t Table) trafficOf(hit Hit) traffic.Figures {
 	var sources []model.Source
 	for _, r := range hit.variants {
 		if !slices.Contains(sources, r.Source) {

@@ -22,7 +22,7 @@ import (
 type Options struct {
 	// Address is the IP address or DNS name at which Prometheus reaches the host. It defaults to the host's listen address.
 	Address string
-	// CAPEM holds the CA certificates to trust. If it is nil, Prometheus trusts the last certificate of the host's chain.
+	// Authority holds the CA certificates to trust. If it is nil, Prometheus trusts the last certificate of the host's chain.
 	Authority []byte
 	// Credentials names the Secret with the token or client certificate. For prometheus.yml, it is the name of their files without the
 	// extension.
@@ -36,57 +36,57 @@ type Options struct {
 
 // Scrape holds the validated settings for scraping one host.
 type Scrape struct {
-	options          Options
-	host, name       string // name is used for the generated objects and files, such as "headgate-edge-1"
-	address          string // host:port
-	serverName       string // the TLS name to verify; "" if the certificate is valid for the address
-	trusted          []byte // the certificates that Prometheus trusts, as PEM
-	pinned, relabels bool
+	options                  Options
+	host, name               string // name is used for the generated objects and files, such as "headgate-edge-1"
+	address                  string // host:port
+	serverName               string // the TLS name to verify; "" if the certificate is valid for the address
+	trusted                  []byte // the certificates that Prometheus trusts, as PEM
+	pinned, relabelNamespace bool
 }
 
 type object = map[string]any
 
 var (
-	dnsName    = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$`)
-	notInNames = regexp.MustCompile(`[^a-z0-9]+`)
+	dnsName          = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$`)
+	invalidNameChars = regexp.MustCompile(`[^a-z0-9]+`)
 )
 
 // New validates the options against the host's metrics endpoint. An error names the flag to change.
-func New(t remotemetrics.Target, o Options) (*Scrape, error) {
-	if o.ClientCertificate && !t.ClientCertificates {
+func New(target remotemetrics.Target, options Options) (*Scrape, error) {
+	if options.ClientCertificate && !target.ClientCertificates {
 		return nil, errors.New("--client-certificate: this host accepts none: set metrics.remote.clientCAFile, and run 'headgate reload'")
 	}
 	s := &Scrape{
-		options: o, host: t.Host, relabels: t.IngressNginx && !o.KeepNamespace,
-		name: strings.TrimSuffix(notInNames.ReplaceAllString("headgate-"+strings.ToLower(t.Host), "-"), "-"),
+		options: options, host: target.Host, relabelNamespace: target.IngressNginx && !options.KeepNamespace,
+		name: strings.TrimSuffix(invalidNameChars.ReplaceAllString("headgate-"+strings.ToLower(target.Host), "-"), "-"),
 	}
-	reached := o.Address
-	if reached == "" {
-		reached = t.Listen.Addr().String()
+	scrapeHost := options.Address
+	if scrapeHost == "" {
+		scrapeHost = target.Listen.Addr().String()
 	}
-	switch a, err := netip.ParseAddr(reached); {
+	switch a, err := netip.ParseAddr(scrapeHost); {
 	case a.IsUnspecified():
-		return nil, fmt.Errorf("this host listens on %s: give --address, an address of its own that Prometheus reaches, and no VIP", t.Listen)
+		return nil, fmt.Errorf("this host listens on %s: give --address, an address of its own that Prometheus reaches, and no VIP", target.Listen)
 	case err == nil:
-		s.address = netip.AddrPortFrom(a, t.Listen.Port()).String()
-	case dnsName.MatchString(reached):
-		s.address = fmt.Sprintf("%s:%d", reached, t.Listen.Port())
+		s.address = netip.AddrPortFrom(a, target.Listen.Port()).String()
+	case dnsName.MatchString(scrapeHost):
+		s.address = fmt.Sprintf("%s:%d", scrapeHost, target.Listen.Port())
 	default:
-		return nil, fmt.Errorf("--address %q: write an IP address or a DNS name in lower case, without a port", reached)
+		return nil, fmt.Errorf("--address %q: write an IP address or a DNS name in lower case, without a port", scrapeHost)
 	}
-	return s, s.trust(t.Chain, reached)
+	return s, s.configureTLS(target.Chain, scrapeHost)
 }
 
 // configureTLS chooses the certificates and the server name with which Prometheus verifies the host. der is the host's certificate chain.
-func (s *Scrape) trust(der [][]byte, reached string) error {
+func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 	chain, err := x509.ParseCertificates(bytes.Join(der, nil))
 	if err != nil || len(chain) == 0 {
 		return errors.Join(errors.New("the certificate of the host cannot be read: check metrics.remote.certificateFile"), err)
 	}
 	leaf := chain[0]
-	if leaf.VerifyHostname(reached) != nil {
+	if leaf.VerifyHostname(scrapeHost) != nil {
 		if len(leaf.DNSNames) == 0 {
-			return fmt.Errorf("the certificate of the host is valid neither for %s nor for any DNS name: give another --address, or replace it", reached)
+			return fmt.Errorf("the certificate of the host is valid neither for %s nor for any DNS name: give another --address, or replace it", scrapeHost)
 		}
 		s.serverName = strings.Replace(leaf.DNSNames[0], "*", "headgate", 1) // any label satisfies a wildcard
 	}
@@ -131,7 +131,7 @@ func (s *Scrape) Operator() ([]byte, error) {
 	} else {
 		spec["authorization"] = object{"credentials": secret("token")}
 	}
-	if s.relabels {
+	if s.relabelNamespace {
 		spec["metricRelabelings"] = relabelings("sourceLabels", "targetLabel")
 	}
 	metadata := object{"name": s.name, "namespace": s.options.Namespace}
@@ -158,7 +158,7 @@ func (s *Scrape) Prometheus() ([]byte, error) {
 	} else {
 		job["authorization"] = object{"credentials_file": s.options.Credentials + ".token"}
 	}
-	if s.relabels {
+	if s.relabelNamespace {
 		job["metric_relabel_configs"] = relabelings("source_labels", "target_label")
 	}
 	return yaml.Marshal([]object{job})
@@ -172,10 +172,10 @@ func (s *Scrape) targets() []object {
 // relabelings returns rules that label the nginx_ingress_controller_* metrics as ingress-nginx's ServiceMonitor does, and as its
 // dashboard expects. "namespace" becomes the controller's namespace, and "exported_namespace" the Ingress's namespace. headgate's own
 // metrics are not changed. The arguments are the two YAML keys that the Operator and prometheus.yml spell differently.
-func relabelings(sources, target string) []object {
-	const theirs = "nginx_ingress_controller_.+;(.+)"
+func relabelings(sourceLabelsKey, targetLabelKey string) []object {
+	const ingressNginxMetric = "nginx_ingress_controller_.+;(.+)"
 	return []object{
-		{sources: []string{"__name__", "namespace"}, "regex": theirs, target: "exported_namespace"},
-		{sources: []string{"__name__", "controller_namespace"}, "regex": theirs, target: "namespace"},
+		{sourceLabelsKey: []string{"__name__", "namespace"}, "regex": ingressNginxMetric, targetLabelKey: "exported_namespace"},
+		{sourceLabelsKey: []string{"__name__", "controller_namespace"}, "regex": ingressNginxMetric, targetLabelKey: "namespace"},
 	}
 }

@@ -16,10 +16,10 @@ import (
 )
 
 // newTarget describes the metrics endpoint of the host "edge1", with a self-signed certificate for dnsNames.
-func target(t *testing.T, listen string, names ...string) remotemetrics.Target {
+func newTarget(t *testing.T, listen string, dnsNames ...string) remotemetrics.Target {
 	t.Helper()
 	public, private, _ := ed25519.GenerateKey(nil) // the system's random source does not fail
-	template := &x509.Certificate{DNSNames: names}
+	template := &x509.Certificate{DNSNames: dnsNames}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	if err != nil {
 		t.Fatal(err)
@@ -29,21 +29,21 @@ func target(t *testing.T, listen string, names ...string) remotemetrics.Target {
 
 // renderOperatorManifests returns the YAML that makes the Prometheus Operator scrape the endpoint. The certificate differs in every
 // run, so it is replaced by the word PEM.
-func operator(t *testing.T, to remotemetrics.Target, o Options) string {
+func renderOperatorManifests(t *testing.T, endpoint remotemetrics.Target, options Options) string {
 	t.Helper()
-	o.Namespace, o.Credentials = "monitoring", "scraper"
-	s, err := New(to, o)
+	options.Namespace, options.Credentials = "monitoring", "scraper"
+	scrape, err := New(endpoint, options)
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := s.Operator()
+	text, err := scrape.Operator()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return regexp.MustCompile(`(?s)-----BEGIN CERTIFICATE.*END CERTIFICATE-----`).ReplaceAllString(string(text), "PEM")
 }
 
-func TestOperator(t *testing.T) {
+func TestManifestsForThePrometheusOperator(t *testing.T) {
 	const want = `---
 apiVersion: v1
 data:
@@ -84,39 +84,39 @@ spec:
 `
 	// By default, Prometheus authenticates with a token. It connects to an IP address, so it needs a serverName that matches the wildcard
 	// certificate.
-	to := target(t, "[2001:db8::11]:9789", "*.example.com")
-	if diff := cmp.Diff(want, operator(t, to, Options{Labels: map[string]string{"release": "stack"}})); diff != "" {
+	endpoint := newTarget(t, "[2001:db8::11]:9789", "*.example.com")
+	if diff := cmp.Diff(want, renderOperatorManifests(t, endpoint, Options{Labels: map[string]string{"release": "stack"}})); diff != "" {
 		t.Error(diff)
 	}
 
 	// Now Prometheus connects by name and authenticates with a client certificate, and the host also exports the metrics of
 	// ingress-nginx, which need relabeling. The CA file contains a key, which must not appear in the output.
-	to.ClientCertificates, to.IngressNginx = true, true
-	withKey := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: to.Chain[0]}), pem.EncodeToMemory(&pem.Block{Type: "KEY"})...)
-	got := operator(t, to, Options{Address: "edge1.example.com", ClientCertificate: true, Authority: withKey})
-	for part, wanted := range map[string]bool{
+	endpoint.ClientCertificates, endpoint.IngressNginx = true, true
+	caFileWithKey := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: endpoint.Chain[0]}), pem.EncodeToMemory(&pem.Block{Type: "KEY"})...)
+	got := renderOperatorManifests(t, endpoint, Options{Address: "edge1.example.com", ClientCertificate: true, Authority: caFileWithKey})
+	for part, wantInOutput := range map[string]bool{
 		"- edge1.example.com:9789": true, "    cert:\n      secret:\n        key: tls.crt": true, "    keySecret:\n      key: tls.key": true,
 		"targetLabel: exported_namespace": true, "authorization": false, "serverName": false, "KEY": false,
 	} {
-		if strings.Contains(got, part) != wanted {
-			t.Errorf("%q is in the output: %t, want %t\n%s", part, !wanted, wanted, got)
+		if strings.Contains(got, part) != wantInOutput {
+			t.Errorf("%q is in the output: %t, want %t\n%s", part, !wantInOutput, wantInOutput, got)
 		}
 	}
-	if got := operator(t, to, Options{KeepNamespace: true}); strings.Contains(got, "metricRelabelings") {
+	if got := renderOperatorManifests(t, endpoint, Options{KeepNamespace: true}); strings.Contains(got, "metricRelabelings") {
 		t.Errorf("--keep-namespace has no effect:\n%s", got)
 	}
 }
 
-func TestMistakes(t *testing.T) {
+func TestInvalidOptionsAreRejected(t *testing.T) {
 	// Each key is a part of the expected error. Empty options fail because Prometheus cannot connect to the listen address 0.0.0.0.
-	for want, o := range map[string]Options{
+	for want, options := range map[string]Options{
 		"give --address":                  {},
 		"without a port":                  {Address: "edge1:9789"},
 		"set metrics.remote.clientCAFile": {Address: "edge1", ClientCertificate: true},
 		"--ca-file has no certificate":    {Address: "edge1", Authority: []byte{}},
 	} {
-		if _, err := New(target(t, "0.0.0.0:9789", "edge1"), o); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%+v: %v, want %q", o, err, want)
+		if _, err := New(newTarget(t, "0.0.0.0:9789", "edge1"), options); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: %v, want %q", options, err, want)
 		}
 	}
 }

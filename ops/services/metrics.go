@@ -9,7 +9,7 @@ import (
 )
 
 // fromTraffic calls read with the traffic counters of a port. A port for which this host has no counters gets no series.
-func counted(read func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
+func fromTraffic(read func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
 	return func(s Service, emit metric.Emit) {
 		if s.Traffic != nil {
 			read(s.Traffic, emit)
@@ -36,23 +36,23 @@ func metricTable() metric.Table[List] {
 			})),
 		metric.GaugeVec("headgate_service_open_connections",
 			"Open TCP connections or UDP flows through this host.",
-			portLabels(), perPort(counted(func(t *Traffic, emit metric.Emit) { emit(float64(t.Active)) }))),
+			portLabels(), perPort(fromTraffic(func(t *Traffic, emit metric.Emit) { emit(float64(t.Active)) }))),
 		metric.GaugeVec("headgate_service_unprotected_connections",
 			"Open connections that would end if this host died.",
-			portLabels(), perPort(counted(func(t *Traffic, emit metric.Emit) { emit(float64(t.Unprotected)) }))),
+			portLabels(), perPort(fromTraffic(func(t *Traffic, emit metric.Emit) { emit(float64(t.Unprotected)) }))),
 		metric.CounterVec("headgate_service_connections_total",
 			"TCP connections or UDP flows that began on this host.",
-			portLabels(), perPort(counted(func(t *Traffic, emit metric.Emit) { emit(float64(t.Connections)) }))),
+			portLabels(), perPort(fromTraffic(func(t *Traffic, emit metric.Emit) { emit(float64(t.Connections)) }))),
 		metric.CounterVec("headgate_service_bytes_total",
 			"Bytes received from and sent to clients; with the headers of packets where the kernel forwards. Answers by direct "+
 				"return are not seen.",
-			portLabels("direction"), perPort(counted(func(t *Traffic, emit metric.Emit) {
+			portLabels("direction"), perPort(fromTraffic(func(t *Traffic, emit metric.Emit) {
 				emit(float64(t.ReceivedBytes), "received")
 				emit(float64(t.SentBytes), "sent")
 			}))),
 		metric.CounterVec("headgate_service_drops_total",
 			"Packets or connections that reached no endpoint, by reason: denied (source ranges), no_peer.",
-			portLabels("reason"), perPort(counted(func(t *Traffic, emit metric.Emit) {
+			portLabels("reason"), perPort(fromTraffic(func(t *Traffic, emit metric.Emit) {
 				emit(float64(t.Denied), "denied")
 				emit(float64(t.Drops-t.Denied), "no_peer")
 			}))),

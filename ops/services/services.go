@@ -126,111 +126,111 @@ type Pool struct {
 type Observer func(*model.Stream) (traffic *Traffic, failure string)
 
 // FromBuild lists the services of a build, sorted by namespace, name and port. observe may be nil.
-func Of(r *compose.Result, observe Observer) List {
-	l := List{Services: []Service{}, Pools: poolsOf(r), Notes: []string{}}
+func FromBuild(build *compose.Result, observe Observer) List {
+	list := List{Services: []Service{}, Pools: describePools(build), Notes: []string{}}
 	listed := map[problem.Object]bool{}
-	for _, s := range slices.Concat(r.Model.Streams, r.ClosedStreams) {
-		l.Services = append(l.Services, Describe(r, s, observe))
-		listed[problem.Object{Kind: s.Kind, Namespace: s.Namespace, Name: s.Name}] = true
+	for _, stream := range slices.Concat(build.Model.Streams, build.ClosedStreams) {
+		list.Services = append(list.Services, Describe(build, stream, observe))
+		listed[problem.Object{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}] = true
 	}
 	// A lease records the addresses that an object got from the pools. A load balancer with a lease but without a stream is pending.
-	for _, lease := range r.Leases {
+	for _, lease := range build.Leases {
 		if o := lease.Owner; o.Kind != "Gateway" && !listed[problem.Object{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}] {
-			l.Services = append(l.Services, pending(r, lease))
+			list.Services = append(list.Services, describePending(build, lease))
 		}
 	}
-	slices.SortStableFunc(l.Services, func(a, b Service) int {
+	slices.SortStableFunc(list.Services, func(a, b Service) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Port, b.Port))
 	})
-	return l
+	return list
 }
 
 // Describe returns the list entry for one stream. observe may be nil.
-func Describe(r *compose.Result, s *model.Stream, observe Observer) Service {
-	out := Service{
-		Kind: s.Kind, Namespace: s.Namespace, Name: s.Name, Address: s.Address.Addr().String(), Port: s.Address.Port(), Protocol: string(s.Transport),
-		ServerName: string(s.ServerName), MoreServerNames: max(0, len(s.ServerNames)-1), Listener: string(s.Listener), Way: WayOf(s), State: Serving,
+func Describe(build *compose.Result, stream *model.Stream, observe Observer) Service {
+	service := Service{
+		Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name, Address: stream.Address.Addr().String(), Port: stream.Address.Port(), Protocol: string(stream.Transport),
+		ServerName: string(stream.ServerName), MoreServerNames: max(0, len(stream.ServerNames)-1), Listener: string(stream.Listener), Way: WayOf(stream), State: Serving,
 	}
 	byAddress := func(a model.ServiceAddress, b netip.Addr) int { return a.Address.Compare(b) }
-	if at, found := slices.BinarySearchFunc(r.Model.ServiceAddresses, s.Address.Addr(), byAddress); found {
-		out.Pool = r.Model.ServiceAddresses[at].Pool
+	if at, found := slices.BinarySearchFunc(build.Model.ServiceAddresses, stream.Address.Addr(), byAddress); found {
+		service.Pool = build.Model.ServiceAddresses[at].Pool
 	}
-	if r.Direct.Serves(forward.KeyOf(s)) {
-		out.Way = Direct
-		for _, n := range r.Direct.Nodes(forward.KeyOf(s)) {
-			out.Nodes = append(out.Nodes, Node{n.Address.Addr().String(), n.Weight})
+	if build.Direct.Serves(forward.KeyOf(stream)) {
+		service.Way = Direct
+		for _, n := range build.Direct.Nodes(forward.KeyOf(stream)) {
+			service.Nodes = append(service.Nodes, Node{n.Address.Addr().String(), n.Weight})
 		}
 	}
-	out.NotDirect = r.Direct.Obstacles[forward.KeyOf(s)]
-	var refused uint32
-	blocked := ""
-	for _, b := range s.AllBackends() {
-		peers := r.Model.UpstreamNamed(b.Upstream).PeersInUse()
+	service.NotDirect = build.Direct.Obstacles[forward.KeyOf(stream)]
+	var refusedWeight uint32
+	blockedReason := ""
+	for _, backend := range stream.AllBackends() {
+		peers := build.Model.UpstreamNamed(backend.Upstream).PeersInUse()
 		for _, p := range peers {
-			out.Peers++
+			service.Peers++
 			if !p.Draining && !p.Down {
-				out.Ready++
+				service.Ready++
 			}
 		}
-		blocked = cmp.Or(blocked, r.Blocked(s, b.Upstream))
+		blockedReason = cmp.Or(blockedReason, build.Blocked(stream, backend.Upstream))
 		if len(peers) == 0 {
-			refused += b.Weight
+			refusedWeight += backend.Weight
 		}
-		out.Upstream = cmp.Or(out.Upstream, string(b.Upstream))
-		if s.Listener != "" {
-			out.Backends = append(out.Backends, Backend{string(b.Upstream), b.Weight, len(peers)})
+		service.Upstream = cmp.Or(service.Upstream, string(backend.Upstream))
+		if stream.Listener != "" {
+			service.Backends = append(service.Backends, Backend{string(backend.Upstream), backend.Weight, len(peers)})
 		}
 	}
-	out.Clusters = luapush.ClusterSharesOf(r.Model.UpstreamNamed(model.UpstreamID(out.Upstream)))
+	service.Clusters = luapush.ClusterSharesOf(build.Model.UpstreamNamed(model.UpstreamID(service.Upstream)))
 	if observe != nil {
-		out.Traffic, out.Reason = observe(s)
+		service.Traffic, service.Reason = observe(stream)
 	}
 	switch {
-	case out.Upstream == "":
-		out.State = Refusing
-		out.Reason = "its backend cannot be used: see headgate status"
-	case out.Peers == 0:
-		out.State = Refusing
-		out.Reason = "its Service has no ready endpoint for this port and address family"
-	case out.Reason != "": // observe reported a failure
-		out.State = Failed
-	case blocked != "":
-		out.State = Blocked
-		out.Reason = blocked
-	case refused > 0:
-		out.Reason = percent(s, refused) + " of the connections are refused, because a backend is invalid or has no ready endpoint"
+	case service.Upstream == "":
+		service.State = Refusing
+		service.Reason = "its backend cannot be used: see headgate status"
+	case service.Peers == 0:
+		service.State = Refusing
+		service.Reason = "its Service has no ready endpoint for this port and address family"
+	case service.Reason != "": // observe reported a failure
+		service.State = Failed
+	case blockedReason != "":
+		service.State = Blocked
+		service.Reason = blockedReason
+	case refusedWeight > 0:
+		service.Reason = formatShare(stream, refusedWeight) + " of the connections are refused, because a backend is invalid or has no ready endpoint"
 	default:
-		out.Reason = r.Direct.Note(forward.KeyOf(s))
+		service.Reason = build.Direct.Note(forward.KeyOf(stream))
 	}
-	return out
+	return service
 }
 
 // WayOf says whether the kernel or the stream process forwards the connections of a stream.
-func WayOf(s *model.Stream) Way {
-	if s.InKernel() {
+func WayOf(stream *model.Stream) Way {
+	if stream.InKernel() {
 		return Kernel
 	}
 	return Process
 }
 
 // formatShare formats weight as a share of the total weight of the stream's backends, such as "25%".
-func percent(s *model.Stream, weight uint32) string {
+func formatShare(stream *model.Stream, weight uint32) string {
 	total := 0.0
-	for _, b := range s.AllBackends() {
+	for _, b := range stream.AllBackends() {
 		total += float64(b.Weight)
 	}
 	return fmt.Sprintf("%.3g%%", 100*float64(weight)/total)
 }
 
 // Targets says where the connections of a stream go, with a line for each backend.
-func Targets(s *model.Stream) []string {
+func Targets(stream *model.Stream) []string {
 	var lines []string
-	for _, b := range s.AllBackends() {
+	for _, b := range stream.AllBackends() {
 		line := "to " + cmp.Or(string(b.Upstream), "nobody: connections are refused")
-		if len(s.Backends) > 1 {
-			line = percent(s, b.Weight) + " " + line
+		if len(stream.Backends) > 1 {
+			line = formatShare(stream, b.Weight) + " " + line
 		}
-		if b.SendProxy != s.SendProxy {
+		if b.SendProxy != stream.SendProxy {
 			line += fmt.Sprintf(" with the PROXY protocol v%d", b.SendProxy)
 		}
 		if b.Identity != "" {
@@ -242,20 +242,20 @@ func Targets(s *model.Stream) []string {
 }
 
 // Features describes the options that are enabled for a stream, such as "passes TLS through".
-func Features(s *model.Stream) []string {
+func Features(stream *model.Stream) []string {
 	var list []string
 	for _, f := range []struct {
 		on   bool
 		text string
 	}{
-		{s.Sources != nil, fmt.Sprintf("only clients in %v", s.Sources)},
-		{s.Listener != "", "on the listener " + string(s.Listener)},
-		{s.ServerName != "" && len(s.Certificates) == 0, "passes TLS through"},
-		{len(s.Certificates) > 0, fmt.Sprintf("terminates TLS with the Secrets %v", s.Certificates)},
-		{s.AcceptProxy, "expects the PROXY protocol"},
-		{s.SendProxy != 0, fmt.Sprintf("sends the PROXY protocol v%d", s.SendProxy)},
-		{s.Retry, "tries another endpoint if connecting fails"},
-		{s.AccessLog, "logs connections"},
+		{stream.Sources != nil, fmt.Sprintf("only clients in %v", stream.Sources)},
+		{stream.Listener != "", "on the listener " + string(stream.Listener)},
+		{stream.ServerName != "" && len(stream.Certificates) == 0, "passes TLS through"},
+		{len(stream.Certificates) > 0, fmt.Sprintf("terminates TLS with the Secrets %v", stream.Certificates)},
+		{stream.AcceptProxy, "expects the PROXY protocol"},
+		{stream.SendProxy != 0, fmt.Sprintf("sends the PROXY protocol v%d", stream.SendProxy)},
+		{stream.Retry, "tries another endpoint if connecting fails"},
+		{stream.AccessLog, "logs connections"},
 	} {
 		if f.on {
 			list = append(list, f.text)
@@ -265,39 +265,39 @@ func Features(s *model.Stream) []string {
 }
 
 // URL names a stream: "tcp://192.0.2.20:5432", and its server name if it has one.
-func URL(s *model.Stream) string {
-	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", s.Transport, s.Address, string(s.ServerName)))
+func URL(stream *model.Stream) string {
+	return strings.TrimSpace(fmt.Sprintf("%s://%s %s", stream.Transport, stream.Address, string(stream.ServerName)))
 }
 
 // describePending returns the list entry for a load balancer that serves no port, with the most specific reason that is known.
-func pending(r *compose.Result, lease ipam.Lease) Service {
-	s := Service{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports"}
+func describePending(build *compose.Result, lease ipam.Lease) Service {
+	service := Service{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports"}
 	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
-		s.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
+		service.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
 			"if another controller removes the address, the Service has the Event StatusConflict", lease.Assigned[0].Address)
-		for _, p := range r.Problems {
-			if p.Reason == problem.StatusConflict && p.Object.Namespace == s.Namespace && p.Object.Name == s.Name {
-				s.Reason = p.Message
+		for _, p := range build.Problems {
+			if p.Reason == problem.StatusConflict && p.Object.Namespace == service.Namespace && p.Object.Name == service.Name {
+				service.Reason = p.Message
 			}
 		}
-		return s
+		return service
 	}
-	for _, p := range r.Problems {
-		if o := p.Object; !p.Warning && o.Name == s.Name && o.Namespace == s.Namespace && o.Kind == s.Kind {
-			s.Reason = p.Message
+	for _, p := range build.Problems {
+		if o := p.Object; !p.Warning && o.Name == service.Name && o.Namespace == service.Namespace && o.Kind == service.Kind {
+			service.Reason = p.Message
 			if p.Reason == problem.AllocationFailed {
 				break
 			}
 		}
 	}
-	return s
+	return service
 }
 
 // describePools lists the address pools with their usage. An address that several load balancers share counts once.
-func poolsOf(r *compose.Result) []Pool {
+func describePools(build *compose.Result) []Pool {
 	used := map[string]int{}
 	counted := map[netip.Addr]bool{}
-	for _, lease := range r.Leases {
+	for _, lease := range build.Leases {
 		for _, a := range lease.Assigned {
 			if !counted[a.Address] {
 				counted[a.Address] = true
@@ -306,7 +306,7 @@ func poolsOf(r *compose.Result) []Pool {
 		}
 	}
 	pools := []Pool{}
-	for _, p := range r.Pools {
+	for _, p := range build.Pools {
 		pool := Pool{Name: p.Name, Size: p.Size(), Used: used[p.Name]}
 		for _, addresses := range p.Ranges {
 			pool.Addresses = append(pool.Addresses, addresses.String())
@@ -317,7 +317,7 @@ func poolsOf(r *compose.Result) []Pool {
 }
 
 // FilterByName returns a copy of the list with only the services that match name, which is "namespace" or "namespace/name".
-func (l List) Only(name string) List {
+func (l List) FilterByName(name string) List {
 	l.Services = slices.DeleteFunc(slices.Clone(l.Services), func(s Service) bool { return name != s.Namespace && name != s.Namespace+"/"+s.Name })
 	return l
 }

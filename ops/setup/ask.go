@@ -37,56 +37,56 @@ var ErrNoAnswer = errors.New("no answer: nothing is written")
 
 // readLine reads a line, or returns early when ctx is canceled. A read from a terminal cannot be interrupted, so cancellation leaves a
 // goroutine behind, and the process must exit soon.
-func (t *Terminal) line(ctx context.Context) (string, error) {
-	type read struct {
+func (t *Terminal) readLine(ctx context.Context) (string, error) {
+	type readResult struct {
 		text string
 		err  error
 	}
-	got := make(chan read, 1) // buffered, because the receiver may have returned
+	results := make(chan readResult, 1) // buffered, because the receiver may have returned
 	go func() {
 		text, err := t.in.ReadString('\n')
-		got <- read{text, err}
+		results <- readResult{text, err}
 	}()
 	select {
 	case <-ctx.Done():
 		_, _ = fmt.Fprintln(t.out) // end the line of the prompt
 		return "", ctx.Err()
-	case r := <-got:
+	case r := <-results:
 		return r.text, r.err
 	}
 }
 
 // Ask repeats the question until validate accepts the answer, and prints each validation error. An empty answer selects defaultAnswer.
 // Ask returns ErrNoAnswer if the input ends or ctx is canceled.
-func (t *Terminal) Ask(ctx context.Context, question, otherwise string, check func(string) error) (string, error) {
+func (t *Terminal) Ask(ctx context.Context, question, defaultAnswer string, validate func(string) error) (string, error) {
 	for {
 		hint := ""
-		if otherwise != "" {
-			hint = " [" + otherwise + "]"
+		if defaultAnswer != "" {
+			hint = " [" + defaultAnswer + "]"
 		}
 		if _, err := fmt.Fprintf(t.out, "%s%s: ", question, hint); err != nil {
 			return "", fmt.Errorf("ask: %w", err)
 		}
-		line, err := t.line(ctx)
+		line, err := t.readLine(ctx)
 		answer := strings.TrimSpace(line)
 		if err != nil && answer == "" {
 			return "", ErrNoAnswer
 		}
 		if answer == "" {
-			answer = otherwise
+			answer = defaultAnswer
 		}
-		wrong := check(answer)
-		if wrong == nil {
+		validationErr := validate(answer)
+		if validationErr == nil {
 			return answer, nil
 		}
-		if _, err := fmt.Fprintf(t.out, "  %v\n", wrong); err != nil {
+		if _, err := fmt.Fprintf(t.out, "  %v\n", validationErr); err != nil {
 			return "", fmt.Errorf("ask: %w", err)
 		}
 	}
 }
 
 // ExpandHome replaces a leading "~/" by the user's home directory, as a shell does.
-func Path(answer string) string {
+func ExpandHome(answer string) string {
 	rest, ok := strings.CutPrefix(answer, "~/")
 	home, err := os.UserHomeDir()
 	if !ok || err != nil {
@@ -96,6 +96,6 @@ func Path(answer string) string {
 }
 
 // SplitList splits an answer such as "a, b c" at commas, spaces and tabs.
-func Words(answer string) []string {
+func SplitList(answer string) []string {
 	return strings.FieldsFunc(answer, func(r rune) bool { return r == ',' || r == ' ' || r == '\t' })
 }

@@ -20,49 +20,49 @@ type Routers struct {
 
 // ApplyTo returns bgp with its peers replaced by the routers. If bgp has no advertisements yet, it gets one that makes every host
 // announce every address.
-func (r Routers) Into(b config.BGP) (config.BGP, error) {
+func (r Routers) ApplyTo(bgp config.BGP) (config.BGP, error) {
 	if r.ASN != 0 {
-		b.ASN = r.ASN
+		bgp.ASN = r.ASN
 	}
 	switch {
-	case len(r.Addresses) == 0 && r.PeerASN == 0 && (r.ASN == 0 || len(b.Peers) > 0):
-		return b, nil // no option was given, or only a new local ASN for the existing peers
-	case len(r.Addresses) == 0 || r.PeerASN == 0 || b.ASN == 0:
-		return b, errors.New("--bgp-peer, --bgp-peer-asn and --bgp-asn belong together: give all three")
+	case len(r.Addresses) == 0 && r.PeerASN == 0 && (r.ASN == 0 || len(bgp.Peers) > 0):
+		return bgp, nil // no option was given, or only a new local ASN for the existing peers
+	case len(r.Addresses) == 0 || r.PeerASN == 0 || bgp.ASN == 0:
+		return bgp, errors.New("--bgp-peer, --bgp-peer-asn and --bgp-asn belong together: give all three")
 	}
 	// The new peers inherit settings such as the hold time from the first old peer, because the routers of different subnets are usually
 	// configured alike.
-	var like config.BGPPeer
-	if len(b.Peers) > 0 {
-		like = b.Peers[0]
+	var peer config.BGPPeer
+	if len(bgp.Peers) > 0 {
+		peer = bgp.Peers[0]
 	}
-	b.Peers = nil
+	bgp.Peers = nil
 	for _, address := range r.Addresses {
-		like.Name = ""
-		like.Hosts = nil
-		like.Interface = ""
-		like.Address = address
-		like.ASN = r.PeerASN
-		b.Peers = append(b.Peers, like)
+		peer.Name = ""
+		peer.Hosts = nil
+		peer.Interface = ""
+		peer.Address = address
+		peer.ASN = r.PeerASN
+		bgp.Peers = append(bgp.Peers, peer)
 	}
-	if len(b.Advertisements) == 0 {
-		b.Advertisements = []config.BGPAdvertisement{{From: "all"}}
+	if len(bgp.Advertisements) == 0 {
+		bgp.Advertisements = []config.BGPAdvertisement{{From: "all"}}
 	}
-	return b, nil
+	return bgp, nil
 }
 
 // bgpForJoinString returns the BGP settings for a join string, the token that passes the shared configuration to a new host. It leaves
 // out source addresses, which differ per host, and references to address pools, which the token does not carry. It returns nil if
 // there are no peers.
-func shared(b config.BGP) *config.BGP {
-	if len(b.Peers) == 0 {
+func bgpForJoinString(bgp config.BGP) *config.BGP {
+	if len(bgp.Peers) == 0 {
 		return nil
 	}
-	out := &config.BGP{ASN: b.ASN, Peers: slices.Clone(b.Peers)}
+	out := &config.BGP{ASN: bgp.ASN, Peers: slices.Clone(bgp.Peers)}
 	for i := range out.Peers {
 		out.Peers[i].Source = ""
 	}
-	for _, a := range b.Advertisements {
+	for _, a := range bgp.Advertisements {
 		if len(a.VIPs) > 0 || len(a.Pools) == 0 {
 			a.Pools = nil
 			out.Advertisements = append(out.Advertisements, a)
@@ -74,19 +74,19 @@ func shared(b config.BGP) *config.BGP {
 // InterfaceHints returns addresses from which the caller can choose the network interface for the VIPs: the right interface is in the
 // same subnet. These are the VIPs that are announced by ARP or NDP. If all VIPs are announced by BGP, the result is the first directly
 // connected router, or all routers if none is directly connected.
-func Neighbours(v config.VIP, b config.BGP) (addresses []string) {
-	for _, g := range (config.Config{VIP: v, BGP: b}).OnLink().All() {
+func InterfaceHints(vips config.VIP, bgp config.BGP) (addresses []string) {
+	for _, g := range (config.Config{VIP: vips, BGP: bgp}).OnLink().All() {
 		addresses = append(addresses, g.Addresses...)
 	}
-	if len(addresses) > 0 || len(v.All()) == 0 {
+	if len(addresses) > 0 || len(vips.All()) == 0 {
 		return addresses
 	}
-	all, _ := Interfaces() // the caller lists the interfaces again, and reports the error then
-	for _, p := range b.Peers {
+	interfaces, _ := Interfaces() // the caller lists the interfaces again, and reports the error then
+	for _, p := range bgp.Peers {
 		if p.Address == "" { // an unnumbered peer, which is identified by its interface
 			continue
 		}
-		if _, err := InterfaceOf(all, p.Address); err == nil {
+		if _, err := InterfaceOf(interfaces, p.Address); err == nil {
 			return []string{p.Address}
 		}
 		addresses = append(addresses, p.Address)

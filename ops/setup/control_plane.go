@@ -23,7 +23,7 @@ func ParseControlPlane(value string, extraPorts []int) (*config.ControlPlane, er
 	}
 	plane := config.Default().VIP.ControlPlane
 	plane.Address = vip
-	plane.Nodes = Words(nodes)
+	plane.Nodes = SplitList(nodes)
 	plane.ExtraPorts = extraPorts
 	if withPort, err := netip.ParseAddrPort(vip); err == nil {
 		plane.Address = withPort.Addr().String()

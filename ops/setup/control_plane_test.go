@@ -13,7 +13,7 @@ import (
 // Two hosts are set up as the load balancer for the API servers of a Kubernetes cluster that does not exist yet, so neither has a
 // kubeconfig. The first host gets --control-plane VIP:PORT=NODES, where VIP is the virtual IP address. The second host must learn
 // these settings from the join string, the token that is passed to `headgate join`.
-func TestControlPlaneReachesTheSecondHostWithoutACluster(t *testing.T) {
+func TestJoiningHostInheritsControlPlaneSettings(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -22,20 +22,20 @@ func TestControlPlaneReachesTheSecondHostWithoutACluster(t *testing.T) {
 	}
 	plane, err := ParseControlPlane("[2001:db8::9]:16443=2001:db8::21,2001:db8::22", []int{9345})
 	must(err)
-	first, err := Answers{ControlPlane: plane, Interface: "eth0", Own: "2001:db8::11", KeyFile: "/key"}.Compose()
+	firstConfig, err := Answers{ControlPlane: plane, Interface: "eth0", OwnAddress: "2001:db8::11", KeyFile: "/key"}.BuildConfig()
 	must(err)
-	join, err := ParseJoin(JoinOf(first, gossip.NewSecret()).Reveal())
+	join, err := ParseJoin(JoinFromConfig(firstConfig, gossip.NewSecret()).Reveal())
 	must(err)
-	second, err := Answers{Interface: "eth1", Own: "2001:db8::12", KeyFile: "/key"}.ComposeJoin(join)
+	secondConfig, err := Answers{Interface: "eth1", OwnAddress: "2001:db8::12", KeyFile: "/key"}.BuildJoinConfig(join)
 	must(err)
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
-	must(os.WriteFile(file, Text(second), 0o600))
-	got, err := config.Load(file, nil, config.NoSource)
+	must(os.WriteFile(file, RenderConfig(secondConfig), 0o600))
+	got, err := config.Load(file, nil, config.SourceOptional)
 	must(err)
 
 	want := config.ControlPlane{Address: "2001:db8::9", Nodes: []string{"2001:db8::21", "2001:db8::22"}, Port: 16443, ExtraPorts: []int{9345}}
 	if !reflect.DeepEqual(got.VIP.ControlPlane, want) || !got.Standalone || len(got.Publish.Addresses) > 0 {
-		t.Errorf("want a standalone host that has %+v, and publishes no address; got:\n%s", want, Text(second))
+		t.Errorf("want a standalone host that has %+v, and publishes no address; got:\n%s", want, RenderConfig(secondConfig))
 	}
 }
 

@@ -19,11 +19,11 @@ import (
 // This file writes the configuration and the secrets for `headgate init` and `headgate join`, without losing existing files.
 
 // OverwritePolicy says whether existing files may be replaced.
-type Writing int
+type OverwritePolicy int
 
 // KeepExisting never overwrites a file that has content. Replace overwrites it, and keeps a backup.
 const (
-	New Writing = iota
+	KeepExisting OverwritePolicy = iota
 	Replace
 )
 
@@ -32,39 +32,39 @@ var ErrExists = errors.New("exists already")
 
 // The permissions of new files and folders. Everyone may read the configuration, because it holds no secret.
 const (
-	openMode   fs.FileMode = 0o644
+	configMode fs.FileMode = 0o644
 	secretMode fs.FileMode = 0o640
 	folderMode fs.FileMode = 0o755
 )
 
 // unixGroup is the Unix group under which headgate's processes run. If the group exists, it gets read access to the secrets.
-const groupName = "headgate"
+const unixGroup = "headgate"
 
 // CheckOverwrite returns ErrExists if the configuration at path must not be overwritten. A file without settings, such as the file
 // that the package installs, may always be replaced.
-func Permit(path string, how Writing) error {
+func CheckOverwrite(path string, policy OverwritePolicy) error {
 	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	switch {
-	case errors.Is(err, fs.ErrNotExist), err == nil && how == Replace:
+	case errors.Is(err, fs.ErrNotExist), err == nil && policy == Replace:
 		return nil
 	case err != nil:
 		return fmt.Errorf("read %s: %w", path, err)
 	}
-	if SetsNoKey(text) {
+	if HasNoSettings(text) {
 		return nil
 	}
 	return fmt.Errorf("%s %w: give --force to replace it (a copy is kept beside it)", path, ErrExists)
 }
 
-// SetsNoKey reports whether a configuration is empty or has only comments, like the one that the package installs.
-func SetsNoKey(text []byte) bool {
+// HasNoSettings reports whether a configuration is empty or has only comments, like the one that the package installs.
+func HasNoSettings(text []byte) bool {
 	var keys map[string]any
 	return yaml.Unmarshal(text, &keys) == nil && len(keys) == 0
 }
 
 // WriteConfig writes the configuration atomically. It returns the path of the backup, or "" if none was needed. Call CheckOverwrite first.
 func WriteConfig(path string, text []byte) (backup string, err error) {
-	return writeFile(path, text, openMode, Replace)
+	return writeFile(path, text, configMode, Replace)
 }
 
 // WriteWithBackup writes any file atomically. If the file existed with other content, it returns the path of the backup.
@@ -74,7 +74,7 @@ func WriteWithBackup(path string, text []byte, mode fs.FileMode) (backup string,
 
 // writeFile writes a file atomically, unless it has that content already. If the file exists with other content, the policy decides:
 // Replace backs it up first, and KeepExisting returns ErrExists.
-func writeFile(path string, text []byte, mode fs.FileMode, how Writing) (backup string, err error) {
+func writeFile(path string, text []byte, mode fs.FileMode, policy OverwritePolicy) (backup string, err error) {
 	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // secret files have their own mode
 		return "", fmt.Errorf("make the folder: %w", err)
 	}
@@ -82,10 +82,10 @@ func writeFile(path string, text []byte, mode fs.FileMode, how Writing) (backup 
 	switch {
 	case err == nil && bytes.Equal(old, text):
 		return "", nil
-	case err == nil && how != Replace:
+	case err == nil && policy != Replace:
 		return "", fmt.Errorf("%s %w", path, ErrExists)
 	case err == nil:
-		if backup, err = keep(path, old); err != nil {
+		if backup, err = writeBackup(path, old); err != nil {
 			return "", err
 		}
 	case !errors.Is(err, fs.ErrNotExist):
@@ -98,9 +98,9 @@ func writeFile(path string, text []byte, mode fs.FileMode, how Writing) (backup 
 }
 
 // writeBackup writes text to the first unused name among path.bak, path.bak.1, path.bak.2 and so on, and returns that name.
-func keep(path string, text []byte) (string, error) {
-	const most = 1000
-	for n := range most {
+func writeBackup(path string, text []byte) (string, error) {
+	const maxBackups = 1000
+	for n := range maxBackups {
 		name := path + ".bak"
 		if n > 0 {
 			name += "." + strconv.Itoa(n)
@@ -118,25 +118,25 @@ func keep(path string, text []byte) (string, error) {
 		}
 		return name, nil
 	}
-	return "", fmt.Errorf("back up the old file: %s.bak and %d more exist: remove them", path, most-1)
+	return "", fmt.Errorf("back up the old file: %s.bak and %d more exist: remove them", path, maxBackups-1)
 }
 
 // WriteCredentials writes a file, such as a kubeconfig, that only root and the daemon's Unix group can read. If the file exists with
 // other content, the result is the path of its backup under the policy Replace, and ErrExists under KeepExisting.
-func WriteSecret(path string, text []byte, how Writing) (backup string, err error) {
-	backup, err = writeFile(path, text, secretMode, how)
+func WriteCredentials(path string, text []byte, policy OverwritePolicy) (backup string, err error) {
+	backup, err = writeFile(path, text, secretMode, policy)
 	if errors.Is(err, ErrExists) {
 		return "", fmt.Errorf("%w, with other credentials: give --force to replace it (a copy is kept beside it), or name it by --kubeconfig to use it", err)
 	}
 	if err != nil {
 		return backup, err
 	}
-	return backup, openToGroup(path)
+	return backup, grantGroupRead(path)
 }
 
 // LoadOrCreateSecret reads the gossip secret, the shared key with which headgate hosts authenticate each other. If the file is
 // missing, it generates a secret and stores it there.
-func KeepSecret(path string) (secret gossip.Secret, made bool, err error) {
+func LoadOrCreateSecret(path string) (secret gossip.Secret, created bool, err error) {
 	found, err := gossip.ReadSecretFile(path)
 	switch {
 	case err == nil:
@@ -145,59 +145,59 @@ func KeepSecret(path string) (secret gossip.Secret, made bool, err error) {
 		return gossip.Secret{}, false, err
 	}
 	secret = gossip.NewSecret()
-	return secret, true, writeSecret(path, secret)
+	return secret, true, writeGossipSecret(path, secret)
 }
 
 // InstallSecret stores the gossip secret that `headgate join` got from another host. If the file holds a different secret, the policy
 // decides: Replace backs it up first, and KeepExisting returns ErrExists.
-func TakeSecret(path string, secret gossip.Secret, how Writing) error {
+func InstallSecret(path string, secret gossip.Secret, policy OverwritePolicy) error {
 	found, err := gossip.ReadSecretFile(path)
 	switch {
 	case err == nil && found[0].ID() == secret.ID():
-		return openToGroup(path)
+		return grantGroupRead(path)
 	case errors.Is(err, fs.ErrNotExist):
-		return writeSecret(path, secret)
-	case how != Replace:
+		return writeGossipSecret(path, secret)
+	case policy != Replace:
 		return fmt.Errorf("%s %w, and holds another secret than the join string: give --force to replace it (a copy is kept beside it)", path, ErrExists)
 	}
 	old, err := os.ReadFile(path) //nolint:gosec // the administrator's file
 	if err != nil {
 		return fmt.Errorf("read the old secret: %w", err)
 	}
-	if _, err := keep(path, old); err != nil {
+	if _, err := writeBackup(path, old); err != nil {
 		return err
 	}
 	if err := os.Remove(path); err != nil {
 		return fmt.Errorf("replace the secret: %w", err)
 	}
-	return writeSecret(path, secret)
+	return writeGossipSecret(path, secret)
 }
 
-func writeSecret(path string, secret gossip.Secret) error {
+func writeGossipSecret(path string, secret gossip.Secret) error {
 	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // the secret file has its own, stricter mode
 		return fmt.Errorf("make the folder: %w", err)
 	}
 	if err := gossip.WriteSecretFile(path, secret); err != nil {
 		return err
 	}
-	return openToGroup(path)
+	return grantGroupRead(path)
 }
 
-// openToGroup lets the daemon's Unix group read a secret, if that group exists and this process is root.
-func openToGroup(path string) error {
+// grantGroupRead lets the daemon's Unix group read a secret, if that group exists and this process is root.
+func grantGroupRead(path string) error {
 	if err := os.Chmod(path, secretMode); err != nil {
-		return fmt.Errorf("give read access to the group %s: %w", groupName, err)
+		return fmt.Errorf("give read access to the group %s: %w", unixGroup, err)
 	}
-	g, err := user.LookupGroup(groupName)
+	g, err := user.LookupGroup(unixGroup)
 	if err != nil || os.Geteuid() != 0 {
 		return nil //nolint:nilerr // whoever runs the daemon owns the file
 	}
 	gid, err := strconv.Atoi(g.Gid)
 	if err != nil {
-		return fmt.Errorf("the group %s has the number %q", groupName, g.Gid)
+		return fmt.Errorf("the group %s has the number %q", unixGroup, g.Gid)
 	}
 	if err := os.Chown(path, 0, gid); err != nil {
-		return fmt.Errorf("give read access to the group %s: %w", groupName, err)
+		return fmt.Errorf("give read access to the group %s: %w", unixGroup, err)
 	}
 	return nil
 }

@@ -41,21 +41,21 @@ const (
 	joinPrefix    = "headgate-join-"
 	joinVersion   = "1"
 	checksumChars = 16
-	maxJoin       = 16 << 10
+	maxJoinBytes  = 16 << 10
 	maxPeers      = 64
 )
 
 // joinPayload is the JSON in a join string of version 1. The parser rejects unknown fields, so an older release rejects a string that
 // uses a feature which it lacks.
-type payload struct {
-	Cluster    string   `json:"cluster"`
-	Peers      []string `json:"peers"`
-	Addresses  []string `json:"addresses,omitempty"`
-	Groups     []group  `json:"groups,omitempty"`
-	GossipPort uint16   `json:"gossipPort"`
-	VIPPort    uint16   `json:"vipPort"`
-	MTU        int      `json:"mtu"`
-	Secret     string   `json:"secret"`
+type joinPayload struct {
+	Cluster    string            `json:"cluster"`
+	Peers      []string          `json:"peers"`
+	Addresses  []string          `json:"addresses,omitempty"`
+	Groups     []payloadVIPGroup `json:"groups,omitempty"`
+	GossipPort uint16            `json:"gossipPort"`
+	VIPPort    uint16            `json:"vipPort"`
+	MTU        int               `json:"mtu"`
+	Secret     string            `json:"secret"`
 	// DirectReturn is omitted when false, so that release 0.2 can still join groups that do not use it.
 	DirectReturn bool `json:"directReturn,omitempty"`
 	// Releases without BGP must reject a string with this field, because they would announce the VIPs by ARP.
@@ -64,19 +64,19 @@ type payload struct {
 	ControlPlane *config.ControlPlane `json:"controlPlane,omitempty"`
 }
 
-type group struct {
+type payloadVIPGroup struct {
 	Name      string   `json:"name"`
 	Addresses []string `json:"addresses"`
 }
 
 // Reveal returns the join string. Treat it like a password, because it contains the group's secret unencrypted.
 func (j Join) Reveal() string {
-	p := payload{
+	p := joinPayload{
 		Cluster: j.Cluster, Peers: j.Peers, Addresses: j.Addresses, GossipPort: j.GossipPort, VIPPort: j.VIPPort,
-		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: shared(j.BGP), ControlPlane: j.ControlPlane,
+		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: bgpForJoinString(j.BGP), ControlPlane: j.ControlPlane,
 	}
 	for _, g := range j.Groups {
-		p.Groups = append(p.Groups, group{g.Name, g.Addresses})
+		p.Groups = append(p.Groups, payloadVIPGroup{g.Name, g.Addresses})
 	}
 	text, err := json.Marshal(p)
 	if err != nil {
@@ -101,7 +101,7 @@ func (j Join) GoString() string { return j.String() }
 var ErrJoin = errors.New("the join string cannot be used")
 
 // joinPattern captures the version, the payload and the checksum of a join string.
-var joinShape = regexp.MustCompile(`^headgate-join-([0-9]{1,6})\.([A-Za-z0-9_-]+)\.([0-9a-f]+)$`)
+var joinPattern = regexp.MustCompile(`^headgate-join-([0-9]{1,6})\.([A-Za-z0-9_-]+)\.([0-9a-f]+)$`)
 
 // ParseJoin parses and validates the result of Reveal. It ignores white space, because terminals wrap long lines.
 func ParseJoin(text string) (Join, error) {
@@ -113,8 +113,8 @@ func ParseJoin(text string) (Join, error) {
 }
 
 func parseJoin(text string) (Join, error) {
-	if len(text) > maxJoin {
-		return Join{}, fmt.Errorf("it has %d characters, at most %d: copy only what 'headgate join --show' printed", len(text), maxJoin)
+	if len(text) > maxJoinBytes {
+		return Join{}, fmt.Errorf("it has %d characters, at most %d: copy only what 'headgate join --show' printed", len(text), maxJoinBytes)
 	}
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) {
@@ -125,7 +125,7 @@ func parseJoin(text string) (Join, error) {
 	if !strings.HasPrefix(text, joinPrefix) {
 		return Join{}, errors.New("it does not begin with " + joinPrefix + ": copy what 'headgate init' or 'headgate join --show' printed on another host")
 	}
-	parts := joinShape.FindStringSubmatch(text)
+	parts := joinPattern.FindStringSubmatch(text)
 	switch {
 	case parts == nil:
 		return Join{}, errors.New("it is damaged: copy it whole, from " + joinPrefix + " to its last digit")
@@ -138,7 +138,7 @@ func parseJoin(text string) (Join, error) {
 	if err != nil {
 		return Join{}, errors.New("it is not valid base64: copy it again, whole")
 	}
-	var p payload
+	var p joinPayload
 	decoder := json.NewDecoder(bytes.NewReader(raw))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&p); err != nil {
@@ -147,11 +147,11 @@ func parseJoin(text string) (Join, error) {
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
 		return Join{}, errors.New("it has trailing data: create it again with 'headgate join --show'")
 	}
-	return p.join()
+	return p.toJoin()
 }
 
 // toJoin converts the payload to a Join. It validates the values by applying them to a default configuration and checking the result.
-func (p payload) join() (Join, error) {
+func (p joinPayload) toJoin() (Join, error) {
 	secret, err := gossip.ParseSecret(p.Secret)
 	if err != nil {
 		return Join{}, errors.New("there is no secret in it: create it again with 'headgate join --show'")
@@ -174,15 +174,15 @@ func (p payload) join() (Join, error) {
 	}
 	c := config.Default()
 	c.VIP.Interface = "eth0" // a placeholder: validation needs an interface, and the join string has none
-	j.into(&c)
-	if err := explain(c.Check()); err != nil {
+	j.applyTo(&c)
+	if err := flattenErrors(c.Check()); err != nil {
 		return Join{}, err
 	}
 	return j, nil
 }
 
 // applyTo copies the shared settings into a configuration.
-func (j Join) into(c *config.Config) {
+func (j Join) applyTo(c *config.Config) {
 	c.Gossip.Cluster = j.Cluster
 	c.Gossip.Peers = j.Peers
 	c.Gossip.MTU = j.MTU
@@ -196,7 +196,7 @@ func (j Join) into(c *config.Config) {
 }
 
 // JoinFromConfig extracts the content of the join string from a host's configuration and secret.
-func JoinOf(c config.Config, secret gossip.Secret) Join {
+func JoinFromConfig(c config.Config, secret gossip.Secret) Join {
 	j := Join{
 		Cluster: c.Gossip.Cluster, Peers: c.Gossip.Peers, Addresses: c.VIP.Addresses, Groups: c.VIP.Groups,
 		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, DirectReturn: c.LoadBalancer.DirectReturn, Secret: secret,

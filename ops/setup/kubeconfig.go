@@ -17,7 +17,7 @@ import (
 
 // ClusterAccess holds the options --api-server, --token-file and --ca, with which a user who has no kubeconfig connects headgate to a
 // Kubernetes cluster.
-type Access struct {
+type ClusterAccess struct {
 	// Server is the URL of the API server.
 	Server string
 	// TokenFile is the path of a ServiceAccount token, which may be renewed in place. CA is the path of the PEM file with the CA
@@ -26,10 +26,10 @@ type Access struct {
 }
 
 // Kubeconfig returns a kubeconfig that embeds the CA and refers to the token file.
-func (a Access) Kubeconfig() ([]byte, error) {
+func (a ClusterAccess) Kubeconfig() ([]byte, error) {
 	u, err := url.Parse(a.Server)
 	if err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, fmt.Errorf("--api-server %q: write the URL of the API server, such as https://10.0.0.1:6443", redactUser(a.Server))
+		return nil, fmt.Errorf("--api-server %q: write the URL of the API server, such as https://10.0.0.1:6443", redactPassword(a.Server))
 	}
 	ca, err := os.ReadFile(a.CA)
 	if err != nil {
@@ -52,16 +52,16 @@ func (a Access) Kubeconfig() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--token-file: %w", err)
 	}
-	return encode(&api.Config{
-		Clusters:       map[string]*api.Cluster{kubeName: {Server: u.String(), CertificateAuthorityData: ca}},
-		AuthInfos:      map[string]*api.AuthInfo{kubeName: {TokenFile: path}},
-		Contexts:       map[string]*api.Context{kubeName: {Cluster: kubeName, AuthInfo: kubeName}},
-		CurrentContext: kubeName,
+	return encodeKubeconfig(&api.Config{
+		Clusters:       map[string]*api.Cluster{kubeconfigEntryName: {Server: u.String(), CertificateAuthorityData: ca}},
+		AuthInfos:      map[string]*api.AuthInfo{kubeconfigEntryName: {TokenFile: path}},
+		Contexts:       map[string]*api.Context{kubeconfigEntryName: {Cluster: kubeconfigEntryName, AuthInfo: kubeconfigEntryName}},
+		CurrentContext: kubeconfigEntryName,
 	})
 }
 
 // redactPassword hides the password in a URL, so that an error message can quote the URL.
-func redactUser(text string) string {
+func redactPassword(text string) string {
 	u, err := url.Parse(text)
 	if err != nil {
 		return "…"
@@ -69,8 +69,8 @@ func redactUser(text string) string {
 	return u.Redacted()
 }
 
-// kubeName names the cluster, user and context of a generated kubeconfig.
-const kubeName = "headgate"
+// kubeconfigEntryName names the cluster, user and context of a generated kubeconfig.
+const kubeconfigEntryName = "headgate"
 
 // CopyKubeconfig returns a kubeconfig that works in any folder: certificates and keys are embedded, and the paths of token files
 // and plug-ins are absolute.
@@ -88,10 +88,10 @@ func CopyKubeconfig(path string) ([]byte, error) {
 	if err := api.FlattenConfig(c); err != nil {
 		return nil, fmt.Errorf("--kubeconfig: %s: %w", path, err)
 	}
-	return encode(c)
+	return encodeKubeconfig(c)
 }
 
-func encode(c *api.Config) ([]byte, error) {
+func encodeKubeconfig(c *api.Config) ([]byte, error) {
 	text, err := clientcmd.Write(*c)
 	if err != nil {
 		return nil, fmt.Errorf("write the kubeconfig: %w", err)

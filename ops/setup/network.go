@@ -24,36 +24,36 @@ func Interfaces() ([]Interface, error) {
 		return nil, fmt.Errorf("list the interfaces: %w", err)
 	}
 	var list []Interface
-	for _, i := range all {
-		if i.Flags&net.FlagLoopback != 0 || i.Flags&net.FlagUp == 0 {
+	for _, iface := range all {
+		if iface.Flags&net.FlagLoopback != 0 || iface.Flags&net.FlagUp == 0 {
 			continue
 		}
-		addresses, err := i.Addrs()
+		addresses, err := iface.Addrs()
 		if err != nil {
-			return nil, fmt.Errorf("list the addresses of %s: %w", i.Name, err)
+			return nil, fmt.Errorf("list the addresses of %s: %w", iface.Name, err)
 		}
-		one := Interface{Name: i.Name}
+		entry := Interface{Name: iface.Name}
 		for _, a := range addresses {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
-				one.Addresses = append(one.Addresses, p)
+				entry.Addresses = append(entry.Addresses, p)
 			}
 		}
-		list = append(list, one)
+		list = append(list, entry)
 	}
 	return list, nil
 }
 
 // InterfaceOf returns the name of the interface whose subnet contains vip, a virtual IP address (VIP) that the headgate hosts share.
 // It fails unless exactly one interface matches.
-func InterfaceOf(all []Interface, vip string) (string, error) {
+func InterfaceOf(interfaces []Interface, vip string) (string, error) {
 	p, err := config.ParseVIP(vip)
 	if err != nil {
 		return "", err
 	}
 	var found []string
-	for _, i := range all {
-		if slices.ContainsFunc(i.Addresses, func(a netip.Prefix) bool { return a.Contains(p.Addr()) }) {
-			found = append(found, i.Name)
+	for _, iface := range interfaces {
+		if slices.ContainsFunc(iface.Addresses, func(a netip.Prefix) bool { return a.Contains(p.Addr()) }) {
+			found = append(found, iface.Name)
 		}
 	}
 	switch len(found) {
@@ -70,32 +70,32 @@ var ErrNoAddress = errors.New("no address by which the other hosts reach this on
 
 // OwnAddress chooses the address at which the other headgate hosts reach this host. It takes the first address of the named interface
 // that has the same IP family as the first VIP and is not a VIP itself.
-func OwnAddress(all []Interface, name string, vips []string) (string, error) {
-	taken := map[netip.Addr]bool{}
-	ipv6 := false
+func OwnAddress(interfaces []Interface, interfaceName string, vips []string) (string, error) {
+	isVIP := map[netip.Addr]bool{}
+	wantIPv6 := false
 	for n, text := range vips {
 		p, err := config.ParseVIP(text)
 		if err != nil {
 			return "", err
 		}
 		if n == 0 {
-			ipv6 = p.Addr().Is6()
+			wantIPv6 = p.Addr().Is6()
 		}
-		taken[p.Addr()] = true
+		isVIP[p.Addr()] = true
 	}
 	hint := ""
-	for _, i := range all {
-		if i.Name != name {
+	for _, iface := range interfaces {
+		if iface.Name != interfaceName {
 			continue
 		}
-		for _, a := range i.Addresses {
-			if a.Addr().Is6() == ipv6 && !taken[a.Addr()] {
+		for _, a := range iface.Addresses {
+			if a.Addr().Is6() == wantIPv6 && !isVIP[a.Addr()] {
 				return a.Addr().String(), nil
 			}
-			if taken[a.Addr()] {
+			if isVIP[a.Addr()] {
 				hint = fmt.Sprintf("; if %s is this host's own address, choose an unused address as the VIP", a.Addr())
 			}
 		}
 	}
-	return "", fmt.Errorf("%s has %w%s", name, ErrNoAddress, hint)
+	return "", fmt.Errorf("%s has %w%s", interfaceName, ErrNoAddress, hint)
 }

@@ -28,8 +28,8 @@ type Answers struct {
 	// ControlPlane is nil unless the hosts balance the API servers.
 	ControlPlane *config.ControlPlane
 	// OwnAddress is the address at which the other hosts reach this host. Peers holds the addresses of the other hosts.
-	Own   string
-	Peers []string
+	OwnAddress string
+	Peers      []string
 	// Cluster is the name of the group of headgate hosts. An empty name selects the default.
 	Cluster string
 	// KeyFile is the path of the secret that the hosts share. It is required if there are VIPs.
@@ -41,7 +41,7 @@ type Answers struct {
 }
 
 // BuildConfig builds and validates the configuration of the first host, for `headgate init`.
-func (a Answers) Compose() (config.Config, error) {
+func (a Answers) BuildConfig() (config.Config, error) {
 	c := config.Default()
 	c.Kubeconfig = a.Kubeconfig
 	c.Manifests = a.Manifests
@@ -57,38 +57,38 @@ func (a Answers) Compose() (config.Config, error) {
 	if c.SharesAddresses() {
 		c.Gossip.KeyFile = a.KeyFile
 	}
-	if c.SharesAddresses() && a.Own != "" {
-		c.Gossip.Peers = distinct(append([]string{a.Own}, a.Peers...))
+	if c.SharesAddresses() && a.OwnAddress != "" {
+		c.Gossip.Peers = withoutDuplicates(append([]string{a.OwnAddress}, a.Peers...))
 	} else {
-		c.Gossip.Peers = distinct(a.Peers)
+		c.Gossip.Peers = withoutDuplicates(a.Peers)
 	}
-	return a.finish(c)
+	return a.completeAndValidate(c)
 }
 
 // CheckHosts validates only the VIPs and the addresses or names of the other hosts. It uses placeholders for all other answers.
 func CheckHosts(vips, peers []string) error {
-	usual := config.Default()
-	_, err := Answers{Manifests: []string{"/"}, Interface: "eth0", KeyFile: usual.Gossip.KeyFile, VIPs: vips, Peers: peers}.Compose()
+	defaults := config.Default()
+	_, err := Answers{Manifests: []string{"/"}, Interface: "eth0", KeyFile: defaults.Gossip.KeyFile, VIPs: vips, Peers: peers}.BuildConfig()
 	return err
 }
 
 // BuildJoinConfig builds and validates the configuration of an additional host, for `headgate join`. The settings that all hosts share
 // come from j, and the remaining settings come from the answers.
-func (a Answers) ComposeJoin(j Join) (config.Config, error) {
+func (a Answers) BuildJoinConfig(j Join) (config.Config, error) {
 	c := config.Default()
 	c.Kubeconfig = a.Kubeconfig
 	c.Manifests = a.Manifests
 	c.Standalone = a.Standalone
 	c.VIP.Interface = a.Interface
 	c.Gossip.KeyFile = a.KeyFile
-	j.into(&c)
-	if a.Own != "" {
-		c.Gossip.Peers = distinct(append(slices.Clone(c.Gossip.Peers), a.Own))
+	j.applyTo(&c)
+	if a.OwnAddress != "" {
+		c.Gossip.Peers = withoutDuplicates(append(slices.Clone(c.Gossip.Peers), a.OwnAddress))
 	}
-	return a.finish(c)
+	return a.completeAndValidate(c)
 }
 
-func (a Answers) finish(c config.Config) (config.Config, error) {
+func (a Answers) completeAndValidate(c config.Config) (config.Config, error) {
 	if !c.HasSource() && c.VIP.ControlPlane.Enabled() {
 		c.Standalone = true // the cluster does not exist yet
 	}
@@ -102,12 +102,12 @@ func (a Answers) finish(c config.Config) (config.Config, error) {
 		return c, errors.New("there are routers and no VIP to announce to them: give --vip ADDRESS")
 	}
 	c.ACME.Email = a.ACMEEmail
-	c.Publish.Addresses = published(c.VIP.WithoutControlPlane())
-	return c, explain(c.Check())
+	c.Publish.Addresses = addressesToPublish(c.VIP.WithoutControlPlane())
+	return c, flattenErrors(c.Check())
 }
 
 // addressesToPublish returns the VIPs without prefix lengths, as they appear in the status of Ingresses.
-func published(v config.VIP) []string {
+func addressesToPublish(v config.VIP) []string {
 	var list []string
 	for _, g := range v.All() {
 		for _, text := range g.Addresses {
@@ -119,7 +119,7 @@ func published(v config.VIP) []string {
 	return list
 }
 
-func distinct(list []string) []string {
+func withoutDuplicates(list []string) []string {
 	var out []string
 	for _, s := range list {
 		if !slices.Contains(out, s) {
@@ -130,16 +130,16 @@ func distinct(list []string) []string {
 }
 
 // flattenErrors turns a list of validation errors into a single error with one message per line.
-func explain(err error) error {
+func flattenErrors(err error) error {
 	var joined interface{ Unwrap() []error }
 	if err == nil || !errors.As(err, &joined) {
 		return err
 	}
-	var words []string
+	var messages []string
 	for _, e := range joined.Unwrap() {
-		words = append(words, e.Error())
+		messages = append(messages, e.Error())
 	}
-	return errors.New(strings.Join(words, "\n"))
+	return errors.New(strings.Join(messages, "\n"))
 }
 
 func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
@@ -148,8 +148,8 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 
 // RenderConfig returns the content of headgate.yaml: the keys that differ from the defaults, with a comment on each section. The
 // result is deterministic.
-func Text(c config.Config) []byte {
-	usual := config.Default()
+func RenderConfig(c config.Config) []byte {
+	defaults := config.Default()
 	var b bytes.Buffer
 	b.WriteString(`# headgate's configuration. Every key, its default and its range: 'headgate help keys', and
 # /usr/share/doc/headgate/reference/configuration.md.
@@ -190,18 +190,18 @@ loadBalancer:
 	b.WriteString("  # cluster and peers are the former names of group and members, which release 0.2 can read, too.\n")
 	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", config.Quote(c.Gossip.Cluster), config.QuoteList(c.Gossip.Peers))
 	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n", config.Quote(c.Gossip.KeyFile))
-	if c.Gossip.Listen != usual.Gossip.Listen {
+	if c.Gossip.Listen != defaults.Gossip.Listen {
 		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(c.Gossip.Listen.String()))
 	}
-	if c.Gossip.MTU != usual.Gossip.MTU {
+	if c.Gossip.MTU != defaults.Gossip.MTU {
 		fmt.Fprintf(&b, "  mtu: %d\n", c.Gossip.MTU)
 	}
-	writeVIP(&b, c.VIP, usual.VIP)
+	writeVIP(&b, c.VIP, defaults.VIP)
 	writeBGP(&b, c.BGP)
 	return b.Bytes()
 }
 
-func writeVIP(b *bytes.Buffer, v, usual config.VIP) {
+func writeVIP(b *bytes.Buffer, v, defaults config.VIP) {
 	b.WriteString("\n# The addresses: each has one owner, and the next ready host takes it over.\nvip:\n")
 	if v.Interface != "" {
 		fmt.Fprintf(b, "  interface: %s\n", config.Quote(v.Interface))
@@ -216,7 +216,7 @@ func writeVIP(b *bytes.Buffer, v, usual config.VIP) {
 		}
 	}
 	writeControlPlane(b, v.ControlPlane)
-	if v.Listen != usual.Listen {
+	if v.Listen != defaults.Listen {
 		fmt.Fprintf(b, "  listen: %s\n", config.Quote(v.Listen.String()))
 	}
 	b.WriteString("  # The ready host with the highest priority owns an address (1–254); addresses are spread over hosts of equal priority.\n  # priority: 100\n")

@@ -24,44 +24,44 @@ import (
 // host from a join string (a token with the shared settings). A VIP is a virtual IP address that the hosts share.
 
 // writeAndLoad writes c as a file and reads it back, as the daemon would.
-func loaded(t *testing.T, c config.Config) config.Config {
+func writeAndLoad(t *testing.T, c config.Config) config.Config {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "headgate.yaml")
-	if err := os.WriteFile(path, Text(c), 0o600); err != nil {
+	if err := os.WriteFile(path, RenderConfig(c), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	got, err := config.Load(path, nil, config.Source)
+	got, err := config.Load(path, nil, config.SourceRequired)
 	if err != nil {
-		t.Fatalf("%v\n%s", err, Text(c))
+		t.Fatalf("%v\n%s", err, RenderConfig(c))
 	}
 	return got
 }
 
-func TestWhatIsWrittenIsReadBack(t *testing.T) {
-	for name, a := range map[string]Answers{
+func TestGeneratedConfigLoadsUnchanged(t *testing.T) {
+	for name, answers := range map[string]Answers{
 		"one host":  {Kubeconfig: "/etc/headgate/kubeconfig", KeyFile: "/etc/headgate/gossip.key"},
 		"manifests": {Manifests: []string{"/srv/a b", `/srv/"odd": {`}, KeyFile: "/etc/headgate/gossip.key"},
 		"two hosts": {
 			Kubeconfig: "/etc/headgate/kubeconfig", KeyFile: "/srv/gossip.key", Interface: "eth0", VIPs: []string{"192.0.2.10", "2001:db8::1/64"},
-			Own: "10.0.0.11", Peers: []string{"10.0.0.12", "edge3.example.com"}, Cluster: "edge",
+			OwnAddress: "10.0.0.11", Peers: []string{"10.0.0.12", "edge3.example.com"}, Cluster: "edge",
 		},
 	} {
-		c, err := a.Compose()
+		c, err := answers.BuildConfig()
 		if err != nil {
 			t.Fatal(name, err)
 		}
-		if diff := cmp.Diff(c, loaded(t, c), cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{})); diff != "" {
+		if diff := cmp.Diff(c, writeAndLoad(t, c), cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{})); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
 		// The same holds for a joining host, here with ports and an MTU that differ from the defaults. The host adds itself to the peers.
 	}
-	j := someJoin(t)
+	j := exampleJoin(t)
 	j.GossipPort, j.VIPPort, j.MTU = 7000, 7001, 1400
-	c, err := Answers{Kubeconfig: "/k", KeyFile: "/srv/gossip.key", Interface: "eth1", Own: "10.0.0.12"}.ComposeJoin(j)
+	c, err := Answers{Kubeconfig: "/k", KeyFile: "/srv/gossip.key", Interface: "eth1", OwnAddress: "10.0.0.12"}.BuildJoinConfig(j)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(c, loaded(t, c), cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{})); diff != "" {
+	if diff := cmp.Diff(c, writeAndLoad(t, c), cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{})); diff != "" {
 		t.Error(diff)
 	}
 	if want := []string{"10.0.0.11", "edge2.example.com:7946", "10.0.0.12"}; !cmp.Equal(c.Gossip.Peers, want) {
@@ -71,39 +71,39 @@ func TestWhatIsWrittenIsReadBack(t *testing.T) {
 
 // The second host is in another subnet and names its own router. It inherits the BGP hold time from the first host, but not the source
 // address, and announces no VIP by ARP (OnLink is empty).
-func TestRoutersReachTheNextHost(t *testing.T) {
-	bgp, err := Routers{Addresses: []string{"10.0.0.1"}, ASN: 64512, PeerASN: 64500}.Into(config.BGP{})
+func TestJoiningHostInheritsBGPSettings(t *testing.T) {
+	bgp, err := Routers{Addresses: []string{"10.0.0.1"}, ASN: 64512, PeerASN: 64500}.ApplyTo(config.BGP{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	bgp.Peers[0].HoldTime, bgp.Peers[0].Source = config.Duration(30*time.Second), "10.0.0.11"
-	first, err := Answers{Standalone: true, KeyFile: "/g", VIPs: []string{"198.51.100.1"}, Own: "10.0.0.11", BGP: bgp}.Compose()
+	first, err := Answers{Standalone: true, KeyFile: "/g", VIPs: []string{"198.51.100.1"}, OwnAddress: "10.0.0.11", BGP: bgp}.BuildConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
-	j, err := ParseJoin(JoinOf(loaded(t, first), someJoin(t).Secret).Reveal())
+	j, err := ParseJoin(JoinFromConfig(writeAndLoad(t, first), exampleJoin(t).Secret).Reveal())
 	if err == nil {
-		j.BGP, err = Routers{Addresses: []string{"10.0.1.1"}, PeerASN: 64501}.Into(j.BGP)
+		j.BGP, err = Routers{Addresses: []string{"10.0.1.1"}, PeerASN: 64501}.ApplyTo(j.BGP)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	next, err := Answers{Standalone: true, KeyFile: "/g", Own: "10.0.1.11"}.ComposeJoin(j)
+	second, err := Answers{Standalone: true, KeyFile: "/g", OwnAddress: "10.0.1.11"}.BuildJoinConfig(j)
 	if err != nil {
 		t.Fatal(err)
 	}
-	next = loaded(t, next)
+	second = writeAndLoad(t, second)
 	want := []config.BGPPeer{{Address: "10.0.1.1", ASN: 64501, HoldTime: bgp.Peers[0].HoldTime}}
-	if diff := cmp.Diff(want, next.BGP.Peers, cmpopts.EquateEmpty()); diff != "" || len(next.OnLink().All()) > 0 {
-		t.Errorf("%s\n%s", diff, Text(next))
+	if diff := cmp.Diff(want, second.BGP.Peers, cmpopts.EquateEmpty()); diff != "" || len(second.OnLink().All()) > 0 {
+		t.Errorf("%s\n%s", diff, RenderConfig(second))
 	}
-	if _, err := (Routers{Addresses: []string{"10.0.0.1"}}).Into(config.BGP{}); err == nil {
+	if _, err := (Routers{Addresses: []string{"10.0.0.1"}}).ApplyTo(config.BGP{}); err == nil {
 		t.Error("a router without AS numbers is accepted")
 	}
 }
 
-func TestAnswersThatAreRefused(t *testing.T) {
-	for want, a := range map[string]Answers{
+func TestInvalidAnswersAreRejected(t *testing.T) {
+	for wantError, answers := range map[string]Answers{
 		"no source of objects: give --kubeconfig":     {},
 		"members and no VIP":                          {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
 		"vip.interface: no interface for":             {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
@@ -111,14 +111,14 @@ func TestAnswersThatAreRefused(t *testing.T) {
 		`gossip.group: "two words"`:                   {Kubeconfig: "/k", KeyFile: "/g", Cluster: "two words"},
 		`gossip.members[0]: "a b" is neither an addr`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"192.0.2.10"}, Peers: []string{"a b"}},
 	} {
-		if _, err := a.Compose(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+		if _, err := answers.BuildConfig(); err == nil || !strings.Contains(err.Error(), wantError) {
+			t.Errorf("%v, want %q", err, wantError)
 		}
 	}
 }
 
 // A configuration that has settings is overwritten only with the policy Replace (--force). Each change leaves a numbered backup.
-func TestWhatIsThereIsNotWrittenOver(t *testing.T) {
+func TestExistingConfigIsProtectedAndBackedUp(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "etc", "headgate.yaml")
 	write := func(text string) string {
@@ -129,22 +129,22 @@ func TestWhatIsThereIsNotWrittenOver(t *testing.T) {
 		}
 		return backup
 	}
-	if err := Permit(path, New); err != nil {
+	if err := CheckOverwrite(path, KeepExisting); err != nil {
 		t.Error("no file:", err)
 	}
 	if backup := write("# nothing yet\n"); backup != "" {
 		t.Errorf("got a backup although no file existed: %s", backup)
 	}
-	if err := Permit(path, New); err != nil {
+	if err := CheckOverwrite(path, KeepExisting); err != nil {
 		t.Error("a file without keys:", err)
 	}
 	if backup := write("manifests: [/a]\n"); backup != path+".bak" {
 		t.Errorf("the backup is %q", backup)
 	}
-	if err := Permit(path, New); !errors.Is(err, ErrExists) || !strings.Contains(err.Error(), "--force") {
+	if err := CheckOverwrite(path, KeepExisting); !errors.Is(err, ErrExists) || !strings.Contains(err.Error(), "--force") {
 		t.Error("a file with keys:", err)
 	}
-	if err := Permit(path, Replace); err != nil {
+	if err := CheckOverwrite(path, Replace); err != nil {
 		t.Error(err)
 	}
 	if backup := write("manifests: [/b]\n"); backup != path+".bak.1" {
@@ -161,32 +161,32 @@ func TestWhatIsThereIsNotWrittenOver(t *testing.T) {
 	if err := os.WriteFile(path, []byte("no: [yaml"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Permit(path, New); !errors.Is(err, ErrExists) {
+	if err := CheckOverwrite(path, KeepExisting); !errors.Is(err, ErrExists) {
 		t.Error("a file with invalid YAML:", err)
 	}
 }
 
-func TestSecretsAreKept(t *testing.T) {
+func TestGossipSecretIsReusedUnlessReplacementIsForced(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "etc", "gossip.key")
-	first, made, err := KeepSecret(path)
-	if err != nil || !made {
-		t.Fatal(made, err)
+	first, created, err := LoadOrCreateSecret(path)
+	if err != nil || !created {
+		t.Fatal(created, err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o640 {
 		t.Errorf("%v, %v", info, err)
 	}
-	again, made, err := KeepSecret(path)
-	if err != nil || made || again.ID() != first.ID() {
-		t.Errorf("%v, made %v: %v", again.ID(), made, err)
+	again, created, err := LoadOrCreateSecret(path)
+	if err != nil || created || again.ID() != first.ID() {
+		t.Errorf("%v, made %v: %v", again.ID(), created, err)
 	}
-	if err := TakeSecret(path, first, New); err != nil {
+	if err := InstallSecret(path, first, KeepExisting); err != nil {
 		t.Error("the same secret:", err)
 	}
 	other := gossip.NewSecret()
-	if err := TakeSecret(path, other, New); !errors.Is(err, ErrExists) {
+	if err := InstallSecret(path, other, KeepExisting); !errors.Is(err, ErrExists) {
 		t.Error("another secret:", err)
 	}
-	if err := TakeSecret(path, other, Replace); err != nil {
+	if err := InstallSecret(path, other, Replace); err != nil {
 		t.Error(err)
 	}
 	for name, want := range map[string]string{path: other.ID(), path + ".bak": first.ID()} {
@@ -197,13 +197,13 @@ func TestSecretsAreKept(t *testing.T) {
 	if err := os.WriteFile(path, []byte("no secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := KeepSecret(path); err == nil {
+	if _, _, err := LoadOrCreateSecret(path); err == nil {
 		t.Error("a file without a valid secret was accepted")
 	}
 }
 
-func TestTheNetworkFollowsFromTheVIP(t *testing.T) {
-	all := []Interface{
+func TestInterfaceAndOwnAddressAreDerivedFromTheVIP(t *testing.T) {
+	interfaces := []Interface{
 		{Name: "eth0", Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.11/24"), netip.MustParsePrefix("2001:db8::11/64")}},
 		{Name: "eth1", Addresses: []netip.Prefix{netip.MustParsePrefix("192.0.2.10/24"), netip.MustParsePrefix("192.0.2.2/24")}},
 		{Name: "eth2", Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.9/8")}},
@@ -213,7 +213,7 @@ func TestTheNetworkFollowsFromTheVIP(t *testing.T) {
 		"192.0.2.10": "eth1", "2001:db8::10": "eth0", "10.0.0.10": "in the network of eth0 and eth2: give --interface",
 		"198.51.100.1": "no interface is in the network of 198.51.100.1", "none": "is not an address",
 	} {
-		got, err := InterfaceOf(all, vip)
+		got, err := InterfaceOf(interfaces, vip)
 		if err != nil {
 			got = err.Error()
 		}
@@ -232,7 +232,7 @@ func TestTheNetworkFollowsFromTheVIP(t *testing.T) {
 		{"eth2", "if 10.0.0.9 is this host's own address, choose an unused address as the VIP", []string{"10.0.0.9"}},
 		{"eth9", "eth9 has no address by which", []string{"10.0.0.10"}},
 	} {
-		got, err := OwnAddress(all, c.iface, c.vips)
+		got, err := OwnAddress(interfaces, c.iface, c.vips)
 		if err != nil {
 			got = err.Error()
 		}
@@ -242,22 +242,22 @@ func TestTheNetworkFollowsFromTheVIP(t *testing.T) {
 	}
 }
 
-func TestCredentialsThatAreThereAreNotWrittenOver(t *testing.T) {
+func TestExistingCredentialsAreProtectedAndBackedUp(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "etc", "kubeconfig")
 	// The rows write to the same file, one after the other.
 	for _, c := range []struct {
-		text   string
-		how    Writing
-		backup string // the path of the backup, "" for none, or "refused" for ErrExists
-		there  string
+		text        string
+		policy      OverwritePolicy
+		wantBackup  string // the path of the backup, "" for none, or "refused" for ErrExists
+		wantContent string
 	}{
-		{"one", New, "", "one"},
-		{"one", New, "", "one"},
-		{"two", New, "refused", "one"},
+		{"one", KeepExisting, "", "one"},
+		{"one", KeepExisting, "", "one"},
+		{"two", KeepExisting, "refused", "one"},
 		{"two", Replace, path + ".bak", "two"},
 		{"two", Replace, "", "two"},
 	} {
-		backup, err := WriteSecret(path, []byte(c.text), c.how)
+		backup, err := WriteCredentials(path, []byte(c.text), c.policy)
 		if errors.Is(err, ErrExists) {
 			backup, err = "refused", nil
 		}
@@ -265,31 +265,31 @@ func TestCredentialsThatAreThereAreNotWrittenOver(t *testing.T) {
 		if err := errors.Join(err, readErr); err != nil {
 			t.Fatal(err)
 		}
-		if backup != c.backup || string(got) != c.there {
-			t.Errorf("%s: backup %q, want %q; content %q, want %q", c.text, backup, c.backup, got, c.there)
+		if backup != c.wantBackup || string(got) != c.wantContent {
+			t.Errorf("%s: backup %q, want %q; content %q, want %q", c.text, backup, c.wantBackup, got, c.wantContent)
 		}
 	}
-	for name, want := range map[string]string{"": "two", ".bak": "one"} {
-		got, err := os.ReadFile(path + name)
-		info, statErr := os.Stat(path + name)
+	for suffix, want := range map[string]string{"": "two", ".bak": "one"} {
+		got, err := os.ReadFile(path + suffix)
+		info, statErr := os.Stat(path + suffix)
 		if errors.Join(err, statErr) != nil || string(got) != want || info.Mode().Perm() != 0o640 {
-			t.Errorf("%s%s: %q, %v", path, name, got, err)
+			t.Errorf("%s%s: %q, %v", path, suffix, got, err)
 		}
 	}
 }
 
-func TestPath(t *testing.T) {
+func TestExpandHome(t *testing.T) {
 	t.Setenv("HOME", "/srv/ann")
 	for answer, want := range map[string]string{"~/.kube/config": "/srv/ann/.kube/config", "/etc/k": "/etc/k", "a b": "a b", "~": "~", "~bob/x": "~bob/x"} {
-		if got := Path(answer); got != want {
+		if got := ExpandHome(answer); got != want {
 			t.Errorf("%q means %q, want %q", answer, got, want)
 		}
 	}
 }
 
-func TestWhoeverGivesUpIsNotAskedOn(t *testing.T) {
-	in, end := io.Pipe()
-	defer func() { _ = end.Close() }()
+func TestAskReturnsWhenTheContextIsCanceled(t *testing.T) {
+	in, writer := io.Pipe()
+	defer func() { _ = writer.Close() }()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	var out bytes.Buffer
@@ -300,7 +300,7 @@ func TestWhoeverGivesUpIsNotAskedOn(t *testing.T) {
 
 // The user types an invalid answer, an empty line (which selects the default, "usual"), an answer with spaces around it, and an answer
 // without a final newline. Then the input ends.
-func TestQuestionsAreAskedUntilTheAnswerIsGood(t *testing.T) {
+func TestAskRepeatsUntilTheAnswerIsValid(t *testing.T) {
 	var out bytes.Buffer
 	terminal := NewTerminal(strings.NewReader("wrong\n\n  right \nlast"), &out)
 	check := func(answer string) error {
@@ -326,38 +326,38 @@ func TestQuestionsAreAskedUntilTheAnswerIsGood(t *testing.T) {
 	}
 }
 
-const ca = `-----BEGIN CERTIFICATE-----
+const truncatedCertificate = `-----BEGIN CERTIFICATE-----
 MIIBdDCCARqgAwIBAgIBATAKBggqhkjOPQQDAjANMQswCQYDVQQDEwJjYTAeFw0y
 -----END CERTIFICATE-----
 `
 
-func TestAccessThatIsRefused(t *testing.T) {
+func TestInvalidClusterCredentialsAreRejected(t *testing.T) {
 	dir := t.TempDir()
-	file := func(name, text string) string {
+	createFile := func(name, text string) string {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		return path
 	}
-	token, empty, broken := file("token", "abc\n"), file("empty", "\n"), file("broken.crt", ca)
-	for want, a := range map[string]Access{
+	token, empty, broken := createFile("token", "abc\n"), createFile("empty", "\n"), createFile("broken.crt", truncatedCertificate)
+	for wantError, access := range map[string]ClusterAccess{
 		`--api-server "http://10.0.0.1"`:                {Server: "http://10.0.0.1"},
 		`--api-server "https://admin:xxxxx@10.0.0.1"`:   {Server: "https://admin:hunter2@10.0.0.1"},
 		"--ca: open /nowhere":                           {Server: "https://10.0.0.1:6443", CA: "/nowhere"},
 		"broken.crt holds no certificate in PEM":        {Server: "https://10.0.0.1:6443", CA: broken, TokenFile: token},
 		"empty holds no certificate in PEM: write the ": {Server: "https://10.0.0.1:6443", CA: empty},
 	} {
-		_, err := a.Kubeconfig()
-		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(fmt.Sprint(err), "hunter2") {
-			t.Errorf("%v, want %q", err, want)
+		_, err := access.Kubeconfig()
+		if err == nil || !strings.Contains(err.Error(), wantError) || strings.Contains(fmt.Sprint(err), "hunter2") {
+			t.Errorf("%v, want %q", err, wantError)
 		}
 	}
 	if _, err := CopyKubeconfig(token); err == nil {
 		t.Error("a token file was accepted as a kubeconfig")
 	}
-	none := file("kubeconfig", "apiVersion: v1\nkind: Config\n")
-	if _, err := CopyKubeconfig(none); err == nil || !strings.Contains(err.Error(), "no current-context") {
+	withoutContext := createFile("kubeconfig", "apiVersion: v1\nkind: Config\n")
+	if _, err := CopyKubeconfig(withoutContext); err == nil || !strings.Contains(err.Error(), "no current-context") {
 		t.Error(err)
 	}
 }

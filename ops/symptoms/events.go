@@ -39,21 +39,21 @@ type Observations interface {
 // Events returns a Kubernetes Event for each route that keeps failing, and for each Ingress or route that headgate ignores although
 // clients request its host name. Application teams read the Events, so the messages contain no text from clients, and nothing about
 // another namespace.
-func Events(seen Observations, built *compose.Result, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
-	failures := seen.Failures()
-	for _, s := range failures {
-		if !deservesEvent(s) {
+func Events(observations Observations, built *compose.Result, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
+	failures := observations.Failures()
+	for _, summary := range failures {
+		if !deservesEvent(summary) {
 			continue
 		}
 		// A shadowed object is served by headgate but still owned by another controller, so headgate writes no Events for it.
-		if object := findObject(objects, s); object.UID != "" && !built.IsShadowed(object) {
-			diagnosis := s.Explanation + ". " + s.Advice
+		if object := findObject(objects, summary); object.UID != "" && !built.IsShadowed(object) {
+			diagnosis := summary.Explanation + ". " + summary.Advice
 			if len(events) < maxDetailedEvents {
-				diagnosis = cmp.Or(whyNoEndpoints(s, objects), describeCause(s, seen, built.Model)+". "+s.Advice)
+				diagnosis = cmp.Or(whyNoEndpoints(summary, objects), describeCause(summary, observations, built.Model)+". "+summary.Advice)
 			}
 			events = append(events, kubestatus.TrafficEvent{
-				Object: object, Reason: "RequestsFailing", Cause: string(s.Reason) + " " + s.Service, Minor: s.Class != failure.Fault,
-				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s", s.Failed, s.Requests, s.Reason, diagnosis),
+				Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, Minor: summary.Class != failure.Fault,
+				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s", summary.Failed, summary.Requests, summary.Reason, diagnosis),
 			})
 		}
 	}
@@ -62,30 +62,30 @@ func Events(seen Observations, built *compose.Result, objects *snapshot.Snapshot
 		return events
 	}
 	for _, ignored := range IgnoredIngresses(built, objects) {
-		if ignored.Object.UID != "" && slices.ContainsFunc(ignored.Hosts, seen.WasUnrouted) {
+		if ignored.Object.UID != "" && slices.ContainsFunc(ignored.Hosts, observations.WasUnrouted) {
 			events = append(events, kubestatus.TrafficEvent{
 				Object: ignored.Object, Reason: "NotServed", Cause: ignored.Why, Minor: true,
 				Message: "Requests for this host name get 404 from headgate, which ignores the Ingress: " + ignored.Why + ".",
 			})
 		}
 	}
-	return append(events, missingGatewayEvents(seen, objects)...)
+	return append(events, missingGatewayEvents(observations, objects)...)
 }
 
 // deservesEvent reports whether the failures are unusual and frequent enough to tell the owner of the route.
-func deservesEvent(s failure.Summary) bool {
-	if s.Reason == failure.Application400 && s.Share() < minBadRequestShare {
+func deservesEvent(summary failure.Summary) bool {
+	if summary.Reason == failure.Application400 && summary.Share() < minBadRequestShare {
 		return false
 	}
-	return s.Class != failure.Routine && s.Recent >= minRecentFailures && s.Share() >= minErrorShare
+	return summary.Class != failure.Routine && summary.Recent >= minRecentFailures && summary.Share() >= minErrorShare
 }
 
 // findObject returns the Kubernetes object that defines the failing route. The UID is empty if the object has been deleted, or does
 // not come from a cluster.
-func findObject(objects *snapshot.Snapshot, s failure.Summary) problem.Object {
-	namespace, name, _ := strings.Cut(s.Object, "/")
-	object := problem.Object{Kind: s.Kind, Namespace: namespace, Name: name}
-	if kind, known := snapshot.KindNamed(s.Kind); known {
+func findObject(objects *snapshot.Snapshot, summary failure.Summary) problem.Object {
+	namespace, name, _ := strings.Cut(summary.Object, "/")
+	object := problem.Object{Kind: summary.Kind, Namespace: namespace, Name: name}
+	if kind, known := snapshot.KindNamed(summary.Kind); known {
 		if found := kind.Find(objects, snapshot.Key{Namespace: namespace, Name: name}); found != nil {
 			object.UID = found.Metadata().UID
 		}
@@ -94,28 +94,28 @@ func findObject(objects *snapshot.Snapshot, s failure.Summary) problem.Object {
 }
 
 // describeCause adds the Service and its pods to the explanation, if they are at fault and belong to the route's namespace.
-func describeCause(s failure.Summary, seen Observations, m *model.Model) string {
-	inOtherNamespace := strings.Contains(s.Service, "/")
-	if s.Service == "" || inOtherNamespace || !failure.Describe(s.Reason).AboutBackend {
-		return s.Explanation
+func describeCause(summary failure.Summary, observations Observations, m *model.Model) string {
+	inOtherNamespace := strings.Contains(summary.Service, "/")
+	if summary.Service == "" || inOtherNamespace || !failure.Describe(summary.Reason).AboutBackend {
+		return summary.Explanation
 	}
-	if s.Reason == failure.ConnectionRefused {
+	if summary.Reason == failure.ConnectionRefused {
 		for upstream := range m.Upstreams.All() {
-			if !LeadsTo(s, string(upstream.ID)) {
+			if !RouteUsesUpstream(summary, string(upstream.ID)) {
 				continue
 			}
-			if pods, port := refusingPods(upstream, seen); pods > 0 {
-				return fmt.Sprintf("%d of %d pods of Service %s refuse connections on port %d", pods, len(upstream.Peers), s.Backend(), port)
+			if pods, port := countRefusingPods(upstream, observations); pods > 0 {
+				return fmt.Sprintf("%d of %d pods of Service %s refuse connections on port %d", pods, len(upstream.Peers), summary.Backend(), port)
 			}
 		}
 	}
-	return fmt.Sprintf("%s (Service %s, port %s)", s.Explanation, s.Backend(), s.Port)
+	return fmt.Sprintf("%s (Service %s, port %s)", summary.Explanation, summary.Backend(), summary.Port)
 }
 
 // countRefusingPods counts the endpoints whose latest error is "connection refused", and returns the port of the last such endpoint.
-func refusingPods(upstream *model.Upstream, seen Observations) (pods int, port uint16) {
+func countRefusingPods(upstream *model.Upstream, observations Observations) (pods int, port uint16) {
 	for _, peer := range upstream.Peers {
-		if last := seen.LastError(peer.Address.String()); last != nil && last.Reason == failure.ConnectionRefused {
+		if last := observations.LastError(peer.Address.String()); last != nil && last.Reason == failure.ConnectionRefused {
 			pods++
 			port = peer.Address.Port()
 		}
@@ -125,16 +125,16 @@ func refusingPods(upstream *model.Upstream, seen Observations) (pods int, port u
 
 // RouteUsesUpstream reports whether the failing route sends its requests to the upstream. An upstream ID has the form
 // "namespace/service/port" with an optional "#variant", such as "shop/web/80#0a1b2c3d".
-func LeadsTo(s failure.Summary, upstream string) bool {
+func RouteUsesUpstream(summary failure.Summary, upstream string) bool {
 	withoutVariant, _, _ := strings.Cut(upstream, "#")
-	return strings.HasPrefix(withoutVariant+"/", upstreamPrefix(s)+"/")
+	return strings.HasPrefix(withoutVariant+"/", upstreamPrefix(summary)+"/")
 }
 
 // upstreamPrefix returns the start of the route's upstream ID, such as "shop/web/80". If the route refers to its port by name, the
 // result is only "shop/web", because upstream IDs contain the port number.
-func upstreamPrefix(s failure.Summary) string {
-	if _, err := strconv.Atoi(s.Port); err != nil {
-		return s.Backend()
+func upstreamPrefix(summary failure.Summary) string {
+	if _, err := strconv.Atoi(summary.Port); err != nil {
+		return summary.Backend()
 	}
-	return s.Backend() + "/" + s.Port
+	return summary.Backend() + "/" + summary.Port
 }

@@ -24,10 +24,10 @@ func (fixedFailures) WasUnrouted(string) bool                 { return false }
 
 // shopFailures reports that failedRequests of totalRequests for the Ingress shop/web failed for the given reason. service is the
 // backend: "web" is in the Ingress's namespace, and "private/web" is in another namespace, which no Event may mention.
-func failed(reason failure.Reason, service string, count, requests uint64) fixedFailures {
+func shopFailures(reason failure.Reason, service string, failedRequests, totalRequests uint64) fixedFailures {
 	list := fixedFailures{{
 		Host: "shop.test", Kind: "Ingress", Object: "shop/web", Service: service, Port: "80",
-		Reason: reason, Failed: count, Recent: count, Requests: requests,
+		Reason: reason, Failed: failedRequests, Recent: failedRequests, Requests: totalRequests,
 	}}
 	failure.Rank(list)
 	return list
@@ -38,22 +38,22 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 	objects := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}
 	built := &compose.Result{Model: &model.Model{}}
 	for name, c := range map[string]struct {
-		seen fixedFailures
-		want string // part of the message; empty for no Event
+		failures fixedFailures
+		want     string // part of the message; empty for no Event
 	}{
-		"an outage":    {failed("endpoint-timeout", "web", 9, 10), "(Service shop/web, port 80)"},
-		"a rate limit": {failed("rate-limited", "web", 9, 10), "9 of 10 requests"},
+		"an outage":    {shopFailures("endpoint-timeout", "web", 9, 10), "(Service shop/web, port 80)"},
+		"a rate limit": {shopFailures("rate-limited", "web", 9, 10), "9 of 10 requests"},
 		// no "(Service …)" follows the explanation
-		"another namespace": {failed("endpoint-timeout", "private/web", 9, 10), "in time. "},
-		"a single failure":  {failed("endpoint-timeout", "web", 1, 1), ""},
-		"a small share":     {failed("endpoint-timeout", "web", 9, 1000), ""},
-		"401":               {failed("unauthenticated", "web", 100, 100), ""},
-		"404":               {failed("application-4xx", "web", 100, 100), ""},
-		"some 400s":         {failed("application-400", "web", 30, 100), ""},
-		"only 400s":         {failed("application-400", "web", 100, 100), "backend-protocol"},
+		"another namespace": {shopFailures("endpoint-timeout", "private/web", 9, 10), "in time. "},
+		"a single failure":  {shopFailures("endpoint-timeout", "web", 1, 1), ""},
+		"a small share":     {shopFailures("endpoint-timeout", "web", 9, 1000), ""},
+		"401":               {shopFailures("unauthenticated", "web", 100, 100), ""},
+		"404":               {shopFailures("application-4xx", "web", 100, 100), ""},
+		"some 400s":         {shopFailures("application-400", "web", 30, 100), ""},
+		"only 400s":         {shopFailures("application-400", "web", 100, 100), "backend-protocol"},
 	} {
 		got := ""
-		for _, e := range Events(c.seen, built, objects) {
+		for _, e := range Events(c.failures, built, objects) {
 			got += e.Message
 		}
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) || strings.Contains(got, "private") {
@@ -62,29 +62,29 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 	}
 	// A shadowed Ingress is served by headgate but still owned by another controller, so it gets no Events.
 	built.Shadowed = map[string][]snapshot.Key{"Ingress": {web.Key}}
-	if events := Events(failed("endpoint-timeout", "web", 9, 10), built, objects); len(events) > 0 {
+	if events := Events(shopFailures("endpoint-timeout", "web", 9, 10), built, objects); len(events) > 0 {
 		t.Errorf("shadow mode writes %+v", events)
 	}
 }
 
-func TestResponsesThatBreakOffMakeARouteFail(t *testing.T) {
-	list := FailingRoutes(nil, failed("response-aborted", "web", 9, 10), nil)
+func TestAbortedResponsesMarkARouteAsFailing(t *testing.T) {
+	list := FailingRoutes(nil, shopFailures("response-aborted", "web", 9, 10), nil)
 	if len(list) != 1 || !strings.Contains(list[0].Message, "response-aborted") || list[0].Remedy != "headgate backends shop/web/80" {
 		t.Errorf("got %+v", list)
 	}
 }
 
-func inShop(name string) snapshot.Meta {
+func metaInShopNamespace(name string) snapshot.Meta {
 	return snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: "1"}
 }
 
 func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {
 	// The Event falls back to this text if no specific cause is found.
-	const general = "no ready pod that the gateway can use"
+	const genericMessage = "no ready pod that the gateway can use"
 	ports := []snapshot.EndpointPort{{Name: "http", Number: 8080}}
 	ready := []snapshot.Endpoint{{Ready: true}}
 	service := &snapshot.Service{
-		Meta: inShop("web"), HasSelector: true,
+		Meta: metaInShopNamespace("web"), HasSelector: true,
 		Ports: []snapshot.ServicePort{{Name: "http", Number: 80, Protocol: "TCP", TargetName: "app"}},
 	}
 	for name, c := range map[string]struct {
@@ -96,16 +96,16 @@ func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {
 		"a wrong selector":   {"web", nil, nil, "the selector of Service shop/web matches no running pod"},
 		"a wrong port name":  {"web", nil, ready, `has a container port named "app"`},
 		"a failing probe":    {"web", ports, []snapshot.Endpoint{{Ready: false}}, "none of them is ready"},
-		"pods that are back": {"web", ports, ready, general},
-		"a deleted Service":  {"gone", nil, nil, general},
-		"another namespace":  {"private/web", nil, nil, general},
+		"pods that are back": {"web", ports, ready, genericMessage},
+		"a deleted Service":  {"gone", nil, nil, genericMessage},
+		"another namespace":  {"private/web", nil, nil, genericMessage},
 	} {
 		objects := &snapshot.Snapshot{
-			Ingresses:      []*snapshot.Ingress{{Meta: inShop("web")}},
+			Ingresses:      []*snapshot.Ingress{{Meta: metaInShopNamespace("web")}},
 			Services:       []*snapshot.Service{service},
-			EndpointSlices: sorted.Of(&snapshot.EndpointSlice{Meta: inShop("web-1"), Service: service.Key, Ports: c.ports, Endpoints: c.pods}),
+			EndpointSlices: sorted.Of(&snapshot.EndpointSlice{Meta: metaInShopNamespace("web-1"), Service: service.Key, Ports: c.ports, Endpoints: c.pods}),
 		}
-		events := Events(failed("no-endpoints", c.backend, 9, 9), &compose.Result{Model: &model.Model{}}, objects)
+		events := Events(shopFailures("no-endpoints", c.backend, 9, 9), &compose.Result{Model: &model.Model{}}, objects)
 		if len(events) != 1 || !strings.Contains(events[0].Message, c.want) {
 			t.Errorf("%s: got %+v, want %q", name, events, c.want)
 		}
@@ -132,11 +132,11 @@ func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 		"another namespace":   {"shop.test", parents{{Name: "typo", Namespace: new(gatewayv1.Namespace("private"))}}, false},
 		"a route of a mesh":   {"shop.test", parents{{Name: "web", Kind: new(gatewayv1.Kind("Service"))}}, false},
 	} {
-		route := &snapshot.HTTPRoute{Meta: inShop("web")}
+		route := &snapshot.HTTPRoute{Meta: metaInShopNamespace("web")}
 		route.Spec.ParentRefs = c.parents
 		route.Spec.Hostnames = []gatewayv1.Hostname{c.host}
-		objects := &snapshot.Snapshot{Gateways: []*snapshot.Gateway{{Meta: inShop("edge")}}, HTTPRoutes: []*snapshot.HTTPRoute{route}}
-		events := Events(unroutedShop{failed("unknown-host", "", 1, 1)}, &compose.Result{Model: &model.Model{}}, objects)
+		objects := &snapshot.Snapshot{Gateways: []*snapshot.Gateway{{Meta: metaInShopNamespace("edge")}}, HTTPRoutes: []*snapshot.HTTPRoute{route}}
+		events := Events(unroutedShop{shopFailures("unknown-host", "", 1, 1)}, &compose.Result{Model: &model.Model{}}, objects)
 		if (len(events) > 0) != c.wantEvent || c.wantEvent && !strings.Contains(events[0].Message, "there is no Gateway shop/typo") {
 			t.Errorf("%s: got %+v", name, events)
 		}

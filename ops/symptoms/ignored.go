@@ -33,16 +33,16 @@ func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list [
 			hasProblem[snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}] = true
 		}
 	}
-	for _, in := range objects.Ingresses {
-		_, isServed := slices.BinarySearchFunc(served, in.Key, snapshot.Key.Compare)
-		if isServed || hasProblem[in.Key] || len(in.Published) > 0 {
+	for _, ing := range objects.Ingresses {
+		_, isServed := slices.BinarySearchFunc(served, ing.Key, snapshot.Key.Compare)
+		if isServed || hasProblem[ing.Key] || len(ing.Published) > 0 {
 			continue
 		}
 		ignored := IgnoredIngress{
-			Object: problem.Object{Kind: ingress.Kind, Namespace: in.Namespace, Name: in.Name, UID: in.UID},
-			Why:    describeClass(in) + "; set spec.ingressClassName to headgate's class, which `kubectl get ingressclasses` shows",
+			Object: problem.Object{Kind: ingress.Kind, Namespace: ing.Namespace, Name: ing.Name, UID: ing.UID},
+			Why:    describeClass(ing) + "; set spec.ingressClassName to headgate's class, which `kubectl get ingressclasses` shows",
 		}
-		for _, rule := range in.Spec.Rules {
+		for _, rule := range ing.Spec.Rules {
 			if rule.Host != "" {
 				ignored.Hosts = append(ignored.Hosts, rule.Host)
 			}
@@ -53,9 +53,9 @@ func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list [
 }
 
 // describeClass says why the class of an Ingress does not select headgate. spec.ingressClassName overrides the legacy annotation.
-func describeClass(in *snapshot.Ingress) string {
-	class := in.Annotations[annotations.IngressClass]
-	if name := in.Spec.IngressClassName; name != nil && *name != "" {
+func describeClass(ing *snapshot.Ingress) string {
+	class := ing.Annotations[annotations.IngressClass]
+	if name := ing.Spec.IngressClassName; name != nil && *name != "" {
 		class = *name
 	}
 	if class == "" {

@@ -48,19 +48,19 @@ func InventoryOf(m *model.Model, nodes []*snapshot.Node) Inventory {
 // LossDetector reports a health condition when most routes or endpoints suddenly vanish. It only reports deletions that have been
 // applied; holding back a suspicious deletion is the job of a separate component, the loss guard. The zero value is ready to use. It
 // is not safe for concurrent use.
-type Losses struct {
-	routes, endpoints decline
+type LossDetector struct {
+	routes, endpoints declineTracker
 }
 
 // Observe records what the host serves now, and returns the resulting conditions. Call it about once a second.
-func (l *Losses) Observe(now time.Time, served Inventory) (list health.List) {
+func (l *LossDetector) Observe(now time.Time, served Inventory) (list health.List) {
 	l.routes.observe(now, served.Routes)
 	l.endpoints.observe(now, served.Endpoints)
-	aboutNodes := ""
+	nodesNote := ""
 	if served.Nodes > 0 && served.ReadyNodes == 0 {
-		aboutNodes = ", and no node is Ready"
+		nodesNote = ", and no node is Ready"
 	} else if served.ReadyNodes < served.Nodes {
-		aboutNodes = fmt.Sprintf(", and %d of %d nodes are Ready", served.ReadyNodes, served.Nodes)
+		nodesNote = fmt.Sprintf(", and %d of %d nodes are Ready", served.ReadyNodes, served.Nodes)
 	}
 	const format = "most %s vanished at %s: %d of %d are left%s; if that is intended, run `headgate accept`"
 	if d := l.routes; d.isLost() {
@@ -68,18 +68,18 @@ func (l *Losses) Observe(now time.Time, served Inventory) (list health.List) {
 	}
 	switch d := l.endpoints; {
 	case served.Routes > 0 && served.Upstreams > 0 && served.Endpoints == 0:
-		list.Add(health.NoEndpoints, "no route has an endpoint%s", aboutNodes)
+		list.Add(health.NoEndpoints, "no route has an endpoint%s", nodesNote)
 	case d.isLost() && !l.routes.isLost(): // deleted routes take their endpoints with them
-		list.Add(health.MostEndpointsLost, format, "endpoints", d.lostAt.UTC().Format(time.RFC3339), served.Endpoints, d.before, aboutNodes)
+		list.Add(health.MostEndpointsLost, format, "endpoints", d.lostAt.UTC().Format(time.RFC3339), served.Endpoints, d.before, nodesNote)
 	}
 	return list
 }
 
 // Accept implements `headgate accept`: it forgets all earlier counts, so that the next observation becomes the baseline. It returns
 // whether a loss was being reported.
-func (l *Losses) Accept() bool {
+func (l *LossDetector) Accept() bool {
 	hadLoss := l.routes.isLost() || l.endpoints.isLost()
-	*l = Losses{}
+	*l = LossDetector{}
 	return hadLoss
 }
 
@@ -92,18 +92,18 @@ type ReportedLosses struct {
 }
 
 // Reported returns the losses that are being reported.
-func (l *Losses) Reported() ReportedLosses {
+func (l *LossDetector) Reported() ReportedLosses {
 	return ReportedLosses{l.routes.before, l.routes.lostAt, l.endpoints.before, l.endpoints.lostAt}
 }
 
 // Restore loads the losses that were reported before a restart. The next call of Observe clears any loss that no longer applies.
-func (l *Losses) Restore(r ReportedLosses) {
-	l.routes = decline{before: r.RoutesBefore, lostAt: r.RoutesLostAt}
-	l.endpoints = decline{before: r.EndpointsBefore, lostAt: r.EndpointsLostAt}
+func (l *LossDetector) Restore(r ReportedLosses) {
+	l.routes = declineTracker{before: r.RoutesBefore, lostAt: r.RoutesLostAt}
+	l.endpoints = declineTracker{before: r.EndpointsBefore, lostAt: r.EndpointsLostAt}
 }
 
 // declineTracker watches one count, such as the number of routes, for a sudden drop.
-type decline struct {
+type declineTracker struct {
 	// peaks implements a sliding-window maximum. It holds each sample of the last lossWindow that is greater than all later samples, so
 	// peaks[0] is the maximum.
 	peaks []sample
@@ -117,9 +117,9 @@ type sample struct {
 	count int
 }
 
-func (d *decline) isLost() bool { return d.before > 0 }
+func (d *declineTracker) isLost() bool { return d.before > 0 }
 
-func (d *decline) observe(now time.Time, count int) {
+func (d *declineTracker) observe(now time.Time, count int) {
 	d.peaks = slices.DeleteFunc(d.peaks, func(s sample) bool { return s.count <= count || now.Sub(s.at) > lossWindow })
 	d.peaks = append(d.peaks, sample{now, count})
 	// Stop reporting if the count has recovered, or if a partial loss has expired.
@@ -133,9 +133,9 @@ func (d *decline) observe(now time.Time, count int) {
 }
 
 // isMostLost reports whether the count has fallen by more than half, and by enough to be worth a report.
-func isMostLost(before, now int) bool {
-	if now == 0 {
+func isMostLost(before, current int) bool {
+	if current == 0 {
 		return before >= minTotalLoss
 	}
-	return 2*now < before && before-now >= minPartialLoss
+	return 2*current < before && before-current >= minPartialLoss
 }

@@ -14,7 +14,7 @@ import (
 // missingGatewayEvents returns a Kubernetes Event for each HTTPRoute or GRPCRoute whose Gateways do not exist, if clients have
 // requested one of its host names. No controller writes a status for such a route, so its owner would otherwise get no hint about a
 // typo in parentRefs.
-func missingGatewayEvents(seen Observations, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
+func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot) (events []kubestatus.TrafficEvent) {
 	if len(objects.Gateways) == 0 { // headgate may simply lack the permission to read Gateways
 		return nil
 	}
@@ -22,8 +22,8 @@ func missingGatewayEvents(seen Observations, objects *snapshot.Snapshot) (events
 	for _, gateway := range objects.Gateways {
 		gateways[gateway.Key] = true
 	}
-	wasUnrouted := func(host gatewayv1.Hostname) bool { return seen.WasUnrouted(string(host)) }
-	check := func(kind string, route *snapshot.Meta, parents []gatewayv1.ParentReference, hosts []gatewayv1.Hostname) {
+	wasUnrouted := func(host gatewayv1.Hostname) bool { return observations.WasUnrouted(string(host)) }
+	addEventIfOrphaned := func(kind string, route *snapshot.Meta, parents []gatewayv1.ParentReference, hosts []gatewayv1.Hostname) {
 		if route.UID == "" || !allParentsMissing(route.Namespace, parents, gateways) || !slices.ContainsFunc(hosts, wasUnrouted) {
 			return
 		}
@@ -36,10 +36,10 @@ func missingGatewayEvents(seen Observations, objects *snapshot.Snapshot) (events
 		})
 	}
 	for _, route := range objects.HTTPRoutes {
-		check("HTTPRoute", &route.Meta, route.Spec.ParentRefs, route.Spec.Hostnames)
+		addEventIfOrphaned("HTTPRoute", &route.Meta, route.Spec.ParentRefs, route.Spec.Hostnames)
 	}
 	for _, route := range objects.GRPCRoutes {
-		check("GRPCRoute", &route.Meta, route.Spec.ParentRefs, route.Spec.Hostnames)
+		addEventIfOrphaned("GRPCRoute", &route.Meta, route.Spec.ParentRefs, route.Spec.Hostnames)
 	}
 	return events
 }

@@ -15,18 +15,18 @@ import (
 // Event, or "" if none of the causes applies.
 //
 // It also returns "" for a Service in another namespace (written "namespace/name"), about which the Event must reveal nothing.
-func whyNoEndpoints(s failure.Summary, objects *snapshot.Snapshot) string {
-	if s.Reason != "no-endpoints" || strings.Contains(s.Service, "/") {
+func whyNoEndpoints(summary failure.Summary, objects *snapshot.Snapshot) string {
+	if summary.Reason != "no-endpoints" || strings.Contains(summary.Service, "/") {
 		return ""
 	}
-	namespace, _, _ := strings.Cut(s.Object, "/")
+	namespace, _, _ := strings.Cut(summary.Object, "/")
 	kind, _ := snapshot.KindNamed("Service")
-	service, found := kind.Find(objects, snapshot.Key{Namespace: namespace, Name: s.Service}).(*snapshot.Service)
+	service, found := kind.Find(objects, snapshot.Key{Namespace: namespace, Name: summary.Service}).(*snapshot.Service)
 	if !found || !service.HasSelector || service.Type == snapshot.ServiceExternalName {
 		return ""
 	}
 	index := slices.IndexFunc(service.Ports, func(p snapshot.ServicePort) bool {
-		return p.Protocol == "TCP" && (p.Name == s.Port || strconv.Itoa(int(p.Number)) == s.Port)
+		return p.Protocol == "TCP" && (p.Name == summary.Port || strconv.Itoa(int(p.Number)) == summary.Port)
 	})
 	if index < 0 {
 		return ""
@@ -35,12 +35,12 @@ func whyNoEndpoints(s failure.Summary, objects *snapshot.Snapshot) string {
 	switch pods := inspectPods(objects, service.Key, port.Name); {
 	case !pods.exist:
 		return fmt.Sprintf("the selector of Service %s matches no running pod. "+
-			"Compare it with the pods' labels, and check that the pods have started.", s.Backend())
+			"Compare it with the pods' labels, and check that the pods have started.", summary.Backend())
 	case !pods.anyHasPort && port.TargetName != "":
 		return fmt.Sprintf("no pod of Service %s has a container port named %q. Correct targetPort, or give the container's port that name.",
-			s.Backend(), port.TargetName)
+			summary.Backend(), port.TargetName)
 	case !pods.anyReady:
-		return fmt.Sprintf("Service %s has pods, but none of them is ready. Check the pods' readiness probes and logs.", s.Backend())
+		return fmt.Sprintf("Service %s has pods, but none of them is ready. Check the pods' readiness probes and logs.", summary.Backend())
 	}
 	return ""
 }

@@ -32,58 +32,58 @@ const maxConditions = 50
 // failure.Rank. whyClosed says why the gateway itself refuses all requests of a route (the route fails closed), or returns "".
 func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, whyClosed func(traffic.RouteKey) string) (list health.List) {
 	reported := map[traffic.RouteKey]bool{}
-	for _, r := range routes {
-		hasRoute := r.Service != "" // any client can cause errors that belong to no route, such as 505
-		if !hasRoute || r.ErrorShare < minErrorShare || math.Round(r.ErrorShare*float64(r.Requests)) < minErrors {
+	for _, route := range routes {
+		hasRoute := route.Service != "" // any client can cause errors that belong to no route, such as 505
+		if !hasRoute || route.ErrorShare < minErrorShare || math.Round(route.ErrorShare*float64(route.Requests)) < minErrors {
 			continue
 		}
-		reported[r.RouteKey] = true
-		at := slices.IndexFunc(failures, func(s failure.Summary) bool {
-			return traffic.RouteOf(s) == r.RouteKey && s.Failed > 0 && failure.Describe(s.Reason).CanBeServerError()
+		reported[route.RouteKey] = true
+		index := slices.IndexFunc(failures, func(summary failure.Summary) bool {
+			return traffic.RouteOf(summary) == route.RouteKey && summary.Failed > 0 && failure.Describe(summary.Reason).CanBeServerError()
 		})
-		if at >= 0 {
-			list = append(list, failingWithReason(failures[at], whyClosed))
+		if index >= 0 {
+			list = append(list, conditionWithReason(failures[index], whyClosed))
 		} else {
-			list = append(list, failingWithoutReason(r, whyClosed(r.RouteKey)).About(r.Host))
+			list = append(list, conditionWithoutReason(route, whyClosed(route.RouteKey)).About(route.Host))
 		}
 	}
 	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway.
-	for _, s := range failures {
-		isFrequentFault := s.Class == failure.Fault && s.Failed >= minErrors && s.Share() >= minErrorShare
-		if isFrequentFault && s.Object != "" && !reported[traffic.RouteOf(s)] && len(list) < maxConditions {
-			reported[traffic.RouteOf(s)] = true
-			list = append(list, failingWithReason(s, whyClosed))
+	for _, summary := range failures {
+		isFrequentFault := summary.Class == failure.Fault && summary.Failed >= minErrors && summary.Share() >= minErrorShare
+		if isFrequentFault && summary.Object != "" && !reported[traffic.RouteOf(summary)] && len(list) < maxConditions {
+			reported[traffic.RouteOf(summary)] = true
+			list = append(list, conditionWithReason(summary, whyClosed))
 		}
 	}
 	return list
 }
 
 // conditionWithReason describes a failing route whose cause is known, and suggests the command that shows more details.
-func failingWithReason(s failure.Summary, whyClosed func(traffic.RouteKey) string) health.Condition {
-	cause := s.Explanation + ". " + s.Advice
-	target := s.Kind + " " + s.Object
-	remedy := "headgate explain " + shell.Word("https://"+strings.Replace(cmp.Or(s.Host, "example.com"), "*", "www", 1)+"/")
-	if s.Reason == failure.RouteClosed {
-		cause = cmp.Or(whyClosed(traffic.RouteOf(s)), cause)
+func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKey) string) health.Condition {
+	cause := summary.Explanation + ". " + summary.Advice
+	target := summary.Kind + " " + summary.Object
+	remedy := "headgate explain " + shell.Quote("https://"+strings.Replace(cmp.Or(summary.Host, "example.com"), "*", "www", 1)+"/")
+	if summary.Reason == failure.RouteClosed {
+		cause = cmp.Or(whyClosed(traffic.RouteOf(summary)), cause)
 		remedy = "headgate status"
-	} else if s.Service != "" && failure.Describe(s.Reason).AboutBackend {
-		target = "the Service " + s.Backend()
-		remedy = "headgate backends " + shell.Word(upstreamPrefix(s))
+	} else if summary.Service != "" && failure.Describe(summary.Reason).AboutBackend {
+		target = "the Service " + summary.Backend()
+		remedy = "headgate backends " + shell.Quote(upstreamPrefix(summary))
 	}
 	return health.New(health.RouteFailing, "%.0f%% of the requests for %s to %s fail (%s): %s",
-		100*s.Share(), cmp.Or(s.Host, "any host"), target, s.Reason, cause).WithRemedy(remedy).About(s.Host)
+		100*summary.Share(), cmp.Or(summary.Host, "any host"), target, summary.Reason, cause).WithRemedy(remedy).About(summary.Host)
 }
 
 // conditionWithoutReason describes a failing route for which only the error rate is known. Hosts that run release 0.4 or older count
 // errors but record no reasons.
-func failingWithoutReason(r traffic.RouteFigures, whyClosed string) health.Condition {
-	requests := fmt.Sprintf("%.0f%% of the requests for %s", 100*r.ErrorShare, cmp.Or(r.Host, "any host"))
+func conditionWithoutReason(route traffic.RouteFigures, whyClosed string) health.Condition {
+	requests := fmt.Sprintf("%.0f%% of the requests for %s", 100*route.ErrorShare, cmp.Or(route.Host, "any host"))
 	if whyClosed != "" {
-		return health.New(health.RouteFailing, "%s to %s %s end with a status of 500 or above, and %s", requests, r.Kind, r.Object, whyClosed).
+		return health.New(health.RouteFailing, "%s to %s %s end with a status of 500 or above, and %s", requests, route.Kind, route.Object, whyClosed).
 			WithRemedy("headgate status")
 	}
-	namespace, _, _ := strings.Cut(r.Object, "/")
-	namespace, service := model.Source{Namespace: namespace, Service: r.Service}.ServiceName()
+	namespace, _, _ := strings.Cut(route.Object, "/")
+	namespace, service := model.Source{Namespace: namespace, Service: route.Service}.ServiceName()
 	return health.New(health.RouteFailing, "%s to the Service %s/%s end with a status of 500 or above", requests, namespace, service).
-		WithRemedy("headgate backends " + shell.Word(namespace+"/"+service+"/"+r.Port))
+		WithRemedy("headgate backends " + shell.Quote(namespace+"/"+service+"/"+route.Port))
 }

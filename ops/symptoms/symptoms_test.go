@@ -15,10 +15,10 @@ import (
 // after 30 minutes, unless no route is left.
 func TestOnlyASuddenLargeLossIsReported(t *testing.T) {
 	for _, c := range []struct {
-		name     string
-		interval time.Duration // the time between two counts
-		routes   []int
-		want     bool
+		name        string
+		interval    time.Duration // the time between two counts
+		routeCounts []int
+		wantReport  bool
 	}{
 		{"at once", time.Second, []int{100, 49}, true},
 		{"in steps", time.Minute, []int{100, 80, 60, 40}, true},
@@ -32,15 +32,15 @@ func TestOnlyASuddenLargeLossIsReported(t *testing.T) {
 		{"a partial loss expires", time.Minute, append([]int{100}, slices.Repeat([]int{10}, 40)...), false},
 		{"a total loss stays", time.Minute, append([]int{100}, make([]int, 40)...), true},
 	} {
-		var losses Losses
-		var last health.List
+		var detector LossDetector
+		var conditions health.List
 		now := time.Now()
-		for _, routes := range c.routes {
+		for _, routes := range c.routeCounts {
 			now = now.Add(c.interval)
-			last = losses.Observe(now, Inventory{Routes: routes})
+			conditions = detector.Observe(now, Inventory{Routes: routes})
 		}
-		if last.Has(health.MostRoutesLost) != c.want {
-			t.Errorf("%s: got %q", c.name, last.Messages())
+		if conditions.Has(health.MostRoutesLost) != c.wantReport {
+			t.Errorf("%s: got %q", c.name, conditions.Messages())
 		}
 	}
 }
@@ -49,7 +49,7 @@ func TestNodesThatAreNotReadyExplainMissingEndpoints(t *testing.T) {
 	served := InventoryOf(new(model.Model), []*snapshot.Node{{Ready: false}, {Ready: false}})
 	served.Routes = 3
 	served.Upstreams = 3
-	got := new(Losses).Observe(time.Now(), served).Messages()
+	got := new(LossDetector).Observe(time.Now(), served).Messages()
 	if !slices.Equal(got, []string{"no route has an endpoint, and no node is Ready"}) {
 		t.Errorf("got %q", got)
 	}
@@ -59,16 +59,16 @@ func TestNodesThatAreNotReadyExplainMissingEndpoints(t *testing.T) {
 func TestASlowBuildIsReportedWhileItRunsAndForAWhileAfter(t *testing.T) {
 	var timer BuildTimer
 	start := time.Now()
-	expect := func(after time.Duration, count int) {
+	wantConditions := func(sinceStart time.Duration, count int) {
 		t.Helper()
-		if got := timer.Conditions(start.Add(after)); len(got) != count {
-			t.Errorf("after %s: got %q", after, got.Messages())
+		if got := timer.Conditions(start.Add(sinceStart)); len(got) != count {
+			t.Errorf("after %s: got %q", sinceStart, got.Messages())
 		}
 	}
 	timer.Start(start)
-	expect(9*time.Second, 0)
-	expect(11*time.Second, 1)
+	wantConditions(9*time.Second, 0)
+	wantConditions(11*time.Second, 1)
 	timer.Stop(start.Add(time.Minute))
-	expect(5*time.Minute, 1)
-	expect(7*time.Minute, 0)
+	wantConditions(5*time.Minute, 1)
+	wantConditions(7*time.Minute, 0)
 }

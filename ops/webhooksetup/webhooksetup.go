@@ -27,7 +27,7 @@ import (
 
 const (
 	requestTimeout = 15 * time.Second
-	probePause     = 200 * time.Millisecond
+	probeInterval  = 200 * time.Millisecond
 )
 
 // Policy is the webhook's failure policy. It tells the API server how to treat objects while the webhook is unreachable.
@@ -48,7 +48,7 @@ type Status struct {
 	FailurePolicy Policy    `json:"failurePolicy"`
 	CAExpiry      time.Time `json:"caExpiry"`
 	// Problem says why the webhook does not validate objects. It is empty if the webhook works.
-	Trouble string `json:"trouble,omitempty"`
+	Problem string `json:"trouble,omitempty"`
 }
 
 // Cluster manages the webhook's two objects in one cluster. It is not safe for concurrent use.
@@ -58,8 +58,8 @@ type Cluster struct {
 	warnings []string // the API server's warnings in response to the last probe
 
 	// These are the objects as last read or written. A field is nil if its object does not exist.
-	secret     *corev1.Secret
-	registered *admissionregistrationv1.ValidatingWebhookConfiguration
+	secret       *corev1.Secret
+	registration *admissionregistrationv1.ValidatingWebhookConfiguration
 }
 
 // AdminConfig reads an administrator's kubeconfig. If kubeconfig is "", it finds the file as kubectl does.
@@ -88,10 +88,10 @@ func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, 
 	if c.client, err = kubernetes.NewForConfig(config); err != nil {
 		return nil, fmt.Errorf("use the kubeconfig: %w", err)
 	}
-	if c.secret, err = orNil(c.client.CoreV1().Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
+	if c.secret, err = nilIfNotFound(c.client.CoreV1().Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
 		return nil, fmt.Errorf("read Secret %s: %w", name, err)
 	}
-	if c.registered, err = orNil(c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
+	if c.registration, err = nilIfNotFound(c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
 		return nil, fmt.Errorf("read the registration, which takes an administrator's kubeconfig: %w", err)
 	}
 	if c.secret != nil && c.secret.Data[webhook.SecretKey] == nil {
@@ -100,11 +100,11 @@ func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, 
 	return c, nil
 }
 
-func orNil[T any](o *T, err error) (*T, error) {
+func nilIfNotFound[T any](object *T, err error) (*T, error) {
 	if apierrors.IsNotFound(err) {
 		return nil, nil
 	}
-	return o, err
+	return object, err
 }
 
 // warningHandler collects the API server's warnings in Cluster.warnings.
@@ -131,10 +131,10 @@ func (c *Cluster) Keys() (*webhook.Keys, error) {
 
 // Policy returns the registered failure policy, or Ignore if there is none.
 func (c *Cluster) Policy() Policy {
-	if c.registered == nil || len(c.registered.Webhooks) == 0 {
+	if c.registration == nil || len(c.registration.Webhooks) == 0 {
 		return Ignore
 	}
-	return *cmp.Or(c.registered.Webhooks[0].FailurePolicy, new(Ignore))
+	return *cmp.Or(c.registration.Webhooks[0].FailurePolicy, new(Ignore))
 }
 
 // Install creates or updates the Secret and the registration. Each write fails if somebody else has changed the object since Open.
@@ -143,10 +143,10 @@ func (c *Cluster) Install(ctx context.Context, keys *webhook.Keys, namespaces []
 		return err
 	}
 	next := keys.Registration(c.name.Name, namespaces, policy)
-	if c.registered != nil {
-		next.ObjectMeta = c.registered.ObjectMeta
+	if c.registration != nil {
+		next.ObjectMeta = c.registration.ObjectMeta
 	}
-	return c.register(ctx, next)
+	return c.storeRegistration(ctx, next)
 }
 
 // Rotate switches the webhook to the next generation of keys. In the registration, it changes only the client configuration.
@@ -155,16 +155,16 @@ func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if c.registered == nil || len(c.registered.Webhooks) == 0 {
+	if c.registration == nil || len(c.registration.Webhooks) == 0 {
 		return ErrNotInstalled
 	}
-	follow := func() error {
-		next := c.registered.DeepCopy()
+	syncRegistrationWithKeys := func() error {
+		next := c.registration.DeepCopy()
 		next.Webhooks[0].ClientConfig = keys.Registration(c.name.Name, nil, Ignore).Webhooks[0].ClientConfig
-		return c.register(ctx, next)
+		return c.storeRegistration(ctx, next)
 	}
 	// An earlier rotation may have been interrupted after it wrote the Secret, so bring the registration up to date first.
-	if err := follow(); err != nil {
+	if err := syncRegistrationWithKeys(); err != nil {
 		return err
 	}
 	if err := keys.Rotate(now); err != nil {
@@ -173,7 +173,7 @@ func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 	if err := c.storeSecret(ctx, keys); err != nil {
 		return err
 	}
-	return follow()
+	return syncRegistrationWithKeys()
 }
 
 func (c *Cluster) storeSecret(ctx context.Context, keys *webhook.Keys) (err error) {
@@ -192,9 +192,9 @@ func (c *Cluster) storeSecret(ctx context.Context, keys *webhook.Keys) (err erro
 	return nil
 }
 
-func (c *Cluster) register(ctx context.Context, next *admissionregistrationv1.ValidatingWebhookConfiguration) (err error) {
+func (c *Cluster) storeRegistration(ctx context.Context, next *admissionregistrationv1.ValidatingWebhookConfiguration) (err error) {
 	registrations := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations()
-	if c.registered == nil {
+	if c.registration == nil {
 		next, err = registrations.Create(ctx, next, metav1.CreateOptions{})
 	} else {
 		next, err = registrations.Update(ctx, next, metav1.UpdateOptions{})
@@ -202,13 +202,13 @@ func (c *Cluster) register(ctx context.Context, next *admissionregistrationv1.Va
 	if err != nil {
 		return fmt.Errorf("write ValidatingWebhookConfiguration %s: %w", c.name.Name, err)
 	}
-	c.registered = next
+	c.registration = next
 	return nil
 }
 
 // Uninstall deletes both objects. The registration goes first, so that the API server does not call a webhook that has lost its keys.
 func (c *Cluster) Uninstall(ctx context.Context) error {
-	if c.registered != nil {
+	if c.registration != nil {
 		if err := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Delete(ctx, c.name.Name, metav1.DeleteOptions{}); err != nil {
 			return fmt.Errorf("delete ValidatingWebhookConfiguration %s: %w", c.name.Name, err)
 		}
@@ -227,29 +227,29 @@ func (c *Cluster) Status(ctx context.Context, maxWait time.Duration) (Status, er
 	if err != nil {
 		return Status{}, err
 	}
-	if c.registered == nil || len(c.registered.Webhooks) == 0 {
+	if c.registration == nil || len(c.registration.Webhooks) == 0 {
 		return Status{}, ErrNotInstalled
 	}
 	s := Status{Address: keys.Address, FailurePolicy: c.Policy(), CAExpiry: keys.Expiry()}
-	for end := time.Now().Add(maxWait); ; {
-		if s.Trouble = c.probe(ctx, keys); s.Trouble == "" || time.Now().After(end) {
+	for deadline := time.Now().Add(maxWait); ; {
+		if s.Problem = c.probe(ctx, keys); s.Problem == "" || time.Now().After(deadline) {
 			return s, nil
 		}
 		select {
 		case <-ctx.Done():
 			return s, ctx.Err()
-		case <-time.After(probePause):
+		case <-time.After(probeInterval):
 		}
 	}
 }
 
 // probe makes the API server call the webhook, by creating an Ingress in a dry run. The webhook recognizes the name of that Ingress
 // and responds with a warning, which proves that it was reached. probe returns "" on success, and otherwise describes the problem.
-func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (trouble string) {
+func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (problemText string) {
 	// If the webhook is restricted to a list of namespaces, the Ingress must be in one of them.
 	namespace := metav1.NamespaceDefault
-	if s := c.registered.Webhooks[0].NamespaceSelector; s != nil && len(s.MatchExpressions) > 0 && s.MatchExpressions[0].Operator == metav1.LabelSelectorOpIn {
-		namespace = s.MatchExpressions[0].Values[0]
+	if selector := c.registration.Webhooks[0].NamespaceSelector; selector != nil && len(selector.MatchExpressions) > 0 && selector.MatchExpressions[0].Operator == metav1.LabelSelectorOpIn {
+		namespace = selector.MatchExpressions[0].Values[0]
 	}
 	c.warnings = nil
 	_, err := c.client.NetworkingV1().Ingresses(namespace).Create(ctx, &networkingv1.Ingress{
@@ -257,12 +257,12 @@ func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (trouble string
 		Spec:       networkingv1.IngressSpec{IngressClassName: new(webhook.ProbeName), Rules: []networkingv1.IngressRule{{Host: "probe.invalid"}}},
 	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	// If the webhook is reachable but cannot validate objects, its warning gives the reason.
-	notJudged := slices.IndexFunc(c.warnings, func(w string) bool { return strings.HasPrefix(w, webhook.NotJudged) })
+	notValidatedIndex := slices.IndexFunc(c.warnings, func(w string) bool { return strings.HasPrefix(w, webhook.NotChecked) })
 	switch {
-	case slices.Contains(c.warnings, webhook.ProbeAnswer+keys.Address):
+	case slices.Contains(c.warnings, webhook.ProbeResponse+keys.Address):
 		return ""
-	case notJudged >= 0:
-		return strings.TrimPrefix(c.warnings[notJudged], webhook.NotJudged)
+	case notValidatedIndex >= 0:
+		return strings.TrimPrefix(c.warnings[notValidatedIndex], webhook.NotChecked)
 	case err != nil:
 		return "a dry run of an Ingress fails: " + keys.Redact(err.Error())
 	}

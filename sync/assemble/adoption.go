@@ -65,8 +65,8 @@ func topLevelPolicies(c config.Config) []edgepolicy.Default {
 }
 
 // defaultPolicies parses policy entries of the configuration. Each entry attaches an EdgePolicy to routes without editing the routes.
-func defaultPolicies(written []config.DefaultPolicy) (list []edgepolicy.Default) {
-	for _, p := range written {
+func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default) {
+	for _, p := range entries {
 		d := edgepolicy.Default{Use: objectKeys(p.Use)[0], Namespaces: p.Namespaces}
 		for _, target := range p.Targets {
 			d.Targets = append(d.Targets, claim.ParseTarget(target))
@@ -82,7 +82,7 @@ func defaultPolicies(written []config.DefaultPolicy) (list []edgepolicy.Default)
 
 // foreignMappings collects the policy entries that can stand in for another product's access control: entries with "targets" or
 // "replaces".
-func mappings(c config.Config) foreign.Mappings {
+func foreignMappings(c config.Config) foreign.Mappings {
 	m := foreign.Mappings{Adopting: c.Adopting(), Following: c.FollowOldGateway}
 	for _, d := range topLevelPolicies(c) {
 		if len(d.Targets) > 0 || len(d.Replaces) > 0 {

@@ -65,7 +65,7 @@ func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "head
 
 // PathsOf returns the paths of all files, which are below c.StateDir and c.RuntimeDir.
 func PathsOf(c config.Config) Paths {
-	run := func(name ...string) string { return filepath.Join(append([]string{c.RuntimeDir}, name...)...) }
+	runtimePath := func(name ...string) string { return filepath.Join(append([]string{c.RuntimeDir}, name...)...) }
 	p := Paths{
 		StateLog:    filepath.Join(c.StateDir, "state.log"),
 		Applied:     filepath.Join(c.StateDir, "applied.json"),
@@ -77,7 +77,7 @@ func PathsOf(c config.Config) Paths {
 		Quarantine:  filepath.Join(c.StateDir, "quarantine.json"),
 		Guard:       filepath.Join(c.StateDir, "lossguard.json"),
 		ACME:        filepath.Join(c.StateDir, "acme"),
-		ACMESocket:  run(nginxconf.ACMESocket),
+		ACMESocket:  runtimePath(nginxconf.ACMESocket),
 		Includes:    filepath.Join(c.StateDir, "includes.json"),
 		Served:      filepath.Join(c.StateDir, "served.json"),
 		Expected:    filepath.Join(c.StateDir, "expected-files.json"),
@@ -86,14 +86,14 @@ func PathsOf(c config.Config) Paths {
 		WebhookKeys: filepath.Join(c.StateDir, "webhook.json"),
 		Countries:   filepath.Join(c.StateDir, "countries"),
 		Bodies:      filepath.Join(c.StateDir, "bodies"),
-		Conf:        run("nginx.conf"), PID: run("nginx.pid"), Temp: run("temp"),
-		ProxyDir: run("proxy"), ControlSocket: run("proxy", "control.sock"), ErrorQueue: run("proxy", "errors.queue"),
-		ErrorLog: run("error.log"), Output: run("nginx.out"),
-		Lua: run("lua"), TLS: run("tls"), Binary: run("nginx.binary"),
+		Conf:        runtimePath("nginx.conf"), PID: runtimePath("nginx.pid"), Temp: runtimePath("temp"),
+		ProxyDir: runtimePath("proxy"), ControlSocket: runtimePath("proxy", "control.sock"), ErrorQueue: runtimePath("proxy", "errors.queue"),
+		ErrorLog: runtimePath("error.log"), Output: runtimePath("nginx.out"),
+		Lua: runtimePath("lua"), TLS: runtimePath("tls"), Binary: runtimePath("nginx.binary"),
 	}
 	if c.Proxy.Mode == config.External {
 		p.ErrorLog = "stderr" // systemd sends stderr to the journal of the proxy's unit
-		p.PID = run("proxy", "nginx.pid")
+		p.PID = runtimePath("proxy", "nginx.pid")
 	}
 	return p
 }
@@ -125,7 +125,7 @@ func Settings(c config.Config) model.Settings {
 		ReservedHost:          dashboard(c.Dashboard).Host,
 		ReservedFor:           dashboard(c.Dashboard).Service.Namespace,
 		DefaultCertificate:    model.CertificateID(c.DefaultCertificate),
-		Classes:               classes(c),
+		Classes:               classesWithAddresses(c),
 		DefaultProfile:        defaultProfile(c),
 		HTTP:                  httpSettings(c),
 		Rules:                 globalRules(c),
@@ -134,49 +134,49 @@ func Settings(c config.Config) model.Settings {
 
 // retryProfile returns the default retry conditions as a profile, which is a set of proxy settings in nginx.conf.
 // The config package has already validated u.
-func profile(u config.Upstreams) model.Profile {
-	on, nonIdempotent, err := annotations.ParseNextUpstream(u.NextUpstream)
-	if err != nil || on == model.RetryError|model.RetryTimeout {
-		on = 0 // zero means the default: retry on errors and timeouts
+func retryProfile(u config.Upstreams) model.Profile {
+	retryOn, nonIdempotent, err := annotations.ParseNextUpstream(u.NextUpstream)
+	if err != nil || retryOn == model.RetryError|model.RetryTimeout {
+		retryOn = 0 // zero means the default: retry on errors and timeouts
 	}
-	return model.Profile{RetryOn: on, RetryNonIdempotent: nonIdempotent}
+	return model.Profile{RetryOn: retryOn, RetryNonIdempotent: nonIdempotent}
 }
 
 // upstreamDefaults returns the configured defaults for upstreams and routes. The retry budget and the ejection settings stay zero if
 // they have their built-in values, which keeps the state that is pushed to nginx small.
-func defaults(c config.Config) compose.Defaults {
-	u := c.Upstreams
-	d := compose.Defaults{
+func upstreamDefaults(c config.Config) compose.Defaults {
+	upstreams := c.Upstreams
+	result := compose.Defaults{
 		SameEndpoints:   c.Compat.IngressNginx.SameEndpoints,
-		Algorithm:       model.Algorithm(u.LoadBalance),
-		ServiceUpstream: u.ServiceUpstream,
+		Algorithm:       model.Algorithm(upstreams.LoadBalance),
+		ServiceUpstream: upstreams.ServiceUpstream,
 		Timeouts: model.Timeouts{
-			Connect: time.Duration(u.ConnectTimeout), Send: time.Duration(u.SendTimeout), Read: time.Duration(u.ReadTimeout),
+			Connect: time.Duration(upstreams.ConnectTimeout), Send: time.Duration(upstreams.SendTimeout), Read: time.Duration(upstreams.ReadTimeout),
 		},
-		Retry: model.Retry{Tries: u.NextUpstreamTries, Total: time.Duration(u.NextUpstreamTimeout)},
+		Retry: model.Retry{Tries: upstreams.NextUpstreamTries, Total: time.Duration(upstreams.NextUpstreamTimeout)},
 
 		ExplicitReadTimeout: c.IsExplicitDefault(config.ReadTimeoutKey),
 		ExplicitBuffering:   c.IsExplicitDefault(config.RequestBufferingKey),
 	}
-	if u.NextUpstreamTries == 0 {
-		d.Retry.Tries = annotations.UnlimitedTries
+	if upstreams.NextUpstreamTries == 0 {
+		result.Retry.Tries = annotations.UnlimitedTries
 	}
-	usual := config.Default().Upstreams
-	if budget, err := annotations.ParseRetryBudget(u.RetryBudget); err == nil && u.RetryBudget != usual.RetryBudget {
-		d.Budget = budget
+	builtIn := config.Default().Upstreams
+	if budget, err := annotations.ParseRetryBudget(upstreams.RetryBudget); err == nil && upstreams.RetryBudget != builtIn.RetryBudget {
+		result.Budget = budget
 	}
-	if !u.Eject {
-		d.Ejection.Off = true
-		return d
+	if !upstreams.Eject {
+		result.Ejection.Off = true
+		return result
 	}
-	if u.EjectFailures != usual.EjectFailures {
-		d.Ejection.Failures = uint16(u.EjectFailures) //nolint:gosec // config keeps it within 1–1000
+	if upstreams.EjectFailures != builtIn.EjectFailures {
+		result.Ejection.Failures = uint16(upstreams.EjectFailures) //nolint:gosec // config keeps it within 1–1000
 	}
-	if u.EjectTime != usual.EjectTime || u.EjectMaxTime != usual.EjectMaxTime {
-		d.Ejection.Base = time.Duration(u.EjectTime)
-		d.Ejection.Max = time.Duration(u.EjectMaxTime)
+	if upstreams.EjectTime != builtIn.EjectTime || upstreams.EjectMaxTime != builtIn.EjectMaxTime {
+		result.Ejection.Base = time.Duration(upstreams.EjectTime)
+		result.Ejection.Max = time.Duration(upstreams.EjectMaxTime)
 	}
-	return d
+	return result
 }
 
 // Listeners returns the configured HTTP and HTTPS listeners.
@@ -192,27 +192,27 @@ func Listeners(c config.Config) []model.Listener {
 }
 
 // EffectiveListeners returns a copy of the listeners, with HTTP/3 turned off if the installed nginx does not support it.
-func Served(listeners []model.Listener, can nginxproc.Features) []model.Listener {
+func EffectiveListeners(listeners []model.Listener, features nginxproc.Features) []model.Listener {
 	served := slices.Clone(listeners)
 	for i, l := range served {
-		served[i].HTTP3 = l.HTTP3 && can.HTTP3
+		served[i].HTTP3 = l.HTTP3 && features.HTTP3
 	}
 	return served
 }
 
 // MissingFeatures lists the features that c enables but the installed nginx does not support.
-func Lacking(c config.Config, can nginxproc.Features) (lacks []Lack) {
-	if c.Listeners.HTTP3 && !can.HTTP3 {
-		lacks = append(lacks, Lack{"listeners.http3", "HTTP/3", "HTTP/1.1 and HTTP/2", nginxproc.NeededForHTTP3})
+func MissingFeatures(c config.Config, features nginxproc.Features) (missing []MissingFeature) {
+	if c.Listeners.HTTP3 && !features.HTTP3 {
+		missing = append(missing, MissingFeature{"listeners.http3", "HTTP/3", "HTTP/1.1 and HTTP/2", nginxproc.NeededForHTTP3})
 	}
-	if c.Brotli.Enabled && can.Brotli == "" {
-		lacks = append(lacks, Lack{"brotli.enabled", "Brotli", "responses without it", nginxproc.NeededForBrotli})
+	if c.Brotli.Enabled && features.Brotli == "" {
+		missing = append(missing, MissingFeature{"brotli.enabled", "Brotli", "responses without it", nginxproc.NeededForBrotli})
 	}
-	return lacks
+	return missing
 }
 
 // MissingFeature describes a configuration key that is turned on although the installed nginx does not support its feature.
-type Lack struct {
+type MissingFeature struct {
 	Key, Feature string
 	Served       string // the fallback that clients get, such as "HTTP/1.1 and HTTP/2"
 	Needed       string // the software that would provide the feature
@@ -229,7 +229,7 @@ func LossGuard(c config.Config) lossguard.Limits {
 
 // SourceIdentity identifies the cluster or the manifest folders that provide the objects. The loss guard ignores object counts that it
 // stored for a different source.
-func Identity(c config.Config) string {
+func SourceIdentity(c config.Config) string {
 	if c.Kubeconfig != "" {
 		return "cluster " + c.Kubeconfig + " " + strings.Join(c.Namespaces, ",")
 	}
@@ -237,13 +237,13 @@ func Identity(c config.Config) string {
 }
 
 // FolderSigns converts the health of the manifest folders into the input of the loss guard.
-func FolderSigns(h manifests.Health) lossguard.Signs {
-	return lossguard.Signs{Healthy: h.Healthy, Trouble: h.Troubled, What: h.Trouble, Listed: h.Listed}
+func FolderSigns(h manifests.Health) lossguard.SourceHealth {
+	return lossguard.SourceHealth{Healthy: h.Healthy, LastFault: h.Troubled, FaultReason: h.Trouble, Listed: h.Listed}
 }
 
 // ClusterSigns converts the health of the cluster connection into the input of the loss guard.
-func ClusterSigns(h kubewatch.Health) lossguard.Signs {
-	return lossguard.Signs{Healthy: h.Healthy && h.Kubeconfig == "", Elsewhere: true, Trouble: h.Troubled, What: h.Trouble, Listed: h.Listed}
+func ClusterSigns(h kubewatch.Health) lossguard.SourceHealth {
+	return lossguard.SourceHealth{Healthy: h.Healthy && h.Kubeconfig == "", IsRemote: true, LastFault: h.Troubled, FaultReason: h.Trouble, Listed: h.Listed}
 }
 
 // Secrets returns the Secrets that the daemon reads even outside the watched namespaces: the default certificates and the webhook's keys.
@@ -260,13 +260,13 @@ func Secrets(c config.Config) []snapshot.Key {
 // BuildOptions returns the options for building the routing model from Kubernetes objects.
 // Upstreams must not point to this host or to the API server. Those addresses change at run time, so the caller passes them separately
 // to Builder.RefuseAddresses.
-func Build(c config.Config) compose.Options {
+func BuildOptions(c config.Config) compose.Options {
 	acme := claim.ACME{On: c.ACME.Enabled(), Domains: c.ACME.Domains, Namespaces: c.ACME.Namespaces, Wildcards: c.ACME.Wildcards}
 	return withServices(c, compose.Options{
 		ACME: acme,
 		Sources: []claim.Source{ingressSource(c, acme), gatewayapi.Source{
 			ACME: acme, ControllerNames: c.ControllerNames, AnnotationPrefix: c.AnnotationsPrefix, IgnoreForeign: c.IgnoreForeignAccessControl,
-			Adopted: adoptedGateways(c), Mappings: mappings(c),
+			Adopted: adoptedGateways(c), Mappings: foreignMappings(c),
 		}},
 		Dashboard:           dashboard(c.Dashboard),
 		AllowLoopback:       c.Upstreams.AllowLoopback,
@@ -279,7 +279,7 @@ func Build(c config.Config) compose.Options {
 		Listeners:           Listeners(c),
 		DefaultMaxBodyBytes: int64(c.MaxBodySize),
 		RuleMaxBodyBytes:    int64(c.HTTPRouteMaxBodySize),
-		Defaults:            defaults(c),
+		Defaults:            upstreamDefaults(c),
 		Reach:               c.Reach.Mode,
 		Reconnect:           time.Duration(c.Reach.ConnectTimeout),
 		ProfileName:         nginxconf.ProfileName,
@@ -289,7 +289,7 @@ func Build(c config.Config) compose.Options {
 		RequireReferenceGrants: c.Upstreams.RequireReferenceGrants,
 		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
 		Policies:               topLevelPolicies(c),
-		Mappings:               mappings(c),
+		Mappings:               foreignMappings(c),
 		ExclusiveAddresses:     exclusiveAddresses(c),
 		ClassPolicies:          classPolicies(c),
 		OwnNamespace:           c.Status.LeaseNamespace,
@@ -326,8 +326,8 @@ func publicAddresses(c config.Config) []netip.Addr {
 	var all []netip.Addr
 	for _, text := range slices.Concat(c.Publish.Addresses, classAddresses(c), c.Gossip.Peers) {
 		a, err := netip.ParseAddr(text)
-		if at, withPort := netip.ParseAddrPort(text); withPort == nil {
-			a = at.Addr()
+		if addrPort, portErr := netip.ParseAddrPort(text); portErr == nil {
+			a = addrPort.Addr()
 			err = nil
 		}
 		if err == nil {

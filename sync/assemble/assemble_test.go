@@ -22,7 +22,7 @@ import (
 	"headgate/sync/nginx/defaultcert"
 )
 
-func configured(t *testing.T) config.Config {
+func newTestConfig(t *testing.T) config.Config {
 	t.Helper()
 	c := config.Default()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
@@ -31,7 +31,7 @@ func configured(t *testing.T) config.Config {
 }
 
 func TestEveryPathLiesInOneOfTheFolders(t *testing.T) {
-	c := configured(t)
+	c := newTestConfig(t)
 	p := PathsOf(c)
 	for _, path := range []string{p.StateLog, p.Applied, p.LastGood} {
 		if filepath.Dir(path) != c.StateDir {
@@ -51,7 +51,7 @@ func TestEveryPathLiesInOneOfTheFolders(t *testing.T) {
 
 // TestDefaultsRender checks that the default configuration produces an nginx.conf.
 func TestDefaultsRender(t *testing.T) {
-	c := configured(t)
+	c := newTestConfig(t)
 	m := &model.Model{Settings: Settings(c), Listeners: Listeners(c)}
 	layout := Layout(c, PathsOf(c), Machine{
 		LuaDir: "/lua", LuaBuild: "abc", Worker: Account{User: "www-data", Group: "www-data"},
@@ -71,7 +71,7 @@ func TestDefaultsRender(t *testing.T) {
 // TestTheLongestRuntimeDirRenders checks that, with the longest allowed runtimeDir (80 bytes), every Unix socket path stays within the
 // kernel's limit of 107 bytes.
 func TestTheLongestRuntimeDirRenders(t *testing.T) {
-	c := configured(t)
+	c := newTestConfig(t)
 	c.RuntimeDir = "/" + strings.Repeat("r", 79)
 	layout := Layout(c, PathsOf(c), Machine{LuaDir: "/lua", LuaBuild: "abc", Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"}})
 	if _, err := nginxconf.Render(&model.Model{Settings: Settings(c), Listeners: Listeners(c)}, layout); err != nil {
@@ -84,24 +84,24 @@ func TestTheLongestRuntimeDirRenders(t *testing.T) {
 	}
 }
 
-func TestBuild(t *testing.T) {
-	c := configured(t)
+func TestBuildOptions(t *testing.T) {
+	c := newTestConfig(t)
 	c.TakeOverIngressNginx, c.WatchIngressWithoutClass, c.SSLRedirect = true, true, false
 	c.Upstreams.AllowLoopback, c.MaxBodySize = true, 8*config.MiB
-	o := Build(c)
-	in := o.Sources[0].(ingress.Source)
-	if !in.TakeOver || !in.WatchWithoutClass || in.SSLRedirect || !o.AllowLoopback || o.DefaultMaxBodyBytes != 8<<20 ||
-		o.ProfileName == nil ||
-		in.IngressClass != "headgate" || !slices.Equal(in.ControllerNames, []string{"headgate.io/ingress"}) {
-		t.Errorf("options %+v", o)
+	options := BuildOptions(c)
+	source := options.Sources[0].(ingress.Source)
+	if !source.TakeOver || !source.WatchWithoutClass || source.SSLRedirect || !options.AllowLoopback || options.DefaultMaxBodyBytes != 8<<20 ||
+		options.ProfileName == nil ||
+		source.IngressClass != "headgate" || !slices.Equal(source.ControllerNames, []string{"headgate.io/ingress"}) {
+		t.Errorf("options %+v", options)
 	}
-	if len(o.Listeners) != 4 || o.Listeners[0].HTTP2 || !o.Listeners[3].HTTP2 {
-		t.Errorf("listeners %+v", o.Listeners)
+	if len(options.Listeners) != 4 || options.Listeners[0].HTTP2 || !options.Listeners[3].HTTP2 {
+		t.Errorf("listeners %+v", options.Listeners)
 	}
 }
 
 func TestSecrets(t *testing.T) {
-	c := configured(t)
+	c := newTestConfig(t)
 	if got := Secrets(c); got != nil {
 		t.Errorf("without a default certificate: %v", got)
 	}
@@ -111,36 +111,36 @@ func TestSecrets(t *testing.T) {
 	}
 }
 
-func TestWorker(t *testing.T) {
-	c := configured(t)
+func TestLookupWorkerAccount(t *testing.T) {
+	c := newTestConfig(t)
 	c.Proxy.Mode = config.External
 	if os.Geteuid() != 0 {
 		// Only root detects the distribution's account. An ordinary user must name the account in proxy.user.
-		if worker, err := Worker(c); err != nil || worker != (Account{}) {
+		if worker, err := LookupWorkerAccount(c); err != nil || worker != (Account{}) {
 			t.Errorf("without root and without proxy.user: %+v, %v", worker, err)
 		}
 		c.Proxy.User = "nobody"
 	}
-	worker, err := Worker(c)
+	worker, err := LookupWorkerAccount(c)
 	if err != nil || worker.User == "" || worker.Group == "" || worker.UID == 0 {
 		t.Errorf("detected %+v, %v", worker, err)
 	}
 	c.Proxy.User = "no-such-user"
-	if _, err := Worker(c); err == nil || !strings.Contains(err.Error(), `no user "no-such-user"`) {
+	if _, err := LookupWorkerAccount(c); err == nil || !strings.Contains(err.Error(), `no user "no-such-user"`) {
 		t.Errorf("a user that does not exist: %v", err)
 	}
 	if os.Geteuid() != 0 {
 		c.Proxy.Mode = config.Managed
-		if worker, err := Worker(c); err != nil || worker != (Account{}) {
+		if worker, err := LookupWorkerAccount(c); err != nil || worker != (Account{}) {
 			t.Errorf("without root: %+v, %v", worker, err)
 		}
 	}
 }
 
 func TestMakeFolders(t *testing.T) {
-	c := configured(t)
+	c := newTestConfig(t)
 	p := PathsOf(c)
-	worker, err := Worker(c)
+	worker, err := LookupWorkerAccount(c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,13 +166,13 @@ func TestMakeFolders(t *testing.T) {
 }
 
 // TestMakeGroupWritable checks that only a folder with the set-group-ID bit becomes writable for its group.
-func TestShare(t *testing.T) {
+func TestMakeGroupWritable(t *testing.T) {
 	dir := t.TempDir()
 	for mode, want := range map[os.FileMode]os.FileMode{0o750: 0o750, os.ModeSetgid | 0o750: os.ModeSetgid | 0o770, os.ModeSetgid | 0o770: os.ModeSetgid | 0o770} {
 		if err := os.Chmod(dir, mode); err != nil {
 			t.Fatal(err)
 		}
-		if err := share(dir); err != nil {
+		if err := makeGroupWritable(dir); err != nil {
 			t.Fatal(err)
 		}
 		if info, err := os.Stat(dir); err != nil || info.Mode() != want|os.ModeDir {
@@ -181,7 +181,7 @@ func TestShare(t *testing.T) {
 	}
 }
 
-func TestFoldersThatCannotBe(t *testing.T) {
+func TestMakeFoldersNamesTheKeyInErrors(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -230,12 +230,12 @@ func TestOwnAddresses(t *testing.T) {
 }
 
 func TestOpenFiles(t *testing.T) {
-	c := configured(t)
-	if n := OpenFiles(c); n <= 0 || n > 2*c.Proxy.WorkerConnections+spareFiles {
+	c := newTestConfig(t)
+	if n := OpenFilesLimit(c); n <= 0 || n > 2*c.Proxy.WorkerConnections+spareFiles {
 		t.Errorf("limit %d", n)
 	}
 	c.Proxy.Mode = config.External
-	if n := OpenFiles(c); n != 0 {
+	if n := OpenFilesLimit(c); n != 0 {
 		t.Errorf("limit of an external proxy %d", n)
 	}
 }
@@ -243,43 +243,43 @@ func TestOpenFiles(t *testing.T) {
 // TestUpstreamDefaults checks that the default retry budget, ejection and retry conditions become zero values in the model, and that
 // other configured values are passed on.
 func TestUpstreamDefaults(t *testing.T) {
-	c := configured(t)
-	usual := compose.Defaults{
+	c := newTestConfig(t)
+	wantDefaults := compose.Defaults{
 		Algorithm: model.RoundRobin,
 		Timeouts:  model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}, Retry: model.Retry{Tries: 3},
 	}
-	if diff := cmp.Diff(usual, Build(c).Defaults); diff != "" {
+	if diff := cmp.Diff(wantDefaults, BuildOptions(c).Defaults); diff != "" {
 		t.Errorf("default configuration (-want +got):\n%s", diff)
 	}
-	if p := Build(c).Settings.DefaultProfile; p != (model.Profile{}) {
+	if p := BuildOptions(c).Settings.DefaultProfile; p != (model.Profile{}) {
 		t.Errorf("default profile %+v", p)
 	}
-	u := &c.Upstreams
-	u.LoadBalance, u.ServiceUpstream, u.RetryBudget = "p2c", true, "5%"
-	u.EjectFailures, u.EjectTime = 9, config.Duration(time.Second)
-	u.NextUpstream, u.NextUpstreamTries, u.NextUpstreamTimeout = "error http_503 non_idempotent", 0, config.Duration(4*time.Second)
-	u.ReadTimeout = config.Duration(time.Hour)
+	upstreams := &c.Upstreams
+	upstreams.LoadBalance, upstreams.ServiceUpstream, upstreams.RetryBudget = "p2c", true, "5%"
+	upstreams.EjectFailures, upstreams.EjectTime = 9, config.Duration(time.Second)
+	upstreams.NextUpstream, upstreams.NextUpstreamTries, upstreams.NextUpstreamTimeout = "error http_503 non_idempotent", 0, config.Duration(4*time.Second)
+	upstreams.ReadTimeout = config.Duration(time.Hour)
 	want := compose.Defaults{
 		Algorithm: model.PowerOfTwo, ServiceUpstream: true, Budget: model.RetryBudget{Percent: 5},
 		Ejection: model.Ejection{Failures: 9, Base: time.Second, Max: 5 * time.Minute},
 		Timeouts: model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Hour},
 		Retry:    model.Retry{Tries: annotations.UnlimitedTries, Total: 4 * time.Second},
 	}
-	if diff := cmp.Diff(want, Build(c).Defaults); diff != "" {
+	if diff := cmp.Diff(want, BuildOptions(c).Defaults); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
-	if p := Build(c).Settings.DefaultProfile; p != (model.Profile{RetryOn: model.RetryError | model.Retry503, RetryNonIdempotent: true}) {
+	if p := BuildOptions(c).Settings.DefaultProfile; p != (model.Profile{RetryOn: model.RetryError | model.Retry503, RetryNonIdempotent: true}) {
 		t.Errorf("profile %+v", p)
 	}
-	if Build(c).Settings.StrictAnswers {
+	if BuildOptions(c).Settings.StrictAnswers {
 		t.Error("strict validation of responses is on by default")
 	}
-	u.StrictAnswers = true
-	if !Build(c).Settings.StrictAnswers {
+	upstreams.StrictAnswers = true
+	if !BuildOptions(c).Settings.StrictAnswers {
 		t.Error("strict validation of responses is off although it is configured")
 	}
-	u.Eject = false
-	if e := Build(c).Defaults.Ejection; !cmp.Equal(e, model.Ejection{Off: true}) {
+	upstreams.Eject = false
+	if e := BuildOptions(c).Defaults.Ejection; !cmp.Equal(e, model.Ejection{Off: true}) {
 		t.Errorf("ejection %+v although it is off", e)
 	}
 }

@@ -22,75 +22,75 @@ func PlaceBodies(p Paths, worker Account) error {
 	if worker.User != "" {
 		// Give the state directory to the workers' group so that they can traverse it. Its files are protected by their own modes.
 		if err := os.Chown(filepath.Dir(p.Bodies), -1, worker.GID); err != nil {
-			return fmt.Errorf("%w: %w", ErrBodies, err)
+			return fmt.Errorf("%w: %w", ErrBodiesInMemory, err)
 		}
 	}
-	if !reaches(worker, filepath.Dir(p.Bodies)) {
-		return fmt.Errorf("%w: the proxy's workers cannot pass through to %s", ErrBodies, p.Bodies)
+	if !canTraverse(worker, filepath.Dir(p.Bodies)) {
+		return fmt.Errorf("%w: the proxy's workers cannot pass through to %s", ErrBodiesInMemory, p.Bodies)
 	}
-	return place(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
+	return linkFoldersToDisk(p, worker, slices.Concat(nginxconf.TempFolders(), nginxconf.CacheFolders()))
 }
 
 // PlaceCache moves the response cache to disk for a running nginx that an older release started. It does so only if that nginx already
 // stores its bodies on disk, because otherwise nginx may lack write access to p.Bodies.
 func PlaceCache(p Paths) error {
 	if info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0])); err == nil && info.Mode()&fs.ModeSymlink != 0 {
-		return place(p, Account{}, nginxconf.CacheFolders())
+		return linkFoldersToDisk(p, Account{}, nginxconf.CacheFolders())
 	}
 	return nil
 }
 
 // linkFoldersToDisk creates each folder in p.Bodies, and replaces the folder of the same name in p.Temp with a symlink to it.
-func place(p Paths, worker Account, folders []string) error {
-	for _, kind := range folders {
-		target := filepath.Join(p.Bodies, kind)
-		link := filepath.Join(p.Temp, kind)
+func linkFoldersToDisk(p Paths, worker Account, folders []string) error {
+	for _, folder := range folders {
+		target := filepath.Join(p.Bodies, folder)
+		link := filepath.Join(p.Temp, folder)
 		if err := os.MkdirAll(target, 0o700); err != nil {
-			return fmt.Errorf("%w: %w", ErrBodies, err)
+			return fmt.Errorf("%w: %w", ErrBodiesInMemory, err)
 		}
 		if worker.User != "" {
 			if err := errors.Join(os.Lchown(p.Bodies, worker.UID, worker.GID), os.Lchown(target, worker.UID, worker.GID)); err != nil {
-				return fmt.Errorf("%w: %w", ErrBodies, err)
+				return fmt.Errorf("%w: %w", ErrBodiesInMemory, err)
 			}
 		}
-		if now, err := os.Readlink(link); err == nil && now == target {
+		if current, err := os.Readlink(link); err == nil && current == target {
 			continue
 		}
 		// Removing the old folder is safe for bodies, because nginx holds them as open, unlinked files. Cached responses are lost.
 		if err := os.RemoveAll(link); err != nil {
-			return fmt.Errorf("%w: %w", ErrBodies, err)
+			return fmt.Errorf("%w: %w", ErrBodiesInMemory, err)
 		}
 		if err := os.Symlink(target, link); err != nil {
-			return fmt.Errorf("%w: %w", ErrBodies, err)
+			return fmt.Errorf("%w: %w", ErrBodiesInMemory, err)
 		}
 	}
 	return nil
 }
 
-// ErrBodies reports that large bodies stay in memory.
-var ErrBodies = errors.New("request bodies too large for memory are not kept on disk")
+// ErrBodiesInMemory reports that large bodies stay in memory.
+var ErrBodiesInMemory = errors.New("request bodies too large for memory are not kept on disk")
 
 // canTraverse reports whether the account has execute permission on path and all its parents. The zero Account means this process.
-func reaches(a Account, path string) bool {
+func canTraverse(a Account, path string) bool {
 	if a.User == "" {
 		return unix.Access(path, unix.X_OK) == nil
 	}
 	for ; ; path = filepath.Dir(path) {
-		var s unix.Stat_t
-		if err := unix.Stat(path, &s); err != nil {
+		var stat unix.Stat_t
+		if err := unix.Stat(path, &stat); err != nil {
 			return false
 		}
-		may := s.Mode&unix.S_IXOTH != 0
+		allowed := stat.Mode&unix.S_IXOTH != 0
 		switch {
 		case a.UID == 0:
-			may = true
-		case int(s.Uid) == a.UID:
-			may = s.Mode&unix.S_IXUSR != 0
-		case int(s.Gid) == a.GID:
-			may = s.Mode&unix.S_IXGRP != 0
+			allowed = true
+		case int(stat.Uid) == a.UID:
+			allowed = stat.Mode&unix.S_IXUSR != 0
+		case int(stat.Gid) == a.GID:
+			allowed = stat.Mode&unix.S_IXGRP != 0
 		}
-		if !may || path == filepath.Dir(path) {
-			return may
+		if !allowed || path == filepath.Dir(path) {
+			return allowed
 		}
 	}
 }

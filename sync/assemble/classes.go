@@ -17,24 +17,24 @@ import (
 // ingressSource returns the settings for translating Ingresses: which Ingress classes are served, and the defaults of each class.
 func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 	source := sourceWithoutClasses(c, acme)
-	source.Mappings = mappings(c)
+	source.Mappings = foreignMappings(c)
 	for _, class := range c.IngressClasses {
-		listed := ingress.Class{
+		converted := ingress.Class{
 			Name: class.Name, Aliases: class.Aliases, OwnAddresses: len(class.Addresses) > 0, WithoutClass: class.WatchIngressWithoutClass,
 			Shadow: class.Shadow,
 		}
 		for _, name := range class.Except {
-			listed.Except = append(listed.Except, objectKeys(name)...)
+			converted.Except = append(converted.Except, objectKeys(name)...)
 		}
 		// A class can have its own version of the configuration, which overrides the global defaults for its Ingresses.
-		if own := c.OfClass[class.Name]; own != nil {
-			listed.Defaults = new(sourceWithoutClasses(*own, acme))
-			listed.Defaults.AnnotationDefaults = own.ClassAnnotations(c)
-			listed.Defaults.TypedResponseHeaders = c.AllowedResponseHeaders
-			listed.Defaults.FirewallBlocks = own.ModSecurity.Block && !c.ModSecurity.Block
-			listed.LosesClientIP = own.LosesClientIP(c)
+		if classConfig := c.OfClass[class.Name]; classConfig != nil {
+			converted.Defaults = new(sourceWithoutClasses(*classConfig, acme))
+			converted.Defaults.AnnotationDefaults = classConfig.ClassAnnotations(c)
+			converted.Defaults.TypedResponseHeaders = c.AllowedResponseHeaders
+			converted.Defaults.FirewallBlocks = classConfig.ModSecurity.Block && !c.ModSecurity.Block
+			converted.LosesClientIP = classConfig.LosesClientIP(c)
 		}
-		source.Classes = append(source.Classes, listed)
+		source.Classes = append(source.Classes, converted)
 	}
 	return source
 }
@@ -64,22 +64,22 @@ func sourceWithoutClasses(c config.Config, acme claim.ACME) ingress.Source {
 }
 
 // classesWithAddresses returns the Ingress classes that have their own IP addresses, sorted by name.
-func classes(c config.Config) model.Classes {
+func classesWithAddresses(c config.Config) model.Classes {
 	var all model.Classes
 	for _, class := range c.IngressClasses {
 		if len(class.Addresses) == 0 {
 			continue
 		}
-		own := model.Class{
+		converted := model.Class{
 			Name: model.ClassName(class.Name), Addresses: class.Addresses,
 			DefaultCertificate: model.CertificateID(cmp.Or(class.DefaultCertificate, c.DefaultCertificate)),
 		}
 		for _, text := range class.PublishAddresses {
 			if a, err := netip.ParseAddr(text); err == nil { // skip DNS names
-				own.Published = append(own.Published, a)
+				converted.Published = append(converted.Published, a)
 			}
 		}
-		all = append(all, own)
+		all = append(all, converted)
 	}
 	slices.SortFunc(all, func(a, b model.Class) int { return cmp.Compare(a.Name, b.Name) })
 	return all

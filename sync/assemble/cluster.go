@@ -14,15 +14,15 @@ import (
 // HomeWatch returns the settings for watching the home cluster, which is the cluster that provides the routes.
 // They contain no state paths, so a watcher with these settings writes no files.
 func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
-	read := kubewatch.Config{
+	watchConfig := kubewatch.Config{
 		Kubeconfig: kubeconfig, Version: version,
 		Namespaces: c.Namespaces, Features: c.Features(), Secrets: Secrets(c), ConfigMaps: c.ConfigMaps(),
 		MetalLBNamespace: c.LoadBalancer.MetalLBNamespace, Controllers: c.ControllerNames, Adoption: Adoption(c),
 	}
 	if c.Status.Enabled {
-		read.Lease = snapshot.Key{Namespace: c.Status.LeaseNamespace, Name: c.Status.LeaseName}
+		watchConfig.Lease = snapshot.Key{Namespace: c.Status.LeaseNamespace, Name: c.Status.LeaseName}
 	}
-	return read
+	return watchConfig
 }
 
 // ClusterHealth converts the health of a cluster connection for the status. An unusable kubeconfig or a forbidden read counts as

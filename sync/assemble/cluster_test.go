@@ -12,18 +12,18 @@ import (
 )
 
 func TestClusterHealth(t *testing.T) {
-	at := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
+	since := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
 		health  kubewatch.Health
 		healthy bool
 		err     string
 	}{
-		"healthy":    {kubewatch.Health{Healthy: true, Since: at}, true, ""},
-		"away":       {kubewatch.Health{LastError: "refused", Since: at}, false, "refused"},
-		"forbidden":  {kubewatch.Health{Healthy: true, Since: at, Forbidden: []string{"add secrets", "add services"}}, false, "add secrets; add services"},
-		"kubeconfig": {kubewatch.Health{Healthy: true, Since: at, Kubeconfig: "not YAML"}, false, "not YAML"},
+		"healthy":    {kubewatch.Health{Healthy: true, Since: since}, true, ""},
+		"away":       {kubewatch.Health{LastError: "refused", Since: since}, false, "refused"},
+		"forbidden":  {kubewatch.Health{Healthy: true, Since: since, Forbidden: []string{"add secrets", "add services"}}, false, "add secrets; add services"},
+		"kubeconfig": {kubewatch.Health{Healthy: true, Since: since, Kubeconfig: "not YAML"}, false, "not YAML"},
 	} {
-		want := admin.Source{Kind: "cluster", Detail: "/k", Healthy: c.healthy, Since: at, Error: c.err}
+		want := admin.Source{Kind: "cluster", Detail: "/k", Healthy: c.healthy, Since: since, Error: c.err}
 		if got := ClusterHealth("/k", c.health); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, want %+v", name, got, want)
 		}

@@ -12,7 +12,7 @@ import (
 // TestShareErrorQueue checks that the file for nginx's error messages gets mode 0666, whether or not it already exists.
 // The daemon and nginx's workers run as different users, and both write to it.
 func TestShareErrorQueue(t *testing.T) {
-	p := places(t)
+	p := makeTestPaths(t)
 	for range 2 {
 		if err := ShareErrorQueue(p.ErrorQueue); err != nil {
 			t.Fatal(err)
@@ -26,19 +26,19 @@ func TestShareErrorQueue(t *testing.T) {
 
 // TestShareErrorQueueDoesNotFollowSymlinks puts a symlink in place of the file, as nginx's workers could because they own the folder.
 // Root must not change the owner or the mode of the link's target.
-func TestRootGivesNoLinkAway(t *testing.T) {
+func TestShareErrorQueueDoesNotFollowSymlinks(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can change the owner of a file")
 	}
-	p, kept := places(t), filepath.Join(t.TempDir(), "kept")
-	if err := errors.Join(os.WriteFile(kept, nil, 0o600), os.Symlink(kept, p.ErrorQueue)); err != nil {
+	p, target := makeTestPaths(t), filepath.Join(t.TempDir(), "kept")
+	if err := errors.Join(os.WriteFile(target, nil, 0o600), os.Symlink(target, p.ErrorQueue)); err != nil {
 		t.Fatal(err)
 	}
 	if err := ShareErrorQueue(p.ErrorQueue); err != nil {
 		t.Fatal(err)
 	}
-	var s unix.Stat_t
-	if err := unix.Stat(kept, &s); err != nil || s.Uid != 0 || s.Mode&0o777 != 0o600 {
-		t.Errorf("the symlink's target has owner %d, mode %o, %v", s.Uid, s.Mode, err)
+	var stat unix.Stat_t
+	if err := unix.Stat(target, &stat); err != nil || stat.Uid != 0 || stat.Mode&0o777 != 0o600 {
+		t.Errorf("the symlink's target has owner %d, mode %o, %v", stat.Uid, stat.Mode, err)
 	}
 }

@@ -26,15 +26,15 @@ func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 
 		"ingressDefaults: {proxyRequestBuffering: true}": {"route.test": {}, "ingress.test": {mustBuffer: true}, "streamed.test": {}},
 	} {
-		a := newAdoption(t)
+		fixture := newAdoptionFixture(t)
 		// Each object serves the hostname "<name>.test".
-		a.route("route", "{"+toWeb+"}")
-		a.ingress("ingress", "")
-		a.ingress("streamed", `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`)
-		a.settings = settings
-		a.configure()
+		fixture.applyRoute("route", "{"+toWeb+"}")
+		fixture.applyIngress("ingress", "")
+		fixture.applyIngress("streamed", `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`)
+		fixture.settings = settings
+		fixture.restartWithPolicies()
 		served := map[model.HostName]flags{}
-		for _, host := range a.Build().Model.Hosts {
+		for _, host := range fixture.Build().Model.Hosts {
 			for _, route := range host.Routes {
 				served[host.Name] = flags{route.FixedTimeout, route.MustBuffer}
 			}
@@ -51,7 +51,7 @@ func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 // to their default value, "error timeout".
 func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 	load := func(overrides ...config.Override) config.Config {
-		c, err := config.Load(os.DevNull, overrides, config.NoSource)
+		c, err := config.Load(os.DevNull, overrides, config.SourceOptional)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,10 +83,10 @@ func TestConfigMapSetsAnExplicitDefault(t *testing.T) {
 	settings := &snapshot.ConfigMap{Data: map[string]string{"proxy-read-timeout": "60"}}
 	settings.Namespace = "edge"
 	settings.Name = "settings"
-	file := config.Default()
-	file.Compat.IngressNginx.ConfigMap = "edge/settings"
-	applied := configmap.Apply(file, &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{settings}}, configmap.Kept{}, nil)
-	if !assemble.Build(applied.Config).Defaults.ExplicitReadTimeout {
+	fileConfig := config.Default()
+	fileConfig.Compat.IngressNginx.ConfigMap = "edge/settings"
+	applied := configmap.Apply(fileConfig, &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{settings}}, configmap.Kept{}, nil)
+	if !assemble.BuildOptions(applied.Config).Defaults.ExplicitReadTimeout {
 		t.Error("the read timeout of the ConfigMap counts as unset")
 	}
 }

@@ -15,14 +15,14 @@ import (
 
 // httpSettings returns nginx's global settings for headers, logging, compression, TLS and keep-alive.
 func httpSettings(c config.Config) *model.HTTPSettings {
-	h := c.Headers
-	t := c.TLS
+	headers := c.Headers
+	tlsConfig := c.TLS
 	pool := c.UpstreamKeepAlive
-	if h.OriginalURI {
-		h.Request = append([]string{"X-Original-URI: $request_uri"}, h.Request...)
+	if headers.OriginalURI {
+		headers.Request = append([]string{"X-Original-URI: $request_uri"}, headers.Request...)
 	}
-	if !t.SessionCache {
-		t.SessionCacheSize = 0
+	if !tlsConfig.SessionCache {
+		tlsConfig.SessionCacheSize = 0
 	}
 	format, _ := model.ParseLogFormat(c.AccessLog.Template) // the config package has already validated the template
 	return &model.HTTPSettings{
@@ -31,14 +31,14 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 		KeepAliveTimeout: time.Duration(c.HTTP.KeepAliveTimeout), KeepAliveRequests: c.HTTP.KeepAliveRequests,
 		MaxConcurrentStreams: c.HTTP.MaxConcurrentStreams,
 
-		Underscores: h.Underscores, InvalidHeaders: !h.IgnoreInvalid, ServerTokens: h.ServerTokens, PeerServerHeader: h.BackendServer,
-		RealIP: h.RealIP, ClientHeader: h.ForwardedFor, FullForwardedFor: h.FullForwardedFor, NoRequestID: !h.GenerateRequestID,
-		RequestHeaders: parseAll(h.Request, model.ParseFormatHeader),
+		Underscores: headers.Underscores, InvalidHeaders: !headers.IgnoreInvalid, ServerTokens: headers.ServerTokens, PeerServerHeader: headers.BackendServer,
+		RealIP: headers.RealIP, ClientHeader: headers.ForwardedFor, FullForwardedFor: headers.FullForwardedFor, NoRequestID: !headers.GenerateRequestID,
+		RequestHeaders: parseAll(headers.Request, model.ParseFormatHeader),
 
 		LogFormat: format, LogEscape: c.AccessLog.Escape, Gzip: compression(c.Gzip), Brotli: compression(config.Gzip(c.Brotli)),
 		TLS: model.TLSSettings{
-			Protocols: t.Protocols, Ciphers: t.Ciphers, Curves: t.Curves, BufferBytes: int64(t.BufferSize),
-			SessionCacheBytes: int64(t.SessionCacheSize), SessionTimeout: time.Duration(t.SessionTimeout), SessionTickets: t.SessionTickets,
+			Protocols: tlsConfig.Protocols, Ciphers: tlsConfig.Ciphers, Curves: tlsConfig.Curves, BufferBytes: int64(tlsConfig.BufferSize),
+			SessionCacheBytes: int64(tlsConfig.SessionCacheSize), SessionTimeout: time.Duration(tlsConfig.SessionTimeout), SessionTickets: tlsConfig.SessionTickets,
 		},
 		Pool: model.PoolSettings{Connections: pool.Connections, Requests: pool.Requests, Time: time.Duration(pool.Time), Timeout: time.Duration(pool.Timeout)},
 	}
@@ -53,22 +53,22 @@ func compression(c config.Gzip) model.Compression {
 
 // globalRules returns the rules that apply to all routes, such as block lists and response headers. It returns nil if there are none.
 func globalRules(c config.Config) *model.GlobalRules {
-	r := &model.GlobalRules{
-		Clients:    model.NewClients(nil, c.Block.CIDRs),
+	rules := &model.GlobalRules{
+		Clients:    model.NewIPAllowList(nil, c.Block.CIDRs),
 		UserAgents: parseAll(c.Block.UserAgents, model.ParseTextPattern), Referers: parseAll(c.Block.Referers, model.ParseTextPattern),
 		ResponseHeaders: parseAll(c.Headers.Response, model.ParseFormatHeader), HiddenHeaders: c.Headers.Hide,
 		RejectUnknownNames: c.TLS.RejectUnknownNames,
 	}
-	if accessLog(c) != "" {
-		r.Unlogged = parseAll(c.AccessLog.Skip, model.ParseTextPattern)
+	if accessLogPath(c) != "" {
+		rules.Unlogged = parseAll(c.AccessLog.Skip, model.ParseTextPattern)
 	}
-	if !r.SeesRequests() && !r.SeesResponses() && !r.RejectUnknownNames {
+	if !rules.HasRequestRules() && !rules.HasResponseRules() && !rules.RejectUnknownNames {
 		return nil
 	}
-	return r
+	return rules
 }
 
-func accessLog(c config.Config) string {
+func accessLogPath(c config.Config) string {
 	if c.AccessLog.Disabled {
 		return ""
 	}
@@ -89,9 +89,9 @@ func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
 // defaultProfile returns the profile (the buffer and retry settings in nginx.conf) of routes that override nothing.
 // It includes the configured annotation defaults, so that an Ingress without annotations needs no profile of its own.
 func defaultProfile(c config.Config) model.Profile {
-	p := profile(c.Upstreams)
+	p := retryProfile(c.Upstreams)
 	if values, _ := all.NewReader("").WithDefaults(c.IngressDefaults.Annotations()).Read(nil); values.Proxying != nil {
-		compose.TuneProfile(&p, values.Proxying)
+		compose.ApplyProxySettings(&p, values.Proxying)
 	}
 	// The proxy recognises a profile that streams request bodies by its name, and the default profile has no name.
 	p.RequestUnbuffered = false
@@ -100,8 +100,8 @@ func defaultProfile(c config.Config) model.Profile {
 }
 
 // WarnOfMissingFeatures adds a warning to r if an ingress-nginx ConfigMap enables a feature that the installed nginx lacks.
-func WarnOfLacks(r *configmap.Result, can nginxproc.Features) {
-	if r.Config.Brotli.Enabled && can.Brotli == "" {
+func WarnOfMissingFeatures(r *configmap.Result, features nginxproc.Features) {
+	if r.Config.Brotli.Enabled && features.Brotli == "" {
 		r.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)
 	}
 }

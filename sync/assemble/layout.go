@@ -41,7 +41,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 		OpenFiles: m.OpenFiles, InGroup: c.InGroup(), CAPaths: m.CAPaths,
 		PIDFile: pid, TempDir: p.Temp, ControlSocket: p.ControlSocket,
 		ErrorLog: p.ErrorLog, ErrorQueue: p.ErrorQueue, StateLog: p.StateLog, TLSDir: p.TLS,
-		AccessLog: accessLog(c), AccessLogFormat: format,
+		AccessLog: accessLogPath(c), AccessLogFormat: format,
 		LuaDir: m.LuaDir, LuaBuild: m.LuaBuild, LuaPath: m.LuaPath, LuaCPath: m.LuaCPath,
 		DefaultCertificate: m.Certificate.Certificate, DefaultKey: m.Certificate.Key,
 		ExplicitRetries: c.IsExplicitDefault(config.NextUpstreamKey),

@@ -29,17 +29,17 @@ type Account struct {
 }
 
 // defaultWorkerUsers lists the users that Linux distributions create for nginx, in order of preference.
-func accounts() []string { return []string{"www-data", "nginx", "nobody"} }
+func defaultWorkerUsers() []string { return []string{"www-data", "nginx", "nobody"} }
 
 // LookupWorkerAccount returns the account of nginx's workers: proxy.user if it is set, or else the distribution's user for nginx.
 //
 // If the daemon is not root, the result is the zero value, unless proxy.user is set and the proxy is external. An external proxy is
 // started by systemd, and a managed proxy by the daemon.
-func Worker(c config.Config) (Account, error) {
+func LookupWorkerAccount(c config.Config) (Account, error) {
 	if os.Geteuid() != 0 && (c.Proxy.Mode == config.Managed || c.Proxy.User == "") {
 		return Account{}, nil
 	}
-	names := accounts()
+	names := defaultWorkerUsers()
 	if c.Proxy.User != "" {
 		names = []string{c.Proxy.User}
 	}
@@ -52,9 +52,9 @@ func Worker(c config.Config) (Account, error) {
 		if err != nil {
 			continue
 		}
-		uid, err1 := strconv.Atoi(u.Uid)
-		gid, err2 := strconv.Atoi(u.Gid)
-		if errors.Join(err1, err2) == nil {
+		uid, uidErr := strconv.Atoi(u.Uid)
+		gid, gidErr := strconv.Atoi(u.Gid)
+		if errors.Join(uidErr, gidErr) == nil {
 			return Account{User: u.Username, Group: g.Name, UID: uid, GID: gid}, nil
 		}
 	}
@@ -68,10 +68,10 @@ func Worker(c config.Config) (Account, error) {
 // away from the sockets. Existing folders keep their contents.
 func MakeFolders(c config.Config, p Paths, worker Account) error {
 	type folder struct {
-		key    string // the configuration key to name in errors
-		path   string
-		mode   fs.FileMode
-		worker bool
+		key           string // the configuration key to name in errors
+		path          string
+		mode          fs.FileMode
+		ownedByWorker bool
 	}
 	folders := []folder{
 		{"stateDir", c.StateDir, 0o750, false},
@@ -88,8 +88,8 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 			return fmt.Errorf("%s: the folder %s cannot be made: %w: write the path of a folder that this user may make and write", f.key, f.path, err)
 		}
 		if os.Geteuid() != 0 {
-			if f.worker && c.Proxy.Mode == config.External {
-				if err := share(f.path); err != nil {
+			if f.ownedByWorker && c.Proxy.Mode == config.External {
+				if err := makeGroupWritable(f.path); err != nil {
 					return fmt.Errorf("%s: open the folder to the proxy: %w", f.key, err)
 				}
 			}
@@ -102,7 +102,7 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 		if err != nil {
 			return fmt.Errorf("%s: protect the folder: %w", f.key, err)
 		}
-		if f.worker && worker.User != "" {
+		if f.ownedByWorker && worker.User != "" {
 			if err := os.Chown(f.path, worker.UID, os.Getegid()); err != nil {
 				return fmt.Errorf("%s: give the folder to %s: %w", f.key, worker.User, err)
 			}
@@ -116,13 +116,13 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 //
 // systemd must not create these folders (RuntimeDirectory=, StateDirectory=). The daemon's user could replace a folder with a symlink,
 // and systemd would then chown the link's target as root.
-func share(path string) error {
-	const group = 0o070
+func makeGroupWritable(path string) error {
+	const groupRWX = 0o070
 	info, err := os.Stat(path)
-	if err != nil || info.Mode()&fs.ModeSetgid == 0 || info.Mode()&group == group {
+	if err != nil || info.Mode()&fs.ModeSetgid == 0 || info.Mode()&groupRWX == groupRWX {
 		return err
 	}
-	err = os.Chmod(path, info.Mode()|group)
+	err = os.Chmod(path, info.Mode()|groupRWX)
 	if errors.Is(err, fs.ErrPermission) {
 		// Either nginx owns the folder, or RestrictSUIDSGID= forbids the chmod in the daemon's unit.
 		// In the second case, `headgate proxy bootstrap` sets the mode.
@@ -151,7 +151,7 @@ func CheckBinary(path string) error {
 
 // DetectHost reports whether the kernel lacks IPv6. It opens a socket to find out. /proc/net/if_inet6 is no good test, because that
 // file is empty if IPv6 is supported but turned off on the interfaces.
-func Host() config.Host {
+func DetectHost() config.Host {
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return config.Host{NoIPv6: errors.Is(err, unix.EAFNOSUPPORT)}
@@ -162,19 +162,19 @@ func Host() config.Host {
 
 // NginxSearch returns the options for finding the nginx binary. If several are installed, the search prefers the binary that Prepare
 // has recorded since the last boot, because a different binary would not understand the running configuration.
-func Search(c config.Config) nginxproc.Search {
+func NginxSearch(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}
-	if text, err := account.ReadOwned(PathsOf(c).Binary); err == nil {
+	if text, err := account.ReadAsFolderOwner(PathsOf(c).Binary); err == nil {
 		s.Current = strings.TrimSpace(string(text))
 	}
 	return s
 }
 
 // Prepare creates the files that nginx needs before it can start: folders, the default certificate and the Lua code.
-func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Time) (Machine, error) {
+func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now time.Time) (Machine, error) {
 	var m Machine
 	var err error
-	if m.Worker, err = Worker(c); err != nil {
+	if m.Worker, err = LookupWorkerAccount(c); err != nil {
 		return m, err
 	}
 	if err := MakeFolders(c, p, m.Worker); err != nil {
@@ -187,23 +187,23 @@ func Prepare(c config.Config, p Paths, found nginxproc.Installation, now time.Ti
 		return m, err
 	}
 	if c.Proxy.Mode == config.Managed {
-		if err := PlaceBodies(p, m.Worker); err != nil && !errors.Is(err, ErrBodies) {
+		if err := PlaceBodies(p, m.Worker); err != nil && !errors.Is(err, ErrBodiesInMemory) {
 			return m, err
 		}
 	}
 	if err := lua.Write(p.Lua); err != nil {
 		return m, err
 	}
-	if err := statefile.Write(p.Binary, []byte(found.Binary+"\n"), 0o644); err != nil {
+	if err := statefile.Write(p.Binary, []byte(installation.Binary+"\n"), 0o644); err != nil {
 		return m, fmt.Errorf("runtimeDir: write down which proxy runs: %w", err)
 	}
-	m.Features = found.Features
-	m.Modules = found.Modules
-	m.LuaPath = found.LuaPath
-	m.LuaCPath = found.LuaCPath
-	m.Version = found.Version
+	m.Features = installation.Features
+	m.Modules = installation.Modules
+	m.LuaPath = installation.LuaPath
+	m.LuaCPath = installation.LuaCPath
+	m.Version = installation.Version
 	m.CAPaths = strings.Trim(os.Getenv("SSL_CERT_FILE")+":"+os.Getenv("SSL_CERT_DIR"), ":")
-	m.LuaDir, m.LuaBuild, m.OpenFiles = lua.Dir(p.Lua), lua.Build(), OpenFiles(c)
+	m.LuaDir, m.LuaBuild, m.OpenFiles = lua.Dir(p.Lua), lua.Build(), OpenFilesLimit(c)
 	return m, nil
 }
 
@@ -215,7 +215,7 @@ const spareFiles = 1024
 
 // OpenFilesLimit returns worker_rlimit_nofile for a managed proxy: WantedFiles, capped at this process's hard limit.
 // It returns 0 for an external proxy, which gets its limit from its systemd unit.
-func OpenFiles(c config.Config) int {
+func OpenFilesLimit(c config.Config) int {
 	if c.Proxy.Mode == config.External {
 		return 0
 	}

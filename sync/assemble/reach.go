@@ -8,15 +8,15 @@ import (
 )
 
 // ReachOptions returns the options for planning how this host reaches pods, for example through IP routes or VXLAN.
-func Reach(c config.Config) reach.Options {
+func ReachOptions(c config.Config) reach.Options {
 	r := c.Reach
-	o := reach.Options{
+	options := reach.Options{
 		Mode: r.Mode, Routes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
 		ProbeInterval: time.Duration(r.ProbeInterval), Drain: time.Duration(r.Drain), VIPs: vips(c.VIP),
 		SNAT: reach.SNAT{Always: c.VIP.SNAT == config.SNATVIP, Never: c.VIP.SNAT == config.SNATHost, BGP: len(c.BGP.Peers) > 0},
 	}
 	for _, server := range c.DNS.Servers {
-		o.Resolvers = append(o.Resolvers, server.Addr())
+		options.Resolvers = append(options.Resolvers, server.Addr())
 	}
-	return o
+	return options
 }

@@ -33,54 +33,54 @@ type Reports struct {
 }
 
 // Status adds the components' reports to base. The caller fills base with the constant fields and the health of the object source.
-func Status(base admin.Status, t Reports) admin.Status {
-	s := StatusWithoutCertificates(base, t)
-	if result := t.Loop.Result; result != nil {
-		s.Certificates = withCertificates(s.Certificates, result.Model)
+func Status(base admin.Status, reports Reports) admin.Status {
+	status := StatusWithoutCertificates(base, reports)
+	if result := reports.Loop.Result; result != nil {
+		status.Certificates = withCertificates(status.Certificates, result.Model)
 	}
-	return s
+	return status
 }
 
 // StatusWithoutCertificates is a cheaper Status for callers that poll every second. Listing 5,000 certificates would allocate 320 KB.
-func StatusWithoutCertificates(base admin.Status, t Reports) admin.Status {
-	s := base
-	l := t.Loop
-	s.Source.Synced = l.Synced
-	s.Revision = admin.Revision{Desired: l.Desired, Applied: l.Applied}
-	if l.LastKnownGood { // nothing has been built yet, so the proxy serves the contents of the state log
-		s.Revision = admin.Revision{Desired: l.Proxy.Revision, Applied: l.Proxy.Revision}
-		s.LastKnownGoodState = &admin.LastKnownGoodState{Revision: l.Proxy.Revision, Pushed: t.Logged.Pushed}
-		s.Counts = admin.Counts{
-			Hosts: t.Logged.Hosts, Routes: t.Logged.Routes, Upstreams: t.Logged.Upstreams, Peers: t.Logged.Peers,
-			Certificates: t.Logged.Certificates,
+func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status {
+	status := base
+	loop := reports.Loop
+	status.Source.Synced = loop.Synced
+	status.Revision = admin.Revision{Desired: loop.Desired, Applied: loop.Applied}
+	if loop.LastKnownGood { // nothing has been built yet, so the proxy serves the contents of the state log
+		status.Revision = admin.Revision{Desired: loop.Proxy.Revision, Applied: loop.Proxy.Revision}
+		status.LastKnownGoodState = &admin.LastKnownGoodState{Revision: loop.Proxy.Revision, Pushed: reports.Logged.Pushed}
+		status.Counts = admin.Counts{
+			Hosts: reports.Logged.Hosts, Routes: reports.Logged.Routes, Upstreams: reports.Logged.Upstreams, Peers: reports.Logged.Peers,
+			Certificates: reports.Logged.Certificates,
 		}
 	}
-	s.Ready = l.Ready
-	s.LastKnownGood = l.LastKnownGood
-	s.Error = text(l.Err)
-	s.Rival = l.Rival
-	s.TooLarge = l.TooLarge
-	s.StateLog = admin.StateLog{Revision: t.LogRevision, SizeBytes: t.LogBytes, Error: text(l.LogErr)}
-	s.Passes = l.Passes
-	s.Pushes = l.Pushes
-	s.Failures = l.Failures
-	s.Reloads = make(map[string]uint64, len(l.Reloads))
-	for reason, n := range l.Reloads {
-		s.Reloads[string(reason)] = n
+	status.Ready = loop.Ready
+	status.LastKnownGood = loop.LastKnownGood
+	status.Error = errorText(loop.Err)
+	status.Rival = loop.OtherDaemon
+	status.TooLarge = loop.TooLarge
+	status.StateLog = admin.StateLog{Revision: reports.LogRevision, SizeBytes: reports.LogBytes, Error: errorText(loop.LogErr)}
+	status.Passes = loop.Passes
+	status.Pushes = loop.Pushes
+	status.Failures = loop.Failures
+	status.Reloads = make(map[string]uint64, len(loop.Reloads))
+	for reason, n := range loop.Reloads {
+		status.Reloads[string(reason)] = n
 	}
-	s.LastReload = lastReload(l.LastReload)
-	s.Proxy = proxy(s.Proxy.Mode, t)
-	s.Health, s.LossGuard = checks(t.Checks), guard(t.Guard)
-	s.Problems = problems(l.Problems)
-	if l.Result != nil {
-		s.Counts = counts(l.Result.Model)
-		s.Counts.Gateways, s.Counts.UnprogrammedGateways = gatewayapi.StatusesOf(l.Result.Report).CountGateways()
-		s.Health.AllDown = allDown(l.Result.Checks)
+	status.LastReload = lastReload(loop.LastReload)
+	status.Proxy = proxyStatus(status.Proxy.Mode, reports)
+	status.Health, status.LossGuard = healthCheckStatus(reports.Checks), lossGuardStatus(reports.Guard)
+	status.Problems = convertProblems(loop.Problems)
+	if loop.Result != nil {
+		status.Counts = countModel(loop.Result.Model)
+		status.Counts.Gateways, status.Counts.UnprogrammedGateways = gatewayapi.StatusesOf(loop.Result.Report).CountGateways()
+		status.Health.AllDown = upstreamsAllDown(loop.Result.Checks)
 	}
-	return s
+	return status
 }
 
-func checks(h healthcheck.Stats) admin.Health {
+func healthCheckStatus(h healthcheck.Stats) admin.Health {
 	return admin.Health{
 		Up: h.Up, Down: h.Down, Unknown: h.Unknown, Running: h.Running, LateMs: h.Late.Milliseconds(),
 		Succeeded: h.Succeeded, Failed: h.Failed, Void: h.Void, WentDown: h.WentDown, CameUp: h.CameUp,
@@ -88,7 +88,7 @@ func checks(h healthcheck.Stats) admin.Health {
 }
 
 // upstreamsAllDown returns the IDs of the upstreams in which every endpoint (peer) is down, not counting draining endpoints.
-func allDown(list sorted.List[*compose.Check]) []string {
+func upstreamsAllDown(list sorted.List[*compose.Check]) []string {
 	var ids []string
 	for c := range list.All() {
 		candidates, down := 0, 0
@@ -107,7 +107,7 @@ func allDown(list sorted.List[*compose.Check]) []string {
 	return ids
 }
 
-func guard(c lossguard.Condition) admin.LossGuard {
+func lossGuardStatus(c lossguard.Condition) admin.LossGuard {
 	out := admin.LossGuard{AgeSeconds: c.Age.Seconds(), MaxAgeSeconds: c.MaxAge.Seconds(), TooOld: c.TooOld, Holds: c.Holds}
 	if !c.Since.IsZero() {
 		out.Held = Held(c.Report)
@@ -122,7 +122,7 @@ func Held(r lossguard.Report) *admin.Held {
 	}
 }
 
-func text(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
@@ -133,38 +133,38 @@ func lastReload(r reconcile.Reload) *admin.Reload {
 	if r.Time.IsZero() {
 		return nil
 	}
-	out := &admin.Reload{Time: r.Time, Error: text(r.Err)}
+	out := &admin.Reload{Time: r.Time, Error: errorText(r.Err)}
 	for _, reason := range r.Reasons {
 		out.Reasons = append(out.Reasons, string(reason))
 	}
 	return out
 }
 
-func proxy(mode string, t Reports) admin.Proxy {
-	p := t.Loop.Proxy
+func proxyStatus(mode string, reports Reports) admin.Proxy {
+	p := reports.Loop.Proxy
 	out := admin.Proxy{
-		Mode: mode, Reachable: t.Loop.ProxyErr == nil && p.Boot != "", Error: text(t.Loop.ProxyErr), Restarts: t.Process.Restarts,
+		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && p.Boot != "", Error: errorText(reports.Loop.ProxyErr), Restarts: reports.Process.Restarts,
 		MasterPID: p.MasterPID, NginxVersion: p.NginxVersion, LuaBuild: p.LuaBuild, Generation: p.Generation,
 		DictCapacityBytes: p.Dict.Capacity, DictFreeBytes: p.Dict.Free, WorkerCrashes: p.WorkerCrashes, LastCrashMs: p.LastCrashMs,
 	}
-	if t.Process.Err != nil {
-		out.Error = t.Process.Err.Error() // the process error is more specific than a connection error
-	} else if t.MasterEnded && out.Reachable {
+	if reports.Process.Err != nil {
+		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error
+	} else if reports.MasterEnded && out.Reachable {
 		out.Error = "headgate is starting a new one"
 	}
 	for _, w := range p.Workers {
-		out.Workers = append(out.Workers, worker(w))
+		out.Workers = append(out.Workers, workerStatus(w))
 	}
 	return out
 }
 
-func worker(w luapush.Worker) admin.Worker {
+func workerStatus(w luapush.Worker) admin.Worker {
 	return admin.Worker{
 		PID: w.PID, Generation: w.Generation, Revision: w.Revision, SeenMs: w.SeenMs, Errors: w.Errors, FailingTasks: w.FailingTasks,
 	}
 }
 
-func problems(list []problem.Problem) []admin.Problem {
+func convertProblems(list []problem.Problem) []admin.Problem {
 	out := make([]admin.Problem, 0, len(list))
 	for _, p := range list {
 		out = append(out, Problem(p))
@@ -180,7 +180,7 @@ func Problem(p problem.Problem) admin.Problem {
 	}
 }
 
-func counts(m *model.Model) admin.Counts {
+func countModel(m *model.Model) admin.Counts {
 	c := admin.Counts{Hosts: len(m.Hosts), Upstreams: m.Upstreams.Len(), Certificates: len(m.Certificates)}
 	for _, h := range m.Hosts {
 		c.Routes += len(h.Routes)
@@ -193,8 +193,8 @@ func counts(m *model.Model) admin.Counts {
 
 // withCertificates returns existing plus the model's certificates. It skips entries marked Keep, which have no certificate data: their
 // Secret is invalid, and the proxy keeps its previous certificate.
-func withCertificates(own []admin.Certificate, m *model.Model) []admin.Certificate {
-	out := slices.Grow(slices.Clip(own), len(m.Certificates))
+func withCertificates(existing []admin.Certificate, m *model.Model) []admin.Certificate {
+	out := slices.Grow(slices.Clip(existing), len(m.Certificates))
 	for _, c := range m.Certificates {
 		if !c.Keep {
 			out = append(out, admin.Certificate{ID: string(c.ID), NotAfter: c.NotAfter, NotBefore: c.NotBefore})
@@ -204,6 +204,6 @@ func withCertificates(own []admin.Certificate, m *model.Model) []admin.Certifica
 }
 
 // BaseStatus returns the status fields that never change while the daemon runs.
-func Base(version string, pid int, now time.Time) admin.Status {
+func BaseStatus(version string, pid int, now time.Time) admin.Status {
 	return admin.Status{Version: version, PID: pid, Started: now}
 }

@@ -24,23 +24,23 @@ import (
 
 // TestStatus checks that the reports of the daemon's components end up in the right fields of the status.
 func TestStatus(t *testing.T) {
-	at := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
-	base := Base("v1", 42, at)
+	now := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
+	base := BaseStatus("v1", 42, now)
 	base.Proxy.Mode = "managed"
 	base.Source = admin.Source{Kind: "manifests", Detail: "/m", Healthy: true}
-	base.Certificates = []admin.Certificate{{ID: "default", NotAfter: at}}
+	base.Certificates = []admin.Certificate{{ID: "default", NotAfter: now}}
 	conflict := problem.Problem{
 		Object: problem.Object{Kind: "Ingress", Namespace: "a", Name: "b", Origin: "a.yaml:1"},
 		Field:  "spec", Reason: problem.HostConflict, Message: "m", Warning: true,
 	}
 	got := Status(base, Reports{
 		Loop: reconcile.Status{
-			Synced: true, Ready: true, Desired: 7, Applied: 6, Err: errors.New("push"), LogErr: errors.New("disk"), Rival: "r", TooLarge: []string{"host/x"},
+			Synced: true, Ready: true, Desired: 7, Applied: 6, Err: errors.New("push"), LogErr: errors.New("disk"), OtherDaemon: "r", TooLarge: []string{"host/x"},
 			Result: &compose.Result{Model: &model.Model{
 				Hosts:     []*model.Host{{Routes: []*model.Route{{}, {}}}, {Routes: []*model.Route{{}}}},
 				Upstreams: sorted.Of(&model.Upstream{Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80")}}}),
 				Certificates: []*model.Certificate{
-					{ID: "a/b", NotAfter: at.Add(time.Hour), Key: model.Secret("secret")}, {ID: "a/kept", Keep: true},
+					{ID: "a/b", NotAfter: now.Add(time.Hour), Key: model.Secret("secret")}, {ID: "a/kept", Keep: true},
 				},
 			}},
 			Problems: []problem.Problem{conflict},
@@ -49,13 +49,13 @@ func TestStatus(t *testing.T) {
 				Workers: []luapush.Worker{{PID: 10, Generation: "g", Revision: 6, SeenMs: 5, Errors: []string{"e"}}},
 				Dict:    luapush.Dict{Capacity: 100, Free: 40},
 			},
-			LastReload: reconcile.Reload{Time: at, Reasons: []plan.Reason{plan.FirstStart}, Err: errors.New("no")},
+			LastReload: reconcile.Reload{Time: now, Reasons: []plan.Reason{plan.FirstStart}, Err: errors.New("no")},
 			Passes:     3, Pushes: 2, Failures: 1, Reloads: map[plan.Reason]uint64{plan.FirstStart: 1},
 		},
 		Process: nginxproc.Condition{Restarts: 4}, LogRevision: 6, LogBytes: 1000,
 	})
 	want := admin.Status{
-		Version: "v1", PID: 42, Started: at,
+		Version: "v1", PID: 42, Started: now,
 		Source:   admin.Source{Kind: "manifests", Detail: "/m", Synced: true, Healthy: true},
 		Revision: admin.Revision{Desired: 7, Applied: 6},
 		Proxy: admin.Proxy{
@@ -66,12 +66,12 @@ func TestStatus(t *testing.T) {
 		StateLog: admin.StateLog{Revision: 6, SizeBytes: 1000, Error: "disk"},
 		Ready:    true, Error: "push", Rival: "r", TooLarge: []string{"host/x"},
 		Counts:     admin.Counts{Hosts: 2, Routes: 3, Upstreams: 1, Peers: 1, Certificates: 2},
-		LastReload: &admin.Reload{Time: at, Reasons: []string{"first-start"}, Error: "no"},
+		LastReload: &admin.Reload{Time: now, Reasons: []string{"first-start"}, Error: "no"},
 		Reloads:    map[string]uint64{"first-start": 1}, Passes: 3, Pushes: 2, Failures: 1,
 		Problems: []admin.Problem{{
 			Kind: "Ingress", Namespace: "a", Name: "b", Origin: "a.yaml:1", Field: "spec", Reason: "HostConflict", Message: "m", Warning: true,
 		}},
-		Certificates: []admin.Certificate{{ID: "default", NotAfter: at}, {ID: "a/b", NotAfter: at.Add(time.Hour)}},
+		Certificates: []admin.Certificate{{ID: "default", NotAfter: now}, {ID: "a/b", NotAfter: now.Add(time.Hour)}},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
@@ -87,7 +87,7 @@ func TestStatusOfTheLastKnownGood(t *testing.T) {
 	pushed := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
 	got := Status(admin.Status{}, Reports{
 		Loop:   reconcile.Status{LastKnownGood: true, Proxy: luapush.State{Boot: "b", Revision: 5}},
-		Logged: lastgood.State{Held: luastate.Held{Hosts: 3, Routes: 4, Upstreams: 2, Peers: 6, Certificates: 1}, Pushed: pushed},
+		Logged: lastgood.State{Summary: luastate.Summary{Hosts: 3, Routes: 4, Upstreams: 2, Peers: 6, Certificates: 1}, Pushed: pushed},
 	})
 	if want := (admin.Revision{Desired: 5, Applied: 5}); got.Revision != want || !got.LastKnownGood {
 		t.Errorf("revision %+v, want %+v", got.Revision, want)

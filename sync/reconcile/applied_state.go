@@ -14,7 +14,7 @@ import (
 )
 
 // StateSnapshot is a copy of the control loop's view: the state that nginx has (applied), and the state that it should have (desired).
-type Moment struct {
+type StateSnapshot struct {
 	// Applied is the last observed state of nginx. It omits the text of nginx.conf and all secrets.
 	Applied plan.Applied
 	// State is the desired state from the last build, or empty before the first build. It contains secrets. Do not modify it.
@@ -34,35 +34,35 @@ var ErrBusy = errors.New("the loop is busy with a pass, or does not run: ask aga
 
 // Moment returns the loop's state at this moment. Run's goroutine makes the copy between two reconciliation passes.
 // If ctx ends first, the error is ErrBusy.
-func (l *Loop) Moment(ctx context.Context) (Moment, error) {
-	answer := make(chan Moment, 1) // buffered, so that the loop never waits for the caller
+func (l *Loop) Moment(ctx context.Context) (StateSnapshot, error) {
+	reply := make(chan StateSnapshot, 1) // buffered, so that the loop never waits for the caller
 	select {
-	case l.asked <- answer:
-		return <-answer, nil
+	case l.snapshotRequests <- reply:
+		return <-reply, nil
 	case <-ctx.Done():
-		return Moment{}, fmt.Errorf("%w: %w", ErrBusy, ctx.Err())
+		return StateSnapshot{}, fmt.Errorf("%w: %w", ErrBusy, ctx.Err())
 	}
 }
 
-func (l *Loop) moment() Moment {
-	m := Moment{Applied: l.applied, Identities: l.applied.Config.Identities}
+func (l *Loop) copyState() StateSnapshot {
+	state := StateSnapshot{Applied: l.applied, Identities: l.applied.Config.Identities}
 	// Callers use Applied only for comparisons, so remove its secrets.
-	m.Applied.State = luastate.State{}
-	m.Applied.Config.Text = nil
-	m.Applied.Config.Files = nil
-	m.Applied.Config.Identities = nil
-	m.Applied.Config.HostTLS.Servers = nil // large, and comparisons need only their hashes
-	m.Applied.Pointers = maps.Clone(l.applied.Pointers)
-	m.Applied.Bodies = maps.Clone(l.applied.Bodies)
+	state.Applied.State = luastate.State{}
+	state.Applied.Config.Text = nil
+	state.Applied.Config.Files = nil
+	state.Applied.Config.Identities = nil
+	state.Applied.Config.HostTLS.Servers = nil // large, and comparisons need only their hashes
+	state.Applied.Pointers = maps.Clone(l.applied.Pointers)
+	state.Applied.Bodies = maps.Clone(l.applied.Bodies)
 	if l.result != nil {
-		m.State = l.encoder.Encode(l.result.Model)
-		m.Problems = l.result.Problems
+		state.State = l.encoder.Encode(l.result.Model)
+		state.Problems = l.result.Problems
 	}
 	if l.cfg.Resolver != nil {
-		m.Resolutions = l.cfg.Resolver.Resolutions()
+		state.Resolutions = l.cfg.Resolver.Resolutions()
 	}
 	if l.cfg.Checker != nil {
-		m.Verdicts = l.cfg.Checker.Verdicts()
+		state.Verdicts = l.cfg.Checker.Verdicts()
 	}
-	return m
+	return state
 }

@@ -14,34 +14,34 @@ import (
 // TestMoment checks that Loop.Moment returns the state that the fake nginx really has, and that the result is a copy.
 // "a b" lists the Ingresses to serve. Pointers maps the name of each object in nginx to its hash.
 func TestMoment(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a b")
-		m, err := w.loop.Moment(t.Context())
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a b")
+		state, err := env.loop.Moment(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if d := cmp.Diff(w.nginx.dict.pointers, m.Applied.Pointers); d != "" {
+		if d := cmp.Diff(env.nginx.dict.pointers, state.Applied.Pointers); d != "" {
 			t.Errorf("pointers (-proxy +returned):\n%s", d)
 		}
-		if !m.Applied.Known || m.Applied.Revision != 1 || m.Applied.Config.Text != nil || m.Applied.Config.Generation == "" {
-			t.Errorf("applied %+v", m.Applied)
+		if !state.Applied.Known || state.Applied.Revision != 1 || state.Applied.Config.Text != nil || state.Applied.Config.Generation == "" {
+			t.Errorf("applied %+v", state.Applied)
 		}
-		told := map[string]string{}
-		for _, o := range m.State.Objects() {
-			told[o.Pointer] = luastate.Hash(o.Body)
+		desiredHashes := map[string]string{}
+		for _, o := range state.State.Objects() {
+			desiredHashes[o.Pointer] = luastate.Hash(o.Body)
 		}
-		if d := cmp.Diff(m.Applied.Pointers, told); d != "" {
+		if d := cmp.Diff(state.Applied.Pointers, desiredHashes); d != "" {
 			t.Errorf("objects (-pointers +bodies):\n%s", d)
 		}
 		// Emptying the copy must not affect the loop: adding an Ingress still takes just one push.
-		maps.DeleteFunc(m.Applied.Pointers, func(string, string) bool { return true })
-		w.follow("a b c", "push")
+		maps.DeleteFunc(state.Applied.Pointers, func(string, string) bool { return true })
+		env.updateAndExpect("a b c", "push")
 	})
 }
 
 func TestMomentOfALoopThatDoesNotRun(t *testing.T) {
-	afterItsEnd(t, func(ctx context.Context, w *world) {
-		if _, err := w.loop.Moment(ctx); !errors.Is(err, ErrBusy) || !errors.Is(err, context.DeadlineExceeded) {
+	withStoppedLoop(t, func(ctx context.Context, env *loopTestEnv) {
+		if _, err := env.loop.Moment(ctx); !errors.Is(err, ErrBusy) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v", err)
 		}
 	})

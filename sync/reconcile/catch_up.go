@@ -12,52 +12,52 @@ import (
 // pending describes any work that the pass had to postpone, or is empty. If the previous pass failed, CatchUp respects the retry
 // backoff and runs no pass. If ctx ends first, the error is ErrBusy.
 func (l *Loop) CatchUp(ctx context.Context) (s Status, pending string, err error) {
-	answer := make(chan caughtUp, 1) // buffered, so that the loop never waits for the caller
+	reply := make(chan catchUpResult, 1) // buffered, so that the loop never waits for the caller
 	select {
-	case l.catchUps <- answer:
+	case l.catchUpRequests <- reply:
 	case <-ctx.Done():
 	}
 	select {
-	case c := <-answer:
+	case c := <-reply:
 		return c.status, c.pending, nil
 	case <-ctx.Done():
 		return l.Status(), "", fmt.Errorf("%w: %w", ErrBusy, ctx.Err())
 	}
 }
 
-type caughtUp struct {
+type catchUpResult struct {
 	status  Status
 	pending string
 }
 
 // catchUp is the part of CatchUp that runs on Run's goroutine.
-func (l *Loop) catchUp(ctx context.Context) caughtUp {
+func (l *Loop) catchUp(ctx context.Context) catchUpResult {
 	l.observe(ctx)
-	if l.now.Err == nil {
+	if l.nextStatus.Err == nil {
 		_ = l.passNow(ctx) // reported by Status and the log
 	}
 	l.publish()
-	return caughtUp{l.Status(), l.pending()}
+	return catchUpResult{l.Status(), l.describePendingWork()}
 }
 
 // describePendingWork says what a successful pass is still waiting for, or returns "".
-func (l *Loop) pending() string {
+func (l *Loop) describePendingWork() string {
 	switch {
-	case l.now.Err != nil || !l.now.Synced: // Status already reports errors and an incomplete source
+	case l.nextStatus.Err != nil || !l.nextStatus.Synced: // Status already reports errors and an incomplete source
 		return ""
 	case l.search != nil:
 		return "nginx has rejected the configuration, and the setting at fault is being searched for"
-	case len(l.pace.paced) > 0 || len(l.ports.paced) > 0:
+	case len(l.pace.throttled) > 0 || len(l.ports.throttled) > 0:
 		return "new settings or ports wait for their turn to reload nginx"
 	case l.result == nil || !l.retry.due().IsZero():
 		return "the sync run waits for Secrets, ConfigMaps, DNS answers or probes"
 	case time.Now().Before(l.conflict.until()):
 		return "another daemon has pushed to the proxy"
-	case l.cfg.Resolver != nil && lacksAnswers(l.composed, l.result.ExternalNames):
+	case l.cfg.Resolver != nil && hasUnresolvedNames(l.composed, l.result.ExternalNames):
 		return "external names are being resolved"
 	case l.cfg.Providers != nil && provider.Pending(l.result.Providers):
 		return "the keys of identity providers are being fetched"
-	case l.cfg.Ways != nil && l.cfg.Ways.Waiting():
+	case l.cfg.Reachability != nil && l.cfg.Reachability.Waiting():
 		return "new ways to pods are being probed"
 	}
 	return ""

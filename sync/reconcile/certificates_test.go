@@ -12,27 +12,27 @@ import (
 // expiringBuilder reports in each build that a certificate expires at a fixed time, and counts the builds after that time.
 type expiringBuilder struct {
 	*fakeBuilder
-	at          time.Time
+	expiry      time.Time
 	buildsAfter atomic.Int32
 }
 
 func (b *expiringBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r := b.fakeBuilder.Build(s, now)
-	r.CertificatesChange = b.at
-	if !now.Before(b.at) {
+	r.CertificatesChange = b.expiry
+	if !now.Before(b.expiry) {
 		b.buildsAfter.Add(1)
 	}
 	return r
 }
 
 // The expiry must trigger exactly one build, although no object changes, so that a hostname can switch to another certificate.
-func TestTheLoopBuildsOnceWhenACertificateRunsOut(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		builder := &expiringBuilder{fakeBuilder: w.builder, at: time.Now().Add(time.Minute)}
-		w.cfg.Builder = builder
-		w.start()
-		w.source.set("a")
-		w.wait(time.Minute + 10*time.Second)
+func TestCertificateExpiryTriggersOneBuild(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		builder := &expiringBuilder{fakeBuilder: env.builder, expiry: time.Now().Add(time.Minute)}
+		env.cfg.Builder = builder
+		env.start()
+		env.source.setIngresses("a")
+		env.wait(time.Minute + 10*time.Second)
 		if got := builder.buildsAfter.Load(); got != 1 {
 			t.Errorf("%d builds in the ten seconds after the certificate ran out, want 1", got)
 		}

@@ -15,11 +15,11 @@ import (
 
 // fakeChecker is a health checker whose results ("verdicts") the test sets.
 type fakeChecker struct {
-	changed chan struct{}
-	mu      sync.Mutex
-	wanted  []*compose.Check
-	known   []snapshot.Verdict
-	delayed []string // namespaces whose checks run late
+	changed  chan struct{}
+	mu       sync.Mutex
+	wanted   []*compose.Check
+	verdicts []snapshot.Verdict
+	delayed  []string // namespaces whose checks run late
 }
 
 func (c *fakeChecker) Delayed() []string { return c.delayed }
@@ -35,13 +35,13 @@ func (c *fakeChecker) Want(checks sorted.List[*compose.Check]) {
 func (c *fakeChecker) Verdicts() []snapshot.Verdict {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.known
+	return c.verdicts
 }
 
 // healthCheckBuilder requests a health check for each virtual host. It makes each verdict visible by adding a host "z-down-<upstream>".
-type checkedBuilder struct{ *fakeBuilder }
+type healthCheckBuilder struct{ *fakeBuilder }
 
-func (b checkedBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
+func (b healthCheckBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r := b.fakeBuilder.Build(s, now)
 	for _, h := range r.Model.Hosts {
 		r.Checks = r.Checks.With(&compose.Check{Upstream: model.UpstreamID(h.Name)})
@@ -55,20 +55,20 @@ func (b checkedBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Resu
 // TestVerdictsReachTheProxy checks that the loop passes a build's health checks to the checker, and that a new verdict is pushed to
 // nginx although no Kubernetes object has changed.
 func TestVerdictsReachTheProxy(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		c := &fakeChecker{changed: make(chan struct{}, 1)}
-		w.cfg.Checker, w.cfg.Builder = c, checkedBuilder{w.builder}
-		w.serve("a")
-		c.mu.Lock()
-		if len(c.wanted) != 1 || c.wanted[0].Upstream != "a" {
-			t.Errorf("wanted %v", c.wanted)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		checker := &fakeChecker{changed: make(chan struct{}, 1)}
+		env.cfg.Checker, env.cfg.Builder = checker, healthCheckBuilder{env.builder}
+		env.startAndServe("a")
+		checker.mu.Lock()
+		if len(checker.wanted) != 1 || checker.wanted[0].Upstream != "a" {
+			t.Errorf("wanted %v", checker.wanted)
 		}
-		c.known = []snapshot.Verdict{{Upstream: "a", Address: netip.MustParseAddrPort("10.0.0.1:80"), Down: true}}
-		c.mu.Unlock()
-		c.changed <- struct{}{}
-		w.settle()
-		w.want("a z-down-a", "push")
-		m, err := w.loop.Moment(t.Context())
+		checker.verdicts = []snapshot.Verdict{{Upstream: "a", Address: netip.MustParseAddrPort("10.0.0.1:80"), Down: true}}
+		checker.mu.Unlock()
+		checker.changed <- struct{}{}
+		env.settle()
+		env.expectHostsAndEvents("a z-down-a", "push")
+		m, err := env.loop.Moment(t.Context())
 		if err != nil || len(m.Verdicts) != 1 {
 			t.Errorf("the loop reports the verdicts %v, %v", m.Verdicts, err)
 		}
@@ -87,7 +87,7 @@ func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 		&compose.Check{Upstream: "slow/web/443#policy"},
 	)}
 	l := &Loop{cfg: Config{Checker: &fakeChecker{delayed: []string{"slow"}}}}
-	got := l.withLateChecks(r, s).Problems
+	got := l.withLateCheckWarnings(r, s).Problems
 	if len(got) != 1 || got[0].Object.UID != "slow/web" || got[0].Reason != problem.HealthChecksLate || !got[0].Warning {
 		t.Errorf("problems: %+v", got)
 	}

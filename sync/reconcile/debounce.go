@@ -16,7 +16,7 @@ type debouncer struct {
 	lastPending  time.Time
 }
 
-func (d *debouncer) change(now time.Time) {
+func (d *debouncer) noteChange(now time.Time) {
 	if d.firstPending.IsZero() {
 		d.firstPending = now
 	}
@@ -31,16 +31,16 @@ func (d *debouncer) due() time.Time {
 	case d.lastPass.IsZero() || d.firstPending.Sub(d.lastPass) >= d.window:
 		return d.firstPending
 	}
-	quiet := d.lastPending.Add(d.window)
-	latest := d.firstPending.Add(d.maxDelay)
-	if latest.Before(quiet) {
-		return latest
+	afterQuietWindow := d.lastPending.Add(d.window)
+	deadline := d.firstPending.Add(d.maxDelay)
+	if deadline.Before(afterQuietWindow) {
+		return deadline
 	}
-	return quiet
+	return afterQuietWindow
 }
 
 // notePass clears the pending changes and restarts the window. The loop calls it at the start and at the end of each pass.
-func (d *debouncer) passed(now time.Time) {
+func (d *debouncer) notePass(now time.Time) {
 	d.lastPass = now
 	d.firstPending = time.Time{}
 	d.lastPending = time.Time{}
@@ -48,28 +48,28 @@ func (d *debouncer) passed(now time.Time) {
 
 // These are the bounds of the retry delay after failures of the API server, nginx or the kernel.
 const (
-	firstRetry = 100 * time.Millisecond
-	lastRetry  = 10 * time.Second
+	initialRetryDelay = 100 * time.Millisecond
+	maxRetryDelay     = 10 * time.Second
 )
 
 // retrySchedule holds the time of the next retry, with exponential backoff. The zero value has no retry scheduled.
-type backOff struct {
+type retrySchedule struct {
 	wait time.Duration
 	at   time.Time
 }
 
 // noteFailure schedules a retry with a longer delay, and returns that delay.
-func (b *backOff) fail(now time.Time) time.Duration {
-	b.wait = retry.Backoff{Initial: firstRetry, Max: lastRetry}.Next(b.wait)
+func (b *retrySchedule) noteFailure(now time.Time) time.Duration {
+	b.wait = retry.Backoff{Initial: initialRetryDelay, Max: maxRetryDelay}.Next(b.wait)
 	b.at = now.Add(b.wait)
 	return b.wait
 }
 
 // scheduleAfter schedules a retry without increasing the backoff.
-func (b *backOff) soon(now time.Time, wait time.Duration) { b.at = now.Add(wait) }
+func (b *retrySchedule) scheduleAfter(now time.Time, wait time.Duration) { b.at = now.Add(wait) }
 
 // clear cancels the pending retry. reset forgets the failures.
-func (b *backOff) clear() { b.at = time.Time{} }
-func (b *backOff) reset() { b.wait = 0 }
+func (b *retrySchedule) clear() { b.at = time.Time{} }
+func (b *retrySchedule) reset() { b.wait = 0 }
 
-func (b *backOff) due() time.Time { return b.at }
+func (b *retrySchedule) due() time.Time { return b.at }

@@ -36,30 +36,30 @@ type fakeNginx struct {
 	// external simulates an nginx that systemd runs, which Apply and Resume cannot start.
 	external bool
 
-	running    bool
-	onDisk     string           // generation of the configuration on disk
-	files      []nginxproc.File // of the configuration that was applied last
-	generation string
-	luaBuild   string
-	capacity   int64 // size of the dict in bytes
-	boots      int
-	dict       dict
-	pusher     string // the daemon that pushed last
-	busy       string // if set, this other daemon holds the push lock
-	noMemory   bool   // reject every push as out of memory
-	deaf       bool   // the control socket does not respond
-	gone       bool   // the control socket's file was deleted
-	late       int    // after a reload, this many responses still come from an old worker
-	staying    int    // after a reload, this many responses list an old worker as still active
-	before     luapush.State
-	draining   int  // number of old configurations that still have connections
-	lasting    bool // each reload increases draining
-	loseAcks   int  // this many pushes are applied, but their response is lost
+	running          bool
+	onDisk           string           // generation of the configuration on disk
+	files            []nginxproc.File // of the configuration that was applied last
+	generation       string
+	luaBuild         string
+	capacity         int64 // size of the dict in bytes
+	boots            int
+	dict             dict
+	pusher           string // the daemon that pushed last
+	lockHolder       string // if set, this other daemon holds the push lock
+	noMemory         bool   // reject every push as out of memory
+	unreachable      bool   // the control socket does not respond
+	socketDeleted    bool   // the control socket's file was deleted
+	staleResponses   int    // after a reload, this many responses still come from an old worker
+	oldWorkerReports int    // after a reload, this many responses list an old worker as still active
+	beforeReload     luapush.State
+	draining         int  // number of old configurations that still have connections
+	longConnections  bool // each reload increases draining
+	loseAcks         int  // this many pushes are applied, but their response is lost
 
-	refuse map[string]string // text in nginx.conf → error message of nginx -t
-	broken string            // an nginx.conf with this text passes nginx -t, but fails to load
-	slow   time.Duration     // how long Test takes
-	pair   []string          // nginx -t accepts each of these texts, but not all of them together
+	invalidTexts     map[string]string // text in nginx.conf → error message of nginx -t
+	failsToLoad      string            // an nginx.conf with this text passes nginx -t, but fails to load
+	testDuration     time.Duration     // how long Test takes
+	conflictingTexts []string          // nginx -t accepts each of these texts, but not all of them together
 
 	reloads, tests, listings int
 	events                   []string // "reload", "failed reload" or "push"
@@ -82,13 +82,13 @@ func (d dict) checksum() uint32 {
 
 func newDict() dict { return dict{pointers: map[string]string{}, bodies: map[string]string{}} }
 
-var sizeInText = regexp.MustCompile(`lua_shared_dict headgate_state (\d+)`)
+var dictSizePattern = regexp.MustCompile(`lua_shared_dict headgate_state (\d+)`)
 
 func (n *fakeNginx) Changed() <-chan struct{} { return n.changed }
 
 func (n *fakeNginx) HandOver(context.Context) (bool, error) { return false, nil }
 
-func (n *fakeNginx) DrainingLoads() (now, most int) {
+func (n *fakeNginx) DrainingGenerations() (now, most int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.draining, 8
@@ -97,7 +97,7 @@ func (n *fakeNginx) DrainingLoads() (now, most int) {
 func (n *fakeNginx) Adopt(context.Context) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.running && !n.gone
+	return n.running && !n.socketDeleted
 }
 
 func (n *fakeNginx) Resume(context.Context) (bool, error) {
@@ -106,16 +106,16 @@ func (n *fakeNginx) Resume(context.Context) (bool, error) {
 	if !n.running && !n.external && n.onDisk != "" {
 		n.boot(n.onDisk)
 	}
-	return n.running && !n.gone, nil
+	return n.running && !n.socketDeleted, nil
 }
 
 func (n *fakeNginx) boot(generation string) {
 	n.running, n.generation = true, generation
-	n.fresh()
+	n.recreateDict()
 }
 
-// fresh makes a new dict and loads the state log into it.
-func (n *fakeNginx) fresh() {
+// recreateDict makes a new dict and loads the state log into it.
+func (n *fakeNginx) recreateDict() {
 	n.boots++
 	n.dict, n.pusher = newDict(), ""
 	if _, err := os.Stat(n.logPath); err != nil {
@@ -137,7 +137,7 @@ func (n *fakeNginx) fresh() {
 
 func (n *fakeNginx) Test(ctx context.Context, c nginxproc.Conf) error {
 	n.mu.Lock()
-	slow := n.slow
+	slow := n.testDuration
 	n.mu.Unlock()
 	select {
 	case <-ctx.Done():
@@ -152,10 +152,10 @@ func (n *fakeNginx) Test(ctx context.Context, c nginxproc.Conf) error {
 func (n *fakeNginx) test(text []byte) error {
 	n.tests++
 	missing := func(part string) bool { return !strings.Contains(string(text), part) }
-	if len(n.pair) > 0 && !slices.ContainsFunc(n.pair, missing) {
+	if len(n.conflictingTexts) > 0 && !slices.ContainsFunc(n.conflictingTexts, missing) {
 		return &nginxproc.ConfError{Message: "not together"}
 	}
-	for bad, complaint := range n.refuse {
+	for bad, complaint := range n.invalidTexts {
 		if strings.Contains(string(text), bad) {
 			return &nginxproc.ConfError{Message: complaint, Line: 1}
 		}
@@ -169,41 +169,41 @@ func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 	if err := n.test(c.Text); err != nil {
 		return err
 	}
-	if n.broken != "" && strings.Contains(string(c.Text), n.broken) {
+	if n.failsToLoad != "" && strings.Contains(string(c.Text), n.failsToLoad) {
 		n.events = append(n.events, "failed reload")
-		return &nginxproc.ReloadError{Doing: "reload", Cause: context.DeadlineExceeded}
+		return &nginxproc.ReloadError{Operation: "reload", Cause: context.DeadlineExceeded}
 	}
 	n.onDisk, n.files = c.Generation, c.Files
-	if n.gone {
+	if n.socketDeleted {
 		return fmt.Errorf("the control socket is gone: %w", nginxproc.ErrSocketGone)
 	}
-	n.before = luapush.State{LuaBuild: n.luaBuild, Generation: n.generation}
+	n.beforeReload = luapush.State{LuaBuild: n.luaBuild, Generation: n.generation}
 	if !n.running && n.external {
 		return nginxproc.ErrNotRunning
 	}
 	n.reloads++
-	if n.lasting {
+	if n.longConnections {
 		n.draining++
 	}
 	size := int64(0)
-	if m := sizeInText.FindSubmatch(c.Text); m != nil {
+	if m := dictSizePattern.FindSubmatch(c.Text); m != nil {
 		size, _ = strconv.ParseInt(string(m[1]), 10, 64)
 	}
-	n.luaBuild = n.layoutBuild(c.Text)
+	n.luaBuild = n.luaBuildOf(c.Text)
 	switch {
 	case !n.running:
 		n.capacity = size
 		n.boot(c.Generation)
 	case n.capacity != size:
 		n.capacity = size
-		n.fresh()
+		n.recreateDict()
 	}
 	n.generation = c.Generation
 	n.events = append(n.events, "reload")
 	return nil
 }
 
-func (n *fakeNginx) layoutBuild(text []byte) string {
+func (n *fakeNginx) luaBuildOf(text []byte) string {
 	for _, b := range []string{"build1", "build2"} {
 		if strings.Contains(string(text), b) {
 			return b
@@ -223,51 +223,51 @@ func (n *fakeNginx) kill() {
 }
 
 // fakeControlClient is one daemon's client for the control socket of a fakeNginx.
-type session struct {
+type fakeControlClient struct {
 	*fakeNginx
 	name string
 }
 
-func (s session) Pusher() string { return s.name }
+func (s fakeControlClient) Pusher() string { return s.name }
 
-func (s session) up() error {
-	if !s.running || s.deaf {
+func (s fakeControlClient) checkReachable() error {
+	if !s.running || s.unreachable {
 		return luapush.ErrUnreachable
 	}
 	return nil
 }
 
-func (s session) State(context.Context) (luapush.State, error) {
+func (s fakeControlClient) State(context.Context) (luapush.State, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.late > 0 && s.before.Generation != "" {
-		s.late--
+	if s.staleResponses > 0 && s.beforeReload.Generation != "" {
+		s.staleResponses--
 		return luapush.State{
-			Boot: fmt.Sprint("boot-", s.boots), Schema: luastate.Schema, LuaBuild: s.before.LuaBuild,
-			Generation: s.before.Generation, Revision: s.dict.revision, MasterPID: 1, Pusher: s.pusher,
+			Boot: fmt.Sprint("boot-", s.boots), Schema: luastate.Schema, LuaBuild: s.beforeReload.LuaBuild,
+			Generation: s.beforeReload.Generation, Revision: s.dict.revision, MasterPID: 1, Pusher: s.pusher,
 			Dict: luapush.Dict{Capacity: s.capacity},
-		}, s.up()
+		}, s.checkReachable()
 	}
 	workers := []luapush.Worker{{PID: 2, Generation: s.generation, Revision: s.dict.revision}}
-	if s.before.Generation != "" {
-		workers = append(workers, luapush.Worker{PID: 3, Generation: s.before.Generation, Leaving: s.staying == 0})
-		s.staying = max(0, s.staying-1)
+	if s.beforeReload.Generation != "" {
+		workers = append(workers, luapush.Worker{PID: 3, Generation: s.beforeReload.Generation, Leaving: s.oldWorkerReports == 0})
+		s.oldWorkerReports = max(0, s.oldWorkerReports-1)
 	}
 	return luapush.State{
 		Boot: fmt.Sprint("boot-", s.boots), Schema: luastate.Schema, LuaBuild: s.luaBuild, Generation: s.generation,
 		Revision: s.dict.revision, MasterPID: 1, Dict: luapush.Dict{Capacity: s.capacity}, Pusher: s.pusher, Workers: workers,
 		Checksum: new(s.dict.checksum()),
-	}, s.up()
+	}, s.checkReachable()
 }
 
-func (s session) Keys(context.Context) (luapush.Keys, error) {
+func (s fakeControlClient) Keys(context.Context) (luapush.Keys, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.listings++
-	return luapush.Keys{Pointers: maps.Clone(s.dict.pointers), Bodies: slices.Collect(maps.Keys(s.dict.bodies))}, s.up()
+	return luapush.Keys{Pointers: maps.Clone(s.dict.pointers), Bodies: slices.Collect(maps.Keys(s.dict.bodies))}, s.checkReachable()
 }
 
-func (s session) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
+func (s fakeControlClient) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	verdicts := map[string]string{}
@@ -278,24 +278,24 @@ func (s session) CheckRegexes(_ context.Context, patterns []string) (map[string]
 			verdicts[p] = ""
 		}
 	}
-	return verdicts, s.up()
+	return verdicts, s.checkReachable()
 }
 
-func (s session) Push(_ context.Context, p luapush.Push) (uint64, error) {
+func (s fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.up(); err != nil {
+	if err := s.checkReachable(); err != nil {
 		return 0, err
 	}
 	switch {
-	case s.busy != "":
-		return 0, &luapush.Refused{Kind: luapush.ErrBusy, Status: 409, Pusher: s.busy}
+	case s.lockHolder != "":
+		return 0, &luapush.ResponseError{Kind: luapush.ErrBusy, Status: 409, Pusher: s.lockHolder}
 	case p.Revision <= s.dict.revision:
-		return 0, &luapush.Refused{Kind: luapush.ErrStale, Status: 409}
+		return 0, &luapush.ResponseError{Kind: luapush.ErrStale, Status: 409}
 	case !p.AnyBase && p.Base != s.dict.revision:
-		return 0, &luapush.Refused{Kind: luapush.ErrBase, Status: 409}
-	case s.noMemory || s.size(p.Records) > s.capacity:
-		return 0, &luapush.Refused{Kind: luapush.ErrMemory, Status: 507}
+		return 0, &luapush.ResponseError{Kind: luapush.ErrBaseMismatch, Status: 409}
+	case s.noMemory || s.sizeAfter(p.Records) > s.capacity:
+		return 0, &luapush.ResponseError{Kind: luapush.ErrMemory, Status: 507}
 	}
 	for _, r := range p.Records {
 		switch r.Op {
@@ -324,7 +324,7 @@ func (s session) Push(_ context.Context, p luapush.Push) (uint64, error) {
 }
 
 // sizeAfter roughly estimates the size of the dict after adding the records.
-func (s session) size(records []luastate.Record) int64 {
+func (s fakeControlClient) sizeAfter(records []luastate.Record) int64 {
 	var n int64
 	for _, b := range s.dict.bodies {
 		n += int64(len(b))
@@ -366,72 +366,72 @@ func (b *fakeBuilder) RejectProfile(name, why string) {
 }
 
 // rejectedProfiles returns the reason for each rejected profile.
-func (b *fakeBuilder) refusals() map[string]string {
+func (b *fakeBuilder) rejectedProfiles() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return maps.Clone(b.rejected)
 }
 
-func special(body model.BodyClass, buffering bool) model.Profile {
+func newProfile(body model.BodyClass, buffering bool) model.Profile {
 	return model.Profile{BodyClass: body, Buffering: buffering}
 }
 
 func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 	b.builds++
-	r := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.names}
-	for _, i := range s.Ingresses {
+	result := &compose.Result{Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.names}
+	for _, ingress := range s.Ingresses {
 		route := &model.Route{
-			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/" + strings.Repeat("x", int(i.Generation))}},
+			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/" + strings.Repeat("x", int(ingress.Generation))}},
 			Timeouts: model.Timeouts{Connect: time.Second, Send: time.Second, Read: time.Second}, Retry: model.Retry{Tries: 1},
 		}
-		host := &model.Host{Name: model.HostName(i.Name), Routes: []*model.Route{route}}
+		host := &model.Host{Name: model.HostName(ingress.Name), Routes: []*model.Route{route}}
 		switch {
-		case strings.HasPrefix(i.Name, "regex"):
-			if verdict, known := b.verdicts[i.Name]; !known {
-				r.UnknownRegexes = append(r.UnknownRegexes, i.Name)
+		case strings.HasPrefix(ingress.Name, "regex"):
+			if verdict, known := b.verdicts[ingress.Name]; !known {
+				result.UnknownRegexes = append(result.UnknownRegexes, ingress.Name)
 				route.Unavailable = "not validated"
 			} else if verdict != "" {
 				route.Unavailable = verdict
 			}
-		case strings.HasPrefix(i.Name, "big-16m"):
-			route.Profile = special(model.Body16M, false)
-		case strings.HasPrefix(i.Name, "big-256m"):
-			route.Profile = special(model.Body256M, false)
-		case strings.HasPrefix(i.Name, "tls-"):
-			id := fakeIdentity(i.Name)
+		case strings.HasPrefix(ingress.Name, "big-16m"):
+			route.Profile = newProfile(model.Body16M, false)
+		case strings.HasPrefix(ingress.Name, "big-256m"):
+			route.Profile = newProfile(model.Body256M, false)
+		case strings.HasPrefix(ingress.Name, "tls-"):
+			id := fakeIdentity(ingress.Name)
 			route.Profile = model.Profile{Protocol: model.ProtocolHTTPS, Identity: id.ID}
-			if !strings.HasPrefix(i.Name, "tls-lost") {
-				r.Model.Identities = append(r.Model.Identities, id)
+			if !strings.HasPrefix(ingress.Name, "tls-lost") {
+				result.Model.Identities = append(result.Model.Identities, id)
 			}
-		case strings.HasPrefix(i.Name, "buffered"):
-			route.Profile = special("", true)
-		case strings.HasPrefix(i.Name, "keep-"):
-			r.Model.Certificates = append(r.Model.Certificates, &model.Certificate{ID: model.CertificateID("ns/" + i.Name), Keep: true})
-		case strings.HasPrefix(i.Name, "cert-"):
-			name := strings.Replace(i.Name, "cert-", "keep-", 1)
-			r.Model.Certificates = append(r.Model.Certificates, &model.Certificate{
+		case strings.HasPrefix(ingress.Name, "buffered"):
+			route.Profile = newProfile("", true)
+		case strings.HasPrefix(ingress.Name, "keep-"):
+			result.Model.Certificates = append(result.Model.Certificates, &model.Certificate{ID: model.CertificateID("ns/" + ingress.Name), Keep: true})
+		case strings.HasPrefix(ingress.Name, "cert-"):
+			name := strings.Replace(ingress.Name, "cert-", "keep-", 1)
+			result.Model.Certificates = append(result.Model.Certificates, &model.Certificate{
 				ID: model.CertificateID("ns/" + name), Chain: [][]byte{[]byte("chain")}, Key: model.Secret("key")})
 		}
 		b.mu.Lock()
 		profiles, upstreams := b.profiles, b.upstreams
 		b.mu.Unlock()
-		if p, other := profiles[i.Name]; other {
+		if p, overridden := profiles[ingress.Name]; overridden {
 			route.Profile = p
 		}
-		if service := upstreams[i.Name]; service != "" {
-			u := fakeUpstream(service, i.Generation)
+		if service := upstreams[ingress.Name]; service != "" {
+			u := fakeUpstream(service, ingress.Generation)
 			route.Backends = []model.Backend{{Upstream: u.ID, Weight: 1}}
-			r.Model.Upstreams = r.Model.Upstreams.With(u)
+			result.Model.Upstreams = result.Model.Upstreams.With(u)
 		}
-		if why, no := b.refusals()[nginxconf.ProfileName(route.Profile)]; no {
-			route.Profile, route.Unavailable = model.Profile{}, why
+		if reason, isRejected := b.rejectedProfiles()[nginxconf.ProfileName(route.Profile)]; isRejected {
+			route.Profile, route.Unavailable = model.Profile{}, reason
 		}
 		if b.edit != nil {
 			b.edit(host)
 		}
-		r.Model.Hosts = append(r.Model.Hosts, host)
+		result.Model.Hosts = append(result.Model.Hosts, host)
 	}
-	return r
+	return result
 }
 
 // fakeUpstream returns an upstream with the single endpoint 10.0.0.n:80. If service is itself an address, that is the endpoint.
@@ -475,7 +475,7 @@ func (s *fakeSource) Snapshot() (*snapshot.Snapshot, bool) {
 
 // setIngresses publishes a snapshot with one Ingress per name. A suffix changes the Ingress: "a*3" makes the path of "a" three bytes
 // longer, and its endpoint 10.0.0.3.
-func (s *fakeSource) set(names ...string) {
+func (s *fakeSource) setIngresses(names ...string) {
 	snap := &snapshot.Snapshot{}
 	slices.Sort(names)
 	for _, n := range names {
@@ -493,7 +493,7 @@ func (s *fakeSource) set(names ...string) {
 }
 
 // loopTestEnv is a Loop with fake dependencies. It runs in a synctest bubble, so time is simulated.
-type world struct {
+type loopTestEnv struct {
 	t       testing.TB
 	dir     string
 	nginx   *fakeNginx
@@ -506,24 +506,24 @@ type world struct {
 	stop    func()
 }
 
-func newWorld(t testing.TB) *world {
+func newLoopTestEnv(t testing.TB) *loopTestEnv {
 	dir := t.TempDir()
-	w := &world{t: t, dir: dir, nginx: &fakeNginx{
+	env := &loopTestEnv{t: t, dir: dir, nginx: &fakeNginx{
 		changed: make(chan struct{}, 1), logPath: filepath.Join(dir, "state.log"), luaBuild: "build1",
 	}}
-	w.daemon("me")
-	return w
+	env.newDaemon("me")
+	return env
 }
 
 // newDaemon prepares a new run of the daemon. It keeps the fake nginx and the files of the previous run.
-func (w *world) daemon(name string) {
+func (w *loopTestEnv) newDaemon(name string) {
 	w.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
 	w.builder.settings = model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 20}
 	w.builder.listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
 	w.source = &fakeSource{changed: make(chan struct{}, 1), snap: &snapshot.Snapshot{}}
 	w.log, _ = statelog.Open(statelog.Config{Path: filepath.Join(w.dir, "state.log")})
 	w.cfg = Config{
-		Source: w.source, Builder: w.builder, Proxy: w.nginx, Control: session{w.nginx, name}, StateLog: w.log,
+		Source: w.source, Builder: w.builder, Proxy: w.nginx, Control: fakeControlClient{w.nginx, name}, StateLog: w.log,
 		Layout: nginxconf.Layout{
 			PIDFile: "/run/h/pid", TempDir: "/run/h/temp", ControlSocket: "/run/h/c.sock",
 			ErrorLog: "stderr", StateLog: "/var/h/state.log", LuaDir: "/run/h/lua/build1", LuaBuild: "build1", TLSDir: "/run/h/tls",
@@ -534,7 +534,7 @@ func (w *world) daemon(name string) {
 	}
 }
 
-func (w *world) start() {
+func (w *loopTestEnv) start() {
 	w.t.Helper()
 	w.loop = New(w.cfg)
 	ctx, cancel := context.WithCancel(w.t.Context())
@@ -553,27 +553,27 @@ func (w *world) start() {
 }
 
 // startAndServe starts the loop with the space-separated Ingresses, and expects one reload and one push to serve them.
-func (w *world) serve(names string) {
+func (w *loopTestEnv) startAndServe(names string) {
 	w.t.Helper()
 	w.start()
-	w.follow(names, "reload", "push")
+	w.updateAndExpect(names, "reload", "push")
 }
 
 // updateAndExpect replaces the Ingresses with the space-separated names. It expects that nginx then serves them, and that exactly the
 // given events have occurred.
-func (w *world) follow(names string, events ...string) {
+func (w *loopTestEnv) updateAndExpect(names string, events ...string) {
 	w.t.Helper()
 	list := strings.Fields(names)
-	w.source.set(list...)
+	w.source.setIngresses(list...)
 	w.settle()
 	for i, name := range list {
 		list[i], _, _ = strings.Cut(name, "*")
 	}
 	slices.Sort(list)
-	w.want(strings.Join(list, " "), events...)
+	w.expectHostsAndEvents(strings.Join(list, " "), events...)
 }
 
-func (w *world) healthy() {
+func (w *loopTestEnv) expectHealthy() {
 	w.t.Helper()
 	if s := w.loop.Status(); s.Err != nil || !s.Ready {
 		w.t.Errorf("status %+v", s)
@@ -581,39 +581,39 @@ func (w *world) healthy() {
 }
 
 // settle advances the clock far enough for debouncing and one retry.
-func (w *world) settle() {
+func (w *loopTestEnv) settle() {
 	w.wait(150 * time.Millisecond)
 }
 
-func (w *world) wait(d time.Duration) {
+func (w *loopTestEnv) wait(d time.Duration) {
 	time.Sleep(d) // simulated time
 	synctest.Wait()
 }
 
-func (w *world) change(f func(*fakeNginx)) {
+func (w *loopTestEnv) changeNginx(f func(*fakeNginx)) {
 	w.nginx.mu.Lock()
 	defer w.nginx.mu.Unlock()
 	f(w.nginx)
 }
 
 // servedHosts returns the names of the virtual hosts in nginx, sorted and separated by spaces.
-func (w *world) hosts() string {
+func (w *loopTestEnv) servedHosts() string {
 	w.nginx.mu.Lock()
 	defer w.nginx.mu.Unlock()
-	var hs []string
+	var names []string
 	for p := range w.nginx.dict.pointers {
 		if h, ok := strings.CutPrefix(p, "host/"); ok {
-			hs = append(hs, h)
+			names = append(names, h)
 		}
 	}
-	slices.Sort(hs)
-	return strings.Join(hs, " ")
+	slices.Sort(names)
+	return strings.Join(names, " ")
 }
 
 // expectHostsAndEvents checks the served hosts, and the events since the last call.
-func (w *world) want(hosts string, events ...string) {
+func (w *loopTestEnv) expectHostsAndEvents(hosts string, events ...string) {
 	w.t.Helper()
-	if got := w.hosts(); got != hosts {
+	if got := w.servedHosts(); got != hosts {
 		w.t.Errorf("the proxy serves %q, want %q (status: %v)", got, hosts, w.loop.Status().Err)
 	}
 	w.nginx.mu.Lock()

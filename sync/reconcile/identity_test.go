@@ -17,7 +17,7 @@ import (
 // expected events: "reload" of nginx, or "push" of routes into the running nginx.
 //
 // expectFiles checks the names and contents of the files that came with the last nginx.conf.
-func (w *world) filesHave(want map[string]string) {
+func (w *loopTestEnv) expectFiles(want map[string]string) {
 	w.t.Helper()
 	got := map[string]string{}
 	for _, f := range w.nginx.files {
@@ -30,45 +30,45 @@ func (w *world) filesHave(want map[string]string) {
 
 // A new identity causes a reload with the reason NewIdentity, and its files are written together with nginx.conf.
 func TestIdentitiesReload(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.follow("a tls-1", "reload", "push")
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.updateAndExpect("a tls-1", "reload", "push")
 		id := string(fakeIdentity("tls-1").ID)
 		files := map[string]string{id + ".pem": "certificate of tls-1", id + ".key": "key of tls-1", id + ".ca": "ca"}
-		w.filesHave(files)
-		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.NewIdentity: 1}, w.loop.Status().Reloads); d != "" {
+		env.expectFiles(files)
+		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.NewIdentity: 1}, env.loop.Status().Reloads); d != "" {
 			t.Error(d)
 		}
-		w.follow("a b tls-1", "push")
+		env.updateAndExpect("a b tls-1", "push")
 		// The new nginx.conf must still have the files of tls-1, because its route stays active until the push after the reload.
-		w.follow("tls-22", "reload", "push")
-		two := string(fakeIdentity("tls-22").ID)
-		files[two+".pem"], files[two+".key"], files[two+".ca"] = "certificate of tls-22", "key of tls-22", "ca"
-		w.filesHave(files)
+		env.updateAndExpect("tls-22", "reload", "push")
+		secondID := string(fakeIdentity("tls-22").ID)
+		files[secondID+".pem"], files[secondID+".key"], files[secondID+".ca"] = "certificate of tls-22", "key of tls-22", "ca"
+		env.expectFiles(files)
 	})
 }
 
 // After a reboot, the files in /run are gone. The daemon must recreate them from AppliedFile, before it has read the cluster.
 func TestIdentitiesOutliveABoot(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("tls-1")
-		before := w.nginx.files
-		w.stop()
-		info, err := os.Stat(w.cfg.AppliedFile)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("tls-1")
+		before := env.nginx.files
+		env.stop()
+		info, err := os.Stat(env.cfg.AppliedFile)
 		if err != nil || info.Mode().Perm()&0o007 != 0 {
 			t.Errorf("everybody may read the keys: %v %v", info.Mode(), err)
 		}
-		w.change(func(n *fakeNginx) { n.running, n.onDisk, n.files = false, "", nil })
-		w.daemon("next")
-		w.start()
-		w.settle()
-		w.want("tls-1", "reload")
-		if d := cmp.Diff(before, w.nginx.files); d != "" {
+		env.changeNginx(func(n *fakeNginx) { n.running, n.onDisk, n.files = false, "", nil })
+		env.newDaemon("next")
+		env.start()
+		env.settle()
+		env.expectHostsAndEvents("tls-1", "reload")
+		if d := cmp.Diff(before, env.nginx.files); d != "" {
 			t.Errorf("files: %s", d)
 		}
-		w.follow("tls-1")
+		env.updateAndExpect("tls-1")
 		// The loop's state snapshot must not expose the files and keys in Applied.
-		m, err := w.loop.Moment(t.Context())
+		m, err := env.loop.Moment(t.Context())
 		if err != nil || m.Applied.Config.Files != nil || m.Applied.Config.Identities != nil {
 			t.Errorf("%v %v %v", m.Applied.Config.Files, m.Applied.Config.Identities, err)
 		}
@@ -77,25 +77,25 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 
 // If a route's profile (its set of nginx settings) refers to a missing identity, only that profile is rejected, with a reason.
 func TestProfileWithoutItsIdentity(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a tls-lost")
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a tls-lost")
 		lost := nginxconf.ProfileName(model.Profile{Protocol: model.ProtocolHTTPS, Identity: fakeIdentity("tls-lost").ID})
-		if why := w.builder.refusals()[lost]; !strings.Contains(why, "is missing") || len(w.builder.refusals()) != 1 {
-			t.Errorf("rejected %v", w.builder.refusals())
+		if why := env.builder.rejectedProfiles()[lost]; !strings.Contains(why, "is missing") || len(env.builder.rejectedProfiles()) != 1 {
+			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
-		w.healthy()
+		env.expectHealthy()
 	})
 }
 
 // If nginx cannot load one certificate, the loop must find and reject only the profile that uses it.
 func TestIdentityThatNginxRefuses(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.start()
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.start()
 		bad := string(fakeIdentity("tls-4444").ID)
-		w.change(func(n *fakeNginx) { n.refuse = map[string]string{`/` + bad + `.pem"`: "cannot load certificate"} })
-		w.follow("a tls-1 tls-4444", "reload", "push")
+		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = map[string]string{`/` + bad + `.pem"`: "cannot load certificate"} })
+		env.updateAndExpect("a tls-1 tls-4444", "reload", "push")
 		name := nginxconf.ProfileName(model.Profile{Protocol: model.ProtocolHTTPS, Identity: model.IdentityID(bad)})
-		if d := cmp.Diff(map[string]string{name: "cannot load certificate"}, w.builder.refusals()); d != "" {
+		if d := cmp.Diff(map[string]string{name: "cannot load certificate"}, env.builder.rejectedProfiles()); d != "" {
 			t.Error(d)
 		}
 	})

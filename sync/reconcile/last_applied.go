@@ -9,20 +9,20 @@ import (
 // LastApplied recreates the nginx.conf that the daemon applied last, adapted to the installed version and this host.
 // With it, nginx can serve its stored routes at boot before the daemon runs. Only Layout, Settings, Listeners, Ports and AppliedFile
 // of cfg are used. If nothing was ever applied, found is false and the result has no public listeners.
-func LastApplied(cfg Config) (c nginxproc.Conf, ok bool, err error) {
+func LastApplied(cfg Config) (c nginxproc.Conf, found bool, err error) {
 	// This Loop never runs. It only provides the rendering methods.
-	l := &Loop{cfg: cfg, rejected: map[string]bool{}}
+	l := &Loop{cfg: cfg, rejectedProfiles: map[string]bool{}}
 	if l.storedConfig, err = readStoredConfig(cfg.AppliedFile); err != nil {
 		return nginxproc.Conf{}, false, err
 	}
-	listeners, _ := l.rememberedListeners()
+	listeners, _ := l.storedListeners()
 	m := &model.Model{Settings: cfg.Settings, Listeners: listeners, HostTLS: l.storedConfig.HostTLS}
-	ok = l.storedConfig.Generation != ""
-	l.cfg.Layout.Private = !ok
-	if ok {
+	found = l.storedConfig.Generation != ""
+	l.cfg.Layout.Private = !found
+	if found {
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
 	var config nginxconf.Config
 	config, err = l.render(m, max(m.Settings.StateMemoryBytes, l.storedConfig.StateBytes), l.keptProfiles())
-	return confOf(config), ok, err
+	return confOf(config), found, err
 }

@@ -12,23 +12,23 @@ import (
 
 // withLateCheckWarnings adds warnings about delayed health checks to a build result. Each namespace gets a share of the concurrent
 // health checks. If it needs more, each of its health-checked Services gets a warning.
-func (l *Loop) withLateChecks(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
+func (l *Loop) withLateCheckWarnings(result *compose.Result, objects *snapshot.Snapshot) *compose.Result {
 	if l.cfg.Checker == nil {
-		return r
+		return result
 	}
-	delayed := l.cfg.Checker.Delayed()
-	if len(delayed) == 0 {
-		return r
+	delayedNamespaces := l.cfg.Checker.Delayed()
+	if len(delayedNamespaces) == 0 {
+		return result
 	}
 	late := map[snapshot.Key]bool{}
-	for check := range r.Checks.All() {
+	for check := range result.Checks.All() {
 		// An upstream's ID has the form "namespace/service/port".
 		namespace, rest, _ := strings.Cut(string(check.Upstream), "/")
 		name, _, _ := strings.Cut(rest, "/")
-		late[snapshot.Key{Namespace: namespace, Name: name}] = slices.Contains(delayed, namespace)
+		late[snapshot.Key{Namespace: namespace, Name: name}] = slices.Contains(delayedNamespaces, namespace)
 	}
 	var problems []problem.Problem
-	for _, service := range s.Services {
+	for _, service := range objects.Services {
 		if !late[service.Key] {
 			continue
 		}
@@ -39,5 +39,5 @@ func (l *Loop) withLateChecks(r *compose.Result, s *snapshot.Snapshot) *compose.
 				"write a longer interval or a shorter timeout, or ask the administrator to raise healthChecks.concurrency", service.Namespace),
 		})
 	}
-	return r.With(problems)
+	return result.WithProblems(problems)
 }

@@ -21,7 +21,7 @@ import (
 //
 // reloadBackoff delays retries of a configuration that nginx failed to run. Each attempt restarts the workers, which closes all idle
 // client connections.
-type failedLoad struct {
+type reloadBackoff struct {
 	generation string
 	err        error
 	wait       time.Duration
@@ -29,27 +29,27 @@ type failedLoad struct {
 }
 
 const (
-	firstReloadWait = time.Second
-	lastReloadWait  = 5 * time.Minute
+	initialReloadWait = time.Second
+	maxReloadWait     = 5 * time.Minute
 	// portConflictWait caps the delay while another process occupies a port. Such an attempt is harmless, because it starts no workers.
-	takenWait = 5 * time.Second
+	portConflictWait = 5 * time.Second
 )
 
-func (f *failedLoad) note(generation string, err error, now time.Time) {
+func (f *reloadBackoff) noteFailure(generation string, err error, now time.Time) {
 	if f.generation != generation {
-		*f = failedLoad{generation: generation}
+		*f = reloadBackoff{generation: generation}
 	}
 	f.err = err
-	f.wait = retry.Backoff{Initial: firstReloadWait, Max: lastReloadWait}.Next(f.wait)
-	var taken *takenError
+	f.wait = retry.Backoff{Initial: initialReloadWait, Max: maxReloadWait}.Next(f.wait)
+	var taken *portConflictError
 	if errors.As(err, &taken) {
-		f.wait = min(f.wait, takenWait)
+		f.wait = min(f.wait, portConflictWait)
 	}
 	f.until = now.Add(f.wait)
 }
 
 // recentError returns the error of a configuration that must not be retried yet, or nil.
-func (f *failedLoad) recentError(generation string) error {
+func (f *reloadBackoff) recentError(generation string) error {
 	if f.generation != generation || !time.Now().Before(f.until) {
 		return nil
 	}
@@ -57,17 +57,17 @@ func (f *failedLoad) recentError(generation string) error {
 }
 
 // render renders nginx.conf for m, with a shared dict of the given size and the additional profiles in keep.
-func (l *Loop) render(m *model.Model, size int64, keep []model.Profile) (nginxconf.Config, error) {
-	return renderFor(m, size, l.layout(keep))
+func (l *Loop) render(m *model.Model, dictBytes int64, keep []model.Profile) (nginxconf.Config, error) {
+	return renderFor(m, dictBytes, l.layout(keep))
 }
 
-func renderFor(m *model.Model, size int64, layout nginxconf.Layout) (nginxconf.Config, error) {
-	return nginxconf.Render(withStateBytes(m, size), layout)
+func renderFor(m *model.Model, dictBytes int64, layout nginxconf.Layout) (nginxconf.Config, error) {
+	return nginxconf.Render(withStateBytes(m, dictBytes), layout)
 }
 
-func withStateBytes(m *model.Model, size int64) *model.Model {
+func withStateBytes(m *model.Model, dictBytes int64) *model.Model {
 	sized := *m
-	sized.Settings.StateMemoryBytes = size
+	sized.Settings.StateMemoryBytes = dictBytes
 	return &sized
 }
 
@@ -76,53 +76,53 @@ func withStateBytes(m *model.Model, size int64) *model.Model {
 func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	layout := l.cfg.Layout
 	layout.KeepProfiles = keep
-	kept := l.keptParts()
+	kept := l.keptDeps()
 	layout.KeepIdentities = kept.identities
 	layout.KeepFastCGI = kept.fastcgi
 	// Until this daemon's first push, nginx serves a previous daemon's state, which needs the features in storedConfig.
-	layout.KeepLogPhase = l.served == nil && l.storedConfig.LogPhase
-	layout.KeepLimited = l.served == nil && l.storedConfig.Limited
+	layout.KeepLogPhase = l.servedProfiles == nil && l.storedConfig.LogPhase
+	layout.KeepLimited = l.servedProfiles == nil && l.storedConfig.Limited
 	layout.KeepPassthrough = l.result == nil && l.storedConfig.Passthrough
 	return layout
 }
 
 // keptProfiles returns the profiles that the currently served routes use, except for profiles that nginx has rejected.
 func (l *Loop) keptProfiles() []model.Profile {
-	keep := l.served
+	keep := l.servedProfiles
 	if keep == nil {
 		keep = l.storedConfig.ProfileList
 	}
 	return slices.DeleteFunc(slices.Clone(keep), func(p model.Profile) bool {
-		return l.rejected[nginxconf.ProfileName(p)]
+		return l.rejectedProfiles[nginxconf.ProfileName(p)]
 	})
 }
 
 // profileDeps are the objects that profiles refer to: TLS identities for backends, and FastCGI settings.
-type parts struct {
+type profileDeps struct {
 	identities []*model.Identity
 	fastcgi    []*model.FastCGI
 }
 
 // keptDeps returns the objects that keptProfiles refer to.
-func (l *Loop) keptParts() parts {
-	if l.served == nil {
-		return l.storedConfig.parts()
+func (l *Loop) keptDeps() profileDeps {
+	if l.servedProfiles == nil {
+		return l.storedConfig.profileDependencies()
 	}
-	return l.parts
+	return l.servedDeps
 }
 
 // startFromLog starts nginx with the routes that are stored in the state log, before the Kubernetes objects have been read.
 // It renders the last applied configuration again, for the installed version and this host.
 func (l *Loop) startFromLog(ctx context.Context) error {
-	listeners, _ := l.rememberedListeners()
+	listeners, _ := l.storedListeners()
 	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.storedConfig.HostTLS}
 	if l.storedConfig.Generation != "" {
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
 	// The previous nginx may have had an enlarged dict. Start with the configured size again, unless the stored state needs more.
 	pointers, bodies := l.cfg.StateLog.Held()
-	size := plan.HeldBytes(pointers, bodies, m.Settings.StateMemoryBytes)
-	return l.reload(ctx, m, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: size})
+	dictBytes := plan.DictSizeFor(pointers, bodies, m.Settings.StateMemoryBytes)
+	return l.reload(ctx, m, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: dictBytes})
 }
 
 // reload makes nginx run the configuration for m. If nginx -t rejects it, reload searches for the profiles that are at fault:
@@ -130,8 +130,8 @@ func (l *Loop) startFromLog(ctx context.Context) error {
 //     reload is also needed for a reason other than new profiles.
 //   - Otherwise, the search runs immediately and rejects the faulty profiles, and reload returns errRebuild.
 func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
-	if !l.configured() {
-		l.endSearch() // the search was started for an nginx that has since exited
+	if !l.proxyRunsKnownConfig() {
+		l.cancelSearch() // the search was started for an nginx that has since exited
 	}
 	config, err := l.render(m, p.StateBytes, l.keptProfiles())
 	if err != nil {
@@ -140,20 +140,20 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	if l.search != nil {
 		return l.reloadDuringSearch(ctx, m, p, config)
 	}
-	if err := l.failed.recentError(config.Generation); err != nil {
+	if err := l.failedReload.recentError(config.Generation); err != nil {
 		return err
 	}
-	err = l.load(ctx, config, m, p)
-	var refused *nginxproc.ConfError
-	if !errors.As(err, &refused) {
-		clear(l.cleared) // nginx -t has rejected nothing, so earlier search results are obsolete
+	err = l.loadConfig(ctx, config, m, p)
+	var confErr *nginxproc.ConfError
+	if !errors.As(err, &confErr) {
+		clear(l.validProfiles) // nginx -t has rejected nothing, so earlier search results are obsolete
 		return err
 	}
-	if l.configured() {
-		l.searchFor(ctx, m, p, config, refused)
+	if l.proxyRunsKnownConfig() {
+		l.startSearch(ctx, m, p, config, confErr)
 		return l.reloadDuringSearch(ctx, m, p, config)
 	}
-	if err = l.reject(ctx, m, p.StateBytes, config, refused); !errors.Is(err, errRebuild) {
+	if err = l.searchSynchronously(ctx, m, p.StateBytes, config, confErr); !errors.Is(err, errRebuild) {
 		l.giveUp(config.Generation, p.Reload, err)
 	}
 	return err
@@ -162,47 +162,47 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 // giveUp notes that nginx refuses a configuration, and that leaving out profiles does not help.
 func (l *Loop) giveUp(generation string, reasons []plan.Reason, err error) {
 	now := time.Now()
-	l.failed.note(generation, err, now)
+	l.failedReload.noteFailure(generation, err, now)
 	l.noteReload(Reload{Time: now, Reasons: reasons, Err: err})
 }
 
 // loadConfig applies a rendered configuration and records the outcome. A *nginxproc.ConfError does not count as a failure yet, because
 // the caller may still find and remove the faulty profile.
-func (l *Loop) load(ctx context.Context, config nginxconf.Config, m *model.Model, p plan.Plan) error {
+func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model.Model, p plan.Plan) error {
 	started := time.Now()
-	l.beats.Add(1)
+	l.heartbeats.Add(1)
 	err := l.cfg.Proxy.Apply(ctx, confOf(config))
-	l.beats.Add(1)
+	l.heartbeats.Add(1)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	err = explainTaken(err, m.Listeners)
-	var refused *nginxproc.ConfError
-	if errors.As(err, &refused) {
+	err = explainPortConflict(err, m.Listeners)
+	var confErr *nginxproc.ConfError
+	if errors.As(err, &confErr) {
 		return err
 	}
 	l.noteReload(Reload{Time: started, Reasons: p.Reload, Took: time.Since(started), Err: err})
 	switch {
 	case err == nil:
-		l.loaded(config, m, p)
-		return l.settle(ctx, config)
+		l.recordSuccessfulReload(config, m, p)
+		return l.awaitNewWorkers(ctx, config)
 	case errors.Is(err, nginxproc.ErrNotRunning), errors.Is(err, nginxproc.ErrSocketGone):
 		// The file is on disk, and the next start of nginx will use it.
 		l.storeConfig(config, m, p)
 	default:
-		l.failed.note(config.Generation, err, time.Now())
+		l.failedReload.noteFailure(config.Generation, err, time.Now())
 	}
 	return err
 }
 
-func (l *Loop) loaded(config nginxconf.Config, m *model.Model, p plan.Plan) {
-	l.failed = failedLoad{}
-	l.pace.Note(slices.Concat(l.pace.asking, l.ports.asking), time.Now())
-	l.now.ReloadCount++
+func (l *Loop) recordSuccessfulReload(config nginxconf.Config, m *model.Model, p plan.Plan) {
+	l.failedReload = reloadBackoff{}
+	l.pace.Record(slices.Concat(l.pace.requesters, l.ports.requesters), time.Now())
+	l.nextStatus.ReloadCount++
 	for _, r := range p.Reload {
-		l.now.Reloads[r]++
+		l.nextStatus.Reloads[r]++
 	}
-	l.log.Info("proxy reloaded", "reasons", p.Reload, "took", l.now.LastReload.Took)
+	l.log.Info("proxy reloaded", "reasons", p.Reload, "took", l.nextStatus.LastReload.Took)
 	l.applied.Config = config
 	l.applied.MemoryRefused = false
 	l.storeConfig(config, m, p)
@@ -219,59 +219,59 @@ func confOf(c nginxconf.Config) nginxproc.Conf {
 
 // These are the timeouts of awaitNewWorkers. After a reload, the old workers keep responding for about 0.1 s.
 const (
-	settleTimeout = 5 * time.Second
-	leaveTimeout  = time.Second
-	settlePeriod  = 10 * time.Millisecond
+	newWorkersTimeout = 5 * time.Second
+	oldWorkersTimeout = time.Second
+	workerPollPeriod  = 10 * time.Millisecond
 )
 
 // awaitNewWorkers waits until a worker with the new configuration and Lua code responds, so that later calls reach the new workers.
 // It then waits until the old workers stop accepting connections, because they lack the profiles that the next push may need.
 //
 // A timeout is not an error, because the loop's next check of nginx notices the mismatch. Only a cancelled ctx is an error.
-func (l *Loop) settle(ctx context.Context, config nginxconf.Config) error {
-	answers := func(s luapush.State) bool {
+func (l *Loop) awaitNewWorkers(ctx context.Context, config nginxconf.Config) error {
+	isNewWorker := func(s luapush.State) bool {
 		return s.Generation == config.Generation && s.LuaBuild == l.cfg.Layout.LuaBuild
 	}
-	if err := l.await(ctx, settleTimeout, answers); err != nil {
+	if err := l.pollProxyState(ctx, newWorkersTimeout, isNewWorker); err != nil {
 		return err
 	}
-	return l.await(ctx, leaveTimeout, func(s luapush.State) bool {
+	return l.pollProxyState(ctx, oldWorkersTimeout, func(s luapush.State) bool {
 		return !slices.ContainsFunc(s.Workers, func(w luapush.Worker) bool { return w.Generation != config.Generation && !w.Leaving })
 	})
 }
 
 // pollProxyState polls nginx until done returns true or the timeout expires. It returns an error only if ctx ends.
-func (l *Loop) await(ctx context.Context, timeout time.Duration, wanted func(luapush.State) bool) error {
-	waiting, cancel := context.WithTimeout(ctx, timeout)
+func (l *Loop) pollProxyState(ctx context.Context, timeout time.Duration, done func(luapush.State) bool) error {
+	waitCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
-		if s, err := l.state(waiting); err == nil && wanted(s) {
+		if s, err := l.fetchProxyState(waitCtx); err == nil && done(s) {
 			return nil
 		}
-		again := time.NewTimer(settlePeriod)
+		timer := time.NewTimer(workerPollPeriod)
 		select {
-		case <-waiting.Done():
-			again.Stop()
+		case <-waitCtx.Done():
+			timer.Stop()
 			return ctx.Err()
-		case <-again.C:
+		case <-timer.C:
 		}
 	}
 }
 
 // portConflictError reports addresses that other processes occupy, and names the configuration keys to change.
-type takenError struct {
+type portConflictError struct {
 	message string
 	cause   error
 }
 
 // Error implements error.
-func (e *takenError) Error() string { return e.message }
+func (e *portConflictError) Error() string { return e.message }
 
 // Unwrap returns the error of nginxproc.
-func (e *takenError) Unwrap() error { return e.cause }
+func (e *portConflictError) Unwrap() error { return e.cause }
 
-// explainTaken rewords an error about taken addresses, so that it names the configuration key to change.
-func explainTaken(err error, listeners []model.Listener) error {
+// explainPortConflict rewords an error about taken addresses, so that it names the configuration key to change.
+func explainPortConflict(err error, listeners []model.Listener) error {
 	var failed *nginxproc.ReloadError
 	if !errors.As(err, &failed) || len(failed.Taken) == 0 {
 		return err
@@ -289,12 +289,12 @@ func explainTaken(err error, listeners []model.Listener) error {
 		}
 		messages[i] = t.String() + " or change " + key
 	}
-	return &takenError{message: strings.Join(messages, "; "), cause: err}
+	return &portConflictError{message: strings.Join(messages, "; "), cause: err}
 }
 
 func (l *Loop) storeConfig(config nginxconf.Config, m *model.Model, p plan.Plan) {
-	l.storedConfig = remember(config, m.Settings.DefaultProfile, p.StateBytes)
-	l.storedConfig.Opened = beyondConfigured(m.Listeners, l.cfg.Listeners)
+	l.storedConfig = newStoredConfig(config, m.Settings.DefaultProfile, p.StateBytes)
+	l.storedConfig.Opened = listenersFromGateways(m.Listeners, l.cfg.Listeners)
 	if err := l.storedConfig.write(l.cfg.AppliedFile); err != nil {
 		l.log.Warn("applied configuration not remembered", "err", err)
 	}

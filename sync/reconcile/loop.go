@@ -61,7 +61,7 @@ type Checker interface {
 }
 
 // OnDemandFetcher fetches individual Secrets or ConfigMaps and adds them to the Source's snapshots. *kubewatch.Source implements it.
-type Named interface {
+type OnDemandFetcher interface {
 	// Want requests the objects, and reports whether all of them have been looked up. If not, ask again after Source.Changed signals.
 	Want([]snapshot.Key) bool
 }
@@ -86,8 +86,8 @@ type Proxy interface {
 	Test(ctx context.Context, c nginxproc.Conf) error
 	// HandOver detects an upgrade of nginx's binary, and reports whether a new master process has just taken over.
 	HandOver(context.Context) (bool, error)
-	// DrainingLoads returns how many earlier configurations still have connections, and the limit.
-	DrainingLoads() (now, most int)
+	// DrainingGenerations returns how many earlier configurations still have connections, and the limit.
+	DrainingGenerations() (now, most int)
 }
 
 // Control is the client of nginx's control socket. *luapush.Client implements it.
@@ -110,20 +110,20 @@ type StateLog interface {
 
 // Config holds the loop's dependencies and settings. A field is required unless its comment gives a default or allows nil.
 type Config struct {
-	Source     Source
-	Resolver   Resolver  // nil: ExternalNames stay unresolved
-	Providers  Providers // nil: no keys are fetched
-	Checker    Checker   // nil: all endpoints are assumed healthy
-	Secrets    Named     // nil: snapshots already contain all Secrets
-	ConfigMaps Named     // nil: snapshots already contain all ConfigMaps
-	Ways       Ways      // nil: the network paths to pods are not probed
-	Recorder   Recorder  // nil: no history is kept
-	Streams    Streams   // nil: there is no stream process
-	Ports      Ports     // nil: all ports are assumed free
-	Builder    Builder
-	Proxy      Proxy
-	Control    Control
-	StateLog   StateLog
+	Source       Source
+	Resolver     Resolver        // nil: ExternalNames stay unresolved
+	Providers    Providers       // nil: no keys are fetched
+	Checker      Checker         // nil: all endpoints are assumed healthy
+	Secrets      OnDemandFetcher // nil: snapshots already contain all Secrets
+	ConfigMaps   OnDemandFetcher // nil: snapshots already contain all ConfigMaps
+	Reachability Reachability    // nil: the network paths to pods are not probed
+	Recorder     Recorder        // nil: no history is kept
+	Streams      Streams         // nil: there is no stream process
+	Ports        Ports           // nil: all ports are assumed free
+	Builder      Builder
+	Proxy        Proxy
+	Control      Control
+	StateLog     StateLog
 
 	// Layout has the host-specific options for rendering nginx.conf. The loop sets Layout.KeepProfiles itself.
 	Layout nginxconf.Layout
@@ -192,41 +192,41 @@ const (
 
 // Loop is the reconciler. Only Run's goroutine changes its state. Status may be called from any goroutine.
 type Loop struct {
-	cfg     Config
-	log     *slog.Logger
-	encoder *luastate.Encoder
-	status  atomic.Pointer[Status]
-	asked   chan chan Moment // unbuffered, so that a caller knows whether the loop took its request
-	beats   atomic.Uint64
-	changes chan request // unbuffered, for the same reason
+	cfg                 Config
+	log                 *slog.Logger
+	encoder             *luastate.Encoder
+	status              atomic.Pointer[Status]
+	snapshotRequests    chan chan StateSnapshot // unbuffered, so that a caller knows whether the loop took its request
+	heartbeats          atomic.Uint64
+	reconfigureRequests chan reconfigureRequest // unbuffered, for the same reason
 	// catchUpRequests is unbuffered, too.
-	catchUps chan chan caughtUp
+	catchUpRequests chan chan catchUpResult
 
 	// Only Run's goroutine uses the fields below.
-	now          Status             // working copy that publish stores in status
-	applied      plan.Applied       // the last known state of nginx
-	stale        bool               // applied may be outdated, and must be read from nginx again
-	served       []model.Profile    // used by the last pushed state; nil before the first push
-	parts        parts              // the objects that servedProfiles refer to
-	revision     uint64             // the highest revision used so far
-	logged       bool               // the state log matches nginx's state
-	result       *compose.Result    // the result of the last build
-	composed     *snapshot.Snapshot // the snapshot of the last build
-	storedConfig storedConfig
-	rejected     map[string]bool // names of the profiles that nginx does not accept
-	failed       failedLoad
-	search       *search // the running search for profiles that nginx rejects, or nil
+	nextStatus       Status             // working copy that publish stores in status
+	applied          plan.Applied       // the last known state of nginx
+	stale            bool               // applied may be outdated, and must be read from nginx again
+	servedProfiles   []model.Profile    // used by the last pushed state; nil before the first push
+	servedDeps       profileDeps        // the objects that servedProfiles refer to
+	revision         uint64             // the highest revision used so far
+	stateLogInSync   bool               // the state log matches nginx's state
+	result           *compose.Result    // the result of the last build
+	composed         *snapshot.Snapshot // the snapshot of the last build
+	storedConfig     storedConfig
+	rejectedProfiles map[string]bool // names of the profiles that nginx does not accept
+	failedReload     reloadBackoff
+	search           *profileSearch // the running search for profiles that nginx rejects, or nil
 	// validProfiles names the profiles that a search has found valid, and that nginx does not run yet.
-	cleared  map[string]bool
-	why      error     // the known cause of nginx not responding, or nil
-	waiting  time.Time // when the first pass began to wait for DNS or probes
-	asking   struct{ secrets, configMaps asking }
-	rendered nginxconf.Cache
-	debounce debouncer
-	retry    backOff
-	conflict daemonConflict
-	pace     pace // limits how often a namespace may cause a reload
-	ports    ports
+	validProfiles    map[string]bool
+	unreachableCause error     // the known cause of nginx not responding, or nil
+	waitingSince     time.Time // when the first pass began to wait for DNS or probes
+	fetches          struct{ secrets, configMaps fetchWait }
+	renderCache      nginxconf.Cache
+	debounce         debouncer
+	retry            retrySchedule
+	conflict         daemonConflict
+	pace             reloadLimiter // limits how often a namespace may cause a reload
+	ports            portTracker
 	// wantedSecrets caches the last request for Secrets, so that a changed endpoint does not repeat it.
 	wantedSecrets wantedSecrets
 	// copyChecksUntil is zero unless workers of release 0.3 may still route requests.
@@ -245,29 +245,29 @@ func New(cfg Config) *Loop {
 	}
 	l := &Loop{
 		cfg: cfg, log: cfg.Log, encoder: luastate.NewEncoder(), stale: true,
-		asked:    make(chan chan Moment),
-		changes:  make(chan request),
-		catchUps: make(chan chan caughtUp),
-		rejected: make(map[string]bool),
-		cleared:  make(map[string]bool),
-		debounce: debouncer{window: cfg.Window, maxDelay: cfg.MaxDelay},
+		snapshotRequests:    make(chan chan StateSnapshot),
+		reconfigureRequests: make(chan reconfigureRequest),
+		catchUpRequests:     make(chan chan catchUpResult),
+		rejectedProfiles:    make(map[string]bool),
+		validProfiles:       make(map[string]bool),
+		debounce:            debouncer{window: cfg.Window, maxDelay: cfg.MaxDelay},
 	}
-	l.now.Reloads = make(map[plan.Reason]uint64)
+	l.nextStatus.Reloads = make(map[plan.Reason]uint64)
 	l.publish()
 	return l
 }
 
-func defaultTo(d *time.Duration, otherwise time.Duration) {
+func defaultTo(d *time.Duration, defaultValue time.Duration) {
 	if *d <= 0 {
-		*d = otherwise
+		*d = defaultValue
 	}
 }
 
 // Run reconciles until ctx ends, and then returns nil. A failed pass is logged, reported by Status, and retried.
 func (l *Loop) Run(ctx context.Context) error {
-	defer l.endSearch()
-	l.begin(ctx)
-	l.debounce.change(time.Now())
+	defer l.cancelSearch()
+	l.adoptOrStartProxy(ctx)
+	l.debounce.noteChange(time.Now())
 
 	observe := tick.After(l.cfg.ObservePeriod)
 	rebuild := time.NewTicker(rebuildPeriod)
@@ -275,44 +275,44 @@ func (l *Loop) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		l.beats.Add(1)
-		timer.Reset(time.Until(l.due()))
+		l.heartbeats.Add(1)
+		timer.Reset(time.Until(l.nextPassTime()))
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-l.cfg.Source.Changed():
-			l.debounce.change(time.Now())
-		case <-l.resolved():
-			l.debounce.change(time.Now())
+			l.debounce.noteChange(time.Now())
+		case <-l.resolverChanged():
+			l.debounce.noteChange(time.Now())
 		case <-l.providersChanged():
-			l.debounce.change(time.Now())
+			l.debounce.noteChange(time.Now())
 		case <-l.healthChanged():
-			l.debounce.change(time.Now())
-		case <-l.waysChanged():
-			l.debounce.change(time.Now())
+			l.debounce.noteChange(time.Now())
+		case <-l.reachabilityChanged():
+			l.debounce.noteChange(time.Now())
 		case <-l.cfg.Forwarded:
-			l.debounce.change(time.Now())
+			l.debounce.noteChange(time.Now())
 		case <-l.streamsChanged():
-			l.debounce.change(time.Now())
-		case f := <-l.searched():
-			l.conclude(f)
+			l.debounce.noteChange(time.Now())
+		case f := <-l.searchDone():
+			l.finishSearch(f)
 		case <-rebuild.C:
-			l.debounce.change(time.Now())
+			l.debounce.noteChange(time.Now())
 		case <-l.cfg.Proxy.Changed():
 			l.observe(ctx)
 		case <-observe:
 			observe = tick.After(l.cfg.ObservePeriod)
 			l.observe(ctx)
-			l.retryWaiting()
-			l.followCertificates(time.Now())
+			l.retryPostponedChanges()
+			l.checkCertificateValidity(time.Now())
 		case <-timer.C:
-			l.attempt(ctx)
-		case answer := <-l.asked:
-			answer <- l.moment()
-		case answer := <-l.catchUps:
-			answer <- l.catchUp(ctx)
-		case r := <-l.changes:
-			r.answer <- l.reconfigure(ctx, r.change)
+			l.runPassIfDue(ctx)
+		case reply := <-l.snapshotRequests:
+			reply <- l.copyState()
+		case reply := <-l.catchUpRequests:
+			reply <- l.catchUp(ctx)
+		case r := <-l.reconfigureRequests:
+			r.reply <- l.reconfigure(ctx, r.change)
 		}
 		l.publish()
 	}
@@ -320,21 +320,21 @@ func (l *Loop) Run(ctx context.Context) error {
 
 // checkCertificateValidity requests a pass when a certificate becomes valid or expires, because a hostname may then need a different
 // certificate.
-func (l *Loop) followCertificates(now time.Time) {
+func (l *Loop) checkCertificateValidity(now time.Time) {
 	if l.result == nil {
 		return
 	}
 	if at := l.result.CertificatesChange; !at.IsZero() && !now.Before(at) && !at.Equal(l.certificatesChanged) {
 		l.certificatesChanged = at
-		l.debounce.change(now)
+		l.debounce.noteChange(now)
 	}
 }
 
 // Beats is a heartbeat counter of Run's goroutine. It rises at least once in Config.ObservePeriod, and between the steps of a pass. The
 // longest step, a call to the control socket, may take a minute. Any goroutine may call it.
-func (l *Loop) Beats() uint64 { return l.beats.Load() }
+func (l *Loop) Beats() uint64 { return l.heartbeats.Load() }
 
-func (l *Loop) resolved() <-chan struct{} {
+func (l *Loop) resolverChanged() <-chan struct{} {
 	if l.cfg.Resolver == nil {
 		return nil
 	}
@@ -356,64 +356,64 @@ func (l *Loop) healthChanged() <-chan struct{} {
 }
 
 // nextPassTime returns when the next pass is due, either for a change or as a retry.
-func (l *Loop) due() time.Time {
+func (l *Loop) nextPassTime() time.Time {
 	const never = 24 * time.Hour
-	t := time.Now().Add(never)
+	next := time.Now().Add(never)
 	for _, d := range []time.Time{l.debounce.due(), l.retry.due()} {
-		if !d.IsZero() && d.Before(t) {
-			t = d
+		if !d.IsZero() && d.Before(next) {
+			next = d
 		}
 	}
 	// If another daemon pushes to the same proxy, nothing is due before our back-off ends.
-	if until := l.conflict.until(); t.Before(until) {
-		t = until
+	if until := l.conflict.until(); next.Before(until) {
+		next = until
 	}
-	return t
+	return next
 }
 
-// attempt runs a pass if one is due. The timer may fire early after the due time has moved.
-func (l *Loop) attempt(ctx context.Context) {
+// runPassIfDue runs a pass if one is due. The timer may fire early after the due time has moved.
+func (l *Loop) runPassIfDue(ctx context.Context) {
 	now := time.Now()
-	if now.Before(l.due()) {
+	if now.Before(l.nextPassTime()) {
 		return
 	}
-	_ = l.run(ctx, now) // reported by Status and the log
+	_ = l.runPass(ctx, now) // reported by Status and the log
 }
 
-// run runs a pass, and schedules a retry if it fails.
-func (l *Loop) run(ctx context.Context, now time.Time) error {
-	l.debounce.passed(now)
+// runPass runs a pass, and schedules a retry if it fails.
+func (l *Loop) runPass(ctx context.Context, now time.Time) error {
+	l.debounce.notePass(now)
 	l.retry.clear()
 	err := l.pass(ctx)
-	l.debounce.passed(time.Now())
+	l.debounce.notePass(time.Now())
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err == nil {
 		l.retry.reset()
-		if l.now.Err != nil {
+		if l.nextStatus.Err != nil {
 			l.log.Info("recovered", "revision", l.applied.Revision)
 		}
-		l.now.Err = nil
+		l.nextStatus.Err = nil
 		return nil
 	}
-	l.now.Failures++
+	l.nextStatus.Failures++
 	if errors.Is(err, errPanic) {
-		l.now.Err = err
+		l.nextStatus.Err = err
 		return err
 	}
 	l.stale = true
 	if errors.Is(err, errOtherDaemon) {
 		// The conflict has been logged, and has a back-off of its own.
-		l.retry.soon(time.Now(), time.Until(l.conflict.until()))
-		l.now.Err = err
+		l.retry.scheduleAfter(time.Now(), time.Until(l.conflict.until()))
+		l.nextStatus.Err = err
 		return err
 	}
-	wait := l.retry.fail(time.Now())
-	repeated := l.now.Err != nil && l.now.Err.Error() == err.Error()
+	wait := l.retry.noteFailure(time.Now())
+	repeated := l.nextStatus.Err != nil && l.nextStatus.Err.Error() == err.Error()
 	if !repeated {
 		l.log.Error("pass failed", "err", err, "retryIn", wait)
 	}
-	l.now.Err = err
+	l.nextStatus.Err = err
 	return err
 }

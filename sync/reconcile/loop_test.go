@@ -32,58 +32,58 @@ import (
 //   - "big-16m", "big-256m", "buffered" and "tls-…" each need a profile: a set of settings in nginx.conf.
 //   - "cert-1" has a valid certificate, and "keep-1" has the same certificate with an invalid Secret.
 //   - "regex…" uses its name as a regular expression.
-func scenario(t *testing.T, f func(*testing.T, *world)) {
+func runScenario(t *testing.T, f func(*testing.T, *loopTestEnv)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		env := newLoopTestEnv(t)
 		defer func() {
-			if w.stop != nil {
-				w.stop()
+			if env.stop != nil {
+				env.stop()
 			}
 		}()
-		f(t, w)
+		f(t, env)
 	})
 }
 
 // withStoppedLoop calls test with a loop that has stopped, and a context that expires after one second.
-func afterItsEnd(t *testing.T, ask func(context.Context, *world)) {
+func withStoppedLoop(t *testing.T, test func(context.Context, *loopTestEnv)) {
 	t.Helper()
-	scenario(t, func(t *testing.T, w *world) {
-		w.start()
-		w.settle()
-		w.stop()
-		w.stop = nil
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.start()
+		env.settle()
+		env.stop()
+		env.stop = nil
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		ask(ctx, w)
+		test(ctx, env)
 	})
 }
 
 func TestFirstStartThenPushesOnly(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.start()
-		w.settle()
-		w.want("") // nginx must not start before all objects have been read
-		if s := w.loop.Status(); s.Synced || s.Ready {
-			t.Errorf("status %+v", s)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.start()
+		env.settle()
+		env.expectHostsAndEvents("") // nginx must not start before all objects have been read
+		if status := env.loop.Status(); status.Synced || status.Ready {
+			t.Errorf("status %+v", status)
 		}
-		w.follow("a", "reload", "push")
-		w.follow("a b c*9", "push")
-		w.follow("c*9", "push")
-		w.follow("c*9") // an identical snapshot causes no push
-		s := w.loop.Status()
-		if !s.Ready || s.Applied != 3 || s.Desired != 3 || s.Pushes != 3 || s.ReloadCount != 1 || s.Passes != 4 || s.Err != nil {
-			t.Errorf("status %+v", s)
+		env.updateAndExpect("a", "reload", "push")
+		env.updateAndExpect("a b c*9", "push")
+		env.updateAndExpect("c*9", "push")
+		env.updateAndExpect("c*9") // an identical snapshot causes no push
+		status := env.loop.Status()
+		if !status.Ready || status.Applied != 3 || status.Desired != 3 || status.Pushes != 3 || status.ReloadCount != 1 || status.Passes != 4 || status.Err != nil {
+			t.Errorf("status %+v", status)
 		}
-		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1}, s.Reloads); d != "" {
+		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1}, status.Reloads); d != "" {
 			t.Error(d)
 		}
-		last := w.passes[len(w.passes)-1]
-		if len(w.passes) != 4 || last.Changed || last.Revision != 3 || last.Result == nil {
-			t.Errorf("%d passes, last %+v", len(w.passes), last)
+		last := env.passes[len(env.passes)-1]
+		if len(env.passes) != 4 || last.Changed || last.Revision != 3 || last.Result == nil {
+			t.Errorf("%d passes, last %+v", len(env.passes), last)
 		}
-		for hash := range w.nginx.dict.bodies {
-			if !slices.Contains(slices.Collect(maps.Values(w.nginx.dict.pointers)), hash) {
+		for hash := range env.nginx.dict.bodies {
+			if !slices.Contains(slices.Collect(maps.Values(env.nginx.dict.pointers)), hash) {
 				t.Errorf("body %s is left over", hash)
 			}
 		}
@@ -92,71 +92,71 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 
 // The status must always include the snapshot of its build, so that a reader can look up the file and line of each object.
 func TestObjectsArePublishedWithTheResult(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		var seen []*snapshot.Snapshot
-		w.cfg.Applied = func(Pass) { seen = append(seen, w.loop.Status().Objects) }
-		w.serve("a")
-		w.follow("a b", "push")
-		if len(seen) != 2 || seen[0] == nil || seen[0] == seen[1] || seen[1] != w.loop.Status().Objects {
+		env.cfg.Applied = func(Pass) { seen = append(seen, env.loop.Status().Objects) }
+		env.startAndServe("a")
+		env.updateAndExpect("a b", "push")
+		if len(seen) != 2 || seen[0] == nil || seen[0] == seen[1] || seen[1] != env.loop.Status().Objects {
 			t.Errorf("objects after each pass: %v", seen)
 		}
 	})
 }
 
 func TestReloadsHaveTheirReason(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.follow("a big-16m", "reload", "push")
-		w.follow("a big-16m-2", "push") // the same profile
-		w.follow("a", "push")           // an unused profile causes no reload
-		w.follow("a big-16m", "push")   // the profile is still in nginx.conf
-		s := w.loop.Status()
-		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.NewProfile: 1}, s.Reloads); d != "" {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.updateAndExpect("a big-16m", "reload", "push")
+		env.updateAndExpect("a big-16m-2", "push") // the same profile
+		env.updateAndExpect("a", "push")           // an unused profile causes no reload
+		env.updateAndExpect("a big-16m", "push")   // the profile is still in nginx.conf
+		status := env.loop.Status()
+		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.NewProfile: 1}, status.Reloads); d != "" {
 			t.Error(d)
 		}
-		if !slices.Equal(s.LastReload.Reasons, []plan.Reason{plan.NewProfile}) || s.LastReload.Err != nil {
-			t.Errorf("last reload %+v", s.LastReload)
+		if !slices.Equal(status.LastReload.Reasons, []plan.Reason{plan.NewProfile}) || status.LastReload.Err != nil {
+			t.Errorf("last reload %+v", status.LastReload)
 		}
 	})
 }
 
 // If the daemon restarts while nginx keeps serving, it must neither reload nor push until an object changes.
 func TestDaemonRestarts(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a big-16m")
-		w.stop()
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a big-16m")
+		env.stop()
 
-		w.daemon("next")
-		w.start()
-		w.settle()
-		w.want("a big-16m")
-		if s := w.loop.Status(); s.Synced || s.Ready || !s.LastKnownGood {
-			t.Errorf("status %+v", s)
+		env.newDaemon("next")
+		env.start()
+		env.settle()
+		env.expectHostsAndEvents("a big-16m")
+		if status := env.loop.Status(); status.Synced || status.Ready || !status.LastKnownGood {
+			t.Errorf("status %+v", status)
 		}
-		w.follow("a big-16m")
-		if s := w.loop.Status(); !s.Ready || s.LastKnownGood || s.Applied != 1 {
-			t.Errorf("status %+v", s)
+		env.updateAndExpect("a big-16m")
+		if status := env.loop.Status(); !status.Ready || status.LastKnownGood || status.Applied != 1 {
+			t.Errorf("status %+v", status)
 		}
-		w.follow("a b big-16m", "push")
-		if got := w.loop.Status().Applied; got != 2 {
+		env.updateAndExpect("a b big-16m", "push")
+		if got := env.loop.Status().Applied; got != 2 {
 			t.Errorf("revision %d", got)
 		}
 	})
 }
 
 func TestKeysAreListedOnlyIfTheyDifferFromTheStateLog(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		restart := func(name string, tamper func(dict), events ...string) (listings int) {
-			w.stop()
-			w.change(func(n *fakeNginx) { n.listings = 0; tamper(n.dict) })
-			w.daemon(name)
-			w.start()
-			w.settle()
-			w.follow("a b", events...)
-			w.change(func(n *fakeNginx) { listings = n.listings })
+			env.stop()
+			env.changeNginx(func(n *fakeNginx) { n.listings = 0; tamper(n.dict) })
+			env.newDaemon(name)
+			env.start()
+			env.settle()
+			env.updateAndExpect("a b", events...)
+			env.changeNginx(func(n *fakeNginx) { listings = n.listings })
 			return listings
 		}
-		w.serve("a b")
+		env.startAndServe("a b")
 		if got := restart("second", func(dict) {}); got != 0 {
 			t.Errorf("the keys were listed %d times, although the state log has them", got)
 		}
@@ -168,157 +168,157 @@ func TestKeysAreListedOnlyIfTheyDifferFromTheStateLog(t *testing.T) {
 
 // After a reboot with an unreachable cluster, nginx must serve the routes of the state log, with the profiles that they need.
 func TestBootFromTheStateLog(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a big-16m")
-		w.stop()
-		w.change(func(n *fakeNginx) { n.running, n.onDisk = false, "" }) // /run is empty after a boot
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a big-16m")
+		env.stop()
+		env.changeNginx(func(n *fakeNginx) { n.running, n.onDisk = false, "" }) // /run is empty after a boot
 
-		w.daemon("next")
-		w.start()
-		w.settle()
-		w.want("a big-16m", "reload")
-		if s := w.loop.Status(); !s.LastKnownGood || s.Ready {
-			t.Errorf("status %+v", s)
+		env.newDaemon("next")
+		env.start()
+		env.settle()
+		env.expectHostsAndEvents("a big-16m", "reload")
+		if status := env.loop.Status(); !status.LastKnownGood || status.Ready {
+			t.Errorf("status %+v", status)
 		}
-		w.follow("a big-16m") // nginx already has everything, so there are no events
+		env.updateAndExpect("a big-16m") // nginx already has everything, so there are no events
 	})
 }
 
 func TestProxyDies(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.nginx.kill()
-		w.settle()
-		w.want("a") // nginx restarts and loads the state log, so no push is needed
-		if s := w.loop.Status(); !s.Ready || s.Err != nil || s.Failures != 0 {
-			t.Errorf("status %+v", s)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.nginx.kill()
+		env.settle()
+		env.expectHostsAndEvents("a") // nginx restarts and loads the state log, so no push is needed
+		if status := env.loop.Status(); !status.Ready || status.Err != nil || status.Failures != 0 {
+			t.Errorf("status %+v", status)
 		}
 
 		// If nginx cannot read the log, it restarts empty and needs a push.
-		w.change(func(n *fakeNginx) { n.logPath = "/nowhere" })
-		w.nginx.kill()
-		w.settle()
-		w.want("a", "push")
+		env.changeNginx(func(n *fakeNginx) { n.logPath = "/nowhere" })
+		env.nginx.kill()
+		env.settle()
+		env.expectHostsAndEvents("a", "push")
 	})
 }
 
 func TestStateLogLost(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.start()
-		w.source.set("a", "cert-1")
-		w.settle()
-		w.stop()
-		if err := os.Remove(w.nginx.logPath); err != nil {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.start()
+		env.source.setIngresses("a", "cert-1")
+		env.settle()
+		env.stop()
+		if err := os.Remove(env.nginx.logPath); err != nil {
 			t.Fatal(err)
 		}
-		w.daemon("next")
-		w.serve("a cert-1")
-		if w.log.Revision() != 1 {
-			t.Errorf("the state log was not rewritten: revision %d", w.log.Revision())
+		env.newDaemon("next")
+		env.startAndServe("a cert-1")
+		if env.log.Revision() != 1 {
+			t.Errorf("the state log was not rewritten: revision %d", env.log.Revision())
 		}
-		w.nginx.kill()
-		w.settle()
-		w.want("a cert-1")
+		env.nginx.kill()
+		env.settle()
+		env.expectHostsAndEvents("a cert-1")
 	})
 }
 
 // If a Secret becomes invalid, nginx keeps the last good certificate. If nginx loses its dict, the daemon restores that certificate
 // from the state log.
-func TestKeep(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("cert-1")
-		before := w.nginx.dict.pointers["cert/ns/keep-1"]
+func TestLastGoodCertificateIsKept(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("cert-1")
+		before := env.nginx.dict.pointers["cert/ns/keep-1"]
 		if before == "" {
 			t.Fatal("no certificate")
 		}
-		w.source.set("keep-1", "keep-2")
-		w.settle()
-		if got := w.nginx.dict.pointers["cert/ns/keep-1"]; got != before {
+		env.source.setIngresses("keep-1", "keep-2")
+		env.settle()
+		if got := env.nginx.dict.pointers["cert/ns/keep-1"]; got != before {
 			t.Errorf("certificate %q, was %q", got, before)
 		}
-		if _, ok := w.nginx.dict.pointers["cert/ns/keep-2"]; ok {
+		if _, ok := env.nginx.dict.pointers["cert/ns/keep-2"]; ok {
 			t.Error("nginx has a certificate whose Secret was never valid")
 		}
-		w.change(func(n *fakeNginx) { n.logPath = "/nowhere" }) // the proxy cannot read the log, the daemon can
-		w.nginx.kill()
-		w.settle()
-		if got := w.nginx.dict.pointers["cert/ns/keep-1"]; got != before {
+		env.changeNginx(func(n *fakeNginx) { n.logPath = "/nowhere" }) // the proxy cannot read the log, the daemon can
+		env.nginx.kill()
+		env.settle()
+		if got := env.nginx.dict.pointers["cert/ns/keep-1"]; got != before {
 			t.Errorf("after the loss of the dict: certificate %q, was %q", got, before)
 		}
 	})
 }
 
 func TestRegexes(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.start()
-		w.source.set("regex-a", "regex(b")
-		w.settle()
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.start()
+		env.source.setIngresses("regex-a", "regex(b")
+		env.settle()
 		// nginx is started first, so that it can validate the expressions. An invalid expression disables only its own route.
-		w.want("regex(b regex-a", "reload", "push")
-		if d := cmp.Diff(map[string]string{"regex-a": "", "regex(b": "missing )"}, w.builder.verdicts); d != "" {
+		env.expectHostsAndEvents("regex(b regex-a", "reload", "push")
+		if d := cmp.Diff(map[string]string{"regex-a": "", "regex(b": "missing )"}, env.builder.verdicts); d != "" {
 			t.Error(d)
 		}
-		var up, down *model.Route
-		for _, h := range w.loop.Status().Result.Model.Hosts {
+		var validRoute, invalidRoute *model.Route
+		for _, h := range env.loop.Status().Result.Model.Hosts {
 			if h.Name == "regex-a" {
-				up = h.Routes[0]
+				validRoute = h.Routes[0]
 			} else {
-				down = h.Routes[0]
+				invalidRoute = h.Routes[0]
 			}
 		}
-		if up.Unavailable != "" || down.Unavailable != "missing )" {
-			t.Errorf("%q, %q", up.Unavailable, down.Unavailable)
+		if validRoute.Unavailable != "" || invalidRoute.Unavailable != "missing )" {
+			t.Errorf("%q, %q", validRoute.Unavailable, invalidRoute.Unavailable)
 		}
 	})
 }
 
 // nginx -t rejects two profiles. The loop must find them, report the reasons to the builder, and serve everything else.
 func TestRejectedProfiles(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		bad16, badBuffered := nginxconf.ProfileName(special(model.Body16M, false)), nginxconf.ProfileName(special("", true))
-		w.change(func(n *fakeNginx) {
-			n.refuse = map[string]string{"@" + bad16: "invalid size", "@" + badBuffered: "no buffering today"}
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		bad16, badBuffered := nginxconf.ProfileName(newProfile(model.Body16M, false)), nginxconf.ProfileName(newProfile("", true))
+		env.changeNginx(func(n *fakeNginx) {
+			n.invalidTexts = map[string]string{"@" + bad16: "invalid size", "@" + badBuffered: "no buffering today"}
 		})
-		w.serve("a big-16m big-256m buffered")
-		if d := cmp.Diff(map[string]string{bad16: "invalid size", badBuffered: "no buffering today"}, w.builder.refusals()); d != "" {
+		env.startAndServe("a big-16m big-256m buffered")
+		if d := cmp.Diff(map[string]string{bad16: "invalid size", badBuffered: "no buffering today"}, env.builder.rejectedProfiles()); d != "" {
 			t.Error(d)
 		}
-		w.healthy()
+		env.expectHealthy()
 	})
 }
 
 // nginx accepts no configuration at all: the last good one stays, and pushes that need no reload go on.
 func TestNothingAccepted(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.refuse = map[string]string{"http {": "bind() failed"} })
-		w.follow("b big-16m", "push", "push") // the second push follows when the search finds no faulty profile
-		if len(w.builder.refusals()) != 0 {
-			t.Errorf("rejected %v", w.builder.refusals())
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = map[string]string{"http {": "bind() failed"} })
+		env.updateAndExpect("b big-16m", "push", "push") // the second push follows when the search finds no faulty profile
+		if len(env.builder.rejectedProfiles()) != 0 {
+			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
 		var refused *nginxproc.ConfError
-		if s := w.loop.Status(); !errors.As(s.Err, &refused) || s.Ready || s.LastReload.Err == nil {
-			t.Errorf("status %+v", s)
+		if status := env.loop.Status(); !errors.As(status.Err, &refused) || status.Ready || status.LastReload.Err == nil {
+			t.Errorf("status %+v", status)
 		}
-		w.change(func(n *fakeNginx) { n.refuse = nil })
-		w.wait(time.Minute)
-		w.want("b big-16m", "reload")
-		w.healthy()
+		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = nil })
+		env.wait(time.Minute)
+		env.expectHostsAndEvents("b big-16m", "reload")
+		env.expectHealthy()
 	})
 }
 
 // A configuration that passes nginx -t but fails to load is retried with a backoff, and not after every change.
 func TestReloadDoesNotComeUp(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.broken = "@" + nginxconf.ProfileName(special(model.Body16M, false)) })
-		w.follow("a big-16m", "failed reload", "push")
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.failsToLoad = "@" + nginxconf.ProfileName(newProfile(model.Body16M, false)) })
+		env.updateAndExpect("a big-16m", "failed reload", "push")
 		for i := range 20 {
-			w.source.set("a", "big-16m", fmt.Sprint("n", i))
-			w.wait(30 * time.Millisecond)
+			env.source.setIngresses("a", "big-16m", fmt.Sprint("n", i))
+			env.wait(30 * time.Millisecond)
 		}
 		got := 0
-		for _, e := range w.nginx.events {
+		for _, e := range env.nginx.events {
 			if e == "failed reload" {
 				got++
 			}
@@ -326,113 +326,113 @@ func TestReloadDoesNotComeUp(t *testing.T) {
 		if got > 1 {
 			t.Errorf("%d tries within a second", got)
 		}
-		w.change(func(n *fakeNginx) { n.events, n.broken = nil, "" })
-		w.wait(10 * time.Second)
-		w.want("a big-16m n19", "reload")
+		env.changeNginx(func(n *fakeNginx) { n.events, n.failsToLoad = nil, "" })
+		env.wait(10 * time.Second)
+		env.expectHostsAndEvents("a big-16m n19", "reload")
 	})
 }
 
-func TestMemory(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
+func TestDictGrowsWhenNeeded(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
 		// The loop predicts that the state will not fit, and enlarges the dict before the push.
-		w.follow("a b*900000", "reload", "push")
-		s := w.loop.Status()
-		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.Resize: 1}, s.Reloads); d != "" {
+		env.updateAndExpect("a b*900000", "reload", "push")
+		status := env.loop.Status()
+		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.Resize: 1}, status.Reloads); d != "" {
 			t.Error(d)
 		}
-		if w.nginx.capacity != 2<<20 {
-			t.Errorf("%d bytes", w.nginx.capacity)
+		if env.nginx.capacity != 2<<20 {
+			t.Errorf("%d bytes", env.nginx.capacity)
 		}
 		// nginx unexpectedly reports that the dict is full. The loop enlarges it, and nginx loads the failed push from the state log.
-		w.change(func(n *fakeNginx) { n.noMemory = true })
-		w.follow("a*1 b*900000", "reload")
-		if s := w.loop.Status(); w.nginx.capacity != 4<<20 || s.Err != nil || s.Applied != 3 {
-			t.Errorf("%d bytes, status %+v", w.nginx.capacity, s)
+		env.changeNginx(func(n *fakeNginx) { n.noMemory = true })
+		env.updateAndExpect("a*1 b*900000", "reload")
+		if status := env.loop.Status(); env.nginx.capacity != 4<<20 || status.Err != nil || status.Applied != 3 {
+			t.Errorf("%d bytes, status %+v", env.nginx.capacity, status)
 		}
 		// If pushes keep failing, the dict must stop growing once its size clearly is not the cause.
-		w.change(func(n *fakeNginx) { n.logPath = "/nowhere" })
-		w.source.set("a*2", "b*900000")
-		w.wait(10 * time.Minute)
-		s = w.loop.Status()
-		if s.Reloads[plan.Resize] > 6 || w.nginx.capacity > 32<<20 || !errors.Is(s.Err, luapush.ErrMemory) {
-			t.Errorf("%d bytes, status %+v", w.nginx.capacity, s)
+		env.changeNginx(func(n *fakeNginx) { n.logPath = "/nowhere" })
+		env.source.setIngresses("a*2", "b*900000")
+		env.wait(10 * time.Minute)
+		status = env.loop.Status()
+		if status.Reloads[plan.Resize] > 6 || env.nginx.capacity > 32<<20 || !errors.Is(status.Err, luapush.ErrMemory) {
+			t.Errorf("%d bytes, status %+v", env.nginx.capacity, status)
 		}
-		w.change(func(n *fakeNginx) { n.noMemory = false })
-		w.wait(11 * time.Second)
-		w.healthy()
+		env.changeNginx(func(n *fakeNginx) { n.noMemory = false })
+		env.wait(11 * time.Second)
+		env.expectHealthy()
 	})
 }
 
-func TestTooLargeObjectCostsItself(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.start()
-		w.source.set("a", fmt.Sprintf("b*%d", luastate.MaxValueBytes))
-		w.settle()
-		w.want("a", "reload", "push")
-		if s := w.loop.Status(); !slices.Equal(s.TooLarge, []string{"host/b"}) {
-			t.Errorf("too large: %v", s.TooLarge)
+func TestOnlyTheOversizedObjectIsLeftOut(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.start()
+		env.source.setIngresses("a", fmt.Sprintf("b*%d", luastate.MaxValueBytes))
+		env.settle()
+		env.expectHostsAndEvents("a", "reload", "push")
+		if status := env.loop.Status(); !slices.Equal(status.TooLarge, []string{"host/b"}) {
+			t.Errorf("too large: %v", status.TooLarge)
 		}
 	})
 }
 
 func TestLuaUpgrade(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.stop()
-		w.daemon("next")
-		w.cfg.Layout.LuaDir, w.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
-		w.serve("a b")
-		if s := w.loop.Status(); s.Reloads[plan.LuaVersion] != 1 || s.ReloadCount != 1 {
-			t.Errorf("reloads %v", s.Reloads)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.stop()
+		env.newDaemon("next")
+		env.cfg.Layout.LuaDir, env.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
+		env.startAndServe("a b")
+		if status := env.loop.Status(); status.Reloads[plan.LuaVersion] != 1 || status.ReloadCount != 1 {
+			t.Errorf("reloads %v", status.Reloads)
 		}
 	})
 }
 
 // Right after a reload, old workers still respond and report the old Lua code. That must cause neither an error nor a second reload.
-func TestLateAnswersAfterReload(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.stop()
-		w.daemon("next")
-		w.cfg.Layout.LuaDir, w.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
-		w.start()
-		w.change(func(n *fakeNginx) { n.before, n.late = luapush.State{}, 10 })
-		w.source.set("a", "b", "regex-a")
-		w.wait(time.Second)
-		w.want("a b regex-a", "reload", "push")
-		if s := w.loop.Status(); s.ReloadCount != 1 || s.Reloads[plan.LuaVersion] != 1 || s.Failures != 0 || s.Err != nil || !s.Ready {
-			t.Errorf("status %+v", s)
+func TestStaleResponsesAfterReload(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.stop()
+		env.newDaemon("next")
+		env.cfg.Layout.LuaDir, env.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
+		env.start()
+		env.changeNginx(func(n *fakeNginx) { n.beforeReload, n.staleResponses = luapush.State{}, 10 })
+		env.source.setIngresses("a", "b", "regex-a")
+		env.wait(time.Second)
+		env.expectHostsAndEvents("a b regex-a", "reload", "push")
+		if status := env.loop.Status(); status.ReloadCount != 1 || status.Reloads[plan.LuaVersion] != 1 || status.Failures != 0 || status.Err != nil || !status.Ready {
+			t.Errorf("status %+v", status)
 		}
 	})
 }
 
 // A route with a new profile is pushed only after the old workers, which lack the profile, have stopped accepting connections.
 // That wait has a timeout.
-func TestWorkersOfTheLoadBefore(t *testing.T) {
+func TestPushWaitsForOldWorkers(t *testing.T) {
 	for _, c := range []struct {
-		hosts   string
-		answers int           // number of polls that still show an active old worker
-		wait    time.Duration // expected delay of the push
+		hosts          string
+		oldWorkerPolls int           // number of polls that still show an active old worker
+		wait           time.Duration // expected delay of the push
 	}{
 		{"a big-16m", 20, 200 * time.Millisecond},
 		{"a tls-1", 20, 200 * time.Millisecond},
-		{"a big-16m", 1000000, leaveTimeout},
+		{"a big-16m", 1000000, oldWorkersTimeout},
 		{"a cert-x*2000000", 1000000, 0}, // needs no new profile
 	} {
-		scenario(t, func(t *testing.T, w *world) {
-			w.serve("a")
-			w.change(func(n *fakeNginx) { n.staying = c.answers })
+		runScenario(t, func(t *testing.T, env *loopTestEnv) {
+			env.startAndServe("a")
+			env.changeNginx(func(n *fakeNginx) { n.oldWorkerReports = c.oldWorkerPolls })
 			changed := time.Now()
-			w.source.set(strings.Fields(c.hosts)...)
-			w.wait(3 * time.Second)
-			if n := len(w.nginx.pushes); n != 2 {
+			env.source.setIngresses(strings.Fields(c.hosts)...)
+			env.wait(3 * time.Second)
+			if n := len(env.nginx.pushes); n != 2 {
 				t.Fatalf("%s: %d pushes", c.hosts, n)
 			}
-			if took := w.nginx.pushes[1].Sub(changed); took < c.wait-settlePeriod || took > c.wait+100*time.Millisecond {
+			if took := env.nginx.pushes[1].Sub(changed); took < c.wait-workerPollPeriod || took > c.wait+100*time.Millisecond {
 				t.Errorf("%s: pushed after %v, want %v", c.hosts, took, c.wait)
 			}
-			w.healthy()
+			env.expectHealthy()
 		})
 	}
 }
@@ -440,118 +440,118 @@ func TestWorkersOfTheLoadBefore(t *testing.T) {
 // The control socket of an nginx that systemd runs is deleted. A reload would not help, so the status must report ErrSocketGone until
 // nginx is restarted.
 func TestSocketGone(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.change(func(n *fakeNginx) { n.external = true })
-		w.start()
-		w.source.set("a")
-		w.settle()
-		w.change(func(n *fakeNginx) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.changeNginx(func(n *fakeNginx) { n.external = true })
+		env.start()
+		env.source.setIngresses("a")
+		env.settle()
+		env.changeNginx(func(n *fakeNginx) {
 			n.capacity = 1 << 20
 			n.boot(n.onDisk)
 		})
-		w.wait(15 * time.Second)
-		w.want("a", "push")
-		w.change(func(n *fakeNginx) { n.deaf, n.gone = true, true })
-		w.wait(1100 * time.Millisecond)
-		if s := w.loop.Status(); s.Ready || !errors.Is(s.Err, nginxproc.ErrSocketGone) || !errors.Is(s.ProxyErr, nginxproc.ErrSocketGone) || strings.Contains(s.Err.Error(), "does not answer") {
-			t.Errorf("status %+v", s)
+		env.wait(15 * time.Second)
+		env.expectHostsAndEvents("a", "push")
+		env.changeNginx(func(n *fakeNginx) { n.unreachable, n.socketDeleted = true, true })
+		env.wait(1100 * time.Millisecond)
+		if status := env.loop.Status(); status.Ready || !errors.Is(status.Err, nginxproc.ErrSocketGone) || !errors.Is(status.ProxyErr, nginxproc.ErrSocketGone) || strings.Contains(status.Err.Error(), "does not answer") {
+			t.Errorf("status %+v", status)
 		}
-		w.source.set("a", "b")
-		w.wait(time.Minute)
-		w.want("a")
-		w.change(func(n *fakeNginx) {
-			n.deaf, n.gone = false, false
+		env.source.setIngresses("a", "b")
+		env.wait(time.Minute)
+		env.expectHostsAndEvents("a")
+		env.changeNginx(func(n *fakeNginx) {
+			n.unreachable, n.socketDeleted = false, false
 			n.boot(n.onDisk)
 		})
-		w.wait(11 * time.Second)
-		w.want("a b", "push")
-		w.healthy()
+		env.wait(11 * time.Second)
+		env.expectHostsAndEvents("a b", "push")
+		env.expectHealthy()
 	})
 }
 
 // The loop must stop reporting Ready as soon as it notices that nginx does not respond.
 func TestNotReadyWhileUnreachable(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.deaf, n.broken = true, "http" })
-		w.wait(1100 * time.Millisecond)
-		if s := w.loop.Status(); s.Ready || s.ProxyErr == nil {
-			t.Errorf("status %+v", s)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.unreachable, n.failsToLoad = true, "http" })
+		env.wait(1100 * time.Millisecond)
+		if status := env.loop.Status(); status.Ready || status.ProxyErr == nil {
+			t.Errorf("status %+v", status)
 		}
-		w.change(func(n *fakeNginx) { n.deaf, n.broken = false, "" })
-		w.wait(11 * time.Second)
-		w.healthy()
+		env.changeNginx(func(n *fakeNginx) { n.unreachable, n.failsToLoad = false, "" })
+		env.wait(11 * time.Second)
+		env.expectHealthy()
 	})
 }
 
 // An enlarged dict keeps its size while nginx runs. A new nginx gets the configured size again, unless the stored state needs more.
 func TestMemoryAtColdStart(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a b*900000")
-		w.follow("a", "push")
-		restart := func(want int64) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a b*900000")
+		env.updateAndExpect("a", "push")
+		restart := func(wantDictBytes int64) {
 			t.Helper()
-			w.daemon("next")
-			w.start()
-			w.settle()
-			w.nginx.events = nil
-			if got := w.nginx.capacity; got != want {
-				t.Errorf("%d bytes, want %d", got, want)
+			env.newDaemon("next")
+			env.start()
+			env.settle()
+			env.nginx.events = nil
+			if got := env.nginx.capacity; got != wantDictBytes {
+				t.Errorf("%d bytes, want %d", got, wantDictBytes)
 			}
 		}
-		w.stop()
+		env.stop()
 		restart(2 << 20) // nginx is still running
-		w.follow("a")
-		w.stop()
-		w.change(func(n *fakeNginx) { n.running = false })
+		env.updateAndExpect("a")
+		env.stop()
+		env.changeNginx(func(n *fakeNginx) { n.running = false })
 		restart(1 << 20)
-		w.follow("a")
-		w.follow("a b*900000", "reload", "push")
-		w.stop()
-		w.change(func(n *fakeNginx) { n.running = false })
+		env.updateAndExpect("a")
+		env.updateAndExpect("a b*900000", "reload", "push")
+		env.stop()
+		env.changeNginx(func(n *fakeNginx) { n.running = false })
 		restart(2 << 20) // the state log needs the larger dict
 	})
 }
 
 func TestLostAcknowledgement(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.loseAcks = 1 })
-		w.source.set("a", "b")
-		w.wait(time.Second)
-		w.want("a b", "push") // the loop sees that the push was applied, and does not repeat it
-		if s := w.loop.Status(); s.Applied != 2 || s.Err != nil || s.Failures != 1 || s.Rival != "" {
-			t.Errorf("status %+v", s)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.loseAcks = 1 })
+		env.source.setIngresses("a", "b")
+		env.wait(time.Second)
+		env.expectHostsAndEvents("a b", "push") // the loop sees that the push was applied, and does not repeat it
+		if status := env.loop.Status(); status.Applied != 2 || status.Err != nil || status.Failures != 1 || status.OtherDaemon != "" {
+			t.Errorf("status %+v", status)
 		}
 	})
 }
 
 func TestExternalProxyComesLater(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.change(func(n *fakeNginx) { n.external = true })
-		w.start()
-		w.source.set("a")
-		w.settle()
-		w.want("")
-		if s := w.loop.Status(); !errors.Is(s.Err, nginxproc.ErrNotRunning) || s.ProxyErr == nil {
-			t.Errorf("status %+v", s)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.changeNginx(func(n *fakeNginx) { n.external = true })
+		env.start()
+		env.source.setIngresses("a")
+		env.settle()
+		env.expectHostsAndEvents("")
+		if status := env.loop.Status(); !errors.Is(status.Err, nginxproc.ErrNotRunning) || status.ProxyErr == nil {
+			t.Errorf("status %+v", status)
 		}
-		w.change(func(n *fakeNginx) {
+		env.changeNginx(func(n *fakeNginx) {
 			n.capacity = 1 << 20
 			n.boot(n.onDisk)
 		})
-		w.wait(15 * time.Second)
-		w.want("a", "push") // no reload, because nginx started with the prepared nginx.conf
-		w.healthy()
+		env.wait(15 * time.Second)
+		env.expectHostsAndEvents("a", "push") // no reload, because nginx started with the prepared nginx.conf
+		env.expectHealthy()
 	})
 }
 
 // If a second daemon pushes to the same nginx, the loop must report it and back off, instead of overwriting its pushes endlessly.
 func TestTwoDaemons(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		other := session{w.nginx, "other"}
-		push := func() {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		other := fakeControlClient{env.nginx, "other"}
+		pushAsOtherDaemon := func() {
 			s, err := other.State(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -561,28 +561,28 @@ func TestTwoDaemons(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		push()
-		w.change(func(n *fakeNginx) { n.events = nil })
-		w.wait(1100 * time.Millisecond) // until the next poll
-		if got := w.loop.Status().Rival; got != "other" {
+		pushAsOtherDaemon()
+		env.changeNginx(func(n *fakeNginx) { n.events = nil })
+		env.wait(1100 * time.Millisecond) // until the next poll
+		if got := env.loop.Status().OtherDaemon; got != "other" {
 			t.Errorf("other daemon %q", got)
 		}
-		w.want("")
-		w.source.set("a", "b")
-		w.settle()
-		w.want("") // even a change is not pushed during the backoff
-		w.wait(2 * time.Second)
-		w.want("a b", "push") // the backoff has ended without another conflict
-		if got := w.loop.Status(); got.Rival != "" || got.Err != nil {
-			t.Errorf("other daemon %q, %v", got.Rival, got.Err)
+		env.expectHostsAndEvents("")
+		env.source.setIngresses("a", "b")
+		env.settle()
+		env.expectHostsAndEvents("") // even a change is not pushed during the backoff
+		env.wait(2 * time.Second)
+		env.expectHostsAndEvents("a b", "push") // the backoff has ended without another conflict
+		if got := env.loop.Status(); got.OtherDaemon != "" || got.Err != nil {
+			t.Errorf("other daemon %q, %v", got.OtherDaemon, got.Err)
 		}
 		// If the other daemon keeps pushing, the backoff grows.
 		count := 0
 		for range 600 {
-			push()
-			w.change(func(n *fakeNginx) { n.events = nil })
-			w.wait(3 * time.Second)
-			count += len(w.nginx.events)
+			pushAsOtherDaemon()
+			env.changeNginx(func(n *fakeNginx) { n.events = nil })
+			env.wait(3 * time.Second)
+			count += len(env.nginx.events)
 		}
 		if count > 8 {
 			t.Errorf("%d pushes in half an hour while the other daemon is active", count)
@@ -590,67 +590,67 @@ func TestTwoDaemons(t *testing.T) {
 	})
 }
 
-func TestBusy(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.busy = "other" })
-		w.source.set("b")
-		w.settle()
-		if s := w.loop.Status(); s.Rival != "other" || !errors.Is(s.Err, luapush.ErrBusy) {
-			t.Errorf("status %+v", s)
+func TestPushLockHeldByAnotherDaemon(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.lockHolder = "other" })
+		env.source.setIngresses("b")
+		env.settle()
+		if status := env.loop.Status(); status.OtherDaemon != "other" || !errors.Is(status.Err, luapush.ErrBusy) {
+			t.Errorf("status %+v", status)
 		}
 		// The backoff does not grow, so the loop notices within a second that the lock is free.
-		w.wait(10 * time.Second)
-		w.change(func(n *fakeNginx) { n.busy = "" })
-		w.wait(1100 * time.Millisecond)
-		w.want("b", "push")
+		env.wait(10 * time.Second)
+		env.changeNginx(func(n *fakeNginx) { n.lockHolder = "" })
+		env.wait(1100 * time.Millisecond)
+		env.expectHostsAndEvents("b", "push")
 	})
 }
 
 // The first change is pushed at once. Later changes are batched until there is a pause of 20 ms, but for at most 100 ms.
 func TestDebounce(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.pushes = nil })
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.pushes = nil })
 		start := time.Now()
 		for i := range 60 {
-			w.source.set("a", fmt.Sprint("n", i))
-			w.wait(7 * time.Millisecond)
+			env.source.setIngresses("a", fmt.Sprint("n", i))
+			env.wait(7 * time.Millisecond)
 		}
-		w.settle()
-		var at []string
-		for _, p := range w.nginx.pushes {
-			at = append(at, p.Sub(start).String())
+		env.settle()
+		var pushTimes []string
+		for _, p := range env.nginx.pushes {
+			pushTimes = append(pushTimes, p.Sub(start).String())
 		}
 		// At 0 the first change; the second comes 7 ms later and waits its 100 ms; and so on.
 		want := []string{"0s", "107ms", "212ms", "317ms", "422ms"}
-		if d := cmp.Diff(want, at); d != "" {
+		if d := cmp.Diff(want, pushTimes); d != "" {
 			t.Error(d)
 		}
-		w.change(func(n *fakeNginx) { n.pushes = nil })
+		env.changeNginx(func(n *fakeNginx) { n.pushes = nil })
 		start = time.Now()
-		w.source.set("a", "x")
-		w.wait(time.Millisecond)
-		w.source.set("a", "y")
-		w.settle()
-		if len(w.nginx.pushes) != 2 || w.nginx.pushes[0] != start || w.nginx.pushes[1].Sub(start) != 21*time.Millisecond {
-			t.Errorf("pushes %v after %v", w.nginx.pushes, start)
+		env.source.setIngresses("a", "x")
+		env.wait(time.Millisecond)
+		env.source.setIngresses("a", "y")
+		env.settle()
+		if len(env.nginx.pushes) != 2 || env.nginx.pushes[0] != start || env.nginx.pushes[1].Sub(start) != 21*time.Millisecond {
+			t.Errorf("pushes %v after %v", env.nginx.pushes, start)
 		}
 	})
 }
 
 func TestBackOff(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.deaf = true })
-		w.wait(time.Minute)
-		s := w.loop.Status()
-		if s.Failures < 5 || s.Failures > 20 {
-			t.Errorf("%d failures in a minute", s.Failures)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.unreachable = true })
+		env.wait(time.Minute)
+		status := env.loop.Status()
+		if status.Failures < 5 || status.Failures > 20 {
+			t.Errorf("%d failures in a minute", status.Failures)
 		}
-		w.change(func(n *fakeNginx) { n.deaf = false })
-		w.wait(11 * time.Second)
-		w.healthy()
+		env.changeNginx(func(n *fakeNginx) { n.unreachable = false })
+		env.wait(11 * time.Second)
+		env.expectHealthy()
 	})
 }
 
@@ -678,30 +678,30 @@ func (r *fakeResolver) Resolutions() []*snapshot.Resolution {
 // The first pass waits for the DNS lookups of ExternalName Services, because it would otherwise remove their endpoints from nginx.
 // The wait ends after resolveTimeout.
 func TestFirstPassWaitsForNames(t *testing.T) {
-	for name, answer := range map[string]bool{"answered": true, "never answered": false} {
+	for name, dnsResponds := range map[string]bool{"answered": true, "never answered": false} {
 		t.Run(name, func(t *testing.T) {
-			scenario(t, func(t *testing.T, w *world) {
+			runScenario(t, func(t *testing.T, env *loopTestEnv) {
 				r := &fakeResolver{changed: make(chan struct{}, 1)}
-				w.cfg.Resolver, w.builder.names = r, []string{"db.example"}
-				w.start()
-				w.source.set("a")
-				w.wait(time.Second)
-				w.want("")
+				env.cfg.Resolver, env.builder.names = r, []string{"db.example"}
+				env.start()
+				env.source.setIngresses("a")
+				env.wait(time.Second)
+				env.expectHostsAndEvents("")
 				r.mu.Lock()
-				if !slices.Equal(r.wanted, w.builder.names) {
+				if !slices.Equal(r.wanted, env.builder.names) {
 					t.Errorf("wanted %v", r.wanted)
 				}
-				if answer {
+				if dnsResponds {
 					r.known = []*snapshot.Resolution{{Name: "db.example", Err: "no such name"}}
 				}
 				r.mu.Unlock()
-				if answer {
+				if dnsResponds {
 					r.changed <- struct{}{}
-					w.settle()
+					env.settle()
 				} else {
-					w.wait(resolveTimeout)
+					env.wait(resolveTimeout)
 				}
-				w.want("a", "reload", "push")
+				env.expectHostsAndEvents("a", "reload", "push")
 			})
 		})
 	}
@@ -709,24 +709,24 @@ func TestFirstPassWaitsForNames(t *testing.T) {
 
 // The file that describes the applied nginx.conf must not contain server certificates. If it is corrupt, the error must name it.
 func TestAppliedFileHoldsNoSecret(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.start()
-		w.source.set("cert-1", "big-16m")
-		w.settle()
-		b, err := os.ReadFile(w.cfg.AppliedFile)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.start()
+		env.source.setIngresses("cert-1", "big-16m")
+		env.settle()
+		b, err := os.ReadFile(env.cfg.AppliedFile)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if strings.Contains(string(b), "chain") || strings.Contains(string(b), "cert-1") {
 			t.Errorf("%s", b)
 		}
-		if m, err := readStoredConfig(w.cfg.AppliedFile); err != nil || m.Generation != w.nginx.generation || len(m.ProfileList) != 1 {
+		if m, err := readStoredConfig(env.cfg.AppliedFile); err != nil || m.Generation != env.nginx.generation || len(m.ProfileList) != 1 {
 			t.Errorf("%+v, %v", m, err)
 		}
-		if err := os.WriteFile(w.cfg.AppliedFile, []byte("{"), 0o600); err != nil {
+		if err := os.WriteFile(env.cfg.AppliedFile, []byte("{"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := readStoredConfig(w.cfg.AppliedFile); err == nil || !strings.Contains(err.Error(), w.cfg.AppliedFile) {
+		if _, err := readStoredConfig(env.cfg.AppliedFile); err == nil || !strings.Contains(err.Error(), env.cfg.AppliedFile) {
 			t.Error(err)
 		}
 	})
@@ -739,23 +739,23 @@ func TestDebouncer(t *testing.T) {
 	if !d.due().IsZero() {
 		t.Error("due without a change")
 	}
-	d.change(at(0))
+	d.noteChange(at(0))
 	if d.due() != at(0) {
 		t.Error("the first change is not at once")
 	}
-	d.passed(at(3))
-	d.change(at(5))
+	d.notePass(at(3))
+	d.noteChange(at(5))
 	if d.due() != at(25) {
 		t.Errorf("due %v", d.due().Sub(t0))
 	}
 	for ms := 10; ms <= 200; ms += 5 {
-		d.change(at(ms))
+		d.noteChange(at(ms))
 	}
 	if d.due() != at(105) {
 		t.Errorf("due %v, at most 100 ms behind", d.due().Sub(t0))
 	}
-	d.passed(at(106))
-	d.change(at(126))
+	d.notePass(at(106))
+	d.noteChange(at(126))
 	if d.due() != at(126) {
 		t.Error("a change after the window is not at once")
 	}

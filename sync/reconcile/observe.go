@@ -16,7 +16,7 @@ import (
 // applied, for example because nginx was restarted.
 func (l *Loop) observe(ctx context.Context) {
 	l.handOver(ctx)
-	s, err := l.state(ctx)
+	observed, err := l.fetchProxyState(ctx)
 	if ctx.Err() != nil {
 		return
 	}
@@ -24,52 +24,52 @@ func (l *Loop) observe(ctx context.Context) {
 		return // nginx has no free connection, but it is alive and has kept its state
 	}
 	if err != nil {
-		if !l.stale && l.now.Synced {
+		if !l.stale && l.nextStatus.Synced {
 			l.log.Warn("proxy does not answer", "err", err)
 		}
-		l.lost()
+		l.noteUnreachable()
 		return
 	}
-	if l.detectConflict(s) {
-		l.debounce.change(time.Now())
+	if l.detectConflict(observed) {
+		l.debounce.noteChange(time.Now())
 		return
 	}
-	if l.stale || l.same(s) {
+	if l.stale || l.matchesApplied(observed) {
 		return
 	}
 	l.stale = true
-	l.debounce.change(time.Now())
+	l.debounce.noteChange(time.Now())
 }
 
 // handOver completes a binary upgrade of nginx, so that only one master has workers. Each master keeps the routes in its own shared
 // memory (the shared dict), and an update (a push) would reach only one of them.
 func (l *Loop) handOver(ctx context.Context) {
-	over, err := l.cfg.Proxy.HandOver(ctx)
+	switched, err := l.cfg.Proxy.HandOver(ctx)
 	if err != nil {
 		l.log.Warn("proxy not handed over", "err", err)
 	}
-	if over {
+	if switched {
 		l.stale = true
 		l.applied.Known = false
-		l.debounce.change(time.Now())
+		l.debounce.noteChange(time.Now())
 	}
 }
 
 // noteUnreachable marks the applied state as stale. The first time, it schedules a pass, because nginx may have been restarted.
-func (l *Loop) lost() {
+func (l *Loop) noteUnreachable() {
 	first := !l.stale
 	l.stale = true
 	if first {
-		l.debounce.change(time.Now())
+		l.debounce.noteChange(time.Now())
 	}
 }
 
-func (l *Loop) same(s luapush.State) bool {
-	return s.Boot == l.applied.BootID && s.Revision == l.applied.Revision &&
-		s.Generation == l.applied.Config.Generation && s.LuaBuild == l.applied.LuaBuild
+func (l *Loop) matchesApplied(observed luapush.State) bool {
+	return observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision &&
+		observed.Generation == l.applied.Config.Generation && observed.LuaBuild == l.applied.LuaBuild
 }
 
-func (l *Loop) foreign(pusher string) bool {
+func (l *Loop) isOtherDaemon(pusher string) bool {
 	return pusher != "" && pusher != l.cfg.Control.Pusher()
 }
 
@@ -78,14 +78,14 @@ var errOtherDaemon = errors.New("another daemon pushes to this proxy: run only o
 
 // detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so.
 // A push that predates the first poll of this nginx does not count, because it most likely came from this daemon's previous run.
-func (l *Loop) detectConflict(s luapush.State) bool {
-	if s.Boot != l.applied.BootID || s.Revision == l.applied.Revision || !l.foreign(s.Pusher) {
+func (l *Loop) detectConflict(observed luapush.State) bool {
+	if observed.Boot != l.applied.BootID || observed.Revision == l.applied.Revision || !l.isOtherDaemon(observed.Pusher) {
 		return false
 	}
 	l.stale = true
 	l.applied.Known = false
-	l.applied.Revision = s.Revision
-	l.backOffFrom(s.Pusher)
+	l.applied.Revision = observed.Revision
+	l.backOffFrom(observed.Pusher)
 	return true
 }
 
@@ -95,31 +95,31 @@ func (l *Loop) backOffFrom(pusher string) {
 }
 
 // fetchProxyState fetches nginx's state, and records the result for Status.
-func (l *Loop) state(ctx context.Context) (luapush.State, error) {
+func (l *Loop) fetchProxyState(ctx context.Context) (luapush.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	s, err := l.cfg.Control.State(ctx)
-	l.now.ProxyErr = err
+	observed, err := l.cfg.Control.State(ctx)
+	l.nextStatus.ProxyErr = err
 	if errors.Is(err, luapush.ErrFull) {
-		return s, err // stay ready, or a load balancer in front would shift the overload to the other edge hosts
+		return observed, err // stay ready, or a load balancer in front would shift the overload to the other edge hosts
 	}
-	if err != nil && l.why != nil {
-		l.now.ProxyErr = l.why
+	if err != nil && l.unreachableCause != nil {
+		l.nextStatus.ProxyErr = l.unreachableCause
 	}
 	if err == nil {
-		l.now.Proxy = s
-		l.why = nil
-		l.adaptToOldWorkers(s, time.Now())
+		l.nextStatus.Proxy = observed
+		l.unreachableCause = nil
+		l.adaptToOldWorkers(observed, time.Now())
 	} else {
-		l.now.Proxy.Workers = nil
-		l.now.Ready = false
+		l.nextStatus.Proxy.Workers = nil
+		l.nextStatus.Ready = false
 	}
-	return s, err
+	return observed, err
 }
 
 // resync sets l.applied to nginx's actual state. If nginx is unreachable, it clears l.applied.
 func (l *Loop) resync(ctx context.Context) error {
-	s, err := l.state(ctx)
+	observed, err := l.fetchProxyState(ctx)
 	if errors.Is(err, luapush.ErrUnreachable) {
 		l.applied = plan.Applied{MemoryRefused: l.applied.MemoryRefused}
 		l.publish() // report the outage now, because restarting nginx may take a while
@@ -128,62 +128,62 @@ func (l *Loop) resync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if l.detectConflict(s) {
+	if l.detectConflict(observed) {
 		return errOtherDaemon
 	}
-	config := l.configOf(s)
-	if l.applied.Known && s.Boot == l.applied.BootID && s.Revision == l.applied.Revision {
+	config := l.configOf(observed)
+	if l.applied.Known && observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision {
 		l.applied.Config = config
-		l.applied.LuaBuild = s.LuaBuild
-		l.applied.Schema = s.Schema
+		l.applied.LuaBuild = observed.LuaBuild
+		l.applied.Schema = observed.Schema
 		l.stale = false
 		return nil
 	}
-	a := plan.Applied{
-		Config: config, Revision: s.Revision, LuaBuild: s.LuaBuild, Schema: s.Schema, BootID: s.Boot,
-		StateBytes: s.Dict.Capacity, MemoryRefused: l.applied.MemoryRefused,
+	actual := plan.Applied{
+		Config: config, Revision: observed.Revision, LuaBuild: observed.LuaBuild, Schema: observed.Schema, BootID: observed.Boot,
+		StateBytes: observed.Dict.Capacity, MemoryRefused: l.applied.MemoryRefused,
 	}
-	if s.Schema == luastate.Schema {
-		if err := l.readKeys(ctx, s, &a); err != nil {
+	if observed.Schema == luastate.Schema {
+		if err := l.readKeys(ctx, observed, &actual); err != nil {
 			return err
 		}
 	}
-	l.applied = a
+	l.applied = actual
 	l.stale = false
-	l.logged = false
-	l.revision = max(l.revision, a.Revision)
+	l.stateLogInSync = false
+	l.revision = max(l.revision, actual.Revision)
 	return nil
 }
 
 // readKeys fills in the contents of the shared dict: the hash of each named object (Pointers), and the size for each hash (Bodies).
 // If nginx's checksum matches the state log on disk, it copies them from the log. That avoids a listing, which stalls a worker for
 // tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
-func (l *Loop) readKeys(ctx context.Context, s luapush.State, a *plan.Applied) error {
+func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *plan.Applied) error {
 	pointers, sizes := l.cfg.StateLog.Held()
-	if s.Checksum != nil && s.Revision > 0 && s.Revision == l.cfg.StateLog.Revision() && *s.Checksum == luastate.Checksum(pointers, sizes) {
-		a.Pointers = pointers
-		a.Bodies = sizes
-		a.Known = true
+	if observed.Checksum != nil && observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision() && *observed.Checksum == luastate.Checksum(pointers, sizes) {
+		actual.Pointers = pointers
+		actual.Bodies = sizes
+		actual.Known = true
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	k, err := l.cfg.Control.Keys(ctx)
+	keys, err := l.cfg.Control.Keys(ctx)
 	if err != nil {
 		return err
 	}
-	a.Pointers = k.Pointers
-	a.Bodies = make(map[string]int, len(k.Bodies))
-	a.Known = true
-	for _, hash := range k.Bodies {
-		a.Bodies[hash] = sizes[hash]
+	actual.Pointers = keys.Pointers
+	actual.Bodies = make(map[string]int, len(keys.Bodies))
+	actual.Known = true
+	for _, hash := range keys.Bodies {
+		actual.Bodies[hash] = sizes[hash]
 	}
 	return nil
 }
 
 // configOf looks up the nginx.conf that nginx runs, by its ID (the generation). The result is empty if the ID is unknown.
-func (l *Loop) configOf(s luapush.State) nginxconf.Config {
-	switch s.Generation {
+func (l *Loop) configOf(observed luapush.State) nginxconf.Config {
+	switch observed.Generation {
 	case "":
 	case l.applied.Config.Generation:
 		return l.applied.Config
@@ -195,29 +195,29 @@ func (l *Loop) configOf(s luapush.State) nginxconf.Config {
 
 // restoreKeptObjects handles objects that are marked Keep, such as a certificate whose Secret has become invalid.
 // nginx should keep its last good version of them. If nginx has lost that version, it is restored from the state log.
-func (l *Loop) keep(s luastate.State) luastate.State {
-	lost := func(o *luastate.Object) bool {
+func (l *Loop) restoreKeptObjects(desired luastate.State) luastate.State {
+	isLost := func(o *luastate.Object) bool {
 		if !o.Keep {
 			return false
 		}
-		_, there := l.applied.Pointers[o.Pointer]
-		return !there
+		_, exists := l.applied.Pointers[o.Pointer]
+		return !exists
 	}
-	if !slices.ContainsFunc(s.Kept(), lost) {
-		return s
+	if !slices.ContainsFunc(desired.Kept(), isLost) {
+		return desired
 	}
-	held, _ := l.cfg.StateLog.Held()
-	objects := s.Objects()
+	loggedHashes, _ := l.cfg.StateLog.Held()
+	objects := desired.Objects()
 	for i, o := range objects {
-		if !lost(o) || held[o.Pointer] == "" {
+		if !isLost(o) || loggedHashes[o.Pointer] == "" {
 			continue
 		}
-		body, err := l.cfg.StateLog.Body(held[o.Pointer])
+		body, err := l.cfg.StateLog.Body(loggedHashes[o.Pointer])
 		if err != nil {
 			l.log.Warn("last good object not read from the state log", "pointer", o.Pointer, "err", err)
 			continue
 		}
-		objects[i] = &luastate.Object{Pointer: o.Pointer, Hash: held[o.Pointer], Body: body}
+		objects[i] = &luastate.Object{Pointer: o.Pointer, Hash: loggedHashes[o.Pointer], Body: body}
 	}
 	return luastate.NewState(objects...)
 }

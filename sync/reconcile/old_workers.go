@@ -20,20 +20,20 @@ const oldWorkerMargin = 2 * time.Minute
 //
 // An old worker still routes requests on connections that it has already accepted, such as a browser's preconnect. It stops reporting
 // its state when it begins to shut down, so the copying continues until no such request can arrive any more.
-func (l *Loop) adaptToOldWorkers(s luapush.State, now time.Time) {
+func (l *Loop) adaptToOldWorkers(proxyState luapush.State, now time.Time) {
 	copying := !l.copyChecksUntil.IsZero()
 	switch {
-	case !s.StoredChecks && s.LuaBuild != l.cfg.Layout.LuaBuild:
+	case !proxyState.StoredChecks && proxyState.LuaBuild != l.cfg.Layout.LuaBuild:
 		if !copying {
 			l.encoder = luastate.NewEncoder()
 			// this limit suffices, because the old release fit all its copies into this shared memory
-			l.encoder.CopyChecks(s.Dict.Capacity)
+			l.encoder.CopyChecks(proxyState.Dict.Capacity)
 		}
 		settings := cmp.Or(l.cfg.Settings.HTTP, model.DefaultHTTP())
 		l.copyChecksUntil = now.Add(settings.HeaderTimeout + oldWorkerMargin)
 	case copying && now.After(l.copyChecksUntil):
 		if l.encoder.HasCopiedChecks() {
-			l.debounce.change(now)
+			l.debounce.noteChange(now)
 		}
 		l.encoder = luastate.NewEncoder()
 		l.copyChecksUntil = time.Time{}

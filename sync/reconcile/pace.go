@@ -15,48 +15,48 @@ import (
 // reloadLimiter limits how often one namespace may cause a reload of nginx, because frequent reloads end other tenants' long-lived
 // connections. A namespace causes a reload by using new TLS handshake settings or a new profile (a combination of buffer, protocol and
 // backend TLS settings), because these are part of nginx.conf.
-type pace struct {
-	plan.Pace
-	last    *model.Model   // the model that nginx currently serves
-	waiting []plan.Waiting // the hostnames whose new settings are postponed
-	paced   []string       // namespaces whose reload is postponed
-	asking  []string       // namespaces to charge for the upcoming reload; nil if it has another cause
+type reloadLimiter struct {
+	plan.ReloadLimiter
+	lastServed *model.Model   // the model that nginx currently serves
+	waiting    []plan.Waiting // the hostnames whose new settings are postponed
+	throttled  []string       // namespaces whose reload is postponed
+	requesters []string       // namespaces to charge for the upcoming reload; nil if it has another cause
 }
 
 // postponeReload decides whether the planned reload must wait. If so, it returns a model to serve meanwhile, which leaves out the new
 // settings. Otherwise it returns nil. A reload waits only if the settings of Ingresses are its only cause.
-func (l *Loop) postpone(m *model.Model, p plan.Plan) *model.Model {
+func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Model {
 	l.pace.waiting = nil
-	l.pace.asking = nil
-	l.pace.paced = nil
-	if len(p.Reload) == 0 || len(withoutNew(p.Reload)) > 0 || !l.configured() || l.search != nil {
+	l.pace.requesters = nil
+	l.pace.throttled = nil
+	if len(changes.Reload) == 0 || len(withoutTenantReasons(changes.Reload)) > 0 || !l.proxyRunsKnownConfig() || l.search != nil {
 		return nil
 	}
-	lacks := func(profile model.Profile) bool { return l.lacks(m, profile) }
-	asking := plan.Asking(m, lacks)
-	handshakes := plan.WaitingHandshakes(l.applied.Config.HostTLS, m.HostTLS)
+	isMissingInNginx := func(profile model.Profile) bool { return l.isProfileMissing(desired, profile) }
+	requesters := plan.NamespacesNeedingReload(desired, isMissingInNginx)
+	handshakes := plan.WaitingHandshakes(l.applied.Config.HostTLS, desired.HostTLS)
 	for _, w := range handshakes {
-		asking = append(asking, w.Source.Namespace)
+		requesters = append(requesters, w.Source.Namespace)
 	}
-	slices.Sort(asking)
-	asking = slices.Compact(asking)
+	slices.Sort(requesters)
+	requesters = slices.Compact(requesters)
 	now := time.Now()
-	draining, most := l.cfg.Proxy.DrainingLoads()
-	wait := l.pace.Wait(asking, draining, most, now)
-	if len(asking) == 0 || wait == 0 {
-		l.pace.asking = asking
+	draining, maxDraining := l.cfg.Proxy.DrainingGenerations()
+	wait := l.pace.Wait(requesters, draining, maxDraining, now)
+	if len(requesters) == 0 || wait == 0 {
+		l.pace.requesters = requesters
 		return nil
 	}
-	l.retry.soon(now, wait)
-	l.pace.paced = asking
-	next, waiting := plan.Postpone(m, l.pace.last, lacks)
-	next.HostTLS = l.applied.Config.HostTLS
+	l.retry.scheduleAfter(now, wait)
+	l.pace.throttled = requesters
+	interim, waiting := plan.Postpone(desired, l.pace.lastServed, isMissingInNginx)
+	interim.HostTLS = l.applied.Config.HostTLS
 	l.pace.waiting = slices.Concat(waiting, handshakes)
-	return next
+	return interim
 }
 
 // withWaitingProblems adds a problem for each hostname whose new settings wait for a reload.
-func (p *pace) withWaiting(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
+func (p *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot.Snapshot) *compose.Result {
 	if len(p.waiting) == 0 {
 		return r
 	}
@@ -69,10 +69,10 @@ func (p *pace) withWaiting(r *compose.Result, s *snapshot.Snapshot) *compose.Res
 		problems = append(problems, problem.Problem{
 			Object: objectOf(w.Source, s), Reason: problem.SettingsWait, Warning: w.Served,
 			Message: fmt.Sprintf("the new settings of host %q need a reload of nginx, and namespace %s has caused many within the last hour: they come into force "+
-				"with the next reload, in %v at the latest; until then %s", w.Host, w.Source.Namespace, plan.Turn, meanwhile),
+				"with the next reload, in %v at the latest; until then %s", w.Host, w.Source.Namespace, plan.MaxReloadDelay, meanwhile),
 		})
 	}
-	return r.With(problems)
+	return r.WithProblems(problems)
 }
 
 func objectOf(source model.Source, s *snapshot.Snapshot) problem.Object {

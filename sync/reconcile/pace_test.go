@@ -13,48 +13,48 @@ import (
 
 // TestReloadsForNewSettingsAreThrottled repeatedly changes a setting of Ingress "a" that needs a reload of nginx.
 // Each reload leaves old workers with long-lived connections, and only a few sets of old workers are allowed. So the fifth reload must
-// wait for plan.Turn. Meanwhile "a" keeps its old settings, and other Ingresses still get updates. Then the newest settings apply.
+// wait for plan.MaxReloadDelay. Meanwhile "a" keeps its old settings, and other Ingresses still get updates. Then the newest settings apply.
 //
 // updateAndExpect takes all Ingress names ("b*3" is a modified "b") and the expected events. A "push" is an update without a reload.
-func TestNewSettingsWaitTheirTurn(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a b")
-		w.change(func(n *fakeNginx) { n.lasting = true })
-		w.builder.profiles = map[string]model.Profile{}
-		tune := func(buffers uint16) { w.builder.profiles["a"] = model.Profile{Buffers: buffers} }
+func TestReloadsForNewSettingsAreThrottled(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a b")
+		env.changeNginx(func(n *fakeNginx) { n.longConnections = true })
+		env.builder.profiles = map[string]model.Profile{}
+		setBuffersOfA := func(buffers uint16) { env.builder.profiles["a"] = model.Profile{Buffers: buffers} }
 		for n := range uint16(4) {
-			tune(10 + n)
-			w.follow("a b", "reload", "push")
+			setBuffersOfA(10 + n)
+			env.updateAndExpect("a b", "reload", "push")
 		}
-		waits := func() int {
-			return strings.Count(fmt.Sprint(w.loop.Status().Problems), string(problem.SettingsWait))
+		countWaitWarnings := func() int {
+			return strings.Count(fmt.Sprint(env.loop.Status().Problems), string(problem.SettingsWait))
 		}
-		if waits() != 0 {
+		if countWaitWarnings() != 0 {
 			t.Error("a reload was throttled too early")
 		}
-		tune(20)
-		w.follow("a b")
-		w.follow("a b*3", "push")
-		w.follow("a b*3 c", "push")
-		if waits() != 1 {
-			t.Errorf("want one warning about the postponed reload, got %v", w.loop.Status().Problems)
+		setBuffersOfA(20)
+		env.updateAndExpect("a b")
+		env.updateAndExpect("a b*3", "push")
+		env.updateAndExpect("a b*3 c", "push")
+		if countWaitWarnings() != 1 {
+			t.Errorf("want one warning about the postponed reload, got %v", env.loop.Status().Problems)
 		}
-		w.healthy()
-		if _, pending, err := w.loop.CatchUp(t.Context()); err != nil || !strings.Contains(pending, "wait for their turn") {
+		env.expectHealthy()
+		if _, pending, err := env.loop.CatchUp(t.Context()); err != nil || !strings.Contains(pending, "wait for their turn") {
 			t.Errorf("pending: %q, %v", pending, err)
 		}
-		tune(21)
-		w.follow("a b*3 c")
-		w.wait(plan.Turn + time.Second)
-		w.want("a b c", "reload", "push")
-		if waits() != 0 {
-			t.Errorf("the warning remains after the reload: %v", w.loop.Status().Problems)
+		setBuffersOfA(21)
+		env.updateAndExpect("a b*3 c")
+		env.wait(plan.MaxReloadDelay + time.Second)
+		env.expectHostsAndEvents("a b c", "reload", "push")
+		if countWaitWarnings() != 0 {
+			t.Errorf("the warning remains after the reload: %v", env.loop.Status().Problems)
 		}
-		if _, pending, err := w.loop.CatchUp(t.Context()); err != nil || pending != "" {
+		if _, pending, err := env.loop.CatchUp(t.Context()); err != nil || pending != "" {
 			t.Errorf("still pending: %q, %v", pending, err)
 		}
-		w.change(func(n *fakeNginx) { n.draining, n.lasting = 0, false })
-		tune(22)
-		w.follow("a b*3 c", "reload", "push") // without long-lived connections, reloads are not throttled
+		env.changeNginx(func(n *fakeNginx) { n.draining, n.longConnections = 0, false })
+		setBuffersOfA(22)
+		env.updateAndExpect("a b*3 c", "reload", "push") // without long-lived connections, reloads are not throttled
 	})
 }

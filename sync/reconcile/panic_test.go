@@ -9,10 +9,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fragileBuilder panics if there are exactly two Ingresses.
-type fragileBuilder struct{ Builder }
+// panickingBuilder panics if there are exactly two Ingresses.
+type panickingBuilder struct{ Builder }
 
-func (b fragileBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
+func (b panickingBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	if len(s.Ingresses) == 2 {
 		panic("a bug")
 	}
@@ -21,17 +21,17 @@ func (b fragileBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Resu
 
 // After a panic in the build, nginx must keep serving Ingress "a". The loop must not retry until the objects change again.
 func TestPanicOfTheBuildKeepsTheLastState(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.cfg.Builder = fragileBuilder{w.builder}
-		w.start()
-		w.follow("a", "reload", "push")
-		w.source.set("a", "b")
-		w.wait(time.Minute)
-		w.want("a")
-		if s := w.loop.Status(); !errors.Is(s.Err, errPanic) || s.Failures != 1 || !s.Ready {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.cfg.Builder = panickingBuilder{env.builder}
+		env.start()
+		env.updateAndExpect("a", "reload", "push")
+		env.source.setIngresses("a", "b")
+		env.wait(time.Minute)
+		env.expectHostsAndEvents("a")
+		if s := env.loop.Status(); !errors.Is(s.Err, errPanic) || s.Failures != 1 || !s.Ready {
 			t.Errorf("the error is %v after %d failures, and ready is %t", s.Err, s.Failures, s.Ready)
 		}
-		w.follow("a b c", "push")
-		w.healthy()
+		env.updateAndExpect("a b c", "push")
+		env.expectHealthy()
 	})
 }

@@ -31,7 +31,7 @@ var errRebuild = errors.New("build again")
 const maxBuilds = 16
 
 // adoptOrStartProxy adopts a running nginx. If there is none, it starts nginx from the state log, without waiting for the cluster.
-func (l *Loop) begin(ctx context.Context) {
+func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 	var err error
 	if l.storedConfig, err = statefile.Load(l.cfg.AppliedFile, statefile.JSON[storedConfig]); err != nil {
 		l.log.Warn("applied configuration not remembered: the proxy will be reloaded once", "err", err)
@@ -50,7 +50,7 @@ func (l *Loop) begin(ctx context.Context) {
 			l.log.Error("proxy not resumed", "err", err)
 		}
 	}
-	s, err := l.state(ctx) // only for Status; the first pass fetches the state again
+	s, err := l.fetchProxyState(ctx) // only for Status; the first pass fetches the state again
 	if err == nil && s.Revision > 0 {
 		l.log.Info("serving the last known good state until a source has been read completely", "revision", s.Revision)
 	}
@@ -71,11 +71,11 @@ func (l *Loop) pass(ctx context.Context) error {
 			return err
 		}
 	}
-	l.now.Synced = true
-	l.now.Passes++
+	l.nextStatus.Synced = true
+	l.nextStatus.Passes++
 	changed := false
 	for range maxBuilds {
-		l.beats.Add(1)
+		l.heartbeats.Add(1)
 		result, err := l.buildOrRecover(ctx, snap)
 		if result == nil {
 			return err
@@ -84,28 +84,28 @@ func (l *Loop) pass(ctx context.Context) error {
 			l.cfg.Forward(ctx, result)
 		}
 		result = l.applyStreams(ctx, result, snap)
-		c, err := l.apply(ctx, result)
-		changed = changed || c
+		changedNow, err := l.apply(ctx, result)
+		changed = changed || changedNow
 		if errors.Is(err, errRebuild) {
 			continue
 		}
-		result = l.withLateChecks(l.pace.withWaiting(result, snap), snap)
+		result = l.withLateCheckWarnings(l.pace.withWaitingProblems(result, snap), snap)
 		l.result = result
-		l.now.Objects = l.composed
+		l.nextStatus.Objects = l.composed
 		if err != nil {
-			l.now.Ready = false
+			l.nextStatus.Ready = false
 			return err
 		}
-		l.finish(Pass{Result: result, Objects: l.composed, Revision: l.applied.Revision, Changed: changed, Started: started, Took: time.Since(started)})
+		l.finishPass(Pass{Result: result, Objects: l.composed, Revision: l.applied.Revision, Changed: changed, Started: started, Took: time.Since(started)})
 		return nil
 	}
 	return fmt.Errorf("no configuration that nginx accepts after %d builds", maxBuilds)
 }
 
-func (l *Loop) finish(p Pass) {
-	l.now.Ready = true
-	l.now.LastPass = time.Now()
-	l.conflict.settled()
+func (l *Loop) finishPass(p Pass) {
+	l.nextStatus.Ready = true
+	l.nextStatus.LastPass = time.Now()
+	l.conflict.markResolved()
 	if p.Changed {
 		l.log.Info("applied", "revision", p.Revision, "took", p.Took)
 	}
@@ -123,7 +123,7 @@ func (l *Loop) buildOrRecover(ctx context.Context, snap *snapshot.Snapshot) (res
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("%w: %v", errPanic, cause)
-			if !errors.Is(l.now.Err, errPanic) {
+			if !errors.Is(l.nextStatus.Err, errPanic) {
 				l.log.Error("the build has panicked", "err", cause, "stack", string(debug.Stack()))
 			}
 		}
@@ -134,54 +134,54 @@ func (l *Loop) buildOrRecover(ctx context.Context, snap *snapshot.Snapshot) (res
 // build builds the model, and lets nginx validate any new regular expressions. It returns (nil, nil) if the pass has to wait for DNS,
 // Secrets, ConfigMaps or network probes.
 func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Result, error) {
-	s := l.completed(snap)
-	r := l.compose(s)
-	l.want(r)
-	if l.waitForNames(s, r.ExternalNames) || l.waitForNamed(r, s) || l.waitForWays() {
+	objects := l.withBackgroundResults(snap)
+	result := l.buildWithUsablePorts(objects)
+	l.requestBackgroundWork(result)
+	if l.mustWaitForDNS(objects, result.ExternalNames) || l.mustWaitForFetches(result, objects) || l.mustWaitForProbes() {
 		return nil, nil
 	}
-	if len(r.UnknownRegexes) == 0 {
-		return r, nil
+	if len(result.UnknownRegexes) == 0 {
+		return result, nil
 	}
 	if err := l.refreshApplied(ctx); err != nil {
 		return nil, err
 	}
 	if !l.applied.Known {
 		// Only a running nginx can validate the expressions, so start it without the rules that use them.
-		if err := l.startWithout(ctx, r); err != nil {
+		if err := l.startForRegexCheck(ctx, result); err != nil {
 			return nil, err
 		}
 	}
-	asking, cancel := context.WithTimeout(ctx, callTimeout)
+	callCtx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	verdicts, err := l.cfg.Control.CheckRegexes(asking, r.UnknownRegexes)
+	compileErrors, err := l.cfg.Control.CheckRegexes(callCtx, result.UnknownRegexes)
 	if err != nil {
-		return nil, fmt.Errorf("check %d regular expressions: %w", len(r.UnknownRegexes), err)
+		return nil, fmt.Errorf("check %d regular expressions: %w", len(result.UnknownRegexes), err)
 	}
-	l.cfg.Builder.LearnRegexes(verdicts)
-	r = l.compose(s)
-	l.want(r) // the newly validated rules may add backends
-	if l.waitForWays() {
+	l.cfg.Builder.LearnRegexes(compileErrors)
+	result = l.buildWithUsablePorts(objects)
+	l.requestBackgroundWork(result) // the newly validated rules may add backends
+	if l.mustWaitForProbes() {
 		return nil, nil
 	}
-	return r, nil
+	return result, nil
 }
 
 // requestBackgroundWork tells the resolver, the health checker and the key fetcher which items the build needs.
-func (l *Loop) want(r *compose.Result) {
+func (l *Loop) requestBackgroundWork(result *compose.Result) {
 	if l.cfg.Resolver != nil {
-		l.cfg.Resolver.Want(r.ExternalNames)
+		l.cfg.Resolver.Want(result.ExternalNames)
 	}
 	if l.cfg.Checker != nil {
-		l.cfg.Checker.Want(r.Checks)
+		l.cfg.Checker.Want(result.Checks)
 	}
 	if l.cfg.Providers != nil {
-		l.cfg.Providers.Want(r.Providers, r.Model.Upstreams)
+		l.cfg.Providers.Want(result.Providers, result.Model.Upstreams)
 	}
 }
 
-func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
-	err := l.reload(ctx, r.Model, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: l.stateBytes(r.Model)})
+func (l *Loop) startForRegexCheck(ctx context.Context, result *compose.Result) error {
+	err := l.reload(ctx, result.Model, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: l.stateBytes(result.Model)})
 	if err != nil && !errors.Is(err, errRebuild) {
 		return err
 	}
@@ -189,7 +189,7 @@ func (l *Loop) startWithout(ctx context.Context, r *compose.Result) error {
 }
 
 // withBackgroundResults returns a copy of snap with the DNS results, health check results and keys of identity providers.
-func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
+func (l *Loop) withBackgroundResults(snap *snapshot.Snapshot) *snapshot.Snapshot {
 	s := *snap
 	if l.cfg.Resolver != nil {
 		s.Resolutions = l.cfg.Resolver.Resolutions()
@@ -204,11 +204,11 @@ func (l *Loop) completed(snap *snapshot.Snapshot) *snapshot.Snapshot {
 }
 
 // mustWaitForDNS reports whether the first pass has to wait for the lookup of ExternalName Services.
-func (l *Loop) waitForNames(s *snapshot.Snapshot, names []string) bool {
-	return l.cfg.Resolver != nil && l.result == nil && lacksAnswers(s, names) && l.holdFirstPass(resolveTimeout)
+func (l *Loop) mustWaitForDNS(s *snapshot.Snapshot, names []string) bool {
+	return l.cfg.Resolver != nil && l.result == nil && hasUnresolvedNames(s, names) && l.delayFirstPass(resolveTimeout)
 }
 
-func lacksAnswers(s *snapshot.Snapshot, names []string) bool {
+func hasUnresolvedNames(s *snapshot.Snapshot, names []string) bool {
 	known := func(name string) bool {
 		_, ok := slices.BinarySearchFunc(s.Resolutions, name, func(r *snapshot.Resolution, n string) int {
 			return strings.Compare(r.Name, n)
@@ -219,16 +219,16 @@ func lacksAnswers(s *snapshot.Snapshot, names []string) bool {
 }
 
 // delayFirstPass returns true until the first pass has waited for maxWait. It schedules a retry for the end of that time.
-func (l *Loop) holdFirstPass(maxWait time.Duration) bool {
+func (l *Loop) delayFirstPass(maxWait time.Duration) bool {
 	now := time.Now()
-	if l.waiting.IsZero() {
-		l.waiting = now
+	if l.waitingSince.IsZero() {
+		l.waitingSince = now
 	}
-	left := maxWait - now.Sub(l.waiting)
-	if left <= 0 {
+	remaining := maxWait - now.Sub(l.waitingSince)
+	if remaining <= 0 {
 		return false
 	}
-	l.retry.soon(now, left)
+	l.retry.scheduleAfter(now, remaining)
 	return true
 }
 
@@ -253,29 +253,29 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 
 // apply reloads nginx and pushes changes as the build result requires. changed reports whether it did either.
 // If the reload fails, it still pushes the changes that do not depend on the reload.
-func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err error) {
+func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool, err error) {
 	l.handOver(ctx)
 	if err := l.refreshApplied(ctx); err != nil {
 		return false, err
 	}
-	encoded := l.encoder.Encode(r.Model)
-	d, err := l.desired(r.Model, encoded)
+	encoded := l.encoder.Encode(result.Model)
+	desired, err := l.computeDesired(result.Model, encoded)
 	if err != nil {
 		return false, err
 	}
-	p := plan.Diff(l.applied, d)
-	served := r.Model
-	if next := l.postpone(served, p); next != nil {
-		served = next
+	diff := plan.Diff(l.applied, desired)
+	served := result.Model
+	if interim := l.postponeReload(served, diff); interim != nil {
+		served = interim
 		encoded = l.encoder.Encode(served)
-		if d, err = l.desired(served, encoded); err != nil {
+		if desired, err = l.computeDesired(served, encoded); err != nil {
 			return false, err
 		}
-		p = plan.Diff(l.applied, d)
+		diff = plan.Diff(l.applied, desired)
 	}
 	var reloadErr error
-	if len(p.Reload) > 0 {
-		reloadErr = l.reload(ctx, served, p)
+	if len(diff.Reload) > 0 {
+		reloadErr = l.reload(ctx, served, diff)
 		switch {
 		case errors.Is(reloadErr, errRebuild):
 			return false, errRebuild
@@ -283,50 +283,50 @@ func (l *Loop) apply(ctx context.Context, r *compose.Result) (changed bool, err 
 			reloadErr = nil // the reload waits for a search for faulty profiles; push the other changes
 		default:
 			changed = reloadErr == nil
-			err := l.afterReload(ctx, p)
+			err := l.verifyAfterReload(ctx, diff)
 			if reloadErr != nil && errors.Is(err, luapush.ErrUnreachable) {
-				return false, l.explainUnreachable(reloadErr) // the failed reload is the root cause
+				return false, l.recordUnreachableCause(reloadErr) // the failed reload is the root cause
 			}
 			if err != nil {
 				return changed, errors.Join(reloadErr, err)
 			}
 		}
-		served = l.guardDuringSearch(served)
-		d.State = l.keep(l.hold(served, l.encoder.Encode(served)))
-		p = plan.Diff(l.applied, d)
+		served = l.updateProtectedHosts(served)
+		desired.State = l.restoreKeptObjects(l.freezeWaitingHosts(served, l.encoder.Encode(served)))
+		diff = plan.Diff(l.applied, desired)
 	}
-	l.now.TooLarge = p.Delta.TooLarge
-	if !p.Push {
-		l.align(d.State)
-		l.applied.State = d.State
-	} else if err := l.push(ctx, d.State, p.Delta); err != nil {
+	l.nextStatus.TooLarge = diff.Delta.TooLarge
+	if !diff.Push {
+		l.syncStateLog(desired.State)
+		l.applied.State = desired.State
+	} else if err := l.push(ctx, desired.State, diff.Delta); err != nil {
 		return changed, errors.Join(reloadErr, err)
 	}
 	// Remember which profiles the served routes use, so that the next nginx.conf keeps them.
-	uses := d.Config
+	confInUse := desired.Config
 	if l.search != nil {
-		uses = l.applied.Config // during a search, routes use only the profiles that nginx already has
+		confInUse = l.applied.Config // during a search, routes use only the profiles that nginx already has
 	}
-	l.served = uses.ProfileList
-	l.parts = parts{uses.Identities, uses.FastCGI}
-	l.pace.last = served
-	return changed || p.Push, reloadErr
+	l.servedProfiles = confInUse.ProfileList
+	l.servedDeps = profileDeps{confInUse.Identities, confInUse.FastCGI}
+	l.pace.lastServed = served
+	return changed || diff.Push, reloadErr
 }
 
 // recordUnreachableCause makes Status report a port conflict or a deleted control socket, instead of the resulting connection error.
 // It returns cause.
-func (l *Loop) explainUnreachable(why error) error {
-	l.why = nil
-	var taken *takenError
-	if errors.As(why, &taken) || errors.Is(why, nginxproc.ErrSocketGone) {
-		l.why = why
-		l.now.ProxyErr = why
+func (l *Loop) recordUnreachableCause(cause error) error {
+	l.unreachableCause = nil
+	var taken *portConflictError
+	if errors.As(cause, &taken) || errors.Is(cause, nginxproc.ErrSocketGone) {
+		l.unreachableCause = cause
+		l.nextStatus.ProxyErr = cause
 	}
-	return why
+	return cause
 }
 
 // verifyAfterReload reads nginx's state again, and returns an error if nginx cannot accept pushes.
-func (l *Loop) afterReload(ctx context.Context, p plan.Plan) error {
+func (l *Loop) verifyAfterReload(ctx context.Context, p plan.Plan) error {
 	l.stale = true
 	if err := l.resync(ctx); err != nil {
 		return err
@@ -348,9 +348,9 @@ func (l *Loop) stateBytes(m *model.Model) int64 {
 }
 
 // computeDesired returns the nginx.conf and the pushed state that nginx should have for m.
-func (l *Loop) desired(m *model.Model, encoded luastate.State) (plan.Desired, error) {
+func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desired, error) {
 	size := l.stateBytes(m)
-	config, err := l.rendered.Render(withStateBytes(m, size), l.layout(nil))
+	config, err := l.renderCache.Render(withStateBytes(m, size), l.layout(nil))
 	if err != nil {
 		return plan.Desired{}, err
 	}
@@ -360,7 +360,7 @@ func (l *Loop) desired(m *model.Model, encoded luastate.State) (plan.Desired, er
 		}
 		return plan.Desired{}, errRebuild
 	}
-	return plan.Desired{Config: config, State: l.keep(encoded), LuaBuild: l.cfg.Layout.LuaBuild, StateBytes: size}, nil
+	return plan.Desired{Config: config, State: l.restoreKeptObjects(encoded), LuaBuild: l.cfg.Layout.LuaBuild, StateBytes: size}, nil
 }
 
 // push appends the changes to the state log and sends them to nginx. It updates l.applied once nginx has acknowledged them.
@@ -368,28 +368,28 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	l.revision = max(l.revision, l.applied.Revision, l.cfg.StateLog.Revision()) + 1
 	records := delta.Records(l.revision)
 	recordCommit := l.recordPush(state, delta)
-	l.record(l.revision, state, records)
-	l.beats.Add(1)
-	pushing, cancel := context.WithTimeout(ctx, callTimeout)
+	l.appendToStateLog(l.revision, state, records)
+	l.heartbeats.Add(1)
+	pushCtx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	committed, err := l.cfg.Control.Push(pushing, luapush.Push{Base: l.applied.Revision, Revision: l.revision, Records: records})
+	committed, err := l.cfg.Control.Push(pushCtx, luapush.Push{Base: l.applied.Revision, Revision: l.revision, Records: records})
 	if err != nil {
-		return l.pushFailed(err)
+		return l.handlePushError(err)
 	}
 	delta.Apply(l.applied.Pointers, l.applied.Bodies)
 	l.applied.Revision = committed
 	l.applied.MemoryRefused = false
 	l.applied.State = state
-	l.logged = true
-	l.now.Pushes++
+	l.stateLogInSync = true
+	l.nextStatus.Pushes++
 	recordCommit()
 	return nil
 }
 
 // appendToStateLog brings the state log to the given state. If the log is out of sync with nginx, it computes the log's own difference
 // instead of using records.
-func (l *Loop) record(revision uint64, state luastate.State, records []luastate.Record) {
-	if !l.logged {
+func (l *Loop) appendToStateLog(revision uint64, state luastate.State, records []luastate.Record) {
+	if !l.stateLogInSync {
 		pointers, bodies := l.cfg.StateLog.Held()
 		records = plan.Changes(pointers, bodies, state).Records(revision)
 	}
@@ -397,11 +397,11 @@ func (l *Loop) record(revision uint64, state luastate.State, records []luastate.
 }
 
 // syncStateLog brings the state log in line with nginx when there is nothing to push, for example after the log file was lost.
-func (l *Loop) align(state luastate.State) {
-	if l.logged {
+func (l *Loop) syncStateLog(state luastate.State) {
+	if l.stateLogInSync {
 		return
 	}
-	l.logged = true
+	l.stateLogInSync = true
 	pointers, bodies := l.cfg.StateLog.Held()
 	changes := plan.Changes(pointers, bodies, state)
 	if changes.Empty() && l.cfg.StateLog.Revision() == l.applied.Revision {
@@ -410,12 +410,12 @@ func (l *Loop) align(state luastate.State) {
 	_ = l.cfg.StateLog.Append(l.applied.Revision, changes.Records(l.applied.Revision)) // Status reports errors
 }
 
-// pushFailed handles a failed push. The proxy's state is unknown afterwards.
-func (l *Loop) pushFailed(err error) error {
+// handlePushError handles a failed push. The proxy's state is unknown afterwards.
+func (l *Loop) handlePushError(err error) error {
 	l.applied.Known = false
-	l.logged = false
+	l.stateLogInSync = false
 	l.stale = true
-	var answer *luapush.Refused
+	var responseErr *luapush.ResponseError
 	switch {
 	case errors.Is(err, luapush.ErrMemory):
 		if l.applied.MemoryRefused {
@@ -423,11 +423,11 @@ func (l *Loop) pushFailed(err error) error {
 		}
 		l.applied.MemoryRefused = true
 		return errRebuild
-	case errors.Is(err, luapush.ErrBusy) && errors.As(err, &answer):
-		if l.conflict.name != answer.Pusher {
-			l.log.Warn("another daemon pushes to this proxy", "pusher", answer.Pusher)
+	case errors.Is(err, luapush.ErrBusy) && errors.As(err, &responseErr):
+		if l.conflict.otherDaemon != responseErr.Pusher {
+			l.log.Warn("another daemon pushes to this proxy", "pusher", responseErr.Pusher)
 		}
-		l.conflict.blocked(answer.Pusher, time.Now())
+		l.conflict.noteLocked(responseErr.Pusher, time.Now())
 		return fmt.Errorf("%w: %w", errOtherDaemon, err)
 	}
 	return err

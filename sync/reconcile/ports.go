@@ -18,18 +18,18 @@ import (
 type Ports interface {
 	// Unavailable says why nginx cannot listen on the address, or returns "". supervised is true if a systemd service has the port, and
 	// so will want it again after a restart.
-	Unavailable(netip.AddrPort) (why string, supervised bool)
+	Unavailable(netip.AddrPort) (reason string, supervised bool)
 	// Free is a cheaper check. Unlike Unavailable, it also treats nginx's own sockets as occupied.
 	Free(netip.AddrPort) bool
 	// InUse is like Unavailable, for a TCP port that the kernel forwards to pods without nginx.
-	InUse(netip.AddrPort) (why string, supervised bool)
+	InUse(netip.AddrPort) (reason string, supervised bool)
 	// UDPInUse finds the sockets of other programs on the ports of UDP listeners.
 	UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.UDPSocket
 }
 
 // portTracker tracks the ports that Gateways ask for. A port that nginx cannot open is refused and left out of nginx.conf, because it
 // would make the whole reload fail.
-type ports struct {
+type portTracker struct {
 	refused map[netip.AddrPort]string // the reason for each refused port
 	// lastHeld records when a systemd service was last seen on a refused port.
 	lastHeld map[netip.AddrPort]time.Time
@@ -40,23 +40,23 @@ type ports struct {
 	takenUDP map[netip.AddrPort]compose.TakenPort
 	// requesters are the namespaces whose port changes cause the next reload. throttled are the namespaces whose changes must wait,
 	// because they have caused too many reloads.
-	asking, paced []string
+	requesters, throttled []string
 }
 
 // serviceRestartGrace is how long the port of a systemd service must stay free before a Gateway gets it.
 // Otherwise a Gateway could take the port of an API server that is just restarting.
-const restartTime = 10 * time.Minute
+const serviceRestartGrace = 10 * time.Minute
 
-func portWaits() string {
-	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; it opens in %v at the latest", plan.Turn)
+func throttledPortMessage() string {
+	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; it opens in %v at the latest", plan.MaxReloadDelay)
 }
 
 // buildWithUsablePorts builds the model repeatedly until nginx can open all its ports. The loop ends because each further build knows
 // of more unusable ports.
-func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
+func (l *Loop) buildWithUsablePorts(s *snapshot.Snapshot) *compose.Result {
 	l.composed = s
 	for {
-		if r := l.withPorts(l.cfg.Builder.Build(s, time.Now())); r != nil {
+		if r := l.checkPorts(l.cfg.Builder.Build(s, time.Now())); r != nil {
 			return r
 		}
 	}
@@ -64,63 +64,65 @@ func (l *Loop) compose(s *snapshot.Snapshot) *compose.Result {
 
 // checkPorts returns the build result with the listeners that nginx should get. If it finds new unusable ports, it reports them to the
 // Builder and returns nil, and the caller must build again.
-func (l *Loop) withPorts(r *compose.Result) *compose.Result {
-	l.ports.asking = nil
-	if l.cfg.Ports != nil && !slices.Equal(l.ports.udp, r.UDPPorts) {
-		if l.ports.udp = r.UDPPorts; l.checkUDP() {
+func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
+	l.ports.requesters = nil
+	if l.cfg.Ports != nil && !slices.Equal(l.ports.udp, result.UDPPorts) {
+		if l.ports.udp = result.UDPPorts; l.checkUDP() {
 			return nil
 		}
 	}
-	if l.cfg.Ports == nil || r.Model.Gateways == nil && len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.forwarded) == 0 {
-		return r
+	if l.cfg.Ports == nil || result.Model.Gateways == nil && len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.forwarded) == 0 {
+		return result
 	}
 	refused := map[netip.AddrPort]string{}
-	maps.Copy(refused, r.RefusedPorts)
-	before := len(refused)
-	l.checkForwarded(r.ForwardedPorts, refused)
-	m := *r.Model
+	maps.Copy(refused, result.RefusedPorts)
+	refusedBefore := len(refused)
+	l.checkForwarded(result.ForwardedPorts, refused)
+	m := *result.Model
 	m.Listeners = keepWildcards(m.Listeners, l.storedConfig.Opened)
 	// storedConfig.Opened lists the Gateway listeners of the last applied nginx.conf. They are open only if nginx still runs that file.
 	running := !l.stale && l.storedConfig.Generation == l.applied.Config.Generation
-	added := without(m.Listeners, l.storedConfig.Opened)
-	removed := without(l.storedConfig.Opened, m.Listeners)
+	added := subtractGatewayListeners(m.Listeners, l.storedConfig.Opened)
+	removed := subtractGatewayListeners(l.storedConfig.Opened, m.Listeners)
 	if !running {
-		added = without(m.Listeners, nil)
+		added = subtractGatewayListeners(m.Listeners, nil)
 	}
-	for _, one := range added {
-		if why := l.unavailable(one, m.Listeners); why != "" {
-			refused[one.Address] = why
+	for _, listener := range added {
+		if reason := l.unavailableReason(listener, m.Listeners); reason != "" {
+			refused[listener.Address] = reason
 		}
 	}
-	if running && len(refused) == before && l.pacePorts(slices.Concat(added, removed)) {
+	if running && len(refused) == refusedBefore && l.throttlePortChanges(slices.Concat(added, removed)) {
 		// The reload has to wait, so keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
-		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(one model.Listener) bool { return slices.Contains(added, one) }), removed...)
-		for _, one := range added {
+		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) }), removed...)
+		for _, listener := range added {
 			if !slices.ContainsFunc(m.Listeners, func(open model.Listener) bool {
-				return open.Covers(one.Address) && open.Scheme == one.Scheme && open.ProxyProtocol == one.ProxyProtocol
+				return open.Covers(listener.Address) && open.Scheme == listener.Scheme && open.ProxyProtocol == listener.ProxyProtocol
 			}) {
-				refused[one.Address] = portWaits()
+				refused[listener.Address] = throttledPortMessage()
 			}
 		}
 	}
 	l.ports.refused = refused
 	l.cfg.Builder.RefusePorts(refused)
-	if len(refused) > before {
+	if len(refused) > refusedBefore {
 		return nil
 	}
-	next := *r
+	next := *result
 	next.Model = &m
 	return &next
 }
 
 // unavailableReason says why the listener cannot be opened, or returns "". A listener needs no socket of its own if a wildcard
 // listener in `all` covers it. With Layout.Private, nginx opens no public ports at all.
-func (l *Loop) unavailable(one model.Listener, all []model.Listener) string {
+func (l *Loop) unavailableReason(listener model.Listener, all []model.Listener) string {
 	if l.cfg.Ports == nil || l.cfg.Layout.Private ||
-		slices.ContainsFunc(all, func(other model.Listener) bool { return other.Address != one.Address && other.Covers(one.Address) }) {
+		slices.ContainsFunc(all, func(other model.Listener) bool {
+			return other.Address != listener.Address && other.Covers(listener.Address)
+		}) {
 		return ""
 	}
-	return l.askAbout(one.Address, l.cfg.Ports.Unavailable)
+	return l.checkPort(listener.Address, l.cfg.Ports.Unavailable)
 }
 
 // checkForwarded refuses each new forwarded TCP port on which a program of this host listens. Otherwise the kernel would silently
@@ -129,8 +131,8 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 	unused := make(map[netip.AddrPort]bool, len(wanted))
 	for _, a := range wanted {
 		if refused[a] == "" && !l.ports.forwarded[a] && !l.cfg.Layout.Private {
-			if why := l.askAbout(a, l.cfg.Ports.InUse); why != "" {
-				refused[a] = why
+			if reason := l.checkPort(a, l.cfg.Ports.InUse); reason != "" {
+				refused[a] = reason
 			}
 		}
 		unused[a] = refused[a] == ""
@@ -139,23 +141,23 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 }
 
 // checkPort runs a check of the Ports interface and returns its message. If a systemd service has the port, it also records the time.
-func (l *Loop) askAbout(a netip.AddrPort, ask func(netip.AddrPort) (string, bool)) string {
-	why, supervised := ask(a)
+func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, bool)) string {
+	reason, supervised := check(a)
 	if !supervised {
-		return why
+		return reason
 	}
 	if l.ports.lastHeld == nil {
 		l.ports.lastHeld = map[netip.AddrPort]time.Time{}
 	}
 	l.ports.lastHeld[a] = time.Now()
-	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", why, restartTime)
+	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", reason, serviceRestartGrace)
 }
 
 // shouldRetryPort reports whether a refused port may be usable now: it is free, or one of nginx's configured listeners covers it.
-func (l *Loop) freed(a netip.AddrPort) bool {
+func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
 	held, supervised := l.ports.lastHeld[a]
 	if l.cfg.Ports.Free(a) {
-		return !supervised || time.Since(held) >= restartTime
+		return !supervised || time.Since(held) >= serviceRestartGrace
 	}
 	if supervised {
 		l.ports.lastHeld[a] = time.Now()
@@ -165,18 +167,18 @@ func (l *Loop) freed(a netip.AddrPort) bool {
 
 // subtractGatewayListeners returns the Gateway listeners that are in listeners but not in others. A Gateway listener has its namespace
 // in OpenedBy, but the comparison ignores that namespace.
-func without(some, others []model.Listener) []model.Listener {
+func subtractGatewayListeners(listeners, others []model.Listener) []model.Listener {
 	known := make(map[model.Listener]bool, len(others))
-	for _, one := range others {
-		if one.OpenedBy != "" {
-			one.OpenedBy = ""
-			known[one] = true
+	for _, listener := range others {
+		if listener.OpenedBy != "" {
+			listener.OpenedBy = ""
+			known[listener] = true
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(some), func(one model.Listener) bool {
-		configured := one.OpenedBy == ""
-		one.OpenedBy = ""
-		return configured || known[one]
+	return slices.DeleteFunc(slices.Clone(listeners), func(listener model.Listener) bool {
+		configured := listener.OpenedBy == ""
+		listener.OpenedBy = ""
+		return configured || known[listener]
 	})
 }
 
@@ -184,90 +186,90 @@ func without(some, others []model.Listener) []model.Listener {
 // nginx opens new sockets before it closes old ones, so it could not replace the wildcard without an interruption.
 func keepWildcards(wanted, open []model.Listener) []model.Listener {
 	all := slices.Clone(wanted)
-	for _, one := range open {
-		if one.OpenedBy != "" && one.Address.Addr().IsUnspecified() &&
-			slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.OpenedBy != "" && one.Covers(w.Address) }) &&
-			!slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.Address == one.Address }) {
-			all = append(all, one)
+	for _, listener := range open {
+		if listener.OpenedBy != "" && listener.Address.Addr().IsUnspecified() &&
+			slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.OpenedBy != "" && listener.Covers(w.Address) }) &&
+			!slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.Address == listener.Address }) {
+			all = append(all, listener)
 		}
 	}
 	return all
 }
 
 // throttlePortChanges reports whether the reload for the changed listeners has to wait, and records their namespaces.
-func (l *Loop) pacePorts(changed []model.Listener) bool {
-	var asking []string
-	for _, one := range changed {
-		asking = append(asking, one.OpenedBy)
+func (l *Loop) throttlePortChanges(changed []model.Listener) bool {
+	var namespaces []string
+	for _, listener := range changed {
+		namespaces = append(namespaces, listener.OpenedBy)
 	}
-	if !l.mustWait(asking) {
-		l.ports.asking = asking
+	if !l.isReloadThrottled(namespaces) {
+		l.ports.requesters = namespaces
 		return false
 	}
-	l.ports.paced = slices.Compact(slices.Sorted(slices.Values(append(asking, l.ports.paced...))))
+	l.ports.throttled = slices.Compact(slices.Sorted(slices.Values(append(namespaces, l.ports.throttled...))))
 	return true
 }
 
-func (l *Loop) mustWait(asking []string) bool {
-	if len(asking) == 0 {
+func (l *Loop) isReloadThrottled(namespaces []string) bool {
+	if len(namespaces) == 0 {
 		return false
 	}
-	draining, most := l.cfg.Proxy.DrainingLoads()
-	return l.pace.Wait(asking, draining, most, time.Now()) > 0
+	draining, maxDraining := l.cfg.Proxy.DrainingGenerations()
+	return l.pace.Wait(namespaces, draining, maxDraining, time.Now()) > 0
 }
 
 // retryPostponedChanges runs periodically. It requests a new build if a refused port has become free, if the UDP conflicts have
 // changed, or if a throttled reload may now proceed.
-func (l *Loop) retryWaiting() {
+func (l *Loop) retryPostponedChanges() {
 	if l.checkUDP() {
-		l.debounce.change(time.Now())
+		l.debounce.noteChange(time.Now())
 	}
-	turn := len(l.ports.paced) > 0 && !l.mustWait(l.ports.paced)
-	before := len(l.ports.refused)
-	maps.DeleteFunc(l.ports.refused, func(a netip.AddrPort, why string) bool {
-		if why == portWaits() {
-			return turn
+	throttleEnded := len(l.ports.throttled) > 0 && !l.isReloadThrottled(l.ports.throttled)
+	refusedBefore := len(l.ports.refused)
+	maps.DeleteFunc(l.ports.refused, func(a netip.AddrPort, reason string) bool {
+		if reason == throttledPortMessage() {
+			return throttleEnded
 		}
-		return l.freed(a)
+		return l.shouldRetryPort(a)
 	})
 	maps.DeleteFunc(l.ports.lastHeld, func(a netip.AddrPort, _ time.Time) bool { return l.ports.refused[a] == "" })
-	if turn {
-		l.ports.paced = nil
+	if throttleEnded {
+		l.ports.throttled = nil
 	}
-	if turn || len(l.ports.refused) < before || len(l.pace.paced) > 0 && !l.mustWait(l.pace.paced) {
+	if throttleEnded || len(l.ports.refused) < refusedBefore || len(l.pace.throttled) > 0 && !l.isReloadThrottled(l.pace.throttled) {
 		l.cfg.Builder.RefusePorts(l.ports.refused)
-		l.debounce.change(time.Now())
+		l.debounce.noteChange(time.Now())
 	}
 }
 
 // listenersFromGateways returns the listeners that Gateways have added, and the configured listeners on which they have enabled HTTP/2.
-func beyondConfigured(all, configured []model.Listener) []model.Listener {
-	var beyond []model.Listener
-	for _, one := range all {
-		plain := one
-		plain.HTTP2 = false
-		if one.OpenedBy != "" || one.HTTP2 && slices.Contains(configured, plain) {
-			beyond = append(beyond, one)
+func listenersFromGateways(all, configured []model.Listener) []model.Listener {
+	var result []model.Listener
+	for _, listener := range all {
+		withoutHTTP2 := listener
+		withoutHTTP2.HTTP2 = false
+		if listener.OpenedBy != "" || listener.HTTP2 && slices.Contains(configured, withoutHTTP2) {
+			result = append(result, listener)
 		}
 	}
-	return beyond
+	return result
 }
 
 // storedListeners returns the listeners for starting nginx before the cluster has been read: the configured listeners, plus the
 // Gateway listeners of the last applied nginx.conf. lost is true if a Gateway's port is left out because it is now unavailable.
-func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
+func (l *Loop) storedListeners() (all []model.Listener, lost bool) {
 	all = slices.Clone(l.cfg.Listeners)
 	opened := slices.SortedFunc(slices.Values(l.storedConfig.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
-	for _, one := range opened {
-		at := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return one.Covers(c.Address) })
+	for _, listener := range opened {
+		i := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return listener.Covers(c.Address) })
 		switch {
-		case at >= 0:
-			all[at].HTTP2 = all[at].HTTP2 || all[at].Scheme == model.HTTP
-		case one.OpenedBy == "": // a configured listener that has since been removed
-		case l.unavailable(one, all) != "":
+		case i >= 0:
+			all[i].HTTP2 = all[i].HTTP2 || all[i].Scheme == model.HTTP
+		case listener.OpenedBy == "": // a configured listener that has since been removed
+		case l.unavailableReason(listener, all) != "":
 			lost = true
 		default:
-			all = append(all, one)
+			all = append(all, listener)
 		}
 	}
 	return all, lost
@@ -277,6 +279,6 @@ func (l *Loop) rememberedListeners() (all []model.Listener, lost bool) {
 func LostPorts(cfg Config) bool {
 	l := &Loop{cfg: cfg}
 	l.storedConfig, _ = readStoredConfig(cfg.AppliedFile) // an unreadable file counts as having no Gateway ports
-	_, lost := l.rememberedListeners()
+	_, lost := l.storedListeners()
 	return lost
 }

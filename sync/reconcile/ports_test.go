@@ -16,40 +16,40 @@ import (
 
 // fakeGatewayPort is both a fake Builder and a fake Ports. It simulates a Gateway that asks for the port `wanted`, on a host where a
 // systemd service occupies the port `taken`.
-type onePort struct {
+type fakeGatewayPort struct {
 	*fakeBuilder
 	wanted, taken atomic.Uint32
 	refused       map[netip.AddrPort]string
 }
 
-func (p *onePort) RefusePorts(why map[netip.AddrPort]string) { p.refused = maps.Clone(why) }
+func (p *fakeGatewayPort) RefusePorts(why map[netip.AddrPort]string) { p.refused = maps.Clone(why) }
 
-func (p *onePort) Free(a netip.AddrPort) bool { return uint32(a.Port()) != p.taken.Load() }
+func (p *fakeGatewayPort) Free(a netip.AddrPort) bool { return uint32(a.Port()) != p.taken.Load() }
 
-func (p *onePort) Unavailable(a netip.AddrPort) (string, bool) {
+func (p *fakeGatewayPort) Unavailable(a netip.AddrPort) (string, bool) {
 	if p.Free(a) {
 		return "", false
 	}
 	return "taken", true
 }
 
-func (p *onePort) InUse(a netip.AddrPort) (string, bool) { return p.Unavailable(a) }
+func (p *fakeGatewayPort) InUse(a netip.AddrPort) (string, bool) { return p.Unavailable(a) }
 
-func (*onePort) UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.UDPSocket { return nil }
+func (*fakeGatewayPort) UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.UDPSocket { return nil }
 
-func (p *onePort) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
-	r, a := p.fakeBuilder.Build(s, now), netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(p.wanted.Load()))
-	r.Model.Gateways = &model.Gateways{}
-	if why := p.refused[a]; why != "" {
-		r.RefusedPorts = map[netip.AddrPort]string{a: why}
+func (p *fakeGatewayPort) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
+	result, address := p.fakeBuilder.Build(s, now), netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(p.wanted.Load()))
+	result.Model.Gateways = &model.Gateways{}
+	if why := p.refused[address]; why != "" {
+		result.RefusedPorts = map[netip.AddrPort]string{address: why}
 	} else {
-		r.Model.Listeners = append(slices.Clone(r.Model.Listeners), model.Listener{Address: a, Scheme: model.HTTP, OpenedBy: "shop"})
+		result.Model.Listeners = append(slices.Clone(result.Model.Listeners), model.Listener{Address: address, Scheme: model.HTTP, OpenedBy: "shop"})
 	}
-	return r
+	return result
 }
 
-func (w *world) wantPort(number uint32) *onePort {
-	p := &onePort{fakeBuilder: w.builder}
+func (w *loopTestEnv) addGatewayWithPort(number uint32) *fakeGatewayPort {
+	p := &fakeGatewayPort{fakeBuilder: w.builder}
 	p.wanted.Store(number)
 	w.cfg.Builder, w.cfg.Ports = p, p
 	return p
@@ -58,41 +58,41 @@ func (w *world) wantPort(number uint32) *onePort {
 // A Gateway must not take the port of a systemd service that may only be restarting. The reload that opens the port comes only after
 // the port has been free for the whole grace period. Until then, Ingresses are still pushed into nginx without a reload.
 func TestAServiceThatRestartsKeepsItsPort(t *testing.T) {
-	scenario(t, func(_ *testing.T, w *world) {
-		p := w.wantPort(6443)
-		p.taken.Store(6443)
-		w.serve("a")
-		w.wait(restartTime)
-		p.taken.Store(0)
-		w.wait(time.Minute)
-		w.follow("a b", "push")
-		w.wait(restartTime)
-		w.want("a b", "reload")
+	runScenario(t, func(_ *testing.T, env *loopTestEnv) {
+		port := env.addGatewayWithPort(6443)
+		port.taken.Store(6443)
+		env.startAndServe("a")
+		env.wait(serviceRestartGrace)
+		port.taken.Store(0)
+		env.wait(time.Minute)
+		env.updateAndExpect("a b", "push")
+		env.wait(serviceRestartGrace)
+		env.expectHostsAndEvents("a b", "reload")
 	})
 }
 
 // Each new port needs a reload. While old workers have long-lived connections, the fifth reload must be postponed.
 // Once those connections have closed, reloads are unlimited.
-func TestNewPortsWaitOnlyWhileConnectionsAreAtStake(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		p := w.wantPort(8000)
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.lasting = true })
+func TestNewPortsAreThrottledOnlyWhileConnectionsDrain(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		port := env.addGatewayWithPort(8000)
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.longConnections = true })
 		for range 4 {
-			p.wanted.Add(1)
-			w.follow("a", "reload")
+			port.wanted.Add(1)
+			env.updateAndExpect("a", "reload")
 		}
-		p.wanted.Add(1)
-		w.follow("a b", "push")
-		if refused := w.loop.Status().Result.RefusedPorts; len(refused) != 1 {
+		port.wanted.Add(1)
+		env.updateAndExpect("a b", "push")
+		if refused := env.loop.Status().Result.RefusedPorts; len(refused) != 1 {
 			t.Errorf("refused: %v", refused)
 		}
-		w.change(func(n *fakeNginx) { n.draining, n.lasting = 0, false })
-		w.wait(2 * time.Second)
-		w.want("a b", "reload")
+		env.changeNginx(func(n *fakeNginx) { n.draining, n.longConnections = 0, false })
+		env.wait(2 * time.Second)
+		env.expectHostsAndEvents("a b", "reload")
 		for range 20 {
-			p.wanted.Add(1)
-			w.follow("a b", "reload")
+			port.wanted.Add(1)
+			env.updateAndExpect("a b", "reload")
 		}
 	})
 }

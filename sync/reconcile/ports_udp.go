@@ -13,13 +13,13 @@ import (
 func (l *Loop) checkUDP() bool {
 	taken := map[netip.AddrPort]compose.TakenPort{}
 	if len(l.ports.udp) > 0 && !l.cfg.Layout.Private { // a private instance opens no public ports
-		for a, s := range l.cfg.Ports.UDPInUse(l.ports.udp) {
+		for wanted, socket := range l.cfg.Ports.UDPInUse(l.ports.udp) {
 			// The conflict is only partial if the listener wants all addresses and the other program has just one of them.
-			at := a
-			if !s.Address.Addr().IsUnspecified() {
-				at = s.Address
+			conflict := wanted
+			if !socket.Address.Addr().IsUnspecified() {
+				conflict = socket.Address
 			}
-			taken[a] = compose.TakenPort{Why: fmt.Sprintf("UDP port %s is taken by %s on an edge host", at, s.Holder), InPart: at != a}
+			taken[wanted] = compose.TakenPort{Why: fmt.Sprintf("UDP port %s is taken by %s on an edge host", conflict, socket.Holder), InPart: conflict != wanted}
 		}
 	}
 	changed := !maps.Equal(taken, l.ports.takenUDP)

@@ -12,9 +12,9 @@ import (
 )
 
 // reconfigureRequest passes a call of Reconfigure to the loop's goroutine.
-type request struct {
+type reconfigureRequest struct {
 	change func(*Config)
-	answer chan error // buffered, so that the loop never waits for the caller
+	reply  chan error // buffered, so that the loop never waits for the caller
 }
 
 // ErrPending reports that the loop uses the new configuration, but could not apply it to the proxy yet. It will retry.
@@ -28,43 +28,43 @@ var ErrPending = errors.New("the proxy does not have it yet, and gets it as soon
 // If nginx rejects the result or fails to load it, Reconfigure restores the previous Config and returns the cause.
 // It returns ErrPending after other failures, and ErrBusy if ctx ends before the loop accepts the request.
 func (l *Loop) Reconfigure(ctx context.Context, change func(*Config)) error {
-	r := request{change, make(chan error, 1)}
+	r := reconfigureRequest{change, make(chan error, 1)}
 	select {
-	case l.changes <- r:
+	case l.reconfigureRequests <- r:
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrBusy, ctx.Err())
 	}
 	// Once the change has begun, wait for its result even if ctx ends.
-	return <-r.answer
+	return <-r.reply
 }
 
 // reconfigure switches to the changed configuration, and rolls back if the proxy refuses it.
 func (l *Loop) reconfigure(ctx context.Context, change func(*Config)) error {
-	before, next := l.cfg, l.cfg
+	previous, next := l.cfg, l.cfg
 	change(&next)
 	// Catch invalid settings early, by rendering an nginx.conf without routes.
 	empty := &model.Model{Settings: next.Settings, Listeners: next.Listeners}
 	if _, err := nginxconf.Render(empty, next.Layout); err != nil {
 		return err
 	}
-	l.use(next)
+	l.setConfig(next)
 	err := l.passNow(ctx)
 	if err == nil {
 		return nil
 	}
-	if !refuses(err) {
+	if !isConfigRejected(err) {
 		return fmt.Errorf("%w: %w", ErrPending, err)
 	}
 	l.log.Warn("rolling back the changed configuration: the proxy does not accept it", "err", err)
-	l.use(before)
-	if back := l.passNow(ctx); back != nil {
-		return fmt.Errorf("%w; the previous configuration is in force again, and could not be applied either: %w", err, back)
+	l.setConfig(previous)
+	if rollbackErr := l.passNow(ctx); rollbackErr != nil {
+		return fmt.Errorf("%w; the previous configuration is in force again, and could not be applied either: %w", err, rollbackErr)
 	}
 	return err
 }
 
-// use makes c the configuration of the next pass.
-func (l *Loop) use(c Config) {
+// setConfig makes c the configuration of the next pass.
+func (l *Loop) setConfig(c Config) {
 	defaultTo(&c.Window, defaultWindow)
 	defaultTo(&c.MaxDelay, defaultMaxDelay)
 	l.cfg = c
@@ -76,15 +76,15 @@ func (l *Loop) use(c Config) {
 func (l *Loop) passNow(ctx context.Context) error {
 	now := time.Now()
 	if now.Before(l.conflict.until()) {
-		l.debounce.change(now)
+		l.debounce.noteChange(now)
 		return errOtherDaemon
 	}
-	return l.run(ctx, now)
+	return l.runPass(ctx, now)
 }
 
-// refuses reports whether the proxy refused the configuration, as opposed to being unreachable.
-func refuses(err error) bool {
-	var conf *nginxproc.ConfError
-	var load *nginxproc.ReloadError
-	return errors.As(err, &conf) || errors.As(err, &load)
+// isConfigRejected reports whether the proxy refused the configuration, as opposed to being unreachable.
+func isConfigRejected(err error) bool {
+	var confErr *nginxproc.ConfError
+	var reloadErr *nginxproc.ReloadError
+	return errors.As(err, &confErr) || errors.As(err, &reloadErr)
 }

@@ -42,52 +42,52 @@ type Edit struct {
 
 // noteReload records a reload that succeeded or failed.
 func (l *Loop) noteReload(r Reload) {
-	l.now.LastReload = r
+	l.nextStatus.LastReload = r
 	if l.cfg.Recorder != nil {
-		l.cfg.Recorder.Reloaded(l.now.Passes, r)
+		l.cfg.Recorder.Reloaded(l.nextStatus.Passes, r)
 	}
 }
 
 // recordPush must be called before a push, while the old versions of the objects are still available.
 // It returns a function to call once nginx has committed the push.
-func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (committed func()) {
+func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func()) {
 	if l.cfg.Recorder == nil {
 		return func() {}
 	}
 	p := Push{Time: time.Now(), Objects: len(delta.Set) + len(delta.Delete), Config: l.applied.Config, Default: l.storedConfig.Default}
-	add := func(pointer, hash string) {
+	addEdit := func(pointer, hash string) {
 		if len(p.Edits) == maxEdits {
 			return
 		}
-		old, existed := l.applied.Pointers[pointer]
-		e := Edit{Pointer: pointer, Existed: existed, Before: bodyIn(l.applied.State, pointer, old), After: bodyIn(state, pointer, hash)}
+		oldHash, existed := l.applied.Pointers[pointer]
+		e := Edit{Pointer: pointer, Existed: existed, Before: findBody(l.applied.State, pointer, oldHash), After: findBody(state, pointer, hash)}
 		if existed && e.Before == nil {
-			e.Before, _ = l.cfg.StateLog.Body(old) // after an error, the edit is listed without the old version
+			e.Before, _ = l.cfg.StateLog.Body(oldHash) // after an error, the edit is listed without the old version
 		}
 		p.Edits = append(p.Edits, e)
 	}
 	// First list the objects that refer to others, such as virtual hosts. Upstreams and certificates follow.
 	for _, referring := range []bool{true, false} {
 		for _, pointer := range delta.Delete {
-			if luastate.Referring(pointer) == referring {
-				add(pointer, "")
+			if luastate.HasReferences(pointer) == referring {
+				addEdit(pointer, "")
 			}
 		}
 		for _, set := range delta.Set {
-			if luastate.Referring(set.Name) == referring {
-				add(set.Name, set.Hash)
+			if luastate.HasReferences(set.Name) == referring {
+				addEdit(set.Name, set.Hash)
 			}
 		}
 	}
 	return func() {
 		p.Revision = l.applied.Revision
 		p.Took = time.Since(p.Time)
-		l.cfg.Recorder.Pushed(l.now.Passes, p)
+		l.cfg.Recorder.Pushed(l.nextStatus.Passes, p)
 	}
 }
 
 // findBody returns the JSON of the named object, or nil if the state has no version of it with that hash.
-func bodyIn(s luastate.State, pointer, hash string) []byte {
+func findBody(s luastate.State, pointer, hash string) []byte {
 	if o := s.Find(pointer); o != nil && o.Hash == hash {
 		return o.Body
 	}

@@ -10,18 +10,18 @@ import (
 
 // fakeRecorder records one line per reload of nginx, with its reasons. For each virtual host that a push changes, it records the
 // revision, the name, and whether the host has a version before and after the push.
-type notebook struct {
+type fakeRecorder struct {
 	mu    sync.Mutex // guards lines
 	lines []string
 }
 
-func (n *notebook) Reloaded(_ uint64, r Reload) {
+func (n *fakeRecorder) Reloaded(_ uint64, r Reload) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lines = append(n.lines, fmt.Sprint(r.Reasons))
 }
 
-func (n *notebook) Pushed(_ uint64, p Push) {
+func (n *fakeRecorder) Pushed(_ uint64, p Push) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, e := range p.Edits {
@@ -33,25 +33,25 @@ func (n *notebook) Pushed(_ uint64, p Push) {
 
 // The test replaces Ingress "a" with "b", restarts the daemon, and replaces "b" with "c".
 // The recorder must get the old version of "b", although the new daemon never built it.
-func TestTheWitnessGetsOldBodiesAlsoAfterARestart(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		var n notebook
-		w.cfg.Recorder = &n
-		w.serve("a")
-		w.follow("b", "push")
-		w.stop()
-		w.daemon("second")
-		w.cfg.Recorder = &n
-		w.start()
-		w.follow("c", "push")
-		w.stop()
+func TestRecorderGetsOldVersionsAfterARestart(t *testing.T) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		var recorder fakeRecorder
+		env.cfg.Recorder = &recorder
+		env.startAndServe("a")
+		env.updateAndExpect("b", "push")
+		env.stop()
+		env.newDaemon("second")
+		env.cfg.Recorder = &recorder
+		env.start()
+		env.updateAndExpect("c", "push")
+		env.stop()
 		want := []string{
 			"[first-start]", "1 a before false after true",
 			"2 a before true after false", "2 b before false after true",
 			"3 b before true after false", "3 c before false after true",
 		}
-		if !slices.Equal(n.lines, want) {
-			t.Errorf("%q, want %q", n.lines, want)
+		if !slices.Equal(recorder.lines, want) {
+			t.Errorf("%q, want %q", recorder.lines, want)
 		}
 	})
 }

@@ -14,32 +14,32 @@ import (
 // buffer, protocol and backend TLS settings) and the TLS servers, and bisects them if the whole configuration fails.
 //
 // The result maps each rejected profile name or server ID to the error message. m must have no hosts, and test must run `nginx -t`.
-func Refused(ctx context.Context, m *model.Model, layout nginxconf.Layout, test func(context.Context, nginxproc.Conf) error) (map[string]string, error) {
+func FindRejected(ctx context.Context, m *model.Model, layout nginxconf.Layout, test func(context.Context, nginxproc.Conf) error) (map[string]string, error) {
 	refused := map[string]string{}
-	try := func(profiles []model.Profile, servers []*model.TLSServer) error {
-		part := *m
-		part.Profiles = profiles
-		part.HostTLS.Servers = servers
-		c, err := nginxconf.Render(&part, layout)
+	testSubset := func(profiles []model.Profile, servers []*model.TLSServer) error {
+		reduced := *m
+		reduced.Profiles = profiles
+		reduced.HostTLS.Servers = servers
+		rendered, err := nginxconf.Render(&reduced, layout)
 		if err != nil {
 			return err
 		}
-		for name, why := range c.Refused {
+		for name, why := range rendered.Refused {
 			refused[name] = why
 		}
-		return test(ctx, confOf(c))
+		return test(ctx, confOf(rendered))
 	}
-	err := try(m.Profiles, m.HostTLS.Servers)
+	err := testSubset(m.Profiles, m.HostTLS.Servers)
 	if _, isRefusal := errors.AsType[*nginxproc.ConfError](err); !isRefusal {
 		return refused, err
 	}
-	if err := try(nil, nil); err != nil {
+	if err := testSubset(nil, nil); err != nil {
 		return nil, fmt.Errorf("the configuration without any profile: %w", err)
 	}
 	err = errors.Join(
-		bisect(m.Profiles, func(some []model.Profile) error { return try(some, nil) },
+		bisect(m.Profiles, func(subset []model.Profile) error { return testSubset(subset, nil) },
 			func(p model.Profile, why string) { refused[nginxconf.ProfileName(p)] = why }),
-		bisect(m.HostTLS.Servers, func(some []*model.TLSServer) error { return try(nil, some) },
+		bisect(m.HostTLS.Servers, func(subset []*model.TLSServer) error { return testSubset(nil, subset) },
 			func(s *model.TLSServer, why string) { refused[s.ID] = why }))
 	return refused, err
 }

@@ -37,9 +37,9 @@ const (
 )
 
 // discardingControl acknowledges each update (push) for nginx without storing it, so that the benchmarks measure only the daemon.
-type sink struct{ session }
+type discardingControl struct{ fakeControlClient }
 
-func (s sink) Push(_ context.Context, p luapush.Push) (uint64, error) {
+func (s discardingControl) Push(_ context.Context, p luapush.Push) (uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dict.revision, s.pusher = p.Revision, s.name
@@ -51,8 +51,8 @@ func (s sink) Push(_ context.Context, p luapush.Push) (uint64, error) {
 // live-MiB is the heap size after a collection.
 func BenchmarkOneIngress(b *testing.B) {
 	ctx := b.Context()
-	w, loop := serveSite(b, bigSite(b, scaleIngresses))
-	pushes := loop.now.Pushes
+	env, loop := serveSite(b, bigSite(b, scaleIngresses))
+	pushes := loop.nextStatus.Pushes
 	runtime.GC()
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
@@ -60,18 +60,18 @@ func BenchmarkOneIngress(b *testing.B) {
 	before := processCPU(b)
 	n := 0
 	for ; b.Loop(); n++ {
-		next := *w.source.snap
+		next := *env.source.snap
 		next.Ingresses = slices.Clone(next.Ingresses)
 		i := n * 7919 % scaleIngresses // a prime stride spreads the changes over the list
-		next.Ingresses[i] = bigIngress(i, fmt.Sprintf("/turn-%d", n))
-		w.source.snap = &next
-		if err := loop.run(ctx, time.Now()); err != nil {
+		next.Ingresses[i] = numberedIngress(i, fmt.Sprintf("/turn-%d", n))
+		env.source.snap = &next
+		if err := loop.runPass(ctx, time.Now()); err != nil {
 			b.Fatal(err)
 		}
 	}
 	b.ReportMetric(float64((processCPU(b)-before).Microseconds())/1000/float64(n), "cpu-ms/op")
 	b.ReportMetric(float64(memory.HeapAlloc)/(1<<20), "live-MiB")
-	if got := loop.now.Pushes - pushes; got != uint64(n) { //nolint:gosec // counts up
+	if got := loop.nextStatus.Pushes - pushes; got != uint64(n) { //nolint:gosec // counts up
 		b.Fatalf("%d pushes for %d changes", got, n)
 	}
 }
@@ -94,16 +94,16 @@ func TestAChangedEndpointAllocatesNoMoreInALargerSite(t *testing.T) {
 		largeSite = 2400
 		// These tolerances cover the deeper trees of internal/sorted, and pooled objects that the race detector drops at random.
 		// They still catch copying a list with one pointer per Service, which would add 8,000 bytes.
-		spareBytes   = 4000
-		spareObjects = 50
+		toleranceBytes   = 4000
+		toleranceObjects = 50
 	)
 	small := allocatedForOneEndpoint(t, smallSite)
 	large := allocatedForOneEndpoint(t, largeSite)
 	t.Logf("small site: %+v, large site: %+v", small, large)
-	if large.objects > small.objects+spareObjects {
+	if large.objects > small.objects+toleranceObjects {
 		t.Errorf("the number of allocations grows with the site, from %d to %d", small.objects, large.objects)
 	}
-	if limit := small.bytes + spareBytes; large.bytes > limit {
+	if limit := small.bytes + toleranceBytes; large.bytes > limit {
 		t.Errorf("the large site allocates %d bytes, want at most %d", large.bytes, limit)
 	}
 }
@@ -112,11 +112,11 @@ func TestAChangedEndpointAllocatesNoMoreInALargerSite(t *testing.T) {
 func BenchmarkOneEndpoint(b *testing.B) {
 	for _, ingresses := range []int{scaleIngresses / 50, scaleIngresses} {
 		b.Run(fmt.Sprint(ingresses*scalePaths, "-routes"), func(b *testing.B) {
-			w, loop := serveSite(b, withFeatures(bigSite(b, ingresses)))
+			env, loop := serveSite(b, withFeatures(bigSite(b, ingresses)))
 			b.ReportAllocs()
 			for n := 0; b.Loop(); n++ {
-				w.toggleEndpoint(n % (ingresses / scaleIngressesPerService))
-				if err := loop.run(b.Context(), time.Now()); err != nil {
+				env.toggleEndpoint(n % (ingresses / scaleIngressesPerService))
+				if err := loop.runPass(b.Context(), time.Now()); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -125,9 +125,9 @@ func BenchmarkOneEndpoint(b *testing.B) {
 }
 
 // toggleEndpoint makes the first endpoint of a Service of bigSite unready, or ready again.
-func (w *world) toggleEndpoint(service int) {
+func (w *loopTestEnv) toggleEndpoint(service int) {
 	next := *w.source.snap
-	key := bigKey("s", service)
+	key := numberedKey("s", service)
 	key.Name += "-1"
 	changed := *next.EndpointSlices.Find(key.SortKey())
 	changed.Endpoints = slices.Clone(changed.Endpoints)
@@ -149,7 +149,7 @@ func withFeatures(site *snapshot.Snapshot) *snapshot.Snapshot {
 		case 0:
 			in.Annotations[prefix+"no-such-annotation"] = "true"
 		case 1:
-			key := bigKey("users", i)
+			key := numberedKey("users", i)
 			in.Annotations[prefix+"auth-type"] = "basic"
 			in.Annotations[prefix+"auth-secret"] = key.Name
 			users := snapshot.SecretData{"auth": []byte(key.Name + ":{PLAIN}example")}
@@ -164,16 +164,16 @@ type allocated struct{ objects, bytes uint64 }
 // allocatedForOneEndpoint returns the minimum of several sync runs, because the counters include all other goroutines.
 func allocatedForOneEndpoint(t *testing.T, ingresses int) allocated {
 	t.Helper()
-	w, loop := serveSite(t, withFeatures(bigSite(t, ingresses)))
+	env, loop := serveSite(t, withFeatures(bigSite(t, ingresses)))
 	least := allocated{objects: math.MaxUint64, bytes: math.MaxUint64}
 	for i := range 20 {
-		w.toggleEndpoint(i)
-		pushes := loop.now.Pushes
+		env.toggleEndpoint(i)
+		pushes := loop.nextStatus.Pushes
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		err := loop.run(t.Context(), time.Now())
+		err := loop.runPass(t.Context(), time.Now())
 		runtime.ReadMemStats(&after)
-		if err != nil || loop.now.Pushes != pushes+1 {
+		if err != nil || loop.nextStatus.Pushes != pushes+1 {
 			t.Fatalf("the change was not pushed: %v", err)
 		}
 		least.objects = min(least.objects, after.Mallocs-before.Mallocs)
@@ -192,33 +192,33 @@ func bigOptions() compose.Options {
 }
 
 // serveSite returns a loop that has applied the site, with the real builder, encoder, plan and state log.
-func serveSite(tb testing.TB, site *snapshot.Snapshot) (*world, *Loop) {
+func serveSite(tb testing.TB, site *snapshot.Snapshot) (*loopTestEnv, *Loop) {
 	tb.Helper()
-	w := newWorld(tb)
+	env := newLoopTestEnv(tb)
 	tb.Cleanup(func() {
-		if err := w.log.Close(); err != nil {
+		if err := env.log.Close(); err != nil {
 			tb.Error(err)
 		}
 	})
-	w.nginx.capacity = 1 << 30
+	env.nginx.capacity = 1 << 30
 	options := bigOptions()
-	options.Listeners = w.cfg.Listeners
-	w.cfg.Builder = compose.New(options)
-	w.cfg.Settings = options.Settings
-	w.cfg.Control = sink{session{w.nginx, "me"}}
-	w.cfg.Log = nil
-	w.cfg.Applied = nil
-	w.source.snap = site
-	w.source.complete = true
-	loop := New(w.cfg)
-	loop.begin(tb.Context())
-	if err := loop.run(tb.Context(), time.Now()); err != nil {
+	options.Listeners = env.cfg.Listeners
+	env.cfg.Builder = compose.New(options)
+	env.cfg.Settings = options.Settings
+	env.cfg.Control = discardingControl{fakeControlClient{env.nginx, "me"}}
+	env.cfg.Log = nil
+	env.cfg.Applied = nil
+	env.source.snap = site
+	env.source.complete = true
+	loop := New(env.cfg)
+	loop.adoptOrStartProxy(tb.Context())
+	if err := loop.runPass(tb.Context(), time.Now()); err != nil {
 		tb.Fatal(err)
 	}
 	if got := len(loop.result.Model.Certificates); got != len(site.Ingresses)/2 {
 		tb.Fatalf("%d certificates, problems %v", got, loop.result.Problems[:min(3, len(loop.result.Problems))])
 	}
-	return w, loop
+	return env, loop
 }
 
 func processCPU(b *testing.B) time.Duration {
@@ -240,28 +240,28 @@ func bigSite(b testing.TB, ingresses int) *snapshot.Snapshot {
 	}
 	s := &snapshot.Snapshot{}
 	for i := range ingresses {
-		s.Ingresses = append(s.Ingresses, bigIngress(i, "/"))
+		s.Ingresses = append(s.Ingresses, numberedIngress(i, "/"))
 		if i%2 == 0 {
-			s.Secrets = append(s.Secrets, bigSecret(b, i, key))
+			s.Secrets = append(s.Secrets, numberedTLSSecret(b, i, key))
 		}
 		if i%scaleIngressesPerService == 0 {
-			name := bigKey("s", i/scaleIngressesPerService)
+			name := numberedKey("s", i/scaleIngressesPerService)
 			s.Services = append(s.Services, &snapshot.Service{
 				Meta: snapshot.Meta{Key: name}, Type: snapshot.ServiceClusterIP,
 				Ports: []snapshot.ServicePort{{Name: "http", Number: 80, Protocol: "TCP"}},
 			})
-			s.EndpointSlices = s.EndpointSlices.With(bigSlice(name, i))
+			s.EndpointSlices = s.EndpointSlices.With(numberedEndpointSlice(name, i))
 		}
 	}
 	return s
 }
 
-func bigKey(kind string, i int) snapshot.Key {
-	return snapshot.Key{Namespace: "site", Name: fmt.Sprintf("%s%05d", kind, i)}
+func numberedKey(prefix string, i int) snapshot.Key {
+	return snapshot.Key{Namespace: "site", Name: fmt.Sprintf("%s%05d", prefix, i)}
 }
 
-func bigIngress(i int, lastPath string) *snapshot.Ingress {
-	key := bigKey("h", i)
+func numberedIngress(i int, lastPath string) *snapshot.Ingress {
+	key := numberedKey("h", i)
 	host := key.Name + ".test"
 	prefix := networkingv1.PathTypePrefix
 	http := &networkingv1.HTTPIngressRuleValue{}
@@ -273,7 +273,7 @@ func bigIngress(i int, lastPath string) *snapshot.Ingress {
 		http.Paths = append(http.Paths, networkingv1.HTTPIngressPath{
 			Path: path, PathType: &prefix,
 			Backend: networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{
-				Name: bigKey("s", i/scaleIngressesPerService).Name, Port: networkingv1.ServiceBackendPort{Number: 80},
+				Name: numberedKey("s", i/scaleIngressesPerService).Name, Port: networkingv1.ServiceBackendPort{Number: 80},
 			}},
 		})
 	}
@@ -292,7 +292,7 @@ func bigIngress(i int, lastPath string) *snapshot.Ingress {
 	return in
 }
 
-func bigSlice(service snapshot.Key, i int) *snapshot.EndpointSlice {
+func numberedEndpointSlice(service snapshot.Key, i int) *snapshot.EndpointSlice {
 	s := &snapshot.EndpointSlice{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: service.Namespace, Name: service.Name + "-1"}}, Service: service,
 		Ports: []snapshot.EndpointPort{{Name: "http", Number: 8080, Protocol: "TCP"}},
@@ -304,9 +304,9 @@ func bigSlice(service snapshot.Key, i int) *snapshot.EndpointSlice {
 	return s
 }
 
-func bigSecret(b testing.TB, i int, key *ecdsa.PrivateKey) *snapshot.Secret {
+func numberedTLSSecret(b testing.TB, i int, key *ecdsa.PrivateKey) *snapshot.Secret {
 	b.Helper()
-	name := bigKey("h", i)
+	name := numberedKey("h", i)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(int64(i + 1)), DNSNames: []string{name.Name + ".test"},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),

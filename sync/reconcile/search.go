@@ -22,53 +22,55 @@ import (
 // The search bisects the profiles, which takes several runs of nginx -t per faulty profile. It runs in the background, so that
 // endpoint updates continue. Until it ends, nginx.conf gets no untested profile, and virtual hosts that need one keep their previous
 // version.
-type search struct {
+type profileSearch struct {
 	generation string        // ID of the rejected nginx.conf
 	reasons    []plan.Reason // why the reload was needed
-	refused    *nginxproc.ConfError
-	done       chan findings // buffered, so that the search never blocks
+	confErr    *nginxproc.ConfError
+	done       chan searchResult // buffered, so that the search never blocks
 	cancel     context.CancelFunc
 }
 
 // searchResult is the outcome of a search. If it has no faulty profile or server, the error has another cause.
-type findings struct {
-	culprits []culprit
-	cleared  []model.Profile
+type searchResult struct {
+	faultyProfiles []faultyProfile
+	validProfiles  []model.Profile
 	// The search also tests new TLS servers, the server blocks for hostnames with their own TLS settings.
-	servers        []serverCulprit
-	clearedServers []string
-	err            error
+	faultyServers []faultyServer
+	validServers  []string
+	err           error
 }
 
 // errSearching means that a reload is postponed until the running search ends.
 var errSearching = errors.New("the profiles that nginx does not accept are being looked for")
 
 // proxyRunsKnownConfig reports whether nginx is running a known nginx.conf, so that it can be updated without a reload.
-func (l *Loop) configured() bool { return l.applied.Known && l.applied.Config.Generation != "" }
+func (l *Loop) proxyRunsKnownConfig() bool {
+	return l.applied.Known && l.applied.Config.Generation != ""
+}
 
 // startSearch starts a background search for the cause of confErr. fullConf is the rejected nginx.conf.
-func (l *Loop) searchFor(ctx context.Context, m *model.Model, p plan.Plan, full nginxconf.Config, refused *nginxproc.ConfError) {
+func (l *Loop) startSearch(ctx context.Context, m *model.Model, p plan.Plan, fullConf nginxconf.Config, confErr *nginxproc.ConfError) {
 	ctx, cancel := context.WithCancel(ctx)
-	s := &search{generation: full.Generation, reasons: p.Reload, refused: refused, done: make(chan findings, 1), cancel: cancel}
-	suspects, others := l.suspects(full)
-	try := l.trial(ctx, m, p.StateBytes, full)
-	withServers := l.serverSearch(ctx, m, p.StateBytes, full)
-	go func() { s.done <- withServers(find(suspects, others, try)) }()
+	s := &profileSearch{generation: fullConf.Generation, reasons: p.Reload, confErr: confErr, done: make(chan searchResult, 1), cancel: cancel}
+	suspects, others := l.splitSuspects(fullConf)
+	test := l.newProfileTester(ctx, m, p.StateBytes, fullConf)
+	searchServers := l.newServerSearch(ctx, m, p.StateBytes, fullConf)
+	go func() { s.done <- searchServers(searchProfiles(suspects, others, test)) }()
 	l.search = s
 	l.log.Warn("nginx does not accept the configuration: hosts that need new profiles wait until those at fault are found",
-		"profiles", len(suspects), "err", refused.Message)
+		"profiles", len(suspects), "err", confErr.Message)
 }
 
 // searchDone returns the channel that delivers the result of the running search, or nil if no search is running.
-func (l *Loop) searched() <-chan findings {
+func (l *Loop) searchDone() <-chan searchResult {
 	if l.search == nil {
 		return nil
 	}
 	return l.search.done
 }
 
-// endSearch cancels a search and waits for its end.
-func (l *Loop) endSearch() {
+// cancelSearch cancels a search and waits for its end.
+func (l *Loop) cancelSearch() {
 	if l.search == nil {
 		return
 	}
@@ -78,62 +80,62 @@ func (l *Loop) endSearch() {
 }
 
 // finishSearch records the result of a search, and requests a new build.
-func (l *Loop) conclude(f findings) {
+func (l *Loop) finishSearch(result searchResult) {
 	s := l.search
 	l.search = nil
 	s.cancel()
-	if err := l.rejectAll(f, s.refused); !errors.Is(err, errRebuild) {
+	if err := l.rejectFaulty(result, s.confErr); !errors.Is(err, errRebuild) {
 		l.giveUp(s.generation, s.reasons, err)
 	}
-	for _, p := range f.cleared {
-		l.cleared[nginxconf.ProfileName(p)] = true
+	for _, p := range result.validProfiles {
+		l.validProfiles[nginxconf.ProfileName(p)] = true
 	}
-	for _, id := range f.clearedServers {
-		l.cleared[id] = true
+	for _, id := range result.validServers {
+		l.validProfiles[id] = true
 	}
-	l.debounce.change(time.Now())
+	l.debounce.noteChange(time.Now())
 }
 
 // searchSynchronously runs a search that blocks the loop. It is used if no nginx is running that would need updates meanwhile.
-func (l *Loop) reject(ctx context.Context, m *model.Model, size int64, full nginxconf.Config, refused *nginxproc.ConfError) error {
-	suspects, others := l.suspects(full)
-	try := l.trial(ctx, m, size, full)
-	withServers := l.serverSearch(ctx, m, size, full)
-	return l.rejectAll(withServers(find(suspects, others, func(profiles []model.Profile) error {
-		l.beats.Add(1)
-		return try(profiles)
-	})), refused)
+func (l *Loop) searchSynchronously(ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config, confErr *nginxproc.ConfError) error {
+	suspects, others := l.splitSuspects(fullConf)
+	test := l.newProfileTester(ctx, m, dictBytes, fullConf)
+	searchServers := l.newServerSearch(ctx, m, dictBytes, fullConf)
+	return l.rejectFaulty(searchServers(searchProfiles(suspects, others, func(profiles []model.Profile) error {
+		l.heartbeats.Add(1)
+		return test(profiles)
+	})), confErr)
 }
 
 // rejectFaulty tells the builder to leave out the faulty profiles and servers. It returns errRebuild if there are any, and otherwise
 // the error of the search or the original confErr.
-func (l *Loop) rejectAll(f findings, refused *nginxproc.ConfError) error {
-	for _, c := range f.culprits {
-		l.rejectProfile(nginxconf.ProfileName(c.profile), c.why)
+func (l *Loop) rejectFaulty(result searchResult, confErr *nginxproc.ConfError) error {
+	for _, c := range result.faultyProfiles {
+		l.rejectProfile(nginxconf.ProfileName(c.profile), c.reason)
 	}
-	for _, c := range f.servers {
-		l.rejectProfile(c.id, c.why)
+	for _, c := range result.faultyServers {
+		l.rejectProfile(c.id, c.reason)
 	}
 	switch {
-	case f.err != nil:
-		return f.err
-	case len(f.culprits)+len(f.servers) == 0:
-		return refused
+	case result.err != nil:
+		return result.err
+	case len(result.faultyProfiles)+len(result.faultyServers) == 0:
+		return confErr
 	}
 	return errRebuild
 }
 
 func (l *Loop) rejectProfile(name, why string) {
 	l.log.Warn("profile rejected: nginx does not accept it", "profile", name, "err", why)
-	l.rejected[name] = true
+	l.rejectedProfiles[name] = true
 	l.cfg.Builder.RejectProfile(name, why)
 }
 
 // splitSuspects splits the profiles of fullConf. A profile is a suspect unless nginx already runs it or a search has found it valid.
-func (l *Loop) suspects(full nginxconf.Config) (suspects, others []model.Profile) {
-	for _, p := range full.ProfileList {
+func (l *Loop) splitSuspects(fullConf nginxconf.Config) (suspects, others []model.Profile) {
+	for _, p := range fullConf.ProfileList {
 		name := nginxconf.ProfileName(p)
-		if hash, known := l.applied.Config.Profiles[name]; l.cleared[name] || known && hash == full.Profiles[name] {
+		if hash, known := l.applied.Config.Profiles[name]; l.validProfiles[name] || known && hash == fullConf.Profiles[name] {
 			others = append(others, p)
 		} else {
 			suspects = append(suspects, p)
@@ -143,13 +145,13 @@ func (l *Loop) suspects(full nginxconf.Config) (suspects, others []model.Profile
 }
 
 // newProfileTester returns a function that runs nginx -t with a subset of the profiles. That function may run on another goroutine.
-func (l *Loop) trial(ctx context.Context, m *model.Model, size int64, full nginxconf.Config) func([]model.Profile) error {
-	bare := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Identities: full.Identities, FastCGI: full.FastCGI}
+func (l *Loop) newProfileTester(ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config) func([]model.Profile) error {
+	withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Identities: fullConf.Identities, FastCGI: fullConf.FastCGI}
 	layout := l.layout(nil)
 	proxy := l.cfg.Proxy
 	return func(profiles []model.Profile) error {
 		layout.KeepProfiles = profiles
-		c, err := renderFor(bare, size, layout)
+		c, err := renderFor(withoutHosts, dictBytes, layout)
 		if err != nil {
 			return err
 		}
@@ -157,60 +159,60 @@ func (l *Loop) trial(ctx context.Context, m *model.Model, size int64, full nginx
 	}
 }
 
-type culprit struct {
+type faultyProfile struct {
 	profile model.Profile
-	why     string
+	reason  string
 }
 
 // searchProfiles bisects the suspects. If none of them is faulty, it also bisects the other profiles.
 // It fails if nginx rejects even a configuration without profiles.
-func find(suspects, others []model.Profile, try func([]model.Profile) error) findings {
-	if err := try(nil); err != nil {
-		return findings{err: fmt.Errorf("the configuration without any profile: %w", err)}
+func searchProfiles(suspects, others []model.Profile, test func([]model.Profile) error) searchResult {
+	if err := test(nil); err != nil {
+		return searchResult{err: fmt.Errorf("the configuration without any profile: %w", err)}
 	}
-	found, err := culprits(suspects, try)
+	found, err := bisectProfiles(suspects, test)
 	switch {
 	case err != nil:
-		return findings{culprits: found, err: err}
+		return searchResult{faultyProfiles: found, err: err}
 	case len(found) == 0:
-		found, err = culprits(others, try)
-		return findings{culprits: found, err: err}
+		found, err = bisectProfiles(others, test)
+		return searchResult{faultyProfiles: found, err: err}
 	}
-	isCulprit := func(p model.Profile) bool {
-		return slices.ContainsFunc(found, func(c culprit) bool { return c.profile == p })
+	isFaulty := func(p model.Profile) bool {
+		return slices.ContainsFunc(found, func(c faultyProfile) bool { return c.profile == p })
 	}
-	return findings{culprits: found, cleared: slices.DeleteFunc(slices.Clone(suspects), isCulprit)}
+	return searchResult{faultyProfiles: found, validProfiles: slices.DeleteFunc(slices.Clone(suspects), isFaulty)}
 }
 
 // bisectProfiles returns the profiles that nginx rejects individually.
-func culprits(profiles []model.Profile, try func([]model.Profile) error) (found []culprit, err error) {
-	err = bisect(profiles, try, func(p model.Profile, why string) { found = append(found, culprit{p, why}) })
+func bisectProfiles(profiles []model.Profile, test func([]model.Profile) error) (found []faultyProfile, err error) {
+	err = bisect(profiles, test, func(p model.Profile, why string) { found = append(found, faultyProfile{p, why}) })
 	return found, err
 }
 
 // bisect calls onFaulty for each part that fails the test on its own. An error other than *nginxproc.ConfError aborts the search.
-func bisect[T any](parts []T, try func([]T) error, found func(part T, why string)) error {
+func bisect[T any](parts []T, test func([]T) error, onFaulty func(part T, why string)) error {
 	if len(parts) == 0 {
 		return nil
 	}
-	var refused *nginxproc.ConfError
-	if err := try(parts); !errors.As(err, &refused) {
+	var confErr *nginxproc.ConfError
+	if err := test(parts); !errors.As(err, &confErr) {
 		return err
 	}
 	if len(parts) == 1 {
-		found(parts[0], strings.TrimSpace(refused.Message))
+		onFaulty(parts[0], strings.TrimSpace(confErr.Message))
 		return nil
 	}
 	half := len(parts) / 2
-	if err := bisect(parts[:half], try, found); err != nil {
+	if err := bisect(parts[:half], test, onFaulty); err != nil {
 		return err
 	}
-	return bisect(parts[half:], try, found)
+	return bisect(parts[half:], test, onFaulty)
 }
 
 // withoutTenantReasons removes the reload reasons that come from new profiles or TLS settings. The remaining reasons need not wait for
 // a search.
-func withoutNew(reasons []plan.Reason) []plan.Reason {
+func withoutTenantReasons(reasons []plan.Reason) []plan.Reason {
 	return slices.DeleteFunc(slices.Clone(reasons), func(r plan.Reason) bool {
 		return r == plan.NewProfile || r == plan.NewIdentity || r == plan.HostTLS
 	})
@@ -218,22 +220,22 @@ func withoutNew(reasons []plan.Reason) []plan.Reason {
 
 // reloadDuringSearch reloads nginx with only the profiles that are known to be valid: the running profiles, and new profiles that an
 // earlier search has validated. So a steady stream of faulty profiles cannot delay valid profiles forever.
-func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Plan, full nginxconf.Config) error {
-	runs := l.applied.Config
-	layout := l.layout(slices.Clone(runs.ProfileList))
-	layout.KeepIdentities = slices.Concat(runs.Identities, full.Identities)
-	layout.KeepFastCGI = slices.Concat(runs.FastCGI, full.FastCGI)
-	layout.KeepLogPhase = runs.LogPhase || m.LogPhase()
-	layout.KeepLimited = runs.Limited || full.Limited
-	layout.KeepPassthrough = runs.Passthrough || full.Passthrough
-	for _, profile := range full.ProfileList {
-		if l.cleared[nginxconf.ProfileName(profile)] && l.lacks(m, profile) {
+func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Plan, fullConf nginxconf.Config) error {
+	running := l.applied.Config
+	layout := l.layout(slices.Clone(running.ProfileList))
+	layout.KeepIdentities = slices.Concat(running.Identities, fullConf.Identities)
+	layout.KeepFastCGI = slices.Concat(running.FastCGI, fullConf.FastCGI)
+	layout.KeepLogPhase = running.LogPhase || m.LogPhase()
+	layout.KeepLimited = running.Limited || fullConf.Limited
+	layout.KeepPassthrough = running.Passthrough || fullConf.Passthrough
+	for _, profile := range fullConf.ProfileList {
+		if l.validProfiles[nginxconf.ProfileName(profile)] && l.isProfileMissing(m, profile) {
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
-	handshakes := l.handshakesDuringSearch(m.HostTLS)
-	if len(layout.KeepProfiles) == len(runs.ProfileList) && len(plan.ChangedHandshakes(runs.HostTLS, handshakes)) == 0 {
-		p.Reload = withoutNew(p.Reload)
+	handshakes := l.hostTLSDuringSearch(m.HostTLS)
+	if len(layout.KeepProfiles) == len(running.ProfileList) && len(plan.ChangedHandshakes(running.HostTLS, handshakes)) == 0 {
+		p.Reload = withoutTenantReasons(p.Reload)
 	}
 	if len(p.Reload) == 0 {
 		return errSearching
@@ -242,14 +244,14 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	if err != nil {
 		return err
 	}
-	if err := l.failed.recentError(config.Generation); err != nil {
+	if err := l.failedReload.recentError(config.Generation); err != nil {
 		return err
 	}
-	err = l.load(ctx, config, m, p)
-	var refused *nginxproc.ConfError
-	if errors.As(err, &refused) {
+	err = l.loadConfig(ctx, config, m, p)
+	var confErr *nginxproc.ConfError
+	if errors.As(err, &confErr) {
 		l.giveUp(l.search.generation, l.search.reasons, err)
-		l.endSearch() // even the valid profiles fail, so the error has another cause
+		l.cancelSearch() // even the valid profiles fail, so the error has another cause
 	}
 	return err
 }
@@ -257,17 +259,17 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 // updateProtectedHosts exempts some virtual hosts from keeping their previous version during a search, because that would be unsafe.
 // The previous version of a host with access control may admit more clients, and a Gateway's host may still have a detached route.
 // These hosts are updated at once, but without their new profiles.
-func (l *Loop) guardDuringSearch(m *model.Model) *model.Model {
+func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 	if l.search == nil {
 		return m
 	}
-	refuses := func(r *model.Route) bool {
+	restrictsAccess := func(r *model.Route) bool {
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
-	next, _ := plan.Postpone(m, l.pace.last, func(p model.Profile) bool { return l.lacks(m, p) })
+	next, _ := plan.Postpone(m, l.pace.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
 	// Postpone has removed the new profiles from all hosts. Undo that for the unprotected hosts, which freezeWaitingHosts handles.
 	for i, h := range m.Hosts {
-		if h.Listener == "" && !slices.ContainsFunc(h.Routes, refuses) {
+		if h.Listener == "" && !slices.ContainsFunc(h.Routes, restrictsAccess) {
 			next.Hosts[i] = h
 		}
 	}
@@ -277,29 +279,29 @@ func (l *Loop) guardDuringSearch(m *model.Model) *model.Model {
 // freezeWaitingHosts makes nginx keep its current version of each virtual host that needs a profile that nginx.conf does not have yet.
 // It also keeps removed objects, such as upstreams and certificates, because a frozen host may still refer to them.
 // A "pointer" is the name of an object in nginx's shared memory.
-func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {
+func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luastate.State {
 	if l.search == nil {
-		return s
+		return desired
 	}
-	held := map[string]bool{}
+	frozen := map[string]bool{}
 	for _, h := range m.Hosts {
-		if slices.ContainsFunc(h.Routes, func(r *model.Route) bool { return l.lacks(m, r.Profile) }) {
-			held[luastate.HostPointer(h)] = true
+		if slices.ContainsFunc(h.Routes, func(r *model.Route) bool { return l.isProfileMissing(m, r.Profile) }) {
+			frozen[luastate.HostPointer(h)] = true
 		}
 	}
-	if len(held) == 0 {
-		return s
+	if len(frozen) == 0 {
+		return desired
 	}
-	away := maps.Clone(l.applied.Pointers)
-	maps.DeleteFunc(away, func(pointer, _ string) bool { return luastate.Referring(pointer) })
-	objects := s.Objects()
+	removedDeps := maps.Clone(l.applied.Pointers)
+	maps.DeleteFunc(removedDeps, func(pointer, _ string) bool { return luastate.HasReferences(pointer) })
+	objects := desired.Objects()
 	for i, o := range objects {
-		delete(away, o.Pointer)
-		if held[o.Pointer] {
+		delete(removedDeps, o.Pointer)
+		if frozen[o.Pointer] {
 			objects[i] = &luastate.Object{Pointer: o.Pointer, Keep: true}
 		}
 	}
-	for pointer := range away {
+	for pointer := range removedDeps {
 		objects = append(objects, &luastate.Object{Pointer: pointer, Keep: true})
 	}
 	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
@@ -307,7 +309,7 @@ func (l *Loop) hold(m *model.Model, s luastate.State) luastate.State {
 }
 
 // isProfileMissing reports whether the running nginx.conf lacks the profile.
-func (l *Loop) lacks(m *model.Model, p model.Profile) bool {
+func (l *Loop) isProfileMissing(m *model.Model, p model.Profile) bool {
 	if p == m.Settings.DefaultProfile {
 		return false
 	}

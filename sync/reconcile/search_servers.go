@@ -12,59 +12,61 @@ import (
 // newServerSearch returns the second step of the search for the cause of a failed `nginx -t`.
 // The first step tests the profiles (per-route proxy settings). This step bisects the new TLS servers, which are the server blocks for
 // hostnames with their own ciphers or client certificates, and adds to the first step's result. It may run on another goroutine.
-func (l *Loop) serverSearch(ctx context.Context, m *model.Model, size int64, full nginxconf.Config) func(findings) findings {
-	suspects := slices.DeleteFunc(slices.Clone(full.HostTLS.Servers), l.acceptedServer)
-	profiles, _ := l.suspects(full)
+func (l *Loop) newServerSearch(ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config) func(searchResult) searchResult {
+	suspects := slices.DeleteFunc(slices.Clone(fullConf.HostTLS.Servers), l.isServerAccepted)
+	suspectProfiles, _ := l.splitSuspects(fullConf)
 	layout := l.layout(nil)
 	proxy := l.cfg.Proxy
-	try := func(servers []*model.TLSServer) error {
-		bare := &model.Model{Settings: m.Settings, Listeners: m.Listeners, HostTLS: model.HostTLS{Servers: servers, Hosts: full.HostTLS.Hosts}}
-		c, err := renderFor(bare, size, layout)
+	test := func(servers []*model.TLSServer) error {
+		withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, HostTLS: model.HostTLS{Servers: servers, Hosts: fullConf.HostTLS.Hosts}}
+		c, err := renderFor(withoutHosts, dictBytes, layout)
 		if err != nil {
 			return err
 		}
 		return proxy.Test(ctx, confOf(c))
 	}
-	return func(f findings) findings {
-		if f.err != nil {
-			return f
+	return func(result searchResult) searchResult {
+		if result.err != nil {
+			return result
 		}
-		f.err = bisect(suspects, try, func(s *model.TLSServer, why string) { f.servers = append(f.servers, serverCulprit{s.ID, why}) })
-		if f.err != nil || len(f.servers)+len(f.culprits) == 0 {
-			return f
+		result.err = bisect(suspects, test, func(s *model.TLSServer, why string) {
+			result.faultyServers = append(result.faultyServers, faultyServer{s.ID, why})
+		})
+		if result.err != nil || len(result.faultyServers)+len(result.faultyProfiles) == 0 {
+			return result
 		}
-		if len(f.culprits) == 0 {
-			f.cleared = profiles // only servers were at fault, so all new profiles are valid
+		if len(result.faultyProfiles) == 0 {
+			result.validProfiles = suspectProfiles // only servers were at fault, so all new profiles are valid
 		}
 		for _, s := range suspects {
-			if !slices.ContainsFunc(f.servers, func(c serverCulprit) bool { return c.id == s.ID }) {
-				f.clearedServers = append(f.clearedServers, s.ID)
+			if !slices.ContainsFunc(result.faultyServers, func(c faultyServer) bool { return c.id == s.ID }) {
+				result.validServers = append(result.validServers, s.ID)
 			}
 		}
-		return f
+		return result
 	}
 }
 
-type serverCulprit struct{ id, why string }
+type faultyServer struct{ id, reason string }
 
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
-func (l *Loop) acceptedServer(s *model.TLSServer) bool {
-	return l.cleared[s.ID] || slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(runs *model.TLSServer) bool { return runs.ID == s.ID })
+func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
+	return l.validProfiles[s.ID] || slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
 
 // hostTLSDuringSearch returns the TLS settings to load while a search is running. A hostname gets its desired TLS server if nginx is
 // known to accept it, and otherwise keeps its previous server. So a steady stream of invalid settings cannot delay another hostname's
 // update, such as a new revocation list.
-func (l *Loop) handshakesDuringSearch(desired model.HostTLS) model.HostTLS {
-	runs := l.applied.Config.HostTLS
+func (l *Loop) hostTLSDuringSearch(desired model.HostTLS) model.HostTLS {
+	running := l.applied.Config.HostTLS
 	accepted := map[string]*model.TLSServer{}
 	former := map[model.HostKey]model.TLSHost{}
-	for _, s := range slices.Concat(runs.Servers, desired.Servers) {
-		if l.acceptedServer(s) {
+	for _, s := range slices.Concat(running.Servers, desired.Servers) {
+		if l.isServerAccepted(s) {
 			accepted[s.ID] = s
 		}
 	}
-	for _, h := range runs.Hosts {
+	for _, h := range running.Hosts {
 		former[h.Key()] = h
 	}
 	var next model.HostTLS

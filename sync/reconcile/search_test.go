@@ -22,82 +22,84 @@ import (
 // "a*2" is the Ingress "a" with the endpoint 10.0.0.2.
 //
 // objectJSON returns the fake nginx's version of an object such as "host/b", or "".
-func (w *world) body(pointer string) string {
+func (w *loopTestEnv) objectJSON(name string) string {
 	w.nginx.mu.Lock()
 	defer w.nginx.mu.Unlock()
-	return w.nginx.dict.bodies[w.nginx.dict.pointers[pointer]]
+	return w.nginx.dict.bodies[w.nginx.dict.pointers[name]]
 }
 
 // prepareSearch serves the Ingresses a and b, and arranges for the next build to start a search. In that build, b has a faulty profile
 // and a different Service. If c is added, it has a valid new profile. Each nginx -t takes one second.
-func searching(w *world) (refused string) {
-	w.builder.upstreams = map[string]string{"a": "one", "b": "two"}
-	w.serve("a*1 b*1")
-	bad := special(model.Body16M, false)
-	refused = nginxconf.ProfileName(bad)
-	w.change(func(n *fakeNginx) { n.slow, n.refuse = time.Second, map[string]string{"@" + refused: "invalid size"} })
-	w.builder.profiles = map[string]model.Profile{"b": bad, "c": special("", true)}
-	w.builder.upstreams = map[string]string{"a": "one", "b": "other", "c": "one"}
-	return refused
+func prepareSearch(env *loopTestEnv) (faultyProfileName string) {
+	env.builder.upstreams = map[string]string{"a": "one", "b": "two"}
+	env.startAndServe("a*1 b*1")
+	bad := newProfile(model.Body16M, false)
+	faultyProfileName = nginxconf.ProfileName(bad)
+	env.changeNginx(func(n *fakeNginx) {
+		n.testDuration, n.invalidTexts = time.Second, map[string]string{"@" + faultyProfileName: "invalid size"}
+	})
+	env.builder.profiles = map[string]model.Profile{"b": bad, "c": newProfile("", true)}
+	env.builder.upstreams = map[string]string{"a": "one", "b": "other", "c": "one"}
+	return faultyProfileName
 }
 
 // During a search, endpoint changes are pushed immediately. A host that needs a new profile keeps its old version and its old upstream.
 func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		bad := searching(w)
-		before := w.body("host/b")
-		w.follow("a*2 b*1", "push")
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		bad := prepareSearch(env)
+		before := env.objectJSON("host/b")
+		env.updateAndExpect("a*2 b*1", "push")
 		for n := 3; n < 6; n++ {
-			w.source.set(fmt.Sprint("a*", n), "b*1", fmt.Sprint("c*", n))
-			w.settle()
-			w.want("a b", "push")
-			if got := w.body("upstream/ns/one/80"); !strings.Contains(got, fmt.Sprintf("10.0.0.%d:80", n)) {
+			env.source.setIngresses(fmt.Sprint("a*", n), "b*1", fmt.Sprint("c*", n))
+			env.settle()
+			env.expectHostsAndEvents("a b", "push")
+			if got := env.objectJSON("upstream/ns/one/80"); !strings.Contains(got, fmt.Sprintf("10.0.0.%d:80", n)) {
 				t.Errorf("peers of a: %s", got)
 			}
-			w.healthy()
+			env.expectHealthy()
 		}
-		if got := w.body("host/b"); got != before || !strings.Contains(w.body("upstream/ns/two/80"), "10.0.0.1:80") {
-			t.Errorf("b is %s, was %s; its peers: %s", got, before, w.body("upstream/ns/two/80"))
+		if got := env.objectJSON("host/b"); got != before || !strings.Contains(env.objectJSON("upstream/ns/two/80"), "10.0.0.1:80") {
+			t.Errorf("b is %s, was %s; its peers: %s", got, before, env.objectJSON("upstream/ns/two/80"))
 		}
-		if len(w.builder.refusals()) != 0 {
-			t.Errorf("rejected before the end: %v", w.builder.refusals())
+		if len(env.builder.rejectedProfiles()) != 0 {
+			t.Errorf("rejected before the end: %v", env.builder.rejectedProfiles())
 		}
-		w.wait(10 * time.Second)
+		env.wait(10 * time.Second)
 		// The search has rejected b's profile. c's profile was added later and is valid, so nginx is reloaded for it.
-		w.want("a b c", "reload", "push")
-		if d := cmp.Diff(map[string]string{bad: "invalid size"}, w.builder.refusals()); d != "" {
+		env.expectHostsAndEvents("a b c", "reload", "push")
+		if d := cmp.Diff(map[string]string{bad: "invalid size"}, env.builder.rejectedProfiles()); d != "" {
 			t.Error(d)
 		}
-		if err := w.loop.Status().LastReload.Err; err != nil {
+		if err := env.loop.Status().LastReload.Err; err != nil {
 			t.Errorf("the last reload: %v", err)
 		}
-		if w.body("upstream/ns/two/80") != "" || w.body("host/b") == before {
+		if env.objectJSON("upstream/ns/two/80") != "" || env.objectJSON("host/b") == before {
 			t.Error("the former version of b is still there")
 		}
-		w.healthy()
+		env.expectHealthy()
 	})
 }
 
 // New access control must take effect immediately, even on a host whose profile is still being tested.
 // Each map key is text that must then appear in the host's JSON.
-func TestGuardsDoNotWaitForASearch(t *testing.T) {
-	for want, guard := range map[string]func(*model.Host){
+func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
+	for want, restrictAccess := range map[string]func(*model.Host){
 		`"unavailable"`: func(h *model.Host) { h.Routes[0].Filters = []model.Filter{basicauth.Filter{}} },
 		"office":        func(h *model.Host) { h.Routes[0].Clients = "office" },
 		"/admin": func(h *model.Host) {
 			h.Routes = append(h.Routes, &model.Route{Match: model.Match{Path: model.PathMatch{Type: model.PathExact, Value: "/admin"}}, Unavailable: "no Secret"})
 		},
 	} {
-		scenario(t, func(t *testing.T, w *world) {
-			bad := searching(w)
-			w.builder.edit = func(h *model.Host) {
+		runScenario(t, func(t *testing.T, env *loopTestEnv) {
+			bad := prepareSearch(env)
+			env.builder.edit = func(h *model.Host) {
 				if h.Name == "b" {
-					guard(h)
+					restrictAccess(h)
 				}
 			}
 			for _, hosts := range []string{"a*2 b*1", "a*3 b*1"} {
-				w.follow(hosts, "push")
-				if got := w.body("host/b"); !strings.Contains(got, want) || strings.Contains(got, bad) {
+				env.updateAndExpect(hosts, "push")
+				if got := env.objectJSON("host/b"); !strings.Contains(got, want) || strings.Contains(got, bad) {
 					t.Errorf("b is %s, want %s and a profile that nginx has", got, want)
 				}
 			}
@@ -107,143 +109,143 @@ func TestGuardsDoNotWaitForASearch(t *testing.T) {
 
 // Twenty faulty profiles appear at once. The search must find all of them, without delaying the new Ingress b.
 func TestManyProfilesAreRefused(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a")
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a")
 		refuse, names := map[string]string{}, []string{"a"}
 		for i := range 20 {
 			id := fakeIdentity("tls-" + strings.Repeat("4", i))
 			refuse[`/`+string(id.ID)+`.pem"`] = "no cipher match"
 			names = append(names, "tls-"+strings.Repeat("4", i))
 		}
-		w.change(func(n *fakeNginx) { n.slow, n.refuse = time.Second, refuse })
-		w.source.set(names...)
-		w.settle()
-		w.want("a")
-		w.follow("a b", "push")
+		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, refuse })
+		env.source.setIngresses(names...)
+		env.settle()
+		env.expectHostsAndEvents("a")
+		env.updateAndExpect("a b", "push")
 		names = append(names, "b")
-		w.source.set(names...)
-		w.wait(time.Minute)
+		env.source.setIngresses(names...)
+		env.wait(time.Minute)
 		slices.Sort(names)
-		w.want(strings.Join(names, " "), "push")
-		if len(w.builder.refusals()) != 20 {
-			t.Errorf("rejected %v", w.builder.refusals())
+		env.expectHostsAndEvents(strings.Join(names, " "), "push")
+		if len(env.builder.rejectedProfiles()) != 20 {
+			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
-		w.healthy()
+		env.expectHealthy()
 	})
 }
 
 // A reload for a global setting happens immediately, and leaves out the untested profiles.
 func TestReloadsGoOnWhileProfilesAreSearched(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		searching(w)
-		w.follow("a*2 b*1", "push")
-		w.builder.settings.WorkerConnections++
-		w.follow("a*3 b*1", "reload", "push")
-		w.healthy()
-		if got := w.loop.Status().LastReload.Reasons; !slices.Equal(got, []plan.Reason{plan.GlobalSetting}) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		prepareSearch(env)
+		env.updateAndExpect("a*2 b*1", "push")
+		env.builder.settings.WorkerConnections++
+		env.updateAndExpect("a*3 b*1", "reload", "push")
+		env.expectHealthy()
+		if got := env.loop.Status().LastReload.Reasons; !slices.Equal(got, []plan.Reason{plan.GlobalSetting}) {
 			t.Errorf("reasons %v", got)
 		}
-		w.wait(10 * time.Second)
-		w.want("a b", "push")
-		w.healthy()
+		env.wait(10 * time.Second)
+		env.expectHostsAndEvents("a b", "push")
+		env.expectHealthy()
 	})
 }
 
 // An upgraded daemon has forgotten the rejected profile and searches again. It must load its new Lua code and push changes meanwhile.
 func TestLuaUpgradeWithARefusedProfile(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		bad := searching(w)
-		w.follow("a*2 b*1", "push")
-		w.wait(10 * time.Second)
-		w.want("a b", "push")
-		w.stop()
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		bad := prepareSearch(env)
+		env.updateAndExpect("a*2 b*1", "push")
+		env.wait(10 * time.Second)
+		env.expectHostsAndEvents("a b", "push")
+		env.stop()
 
-		profiles, upstreams := w.builder.profiles, w.builder.upstreams
-		w.daemon("next")
-		w.builder.profiles, w.builder.upstreams = profiles, upstreams
-		w.cfg.Layout.LuaDir, w.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
-		w.start()
-		w.follow("a*3 b*1", "reload", "push")
-		if len(w.builder.refusals()) != 0 || w.nginx.luaBuild != "build2" {
-			t.Errorf("build %s, rejected %v", w.nginx.luaBuild, w.builder.refusals())
+		profiles, upstreams := env.builder.profiles, env.builder.upstreams
+		env.newDaemon("next")
+		env.builder.profiles, env.builder.upstreams = profiles, upstreams
+		env.cfg.Layout.LuaDir, env.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
+		env.start()
+		env.updateAndExpect("a*3 b*1", "reload", "push")
+		if len(env.builder.rejectedProfiles()) != 0 || env.nginx.luaBuild != "build2" {
+			t.Errorf("build %s, rejected %v", env.nginx.luaBuild, env.builder.rejectedProfiles())
 		}
-		w.wait(10 * time.Second)
-		if _, ok := w.builder.refusals()[bad]; !ok {
-			t.Errorf("rejected %v", w.builder.refusals())
+		env.wait(10 * time.Second)
+		if _, ok := env.builder.rejectedProfiles()[bad]; !ok {
+			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
-		w.healthy()
+		env.expectHealthy()
 	})
 }
 
 // A search must survive a restart of nginx, and must be cancelled when the daemon stops.
 func TestProxyDiesWhileProfilesAreSearched(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		bad := searching(w)
-		w.follow("a*2 b*1", "push")
-		w.nginx.kill()
-		w.follow("a*3 b*1", "push")
-		w.wait(10 * time.Second)
-		w.want("a b", "push")
-		if _, ok := w.builder.refusals()[bad]; !ok {
-			t.Errorf("rejected %v", w.builder.refusals())
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		bad := prepareSearch(env)
+		env.updateAndExpect("a*2 b*1", "push")
+		env.nginx.kill()
+		env.updateAndExpect("a*3 b*1", "push")
+		env.wait(10 * time.Second)
+		env.expectHostsAndEvents("a b", "push")
+		if _, ok := env.builder.rejectedProfiles()[bad]; !ok {
+			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
-		w.builder.profiles["b"] = special(model.Body256M, false)
-		w.change(func(n *fakeNginx) { n.refuse["256m"] = "invalid size" })
-		w.follow("a*4 b*1", "push")
-		w.stop() // a second search is running; its goroutine must not leak
+		env.builder.profiles["b"] = newProfile(model.Body256M, false)
+		env.changeNginx(func(n *fakeNginx) { n.invalidTexts["256m"] = "invalid size" })
+		env.updateAndExpect("a*4 b*1", "push")
+		env.stop() // a second search is running; its goroutine must not leak
 	})
 }
 
 // If two profiles fail only in combination, neither is rejected. The loop reports the error, and backs off before testing again.
 func TestNoProfileIsAtFault(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		w.serve("a big-16m")
-		w.change(func(n *fakeNginx) {
-			n.pair = []string{"@" + nginxconf.ProfileName(special(model.Body16M, false)), "@" + nginxconf.ProfileName(special("", true))}
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		env.startAndServe("a big-16m")
+		env.changeNginx(func(n *fakeNginx) {
+			n.conflictingTexts = []string{"@" + nginxconf.ProfileName(newProfile(model.Body16M, false)), "@" + nginxconf.ProfileName(newProfile("", true))}
 		})
-		w.source.set("a", "big-16m", "buffered")
-		w.wait(500 * time.Millisecond)
+		env.source.setIngresses("a", "big-16m", "buffered")
+		env.wait(500 * time.Millisecond)
 		var refused *nginxproc.ConfError
-		if s := w.loop.Status(); !errors.As(s.Err, &refused) || s.Ready || len(w.builder.refusals()) != 0 {
-			t.Errorf("status %+v, rejected %v", s, w.builder.refusals())
+		if s := env.loop.Status(); !errors.As(s.Err, &refused) || s.Ready || len(env.builder.rejectedProfiles()) != 0 {
+			t.Errorf("status %+v, rejected %v", s, env.builder.rejectedProfiles())
 		}
-		tests := w.nginx.tests
-		w.wait(400 * time.Millisecond)
-		if w.nginx.tests != tests {
-			t.Errorf("%d more runs of nginx -t", w.nginx.tests-tests)
+		tests := env.nginx.tests
+		env.wait(400 * time.Millisecond)
+		if env.nginx.tests != tests {
+			t.Errorf("%d more runs of nginx -t", env.nginx.tests-tests)
 		}
-		w.change(func(n *fakeNginx) { n.pair = nil })
-		w.wait(10 * time.Second)
-		w.healthy()
+		env.changeNginx(func(n *fakeNginx) { n.conflictingTexts = nil })
+		env.wait(10 * time.Second)
+		env.expectHealthy()
 	})
 }
 
 // New faulty profiles arrive faster than the searches finish. The valid profile of the Ingress "good" must still get loaded.
 func TestBadProfilesKeepComing(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		const n = 40
-		w.builder.profiles = map[string]model.Profile{"good": special(model.Body256M, false)}
+		env.builder.profiles = map[string]model.Profile{"good": newProfile(model.Body256M, false)}
 		refuse := map[string]string{}
 		for i := range n {
 			bad := model.Profile{BufferSize: uint16(8 + i)}
-			w.builder.profiles[fmt.Sprintf("n%02d", i)] = bad
+			env.builder.profiles[fmt.Sprintf("n%02d", i)] = bad
 			refuse["@"+nginxconf.ProfileName(bad)] = "invalid size"
 		}
-		w.serve("a")
-		w.change(func(n *fakeNginx) { n.slow, n.refuse = time.Second, refuse })
+		env.startAndServe("a")
+		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, refuse })
 		names := []string{"a", "good"}
 		for i := range n {
 			names = append(names, fmt.Sprintf("n%02d", i))
-			w.source.set(names...)
-			w.wait(500 * time.Millisecond)
-			if served := strings.Contains(w.hosts(), "good"); i > n/2 && !served {
-				t.Fatalf("after %d: the proxy serves %q", i, w.hosts())
+			env.source.setIngresses(names...)
+			env.wait(500 * time.Millisecond)
+			if served := strings.Contains(env.servedHosts(), "good"); i > n/2 && !served {
+				t.Fatalf("after %d: the proxy serves %q", i, env.servedHosts())
 			}
 		}
-		w.wait(2 * time.Minute)
-		if len(w.builder.refusals()) != n || !strings.HasPrefix(w.hosts(), "a good n00 n01") {
-			t.Errorf("%d rejected, the proxy serves %q", len(w.builder.refusals()), w.hosts())
+		env.wait(2 * time.Minute)
+		if len(env.builder.rejectedProfiles()) != n || !strings.HasPrefix(env.servedHosts(), "a good n00 n01") {
+			t.Errorf("%d rejected, the proxy serves %q", len(env.builder.rejectedProfiles()), env.servedHosts())
 		}
-		w.healthy()
+		env.expectHealthy()
 	})
 }

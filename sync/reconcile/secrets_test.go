@@ -12,23 +12,23 @@ import (
 
 // fakeSecrets simulates fetching Secrets on demand. A fetch stays pending until the test calls finishFetch.
 type fakeSecrets struct {
-	mu     sync.Mutex
-	wanted []snapshot.Key
-	known  []snapshot.Key
+	mu      sync.Mutex
+	wanted  []snapshot.Key
+	fetched []snapshot.Key
 }
 
 func (s *fakeSecrets) Want(keys []snapshot.Key) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.wanted = slices.Clone(keys)
-	return !slices.ContainsFunc(keys, func(k snapshot.Key) bool { return !slices.Contains(s.known, k) })
+	return !slices.ContainsFunc(keys, func(k snapshot.Key) bool { return !slices.Contains(s.fetched, k) })
 }
 
-func (s *fakeSecrets) learn(names ...string) {
+func (s *fakeSecrets) finishFetch(names ...string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range names {
-		s.known = append(s.known, snapshot.Key{Name: name})
+		s.fetched = append(s.fetched, snapshot.Key{Name: name})
 	}
 }
 
@@ -46,30 +46,30 @@ func (b secretBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Resul
 // TestAPassWaitsForSecrets checks that the loop applies nothing while a newly referenced Secret is being fetched, so that the Secret
 // is not reported as missing. The expectations list the Ingresses that nginx serves, and then any reload or push of routes.
 func TestAPassWaitsForSecrets(t *testing.T) {
-	scenario(t, func(t *testing.T, w *world) {
-		s := &fakeSecrets{}
-		w.cfg.Secrets, w.cfg.Builder = s, secretBuilder{w.builder}
-		w.start()
-		w.source.set("a")
-		w.wait(secretTimeout / 2)
-		w.want("")
-		s.learn("a")
-		w.follow("a", "reload", "push")
-		if !slices.Equal(s.wanted, []snapshot.Key{{Name: "a"}}) {
-			t.Errorf("wanted %v", s.wanted)
+	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		secrets := &fakeSecrets{}
+		env.cfg.Secrets, env.cfg.Builder = secrets, secretBuilder{env.builder}
+		env.start()
+		env.source.setIngresses("a")
+		env.wait(secretTimeout / 2)
+		env.expectHostsAndEvents("")
+		secrets.finishFetch("a")
+		env.updateAndExpect("a", "reload", "push")
+		if !slices.Equal(secrets.wanted, []snapshot.Key{{Name: "a"}}) {
+			t.Errorf("wanted %v", secrets.wanted)
 		}
 		// The loop also waits for a Secret that is added later.
-		w.source.set("a", "b")
-		w.wait(secretTimeout / 2)
-		w.want("a")
-		s.learn("b")
-		w.follow("a b", "push")
+		env.source.setIngresses("a", "b")
+		env.wait(secretTimeout / 2)
+		env.expectHostsAndEvents("a")
+		secrets.finishFetch("b")
+		env.updateAndExpect("a b", "push")
 		// If a fetch never finishes, the wait ends after secretTimeout.
-		w.source.set("a", "b", "c")
-		w.wait(secretTimeout / 2)
-		w.want("a b")
-		w.wait(secretTimeout)
-		w.want("a b c", "push")
-		w.follow("a b c*1", "push") // an edit of c does not wait a second time
+		env.source.setIngresses("a", "b", "c")
+		env.wait(secretTimeout / 2)
+		env.expectHostsAndEvents("a b")
+		env.wait(secretTimeout)
+		env.expectHostsAndEvents("a b c", "push")
+		env.updateAndExpect("a b c*1", "push") // an edit of c does not wait a second time
 	})
 }

@@ -42,7 +42,7 @@ type Status struct {
 	// LogErr is set if pushes cannot be written to the state log on disk.
 	LogErr error
 	// OtherDaemon identifies a second daemon that pushes to the same nginx, or is empty.
-	Rival string
+	OtherDaemon string
 	// TooLarge names the objects that are too large to push. nginx keeps their previous versions.
 	TooLarge []string
 
@@ -73,19 +73,19 @@ func (l *Loop) Status() Status { return *l.status.Load() }
 
 // publish makes the loop's current state visible to Status.
 func (l *Loop) publish() {
-	s := l.now
+	s := l.nextStatus
 	s.Applied = l.applied.Revision
 	s.Pushed = l.applied.State
 	s.Desired = max(l.revision, l.applied.Revision)
 	s.LogErr = l.cfg.StateLog.Condition()
-	s.Rival = l.conflict.name
+	s.OtherDaemon = l.conflict.otherDaemon
 	s.LastKnownGood = !s.Synced && s.ProxyErr == nil && s.Proxy.Revision > 0
 	s.Result = l.result
 	s.Opened = l.storedConfig.Opened
 	if l.result != nil {
 		s.Problems = l.result.Problems
 	}
-	s.Reloads = maps.Clone(l.now.Reloads)
-	s.TooLarge = slices.Clone(l.now.TooLarge)
+	s.Reloads = maps.Clone(l.nextStatus.Reloads)
+	s.TooLarge = slices.Clone(l.nextStatus.TooLarge)
 	l.status.Store(&s)
 }

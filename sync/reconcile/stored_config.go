@@ -18,7 +18,7 @@ type storedConfig struct {
 	Profiles    map[string]string `json:"profiles"`
 	ProfileList []model.Profile   `json:"profileList"`
 	// Identities (TLS settings for backends) and FastCGI are the objects that the profiles refer to.
-	Identities []identity       `json:"identities,omitempty"`
+	Identities []storedIdentity `json:"identities,omitempty"`
 	FastCGI    []*model.FastCGI `json:"fastcgi,omitempty"`
 	HostTLS    model.HostTLS    `json:"hostTLS,omitzero"`
 	// Default is the profile of routes without special settings.
@@ -34,19 +34,19 @@ type storedConfig struct {
 	Opened []model.Listener `json:"opened,omitempty"`
 }
 
-func remember(c nginxconf.Config, standard model.Profile, stateBytes int64) storedConfig {
-	m := storedConfig{
-		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI, Default: standard, Limited: c.Limited,
+func newStoredConfig(c nginxconf.Config, defaultProfile model.Profile, stateBytes int64) storedConfig {
+	stored := storedConfig{
+		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI, Default: defaultProfile, Limited: c.Limited,
 		Listeners: c.Listeners, LogPhase: c.LogPhase, Passthrough: c.Passthrough, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
 	}
 	for _, i := range c.Identities {
-		m.Identities = append(m.Identities, identity{*i, i.Certificate, i.Key, i.CA})
+		stored.Identities = append(stored.Identities, storedIdentity{*i, i.Certificate, i.Key, i.CA})
 	}
-	return m
+	return stored
 }
 
 // storedIdentity is a model.Identity whose JSON includes the certificate, key and CA. model.Identity itself omits them.
-type identity struct {
+type storedIdentity struct {
 	model.Identity
 	// These shadow the fields of Identity.
 	Certificate []byte `json:"Certificate"`
@@ -54,8 +54,8 @@ type identity struct {
 	CA          []byte `json:"CA"`
 }
 
-func (m storedConfig) parts() parts {
-	p := parts{fastcgi: m.FastCGI}
+func (m storedConfig) profileDependencies() profileDeps {
+	p := profileDeps{fastcgi: m.FastCGI}
 	for _, i := range m.Identities {
 		i.Identity.Certificate = i.Certificate
 		i.Identity.Key = i.Key
@@ -68,7 +68,7 @@ func (m storedConfig) parts() parts {
 func (m storedConfig) config() nginxconf.Config {
 	return nginxconf.Config{
 		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList, HostTLS: m.HostTLS, Limited: m.Limited,
-		FastCGI: m.FastCGI, Identities: m.parts().identities, Listeners: m.Listeners, LogPhase: m.LogPhase, Passthrough: m.Passthrough, Globals: m.Globals,
+		FastCGI: m.FastCGI, Identities: m.profileDependencies().identities, Listeners: m.Listeners, LogPhase: m.LogPhase, Passthrough: m.Passthrough, Globals: m.Globals,
 	}
 }
 

@@ -44,6 +44,6 @@ func (l *Loop) correctStoredState(ctx context.Context) error {
 	// This state has no data for the kept objects, so it cannot be the base of an incremental comparison. Make the first build compare
 	// all objects.
 	l.applied.State = luastate.State{}
-	l.logged = false
+	l.stateLogInSync = false
 	return err
 }

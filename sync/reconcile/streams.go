@@ -32,7 +32,7 @@ func (l *Loop) applyStreams(ctx context.Context, r *compose.Result, s *snapshot.
 	}
 	l.cfg.Streams.Apply(ctx, r.Model)
 	if problems := l.cfg.Streams.Problems(s); len(problems) > 0 {
-		return r.With(problems)
+		return r.WithProblems(problems)
 	}
 	return r
 }

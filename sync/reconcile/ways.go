@@ -4,7 +4,7 @@ import "time"
 
 // Reachability probes the network paths from this host to the pods. The Builder uses the results to choose between pod IPs and NodePorts.
 // The package podreach implements it.
-type Ways interface {
+type Reachability interface {
 	Changed() <-chan struct{}
 	// Waiting is true until the first probe results have arrived.
 	Waiting() bool
@@ -12,17 +12,17 @@ type Ways interface {
 
 // probeWaitTimeout is long enough for three probes in a row: through the default route, through an IP route that headgate has added,
 // and through the NodePorts.
-const waysTimeout = 8 * time.Second
+const probeWaitTimeout = 8 * time.Second
 
-func (l *Loop) waysChanged() <-chan struct{} {
-	if l.cfg.Ways == nil {
+func (l *Loop) reachabilityChanged() <-chan struct{} {
+	if l.cfg.Reachability == nil {
 		return nil
 	}
-	return l.cfg.Ways.Changed()
+	return l.cfg.Reachability.Changed()
 }
 
 // mustWaitForProbes reports whether the first build after a start has to wait for the probes. Without their results, it could replace
 // endpoints that work, such as NodePorts, with unreachable pod IPs.
-func (l *Loop) waitForWays() bool {
-	return l.cfg.Ways != nil && l.result == nil && l.cfg.Ways.Waiting() && l.holdFirstPass(waysTimeout)
+func (l *Loop) mustWaitForProbes() bool {
+	return l.cfg.Reachability != nil && l.result == nil && l.cfg.Reachability.Waiting() && l.delayFirstPass(probeWaitTimeout)
 }

@@ -61,17 +61,17 @@ func removeAbandoned(cache string) {
 	}
 }
 
-// of returns the path of a job's binary. The file may be missing or outdated until the job is compiled.
-func (b *binaries) of(j job) string { return filepath.Join(b.folder, j.fileName()+".test") }
+// pathFor returns the path of a job's binary. The file may be missing or outdated until the job is compiled.
+func (b *binaries) pathFor(j job) string { return filepath.Join(b.folder, j.fileName()+".test") }
 
-func (b *binaries) giveBack() {
+func (b *binaries) returnToCache() {
 	b.move(b.folder, b.cache)
 	_ = os.RemoveAll(b.folder)
 }
 
 func (b *binaries) move(from, to string) {
 	for _, j := range b.jobs {
-		name := filepath.Base(b.of(j))
+		name := filepath.Base(b.pathFor(j))
 		_ = os.Rename(filepath.Join(from, name), filepath.Join(to, name)) // if this fails, Go just links the binary again
 	}
 }

@@ -22,7 +22,7 @@ func (r *runner) compileAll(ctx context.Context, jobs []job, binaries *binaries)
 		}
 		results := make([]result, len(batch))
 		forEach(ctx, batch, runtime.NumCPU(), func(i int, j job) {
-			results[i] = r.runCommand(j, r.compileCommand(ctx, binaries.of(j), j))
+			results[i] = r.runCommand(j, r.compileCommand(ctx, binaries.pathFor(j), j))
 		})
 		for _, res := range results {
 			if res.failed() {
@@ -41,7 +41,7 @@ func compileBatches(jobs []job) [][]job {
 		if j.pkg == "" {
 			continue // this job runs make, and has nothing to compile
 		}
-		conflicts := func(other job) bool { return other.race != j.race || nameFromGo(other) == nameFromGo(j) }
+		conflicts := func(other job) bool { return other.race != j.race || defaultBinaryName(other) == defaultBinaryName(j) }
 		if i := slices.IndexFunc(batches, func(batch []job) bool { return !slices.ContainsFunc(batch, conflicts) }); i >= 0 {
 			batches[i] = append(batches[i], j)
 		} else {
@@ -51,8 +51,8 @@ func compileBatches(jobs []job) [][]job {
 	return batches
 }
 
-// nameFromGo is the name that `go test -c` gives to a job's binary, such as "policy.test".
-func nameFromGo(j job) string { return path.Base(j.pkg) + ".test" }
+// defaultBinaryName is the name that `go test -c` gives to a job's binary, such as "policy.test".
+func defaultBinaryName(j job) string { return path.Base(j.pkg) + ".test" }
 
 // compileBatch builds a batch with one go command. Go skips linking if its output file is already up to date. So the existing binaries
 // are first moved to the output folder under their default names, and are moved back afterwards.
@@ -62,9 +62,9 @@ func (r *runner) compileBatch(ctx context.Context, batch []job, binaries *binari
 		return err
 	}
 	for _, j := range batch {
-		lent := filepath.Join(folder, nameFromGo(j))
-		_ = os.Rename(binaries.of(j), lent) // if there is no binary yet, Go creates it
-		defer func() { _ = os.Rename(lent, binaries.of(j)) }()
+		outputPath := filepath.Join(folder, defaultBinaryName(j))
+		_ = os.Rename(binaries.pathFor(j), outputPath) // if there is no binary yet, Go creates it
+		defer func() { _ = os.Rename(outputPath, binaries.pathFor(j)) }()
 	}
 	return r.compileCommand(ctx, folder+"/", batch...).Run()
 }

@@ -25,7 +25,7 @@ func (j job) String() string {
 	switch {
 	case j.makeArguments != "":
 		return "make " + j.makeArguments
-	case j.run == largestSite: // the scale test with the largest configuration has its own job
+	case j.run == largestSiteTest: // the scale test with the largest configuration has its own job
 		return j.pkg + " (largest site)"
 	case j.race:
 		return j.pkg + " (race)"
@@ -33,20 +33,20 @@ func (j job) String() string {
 	return j.pkg
 }
 
-var unfitForFileName = regexp.MustCompile(`\W+`)
+var nonWordCharacters = regexp.MustCompile(`\W+`)
 
 // fileName is the base name of the job's log and of its test binary, such as "test-cli-race".
 func (j job) fileName() string {
-	return strings.Trim(unfitForFileName.ReplaceAllString(j.String(), "-"), "-")
+	return strings.Trim(nonWordCharacters.ReplaceAllString(j.String(), "-"), "-")
 }
 
 // testFlags returns the arguments of the test binary. The tests are shuffled with the seed in HEADGATE_TEST_SEED, which defaults to 1.
 // The value "random" becomes -test.shuffle=on, with which Go picks a seed.
 func (j job) testFlags() []string {
-	order := strings.Replace(cmp.Or(os.Getenv("HEADGATE_TEST_SEED"), "1"), "random", "on", 1)
+	shuffle := strings.Replace(cmp.Or(os.Getenv("HEADGATE_TEST_SEED"), "1"), "random", "on", 1)
 	return append([]string{
 		"-test.v=test2json", "-test.paniconexit0", "-test.timeout=30m", "-test.parallel=4",
-		"-test.shuffle=" + order, "-test.run=" + j.run, "-test.skip=" + j.skip,
+		"-test.shuffle=" + shuffle, "-test.run=" + j.run, "-test.skip=" + j.skip,
 	}, j.flags...)
 }
 
@@ -58,7 +58,7 @@ func (j job) rerunCommand(test string) string {
 	}
 	command := "make test-package PACKAGE=" + j.pkg
 	if test != "" {
-		command += " TESTS=" + topLevel(test)
+		command += " TESTS=" + topLevelTest(test)
 	}
 	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" && j.mustNotSkip {
 		command = "HEADGATE_TEST_PROXY=" + proxy + " " + command
@@ -72,7 +72,7 @@ func (j job) rerunCommand(test string) string {
 	return command
 }
 
-func topLevel(test string) string {
+func topLevelTest(test string) string {
 	name, _, _ := strings.Cut(test, "/")
 	return name
 }

@@ -28,7 +28,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
 	if *listUnits {
-		err = printUnits(ctx)
+		err = printUnitTestPackages(ctx)
 	} else {
 		err = runTier(ctx, flag.Arg(0), *only)
 	}
@@ -39,12 +39,12 @@ func main() {
 	}
 }
 
-func printUnits(ctx context.Context) error {
-	packages, err := readTree(ctx, ".")
+func printUnitTestPackages(ctx context.Context) error {
+	packages, err := findTestPackages(ctx, ".")
 	if err != nil {
 		return err
 	}
-	for _, folder := range packages.units() {
+	for _, folder := range packages.unitTestPackages() {
 		fmt.Println("./" + folder)
 	}
 	return nil
@@ -54,7 +54,7 @@ func printUnits(ctx context.Context) error {
 // repository root.
 func runTier(ctx context.Context, name, only string) error {
 	started := time.Now()
-	wanted, err := regexp.Compile(only)
+	jobFilter, err := regexp.Compile(only)
 	if err != nil {
 		return fmt.Errorf("ONLY: %w", err)
 	}
@@ -62,7 +62,7 @@ func runTier(ctx context.Context, name, only string) error {
 	if err != nil {
 		return err
 	}
-	packages, err := readTree(ctx, root)
+	packages, err := findTestPackages(ctx, root)
 	if err != nil {
 		return err
 	}
@@ -77,14 +77,14 @@ func runTier(ctx context.Context, name, only string) error {
 	for _, s := range tiers[index].stages {
 		// An essential stage, such as the build, is needed by the later stages. It is never filtered, and its failure ends the run.
 		if !s.essential {
-			s.jobs = slices.DeleteFunc(s.jobs, func(j job) bool { return !wanted.MatchString(j.String()) })
+			s.jobs = slices.DeleteFunc(s.jobs, func(j job) bool { return !jobFilter.MatchString(j.String()) })
 		}
-		ofStage, err := r.runStage(ctx, s)
+		stageResults, err := r.runStage(ctx, s)
 		if err != nil {
 			return err
 		}
-		results = append(results, ofStage...)
-		if s.essential && slices.ContainsFunc(ofStage, result.failed) {
+		results = append(results, stageResults...)
+		if s.essential && slices.ContainsFunc(stageResults, result.failed) {
 			break
 		}
 	}

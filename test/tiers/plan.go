@@ -42,20 +42,20 @@ var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate
 
 // tooSlowForRaceDetector matches the unit tests that simulate hours or try many random inputs. The race detector would make them ten
 // times slower, and the other tests of their packages cover the same goroutines. They run only in `make test`.
-const longWithoutRaces = `^Test(AServedCertificateNeverGetsWorse|ALastingProblemStaysVisible|ManyLastingProblemsAreNoStorm|` +
+const tooSlowForRaceDetector = `^Test(AServedCertificateNeverGetsWorse|ALastingProblemStaysVisible|ManyLastingProblemsAreNoStorm|` +
 	`WhatIsSalvaged|BadProfilesKeepComing|AChangedEndpointAllocatesNoMoreInALargerSite)$`
 
 // largestSiteTest matches the test that loads about 20,000 objects at once. It runs in a quieter stage, because it would get too
 // little CPU time and time out next to several API servers.
-const largestSite = `^TestHostileAnnotations$`
+const largestSiteTest = `^TestHostileAnnotations$`
 
 // allowedSkips matches the only reasons for which CI may skip a test: another make target runs it. For HTTP/3, that is test-proxy.
 var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
 
 // plan assigns the packages of the source tree to tiers.
-func plan(t tree) []tier {
+func plan(t testPackages) []tier {
 	return []tier{
-		checkTier("check", t, targets("unit", "lua-test")),
+		checkTier("check", t, makeJobs("unit", "lua-test")),
 		checkTier("check-tree", t, nil),
 		basicTier(t),
 		integrationTier(t),
@@ -65,26 +65,26 @@ func plan(t tree) []tier {
 }
 
 // checkTier returns a tier of cheap checks that start no server. CI uses the variant without unitTests, because it runs `make test` next.
-func checkTier(name string, t tree, unitTests []job) tier {
-	linters := targets("go-lint", "web-lint", "lua-lint", "shell-lint")
-	checks := withoutIntegrationTests(tests(t.below("test/check")...))
+func checkTier(name string, t testPackages, unitTests []job) tier {
+	linters := makeJobs("go-lint", "web-lint", "lua-lint", "shell-lint")
+	checks := withoutIntegrationTests(testJobs(t.below("test/check")...))
 	return tier{name: name, stages: []stage{
 		// This check rewrites files that the other jobs read.
-		{name: "generated files", parallel: 1, jobs: targets("generate-check")},
+		{name: "generated files", parallel: 1, jobs: makeJobs("generate-check")},
 		{name: "linters, architecture and docs", parallel: 3, jobs: slices.Concat(unitTests, linters, checks)},
 	}}
 }
 
-func basicTier(t tree) tier {
+func basicTier(t testPackages) tier {
 	// The first argument of below is a folder, and the other arguments list packages to exclude.
-	ofTheKit := append(t.below("test/kit", kernelUnits, kitWithServers), "test/tiers")
-	jobs := withoutIntegrationTests(tests(slices.Concat(t.below("test/e2e"), ofTheKit, t.units())...))
+	helperPackages := append(t.below("test/kit", kernelUnits, kitWithServers), "test/tiers")
+	jobs := withoutIntegrationTests(testJobs(slices.Concat(t.below("test/e2e"), helperPackages, t.unitTestPackages())...))
 	return tier{name: "test", stages: []stage{
-		{name: "unit tests, and the binary with nginx", parallel: 4, jobs: append(targets("lua-test"), jobs...)},
+		{name: "unit tests, and the binary with nginx", parallel: 4, jobs: append(makeJobs("lua-test"), jobs...)},
 	}}
 }
 
-func integrationTier(t tree) tier {
+func integrationTier(t testPackages) tier {
 	const (
 		conformance = "test/integration/conformance"
 		hostile     = "test/integration/hostile"
@@ -92,57 +92,57 @@ func integrationTier(t tree) tier {
 		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
 		longSuites  = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
-	suites := append(tests(t.below("test/integration", conformance, hostile, racedSuites)...), job{pkg: hostile, skip: largestSite})
+	suites := append(testJobs(t.below("test/integration", conformance, hostile, racedSuites)...), job{pkg: hostile, skip: largestSiteTest})
 	for _, pkg := range t.withIntegrationTests {
 		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}
-	concurrentUnits := raced(slices.DeleteFunc(t.units(), withoutGoroutines.MatchString)...)
+	concurrentUnits := raceJobs(slices.DeleteFunc(t.unitTestPackages(), withoutGoroutines.MatchString)...)
 	for i := range concurrentUnits {
-		concurrentUnits[i].skip = integrationTests + "|" + longWithoutRaces
+		concurrentUnits[i].skip = integrationTests + "|" + tooSlowForRaceDetector
 	}
 	concurrentUnits = append(concurrentUnits,
 		job{pkg: "gateway/compose", race: true, run: "^TestManySecretsAtOnceEqualOneByOne$"},
 		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})
 	return tier{name: "test-integration", stages: []stage{
-		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testcollector testprovider testconformance")},
+		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testcollector testprovider testconformance")},
 		{
 			name: "dependencies, and the largest site", parallel: 2,
-			jobs: append([]job{{pkg: hostile, run: largestSite}}, targets("vulncheck", "tidy-check", "programs-lint")...),
+			jobs: append([]job{{pkg: hostile, run: largestSiteTest}}, makeJobs("vulncheck", "tidy-check", "programs-lint")...),
 		},
 		{
 			name: "API server, browser and race detector", parallel: 4,
-			jobs: slices.Concat(raced(racedSuites), startWith(longSuites, suites), tests(kitWithServers), concurrentUnits),
+			jobs: slices.Concat(raceJobs(racedSuites), moveToFront(longSuites, suites), testJobs(kitWithServers), concurrentUnits),
 		},
 		// The suite has timeouts that may not be raised, so it gets the machine to itself.
 		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: conformance, flags: []string{"-tests=all"}}}},
 	}}
 }
 
-func systemTier(t tree) tier {
+func systemTier(t testPackages) tier {
 	const (
 		boot  = "test/system/boot"
 		howto = "test/system/howto"
 		// These two suites use the real heartbeat intervals, so a busy machine would cause spurious failovers.
-		vip    = "test/system/vip"
-		detect = "test/system/heartbeat"
+		vip       = "test/system/vip"
+		heartbeat = "test/system/heartbeat"
 	)
 	// test-kernel runs qemu, which keeps one core busy while the other suites mostly wait. qemu's clock counts instructions, so the load
 	// of other jobs cannot make its tests time out.
-	suites := startWith("test/system/cni test/system/ansible", tests(t.below("test/system", boot, howto, vip, detect)...))
-	severalHosts := slices.Concat(targets("test-kernel QUICK=1"), suites, raced(kernelUnits))
+	suites := moveToFront("test/system/cni test/system/ansible", testJobs(t.below("test/system", boot, howto, vip, heartbeat)...))
+	severalHosts := slices.Concat(makeJobs("test-kernel QUICK=1"), suites, raceJobs(kernelUnits))
 	return tier{name: "test-system", stages: []stage{
-		{name: "build", parallel: 1, essential: true, jobs: targets("build testcluster testflannel testprovider")},
+		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testflannel testprovider")},
 		// The scheduler gives each systemd unit of a booted host the same CPU share as this whole run, so other tests would time out.
-		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: tests(boot)},
+		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: testJobs(boot)},
 		{name: "several hosts, and Debian's kernel in qemu", parallel: 3, rerunSetup: true, jobs: severalHosts},
 		// This package runs several edge hosts and API servers at a time by itself.
-		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: tests(howto)},
-		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(tests(vip), raced(detect)...)},
+		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: testJobs(howto)},
+		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(testJobs(vip), raceJobs(heartbeat)...)},
 	}}
 }
 
-// startWith moves the jobs of the listed packages to the front. A long job that starts late leaves a core idle at the end of its stage.
-func startWith(list string, jobs []job) []job {
+// moveToFront moves the jobs of the listed packages to the front. A long job that starts late leaves a core idle at the end of its stage.
+func moveToFront(list string, jobs []job) []job {
 	var first, others []job
 	for _, j := range jobs {
 		if slices.Contains(strings.Fields(list), j.pkg) {
@@ -161,8 +161,8 @@ func withoutIntegrationTests(jobs []job) []job {
 	return jobs
 }
 
-// tests returns a job for each package in the lists, whose entries are separated by white space.
-func tests(lists ...string) []job {
+// testJobs returns a job for each package in the lists, whose entries are separated by white space.
+func testJobs(lists ...string) []job {
 	var jobs []job
 	for pkg := range strings.FieldsSeq(strings.Join(lists, " ")) {
 		jobs = append(jobs, job{pkg: pkg})
@@ -171,8 +171,8 @@ func tests(lists ...string) []job {
 }
 
 // raceJobs is like testJobs, but enables the race detector.
-func raced(lists ...string) []job {
-	jobs := tests(lists...)
+func raceJobs(lists ...string) []job {
+	jobs := testJobs(lists...)
 	for i := range jobs {
 		jobs[i].race = true
 	}
@@ -180,7 +180,7 @@ func raced(lists ...string) []job {
 }
 
 // makeJobs returns one job per argument. Each argument is a command line for make, such as "test-kernel QUICK=1".
-func targets(calls ...string) []job {
+func makeJobs(calls ...string) []job {
 	var jobs []job
 	for _, arguments := range calls {
 		jobs = append(jobs, job{makeArguments: arguments})

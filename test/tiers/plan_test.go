@@ -9,7 +9,7 @@ import (
 
 // A tier is the set of jobs that one make target runs. This test makes sure that no package's tests are left out of all tiers.
 func TestEveryTestBelongsToATier(t *testing.T) {
-	tree, err := readTree(t.Context(), "../..")
+	tree, err := findTestPackages(t.Context(), "../..")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestCIRunsEveryTierAndTheCheapChecksFirst(t *testing.T) {
 	if want := []string{"check-tree", "test"}; len(called) < len(want) || !slices.Equal(called[:len(want)], want) {
 		t.Errorf(".ci/run calls %v, but must begin with %v", called, want)
 	}
-	for _, tier := range plan(tree{}) {
+	for _, tier := range plan(testPackages{}) {
 		// `make check` runs nothing that check-tree and test do not run.
 		if tier.name != "check" && !slices.Contains(called, tier.name) {
 			t.Errorf(".ci/run does not call make %s", tier.name)
@@ -61,8 +61,8 @@ func TestCIRunsEveryTierAndTheCheapChecksFirst(t *testing.T) {
 
 // Packages with the same base name, such as config and vip/config, would produce test binaries of the same name.
 // They must be compiled in separate batches, and so must packages with the race detector.
-func TestPackagesOfOneNameAreCompiledApart(t *testing.T) {
-	jobs := slices.Concat(tests("config vip/config vip/arp"), raced("vip/addr"), targets("build"))
+func TestPackagesWithTheSameNameAreCompiledSeparately(t *testing.T) {
+	jobs := slices.Concat(testJobs("config vip/config vip/arp"), raceJobs("vip/addr"), makeJobs("build"))
 	var got [][]string
 	for _, batch := range compileBatches(jobs) {
 		var names []string

@@ -27,7 +27,7 @@ func (r result) progressLine() string {
 
 // report prints the summary of a test run: skipped tests, flaky tests, failures and totals.
 func report(out io.Writer, results []result, took, cpu time.Duration) {
-	var skipped, flaky, details, further []string
+	var skipped, flaky, details, otherFailures []string
 	var passed, failed int
 	for _, r := range results {
 		passed += r.passed
@@ -40,22 +40,22 @@ func report(out io.Writer, results []result, took, cpu time.Duration) {
 		for _, f := range r.failures {
 			failed++
 			if len(details) < failuresInDetail {
-				details = append(details, describe(r, f))
+				details = append(details, describeFailure(r, f))
 			} else {
-				further = append(further, strings.TrimSpace(r.job.String()+" "+f.test))
+				otherFailures = append(otherFailures, strings.TrimSpace(r.job.String()+" "+f.test))
 			}
 		}
 	}
 	text := "\n" + strings.Join(skipped, "") + strings.Join(flaky, "") + strings.Join(details, "")
-	if len(further) > 0 {
-		text += fmt.Sprintf("\nALSO FAILED: %.2000s\n", strings.Join(further, ", "))
+	if len(otherFailures) > 0 {
+		text += fmt.Sprintf("\nALSO FAILED: %.2000s\n", strings.Join(otherFailures, ", "))
 	}
 	text += fmt.Sprintf("\n%s and %.0f CPU seconds in all\n", took.Round(time.Second), cpu.Seconds())
 	_, _ = fmt.Fprintf(out, "%s%d passed, %d failed, %d skipped\n", text, passed, failed, len(skipped))
 }
 
 // describeFailure formats a failure with a few lines of output, the path of its log, and the command to rerun it.
-func describe(r result, f failure) string {
+func describeFailure(r result, f failure) string {
 	lines := f.lines
 	if len(lines) > linesPerFailure {
 		// Keep the first and the last lines. The first message is often the cause, and the last message ended the test.

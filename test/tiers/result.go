@@ -56,18 +56,18 @@ func (r *result) readEvents(events []byte, folder string) error {
 		case event.Action == "fail":
 			failed = append(failed, event.Test)
 		case event.Action == "skip":
-			reason := assertions(strings.Join(output[event.Test], ""), folder)
+			reason := extractAssertions(strings.Join(output[event.Test], ""), folder)
 			r.skips = append(r.skips, skip{test: event.Test, reason: strings.Join(reason, " ")})
 		}
 	}
 	for _, test := range failed {
 		text := strings.Join(output[test], "")
-		lines := assertions(text, folder)
+		lines := extractAssertions(text, folder)
 		if len(lines) == 0 {
 			if slices.ContainsFunc(failed, func(other string) bool { return strings.HasPrefix(other, test+"/") }) {
 				continue // it failed only because its subtest did
 			}
-			lines = telltaleLines(text)
+			lines = failureExcerpt(text)
 		}
 		r.failures = append(r.failures, failure{test: test, lines: lines})
 	}
@@ -84,7 +84,7 @@ var (
 
 // extractAssertions returns the failure and skip messages in a test's output. Go prints t.Log and t.Error in the same format, so the
 // function reads the source line of each message, and drops the message if that line calls Log.
-func assertions(output, folder string) []string {
+func extractAssertions(output, folder string) []string {
 	var found []string
 	lines := strings.Split(output, "\n")
 	for i, line := range lines {
@@ -118,7 +118,7 @@ var (
 )
 
 // failureExcerpt picks a few lines of unstructured output. It starts at the first sign of a failure, or else takes the last lines.
-func telltaleLines(output string) []string {
+func failureExcerpt(output string) []string {
 	lines := strings.FieldsFunc(output, func(r rune) bool { return r == '\n' })
 	if first := slices.IndexFunc(lines, firstSignOfFailure.MatchString); first >= 0 {
 		return lines[first:min(first+linesPerFailure, len(lines))]
@@ -140,9 +140,9 @@ func (r result) testsWithOnlySetupTimeouts() []string {
 	for _, f := range r.failures {
 		for _, line := range f.lines {
 			if f.test != "" && strings.Contains(line, needs.SetupTimeout) {
-				timedOut = append(timedOut, topLevel(f.test))
+				timedOut = append(timedOut, topLevelTest(f.test))
 			} else {
-				faulty = append(faulty, topLevel(f.test))
+				faulty = append(faulty, topLevelTest(f.test))
 			}
 		}
 	}
@@ -151,7 +151,7 @@ func (r result) testsWithOnlySetupTimeouts() []string {
 }
 
 func (r *result) markFlaky(test string) {
-	r.failures = slices.DeleteFunc(r.failures, func(f failure) bool { return topLevel(f.test) == test })
+	r.failures = slices.DeleteFunc(r.failures, func(f failure) bool { return topLevelTest(f.test) == test })
 	r.flaky = append(r.flaky, test)
 	r.passed++
 }

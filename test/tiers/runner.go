@@ -40,7 +40,7 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer binaries.giveBack()
+	defer binaries.returnToCache()
 
 	results := make([]result, len(s.jobs))
 	started := time.Now()
@@ -53,14 +53,14 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 		case compileFailures[j.String()].failed():
 			results[i] = compileFailures[j.String()]
 		default:
-			results[i] = r.runTests(ctx, j, binaries.of(j), j.fileName())
+			results[i] = r.runTests(ctx, j, binaries.pathFor(j), j.fileName())
 		}
 		r.printf("%s\n", results[i].progressLine())
 	})
 	// Reruns happen one at a time after all jobs, when the machine is idle.
 	forEach(ctx, s.jobs, 1, func(i int, j job) {
 		if s.rerunSetup {
-			r.rerunAfterSetupTimeouts(ctx, &results[i], binaries.of(j))
+			r.rerunAfterSetupTimeouts(ctx, &results[i], binaries.pathFor(j))
 		}
 	})
 	r.printf("== %s, of which %s to compile tests\n", time.Since(started).Round(time.Second), compiling.Round(time.Second))
@@ -86,7 +86,7 @@ func forEach(ctx context.Context, jobs []job, limit int, do func(int, job)) {
 func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
 	res, output, err := r.execute(j, cmd, j.fileName())
 	if err != nil {
-		res.failures = []failure{{lines: telltaleLines(string(output) + err.Error())}}
+		res.failures = []failure{{lines: failureExcerpt(string(output) + err.Error())}}
 	}
 	return res
 }
@@ -110,7 +110,7 @@ func (r *runner) runTests(ctx context.Context, j job, binary, logName string) re
 	case err != nil:
 		res.failures = append(res.failures, failure{lines: []string{"read the output of the tests: " + err.Error()}})
 	case exitErr != nil && !res.failed():
-		res.failures = []failure{{lines: telltaleLines(string(output) + exitErr.Error())}}
+		res.failures = []failure{{lines: failureExcerpt(string(output) + exitErr.Error())}}
 	case res.passed == 0 && len(res.skips) == 0 && !res.failed():
 		res.failures = []failure{{lines: []string{"the package ran no test"}}}
 	}

@@ -57,7 +57,7 @@ func TestReportOfAStage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			got := endOfReport(t, t.TempDir(), c.source)
+			got := runSamplePackage(t, t.TempDir(), c.source)
 			for _, want := range c.want {
 				if !strings.Contains(got, want) {
 					t.Errorf("the report lacks %q:\n%s", want, got)
@@ -74,7 +74,7 @@ func TestACachedBinaryRunsOnlyIfItIsUpToDate(t *testing.T) {
 		{`missing()`, "undefined: missing"},
 		{`t.Error("the new code ran")`, "the new code ran"},
 	} {
-		if got := endOfReport(t, cache, "func TestA(t *testing.T) {"+step.body+"}"); !strings.Contains(got, step.want) {
+		if got := runSamplePackage(t, cache, "func TestA(t *testing.T) {"+step.body+"}"); !strings.Contains(got, step.want) {
 			t.Errorf("the report lacks %q:\n%s", step.want, got)
 		}
 		if kept, _ := os.ReadDir(cache); len(kept) != 1 || kept[0].Name() != "sample.test" {
@@ -84,7 +84,7 @@ func TestACachedBinaryRunsOnlyIfItIsUpToDate(t *testing.T) {
 }
 
 // runSamplePackage runs the given test source as the package "sample", and returns the part of the report that CI would show.
-func endOfReport(t *testing.T, cache, source string) string {
+func runSamplePackage(t *testing.T, cache, source string) string {
 	t.Helper()
 	r := &runner{root: t.TempDir(), logs: "build/logs", cache: cache, out: io.Discard, skipsFail: true}
 	if err := os.Mkdir(filepath.Join(r.root, "sample"), 0o700); err != nil {
@@ -95,7 +95,7 @@ func endOfReport(t *testing.T, cache, source string) string {
 			t.Fatal(err)
 		}
 	}
-	results, err := r.runStage(t.Context(), stage{parallel: 1, rerunSetup: true, jobs: tests("sample")})
+	results, err := r.runStage(t.Context(), stage{parallel: 1, rerunSetup: true, jobs: testJobs("sample")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,13 +15,13 @@ import (
 )
 
 func main() {
-	report, err := read(os.Stdin)
+	report, err := readReport(os.Stdin)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "vulnreport:", err)
 		os.Exit(2)
 	}
 	report.print(os.Stdout)
-	if len(report.fixed) > 0 {
+	if len(report.fixable) > 0 {
 		os.Exit(1)
 	}
 }
@@ -48,17 +48,17 @@ type frame struct {
 
 // report has one line for each called vulnerability. Both lists are sorted.
 type report struct {
-	fixed, unfixed []string
-	oldGo          bool // set if a fixable vulnerability is in the standard library
+	fixable, unfixable []string
+	needsNewerGo       bool // set if a fixable vulnerability is in the standard library
 }
 
 // readReport parses govulncheck's output. It fails if the config message is missing, so that empty input does not pass as a clean scan.
-func read(r io.Reader) (report, error) {
+func readReport(r io.Reader) (report, error) {
 	var (
-		result report
-		seen   = map[string]bool{}
-		begun  bool
-		stream = json.NewDecoder(r)
+		result    report
+		seen      = map[string]bool{}
+		sawConfig bool
+		stream    = json.NewDecoder(r)
 	)
 	for {
 		var m message
@@ -70,17 +70,17 @@ func read(r io.Reader) (report, error) {
 			return report{}, fmt.Errorf("decode findings: %w", err)
 		}
 		if m.Config != nil {
-			begun = true
+			sawConfig = true
 		}
 		if m.Finding != nil {
 			result.add(*m.Finding, seen)
 		}
 	}
-	if !begun {
+	if !sawConfig {
 		return report{}, errors.New("no config message: govulncheck did not run")
 	}
-	slices.Sort(result.fixed)
-	slices.Sort(result.unfixed)
+	slices.Sort(result.fixable)
+	slices.Sort(result.unfixable)
 	return result, nil
 }
 
@@ -88,15 +88,15 @@ func (r *report) add(f finding, seen map[string]bool) {
 	if len(f.Trace) == 0 || f.Trace[0].Function == "" || seen[f.OSV+" "+f.Trace[0].Module] {
 		return
 	}
-	top, ours := f.Trace[0], f.Trace[len(f.Trace)-1]
-	seen[f.OSV+" "+top.Module] = true
-	line := fmt.Sprintf("%s in %s %s: %s is called from %s; ", f.OSV, top.Module, top.Version, top.symbol(), ours.symbol())
+	vulnerable, caller := f.Trace[0], f.Trace[len(f.Trace)-1]
+	seen[f.OSV+" "+vulnerable.Module] = true
+	line := fmt.Sprintf("%s in %s %s: %s is called from %s; ", f.OSV, vulnerable.Module, vulnerable.Version, vulnerable.symbol(), caller.symbol())
 	if f.FixedVersion == "" {
-		r.unfixed = append(r.unfixed, line+"no version fixes it yet")
+		r.unfixable = append(r.unfixable, line+"no version fixes it yet")
 		return
 	}
-	r.fixed = append(r.fixed, line+"fixed in "+f.FixedVersion)
-	r.oldGo = r.oldGo || top.Module == "stdlib"
+	r.fixable = append(r.fixable, line+"fixed in "+f.FixedVersion)
+	r.needsNewerGo = r.needsNewerGo || vulnerable.Module == "stdlib"
 }
 
 func (f frame) symbol() string {
@@ -107,14 +107,14 @@ func (f frame) symbol() string {
 }
 
 func (r report) print(w io.Writer) {
-	for _, line := range r.unfixed {
+	for _, line := range r.unfixable {
 		fmt.Fprintln(w, "vulncheck: warning:", line)
 	}
-	for _, line := range r.fixed {
+	for _, line := range r.fixable {
 		fmt.Fprintln(w, "vulncheck:", line)
 	}
-	if r.oldGo {
+	if r.needsNewerGo {
 		fmt.Fprintln(w, "vulncheck: for those of stdlib raise the toolchain line in every go.mod; with GOTOOLCHAIN=local, install that Go")
 	}
-	fmt.Fprintf(w, "vulncheck: %d vulnerabilities with a fix are called, and %d without one (warnings)\n", len(r.fixed), len(r.unfixed))
+	fmt.Fprintf(w, "vulncheck: %d vulnerabilities with a fix are called, and %d without one (warnings)\n", len(r.fixable), len(r.unfixable))
 }

@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-const config = `{"config": {"protocol_version": "v1.0.0"}}`
+const configMessage = `{"config": {"protocol_version": "v1.0.0"}}`
 
 // GO-1 and GO-3 are called and have a fix. GO-4 and GO-5 are called and have no fix. GO-2 is only imported, and must be ignored.
-func TestReadFailsOnlyOnWhatIsCalledAndFixed(t *testing.T) {
-	stream := config + `
+func TestReportGroupsCalledVulnerabilitiesByFix(t *testing.T) {
+	stream := configMessage + `
 {"osv": {"id": "GO-1"}}
 {"finding": {"osv": "GO-1", "fixed_version": "v1.2.3", "trace": [{"module": "example.org/dep", "version": "v1.0.0"}]}}
 {"finding": {"osv": "GO-1", "fixed_version": "v1.2.3", "trace": [
@@ -26,7 +26,7 @@ func TestReadFailsOnlyOnWhatIsCalledAndFixed(t *testing.T) {
 {"finding": {"osv": "GO-5", "trace": [
   {"module": "stdlib", "version": "v1.26.8", "package": "os", "function": "Open"},
   {"module": "headgate", "package": "headgate/cmd/headgate", "function": "main"}]}}`
-	got, err := read(strings.NewReader(stream))
+	got, err := readReport(strings.NewReader(stream))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,20 +38,20 @@ func TestReadFailsOnlyOnWhatIsCalledAndFixed(t *testing.T) {
 		"GO-4 in example.org/dep v1.0.0: example.org/dep/p.Print is called from headgate/cmd/headgate.main; no version fixes it yet",
 		"GO-5 in stdlib v1.26.8: os.Open is called from headgate/cmd/headgate.main; no version fixes it yet",
 	}
-	if !slices.Equal(got.fixed, fixed) {
-		t.Errorf("fixed:\n got %q\nwant %q", got.fixed, fixed)
+	if !slices.Equal(got.fixable, fixed) {
+		t.Errorf("fixed:\n got %q\nwant %q", got.fixable, fixed)
 	}
-	if !slices.Equal(got.unfixed, unfixed) {
-		t.Errorf("unfixed:\n got %q\nwant %q", got.unfixed, unfixed)
+	if !slices.Equal(got.unfixable, unfixed) {
+		t.Errorf("unfixed:\n got %q\nwant %q", got.unfixable, unfixed)
 	}
-	if !got.oldGo {
+	if !got.needsNewerGo {
 		t.Error("a fixed vulnerability of the standard library does not ask for a newer Go")
 	}
 }
 
-func TestReadRefusesAStreamThatIsNotGovulnchecks(t *testing.T) {
-	for name, stream := range map[string]string{"empty": "", "cut": config + `{"finding": {"osv"`, "text": "No vulnerabilities found."} {
-		if _, err := read(strings.NewReader(stream)); err == nil {
+func TestInvalidOrIncompleteInputIsRejected(t *testing.T) {
+	for name, stream := range map[string]string{"empty": "", "cut": configMessage + `{"finding": {"osv"`, "text": "No vulnerabilities found."} {
+		if _, err := readReport(strings.NewReader(stream)); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}

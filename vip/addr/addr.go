@@ -64,30 +64,30 @@ type Config struct {
 	StateFile string
 	Log       *slog.Logger // required
 	// Yield is called between the steps of a long operation, so that a real-time process can give up the CPU. It may be nil.
-	Rest func()
+	Yield func()
 }
 
 // Set manages the owned addresses. It is safe for concurrent use.
 type Set struct {
-	path    string
-	log     *slog.Logger
-	rest    func()
-	kernel  *netlink.Handle
-	bulk    *bulk
-	events  *listener
-	changes chan struct{} // has capacity 1, so several changes coalesce into one signal
-	closed  atomic.Bool   // set when the event socket is closed
+	statePath string
+	log       *slog.Logger
+	yield     func()
+	kernel    *netlink.Handle
+	batch     *batchSocket
+	events    *eventSocket
+	changes   chan struct{} // has capacity 1, so several changes coalesce into one signal
+	closed    atomic.Bool   // set when the event socket is closed
 
-	mu    sync.Mutex      // guards the fields below
-	owned ledger          // the contents of the state file
-	given map[entry]term  // the lifetime that was last sent to the kernel for each address
-	links map[string]Link // the last known state of each watched interface; Index is 0 if it is missing
+	mu          sync.Mutex              // guards the fields below
+	owned       ledger                  // the contents of the state file
+	lastRefresh map[entry]refreshRecord // the lifetime that was last sent to the kernel for each address
+	links       map[string]Link         // the last known state of each watched interface; Index is 0 if it is missing
 }
 
 // New reads the state file, and opens the netlink sockets in the network namespace of the calling thread. A damaged state file is logged and
 // set aside; its addresses then count as foreign until they expire. The caller closes the Set.
 func New(c Config) (*Set, error) {
-	owned, err := loadOrRefuse(c.StateFile, c.Log)
+	owned, err := loadOrSetAside(c.StateFile, c.Log)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func New(c Config) (*Set, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a netlink socket: %w", err)
 	}
-	bulk, err := openBulk()
+	batch, err := openBatchSocket()
 	if err != nil {
 		kernel.Close()
 		return nil, err
@@ -103,20 +103,20 @@ func New(c Config) (*Set, error) {
 	events, err := subscribe()
 	if err != nil {
 		kernel.Close()
-		bulk.close()
+		batch.close()
 		return nil, err
 	}
-	if c.Rest == nil {
-		c.Rest = func() {}
+	if c.Yield == nil {
+		c.Yield = func() {}
 	}
 	return &Set{
-		path: c.StateFile, log: c.Log, rest: c.Rest, kernel: kernel, bulk: bulk, events: events,
-		changes: make(chan struct{}, 1), owned: owned, given: map[entry]term{}, links: map[string]Link{},
+		statePath: c.StateFile, log: c.Log, yield: c.Yield, kernel: kernel, batch: batch, events: events,
+		changes: make(chan struct{}, 1), owned: owned, lastRefresh: map[entry]refreshRecord{}, links: map[string]Link{},
 	}, nil
 }
 
 // refreshRecord records which lifetime an address was given, and when.
-type term struct {
+type refreshRecord struct {
 	lifetime time.Duration
 	began    time.Time
 }
@@ -129,7 +129,7 @@ const refreshDivisor = 10
 func (s *Set) Close() {
 	s.closeEvents()
 	s.kernel.Close()
-	s.bulk.close()
+	s.batch.close()
 }
 
 func (s *Set) closeEvents() {
@@ -150,32 +150,32 @@ func (s *Set) closeEvents() {
 func (s *Set) Apply(desired []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.rest() // yield first, because listing all addresses can take a while
-	have, err := present(s.kernel)
+	s.yield() // yield first, because listing all addresses can take a while
+	existing, err := listAddresses(s.kernel)
 	if err != nil {
 		return err
 	}
-	s.rest()
-	wanted, faults := s.place(desired, have)
-	s.rest()
-	wanted, err = s.claim(wanted)
-	faults = append(faults, err)
-	s.rest()
-	there := s.others(have)
-	held := map[int]bool{}
-	for _, w := range wanted {
-		if w.IP.Is4() && !held[w.index] {
-			held[w.index] = true
-			faults = append(faults, s.hold(s.links[w.Interface], there))
+	s.yield()
+	wanted, errs := s.resolveAll(desired, existing)
+	s.yield()
+	wanted, err = s.recordOwnership(wanted)
+	errs = append(errs, err)
+	s.yield()
+	foreign := s.findForeign(existing)
+	prepared := map[int]bool{}
+	for _, target := range wanted {
+		if target.IP.Is4() && !prepared[target.index] {
+			prepared[target.index] = true
+			errs = append(errs, s.syncPlaceholder(s.links[target.Interface], foreign))
 		}
 	}
-	var changed changes
-	faults = append(faults, s.put(wanted, have, &changed))
-	s.await(changed.fresh)
-	s.rest()
-	faults = append(faults, s.dropAllBut(wanted, have, &changed), s.connect(wanted, there))
-	changed.tell(s.log)
-	return errors.Join(faults...)
+	var changed changeLog
+	errs = append(errs, s.addOrRefresh(wanted, existing, &changed))
+	s.waitUntilReachable(changed.fresh)
+	s.yield()
+	errs = append(errs, s.removeUnwanted(wanted, existing, &changed), s.addSubnetRoutes(wanted, foreign))
+	changed.logTo(s.log)
+	return errors.Join(errs...)
 }
 
 const (
@@ -187,120 +187,120 @@ const (
 
 // waitUntilReachable waits until the kernel accepts packets for newly added addresses. The kernel adds the local route of an IPv6
 // address asynchronously. If the caller announced the address before that, the first packets would be lost.
-func (s *Set) await(fresh []placed) {
-	var left []placed
-	for _, w := range fresh {
-		if w.IP.Is6() {
-			left = append(left, w)
+func (s *Set) waitUntilReachable(fresh []resolvedAddress) {
+	var pending []resolvedAddress
+	for _, target := range fresh {
+		if target.IP.Is6() {
+			pending = append(pending, target)
 		}
 	}
-	if left = s.unreachable(left); len(left) == 0 {
+	if pending = s.unreachable(pending); len(pending) == 0 {
 		return
 	}
 	timer := time.NewTimer(routeTimeout)
 	defer timer.Stop()
-	look := time.NewTicker(routePoll)
-	defer look.Stop()
-	for len(left) > 0 {
+	ticker := time.NewTicker(routePoll)
+	defer ticker.Stop()
+	for len(pending) > 0 {
 		select {
-		case <-look.C:
-			left = s.unreachable(left)
+		case <-ticker.C:
+			pending = s.unreachable(pending)
 		case <-timer.C:
-			s.log.Debug("the kernel takes no packets to a new address yet", "address", left[0].IP, "iface", left[0].Interface)
+			s.log.Debug("the kernel takes no packets to a new address yet", "address", pending[0].IP, "iface", pending[0].Interface)
 			return // the interface may be down
 		}
 	}
 }
 
 // unreachable returns the addresses for which the kernel has no local route yet.
-func (s *Set) unreachable(some []placed) []placed {
-	questions := make([]*nl.NetlinkRequest, len(some))
-	for i, w := range some {
-		questions[i] = routeQuestion(w.IP, w.index)
+func (s *Set) unreachable(addresses []resolvedAddress) []resolvedAddress {
+	queries := make([]*nl.NetlinkRequest, len(addresses))
+	for i, target := range addresses {
+		queries[i] = routeQuery(target.IP, target.index)
 	}
-	var left []placed
-	for i, a := range s.bulk.do(questions, s.rest) {
-		if !a.isLocal() {
-			left = append(left, some[i])
+	var pending []resolvedAddress
+	for i, reply := range s.batch.sendAll(queries, s.yield) {
+		if !reply.isLocal() {
+			pending = append(pending, addresses[i])
 		}
 	}
-	return left
+	return pending
 }
 
 // Add adds or refreshes the given addresses, and leaves other owned addresses alone. It normally does not list the kernel's addresses,
 // so it is cheap to call many times. It returns the same errors as Apply.
-func (s *Set) Add(some []Address) error {
+func (s *Set) Add(addresses []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	before := s.owned
-	wanted, faults := s.place(some, inventory{})
-	wanted, err := s.claim(wanted)
-	faults = append(faults, err)
-	var changed changes
+	ownedBefore := s.owned
+	wanted, errs := s.resolveAll(addresses, inventory{})
+	wanted, err := s.recordOwnership(wanted)
+	errs = append(errs, err)
+	var changed changeLog
 	requests := make([]*nl.NetlinkRequest, len(wanted))
-	for i, w := range wanted {
-		requests[i] = addressRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_EXCL, request(w))
+	for i, target := range wanted {
+		requests[i] = addressRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_EXCL, toNetlinkAddr(target))
 	}
-	for i, a := range s.bulk.do(requests, s.rest) {
-		w := wanted[i]
-		err := s.added(w, a.err, before, &changed)
-		if errors.Is(err, ErrForeign) && !before.has(w.entry()) {
-			err = errors.Join(err, s.disclaim(w.entry()))
+	for i, reply := range s.batch.sendAll(requests, s.yield) {
+		target := wanted[i]
+		err := s.handleAddResult(target, reply.err, ownedBefore, &changed)
+		if errors.Is(err, ErrForeign) && !ownedBefore.has(target.entry()) {
+			err = errors.Join(err, s.releaseOwnership(target.entry()))
 		}
-		faults = append(faults, err)
+		errs = append(errs, err)
 	}
-	s.await(changed.fresh)
-	changed.tell(s.log)
-	return errors.Join(faults...)
+	s.waitUntilReachable(changed.fresh)
+	changed.logTo(s.log)
+	return errors.Join(errs...)
 }
 
 // handleAddResult handles err, the kernel's response to adding target. If the address already exists, it is refreshed if it is in
 // ownedBefore, and reported as foreign otherwise. Only this case may need a listing of the kernel's addresses.
-func (s *Set) added(w placed, err error, before ledger, changed *changes) error {
+func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore ledger, changed *changeLog) error {
 	if err == nil {
-		s.remember(w)
-		changed.add(w)
+		s.recordRefresh(target)
+		changed.add(target)
 		return nil
 	}
 	if !errors.Is(err, unix.EEXIST) {
-		return addError(w, err)
+		return addError(target, err)
 	}
-	if before.has(w.entry()) && w.IP.Is4() {
-		return s.replace([]placed{w}, inventory{}, &changes{})
+	if ownedBefore.has(target.entry()) && target.IP.Is4() {
+		return s.replace([]resolvedAddress{target}, inventory{}, &changeLog{})
 	}
-	have, err := present(s.kernel)
+	existing, err := listAddresses(s.kernel)
 	if err != nil {
 		return err
 	}
-	if err := before.foreign(w, have); err != nil {
+	if err := ownedBefore.checkNotForeign(target, existing); err != nil {
 		return err
 	}
-	return s.put([]placed{w}, have, changed)
+	return s.addOrRefresh([]resolvedAddress{target}, existing, changed)
 }
 
 // releaseOwnership removes an address from the state file after it has turned out to be foreign.
-func (s *Set) disclaim(e entry) error {
-	left := s.owned.copy()
-	left.remove(e)
-	if err := store(s.path, left); err != nil {
+func (s *Set) releaseOwnership(e entry) error {
+	remaining := s.owned.clone()
+	remaining.remove(e)
+	if err := saveState(s.statePath, remaining); err != nil {
 		return err
 	}
-	s.owned = left
+	s.owned = remaining
 	return nil
 }
 
 // changeLog collects the addresses that one call of Apply or Add has added and removed.
-type changes struct {
+type changeLog struct {
 	added, removed []string
-	fresh          []placed // the same addresses as in added
+	fresh          []resolvedAddress // the same addresses as in added
 }
 
-func (c *changes) add(w placed) {
-	c.added = append(c.added, w.String())
-	c.fresh = append(c.fresh, w)
+func (c *changeLog) add(target resolvedAddress) {
+	c.added = append(c.added, target.String())
+	c.fresh = append(c.fresh, target)
 }
 
-func (c changes) tell(log *slog.Logger) {
+func (c changeLog) logTo(log *slog.Logger) {
 	if len(c.added)+len(c.removed) > 0 {
 		log.Info("changed addresses", "added", c.added, "removed", c.removed)
 	}
@@ -311,14 +311,14 @@ func (c changes) tell(log *slog.Logger) {
 func (s *Set) Held() ([]Address, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	have, err := present(s.kernel)
+	existing, err := listAddresses(s.kernel)
 	if err != nil {
 		return nil, err
 	}
 	var held []Address
-	for _, p := range have.list {
-		if s.owned.owns(p) {
-			held = append(held, Address{IP: p.ip, Bits: p.bits, Interface: p.iface, Lifetime: p.lifetime})
+	for _, actual := range existing.list {
+		if s.owned.owns(actual) {
+			held = append(held, Address{IP: actual.ip, Bits: actual.bits, Interface: actual.iface, Lifetime: actual.lifetime})
 		}
 	}
 	return held, nil
@@ -361,62 +361,62 @@ func linkOf(a *netlink.LinkAttrs) Link {
 }
 
 // resolvedAddress is a desired address together with the index of its interface.
-type placed struct {
+type resolvedAddress struct {
 	Address
 	index int
 }
 
-func (p placed) entry() entry {
+func (p resolvedAddress) entry() entry {
 	return entry{Interface: p.Interface, Index: p.index, IP: p.IP, Bits: p.Bits}
 }
 
 // addressKey identifies an IP on an interface. It has no prefix length, because the kernel allows an IPv6 address only once per interface.
-type spot struct {
+type addressKey struct {
 	index int
 	ip    netip.Addr
 }
 
 // resolveAll validates the desired addresses and looks up their interfaces. Invalid, foreign and duplicate addresses yield errors.
-func (s *Set) place(desired []Address, have inventory) ([]placed, []error) {
-	var wanted []placed
-	var faults []error
+func (s *Set) resolveAll(desired []Address, existing inventory) ([]resolvedAddress, []error) {
+	var wanted []resolvedAddress
+	var errs []error
 	links := map[string]Link{}
-	taken := map[spot]int{}
+	seenBits := map[addressKey]int{}
 	for _, a := range desired {
-		w, err := s.placeOne(a, links)
+		target, err := s.resolveOne(a, links)
 		if err == nil {
-			err = s.owned.foreign(w, have)
+			err = s.owned.checkNotForeign(target, existing)
 		}
-		if bits, twice := taken[spot{w.index, w.IP}]; err == nil && twice {
-			err = fmt.Errorf("address %s on %s is asked for twice (prefix lengths %d and %d): leave one out", w.IP, w.Interface, bits, w.Bits)
+		if bits, duplicate := seenBits[addressKey{target.index, target.IP}]; err == nil && duplicate {
+			err = fmt.Errorf("address %s on %s is asked for twice (prefix lengths %d and %d): leave one out", target.IP, target.Interface, bits, target.Bits)
 		}
 		if err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 			continue
 		}
-		taken[spot{w.index, w.IP}] = w.Bits
-		wanted = append(wanted, w)
+		seenBits[addressKey{target.index, target.IP}] = target.Bits
+		wanted = append(wanted, target)
 	}
-	return wanted, faults
+	return wanted, errs
 }
 
-func (s *Set) placeOne(a Address, links map[string]Link) (placed, error) {
-	a, err := canonical(a)
+func (s *Set) resolveOne(a Address, links map[string]Link) (resolvedAddress, error) {
+	a, err := normalize(a)
 	if err != nil {
-		return placed{}, err
+		return resolvedAddress{}, err
 	}
 	l, known := links[a.Interface]
 	if !known {
 		if l, err = s.link(a.Interface); err != nil {
-			return placed{}, fmt.Errorf("address %s: %w", a.IP, err)
+			return resolvedAddress{}, fmt.Errorf("address %s: %w", a.IP, err)
 		}
 		links[a.Interface] = l
 	}
-	return placed{Address: a, index: l.Index}, nil
+	return resolvedAddress{Address: a, index: l.Index}, nil
 }
 
 // normalize validates an address, unmaps an IPv4-mapped IP, and fills in the default prefix length.
-func canonical(a Address) (Address, error) {
+func normalize(a Address) (Address, error) {
 	a.IP = a.IP.Unmap()
 	switch {
 	case !a.IP.IsValid():
@@ -437,170 +437,172 @@ func canonical(a Address) (Address, error) {
 
 // recordOwnership writes new addresses to the state file, and returns the addresses that may now be sent to the kernel. If the write
 // fails, it returns only the addresses that were already owned.
-func (s *Set) claim(wanted []placed) ([]placed, error) {
-	var old, fresh []placed
-	for _, w := range wanted {
-		if s.owned.has(w.entry()) {
-			old = append(old, w)
+func (s *Set) recordOwnership(wanted []resolvedAddress) ([]resolvedAddress, error) {
+	var alreadyOwned, fresh []resolvedAddress
+	for _, target := range wanted {
+		if s.owned.has(target.entry()) {
+			alreadyOwned = append(alreadyOwned, target)
 		} else {
-			fresh = append(fresh, w)
+			fresh = append(fresh, target)
 		}
 	}
 	if len(fresh) == 0 {
 		return wanted, nil
 	}
-	claimed := s.owned.copy()
-	for _, w := range fresh {
-		claimed.add(w.entry())
+	claimed := s.owned.clone()
+	for _, target := range fresh {
+		claimed.add(target.entry())
 	}
-	s.rest()
-	if err := store(s.path, claimed); err != nil {
-		return old, fmt.Errorf("nothing is added while the state file cannot be written: %w", err)
+	s.yield()
+	if err := saveState(s.statePath, claimed); err != nil {
+		return alreadyOwned, fmt.Errorf("nothing is added while the state file cannot be written: %w", err)
 	}
 	s.owned = claimed
 	return wanted, nil
 }
 
 // addOrRefresh sends each wanted address to the kernel, unless it is up to date.
-func (s *Set) put(wanted []placed, have inventory, changed *changes) error {
-	var due []placed
-	var faults []error
-	for _, w := range wanted {
-		if s.lasts(w, have) {
+func (s *Set) addOrRefresh(wanted []resolvedAddress, existing inventory, changed *changeLog) error {
+	var due []resolvedAddress
+	var errs []error
+	for _, target := range wanted {
+		if s.isUpToDate(target, existing) {
 			continue
 		}
-		if err := s.makeRoom(w, have, changed); err != nil {
-			faults = append(faults, err)
+		if err := s.removeOtherPrefix(target, existing, changed); err != nil {
+			errs = append(errs, err)
 			continue
 		}
-		due = append(due, w)
+		due = append(due, target)
 	}
-	return errors.Join(append(faults, s.replace(due, have, changed))...)
+	return errors.Join(append(errs, s.replace(due, existing, changed))...)
 }
 
 // isUpToDate reports whether the kernel has the address, and its lifetime needs no refresh yet.
-func (s *Set) lasts(w placed, have inventory) bool {
-	there, ok := have.find(w)
-	if !ok || w.Lifetime == 0 || there.lifetime == 0 {
-		return ok && w.Lifetime == there.lifetime
+func (s *Set) isUpToDate(target resolvedAddress, existing inventory) bool {
+	actual, ok := existing.find(target)
+	if !ok || target.Lifetime == 0 || actual.lifetime == 0 {
+		return ok && target.Lifetime == actual.lifetime
 	}
-	last := s.given[w.entry()]
+	last := s.lastRefresh[target.entry()]
 	age := time.Since(last.began)
 	// The last condition detects a lifetime that another program has shortened. It allows one second, because the kernel rounds.
-	return last.lifetime == w.Lifetime && age < w.Lifetime/refreshDivisor && there.lifetime >= w.Lifetime-age-time.Second
+	return last.lifetime == target.Lifetime && age < target.Lifetime/refreshDivisor && actual.lifetime >= target.Lifetime-age-time.Second
 }
 
 // replace does the equivalent of "ip addr replace" for each address.
-func (s *Set) replace(due []placed, have inventory, changed *changes) error {
-	var faults []error
-	for part := range slices.Chunk(due, bulkSize) {
+func (s *Set) replace(due []resolvedAddress, existing inventory, changed *changeLog) error {
+	var errs []error
+	for part := range slices.Chunk(due, batchSize) {
 		requests := make([]*nl.NetlinkRequest, len(part))
-		for i, w := range part {
-			requests[i] = addressRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, request(w))
+		for i, target := range part {
+			requests[i] = addressRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE, toNetlinkAddr(target))
 		}
-		for i, a := range s.bulk.do(requests, s.rest) {
-			if a.err != nil {
-				faults = append(faults, addError(part[i], a.err))
+		for i, reply := range s.batch.sendAll(requests, s.yield) {
+			if reply.err != nil {
+				errs = append(errs, addError(part[i], reply.err))
 				continue
 			}
-			s.remember(part[i])
-			if _, there := have.find(part[i]); !there {
+			s.recordRefresh(part[i])
+			if _, existed := existing.find(part[i]); !existed {
 				changed.add(part[i])
 			}
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
-func (s *Set) remember(w placed) { s.given[w.entry()] = term{w.Lifetime, time.Now()} }
+func (s *Set) recordRefresh(target resolvedAddress) {
+	s.lastRefresh[target.entry()] = refreshRecord{target.Lifetime, time.Now()}
+}
 
 // addError wraps the kernel's error from adding an address. It returns nil if err is nil.
-func addError(w placed, err error) error {
+func addError(target resolvedAddress, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, unix.EACCES) && w.IP.Is6():
-		return fmt.Errorf("add %s: IPv6 is off on the interface (%s): %w", w, command("net/ipv6/conf/"+w.Interface+"/disable_ipv6", "0"), err)
+	case errors.Is(err, unix.EACCES) && target.IP.Is6():
+		return fmt.Errorf("add %s: IPv6 is off on the interface (%s): %w", target, sysctlCommand("net/ipv6/conf/"+target.Interface+"/disable_ipv6", "0"), err)
 	}
-	return fmt.Errorf("add %s: %w", w, err)
+	return fmt.Errorf("add %s: %w", target, err)
 }
 
 // removeOtherPrefix removes the IPv6 address of target if the interface has it with another prefix length. The kernel allows an IPv6
 // address only once per interface, whatever its prefix length.
-func (s *Set) makeRoom(w placed, have inventory, changed *changes) error {
-	if w.IP.Is4() {
+func (s *Set) removeOtherPrefix(target resolvedAddress, existing inventory, changed *changeLog) error {
+	if target.IP.Is4() {
 		return nil
 	}
-	var faults []error
-	for _, p := range have.byIP[w.IP] {
-		if p.index == w.index && p.bits != w.Bits {
-			faults = append(faults, s.remove([]kernelAddress{p}, changed)...)
+	var errs []error
+	for _, actual := range existing.byIP[target.IP] {
+		if actual.index == target.index && actual.bits != target.Bits {
+			errs = append(errs, s.remove([]kernelAddress{actual}, changed)...)
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // removeUnwanted removes the owned addresses that are not in wanted, first from the kernel and then from the state file.
-func (s *Set) dropAllBut(wanted []placed, have inventory, changed *changes) error {
+func (s *Set) removeUnwanted(wanted []resolvedAddress, existing inventory, changed *changeLog) error {
 	keep := map[entry]bool{}
-	for _, w := range wanted {
-		keep[w.entry()] = true
+	for _, target := range wanted {
+		keep[target.entry()] = true
 	}
-	if !s.owned.exceeds(keep) {
+	if !s.owned.hasEntriesOutside(keep) {
 		return nil
 	}
-	var old []entry
-	left := ledger{}
+	var stale []entry
+	remaining := ledger{}
 	for _, e := range s.owned.list() {
 		if keep[e] {
-			left.add(e)
+			remaining.add(e)
 		} else {
-			old = append(old, e)
+			stale = append(stale, e)
 		}
 	}
-	var faults []error
-	for i, err := range s.drop(old, keep, have, changed) {
+	var errs []error
+	for i, err := range s.removeEntries(stale, keep, existing, changed) {
 		if err != nil {
-			left.add(old[i])
-			faults = append(faults, err)
+			remaining.add(stale[i])
+			errs = append(errs, err)
 			continue
 		}
-		delete(s.given, old[i])
+		delete(s.lastRefresh, stale[i])
 	}
-	s.owned = left
+	s.owned = remaining
 	// If this write fails, the stale entries in the file are harmless, because entries are always checked against the kernel.
-	return errors.Join(append(faults, store(s.path, left))...)
+	return errors.Join(append(errs, saveState(s.statePath, remaining))...)
 }
 
 // removeEntries removes the addresses of the stale entries from the kernel. It returns one error per entry, which is nil on success.
-func (s *Set) drop(old []entry, keep map[entry]bool, have inventory, changed *changes) []error {
+func (s *Set) removeEntries(stale []entry, keep map[entry]bool, existing inventory, changed *changeLog) []error {
 	var listed, unlisted []kernelAddress
-	var ofListed, ofUnlisted []int // for each address above, the index of its entry in stale
-	for i, e := range old {
-		for _, p := range have.byIP[e.IP] {
-			if e.names(p) && !keep[p.entry()] {
-				listed = append(listed, p)
-				ofListed = append(ofListed, i)
+	var listedEntries, unlistedEntries []int // for each address above, the index of its entry in stale
+	for i, e := range stale {
+		for _, actual := range existing.byIP[e.IP] {
+			if e.matches(actual) && !keep[actual.entry()] {
+				listed = append(listed, actual)
+				listedEntries = append(listedEntries, i)
 			}
 		}
-		if have.partial && !keepsAt(keep, e) {
+		if existing.partial && !isKeptByIndex(keep, e) {
 			// The kernel's listing is incomplete, so the address may exist without being listed. Removing a missing address is harmless.
-			unlisted = append(unlisted, e.asKernel())
-			ofUnlisted = append(ofUnlisted, i)
+			unlisted = append(unlisted, e.toKernelAddress())
+			unlistedEntries = append(unlistedEntries, i)
 		}
 	}
-	faults := make([]error, len(old))
+	errs := make([]error, len(stale))
 	for i, err := range s.remove(listed, changed) {
-		faults[ofListed[i]] = errors.Join(faults[ofListed[i]], err)
+		errs[listedEntries[i]] = errors.Join(errs[listedEntries[i]], err)
 	}
-	for i, err := range removeAll(s.bulk, unlisted, s.rest) {
-		faults[ofUnlisted[i]] = errors.Join(faults[ofUnlisted[i]], err)
+	for i, err := range removeAll(s.batch, unlisted, s.yield) {
+		errs[unlistedEntries[i]] = errors.Join(errs[unlistedEntries[i]], err)
 	}
-	return faults
+	return errs
 }
 
-// keepsAt reports whether the same kernel address is kept under another name of its interface.
-func keepsAt(keep map[entry]bool, e entry) bool {
+// isKeptByIndex reports whether the same kernel address is kept under another name of its interface.
+func isKeptByIndex(keep map[entry]bool, e entry) bool {
 	for k := range keep {
 		if k.Index == e.Index && k.IP == e.IP && k.Bits == e.Bits {
 			return true
@@ -610,20 +612,20 @@ func keepsAt(keep map[entry]bool, e entry) bool {
 }
 
 // remove calls removeAll, and records the removed addresses in changed.
-func (s *Set) remove(some []kernelAddress, changed *changes) []error {
-	faults := removeAll(s.bulk, some, s.rest)
-	for i, err := range faults {
+func (s *Set) remove(addresses []kernelAddress, changed *changeLog) []error {
+	errs := removeAll(s.batch, addresses, s.yield)
+	for i, err := range errs {
 		if err == nil {
-			changed.removed = append(changed.removed, some[i].String())
+			changed.removed = append(changed.removed, addresses[i].String())
 		}
 	}
-	return faults
+	return errs
 }
 
 // Cleanup removes all addresses that the state file lists, and then the file. It is meant for systemd's ExecStopPost, and needs no
 // Set. A missing state file is not an error. If an address cannot be removed, the file stays.
 func Cleanup(stateFile string) error {
-	owned, err := load(stateFile)
+	owned, err := loadState(stateFile)
 	if err != nil {
 		return err
 	}
@@ -632,46 +634,46 @@ func Cleanup(stateFile string) error {
 		return fmt.Errorf("open a netlink socket: %w", err)
 	}
 	defer kernel.Close()
-	have, err := present(kernel)
+	existing, err := listAddresses(kernel)
 	if err != nil {
 		return err
 	}
-	var old []kernelAddress
-	for _, p := range have.list {
-		if owned.owns(p) {
-			old = append(old, p)
+	var toRemove []kernelAddress
+	for _, actual := range existing.list {
+		if owned.owns(actual) {
+			toRemove = append(toRemove, actual)
 		}
 	}
 	for _, e := range owned.list() {
-		if have.partial {
-			old = append(old, e.asKernel())
+		if existing.partial {
+			toRemove = append(toRemove, e.toKernelAddress())
 		}
 	}
-	bulk, err := openBulk()
+	batch, err := openBatchSocket()
 	if err != nil {
 		return err
 	}
-	defer bulk.close()
-	if err := errors.Join(removeAll(bulk, old, func() {})...); err != nil {
+	defer batch.close()
+	if err := errors.Join(removeAll(batch, toRemove, func() {})...); err != nil {
 		return err
 	}
 	return statefile.Remove(stateFile)
 }
 
 // removeAll removes addresses from the kernel. It returns one error per address, which is nil if the address is gone.
-func removeAll(b *bulk, some []kernelAddress, rest func()) []error {
-	requests := make([]*nl.NetlinkRequest, len(some))
-	for i, p := range some {
-		requests[i] = addressRequest(unix.RTM_DELADDR, 0, &netlink.Addr{IPNet: p.ipNet(), LinkIndex: p.index})
+func removeAll(b *batchSocket, addresses []kernelAddress, yield func()) []error {
+	requests := make([]*nl.NetlinkRequest, len(addresses))
+	for i, actual := range addresses {
+		requests[i] = addressRequest(unix.RTM_DELADDR, 0, &netlink.Addr{IPNet: actual.ipNet(), LinkIndex: actual.index})
 	}
-	faults := make([]error, len(some))
-	for i, a := range b.do(requests, rest) {
+	errs := make([]error, len(addresses))
+	for i, reply := range b.sendAll(requests, yield) {
 		// These two errors mean that the address or its interface has already disappeared.
-		if a.err != nil && !errors.Is(a.err, unix.EADDRNOTAVAIL) && !errors.Is(a.err, unix.ENODEV) {
-			faults[i] = fmt.Errorf("remove %s: %w", some[i], a.err)
+		if reply.err != nil && !errors.Is(reply.err, unix.EADDRNOTAVAIL) && !errors.Is(reply.err, unix.ENODEV) {
+			errs[i] = fmt.Errorf("remove %s: %w", addresses[i], reply.err)
 		}
 	}
-	return faults
+	return errs
 }
 
 // maxLifetime is the longest finite lifetime. The kernel stores seconds in 32 bits, and reserves the highest value for infinity.
@@ -680,23 +682,23 @@ const maxLifetime = (math.MaxUint32 - 1) * time.Second
 // forever is the kernel's INFINITY_LIFE_TIME.
 const forever = math.MaxUint32
 
-func request(w placed) *netlink.Addr {
+func toNetlinkAddr(target resolvedAddress) *netlink.Addr {
 	a := &netlink.Addr{
-		IPNet:     &net.IPNet{IP: w.IP.AsSlice(), Mask: net.CIDRMask(w.Bits, w.IP.BitLen())},
-		LinkIndex: w.index,
+		IPNet:     &net.IPNet{IP: target.IP.AsSlice(), Mask: net.CIDRMask(target.Bits, target.IP.BitLen())},
+		LinkIndex: target.index,
 		Flags:     unix.IFA_F_NOPREFIXROUTE,
 		ValidLft:  forever,
 	}
-	if w.Lifetime > 0 {
-		a.ValidLft = int((w.Lifetime + time.Second - 1) / time.Second)
+	if target.Lifetime > 0 {
+		a.ValidLft = int((target.Lifetime + time.Second - 1) / time.Second)
 	}
-	if w.IP.Is6() {
+	if target.IP.Is6() {
 		a.Flags |= unix.IFA_F_NODAD
 		return a
 	}
 	// An IPv4 address is not marked as deprecated, because that would only change the output of "ip addr".
 	a.PreferedLft = a.ValidLft
-	if w.Interface == loopback {
+	if target.Interface == loopback {
 		// With a wider scope, an interface without an address would use this VIP as the sender of its ARP requests (see the kernel's
 		// inet_select_addr). Neighbours would then send the VIP's traffic to this host.
 		a.Scope = unix.RT_SCOPE_HOST

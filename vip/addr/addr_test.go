@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	iface = "eth0"
-	limit = 10 * time.Second
+	iface       = "eth0"
+	waitTimeout = 10 * time.Second
 )
 
 var (
@@ -37,9 +37,9 @@ var (
 // addresses that it adds in a state file. All other addresses are "foreign" to it.
 type host struct {
 	*netns.Namespace
-	t     *testing.T
-	state string
-	set   *addr.Set
+	t         *testing.T
+	stateFile string
+	set       *addr.Set
 }
 
 func newHost(t *testing.T, addresses ...netip.Prefix) *host {
@@ -49,23 +49,23 @@ func newHost(t *testing.T, addresses ...netip.Prefix) *host {
 	for _, a := range addresses {
 		n.AddAddress(t, iface, a)
 	}
-	h := &host{Namespace: n, t: t, state: filepath.Join(t.TempDir(), "vip.json")}
-	h.set = h.open()
+	h := &host{Namespace: n, t: t, stateFile: filepath.Join(t.TempDir(), "vip.json")}
+	h.set = h.openSet()
 	return h
 }
 
 // openSet creates another Set with the same state file, as a restarted process would.
-func (h *host) open() *addr.Set {
+func (h *host) openSet() *addr.Set {
 	h.t.Helper()
-	return h.openWith(nil)
+	return h.openSetWithYield(nil)
 }
 
 // openSetWithYield also sets the callback with which the Set yields the CPU during long operations.
-func (h *host) openWith(rest func()) *addr.Set {
+func (h *host) openSetWithYield(yield func()) *addr.Set {
 	h.t.Helper()
 	var set *addr.Set
 	err := h.Do(func() (err error) {
-		set, err = addr.New(addr.Config{StateFile: h.state, Log: slog.New(slog.DiscardHandler), Rest: rest})
+		set, err = addr.New(addr.Config{StateFile: h.stateFile, Log: slog.New(slog.DiscardHandler), Yield: yield})
 		return err
 	})
 	if err != nil {
@@ -83,7 +83,7 @@ func (h *host) apply(desired ...addr.Address) {
 }
 
 // wantAddresses checks that the interface has exactly the given addresses, ignoring link-local addresses.
-func (h *host) want(iface string, prefixes ...string) {
+func (h *host) wantAddresses(iface string, prefixes ...string) {
 	h.t.Helper()
 	var have []string
 	for _, p := range h.Addresses(h.t, iface) {
@@ -97,7 +97,7 @@ func (h *host) want(iface string, prefixes ...string) {
 }
 
 // kernelAddress returns the kernel's record of an IP, with its flags and lifetimes.
-func (h *host) kernel(ip netip.Addr) netlink.Addr {
+func (h *host) kernelAddress(ip netip.Addr) netlink.Addr {
 	h.t.Helper()
 	list, err := h.Netlink().AddrList(h.Link(h.t, iface), netlink.FAMILY_ALL)
 	if err != nil {
@@ -112,15 +112,15 @@ func (h *host) kernel(ip netip.Addr) netlink.Addr {
 	return netlink.Addr{}
 }
 
-func (h *host) stateNames(ip netip.Addr) bool {
-	text, _ := os.ReadFile(h.state)
+func (h *host) stateFileContains(ip netip.Addr) bool {
+	text, _ := os.ReadFile(h.stateFile)
 	return strings.Contains(string(text), `"`+ip.String()+`"`)
 }
 
-func on(ip netip.Addr) addr.Address { return addr.Address{IP: ip, Interface: iface} }
+func onEth0(ip netip.Addr) addr.Address { return addr.Address{IP: ip, Interface: iface} }
 
 func TestString(t *testing.T) {
-	a := on(vip4)
+	a := onEth0(vip4)
 	if got := a.String(); got != "192.0.2.10/32 on eth0" {
 		t.Error(got)
 	}
@@ -132,12 +132,12 @@ func TestString(t *testing.T) {
 
 func TestApplyAddsRefreshesAndRemoves(t *testing.T) {
 	h := newHost(t, host4, host6)
-	lasting := []addr.Address{on(vip4), on(vip6)}
-	lasting[0].Lifetime, lasting[1].Lifetime = time.Minute, time.Minute
-	h.apply(lasting...)
-	h.want(iface, "192.0.2.2/24", "192.0.2.10/32", "2001:db8::2/64", "2001:db8::10/128")
+	vips := []addr.Address{onEth0(vip4), onEth0(vip6)}
+	vips[0].Lifetime, vips[1].Lifetime = time.Minute, time.Minute
+	h.apply(vips...)
+	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.10/32", "2001:db8::2/64", "2001:db8::10/128")
 	for _, ip := range []netip.Addr{vip4, vip6} {
-		a := h.kernel(ip)
+		a := h.kernelAddress(ip)
 		if a.Flags&unix.IFA_F_NOPREFIXROUTE == 0 {
 			t.Errorf("%s has no flag noprefixroute: %#x", ip, a.Flags)
 		}
@@ -148,50 +148,50 @@ func TestApplyAddsRefreshesAndRemoves(t *testing.T) {
 			t.Errorf("%s: flags %#x, preferred %d s; want nodad, not tentative, deprecated", ip, a.Flags, a.PreferedLft)
 		}
 	}
-	lasting[0].Lifetime, lasting[1].Lifetime = time.Hour, 0
-	h.apply(lasting...)
-	if got := h.kernel(vip4).ValidLft; got < 3500 {
+	vips[0].Lifetime, vips[1].Lifetime = time.Hour, 0
+	h.apply(vips...)
+	if got := h.kernelAddress(vip4).ValidLft; got < 3500 {
 		t.Errorf("a refreshed address is valid for %d s, want 3600", got)
 	}
-	if got := uint32(h.kernel(vip6).ValidLft); got != 1<<32-1 {
+	if got := uint32(h.kernelAddress(vip6).ValidLft); got != 1<<32-1 {
 		t.Errorf("an address without lifetime is valid for %d s, want for ever", got)
 	}
-	h.apply(lasting[1])
-	h.want(iface, "192.0.2.2/24", "2001:db8::2/64", "2001:db8::10/128")
-	if h.stateNames(vip4) || !h.stateNames(vip6) {
+	h.apply(vips[1])
+	h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::2/64", "2001:db8::10/128")
+	if h.stateFileContains(vip4) || !h.stateFileContains(vip6) {
 		t.Error("the state file should list only the remaining IPv6 VIP")
 	}
 	h.apply()
-	h.want(iface, "192.0.2.2/24", "2001:db8::2/64")
+	h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::2/64")
 }
 
-func TestAddLeavesTheOthersAlone(t *testing.T) {
+func TestAddKeepsOtherAddresses(t *testing.T) {
 	h := newHost(t, host4, host6)
-	add := func(some ...addr.Address) error { return h.set.Add(some) }
-	next4, next6 := on(vip4.Next()), on(vip6.Next())
+	add := func(addresses ...addr.Address) error { return h.set.Add(addresses) }
+	next4, next6 := onEth0(vip4.Next()), onEth0(vip6.Next())
 	next4.Lifetime, next6.Lifetime = time.Minute, time.Minute
-	h.apply(on(vip4), on(vip6))
+	h.apply(onEth0(vip4), onEth0(vip6))
 	for range 2 { // adds, then refreshes
 		if err := add(next4, next6); err != nil {
 			t.Fatal(err)
 		}
-		h.want(iface, "192.0.2.2/24", "192.0.2.10/32", "192.0.2.11/32", "2001:db8::2/64", "2001:db8::10/128", "2001:db8::11/128")
+		h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.10/32", "192.0.2.11/32", "2001:db8::2/64", "2001:db8::10/128", "2001:db8::11/128")
 		for _, a := range []addr.Address{next4, next6} {
-			if got := time.Duration(h.kernel(a.IP).ValidLft) * time.Second; got > a.Lifetime || got < a.Lifetime-10*time.Second {
+			if got := time.Duration(h.kernelAddress(a.IP).ValidLft) * time.Second; got > a.Lifetime || got < a.Lifetime-10*time.Second {
 				t.Errorf("%s is valid for %s, want %s", a.IP, got, a.Lifetime)
 			}
-			if !h.stateNames(a.IP) {
+			if !h.stateFileContains(a.IP) {
 				t.Errorf("the state file does not name %s", a.IP)
 			}
 		}
 		next4.Lifetime, next6.Lifetime = time.Hour, time.Hour
 	}
-	foreign := on(netip.MustParseAddr("192.0.2.12"))
+	foreign := onEth0(netip.MustParseAddr("192.0.2.12"))
 	h.AddAddress(t, iface, netip.PrefixFrom(foreign.IP, 32))
-	if err := add(foreign, on(host6.Addr())); !errors.Is(err, addr.ErrForeign) || !strings.Contains(err.Error(), "dev eth0") {
+	if err := add(foreign, onEth0(host6.Addr())); !errors.Is(err, addr.ErrForeign) || !strings.Contains(err.Error(), "dev eth0") {
 		t.Errorf("got %v, want ErrForeign", err)
 	}
-	if h.stateNames(foreign.IP) || h.stateNames(host6.Addr()) {
+	if h.stateFileContains(foreign.IP) || h.stateFileContains(host6.Addr()) {
 		t.Error("the state file lists a foreign address")
 	}
 	if err := add(addr.Address{IP: vip4, Interface: "eth7"}); !errors.Is(err, addr.ErrNoLink) {
@@ -203,12 +203,12 @@ func TestAddLeavesTheOthersAlone(t *testing.T) {
 		t.Error(err)
 	}
 	h.apply()
-	h.want(iface, "192.0.2.2/24", "192.0.2.12/32", "2001:db8::2/64")
+	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.12/32", "2001:db8::2/64")
 }
 
 func TestAnAddressExpiresUnlessItIsRefreshed(t *testing.T) {
 	h := newHost(t)
-	short := []addr.Address{on(vip4), on(vip6)}
+	short := []addr.Address{onEth0(vip4), onEth0(vip6)}
 	short[0].Lifetime, short[1].Lifetime = time.Second, 500*time.Millisecond
 	h.apply(short...)
 	held, err := h.set.Held()
@@ -220,19 +220,19 @@ func TestAnAddressExpiresUnlessItIsRefreshed(t *testing.T) {
 			t.Errorf("%s lives for %s, want at most 1 s", a, a.Lifetime)
 		}
 	}
-	netns.Eventually(t, limit, "both addresses expire", func() bool { return len(h.Addresses(t, iface)) == 0 })
+	netns.Eventually(t, waitTimeout, "both addresses expire", func() bool { return len(h.Addresses(t, iface)) == 0 })
 }
 
-func TestPrefixesChange(t *testing.T) {
+func TestApplyChangesPrefixLength(t *testing.T) {
 	h := newHost(t)
 	for _, bits := range []int{24, 32, 0, 16} {
-		a, b := on(vip4), on(vip6)
+		a, b := onEth0(vip4), onEth0(vip6)
 		a.Bits, b.Bits = bits, bits*4
 		h.apply(a, b)
 		if bits == 0 {
 			bits = 32
 		}
-		h.want(iface, netip.PrefixFrom(vip4, bits).String(), netip.PrefixFrom(vip6, bits*4).String())
+		h.wantAddresses(iface, netip.PrefixFrom(vip4, bits).String(), netip.PrefixFrom(vip6, bits*4).String())
 	}
 	h.apply()
 	routes, err := h.Netlink().RouteList(h.Link(t, iface), netlink.FAMILY_V4)
@@ -243,25 +243,25 @@ func TestPrefixesChange(t *testing.T) {
 
 // If a VIP is added before the host's own address in the same subnet, the VIP is the primary address. Without the sysctl
 // promote_secondaries, removing the VIP would remove the host's address too.
-func TestRemovingAVIPTakesNoOtherAddressAlong(t *testing.T) {
+func TestRemovingAVIPKeepsOtherAddressesOfItsSubnet(t *testing.T) {
 	h := newHost(t)
 	var settings []addr.Sysctl
-	if err := h.Do(func() (err error) { settings, err = addr.Sysctls(iface); return err }); err != nil {
+	if err := h.Do(func() (err error) { settings, err = addr.EnsureSysctls(iface); return err }); err != nil {
 		t.Fatal(err, settings)
 	}
-	a := on(vip4)
+	a := onEth0(vip4)
 	a.Bits = 24
 	h.apply(a)
 	h.AddAddress(t, iface, host4)
 	h.apply()
-	h.want(iface, "192.0.2.2/24")
+	h.wantAddresses(iface, "192.0.2.2/24")
 }
 
-func TestANewProcessAdoptsAndSweeps(t *testing.T) {
+func TestRestartedProcessAdoptsVIPsAndRemovesStaleOnes(t *testing.T) {
 	h := newHost(t, host4)
-	h.apply(on(vip4), on(vip6))
+	h.apply(onEth0(vip4), onEth0(vip6))
 	h.set.Close() // leaves the addresses behind, like kill -9
-	h.set = h.open()
+	h.set = h.openSet()
 	held, err := h.set.Held()
 	if err != nil || len(held) != 2 {
 		t.Fatalf("a new process holds %v (%v), want both VIPs", held, err)
@@ -271,27 +271,27 @@ func TestANewProcessAdoptsAndSweeps(t *testing.T) {
 			t.Errorf("held %+v", a)
 		}
 	}
-	h.apply(on(vip6))
-	h.want(iface, "192.0.2.2/24", "2001:db8::10/128")
+	h.apply(onEth0(vip6))
+	h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::10/128")
 }
 
-func TestOnlyWhatTheStateFileNamesIsRemoved(t *testing.T) {
+func TestForeignAddressIsNeverRemoved(t *testing.T) {
 	h := newHost(t, host4)
 	foreign := netip.PrefixFrom(vip4, 32)
 	h.AddAddress(t, iface, foreign)
-	err := h.set.Apply([]addr.Address{on(vip4), on(vip6)})
+	err := h.set.Apply([]addr.Address{onEth0(vip4), onEth0(vip6)})
 	if !errors.Is(err, addr.ErrForeign) || !strings.Contains(err.Error(), "ip addr del 192.0.2.10/32 dev eth0") {
 		t.Errorf("got %v, want ErrForeign with the command", err)
 	}
-	h.want(iface, "192.0.2.2/24", "192.0.2.10/32", "2001:db8::10/128")
+	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.10/32", "2001:db8::10/128")
 	h.apply()
-	if err := h.Do(func() error { return addr.Cleanup(h.state) }); err != nil {
+	if err := h.Do(func() error { return addr.Cleanup(h.stateFile) }); err != nil {
 		t.Error(err)
 	}
-	h.want(iface, "192.0.2.2/24", "192.0.2.10/32")
+	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.10/32")
 	h.RemoveAddress(t, iface, foreign)
-	h.apply(on(vip4))
-	h.want(iface, "192.0.2.2/24", "192.0.2.10/32")
+	h.apply(onEth0(vip4))
+	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.10/32")
 }
 
 // The test disables IPv6, so that adding the address fails after the state file has been written. A crash between the two steps has
@@ -299,66 +299,66 @@ func TestOnlyWhatTheStateFileNamesIsRemoved(t *testing.T) {
 func TestTheStateFileIsWrittenBeforeAnAddress(t *testing.T) {
 	h := newHost(t)
 	h.Sysctl(t, "net/ipv6/conf/"+iface+"/disable_ipv6", "1")
-	err := h.set.Apply([]addr.Address{on(vip6)})
+	err := h.set.Apply([]addr.Address{onEth0(vip6)})
 	if err == nil || !strings.Contains(err.Error(), "sysctl -w net.ipv6.conf.eth0.disable_ipv6=0") {
 		t.Errorf("got %v, want the command that turns IPv6 on", err)
 	}
-	if !h.stateNames(vip6) {
+	if !h.stateFileContains(vip6) {
 		t.Error("the address was tried before the state file named it")
 	}
 	h.set.Close()
-	h.set = h.open()
+	h.set = h.openSet()
 	if held, err := h.set.Held(); err != nil || len(held) != 0 {
 		t.Errorf("holds %v (%v), want nothing", held, err)
 	}
 	h.Sysctl(t, "net/ipv6/conf/"+iface+"/disable_ipv6", "0")
-	h.apply(on(vip6))
-	h.want(iface, "2001:db8::10/128")
+	h.apply(onEth0(vip6))
+	h.wantAddresses(iface, "2001:db8::10/128")
 }
 
-func TestWithoutAStateFileNothingIsAdded(t *testing.T) {
+func TestNothingIsAddedWhileTheStateFileIsUnwritable(t *testing.T) {
 	h := newHost(t)
-	short := on(vip4)
+	short := onEth0(vip4)
 	short.Lifetime = time.Minute
 	h.apply(short)
-	folder := filepath.Dir(h.state)
+	folder := filepath.Dir(h.stateFile)
 	if err := os.Rename(folder, folder+".away"); err != nil {
 		t.Fatal(err)
 	}
 	short.Lifetime = time.Hour
-	err := h.set.Apply([]addr.Address{short, on(vip6)})
+	err := h.set.Apply([]addr.Address{short, onEth0(vip6)})
 	if err == nil || !strings.Contains(err.Error(), "state file") {
 		t.Errorf("got %v, want an error about the state file", err)
 	}
-	h.want(iface, "192.0.2.10/32")
-	if got := h.kernel(vip4).ValidLft; got < 3500 {
+	h.wantAddresses(iface, "192.0.2.10/32")
+	if got := h.kernelAddress(vip4).ValidLft; got < 3500 {
 		t.Errorf("the address was not refreshed: %d s", got)
 	}
 	// Addresses are still removed, but Apply reports that it could not update the file.
 	if err := h.set.Apply(nil); err == nil {
 		t.Error("no error although the state file could not be written")
 	}
-	h.want(iface)
+	h.wantAddresses(iface)
 	if err := os.Rename(folder+".away", folder); err != nil {
 		t.Fatal(err)
 	}
-	h.apply(on(vip6))
-	h.want(iface, "2001:db8::10/128")
+	h.apply(onEth0(vip6))
+	h.wantAddresses(iface, "2001:db8::10/128")
 }
 
 func TestABrokenStateFileIsMovedAside(t *testing.T) {
 	for _, text := range []string{"", "{", `{"schema":2}`, `{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"192.0.2.10","bits":99}]}`} {
 		h := newHost(t)
-		if err := os.WriteFile(h.state, []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(h.stateFile, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := h.Do(func() error { return addr.Cleanup(h.state) }); err == nil || !strings.Contains(err.Error(), h.state) {
+		if err := h.Do(func() error { return addr.Cleanup(h.stateFile) }); err == nil || !strings.Contains(err.Error(), h.stateFile) {
 			t.Errorf("%q: cleanup gave %v, want an error that names the file", text, err)
 		}
-		h.set = h.open()
-		h.apply(on(vip4))
-		h.want(iface, "192.0.2.10/32")
-		if moved, err := os.ReadFile(h.state + ".refused"); err != nil || string(moved) != text {
+		h.set = h.openSet()
+		h.apply(onEth0(vip4))
+		h.wantAddresses(iface, "192.0.2.10/32")
+		if moved, err := os.ReadFile(h.stateFile + ".refused"); err != nil || string(moved) != text {
 			t.Errorf("the broken file was not kept: %q, %v", moved, err)
 		}
 	}
@@ -366,20 +366,20 @@ func TestABrokenStateFileIsMovedAside(t *testing.T) {
 
 func TestCleanupRemovesAllAndTheFile(t *testing.T) {
 	h := newHost(t, host4)
-	h.apply(on(vip4), on(vip6))
+	h.apply(onEth0(vip4), onEth0(vip6))
 	h.set.Close()
 	for range 2 { // the second call has nothing to remove, and must succeed too
-		if err := h.Do(func() error { return addr.Cleanup(h.state) }); err != nil {
+		if err := h.Do(func() error { return addr.Cleanup(h.stateFile) }); err != nil {
 			t.Fatal(err)
 		}
-		h.want(iface, "192.0.2.2/24")
-		if _, err := os.Stat(h.state); !errors.Is(err, os.ErrNotExist) {
+		h.wantAddresses(iface, "192.0.2.2/24")
+		if _, err := os.Stat(h.stateFile); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the state file is still there: %v", err)
 		}
 	}
 }
 
-func TestAddressesThatAreRefused(t *testing.T) {
+func TestInvalidAddressesAreRejected(t *testing.T) {
 	h := newHost(t)
 	// Each key is a part of the expected error. The valid address in the same call must still be applied.
 	for want, a := range map[string]addr.Address{
@@ -392,25 +392,25 @@ func TestAddressesThatAreRefused(t *testing.T) {
 		"lifetime -1s":      {IP: vip6, Lifetime: -time.Second, Interface: iface},
 		"no such interface": {IP: vip4, Interface: "eth7"},
 	} {
-		err := h.set.Apply([]addr.Address{a, on(vip6)})
+		err := h.set.Apply([]addr.Address{a, onEth0(vip6)})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want %q in it", a, err, want)
 		}
-		h.want(iface, "2001:db8::10/128")
+		h.wantAddresses(iface, "2001:db8::10/128")
 	}
-	twice := on(vip6)
+	twice := onEth0(vip6)
 	twice.Bits = 64
-	if err := h.set.Apply([]addr.Address{on(vip6), twice}); err == nil || !strings.Contains(err.Error(), "asked for twice") {
+	if err := h.set.Apply([]addr.Address{onEth0(vip6), twice}); err == nil || !strings.Contains(err.Error(), "asked for twice") {
 		t.Errorf("got %v for one address with two prefixes", err)
 	}
-	h.want(iface, "2001:db8::10/128")
-	mapped := on(netip.AddrFrom16(vip4.As16()))
+	h.wantAddresses(iface, "2001:db8::10/128")
+	mapped := onEth0(netip.AddrFrom16(vip4.As16()))
 	h.apply(mapped)
-	h.want(iface, "192.0.2.10/32")
+	h.wantAddresses(iface, "192.0.2.10/32")
 }
 
 // watch runs the Set and returns a function that waits for a change.
-func (h *host) watch() func(what string) {
+func (h *host) watch() func(event string) {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(h.t.Context())
 	ended := make(chan error, 1)
@@ -421,70 +421,70 @@ func (h *host) watch() func(what string) {
 			h.t.Error(err)
 		}
 	})
-	return func(what string) {
+	return func(event string) {
 		h.t.Helper()
 		select {
 		case <-h.set.Changes():
-		case <-time.After(limit):
-			h.t.Fatal("no change was signalled: " + what)
+		case <-time.After(waitTimeout):
+			h.t.Fatal("no change was signalled: " + event)
 		}
 	}
 }
 
-func TestChangesOfOthersAreTold(t *testing.T) {
+func TestExternalChangesAreSignalled(t *testing.T) {
 	h := newHost(t, host4)
 	// Older kernels report the carrier of a new veth pair up to a second late, which would cause an unexpected signal.
-	netns.Eventually(t, limit, "the link has its carrier", func() bool { return h.Link(t, iface).Attrs().RawFlags&syscall.IFF_RUNNING != 0 })
-	changed := h.watch()
-	h.apply(on(vip4), on(vip6))
-	longer := on(vip4)
+	netns.Eventually(t, waitTimeout, "the link has its carrier", func() bool { return h.Link(t, iface).Attrs().RawFlags&syscall.IFF_RUNNING != 0 })
+	waitForChange := h.watch()
+	h.apply(onEth0(vip4), onEth0(vip6))
+	longer := onEth0(vip4)
 	longer.Lifetime = time.Minute
-	h.apply(longer, on(vip6))
+	h.apply(longer, onEth0(vip6))
 	// This removes vip6. It must not be added again yet, because the Set might then mistake the pending removal event for an external
 	// change. That would only cause an extra Apply in production, but would fail this test.
 	h.apply(longer)
 	// Events arrive in order, so once this removal is signalled, the Set has handled all earlier events.
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
-	changed("a VIP deleted by hand")
+	waitForChange("a VIP deleted by hand")
 	select {
 	case <-h.set.Changes():
 		t.Error("a change by Apply itself was signalled")
 	default:
 	}
-	h.apply(on(vip4), on(vip6))
-	h.want(iface, "192.0.2.2/24", "192.0.2.10/32", "2001:db8::10/128")
+	h.apply(onEth0(vip4), onEth0(vip6))
+	h.wantAddresses(iface, "192.0.2.2/24", "192.0.2.10/32", "2001:db8::10/128")
 
 	h.Down(t, iface)
-	changed("interface down")
-	netns.Eventually(t, limit, "the link is seen down", func() bool {
+	waitForChange("interface down")
+	netns.Eventually(t, waitTimeout, "the link is seen down", func() bool {
 		l, err := h.set.Link(iface)
 		return err == nil && !l.Up
 	})
 	// The kernel removed the IPv6 VIP when the link went down, so Apply must add it again.
 	h.Up(t, iface)
-	changed("interface up")
-	netns.Eventually(t, limit, "the VIPs are back", func() bool {
-		return h.set.Apply([]addr.Address{on(vip4), on(vip6)}) == nil && len(h.Addresses(t, iface)) == 3
+	waitForChange("interface up")
+	netns.Eventually(t, waitTimeout, "the VIPs are back", func() bool {
+		return h.set.Apply([]addr.Address{onEth0(vip4), onEth0(vip6)}) == nil && len(h.Addresses(t, iface)) == 3
 	})
 
-	expiring := on(vip4)
+	expiring := onEth0(vip4)
 	expiring.Lifetime = time.Second
 	h.apply(expiring)
 	for len(h.Addresses(t, iface)) > 1 {
-		changed("a VIP expired") // the signal may also be a late one from the link coming up, hence the loop
+		waitForChange("a VIP expired") // the signal may also be a late one from the link coming up, hence the loop
 	}
 }
 
-func TestAddressesOfOthersAreNotTold(t *testing.T) {
+func TestUnrelatedChangesAreNotSignalled(t *testing.T) {
 	h := newHost(t, host4)
-	changed := h.watch()
-	h.apply(on(vip4))
+	waitForChange := h.watch()
+	h.apply(onEth0(vip4))
 	h.RemoveAddress(t, iface, host4)
-	changed("the host lost an address that VIPs may need")
+	waitForChange("the host lost an address that VIPs may need")
 	h.AddAddress(t, iface, host4)
 	netns.Veth(t, netns.End{Namespace: h.Namespace, Interface: "other0"}, netns.End{Namespace: netns.New(t), Interface: "x"})
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
-	changed("a VIP deleted by hand")
+	waitForChange("a VIP deleted by hand")
 	if _, err := h.set.Held(); err != nil {
 		t.Fatal(err)
 	}
@@ -497,31 +497,31 @@ func TestAddressesOfOthersAreNotTold(t *testing.T) {
 
 func TestAnInterfaceIsRenamed(t *testing.T) {
 	h := newHost(t)
-	changed := h.watch()
-	h.apply(on(vip4), on(vip6))
+	waitForChange := h.watch()
+	h.apply(onEth0(vip4), onEth0(vip6))
 	link := h.Link(t, iface)
 	h.Down(t, iface)
 	if err := h.Netlink().LinkSetName(link, "wan0"); err != nil {
 		t.Fatal(err)
 	}
 	h.Up(t, "wan0")
-	changed("renamed")
-	netns.Eventually(t, limit, "the old name is gone", func() bool {
+	waitForChange("renamed")
+	netns.Eventually(t, waitTimeout, "the old name is gone", func() bool {
 		_, err := h.set.Link(iface)
 		return errors.Is(err, addr.ErrNoLink)
 	})
 	// The desired addresses still name eth0, so the VIPs must be removed from the renamed interface.
-	if err := h.set.Apply([]addr.Address{on(vip4), on(vip6)}); !errors.Is(err, addr.ErrNoLink) {
+	if err := h.set.Apply([]addr.Address{onEth0(vip4), onEth0(vip6)}); !errors.Is(err, addr.ErrNoLink) {
 		t.Errorf("got %v, want ErrNoLink", err)
 	}
-	h.want("wan0")
+	h.wantAddresses("wan0")
 	h.apply(addr.Address{IP: vip4, Interface: "wan0"})
-	h.want("wan0", "192.0.2.10/32")
+	h.wantAddresses("wan0", "192.0.2.10/32")
 }
 
 func TestARenamedInterfaceIsAdoptedUnderItsNewName(t *testing.T) {
 	h := newHost(t)
-	h.apply(on(vip4))
+	h.apply(onEth0(vip4))
 	h.Down(t, iface)
 	if err := h.Netlink().LinkSetName(h.Link(t, iface), "wan0"); err != nil {
 		t.Fatal(err)
@@ -530,13 +530,13 @@ func TestARenamedInterfaceIsAdoptedUnderItsNewName(t *testing.T) {
 		t.Fatalf("holds %v (%v), want the VIP on wan0", held, err)
 	}
 	h.apply(addr.Address{IP: vip4, Interface: "wan0"})
-	h.want("wan0", "192.0.2.10/32")
+	h.wantAddresses("wan0", "192.0.2.10/32")
 }
 
-func TestAnInterfaceIsDeletedAndMadeAnew(t *testing.T) {
+func TestAnInterfaceIsDeletedAndRecreated(t *testing.T) {
 	h := newHost(t)
-	changed := h.watch()
-	h.apply(on(vip4), on(vip6))
+	waitForChange := h.watch()
+	h.apply(onEth0(vip4), onEth0(vip6))
 	before, err := h.set.Link(iface)
 	if err != nil || !before.Up || before.MTU != 1500 || len(before.HardwareAddr) != 6 {
 		t.Fatalf("link %+v, %v", before, err)
@@ -544,14 +544,14 @@ func TestAnInterfaceIsDeletedAndMadeAnew(t *testing.T) {
 	if err := h.Netlink().LinkDel(h.Link(t, iface)); err != nil {
 		t.Fatal(err)
 	}
-	changed("deleted")
-	if err := h.set.Apply([]addr.Address{on(vip4), on(vip6)}); !errors.Is(err, addr.ErrNoLink) {
+	waitForChange("deleted")
+	if err := h.set.Apply([]addr.Address{onEth0(vip4), onEth0(vip6)}); !errors.Is(err, addr.ErrNoLink) {
 		t.Errorf("got %v, want ErrNoLink", err)
 	}
 	netns.Veth(t, netns.End{Namespace: h.Namespace, Interface: iface}, netns.End{Namespace: netns.New(t), Interface: iface})
-	changed("recreated")
-	h.apply(on(vip4), on(vip6))
-	h.want(iface, "192.0.2.10/32", "2001:db8::10/128")
+	waitForChange("recreated")
+	h.apply(onEth0(vip4), onEth0(vip6))
+	h.wantAddresses(iface, "192.0.2.10/32", "2001:db8::10/128")
 	after, err := h.set.Link(iface)
 	if err != nil || after.Index == before.Index {
 		t.Errorf("link %+v, %v; want another index than %d", after, err, before.Index)
@@ -565,38 +565,38 @@ func TestAnInterfaceIsDeletedAndMadeAnew(t *testing.T) {
 // The desired set grows to 1,000 addresses in steps of 25. Apply must send each address to the kernel only once, instead of refreshing
 // all earlier addresses at each step. It must also yield the CPU regularly.
 func TestAThousandAddresses(t *testing.T) {
-	const count, group = 1000, 25
+	const count, step = 1000, 25
 	h := newHost(t)
-	rests := 0
-	h.set = h.openWith(func() { rests++ })
-	told := h.additions()
+	yields := 0
+	h.set = h.openSetWithYield(func() { yields++ })
+	countAdditions := h.watchAdditions()
 	var all []addr.Address
 	for i := range count {
-		a := on(netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)}))
+		a := onEth0(netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)}))
 		a.Lifetime = time.Hour
 		all = append(all, a)
-		if len(all)%group == 0 {
+		if len(all)%step == 0 {
 			h.apply(all...)
 		}
 	}
 	if got := len(h.Addresses(t, iface)); got != count {
 		t.Errorf("the kernel has %d addresses, want %d", got, count)
 	}
-	if got := told(); got != count {
+	if got := countAdditions(); got != count {
 		t.Errorf("the kernel was given an address %d times, want %d", got, count)
 	}
-	if rests < count/group {
-		t.Errorf("yielded %d times, want %d", rests, count/group)
+	if yields < count/step {
+		t.Errorf("yielded %d times, want %d", yields, count/step)
 	}
-	rests = 0
+	yields = 0
 	h.apply()
-	if rests < count/100 || len(h.Addresses(t, iface)) != 0 {
-		t.Errorf("yielded %d times while removing %d addresses; %d are left", rests, count, len(h.Addresses(t, iface)))
+	if yields < count/100 || len(h.Addresses(t, iface)) != 0 {
+		t.Errorf("yielded %d times while removing %d addresses; %d are left", yields, count, len(h.Addresses(t, iface)))
 	}
 }
 
 // watchAdditions subscribes to address events. The returned function counts how often a VIP has been added or refreshed since then.
-func (h *host) additions() (told func() int) {
+func (h *host) watchAdditions() (count func() int) {
 	h.t.Helper()
 	updates, done := make(chan netlink.AddrUpdate), make(chan struct{})
 	if err := h.Do(func() error {
@@ -632,7 +632,7 @@ func TestSysctls(t *testing.T) {
 		t.Helper()
 		found := map[string]addr.Sysctl{}
 		err := h.Do(func() error {
-			all, err := addr.Sysctls(iface)
+			all, err := addr.EnsureSysctls(iface)
 			for _, s := range all {
 				found[s.Key] = s
 			}
@@ -646,7 +646,7 @@ func TestSysctls(t *testing.T) {
 	h.Sysctl(t, "net/ipv4/conf/all/promote_secondaries", "0")
 	h.Sysctl(t, "net/ipv4/conf/"+iface+"/promote_secondaries", "0")
 	for key, s := range read() {
-		if !s.Changed || s.Err != nil || s.Have != s.Want || s.Complaint() != "" {
+		if !s.Changed || s.Err != nil || s.Have != s.Want || s.Warning() != "" {
 			t.Errorf("%s: %+v, want it set", key, s)
 		}
 	}
@@ -669,8 +669,8 @@ func TestSysctls(t *testing.T) {
 		t.Errorf("arp_ignore=2 was touched: %+v", s)
 	}
 	h.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "8")
-	if s := read()["net.ipv4.conf.all.arp_ignore"]; !strings.Contains(s.Complaint(), "sysctl -w net.ipv4.conf.all.arp_ignore=1") {
-		t.Errorf("warning %q, want the command", s.Complaint())
+	if s := read()["net.ipv4.conf.all.arp_ignore"]; !strings.Contains(s.Warning(), "sysctl -w net.ipv4.conf.all.arp_ignore=1") {
+		t.Errorf("warning %q, want the command", s.Warning())
 	}
 }
 
@@ -678,10 +678,10 @@ func TestSysctlsThatCannotBeSet(t *testing.T) {
 	h := newHost(t)
 	var all []addr.Sysctl
 	err := h.Do(func() (err error) {
-		if err := readOnlySysctls(); err != nil {
+		if err := makeSysctlsReadOnly(); err != nil {
 			return err
 		}
-		all, err = addr.Sysctls(iface)
+		all, err = addr.EnsureSysctls(iface)
 		return err
 	})
 	if err != nil {
@@ -691,8 +691,8 @@ func TestSysctlsThatCannotBeSet(t *testing.T) {
 		if s.Key != "net.ipv4.conf.eth0.arp_ignore" {
 			continue
 		}
-		if !errors.Is(s.Err, unix.EROFS) || !strings.Contains(s.Complaint(), "run sysctl -w net.ipv4.conf.eth0.arp_ignore=1") || s.Have != "0" {
-			t.Errorf("%+v, %q", s, s.Complaint())
+		if !errors.Is(s.Err, unix.EROFS) || !strings.Contains(s.Warning(), "run sysctl -w net.ipv4.conf.eth0.arp_ignore=1") || s.Have != "0" {
+			t.Errorf("%+v, %q", s, s.Warning())
 		}
 		return
 	}
@@ -700,7 +700,7 @@ func TestSysctlsThatCannotBeSet(t *testing.T) {
 }
 
 // makeSysctlsReadOnly mounts /proc/sys read-only for this thread, as systemd's ProtectKernelTunables=yes does.
-func readOnlySysctls() error {
+func makeSysctlsReadOnly() error {
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("unshare: %w", err)
 	}
@@ -713,14 +713,14 @@ func readOnlySysctls() error {
 	return unix.Mount("", "/proc/sys", "", unix.MS_BIND|unix.MS_REMOUNT|unix.MS_RDONLY, "")
 }
 
-func TestSysctlsOfNamesThatAreNone(t *testing.T) {
+func TestSysctlsRejectInvalidInterfaceNames(t *testing.T) {
 	netns.Require(t)
 	for _, name := range []string{"", ".", "..", "../all", "eth0/x", "a b", "averyverylongname"} {
-		if _, err := addr.Sysctls(name); err == nil || errors.Is(err, addr.ErrNoLink) {
+		if _, err := addr.EnsureSysctls(name); err == nil || errors.Is(err, addr.ErrNoLink) {
 			t.Errorf("%q: got %v, want an error about the name", name, err)
 		}
 	}
-	if _, err := addr.Sysctls("nosuchif"); !errors.Is(err, addr.ErrNoLink) {
+	if _, err := addr.EnsureSysctls("nosuchif"); !errors.Is(err, addr.ErrNoLink) {
 		t.Errorf("got %v, want ErrNoLink", err)
 	}
 }
@@ -730,16 +730,16 @@ func TestSysctlsOfNamesThatAreNone(t *testing.T) {
 //
 // In the second pass, the loopback interface already has the addresses, as it does while connections drain after a VIP has moved.
 // Apply must still wait for eth0, which does not receive neighbour solicitations for the address until then.
-func TestTheKernelTakesPacketsToWhatWasAdded(t *testing.T) {
+func TestApplyWaitsUntilIPv6AddressesAreReachable(t *testing.T) {
 	h := newHost(t, host4, host6)
-	const rounds, many = 20, 50
+	const rounds, count = 20, 50
 	var desired []addr.Address
-	for i := range many {
+	for i := range count {
 		ip := netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 2: 0x0d, 3: 0xb8, 14: 1, 15: byte(i)})
 		desired = append(desired, addr.Address{IP: ip, Interface: iface, Lifetime: time.Minute})
 	}
 	for i, where := range []string{"nowhere else", "on the loopback, too"} {
-		for _, a := range desired[:i*many] {
+		for _, a := range desired[:i*count] {
 			h.AddAddress(t, "lo", netip.PrefixFrom(a.IP, a.IP.BitLen()))
 		}
 		late := 0
@@ -754,7 +754,7 @@ func TestTheKernelTakesPacketsToWhatWasAdded(t *testing.T) {
 			h.apply()
 		}
 		if late > 0 {
-			t.Errorf("%s: %d of %d addresses were not there when Apply returned", where, late, rounds*many)
+			t.Errorf("%s: %d of %d addresses were not there when Apply returned", where, late, rounds*count)
 		}
 	}
 }

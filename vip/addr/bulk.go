@@ -15,39 +15,39 @@ import (
 
 // batchSize is the number of requests per system call. The kernel handles them at the calling thread's priority, and needs about 0.5
 // ms for 32 new addresses.
-const bulkSize = 32
+const batchSize = 32
 
 // batchSocket is a netlink socket that sends many requests in one system call. netlink.Handle would need a system call and a 64 KiB
 // allocation for each request. That matters because this process runs at real-time priority, so its garbage collector would keep other
 // processes off all cores.
-type bulk struct {
+type batchSocket struct {
 	mu     sync.Mutex // guards the fields below
 	fd     int        // -1 after close
 	buffer []byte     // receives one response at a time
 }
 
 // responseBufferBytes is large enough for either kind of response: a route, or an error that echoes the request.
-const answerBytes = 8 << 10
+const responseBufferBytes = 8 << 10
 
 // responseTimeout is only a safeguard. The kernel queues its response before the call that sends the request returns.
-const answerTimeout = 5 // seconds
+const responseTimeout = 5 // seconds
 
 // openBatchSocket opens the socket in the network namespace of the calling thread.
-func openBulk() (*bulk, error) {
+func openBatchSocket() (*batchSocket, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("open a netlink socket: %w", err)
 	}
 	err = errors.Join(
 		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}),
-		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: answerTimeout}))
+		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: responseTimeout}))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open a netlink socket: %w", err), unix.Close(fd))
 	}
-	return &bulk{fd: fd, buffer: make([]byte, answerBytes)}, nil
+	return &batchSocket{fd: fd, buffer: make([]byte, responseBufferBytes)}, nil
 }
 
-func (b *bulk) close() {
+func (b *batchSocket) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.fd >= 0 {
@@ -57,44 +57,44 @@ func (b *bulk) close() {
 }
 
 // response is the kernel's response to one request.
-type answer struct {
+type response struct {
 	err  error
 	data []byte // the payload if the request was a query, otherwise nil
 }
 
 // sendAll sends the requests in batches, and returns one response per request, in the same order. It calls yield after each batch. If
 // the socket fails, the current batch and all later requests get that error.
-func (b *bulk) do(requests []*nl.NetlinkRequest, rest func()) []answer {
+func (b *batchSocket) sendAll(requests []*nl.NetlinkRequest, yield func()) []response {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	answers := make([]answer, len(requests))
-	for from := 0; from < len(requests); from += bulkSize {
-		to := min(from+bulkSize, len(requests))
-		if err := b.once(requests[from:to], answers[from:to]); err != nil {
-			for i := range answers[from:] {
-				answers[from+i].err = err
+	responses := make([]response, len(requests))
+	for from := 0; from < len(requests); from += batchSize {
+		to := min(from+batchSize, len(requests))
+		if err := b.sendBatch(requests[from:to], responses[from:to]); err != nil {
+			for i := range responses[from:] {
+				responses[from+i].err = err
 			}
-			return answers
+			return responses
 		}
-		rest()
+		yield()
 	}
-	return answers
+	return responses
 }
 
 // sendBatch sends the requests in one system call and fills in responses. Only the last request asks for an acknowledgement, because
 // the kernel reports failures anyway. sendBatch itself returns an error only if the socket fails.
-func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
-	var text []byte
-	index := make(map[uint32]int, len(requests))
+func (b *batchSocket) sendBatch(requests []*nl.NetlinkRequest, responses []response) error {
+	var payload []byte
+	indexBySeq := make(map[uint32]int, len(requests))
 	for i, r := range requests {
 		r.Flags &^= unix.NLM_F_ACK
 		if i == len(requests)-1 {
 			r.Flags |= unix.NLM_F_ACK
 		}
-		index[r.Seq] = i
-		text = append(text, r.Serialize()...)
+		indexBySeq[r.Seq] = i
+		payload = append(payload, r.Serialize()...)
 	}
-	if err := unix.Sendto(b.fd, text, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
+	if err := unix.Sendto(b.fd, payload, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return fmt.Errorf("ask the kernel: %w", err)
 	}
 	for {
@@ -110,13 +110,13 @@ func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
 			return fmt.Errorf("hear from the kernel: %w", err)
 		}
 		for _, m := range messages {
-			i, known := index[m.Header.Seq]
+			i, known := indexBySeq[m.Header.Seq]
 			switch {
 			case !known: // a late response to an earlier batch that failed
 			case m.Header.Type != unix.NLMSG_ERROR:
-				answers[i].data = append([]byte{}, m.Data...)
+				responses[i].data = append([]byte{}, m.Data...)
 			default:
-				answers[i].err = errorOf(m.Data)
+				responses[i].err = parseNetlinkError(m.Data)
 				if i == len(requests)-1 {
 					return nil
 				}
@@ -126,7 +126,7 @@ func (b *bulk) once(requests []*nl.NetlinkRequest, answers []answer) error {
 }
 
 // parseNetlinkError reads a struct nlmsgerr (see netlink(7)). The error code 0 is an acknowledgement, and yields nil.
-func errorOf(data []byte) error {
+func parseNetlinkError(data []byte) error {
 	if len(data) < 4 {
 		return unix.EBADMSG
 	}
@@ -137,8 +137,8 @@ func errorOf(data []byte) error {
 }
 
 // addressRequest builds the same request as the methods AddrAdd, AddrReplace and AddrDel of netlink.Handle.
-func addressRequest(kind, flags int, a *netlink.Addr) *nl.NetlinkRequest {
-	r := nl.NewNetlinkRequest(kind, flags)
+func addressRequest(messageType, flags int, a *netlink.Addr) *nl.NetlinkRequest {
+	r := nl.NewNetlinkRequest(messageType, flags)
 	ip := a.IP.To4()
 	family := nl.FAMILY_V4
 	if ip == nil {
@@ -168,7 +168,7 @@ func addressRequest(kind, flags int, a *netlink.Addr) *nl.NetlinkRequest {
 
 // routeQuery builds a route lookup for ip. The lookup is limited to the interface with the given index, because the loopback interface
 // may have the same address.
-func routeQuestion(ip netip.Addr, index int) *nl.NetlinkRequest {
+func routeQuery(ip netip.Addr, index int) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_GETROUTE, 0)
 	family := unix.AF_INET
 	if ip.Is6() {
@@ -181,6 +181,6 @@ func routeQuestion(ip netip.Addr, index int) *nl.NetlinkRequest {
 }
 
 // isLocal reports whether the response to a routeQuery is a local route, which means that the kernel accepts packets for the IP.
-func (a answer) isLocal() bool {
+func (a response) isLocal() bool {
 	return a.err == nil && len(a.data) >= unix.SizeofRtMsg && nl.DeserializeRtMsg(a.data).Type == unix.RTN_LOCAL
 }

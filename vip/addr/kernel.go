@@ -42,9 +42,9 @@ type inventory struct {
 }
 
 // find returns the address that has the same IP, interface and prefix length as target.
-func (i inventory) find(w placed) (kernelAddress, bool) {
-	for _, p := range i.byIP[w.IP] {
-		if p.index == w.index && p.bits == w.Bits {
+func (i inventory) find(target resolvedAddress) (kernelAddress, bool) {
+	for _, p := range i.byIP[target.IP] {
+		if p.index == target.index && p.bits == target.Bits {
 			return p, true
 		}
 	}
@@ -53,52 +53,52 @@ func (i inventory) find(w placed) (kernelAddress, bool) {
 
 // maxDumpAttempts limits the retries of a netlink dump (listing). The kernel interrupts a dump when addresses change, and new IPv6
 // addresses keep changing state for a moment.
-const dumps = 10
+const maxDumpAttempts = 10
 
 // listAddresses reads all addresses from the kernel. If every attempt is interrupted, it returns the last result, marked as partial.
-func present(kernel *netlink.Handle) (inventory, error) {
+func listAddresses(kernel *netlink.Handle) (inventory, error) {
 	var list []netlink.Addr
 	var links []netlink.Link
 	var err error = netlink.ErrDumpInterrupted
-	for try := 0; try < dumps && errors.Is(err, netlink.ErrDumpInterrupted); try++ {
+	for try := 0; try < maxDumpAttempts && errors.Is(err, netlink.ErrDumpInterrupted); try++ {
 		list, err = kernel.AddrList(nil, netlink.FAMILY_ALL)
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
-		var broken error
-		links, broken = kernel.LinkList()
-		err = cmp.Or(broken, err)
+		var linkErr error
+		links, linkErr = kernel.LinkList()
+		err = cmp.Or(linkErr, err)
 	}
 	partial := errors.Is(err, netlink.ErrDumpInterrupted)
 	if err != nil && !partial {
 		return inventory{}, fmt.Errorf("list the kernel's addresses: %w", err)
 	}
-	names := map[int]string{}
+	interfaceNames := map[int]string{}
 	for _, l := range links {
-		names[l.Attrs().Index] = l.Attrs().Name
+		interfaceNames[l.Attrs().Index] = l.Attrs().Name
 	}
-	found := take(list, names)
+	found := newInventory(list, interfaceNames)
 	found.partial = partial
 	return found, nil
 }
 
-func take(list []netlink.Addr, names map[int]string) inventory {
-	i := inventory{byIP: map[netip.Addr][]kernelAddress{}}
+func newInventory(list []netlink.Addr, interfaceNames map[int]string) inventory {
+	result := inventory{byIP: map[netip.Addr][]kernelAddress{}}
 	for _, a := range list {
 		ip, ok := netip.AddrFromSlice(a.IP)
-		name, there := names[a.LinkIndex]
-		if !ok || !there {
+		name, linkExists := interfaceNames[a.LinkIndex]
+		if !ok || !linkExists {
 			continue
 		}
 		bits, _ := a.Mask.Size()
-		p := kernelAddress{index: a.LinkIndex, iface: name, ip: ip.Unmap(), bits: bits, lifetime: lifetimeOf(a)}
-		i.list = append(i.list, p)
-		i.byIP[p.ip] = append(i.byIP[p.ip], p)
+		address := kernelAddress{index: a.LinkIndex, iface: name, ip: ip.Unmap(), bits: bits, lifetime: remainingLifetime(a)}
+		result.list = append(result.list, address)
+		result.byIP[address.ip] = append(result.byIP[address.ip], address)
 	}
-	return i
+	return result
 }
 
-func lifetimeOf(a netlink.Addr) time.Duration {
+func remainingLifetime(a netlink.Addr) time.Duration {
 	if uint32(a.ValidLft) == forever {
 		return 0
 	}

@@ -16,19 +16,19 @@ import (
 
 // childStateEnv is an environment variable with the path of a state file. If it is set, the test binary runs as the child process that
 // TestKilledAtAnyMoment kills.
-const childState = "HEADGATE_TEST_ADDR_STATE"
+const childStateEnv = "HEADGATE_TEST_ADDR_STATE"
 
 func TestMain(m *testing.M) {
-	if state := os.Getenv(childState); state != "" {
-		fmt.Println(child(state)) // it only returns with an error
+	if state := os.Getenv(childStateEnv); state != "" {
+		fmt.Println(runChild(state)) // it only returns with an error
 		os.Exit(1)
 	}
 	goleak.VerifyTestMain(m)
 }
 
-// child adds, refreshes and removes many addresses until it is killed.
-func child(state string) error {
-	set, err := addr.New(addr.Config{StateFile: state, Log: slog.New(slog.DiscardHandler)})
+// runChild adds, refreshes and removes many addresses until it is killed.
+func runChild(stateFile string) error {
+	set, err := addr.New(addr.Config{StateFile: stateFile, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
@@ -36,11 +36,11 @@ func child(state string) error {
 	var all []addr.Address
 	for v4, v6, i := vip4, vip6, 0; i < 20; i++ {
 		v4, v6 = v4.Next(), v6.Next()
-		all = append(all, on(v4), on(v6))
+		all = append(all, onEth0(v4), onEth0(v6))
 	}
 	for {
-		for _, some := range [][]addr.Address{all, all, all[:10], nil, all[5:30], all[20:]} {
-			if err := set.Apply(some); err != nil {
+		for _, desired := range [][]addr.Address{all, all, all[:10], nil, all[5:30], all[20:]} {
+			if err := set.Apply(desired); err != nil {
 				return err
 			}
 		}
@@ -52,34 +52,34 @@ func child(state string) error {
 func TestKilledAtAnyMoment(t *testing.T) {
 	h := newHost(t, host4, host6)
 	const rounds = 20
-	left, random := 0, seed.Rand(t)
+	leftovers, random := 0, seed.Rand(t)
 	for round := range rounds {
-		h.KillAfter(t, childState, h.state, time.Duration(5+random.IntN(60))*time.Millisecond)
+		h.KillAfter(t, childStateEnv, h.stateFile, time.Duration(5+random.IntN(60))*time.Millisecond)
 		for _, p := range h.Addresses(t, iface) {
 			if p == host4 || p == host6 {
 				continue
 			}
-			left++
-			if !h.stateNames(p.Addr()) {
+			leftovers++
+			if !h.stateFileContains(p.Addr()) {
 				t.Errorf("%s is in the kernel and not in the state file", p)
 			}
 		}
 		switch round % 3 {
 		case 0:
-			if err := h.Do(func() error { return addr.Cleanup(h.state) }); err != nil {
+			if err := h.Do(func() error { return addr.Cleanup(h.stateFile) }); err != nil {
 				t.Fatal(err)
 			}
-			h.want(iface, "192.0.2.2/24", "2001:db8::2/64")
+			h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::2/64")
 		case 1:
-			set := h.open()
+			set := h.openSet()
 			if err := set.Apply(nil); err != nil {
 				t.Fatal(err)
 			}
-			h.want(iface, "192.0.2.2/24", "2001:db8::2/64")
+			h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::2/64")
 		default: // leave the addresses for the next child process
 		}
 	}
-	if left == 0 {
+	if leftovers == 0 {
 		t.Error("no round left an address: the child did nothing")
 	}
 }

@@ -18,11 +18,11 @@ import (
 const loopback = "lo"
 
 // foreignAddresses lists, by interface index, the addresses that are not VIPs of this Set, such as the host's own address.
-type others map[int][]netip.Prefix
+type foreignAddresses map[int][]netip.Prefix
 
-func (s *Set) others(have inventory) others {
-	o := others{}
-	for _, p := range have.list {
+func (s *Set) findForeign(existing inventory) foreignAddresses {
+	o := foreignAddresses{}
+	for _, p := range existing.list {
 		if !s.owned.owns(p) {
 			o[p.index] = append(o[p.index], netip.PrefixFrom(p.ip, p.bits))
 		}
@@ -30,18 +30,18 @@ func (s *Set) others(have inventory) others {
 	return o
 }
 
-func (o others) haveIPv4(index int) bool {
+func (o foreignAddresses) hasIPv4(index int) bool {
 	return slices.ContainsFunc(o[index], func(p netip.Prefix) bool { return p.Addr().Is4() })
 }
 
 // hasRoutableIPv4 reports whether the interface has an IPv4 address that is not link-local.
-func (o others) outward(index int) bool {
+func (o foreignAddresses) hasRoutableIPv4(index int) bool {
 	return slices.ContainsFunc(o[index], func(p netip.Prefix) bool { return p.Addr().Is4() && !p.Addr().IsLinkLocalUnicast() })
 }
 
 // hasSubnetOf reports whether the VIP lies in the subnet of a foreign address on the same interface.
-func (o others) cover(w placed) bool {
-	return slices.ContainsFunc(o[w.index], func(p netip.Prefix) bool { return p.Contains(w.IP) })
+func (o foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
+	return slices.ContainsFunc(o[vip.index], func(p netip.Prefix) bool { return p.Contains(vip.IP) })
 }
 
 // PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
@@ -49,45 +49,45 @@ func (o others) cover(w placed) bool {
 // When an interface loses its last IPv4 address, the kernel removes all its routes, including the administrator's (see
 // fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address. Other hosts also forward draining
 // connections to that address after a VIP has moved. The error wraps [ErrNoLink] if there is no such interface.
-func (s *Set) Hold(iface string) error {
+func (s *Set) PrepareInterface(iface string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l, err := s.link(iface)
+	link, err := s.link(iface)
 	if err != nil {
 		return err
 	}
-	have, err := present(s.kernel)
+	existing, err := listAddresses(s.kernel)
 	if err != nil {
 		return err
 	}
-	return s.hold(l, s.others(have))
+	return s.syncPlaceholder(link, s.findForeign(existing))
 }
 
 // syncPlaceholder adds the placeholder address if the interface has no IPv4 address except VIPs. It removes the placeholder once the
 // interface has a routable address again.
-func (s *Set) hold(l Link, there others) error {
-	own := netip.PrefixFrom(holder(l.HardwareAddr), linkLocalBits)
-	held := slices.Contains(there[l.Index], own)
+func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
+	placeholder := netip.PrefixFrom(placeholderAddress(link.HardwareAddr), linkLocalBits)
+	hasPlaceholder := slices.Contains(foreign[link.Index], placeholder)
 	kind := unix.RTM_NEWADDR
 	flags := unix.NLM_F_CREATE | unix.NLM_F_EXCL
 	switch {
-	case held && there.outward(l.Index):
+	case hasPlaceholder && foreign.hasRoutableIPv4(link.Index):
 		kind = unix.RTM_DELADDR
 		flags = 0
-	case l.Name == loopback || there.haveIPv4(l.Index):
+	case link.Name == loopback || foreign.hasIPv4(link.Index):
 		return nil
 	}
 	request := addressRequest(kind, flags, &netlink.Addr{
-		IPNet: &net.IPNet{IP: own.Addr().AsSlice(), Mask: net.CIDRMask(own.Bits(), 32)}, LinkIndex: l.Index,
+		IPNet: &net.IPNet{IP: placeholder.Addr().AsSlice(), Mask: net.CIDRMask(placeholder.Bits(), 32)}, LinkIndex: link.Index,
 		Scope: unix.RT_SCOPE_LINK, Flags: unix.IFA_F_NOPREFIXROUTE,
 	})
-	if err := s.bulk.do([]*nl.NetlinkRequest{request}, s.rest)[0].err; err != nil {
-		return fmt.Errorf("%s on %s, which keeps the routes there when VIPs go: %w", own.Addr(), l.Name, err)
+	if err := s.batch.sendAll([]*nl.NetlinkRequest{request}, s.yield)[0].err; err != nil {
+		return fmt.Errorf("%s on %s, which keeps the routes there when VIPs go: %w", placeholder.Addr(), link.Name, err)
 	}
-	if held {
-		s.log.Info("the interface has an IPv4 address of the host again: the link-local one is off", "iface", l.Name, "address", own.Addr().String())
+	if hasPlaceholder {
+		s.log.Info("the interface has an IPv4 address of the host again: the link-local one is off", "iface", link.Name, "address", placeholder.Addr().String())
 	} else {
-		s.log.Info("the interface has no IPv4 address but VIPs: a link-local one keeps its routes when they go", "iface", l.Name, "address", own.Addr().String())
+		s.log.Info("the interface has no IPv4 address but VIPs: a link-local one keeps its routes when they go", "iface", link.Name, "address", placeholder.Addr().String())
 	}
 	return nil
 }
@@ -98,68 +98,68 @@ const linkLocalBits = 16
 
 // placeholderAddress derives an address in 169.254.0.0/16 from the hardware address. It avoids the first and last 256 addresses, which
 // are reserved (RFC 3927 section 2.1).
-func holder(hardware net.HardwareAddr) netip.Addr {
+func placeholderAddress(hardware net.HardwareAddr) netip.Addr {
 	h := fnv.New32a()
 	_, _ = h.Write(hardware) // documented never to fail
-	const reserved, rest = 256, 1<<16 - 2*256
-	n := reserved + h.Sum32()%rest
+	const reserved, usable = 256, 1<<16 - 2*256
+	n := reserved + h.Sum32()%usable
 	return netip.AddrFrom4([4]byte{169, 254, byte(n >> 8), byte(n)}) //nolint:gosec // splits n into two bytes
 }
 
 // vipSubnet is the subnet of a VIP, on the interface with the given index.
-type network struct {
+type vipSubnet struct {
 	prefix netip.Prefix
 	index  int
 }
 
 const (
 	// subnetRouteMetric is high, so that the routes of other programs take precedence.
-	networkMetric = 4096
+	subnetRouteMetric = 4096
 	// ipv6RouteLifetime is how long the route to the subnet of an IPv6 VIP outlives the VIP. The host needs the route to respond on
 	// existing connections after a planned move of the VIP.
-	networkStays = 10 * time.Minute
+	ipv6RouteLifetime = 10 * time.Minute
 )
 
 // addSubnetRoutes adds a route to the subnet of each VIP, unless the interface has a foreign address in that subnet. The routes need
 // no cleanup. An IPv4 route has a VIP as its source, so the kernel removes it together with the VIP. An IPv6 route expires.
-func (s *Set) connect(wanted []placed, there others) error {
-	var faults []error
-	seen := map[network]bool{}
-	for _, w := range wanted {
-		n := network{netip.PrefixFrom(w.IP, w.Bits).Masked(), w.index}
-		if w.Bits == w.IP.BitLen() || w.Interface == loopback || seen[n] || there.cover(w) {
+func (s *Set) addSubnetRoutes(wanted []resolvedAddress, foreign foreignAddresses) error {
+	var errs []error
+	seen := map[vipSubnet]bool{}
+	for _, vip := range wanted {
+		subnet := vipSubnet{netip.PrefixFrom(vip.IP, vip.Bits).Masked(), vip.index}
+		if vip.Bits == vip.IP.BitLen() || vip.Interface == loopback || seen[subnet] || foreign.hasSubnetOf(vip) {
 			continue
 		}
-		seen[n] = true
-		if err := s.bulk.do([]*nl.NetlinkRequest{n.route(w.IP)}, s.rest)[0].err; err != nil {
-			faults = append(faults, fmt.Errorf("route to %s, the network of %s: %w", n.prefix, w, err))
+		seen[subnet] = true
+		if err := s.batch.sendAll([]*nl.NetlinkRequest{subnet.routeRequest(vip.IP)}, s.yield)[0].err; err != nil {
+			errs = append(errs, fmt.Errorf("route to %s, the network of %s: %w", subnet.prefix, vip, err))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // UnreachableReason explains why the host could not respond to clients of a /32 IPv4 VIP on the interface. It returns "" if the host
 // could respond. Such a VIP has no subnet route, so it depends on another route or address of the host. These can vanish, for example
 // when a DHCP lease expires.
-func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
+func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l, err := s.link(iface)
+	link, err := s.link(iface)
 	if err != nil {
 		return "", err
 	}
-	have, err := present(s.kernel)
+	existing, err := listAddresses(s.kernel)
 	if err != nil {
 		return "", err
 	}
-	there := s.others(have)
-	if there.cover(placed{Address: Address{IP: vip}, index: l.Index}) {
+	foreign := s.findForeign(existing)
+	if foreign.hasSubnetOf(resolvedAddress{Address: Address{IP: vip}, index: link.Index}) {
 		return "", nil
 	}
-	if r := arpIgnore(iface); r.strict() {
-		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it", iface, vip, dotted(r.path)), nil
+	if r := arpIgnoreRule(iface); r.hasStricterValue() {
+		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it", iface, vip, sysctlKey(r.path)), nil
 	}
-	if there.outward(l.Index) {
+	if foreign.hasRoutableIPv4(link.Index) {
 		return "", nil
 	}
 	routes, err := s.kernel.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
@@ -168,7 +168,7 @@ func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
 	}
 	// A default route is enough, and so is a route through this interface to a destination that is not link-local.
 	if slices.ContainsFunc(routes, func(r netlink.Route) bool {
-		return r.Dst == nil || r.Dst.IP.IsUnspecified() || r.LinkIndex == l.Index && !r.Dst.IP.IsLinkLocalUnicast()
+		return r.Dst == nil || r.Dst.IP.IsUnspecified() || r.LinkIndex == link.Index && !r.Dst.IP.IsLinkLocalUnicast()
 	}) {
 		return "", nil
 	}
@@ -179,7 +179,7 @@ func (s *Set) Mute(iface string, vip netip.Addr) (string, error) {
 func (s *Set) Recheck() { s.notify() }
 
 // routeRequest builds the netlink request that adds a route to the subnet. source is a VIP in that subnet.
-func (n network) route(source netip.Addr) *nl.NetlinkRequest {
+func (n vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWROUTE, unix.NLM_F_CREATE|unix.NLM_F_REPLACE)
 	m := nl.NewRtMsg()
 	m.Scope, m.Family, m.Dst_len = unix.RT_SCOPE_LINK, unix.AF_INET, uint8(n.prefix.Bits()) //nolint:gosec // ≤ 128
@@ -190,11 +190,11 @@ func (n network) route(source netip.Addr) *nl.NetlinkRequest {
 	r.AddData(m)
 	r.AddData(nl.NewRtAttr(unix.RTA_DST, n.prefix.Addr().AsSlice()))
 	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(n.index)))) //nolint:gosec // an index fits in 32 bits
-	r.AddData(nl.NewRtAttr(unix.RTA_PRIORITY, nl.Uint32Attr(networkMetric)))
+	r.AddData(nl.NewRtAttr(unix.RTA_PRIORITY, nl.Uint32Attr(subnetRouteMetric)))
 	if source.Is4() {
 		r.AddData(nl.NewRtAttr(unix.RTA_PREFSRC, source.AsSlice()))
 	} else {
-		r.AddData(nl.NewRtAttr(unix.RTA_EXPIRES, nl.Uint32Attr(uint32(networkStays/time.Second))))
+		r.AddData(nl.NewRtAttr(unix.RTA_EXPIRES, nl.Uint32Attr(uint32(ipv6RouteLifetime/time.Second))))
 	}
 	return r
 }

@@ -23,10 +23,10 @@ type uplink struct {
 }
 
 var (
-	router4  = netip.MustParsePrefix("203.0.113.9/29")
-	router6  = netip.MustParsePrefix("2001:db8:1::9/64")
-	far4     = netip.MustParseAddr("198.51.100.7") // behind the router
-	up4, up6 = netip.MustParseAddr("203.0.113.10"), netip.MustParseAddr("2001:db8:1::10")
+	router4                = netip.MustParsePrefix("203.0.113.9/29")
+	router6                = netip.MustParsePrefix("2001:db8:1::9/64")
+	remoteClient4          = netip.MustParseAddr("198.51.100.7") // behind the router
+	publicVIP4, publicVIP6 = netip.MustParseAddr("203.0.113.10"), netip.MustParseAddr("2001:db8:1::10")
 )
 
 func newUplink(t *testing.T) uplink {
@@ -34,13 +34,13 @@ func newUplink(t *testing.T) uplink {
 	lan, n, router := netns.NewLAN(t), netns.New(t), netns.New(t)
 	lan.Join(t, n, iface)
 	lan.Join(t, router, iface, router4, router6)
-	router.AddAddress(t, "lo", netip.PrefixFrom(far4, 32))
+	router.AddAddress(t, "lo", netip.PrefixFrom(remoteClient4, 32))
 	// these are the strictest ARP settings with which VIPs must work
 	for key, value := range map[string]string{"arp_ignore": "2", "arp_announce": "2", "promote_secondaries": "1"} {
 		n.Sysctl(t, "net/ipv4/conf/"+iface+"/"+key, value)
 	}
-	u := uplink{&host{Namespace: n, t: t, state: filepath.Join(t.TempDir(), "vip.json")}, router}
-	u.set = u.open()
+	u := uplink{&host{Namespace: n, t: t, stateFile: filepath.Join(t.TempDir(), "vip.json")}, router}
+	u.set = u.openSet()
 	route := &netlink.Route{
 		LinkIndex: n.Link(t, iface).Attrs().Index, Gw: router4.Addr().AsSlice(), Flags: int(netlink.FLAG_ONLINK),
 		Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
@@ -83,20 +83,20 @@ func (u uplink) wantRoutes(when string, family int, want ...string) {
 // default route must survive their removal.
 func TestAVIPIsTheOnlyAddressOfItsInterface(t *testing.T) {
 	u := newUplink(t)
-	four, six := on(up4), on(up6)
-	four.Bits, six.Bits = 29, 64
+	ipv4VIP, ipv6VIP := onEth0(publicVIP4), onEth0(publicVIP6)
+	ipv4VIP.Bits, ipv6VIP.Bits = 29, 64
 	for range 2 {
-		u.apply(four, six)
+		u.apply(ipv4VIP, ipv6VIP)
 		u.wantRoutes("with the VIP", netlink.FAMILY_V4, "203.0.113.8/29", "default")
 		u.wantRoutes("with the VIP", netlink.FAMILY_V6, "2001:db8:1::/64")
-		for _, vip := range []netip.Addr{up4, up6} {
-			reach(t, u.router, u.Namespace, vip)
+		for _, vip := range []netip.Addr{publicVIP4, publicVIP6} {
+			connect(t, u.router, u.Namespace, vip)
 		}
-		if from := reachFrom(t, far4, u.router, u.Namespace, up4); from != far4 {
-			t.Errorf("reached from %s, want %s", from, far4)
+		if from := connectFrom(t, remoteClient4, u.router, u.Namespace, publicVIP4); from != remoteClient4 {
+			t.Errorf("reached from %s, want %s", from, remoteClient4)
 		}
 		u.apply()
-		u.want(iface)
+		u.wantAddresses(iface)
 		u.wantRoutes("without the VIP", netlink.FAMILY_V4, "default")
 	}
 }
@@ -104,15 +104,15 @@ func TestAVIPIsTheOnlyAddressOfItsInterface(t *testing.T) {
 // If two VIPs are in the same subnet, the subnet route must stay when either VIP is removed.
 func TestVIPsShareTheirNetwork(t *testing.T) {
 	u := newUplink(t)
-	one, two := on(up4), on(up4.Next())
+	one, two := onEth0(publicVIP4), onEth0(publicVIP4.Next())
 	one.Bits, two.Bits = 29, 29
-	for _, left := range []addr.Address{one, two} {
+	for _, remaining := range []addr.Address{one, two} {
 		u.apply(one, two)
-		u.apply(left)
+		u.apply(remaining)
 		u.wantRoutes("one left", netlink.FAMILY_V4, "203.0.113.8/29", "default")
-		reach(t, u.router, u.Namespace, left.IP)
+		connect(t, u.router, u.Namespace, remaining.IP)
 	}
-	if err := u.Do(func() error { return addr.Cleanup(u.state) }); err != nil {
+	if err := u.Do(func() error { return addr.Cleanup(u.stateFile) }); err != nil {
 		t.Fatal(err)
 	}
 	u.wantRoutes("after the cleanup", netlink.FAMILY_V4, "default")
@@ -120,75 +120,75 @@ func TestVIPsShareTheirNetwork(t *testing.T) {
 
 // If the host has its own address in the VIP's subnet, the kernel's route for that address is enough. The VIP must stay reachable when
 // the host loses that address and gets it back.
-func TestANetworkOfTheHostGetsNoSecondRoute(t *testing.T) {
+func TestSubnetRouteIsAddedOnlyWithoutAHostAddress(t *testing.T) {
 	u := newUplink(t)
-	four, own := on(up4), netip.PrefixFrom(up4.Next(), 29)
-	four.Bits = 29
+	ipv4VIP, own := onEth0(publicVIP4), netip.PrefixFrom(publicVIP4.Next(), 29)
+	ipv4VIP.Bits = 29
 	u.AddAddress(t, iface, own)
-	u.apply(four)
+	u.apply(ipv4VIP)
 	u.wantRoutes("with an own address", netlink.FAMILY_V4, "default")
 	for range 2 {
-		reach(t, u.router, u.Namespace, up4)
+		connect(t, u.router, u.Namespace, publicVIP4)
 		u.RemoveAddress(t, iface, own) // as if the DHCP lease had expired
-		u.apply(four)
+		u.apply(ipv4VIP)
 		u.wantRoutes("without it", netlink.FAMILY_V4, "203.0.113.8/29", "default")
-		reach(t, u.router, u.Namespace, up4)
+		connect(t, u.router, u.Namespace, publicVIP4)
 		u.AddAddress(t, iface, own)
-		u.apply(four)
+		u.apply(ipv4VIP)
 	}
 }
 
 // After a VIP has moved to another host, it stays on the loopback interface while its connections drain. The subnet route must stay
 // for that time. New outgoing connections must use a VIP that is still on the uplink as their source.
-func TestTheNetworkStaysForKeptConnections(t *testing.T) {
+func TestSubnetRouteStaysWhileConnectionsDrain(t *testing.T) {
 	u := newUplink(t)
-	gone, left := on(up4), on(up4.Next())
-	gone.Bits, left.Bits = 29, 29
-	u.apply(gone, left)
-	u.AddAddress(t, "lo", netip.PrefixFrom(up4, 32))
-	u.apply(left)
-	if from := reach(t, u.Namespace, u.router, router4.Addr()); from != left.IP {
-		t.Errorf("the host connects from %s, want %s", from, left.IP)
+	moved, remaining := onEth0(publicVIP4), onEth0(publicVIP4.Next())
+	moved.Bits, remaining.Bits = 29, 29
+	u.apply(moved, remaining)
+	u.AddAddress(t, "lo", netip.PrefixFrom(publicVIP4, 32))
+	u.apply(remaining)
+	if from := connect(t, u.Namespace, u.router, router4.Addr()); from != remaining.IP {
+		t.Errorf("the host connects from %s, want %s", from, remaining.IP)
 	}
-	u.RemoveAddress(t, "lo", netip.PrefixFrom(up4, 32))
-	u.AddAddress(t, "lo", netip.PrefixFrom(left.IP, 32))
+	u.RemoveAddress(t, "lo", netip.PrefixFrom(publicVIP4, 32))
+	u.AddAddress(t, "lo", netip.PrefixFrom(remaining.IP, 32))
 	u.apply()
 	u.wantRoutes("while draining", netlink.FAMILY_V4, "203.0.113.8/29", "default")
-	u.RemoveAddress(t, "lo", netip.PrefixFrom(left.IP, 32))
+	u.RemoveAddress(t, "lo", netip.PrefixFrom(remaining.IP, 32))
 	u.wantRoutes("after draining", netlink.FAMILY_V4, "default")
 }
 
 // A host that loses its own address, for example when a DHCP lease expires, cannot respond on a /32 VIP unless it has another route.
 // With arp_ignore=2, even a route is not enough. An empty reason means that the VIP is reachable.
-func TestMute(t *testing.T) {
+func TestUnreachableReason(t *testing.T) {
 	h := newHost(t, host4)
-	mute := func(when, want string) {
+	wantReason := func(when, want string) {
 		t.Helper()
-		h.apply(on(vip4))
+		h.apply(onEth0(vip4))
 		var why string
 		if err := h.Do(func() (err error) {
-			why, err = h.set.Mute(iface, vip4)
+			why, err = h.set.UnreachableReason(iface, vip4)
 			return err
 		}); err != nil || (why == "") != (want == "") || !strings.Contains(why, want) {
 			t.Errorf("%s: %q (%v), want %q", when, why, err, want)
 		}
 	}
-	mute("with an address", "")
+	wantReason("with an address", "")
 	h.RemoveAddress(t, iface, host4)
-	mute("without", "neither an IPv4 address of its own nor a route")
-	h.routeOnLink(host4.Masked())
-	mute("with a route", "")
+	wantReason("without", "neither an IPv4 address of its own nor a route")
+	h.addLinkRoute(host4.Masked())
+	wantReason("with a route", "")
 	h.Sysctl(t, "net/ipv4/conf/"+iface+"/arp_ignore", "2")
-	mute("with a route, and strict", "arp_ignore=2")
+	wantReason("with a route, and strict", "arp_ignore=2")
 	h.AddAddress(t, iface, host4)
-	mute("with an address again", "")
+	wantReason("with an address again", "")
 }
 
 // A host keeps a moved VIP on its loopback interface while connections drain. It must not use that VIP as the sender of ARP requests,
 // because its neighbours would then send the VIP's traffic to this host instead of the new owner.
-func TestAVIPOnTheLoopbackAsksForNobody(t *testing.T) {
+func TestLoopbackVIPIsNotUsedInARPRequests(t *testing.T) {
 	u := newUplink(t)
-	u.apply(addr.Address{IP: up4, Interface: "lo"})
+	u.apply(addr.Address{IP: publicVIP4, Interface: "lo"})
 	err := u.Do(func() error {
 		conn, err := net.Dial("udp", netip.AddrPortFrom(router4.Addr(), 9).String())
 		if err != nil {
@@ -202,13 +202,13 @@ func TestAVIPOnTheLoopbackAsksForNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	// No wait is needed: the write sends the ARP request, and the router's namespace has processed it when the write returns.
-	if hardware := u.router.Neighbour(t, iface, up4); hardware != nil {
-		t.Errorf("the router takes %s for the owner of %s", hardware, up4)
+	if hardware := u.router.Neighbour(t, iface, publicVIP4); hardware != nil {
+		t.Errorf("the router takes %s for the owner of %s", hardware, publicVIP4)
 	}
 }
 
 // connectFrom is like connect, but binds the client to the source address.
-func reachFrom(t *testing.T, source netip.Addr, from, to *netns.Namespace, ip netip.Addr) netip.Addr {
+func connectFrom(t *testing.T, source netip.Addr, from, to *netns.Namespace, ip netip.Addr) netip.Addr {
 	t.Helper()
-	return reachBy(t, &net.Dialer{Timeout: limit, LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}, from, to, ip)
+	return connectWith(t, &net.Dialer{Timeout: waitTimeout, LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}, from, to, ip)
 }

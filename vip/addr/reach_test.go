@@ -15,28 +15,28 @@ import (
 // addresses must not use a VIP as the source of outgoing connections, because they would break when the VIP moves to another host.
 func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 	client4, client6 := netip.MustParsePrefix("192.0.2.11/24"), netip.MustParsePrefix("2001:db8::11/64")
-	for name, own := range map[string][]netip.Prefix{"with own addresses": {host4, host6}, "without": nil} {
+	for name, hostAddresses := range map[string][]netip.Prefix{"with own addresses": {host4, host6}, "without": nil} {
 		t.Run(name, func(t *testing.T) {
 			lan, n, client := netns.NewLAN(t), netns.New(t), netns.New(t)
-			lan.Join(t, n, iface, own...)
+			lan.Join(t, n, iface, hostAddresses...)
 			lan.Join(t, client, iface, client4, client6)
-			h := &host{Namespace: n, t: t, state: filepath.Join(t.TempDir(), "vip.json")}
-			h.set = h.open()
-			h.apply(on(vip4), on(vip6))
+			h := &host{Namespace: n, t: t, stateFile: filepath.Join(t.TempDir(), "vip.json")}
+			h.set = h.openSet()
+			h.apply(onEth0(vip4), onEth0(vip6))
 			// A /32 or /128 VIP has no subnet route, so a host without its own addresses needs explicit routes to its clients.
-			if own == nil {
+			if hostAddresses == nil {
 				for _, to := range []netip.Prefix{client4, client6} {
-					h.routeOnLink(to.Masked())
+					h.addLinkRoute(to.Masked())
 				}
 			}
 			for _, vip := range []netip.Addr{vip4, vip6} {
-				reach(t, client, h.Namespace, vip)
+				connect(t, client, h.Namespace, vip)
 			}
-			if own == nil {
+			if hostAddresses == nil {
 				return
 			}
 			for own, to := range map[netip.Prefix]netip.Prefix{host4: client4, host6: client6} {
-				if got := reach(t, h.Namespace, client, to.Addr()); got != own.Addr() {
+				if got := connect(t, h.Namespace, client, to.Addr()); got != own.Addr() {
 					t.Errorf("the host connects from %s, want %s", got, own.Addr())
 				}
 			}
@@ -45,15 +45,15 @@ func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 }
 
 // connect opens a TCP connection from the client namespace to ip in the server namespace, and returns its source address.
-func reach(t *testing.T, from, to *netns.Namespace, ip netip.Addr) netip.Addr {
+func connect(t *testing.T, client, server *netns.Namespace, ip netip.Addr) netip.Addr {
 	t.Helper()
-	return reachBy(t, &net.Dialer{Timeout: limit}, from, to, ip)
+	return connectWith(t, &net.Dialer{Timeout: waitTimeout}, client, server, ip)
 }
 
-func reachBy(t *testing.T, by *net.Dialer, from, to *netns.Namespace, ip netip.Addr) netip.Addr {
+func connectWith(t *testing.T, dialer *net.Dialer, client, server *netns.Namespace, ip netip.Addr) netip.Addr {
 	t.Helper()
 	var listener net.Listener
-	err := to.Do(func() (err error) {
+	err := server.Do(func() (err error) {
 		listener, err = net.Listen("tcp", netip.AddrPortFrom(ip, 0).String())
 		return err
 	})
@@ -62,8 +62,8 @@ func reachBy(t *testing.T, by *net.Dialer, from, to *netns.Namespace, ip netip.A
 	}
 	defer func() { _ = listener.Close() }()
 	var conn net.Conn
-	err = from.Do(func() (err error) {
-		conn, err = by.DialContext(t.Context(), "tcp", listener.Addr().String())
+	err = client.Do(func() (err error) {
+		conn, err = dialer.DialContext(t.Context(), "tcp", listener.Addr().String())
 		return err
 	})
 	if err != nil {
@@ -73,7 +73,7 @@ func reachBy(t *testing.T, by *net.Dialer, from, to *netns.Namespace, ip netip.A
 	return conn.LocalAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 }
 
-func (h *host) routeOnLink(to netip.Prefix) {
+func (h *host) addLinkRoute(to netip.Prefix) {
 	h.t.Helper()
 	network := &net.IPNet{IP: to.Addr().AsSlice(), Mask: net.CIDRMask(to.Bits(), to.Addr().BitLen())}
 	route := &netlink.Route{LinkIndex: h.Link(h.t, iface).Attrs().Index, Dst: network, Scope: netlink.SCOPE_LINK}

@@ -11,7 +11,7 @@ func TestFilesOfRelease04(t *testing.T) {
 	for _, name := range []string{"addresses.json", "flows.json"} {
 		sample := samples.File(t, "../../test/e2e/upgrade/testdata/0.4/run/vip/"+name)
 		samples.Decode[stateFile](t, sample)
-		if owned, err := parse(sample); err != nil || len(owned.list()) != 1 {
+		if owned, err := parseState(sample); err != nil || len(owned.list()) != 1 {
 			t.Errorf("%s: got %v, %v; want one address", name, owned, err)
 		}
 	}

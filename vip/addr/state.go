@@ -14,7 +14,7 @@ import (
 
 // schemaVersion is the format version of the state file. The file lists the addresses that this package has added to interfaces, so
 // that a later process can tell them from the addresses of other programs.
-const schema = 1
+const schemaVersion = 1
 
 // stateFileMode is world-readable, because the file contains no secrets.
 const stateFileMode = 0o644
@@ -29,12 +29,12 @@ type entry struct {
 
 // matches reports whether the entry describes the kernel's address. Either the index or the name of the interface must match, because
 // a renamed interface keeps its index, and a recreated interface keeps its name.
-func (e entry) names(p kernelAddress) bool {
-	return e.IP == p.ip && e.Bits == p.bits && (e.Index == p.index || e.Interface == p.iface)
+func (e entry) matches(actual kernelAddress) bool {
+	return e.IP == actual.ip && e.Bits == actual.bits && (e.Index == actual.index || e.Interface == actual.iface)
 }
 
 // toKernelAddress returns the address with the interface name and index that it had when it was added.
-func (e entry) asKernel() kernelAddress {
+func (e entry) toKernelAddress() kernelAddress {
 	return kernelAddress{index: e.Index, iface: e.Interface, ip: e.IP, bits: e.Bits}
 }
 
@@ -54,16 +54,16 @@ func (l ledger) add(e entry) {
 func (l ledger) has(e entry) bool { return slices.Contains(l[e.IP], e) }
 
 // owns reports whether this package has added the kernel's address.
-func (l ledger) owns(p kernelAddress) bool {
-	return slices.ContainsFunc(l[p.ip], func(e entry) bool { return e.names(p) })
+func (l ledger) owns(actual kernelAddress) bool {
+	return slices.ContainsFunc(l[actual.ip], func(e entry) bool { return e.matches(actual) })
 }
 
 // checkNotForeign returns an error that wraps ErrForeign if another program has already added the IP of target to its interface.
-func (l ledger) foreign(w placed, have inventory) error {
-	for _, p := range have.byIP[w.IP] {
-		if p.index == w.index && !l.owns(p) {
+func (l ledger) checkNotForeign(target resolvedAddress, existing inventory) error {
+	for _, actual := range existing.byIP[target.IP] {
+		if actual.index == target.index && !l.owns(actual) {
 			return fmt.Errorf("%s/%d on %s: %w: remove it (ip addr del %s/%d dev %s) or take it out of what configures it",
-				p.ip, p.bits, p.iface, ErrForeign, p.ip, p.bits, p.iface)
+				actual.ip, actual.bits, actual.iface, ErrForeign, actual.ip, actual.bits, actual.iface)
 		}
 	}
 	return nil
@@ -76,8 +76,8 @@ func (l ledger) remove(e entry) {
 	}
 }
 
-// exceeds reports whether the ledger has entries that are not in keep.
-func (l ledger) exceeds(keep map[entry]bool) bool {
+// hasEntriesOutside reports whether the ledger has entries that are not in keep.
+func (l ledger) hasEntriesOutside(keep map[entry]bool) bool {
 	for _, entries := range l {
 		if slices.ContainsFunc(entries, func(e entry) bool { return !keep[e] }) {
 			return true
@@ -86,7 +86,7 @@ func (l ledger) exceeds(keep map[entry]bool) bool {
 	return false
 }
 
-func (l ledger) copy() ledger {
+func (l ledger) clone() ledger {
 	other := make(ledger, len(l))
 	for ip, entries := range l {
 		other[ip] = slices.Clone(entries)
@@ -109,29 +109,29 @@ type stateFile struct {
 }
 
 // errInvalidState means that the state file is damaged or has an unknown format.
-var errState = errors.New("not a state file of VIP addresses")
+var errInvalidState = errors.New("not a state file of VIP addresses")
 
 // loadState reads the state file. A missing file yields an empty ledger.
-func load(path string) (ledger, error) {
-	owned, err := statefile.Read(path, parse)
+func loadState(path string) (ledger, error) {
+	owned, err := statefile.Read(path, parseState)
 	if owned == nil {
 		owned = ledger{}
 	}
 	return owned, err
 }
 
-func parse(text []byte) (ledger, error) {
+func parseState(text []byte) (ledger, error) {
 	var f stateFile
 	if err := json.Unmarshal(text, &f); err != nil {
-		return nil, fmt.Errorf("%w: %w", errState, err)
+		return nil, fmt.Errorf("%w: %w", errInvalidState, err)
 	}
-	if f.Schema != schema {
-		return nil, fmt.Errorf("%w: schema %d, want %d", errState, f.Schema, schema)
+	if f.Schema != schemaVersion {
+		return nil, fmt.Errorf("%w: schema %d, want %d", errInvalidState, f.Schema, schemaVersion)
 	}
 	owned := ledger{}
 	for _, e := range f.Addresses {
 		if !e.valid() {
-			return nil, fmt.Errorf("%w: address %s/%d on %q", errState, e.IP, e.Bits, e.Interface)
+			return nil, fmt.Errorf("%w: address %s/%d on %q", errInvalidState, e.IP, e.Bits, e.Interface)
 		}
 		owned.add(e)
 	}
@@ -139,18 +139,18 @@ func parse(text []byte) (ledger, error) {
 }
 
 // loadOrSetAside is like loadState, but renames an invalid file, logs a warning, and continues with an empty ledger.
-func loadOrRefuse(path string, log *slog.Logger) (ledger, error) {
-	owned, err := load(path)
-	if errors.Is(err, errState) {
-		log.Warn("the state file cannot be used", "file", path, "to", statefile.Aside(path), "err", statefile.SetAside(path, err))
+func loadOrSetAside(path string, log *slog.Logger) (ledger, error) {
+	owned, err := loadState(path)
+	if errors.Is(err, errInvalidState) {
+		log.Warn("the state file cannot be used", "file", path, "to", statefile.AsidePath(path), "err", statefile.SetAside(path, err))
 		return owned, nil
 	}
 	return owned, err
 }
 
 // saveState replaces the state file atomically (fsync, then rename), so that a crash leaves either the old or the new file.
-func store(path string, owned ledger) error {
-	text, err := json.Marshal(stateFile{Schema: schema, Addresses: owned.list()})
+func saveState(path string, owned ledger) error {
+	text, err := json.Marshal(stateFile{Schema: schemaVersion, Addresses: owned.list()})
 	if err != nil {
 		return err
 	}

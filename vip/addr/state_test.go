@@ -15,23 +15,23 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"2001:db8::1","bits":64},{"interface":"a","index":1,"ip":"2001:db8::1","bits":64}]}`))
 	f.Add([]byte(`[]`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		owned, err := parse(text)
+		owned, err := parseState(text)
 		if err != nil {
 			return
 		}
 		path := filepath.Join(t.TempDir(), "state")
-		if err := store(path, owned); err != nil {
+		if err := saveState(path, owned); err != nil {
 			t.Fatal(err)
 		}
 		first, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := load(path)
+		reloaded, err := loadState(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := store(path, again); err != nil {
+		if err := saveState(path, reloaded); err != nil {
 			t.Fatal(err)
 		}
 		second, err := os.ReadFile(path)

@@ -25,16 +25,16 @@ type Sysctl struct {
 }
 
 // Warning returns a message for the administrator, including the command that fixes the setting. It is "" if the setting is correct.
-func (s Sysctl) Complaint() string {
+func (s Sysctl) Warning() string {
 	if s.Err == nil {
 		return ""
 	}
 	return fmt.Sprintf("%s is %s, want %s (%s): run %s, and put it into /etc/sysctl.d to keep it: %v",
-		s.Key, s.Have, s.Want, s.why, command(s.path, s.Want), s.Err)
+		s.Key, s.Have, s.Want, s.why, sysctlCommand(s.path, s.Want), s.Err)
 }
 
 // AffectsARP reports whether this is one of the settings that keep a host from responding to ARP for another host's VIP.
-func (s Sysctl) AboutARP() bool { return strings.Contains(s.path, "/arp_") }
+func (s Sysctl) AffectsARP() bool { return strings.Contains(s.path, "/arp_") }
 
 // interfaceName matches the names that the kernel accepts for an interface. A name becomes part of a path below /proc/sys, so
 // EnsureSysctls also rejects "." and "..".
@@ -50,7 +50,7 @@ var interfaceName = regexp.MustCompile(`^[^/\s:]{1,15}$`)
 //   - ip_nonlocal_bind=1, for IPv4 and IPv6: the proxy may listen on a VIP that is currently on another host.
 //
 // The function itself fails only if the interface name is invalid, or with [ErrNoLink] if there is no such interface.
-func Sysctls(iface string) ([]Sysctl, error) {
+func EnsureSysctls(iface string) ([]Sysctl, error) {
 	if !interfaceName.MatchString(iface) || iface == "." || iface == ".." {
 		return nil, fmt.Errorf("interface %q: a name has 1 to 15 characters, without spaces, slashes and colons", iface)
 	}
@@ -58,8 +58,8 @@ func Sysctls(iface string) ([]Sysctl, error) {
 		return nil, fmt.Errorf("interface %s: %w", iface, ErrNoLink)
 	}
 	var all []Sysctl
-	for _, r := range rules(iface) {
-		if s, there := r.enforce(); there {
+	for _, r := range sysctlRules(iface) {
+		if s, exists := r.enforce(); exists {
 			all = append(all, s)
 		}
 	}
@@ -67,73 +67,73 @@ func Sysctls(iface string) ([]Sysctl, error) {
 }
 
 // sysctlRule describes the required value of one setting.
-type rule struct {
-	path string // relative to /proc/sys
-	also string // the same setting for all interfaces, or ""; the higher of the two values applies
-	want string // the value to write if the current value is not acceptable
-	good []string
-	why  string // the consequence of a wrong value
+type sysctlRule struct {
+	path       string // relative to /proc/sys
+	globalPath string // the same setting for all interfaces, or ""; the higher of the two values applies
+	want       string // the value to write if the current value is not acceptable
+	acceptable []string
+	why        string // the consequence of a wrong value
 }
 
-const confs, confOfAll = "net/ipv4/conf/", "net/ipv4/conf/all/"
+const confDir, globalConfDir = "net/ipv4/conf/", "net/ipv4/conf/all/"
 
 // arpIgnoreRule also accepts the value 2, with which the kernel responds only to ARP requests from the interface's own subnets. The
 // values 3 to 8 would hide the VIP, or respond for addresses of other interfaces.
-func arpIgnore(iface string) rule {
-	return rule{confs + iface + "/arp_ignore", confOfAll + "arp_ignore", "1", []string{"1", "2"}, "else hosts answer ARP for a VIP that is not theirs"}
+func arpIgnoreRule(iface string) sysctlRule {
+	return sysctlRule{confDir + iface + "/arp_ignore", globalConfDir + "arp_ignore", "1", []string{"1", "2"}, "else hosts answer ARP for a VIP that is not theirs"}
 }
 
 // hasStricterValue reports whether the effective value is acceptable but differs from want. That is the case for arp_ignore=2.
-func (r rule) strict() bool {
-	value, err := r.effective()
-	return err == nil && value != r.want && slices.Contains(r.good, value)
+func (r sysctlRule) hasStricterValue() bool {
+	value, err := r.effectiveValue()
+	return err == nil && value != r.want && slices.Contains(r.acceptable, value)
 }
 
-func rules(iface string) []rule {
-	return []rule{
-		arpIgnore(iface),
-		{confs + iface + "/arp_announce", confOfAll + "arp_announce", "2", []string{"2"}, "else a VIP becomes the sender of ARP requests"},
-		{confs + iface + "/promote_secondaries", confOfAll + "promote_secondaries", "1", []string{"1"}, "else a VIP that goes takes other addresses of its network along"},
+func sysctlRules(iface string) []sysctlRule {
+	return []sysctlRule{
+		arpIgnoreRule(iface),
+		{confDir + iface + "/arp_announce", globalConfDir + "arp_announce", "2", []string{"2"}, "else a VIP becomes the sender of ARP requests"},
+		{confDir + iface + "/promote_secondaries", globalConfDir + "promote_secondaries", "1", []string{"1"}, "else a VIP that goes takes other addresses of its network along"},
 		{"net/ipv4/ip_nonlocal_bind", "", "1", []string{"1"}, "else the proxy cannot listen on a VIP of another host"},
 		{"net/ipv6/ip_nonlocal_bind", "", "1", []string{"1"}, "else the proxy cannot listen on a VIP of another host"},
 	}
 }
 
 // enforce reads the setting and corrects it if needed. It returns false if the kernel has no such setting.
-func (r rule) enforce() (Sysctl, bool) {
-	s := Sysctl{Key: dotted(r.path), Want: r.want, why: r.why, path: r.path}
-	have, err := r.effective()
+func (r sysctlRule) enforce() (Sysctl, bool) {
+	result := Sysctl{Key: sysctlKey(r.path), Want: r.want, why: r.why, path: r.path}
+	have, err := r.effectiveValue()
 	if errors.Is(err, fs.ErrNotExist) {
-		return s, false
+		return result, false
 	}
-	if s.Have = have; err != nil {
-		s.Have = "unknown"
-		s.Err = err
-		return s, true
+	if result.Have = have; err != nil {
+		result.Have = "unknown"
+		result.Err = err
+		return result, true
 	}
-	if slices.Contains(r.good, have) {
-		return s, true
+	if slices.Contains(r.acceptable, have) {
+		return result, true
 	}
-	if s.Err = os.WriteFile(sysctlFile(r.path), []byte(r.want), 0o644); s.Err != nil {
-		return s, true
+	if result.Err = os.WriteFile(sysctlFile(r.path), []byte(r.want), 0o644); result.Err != nil {
+		return result, true
 	}
-	s.Changed = true
-	if s.Have, s.Err = r.effective(); s.Err == nil && !slices.Contains(r.good, s.Have) {
+	result.Changed = true
+	if result.Have, result.Err = r.effectiveValue(); result.Err == nil && !slices.Contains(r.acceptable, result.Have) {
 		// The value for all interfaces overrides the value that was just written. Lowering it is left to the administrator.
-		s.Key = dotted(r.also)
-		s.path = r.also
-		s.Changed = false
-		s.Err = errors.New("the higher value of all and the interface counts")
+		result.Key = sysctlKey(r.globalPath)
+		result.path = r.globalPath
+		result.Changed = false
+		result.Err = errors.New("the higher value of all and the interface counts")
 	}
-	return s, true
+	return result, true
 }
 
-func (r rule) effective() (string, error) {
+func (r sysctlRule) effectiveValue() (string, error) {
 	value, err := readNumber(r.path)
-	if err != nil || r.also == "" {
+	if err != nil || r.globalPath == "" {
 		return strconv.Itoa(value), err
 	}
-	other, err := readNumber(r.also)
+	other, err := readNumber(r.globalPath)
 	return strconv.Itoa(max(value, other)), err
 }
 
@@ -152,10 +152,10 @@ func readNumber(path string) (int, error) {
 func sysctlFile(path string) string { return filepath.Join("/proc/sys", path) }
 
 // sysctlCommand returns the shell command with which an administrator can set the value.
-func command(path, value string) string { return "sysctl -w " + dotted(path) + "=" + value }
+func sysctlCommand(path, value string) string { return "sysctl -w " + sysctlKey(path) + "=" + value }
 
 // sysctlKey converts a path to the notation of sysctl(8) by swapping slashes and dots. For example, "conf/eth0.5/arp_ignore" becomes
 // "conf.eth0/5.arp_ignore".
-func dotted(path string) string {
+func sysctlKey(path string) string {
 	return strings.NewReplacer("/", ".", ".", "/").Replace(path)
 }

@@ -18,20 +18,20 @@ import (
 )
 
 // eventBufferBytes is the size of the event socket's receive buffer. It is large because thousands of addresses may change at once.
-const eventBytes = 1 << 20
+const eventBufferBytes = 1 << 20
 
 // eventSocket is a netlink socket that receives the kernel's address and link events. A Set uses it to notice when one of its virtual
 // IP addresses (VIPs) is removed, or when an interface changes.
-type listener = events.Conn
+type eventSocket = events.Conn
 
-func subscribe() (*listener, error) {
+func subscribe() (*eventSocket, error) {
 	conn, err := events.Dial(unix.NETLINK_ROUTE, &events.Config{Groups: unix.RTMGRP_LINK | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR})
 	if err != nil {
 		return nil, fmt.Errorf("subscribe to addresses and links: %w", err)
 	}
 	err = conn.SetBPF(withoutNewAddresses())
 	if err == nil {
-		err = conn.SetReadBuffer(eventBytes)
+		err = conn.SetReadBuffer(eventBufferBytes)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("subscribe to addresses and links: %w", err), conn.Close())
@@ -44,10 +44,10 @@ func subscribe() (*listener, error) {
 func withoutNewAddresses() []bpf.RawInstruction {
 	// This is the offset of the message type in struct nlmsghdr. The field has host byte order, but BPF loads it in network byte order,
 	// so the value to compare is converted in the same way.
-	const typeAt = 4
+	const typeOffset = 4
 	kind := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.RTM_NEWADDR))
 	program, err := bpf.Assemble([]bpf.Instruction{
-		bpf.LoadAbsolute{Off: typeAt, Size: 2},
+		bpf.LoadAbsolute{Off: typeOffset, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(kind), SkipTrue: 1},
 		bpf.RetConstant{Val: math.MaxUint32}, // accept the whole message
 		bpf.RetConstant{Val: 0},              // drop the message
@@ -74,9 +74,9 @@ func (s *Set) listen() error {
 		case err != nil:
 			return fmt.Errorf("read events of addresses and links: %w", err)
 		}
-		s.rest() // yield the CPU, because removing many addresses causes a long burst of events
+		s.yield() // yield the CPU, because removing many addresses causes a long burst of events
 		for _, m := range messages {
-			if s.concerns(m) {
+			if s.isRelevant(m) {
 				s.notify()
 			}
 		}
@@ -87,25 +87,25 @@ func (s *Set) notify() { wakeup.Send(s.changes) }
 
 // isRelevant reports whether an event affects a VIP or a watched interface. Changes that Apply makes itself do not count: Apply
 // deletes a removed address from s.owned before the event is handled, and the BPF filter drops additions.
-func (s *Set) concerns(m events.Message) bool {
+func (s *Set) isRelevant(m events.Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch m.Header.Type { //nolint:exhaustive // other message types are irrelevant
 	case unix.RTM_DELADDR:
-		return s.lost(m.Data)
+		return s.isRelevantRemoval(m.Data)
 	case unix.RTM_NEWLINK:
 		l, ok := parseLink(m)
-		return ok && s.linkChanged(l)
+		return ok && s.updateLink(l)
 	case unix.RTM_DELLINK:
 		l, ok := parseLink(m)
-		return ok && s.linkGone(l)
+		return ok && s.markLinkDeleted(l)
 	}
 	return false
 }
 
-func (s *Set) asked(index int) bool {
+func (s *Set) isWatched(linkIndex int) bool {
 	for _, l := range s.links {
-		if l.Index == index {
+		if l.Index == linkIndex {
 			return true
 		}
 	}
@@ -113,12 +113,12 @@ func (s *Set) asked(index int) bool {
 }
 
 // isRelevantRemoval reports whether an RTM_DELADDR message is about a VIP, or about an address that a VIP may depend on.
-func (s *Set) lost(data []byte) bool {
+func (s *Set) isRelevantRemoval(data []byte) bool {
 	if len(data) < unix.SizeofIfAddrmsg {
 		return false
 	}
 	head := nl.DeserializeIfAddrmsg(data)
-	if head.Family == unix.AF_INET && head.Prefixlen < 32 && s.asked(int(head.Index)) {
+	if head.Family == unix.AF_INET && head.Prefixlen < 32 && s.isWatched(int(head.Index)) {
 		return true // a /32 VIP may have needed the subnet route of this address; see UnreachableReason
 	}
 	attributes, err := nl.ParseRouteAttr(data[head.Len():])
@@ -157,31 +157,31 @@ func parseLink(m events.Message) (Link, bool) {
 
 // updateLink stores the new state of a watched interface, and reports whether it has changed. A renamed interface is recorded as
 // missing under its old name.
-func (s *Set) linkChanged(now Link) bool {
+func (s *Set) updateLink(current Link) bool {
 	changed := false
 	for name, last := range s.links {
-		if last.Index == now.Index && name != now.Name {
+		if last.Index == current.Index && name != current.Name {
 			s.links[name] = Link{Name: name}
 			changed = true
 		}
 	}
-	if last, asked := s.links[now.Name]; asked && !same(last, now) {
-		s.links[now.Name] = now
+	if last, watched := s.links[current.Name]; watched && !sameLinkState(last, current) {
+		s.links[current.Name] = current
 		changed = true
 	}
 	return changed
 }
 
 // markLinkDeleted records that an interface is missing, and reports whether it was watched.
-func (s *Set) linkGone(gone Link) bool {
-	last, asked := s.links[gone.Name]
-	if !asked || last.Index != gone.Index {
+func (s *Set) markLinkDeleted(gone Link) bool {
+	last, watched := s.links[gone.Name]
+	if !watched || last.Index != gone.Index {
 		return false
 	}
 	s.links[gone.Name] = Link{Name: gone.Name}
 	return true
 }
 
-func same(a, b Link) bool {
+func sameLinkState(a, b Link) bool {
 	return a.Index == b.Index && a.Up == b.Up && a.MTU == b.MTU && bytes.Equal(a.HardwareAddr, b.HardwareAddr)
 }

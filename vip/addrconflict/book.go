@@ -22,7 +22,7 @@ type Conflict struct {
 }
 
 // Tracker collects claims. It is safe for concurrent use, and its methods do not block if nobody reads the conflicts.
-type Book struct {
+type Tracker struct {
 	conflicts chan Conflict // unbuffered, so that a newer claim can still replace a conflict in pending
 	wake      chan struct{} // capacity 1; tells deliverLoop that pending has changed
 	closed    chan struct{}
@@ -37,23 +37,23 @@ type Book struct {
 }
 
 // Open creates a Tracker without watched addresses, and starts the goroutine that delivers conflicts. The caller must close it.
-func Open() *Book {
-	b := &Book{
+func Open() *Tracker {
+	t := &Tracker{
 		conflicts: make(chan Conflict), wake: make(chan struct{}, 1), closed: make(chan struct{}), ended: make(chan struct{}),
 		watched: map[netip.Addr]bool{}, pending: map[netip.Addr]Conflict{}, probes: map[netip.Addr][]chan net.HardwareAddr{},
 	}
-	go b.handOut()
-	return b
+	go t.deliverLoop()
+	return t
 }
 
 // Close stops the goroutine and waits for it. It does not close the Conflicts channel, and may be called more than once.
-func (b *Book) Close() {
+func (b *Tracker) Close() {
 	b.closing.Do(func() { close(b.closed) })
 	<-b.ended
 }
 
 // Watch replaces the set of addresses for which conflicts are reported. Undelivered conflicts of other addresses are dropped.
-func (b *Book) Watch(ips []netip.Addr) {
+func (b *Tracker) Watch(ips []netip.Addr) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	clear(b.watched)
@@ -61,51 +61,51 @@ func (b *Book) Watch(ips []netip.Addr) {
 		b.watched[ip.Unmap()] = true
 	}
 	maps.DeleteFunc(b.pending, func(ip netip.Addr, _ Conflict) bool { return !b.watched[ip] })
-	b.lookAgain()
+	b.wakeDelivery()
 }
 
-// Cares reports whether the address is watched or probed, so that a reader can skip other packets.
-func (b *Book) Cares(ip netip.Addr) bool {
+// IsWatched reports whether the address is watched or probed, so that a reader can skip other packets.
+func (b *Tracker) IsWatched(ip netip.Addr) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.watched[ip] || len(b.probes[ip]) > 0
 }
 
 // Claim notes that another machine has claimed the address.
-func (b *Book) Claim(ip netip.Addr, by net.HardwareAddr) {
+func (b *Tracker) Claim(ip netip.Addr, claimant net.HardwareAddr) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	by = slices.Clone(by)
-	for _, answer := range b.probes[ip] {
+	claimant = slices.Clone(claimant)
+	for _, response := range b.probes[ip] {
 		select {
-		case answer <- by:
+		case response <- claimant:
 		default: // a probe only needs the first response
 		}
 	}
 	if !b.watched[ip] {
 		return
 	}
-	if _, waits := b.pending[ip]; !waits {
+	if _, isPending := b.pending[ip]; !isPending {
 		b.order = append(b.order, ip)
 	}
-	b.pending[ip] = Conflict{IP: ip, HardwareAddr: by, At: time.Now()}
-	b.lookAgain()
+	b.pending[ip] = Conflict{IP: ip, HardwareAddr: claimant, At: time.Now()}
+	b.wakeDelivery()
 }
 
 // wakeDelivery makes deliverLoop read pending again, so that it does not keep trying to deliver an outdated conflict.
-func (b *Book) lookAgain() { wakeup.Send(b.wake) }
+func (b *Tracker) wakeDelivery() { wakeup.Send(b.wake) }
 
 // Probe returns a channel that receives the MAC address of the next machine that claims ip. The caller sends the probe packet itself,
 // and calls stop when it no longer waits for a response.
-func (b *Book) Probe(ip netip.Addr) (answer <-chan net.HardwareAddr, stop func()) {
+func (b *Tracker) Probe(ip netip.Addr) (response <-chan net.HardwareAddr, stop func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	mine := make(chan net.HardwareAddr, 1) // buffers the first response until the caller reads it
-	b.probes[ip] = append(b.probes[ip], mine)
-	return mine, func() {
+	result := make(chan net.HardwareAddr, 1) // buffers the first response until the caller reads it
+	b.probes[ip] = append(b.probes[ip], result)
+	return result, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.probes[ip] = slices.DeleteFunc(b.probes[ip], func(c chan net.HardwareAddr) bool { return c == mine })
+		b.probes[ip] = slices.DeleteFunc(b.probes[ip], func(c chan net.HardwareAddr) bool { return c == result })
 		if len(b.probes[ip]) == 0 {
 			delete(b.probes, ip)
 		}
@@ -113,12 +113,12 @@ func (b *Book) Probe(ip netip.Addr) (answer <-chan net.HardwareAddr, stop func()
 }
 
 // Conflicts returns a channel that delivers the newest claim of each watched address. Reading it is optional.
-func (b *Book) Conflicts() <-chan Conflict { return b.conflicts }
+func (b *Tracker) Conflicts() <-chan Conflict { return b.conflicts }
 
-func (b *Book) handOut() {
+func (b *Tracker) deliverLoop() {
 	defer close(b.ended)
 	for {
-		next, ok := b.first()
+		next, ok := b.nextPending()
 		if !ok {
 			select {
 			case <-b.wake:
@@ -129,7 +129,7 @@ func (b *Book) handOut() {
 		}
 		select {
 		case b.conflicts <- next:
-			b.handedOut(next)
+			b.markDelivered(next)
 		case <-b.wake: // next may have been replaced by a newer claim, or may no longer be watched
 		case <-b.closed:
 			return
@@ -137,11 +137,11 @@ func (b *Book) handOut() {
 	}
 }
 
-func (b *Book) first() (Conflict, bool) {
+func (b *Tracker) nextPending() (Conflict, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for len(b.order) > 0 {
-		if c, waits := b.pending[b.order[0]]; waits {
+		if c, isPending := b.pending[b.order[0]]; isPending {
 			return c, true
 		}
 		b.order = b.order[1:]
@@ -150,7 +150,7 @@ func (b *Book) first() (Conflict, bool) {
 }
 
 // markDelivered removes the conflict from pending, unless a newer claim has replaced it in the meantime.
-func (b *Book) handedOut(c Conflict) {
+func (b *Tracker) markDelivered(c Conflict) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.pending[c.IP].At.Equal(c.At) {

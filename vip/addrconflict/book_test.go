@@ -12,49 +12,49 @@ import (
 
 // In these tests, Claim(ip, mac) simulates an ARP or NDP packet in which the machine with that MAC address says that it has the IP.
 var (
-	one   = netip.MustParseAddr("192.0.2.1")
-	two   = netip.MustParseAddr("2001:db8::2")
-	ann   = net.HardwareAddr{2, 0, 0, 0, 0, 1}
-	berta = net.HardwareAddr{2, 0, 0, 0, 0, 2}
+	ipv4 = netip.MustParseAddr("192.0.2.1")
+	ipv6 = netip.MustParseAddr("2001:db8::2")
+	macA = net.HardwareAddr{2, 0, 0, 0, 0, 1}
+	macB = net.HardwareAddr{2, 0, 0, 0, 0, 2}
 )
 
 // nextConflict waits until all goroutines are idle, and then returns the next conflict, or false if there is none.
-func next(b *addrconflict.Book) (addrconflict.Conflict, bool) {
+func nextConflict(tracker *addrconflict.Tracker) (addrconflict.Conflict, bool) {
 	synctest.Wait()
 	select {
-	case c := <-b.Conflicts():
+	case c := <-tracker.Conflicts():
 		return c, true
 	default:
 		return addrconflict.Conflict{}, false
 	}
 }
 
-func TestTheNewestClaimOfEachAddressWaits(t *testing.T) {
+func TestOnlyTheNewestClaimPerAddressIsDelivered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := addrconflict.Open()
-		defer b.Close()
-		b.Watch([]netip.Addr{one, two})
+		tracker := addrconflict.Open()
+		defer tracker.Close()
+		tracker.Watch([]netip.Addr{ipv4, ipv6})
 		// Claim must not block although nobody reads the conflicts.
 		for range 1000 {
-			b.Claim(one, ann)
-			b.Claim(two, ann)
+			tracker.Claim(ipv4, macA)
+			tracker.Claim(ipv6, macA)
 		}
 		time.Sleep(time.Second) // advances the fake clock of synctest
-		b.Claim(one, berta)
+		tracker.Claim(ipv4, macB)
 		for _, want := range []struct {
 			mac net.HardwareAddr
 			ip  netip.Addr
-		}{{berta, one}, {ann, two}} {
-			c, ok := next(b)
+		}{{macB, ipv4}, {macA, ipv6}} {
+			c, ok := nextConflict(tracker)
 			if !ok || c.IP != want.ip || c.HardwareAddr.String() != want.mac.String() {
 				t.Errorf("got %+v, %t; want %s by %s", c, ok, want.ip, want.mac)
 			}
 		}
-		if c, ok := next(b); ok {
+		if c, ok := nextConflict(tracker); ok {
 			t.Errorf("unexpected conflict: %+v", c)
 		}
-		b.Claim(one, ann)
-		if c, ok := next(b); !ok || c.IP != one || !c.At.Equal(time.Now()) {
+		tracker.Claim(ipv4, macA)
+		if c, ok := nextConflict(tracker); !ok || c.IP != ipv4 || !c.At.Equal(time.Now()) {
 			t.Errorf("got %+v, %t; want a conflict with the current time", c, ok)
 		}
 	})
@@ -62,49 +62,49 @@ func TestTheNewestClaimOfEachAddressWaits(t *testing.T) {
 
 func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := addrconflict.Open()
-		defer b.Close()
-		b.Claim(one, ann)
-		b.Watch([]netip.Addr{netip.AddrFrom16(one.As16()), two}) // an IPv4-mapped address counts as IPv4
-		if b.Cares(netip.MustParseAddr("192.0.2.9")) || !b.Cares(one) {
+		tracker := addrconflict.Open()
+		defer tracker.Close()
+		tracker.Claim(ipv4, macA)
+		tracker.Watch([]netip.Addr{netip.AddrFrom16(ipv4.As16()), ipv6}) // an IPv4-mapped address counts as IPv4
+		if tracker.IsWatched(netip.MustParseAddr("192.0.2.9")) || !tracker.IsWatched(ipv4) {
 			t.Error("IsWatched does not match the watched addresses")
 		}
-		b.Claim(one, ann)
-		b.Claim(two, ann)
+		tracker.Claim(ipv4, macA)
+		tracker.Claim(ipv6, macA)
 		synctest.Wait()
-		b.Watch([]netip.Addr{two})
-		if c, ok := next(b); !ok || c.IP != two {
-			t.Errorf("got %+v, %t; want only the conflict of %s", c, ok, two)
+		tracker.Watch([]netip.Addr{ipv6})
+		if c, ok := nextConflict(tracker); !ok || c.IP != ipv6 {
+			t.Errorf("got %+v, %t; want only the conflict of %s", c, ok, ipv6)
 		}
-		if c, ok := next(b); ok {
+		if c, ok := nextConflict(tracker); ok {
 			t.Errorf("unexpected conflict: %+v", c)
 		}
 	})
 }
 
-func TestAProbeGetsTheFirstAnswer(t *testing.T) {
+func TestProbeGetsTheFirstResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := addrconflict.Open()
-		defer b.Close()
-		first, stopFirst := b.Probe(one)
-		second, stopSecond := b.Probe(one)
-		b.Claim(two, berta)
-		b.Claim(one, ann)
-		b.Claim(one, berta)
-		for _, answer := range []<-chan net.HardwareAddr{first, second} {
-			if got := <-answer; got.String() != ann.String() {
-				t.Errorf("answered by %s, want %s", got, ann)
+		tracker := addrconflict.Open()
+		defer tracker.Close()
+		first, stopFirst := tracker.Probe(ipv4)
+		second, stopSecond := tracker.Probe(ipv4)
+		tracker.Claim(ipv6, macB)
+		tracker.Claim(ipv4, macA)
+		tracker.Claim(ipv4, macB)
+		for _, response := range []<-chan net.HardwareAddr{first, second} {
+			if got := <-response; got.String() != macA.String() {
+				t.Errorf("answered by %s, want %s", got, macA)
 			}
 		}
 		stopFirst()
-		if !b.Cares(one) {
+		if !tracker.IsWatched(ipv4) {
 			t.Error("the address is not watched although the second probe still runs")
 		}
 		stopSecond()
-		if b.Cares(one) {
+		if tracker.IsWatched(ipv4) {
 			t.Error("the address is still watched after all probes have stopped")
 		}
-		if c, ok := next(b); ok {
+		if c, ok := nextConflict(tracker); ok {
 			t.Errorf("an unwatched address gave %+v", c)
 		}
 	})

@@ -29,8 +29,8 @@ var ErrNotIPv4 = errors.New("ARP is for IPv4 addresses")
 const (
 	// probeCount and probeWait are much shorter than the schedule of RFC 5227. A neighbour replies in about 0.1 ms, and waiting the RFC's
 	// 4 to 7 s during a failover would be an outage.
-	probes    = 2
-	probeWait = 20 * time.Millisecond
+	probeCount = 2
+	probeWait  = 20 * time.Millisecond
 
 	// frameBytes is the size of the receive buffer. It fits an ARP packet with header and padding, so longer frames can safely be truncated.
 	frameBytes = 128
@@ -39,12 +39,12 @@ const (
 // Link sends and receives ARP packets on one interface, which needs no IPv4 address. Link identifies the interface by name, so it
 // keeps working if the interface is deleted and created again. It is safe for concurrent use.
 type Link struct {
-	log    *slog.Logger
-	socket *ether.Socket
-	book   *addrconflict.Book
-	closed chan struct{}
-	once   sync.Once
-	reader sync.WaitGroup
+	log       *slog.Logger
+	socket    *ether.Socket
+	conflicts *addrconflict.Tracker
+	closed    chan struct{}
+	once      sync.Once
+	reader    sync.WaitGroup
 }
 
 // Open starts listening on an interface in the network namespace of the calling thread. It needs CAP_NET_RAW, and the caller must
@@ -54,7 +54,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Link{log: log.With("iface", iface), socket: socket, book: addrconflict.Open(), closed: make(chan struct{})}
+	l := &Link{log: log.With("iface", iface), socket: socket, conflicts: addrconflict.Open(), closed: make(chan struct{})}
 	l.reader.Go(l.listen)
 	return l, nil
 }
@@ -66,7 +66,7 @@ func (l *Link) Close() error {
 		close(l.closed)
 		err = l.socket.Close()
 		l.reader.Wait()
-		l.book.Close()
+		l.conflicts.Close()
 	})
 	return err
 }
@@ -75,23 +75,23 @@ func (l *Link) Close() error {
 // The packet is a request, because some neighbours ignore unsolicited replies. Announce does not repeat the packet, and does not check
 // that this host has the VIP.
 func (l *Link) Announce(vip netip.Addr) error {
-	return l.request(vip, vip)
+	return l.sendRequest(vip, vip)
 }
 
 // Probe checks whether another host uses the VIP. It sends up to two ARP probes (RFC 5227 section 2.1.1), and waits 20 ms after each.
 // It returns the hardware address of the first host that responds and true, or false if no host responds.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
-	answer, stop := l.book.Probe(vip.Unmap())
+	replies, stop := l.conflicts.Probe(vip.Unmap())
 	defer stop()
 	timer := time.NewTimer(probeWait)
 	defer timer.Stop()
-	for range probes {
-		if err := l.request(netip.IPv4Unspecified(), vip); err != nil {
+	for range probeCount {
+		if err := l.sendRequest(netip.IPv4Unspecified(), vip); err != nil {
 			return nil, false, err
 		}
 		timer.Reset(probeWait)
 		select {
-		case owner := <-answer:
+		case owner := <-replies:
 			return owner, true, nil
 		case <-timer.C:
 		case <-ctx.Done():
@@ -104,22 +104,22 @@ func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, boo
 }
 
 // Watch replaces the set of VIPs for which conflicts are reported.
-func (l *Link) Watch(vips []netip.Addr) { l.book.Watch(vips) }
+func (l *Link) Watch(vips []netip.Addr) { l.conflicts.Watch(vips) }
 
 // Conflicts returns a channel with the latest conflict for each watched VIP. A conflict is any ARP packet that has the VIP as its
 // sender address and comes from another hardware address (RFC 5227 section 2.4). The caller need not read the channel.
-func (l *Link) Conflicts() <-chan Conflict { return l.book.Conflicts() }
+func (l *Link) Conflicts() <-chan Conflict { return l.conflicts.Conflicts() }
 
-func (l *Link) request(sender, target netip.Addr) error {
+func (l *Link) sendRequest(sender, target netip.Addr) error {
 	sender, target = sender.Unmap(), target.Unmap()
 	if !sender.Is4() || !target.Is4() {
 		return fmt.Errorf("%s: %w", target, ErrNotIPv4)
 	}
-	own, err := l.socket.HardwareAddr()
+	localMAC, err := l.socket.HardwareAddr()
 	if err != nil {
 		return err
 	}
-	frame, err := request(own, sender, target)
+	frame, err := buildRequest(localMAC, sender, target)
 	if err != nil {
 		return err
 	}
@@ -128,9 +128,9 @@ func (l *Link) request(sender, target netip.Addr) error {
 
 // buildRequest returns the Ethernet frame of a broadcast ARP request. The target hardware address is zero, because receivers ignore it
 // (RFC 5227 section 2.1.1).
-func request(own net.HardwareAddr, sender, target netip.Addr) ([]byte, error) {
-	unknown := make(net.HardwareAddr, len(own))
-	packet, err := arp.NewPacket(arp.OperationRequest, own, sender, unknown, target)
+func buildRequest(localMAC net.HardwareAddr, sender, target netip.Addr) ([]byte, error) {
+	unknown := make(net.HardwareAddr, len(localMAC))
+	packet, err := arp.NewPacket(arp.OperationRequest, localMAC, sender, unknown, target)
 	if err != nil {
 		return nil, fmt.Errorf("ARP request for %s: %w", target, err)
 	}
@@ -138,7 +138,7 @@ func request(own net.HardwareAddr, sender, target netip.Addr) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ARP request for %s: %w", target, err)
 	}
-	frame := ethernet.Frame{Destination: ethernet.Broadcast, Source: own, EtherType: ethernet.EtherTypeARP, Payload: payload}
+	frame := ethernet.Frame{Destination: ethernet.Broadcast, Source: localMAC, EtherType: ethernet.EtherTypeARP, Payload: payload}
 	return frame.MarshalBinary()
 }
 
@@ -149,17 +149,17 @@ func (l *Link) listen() {
 		if err != nil {
 			return // closed
 		}
-		ip, by, ok := claim(buffer[:length])
-		if !ok || !l.book.Cares(ip) {
+		ip, senderMAC, ok := parseSender(buffer[:length])
+		if !ok || !l.conflicts.IsWatched(ip) {
 			continue
 		}
-		own, err := l.socket.HardwareAddr()
+		localMAC, err := l.socket.HardwareAddr()
 		if err != nil {
 			l.log.Debug("heard a claim on an interface that has gone", "vip", ip.String(), "err", err)
 			continue
 		}
-		if by.String() != own.String() {
-			l.book.Claim(ip, by)
+		if senderMAC.String() != localMAC.String() {
+			l.conflicts.Claim(ip, senderMAC)
 		}
 	}
 }
@@ -168,19 +168,19 @@ func (l *Link) listen() {
 const (
 	headerBytes = 14 // the Ethernet header
 	packetBytes = 28
-	hardware    = 6
-	protocol    = 4
+	macBytes    = 6
+	ipv4Bytes   = 4
 )
 
 // parseSender returns the sender's IP and hardware address from an ARP request or reply. It returns false for an invalid frame, and
 // for a probe, whose sender IP is 0.0.0.0.
-func claim(frame []byte) (netip.Addr, net.HardwareAddr, bool) {
+func parseSender(frame []byte) (netip.Addr, net.HardwareAddr, bool) {
 	if len(frame) < headerBytes+packetBytes {
 		return netip.Addr{}, nil, false
 	}
 	// The rest of the frame is padding.
 	payload := frame[headerBytes : headerBytes+packetBytes]
-	if payload[4] != hardware || payload[5] != protocol { // the packet's two address length fields
+	if payload[4] != macBytes || payload[5] != ipv4Bytes { // the packet's two address length fields
 		return netip.Addr{}, nil, false
 	}
 	var packet arp.Packet

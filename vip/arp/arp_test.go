@@ -23,33 +23,33 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
-	iface = "eth0"
-	limit = 10 * time.Second
+	iface       = "eth0"
+	waitTimeout = 10 * time.Second
 )
 
 var (
-	vip    = netip.MustParseAddr("192.0.2.10")
-	client = netip.MustParsePrefix("192.0.2.100/24")
+	vip           = netip.MustParseAddr("192.0.2.10")
+	clientAddress = netip.MustParsePrefix("192.0.2.100/24")
 )
 
 // lab is a LAN of three network namespaces: the host under test (local), a second host that competes for the virtual IP address
 // (rival), and a client. Only the client has an IPv4 address at the start.
 type lab struct {
-	t               *testing.T
-	lan             *netns.LAN
-	ours, rival, us *netns.Namespace
+	t                    *testing.T
+	lan                  *netns.LAN
+	local, rival, client *netns.Namespace
 }
 
 func newLab(t *testing.T) *lab {
 	t.Helper()
-	l := &lab{t: t, lan: netns.NewLAN(t), ours: netns.New(t), rival: netns.New(t), us: netns.New(t)}
-	l.lan.Join(t, l.ours, iface)
+	l := &lab{t: t, lan: netns.NewLAN(t), local: netns.New(t), rival: netns.New(t), client: netns.New(t)}
+	l.lan.Join(t, l.local, iface)
 	l.lan.Join(t, l.rival, iface)
-	l.lan.Join(t, l.us, iface, client)
+	l.lan.Join(t, l.client, iface, clientAddress)
 	return l
 }
 
-func open(t *testing.T, n *netns.Namespace) *arp.Link {
+func openLink(t *testing.T, n *netns.Namespace) *arp.Link {
 	t.Helper()
 	var link *arp.Link
 	err := n.Do(func() (err error) {
@@ -68,9 +68,9 @@ func open(t *testing.T, n *netns.Namespace) *arp.Link {
 }
 
 // resolveVIP makes the client look up the VIP with ARP, by sending a UDP datagram to it.
-func (l *lab) resolve() {
+func (l *lab) resolveVIP() {
 	l.t.Helper()
-	err := l.us.Do(func() error {
+	err := l.client.Do(func() error {
 		conn, err := net.Dial("udp", netip.AddrPortFrom(vip, 9).String())
 		if err != nil {
 			return err
@@ -85,8 +85,8 @@ func (l *lab) resolve() {
 }
 
 // clientResolvesTo reports whether the client's ARP cache maps the VIP to the host n.
-func (l *lab) clientKnows(n *netns.Namespace) bool {
-	return l.us.Neighbour(l.t, iface, vip).String() == n.HardwareAddr(l.t, iface).String()
+func (l *lab) clientResolvesTo(n *netns.Namespace) bool {
+	return l.client.Neighbour(l.t, iface, vip).String() == n.HardwareAddr(l.t, iface).String()
 }
 
 func announce(t *testing.T, link *arp.Link) {
@@ -96,39 +96,39 @@ func announce(t *testing.T, link *arp.Link) {
 	}
 }
 
-func TestAnAnnouncementChangesANeighbourAtOnce(t *testing.T) {
+func TestAnnouncementUpdatesNeighbourCache(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
+	link := openLink(t, l.local)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
-	l.resolve()
-	netns.Eventually(t, limit, "the client knows the rival", func() bool { return l.clientKnows(l.rival) })
-	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
+	l.resolveVIP()
+	netns.Eventually(t, waitTimeout, "the client knows the rival", func() bool { return l.clientResolvesTo(l.rival) })
+	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 32))
-	if !l.clientKnows(l.rival) {
+	if !l.clientResolvesTo(l.rival) {
 		t.Fatal("the client learned of the move without an announcement")
 	}
 	announce(t, link) // one packet must suffice; the client sends no further ARP request
-	netns.Eventually(t, limit, "the client knows us", func() bool { return l.clientKnows(l.ours) })
+	netns.Eventually(t, waitTimeout, "the client knows us", func() bool { return l.clientResolvesTo(l.local) })
 }
 
 // probeForOwner probes until a host responds, and returns that host's hardware address. It retries because, on a busy machine, a
 // probe's 2 × 20 ms can pass before the reply is read.
-func owner(t *testing.T, link *arp.Link, ip netip.Addr) string {
+func probeForOwner(t *testing.T, link *arp.Link, ip netip.Addr) string {
 	t.Helper()
-	var by net.HardwareAddr
-	netns.Eventually(t, limit, "somebody answers", func() bool {
-		answered, found, err := link.Probe(t.Context(), ip)
-		if err != nil || found != (answered != nil) {
-			t.Fatalf("probe: %s, %t, %v", answered, found, err)
+	var ownerMAC net.HardwareAddr
+	netns.Eventually(t, waitTimeout, "somebody answers", func() bool {
+		responder, found, err := link.Probe(t.Context(), ip)
+		if err != nil || found != (responder != nil) {
+			t.Fatalf("probe: %s, %t, %v", responder, found, err)
 		}
-		by = answered
+		ownerMAC = responder
 		return found
 	})
-	return by.String()
+	return ownerMAC.String()
 }
 
 // expectRequests returns a channel that receives nil once the rival has seen count ARP requests for the VIP, or an error after a timeout.
-func (l *lab) questions(count int) <-chan error {
+func (l *lab) expectRequests(count int) <-chan error {
 	l.t.Helper()
 	var socket *ether.Socket
 	if err := l.rival.Do(func() (err error) {
@@ -137,19 +137,19 @@ func (l *lab) questions(count int) <-chan error {
 	}); err != nil {
 		l.t.Fatal(err)
 	}
-	giveUp := time.AfterFunc(limit, func() { _ = socket.Close() })
+	giveUp := time.AfterFunc(waitTimeout, func() { _ = socket.Close() })
 	heard := make(chan error, 1)
 	go func() {
 		defer func() { _ = socket.Close() }()
 		defer giveUp.Stop()
-		b := make([]byte, 2048)
+		frame := make([]byte, 2048)
 		for count > 0 {
-			n, err := socket.Receive(b)
+			n, err := socket.Receive(frame)
 			if err != nil {
 				heard <- err
 				return
 			}
-			if n >= 42 && [4]byte(b[38:42]) == vip.As4() { // the target IP address of the ARP packet
+			if n >= 42 && [4]byte(frame[38:42]) == vip.As4() { // the target IP address of the ARP packet
 				count--
 			}
 		}
@@ -160,36 +160,36 @@ func (l *lab) questions(count int) <-chan error {
 
 func TestProbe(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
-	asked := l.questions(2)
-	by, found, err := link.Probe(t.Context(), vip)
-	if err != nil || found || by != nil {
-		t.Errorf("nobody has it, got %s, %t, %v", by, found, err)
+	link := openLink(t, l.local)
+	probesSeen := l.expectRequests(2)
+	ownerMAC, found, err := link.Probe(t.Context(), vip)
+	if err != nil || found || ownerMAC != nil {
+		t.Errorf("nobody has it, got %s, %t, %v", ownerMAC, found, err)
 	}
-	if err := <-asked; err != nil {
+	if err := <-probesSeen; err != nil {
 		t.Errorf("want two probes, because the first may be lost: %v", err)
 	}
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
-	if got := owner(t, link, netip.AddrFrom16(vip.As16())); got != l.rival.HardwareAddr(t, iface).String() {
+	if got := probeForOwner(t, link, netip.AddrFrom16(vip.As16())); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered by %s, want the rival", got)
 	}
 	// A probe must not report the local host's own address as in use.
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 32))
-	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
-	if by, found, err = link.Probe(t.Context(), vip); err != nil || found {
-		t.Errorf("we have it, got %s, %t, %v", by, found, err)
+	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
+	if ownerMAC, found, err = link.Probe(t.Context(), vip); err != nil || found {
+		t.Errorf("we have it, got %s, %t, %v", ownerMAC, found, err)
 	}
 }
 
-func TestAProbeEnds(t *testing.T) {
+func TestProbeFailsWhenCanceledDownOrClosed(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
+	link := openLink(t, l.local)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, _, err := link.Probe(ctx, vip); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want that it was canceled", err)
 	}
-	l.ours.Down(t, iface)
+	l.local.Down(t, iface)
 	if _, _, err := link.Probe(t.Context(), vip); !errors.Is(err, unix.ENETDOWN) {
 		t.Errorf("got %v, want that the network is down", err)
 	}
@@ -201,18 +201,18 @@ func TestAProbeEnds(t *testing.T) {
 	}
 }
 
-func conflict(t *testing.T, link *arp.Link) arp.Conflict {
+func awaitConflict(t *testing.T, link *arp.Link) arp.Conflict {
 	t.Helper()
 	select {
 	case c := <-link.Conflicts():
 		return c
-	case <-time.After(limit):
+	case <-time.After(waitTimeout):
 		t.Fatal("no conflict was reported")
 		return arp.Conflict{}
 	}
 }
 
-func noConflict(t *testing.T, link *arp.Link) {
+func assertNoConflict(t *testing.T, link *arp.Link) {
 	t.Helper()
 	select {
 	case c := <-link.Conflicts():
@@ -223,46 +223,46 @@ func noConflict(t *testing.T, link *arp.Link) {
 
 func TestConflicts(t *testing.T) {
 	l := newLab(t)
-	link, other := open(t, l.ours), open(t, l.rival)
+	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	second := netip.MustParseAddr("192.0.2.11")
-	announce(t, other) // not watched yet
+	announce(t, rivalLink) // not watched yet
 	announce(t, link)
-	l.settle(link, other)
-	noConflict(t, link)
+	l.awaitDelivery(link, rivalLink)
+	assertNoConflict(t, link)
 
 	link.Watch([]netip.Addr{vip, second})
 	announce(t, link) // the host's own announcement is no conflict
 	// The rival's probe is no conflict either.
-	if _, _, err := other.Probe(t.Context(), vip); err != nil {
+	if _, _, err := rivalLink.Probe(t.Context(), vip); err != nil {
 		t.Fatal(err)
 	}
-	l.settle(link, other)
-	noConflict(t, link)
+	l.awaitDelivery(link, rivalLink)
+	assertNoConflict(t, link)
 
 	// A flood of conflicts must not block the link while the channel is unread. The kernel drops packets when its buffer is full, so the
 	// single announcement of the second VIP is sent before the flood.
-	if err := other.Announce(second); err != nil {
+	if err := rivalLink.Announce(second); err != nil {
 		t.Fatal(err)
 	}
 	for range 500 {
-		announce(t, other)
+		announce(t, rivalLink)
 	}
-	l.settle(link, other)
+	l.awaitDelivery(link, rivalLink)
 	for range 2 {
-		c := conflict(t, link)
-		if c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() || time.Since(c.At) > limit {
+		c := awaitConflict(t, link)
+		if c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() || time.Since(c.At) > waitTimeout {
 			t.Errorf("conflict %+v, want the rival's", c)
 		}
 	}
 	link.Watch(nil)
-	announce(t, other)
-	l.settle(link, other)
-	noConflict(t, link)
+	announce(t, rivalLink)
+	l.awaitDelivery(link, rivalLink)
+	assertNoConflict(t, link)
 }
 
 // awaitDelivery waits until link has processed all packets that rivalLink has sent so far. The rival announces a marker address until
 // link sees it, and packets arrive in order.
-func (l *lab) settle(link, other *arp.Link) {
+func (l *lab) awaitDelivery(link, rivalLink *arp.Link) {
 	l.t.Helper()
 	marker := netip.MustParseAddr("192.0.2.99")
 	ctx, stop := context.WithCancel(l.t.Context())
@@ -270,14 +270,14 @@ func (l *lab) settle(link, other *arp.Link) {
 	go func() {
 		defer close(ended)
 		for ctx.Err() == nil {
-			_ = other.Announce(marker)
+			_ = rivalLink.Announce(marker)
 			select {
 			case <-ctx.Done():
 			case <-time.After(time.Millisecond):
 			}
 		}
 	}()
-	netns.Eventually(l.t, limit, "the marker is heard", func() bool {
+	netns.Eventually(l.t, waitTimeout, "the marker is heard", func() bool {
 		_, found, err := link.Probe(ctx, marker)
 		return found && err == nil
 	})
@@ -285,11 +285,11 @@ func (l *lab) settle(link, other *arp.Link) {
 	<-ended
 }
 
-func TestAnInterfaceThatIsMadeAnewGoesOn(t *testing.T) {
+func TestLinkSurvivesRecreatedInterface(t *testing.T) {
 	l := newLab(t)
-	link, other := open(t, l.ours), open(t, l.rival)
+	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	link.Watch([]netip.Addr{vip})
-	if err := l.ours.Netlink().LinkDel(l.ours.Link(t, iface)); err != nil {
+	if err := l.local.Netlink().LinkDel(l.local.Link(t, iface)); err != nil {
 		t.Fatal(err)
 	}
 	if err := link.Announce(vip); !errors.Is(err, ether.ErrNoInterface) {
@@ -297,10 +297,10 @@ func TestAnInterfaceThatIsMadeAnewGoesOn(t *testing.T) {
 	}
 	// The link's reader checks for the interface every 100 ms. Let several checks fail, to prove that it keeps trying.
 	time.Sleep(250 * time.Millisecond)
-	l.lan.Join(t, l.ours, iface)
+	l.lan.Join(t, l.local, iface)
 	// The local link sends nothing here, so its reader must find the new interface on its own.
-	netns.Eventually(t, limit, "a conflict on the new interface", func() bool {
-		announce(t, other)
+	netns.Eventually(t, waitTimeout, "a conflict on the new interface", func() bool {
+		announce(t, rivalLink)
 		select {
 		case c := <-link.Conflicts():
 			return c.IP == vip
@@ -309,19 +309,19 @@ func TestAnInterfaceThatIsMadeAnewGoesOn(t *testing.T) {
 		}
 	})
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
-	if got := owner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
+	if got := probeForOwner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered on the new interface by %s", got)
 	}
 }
 
-func TestALinkThatGoesDownComesBack(t *testing.T) {
+func TestLinkSurvivesInterfaceDownAndUp(t *testing.T) {
 	l := newLab(t)
-	link, other := open(t, l.ours), open(t, l.rival)
+	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	link.Watch([]netip.Addr{vip})
-	l.ours.Down(t, iface)
-	l.ours.Up(t, iface)
-	netns.Eventually(t, limit, "a conflict after the link came back", func() bool {
-		announce(t, other)
+	l.local.Down(t, iface)
+	l.local.Up(t, iface)
+	netns.Eventually(t, waitTimeout, "a conflict after the link came back", func() bool {
+		announce(t, rivalLink)
 		select {
 		case <-link.Conflicts():
 			return true
@@ -331,25 +331,25 @@ func TestALinkThatGoesDownComesBack(t *testing.T) {
 	})
 }
 
-func TestTheHardwareAddressOfNowIsAnnounced(t *testing.T) {
+func TestChangedHardwareAddressIsAnnounced(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
-	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
-	l.resolve()
-	netns.Eventually(t, limit, "the client knows us", func() bool { return l.clientKnows(l.ours) })
+	link := openLink(t, l.local)
+	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
+	l.resolveVIP()
+	netns.Eventually(t, waitTimeout, "the client knows us", func() bool { return l.clientResolvesTo(l.local) })
 	changed := net.HardwareAddr{0x02, 0xaa, 0xbb, 0xcc, 0xdd, 0xee}
-	if err := l.ours.Netlink().LinkSetHardwareAddr(l.ours.Link(t, iface), changed); err != nil {
+	if err := l.local.Netlink().LinkSetHardwareAddr(l.local.Link(t, iface), changed); err != nil {
 		t.Fatal(err)
 	}
 	link.Watch([]netip.Addr{vip})
 	announce(t, link)
-	netns.Eventually(t, limit, "the client knows the new address", func() bool {
-		return l.us.Neighbour(t, iface, vip).String() == changed.String()
+	netns.Eventually(t, waitTimeout, "the client knows the new address", func() bool {
+		return l.client.Neighbour(t, iface, vip).String() == changed.String()
 	})
-	noConflict(t, link)
+	assertNoConflict(t, link)
 }
 
-func TestOpenAndAddressesThatAreRefused(t *testing.T) {
+func TestUnsuitableInterfacesAndAddressesAreRejected(t *testing.T) {
 	n := netns.New(t)
 	for name, want := range map[string]error{"lo": ether.ErrNotEthernet, "nosuchif": ether.ErrNoInterface, "": ether.ErrNoInterface} {
 		err := n.Do(func() error {
@@ -360,7 +360,7 @@ func TestOpenAndAddressesThatAreRefused(t *testing.T) {
 			t.Errorf("%q: got %v, want %v", name, err, want)
 		}
 	}
-	link := open(t, newLab(t).ours)
+	link := openLink(t, newLab(t).local)
 	for _, ip := range []netip.Addr{{}, netip.MustParseAddr("2001:db8::1")} {
 		if err := link.Announce(ip); !errors.Is(err, arp.ErrNotIPv4) {
 			t.Errorf("announce %s: %v", ip, err)
@@ -374,22 +374,22 @@ func TestOpenAndAddressesThatAreRefused(t *testing.T) {
 // When a thousand addresses are announced in a burst, the other host must report a conflict for each of them.
 func TestAThousandAnnouncements(t *testing.T) {
 	l := newLab(t)
-	link, other := open(t, l.ours), open(t, l.rival)
-	left := map[netip.Addr]bool{}
+	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
+	pending := map[netip.Addr]bool{}
 	for i := range 1000 {
-		left[netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)})] = true
+		pending[netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)})] = true
 	}
-	other.Watch(slices.Collect(maps.Keys(left)))
-	for len(left) > 0 { // repeat the announcements that the kernel has dropped
-		for ip := range left {
+	rivalLink.Watch(slices.Collect(maps.Keys(pending)))
+	for len(pending) > 0 { // repeat the announcements that the kernel has dropped
+		for ip := range pending {
 			if err := link.Announce(ip); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for more := true; more; {
 			select {
-			case c := <-other.Conflicts():
-				delete(left, c.IP)
+			case c := <-rivalLink.Conflicts():
+				delete(pending, c.IP)
 			case <-time.After(10 * time.Millisecond):
 				more = false
 			}
@@ -398,18 +398,18 @@ func TestAThousandAnnouncements(t *testing.T) {
 }
 
 // Virtual interfaces such as macvlan carry plain Ethernet frames, so probing must work on them too.
-func TestOtherKindsOfEthernet(t *testing.T) {
+func TestProbeThroughMacvlan(t *testing.T) {
 	l := newLab(t)
-	parent := l.ours.Link(t, iface)
+	parent := l.local.Link(t, iface)
 	attributes := netlink.NewLinkAttrs()
 	attributes.Name, attributes.ParentIndex = "mac0", parent.Attrs().Index
-	if err := l.ours.Netlink().LinkAdd(&netlink.Macvlan{LinkAttrs: attributes, Mode: netlink.MACVLAN_MODE_BRIDGE}); err != nil {
+	if err := l.local.Netlink().LinkAdd(&netlink.Macvlan{LinkAttrs: attributes, Mode: netlink.MACVLAN_MODE_BRIDGE}); err != nil {
 		t.Fatal(err)
 	}
-	l.ours.Up(t, "mac0")
+	l.local.Up(t, "mac0")
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 32))
 	var link *arp.Link
-	err := l.ours.Do(func() (err error) {
+	err := l.local.Do(func() (err error) {
 		link, err = arp.Open("mac0", slog.New(slog.DiscardHandler))
 		return err
 	})
@@ -417,7 +417,7 @@ func TestOtherKindsOfEthernet(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = link.Close() }()
-	if got := owner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
+	if got := probeForOwner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered through a macvlan by %s", got)
 	}
 }

@@ -30,11 +30,11 @@ const (
 // It receives through a raw socket instead of binding the well-known UDP port, so that it can coexist with a routing daemon on this
 // host. A bound UDP socket would steal the packets meant for BIRD, and would prevent FRR's bfdd from starting.
 type Link struct {
-	session *session
-	in      *net.IPConn
-	out     *net.UDPConn
-	to      netip.AddrPort
-	status  atomic.Pointer[Status]
+	session  *session
+	receiver *net.IPConn
+	sender   *net.UDPConn
+	router   netip.AddrPort
+	status   atomic.Pointer[Status]
 }
 
 // Status is the state of a session.
@@ -48,25 +48,25 @@ type Status struct {
 
 // Open opens the sockets, which needs CAP_NET_RAW. Run closes them.
 func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, error) {
-	l := &Link{session: newSession(peer.BFD), to: netip.AddrPortFrom(peer.Address.Addr(), SingleHopPort)}
+	l := &Link{session: newSession(peer.BFD), router: netip.AddrPortFrom(peer.Address.Addr(), SingleHopPort)}
 	l.status.Store(&Status{State: "down"})
 	if peer.Multihop {
-		l.to = netip.AddrPortFrom(l.to.Addr(), MultihopPort)
+		l.router = netip.AddrPortFrom(l.router.Addr(), MultihopPort)
 	}
 	network := "ip6:17" // a raw socket for IP protocol 17, UDP
 	if local.Is4() {
 		network = "ip4:17"
 	}
 	dialer := net.Dialer{LocalAddr: &net.IPAddr{IP: local.AsSlice(), Zone: local.Zone()}, Control: Control(func(fd int) error {
-		program := filter(l.to)
+		program := socketFilter(l.router)
 		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
 	})}
-	in, err := dialer.DialContext(ctx, network, l.to.Addr().String())
+	in, err := dialer.DialContext(ctx, network, l.router.Addr().String())
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
 	}
-	l.in, _ = in.(*net.IPConn)
-	if l.out, err = openSender(ctx, local); err != nil {
+	l.receiver, _ = in.(*net.IPConn)
+	if l.sender, err = openSender(ctx, local); err != nil {
 		return nil, errors.Join(fmt.Errorf("open a socket for BFD: %w", err), in.Close())
 	}
 	return l, nil
@@ -74,28 +74,28 @@ func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, er
 
 // socketFilter returns a BPF program that accepts only UDP packets for the session's port. In a single-hop session, packets must also
 // have a hop limit of 255 (RFC 5881 section 5).
-func filter(to netip.AddrPort) []unix.SockFilter {
+func socketFilter(router netip.AddrPort) []unix.SockFilter {
 	const networkHeader = 0xfff00000 // SKF_NET_OFF
 	// The first instruction loads the offset of the UDP header. With IPv6 that offset is 0, because a raw socket's data begins after the
 	// IP header. With IPv4, the data includes the IP header.
-	findUDP := unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_IMM}
-	hopLimit := uint32(networkHeader + 7)
-	if to.Addr().Is4() {
-		findUDP = unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_B | unix.BPF_MSH}
-		hopLimit = networkHeader + 8
+	loadUDPOffset := unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_IMM}
+	hopLimitOffset := uint32(networkHeader + 7)
+	if router.Addr().Is4() {
+		loadUDPOffset = unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_B | unix.BPF_MSH}
+		hopLimitOffset = networkHeader + 8
 	}
-	least := uint32(255)
-	if to.Port() == MultihopPort {
-		least = 0
+	minHopLimit := uint32(255)
+	if router.Port() == MultihopPort {
+		minHopLimit = 0
 	}
 	return []unix.SockFilter{
-		findUDP,
-		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: 2},                         // load the destination port
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(to.Port()), Jf: 3}, // drop if it differs
-		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: hopLimit},                  // load the hop limit
-		{Code: unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K, K: least, Jf: 1},             // drop if it is too low
-		{Code: unix.BPF_RET | unix.BPF_K, K: 0xffff},                                  // accept
-		{Code: unix.BPF_RET | unix.BPF_K},                                             // drop
+		loadUDPOffset,
+		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: 2},                             // load the destination port
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(router.Port()), Jf: 3}, // drop if it differs
+		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: hopLimitOffset},                // load the hop limit
+		{Code: unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K, K: minHopLimit, Jf: 1},           // drop if it is too low
+		{Code: unix.BPF_RET | unix.BPF_K, K: 0xffff},                                      // accept
+		{Code: unix.BPF_RET | unix.BPF_K},                                                 // drop
 	}
 }
 
@@ -115,8 +115,8 @@ func openSender(ctx context.Context, local netip.Addr) (*net.UDPConn, error) {
 // Control adapts a function that sets socket options to net.Dialer and net.ListenConfig.
 func Control(set func(fd int) error) func(string, string, syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) (err error) {
-		if closed := c.Control(func(fd uintptr) { err = set(int(fd)) }); closed != nil {
-			return closed
+		if controlErr := c.Control(func(fd uintptr) { err = set(int(fd)) }); controlErr != nil {
+			return controlErr
 		}
 		return err
 	}
@@ -141,55 +141,55 @@ func (l *Link) Status() Status { return *l.status.Load() }
 
 // Run maintains the session until ctx is canceled, and then sends AdminDown to the router. It calls onFailure when a session that was
 // up goes down, and onChange after Status().Broken has changed. Neither callback may block.
-func (l *Link) Run(ctx context.Context, failed, changed func()) error {
-	defer l.out.Close()
-	defer l.in.Close()
-	defer context.AfterFunc(ctx, func() { _ = l.in.Close() })() // interrupts a blocked read
-	in, err := rawio.New(l.in)
+func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
+	defer l.sender.Close()
+	defer l.receiver.Close()
+	defer context.AfterFunc(ctx, func() { _ = l.receiver.Close() })() // interrupts a blocked read
+	in, err := rawio.New(l.receiver)
 	if err != nil {
 		return err
 	}
 	s := l.session
 	for buffer := make([]byte, 512); ctx.Err() == nil; {
-		if now := time.Now(); !now.Before(s.nextPacket()) {
-			l.send(s.periodic(now))
+		if now := time.Now(); !now.Before(s.nextPacketTime()) {
+			l.send(s.periodicPacket(now))
 		}
 		// If this process was paused, a read can time out even though packets are waiting. The router is therefore declared down only if a
 		// read that started after the detection time still finds nothing. The minimum of 1 ms ensures that the read is really attempted.
-		began := time.Now()
-		_ = l.in.SetReadDeadline(time.Now().Add(max(time.Until(s.wake()), time.Millisecond))) // fails only after ctx is canceled
+		readStart := time.Now()
+		_ = l.receiver.SetReadDeadline(time.Now().Add(max(time.Until(s.nextWakeup()), time.Millisecond))) // fails only after ctx is canceled
 		n, err := in.Read(buffer)
 		// Errors other than the timeout are ignored, because they stem from ICMP messages about earlier packets.
-		hasFailed := err == nil && l.receive(buffer[:n]) || errors.Is(err, os.ErrDeadlineExceeded) && s.expire(began)
+		hasFailed := err == nil && l.handlePacket(buffer[:n]) || errors.Is(err, os.ErrDeadlineExceeded) && s.expire(readStart)
 		wasBroken := l.Status().Broken
-		l.publish()
+		l.publishStatus()
 		if s.broken() != wasBroken {
-			changed()
+			onChange()
 		}
 		if hasFailed {
-			failed()
+			onFailure()
 		}
 	}
-	s.enter(packet.StateAdminDown, packet.DiagnosticAdministrativelyDown)
+	s.setState(packet.StateAdminDown, packet.DiagnosticAdministrativelyDown)
 	l.send(s.header())
 	return nil
 }
 
 // handlePacket processes a packet from the raw socket, and reports whether it signals a failure of the path.
-func (l *Link) receive(data []byte) (failed bool) {
-	headers := 8 // UDP
-	if l.to.Addr().Is4() && len(data) > 0 {
-		headers += int(data[0]&0xf) * 4 // the length of the IPv4 header
+func (l *Link) handlePacket(data []byte) (failed bool) {
+	headerBytes := 8 // UDP
+	if l.router.Addr().Is4() && len(data) > 0 {
+		headerBytes += int(data[0]&0xf) * 4 // the length of the IPv4 header
 	}
 	var h packet.BFDHeader
-	if len(data) < headers || h.UnmarshalBinary(data[headers:]) != nil || !l.session.accepts(h) {
+	if len(data) < headerBytes || h.UnmarshalBinary(data[headerBytes:]) != nil || !l.session.accepts(h) {
 		return false
 	}
 	failed = l.session.receive(h, time.Now())
 	if h.Poll {
-		answer := l.session.header()
-		answer.Final = true
-		l.send(answer)
+		response := l.session.header()
+		response.Final = true
+		l.send(response)
 	}
 	return failed
 }
@@ -197,14 +197,14 @@ func (l *Link) receive(data []byte) (failed bool) {
 // send transmits a control packet. It ignores errors, because the router sees them as packet loss, which BFD exists to detect.
 func (l *Link) send(h packet.BFDHeader) {
 	if data, err := h.MarshalBinary(); err == nil {
-		_, _ = l.out.WriteToUDPAddrPort(data, l.to)
+		_, _ = l.sender.WriteToUDPAddrPort(data, l.router)
 	}
 }
 
-func (l *Link) publish() {
+func (l *Link) publishStatus() {
 	status := Status{State: l.session.state.String(), Broken: l.session.broken()}
 	if l.session.state == packet.StateUp {
-		status.Detection = l.session.interval() * time.Duration(l.session.timers.Multiplier)
+		status.Detection = l.session.transmitInterval() * time.Duration(l.session.timers.Multiplier)
 	}
 	if status != l.Status() {
 		l.status.Store(new(status))

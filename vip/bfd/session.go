@@ -20,15 +20,15 @@ type session struct {
 	timers        bgpconfig.BFD
 	discriminator uint32
 
-	state      packet.StateType
-	diagnostic packet.DiagnosticType
-	polling    bool             // a poll sequence is in progress (section 6.5)
-	failed     bool             // the session was up, has failed, and has not come up since
-	disabled   bool             // the router's last packet said AdminDown
-	remote     packet.BFDHeader // the last packet from the router
-	heard      time.Time        // zero once the detection time is over
-	sent       time.Time        // zero if a packet is due immediately
-	jitter     time.Duration    // the next pause, in percent of the transmit interval
+	state         packet.StateType
+	diagnostic    packet.DiagnosticType
+	polling       bool             // a poll sequence is in progress (section 6.5)
+	failed        bool             // the session was up, has failed, and has not come up since
+	disabled      bool             // the router's last packet said AdminDown
+	remote        packet.BFDHeader // the last packet from the router
+	lastReceived  time.Time        // zero once the detection time is over
+	lastSent      time.Time        // zero if a packet is due immediately
+	jitterPercent time.Duration    // the next pause, in percent of the transmit interval
 }
 
 // newSession returns a session in the state Down. Section 6.8.1 requires a non-zero discriminator, and an initial value of 1 for the
@@ -47,26 +47,26 @@ func (s *session) desiredInterval() time.Duration {
 }
 
 // transmitInterval returns the negotiated time between two packets to the router.
-func (s *session) interval() time.Duration {
+func (s *session) transmitInterval() time.Duration {
 	return max(s.desiredInterval(), micros(s.remote.RequiredMinRxInterval))
 }
 
 // nextPacketTime returns when the next periodic packet is due. If the router has asked for no packets, that time is far in the future.
-func (s *session) nextPacket() time.Time {
+func (s *session) nextPacketTime() time.Time {
 	if s.remote.RequiredMinRxInterval == 0 {
-		return s.sent.Add(time.Hour)
+		return s.lastSent.Add(time.Hour)
 	}
-	return s.sent.Add(s.interval() * s.jitter / 100)
+	return s.lastSent.Add(s.transmitInterval() * s.jitterPercent / 100)
 }
 
 // expiry is the end of the detection time (section 6.8.4).
 func (s *session) expiry() time.Time {
-	return s.heard.Add(time.Duration(s.remote.DetectTimeMultiplier) * max(s.timers.Receive, micros(s.remote.DesiredMinTxInterval)))
+	return s.lastReceived.Add(time.Duration(s.remote.DetectTimeMultiplier) * max(s.timers.Receive, micros(s.remote.DesiredMinTxInterval)))
 }
 
 // nextWakeup returns when the next packet is due or the detection time ends, whichever comes first.
-func (s *session) wake() time.Time {
-	if next := s.nextPacket(); s.heard.IsZero() || next.Before(s.expiry()) {
+func (s *session) nextWakeup() time.Time {
+	if next := s.nextPacketTime(); s.lastReceived.IsZero() || next.Before(s.expiry()) {
 		return next
 	}
 	return s.expiry()
@@ -82,8 +82,8 @@ func (s *session) header() packet.BFDHeader {
 
 // periodicPacket returns the periodic packet and records it as sent. The pause until the next packet is chosen at random between 75%
 // and 90% of the interval (section 6.8.7).
-func (s *session) periodic(now time.Time) packet.BFDHeader {
-	s.sent, s.jitter = now, 75+rand.N[time.Duration](16)
+func (s *session) periodicPacket(now time.Time) packet.BFDHeader {
+	s.lastSent, s.jitterPercent = now, 75+rand.N[time.Duration](16)
 	h := s.header()
 	h.Poll = s.polling
 	return h
@@ -101,20 +101,20 @@ func (s *session) accepts(h packet.BFDHeader) bool {
 // turns BFD off, does not count as a failure (RFC 5882 section 3.2).
 func (s *session) receive(h packet.BFDHeader, now time.Time) (failed bool) {
 	s.remote = h
-	s.heard = now
+	s.lastReceived = now
 	s.polling = s.polling && !h.Final
 	s.disabled = h.State == packet.StateAdminDown
 	switch {
 	case h.State == packet.StateAdminDown:
-		s.enter(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
+		s.setState(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
 	case s.state == packet.StateUp && h.State == packet.StateDown:
-		s.enter(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
+		s.setState(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
 		s.failed = true
 		return true
 	case s.state == packet.StateDown && h.State == packet.StateDown:
-		s.enter(packet.StateInit, s.diagnostic)
+		s.setState(packet.StateInit, s.diagnostic)
 	case h.State == packet.StateInit, s.state == packet.StateInit && h.State == packet.StateUp:
-		s.enter(packet.StateUp, packet.DiagnosticNoDiagnostic)
+		s.setState(packet.StateUp, packet.DiagnosticNoDiagnostic)
 		s.failed = false
 	}
 	return false
@@ -122,14 +122,14 @@ func (s *session) receive(h packet.BFDHeader, now time.Time) (failed bool) {
 
 // expire takes the session down if no packet has arrived within the detection time. It returns true if the session was up until then.
 func (s *session) expire(now time.Time) (failed bool) {
-	if s.heard.IsZero() || now.Before(s.expiry()) {
+	if s.lastReceived.IsZero() || now.Before(s.expiry()) {
 		return false
 	}
 	failed = s.state == packet.StateUp
 	s.failed = s.failed || failed
-	s.heard = time.Time{}
+	s.lastReceived = time.Time{}
 	s.remote = packet.BFDHeader{RequiredMinRxInterval: 1}
-	s.enter(packet.StateDown, packet.DiagnosticControlDetectionTimeExpired)
+	s.setState(packet.StateDown, packet.DiagnosticControlDetectionTimeExpired)
 	return failed
 }
 
@@ -139,11 +139,11 @@ func (s *session) broken() bool { return s.failed && !s.disabled }
 
 // setState changes the state, and makes the next packet due immediately. Entering Up starts a poll sequence, because the transmit
 // interval becomes shorter.
-func (s *session) enter(state packet.StateType, why packet.DiagnosticType) {
+func (s *session) setState(state packet.StateType, diagnostic packet.DiagnosticType) {
 	if state != s.state {
 		s.state = state
-		s.diagnostic = why
+		s.diagnostic = diagnostic
 		s.polling = state == packet.StateUp
-		s.sent = time.Time{}
+		s.lastSent = time.Time{}
 	}
 }

@@ -18,12 +18,12 @@ type fault struct {
 	message string
 	// refusalMessage is set if the router has given a reason for which it will also refuse later connections, such as a prefix limit. It
 	// is shown when those connections fail.
-	ifRefused string
+	refusalMessage string
 }
 
 func (f *fault) Error() string { return f.message }
 
-func failf(kind bgpconfig.Fault, format string, args ...any) error {
+func newFault(kind bgpconfig.Fault, format string, args ...any) error {
 	return &fault{kind: kind, message: fmt.Sprintf(format, args...)}
 }
 
@@ -36,29 +36,29 @@ const (
 //
 // With a password (TCP MD5 or TCP-AO), a wrong password and a closed port both look like a timeout, because the router silently drops
 // the signed segments. To tell these cases apart, connect then tries a connection without a password, on which it sends no data.
-func connect(ctx context.Context, p bgpconfig.Peer, at site, password bgpconfig.Password) (*net.TCPConn, error) {
-	conn, err := dial(ctx, p, at.source, password, dialTimeout)
+func connect(ctx context.Context, p bgpconfig.Peer, path peerPath, password bgpconfig.Password) (*net.TCPConn, error) {
+	conn, err := dial(ctx, p, path.source, password, dialTimeout)
 	if isTimeout(err) && password != "" {
 		var probe *net.TCPConn
-		if probe, err = dial(ctx, p, at.source, "", probeTimeout); err == nil {
+		if probe, err = dial(ctx, p, path.source, "", probeTimeout); err == nil {
 			_ = probe.Close() // nothing was written
-			return nil, failf(bgpconfig.WrongPassword, "the router accepts connections from %s only without a password: set the password for this neighbor there", at.source)
+			return nil, newFault(bgpconfig.WrongPassword, "the router accepts connections from %s only without a password: set the password for this neighbor there", path.source)
 		}
 	}
 	switch {
 	case err == nil:
 		return conn, nil
 	case errors.Is(err, unix.ECONNREFUSED):
-		return nil, failf(bgpconfig.PortClosed, "the port is closed at %s: start BGP on the router with %s as a neighbor, and check its firewall", p.Address, at.source)
-	case errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH), isTimeout(err) && at.nextHopIsSilent():
-		return nil, failf(bgpconfig.Unreachable, "%s cannot be reached from %s: check the address and the link", p.Address.Addr(), at.source)
+		return nil, newFault(bgpconfig.PortClosed, "the port is closed at %s: start BGP on the router with %s as a neighbor, and check its firewall", p.Address, path.source)
+	case errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH), isTimeout(err) && path.nextHopIsSilent():
+		return nil, newFault(bgpconfig.Unreachable, "%s cannot be reached from %s: check the address and the link", p.Address.Addr(), path.source)
 	case isTimeout(err) && password != "":
-		return nil, failf(bgpconfig.WrongPassword, "%s ignores connections with and without the password, as a router does that has another one: "+
+		return nil, newFault(bgpconfig.WrongPassword, "%s ignores connections with and without the password, as a router does that has another one: "+
 			"compare the passwords; if they are equal, a firewall drops the packets", p.Address)
 	case isTimeout(err):
-		return nil, failf(bgpconfig.NoAnswer, "%s does not answer: the router expects a password (write passwordFile), or a firewall drops the packets", p.Address)
+		return nil, newFault(bgpconfig.NoAnswer, "%s does not answer: the router expects a password (write passwordFile), or a firewall drops the packets", p.Address)
 	case errors.Is(err, unix.ECONNRESET):
-		return nil, rejected(at)
+		return nil, rejectedFault(path)
 	}
 	return nil, err
 }
@@ -69,6 +69,6 @@ func isTimeout(err error) bool {
 }
 
 // rejectedFault returns the fault for a router that closes the connection before the session is established.
-func rejected(at site) error {
-	return failf(bgpconfig.Rejected, "the router closes the connection: add %s as a neighbor there; after an error some routers also wait for a minute", at.source)
+func rejectedFault(path peerPath) error {
+	return newFault(bgpconfig.Rejected, "the router closes the connection: add %s as a neighbor there; after an error some routers also wait for a minute", path.source)
 }

@@ -67,7 +67,7 @@ func newScriptedRouter(t *testing.T, peer bgpconfig.Peer) *scriptedRouter {
 	peer.LocalASN = 64512
 	s := New("edge1", slog.New(slog.DiscardHandler))
 	s.Configure(bgpconfig.Plan{Peers: []bgpconfig.Peer{peer}})
-	t.Cleanup(start(context.WithoutCancel(t.Context()), func(ctx context.Context) { _ = s.Run(ctx) }))
+	t.Cleanup(startGoroutine(context.WithoutCancel(t.Context()), func(ctx context.Context) { _ = s.Run(ctx) }))
 	return &scriptedRouter{t: t, listener: listener, speaker: s}
 }
 
@@ -85,7 +85,7 @@ func (s *scriptedRouter) accept() (router, uint16) {
 	return r, binary.BigEndian.Uint16(r.expect(packet.BGP_MSG_OPEN)[3:])
 }
 
-func (s *scriptedRouter) shows(fault bgpconfig.Fault, text string) {
+func (s *scriptedRouter) expectStatus(fault bgpconfig.Fault, text string) {
 	s.t.Helper()
 	if session := s.speaker.Status().Sessions[0]; session.Fault != fault || !strings.Contains(session.Message, text) {
 		s.t.Errorf("the status is %q %q, want %q %q", session.Fault, session.Message, fault, text)
@@ -101,20 +101,20 @@ func notification(code, subcode uint8, data ...byte) []byte {
 func TestRefusedHoldTime(t *testing.T) {
 	t.Parallel()
 	refusal := notification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNACCEPTABLE_HOLD_TIME)
-	for isDefault, offers := range map[bool][]uint16{true: {9, 90, 180}, false: {9}} {
+	for isDefault, wantHoldTimes := range map[bool][]uint16{true: {9, 90, 180}, false: {9}} {
 		s := newScriptedRouter(t, bgpconfig.Peer{HoldTime: bgpconfig.DefaultHoldTime, HoldTimeIsDefault: isDefault})
-		for _, want := range offers {
+		for _, want := range wantHoldTimes {
 			r, offered := s.accept()
 			if offered != want {
 				t.Errorf("default: %t; the speaker offers %d s, want %d s", isDefault, offered, want)
 			}
-			s.shows("", "")
+			s.expectStatus("", "")
 			r.send(refusal)
 		}
-		if _, offered := s.accept(); offered != offers[len(offers)-1] {
+		if _, offered := s.accept(); offered != wantHoldTimes[len(wantHoldTimes)-1] {
 			t.Errorf("default: %t; the speaker goes on with %d s", isDefault, offered)
 		}
-		s.shows(bgpconfig.WrongHoldTime, "write a longer holdTime")
+		s.expectStatus(bgpconfig.WrongHoldTime, "write a longer holdTime")
 	}
 }
 
@@ -127,8 +127,8 @@ func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 		return notification(packet.BGP_ERROR_CEASE, subcode, data...)
 	}
 	for _, c := range []struct {
-		notification []byte
-		reason, then string
+		notification                       []byte
+		wantAfterCease, wantAfterRejection string
 	}{
 		{cease(packet.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED, 0, 1, 1, 0, 0, 0, 2), "the limit is 2", "the limit is 2): raise"},
 		{cease(packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, []byte("\x08ticket\n7")...), `"ticket\n7"`, `"ticket\n7"): enable`},
@@ -139,9 +139,9 @@ func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 		r, _ := s.accept()
 		r.send(encode(open), encode(packet.NewBGPKeepAliveMessage()), c.notification)
 		r, _ = s.accept()
-		s.shows(bgpconfig.Lost, c.reason)
+		s.expectStatus(bgpconfig.Lost, c.wantAfterCease)
 		r.Close()
 		s.accept()
-		s.shows(bgpconfig.Rejected, c.then)
+		s.expectStatus(bgpconfig.Rejected, c.wantAfterRejection)
 	}
 }

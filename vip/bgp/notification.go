@@ -11,29 +11,29 @@ import (
 )
 
 // explainNotification converts a BGP NOTIFICATION from the router into an error that tells the operator what to fix.
-func (s *session) notified(n *packet.BGPNotification) error {
-	what := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode)
+func (s *session) explainNotification(n *packet.BGPNotification) error {
+	description := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode)
 	refusesOpen := n.ErrorCode == packet.BGP_ERROR_OPEN_MESSAGE_ERROR
 	switch {
 	case refusesOpen && n.ErrorSubcode == packet.BGP_ERROR_SUB_BAD_PEER_AS:
-		return failf(bgpconfig.WrongLocalASN, "the router does not expect ASN %d from %s: "+
-			"correct bgp.asn, or the neighbor's ASN on the router", s.peer.LocalASN, s.at.source)
+		return newFault(bgpconfig.WrongLocalASN, "the router does not expect ASN %d from %s: "+
+			"correct bgp.asn, or the neighbor's ASN on the router", s.peer.LocalASN, s.peerPath.source)
 	case refusesOpen && n.ErrorSubcode == packet.BGP_ERROR_SUB_UNACCEPTABLE_HOLD_TIME:
-		return failf(bgpconfig.WrongHoldTime, "the router refuses a hold time of %.0fs: write a longer holdTime for this peer, "+
-			"or lower the minimum on the router", s.peer.offer.holdTime.Seconds())
+		return newFault(bgpconfig.WrongHoldTime, "the router refuses a hold time of %.0fs: write a longer holdTime for this peer, "+
+			"or lower the minimum on the router", s.peer.openOptions.holdTime.Seconds())
 	case n.ErrorCode == packet.BGP_ERROR_CEASE:
-		return s.ceased(n)
+		return s.explainCease(n)
 	case n.ErrorCode == packet.BGP_ERROR_HOLD_TIMER_EXPIRED:
-		return failf(bgpconfig.Lost, "the router has closed the session: %s", what)
+		return newFault(bgpconfig.Lost, "the router has closed the session: %s", description)
 	}
-	return failf(bgpconfig.ProtocolError, "the router reports an error: %s; see its log", what)
+	return newFault(bgpconfig.ProtocolError, "the router reports an error: %s; see its log", description)
 }
 
 // explainCease handles a Cease notification, by which the router deliberately ends or refuses a session (RFC 4486).
 //
 // After a prefix limit or a shutdown, most routers close further connections without a message, exactly as they do for an unknown
 // neighbor. The returned fault therefore also carries the message to show for these later failures.
-func (s *session) ceased(n *packet.BGPNotification) error {
+func (s *session) explainCease(n *packet.BGPNotification) error {
 	reason := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode).String()
 	advice := ""
 	switch n.ErrorSubcode {
@@ -48,11 +48,11 @@ func (s *session) ceased(n *packet.BGPNotification) error {
 	}
 	f := &fault{kind: bgpconfig.Lost, message: "the router has closed the session: " + reason}
 	if advice != "" {
-		f.ifRefused = fmt.Sprintf("the router refuses connections since it closed the session (%s): %s", reason, advice)
+		f.refusalMessage = fmt.Sprintf("the router refuses connections since it closed the session (%s): %s", reason, advice)
 	}
 	if !s.established {
 		f.kind = bgpconfig.Rejected
-		f.message = fmt.Sprintf("the router refuses the session with %s: %s", s.at.source, reason)
+		f.message = fmt.Sprintf("the router refuses the session with %s: %s", s.peerPath.source, reason)
 	}
 	return f
 }
@@ -68,7 +68,7 @@ func prefixLimit(data []byte) string {
 // shutdownMessage formats the text that the router's administrator may give: one byte of length, and UTF-8 (RFC 9003).
 // The text is quoted, so that it cannot put control characters into a terminal or a log.
 func shutdownMessage(data []byte) string {
-	text, _, ok := cutWithLength(data, 1)
+	text, _, ok := cutLengthPrefixed(data, 1)
 	if !ok || len(text) == 0 || !utf8.Valid(text) {
 		return ""
 	}

@@ -8,30 +8,30 @@ import (
 )
 
 // openOptions holds the parameters of this host's BGP OPEN message that are adjusted automatically if the router rejects the message.
-type offer struct {
+type openOptions struct {
 	holdTime time.Duration
 	// sendExtended selects the extended format for optional parameters (RFC 9072). routerSentExtended records whether the router's last
 	// OPEN used that format.
-	extended, heardExtended bool
+	sendExtended, routerSentExtended bool
 }
 
 // adjustOpenOptions changes the OPEN message for the next attempt if that might fix err. It returns true if it has changed something.
 // The caller then retries without reporting err to the operator.
-func (p *peer) adaptOffer(err error) bool {
-	f, is := errors.AsType[*fault](err)
-	if !is || p.status().Established {
+func (p *peer) adjustOpenOptions(err error) bool {
+	failure, isFault := errors.AsType[*fault](err)
+	if !isFault || p.status().Established {
 		return false
 	}
-	longer := longerHoldTime(p.offer.holdTime)
+	longer := longerHoldTime(p.openOptions.holdTime)
 	switch {
-	case f.kind == bgpconfig.WrongHoldTime && p.HoldTimeIsDefault && longer != 0:
-		p.log.Info("the router refuses the hold time; offering a longer one", "refused", p.offer.holdTime, "holdTime", longer)
-		p.offer.holdTime = longer
+	case failure.kind == bgpconfig.WrongHoldTime && p.HoldTimeIsDefault && longer != 0:
+		p.log.Info("the router refuses the hold time; offering a longer one", "refused", p.openOptions.holdTime, "holdTime", longer)
+		p.openOptions.holdTime = longer
 		return true
-	case f.kind == bgpconfig.ProtocolError && p.offer.extended != p.offer.heardExtended:
+	case failure.kind == bgpconfig.ProtocolError && p.openOptions.sendExtended != p.openOptions.routerSentExtended:
 		// With the option extended-optional-parameters, the routing daemon FRR 8.4 accepts only the format that it sends, although RFC 9072
 		// requires it to accept both. So use the router's format.
-		p.offer.extended = p.offer.heardExtended
+		p.openOptions.sendExtended = p.openOptions.routerSentExtended
 		return true
 	}
 	return false

@@ -21,7 +21,7 @@ func wireFamily(f bgpconfig.Family) packet.Family {
 }
 
 // offeredFamilies returns the address families that this host offers to the router. The default is both IPv4 and IPv6.
-func (s *session) offered() []bgpconfig.Family {
+func (s *session) offeredFamilies() []bgpconfig.Family {
 	if len(s.peer.Families) > 0 {
 		return s.peer.Families
 	}
@@ -32,27 +32,27 @@ func (s *session) offered() []bgpconfig.Family {
 // name. RFC 6286 allows identifiers that are not real addresses.
 func (s *session) routerID() netip.Addr {
 	hash := sha256.Sum256([]byte(s.peer.speaker.host))
-	return cmp.Or(s.peer.RouterID, s.at.own[bgpconfig.IPv4], netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]}))
+	return cmp.Or(s.peer.RouterID, s.peerPath.localAddresses[bgpconfig.IPv4], netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]}))
 }
 
 // handshake establishes the BGP session by exchanging OPEN and KEEPALIVE messages with the router.
-func (s *session) open() error {
-	own, err := s.ownOpen()
+func (s *session) handshake() error {
+	localOpen, err := s.buildOpen()
 	if err != nil {
 		return err
 	}
-	if err := s.write(own); err != nil {
+	if err := s.write(localOpen); err != nil {
 		return err
 	}
 	message, err := s.read()
 	if err != nil {
 		return err
 	}
-	theirs, is := message.(*packet.BGPOpen)
-	if !is {
-		return s.refuse(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "no OPEN"))
+	routerOpen, ok := message.(*packet.BGPOpen)
+	if !ok {
+		return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "no OPEN"))
 	}
-	if err := s.negotiate(theirs); err != nil {
+	if err := s.negotiate(routerOpen); err != nil {
 		return err
 	}
 	// Ignore a write error. If the router has closed the connection, the next read returns its NOTIFICATION with the reason.
@@ -60,20 +60,20 @@ func (s *session) open() error {
 	if message, err = s.read(); err != nil {
 		return err
 	}
-	if _, is := message.(*packet.BGPKeepAlive); !is {
-		return s.refuse(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "no KEEPALIVE after the OPEN"))
+	if _, ok := message.(*packet.BGPKeepAlive); !ok {
+		return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "no KEEPALIVE after the OPEN"))
 	}
-	s.holdTime = min(s.peer.offer.holdTime, time.Duration(theirs.HoldTime)*time.Second)
+	s.holdTime = min(s.peer.openOptions.holdTime, time.Duration(routerOpen.HoldTime)*time.Second)
 	return nil
 }
 
-func (s *session) ownOpen() (*packet.BGPMessage, error) {
+func (s *session) buildOpen() (*packet.BGPMessage, error) {
 	p := s.peer
 	capabilities := []packet.ParameterCapabilityInterface{packet.NewCapFourOctetASNumber(p.LocalASN), packet.NewCapRouteRefresh()}
-	var kept []*packet.CapGracefulRestartTuple
-	for _, f := range s.offered() {
+	var restartFamilies []*packet.CapGracefulRestartTuple
+	for _, f := range s.offeredFamilies() {
 		capabilities = append(capabilities, packet.NewCapMultiProtocol(wireFamily(f)))
-		kept = append(kept, packet.NewCapGracefulRestartTuple(wireFamily(f), true))
+		restartFamilies = append(restartFamilies, packet.NewCapGracefulRestartTuple(wireFamily(f), true))
 		if f == bgpconfig.IPv4 && s.prefersIPv6NextHop() {
 			tuple := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
 			capabilities = append(capabilities, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{tuple}))
@@ -81,15 +81,15 @@ func (s *session) ownOpen() (*packet.BGPMessage, error) {
 	}
 	if p.GracefulRestart > 0 {
 		restarting := time.Since(p.speaker.started) < p.GracefulRestart
-		capabilities = append(capabilities, packet.NewCapGracefulRestart(restarting, false, uint16(p.GracefulRestart/time.Second), kept))
+		capabilities = append(capabilities, packet.NewCapGracefulRestart(restarting, false, uint16(p.GracefulRestart/time.Second), restartFamilies))
 	}
 	asn := uint16(packet.AS_TRANS)
 	if p.LocalASN <= math.MaxUint16 {
 		asn = uint16(p.LocalASN)
 	}
 	options := []packet.OptionParameterInterface{packet.NewOptionParameterCapability(capabilities)}
-	message, err := packet.NewBGPOpenMessage(asn, uint16(p.offer.holdTime/time.Second), s.routerID(), options)
-	if err == nil && p.offer.extended {
+	message, err := packet.NewBGPOpenMessage(asn, uint16(p.openOptions.holdTime/time.Second), s.routerID(), options)
+	if err == nil && p.openOptions.sendExtended {
 		message.Body = extendedOpen{message.Body}
 	}
 	return message, err
@@ -98,32 +98,32 @@ func (s *session) ownOpen() (*packet.BGPMessage, error) {
 // prefersIPv6NextHop reports whether IPv4 routes should have an IPv6 next hop. An unnumbered link has no IPv4 network, so the router
 // could not reach an IPv4 address of this host, even if the interface has one.
 func (s *session) prefersIPv6NextHop() bool {
-	return s.peer.Unnumbered() || !s.at.own[bgpconfig.IPv4].IsValid()
+	return s.peer.Unnumbered() || !s.peerPath.localAddresses[bgpconfig.IPv4].IsValid()
 }
 
 // negotiate validates the router's OPEN, and chooses the session's address families and next hops.
 func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	p := s.peer
 	if s.asn, err = packet.ValidateOpenMsg(open, 0, p.LocalASN, s.routerID()); err != nil {
-		return s.refuse(err)
+		return s.rejectMessage(err)
 	}
 	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN { // ASN 0 accepts any external peer
-		s.notify(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
-		return failf(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router", s.asn, s.asn)
+		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
+		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router", s.asn, s.asn)
 	}
-	theirs, takesIPv6NextHop := s.readCapabilities(open)
-	s.families = slices.DeleteFunc(slices.Clone(s.offered()), func(f bgpconfig.Family) bool { return !slices.Contains(theirs, wireFamily(f)) })
-	if !s.fourOctets && p.LocalASN > math.MaxUint16 {
-		s.notify(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
-		return failf(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
+	routerFamilies, takesIPv6NextHop := s.readCapabilities(open)
+	s.families = slices.DeleteFunc(slices.Clone(s.offeredFamilies()), func(f bgpconfig.Family) bool { return !slices.Contains(routerFamilies, wireFamily(f)) })
+	if !s.fourOctetASNs && p.LocalASN > math.MaxUint16 {
+		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
+		return newFault(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
 	}
 	s.nextHops = map[bgpconfig.Family][]netip.Addr{}
-	for family, a := range s.at.own {
+	for family, a := range s.peerPath.localAddresses {
 		s.nextHops[family] = []netip.Addr{a}
 	}
 	// A link-local address is sent as the second IPv6 next hop, after the global address (RFC 2545 section 3).
-	if local := s.at.source.WithZone(""); local.Is6() && local.IsLinkLocalUnicast() {
-		s.nextHops[bgpconfig.IPv6] = []netip.Addr{cmp.Or(s.at.own[bgpconfig.IPv6], local), local}
+	if local := s.peerPath.source.WithZone(""); local.Is6() && local.IsLinkLocalUnicast() {
+		s.nextHops[bgpconfig.IPv6] = []netip.Addr{cmp.Or(s.peerPath.localAddresses[bgpconfig.IPv6], local), local}
 	}
 	if s.prefersIPv6NextHop() && takesIPv6NextHop { // RFC 8950
 		s.nextHops[bgpconfig.IPv4] = s.nextHops[bgpconfig.IPv6]
@@ -135,8 +135,8 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 // whether the router supports four-octet ASNs.
 func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Family, takesIPv6NextHop bool) {
 	for _, parameter := range open.OptParams {
-		list, is := parameter.(*packet.OptionParameterCapability)
-		if !is {
+		list, ok := parameter.(*packet.OptionParameterCapability)
+		if !ok {
 			continue
 		}
 		for _, capability := range list.Capability {
@@ -144,7 +144,7 @@ func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Fami
 			case *packet.CapMultiProtocol:
 				families = append(families, c.CapValue)
 			case *packet.CapFourOctetASNumber:
-				s.fourOctets = true
+				s.fourOctetASNs = true
 			case *packet.CapExtendedNexthop:
 				takesIPv6NextHop = takesIPv6NextHop || slices.ContainsFunc(c.Tuples, func(t *packet.CapExtendedNexthopTuple) bool {
 					return *t == *packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)

@@ -11,7 +11,7 @@ import (
 const (
 	// fixedFieldsSize is the size of the version, AS, hold time and identifier in a BGP OPEN message. These fields are followed by one
 	// length byte and the optional parameters.
-	fixedFields = 9
+	fixedFieldsSize = 9
 	// extendedFormat is a marker in the place of the first parameter's type. It signals the extended format, in which the lengths of the
 	// optional parameters take two bytes instead of one (RFC 9072 section 2).
 	extendedFormat = 255
@@ -19,7 +19,7 @@ const (
 
 // isExtended reports whether the body of an OPEN has the extended format.
 func isExtended(body []byte) bool {
-	return len(body) > fixedFields+1 && body[fixedFields] != 0 && body[fixedFields+1] == extendedFormat
+	return len(body) > fixedFieldsSize+1 && body[fixedFieldsSize] != 0 && body[fixedFieldsSize+1] == extendedFormat
 }
 
 // extendedOpen wraps an OPEN message that has exactly one optional parameter, and serializes it in the extended format.
@@ -27,18 +27,18 @@ type extendedOpen struct{ packet.BGPBody }
 
 // Serialize implements packet.BGPBody.
 func (o extendedOpen) Serialize(options ...*packet.MarshallingOption) ([]byte, error) {
-	usual, err := o.BGPBody.Serialize(options...)
+	standard, err := o.BGPBody.Serialize(options...)
 	if err != nil {
 		return nil, err
 	}
 	// The part after the fixed fields is rewritten as follows, with sizes in bytes:
 	// standard: total length (1), type (1), length (1), value
 	// extended: 255, marker, total length (2), type (1), length (2), value
-	kind := usual[fixedFields+1]
-	value := usual[fixedFields+3:]
-	body := append(slices.Clone(usual[:fixedFields]), 255, extendedFormat)
+	parameterType := standard[fixedFieldsSize+1]
+	value := standard[fixedFieldsSize+3:]
+	body := append(slices.Clone(standard[:fixedFieldsSize]), 255, extendedFormat)
 	body = binary.BigEndian.AppendUint16(body, uint16(3+len(value)))
-	body = binary.BigEndian.AppendUint16(append(body, kind), uint16(len(value)))
+	body = binary.BigEndian.AppendUint16(append(body, parameterType), uint16(len(value)))
 	return append(body, value...), nil
 }
 
@@ -47,7 +47,7 @@ func (o extendedOpen) Serialize(options ...*packet.MarshallingOption) ([]byte, e
 // The decoder of the gobgp library is not used, because it lacks the extended format of RFC 9072. It also rejects the whole message if
 // it cannot decode a single capability, such as the software version, whose format has changed between drafts.
 func parseOpen(body []byte) (*packet.BGPOpen, error) {
-	if len(body) <= fixedFields {
+	if len(body) <= fixedFieldsSize {
 		return nil, packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH, nil, "short OPEN")
 	}
 	used := &packet.OptionParameterCapability{}
@@ -59,26 +59,26 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 		OptParams: []packet.OptionParameterInterface{used},
 	}
 
-	rest := body[fixedFields:]
+	rest := body[fixedFieldsSize:]
 	lengthBytes := 1
 	if isExtended(body) {
 		rest = rest[2:]
 		lengthBytes = 2
 	}
-	parameters, _, ok := cutWithLength(rest, lengthBytes)
+	parameters, _, ok := cutLengthPrefixed(rest, lengthBytes)
 	if !ok {
 		return nil, malformedOpen()
 	}
 	for len(parameters) > 0 {
-		kind := parameters[0]
+		parameterType := parameters[0]
 		var value []byte
-		if value, parameters, ok = cutWithLength(parameters[1:], lengthBytes); !ok {
+		if value, parameters, ok = cutLengthPrefixed(parameters[1:], lengthBytes); !ok {
 			return nil, malformedOpen()
 		}
-		if kind != packet.BGP_OPT_CAPABILITY {
+		if parameterType != packet.BGP_OPT_CAPABILITY {
 			continue
 		}
-		capabilities, err := usedCapabilities(value)
+		capabilities, err := decodeUsedCapabilities(value)
 		if err != nil {
 			return nil, err
 		}
@@ -88,9 +88,9 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 }
 
 // decodeUsedCapabilities decodes the three kinds of capability that a session uses, and skips all others without parsing them.
-func usedCapabilities(data []byte) (list []packet.ParameterCapabilityInterface, err error) {
+func decodeUsedCapabilities(data []byte) (list []packet.ParameterCapabilityInterface, err error) {
 	for len(data) > 0 {
-		_, rest, ok := cutWithLength(data[1:], 1)
+		_, rest, ok := cutLengthPrefixed(data[1:], 1)
 		if !ok {
 			return nil, malformedOpen()
 		}
@@ -114,7 +114,7 @@ func malformedOpen() error {
 
 // cutLengthPrefixed splits a length-prefixed value off the start of data. The length is a big-endian number of lengthBytes bytes. ok
 // is false if data is too short.
-func cutWithLength(data []byte, lengthBytes int) (value, rest []byte, ok bool) {
+func cutLengthPrefixed(data []byte, lengthBytes int) (value, rest []byte, ok bool) {
 	if len(data) < lengthBytes {
 		return nil, nil, false
 	}

@@ -18,43 +18,43 @@ import (
 
 // The delay between connection attempts starts at minRetryDelay, and doubles up to maxRetryDelay.
 const (
-	firstRetry = 100 * time.Millisecond
-	lastRetry  = 3 * time.Second
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 3 * time.Second
 )
 
 // routerPenaltyTime is how long a router may reject a neighbor's connections after an error, as BIRD does. During this time, the
 // status keeps showing the original error instead of the rejections.
-const penalty = 5 * time.Minute
+const routerPenaltyTime = 5 * time.Minute
 
 // peer maintains the BGP session with one router. It reconnects after each failure, and runs BFD (fast failure detection) if configured.
 type peer struct {
 	bgpconfig.Peer
-	speaker   *Speaker
-	log       *slog.Logger
-	stop      func()
-	outdated  chan struct{} // capacity 1; tells the session to update its announcements
-	pathDown  chan struct{} // capacity 1; tells the session that BFD has failed
-	stopBFD   func()
-	watched   [2]netip.Addr // the local and the router's address of the BFD session
-	refusedAt time.Time     // when the last OPEN was refused
-	ifRefused string        // explains rejected connections until a session is established
-	offer     offer
-	link      linkState // router advertisements for unnumbered BGP
+	speaker        *Speaker
+	log            *slog.Logger
+	stop           func()
+	routesChanged  chan struct{} // capacity 1; tells the session to update its announcements
+	pathDown       chan struct{} // capacity 1; tells the session that BFD has failed
+	stopBFD        func()
+	bfdEndpoints   [2]netip.Addr // the local and the router's address of the BFD session
+	refusedAt      time.Time     // when the last OPEN was refused
+	refusalMessage string        // explains rejected connections until a session is established
+	openOptions    openOptions
+	link           linkState // router advertisements for unnumbered BGP
 
-	mu       sync.Mutex // guards the fields below
-	state    bgpconfig.Session
-	password bgpconfig.Password // the password of the last connection attempt
-	bfd      *bfd.Link
-	conn     *net.TCPConn                          // nil unless established
-	carried  []bgpconfig.Family                    // the negotiated families that have a next hop
-	sent     map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
-	revision uint64                                // the version of the speaker's desired state that sent reflects
+	mu             sync.Mutex // guards the fields below
+	state          bgpconfig.Session
+	password       bgpconfig.Password // the password of the last connection attempt
+	bfd            *bfd.Link
+	conn           *net.TCPConn                          // nil unless established
+	usableFamilies []bgpconfig.Family                    // the negotiated families that have a next hop
+	sent           map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
+	revision       uint64                                // the version of the speaker's desired state that sent reflects
 }
 
 func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 	p := &peer{
-		Peer: settings, speaker: s, log: s.log.With("peer", settings.Name), outdated: make(chan struct{}, 1), pathDown: make(chan struct{}, 1), stopBFD: func() {},
-		offer: offer{holdTime: settings.HoldTime}, link: linkState{advertising: settings.Unnumbered()},
+		Peer: settings, speaker: s, log: s.log.With("peer", settings.Name), routesChanged: make(chan struct{}, 1), pathDown: make(chan struct{}, 1), stopBFD: func() {},
+		openOptions: openOptions{holdTime: settings.HoldTime}, link: linkState{advertising: settings.Unnumbered()},
 		state: bgpconfig.Session{Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now()},
 	}
 	if p.AO != (bgpconfig.AO{}) {
@@ -70,18 +70,18 @@ func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 
 func (p *peer) run(ctx context.Context) {
 	defer func() { p.stopBFD() }()
-	backoff := retry.Backoff{Initial: firstRetry, Max: lastRetry}
+	backoff := retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}
 	for pause := backoff.Initial; ; pause = backoff.Next(pause) {
-		err := p.attempt(ctx)
+		err := p.runSession(ctx)
 		if ctx.Err() != nil {
-			p.down(ctx, failf(bgpconfig.Lost, "this host has closed the session"), slog.LevelInfo)
+			p.markDown(ctx, newFault(bgpconfig.Lost, "this host has closed the session"), slog.LevelInfo)
 			return
 		}
-		if was := p.status(); was.Established && time.Since(was.Since) > lastRetry {
-			pause = firstRetry
+		if previous := p.status(); previous.Established && time.Since(previous.Since) > maxRetryDelay {
+			pause = minRetryDelay
 		}
-		if !p.adaptOffer(err) {
-			p.down(ctx, err, slog.LevelWarn)
+		if !p.adjustOpenOptions(err) {
+			p.markDown(ctx, err, slog.LevelWarn)
 		}
 		if !retry.Sleep(ctx, pause) {
 			return
@@ -90,28 +90,28 @@ func (p *peer) run(ctx context.Context) {
 }
 
 // runSession connects to the router and runs one session. It returns the reason why the session failed to start or has ended.
-func (p *peer) attempt(ctx context.Context) error {
+func (p *peer) runSession(ctx context.Context) error {
 	var s *session
-	err := p.speaker.Within(func() error {
+	err := p.speaker.InNamespace(func() error {
 		router, err := p.resolve(ctx)
 		if err != nil {
 			return err
 		}
-		at, err := locate(router)
+		path, err := findPeerPath(router)
 		if err != nil {
 			return err
 		}
-		if err := p.watchPath(ctx, router, at); err != nil {
+		if err := p.ensureBFD(ctx, router, path); err != nil {
 			return err
 		}
 		password, err := readPassword(p.Peer)
 		if err != nil {
 			return err
 		}
-		p.change(func() { p.password = password })
-		conn, err := connect(ctx, router, at, password)
+		p.withLock(func() { p.password = password })
+		conn, err := connect(ctx, router, path, password)
 		if err == nil {
-			s = newSession(p, conn, at)
+			s = newSession(p, conn, path)
 		}
 		return err
 	})
@@ -126,44 +126,44 @@ func (p *peer) attempt(ctx context.Context) error {
 //
 // BFD also ignores the cancellation of ctx, and stops only when run returns. Otherwise FRR would treat the end of BFD as a failure,
 // and drop the routes before the BGP session has been closed properly.
-func (p *peer) watchPath(ctx context.Context, router bgpconfig.Peer, at site) error {
-	ends := [2]netip.Addr{at.source, router.Address.Addr()}
-	if ends == p.watched {
+func (p *peer) ensureBFD(ctx context.Context, router bgpconfig.Peer, path peerPath) error {
+	endpoints := [2]netip.Addr{path.source, router.Address.Addr()}
+	if endpoints == p.bfdEndpoints {
 		return nil
 	}
 	if p.BFD != (bgpconfig.BFD{}) {
-		router.Multihop = router.Multihop || at.distant // an iBGP peer may be several hops away without that setting
-		link, err := bfd.Open(ctx, at.source, router)
+		router.Multihop = router.Multihop || path.viaGateway // an iBGP peer may be several hops away without that setting
+		link, err := bfd.Open(ctx, path.source, router)
 		if err != nil {
 			return err
 		}
 		p.stopBFD()
-		p.stopBFD = start(context.WithoutCancel(ctx), func(ctx context.Context) {
+		p.stopBFD = startGoroutine(context.WithoutCancel(ctx), func(ctx context.Context) {
 			if err := link.Run(ctx, func() { wakeup.Send(p.pathDown) }, p.speaker.pathsChanged); err != nil && ctx.Err() == nil {
 				p.log.Error("BFD has stopped", "err", err)
 			}
 		})
-		p.change(func() { p.bfd = link })
+		p.withLock(func() { p.bfd = link })
 	}
-	p.watched = ends
-	p.change(func() {
-		p.state.Source = at.source
+	p.bfdEndpoints = endpoints
+	p.withLock(func() {
+		p.state.Source = path.source
 		p.state.Address = router.Address.Addr()
 	})
 	return nil
 }
 
-func (p *peer) change(f func()) {
+func (p *peer) withLock(f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f()
 }
 
-func (p *peer) up(s *session) {
-	p.change(func() {
+func (p *peer) markUp(s *session) {
+	p.withLock(func() {
 		p.conn = s.conn
 		p.revision = 0
-		p.carried = slices.DeleteFunc(slices.Clone(s.families), func(f bgpconfig.Family) bool { return s.nextHops[f] == nil })
+		p.usableFamilies = slices.DeleteFunc(slices.Clone(s.families), func(f bgpconfig.Family) bool { return s.nextHops[f] == nil })
 		p.state.Established = true
 		p.state.Since = time.Now()
 		p.state.Fault = ""
@@ -173,21 +173,21 @@ func (p *peer) up(s *session) {
 		p.state.HoldSeconds = int(s.holdTime / time.Second)
 	})
 	p.refusedAt = time.Time{}
-	p.ifRefused = ""
+	p.refusalMessage = ""
 	p.log.Info("BGP session established", "address", p.status().Address, "asn", s.asn)
 	p.speaker.pathsChanged()
 }
 
 // markDown records in the status why the session is down. It logs the fault unless the previous fault was of the same kind.
-func (p *peer) down(ctx context.Context, err error, level slog.Level) {
+func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	f := &fault{kind: bgpconfig.LocalError, message: err.Error()}
 	errors.As(err, &f) // replaces f if err is a fault
-	was := p.status()
+	previous := p.status()
 	switch {
-	case f.ifRefused != "":
-		p.ifRefused = f.ifRefused
-	case f.kind == bgpconfig.Rejected && p.ifRefused != "":
-		f = &fault{kind: bgpconfig.Rejected, message: p.ifRefused}
+	case f.refusalMessage != "":
+		p.refusalMessage = f.refusalMessage
+	case f.kind == bgpconfig.Rejected && p.refusalMessage != "":
+		f = &fault{kind: bgpconfig.Rejected, message: p.refusalMessage}
 	case f.kind == bgpconfig.Rejected && p.Interface() != "":
 		// The router may know this host only by its interface. Send IPv6 router advertisements, so that it learns the address.
 		p.link.advertising = true
@@ -196,30 +196,30 @@ func (p *peer) down(ctx context.Context, err error, level slog.Level) {
 	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError:
 		p.refusedAt = time.Now()
 	case bgpconfig.Rejected, bgpconfig.PortClosed:
-		if !p.refusedAt.IsZero() && time.Since(p.refusedAt) < penalty {
+		if !p.refusedAt.IsZero() && time.Since(p.refusedAt) < routerPenaltyTime {
 			return
 		}
 	default:
 		p.refusedAt = time.Time{}
 	}
-	p.change(func() {
-		p.conn, p.carried, p.sent = nil, nil, nil
+	p.withLock(func() {
+		p.conn, p.usableFamilies, p.sent = nil, nil, nil
 		p.state.Fault = f.kind
 		p.state.Message = f.message
 		p.state.Unsent = ""
 		p.state.Families = nil
 		p.state.HoldSeconds = 0
-		if was.Established {
+		if previous.Established {
 			p.state.Established = false
 			p.state.Since = time.Now()
-			p.state.Drops = was.Drops + 1
+			p.state.Drops = previous.Drops + 1
 		}
 	})
-	if was.Established {
+	if previous.Established {
 		p.speaker.pathsChanged()
 	}
-	if was.Fault != f.kind {
-		p.log.Log(ctx, level, "BGP session down", "address", was.Address, "reason", f.kind, "err", f.message)
+	if previous.Fault != f.kind {
+		p.log.Log(ctx, level, "BGP session down", "address", previous.Address, "reason", f.kind, "err", f.message)
 	}
 }
 
@@ -251,7 +251,7 @@ func (p *peer) pathIsBroken() bool {
 func (p *peer) carries(family bgpconfig.Family) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Contains(p.carried, family)
+	return slices.Contains(p.usableFamilies, family)
 }
 
 func (p *peer) routes() map[netip.Prefix]bgpconfig.Attributes {

@@ -25,31 +25,31 @@ const (
 	closeTimeout = 300 * time.Millisecond
 	// endOfRIBDelay is how long a newly started process delays the End-of-RIB marker if it has nothing to announce yet. On that marker, a
 	// router with graceful restart drops the routes that it has kept from the previous process.
-	settleTime = 5 * time.Second
+	endOfRIBDelay = 5 * time.Second
 )
 
 // session is one BGP connection to a router, from the OPEN message until the connection closes. It only sends routes, and discards the
 // routes that it receives.
 type session struct {
-	peer *peer
-	conn *net.TCPConn
-	in   *bufio.Reader
-	at   site
+	peer     *peer
+	conn     *net.TCPConn
+	reader   *bufio.Reader
+	peerPath peerPath
 
 	// These fields are negotiated during the handshake.
-	asn         uint32
-	fourOctets  bool
-	holdTime    time.Duration
-	families    []bgpconfig.Family
-	nextHops    map[bgpconfig.Family][]netip.Addr
-	established bool
+	asn           uint32
+	fourOctetASNs bool
+	holdTime      time.Duration
+	families      []bgpconfig.Family
+	nextHops      map[bgpconfig.Family][]netip.Addr
+	established   bool
 
-	sent     map[netip.Prefix]bgpconfig.Attributes // the routes that the router currently has from this host
-	complete bool
+	sent         map[netip.Prefix]bgpconfig.Attributes // the routes that the router currently has from this host
+	endOfRIBSent bool
 }
 
-func newSession(p *peer, conn *net.TCPConn, at site) *session {
-	return &session{peer: p, conn: conn, in: bufio.NewReaderSize(conn, 1<<16), at: at, holdTime: openTimeout}
+func newSession(p *peer, conn *net.TCPConn, path peerPath) *session {
+	return &session{peer: p, conn: conn, reader: bufio.NewReaderSize(conn, 1<<16), peerPath: path, holdTime: openTimeout}
 }
 
 // run establishes the session and keeps it running. It returns the reason why the session has ended.
@@ -59,7 +59,7 @@ func (s *session) run(ctx context.Context) error {
 	defer s.conn.Close()
 	// Close the connection closeTimeout after ctx is canceled, so that an unresponsive router cannot block the shutdown.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(closeTimeout, func() { _ = s.conn.Close() }) })()
-	if err := s.open(); err != nil {
+	if err := s.handshake(); err != nil {
 		return err
 	}
 	select {
@@ -67,31 +67,31 @@ func (s *session) run(ctx context.Context) error {
 	default:
 	}
 	s.established = true
-	s.peer.up(s)
-	ended := make(chan error, 1)
+	s.peer.markUp(s)
+	readErr := make(chan error, 1)
 	refresh := make(chan struct{}, 1)
-	reading.Go(func() { ended <- s.listen(refresh) })
-	return s.speak(ctx, ended, refresh)
+	reading.Go(func() { readErr <- s.readLoop(refresh) })
+	return s.sendLoop(ctx, readErr, refresh)
 }
 
 // sendLoop sends route updates and keepalives until the session ends. readErr delivers the error that ends readLoop, and refresh
 // signals that the router has requested all routes again.
-func (s *session) speak(ctx context.Context, ended <-chan error, refresh <-chan struct{}) error {
+func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-chan struct{}) error {
 	keepalive := time.NewTicker(cmp.Or(s.holdTime/3, time.Minute))
 	defer keepalive.Stop()
-	settled := time.After(time.Until(s.peer.speaker.started.Add(settleTime)))
+	endOfRIBDue := time.After(time.Until(s.peer.speaker.started.Add(endOfRIBDelay)))
 	advertise := s.peer.link.timer() // repeats the IPv6 router advertisement for unnumbered BGP
-	err := s.update()
+	err := s.syncRoutes()
 	for err == nil {
 		select {
-		case why := <-ended:
-			return why
-		case <-s.peer.outdated:
-			err = s.update()
+		case reason := <-readErr:
+			return reason
+		case <-s.peer.routesChanged:
+			err = s.syncRoutes()
 		case <-refresh:
 			err = s.write(s.announcements(s.sent, nil)...)
-		case <-settled:
-			err = s.endOfRIB()
+		case <-endOfRIBDue:
+			err = s.sendEndOfRIB()
 		case <-keepalive.C:
 			if s.holdTime > 0 {
 				err = s.write(packet.NewBGPKeepAliveMessage())
@@ -101,35 +101,35 @@ func (s *session) speak(ctx context.Context, ended <-chan error, refresh <-chan 
 			advertise = s.peer.link.timer()
 		case <-s.peer.pathDown:
 			const bfdDown = 10 // RFC 9384
-			s.notify(packet.BGP_ERROR_CEASE, bfdDown, nil)
-			return failf(bgpconfig.Lost, "BFD has failed: the link or the router is down, or one side was too busy to keep the interval")
+			s.sendNotification(packet.BGP_ERROR_CEASE, bfdDown, nil)
+			return newFault(bgpconfig.Lost, "BFD has failed: the link or the router is down, or one side was too busy to keep the interval")
 		case <-ctx.Done():
-			s.leave(ended)
+			s.shutdown(readErr)
 			return ctx.Err()
 		}
 	}
 	// A write has failed. If the router has closed the connection, its last message says why.
 	select {
-	case why := <-ended:
-		return why
+	case reason := <-readErr:
+		return reason
 	case <-time.After(closeTimeout):
 		return err
 	}
 }
 
 // shutdown closes the session cleanly. For a graceful restart it omits the NOTIFICATION, so that the router keeps the routes.
-func (s *session) leave(ended <-chan error) {
+func (s *session) shutdown(readErr <-chan error) {
 	if s.peer.GracefulRestart == 0 || !s.peer.speaker.keepRoutes.Load() {
-		s.notify(packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, nil)
+		s.sendNotification(packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, nil)
 	}
 	if s.conn.CloseWrite() == nil {
 		// Wait until the router closes its side. Closing with unread data would reset the connection before the router has read everything.
-		<-ended
+		<-readErr
 	}
 }
 
 // readLoop reads the router's messages until the session ends, and signals each ROUTE-REFRESH on refresh.
-func (s *session) listen(refresh chan struct{}) error {
+func (s *session) readLoop(refresh chan struct{}) error {
 	for {
 		message, err := s.read()
 		if err != nil {
@@ -139,7 +139,7 @@ func (s *session) listen(refresh chan struct{}) error {
 		case *packet.BGPRouteRefresh:
 			wakeup.Send(refresh)
 		case *packet.BGPOpen:
-			return s.refuse(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "a second OPEN"))
+			return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "a second OPEN"))
 		}
 	}
 }
@@ -147,74 +147,74 @@ func (s *session) listen(refresh chan struct{}) error {
 // read returns the next message. An UPDATE is skipped unread and yields nil, and a NOTIFICATION is an error.
 func (s *session) read() (packet.BGPBody, error) {
 	// Renew the hold timer only if the read may block. This avoids setting a timer for each message of a full routing table.
-	if s.in.Buffered() < packet.BGP_MAX_MESSAGE_LENGTH {
+	if s.reader.Buffered() < packet.BGP_MAX_MESSAGE_LENGTH {
 		deadline := time.Time{}
 		if s.holdTime > 0 {
 			deadline = time.Now().Add(s.holdTime)
 		}
 		_ = s.conn.SetReadDeadline(deadline) // the read reports a closed connection
 	}
-	data, err := s.in.Peek(packet.BGP_HEADER_LENGTH)
+	data, err := s.reader.Peek(packet.BGP_HEADER_LENGTH)
 	if err != nil {
-		return nil, s.broken(err)
+		return nil, s.explainIOError(err)
 	}
 	var header packet.BGPHeader
 	if err := header.DecodeFromBytes(data); err != nil {
-		return nil, s.refuse(err)
+		return nil, s.rejectMessage(err)
 	}
 	if header.Len > packet.BGP_MAX_MESSAGE_LENGTH {
-		return nil, s.refuse(packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH, data[16:18], "too long"))
+		return nil, s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH, data[16:18], "too long"))
 	}
 	if header.Type == packet.BGP_MSG_UPDATE {
-		_, err := s.in.Discard(int(header.Len))
-		return nil, s.broken(err)
+		_, err := s.reader.Discard(int(header.Len))
+		return nil, s.explainIOError(err)
 	}
 	data = make([]byte, header.Len)
-	if _, err := io.ReadFull(s.in, data); err != nil {
-		return nil, s.broken(err)
+	if _, err := io.ReadFull(s.reader, data); err != nil {
+		return nil, s.explainIOError(err)
 	}
 	if body := data[packet.BGP_HEADER_LENGTH:]; header.Type == packet.BGP_MSG_OPEN {
-		s.peer.offer.heardExtended = isExtended(body)
+		s.peer.openOptions.routerSentExtended = isExtended(body)
 		open, err := parseOpen(body)
 		if err != nil {
-			return nil, s.refuse(err)
+			return nil, s.rejectMessage(err)
 		}
 		return open, nil
 	}
 	message, err := packet.ParseBGPMessage(data)
 	if err != nil {
-		return nil, s.refuse(err)
+		return nil, s.rejectMessage(err)
 	}
-	if n, is := message.Body.(*packet.BGPNotification); is {
-		return nil, s.notified(n)
+	if n, ok := message.Body.(*packet.BGPNotification); ok {
+		return nil, s.explainNotification(n)
 	}
 	return message.Body, nil
 }
 
 // explainIOError converts a read or write error into a fault for the operator. It returns nil for nil.
-func (s *session) broken(err error) error {
+func (s *session) explainIOError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		s.notify(packet.BGP_ERROR_HOLD_TIMER_EXPIRED, 0, nil)
-		return failf(bgpconfig.Lost, "the router has not answered for %s", s.holdTime)
+		s.sendNotification(packet.BGP_ERROR_HOLD_TIMER_EXPIRED, 0, nil)
+		return newFault(bgpconfig.Lost, "the router has not answered for %s", s.holdTime)
 	case !s.established:
-		return rejected(s.at)
+		return rejectedFault(s.peerPath)
 	}
-	return failf(bgpconfig.Lost, "the connection to the router has ended: %v", err)
+	return newFault(bgpconfig.Lost, "the connection to the router has ended: %v", err)
 }
 
 // rejectMessage sends a NOTIFICATION that tells the router what is wrong with its message, and returns the corresponding fault.
-func (s *session) refuse(err error) error {
+func (s *session) rejectMessage(err error) error {
 	e := &packet.MessageError{TypeCode: packet.BGP_ERROR_MESSAGE_HEADER_ERROR}
 	errors.As(err, &e)
-	s.notify(e.TypeCode, e.SubTypeCode, e.Data)
-	return failf(bgpconfig.ProtocolError, "the router has sent an invalid message: %v", err)
+	s.sendNotification(e.TypeCode, e.SubTypeCode, e.Data)
+	return newFault(bgpconfig.ProtocolError, "the router has sent an invalid message: %v", err)
 }
 
 // sendNotification sends a NOTIFICATION, which is the last message of a session. It ignores errors, because the connection may be gone.
-func (s *session) notify(code, subcode uint8, data []byte) {
+func (s *session) sendNotification(code, subcode uint8, data []byte) {
 	if message, err := packet.NewBGPNotificationMessage(code, subcode, data).Serialize(); err == nil {
 		_ = s.conn.SetWriteDeadline(time.Now().Add(closeTimeout))
 		_, _ = s.conn.Write(message)
@@ -225,16 +225,16 @@ func (s *session) notify(code, subcode uint8, data []byte) {
 func (s *session) write(messages ...*packet.BGPMessage) error {
 	var data []byte
 	for _, m := range messages {
-		one, err := m.Serialize()
+		encoded, err := m.Serialize()
 		if err != nil {
 			return err
 		}
-		data = append(data, one...)
+		data = append(data, encoded...)
 	}
 	if len(data) == 0 {
 		return nil
 	}
 	_ = s.conn.SetWriteDeadline(time.Now().Add(cmp.Or(s.holdTime, openTimeout))) // the write reports a closed connection
 	_, err := s.conn.Write(data)
-	return s.broken(err)
+	return s.explainIOError(err)
 }

@@ -27,7 +27,7 @@ import (
 // may announce to them. It is safe for concurrent use.
 type Speaker struct {
 	// InNamespace wraps every function that opens sockets. Replace it before Run to open the sockets in another network namespace.
-	Within func(open func() error) error
+	InNamespace func(open func() error) error
 
 	host       string
 	log        *slog.Logger
@@ -36,13 +36,13 @@ type Speaker struct {
 	changed    chan struct{} // capacity 1; returned by Changed
 	keepRoutes atomic.Bool
 
-	mu     sync.Mutex // guards the fields below
-	wanted wanted
-	peers  []*peer // sorted by name; only Run replaces the list
+	mu      sync.Mutex // guards the fields below
+	desired desiredState
+	peers   []*peer // sorted by name; only Run replaces the list
 }
 
 // desiredState determines the routes that are announced to the peers. Its revision increases with each change.
-type wanted struct {
+type desiredState struct {
 	plan      bgpconfig.Plan
 	addresses []netip.Addr
 	revision  uint64
@@ -51,46 +51,46 @@ type wanted struct {
 // New returns a speaker without peers. host is the name of this host, which selects the host-specific parts of a plan.
 func New(host string, log *slog.Logger) *Speaker {
 	return &Speaker{
-		Within: func(open func() error) error { return open() },
-		host:   host, log: log, started: time.Now(), configured: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		InNamespace: func(open func() error) error { return open() },
+		host:        host, log: log, started: time.Now(), configured: make(chan struct{}, 1), changed: make(chan struct{}, 1),
 	}
 }
 
 // Configure replaces the plan. A session is restarted only if the settings or the password of its peer have changed.
 func (s *Speaker) Configure(plan bgpconfig.Plan) {
-	s.want(func(w *wanted) { w.plan = plan })
+	s.updateDesired(func(w *desiredState) { w.plan = plan })
 	wakeup.Send(s.configured)
 	wakeup.Send(s.changed)
 }
 
 // Announce replaces the set of addresses that this host announces. It never blocks. Addresses that the plan does not select are ignored.
 func (s *Speaker) Announce(addresses []netip.Addr) {
-	s.want(func(w *wanted) { w.addresses = slices.Clone(addresses) })
+	s.updateDesired(func(w *desiredState) { w.addresses = slices.Clone(addresses) })
 }
 
 // updateDesired changes the desired state, and wakes up all sessions so that they update their routes.
-func (s *Speaker) want(change func(*wanted)) {
+func (s *Speaker) updateDesired(change func(*desiredState)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	change(&s.wanted)
-	s.wanted.revision++
+	change(&s.desired)
+	s.desired.revision++
 	for _, p := range s.peers {
-		wakeup.Send(p.outdated)
+		wakeup.Send(p.routesChanged)
 	}
 }
 
-func (s *Speaker) current() (wanted, []*peer) {
+func (s *Speaker) snapshot() (desiredState, []*peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.wanted, s.peers
+	return s.desired, s.peers
 }
 
 // Flush waits until every established peer has acknowledged, at the TCP level, the updates from all earlier calls. Routers change
 // their forwarding tables a moment later.
 func (s *Speaker) Flush(ctx context.Context) error {
-	w, peers := s.current()
+	desired, peers := s.snapshot()
 	for _, p := range peers {
-		for !p.delivered(w.revision) {
+		for !p.delivered(desired.revision) {
 			select {
 			case <-ctx.Done():
 				return fmt.Errorf("send updates to BGP peer %s: %w", p.Name, ctx.Err())
@@ -105,26 +105,26 @@ func (s *Speaker) Flush(ctx context.Context) error {
 func (s *Speaker) Established() bool { return s.Status().Established() }
 
 // Reachability says whether routers could send an address's traffic to this host if the host announced that address.
-type Reach int
+type Reachability int
 
 // These are the values of Reachability, from worst to best.
 const (
-	Unreached Reach = iota // no established session would carry the route
-	Doubtful               // only sessions whose BFD has failed would carry it
-	Reached                // a healthy session would carry it
+	Unreachable Reachability = iota // no established session would carry the route
+	Doubtful                        // only sessions whose BFD has failed would carry it
+	Reachable                       // a healthy session would carry it
 )
 
 // Reachability returns the best result for an address over all sessions.
-func (s *Speaker) Reach(a netip.Addr) Reach {
-	w, peers := s.current()
-	best := Unreached
+func (s *Speaker) Reachability(a netip.Addr) Reachability {
+	desired, peers := s.snapshot()
+	best := Unreachable
 	for _, p := range peers {
 		switch {
-		case !p.carries(bgpconfig.FamilyOf(a)) || !w.plan.Announces(s.host, p.Name, a):
+		case !p.carries(bgpconfig.FamilyOf(a)) || !desired.plan.Announces(s.host, p.Name, a):
 		case p.pathIsBroken():
 			best = Doubtful
 		default:
-			return Reached
+			return Reachable
 		}
 	}
 	return best
@@ -133,7 +133,7 @@ func (s *Speaker) Reach(a netip.Addr) Reach {
 // pathsChanged makes all sessions recompute their routes. This is needed because the routes that are sent to a peer with failed BFD
 // depend on the state of the other peers.
 func (s *Speaker) pathsChanged() {
-	s.want(func(*wanted) {})
+	s.updateDesired(func(*desiredState) {})
 	wakeup.Send(s.changed)
 }
 
@@ -145,7 +145,7 @@ func (s *Speaker) KeepRoutes() { s.keepRoutes.Store(true) }
 
 // Status returns the state of the sessions.
 func (s *Speaker) Status() bgpconfig.Status {
-	_, peers := s.current()
+	_, peers := s.snapshot()
 	status := bgpconfig.Status{Sessions: make([]bgpconfig.Session, len(peers))}
 	for i, p := range peers {
 		status.Sessions[i] = p.status()
@@ -159,7 +159,7 @@ func (s *Speaker) Routes() []bgpconfig.Route {
 		prefix     netip.Prefix
 		attributes string
 	}
-	_, peers := s.current()
+	_, peers := s.snapshot()
 	routes := map[key]bgpconfig.Route{}
 	for _, p := range peers {
 		for prefix, attributes := range p.routes() {
@@ -180,8 +180,8 @@ func (s *Speaker) Run(ctx context.Context) error {
 			s.setPeers(ctx, nil)
 			return nil
 		case <-s.configured:
-			w, _ := s.current()
-			s.setPeers(ctx, w.plan.PeersOf(s.host))
+			desired, _ := s.snapshot()
+			s.setPeers(ctx, desired.plan.PeersOf(s.host))
 		}
 	}
 }
@@ -189,14 +189,14 @@ func (s *Speaker) Run(ctx context.Context) error {
 // setPeers makes the running peers match settings. It stops obsolete sessions before it starts new ones, because a router accepts only
 // one session from each address.
 func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
-	_, old := s.current()
+	_, old := s.snapshot()
 	var next, added []*peer
-	for _, one := range settings {
-		one.Hosts = nil // a change in the list of hosts must not restart this host's session
-		if i := slices.IndexFunc(old, func(p *peer) bool { return reflect.DeepEqual(p.Peer, one) && !p.passwordChanged() }); i >= 0 {
+	for _, peerSettings := range settings {
+		peerSettings.Hosts = nil // a change in the list of hosts must not restart this host's session
+		if i := slices.IndexFunc(old, func(p *peer) bool { return reflect.DeepEqual(p.Peer, peerSettings) && !p.passwordChanged() }); i >= 0 {
 			next = append(next, old[i])
 		} else {
-			added = append(added, newPeer(s, one))
+			added = append(added, newPeer(s, peerSettings))
 		}
 	}
 	gone := slices.DeleteFunc(slices.Clone(old), func(p *peer) bool { return slices.Contains(next, p) })
@@ -211,13 +211,13 @@ func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
 	s.peers = next
 	s.mu.Unlock()
 	for _, p := range added {
-		p.stop = start(ctx, p.run)
+		p.stop = startGoroutine(ctx, p.run)
 	}
 }
 
 // startGoroutine calls run in a new goroutine. The returned function cancels run's context and waits until run has returned. It may be
 // called more than once.
-func start(ctx context.Context, run func(context.Context)) (stop func()) {
+func startGoroutine(ctx context.Context, run func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { run(ctx) })

@@ -75,17 +75,17 @@ func (r router) send(messages ...[]byte) {
 
 // expect reads the next message, skipping KEEPALIVEs, and returns its body. It fails the test if the message has another type. Bytes
 // 16 and 17 of the header are the length, and byte 18 is the type.
-func (r router) expect(kind byte) []byte {
+func (r router) expect(messageType byte) []byte {
 	r.t.Helper()
 	for header := make([]byte, packet.BGP_HEADER_LENGTH); ; {
 		if _, err := io.ReadFull(r, header); err != nil {
 			r.t.Fatal(err)
 		}
 		body := make([]byte, int(binary.BigEndian.Uint16(header[16:]))-len(header))
-		if _, err := io.ReadFull(r, body); err != nil || header[18] != kind && header[18] != packet.BGP_MSG_KEEPALIVE {
-			r.t.Fatalf("message of type %d, want %d: %v", header[18], kind, err)
+		if _, err := io.ReadFull(r, body); err != nil || header[18] != messageType && header[18] != packet.BGP_MSG_KEEPALIVE {
+			r.t.Fatalf("message of type %d, want %d: %v", header[18], messageType, err)
 		}
-		if header[18] == kind {
+		if header[18] == messageType {
 			return body
 		}
 	}
@@ -133,14 +133,14 @@ func TestInvalidMessagesEndTheSession(t *testing.T) {
 	}
 }
 
-func TestSilentRouterLosesTheSession(t *testing.T) {
+func TestHoldTimerExpiresIfRouterIsSilent(t *testing.T) {
 	_, r := establish(t, 3*time.Second)
 	if body := r.expect(packet.BGP_MSG_NOTIFICATION); body[0] != packet.BGP_ERROR_HOLD_TIMER_EXPIRED {
 		t.Errorf("notification % x", body)
 	}
 }
 
-func TestKeysHaveTheKernelsSizes(t *testing.T) {
+func TestAuthKeyStructsMatchKernelSizes(t *testing.T) {
 	if md5, ao := binary.Size(tcpMD5Sig{}), binary.Size(tcpAOAdd{}); md5 != 216 || ao != 288 {
 		t.Errorf("tcp_md5sig has %d bytes, tcp_ao_add %d", md5, ao)
 	}

@@ -21,7 +21,7 @@ import (
 func dial(ctx context.Context, p bgpconfig.Peer, source netip.Addr, password bgpconfig.Password, timeout time.Duration) (*net.TCPConn, error) {
 	dialer := net.Dialer{
 		Timeout: timeout, KeepAlive: -1, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)),
-		Control: bfd.Control(func(fd int) error { return errors.Join(bfd.MarkAsControl(fd, source), sign(fd, p, password)) }),
+		Control: bfd.Control(func(fd int) error { return errors.Join(bfd.MarkAsControl(fd, source), setAuthKey(fd, p, password)) }),
 	}
 	conn, err := dialer.DialContext(ctx, "tcp", p.Address.String())
 	tcp, _ := conn.(*net.TCPConn)
@@ -50,7 +50,7 @@ func readPassword(p bgpconfig.Peer) (bgpconfig.Password, error) {
 
 // setAuthKey installs the password on a socket, for TCP-AO if the peer configures it and otherwise for TCP MD5. The kernel then signs
 // outgoing segments, and drops incoming segments that are not signed.
-func sign(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
+func setAuthKey(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 	if password == "" {
 		return nil
 	}
@@ -67,9 +67,9 @@ func sign(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, unix.ENOPROTOOPT) && p.AO != (bgpconfig.AO{}):
-		return failf(bgpconfig.LocalError, "this kernel has no TCP-AO, which needs Linux 6.7 with CONFIG_TCP_AO: remove tcpAO from the peer, and set TCP MD5 on the router")
+		return newFault(bgpconfig.LocalError, "this kernel has no TCP-AO, which needs Linux 6.7 with CONFIG_TCP_AO: remove tcpAO from the peer, and set TCP MD5 on the router")
 	}
-	return failf(bgpconfig.LocalError, "the kernel refuses the key for %s: %v", name, err)
+	return newFault(bgpconfig.LocalError, "the kernel refuses the key for %s: %v", name, err)
 }
 
 // sockaddr is struct __kernel_sockaddr_storage.
@@ -77,13 +77,13 @@ type sockaddr [128]byte
 
 func sockaddrOf(a netip.Addr) (s sockaddr) {
 	family := uint16(unix.AF_INET6)
-	offset := 8
+	addressOffset := 8
 	if a.Is4() {
 		family = unix.AF_INET
-		offset = 4
+		addressOffset = 4
 	}
 	binary.NativeEndian.PutUint16(s[:], family)
-	copy(s[offset:], a.AsSlice())
+	copy(s[addressOffset:], a.AsSlice())
 	return s
 }
 
@@ -128,9 +128,9 @@ func aoKey(peer netip.Addr, ao bgpconfig.AO, password bgpconfig.Password) tcpAOA
 
 // acknowledged reports whether the peer has acknowledged all data written to the connection. It also returns true for a closed connection.
 func acknowledged(conn *net.TCPConn) bool {
-	waiting := 0
+	unacknowledgedBytes := 0
 	if raw, err := conn.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { waiting, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+		_ = raw.Control(func(fd uintptr) { unacknowledgedBytes, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
 	}
-	return waiting == 0
+	return unacknowledgedBytes == 0
 }

@@ -17,12 +17,12 @@ func Try(ctx context.Context, host string, peers []bgpconfig.Peer) bgpconfig.Sta
 	for i := range peers {
 		peers[i].BFD = bgpconfig.BFD{}
 	}
-	s := New(host, slog.New(slog.DiscardHandler))
-	s.Configure(bgpconfig.Plan{Peers: peers})
-	stopSpeaker := start(ctx, func(ctx context.Context) { _ = s.Run(ctx) }) // Run always returns nil
+	speaker := New(host, slog.New(slog.DiscardHandler))
+	speaker.Configure(bgpconfig.Plan{Peers: peers})
+	stopSpeaker := startGoroutine(ctx, func(ctx context.Context) { _ = speaker.Run(ctx) }) // Run always returns nil
 	defer stopSpeaker()
 	for {
-		status := s.Status()
+		status := speaker.Status()
 		waiting := slices.ContainsFunc(status.Sessions, func(s bgpconfig.Session) bool { return !s.Established && s.Fault == "" })
 		if len(status.Sessions) == len(peers) && !waiting || ctx.Err() != nil {
 			return status

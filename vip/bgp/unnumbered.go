@@ -26,9 +26,9 @@ const (
 type linkState struct {
 	// advertising is set if this host sends router advertisements. An unnumbered peer always gets them. A peer with a configured
 	// link-local address gets them once it has rejected a connection, because it may know this host only by the interface.
-	advertising bool
-	advertised  time.Time  // when a connection attempt last sent an advertisement
-	router      netip.Addr // the router's most recently discovered address
+	advertising    bool
+	lastAdvertised time.Time  // when a connection attempt last sent an advertisement
+	router         netip.Addr // the router's most recently discovered address
 }
 
 // timer fires when an established session should repeat its router advertisement. It is nil if none are sent.
@@ -45,8 +45,8 @@ func (p *peer) resolve(ctx context.Context) (bgpconfig.Peer, error) {
 		return p.Peer, nil
 	}
 	undiscovered := p.Unnumbered() && !p.link.router.IsValid()
-	if undiscovered || time.Since(p.link.advertised) >= discoveryInterval {
-		p.link.advertised = time.Now()
+	if undiscovered || time.Since(p.link.lastAdvertised) >= discoveryInterval {
+		p.link.lastAdvertised = time.Now()
 		if err := p.discover(ctx); err != nil {
 			return bgpconfig.Peer{}, p.explainDiscovery(err)
 		}
@@ -77,13 +77,13 @@ func (p *peer) discover(ctx context.Context) error {
 func (p *peer) explainDiscovery(err error) error {
 	switch {
 	case errors.Is(err, ether.ErrNoInterface):
-		return failf(bgpconfig.Unreachable, "this host has no interface %s: write the one that leads to the router. "+
+		return newFault(bgpconfig.Unreachable, "this host has no interface %s: write the one that leads to the router. "+
 			"An entry of bgp.peers replaces MetalLB's BGPPeer of the same name", p.Interface())
 	case errors.Is(err, ndp.ErrNoRouter):
-		return failf(bgpconfig.NoAnswer, "no IPv6 router advertisement arrives on %s: configure the router's port as an unnumbered neighbor, "+
+		return newFault(bgpconfig.NoAnswer, "no IPv6 router advertisement arrives on %s: configure the router's port as an unnumbered neighbor, "+
 			"and let ICMPv6 pass the firewall of this host", p.Interface())
 	}
-	return failf(bgpconfig.Unreachable, "router discovery fails on %s (%v): check that the interface is up and has a link-local IPv6 address",
+	return newFault(bgpconfig.Unreachable, "router discovery fails on %s (%v): check that the interface is up and has a link-local IPv6 address",
 		p.Interface(), err)
 }
 
@@ -99,7 +99,7 @@ func (p *peer) advertise() error {
 // repeatAdvertisement sends a router advertisement during a session. It only logs an error, because the hold timer and BFD already
 // detect a failed link.
 func (p *peer) repeatAdvertisement() {
-	if err := p.speaker.Within(p.advertise); err != nil {
+	if err := p.speaker.InNamespace(p.advertise); err != nil {
 		p.log.Debug("router advertisement not sent", "iface", p.Interface(), "err", err)
 	}
 }

@@ -23,31 +23,31 @@ const (
 )
 
 // syncRoutes sends the UPDATE messages that turn the routes already announced in this session into the desired routes.
-func (s *session) update() error {
+func (s *session) syncRoutes() error {
 	p := s.peer
-	w, _ := p.speaker.current()
-	addresses := w.addresses
+	desired, _ := p.speaker.snapshot()
+	addresses := desired.addresses
 	// If BFD to this router has failed, announce only the addresses that no healthy session can carry.
 	if p.pathIsBroken() {
-		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return p.speaker.Reach(a) == Reached })
+		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return p.speaker.Reachability(a) == Reachable })
 	}
-	routes := w.plan.Routes(p.speaker.host, p.Name, addresses)
-	unsent := s.dropUnsendable(routes, w.plan)
+	routes := desired.plan.Routes(p.speaker.host, p.Name, addresses)
+	unsentReason := s.dropUnsendable(routes, desired.plan)
 	// Announce before withdrawing. If an aggregate replaces individual addresses, the router then has a route at all times.
 	if err := s.write(append(s.announcements(routes, s.sent), s.withdrawals(routes)...)...); err != nil {
 		return err
 	}
 	s.sent = routes
-	p.change(func() { p.sent, p.revision, p.state.Unsent = routes, w.revision, unsent })
+	p.withLock(func() { p.sent, p.revision, p.state.Unsent = routes, desired.revision, unsentReason })
 	if len(routes) > 0 {
-		return s.endOfRIB()
+		return s.sendEndOfRIB()
 	}
 	return nil
 }
 
 // dropUnsendable removes the routes of address families that the session cannot carry, and returns a warning for the operator. There
 // is no warning if this looks intended: the family is not configured for this peer, or a separate peer handles it.
-func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, plan bgpconfig.Plan) (why string) {
+func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, plan bgpconfig.Plan) (warning string) {
 	for _, family := range []bgpconfig.Family{bgpconfig.IPv4, bgpconfig.IPv6} {
 		if s.peer.carries(family) {
 			continue
@@ -56,27 +56,27 @@ func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, p
 		maps.DeleteFunc(routes, func(prefix netip.Prefix, _ bgpconfig.Attributes) bool {
 			return bgpconfig.FamilyOf(prefix.Addr()) == family
 		})
-		hasOwnPeer := slices.ContainsFunc(plan.PeersOf(s.peer.speaker.host), func(o bgpconfig.Peer) bool {
-			return o.Name != s.peer.Name && bgpconfig.FamilyOf(o.Address.Addr()) == family
+		hasSeparatePeer := slices.ContainsFunc(plan.PeersOf(s.peer.speaker.host), func(other bgpconfig.Peer) bool {
+			return other.Name != s.peer.Name && bgpconfig.FamilyOf(other.Address.Addr()) == family
 		})
 		switch {
-		case len(routes) == before, !slices.Contains(s.offered(), family), hasOwnPeer && bgpconfig.FamilyOf(s.at.source) != family:
+		case len(routes) == before, !slices.Contains(s.offeredFamilies(), family), hasSeparatePeer && bgpconfig.FamilyOf(s.peerPath.source) != family:
 		case slices.Contains(s.families, family):
-			why = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family", family, s.at.source, family)
+			warning = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family", family, s.peerPath.source, family)
 		default:
-			why = fmt.Sprintf("the router takes no %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
+			warning = fmt.Sprintf("the router takes no %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
 		}
 	}
-	return why
+	return warning
 }
 
 // sendEndOfRIB sends the End-of-RIB markers, once per session. They tell the router that the initial routes are complete (RFC 4724
 // section 2).
-func (s *session) endOfRIB() error {
-	if s.complete {
+func (s *session) sendEndOfRIB() error {
+	if s.endOfRIBSent {
 		return nil
 	}
-	s.complete = true
+	s.endOfRIBSent = true
 	var markers []*packet.BGPMessage
 	for _, family := range s.families {
 		markers = append(markers, packet.NewEndOfRib(wireFamily(family)))
@@ -85,31 +85,31 @@ func (s *session) endOfRIB() error {
 }
 
 // announcements returns the UPDATE messages for the routes that are missing from alreadySent or have different attributes there.
-func (s *session) announcements(routes, known map[netip.Prefix]bgpconfig.Attributes) (messages []*packet.BGPMessage) {
-	alike := map[string][]netip.Prefix{}
+func (s *session) announcements(routes, alreadySent map[netip.Prefix]bgpconfig.Attributes) (messages []*packet.BGPMessage) {
+	prefixesByAttributes := map[string][]netip.Prefix{}
 	for prefix, attributes := range routes {
-		if old, found := known[prefix]; !found || !reflect.DeepEqual(old, attributes) {
+		if old, found := alreadySent[prefix]; !found || !reflect.DeepEqual(old, attributes) {
 			key := string(bgpconfig.FamilyOf(prefix.Addr())) + attributes.String()
-			alike[key] = append(alike[key], prefix)
+			prefixesByAttributes[key] = append(prefixesByAttributes[key], prefix)
 		}
 	}
-	for _, prefixes := range alike {
+	for _, prefixes := range prefixesByAttributes {
 		family := bgpconfig.FamilyOf(prefixes[0].Addr())
 		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
 			attributes := s.pathAttributes(routes[chunk[0]])
-			plain := nlri(chunk)
+			prefixList := nlri(chunk)
 			// With an IPv6 next hop, the prefixes move into the attribute MP_REACH_NLRI. The constructors' errors are ignored, because they
 			// occur only for invalid addresses and empty lists.
 			if hops := s.nextHops[family]; hops[0].Is4() {
 				nextHop, _ := packet.NewPathAttributeNextHop(hops[0])
 				attributes = append(attributes, nextHop)
 			} else {
-				reach, _ := packet.NewPathAttributeMpReachNLRI(wireFamily(family), plain, hops...)
+				reach, _ := packet.NewPathAttributeMpReachNLRI(wireFamily(family), prefixList, hops...)
 				attributes = append(attributes, reach)
-				plain = nil
+				prefixList = nil
 			}
 			slices.SortFunc(attributes, func(a, b packet.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
-			messages = append(messages, packet.NewBGPUpdateMessage(nil, attributes, plain))
+			messages = append(messages, packet.NewBGPUpdateMessage(nil, attributes, prefixList))
 		}
 	}
 	return messages
@@ -147,25 +147,25 @@ func nlri(prefixes []netip.Prefix) []packet.PathNLRI {
 
 // pathAttributes returns all BGP path attributes of a route except for the next hop.
 func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeInterface {
-	list := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.path(a.Prepend))}
+	list := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.asPath(a.Prepend))}
 	if s.peer.Internal() {
 		list = append(list, packet.NewPathAttributeLocalPref(*cmp.Or(a.LocalPref, new(uint32(defaultLocalPref)))))
 	}
 	if a.MED != nil {
 		list = append(list, packet.NewPathAttributeMultiExitDisc(*a.MED))
 	}
-	var small []uint32
+	var standard []uint32
 	var large []*packet.LargeCommunity
 	for _, c := range a.Communities[:min(len(a.Communities), maxCommunities)] {
 		switch n := c.Numbers(); len(n) {
 		case 2:
-			small = append(small, n[0]<<16|n[1])
+			standard = append(standard, n[0]<<16|n[1])
 		case 3:
 			large = append(large, packet.NewLargeCommunity(n[0], n[1], n[2]))
 		}
 	}
-	if small != nil {
-		list = append(list, packet.NewPathAttributeCommunities(small))
+	if standard != nil {
+		list = append(list, packet.NewPathAttributeCommunities(standard))
 	}
 	if large != nil {
 		list = append(list, packet.NewPathAttributeLargeCommunities(large))
@@ -174,11 +174,11 @@ func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeI
 }
 
 // asPath returns an AS_PATH that has the local ASN 1+prepend times. It is empty for an iBGP peer, which would treat its own ASN as a loop.
-func (s *session) path(prepend int) []packet.AsPathParamInterface {
+func (s *session) asPath(prepend int) []packet.AsPathParamInterface {
 	switch asn := s.peer.LocalASN; {
 	case s.peer.Internal():
 		return nil
-	case s.fourOctets:
+	case s.fourOctetASNs:
 		return []packet.AsPathParamInterface{packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{asn}, 1+prepend))}
 	default:
 		return []packet.AsPathParamInterface{packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint16{uint16(asn)}, 1+prepend))}

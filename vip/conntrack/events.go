@@ -22,7 +22,7 @@ const (
 	HalfClosed
 	Closed
 	// Destroyed means that the kernel has removed the entry.
-	Forgotten
+	Destroyed
 )
 
 // Events is a subscription to the events of the flows that headgate forwards, which have the bit Mark in their conntrack mark. Only
@@ -36,7 +36,7 @@ func Watch() (*Events, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(loadModule(), s.Subscribe(groups, filter(), 16<<20)); err != nil {
+	if err := errors.Join(loadModule(), s.Subscribe(groups, eventFilter(), 16<<20)); err != nil {
 		s.Close()
 		return nil, fmt.Errorf("watch connections (kernel module nf_conntrack_netlink): %w", err)
 	}
@@ -61,55 +61,55 @@ func (e *Events) Close() { e.socket.Close() }
 func (e *Events) Wait(ctx context.Context) error { return e.socket.Wait(ctx) }
 
 // Drain calls handle for up to limit pending events. An error means that events were lost.
-func (e *Events) Drain(limit int, each func(Change, Flow)) error {
+func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 	return e.socket.Drain(limit, func(m nfnetlink.Message) {
-		switch f := decode(m); {
+		switch f := decodeFlow(m); {
 		case m.Type == msgDelete:
-			each(Forgotten, f)
+			handle(Destroyed, f)
 		case m.Port != 0: // ignore changes that a program has made through netlink
 		case f.State == finWait:
-			each(HalfClosed, f)
+			handle(HalfClosed, f)
 		case f.Open():
-			each(Opened, f)
+			handle(Opened, f)
 		default:
-			each(Closed, f)
+			handle(Closed, f)
 		}
 	})
 }
 
 // eventFilter returns a classic BPF program that discards irrelevant events in the kernel: events of unmarked connections such as
 // nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections. A and X are BPF's two registers.
-func filter() []unix.SockFilter {
+func eventFilter() []unix.SockFilter {
 	const (
-		load, word, octet = unix.BPF_LD | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_IND, unix.BPF_LD | unix.BPF_B | unix.BPF_IND
-		kind, extension   = unix.BPF_LDX | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
-		equal, index      = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
+		setA, loadWordAtX, loadByteAtX = unix.BPF_LD | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_IND, unix.BPF_LD | unix.BPF_B | unix.BPF_IND
+		setX, callExtension            = unix.BPF_LDX | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		jumpIfEqual, copyAToX          = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
 		// The extensions SKF_AD_NLATTR and SKF_AD_NLATTR_NEST search for the netlink attribute of type X, and put its offset into A (0 if it
 		// is missing). The first searches from offset A onwards, and the second inside the attribute at A.
-		find, findWithin = 0xfffff000 + 12, 0xfffff000 + 16
-		pass, drop       = 22, 23 // indexes of the last two instructions; jumps count from the next instruction
-		typeAt           = 4      // nlmsg_type
+		findAttr, findNestedAttr = 0xfffff000 + 12, 0xfffff000 + 16
+		pass, drop               = 22, 23 // indexes of the last two instructions; jumps count from the next instruction
+		typeOffset               = 4      // nlmsg_type
 	)
 	// The message type is stored in host byte order, but BPF loads it in network byte order.
 	deletion := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, msgDelete))
 	return []unix.SockFilter{
 		// Drop the event unless it has a conntrack mark with the bit Mark.
-		{Code: load, K: nfnetlink.HeaderBytes}, {Code: kind, K: ctaMark}, {Code: extension, K: find},
-		3: {Code: equal, Jt: drop - 4},
-		{Code: index}, {Code: word, K: unix.NLA_HDRLEN},
+		{Code: setA, K: nfnetlink.HeaderBytes}, {Code: setX, K: ctaMark}, {Code: callExtension, K: findAttr},
+		3: {Code: jumpIfEqual, Jt: drop - 4},
+		{Code: copyAToX}, {Code: loadWordAtX, K: unix.NLA_HDRLEN},
 		6: {Code: unix.BPF_JMP | unix.BPF_JSET, K: Mark, Jf: drop - 7},
 		// Pass events without protocol information, such as those of UDP.
-		{Code: load, K: nfnetlink.HeaderBytes}, {Code: kind, K: ctaProtoInfo}, {Code: extension, K: find},
-		10: {Code: equal, Jt: pass - 11},
+		{Code: setA, K: nfnetlink.HeaderBytes}, {Code: setX, K: ctaProtoInfo}, {Code: callExtension, K: findAttr},
+		10: {Code: jumpIfEqual, Jt: pass - 11},
 		// Load the TCP state. Pass Established. Drop closeWait and the states of the opening handshake.
-		{Code: kind, K: infoTCP}, {Code: extension, K: findWithin}, {Code: kind, K: tcpState}, {Code: extension, K: findWithin},
-		{Code: index}, {Code: octet, K: unix.NLA_HDRLEN},
-		17: {Code: equal, K: Established, Jt: pass - 18},
-		18: {Code: equal, K: closeWait, Jt: drop - 19},
+		{Code: setX, K: infoTCP}, {Code: callExtension, K: findNestedAttr}, {Code: setX, K: tcpState}, {Code: callExtension, K: findNestedAttr},
+		{Code: copyAToX}, {Code: loadByteAtX, K: unix.NLA_HDRLEN},
+		17: {Code: jumpIfEqual, K: Established, Jt: pass - 18},
+		18: {Code: jumpIfEqual, K: closeWait, Jt: drop - 19},
 		19: {Code: unix.BPF_JMP | unix.BPF_JGE, K: finWait, Jf: drop - 20},
 		// Pass the remaining closing states, unless the event is the deletion of the entry.
-		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeAt},
-		21:   {Code: equal, K: uint32(deletion), Jt: drop - 22},
+		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeOffset},
+		21:   {Code: jumpIfEqual, K: uint32(deletion), Jt: drop - 22},
 		pass: {Code: unix.BPF_RET, K: 1 << 16},
 		drop: {Code: unix.BPF_RET},
 	}

@@ -79,15 +79,15 @@ const (
 	seenReply, assured, confirmed = 2, 4, 8 // bits of ctaStatus
 )
 
-func decode(m nfnetlink.Message) Flow {
+func decodeFlow(m nfnetlink.Message) Flow {
 	var f Flow
 	for kind, value := range m.Attributes.All {
 		switch kind {
 		case ctaOriginal:
 			f.Protocol = uint8(value.At(tupleProto).At(protoNumber).Number())
-			f.Client, f.Service = ends(m.Family, value)
+			f.Client, f.Service = decodeTuple(m.Family, value)
 		case ctaReply:
-			f.Peer, f.Source = ends(m.Family, value)
+			f.Peer, f.Source = decodeTuple(m.Family, value)
 		case ctaProtoInfo:
 			f.State = uint8(value.At(infoTCP).At(tcpState).Number())
 		case ctaStatus:
@@ -101,16 +101,16 @@ func decode(m nfnetlink.Message) Flow {
 	return f
 }
 
-func ends(family uint8, tuple nfnetlink.Attributes) (from, to netip.AddrPort) {
+func decodeTuple(family uint8, tuple nfnetlink.Attributes) (from, to netip.AddrPort) {
 	ips := tuple.At(tupleIP)
 	ports := tuple.At(tupleProto)
-	source, _ := netip.AddrFromSlice(ips.At(sourceKind(family)))
-	destination, _ := netip.AddrFromSlice(ips.At(sourceKind(family) + 1))
+	source, _ := netip.AddrFromSlice(ips.At(sourceIPAttribute(family)))
+	destination, _ := netip.AddrFromSlice(ips.At(sourceIPAttribute(family) + 1))
 	return netip.AddrPortFrom(source, uint16(ports.At(protoSource).Number())), netip.AddrPortFrom(destination, uint16(ports.At(protoDestination).Number()))
 }
 
 // sourceIPAttribute returns the type of the attribute that holds a tuple's source address.
-func sourceKind(family uint8) uint16 {
+func sourceIPAttribute(family uint8) uint16 {
 	if family == unix.AF_INET {
 		return ipSource4
 	}
@@ -124,26 +124,26 @@ func (k Key) family() uint8 {
 	return unix.AF_INET6
 }
 
-func (k Key) tuple(kind uint16) nfnetlink.Attributes {
-	source := sourceKind(k.family())
+func (k Key) encodeTuple(kind uint16) nfnetlink.Attributes {
+	source := sourceIPAttribute(k.family())
 	return nfnetlink.Nested(kind,
 		nfnetlink.Nested(tupleIP, nfnetlink.Attribute(source, k.Client.Addr().AsSlice()...), nfnetlink.Attribute(source+1, k.Service.Addr().AsSlice()...)),
-		nfnetlink.Nested(tupleProto, nfnetlink.Attribute(protoNumber, k.Protocol), port(protoSource, k.Client), port(protoDestination, k.Service)))
+		nfnetlink.Nested(tupleProto, nfnetlink.Attribute(protoNumber, k.Protocol), encodePort(protoSource, k.Client), encodePort(protoDestination, k.Service)))
 }
 
 // encodeNAT encodes a source or destination NAT to exactly one address and port.
-func translation(kind uint16, to netip.AddrPort) nfnetlink.Attributes {
+func encodeNAT(kind uint16, to netip.AddrPort) nfnetlink.Attributes {
 	address := uint16(natMin4)
 	if to.Addr().Is6() {
 		address = natMin6
 	}
-	return nfnetlink.Nested(kind, nfnetlink.Attribute(address, to.Addr().AsSlice()...), nfnetlink.Nested(natPorts, port(natPortMin, to), port(natPortMax, to)))
+	return nfnetlink.Nested(kind, nfnetlink.Attribute(address, to.Addr().AsSlice()...), nfnetlink.Nested(natPorts, encodePort(natPortMin, to), encodePort(natPortMax, to)))
 }
 
-func port(kind uint16, a netip.AddrPort) nfnetlink.Attributes {
+func encodePort(kind uint16, a netip.AddrPort) nfnetlink.Attributes {
 	return nfnetlink.Attribute(kind, binary.BigEndian.AppendUint16(nil, a.Port())...)
 }
 
-func number(kind uint16, n uint32) nfnetlink.Attributes {
+func encodeUint32(kind uint16, n uint32) nfnetlink.Attributes {
 	return nfnetlink.Attribute(kind, binary.BigEndian.AppendUint32(nil, n)...)
 }

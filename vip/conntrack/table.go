@@ -13,36 +13,36 @@ import (
 // Table gives access to the kernel's connection tracking table. Its main use is to store copies of flows that another host forwards,
 // so that this host can take them over. It is not safe for concurrent use.
 type Table struct {
-	socket *nfnetlink.Socket
-	rest   func()
-	work   uint
+	socket     *nfnetlink.Socket
+	yield      func()
+	operations uint
 }
 
 // Open opens a Table, which the caller must close. The Table calls yield after every 32 operations, so that the caller can let more
 // urgent work run during a long series.
-func Open(rest func()) (*Table, error) {
+func Open(yield func()) (*Table, error) {
 	s, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
 	}
-	return &Table{socket: s, rest: rest}, nil
+	return &Table{socket: s, yield: yield}, nil
 }
 
 // Close releases the socket.
 func (t *Table) Close() { t.socket.Close() }
 
-func (t *Table) pace() {
-	if t.work++; t.work%32 == 0 {
-		t.rest()
+func (t *Table) yieldPeriodically() {
+	if t.operations++; t.operations%32 == 0 {
+		t.yield()
 	}
 }
 
 // List calls visit for each flow whose conntrack mark has all bits of mark. visit must not use the Table.
-func (t *Table) List(mark uint32, each func(Flow)) error {
-	request := nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP, Attributes: slices.Concat(number(ctaMark, mark), number(ctaMarkMask, mark))}
+func (t *Table) List(mark uint32, visit func(Flow)) error {
+	request := nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP, Attributes: slices.Concat(encodeUint32(ctaMark, mark), encodeUint32(ctaMarkMask, mark))}
 	err := t.socket.Do(request, func(m nfnetlink.Message) {
-		t.pace()
-		each(decode(m))
+		t.yieldPeriodically()
+		visit(decodeFlow(m))
 	})
 	if err != nil {
 		return fmt.Errorf("list connections (kernel module nf_conntrack_netlink): %w", err)
@@ -51,10 +51,10 @@ func (t *Table) List(mark uint32, each func(Flow)) error {
 }
 
 // DeleteFunc deletes the flows that have all bits of mark, and for which shouldDelete returns true.
-func (t *Table) DeleteFunc(mark uint32, outdated func(Flow) bool) error {
+func (t *Table) DeleteFunc(mark uint32, shouldDelete func(Flow) bool) error {
 	var keys []Key
 	err := t.List(mark, func(f Flow) {
-		if outdated(f) {
+		if shouldDelete(f) {
 			keys = append(keys, f.Key)
 		}
 	})
@@ -66,16 +66,16 @@ func (t *Table) DeleteFunc(mark uint32, outdated func(Flow) bool) error {
 
 // Delete deletes a flow if it exists.
 func (t *Table) Delete(k Key) error {
-	if err := t.do(msgDelete, 0, k, nil); !errors.Is(err, unix.ENOENT) {
+	if err := t.request(msgDelete, 0, k, nil); !errors.Is(err, unix.ENOENT) {
 		return err
 	}
 	return nil
 }
 
 // request sends a netlink request about the flow k, and passes each response to onResponse, which may be nil.
-func (t *Table) do(kind, flags uint16, k Key, each func(nfnetlink.Message), more ...nfnetlink.Attributes) error {
-	t.pace()
-	return t.socket.Do(nfnetlink.Message{Type: kind, Flags: flags, Family: k.family(), Attributes: append(k.tuple(ctaOriginal), slices.Concat(more...)...)}, each)
+func (t *Table) request(messageType, flags uint16, k Key, onResponse func(nfnetlink.Message), attributes ...nfnetlink.Attributes) error {
+	t.yieldPeriodically()
+	return t.socket.Do(nfnetlink.Message{Type: messageType, Flags: flags, Family: k.family(), Attributes: append(k.encodeTuple(ctaOriginal), slices.Concat(attributes...)...)}, onResponse)
 }
 
 // Add creates an established entry for a flow. It returns unix.EEXIST if another entry has the same addresses on the client's side or
@@ -87,9 +87,9 @@ func (t *Table) Add(f Flow) error {
 		tcp = nfnetlink.Nested(ctaProtoInfo, nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, Established),
 			nfnetlink.Attribute(tcpFlagsOriginal, liberal, liberal), nfnetlink.Attribute(tcpFlagsReply, liberal, liberal)))
 	}
-	return t.do(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil, Key{f.Protocol, f.Service, f.Client}.tuple(ctaReply),
-		translation(ctaDestinationNAT, f.Peer), translation(ctaSourceNAT, f.Source),
-		number(ctaStatus, seenReply|assured|confirmed), number(ctaTimeout, f.TimeoutSeconds), number(ctaMark, Mark|Active), tcp)
+	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil, Key{f.Protocol, f.Service, f.Client}.encodeTuple(ctaReply),
+		encodeNAT(ctaDestinationNAT, f.Peer), encodeNAT(ctaSourceNAT, f.Source),
+		encodeUint32(ctaStatus, seenReply|assured|confirmed), encodeUint32(ctaTimeout, f.TimeoutSeconds), encodeUint32(ctaMark, Mark|Active), tcp)
 }
 
 // Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, with one exception: if the
@@ -100,10 +100,10 @@ func (t *Table) Put(f Flow) error {
 	}
 	old, found := t.Find(f.Key)
 	same := found && old.Marked && old.Peer == f.Peer && old.Source == f.Source && (old.State == 0 || old.State == Established)
-	if old.passes(f.Key) || same && t.Renew(f) == nil {
+	if old.isTransit(f.Key) || same && t.Renew(f) == nil {
 		return nil
 	}
-	if old, _ := t.Find(Key{f.Protocol, f.Source, f.Peer}); old.passes(Key{f.Protocol, f.Source, f.Peer}) {
+	if old, _ := t.Find(Key{f.Protocol, f.Source, f.Peer}); old.isTransit(Key{f.Protocol, f.Source, f.Peer}) {
 		return nil
 	}
 	return errors.Join(t.Delete(f.Key), t.Delete(Key{f.Protocol, f.Peer, f.Source}), t.Add(f))
@@ -111,26 +111,26 @@ func (t *Table) Put(f Flow) error {
 
 // Renew sets the timeout of an existing entry to f.TimeoutSeconds.
 func (t *Table) Renew(f Flow) error {
-	return t.do(msgNew, 0, f.Key, nil, number(ctaTimeout, f.TimeoutSeconds))
+	return t.request(msgNew, 0, f.Key, nil, encodeUint32(ctaTimeout, f.TimeoutSeconds))
 }
 
 // RecordFIN updates a TCP entry for a FIN that has passed through another host. The first FIN makes it half closed, and the second
 // closes it. f must be the entry as Find has returned it.
-func (t *Table) NoteFIN(f Flow) error {
+func (t *Table) RecordFIN(f Flow) error {
 	if f.State == Established {
-		return t.wind(f.Key, closeWait)
+		return t.setClosingState(f.Key, closeWait)
 	}
-	return t.NoteEnd(f)
+	return t.RecordClose(f)
 }
 
 // RecordClose moves a TCP entry to TIME_WAIT. The entry still translates late packets, and a new SYN replaces it.
-func (t *Table) NoteEnd(f Flow) error { return t.wind(f.Key, timeWait) }
+func (t *Table) RecordClose(f Flow) error { return t.setClosingState(f.Key, timeWait) }
 
 // setClosingState sets an entry's TCP state, lets it expire in two minutes, and clears the bit Active in its mark.
-func (t *Table) wind(k Key, state byte) error {
-	const closeInitiated, seconds = 0x04, 120
+func (t *Table) setClosingState(k Key, state byte) error {
+	const closeInitiated, timeoutSeconds = 0x04, 120
 	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state), nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
-	return t.do(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), number(ctaTimeout, seconds), number(ctaMark, 0), number(ctaMarkMask, Active))
+	return t.request(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), encodeUint32(ctaTimeout, timeoutSeconds), encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active))
 }
 
 // DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.
@@ -143,10 +143,10 @@ func (t *Table) DeleteCopy(k Key) error {
 
 // Find returns the entry whose original or reply tuple equals k.
 func (t *Table) Find(k Key) (f Flow, found bool) {
-	err := t.do(msgGet, 0, k, func(m nfnetlink.Message) { f = decode(m) })
+	err := t.request(msgGet, 0, k, func(m nfnetlink.Message) { f = decodeFlow(m) })
 	return f, err == nil
 }
 
 // isTransit reports whether the entry tracks packets that this host sees but that another host translates. This happens if the client
 // or the backend is on this host, or is routed through it. Replacing such an entry with a copy would translate the packets twice.
-func (f Flow) passes(k Key) bool { return !f.Marked && f.Key == k }
+func (f Flow) isTransit(k Key) bool { return !f.Marked && f.Key == k }

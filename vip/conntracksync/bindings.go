@@ -12,9 +12,9 @@ import (
 const (
 	// A binding is an entry of session affinity: it ties a client IP to one backend of a service. Bindings are polled every
 	// bindingPollInterval. If a poll is slow, the pause grows to pollPauseFactor times its duration, to limit the CPU load.
-	bindInterval, bindShare = time.Second, 20
+	bindingPollInterval, pollPauseFactor = time.Second, 20
 	// maxPendingBindings limits the bindings from other hosts that are waiting to be written to the kernel.
-	maxArrived = 1 << 18
+	maxPendingBindings = 1 << 18
 )
 
 // sentBinding is the state of a binding as the other hosts know it. peer is the client's backend.
@@ -27,16 +27,16 @@ type sentBinding struct {
 // the kernel, and sends them the local changes. It polls, because the kernel has no events for bindings.
 func (c *Copier) copyBindings(ctx context.Context) {
 	var sent map[conntrack.Key]sentBinding
-	var took [2]time.Duration // the shorter one counts, because a round may have been starved of CPU
-	for retry.Sleep(ctx, max(bindInterval, bindShare*min(took[0], took[1]))) {
-		if c.resend.Swap(false) {
+	var lastDurations [2]time.Duration // the shorter one counts, because a round may have been starved of CPU
+	for retry.Sleep(ctx, max(bindingPollInterval, pollPauseFactor*min(lastDurations[0], lastDurations[1]))) {
+		if c.resendBindings.Swap(false) {
 			sent = nil
 		}
 		c.mu.Lock()
-		arrived := c.arrived
-		c.arrived = nil
+		received := c.pendingBindings
+		c.pendingBindings = nil
 		c.mu.Unlock()
-		if err := c.Edge.Bind(arrived); err != nil && c.refused.Add(1) == 1 {
+		if err := c.Edge.Bind(received); err != nil && c.refused.Add(1) == 1 {
 			c.Log.Warn("the kernel refused copies of session affinity; further ones are only counted", "err", err)
 		}
 		began := time.Now()
@@ -45,10 +45,10 @@ func (c *Copier) copyBindings(ctx context.Context) {
 			c.Log.Debug("session affinity is not copied completely", "err", err)
 		}
 		var records []byte
-		if records, sent = c.newsOf(bindings, arrived, sent, began); len(records) > 0 {
+		if records, sent = c.changedBindings(bindings, received, sent, began); len(records) > 0 {
 			c.eachLink(func(l *link) { l.send(records) })
 		}
-		took = [2]time.Duration{took[1], time.Since(began)}
+		lastDurations = [2]time.Duration{lastDurations[1], time.Since(began)}
 	}
 }
 
@@ -57,35 +57,35 @@ func (c *Copier) copyBindings(ctx context.Context) {
 //
 // On an address that all hosts serve at once (Spread), a binding that has just been received is not sent back. Otherwise the hosts
 // would keep renewing each other's copies, and the binding would never expire.
-func (c *Copier) newsOf(bindings []conntrack.Flow, arrived map[conntrack.Key]netip.AddrPort, old map[conntrack.Key]sentBinding, now time.Time,
+func (c *Copier) changedBindings(bindings []conntrack.Flow, received map[conntrack.Key]netip.AddrPort, previouslySent map[conntrack.Key]sentBinding, now time.Time,
 ) (records []byte, sent map[conntrack.Key]sentBinding) {
 	sent = make(map[conntrack.Key]sentBinding, len(bindings))
 	for _, b := range bindings {
-		told := old[b.Key]
-		left := time.Duration(b.TimeoutSeconds) * time.Second
-		if peer, copied := arrived[b.Key]; copied && peer == b.Peer && c.Spread(b.Service.Addr()) {
-			told = sentBinding{b.Peer, now.Add(left)}
-		} else if told.peer != b.Peer || told.expires.Sub(now) < left-left/10-2*time.Second { // 2 s allow for rounding
-			told, records = sentBinding{b.Peer, now.Add(left)}, appendRecord(records, opBind, b)
+		known := previouslySent[b.Key]
+		remaining := time.Duration(b.TimeoutSeconds) * time.Second
+		if peer, copied := received[b.Key]; copied && peer == b.Peer && c.Spread(b.Service.Addr()) {
+			known = sentBinding{b.Peer, now.Add(remaining)}
+		} else if known.peer != b.Peer || known.expires.Sub(now) < remaining-remaining/10-2*time.Second { // 2 s allow for rounding
+			known, records = sentBinding{b.Peer, now.Add(remaining)}, appendRecord(records, opBind, b)
 		}
-		sent[b.Key] = told
+		sent[b.Key] = known
 	}
 	return records, sent
 }
 
 // queueBinding stores a received binding for the next round of copyBindings. It accepts the binding only from the host that owns the
 // service's address. Any sender is accepted if all hosts serve the address, or if the owner is not known yet, as right after a start.
-func (r *receiver) bind(b conntrack.Flow) {
+func (r *receiver) queueBinding(b conntrack.Flow) {
 	if owner, _ := r.Edge.Owner(b.Service.Addr()); owner != r.host && owner != "" && !r.Spread(b.Service.Addr()) {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.arrived == nil {
-		r.arrived = map[conntrack.Key]netip.AddrPort{}
+	if r.pendingBindings == nil {
+		r.pendingBindings = map[conntrack.Key]netip.AddrPort{}
 	}
-	if len(r.arrived) < maxArrived {
-		r.arrived[b.Key] = b.Peer
+	if len(r.pendingBindings) < maxPendingBindings {
+		r.pendingBindings[b.Key] = b.Peer
 	} else {
 		r.refused.Add(1)
 	}

@@ -52,23 +52,23 @@ type Config struct {
 	// Home returns the host that allocates a NAT source port of a spread VIP. It must be safe for concurrent use.
 	Home func(port uint16) string
 	// Yield is called regularly during bulk work, so that more urgent goroutines can run.
-	Rest func()
-	Log  *slog.Logger
+	Yield func()
+	Log   *slog.Logger
 }
 
 // Copier sends this host's flows to the other hosts, and receives their flows. Its methods are safe for concurrent use.
 type Copier struct {
 	Config
-	flush, taken, linked chan struct{} // capacity 1; these wake up the sender
-	sent                 atomic.Int64
-	refused, missed      atomic.Uint64
-	resend               atomic.Bool // all session affinity entries must be sent again
-	reshared             atomic.Bool // the results of Home have changed
-	spread               ledger
+	flush, tookOver, connected chan struct{} // capacity 1; these wake up the sender
+	sentFlows                  atomic.Int64
+	refused, overruns          atomic.Uint64
+	resendBindings             atomic.Bool // all session affinity entries must be sent again
+	portsReassigned            atomic.Bool // the results of Home have changed
+	spreadFlows                spreadRegistry
 
-	mu      sync.Mutex                       // guards the fields below
-	links   map[string]*link                 // outgoing connections, by host name
-	arrived map[conntrack.Key]netip.AddrPort // received, but not yet written to the kernel
+	mu              sync.Mutex                       // guards the fields below
+	links           map[string]*link                 // outgoing connections, by host name
+	pendingBindings map[conntrack.Key]netip.AddrPort // received, but not yet written to the kernel
 }
 
 // New returns a Copier, which does nothing until Run is called.
@@ -76,18 +76,18 @@ func New(c Config) *Copier {
 	if c.Spread == nil {
 		c.Spread = func(netip.Addr) bool { return false }
 	}
-	return &Copier{Config: c, flush: make(chan struct{}, 1), taken: make(chan struct{}, 1), linked: make(chan struct{}, 1), links: map[string]*link{}}
+	return &Copier{Config: c, flush: make(chan struct{}, 1), tookOver: make(chan struct{}, 1), connected: make(chan struct{}, 1), links: map[string]*link{}}
 }
 
 // Flush makes the sender skip its usual short delay for new flows. Call it when a VIP may be about to move. It does not block.
 func (c *Copier) Flush() { wakeup.Send(c.flush) }
 
 // NotifyTakeover tells the Copier that this host has become the owner of a VIP. It does not block.
-func (c *Copier) Taken() { wakeup.Send(c.taken) }
+func (c *Copier) NotifyTakeover() { wakeup.Send(c.tookOver) }
 
 // NotifyPortsReassigned tells the Copier that the results of Config.Home have changed. It does not block.
-func (c *Copier) Reshared() {
-	c.reshared.Store(true)
+func (c *Copier) NotifyPortsReassigned() {
+	c.portsReassigned.Store(true)
 	wakeup.Send(c.flush)
 }
 
@@ -111,7 +111,7 @@ type HostStatus struct {
 
 // Status returns the present state.
 func (c *Copier) Status() Status {
-	s := Status{Flows: c.sent.Load() + c.spread.homed.Load(), Refused: c.refused.Load(), Overruns: c.missed.Load()}
+	s := Status{Flows: c.sentFlows.Load() + c.spreadFlows.homeFlows.Load(), Refused: c.refused.Load(), Overruns: c.overruns.Load()}
 	c.eachLink(func(l *link) { s.Hosts = append(s.Hosts, l.status()) })
 	slices.SortFunc(s.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
 	return s
@@ -127,7 +127,7 @@ func (c *Copier) eachLink(do func(*link)) {
 
 // Run replicates flows until ctx is canceled, and may then be called again. It returns an error only if it cannot start.
 func (c *Copier) Run(ctx context.Context) error {
-	table, err := conntrack.Open(c.Rest)
+	table, err := conntrack.Open(c.Yield)
 	if err != nil {
 		return err
 	}
@@ -141,21 +141,21 @@ func (c *Copier) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: write another vip.flowPort on all hosts", err)
 	}
-	network, hangUp := context.WithCancel(context.WithoutCancel(ctx))
+	networkCtx, closeConnections := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
-	running.Go(func() { c.accept(network, listener) })
-	running.Go(func() { c.connect(network) })
+	running.Go(func() { c.acceptConnections(networkCtx, listener) })
+	running.Go(func() { c.maintainLinks(networkCtx) })
 	running.Go(func() { c.copyBindings(ctx) })
 	newSender(c, table, events).run(ctx)
-	retry.Sleep(network, retryInterval) // give the last records time to be transmitted
-	hangUp()
+	retry.Sleep(networkCtx, retryInterval) // give the last records time to be transmitted
+	closeConnections()
 	running.Wait()
-	c.sent.Store(0)
+	c.sentFlows.Store(0)
 	return nil
 }
 
 // maintainLinks keeps one outgoing link to each live host, and removes the links to hosts that are gone or have a new address.
-func (c *Copier) connect(ctx context.Context) {
+func (c *Copier) maintainLinks(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for more := true; more; more = retry.Sleep(ctx, retryInterval) {
@@ -172,7 +172,7 @@ func (c *Copier) connect(ctx context.Context) {
 				ctx, stop := context.WithCancel(ctx)
 				l := &link{
 					Config: c.Config, host: host, address: netip.AddrPortFrom(a, c.Listen.Port()), stop: stop,
-					wake: make(chan struct{}, 1), linked: c.linked, heard: time.Now(),
+					wake: make(chan struct{}, 1), connected: c.connected, lastAck: time.Now(),
 				}
 				c.links[host] = l
 				running.Go(func() { l.run(ctx) })

@@ -19,12 +19,12 @@ import (
 // Each side of a TLS connection authenticates with its first key, and accepts all of its keys. In the table, each letter stands for a
 // key, and each pair lists the keys of the client and of the server.
 func TestBothEndsNeedTheKey(t *testing.T) {
-	configure := func(letters string) *tls.Config {
+	configWithKeys := func(letters string) *tls.Config {
 		var keys [][]byte
 		for _, b := range []byte(letters) {
 			keys = append(keys, bytes.Repeat([]byte{b}, 32))
 		}
-		c, err := secure(keys)
+		c, err := newTLSConfig(keys)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +36,7 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 	}
 	defer listener.Close()
 	for keys, accepted := range map[[2]string]bool{{"a", "a"}: true, {"ab", "ba"}: true, {"ba", "a"}: false, {"a", "ba"}: false} {
-		client, dialed := configure(keys[0]), make(chan error, 1)
+		client, dialed := configWithKeys(keys[0]), make(chan error, 1)
 		go func() {
 			conn, err := tls.Dial("tcp", listener.Addr().String(), client)
 			if err == nil {
@@ -49,9 +49,9 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = tls.Server(conn, configure(keys[1])).Handshake()
+		err = tls.Server(conn, configWithKeys(keys[1])).Handshake()
 		_ = conn.Close()
-		if err = errors.Join(err, <-dialed); accepted && err != nil || !accepted && !errors.Is(err, errKey) {
+		if err = errors.Join(err, <-dialed); accepted && err != nil || !accepted && !errors.Is(err, errKeyMismatch) {
 			t.Errorf("keys of client and server %q: %v", keys, err)
 		}
 	}
@@ -72,7 +72,7 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	defer table.Close()
 	c := New(Config{Edge: fixedOwner{}})
 	owner, other := &receiver{Copier: c, host: "owner", table: table}, &receiver{Copier: c, host: "other", table: table}
-	end := func(host byte, port uint16) netip.AddrPort {
+	address := func(host byte, port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), port)
 	}
 	// Each step sends one record for each letter in ops: P puts the flow, D deletes it, C begins a snapshot, E ends it, and ? is unknown.
@@ -92,11 +92,11 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		{owner, "DD?", 37, nil},
 	} {
 		f := conntrack.Flow{
-			Key:  conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: end(step.flow/10, 20000), Service: end(100, 80)},
-			Peer: end(step.flow%10, 8080), Source: end(100, 20000), TimeoutSeconds: 3600,
+			Key:  conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: address(step.flow/10, 20000), Service: address(100, 80)},
+			Peer: address(step.flow%10, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
 		}
 		for _, op := range []byte(step.ops) {
-			if err := step.from.take(parseRecord((*[recordBytes]byte)(appendRecord(nil, op, f)))); err != nil {
+			if err := step.from.applyRecord(parseRecord((*[recordBytes]byte)(appendRecord(nil, op, f)))); err != nil {
 				t.Fatalf("step %d: %v", i, err)
 			}
 		}

@@ -10,19 +10,19 @@ import (
 
 // A binding is a session affinity entry, which ties a client to a backend. If all hosts serve an address (Spread), a host must not
 // echo a binding that it has received, or the binding would never expire. It sends the binding only after the client has extended it.
-func TestACopiedBindingIsSentOnlyOnceItsClientProlongsIt(t *testing.T) {
-	c, now := new(Copier), time.Now()
-	c.Spread = func(netip.Addr) bool { return true }
-	b := conntrack.Flow{
+func TestReceivedBindingIsSentOnlyAfterClientExtendsIt(t *testing.T) {
+	copier, now := new(Copier), time.Now()
+	copier.Spread = func(netip.Addr) bool { return true }
+	binding := conntrack.Flow{
 		Key:  conntrack.Key{Protocol: 6, Client: netip.MustParseAddrPort("192.0.2.7:0"), Service: netip.MustParseAddrPort("192.0.2.10:22")},
 		Peer: netip.MustParseAddrPort("10.0.0.1:22"), TimeoutSeconds: 600,
 	}
 	// changedBindings takes the kernel's bindings, the bindings just received, its previous state and the time. It returns the encoded
 	// records to send, and its new state.
-	echo, sent := c.newsOf([]conntrack.Flow{b}, map[conntrack.Key]netip.AddrPort{b.Key: b.Peer}, nil, now)
-	later, sent := c.newsOf([]conntrack.Flow{b}, nil, sent, now.Add(time.Second))
+	echo, sent := copier.changedBindings([]conntrack.Flow{binding}, map[conntrack.Key]netip.AddrPort{binding.Key: binding.Peer}, nil, now)
+	later, sent := copier.changedBindings([]conntrack.Flow{binding}, nil, sent, now.Add(time.Second))
 	// Two minutes later the binding still has its full timeout, so the client must have used it again.
-	prolonged, _ := c.newsOf([]conntrack.Flow{b}, nil, sent, now.Add(2*time.Minute))
+	prolonged, _ := copier.changedBindings([]conntrack.Flow{binding}, nil, sent, now.Add(2*time.Minute))
 	if len(echo) > 0 || len(later) > 0 || len(prolonged) == 0 {
 		t.Errorf("%d bytes at once, %d a second later, %d after its client came back", len(echo), len(later), len(prolonged))
 	}

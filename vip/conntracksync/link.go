@@ -21,7 +21,7 @@ const (
 	retryInterval = 100 * time.Millisecond
 	pingInterval  = time.Second
 	// idleTimeout is how long a connection may receive nothing before it is closed.
-	silenceLimit = 5 * time.Second
+	idleTimeout = 5 * time.Second
 	// maxQueueBytes limits the backlog for a slow host. Beyond it, the link reconnects, and starts over with a snapshot of all flows.
 	maxQueueBytes = 64 << 20
 )
@@ -30,31 +30,31 @@ const (
 // new connection needs a snapshot of all flows, and afterwards carries the changes.
 type link struct {
 	Config
-	host    string
-	address netip.AddrPort
-	stop    func()
-	wake    chan struct{}   // capacity 1; signals that queue has data
-	linked  chan<- struct{} // tells the sender that needsSnapshot was set
+	host      string
+	address   netip.AddrPort
+	stop      func()
+	wake      chan struct{}   // capacity 1; signals that queue has data
+	connected chan<- struct{} // tells the sender that needsSnapshot was set
 
-	mu     sync.Mutex  // guards the fields below
-	abort  func(error) // closes the connection; nil while disconnected
-	fresh  bool
-	inSync bool   // the other host has acknowledged a snapshot
-	queue  []byte // encoded records that wait to be written
-	heard  time.Time
-	err    error // why the last connection failed
+	mu            sync.Mutex  // guards the fields below
+	abort         func(error) // closes the connection; nil while disconnected
+	needsSnapshot bool
+	inSync        bool   // the other host has acknowledged a snapshot
+	queue         []byte // encoded records that wait to be written
+	lastAck       time.Time
+	err           error // why the last connection failed
 }
 
-func (l *link) locked(do func()) {
+func (l *link) withLock(do func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	do()
 }
 
 func (l *link) status() (s HostStatus) {
-	l.locked(func() {
+	l.withLock(func() {
 		s = HostStatus{Host: l.host, InSync: l.inSync}
-		if l.err != nil && time.Since(l.heard) > silenceLimit {
+		if l.err != nil && time.Since(l.lastAck) > idleTimeout {
 			s.Error = l.err.Error()
 		}
 	})
@@ -63,7 +63,7 @@ func (l *link) status() (s HostStatus) {
 
 // send queues encoded records. While the link is disconnected it drops them, because the next connection gets a snapshot.
 func (l *link) send(records []byte) {
-	l.locked(func() {
+	l.withLock(func() {
 		switch {
 		case l.abort == nil:
 		case len(l.queue) > maxQueueBytes:
@@ -77,7 +77,7 @@ func (l *link) send(records []byte) {
 
 // restart ends the connection, so that the next one asks for a snapshot again.
 func (l *link) restart(cause error) {
-	l.locked(func() {
+	l.withLock(func() {
 		if l.abort != nil {
 			l.abort(cause)
 		}
@@ -86,12 +86,12 @@ func (l *link) restart(cause error) {
 
 func (l *link) run(ctx context.Context) {
 	for more := true; more; {
-		err := l.session(ctx)
+		err := l.runConnection(ctx)
 		wait := retryInterval
-		l.locked(func() {
+		l.withLock(func() {
 			l.abort = nil
 			l.queue = nil
-			l.fresh = false
+			l.needsSnapshot = false
 			l.inSync = false
 			l.err = err
 		})
@@ -103,29 +103,29 @@ func (l *link) run(ctx context.Context) {
 }
 
 // runConnection connects to the host, and returns the reason when the connection has ended.
-func (l *link) session(ctx context.Context) error {
-	config, err := secure(l.Edge.Keys())
+func (l *link) runConnection(ctx context.Context) error {
+	config, err := newTLSConfig(l.Edge.Keys())
 	if err != nil {
 		return err
 	}
-	dialer := tls.Dialer{Config: config, NetDialer: &net.Dialer{Timeout: silenceLimit, LocalAddr: &net.TCPAddr{IP: l.Listen.Addr().AsSlice()}}}
+	dialer := tls.Dialer{Config: config, NetDialer: &net.Dialer{Timeout: idleTimeout, LocalAddr: &net.TCPAddr{IP: l.Listen.Addr().AsSlice()}}}
 	conn, err := dialer.DialContext(ctx, "tcp", l.address.String())
 	if err != nil {
 		return err
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	l.locked(func() { l.abort = abort })
+	l.withLock(func() { l.abort = abort })
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return l.write(ctx, conn) })
-	g.Go(func() error { return l.read(conn) })
+	g.Go(func() error { return l.writeRecords(ctx, conn) })
+	g.Go(func() error { return l.readAcks(conn) })
 	<-ctx.Done()
 	_ = conn.Close() // unblocks the reader and the writer
 	_ = g.Wait()     // the first error is also the context's cause
 	return context.Cause(ctx)
 }
 
-func (l *link) write(ctx context.Context, conn net.Conn) error {
+func (l *link) writeRecords(ctx context.Context, conn net.Conn) error {
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
 	ping := appendRecord(nil, opPing, conntrack.Flow{})
@@ -139,27 +139,27 @@ func (l *link) write(ctx context.Context, conn net.Conn) error {
 		case <-ticker.C:
 			records = ping
 		case <-l.wake:
-			l.locked(func() { records, l.queue = l.queue, nil })
+			l.withLock(func() { records, l.queue = l.queue, nil })
 		}
 	}
 }
 
 // readAcks reads the other host's acknowledgements, of one byte each. It requests the snapshot only after the first of them, because a
 // TLS 1.3 client cannot tell earlier whether the server has accepted its certificate.
-func (l *link) read(conn net.Conn) error {
-	var answer [1]byte
+func (l *link) readAcks(conn net.Conn) error {
+	var ack [1]byte
 	for first := true; ; first = false {
-		_ = conn.SetReadDeadline(time.Now().Add(silenceLimit)) // on a closed connection, the read below fails too
-		if _, err := io.ReadFull(conn, answer[:]); err != nil {
+		_ = conn.SetReadDeadline(time.Now().Add(idleTimeout)) // on a closed connection, the read below fails too
+		if _, err := io.ReadFull(conn, ack[:]); err != nil {
 			return err
 		}
-		l.locked(func() {
-			l.heard = time.Now()
-			l.fresh = l.fresh || first
-			l.inSync = l.inSync || answer[0] == opEnd // opEnd acknowledges a complete snapshot
+		l.withLock(func() {
+			l.lastAck = time.Now()
+			l.needsSnapshot = l.needsSnapshot || first
+			l.inSync = l.inSync || ack[0] == opEnd // opEnd acknowledges a complete snapshot
 		})
 		if first {
-			wakeup.Send(l.linked)
+			wakeup.Send(l.connected)
 		}
 	}
 }

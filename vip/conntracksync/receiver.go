@@ -22,12 +22,12 @@ const maxSessions = 32
 
 // acceptConnections serves the connections over which other hosts replicate their conntrack entries to this host. A connection from an
 // address that belongs to no group member is closed before the TLS handshake.
-func (c *Copier) accept(ctx context.Context, listener net.Listener) {
+func (c *Copier) acceptConnections(ctx context.Context, listener net.Listener) {
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	var sessions errgroup.Group
 	sessions.SetLimit(maxSessions)
 	for {
-		c.Rest()
+		c.Yield()
 		conn, err := listener.Accept()
 		if err != nil && retry.Sleep(ctx, retryInterval) {
 			continue
@@ -36,7 +36,7 @@ func (c *Copier) accept(ctx context.Context, listener net.Listener) {
 		}
 		host := c.memberAt(conn.RemoteAddr())
 		serve := func() error {
-			err := c.receive(ctx, conn, host)
+			err := c.receiveRecords(ctx, conn, host)
 			c.Log.Debug("no more copies from a host", "peer", host, "err", err)
 			return conn.Close()
 		}
@@ -60,39 +60,39 @@ func (c *Copier) memberAt(remote net.Addr) string {
 
 // receiveRecords applies the records from one host until the connection fails. It acknowledges each ping and each end of a snapshot,
 // and otherwise one record per pingInterval, so that the sender knows that the connection is alive.
-func (c *Copier) receive(ctx context.Context, plain net.Conn, host string) error {
-	defer context.AfterFunc(ctx, func() { _ = plain.Close() })()
-	config, err := secure(c.Edge.Keys())
+func (c *Copier) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
+	defer context.AfterFunc(ctx, func() { _ = tcpConn.Close() })()
+	config, err := newTLSConfig(c.Edge.Keys())
 	if err != nil {
 		return err
 	}
-	table, err := conntrack.Open(c.Rest)
+	table, err := conntrack.Open(c.Yield)
 	if err != nil {
 		return err
 	}
 	defer table.Close()
-	conn := tls.Server(plain, config)
+	conn := tls.Server(tcpConn, config)
 	r := receiver{Copier: c, host: host, table: table}
 	input := bufio.NewReader(conn)
-	answered := time.Now()
-	_ = conn.SetDeadline(answered.Add(silenceLimit)) // on a closed connection, the next read fails too
+	lastAck := time.Now()
+	_ = conn.SetDeadline(lastAck.Add(idleTimeout)) // on a closed connection, the next read fails too
 	var record [recordBytes]byte
 	for {
 		if _, err := io.ReadFull(input, record[:]); err != nil {
 			return err
 		}
 		op, f := parseRecord(&record)
-		if err := r.take(op, f); err != nil && c.refused.Add(1) == 1 {
+		if err := r.applyRecord(op, f); err != nil && c.refused.Add(1) == 1 {
 			c.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", host, "err", err)
 		}
-		if op != opPing && op != opEnd && time.Since(answered) < pingInterval {
+		if op != opPing && op != opEnd && time.Since(lastAck) < pingInterval {
 			continue
 		}
-		if err := verify(conn.ConnectionState(), c.Edge.Keys()); err != nil { // a key rotation may have retired the sender's key
+		if err := verifyPeerKey(conn.ConnectionState(), c.Edge.Keys()); err != nil { // a key rotation may have retired the sender's key
 			return err
 		}
-		answered = time.Now()
-		_ = conn.SetDeadline(answered.Add(silenceLimit)) // as above
+		lastAck = time.Now()
+		_ = conn.SetDeadline(lastAck.Add(idleTimeout)) // as above
 		if _, err := conn.Write([]byte{op}); err != nil {
 			return err
 		}
@@ -106,8 +106,8 @@ type receiver struct {
 	table *conntrack.Table
 	// These maps describe the snapshot that is being received, and are nil between snapshots. A snapshot names some service addresses
 	// (opCover), lists all their flows (opPut), and ends with opEnd.
-	covered map[netip.Addr]bool
-	listed  map[conntrack.Key]bool
+	snapshotAddresses map[netip.Addr]bool
+	snapshotFlows     map[conntrack.Key]bool
 }
 
 // fromOwner reports whether the sending host currently owns the flow's service address.
@@ -118,21 +118,21 @@ func (r *receiver) fromOwner(f conntrack.Flow) bool {
 
 // applyRecord applies one record. Only the owner of a service address may replace or delete its entries. Other hosts may only add
 // entries, because a host that was partitioned can have outdated flows.
-func (r *receiver) take(op byte, f conntrack.Flow) error {
+func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 	// An address that all hosts serve at once has no owner, and follows other rules.
 	if op != opCover && op != opBind && r.Spread(f.Service.Addr()) {
-		return r.takeSpread(r.table, op, f)
+		return r.applySpreadRecord(r.table, op, f)
 	}
 	switch op {
 	case opCover:
-		if r.covered == nil {
-			r.covered = map[netip.Addr]bool{}
-			r.listed = map[conntrack.Key]bool{}
+		if r.snapshotAddresses == nil {
+			r.snapshotAddresses = map[netip.Addr]bool{}
+			r.snapshotFlows = map[conntrack.Key]bool{}
 		}
-		r.covered[f.Service.Addr()] = r.fromOwner(f)
+		r.snapshotAddresses[f.Service.Addr()] = r.fromOwner(f)
 	case opPut:
-		if r.listed != nil {
-			r.listed[f.Key] = true
+		if r.snapshotFlows != nil {
+			r.snapshotFlows[f.Key] = true
 		}
 		if r.fromOwner(f) {
 			return r.table.Put(f)
@@ -141,16 +141,16 @@ func (r *receiver) take(op byte, f conntrack.Flow) error {
 			return err
 		}
 	case opBind:
-		r.bind(f)
+		r.queueBinding(f)
 	case opDelete:
 		if r.fromOwner(f) {
 			return r.table.DeleteCopy(f.Key)
 		}
 	case opEnd:
 		// The snapshot is complete. Delete the local flows of its addresses that it did not list.
-		covered := r.covered
-		listed := r.listed
-		r.covered, r.listed = nil, nil
+		covered := r.snapshotAddresses
+		listed := r.snapshotFlows
+		r.snapshotAddresses, r.snapshotFlows = nil, nil
 		if covered != nil {
 			return r.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 				return covered[f.Service.Addr()] && f.Movable() && !listed[f.Key] && r.fromOwner(f)

@@ -12,7 +12,7 @@ import (
 // testdata/0.4/records.txt holds sampleFlow as release 0.4 encoded it, once for each operation. The keys of sampleOperations are the
 // labels in that file.
 var (
-	flowOfSamples = conntrack.Flow{
+	sampleFlow = conntrack.Flow{
 		Key: conntrack.Key{
 			Protocol: 6,
 			Client:   netip.MustParseAddrPort("198.51.100.7:40000"),
@@ -22,19 +22,19 @@ var (
 		Source:         netip.MustParseAddrPort("192.0.2.1:50000"),
 		TimeoutSeconds: 86400,
 	}
-	operationsOfSamples = map[string]byte{
+	sampleOperations = map[string]byte{
 		"put": opPut, "delete": opDelete, "fin": opFIN, "closed": opClosed, "bind": opBind, "cover": opCover, "end": opEnd, "ping": opPing,
 	}
 )
 
 // During a rolling upgrade, hosts of different releases exchange conntrack records. The encoding must therefore stay the same.
-func TestRecordsOfRelease04(t *testing.T) {
-	for label, operation := range operationsOfSamples {
+func TestRecordsAreCompatibleWithRelease04(t *testing.T) {
+	for label, operation := range sampleOperations {
 		sample := samples.Messages(t, "testdata/0.4/records.txt", label)[0]
-		if got := appendRecord(nil, operation, flowOfSamples); !bytes.Equal(got, sample) {
+		if got := appendRecord(nil, operation, sampleFlow); !bytes.Equal(got, sample) {
 			t.Fatalf("%s: encoded %q, but release 0.4 expects %q", label, got, sample)
 		}
-		if got, flow := parseRecord((*[recordBytes]byte)(sample)); got != operation || flow != flowOfSamples {
+		if got, flow := parseRecord((*[recordBytes]byte)(sample)); got != operation || flow != sampleFlow {
 			t.Errorf("%s: decoded %c %+v", label, got, flow)
 		}
 	}

@@ -25,11 +25,11 @@ const (
 	// sweepInterval is the time between sweeps. A sweep lists the conntrack table, to catch missed events and to renew expiring copies.
 	sweepInterval = 10 * time.Second
 	// copyTimeoutMargin is how much longer a copy lasts than its original.
-	slack = 3 * sweepInterval
+	copyTimeoutMargin = 3 * sweepInterval
 	// snapshotInterval is the time between snapshots. A snapshot is a sweep that sends all flows, and makes the receivers delete all others.
 	snapshotInterval = 5 * time.Minute
 	// settleDelay postpones a sweep after a takeover or after lost events, because the host is busy at that time.
-	calm = time.Second
+	settleDelay = time.Second
 )
 
 // sender watches the local conntrack table, and sends the other hosts copies of the flows that they need for a failover. This file
@@ -39,24 +39,24 @@ type sender struct {
 	*Copier
 	table   *conntrack.Table
 	events  *conntrack.Events
-	young   map[conntrack.Key]youngFlow // new flows that wait for minAge
-	copies  map[conntrack.Key]time.Time // when each sent copy expires on the other hosts
-	records []byte                      // encoded records for the next broadcast
+	pending map[conntrack.Key]pendingFlow // new flows that wait for minAge
+	copies  map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
+	records []byte                        // encoded records for the next broadcast
 
 	sweepAt, snapshotAt time.Time
 	purgeAt             time.Time // when purgeIfDue runs again; zero if it is not scheduled
 	// listInactive makes the next sweep also list the flows without the mark conntrack.Active, such as half-closed connections. It is set
 	// when such flows may be missing from copies.
-	thorough bool
+	listInactive bool
 }
 
-type youngFlow struct {
+type pendingFlow struct {
 	conntrack.Flow
 	due time.Time
 }
 
 func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sender {
-	return &sender{Copier: c, table: table, events: events, young: map[conntrack.Key]youngFlow{}, copies: map[conntrack.Key]time.Time{}}
+	return &sender{Copier: c, table: table, events: events, pending: map[conntrack.Key]pendingFlow{}, copies: map[conntrack.Key]time.Time{}}
 }
 
 // run is the sender's main loop. While connections come and go, it reads their events in batches, because waking up costs more than
@@ -64,25 +64,25 @@ func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sen
 func (s *sender) run(ctx context.Context) {
 	var waiter sync.WaitGroup
 	defer waiter.Wait()
-	idle, arrived := make(chan struct{}, 1), make(chan struct{}, 1)
-	waiter.Go(func() { s.awaitEvents(ctx, idle, arrived) })
+	idle, eventsReady := make(chan struct{}, 1), make(chan struct{}, 1)
+	waiter.Go(func() { s.awaitEvents(ctx, idle, eventsReady) })
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			s.drain(minAge)
+			s.processEvents(minAge)
 			return
 		case <-s.flush:
-			s.drain(minAge)
-		case <-s.taken:
-			s.snapshotAt = time.Now().Add(calm)
-		case <-s.linked:
-		case <-arrived:
+			s.processEvents(minAge)
+		case <-s.tookOver:
+			s.snapshotAt = time.Now().Add(settleDelay)
+		case <-s.connected:
+		case <-eventsReady:
 		case <-timer.C:
 		}
 		next := time.Now().Add(drainInterval)
-		busy := s.drain(0)
+		busy := s.processEvents(0)
 		s.sweepIfDue(time.Now())
 		if !s.purgeIfDue(time.Now()) && !busy {
 			wakeup.Send(idle)
@@ -95,7 +95,7 @@ func (s *sender) run(ctx context.Context) {
 }
 
 // awaitEvents waits for conntrack events each time that run signals idle, and then wakes run up through eventsReady.
-func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, arrived chan<- struct{}) {
+func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, eventsReady chan<- struct{}) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -105,41 +105,41 @@ func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, arrived 
 		if s.events.Wait(ctx) != nil { // for example, out of file descriptors: fall back to polling
 			retry.Sleep(ctx, drainInterval)
 		}
-		wakeup.Send(arrived)
+		wakeup.Send(eventsReady)
 	}
 }
 
 // shouldReplicate reports whether this host is responsible for the flow's address, and another host could take the flow over.
-func (s *sender) carries(f conntrack.Flow) bool {
+func (s *sender) shouldReplicate(f conntrack.Flow) bool {
 	_, carried := s.Edge.Owner(f.Service.Addr())
 	return carried && f.Movable()
 }
 
 // processEvents handles the waiting events, and sends the pending flows that are due by now+lookahead. It returns true if there were
 // events, or if flows are still pending.
-func (s *sender) drain(ahead time.Duration) (busy bool) {
+func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 	now := time.Now()
-	if err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) { busy = true; s.note(c, f, now) }); err != nil {
+	if err := s.events.Drain(maxEvents, func(c conntrack.Change, f conntrack.Flow) { busy = true; s.handleEvent(c, f, now) }); err != nil {
 		// Events were lost, so schedule an early sweep.
-		s.missed.Add(1)
-		s.thorough = true
-		if soon := now.Add(calm); soon.Before(s.sweepAt) {
+		s.overruns.Add(1)
+		s.listInactive = true
+		if soon := now.Add(settleDelay); soon.Before(s.sweepAt) {
 			s.sweepAt = soon
 		}
 	}
-	for key, f := range s.young {
-		if !f.due.After(now.Add(ahead)) {
-			delete(s.young, key)
-			s.put(f.Flow, now)
+	for key, f := range s.pending {
+		if !f.due.After(now.Add(lookahead)) {
+			delete(s.pending, key)
+			s.queueCopy(f.Flow, now)
 		}
 	}
 	s.broadcast()
-	return busy || len(s.young) > 0
+	return busy || len(s.pending) > 0
 }
 
-func (s *sender) note(change conntrack.Change, f conntrack.Flow, now time.Time) {
+func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
 	if s.Spread(f.Service.Addr()) {
-		s.noteSpread(change, f, now)
+		s.handleSpreadEvent(change, f, now)
 		return
 	}
 	if change == conntrack.HalfClosed {
@@ -150,25 +150,25 @@ func (s *sender) note(change conntrack.Change, f conntrack.Flow, now time.Time) 
 		if f.Source.Port() == f.Client.Port() {
 			now = now.Add(minAge)
 		}
-		if s.carries(f) {
-			s.young[f.Key] = youngFlow{f, now}
+		if s.shouldReplicate(f) {
+			s.pending[f.Key] = pendingFlow{f, now}
 		}
 		return
 	}
-	_, young := s.young[f.Key]
+	_, wasPending := s.pending[f.Key]
 	_, copied := s.copies[f.Key]
-	delete(s.young, f.Key)
+	delete(s.pending, f.Key)
 	delete(s.copies, f.Key)
 	// A closed connection that is neither copied nor pending may have been replicated by the previous owner, so delete its copies too.
-	if (copied || !young && change == conntrack.Closed) && s.carries(f) {
+	if (copied || !wasPending && change == conntrack.Closed) && s.shouldReplicate(f) {
 		s.records = appendRecord(s.records, opDelete, f)
 	}
 }
 
 // queueCopy queues a record that adds or renews the flow on the other hosts.
-func (s *sender) put(f conntrack.Flow, now time.Time) {
+func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 	if s.Spread(f.Service.Addr()) {
-		s.putSpread(f, now)
+		s.queueSpreadCopy(f, now)
 		return
 	}
 	// While data is unacknowledged, the kernel shows a timeout of only five minutes, although the connection may be idle for hours
@@ -177,13 +177,13 @@ func (s *sender) put(f conntrack.Flow, now time.Time) {
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > 4*60 {
 		f.TimeoutSeconds = max(f.TimeoutSeconds, day)
 	}
-	f.TimeoutSeconds += uint32(slack / time.Second)
+	f.TimeoutSeconds += uint32(copyTimeoutMargin / time.Second)
 	s.copies[f.Key] = now.Add(time.Duration(f.TimeoutSeconds) * time.Second)
 	s.records = appendRecord(s.records, opPut, f)
 }
 
 func (s *sender) broadcast() {
-	s.sent.Store(int64(len(s.copies)))
+	s.sentFlows.Store(int64(len(s.copies)))
 	if len(s.records) > 0 {
 		s.eachLink(func(l *link) { l.send(s.records) })
 		s.records = nil
@@ -192,77 +192,77 @@ func (s *sender) broadcast() {
 
 // sweepIfDue runs a sweep if one is due. The sweep becomes a snapshot if that is due, or if a link has just connected.
 func (s *sender) sweepIfDue(now time.Time) {
-	whole := now.After(s.snapshotAt)
-	var fresh []*link
+	isSnapshot := now.After(s.snapshotAt)
+	var newLinks []*link
 	s.eachLink(func(l *link) {
-		l.locked(func() {
-			if l.fresh {
-				fresh = append(fresh, l)
-				whole = true
-				l.fresh = false
+		l.withLock(func() {
+			if l.needsSnapshot {
+				newLinks = append(newLinks, l)
+				isSnapshot = true
+				l.needsSnapshot = false
 			}
 		})
 	})
-	if !whole && now.Before(s.sweepAt) {
+	if !isSnapshot && now.Before(s.sweepAt) {
 		return
 	}
 	s.sweepAt = now.Add(sweepInterval)
 	// Find the addresses that this host is responsible for. A snapshot begins with one opCover record for each.
-	carried := map[netip.Addr]bool{}
+	isLocal := map[netip.Addr]bool{}
 	for _, a := range slices.DeleteFunc(s.Edge.Addresses(), s.Spread) {
-		if _, carried[a] = s.Edge.Owner(a); carried[a] && whole {
+		if _, isLocal[a] = s.Edge.Owner(a); isLocal[a] && isSnapshot {
 			s.records = appendRecord(s.records, opCover, conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}})
 		}
 	}
-	if whole {
+	if isSnapshot {
 		clear(s.copies)
-		s.thorough = true
-		s.resend.Store(true)
+		s.listInactive = true
+		s.resendBindings.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
-	if err := errors.Join(s.sweep(carried, now), s.sweepSpread(fresh, now)); err != nil {
+	if err := errors.Join(s.sweep(isLocal, now), s.sweepSpread(newLinks, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
 		s.records = nil
 		s.snapshotAt = s.sweepAt
-		for _, l := range fresh {
+		for _, l := range newLinks {
 			l.restart(err)
 		}
 		return
 	}
-	if whole {
+	if isSnapshot {
 		s.records = appendRecord(s.records, opEnd, conntrack.Flow{})
 	}
 	s.broadcast()
 }
 
 // sweep sends the flows whose copies are missing or about to expire, and deletes the copies of flows that have ended.
-func (s *sender) sweep(carried map[netip.Addr]bool, now time.Time) error {
+func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 	old := s.copies
 	mark := conntrack.Mark | conntrack.Active
-	if s.thorough {
+	if s.listInactive {
 		mark = conntrack.Mark
 	}
 	s.copies = make(map[conntrack.Key]time.Time, len(old))
-	s.thorough = false
+	s.listInactive = false
 	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
-	if !slices.Contains(slices.Collect(maps.Values(carried)), true) {
+	if !slices.Contains(slices.Collect(maps.Values(isLocal)), true) {
 		return nil
 	}
 	renew := func(f conntrack.Flow) {
-		if !f.Open() || !f.Movable() || !carried[f.Service.Addr()] {
+		if !f.Open() || !f.Movable() || !isLocal[f.Service.Addr()] {
 			return
 		}
 		if expires := old[f.Key]; expires.Sub(now) > time.Duration(f.TimeoutSeconds)*time.Second/2+2*sweepInterval {
 			s.copies[f.Key] = expires
 		} else {
-			s.put(f, now)
+			s.queueCopy(f, now)
 		}
 	}
 	if err := s.table.List(mark, renew); err != nil {
 		return err
 	}
 	for key := range old {
-		if _, listed := s.copies[key]; listed || !carried[key.Service.Addr()] {
+		if _, listed := s.copies[key]; listed || !isLocal[key.Service.Addr()] {
 			continue
 		}
 		// The listing skips flows without the mark Active. Such a flow may still be alive: half closed, or added as a copy by release 0.2.

@@ -26,13 +26,13 @@ type sweepLab struct {
 	link    *link
 	socket  *nfnetlink.Socket
 	now     time.Time
-	carries bool
-	rests   int // how often the table has yielded, which it does once per 32 entries
+	ownsVIP bool
+	yields  int // how often the table has yielded, which it does once per 32 entries
 }
 
 func (*sweepLab) Addresses() []netip.Addr { return []netip.Addr{flowFrom(0).Service.Addr()} }
 
-func (l *sweepLab) Owner(netip.Addr) (string, bool) { return "owner", l.carries }
+func (l *sweepLab) Owner(netip.Addr) (string, bool) { return "owner", l.ownsVIP }
 
 func flowFrom(port uint16) conntrack.Flow {
 	service := netip.MustParseAddrPort("192.0.2.100:80")
@@ -44,10 +44,10 @@ func flowFrom(port uint16) conntrack.Flow {
 
 func newSweepLab(t *testing.T) *sweepLab {
 	netns.Require(t)
-	l := &sweepLab{T: t, link: &link{abort: func(error) {}}, now: time.Now(), carries: true}
+	l := &sweepLab{T: t, link: &link{abort: func(error) {}}, now: time.Now(), ownsVIP: true}
 	host := netns.New(t)
 	var table *conntrack.Table
-	l.must(host.Do(func() (err error) { table, err = conntrack.Open(func() { l.rests++ }); return err }))
+	l.must(host.Do(func() (err error) { table, err = conntrack.Open(func() { l.yields++ }); return err }))
 	t.Cleanup(table.Close)
 	l.must(host.Do(func() (err error) { l.socket, err = nfnetlink.Open(); return err }))
 	t.Cleanup(l.socket.Close)
@@ -65,21 +65,21 @@ func (l *sweepLab) must(err error) {
 }
 
 // clearActiveMarks removes the bit conntrack.Active from the marks of all flows, as a FIN would. Ordinary sweeps do not list such flows.
-func (l *sweepLab) deactivate() {
-	const change, list, original, mark = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 + 1, 1, 8
+func (l *sweepLab) clearActiveMarks() {
+	const msgNew, msgGet, ctaOriginal, ctaMark = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 + 1, 1, 8
 	var tuples []nfnetlink.Attributes
-	l.must(l.socket.Do(nfnetlink.Message{Type: list, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
-		tuples = append(tuples, nfnetlink.Nested(original, m.Attributes.At(original)))
+	l.must(l.socket.Do(nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
+		tuples = append(tuples, nfnetlink.Nested(ctaOriginal, m.Attributes.At(ctaOriginal)))
 	}))
 	for _, tuple := range tuples {
-		attributes := slices.Concat(tuple, nfnetlink.Attribute(mark, binary.BigEndian.AppendUint32(nil, conntrack.Mark)...))
-		l.must(l.socket.Do(nfnetlink.Message{Type: change, Family: unix.AF_INET, Attributes: attributes}, nil))
+		attributes := slices.Concat(tuple, nfnetlink.Attribute(ctaMark, binary.BigEndian.AppendUint32(nil, conntrack.Mark)...))
+		l.must(l.socket.Do(nfnetlink.Message{Type: msgNew, Family: unix.AF_INET, Attributes: attributes}, nil))
 	}
 }
 
 // expectSweep advances the clock, runs a sweep, and checks the records that it sends. "P1" is a put of flow 1, and "D2" a delete of
 // flow 2.
-func (l *sweepLab) expect(after time.Duration, want ...string) {
+func (l *sweepLab) expectSweep(after time.Duration, want ...string) {
 	l.Helper()
 	l.now, l.link.queue = l.now.Add(after), nil
 	l.sender.sweepIfDue(l.now)
@@ -98,17 +98,17 @@ func TestSweepsKeepTheCopiesOfHalfClosedConnections(t *testing.T) {
 	l := newSweepLab(t)
 	table := l.sender.table
 	l.must(errors.Join(table.Add(flowFrom(1)), table.Add(flowFrom(2))))
-	l.expect(0, "P1", "P2")
+	l.expectSweep(0, "P1", "P2")
 	l.must(table.Add(flowFrom(3)))
-	l.deactivate()
+	l.clearActiveMarks()
 	l.must(errors.Join(table.Delete(flowFrom(2).Key), table.Add(flowFrom(4))))
 	// Flows 1 and 3 are now half closed and no longer listed. Flow 1 was replicated before, so the sweep looks it up and keeps its copy.
-	l.expect(sweepInterval, "D2", "P4")
-	l.expect(sweepInterval)
+	l.expectSweep(sweepInterval, "D2", "P4")
+	l.expectSweep(sweepInterval)
 	// When the copy of flow 1 is about to expire, it is renewed. A full snapshot also finds flow 3.
 	l.sender.copies[flowFrom(1).Key] = l.now
-	l.expect(sweepInterval, "P1")
-	l.expect(snapshotInterval, "P1", "P3", "P4")
+	l.expectSweep(sweepInterval, "P1")
+	l.expectSweep(snapshotInterval, "P1", "P3", "P4")
 }
 
 func TestAStandbyHostListsNoFlows(t *testing.T) {
@@ -116,8 +116,8 @@ func TestAStandbyHostListsNoFlows(t *testing.T) {
 	for port := range uint16(100) {
 		l.must(l.sender.table.Add(flowFrom(1 + port)))
 	}
-	l.carries, l.rests = false, 0
-	if l.expect(0); l.rests > 0 {
-		t.Errorf("the table has yielded %d times, so it has read the flows", l.rests)
+	l.ownsVIP, l.yields = false, 0
+	if l.expectSweep(0); l.yields > 0 {
+		t.Errorf("the table has yielded %d times, so it has read the flows", l.yields)
 	}
 }

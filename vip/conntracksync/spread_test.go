@@ -14,31 +14,31 @@ import (
 func TestFINsFromTwoHostsEndAConnection(t *testing.T) {
 	netns.Require(t)
 	const flows = 500
-	home, c := netns.New(t), New(Config{})
+	homeHost, copier := netns.New(t), New(Config{})
 	// Each of the two receivers has its own handle on the same kernel table.
 	var tables [2]*conntrack.Table
 	for i := range tables {
-		if err := home.Do(func() (err error) { tables[i], err = conntrack.Open(func() {}); return err }); err != nil {
+		if err := homeHost.Do(func() (err error) { tables[i], err = conntrack.Open(func() {}); return err }); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(tables[i].Close)
 	}
 	for port := range uint16(flows) {
 		f := flowFrom(20000 + port)
-		if err := c.takeSpread(tables[0], opPut, f); err != nil {
+		if err := copier.applySpreadRecord(tables[0], opPut, f); err != nil {
 			t.Fatal(err)
 		}
 		var receivers sync.WaitGroup
 		for _, table := range tables {
 			receivers.Go(func() {
-				if err := c.takeSpread(table, opFIN, f); err != nil {
+				if err := copier.applySpreadRecord(table, opFIN, f); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		receivers.Wait()
-		if held, found := tables[0].Find(f.Key); !found || held.Open() {
-			t.Fatalf("after both FINs the entry is %+v", held)
+		if kernelEntry, found := tables[0].Find(f.Key); !found || kernelEntry.Open() {
+			t.Fatalf("after both FINs the entry is %+v", kernelEntry)
 		}
 	}
 }

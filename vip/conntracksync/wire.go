@@ -15,8 +15,8 @@ import (
 // (1 byte), four addresses, and the timeout in seconds (4 bytes). The addresses are those of the client, the service, the backend and
 // the NAT source, each with 16 bytes for the IP and 2 for the port. Numbers are big-endian. Receivers ignore unknown operations.
 const (
-	endBytes    = 18
-	recordBytes = 2 + 4*endBytes + 4
+	addrPortBytes = 18
+	recordBytes   = 2 + 4*addrPortBytes + 4
 
 	// opPut adds or renews a flow, and opDelete removes it.
 	opPut    = 'P'
@@ -36,27 +36,27 @@ const (
 
 func appendRecord(b []byte, op byte, f conntrack.Flow) []byte {
 	b = append(b, op, f.Protocol)
-	for _, end := range []netip.AddrPort{f.Client, f.Service, f.Peer, f.Source} {
-		ip := end.Addr().As16()
-		b = binary.BigEndian.AppendUint16(append(b, ip[:]...), end.Port())
+	for _, address := range []netip.AddrPort{f.Client, f.Service, f.Peer, f.Source} {
+		ip := address.Addr().As16()
+		b = binary.BigEndian.AppendUint16(append(b, ip[:]...), address.Port())
 	}
 	return binary.BigEndian.AppendUint32(b, f.TimeoutSeconds)
 }
 
 func parseRecord(b *[recordBytes]byte) (op byte, f conntrack.Flow) {
 	f.Protocol, f.TimeoutSeconds = b[1], binary.BigEndian.Uint32(b[recordBytes-4:])
-	for i, end := range []*netip.AddrPort{&f.Client, &f.Service, &f.Peer, &f.Source} {
-		at := b[2+i*endBytes:]
-		*end = netip.AddrPortFrom(netip.AddrFrom16([16]byte(at)).Unmap(), binary.BigEndian.Uint16(at[16:]))
+	for i, address := range []*netip.AddrPort{&f.Client, &f.Service, &f.Peer, &f.Source} {
+		field := b[2+i*addrPortBytes:]
+		*address = netip.AddrPortFrom(netip.AddrFrom16([16]byte(field)).Unmap(), binary.BigEndian.Uint16(field[16:]))
 	}
 	return b[0], f
 }
 
-var errKey = errors.New("the other host has another gossip key")
+var errKeyMismatch = errors.New("the other host has another gossip key")
 
 // newTLSConfig returns the TLS configuration for both client and server. The key pair is derived from the group's shared key keys[0],
 // so only hosts that know this key can complete a handshake. The other side may use any of the keys.
-func secure(keys [][]byte) (*tls.Config, error) {
+func newTLSConfig(keys [][]byte) (*tls.Config, error) {
 	certificate, err := pinnedkey.Certificate(keys[0], pkix.Name{})
 	if err != nil {
 		return nil, err
@@ -66,15 +66,15 @@ func secure(keys [][]byte) (*tls.Config, error) {
 		Certificates: []tls.Certificate{certificate},
 		// The usual checks of name, expiry and issuer are skipped, because VerifyConnection checks the public key itself.
 		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true,
-		VerifyConnection: func(s tls.ConnectionState) error { return verify(s, keys) },
+		VerifyConnection: func(s tls.ConnectionState) error { return verifyPeerKey(s, keys) },
 	}, nil
 }
 
-func verify(s tls.ConnectionState, keys [][]byte) error {
+func verifyPeerKey(s tls.ConnectionState, keys [][]byte) error {
 	for _, key := range keys {
 		if pinnedkey.Matches(s, key) {
 			return nil
 		}
 	}
-	return errKey
+	return errKeyMismatch
 }

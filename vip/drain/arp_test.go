@@ -16,12 +16,12 @@ import (
 func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.keep(keep)
+		l.oldOwner.keepVIP(drainTime)
 		var found bool
-		err := l.fresh.Do(func() error {
-			quiet := slog.New(slog.DiscardHandler)
+		err := l.newOwner.Do(func() error {
+			logger := slog.New(slog.DiscardHandler)
 			if n.vip.Is4() {
-				link, err := arp.Open(iface, quiet)
+				link, err := arp.Open(iface, logger)
 				if err != nil {
 					return err
 				}
@@ -29,7 +29,7 @@ func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 				_, found, err = link.Probe(t.Context(), n.vip)
 				return err
 			}
-			link, err := ndp.Open(iface, quiet)
+			link, err := ndp.Open(iface, logger)
 			if err != nil {
 				return err
 			}
@@ -45,17 +45,17 @@ func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 
 // If Keep cannot correct the ARP sysctls, the old owner would reply to ARP for the VIP and compete with the new owner. Keep must then
 // refuse the IPv4 VIP and name the fix, but still keep the IPv6 VIP.
-func TestNothingIsKeptWhereARPWouldAnswer(t *testing.T) {
+func TestKeepRefusesIPv4WithUnsafeARPSettings(t *testing.T) {
 	n := networks()["IPv4"]
 	l := newLab(t, n)
-	l.old.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "3")
-	v6 := networks()["IPv6"].vip
-	err := l.old.Do(func() error { return l.old.flows.Keep([]netip.Addr{n.vip, v6}, time.Now().Add(keep)) })
+	l.oldOwner.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "3")
+	vip6 := networks()["IPv6"].vip
+	err := l.oldOwner.Do(func() error { return l.oldOwner.drainer.Keep([]netip.Addr{n.vip, vip6}, time.Now().Add(drainTime)) })
 	if err == nil || !strings.Contains(err.Error(), "sysctl -w net.ipv4.conf.all.arp_ignore=1") {
 		t.Errorf("got %v, want the command", err)
 	}
 	// 127.0.0.1, ::1 and the VIP
-	if got := l.old.Addresses(t, "lo"); len(got) != 3 || !slices.Contains(got, netip.PrefixFrom(v6, 128)) {
+	if got := l.oldOwner.Addresses(t, "lo"); len(got) != 3 || !slices.Contains(got, netip.PrefixFrom(vip6, 128)) {
 		t.Errorf("the loopback has %v, want the IPv6 VIP alone", got)
 	}
 }

@@ -39,66 +39,66 @@ const MaxKeep = 24 * time.Hour
 const loopback = "lo"
 
 // ErrNotOnLink is returned if the old owner is not on a directly connected network.
-var ErrElsewhere = errors.New("the old owner is not on the same Ethernet")
+var ErrNotOnLink = errors.New("the old owner is not on the same Ethernet")
 
 // Config configures a Drainer.
 type Config struct {
 	StateFile  string       // records the addresses added to the loopback; must not be shared with another addr.Set
 	Interfaces []string     // the interfaces of the VIPs, whose ARP sysctls Keep corrects
 	Log        *slog.Logger // required
-	Rest       func()       // called during bulk work, so that more urgent goroutines can run
+	Yield      func()       // called during bulk work, so that more urgent goroutines can run
 }
 
 // Drainer manages this host's connection draining in both roles: forwarding packets as a new owner, and keeping VIPs as an old owner.
 // It is safe for concurrent use, but must be called from the network namespace in which New ran.
-type Flows struct {
+type Drainer struct {
 	log        *slog.Logger
 	interfaces []string
 	routes     *netlink.Handle
 	loopback   *addr.Set
 	wake       chan struct{} // capacity 1; makes Run recompute the next deadline
 
-	mu        sync.Mutex // guards the fields below
-	socket    socket
-	kept      map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
-	guards    map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
-	forwarded map[netip.Addr]target
-	tables    map[string]bool // by family: whether the table exists and this process has written it
+	mu           sync.Mutex // guards the fields below
+	socket       socket
+	kept         map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
+	keptElements map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
+	forwarded    map[netip.Addr]target
+	tableWritten map[string]bool // by family: whether the table exists and this process has written it
 }
 
 // target is the host to which the packets of a VIP are forwarded.
 type target struct {
-	host  netip.Addr // without zone
-	index int
-	ring  Ring
-	until time.Time
+	host      netip.Addr // without zone
+	linkIndex int
+	ring      Ring
+	until     time.Time
 }
 
 // New returns a Drainer that takes over the kernel state of a previous process, with its deadlines. The caller must call Close, which
 // leaves the kernel state in place.
-func New(c Config) (*Flows, error) {
+func New(c Config) (*Drainer, error) {
 	routes, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("open a netlink socket: %w", err)
 	}
-	set, err := addr.New(addr.Config{StateFile: c.StateFile, Log: c.Log, Rest: c.Rest})
+	set, err := addr.New(addr.Config{StateFile: c.StateFile, Log: c.Log, Yield: c.Yield})
 	if err != nil {
 		routes.Close()
 		return nil, err
 	}
-	f := &Flows{
+	d := &Drainer{
 		log: c.Log, interfaces: slices.Clone(c.Interfaces), routes: routes, loopback: set, wake: make(chan struct{}, 1),
-		kept: map[netip.Addr]time.Time{}, guards: map[netip.Addr]time.Time{}, forwarded: map[netip.Addr]target{}, tables: map[string]bool{},
+		kept: map[netip.Addr]time.Time{}, keptElements: map[netip.Addr]time.Time{}, forwarded: map[netip.Addr]target{}, tableWritten: map[string]bool{},
 	}
-	if err := f.adopt(); err != nil {
-		f.Close()
+	if err := d.adoptKernelState(); err != nil {
+		d.Close()
 		return nil, err
 	}
-	return f, nil
+	return d, nil
 }
 
 // Close closes the sockets.
-func (f *Flows) Close() {
+func (f *Drainer) Close() {
 	f.loopback.Close()
 	f.routes.Close()
 	f.mu.Lock()
@@ -106,7 +106,7 @@ func (f *Flows) Close() {
 	f.socket.close()
 }
 
-func (f *Flows) adopt() error {
+func (f *Drainer) adoptKernelState() error {
 	held, err := f.loopback.Held()
 	if err != nil {
 		return err
@@ -116,17 +116,17 @@ func (f *Flows) adopt() error {
 		f.kept[a.IP] = now.Add(a.Lifetime)
 	}
 	for _, fam := range families() {
-		found, err := fam.read(now)
+		found, err := fam.readTargets(now)
 		if err != nil {
 			// Without nftables there is nothing to adopt; Available says why.
 			f.log.Debug("read no forwarded flows", "family", fam.name, "err", err)
 		}
 		maps.Copy(f.forwarded, found)
-		if len(f.guardsOf(fam)) == 0 {
+		if len(f.desiredKeptElements(fam)) == 0 {
 			continue
 		}
 		// Rewrite the table, because an older release may have written it without the rules for packet copies (see Ring.Copies).
-		if err := f.install(fam, f.of(fam)); err != nil {
+		if err := f.rewriteTable(fam, f.activeTargets(fam)); err != nil {
 			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
 	}
@@ -135,12 +135,12 @@ func (f *Flows) adopt() error {
 
 // Available returns nil if the kernel can forward packets for the VIP's address family, and otherwise an error that names the missing
 // feature. It tests this with a temporary nftables table.
-func (f *Flows) Available(vip netip.Addr) error {
+func (f *Drainer) Available(vip netip.Addr) error {
 	fam, err := familyOf(vip)
 	if err != nil {
 		return err
 	}
-	return fam.available()
+	return fam.checkKernelSupport()
 }
 
 // Ring describes the forwarding ring: the hosts that may hold connections of a VIP, each of which forwards to the next. The zero value is a
@@ -152,12 +152,12 @@ type Ring struct {
 	Copies bool
 	// TakeoverID is a new number for each planned move to this host. It distinguishes the connections opened since that move from older
 	// ones in TIME_WAIT. It is 0 if this host does not own the VIPs, or did not receive them from another host.
-	Take uint32
+	TakeoverID uint32
 }
 
 // Forward calls ForwardInRing with the zero Ring, so that packets follow the chain of previous owners.
-func (f *Flows) Forward(vips []netip.Addr, old netip.Addr, until time.Time) error {
-	return f.Pass(vips, old, Ring{}, until)
+func (f *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Time) error {
+	return f.ForwardInRing(vips, oldOwner, Ring{}, until)
 }
 
 // ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxKeep] away.
@@ -168,71 +168,71 @@ func (f *Flows) Forward(vips []netip.Addr, old netip.Addr, until time.Time) erro
 // router.
 //
 // A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
-func (f *Flows) Pass(vips []netip.Addr, old netip.Addr, c Ring, until time.Time) error {
-	if c.Hosts > MaxHosts {
-		return fmt.Errorf("flows cannot be at %d hosts: want at most %d", c.Hosts, MaxHosts)
+func (f *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Ring, until time.Time) error {
+	if ring.Hosts > MaxHosts {
+		return fmt.Errorf("flows cannot be at %d hosts: want at most %d", ring.Hosts, MaxHosts)
 	}
-	fam, err := familyOf(old)
+	fam, err := familyOf(oldOwner)
 	if err != nil {
 		return err
 	}
 	for _, vip := range vips {
-		if err := f.check(vip, old); err != nil {
+		if err := f.validateTarget(vip, oldOwner); err != nil {
 			return err
 		}
 	}
 	if err := checkDeadline(until); err != nil {
 		return err
 	}
-	index, err := f.link(old)
+	index, err := f.interfaceTo(oldOwner)
 	if err != nil {
 		return err
 	}
-	some := map[netip.Addr]target{}
+	targets := map[netip.Addr]target{}
 	for _, vip := range vips {
-		some[vip.Unmap()] = target{host: old.WithZone("").Unmap(), index: index, ring: c, until: until}
+		targets[vip.Unmap()] = target{host: oldOwner.WithZone("").Unmap(), linkIndex: index, ring: ring, until: until}
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.put(fam, some) {
+	if f.updateTargets(fam, targets) {
 		return nil
 	}
-	next := f.of(fam)
-	maps.Copy(next, some)
-	return f.install(fam, next)
+	next := f.activeTargets(fam)
+	maps.Copy(next, targets)
+	return f.rewriteTable(fam, next)
 }
 
 // updateTargets changes the targets of some VIPs in the existing table, without touching the other entries. If it returns false, the
 // caller must rewrite the whole table.
-func (f *Flows) put(fam family, some map[netip.Addr]target) bool {
-	if !f.tables[fam.name] && len(f.of(fam)) == 0 {
+func (f *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool {
+	if !f.tableWritten[fam.name] && len(f.activeTargets(fam)) == 0 {
 		return false
 	}
 	old := map[netip.Addr]target{}
 	now := time.Now()
-	for vip := range some {
+	for vip := range targets {
 		if t := f.forwarded[vip]; t.until.After(now) {
 			old[vip] = t
 		}
 	}
-	if err := fam.replace(&f.socket, old, some, now); err != nil {
+	if err := fam.replaceTargets(&f.socket, old, targets, now); err != nil {
 		f.log.Debug("rewrite the table", "family", fam.name, "err", err)
 		return false
 	}
-	maps.Copy(f.forwarded, some)
+	maps.Copy(f.forwarded, targets)
 	f.wakeUp()
 	return true
 }
 
-func (f *Flows) check(vip, old netip.Addr) error {
+func (f *Drainer) validateTarget(vip, oldOwner netip.Addr) error {
 	fam, err := familyOf(vip)
 	if err != nil {
 		return err
 	}
-	if other, _ := familyOf(old); other.name != fam.name {
-		return fmt.Errorf("flows of %s cannot go to %s: name the old owner by an %s address on the VIP's network", vip, old, fam.label)
+	if other, _ := familyOf(oldOwner); other.name != fam.name {
+		return fmt.Errorf("flows of %s cannot go to %s: name the old owner by an %s address on the VIP's network", vip, oldOwner, fam.label)
 	}
-	if vip.Unmap() == old.Unmap() {
+	if vip.Unmap() == oldOwner.Unmap() {
 		return fmt.Errorf("flows of %s cannot go to itself: name the old owner by an address of its own", vip)
 	}
 	return nil
@@ -245,8 +245,8 @@ func checkDeadline(until time.Time) error {
 	return nil
 }
 
-// of returns the unexpired targets of a family.
-func (f *Flows) of(fam family) map[netip.Addr]target {
+// activeTargets returns the unexpired targets of a family.
+func (f *Drainer) activeTargets(fam family) map[netip.Addr]target {
 	now := time.Now()
 	found := map[netip.Addr]target{}
 	for vip, t := range f.forwarded {
@@ -257,15 +257,15 @@ func (f *Flows) of(fam family) map[netip.Addr]target {
 	return found
 }
 
-// install rewrites the family's table with these targets and the kept VIPs. If there are none, it removes the table.
-func (f *Flows) install(fam family, next map[netip.Addr]target) error {
-	guards := f.guardsOf(fam)
-	if err := fam.write(next, guards, time.Now()); err != nil {
+// rewriteTable rewrites the family's table with these targets and the kept VIPs. If there are none, it removes the table.
+func (f *Drainer) rewriteTable(fam family, next map[netip.Addr]target) error {
+	keptElements := f.desiredKeptElements(fam)
+	if err := fam.writeTable(next, keptElements, time.Now()); err != nil {
 		return err
 	}
-	f.tables[fam.name] = len(next)+len(guards) > 0
-	maps.DeleteFunc(f.guards, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
-	maps.Copy(f.guards, guards)
+	f.tableWritten[fam.name] = len(next)+len(keptElements) > 0
+	maps.DeleteFunc(f.keptElements, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
+	maps.Copy(f.keptElements, keptElements)
 	maps.DeleteFunc(f.forwarded, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
 	maps.Copy(f.forwarded, next)
 	f.wakeUp()
@@ -273,42 +273,42 @@ func (f *Flows) install(fam family, next map[netip.Addr]target) error {
 }
 
 // interfaceTo returns the index of the interface that leads to the old owner.
-func (f *Flows) link(old netip.Addr) (int, error) {
-	if zone := old.Zone(); zone != "" {
+func (f *Drainer) interfaceTo(oldOwner netip.Addr) (int, error) {
+	if zone := oldOwner.Zone(); zone != "" {
 		l, err := f.routes.LinkByName(zone)
 		if err != nil {
-			return 0, fmt.Errorf("interface of the old owner %s: %w", old, err)
+			return 0, fmt.Errorf("interface of the old owner %s: %w", oldOwner, err)
 		}
-		if ip := old.Unmap(); ip.Is4() { // without an on-link route, packets would go to the default gateway
+		if ip := oldOwner.Unmap(); ip.Is4() { // without an on-link route, packets would go to the default gateway
 			route := &netlink.Route{LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: netlink.NewIPNet(ip.AsSlice())}
 			if err := f.routes.RouteReplace(route); err != nil {
-				return 0, fmt.Errorf("route to the old owner %s: %w", old, err)
+				return 0, fmt.Errorf("route to the old owner %s: %w", oldOwner, err)
 			}
 		}
 		return l.Attrs().Index, nil
 	}
-	if old.IsLinkLocalUnicast() && old.Is6() {
-		return 0, fmt.Errorf("the old owner %s needs the interface behind it, as in %s%%eth0", old, old)
+	if oldOwner.IsLinkLocalUnicast() && oldOwner.Is6() {
+		return 0, fmt.Errorf("the old owner %s needs the interface behind it, as in %s%%eth0", oldOwner, oldOwner)
 	}
-	found, err := f.routes.RouteGet(old.AsSlice())
+	found, err := f.routes.RouteGet(oldOwner.AsSlice())
 	if err != nil {
-		return 0, fmt.Errorf("route to the old owner %s: %w", old, err)
+		return 0, fmt.Errorf("route to the old owner %s: %w", oldOwner, err)
 	}
 	for _, r := range found {
 		if r.Type == unix.RTN_LOCAL {
-			return 0, fmt.Errorf("the old owner %s is this host", old)
+			return 0, fmt.Errorf("the old owner %s is this host", oldOwner)
 		}
 		if len(r.Gw) == 0 && r.Via == nil && r.LinkIndex > 0 {
 			return r.LinkIndex, nil
 		}
 	}
-	return 0, fmt.Errorf("old owner %s: %w: it is behind a gateway", old, ErrElsewhere)
+	return 0, fmt.Errorf("old owner %s: %w: it is behind a gateway", oldOwner, ErrNotOnLink)
 }
 
 // LocalAddresses returns the addresses at which other hosts reach this host on an interface. It returns the zero address for a family
 // that has none. For IPv4 it prefers an address that is not link-local, and for IPv6 the link-local address, without a zone. It skips
 // VIPs and tentative, temporary or deprecated addresses. If the link has just come up, call it again a moment later.
-func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err error) {
+func (f *Drainer) LocalAddresses(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err error) {
 	link, err := f.routes.LinkByName(iface)
 	if err != nil {
 		return v4, v6, fmt.Errorf("interface %s: %w", iface, err)
@@ -317,13 +317,13 @@ func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err err
 	if err != nil {
 		return v4, v6, fmt.Errorf("addresses of %s: %w", iface, err)
 	}
-	moves := map[netip.Addr]bool{} // a set, because there may be a thousand VIPs
+	isVIP := map[netip.Addr]bool{} // a set, because there may be a thousand VIPs
 	for _, vip := range vips {
-		moves[vip] = true
+		isVIP[vip] = true
 	}
 	for _, a := range list {
 		ip, ok := netip.AddrFromSlice(a.IP)
-		if ip = ip.Unmap(); !ok || a.Flags&unusable != 0 || moves[ip] {
+		if ip = ip.Unmap(); !ok || a.Flags&unusableAddressFlags != 0 || isVIP[ip] {
 			continue
 		}
 		switch {
@@ -337,7 +337,7 @@ func (f *Flows) Own(iface string, vips []netip.Addr) (v4, v6 netip.Addr, err err
 }
 
 // unusableAddressFlags marks the addresses that do not work yet, or that will soon disappear.
-const unusable = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED
+const unusableAddressFlags = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED
 
 // Keep is called on the old owner, before the VIPs leave their interface. It adds them to the loopback until the deadline, which may
 // be at most [MaxKeep] away and is rounded up to a second. A further call changes the deadline. A failure for one VIP does not affect
@@ -347,91 +347,91 @@ const unusable = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA_F_TEMPOR
 //
 // Existing forwarding for the VIPs continues. From now on, this host also recognizes packet copies (see Ring.Copies), instead of
 // responding to them with a reset.
-func (f *Flows) Keep(vips []netip.Addr, until time.Time) error {
+func (f *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 	if err := checkDeadline(until); err != nil {
 		return err
 	}
-	quiet := f.silenceARP(vips)
+	arpErr := f.silenceARP(vips)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var some []addr.Address
+	var addresses []addr.Address
 	for _, vip := range vips {
-		if vip = vip.Unmap(); vip.Is6() || quiet == nil {
+		if vip = vip.Unmap(); vip.Is6() || arpErr == nil {
 			f.kept[vip] = until
-			some = append(some, addr.Address{IP: vip, Interface: loopback, Lifetime: time.Until(until)})
+			addresses = append(addresses, addr.Address{IP: vip, Interface: loopback, Lifetime: time.Until(until)})
 		}
 	}
 	for _, fam := range families() {
-		if err := f.guard(fam, some); err != nil {
+		if err := f.updateKeptSet(fam, addresses); err != nil {
 			f.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
 	}
 	f.wakeUp()
-	return errors.Join(quiet, f.loopback.Add(some))
+	return errors.Join(arpErr, f.loopback.Add(addresses))
 }
 
 // desiredKeptElements returns the VIPs that belong in the nftables set "kept", with the expiry of each element.
-func (f *Flows) guardsOf(fam family) map[netip.Addr]time.Time {
+func (f *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 	list := map[netip.Addr]time.Time{}
 	for vip, until := range f.kept {
 		if vip.Is4() == fam.isIPv4() && until.After(time.Now()) {
-			list[vip] = guardTill(until)
+			list[vip] = keptElementExpiry(until)
 		}
 	}
 	return list
 }
 
 // keptElementExpiry returns a time well after the address expires, so that the next move need not update the set element.
-func guardTill(until time.Time) time.Time { return until.Add(slack + time.Until(until)) }
+func keptElementExpiry(until time.Time) time.Time { return until.Add(expiryMargin + time.Until(until)) }
 
 // updateKeptSet makes sure that the nftables set "kept" contains the addresses for at least as long as they are on the loopback.
-func (f *Flows) guard(fam family, some []addr.Address) error {
+func (f *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 	old := map[netip.Addr]time.Time{}
-	guards := map[netip.Addr]time.Time{}
-	for _, a := range some {
-		needed := f.kept[a.IP].Add(slack)
-		if a.IP.Is4() != fam.isIPv4() || !f.guards[a.IP].Before(needed) {
+	keptElements := map[netip.Addr]time.Time{}
+	for _, a := range addresses {
+		needed := f.kept[a.IP].Add(expiryMargin)
+		if a.IP.Is4() != fam.isIPv4() || !f.keptElements[a.IP].Before(needed) {
 			continue
 		}
-		guards[a.IP] = guardTill(f.kept[a.IP])
-		if until, known := f.guards[a.IP]; known && until.After(time.Now()) {
+		keptElements[a.IP] = keptElementExpiry(f.kept[a.IP])
+		if until, known := f.keptElements[a.IP]; known && until.After(time.Now()) {
 			old[a.IP] = until
 		}
 	}
-	if len(guards) == 0 {
+	if len(keptElements) == 0 {
 		return nil
 	}
-	if f.tables[fam.name] {
-		err := fam.keep(&f.socket, old, guards, time.Now())
+	if f.tableWritten[fam.name] {
+		err := fam.replaceKept(&f.socket, old, keptElements, time.Now())
 		if err == nil {
-			maps.Copy(f.guards, guards)
+			maps.Copy(f.keptElements, keptElements)
 			return nil
 		}
 		f.log.Debug("rewrite the table", "family", fam.name, "err", err)
 	}
-	return f.install(fam, f.of(fam))
+	return f.rewriteTable(fam, f.activeTargets(fam))
 }
 
 // silenceARP makes sure that no interface answers ARP for an address of the loopback.
-func (f *Flows) silenceARP(vips []netip.Addr) error {
+func (f *Drainer) silenceARP(vips []netip.Addr) error {
 	if !slices.ContainsFunc(vips, func(vip netip.Addr) bool { return vip.Unmap().Is4() }) {
 		return nil
 	}
-	var complaints []error
+	var errs []error
 	for _, iface := range f.interfaces {
-		all, err := addr.Sysctls(iface)
-		complaints = append(complaints, err)
+		all, err := addr.EnsureSysctls(iface)
+		errs = append(errs, err)
 		for _, s := range all {
-			if s.Err != nil && s.AboutARP() {
-				complaints = append(complaints, fmt.Errorf("flows are not kept: %s", s.Complaint()))
+			if s.Err != nil && s.AffectsARP() {
+				errs = append(errs, fmt.Errorf("flows are not kept: %s", s.Warning()))
 			}
 		}
 	}
-	return errors.Join(complaints...)
+	return errors.Join(errs...)
 }
 
 // syncLoopback makes the addresses on the loopback match the kept VIPs that have not expired.
-func (f *Flows) apply() error {
+func (f *Drainer) syncLoopback() error {
 	now := time.Now()
 	var desired []addr.Address
 	for vip, until := range f.kept {
@@ -445,55 +445,55 @@ func (f *Flows) apply() error {
 	return f.loopback.Apply(desired)
 }
 
-func (f *Flows) stop(vips []netip.Addr) error {
-	var faults []error
+func (f *Drainer) stopForwarding(vips []netip.Addr) error {
+	var errs []error
 	for _, fam := range families() {
-		next := f.of(fam)
+		next := f.activeTargets(fam)
 		before := len(next)
 		for _, vip := range vips {
 			delete(next, vip.Unmap())
 		}
 		if len(next) < before {
-			faults = append(faults, f.install(fam, next))
+			errs = append(errs, f.rewriteTable(fam, next))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Expire ends the draining of the VIPs now, in both roles.
-func (f *Flows) Expire(vips []netip.Addr) error {
+func (f *Drainer) Expire(vips []netip.Addr) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, vip := range vips {
 		delete(f.kept, vip.Unmap())
 	}
-	return errors.Join(f.stop(vips), f.apply())
+	return errors.Join(f.stopForwarding(vips), f.syncLoopback())
 }
 
 // Sweep removes expired addresses and empty tables, including those left by a previous process. Call it at startup. It works even
 // after a crash, because tables change atomically, and because an address is written to the state file before it is added to the
 // kernel.
-func (f *Flows) Sweep() error {
+func (f *Drainer) Sweep() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.sweep()
 }
 
-func (f *Flows) sweep() error {
-	faults := []error{f.apply()}
+func (f *Drainer) sweep() error {
+	errs := []error{f.syncLoopback()}
 	now := time.Now()
 	maps.DeleteFunc(f.forwarded, func(_ netip.Addr, t target) bool { return !t.until.After(now) })
 	for _, fam := range families() {
-		next := f.of(fam)
-		if len(next)+len(f.guardsOf(fam)) == 0 && fam.exists() {
-			faults = append(faults, f.install(fam, next))
+		next := f.activeTargets(fam)
+		if len(next)+len(f.desiredKeptElements(fam)) == 0 && fam.tableExists() {
+			errs = append(errs, f.rewriteTable(fam, next))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Clear ends all draining, in both roles, and removes everything.
-func (f *Flows) Clear() error {
+func (f *Drainer) Clear() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	clear(f.kept)
@@ -502,11 +502,11 @@ func (f *Flows) Clear() error {
 }
 
 // expiryMargin allows for late expiry in the kernel, where an address can live up to a second longer than requested.
-const slack = 2 * time.Second
+const expiryMargin = 2 * time.Second
 
 // Run calls Sweep after each deadline until ctx is canceled, and always returns nil. It only cleans up: draining also ends on time
 // without it.
-func (f *Flows) Run(ctx context.Context) error {
+func (f *Drainer) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -519,32 +519,32 @@ func (f *Flows) Run(ctx context.Context) error {
 				f.log.Warn("could not tidy up after forwarded flows", "err", err)
 			}
 		}
-		if wait, pending := f.next(); pending {
-			timer.Reset(wait + slack)
+		if wait, pending := f.untilNextDeadline(); pending {
+			timer.Reset(wait + expiryMargin)
 		}
 	}
 }
 
-func (f *Flows) wakeUp() { wakeup.Send(f.wake) }
+func (f *Drainer) wakeUp() { wakeup.Send(f.wake) }
 
 // untilNextDeadline returns the time until the earliest deadline, or false if nothing is being drained.
-func (f *Flows) next() (time.Duration, bool) {
+func (f *Drainer) untilNextDeadline() (time.Duration, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var first time.Time
-	earlier := func(t time.Time) {
-		if first.IsZero() || t.Before(first) {
-			first = t
+	var earliest time.Time
+	consider := func(t time.Time) {
+		if earliest.IsZero() || t.Before(earliest) {
+			earliest = t
 		}
 	}
 	for _, t := range f.forwarded {
-		earlier(t.until)
+		consider(t.until)
 	}
 	for _, until := range f.kept {
-		earlier(until)
+		consider(until)
 	}
-	if first.IsZero() {
+	if earliest.IsZero() {
 		return 0, false
 	}
-	return max(time.Until(first), 0), true
+	return max(time.Until(earliest), 0), true
 }

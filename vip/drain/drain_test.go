@@ -15,67 +15,67 @@ import (
 )
 
 // LocalAddresses must skip the virtual IP addresses (VIPs), and prefer the link-local address for IPv6.
-func TestOwn(t *testing.T) {
+func TestLocalAddresses(t *testing.T) {
 	v4, v6 := networks()["IPv4"], networks()["IPv6"]
 	l := newLab(t, v4)
-	own := func() (a, b netip.Addr) {
+	localAddresses := func() (got4, got6 netip.Addr) {
 		t.Helper()
-		a, b, err := l.old.flows.Own(iface, []netip.Addr{v4.vip, v6.vip})
+		got4, got6, err := l.oldOwner.drainer.LocalAddresses(iface, []netip.Addr{v4.vip, v6.vip})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return a, b
+		return got4, got6
 	}
-	l.old.take(v4.vip)
-	l.old.take(v6.vip)
-	l.old.AddAddress(t, iface, v6.old)
+	l.oldOwner.addVIP(v4.vip)
+	l.oldOwner.addVIP(v6.vip)
+	l.oldOwner.AddAddress(t, iface, v6.oldOwner)
 	// The link-local address is tentative for a moment.
-	netns.Eventually(t, limit, "both addresses are known", func() bool {
-		a, b := own()
-		return a == v4.old.Addr() && b == l.linkLocal(l.old)
+	netns.Eventually(t, longTimeout, "both addresses are known", func() bool {
+		got4, got6 := localAddresses()
+		return got4 == v4.oldOwner.Addr() && got6 == l.linkLocal(l.oldOwner)
 	})
-	l.old.RemoveAddress(t, iface, v4.old)
-	l.old.RemoveAddress(t, iface, netip.PrefixFrom(l.linkLocal(l.old), 64))
-	if a, b := own(); a.IsValid() || b != v6.old.Addr() {
-		t.Errorf("own addresses %s and %s", a, b)
+	l.oldOwner.RemoveAddress(t, iface, v4.oldOwner)
+	l.oldOwner.RemoveAddress(t, iface, netip.PrefixFrom(l.linkLocal(l.oldOwner), 64))
+	if got4, got6 := localAddresses(); got4.IsValid() || got6 != v6.oldOwner.Addr() {
+		t.Errorf("own addresses %s and %s", got4, got6)
 	}
-	if _, _, err := l.old.flows.Own("eth9", nil); err == nil || !strings.Contains(err.Error(), "eth9") {
+	if _, _, err := l.oldOwner.drainer.LocalAddresses("eth9", nil); err == nil || !strings.Contains(err.Error(), "eth9") {
 		t.Errorf("got %v, want an error that names the interface", err)
 	}
 }
 
-func TestWhatForwardRefuses(t *testing.T) {
-	n, other := networks()["IPv4"], networks()["IPv6"]
-	l := newLab(t, n)
-	l.fresh.AddRoute(t, iface, netip.MustParsePrefix("198.51.100.0/24"), n.old.Addr())
-	until := time.Now().Add(keep)
+func TestForwardRejectsInvalidArguments(t *testing.T) {
+	v4, v6 := networks()["IPv4"], networks()["IPv6"]
+	l := newLab(t, v4)
+	l.newOwner.AddRoute(t, iface, netip.MustParsePrefix("198.51.100.0/24"), v4.oldOwner.Addr())
+	until := time.Now().Add(drainTime)
 	for _, c := range []struct {
-		vip, old netip.Addr
-		until    time.Time
-		want     string
+		vip, oldOwner netip.Addr
+		until         time.Time
+		wantInError   string
 	}{
-		{n.vip, netip.MustParseAddr("198.51.100.1"), until, "same Ethernet"},
-		{n.vip, netip.MustParseAddr("203.0.113.1"), until, "route to the old owner"},
-		{n.vip, n.fresh.Addr(), until, "is this host"},
-		{n.vip, n.vip, until, "cannot go to itself"},
-		{other.vip, n.old.Addr(), until, "IPv6 address"},
-		{n.vip, other.old.Addr(), until, "IPv4 address"},
-		{other.vip, netip.MustParseAddr("fe80::1"), until, "fe80::1%eth0"},
-		{other.vip, netip.MustParseAddr("fe80::1%eth9"), until, "interface of the old owner"},
-		{n.vip, n.old.Addr(), time.Now(), "more than 0"},
-		{n.vip, n.old.Addr(), time.Now().Add(25 * time.Hour), "at most 24h"},
-		{netip.Addr{}, n.old.Addr(), until, "no address"},
-		{n.vip, netip.Addr{}, until, "no address"},
+		{v4.vip, netip.MustParseAddr("198.51.100.1"), until, "same Ethernet"},
+		{v4.vip, netip.MustParseAddr("203.0.113.1"), until, "route to the old owner"},
+		{v4.vip, v4.newOwner.Addr(), until, "is this host"},
+		{v4.vip, v4.vip, until, "cannot go to itself"},
+		{v6.vip, v4.oldOwner.Addr(), until, "IPv6 address"},
+		{v4.vip, v6.oldOwner.Addr(), until, "IPv4 address"},
+		{v6.vip, netip.MustParseAddr("fe80::1"), until, "fe80::1%eth0"},
+		{v6.vip, netip.MustParseAddr("fe80::1%eth9"), until, "interface of the old owner"},
+		{v4.vip, v4.oldOwner.Addr(), time.Now(), "more than 0"},
+		{v4.vip, v4.oldOwner.Addr(), time.Now().Add(25 * time.Hour), "at most 24h"},
+		{netip.Addr{}, v4.oldOwner.Addr(), until, "no address"},
+		{v4.vip, netip.Addr{}, until, "no address"},
 	} {
-		err := l.fresh.Do(func() error { return l.fresh.flows.Forward([]netip.Addr{c.vip}, c.old, c.until) })
-		if err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s to %s: got %v, want %q in it", c.vip, c.old, err, c.want)
+		err := l.newOwner.Do(func() error { return l.newOwner.drainer.Forward([]netip.Addr{c.vip}, c.oldOwner, c.until) })
+		if err == nil || !strings.Contains(err.Error(), c.wantInError) {
+			t.Errorf("%s to %s: got %v, want %q in it", c.vip, c.oldOwner, err, c.wantInError)
 		}
 	}
-	if l.fresh.tables() != 0 {
+	if l.newOwner.tableCount() != 0 {
 		t.Error("a refused call left a table")
 	}
-	if err := l.fresh.Do(func() error { return l.fresh.flows.Keep([]netip.Addr{n.vip}, time.Now()) }); err == nil {
+	if err := l.newOwner.Do(func() error { return l.newOwner.drainer.Keep([]netip.Addr{v4.vip}, time.Now()) }); err == nil {
 		t.Error("Keep accepted a deadline that has already passed")
 	}
 }
@@ -84,17 +84,17 @@ func TestWhatForwardRefuses(t *testing.T) {
 func TestAvailable(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.fresh.do(func() error { return l.fresh.flows.Available(n.vip) })
-		if l.fresh.tables() != 0 {
+		l.newOwner.mustDo(func() error { return l.newOwner.drainer.Available(n.vip) })
+		if l.newOwner.tableCount() != 0 {
 			t.Error("the trial left a table")
 		}
-		err := l.fresh.Do(func() error {
+		err := l.newOwner.Do(func() error {
 			header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 			var none [2]unix.CapUserData
 			if err := unix.Capset(&header, &none[0]); err != nil { // drops the capabilities of this thread only
 				return fmt.Errorf("capset: %w", err)
 			}
-			return l.fresh.flows.Available(n.vip)
+			return l.newOwner.drainer.Available(n.vip)
 		})
 		if !errors.Is(err, unix.EPERM) || !strings.Contains(err.Error(), "CAP_NET_ADMIN") {
 			t.Errorf("without capabilities: %v", err)
@@ -117,37 +117,37 @@ func TestAThousandVIPs(t *testing.T) {
 				vips[i] = netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)})
 			}
 		}
-		until := time.Now().Add(keep)
-		forward := func(vips []netip.Addr) error { return l.fresh.flows.Forward(vips, n.old.Addr(), until) }
-		keeping := func(vips []netip.Addr) error { return l.old.flows.Keep(vips, until) }
+		until := time.Now().Add(drainTime)
+		forward := func(vips []netip.Addr) error { return l.newOwner.drainer.Forward(vips, n.oldOwner.Addr(), until) }
+		keepVIPs := func(vips []netip.Addr) error { return l.oldOwner.drainer.Keep(vips, until) }
 		for _, c := range []struct {
-			what        string
-			on          *edge
-			do          func([]netip.Addr) error
-			total, each int
+			name             string
+			host             *edge
+			call             func([]netip.Addr) error
+			total, batchSize int
 		}{
-			{"forward one by one", l.fresh, forward, few, 1}, {"keep one by one", l.old, keeping, few, 1},
-			{"forward all at once", l.fresh, forward, count, count}, {"keep all at once", l.old, keeping, count, count},
+			{"forward one by one", l.newOwner, forward, few, 1}, {"keep one by one", l.oldOwner, keepVIPs, few, 1},
+			{"forward all at once", l.newOwner, forward, count, count}, {"keep all at once", l.oldOwner, keepVIPs, count, count},
 		} {
-			c.on.do(c.on.flows.Clear)
-			c.on.do(func() error {
-				for part := range slices.Chunk(vips[:c.total], c.each) {
-					if err := c.do(part); err != nil {
+			c.host.mustDo(c.host.drainer.Clear)
+			c.host.mustDo(func() error {
+				for part := range slices.Chunk(vips[:c.total], c.batchSize) {
+					if err := c.call(part); err != nil {
 						return err
 					}
 				}
 				return nil
 			})
-			if got := len(c.on.flows.Status()); got != c.total {
-				t.Errorf("%s: %d VIPs are known, want %d", c.what, got, c.total)
+			if got := len(c.host.drainer.Status()); got != c.total {
+				t.Errorf("%s: %d VIPs are known, want %d", c.name, got, c.total)
 			}
 		}
-		if got := len(l.old.Addresses(t, "lo")); got != count+2 { // including 127.0.0.1 and ::1
+		if got := len(l.oldOwner.Addresses(t, "lo")); got != count+2 { // including 127.0.0.1 and ::1
 			t.Errorf("the loopback has %d addresses, want %d", got, count+2)
 		}
-		l.fresh.flows.Close()
-		l.fresh.flows = l.fresh.open()
-		if got := len(l.fresh.flows.Status()); got != count {
+		l.newOwner.drainer.Close()
+		l.newOwner.drainer = l.newOwner.newDrainer()
+		if got := len(l.newOwner.drainer.Status()); got != count {
 			t.Errorf("adopted %d of %d", got, count)
 		}
 	})

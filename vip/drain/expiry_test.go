@@ -15,58 +15,58 @@ import (
 func TestAllExpiresByItself(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.serve()
-		l.fresh.serve()
-		l.old.take(n.vip)
-		before := l.open(3)
+		l.oldOwner.startServer()
+		l.newOwner.startServer()
+		l.oldOwner.addVIP(n.vip)
+		oldFlows := l.openFlows(3)
 		const short = time.Second
-		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, waitTimeout); got != 3 {
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		if got := countAlive(oldFlows, waitTimeout); got != 3 {
 			t.Errorf("%d of 3 flows live before the deadline", got)
 		}
-		l.old.keep(short)
-		l.fresh.forward(n.old.Addr(), short)
+		l.oldOwner.keepVIP(short)
+		l.newOwner.forwardTo(n.oldOwner.Addr(), short)
 		deadline := time.Now().Add(short)
-		l.old.flows.Close() // both processes are gone
-		l.fresh.flows.Close()
+		l.oldOwner.drainer.Close() // both processes are gone
+		l.newOwner.drainer.Close()
 		// Only 127.0.0.1 and ::1 remain.
-		netns.Eventually(t, limit, "the loopback loses the VIP", func() bool { return len(l.old.Addresses(t, "lo")) == 2 })
+		netns.Eventually(t, longTimeout, "the loopback loses the VIP", func() bool { return len(l.oldOwner.Addresses(t, "lo")) == 2 })
 		time.Sleep(time.Until(deadline)) // on a busy machine, the forwarding expires well after the address
-		sent := l.fresh.sentOn()
-		if got := alive(before, 300*time.Millisecond); got != 0 {
+		sent := l.newOwner.forwardedPackets()
+		if got := countAlive(oldFlows, 300*time.Millisecond); got != 0 {
 			t.Errorf("%d flows live after the deadline", got)
 		}
-		if l.fresh.sentOn() != sent {
+		if l.newOwner.forwardedPackets() != sent {
 			t.Error("packets are forwarded after the deadline")
 		}
 		if f, err := l.dial(); err != nil || f.server != "fresh" {
 			t.Errorf("a new connection after the deadline: %v", err)
 		}
-		for _, e := range []*edge{l.old, l.fresh} {
-			e.flows = e.open()
-			e.do(e.flows.Sweep)
-			if e.tables() != 0 {
-				t.Errorf("%d tables are left", e.tables())
+		for _, e := range []*edge{l.oldOwner, l.newOwner} {
+			e.drainer = e.newDrainer()
+			e.mustDo(e.drainer.Sweep)
+			if e.tableCount() != 0 {
+				t.Errorf("%d tables are left", e.tableCount())
 			}
 		}
 	})
 }
 
-func TestRunTidiesUp(t *testing.T) {
+func TestRunRemovesExpiredTable(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
-		go func() { ended <- l.fresh.Do(func() error { return l.fresh.flows.Run(ctx) }) }()
-		l.fresh.forward(n.old.Addr(), keep)
-		l.fresh.keep(keep)
-		if len(l.fresh.flows.Status()) != 2 || l.fresh.tables() != 1 {
-			t.Errorf("status %v, %d tables", l.fresh.flows.Status(), l.fresh.tables())
+		go func() { ended <- l.newOwner.Do(func() error { return l.newOwner.drainer.Run(ctx) }) }()
+		l.newOwner.forwardTo(n.oldOwner.Addr(), drainTime)
+		l.newOwner.keepVIP(drainTime)
+		if len(l.newOwner.drainer.Status()) != 2 || l.newOwner.tableCount() != 1 {
+			t.Errorf("status %v, %d tables", l.newOwner.drainer.Status(), l.newOwner.tableCount())
 		}
-		l.fresh.forward(n.old.Addr(), time.Second)
-		l.fresh.keep(time.Second)
-		netns.Eventually(t, limit, "the table is gone", func() bool { return l.fresh.tables() == 0 })
-		if got := l.fresh.flows.Status(); len(got) != 0 {
+		l.newOwner.forwardTo(n.oldOwner.Addr(), time.Second)
+		l.newOwner.keepVIP(time.Second)
+		netns.Eventually(t, longTimeout, "the table is gone", func() bool { return l.newOwner.tableCount() == 0 })
+		if got := l.newOwner.drainer.Status(); len(got) != 0 {
 			t.Errorf("status %v", got)
 		}
 		cancel()
@@ -80,46 +80,48 @@ func TestRunTidiesUp(t *testing.T) {
 func TestANewProcessGoesOn(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.serve()
-		l.fresh.serve()
-		l.old.take(n.vip)
-		before := l.open(5)
-		l.move(l.old, l.fresh, n.old.Addr())
-		for _, e := range []*edge{l.old, l.fresh} {
-			e.flows.Close()
-			e.flows = e.open()
-			e.do(e.flows.Sweep)
-			status := e.flows.Status()
-			if len(status) != 1 || status[0].VIP != n.vip || time.Until(status[0].Until) < keep/2 {
+		l.oldOwner.startServer()
+		l.newOwner.startServer()
+		l.oldOwner.addVIP(n.vip)
+		oldFlows := l.openFlows(5)
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		for _, e := range []*edge{l.oldOwner, l.newOwner} {
+			e.drainer.Close()
+			e.drainer = e.newDrainer()
+			e.mustDo(e.drainer.Sweep)
+			status := e.drainer.Status()
+			if len(status) != 1 || status[0].VIP != n.vip || time.Until(status[0].Until) < drainTime/2 {
 				t.Errorf("%s: adopted %+v", e.name, status)
 			}
 		}
-		if got := l.fresh.flows.Status()[0]; got.Role != drain.Forwarding || got.To != n.old.Addr() {
+		if got := l.newOwner.drainer.Status()[0]; got.Role != drain.Forwarding || got.To != n.oldOwner.Addr() {
 			t.Errorf("adopted %+v", got)
 		}
-		if got := alive(before, waitTimeout); got != 5 {
+		if got := countAlive(oldFlows, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live after both processes started anew", got)
 		}
 		// Draining a second VIP must not affect the adopted one.
 		other := n.vip.Next()
-		l.fresh.do(func() error { return l.fresh.flows.Forward([]netip.Addr{other}, n.old.Addr(), time.Now().Add(keep)) })
-		l.old.do(func() error { return l.old.flows.Keep([]netip.Addr{other}, time.Now().Add(keep)) })
-		if got := alive(before, waitTimeout); got != 5 || len(l.fresh.flows.Status()) != 2 {
-			t.Errorf("%d of 5 flows live, status %v", got, l.fresh.flows.Status())
+		l.newOwner.mustDo(func() error {
+			return l.newOwner.drainer.Forward([]netip.Addr{other}, n.oldOwner.Addr(), time.Now().Add(drainTime))
+		})
+		l.oldOwner.mustDo(func() error { return l.oldOwner.drainer.Keep([]netip.Addr{other}, time.Now().Add(drainTime)) })
+		if got := countAlive(oldFlows, waitTimeout); got != 5 || len(l.newOwner.drainer.Status()) != 2 {
+			t.Errorf("%d of 5 flows live, status %v", got, l.newOwner.drainer.Status())
 		}
-		for _, e := range []*edge{l.old, l.fresh} {
-			e.do(func() error { return e.flows.Expire([]netip.Addr{n.vip}) })
-			if status := e.flows.Status(); len(status) != 1 || status[0].VIP != other {
+		for _, e := range []*edge{l.oldOwner, l.newOwner} {
+			e.mustDo(func() error { return e.drainer.Expire([]netip.Addr{n.vip}) })
+			if status := e.drainer.Status(); len(status) != 1 || status[0].VIP != other {
 				t.Errorf("%s: status %v after Expire", e.name, status)
 			}
 		}
-		if got := alive(before, 300*time.Millisecond); got != 0 {
+		if got := countAlive(oldFlows, 300*time.Millisecond); got != 0 {
 			t.Errorf("%d flows live after Expire", got)
 		}
-		for _, e := range []*edge{l.old, l.fresh} {
-			e.do(e.flows.Clear)
-			if e.tables() != 0 || len(e.Addresses(t, "lo")) != 2 || len(e.flows.Status()) != 0 {
-				t.Errorf("%s: left after Clear: %d tables, %v", e.name, e.tables(), e.Addresses(t, "lo"))
+		for _, e := range []*edge{l.oldOwner, l.newOwner} {
+			e.mustDo(e.drainer.Clear)
+			if e.tableCount() != 0 || len(e.Addresses(t, "lo")) != 2 || len(e.drainer.Status()) != 0 {
+				t.Errorf("%s: left after Clear: %d tables, %v", e.name, e.tableCount(), e.Addresses(t, "lo"))
 			}
 		}
 	})

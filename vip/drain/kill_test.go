@@ -19,22 +19,22 @@ import (
 
 // childStateEnv is the environment variable that makes the test binary run as the child process which gets killed. Its value is the
 // path of the state file.
-const childState = "HEADGATE_TEST_FLOWS_STATE"
+const childStateEnv = "HEADGATE_TEST_FLOWS_STATE"
 
 func TestMain(m *testing.M) {
-	if state := os.Getenv(childState); state != "" {
-		fmt.Println(child(state)) // it only returns with an error
+	if state := os.Getenv(childStateEnv); state != "" {
+		fmt.Println(runChild(state)) // it only returns with an error
 		os.Exit(1)
 	}
 	goleak.VerifyTestMain(m)
 }
 
 // childDrainTime is the lifetime of everything that the child adds to the kernel.
-const childKeep = 1500 * time.Millisecond
+const childDrainTime = 1500 * time.Millisecond
 
 // runChild calls all methods that change the kernel's draining state in an endless loop, until the process is killed.
-func child(state string) error {
-	f, err := drain.New(drain.Config{StateFile: state, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
+func runChild(stateFile string) error {
+	drainer, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
@@ -43,14 +43,14 @@ func child(state string) error {
 		for _, n := range networks() {
 			vips := []netip.Addr{n.vip, n.vip.Next()}
 			for _, step := range []func() error{
-				f.Sweep,
-				func() error { return f.Forward(vips, n.old.Addr(), time.Now().Add(childKeep)) },
-				func() error { return f.Keep(vips, time.Now().Add(childKeep)) },
-				func() error { return f.Forward(vips[1:], n.old.Addr(), time.Now().Add(childKeep)) },
-				func() error { return f.Expire(vips[:1]) },
-				func() error { return f.Keep(vips[:1], time.Now().Add(childKeep)) },
-				f.Clear,
-				func() error { return f.Forward(vips[:1], n.old.Addr(), time.Now().Add(childKeep)) },
+				drainer.Sweep,
+				func() error { return drainer.Forward(vips, n.oldOwner.Addr(), time.Now().Add(childDrainTime)) },
+				func() error { return drainer.Keep(vips, time.Now().Add(childDrainTime)) },
+				func() error { return drainer.Forward(vips[1:], n.oldOwner.Addr(), time.Now().Add(childDrainTime)) },
+				func() error { return drainer.Expire(vips[:1]) },
+				func() error { return drainer.Keep(vips[:1], time.Now().Add(childDrainTime)) },
+				drainer.Clear,
+				func() error { return drainer.Forward(vips[:1], n.oldOwner.Addr(), time.Now().Add(childDrainTime)) },
 			} {
 				if err := step(); err != nil {
 					return err
@@ -65,49 +65,49 @@ func child(state string) error {
 func TestKilledAtAnyMoment(t *testing.T) {
 	v4, v6 := networks()["IPv4"], networks()["IPv6"]
 	lan := netns.NewLAN(t)
-	e := newEdge(t, lan, "edge", v4.fresh, v4)
-	e.AddAddress(t, iface, v6.fresh)
+	e := newEdge(t, lan, "edge", v4.newOwner, v4)
+	e.AddAddress(t, iface, v6.newOwner)
 	const rounds = 25
-	left, random := 0, seed.Rand(t)
+	leftovers, random := 0, seed.Rand(t)
 	for range rounds {
-		e.KillAfter(t, childState, e.state, time.Duration(5+random.IntN(60))*time.Millisecond)
-		left += e.onlyWhatExpires(t)
+		e.KillAfter(t, childStateEnv, e.stateFile, time.Duration(5+random.IntN(60))*time.Millisecond)
+		leftovers += e.checkLeftovers(t)
 	}
-	if left == 0 {
+	if leftovers == 0 {
 		t.Error("no round left anything: the child did nothing")
 	}
-	netns.Eventually(t, limit, "all has expired", func() bool {
-		return len(e.Addresses(t, "lo")) == 2 && len(e.elements(t)) == 0 // only 127.0.0.1 and ::1 remain
+	netns.Eventually(t, longTimeout, "all has expired", func() bool {
+		return len(e.Addresses(t, "lo")) == 2 && len(e.forwardingElements(t)) == 0 // only 127.0.0.1 and ::1 remain
 	})
-	e.flows = e.open()
-	e.do(e.flows.Sweep)
-	if e.tables() != 0 {
-		t.Errorf("%d tables are left after the sweep", e.tables())
+	e.drainer = e.newDrainer()
+	e.mustDo(e.drainer.Sweep)
+	if e.tableCount() != 0 {
+		t.Errorf("%d tables are left after the sweep", e.tableCount())
 	}
 }
 
 // checkLeftovers checks that all forwarding entries and loopback addresses expire soon, and that each address is in the state file. It
 // returns how many entries and addresses there are.
-func (e *edge) onlyWhatExpires(t *testing.T) int {
+func (e *edge) checkLeftovers(t *testing.T) int {
 	t.Helper()
-	all := e.elements(t)
+	all := e.forwardingElements(t)
 	for _, element := range all {
-		if element.Expires <= 0 || element.Expires > childKeep {
+		if element.Expires <= 0 || element.Expires > childDrainTime {
 			t.Errorf("an element stays for %s", element.Expires)
 		}
 	}
-	state, _ := os.ReadFile(e.state)
+	state, _ := os.ReadFile(e.stateFile)
 	list, err := e.Netlink().AddrList(e.Link(t, "lo"), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	left := len(all)
+	leftovers := len(all)
 	for _, a := range list {
 		ip, _ := netip.AddrFromSlice(a.IP)
 		if ip = ip.Unmap(); ip.IsLoopback() {
 			continue
 		}
-		left++
+		leftovers++
 		if a.ValidLft > 2 {
 			t.Errorf("%s stays for %d s", ip, a.ValidLft)
 		}
@@ -115,14 +115,14 @@ func (e *edge) onlyWhatExpires(t *testing.T) int {
 			t.Errorf("%s is in the kernel and not in the state file", ip)
 		}
 	}
-	return left
+	return leftovers
 }
 
 // forwardingElements returns the elements of the IPv4 and IPv6 maps that say where each address is forwarded.
-func (e *edge) elements(t *testing.T) []nftables.SetElement {
+func (e *edge) forwardingElements(t *testing.T) []nftables.SetElement {
 	t.Helper()
 	var all []nftables.SetElement
-	e.do(func() error {
+	e.mustDo(func() error {
 		conn, err := nftables.New()
 		if err != nil {
 			return err

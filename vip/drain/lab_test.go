@@ -26,31 +26,31 @@ import (
 )
 
 const (
-	iface = "eth0"
-	port  = 8443
-	limit = 10 * time.Second
+	iface       = "eth0"
+	port        = 8443
+	longTimeout = 10 * time.Second
 	// waitTimeout limits the wait for an expected response. It allows for retransmissions, which take 200 ms or more.
 	waitTimeout = 5 * time.Second
-	keep        = time.Minute
+	drainTime   = time.Minute
 )
 
 // network holds the addresses of the test network in one IP family. vip is the virtual IP address (VIP) that moves between the hosts.
 type network struct {
-	vip                       netip.Addr
-	client, old, fresh, third netip.Prefix
-	table                     nftables.TableFamily
+	vip                               netip.Addr
+	client, oldOwner, newOwner, third netip.Prefix
+	table                             nftables.TableFamily
 }
 
 func networks() map[string]network {
 	return map[string]network{
 		"IPv4": {
 			vip: netip.MustParseAddr("192.0.2.10"), client: netip.MustParsePrefix("192.0.2.100/24"),
-			old: netip.MustParsePrefix("192.0.2.1/24"), fresh: netip.MustParsePrefix("192.0.2.2/24"), third: netip.MustParsePrefix("192.0.2.3/24"),
+			oldOwner: netip.MustParsePrefix("192.0.2.1/24"), newOwner: netip.MustParsePrefix("192.0.2.2/24"), third: netip.MustParsePrefix("192.0.2.3/24"),
 			table: nftables.TableFamilyIPv4,
 		},
 		"IPv6": {
 			vip: netip.MustParseAddr("2001:db8::10"), client: netip.MustParsePrefix("2001:db8::100/64"),
-			old: netip.MustParsePrefix("2001:db8::1/64"), fresh: netip.MustParsePrefix("2001:db8::2/64"), third: netip.MustParsePrefix("2001:db8::3/64"),
+			oldOwner: netip.MustParsePrefix("2001:db8::1/64"), newOwner: netip.MustParsePrefix("2001:db8::2/64"), third: netip.MustParsePrefix("2001:db8::3/64"),
 			table: nftables.TableFamilyIPv6,
 		},
 	}
@@ -66,26 +66,26 @@ func bothFamilies(t *testing.T, test func(t *testing.T, n network)) {
 // edge is a gateway host in its own network namespace, with the Drainer under test.
 type edge struct {
 	*netns.Namespace
-	t     *testing.T
-	name  string
-	net   network
-	state string
-	flows *drain.Flows
+	t         *testing.T
+	name      string
+	net       network
+	stateFile string
+	drainer   *drain.Drainer
 }
 
 func newEdge(t *testing.T, lan *netns.LAN, name string, own netip.Prefix, n network) *edge {
 	t.Helper()
-	e := &edge{Namespace: netns.New(t), t: t, name: name, net: n, state: filepath.Join(t.TempDir(), "flows.json")}
+	e := &edge{Namespace: netns.New(t), t: t, name: name, net: n, stateFile: filepath.Join(t.TempDir(), "flows.json")}
 	lan.Join(t, e.Namespace, iface, own)
-	e.flows = e.open()
+	e.drainer = e.newDrainer()
 	return e
 }
 
-func (e *edge) open() *drain.Flows {
+func (e *edge) newDrainer() *drain.Drainer {
 	e.t.Helper()
-	var f *drain.Flows
-	e.do(func() (err error) {
-		f, err = drain.New(drain.Config{StateFile: e.state, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
+	var f *drain.Drainer
+	e.mustDo(func() (err error) {
+		f, err = drain.New(drain.Config{StateFile: e.stateFile, Interfaces: []string{iface}, Log: slog.New(slog.DiscardHandler)})
 		return err
 	})
 	e.t.Cleanup(f.Close)
@@ -93,7 +93,7 @@ func (e *edge) open() *drain.Flows {
 }
 
 // mustDo runs f in the host's namespace, and fails the test if f returns an error.
-func (e *edge) do(f func() error) {
+func (e *edge) mustDo(f func() error) {
 	e.t.Helper()
 	if err := e.Do(f); err != nil {
 		e.t.Fatal(err)
@@ -101,10 +101,10 @@ func (e *edge) do(f func() error) {
 }
 
 // startServer starts a TCP server in the place of nginx. It greets each client with the host's name, and then echoes the client's data.
-func (e *edge) serve() {
+func (e *edge) startServer() {
 	e.t.Helper()
 	var listener net.Listener
-	e.do(func() (err error) {
+	e.mustDo(func() (err error) {
 		listener, err = net.Listen("tcp", fmt.Sprintf(":%d", port))
 		return err
 	})
@@ -121,12 +121,12 @@ func (e *edge) serve() {
 			if err != nil {
 				return
 			}
-			running.Go(func() { e.answer(ctx, conn) })
+			running.Go(func() { e.serveConn(ctx, conn) })
 		}
 	})
 }
 
-func (e *edge) answer(ctx context.Context, conn net.Conn) {
+func (e *edge) serveConn(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	defer func() { _ = conn.Close() }()
 	_, err := io.WriteString(conn, e.name+"\n")
@@ -139,7 +139,7 @@ func (e *edge) answer(ctx context.Context, conn net.Conn) {
 			return
 		}
 		var size int64
-		if _, scanned := fmt.Sscanf(string(buffer[:length]), sendCommand, &size); scanned == nil {
+		if _, scanErr := fmt.Sscanf(string(buffer[:length]), sendCommand, &size); scanErr == nil {
 			_, err = io.CopyN(conn, zeros{}, size)
 			continue
 		}
@@ -153,24 +153,24 @@ const (
 	closeCommand = "close\n"
 )
 
-func (e *edge) take(vip netip.Addr) { e.AddAddress(e.t, iface, netip.PrefixFrom(vip, vip.BitLen())) }
-func (e *edge) leave(vip netip.Addr) {
+func (e *edge) addVIP(vip netip.Addr) { e.AddAddress(e.t, iface, netip.PrefixFrom(vip, vip.BitLen())) }
+func (e *edge) removeVIP(vip netip.Addr) {
 	e.RemoveAddress(e.t, iface, netip.PrefixFrom(vip, vip.BitLen()))
 }
 
 // announce sends a gratuitous ARP packet or an unsolicited neighbor advertisement for the VIP.
 func (e *edge) announce(vip netip.Addr) {
 	e.t.Helper()
-	e.do(func() error {
-		quiet := slog.New(slog.DiscardHandler)
+	e.mustDo(func() error {
+		logger := slog.New(slog.DiscardHandler)
 		if vip.Is4() {
-			l, err := arp.Open(iface, quiet)
+			l, err := arp.Open(iface, logger)
 			if err != nil {
 				return err
 			}
 			return errors.Join(l.Announce(vip), l.Close())
 		}
-		l, err := ndp.Open(iface, quiet)
+		l, err := ndp.Open(iface, logger)
 		if err != nil {
 			return err
 		}
@@ -179,22 +179,22 @@ func (e *edge) announce(vip netip.Addr) {
 }
 
 // forwardTo makes the host forward the packets of unknown connections to the VIP's old owner.
-func (e *edge) forward(old netip.Addr, until time.Duration) {
+func (e *edge) forwardTo(old netip.Addr, duration time.Duration) {
 	e.t.Helper()
-	e.do(func() error { return e.flows.Forward([]netip.Addr{e.net.vip}, old, time.Now().Add(until)) })
+	e.mustDo(func() error { return e.drainer.Forward([]netip.Addr{e.net.vip}, old, time.Now().Add(duration)) })
 }
 
 // keepVIP puts the VIP on the host's loopback, so that its existing connections keep working.
-func (e *edge) keep(until time.Duration) {
+func (e *edge) keepVIP(duration time.Duration) {
 	e.t.Helper()
-	e.do(func() error { return e.flows.Keep([]netip.Addr{e.net.vip}, time.Now().Add(until)) })
+	e.mustDo(func() error { return e.drainer.Keep([]netip.Addr{e.net.vip}, time.Now().Add(duration)) })
 }
 
 // forwardedPackets returns how many packets the host has forwarded to other hosts.
-func (e *edge) sentOn() uint64 {
+func (e *edge) forwardedPackets() uint64 {
 	e.t.Helper()
 	var packets uint64
-	e.do(func() error {
+	e.mustDo(func() error {
 		conn, err := nftables.New()
 		if err != nil {
 			return err
@@ -213,10 +213,10 @@ func (e *edge) sentOn() uint64 {
 	return packets
 }
 
-func (e *edge) tables() int {
+func (e *edge) tableCount() int {
 	e.t.Helper()
 	count := 0
-	e.do(func() error {
+	e.mustDo(func() error {
 		conn, err := nftables.New()
 		if err != nil {
 			return err
@@ -231,19 +231,19 @@ func (e *edge) tables() int {
 // lab is a LAN with a client and two gateway hosts. In most tests, the VIP moves from oldOwner to newOwner, whose servers identify
 // themselves as "old" and "fresh".
 type lab struct {
-	t          *testing.T
-	net        network
-	lan        *netns.LAN
-	client     *netns.Namespace
-	old, fresh *edge
+	t                  *testing.T
+	net                network
+	lan                *netns.LAN
+	client             *netns.Namespace
+	oldOwner, newOwner *edge
 }
 
 func newLab(t *testing.T, n network) *lab {
 	t.Helper()
 	l := &lab{t: t, net: n, lan: netns.NewLAN(t), client: netns.New(t)}
 	l.lan.Join(t, l.client, iface, n.client)
-	l.old = newEdge(t, l.lan, "old", n.old, n)
-	l.fresh = newEdge(t, l.lan, "fresh", n.fresh, n)
+	l.oldOwner = newEdge(t, l.lan, "old", n.oldOwner, n)
+	l.newOwner = newEdge(t, l.lan, "fresh", n.newOwner, n)
 	return l
 }
 
@@ -257,10 +257,10 @@ type flow struct {
 func (l *lab) dial() (*flow, error) { return l.dialFrom(0) }
 
 // dialFrom connects to the VIP from the given client port, or from any port if localPort is 0.
-func (l *lab) dialFrom(local int) (*flow, error) {
+func (l *lab) dialFrom(localPort int) (*flow, error) {
 	var conn net.Conn
 	err := l.client.Do(func() (err error) {
-		dialer := net.Dialer{Timeout: waitTimeout, LocalAddr: &net.TCPAddr{Port: local}}
+		dialer := net.Dialer{Timeout: waitTimeout, LocalAddr: &net.TCPAddr{Port: localPort}}
 		conn, err = dialer.DialContext(l.t.Context(), "tcp", netip.AddrPortFrom(l.net.vip, port).String())
 		return err
 	})
@@ -276,7 +276,7 @@ func (l *lab) dialFrom(local int) (*flow, error) {
 }
 
 // isAlive sends a line, and reports whether its echo arrives in time.
-func (f *flow) lives(wait time.Duration) bool {
+func (f *flow) isAlive(wait time.Duration) bool {
 	_ = f.conn.SetDeadline(time.Now().Add(wait))
 	if _, err := io.WriteString(f.conn, "still here\n"); err != nil {
 		return false
@@ -285,7 +285,7 @@ func (f *flow) lives(wait time.Duration) bool {
 	return err == nil && line == "still here\n"
 }
 
-func (l *lab) open(count int) []*flow {
+func (l *lab) openFlows(count int) []*flow {
 	l.t.Helper()
 	var all []*flow
 	for range count {
@@ -298,10 +298,10 @@ func (l *lab) open(count int) []*flow {
 	return all
 }
 
-func alive(all []*flow, wait time.Duration) int {
+func countAlive(all []*flow, wait time.Duration) int {
 	count := 0
 	for _, f := range all {
-		if f.lives(wait) {
+		if f.isAlive(wait) {
 			count++
 		}
 	}
@@ -310,17 +310,17 @@ func alive(all []*flow, wait time.Duration) int {
 
 // moveVIP performs a planned move with connection draining. The new host gets the VIP before the old host gives it up. fromAddress is
 // the old host's own address.
-func (l *lab) move(from, to *edge, address netip.Addr) {
+func (l *lab) moveVIP(from, to *edge, fromAddress netip.Addr) {
 	l.t.Helper()
-	from.keep(keep)
-	to.forward(address, keep)
-	to.take(l.net.vip)
+	from.keepVIP(drainTime)
+	to.forwardTo(fromAddress, drainTime)
+	to.addVIP(l.net.vip)
 	to.announce(l.net.vip)
-	from.leave(l.net.vip)
+	from.removeVIP(l.net.vip)
 }
 
 // clientResolvesTo reports whether the client's neighbor cache maps the VIP to the host.
-func (l *lab) clientKnows(e *edge) bool {
+func (l *lab) clientResolvesTo(e *edge) bool {
 	return l.client.Neighbour(l.t, iface, l.net.vip).String() == e.HardwareAddr(l.t, iface).String()
 }
 
@@ -340,8 +340,8 @@ func (l *lab) linkLocal(e *edge) netip.Addr {
 }
 
 // echoBytes sends size bytes through a flow, and reads their echo.
-func bulk(f *flow, size int) error {
-	_ = f.conn.SetDeadline(time.Now().Add(limit))
+func echoBytes(f *flow, size int) error {
+	_ = f.conn.SetDeadline(time.Now().Add(longTimeout))
 	written := make(chan error, 1)
 	go func() {
 		_, err := io.CopyN(f.conn, zeros{}, int64(size))
@@ -355,8 +355,8 @@ func bulk(f *flow, size int) error {
 }
 
 // download makes the server send size bytes through a flow, and reads them.
-func receive(f *flow, size int64) error {
-	_ = f.conn.SetDeadline(time.Now().Add(limit))
+func download(f *flow, size int64) error {
+	_ = f.conn.SetDeadline(time.Now().Add(longTimeout))
 	if _, err := fmt.Fprintf(f.conn, sendCommand, size); err != nil {
 		return err
 	}

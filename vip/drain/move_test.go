@@ -16,66 +16,66 @@ const flowCount = 50
 func TestFlowsSurviveAMove(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.serve()
-		l.fresh.serve()
-		l.old.take(n.vip)
-		before := l.open(flowCount)
-		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, waitTimeout); got != flowCount {
+		l.oldOwner.startServer()
+		l.newOwner.startServer()
+		l.oldOwner.addVIP(n.vip)
+		oldFlows := l.openFlows(flowCount)
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		if got := countAlive(oldFlows, waitTimeout); got != flowCount {
 			t.Errorf("%d of %d flows survived", got, flowCount)
 		}
-		if l.fresh.sentOn() < flowCount {
-			t.Errorf("the new owner forwarded %d packets: the flows did not go through it", l.fresh.sentOn())
+		if l.newOwner.forwardedPackets() < flowCount {
+			t.Errorf("the new owner forwarded %d packets: the flows did not go through it", l.newOwner.forwardedPackets())
 		}
-		if !l.clientKnows(l.fresh) {
+		if !l.clientResolvesTo(l.newOwner) {
 			t.Error("the client went back to the old owner")
 		}
-		for _, f := range l.open(4 * flowCount) {
+		for _, f := range l.openFlows(4 * flowCount) {
 			if f.server != "fresh" {
 				t.Fatalf("a new connection went to %s", f.server)
 			}
 		}
-		sent := l.fresh.sentOn()
-		after := l.open(flowCount)
-		if got := alive(after, waitTimeout); got != flowCount {
+		sent := l.newOwner.forwardedPackets()
+		newFlows := l.openFlows(flowCount)
+		if got := countAlive(newFlows, waitTimeout); got != flowCount {
 			t.Errorf("%d of %d new flows live", got, flowCount)
 		}
-		if l.fresh.sentOn() != sent {
-			t.Errorf("%d packets of new flows were forwarded", l.fresh.sentOn()-sent)
+		if l.newOwner.forwardedPackets() != sent {
+			t.Errorf("%d packets of new flows were forwarded", l.newOwner.forwardedPackets()-sent)
 		}
 		// Large transfers also work on an old flow.
-		if err := bulk(before[0], 1<<20); err != nil {
+		if err := echoBytes(oldFlows[0], 1<<20); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
 // This is the control experiment: without draining, no flow survives a move.
-func TestFlowsDieWithoutIt(t *testing.T) {
+func TestFlowsBreakWithoutDraining(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.serve()
-		l.fresh.serve()
-		l.old.take(n.vip)
-		before := l.open(5)
-		l.fresh.take(n.vip)
-		l.fresh.announce(n.vip)
-		l.old.leave(n.vip)
-		if got := alive(before, time.Second); got != 0 {
+		l.oldOwner.startServer()
+		l.newOwner.startServer()
+		l.oldOwner.addVIP(n.vip)
+		oldFlows := l.openFlows(5)
+		l.newOwner.addVIP(n.vip)
+		l.newOwner.announce(n.vip)
+		l.oldOwner.removeVIP(n.vip)
+		if got := countAlive(oldFlows, time.Second); got != 0 {
 			t.Errorf("%d flows survived without draining", got)
 		}
 	})
 }
 
 // Old flows must survive even if no server listens on the new owner.
-func TestFlowsSurviveWithoutAListenerThere(t *testing.T) {
+func TestFlowsSurviveWithoutListenerOnNewOwner(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.serve()
-		l.old.take(n.vip)
-		before := l.open(5)
-		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, waitTimeout); got != 5 {
+		l.oldOwner.startServer()
+		l.oldOwner.addVIP(n.vip)
+		oldFlows := l.openFlows(5)
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		if got := countAlive(oldFlows, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows survived", got)
 		}
 	})
@@ -86,17 +86,17 @@ func TestFlowsSurviveAChainOfMoves(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
 		third := newEdge(t, l.lan, "third", n.third, n)
-		for _, e := range []*edge{l.old, l.fresh, third} {
-			e.serve()
+		for _, e := range []*edge{l.oldOwner, l.newOwner, third} {
+			e.startServer()
 		}
-		l.old.take(n.vip)
-		first := l.open(10)
-		l.move(l.old, l.fresh, n.old.Addr())
-		second := l.open(10)
-		l.move(l.fresh, third, n.fresh.Addr())
-		last := l.open(10)
+		l.oldOwner.addVIP(n.vip)
+		first := l.openFlows(10)
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		second := l.openFlows(10)
+		l.moveVIP(l.newOwner, third, n.newOwner.Addr())
+		last := l.openFlows(10)
 		for name, all := range map[string][]*flow{"first": first, "second": second, "last": last} {
-			if got := alive(all, waitTimeout); got != len(all) {
+			if got := countAlive(all, waitTimeout); got != len(all) {
 				t.Errorf("%d of %d flows of the %s owner survived", got, len(all), name)
 			}
 		}
@@ -105,36 +105,36 @@ func TestFlowsSurviveAChainOfMoves(t *testing.T) {
 
 // If the VIP moves to another host and back, the two hosts forward to each other. A packet that belongs to no connection must not loop
 // between them for more than MaxHops.
-func TestARingEnds(t *testing.T) {
+func TestForwardingLoopEnds(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.serve()
-		l.fresh.serve()
-		l.old.take(n.vip)
-		first := l.open(5)
-		l.move(l.old, l.fresh, n.old.Addr())
-		second := l.open(5)
-		l.move(l.fresh, l.old, n.fresh.Addr())
-		if got := alive(first, waitTimeout) + alive(second, waitTimeout); got != 10 {
+		l.oldOwner.startServer()
+		l.newOwner.startServer()
+		l.oldOwner.addVIP(n.vip)
+		first := l.openFlows(5)
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		second := l.openFlows(5)
+		l.moveVIP(l.newOwner, l.oldOwner, n.newOwner.Addr())
+		if got := countAlive(first, waitTimeout) + countAlive(second, waitTimeout); got != 10 {
 			t.Errorf("%d of 10 flows survived the way there and back", got)
 		}
-		sent := l.old.sentOn() + l.fresh.sentOn()
-		l.sendUnknown()
-		netns.Eventually(t, limit, "the unknown packet was forwarded MaxHops times", func() bool {
-			return l.old.sentOn()+l.fresh.sentOn() == sent+drain.MaxHops
+		sent := l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets()
+		l.sendUnknownACK()
+		netns.Eventually(t, longTimeout, "the unknown packet was forwarded MaxHops times", func() bool {
+			return l.oldOwner.forwardedPackets()+l.newOwner.forwardedPackets() == sent+drain.MaxHops
 		})
 		// These round trips come after the unknown packet, so they give it time to loop further if it is going to.
-		if got := alive(first, waitTimeout); got != 5 {
+		if got := countAlive(first, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live", got)
 		}
-		if got := l.old.sentOn() + l.fresh.sentOn() - sent; got > drain.MaxHops+10 {
+		if got := l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets() - sent; got > drain.MaxHops+10 {
 			t.Errorf("forwarded %d times, want %d", got, drain.MaxHops)
 		}
 	})
 }
 
-// sendUnknown sends an ACK to the VIP that belongs to no flow at all.
-func (l *lab) sendUnknown() {
+// sendUnknownACK sends an ACK to the VIP that belongs to no flow at all.
+func (l *lab) sendUnknownACK() {
 	l.t.Helper()
 	kind := "ip4:tcp"
 	if l.net.vip.Is6() {
@@ -161,12 +161,12 @@ func (l *lab) sendUnknown() {
 func TestALinkLocalOldOwner(t *testing.T) {
 	n := networks()["IPv6"]
 	l := newLab(t, n)
-	l.old.serve()
-	l.fresh.serve()
-	l.old.take(n.vip)
-	before := l.open(5)
-	l.move(l.old, l.fresh, l.linkLocal(l.old).WithZone(iface))
-	if got := alive(before, waitTimeout); got != 5 {
+	l.oldOwner.startServer()
+	l.newOwner.startServer()
+	l.oldOwner.addVIP(n.vip)
+	oldFlows := l.openFlows(5)
+	l.moveVIP(l.oldOwner, l.newOwner, l.linkLocal(l.oldOwner).WithZone(iface))
+	if got := countAlive(oldFlows, waitTimeout); got != 5 {
 		t.Errorf("%d of 5 flows survived", got)
 	}
 }

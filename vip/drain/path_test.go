@@ -14,11 +14,11 @@ import (
 
 // moveClientBehindRouter replaces the lab's client with one behind a router. The router's link to the client has the given MTU, which
 // is smaller than the client and the hosts assume.
-func (l *lab) far(narrow int) {
+func (l *lab) moveClientBehindRouter(mtu int) {
 	l.t.Helper()
 	router, client := netns.New(l.t), netns.New(l.t)
 	n := networks()
-	near := map[string][2]netip.Prefix{ // the router's LAN address, and the client's network
+	addressesByFamily := map[string][2]netip.Prefix{ // the router's LAN address, and the client's network
 		"IPv4": {netip.MustParsePrefix("192.0.2.254/24"), netip.MustParsePrefix("198.51.100.0/24")},
 		"IPv6": {netip.MustParsePrefix("2001:db8::fe/64"), netip.MustParsePrefix("2001:db8:1::/64")},
 	}
@@ -26,20 +26,20 @@ func (l *lab) far(narrow int) {
 	netns.Veth(l.t, netns.End{Namespace: router, Interface: "far0"}, netns.End{Namespace: client, Interface: iface})
 	router.Sysctl(l.t, "net/ipv4/ip_forward", "1")
 	router.Sysctl(l.t, "net/ipv6/conf/all/forwarding", "1")
-	for name, own := range near {
+	for name, addresses := range addressesByFamily {
 		if n[name].table != l.net.table {
 			continue
 		}
-		far, gateway := own[1], own[1].Addr().Next()
-		router.AddAddress(l.t, "lan0", own[0])
-		router.AddAddress(l.t, "far0", netip.PrefixFrom(gateway, far.Bits()))
-		client.AddAddress(l.t, iface, netip.PrefixFrom(gateway.Next(), far.Bits()))
+		clientNetwork, gateway := addresses[1], addresses[1].Addr().Next()
+		router.AddAddress(l.t, "lan0", addresses[0])
+		router.AddAddress(l.t, "far0", netip.PrefixFrom(gateway, clientNetwork.Bits()))
+		client.AddAddress(l.t, iface, netip.PrefixFrom(gateway.Next(), clientNetwork.Bits()))
 		client.AddRoute(l.t, iface, n[name].client.Masked(), gateway)
-		for _, e := range []*edge{l.old, l.fresh} {
-			e.AddRoute(l.t, iface, far, own[0].Addr())
+		for _, e := range []*edge{l.oldOwner, l.newOwner} {
+			e.AddRoute(l.t, iface, clientNetwork, addresses[0].Addr())
 		}
 	}
-	if err := router.Netlink().LinkSetMTU(router.Link(l.t, "far0"), narrow); err != nil {
+	if err := router.Netlink().LinkSetMTU(router.Link(l.t, "far0"), mtu); err != nil {
 		l.t.Fatal(err)
 	}
 	l.client = client
@@ -49,25 +49,25 @@ func (l *lab) far(narrow int) {
 // the router sends the ICMP error to the VIP, which is now on the new owner (named "fresh"). The new owner must forward the error, or
 // else path MTU discovery fails and the download stalls.
 func TestErrorMessagesReachTheOldOwner(t *testing.T) {
-	const narrow, size = 1280, 300_000
+	const mtu, size = 1280, 300_000
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.far(narrow)
-		l.old.serve()
-		l.fresh.serve()
-		l.old.take(n.vip)
-		before := l.open(5)
-		l.move(l.old, l.fresh, n.old.Addr())
-		for _, f := range before {
-			if err := receive(f, size); err != nil {
+		l.moveClientBehindRouter(mtu)
+		l.oldOwner.startServer()
+		l.newOwner.startServer()
+		l.oldOwner.addVIP(n.vip)
+		oldFlows := l.openFlows(5)
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		for _, f := range oldFlows {
+			if err := download(f, size); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if got := alive(before, waitTimeout); got != len(before) {
-			t.Errorf("%d of %d flows live", got, len(before))
+		if got := countAlive(oldFlows, waitTimeout); got != len(oldFlows) {
+			t.Errorf("%d of %d flows live", got, len(oldFlows))
 		}
-		for _, f := range l.open(5) {
-			if err := receive(f, size); err != nil || f.server != "fresh" {
+		for _, f := range l.openFlows(5) {
+			if err := download(f, size); err != nil || f.server != "fresh" {
 				t.Errorf("a new flow to %s: %v", f.server, err)
 			}
 		}
@@ -78,19 +78,19 @@ func TestErrorMessagesReachTheOldOwner(t *testing.T) {
 func TestFlowsSurviveBehindFirewalls(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		for _, e := range []*edge{l.old, l.fresh} {
+		for _, e := range []*edge{l.oldOwner, l.newOwner} {
 			e.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
-			e.firewall()
-			e.serve()
+			e.installFirewall()
+			e.startServer()
 		}
-		l.old.take(n.vip)
-		before := l.open(10)
-		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, waitTimeout); got != len(before) {
-			t.Errorf("%d of %d flows survived", got, len(before))
+		l.oldOwner.addVIP(n.vip)
+		oldFlows := l.openFlows(10)
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		if got := countAlive(oldFlows, waitTimeout); got != len(oldFlows) {
+			t.Errorf("%d of %d flows survived", got, len(oldFlows))
 		}
-		for _, f := range l.open(10) {
-			if f.server != "fresh" || !f.lives(waitTimeout) {
+		for _, f := range l.openFlows(10) {
+			if f.server != "fresh" || !f.isAlive(waitTimeout) {
 				t.Errorf("a new flow to %s", f.server)
 			}
 		}
@@ -98,9 +98,9 @@ func TestFlowsSurviveBehindFirewalls(t *testing.T) {
 }
 
 // installFirewall drops all incoming packets except for those of established connections, ICMP, and the SYN of a new TCP connection.
-func (e *edge) firewall() {
+func (e *edge) installFirewall() {
 	e.t.Helper()
-	e.do(func() error {
+	e.mustDo(func() error {
 		conn, err := nftables.New()
 		if err != nil {
 			return err
@@ -125,11 +125,11 @@ func (e *edge) firewall() {
 		for _, icmp := range []byte{unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6} {
 			accept(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{icmp}})
 		}
-		const syn, all = 0x02, 0x17 // the mask covers FIN, SYN, RST and ACK
+		const syn, flagMask = 0x02, 0x17 // the mask covers FIN, SYN, RST and ACK
 		accept(append(state(expr.CtStateBitNEW),
 			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
 			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1},
-			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{all}, Xor: []byte{0}},
+			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{flagMask}, Xor: []byte{0}},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{syn}})...)
 		return conn.Flush()
 	})

@@ -24,49 +24,51 @@ import (
 // connections to the next host that may have them. Hosts are identified by their index, and host 0 owns the VIP at the start.
 type hostRing struct {
 	*lab
-	hosts []*edge
-	own   []netip.Addr
-	owner int
-	kept  []bool // by host: whether it keeps the VIP on its loopback for old connections
-	take  uint32 // increases with each move
+	hosts      []*edge
+	addresses  []netip.Addr
+	owner      int
+	keepsVIP   []bool // by host: whether it keeps the VIP on its loopback for old connections
+	takeoverID uint32 // increases with each move
 
-	leaving int
-	midway  func() // called during a move, while two hosts have the VIP
+	previousOwner int
+	duringMove    func() // called during a move, while two hosts have the VIP
 }
 
 func newRing(t *testing.T, n network, hosts int) *hostRing {
 	t.Helper()
 	l := newLab(t, n)
-	c := &hostRing{lab: l, hosts: []*edge{l.old, l.fresh}, own: []netip.Addr{n.old.Addr(), n.fresh.Addr()}, kept: make([]bool, hosts), midway: func() {}}
+	r := &hostRing{lab: l, hosts: []*edge{l.oldOwner, l.newOwner}, addresses: []netip.Addr{n.oldOwner.Addr(), n.newOwner.Addr()}, keepsVIP: make([]bool, hosts), duringMove: func() {}}
 	if hosts == 3 {
-		c.hosts, c.own = append(c.hosts, newEdge(t, l.lan, "third", n.third, n)), append(c.own, n.third.Addr())
+		r.hosts, r.addresses = append(r.hosts, newEdge(t, l.lan, "third", n.third, n)), append(r.addresses, n.third.Addr())
 	}
-	for _, e := range c.hosts {
-		e.serve()
+	for _, e := range r.hosts {
+		e.startServer()
 	}
-	l.old.take(n.vip)
-	return c
+	l.oldOwner.addVIP(n.vip)
+	return r
 }
 
 // configureForwarding makes a host forward to the next of the hosts that may have connections.
-func (c *hostRing) pass(host int) {
+func (c *hostRing) configureForwarding(host int) {
 	c.t.Helper()
 	var ring []int
 	// A host that is unsure about a packet may process it and also send the others a copy. That is safe only if all of them keep the VIP,
 	// because they would otherwise respond to the copy with a reset.
-	known := true
+	copiesAllowed := true
 	for i := range c.hosts {
-		if i == c.owner || i == host || i == c.leaving || c.kept[i] {
+		if i == c.owner || i == host || i == c.previousOwner || c.keepsVIP[i] {
 			ring = append(ring, i)
-			known = known && (i == c.owner || c.kept[i])
+			copiesAllowed = copiesAllowed && (i == c.owner || c.keepsVIP[i])
 		}
 	}
 	next := ring[(slices.Index(ring, host)+1)%len(ring)]
-	e, ahead := c.hosts[host], drain.Ring{Hosts: len(ring), Copies: known}
+	e, ringConfig := c.hosts[host], drain.Ring{Hosts: len(ring), Copies: copiesAllowed}
 	if host == c.owner {
-		ahead.Take = c.take
+		ringConfig.TakeoverID = c.takeoverID
 	}
-	e.do(func() error { return e.flows.Pass([]netip.Addr{c.net.vip}, c.own[next], ahead, time.Now().Add(keep)) })
+	e.mustDo(func() error {
+		return e.drainer.ForwardInRing([]netip.Addr{c.net.vip}, c.addresses[next], ringConfig, time.Now().Add(drainTime))
+	})
 }
 
 // moveTo performs a planned move, in which the new owner gets the VIP before the old owner gives it up.
@@ -74,18 +76,18 @@ func (c *hostRing) moveTo(host int) {
 	c.t.Helper()
 	from := c.owner
 	e := c.hosts[host]
-	c.take++
-	c.leaving, c.kept[host], c.owner = from, false, host
-	c.pass(host) // no copies yet, because the previous owner does not keep the VIP yet
-	e.take(c.net.vip)
+	c.takeoverID++
+	c.previousOwner, c.keepsVIP[host], c.owner = from, false, host
+	c.configureForwarding(host) // no copies yet, because the previous owner does not keep the VIP yet
+	e.addVIP(c.net.vip)
 	e.announce(c.net.vip)
-	c.midway()
-	c.hosts[from].keep(keep)
-	c.kept[from] = true
-	c.hosts[from].leave(c.net.vip)
+	c.duringMove()
+	c.hosts[from].keepVIP(drainTime)
+	c.keepsVIP[from] = true
+	c.hosts[from].removeVIP(c.net.vip)
 	for i := range c.hosts {
-		if i == host || c.kept[i] {
-			c.pass(i)
+		if i == host || c.keepsVIP[i] {
+			c.configureForwarding(i)
 		}
 	}
 }
@@ -98,21 +100,21 @@ func (c *hostRing) moveTo(host int) {
 func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		for _, path := range [][]int{{1, 0}, {1, 2, 0}, {1, 2, 1}, {2, 1, 0}, {2, 0, 1}} {
-			c := newRing(t, n, 1+slices.Max(path))
-			const from = 40_000
-			var again *flow
+			r := newRing(t, n, 1+slices.Max(path))
+			const clientPort = 40_000
+			var reusedFlow *flow
 			for i, host := range path {
 				if i < len(path)-1 {
-					c.closedByServer(from)
+					r.leaveTimeWait(clientPort)
 				} else {
-					again = c.dialAgain(from)
+					reusedFlow = r.dialWhenPortIsFree(clientPort)
 				}
-				c.moveTo(host)
+				r.moveTo(host)
 			}
-			if again.server == c.hosts[c.owner].name || !again.lives(waitTimeout) {
-				t.Errorf("%v: the connection to %s is cut", path, again.server)
+			if reusedFlow.server == r.hosts[r.owner].name || !reusedFlow.isAlive(waitTimeout) {
+				t.Errorf("%v: the connection to %s is cut", path, reusedFlow.server)
 			}
-			if err := bulk(again, 1<<20); err != nil {
+			if err := echoBytes(reusedFlow, 1<<20); err != nil {
 				t.Errorf("%v: %v", path, err)
 			}
 		}
@@ -122,45 +124,45 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 // The same must work if the other host runs an older release, which does not recognize copies and resets unknown connections. Here the
 // VIP moves from the host "old" to the host "fresh", which plays the older release, and back.
 func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
-	const from, others = 40_000, 200
+	const clientPort, newFlowCount = 40_000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.serve()
-		l.fresh.serve()
-		l.old.take(n.vip)
-		l.closedByServer(from)
-		l.fresh.take(n.vip) // this host gets no nftables table
-		l.fresh.announce(n.vip)
-		l.old.keep(keep)
-		l.old.leave(n.vip)
-		again := l.dialAgain(from)
-		l.old.do(func() error {
-			return l.old.flows.Pass([]netip.Addr{n.vip}, n.fresh.Addr(), drain.Ring{Take: 1}, time.Now().Add(keep))
+		l.oldOwner.startServer()
+		l.newOwner.startServer()
+		l.oldOwner.addVIP(n.vip)
+		l.leaveTimeWait(clientPort)
+		l.newOwner.addVIP(n.vip) // this host gets no nftables table
+		l.newOwner.announce(n.vip)
+		l.oldOwner.keepVIP(drainTime)
+		l.oldOwner.removeVIP(n.vip)
+		reusedFlow := l.dialWhenPortIsFree(clientPort)
+		l.oldOwner.mustDo(func() error {
+			return l.oldOwner.drainer.ForwardInRing([]netip.Addr{n.vip}, n.newOwner.Addr(), drain.Ring{TakeoverID: 1}, time.Now().Add(drainTime))
 		})
-		l.old.take(n.vip)
-		l.old.announce(n.vip)
-		l.fresh.AddAddress(t, "lo", netip.PrefixFrom(n.vip, n.vip.BitLen()))
-		l.fresh.leave(n.vip)
-		if again.server != "fresh" || !again.lives(waitTimeout) {
-			t.Errorf("the connection to %s is cut", again.server)
+		l.oldOwner.addVIP(n.vip)
+		l.oldOwner.announce(n.vip)
+		l.newOwner.AddAddress(t, "lo", netip.PrefixFrom(n.vip, n.vip.BitLen()))
+		l.newOwner.removeVIP(n.vip)
+		if reusedFlow.server != "fresh" || !reusedFlow.isAlive(waitTimeout) {
+			t.Errorf("the connection to %s is cut", reusedFlow.server)
 		}
-		for _, f := range l.open(others) {
-			if f.server != "old" || !f.lives(waitTimeout) {
+		for _, f := range l.openFlows(newFlowCount) {
+			if f.server != "old" || !f.isAlive(waitTimeout) {
 				t.Fatalf("a new connection to %s is cut", f.server)
 			}
 		}
-		sent := l.old.sentOn()
-		l.closedByServer(0)
-		if l.old.sentOn() != sent {
+		sent := l.oldOwner.forwardedPackets()
+		l.leaveTimeWait(0)
+		if l.oldOwner.forwardedPackets() != sent {
 			t.Error("packets of a new connection were forwarded")
 		}
 	})
 }
 
 // flushRuleset removes all nftables tables, as a reload of the host's firewall does.
-func (e *edge) flush() {
+func (e *edge) flushRuleset() {
 	e.t.Helper()
-	e.do(func() error {
+	e.mustDo(func() error {
 		conn, err := nftables.New()
 		if err != nil {
 			return err
@@ -175,16 +177,16 @@ func (e *edge) flush() {
 func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 	const many = 20
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newRing(t, n, 3)
+		r := newRing(t, n, 3)
 		for _, host := range []int{1, 2, 1} {
-			c.moveTo(host)
-			for i, e := range c.hosts {
+			r.moveTo(host)
+			for i, e := range r.hosts {
 				if i != host {
-					e.flush()
+					e.flushRuleset()
 				}
 			}
-			for _, f := range c.open(many) {
-				if f.server != c.hosts[host].name || !f.lives(waitTimeout) {
+			for _, f := range r.openFlows(many) {
+				if f.server != r.hosts[host].name || !f.isAlive(waitTimeout) {
 					t.Fatalf("a new connection to %s is cut", f.server)
 				}
 			}
@@ -196,16 +198,16 @@ func TestNewFlowsBesideAHostWithoutATable(t *testing.T) {
 // because the other hosts learn that it keeps the VIPs, and send it copies.
 func TestCopiesToANewProcess(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newRing(t, n, 2)
-		c.moveTo(1)
-		old := c.hosts[0]
-		old.flush()
-		old.flows.Close()
-		old.flows = old.open()
-		c.take = 0 // the owner then records no new connections, and so copies their handshakes
-		c.pass(c.owner)
-		for _, f := range c.open(20) {
-			if f.server != c.hosts[1].name || !f.lives(waitTimeout) {
+		r := newRing(t, n, 2)
+		r.moveTo(1)
+		old := r.hosts[0]
+		old.flushRuleset()
+		old.drainer.Close()
+		old.drainer = old.newDrainer()
+		r.takeoverID = 0 // the owner then records no new connections, and so copies their handshakes
+		r.configureForwarding(r.owner)
+		for _, f := range r.openFlows(20) {
+			if f.server != r.hosts[1].name || !f.isAlive(waitTimeout) {
 				t.Fatalf("a new connection to %s is cut", f.server)
 			}
 		}
@@ -213,12 +215,12 @@ func TestCopiesToANewProcess(t *testing.T) {
 }
 
 // dialWhenPortIsFree connects from a client port, and retries while the previous connection still occupies that port.
-func (l *lab) dialAgain(from int) *flow {
+func (l *lab) dialWhenPortIsFree(clientPort int) *flow {
 	l.t.Helper()
 	var f *flow
-	netns.Eventually(l.t, limit, "the port is free", func() bool {
+	netns.Eventually(l.t, longTimeout, "the port is free", func() bool {
 		var err error
-		f, err = l.dialFrom(from)
+		f, err = l.dialFrom(clientPort)
 		if err != nil && !errors.Is(err, syscall.EADDRINUSE) && !errors.Is(err, syscall.EADDRNOTAVAIL) {
 			l.t.Fatal(err)
 		}
@@ -228,9 +230,9 @@ func (l *lab) dialAgain(from int) *flow {
 }
 
 // leaveTimeWait opens a connection and lets the server close it, which leaves a TIME_WAIT socket on the VIP's owner.
-func (l *lab) closedByServer(from int) {
+func (l *lab) leaveTimeWait(clientPort int) {
 	l.t.Helper()
-	f := l.dialAgain(from)
+	f := l.dialWhenPortIsFree(clientPort)
 	if _, err := io.WriteString(f.conn, closeCommand); err != nil {
 		l.t.Fatal(err)
 	}
@@ -245,19 +247,19 @@ func (l *lab) closedByServer(from int) {
 // The connections of all hosts must survive any sequence of moves, both during and after each move.
 func TestFlowsSurviveAnyPath(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newRing(t, n, 3)
+		r := newRing(t, n, 3)
 		var all []*flow
 		var trace strings.Builder
-		c.midway = func() {
-			if got := alive(all, waitTimeout); got != len(all) {
+		r.duringMove = func() {
+			if got := countAlive(all, waitTimeout); got != len(all) {
 				t.Fatalf("%d of %d flows live during the move that follows %s", got, len(all), trace.String())
 			}
 		}
 		for _, host := range []int{1, 2, 1, 0, 2, 0, 1, 0, 2, 1} {
-			all = append(all, c.open(2)...)
-			c.moveTo(host)
-			trace.WriteString(c.hosts[host].name + " ")
-			if got := alive(all, waitTimeout); got != len(all) {
+			all = append(all, r.openFlows(2)...)
+			r.moveTo(host)
+			trace.WriteString(r.hosts[host].name + " ")
+			if got := countAlive(all, waitTimeout); got != len(all) {
 				t.Fatalf("%d of %d flows live after the moves to %s", got, len(all), trace.String())
 			}
 		}
@@ -265,13 +267,13 @@ func TestFlowsSurviveAnyPath(t *testing.T) {
 }
 
 // A packet that belongs to no connection on any host must get a reset, as it does without draining. Otherwise the client would hang.
-func TestWhatNobodyKnowsIsReset(t *testing.T) {
+func TestUnknownConnectionIsReset(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newRing(t, n, 3)
+		r := newRing(t, n, 3)
 		for _, host := range []int{1, 2, 0, 2} {
-			c.moveTo(host)
+			r.moveTo(host)
 		}
-		if flags := c.answerToUnknown(); flags&flagRST == 0 {
+		if flags := r.responseToUnknownACK(); flags&flagRST == 0 {
 			t.Errorf("answered with the flags %#x", flags)
 		}
 	})
@@ -282,15 +284,15 @@ func TestWhatNobodyKnowsIsReset(t *testing.T) {
 func TestHandshakesWithCookies(t *testing.T) {
 	const always = "2"
 	bothFamilies(t, func(t *testing.T, n network) {
-		c := newRing(t, n, 3)
-		for _, e := range c.hosts {
+		r := newRing(t, n, 3)
+		for _, e := range r.hosts {
 			e.Sysctl(t, "net/ipv4/tcp_syncookies", always)
 		}
 		for _, host := range []int{1, 2, 0} {
-			c.moveTo(host)
-			for _, f := range c.open(5) {
-				if f.server != c.hosts[host].name || !f.lives(waitTimeout) {
-					t.Errorf("a new connection to %s went to %s", c.hosts[host].name, f.server)
+			r.moveTo(host)
+			for _, f := range r.openFlows(5) {
+				if f.server != r.hosts[host].name || !f.isAlive(waitTimeout) {
+					t.Errorf("a new connection to %s went to %s", r.hosts[host].name, f.server)
 				}
 			}
 		}
@@ -301,26 +303,26 @@ func TestHandshakesWithCookies(t *testing.T) {
 func TestATableOfAnEarlierVersion(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		l.old.serve()
-		l.fresh.serve()
-		l.fresh.do(func() error { return earlierTable(n, l.fresh.Link(t, iface).Attrs().Index) })
-		l.fresh.flows.Close()
-		l.fresh.flows = l.fresh.open()
-		l.fresh.do(l.fresh.flows.Sweep)
-		status := l.fresh.flows.Status()
-		if len(status) != 1 || status[0].VIP != n.vip || status[0].To != n.old.Addr() {
+		l.oldOwner.startServer()
+		l.newOwner.startServer()
+		l.newOwner.mustDo(func() error { return writeOldFormatTable(n, l.newOwner.Link(t, iface).Attrs().Index) })
+		l.newOwner.drainer.Close()
+		l.newOwner.drainer = l.newOwner.newDrainer()
+		l.newOwner.mustDo(l.newOwner.drainer.Sweep)
+		status := l.newOwner.drainer.Status()
+		if len(status) != 1 || status[0].VIP != n.vip || status[0].To != n.oldOwner.Addr() {
 			t.Fatalf("adopted %+v", status)
 		}
-		l.old.take(n.vip)
-		before := l.open(5)
-		l.move(l.old, l.fresh, n.old.Addr())
-		if got := alive(before, waitTimeout); got != len(before) {
+		l.oldOwner.addVIP(n.vip)
+		before := l.openFlows(5)
+		l.moveVIP(l.oldOwner, l.newOwner, n.oldOwner.Addr())
+		if got := countAlive(before, waitTimeout); got != len(before) {
 			t.Errorf("%d of %d flows live", got, len(before))
 		}
 	})
 }
 
-func earlierTable(n network, index int) error {
+func writeOldFormatTable(n network, linkIndex int) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return err
@@ -337,8 +339,8 @@ func earlierTable(n network, index int) error {
 		Table: conn.AddTable(&nftables.Table{Family: n.table, Name: "headgate_flows"}), Name: "old_owner",
 		IsMap: true, HasTimeout: true, KeyType: key, DataType: value,
 	}
-	target := binary.NativeEndian.AppendUint32(n.old.Addr().AsSlice(), uint32(index)) //nolint:gosec // small
-	if err := conn.AddSet(owners, []nftables.SetElement{{Key: n.vip.AsSlice(), Val: target, Timeout: keep}}); err != nil {
+	target := binary.NativeEndian.AppendUint32(n.oldOwner.Addr().AsSlice(), uint32(linkIndex)) //nolint:gosec // small
+	if err := conn.AddSet(owners, []nftables.SetElement{{Key: n.vip.AsSlice(), Val: target, Timeout: drainTime}}); err != nil {
 		return err
 	}
 	return conn.Flush()
@@ -347,10 +349,10 @@ func earlierTable(n network, index int) error {
 const flagRST = 0x04
 
 // responseToUnknownACK sends the VIP an ACK that belongs to no connection, and returns the TCP flags of the response.
-func (l *lab) answerToUnknown() byte {
+func (l *lab) responseToUnknownACK() byte {
 	l.t.Helper()
-	const from, ack, flags = 0xf000, 0x10, 13
-	header := []byte{from >> 8, 0, port >> 8, port & 0xff, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, ack, 1, 0, 0, 0, 0, 0}
+	const clientPort, ack, flagsOffset = 0xf000, 0x10, 13
+	header := []byte{clientPort >> 8, 0, port >> 8, port & 0xff, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, ack, 1, 0, 0, 0, 0, 0}
 	// Compute the TCP checksum over the pseudo-header and the header.
 	sum := uint32(unix.IPPROTO_TCP + len(header)) //nolint:gosec // small
 	for _, part := range [][]byte{l.net.client.Addr().AsSlice(), l.net.vip.AsSlice(), header} {
@@ -361,7 +363,7 @@ func (l *lab) answerToUnknown() byte {
 	sum = sum>>16 + sum&0xffff
 	sum += sum >> 16
 	binary.BigEndian.PutUint16(header[16:], ^uint16(sum)) //nolint:gosec // the carry is added
-	var answer byte
+	var responseFlags byte
 	err := l.client.Do(func() error {
 		kind := "ip4:tcp"
 		if l.net.vip.Is6() {
@@ -372,7 +374,7 @@ func (l *lab) answerToUnknown() byte {
 			return err
 		}
 		defer func() { _ = conn.Close() }()
-		if err := conn.SetDeadline(time.Now().Add(limit)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(longTimeout)); err != nil {
 			return err
 		}
 		if _, err := conn.Write(header); err != nil {
@@ -383,8 +385,8 @@ func (l *lab) answerToUnknown() byte {
 			if err != nil {
 				return fmt.Errorf("no answer: %w", err)
 			}
-			if n > flags && binary.BigEndian.Uint16(b[2:]) == from {
-				answer = b[flags]
+			if n > flagsOffset && binary.BigEndian.Uint16(b[2:]) == clientPort {
+				responseFlags = b[flagsOffset]
 				return nil
 			}
 		}
@@ -392,5 +394,5 @@ func (l *lab) answerToUnknown() byte {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return answer
+	return responseFlags
 }

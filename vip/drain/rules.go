@@ -26,13 +26,13 @@ const MaxHosts = 5
 // unknown connection.
 const (
 	// maxForwardedHops is the highest hop limit of a forwarded packet. At 1 the packet is back at the first host, which processes it.
-	lowHops = 7
+	maxForwardedHops = 7
 	// copyHopsOffset is added to the hop limit to label a copy.
-	copyHops = 8
+	copyHopsOffset = 8
 	// lastCopyHops is the hop limit with which a copy arrives at the last host of the ring.
-	lastCopy = copyHops + 2
+	lastCopyHops = copyHopsOffset + 2
 	// maxCopyHops is the highest hop limit of a copy.
-	mostCopies = copyHops + lowHops
+	maxCopyHops = copyHopsOffset + maxForwardedHops
 )
 
 // Priority is the priority of the main prerouting chain. The chain runs before notrack rules (-300), and before connection tracking
@@ -56,10 +56,10 @@ const loopbackIndex = 1
 
 // These are the nftables registers that the rules use. Each has 4 bytes, and longer values continue in the following registers.
 const (
-	regVIP    = unix.NFT_REG32_00 // the packet's destination address
-	regOwner  = unix.NFT_REG32_04 // the result of the map lookup, laid out as by target.encode
-	regMarked = unix.NFT_REG32_14 // the hop limit for a copy
-	regValue  = unix.NFT_REG32_15 // scratch space for comparisons
+	regVIP      = unix.NFT_REG32_00 // the packet's destination address
+	regTarget   = unix.NFT_REG32_04 // the result of the map lookup, laid out as by target.encode
+	regCopyHops = unix.NFT_REG32_14 // the hop limit for a copy
+	regValue    = unix.NFT_REG32_15 // scratch space for comparisons
 )
 
 // TCP's flags in its header (RFC 9293 section 3.1).
@@ -75,31 +75,31 @@ const wordBytes = 4
 // encode returns the value of the map old_owner for a target, the host to which a VIP's packets are forwarded. It consists of the
 // host's address, followed by one register each for: the interface index, the hop limit for forwarded packets, the hop limit for
 // copies, and the takeover ID. The hop limit for copies is 0 if the other hosts do not recognize copies.
-func (t target) bytes() []byte {
+func (t target) encode() []byte {
 	limit := byte(MaxHops + 1)
 	copies := byte(0)
 	if t.ring.Hosts > 0 {
 		limit = byte(t.ring.Hosts + 1) //nolint:gosec // at most MaxHosts
 	}
 	if t.ring.Copies {
-		copies = copyHops + limit
+		copies = copyHopsOffset + limit
 	}
-	b := binary.NativeEndian.AppendUint32(t.host.AsSlice(), uint32(t.index))
+	b := binary.NativeEndian.AppendUint32(t.host.AsSlice(), uint32(t.linkIndex))
 	b = append(b, limit, 0, 0, 0, copies, 0, 0, 0)
-	return binary.NativeEndian.AppendUint32(b, t.ring.Take)
+	return binary.NativeEndian.AppendUint32(b, t.ring.TakeoverID)
 }
 
 // parseTarget decodes the result of encode. It also accepts the shorter format of an older release, which ends after the interface index.
 func parseTarget(b []byte, addressBytes int) (target, bool) {
-	older := addressBytes + wordBytes
+	oldLength := addressBytes + wordBytes
 	length := addressBytes + 4*wordBytes
-	if addressBytes == 0 || len(b) != older && len(b) != length {
+	if addressBytes == 0 || len(b) != oldLength && len(b) != length {
 		return target{}, false
 	}
 	host, ok := netip.AddrFromSlice(b[:addressBytes])
-	t := target{host: host, index: int(binary.NativeEndian.Uint32(b[addressBytes:]))}
+	t := target{host: host, linkIndex: int(binary.NativeEndian.Uint32(b[addressBytes:]))}
 	if len(b) == length {
-		t.ring = Ring{Hosts: int(b[older]) - 1, Copies: b[older+wordBytes] != 0, Take: binary.NativeEndian.Uint32(b[older+2*wordBytes:])}
+		t.ring = Ring{Hosts: int(b[oldLength]) - 1, Copies: b[oldLength+wordBytes] != 0, TakeoverID: binary.NativeEndian.Uint32(b[oldLength+2*wordBytes:])}
 	}
 	return t, ok
 }
@@ -149,7 +149,7 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 // forwarded instead.
 //
 // Handshakes of new connections are never copied, because a host whose nftables rules were flushed would reset all of these connections.
-func (fam family) rules(conn *nftables.Conn, table *nftables.Table) {
+func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	// A rule may only go to a chain that the transaction has added already.
 	chain := func(name string) *nftables.Chain { return conn.AddChain(&nftables.Chain{Table: table, Name: name}) }
 	away := chain("away")
@@ -157,45 +157,45 @@ func (fam family) rules(conn *nftables.Conn, table *nftables.Table) {
 	remembered := chain("remembered")
 	copied := chain("copied")
 	unknown := chain("unknown")
-	place := Priority
+	priority := Priority
 	arriving := conn.AddChain(&nftables.Chain{
 		Table: table, Name: "arriving", Type: nftables.ChainTypeFilter,
-		Hooknum: nftables.ChainHookPrerouting, Priority: &place,
+		Hooknum: nftables.ChainHookPrerouting, Priority: &priority,
 	})
 	add := func(chain *nftables.Chain, parts ...[]expr.Any) {
 		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: slices.Concat(parts...)})
 	}
 	accept := accept()
 	drop := drop()
-	add(away, fam.shorten())
-	add(away, fam.hops(2, lowHops), fam.moved(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
-	add(duplicate, fam.shorten())
-	add(duplicate, fam.hops(2, lowHops), fam.moved(), fam.duplicate())
-	add(remembered, fam.moved(), fam.taken(), fam.flow(), []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedName, SetID: openedID}}, accept)
-	add(remembered, fam.moved(), fam.taken(), fam.copies(expr.CmpOpEq), verdict(expr.VerdictGoto, away.Name))
-	add(remembered, fam.hops(lowHops+1, math.MaxUint8), fam.moved(), fam.copies(expr.CmpOpNeq), fam.copyWith(fam.regCopies()))
-	add(remembered, fam.hops(lastCopy-copyHops+1, lowHops), fam.moved(), fam.copies(expr.CmpOpNeq), markCopy(), fam.copyWith(regMarked))
+	add(away, fam.lowerHopLimit())
+	add(away, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
+	add(duplicate, fam.lowerHopLimit())
+	add(duplicate, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
+	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedName, SetID: openedID}}, accept)
+	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.copiesEnabled(expr.CmpOpEq), verdict(expr.VerdictGoto, away.Name))
+	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq), fam.copyWith(fam.regCopies()))
+	add(remembered, fam.hopLimitBetween(lastCopyHops-copyHopsOffset+1, maxForwardedHops), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq), computeCopyHops(), fam.copyWith(regCopyHops))
 	add(remembered, accept)
-	add(copied, aFlow(), accept)
-	add(copied, fam.hops(lastCopy+1, mostCopies), fam.moved(), fam.copies(expr.CmpOpNeq), fam.duplicate())
+	add(copied, connectedSocket(), accept)
+	add(copied, fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq), fam.duplicate())
 	add(copied, onlyListener(), drop)
 	add(copied, anySocket(), accept)
 	add(copied, drop)
 	add(unknown, onlyListener(), verdict(expr.VerdictGoto, away.Name))
-	add(unknown, aFlow(), accept)
+	add(unknown, connectedSocket(), accept)
 	add(unknown, anySocket(), verdict(expr.VerdictGoto, remembered.Name))
 	add(unknown, verdict(expr.VerdictGoto, away.Name))
 	late := conn.AddChain(&nftables.Chain{
 		Table: table, Name: "late", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: new(LatePriority),
 	})
-	add(late, marked(Foreign), fromOutside(), fam.moved(), verdict(expr.VerdictGoto, away.Name))
-	add(arriving, marked(Exempt), accept)
-	add(arriving, fromOutside(), protocol(unix.IPPROTO_TCP), fam.kept(), fam.hops(copyHops+1, mostCopies), noFirstSYN(), verdict(expr.VerdictGoto, copied.Name))
-	add(arriving, fromOutside(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.moved(), fam.taken(), fam.flow(), []expr.Any{
-		&expr.Dynset{SrcRegKey: regVIP, SetName: openedName, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedLasts},
+	add(late, hasMark(Foreign), notFromLoopback(), fam.lookupTarget(), verdict(expr.VerdictGoto, away.Name))
+	add(arriving, hasMark(Exempt), accept)
+	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops), noFirstSYN(), verdict(expr.VerdictGoto, copied.Name))
+	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), []expr.Any{
+		&expr.Dynset{SrcRegKey: regVIP, SetName: openedName, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
 	})
-	add(arriving, fromOutside(), protocol(unix.IPPROTO_TCP), fam.moved(), noFirstSYN(), verdict(expr.VerdictGoto, unknown.Name))
-	add(arriving, fromOutside(), protocol(fam.icmp), fam.moved(), fam.isError(), verdict(expr.VerdictJump, duplicate.Name))
+	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.lookupTarget(), noFirstSYN(), verdict(expr.VerdictGoto, unknown.Name))
+	add(arriving, notFromLoopback(), protocol(fam.icmp), fam.lookupTarget(), fam.isICMPError(), verdict(expr.VerdictJump, duplicate.Name))
 }
 
 func verdict(kind expr.VerdictKind, chain string) []expr.Any {
@@ -206,7 +206,7 @@ func compare(op expr.CmpOp, value ...byte) expr.Any {
 	return &expr.Cmp{Op: op, Register: regValue, Data: value}
 }
 
-func marked(mark uint32) []expr.Any {
+func hasMark(mark uint32) []expr.Any {
 	return append(maskedMark(mark, 0), compare(expr.CmpOpNeq, make([]byte, wordBytes)...))
 }
 
@@ -217,7 +217,7 @@ func maskedMark(mask, xor uint32) []expr.Any {
 	}}
 }
 
-func fromOutside() []expr.Any {
+func notFromLoopback() []expr.Any {
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyIIF, Register: regValue},
 		compare(expr.CmpOpNeq, binary.NativeEndian.AppendUint32(nil, loopbackIndex)...),
@@ -233,31 +233,31 @@ func (fam family) loadVIP() expr.Any {
 }
 
 // lookupTarget matches packets to a VIP in the map old_owner, and loads the VIP's target into regTarget.
-func (fam family) moved() []expr.Any {
-	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, DestRegister: regOwner, IsDestRegSet: true, SetName: mapName, SetID: mapID}}
+func (fam family) lookupTarget() []expr.Any {
+	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, DestRegister: regTarget, IsDestRegSet: true, SetName: mapName, SetID: mapID}}
 }
 
 // toKeptVIP matches packets to a VIP in the set kept.
-func (fam family) kept() []expr.Any {
+func (fam family) toKeptVIP() []expr.Any {
 	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, SetName: keptName, SetID: keptID}}
 }
 
 // These methods return the registers that hold the fields after the target's address.
-func (fam family) regInterface() uint32 { return regOwner + fam.address.length/wordBytes }
-func (fam family) regLimit() uint32     { return fam.regInterface() + 1 }
-func (fam family) regCopies() uint32    { return fam.regInterface() + 2 }
-func (fam family) regTake() uint32      { return fam.regInterface() + 3 }
+func (fam family) regInterface() uint32  { return regTarget + fam.address.length/wordBytes }
+func (fam family) regLimit() uint32      { return fam.regInterface() + 1 }
+func (fam family) regCopies() uint32     { return fam.regInterface() + 2 }
+func (fam family) regTakeoverID() uint32 { return fam.regInterface() + 3 }
 
 // hasTakeoverID matches if the target's takeover ID is not 0.
-func (fam family) taken() []expr.Any {
-	return []expr.Any{&expr.Cmp{Op: expr.CmpOpNeq, Register: fam.regTake(), Data: make([]byte, wordBytes)}}
+func (fam family) hasTakeoverID() []expr.Any {
+	return []expr.Any{&expr.Cmp{Op: expr.CmpOpNeq, Register: fam.regTakeoverID(), Data: make([]byte, wordBytes)}}
 }
 
 // loadOpenedKey loads the packet's key for the set "opened": both addresses, both ports, and the takeover ID.
-func (fam family) flow() []expr.Any {
+func (fam family) loadOpenedKey() []expr.Any {
 	ports := regVIP + 2*fam.address.length/wordBytes
 	return []expr.Any{
-		&expr.Bitwise{SourceRegister: fam.regTake(), DestRegister: ports + 1, Len: wordBytes, Mask: []byte{255, 255, 255, 255}, Xor: make([]byte, wordBytes)},
+		&expr.Bitwise{SourceRegister: fam.regTakeoverID(), DestRegister: ports + 1, Len: wordBytes, Mask: []byte{255, 255, 255, 255}, Xor: make([]byte, wordBytes)},
 		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.address.offset - fam.address.length, Len: 2 * fam.address.length},
 		&expr.Payload{DestRegister: ports, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: wordBytes},
 	}
@@ -275,11 +275,11 @@ func firstSYN(op expr.CmpOp) []expr.Any {
 }
 
 // isICMPError matches ICMP errors. Routers address them to the VIP even if they concern a packet that the old owner has sent.
-func (fam family) isError() []expr.Any {
+func (fam family) isICMPError() []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1},
-		compare(expr.CmpOpGte, fam.lowest),
-		compare(expr.CmpOpLte, fam.errors),
+		compare(expr.CmpOpGte, fam.minICMPErrorType),
+		compare(expr.CmpOpLte, fam.maxICMPErrorType),
 	}
 }
 
@@ -289,7 +289,7 @@ func onlyListener() []expr.Any {
 }
 
 // connectedSocket matches if the socket lookup finds a connection, unless that is in its handshake or in TIME_WAIT.
-func aFlow() []expr.Any {
+func connectedSocket() []expr.Any {
 	return []expr.Any{&expr.Socket{Key: expr.SocketKeyWildcard, Register: regValue}, compare(expr.CmpOpEq, 0)}
 }
 
@@ -300,10 +300,10 @@ func anySocket() []expr.Any {
 }
 
 // hopLimitBetween matches packets whose hop limit is in the given range, and leaves the hop limit in regValue.
-func (fam family) hops(least, most byte) []expr.Any {
+func (fam family) hopLimitBetween(lowest, highest byte) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseNetworkHeader, Offset: fam.hopLimit.offset, Len: fam.hopLimit.length},
-		compare(expr.CmpOpGte, least), compare(expr.CmpOpLte, most),
+		compare(expr.CmpOpGte, lowest), compare(expr.CmpOpLte, highest),
 	}
 }
 
@@ -318,23 +318,23 @@ func (fam family) setHops(register uint32) expr.Any {
 
 // lowerHopLimit gives a client's packet the target's hop limit for forwarded packets. Each host then subtracts one, and a packet that
 // arrives with 1 is not forwarded.
-func (fam family) shorten() []expr.Any {
-	return slices.Concat(fam.hops(lowHops+1, math.MaxUint8), fam.moved(), []expr.Any{fam.setHops(fam.regLimit())})
+func (fam family) lowerHopLimit() []expr.Any {
+	return slices.Concat(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), []expr.Any{fam.setHops(fam.regLimit())})
 }
 
 // duplicate sends a duplicate of the packet to the target. The kernel decrements the duplicate's hop limit.
 func (fam family) duplicate() []expr.Any {
-	return []expr.Any{&expr.Dup{RegAddr: regOwner, RegDev: fam.regInterface(), IsRegDevSet: true}}
+	return []expr.Any{&expr.Dup{RegAddr: regTarget, RegDev: fam.regInterface(), IsRegDevSet: true}}
 }
 
 // copiesEnabled matches if the other hosts recognize copies when op is CmpOpNeq, and if they do not when op is CmpOpEq.
-func (fam family) copies(op expr.CmpOp) []expr.Any {
+func (fam family) copiesEnabled(op expr.CmpOp) []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopies(), Data: []byte{0}}}
 }
 
 // computeCopyHops adds copyHopsOffset to the hop limit in regValue, and stores the result in regCopyHops.
-func markCopy() []expr.Any {
-	return []expr.Any{&expr.Bitwise{SourceRegister: regValue, DestRegister: regMarked, Len: 1, Mask: []byte{lowHops}, Xor: []byte{copyHops}}}
+func computeCopyHops() []expr.Any {
+	return []expr.Any{&expr.Bitwise{SourceRegister: regValue, DestRegister: regCopyHops, Len: 1, Mask: []byte{maxForwardedHops}, Xor: []byte{copyHopsOffset}}}
 }
 
 // copyWith sends a duplicate with the hop limit from a register. It then restores the original's hop limit, because a checksum that

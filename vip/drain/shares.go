@@ -12,15 +12,15 @@ const LowestPort = 16384
 type Shares []string
 
 // Ports returns the inclusive port range of the host at an index.
-func (s Shares) Ports(at int) (lowest, highest uint16) {
-	const all = math.MaxUint16 + 1 - LowestPort
-	return uint16(LowestPort + all*at/len(s)), uint16(LowestPort + all*(at+1)/len(s) - 1) //nolint:gosec // at most MaxUint16
+func (s Shares) Ports(index int) (lowest, highest uint16) {
+	const portCount = math.MaxUint16 + 1 - LowestPort
+	return uint16(LowestPort + portCount*index/len(s)), uint16(LowestPort + portCount*(index+1)/len(s) - 1) //nolint:gosec // at most MaxUint16
 }
 
 // Home returns the name of the host whose range contains port, or "" if port is below LowestPort.
 func (s Shares) Home(port uint16) string {
-	for at, host := range s {
-		if lowest, highest := s.Ports(at); port >= lowest && port <= highest {
+	for index, host := range s {
+		if lowest, highest := s.Ports(index); port >= lowest && port <= highest {
 			return host
 		}
 	}

@@ -15,7 +15,7 @@ type socket struct{ conn *nftables.Conn }
 
 func (s *socket) open() (*nftables.Conn, error) {
 	if s.conn == nil {
-		conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(enlarge))
+		conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(enlargeBuffers))
 		if err != nil {
 			return nil, fmt.Errorf("nftables: %w", err)
 		}
@@ -25,7 +25,7 @@ func (s *socket) open() (*nftables.Conn, error) {
 }
 
 // enlargeBuffers makes the socket buffers large enough for a transaction with the rules for many hosts, and for its acknowledgements.
-func enlarge(c *netlink.Conn) error {
+func enlargeBuffers(c *netlink.Conn) error {
 	const size = 4 << 20
 	return errors.Join(c.SetWriteBuffer(size), c.SetReadBuffer(size))
 }

@@ -26,7 +26,7 @@ func (r Role) String() string {
 }
 
 // DrainingVIP describes a VIP whose connections from before a move are being drained.
-type Flow struct {
+type DrainingVIP struct {
 	VIP   netip.Addr
 	Role  Role
 	To    netip.Addr // the old owner; set only for the role Forwarding
@@ -34,22 +34,22 @@ type Flow struct {
 }
 
 // Status lists the VIPs that are being drained, sorted by address and role.
-func (f *Flows) Status() []Flow {
+func (f *Drainer) Status() []DrainingVIP {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
-	var all []Flow
+	var all []DrainingVIP
 	for vip, t := range f.forwarded {
 		if t.until.After(now) {
-			all = append(all, Flow{VIP: vip, Role: Forwarding, To: t.host, Until: t.until})
+			all = append(all, DrainingVIP{VIP: vip, Role: Forwarding, To: t.host, Until: t.until})
 		}
 	}
 	for vip, until := range f.kept {
 		if until.After(now) {
-			all = append(all, Flow{VIP: vip, Role: Keeping, Until: until})
+			all = append(all, DrainingVIP{VIP: vip, Role: Keeping, Until: until})
 		}
 	}
-	slices.SortFunc(all, func(a, b Flow) int {
+	slices.SortFunc(all, func(a, b DrainingVIP) int {
 		if byVIP := a.VIP.Compare(b.VIP); byVIP != 0 {
 			return byVIP
 		}
@@ -77,14 +77,14 @@ func Addresses() (all []netip.Addr) {
 
 // KeptUntil returns the time until which this host serves the remaining connections of a VIP that has moved away. It returns the zero
 // time if the host does not keep the VIP.
-func (f *Flows) KeptUntil(vip netip.Addr) time.Time {
+func (f *Drainer) KeptUntil(vip netip.Addr) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.kept[vip]
 }
 
 // Forwards reports whether this host forwards packets of any of the VIPs to another host.
-func (f *Flows) Forwards(vips []netip.Addr) bool {
+func (f *Drainer) Forwards(vips []netip.Addr) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()

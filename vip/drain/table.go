@@ -31,26 +31,26 @@ const (
 
 const (
 	// openedTimeout is how long a connection stays in the set "opened". That is longer than its handshake, and than most connections.
-	openedLasts = 30 * time.Second
+	openedTimeout = 30 * time.Second
 	// maxOpened limits the size of the set "opened".
-	openedMost = 1 << 18
+	maxOpened = 1 << 18
 )
 
 // elementsPerMessage limits the set elements in one netlink message, because an attribute holds at most 64 KiB.
-const chunk = 256
+const elementsPerMessage = 256
 
 // family holds the parameters that differ between the IPv4 and the IPv6 table.
 type family struct {
-	name     string
-	label    string
-	table    nftables.TableFamily
-	key      nftables.SetDatatype
-	dup      string // the kernel's module for dup expressions
-	address  field  // destination address in the header
-	hopLimit field
-	icmp     byte // the protocol number of ICMP or ICMPv6
-	errors   byte
-	lowest   byte
+	name             string
+	label            string
+	table            nftables.TableFamily
+	key              nftables.SetDatatype
+	dupModule        string // the kernel's module for dup expressions
+	address          field  // destination address in the header
+	hopLimit         field
+	icmp             byte // the protocol number of ICMP or ICMPv6
+	maxICMPErrorType byte
+	minICMPErrorType byte
 }
 
 // field is the position and size of a field in the IP header, in bytes.
@@ -60,19 +60,19 @@ func families() []family { return []family{ipv4(), ipv6()} }
 
 func ipv4() family {
 	return family{
-		name: "ip", label: "IPv4", table: nftables.TableFamilyIPv4, key: nftables.TypeIPAddr, dup: "nft_dup_ipv4",
+		name: "ip", label: "IPv4", table: nftables.TableFamilyIPv4, key: nftables.TypeIPAddr, dupModule: "nft_dup_ipv4",
 		address: field{16, 4}, hopLimit: field{8, 1},
 		// Type 3 is "destination unreachable" (RFC 792), which includes "fragmentation needed".
-		icmp: unix.IPPROTO_ICMP, lowest: 3, errors: 3,
+		icmp: unix.IPPROTO_ICMP, minICMPErrorType: 3, maxICMPErrorType: 3,
 	}
 }
 
 func ipv6() family {
 	return family{
-		name: "ip6", label: "IPv6", table: nftables.TableFamilyIPv6, key: nftables.TypeIP6Addr, dup: "nft_dup_ipv6",
+		name: "ip6", label: "IPv6", table: nftables.TableFamilyIPv6, key: nftables.TypeIP6Addr, dupModule: "nft_dup_ipv6",
 		address: field{24, 16}, hopLimit: field{7, 1},
 		// Types 1 to 4 are the error messages of RFC 4443, including "packet too big".
-		icmp: unix.IPPROTO_ICMPV6, lowest: 1, errors: 4,
+		icmp: unix.IPPROTO_ICMPV6, minICMPErrorType: 1, maxICMPErrorType: 4,
 	}
 }
 
@@ -99,12 +99,12 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 		return nil, err
 	}
 	return &nftables.Set{
-		Table: table, ID: openedID, Name: openedName, HasTimeout: true, Timeout: openedLasts, Dynamic: true, Size: openedMost, KeyType: flow,
+		Table: table, ID: openedID, Name: openedName, HasTimeout: true, Timeout: openedTimeout, Dynamic: true, Size: maxOpened, KeyType: flow,
 	}, nil
 }
 
 // targetMap defines the map "old_owner". Its value has the target's address and interface, two hop limits, and the number of the takeover.
-func (fam family) owners(table *nftables.Table) (*nftables.Set, error) {
+func (fam family) targetMap(table *nftables.Table) (*nftables.Set, error) {
 	value, err := nftables.ConcatSetType(fam.key, nftables.TypeIFIndex, nftables.TypeMark, nftables.TypeMark, nftables.TypeMark)
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func (fam family) owners(table *nftables.Table) (*nftables.Set, error) {
 
 // writeTable atomically replaces the table with a new one that holds the given targets and kept VIPs. If both are empty, it only
 // removes the table.
-func (fam family) write(targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time) error {
+func (fam family) writeTable(targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("nftables: %w", err)
@@ -124,11 +124,11 @@ func (fam family) write(targets map[netip.Addr]target, kept map[netip.Addr]time.
 	table := &nftables.Table{Family: fam.table, Name: tableName}
 	// Removing a missing table is an error. A removal also delays the kernel's next transaction by about 10 ms, which matters in a failover,
 	// so it is done only if needed.
-	if fam.exists() {
+	if fam.tableExists() {
 		conn.DelTable(table)
 	}
 	if len(targets)+len(kept) > 0 {
-		if err := fam.fill(conn, conn.AddTable(table), targets, kept, now); err != nil {
+		if err := fam.populateTable(conn, conn.AddTable(table), targets, kept, now); err != nil {
 			return err
 		}
 	}
@@ -142,34 +142,34 @@ func (fam family) flush(conn *nftables.Conn) error {
 	return nil
 }
 
-func (fam family) fill(conn *nftables.Conn, table *nftables.Table, targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time) error {
-	owners, err := fam.owners(table)
+func (fam family) populateTable(conn *nftables.Conn, table *nftables.Table, targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time) error {
+	owners, err := fam.targetMap(table)
 	if err != nil {
 		return err
 	}
-	here := fam.keptSet(table)
+	keptVIPs := fam.keptSet(table)
 	opened, err := fam.openedSet(table)
 	if err != nil {
 		return err
 	}
-	for _, s := range []*nftables.Set{owners, here, opened} {
+	for _, s := range []*nftables.Set{owners, keptVIPs, opened} {
 		if err := conn.AddSet(s, nil); err != nil {
 			return fmt.Errorf("nftables set %s: %w", s.Name, err)
 		}
 	}
-	if err := put(conn.SetAddElements, owners, elements(targets, now)); err != nil {
+	if err := changeInChunks(conn.SetAddElements, owners, targetElements(targets, now)); err != nil {
 		return err
 	}
-	if err := put(conn.SetAddElements, here, keys(kept, now)); err != nil {
+	if err := changeInChunks(conn.SetAddElements, keptVIPs, keptSetElements(kept, now)); err != nil {
 		return err
 	}
-	fam.rules(conn, table)
+	fam.addRules(conn, table)
 	return nil
 }
 
 // changeInChunks calls change, which adds or deletes set elements, with chunks that each fit into one message.
-func put(change func(*nftables.Set, []nftables.SetElement) error, set *nftables.Set, all []nftables.SetElement) error {
-	for part := range slices.Chunk(all, chunk) {
+func changeInChunks(change func(*nftables.Set, []nftables.SetElement) error, set *nftables.Set, all []nftables.SetElement) error {
+	for part := range slices.Chunk(all, elementsPerMessage) {
 		if err := change(set, part); err != nil {
 			return fmt.Errorf("nftables set %s: %w", set.Name, err)
 		}
@@ -177,22 +177,22 @@ func put(change func(*nftables.Set, []nftables.SetElement) error, set *nftables.
 	return nil
 }
 
-// replace replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old target has just
+// replaceTargets replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old target has just
 // expired.
-func (fam family) replace(s *socket, old, targets map[netip.Addr]target, now time.Time) error {
-	owners, err := fam.owners(&nftables.Table{Family: fam.table, Name: tableName})
+func (fam family) replaceTargets(s *socket, old, targets map[netip.Addr]target, now time.Time) error {
+	owners, err := fam.targetMap(&nftables.Table{Family: fam.table, Name: tableName})
 	if err != nil {
 		return err
 	}
-	return fam.exchange(s, owners, elements(old, now), elements(targets, now))
+	return fam.replaceElements(s, owners, targetElements(old, now), targetElements(targets, now))
 }
 
 // replaceKept atomically replaces some elements of the set "kept", under the same conditions as replaceTargets.
-func (fam family) keep(s *socket, old, kept map[netip.Addr]time.Time, now time.Time) error {
-	return fam.exchange(s, fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName}), keys(old, now), keys(kept, now))
+func (fam family) replaceKept(s *socket, old, kept map[netip.Addr]time.Time, now time.Time) error {
+	return fam.replaceElements(s, fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName}), keptSetElements(old, now), keptSetElements(kept, now))
 }
 
-func (fam family) exchange(s *socket, set *nftables.Set, old, elements []nftables.SetElement) (err error) {
+func (fam family) replaceElements(s *socket, set *nftables.Set, old, elements []nftables.SetElement) (err error) {
 	conn, err := s.open()
 	if err != nil {
 		return err
@@ -203,17 +203,17 @@ func (fam family) exchange(s *socket, set *nftables.Set, old, elements []nftable
 		}
 	}()
 	set.ID = 0 // the set already exists, so it is identified by its name
-	if err := put(conn.SetDeleteElements, set, old); err != nil {
+	if err := changeInChunks(conn.SetDeleteElements, set, old); err != nil {
 		return err
 	}
-	if err := put(conn.SetAddElements, set, elements); err != nil {
+	if err := changeInChunks(conn.SetAddElements, set, elements); err != nil {
 		return err
 	}
 	return fam.flush(conn)
 }
 
 // keptSetElements converts VIPs and their deadlines into elements of the set "kept".
-func keys(kept map[netip.Addr]time.Time, now time.Time) []nftables.SetElement {
+func keptSetElements(kept map[netip.Addr]time.Time, now time.Time) []nftables.SetElement {
 	var all []nftables.SetElement
 	for _, vip := range slices.SortedFunc(maps.Keys(kept), netip.Addr.Compare) {
 		if left := kept[vip].Sub(now); left >= time.Millisecond {
@@ -224,7 +224,7 @@ func keys(kept map[netip.Addr]time.Time, now time.Time) []nftables.SetElement {
 }
 
 // targetElements converts targets into elements of the map "old_owner", which the kernel removes at their deadlines.
-func elements(targets map[netip.Addr]target, now time.Time) []nftables.SetElement {
+func targetElements(targets map[netip.Addr]target, now time.Time) []nftables.SetElement {
 	var all []nftables.SetElement
 	for _, vip := range slices.SortedFunc(maps.Keys(targets), netip.Addr.Compare) {
 		t := targets[vip]
@@ -232,19 +232,19 @@ func elements(targets map[netip.Addr]target, now time.Time) []nftables.SetElemen
 		if left < time.Millisecond {
 			continue // a timeout of 0 would mean that the element never expires
 		}
-		all = append(all, nftables.SetElement{Key: vip.AsSlice(), Val: t.bytes(), Timeout: left})
+		all = append(all, nftables.SetElement{Key: vip.AsSlice(), Val: t.encode(), Timeout: left})
 	}
 	return all
 }
 
 // readTargets returns the targets in the kernel's table. It returns none if the table is missing, and skips elements in an unknown format.
-func (fam family) read(now time.Time) (map[netip.Addr]target, error) {
+func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 	conn, err := nftables.New()
 	if err != nil {
 		return nil, fmt.Errorf("nftables: %w", err)
 	}
 	table := &nftables.Table{Family: fam.table, Name: tableName}
-	owners, err := fam.owners(table)
+	owners, err := fam.targetMap(table)
 	if err != nil {
 		return nil, err
 	}
@@ -267,7 +267,7 @@ func (fam family) read(now time.Time) (map[netip.Addr]target, error) {
 }
 
 // tableExists reports whether the kernel has this family's table.
-func (fam family) exists() bool {
+func (fam family) tableExists() bool {
 	conn, err := nftables.New()
 	if err != nil {
 		return false
@@ -277,14 +277,14 @@ func (fam family) exists() bool {
 }
 
 // checkKernelSupport tests the required nftables features one by one, and returns an error that names the first missing feature.
-func (fam family) available() error {
+func (fam family) checkKernelSupport() error {
 	for _, part := range []struct {
 		missing string
 		add     func(*nftables.Conn, *nftables.Table) error
 	}{
 		{"the kernel has no nf_tables, or the process lacks CAP_NET_ADMIN", nil},
 		{"nftables has no maps with timeouts", func(c *nftables.Conn, t *nftables.Table) error {
-			owners, err := fam.owners(t)
+			owners, err := fam.targetMap(t)
 			if err != nil {
 				return err
 			}
@@ -295,11 +295,11 @@ func (fam family) available() error {
 			c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: onlyListener()})
 			return nil
 		}},
-		{"nftables cannot send copies of packets (module " + fam.dup + ")", func(c *nftables.Conn, t *nftables.Table) error {
-			return fam.fill(c, t, nil, nil, time.Time{})
+		{"nftables cannot send copies of packets (module " + fam.dupModule + ")", func(c *nftables.Conn, t *nftables.Table) error {
+			return fam.populateTable(c, t, nil, nil, time.Time{})
 		}},
 	} {
-		if err := fam.try(part.add); err != nil {
+		if err := fam.tryInProbeTable(part.add); err != nil {
 			return fmt.Errorf("flows of %s VIPs cannot be kept after a move: %s: %w", fam.label, part.missing, err)
 		}
 	}
@@ -307,7 +307,7 @@ func (fam family) available() error {
 }
 
 // tryInProbeTable creates a temporary table, calls add on it and deletes it again, all in one transaction.
-func (fam family) try(add func(*nftables.Conn, *nftables.Table) error) error {
+func (fam family) tryInProbeTable(add func(*nftables.Conn, *nftables.Table) error) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return err

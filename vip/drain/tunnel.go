@@ -38,8 +38,8 @@ type TunnelConfig struct {
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
 	// OnRingChange is called from Run when the ring has changed. Its argument divides the NAT source ports among the ring's hosts.
-	Shared func(Shares)
-	Log    *slog.Logger
+	OnRingChange func(Shares)
+	Log          *slog.Logger
 }
 
 // TunnelStatus is the state of the ring.
@@ -62,23 +62,23 @@ type TunnelStatus struct {
 // in different subnets. The kernel state never expires, and outlives the process. The methods are safe for concurrent use.
 type Tunnel struct {
 	TunnelConfig
-	self           hostID
-	wake           chan struct{} // capacity 1; wakes up Run
-	plan           atomic.Pointer[Plan]
-	status         atomic.Pointer[TunnelStatus]
-	doubts, joined atomic.Bool // joined: all live hosts have this host in their rings
+	self                   hostID
+	wake                   chan struct{} // capacity 1; wakes up Run
+	plan                   atomic.Pointer[Plan]
+	status                 atomic.Pointer[TunnelStatus]
+	checkRequested, joined atomic.Bool // joined: all live hosts have this host in their rings
 	// rehashes counts the calls of ExpectRehash. appliedRehashes is the count up to which they have taken effect in the kernel.
-	rehashes, expected atomic.Uint64
+	rehashes, appliedRehashes atomic.Uint64
 
 	// Only the goroutine of Run uses the fields below.
-	peers   map[hostID]*peer
-	tables  ringTables
-	index   int           // the VXLAN interface
-	socket  *ether.Socket // for probes; nil until the interface exists
-	written *layout       // the state in the kernel, or nil if that is unknown
-	shares  Shares
-	packets map[string]uint64
-	err     error
+	peers     map[hostID]*peer
+	tables    ringTables
+	linkIndex int           // the VXLAN interface
+	socket    *ether.Socket // for probes; nil until the interface exists
+	written   *layout       // the state in the kernel, or nil if that is unknown
+	shares    Shares
+	packets   map[string]uint64
+	err       error
 	// Nothing is written to the kernel before notBefore. checkAt is when the kernel state is verified next.
 	started, notBefore, checkAt time.Time
 }
@@ -94,7 +94,7 @@ type layout struct {
 
 // NewTunnel returns a Tunnel, which does nothing until Run is called.
 func NewTunnel(c TunnelConfig) *Tunnel {
-	t := &Tunnel{TunnelConfig: c, self: idOf(c.Host), wake: make(chan struct{}, 1), peers: map[hostID]*peer{}}
+	t := &Tunnel{TunnelConfig: c, self: hostIDOf(c.Host), wake: make(chan struct{}, 1), peers: map[hostID]*peer{}}
 	t.plan.Store(new(Plan))
 	return t
 }
@@ -109,20 +109,22 @@ func (t *Tunnel) Set(p Plan) {
 // ExpectRehash tells the Tunnel that routers are about to rehash, or have just done so. For some minutes, this host then also sends
 // ambiguous packets around the ring: packets of unknown UDP flows, and TCP packets that match only a socket in TIME_WAIT or in its
 // handshake. It does not block.
-func (t *Tunnel) Unsettle() {
+func (t *Tunnel) ExpectRehash() {
 	t.rehashes.Add(1)
 	t.wakeUp()
 }
 
 // Check makes the Tunnel verify its nftables tables, because another program may have changed them. It does not block.
 func (t *Tunnel) Check() {
-	t.doubts.Store(true)
+	t.checkRequested.Store(true)
 	t.wakeUp()
 }
 
 // Prepared reports whether it is safe for routers to send packets to this host. That is the case when all live hosts have it in their
 // rings, and ExpectRehash has taken effect.
-func (t *Tunnel) Prepared() bool { return t.joined.Load() && t.expected.Load() == t.rehashes.Load() }
+func (t *Tunnel) Prepared() bool {
+	return t.joined.Load() && t.appliedRehashes.Load() == t.rehashes.Load()
+}
 
 // Status returns the current status, or nil while there is no tunnel.
 func (t *Tunnel) Status() *TunnelStatus { return t.status.Load() }
@@ -135,30 +137,30 @@ func (t *Tunnel) Run(ctx context.Context) error {
 	var listener sync.WaitGroup
 	defer listener.Wait()
 	defer t.close()
-	signs := make(chan sign, 4*MaxTunnelHosts) // room for two probes and two replies from each host
+	probeMessages := make(chan probeMessage, 4*MaxTunnelHosts) // room for two probes and two replies from each host
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	t.adopt(time.Now())
+	t.adoptPeers(time.Now())
 	for listening := false; ; {
-		if next := t.step(time.Now()); next.IsZero() {
+		if next := t.reconcile(time.Now()); next.IsZero() {
 			timer.Stop()
 		} else {
 			timer.Reset(time.Until(next))
 		}
 		if socket := t.socket; socket != nil && !listening {
 			listening = true
-			listener.Go(func() { listen(ctx, socket, signs) })
+			listener.Go(func() { receiveProbes(ctx, socket, probeMessages) })
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case s := <-signs:
-			t.hear(s, time.Now())
+		case s := <-probeMessages:
+			t.handleProbeMessage(s, time.Now())
 		case <-t.wake:
 		case <-timer.C:
 		}
-		for len(signs) > 0 {
-			t.hear(<-signs, time.Now())
+		for len(probeMessages) > 0 {
+			t.handleProbeMessage(<-probeMessages, time.Now())
 		}
 	}
 }
@@ -172,30 +174,30 @@ func (t *Tunnel) close() {
 
 // adoptPeers takes over the hosts that a previous process has configured on the interface. The existing ring stays unchanged until
 // they have had time to respond to probes.
-func (t *Tunnel) adopt(now time.Time) {
+func (t *Tunnel) adoptPeers(now time.Time) {
 	t.started = now
-	for id, address := range remotes() {
-		t.peers[id] = &peer{Host: Host{Address: address}, since: now, stirred: now}
+	for id, address := range readRemotes() {
+		t.peers[id] = &peer{Host: Host{Address: address}, since: now, joinStarted: now}
 	}
 	if len(t.peers) > 0 {
 		if socket, err := ether.Open(TunnelName, arpType); err == nil { // on an error, writeLayout tries again and reports it
-			t.socket, t.notBefore = socket, now.Add(probeMisses*hurriedInterval)
+			t.socket, t.notBefore = socket, now.Add(probeMisses*fastProbeInterval)
 		}
 	}
 }
 
 // reconcile updates the ring, repairs the kernel state, and sends the probes that are due. It returns when it must run again, or the
 // zero time if it needs to run only after a change.
-func (t *Tunnel) step(now time.Time) time.Time {
+func (t *Tunnel) reconcile(now time.Time) time.Time {
 	plan := t.plan.Load()
 	if len(plan.Routed) == 0 {
-		t.withdraw()
+		t.tearDown()
 		return time.Time{}
 	}
-	t.meet(plan.Hosts, now)
-	t.judge(now)
-	if due := !t.checkAt.After(now); t.written != nil && (t.doubts.Swap(false) || due) {
-		if !t.tables.intact() || !deviceIntact(t.index) {
+	t.syncPeers(plan.Hosts, now)
+	t.dropLostPeers(now)
+	if due := !t.checkAt.After(now); t.written != nil && (t.checkRequested.Swap(false) || due) {
+		if !t.tables.intact() || !deviceIntact(t.linkIndex) {
 			t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again", "iface", TunnelName, "table", ringTable)
 			t.written = nil
 		} else if due {
@@ -203,13 +205,13 @@ func (t *Tunnel) step(now time.Time) time.Time {
 		}
 	}
 	if !t.notBefore.After(now) {
-		t.apply(plan, now)
+		t.applyPlan(plan, now)
 	}
-	t.publish(now)
+	t.publishStatus(now)
 	if t.socket == nil {
 		return t.notBefore
 	}
-	next := t.probe(now)
+	next := t.sendDueProbes(now)
 	if t.notBefore.After(now) && t.notBefore.Before(next) {
 		return t.notBefore
 	}
@@ -218,29 +220,29 @@ func (t *Tunnel) step(now time.Time) time.Time {
 
 // syncPeers makes the peers match the hosts of the plan. A peer that was adopted from a previous process has no name, and is kept for
 // a grace period even if the plan lacks it.
-func (t *Tunnel) meet(hosts []Host, now time.Time) {
+func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 	members := map[hostID]bool{}
 	for _, h := range hosts[:min(len(hosts), MaxTunnelHosts-1)] {
-		id := idOf(h.Name)
+		id := hostIDOf(h.Name)
 		if id == t.self || h.Address.BitLen() != t.Listen.Addr().BitLen() {
 			continue
 		}
 		if t.peers[id] == nil {
-			t.peers[id] = &peer{since: now, stirred: now}
+			t.peers[id] = &peer{since: now, joinStarted: now}
 		}
 		if p := t.peers[id]; h.Alive && !p.Alive {
-			p.since, p.stirred = now, now
+			p.since, p.joinStarted = now, now
 		}
 		members[id] = true
 		t.peers[id].Host = h
 	}
 	maps.DeleteFunc(t.peers, func(id hostID, p *peer) bool {
-		return !members[id] && (p.Name != "" || now.Sub(t.started) > namelessGrace)
+		return !members[id] && (p.Name != "" || now.Sub(t.started) > adoptedPeerGrace)
 	})
 }
 
 // applyPlan computes the layout from the plan and the current ring, and writes it to the kernel if it has changed.
-func (t *Tunnel) apply(plan *Plan, now time.Time) {
+func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 	next := &layout{listen: t.Listen, self: t.self, members: map[hostID]netip.Addr{}, ring: []hostID{t.self}, routed: plan.Routed, spread: plan.Spread}
 	for id, p := range t.peers {
 		next.members[id] = p.Address
@@ -251,13 +253,13 @@ func (t *Tunnel) apply(plan *Plan, now time.Time) {
 	slices.SortFunc(next.ring, func(a, b hostID) int { return bytes.Compare(a[:], b[:]) })
 	var err error
 	rehashes := t.rehashes.Load()
-	unsettle := rehashes != t.expected.Load()
+	rehashPending := rehashes != t.appliedRehashes.Load()
 	if !next.equal(t.written) {
-		unsettle = unsettle || t.written == nil || !slices.Equal(next.ring, t.written.ring)
-		err = t.write(next)
+		rehashPending = rehashPending || t.written == nil || !slices.Equal(next.ring, t.written.ring)
+		err = t.writeLayout(next)
 	}
-	if unsettle && err == nil {
-		err = t.tables.unsettle()
+	if rehashPending && err == nil {
+		err = t.tables.markRehash()
 	}
 	if err != nil && (t.err == nil || t.err.Error() != err.Error()) {
 		t.Log.Error("connections are cut when routers rehash them", "err", err)
@@ -267,7 +269,7 @@ func (t *Tunnel) apply(plan *Plan, now time.Time) {
 		t.written, t.notBefore = nil, now.Add(probeInterval)
 		return
 	}
-	t.expected.Store(rehashes)
+	t.appliedRehashes.Store(rehashes)
 	shares := slices.Repeat(Shares{t.Host}, len(next.ring))
 	for at, id := range next.ring {
 		if id != t.self {
@@ -277,7 +279,7 @@ func (t *Tunnel) apply(plan *Plan, now time.Time) {
 	if !slices.Equal(shares, t.shares) {
 		t.shares = shares
 		t.Log.Info("the ring of hosts has changed", "hosts", shares)
-		t.Shared(shares)
+		t.OnRingChange(shares)
 	}
 }
 
@@ -286,33 +288,33 @@ func (l *layout) equal(o *layout) bool {
 }
 
 // writeLayout configures the kernel. It writes the nftables rules first, so that the interface never exists without their protection.
-func (t *Tunnel) write(l *layout) (err error) {
+func (t *Tunnel) writeLayout(l *layout) (err error) {
 	if err := t.tables.write(l, t.written); err != nil {
 		return err
 	}
-	with := slices.DeleteFunc(families(), func(fam family) bool { return len(fam.among(l.routed)) == 0 })
-	if t.index, err = openDevice(t.self, t.Listen, with); err != nil {
+	usedFamilies := slices.DeleteFunc(families(), func(fam family) bool { return len(fam.addressElements(l.routed)) == 0 })
+	if t.linkIndex, err = ensureDevice(t.self, t.Listen, usedFamilies); err != nil {
 		return err
 	}
-	var faults []error
-	for id, address := range remotes() {
+	var errs []error
+	for id, address := range readRemotes() {
 		if l.members[id] != address {
-			remote{t.index, id, address}.remove()
+			remote{t.linkIndex, id, address}.remove()
 		}
 	}
 	for id, address := range l.members {
-		to := remote{t.index, id, address}
-		faults = append(faults, to.add(with))
+		to := remote{t.linkIndex, id, address}
+		errs = append(errs, to.add(usedFamilies))
 		t.peers[id].fullSize = min(to.mtu(), ethernetMTU)
 	}
 	if t.socket == nil {
 		t.socket, err = ether.Open(TunnelName, arpType)
 	}
-	return errors.Join(append(faults, err)...)
+	return errors.Join(append(errs, err)...)
 }
 
 // tearDown removes the tunnel, even if a previous process has created it.
-func (t *Tunnel) withdraw() {
+func (t *Tunnel) tearDown() {
 	if t.status.Swap(nil) == nil && len(t.peers) == 0 {
 		return
 	}
@@ -324,7 +326,7 @@ func (t *Tunnel) withdraw() {
 	}
 }
 
-func (t *Tunnel) publish(now time.Time) {
+func (t *Tunnel) publishStatus(now time.Time) {
 	s := &TunnelStatus{Hosts: 1, Packets: t.packets}
 	joined := t.written != nil
 	if t.err != nil {

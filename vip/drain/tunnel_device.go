@@ -31,7 +31,7 @@ const (
 	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
 	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits it.
-	guarded = Exempt
+	verifiedMark = Exempt
 )
 
 // tunnelAddress returns the IP address of the tunnel interface. It is the same on all hosts, and lies in a block that RFC 3927
@@ -43,16 +43,16 @@ func tunnelAddress() netip.Addr { return netip.AddrFrom4([4]byte{169, 254, 255, 
 // forwarding ring is sorted by ID.
 type hostID [4]byte
 
-func idOf(name string) hostID {
+func hostIDOf(name string) hostID {
 	sum := sha256.Sum256([]byte(name))
 	return hostID(sum[:])
 }
 
-func (id hostID) hardware() net.HardwareAddr { return append([]byte{0x02, 0x68}, id[:]...) }
+func (id hostID) macAddress() net.HardwareAddr { return append([]byte{0x02, 0x68}, id[:]...) }
 
 // nextHop returns a placeholder address by which nftables rules and routes refer to the host. It never appears in a packet, and lies
 // in the reserved range 240.0.0.0/4 or in the discard prefix 100::/64.
-func (id hostID) hop(fam family) netip.Addr {
+func (id hostID) nextHop(fam family) netip.Addr {
 	if fam.isIPv4() {
 		return netip.AddrFrom4([4]byte{0xf0 | id[0]&7, id[1], id[2], id[3]})
 	}
@@ -60,38 +60,38 @@ func (id hostID) hop(fam family) netip.Addr {
 }
 
 // ensureDevice configures the VXLAN interface and returns its index. It creates the interface unless one with matching settings exists.
-func openDevice(self hostID, listen netip.AddrPort, with []family) (int, error) {
+func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (int, error) {
 	want := &netlink.Vxlan{
 		LinkAttrs: netlink.NewLinkAttrs(), VxlanId: tunnelVNI, SrcAddr: listen.Addr().AsSlice(),
 		Port: int(listen.Port()), PortLow: firstSourcePort, PortHigh: lastSourcePort,
 	}
-	want.Name, want.MTU, want.HardwareAddr = TunnelName, tunnelMTU, self.hardware()
+	want.Name, want.MTU, want.HardwareAddr = TunnelName, tunnelMTU, self.macAddress()
 	link, _ := netlink.LinkByName(TunnelName) // treat any error as "missing"; LinkAdd reports real failures
-	if has, ok := link.(*netlink.Vxlan); !ok || has.Port != want.Port || !has.SrcAddr.Equal(want.SrcAddr) || has.HardwareAddr.String() != want.HardwareAddr.String() {
+	if existing, ok := link.(*netlink.Vxlan); !ok || existing.Port != want.Port || !existing.SrcAddr.Equal(want.SrcAddr) || existing.HardwareAddr.String() != want.HardwareAddr.String() {
 		if err := errors.Join(removeDevice(), netlink.LinkAdd(want)); err != nil {
 			return 0, fmt.Errorf("make the interface %s (kernel module vxlan): %w", TunnelName, err)
 		}
 		link = want
 	}
-	if err := requireGuard(link.Attrs().Index); err != nil {
+	if err := dropUnverified(link.Attrs().Index); err != nil {
 		return 0, fmt.Errorf("%s: %w", TunnelName, err)
 	}
 	// Client packets arrive on this interface although the route back to the client uses another one, so the reverse path filter must be
 	// loose (2). That is safe, because the nftables rules admit only packets for the virtual IP addresses.
 	settings := map[string]string{"ipv4/conf/%s/rp_filter": "2", "ipv4/conf/%s/forwarding": "1", "ipv6/conf/%s/force_forwarding": "1", "ipv6/conf/%s/accept_ra": "0"}
-	for _, fam := range with {
+	for _, fam := range usedFamilies {
 		if !fam.isIPv4() {
 			settings["ipv6/conf/%s/disable_ipv6"] = "0"
 		}
 	}
-	var faults []error
+	var errs []error
 	for key, value := range settings {
 		if err := os.WriteFile("/proc/sys/net/"+fmt.Sprintf(key, TunnelName), []byte(value), 0o644); !errors.Is(err, fs.ErrNotExist) {
-			faults = append(faults, err)
+			errs = append(errs, err)
 		}
 	}
 	own := &netlink.Addr{IPNet: netlink.NewIPNet(tunnelAddress().AsSlice()), Scope: unix.RT_SCOPE_HOST}
-	if err := errors.Join(append(faults, netlink.AddrReplace(link, own), netlink.LinkSetUp(link))...); err != nil {
+	if err := errors.Join(append(errs, netlink.AddrReplace(link, own), netlink.LinkSetUp(link))...); err != nil {
 		return 0, fmt.Errorf("bring up %s on UDP port %d (vip.flowPort): %w", TunnelName, listen.Port(), err)
 	}
 	return link.Attrs().Index, nil
@@ -99,13 +99,13 @@ func openDevice(self hostID, listen netip.AddrPort, with []family) (int, error) 
 
 // dropUnverified adds a tc filter that drops packets without verifiedMark. The tunnel therefore fails closed if its nftables table is
 // missing, for example after "nft flush ruleset".
-func requireGuard(index int) error {
+func dropUnverified(index int) error {
 	conn, err := rawnetlink.Dial(unix.NETLINK_ROUTE, nil)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	return tcfilter.Add(conn, index, tcfilter.DropUnmarked(guarded))
+	return tcfilter.Add(conn, index, tcfilter.DropUnmarked(verifiedMark))
 }
 
 // deviceIntact reports whether the tunnel interface is up and still has a loose reverse path filter.
@@ -124,7 +124,7 @@ func removeDevice() error {
 }
 
 // readRemotes returns the hosts in the tunnel's forwarding database (FDB), including those that a previous process has added.
-func remotes() map[hostID]netip.Addr {
+func readRemotes() map[hostID]netip.Addr {
 	found := map[hostID]netip.Addr{}
 	link, err := netlink.LinkByName(TunnelName)
 	if err != nil {
@@ -143,35 +143,35 @@ func remotes() map[hostID]netip.Addr {
 // interface, a neighbor entry maps that address to the host's MAC address, and an FDB entry maps the MAC address to its real IP
 // address.
 type remote struct {
-	index   int
-	id      hostID
-	address netip.Addr
+	linkIndex int
+	id        hostID
+	address   netip.Addr
 }
 
-func (r remote) entry() *netlink.Neigh {
+func (r remote) fdbEntry() *netlink.Neigh {
 	return &netlink.Neigh{
-		LinkIndex: r.index, Family: unix.AF_BRIDGE, Flags: netlink.NTF_SELF, State: netlink.NUD_PERMANENT, IP: r.address.AsSlice(), HardwareAddr: r.id.hardware(),
+		LinkIndex: r.linkIndex, Family: unix.AF_BRIDGE, Flags: netlink.NTF_SELF, State: netlink.NUD_PERMANENT, IP: r.address.AsSlice(), HardwareAddr: r.id.macAddress(),
 	}
 }
 
 func (r remote) neighbor(fam family) *netlink.Neigh {
-	return &netlink.Neigh{LinkIndex: r.index, State: netlink.NUD_PERMANENT, IP: r.id.hop(fam).AsSlice(), HardwareAddr: r.id.hardware()}
+	return &netlink.Neigh{LinkIndex: r.linkIndex, State: netlink.NUD_PERMANENT, IP: r.id.nextHop(fam).AsSlice(), HardwareAddr: r.id.macAddress()}
 }
 
 func (r remote) route(fam family) *netlink.Route {
-	return &netlink.Route{LinkIndex: r.index, Scope: netlink.SCOPE_LINK, Dst: netlink.NewIPNet(r.id.hop(fam).AsSlice())}
+	return &netlink.Route{LinkIndex: r.linkIndex, Scope: netlink.SCOPE_LINK, Dst: netlink.NewIPNet(r.id.nextHop(fam).AsSlice())}
 }
 
-func (r remote) add(with []family) error {
-	faults := []error{netlink.NeighSet(r.entry())}
+func (r remote) add(usedFamilies []family) error {
+	errs := []error{netlink.NeighSet(r.fdbEntry())}
 	mtu := r.mtu()
-	for _, fam := range with {
+	for _, fam := range usedFamilies {
 		route := r.route(fam)
 		route.MTU = mtu
 		route.MTULock = true
-		faults = append(faults, netlink.NeighSet(r.neighbor(fam)), netlink.RouteReplace(route))
+		errs = append(errs, netlink.NeighSet(r.neighbor(fam)), netlink.RouteReplace(route))
 	}
-	if err := errors.Join(faults...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("lead %s to %s: %w", TunnelName, r.address, err)
 	}
 	return nil
@@ -180,7 +180,7 @@ func (r remote) add(with []family) error {
 // remove deletes the host's entries. It ignores errors, because the entries of a family may never have existed, and because leftover
 // entries are harmless once no rule refers to them.
 func (r remote) remove() {
-	_ = netlink.NeighDel(r.entry())
+	_ = netlink.NeighDel(r.fdbEntry())
 	for _, fam := range families() {
 		_, _ = netlink.RouteDel(r.route(fam)), netlink.NeighDel(r.neighbor(fam))
 	}
@@ -189,7 +189,7 @@ func (r remote) remove() {
 // mtu returns the size of the largest packet that the tunnel can carry to the host. The kernel does not fragment encapsulated packets
 // over IPv6, so the sender of a larger packet gets an ICMP error.
 func (r remote) mtu() int {
-	const leastIPv6 = 1280
+	const minIPv6MTU = 1280
 	if r.address.Is4() {
 		return tunnelMTU
 	}
@@ -201,5 +201,5 @@ func (r remote) mtu() int {
 			outer = link.Attrs().MTU
 		}
 	}
-	return max(outer-overheadIPv6, leastIPv6)
+	return max(outer-overheadIPv6, minIPv6MTU)
 }

@@ -48,8 +48,8 @@ const (
 // Searches are rate-limited, per second and in a burst, because the ring would multiply a flood by the number of hosts. The lower
 // limit is for ambiguous packets, which probably belong to this host. Beyond that limit, they are processed locally.
 const (
-	searchRate, searchBurst = 10_000, 100_000
-	doubtRate, doubtBurst   = 2_000, 20_000
+	searchRate, searchBurst       = 10_000, 100_000
+	ambiguousRate, ambiguousBurst = 2_000, 20_000
 )
 
 // ringRules writes the chains of the tunnel's table. All of them can be saved with "nft list ruleset", and loaded before the tunnel exists.
@@ -60,10 +60,10 @@ type ringRules struct {
 	conn *nftables.Conn
 }
 
-type rule = func(parts ...[]expr.Any)
+type addRuleFunc = func(parts ...[]expr.Any)
 
 // addChain adds a chain, and returns a function that appends a rule to it. A chain must be added before any rule that jumps to it.
-func (r ringRules) chain(c nftables.Chain) rule {
+func (r ringRules) addChain(c nftables.Chain) addRuleFunc {
 	c.Table = r.ringTable()
 	r.conn.AddChain(&c)
 	return func(parts ...[]expr.Any) {
@@ -71,18 +71,20 @@ func (r ringRules) chain(c nftables.Chain) rule {
 	}
 }
 
-func (r ringRules) named(name string) rule { return r.chain(nftables.Chain{Name: name}) }
+func (r ringRules) addRegularChain(name string) addRuleFunc {
+	return r.addChain(nftables.Chain{Name: name})
+}
 
-func (r ringRules) hook(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) rule {
-	return r.chain(nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority})
+func (r ringRules) addBaseChain(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) addRuleFunc {
+	return r.addChain(nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority})
 }
 
 func (r ringRules) write() {
 	if r.listen.Addr().Is4() == r.isIPv4() {
 		r.writeGuard()
 	}
-	if len(r.ring) == 1 || len(r.among(r.routed)) == 0 {
-		r.hook("arriving", nftables.ChainHookPrerouting, Priority)(tunneled(expr.CmpOpEq), drop())
+	if len(r.ring) == 1 || len(r.addressElements(r.routed)) == 0 {
+		r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)(tunneled(expr.CmpOpEq), drop())
 		return
 	}
 	r.writeSending()
@@ -90,132 +92,132 @@ func (r ringRules) write() {
 	r.writeUnknown()
 	r.writeKnown()
 	// "late" runs after connection tracking, and decides whether a packet belongs to this host. A search that has returned is accepted.
-	add := r.hook("late", nftables.ChainHookPrerouting, LatePriority)
-	add(r.loadTo(), outside(routedSet), accept())
+	add := r.addBaseChain("late", nftables.ChainHookPrerouting, LatePriority)
+	add(r.loadDestination(), notInSet(routedSet), accept())
 	add(markIs(0), goTo("known"))
-	add(r.kind(searchHops, searchHops), goTo("known"))
-	add(fromOutside(), markIs(Unsorted), verdict(expr.VerdictJump, "sockets"))
-	add(fromOutside(), goTo("unknown"))
+	add(r.tunneledWithHops(searchHops, searchHops), goTo("known"))
+	add(notFromLoopback(), markIs(Unsorted), verdict(expr.VerdictJump, "sockets"))
+	add(notFromLoopback(), goTo("unknown"))
 }
 
 // writeGuard adds the chain that admits VXLAN packets only from the kernels of group members, and marks them. The tunnel interface
 // drops unmarked packets. The packets must be addressed to the host's own address, because the VXLAN socket also listens on the
 // virtual IPs, which anybody can reach with a forged source address.
 func (r ringRules) writeGuard() {
-	add := r.hook("guard", nftables.ChainHookInput, Priority)
-	ours := slices.Concat(protocol(unix.IPPROTO_UDP), ports(destinationPort, r.listen.Port(), r.listen.Port()))
-	from := []expr.Any{&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length}}
-	toHost := append(r.loadTo(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
-	add(ours, toHost, ports(sourcePort, firstSourcePort, lastSourcePort), from, inside(membersSet), setMark(guarded), accept())
-	add(ours, count(refusedCounter), drop())
+	add := r.addBaseChain("guard", nftables.ChainHookInput, Priority)
+	toTunnelPort := slices.Concat(protocol(unix.IPPROTO_UDP), portBetween(destinationPort, r.listen.Port(), r.listen.Port()))
+	loadSource := []expr.Any{&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length}}
+	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
+	add(toTunnelPort, toHost, portBetween(sourcePort, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet), setMark(verifiedMark), accept())
+	add(toTunnelPort, count(refusedCounter), drop())
 }
 
 // hostAhead returns the host that is the given number of steps after this host in the ring.
-func (r ringRules) ahead(steps int) hostID {
+func (r ringRules) hostAhead(steps int) hostID {
 	return r.ring[(slices.Index(r.ring, r.self)+steps)%len(r.ring)]
 }
 
 // writeSending adds the chains that send a packet to other hosts.
 func (r ringRules) writeSending() {
 	// "search" starts a search, unless the rate limit is exceeded.
-	add := r.named("search")
+	add := r.addRegularChain("search")
 	add(setMark(0))
 	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}}, count(limitedCounter), drop())
-	add(r.send(searchHops+len(r.ring)-1, r.ahead(1)), count(searchedCounter), drop())
+	add(r.send(searchHops+len(r.ring)-1, r.hostAhead(1)), count(searchedCounter), drop())
 
 	// "direct" sends a packet to the host where its flow was last found, or searches again if that entry has expired.
-	add = r.named("direct")
+	add = r.addRegularChain("direct")
 	for steps := 1; steps < len(r.ring); steps++ {
-		add(r.loadFlow(), inside(foundSet(steps)), setMark(0), r.send(directHops, r.ahead(steps)), count(forwardedCounter), drop())
+		add(r.loadFlow(), inSet(foundSet(steps)), setMark(0), r.send(directHops, r.hostAhead(steps)), count(forwardedCounter), drop())
 	}
 	add(goTo("search"))
 
 	// "onward" passes another host's search or copy to the next host.
-	add = r.named("onward")
+	add = r.addRegularChain("onward")
 	add(setMark(0))
-	add(r.hops(searchHops+1, searchHops+MaxTunnelHosts), r.dup(r.ahead(1)))
-	add(r.hops(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.ahead(1)))
+	add(r.hopLimitBetween(searchHops+1, searchHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
+	add(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
 }
 
 // writeArriving adds the chains that run before connection tracking.
 func (r ringRules) writeArriving() {
 	// "learn" handles a notice: it records which host has the flow.
-	add := r.named("learn")
+	add := r.addRegularChain("learn")
 	add(protocol(r.icmp), drop())
-	add(r.note(strangersSet, foundLasts+udpLasts))
+	add(r.recordFlow(remoteFlowsSet, foundTimeout+udpIdleTimeout))
 	for steps := 1; steps < len(r.ring); steps++ {
-		add(sentBy(r.ahead(steps)), r.note(foundSet(steps), foundLasts), drop())
+		add(sentBy(r.hostAhead(steps)), r.recordFlow(foundSet(steps), foundTimeout), drop())
 	}
 	add(drop())
 
 	// "sort" marks the packets that may need a search: TCP, UDP and ICMP errors.
-	add = r.named("sort")
+	add = r.addRegularChain("sort")
 	add(protocol(unix.IPPROTO_TCP), setMark(Unsorted), accept())
 	add(protocol(unix.IPPROTO_UDP), setMark(Unsorted), accept())
-	add(protocol(r.icmp), r.isError(), setMark(Unsorted), accept())
+	add(protocol(r.icmp), r.isICMPError(), setMark(Unsorted), accept())
 	add(tunneled(expr.CmpOpEq), drop())
 	add(setMark(0), accept())
 
 	// "unclaimed" accepts a packet that has gone around the whole ring without finding its flow.
-	add = r.named("unclaimed")
-	add(protocol(unix.IPPROTO_UDP), r.note(deliveredSet, udpLasts))
+	add = r.addRegularChain("unclaimed")
+	add(protocol(unix.IPPROTO_UDP), r.recordFlow(deliveredSet, udpIdleTimeout))
 	add(setMark(0), count(unclaimedCounter), accept())
 
 	// "tunneled" handles packets from the tunnel. They may not open a TCP connection, and are delivered only to BGP-announced addresses
 	// that this host has.
-	add = r.named("tunneled")
-	add(r.hops(noticeHops, noticeHops), goTo("learn"))
+	add = r.addRegularChain("tunneled")
+	add(r.hopLimitBetween(noticeHops, noticeHops), goTo("learn"))
 	add(protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), drop())
-	here := slices.Concat(r.loadTo(), inside(routedSet), toLocal())
-	add(here, r.hops(searchHops, searchHops), goTo("unclaimed"))
-	add(here, goTo("sort"))
+	toLocalVIP := slices.Concat(r.loadDestination(), inSet(routedSet), toLocal())
+	add(toLocalVIP, r.hopLimitBetween(searchHops, searchHops), goTo("unclaimed"))
+	add(toLocalVIP, goTo("sort"))
 	add(verdict(expr.VerdictJump, "onward"))
 	add(drop())
 
 	// "opening" accepts a new TCP connection. Shortly after a rehash by the routers, it also records the connection as local.
-	add = r.named("opening")
-	add(unsettled(), r.note(openedName, openedLasts))
+	add = r.addRegularChain("opening")
+	add(rehashIsRecent(), r.recordFlow(openedName, openedTimeout))
 	add(setMark(0), accept())
 
-	add = r.hook("arriving", nftables.ChainHookPrerouting, Priority)
+	add = r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)
 	add(tunneled(expr.CmpOpEq), goTo("tunneled"))
-	add(r.loadTo(), outside(routedSet), accept())
-	add(fromOutside(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), goTo("opening"))
-	add(fromOutside(), goTo("sort"))
+	add(r.loadDestination(), notInSet(routedSet), accept())
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), goTo("opening"))
+	add(notFromLoopback(), goTo("sort"))
 }
 
 // writeUnknown adds the chains for packets that belong to no flow of this host. vip/nat has checked a service's allowed source ranges
 // only for the packets that these chains may accept locally: UDP packets that are not marked Stray.
 func (r ringRules) writeUnknown() {
 	// "stray" sends a pod's reply to the host whose NAT port range contains the destination port.
-	add := r.named("stray")
+	add := r.addRegularChain("stray")
 	shares := make(Shares, len(r.ring))
 	for at, id := range r.ring {
 		if lowest, highest := shares.Ports(at); id != r.self {
-			add(tunneled(expr.CmpOpNeq), r.loadTo(), inside(spreadSet), ports(destinationPort, lowest, highest), setMark(0), r.send(homeHops, id), count(forwardedCounter), drop())
+			add(tunneled(expr.CmpOpNeq), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0), r.send(homeHops, id), count(forwardedCounter), drop())
 		}
 	}
-	add(r.loadFlow(), inside(strangersSet), goTo("direct"))
+	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
 	add(goTo("search"))
 
 	// "passing" forwards another host's search. ICMP errors are also accepted here, so every host gets those that connection tracking has
 	// not matched to a flow.
-	add = r.named("passing")
+	add = r.addRegularChain("passing")
 	add(verdict(expr.VerdictJump, "onward"))
 	add(protocol(r.icmp), accept())
 	add(drop())
 
 	// "datagram" accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow.
-	add = r.named("datagram")
-	add(unsettled(), doubt(), goTo("search"))
-	add(markIs(Unsorted), r.note(deliveredSet, udpLasts))
+	add = r.addRegularChain("datagram")
+	add(rehashIsRecent(), withinAmbiguousRate(), goTo("search"))
+	add(markIs(Unsorted), r.recordFlow(deliveredSet, udpIdleTimeout))
 	add(setMark(0), accept())
 
-	add = r.named("unknown")
-	add(r.kind(searchHops, copiedHops+MaxTunnelHosts), goTo("passing"))
-	add(r.kind(directHops, directHops), goTo("search"))
+	add = r.addRegularChain("unknown")
+	add(r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts), goTo("passing"))
+	add(r.tunneledWithHops(directHops, directHops), goTo("search"))
 	add(markIs(Stray), goTo("stray"))
-	add(r.loadFlow(), inside(strangersSet), goTo("direct"))
+	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
 	add(protocol(unix.IPPROTO_UDP), goTo("datagram"))
 	add(goTo("search"))
 }
@@ -224,52 +226,52 @@ func (r ringRules) writeUnknown() {
 func (r ringRules) writeKnown() {
 	// "tell" accepts a searched packet and sends the notice. The hop limit reveals which host has started the search.
 	// "share" accepts a searched packet, but also passes a copy to the next host.
-	tell := r.named("tell")
-	share := r.named("share")
-	for left := 1; left < len(r.ring); left++ {
-		for _, hops := range []int{searchHops + left, copiedHops + left} {
-			tell(r.hopsAre(hops), r.send(noticeHops, r.ahead(left)), r.writeHops(hops), accept())
+	addToTell := r.addRegularChain("tell")
+	addToShare := r.addRegularChain("share")
+	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
+		for _, hops := range []int{searchHops + hostsLeft, copiedHops + hostsLeft} {
+			addToTell(r.hopsAre(hops), r.send(noticeHops, r.hostAhead(hostsLeft)), r.writeHops(hops), accept())
 		}
 	}
-	tell(accept())
-	for left := 1; left < len(r.ring); left++ {
-		share(r.hopsAre(searchHops+left), r.send(copiedHops+left-1, r.ahead(1)), r.writeHops(searchHops+left), accept())
+	addToTell(accept())
+	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
+		addToShare(r.hopsAre(searchHops+hostsLeft), r.send(copiedHops+hostsLeft-1, r.hostAhead(1)), r.writeHops(searchHops+hostsLeft), accept())
 	}
-	share(r.hops(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.ahead(1)))
-	share(accept())
+	addToShare(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
+	addToShare(accept())
 
-	add := r.named("known")
+	add := r.addRegularChain("known")
 	add(setMark(0), tunneled(expr.CmpOpEq), goTo("tell"))
 	add(accept())
 
 	// "remembered" handles packets whose socket is in its handshake or in TIME_WAIT, which nftables cannot distinguish. In TIME_WAIT, the
 	// client may have reused its port for a connection on another host.
-	add = r.named("remembered")
-	add(setMark(0), r.kind(searchHops, copiedHops+MaxTunnelHosts), goTo("share"))
-	add(r.kind(directHops, directHops), goTo("search"))
-	add(r.loadFlow(), inside(strangersSet), goTo("direct"))
-	add(unsettled(), r.loadFlow(), outside(openedName), doubt(), goTo("search"))
+	add = r.addRegularChain("remembered")
+	add(setMark(0), r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts), goTo("share"))
+	add(r.tunneledWithHops(directHops, directHops), goTo("search"))
+	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
+	add(rehashIsRecent(), r.loadFlow(), notInSet(openedName), withinAmbiguousRate(), goTo("search"))
 	add(accept())
 
 	// "sockets" classifies a packet by the local socket that it matches.
-	add = r.named("sockets")
-	add(protocol(unix.IPPROTO_TCP), aFlow(), goTo("known"))
+	add = r.addRegularChain("sockets")
+	add(protocol(unix.IPPROTO_TCP), connectedSocket(), goTo("known"))
 	add(protocol(unix.IPPROTO_TCP), onlyListener(), verdict(expr.VerdictReturn, ""))
 	add(protocol(unix.IPPROTO_TCP), anySocket(), goTo("remembered"))
-	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inside(deliveredSet), r.note(deliveredSet, udpLasts), goTo("known"))
+	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(deliveredSet), r.recordFlow(deliveredSet, udpIdleTimeout), goTo("known"))
 }
 
 // recordFlow adds the packet's flow to a set, or renews its timeout there.
-func (r ringRules) note(set string, lasts time.Duration) []expr.Any {
-	return append(r.loadFlow(), &expr.Dynset{SrcRegKey: regVIP, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: lasts})
+func (r ringRules) recordFlow(set string, timeout time.Duration) []expr.Any {
+	return append(r.loadFlow(), &expr.Dynset{SrcRegKey: regVIP, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout})
 }
 
 // tunneledWithHops matches packets from the tunnel whose hop limit is in the given range.
-func (r ringRules) kind(least, most byte) []expr.Any {
-	return append(tunneled(expr.CmpOpEq), r.hops(least, most)...)
+func (r ringRules) tunneledWithHops(lowest, highest byte) []expr.Any {
+	return append(tunneled(expr.CmpOpEq), r.hopLimitBetween(lowest, highest)...)
 }
 
-func (r ringRules) hopsAre(hops int) []expr.Any { return r.hops(byte(hops), byte(hops)) }
+func (r ringRules) hopsAre(hops int) []expr.Any { return r.hopLimitBetween(byte(hops), byte(hops)) }
 
 // send sends a duplicate that arrives at a host with the given hop limit. It also changes the original, which invalidates its
 // checksum. So the rule must then drop the original, or restore its hop limit.
@@ -282,10 +284,10 @@ func (r ringRules) writeHops(hops int) []expr.Any {
 }
 
 func (r ringRules) dup(to hostID) []expr.Any {
-	return []expr.Any{&expr.Immediate{Register: regVIP, Data: to.hop(r.family).AsSlice()}, &expr.Dup{RegAddr: regVIP}}
+	return []expr.Any{&expr.Immediate{Register: regVIP, Data: to.nextHop(r.family).AsSlice()}, &expr.Dup{RegAddr: regVIP}}
 }
 
-func (r ringRules) loadTo() []expr.Any { return []expr.Any{r.loadVIP()} }
+func (r ringRules) loadDestination() []expr.Any { return []expr.Any{r.loadVIP()} }
 
 // loadFlow loads both addresses, the protocol and both ports, each into registers of its own.
 func (r ringRules) loadFlow() []expr.Any {
@@ -302,7 +304,7 @@ func (r ringRules) loadFlow() []expr.Any {
 // The offsets of the ports in TCP and UDP.
 const sourcePort, destinationPort = 0, 2
 
-func ports(offset uint32, lowest, highest uint16) []expr.Any {
+func portBetween(offset uint32, lowest, highest uint16) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2},
 		compare(expr.CmpOpGte, binary.BigEndian.AppendUint16(nil, lowest)...), compare(expr.CmpOpLte, binary.BigEndian.AppendUint16(nil, highest)...),
@@ -310,21 +312,21 @@ func ports(offset uint32, lowest, highest uint16) []expr.Any {
 }
 
 // inSet matches if the key that was loaded last is in the set.
-func inside(set string) []expr.Any {
+func inSet(set string) []expr.Any {
 	return []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: set}}
 }
 
-func outside(set string) []expr.Any {
+func notInSet(set string) []expr.Any {
 	return []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: set, Invert: true}}
 }
 
 // rehashIsRecent matches for a while after routers may have moved flows between hosts. The duration depends on the protocol.
-func unsettled() []expr.Any {
-	return append([]expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP}}, inside(unsettledSet)...)
+func rehashIsRecent() []expr.Any {
+	return append([]expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP}}, inSet(recentRehashSet)...)
 }
 
-func doubt() []expr.Any {
-	return []expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: doubtRate, Burst: doubtBurst, Unit: expr.LimitTimeSecond}}
+func withinAmbiguousRate() []expr.Any {
+	return []expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: ambiguousRate, Burst: ambiguousBurst, Unit: expr.LimitTimeSecond}}
 }
 
 // tunneled matches packets from the tunnel interface if op is CmpOpEq, and all other packets if op is CmpOpNeq.
@@ -338,7 +340,7 @@ func sentBy(id hostID) []expr.Any {
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: regValue}, compare(expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
 		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseLLHeader, Offset: hardwareBytes, Len: hardwareBytes},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: id.hardware()},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: id.macAddress()},
 	}
 }
 

@@ -22,12 +22,12 @@ const ringTable = "headgate_ring"
 // These are the table's sets. The rules themselves fill the last two, which are keyed by flow. They also fill the set "opened"
 // (openedName) with the TCP connections that began on this host since the last rehash.
 const (
-	membersSet   = "members"   // the addresses of the other hosts
-	routedSet    = "routed"    // the addresses that are announced over BGP
-	spreadSet    = "spread"    // the subset that all hosts announce at once
-	unsettledSet = "unsettled" // has TCP and UDP for a while after a rehash
-	strangersSet = "strangers" // flows that were recently found on another host
-	deliveredSet = "delivered" // UDP flows of local processes that connection tracking does not know
+	membersSet      = "members"   // the addresses of the other hosts
+	routedSet       = "routed"    // the addresses that are announced over BGP
+	spreadSet       = "spread"    // the subset that all hosts announce at once
+	recentRehashSet = "unsettled" // has TCP and UDP for a while after a rehash
+	remoteFlowsSet  = "strangers" // flows that were recently found on another host
+	deliveredSet    = "delivered" // UDP flows of local processes that connection tracking does not know
 )
 
 // foundSet returns the name of the set of flows that were found on the host at the given distance in the ring. One map would be
@@ -50,11 +50,11 @@ func PacketResults() []string {
 
 const (
 	// foundTimeout is how long the host of a flow is cached. After that, the flow is searched for again.
-	foundLasts = time.Minute
+	foundTimeout = time.Minute
 	// udpIdleTimeout is how long a UDP flow may be idle. It equals the longest default timeout of connection tracking for UDP.
-	udpLasts = 3 * time.Minute
+	udpIdleTimeout = 3 * time.Minute
 	// timeWaitTimeout is slightly longer than a socket stays in TIME_WAIT.
-	timeWaitLasts = 70 * time.Second
+	timeWaitTimeout = 70 * time.Second
 	// stampChain holds one rule with a random comment that changes with each write. It shows whether another program has replaced the table.
 	stampChain = "stamp"
 )
@@ -70,27 +70,27 @@ func (fam family) ringTable() *nftables.Table {
 }
 
 // addressElements returns those addresses that belong to this family, as set elements.
-func (fam family) among(all []netip.Addr) (some []nftables.SetElement) {
-	for _, a := range all {
+func (fam family) addressElements(addresses []netip.Addr) (matching []nftables.SetElement) {
+	for _, a := range addresses {
 		if a.Is4() == fam.isIPv4() {
-			some = append(some, nftables.SetElement{Key: a.AsSlice()})
+			matching = append(matching, nftables.SetElement{Key: a.AsSlice()})
 		}
 	}
-	return some
+	return matching
 }
 
 func (fam family) ringSets(hosts int) []*nftables.Set {
 	flow := nftables.MustConcatSetType(fam.key, fam.key, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInetService)
 	sets := []*nftables.Set{
 		{Name: membersSet, KeyType: fam.key}, {Name: routedSet, KeyType: fam.key}, {Name: spreadSet, KeyType: fam.key},
-		{Name: unsettledSet, KeyType: nftables.TypeInetProto, HasTimeout: true},
+		{Name: recentRehashSet, KeyType: nftables.TypeInetProto, HasTimeout: true},
 	}
-	filled := []string{strangersSet, openedName, deliveredSet}
+	dynamicSets := []string{remoteFlowsSet, openedName, deliveredSet}
 	for steps := 1; steps < hosts; steps++ {
-		filled = append(filled, foundSet(steps))
+		dynamicSets = append(dynamicSets, foundSet(steps))
 	}
-	for _, name := range filled {
-		sets = append(sets, &nftables.Set{Name: name, KeyType: flow, Dynamic: true, HasTimeout: true, Size: openedMost})
+	for _, name := range dynamicSets {
+		sets = append(sets, &nftables.Set{Name: name, KeyType: flow, Dynamic: true, HasTimeout: true, Size: maxOpened})
 	}
 	for _, s := range sets {
 		// Rules refer to the sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
@@ -100,7 +100,7 @@ func (fam family) ringSets(hosts int) []*nftables.Set {
 }
 
 // transact calls build for each family, and commits all changes in one transaction.
-func (r *ringTables) change(build func(*nftables.Conn, family) error) error {
+func (r *ringTables) transact(build func(*nftables.Conn, family) error) error {
 	conn, err := r.open()
 	for _, fam := range families() {
 		if err == nil {
@@ -123,9 +123,9 @@ func (r *ringTables) write(l, old *layout) error {
 	r.stamp = userdata.AppendString(nil, userdata.TypeComment, rand.Text())
 	build := func(conn *nftables.Conn, fam family) error {
 		table := conn.AddTable(fam.ringTable())
-		var faults []error
+		var errs []error
 		for _, s := range fam.ringSets(len(l.ring)) {
-			faults = append(faults, conn.AddSet(s, nil))
+			errs = append(errs, conn.AddSet(s, nil))
 		}
 		for _, name := range PacketResults() {
 			conn.AddObj(&nftables.CounterObj{Table: table, Name: name})
@@ -137,7 +137,7 @@ func (r *ringTables) write(l, old *layout) error {
 		for name, addresses := range map[string][]netip.Addr{membersSet: members, routedSet: l.routed, spreadSet: l.spread} {
 			set := &nftables.Set{Table: table, Name: name}
 			conn.FlushSet(set)
-			faults = append(faults, put(conn.SetAddElements, set, fam.among(addresses)))
+			errs = append(errs, changeInChunks(conn.SetAddElements, set, fam.addressElements(addresses)))
 		}
 		// The cached distances are invalid if the ring has changed.
 		for steps := 1; steps < len(l.ring) && (old == nil || !slices.Equal(old.ring, l.ring)); steps++ {
@@ -148,23 +148,23 @@ func (r *ringTables) write(l, old *layout) error {
 			Table: table, Chain: conn.AddChain(&nftables.Chain{Table: table, Name: stampChain}), Exprs: accept(), UserData: r.stamp,
 		})
 		ringRules{family: fam, layout: l, conn: conn}.write()
-		return errors.Join(faults...)
+		return errors.Join(errs...)
 	}
-	err := r.change(build)
+	err := r.transact(build)
 	if err != nil && old == nil && removeRingTables() == nil { // another release may have left incompatible tables
-		return r.change(build)
+		return r.transact(build)
 	}
 	return err
 }
 
 // markRehash records that a rehash has just happened. Until the entries expire, the rules also search for packets that might be local.
-func (r *ringTables) unsettle() error {
-	return r.change(func(conn *nftables.Conn, fam family) error {
-		unsettled := &nftables.Set{Table: fam.ringTable(), Name: unsettledSet, HasTimeout: true}
+func (r *ringTables) markRehash() error {
+	return r.transact(func(conn *nftables.Conn, fam family) error {
+		recentRehash := &nftables.Set{Table: fam.ringTable(), Name: recentRehashSet, HasTimeout: true}
 		conn.FlushSet(&nftables.Set{Table: fam.ringTable(), Name: openedName})
-		conn.FlushSet(unsettled)
-		return conn.SetAddElements(unsettled, []nftables.SetElement{
-			{Key: []byte{unix.IPPROTO_TCP}, Timeout: timeWaitLasts}, {Key: []byte{unix.IPPROTO_UDP}, Timeout: udpLasts},
+		conn.FlushSet(recentRehash)
+		return conn.SetAddElements(recentRehash, []nftables.SetElement{
+			{Key: []byte{unix.IPPROTO_TCP}, Timeout: timeWaitTimeout}, {Key: []byte{unix.IPPROTO_UDP}, Timeout: udpIdleTimeout},
 		})
 	})
 }

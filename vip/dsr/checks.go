@@ -59,81 +59,81 @@ func (j job) pathTo(to netip.AddrPort) pathprobe.Path {
 // check holds the schedule and the recent results of one check.
 type check struct {
 	job
-	next     time.Time
-	running  bool
-	last     outcome
-	failures int       // consecutive failures
-	failing  bool      // the failure is confirmed, and the node is excluded
-	failed   time.Time // when a failure was last confirmed
-	hold     time.Duration
+	nextRun     time.Time
+	running     bool
+	last        outcome
+	failures    int       // consecutive failures
+	failing     bool      // the failure is confirmed, and the node is excluded
+	lastFailure time.Time // when a failure was last confirmed
+	hold        time.Duration
 }
 
 // urgent reports whether the check has never run, or is suspicious.
-func (c *check) urgent() bool { return c.next.IsZero() || c.suspicious() }
+func (c *check) urgent() bool { return c.nextRun.IsZero() || c.suspicious() }
 
 // suspicious reports whether the check has failed, but not often enough to leave the node out.
 func (c *check) suspicious() bool { return c.failures > 0 && !c.failing }
 
 // recordOutcome updates the check's state with the result of a run, and schedules the next run.
-func (c *check) count(o outcome, now time.Time) {
-	c.last = o
-	if o == failed {
+func (c *check) recordOutcome(result outcome, now time.Time) {
+	c.last = result
+	if result == failed {
 		c.failures++
 	} else {
 		c.failures = 0
 	}
-	quiet := now.Sub(c.failed)
+	sinceFailure := now.Sub(c.lastFailure)
 	switch {
-	case c.failing && o == failed:
-		c.failed = now
+	case c.failing && result == failed:
+		c.lastFailure = now
 	case c.failing:
-		c.failing = quiet < maxHold && (o != passed || quiet < c.hold)
+		c.failing = sinceFailure < maxHold && (result != passed || sinceFailure < c.hold)
 	case c.failures >= confirmFailures:
-		if quiet > 2*maxHold {
+		if sinceFailure > 2*maxHold {
 			c.hold = 0 // the last fault was long ago, so start again at minHold
 		}
 		c.hold = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.hold)
 		c.failing = true
-		c.failed = now
+		c.lastFailure = now
 	}
 	if c.suspicious() {
-		c.next = now.Add(retryInterval)
+		c.nextRun = now.Add(retryInterval)
 	} else {
-		c.next = now.Add(checkInterval)
+		c.nextRun = now.Add(checkInterval)
 	}
 }
 
 // checks holds all checks of this host. It is guarded by the mutex of its owner.
 type checks struct {
-	all    map[checkKey]*check
-	faults []fault   // the faults of the failing checks, sorted
-	stale  bool      // the ports have changed since the checks were planned
-	second time.Time // the second in which checks were last started
+	all       map[checkKey]*check
+	faults    []fault   // the faults of the failing checks, sorted
+	stale     bool      // the ports have changed since the checks were planned
+	lastBatch time.Time // the second in which checks were last started
 }
 
 // dueChecks returns the jobs that should start now. Suspicious checks go first, and then those that have waited longest.
-func (k *Keeper) dueChecks(now time.Time) (jobs []job) {
+func (k *Manager) dueChecks(now time.Time) (jobs []job) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	second := now.Truncate(time.Second)
-	if k.checks.second.Equal(second) {
+	if k.checks.lastBatch.Equal(second) {
 		return nil
 	}
-	k.checks.second = second
+	k.checks.lastBatch = second
 	if k.checks.stale {
 		k.planChecks()
 	}
 	var suspicious, others []*check
 	for _, c := range k.checks.all {
 		switch {
-		case c.running || c.next.After(now):
+		case c.running || c.nextRun.After(now):
 		case c.suspicious():
 			suspicious = append(suspicious, c)
 		default:
 			others = append(others, c)
 		}
 	}
-	slices.SortFunc(others, func(a, b *check) int { return a.next.Compare(b.next) })
+	slices.SortFunc(others, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
 	due := append(suspicious, others...)
 	for i, c := range due[:min(len(due), checksPerSecond)] {
 		if i >= routinePerSecond && !c.urgent() {
@@ -147,11 +147,11 @@ func (k *Keeper) dueChecks(now time.Time) (jobs []job) {
 
 // planChecks adds and removes checks to match the current service ports. Remaining checks keep their history. The caller must hold the
 // lock.
-func (k *Keeper) planChecks() {
+func (k *Manager) planChecks() {
 	jobs := map[checkKey]job{}
 	for _, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
 		// Check only the ports that have DSR turned on. Nodes do not serve the address until the Service's ipMode is VIP.
-		if p := k.ports[key]; p.on && p.wish != nil {
+		if p := k.ports[key]; p.on && p.requested != nil {
 			k.addJobs(jobs, p)
 		}
 	}
@@ -166,41 +166,41 @@ func (k *Keeper) planChecks() {
 		k.checks.all[key].job = j
 	}
 	k.checks.stale = false
-	k.listFaults()
+	k.updateFaults()
 }
 
 // addJobs adds a source check for each node of a service port and, if the port can be probed, a port check.
-func (k *Keeper) addJobs(jobs map[checkKey]job, p *port) {
+func (k *Manager) addJobs(jobs map[checkKey]job, p *port) {
 	s := p.service
-	for _, n := range p.wish.Nodes {
+	for _, n := range p.requested.Nodes {
 		node := n.Address.Addr()
 		at := slices.IndexFunc(p.Networks, func(network reach.Network) bool { return network.Prefix.Contains(node) })
 		if at < 0 || len(jobs) >= maxChecks {
 			continue
 		}
 		network := p.Networks[at]
-		sources := jobs[checkKey{node: node}]
-		sources.node = node
-		sources.network = network
-		if p.wish.HealthPort != 0 {
-			sources.healthPort = cmp.Or(sources.healthPort, netip.AddrPortFrom(node, p.wish.HealthPort))
+		sourceJob := jobs[checkKey{node: node}]
+		sourceJob.node = node
+		sourceJob.network = network
+		if p.requested.HealthPort != 0 {
+			sourceJob.healthPort = cmp.Or(sourceJob.healthPort, netip.AddrPortFrom(node, p.requested.HealthPort))
 		}
 		// UDP has no handshake to probe with, and kube-proxy drops a probe from outside the source ranges.
 		admitted := !s.Restricted || slices.ContainsFunc(s.Sources, func(r netip.Prefix) bool { return r.Contains(network.Source) })
 		if s.Transport == model.TCP && admitted {
 			j := job{checkKey: checkKey{node: node, port: s.Address}, network: network}
 			// use only the service's backends, which are checked for forbidden addresses
-			if control := p.wish.Controls[node]; s.Has(control) {
+			if control := p.requested.Controls[node]; s.Has(control) {
 				j.control = control
 			}
 			jobs[j.checkKey] = j
-			sources.servicePort = cmp.Or(sources.servicePort, s.Address)
+			sourceJob.servicePort = cmp.Or(sourceJob.servicePort, s.Address)
 		}
-		jobs[sources.checkKey] = sources
+		jobs[sourceJob.checkKey] = sourceJob
 	}
 }
 
-func (k *Keeper) runCheck(ctx context.Context, j job) {
+func (k *Manager) runCheck(ctx context.Context, j job) {
 	result, err := j.run(ctx, k.Paths)
 	if ctx.Err() != nil {
 		return
@@ -214,12 +214,12 @@ func (k *Keeper) runCheck(ctx context.Context, j job) {
 	if c == nil {
 		return
 	}
-	if sources := k.checks.all[checkKey{node: j.node}]; sources != nil && j.port.IsValid() && result == passed {
-		sources.servicePort = j.port // let the source check use a port that is known to respond
+	if sourceCheck := k.checks.all[checkKey{node: j.node}]; sourceCheck != nil && j.port.IsValid() && result == passed {
+		sourceCheck.servicePort = j.port // let the source check use a port that is known to respond
 	}
 	wasFailing := c.failing
 	c.running = false
-	c.count(result, time.Now())
+	c.recordOutcome(result, time.Now())
 	if c.failing == wasFailing {
 		return
 	}
@@ -228,12 +228,12 @@ func (k *Keeper) runCheck(ctx context.Context, j job) {
 	} else {
 		k.Log.Info("a node no longer fails a probe of direct return", "node", j.node)
 	}
-	k.listFaults()
+	k.updateFaults()
 	k.Wake()
 }
 
 // updateFaults rebuilds checks.faults from the failing checks. The caller must hold the lock.
-func (k *Keeper) listFaults() {
+func (k *Manager) updateFaults() {
 	var faults []fault
 	for key, c := range k.checks.all {
 		if c.failing {

@@ -21,7 +21,7 @@ var (
 )
 
 // detectionTime is the time within which the probes must find a fault.
-const detection = 20 * time.Second
+const detectionTime = 20 * time.Second
 
 // conditions describes the simulated cluster in which gateway hosts probe whether direct server return (DSR) works through each node.
 // With the zero value, everything works.
@@ -34,25 +34,25 @@ type conditions struct {
 }
 
 // fakeNetwork implements Prober according to its conditions. It recognizes the probing host by the interface, which has the host's name.
-type wires struct {
+type fakeNetwork struct {
 	mu sync.Mutex
 	conditions
 	serviceProbes, allProbes int
 }
 
-func (w *wires) set(c conditions) {
+func (w *fakeNetwork) set(c conditions) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.conditions = c
 }
 
-func (w *wires) counts() (service, all int) {
+func (w *fakeNetwork) counts() (service, all int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.serviceProbes, w.allProbes
 }
 
-func (w *wires) Answers(_ context.Context, path pathprobe.Path) (bool, error) {
+func (w *fakeNetwork) Answers(_ context.Context, path pathprobe.Path) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.allProbes++
@@ -63,7 +63,7 @@ func (w *wires) Answers(_ context.Context, path pathprobe.Path) (bool, error) {
 	return !w.policy && path.Node != w.withoutRules, nil
 }
 
-func (w *wires) Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error) {
+func (w *fakeNetwork) Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error) {
 	if answered, _ := w.Answers(ctx, path); !answered {
 		return false, pathprobe.ErrNoHandshake
 	}
@@ -73,14 +73,14 @@ func (w *wires) Delivers(ctx context.Context, path pathprobe.Path, source netip.
 	return !filtered && !w.synCookies && (lan.Contains(source) || !w.noRemoteRoute), nil
 }
 
-func (w *wires) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
+func (w *fakeNetwork) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.policy
 }
 
 // probedDSR returns DSR settings for the nodes, with a health port and one pod on each node for the control probes.
-func toNodes(nodes ...netip.Addr) *forward.Direct {
+func probedDSR(nodes ...netip.Addr) *forward.Direct {
 	d := &forward.Direct{On: true, HealthPort: 31000, Controls: map[netip.Addr]netip.AddrPort{}}
 	for _, node := range nodes {
 		d.Nodes = append(d.Nodes, forward.Peer{Address: netip.AddrPortFrom(node, 0), Weight: 1})
@@ -97,11 +97,11 @@ func addControls(s *forward.Service) {
 }
 
 // startPair starts the hosts "a" and "b", both with DSR to nodeA and nodeB.
-func startPair(t *testing.T) (*wires, []*host) {
-	g := &group{t: t, hosts: map[string]*host{}, wires: &wires{}}
-	hosts := []*host{g.start("a", toNodes(left, ready)), g.start("b", toNodes(left, ready))}
-	pass(3 * time.Second)
-	return g.wires, hosts
+func startPair(t *testing.T) (*fakeNetwork, []*host) {
+	g := &group{t: t, hosts: map[string]*host{}, network: &fakeNetwork{}}
+	hosts := []*host{g.start("a", probedDSR(nodeA, nodeB)), g.start("b", probedDSR(nodeA, nodeB))}
+	advanceTime(3 * time.Second)
+	return g.network, hosts
 }
 
 // expectNodes checks that all hosts use exactly the wanted nodes, and report a fault that contains reason ("" for no fault). If no
@@ -113,7 +113,7 @@ func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr)
 		for _, n := range h.installed().direct.Nodes {
 			got = append(got, n.Address.Addr())
 		}
-		v := h.Verdicts()[key]
+		v := h.Verdicts()[portKey]
 		fallback := len(want) == 0
 		if !slices.Equal(got, want) || h.installed().masquerade != fallback || v.Fallback != fallback {
 			t.Fatalf("host %s uses the nodes %v, want %v; verdict %+v", h.Host, got, want, v)
@@ -126,13 +126,13 @@ func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr)
 
 func TestANodeWithoutRulesIsLeftOutAndReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, hosts := startPair(t)
-		w.set(conditions{withoutRules: left})
-		pass(detection)
-		expectNodes(t, hosts, "the node 2001:db8::50 does not answer edge host a on 2001:db8::1", ready)
-		w.set(conditions{})
-		pass(minHold + 2*checkInterval)
-		expectNodes(t, hosts, "", left, ready)
+		network, hosts := startPair(t)
+		network.set(conditions{withoutRules: nodeA})
+		advanceTime(detectionTime)
+		expectNodes(t, hosts, "the node 2001:db8::50 does not answer edge host a on 2001:db8::1", nodeB)
+		network.set(conditions{})
+		advanceTime(minHold + 2*checkInterval)
+		expectNodes(t, hosts, "", nodeA, nodeB)
 	})
 }
 
@@ -140,25 +140,25 @@ func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 	for name, policy := range map[string]bool{"open pods": false, "only the health port answers": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, hosts := startPair(t)
-				w.set(conditions{filteredHost: "b", policy: policy})
-				pass(detection)
+				network, hosts := startPair(t)
+				network.set(conditions{filteredHost: "b", policy: policy})
+				advanceTime(detectionTime)
 				const reason = "packets from edge host b reach the node"
 				expectNodes(t, hosts, reason)
 
 				// The pods move to a node that has not failed yet.
 				moved := netip.MustParseAddr("2001:db8::60")
 				for _, h := range hosts {
-					h.apply(func() { h.wish = toNodes(moved) })
+					h.apply(func() { h.requested = probedDSR(moved) })
 				}
 				for range 60 {
 					expectNodes(t, hosts[1:], reason)
-					pass(time.Second)
+					advanceTime(time.Second)
 				}
 				expectNodes(t, hosts, reason)
 
-				w.set(conditions{policy: policy})
-				pass(minHold + 3*checkInterval)
+				network.set(conditions{policy: policy})
+				advanceTime(minHold + 3*checkInterval)
 				expectNodes(t, hosts, "", moved)
 			})
 		})
@@ -173,11 +173,11 @@ func TestInconclusiveProbesChangeNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, hosts := startPair(t)
-				w.set(c)
+				network, hosts := startPair(t)
+				network.set(c)
 				for range 60 {
-					pass(time.Second)
-					expectNodes(t, hosts, "", left, ready)
+					advanceTime(time.Second)
+					expectNodes(t, hosts, "", nodeA, nodeB)
 				}
 			})
 		})
@@ -188,7 +188,7 @@ func TestInconclusiveProbesChangeNothing(t *testing.T) {
 // node's health port must still reveal a source address filter.
 func TestSourceRangesWithoutTheHostStopTheProbesOfThePort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, hosts := startPair(t)
+		network, hosts := startPair(t)
 		for _, h := range hosts {
 			h.apply(func() {
 				h.edit = func(s *forward.Service) {
@@ -198,14 +198,14 @@ func TestSourceRangesWithoutTheHostStopTheProbesOfThePort(t *testing.T) {
 				}
 			})
 		}
-		pass(2 * time.Second)
-		before, _ := w.counts()
-		pass(time.Minute)
-		if after, _ := w.counts(); after != before {
+		advanceTime(2 * time.Second)
+		before, _ := network.counts()
+		advanceTime(time.Minute)
+		if after, _ := network.counts(); after != before {
 			t.Errorf("kube-proxy would drop the %d probes", after-before)
 		}
-		w.set(conditions{filteredHost: "a"})
-		pass(detection)
+		network.set(conditions{filteredHost: "a"})
+		advanceTime(detectionTime)
 		expectNodes(t, hosts, "source address filtering")
 	})
 }
@@ -217,18 +217,18 @@ func TestProbesAreBounded(t *testing.T) {
 		for i := range 500 {
 			nodes = append(nodes, netip.MustParseAddr(fmt.Sprintf("2001:db8::1:%x", i)))
 		}
-		g := &group{t: t, hosts: map[string]*host{}, wires: &wires{conditions: conditions{withoutRules: nodes[499]}}}
-		a := g.start("a", toNodes(nodes...))
+		g := &group{t: t, hosts: map[string]*host{}, network: &fakeNetwork{conditions: conditions{withoutRules: nodes[499]}}}
+		a := g.start("a", probedDSR(nodes...))
 		const seconds = 150
-		pass(seconds * time.Second)
-		if _, all := g.wires.counts(); all > (seconds+2)*checksPerSecond {
+		advanceTime(seconds * time.Second)
+		if _, all := g.network.counts(); all > (seconds+2)*checksPerSecond {
 			t.Errorf("%d probes in %d s", all, seconds)
 		}
 		expectNodes(t, []*host{a}, "check kube-proxy", nodes[:499]...)
 
-		_, before := g.wires.counts()
-		pass(seconds * time.Second)
-		if _, all := g.wires.counts(); all-before > (seconds+2)*routinePerSecond {
+		_, before := g.network.counts()
+		advanceTime(seconds * time.Second)
+		if _, all := g.network.counts(); all-before > (seconds+2)*routinePerSecond {
 			t.Errorf("%d routine probes in %d s", all-before, seconds)
 		}
 	})
@@ -238,29 +238,29 @@ func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 	var c check
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	// repeatUntil records the same outcome once a second until the check's state is failing, or not failing. It returns the elapsed time.
-	countUntil := func(o outcome, failing bool) time.Duration {
+	repeatUntil := func(o outcome, failing bool) time.Duration {
 		began := now
 		for c.failing != failing {
 			now = now.Add(time.Second)
-			c.count(o, now)
+			c.recordOutcome(o, now)
 		}
 		return now.Sub(began)
 	}
 	for range 10 {
 		for _, o := range []outcome{failed, failed, passed} {
-			if c.count(o, now); c.failing {
+			if c.recordOutcome(o, now); c.failing {
 				t.Fatal("two lost probes leave a node out")
 			}
 		}
 	}
 	for _, want := range []time.Duration{minHold, 2 * minHold, 4 * minHold} {
-		countUntil(failed, true)
-		if got := countUntil(passed, false); got != want {
+		repeatUntil(failed, true)
+		if got := repeatUntil(passed, false); got != want {
 			t.Errorf("the node returns after %s, want %s", got, want)
 		}
 	}
-	countUntil(failed, true)
-	if got := countUntil(inconclusive, false); got != maxHold {
+	repeatUntil(failed, true)
+	if got := repeatUntil(inconclusive, false); got != maxHold {
 		t.Errorf("without any result, the node returns after %s", got)
 	}
 }
@@ -272,28 +272,28 @@ func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := &group{t: t, hosts: map[string]*host{}}
-				a, b := g.start("a", to(ready)), g.start("b", to(ready))
-				pass(3 * time.Second)
-				a.apply(func() { a.flows = []Flow{{1, ready, 3 * time.Hour}} })
+				a, b := g.start("a", dsrTo(nodeB)), g.start("b", dsrTo(nodeB))
+				advanceTime(3 * time.Second)
+				a.apply(func() { a.flows = []Flow{{1, nodeB, 3 * time.Hour}} })
 				for _, h := range []*host{b, a} {
 					h.apply(func() {
-						h.wish = nil
+						h.requested = nil
 						h.edit = func(s *forward.Service) { s.Masquerade = true }
 					})
 				}
 				for range 60 {
-					if !a.Verdicts()[key].InUse || !b.Verdicts()[key].InUse {
+					if !a.Verdicts()[portKey].InUse || !b.Verdicts()[portKey].InUse {
 						t.Fatalf("a connection is open, but the verdicts are %+v and %+v", a.Verdicts(), b.Verdicts())
 					}
-					pass(time.Second)
+					advanceTime(time.Second)
 				}
 				if closes {
-					a.apply(func() { a.flows = []Flow{{1, ready, BriefTimeout}} })
-					pass(2 * scanInterval)
+					a.apply(func() { a.flows = []Flow{{1, nodeB, BriefTimeout}} })
+					advanceTime(2 * scanInterval)
 				} else {
-					pass(maxDrain)
+					advanceTime(maxDrain)
 				}
-				if a.Verdicts()[key].InUse || b.Verdicts()[key].InUse {
+				if a.Verdicts()[portKey].InUse || b.Verdicts()[portKey].InUse {
 					t.Errorf("the verdicts are still %+v and %+v", a.Verdicts(), b.Verdicts())
 				}
 			})

@@ -27,22 +27,22 @@ type drainState struct {
 func (p *port) draining() bool { return !p.on && p.drain.open }
 
 // inUse reports whether this or another gateway host may still have DSR connections to a port. The caller must hold the lock.
-func (k *Keeper) inUse(key forward.Key, p *port) bool {
-	if t, needed := p.target(); needed && k.probes[t].obstacle != "" {
+func (k *Manager) inUse(key forward.Key, p *port) bool {
+	if t, needed := p.arpTarget(); needed && k.arpProbes[t].obstacle != "" {
 		// A probe has found that the nodes reply to ARP for the service address. They must give it up immediately, without draining.
 		return false
 	}
-	switch age := time.Since(p.drain.ended); {
-	case p.on, age < minDrain:
+	switch sinceEnded := time.Since(p.drain.ended); {
+	case p.on, sinceEnded < minDrain:
 		return true
-	case age > maxDrain:
+	case sinceEnded > maxDrain:
 		return false
 	case p.draining():
 		return true
 	}
 	// Check whether another live host reports that it is still draining this port.
-	for _, m := range k.members {
-		if m.gone.IsZero() && slices.Contains(m.draining, fingerprint(key)) {
+	for _, otherHost := range k.members {
+		if otherHost.leftAt.IsZero() && slices.Contains(otherHost.draining, fingerprint(key)) {
 			return true
 		}
 	}

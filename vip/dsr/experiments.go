@@ -107,8 +107,8 @@ func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Pat
 
 // remoteSource returns a source address that represents a client in another network. No real host has these addresses: the IPv4
 // address is the dummy address for ICMP errors (RFC 7600), and the IPv6 address is reserved for benchmarks (RFC 5180).
-func remoteSource(like netip.Addr) netip.Addr {
-	if like.Is4() {
+func remoteSource(sameFamilyAs netip.Addr) netip.Addr {
+	if sameFamilyAs.Is4() {
 		return netip.MustParseAddr("192.0.0.8")
 	}
 	return netip.MustParseAddr("2001:2::8")

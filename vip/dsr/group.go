@@ -34,7 +34,7 @@ const (
 
 // syncRequest asks a host for its pins with a sequence number above After. Boot is the random ID of that host's process, because the
 // numbers are valid only until it restarts.
-type question struct {
+type syncRequest struct {
 	Boot  string `json:"boot"`
 	After uint64 `json:"after"`
 	// All also requests the pins that the host has learned from other hosts, which may have failed since.
@@ -42,7 +42,7 @@ type question struct {
 }
 
 // syncResponse is one page of pins, up to the sequence number Last. The final page has the offer instead of pins.
-type answer struct {
+type syncResponse struct {
 	Boot  string    `json:"boot"`
 	Last  uint64    `json:"last"`
 	Pins  []pinList `json:"pins,omitempty"`
@@ -75,38 +75,38 @@ func fingerprint(port forward.Key) uint32 { return crc32.ChecksumIEEE([]byte(por
 type member struct {
 	// marker is the current marker in the host's metadata, and syncedMarker is the marker at the last complete exchange. A host without a
 	// marker offers no ports.
-	marker, heard string
-	asking        bool
-	failure       string
-	next          question
-	able          map[uint32]bool
-	obstacles     map[uint32]string
-	faults        []fault
-	draining      []uint32
-	gone          time.Time // zero while the host is in the group
+	marker, syncedMarker string
+	syncing              bool
+	lastError            string
+	nextRequest          syncRequest
+	able                 map[uint32]bool
+	obstacles            map[uint32]string
+	faults               []fault
+	draining             []uint32
+	leftAt               time.Time // zero while the host is in the group
 }
 
 // Metadata returns what this host adds to its gossip metadata, or "" if it has no direct return state to share.
-func (k *Keeper) Metadata() string {
+func (k *Manager) Metadata() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.marker()
 }
 
-func (k *Keeper) marker() string {
-	if len(k.ports)+len(k.book.ports) == 0 {
+func (k *Manager) marker() string {
+	if len(k.ports)+len(k.pinStore.ports) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s%06x", markerPrefix, crc32.ChecksumIEEE(fmt.Append(nil, k.boot, k.book.lastOwn, k.offer()))>>8)
+	return fmt.Sprintf("%s%06x", markerPrefix, crc32.ChecksumIEEE(fmt.Append(nil, k.bootID, k.pinStore.lastOwn, k.buildOffer()))>>8)
 }
 
-func (k *Keeper) offer() offer {
+func (k *Manager) buildOffer() offer {
 	o := offer{Obstacles: map[uint32]string{}, Faults: k.checks.faults[:min(len(k.checks.faults), maxFaults)]}
 	for _, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
 		if k.ports[key].draining() && len(o.Draining) < maxDraining {
 			o.Draining = append(o.Draining, fingerprint(key))
 		}
-		switch own := k.ownVerdict(k.ports[key]); {
+		switch own := k.localVerdict(k.ports[key]); {
 		case own.Ready:
 			o.Able = binary.BigEndian.AppendUint32(o.Able, fingerprint(key))
 		case own.Obstacle != "" && len(o.Obstacles) < maxObstacles:
@@ -117,61 +117,61 @@ func (k *Keeper) offer() offer {
 }
 
 // HandleRequest responds to a syncRequest that another host has sent through Config.Call.
-func (k *Keeper) Answer(text []byte) ([]byte, error) {
-	var q question
-	if err := json.Unmarshal(text, &q); err != nil {
+func (k *Manager) HandleRequest(text []byte) ([]byte, error) {
+	var request syncRequest
+	if err := json.Unmarshal(text, &request); err != nil {
 		return nil, err
 	}
-	k.Rest()
+	k.Yield()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if q.Boot != k.boot { // the caller's sequence number is from another process, so start over
-		q = question{All: true}
+	if request.Boot != k.bootID { // the caller's sequence number is from another process, so start over
+		request = syncRequest{All: true}
 	}
-	type place struct {
+	type listKey struct {
 		port forward.Key
 		node netip.Addr
 	}
-	a := answer{Boot: k.boot, Last: q.After}
-	lists := map[place]int{}
+	response := syncResponse{Boot: k.bootID, Last: request.After}
+	listIndexes := map[listKey]int{}
 	size := 0
 	now := time.Now()
-	for _, e := range k.book.after(q.After) {
+	for _, entry := range k.pinStore.logAfter(request.After) {
 		if size+listBytes+pinBytes > pageBytes {
 			break
 		}
-		p := k.book.ports[e.port][e.hash]
-		a.Last = e.sequence
+		p := k.pinStore.ports[entry.port][entry.hash]
+		response.Last = entry.sequence
 		// Skip pins that were replaced, were not requested, or have expired.
-		if p.sequence != e.sequence || !p.own && !q.All || !p.until.After(now) {
+		if p.sequence != entry.sequence || !p.own && !request.All || !p.until.After(now) {
 			continue
 		}
-		at, listed := lists[place{e.port, p.node}]
+		at, listed := listIndexes[listKey{entry.port, p.node}]
 		if !listed {
-			at = len(a.Pins)
+			at = len(response.Pins)
 			size = size + listBytes
-			a.Pins = append(a.Pins, pinList{Port: e.port, Node: p.node})
-			lists[place{e.port, p.node}] = at
+			response.Pins = append(response.Pins, pinList{Port: entry.port, Node: p.node})
+			listIndexes[listKey{entry.port, p.node}] = at
 		}
-		l := &a.Pins[at]
-		l.Hashes = append(l.Hashes, e.hash)
+		l := &response.Pins[at]
+		l.Hashes = append(l.Hashes, entry.hash)
 		l.Seconds = append(l.Seconds, uint32(p.until.Sub(now)/time.Second))
 		size += pinBytes
 	}
-	if len(a.Pins) == 0 {
-		a.Offer = new(k.offer())
+	if len(response.Pins) == 0 {
+		response.Offer = new(k.buildOffer())
 	}
-	return json.Marshal(a)
+	return json.Marshal(response)
 }
 
 // updateMembers updates the known hosts from their gossip metadata, and returns the hosts whose changes must be fetched. The caller
 // must hold the lock.
-func (k *Keeper) followMembers(metadata map[string]string, now time.Time) (due []string) {
+func (k *Manager) updateMembers(metadata map[string]string, now time.Time) (due []string) {
 	for name, m := range k.members {
-		if _, present := metadata[name]; !present && m.gone.IsZero() {
-			m.gone = now
+		if _, present := metadata[name]; !present && m.leftAt.IsZero() {
+			m.leftAt = now
 			k.changed = true
-		} else if !present && now.Sub(m.gone) > forgetAfter && !m.asking {
+		} else if !present && now.Sub(m.leftAt) > forgetAfter && !m.syncing {
 			delete(k.members, name)
 			k.changed = true
 		}
@@ -183,17 +183,17 @@ func (k *Keeper) followMembers(metadata map[string]string, now time.Time) (due [
 			k.changed = true
 			k.members[name] = m
 		}
-		k.changed = k.changed || !m.gone.IsZero() || (marker == "") != (m.marker == "")
+		k.changed = k.changed || !m.leftAt.IsZero() || (marker == "") != (m.marker == "")
 		m.marker = marker
-		m.gone = time.Time{}
+		m.leftAt = time.Time{}
 		if marker == "" {
-			m.heard = ""
+			m.syncedMarker = ""
 			m.able = nil
 			m.obstacles = nil
 			m.faults = nil
 			m.draining = nil
-		} else if marker != m.heard && !m.asking {
-			m.asking = true
+		} else if marker != m.syncedMarker && !m.syncing {
+			m.syncing = true
 			due = append(due, name)
 		}
 	}
@@ -211,17 +211,17 @@ func markerIn(metadata string) string {
 
 // PinsSynced reports whether the pins of all other hosts have been fetched and installed in the kernel. Until then, this host may send
 // an open connection to the wrong node.
-func (k *Keeper) Informed() bool {
+func (k *Manager) PinsSynced() bool {
 	metadata := k.Members()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for key, p := range k.ports {
-		if p.installedPins != k.book.pins(key) {
+		if p.installedPins != k.pinStore.pins(key) {
 			return false
 		}
 	}
 	for name, text := range metadata {
-		if m, marker := k.members[name], markerIn(text); len(k.ports) > 0 && marker != "" && (m == nil || m.heard != marker) {
+		if m, marker := k.members[name], markerIn(text); len(k.ports) > 0 && marker != "" && (m == nil || m.syncedMarker != marker) {
 			return false
 		}
 	}
@@ -229,54 +229,54 @@ func (k *Keeper) Informed() bool {
 }
 
 // syncWith fetches the new pins and the current offer of another host.
-func (k *Keeper) ask(ctx context.Context, name string) {
+func (k *Manager) syncWith(ctx context.Context, name string) {
 	k.mu.Lock()
 	m := k.members[name]
 	marker := m.marker
-	q := m.next
+	request := m.nextRequest
 	k.mu.Unlock()
-	var a answer
+	var response syncResponse
 	var err error
-	for err == nil && a.Offer == nil {
-		if a, err = k.askOnce(ctx, name, q); err == nil {
-			q = question{Boot: a.Boot, After: a.Last, All: a.Offer == nil && (q.All || q.Boot != a.Boot)}
-			k.merge(a.Pins)
+	for err == nil && response.Offer == nil {
+		if response, err = k.fetchPage(ctx, name, request); err == nil {
+			request = syncRequest{Boot: response.Boot, After: response.Last, All: response.Offer == nil && (request.All || request.Boot != response.Boot)}
+			k.mergePins(response.Pins)
 		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	m.asking = false
-	m.next = q
-	m.failure = ""
+	m.syncing = false
+	m.nextRequest = request
+	m.lastError = ""
 	if err != nil {
-		m.failure = err.Error() // the next tick tries again
+		m.lastError = err.Error() // the next tick tries again
 		return
 	}
-	m.heard = marker
+	m.syncedMarker = marker
 	m.able = map[uint32]bool{}
-	m.obstacles = a.Offer.Obstacles
-	m.faults = a.Offer.Faults
-	m.draining = a.Offer.Draining
+	m.obstacles = response.Offer.Obstacles
+	m.faults = response.Offer.Faults
+	m.draining = response.Offer.Draining
 	k.changed = true
-	for b := a.Offer.Able; len(b) >= 4; b = b[4:] {
+	for b := response.Offer.Able; len(b) >= 4; b = b[4:] {
 		m.able[binary.BigEndian.Uint32(b)] = true
 	}
 	k.Wake()
 }
 
-func (k *Keeper) askOnce(ctx context.Context, name string, q question) (a answer, err error) {
-	k.Rest()
-	text, err := json.Marshal(q)
+func (k *Manager) fetchPage(ctx context.Context, name string, request syncRequest) (response syncResponse, err error) {
+	k.Yield()
+	text, err := json.Marshal(request)
 	if err == nil {
-		text, err = k.Ask(ctx, name, text)
+		text, err = k.Call(ctx, name, text)
 	}
 	if err == nil {
-		err = json.Unmarshal(text, &a)
+		err = json.Unmarshal(text, &response)
 	}
-	return a, cmp.Or(err, ctx.Err())
+	return response, cmp.Or(err, ctx.Err())
 }
 
-func (k *Keeper) merge(lists []pinList) {
+func (k *Manager) mergePins(lists []pinList) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := time.Now()
@@ -286,32 +286,32 @@ func (k *Keeper) merge(lists []pinList) {
 		}
 		for i := range min(len(l.Hashes), len(l.Seconds)) {
 			p := pin{node: l.Node, until: now.Add(time.Duration(l.Seconds[i]) * time.Second)}
-			k.changed = k.book.put(l.Port, l.Hashes[i], p) || k.changed
+			k.changed = k.pinStore.put(l.Port, l.Hashes[i], p) || k.changed
 		}
 	}
 }
 
 // blocker describes why another host prevents DSR for a port.
-type doubt struct {
-	text string
+type blocker struct {
+	message string
 	// explicit is set if the host has reported an obstacle. confirmed is set if the host is known not to offer the port, as opposed to
 	// not having responded.
-	said, known bool
+	explicit, confirmed bool
 }
 
 // blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port.
-func (k *Keeper) doubtOf(port forward.Key) (d doubt) {
+func (k *Manager) blockerOf(port forward.Key) (found blocker) {
 	id := fingerprint(port)
 	for _, name := range slices.Sorted(maps.Keys(k.members)) {
 		switch m := k.members[name]; {
 		case m.obstacles[id] != "":
-			return doubt{m.obstacles[id], true, true}
-		case d.known || m.able[id] || m.marker != "" && !m.gone.IsZero():
-		case m.marker == "" || m.heard != "" && m.failure == "":
-			d = doubt{fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, and see 'headgate services' there", name), false, true}
+			return blocker{m.obstacles[id], true, true}
+		case found.confirmed || m.able[id] || m.marker != "" && !m.leftAt.IsZero():
+		case m.marker == "" || m.syncedMarker != "" && m.lastError == "":
+			found = blocker{fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, and see 'headgate services' there", name), false, true}
 		default:
-			d = doubt{text: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
+			found = blocker{message: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
 		}
 	}
-	return d
+	return found
 }

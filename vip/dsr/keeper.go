@@ -33,13 +33,13 @@ const (
 	gracePeriod = 10 * time.Second
 	// The flow tables of ports with pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its
 	// duration, to limit the CPU load.
-	scanInterval, scanShare = 10 * time.Second, 20
+	scanInterval, scanPauseFactor = 10 * time.Second, 20
 	// scansAfterChange is the number of scans after a port's nodes have changed. One is not enough, because a listing can miss entries
 	// while the kernel adds others.
 	scansAfterChange = 2
 	probeInterval    = 30 * time.Second
 	// inheritedPinLifetime is the lifetime of the pins that a new process finds in the kernel.
-	inheritedLease = 3 * time.Hour
+	inheritedPinLifetime = 3 * time.Hour
 )
 
 // Config holds the dependencies of a Manager. The Manager holds no lock while it calls these functions.
@@ -49,7 +49,7 @@ type Config struct {
 	// Members returns the gossip metadata of the other hosts, by name.
 	Members func() map[string]string
 	// Call sends a request to another host's HandleRequest, and returns the response.
-	Ask func(ctx context.Context, host string, question []byte) ([]byte, error)
+	Call func(ctx context.Context, host string, request []byte) ([]byte, error)
 	// Flows reads the flow table of a port.
 	Flows func(forward.Key) ([]Flow, error)
 	// Probe sends an ARP probe for an address, and returns the hardware address of the machine that responds.
@@ -59,10 +59,10 @@ type Config struct {
 	// Changed is called when Adapt may return a different result, so that the caller updates the kernel.
 	Changed func(context.Context)
 	// MetadataChanged is called when the result of Metadata has changed.
-	Reworded func()
+	MetadataChanged func()
 	// Yield is called regularly during bulk work, so that more urgent goroutines can run.
-	Rest func()
-	Log  *slog.Logger
+	Yield func()
+	Log   *slog.Logger
 }
 
 // Place describes how a service port is attached to this host's networks.
@@ -78,89 +78,89 @@ type Place struct {
 // port is the state of a service port for which DSR is requested, or which still has DSR connections.
 type port struct {
 	Place
-	wish    *forward.Direct  // nil if DSR is no longer requested
-	service *forward.Service // the unmodified input of Adapt
-	on      bool             // DSR is turned on
-	choice  nodeChoice
-	drain   drainState
+	requested *forward.Direct  // nil if DSR is no longer requested
+	service   *forward.Service // the unmodified input of Adapt
+	on        bool             // DSR is turned on
+	choice    nodeChoice
+	drain     drainState
 	// adapted is the last result of Adapt, and installed is the version in the kernel. Each is nil if it has no DSR rules.
 	adapted, installed         *forward.Service
 	adaptedPins, installedPins *Pins
-	scans                      int // scans that must run even if the port has no pins
-	urgent                     bool
-	doubted                    time.Time // since when another host has not offered the port
+	pendingScans               int // scans that must run even if the port has no pins
+	scanNow                    bool
+	blockedSince               time.Time // since when another host has not offered the port
 }
 
 // Manager holds the DSR state of one host. Its methods are safe for concurrent use.
-type Keeper struct {
+type Manager struct {
 	Config
-	boot string        // a random ID by which other hosts detect a restart
-	wake chan struct{} // capacity 1; wakes up Run
+	bootID string        // a random ID by which other hosts detect a restart
+	wake   chan struct{} // capacity 1; wakes up Run
 
-	mu      sync.Mutex // guards the fields below
-	ports   map[forward.Key]*port
-	book    book
-	members map[string]*member
-	probes  map[target]probe
-	checks  checks
-	changed bool // Config.Changed has to be called
+	mu        sync.Mutex // guards the fields below
+	ports     map[forward.Key]*port
+	pinStore  pinStore
+	members   map[string]*member
+	arpProbes map[arpTarget]arpProbe
+	checks    checks
+	changed   bool // Config.Changed has to be called
 }
 
 // New returns a Manager. Its background work starts with Run.
-func New(c Config) *Keeper {
-	return &Keeper{
-		Config: c, boot: rand.Text(), wake: make(chan struct{}, 1),
-		ports: map[forward.Key]*port{}, book: newBook(), members: map[string]*member{}, probes: map[target]probe{},
+func New(c Config) *Manager {
+	return &Manager{
+		Config: c, bootID: rand.Text(), wake: make(chan struct{}, 1),
+		ports: map[forward.Key]*port{}, pinStore: newPinStore(), members: map[string]*member{}, arpProbes: map[arpTarget]arpProbe{},
 		checks: checks{all: map[checkKey]*check{}},
 	}
 }
 
 // Wake makes Run check the other hosts now. It does not block.
-func (k *Keeper) Wake() { wakeup.Send(k.wake) }
+func (k *Manager) Wake() { wakeup.Send(k.wake) }
 
 // Inherit takes over the ports and pins that an earlier process has left in the kernel. Call it before the first Adapt.
-func (k *Keeper) Inherit(ports map[forward.Key]*Pins) {
+func (k *Manager) Inherit(ports map[forward.Key]*Pins) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	until := time.Now().Add(inheritedLease)
+	until := time.Now().Add(inheritedPinLifetime)
 	for key, pins := range ports {
-		k.ports[key] = &port{on: true, scans: scansAfterChange}
+		k.ports[key] = &port{on: true, pendingScans: scansAfterChange}
 		for hash, node := range pins.Nodes {
-			k.book.put(key, hash, pin{node: node, until: until})
+			k.pinStore.put(key, hash, pin{node: node, until: until})
 		}
 	}
 }
 
 // Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins. In the result,
 // Direct is set only if the service needs DSR rules, and has nodes only if new connections should use DSR.
-func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*forward.Service) Place) map[forward.Key]*Pins {
+func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*forward.Service) Place) map[forward.Key]*Pins {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	maps.DeleteFunc(k.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
-		if k.ports[key] == nil && (s.Direct != nil || s.Masquerade || len(k.book.ports[key]) > 0) {
+		if k.ports[key] == nil && (s.Direct != nil || s.Masquerade || len(k.pinStore.ports[key]) > 0) {
 			k.ports[key] = &port{}
 		}
 	}
 	k.checks.stale = true
-	found := k.findings()
+	found := k.collectProbeResults()
 	pins := map[forward.Key]*Pins{}
 	for i, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
 		p := k.ports[key]
 		p.service = services[key]
 		s := *p.service
-		p.wish = s.Direct
+		p.requested = s.Direct
 		p.Place = Place{}
-		if p.wish != nil {
+		if p.requested != nil {
 			p.Place = place(&s)
 			if i >= MaxPorts {
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
 			}
 		}
 		// Another host that does not offer the port keeps DSR from being turned on, but does not turn it off here.
-		on := p.wish != nil && p.wish.On && !s.Local && k.ownVerdict(p).Obstacle == "" && (p.on || !k.doubtOf(key).known)
+		on := p.requested != nil && p.requested.On && !s.Local && k.localVerdict(p).Obstacle == "" && (p.on || !k.blockerOf(key).confirmed)
 		if p.on && !on {
-			p.scans = scansAfterChange
+			p.pendingScans = scansAfterChange
 			p.drain = drainState{ended: time.Now()}
 		}
 		// DSR was turned off before this process started, and other hosts may still have DSR connections.
@@ -169,7 +169,7 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 		}
 		var nodes []forward.Peer
 		if on {
-			nodes = p.choice.choose(key.Address.Addr(), p.wish.Nodes, found, time.Now())
+			nodes = p.choice.choose(key.Address.Addr(), p.requested.Nodes, found, time.Now())
 		} else {
 			p.choice = nodeChoice{}
 		}
@@ -180,15 +180,15 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 		switch {
 		case len(nodes) > 0:
 			s.Direct = &forward.Direct{On: true, Nodes: nodes}
-		case key.Transport == model.TCP && (on || p.scans > 0 || len(k.book.ports[key]) > 0):
+		case key.Transport == model.TCP && (on || p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0):
 			s.Direct = &forward.Direct{} // keep the rules for existing connections only
-		case p.wish == nil && !s.Masquerade:
+		case p.requested == nil && !s.Masquerade:
 			delete(k.ports, key)
 		default:
 			p.adapted = nil
 			p.drain.open = false
 		}
-		p.adaptedPins = k.book.pins(key)
+		p.adaptedPins = k.pinStore.pins(key)
 		services[key] = &s
 		pins[key] = p.adaptedPins
 	}
@@ -196,13 +196,13 @@ func (k *Keeper) Adapt(services map[forward.Key]*forward.Service, place func(*fo
 }
 
 // MarkInstalled records that the result of the last Adapt is now in the kernel.
-func (k *Keeper) Installed() {
+func (k *Manager) MarkInstalled() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, p := range k.ports {
 		if p.adapted != nil && (p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.Affinity != p.adapted.Affinity) {
-			p.scans = scansAfterChange
-			p.urgent = true
+			p.pendingScans = scansAfterChange
+			p.scanNow = true
 		}
 		p.installed = p.adapted
 		p.installedPins = p.adaptedPins
@@ -211,37 +211,37 @@ func (k *Keeper) Installed() {
 }
 
 // Run scans the flow tables, probes the nodes and synchronizes with the other hosts, until ctx is canceled.
-func (k *Keeper) Run(ctx context.Context) error {
-	var asking sync.WaitGroup
-	defer asking.Wait()
+func (k *Manager) Run(ctx context.Context) error {
+	var syncing sync.WaitGroup
+	defer syncing.Wait()
 	var checking sync.WaitGroup
 	defer checking.Wait()
 	var nextScan time.Time
-	for marker := ""; ; {
+	for lastMetadata := ""; ; {
 		metadata := k.Members()
 		k.mu.Lock()
-		due := k.followMembers(metadata, time.Now())
+		due := k.updateMembers(metadata, time.Now())
 		k.mu.Unlock()
 		for _, name := range due {
-			asking.Go(func() { k.ask(ctx, name) })
+			syncing.Go(func() { k.syncWith(ctx, name) })
 		}
 		if began := time.Now(); began.After(nextScan) {
-			k.scan(k.ageing())
-			nextScan = time.Now().Add(max(scanInterval, scanShare*time.Since(began)))
+			k.scanFlows(k.preparePeriodicScan())
+			nextScan = time.Now().Add(max(scanInterval, scanPauseFactor*time.Since(began)))
 		}
-		k.scan(k.urgent())
-		k.probe(ctx)
+		k.scanFlows(k.takeUrgentScans())
+		k.runARPProbes(ctx)
 		for _, job := range k.dueChecks(time.Now()) {
 			checking.Go(func() { k.runCheck(ctx, job) })
 		}
 		k.mu.Lock()
-		changed := k.changed && len(k.ports)+len(k.book.ports) > 0 || k.changed && marker != ""
-		now := k.marker()
+		changed := k.changed && len(k.ports)+len(k.pinStore.ports) > 0 || k.changed && lastMetadata != ""
+		currentMetadata := k.marker()
 		k.changed = false
 		k.mu.Unlock()
-		if now != marker {
-			marker = now
-			k.Reworded()
+		if currentMetadata != lastMetadata {
+			lastMetadata = currentMetadata
+			k.MetadataChanged()
 		}
 		if changed {
 			k.Changed(ctx)
@@ -256,12 +256,12 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // takeUrgentScans returns the services that must be scanned now because their nodes have just changed, and clears their flag.
-func (k *Keeper) urgent() (list []*forward.Service) {
+func (k *Manager) takeUrgentScans() (list []*forward.Service) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, p := range k.ports {
-		if p.urgent && p.installed != nil {
-			p.urgent = false
+		if p.scanNow && p.installed != nil {
+			p.scanNow = false
 			list = append(list, p.installed)
 		}
 	}
@@ -269,22 +269,22 @@ func (k *Keeper) urgent() (list []*forward.Service) {
 }
 
 // preparePeriodicScan removes expired pins, and returns the services whose pins may need to be renewed.
-func (k *Keeper) ageing() (list []*forward.Service) {
+func (k *Manager) preparePeriodicScan() (list []*forward.Service) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for key, p := range k.ports {
-		if p.installed != nil && (p.scans > 0 || len(k.book.ports[key]) > 0) {
+		if p.installed != nil && (p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0) {
 			list = append(list, p.installed)
 		}
 		// While a port has fallen back to NAT, rerun Adapt regularly, because a node may have passed its probes in the meantime.
 		k.changed = k.changed || p.choice.fallback
 	}
-	k.changed = k.book.expire(time.Now()) || k.changed
+	k.changed = k.pinStore.expire(time.Now()) || k.changed
 	return list
 }
 
 // scanFlows reads the kernel's flow table of each service, and creates or renews the pins that its flows need.
-func (k *Keeper) scan(services []*forward.Service) {
+func (k *Manager) scanFlows(services []*forward.Service) {
 	const batch = 4096
 	for _, s := range services {
 		flows, err := k.Flows(s.Key)
@@ -292,10 +292,10 @@ func (k *Keeper) scan(services []*forward.Service) {
 			k.Log.Warn("cannot read the connections of a port with direct return; a failover may cut some", "port", s.String(), "err", err)
 			continue
 		}
-		for some := range slices.Chunk(flows, batch) {
-			k.Rest()
+		for chunk := range slices.Chunk(flows, batch) {
+			k.Yield()
 			k.mu.Lock()
-			k.changed = k.book.note(s, some, time.Now()) || k.changed
+			k.changed = k.pinStore.pinFlows(s, chunk, time.Now()) || k.changed
 			k.mu.Unlock()
 		}
 		open := s.Transport == model.TCP && slices.ContainsFunc(flows, Flow.Established)
@@ -304,19 +304,19 @@ func (k *Keeper) scan(services []*forward.Service) {
 		if p != nil {
 			p.drain.open = open
 		}
-		if p != nil && p.scans > 0 && !p.urgent {
-			p.scans--
-			k.changed = k.changed || p.scans == 0 && !p.on
+		if p != nil && p.pendingScans > 0 && !p.scanNow {
+			p.pendingScans--
+			k.changed = k.changed || p.pendingScans == 0 && !p.on
 		}
 		k.mu.Unlock()
 	}
 }
 
 // PinCount returns the number of pins over all ports.
-func (k *Keeper) Pinned() (n int) {
+func (k *Manager) PinCount() (n int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, pins := range k.book.ports {
+	for _, pins := range k.pinStore.ports {
 		n += len(pins)
 	}
 	return n

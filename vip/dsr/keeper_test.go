@@ -17,27 +17,27 @@ import (
 )
 
 var (
-	key         = forward.Key{Address: netip.MustParseAddrPort("[2001:db8::1]:25"), Transport: model.TCP}
-	left, ready = netip.MustParseAddr("2001:db8::50"), netip.MustParseAddr("2001:db8::51")
+	portKey      = forward.Key{Address: netip.MustParseAddrPort("[2001:db8::1]:25"), Transport: model.TCP}
+	nodeA, nodeB = netip.MustParseAddr("2001:db8::50"), netip.MustParseAddr("2001:db8::51")
 )
 
 // group simulates gateway hosts that serve one port with direct server return (DSR). It replaces their gossip and their kernels.
 type group struct {
-	t     *testing.T
-	mu    sync.Mutex
-	hosts map[string]*host
-	wires *wires        // nil if the hosts should not probe the nodes
-	slow  time.Duration // applies to the requests of hosts that are started afterwards
+	t             *testing.T
+	mu            sync.Mutex
+	hosts         map[string]*host
+	network       *fakeNetwork  // nil if the hosts should not probe the nodes
+	responseDelay time.Duration // applies to the requests of hosts that are started afterwards
 }
 
 type host struct {
-	*Keeper
-	mu     sync.Mutex
-	wish   *forward.Direct // the DSR settings of the service; nil turns DSR off
-	place  Place
-	edit   func(*forward.Service) // nil, or changes the service before each Adapt
-	flows  []Flow                 // the kernel's flow table: {hash, node, time until expiry}
-	kernel kernel
+	*Manager
+	mu        sync.Mutex
+	requested *forward.Direct // the DSR settings of the service; nil turns DSR off
+	place     Place
+	edit      func(*forward.Service) // nil, or changes the service before each Adapt
+	flows     []Flow                 // the kernel's flow table: {hash, node, time until expiry}
+	kernel    kernel
 }
 
 // kernel holds the rules that a host has installed for the port.
@@ -58,32 +58,32 @@ func (h *host) apply(change func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	change()
-	services := map[forward.Key]*forward.Service{key: {Key: key, Direct: h.wish}}
+	services := map[forward.Key]*forward.Service{portKey: {Key: portKey, Direct: h.requested}}
 	if h.edit != nil {
-		h.edit(services[key])
+		h.edit(services[portKey])
 	}
-	h.kernel.pins = h.Adapt(services, func(*forward.Service) Place { return h.place })[key]
-	h.kernel.masquerade = services[key].Masquerade
-	h.kernel.direct = services[key].Direct
-	h.Installed()
+	h.kernel.pins = h.Adapt(services, func(*forward.Service) Place { return h.place })[portKey]
+	h.kernel.masquerade = services[portKey].Masquerade
+	h.kernel.direct = services[portKey].Direct
+	h.MarkInstalled()
 }
 
-func (g *group) others(but string) map[string]*host {
+func (g *group) others(except string) map[string]*host {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	others := maps.Clone(g.hosts)
-	delete(others, but)
+	delete(others, except)
 	return others
 }
 
-func (g *group) start(name string, wish *forward.Direct) *host {
-	h, slow := &host{wish: wish}, g.slow
-	if g.wires != nil {
+func (g *group) start(name string, requested *forward.Direct) *host {
+	h, delay := &host{requested: requested}, g.responseDelay
+	if g.network != nil {
 		h.place.Networks = []reach.Network{{Prefix: lan, Interface: name, Source: ownAddress}}
 		h.edit = addControls
 	}
-	h.Keeper = New(Config{
-		Host: name, Paths: g.wires,
+	h.Manager = New(Config{
+		Host: name, Paths: g.network,
 		Members: func() map[string]string {
 			metadata := map[string]string{}
 			for name, other := range g.others(name) {
@@ -91,20 +91,20 @@ func (g *group) start(name string, wish *forward.Direct) *host {
 			}
 			return metadata
 		},
-		Ask: func(_ context.Context, name string, question []byte) ([]byte, error) {
-			time.Sleep(slow) // synctest's fake clock
-			answer, err := g.others("")[name].Answer(question)
-			if len(answer) > 32<<10 { // the size limit of a gossip query
-				g.t.Errorf("an answer has %d bytes", len(answer))
+		Call: func(_ context.Context, name string, request []byte) ([]byte, error) {
+			time.Sleep(delay) // synctest's fake clock
+			response, err := g.others("")[name].HandleRequest(request)
+			if len(response) > 32<<10 { // the size limit of a gossip query
+				g.t.Errorf("an answer has %d bytes", len(response))
 			}
-			return answer, err
+			return response, err
 		},
 		Flows: func(forward.Key) ([]Flow, error) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			return h.flows, nil
 		},
-		Changed: func(context.Context) { h.apply(func() {}) }, Reworded: func() {}, Rest: func() {}, Log: slog.New(slog.DiscardHandler),
+		Changed: func(context.Context) { h.apply(func() {}) }, MetadataChanged: func() {}, Yield: func() {}, Log: slog.New(slog.DiscardHandler),
 	})
 	h.apply(func() {})
 	g.mu.Lock()
@@ -115,58 +115,58 @@ func (g *group) start(name string, wish *forward.Direct) *host {
 }
 
 // advanceTime advances synctest's fake clock, and waits until all goroutines are idle.
-func pass(d time.Duration) {
+func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-func to(node netip.Addr) *forward.Direct {
+func dsrTo(node netip.Addr) *forward.Direct {
 	return &forward.Direct{On: true, Nodes: []forward.Peer{{Address: netip.AddrPortFrom(node, 0), Weight: 1}}}
 }
 
 // A pin keeps an existing flow on its node after the service has moved to other nodes. Host a has 5,000 flows on nodeA when the
 // service moves to nodeB. Host b must get a pin for each of them, and the pins must be renewed until the flows end.
-func TestPinsSpreadAndLastAsLongAsTheirFlows(t *testing.T) {
+func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const many = 5000
+		const flowCount = 5000
 		g := &group{t: t, hosts: map[string]*host{}}
-		a, b := g.start("a", to(left)), g.start("b", to(ready))
-		pass(2 * time.Second)
+		a, b := g.start("a", dsrTo(nodeA)), g.start("b", dsrTo(nodeB))
+		advanceTime(2 * time.Second)
 		a.apply(func() {
-			a.wish, a.flows = to(ready), []Flow{{0, ready, time.Minute}} // this flow is already on the new node, and needs no pin
-			for i := range uint32(many) {
-				a.flows = append(a.flows, Flow{ClientBit - 1 - i, left, time.Minute})
+			a.requested, a.flows = dsrTo(nodeB), []Flow{{0, nodeB, time.Minute}} // this flow is already on the new node, and needs no pin
+			for i := range uint32(flowCount) {
+				a.flows = append(a.flows, Flow{ClientBit - 1 - i, nodeA, time.Minute})
 			}
 		})
 		for _, wait := range []time.Duration{3 * time.Second, 2 * time.Minute} {
-			if pass(wait); b.installed().pins == nil || len(b.installed().pins.Nodes) != many || b.installed().pins.Nodes[ClientBit-1] != left {
-				t.Fatalf("after %s, the other host has %d pins", wait, b.Pinned())
+			if advanceTime(wait); b.installed().pins == nil || len(b.installed().pins.Nodes) != flowCount || b.installed().pins.Nodes[ClientBit-1] != nodeA {
+				t.Fatalf("after %s, the other host has %d pins", wait, b.PinCount())
 			}
 		}
-		a.apply(func() { a.wish, a.flows = nil, nil })
+		a.apply(func() { a.requested, a.flows = nil, nil })
 		if a.installed().direct == nil || len(a.installed().direct.Nodes) > 0 {
 			t.Errorf("open connections lose their rules, or new ones use them: %+v", a.installed().direct)
 		}
-		if pass(2 * time.Minute); a.Pinned()+b.Pinned() > 0 || b.installed().pins != nil || a.installed().direct != nil || a.Metadata() != "" {
-			t.Errorf("something is left: %d and %d pins, %+v, %q", a.Pinned(), b.Pinned(), a.installed().direct, a.Metadata())
+		if advanceTime(2 * time.Minute); a.PinCount()+b.PinCount() > 0 || b.installed().pins != nil || a.installed().direct != nil || a.Metadata() != "" {
+			t.Errorf("something is left: %d and %d pins, %+v, %q", a.PinCount(), b.PinCount(), a.installed().direct, a.Metadata())
 		}
 	})
 }
 
-func TestANewHostIsInformedOnceItsKernelHasThePins(t *testing.T) {
+func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
-		a := g.start("a", to(left))
-		a.apply(func() { a.wish, a.flows = to(ready), []Flow{{1, left, time.Hour}} })
-		pass(2 * time.Second)
-		g.slow = time.Second / 3
-		b := g.start("b", to(ready))
-		for waited := time.Duration(0); !b.Informed(); waited += time.Millisecond {
-			if pass(time.Millisecond); waited > gracePeriod {
+		a := g.start("a", dsrTo(nodeA))
+		a.apply(func() { a.requested, a.flows = dsrTo(nodeB), []Flow{{1, nodeA, time.Hour}} })
+		advanceTime(2 * time.Second)
+		g.responseDelay = time.Second / 3
+		b := g.start("b", dsrTo(nodeB))
+		for waited := time.Duration(0); !b.PinsSynced(); waited += time.Millisecond {
+			if advanceTime(time.Millisecond); waited > gracePeriod {
 				t.Fatal("the new host never reports its pins as synced")
 			}
 		}
-		if pins := b.installed().pins; pins == nil || pins.Nodes[1] != left {
+		if pins := b.installed().pins; pins == nil || pins.Nodes[1] != nodeA {
 			t.Errorf("the pins are reported as synced, but the kernel has %v", pins)
 		}
 	})
@@ -177,15 +177,15 @@ func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
 		old, a := g.start("old", nil), g.start("a", &forward.Direct{})
-		pass(2 * time.Second)
-		if a.apply(func() { a.wish = to(ready) }); len(a.Verdicts()) > 0 || a.installed().direct != nil {
+		advanceTime(2 * time.Second)
+		if a.apply(func() { a.requested = dsrTo(nodeB) }); len(a.Verdicts()) > 0 || a.installed().direct != nil {
 			t.Errorf("a host that may be starting gives %+v and %+v", a.Verdicts(), a.installed().direct)
 		}
-		if pass(2 * gracePeriod); !strings.Contains(a.Verdicts()[key].Obstacle, "edge host old does not offer it") {
+		if advanceTime(2 * gracePeriod); !strings.Contains(a.Verdicts()[portKey].Obstacle, "edge host old does not offer it") {
 			t.Errorf("got %+v", a.Verdicts())
 		}
-		old.apply(func() { old.wish = to(ready) })
-		if pass(3 * time.Second); !a.Verdicts()[key].Ready || a.installed().direct == nil {
+		old.apply(func() { old.requested = dsrTo(nodeB) })
+		if advanceTime(3 * time.Second); !a.Verdicts()[portKey].Ready || a.installed().direct == nil {
 			t.Errorf("got %+v and %+v", a.Verdicts(), a.installed().direct)
 		}
 	})

@@ -35,7 +35,7 @@ func (f fault) explain(host string) string {
 }
 
 // probeResults combines the results of all hosts' probes.
-type findings struct {
+type probeResults struct {
 	// failing has the faults of all hosts, each with the name of a host that has found it.
 	failing map[fault]string
 	// working has an entry for each node and address whose last probe from this host has passed.
@@ -43,31 +43,31 @@ type findings struct {
 }
 
 // collectProbeResults gathers the results of this host and of the other live hosts. The caller must hold the lock.
-func (k *Keeper) findings() findings {
-	found := findings{failing: map[fault]string{}, working: map[fault]bool{}}
+func (k *Manager) collectProbeResults() probeResults {
+	results := probeResults{failing: map[fault]string{}, working: map[fault]bool{}}
 	add := func(host string, faults []fault) {
 		for _, f := range faults {
-			if other, known := found.failing[f]; !known || host < other { // so that all hosts give the same reason
-				found.failing[f] = host
+			if other, known := results.failing[f]; !known || host < other { // so that all hosts give the same reason
+				results.failing[f] = host
 			}
 		}
 	}
 	add(k.Host, k.checks.faults)
 	for name, m := range k.members {
-		if m.gone.IsZero() {
+		if m.leftAt.IsZero() {
 			add(name, m.faults)
 		}
 	}
 	for key, c := range k.checks.all {
 		if c.last == passed {
-			found.working[key.fault()] = true
+			results.working[key.fault()] = true
 		}
 	}
-	return found
+	return results
 }
 
-// of returns the fault that keeps a node from serving an address.
-func (found findings) of(node, address netip.Addr) (fault, bool) {
+// faultOf returns the fault that keeps a node from serving an address.
+func (found probeResults) faultOf(node, address netip.Addr) (fault, bool) {
 	for _, f := range []fault{{Node: node}, {Node: node, Address: address}} {
 		if _, failing := found.failing[f]; failing {
 			return f, true
@@ -78,51 +78,51 @@ func (found findings) of(node, address netip.Addr) (fault, bool) {
 
 // nodeChoice records which nodes are excluded for a service port. The zero value excludes none.
 type nodeChoice struct {
-	leftOut []netip.Addr
-	cause   fault // the fault of the first excluded node
-	reason  string
+	excluded []netip.Addr
+	cause    fault // the fault of the first excluded node
+	reason   string
 	// fallback is set while no node is usable, so that new connections use NAT instead. allFailedAt is the last time at which every node
 	// had a fault.
-	fallback  bool
-	allFailed time.Time
+	fallback    bool
+	allFailedAt time.Time
 }
 
 // choose updates the choice, and returns the nodes that get new connections.
 //
 // Normally a node is used until it fails a probe. During a fallback, a node must first pass a probe. Otherwise, each time a pod moved
 // to an untested node, clients would again be sent into a network that drops their packets.
-func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, found findings, now time.Time) (chosen []forward.Peer) {
-	cautious := c.fallback && now.Sub(c.allFailed) < maxHold
+func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results probeResults, now time.Time) (chosen []forward.Peer) {
+	requirePass := c.fallback && now.Sub(c.allFailedAt) < maxHold
 	var next nodeChoice
-	unproven := false
+	hasUntested := false
 	for _, n := range nodes {
 		node := n.Address.Addr()
-		f, failing := found.of(node, address)
+		f, failing := results.faultOf(node, address)
 		switch {
 		case failing:
 			if next.reason == "" {
 				next.cause = f
-				next.reason = f.explain(found.failing[f])
+				next.reason = f.explain(results.failing[f])
 			}
-			next.leftOut = append(next.leftOut, node)
-		case cautious && !found.working[fault{Node: node, Address: c.cause.Address}]:
-			unproven = true
+			next.excluded = append(next.excluded, node)
+		case requirePass && !results.working[fault{Node: node, Address: c.cause.Address}]:
+			hasUntested = true
 		default:
 			chosen = append(chosen, n)
 		}
 	}
 	switch {
-	case len(chosen) > 0 && unproven: // a node has passed, so end the fallback and use the untested nodes too
+	case len(chosen) > 0 && hasUntested: // a node has passed, so end the fallback and use the untested nodes too
 		*c = nodeChoice{}
-		return c.choose(address, nodes, found, now)
+		return c.choose(address, nodes, results, now)
 	case len(chosen) > 0:
 		*c = next
-	case unproven || len(nodes) == 0 && cautious: // keep the fallback and its reason
+	case hasUntested || len(nodes) == 0 && requirePass: // keep the fallback and its reason
 	case len(nodes) == 0:
 		*c = nodeChoice{}
 	default:
 		next.fallback = true
-		next.allFailed = now
+		next.allFailedAt = now
 		*c = next
 	}
 	return chosen

@@ -23,16 +23,16 @@ const (
 // Flow is an entry of the kernel's flow table for a port with direct server return. It maps the hash of a TCP connection, a UDP flow
 // or a client to the Kubernetes node that serves it.
 type Flow struct {
-	Hash uint32
-	Node netip.Addr
-	Left time.Duration
+	Hash      uint32
+	Node      netip.Addr
+	ExpiresIn time.Duration
 }
 
 // BriefTimeout is how long the kernel remembers a TCP connection that is being opened or closed.
 const BriefTimeout = 30 * time.Second
 
 // Established reports whether an entry of a TCP port is an open connection.
-func (f Flow) Established() bool { return f.Hash&ClientBit == 0 && f.Left > BriefTimeout }
+func (f Flow) Established() bool { return f.Hash&ClientBit == 0 && f.ExpiresIn > BriefTimeout }
 
 // Pins override the choice of node for some flows of one port. Normally a flow's hash selects a slot in a table of nodes. When that
 // table changes, pins keep the existing flows on their old nodes, on every gateway host. A Pins value is immutable.
@@ -56,22 +56,22 @@ type logEntry struct {
 // pinStore holds the pins of all hosts. If a flow has two pins, the one that expires later wins. Pins are never withdrawn, they only
 // expire. A new connection from the same client port follows the old pin, so the hosts agree without knowing when a connection has
 // ended.
-type book struct {
+type pinStore struct {
 	ports map[forward.Key]map[uint32]pin
 	// snapshots caches the results of the method pins. A port's entry is removed when its pins change.
-	shown map[forward.Key]*Pins
-	log   []logEntry // sorted by sequence; may include pins that were replaced since
+	snapshots map[forward.Key]*Pins
+	log       []logEntry // sorted by sequence; may include pins that were replaced since
 	// sequence is the sequence number of the newest pin, and lastOwn is the number of the newest pin that this host has created. Other
 	// hosts use the numbers to fetch only new pins.
 	sequence, lastOwn uint64
 }
 
-func newBook() book {
-	return book{ports: map[forward.Key]map[uint32]pin{}, shown: map[forward.Key]*Pins{}}
+func newPinStore() pinStore {
+	return pinStore{ports: map[forward.Key]map[uint32]pin{}, snapshots: map[forward.Key]*Pins{}}
 }
 
 // put stores a pin, unless the flow has a pin that lasts as long or the port is full. It returns true if the kernel must be updated.
-func (b *book) put(port forward.Key, hash uint32, p pin) bool {
+func (b *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 	old, known := b.ports[port][hash]
 	if known && !p.until.After(old.until) || !known && len(b.ports[port]) >= MaxFlows {
 		return false
@@ -88,35 +88,35 @@ func (b *book) put(port forward.Key, hash uint32, p pin) bool {
 	if old.node == p.node {
 		return false
 	}
-	delete(b.shown, port)
+	delete(b.snapshots, port)
 	return true
 }
 
 // pinFlows creates the pins that the flows need, and renews a pin once it covers only half of its flow's remaining time.
-func (b *book) note(s *forward.Service, flows []Flow, now time.Time) (changed bool) {
+func (b *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (changed bool) {
 	slots := s.Direct.Slots()
 	for _, f := range flows {
 		old, pinned := b.ports[s.Key][f.Hash]
-		if pinned && old.node == f.Node && old.until.Sub(now) > (f.Left+pinMargin)/2 || !pinned && !strays(s, slots, f) {
+		if pinned && old.node == f.Node && old.until.Sub(now) > (f.ExpiresIn+pinMargin)/2 || !pinned && !needsPin(s, slots, f) {
 			continue
 		}
-		changed = b.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.Left + pinMargin), own: true}) || changed
+		changed = b.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), own: true}) || changed
 	}
 	return changed
 }
 
 // needsPin reports whether a flow must stay on its node although a host that has not seen the flow would choose another node.
-func strays(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
-	client := f.Hash&ClientBit != 0
+func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
+	isAffinityEntry := f.Hash&ClientBit != 0
 	switch {
 	case !s.Direct.Has(f.Node): // only TCP connections stay on a node that gets no new flows
-		return s.Transport == model.TCP && !client
-	case s.Affinity > 0 && !client: // the flow follows the affinity entry of its client
+		return s.Transport == model.TCP && !isAffinityEntry
+	case s.Affinity > 0 && !isAffinityEntry: // the flow follows the affinity entry of its client
 		return false
 	}
 	// The lowest bit of the kernel's hash was not stored, so try both values. The hash is scaled to a slot as hash * len(slots) / 2^32.
-	for lost := range uint32(2) {
-		if slots[uint64(f.Hash<<1|lost)*uint64(len(slots))>>32].Addr() != f.Node {
+	for lowestBit := range uint32(2) {
+		if slots[uint64(f.Hash<<1|lowestBit)*uint64(len(slots))>>32].Addr() != f.Node {
 			return true
 		}
 	}
@@ -124,12 +124,12 @@ func strays(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 }
 
 // expire removes the expired pins, and reports whether there were any.
-func (b *book) expire(now time.Time) (changed bool) {
+func (b *pinStore) expire(now time.Time) (changed bool) {
 	for port, pins := range b.ports {
 		for hash, p := range pins {
 			if !p.until.After(now) {
 				delete(pins, hash)
-				delete(b.shown, port)
+				delete(b.snapshots, port)
 				changed = true
 			}
 		}
@@ -142,19 +142,19 @@ func (b *book) expire(now time.Time) (changed bool) {
 }
 
 // pins returns the pins of a port, or nil if it has none. It returns the same pointer until the pins change.
-func (b *book) pins(port forward.Key) *Pins {
-	if b.shown[port] == nil && len(b.ports[port]) > 0 {
+func (b *pinStore) pins(port forward.Key) *Pins {
+	if b.snapshots[port] == nil && len(b.ports[port]) > 0 {
 		p := &Pins{Nodes: make(map[uint32]netip.Addr, len(b.ports[port]))}
 		for hash, pin := range b.ports[port] {
 			p.Nodes[hash] = pin.node
 		}
-		b.shown[port] = p
+		b.snapshots[port] = p
 	}
-	return b.shown[port]
+	return b.snapshots[port]
 }
 
 // logAfter returns the log entries with a sequence number above the given one.
-func (b *book) after(sequence uint64) []logEntry {
+func (b *pinStore) logAfter(sequence uint64) []logEntry {
 	at, _ := slices.BinarySearchFunc(b.log, sequence+1, func(e logEntry, n uint64) int { return cmp.Compare(e.sequence, n) })
 	return b.log[at:]
 }

@@ -14,65 +14,65 @@ import (
 //
 // In IPVS mode, kube-proxy configures ClusterIPs and load balancer addresses on all nodes. Without strictARP, the nodes reply to ARP
 // for both, so with DSR they would take over the service's address. A reply for the ClusterIP reveals this before DSR is turned on.
-type target struct {
+type arpTarget struct {
 	iface     string
 	clusterIP netip.Addr
 }
 
-type probe struct {
-	next     time.Time
+type arpProbe struct {
+	nextRun  time.Time
 	obstacle string // the reason why DSR is unsafe, or ""
 	missed   bool   // one probe got no reply; a second one in a row clears the obstacle
 }
 
 // arpTarget returns the port's probe target, and false if the port needs no probe. IPv6 never needs one, because a node replies to
 // neighbor discovery only for the addresses of the receiving interface.
-func (p *port) target() (target, bool) {
-	if p.wish == nil {
-		return target{}, false
+func (p *port) arpTarget() (arpTarget, bool) {
+	if p.requested == nil {
+		return arpTarget{}, false
 	}
-	return target{p.Interface, p.wish.ClusterIP}, p.Obstacle == "" && p.Interface != "" && p.wish.ClusterIP.Is4()
+	return arpTarget{p.Interface, p.requested.ClusterIP}, p.Obstacle == "" && p.Interface != "" && p.requested.ClusterIP.Is4()
 }
 
 // runARPProbes sends the probes that are due, and updates their obstacles.
-func (k *Keeper) probe(ctx context.Context) {
+func (k *Manager) runARPProbes(ctx context.Context) {
 	k.mu.Lock()
-	wanted := map[target]probe{}
+	wanted := map[arpTarget]arpProbe{}
 	for _, p := range k.ports {
-		if t, needed := p.target(); needed {
-			wanted[t] = k.probes[t]
+		if t, needed := p.arpTarget(); needed {
+			wanted[t] = k.arpProbes[t]
 		}
 	}
-	maps.DeleteFunc(k.probes, func(t target, _ probe) bool { _, stays := wanted[t]; return !stays })
+	maps.DeleteFunc(k.arpProbes, func(t arpTarget, _ arpProbe) bool { _, stays := wanted[t]; return !stays })
 	k.mu.Unlock()
 	for t, old := range wanted {
-		if time.Now().Before(old.next) {
+		if time.Now().Before(old.nextRun) {
 			continue
 		}
-		next := probe{next: time.Now().Add(probeInterval)}
+		result := arpProbe{nextRun: time.Now().Add(probeInterval)}
 		switch hardware, answered, err := k.Probe(ctx, t.iface, t.clusterIP); {
 		case err != nil: // the link is down; the next tick tries again
 			continue
 		case answered && old.obstacle == "":
-			next.obstacle = fmt.Sprintf("the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
+			result.obstacle = fmt.Sprintf("the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
 				"and would take the address of the Service over: set ipvs.strictARP to true", hardware, t.clusterIP)
 		case answered || old.obstacle != "" && !old.missed:
-			next.obstacle = old.obstacle
-			next.missed = !answered
+			result.obstacle = old.obstacle
+			result.missed = !answered
 		}
 		k.mu.Lock()
-		k.probes[t] = next
-		k.changed = k.changed || next.obstacle != old.obstacle
+		k.arpProbes[t] = result
+		k.changed = k.changed || result.obstacle != old.obstacle
 		k.mu.Unlock()
 	}
 }
 
 // localVerdict says whether this host can serve a port with DSR, regardless of the other hosts. The caller must hold the lock.
-func (k *Keeper) ownVerdict(p *port) forward.Verdict {
-	t, needed := p.target()
-	result, probed := k.probes[t]
+func (k *Manager) localVerdict(p *port) forward.Verdict {
+	t, needed := p.arpTarget()
+	result, probed := k.arpProbes[t]
 	switch {
-	case p.wish == nil:
+	case p.requested == nil:
 		return forward.Verdict{}
 	case p.Obstacle != "":
 		return forward.Verdict{Obstacle: p.Obstacle}
@@ -84,7 +84,7 @@ func (k *Keeper) ownVerdict(p *port) forward.Verdict {
 
 // Verdicts says for each port whether all hosts can serve it with DSR, or else why not. If another host merely does not offer the
 // port, that is reported only after gracePeriod. Ports with an empty verdict are omitted.
-func (k *Keeper) Verdicts() map[forward.Key]forward.Verdict {
+func (k *Manager) Verdicts() map[forward.Key]forward.Verdict {
 	metadata := k.Members()
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -95,25 +95,25 @@ func (k *Keeper) Verdicts() map[forward.Key]forward.Verdict {
 	}
 	all := map[forward.Key]forward.Verdict{}
 	for key, p := range k.ports {
-		v := k.ownVerdict(p)
-		d := k.doubtOf(key)
-		if d.text == "" || !v.Ready {
-			p.doubted = time.Time{}
+		verdict := k.localVerdict(p)
+		blockedBy := k.blockerOf(key)
+		if blockedBy.message == "" || !verdict.Ready {
+			p.blockedSince = time.Time{}
 		} else {
-			v.Ready = false
-			if p.doubted.IsZero() {
-				p.doubted = time.Now()
+			verdict.Ready = false
+			if p.blockedSince.IsZero() {
+				p.blockedSince = time.Now()
 			}
 		}
-		if !p.doubted.IsZero() && (d.said || time.Since(p.doubted) > gracePeriod) {
-			v.Obstacle = d.text
+		if !p.blockedSince.IsZero() && (blockedBy.explicit || time.Since(p.blockedSince) > gracePeriod) {
+			verdict.Obstacle = blockedBy.message
 		}
-		v.InUse = k.inUse(key, p)
-		v.LeftOut = p.choice.leftOut
-		v.Fault = p.choice.reason
-		v.Fallback = p.choice.fallback
-		if !v.Equal(forward.Verdict{}) {
-			all[key] = v
+		verdict.InUse = k.inUse(key, p)
+		verdict.LeftOut = p.choice.excluded
+		verdict.Fault = p.choice.reason
+		verdict.Fallback = p.choice.fallback
+		if !verdict.Equal(forward.Verdict{}) {
+			all[key] = verdict
 		}
 	}
 	return all

@@ -50,14 +50,14 @@ func Owner(p Policy, candidates []Candidate, current Host) Host {
 	if len(ranked) == 0 {
 		return ""
 	}
-	at := slices.IndexFunc(ranked, func(c Candidate) bool { return c.Host == current })
-	if at < 0 {
+	ownerRank := slices.IndexFunc(ranked, func(c Candidate) bool { return c.Host == current })
+	if ownerRank < 0 {
 		return ranked[0].Host
 	}
-	owner := ranked[at]
-	for _, c := range ranked[:at] {
-		leaves := owner.Draining && !c.Draining
-		if leaves || c.Settled && !p.NoPreempt {
+	owner := ranked[ownerRank]
+	for _, c := range ranked[:ownerRank] {
+		mustHandOver := owner.Draining && !c.Draining
+		if mustHandOver || c.Settled && !p.NoPreempt {
 			return c.Host
 		}
 	}
@@ -90,10 +90,10 @@ func compare(vip string, a, b Candidate) int {
 	if a.Level != b.Level {
 		return a.Level - b.Level
 	}
-	if pa, pb := priority(a), priority(b); pa != pb {
+	if pa, pb := effectivePriority(a), effectivePriority(b); pa != pb {
 		return pb - pa
 	}
-	if ha, hb := weight(a.Host, vip), weight(b.Host, vip); ha != hb {
+	if ha, hb := rendezvousHash(a.Host, vip), rendezvousHash(b.Host, vip); ha != hb {
 		if ha > hb {
 			return -1
 		}
@@ -102,7 +102,7 @@ func compare(vip string, a, b Candidate) int {
 	return strings.Compare(string(a.Host), string(b.Host))
 }
 
-func priority(c Candidate) int {
+func effectivePriority(c Candidate) int {
 	if c.Priority == 0 {
 		return DefaultPriority
 	}
@@ -111,7 +111,7 @@ func priority(c Candidate) int {
 
 // rendezvousHash hashes a host together with a VIP. With FNV-1a alone, names that differ only in their last letter get similar high
 // bits, and the high bits decide the ranking. So the result is mixed with the finalizer of SplitMix64.
-func weight(host Host, vip string) uint64 {
+func rendezvousHash(host Host, vip string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(host)) // documented never to fail
 	_, _ = h.Write([]byte{0})

@@ -15,7 +15,7 @@ func TestOwner(t *testing.T) {
 		return Candidate{Host: host, Priority: priority, Ready: true, Settled: true}
 	}
 	draining := func(c Candidate) Candidate { c.Draining = true; return c }
-	fresh := func(c Candidate) Candidate { c.Settled = false; return c }
+	unsettled := func(c Candidate) Candidate { c.Settled = false; return c }
 	unready := func(c Candidate) Candidate { c.Ready = false; return c }
 	for name, c := range map[string]struct {
 		noPreempt  bool
@@ -30,14 +30,14 @@ func TestOwner(t *testing.T) {
 		"0 beats 99":                     {candidates: []Candidate{ready("a", 0), ready("c", 99)}, want: "a"},
 		"unready does not count":         {candidates: []Candidate{ready("a", 100), unready(ready("b", 150))}, want: "a"},
 		"preempt":                        {candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "b"},
-		"preempt waits until settled":    {candidates: []Candidate{ready("a", 100), fresh(ready("b", 150))}, current: "a", want: "a"},
-		"the next settled one":           {candidates: []Candidate{ready("a", 100), fresh(ready("b", 150)), ready("c", 120)}, current: "a", want: "c"},
-		"a free VIP waits for nobody":    {candidates: []Candidate{ready("a", 100), fresh(ready("b", 150))}, want: "b"},
+		"preempt waits until settled":    {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150))}, current: "a", want: "a"},
+		"the next settled one":           {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150)), ready("c", 120)}, current: "a", want: "c"},
+		"a free VIP waits for nobody":    {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150))}, want: "b"},
 		"nopreempt":                      {noPreempt: true, candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "a"},
 		"nopreempt, owner unready":       {noPreempt: true, candidates: []Candidate{unready(ready("a", 100)), ready("b", 50)}, current: "a", want: "b"},
 		"nopreempt, owner gone":          {noPreempt: true, candidates: []Candidate{ready("b", 50)}, current: "a", want: "b"},
 		"draining gives away":            {candidates: []Candidate{draining(ready("a", 200)), ready("b", 1)}, current: "a", want: "b"},
-		"draining waits for no settling": {noPreempt: true, candidates: []Candidate{draining(ready("a", 200)), fresh(ready("b", 1))}, current: "a", want: "b"},
+		"draining waits for no settling": {noPreempt: true, candidates: []Candidate{draining(ready("a", 200)), unsettled(ready("b", 1))}, current: "a", want: "b"},
 		"draining keeps what none takes": {candidates: []Candidate{draining(ready("a", 200)), unready(ready("b", 1))}, current: "a", want: "a"},
 		"all drain: no moves":            {noPreempt: true, candidates: []Candidate{draining(ready("a", 1)), draining(ready("b", 9))}, current: "a", want: "a"},
 		"draining as the last resort":    {candidates: []Candidate{draining(ready("a", 200))}, current: "b", want: "a"},
@@ -50,8 +50,8 @@ func TestOwner(t *testing.T) {
 	}
 }
 
-// candidates draws up to 6 hosts with unique names.
-func candidates(t *rapid.T) []Candidate {
+// drawCandidates draws up to 6 hosts with unique names.
+func drawCandidates(t *rapid.T) []Candidate {
 	n := rapid.IntRange(0, 6).Draw(t, "hosts")
 	list := make([]Candidate, n)
 	for i := range list {
@@ -64,23 +64,23 @@ func candidates(t *rapid.T) []Candidate {
 }
 
 // The same candidates must yield the same owner in any order, and that owner must be ready.
-func TestEqualViewsGiveOneOwner(t *testing.T) {
+func TestOwnerDoesNotDependOnCandidateOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		list := candidates(t)
+		list := drawCandidates(t)
 		p := Policy{VIP: rapid.StringN(0, 8, -1).Draw(t, "vip"), NoPreempt: rapid.Bool().Draw(t, "nopreempt")}
 		current := rapid.SampledFrom([]Host{"", "host0", "host1", "gone"}).Draw(t, "current")
 		owner := Owner(p, list, current)
 		if got := Owner(p, rapid.Permutation(list).Draw(t, "order"), current); got != owner {
 			t.Fatalf("%q in one order, %q in another", owner, got)
 		}
-		can := slices.ContainsFunc(list, func(c Candidate) bool { return c.Ready })
-		at := slices.IndexFunc(list, func(c Candidate) bool { return c.Host == owner })
-		if can != (owner != "") || at >= 0 && !list[at].Ready {
+		anyReady := slices.ContainsFunc(list, func(c Candidate) bool { return c.Ready })
+		ownerIndex := slices.IndexFunc(list, func(c Candidate) bool { return c.Host == owner })
+		if anyReady != (owner != "") || ownerIndex >= 0 && !list[ownerIndex].Ready {
 			t.Fatalf("owner %q of %+v", owner, list)
 		}
 		if again := Owner(p, list, owner); again != owner && !p.NoPreempt && current == "" {
 			// A settled host that has just won an unowned VIP must keep it when the election is repeated.
-			if list[at].Settled {
+			if list[ownerIndex].Settled {
 				t.Fatalf("the first election chose %q, the second %q", owner, again)
 			}
 		}
@@ -90,7 +90,7 @@ func TestEqualViewsGiveOneOwner(t *testing.T) {
 // When a host leaves, only its own VIPs move. When it returns, it gets exactly those VIPs back.
 func TestMinimalMovement(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		list := candidates(t)
+		list := drawCandidates(t)
 		for i := range list {
 			list[i].Ready, list[i].Settled, list[i].Draining = true, true, false
 		}
@@ -98,15 +98,15 @@ func TestMinimalMovement(t *testing.T) {
 			return
 		}
 		gone := list[rapid.IntRange(0, len(list)-1).Draw(t, "gone")].Host
-		left := slices.DeleteFunc(slices.Clone(list), func(c Candidate) bool { return c.Host == gone })
+		remaining := slices.DeleteFunc(slices.Clone(list), func(c Candidate) bool { return c.Host == gone })
 		for i := range 50 {
 			p := Policy{VIP: fmt.Sprintf("192.0.2.%d", i)}
-			with, without := Owner(p, list, ""), Owner(p, left, "")
-			if with != gone && with != without {
-				t.Fatalf("%s moved from %s to %s although %s left", p.VIP, with, without, gone)
+			ownerBefore, ownerAfter := Owner(p, list, ""), Owner(p, remaining, "")
+			if ownerBefore != gone && ownerBefore != ownerAfter {
+				t.Fatalf("%s moved from %s to %s although %s left", p.VIP, ownerBefore, ownerAfter, gone)
 			}
-			if back := Owner(p, list, without); back != with {
-				t.Fatalf("%s is at %s after %s came back, was at %s", p.VIP, back, gone, with)
+			if back := Owner(p, list, ownerAfter); back != ownerBefore {
+				t.Fatalf("%s is at %s after %s came back, was at %s", p.VIP, back, gone, ownerBefore)
 			}
 		}
 	})
@@ -137,7 +137,7 @@ func TestSpread(t *testing.T) {
 
 func TestBetterIsATotalOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		list := candidates(t)
+		list := drawCandidates(t)
 		for _, a := range list {
 			for _, b := range list {
 				// For two different hosts, exactly one must be better than the other.

@@ -27,7 +27,7 @@ const addressBytes = 6
 
 // interfacePollInterval is how often Receive checks whether a lost interface is back. It has to poll, because a packet socket reports
 // the loss of its interface, but not its return.
-const returnPeriod = 100 * time.Millisecond
+const interfacePollInterval = 100 * time.Millisecond
 
 // Socket is a packet socket on one interface. It is safe for concurrent use, except that only one goroutine may call Receive.
 type Socket struct {
@@ -38,8 +38,8 @@ type Socket struct {
 	closed   chan struct{}
 	closing  sync.Once
 
-	mu    sync.Mutex // guards boundIndex, and serializes the calls of bind
-	bound int        // the interface that the socket is bound to; 0 forces a new bind
+	mu         sync.Mutex // guards boundIndex, and serializes the calls of bind
+	boundIndex int        // the interface that the socket is bound to; 0 forces a new bind
 }
 
 // Open opens a socket that receives the interface's frames of one EtherType. With EtherType 0, the socket only sends. Open uses the
@@ -63,7 +63,7 @@ func Open(iface string, etherType uint16) (*Socket, error) {
 	}
 	return &Socket{
 		name: iface, protocol: networkOrder(etherType), conn: conn, raw: raw,
-		closed: make(chan struct{}), bound: found.Index,
+		closed: make(chan struct{}), boundIndex: found.Index,
 	}, nil
 }
 
@@ -88,12 +88,12 @@ func (s *Socket) Send(frame []byte) error {
 	if _, err := s.Index(); err != nil {
 		return err
 	}
-	var sent error
+	var writeErr error
 	err := s.raw.Write(func(fd uintptr) bool {
-		_, sent = unix.Write(int(fd), frame)
-		return !errors.Is(sent, unix.EAGAIN)
+		_, writeErr = unix.Write(int(fd), frame)
+		return !errors.Is(writeErr, unix.EAGAIN)
 	})
-	if err = errors.Join(err, sent); err != nil {
+	if err = errors.Join(err, writeErr); err != nil {
 		s.unbind()
 		return fmt.Errorf("send a frame on %s: %w", s.name, err)
 	}
@@ -108,7 +108,7 @@ func (s *Socket) Receive(buffer []byte) (int, error) {
 		if err == nil {
 			return length, nil
 		}
-		if !s.comeBack() {
+		if !s.awaitInterface() {
 			return 0, net.ErrClosed
 		}
 	}
@@ -116,7 +116,7 @@ func (s *Socket) Receive(buffer []byte) (int, error) {
 
 // awaitInterface waits until the interface exists, and binds the socket to it. Simply reading again would block forever, because the
 // socket reports a deleted interface only once. It returns false if the socket is closed.
-func (s *Socket) comeBack() bool {
+func (s *Socket) awaitInterface() bool {
 	s.unbind()
 	for s.pause() {
 		if _, err := s.Index(); err == nil {
@@ -130,12 +130,12 @@ func (s *Socket) comeBack() bool {
 func (s *Socket) unbind() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.bound = 0
+	s.boundIndex = 0
 }
 
 // pause sleeps for interfacePollInterval. It returns false if the socket is closed.
 func (s *Socket) pause() bool {
-	t := time.NewTimer(returnPeriod)
+	t := time.NewTimer(interfacePollInterval)
 	defer t.Stop()
 	select {
 	case <-s.closed:
@@ -151,21 +151,21 @@ func (s *Socket) Index() (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	index := 0
-	err := s.control(func(fd int) (err error) {
-		if index, err = indexOf(fd, s.name); err != nil || index == s.bound {
+	err := s.withFD(func(fd int) (err error) {
+		if index, err = indexOf(fd, s.name); err != nil || index == s.boundIndex {
 			return err
 		}
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: s.protocol, Ifindex: index})
 	})
 	if errors.Is(err, unix.ENODEV) {
 		// A recreated interface needs a new bind, even if it gets the same index.
-		s.bound = 0
+		s.boundIndex = 0
 		return 0, fmt.Errorf("interface %s: %w", s.name, ErrNoInterface)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("interface %s: %w", s.name, err)
 	}
-	s.bound = index
+	s.boundIndex = index
 	return index, nil
 }
 
@@ -174,25 +174,25 @@ func (s *Socket) HardwareAddr() (net.HardwareAddr, error) {
 	if _, err := s.Index(); err != nil {
 		return nil, err
 	}
-	var own net.HardwareAddr
-	err := s.control(func(fd int) error {
+	var address net.HardwareAddr
+	err := s.withFD(func(fd int) error {
 		// For a packet socket, getsockname returns the current hardware address of the bound interface.
 		name, err := unix.Getsockname(fd)
 		if link, ok := name.(*unix.SockaddrLinklayer); ok && link.Halen == addressBytes {
-			own = append(own, link.Addr[:addressBytes]...)
+			address = append(address, link.Addr[:addressBytes]...)
 		}
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("hardware address of %s: %w", s.name, err)
 	}
-	if own == nil {
+	if address == nil {
 		return nil, fmt.Errorf("interface %s: %w", s.name, ErrNotEthernet)
 	}
-	return own, nil
+	return address, nil
 }
 
-func (s *Socket) control(f func(fd int) error) error {
+func (s *Socket) withFD(f func(fd int) error) error {
 	var inner error
 	if err := s.raw.Control(func(fd uintptr) { inner = f(int(fd)) }); err != nil {
 		return err

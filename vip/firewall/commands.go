@@ -28,12 +28,12 @@ type Opening struct {
 }
 
 // portRange is an Opening for the consecutive ports from Port to last.
-type span struct {
+type portRange struct {
 	Opening
 	last uint16
 }
 
-func (s span) ports(separator string) string {
+func (s portRange) ports(separator string) string {
 	if s.last == s.Port {
 		return strconv.Itoa(int(s.Port))
 	}
@@ -41,14 +41,14 @@ func (s span) ports(separator string) string {
 }
 
 // mergeIntoRanges combines the openings that differ only in consecutive ports.
-func spans(openings []Opening) (list []span) {
+func mergeIntoRanges(openings []Opening) (list []portRange) {
 	for _, o := range slices.SortedFunc(slices.Values(openings), func(a, b Opening) int {
 		return cmp.Or(cmp.Compare(a.Interface, b.Interface), a.From.Compare(b.From), cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
 	}) {
 		if n := len(list) - 1; n >= 0 && list[n].From == o.From && list[n].Protocol == o.Protocol && list[n].Interface == o.Interface && o.Port-list[n].last <= 1 {
 			list[n].last = o.Port
 		} else {
-			list = append(list, span{o, o.Port})
+			list = append(list, portRange{o, o.Port})
 		}
 	}
 	return list
@@ -80,18 +80,18 @@ func (s *script) String() string {
 }
 
 // insertAcceptRule adds the command that inserts an accept rule at the top of an nftables or iptables chain.
-func (s *script) insert(c Chain, nftMatch, iptablesMatch string) {
+func (s *script) insertAcceptRule(c Chain, nftMatch, iptablesMatch string) {
 	s.volatile = true
 	if t := c.table; t.program == nft {
-		s.add("nft insert rule %s %s %s %s accept", t.family, shell.Word(t.name), shell.Word(c.name), nftMatch)
+		s.add("nft insert rule %s %s %s %s accept", t.family, shell.Quote(t.name), shell.Quote(c.name), nftMatch)
 	} else {
-		s.add("%s -I %s %s -j ACCEPT", t.iptables(), shell.Word(c.name), iptablesMatch)
+		s.add("%s -I %s %s -j ACCEPT", t.iptablesCommand(), shell.Quote(c.name), iptablesMatch)
 	}
 }
 
 // iptablesCommand returns the command that edits the table, such as "ip6tables-legacy". It names the backend explicitly, because plain
 // "iptables" may use the other backend.
-func (t *table) iptables() string {
+func (t *table) iptablesCommand() string {
 	command := t.family + strings.TrimPrefix(string(t.program), "ip")
 	if t.name != "filter" {
 		command += " -t " + t.name
@@ -101,18 +101,18 @@ func (t *table) iptables() string {
 
 // OpenCommand returns a command line that opens the ports in every input chain that might block them, or "" if there is no such chain.
 // The command may be followed by advice that starts with ", and ".
-func (all Chains) Open(openings []Opening) string {
+func (all Chains) OpenCommand(openings []Opening) string {
 	var s script
-	for _, o := range spans(openings) {
+	for _, o := range mergeIntoRanges(openings) {
 		for _, c := range all.Suspects(Input, o.From) {
-			s.open(c, o)
+			s.addOpenCommand(c, o)
 		}
 	}
 	return s.String()
 }
 
-func (s *script) open(c Chain, o span) {
-	everybody := o.From.IsUnspecified()
+func (s *script) addOpenCommand(c Chain, o portRange) {
+	anyClient := o.From.IsUnspecified()
 	nftFamily := ipv4
 	richFamily := "ipv4"
 	if o.From.Is6() {
@@ -123,21 +123,21 @@ func (s *script) open(c Chain, o span) {
 	iptablesMatch := "-p " + o.Protocol + " --dport " + o.ports(":")
 	zone := ""
 	if name := c.table.zones[o.Interface]; name != "" {
-		zone = " --zone=" + shell.Word(name)
+		zone = " --zone=" + shell.Quote(name)
 	}
 	switch p := c.table.program; {
-	case p == ufw && everybody:
+	case p == ufw && anyClient:
 		s.add("ufw allow %s/%s", o.ports(":"), o.Protocol)
 	case p == ufw:
 		s.add("ufw allow from %s to any port %s proto %s", o.From, o.ports(":"), o.Protocol)
-	case p == firewalld && everybody:
+	case p == firewalld && anyClient:
 		s.add("firewall-cmd --permanent%s --add-port=%s/%s", zone, o.ports("-"), o.Protocol)
 	case p == firewalld:
 		s.add("firewall-cmd --permanent%s --add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'", zone, richFamily, o.From, o.ports("-"), o.Protocol)
-	case everybody:
-		s.insert(c, nftMatch, iptablesMatch)
+	case anyClient:
+		s.insertAcceptRule(c, nftMatch, iptablesMatch)
 	default:
-		s.insert(c, fmt.Sprintf("%s saddr %s %s", nftFamily, o.From, nftMatch), fmt.Sprintf("-s %s %s", o.From, iptablesMatch))
+		s.insertAcceptRule(c, fmt.Sprintf("%s saddr %s %s", nftFamily, o.From, nftMatch), fmt.Sprintf("-s %s %s", o.From, iptablesMatch))
 	}
 	if c.table.program == firewalld {
 		s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
@@ -146,7 +146,7 @@ func (s *script) open(c Chain, o span) {
 
 // AllowForwardingCommand returns a command line, in the format of OpenCommand, that makes these forward chains accept the connections
 // which headgate forwards in the kernel.
-func (all Chains) Admit() string {
+func (all Chains) AllowForwardingCommand() string {
 	var s script
 	for _, c := range all {
 		switch c.table.program {
@@ -158,7 +158,7 @@ func (all Chains) Admit() string {
 			s.add("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf")
 			s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
 		case nft, iptables, legacy:
-			s.insert(c, MarkMatch(), iptablesMarkMatch())
+			s.insertAcceptRule(c, MarkMatch(), iptablesMarkMatch())
 		}
 	}
 	return s.String()

@@ -41,7 +41,7 @@ type table struct {
 	// no reason to open a port.
 	dropsPorts bool
 	// acceptsServices is set if a rule accepts the connections that headgate forwards in the kernel.
-	admits bool
+	acceptsServices bool
 	// zones maps interfaces to their firewalld zones. An interface that is not listed is in the default zone.
 	zones map[string]string
 }
@@ -52,7 +52,7 @@ type Chain struct {
 	name  string
 	hook  Hook
 	// dropsByDefault is set if the chain's policy or an unconditional rule drops packets.
-	drops bool
+	dropsByDefault bool
 }
 
 // Chains is a list of base chains, which may belong to different firewalls.
@@ -64,9 +64,9 @@ func Read(ctx context.Context) (Chains, error) {
 	if err != nil {
 		return nil, err
 	}
-	four, err4 := readLegacy(ctx, ipv4)
-	six, err6 := readLegacy(ctx, ipv6)
-	return append(append(chains, four...), six...), errors.Join(err4, err6)
+	legacy4, err4 := readLegacy(ctx, ipv4)
+	legacy6, err6 := readLegacy(ctx, ipv6)
+	return append(append(chains, legacy4...), legacy6...), errors.Join(err4, err6)
 }
 
 // String returns the chain's name for use in messages.
@@ -77,32 +77,34 @@ func (c Chain) String() string {
 	case ufw:
 		return "ufw (" + map[string]string{ipv4: "IPv4", ipv6: "IPv6"}[t.family] + ")"
 	case iptables, legacy:
-		return "the chain " + c.name + " of " + t.iptables()
+		return "the chain " + c.name + " of " + t.iptablesCommand()
 	case nft:
 	}
 	return "the nftables chain " + c.table.family + " " + c.table.name + " " + c.name
 }
 
 // AppliesTo reports whether the chain processes packets of the address's family.
-func (c Chain) Sees(a netip.Addr) bool {
+func (c Chain) AppliesTo(a netip.Addr) bool {
 	return c.table.family == inet || (c.table.family == ipv4) == a.Is4()
 }
 
 // Closed returns the chains of a hook that drop packets by default. It omits forward chains that already accept headgate's connections.
 func (all Chains) Closed(h Hook) Chains {
-	return all.where(func(c Chain) bool { return c.hook == h && c.drops && (h != Forward || !c.table.admits) })
+	return all.filter(func(c Chain) bool {
+		return c.hook == h && c.dropsByDefault && (h != Forward || !c.table.acceptsServices)
+	})
 }
 
 // Suspects returns the chains that might drop headgate's traffic, either by default or by port. family is any address of the IP family.
 func (all Chains) Suspects(h Hook, family netip.Addr) Chains {
-	return all.where(func(c Chain) bool {
-		return c.hook == h && c.Sees(family) && (c.drops || c.table.dropsPorts) && (h == Input || !c.table.admits)
+	return all.filter(func(c Chain) bool {
+		return c.hook == h && c.AppliesTo(family) && (c.dropsByDefault || c.table.dropsPorts) && (h == Input || !c.table.acceptsServices)
 	})
 }
 
-func (all Chains) where(is func(Chain) bool) (list Chains) {
+func (all Chains) filter(keep func(Chain) bool) (list Chains) {
 	for _, c := range all {
-		if is(c) {
+		if keep(c) {
 			list = append(list, c)
 		}
 	}
@@ -110,4 +112,4 @@ func (all Chains) where(is func(Chain) bool) (list Chains) {
 }
 
 // indicatesUFW reports whether a chain exists only while ufw is enabled. ufw leaves its other chains behind when it is disabled.
-func ufwChain(name string) bool { return name == "ufw-user-input" || name == "ufw6-user-input" }
+func indicatesUFW(name string) bool { return name == "ufw-user-input" || name == "ufw6-user-input" }

@@ -15,40 +15,40 @@ import (
 // suggested to open the ports and to allow headgate's forwarded connections, or "" if none is needed. The test also runs that command.
 //
 // test/system/doctor tests the suggestions with real traffic, and with ufw and firewalld.
-func TestCommands(t *testing.T) {
+func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft", "iptables"))
 	const (
 		// The two placeholders are the chain's hook and its rule.
-		chain = "nft 'add table inet f; add chain inet f c { type filter hook %s priority 10; }; add rule inet f c %s'"
-		admit = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
+		nftSetup       = "nft 'add table inet f; add chain inet f c { type filter hook %s priority 10; }; add rule inet f c %s'"
+		allowForwarded = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
 	)
-	everybody, host := netip.IPv4Unspecified(), netip.MustParseAddr("2001:db8::2")
-	openings := []Opening{{From: everybody, Protocol: "tcp", Port: 81}, {From: everybody, Protocol: "tcp", Port: 80}, {From: host, Protocol: "udp", Port: 7946}}
-	for rules, want := range map[string]string{
+	anyClient, host := netip.IPv4Unspecified(), netip.MustParseAddr("2001:db8::2")
+	openings := []Opening{{From: anyClient, Protocol: "tcp", Port: 81}, {From: anyClient, Protocol: "tcp", Port: 80}, {From: host, Protocol: "udp", Port: 7946}}
+	for setup, want := range map[string]string{
 		"true": "",
-		fmt.Sprintf(chain, "forward", "tcp dport 25 drop"):                               "",
-		fmt.Sprintf(chain, "forward", "counter reject"):                                  "nft insert rule inet f c ct mark and 0x10000000 != 0 accept",
-		fmt.Sprintf(chain, "forward", "ct status dnat accept; add rule inet f c reject"): "",
-		fmt.Sprintf(chain, "input", "tcp dport 80 ip saddr 192.0.2.7 reject"):            "",
-		fmt.Sprintf(chain, "input", "tcp dport 80 drop"):                                 "nft insert rule inet f c tcp dport 80-81 accept && nft insert rule inet f c ip6 saddr 2001:db8::2 udp dport 7946 accept",
+		fmt.Sprintf(nftSetup, "forward", "tcp dport 25 drop"):                               "",
+		fmt.Sprintf(nftSetup, "forward", "counter reject"):                                  "nft insert rule inet f c ct mark and 0x10000000 != 0 accept",
+		fmt.Sprintf(nftSetup, "forward", "ct status dnat accept; add rule inet f c reject"): "",
+		fmt.Sprintf(nftSetup, "input", "tcp dport 80 ip saddr 192.0.2.7 reject"):            "",
+		fmt.Sprintf(nftSetup, "input", "tcp dport 80 drop"):                                 "nft insert rule inet f c tcp dport 80-81 accept && nft insert rule inet f c ip6 saddr 2001:db8::2 udp dport 7946 accept",
 
-		"iptables-nft -P FORWARD DROP":                                  "iptables-nft " + admit,
-		"iptables-nft -P FORWARD DROP; iptables-nft " + admit:           "",
-		"iptables-nft -A INPUT -m comment --comment all -j REJECT":      "iptables-nft -I INPUT -p tcp --dport 80:81 -j ACCEPT",
-		"iptables-nft -t mangle -P INPUT DROP":                          "iptables-nft -t mangle -I INPUT -p tcp --dport 80:81 -j ACCEPT",
-		"iptables-legacy -P FORWARD DROP":                               "iptables-legacy " + admit,
-		"iptables-legacy -P FORWARD DROP; iptables-legacy " + admit:     "",
-		"iptables-legacy -A INPUT -s 192.0.2.7 -j DROP":                 "",
-		"iptables-legacy -A INPUT -p tcp --dport 80 -j DROP":            "iptables-legacy -I INPUT -p tcp --dport 80:81 -j ACCEPT",
-		"ip6tables-legacy -A INPUT -j REJECT":                           "ip6tables-legacy -I INPUT -s 2001:db8::2 -p udp --dport 7946 -j ACCEPT",
-		"iptables-legacy -P FORWARD DROP; iptables-nft -P FORWARD DROP": "iptables-nft " + admit + " && iptables-legacy " + admit,
+		"iptables-nft -P FORWARD DROP":                                       "iptables-nft " + allowForwarded,
+		"iptables-nft -P FORWARD DROP; iptables-nft " + allowForwarded:       "",
+		"iptables-nft -A INPUT -m comment --comment all -j REJECT":           "iptables-nft -I INPUT -p tcp --dport 80:81 -j ACCEPT",
+		"iptables-nft -t mangle -P INPUT DROP":                               "iptables-nft -t mangle -I INPUT -p tcp --dport 80:81 -j ACCEPT",
+		"iptables-legacy -P FORWARD DROP":                                    "iptables-legacy " + allowForwarded,
+		"iptables-legacy -P FORWARD DROP; iptables-legacy " + allowForwarded: "",
+		"iptables-legacy -A INPUT -s 192.0.2.7 -j DROP":                      "",
+		"iptables-legacy -A INPUT -p tcp --dport 80 -j DROP":                 "iptables-legacy -I INPUT -p tcp --dport 80:81 -j ACCEPT",
+		"ip6tables-legacy -A INPUT -j REJECT":                                "ip6tables-legacy -I INPUT -s 2001:db8::2 -p udp --dport 7946 -j ACCEPT",
+		"iptables-legacy -P FORWARD DROP; iptables-nft -P FORWARD DROP":      "iptables-nft " + allowForwarded + " && iptables-legacy " + allowForwarded,
 	} {
 		err := netns.New(t).Do(func() error {
-			if out, err := exec.CommandContext(t.Context(), "sh", "-ec", rules).CombinedOutput(); err != nil {
+			if out, err := exec.CommandContext(t.Context(), "sh", "-ec", setup).CombinedOutput(); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			all, err := Read(t.Context())
-			got, _, _ := strings.Cut(all.Open(openings)+all.Closed(Forward).Admit(), ", and ") // cut off the advice after the command
+			got, _, _ := strings.Cut(all.OpenCommand(openings)+all.Closed(Forward).AllowForwardingCommand(), ", and ") // cut off the advice after the command
 			if err != nil || got != want {
 				return fmt.Errorf("got %q (%w), want %q", got, err, want)
 			}
@@ -61,7 +61,7 @@ func TestCommands(t *testing.T) {
 			return nil
 		})
 		if err != nil {
-			t.Errorf("%s: %v", rules, err)
+			t.Errorf("%s: %v", setup, err)
 		}
 	}
 }

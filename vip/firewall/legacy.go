@@ -18,9 +18,9 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 		return nil, nil
 	}
 	t := &table{family: family, name: "filter", program: legacy}
-	path, err := exec.LookPath(t.iptables() + "-save")
+	path, err := exec.LookPath(t.iptablesCommand() + "-save")
 	if err != nil { // after su, root's PATH often lacks /usr/sbin
-		path = "/usr/sbin/" + t.iptables() + "-save"
+		path = "/usr/sbin/" + t.iptablesCommand() + "-save"
 	}
 	text, err := exec.CommandContext(ctx, path, "-t", "filter").Output()
 	if err != nil {
@@ -31,22 +31,22 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 		switch words := strings.Fields(line); {
 		case len(words) < 2:
 		case words[0] == "-A": // a rule, such as "-A INPUT -p tcp --dport 80 -j DROP"
-			chains.note(t, words[1], parseArguments(words[2:]))
+			chains.recordRule(t, words[1], parseLegacyRule(words[2:]))
 		case strings.HasPrefix(words[0], ":"): // a chain and its policy, such as ":INPUT DROP [0:0]"
-			t.recognize(words[0][1:])
-			chains.note(t, words[0][1:], rule{drops: words[1] == "DROP"})
+			t.detectProgram(words[0][1:])
+			chains.recordRule(t, words[0][1:], rule{drops: words[1] == "DROP"})
 		}
 	}
 	return chains, nil
 }
 
 // parseLegacyRule summarizes a rule from its arguments after the chain name. A rule that starts with -j has no conditions.
-func parseArguments(words []string) rule {
-	has := func(parts ...string) bool {
+func parseLegacyRule(words []string) rule {
+	hasAny := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(" "+strings.Join(words, " ")+" ", " "+part+" ") })
 	}
 	return rule{
-		drops: has("-j DROP", "-j REJECT"), accepts: has("-j ACCEPT"), conditional: slices.Index(words, "-j") != 0,
-		ports: has("--dport", "--dports"), addresses: has("-s", "-d", "--match-set"), ours: has(iptablesMarkMatch()),
+		drops: hasAny("-j DROP", "-j REJECT"), accepts: hasAny("-j ACCEPT"), conditional: slices.Index(words, "-j") != 0,
+		matchesPorts: hasAny("--dport", "--dports"), matchesAddresses: hasAny("-s", "-d", "--match-set"), matchesServices: hasAny(iptablesMarkMatch()),
 	}
 }

@@ -19,7 +19,7 @@ const verdictDrop, verdictAccept = 0, 1
 
 // ReadNFTables reads the base chains of other programs' firewalls over netlink. Unlike Read, it ignores iptables-legacy, and so needs
 // no external command. It calls yield for each chain and rule, so that the caller can let other work run during a long listing.
-func ReadNFTables(rest func()) (chains Chains, err error) {
+func ReadNFTables(yield func()) (chains Chains, err error) {
 	s, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
@@ -28,9 +28,9 @@ func ReadNFTables(rest func()) (chains Chains, err error) {
 	families := map[uint8]string{unix.NFPROTO_INET: inet, unix.NFPROTO_IPV4: ipv4, unix.NFPROTO_IPV6: ipv6}
 	tables := map[[2]string]*table{}
 	// dump lists all chains or all rules, and calls visit for each of them with its table.
-	list := func(kind uint16, each func(*table, nfnetlink.Attributes)) error {
-		return s.Do(nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
-			rest()
+	dump := func(messageType uint16, visit func(*table, nfnetlink.Attributes)) error {
+		return s.Do(nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
+			yield()
 			family, name := families[m.Family], m.Attributes.At(unix.NFTA_CHAIN_TABLE).Text() // NFTA_RULE_TABLE has the same number
 			if family == "" || strings.HasPrefix(name, "headgate_") {
 				return
@@ -39,18 +39,18 @@ func ReadNFTables(rest func()) (chains Chains, err error) {
 			if tables[key] == nil {
 				tables[key] = &table{family: family, name: name, program: nft, zones: map[string]string{}}
 			}
-			each(tables[key], m.Attributes)
+			visit(tables[key], m.Attributes)
 		})
 	}
-	err = errors.Join(list(unix.NFT_MSG_GETCHAIN, func(t *table, a nfnetlink.Attributes) {
+	err = errors.Join(dump(unix.NFT_MSG_GETCHAIN, func(t *table, a nfnetlink.Attributes) {
 		name := a.At(unix.NFTA_CHAIN_NAME).Text()
-		t.recognize(name)
+		t.detectProgram(name)
 		hook := map[uint64]Hook{unix.NF_INET_LOCAL_IN: Input, unix.NF_INET_FORWARD: Forward, unix.NF_INET_LOCAL_OUT: Output}[a.At(unix.NFTA_CHAIN_HOOK).At(unix.NFTA_HOOK_HOOKNUM).Number()]
 		if hook != 0 && a.At(unix.NFTA_CHAIN_TYPE).Text() == "filter" {
 			chains = append(chains, Chain{t, name, hook, a.At(unix.NFTA_CHAIN_POLICY).Number() == verdictDrop})
 		}
-	}), list(unix.NFT_MSG_GETRULE, func(t *table, a nfnetlink.Attributes) {
-		chains.note(t, a.At(unix.NFTA_RULE_CHAIN).Text(), parseExpressions(a.At(unix.NFTA_RULE_EXPRESSIONS)))
+	}), dump(unix.NFT_MSG_GETRULE, func(t *table, a nfnetlink.Attributes) {
+		chains.recordRule(t, a.At(unix.NFTA_RULE_CHAIN).Text(), parseExpressions(a.At(unix.NFTA_RULE_EXPRESSIONS)))
 	}))
 	if err != nil {
 		return nil, fmt.Errorf("read the nftables rules: %w", err)
@@ -59,11 +59,11 @@ func ReadNFTables(rest func()) (chains Chains, err error) {
 }
 
 // detectProgram infers which tool manages the table, from the table's name and the name of one of its chains.
-func (t *table) recognize(chain string) {
+func (t *table) detectProgram(chain string) {
 	switch {
 	case t.name == "firewalld":
 		t.program = firewalld
-	case ufwChain(chain):
+	case indicatesUFW(chain):
 		t.program = ufw
 	case t.program == nft && t.family != inet && (chain == "INPUT" || chain == "FORWARD") && slices.Contains([]string{"filter", "mangle", "security"}, t.name):
 		t.program = iptables
@@ -74,22 +74,22 @@ func (t *table) recognize(chain string) {
 type rule struct {
 	drops, accepts bool
 	// conditional is set if the rule has any condition. matchesServices refers to the connections that headgate forwards in the kernel.
-	conditional, ports, addresses, ours bool
+	conditional, matchesPorts, matchesAddresses, matchesServices bool
 	// iface is the incoming interface that the rule matches, and target is the chain to which it jumps.
 	iface, target string
 }
 
 // recordRule updates the summaries of a table and of one of its chains with a rule.
-func (all Chains) note(t *table, chain string, r rule) {
-	t.dropsPorts = t.dropsPorts || r.drops && r.ports && !r.addresses
-	t.admits = t.admits || r.accepts && r.ours
+func (all Chains) recordRule(t *table, chain string, r rule) {
+	t.dropsPorts = t.dropsPorts || r.drops && r.matchesPorts && !r.matchesAddresses
+	t.acceptsServices = t.acceptsServices || r.accepts && r.matchesServices
 	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>.
-	if zone, is := strings.CutPrefix(r.target, "filter_IN_"); is && t.program == firewalld && r.iface != "" && !strings.HasPrefix(zone, "policy_") {
+	if zone, isZoneChain := strings.CutPrefix(r.target, "filter_IN_"); isZoneChain && t.program == firewalld && r.iface != "" && !strings.HasPrefix(zone, "policy_") {
 		t.zones[r.iface] = zone
 	}
 	for i, c := range all {
 		if c.table == t && c.name == chain && r.drops && !r.conditional {
-			all[i].drops = true
+			all[i].dropsByDefault = true
 		}
 	}
 }
@@ -125,20 +125,20 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 			}
 		case "ct":
 			key := data.At(unix.NFTA_CT_KEY).Number()
-			r.ours = r.ours || key == unix.NFT_CT_STATUS || key == unix.NFT_CT_MARK
+			r.matchesServices = r.matchesServices || key == unix.NFT_CT_STATUS || key == unix.NFT_CT_MARK
 		case "payload":
 			base := data.At(unix.NFTA_PAYLOAD_BASE).Number()
 			size := data.At(unix.NFTA_PAYLOAD_LEN).Number()
-			r.ports = r.ports || base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
-			r.addresses = r.addresses || base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
+			r.matchesPorts = r.matchesPorts || base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
+			r.matchesAddresses = r.matchesAddresses || base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
 		case "match": // an iptables match extension
 			name := data.At(unix.NFTA_MATCH_NAME).Text()
 			if name == "comment" {
 				continue
 			}
-			r.ours = r.ours || name == "connmark" && bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), mark)
-			r.ports = r.ports || name == "tcp" || name == "udp" || name == "multiport"
-			r.addresses = r.addresses || name == "set"
+			r.matchesServices = r.matchesServices || name == "connmark" && bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), mark)
+			r.matchesPorts = r.matchesPorts || name == "tcp" || name == "udp" || name == "multiport"
+			r.matchesAddresses = r.matchesAddresses || name == "set"
 		}
 		r.conditional = true
 	}

@@ -38,14 +38,14 @@ type Assigner struct {
 }
 
 type assignedVIP struct {
-	name    string
-	taken   chan struct{} // capacity 1; signals that ownership has changed
-	recheck chan struct{} // capacity 1; signals that another host may have called the provider
-	tenure  *tenure       // nil while this host does not own the VIP
+	name      string
+	taken     chan struct{} // capacity 1; signals that ownership has changed
+	recheck   chan struct{} // capacity 1; signals that another host may have called the provider
+	ownership *ownership    // nil while this host does not own the VIP
 }
 
-// tenure is one uninterrupted period in which this host owns a VIP.
-type tenure struct {
+// ownership is one uninterrupted period in which this host owns a VIP.
+type ownership struct {
 	assignment Assignment
 	cancel     context.CancelFunc // nil until the first run starts
 }
@@ -61,23 +61,23 @@ func NewAssigner(host string, vips []string, hook Hook, log *slog.Logger) *Assig
 
 // Take tells the Assigner that this host now owns a VIP, which starts the hook for it.
 func (a *Assigner) Take(vip string) {
-	a.replaceTenure(vip, &tenure{assignment: Assignment{VIP: vip, Owner: a.host, State: Assigning}})
+	a.setOwnership(vip, &ownership{assignment: Assignment{VIP: vip, Owner: a.host, State: Assigning}})
 }
 
 // Release cancels a running hook and all retries, so that they cannot take the address away from the next owner.
-func (a *Assigner) Release(vip string) { a.replaceTenure(vip, nil) }
+func (a *Assigner) Release(vip string) { a.setOwnership(vip, nil) }
 
-func (a *Assigner) replaceTenure(vip string, next *tenure) {
+func (a *Assigner) setOwnership(vip string, next *ownership) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, v := range a.vips {
 		if v.name != vip {
 			continue
 		}
-		if v.tenure != nil && v.tenure.cancel != nil {
-			v.tenure.cancel()
+		if v.ownership != nil && v.ownership.cancel != nil {
+			v.ownership.cancel()
 		}
-		v.tenure = next
+		v.ownership = next
 		wakeup.Send(v.taken)
 	}
 }
@@ -95,8 +95,8 @@ func (a *Assigner) Assignments() []Assignment {
 	defer a.mu.Unlock()
 	list := []Assignment{}
 	for _, v := range a.vips {
-		if v.tenure != nil {
-			list = append(list, v.tenure.assignment)
+		if v.ownership != nil {
+			list = append(list, v.ownership.assignment)
 		}
 	}
 	return list
@@ -126,7 +126,7 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	a.mu.Lock()
-	current := v.tenure
+	current := v.ownership
 	if current != nil {
 		current.cancel = cancel
 	}
@@ -164,7 +164,7 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 }
 
 // record stores the result of a run, and logs it if it differs from the previous one.
-func (a *Assigner) record(t *tenure, err error) {
+func (a *Assigner) record(t *ownership, err error) {
 	a.mu.Lock()
 	before := t.assignment
 	after := Assignment{VIP: before.VIP, Owner: a.host, State: Assigned, Confirmed: true}

@@ -100,7 +100,7 @@ func TestASuccessfulHookIsRepeated(t *testing.T) {
 
 // The hook for "web" blocks until it is canceled. It must not delay the hook for "mail". When the host loses and retakes "web", the
 // result of the canceled run must not confirm the new ownership.
-func TestARunOfAnEarlierTenureConfirmsNothingAndBlocksNoOtherVIP(t *testing.T) {
+func TestBlockedHookIsCanceledAndDelaysNoOtherVIP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cancelled := make(chan struct{}, 2) // one for each run of web
 		a := startAssigner(t, func(ctx context.Context, vip string) error {
@@ -183,9 +183,9 @@ func TestTrafficIsAcceptedUntilTheOwnerConfirms(t *testing.T) {
 func TestAwait(t *testing.T) {
 	confirmed := response{assignments: []Assignment{{VIP: "web", Owner: "b", State: Failing, Confirmed: true}}}
 	for name, c := range map[string]struct {
-		group *fakeGroup
-		want  State
-		takes time.Duration
+		group        *fakeGroup
+		want         State
+		wantDuration time.Duration
 	}{
 		"a later run has failed":     {&fakeGroup{response: confirmed}, Assigned, 0},
 		"the owner has no hook":      {&fakeGroup{noHook: true}, NoHook, 0},
@@ -198,8 +198,8 @@ func TestAwait(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				got := NewWatcher(c.group).Await(ctx)
-				if len(got) != 1 || got[0].State != c.want || time.Since(began) != c.takes {
-					t.Errorf("got %v after %s, want the state %s after %s", got, time.Since(began), c.want, c.takes)
+				if len(got) != 1 || got[0].State != c.want || time.Since(began) != c.wantDuration {
+					t.Errorf("got %v after %s, want the state %s after %s", got, time.Since(began), c.want, c.wantDuration)
 				}
 			})
 		})

@@ -116,7 +116,7 @@ func (w *Watcher) refresh(ctx context.Context) {
 			if ctx.Err() != nil {
 				return // keep the previous results instead of recording the cancellation
 			}
-			a = r.about(o)
+			a = r.assignmentOf(o)
 		}
 		if a.Pending() {
 			w.group.Accept(o.VIP)
@@ -135,7 +135,7 @@ func (w *Watcher) refresh(ctx context.Context) {
 }
 
 // assignmentOf extracts the state of one VIP from the owner's response.
-func (r response) about(o Ownership) Assignment {
+func (r response) assignmentOf(o Ownership) Assignment {
 	if r.err != nil {
 		return Assignment{VIP: o.VIP, Owner: o.Owner, State: Unknown, Error: r.err.Error()}
 	}

@@ -97,7 +97,7 @@ type MemberStatus struct {
 	// Verdict is Up, Crashed, Silent or Left. It is 0 if the host has never responded.
 	Verdict Kind `json:"-"`
 	// VerdictName is Verdict as a string, or "unknown" for 0.
-	Word string `json:"verdict"`
+	VerdictName string `json:"verdict"`
 	// Since is the time of the verdict. It is zero if the host has never responded.
 	Since  time.Time `json:"since,omitzero"`
 	Reason string    `json:"reason,omitempty"`

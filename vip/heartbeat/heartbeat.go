@@ -67,7 +67,7 @@ const (
 func (c Config) withDefaults() Config {
 	if c.Interval == 0 {
 		c.Interval = normalInterval
-		if realTime() {
+		if hasRealTimeScheduling() {
 			c.Interval = realTimeInterval
 		}
 	}
@@ -83,7 +83,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func (c Config) check() error {
+func (c Config) validate() error {
 	switch {
 	case !validHost(c.Host):
 		return fmt.Errorf("host %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Host, MaxHost)
@@ -107,44 +107,44 @@ type Member struct {
 
 // Detector watches the members. All methods may be called from any goroutine.
 type Detector struct {
-	cfg         Config
-	incarnation uint64
-	counter     atomic.Uint64 // the sequence number of the last packet sent
-	keys        atomic.Pointer[keyring]
-	state       atomic.Pointer[[]byte]
-	moreLinks   atomic.Pointer[[]string] // the interfaces passed to AddInterfaces
+	cfg             Config
+	incarnation     uint64
+	counter         atomic.Uint64 // the sequence number of the last packet sent
+	keys            atomic.Pointer[keyring]
+	state           atomic.Pointer[[]byte]
+	extraInterfaces atomic.Pointer[[]string] // the interfaces passed to AddInterfaces
 
-	listener  *net.TCPListener
-	udp       *net.UDPConn
-	datagrams rawio.Conn // wraps udp
-	strangers *strangers
-	answers   limiter // limits the rate of responses to challenges
+	listener        *net.TCPListener
+	udp             *net.UDPConn
+	datagrams       rawio.Conn // wraps udp
+	rejected        *rejectionLog
+	responseLimiter limiter // limits the rate of responses to challenges
 
-	published chan struct{} // signals that state has changed
-	linksSet  chan struct{} // signals that extraInterfaces has changed
-	news      chan struct{} // signals that the monitor has new events
-	events    chan Event    // unbuffered, so that events wait in the monitor, where a newer state replaces an older state
-	closeOnce sync.Once
+	published         chan struct{} // signals that state has changed
+	interfacesChanged chan struct{} // signals that extraInterfaces has changed
+	eventsQueued      chan struct{} // signals that the monitor has new events
+	events            chan Event    // unbuffered, so that events wait in the monitor, where a newer state replaces an older state
+	closeOnce         sync.Once
 
 	// mu guards the fields below and responseLimiter. Each receiving goroutine processes its packets itself under this lock, because
 	// passing them to a central goroutine would wake a second thread for every heartbeat.
-	mu       sync.Mutex
-	judge    *judge // decides which members are alive
-	wanted   []Member
-	follow   func() // reconciles members with wanted; nil before Run
-	members  map[string]*remote
-	sessions map[*session]struct{}
-	links    []*link
-	deadline *time.Timer // triggers an extra check of the members between two heartbeats
-	beats    uint64      // the number of heartbeat rounds so far
-	stopped  bool
+	mu          sync.Mutex
+	monitor     *monitor // decides which members are alive
+	wanted      []Member
+	syncMembers func() // reconciles members with wanted; nil before Run
+	members     map[string]*dialLoop
+	sessions    map[*session]struct{}
+	links       []*link
+	deadline    *time.Timer // triggers an extra check of the members between two heartbeats
+	beats       uint64      // the number of heartbeat rounds so far
+	stopped     bool
 }
 
 // New opens the TCP and UDP listeners. If the port is in use, the error names it. Run closes the listeners when it returns; call Close
 // if Run is never called.
 func New(cfg Config) (*Detector, error) {
 	cfg = cfg.withDefaults()
-	if err := cfg.check(); err != nil {
+	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("detectors: %w", err)
 	}
 	ring, err := newKeyring(cfg.Keys)
@@ -156,15 +156,15 @@ func New(cfg Config) (*Detector, error) {
 	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
 	d := &Detector{
 		cfg: cfg, incarnation: binary.BigEndian.Uint64(random[:]) | 1, // never 0, which means "unknown"
-		strangers: newStrangers(cfg.Log), published: make(chan struct{}, 1), linksSet: make(chan struct{}, 1),
-		news: make(chan struct{}, 1), events: make(chan Event), members: map[string]*remote{}, sessions: map[*session]struct{}{},
+		rejected: newRejectionLog(cfg.Log), published: make(chan struct{}, 1), interfacesChanged: make(chan struct{}, 1),
+		eventsQueued: make(chan struct{}, 1), events: make(chan Event), members: map[string]*dialLoop{}, sessions: map[*session]struct{}{},
 	}
 	d.keys.Store(&ring)
 	d.state.Store(&[]byte{})
-	d.judge = newJudge(rules{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, confirm: cfg.Confirm}, time.Now())
+	d.monitor = newMonitor(monitorConfig{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, confirm: cfg.Confirm}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, &link{name: name})
-		d.judge.detectors = append(d.judge.detectors, linkVia(name))
+		d.monitor.detectors = append(d.monitor.detectors, linkVia(name))
 	}
 	if err := d.listen(); err != nil {
 		return nil, fmt.Errorf("detectors: %w", err)
@@ -201,8 +201,8 @@ func (d *Detector) SetMembers(members []Member) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.wanted = list; d.follow != nil && !d.stopped {
-		d.follow()
+	if d.wanted = list; d.syncMembers != nil && !d.stopped {
+		d.syncMembers()
 	}
 	return nil
 }
@@ -241,24 +241,24 @@ func (d *Detector) Interval() time.Duration { return d.cfg.Interval }
 func (d *Detector) Status() []MemberStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.judge.status()
+	return d.monitor.status()
 }
 
 // Stalls returns how often this process has noticed that it was stalled. Each stall restarts the timeouts of all members.
 func (d *Detector) Stalls() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.judge.stalls
+	return d.monitor.stalls
 }
 
 // RejectedSenders lists the senders whose packets were rejected, newest last. At most maxRejectedSenders are kept. It omits a member
 // whose first heartbeats merely arrived before SetMembers listed it.
-func (d *Detector) Strangers() []Stranger {
+func (d *Detector) RejectedSenders() []RejectedSender {
 	d.mu.Lock()
 	members := d.wanted
 	d.mu.Unlock()
-	return slices.DeleteFunc(d.strangers.list(), func(s Stranger) bool {
-		return s.Reason == noMember && slices.ContainsFunc(members, func(m Member) bool { return m.Host == s.Claims })
+	return slices.DeleteFunc(d.rejected.list(), func(s RejectedSender) bool {
+		return s.Reason == reasonNotAMember && slices.ContainsFunc(members, func(m Member) bool { return m.Host == s.Claims })
 	})
 }
 
@@ -269,19 +269,19 @@ func (d *Detector) Run(ctx context.Context) error {
 	defer cancel()
 	var running sync.WaitGroup
 	d.mu.Lock()
-	d.judge.resume(time.Now())
-	d.deadline = time.AfterFunc(d.cfg.Interval, func() { d.do(d.look) })
-	d.follow = func() { d.setMembers(ctx, &running) }
-	d.follow()
+	d.monitor.start(time.Now())
+	d.deadline = time.AfterFunc(d.cfg.Interval, func() { d.withLock(d.checkMembers) })
+	d.syncMembers = func() { d.reconcileMembers(ctx, &running) }
+	d.syncMembers()
 	d.mu.Unlock()
 	failed := make(chan error, 3) // one slot for each of the next three goroutines, so that none blocks
-	running.Go(func() { failed <- d.accept(ctx, &running) })
+	running.Go(func() { failed <- d.acceptSessions(ctx, &running) })
 	running.Go(func() { failed <- d.receiveUDP(ctx) })
 	running.Go(func() {
 		failed <- tick.Every(ctx, d.cfg.Interval, func() {
-			d.do(func(now time.Time) {
-				d.look(now)
-				d.beat(now)
+			d.withLock(func(now time.Time) {
+				d.checkMembers(now)
+				d.sendHeartbeats(now)
 			})
 		})
 	})
@@ -289,11 +289,11 @@ func (d *Detector) Run(ctx context.Context) error {
 		running.Go(func() { d.runLink(ctx, l) })
 	}
 	err := d.serve(ctx, failed, &running)
-	d.sayGoodbye()
+	d.announceShutdown()
 	cancel()
-	closing := d.Close()
+	closeErr := d.Close()
 	running.Wait()
-	return errors.Join(err, closing)
+	return errors.Join(err, closeErr)
 }
 
 // serve is the main loop. It applies the calls of Publish and AddInterfaces, and logs and delivers the monitor's events.
@@ -308,57 +308,57 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 			return err
 		case out <- next:
 			out = nil
-		case <-d.news:
+		case <-d.eventsQueued:
 		case <-d.published:
-			d.do(func(time.Time) { d.sendAll(outgoing{kind: beat}) })
-		case <-d.linksSet:
-			d.do(func(time.Time) { d.addLinks(ctx, running) })
+			d.withLock(func(time.Time) { d.sendAll(outgoing{kind: kindHeartbeat}) })
+		case <-d.interfacesChanged:
+			d.withLock(func(time.Time) { d.addLinks(ctx, running) })
 		}
 		d.mu.Lock()
-		j := d.judge
-		unlogged := slices.Clone(j.out[j.logged:])
-		j.logged = len(j.out)
-		if out == nil && len(j.out) > 0 {
-			out, next = d.events, j.out[0]
-			j.taken()
+		m := d.monitor
+		unlogged := slices.Clone(m.events[m.logged:])
+		m.logged = len(m.events)
+		if out == nil && len(m.events) > 0 {
+			out, next = d.events, m.events[0]
+			m.popEvent()
 		}
 		d.mu.Unlock()
 		for _, e := range unlogged {
-			d.tell(e)
+			d.logEvent(e)
 		}
 	}
 }
 
 // withLock runs f under the lock, unless the detector has stopped. Afterwards it sends the challenges that the monitor has queued,
 // wakes serve for new events, and schedules an earlier check if the monitor needs one.
-func (d *Detector) do(f func(now time.Time)) {
+func (d *Detector) withLock(f func(now time.Time)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.stopped {
 		return
 	}
 	now := time.Now()
-	j := d.judge
+	m := d.monitor
 	f(now)
-	for _, a := range j.asks {
-		d.sendTo(a.host, outgoing{kind: challenge, nonce: a.nonce, to: a.host})
+	for _, queued := range m.challenges {
+		d.sendTo(queued.host, outgoing{kind: kindChallenge, nonce: queued.nonce, to: queued.host})
 	}
-	j.asks = j.asks[:0]
-	if j.logged < len(j.out) {
-		wakeup.Send(d.news)
+	m.challenges = m.challenges[:0]
+	if m.logged < len(m.events) {
+		wakeup.Send(d.eventsQueued)
 	}
-	if j.hurry(now) {
-		d.deadline.Reset(time.Until(j.expected))
+	if m.advanceNextTick(now) {
+		d.deadline.Reset(time.Until(m.nextTick))
 	}
 }
 
 // checkMembers checks the members for crashes and timeouts. The caller holds d.mu.
-func (d *Detector) look(now time.Time) {
+func (d *Detector) checkMembers(now time.Time) {
 	d.deadline.Stop()
-	d.judge.tick(now)
+	d.monitor.tick(now)
 }
 
-func (d *Detector) tell(e Event) {
+func (d *Detector) logEvent(e Event) {
 	log := d.cfg.Log.With("peer", e.Host, "verdict", e.Kind.String(), "reason", e.Reason)
 	switch e.Kind {
 	case State, Quiet: // not logged, because the member's liveness has not changed

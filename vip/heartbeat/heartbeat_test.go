@@ -23,31 +23,31 @@ func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 
 // runningDetector is a Detector that runs on the loopback interface, with its log. A Detector watches other hosts (members) through
 // heartbeats over a TCP session and over UDP. A member proves that it is alive by echoing a nonce (a challenge).
-type running struct {
+type runningDetector struct {
 	*Detector
 	stop func()
-	log  *journal
+	log  *logBuffer
 }
 
 // logBuffer collects log output, and is safe for concurrent use.
-type journal struct {
+type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (j *journal) Write(b []byte) (int, error) {
+func (j *logBuffer) Write(b []byte) (int, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.Write(b)
 }
 
-func (j *journal) String() string {
+func (j *logBuffer) String() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.text.String()
 }
 
-func start(t *testing.T, cfg Config) *running {
+func startDetector(t *testing.T, cfg Config) *runningDetector {
 	t.Helper()
 	if !cfg.Listen.IsValid() {
 		cfg.Listen = netip.MustParseAddrPort("127.0.0.1:0")
@@ -55,7 +55,7 @@ func start(t *testing.T, cfg Config) *running {
 	if cfg.Keys == nil {
 		cfg.Keys = [][]byte{secret("k")}
 	}
-	log := &journal{}
+	log := &logBuffer{}
 	cfg.Log = slog.New(slog.NewTextHandler(log, nil))
 	d, err := New(cfg)
 	if err != nil {
@@ -71,11 +71,11 @@ func start(t *testing.T, cfg Config) *running {
 		}
 	})
 	t.Cleanup(stop)
-	return &running{Detector: d, stop: stop, log: log}
+	return &runningDetector{Detector: d, stop: stop, log: log}
 }
 
-// meet makes the detectors members of each other and waits until all are up.
-func meet(t *testing.T, all ...*running) {
+// connectAll makes the detectors members of each other and waits until all are up.
+func connectAll(t *testing.T, all ...*runningDetector) {
 	t.Helper()
 	var members []Member
 	for _, d := range all {
@@ -88,15 +88,15 @@ func meet(t *testing.T, all ...*running) {
 	}
 	for _, d := range all {
 		for range len(all) - 1 {
-			d.await(t, Up)
+			d.waitForEvent(t, Up)
 		}
 	}
 }
 
 // waitForEvent returns the next event of the given kind, and discards other events.
-func (r *running) await(t *testing.T, k Kind) Event {
+func (r *runningDetector) waitForEvent(t *testing.T, k Kind) Event {
 	t.Helper()
-	limit := time.After(waitTimeout)
+	timeout := time.After(waitTimeout)
 	var seen []string
 	for {
 		select {
@@ -105,26 +105,26 @@ func (r *running) await(t *testing.T, k Kind) Event {
 				return e
 			}
 			seen = append(seen, e.Host+" "+e.Kind.String())
-		case <-limit:
+		case <-timeout:
 			t.Fatalf("no event %s in %v; seen %q, status %+v", k, waitTimeout, seen, r.Status())
 		}
 	}
 }
 
-func TestHostsFindEachOtherAndTellTheirState(t *testing.T) {
+func TestHostsConnectAndExchangeState(t *testing.T) {
 	for name, at := range map[string]string{"IPv4": "127.0.0.1:0", "IPv6": "[::1]:0"} {
 		t.Run(name, func(t *testing.T) {
 			listen := netip.MustParseAddrPort(at)
-			a, b, c := start(t, Config{Host: "a", Listen: listen}), start(t, Config{Host: "b", Listen: listen}), start(t, Config{Host: "c", Listen: listen})
-			meet(t, a, b, c)
+			a, b, c := startDetector(t, Config{Host: "a", Listen: listen}), startDetector(t, Config{Host: "b", Listen: listen}), startDetector(t, Config{Host: "c", Listen: listen})
+			connectAll(t, a, b, c)
 			buffer := []byte("ready")
 			if err := b.Publish(buffer); err != nil {
 				t.Fatal(err)
 			}
 			copy(buffer, "XXXXX") // must have no effect, because Publish copies its argument
-			for _, d := range []*running{a, c} {
+			for _, d := range []*runningDetector{a, c} {
 				for {
-					if e := d.await(t, State); e.Host == "b" && string(e.State) == "ready" {
+					if e := d.waitForEvent(t, State); e.Host == "b" && string(e.State) == "ready" {
 						break
 					}
 				}
@@ -135,15 +135,15 @@ func TestHostsFindEachOtherAndTellTheirState(t *testing.T) {
 				})
 			})
 			b.stop()
-			if e := a.await(t, Left); e.Host != "b" {
+			if e := a.waitForEvent(t, Left); e.Host != "b" {
 				t.Errorf("left: %s, want b", e.Host)
 			}
 		})
 	}
 }
 
-func TestPublishRefusesWhatDoesNotFit(t *testing.T) {
-	d := start(t, Config{Host: "a"})
+func TestPublishRejectsOversizedState(t *testing.T) {
+	d := startDetector(t, Config{Host: "a"})
 	if err := d.Publish(make([]byte, MaxState)); err != nil {
 		t.Errorf("%d bytes: %v", MaxState, err)
 	}
@@ -152,9 +152,9 @@ func TestPublishRefusesWhatDoesNotFit(t *testing.T) {
 	}
 }
 
-func TestConfigurationsThatAreRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	good := Config{Host: "a", Keys: [][]byte{secret("k")}, Listen: netip.MustParseAddrPort("127.0.0.1:0")}
-	for want, spoil := range map[string]func(*Config){
+	for want, breakConfig := range map[string]func(*Config){
 		`host "": write 1 to 63 letters`:      func(c *Config) { c.Host = "" },
 		`host "a b"`:                          func(c *Config) { c.Host = "a b" },
 		"listen: write an address and":        func(c *Config) { c.Listen = netip.AddrPort{} },
@@ -165,7 +165,7 @@ func TestConfigurationsThatAreRefused(t *testing.T) {
 		"this host does not have the address": func(c *Config) { c.Listen = netip.MustParseAddrPort("192.0.2.77:0") },
 	} {
 		cfg := good
-		spoil(&cfg)
+		breakConfig(&cfg)
 		d, err := New(cfg)
 		if err == nil {
 			_ = d.Close()
@@ -178,8 +178,8 @@ func TestConfigurationsThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestAPortThatIsTakenIsNamed(t *testing.T) {
-	tcp := start(t, Config{Host: "a"})
+func TestErrorNamesThePortInUse(t *testing.T) {
+	tcp := startDetector(t, Config{Host: "a"})
 	udp, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -199,8 +199,8 @@ func TestAPortThatIsTakenIsNamed(t *testing.T) {
 	}
 }
 
-func TestMembersThatAreRefused(t *testing.T) {
-	d := start(t, Config{Host: "a"})
+func TestInvalidMembersAreRejected(t *testing.T) {
+	d := startDetector(t, Config{Host: "a"})
 	for _, p := range []Member{{Host: "", Address: d.Address()}, {Host: "b"}, {Host: "b", Address: netip.MustParseAddrPort("192.0.2.1:0")}} {
 		if err := d.SetMembers([]Member{p}); err == nil {
 			t.Errorf("%+v: accepted", p)
@@ -208,32 +208,32 @@ func TestMembersThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestAnotherKeyIsToldOnBothSides(t *testing.T) {
-	a, b := start(t, Config{Host: "a"}), start(t, Config{Host: "b", Keys: [][]byte{secret("x")}})
+func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
+	a, b := startDetector(t, Config{Host: "a"}), startDetector(t, Config{Host: "b", Keys: [][]byte{secret("x")}})
 	members := []Member{{Host: "a", Address: a.Address()}, {Host: "b", Address: b.Address()}}
-	for _, d := range []*running{a, b} {
+	for _, d := range []*runningDetector{a, b} {
 		if err := d.SetMembers(members); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, c := range []struct {
-		at     *running
-		member string
+		receiver *runningDetector
+		member   string
 	}{{a, "b"}, {b, "a"}} {
 		for _, via := range []Via{Session, UDP} {
 			netns.Eventually(t, waitTimeout, "a rejected sender on "+string(via), func() bool {
-				return slices.ContainsFunc(c.at.Strangers(), func(s Stranger) bool {
-					return s.Detector == via && s.From == "127.0.0.1" && s.Claims == c.member && s.Reason == errForeignKey.Error() && s.Count > 0
+				return slices.ContainsFunc(c.receiver.RejectedSenders(), func(s RejectedSender) bool {
+					return s.Detector == via && s.From == "127.0.0.1" && s.Claims == c.member && s.Reason == errUnknownKey.Error() && s.Count > 0
 				})
 			})
 		}
-		if got := c.at.Status()[0]; got.Word != "unknown" {
-			t.Errorf("%s is %s, although it uses another key", c.member, got.Word)
+		if got := c.receiver.Status()[0]; got.VerdictName != "unknown" {
+			t.Errorf("%s is %s, although it uses another key", c.member, got.VerdictName)
 		}
-		if lines := strings.Count(c.at.log.String(), "packet rejected"); lines < 1 || lines > 4 {
-			t.Errorf("%d log lines, want one per detector and reason:\n%s", lines, c.at.log)
+		if lines := strings.Count(c.receiver.log.String(), "packet rejected"); lines < 1 || lines > 4 {
+			t.Errorf("%d log lines, want one per detector and reason:\n%s", lines, c.receiver.log)
 		}
-		if strings.Contains(c.at.log.String(), string(secret("k"))) || strings.Contains(c.at.log.String(), string(secret("x"))) {
+		if strings.Contains(c.receiver.log.String(), string(secret("k"))) || strings.Contains(c.receiver.log.String(), string(secret("x"))) {
 			t.Error("the log contains a key")
 		}
 	}
@@ -242,25 +242,25 @@ func TestAnotherKeyIsToldOnBothSides(t *testing.T) {
 // A rotation has three steps: append the new key, move it to the front, and remove the old key. No packet may be rejected and no host
 // may be declared dead during these steps.
 func TestKeysRotateWithoutAGap(t *testing.T) {
-	a, b := start(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20}), start(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
-	meet(t, a, b)
+	a, b := startDetector(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20}), startDetector(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
+	connectAll(t, a, b)
 	old, fresh := secret("k"), secret("n")
-	heard := func(d *running) uint64 { return d.Status()[0].Detectors[0].Heartbeats }
+	heartbeatCount := func(d *runningDetector) uint64 { return d.Status()[0].Detectors[0].Heartbeats }
 	for _, keys := range [][][]byte{{old, fresh}, {fresh, old}, {fresh}} {
-		for _, d := range []*running{a, b} {
+		for _, d := range []*runningDetector{a, b} {
 			if err := d.SetKeys(keys); err != nil {
 				t.Fatal(err)
 			}
-			atA, atB := heard(a), heard(b)
-			netns.Eventually(t, waitTimeout, "heartbeats go on", func() bool { return heard(a) > atA+3 && heard(b) > atB+3 })
+			atA, atB := heartbeatCount(a), heartbeatCount(b)
+			netns.Eventually(t, waitTimeout, "heartbeats go on", func() bool { return heartbeatCount(a) > atA+3 && heartbeatCount(b) > atB+3 })
 		}
 	}
-	for _, s := range slices.Concat(a.Strangers(), b.Strangers()) {
-		if s.Reason != noMember { // this reason is expected for packets that arrived before SetMembers
+	for _, s := range slices.Concat(a.RejectedSenders(), b.RejectedSenders()) {
+		if s.Reason != reasonNotAMember { // this reason is expected for packets that arrived before SetMembers
 			t.Errorf("rejected during the rotation: %+v", s)
 		}
 	}
-	for _, d := range []*running{a, b} {
+	for _, d := range []*runningDetector{a, b} {
 		if s := d.Status()[0]; s.Crashes+s.Silences > 0 || s.Verdict != Up {
 			t.Errorf("declared dead during the rotation: %+v", s)
 		}
@@ -272,32 +272,32 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 
 // fakeMember lets a test act as a member, by sending individual packets. Its incarnation is the ID of the simulated process, so
 // changing the incarnation simulates a restart.
-type wire struct {
-	t        *testing.T
-	host     string
-	ring     keyring
-	process  uint64
-	counter  uint64
-	listener *net.TCPListener
-	udp      *net.UDPConn
+type fakeMember struct {
+	t           *testing.T
+	host        string
+	ring        keyring
+	incarnation uint64
+	counter     uint64
+	listener    *net.TCPListener
+	udp         *net.UDPConn
 }
 
-func newWire(t *testing.T, host string, process uint64) *wire {
+func newFakeMember(t *testing.T, host string, incarnation uint64) *fakeMember {
 	t.Helper()
-	w := &wire{t: t, host: host, ring: ringOfSecret(t), process: process}
+	fake := &fakeMember{t: t, host: host, ring: defaultKeyring(t), incarnation: incarnation}
 	tcp, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.listener = tcp
-	if w.udp, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: tcp.Addr().(*net.TCPAddr).Port}); err != nil {
+	fake.listener = tcp
+	if fake.udp, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: tcp.Addr().(*net.TCPAddr).Port}); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = tcp.Close(); _ = w.udp.Close() })
-	return w
+	t.Cleanup(func() { _ = tcp.Close(); _ = fake.udp.Close() })
+	return fake
 }
 
-func ringOfSecret(t *testing.T) keyring {
+func defaultKeyring(t *testing.T) keyring {
 	ring, err := newKeyring([][]byte{secret("k")})
 	if err != nil {
 		t.Fatal(err)
@@ -305,26 +305,26 @@ func ringOfSecret(t *testing.T) keyring {
 	return ring
 }
 
-func (w *wire) member() Member {
+func (w *fakeMember) member() Member {
 	return Member{Host: w.host, Address: w.listener.Addr().(*net.TCPAddr).AddrPort()}
 }
 
-func (w *wire) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
+func (w *fakeMember) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
 	w.counter++
-	return w.ring[0].seal(packet{kind: k, channel: over, incarnation: w.process, counter: w.counter, nonce: nonce, from: w.host, to: to})
+	return w.ring[0].seal(packet{kind: k, channel: over, incarnation: w.incarnation, counter: w.counter, nonce: nonce, from: w.host, to: to})
 }
 
-func (w *wire) send(to *running, b []byte) {
+func (w *fakeMember) sendUDP(to *runningDetector, b []byte) {
 	w.t.Helper()
 	if _, err := w.udp.WriteToUDPAddrPort(b, to.Address()); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *wire) write(c net.Conn, packets ...[]byte) {
+func (w *fakeMember) writeFrames(conn net.Conn, packets ...[]byte) {
 	w.t.Helper()
 	for _, p := range packets {
-		if _, err := c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(p))), p...)); err != nil {
+		if _, err := conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(p))), p...)); err != nil {
 			w.t.Fatal(err)
 		}
 	}
@@ -332,19 +332,19 @@ func (w *wire) write(c net.Conn, packets ...[]byte) {
 
 // acceptSession accepts the detector's TCP connection and performs the handshake. It sends a challenge (the greeting), waits for the
 // response, and then responds to the detector's challenge.
-func (w *wire) session() net.Conn {
+func (w *fakeMember) acceptSession() net.Conn {
 	w.t.Helper()
-	c, err := w.listener.Accept()
+	conn, err := w.listener.Accept()
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.t.Cleanup(func() { _ = c.Close() })
-	if err := c.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	w.t.Cleanup(func() { _ = conn.Close() })
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		w.t.Fatal(err)
 	}
-	w.write(c, w.seal(challenge, overSession, [nonceBytes]byte{5}, ""))
+	w.writeFrames(conn, w.seal(kindChallenge, overSession, [nonceBytes]byte{5}, ""))
 	for answered := false; ; {
-		b, err := readFrame(c)
+		b, err := readFrame(conn)
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -352,108 +352,108 @@ func (w *wire) session() net.Conn {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		answered = answered || p.kind == answer && p.nonce == [nonceBytes]byte{5}
-		if p.kind == challenge && answered {
-			w.write(c, w.seal(answer, overSession, p.nonce, p.from))
-			return c
+		answered = answered || p.kind == kindResponse && p.nonce == [nonceBytes]byte{5}
+		if p.kind == kindChallenge && answered {
+			w.writeFrames(conn, w.seal(kindResponse, overSession, p.nonce, p.from))
+			return conn
 		}
 	}
 }
 
-func TestTheEndOfASessionAndARefusedRedialAreACrash(t *testing.T) {
-	a := start(t, Config{Host: "a", Interval: 100 * time.Millisecond, Misses: 50})
-	w := newWire(t, "w", 7)
-	if err := a.SetMembers([]Member{w.member()}); err != nil {
+func TestClosedSessionAndRefusedRedialIsACrash(t *testing.T) {
+	a := startDetector(t, Config{Host: "a", Interval: 100 * time.Millisecond, Misses: 50})
+	fake := newFakeMember(t, "w", 7)
+	if err := a.SetMembers([]Member{fake.member()}); err != nil {
 		t.Fatal(err)
 	}
-	c := w.session()
-	a.await(t, Up)
-	lived(t, a)
-	_ = w.listener.Close()
-	_ = c.Close()
-	e := a.await(t, Crashed)
+	conn := fake.acceptSession()
+	a.waitForEvent(t, Up)
+	waitOneInterval(t, a)
+	_ = fake.listener.Close()
+	_ = conn.Close()
+	e := a.waitForEvent(t, Crashed)
 	if e.Host != "w" || e.Incarnation != 7 || !strings.Contains(e.Reason, "refused") {
 		t.Errorf("unexpected event %+v", e)
 	}
 }
 
 // waitOneInterval lets the session grow older than a heartbeat interval. The detector would not redial a younger session at once.
-func lived(t *testing.T, a *running) {
+func waitOneInterval(t *testing.T, a *runningDetector) {
 	t.Helper()
 	begun := time.Now()
 	netns.Eventually(t, waitTimeout, "an interval passes", func() bool { return time.Since(begun) > a.Interval() })
 }
 
 // The kernel may still accept connections for a dying process. A connection that closes without a greeting must count as refused.
-func TestARedialThatIsClosedUngreetedIsACrash(t *testing.T) {
-	a := start(t, Config{Host: "a", Misses: 50})
-	w := newWire(t, "w", 7)
-	if err := a.SetMembers([]Member{w.member()}); err != nil {
+func TestRedialClosedBeforeGreetingIsACrash(t *testing.T) {
+	a := startDetector(t, Config{Host: "a", Misses: 50})
+	fake := newFakeMember(t, "w", 7)
+	if err := a.SetMembers([]Member{fake.member()}); err != nil {
 		t.Fatal(err)
 	}
-	c := w.session()
-	a.await(t, Up)
-	lived(t, a)
-	_ = c.Close()
-	c, err := w.listener.Accept()
+	conn := fake.acceptSession()
+	a.waitForEvent(t, Up)
+	waitOneInterval(t, a)
+	_ = conn.Close()
+	conn, err := fake.listener.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = c.Close()
-	if e := a.await(t, Crashed); !strings.Contains(e.Reason, "closed before the greeting") {
+	_ = conn.Close()
+	if e := a.waitForEvent(t, Crashed); !strings.Contains(e.Reason, "closed before the greeting") {
 		t.Errorf("reason %q", e.Reason)
 	}
 }
 
-func TestARedialThatIsGreetedIsNoCrash(t *testing.T) {
-	a := start(t, Config{Host: "a", Misses: 50})
-	w := newWire(t, "w", 7)
-	if err := a.SetMembers([]Member{w.member()}); err != nil {
+func TestSuccessfulRedialIsNotACrash(t *testing.T) {
+	a := startDetector(t, Config{Host: "a", Misses: 50})
+	fake := newFakeMember(t, "w", 7)
+	if err := a.SetMembers([]Member{fake.member()}); err != nil {
 		t.Fatal(err)
 	}
-	c := w.session()
-	a.await(t, Up)
-	lived(t, a)
-	_ = c.Close()
-	c = w.session()
+	conn := fake.acceptSession()
+	a.waitForEvent(t, Up)
+	waitOneInterval(t, a)
+	_ = conn.Close()
+	conn = fake.acceptSession()
 	if s := a.Status()[0]; s.Crashes != 0 || s.Verdict != Up {
 		t.Errorf("status %+v: want no crash", s)
 	}
-	lived(t, a)
-	_ = c.Close()
-	w.process = 8
-	w.session()
-	if e := a.await(t, Up); !e.Restarted || e.Incarnation != 8 || a.Status()[0].Crashes != 0 {
+	waitOneInterval(t, a)
+	_ = conn.Close()
+	fake.incarnation = 8
+	fake.acceptSession()
+	if e := a.waitForEvent(t, Up); !e.Restarted || e.Incarnation != 8 || a.Status()[0].Crashes != 0 {
 		t.Errorf("got %+v: want a restart and no crash", e)
 	}
 }
 
-func TestAQuietSessionIsDialedAgain(t *testing.T) {
+func TestIdleSessionIsRedialed(t *testing.T) {
 	t.Parallel()
-	a := start(t, Config{Host: "a"})
-	w := newWire(t, "w", 7)
-	if err := a.SetMembers([]Member{w.member()}); err != nil {
+	a := startDetector(t, Config{Host: "a"})
+	fake := newFakeMember(t, "w", 7)
+	if err := a.SetMembers([]Member{fake.member()}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.Copy(io.Discard, w.session()); err != nil {
+	if _, err := io.Copy(io.Discard, fake.acceptSession()); err != nil {
 		t.Fatalf("the session is not closed: %v", err)
 	}
-	w.session()
+	fake.acceptSession()
 }
 
 // A firewall that rejects TCP looks like a crash. No crash may be reported if the member responds to a challenge over UDP.
-func TestAnAnswerOnAnotherDetectorRefutesACrash(t *testing.T) {
-	a := start(t, Config{Host: "a", Misses: 50, Confirm: time.Second})
-	w := newWire(t, "w", 7)
-	if err := a.SetMembers([]Member{w.member()}); err != nil {
+func TestUDPResponseRefutesASuspectedCrash(t *testing.T) {
+	a := startDetector(t, Config{Host: "a", Misses: 50, Confirm: time.Second})
+	fake := newFakeMember(t, "w", 7)
+	if err := a.SetMembers([]Member{fake.member()}); err != nil {
 		t.Fatal(err)
 	}
-	c := w.session()
-	a.await(t, Up)
-	lived(t, a)
-	_ = w.listener.Close()
-	_ = c.Close()
-	w.answerUDP(a)
+	conn := fake.acceptSession()
+	a.waitForEvent(t, Up)
+	waitOneInterval(t, a)
+	_ = fake.listener.Close()
+	_ = conn.Close()
+	fake.respondOverUDP(a)
 	netns.Eventually(t, waitTimeout, "the suspected crash is refuted", func() bool { return a.Status()[0].Doubts == 1 })
 	if s := a.Status()[0]; s.Crashes != 0 || s.Verdict != Up {
 		t.Errorf("status %+v: want no crash", s)
@@ -461,12 +461,12 @@ func TestAnAnswerOnAnotherDetectorRefutesACrash(t *testing.T) {
 }
 
 // respondOverUDP responds to the next challenge that arrives over UDP.
-func (w *wire) answerUDP(a *running) {
+func (w *fakeMember) respondOverUDP(a *runningDetector) {
 	w.t.Helper()
 	if err := w.udp.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		w.t.Fatal(err)
 	}
-	buffer := make([]byte, maxPacket)
+	buffer := make([]byte, maxPacketBytes)
 	for {
 		n, err := w.udp.Read(buffer)
 		if err != nil {
@@ -476,129 +476,129 @@ func (w *wire) answerUDP(a *running) {
 		if err != nil {
 			w.t.Fatal(err)
 		}
-		if p.kind == challenge && p.to == w.host {
-			w.send(a, w.seal(answer, overUDP, p.nonce, p.from))
+		if p.kind == kindChallenge && p.to == w.host {
+			w.sendUDP(a, w.seal(kindResponse, overUDP, p.nonce, p.from))
 			return
 		}
 	}
 }
 
-func TestForgedAndReplayedPacketsAreCountedAndNotBelieved(t *testing.T) {
-	a := start(t, Config{Host: "a"})
-	w := newWire(t, "w", 7)
-	_ = w.listener.Close() // this member uses only UDP
-	if err := a.SetMembers([]Member{w.member()}); err != nil {
+func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
+	a := startDetector(t, Config{Host: "a"})
+	fake := newFakeMember(t, "w", 7)
+	_ = fake.listener.Close() // this member uses only UDP
+	if err := a.SetMembers([]Member{fake.member()}); err != nil {
 		t.Fatal(err)
 	}
-	recorded := w.seal(beat, overUDP, [nonceBytes]byte{}, "")
-	w.send(a, recorded)
-	w.answerUDP(a)
-	a.await(t, Up)
+	recorded := fake.seal(kindHeartbeat, overUDP, [nonceBytes]byte{}, "")
+	fake.sendUDP(a, recorded)
+	fake.respondOverUDP(a)
+	a.waitForEvent(t, Up)
 
-	forged := w.seal(beat, overUDP, [nonceBytes]byte{}, "")
+	forged := fake.seal(kindHeartbeat, overUDP, [nonceBytes]byte{}, "")
 	forged[len(forged)-1] ^= 1
-	w.send(a, forged)
+	fake.sendUDP(a, forged)
 	netns.Eventually(t, waitTimeout, "the forgery is counted", func() bool {
-		return slices.ContainsFunc(a.Strangers(), func(s Stranger) bool { return s.Reason == errForged.Error() && s.Claims == "w" })
+		return slices.ContainsFunc(a.RejectedSenders(), func(s RejectedSender) bool { return s.Reason == errForged.Error() && s.Claims == "w" })
 	})
-	udp := func() DetectorStatus { return a.Status()[0].Detectors[1] }
-	before := udp()
-	w.send(a, recorded)
-	netns.Eventually(t, waitTimeout, "the replay is counted", func() bool { return udp().Old == before.Old+1 })
-	if after := udp(); !after.Heard.Equal(before.Heard) {
+	udpStatus := func() DetectorStatus { return a.Status()[0].Detectors[1] }
+	before := udpStatus()
+	fake.sendUDP(a, recorded)
+	netns.Eventually(t, waitTimeout, "the replay is counted", func() bool { return udpStatus().Old == before.Old+1 })
+	if after := udpStatus(); !after.Heard.Equal(before.Heard) {
 		t.Error("a replay counts as heard")
 	}
 	// The member now times out. A heartbeat must not revive it, because a heartbeat could be a replay.
-	a.await(t, Silent)
-	w.send(a, w.seal(beat, overUDP, [nonceBytes]byte{}, ""))
-	netns.Eventually(t, waitTimeout, "a newer heartbeat after the verdict is not enough", func() bool { return udp().Unproven > 0 })
+	a.waitForEvent(t, Silent)
+	fake.sendUDP(a, fake.seal(kindHeartbeat, overUDP, [nonceBytes]byte{}, ""))
+	netns.Eventually(t, waitTimeout, "a newer heartbeat after the verdict is not enough", func() bool { return udpStatus().Unproven > 0 })
 	if s := a.Status()[0]; s.Verdict != Silent {
-		t.Errorf("%s: a heartbeat alone revived the member", s.Word)
+		t.Errorf("%s: a heartbeat alone revived the member", s.VerdictName)
 	}
 	netns.Eventually(t, waitTimeout, "a response to a new challenge revives the member", func() bool {
-		w.send(a, w.seal(beat, overUDP, [nonceBytes]byte{}, ""))
-		w.answerUDP(a) // may need several attempts, because challenges from before the timeout do not count
+		fake.sendUDP(a, fake.seal(kindHeartbeat, overUDP, [nonceBytes]byte{}, ""))
+		fake.respondOverUDP(a) // may need several attempts, because challenges from before the timeout do not count
 		return a.Status()[0].Verdict == Up
 	})
-	if e := a.await(t, Up); e.Restarted || a.Status()[0].FalseSilences != 1 {
+	if e := a.waitForEvent(t, Up); e.Restarted || a.Status()[0].FalseSilences != 1 {
 		t.Errorf("got %+v, status %+v: want one false silence and no restart", e, a.Status()[0])
 	}
 }
 
 // Even when all handshake slots are in use, a new connection must get a greeting. Otherwise members would suspect a crash.
 func TestAFloodOfConnectionsIsStillGreeted(t *testing.T) {
-	a := start(t, Config{Host: "a"})
-	for i := range handshakes + 8 {
-		c, err := net.Dial("tcp", a.Address().String())
+	a := startDetector(t, Config{Host: "a"})
+	for i := range maxHandshakes + 8 {
+		conn, err := net.Dial("tcp", a.Address().String())
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer c.Close()
-		if err := c.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
+		defer conn.Close()
+		if err := conn.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 			t.Fatal(err)
 		}
-		b, err := readFrame(c)
+		b, err := readFrame(conn)
 		if err != nil {
 			t.Fatalf("connection %d: %v", i, err)
 		}
-		if p, err := ringOfSecret(t).open(b, overSession); err != nil || p.kind != challenge {
+		if p, err := defaultKeyring(t).open(b, overSession); err != nil || p.kind != kindChallenge {
 			t.Fatalf("connection %d: greeted with %+v, %v", i, p, err)
 		}
 	}
 }
 
-func TestAHostThatHasJoinedIsNoLongerAStranger(t *testing.T) {
-	a := start(t, Config{Host: "a"})
-	b := start(t, Config{Host: "b"})
+func TestNewMemberIsNoLongerListedAsRejected(t *testing.T) {
+	a := startDetector(t, Config{Host: "a"})
+	b := startDetector(t, Config{Host: "b"})
 	for _, name := range []string{"b", "c"} {
-		a.strangers.note(Stranger{Detector: UDP, From: "127.0.0.1", Claims: name, Reason: noMember}, time.Now())
+		a.rejected.record(RejectedSender{Detector: UDP, From: "127.0.0.1", Claims: name, Reason: reasonNotAMember}, time.Now())
 	}
 	if err := a.SetMembers([]Member{{Host: "b", Address: b.Address()}}); err != nil {
 		t.Fatal(err)
 	}
-	if got := a.Strangers(); len(got) != 1 || got[0].Claims != "c" {
+	if got := a.RejectedSenders(); len(got) != 1 || got[0].Claims != "c" {
 		t.Errorf("rejected senders %+v, want only c", got)
 	}
 }
 
-func TestAHostThatIsJustNotNamedYetIsNotTold(t *testing.T) {
-	log := &journal{}
-	s := newStrangers(slog.New(slog.NewTextHandler(log, nil)))
+func TestUnknownHostIsLoggedOnlyAfterGracePeriod(t *testing.T) {
+	log := &logBuffer{}
+	rejections := newRejectionLog(slog.New(slog.NewTextHandler(log, nil)))
 	now := time.Unix(1000, 0)
-	early := Stranger{Detector: UDP, From: "10.0.0.2", Claims: "b", Reason: noMember}
-	s.note(early, now)
-	s.note(early, now.Add(unknownHostGrace-1))
+	early := RejectedSender{Detector: UDP, From: "10.0.0.2", Claims: "b", Reason: reasonNotAMember}
+	rejections.record(early, now)
+	rejections.record(early, now.Add(unknownHostGrace-1))
 	if log.String() != "" {
 		t.Errorf("logged during the grace period: %s", log)
 	}
-	s.note(early, now.Add(unknownHostGrace))
-	s.note(early, now.Add(2*unknownHostGrace))
+	rejections.record(early, now.Add(unknownHostGrace))
+	rejections.record(early, now.Add(2*unknownHostGrace))
 	if n := strings.Count(log.String(), "claims=b"); n != 1 {
 		t.Errorf("%d lines, want one", n)
 	}
 }
 
-func TestStrangersAreBounded(t *testing.T) {
-	log := &journal{}
-	s := newStrangers(slog.New(slog.NewTextHandler(log, nil)))
+func TestRejectedSendersAreBounded(t *testing.T) {
+	log := &logBuffer{}
+	rejections := newRejectionLog(slog.New(slog.NewTextHandler(log, nil)))
 	now := time.Unix(1000, 0)
 	for i := range 1000 {
 		now = now.Add(time.Millisecond)
-		s.note(Stranger{Detector: UDP, From: netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}).String(), Reason: "x"}, now)
+		rejections.record(RejectedSender{Detector: UDP, From: netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}).String(), Reason: "x"}, now)
 	}
-	if n := len(s.list()); n != maxStrangers {
-		t.Errorf("%d are kept, want %d", n, maxStrangers)
+	if n := len(rejections.list()); n != maxRejectedSenders {
+		t.Errorf("%d are kept, want %d", n, maxRejectedSenders)
 	}
-	if n := strings.Count(log.String(), "\n"); n != strangerBurst {
-		t.Errorf("%d lines, want %d", n, strangerBurst)
+	if n := strings.Count(log.String(), "\n"); n != rejectionLogBurst {
+		t.Errorf("%d lines, want %d", n, rejectionLogBurst)
 	}
-	now = now.Add(strangerLog)
+	now = now.Add(rejectionLogInterval)
 	// 10.0.3.231 is the last sender of the loop above.
-	s.note(Stranger{Detector: UDP, From: "10.0.3.231", Reason: "x"}, now)
-	if got := s.list(); got[len(got)-1].Count != 2 {
+	rejections.record(RejectedSender{Detector: UDP, From: "10.0.3.231", Reason: "x"}, now)
+	if got := rejections.list(); got[len(got)-1].Count != 2 {
 		t.Errorf("the newest is %+v, want the one that was noted twice", got[len(got)-1])
 	}
-	if n := strings.Count(log.String(), "\n"); n != strangerBurst+1 {
+	if n := strings.Count(log.String(), "\n"); n != rejectionLogBurst+1 {
 		t.Errorf("%d lines after the pause, want one more", n)
 	}
 }

@@ -20,36 +20,36 @@ import (
 
 const (
 	// etherType is IEEE 802 local experimental 1 (RFC 9542 section B.2).
-	etherType      = 0x88B5
-	ethernetHeader = 14
+	etherType           = 0x88B5
+	ethernetHeaderBytes = 14
 	// reopenDelay is the wait before a missing or unusable interface is tried again. A link event from the kernel ends it early.
-	reopen = time.Second
+	reopenDelay = time.Second
 )
 
 // link is a packet socket that exchanges heartbeats with the other hosts as Ethernet broadcasts on one interface. It complements the
 // heartbeats over TCP and UDP. Detector.mu guards mac and conn.
 type link struct {
 	name string
-	own  net.HardwareAddr // nil while the interface is not open
+	mac  net.HardwareAddr // nil while the interface is not open
 	conn rawio.Conn
 }
 
 // AddInterfaces starts Ethernet heartbeats on additional interfaces, without blocking. They continue until Run returns. Other hosts
 // need not use these interfaces, so missing heartbeats on them never cause a Lost event.
-func (d *Detector) AlsoUse(interfaces []string) {
-	d.moreLinks.Store(new(slices.Clone(interfaces)))
-	wakeup.Send(d.linksSet)
+func (d *Detector) AddInterfaces(interfaces []string) {
+	d.extraInterfaces.Store(new(slices.Clone(interfaces)))
+	wakeup.Send(d.interfacesChanged)
 }
 
 // addLinks starts a link for each interface from AddInterfaces that has none yet. The caller holds d.mu.
 func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
-	for _, name := range *d.moreLinks.Load() {
+	for _, name := range *d.extraInterfaces.Load() {
 		if slices.ContainsFunc(d.links, func(l *link) bool { return l.name == name }) {
 			continue
 		}
 		l := &link{name: name}
 		d.links = append(d.links, l)
-		d.judge.addOptional(linkVia(name))
+		d.monitor.addOptionalDetector(linkVia(name))
 		running.Go(func() { d.runLink(ctx, l) })
 	}
 }
@@ -60,23 +60,23 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 	var watching sync.WaitGroup
 	watching.Go(func() { d.watchLinks(ctx, changes) })
 	defer watching.Wait()
-	told := ""
+	loggedError := ""
 	for ctx.Err() == nil {
-		err := d.useLink(ctx, l, changes, &told)
+		err := d.serveLink(ctx, l, changes, &loggedError)
 		if ctx.Err() != nil {
 			return
 		}
-		if err.Error() != told { // do not log the same error repeatedly
-			told = err.Error()
+		if err.Error() != loggedError { // do not log the same error repeatedly
+			loggedError = err.Error()
 			d.cfg.Log.Warn("no heartbeat on the link: relying on the other detectors", "iface", l.name, "err", err)
 		}
-		retry.SleepOrWake(ctx, reopen, changes)
+		retry.SleepOrWake(ctx, reopenDelay, changes)
 	}
 }
 
 // serveLink opens a packet socket on the interface, and uses it until ctx ends or the interface disappears or is replaced. Once the
 // socket is open, it clears loggedError.
-func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}, told *string) error {
+func (d *Detector) serveLink(ctx context.Context, l *link, changes <-chan struct{}, loggedError *string) error {
 	iface, err := net.InterfaceByName(l.name)
 	if err != nil {
 		return fmt.Errorf("find the interface: %w", err)
@@ -95,51 +95,51 @@ func (d *Detector) useLink(ctx context.Context, l *link, changes <-chan struct{}
 	if err != nil {
 		return errors.Join(err, conn.Close())
 	}
-	if *told != "" {
-		*told = ""
+	if *loggedError != "" {
+		*loggedError = ""
 		d.cfg.Log.Info("heartbeat on the link again", "iface", l.name)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
-	d.do(func(time.Time) { l.own, l.conn = iface.HardwareAddr, raw })
+	d.withLock(func(time.Time) { l.mac, l.conn = iface.HardwareAddr, raw })
 	running.Go(func() { d.receiveLink(ctx, l, raw) })
-	err = d.stay(ctx, iface, changes)
-	d.do(func(time.Time) { l.own = nil })
+	err = d.waitUntilReplaced(ctx, iface, changes)
+	d.withLock(func(time.Time) { l.mac = nil })
 	cancel()
-	closing := conn.Close()
+	closeErr := conn.Close()
 	running.Wait()
-	return errors.Join(err, closing)
+	return errors.Join(err, closeErr)
 }
 
 // waitUntilReplaced returns an error once the interface is gone, recreated or has another MAC address. It returns nil when ctx ends.
-func (d *Detector) stay(ctx context.Context, opened *net.Interface, changes <-chan struct{}) error {
+func (d *Detector) waitUntilReplaced(ctx context.Context, opened *net.Interface, changes <-chan struct{}) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changes:
 		}
-		now, err := net.InterfaceByName(opened.Name)
+		current, err := net.InterfaceByName(opened.Name)
 		switch {
 		case err != nil:
 			return fmt.Errorf("the interface is gone: %w", err)
-		case now.Index != opened.Index || now.HardwareAddr.String() != opened.HardwareAddr.String():
+		case current.Index != opened.Index || current.HardwareAddr.String() != opened.HardwareAddr.String():
 			return errors.New("the interface was recreated, or got another address")
 		}
 	}
 }
 
 func (d *Detector) sendLink(l *link, message outgoing) {
-	if l.own != nil {
+	if l.mac != nil {
 		broadcast := net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 		// If the link is down or its queue is full, the packet counts as lost, which the protocol tolerates.
-		_ = l.conn.Send(frame(broadcast, l.own, d.seal(message, overLink)))
+		_ = l.conn.Send(ethernetFrame(broadcast, l.mac, d.seal(message, overLink)))
 	}
 }
 
-func frame(to, from net.HardwareAddr, payload []byte) []byte {
-	b := make([]byte, 0, ethernetHeader+len(payload))
+func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
+	b := make([]byte, 0, ethernetHeaderBytes+len(payload))
 	b = append(b, to...)
 	b = append(b, from...)
 	b = append(b, etherType>>8, etherType&0xff)
@@ -149,7 +149,7 @@ func frame(to, from net.HardwareAddr, payload []byte) []byte {
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 	via := linkVia(l.name)
 	reply := func(message outgoing) { d.sendLink(l, message) }
-	buffer := make([]byte, ethernetHeader+maxPacket+1)
+	buffer := make([]byte, ethernetHeaderBytes+maxPacketBytes+1)
 	for ctx.Err() == nil {
 		n, err := conn.Read(buffer)
 		if err != nil {
@@ -160,11 +160,11 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 			}
 			continue
 		}
-		if n < ethernetHeader {
+		if n < ethernetHeaderBytes {
 			continue
 		}
 		// Bytes 6 to 11 of the frame are the sender's MAC address.
-		d.receive(via, overLink, buffer[ethernetHeader:n], net.HardwareAddr(buffer[6:12]), reply)
+		d.receive(via, overLink, buffer[ethernetHeaderBytes:n], net.HardwareAddr(buffer[6:12]), reply)
 	}
 }
 
@@ -173,7 +173,7 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK})
 	if err != nil {
 		d.cfg.Log.Warn("changes of interfaces are seen late", "err", err)
-		for retry.Sleep(ctx, reopen) {
+		for retry.Sleep(ctx, reopenDelay) {
 			wakeup.Send(changes)
 		}
 		return
@@ -182,7 +182,7 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	for ctx.Err() == nil {
-		if _, err := conn.Receive(); err != nil && ctx.Err() == nil && !retry.Sleep(ctx, reopen) {
+		if _, err := conn.Receive(); err != nil && ctx.Err() == nil && !retry.Sleep(ctx, reopenDelay) {
 			break
 		}
 		wakeup.Send(changes)

@@ -31,23 +31,23 @@ const (
 	fixedBytes = 4 + 1 + 1 + keyIDBytes + 8 + 8 + nonceBytes
 	nonceBytes = 16
 	keyIDBytes = 4
-	codeBytes  = 16
+	hmacBytes  = 16
 	// MaxHost and MaxState are the maximum lengths of a host name and of the state, in bytes. The largest packet has 1,188 bytes, so with
 	// its UDP and IPv6 headers it fits into the minimum IPv6 MTU of 1,280.
-	MaxHost    = 63
-	MaxState   = 1000
-	maxPacket  = fixedBytes + 1 + MaxHost + 1 + MaxHost + 2 + MaxState + codeBytes
-	minKey     = 16
-	minimumLen = fixedBytes + 1 + 1 + 2 + codeBytes
+	MaxHost        = 63
+	MaxState       = 1000
+	maxPacketBytes = fixedBytes + 1 + MaxHost + 1 + MaxHost + 2 + MaxState + hmacBytes
+	minKeyBytes    = 16
+	minPacketBytes = fixedBytes + 1 + 1 + 2 + hmacBytes
 )
 
 type kind byte
 
 const (
-	beat      kind = 1 // a periodic sign of life, with the sender's state
-	challenge kind = 2 // asks the recipient to prove that it is alive by echoing the nonce
-	answer    kind = 3 // echoes the nonce of a challenge, and carries the state too
-	farewell  kind = 4 // the sender is shutting down
+	kindHeartbeat kind = 1 // a periodic sign of life, with the sender's state
+	kindChallenge kind = 2 // asks the recipient to prove that it is alive by echoing the nonce
+	kindResponse  kind = 3 // echoes the nonce of a challenge, and carries the state too
+	kindFarewell  kind = 4 // the sender is shutting down
 )
 
 type channel byte
@@ -70,10 +70,10 @@ type packet struct {
 
 // These are the reasons for rejecting a packet.
 var (
-	errMalformed  = errors.New("no packet of ours")
-	errForeignKey = errors.New("made with a key that this host does not have")
-	errForged     = errors.New("the authentication code is wrong")
-	errChannel    = errors.New("made for another channel")
+	errMalformed    = errors.New("no packet of ours")
+	errUnknownKey   = errors.New("made with a key that this host does not have")
+	errForged       = errors.New("the authentication code is wrong")
+	errWrongChannel = errors.New("made for another channel")
 )
 
 // key is an HMAC key, with the ID by which packets refer to it.
@@ -86,21 +86,21 @@ type key struct {
 // newKey creates a key. Its ID is the HMAC of a fixed string, so the ID reveals nothing about the secret.
 func newKey(secret []byte) key {
 	k := key{mu: new(sync.Mutex), mac: hmac.New(sha256.New, secret)}
-	copy(k.id[:], k.code([]byte("headgate heartbeat key id")))
+	copy(k.id[:], k.sign([]byte("headgate heartbeat key id")))
 	return k
 }
 
-func (k key) code(b []byte) []byte {
+func (k key) sign(b []byte) []byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.mac.Reset()
 	k.mac.Write(b)
-	return k.mac.Sum(nil)[:codeBytes]
+	return k.mac.Sum(nil)[:hmacBytes]
 }
 
 // seal encodes and signs a packet. The caller ensures that from, to and state are within their length limits.
 func (k key) seal(p packet) []byte {
-	b := make([]byte, 0, fixedBytes+4+len(p.from)+len(p.to)+len(p.state)+codeBytes)
+	b := make([]byte, 0, fixedBytes+4+len(p.from)+len(p.to)+len(p.state)+hmacBytes)
 	b = append(b, magic...)
 	b = append(b, byte(p.kind), byte(p.channel))
 	b = append(b, k.id[:]...)
@@ -113,7 +113,7 @@ func (k key) seal(p packet) []byte {
 	b = append(b, p.to...)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(p.state)))
 	b = append(b, p.state...)
-	return append(b, k.code(b)...)
+	return append(b, k.sign(b)...)
 }
 
 // keyring holds all keys that are accepted for incoming packets. The first key signs outgoing packets.
@@ -125,8 +125,8 @@ func newKeyring(secrets [][]byte) (keyring, error) {
 	}
 	ring := make(keyring, 0, len(secrets))
 	for i, secret := range secrets {
-		if len(secret) < minKey {
-			return nil, fmt.Errorf("key %d has %d bytes: it needs %d or more", i, len(secret), minKey)
+		if len(secret) < minKeyBytes {
+			return nil, fmt.Errorf("key %d has %d bytes: it needs %d or more", i, len(secret), minKeyBytes)
 		}
 		ring = append(ring, newKey(secret))
 	}
@@ -135,8 +135,8 @@ func newKeyring(secrets [][]byte) (keyring, error) {
 
 // open decodes and verifies a packet. With errUnknownKey, errForged and errWrongChannel it still returns the decoded packet, which is
 // untrusted and may only be used to report the sender.
-func (r keyring) open(b []byte, over channel) (packet, error) {
-	p, id, signed, err := parse(b)
+func (r keyring) open(b []byte, receivedOn channel) (packet, error) {
+	p, id, signedLen, err := parsePacket(b)
 	if err != nil {
 		return packet{}, err
 	}
@@ -145,63 +145,63 @@ func (r keyring) open(b []byte, over channel) (packet, error) {
 			continue
 		}
 		switch {
-		case !hmac.Equal(k.code(b[:signed]), b[signed:signed+codeBytes]):
+		case !hmac.Equal(k.sign(b[:signedLen]), b[signedLen:signedLen+hmacBytes]):
 			return p, errForged
-		case p.channel != over:
-			return p, errChannel
+		case p.channel != receivedOn:
+			return p, errWrongChannel
 		}
 		return p, nil
 	}
-	return p, errForeignKey
+	return p, errUnknownKey
 }
 
 // parsePacket decodes a packet without verifying it. It also returns the key ID, and the number of bytes that the HMAC covers.
-func parse(b []byte) (packet, [keyIDBytes]byte, int, error) {
+func parsePacket(b []byte) (packet, [keyIDBytes]byte, int, error) {
 	var p packet
 	var id [keyIDBytes]byte
-	if len(b) < minimumLen || string(b[:len(magic)]) != magic {
+	if len(b) < minPacketBytes || string(b[:len(magic)]) != magic {
 		return p, id, 0, errMalformed
 	}
-	at := len(magic)
-	p.kind, p.channel = kind(b[at]), channel(b[at+1])
-	at += 2
-	at += copy(id[:], b[at:])
-	p.incarnation = binary.BigEndian.Uint64(b[at:])
-	p.counter = binary.BigEndian.Uint64(b[at+8:])
-	at += 16
-	at += copy(p.nonce[:], b[at:])
+	offset := len(magic)
+	p.kind, p.channel = kind(b[offset]), channel(b[offset+1])
+	offset += 2
+	offset += copy(id[:], b[offset:])
+	p.incarnation = binary.BigEndian.Uint64(b[offset:])
+	p.counter = binary.BigEndian.Uint64(b[offset+8:])
+	offset += 16
+	offset += copy(p.nonce[:], b[offset:])
 	var ok bool
-	if p.from, at, ok = name(b, at); !ok || p.from == "" {
+	if p.from, offset, ok = readHostName(b, offset); !ok || p.from == "" {
 		return p, id, 0, errMalformed
 	}
-	if p.to, at, ok = name(b, at); !ok {
+	if p.to, offset, ok = readHostName(b, offset); !ok {
 		return p, id, 0, errMalformed
 	}
-	if len(b) < at+2 {
+	if len(b) < offset+2 {
 		return p, id, 0, errMalformed
 	}
-	length := int(binary.BigEndian.Uint16(b[at:]))
-	at += 2
-	if length > MaxState || len(b) < at+length+codeBytes {
+	length := int(binary.BigEndian.Uint16(b[offset:]))
+	offset += 2
+	if length > MaxState || len(b) < offset+length+hmacBytes {
 		return p, id, 0, errMalformed
 	}
-	p.state = append([]byte(nil), b[at:at+length]...)
-	if p.kind < beat || p.kind > farewell {
+	p.state = append([]byte(nil), b[offset:offset+length]...)
+	if p.kind < kindHeartbeat || p.kind > kindFarewell {
 		return p, id, 0, errMalformed
 	}
-	return p, id, at + length, nil
+	return p, id, offset + length, nil
 }
 
 // readHostName reads a length-prefixed host name. It returns the name, the offset after it, and whether it is valid or empty.
-func name(b []byte, at int) (string, int, bool) {
-	if len(b) < at+1 {
-		return "", at, false
+func readHostName(b []byte, offset int) (string, int, bool) {
+	if len(b) < offset+1 {
+		return "", offset, false
 	}
-	end := at + 1 + int(b[at])
+	end := offset + 1 + int(b[offset])
 	if len(b) < end {
-		return "", at, false
+		return "", offset, false
 	}
-	text := string(b[at+1 : end])
+	text := string(b[offset+1 : end])
 	return text, end, text == "" || validHost(text)
 }
 

@@ -12,11 +12,11 @@ import (
 
 // testKeyring returns a keyring with one key per secret. Each secret is repeated to reach the minimum key length. In the tests, seal
 // encodes and signs a heartbeat packet, and open verifies and decodes it.
-func ringOf(t testing.TB, secrets ...string) keyring {
+func testKeyring(t testing.TB, secrets ...string) keyring {
 	t.Helper()
 	list := make([][]byte, 0, len(secrets))
 	for _, s := range secrets {
-		list = append(list, []byte(strings.Repeat(s, minKey)))
+		list = append(list, []byte(strings.Repeat(s, minKeyBytes)))
 	}
 	ring, err := newKeyring(list)
 	if err != nil {
@@ -25,23 +25,23 @@ func ringOf(t testing.TB, secrets ...string) keyring {
 	return ring
 }
 
-func fullPacket() packet {
+func largestPacket() packet {
 	return packet{
-		kind: answer, channel: overLink, incarnation: 1<<63 + 7, counter: 42, nonce: [nonceBytes]byte{1, 2, 3},
+		kind: kindResponse, channel: overLink, incarnation: 1<<63 + 7, counter: 42, nonce: [nonceBytes]byte{1, 2, 3},
 		from: strings.Repeat("a", MaxHost), to: strings.Repeat("b", MaxHost), state: bytes.Repeat([]byte{0xff}, MaxState),
 	}
 }
 
-func TestPacketsComeBackAsTheyWere(t *testing.T) {
-	ring := ringOf(t, "k")
+func TestPacketRoundTrip(t *testing.T) {
+	ring := testKeyring(t, "k")
 	for name, p := range map[string]packet{
-		"full":  fullPacket(),
-		"small": {kind: beat, channel: overUDP, counter: 1, from: "a", state: []byte{}},
+		"full":  largestPacket(),
+		"small": {kind: kindHeartbeat, channel: overUDP, counter: 1, from: "a", state: []byte{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := ring[0].seal(p)
-			if len(b) > maxPacket || len(b) < minimumLen {
-				t.Errorf("%d bytes, want %d to %d", len(b), minimumLen, maxPacket)
+			if len(b) > maxPacketBytes || len(b) < minPacketBytes {
+				t.Errorf("%d bytes, want %d to %d", len(b), minPacketBytes, maxPacketBytes)
 			}
 			padded := append(b, make([]byte, 46)...) // Ethernet pads short payloads to 46 bytes
 			got, err := ring.open(padded, p.channel)
@@ -54,15 +54,15 @@ func TestPacketsComeBackAsTheyWere(t *testing.T) {
 		})
 	}
 	const headers = 40 + 8 // IPv6 and UDP
-	if n := len(ring[0].seal(fullPacket())) + headers; n > 1280 {
+	if n := len(ring[0].seal(largestPacket())) + headers; n > 1280 {
 		t.Errorf("the largest datagram has %d bytes: more than the smallest MTU of IPv6", n)
 	}
 }
 
 // The HMAC covers every byte, so flipping any bit or truncating the packet must get it rejected.
-func TestAPacketWithOneWrongBitIsNotBelieved(t *testing.T) {
-	ring := ringOf(t, "k")
-	good := ring[0].seal(packet{kind: beat, channel: overUDP, counter: 9, from: "alpha", to: "beta", state: []byte("state")})
+func TestModifiedPacketIsRejected(t *testing.T) {
+	ring := testKeyring(t, "k")
+	good := ring[0].seal(packet{kind: kindHeartbeat, channel: overUDP, counter: 9, from: "alpha", to: "beta", state: []byte("state")})
 	for i := range good {
 		for bit := range 8 {
 			b := bytes.Clone(good)
@@ -79,24 +79,24 @@ func TestAPacketWithOneWrongBitIsNotBelieved(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotBelievedSaysWhy(t *testing.T) {
-	ours, theirs := ringOf(t, "k"), ringOf(t, "x")
-	p := packet{kind: beat, channel: overUDP, counter: 1, from: "alpha"}
+func TestRejectionReasons(t *testing.T) {
+	ours, theirs := testKeyring(t, "k"), testKeyring(t, "x")
+	p := packet{kind: kindHeartbeat, channel: overUDP, counter: 1, from: "alpha"}
 	forged := ours[0].seal(p)
 	forged[len(forged)-1] ^= 1
 	for name, c := range map[string]struct {
-		bytes []byte
-		over  channel
-		want  error
+		bytes      []byte
+		receivedOn channel
+		want       error
 	}{
-		"another key":     {theirs[0].seal(p), overUDP, errForeignKey},
+		"another key":     {theirs[0].seal(p), overUDP, errUnknownKey},
 		"forged":          {forged, overUDP, errForged},
-		"another channel": {ours[0].seal(p), overLink, errChannel},
+		"another channel": {ours[0].seal(p), overLink, errWrongChannel},
 		"noise":           {[]byte(strings.Repeat("?", 100)), overUDP, errMalformed},
 		"nothing":         {nil, overUDP, errMalformed},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := ours.open(c.bytes, c.over)
+			got, err := ours.open(c.bytes, c.receivedOn)
 			if !errors.Is(err, c.want) {
 				t.Errorf("error %v, want %v", err, c.want)
 			}
@@ -107,19 +107,19 @@ func TestWhatIsNotBelievedSaysWhy(t *testing.T) {
 	}
 }
 
-func TestARingAcceptsAllItsKeys(t *testing.T) {
-	both, old := ringOf(t, "n", "o"), ringOf(t, "o")
-	p := packet{kind: beat, channel: overUDP, counter: 1, from: "alpha"}
+func TestKeyringAcceptsAllItsKeys(t *testing.T) {
+	both, old := testKeyring(t, "n", "o"), testKeyring(t, "o")
+	p := packet{kind: kindHeartbeat, channel: overUDP, counter: 1, from: "alpha"}
 	if _, err := both.open(old[0].seal(p), overUDP); err != nil {
 		t.Errorf("the old key during a rotation: %v", err)
 	}
-	if _, err := old.open(both[0].seal(p), overUDP); !errors.Is(err, errForeignKey) {
-		t.Errorf("a key that is unknown: error %v, want %v", err, errForeignKey)
+	if _, err := old.open(both[0].seal(p), overUDP); !errors.Is(err, errUnknownKey) {
+		t.Errorf("a key that is unknown: error %v, want %v", err, errUnknownKey)
 	}
 }
 
-func TestKeysThatAreNone(t *testing.T) {
-	for name, keys := range map[string][][]byte{"none": nil, "short": {make([]byte, minKey-1)}, "one of two short": {make([]byte, minKey), {1}}} {
+func TestMissingOrShortKeysAreRejected(t *testing.T) {
+	for name, keys := range map[string][][]byte{"none": nil, "short": {make([]byte, minKeyBytes-1)}, "one of two short": {make([]byte, minKeyBytes), {1}}} {
 		if _, err := newKeyring(keys); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
@@ -128,12 +128,12 @@ func TestKeysThatAreNone(t *testing.T) {
 
 // FuzzOpen checks that decoded fields are always within their limits, and that an accepted packet encodes to the same bytes again.
 func FuzzOpen(f *testing.F) {
-	ring, err := newKeyring([][]byte{make([]byte, minKey)})
+	ring, err := newKeyring([][]byte{make([]byte, minKeyBytes)})
 	if err != nil {
 		f.Fatal(err)
 	}
-	f.Add(ring[0].seal(fullPacket()), byte(overLink))
-	f.Add(ring[0].seal(packet{kind: beat, channel: overUDP, from: "a"}), byte(overUDP))
+	f.Add(ring[0].seal(largestPacket()), byte(overLink))
+	f.Add(ring[0].seal(packet{kind: kindHeartbeat, channel: overUDP, from: "a"}), byte(overUDP))
 	f.Add([]byte(magic), byte(0))
 	f.Fuzz(func(t *testing.T, b []byte, over byte) {
 		p, err := ring.open(b, channel(over))
@@ -160,7 +160,7 @@ func FuzzFrames(f *testing.F) {
 			if err != nil {
 				return
 			}
-			if len(frame) > maxPacket {
+			if len(frame) > maxPacketBytes {
 				t.Fatalf("a frame of %d bytes", len(frame))
 			}
 		}

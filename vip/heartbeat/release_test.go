@@ -8,7 +8,7 @@ import (
 	"headgate/test/kit/samples"
 )
 
-const secretOfSamples = "this sample key protects nothing"
+const sampleSecret = "this sample key protects nothing"
 
 // packetsOfRelease04 returns the heartbeat packets that release 0.4 encoded to produce testdata/0.4/packets.txt, by their label there.
 func packetsOfRelease04() map[string]packet {
@@ -19,16 +19,16 @@ func packetsOfRelease04() map[string]packet {
 		}
 	}
 	return map[string]packet{
-		"heartbeat": sample(beat, overUDP),
-		"challenge": sample(challenge, overLink),
-		"response":  sample(answer, overSession),
-		"farewell":  sample(farewell, overSession),
+		"heartbeat": sample(kindHeartbeat, overUDP),
+		"challenge": sample(kindChallenge, overLink),
+		"response":  sample(kindResponse, overSession),
+		"farewell":  sample(kindFarewell, overSession),
 	}
 }
 
 // Hosts with different releases exchange heartbeats during a rolling upgrade, so the wire format must stay that of release 0.4.
 func TestPacketsOfRelease04(t *testing.T) {
-	ring := keyring{newKey([]byte(secretOfSamples))}
+	ring := keyring{newKey([]byte(sampleSecret))}
 	for label, want := range packetsOfRelease04() {
 		sample := samples.Messages(t, "testdata/0.4/packets.txt", label)[0]
 		if got, err := ring.open(sample, want.channel); err != nil || !reflect.DeepEqual(got, want) {

@@ -4,7 +4,7 @@ import "golang.org/x/sys/unix"
 
 // hasRealTimeScheduling reports whether the process runs under SCHED_FIFO or SCHED_RR (see sched(7)). Such a process is rarely delayed
 // by other load, so it can use a shorter heartbeat interval.
-func realTime() bool {
+func hasRealTimeScheduling() bool {
 	attr, err := unix.SchedGetAttr(0, 0)
 	return err == nil && (attr.Policy == unix.SCHED_FIFO || attr.Policy == unix.SCHED_RR)
 }

@@ -14,30 +14,30 @@ type outgoing struct {
 }
 
 // seal encodes and signs a message for the given channel.
-func (d *Detector) seal(l outgoing, over channel) []byte {
+func (d *Detector) seal(message outgoing, over channel) []byte {
 	ring := *d.keys.Load()
 	return ring[0].seal(packet{
-		kind: l.kind, channel: over, incarnation: d.incarnation, counter: d.counter.Add(1),
-		nonce: l.nonce, from: d.cfg.Host, to: l.to, state: *d.state.Load(),
+		kind: message.kind, channel: over, incarnation: d.incarnation, counter: d.counter.Add(1),
+		nonce: message.nonce, from: d.cfg.Host, to: message.to, state: *d.state.Load(),
 	})
 }
 
 // keepaliveIntervals is the number of intervals between two heartbeats on a TCP session that need not carry every heartbeat. It must
 // stay well below idleMisses, after which the other side closes the session.
-const spareBeats = 5
+const keepaliveIntervals = 5
 
 // sendHeartbeats runs once per interval, and also closes sessions that have been idle for too long. A TCP session gets only occasional
 // heartbeats if it is a spare, or if UDP is enough for its member. The caller holds d.mu.
-func (d *Detector) beat(now time.Time) {
+func (d *Detector) sendHeartbeats(now time.Time) {
 	d.beats++
 	for s := range d.sessions {
-		if s.quiet.Add(int64(d.cfg.Interval)) > int64(d.cfg.idle()) {
+		if s.idleNanos.Add(int64(d.cfg.Interval)) > int64(d.cfg.idleTimeout()) {
 			_ = s.conn.Close() // also stops the goroutine that reads the session
-		} else if d.beats%spareBeats == 0 || !d.isSpare(s) && !d.judge.datagramsSuffice(now, s.host) {
-			d.sendSession(s, outgoing{kind: beat})
+		} else if d.beats%keepaliveIntervals == 0 || !d.isSpare(s) && !d.monitor.udpSuffices(now, s.host) {
+			d.sendSession(s, outgoing{kind: kindHeartbeat})
 		}
 	}
-	d.sendDatagrams(outgoing{kind: beat})
+	d.sendDatagrams(outgoing{kind: kindHeartbeat})
 }
 
 // isSpare reports whether s is the redundant one of two sessions with a member. Two hosts dial each other, and both prefer the session
@@ -55,43 +55,43 @@ func (d *Detector) isSpare(s *session) bool {
 }
 
 // sendAll sends a message to every member over every channel. The caller holds d.mu.
-func (d *Detector) sendAll(l outgoing) {
+func (d *Detector) sendAll(message outgoing) {
 	for s := range d.sessions {
-		d.sendSession(s, l)
+		d.sendSession(s, message)
 	}
-	d.sendDatagrams(l)
+	d.sendDatagrams(message)
 }
 
-func (d *Detector) sendDatagrams(l outgoing) {
+func (d *Detector) sendDatagrams(message outgoing) {
 	for _, link := range d.links {
-		d.sendLink(link, l)
+		d.sendLink(link, message)
 	}
-	sealed := d.seal(l, overUDP)
-	for _, p := range d.members {
-		_ = d.datagrams.SendTo(sealed, p.address) // a failed send counts as a lost packet
+	sealed := d.seal(message, overUDP)
+	for _, peer := range d.members {
+		_ = d.datagrams.SendTo(sealed, peer.address) // a failed send counts as a lost packet
 	}
 }
 
 // sendTo sends a message to one member over every channel. Other members receive the Ethernet broadcasts too. The caller holds d.mu.
-func (d *Detector) sendTo(host string, l outgoing) {
+func (d *Detector) sendTo(host string, message outgoing) {
 	for s := range d.sessions {
 		if s.host == host {
-			d.sendSession(s, l)
+			d.sendSession(s, message)
 		}
 	}
 	for _, link := range d.links {
-		d.sendLink(link, l)
+		d.sendLink(link, message)
 	}
-	if p := d.members[host]; p != nil {
-		d.sendUDP(p.address, l)
+	if peer := d.members[host]; peer != nil {
+		d.sendUDP(peer.address, message)
 	}
 }
 
-// sayGoodbye tells the members that this process stops. Nothing is sent afterwards.
-func (d *Detector) sayGoodbye() {
+// announceShutdown tells the members that this process stops. Nothing is sent afterwards.
+func (d *Detector) announceShutdown() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stopped = true
 	d.deadline.Stop()
-	d.sendAll(outgoing{kind: farewell})
+	d.sendAll(outgoing{kind: kindFarewell})
 }

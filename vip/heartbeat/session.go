@@ -32,21 +32,21 @@ const (
 	dialTimeout      = 250 * time.Millisecond
 	handshakeTimeout = time.Second
 	// maxHandshakes limits the incoming handshakes in progress. Further connections are greeted and closed.
-	handshakes = 32
+	maxHandshakes = 32
 	// A session is closed and dialed again after idleMisses heartbeat intervals without a packet, but not before minIdleTimeout.
 	// Otherwise TCP could need minutes to notice that a network outage is over.
-	idleMisses = 20
-	idleLeast  = 2 * time.Second
-	redialMost = time.Second
+	idleMisses     = 20
+	minIdleTimeout = 2 * time.Second
+	maxRedialDelay = time.Second
 )
 
-func (c Config) idle() time.Duration { return max(idleMisses*c.Interval, idleLeast) }
+func (c Config) idleTimeout() time.Duration { return max(idleMisses*c.Interval, minIdleTimeout) }
 
 // dialLoop controls the goroutine that keeps a session with one member.
-type remote struct {
-	address netip.AddrPort
-	stop    context.CancelFunc
-	ended   chan struct{} // signalled when the member closes the session that it had dialed
+type dialLoop struct {
+	address   netip.AddrPort
+	stop      context.CancelFunc
+	redialNow chan struct{} // signalled when the member closes the session that it had dialed
 }
 
 type session struct {
@@ -57,7 +57,7 @@ type session struct {
 	host        string
 	incarnation uint64       // the random ID of the member's process
 	dialed      bool         // this host opened the connection
-	quiet       atomic.Int64 // the time since the last packet, counted in whole heartbeat intervals
+	idleNanos   atomic.Int64 // the time since the last packet, counted in whole heartbeat intervals
 }
 
 // newSession wraps a TCP connection. On error, it closes the connection.
@@ -71,36 +71,36 @@ func newSession(conn net.Conn) (*session, error) {
 }
 
 // reconcileMembers starts a dial loop for each new or moved member in d.wanted, and stops obsolete loops. The caller holds d.mu.
-func (d *Detector) setMembers(ctx context.Context, running *sync.WaitGroup) {
-	d.judge.watch(d.wanted)
+func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup) {
+	d.monitor.setMembers(d.wanted)
 	keep := map[string]bool{}
-	for _, p := range d.wanted {
-		keep[p.Host] = true
-		if known := d.members[p.Host]; known != nil {
-			if known.address == p.Address {
+	for _, peer := range d.wanted {
+		keep[peer.Host] = true
+		if known := d.members[peer.Host]; known != nil {
+			if known.address == peer.Address {
 				continue
 			}
 			known.stop()
 		}
-		dialing, stop := context.WithCancel(ctx)
-		r := &remote{address: p.Address, stop: stop, ended: make(chan struct{}, 1)}
-		d.members[p.Host] = r
-		running.Go(func() { d.keepSession(dialing, p, r.ended) })
+		dialCtx, stop := context.WithCancel(ctx)
+		loop := &dialLoop{address: peer.Address, stop: stop, redialNow: make(chan struct{}, 1)}
+		d.members[peer.Host] = loop
+		running.Go(func() { d.keepSession(dialCtx, peer, loop.redialNow) })
 	}
-	for host, r := range d.members {
+	for host, loop := range d.members {
 		if !keep[host] {
-			r.stop()
+			loop.stop()
 			delete(d.members, host)
 		}
 	}
-	d.sendAll(outgoing{kind: beat})
+	d.sendAll(outgoing{kind: kindHeartbeat})
 }
 
 // keepSession connects to a member and reconnects with backoff until ctx ends. It reports refused connections to the monitor.
-func (d *Detector) keepSession(ctx context.Context, p Member, ended <-chan struct{}) {
+func (d *Detector) keepSession(ctx context.Context, peer Member, redialNow <-chan struct{}) {
 	wait := d.cfg.Interval
 	for ctx.Err() == nil {
-		s, err := d.dial(ctx, p)
+		s, err := d.dial(ctx, peer)
 		switch {
 		case err == nil:
 			wait = d.cfg.Interval
@@ -108,35 +108,35 @@ func (d *Detector) keepSession(ctx context.Context, p Member, ended <-chan struc
 			if d.runSession(ctx, s) == endedByMember && time.Since(begun) > wait {
 				continue // redial at once, because the result shows whether the member has crashed
 			}
-		case proves(err):
-			d.do(func(now time.Time) { d.judge.refused(now, p.Host, err.Error()) })
+		case indicatesCrash(err):
+			d.withLock(func(now time.Time) { d.monitor.handleDialRefused(now, peer.Host, err.Error()) })
 		}
 		select {
 		case <-ctx.Done():
-		case <-ended:
+		case <-redialNow:
 		case <-time.After(wait):
-			wait = retry.Backoff{Initial: d.cfg.Interval, Max: redialMost}.Next(wait)
+			wait = retry.Backoff{Initial: d.cfg.Interval, Max: maxRedialDelay}.Next(wait)
 		}
 	}
 }
 
 // errNoGreeting means that the member's kernel accepted the connection, but closed it before the greeting.
-var errUngreeted = errors.New("closed before the greeting")
+var errNoGreeting = errors.New("closed before the greeting")
 
 // indicatesCrash reports whether a dial error shows that no process serves the member's port. Timeouts and local network errors do not
 // show that.
-func proves(err error) bool {
-	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errUngreeted)
+func indicatesCrash(err error) bool {
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoGreeting)
 }
 
 // dial connects and does the dialer's part of the handshake.
-func (d *Detector) dial(ctx context.Context, p Member) (*session, error) {
+func (d *Detector) dial(ctx context.Context, peer Member) (*session, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	dialer.SetMultipathTCP(false)
-	if own := d.cfg.Listen.Addr(); !own.IsUnspecified() && own.Is4() == p.Address.Addr().Is4() {
+	if own := d.cfg.Listen.Addr(); !own.IsUnspecified() && own.Is4() == peer.Address.Addr().Is4() {
 		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(own, 0))
 	}
-	conn, err := dialer.DialContext(ctx, "tcp", p.Address.String())
+	conn, err := dialer.DialContext(ctx, "tcp", peer.Address.String())
 	if err != nil {
 		return nil, fmt.Errorf("connect: %w", err)
 	}
@@ -144,51 +144,51 @@ func (d *Detector) dial(ctx context.Context, p Member) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.host = p.Host
+	s.host = peer.Host
 	s.dialed = true
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake
 	defer stop()
-	if err := d.introduce(s); err != nil {
+	if err := d.clientHandshake(s); err != nil {
 		_ = conn.Close() // the handshake error is more useful
 		return nil, err
 	}
 	return s, nil
 }
 
-func (d *Detector) introduce(s *session) error {
+func (d *Detector) clientHandshake(s *session) error {
 	if err := s.conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return fmt.Errorf("set a deadline: %w", err)
 	}
 	greeting, err := d.readPacket(s)
 	if err != nil {
 		if closedByMember(err) {
-			return errUngreeted
+			return errNoGreeting
 		}
 		return fmt.Errorf("read the greeting: %w", err)
 	}
-	if greeting.kind != challenge {
+	if greeting.kind != kindChallenge {
 		return errMalformed
 	}
 	if greeting.from != s.host {
-		d.strangers.note(Stranger{Detector: Session, From: s.conn.RemoteAddr().String(), Claims: greeting.from, Reason: "at this address " + s.host + " was expected"}, time.Now())
+		d.rejected.record(RejectedSender{Detector: Session, From: s.conn.RemoteAddr().String(), Claims: greeting.from, Reason: "at this address " + s.host + " was expected"}, time.Now())
 		return errors.New("another host answers at this address")
 	}
-	ours := outgoing{kind: challenge, to: s.host}
-	_, _ = rand.Read(ours.nonce[:]) // never fails (crypto/rand)
-	if err := s.write(d.seal(outgoing{kind: answer, nonce: greeting.nonce, to: s.host}, overSession), d.seal(ours, overSession)); err != nil {
+	ownChallenge := outgoing{kind: kindChallenge, to: s.host}
+	_, _ = rand.Read(ownChallenge.nonce[:]) // never fails (crypto/rand)
+	if err := s.write(d.seal(outgoing{kind: kindResponse, nonce: greeting.nonce, to: s.host}, overSession), d.seal(ownChallenge, overSession)); err != nil {
 		return err
 	}
-	return d.awaitAnswer(s, ours.nonce)
+	return d.awaitResponse(s, ownChallenge.nonce)
 }
 
 // awaitResponse reads packets until the other side has echoed the nonce. It skips heartbeats that arrive first.
-func (d *Detector) awaitAnswer(s *session, nonce [nonceBytes]byte) error {
+func (d *Detector) awaitResponse(s *session, nonce [nonceBytes]byte) error {
 	for {
 		p, err := d.readPacket(s)
 		if err != nil {
 			return fmt.Errorf("handshake: %w", err)
 		}
-		if p.kind == answer && p.nonce == nonce && p.to == d.cfg.Host && (s.host == "" || p.from == s.host) {
+		if p.kind == kindResponse && p.nonce == nonce && p.to == d.cfg.Host && (s.host == "" || p.from == s.host) {
 			s.host = p.from
 			s.incarnation = p.incarnation
 			return nil
@@ -197,8 +197,8 @@ func (d *Detector) awaitAnswer(s *session, nonce [nonceBytes]byte) error {
 }
 
 // acceptSessions accepts connections until the listener is closed.
-func (d *Detector) accept(ctx context.Context, running *sync.WaitGroup) error {
-	slots := make(chan struct{}, handshakes) // a semaphore for the handshakes in progress
+func (d *Detector) acceptSessions(ctx context.Context, running *sync.WaitGroup) error {
+	slots := make(chan struct{}, maxHandshakes) // a semaphore for the handshakes in progress
 	for {
 		conn, err := d.listener.Accept()
 		switch {
@@ -217,7 +217,7 @@ func (d *Detector) accept(ctx context.Context, running *sync.WaitGroup) error {
 		}
 		select {
 		case slots <- struct{}{}:
-			running.Go(func() { d.welcome(ctx, s, func() { <-slots }) })
+			running.Go(func() { d.serveSession(ctx, s, func() { <-slots }) })
 		default:
 			_ = d.greet(s, [nonceBytes]byte{}) // without a greeting, the dialer would suspect a crash
 			_ = conn.Close()                   // not logged, so that a flood cannot fill the log
@@ -229,13 +229,13 @@ func (d *Detector) greet(s *session, nonce [nonceBytes]byte) error {
 	if err := s.conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return fmt.Errorf("set a deadline: %w", err)
 	}
-	return s.write(d.seal(outgoing{kind: challenge, nonce: nonce}, overSession))
+	return s.write(d.seal(outgoing{kind: kindChallenge, nonce: nonce}, overSession))
 }
 
 // serveSession performs the accepting side of the handshake, and then runs the session. It calls releaseSlot once, when the handshake
 // has succeeded or failed.
-func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
-	release := sync.OnceFunc(proven)
+func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot func()) {
+	release := sync.OnceFunc(releaseSlot)
 	defer release()
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 	defer stop()
@@ -243,7 +243,7 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 	_, _ = rand.Read(nonce[:]) // never fails (crypto/rand)
 	err := d.greet(s, nonce)
 	if err == nil {
-		err = d.awaitAnswer(s, nonce)
+		err = d.awaitResponse(s, nonce)
 	}
 	if err != nil {
 		_ = s.conn.Close() // readPacket has already recorded any rejected packet
@@ -251,48 +251,48 @@ func (d *Detector) welcome(ctx context.Context, s *session, proven func()) {
 	}
 	release()
 	if s.host == d.cfg.Host {
-		d.do(d.judge.selfClash)
+		d.withLock(d.monitor.reportOwnNameClash)
 		_ = s.conn.Close() // the monitor reports the duplicate host name
 		return
 	}
 	if d.runSession(ctx, s) == endedByMember {
-		d.do(func(time.Time) {
-			if r := d.members[s.host]; r != nil {
-				wakeup.Send(r.ended)
+		d.withLock(func(time.Time) {
+			if loop := d.members[s.host]; loop != nil {
+				wakeup.Send(loop.redialNow)
 			}
 		})
 	}
 }
 
-type ending int
+type sessionEnd int
 
 const (
-	endedHere     ending = iota // for example by a timeout, a newer session, or shutdown
-	endedByMember               // FIN or RST
+	endedLocally  sessionEnd = iota // for example by a timeout, a newer session, or shutdown
+	endedByMember                   // FIN or RST
 )
 
 // runSession receives until the session ends.
-func (d *Detector) runSession(ctx context.Context, s *session) ending {
+func (d *Detector) runSession(ctx context.Context, s *session) sessionEnd {
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 	defer stop()
-	d.do(func(now time.Time) { d.join(now, s) })
-	reply := func(l outgoing) { d.sendSession(s, l) }
+	d.withLock(func(now time.Time) { d.addSession(now, s) })
+	reply := func(message outgoing) { d.sendSession(s, message) }
 	err := s.conn.SetDeadline(time.Time{}) // no deadline is needed, because sendHeartbeats closes idle sessions
 	for err == nil {
 		var p packet
 		if p, err = d.readPacket(s); err == nil && p.from == s.host {
-			s.quiet.Store(0)
-			d.believe(Session, p, &s.from, reply)
+			s.idleNanos.Store(0)
+			d.handleAuthenticated(Session, p, &s.from, reply)
 		}
 	}
-	end := endedHere
+	end := endedLocally
 	if ctx.Err() == nil && closedByMember(err) {
 		end = endedByMember
 	}
-	d.do(func(time.Time) {
+	d.withLock(func(time.Time) {
 		delete(d.sessions, s)
 		if end == endedByMember {
-			d.judge.ended(s.host, s.incarnation)
+			d.monitor.handleSessionClosed(s.host, s.incarnation)
 		}
 	})
 	_ = s.conn.Close() // the session is over, so an error does not matter
@@ -300,7 +300,7 @@ func (d *Detector) runSession(ctx context.Context, s *session) ending {
 }
 
 // addSession registers a session, and closes an older session with the same member in the same direction. The caller holds d.mu.
-func (d *Detector) join(now time.Time, s *session) {
+func (d *Detector) addSession(now time.Time, s *session) {
 	for other := range d.sessions {
 		if other.host == s.host && other.dialed == s.dialed {
 			delete(d.sessions, other)
@@ -308,14 +308,14 @@ func (d *Detector) join(now time.Time, s *session) {
 		}
 	}
 	d.sessions[s] = struct{}{}
-	d.judge.greeted(now, s.host, s.incarnation)
-	d.sendSession(s, outgoing{kind: beat})
+	d.monitor.handleHandshake(now, s.host, s.incarnation)
+	d.sendSession(s, outgoing{kind: kindHeartbeat})
 }
 
 // sendSession sends a message, and closes the session if the send buffer is full because the member has stopped reading. Other errors
 // are ignored here, because runSession gets them when it reads.
-func (d *Detector) sendSession(s *session, l outgoing) {
-	if errors.Is(s.write(d.seal(l, overSession)), rawio.ErrFull) {
+func (d *Detector) sendSession(s *session, message outgoing) {
+	if errors.Is(s.write(d.seal(message, overSession)), rawio.ErrFull) {
 		_ = s.conn.Close() // half a frame may have been sent
 	}
 }
@@ -342,7 +342,7 @@ func (d *Detector) readPacket(s *session) (packet, error) {
 	}
 	p, err := d.keys.Load().open(b, overSession)
 	if err != nil {
-		d.strangers.note(Stranger{Detector: Session, From: s.from.String(), Claims: p.from, Reason: err.Error()}, time.Now())
+		d.rejected.record(RejectedSender{Detector: Session, From: s.from.String(), Claims: p.from, Reason: err.Error()}, time.Now())
 		return packet{}, err
 	}
 	return p, nil
@@ -354,7 +354,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 		return nil, fmt.Errorf("read a frame: %w", err)
 	}
 	length := int(binary.BigEndian.Uint16(head[:]))
-	if length > maxPacket {
+	if length > maxPacketBytes {
 		return nil, errMalformed
 	}
 	b := make([]byte, length)

@@ -8,7 +8,7 @@ import (
 )
 
 // RejectedSender is a source of heartbeat packets that this host has rejected, for example because they were signed with another key.
-type Stranger struct {
+type RejectedSender struct {
 	// Detector is the path on which the packets arrived, for example "udp".
 	Detector Via `json:"detector"`
 	// From is the sender's IP or MAC address.
@@ -24,82 +24,82 @@ type Stranger struct {
 
 const (
 	// maxRejectedSenders limits the memory that forged source addresses can use. The least recently seen sender is evicted.
-	maxStrangers = 32
+	maxRejectedSenders = 32
 	// rejectionLogInterval is the minimum time between two log lines about the same sender.
-	strangerLog = 10 * time.Minute
+	rejectionLogInterval = 10 * time.Minute
 	// rejectionLogBurst is the maximum number of log lines about all senders within rejectionLogInterval.
-	strangerBurst = 8
+	rejectionLogBurst = 8
 	// unknownHostGrace delays the log line about an unknown host that has the right key. That host may have just started, and SetMembers
 	// may list it a moment later.
 	unknownHostGrace = 10 * time.Second
 )
 
-const noMember = "authentic, but no member has this name"
+const reasonNotAMember = "authentic, but no member has this name"
 
 // rejectionLog counts rejected packets by sender, and logs them at a limited rate.
-type strangers struct {
+type rejectionLog struct {
 	log *slog.Logger
 
-	mu    sync.Mutex // guards the fields below
-	known []*known
-	since time.Time
-	lines int
+	mu            sync.Mutex // guards the fields below
+	senders       []*senderRecord
+	windowStart   time.Time
+	linesInWindow int
 }
 
-type known struct {
-	Stranger
-	logged time.Time
+type senderRecord struct {
+	RejectedSender
+	lastLogged time.Time
 }
 
-func newStrangers(log *slog.Logger) *strangers { return &strangers{log: log} }
+func newRejectionLog(log *slog.Logger) *rejectionLog { return &rejectionLog{log: log} }
 
 // record counts a rejected packet, and logs it if the rate limits allow.
-func (s *strangers) note(n Stranger, now time.Time) {
+func (s *rejectionLog) record(sender RejectedSender, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k := s.find(n, now)
-	k.Count++
-	k.Last = now
-	if n.Reason == noMember && now.Sub(k.First) < unknownHostGrace {
+	entry := s.findOrAdd(sender, now)
+	entry.Count++
+	entry.Last = now
+	if sender.Reason == reasonNotAMember && now.Sub(entry.First) < unknownHostGrace {
 		return
 	}
-	if !k.logged.IsZero() && now.Sub(k.logged) < strangerLog {
+	if !entry.lastLogged.IsZero() && now.Sub(entry.lastLogged) < rejectionLogInterval {
 		return
 	}
-	if now.Sub(s.since) >= strangerLog {
-		s.since = now
-		s.lines = 0
+	if now.Sub(s.windowStart) >= rejectionLogInterval {
+		s.windowStart = now
+		s.linesInWindow = 0
 	}
-	k.logged = now
-	if s.lines++; s.lines <= strangerBurst {
-		s.log.Warn("packet rejected", "detector", string(k.Detector), "from", k.From, "claims", k.Claims, "reason", k.Reason, "count", k.Count)
+	entry.lastLogged = now
+	if s.linesInWindow++; s.linesInWindow <= rejectionLogBurst {
+		s.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.Claims, "reason", entry.Reason, "count", entry.Count)
 	}
 }
 
-func (s *strangers) find(n Stranger, now time.Time) *known {
-	for _, k := range s.known {
-		if k.Detector == n.Detector && k.From == n.From && k.Claims == n.Claims && k.Reason == n.Reason {
-			return k
+func (s *rejectionLog) findOrAdd(sender RejectedSender, now time.Time) *senderRecord {
+	for _, entry := range s.senders {
+		if entry.Detector == sender.Detector && entry.From == sender.From && entry.Claims == sender.Claims && entry.Reason == sender.Reason {
+			return entry
 		}
 	}
-	if len(s.known) >= maxStrangers {
-		oldest := slices.MinFunc(s.known, func(a, b *known) int { return a.Last.Compare(b.Last) })
-		s.known = slices.DeleteFunc(s.known, func(k *known) bool { return k == oldest })
+	if len(s.senders) >= maxRejectedSenders {
+		oldest := slices.MinFunc(s.senders, func(a, b *senderRecord) int { return a.Last.Compare(b.Last) })
+		s.senders = slices.DeleteFunc(s.senders, func(entry *senderRecord) bool { return entry == oldest })
 	}
-	n.First = now
-	n.Count = 0
-	k := &known{Stranger: n}
-	s.known = append(s.known, k)
-	return k
+	sender.First = now
+	sender.Count = 0
+	entry := &senderRecord{RejectedSender: sender}
+	s.senders = append(s.senders, entry)
+	return entry
 }
 
-func (s *strangers) list() []Stranger {
+func (s *rejectionLog) list() []RejectedSender {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	list := make([]Stranger, 0, len(s.known))
-	for _, k := range s.known {
-		list = append(list, k.Stranger)
+	list := make([]RejectedSender, 0, len(s.senders))
+	for _, entry := range s.senders {
+		list = append(list, entry.RejectedSender)
 	}
-	slices.SortFunc(list, func(a, b Stranger) int { return a.Last.Compare(b.Last) })
+	slices.SortFunc(list, func(a, b RejectedSender) int { return a.Last.Compare(b.Last) })
 	return list
 }

@@ -17,15 +17,15 @@ func (d *Detector) listen() error {
 	lc := net.ListenConfig{}
 	lc.SetMultipathTCP(false)   // crash detection relies on a session being a single TCP connection
 	ctx := context.Background() //nolint:forbidigo // listening on an IP address does not block
-	at := d.cfg.Listen
-	tcp, err := lc.Listen(ctx, "tcp", at.String())
+	address := d.cfg.Listen
+	tcp, err := lc.Listen(ctx, "tcp", address.String())
 	if err != nil {
-		return taken(fmt.Errorf("listen for sessions on %s: %w", at, err))
+		return explainListenError(fmt.Errorf("listen for sessions on %s: %w", address, err))
 	}
 	d.listener = tcp.(*net.TCPListener) //nolint:forcetypeassert // the network is "tcp"
 	udp, err := lc.ListenPacket(ctx, "udp", d.Address().String())
 	if err != nil {
-		return taken(errors.Join(fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err), tcp.Close()))
+		return explainListenError(errors.Join(fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err), tcp.Close()))
 	}
 	d.udp = udp.(*net.UDPConn) //nolint:forcetypeassert // the network is "udp"
 	if d.datagrams, err = rawio.New(d.udp); err != nil {
@@ -34,7 +34,7 @@ func (d *Detector) listen() error {
 	return nil
 }
 
-func taken(err error) error {
+func explainListenError(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("%w: another process has the port; stop it, or write another port on all hosts", err)
@@ -45,7 +45,7 @@ func taken(err error) error {
 }
 
 func (d *Detector) receiveUDP(ctx context.Context) error {
-	buffer := make([]byte, maxPacket+1) // a valid packet is never longer than maxPacketBytes
+	buffer := make([]byte, maxPacketBytes+1) // a valid packet is never longer than maxPacketBytes
 	for {
 		n, from, err := d.datagrams.ReadFrom(buffer)
 		switch {
@@ -56,7 +56,7 @@ func (d *Detector) receiveUDP(ctx context.Context) error {
 		case err != nil:
 			continue
 		}
-		d.receive(UDP, overUDP, buffer[:n], from.Addr(), func(l outgoing) { d.sendUDP(from, l) })
+		d.receive(UDP, overUDP, buffer[:n], from.Addr(), func(message outgoing) { d.sendUDP(from, message) })
 	}
 }
 
@@ -67,56 +67,56 @@ func isTemporary(err error) bool {
 		errors.Is(err, syscall.EMSGSIZE) || errors.As(err, &timeout) && timeout.Timeout()
 }
 
-func (d *Detector) sendUDP(to netip.AddrPort, l outgoing) {
-	_ = d.datagrams.SendTo(d.seal(l, overUDP), to) // a failed send counts as a lost packet, which the protocol tolerates
+func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {
+	_ = d.datagrams.SendTo(d.seal(message, overUDP), to) // a failed send counts as a lost packet, which the protocol tolerates
 }
 
 // receive authenticates a raw packet and passes it to handleAuthenticated. If the packet is invalid, it records the sender. via names
 // the path on which the packet arrived, and receivedOn is the code for that path in the wire format.
-func (d *Detector) receive(via Via, over channel, b []byte, from fmt.Stringer, reply func(outgoing)) {
-	p, err := d.keys.Load().open(b, over)
+func (d *Detector) receive(via Via, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
+	p, err := d.keys.Load().open(data, receivedOn)
 	if err != nil {
-		d.strangers.note(Stranger{Detector: via, From: from.String(), Claims: p.from, Reason: err.Error()}, time.Now())
+		d.rejected.record(RejectedSender{Detector: via, From: from.String(), Claims: p.from, Reason: err.Error()}, time.Now())
 		return
 	}
-	d.believe(via, p, from, reply)
+	d.handleAuthenticated(via, p, from, reply)
 }
 
 // handleAuthenticated passes a packet to the monitor, which decides whether members are alive. If the packet is a challenge, which
 // asks this host to prove that it is alive, it first echoes the nonce through reply.
-func (d *Detector) believe(via Via, p packet, from fmt.Stringer, reply func(outgoing)) {
+func (d *Detector) handleAuthenticated(via Via, p packet, from fmt.Stringer, reply func(outgoing)) {
 	if p.from == d.cfg.Host && p.incarnation == d.incarnation {
 		return // this process's own broadcast, reflected by a bridge
 	}
-	d.do(func(now time.Time) {
-		if p.kind == challenge && p.to == d.cfg.Host && d.answers.allow(now) {
-			reply(outgoing{kind: answer, nonce: p.nonce, to: p.from})
+	d.withLock(func(now time.Time) {
+		if p.kind == kindChallenge && p.to == d.cfg.Host && d.responseLimiter.allow(now) {
+			reply(outgoing{kind: kindResponse, nonce: p.nonce, to: p.from})
 		}
 		switch {
 		case p.from == d.cfg.Host:
-			d.judge.hearSelf(now, p)
-		case d.judge.members[p.from] == nil:
-			d.strangers.note(Stranger{Detector: via, From: from.String(), Claims: p.from, Reason: noMember}, now)
+			d.monitor.handleOwnName(now, p)
+		case d.monitor.members[p.from] == nil:
+			d.rejected.record(RejectedSender{Detector: via, From: from.String(), Claims: p.from, Reason: reasonNotAMember}, now)
 		default:
-			d.judge.hear(now, via, p)
+			d.monitor.handlePacket(now, via, p)
 		}
 	})
 }
 
 // maxResponsesPerSecond limits the traffic that an attacker can cause by replaying challenges.
-const answersPerSecond = 1000
+const maxResponsesPerSecond = 1000
 
 // limiter enforces maxResponsesPerSecond with a fixed window of one second.
 type limiter struct {
-	since time.Time
-	count int
+	windowStart time.Time
+	count       int
 }
 
 func (l *limiter) allow(now time.Time) bool {
-	if now.Sub(l.since) >= time.Second {
-		l.since = now
+	if now.Sub(l.windowStart) >= time.Second {
+		l.windowStart = now
 		l.count = 0
 	}
 	l.count++
-	return l.count <= answersPerSecond
+	return l.count <= maxResponsesPerSecond
 }

@@ -12,89 +12,89 @@ import (
 
 // HasAffinity reports whether the kernel keeps session affinity for a service, so that a client IP always reaches the same backend
 // (peer). s may be nil.
-func Sticky(s *forward.Service) bool { return s != nil && s.Affinity > 0 && !s.Local }
+func HasAffinity(s *forward.Service) bool { return s != nil && s.Affinity > 0 && !s.Local }
 
 // affinityMaps returns the names of a service's two nftables maps from client IP to backend: one for the address and one for the port.
 // There are two because nft 1.0.6 cannot load a rule that stores both in one map.
 func affinityMaps(s *forward.Service) [2]string {
-	return [2]string{name(s.Key, "affinity_address"), name(s.Key, "affinity_port")}
+	return [2]string{serviceObjectName(s.Key, "affinity_address"), serviceObjectName(s.Key, "affinity_port")}
 }
 
 // clearAffinityChain empties the chain "remember", which records each client's backend. The maps that its rules use can then be deleted.
-func (t *table) beginRemember() {
-	if t.remember == nil {
-		t.remember = t.hook("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-20)
+func (t *table) clearAffinityChain() {
+	if t.addAffinityRule == nil {
+		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-20)
 	}
 }
 
 // refillAffinityChain writes the rules of that chain again, if it was cleared. The chain runs after DNAT, and reads the chosen backend
 // from the packet. It cannot copy the backend from another map, because "nft list" crashes on such a rule.
-func (t *table) endRemember() {
-	rule := t.remember
-	t.remember = nil
-	if rule == nil {
+func (t *table) refillAffinityChain() {
+	addRule := t.addAffinityRule
+	t.addAffinityRule = nil
+	if addRule == nil {
 		return
 	}
-	write := func(s *forward.Service, address part) {
+	addServiceRules := func(s *forward.Service, addressMatch part) {
 		update := func(set string, value part) part {
-			return slices.Concat(t.ip(source, first), value, part{&expr.Dynset{SrcRegKey: first, SrcRegData: spare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.Affinity}})
+			return slices.Concat(t.loadIP(source, regFirst), value, part{&expr.Dynset{SrcRegKey: regFirst, SrcRegData: regSpare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.Affinity}})
 		}
-		match := slices.Concat(compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key)), compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...), address)
-		if clients := affinityMaps(s); Sticky(s) {
+		match := slices.Concat(compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key)), compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...), addressMatch)
+		if clients := affinityMaps(s); HasAffinity(s) {
 			// The protocol is matched twice, because nft omits the match before a port when it lists the rule.
-			rule(match, ours(), update(clients[0], t.ip(destination, spare)), protocol(protocolOf(s.Key)), update(clients[1], port(destination, spare)))
+			addRule(match, isServiceFlow(), update(clients[0], t.loadIP(destination, regSpare)), protocol(protocolOf(s.Key)), update(clients[1], loadPort(destination, regSpare)))
 		}
-		rule(match, accept()) // a separate rule, so that it also applies if the maps are full
+		addRule(match, accept()) // a separate rule, so that it also applies if the maps are full
 	}
 	// Skip the connections that were not translated.
-	rule(compare(masked(ct(expr.CtKeySTATUS), native(destinationNAT), native(0)), expr.CmpOpEq, native(0)...), accept())
+	addRule(compare(masked(ct(expr.CtKeySTATUS), nativeEndian(destinationNAT), nativeEndian(0)), expr.CmpOpEq, nativeEndian(0)...), accept())
 	// Services on a specific address come first, so that a wildcard service on the same port does not record their clients.
 	wildcards := map[uint16][]*forward.Service{}
 	for key, s := range t.services {
-		if key.Address.Addr().IsUnspecified() && Sticky(s.Service) {
+		if key.Address.Addr().IsUnspecified() && HasAffinity(s.Service) {
 			wildcards[key.Address.Port()] = append(wildcards[key.Address.Port()], s.Service)
 		}
 	}
 	for key, s := range t.services {
-		if ip := key.Address.Addr(); !ip.IsUnspecified() && (Sticky(s.Service) || wildcards[key.Address.Port()] != nil) {
-			write(s.Service, compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...))
+		if ip := key.Address.Addr(); !ip.IsUnspecified() && (HasAffinity(s.Service) || wildcards[key.Address.Port()] != nil) {
+			addServiceRules(s.Service, compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...))
 		}
 	}
 	for _, list := range wildcards {
 		for _, s := range list {
-			write(s, nil)
+			addServiceRules(s, nil)
 		}
 	}
 }
 
 // removeStaleBindings deletes the affinity entries that point to backends which the service no longer has. The service's new backends
 // must already be in the kernel.
-func (t *table) unbind(s *forward.Service) error {
+func (t *table) removeStaleBindings(s *forward.Service) error {
 	var elements [2][]nftables.SetElement
-	peerOf := map[string]string{}
-	peers := map[string]bool{}
+	backendByClient := map[string]string{}
+	isValidBackend := map[string]bool{}
 	for i, set := range affinityMaps(s) {
 		var err error
 		if elements[i], err = t.conn.GetSetElements(t.set(set)); err != nil {
 			return err
 		}
 		for _, e := range elements[i] {
-			peerOf[string(e.Key)] += string(e.Val)
+			backendByClient[string(e.Key)] += string(e.Val)
 		}
 	}
 	for _, p := range s.Peers {
 		ip := string(p.Address.Addr().AsSlice())
 		port := string(bigEndian(p.Address.Port()))
-		peers[ip+port], peers[port] = true, true // a client that arrived between the two listings has only a port
+		isValidBackend[ip+port], isValidBackend[port] = true, true // a client that arrived between the two listings has only a port
 	}
 	for i, set := range affinityMaps(s) {
-		stale := slices.DeleteFunc(elements[i], func(e nftables.SetElement) bool { return peers[peerOf[string(e.Key)]] })
-		for some := range slices.Chunk(stale, chunk) {
-			t.add(set, some...) // add before deleting, because deleting an expired element would fail
-			for j := range some {
-				some[j].Val = nil
+		stale := slices.DeleteFunc(elements[i], func(e nftables.SetElement) bool { return isValidBackend[backendByClient[string(e.Key)]] })
+		for batch := range slices.Chunk(stale, elementsPerMessage) {
+			t.addElements(set, batch...) // add before deleting, because deleting an expired element would fail
+			for j := range batch {
+				batch[j].Val = nil
 			}
-			t.delete(set, some...)
+			t.deleteElements(set, batch...)
 		}
 	}
 	return t.commit()

@@ -29,12 +29,12 @@ const vipSet = "vips"
 func newAnchor(t *table) *table {
 	f := t.family
 	f.table = &nftables.Table{Family: f.table.Family, Name: anchorName}
-	return &table{family: f, rest: t.rest}
+	return &table{family: f, yieldCPU: t.yieldCPU}
 }
 
 // updateAnchor fills the anchor with the current service ports. While the main table is missing, new connections to these ports reach
 // the host itself, and the anchor drops them. The clients then retry, which they would not do after a reset.
-func (t *table) hold(services map[forward.Key]*forward.Service, n *Network) error {
+func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Network) error {
 	if t.conn == nil {
 		if err := t.openAnchor(); err != nil {
 			return err
@@ -44,40 +44,40 @@ func (t *table) hold(services map[forward.Key]*forward.Service, n *Network) erro
 	shared := map[netip.Addr]bool{}
 	for i, a := range slices.Concat(n.VIPs, n.Pooled) {
 		shared[a] = true
-		if i < len(n.VIPs) && t.has(a) {
+		if i < len(n.VIPs) && t.includes(a) {
 			sets[vipSet][string(a.AsSlice())] = true
 		}
 	}
 	for k, s := range services {
-		if a := k.Address.Addr(); t.has(a) && !s.Local && (shared[a] || a.IsUnspecified()) {
-			key, suffix := element(k)
+		if a := k.Address.Addr(); t.includes(a) && !s.Local && (shared[a] || a.IsUnspecified()) {
+			key, suffix := serviceSetKey(k)
 			sets[kernelSet+suffix][string(key)] = true
 		}
 	}
 	for set, keys := range sets {
-		t.fill(set, keys)
+		t.replaceSet(set, keys)
 	}
 	return t.commit()
 }
 
 func (t *table) openAnchor() (err error) {
-	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.enlarge)); err != nil {
+	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket)); err != nil {
 		return err
 	}
 	if err := t.addOwnedTable(); err != nil {
 		return err
 	}
-	t.members = map[string]map[string]bool{}
+	t.setContents = map[string]map[string]bool{}
 	t.addSet(&nftables.Set{Name: vipSet, KeyType: t.address})
 	t.addSet(&nftables.Set{Name: kernelSet, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService)})
 	t.addSet(&nftables.Set{Name: kernelSet + anyAddress, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService)})
-	rule := t.hook("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-20)
+	addRule := t.resetBaseChain("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-20)
 	// Drop new connections to a service's address and port. Matching on the state also keeps connection tracking enabled.
-	rule(state(expr.CtStateBitNEW), in(t.key(destination), kernelSet), drop())
+	addRule(ctState(expr.CtStateBitNEW), inSet(t.loadServiceKey(destination), kernelSet), drop())
 	// For a service on the wildcard address, drop only connections to a virtual IP address for which no local program listens.
-	rule(notIn(portKey(destination, first), kernelSet+anyAddress), accept())
-	rule(hasSocket(), accept())
-	rule(in(t.ip(destination, first), vipSet), drop())
+	addRule(notInSet(loadPortKey(destination, regFirst), kernelSet+anyAddress), accept())
+	addRule(hasSocket(), accept())
+	addRule(inSet(t.loadIP(destination, regFirst), vipSet), drop())
 	return nil
 }
 
@@ -96,7 +96,7 @@ func (t *table) addOwnedTable() error {
 	if _, err := t.socket.SendMessages([]netlink.Message{batch(unix.NFNL_MSG_BATCH_BEGIN), add, batch(unix.NFNL_MSG_BATCH_END)}); err != nil {
 		return err
 	}
-	deadlineErr := t.socket.SetDeadline(time.Now().Add(answerLimit))
+	deadlineErr := t.socket.SetDeadline(time.Now().Add(responseTimeout))
 	_, err := t.socket.Receive()
 	return errors.Join(deadlineErr, err)
 }

@@ -15,13 +15,13 @@ import (
 // Binding is a session affinity entry: the backend (Peer) that a client is tied to. The address and the port are stored in separate
 // nftables maps, so one of them may be missing while the entry is being created or is expiring.
 type Binding struct {
-	Peer netip.AddrPort
-	Left time.Duration
+	Peer      netip.AddrPort
+	ExpiresIn time.Duration
 }
 
 func familyOf(s *forward.Service) family {
 	for _, f := range families() {
-		if f.has(s.Address.Addr()) {
+		if f.includes(s.Address.Addr()) {
 			return f
 		}
 	}
@@ -30,26 +30,26 @@ func familyOf(s *forward.Service) family {
 
 // Bindings reads the bindings of a service from the kernel, by client IP. It calls yield regularly during a long listing. It may run
 // concurrently with the methods of Rules.
-func Bindings(s *forward.Service, rest func()) (map[netip.Addr]Binding, error) {
+func Bindings(s *forward.Service, yield func()) (map[netip.Addr]Binding, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
 	}
 	defer reader.Close()
-	t := table{family: familyOf(s), rest: rest, reader: reader}
+	t := table{family: familyOf(s), yieldCPU: yield, reader: reader}
 	all := map[netip.Addr]Binding{}
-	read := func(key, e nfnetlink.Attributes) {
+	read := func(key, setElement nfnetlink.Attributes) {
 		client, _ := netip.AddrFromSlice(key)
-		peer, value := all[client].Peer, valueOf(e)
-		if ip, is := netip.AddrFromSlice(value); is {
+		peer, value := all[client].Peer, elementValue(setElement)
+		if ip, isAddress := netip.AddrFromSlice(value); isAddress {
 			peer = netip.AddrPortFrom(ip, peer.Port())
 		} else if len(value) == 2 {
 			peer = netip.AddrPortFrom(peer.Addr(), binary.BigEndian.Uint16(value))
 		}
-		all[client] = Binding{peer, time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond}
+		all[client] = Binding{peer, time.Duration(setElement.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond}
 	}
 	for _, set := range affinityMaps(s) {
-		if err := t.elements(set, read); err != nil {
+		if err := t.listElements(set, read); err != nil {
 			return nil, err
 		}
 	}
@@ -63,45 +63,45 @@ type Rebinding struct {
 }
 
 // MaxRebindings is the number of rebindings that fit into one transaction.
-const MaxRebindings = chunk
+const MaxRebindings = elementsPerMessage
 
 // Rebind writes bindings to the kernel, and skips those whose new backend does not belong to the service. It must not run concurrently
 // with Rules.Apply.
 //
 // Each binding gets the service's full affinity timeout. Packets renew a binding to the full timeout anyway, and nft cannot load a
 // saved element whose remaining time exceeds its initial timeout.
-func Rebind(s *forward.Service, list []Rebinding, rest func()) (err error) {
-	t := table{family: familyOf(s), rest: rest}
-	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.enlarge)); err != nil {
+func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
+	t := table{family: familyOf(s), yieldCPU: yield}
+	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket)); err != nil {
 		return err
 	}
 	defer t.close()
-	add := func(set *nftables.Set, elements []nftables.SetElement) error {
+	addWithTimeout := func(set *nftables.Set, elements []nftables.SetElement) error {
 		set.HasTimeout = true
 		return t.conn.SetAddElements(set, elements)
 	}
 	for i, set := range affinityMaps(s) {
 		var old, keys, next []nftables.SetElement
 		for _, r := range list {
-			if !s.Has(r.To) || !t.has(r.Client) {
+			if !s.Has(r.To) || !t.includes(r.Client) {
 				continue
 			}
 			key := r.Client.AsSlice()
-			if value := halves(r.From)[i]; value != nil {
+			if value := encodeBackend(r.From)[i]; value != nil {
 				old = append(old, nftables.SetElement{Key: key, Val: value})
 				keys = append(keys, nftables.SetElement{Key: key})
 			}
-			next = append(next, nftables.SetElement{Key: key, Val: halves(r.To)[i], Timeout: s.Affinity})
+			next = append(next, nftables.SetElement{Key: key, Val: encodeBackend(r.To)[i], Timeout: s.Affinity})
 		}
-		t.add(set, old...) // add before deleting, because deleting an expired element would fail
-		t.delete(set, keys...)
-		t.change(add, set, next)
+		t.addElements(set, old...) // add before deleting, because deleting an expired element would fail
+		t.deleteElements(set, keys...)
+		t.changeElements(addWithTimeout, set, next)
 	}
 	return t.commit()
 }
 
 // encodeBackend returns a backend's values for the address map and the port map. A missing address or port yields nil.
-func halves(peer netip.AddrPort) [2][]byte {
+func encodeBackend(peer netip.AddrPort) [2][]byte {
 	if peer.Port() == 0 {
 		return [2][]byte{peer.Addr().AsSlice()}
 	}

@@ -31,20 +31,20 @@ func (r *Rules) Totals() (sum Totals) {
 	for _, t := range r.tables {
 		// offered counts packets before the firewalls, and passed after them. Read offered first, so that a packet which arrives between the
 		// two reads is not taken for a blocked one.
-		offered, passed := t.counter(offeredCounter), t.counter(passedCounter)
-		t.passage.note(offered, passed, time.Now())
+		offered, passed := t.readCounter(offeredCounter), t.readCounter(passedCounter)
+		t.drops.update(offered, passed, time.Now())
 		sum.Blocked += offered - min(offered, passed)
 		sum.Passed += passed
-		sum.Unprotected += t.counter(unprotectedCounter)
-		sum.Unrecorded += t.counter(unrecordedCounter)
-		sum.Uncopied += t.counter(uncopiedCounter)
+		sum.Unprotected += t.readCounter(unprotectedCounter)
+		sum.Unrecorded += t.readCounter(unrecordedCounter)
+		sum.Uncopied += t.readCounter(uncopiedCounter)
 	}
 	return sum
 }
 
-func (t *table) counter(name string) (packets uint64) {
-	which := append(nfnetlink.Text(unix.NFTA_OBJ_NAME, name), nfnetlink.Attribute(unix.NFTA_OBJ_TYPE, 0, 0, 0, byte(nftables.ObjTypeCounter))...)
-	_ = t.reader.Do(t.request(unix.NFT_MSG_GETOBJ, 0, which...), func(m nfnetlink.Message) {
+func (t *table) readCounter(name string) (packets uint64) {
+	selector := append(nfnetlink.Text(unix.NFTA_OBJ_NAME, name), nfnetlink.Attribute(unix.NFTA_OBJ_TYPE, 0, 0, 0, byte(nftables.ObjTypeCounter))...)
+	_ = t.reader.Do(t.request(unix.NFT_MSG_GETOBJ, 0, selector...), func(m nfnetlink.Message) {
 		packets = m.Attributes.At(unix.NFTA_OBJ_DATA).At(unix.NFTA_COUNTER_PACKETS).Number()
 	})
 	return packets
@@ -52,18 +52,18 @@ func (t *table) counter(name string) (packets uint64) {
 
 // Figures reads the traffic counters of each service. It uses its own netlink socket, so it does not delay changes to the rules. It
 // calls yield regularly during a long listing.
-func Figures(rest func()) (map[forward.Key]forward.Figures, error) {
+func Figures(yield func()) (map[forward.Key]forward.Stats, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
 	}
 	defer reader.Close()
-	all := map[forward.Key]forward.Figures{}
+	all := map[forward.Key]forward.Stats{}
 	for _, f := range families() {
-		t := table{family: f, rest: rest, reader: reader}
+		t := table{family: f, yieldCPU: yield, reader: reader}
 		err := t.list(unix.NFT_MSG_GETOBJ, func(a nfnetlink.Attributes) {
-			if key, what, ok := parseName(a.At(unix.NFTA_OBJ_NAME).Text()); ok {
-				all[key] = withCounter(all[key], what, a.At(unix.NFTA_OBJ_DATA))
+			if key, counterName, ok := parseName(a.At(unix.NFTA_OBJ_NAME).Text()); ok {
+				all[key] = withCounter(all[key], counterName, a.At(unix.NFTA_OBJ_DATA))
 			}
 		})
 		if err != nil {
@@ -74,20 +74,20 @@ func Figures(rest func()) (map[forward.Key]forward.Figures, error) {
 }
 
 // withCounter returns figures with the field for the named counter filled in.
-func withCounter(f forward.Figures, what string, counter nfnetlink.Attributes) forward.Figures {
+func withCounter(figures forward.Stats, counterName string, counter nfnetlink.Attributes) forward.Stats {
 	packets := counter.At(unix.NFTA_COUNTER_PACKETS).Number()
 	bytes := counter.At(unix.NFTA_COUNTER_BYTES).Number()
-	switch what {
+	switch counterName {
 	case "connections":
-		f.Connections = packets
+		figures.Connections = packets
 	case "in":
-		f.BytesIn = bytes
+		figures.BytesIn = bytes
 	case "out":
-		f.BytesOut = bytes
+		figures.BytesOut = bytes
 	case "denied":
-		f.Denied = packets
+		figures.Denied = packets
 	case "refused":
-		f.Refused = packets
+		figures.Refused = packets
 	}
-	return f
+	return figures
 }

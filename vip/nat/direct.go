@@ -34,7 +34,7 @@ const (
 	directHops = 16
 	// These priorities label a duplicate on its way out. The kernel sets the DF flag in every duplicate, so mayFragmentPriority records
 	// that the original did not have that flag.
-	copied, mayFragment = 0x68680000, 0x68680001
+	duplicatePriority, mayFragmentPriority = 0x68680000, 0x68680001
 )
 
 // directChains lists the chains of a DSR port. Each chain jumps only to chains that come earlier in the list.
@@ -49,16 +49,16 @@ type directPort struct {
 	slotCount    int
 }
 
-func (p directPort) named(what string) string { return name(p.Key, what) }
+func (p directPort) objectName(suffix string) string { return serviceObjectName(p.Key, suffix) }
 
 // newChain creates or empties one of the port's chains, and returns a function that appends a rule to it.
-func (p directPort) rules(what string) func(...part) {
-	return p.chain(&nftables.Chain{Name: p.named(what)})
+func (p directPort) newChain(suffix string) func(...part) {
+	return p.resetChain(&nftables.Chain{Name: p.objectName(suffix)})
 }
 
 // writeDirect writes the DSR chains of a service, or removes them if the service has no DSR. It returns the names of the sets in use.
 // addToScreen appends a rule to the service's filter chain, which gets the jump to the DSR chains.
-func (t *table) writeDirect(s *forward.Service, screen func(...part)) []string {
+func (t *table) writeDirect(s *forward.Service, addToScreen func(...part)) []string {
 	if s.Direct == nil {
 		t.eraseDirect(s.Key)
 		return nil
@@ -67,121 +67,123 @@ func (t *table) writeDirect(s *forward.Service, screen func(...part)) []string {
 		t.directChanged = true
 	}
 	slots := s.Direct.Slots()
-	p := directPort{t, s, name(s.Key, "ready"), name(s.Key, "node_slots"+strconv.Itoa(len(slots))), len(slots)}
-	sets := append(p.writeSets(slots), p.named(nodesMap), p.named(pinsMap))
+	p := directPort{t, s, serviceObjectName(s.Key, "ready"), serviceObjectName(s.Key, "node_slots"+strconv.Itoa(len(slots))), len(slots)}
+	sets := append(p.writeSets(slots), p.objectName(nodesMap), p.objectName(pinsMap))
 	p.writeSend()
 	p.writeKnown()
 	p.writeUnknown()
 	p.writeError()
-	screen(part{&expr.Verdict{Kind: expr.VerdictJump, Chain: p.named("direct")}})
+	addToScreen(part{&expr.Verdict{Kind: expr.VerdictJump, Chain: p.objectName("direct")}})
 	return sets
 }
 
 // eraseDirect removes the DSR chains of a port, if it has any. The caller must have removed all jumps to them, except for those that
 // writeDirectHooks has written.
 func (t *table) eraseDirect(k forward.Key) {
-	if !slices.Contains(t.services[k].sets, name(k, flowsMap)) {
+	if !slices.Contains(t.services[k].sets, serviceObjectName(k, flowsMap)) {
 		return
 	}
 	t.unhookDirect()
-	for _, what := range slices.Backward(directChains()) {
-		t.removeChain(&nftables.Chain{Name: name(k, what)})
+	for _, suffix := range slices.Backward(directChains()) {
+		t.removeChain(&nftables.Chain{Name: serviceObjectName(k, suffix)})
 	}
 	delete(t.direct, k)
 }
 
 // removeChain deletes a chain. It creates the chain first, because deleting a missing chain would fail.
 func (t *table) removeChain(c *nftables.Chain) {
-	t.chain(c)
+	t.resetChain(c)
 	t.conn.DelChain(&nftables.Chain{Table: t.table, Name: c.Name})
 }
 
 func (p directPort) writeSets(slots []netip.AddrPort) []string {
-	p.addSet(&nftables.Set{Name: p.named(flowsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian,
+	p.addSet(&nftables.Set{Name: p.objectName(flowsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian,
 		IsMap: true, DataType: nftables.TypeMark, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
-	p.addSet(&nftables.Set{Name: p.named("closing"), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
+	p.addSet(&nftables.Set{Name: p.objectName("closing"), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
 	p.addSet(&nftables.Set{Name: p.ready, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian})
 	p.addSet(&nftables.Set{Name: p.slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark})
 	var ready, filled []nftables.SetElement
 	marks := p.direct[p.Key].marks
 	for _, n := range p.Direct.Nodes {
-		ready = append(ready, nftables.SetElement{Key: native(marks[n.Address.Addr()])})
+		ready = append(ready, nftables.SetElement{Key: nativeEndian(marks[n.Address.Addr()])})
 	}
 	for i, node := range slots {
-		filled = append(filled, nftables.SetElement{Key: native(firstSlot + uint32(i)), Val: native(marks[node.Addr()])})
+		filled = append(filled, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: nativeEndian(marks[node.Addr()])})
 	}
 	p.conn.FlushSet(p.set(p.ready))
 	p.conn.FlushSet(p.set(p.slots))
-	p.add(p.ready, ready...)
-	p.add(p.slots, filled...)
-	return []string{p.named(flowsMap), p.named("closing"), p.ready, p.slots}
+	p.addElements(p.ready, ready...)
+	p.addElements(p.slots, filled...)
+	return []string{p.objectName(flowsMap), p.objectName("closing"), p.ready, p.slots}
 }
 
 // nodeBySlot chooses the node for a new flow from its hash.
-func (p directPort) bySlot(c clientFields) part {
-	return append(p.slotHash(p.Service, c, p.slotCount), nodeIn(p.slots)...)
+func (p directPort) nodeBySlot(c clientFields) part {
+	return append(p.slotHash(p.Service, c, p.slotCount), lookupNode(p.slots)...)
 }
 
 // lookupNode matches if the named map has the packet's hash, and stores the resulting node in the packet mark.
-func nodeIn(name string) part {
-	return setMeta(expr.MetaKeyMARK, mapped(meta(expr.MetaKeyPRIORITY, first), name, first))
+func lookupNode(name string) part {
+	return setMeta(expr.MetaKeyMARK, lookupInMap(meta(expr.MetaKeyPRIORITY, regFirst), name, regFirst))
 }
 
-func (p directPort) isReady() part { return in(meta(expr.MetaKeyMARK, first), p.ready) }
+func (p directPort) isReady() part { return inSet(meta(expr.MetaKeyMARK, regFirst), p.ready) }
 
 // recordFlow adds the flow to the flow table, or updates its timeout. It never changes the node of an existing entry. If the table is
 // full, the rest of the rule is skipped.
-func (p directPort) record(timeout time.Duration) part {
-	return p.entry(&expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout})
+func (p directPort) recordFlow(timeout time.Duration) part {
+	return p.changeFlowTable(&expr.Dynset{Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: timeout})
 }
 
 // dynsetDelete is NFT_DYNSET_OP_DELETE.
 const dynsetDelete = 2
 
-func (p directPort) forget() part { return p.entry(&expr.Dynset{Operation: dynsetDelete}) }
+func (p directPort) deleteFlow() part {
+	return p.changeFlowTable(&expr.Dynset{Operation: dynsetDelete})
+}
 
-func (p directPort) entry(d *expr.Dynset) part {
-	d.SrcRegKey, d.SrcRegData, d.SetName = first, spare, p.named(flowsMap)
-	return slices.Concat(meta(expr.MetaKeyPRIORITY, first), meta(expr.MetaKeyMARK, spare), part{d})
+func (p directPort) changeFlowTable(d *expr.Dynset) part {
+	d.SrcRegKey, d.SrcRegData, d.SetName = regFirst, regSpare, p.objectName(flowsMap)
+	return slices.Concat(meta(expr.MetaKeyPRIORITY, regFirst), meta(expr.MetaKeyMARK, regSpare), part{d})
 }
 
 // changeClosingSet adds the flow to the set of connections that have seen a FIN or a reset, or deletes it from that set.
-func (p directPort) closing(operation uint32, timeout time.Duration) part {
-	return append(meta(expr.MetaKeyPRIORITY, first), &expr.Dynset{SrcRegKey: first, SetName: p.named("closing"), Operation: operation, Timeout: timeout})
+func (p directPort) changeClosingSet(operation uint32, timeout time.Duration) part {
+	return append(meta(expr.MetaKeyPRIORITY, regFirst), &expr.Dynset{SrcRegKey: regFirst, SetName: p.objectName("closing"), Operation: operation, Timeout: timeout})
 }
 
 // writeSend writes the chains for a packet whose node and hash are known. "send" records the flow, and "hand_over" sends the duplicate.
 func (p directPort) writeSend() {
-	rule := p.rules("hand_over")
-	hops := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopsAt(), Len: 1}}
-	rule(compare(hops, expr.CmpOpLte, 2), drop())
-	rule(compare(hops, expr.CmpOpGt, directHops), constant(directHops),
-		part{&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopsAt(), Len: 1}})
-	rule(setMeta(expr.MetaKeyPRIORITY, constant(native(copied)...)))
+	addRule := p.newChain("hand_over")
+	hops := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1}}
+	addRule(compare(hops, expr.CmpOpLte, 2), drop())
+	addRule(compare(hops, expr.CmpOpGt, directHops), constant(directHops),
+		part{&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1}})
+	addRule(setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(duplicatePriority)...)))
 	if p.unspecified.Is4() {
 		const dontFragment = 0x40
-		flags := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2}}
-		rule(compare(masked(flags, []byte{dontFragment, 0}, []byte{0, 0}), expr.CmpOpEq, 0, 0), setMeta(expr.MetaKeyPRIORITY, constant(native(mayFragment)...)))
+		flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2}}
+		addRule(compare(masked(flags, []byte{dontFragment, 0}, []byte{0, 0}), expr.CmpOpEq, 0, 0), setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(mayFragmentPriority)...)))
 	}
-	rule(mapped(meta(expr.MetaKeyMARK, first), p.named(nodesMap), first), part{&expr.Dup{RegAddr: first}})
-	rule(drop())
+	addRule(lookupInMap(meta(expr.MetaKeyMARK, regFirst), p.objectName(nodesMap), regFirst), part{&expr.Dup{RegAddr: regFirst}})
+	addRule(drop())
 
-	rule, handOver := p.rules("send"), goTo(p.named("hand_over"))
-	rule(count(p.named("in")))
+	addRule, handOver := p.newChain("send"), goTo(p.objectName("hand_over"))
+	addRule(count(p.objectName("in")))
 	if p.Affinity > 0 {
-		rule(p.isReady(), p.clientHash(p.sender()), p.record(max(p.Affinity, p.idleTimeout())))
-		rule(p.flowHash(p.sender()))
+		addRule(p.isReady(), p.clientHash(p.sender()), p.recordFlow(max(p.Affinity, p.idleTimeout())))
+		addRule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
 		// Create an entry with the long timeout, and only then shorten it. nft cannot load a saved entry whose remaining time exceeds its
 		// initial timeout.
-		rule(tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0), p.closing(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
-		rule(in(meta(expr.MetaKeyPRIORITY, first), p.named("closing")), p.record(openTimeout), p.record(briefTimeout),
-			p.closing(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
-		rule(syn(expr.CmpOpEq), p.record(openTimeout), p.record(briefTimeout), handOver)
+		addRule(tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0), p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
+		addRule(inSet(meta(expr.MetaKeyPRIORITY, regFirst), p.objectName("closing")), p.recordFlow(openTimeout), p.recordFlow(briefTimeout),
+			p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
+		addRule(syn(expr.CmpOpEq), p.recordFlow(openTimeout), p.recordFlow(briefTimeout), handOver)
 	}
-	rule(p.record(p.idleTimeout()), handOver)
-	rule(count(unrecordedCounter), handOver)
+	addRule(p.recordFlow(p.idleTimeout()), handOver)
+	addRule(count(unrecordedCounter), handOver)
 }
 
 func (p directPort) idleTimeout() time.Duration {
@@ -194,7 +196,7 @@ func (p directPort) idleTimeout() time.Duration {
 // flagsOffset is the position of the flags and the fragment offset in the IPv4 header.
 const flagsOffset = 6
 
-func (f family) hopsAt() uint32 {
+func (f family) hopLimitOffset() uint32 {
 	if f.unspecified.Is4() {
 		return 8
 	}
@@ -203,14 +205,14 @@ func (f family) hopsAt() uint32 {
 
 // writeKnown writes the fast path for flows that are in the flow table. It runs before connection tracking.
 func (p directPort) writeKnown() {
-	rule := p.rules("known")
+	addRule := p.newChain("known")
 	if p.Restricted {
-		rule(notIn(p.ip(source, first), p.named("sources")), accept()) // the service's filter chain drops it later
+		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept()) // the service's filter chain drops it later
 	}
 	if p.Transport == model.TCP {
-		rule(syn(expr.CmpOpNeq), p.flowHash(p.sender()), nodeIn(p.named(flowsMap)), goTo(p.named("send")))
+		addRule(syn(expr.CmpOpNeq), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), goTo(p.objectName("send")))
 	} else {
-		rule(p.flowHash(p.sender()), nodeIn(p.named(flowsMap)), p.isReady(), goTo(p.named("send")))
+		addRule(p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), p.isReady(), goTo(p.objectName("send")))
 	}
 }
 
@@ -218,51 +220,51 @@ func (p directPort) writeKnown() {
 // node), and then the hash. The chain returns for clients on this host, and for connections that began with NAT.
 func (p directPort) writeUnknown() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
-	rule := p.rules("direct")
-	send := goTo(p.named("send"))
-	leave := part{&expr.Verdict{Kind: expr.VerdictReturn}}
-	rule(anyBit(ct(expr.CtKeySTATUS), confirmed), leave)
-	rule(local(source, expr.CmpOpEq), leave)
-	rule(p.flowHash(p.sender()))
-	var opens part
+	addRule := p.newChain("direct")
+	send := goTo(p.objectName("send"))
+	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
+	addRule(anyBit(ct(expr.CtKeySTATUS), confirmed), returnToCaller)
+	addRule(isLocal(source, expr.CmpOpEq), returnToCaller)
+	addRule(p.flowHash(p.sender()))
+	var isFirstSYN part
 	if p.Transport == model.TCP {
-		opens = syn(expr.CmpOpEq)
+		isFirstSYN = syn(expr.CmpOpEq)
 		// a connection stays on its node, even if that is not ready
-		for _, table := range []string{p.named(flowsMap), p.named(pinsMap)} {
-			rule(syn(expr.CmpOpNeq), nodeIn(table), send)
+		for _, table := range []string{p.objectName(flowsMap), p.objectName(pinsMap)} {
+			addRule(syn(expr.CmpOpNeq), lookupNode(table), send)
 		}
-		rule(opens, p.closing(dynsetDelete, 0))
+		addRule(isFirstSYN, p.changeClosingSet(dynsetDelete, 0))
 	}
 	if len(p.Direct.Nodes) == 0 {
-		rule(p.forget())
+		addRule(p.deleteFlow())
 		return
 	}
-	rule(opens, count(p.named("connections")))
+	addRule(isFirstSYN, count(p.objectName("connections")))
 	if p.Affinity > 0 {
-		rule(p.forget(), p.clientHash(p.sender()))
+		addRule(p.deleteFlow(), p.clientHash(p.sender()))
 	}
-	pick := func(node part) { rule(node, p.isReady(), p.flowHash(p.sender()), send) }
-	pick(nodeIn(p.named(flowsMap)))
-	rule(p.forget())
-	pick(nodeIn(p.named(pinsMap)))
-	pick(p.bySlot(p.sender()))
+	pick := func(node part) { addRule(node, p.isReady(), p.flowHash(p.sender()), send) }
+	pick(lookupNode(p.objectName(flowsMap)))
+	addRule(p.deleteFlow())
+	pick(lookupNode(p.objectName(pinsMap)))
+	pick(p.nodeBySlot(p.sender()))
 }
 
 // writeError writes the chain that passes an ICMP error to the node which sent the packet quoted in the error.
 func (p directPort) writeError() {
-	rule := p.rules("error")
-	handOver := goTo(p.named("hand_over"))
-	for _, q := range p.quotes(p.Key) {
+	addRule := p.newChain("error")
+	handOver := goTo(p.objectName("hand_over"))
+	for _, q := range p.quotedPackets(p.Key) {
 		hashes := []part{p.flowHash(q.receiver)}
 		if p.Affinity > 0 {
 			hashes = append(hashes, p.clientHash(q.receiver))
 		}
 		for _, hash := range hashes {
-			rule(q.matches, hash, nodeIn(p.named(flowsMap)), handOver)
-			rule(q.matches, nodeIn(p.named(pinsMap)), handOver)
+			addRule(q.matches, hash, lookupNode(p.objectName(flowsMap)), handOver)
+			addRule(q.matches, lookupNode(p.objectName(pinsMap)), handOver)
 		}
 		if p.slotCount > 0 {
-			rule(q.matches, p.bySlot(q.receiver), handOver)
+			addRule(q.matches, p.nodeBySlot(q.receiver), handOver)
 		}
 	}
 }

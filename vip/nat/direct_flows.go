@@ -37,7 +37,7 @@ type directState struct {
 }
 
 // SetPins sets the pins that the next Apply writes.
-func (r *Rules) Pin(pins map[forward.Key]*dsr.Pins) {
+func (r *Rules) SetPins(pins map[forward.Key]*dsr.Pins) {
 	for _, t := range r.tables {
 		t.pins = pins
 	}
@@ -48,9 +48,9 @@ func (t *table) writePins(s *forward.Service) {
 	if s.Direct == nil {
 		return
 	}
-	state, pins, name := t.direct[s.Key], t.pins[s.Key], name(s.Key, pinsMap)
+	state, pins, name := t.direct[s.Key], t.pins[s.Key], serviceObjectName(s.Key, pinsMap)
 	if state == nil {
-		state = t.openDirect(s.Key)
+		state = t.initDirectState(s.Key)
 	}
 	for _, n := range s.Direct.Nodes {
 		t.markOf(s.Key, n.Address.Addr())
@@ -63,17 +63,17 @@ func (t *table) writePins(s *forward.Service) {
 	var deleted, added []nftables.SetElement
 	for hash, node := range old {
 		if next[hash] != node {
-			deleted = append(deleted, nftables.SetElement{Key: native(hash)})
+			deleted = append(deleted, nftables.SetElement{Key: nativeEndian(hash)})
 		}
 	}
 	for hash, node := range next {
 		if old[hash] != node {
-			added = append(added, nftables.SetElement{Key: native(hash), Val: native(t.markOf(s.Key, node))})
+			added = append(added, nftables.SetElement{Key: nativeEndian(hash), Val: nativeEndian(t.markOf(s.Key, node))})
 		}
 	}
-	t.delete(name, deleted...)
-	for some := range slices.Chunk(added, maxWeight) {
-		t.add(name, some...)
+	t.deleteElements(name, deleted...)
+	for batch := range slices.Chunk(added, maxWeight) {
+		t.addElements(name, batch...)
 		// Commit in between only if the port already has DSR. New maps must be committed together with their chains.
 		if t.services[s.Key].Service != nil && t.services[s.Key].Direct != nil {
 			t.err = cmp.Or(t.err, t.commitIfFull())
@@ -83,17 +83,17 @@ func (t *table) writePins(s *forward.Service) {
 }
 
 // initDirectState creates a port's nodesMap and an empty pinsMap. It adopts the marks that are already in the kernel.
-func (t *table) openDirect(k forward.Key) *directState {
+func (t *table) initDirectState(k forward.Key) *directState {
 	state := &directState{marks: map[netip.Addr]uint32{}}
-	nodes, err := t.nodes(k)
+	nodes, err := t.readNodes(k)
 	for mark, node := range nodes {
 		state.marks[node] = mark
 	}
 	t.direct[k] = state
 	t.err = cmp.Or(t.err, err)
-	t.addSet(&nftables.Set{Name: name(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address})
-	t.addSet(&nftables.Set{Name: name(k, pinsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark})
-	t.conn.FlushSet(t.set(name(k, pinsMap)))
+	t.addSet(&nftables.Set{Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address})
+	t.addSet(&nftables.Set{Name: serviceObjectName(k, pinsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark})
+	t.conn.FlushSet(t.set(serviceObjectName(k, pinsMap)))
 	return state
 }
 
@@ -105,29 +105,29 @@ func (t *table) markOf(k forward.Key, node netip.Addr) uint32 {
 	marks := t.direct[k].marks
 	if n := len(marks) + 1; marks[node] == 0 && n <= math.MaxUint16 {
 		marks[node] = uint32(bits.ReverseBytes16(uint16(n)))<<16 | uint32(n)
-		t.add(name(k, nodesMap), nftables.SetElement{Key: native(marks[node]), Val: node.AsSlice()})
+		t.addElements(serviceObjectName(k, nodesMap), nftables.SetElement{Key: nativeEndian(marks[node]), Val: node.AsSlice()})
 	}
 	return marks[node]
 }
 
-func valueOf(element nfnetlink.Attributes) nfnetlink.Attributes {
+func elementValue(element nfnetlink.Attributes) nfnetlink.Attributes {
 	return element.At(unix.NFTA_SET_ELEM_DATA).At(unix.NFTA_DATA_VALUE)
 }
 
 // readNodes reads a port's nodesMap from the kernel.
-func (t *table) nodes(k forward.Key) (map[uint32]netip.Addr, error) {
+func (t *table) readNodes(k forward.Key) (map[uint32]netip.Addr, error) {
 	nodes := map[uint32]netip.Addr{}
-	return nodes, t.elements(name(k, nodesMap), func(key, e nfnetlink.Attributes) {
-		nodes[binary.NativeEndian.Uint32(key)], _ = netip.AddrFromSlice(valueOf(e))
+	return nodes, t.listElements(serviceObjectName(k, nodesMap), func(key, e nfnetlink.Attributes) {
+		nodes[binary.NativeEndian.Uint32(key)], _ = netip.AddrFromSlice(elementValue(e))
 	})
 }
 
-// flowsIn reads flowsMap or pinsMap.
-func (t *table) flowsIn(k forward.Key, what string) (list []dsr.Flow, err error) {
-	nodes, err := t.nodes(k)
-	err = errors.Join(err, t.elements(name(k, what), func(key, e nfnetlink.Attributes) {
-		if node := nodes[binary.NativeEndian.Uint32(valueOf(e))]; node.IsValid() {
-			list = append(list, dsr.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, Left: time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond})
+// readFlowMap reads flowsMap or pinsMap.
+func (t *table) readFlowMap(k forward.Key, mapName string) (list []dsr.Flow, err error) {
+	nodes, err := t.readNodes(k)
+	err = errors.Join(err, t.listElements(serviceObjectName(k, mapName), func(key, e nfnetlink.Attributes) {
+		if node := nodes[binary.NativeEndian.Uint32(elementValue(e))]; node.IsValid() {
+			list = append(list, dsr.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, ExpiresIn: time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond})
 		}
 	}))
 	return list, err
@@ -135,14 +135,14 @@ func (t *table) flowsIn(k forward.Key, what string) (list []dsr.Flow, err error)
 
 // DirectFlows reads the flow table of a DSR port, and calls yield regularly while it does. It may run concurrently with the methods of
 // Rules.
-func DirectFlows(k forward.Key, rest func()) ([]dsr.Flow, error) {
+func DirectFlows(k forward.Key, yield func()) ([]dsr.Flow, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
 	}
 	defer reader.Close()
-	t := table{family: familyOf(&forward.Service{Key: k}), rest: rest, reader: reader}
-	return t.flowsIn(k, flowsMap)
+	t := table{family: familyOf(&forward.Service{Key: k}), yieldCPU: yield, reader: reader}
+	return t.readFlowMap(k, flowsMap)
 }
 
 // IsOpen reports whether an entry of the flow table is an established connection or a UDP flow.
@@ -157,12 +157,12 @@ func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
 	for _, t := range r.tables {
 		var keys []forward.Key
 		errs = append(errs, t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
-			if key, what, ok := parseName(a.At(unix.NFTA_SET_NAME).Text()); ok && what == pinsMap {
+			if key, mapName, ok := parseName(a.At(unix.NFTA_SET_NAME).Text()); ok && mapName == pinsMap {
 				keys = append(keys, key)
 			}
 		}))
 		for _, key := range keys {
-			pins, err := t.flowsIn(key, pinsMap)
+			pins, err := t.readFlowMap(key, pinsMap)
 			ports[key] = &dsr.Pins{Nodes: map[uint32]netip.Addr{}}
 			errs = append(errs, err)
 			for _, p := range pins {
@@ -175,11 +175,11 @@ func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
 
 // CheckDupSupport returns an error if the kernel lacks the nftables statement dup, which DSR needs, for the family of an address. It
 // tests this in a temporary table.
-func CanCopy(like netip.Addr) error {
-	f := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(like, 0)}})
+func CheckDupSupport(address netip.Addr) error {
+	f := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(address, 0)}})
 	conn := new(nftables.Conn)
 	t := conn.AddTable(&nftables.Table{Family: f.table.Family, Name: "headgate_trial"})
-	conn.AddRule(&nftables.Rule{Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}), Exprs: append(constant(like.AsSlice()...), &expr.Dup{RegAddr: first})})
+	conn.AddRule(&nftables.Rule{Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}), Exprs: append(constant(address.AsSlice()...), &expr.Dup{RegAddr: regFirst})})
 	conn.DelTable(t)
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("nftables has no statement dup: %w", err)

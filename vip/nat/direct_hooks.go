@@ -53,31 +53,31 @@ func (t *table) writeDirectHooks() {
 		t.removeChain(copies)
 		return
 	}
-	t.writeKnownHook(t.chain(known))
-	t.writeErrorHook(t.chain(errors))
+	t.writeKnownHook(t.resetChain(known))
+	t.writeErrorHook(t.resetChain(errors))
 
-	rule := t.chain(copies)
+	addRule := t.resetChain(copies)
 	// A duplicate is recognized by its priority. Restore its DF flag, and clear the mark and the priority, which the rules used as variables.
-	priority := meta(expr.MetaKeyPRIORITY, first)
-	rule(compare(priority, expr.CmpOpNeq, native(copied)...), compare(priority, expr.CmpOpNeq, native(mayFragment)...), accept())
+	priority := meta(expr.MetaKeyPRIORITY, regFirst)
+	addRule(compare(priority, expr.CmpOpNeq, nativeEndian(duplicatePriority)...), compare(priority, expr.CmpOpNeq, nativeEndian(mayFragmentPriority)...), accept())
 	if t.unspecified.Is4() {
-		const checksumAt = 10
+		const checksumOffset = 10
 		// The newest kernels skip this rule, because they do not allow writing the IP flags.
-		rule(compare(priority, expr.CmpOpEq, native(mayFragment)...), constant(0, 0), part{&expr.Payload{
-			OperationType: expr.PayloadWrite, SourceRegister: first, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2,
-			CsumType: expr.CsumTypeInet, CsumOffset: checksumAt,
+		addRule(compare(priority, expr.CmpOpEq, nativeEndian(mayFragmentPriority)...), constant(0, 0), part{&expr.Payload{
+			OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2,
+			CsumType: expr.CsumTypeInet, CsumOffset: checksumOffset,
 		}})
 	}
-	rule(setMeta(expr.MetaKeyMARK, constant(native(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(native(0)...)))
+	addRule(setMeta(expr.MetaKeyMARK, constant(nativeEndian(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(0)...)))
 }
 
-func (t *table) writeKnownHook(rule func(...part)) {
-	rule(dispatch(t.key(destination), directMap))
+func (t *table) writeKnownHook(addRule func(...part)) {
+	addRule(dispatch(t.loadServiceKey(destination), directMap))
 	// Drop the SYN-ACK with which a node responds to this host's probe. vip/pathprobe has already read it. Its source is the service
 	// address, so the host that has this address would drop it later anyway, but would log it if log_martians is on.
 	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
-	notLoopback := compare(meta(expr.MetaKeyIIF, first), expr.CmpOpNeq, native(loopbackIndex)...)
-	rule(synAck, in(t.key(source), kernelSet), notLoopback, local(source, expr.CmpOpEq), drop())
+	notLoopback := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpNeq, nativeEndian(loopbackIndex)...)
+	addRule(synAck, inSet(t.loadServiceKey(source), kernelSet), notLoopback, isLocal(source, expr.CmpOpEq), drop())
 }
 
 // loopbackIndex is the index of the interface lo in every network namespace.
@@ -85,29 +85,29 @@ const loopbackIndex = 1
 
 // writeErrorHook writes the chain that dispatches ICMP errors to the DSR ports, and also fills directMap. The chain skips errors that
 // belong to a tracked connection, because DSR connections are not tracked.
-func (t *table) writeErrorHook(rule func(...part)) {
+func (t *table) writeErrorHook(addRule func(...part)) {
 	lowest, highest := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
 	if t.unspecified.Is6() {
 		lowest, highest = 1, 2 // "packet too big" is a type of its own
 	}
-	kind := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseTransportHeader, Len: 1}}
-	rule(compare(meta(expr.MetaKeyL4PROTO, first), expr.CmpOpNeq, t.icmp), accept())
-	rule(protocol(t.icmp), compare(kind, expr.CmpOpLt, lowest), accept())
-	rule(protocol(t.icmp), compare(kind, expr.CmpOpGt, highest), accept())
-	rule(state(expr.CtStateBitRELATED), accept())
+	icmpType := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Len: 1}}
+	addRule(compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp), accept())
+	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpLt, lowest), accept())
+	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpGt, highest), accept())
+	addRule(ctState(expr.CtStateBitRELATED), accept())
 	var elements []nftables.SetElement
 	for k := range t.direct {
-		key, _ := element(k)
-		elements = append(elements, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: name(k, "known")}})
-		for _, q := range t.quotes(k) {
-			rule(compare(t.ip(destination, first), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches, goTo(name(k, "error")))
+		key, _ := serviceSetKey(k)
+		elements = append(elements, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "known")}})
+		for _, q := range t.quotedPackets(k) {
+			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches, goTo(serviceObjectName(k, "error")))
 		}
 	}
-	t.add(directMap, elements...)
+	t.addElements(directMap, elements...)
 }
 
 // quotedPacket describes one possible header layout of the original packet inside an ICMP error.
-type quote struct {
+type quotedPacket struct {
 	// matches tests that the original packet has this layout, and was sent from the service port.
 	matches part
 	// receiver loads the original packet's destination, which is the client.
@@ -116,24 +116,24 @@ type quote struct {
 
 // quotedPackets returns the supported layouts for a service port. Packets with IPv4 options, or with IPv6 extension headers other than
 // the fragment header, are not supported.
-func (f family) quotes(k forward.Key) []quote {
+func (f family) quotedPackets(k forward.Key) []quotedPacket {
 	const icmpBytes, fragmentBytes, protocol4At, protocol6At = 8, 8, 9, 6
 	load := func(offset, length, register uint32) part {
 		return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: icmpBytes + offset, Len: length}}
 	}
-	layout := func(before part, protocolAt, portsAt uint32) quote {
-		return quote{
-			slices.Concat(before, compare(load(protocolAt, 1, first), expr.CmpOpEq, protocolOf(k)), compare(load(portsAt, 2, first), expr.CmpOpEq, bigEndian(k.Address.Port())...)),
-			clientFields{load(f.sourceAt+f.address.Bytes, f.address.Bytes, first), load(portsAt+2, 2, f.second())},
+	layout := func(precondition part, protocolAt, portsAt uint32) quotedPacket {
+		return quotedPacket{
+			slices.Concat(precondition, compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k)), compare(load(portsAt, 2, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)),
+			clientFields{load(f.sourceOffset+f.address.Bytes, f.address.Bytes, regFirst), load(portsAt+2, 2, f.regAfterAddress())},
 		}
 	}
-	headerBytes := f.sourceAt + 2*f.address.Bytes
+	headerBytes := f.sourceOffset + 2*f.address.Bytes
 	if f.unspecified.Is4() {
-		return []quote{layout(nil, protocol4At, headerBytes)}
+		return []quotedPacket{layout(nil, protocol4At, headerBytes)}
 	}
-	all := []quote{layout(nil, protocol6At, headerBytes)}
+	all := []quotedPacket{layout(nil, protocol6At, headerBytes)}
 	if k.Transport == model.UDP {
-		all = append(all, layout(compare(load(protocol6At, 1, first), expr.CmpOpEq, unix.IPPROTO_FRAGMENT), headerBytes, headerBytes+fragmentBytes))
+		all = append(all, layout(compare(load(protocol6At, 1, regFirst), expr.CmpOpEq, unix.IPPROTO_FRAGMENT), headerBytes, headerBytes+fragmentBytes))
 	}
 	return all
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // dropWindow is how long a drop is reported after it has happened.
-const dropMemory = time.Minute
+const dropWindow = time.Minute
 
 // Drops reports that, within the last minute, a firewall on this host has dropped new connections that the kernel should have
 // forwarded to a service. It covers one address family.
@@ -30,36 +30,36 @@ func (d Drops) String() string {
 // Drops returns the recent drops, as of the last time that Totals read the counters.
 func (r *Rules) Drops() (list []Drops) {
 	for _, t := range r.tables {
-		if p := t.passage; time.Since(p.last) < dropMemory {
-			list = append(list, Drops{t.unspecified, p.last, p.inARow})
+		if p := t.drops; time.Since(p.lastDrop) < dropWindow {
+			list = append(list, Drops{t.unspecified, p.lastDrop, p.inARow})
 		}
 	}
 	return list
 }
 
 // dropDetector compares two counters of the first packets of connections: offered is counted before the firewalls, and passed after them.
-type passage struct {
-	begun                    bool
+type dropDetector struct {
+	initialized              bool
 	offered, passed, blocked uint64
 	inARow                   uint64
-	last                     time.Time
+	lastDrop                 time.Time
 }
 
 // update processes a new reading of the counters. A packet that arrives between the two reads makes their difference temporarily too
 // low, so only a new maximum of the difference counts as a drop.
-func (p *passage) note(offered, passed uint64, now time.Time) {
+func (p *dropDetector) update(offered, passed uint64, now time.Time) {
 	blocked := offered - min(offered, passed)
-	if !p.begun || offered < p.offered { // set a new baseline at startup, or after a flush has reset the counters
-		*p = passage{begun: true, offered: offered, passed: passed, blocked: blocked}
+	if !p.initialized || offered < p.offered { // set a new baseline at startup, or after a flush has reset the counters
+		*p = dropDetector{initialized: true, offered: offered, passed: passed, blocked: blocked}
 		return
 	}
-	if now.Sub(p.last) >= dropMemory {
+	if now.Sub(p.lastDrop) >= dropWindow {
 		p.inARow = 0
 	}
 	if blocked > p.blocked {
 		p.inARow = p.inARow + blocked - p.blocked
 		p.blocked = blocked
-		p.last = now
+		p.lastDrop = now
 	}
 	if passed > p.passed {
 		p.inARow = 0

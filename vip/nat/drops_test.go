@@ -9,12 +9,12 @@ import (
 // after them. The rows are successive readings. wantInARow is the number of drops since a connection last got through, and is reset
 // after a minute without drops.
 func TestOnlyRecentDropsCount(t *testing.T) {
-	var p passage
+	var detector dropDetector
 	start := time.Now()
 	for _, c := range []struct {
-		what                    string
-		second                  time.Duration
-		offered, passed, inARow uint64
+		name                        string
+		second                      time.Duration
+		offered, passed, wantInARow uint64
 	}{
 		{"drops from before the first reading are ignored", 0, 1000, 900, 0},
 		{"a packet arrives between the reads of the two counters", 1, 1010, 911, 0},
@@ -28,8 +28,8 @@ func TestOnlyRecentDropsCount(t *testing.T) {
 		{"a flush resets the counters", 67, 0, 0, 0},
 		{"a drop after the flush", 68, 1, 0, 1},
 	} {
-		if p.note(c.offered, c.passed, start.Add(c.second*time.Second)); p.inARow != c.inARow {
-			t.Errorf("%s: %d in a row, want %d", c.what, p.inARow, c.inARow)
+		if detector.update(c.offered, c.passed, start.Add(c.second*time.Second)); detector.inARow != c.wantInARow {
+			t.Errorf("%s: %d in a row, want %d", c.name, detector.inARow, c.wantInARow)
 		}
 	}
 }

@@ -26,27 +26,27 @@ func (r *Rules) LimitEvents() {
 }
 
 // addEventMaskRule adds a rule that sets the event mask of the connections that match conditions. It does nothing without LimitEvents.
-func (t *table) report(rule func(...part), events uint32, when ...part) {
+func (t *table) addEventMaskRule(addRule func(...part), events uint32, conditions ...part) {
 	if t.limitsEvents {
-		rule(append(when, setEvents(events))...)
+		addRule(append(conditions, setEvents(events))...)
 	}
 }
 
 func setEvents(events uint32) part {
-	return part{&expr.Immediate{Register: first, Data: native(events)}, &expr.Ct{Key: expr.CtKeyEVENTMASK, Register: first, SourceRegister: true}}
+	return part{&expr.Immediate{Register: regFirst, Data: nativeEndian(events)}, &expr.Ct{Key: expr.CtKeyEVENTMASK, Register: regFirst, SourceRegister: true}}
 }
 
 // addStateEventRules adds the last rules to a chain that sees both directions of the forwarded connections. Only an ACK or a reset
 // completes the opening or closing of a connection, so the rules suppress the events for the states after a SYN or a FIN. The mask
 // already applies to the current packet, because the kernel emits a packet's events after its last chain.
-func (t *table) reportStates(rule func(...part)) {
+func (t *table) addStateEventRules(addRule func(...part)) {
 	if t.limitsEvents {
-		rule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept())
+		addRule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept())
 		// If all hosts serve an address at once, the two directions may pass through different hosts. So each host must report every FIN.
 		for _, addresses := range t.spread {
-			rule(tcpFlags(finFlag, expr.CmpOpNeq, 0), addresses.holds(ct(expr.CtKeyDST)), setEvents(stateEvents), unmarkFlow(conntrack.Active), accept())
+			addRule(tcpFlags(finFlag, expr.CmpOpNeq, 0), addresses.matches(ct(expr.CtKeyDST)), setEvents(stateEvents), unmarkFlow(conntrack.Active), accept())
 		}
 	}
 	// A FIN also clears the mark Active. Source NAT reads that bit from a connection's first packet, which is never a FIN, so this is safe.
-	t.report(rule, openEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0), unmarkFlow(conntrack.Active))
+	t.addEventMaskRule(addRule, openEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0), unmarkFlow(conntrack.Active))
 }

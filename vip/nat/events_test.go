@@ -31,14 +31,14 @@ type eventLab struct {
 	updates   *nfnetlink.Socket // receives all update events, without a filter
 }
 
-func lan(host byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, host}) }
+func lanAddress(host byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, host}) }
 
 func newEventLab(t *testing.T) *eventLab {
 	netns.Require(t)
 	l := &eventLab{T: t, client: netns.New(t), listeners: map[uint16]net.Listener{}}
 	edge, pod, wire := netns.New(t), netns.New(t), netns.NewLAN(t)
 	for i, n := range []*netns.Namespace{edge, pod, l.client} {
-		wire.Join(t, n, "eth0", netip.PrefixFrom(lan(byte(i+1)), 24))
+		wire.Join(t, n, "eth0", netip.PrefixFrom(lanAddress(byte(i+1)), 24))
 	}
 	for port, n := range map[uint16]*netns.Namespace{80: pod, 81: edge} {
 		l.must(n.Do(func() (err error) {
@@ -47,8 +47,8 @@ func newEventLab(t *testing.T) *eventLab {
 		}))
 		t.Cleanup(func() { _ = l.listeners[port].Close() })
 	}
-	s := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lan(1), 80), Transport: model.TCP}}
-	s.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lan(2), 80), Weight: 1}}
+	s := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lanAddress(1), 80), Transport: model.TCP}}
+	s.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lanAddress(2), 80), Weight: 1}}
 	l.must(edge.Do(func() error {
 		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})
 		if err != nil {
@@ -57,7 +57,7 @@ func newEventLab(t *testing.T) *eventLab {
 		defer r.Close()
 		r.LimitEvents()
 		links, err := net.Interfaces()
-		return errors.Join(err, r.Apply(map[forward.Key]*forward.Service{s.Key: s}, &Network{Links: links, VIPs: []netip.Addr{lan(1)}, Returns: []Return{{}}}))
+		return errors.Join(err, r.Apply(map[forward.Key]*forward.Service{s.Key: s}, &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, Returns: []Return{{}}}))
 	}))
 	l.must(edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))
 	t.Cleanup(l.events.Close)
@@ -78,7 +78,7 @@ func (l *eventLab) must(err error) {
 
 func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
 	l.must(l.client.Do(func() (err error) {
-		if client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lan(1), port))); err != nil {
+		if client, err = net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(netip.AddrPortFrom(lanAddress(1), port))); err != nil {
 			return err
 		}
 		return client.SetKeepAlive(false) // keepalive packets could hide a missing event
@@ -92,7 +92,7 @@ func (l *eventLab) connect(port uint16) (client, server *net.TCPConn) {
 }
 
 // awaitEvent waits until the kernel reports the wanted change for the client's connection.
-func (l *eventLab) await(client net.Conn, want conntrack.Change) {
+func (l *eventLab) awaitEvent(client net.Conn, want conntrack.Change) {
 	l.Helper()
 	ctx, cancel := context.WithTimeout(l.Context(), time.Minute)
 	defer cancel()
@@ -105,7 +105,7 @@ func (l *eventLab) await(client net.Conn, want conntrack.Change) {
 }
 
 // reportedStates returns the TCP states for which the kernel has sent events since the last call.
-func (l *eventLab) states() (all []uint64) {
+func (l *eventLab) reportedStates() (all []uint64) {
 	const protoInfo, tcp, state = 4, 1, 1
 	l.must(l.updates.Drain(100, func(m nfnetlink.Message) { all = append(all, m.Attributes.At(protoInfo).At(tcp).At(state).Number()) }))
 	return all
@@ -120,24 +120,24 @@ func closeInTurn(first, second *net.TCPConn) error {
 func abort(conn, _ *net.TCPConn) error { return errors.Join(conn.SetLinger(0), conn.Close()) }
 
 // The end of a forwarded connection must be reported whichever side closes or resets it, but without the intermediate states.
-func TestEachEndOfAConnectionIsReported(t *testing.T) {
+func TestEveryKindOfCloseIsReported(t *testing.T) {
 	const synReceived, finWait, lastACK = 2, 4, 6
 	l := newEventLab(t)
 	l.must(closeInTurn(l.connect(81)))
-	if got := l.states(); len(got) > 0 {
+	if got := l.reportedStates(); len(got) > 0 {
 		t.Errorf("a connection to the host itself has reported the states %v", got)
 	}
-	for _, end := range []func(first, second *net.TCPConn) error{closeInTurn, abort} {
+	for _, closeConnection := range []func(first, second *net.TCPConn) error{closeInTurn, abort} {
 		for _, podFirst := range []bool{false, true} {
 			client, pod := l.connect(80)
-			l.await(client, conntrack.Opened)
+			l.awaitEvent(client, conntrack.Opened)
 			if podFirst {
-				l.must(end(pod, client))
+				l.must(closeConnection(pod, client))
 			} else {
-				l.must(end(client, pod))
+				l.must(closeConnection(client, pod))
 			}
-			l.await(client, conntrack.Closed)
-			if got := l.states(); slices.Contains(got, synReceived) || slices.Contains(got, finWait) || slices.Contains(got, lastACK) {
+			l.awaitEvent(client, conntrack.Closed)
+			if got := l.reportedStates(); slices.Contains(got, synReceived) || slices.Contains(got, finWait) || slices.Contains(got, lastACK) {
 				t.Errorf("pod first %t: needless states among %v", podFirst, got)
 			}
 		}
@@ -148,11 +148,11 @@ func TestEachEndOfAConnectionIsReported(t *testing.T) {
 func TestAResetOfAHalfClosedConnectionIsReported(t *testing.T) {
 	l := newEventLab(t)
 	client, pod := l.connect(80)
-	l.await(client, conntrack.Opened)
+	l.awaitEvent(client, conntrack.Opened)
 	l.must(client.CloseWrite())
 	_, err := io.ReadAll(pod)
 	l.must(errors.Join(err, abort(pod, client)))
-	l.await(client, conntrack.Closed)
+	l.awaitEvent(client, conntrack.Closed)
 }
 
 func TestOnlyConnectionsWithoutAFINAreActive(t *testing.T) {
@@ -160,7 +160,7 @@ func TestOnlyConnectionsWithoutAFINAreActive(t *testing.T) {
 	open, _ := l.connect(80)
 	closed, pod := l.connect(80)
 	l.must(closeInTurn(closed, pod))
-	l.await(closed, conntrack.Closed)
+	l.awaitEvent(closed, conntrack.Closed)
 	clients := func(mark uint32) (list []string) {
 		l.must(l.table.List(mark, func(f conntrack.Flow) { list = append(list, f.Client.String()) }))
 		return list
@@ -178,14 +178,14 @@ func TestOnlyConnectionsWithoutAFINAreActive(t *testing.T) {
 func TestAConnectionThatArrivesInMidStreamIsReported(t *testing.T) {
 	l := newEventLab(t)
 	client, pod := l.connect(80)
-	l.await(client, conntrack.Opened)
+	l.awaitEvent(client, conntrack.Opened)
 	l.must(l.table.DeleteFunc(conntrack.Mark, func(conntrack.Flow) bool { return true }))
-	l.await(client, conntrack.Forgotten)
+	l.awaitEvent(client, conntrack.Destroyed)
 	_, err := client.Write([]byte{1})
 	l.must(err)
-	l.await(client, conntrack.Opened)
+	l.awaitEvent(client, conntrack.Opened)
 	l.must(closeInTurn(client, pod))
-	l.await(client, conntrack.Closed)
+	l.awaitEvent(client, conntrack.Closed)
 }
 
 func TestWaitingForEventsEndsWithItsContext(t *testing.T) {

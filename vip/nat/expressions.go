@@ -14,13 +14,13 @@ import (
 
 // family holds the parameters that differ between the IPv4 and the IPv6 rules.
 type family struct {
-	table       *nftables.Table
-	address     nftables.SetDatatype
-	sourceAt    uint32 // of the source address in the IP header; the destination follows it
-	icmp        byte   // the protocol number of ICMP or ICMPv6
-	unreachable uint8  // the code for "port unreachable"
-	loopback    []byte // the leading bytes of a loopback address
-	unspecified netip.Addr
+	table        *nftables.Table
+	address      nftables.SetDatatype
+	sourceOffset uint32 // of the source address in the IP header; the destination follows it
+	icmp         byte   // the protocol number of ICMP or ICMPv6
+	unreachable  uint8  // the code for "port unreachable"
+	loopback     []byte // the leading bytes of a loopback address
+	unspecified  netip.Addr
 }
 
 func families() []family {
@@ -30,7 +30,7 @@ func families() []family {
 	}
 }
 
-func (f family) has(a netip.Addr) bool { return a.BitLen() == 8*int(f.address.Bytes) }
+func (f family) includes(a netip.Addr) bool { return a.BitLen() == 8*int(f.address.Bytes) }
 
 // part is a fragment of an nftables rule, such as a match or an action. The functions in this file build parts, and a rule is their
 // concatenation. By convention, a part loads its value into regFirst, where the next part finds it. For example,
@@ -38,79 +38,81 @@ func (f family) has(a netip.Addr) bool { return a.BitLen() == 8*int(f.address.By
 type part = []expr.Any
 
 const (
-	first = unix.NFT_REG32_00
+	regFirst = unix.NFT_REG32_00
 	// regSpare holds a second value. It leaves room for an IPv6 address and a port from regFirst on.
-	spare = unix.NFT_REG32_08
+	regSpare = unix.NFT_REG32_08
 )
 
 // regAfterAddress returns the register that follows an address in regFirst. Each register has 4 bytes.
-func (f family) second() uint32 { return first + f.address.Bytes/4 }
+func (f family) regAfterAddress() uint32 { return regFirst + f.address.Bytes/4 }
 
 // packetEnd selects the source or the destination of a packet.
-type end uint32
+type packetEnd uint32
 
-const source, destination end = 0, 1
+const source, destination packetEnd = 0, 1
 
-func (f family) ip(e end, register uint32) part {
-	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceAt + uint32(e)*f.address.Bytes, Len: f.address.Bytes}}
+func (f family) loadIP(e packetEnd, register uint32) part {
+	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceOffset + uint32(e)*f.address.Bytes, Len: f.address.Bytes}}
 }
 
-func port(e end, register uint32) part {
+func loadPort(e packetEnd, register uint32) part {
 	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2 * uint32(e), Len: 2}}
 }
 
 // loadPortKey loads the set key "protocol . port".
-func portKey(e end, register uint32) part {
-	return append(meta(expr.MetaKeyL4PROTO, register), port(e, register+1)...)
+func loadPortKey(e packetEnd, register uint32) part {
+	return append(meta(expr.MetaKeyL4PROTO, register), loadPort(e, register+1)...)
 }
 
 // loadServiceKey loads the set key "address . protocol . port".
-func (f family) key(e end) part { return append(f.ip(e, first), portKey(e, f.second())...) }
+func (f family) loadServiceKey(e packetEnd) part {
+	return append(f.loadIP(e, regFirst), loadPortKey(e, f.regAfterAddress())...)
+}
 
 func meta(key expr.MetaKey, register uint32) part {
 	return part{&expr.Meta{Key: key, Register: register}}
 }
 
-func ct(key expr.CtKey) part { return part{&expr.Ct{Key: key, Register: first}} }
+func ct(key expr.CtKey) part { return part{&expr.Ct{Key: key, Register: regFirst}} }
 
-func native(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
+func nativeEndian(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
 
 func bigEndian(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
 
 func compare(value part, op expr.CmpOp, with ...byte) part {
-	return slices.Concat(value, part{&expr.Cmp{Op: op, Register: first, Data: with}})
+	return slices.Concat(value, part{&expr.Cmp{Op: op, Register: regFirst, Data: with}})
 }
 
-func within(address part, network netip.Prefix) part {
-	return run{network.Addr(), last(network)}.holds(address)
+func inNetwork(address part, network netip.Prefix) part {
+	return addrRange{network.Addr(), lastAddress(network)}.matches(address)
 }
 
 func masked(value part, mask, xor []byte) part {
-	return slices.Concat(value, part{&expr.Bitwise{SourceRegister: first, DestRegister: first, Len: uint32(len(mask)), Mask: mask, Xor: xor}})
+	return slices.Concat(value, part{&expr.Bitwise{SourceRegister: regFirst, DestRegister: regFirst, Len: uint32(len(mask)), Mask: mask, Xor: xor}})
 }
 
 func anyBit(value part, bits uint32) part {
-	return compare(masked(value, native(bits), native(0)), expr.CmpOpNeq, native(0)...)
+	return compare(masked(value, nativeEndian(bits), nativeEndian(0)), expr.CmpOpNeq, nativeEndian(0)...)
 }
 
-func in(value part, set string) part {
-	return slices.Concat(value, part{&expr.Lookup{SourceRegister: first, SetName: set}})
+func inSet(value part, set string) part {
+	return slices.Concat(value, part{&expr.Lookup{SourceRegister: regFirst, SetName: set}})
 }
 
-func notIn(value part, set string) part {
-	return slices.Concat(value, part{&expr.Lookup{SourceRegister: first, SetName: set, Invert: true}})
+func notInSet(value part, set string) part {
+	return slices.Concat(value, part{&expr.Lookup{SourceRegister: regFirst, SetName: set, Invert: true}})
 }
 
 // lookupInMap matches if the named map has the value as a key, and loads the result into register.
-func mapped(value part, name string, register uint32) part {
-	return slices.Concat(value, part{&expr.Lookup{SourceRegister: first, SetName: name, DestRegister: register, IsDestRegSet: true}})
+func lookupInMap(value part, name string, register uint32) part {
+	return slices.Concat(value, part{&expr.Lookup{SourceRegister: regFirst, SetName: name, DestRegister: register, IsDestRegSet: true}})
 }
 
 // dispatch applies the verdict that a verdict map has for the value.
-func dispatch(value part, name string) part { return mapped(value, name, unix.NFT_REG_VERDICT) }
+func dispatch(value part, name string) part { return lookupInMap(value, name, unix.NFT_REG_VERDICT) }
 
 func protocol(number byte) part {
-	return compare(meta(expr.MetaKeyL4PROTO, first), expr.CmpOpEq, number)
+	return compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpEq, number)
 }
 
 const finFlag, synFlag, resetFlag, ackFlag = 0x01, 0x02, 0x04, 0x10
@@ -120,19 +122,19 @@ func syn(op expr.CmpOp) part { return tcpFlags(synFlag|ackFlag, op, synFlag) }
 
 func tcpFlags(mask byte, op expr.CmpOp, with byte) part {
 	const flagsAt = 13
-	flags := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1}}
+	flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1}}
 	return append(protocol(unix.IPPROTO_TCP), compare(masked(flags, []byte{mask}, []byte{0}), op, with)...)
 }
 
-func state(bits uint32) part { return anyBit(ct(expr.CtKeySTATE), bits) }
+func ctState(bits uint32) part { return anyBit(ct(expr.CtKeySTATE), bits) }
 
-func reply() part { return compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 1) }
+func isReply() part { return compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 1) }
 
 // destinationNAT is the conntrack status bit IPS_DST_NAT.
 const destinationNAT = 1 << 5
 
 // isServiceFlow matches the connections that these rules have translated to a service's backend.
-func ours() part {
+func isServiceFlow() part {
 	return append(anyBit(ct(expr.CtKeyMARK), conntrack.Mark), anyBit(ct(expr.CtKeySTATUS), destinationNAT)...)
 }
 
@@ -141,21 +143,21 @@ func markFlow(bit uint32) part { return setFlowMark(bit, bit) }
 func unmarkFlow(bit uint32) part { return setFlowMark(bit, 0) }
 
 func setFlowMark(mask, bits uint32) part {
-	return append(masked(ct(expr.CtKeyMARK), native(^mask), native(bits)), &expr.Ct{Key: expr.CtKeyMARK, Register: first, SourceRegister: true})
+	return append(masked(ct(expr.CtKeyMARK), nativeEndian(^mask), nativeEndian(bits)), &expr.Ct{Key: expr.CtKeyMARK, Register: regFirst, SourceRegister: true})
 }
 
 // isLocal matches if the source or destination is an address of this host when op is CmpOpEq, and if it is not when op is CmpOpNeq.
-func local(e end, op expr.CmpOp) part {
-	return compare(part{&expr.Fib{Register: first, ResultADDRTYPE: true, FlagSADDR: e == source, FlagDADDR: e == destination}}, op, native(unix.RTN_LOCAL)...)
+func isLocal(e packetEnd, op expr.CmpOp) part {
+	return compare(part{&expr.Fib{Register: regFirst, ResultADDRTYPE: true, FlagSADDR: e == source, FlagDADDR: e == destination}}, op, nativeEndian(unix.RTN_LOCAL)...)
 }
 
 // bridged matches frames that a bridge passes from port to port, and that br_netfilter also sends through the forward hook. They have
 // the packet type "host" like routed packets, so only their destination MAC address distinguishes them.
 func bridged() part {
 	const oifKind, hardwareBytes = 27, 6 // NFT_META_OIFKIND
-	hardware := part{&expr.Payload{DestRegister: first, Base: expr.PayloadBaseLLHeader, Len: hardwareBytes}}
-	return slices.Concat(compare(meta(oifKind, first), expr.CmpOpEq, interfaceText("bridge")...),
-		compare(meta(expr.MetaKeyIIFTYPE, first), expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...), notIn(hardware, hardwareSet))
+	hardware := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseLLHeader, Len: hardwareBytes}}
+	return slices.Concat(compare(meta(oifKind, regFirst), expr.CmpOpEq, interfaceText("bridge")...),
+		compare(meta(expr.MetaKeyIIFTYPE, regFirst), expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...), notInSet(hardware, hardwareSet))
 }
 
 // interfaceText pads the name or kind of an interface to the fixed length with which the kernel compares it.
@@ -167,7 +169,7 @@ func interfaceText(text string) []byte {
 
 // hasSocket matches packets that a socket of this host would get.
 func hasSocket() part {
-	return compare(part{&expr.Socket{Key: expr.SocketKeyTransparent, Register: first}}, expr.CmpOpLte, 1)
+	return compare(part{&expr.Socket{Key: expr.SocketKeyTransparent, Register: regFirst}}, expr.CmpOpLte, 1)
 }
 
 func count(name string) part {

@@ -15,14 +15,14 @@ type clientFields struct{ address, port part }
 
 // sender returns the fields for a packet that the client has sent.
 func (f family) sender() clientFields {
-	return clientFields{f.ip(source, first), port(source, f.second())}
+	return clientFields{f.loadIP(source, regFirst), loadPort(source, f.regAfterAddress())}
 }
 
 func setMeta(key expr.MetaKey, value part) part {
-	return slices.Concat(value, part{&expr.Meta{Key: key, Register: first, SourceRegister: true}})
+	return slices.Concat(value, part{&expr.Meta{Key: key, Register: regFirst, SourceRegister: true}})
 }
 
-func constant(value ...byte) part { return part{&expr.Immediate{Register: first, Data: value}} }
+func constant(value ...byte) part { return part{&expr.Immediate{Register: regFirst, Data: value}} }
 
 // hash returns the expressions that compute a hash of the client in the range [offset, offset+modulus), and store it in the packet's
 // priority field. Later expressions use that field as a map key. The detour gives the hash a data type: nft cannot load a saved rule
@@ -32,7 +32,7 @@ func (f family) hash(c clientFields, modulus, offset uint32) part {
 	if c.port != nil {
 		length += 4 // the port fills a whole register
 	}
-	return setMeta(expr.MetaKeyPRIORITY, slices.Concat(c.address, c.port, part{&expr.Hash{SourceRegister: first, DestRegister: first, Length: length, Modulus: modulus, Seed: seed, Offset: offset}}))
+	return setMeta(expr.MetaKeyPRIORITY, slices.Concat(c.address, c.port, part{&expr.Hash{SourceRegister: regFirst, DestRegister: regFirst, Length: length, Modulus: modulus, Seed: hashSeed, Offset: offset}}))
 }
 
 // flowHash identifies a flow by a 31-bit hash of the client's address and port.

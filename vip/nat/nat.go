@@ -50,11 +50,11 @@ type Return struct {
 // Rules manages the kernel's tables and sysctls. It is not safe for concurrent use, and all calls must come from one network
 // namespace. Its slices and arrays have IPv4 at index 0 and IPv6 at index 1.
 type Rules struct {
-	file    string
-	reader  *nfnetlink.Socket
-	tables  []*table
-	anchors []*table // helper tables that keep connections alive through a "flush ruleset"
-	changes changes  // the sysctls that were changed and must be restored
+	stateFile string
+	reader    *nfnetlink.Socket
+	tables    []*table
+	anchors   []*table      // helper tables that keep connections alive through a "flush ruleset"
+	changes   sysctlChanges // the sysctls that were changed and must be restored
 	// These fields hold the Network of the last Apply, and whether IP forwarding was needed then.
 	network  [2]*Network
 	forwards [2]bool
@@ -62,19 +62,19 @@ type Rules struct {
 
 // Open returns Rules without changing the kernel yet. The caller must close them. stateFile records which sysctls were changed, and
 // must not survive a reboot. yield is called regularly during bulk work, so that more urgent goroutines can run.
-func Open(file string, rest func()) (*Rules, error) {
-	c, err := statefile.Read(file, statefile.JSON[changes])
+func Open(stateFile string, yield func()) (*Rules, error) {
+	c, err := statefile.Read(stateFile, statefile.JSON[sysctlChanges])
 	if err != nil {
 		return nil, err
 	}
-	r := &Rules{file: file, changes: c}
+	r := &Rules{stateFile: stateFile, changes: c}
 	if r.reader, err = nfnetlink.Open(); err != nil {
 		return nil, err
 	}
 	inherited := drain.Addresses()
 	for _, f := range families() {
-		t := &table{family: f, rest: rest, reader: r.reader, kept: map[string]bool{}}
-		t.keep(inherited...)
+		t := &table{family: f, yieldCPU: yield, reader: r.reader, kept: map[string]bool{}}
+		t.allowDraining(inherited...)
 		r.tables, r.anchors = append(r.tables, t), append(r.anchors, newAnchor(t))
 	}
 	return r, nil
@@ -106,37 +106,37 @@ func (r *Rules) Intact() bool {
 func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) error {
 	var errs []error
 	for i, t := range r.tables {
-		if err := r.apply(i, services, n); err != nil {
+		if err := r.applyFamily(i, services, n); err != nil {
 			t.close()
 			r.network[i] = nil
 			errs = append(errs, fmt.Errorf("nftables table %s %s: %w", familyName(uint8(t.table.Family)), TableName, err))
-		} else if !r.forwards[i] || r.anchors[i].hold(services, n) != nil {
+		} else if !r.forwards[i] || r.anchors[i].updateAnchor(services, n) != nil {
 			r.anchors[i].close() // the services work without the anchor, and the next Apply tries again
 		}
 	}
 	// Once neither family forwards, turn conntrack's liberal TCP mode off again if this package has turned it on.
 	if r.changes.Liberal && r.forwards == [2]bool{} && len(errs) == 0 {
 		r.changes.Liberal = false
-		return errors.Join(setSysctl(liberalKey, "0"), r.changes.store(r.file))
+		return errors.Join(setSysctl(liberalKey, "0"), r.changes.store(r.stateFile))
 	}
 	return errors.Join(errs...)
 }
 
-func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Network) error {
+func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n *Network) error {
 	t := r.tables[i]
-	needed := slices.ContainsFunc(n.Pooled, t.has)
+	needed := slices.ContainsFunc(n.Pooled, t.includes)
 	forwards := false
 	for key, s := range services {
-		if t.has(key.Address.Addr()) {
+		if t.includes(key.Address.Addr()) {
 			needed = true
 			forwards = forwards || !s.Local
 		}
 		if s.Local {
-			t.keep(key.Address.Addr())
+			t.allowDraining(key.Address.Addr())
 		}
 	}
 	// Keep forwarding on while the table exists. A service that a local process now serves may still have forwarded connections.
-	forwards = forwards || needed && (r.forwards[i] || !r.changes.Guards[i].equal(guard{}))
+	forwards = forwards || needed && (r.forwards[i] || !r.changes.Forwarding[i].equal(forwardingScope{}))
 	stale := r.network[i] != n || r.forwards[i] != forwards || needed != (t.conn != nil)
 	r.network[i] = n
 	r.forwards[i] = forwards
@@ -144,20 +144,20 @@ func (r *Rules) apply(i int, services map[forward.Key]*forward.Service, n *Netwo
 	case !needed && !stale:
 		return nil
 	case !needed:
-		return r.withdraw(i, n)
+		return r.removeFamily(i, n)
 	case stale:
 		if err := r.configure(i, n); err != nil {
 			return err
 		}
 	}
-	t.fill(keptSet, t.kept)
-	return t.update(services)
+	t.replaceSet(keptSet, t.kept)
+	return t.updateServices(services)
 }
 
 // allowDraining records addresses that local processes serve, so that vip/drain may pass their packets to another host after a move.
-func (t *table) keep(addresses ...netip.Addr) {
+func (t *table) allowDraining(addresses ...netip.Addr) {
 	for _, a := range addresses {
-		if t.has(a) && !a.IsUnspecified() {
+		if t.includes(a) && !a.IsUnspecified() {
 			t.kept[string(a.AsSlice())] = true
 		}
 	}
@@ -168,18 +168,18 @@ func (t *table) keep(addresses ...netip.Addr) {
 func (r *Rules) configure(i int, n *Network) error {
 	t := r.tables[i]
 	next := r.changes
-	fresh := t.conn == nil
-	if fresh {
+	isNewTable := t.conn == nil
+	if isNewTable {
 		if err := t.open(); err != nil {
 			return err
 		}
 	}
 	t.fillAddresses(n)
-	routed := t.runs(n, n.Routed)
-	spread := t.runs(n, n.Spread)
-	unanswered := t.runs(n, n.Unanswered)
-	respread := fresh || !slices.Equal(t.spread, spread)
-	if respread || !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, unanswered) {
+	routed := t.coveringRanges(n, n.Routed)
+	spread := t.coveringRanges(n, n.Spread)
+	unanswered := t.coveringRanges(n, n.Unanswered)
+	spreadChanged := isNewTable || !slices.Equal(t.spread, spread)
+	if spreadChanged || !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, unanswered) {
 		t.returns = n.Returns
 		t.routed = routed
 		t.spread = spread
@@ -189,41 +189,41 @@ func (r *Rules) configure(i int, n *Network) error {
 	}
 	routing := sourceRouting{networks: t.sourceRouted}
 	if r.forwards[i] {
-		next.Guards[i] = t.switches().needed(next.Guards[i], n.Links)
-		if plan, err := t.sourceRouting(n); err == nil { // after an error, SettingsChanged later detects the difference
+		next.Forwarding[i] = t.forwardingSysctls().neededScope(next.Forwarding[i], n.Links)
+		if plan, err := t.planSourceRouting(n); err == nil { // after an error, SettingsChanged later detects the difference
 			routing = plan
 		}
 	}
-	if respread || !t.guard.equal(next.Guards[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
-		t.guard = next.Guards[i]
+	if spreadChanged || !t.forwarding.equal(next.Forwarding[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
+		t.forwarding = next.Forwarding[i]
 		t.sourceRouted = routing.networks
 		t.writeMarks()
-		t.writeForward(t.guard)
+		t.writeForward(t.forwarding)
 	}
 	if err := t.commit(); err != nil {
 		return err
 	}
-	if fresh {
-		t.handle = t.identity()
+	if isNewTable {
+		t.handle = t.readHandle()
 	}
 	if !r.forwards[i] {
 		return nil
 	}
 	next.Liberal = next.Liberal || sysctl(liberalKey) == "0"
-	if next.Liberal != r.changes.Liberal || !t.guard.equal(r.changes.Guards[i]) {
-		if err := next.store(r.file); err != nil {
+	if next.Liberal != r.changes.Liberal || !t.forwarding.equal(r.changes.Forwarding[i]) {
+		if err := next.store(r.stateFile); err != nil {
 			return err
 		}
 		r.changes = next
 	}
-	return errors.Join(setSysctl(liberalKey, "1"), t.switches().turn(t.guard, n.Links, "1"), routing.apply())
+	return errors.Join(setSysctl(liberalKey, "1"), t.forwardingSysctls().set(t.forwarding, n.Links, "1"), routing.apply())
 }
 
 func (t *table) fillAddresses(n *Network) {
 	pooled := map[string]bool{}
 	shared := map[string]bool{}
 	for i, a := range slices.Concat(n.Pooled, n.VIPs) {
-		if !t.has(a) {
+		if !t.includes(a) {
 			continue
 		}
 		key := string(a.AsSlice())
@@ -238,29 +238,29 @@ func (t *table) fillAddresses(n *Network) {
 			hardware[string(l.HardwareAddr)] = true
 		}
 	}
-	t.fill(hardwareSet, hardware)
-	t.fill(pooledSet, pooled)
-	t.fill(sharedSet, shared)
-	t.keep(n.VIPs...)
-	t.fill(keptSet, t.kept)
+	t.replaceSet(hardwareSet, hardware)
+	t.replaceSet(pooledSet, pooled)
+	t.replaceSet(sharedSet, shared)
+	t.allowDraining(n.VIPs...)
+	t.replaceSet(keptSet, t.kept)
 }
 
 // removeFamily removes a family's table and restores its sysctls. It turns forwarding off before it removes the rules that restrict it.
-func (r *Rules) withdraw(i int, n *Network) error {
+func (r *Rules) removeFamily(i int, n *Network) error {
 	t := r.tables[i]
-	if old := r.changes.Guards[i]; !old.equal(guard{}) {
-		s := t.switches()
-		if err := s.turn(s.needed(old, n.Links), n.Links, "0"); err != nil {
+	if old := r.changes.Forwarding[i]; !old.equal(forwardingScope{}) {
+		s := t.forwardingSysctls()
+		if err := s.set(s.neededScope(old, n.Links), n.Links, "0"); err != nil {
 			return err
 		}
-		r.changes.Guards[i] = guard{}
-		if err := r.changes.store(r.file); err != nil {
+		r.changes.Forwarding[i] = forwardingScope{}
+		if err := r.changes.store(r.stateFile); err != nil {
 			return err
 		}
 	}
 	t.sourceRouted = nil
 	// Remove the routing rules that this package has added. An error can be ignored, because without the table they match no packet.
-	routing, _ := t.sourceRouting(&Network{})
+	routing, _ := t.planSourceRouting(&Network{})
 	return errors.Join(t.remove(), routing.apply())
 }
 

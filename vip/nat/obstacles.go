@@ -13,30 +13,30 @@ type Obstacle struct {
 
 // minConntrackEntries is the smallest adequate size of the conntrack table. It allows for 2,000 new connections a second, each of
 // which stays in the table for two minutes after it has closed.
-const enoughEntries = 1 << 18
+const minConntrackEntries = 1 << 18
 
 // SettingObstacles checks the sysctls of connection tracking. It needs no privileges.
 func SettingObstacles() []Obstacle {
 	return settingObstacles(func(key string) string { return sysctl("netfilter/nf_conntrack_" + key) })
 }
 
-func settingObstacles(value func(key string) string) []Obstacle {
+func settingObstacles(readSysctl func(key string) string) []Obstacle {
 	var list []Obstacle
 	add := func(key string, want int, effect string) {
 		list = append(list, Obstacle{
-			fmt.Sprintf("net.netfilter.nf_conntrack_%s is %s: %s", key, value(key), effect),
+			fmt.Sprintf("net.netfilter.nf_conntrack_%s is %s: %s", key, readSysctl(key), effect),
 			fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_%s=%d, and put it into /etc/sysctl.d to keep it", key, want),
 		})
 	}
-	if value("tcp_loose") == "0" {
+	if readSysctl("tcp_loose") == "0" {
 		add("tcp_loose", 1, "a failover cuts the connections that have not been copied yet")
 	}
-	if value("events") == "0" {
+	if readSysctl("events") == "0" {
 		add("events", 1, "new connections are copied to the other hosts seconds late")
 	}
-	used, _ := strconv.Atoi(value("count")) // count and max are missing until the kernel module is loaded
-	if most, _ := strconv.Atoi(value("max")); most > 0 && (most < enoughEntries || used > most/4*3) {
-		add("max", max(2*most, 4*enoughEntries), fmt.Sprintf("%d entries are in use, and a full table drops new connections, also those of the proxy", used))
+	used, _ := strconv.Atoi(readSysctl("count")) // count and max are missing until the kernel module is loaded
+	if capacity, _ := strconv.Atoi(readSysctl("max")); capacity > 0 && (capacity < minConntrackEntries || used > capacity/4*3) {
+		add("max", max(2*capacity, 4*minConntrackEntries), fmt.Sprintf("%d entries are in use, and a full table drops new connections, also those of the proxy", used))
 	}
 	return list
 }

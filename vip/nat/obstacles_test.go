@@ -9,15 +9,15 @@ import (
 // A conntrack table that is too small or nearly full must be reported, with the command that enlarges it. The sysctls are faked,
 // because the real size applies to the whole machine.
 func TestASmallOrFullTableIsAnObstacle(t *testing.T) {
-	for _, c := range []struct{ most, used, want string }{
+	for _, c := range []struct{ capacity, used, wantFix string }{
 		{"65536", "10", "sysctl -w net.netfilter.nf_conntrack_max=1048576"},
 		{"1000000", "800000", "sysctl -w net.netfilter.nf_conntrack_max=2000000"},
 		{"262144", "100000", ""},
 		{"", "", ""}, // the kernel module is not loaded
 	} {
-		found := settingObstacles(func(key string) string { return map[string]string{"max": c.most, "count": c.used}[key] })
-		if (len(found) == 0) != (c.want == "") || !strings.Contains(fmt.Sprint(found), c.want) {
-			t.Errorf("%q of %q entries: got %v, want %q", c.used, c.most, found, c.want)
+		found := settingObstacles(func(key string) string { return map[string]string{"max": c.capacity, "count": c.used}[key] })
+		if (len(found) == 0) != (c.wantFix == "") || !strings.Contains(fmt.Sprint(found), c.wantFix) {
+			t.Errorf("%q of %q entries: got %v, want %q", c.used, c.capacity, found, c.wantFix)
 		}
 	}
 }

@@ -14,49 +14,49 @@ import (
 
 // PathChecker finds host settings that keep a service's packets from reaching its backends (peers), although the nftables rules are
 // correct. It caches what it reads, so create a new PathChecker for each round of checks.
-type Paths struct {
-	mainExits    []string
-	sourceRouted []netip.Prefix // service networks that have a routing rule such as "from 203.0.113.0/24 lookup 100"
-	rules        []netlink.Rule
-	bridges      map[side]int       // the interface's index if it is a bridge with br_netfilter, or else 0
-	strict       map[string]bool    // by interface
-	exits        map[netip.Addr]int // the index of the interface towards a peer
+type PathChecker struct {
+	defaultInterfaces []string
+	sourceRouted      []netip.Prefix // service networks that have a routing rule such as "from 203.0.113.0/24 lookup 100"
+	rules             []netlink.Rule
+	bridges           map[interfaceFamily]int // the interface's index if it is a bridge with br_netfilter, or else 0
+	strictRPFilter    map[string]bool         // by interface
+	egressByPeer      map[netip.Addr]int      // the index of the interface towards a peer
 }
 
-// side is one address family of an interface.
-type side struct {
+// interfaceFamily is one address family of an interface.
+type interfaceFamily struct {
 	name string
 	ipv6 bool
 }
 
 // NewPathChecker returns a PathChecker. defaultInterfaces lists the interfaces of the IPv4 default routes in the main routing table.
-func (r *Rules) Paths(mainExits []string) *Paths {
-	return &Paths{mainExits: mainExits, sourceRouted: r.tables[0].sourceRouted, bridges: map[side]int{}, strict: map[string]bool{}, exits: map[netip.Addr]int{}}
+func (r *Rules) NewPathChecker(defaultInterfaces []string) *PathChecker {
+	return &PathChecker{defaultInterfaces: defaultInterfaces, sourceRouted: r.tables[0].sourceRouted, bridges: map[interfaceFamily]int{}, strictRPFilter: map[string]bool{}, egressByPeer: map[netip.Addr]int{}}
 }
 
 // Obstacle returns the setting that blocks a service on the given address and interface, or false if there is none.
-func (p *Paths) Obstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
+func (p *PathChecker) Obstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
 	if s.Local || len(s.Peers) == 0 {
 		return Obstacle{}, false
 	}
 	if o, found := p.reversePathObstacle(s, address, iface); found {
 		return o, true
 	}
-	return p.bridgeObstacle(s, side{iface, address.Is6()})
+	return p.bridgeObstacle(s, interfaceFamily{iface, address.Is6()})
 }
 
 // reversePathObstacle detects a strict reverse path filter on an interface that only a source routing rule leads to. The filter runs
 // after DNAT, so it looks up the route back to the client from the pod's address. The rule for the service address does not match that
 // lookup, and the packet is dropped.
-func (p *Paths) reversePathObstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
+func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
 	at := slices.IndexFunc(p.sourceRouted, func(n netip.Prefix) bool { return n.Contains(address) })
-	if at < 0 || slices.Contains(p.mainExits, iface) {
+	if at < 0 || slices.Contains(p.defaultInterfaces, iface) {
 		return Obstacle{}, false
 	}
-	if _, known := p.strict[iface]; !known {
-		p.strict[iface] = max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf/"+iface+"/rp_filter")) == "1"
+	if _, known := p.strictRPFilter[iface]; !known {
+		p.strictRPFilter[iface] = max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf/"+iface+"/rp_filter")) == "1"
 	}
-	if !p.strict[iface] || p.hasRule(s.Peers[0].Address.Addr()) {
+	if !p.strictRPFilter[iface] || p.hasRule(s.Peers[0].Address.Addr()) {
 		return Obstacle{}, false
 	}
 	return Obstacle{
@@ -66,7 +66,7 @@ func (p *Paths) reversePathObstacle(s *forward.Service, address netip.Addr, ifac
 }
 
 // hasRule reports whether the administrator has written a routing rule for packets from a peer.
-func (p *Paths) hasRule(peer netip.Addr) bool {
+func (p *PathChecker) hasRule(peer netip.Addr) bool {
 	if p.rules == nil {
 		p.rules, _ = netlink.RuleList(netlink.FAMILY_V4) // after an error, the next call tries again
 	}
@@ -76,32 +76,32 @@ func (p *Paths) hasRule(peer netip.Addr) bool {
 // bridgeObstacle detects a bridge with br_netfilter that leads to both the clients and the backends. br_netfilter applies DNAT while
 // the packet is still in the bridge. If the new route leads into the same bridge, the packet is bridged instead of routed, and a
 // bridge never sends a frame back out of the port on which it arrived.
-func (p *Paths) bridgeObstacle(s *forward.Service, at side) (Obstacle, bool) {
+func (p *PathChecker) bridgeObstacle(s *forward.Service, iface interfaceFamily) (Obstacle, bool) {
 	tables := "iptables"
-	if at.ipv6 {
+	if iface.ipv6 {
 		tables = "ip6tables"
 	}
-	index, known := p.bridges[at]
+	index, known := p.bridges[iface]
 	if !known {
-		index = filteringBridge(at.name, tables)
-		p.bridges[at] = index
+		index = filteringBridge(iface.name, tables)
+		p.bridges[iface] = index
 	}
 	// Check only the first and the last backend, because this runs every second.
-	if index == 0 || p.exit(s.Peers[0]) != index && p.exit(s.Peers[len(s.Peers)-1]) != index {
+	if index == 0 || p.egressInterface(s.Peers[0]) != index && p.egressInterface(s.Peers[len(s.Peers)-1]) != index {
 		return Obstacle{}, false
 	}
 	return Obstacle{
-		fmt.Sprintf("br_netfilter passes the frames of the bridge %s to %s, so the kernel cannot forward connections to pods that it reaches through the same bridge", at.name, tables),
+		fmt.Sprintf("br_netfilter passes the frames of the bridge %s to %s, so the kernel cannot forward connections to pods that it reaches through the same bridge", iface.name, tables),
 		fmt.Sprintf("sysctl -w net.bridge.bridge-nf-call-%[1]s=0 && ip link set %[2]s type bridge nf_call_%[1]s 0, and put the first into /etc/sysctl.d to keep it; "+
-			"a bridge that needs the filter, such as docker0, gets it back with 'ip link set docker0 type bridge nf_call_%[1]s 1'", tables, at.name),
+			"a bridge that needs the filter, such as docker0, gets it back with 'ip link set docker0 type bridge nf_call_%[1]s 1'", tables, iface.name),
 	}, true
 }
 
 // filteringBridge returns the index of the named interface if it is a bridge whose frames pass through netfilter, and otherwise 0.
 // tables is "iptables" or "ip6tables".
 func filteringBridge(name, tables string) int {
-	all := sysctl("bridge/bridge-nf-call-" + tables)
-	if all == "" { // the module is not loaded
+	globalSetting := sysctl("bridge/bridge-nf-call-" + tables)
+	if globalSetting == "" { // the module is not loaded
 		return 0
 	}
 	link, err := netlink.LinkByName(name)
@@ -109,21 +109,21 @@ func filteringBridge(name, tables string) int {
 		return 0
 	}
 	// without sysfs, the global setting decides
-	own, _ := os.ReadFile("/sys/class/net/" + link.Attrs().Name + "/bridge/nf_call_" + tables)
-	if all == "0" && strings.TrimSpace(string(own)) != "1" {
+	bridgeSetting, _ := os.ReadFile("/sys/class/net/" + link.Attrs().Name + "/bridge/nf_call_" + tables)
+	if globalSetting == "0" && strings.TrimSpace(string(bridgeSetting)) != "1" {
 		return 0
 	}
 	return link.Attrs().Index
 }
 
 // egressInterface returns the index of the interface that leads to a backend, or 0 if there is no route.
-func (p *Paths) exit(peer forward.Peer) int {
+func (p *PathChecker) egressInterface(peer forward.Peer) int {
 	ip := peer.Address.Addr()
-	if _, known := p.exits[ip]; !known {
-		p.exits[ip] = 0
+	if _, known := p.egressByPeer[ip]; !known {
+		p.egressByPeer[ip] = 0
 		if routes, err := netlink.RouteGet(ip.AsSlice()); err == nil && len(routes) > 0 {
-			p.exits[ip] = routes[0].LinkIndex
+			p.egressByPeer[ip] = routes[0].LinkIndex
 		}
 	}
-	return p.exits[ip]
+	return p.egressByPeer[ip]
 }

@@ -7,6 +7,6 @@ import (
 )
 
 // After an upgrade, the process must still be able to read the state file in which release 0.4 has recorded its changes to sysctls.
-func TestFileOfRelease04(t *testing.T) {
-	samples.Decode[changes](t, samples.File(t, "../../test/e2e/upgrade/testdata/0.4/run/vip/settings.json"))
+func TestReadsStateFileOfRelease04(t *testing.T) {
+	samples.Decode[sysctlChanges](t, samples.File(t, "../../test/e2e/upgrade/testdata/0.4/run/vip/settings.json"))
 }

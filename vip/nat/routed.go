@@ -19,38 +19,38 @@ const sortChain, spreadChain = "sort", "spread"
 
 // addrRange is an inclusive range of IP addresses. The rules compare a connection's original destination with ranges, because they
 // cannot look it up in a set.
-type run struct{ first, last netip.Addr }
+type addrRange struct{ first, last netip.Addr }
 
 // matches returns the expressions that test whether a loaded address is in the range.
-func (r run) holds(address part) part {
+func (r addrRange) matches(address part) part {
 	return append(compare(address, expr.CmpOpGte, r.first.AsSlice()...), compare(address, expr.CmpOpLte, r.last.AsSlice()...)...)
 }
 
 // coveringRanges returns the fewest ranges that contain the selected VIPs of this family, and no other VIP.
-func (f family) runs(n *Network, some []netip.Addr) (list []run) {
-	wanted := make(map[netip.Addr]bool, len(some))
-	for _, a := range some {
-		wanted[a] = f.has(a)
+func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRange) {
+	wanted := make(map[netip.Addr]bool, len(selected))
+	for _, a := range selected {
+		wanted[a] = f.includes(a)
 	}
-	open := false
+	previousWanted := false
 	for _, a := range slices.SortedFunc(slices.Values(slices.Concat(n.Pooled, n.VIPs)), netip.Addr.Compare) {
-		if wanted[a] && open {
+		if wanted[a] && previousWanted {
 			list[len(list)-1].last = a
 		} else if wanted[a] {
-			list = append(list, run{a, a})
+			list = append(list, addrRange{a, a})
 		}
-		open = wanted[a]
+		previousWanted = wanted[a]
 	}
 	return list
 }
 
 // returnRanges returns the VIPs of this family to which, according to r, backends can send replies.
-func (t *table) returned(r Return) []run {
+func (t *table) returnRanges(r Return) []addrRange {
 	switch {
 	case r.Routed:
 		return t.routed
-	case t.has(r.Network.Addr()):
-		return []run{{r.Network.Addr(), last(r.Network)}}
+	case t.includes(r.Network.Addr()):
+		return []addrRange{{r.Network.Addr(), lastAddress(r.Network)}}
 	}
 	return nil
 }
@@ -78,34 +78,34 @@ func (r *Rules) SetPorts(lowest, highest uint16) error {
 // over the connection.
 func (t *table) writeMovable() {
 	t.writeSpread()
-	rule := t.chain(&nftables.Chain{Name: "movable"})
+	addRule := t.resetChain(&nftables.Chain{Name: "movable"})
 	for _, addresses := range t.spread {
-		rule(addresses.holds(ct(expr.CtKeyDST)), goTo(spreadChain))
+		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
 	}
-	rule(protocol(unix.IPPROTO_TCP), t.fromService(lowestPort, math.MaxUint16))
-	rule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: first}})
+	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16))
+	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst}})
 }
 
 func (t *table) writeSpread() {
-	rule := t.chain(&nftables.Chain{Name: spreadChain})
+	addRule := t.resetChain(&nftables.Chain{Name: spreadChain})
 	if t.ports[0] == 0 {
-		rule(count(unprotectedCounter), part{&expr.Masq{}})
+		addRule(count(unprotectedCounter), part{&expr.Masq{}})
 		return
 	}
-	rule(protocol(unix.IPPROTO_TCP), t.fromService(t.ports[0], t.ports[1]))
-	rule(protocol(unix.IPPROTO_UDP), t.fromService(t.ports[0], t.ports[1]))
+	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(t.ports[0], t.ports[1]))
+	addRule(protocol(unix.IPPROTO_UDP), t.snatToVIP(t.ports[0], t.ports[1]))
 }
 
 // snatToVIP translates the source to the connection's original destination address, with a port from the given range.
-func (t *table) fromService(lowest, highest uint16) part {
+func (t *table) snatToVIP(lowest, highest uint16) part {
 	return append(ct(expr.CtKeyDST),
-		&expr.Immediate{Register: spare, Data: bigEndian(lowest)}, &expr.Immediate{Register: spare + 1, Data: bigEndian(highest)},
-		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: spare, RegProtoMax: spare + 1})
+		&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)},
+		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1})
 }
 
 // hasDrainMark matches packets that have one of the packet marks of vip/drain, such as drain.Unsorted.
-func sorted(kind uint32) part {
-	return compare(masked(meta(expr.MetaKeyMARK, first), native(markBits), native(0)), expr.CmpOpEq, native(kind)...)
+func hasDrainMark(kind uint32) part {
+	return compare(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(markBits), nativeEndian(0)), expr.CmpOpEq, nativeEndian(kind)...)
 }
 
 // writeSort writes the chain that classifies a packet to a routed address by its conntrack state. vip/drain reads the resulting mark,
@@ -116,18 +116,18 @@ func sorted(kind uint32) part {
 // locally only after it has returned from all other hosts, and it then passes the filter rules.
 func (t *table) writeSort() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
-	rule := t.chain(&nftables.Chain{Name: sortChain})
-	back := part{&expr.Verdict{Kind: expr.VerdictReturn}}
+	addRule := t.resetChain(&nftables.Chain{Name: sortChain})
+	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
-	rule(ours(), mark(0), back)
-	rule(tracked, protocol(unix.IPPROTO_TCP), back) // leave the decision to the socket lookup
-	rule(tracked, mark(0), back)
-	rule(protocol(t.icmp), back)
-	rule(state(expr.CtStateBitUNTRACKED), back)
-	onAll := slices.Concat(notIn(t.ip(destination, first), pooledSet), in(portKey(destination, first), kernelSet+anyAddress))
-	for _, service := range []part{in(t.key(destination), serviceSet), onAll} {
-		rule(service, mark(drain.Stranger), back) // continue with the source ranges and direct server return
+	addRule(isServiceFlow(), setDrainMark(0), returnToCaller)
+	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // leave the decision to the socket lookup
+	addRule(tracked, setDrainMark(0), returnToCaller)
+	addRule(protocol(t.icmp), returnToCaller)
+	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
+	wildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet), inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress))
+	for _, service := range []part{inSet(t.loadServiceKey(destination), serviceSet), wildcardService} {
+		addRule(service, setDrainMark(drain.Stranger), returnToCaller) // continue with the source ranges and direct server return
 	}
-	rule(notIn(t.ip(destination, first), pooledSet), hasSocket(), back)
-	rule(compare(port(destination, first), expr.CmpOpGte, bigEndian(lowestPort)...), mark(drain.Stray), accept())
+	addRule(notInSet(t.loadIP(destination, regFirst), pooledSet), hasSocket(), returnToCaller)
+	addRule(compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...), setDrainMark(drain.Stray), accept())
 }

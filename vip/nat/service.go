@@ -21,7 +21,7 @@ import (
 const (
 	// hashSeed is the seed of the hash that chooses a backend. It must be the same on all hosts and in all releases, so that they choose
 	// alike.
-	seed = 0x68676c34
+	hashSeed = 0x68676c34
 	// firstSlot is the number of the first slot. A slot is a hash bucket that maps to one backend. The rules keep the slot in the
 	// packet's priority field, so the numbers start at a traffic control class that is unlikely to be in use.
 	firstSlot = 0x68670000
@@ -31,11 +31,11 @@ const (
 
 // serviceObjectName returns the name of a service's chain, set or counter, such as "tcp/192.0.2.10/5432/pick". The colons of an IPv6
 // address become underscores, because nft allows no colons in names.
-func name(k forward.Key, what string) string {
-	return fmt.Sprintf("%s/%s/%d/%s", k.Transport, strings.ReplaceAll(k.Address.Addr().String(), ":", "_"), k.Address.Port(), what)
+func serviceObjectName(k forward.Key, objectKind string) string {
+	return fmt.Sprintf("%s/%s/%d/%s", k.Transport, strings.ReplaceAll(k.Address.Addr().String(), ":", "_"), k.Address.Port(), objectKind)
 }
 
-func parseName(text string) (k forward.Key, what string, ok bool) {
+func parseName(text string) (k forward.Key, objectKind string, ok bool) {
 	words := strings.Split(text, "/")
 	if len(words) != 4 {
 		return k, "", false
@@ -45,9 +45,11 @@ func parseName(text string) (k forward.Key, what string, ok bool) {
 	return forward.Key{Address: netip.AddrPortFrom(ip, uint16(number)), Transport: model.Transport(words[0])}, words[3], ipErr == nil && err == nil
 }
 
-func slotsName(s *forward.Service) string { return name(s.Key, "slots"+strconv.Itoa(s.SlotCount())) }
+func slotsName(s *forward.Service) string {
+	return serviceObjectName(s.Key, "slots"+strconv.Itoa(s.SlotCount()))
+}
 
-func counters() []string { return []string{"connections", "in", "out", "denied", "refused"} }
+func serviceCounters() []string { return []string{"connections", "in", "out", "denied", "refused"} }
 
 func protocolOf(k forward.Key) byte {
 	if k.Transport == model.UDP {
@@ -58,7 +60,7 @@ func protocolOf(k forward.Key) byte {
 
 // serviceSetKey returns a service's key in the table's sets. suffix must be appended to the sets' names, because wildcard services
 // have separate sets. Each field of the key is padded to a multiple of 4 bytes.
-func element(k forward.Key) (key []byte, suffix string) {
+func serviceSetKey(k forward.Key) (key []byte, suffix string) {
 	key = slices.Concat([]byte{protocolOf(k), 0, 0, 0}, bigEndian(k.Address.Port()), []byte{0, 0})
 	if k.Address.Addr().IsUnspecified() {
 		return key, anyAddress
@@ -71,22 +73,22 @@ func peerBytes(p netip.AddrPort) []byte {
 }
 
 // installedService is a service whose rules are in the kernel, with the names of the sets that they use.
-type installed struct {
+type installedService struct {
 	*forward.Service // nil if a previous process has written the rules
 	sets             []string
 }
 
 // writeService adds or replaces the rules of a service. It keeps the service's counters and session affinity entries.
-func (t *table) write(s *forward.Service) {
+func (t *table) writeService(s *forward.Service) {
 	old := t.services[s.Key]
-	if s.EqualButPeers(old.Service) && s.SlotCount() == old.SlotCount() {
+	if s.EqualExceptPeers(old.Service) && s.SlotCount() == old.SlotCount() {
 		t.writeSlots(s, old.Slots())
-		t.services[s.Key] = installed{s, old.sets}
+		t.services[s.Key] = installedService{s, old.sets}
 		return
 	}
-	t.beginRemember()
-	for _, what := range counters() {
-		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: name(s.Key, what)})
+	t.clearAffinityChain()
+	for _, objectKind := range serviceCounters() {
+		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(s.Key, objectKind)})
 	}
 	sets := append(t.writeServiceScreen(s), t.writePick(s)...)
 	for _, unused := range old.sets {
@@ -94,39 +96,39 @@ func (t *table) write(s *forward.Service) {
 			t.conn.DelSet(t.set(unused))
 		}
 	}
-	t.link(s.Key)
-	if key, suffix := element(s.Key); s.Local {
-		t.delete(kernelSet+suffix, nftables.SetElement{Key: key})
+	t.registerService(s.Key)
+	if key, suffix := serviceSetKey(s.Key); s.Local {
+		t.deleteElements(kernelSet+suffix, nftables.SetElement{Key: key})
 	}
-	t.services[s.Key] = installed{s, sets}
+	t.services[s.Key] = installedService{s, sets}
 }
 
 // registerService adds a service to the table's sets and maps. Adding an existing element is harmless, but deleting a missing one
 // fails, so callers also use it before they delete these elements.
-func (t *table) link(k forward.Key) {
-	key, suffix := element(k)
-	t.add(serviceSet+suffix, nftables.SetElement{Key: key})
-	t.add(kernelSet+suffix, nftables.SetElement{Key: key})
-	t.add(screenMap+suffix, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: name(k, "screen")}})
-	t.add(pickMap+suffix, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: name(k, "pick")}})
+func (t *table) registerService(k forward.Key) {
+	key, suffix := serviceSetKey(k)
+	t.addElements(serviceSet+suffix, nftables.SetElement{Key: key})
+	t.addElements(kernelSet+suffix, nftables.SetElement{Key: key})
+	t.addElements(screenMap+suffix, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "screen")}})
+	t.addElements(pickMap+suffix, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "pick")}})
 }
 
-func (t *table) erase(k forward.Key) {
-	t.beginRemember()
-	t.link(k)
-	key, suffix := element(k)
+func (t *table) deleteService(k forward.Key) {
+	t.clearAffinityChain()
+	t.registerService(k)
+	key, suffix := serviceSetKey(k)
 	for _, set := range []string{serviceSet, kernelSet, screenMap, pickMap} {
-		t.delete(set+suffix, nftables.SetElement{Key: key})
+		t.deleteElements(set+suffix, nftables.SetElement{Key: key})
 	}
-	for _, what := range []string{"screen", "pick"} {
-		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: name(k, what)})
+	for _, objectKind := range []string{"screen", "pick"} {
+		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: serviceObjectName(k, objectKind)})
 	}
 	t.eraseDirect(k)
 	for _, set := range t.services[k].sets {
 		t.conn.DelSet(t.set(set))
 	}
-	for _, what := range counters() {
-		t.conn.DeleteObject(&nftables.CounterObj{Table: t.table, Name: name(k, what)})
+	for _, objectKind := range serviceCounters() {
+		t.conn.DeleteObject(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(k, objectKind)})
 	}
 	t.weight += 10 * ruleWeight // a rough estimate of the kernel's work for the deletions
 	delete(t.services, k)
@@ -135,40 +137,40 @@ func (t *table) erase(k forward.Key) {
 // writeServiceScreen writes the service's chain "screen", which counts every packet and enforces the allowed source ranges. It returns
 // the names of the sets that the chain uses.
 func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
-	rule := t.chain(&nftables.Chain{Name: name(s.Key, "screen")})
-	rule(reply(), count(name(s.Key, "out")), accept())
+	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "screen")})
+	addRule(isReply(), count(serviceObjectName(s.Key, "out")), accept())
 	if s.Restricted {
-		set := name(s.Key, "sources")
+		set := serviceObjectName(s.Key, "sources")
 		t.addSet(&nftables.Set{Name: set, KeyType: t.address, Interval: true})
 		t.conn.FlushSet(t.set(set))
-		t.add(set, intervals(s.Sources)...)
-		rule(notIn(t.ip(source, first), set), count(name(s.Key, "denied")), drop())
+		t.addElements(set, intervalElements(s.Sources)...)
+		addRule(notInSet(t.loadIP(source, regFirst), set), count(serviceObjectName(s.Key, "denied")), drop())
 		sets = append(sets, set)
 	}
-	sets = append(sets, t.writeDirect(s, rule)...)
+	sets = append(sets, t.writeDirect(s, addRule)...)
 	if !s.Local {
 		// Invalid and untracked packets are not translated, and would reach the host itself.
-		untranslated := state(expr.CtStateBitINVALID | expr.CtStateBitUNTRACKED)
-		rule(untranslated, protocol(unix.IPPROTO_TCP), sorted(drain.Stranger), accept()) // vip/drain passes it to the other hosts
-		rule(untranslated, drop())
+		untranslated := ctState(expr.CtStateBitINVALID | expr.CtStateBitUNTRACKED)
+		addRule(untranslated, protocol(unix.IPPROTO_TCP), hasDrainMark(drain.Stranger), accept()) // vip/drain passes it to the other hosts
+		addRule(untranslated, drop())
 	}
-	rule(count(name(s.Key, "in")), accept())
+	addRule(count(serviceObjectName(s.Key, "in")), accept())
 	return sets
 }
 
 // intervalElements encodes networks for an nftables interval set. Each interval has its first address, and the address after its end.
-func intervals(networks []netip.Prefix) []nftables.SetElement {
+func intervalElements(networks []netip.Prefix) []nftables.SetElement {
 	var list []nftables.SetElement
 	for _, p := range networks {
 		list = append(list, nftables.SetElement{Key: p.Addr().AsSlice()})
-		if after := last(p).Next(); after.IsValid() {
+		if after := lastAddress(p).Next(); after.IsValid() {
 			list = append(list, nftables.SetElement{Key: after.AsSlice(), IntervalEnd: true})
 		}
 	}
 	return list
 }
 
-func last(p netip.Prefix) netip.Addr {
+func lastAddress(p netip.Prefix) netip.Addr {
 	b := p.Addr().AsSlice()
 	for bit := p.Bits(); bit < 8*len(b); bit++ {
 		b[bit/8] |= 0x80 >> (bit % 8)
@@ -180,10 +182,10 @@ func last(p netip.Prefix) netip.Addr {
 // writePick writes the service's chain "pick", which chooses the backend for a new flow: by session affinity if the client is known,
 // and otherwise by hash. Without a backend, it rejects the flow. It returns the names of the sets that the chain uses.
 func (t *table) writePick(s *forward.Service) []string {
-	rule := t.chain(&nftables.Chain{Name: name(s.Key, "pick")})
+	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "pick")})
 	if s.Local { // a local process serves the port, so there is nothing to translate
-		rule(t.notePort(offeredPorts))
-		rule(count(name(s.Key, "connections")), accept())
+		addRule(t.recordPort(offeredPorts))
+		addRule(count(serviceObjectName(s.Key, "connections")), accept())
 		return nil
 	}
 	slots := slotsName(s)
@@ -193,13 +195,13 @@ func (t *table) writePick(s *forward.Service) []string {
 	t.conn.FlushSet(t.set(slots))
 	t.writeSlots(s, nil)
 
-	client := t.ip(source, first)
-	hash := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, first)...)
+	client := t.loadIP(source, regFirst)
+	hash := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
 	transport := protocol(protocolOf(s.Key))
-	dnat := part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: t.second()}}
-	rule(count(name(s.Key, "connections")), markFlow(conntrack.Mark))
+	dnat := part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: t.regAfterAddress()}}
+	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
 	if !s.Masquerade { // writeSource masquerades the flows that lack this mark
-		rule(in(t.ip(destination, first), sharedSet), markFlow(conntrack.Active))
+		addRule(inSet(t.loadIP(destination, regFirst), sharedSet), markFlow(conntrack.Active))
 	}
 	if s.Affinity > 0 {
 		clients := affinityMaps(s)
@@ -207,15 +209,15 @@ func (t *table) writePick(s *forward.Service) []string {
 			t.addSet(&nftables.Set{Name: clients[i], KeyType: t.address, IsMap: true, DataType: value, Dynamic: true, HasTimeout: true, Size: maxClients})
 		}
 		sets = append(sets, clients[:]...)
-		rule(transport, mapped(client, clients[1], spare), mapped(client, clients[0], first),
-			part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: first, RegProtoMin: spare}})
+		addRule(transport, lookupInMap(client, clients[1], regSpare), lookupInMap(client, clients[0], regFirst),
+			part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare}})
 	}
-	rule(transport, mapped(hash, slots, first), dnat)
+	addRule(transport, lookupInMap(hash, slots, regFirst), dnat)
 	refuse := reset()
 	if s.Transport == model.UDP {
 		refuse = part{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: t.unreachable}}
 	}
-	rule(transport, count(name(s.Key, "refused")), refuse)
+	addRule(transport, count(serviceObjectName(s.Key, "refused")), refuse)
 	return sets
 }
 
@@ -228,12 +230,12 @@ func (t *table) writeSlots(s *forward.Service, old []netip.AddrPort) {
 			continue
 		}
 		if old != nil && old[i].IsValid() {
-			deleted = append(deleted, nftables.SetElement{Key: native(firstSlot + uint32(i))})
+			deleted = append(deleted, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i))})
 		}
 		if next != nil && next[i].IsValid() {
-			added = append(added, nftables.SetElement{Key: native(firstSlot + uint32(i)), Val: peerBytes(next[i])})
+			added = append(added, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: peerBytes(next[i])})
 		}
 	}
-	t.delete(slotsName(s), deleted...)
-	t.add(slotsName(s), added...)
+	t.deleteElements(slotsName(s), deleted...)
+	t.addElements(slotsName(s), added...)
 }

@@ -13,25 +13,27 @@ import (
 )
 
 // forwardingScope lists where this package has turned IP forwarding on. There, the nftables rules forward only the traffic of services.
-type guard struct {
+type forwardingScope struct {
 	Interfaces []int `json:"interfaces,omitempty"` // by index, which survives a rename
 	All        bool  `json:"all,omitempty"`
 }
 
-func (g guard) equal(o guard) bool { return g.All == o.All && slices.Equal(g.Interfaces, o.Interfaces) }
+func (g forwardingScope) equal(o forwardingScope) bool {
+	return g.All == o.All && slices.Equal(g.Interfaces, o.Interfaces)
+}
 
 // sysctlChanges records the sysctls that this package has changed, so that they can be restored. It is saved to a state file before
 // the sysctls are changed.
-type changes struct {
-	Guards  [2]guard `json:"forwarding"` // for IPv4 and IPv6
-	Liberal bool     `json:"liberal"`    // liberalKey was turned on
+type sysctlChanges struct {
+	Forwarding [2]forwardingScope `json:"forwarding"` // for IPv4 and IPv6
+	Liberal    bool               `json:"liberal"`    // liberalKey was turned on
 }
 
 // liberalKey is the sysctl that relaxes conntrack's check of TCP sequence numbers. The numbers may have advanced while another host
 // forwarded the connection.
 const liberalKey = "netfilter/nf_conntrack_tcp_be_liberal"
 
-func (c changes) store(path string) error { return statefile.Save(path, c, 0o640) }
+func (c sysctlChanges) store(path string) error { return statefile.Save(path, c, 0o640) }
 
 // sysctl returns the value of a setting below /proc/sys/net, or "" if the setting does not exist.
 func sysctl(key string) string {
@@ -41,56 +43,56 @@ func sysctl(key string) string {
 
 // setSysctl writes a setting below /proc/sys/net. It ignores a missing setting, because an interface can disappear at any time.
 func setSysctl(key, value string) error {
-	if now := sysctl(key); now == value || now == "" {
+	if current := sysctl(key); current == value || current == "" {
 		return nil
 	}
 	return os.WriteFile("/proc/sys/net/"+key, []byte(value), 0o644)
 }
 
 // forwardingSysctls holds the names of the sysctls that enable forwarding for one address family.
-type switches struct {
+type forwardingSysctls struct {
 	conf string
 	// perInterface is the setting for a single interface. It is "" for IPv6 before Linux 6.17, which has only a global setting.
 	perInterface string
 }
 
-func (f family) switches() switches {
+func (f family) forwardingSysctls() forwardingSysctls {
 	switch {
 	case f.table.Family == nftables.TableFamilyIPv4:
-		return switches{"ipv4/conf/", "/forwarding"}
+		return forwardingSysctls{"ipv4/conf/", "/forwarding"}
 	case sysctl("ipv6/conf/all/force_forwarding") != "":
-		return switches{"ipv6/conf/", "/force_forwarding"}
+		return forwardingSysctls{"ipv6/conf/", "/force_forwarding"}
 	}
-	return switches{conf: "ipv6/conf/"}
+	return forwardingSysctls{conf: "ipv6/conf/"}
 }
 
 // neededScope returns where forwarding is on only for this package, or still has to be turned on. The scope is empty if the
 // administrator has enabled forwarding globally, because the host is then meant to be a router.
-func (s switches) needed(old guard, links []net.Interface) guard {
+func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interface) forwardingScope {
 	if sysctl(s.conf+"all/forwarding") != "0" {
 		// setGlobal leaves default/forwarding at 0, which distinguishes this package's change from the administrator's.
-		return guard{All: old.All && sysctl(s.conf+"default/forwarding") == "0"}
+		return forwardingScope{All: old.All && sysctl(s.conf+"default/forwarding") == "0"}
 	}
 	if s.perInterface == "" {
-		return guard{All: true}
+		return forwardingScope{All: true}
 	}
-	var g guard
+	var scope forwardingScope
 	for _, l := range links {
 		if l.Flags&net.FlagLoopback == 0 && (slices.Contains(old.Interfaces, l.Index) || sysctl(s.conf+l.Name+s.perInterface) == "0") {
-			g.Interfaces = append(g.Interfaces, l.Index)
+			scope.Interfaces = append(scope.Interfaces, l.Index)
 		}
 	}
-	return g
+	return scope
 }
 
 // set writes "0" or "1" to the forwarding sysctls in a scope.
-func (s switches) turn(g guard, links []net.Interface, value string) error {
-	if g.All {
-		return s.turnAll(links, value)
+func (s forwardingSysctls) set(scope forwardingScope, links []net.Interface, value string) error {
+	if scope.All {
+		return s.setGlobal(links, value)
 	}
 	var errs []error
 	for _, l := range links {
-		if slices.Contains(g.Interfaces, l.Index) {
+		if slices.Contains(scope.Interfaces, l.Index) {
 			errs = append(errs, setSysctl(s.conf+l.Name+s.perInterface, value))
 		}
 	}
@@ -99,19 +101,19 @@ func (s switches) turn(g guard, links []net.Interface, value string) error {
 
 // setGlobal changes IPv6's global forwarding setting, and undoes its side effects. Normally that setting also switches each interface
 // to router mode, which ignores router advertisements and deletes the default routes learned from them.
-func (s switches) turnAll(links []net.Interface, value string) error {
+func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error {
 	if sysctl(s.conf+"all/forwarding") == value {
 		return nil
 	}
 	var errs []error
 	var restore [][2]string
 	for _, l := range append([]net.Interface{{Name: "default"}}, links...) {
-		router := s.conf + l.Name + "/forwarding"
-		advertisements := s.conf + l.Name + "/accept_ra"
-		restore = append(restore, [2]string{router, sysctl(router)})
-		if sysctl(advertisements) == "1" {
-			restore = append(restore, [2]string{advertisements, "1"})
-			errs = append(errs, setSysctl(advertisements, "2")) // 2 accepts advertisements even in router mode
+		forwardingKey := s.conf + l.Name + "/forwarding"
+		acceptRAKey := s.conf + l.Name + "/accept_ra"
+		restore = append(restore, [2]string{forwardingKey, sysctl(forwardingKey)})
+		if sysctl(acceptRAKey) == "1" {
+			restore = append(restore, [2]string{acceptRAKey, "1"})
+			errs = append(errs, setSysctl(acceptRAKey, "2")) // 2 accepts advertisements even in router mode
 		}
 	}
 	errs = append(errs, setSysctl(s.conf+"all/forwarding", value))
@@ -127,10 +129,10 @@ func (r *Rules) SettingsChanged() bool {
 		if !r.forwards[i] || r.network[i] == nil {
 			continue
 		}
-		s := t.switches()
+		s := t.forwardingSysctls()
 		links := r.network[i].Links
-		isOff := !s.needed(guard{}, links).equal(guard{})
-		if isOff || !s.needed(t.guard, links).equal(t.guard) || sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.network[i]) {
+		isOff := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
+		if isOff || !s.neededScope(t.forwarding, links).equal(t.forwarding) || sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.network[i]) {
 			return true
 		}
 	}

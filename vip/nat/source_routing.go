@@ -39,7 +39,7 @@ type sourceRouting struct {
 	missing, stale []netlink.Rule // the twins and jumps to add, and to delete
 }
 
-func (f family) sourceRouting(n *Network) (sourceRouting, error) {
+func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	var plan sourceRouting
 	rules, err := netlink.RuleList(int(f.table.Family)) // NFPROTO_IPV4 and AF_INET are equal, as are those of IPv6
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
@@ -60,33 +60,33 @@ func (f family) sourceRouting(n *Network) (sourceRouting, error) {
 	for _, r := range rules {
 		for number, network := range plan.networks {
 			if from := sourceOf(r); from.Bits() <= network.Bits() && from.Contains(network.Addr()) {
-				plan.want(r, networkMark(number))
+				plan.planRule(r, networkMark(number))
 			}
 		}
 	}
-	plan.wantJumps(slices.DeleteFunc(rules, func(r netlink.Rule) bool { return r.Protocol == twinProtocol }))
+	plan.planJumps(slices.DeleteFunc(rules, func(r netlink.Rule) bool { return r.Protocol == twinProtocol }))
 	return plan, nil
 }
 
 // planJumps plans a jump over each sequence of rules that match only by a source in s.networks. rules must be sorted by priority. A
 // jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
-func (s *sourceRouting) wantJumps(rules []netlink.Rule) {
-	needed := map[int]bool{0: true} // there is no room for a jump before priority 0
+func (s *sourceRouting) planJumps(rules []netlink.Rule) {
+	mustNotSkip := map[int]bool{0: true} // there is no room for a jump before priority 0
 	for _, r := range rules {
 		if r.Dst != nil || !slices.ContainsFunc(s.networks, sourceOf(r).Overlaps) {
-			needed[r.Priority] = true
+			mustNotSkip[r.Priority] = true
 		}
 	}
 	var jump *netlink.Rule
 	for _, r := range rules {
 		switch {
-		case jump == nil && !needed[r.Priority]:
+		case jump == nil && !mustNotSkip[r.Priority]:
 			jump = netlink.NewRule()
 			jump.Family = r.Family
 			jump.Priority = r.Priority - 1
-		case jump != nil && needed[r.Priority]:
+		case jump != nil && mustNotSkip[r.Priority]:
 			jump.Goto = r.Priority
-			s.want(*jump, requestMark)
+			s.planRule(*jump, requestMark)
 			jump = nil
 		}
 	}
@@ -105,7 +105,7 @@ func sourceOf(r netlink.Rule) netip.Prefix {
 }
 
 // planRule plans a copy of a rule that matches mark instead of the source. If the kernel already has that copy, it is no longer stale.
-func (s *sourceRouting) want(twin netlink.Rule, mark uint32) {
+func (s *sourceRouting) planRule(twin netlink.Rule, mark uint32) {
 	twin.Src = nil
 	twin.Mark = mark
 	twin.Protocol = twinProtocol
@@ -139,7 +139,7 @@ func (s *sourceRouting) apply() error {
 }
 
 func setMark(value uint32) part {
-	return part{&expr.Immediate{Register: first, Data: native(value)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true}}
+	return part{&expr.Immediate{Register: regFirst, Data: nativeEndian(value)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true}}
 }
 
 // writeRoutingMarks writes the chain that sets the marks. It skips packets that another program has marked. The chain runs after DNAT,
@@ -147,12 +147,12 @@ func setMark(value uint32) part {
 // time for every packet.
 func (t *table) writeRoutingMarks() {
 	const name = "routing"
-	rule := t.hook(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+30)
-	unmarked := compare(meta(expr.MetaKeyMARK, first), expr.CmpOpEq, native(0)...)
+	addRule := t.resetBaseChain(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+30)
+	unmarked := compare(meta(expr.MetaKeyMARK, regFirst), expr.CmpOpEq, nativeEndian(0)...)
 	request := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 0)
 	for number, network := range t.sourceRouted {
-		rule(reply(), ours(), unmarked, within(ct(expr.CtKeyDST), network), setMark(networkMark(number)))
-		rule(request, ours(), unmarked, within(t.ip(source, first), network), setMark(requestMark))
+		addRule(isReply(), isServiceFlow(), unmarked, inNetwork(ct(expr.CtKeyDST), network), setMark(networkMark(number)))
+		addRule(request, isServiceFlow(), unmarked, inNetwork(t.loadIP(source, regFirst), network), setMark(requestMark))
 	}
 	if len(t.sourceRouted) == 0 {
 		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: name})
@@ -161,14 +161,14 @@ func (t *table) writeRoutingMarks() {
 
 // unmarkRouted adds the rule that clears the marks after the routing decision. Otherwise a tunnel would also route its encapsulated
 // packets by them. The rule belongs in a chain that sees only the connections of services.
-func (t *table) unmarkRouted(rule func(...part)) {
+func (t *table) unmarkRouted(addRule func(...part)) {
 	if len(t.sourceRouted) > 0 {
-		rule(compare(masked(meta(expr.MetaKeyMARK, first), native(^uint32(networkBits)), native(0)), expr.CmpOpEq, native(markBits)...), setMark(0))
+		addRule(compare(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^uint32(networkBits)), nativeEndian(0)), expr.CmpOpEq, nativeEndian(markBits)...), setMark(0))
 	}
 }
 
 // sourceRoutingChanged reports whether the host's routing rules have changed since they were last adapted.
 func (t *table) sourceRoutingChanged(n *Network) bool {
-	plan, err := t.sourceRouting(n)
+	plan, err := t.planSourceRouting(n)
 	return err == nil && (len(plan.missing)+len(plan.stale) > 0 || !slices.Equal(plan.networks, t.sourceRouted))
 }

@@ -35,7 +35,7 @@ func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 	} {
 		plan := sourceRouting{networks: []netip.Prefix{netip.MustParsePrefix(public)}}
 		// Surround the case's rules with the kernel's three default rules.
-		plan.wantJumps(slices.Concat([]netlink.Rule{rule(0, "", "")}, c.rules, []netlink.Rule{rule(32766, "", ""), rule(32767, "", "")}))
+		plan.planJumps(slices.Concat([]netlink.Rule{rule(0, "", "")}, c.rules, []netlink.Rule{rule(32766, "", ""), rule(32767, "", "")}))
 		var got []string
 		for _, r := range plan.missing {
 			got = append(got, fmt.Sprintf("%d to %d", r.Priority, r.Goto))

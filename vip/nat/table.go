@@ -21,44 +21,44 @@ import (
 
 const (
 	// elementsPerMessage limits the set elements in one netlink message, because an attribute holds at most 64 KiB.
-	chunk = 512
+	elementsPerMessage = 512
 	// The kernel processes a transaction without interruption, so large changes are split. A set element has the weight 1, a rule has
 	// ruleWeight, and a transaction is committed once it reaches maxWeight.
 	maxWeight, ruleWeight = 4000, 10
 	// responseTimeout limits the wait for the kernel's responses, because after some errors they never arrive.
-	answerLimit = 10 * time.Second
+	responseTimeout = 10 * time.Second
 )
 
 // table manages the nftables table that forwards the TCP and UDP services of one address family. Its methods add changes to a pending
 // transaction, which commit sends to the kernel.
 type table struct {
 	family
-	rest         func() // called during bulk work, so that other goroutines can run
+	yieldCPU     func() // called during bulk work, so that other goroutines can run
 	reader       *nfnetlink.Socket
 	limitsEvents bool // suppress unneeded conntrack events
 
-	conn     *nftables.Conn // nil while the kernel's state is unknown
-	socket   *netlink.Conn
-	weight   int           // the size of the pending transaction
-	remember func(...part) // set while the session affinity chain waits to be refilled
-	err      error         // the first error in the pending transaction
+	conn            *nftables.Conn // nil while the kernel's state is unknown
+	socket          *netlink.Conn
+	weight          int           // the size of the pending transaction
+	addAffinityRule func(...part) // set while the session affinity chain waits to be refilled
+	err             error         // the first error in the pending transaction
 
-	handle   uint64 // the kernel's handle of the table that this process has written
-	loading  bool   // the base chains exist, but not all services yet
-	services map[forward.Key]installed
-	members  map[string]map[string]bool // the keys that replaceSet has last written, by set name
+	handle      uint64 // the kernel's handle of the table that this process has written
+	loading     bool   // the base chains exist, but not all services yet
+	services    map[forward.Key]installedService
+	setContents map[string]map[string]bool // the keys that replaceSet has last written, by set name
 	// kept holds the addresses whose packets vip/drain may pass to another host. It never shrinks, because connections are drained for a
 	// while after their service has been removed.
-	kept    map[string]bool
-	guard   guard
-	returns []Return
+	kept       map[string]bool
+	forwarding forwardingScope
+	returns    []Return
 	// routed, spread and unanswered are the Network's address lists of the same names, as ranges. ports is this host's range of NAT
 	// source ports on the spread addresses, which all hosts serve at once.
-	routed, spread, unanswered []run
+	routed, spread, unanswered []addrRange
 	ports                      [2]uint16
 	// sourceRouted lists the networks whose packets are marked for source routing rules.
 	sourceRouted []netip.Prefix
-	passage      passage
+	drops        dropDetector
 
 	pins   map[forward.Key]*dsr.Pins // the desired flow-to-node overrides of direct server return
 	direct map[forward.Key]*directState
@@ -68,36 +68,36 @@ type table struct {
 
 // open reads which services the kernel already has, and starts the transaction that writes the base chains and sets.
 func (t *table) open() error {
-	t.services = map[forward.Key]installed{}
-	t.members = map[string]map[string]bool{}
+	t.services = map[forward.Key]installedService{}
+	t.setContents = map[string]map[string]bool{}
 	t.direct = map[forward.Key]*directState{}
 	t.directChanged = false
 	t.directUnhooked = false
 	err := errors.Join(
 		t.list(unix.NFT_MSG_GETCHAIN, func(a nfnetlink.Attributes) {
 			if key, _, ok := parseName(a.At(unix.NFTA_CHAIN_NAME).Text()); ok {
-				t.services[key] = installed{}
+				t.services[key] = installedService{}
 			}
 		}),
 		t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
 			set := a.At(unix.NFTA_SET_NAME).Text()
 			if key, _, ok := parseName(set); ok {
-				t.services[key] = installed{sets: append(t.services[key].sets, set)}
+				t.services[key] = installedService{sets: append(t.services[key].sets, set)}
 			}
 		}))
 	if err != nil {
 		return err
 	}
-	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.enlarge)); err != nil {
+	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket)); err != nil {
 		return err
 	}
 	t.loading = true
-	t.writeFrame()
+	t.writeBase()
 	return nil
 }
 
 // setUpSocket stores the netlink socket, and enlarges its buffers to fit a whole transaction and its acknowledgements.
-func (t *table) enlarge(c *netlink.Conn) error {
+func (t *table) setUpSocket(c *netlink.Conn) error {
 	const size = 16 << 20
 	t.socket = c
 	return errors.Join(c.SetWriteBuffer(size), c.SetReadBuffer(size))
@@ -110,24 +110,24 @@ func (t *table) close() {
 	t.conn = nil
 	t.weight = 0
 	t.err = nil
-	t.remember = nil
+	t.addAffinityRule = nil
 }
 
 // tableAttribute is the attribute that holds the table's name in every kind of message. tableHandle is NFTA_TABLE_HANDLE.
 const tableAttribute, tableHandle = 1, 4
 
-func (t *table) request(kind, flags uint16, more ...byte) nfnetlink.Message {
+func (t *table) request(messageType, flags uint16, attributes ...byte) nfnetlink.Message {
 	return nfnetlink.Message{
-		Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: flags, Family: uint8(t.table.Family), Attributes: append(nfnetlink.Text(tableAttribute, TableName), more...),
+		Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: flags, Family: uint8(t.table.Family), Attributes: append(nfnetlink.Text(tableAttribute, TableName), attributes...),
 	}
 }
 
 // list calls visit for each of the table's objects of one type, such as its chains. A missing table is not an error.
-func (t *table) list(kind uint16, each func(nfnetlink.Attributes), filter ...byte) error {
-	err := t.reader.Do(t.request(kind, unix.NLM_F_DUMP, filter...), func(m nfnetlink.Message) {
-		t.rest()
+func (t *table) list(messageType uint16, visit func(nfnetlink.Attributes), filter ...byte) error {
+	err := t.reader.Do(t.request(messageType, unix.NLM_F_DUMP, filter...), func(m nfnetlink.Message) {
+		t.yieldCPU()
 		if m.Attributes.At(tableAttribute).Text() == TableName {
-			each(m.Attributes)
+			visit(m.Attributes)
 		}
 	})
 	if errors.Is(err, unix.ENOENT) {
@@ -137,16 +137,16 @@ func (t *table) list(kind uint16, each func(nfnetlink.Attributes), filter ...byt
 }
 
 // listElements calls visit for each element of a set.
-func (t *table) elements(set string, each func(key, element nfnetlink.Attributes)) error {
+func (t *table) listElements(set string, visit func(key, element nfnetlink.Attributes)) error {
 	return t.list(unix.NFT_MSG_GETSETELEM, func(a nfnetlink.Attributes) {
 		for _, e := range a.At(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All {
-			each(e.At(unix.NFTA_SET_ELEM_KEY).At(unix.NFTA_DATA_VALUE), e)
+			visit(e.At(unix.NFTA_SET_ELEM_KEY).At(unix.NFTA_DATA_VALUE), e)
 		}
 	}, nfnetlink.Text(unix.NFTA_SET_ELEM_LIST_SET, set)...)
 }
 
 // readHandle returns the kernel's handle of the table, or 0 if there is no table. A recreated table has a new handle.
-func (t *table) identity() (handle uint64) {
+func (t *table) readHandle() (handle uint64) {
 	_ = t.reader.Do(t.request(unix.NFT_MSG_GETTABLE, 0), func(m nfnetlink.Message) { handle = m.Attributes.At(tableHandle).Number() })
 	return handle
 }
@@ -155,7 +155,7 @@ func (t *table) identity() (handle uint64) {
 func (t *table) intact() bool {
 	rules := 0
 	err := t.list(unix.NFT_MSG_GETRULE, func(nfnetlink.Attributes) { rules++ }, nfnetlink.Text(unix.NFTA_RULE_CHAIN, forwardChain)...)
-	return err == nil && rules > 0 && t.identity() == t.handle
+	return err == nil && rules > 0 && t.readHandle() == t.handle
 }
 
 func (t *table) set(name string) *nftables.Set { return &nftables.Set{Table: t.table, Name: name} }
@@ -166,25 +166,25 @@ func (t *table) addSet(s *nftables.Set) {
 	t.err = cmp.Or(t.err, t.conn.AddSet(s, nil))
 }
 
-func (t *table) add(set string, elements ...nftables.SetElement) {
-	t.change(t.conn.SetAddElements, set, elements)
+func (t *table) addElements(set string, elements ...nftables.SetElement) {
+	t.changeElements(t.conn.SetAddElements, set, elements)
 }
 
-func (t *table) delete(set string, elements ...nftables.SetElement) {
-	t.change(t.conn.SetDeleteElements, set, elements)
+func (t *table) deleteElements(set string, elements ...nftables.SetElement) {
+	t.changeElements(t.conn.SetDeleteElements, set, elements)
 }
 
-func (t *table) change(how func(*nftables.Set, []nftables.SetElement) error, set string, elements []nftables.SetElement) {
+func (t *table) changeElements(operation func(*nftables.Set, []nftables.SetElement) error, set string, elements []nftables.SetElement) {
 	t.weight += len(elements)
-	for some := range slices.Chunk(elements, chunk) {
-		t.rest()
-		t.err = cmp.Or(t.err, how(t.set(set), some))
+	for batch := range slices.Chunk(elements, elementsPerMessage) {
+		t.yieldCPU()
+		t.err = cmp.Or(t.err, operation(t.set(set), batch))
 	}
 }
 
-// fill makes a set hold exactly these keys.
-func (t *table) fill(set string, keys map[string]bool) {
-	if old := t.members[set]; old != nil && maps.Equal(old, keys) {
+// replaceSet makes a set hold exactly these keys.
+func (t *table) replaceSet(set string, keys map[string]bool) {
+	if old := t.setContents[set]; old != nil && maps.Equal(old, keys) {
 		return
 	}
 	var elements []nftables.SetElement
@@ -192,17 +192,17 @@ func (t *table) fill(set string, keys map[string]bool) {
 		elements = append(elements, nftables.SetElement{Key: []byte(key)})
 	}
 	t.conn.FlushSet(t.set(set))
-	t.add(set, elements...)
-	t.members[set] = maps.Clone(keys)
+	t.addElements(set, elements...)
+	t.setContents[set] = maps.Clone(keys)
 }
 
 func (t *table) commit() error {
-	defer t.rest()
+	defer t.yieldCPU()
 	t.weight = 0
 	if t.err != nil {
 		return t.err
 	}
-	if err := errors.Join(t.socket.SetDeadline(time.Now().Add(answerLimit)), t.conn.Flush()); err != nil {
+	if err := errors.Join(t.socket.SetDeadline(time.Now().Add(responseTimeout)), t.conn.Flush()); err != nil {
 		cause, _, _ := strings.Cut(err.Error(), "\n") // later errors are only consequences of the first
 		return errors.New(cause)
 	}
@@ -217,20 +217,20 @@ func (t *table) commitIfFull() error {
 }
 
 // updateServices makes the table serve exactly the given services. The changes to one service are never split over transactions.
-func (t *table) update(services map[forward.Key]*forward.Service) error {
-	var bound []*forward.Service
+func (t *table) updateServices(services map[forward.Key]*forward.Service) error {
+	var changedWithAffinity []*forward.Service
 	for key, s := range services {
 		old, known := t.services[key]
-		if !t.has(key.Address.Addr()) {
+		if !t.includes(key.Address.Addr()) {
 			continue
 		}
 		t.writePins(s)
 		if s.Equal(old.Service) {
 			continue
 		}
-		t.write(s)
-		if known && Sticky(s) {
-			bound = append(bound, s)
+		t.writeService(s)
+		if known && HasAffinity(s) {
+			changedWithAffinity = append(changedWithAffinity, s)
 		}
 		if err := t.commitIfFull(); err != nil {
 			return err
@@ -238,30 +238,30 @@ func (t *table) update(services map[forward.Key]*forward.Service) error {
 	}
 	for key := range t.services {
 		if services[key] == nil {
-			t.erase(key)
+			t.deleteService(key)
 		}
 		if err := t.commitIfFull(); err != nil {
 			return err
 		}
 	}
-	t.endRemember()
+	t.refillAffinityChain()
 	t.writeDirectHooks()
 	if t.loading {
 		t.loading = false
 		t.writeClosed()
 	}
 	err := t.commit()
-	for ; err == nil && len(bound) > 0; bound = bound[1:] {
+	for ; err == nil && len(changedWithAffinity) > 0; changedWithAffinity = changedWithAffinity[1:] {
 		// Remove the affinity entries of former backends twice, because a packet in flight may recreate an entry during the first round.
-		_ = t.unbind(bound[0])
-		err = t.unbind(bound[0])
+		_ = t.removeStaleBindings(changedWithAffinity[0])
+		err = t.removeStaleBindings(changedWithAffinity[0])
 	}
 	return err
 }
 
 func (t *table) remove() error {
 	t.close()
-	if t.identity() == 0 {
+	if t.readHandle() == 0 {
 		return nil
 	}
 	conn := new(nftables.Conn)

@@ -14,16 +14,16 @@ import (
 
 // Watch calls onChange after any program, including this one, has changed any nftables table. Several changes may result in a single
 // call. It also calls onChange once at the start, as soon as it is subscribed. It returns nil when ctx is canceled.
-func Watch(ctx context.Context, changed func()) error {
+func Watch(ctx context.Context, onChange func()) error {
 	s, err := nfnetlink.Open()
 	if err != nil {
 		return err
 	}
 	defer s.Close()
 	const bufferBytes, batch = 1 << 16, 1000
-	err = s.Subscribe(1<<(unix.NFNLGRP_NFTABLES-1), onlyGenerations(), bufferBytes)
+	err = s.Subscribe(1<<(unix.NFNLGRP_NFTABLES-1), commitFilter(), bufferBytes)
 	for err == nil || errors.Is(err, unix.ENOBUFS) { // ENOBUFS means that notifications were lost, so something has changed
-		changed()
+		onChange()
 		if err = s.Wait(ctx); err == nil {
 			err = s.Drain(batch, func(nfnetlink.Message) {})
 		}
@@ -36,13 +36,13 @@ func Watch(ctx context.Context, changed func()) error {
 
 // commitFilter returns a BPF filter that passes only NFT_MSG_NEWGEN, the message that ends each transaction. It drops the messages
 // about individual rules and elements.
-func onlyGenerations() []unix.SockFilter {
-	const typeAt = 4 // nlmsg_type in struct nlmsghdr
+func commitFilter() []unix.SockFilter {
+	const typeOffset = 4 // nlmsg_type in struct nlmsghdr
 	// The message type is stored in host byte order, but BPF loads it in network byte order.
-	kind := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN))
+	newGeneration := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN))
 	return []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeAt},
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(kind), Jf: 1},
+		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: typeOffset},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(newGeneration), Jf: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: math.MaxUint32}, // accept
 		{Code: unix.BPF_RET | unix.BPF_K},                    // drop
 	}

@@ -16,40 +16,40 @@ import (
 
 // linkLocalCache looks up the IPv6 link-local address of an interface, and caches the result. It keeps the kernel's address list open,
 // because an open file keeps showing the network namespace in which it was opened, whichever thread reads it.
-type localAddress struct {
-	mu     sync.Mutex // guards the fields below
-	file   *os.File
-	known  netip.Addr
-	index  int // the interface to which address belongs
-	looked time.Time
+type linkLocalCache struct {
+	mu      sync.Mutex // guards the fields below
+	file    *os.File
+	address netip.Addr
+	index   int // the interface to which address belongs
+	readAt  time.Time
 }
 
 // addressListPath lists all IPv6 addresses. Its columns are the address, interface index, prefix length, scope, flags and interface
 // name. All numbers are hexadecimal.
-const localFile = "/proc/thread-self/net/if_inet6"
+const addressListPath = "/proc/thread-self/net/if_inet6"
 
-func openLocalAddress() (*localAddress, error) {
-	file, err := os.Open(localFile)
+func openLinkLocalCache() (*linkLocalCache, error) {
+	file, err := os.Open(addressListPath)
 	if err != nil {
 		return nil, fmt.Errorf("list the IPv6 addresses: %w", err)
 	}
-	return &localAddress{file: file}, nil
+	return &linkLocalCache{file: file}, nil
 }
 
 // cacheTTL is how long the address is cached. The cache matters because a thousand virtual IP addresses may be probed at once.
-const lookEvery = time.Second
+const cacheTTL = time.Second
 
 // get returns the link-local address of an interface, or :: if the interface has no usable one.
-func (l *localAddress) of(index int, now time.Time) netip.Addr {
+func (l *linkLocalCache) get(index int, now time.Time) netip.Addr {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.index != index || now.Sub(l.looked) >= lookEvery {
-		l.index, l.looked, l.known = index, now, l.read(index)
+	if l.index != index || now.Sub(l.readAt) >= cacheTTL {
+		l.index, l.readAt, l.address = index, now, l.read(index)
 	}
-	return l.known
+	return l.address
 }
 
-func (l *localAddress) read(index int) netip.Addr {
+func (l *linkLocalCache) read(index int) netip.Addr {
 	if _, err := l.file.Seek(0, io.SeekStart); err != nil {
 		return netip.IPv6Unspecified() // the file was closed
 	}
@@ -57,17 +57,17 @@ func (l *localAddress) read(index int) netip.Addr {
 	if err != nil {
 		return netip.IPv6Unspecified()
 	}
-	return parseLocal(string(text), index)
+	return findLinkLocal(string(text), index)
 }
 
-func parseLocal(text string, index int) netip.Addr {
+func findLinkLocal(text string, index int) netip.Addr {
 	for line := range strings.Lines(text) {
 		words := strings.Fields(line)
-		if len(words) < 5 || unusable(words[4]) {
+		if len(words) < 5 || isUnusable(words[4]) {
 			continue
 		}
-		at, err := strconv.ParseUint(words[1], 16, 32)
-		if err != nil || int(at) != index {
+		lineIndex, err := strconv.ParseUint(words[1], 16, 32)
+		if err != nil || int(lineIndex) != index {
 			continue
 		}
 		b, err := hex.DecodeString(words[0])
@@ -80,12 +80,12 @@ func parseLocal(text string, index int) netip.Addr {
 
 // isUnusable reports whether an address is tentative, or has failed duplicate address detection. The kernel does not respond for such
 // an address, so a reply that is sent to it could not be delivered.
-func unusable(flags string) bool {
+func isUnusable(flags string) bool {
 	set, err := strconv.ParseUint(flags, 16, 32)
 	return err != nil || set&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) != 0
 }
 
-func (l *localAddress) close() error {
+func (l *linkLocalCache) close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.file.Close()

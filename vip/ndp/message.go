@@ -12,28 +12,28 @@ import (
 
 // buildAdvertisement returns the Ethernet frame of an unsolicited neighbor advertisement, which tells all nodes that a virtual IP
 // address (VIP) is now at localMAC.
-func advertisement(own net.HardwareAddr, vip netip.Addr) ([]byte, error) {
+func buildAdvertisement(localMAC net.HardwareAddr, vip netip.Addr) ([]byte, error) {
 	message := &ndp.NeighborAdvertisement{
 		Override:      true,
 		TargetAddress: vip,
-		Options:       []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Target, Addr: own}},
+		Options:       []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Target, Addr: localMAC}},
 	}
-	return frame(own, vip, netip.IPv6LinkLocalAllNodes(), message)
+	return buildFrame(localMAC, vip, netip.IPv6LinkLocalAllNodes(), message)
 }
 
 // buildSolicitation returns the frame of a neighbor solicitation for the VIP. from should be an address of this host, so that the
 // owner replies only to this host. If from is ::, the owner replies to all nodes with the override flag. The kernel of a former owner
 // whose process has crashed could then undo the new owner's announcement.
-func solicitation(own net.HardwareAddr, from, vip netip.Addr) ([]byte, error) {
+func buildSolicitation(localMAC net.HardwareAddr, from, vip netip.Addr) ([]byte, error) {
 	group, err := ndp.SolicitedNodeMulticast(vip)
 	if err != nil {
 		return nil, fmt.Errorf("neighbor solicitation of %s: %w", vip, err)
 	}
 	message := &ndp.NeighborSolicitation{TargetAddress: vip}
 	if !from.IsUnspecified() { // RFC 4861 section 4.3
-		message.Options = []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Source, Addr: own}}
+		message.Options = []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Source, Addr: localMAC}}
 	}
-	return frame(own, from, group, message)
+	return buildFrame(localMAC, from, group, message)
 }
 
 // These are the sizes of the Ethernet and IPv6 headers, and the first byte of the IPv6 header (RFC 8200 section 3).
@@ -44,7 +44,7 @@ const (
 )
 
 // buildFrame wraps a message in an IPv6 packet and an Ethernet frame, both addressed to a multicast group (RFC 2464).
-func frame(own net.HardwareAddr, from, group netip.Addr, message ndp.Message) ([]byte, error) {
+func buildFrame(localMAC net.HardwareAddr, from, group netip.Addr, message ndp.Message) ([]byte, error) {
 	payload, err := ndp.MarshalMessageChecksum(message, from, group)
 	if err != nil {
 		return nil, fmt.Errorf("neighbor message to %s: %w", group, err)
@@ -52,7 +52,7 @@ func frame(own net.HardwareAddr, from, group netip.Addr, message ndp.Message) ([
 	to := group.As16()
 	f := make([]byte, 0, etherBytes+ipv6Bytes+len(payload))
 	f = append(f, 0x33, 0x33, to[12], to[13], to[14], to[15])
-	f = append(f, own...)
+	f = append(f, localMAC...)
 	f = binary.BigEndian.AppendUint16(f, unix.ETH_P_IPV6)
 	f = append(f, version6, 0, 0, 0)
 	f = binary.BigEndian.AppendUint16(f, uint16(len(payload)))
@@ -65,18 +65,18 @@ func frame(own net.HardwareAddr, from, group netip.Addr, message ndp.Message) ([
 // parseClaim returns the IP address that a message claims for its sender, and the sender's hardware address. An advertisement claims
 // its target address, and a solicitation claims its source address. It returns false for a message without a link-layer address
 // option, because such a message changes no neighbor's cache.
-func claim(text []byte, from netip.Addr) (netip.Addr, net.HardwareAddr, bool) {
-	message, err := ndp.ParseMessage(text)
+func parseClaim(data []byte, from netip.Addr) (netip.Addr, net.HardwareAddr, bool) {
+	message, err := ndp.ParseMessage(data)
 	if err != nil {
 		return netip.Addr{}, nil, false
 	}
 	switch m := message.(type) {
 	case *ndp.NeighborAdvertisement:
-		by, ok := linkLayer(m.Options, ndp.Target)
-		return m.TargetAddress, by, ok
+		mac, ok := linkLayer(m.Options, ndp.Target)
+		return m.TargetAddress, mac, ok
 	case *ndp.NeighborSolicitation:
-		by, ok := linkLayer(m.Options, ndp.Source)
-		return from, by, ok && !from.IsUnspecified()
+		mac, ok := linkLayer(m.Options, ndp.Source)
+		return from, mac, ok && !from.IsUnspecified()
 	}
 	return netip.Addr{}, nil, false
 }

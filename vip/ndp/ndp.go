@@ -34,8 +34,8 @@ var ErrNotIPv6 = errors.New("neighbor discovery is for IPv6 addresses")
 const (
 	// probeCount and probeWait are the same as in vip/arp. A neighbour replies in about 0.1 ms, and waiting RFC 4862's full second during
 	// a failover would be an outage.
-	probes    = 2
-	probeWait = 20 * time.Millisecond
+	probeCount = 2
+	probeWait  = 20 * time.Millisecond
 
 	// messageBytes is the size of the receive buffer. It fits a message with all relevant options. Longer messages are truncated and
 	// rejected.
@@ -45,14 +45,14 @@ const (
 // Link sends and receives Neighbor Discovery messages on one interface. It identifies the interface by name, so it keeps working if
 // the interface is deleted and created again. It is safe for concurrent use.
 type Link struct {
-	log      *slog.Logger
-	sender   *ether.Socket
-	messages *ipv6.PacketConn
-	book     *addrconflict.Book
-	closed   chan struct{}
-	once     sync.Once
-	reader   sync.WaitGroup
-	local    *localAddress
+	log       *slog.Logger
+	sender    *ether.Socket
+	messages  *ipv6.PacketConn
+	conflicts *addrconflict.Tracker
+	closed    chan struct{}
+	once      sync.Once
+	reader    sync.WaitGroup
+	linkLocal *linkLocalCache
 }
 
 // Open starts listening on an interface in the network namespace of the calling thread. It needs CAP_NET_RAW, and the caller must
@@ -62,24 +62,24 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	messages, err := receiver()
+	messages, err := openReceiver()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("interface %s: %w", iface, err), sender.Close())
 	}
-	local, err := openLocalAddress()
+	local, err := openLinkLocalCache()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("interface %s: %w", iface, err), sender.Close(), messages.Close())
 	}
 	l := &Link{
-		log: log.With("iface", iface), sender: sender, messages: messages, local: local,
-		book: addrconflict.Open(), closed: make(chan struct{}),
+		log: log.With("iface", iface), sender: sender, messages: messages, linkLocal: local,
+		conflicts: addrconflict.Open(), closed: make(chan struct{}),
 	}
 	l.reader.Go(l.listen)
 	return l, nil
 }
 
 // openReceiver opens a raw socket that receives the neighbor messages of all interfaces, each with its hop limit and interface.
-func receiver() (*ipv6.PacketConn, error) {
+func openReceiver() (*ipv6.PacketConn, error) {
 	conn, err := rawSocket()
 	if err != nil {
 		return nil, fmt.Errorf("open an ICMPv6 socket (it needs IPv6 and CAP_NET_RAW): %w", err)
@@ -115,8 +115,8 @@ func (l *Link) Close() error {
 		close(l.closed)
 		err = errors.Join(l.sender.Close(), l.messages.Close())
 		l.reader.Wait()
-		l.book.Close()
-		err = errors.Join(err, l.local.close())
+		l.conflicts.Close()
+		err = errors.Join(err, l.linkLocal.close())
 	})
 	return err
 }
@@ -125,11 +125,11 @@ func (l *Link) Close() error {
 // so neighbours update their cache entry immediately. Announce does not repeat the packet, and does not check that this host has the
 // VIP.
 func (l *Link) Announce(vip netip.Addr) error {
-	own, err := l.check(vip)
+	localMAC, err := l.localMACFor(vip)
 	if err != nil {
 		return err
 	}
-	frame, err := advertisement(own, vip)
+	frame, err := buildAdvertisement(localMAC, vip)
 	if err != nil {
 		return err
 	}
@@ -139,18 +139,18 @@ func (l *Link) Announce(vip netip.Addr) error {
 // Probe checks whether another host uses the VIP. It sends up to two neighbor solicitations (RFC 4861 section 7.2.2), and waits 20 ms
 // after each. It returns the hardware address of the first host that responds and true, or false if no host responds.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
-	answer, stop := l.book.Probe(vip)
+	replies, stop := l.conflicts.Probe(vip)
 	defer stop()
-	from := l.from(time.Now())
+	from := l.probeSource(time.Now())
 	timer := time.NewTimer(probeWait)
 	defer timer.Stop()
-	for range probes {
+	for range probeCount {
 		if err := l.solicit(from, vip); err != nil {
 			return nil, false, err
 		}
 		timer.Reset(probeWait)
 		select {
-		case owner := <-answer:
+		case owner := <-replies:
 			return owner, true, nil
 		case <-timer.C:
 		case <-ctx.Done():
@@ -163,11 +163,11 @@ func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, boo
 }
 
 func (l *Link) solicit(from, vip netip.Addr) error {
-	own, err := l.check(vip)
+	localMAC, err := l.localMACFor(vip)
 	if err != nil {
 		return err
 	}
-	frame, err := solicitation(own, from, vip)
+	frame, err := buildSolicitation(localMAC, from, vip)
 	if err != nil {
 		return err
 	}
@@ -176,16 +176,16 @@ func (l *Link) solicit(from, vip netip.Addr) error {
 
 // probeSource returns the source address for probes: the interface's link-local address, or else ::, as in duplicate address detection
 // (RFC 4862 section 5.4.2).
-func (l *Link) from(now time.Time) netip.Addr {
+func (l *Link) probeSource(now time.Time) netip.Addr {
 	index, err := l.sender.Index()
 	if err != nil {
 		return netip.IPv6Unspecified()
 	}
-	return l.local.of(index, now)
+	return l.linkLocal.get(index, now)
 }
 
 // localMACFor checks that vip is a plain IPv6 address, and returns the interface's hardware address.
-func (l *Link) check(vip netip.Addr) (net.HardwareAddr, error) {
+func (l *Link) localMACFor(vip netip.Addr) (net.HardwareAddr, error) {
 	if !vip.Is6() || vip.Is4In6() || vip.Zone() != "" {
 		return nil, fmt.Errorf("%s: %w", vip, ErrNotIPv6)
 	}
@@ -193,11 +193,11 @@ func (l *Link) check(vip netip.Addr) (net.HardwareAddr, error) {
 }
 
 // Watch replaces the set of VIPs for which conflicts are reported.
-func (l *Link) Watch(vips []netip.Addr) { l.book.Watch(vips) }
+func (l *Link) Watch(vips []netip.Addr) { l.conflicts.Watch(vips) }
 
 // Conflicts returns a channel with the latest conflict for each watched VIP. A conflict is an advertisement for the VIP, or a
 // solicitation from it, that has another host's hardware address. The caller need not read the channel.
-func (l *Link) Conflicts() <-chan Conflict { return l.book.Conflicts() }
+func (l *Link) Conflicts() <-chan Conflict { return l.conflicts.Conflicts() }
 
 func (l *Link) listen() {
 	buffer := make([]byte, messageBytes)
@@ -210,35 +210,35 @@ func (l *Link) listen() {
 			// A hop limit below 255 means that the message has crossed a router, and must be ignored (RFC 4861 section 7.1).
 			continue
 		}
-		ip, by, ok := claim(buffer[:length], source(from))
-		if ok && l.book.Cares(ip) && l.isOurs(control.IfIndex) {
-			l.heard(ip, by)
+		ip, senderMAC, ok := parseClaim(buffer[:length], sourceIP(from))
+		if ok && l.conflicts.IsWatched(ip) && l.isOwnInterface(control.IfIndex) {
+			l.reportIfForeign(ip, senderMAC)
 		}
 	}
 }
 
 // isOwnInterface reports whether index is this Link's interface. The socket also receives the messages of other interfaces.
-func (l *Link) isOurs(index int) bool {
+func (l *Link) isOwnInterface(index int) bool {
 	own, err := l.sender.Index()
 	return err == nil && own == index
 }
 
-func (l *Link) heard(ip netip.Addr, by net.HardwareAddr) {
-	own, err := l.sender.HardwareAddr()
+func (l *Link) reportIfForeign(ip netip.Addr, senderMAC net.HardwareAddr) {
+	localMAC, err := l.sender.HardwareAddr()
 	if err != nil {
 		l.log.Debug("heard a claim on an interface that has gone", "vip", ip.String(), "err", err)
 		return
 	}
-	if by.String() != own.String() {
-		l.book.Claim(ip, by)
+	if senderMAC.String() != localMAC.String() {
+		l.conflicts.Claim(ip, senderMAC)
 	}
 }
 
-func source(from net.Addr) netip.Addr {
-	known, ok := from.(*net.IPAddr)
+func sourceIP(from net.Addr) netip.Addr {
+	ipAddr, ok := from.(*net.IPAddr)
 	if !ok {
 		return netip.Addr{}
 	}
-	ip, _ := netip.AddrFromSlice(known.IP)
+	ip, _ := netip.AddrFromSlice(ipAddr.IP)
 	return ip
 }

@@ -23,33 +23,33 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
-	iface = "eth0"
-	limit = 10 * time.Second
+	iface       = "eth0"
+	waitTimeout = 10 * time.Second
 )
 
 var (
-	vip    = netip.MustParseAddr("2001:db8::10")
-	client = netip.MustParsePrefix("2001:db8::100/64")
+	vip           = netip.MustParseAddr("2001:db8::10")
+	clientAddress = netip.MustParsePrefix("2001:db8::100/64")
 )
 
 // lab is a LAN of three network namespaces: the host under test (local), a second host that competes for the virtual IP address
 // (rival), and a client. The two hosts start with only their link-local addresses.
 type lab struct {
-	t               *testing.T
-	lan             *netns.LAN
-	ours, rival, us *netns.Namespace
+	t                    *testing.T
+	lan                  *netns.LAN
+	local, rival, client *netns.Namespace
 }
 
 func newLab(t *testing.T) *lab {
 	t.Helper()
-	l := &lab{t: t, lan: netns.NewLAN(t), ours: netns.New(t), rival: netns.New(t), us: netns.New(t)}
-	l.lan.Join(t, l.ours, iface)
+	l := &lab{t: t, lan: netns.NewLAN(t), local: netns.New(t), rival: netns.New(t), client: netns.New(t)}
+	l.lan.Join(t, l.local, iface)
 	l.lan.Join(t, l.rival, iface)
-	l.lan.Join(t, l.us, iface, client)
+	l.lan.Join(t, l.client, iface, clientAddress)
 	return l
 }
 
-func open(t *testing.T, n *netns.Namespace) *ndp.Link {
+func openLink(t *testing.T, n *netns.Namespace) *ndp.Link {
 	t.Helper()
 	var link *ndp.Link
 	err := n.Do(func() (err error) {
@@ -68,9 +68,9 @@ func open(t *testing.T, n *netns.Namespace) *ndp.Link {
 }
 
 // resolveVIP makes the client look up the VIP with Neighbor Discovery, by sending a UDP datagram to it.
-func (l *lab) resolve() {
+func (l *lab) resolveVIP() {
 	l.t.Helper()
-	err := l.us.Do(func() error {
+	err := l.client.Do(func() error {
 		conn, err := net.Dial("udp", netip.AddrPortFrom(vip, 9).String())
 		if err != nil {
 			return err
@@ -85,8 +85,8 @@ func (l *lab) resolve() {
 }
 
 // clientResolvesTo reports whether the client's neighbor cache maps the VIP to the host n.
-func (l *lab) clientKnows(n *netns.Namespace) bool {
-	return l.us.Neighbour(l.t, iface, vip).String() == n.HardwareAddr(l.t, iface).String()
+func (l *lab) clientResolvesTo(n *netns.Namespace) bool {
+	return l.client.Neighbour(l.t, iface, vip).String() == n.HardwareAddr(l.t, iface).String()
 }
 
 func announce(t *testing.T, link *ndp.Link) {
@@ -96,40 +96,40 @@ func announce(t *testing.T, link *ndp.Link) {
 	}
 }
 
-func TestAnAnnouncementChangesANeighbourAtOnce(t *testing.T) {
+func TestAnnouncementUpdatesNeighbourCache(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
+	link := openLink(t, l.local)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
-	l.resolve()
-	netns.Eventually(t, limit, "the client knows the rival", func() bool { return l.clientKnows(l.rival) })
-	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
+	l.resolveVIP()
+	netns.Eventually(t, waitTimeout, "the client knows the rival", func() bool { return l.clientResolvesTo(l.rival) })
+	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 128))
-	if !l.clientKnows(l.rival) {
+	if !l.clientResolvesTo(l.rival) {
 		t.Fatal("the client learned of the move without an announcement")
 	}
 	announce(t, link) // one packet must suffice; the client sends no further solicitation
-	netns.Eventually(t, limit, "the client knows us", func() bool { return l.clientKnows(l.ours) })
+	netns.Eventually(t, waitTimeout, "the client knows us", func() bool { return l.clientResolvesTo(l.local) })
 }
 
 // probeForOwner probes until a host responds, and returns that host's hardware address. It retries because, on a busy machine, a
 // probe's 2 × 20 ms can pass before the reply is read.
-func owner(t *testing.T, link *ndp.Link, ip netip.Addr) string {
+func probeForOwner(t *testing.T, link *ndp.Link, ip netip.Addr) string {
 	t.Helper()
-	var by net.HardwareAddr
-	netns.Eventually(t, limit, "somebody answers", func() bool {
-		answered, found, err := link.Probe(t.Context(), ip)
-		if err != nil || found != (answered != nil) {
-			t.Fatalf("probe: %s, %t, %v", answered, found, err)
+	var ownerMAC net.HardwareAddr
+	netns.Eventually(t, waitTimeout, "somebody answers", func() bool {
+		responder, found, err := link.Probe(t.Context(), ip)
+		if err != nil || found != (responder != nil) {
+			t.Fatalf("probe: %s, %t, %v", responder, found, err)
 		}
-		by = answered
+		ownerMAC = responder
 		return found
 	})
-	return by.String()
+	return ownerMAC.String()
 }
 
 // expectSolicitations returns a channel that receives nil once the rival has seen count neighbor solicitations for the VIP, or an
 // error after a timeout.
-func (l *lab) questions(count int) <-chan error {
+func (l *lab) expectSolicitations(count int) <-chan error {
 	l.t.Helper()
 	const solicitation = 135 // RFC 4861 section 4.3
 	var socket *ether.Socket
@@ -139,19 +139,19 @@ func (l *lab) questions(count int) <-chan error {
 	}); err != nil {
 		l.t.Fatal(err)
 	}
-	giveUp := time.AfterFunc(limit, func() { _ = socket.Close() })
+	giveUp := time.AfterFunc(waitTimeout, func() { _ = socket.Close() })
 	heard := make(chan error, 1)
 	go func() {
 		defer func() { _ = socket.Close() }()
 		defer giveUp.Stop()
-		b := make([]byte, 2048)
+		frame := make([]byte, 2048)
 		for count > 0 {
-			n, err := socket.Receive(b)
+			n, err := socket.Receive(frame)
 			if err != nil {
 				heard <- err
 				return
 			}
-			if n >= 78 && b[54] == solicitation && [16]byte(b[62:78]) == vip.As16() { // the ICMPv6 type and the target address
+			if n >= 78 && frame[54] == solicitation && [16]byte(frame[62:78]) == vip.As16() { // the ICMPv6 type and the target address
 				count--
 			}
 		}
@@ -162,24 +162,24 @@ func (l *lab) questions(count int) <-chan error {
 
 func TestProbe(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
-	asked := l.questions(2)
-	by, found, err := link.Probe(t.Context(), vip)
-	if err != nil || found || by != nil {
-		t.Errorf("nobody has it, got %s, %t, %v", by, found, err)
+	link := openLink(t, l.local)
+	probesSeen := l.expectSolicitations(2)
+	ownerMAC, found, err := link.Probe(t.Context(), vip)
+	if err != nil || found || ownerMAC != nil {
+		t.Errorf("nobody has it, got %s, %t, %v", ownerMAC, found, err)
 	}
-	if err := <-asked; err != nil {
+	if err := <-probesSeen; err != nil {
 		t.Errorf("want two probes, because the first may be lost: %v", err)
 	}
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
-	if got := owner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
+	if got := probeForOwner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered by %s, want the rival", got)
 	}
 	// A probe must not report the local host's own address as in use.
 	l.rival.RemoveAddress(t, iface, netip.PrefixFrom(vip, 128))
-	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
-	if by, found, err = link.Probe(t.Context(), vip); err != nil || found {
-		t.Errorf("we have it, got %s, %t, %v", by, found, err)
+	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
+	if ownerMAC, found, err = link.Probe(t.Context(), vip); err != nil || found {
+		t.Errorf("we have it, got %s, %t, %v", ownerMAC, found, err)
 	}
 }
 
@@ -187,30 +187,30 @@ func TestProbe(t *testing.T) {
 // would undo the new owner's announcement.
 func TestAProbeChangesNoNeighbour(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
+	link := openLink(t, l.local)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
-	l.resolve()
-	netns.Eventually(t, limit, "the client knows the rival", func() bool { return l.clientKnows(l.rival) })
-	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
+	l.resolveVIP()
+	netns.Eventually(t, waitTimeout, "the client knows the rival", func() bool { return l.clientResolvesTo(l.rival) })
+	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
 	announce(t, link)
-	netns.Eventually(t, limit, "the client knows us", func() bool { return l.clientKnows(l.ours) })
-	if got := owner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
+	netns.Eventually(t, waitTimeout, "the client knows us", func() bool { return l.clientResolvesTo(l.local) })
+	if got := probeForOwner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered by %s, want the rival", got)
 	}
-	if !l.clientKnows(l.ours) {
+	if !l.clientResolvesTo(l.local) {
 		t.Error("the answer to our probe made the client know the rival")
 	}
 }
 
-func TestAProbeEnds(t *testing.T) {
+func TestProbeFailsWhenCanceledDownOrClosed(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
+	link := openLink(t, l.local)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, _, err := link.Probe(ctx, vip); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want that it was canceled", err)
 	}
-	l.ours.Down(t, iface)
+	l.local.Down(t, iface)
 	if _, _, err := link.Probe(t.Context(), vip); !errors.Is(err, unix.ENETDOWN) {
 		t.Errorf("got %v, want that the network is down", err)
 	}
@@ -222,18 +222,18 @@ func TestAProbeEnds(t *testing.T) {
 	}
 }
 
-func conflict(t *testing.T, link *ndp.Link) ndp.Conflict {
+func awaitConflict(t *testing.T, link *ndp.Link) ndp.Conflict {
 	t.Helper()
 	select {
 	case c := <-link.Conflicts():
 		return c
-	case <-time.After(limit):
+	case <-time.After(waitTimeout):
 		t.Fatal("no conflict was reported")
 		return ndp.Conflict{}
 	}
 }
 
-func noConflict(t *testing.T, link *ndp.Link) {
+func assertNoConflict(t *testing.T, link *ndp.Link) {
 	t.Helper()
 	select {
 	case c := <-link.Conflicts():
@@ -244,46 +244,46 @@ func noConflict(t *testing.T, link *ndp.Link) {
 
 func TestConflicts(t *testing.T) {
 	l := newLab(t)
-	link, other := open(t, l.ours), open(t, l.rival)
+	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	second := netip.MustParseAddr("2001:db8::11")
-	announce(t, other) // not watched yet
+	announce(t, rivalLink) // not watched yet
 	announce(t, link)
-	l.settle(link, other)
-	noConflict(t, link)
+	l.awaitDelivery(link, rivalLink)
+	assertNoConflict(t, link)
 
 	link.Watch([]netip.Addr{vip, second})
 	announce(t, link) // the host's own announcement is no conflict
 	// The rival's probe is no conflict either.
-	if _, _, err := other.Probe(t.Context(), vip); err != nil {
+	if _, _, err := rivalLink.Probe(t.Context(), vip); err != nil {
 		t.Fatal(err)
 	}
-	l.settle(link, other)
-	noConflict(t, link)
+	l.awaitDelivery(link, rivalLink)
+	assertNoConflict(t, link)
 
 	// A flood of conflicts must not block the link while the channel is unread. The kernel drops packets when its buffer is full, so the
 	// single announcement of the second VIP is sent before the flood.
-	if err := other.Announce(second); err != nil {
+	if err := rivalLink.Announce(second); err != nil {
 		t.Fatal(err)
 	}
 	for range 500 {
-		announce(t, other)
+		announce(t, rivalLink)
 	}
-	l.settle(link, other)
+	l.awaitDelivery(link, rivalLink)
 	for range 2 {
-		c := conflict(t, link)
-		if c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() || time.Since(c.At) > limit {
+		c := awaitConflict(t, link)
+		if c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() || time.Since(c.At) > waitTimeout {
 			t.Errorf("conflict %+v, want the rival's", c)
 		}
 	}
 	link.Watch(nil)
-	announce(t, other)
-	l.settle(link, other)
-	noConflict(t, link)
+	announce(t, rivalLink)
+	l.awaitDelivery(link, rivalLink)
+	assertNoConflict(t, link)
 }
 
 // awaitDelivery waits until link has processed all packets that rivalLink has sent so far. The rival announces a marker address until
 // link sees it, and packets arrive in order.
-func (l *lab) settle(link, other *ndp.Link) {
+func (l *lab) awaitDelivery(link, rivalLink *ndp.Link) {
 	l.t.Helper()
 	marker := netip.MustParseAddr("2001:db8::99")
 	ctx, stop := context.WithCancel(l.t.Context())
@@ -291,14 +291,14 @@ func (l *lab) settle(link, other *ndp.Link) {
 	go func() {
 		defer close(ended)
 		for ctx.Err() == nil {
-			_ = other.Announce(marker)
+			_ = rivalLink.Announce(marker)
 			select {
 			case <-ctx.Done():
 			case <-time.After(time.Millisecond):
 			}
 		}
 	}()
-	netns.Eventually(l.t, limit, "the marker is heard", func() bool {
+	netns.Eventually(l.t, waitTimeout, "the marker is heard", func() bool {
 		_, found, err := link.Probe(ctx, marker)
 		return found && err == nil
 	})
@@ -306,11 +306,11 @@ func (l *lab) settle(link, other *ndp.Link) {
 	<-ended
 }
 
-func TestAnInterfaceThatIsMadeAnewGoesOn(t *testing.T) {
+func TestLinkSurvivesRecreatedInterface(t *testing.T) {
 	l := newLab(t)
-	link, other := open(t, l.ours), open(t, l.rival)
+	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	link.Watch([]netip.Addr{vip})
-	if err := l.ours.Netlink().LinkDel(l.ours.Link(t, iface)); err != nil {
+	if err := l.local.Netlink().LinkDel(l.local.Link(t, iface)); err != nil {
 		t.Fatal(err)
 	}
 	if err := link.Announce(vip); !errors.Is(err, ether.ErrNoInterface) {
@@ -318,10 +318,10 @@ func TestAnInterfaceThatIsMadeAnewGoesOn(t *testing.T) {
 	}
 	// Leave the interface missing for a while, to prove that the link's reader does not give up.
 	time.Sleep(250 * time.Millisecond)
-	l.lan.Join(t, l.ours, iface)
+	l.lan.Join(t, l.local, iface)
 	// The local link sends nothing here, so its reader must find the new interface on its own.
-	netns.Eventually(t, limit, "a conflict on the new interface", func() bool {
-		announce(t, other)
+	netns.Eventually(t, waitTimeout, "a conflict on the new interface", func() bool {
+		announce(t, rivalLink)
 		select {
 		case c := <-link.Conflicts():
 			return c.IP == vip
@@ -330,19 +330,19 @@ func TestAnInterfaceThatIsMadeAnewGoesOn(t *testing.T) {
 		}
 	})
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
-	if got := owner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
+	if got := probeForOwner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered on the new interface by %s", got)
 	}
 }
 
-func TestALinkThatGoesDownComesBack(t *testing.T) {
+func TestLinkSurvivesInterfaceDownAndUp(t *testing.T) {
 	l := newLab(t)
-	link, other := open(t, l.ours), open(t, l.rival)
+	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
 	link.Watch([]netip.Addr{vip})
-	l.ours.Down(t, iface)
-	l.ours.Up(t, iface)
-	netns.Eventually(t, limit, "a conflict after the link came back", func() bool {
-		announce(t, other)
+	l.local.Down(t, iface)
+	l.local.Up(t, iface)
+	netns.Eventually(t, waitTimeout, "a conflict after the link came back", func() bool {
+		announce(t, rivalLink)
 		select {
 		case <-link.Conflicts():
 			return true
@@ -352,25 +352,25 @@ func TestALinkThatGoesDownComesBack(t *testing.T) {
 	})
 }
 
-func TestTheHardwareAddressOfNowIsAnnounced(t *testing.T) {
+func TestChangedHardwareAddressIsAnnounced(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
-	l.ours.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
-	l.resolve()
-	netns.Eventually(t, limit, "the client knows us", func() bool { return l.clientKnows(l.ours) })
+	link := openLink(t, l.local)
+	l.local.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
+	l.resolveVIP()
+	netns.Eventually(t, waitTimeout, "the client knows us", func() bool { return l.clientResolvesTo(l.local) })
 	changed := net.HardwareAddr{0x02, 0xaa, 0xbb, 0xcc, 0xdd, 0xee}
-	if err := l.ours.Netlink().LinkSetHardwareAddr(l.ours.Link(t, iface), changed); err != nil {
+	if err := l.local.Netlink().LinkSetHardwareAddr(l.local.Link(t, iface), changed); err != nil {
 		t.Fatal(err)
 	}
 	link.Watch([]netip.Addr{vip})
 	announce(t, link)
-	netns.Eventually(t, limit, "the client knows the new address", func() bool {
-		return l.us.Neighbour(t, iface, vip).String() == changed.String()
+	netns.Eventually(t, waitTimeout, "the client knows the new address", func() bool {
+		return l.client.Neighbour(t, iface, vip).String() == changed.String()
 	})
-	noConflict(t, link)
+	assertNoConflict(t, link)
 }
 
-func TestOpenAndAddressesThatAreRefused(t *testing.T) {
+func TestUnsuitableInterfacesAndAddressesAreRejected(t *testing.T) {
 	n := netns.New(t)
 	for name, want := range map[string]error{"lo": ether.ErrNotEthernet, "nosuchif": ether.ErrNoInterface, "": ether.ErrNoInterface} {
 		err := n.Do(func() error {
@@ -381,7 +381,7 @@ func TestOpenAndAddressesThatAreRefused(t *testing.T) {
 			t.Errorf("%q: got %v, want %v", name, err, want)
 		}
 	}
-	link := open(t, newLab(t).ours)
+	link := openLink(t, newLab(t).local)
 	for _, ip := range []netip.Addr{{}, netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fe80::1%eth0"), netip.MustParseAddr("::ffff:192.0.2.1")} {
 		if err := link.Announce(ip); !errors.Is(err, ndp.ErrNotIPv6) {
 			t.Errorf("announce %s: %v", ip, err)
@@ -395,22 +395,22 @@ func TestOpenAndAddressesThatAreRefused(t *testing.T) {
 // When a thousand addresses are announced in a burst, the other host must report a conflict for each of them.
 func TestAThousandAnnouncements(t *testing.T) {
 	l := newLab(t)
-	link, other := open(t, l.ours), open(t, l.rival)
-	left := map[netip.Addr]bool{}
+	link, rivalLink := openLink(t, l.local), openLink(t, l.rival)
+	pending := map[netip.Addr]bool{}
 	for i := range 1000 {
-		left[netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 14: byte(i >> 8), 15: byte(i)})] = true
+		pending[netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 14: byte(i >> 8), 15: byte(i)})] = true
 	}
-	other.Watch(slices.Collect(maps.Keys(left)))
-	for len(left) > 0 { // repeat the announcements that the kernel has dropped
-		for ip := range left {
+	rivalLink.Watch(slices.Collect(maps.Keys(pending)))
+	for len(pending) > 0 { // repeat the announcements that the kernel has dropped
+		for ip := range pending {
 			if err := link.Announce(ip); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for more := true; more; {
 			select {
-			case c := <-other.Conflicts():
-				delete(left, c.IP)
+			case c := <-rivalLink.Conflicts():
+				delete(pending, c.IP)
 			case <-time.After(10 * time.Millisecond):
 				more = false
 			}
@@ -420,51 +420,51 @@ func TestAThousandAnnouncements(t *testing.T) {
 
 // After an interface comes up, its link-local address is tentative for a second or two, and the NDP library's own Listen would fail.
 // Probes and announcements must work during that time, which the test prolongs with dad_transmits.
-func TestATentativeLinkLocalAddressIsNoHindrance(t *testing.T) {
+func TestLinkWorksWithTentativeLinkLocalAddress(t *testing.T) {
 	l := newLab(t)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
-	fresh := netns.New(t)
+	newHost := netns.New(t)
 	for key, value := range map[string]string{"accept_dad": "1", "dad_transmits": "10"} {
-		fresh.Sysctl(t, "net/ipv6/conf/all/"+key, value)
-		fresh.Sysctl(t, "net/ipv6/conf/default/"+key, value)
+		newHost.Sysctl(t, "net/ipv6/conf/all/"+key, value)
+		newHost.Sysctl(t, "net/ipv6/conf/default/"+key, value)
 	}
-	l.lan.Join(t, fresh, iface)
-	link := open(t, fresh)
-	if got := owner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
+	l.lan.Join(t, newHost, iface)
+	link := openLink(t, newHost)
+	if got := probeForOwner(t, link, vip); got != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("answered by %s, want the rival", got)
 	}
-	l.resolve()
-	netns.Eventually(t, limit, "the client knows the rival", func() bool { return l.clientKnows(l.rival) })
+	l.resolveVIP()
+	netns.Eventually(t, waitTimeout, "the client knows the rival", func() bool { return l.clientResolvesTo(l.rival) })
 	announce(t, link)
-	netns.Eventually(t, limit, "the client knows the fresh host", func() bool { return l.clientKnows(fresh) })
-	list, err := fresh.Netlink().AddrList(fresh.Link(t, iface), netlink.FAMILY_V6)
+	netns.Eventually(t, waitTimeout, "the client knows the fresh host", func() bool { return l.clientResolvesTo(newHost) })
+	list, err := newHost.Netlink().AddrList(newHost.Link(t, iface), netlink.FAMILY_V6)
 	if err != nil || len(list) != 1 || list[0].Flags&unix.IFA_F_TENTATIVE == 0 {
 		t.Errorf("the link-local address was not tentative meanwhile: %v, %v", list, err)
 	}
 }
 
 // The raw socket receives the messages of all interfaces, but announcements on another interface must not count as conflicts.
-func TestClaimsOnOtherInterfacesAreNotOurs(t *testing.T) {
+func TestAnnouncementsOnOtherInterfacesAreIgnored(t *testing.T) {
 	l, elsewhere := newLab(t), newLab(t)
-	elsewhere.lan.Join(t, l.ours, "eth1")
-	link, other, far := open(t, l.ours), open(t, l.rival), open(t, elsewhere.rival)
+	elsewhere.lan.Join(t, l.local, "eth1")
+	link, rivalLink, linkOnOtherLAN := openLink(t, l.local), openLink(t, l.rival), openLink(t, elsewhere.rival)
 	link.Watch([]netip.Addr{vip})
 	for range 20 {
-		announce(t, far)
+		announce(t, linkOnOtherLAN)
 	}
 	// The marker of awaitDelivery arrives after those announcements, so they have been processed when it returns.
 	second := netip.MustParseAddr("2001:db8::11")
 	link.Watch([]netip.Addr{vip, second})
-	l.settle(link, other)
-	noConflict(t, link)
+	l.awaitDelivery(link, rivalLink)
+	assertNoConflict(t, link)
 }
 
 // A host that still sends packets from the VIP causes a conflict too, because its neighbor solicitations have the VIP as their source.
-func TestASolicitationFromTheVIPIsAClaim(t *testing.T) {
+func TestSolicitationFromTheVIPIsAConflict(t *testing.T) {
 	l := newLab(t)
-	link := open(t, l.ours)
+	link := openLink(t, l.local)
 	link.Watch([]netip.Addr{vip})
-	l.ours.AddAddress(t, iface, netip.MustParsePrefix("2001:db8::1/64"))
+	l.local.AddAddress(t, iface, netip.MustParsePrefix("2001:db8::1/64"))
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 64))
 	err := l.rival.Do(func() error {
 		dialer := net.Dialer{LocalAddr: &net.UDPAddr{IP: vip.AsSlice()}}
@@ -479,7 +479,7 @@ func TestASolicitationFromTheVIPIsAClaim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := conflict(t, link); c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() {
+	if c := awaitConflict(t, link); c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() {
 		t.Errorf("conflict %+v, want the rival's", c)
 	}
 }

@@ -133,7 +133,7 @@ func (s *routerSocket) nextAdvertisement() (netip.Addr, time.Duration, error) {
 		// Parse only the fixed part. The options are not needed, and an option that the library rejects would make it miss the router.
 		const withoutOptions = 16
 		message, _ := ndp.ParseMessage(buffer[:min(n, withoutOptions)]) // nil if the message is invalid
-		if advertisement, is := message.(*ndp.RouterAdvertisement); is {
+		if advertisement, ok := message.(*ndp.RouterAdvertisement); ok {
 			address, _ := netip.AddrFromSlice(sender.IP)
 			return address.WithZone(s.link.Name), advertisement.RouterLifetime, nil
 		}

@@ -58,7 +58,7 @@ func (s *Socket) Subscribe(groups uint32, filter []unix.SockFilter, bufferBytes 
 }
 
 // Drain calls handle for the pending events, with at most limit reads. It returns unix.ENOBUFS if events were lost.
-func (s *Socket) Drain(limit int, each func(Message)) error {
+func (s *Socket) Drain(limit int, handle func(Message)) error {
 	for range limit {
 		n, err := unix.Read(s.fd, s.buffer)
 		if errors.Is(err, unix.EAGAIN) {
@@ -67,8 +67,8 @@ func (s *Socket) Drain(limit int, each func(Message)) error {
 		if err != nil {
 			return err
 		}
-		for raw := range split(s.buffer[:n]) {
-			each(parse(raw))
+		for raw := range splitMessages(s.buffer[:n]) {
+			handle(parseMessage(raw))
 		}
 	}
 	return nil
@@ -95,7 +95,7 @@ func (s *Socket) Wait(ctx context.Context) error {
 }
 
 // Do sends a request, and calls handle, which may be nil, for each response. If the kernel rejects the request, the error is a unix.Errno.
-func (s *Socket) Do(m Message, each func(Message)) error {
+func (s *Socket) Do(m Message, handle func(Message)) error {
 	order := binary.NativeEndian
 	s.sequence++
 	b := order.AppendUint32(s.buffer[:0], uint32(HeaderBytes+len(m.Attributes)))
@@ -109,22 +109,22 @@ func (s *Socket) Do(m Message, each func(Message)) error {
 		if err != nil {
 			return err
 		}
-		for raw := range split(s.buffer[:n]) {
-			switch answer := parse(raw); {
+		for raw := range splitMessages(s.buffer[:n]) {
+			switch response := parseMessage(raw); {
 			case order.Uint32(raw[8:]) != s.sequence: // skip the responses to earlier requests
-			case answer.Type == unix.NLMSG_ERROR || answer.Type == unix.NLMSG_DONE:
+			case response.Type == unix.NLMSG_ERROR || response.Type == unix.NLMSG_DONE:
 				if code := int32(order.Uint32(raw[unix.NLMSG_HDRLEN:])); code < 0 {
 					return unix.Errno(-code)
 				}
 				return nil
-			case each != nil:
-				each(answer)
+			case handle != nil:
+				handle(response)
 			}
 		}
 	}
 }
 
-func split(b []byte) iter.Seq[[]byte] {
+func splitMessages(b []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for len(b) >= HeaderBytes {
 			n := int(binary.NativeEndian.Uint32(b))
@@ -136,7 +136,7 @@ func split(b []byte) iter.Seq[[]byte] {
 	}
 }
 
-func parse(b []byte) Message {
+func parseMessage(b []byte) Message {
 	order := binary.NativeEndian
 	return Message{Type: order.Uint16(b[4:]), Flags: order.Uint16(b[6:]), Port: order.Uint32(b[12:]), Family: b[16], Attributes: b[HeaderBytes:]}
 }

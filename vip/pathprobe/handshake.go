@@ -35,7 +35,7 @@ func openHandshake(ctx context.Context, path Path) (*handshake, error) {
 	if err != nil {
 		return nil, fmt.Errorf("interface %s: %w", path.Interface, err)
 	}
-	hardware, err := resolve(ctx, link.Attrs().Index, path.Node)
+	hardware, err := resolveMAC(ctx, link.Attrs().Index, path.Node)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (h *handshake) send(ipPacket []byte) error {
 // begin sends the SYN, and repeats it a few times until a response arrives.
 func (h *handshake) begin(ctx context.Context) (response segment, answered bool, err error) {
 	for range attempts {
-		if response, answered, err = h.ask(ctx, func(segment) bool { return true }); answered || err != nil {
+		if response, answered, err = h.sendSYN(ctx, func(segment) bool { return true }); answered || err != nil {
 			break
 		}
 	}
@@ -87,7 +87,7 @@ func (h *handshake) begin(ctx context.Context) (response segment, answered bool,
 }
 
 // sendSYN sends the SYN once, and waits for a response that wanted accepts. It returns false after a timeout.
-func (h *handshake) ask(ctx context.Context, wanted func(segment) bool) (segment, bool, error) {
+func (h *handshake) sendSYN(ctx context.Context, wanted func(segment) bool) (segment, bool, error) {
 	if err := errors.Join(ctx.Err(), h.send(h.syn.packet()), h.conn.SetReadDeadline(time.Now().Add(attemptTimeout))); err != nil {
 		return segment{}, false, err
 	}
@@ -162,7 +162,7 @@ func reservePort(source netip.Addr) (*os.File, netip.AddrPort, error) {
 
 // resolveMAC returns a node's hardware address from the kernel's neighbor table. Sending through a packet socket neither creates nor
 // refreshes the entry there. So resolveMAC marks the entry as used, which makes the kernel resolve it as for normal traffic.
-func resolve(ctx context.Context, linkIndex int, node netip.Addr) (net.HardwareAddr, error) {
+func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.HardwareAddr, error) {
 	const (
 		fixed  = netlink.NUD_PERMANENT | netlink.NUD_NOARP
 		usable = fixed | netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE

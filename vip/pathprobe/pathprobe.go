@@ -74,9 +74,9 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 	if !answered || !first.isSynAck() {
 		return false, ErrNoHandshake
 	}
-	repeated := false
+	gotSynAckAgain := false
 	isNew := func(s segment) bool {
-		repeated = repeated || s.isSynAck()
+		gotSynAckAgain = gotSynAckAgain || s.isSynAck()
 		return s.isSynAck() && s.sequence != first.sequence
 	}
 	for range attempts {
@@ -85,11 +85,11 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 		if err := errors.Join(sendErr, ctx.Err()); err != nil {
 			return false, err
 		}
-		if _, renewed, err := h.ask(ctx, isNew); err != nil || renewed {
+		if _, renewed, err := h.sendSYN(ctx, isNew); err != nil || renewed {
 			return renewed, err
 		}
 	}
-	if !repeated {
+	if !gotSynAckAgain {
 		return false, ErrNoHandshake
 	}
 	return false, nil
@@ -104,8 +104,8 @@ func (Prober) Connects(ctx context.Context, source netip.Addr, peer netip.AddrPo
 	}
 	limitHops := func(_, _ string, raw syscall.RawConn) error {
 		var err error
-		closed := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, hopLimit) })
-		return errors.Join(closed, err)
+		controlErr := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, hopLimit) })
+		return errors.Join(controlErr, err)
 	}
 	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: -1, Control: limitHops}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPortFrom(source, 0), peer)

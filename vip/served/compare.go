@@ -79,17 +79,17 @@ const (
 // Compare says how well other serves compared with own. In order of importance, it looks at whether a host is Unfit, whether it is
 // down, how recent its state is, and its remaining faults.
 func Compare(own, other *Host) Verdict {
-	ownUnfit, otherUnfit := own.UnfitBeside(other), other.UnfitBeside(own)
-	ownDown, otherDown := own.downBeside(other), other.downBeside(own)
+	ownUnfit, otherUnfit := own.UnfitComparedTo(other), other.UnfitComparedTo(own)
+	ownDown, otherDown := own.downComparedTo(other), other.downComparedTo(own)
 	switch {
 	case ownUnfit && !otherUnfit && other.Blind() && !other.State.Known():
 		return Preferred
 	case ownUnfit != otherUnfit:
-		return ifOwnFault(ownUnfit, Better)
+		return verdictIfOwnFault(ownUnfit, Better)
 	case own.State.Cluster != other.State.Cluster && own.State.Cluster != 0 && other.State.Cluster != 0:
 		return Unrelated
 	case ownDown != otherDown:
-		return ifOwnFault(ownDown, Better)
+		return verdictIfOwnFault(ownDown, Better)
 	case !own.State.Known() || own.State.Scope != other.State.Scope:
 		return compareGrades(own, other)
 	}
@@ -107,9 +107,9 @@ func Compare(own, other *Host) Verdict {
 }
 
 // verdictIfOwnFault handles a fault that exactly one host has. It returns verdict if that is this host, and Worse if it is the other.
-func ifOwnFault(own bool, v Verdict) Verdict { //nolint:revive // an observed fact, not a switch
-	if own {
-		return v
+func verdictIfOwnFault(isOwnFault bool, verdict Verdict) Verdict { //nolint:revive // an observed fact, not a switch
+	if isOwnFault {
+		return verdict
 	}
 	return Worse
 }
@@ -140,26 +140,26 @@ func compareGrades(own, other *Host) Verdict {
 // compareFaults compares hosts that serve the same state. It examines each kind of fault separately, so that a fault which both hosts
 // have does not hide a fault that only one has.
 func compareFaults(own, other *Host) Verdict {
-	ours, theirs := own.unread(), other.unread()
+	ownUnread, otherUnread := own.unreadSources(), other.unreadSources()
 	switch {
 	case own.lacksFilesOf(other):
 		return Better
 	case other.lacksFilesOf(own):
 		return Worse
-	case own.withoutDaemon() && theirs == 0:
+	case own.withoutDaemon() && otherUnread == 0:
 		return Better // without its daemon, this host also runs no health checks
-	case ours&^theirs != 0 && theirs&^ours != 0:
+	case ownUnread&^otherUnread != 0 && otherUnread&^ownUnread != 0:
 		return Equal // each host misses a source that the other can read
-	case ours != theirs:
-		return ifOwnFault(ours&^theirs != 0, Steadier)
+	case ownUnread != otherUnread:
+		return verdictIfOwnFault(ownUnread&^otherUnread != 0, Steadier)
 	case own.Grade.Has(grade.Disk) != other.Grade.Has(grade.Disk):
-		return ifOwnFault(own.Grade.Has(grade.Disk), LessImpaired)
+		return verdictIfOwnFault(own.Grade.Has(grade.Disk), LessImpaired)
 	}
 	return Equal
 }
 
 // unreadSources returns one bit for each source whose next change would not reach the host's proxy.
-func (h *Host) unread() uint32 {
+func (h *Host) unreadSources() uint32 {
 	switch {
 	case h.withoutDaemon():
 		return ^uint32(0)
@@ -182,7 +182,7 @@ func (h *Host) lacksFilesOf(other *Host) bool {
 
 // downComparedTo reports whether h counts as down when it is compared with other. Unreachable nodes do not count if other is Blind,
 // because other may have the same problem without knowing it. They do count if h runs only the VIP process.
-func (h *Host) downBeside(other *Host) bool {
+func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
 	}
@@ -191,7 +191,7 @@ func (h *Host) downBeside(other *Host) bool {
 
 // UnfitComparedTo reports whether h has the flag Unfit, or would get it from a comparison with other. It repeats the Tracker's checks
 // for outdated shares and missing routes, because the Tracker cannot make them while the other host's daemon is stopped.
-func (h *Host) UnfitBeside(other *Host) bool {
+func (h *Host) UnfitComparedTo(other *Host) bool {
 	ours, theirs := &h.State, &other.State
 	if ours.Is(Unfit) || theirs.Is(Unfit) || !ours.Known() {
 		return ours.Is(Unfit)
@@ -202,7 +202,7 @@ func (h *Host) UnfitBeside(other *Host) bool {
 	}
 	// If the other host cannot read the cluster, its extra routes may have been deleted in the meantime.
 	mayHaveMissedDeletion := sameCluster && ours.Cluster != 0 && theirs.Unread&HomeBit != 0
-	return ours.Is(Newcomer) && lacksMost(ours.Routes, theirs.Routes) && !mayHaveMissedDeletion
+	return ours.Is(Newcomer) && isLessThanHalf(ours.Routes, theirs.Routes) && !mayHaveMissedDeletion
 }
 
-func lacksMost(has, of uint32) bool { return 2*has < of }
+func isLessThanHalf(count, reference uint32) bool { return 2*count < reference }

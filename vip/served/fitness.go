@@ -36,7 +36,7 @@ type Finding struct {
 }
 
 // knownToDiffer reports whether two cluster identities are both known and different.
-func differ(a, b string) bool { return a != "" && b != "" && a != b }
+func knownToDiffer(a, b string) bool { return a != "" && b != "" && a != b }
 
 // confirmCluster makes this host's cluster the group's cluster.
 func (t *Tracker) confirmCluster() {
@@ -50,7 +50,7 @@ func (t *Tracker) confirmCluster() {
 func (t *Tracker) allReadOurCluster() bool {
 	agreeing := 0
 	for _, p := range t.partners {
-		if t.isAlive(p) && differ(p.State.Cluster, t.memory.State.Cluster) {
+		if t.isAlive(p) && knownToDiffer(p.State.Cluster, t.memory.State.Cluster) {
 			return false
 		}
 		if t.isAlive(p) && p.State.Cluster == t.memory.State.Cluster {
@@ -65,9 +65,9 @@ func (t *Tracker) allReadOurCluster() bool {
 
 // updateFitness determines whether this host is unfit. It also confirms a cluster that all hosts read, and records when a new host has
 // received the routes of its group.
-func (t *Tracker) judgeFitness(now time.Time) {
-	m := &t.memory
-	if t.live() && m.State.Cluster != m.Group.Identity && !t.observed.ChangingHome && t.allReadOurCluster() {
+func (t *Tracker) updateFitness(now time.Time) {
+	memory := &t.memory
+	if t.live() && memory.State.Cluster != memory.Group.Identity && !t.observed.ChangingHome && t.allReadOurCluster() {
 		t.confirmCluster()
 	}
 	found := t.findFault()
@@ -75,16 +75,16 @@ func (t *Tracker) judgeFitness(now time.Time) {
 		t.unfitSince = t.Clock(now)
 	}
 	t.unfit = found
-	m.Lacking = m.Lacking || found.Fault == MissingRoutes
-	if found.Fault == "" && (m.Lacking || !m.Established) && t.hasRoutesOfGroup(now) {
-		m.Established = true
-		m.Lacking = false
+	memory.Lacking = memory.Lacking || found.Fault == MissingRoutes
+	if found.Fault == "" && (memory.Lacking || !memory.Established) && t.hasRoutesOfGroup(now) {
+		memory.Established = true
+		memory.Lacking = false
 	}
 }
 
 func (t *Tracker) findFault() Finding {
 	own := &t.memory.State
-	if differ(own.Cluster, t.memory.Group.Identity) && !t.observed.ChangingHome {
+	if knownToDiffer(own.Cluster, t.memory.Group.Identity) && !t.observed.ChangingHome {
 		return Finding{Fault: OtherCluster}
 	}
 	for _, p := range t.partners {
@@ -101,17 +101,17 @@ func (t *Tracker) findFault() Finding {
 
 // isReference reports whether a partner's state is a valid standard for this host: the partner is alive, fit and on the group's cluster.
 func (t *Tracker) isReference(p *partner) bool {
-	return p.State.Sums != nil && !p.Unfit && !differ(p.State.Cluster, t.memory.Group.Identity) && t.isAlive(p)
+	return p.State.Sums != nil && !p.Unfit && !knownToDiffer(p.State.Cluster, t.memory.Group.Identity) && t.isAlive(p)
 }
 
 // lacksRoutesOf reports whether this host lacks most of a partner's routes. It uses the highest number of routes that this host has
 // ever served. If the host once had the routes, their deletion has passed its loss guard (the protection against suspicious mass
 // deletions), so it is the partner that has missed a deliberate change.
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
-	m := &t.memory
+	memory := &t.memory
 	isCurrent := p.Live && p.Unread&HomeBit == 0
-	sameCluster := m.State.Cluster != "" && m.State.Cluster == p.State.Cluster
-	return lacksMost(m.MostRoutes, p.State.Routes) && (p.Holding || m.Lacking || !m.Established && (isCurrent || !sameCluster))
+	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
+	return isLessThanHalf(memory.MostRoutes, p.State.Routes) && (p.Holding || memory.Lacking || !memory.Established && (isCurrent || !sameCluster))
 }
 
 // hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If it cannot compare, serving any
@@ -122,7 +122,7 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	}
 	compared := false
 	for _, p := range t.partners {
-		if t.isReference(p) && lacksMost(t.memory.MostRoutes, p.State.Routes) {
+		if t.isReference(p) && isLessThanHalf(t.memory.MostRoutes, p.State.Routes) {
 			return false
 		}
 		compared = compared || t.isReference(p) && (p.State.Routes > 0 || len(t.partners) >= len(t.members))
@@ -136,22 +136,22 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 // Operators also run that command on every host just to confirm a mass deletion. Accept therefore refuses a cluster that looks like a
 // configuration mistake.
 func (t *Tracker) Accept(now time.Time) (Fault, error) {
-	m := &t.memory
+	memory := &t.memory
 	fault := t.unfit.Fault
-	mostRoutes := m.MostRoutes
+	mostRoutes := memory.MostRoutes
 	for _, p := range t.partners {
 		if !t.isReference(p) {
 			continue
 		}
 		mostRoutes = max(mostRoutes, p.State.Routes)
-		if !differ(m.State.Cluster, p.State.Cluster) {
+		if !knownToDiffer(memory.State.Cluster, p.State.Cluster) {
 			continue
 		}
-		if lacksMost(m.State.Routes, p.State.Routes) {
+		if isLessThanHalf(memory.State.Routes, p.State.Routes) {
 			return "", fmt.Errorf("this host reads another cluster than %s, and has only %d routes instead of %d: "+
-				"correct its kubeconfig, or give all hosts the new kubeconfig and reload them", p.name, m.State.Routes, p.State.Routes)
+				"correct its kubeconfig, or give all hosts the new kubeconfig and reload them", p.name, memory.State.Routes, p.State.Routes)
 		}
-		if p.State.Home != "" && p.State.Home != m.State.Home {
+		if p.State.Home != "" && p.State.Home != memory.State.Home {
 			return "", fmt.Errorf("the group has made %s its home, and accepting this host's cluster would undo that move: "+
 				"copy the key clusters and its kubeconfigs from %s, and run `headgate reload`; "+
 				"to move back on purpose, use `headgate clusters home`", p.State.Home, p.name)
@@ -159,16 +159,16 @@ func (t *Tracker) Accept(now time.Time) (Fault, error) {
 		fault = OtherCluster
 	}
 	switch {
-	case fault == OtherCluster && m.State.Routes == 0:
+	case fault == OtherCluster && memory.State.Routes == 0:
 		return "", fmt.Errorf("this host reads the cluster %s, which is not its group's and has no routes: "+
-			"correct its kubeconfig, or create the routes first", m.State.Cluster)
+			"correct its kubeconfig, or create the routes first", memory.State.Cluster)
 	case fault == OtherCluster:
 		t.confirmCluster()
 	case fault == MissingRoutes:
-		m.MostRoutes = mostRoutes
+		memory.MostRoutes = mostRoutes
 	default:
 		return "", nil
 	}
-	t.judge(now)
+	t.evaluate(now)
 	return fault, nil
 }

@@ -16,7 +16,7 @@ type pair struct {
 func newPair(t *testing.T) *pair {
 	p := &pair{t: t, now: time.Unix(0, 0)}
 	p.a, p.b = NewTracker(p.now, Memory{}), NewTracker(p.now, Memory{})
-	p.expect(reads("blue", 20), reads("blue", 20), "", "")
+	p.expectFaults(reads("blue", 20), reads("blue", 20), "", "")
 	return p
 }
 
@@ -27,28 +27,28 @@ func reads(cluster string, routes uint32) Observation {
 
 // expectFaults lets the hosts a and b make the given observations and exchange reports for 10 s. It then checks the fault that each
 // host reports about itself, where "" means none.
-func (p *pair) expect(ofA, ofB Observation, wantA, wantB Fault) {
+func (p *pair) expectFaults(observedByA, observedByB Observation, wantA, wantB Fault) {
 	p.t.Helper()
 	p.a.SetMembers([]string{"b"}, 1)
 	p.b.SetMembers([]string{"a"}, 1)
 	for range 10 {
 		p.now = p.now.Add(time.Second)
-		ofA.Sources = []Source{{Bit: HomeBit, Listed: p.now}}
-		ofB.Sources = ofA.Sources
-		p.a.Observe(p.now, ofA)
-		p.b.Observe(p.now, ofB)
-		p.a.Hear(p.now, "b", p.b.Clock(p.now), p.b.Report())
-		p.b.Hear(p.now, "a", p.a.Clock(p.now), p.a.Report())
+		observedByA.Sources = []Source{{Bit: HomeBit, Listed: p.now}}
+		observedByB.Sources = observedByA.Sources
+		p.a.Observe(p.now, observedByA)
+		p.b.Observe(p.now, observedByB)
+		p.a.ReceiveReport(p.now, "b", p.b.Clock(p.now), p.b.Report())
+		p.b.ReceiveReport(p.now, "a", p.a.Clock(p.now), p.a.Report())
 	}
 	if a, b := p.a.Finding(p.now).Fault, p.b.Finding(p.now).Fault; a != wantA || b != wantB {
 		p.t.Fatalf("the faults are %q and %q, want %q and %q", a, b, wantA, wantB)
 	}
 }
 
-func TestClusterBecomesTheGroupsOnceAllReadIt(t *testing.T) {
+func TestNewClusterIsConfirmedOnceAllHostsReadIt(t *testing.T) {
 	p := newPair(t)
-	p.expect(reads("", 20), reads("blue", 20), "", "")
-	p.expect(reads("green", 20), reads("blue", 20), OtherCluster, "")
+	p.expectFaults(reads("", 20), reads("blue", 20), "", "")
+	p.expectFaults(reads("green", 20), reads("blue", 20), OtherCluster, "")
 	// Host a restarts while b is down.
 	p.a = NewTracker(p.now, p.a.Memory())
 	p.a.SetMembers(nil, 1)
@@ -56,8 +56,8 @@ func TestClusterBecomesTheGroupsOnceAllReadIt(t *testing.T) {
 	if p.a.Observe(p.now, reads("green", 20)); !p.a.Summary(p.now).Is(Unfit) {
 		t.Error("a host has confirmed its own cluster while its partner was down")
 	}
-	p.expect(reads("green", 20), reads("green", 20), "", "")
-	p.expect(reads("green", 20), reads("blue", 20), "", OtherCluster)
+	p.expectFaults(reads("green", 20), reads("green", 20), "", "")
+	p.expectFaults(reads("green", 20), reads("blue", 20), "", OtherCluster)
 }
 
 // `headgate clusters home` moves the group to a new main cluster, here named "next". The first host that completes the move confirms
@@ -68,22 +68,22 @@ func TestChangeOfHomeConfirmsTheClusterOnce(t *testing.T) {
 	changed.State.Home = "next"
 	changing.ChangingHome = true
 	mistaken.State.Home = "next"
-	p.expect(changed, changing, "", "")
-	p.expect(changed, mistaken, "", OtherCluster)
+	p.expectFaults(changed, changing, "", "")
+	p.expectFaults(changed, mistaken, "", OtherCluster)
 }
 
 // Accept implements `headgate accept`, which makes a host's cluster the group's cluster.
 func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
 	p := newPair(t)
-	p.expect(reads("green", 3), reads("blue", 20), OtherCluster, "")
+	p.expectFaults(reads("green", 3), reads("blue", 20), OtherCluster, "")
 	if _, err := p.a.Accept(p.now); err == nil {
 		t.Error("a cluster with 3 of 20 routes was accepted")
 	}
-	p.expect(reads("green", 18), reads("blue", 20), OtherCluster, "")
+	p.expectFaults(reads("green", 18), reads("blue", 20), OtherCluster, "")
 	if fault, err := p.a.Accept(p.now); fault != OtherCluster || err != nil {
 		t.Errorf("accept returns %q, %v", fault, err)
 	}
-	p.expect(reads("green", 18), reads("blue", 20), "", OtherCluster)
+	p.expectFaults(reads("green", 18), reads("blue", 20), "", OtherCluster)
 }
 
 // All routes vanish from the cluster, and host a keeps serving them (Holding) because it suspects a faulty API server. If b has had
@@ -91,18 +91,18 @@ func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
 func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 	holding := reads("blue", 20)
 	holding.Holding = true
-	newPair(t).expect(holding, reads("blue", 0), MissedChanges, "")
+	newPair(t).expectFaults(holding, reads("blue", 0), MissedChanges, "")
 
 	p := newPair(t)
 	p.b = NewTracker(p.now, Memory{})
-	p.expect(holding, reads("blue", 0), "", MissingRoutes)
-	p.expect(reads("blue", 0), reads("blue", 0), "", "")
+	p.expectFaults(holding, reads("blue", 0), "", MissingRoutes)
+	p.expectFaults(reads("blue", 0), reads("blue", 0), "", "")
 }
 
 // If the states still differ after both hosts have re-read their sources, as with different manifest folders, neither host is behind.
-func TestSourcesThatDifferForGoodMakeNoHostBehind(t *testing.T) {
+func TestPermanentDifferenceMakesNoHostBehind(t *testing.T) {
 	p := newPair(t)
-	p.expect(reads("", 20), reads("", 21), "", "")
+	p.expectFaults(reads("", 20), reads("", 21), "", "")
 	if v := Compare(&Host{State: p.a.Summary(p.now)}, &Host{State: p.b.Summary(p.now)}); v != Equal || p.a.StartListing(p.now) {
 		t.Errorf("the verdict is %d, or the host lists again", v)
 	}
@@ -112,15 +112,15 @@ func TestAcceptDoesNotUndoAMissedChangeOfHome(t *testing.T) {
 	p := newPair(t)
 	moved := reads("green", 20)
 	moved.State.Home = "next"
-	p.expect(reads("blue", 20), moved, OtherCluster, "")
+	p.expectFaults(reads("blue", 20), moved, OtherCluster, "")
 	if _, err := p.a.Accept(p.now); err == nil {
 		t.Error("a host that missed the change of home has accepted the previous cluster")
 	}
-	p.expect(reads("blue", 20), moved, OtherCluster, "")
+	p.expectFaults(reads("blue", 20), moved, OtherCluster, "")
 
 	rebuilt := reads("rebuilt green", 20)
 	rebuilt.State.Home = "next"
-	p.expect(rebuilt, moved, OtherCluster, "")
+	p.expectFaults(rebuilt, moved, OtherCluster, "")
 	if _, err := p.a.Accept(p.now); err != nil {
 		t.Errorf("a host that knows the new home cannot accept its replacement: %v", err)
 	}

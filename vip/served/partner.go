@@ -32,12 +32,12 @@ type difference struct {
 
 // missedChange is a sum that a partner has reported for a bucket, and that this host has not reached yet.
 type missedChange struct {
-	sum   uint32
-	asOf  time.Duration // the time at which the partner's state was current
-	heard time.Duration
+	sum        uint32
+	asOf       time.Duration // the time at which the partner's state was current
+	receivedAt time.Duration
 }
 
-func (t *Tracker) partner(name string) *partner {
+func (t *Tracker) findOrAddPartner(name string) *partner {
 	for _, p := range t.partners {
 		if p.name == name {
 			return p
@@ -81,25 +81,25 @@ func (t *Tracker) compareWith(p *partner, clock time.Duration) {
 // partner's sum as a missed change if that sum is newer.
 func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 	ours, theirs := t.memory.State.Sums[bucket], p.State.Sums[bucket]
-	d := p.differences[bucket]
-	if d.ours != ours || d.theirs != theirs {
-		d = difference{ours: ours, theirs: theirs, since: clock, permanent: d.permanent}
+	diff := p.differences[bucket]
+	if diff.ours != ours || diff.theirs != theirs {
+		diff = difference{ours: ours, theirs: theirs, since: clock, permanent: diff.permanent}
 	}
-	d.permanent = d.permanent || min(t.listed, p.Listed) > d.since
-	p.differences[bucket] = d
+	diff.permanent = diff.permanent || min(t.listedAt, p.Listed) > diff.since
+	p.differences[bucket] = diff
 
 	missed := p.missed[bucket]
 	for i, change := range slices.Backward(missed) {
-		if change.sum == ours || change.asOf <= t.listed || t.history[bucketSum{bucket, theirs}] > change.heard {
+		if change.sum == ours || change.asOf <= t.listedAt || t.history[bucketSum{bucket, theirs}] > change.receivedAt {
 			missed = missed[i+1:] // this host has caught up with that change, and so with the earlier ones
 			break
 		}
 	}
-	isNoted := len(missed) > 0 && missed[len(missed)-1].sum == theirs
-	if !isNoted && len(missed) < maxMissed && t.listed <= d.since && t.isNews(p, bucket) {
-		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, heard: clock})
+	isRecorded := len(missed) > 0 && missed[len(missed)-1].sum == theirs
+	if !isRecorded && len(missed) < maxMissed && t.listedAt <= diff.since && t.partnerIsAhead(p, bucket) {
+		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, receivedAt: clock})
 	}
-	if len(missed) == 0 || d.permanent {
+	if len(missed) == 0 || diff.permanent {
 		delete(p.missed, bucket)
 	} else {
 		p.missed[bucket] = missed
@@ -107,14 +107,14 @@ func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 }
 
 // partnerIsAhead reports whether the partner's sum for a bucket is newer than this host's sum.
-func (t *Tracker) isNews(p *partner, bucket int) bool {
+func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	theirs := p.State.Sums[bucket]
 	justChanged := p.previous != nil && p.previous[bucket] != theirs
-	hadUntil, had := t.history[bucketSum{bucket, theirs}]
+	hadUntil, hadSameSum := t.history[bucketSum{bucket, theirs}]
 	switch {
-	case p.AsOf <= t.listed:
+	case p.AsOf <= t.listedAt:
 		return false
-	case had:
+	case hadSameSum:
 		// This host had the partner's sum earlier, so usually the partner is behind. The exception is a state that has gone back, because
 		// etcd was restored or a new object was deleted again.
 		return p.Listed > hadUntil || justChanged && p.previous[bucket] == t.memory.State.Sums[bucket]
@@ -122,7 +122,7 @@ func (t *Tracker) isNews(p *partner, bucket int) bool {
 	return p.AsOf > t.memory.AsOf || p.Live && !p.Waiting && (justChanged || p.AsOf == t.memory.AsOf)
 }
 
-func (t *Tracker) waiting() bool {
+func (t *Tracker) hasMissedChanges() bool {
 	return slices.ContainsFunc(t.partners, func(p *partner) bool { return len(p.missed) > 0 })
 }
 
@@ -140,14 +140,14 @@ func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 // missedFor returns how long this host has been waiting for a change that a partner has.
 func (t *Tracker) missedFor(p *partner, clock time.Duration) (longest time.Duration) {
 	for _, missed := range p.missed {
-		longest = max(longest, clock-max(missed[0].heard, t.busyAt))
+		longest = max(longest, clock-max(missed[0].receivedAt, t.busyAt))
 	}
 	return longest
 }
 
 // needsListing reports whether a difference has lasted so long that only a new listing can settle it. Differences from a partner that
 // is known to be behind do not count.
-func (t *Tracker) inDoubt(clock time.Duration) bool {
+func (t *Tracker) needsListing(clock time.Duration) bool {
 	for _, p := range t.partners {
 		if t.missedFor(p, clock) >= listAfter {
 			return true
@@ -156,7 +156,7 @@ func (t *Tracker) inDoubt(clock time.Duration) bool {
 			continue
 		}
 		for _, d := range p.differences {
-			if !d.permanent && t.listed <= d.since && clock-max(d.since, t.busyAt) >= listAfter {
+			if !d.permanent && t.listedAt <= d.since && clock-max(d.since, t.busyAt) >= listAfter {
 				return true
 			}
 		}

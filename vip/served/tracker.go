@@ -18,7 +18,7 @@ const (
 	firstListingPause = 30 * time.Second
 	maxListingPause   = 8 * time.Minute
 	// historyRetention is how long a host remembers its earlier checksums, in order to recognize another host that is merely behind.
-	historyLasts = time.Minute
+	historyRetention = time.Minute
 )
 
 // Buckets is the number of checksums that describe a state. In a busy cluster, two hosts rarely have exactly the same state, but most
@@ -123,13 +123,13 @@ type Tracker struct {
 	members  []string // the other hosts that are alive
 	expected int      // the number of other hosts in the configuration
 
-	epoch     time.Time     // when the group's clock showed zero
-	liveSince time.Time     // when this process first applied a state
-	listing   time.Time     // the start of the last listing
-	listed    time.Duration // the same time on the group's clock
-	changedAt time.Duration
-	busyAt    time.Duration
-	prunedAt  time.Duration
+	epoch       time.Time     // when the group's clock showed zero
+	liveSince   time.Time     // when this process first applied a state
+	listedLocal time.Time     // the start of the last listing
+	listedAt    time.Duration // the same time on the group's clock
+	changedAt   time.Duration
+	busyAt      time.Duration
+	prunedAt    time.Duration
 
 	nextListing  time.Time
 	listingPause time.Duration
@@ -151,7 +151,7 @@ func NewTracker(now time.Time, m Memory) *Tracker {
 		t.digest = m.State.Sums.fold()
 	}
 	t.cluster = crc32.ChecksumIEEE([]byte(m.State.Cluster))
-	t.judgeFitness(now)
+	t.updateFitness(now)
 	return t
 }
 
@@ -191,16 +191,16 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 			t.liveSince = now
 		}
 		changed = t.setState(clock, *o.State)
-		t.noteListing()
+		t.updateListingTime()
 	}
-	t.judge(now)
+	t.evaluate(now)
 	if changed {
 		t.changedAt = clock
 		t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(clock))
 	}
-	if clock-t.prunedAt > historyLasts {
+	if clock-t.prunedAt > historyRetention {
 		t.prunedAt = clock
-		maps.DeleteFunc(t.history, func(_ bucketSum, until time.Duration) bool { return clock-until > historyLasts })
+		maps.DeleteFunc(t.history, func(_ bucketSum, until time.Duration) bool { return clock-until > historyRetention })
 	}
 }
 
@@ -228,47 +228,47 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 
 // updateListingTime records the time of the oldest listing among the sources. It skips a source that no host can read, which would
 // otherwise make all sources look old. A listing does not count while the loss guard keeps its result from being served.
-func (t *Tracker) noteListing() {
-	shared := t.unread
+func (t *Tracker) updateListingTime() {
+	unreadByAll := t.unread
 	for _, p := range t.partners {
 		if t.isAlive(p) {
-			shared &= p.Unread
+			unreadByAll &= p.Unread
 		}
 	}
 	var oldest *Source
 	for i := range t.observed.Sources {
-		if s := &t.observed.Sources[i]; s.Bit&shared == 0 && (oldest == nil || s.Listed.Before(oldest.Listed)) {
+		if s := &t.observed.Sources[i]; s.Bit&unreadByAll == 0 && (oldest == nil || s.Listed.Before(oldest.Listed)) {
 			oldest = s
 		}
 	}
-	if oldest != nil && oldest.Listed.After(t.listing) && !t.observed.Holding {
-		t.listing = oldest.Listed
-		t.listed = t.Clock(oldest.Listed)
-		t.memory.AsOf = max(t.memory.AsOf, t.listed)
+	if oldest != nil && oldest.Listed.After(t.listedLocal) && !t.observed.Holding {
+		t.listedLocal = oldest.Listed
+		t.listedAt = t.Clock(oldest.Listed)
+		t.memory.AsOf = max(t.memory.AsOf, t.listedAt)
 	}
 }
 
 // ReceiveReport processes a partner's Report. clock is the partner's result of Clock when it sent the Report.
-func (t *Tracker) Hear(now time.Time, host string, clock time.Duration, r Report) {
+func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration, r Report) {
 	if ahead := clock - t.Clock(now); ahead > 0 {
 		t.epoch = t.epoch.Add(-ahead)
-		if len(t.partners) == 0 && t.listed > 0 { // the listing was timed before this daemon knew the group's clock
-			t.listed += ahead
+		if len(t.partners) == 0 && t.listedAt > 0 { // the listing was timed before this daemon knew the group's clock
+			t.listedAt += ahead
 			t.memory.AsOf += ahead
 		}
 	}
-	p := t.partner(host)
+	p := t.findOrAddPartner(host)
 	p.previous = p.State.Sums
 	p.Report = r
 	t.checked = true
 	if r.Group.Number > t.memory.Group.Number {
 		t.memory.Group = r.Group
 	}
-	t.judge(now)
+	t.evaluate(now)
 }
 
-func (t *Tracker) judge(now time.Time) {
-	t.judgeFitness(now)
+func (t *Tracker) evaluate(now time.Time) {
+	t.updateFitness(now)
 	for _, p := range t.partners {
 		t.compareWith(p, t.Clock(now))
 	}
@@ -283,8 +283,8 @@ func (t *Tracker) judge(now time.Time) {
 // Report returns the message to send to the partners.
 func (t *Tracker) Report() Report {
 	return Report{
-		State: t.memory.State, AsOf: t.memory.AsOf, Listed: t.listed, Group: t.memory.Group, Unread: t.unread,
-		Live: t.live(), Holding: t.observed.Holding, Unfit: t.unfit.Fault != "", Waiting: t.waiting(),
+		State: t.memory.State, AsOf: t.memory.AsOf, Listed: t.listedAt, Group: t.memory.Group, Unread: t.unread,
+		Live: t.live(), Holding: t.observed.Holding, Unfit: t.unfit.Fault != "", Waiting: t.hasMissedChanges(),
 	}
 }
 
@@ -306,7 +306,7 @@ func (t *Tracker) Summary(now time.Time) Summary {
 	if t.Clock(now)-t.changedAt < usualLag {
 		s.Flags |= Changing
 	}
-	if t.waiting() {
+	if t.hasMissedChanges() {
 		s.Flags |= Waiting
 	}
 	return s
@@ -333,7 +333,7 @@ func (t *Tracker) StartListing(now time.Time) bool {
 	for _, s := range t.observed.Sources {
 		readable = readable || !s.Failing
 	}
-	if !readable || !t.live() || t.observed.Holding || now.Before(t.nextListing) || !t.inDoubt(t.Clock(now)) {
+	if !readable || !t.live() || t.observed.Holding || now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
 		return false
 	}
 	if now.Sub(t.nextListing) > t.listingPause {

@@ -12,52 +12,52 @@ import (
 // reconcile makes the kernel's addresses match the virtual IPs (VIPs) that this host has decided to own. It runs before this host
 // announces a VIP with ARP or NDP, and before it tells the other hosts of the group (the members) that it has given a VIP up.
 func (m *machine) reconcile(now time.Time) {
-	if m.fresh && slices.ContainsFunc(m.vipStates, func(u *vipState) bool { return u.state == Init }) {
+	if m.nothingApplied && slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return vip.state == Init }) {
 		return // just started: keep the previous process's addresses until it is clear who owns them
 	}
 	const passes = 2 // if the kernel refuses part of a VIP, the second pass removes the rest of that VIP
 	for range passes {
-		if !m.pass(now) {
+		if !m.applyIfNeeded(now) {
 			return
 		}
 	}
 }
 
-// pass applies the desired addresses if they have changed or need a refresh, and reports whether it did.
-func (m *machine) pass(now time.Time) bool {
-	desired := m.desired()
+// applyIfNeeded applies the desired addresses if they have changed or need a refresh, and reports whether it did.
+func (m *machine) applyIfNeeded(now time.Time) bool {
+	desired := m.desiredAddresses()
 	lifetime := m.wantedLifetime()
-	changed := m.tried == nil || !sameAddresses(desired, m.tried) || lifetime != m.triedLifetime
+	changed := m.triedAddresses == nil || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
 	// Dividing by one more makes a refresh due slightly early. A step that runs anyway can then do it, which saves a wake-up.
-	due := m.failed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/(refreshes+1)))
-	m.dirty = m.dirty && m.lacks(desired)
+	due := m.applyFailed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/(refreshesPerLifetime+1)))
+	m.dirty = m.dirty && m.isAnyAddressMissing(desired)
 	if !changed && (!due && !m.dirty || now.Before(m.retryAt)) {
 		return false
 	}
-	lost := m.dirty && !changed
-	m.apply(now, desired, lifetime)
-	if lost {
-		m.readd(now)
+	removedExternally := m.dirty && !changed
+	m.applyAddresses(now, desired, lifetime)
+	if removedExternally {
+		m.handleExternalRemoval(now)
 	}
 	return true
 }
 
 // refreshesPerLifetime is the minimum number of refreshes within the lifetime of an address. Addresses have a limited lifetime, so
 // that the kernel removes them if this process dies.
-const refreshes = 6
+const refreshesPerLifetime = 6
 
 // desiredAddresses returns the addresses that should be on this host's interfaces. The result is cached until a VIP is gained or lost,
 // because it may hold a thousand addresses and is needed for every event.
-func (m *machine) desired() []Address {
-	if m.wanted == nil {
-		m.wanted = []Address{}
-		for _, u := range m.vipStates {
-			if u.onLink() {
-				m.wanted = append(m.wanted, u.Addresses...)
+func (m *machine) desiredAddresses() []Address {
+	if m.desiredCache == nil {
+		m.desiredCache = []Address{}
+		for _, vip := range m.vipStates {
+			if vip.isActiveOnLink() {
+				m.desiredCache = append(m.desiredCache, vip.Addresses...)
 			}
 		}
 	}
-	return m.wanted
+	return m.desiredCache
 }
 
 // sameAddresses skips the comparison of elements if both are the same slice.
@@ -68,122 +68,122 @@ func sameAddresses(a, b []Address) bool {
 // wantedLifetime returns the lifetime for the addresses. It is short if a member could take over. Otherwise it is long, so that the
 // addresses survive a restart of this process.
 func (m *machine) wantedLifetime() time.Duration {
-	for _, p := range m.members {
-		if p.alive && p.state != nil && p.state.Ready && !p.state.Leaving && m.sharesLink(p) {
+	for _, peer := range m.members {
+		if peer.alive && peer.state != nil && peer.state.Ready && !peer.state.Leaving && m.sharesLink(peer) {
 			return m.Timing.Lifetime
 		}
 	}
-	return m.Timing.Lasting
+	return m.Timing.LongLifetime
 }
 
 // sharesLink reports whether the member is configured for any of this host's ARP VIPs. A member in another subnet is not. The result
 // is also true if this host has no ARP VIPs.
-func (m *machine) sharesLink(p *member) bool {
-	byARP := func(u *vipState) bool { return !u.Mode.BGP() }
+func (m *machine) sharesLink(peer *member) bool {
+	byARP := func(vip *vipState) bool { return !vip.Mode.BGP() }
 	return !slices.ContainsFunc(m.vipStates, byARP) ||
-		slices.ContainsFunc(m.vipStates, func(u *vipState) bool { return byARP(u) && p.state.find(u.id) != nil })
+		slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return byARP(vip) && peer.state.find(vip.id) != nil })
 }
 
 // isAnyAddressMissing reports whether the kernel lacks one of the desired addresses.
-func (m *machine) lacks(desired []Address) bool {
+func (m *machine) isAnyAddressMissing(desired []Address) bool {
 	held, err := m.Kernel.Held()
-	return err == nil && slices.ContainsFunc(desired, lackedBy(held))
+	return err == nil && slices.ContainsFunc(desired, missingFrom(held))
 }
 
-// readd logs that another program removed an address, and announces the VIPs again.
-func (m *machine) readd(now time.Time) {
+// handleExternalRemoval logs that another program removed an address, and announces the VIPs again.
+func (m *machine) handleExternalRemoval(now time.Time) {
 	m.Log.Warn("somebody else removed an address of a VIP that this host owns: it was added again")
-	for _, u := range m.vipStates {
-		if u.state == Active {
-			u.scheduleAnnounces(now, 0)
+	for _, vip := range m.vipStates {
+		if vip.state == Active {
+			vip.scheduleAnnounces(now, 0)
 		}
 	}
 }
 
 // kernelRetryDelay is the time between two attempts while the kernel refuses an address change.
-const kernelRetry = 100 * time.Millisecond
+const kernelRetryDelay = 100 * time.Millisecond
 
-func (m *machine) apply(now time.Time, desired []Address, lifetime time.Duration) {
+func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time.Duration) {
 	m.dirty = false
-	m.tried = desired
+	m.triedAddresses = desired
 	m.triedLifetime = lifetime
-	m.retryAt = now.Add(kernelRetry)
+	m.retryAt = now.Add(kernelRetryDelay)
 	err := m.Kernel.Apply(desired, lifetime)
-	m.failed = err != nil
+	m.applyFailed = err != nil
 	if err != nil {
-		m.refused(now, err)
+		m.handleKernelError(now, err)
 		return
 	}
-	m.fresh = false
+	m.nothingApplied = false
 	m.lifetime = lifetime
 	m.appliedAt = now
-	for _, u := range m.vipStates {
-		if u.state == Active {
-			u.refusals = 0
+	for _, vip := range m.vipStates {
+		if vip.state == Active {
+			vip.refusals = 0
 		}
 	}
-	m.watch()
+	m.watchForConflicts()
 }
 
 // handleKernelError gives up the VIPs whose addresses the kernel did not accept, and blocks them with a backoff. Other VIPs stay.
-func (m *machine) refused(now time.Time, err error) {
+func (m *machine) handleKernelError(now time.Time, err error) {
 	m.linksStale = true
 	held, heldErr := m.Kernel.Held()
 	if heldErr != nil {
 		m.Log.Error("the kernel's addresses cannot be read", "err", heldErr)
 		return
 	}
-	m.fresh = false
-	lacked := lackedBy(held)
-	for _, u := range m.vipStates {
-		lacks := slices.ContainsFunc(u.Addresses, lacked)
-		if !u.onLink() || !lacks {
+	m.nothingApplied = false
+	isMissing := missingFrom(held)
+	for _, vip := range m.vipStates {
+		incomplete := slices.ContainsFunc(vip.Addresses, isMissing)
+		if !vip.isActiveOnLink() || !incomplete {
 			continue
 		}
-		u.refusals++
-		pause := retry.Backoff{Initial: refusalPause, Max: maxRefusalPause}.Delay(u.refusals - 1)
-		m.giveUp(u, now, change{to: Backup, reason: KernelRefused, detail: err.Error()})
-		u.blocked = now.Add(pause)
+		vip.refusals++
+		pause := retry.Backoff{Initial: refusalPause, Max: maxRefusalPause}.Delay(vip.refusals - 1)
+		m.giveUp(vip, now, stateChange{to: Backup, reason: KernelRefused, detail: err.Error()})
+		vip.blockedUntil = now.Add(pause)
 	}
 	m.Log.Error("the kernel did not accept all address changes", "err", err)
-	m.watch()
+	m.watchForConflicts()
 }
 
-func (m *machine) watch() {
-	m.Wire.Watch(m.desired())
+func (m *machine) watchForConflicts() {
+	m.Wire.Watch(m.desiredAddresses())
 }
 
-func (m *machine) announce(u *vipState) {
-	for _, a := range u.Addresses {
+func (m *machine) announce(vip *vipState) {
+	for _, a := range vip.Addresses {
 		if err := m.Wire.Announce(a); err != nil {
-			m.Log.Warn("announcement not sent: neighbours may keep the old owner for a while", "vip", u.Name, "address", a.IP, "err", err)
+			m.Log.Warn("announcement not sent: neighbours may keep the old owner for a while", "vip", vip.Name, "address", a.IP, "err", err)
 		}
 	}
 }
 
 // finishStop completes a shutdown once all VIPs are handed over, or after Timing.StopTimeout. If no member could take the VIPs, they
 // stay in the kernel for Timing.LongLifetime, so that the next process can adopt them.
-func (m *machine) finish(now time.Time) {
-	if m.stopping.IsZero() || m.stopped {
+func (m *machine) finishStop(now time.Time) {
+	if m.stoppingSince.IsZero() || m.stopped {
 		return
 	}
-	moving := slices.ContainsFunc(m.vipStates, func(u *vipState) bool {
-		return u.state == Active && (u.offer.to != "" || u.Mode == ByAll && m.anotherCan(u)) || u.converging(now)
+	moving := slices.ContainsFunc(m.vipStates, func(vip *vipState) bool {
+		return vip.state == Active && (vip.offer.to != "" || vip.Mode == ByAll && m.anotherHostCanServe(vip)) || vip.converging(now)
 	})
-	if moving && now.Sub(m.stopping) < m.Timing.StopTimeout {
+	if moving && now.Sub(m.stoppingSince) < m.Timing.StopTimeout {
 		return
 	}
 	m.stopped = true
-	if m.wantedLifetime() >= m.Timing.Lasting {
-		if desired := m.desired(); len(desired) > 0 {
-			m.apply(now, desired, m.Timing.Lasting)
-			m.Log.Info("stopped; no other host could take the VIPs: the kernel keeps them for a while", "lifetime", m.Timing.Lasting.String())
+	if m.wantedLifetime() >= m.Timing.LongLifetime {
+		if desired := m.desiredAddresses(); len(desired) > 0 {
+			m.applyAddresses(now, desired, m.Timing.LongLifetime)
+			m.Log.Info("stopped; no other host could take the VIPs: the kernel keeps them for a while", "lifetime", m.Timing.LongLifetime.String())
 		}
 		return
 	}
-	for _, u := range m.vipStates {
-		if u.state == Active {
-			m.giveUp(u, now, change{to: Backup, reason: Stopped, detail: "nobody took it over in time"})
+	for _, vip := range m.vipStates {
+		if vip.state == Active {
+			m.giveUp(vip, now, stateChange{to: Backup, reason: Stopped, detail: "nobody took it over in time"})
 		}
 	}
 	m.updateServers(now)
@@ -193,23 +193,23 @@ func (m *machine) finish(now time.Time) {
 
 // publish sends this host's state to the members if it has changed.
 func (m *machine) publish(now time.Time) {
-	m.requests = slices.DeleteFunc(m.requests, func(o outgoing) bool { return !now.Before(o.till) })
-	msg := m.message(now)
-	text := msg.encode()
-	if bytes.Equal(text, m.published) {
+	m.requests = slices.DeleteFunc(m.requests, func(o pendingRequest) bool { return !now.Before(o.expires) })
+	msg := m.buildMessage(now)
+	encoded := msg.encode()
+	if bytes.Equal(encoded, m.published) {
 		return
 	}
-	m.published = text
+	m.published = encoded
 	m.sequence++
 	msg.Sequence = m.sequence
 	m.Publisher.Publish(msg.encode())
 }
 
 // buildMessage describes this host for the members: its health, and one entry per VIP.
-func (m *machine) message(now time.Time) *message {
+func (m *machine) buildMessage(now time.Time) *message {
 	msg := &message{
-		Boot: m.boot, Ready: m.health.Ready, Draining: m.draining, Leaving: !m.stopping.IsZero(),
-		Lasting: m.lifetime >= m.Timing.Lasting, Ring: true, Sharing: m.KeepFlows > 0,
+		Boot: m.boot, Ready: m.health.Ready, Draining: m.draining, Leaving: !m.stoppingSince.IsZero(),
+		LongLifetime: m.lifetime >= m.Timing.LongLifetime, Ring: true, Sharing: m.KeepFlows > 0,
 		Graded: true, Level: m.grade.Grade.Level(), Facts: m.grade.Bits(), HoldsBack: m.holdsBack(now), Impeded: len(m.Impeded) > 0,
 		Serves: m.serves,
 	}
@@ -220,16 +220,16 @@ func (m *machine) message(now time.Time) *message {
 	}
 	slices.SortFunc(msg.Hardware, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
 	msg.Hardware = msg.Hardware[:min(len(msg.Hardware), maxHardware)]
-	for _, u := range m.vipStates {
-		msg.Impeded = msg.Impeded || u.impeded || u.lowered && m.unfit()
-		e := entry{ID: u.id, Claim: m.claim(u), Able: m.able(u, m.obstacle(u, now)), Priority: u.priority(), Term: u.highestTerm()}
-		if u.state == Active {
-			e.Term = u.term
-			e.Manual = u.offer.manual
-			if u.offer.to != "" {
-				e.Offered = hostID(u.offer.to)
+	for _, vip := range m.vipStates {
+		msg.Impeded = msg.Impeded || vip.impeded || vip.priorityLowered && m.mismatchesGroup()
+		e := entry{ID: vip.id, Claim: m.claimOf(vip), Able: m.canOwn(vip, m.obstacle(vip, now)), Priority: vip.priority(), Term: vip.highestTerm()}
+		if vip.state == Active {
+			e.Term = vip.term
+			e.Manual = vip.offer.manual
+			if vip.offer.to != "" {
+				e.Offered = hostID(vip.offer.to)
 			}
-		} else if m.drainsConnections(u, now) {
+		} else if m.drainsConnections(vip, now) {
 			e.Offered = hostID(m.Host) // in the wire format, an offer to itself means that the host drains old connections
 		}
 		msg.Entries = append(msg.Entries, e)
@@ -244,57 +244,57 @@ func (m *machine) message(now time.Time) *message {
 const hardwareBytes = 6
 
 // claimOf tells the members whether this host owns the VIP, still has it from its previous process, or is about to take it.
-func (m *machine) claim(u *vipState) claimState {
+func (m *machine) claimOf(vip *vipState) claimState {
 	switch {
-	case u.state == Active:
+	case vip.state == Active:
 		return claimActive
-	case u.state == Init && u.held:
+	case vip.state == Init && vip.adoptable:
 		return claimAdopting
-	case u.probe.token != 0, !u.bgp.joining.IsZero():
+	case vip.probe.token != 0, !vip.bgp.joiningSince.IsZero():
 		return claimProbing
 	}
 	return claimNone
 }
 
 // nextWakeup returns when the state machine must run again if no event arrives.
-func (m *machine) next(now time.Time) time.Time {
+func (m *machine) nextWakeup(now time.Time) time.Time {
 	next := now.Add(maxSleep)
-	sooner := func(t time.Time) {
+	wakeBy := func(t time.Time) {
 		if !t.IsZero() && t.Before(next) {
 			next = later(t, now)
 		}
 	}
 	if !m.settled {
-		sooner(m.settleAt)
+		wakeBy(m.settleAt)
 	}
 	if now.Before(m.graceUntil) {
-		sooner(m.graceUntil)
+		wakeBy(m.graceUntil)
 	}
-	if len(m.tried) > 0 {
-		sooner(later(m.appliedAt.Add(m.lifetime/refreshes), m.retryAt))
+	if len(m.triedAddresses) > 0 {
+		wakeBy(later(m.appliedAt.Add(m.lifetime/refreshesPerLifetime), m.retryAt))
 	}
-	if m.dirty || m.failed {
-		sooner(m.retryAt)
+	if m.dirty || m.applyFailed {
+		wakeBy(m.retryAt)
 	}
-	for _, u := range m.vipStates {
-		for _, at := range u.bgp.deadlines() {
+	for _, vip := range m.vipStates {
+		for _, at := range vip.bgp.deadlines() {
 			if at.After(now) {
-				sooner(at)
+				wakeBy(at)
 			}
 		}
-		if u.onLink() {
-			sooner(u.nextAnnounce(now))
-			sooner(u.checkAt)
+		if vip.isActiveOnLink() {
+			wakeBy(vip.nextAnnounce(now))
+			wakeBy(vip.rivalProbeAt)
 		}
-		if u.state == Backup && !u.freeSince.IsZero() {
+		if vip.state == Backup && !vip.freeSince.IsZero() {
 			// Candidates try to take an unowned VIP in the order of their rank, one claimStep apart.
 			for rank := range time.Duration(MaxHosts) {
-				if at := u.freeSince.Add(rank * claimStep); at.After(now) {
-					sooner(at)
+				if at := vip.freeSince.Add(rank * claimStep); at.After(now) {
+					wakeBy(at)
 				}
 			}
-			if u.nextProbe.After(now) {
-				sooner(u.nextProbe)
+			if vip.nextProbe.After(now) {
+				wakeBy(vip.nextProbe)
 			}
 		}
 	}

@@ -41,90 +41,90 @@ type Path struct {
 // convergenceTime is the time that routers get to process an update. After a handover, the old owner keeps announcing the VIP for this
 // long, so that its withdrawal cannot overtake the new owner's announcement. A host that shuts down keeps running for this long after
 // its withdrawal.
-const overlap = 300 * time.Millisecond
+const convergenceTime = 300 * time.Millisecond
 
 // announceScope says which addresses of a VIP this host announces.
-type extent int
+type announceScope int
 
 const (
-	nothing    extent = iota
-	kernelOnly        // only the addresses that work without the proxy
-	everything
+	announceNone       announceScope = iota
+	announceKernelOnly               // only the addresses that work without the proxy
+	announceAll
 )
 
 // bgpState is the part of a VIP's state that only BGP needs.
 type bgpState struct {
 	// path combines the paths of all addresses. Excluded is set if it is set for all addresses, and the other flags if they are set for
 	// any address.
-	path       Path
-	kernelOnly []netip.Addr // the addresses with Path.KernelOnly
-	withARP    []netip.Addr // the addresses with Path.WithARP
-	extent     extent
-	lingers    time.Time // the VIP is still announced until this time after a handover
-	withdrawn  time.Time
+	path        Path
+	kernelOnly  []netip.Addr // the addresses with Path.KernelOnly
+	withARP     []netip.Addr // the addresses with Path.WithARP
+	scope       announceScope
+	lingerUntil time.Time // the VIP is still announced until this time after a handover
+	withdrawnAt time.Time
 
-	joining time.Time // when this host began preparing to announce the VIP; zero if it is not preparing
-	leaving time.Time // when better hosts began to serve the VIP; zero if there are none
-	gaveWay bool      // the VIP was withdrawn because of this host's health, and has not been announced since
-	servers []Server  // the list that was last passed to Config.Serve; must not be modified
+	joiningSince       time.Time // when this host began preparing to announce the VIP; zero if it is not preparing
+	leavingSince       time.Time // when better hosts began to serve the VIP; zero if there are none
+	withdrawnForHealth bool      // the VIP was withdrawn because of this host's health, and has not been announced since
+	servers            []Server  // the list that was last passed to Config.Serve; must not be modified
 }
 
 // readPaths caches the results of Routers.Path, because a VIP may have a thousand addresses.
-func (m *machine) readPaths(u *vipState) {
-	all := Path{Excluded: len(u.Addresses) > 0}
-	u.bgp.kernelOnly = nil
-	for _, a := range u.Addresses {
+func (m *machine) readPaths(vip *vipState) {
+	combined := Path{Excluded: len(vip.Addresses) > 0}
+	vip.bgp.kernelOnly = nil
+	for _, a := range vip.Addresses {
 		p := m.Routers.Path(a.IP)
-		if all.Refusal == "" {
-			all.Refusal = p.Refusal
+		if combined.Refusal == "" {
+			combined.Refusal = p.Refusal
 		}
-		all.Excluded = all.Excluded && p.Excluded
-		all.Connected = all.Connected || p.Connected
-		all.Impeded = all.Impeded || p.Impeded
+		combined.Excluded = combined.Excluded && p.Excluded
+		combined.Connected = combined.Connected || p.Connected
+		combined.Impeded = combined.Impeded || p.Impeded
 		if p.KernelOnly {
-			all.KernelOnly = true
-			u.bgp.kernelOnly = append(u.bgp.kernelOnly, a.IP)
+			combined.KernelOnly = true
+			vip.bgp.kernelOnly = append(vip.bgp.kernelOnly, a.IP)
 		}
 	}
-	u.bgp.path = all
+	vip.bgp.path = combined
 }
 
 // readARPPaths is readPaths for the mode ByARP. It ignores a missing BGP session, because clients on the local link need none.
-func (m *machine) readPathsOfARP(u *vipState) {
-	u.bgp.path = Path{}
-	u.bgp.withARP = nil
-	for _, a := range u.Addresses {
+func (m *machine) readARPPaths(vip *vipState) {
+	vip.bgp.path = Path{}
+	vip.bgp.withARP = nil
+	for _, a := range vip.Addresses {
 		if p := m.Routers.Path(a.IP); p.WithARP {
-			u.bgp.withARP = append(u.bgp.withARP, a.IP)
-			u.bgp.path.Impeded = u.bgp.path.Impeded || p.Impeded
+			vip.bgp.withARP = append(vip.bgp.withARP, a.IP)
+			vip.bgp.path.Impeded = vip.bgp.path.Impeded || p.Impeded
 		}
 	}
 }
 
 // updateImpeded marks a VIP that this host cannot fully serve, either according to Config.Impeded or according to its BGP path.
-func (m *machine) updateImpeded(u *vipState) {
-	u.impeded = slices.Contains(m.Impeded, u.Name) || u.bgp.path.Impeded
+func (m *machine) updateImpeded(vip *vipState) {
+	vip.impeded = slices.Contains(m.Impeded, vip.Name) || vip.bgp.path.Impeded
 }
 
 // pathObstacle returns why this host cannot announce the VIP, or "" if it can. A missing BGP session is tolerated if this host runs
 // alone, or if it has the VIP and no other host could take it. A router that restarts gracefully then gets the routes back as soon as
 // the session returns.
-func (m *machine) pathObstacle(u *vipState) string {
-	switch p := u.bgp.path; {
+func (m *machine) pathObstacle(vip *vipState) string {
+	switch p := vip.bgp.path; {
 	case p.Excluded:
 		return "its advertisements name other hosts"
 	case p.Refusal != "":
 		return p.Refusal
-	case p.Connected, m.Members == 0 && len(m.members) == 0, u.state == Active && !m.anotherCan(u):
+	case p.Connected, m.Members == 0 && len(m.members) == 0, vip.state == Active && !m.anotherHostCanServe(vip):
 		return ""
 	}
 	return "no BGP session carries it: see 'headgate bgp status'"
 }
 
 // anotherHostCanServe reports whether another live host of the group could serve the VIP.
-func (m *machine) anotherCan(u *vipState) bool {
-	for _, p := range m.members {
-		if p.alive && p.can(p.state.find(u.id)) {
+func (m *machine) anotherHostCanServe(vip *vipState) bool {
+	for _, peer := range m.members {
+		if peer.alive && peer.canOwn(peer.state.find(vip.id)) {
 			return true
 		}
 	}
@@ -134,18 +134,18 @@ func (m *machine) anotherCan(u *vipState) bool {
 // wantedScope decides which addresses of the VIP to announce. If the proxy is dead, addresses that need it are withdrawn at once, even
 // if no other host can serve them. A proxy that is merely unresponsive, for example on a busy machine, may still serve clients. So its
 // addresses stay announced until a ready host announces them.
-func (m *machine) extentOf(u *vipState, now time.Time) extent {
+func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	switch {
-	case u.onLink() && len(u.bgp.withARP) > 0:
-		return everything
-	case !u.Mode.BGP(), u.state != Active && !now.Before(u.bgp.lingers):
-		return nothing
-	case m.healthFor(u).Ready, m.health.Why == Silent && !m.servedAbove(u, unfit):
-		return everything
-	case m.health.Why != Forbidden && u.bgp.path.KernelOnly:
-		return kernelOnly
+	case vip.isActiveOnLink() && len(vip.bgp.withARP) > 0:
+		return announceAll
+	case !vip.Mode.BGP(), vip.state != Active && !now.Before(vip.bgp.lingerUntil):
+		return announceNone
+	case m.healthFor(vip).Ready, m.health.Why == Silent && !m.isAnnouncedAbove(vip, tierNotReady):
+		return announceAll
+	case m.health.Why != Forbidden && vip.bgp.path.KernelOnly:
+		return announceKernelOnly
 	}
-	return nothing
+	return announceNone
 }
 
 // advertise passes the announced addresses to Routers if they may have changed.
@@ -153,12 +153,12 @@ func (m *machine) advertise(now time.Time) {
 	if m.Routers == nil || !m.settled && m.advertised == nil {
 		return // still starting: an empty announcement would make routers drop the routes of the previous process
 	}
-	for _, u := range m.vipStates {
-		if e := m.extentOf(u, now); e != u.bgp.extent {
-			if e < u.bgp.extent {
-				u.bgp.withdrawn = now
+	for _, vip := range m.vipStates {
+		if scope := m.wantedScope(vip, now); scope != vip.bgp.scope {
+			if scope < vip.bgp.scope {
+				vip.bgp.withdrawnAt = now
 			}
-			u.bgp.extent = e
+			vip.bgp.scope = scope
 			m.readvertise = true
 		}
 	}
@@ -166,25 +166,25 @@ func (m *machine) advertise(now time.Time) {
 		return
 	}
 	m.readvertise = false
-	if list := m.announced(); m.advertised == nil || !slices.Equal(list, m.advertised) {
+	if list := m.announcedAddresses(); m.advertised == nil || !slices.Equal(list, m.advertised) {
 		m.advertised = list
 		m.Routers.Announce(list)
 	}
 }
 
-func (m *machine) announced() []netip.Addr {
+func (m *machine) announcedAddresses() []netip.Addr {
 	list := []netip.Addr{}
-	for _, u := range m.vipStates {
+	for _, vip := range m.vipStates {
 		switch {
-		case u.bgp.extent == nothing:
-		case !u.Mode.BGP():
-			list = append(list, u.bgp.withARP...)
-		case u.bgp.extent == everything:
-			for _, a := range u.Addresses {
+		case vip.bgp.scope == announceNone:
+		case !vip.Mode.BGP():
+			list = append(list, vip.bgp.withARP...)
+		case vip.bgp.scope == announceAll:
+			for _, a := range vip.Addresses {
 				list = append(list, a.IP)
 			}
 		default:
-			list = append(list, u.bgp.kernelOnly...)
+			list = append(list, vip.bgp.kernelOnly...)
 		}
 	}
 	return list
@@ -192,10 +192,10 @@ func (m *machine) announced() []netip.Addr {
 
 // converging reports that routers may still send packets of a VIP that this host has given up.
 func (u *vipState) converging(now time.Time) bool {
-	return u.state != Active && (u.bgp.extent != nothing || now.Before(u.bgp.withdrawn.Add(overlap)))
+	return u.state != Active && (u.bgp.scope != announceNone || now.Before(u.bgp.withdrawnAt.Add(convergenceTime)))
 }
 
 // deadlines returns the times at which the state machine must check this VIP again. The caller ignores times in the past.
 func (b *bgpState) deadlines() [4]time.Time {
-	return [...]time.Time{b.lingers, b.withdrawn.Add(overlap), b.joining.Add(joinDelay), b.leaving.Add(leaveDelay)}
+	return [...]time.Time{b.lingerUntil, b.withdrawnAt.Add(convergenceTime), b.joiningSince.Add(joinDelay), b.leavingSince.Add(leaveDelay)}
 }

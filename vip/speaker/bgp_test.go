@@ -17,34 +17,34 @@ import (
 
 // simRouters is the fake BGP side of one host. Its routes count as withdrawn when the host's process ends.
 type simRouters struct {
-	host       *simHost
-	down       bool
-	bfdFailed  bool
-	withARP    netip.Addr // the address for which Path sets WithARP
-	kernelOnly netip.Addr // the address that works without the proxy
-	routes     []netip.Addr
-	first      []netip.Addr // the first announcement of the current process; nil before it
-	servers    map[string][]Server
+	host        *simHost
+	sessionDown bool
+	bfdFailed   bool
+	withARP     netip.Addr // the address for which Path sets WithARP
+	kernelOnly  netip.Addr // the address that works without the proxy
+	routes      []netip.Addr
+	firstRoutes []netip.Addr // the first announcement of the current process; nil before it
+	servers     map[string][]Server
 }
 
 func (r *simRouters) Announce(addresses []netip.Addr) {
-	if r.routes = addresses; r.first == nil {
-		r.first = addresses
+	if r.routes = addresses; r.firstRoutes == nil {
+		r.firstRoutes = addresses
 	}
 }
 
 func (r *simRouters) Path(a netip.Addr) Path {
 	return Path{
-		Connected: !r.down && r.host.linkUp, KernelOnly: a == r.kernelOnly,
-		WithARP: a == r.withARP, Impeded: r.bfdFailed || r.down && a == r.withARP,
+		Connected: !r.sessionDown && r.host.linkUp, KernelOnly: a == r.kernelOnly,
+		WithARP: a == r.withARP, Impeded: r.bfdFailed || r.sessionDown && a == r.withARP,
 	}
 }
 
 func (r *simRouters) serve(vip string, servers []Server) { r.servers[vip] = servers }
 
 // setSessionDown also makes the host read all paths again, so tests call it with false after changing another field.
-func (r *simRouters) set(down bool) {
-	r.down = down
+func (r *simRouters) setSessionDown(down bool) {
+	r.sessionDown = down
 	r.host.command(func(m *machine) { m.linksStale = true })
 }
 
@@ -55,9 +55,9 @@ func (h *simHost) announces(a netip.Addr) bool {
 func (h *simHost) drain() { h.command(func(m *machine) { m.draining = true }) }
 func (h *simHost) stop()  { h.command(func(m *machine) { m.stop(h.clock()) }) }
 
-func by(mode Mode) func(*VIP) { return func(v *VIP) { v.Mode = mode } }
+func withMode(mode Mode) func(*VIP) { return func(v *VIP) { v.Mode = mode } }
 
-func (w *world) announcers(a netip.Addr) (list []*simHost) {
+func (w *simulation) announcers(a netip.Addr) (list []*simHost) {
 	for _, h := range w.hosts {
 		if h.announces(a) {
 			list = append(list, h)
@@ -67,24 +67,24 @@ func (w *world) announcers(a netip.Addr) (list []*simHost) {
 }
 
 // announcedBy returns the condition that exactly these hosts announce the first address of the first VIP.
-func (w *world) announcedBy(hosts ...*simHost) func() bool {
+func (w *simulation) announcedBy(hosts ...*simHost) func() bool {
 	return func() bool { return slices.Equal(w.announcers(w.vips[0].Addresses[0].IP), hosts) }
 }
 
 // startBGPGroup starts the given number of hosts, and lets them settle.
-func routed(t *testing.T, hosts int, vips ...VIP) *world {
-	w := newWorld(t, 1, hosts, vips...)
-	for _, h := range w.hosts {
+func startBGPGroup(t *testing.T, hosts int, vips ...VIP) *simulation {
+	sim := newSimulation(t, 1, hosts, vips...)
+	for _, h := range sim.hosts {
 		h.start()
 	}
-	w.run(2 * time.Second)
-	clear(w.gaps)
-	return w
+	sim.run(2 * time.Second)
+	clear(sim.longestOutage)
+	return sim
 }
 
 // viewOf returns the role that h believes the other host to have for the first VIP, or the zero Server if it has none.
-func (h *simHost) sees(other *simHost) Server {
-	for _, s := range h.routers.servers[h.w.vips[0].Name] {
+func (h *simHost) viewOf(other *simHost) Server {
+	for _, s := range h.routers.servers[h.sim.vips[0].Name] {
 		if s.Host == other.name {
 			return s
 		}
@@ -93,94 +93,94 @@ func (h *simHost) sees(other *simHost) Server {
 }
 
 func TestAllHealthyHostsAnnounce(t *testing.T) {
-	w := routed(t, MaxHosts, vip("198.51.100.1", by(ByAll)), vip("192.0.2.10"))
-	w.until("all announce", 0, w.announcedBy(w.hosts...))
-	w.quiet(time.Second)
-	if len(w.holders(w.vips[0])) > 0 || w.cache[w.vips[0].Addresses[0].IP] != nil {
-		w.fail("the BGP VIP is configured on an interface, or is in an ARP cache")
+	sim := startBGPGroup(t, MaxHosts, newVIP("198.51.100.1", withMode(ByAll)), newVIP("192.0.2.10"))
+	sim.runUntil("all announce", 0, sim.announcedBy(sim.hosts...))
+	sim.wantStable(time.Second)
+	if len(sim.holders(sim.vips[0])) > 0 || sim.arpCache[sim.vips[0].Addresses[0].IP] != nil {
+		sim.fail("the BGP VIP is configured on an interface, or is in an ARP cache")
 	}
-	if len(w.owners(w.vips[1])) != 1 || len(w.announcers(w.vips[1].Addresses[0].IP)) > 0 {
-		w.fail("the ARP VIP does not have exactly one owner, or is announced by BGP")
+	if len(sim.owners(sim.vips[1])) != 1 || len(sim.announcers(sim.vips[1].Addresses[0].IP)) > 0 {
+		sim.fail("the ARP VIP does not have exactly one owner, or is announced by BGP")
 	}
-	w.hosts[0].proxy = false
-	w.until("a dead proxy withdraws", 60*time.Millisecond, w.announcedBy(w.hosts[1:]...))
-	if err := w.hosts[1].machine.move(w.hosts[1].clock(), "198.51.100.1", w.hosts[2].name); err == nil {
-		w.fail("a VIP without an owner was moved")
+	sim.hosts[0].proxyUp = false
+	sim.runUntil("a dead proxy withdraws", 60*time.Millisecond, sim.announcedBy(sim.hosts[1:]...))
+	if err := sim.hosts[1].machine.move(sim.hosts[1].clock(), "198.51.100.1", sim.hosts[2].name); err == nil {
+		sim.fail("a VIP without an owner was moved")
 	}
 }
 
 // A host restarts. It must keep running until routers have processed its withdrawal. Afterwards it must tell the other hosts that it
 // is joining before it announces the VIP, so that they can prepare for redistributed connections.
 func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
-	w := routed(t, 3, vip("198.51.100.1", by(ByAll)))
-	h := w.hosts[0]
+	sim := startBGPGroup(t, 3, newVIP("198.51.100.1", withMode(ByAll)))
+	h := sim.hosts[0]
 	h.stop()
-	w.until("a withdrawal", time.Second, w.announcedBy(w.hosts[1:]...))
-	if took := w.until("the process ends", time.Second, func() bool { return h.machine == nil }); took < overlap*9/10 {
-		w.fail("it ended %s after its withdrawal", took)
+	sim.runUntil("a withdrawal", time.Second, sim.announcedBy(sim.hosts[1:]...))
+	if took := sim.runUntil("the process ends", time.Second, func() bool { return h.machine == nil }); took < convergenceTime*9/10 {
+		sim.fail("it ended %s after its withdrawal", took)
 	}
-	w.run(time.Second)
-	if got := w.hosts[1].sees(h); got != (Server{h.name, Draining, true}) {
-		w.fail("a host that restarts is %+v", got)
+	sim.run(time.Second)
+	if got := sim.hosts[1].viewOf(h); got != (Server{h.name, Draining, true}) {
+		sim.fail("a host that restarts is %+v", got)
 	}
 	h.start()
-	w.until("joining", time.Second, func() bool { return w.hosts[1].sees(h).Role == Joining && w.hosts[2].sees(h).Role == Joining })
-	if took := w.until("all hosts announce again", time.Second, w.announcedBy(w.hosts...)); took < joinDelay*9/10 {
-		w.fail("it announced %s after the others heard of it", took)
+	sim.runUntil("joining", time.Second, func() bool { return sim.hosts[1].viewOf(h).Role == Joining && sim.hosts[2].viewOf(h).Role == Joining })
+	if took := sim.runUntil("all hosts announce again", time.Second, sim.announcedBy(sim.hosts...)); took < joinDelay*9/10 {
+		sim.fail("it announced %s after the others heard of it", took)
 	}
-	w.run(time.Second)
+	sim.run(time.Second)
 	h.kill()
-	w.until("a killed host is out", 20*time.Millisecond, func() bool { return w.hosts[1].sees(h) == Server{} })
-	w.noGap()
+	sim.runUntil("a killed host is out", 20*time.Millisecond, func() bool { return sim.hosts[1].viewOf(h) == Server{} })
+	sim.wantNoOutage()
 }
 
-func TestPlannedChangesLeaveNoGap(t *testing.T) {
+func TestPlannedChangesCauseNoOutage(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
-		w := routed(t, 2, vip("198.51.100.1", by(mode)))
-		a, b := w.hosts[0], w.hosts[1]
+		sim := startBGPGroup(t, 2, newVIP("198.51.100.1", withMode(mode)))
+		a, b := sim.hosts[0], sim.hosts[1]
 		a.drain()
 		b.drain()
-		w.run(time.Second)
+		sim.run(time.Second)
 		b.command(func(m *machine) { m.undrain() })
-		w.until("the host that is not drained has it", time.Second, w.announcedBy(b))
+		sim.runUntil("the host that is not drained has it", time.Second, sim.announcedBy(b))
 		b.stop()
-		w.until("the drained host is better than none", 2*time.Second, func() bool { return b.machine == nil && w.announcedBy(a)() })
+		sim.runUntil("the drained host is better than none", 2*time.Second, func() bool { return b.machine == nil && sim.announcedBy(a)() })
 		b.start()
-		w.until("the restarted host has it again", 2*time.Second, w.announcedBy(b))
+		sim.runUntil("the restarted host has it again", 2*time.Second, sim.announcedBy(b))
 		a.command(func(m *machine) { m.undrain() })
-		b.has(grade.Network)
-		w.until("the host that reaches the nodes has it", 4*time.Second, w.announcedBy(a))
-		w.quietAfter(time.Second, 2*time.Second)
-		w.noGap()
+		b.setFaults(grade.Network)
+		sim.runUntil("the host that reaches the nodes has it", 4*time.Second, sim.announcedBy(a))
+		sim.wantStableAfter(time.Second, 2*time.Second)
+		sim.wantNoOutage()
 	}
 }
 
 func TestOldOwnerWithdrawsAfterTheNewOneAnnounces(t *testing.T) {
-	w := routed(t, 2, vip("198.51.100.1", by(ByOwner)))
-	old := w.announcers(w.vips[0].Addresses[0].IP)[0]
+	sim := startBGPGroup(t, 2, newVIP("198.51.100.1", withMode(ByOwner)))
+	old := sim.announcers(sim.vips[0].Addresses[0].IP)[0]
 	old.drain()
-	w.until("both announce", 50*time.Millisecond, w.announcedBy(w.hosts...))
-	if took := w.until("a withdrawal", time.Second, w.announcedBy(w.other(old))); took < overlap*9/10 {
-		w.fail("both announced for %s", took)
+	sim.runUntil("both announce", 50*time.Millisecond, sim.announcedBy(sim.hosts...))
+	if took := sim.runUntil("a withdrawal", time.Second, sim.announcedBy(sim.hostAfter(old))); took < convergenceTime*9/10 {
+		sim.fail("both announced for %s", took)
 	}
-	w.other(old).powerOff()
-	w.until("a takeover", 170*time.Millisecond, w.announcedBy(old))
+	sim.hostAfter(old).powerOff()
+	sim.runUntil("a takeover", 170*time.Millisecond, sim.announcedBy(old))
 }
 
 func TestHostWithoutASessionIsNotReliedOn(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
-		w := routed(t, 2, vip("198.51.100.1", by(mode)))
-		a := w.announcers(w.vips[0].Addresses[0].IP)[0]
-		b := w.other(a)
-		a.routers.set(true)
-		w.until("the other host has it", 20*time.Millisecond, w.announcedBy(b))
+		sim := startBGPGroup(t, 2, newVIP("198.51.100.1", withMode(mode)))
+		a := sim.announcers(sim.vips[0].Addresses[0].IP)[0]
+		b := sim.hostAfter(a)
+		a.routers.setSessionDown(true)
+		sim.runUntil("the other host has it", 20*time.Millisecond, sim.announcedBy(b))
 		b.drain()
-		w.run(time.Second)
-		w.until("a drain leaves it there", 0, w.announcedBy(b))
-		b.routers.set(true)
-		w.quiet(time.Second)
-		b.routers.set(false)
-		w.until("the route is back with the session", 0, w.announcedBy(b))
+		sim.run(time.Second)
+		sim.runUntil("a drain leaves it there", 0, sim.announcedBy(b))
+		b.routers.setSessionDown(true)
+		sim.wantStable(time.Second)
+		b.routers.setSessionDown(false)
+		sim.runUntil("the route is back with the session", 0, sim.announcedBy(b))
 	}
 }
 
@@ -188,25 +188,25 @@ func TestHostWithoutASessionIsNotReliedOn(t *testing.T) {
 // serves by itself stays announced.
 func TestProxiesThatCannotServe(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
-		v := vip("198.51.100.1", by(mode))
+		v := newVIP("198.51.100.1", withMode(mode))
 		web, forwarded := v.Addresses[0].IP, netip.MustParseAddr("198.51.100.9")
 		v.Addresses = append(v.Addresses, Address{IP: forwarded})
-		w := routed(t, 2, v)
-		for _, h := range w.hosts {
-			h.hangs, h.routers.kernelOnly = true, forwarded
-			h.routers.set(false)
+		sim := startBGPGroup(t, 2, v)
+		for _, h := range sim.hosts {
+			h.proxyHangs, h.routers.kernelOnly = true, forwarded
+			h.routers.setSessionDown(false)
 		}
-		w.quietAfter(time.Second, time.Second)
-		if len(w.announcers(web)) == 0 {
-			w.fail("%s: all proxies are silent, and nobody announces", mode)
+		sim.wantStableAfter(time.Second, time.Second)
+		if len(sim.announcers(web)) == 0 {
+			sim.fail("%s: all proxies are silent, and nobody announces", mode)
 		}
-		for _, h := range w.hosts {
-			h.proxy = false
+		for _, h := range sim.hosts {
+			h.proxyUp = false
 		}
-		w.until("dead proxies withdraw", 60*time.Millisecond, w.announcedBy())
-		w.run(time.Second)
-		if len(w.announcers(forwarded)) == 0 {
-			w.fail("%s: an address that needs no proxy was withdrawn", mode)
+		sim.runUntil("dead proxies withdraw", 60*time.Millisecond, sim.announcedBy())
+		sim.run(time.Second)
+		if len(sim.announcers(forwarded)) == 0 {
+			sim.fail("%s: an address that needs no proxy was withdrawn", mode)
 		}
 	}
 }
@@ -215,112 +215,112 @@ func TestProxiesThatCannotServe(t *testing.T) {
 // announcement must contain the VIP, even if the session is not up yet.
 func TestLoneHostRestartsWithItsRoutes(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
-		w := routed(t, 1, vip("198.51.100.1", by(mode)))
-		h := w.hosts[0]
+		sim := startBGPGroup(t, 1, newVIP("198.51.100.1", withMode(mode)))
+		h := sim.hosts[0]
 		h.stop()
 		if h.machine != nil || len(h.routers.routes) != 1 {
-			w.fail("%s: it did not stop at once with its route", mode)
+			sim.fail("%s: it did not stop at once with its route", mode)
 		}
-		h.routers.down = true
+		h.routers.sessionDown = true
 		h.start()
-		w.run(time.Second)
-		if len(h.routers.first) != 1 {
-			w.fail("%s: the first announcement is %v", mode, h.routers.first)
+		sim.run(time.Second)
+		if len(h.routers.firstRoutes) != 1 {
+			sim.fail("%s: the first announcement is %v", mode, h.routers.firstRoutes)
 		}
 	}
 }
 
 // One host serves a VIP by ARP, as release 0.2 always does, and the other announces the same VIP by BGP. Each must act as if alone.
 func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
-	arp := vip("192.0.2.10")
-	w := newWorld(t, 1, 2, arp)
-	w.hosts[0].start()
-	w.vips = []VIP{vip("192.0.2.10", by(ByAll))}
-	w.hosts[1].start()
-	w.run(2 * time.Second)
-	w.quiet(2 * time.Second)
-	if !slices.Equal(w.holders(arp), []election.Host{"edge1"}) || !w.announcedBy(w.hosts[1])() {
-		w.fail("the address is on the link at %v", w.holders(arp))
+	arp := newVIP("192.0.2.10")
+	sim := newSimulation(t, 1, 2, arp)
+	sim.hosts[0].start()
+	sim.vips = []VIP{newVIP("192.0.2.10", withMode(ByAll))}
+	sim.hosts[1].start()
+	sim.run(2 * time.Second)
+	sim.wantStable(2 * time.Second)
+	if !slices.Equal(sim.holders(arp), []election.Host{"edge1"}) || !sim.announcedBy(sim.hosts[1])() {
+		sim.fail("the address is on the link at %v", sim.holders(arp))
 	}
-	if w.hosts[0].machine.lifetime != w.timing.Lasting {
-		w.fail("a host that cannot take the VIP over counts as one that can")
+	if sim.hosts[0].machine.lifetime != sim.timing.LongLifetime {
+		sim.fail("a host that cannot take the VIP over counts as one that can")
 	}
 }
 
 // After 20 random faults and their repair, all hosts must announce the ECMP VIP, and exactly one host the other VIP.
 func TestRandomFaultsWithBGP(t *testing.T) {
-	first, n := seeds(t)
+	first, n := seedRange(t)
 	all := append(faults(),
-		fault{"session down", func(_ *world, h, _ *simHost) { h.routers.set(true) }},
-		fault{"session up", func(_ *world, h, _ *simHost) { h.routers.set(false) }})
+		fault{"session down", func(_ *simulation, h, _ *simHost) { h.routers.setSessionDown(true) }},
+		fault{"session up", func(_ *simulation, h, _ *simHost) { h.routers.setSessionDown(false) }})
 	for seed := first; seed < first+n/3; seed++ {
 		r := rand.New(rand.NewPCG(seed, 2))
-		w := newWorld(t, seed, 2+r.IntN(3), vip("198.51.100.1", by(ByAll)), vip("198.51.100.2", by(ByOwner)))
-		w.note("seed %d", seed)
-		w.repair()
+		sim := newSimulation(t, seed, 2+r.IntN(3), newVIP("198.51.100.1", withMode(ByAll)), newVIP("198.51.100.2", withMode(ByOwner)))
+		sim.addTrace("seed %d", seed)
+		sim.repair()
 		for range 20 {
-			f, h := all[r.IntN(len(all))], w.hosts[r.IntN(len(w.hosts))]
-			w.note("%s: %s", f.name, h.name)
-			f.do(w, h, w.other(h))
-			w.run(w.between(0, time.Second))
+			f, h := all[r.IntN(len(all))], sim.hosts[r.IntN(len(sim.hosts))]
+			sim.addTrace("%s: %s", f.name, h.name)
+			f.do(sim, h, sim.hostAfter(h))
+			sim.run(sim.randomDuration(0, time.Second))
 		}
 		for range 2 { // twice, because a delayed fault may take effect after the first repair
-			w.run(5 * time.Second)
-			w.repair()
+			sim.run(5 * time.Second)
+			sim.repair()
 		}
-		for _, h := range w.hosts {
-			h.routers.set(false)
+		for _, h := range sim.hosts {
+			h.routers.setSessionDown(false)
 		}
-		w.quietAfter(skipPause+2*time.Second, 2*time.Second)
-		if !w.announcedBy(w.hosts...)() || len(w.announcers(w.vips[1].Addresses[0].IP)) != 1 {
-			w.fail("seed %d: the wrong hosts announce", seed)
+		sim.wantStableAfter(skipPause+2*time.Second, 2*time.Second)
+		if !sim.announcedBy(sim.hosts...)() || len(sim.announcers(sim.vips[1].Addresses[0].IP)) != 1 {
+			sim.fail("seed %d: the wrong hosts announce", seed)
 		}
 	}
 }
 
 func TestOwnerOfARPAlsoAnnouncesByBGP(t *testing.T) {
-	w := routed(t, 2, vip("192.0.2.10"))
-	for _, h := range w.hosts {
-		h.routers.withARP = w.vips[0].Addresses[0].IP
-		h.routers.set(false)
+	sim := startBGPGroup(t, 2, newVIP("192.0.2.10"))
+	for _, h := range sim.hosts {
+		h.routers.withARP = sim.vips[0].Addresses[0].IP
+		h.routers.setSessionDown(false)
 	}
-	w.run(100 * time.Millisecond)
-	first := w.hosts[slices.IndexFunc(w.hosts, func(h *simHost) bool { return w.ownedBy(h)() })]
-	second := w.other(first)
-	w.until("the owner announces", 0, w.announcedBy(first))
+	sim.run(100 * time.Millisecond)
+	first := sim.hosts[slices.IndexFunc(sim.hosts, func(h *simHost) bool { return sim.ownedBy(h)() })]
+	second := sim.hostAfter(first)
+	sim.runUntil("the owner announces", 0, sim.announcedBy(first))
 
-	first.routers.set(true)
-	w.until("the host with a session takes over", time.Second, w.announcedBy(second))
-	w.until("it answers ARP, too", time.Second, w.ownedBy(second))
+	first.routers.setSessionDown(true)
+	sim.runUntil("the host with a session takes over", time.Second, sim.announcedBy(second))
+	sim.runUntil("it answers ARP, too", time.Second, sim.ownedBy(second))
 	if len(first.routers.routes) > 0 {
-		w.fail("the old owner would still announce %v", first.routers.routes)
+		sim.fail("the old owner would still announce %v", first.routers.routes)
 	}
 
-	second.routers.set(true)
-	w.quietAfter(time.Second, 5*time.Second)
-	w.until("ARP goes on without any session", 0, w.ownedBy(second))
+	second.routers.setSessionDown(true)
+	sim.wantStableAfter(time.Second, 5*time.Second)
+	sim.runUntil("ARP goes on without any session", 0, sim.ownedBy(second))
 }
 
 func TestHostWithFailedBFDAnnouncesOnlyAsLastResort(t *testing.T) {
 	for _, mode := range []Mode{ByAll, ByOwner} {
-		w := routed(t, 2, vip("198.51.100.1", by(mode)))
+		sim := startBGPGroup(t, 2, newVIP("198.51.100.1", withMode(mode)))
 		setBFDFailed := func(h *simHost, failed bool) {
 			h.routers.bfdFailed = failed
-			h.routers.set(false)
+			h.routers.setSessionDown(false)
 		}
-		first := w.announcers(w.vips[0].Addresses[0].IP)[0]
-		second := w.other(first)
+		first := sim.announcers(sim.vips[0].Addresses[0].IP)[0]
+		second := sim.hostAfter(first)
 		setBFDFailed(first, true)
-		w.until("the host with working BFD announces alone", time.Second, w.announcedBy(second))
-		w.quietAfter(time.Second, 10*time.Second)
+		sim.runUntil("the host with working BFD announces alone", time.Second, sim.announcedBy(second))
+		sim.wantStableAfter(time.Second, 10*time.Second)
 
 		setBFDFailed(second, true)
-		w.quietAfter(time.Second, 10*time.Second)
+		sim.wantStableAfter(time.Second, 10*time.Second)
 		setBFDFailed(first, false)
-		w.until("the recovered host announces alone", 2*time.Second, w.announcedBy(first))
-		w.noGap()
+		sim.runUntil("the recovered host announces alone", 2*time.Second, sim.announcedBy(first))
+		sim.wantNoOutage()
 
 		first.kill()
-		w.until("a host with failed BFD is better than none", 2*time.Second, w.announcedBy(second))
+		sim.runUntil("a host with failed BFD is better than none", 2*time.Second, sim.announcedBy(second))
 	}
 }

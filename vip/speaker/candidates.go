@@ -9,44 +9,44 @@ import (
 )
 
 // obstacle returns why this host cannot own the virtual IP (VIP), or "" if it can. The health of the proxy is checked elsewhere.
-func (m *machine) obstacle(u *vipState, now time.Time) string {
-	for _, name := range u.interfaces {
-		switch l := m.links[name]; {
-		case !l.Up:
+func (m *machine) obstacle(vip *vipState, now time.Time) string {
+	for _, name := range vip.interfaces {
+		switch link := m.links[name]; {
+		case !link.Up:
 			return name + " is down or does not exist"
-		case u.bare && l.Mute != "":
-			return l.Mute
+		case vip.onlyIPv4Slash32 && link.UnreachableReason != "":
+			return link.UnreachableReason
 		}
 	}
 	switch {
-	case len(u.Addresses) == 0:
+	case len(vip.Addresses) == 0:
 		return "none of its addresses is known to be free"
-	case u.released:
+	case vip.released:
 		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
-	case now.Before(u.blocked):
+	case now.Before(vip.blockedUntil):
 		return "the kernel refused its addresses"
-	case u.Mode.BGP():
-		return m.pathObstacle(u)
+	case vip.Mode.BGP():
+		return m.pathObstacle(vip)
 	}
 	return ""
 }
 
 // candidates lists the hosts that take part in the election of the VIP's owner: this host, and the other live hosts (members) that are
 // configured for the VIP. A member that has ignored a handover offer counts as not ready for a while.
-func (m *machine) candidates(u *vipState, now time.Time) []election.Candidate {
-	list := []election.Candidate{m.self(u, now)}
-	hosts := append(make([]served.Host, 0, MaxHosts), m.ownHost(u))
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		if !p.alive || e == nil {
+func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate {
+	list := []election.Candidate{m.ownCandidate(vip, now)}
+	hosts := append(make([]served.Host, 0, MaxHosts), m.ownHost(vip))
+	for _, peer := range m.members {
+		peerEntry := peer.state.find(vip.id)
+		if !peer.alive || peerEntry == nil {
 			continue
 		}
-		hosts = append(hosts, m.memberHost(p, e))
-		since, able := p.able[u.id]
+		hosts = append(hosts, m.memberHost(peer, peerEntry))
+		since, able := peer.ableSince[vip.id]
 		list = append(list, election.Candidate{
-			Host: p.host, Priority: e.Priority, Draining: p.state.Draining,
-			Ready:   able && !now.Before(u.skipped[p.host]),
-			Settled: able && now.Sub(since) >= u.PreemptDelay,
+			Host: peer.host, Priority: peerEntry.Priority, Draining: peer.state.Draining,
+			Ready:   able && !now.Before(vip.skipped[peer.host]),
+			Settled: able && now.Sub(since) >= vip.PreemptDelay,
 		})
 	}
 	setLevels(list, hosts)
@@ -69,38 +69,38 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 }
 
 // ownCandidate returns this host as a candidate.
-func (m *machine) self(u *vipState, now time.Time) election.Candidate {
+func (m *machine) ownCandidate(vip *vipState, now time.Time) election.Candidate {
 	return election.Candidate{
-		Host: m.Host, Priority: u.priority(), Draining: m.draining, Settled: true,
-		Ready: m.healthFor(u).Ready && (u.state == Active || m.obstacle(u, now) == ""),
+		Host: m.Host, Priority: vip.priority(), Draining: m.draining, Settled: true,
+		Ready: m.healthFor(vip).Ready && (vip.state == Active || m.obstacle(vip, now) == ""),
 	}
 }
 
 // strongestLiveOwner is like strongestOwner, for all live members.
-func (m *machine) strongest(u *vipState) (*member, *entry) {
-	return m.owning(u, func(p *member) bool { return p.alive })
+func (m *machine) strongestLiveOwner(vip *vipState) (*member, *entry) {
+	return m.strongestOwner(vip, func(peer *member) bool { return peer.alive })
 }
 
 // strongestOwner returns the member that reports owning the VIP, with its entry for the VIP, or nil if there is none. It considers
 // only members for which include is true. If several report ownership, the highest term wins, and then the election rank. The term is
 // a counter that rises with each change of owner.
-func (m *machine) owning(u *vipState, which func(*member) bool) (*member, *entry) {
+func (m *machine) strongestOwner(vip *vipState, include func(*member) bool) (*member, *entry) {
 	var best *member
-	var claimed *entry
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		if e == nil || e.Claim != claimActive || !which(p) {
+	var bestEntry *entry
+	for _, peer := range m.members {
+		peerEntry := peer.state.find(vip.id)
+		if peerEntry == nil || peerEntry.Claim != claimActive || !include(peer) {
 			continue
 		}
-		if best == nil || e.Term > claimed.Term || e.Term == claimed.Term && better(u, p, e, best.host, claimed.Priority) {
-			best = p
-			claimed = e
+		if best == nil || peerEntry.Term > bestEntry.Term || peerEntry.Term == bestEntry.Term && ranksBefore(vip, peer, peerEntry, best.host, bestEntry.Priority) {
+			best = peer
+			bestEntry = peerEntry
 		}
 	}
-	return best, claimed
+	return best, bestEntry
 }
 
 // ranksBefore reports whether peer ranks before the other host in the election.
-func better(u *vipState, p *member, e *entry, other election.Host, priority uint8) bool {
-	return election.Better(u.Name, election.Candidate{Host: p.host, Priority: e.Priority}, election.Candidate{Host: other, Priority: priority})
+func ranksBefore(vip *vipState, peer *member, peerEntry *entry, other election.Host, otherPriority uint8) bool {
+	return election.Better(vip.Name, election.Candidate{Host: peer.host, Priority: peerEntry.Priority}, election.Candidate{Host: other, Priority: otherPriority})
 }

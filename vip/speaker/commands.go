@@ -13,99 +13,99 @@ import (
 // any host of the group. The other hosts (members) learn of a move through a request in this host's published state.
 
 // pendingRequest is a move request that this host publishes until it expires.
-type outgoing struct {
+type pendingRequest struct {
 	request
-	till time.Time
+	expires time.Time
 }
 
 // undrain makes this host a normal candidate for all VIPs again, including VIPs that the administrator has released.
 func (m *machine) undrain() {
 	m.draining = false
-	for _, u := range m.vipStates {
-		u.released = false
+	for _, target := range m.vipStates {
+		target.released = false
 	}
 }
 
 func (m *machine) stop(now time.Time) {
-	if m.stopping.IsZero() {
-		m.stopping = now
+	if m.stoppingSince.IsZero() {
+		m.stoppingSince = now
 		m.Log.Info("stopping: the VIPs are handed over")
 	}
 }
 
 // findVIP looks up a VIP by its name or by one of its IP addresses.
 func (m *machine) findVIP(name string) (*vipState, error) {
-	for _, u := range m.vipStates {
-		if u.Name == name || slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP.String() == name }) {
-			return u, nil
+	for _, target := range m.vipStates {
+		if target.Name == name || slices.ContainsFunc(target.Addresses, func(a Address) bool { return a.IP.String() == name }) {
+			return target, nil
 		}
 	}
 	names := make([]string, len(m.vipStates))
-	for i, u := range m.vipStates {
-		names[i] = u.Name
+	for i, target := range m.vipStates {
+		names[i] = target.Name
 	}
 	return nil, fmt.Errorf("no VIP is called %q: write one of %q", name, names)
 }
 
 // move starts a handover of the VIP to the given host. This host may be the current owner, the destination, or neither.
-func (m *machine) move(now time.Time, vip string, to election.Host) error {
-	u, err := m.findVIP(vip)
+func (m *machine) move(now time.Time, vipName string, to election.Host) error {
+	target, err := m.findVIP(vipName)
 	if err != nil {
 		return err
 	}
-	if u.Mode == ByAll {
-		return fmt.Errorf("%s has no owner, because all healthy hosts announce it: 'headgate drain' or 'headgate vip release' withdraws it from a host", u.Name)
+	if target.Mode == ByAll {
+		return fmt.Errorf("%s has no owner, because all healthy hosts announce it: 'headgate drain' or 'headgate vip release' withdraws it from a host", target.Name)
 	}
-	if err := m.canMoveTo(u, to, now); err != nil {
-		return fmt.Errorf("%s cannot be moved to %s: %w", u.Name, to, err)
+	if err := m.checkMoveTarget(target, to, now); err != nil {
+		return fmt.Errorf("%s cannot be moved to %s: %w", target.Name, to, err)
 	}
 	if to == m.Host {
-		u.released = false
+		target.released = false
 	}
-	owner, _ := m.strongest(u)
+	owner, _ := m.strongestLiveOwner(target)
 	switch {
-	case u.state == Active && to == m.Host:
-		m.pin(u)
-	case u.state != Active && owner == nil && to == m.Host: // the VIP has no owner who would need a request
+	case target.state == Active && to == m.Host:
+		m.pin(target)
+	case target.state != Active && owner == nil && to == m.Host: // the VIP has no owner who would need a request
 	default:
-		if u.state == Active {
-			u.want(to, now)
+		if target.state == Active {
+			target.requestMove(to, now)
 		}
 		// Publish the request even if this host is the owner. If the destination has released the VIP, the request undoes that.
 		m.nonce = hash32(fmt.Sprint(m.boot, m.nonce))
-		m.requests = append(m.requests, outgoing{request{m.nonce, u.id, hostID(to)}, now.Add(requestLasts)})
+		m.requests = append(m.requests, pendingRequest{request{m.nonce, target.id, hostID(to)}, now.Add(moveRequestLifetime)})
 		m.requests = m.requests[max(0, len(m.requests)-maxRequests):]
 	}
 	return nil
 }
 
 // checkMoveTarget returns an error that explains why the host cannot take the VIP, or nil if it can.
-func (m *machine) canMoveTo(u *vipState, to election.Host, now time.Time) error {
+func (m *machine) checkMoveTarget(target *vipState, to election.Host, now time.Time) error {
 	if to == m.Host {
 		switch {
-		case !m.healthFor(u).Ready:
+		case !m.healthFor(target).Ready:
 			return fmt.Errorf("its proxy is not ready: %s", m.health.Reason)
 		case m.draining:
 			return fmt.Errorf("it is draining: undrain it first")
 		}
-		if why := m.obstacle(u, now); why != "" && !u.released {
+		if why := m.obstacle(target, now); why != "" && !target.released {
 			return fmt.Errorf("%s", why)
 		}
 		return nil
 	}
-	p := m.members[to]
-	if p == nil {
+	peer := m.members[to]
+	if peer == nil {
 		return fmt.Errorf("no host of that name is known: write one of %q", append(slices.Sorted(maps.Keys(m.members)), m.Host))
 	}
-	e := p.state.find(u.id)
+	peerEntry := peer.state.find(target.id)
 	switch {
-	case !p.alive:
-		return fmt.Errorf("nothing is heard of it: %s", p.reason)
-	case e == nil:
+	case !peer.alive:
+		return fmt.Errorf("nothing is heard of it: %s", peer.reason)
+	case peerEntry == nil:
 		return fmt.Errorf("it does not have this VIP in its configuration")
-	case p.state.Draining || p.state.Leaving:
+	case peer.state.Draining || peer.state.Leaving:
 		return fmt.Errorf("it is draining or stopping")
-	case !p.readyFor(e):
+	case !peer.readyFor(peerEntry):
 		return fmt.Errorf("its proxy is not ready")
 	}
 	// peerEntry.Able is not checked. It is false if the host has released the VIP, but the move request will undo that.
@@ -113,35 +113,35 @@ func (m *machine) canMoveTo(u *vipState, to election.Host, now time.Time) error 
 }
 
 // release makes this host give up the VIP and not take it again, until undrain or a move to this host.
-func (m *machine) release(vip string) error {
-	u, err := m.findVIP(vip)
+func (m *machine) release(vipName string) error {
+	target, err := m.findVIP(vipName)
 	if err != nil {
 		return err
 	}
-	u.released = true
+	target.released = true
 	return nil
 }
 
 // handleMoveRequest carries out a move that the administrator has ordered on the host peer.
-func (m *machine) requested(now time.Time, p *member, r request) {
-	for _, u := range m.vipStates {
-		if u.id != r.VIP {
+func (m *machine) handleMoveRequest(now time.Time, peer *member, r request) {
+	for _, target := range m.vipStates {
+		if target.id != r.VIP {
 			continue
 		}
 		if hostID(m.Host) == r.To {
-			u.released = false
+			target.released = false
 			continue
 		}
 		for _, to := range m.members {
-			if to.id != r.To || u.state != Active {
+			if to.id != r.To || target.state != Active {
 				continue
 			}
-			m.Log.Info("a move is asked for", "vip", u.Name, "to", to.host, "by", p.host)
-			if err := m.canMoveTo(u, to.host, now); err != nil {
-				m.Log.Warn("the move cannot be done", "vip", u.Name, "to", to.host, "err", err)
+			m.Log.Info("a move is asked for", "vip", target.Name, "to", to.host, "by", peer.host)
+			if err := m.checkMoveTarget(target, to.host, now); err != nil {
+				m.Log.Warn("the move cannot be done", "vip", target.Name, "to", to.host, "err", err)
 				continue
 			}
-			u.want(to.host, now)
+			target.requestMove(to.host, now)
 		}
 	}
 }

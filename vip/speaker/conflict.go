@@ -16,92 +16,92 @@ import (
 // A member is another host of the group. A member becomes "quiet" when its heartbeats are overdue, and "silent" when they time out.
 
 // startProbe probes the VIP's addresses in the background. The returned token identifies the result in handleProbeResult.
-func (m *machine) startProbe(u *vipState) probing {
-	m.token++
-	m.probe(probe{token: m.token, vip: u.id, addresses: u.Addresses})
-	return probing{token: m.token}
+func (m *machine) startProbe(vip *vipState) runningProbe {
+	m.probeToken++
+	m.launchProbe(probe{token: m.probeToken, vip: vip.id, addresses: vip.Addresses})
+	return runningProbe{token: m.probeToken}
 }
 
 // handleProbeResult passes a result to the code that started the probe. It ignores results whose token is no longer expected.
-func (m *machine) probed(now time.Time, r probeResult) {
-	for _, u := range m.vipStates {
+func (m *machine) handleProbeResult(now time.Time, result probeResult) {
+	for _, vip := range m.vipStates {
 		switch {
-		case u.id != r.vip:
-		case u.group != nil && u.group.probe.token == r.token:
-			m.probedPending(u, now, r)
-		case u.probe.token == r.token:
-			u.probe = probing{}
-			m.probedFree(u, now, r)
-		case u.early.token == r.token:
-			u.early.token = 0
-			u.early.free = r.err == nil && m.foreign(r) == nil
-		case u.check.token == r.token:
-			u.check = probing{}
-			m.checked(u, now, r)
+		case vip.id != result.vip:
+		case vip.group != nil && vip.group.probe.token == result.token:
+			m.handlePendingProbe(vip, now, result)
+		case vip.probe.token == result.token:
+			vip.probe = runningProbe{}
+			m.handleTakeoverProbe(vip, now, result)
+		case vip.early.token == result.token:
+			vip.early.token = 0
+			vip.early.free = result.err == nil && m.otherResponder(result) == nil
+		case vip.rivalProbe.token == result.token:
+			vip.rivalProbe = runningProbe{}
+			m.handleRivalProbe(vip, now, result)
 		}
 	}
 }
 
 // probeEarly probes a VIP once when its owner becomes quiet, if this host is next in rank. If the owner then becomes silent, the
 // failover need not wait for a probe.
-func (m *machine) probeEarly(u *vipState, owner *member, now time.Time) {
-	if !owner.quiet.After(u.early.began) || now.Sub(owner.quiet) >= earlyLasts {
+func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
+	if !owner.quietSince.After(vip.early.began) || now.Sub(owner.quietSince) >= earlyProbeValidity {
 		return
 	}
-	next := election.Rank(u.Name, slices.DeleteFunc(m.candidates(u, now), func(c election.Candidate) bool { return c.Host == owner.host }))
+	next := election.Rank(vip.Name, slices.DeleteFunc(m.candidates(vip, now), func(c election.Candidate) bool { return c.Host == owner.host }))
 	if len(next) == 0 || next[0].Host != m.Host {
 		return
 	}
-	u.early = early{owner: owner.host, began: now, token: m.startProbe(u).token}
+	vip.early = earlyProbe{owner: owner.host, began: now, token: m.startProbe(vip).token}
 }
 
 // useEarlyProbe is called after the owner has become silent, and reports whether the early probe has found the VIP free. If the early
 // probe is still running, it becomes the regular probe.
-func (m *machine) probedEarly(u *vipState, now time.Time) bool {
-	e := u.early
-	owner, _ := m.owning(u, func(p *member) bool { return !p.alive })
-	if owner == nil || owner.host != e.owner || e.began.Before(owner.quiet) || now.Sub(e.began) >= earlyLasts {
+func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
+	e := vip.early
+	owner, _ := m.strongestOwner(vip, func(peer *member) bool { return !peer.alive })
+	if owner == nil || owner.host != e.owner || e.began.Before(owner.quietSince) || now.Sub(e.began) >= earlyProbeValidity {
 		return false
 	}
-	u.early.owner = "" // an early probe is used only once
+	vip.early.owner = "" // an early probe is used only once
 	if e.token != 0 {
-		u.probe = probing{e.token}
-		u.early.token = 0
+		vip.probe = runningProbe{e.token}
+		vip.early.token = 0
 	}
-	return e.free && m.stillFree(u, now)
+	return e.free && m.mayStillTake(vip, now)
 }
 
 // handleTakeoverProbe takes an unowned VIP if no other machine has responded to the probe.
-func (m *machine) probedFree(u *vipState, now time.Time, r probeResult) {
-	if u.state != Backup {
+func (m *machine) handleTakeoverProbe(vip *vipState, now time.Time, result probeResult) {
+	if vip.state != Backup {
 		return
 	}
-	if u.group != nil {
-		r.answers = m.withhold(u, r)
+	if vip.group != nil {
+		result.responses = m.excludeOccupied(vip, result)
 	}
-	occupant := m.foreign(r)
+	occupant := m.otherResponder(result)
 	switch {
 	case occupant != nil:
-		m.refuse(u, now, occupant)
-	case r.err != nil:
-		u.nextProbe = now.Add(probeRetry)
-		m.Log.Warn("cannot probe for another owner of the VIP: it is not taken", "vip", u.Name, "err", r.err)
-	case m.stillFree(u, now):
-		m.take(u, now, m.vacancy(u, now).change)
+		m.postponeTakeover(vip, now, occupant)
+	case result.err != nil:
+		vip.nextProbe = now.Add(probeRetry)
+		m.Log.Warn("cannot probe for another owner of the VIP: it is not taken", "vip", vip.Name, "err", result.err)
+	case m.mayStillTake(vip, now):
+		m.takeOwnership(vip, now, m.assessVacancy(vip, now).stateChange)
 	}
 }
 
 // otherResponder returns the MAC address of another machine that has responded to the probe, or nil.
-func (m *machine) foreign(r probeResult) net.HardwareAddr {
-	for _, a := range r.answers {
-		if !m.own(a.hardware) {
+func (m *machine) otherResponder(result probeResult) net.HardwareAddr {
+	for _, a := range result.responses {
+		if !m.isOwnMAC(a.hardware) {
 			return a.hardware
 		}
 	}
 	return nil
 }
 
-func (m *machine) own(hardware net.HardwareAddr) bool {
+func (m *machine) isOwnMAC(hardware net.HardwareAddr) bool {
 	for _, l := range m.links {
 		if bytes.Equal(l.HardwareAddr, hardware) {
 			return true
@@ -111,42 +111,42 @@ func (m *machine) own(hardware net.HardwareAddr) bool {
 }
 
 // mayStillTake repeats the checks for taking the VIP, because the situation may have changed during the probe.
-func (m *machine) stillFree(u *vipState, now time.Time) bool {
-	owner, _ := m.strongest(u)
-	_, turn := m.claimDelay(u, now)
+func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
+	owner, _ := m.strongestLiveOwner(vip)
+	_, isCandidate := m.claimDelay(vip, now)
 	// If two hosts probe at once, the better-ranked host proceeds. The temporary token makes claimedByOther treat this host as still
 	// probing, so that it compares the ranks.
-	u.probe.token = m.token
-	first := !m.claimedByOther(u, now)
-	u.probe.token = 0
-	return owner == nil && turn && first && m.healthFor(u).Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
+	vip.probe.token = m.probeToken
+	hasPrecedence := !m.claimedByOther(vip, now)
+	vip.probe.token = 0
+	return owner == nil && isCandidate && hasPrecedence && m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
 }
 
 // postponeTakeover leaves a VIP to the machine that responds for it, and schedules another probe with backoff.
-func (m *machine) refuse(u *vipState, now time.Time, occupant net.HardwareAddr) {
-	p := m.memberWith(occupant)
+func (m *machine) postponeTakeover(vip *vipState, now time.Time, occupant net.HardwareAddr) {
+	peer := m.memberWithMAC(occupant)
 	longest := maxProbePause
-	if p == nil {
+	if peer == nil {
 		longest = maxForeignPause
 	}
-	u.pause = min(max(probePause, u.pause*3/2), longest)
-	u.nextProbe = now.Add(u.pause)
-	if bytes.Equal(u.occupant, occupant) {
+	vip.probeBackoff = min(max(probePause, vip.probeBackoff*3/2), longest)
+	vip.nextProbe = now.Add(vip.probeBackoff)
+	if bytes.Equal(vip.occupant, occupant) {
 		return
 	}
-	u.occupant = occupant
-	if p != nil {
-		m.Log.Warn("the owner says nothing and still answers for the VIP: it is not taken", "vip", u.Name, "peer", p.host, "hardware", text(occupant))
+	vip.occupant = occupant
+	if peer != nil {
+		m.Log.Warn("the owner says nothing and still answers for the VIP: it is not taken", "vip", vip.Name, "peer", peer.host, "hardware", macString(occupant))
 		return
 	}
 	m.Log.Warn("a machine that is not a member has the VIP's address: it is not taken; 'headgate vip status' says what to do",
-		"vip", u.Name, "hardware", text(occupant))
+		"vip", vip.Name, "hardware", macString(occupant))
 }
 
-func (m *machine) memberWith(hardware net.HardwareAddr) *member {
-	for _, p := range m.members {
-		if p.has(hardware) {
-			return p
+func (m *machine) memberWithMAC(hardware net.HardwareAddr) *member {
+	for _, peer := range m.members {
+		if peer.hasMAC(hardware) {
+			return peer
 		}
 	}
 	return nil
@@ -154,88 +154,88 @@ func (m *machine) memberWith(hardware net.HardwareAddr) *member {
 
 // handleConflict defends a VIP that another machine announces (RFC 5227 section 2.4 (b)). It never gives the VIP up, because a forged
 // announcement must not move the VIP. If the sender may be a silent member, it schedules a probe for handleRivalProbe.
-func (m *machine) conflict(now time.Time, c Conflict) {
-	for _, u := range m.vipStates {
-		if u.state != Active || !u.has(c.IP) || m.own(c.HardwareAddr) {
+func (m *machine) handleConflict(now time.Time, c Conflict) {
+	for _, vip := range m.vipStates {
+		if vip.state != Active || !vip.hasIP(c.IP) || m.isOwnMAC(c.HardwareAddr) {
 			continue
 		}
-		p := m.memberWith(c.HardwareAddr)
-		if p != nil && p.alive && (p.host == u.offer.to || m.outranks(u, p)) {
+		peer := m.memberWithMAC(c.HardwareAddr)
+		if peer != nil && peer.alive && (peer.host == vip.offer.to || m.hasNewerClaim(vip, peer)) {
 			continue // a normal handover: the new owner's announcement may arrive before its heartbeat
 		}
-		u.conflicts++
-		u.rival = bytes.Clone(c.HardwareAddr)
+		vip.conflicts++
+		vip.rival = bytes.Clone(c.HardwareAddr)
 		// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires.
-		if p == nil || !p.proven || !now.Before(u.contested) {
-			m.logConflict(u, now, p)
+		if peer == nil || !peer.crashed || !now.Before(vip.contestedUntil) {
+			m.logConflict(vip, now, peer)
 		}
-		u.defend = later(now, u.announced.Add(defenceGap))
-		if p == nil && m.healthFor(u).Ready || p != nil && p.alive {
+		vip.defendAt = later(now, vip.lastAnnounced.Add(defenceGap))
+		if peer == nil && m.healthFor(vip).Ready || peer != nil && peer.alive {
 			continue
 		}
-		u.contest(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
-		if u.checkAt.IsZero() && u.check.token == 0 {
-			u.checkAt = later(now, u.announced.Add(checkGap))
+		vip.markContested(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
+		if vip.rivalProbeAt.IsZero() && vip.rivalProbe.token == 0 {
+			vip.rivalProbeAt = later(now, vip.lastAnnounced.Add(rivalProbeDelay))
 		}
 	}
 }
 
 // hasNewerClaim reports whether the member owns the VIP with a higher term. The term rises with each change of owner.
-func (m *machine) outranks(u *vipState, p *member) bool {
-	e := p.state.find(u.id)
-	return e != nil && e.Claim == claimActive && e.Term > u.term
+func (m *machine) hasNewerClaim(vip *vipState, peer *member) bool {
+	e := peer.state.find(vip.id)
+	return e != nil && e.Claim == claimActive && e.Term > vip.term
 }
 
-func (m *machine) logConflict(u *vipState, now time.Time, p *member) {
-	if now.Sub(u.conflictLogged) < conflictLogGap && !u.conflictLogged.IsZero() {
+func (m *machine) logConflict(vip *vipState, now time.Time, peer *member) {
+	if now.Sub(vip.conflictLogged) < conflictLogGap && !vip.conflictLogged.IsZero() {
 		return
 	}
-	u.conflictLogged = now
+	vip.conflictLogged = now
 	var host election.Host
-	if p != nil {
-		host = p.host
+	if peer != nil {
+		host = peer.host
 	}
-	m.Log.Warn("another machine announces a VIP that this host owns: it is answered", "vip", u.Name,
-		"hardware", text(u.rival), "peer", host, "conflicts", u.conflicts)
+	m.Log.Warn("another machine announces a VIP that this host owns: it is answered", "vip", vip.Name,
+		"hardware", macString(vip.rival), "peer", host, "conflicts", vip.conflicts)
 }
 
 // handleRivalProbe handles the probe that checks whether another machine responds for a VIP that this host owns. If two members get no
 // heartbeats from each other, the better-ranked member keeps the VIP. The other gives it up, and probes until the responses stop.
-func (m *machine) checked(u *vipState, now time.Time, r probeResult) {
-	hardware := m.foreign(r)
-	if u.state != Active || hardware == nil {
+func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeResult) {
+	hardware := m.otherResponder(result)
+	if vip.state != Active || hardware == nil {
 		return
 	}
-	p := m.memberWith(hardware)
-	expected := p != nil && p.proven && now.Before(u.contested) // the kernel of the crashed previous owner still responds
-	if expected || p != nil && p.alive {
+	peer := m.memberWithMAC(hardware)
+	expected := peer != nil && peer.crashed && now.Before(vip.contestedUntil) // the kernel of the crashed previous owner still responds
+	if expected || peer != nil && peer.alive {
 		return
 	}
-	u.rival = hardware
-	u.conflicts++
-	m.logConflict(u, now, p)
-	u.contest(now, contestedEvery)
-	if m.keeps(u, p) {
+	vip.rival = hardware
+	vip.conflicts++
+	m.logConflict(vip, now, peer)
+	vip.markContested(now, contestedEvery)
+	if m.winsConflict(vip, peer) {
 		return
 	}
-	c := change{to: Backup, reason: RivalAnswers, detail: text(hardware)}
-	if p != nil {
-		c.member = p.host
+	c := stateChange{to: Backup, reason: RivalAnswers, detail: macString(hardware)}
+	if peer != nil {
+		c.member = peer.host
 	}
-	m.giveUp(u, now, c)
-	u.occupant = hardware
-	u.nextProbe = now.Add(probePause)
+	m.giveUp(vip, now, c)
+	vip.occupant = hardware
+	vip.nextProbe = now.Add(probePause)
 }
 
 // winsConflict reports whether this host keeps a VIP for which another machine responds. Against a member that is configured for the
 // VIP, this host must be able to serve it and have the better rank. Against an unknown machine (peer is nil), it gives way only if it
 // cannot serve, because that machine may be a member whose heartbeats have never arrived.
-func (m *machine) keeps(u *vipState, p *member) bool {
-	if p == nil {
-		return m.healthFor(u).Ready
+func (m *machine) winsConflict(vip *vipState, peer *member) bool {
+	if peer == nil {
+		return m.healthFor(vip).Ready
 	}
-	e := p.state.find(u.id)
-	return e == nil || m.healthFor(u).Ready && !better(u, p, e, m.Host, u.priority())
+	e := peer.state.find(vip.id)
+	return e == nil || m.healthFor(vip).Ready && !ranksBefore(vip, peer, e, m.Host, vip.priority())
 }
 
 func later(a, b time.Time) time.Time {

@@ -17,50 +17,50 @@ import (
 //   - A probe is an ARP or NDP query that shows whether another machine still responds for the VIP.
 
 // decide updates this host's state for a VIP. reconcile then applies the result to the kernel.
-func (m *machine) decide(u *vipState, now time.Time) {
+func (m *machine) decide(vip *vipState, now time.Time) {
 	switch {
-	case u.state == Init: // nothing is decided until the start-up wait ends
-	case u.Mode == ByAll:
-		m.decideShared(u, now)
-	case u.state == Active:
-		m.decideActive(u, now)
+	case vip.state == Init: // nothing is decided until the start-up wait ends
+	case vip.Mode == ByAll:
+		m.decideECMP(vip, now)
+	case vip.state == Active:
+		m.decideActive(vip, now)
 	default:
-		m.decideBackup(u, now)
+		m.decideBackup(vip, now)
 	}
 }
 
 // decideActive gives the VIP up when it must, and offers it when another host should have it.
-func (m *machine) decideActive(u *vipState, now time.Time) {
-	rival, claimed := m.strongest(u)
+func (m *machine) decideActive(vip *vipState, now time.Time) {
+	rival, ownerEntry := m.strongestLiveOwner(vip)
 	if rival != nil {
-		if why := m.yields(u, rival, claimed, now); why != "" {
-			c := change{to: Backup, reason: why, member: rival.host}
+		if why := m.reasonToYield(vip, rival, ownerEntry, now); why != "" {
+			c := stateChange{to: Backup, reason: why, member: rival.host}
 			if why == ProxyNotReady {
 				c.detail = m.health.Reason
 			}
-			m.giveUp(u, now, c)
+			m.giveUp(vip, now, c)
 			return
 		}
 	} else {
-		u.conflictSince = time.Time{}
+		vip.conflictSince = time.Time{}
 	}
-	if why := m.obstacle(u, now); why != "" && !u.released {
-		m.giveUp(u, now, change{to: Backup, reason: LinkDown, detail: why})
+	if why := m.obstacle(vip, now); why != "" && !vip.released {
+		m.giveUp(vip, now, stateChange{to: Backup, reason: LinkDown, detail: why})
 		return
 	}
-	if !u.checkAt.IsZero() && !now.Before(u.checkAt) && u.check.token == 0 {
-		u.checkAt = time.Time{}
-		u.check = m.startProbe(u)
+	if !vip.rivalProbeAt.IsZero() && !now.Before(vip.rivalProbeAt) && vip.rivalProbe.token == 0 {
+		vip.rivalProbeAt = time.Time{}
+		vip.rivalProbe = m.startProbe(vip)
 	}
-	if !m.healthFor(u).Ready {
-		u.outranked = time.Time{}
-		u.unsteady = time.Time{}
-		m.evacuate(u, now)
+	if !m.healthFor(vip).Ready {
+		vip.outrankedSince = time.Time{}
+		vip.lessSteadySince = time.Time{}
+		m.evacuate(vip, now)
 		return
 	}
-	u.unready = time.Time{}
-	u.evacuation = evacuation{}
-	m.updateOffer(u, now)
+	vip.unreadySince = time.Time{}
+	vip.evacuation = evacuation{}
+	m.updateOffer(vip, now)
 }
 
 // reasonToYield resolves a conflict between two owners. It returns why this host gives up the VIP, or "" if it keeps the VIP.
@@ -68,41 +68,41 @@ func (m *machine) decideActive(u *vipState, now time.Time) {
 // The owner with the lower term gives up at once; with equal terms, the rank decides. If the rival should give up but does not, it is
 // not receiving this host's heartbeats. After conflictTimeout, the rank decides regardless of the term. If the rival still stays, it
 // may not know of this host at all, so this host gives up after unheardTimeout.
-func (m *machine) yields(u *vipState, rival *member, claimed *entry, now time.Time) Reason {
-	rivalRanksFirst := better(u, rival, claimed, m.Host, u.priority())
+func (m *machine) reasonToYield(vip *vipState, rival *member, ownerEntry *entry, now time.Time) Reason {
+	rivalRanksFirst := ranksBefore(vip, rival, ownerEntry, m.Host, vip.priority())
 	switch {
-	case claimed.Term > u.term && u.offer.to == rival.host && !u.unready.IsZero():
+	case ownerEntry.Term > vip.term && vip.offer.to == rival.host && !vip.unreadySince.IsZero():
 		return ProxyNotReady
-	case claimed.Term > u.term && u.offer.to == rival.host:
+	case ownerEntry.Term > vip.term && vip.offer.to == rival.host:
 		return HandedOver
-	case claimed.Term > u.term:
+	case ownerEntry.Term > vip.term:
 		return HigherTerm
-	case claimed.Term == u.term && rivalRanksFirst:
+	case ownerEntry.Term == vip.term && rivalRanksFirst:
 		return LowerRank
 	}
-	if m.healthFor(u).Ready && !rival.readyFor(claimed) {
-		u.contest(now, contestedEvery)
+	if m.healthFor(vip).Ready && !rival.readyFor(ownerEntry) {
+		vip.markContested(now, contestedEvery)
 		return "" // the rival cannot serve, so it will give up once it sees this host respond for the VIP
 	}
-	if u.conflictSince.IsZero() || u.conflictHost != rival.host {
-		u.conflictSince = now
-		u.conflictHost = rival.host
-		u.scheduleAnnounces(now, 0) // a neighbour's cache may point to the rival
+	if vip.conflictSince.IsZero() || vip.conflictHost != rival.host {
+		vip.conflictSince = now
+		vip.conflictHost = rival.host
+		vip.scheduleAnnounces(now, 0) // a neighbour's cache may point to the rival
 	}
-	switch stays := now.Sub(u.conflictSince); {
-	case rivalRanksFirst && stays > conflictTimeout:
+	switch conflictAge := now.Sub(vip.conflictSince); {
+	case rivalRanksFirst && conflictAge > conflictTimeout:
 		return LowerRank
-	case stays > unheardTimeout:
+	case conflictAge > unheardTimeout:
 		return DeafRival
 	}
-	u.contest(now, contestedEvery)
+	vip.markContested(now, contestedEvery)
 	return ""
 }
 
 // evacuation tracks the handover of a VIP while this host's proxy cannot serve.
 type evacuation struct {
-	from  time.Time // when a successor became available; zero if there is none
-	alone bool      // at first, no other host could serve the VIP either
+	successorSince time.Time // when a successor became available; zero if there is none
+	hadNoSuccessor bool      // at first, no other host could serve the VIP either
 }
 
 // evacuate hands over a VIP because this host's proxy cannot serve. It first offers the VIP for a short time, so that the address is
@@ -110,50 +110,50 @@ type evacuation struct {
 //
 // If no other host can serve either, the VIP stays, for two reasons. Without an owner, clients would time out instead of being
 // refused. And a proxy that only seems to hang, for example on a busy machine, would stop getting traffic.
-func (m *machine) evacuate(u *vipState, now time.Time) {
-	if u.unready.IsZero() {
-		u.unready = now
-		u.offer = offer{}
-		u.evacuation = evacuation{}
+func (m *machine) evacuate(vip *vipState, now time.Time) {
+	if vip.unreadySince.IsZero() {
+		vip.unreadySince = now
+		vip.offer = offer{}
+		vip.evacuation = evacuation{}
 	}
-	to := election.Owner(election.Policy{VIP: u.Name}, m.candidates(u, now), "")
+	to := election.Owner(election.Policy{VIP: vip.Name}, m.candidates(vip, now), "")
 	if to == "" {
-		m.keepUnserved(u, now)
+		m.keepUnserved(vip, now)
 		return
 	}
-	if u.evacuation.from.IsZero() {
-		u.evacuation.from = now
+	if vip.evacuation.successorSince.IsZero() {
+		vip.evacuation.successorSince = now
 	}
-	passed := now.Sub(u.evacuation.from)
-	if u.evacuation.alone && m.health.Why == Silent {
+	passed := now.Sub(vip.evacuation.successorSince)
+	if vip.evacuation.hadNoSuccessor && m.health.Why == Silent {
 		passed -= commonStallGrace // all proxies were stalled and another has recovered, so give this host's proxy time to recover too
 	}
 	switch {
 	case passed < 0:
-	case u.offer.to != to: // always make an offer before giving up
-		u.offer = offer{to: to, at: now}
-	case now.Sub(u.offer.at) >= evacuationTimeout && !m.missesBeats(to, now):
-		m.giveUp(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
+	case vip.offer.to != to: // always make an offer before giving up
+		vip.offer = offer{to: to, at: now}
+	case now.Sub(vip.offer.at) >= evacuationTimeout && !m.isHeartbeatOverdue(to, now):
+		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
 	}
 }
 
 // keepUnserved keeps a VIP that no host is known to be able to serve. It gives the VIP up only if the administrator has released it,
 // if this host must not serve, or if the proxy is dead and a silent member might be able to serve.
-func (m *machine) keepUnserved(u *vipState, now time.Time) {
-	u.offer = offer{}
-	u.evacuation = evacuation{alone: true}
+func (m *machine) keepUnserved(vip *vipState, now time.Time) {
+	vip.offer = offer{}
+	vip.evacuation = evacuation{hadNoSuccessor: true}
 	switch {
-	case u.released:
-		m.giveUp(u, now, change{to: Backup, reason: Released, detail: "no other host can serve it"})
-	case m.health.Why == Forbidden, m.health.Why == Dead && m.unheard() && now.Sub(u.unready) >= evacuationTimeout:
-		m.giveUp(u, now, change{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
+	case vip.released:
+		m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
+	case m.health.Why == Forbidden, m.health.Why == Dead && m.hasSilentMember() && now.Sub(vip.unreadySince) >= evacuationTimeout:
+		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
 	}
 }
 
 // hasSilentMember reports whether a member sends no heartbeats, but is not known to have crashed.
-func (m *machine) unheard() bool {
-	for _, p := range m.members {
-		if !p.alive && !p.proven {
+func (m *machine) hasSilentMember() bool {
+	for _, peer := range m.members {
+		if !peer.alive && !peer.crashed {
 			return true
 		}
 	}
@@ -161,185 +161,185 @@ func (m *machine) unheard() bool {
 }
 
 // isHeartbeatOverdue reports whether a host has just missed heartbeats, and may soon be declared silent.
-func (m *machine) missesBeats(host election.Host, now time.Time) bool {
-	p := m.members[host]
-	return p != nil && !p.quiet.IsZero() && now.Sub(p.quiet) < earlyLasts
+func (m *machine) isHeartbeatOverdue(host election.Host, now time.Time) bool {
+	peer := m.members[host]
+	return peer != nil && !peer.quietSince.IsZero() && now.Sub(peer.quietSince) < earlyProbeValidity
 }
 
 // updateOffer offers the VIP to the host that the election or the administrator has chosen.
-func (m *machine) updateOffer(u *vipState, now time.Time) {
-	candidates := m.candidates(u, now)
-	policy := election.Policy{VIP: u.Name, NoPreempt: u.NoPreempt || u.sticky}
-	to := m.preferredOwner(u, policy, candidates, now)
-	if !m.stopping.IsZero() || u.released { // the VIP must leave this host, even if the only successor is draining
+func (m *machine) updateOffer(vip *vipState, now time.Time) {
+	candidates := m.candidates(vip, now)
+	policy := election.Policy{VIP: vip.Name, NoPreempt: vip.NoPreempt || vip.pinned}
+	to := m.preferredOwner(vip, policy, candidates, now)
+	if !m.stoppingSince.IsZero() || vip.released { // the VIP must leave this host, even if the only successor is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
 		to = election.Owner(policy, others, "")
 	}
-	if u.wanted != "" {
+	if vip.moveTarget != "" {
 		switch {
-		case ready(candidates, u.wanted):
-			to = u.wanted
+		case isReadyCandidate(candidates, vip.moveTarget):
+			to = vip.moveTarget
 		// not sooner, because a host that had released the VIP needs a moment to become a candidate again
-		case now.Sub(u.wantedAt) > requestLasts:
-			u.wanted = ""
+		case now.Sub(vip.moveRequestedAt) > moveRequestLifetime:
+			vip.moveTarget = ""
 		}
 	}
 	switch {
 	case to == m.Host || to == "":
-		u.offer = offer{}
-		if u.released {
-			m.giveUp(u, now, change{to: Backup, reason: Released, detail: "no other host can serve it"})
+		vip.offer = offer{}
+		if vip.released {
+			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
 		}
-	case u.offer.to != to:
-		u.offer = offer{to: to, at: now, manual: to == u.wanted}
-		m.Log.Debug("offering a VIP", "vip", u.Name, "to", to)
-	case now.Sub(u.offer.at) >= m.Timing.OfferTimeout:
-		m.Log.Warn("the successor does not take the VIP over: it stays, and the next one is asked", "vip", u.Name, "successor", to)
-		if u.skipped == nil {
-			u.skipped = map[election.Host]time.Time{}
+	case vip.offer.to != to:
+		vip.offer = offer{to: to, at: now, manual: to == vip.moveTarget}
+		m.Log.Debug("offering a VIP", "vip", vip.Name, "to", to)
+	case now.Sub(vip.offer.at) >= m.Timing.OfferTimeout:
+		m.Log.Warn("the successor does not take the VIP over: it stays, and the next one is asked", "vip", vip.Name, "successor", to)
+		if vip.skipped == nil {
+			vip.skipped = map[election.Host]time.Time{}
 		}
-		u.skipped[to] = now.Add(skipPause)
-		u.wanted = ""
-		u.offer = offer{}
-		m.updateOffer(u, now)
+		vip.skipped[to] = now.Add(skipPause)
+		vip.moveTarget = ""
+		vip.offer = offer{}
+		m.updateOffer(vip, now)
 	}
 }
 
-func ready(candidates []election.Candidate, host election.Host) bool {
+func isReadyCandidate(candidates []election.Candidate, host election.Host) bool {
 	return slices.ContainsFunc(candidates, func(c election.Candidate) bool { return c.Host == host && c.Ready })
 }
 
 // giveUp ends this host's ownership of a VIP.
-func (m *machine) giveUp(u *vipState, now time.Time, c change) {
+func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
 	// If no member has taken the VIP, record that it is free, so that it can be taken again without a probe. A host that was stalled or
 	// whose link was down cannot know that it is free.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
-		u.freed = freed{u.term, now, m.Host}
+		vip.lastRelease = releaseNotice{vip.term, now, m.Host}
 	}
-	u.reset()
-	m.change(u, now, c)
+	vip.reset()
+	m.changeState(vip, now, c)
 }
 
 // decideBackup takes the VIP when it is offered, or when it is free and this host is the best one for it.
-func (m *machine) decideBackup(u *vipState, now time.Time) {
-	owner, claimed := m.strongest(u)
-	able := m.healthFor(u).Ready && m.obstacle(u, now) == "" && m.stopping.IsZero()
+func (m *machine) decideBackup(vip *vipState, now time.Time) {
+	owner, ownerEntry := m.strongestLiveOwner(vip)
+	able := m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
 	if owner != nil {
-		u.freeSince = time.Time{}
-		u.probe = probing{}
-		u.nextProbe = time.Time{}
-		u.occupant = nil
-		if able && claimed.Offered == hostID(m.Host) && !declines(u, owner, claimed) {
-			c := change{to: Active, reason: HandedOver, member: owner.host}
-			if !owner.readyFor(claimed) {
+		vip.freeSince = time.Time{}
+		vip.probe = runningProbe{}
+		vip.nextProbe = time.Time{}
+		vip.occupant = nil
+		if able && ownerEntry.Offered == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry) {
+			c := stateChange{to: Active, reason: HandedOver, member: owner.host}
+			if !owner.readyFor(ownerEntry) {
 				c.reason = OwnerUnready
 			}
-			m.take(u, now, c)
-			if claimed.Manual {
-				m.pin(u)
+			m.takeOwnership(vip, now, c)
+			if ownerEntry.Manual {
+				m.pin(vip)
 			}
-		} else if able && m.ownerIgnoresUs(u, owner, now) {
-			m.take(u, now, change{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-		} else if able && !u.Mode.BGP() && !now.Before(m.graceUntil) {
-			m.probeEarly(u, owner, now)
+		} else if able && m.isOfferOverdue(vip, owner, now) {
+			m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
+		} else if able && !vip.Mode.BGP() && !now.Before(m.graceUntil) {
+			m.probeEarly(vip, owner, now)
 		}
 		return
 	}
-	if u.freeSince.IsZero() {
-		u.freeSince = now
+	if vip.freeSince.IsZero() {
+		vip.freeSince = now
 	}
 	if !able || now.Before(m.graceUntil) {
-		u.probe = probing{}
+		vip.probe = runningProbe{}
 		return
 	}
-	wait, isCandidate := m.claimDelay(u, now)
-	if !isCandidate || now.Before(u.freeSince.Add(wait)) {
+	wait, isCandidate := m.claimDelay(vip, now)
+	if !isCandidate || now.Before(vip.freeSince.Add(wait)) {
 		return
 	}
-	free := m.vacancy(u, now)
+	free := m.assessVacancy(vip, now)
 	switch {
-	case !free.probe, u.Mode.BGP(): // a BGP VIP cannot be probed, and two owners do no harm to it
-		if !m.adopting(u, now) {
-			m.take(u, now, free.change)
+	case !free.needsProbe, vip.Mode.BGP(): // a BGP VIP cannot be probed, and two owners do no harm to it
+		if !m.isMemberAdopting(vip, now) {
+			m.takeOwnership(vip, now, free.stateChange)
 		}
-	case m.probedEarly(u, now):
-		m.take(u, now, free.change)
-	case m.claimedByOther(u, now):
-		u.probe = probing{}
-	case u.probe.token == 0 && !now.Before(u.nextProbe):
-		u.probe = m.startProbe(u)
+	case m.useEarlyProbe(vip, now):
+		m.takeOwnership(vip, now, free.stateChange)
+	case m.claimedByOther(vip, now):
+		vip.probe = runningProbe{}
+	case vip.probe.token == 0 && !now.Before(vip.nextProbe):
+		vip.probe = m.startProbe(vip)
 	}
 }
 
 // isOfferOverdue reports whether the owner cannot serve the VIP, but has not offered it in time. The owner is then probably not
 // receiving this host's heartbeats, so this host takes the VIP without an offer.
-func (m *machine) ownerIgnoresUs(u *vipState, owner *member, now time.Time) bool {
-	wait, isCandidate := m.claimDelay(u, now)
-	if owner.readyFor(owner.state.find(u.id)) || !isCandidate {
-		u.ownerUnready = time.Time{}
+func (m *machine) isOfferOverdue(vip *vipState, owner *member, now time.Time) bool {
+	wait, isCandidate := m.claimDelay(vip, now)
+	if owner.readyFor(owner.state.find(vip.id)) || !isCandidate {
+		vip.ownerUnreadySince = time.Time{}
 		return false
 	}
-	if u.ownerUnready.IsZero() {
-		u.ownerUnready = now
+	if vip.ownerUnreadySince.IsZero() {
+		vip.ownerUnreadySince = now
 	}
-	return now.Sub(u.ownerUnready) >= ownerOfferTimeout+wait && !now.Before(m.graceUntil)
+	return now.Sub(vip.ownerUnreadySince) >= ownerOfferTimeout+wait && !now.Before(m.graceUntil)
 }
 
 // claimDelay returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best candidate does not
 // wait, and each further one waits claimStep longer.
-func (m *machine) claimDelay(u *vipState, now time.Time) (time.Duration, bool) {
-	ranked := election.Rank(u.Name, m.candidates(u, now))
-	at := slices.IndexFunc(ranked, func(c election.Candidate) bool { return c.Host == m.Host })
-	return time.Duration(at) * claimStep, at >= 0
+func (m *machine) claimDelay(vip *vipState, now time.Time) (time.Duration, bool) {
+	ranked := election.Rank(vip.Name, m.candidates(vip, now))
+	rank := slices.IndexFunc(ranked, func(c election.Candidate) bool { return c.Host == m.Host })
+	return time.Duration(rank) * claimStep, rank >= 0
 }
 
 // vacancy describes why a VIP has no owner, and how to take it safely.
 type vacancy struct {
-	change
-	probe   bool
-	contest time.Duration // how long the old owner's kernel may still respond, so that announcements must be repeated
+	stateChange
+	needsProbe bool
+	contestFor time.Duration // how long the old owner's kernel may still respond, so that announcements must be repeated
 }
 
-func (m *machine) vacancy(u *vipState, now time.Time) vacancy {
-	top := u.highestTerm()
-	if f := u.freed; f.term == top && f.host != "" && now.Sub(f.at) < releaseValidFor {
-		return vacancy{change: change{to: Active, reason: OwnerReleased, member: f.host}}
+func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
+	highestTerm := vip.highestTerm()
+	if f := vip.lastRelease; f.term == highestTerm && f.host != "" && now.Sub(f.at) < releaseValidFor {
+		return vacancy{stateChange: stateChange{to: Active, reason: OwnerReleased, member: f.host}}
 	}
-	owner, claimed := m.owning(u, func(p *member) bool { return !p.alive })
+	owner, ownerEntry := m.strongestOwner(vip, func(peer *member) bool { return !peer.alive })
 	switch {
 	case owner == nil:
-		return vacancy{change: change{to: Active, reason: Vacant}, probe: true}
-	case claimed.Term < top: // a later owner may still have it
-		return vacancy{change: change{to: Active, reason: Vacant}, probe: true, contest: m.Timing.Lasting}
+		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true}
+	case ownerEntry.Term < highestTerm: // a later owner may still have it
+		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true, contestFor: m.Timing.LongLifetime}
 	}
 	// Assume the long address lifetime unless the owner crashed with the short one. An owner that is cut off from the group switches to
 	// the long lifetime, and cannot report that.
-	lasts := m.Timing.Lasting
-	if owner.proven && !owner.state.Lasting {
-		lasts = m.Timing.Lifetime
+	lifetime := m.Timing.LongLifetime
+	if owner.crashed && !owner.state.LongLifetime {
+		lifetime = m.Timing.Lifetime
 	}
-	f := vacancy{change: change{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, probe: true, contest: lasts}
+	result := vacancy{stateChange: stateChange{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, needsProbe: true, contestFor: lifetime}
 	// After the owner's process has crashed, its kernel responds until the address expires, so a probe would only delay the failover.
 	// After that time, a response would come from another machine, so a probe is needed.
-	if owner.proven && now.Sub(owner.since) < lasts+kernelMargin {
-		f.reason = OwnerCrashed
-		f.probe = false
+	if owner.crashed && now.Sub(owner.since) < lifetime+kernelMargin {
+		result.reason = OwnerCrashed
+		result.needsProbe = false
 	}
-	return f
+	return result
 }
 
 // claimedByOther reports whether a member is about to take the VIP and has precedence. That is the case if the member is adopting the
 // VIP, if only the member is probing, or if both hosts are probing and the member has the better rank.
-func (m *machine) claimedByOther(u *vipState, now time.Time) bool {
-	if m.adopting(u, now) {
+func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
+	if m.isMemberAdopting(vip, now) {
 		return true
 	}
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		if !p.alive || e == nil || e.Claim != claimProbing || now.Sub(p.claiming[u.id]) > claimTimeout {
+	for _, peer := range m.members {
+		e := peer.state.find(vip.id)
+		if !peer.alive || e == nil || e.Claim != claimProbing || now.Sub(peer.claimingSince[vip.id]) > claimTimeout {
 			continue
 		}
-		if u.probe.token == 0 || better(u, p, e, m.Host, u.priority()) {
+		if vip.probe.token == 0 || ranksBefore(vip, peer, e, m.Host, vip.priority()) {
 			return true
 		}
 	}
@@ -347,10 +347,10 @@ func (m *machine) claimedByOther(u *vipState, now time.Time) bool {
 }
 
 // isMemberAdopting reports whether a member has just restarted with the VIP still in its kernel, and may keep it.
-func (m *machine) adopting(u *vipState, now time.Time) bool {
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		if p.alive && e != nil && e.Claim == claimAdopting && now.Sub(p.claiming[u.id]) <= claimTimeout {
+func (m *machine) isMemberAdopting(vip *vipState, now time.Time) bool {
+	for _, peer := range m.members {
+		e := peer.state.find(vip.id)
+		if peer.alive && e != nil && e.Claim == claimAdopting && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout {
 			return true
 		}
 	}
@@ -358,19 +358,19 @@ func (m *machine) adopting(u *vipState, now time.Time) bool {
 }
 
 // takeOwnership makes this host the owner, with a higher term than any that it has seen.
-func (m *machine) take(u *vipState, now time.Time, c change) {
+func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
 	free := vacancy{}
 	if c.reason == OwnerCrashed || c.reason == OwnerSilent || c.reason == Vacant {
-		free = m.vacancy(u, now)
+		free = m.assessVacancy(vip, now)
 	}
-	u.reset()
-	u.term = saturating(u.highestTerm())
-	u.takenAlone = m.alone()
-	u.moves++
-	u.announced = now
-	u.scheduleAnnounces(now, free.contest)
-	if (c.reason == OwnerCrashed || c.reason == Adopted) && !u.Mode.BGP() {
-		u.checkAt = now // the VIP was taken without a probe, so check now that no silent host responds for it
+	vip.reset()
+	vip.term = nextTerm(vip.highestTerm())
+	vip.takenAlone = m.isAlone()
+	vip.moves++
+	vip.lastAnnounced = now
+	vip.scheduleAnnounces(now, free.contestFor)
+	if (c.reason == OwnerCrashed || c.reason == Adopted) && !vip.Mode.BGP() {
+		vip.rivalProbeAt = now // the VIP was taken without a probe, so check now that no silent host responds for it
 	}
-	m.change(u, now, c)
+	m.changeState(vip, now, c)
 }

@@ -15,34 +15,34 @@ const (
 
 // serviceTier ranks hosts by their willingness to serve. A host announces a VIP unless a host in a higher tier announces it. The tier
 // does not depend on who announces, so two hosts never keep yielding to each other.
-type standing int
+type serviceTier int
 
 const (
-	unfit standing = iota // below every host whose proxy is ready
-	stopping
-	drained
-	inService // among these hosts, their health decides; see yieldsToHealthier
+	tierNotReady serviceTier = iota // below every host whose proxy is ready
+	tierStopping
+	tierDrained
+	tierInService // among these hosts, their health decides; see yieldsToHealthier
 )
 
-func standingOf(host *message) standing {
+func tierOf(host *message) serviceTier {
 	switch {
 	case host.Leaving:
-		return stopping
+		return tierStopping
 	case host.Draining:
-		return drained
+		return tierDrained
 	}
-	return inService
+	return tierInService
 }
 
-func (m *machine) standing() standing {
-	return standingOf(&message{Leaving: !m.stopping.IsZero(), Draining: m.draining})
+func (m *machine) ownTier() serviceTier {
+	return tierOf(&message{Leaving: !m.stoppingSince.IsZero(), Draining: m.draining})
 }
 
 // isAnnouncedAbove reports whether another ready host in a higher tier announces the VIP. With tierNotReady, any ready host counts.
-func (m *machine) servedAbove(u *vipState, s standing) bool {
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		if p.alive && e != nil && e.Claim == claimActive && p.readyFor(e) && standingOf(p.state) > s {
+func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
+	for _, peer := range m.members {
+		e := peer.state.find(vip.id)
+		if peer.alive && e != nil && e.Claim == claimActive && peer.readyFor(e) && tierOf(peer.state) > tier {
 			return true
 		}
 	}
@@ -51,88 +51,88 @@ func (m *machine) servedAbove(u *vipState, s standing) bool {
 
 // decideECMP starts or stops announcing the VIP. A withdrawal in favour of better hosts (HandedOver) waits for leaveDelay, and any
 // other withdrawal is immediate.
-func (m *machine) decideShared(u *vipState, now time.Time) {
-	if u.state == Active {
-		m.noteVerdict(u, m.sharedView(u).best, now)
+func (m *machine) decideECMP(vip *vipState, now time.Time) {
+	if vip.state == Active {
+		m.updateHandoverTimers(vip, m.buildECMPView(vip).best, now)
 	}
-	c, stays := m.withdrawal(u, now)
-	if stays || c.reason != HandedOver || u.state != Active {
-		u.bgp.leaving = time.Time{}
-	} else if u.bgp.leaving.IsZero() {
-		u.bgp.leaving = now
+	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now)
+	if shouldAnnounce || withdrawal.reason != HandedOver || vip.state != Active {
+		vip.bgp.leavingSince = time.Time{}
+	} else if vip.bgp.leavingSince.IsZero() {
+		vip.bgp.leavingSince = now
 	}
 	switch {
-	case u.state == Active && !stays && (c.reason != HandedOver || now.Sub(u.bgp.leaving) >= leaveDelay):
-		u.bgp.gaveWay = m.givesWay(u, now)
-		m.giveUp(u, now, c)
-	case u.state == Backup && stays && m.stopping.IsZero() && (m.healthFor(u).Ready || u.bgp.path.KernelOnly):
-		m.join(u, now)
+	case vip.state == Active && !shouldAnnounce && (withdrawal.reason != HandedOver || now.Sub(vip.bgp.leavingSince) >= leaveDelay):
+		vip.bgp.withdrawnForHealth = m.yieldsToHealthier(vip, now)
+		m.giveUp(vip, now, withdrawal)
+	case vip.state == Backup && shouldAnnounce && m.stoppingSince.IsZero() && (m.healthFor(vip).Ready || vip.bgp.path.KernelOnly):
+		m.join(vip, now)
 	default:
-		u.bgp.joining = time.Time{}
+		vip.bgp.joiningSince = time.Time{}
 	}
 }
 
 // checkWithdrawal reports whether this host should announce the VIP. If not, it also returns the state change with the reason.
-func (m *machine) withdrawal(u *vipState, now time.Time) (c change, stays bool) {
-	c.to = Backup
-	switch why := m.obstacle(u, now); {
-	case u.released:
-		c.reason = Released
+func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stateChange, shouldAnnounce bool) {
+	withdrawal.to = Backup
+	switch why := m.obstacle(vip, now); {
+	case vip.released:
+		withdrawal.reason = Released
 	case why != "":
-		c.reason = LinkDown
-		c.detail = why
-	case !m.healthFor(u).Ready && !m.servesUnready(u):
-		c.reason = ProxyNotReady
-		c.detail = m.health.Reason
-	case m.servedAbove(u, m.standing()):
-		c.reason = HandedOver
-		c.detail = "other hosts announce it"
-	case m.givesWay(u, now):
-		c.reason = HandedOver
-		c.detail = "healthier hosts announce it"
+		withdrawal.reason = LinkDown
+		withdrawal.detail = why
+	case !m.healthFor(vip).Ready && !m.servesWithoutReadyProxy(vip):
+		withdrawal.reason = ProxyNotReady
+		withdrawal.detail = m.health.Reason
+	case m.isAnnouncedAbove(vip, m.ownTier()):
+		withdrawal.reason = HandedOver
+		withdrawal.detail = "other hosts announce it"
+	case m.yieldsToHealthier(vip, now):
+		withdrawal.reason = HandedOver
+		withdrawal.detail = "healthier hosts announce it"
 	default:
-		return c, true
+		return withdrawal, true
 	}
-	return c, false
+	return withdrawal, false
 }
 
 // servesWithoutReadyProxy reports whether announcing is useful although the proxy is not ready. Either the kernel serves some
 // addresses by itself, or the proxy is merely unresponsive and no ready host announces the VIP.
-func (m *machine) servesUnready(u *vipState) bool {
-	return m.health.Why != Forbidden && u.bgp.path.KernelOnly || m.health.Why == Silent && !m.servedAbove(u, unfit)
+func (m *machine) servesWithoutReadyProxy(vip *vipState) bool {
+	return m.health.Why != Forbidden && vip.bgp.path.KernelOnly || m.health.Why == Silent && !m.isAnnouncedAbove(vip, tierNotReady)
 }
 
 // join announces the VIP after joinDelay, or at once if no other host serves it.
-func (m *machine) join(u *vipState, now time.Time) {
-	if u.bgp.joining.IsZero() {
-		u.bgp.joining = now
+func (m *machine) join(vip *vipState, now time.Time) {
+	if vip.bgp.joiningSince.IsZero() {
+		vip.bgp.joiningSince = now
 	}
-	if m.servedAbove(u, unfit) && now.Sub(u.bgp.joining) < joinDelay {
+	if m.isAnnouncedAbove(vip, tierNotReady) && now.Sub(vip.bgp.joiningSince) < joinDelay {
 		return
 	}
-	u.bgp.joining = time.Time{}
-	u.bgp.gaveWay = false
-	u.takenAlone = m.alone()
-	u.moves++
-	m.change(u, now, change{to: Active, reason: Joined})
+	vip.bgp.joiningSince = time.Time{}
+	vip.bgp.withdrawnForHealth = false
+	vip.takenAlone = m.isAlone()
+	vip.moves++
+	m.changeState(vip, now, stateChange{to: Active, reason: Joined})
 }
 
 // describeECMPIntent says what this host is doing about the VIP, for the status output.
-func (m *machine) wantsShared(u *vipState, now time.Time) string {
-	c, _ := m.withdrawal(u, now)
+func (m *machine) describeECMPIntent(vip *vipState, now time.Time) string {
+	withdrawal, _ := m.checkWithdrawal(vip, now)
 	switch {
-	case u.state == Active && u.bgp.extent == kernelOnly:
+	case vip.state == Active && vip.bgp.scope == announceKernelOnly:
 		return "announces only the addresses that need no proxy"
-	case u.state == Active && !m.healthFor(u).Ready:
+	case vip.state == Active && !m.healthFor(vip).Ready:
 		return "announces it although its proxy is not ready, for no other host can serve it"
-	case u.state == Active:
+	case vip.state == Active:
 		return "announces it"
-	case !u.bgp.joining.IsZero():
+	case !vip.bgp.joiningSince.IsZero():
 		return "is about to announce it"
-	case !m.healthFor(u).Ready:
+	case !m.healthFor(vip).Ready:
 		return "waits for the proxy: " + m.health.Reason
-	case c.reason == Released, c.reason == LinkDown:
-		return "cannot announce it: " + m.obstacle(u, now)
+	case withdrawal.reason == Released, withdrawal.reason == LinkDown:
+		return "cannot announce it: " + m.obstacle(vip, now)
 	}
 	return "leaves it to other hosts"
 }

@@ -20,9 +20,9 @@ const (
 	giveWayWhenDown = 2 * time.Second
 	// initialRecoveryDelay is how long a host must be healthy after a fault before it takes VIPs back. The delay doubles with each
 	// further fault, up to maxRecoveryDelay. It is reset after forgetFaultsAfter without a fault.
-	firstRecovery     = 10 * time.Second
-	maxRecovery       = 160 * time.Second
-	forgetFaultsAfter = 10 * time.Minute
+	initialRecoveryDelay = 10 * time.Second
+	maxRecoveryDelay     = 160 * time.Second
+	forgetFaultsAfter    = 10 * time.Minute
 )
 
 // Fitness is the health of this host, apart from the state of its proxy.
@@ -36,7 +36,7 @@ type Fitness struct {
 
 // SetFitness updates the health of this host, which was initially Config.Grade.
 func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
-	return s.order(ctx, func(now time.Time) error {
+	return s.runInLoop(ctx, func(now time.Time) error {
 		s.machine.setGrade(now, f.Assessment)
 		s.machine.preparing = f.Preparing
 		s.machine.serves = f.Serves
@@ -46,13 +46,13 @@ func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
 
 // SetImpeded replaces Config.Impeded, the names of the VIPs that this host cannot fully serve.
 func (s *Speaker) SetImpeded(ctx context.Context, vips []string) error {
-	return s.order(ctx, func(time.Time) error { s.machine.setImpeded(vips); return nil })
+	return s.runInLoop(ctx, func(time.Time) error { s.machine.setImpeded(vips); return nil })
 }
 
 func (m *machine) setImpeded(vips []string) {
 	m.Impeded = vips
-	for _, u := range m.vipStates {
-		m.updateImpeded(u)
+	for _, vip := range m.vipStates {
+		m.updateImpeded(vip)
 	}
 }
 
@@ -64,35 +64,35 @@ type recovery struct {
 	until      time.Time     // the end of that delay
 }
 
-func (m *machine) setGrade(now time.Time, a grade.Assessment) {
+func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 	old := m.grade
-	m.grade = a
+	m.grade = assessment
 	switch {
-	case a.Grade == old.Grade && a.Bits() == old.Bits():
-	case a.IsFault():
-		m.Log.Warn("the health grade of this host changed: healthier hosts are preferred", "grade", a.Grade, "reason", a.Why())
+	case assessment.Grade == old.Grade && assessment.Bits() == old.Bits():
+	case assessment.IsFault():
+		m.Log.Warn("the health grade of this host changed: healthier hosts are preferred", "grade", assessment.Grade, "reason", assessment.Why())
 	default:
-		m.Log.Info("the health grade of this host changed", "grade", a.Grade, "reason", a.Why())
+		m.Log.Info("the health grade of this host changed", "grade", assessment.Grade, "reason", assessment.Why())
 	}
 	r := &m.recovery
-	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= patience(old.Grade.Level()) {
+	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= failoverDelay(old.Grade.Level()) {
 		r.gaveWay = true
 	}
 	switch {
-	case a.IsFault() && r.faultSince.IsZero():
+	case assessment.IsFault() && r.faultSince.IsZero():
 		r.faultSince = now
-	case a.Grade == grade.Current && !r.faultSince.IsZero():
-		r.end(now)
+	case assessment.Grade == grade.Current && !r.faultSince.IsZero():
+		r.endFault(now)
 	}
 }
 
 // endFault records that the host is healthy again. If the fault lasted long enough to move VIPs, a recovery delay begins.
-func (r *recovery) end(now time.Time) {
+func (r *recovery) endFault(now time.Time) {
 	if r.gaveWay {
 		if r.faultSince.Sub(r.until) > forgetFaultsAfter {
 			r.wait = 0
 		}
-		r.wait = retry.Backoff{Initial: firstRecovery, Max: maxRecovery}.Next(r.wait)
+		r.wait = retry.Backoff{Initial: initialRecoveryDelay, Max: maxRecoveryDelay}.Next(r.wait)
 		r.until = now.Add(r.wait)
 	}
 	r.faultSince = time.Time{}
@@ -105,20 +105,20 @@ func (m *machine) holdsBack(now time.Time) bool {
 }
 
 // isBooting reports whether this host has not yet loaded a complete configuration since it started.
-func (m *machine) booting() bool { return m.grade.Has(grade.Starting) || m.grade.Has(grade.NoDaemon) }
+func (m *machine) isBooting() bool { return m.grade.Has(grade.Starting) || m.grade.Has(grade.NoDaemon) }
 
 // isAlone reports whether this host has no state from any member.
-func (m *machine) alone() bool {
-	for _, p := range m.members {
-		if p.state != nil {
+func (m *machine) isAlone() bool {
+	for _, peer := range m.members {
+		if peer.state != nil {
 			return false
 		}
 	}
 	return true
 }
 
-// patience is how long a host of this level keeps a VIP that a healthier host could serve.
-func patience(level int) time.Duration {
+// failoverDelay is how long a host of this level keeps a VIP that a healthier host could serve.
+func failoverDelay(level int) time.Duration {
 	if level >= grade.Down.Level() {
 		return giveWayWhenDown
 	}
@@ -148,12 +148,12 @@ func (p *member) assessment() grade.Assessment {
 
 // degradedReason explains why this host's grade is not current, or returns "". This process may deliberately run without the headgate
 // daemon, so a missing daemon is reported only if a live member has the grade current.
-func (m *machine) whyLowered() string {
+func (m *machine) degradedReason() string {
 	if !m.grade.HasOnly(grade.NoDaemon) {
 		return m.grade.Why()
 	}
-	for _, p := range m.members {
-		if p.alive && p.grade.Grade == grade.Current {
+	for _, peer := range m.members {
+		if peer.alive && peer.grade.Grade == grade.Current {
 			return m.grade.Why()
 		}
 	}
@@ -162,11 +162,11 @@ func (m *machine) whyLowered() string {
 
 // level returns this host's health level for one VIP. An independent VIP needs neither the proxy nor the cluster, so the grade does
 // not affect it.
-func (m *machine) level(u *vipState) int {
-	if u.impeded {
+func (m *machine) level(vip *vipState) int {
+	if vip.impeded {
 		return grade.Down.Level()
 	}
-	if u.Independent {
+	if vip.Independent {
 		return grade.Current.Level()
 	}
 	return m.grade.Grade.Level()
@@ -177,32 +177,32 @@ func (m *machine) level(u *vipState) int {
 // An older release sends no grade (Graded is false), and can only signal that it is down, by publishing the lowest priority. If this
 // host is stale or impaired, such a member is assumed to have the same fault. Otherwise an outage of the API server would move all
 // VIPs to the hosts with the older release.
-func (m *machine) levelOf(p *member, e *entry) int {
+func (m *machine) levelOf(peer *member, e *entry) int {
 	switch {
-	case e.Priority == election.MinPriority && (!p.state.Graded || p.state.Impeded):
+	case e.Priority == election.MinPriority && (!peer.state.Graded || peer.state.Impeded):
 		return grade.Down.Level()
 	case e.independent:
 		return grade.Current.Level()
-	case !p.state.Graded:
+	case !peer.state.Graded:
 		return min(m.grade.Grade.Level(), grade.Stale.Level())
 	}
-	return p.state.Level
+	return peer.state.Level
 }
 
 // lowersPriority reports whether this host publishes the lowest priority for the VIP. That is the only signal that older releases
 // understand, and keeps them from handing the VIP to this host.
-func (m *machine) lowersPriority(u *vipState, now time.Time) bool {
-	if u.impeded || u.Independent {
-		return u.impeded
+func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
+	if vip.impeded || vip.Independent {
+		return vip.impeded
 	}
 	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade
-	standsBy := u.state != Active && (m.grade.Grade != grade.Current || m.holdsBack(now))
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		if e != nil && !p.state.Serves.Known() && m.unfit() {
+	unwillingBackup := vip.state != Active && (m.grade.Grade != grade.Current || m.holdsBack(now))
+	for _, peer := range m.members {
+		e := peer.state.find(vip.id)
+		if e != nil && !peer.state.Serves.Known() && m.mismatchesGroup() {
 			return true // an older release would hand the VIP to this host again and again
 		}
-		if e != nil && !p.state.Graded && (isDown || standsBy && e.Priority != election.MinPriority) {
+		if e != nil && !peer.state.Graded && (isDown || unwillingBackup && e.Priority != election.MinPriority) {
 			return true
 		}
 	}
@@ -211,13 +211,13 @@ func (m *machine) lowersPriority(u *vipState, now time.Time) bool {
 
 // declinesOffer reports whether this host ignores a handover offer. It does so if the owner runs an older release, and has made the
 // offer only because it has not yet received this host's lowered priority.
-func declines(u *vipState, owner *member, offer *entry) bool {
+func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	mustLeave := !owner.state.Ready || owner.state.Draining || owner.state.Leaving || !offer.Able
-	return u.lowered && !owner.state.Graded && !offer.Manual && !mustLeave
+	return vip.priorityLowered && !owner.state.Graded && !offer.Manual && !mustLeave
 }
 
 // pin keeps a VIP that the administrator has moved here, until the health of this host gets worse than it is now.
-func (m *machine) pin(u *vipState) {
-	u.sticky = true
-	u.pinnedAt = m.level(u)
+func (m *machine) pin(vip *vipState) {
+	vip.pinned = true
+	vip.pinnedLevel = m.level(vip)
 }

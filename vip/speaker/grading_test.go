@@ -20,20 +20,20 @@ import (
 // and wantStableAfter(wait, d) waits first.
 
 // setFaults replaces the host's faults, so a call without arguments makes it healthy. Release 0.3 knows only the fact Network.
-func (h *simHost) has(facts ...grade.Fact) {
+func (h *simHost) setFaults(facts ...grade.Fact) {
 	a := grade.Healthy()
 	for _, fact := range facts {
 		if !h.ungraded || fact == grade.Network {
 			a = a.With(fact, "")
 		}
 	}
-	h.w.note("%s is %s", h.name, a)
+	h.sim.addTrace("%s is %s", h.name, a)
 	h.grade = a
 	h.command(func(m *machine) { m.setGrade(h.clock(), a) })
 }
 
 // withoutGrade returns a message as release 0.3 writes and understands it.
-func (w *world) withoutGrade(state []byte) []byte {
+func (w *simulation) withoutGrade(state []byte) []byte {
 	m, err := decode(state)
 	if err != nil {
 		return state
@@ -43,7 +43,7 @@ func (w *world) withoutGrade(state []byte) []byte {
 }
 
 // serving lists the hosts that get the traffic of the first VIP.
-func (w *world) serving() (hosts []*simHost) {
+func (w *simulation) serving() (hosts []*simHost) {
 	for _, h := range w.hosts {
 		if h.serves(w.vips[0]) {
 			hosts = append(hosts, h)
@@ -52,59 +52,59 @@ func (w *world) serving() (hosts []*simHost) {
 	return hosts
 }
 
-func (w *world) servedBy(hosts ...*simHost) func() bool {
+func (w *simulation) servedBy(hosts ...*simHost) func() bool {
 	return func() bool { return slices.Equal(w.serving(), hosts) }
 }
 
 // servedWithout returns the condition that the first VIP is served, but not by h.
-func (w *world) avoids(h *simHost) func() bool {
+func (w *simulation) servedWithout(h *simHost) func() bool {
 	return func() bool { return len(w.serving()) > 0 && !h.serves(w.vips[0]) }
 }
 
-// gradedGroup starts a group with one VIP. The hosts with the indexes in ungraded run release 0.3.
-func gradedGroup(t *testing.T, hosts int, v VIP, ungraded ...int) *world {
-	w := newWorld(t, 1, hosts, v)
-	for i, h := range w.hosts {
+// startGradedGroup starts a group with one VIP. The hosts with the indexes in ungraded run release 0.3.
+func startGradedGroup(t *testing.T, hosts int, v VIP, ungraded ...int) *simulation {
+	sim := newSimulation(t, 1, hosts, v)
+	for i, h := range sim.hosts {
 		h.ungraded = slices.Contains(ungraded, i)
 		h.start()
 	}
-	w.run(3 * time.Second)
-	clear(w.gaps)
-	return w
+	sim.run(3 * time.Second)
+	clear(sim.longestOutage)
+	return sim
 }
 
 func inEachMode(t *testing.T, test func(t *testing.T, v VIP)) {
 	for name, mode := range map[string]Mode{"ARP": ByARP, "BGP": ByOwner, "ECMP": ByAll} {
-		t.Run(name, func(t *testing.T) { test(t, vip("192.0.2.10", by(mode))) })
+		t.Run(name, func(t *testing.T) { test(t, newVIP("192.0.2.10", withMode(mode))) })
 	}
 }
 
 func TestWorseHostHandsOverAndReturns(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for _, fact := range []grade.Fact{grade.Source, grade.Disk, grade.Network} {
-			w := gradedGroup(t, 2, v)
-			before := w.serving()
+			sim := startGradedGroup(t, 2, v)
+			before := sim.serving()
 			faulty := before[0]
-			faulty.has(fact)
-			w.until("the healthy host serves alone", 6*time.Second, w.avoids(faulty))
-			if own, seen := faulty.machine.assessment(), w.other(faulty).machine.members[faulty.name].assessment(); !own.Equal(seen) {
-				w.fail("the host says %q, and its partner shows %q", own, seen)
+			faulty.setFaults(fact)
+			sim.runUntil("the healthy host serves alone", 6*time.Second, sim.servedWithout(faulty))
+			if own, seen := faulty.machine.assessment(), sim.hostAfter(faulty).machine.members[faulty.name].assessment(); !own.Equal(seen) {
+				sim.fail("the host says %q, and its partner shows %q", own, seen)
 			}
-			w.quietAfter(time.Second, 5*time.Second)
-			faulty.has()
-			w.quiet(9 * time.Second)
-			w.until("the recovered host is back", 3*time.Second, w.servedBy(before...))
-			w.noGap()
+			sim.wantStableAfter(time.Second, 5*time.Second)
+			faulty.setFaults()
+			sim.wantStable(9 * time.Second)
+			sim.runUntil("the recovered host is back", 3*time.Second, sim.servedBy(before...))
+			sim.wantNoOutage()
 		}
 	})
 }
 
 func TestGradeOverridesPreemptSettings(t *testing.T) {
 	for _, option := range []func(*VIP){noPreempt, preemptAfter(time.Hour), func(v *VIP) { v.Priority = 1 }} {
-		w := settled(t, 2, vip("192.0.2.10", option))
-		first := w.owner()
-		first.has(grade.Source)
-		w.until("the healthy host owns it", 6*time.Second, w.ownedBy(w.other(first)))
+		sim := startGroup(t, 2, newVIP("192.0.2.10", option))
+		first := sim.owner()
+		first.setFaults(grade.Source)
+		sim.runUntil("the healthy host owns it", 6*time.Second, sim.ownedBy(sim.hostAfter(first)))
 	}
 }
 
@@ -113,13 +113,13 @@ func TestCommonFaultMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for _, ungraded := range [][]int{nil, {0}, {1}, {2}, {0, 1}} {
 			for first := range 3 {
-				w := gradedGroup(t, 3, v, ungraded...)
-				for i, h := range w.hosts {
+				sim := startGradedGroup(t, 3, v, ungraded...)
+				for i, h := range sim.hosts {
 					delay := time.Duration((first+i)%3) * 2250 * time.Millisecond
-					w.after(delay, func() { h.has(grade.Source) })
-					w.after(20*time.Second-delay, func() { h.has() })
+					sim.after(delay, func() { h.setFaults(grade.Source) })
+					sim.after(20*time.Second-delay, func() { h.setFaults() })
 				}
-				w.quiet(33 * time.Second)
+				sim.wantStable(33 * time.Second)
 			}
 		}
 	})
@@ -127,73 +127,73 @@ func TestCommonFaultMovesNothing(t *testing.T) {
 
 func TestNothingMovesBackToAHostThatIsNoBetter(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		w := gradedGroup(t, 2, v)
-		first := w.serving()[0]
-		first.has(grade.Source)
-		w.until("a handover", 6*time.Second, w.avoids(first))
-		w.run(time.Second)
-		w.other(first).has(grade.Source)
-		w.quiet(15 * time.Second)
-		w.other(first).powerOff()
-		w.until("a stale host is better than none", time.Second, w.servedBy(first))
+		sim := startGradedGroup(t, 2, v)
+		first := sim.serving()[0]
+		first.setFaults(grade.Source)
+		sim.runUntil("a handover", 6*time.Second, sim.servedWithout(first))
+		sim.run(time.Second)
+		sim.hostAfter(first).setFaults(grade.Source)
+		sim.wantStable(15 * time.Second)
+		sim.hostAfter(first).powerOff()
+		sim.runUntil("a stale host is better than none", time.Second, sim.servedBy(first))
 	})
 }
 
 func TestBootingHostWaitsForItsFirstSync(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for _, partner := range []string{"current", "stale", "0.3"} {
-			w := gradedGroup(t, 2, v)
-			before := w.serving()
+			sim := startGradedGroup(t, 2, v)
+			before := sim.serving()
 			h := before[0]
-			other := w.other(h)
+			other := sim.hostAfter(h)
 			other.ungraded = partner == "0.3"
 			other.command(func(m *machine) { m.published = nil }) // makes the partner publish again, in the format of its release
 			h.powerOff()
-			w.run(2 * time.Second)
+			sim.run(2 * time.Second)
 			if partner == "stale" {
-				other.has(grade.Source)
+				other.setFaults(grade.Source)
 			}
-			h.has(grade.NoDaemon)
+			h.setFaults(grade.NoDaemon)
 			h.off = false
 			h.start()
-			w.after(2*time.Second, func() { h.has(grade.Starting) })
-			for end := w.now + 10*time.Second; w.now < end; w.run(10 * time.Millisecond) {
-				if !w.servedBy(other)() {
-					w.fail("beside a host that is %s, a booting host serves", partner)
+			sim.after(2*time.Second, func() { h.setFaults(grade.Starting) })
+			for end := sim.now + 10*time.Second; sim.now < end; sim.run(10 * time.Millisecond) {
+				if !sim.servedBy(other)() {
+					sim.fail("beside a host that is %s, a booting host serves", partner)
 				}
 			}
-			h.has()
-			w.until("the host serves after its first sync", 6*time.Second, func() bool { return h.serves(v) })
+			h.setFaults()
+			sim.runUntil("the host serves after its first sync", 6*time.Second, func() bool { return h.serves(v) })
 		}
 	})
 }
 
 func TestBootingHostsServeIfNobodyElseCan(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		w := newWorld(t, 1, 2, v)
-		for _, h := range w.hosts {
-			h.has(grade.Starting, grade.Source)
+		sim := newSimulation(t, 1, 2, v)
+		for _, h := range sim.hosts {
+			h.setFaults(grade.Starting, grade.Source)
 			h.start()
 		}
-		w.until("the last known state is served", time.Second, func() bool { return len(w.serving()) > 0 })
-		w.quietAfter(time.Second, 10*time.Second)
+		sim.runUntil("the last known state is served", time.Second, func() bool { return len(sim.serving()) > 0 })
+		sim.wantStableAfter(time.Second, 10*time.Second)
 	})
 }
 
 // A host that is still preparing, for example by opening a port, keeps the VIPs that it has, but takes none back.
-func TestHostThatOpensPortsTakesNothingAndKeepsAll(t *testing.T) {
+func TestPreparingHostKeepsVIPsButTakesNone(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		w := gradedGroup(t, 2, v)
-		before := w.serving()
+		sim := startGradedGroup(t, 2, v)
+		before := sim.serving()
 		h := before[0]
 		h.command(func(m *machine) { m.preparing = true })
-		w.quiet(8 * time.Second)
+		sim.wantStable(8 * time.Second)
 		h.drain()
-		w.run(time.Second)
+		sim.run(time.Second)
 		h.command(func(m *machine) { m.undrain() })
-		w.quiet(2 * time.Second)
+		sim.wantStable(2 * time.Second)
 		h.command(func(m *machine) { m.preparing = false })
-		w.until("the host is back", time.Second, w.servedBy(before...))
+		sim.runUntil("the host is back", time.Second, sim.servedBy(before...))
 	})
 }
 
@@ -201,51 +201,51 @@ func TestHostThatOpensPortsTakesNothingAndKeepsAll(t *testing.T) {
 // the next fault. So a host that stays healthy for only 15 s at a time gets the VIP back only once.
 func TestFlappingFaultIsDamped(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		w := gradedGroup(t, 2, v)
-		h := w.serving()[0]
-		flap := func(times int, bad, good time.Duration) (departures int) {
+		sim := startGradedGroup(t, 2, v)
+		h := sim.serving()[0]
+		flap := func(times int, faultyFor, healthyFor time.Duration) (departures int) {
 			for range times {
 				served := h.serves(v)
-				h.has(grade.Source)
-				w.run(bad)
+				h.setFaults(grade.Source)
+				sim.run(faultyFor)
 				if served && !h.serves(v) {
 					departures++
 				}
-				h.has()
-				w.run(good)
+				h.setFaults()
+				sim.run(healthyFor)
 			}
 			return departures
 		}
 		if n := flap(3, 4*time.Second, time.Second); n != 0 {
-			w.fail("short faults caused %d moves", n)
+			sim.fail("short faults caused %d moves", n)
 		}
 		if n := flap(6, 8*time.Second, 15*time.Second); n != 2 {
-			w.fail("the host handed over %d times, want 2: after that it must wait for longer than it stays healthy", n)
+			sim.fail("the host handed over %d times, want 2: after that it must wait for longer than it stays healthy", n)
 		}
-		w.noGap()
+		sim.wantNoOutage()
 	})
 }
 
-func TestImpairmentLeavesHalfOfAnECMPGroup(t *testing.T) {
+func TestAtLeastHalfOfAnImpairedECMPGroupKeepsAnnouncing(t *testing.T) {
 	for hosts := 2; hosts <= 5; hosts++ {
 		for impaired := 1; impaired <= hosts; impaired++ {
 			for _, ungraded := range [][]int{nil, {hosts - 1}} {
 				t.Run(fmt.Sprintf("%d of %d, ungraded %v", impaired, hosts, ungraded), func(t *testing.T) {
-					w := gradedGroup(t, hosts, vip("192.0.2.10", by(ByAll)), ungraded...)
-					for _, h := range w.hosts[:impaired] {
-						h.has(grade.Disk)
+					sim := startGradedGroup(t, hosts, newVIP("192.0.2.10", withMode(ByAll)), ungraded...)
+					for _, h := range sim.hosts[:impaired] {
+						h.setFaults(grade.Disk)
 					}
-					for end := w.now + 8*time.Second; w.now < end; w.run(20 * time.Millisecond) {
-						if n := len(w.serving()); 2*n < hosts {
-							w.fail("only %d hosts announce", n)
+					for end := sim.now + 8*time.Second; sim.now < end; sim.run(20 * time.Millisecond) {
+						if n := len(sim.serving()); 2*n < hosts {
+							sim.fail("only %d hosts announce", n)
 						}
 					}
 					want := hosts - min(impaired, hosts/2)
 					if impaired == hosts {
 						want = hosts
 					}
-					if got := len(w.serving()); ungraded == nil && got != want {
-						w.fail("%d hosts announce, want %d", got, want)
+					if got := len(sim.serving()); ungraded == nil && got != want {
+						sim.fail("%d hosts announce, want %d", got, want)
 					}
 				})
 			}
@@ -254,48 +254,48 @@ func TestImpairmentLeavesHalfOfAnECMPGroup(t *testing.T) {
 }
 
 func TestStaleHostsAllLeaveAnECMPGroup(t *testing.T) {
-	w := gradedGroup(t, 4, vip("192.0.2.10", by(ByAll)))
-	for _, h := range w.hosts[1:] {
-		h.has(grade.Source)
+	sim := startGradedGroup(t, 4, newVIP("192.0.2.10", withMode(ByAll)))
+	for _, h := range sim.hosts[1:] {
+		h.setFaults(grade.Source)
 	}
-	w.until("only the current host announces", 6*time.Second, w.servedBy(w.hosts[0]))
+	sim.runUntil("only the current host announces", 6*time.Second, sim.servedBy(sim.hosts[0]))
 }
 
 func TestLostNodesMoveVIPsBetweenReleases(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		for ungraded := range 2 {
-			w := gradedGroup(t, 2, v, ungraded)
-			first := w.serving()[0]
-			first.has(grade.Network)
-			w.until("the other host serves alone", 3*time.Second, w.avoids(first))
+			sim := startGradedGroup(t, 2, v, ungraded)
+			first := sim.serving()[0]
+			first.setFaults(grade.Network)
+			sim.runUntil("the other host serves alone", 3*time.Second, sim.servedWithout(first))
 		}
 	})
 }
 
 // A host that cannot fully serve a VIP (it is "impeded") must not get the VIP back, even from a stale host.
 func TestNoVIPGoesToAHostThatCannotServeIt(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	first := w.owner()
-	second := w.other(first)
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	first := sim.owner()
+	second := sim.hostAfter(first)
 	first.command(func(m *machine) { m.setImpeded([]string{"192.0.2.10"}) })
-	w.until("an impeded VIP moves at once", 100*time.Millisecond, w.ownedBy(second))
-	second.has(grade.Source)
-	w.quietAfter(time.Second, 8*time.Second)
-	w.until("it stays", 0, w.ownedBy(second))
+	sim.runUntil("an impeded VIP moves at once", 100*time.Millisecond, sim.ownedBy(second))
+	second.setFaults(grade.Source)
+	sim.wantStableAfter(time.Second, 8*time.Second)
+	sim.runUntil("it stays", 0, sim.ownedBy(second))
 }
 
 func TestAdministratorOverridesTheGrade(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	first := w.owner()
-	second := w.other(first)
-	first.has(grade.Source)
-	w.until("a handover", 6*time.Second, w.ownedBy(second))
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	first := sim.owner()
+	second := sim.hostAfter(first)
+	first.setFaults(grade.Source)
+	sim.runUntil("a handover", 6*time.Second, sim.ownedBy(second))
 	second.command(func(m *machine) { _ = m.move(second.clock(), "192.0.2.10", first.name) })
-	w.until("the move", time.Second, w.ownedBy(first))
-	w.quiet(8 * time.Second)
-	first.has(grade.Source, grade.Network)
-	w.until("a worse grade counts again", 3*time.Second, w.ownedBy(second))
+	sim.runUntil("the move", time.Second, sim.ownedBy(first))
+	sim.wantStable(8 * time.Second)
+	first.setFaults(grade.Source, grade.Network)
+	sim.runUntil("a worse grade counts again", 3*time.Second, sim.ownedBy(second))
 	second.drain()
-	w.until("a drained host gives way to any other", time.Second, w.ownedBy(first))
-	w.quiet(8 * time.Second)
+	sim.runUntil("a drained host gives way to any other", time.Second, sim.ownedBy(first))
+	sim.wantStable(8 * time.Second)
 }

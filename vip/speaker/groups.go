@@ -11,12 +11,12 @@ import (
 // addressGroup is the state of a virtual IP (VIP) whose list of addresses changes at run time. All its addresses move between hosts
 // together. Tenants choose these addresses, so a new address is admitted only after an ARP or NDP probe shows that no unknown machine
 // uses it. That way, one occupied address cannot block the failover of the others.
-type group struct {
+type addressGroup struct {
 	wanted []Address
 	// pending holds the addresses that are not admitted yet, each with the MAC address that last responded for it, or nil.
 	pending  map[Address]net.HardwareAddr
 	occupied []Occupied    // the pending addresses that another machine uses; shared with Status, so it must not be modified in place
-	probe    probing       // the probe in progress
+	probe    runningProbe  // the probe in progress
 	probeAt  time.Time     // the earliest time for the next probe
 	pause    time.Duration // the current backoff between probes
 }
@@ -25,10 +25,10 @@ type group struct {
 func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	c := s.config
 	c.Groups = groups
-	if err := c.check(); err != nil {
+	if err := c.validate(); err != nil {
 		return err
 	}
-	return s.order(ctx, func(now time.Time) error {
+	return s.runInLoop(ctx, func(now time.Time) error {
 		s.machine.setGroups(now, groups, func(Address) bool { return true })
 		s.machine.step(now)
 		return nil
@@ -37,10 +37,10 @@ func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 
 // mergeIntoVIPs handles groups that have the name of a configured VIP: it appends their addresses to that VIP. It returns all
 // configured VIPs, and the remaining groups.
-func withRouted(vips, groups []VIP) (extended, others []VIP) {
+func mergeIntoVIPs(vips, groups []VIP) (extended, others []VIP) {
 	extended = slices.Clone(vips)
 	for _, g := range groups {
-		if at := slices.IndexFunc(vips, func(v VIP) bool { return v.Name == g.Name }); at >= 0 {
+		if at := slices.IndexFunc(vips, func(spec VIP) bool { return spec.Name == g.Name }); at >= 0 {
 			extended[at].Addresses = slices.Concat(vips[at].Addresses, g.Addresses)
 		} else {
 			others = append(others, g)
@@ -50,129 +50,129 @@ func withRouted(vips, groups []VIP) (extended, others []VIP) {
 }
 
 // setGroups adds, updates and removes address groups. A new address for which needsProbe is true stays pending until it is probed.
-func (m *machine) setGroups(now time.Time, groups []VIP, unproven func(Address) bool) {
-	vips, groups := withRouted(m.VIPs, groups)
-	for _, v := range vips {
-		if u := m.groupVIP(v, now); !slices.Equal(u.Addresses, v.Addresses) {
-			u.Addresses = v.Addresses
-			u.texts = newVIPState(v).texts
-			m.wanted = nil
+func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address) bool) {
+	vips, groups := mergeIntoVIPs(m.VIPs, groups)
+	for _, spec := range vips {
+		if vip := m.findOrAddVIP(spec, now); !slices.Equal(vip.Addresses, spec.Addresses) {
+			vip.Addresses = spec.Addresses
+			vip.addressStrings = newVIPState(spec).addressStrings
+			m.desiredCache = nil
 			m.linksStale = true
 		}
 	}
-	m.vipStates = slices.DeleteFunc(m.vipStates, func(u *vipState) bool {
-		gone := u.group != nil && !slices.ContainsFunc(groups, func(v VIP) bool { return v.Name == u.Name })
-		if gone && u.state == Active {
-			m.giveUp(u, now, change{to: Backup, reason: Released, detail: "it has no address left"})
+	m.vipStates = slices.DeleteFunc(m.vipStates, func(vip *vipState) bool {
+		gone := vip.group != nil && !slices.ContainsFunc(groups, func(spec VIP) bool { return spec.Name == vip.Name })
+		if gone && vip.state == Active {
+			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "it has no address left"})
 		}
 		if gone {
-			m.setServers(u, nil)
+			m.setServers(vip, nil)
 			m.readvertise = true
 		}
 		return gone
 	})
-	for _, v := range groups {
-		u := m.groupVIP(v, now)
-		old := u.group
-		if slices.Equal(old.wanted, v.Addresses) {
+	for _, spec := range groups {
+		vip := m.findOrAddVIP(spec, now)
+		old := vip.group
+		if slices.Equal(old.wanted, spec.Addresses) {
 			continue
 		}
-		u.group = &group{wanted: v.Addresses, pending: map[Address]net.HardwareAddr{}}
-		isNew := lackedBy(u.Addresses)
-		for _, a := range v.Addresses {
-			if !v.Mode.BGP() && isNew(a) && unproven(a) {
-				u.group.pending[a] = old.pending[a]
+		vip.group = &addressGroup{wanted: spec.Addresses, pending: map[Address]net.HardwareAddr{}}
+		isNew := missingFrom(vip.Addresses)
+		for _, a := range spec.Addresses {
+			if !spec.Mode.BGP() && isNew(a) && needsProbe(a) {
+				vip.group.pending[a] = old.pending[a]
 			}
 		}
-		m.regroup(u)
+		m.updateGroupAddresses(vip)
 	}
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // findOrAddVIP returns the state of the VIP with the name of spec. If there is none, it adds an address group without addresses.
-func (m *machine) groupVIP(v VIP, now time.Time) *vipState {
-	if at := slices.IndexFunc(m.vipStates, func(u *vipState) bool { return u.Name == v.Name }); at >= 0 {
+func (m *machine) findOrAddVIP(spec VIP, now time.Time) *vipState {
+	if at := slices.IndexFunc(m.vipStates, func(vip *vipState) bool { return vip.Name == spec.Name }); at >= 0 {
 		return m.vipStates[at]
 	}
-	v.Addresses = nil
-	u := newVIPState(v)
-	u.group = &group{}
-	u.since = now
-	u.impeded = slices.Contains(m.Impeded, v.Name)
-	u.drainUntil = m.Kept[v.Name]
-	for _, p := range m.members {
-		if e := p.state.find(u.id); e != nil {
-			u.heard = max(u.heard, e.Term)
+	spec.Addresses = nil
+	vip := newVIPState(spec)
+	vip.group = &addressGroup{}
+	vip.since = now
+	vip.impeded = slices.Contains(m.Impeded, spec.Name)
+	vip.drainUntil = m.DrainDeadlines[spec.Name]
+	for _, peer := range m.members {
+		if e := peer.state.find(vip.id); e != nil {
+			vip.highestMemberTerm = max(vip.highestMemberTerm, e.Term)
 		}
 	}
 	if m.settled {
-		u.state = Backup
-		u.reason = Started
+		vip.state = Backup
+		vip.reason = Started
 	}
-	m.vipStates = append(m.vipStates, u)
-	return u
+	m.vipStates = append(m.vipStates, vip)
+	return vip
 }
 
 // updateGroupAddresses sets the VIP's addresses to the wanted addresses that are not pending, and updates the derived fields.
-func (m *machine) regroup(u *vipState) {
-	g := u.group
-	u.Addresses = nil
+func (m *machine) updateGroupAddresses(vip *vipState) {
+	g := vip.group
+	vip.Addresses = nil
 	g.occupied = nil
 	for _, a := range g.wanted {
 		if occupant, pending := g.pending[a]; !pending {
-			u.Addresses = append(u.Addresses, a)
+			vip.Addresses = append(vip.Addresses, a)
 		} else if occupant != nil {
-			g.occupied = append(g.occupied, Occupied{a.IP.String(), text(occupant)})
+			g.occupied = append(g.occupied, Occupied{a.IP.String(), macString(occupant)})
 		}
 	}
-	fresh := newVIPState(u.VIP)
-	u.interfaces = fresh.interfaces
-	u.texts = append([]string{}, fresh.texts...)
-	u.bare = fresh.bare
-	m.wanted = nil
+	fresh := newVIPState(vip.VIP)
+	vip.interfaces = fresh.interfaces
+	vip.addressStrings = append([]string{}, fresh.addressStrings...)
+	vip.onlyIPv4Slash32 = fresh.onlyIPv4Slash32
+	m.desiredCache = nil
 	m.linksStale = true
 }
 
 // probePending starts a probe for the pending addresses, if one is due.
-func (m *machine) probePending(u *vipState, now time.Time) {
-	g := u.group
+func (m *machine) probePending(vip *vipState, now time.Time) {
+	g := vip.group
 	if g == nil || len(g.pending) == 0 || g.probe.token != 0 || now.Before(g.probeAt) {
 		return
 	}
-	m.token++
-	g.probe.token = m.token
-	pending := slices.DeleteFunc(slices.Clone(g.wanted), func(a Address) bool { _, is := g.pending[a]; return !is })
-	m.probe(probe{token: m.token, vip: u.id, addresses: pending})
+	m.probeToken++
+	g.probe.token = m.probeToken
+	pending := slices.DeleteFunc(slices.Clone(g.wanted), func(a Address) bool { _, isPending := g.pending[a]; return !isPending })
+	m.launchProbe(probe{token: m.probeToken, vip: vip.id, addresses: pending})
 }
 
 // handlePendingProbe admits each probed address unless the probe has failed or an unknown machine has responded.
-func (m *machine) probedPending(u *vipState, now time.Time, r probeResult) {
-	g := u.group
-	before := len(u.Addresses)
+func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeResult) {
+	g := vip.group
+	before := len(vip.Addresses)
 	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
-	g.probe = probing{}
+	g.probe = runningProbe{}
 	g.probeAt = now.Add(g.pause)
 	clear(g.pending)
-	for _, a := range r.failed {
+	for _, a := range result.failed {
 		g.pending[a] = nil
 	}
-	m.withhold(u, r)
-	if u.state == Active && len(u.Addresses) > before {
-		u.scheduleAnnounces(now, 0)
+	m.excludeOccupied(vip, result)
+	if vip.state == Active && len(vip.Addresses) > before {
+		vip.scheduleAnnounces(now, 0)
 	}
 }
 
 // excludeOccupied marks the addresses for which an unknown machine has responded as pending. It returns the remaining responses, which
 // came from this host or from its failover partners.
-func (m *machine) withhold(u *vipState, r probeResult) []answer {
-	var others []answer
-	for _, a := range r.answers {
-		if m.own(a.hardware) || m.memberWith(a.hardware) != nil {
+func (m *machine) excludeOccupied(vip *vipState, result probeResult) []probeResponse {
+	var others []probeResponse
+	for _, a := range result.responses {
+		if m.isOwnMAC(a.hardware) || m.memberWithMAC(a.hardware) != nil {
 			others = append(others, a)
-		} else if slices.Contains(u.group.wanted, a.address) {
-			u.group.pending[a.address] = a.hardware
+		} else if slices.Contains(vip.group.wanted, a.address) {
+			vip.group.pending[a.address] = a.hardware
 		}
 	}
-	m.regroup(u)
+	m.updateGroupAddresses(vip)
 	return others
 }

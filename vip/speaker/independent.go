@@ -5,8 +5,8 @@ package speaker
 
 // healthFor returns the proxy's health, or "ready" for an independent VIP. The exception is a host that is forbidden to serve at all,
 // for example because another host has the same name.
-func (m *machine) healthFor(u *vipState) Health {
-	if u.Independent && m.health.Why != Forbidden {
+func (m *machine) healthFor(vip *vipState) Health {
+	if vip.Independent && m.health.Why != Forbidden {
 		return Health{Ready: true}
 	}
 	return m.health
@@ -14,18 +14,18 @@ func (m *machine) healthFor(u *vipState) Health {
 
 // canOwn returns the flag Able that this host publishes for the VIP. obstacle is the reason why it cannot own the VIP, or "". For an
 // independent VIP, the flag also includes healthFor, because other hosts ignore this host's overall Ready flag for it.
-func (m *machine) able(u *vipState, obstacle string) bool {
-	return obstacle == "" && (!u.Independent || m.healthFor(u).Ready)
+func (m *machine) canOwn(vip *vipState, obstacle string) bool {
+	return obstacle == "" && (!vip.Independent || m.healthFor(vip).Ready)
 }
 
 // markIndependent marks the entries of independent VIPs in a message from another host. The wire format has no such flag, so it is
 // taken from this host's configuration.
 func (m *machine) markIndependent(state *message) {
-	for _, u := range m.vipStates {
-		if !u.Independent {
+	for _, vip := range m.vipStates {
+		if !vip.Independent {
 			continue
 		}
-		if e := state.find(u.id); e != nil {
+		if e := state.find(vip.id); e != nil {
 			e.independent = true
 		}
 	}

@@ -14,21 +14,21 @@ func TestIndependentVIPNeedsNoProxy(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		v.Independent = true
 		const seed, hosts = 1, 2
-		w := newWorld(t, seed, hosts, v)
-		for _, h := range w.hosts {
-			h.proxy = false
+		sim := newSimulation(t, seed, hosts, v)
+		for _, h := range sim.hosts {
+			h.proxyUp = false
 			h.start()
 		}
-		w.until("a host takes the VIP", 5*time.Second, func() bool { return len(w.serving()) > 0 })
-		w.run(3 * time.Second)
-		before := w.transitions
-		if w.run(time.Minute); w.transitions != before {
+		sim.runUntil("a host takes the VIP", 5*time.Second, func() bool { return len(sim.serving()) > 0 })
+		sim.run(3 * time.Second)
+		before := sim.transitions
+		if sim.run(time.Minute); sim.transitions != before {
 			t.Error("the VIP moves although nothing happens")
 		}
-		owner := w.serving()[0]
+		owner := sim.serving()[0]
 		owner.powerOff()
-		w.until("the other host takes over", time.Second, func() bool {
-			return slices.ContainsFunc(w.serving(), func(h *simHost) bool { return h != owner })
+		sim.runUntil("the other host takes over", time.Second, func() bool {
+			return slices.ContainsFunc(sim.serving(), func(h *simHost) bool { return h != owner })
 		})
 	})
 }
@@ -38,15 +38,15 @@ func TestIndependentVIPNeedsNoProxy(t *testing.T) {
 func TestIndependentVIPMovesOnlyIfItIsImpeded(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		v.Independent = true
-		w := gradedGroup(t, 2, v)
-		owner := w.serving()[0]
-		before := w.transitions
-		owner.proxy = false
+		sim := startGradedGroup(t, 2, v)
+		owner := sim.serving()[0]
+		before := sim.transitions
+		owner.proxyUp = false
 		owner.command(func(m *machine) { m.setGrade(owner.clock(), grade.Healthy().With(grade.Network, "")) })
-		if w.run(3 * time.Minute); w.transitions != before {
+		if sim.run(3 * time.Minute); sim.transitions != before {
 			t.Error("the VIP has moved because of the proxy or the grade")
 		}
 		owner.command(func(m *machine) { m.setImpeded([]string{v.Name}) })
-		w.until("the impeded host gives way", 5*time.Second, w.avoids(owner))
+		sim.runUntil("the impeded host gives way", 5*time.Second, sim.servedWithout(owner))
 	})
 }

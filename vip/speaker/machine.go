@@ -16,43 +16,43 @@ import (
 // current time as an argument, which must never go backwards.
 type machine struct {
 	Config
-	boot      uint64 // the random ID of this process
-	vipStates []*vipState
-	members   map[election.Host]*member
-	links     map[string]Link // the network interfaces of the VIPs, by name
-	probe     func(probe)     // starts an ARP or NDP probe, whose result goes to handleProbeResult
-	token     uint64          // the ID of the last probe
+	boot        uint64 // the random ID of this process
+	vipStates   []*vipState
+	members     map[election.Host]*member
+	links       map[string]Link // the network interfaces of the VIPs, by name
+	launchProbe func(probe)     // starts an ARP or NDP probe, whose result goes to handleProbeResult
+	probeToken  uint64          // the ID of the last probe
 
-	started   time.Time
-	settleAt  time.Time // when the start-up wait for the members' messages ends
-	settled   bool      // the start-up wait is over
-	known     bool      // the proxy's health has been reported at least once
-	health    Health    // the health of the proxy
-	draining  bool
-	grade     grade.Assessment // the health of the host, apart from the proxy
-	serves    served.Summary   // summarizes the configuration that the proxy has loaded
-	recovery  recovery
-	preparing bool      // the proxy is still getting ready, for example by opening a port
-	stopping  time.Time // when the shutdown began; zero before that
-	stopped   bool
-	requests  []outgoing // the administrator's move requests that are being published
-	nonce     uint32     // the ID of the last move request
-	sequence  uint64     // the number of the last published message
-	published []byte     // the last published message without its number, to detect changes
-	recent    []Transition
+	started       time.Time
+	settleAt      time.Time // when the start-up wait for the members' messages ends
+	settled       bool      // the start-up wait is over
+	healthKnown   bool      // the proxy's health has been reported at least once
+	health        Health    // the health of the proxy
+	draining      bool
+	grade         grade.Assessment // the health of the host, apart from the proxy
+	serves        served.Summary   // summarizes the configuration that the proxy has loaded
+	recovery      recovery
+	preparing     bool      // the proxy is still getting ready, for example by opening a port
+	stoppingSince time.Time // when the shutdown began; zero before that
+	stopped       bool
+	requests      []pendingRequest // the administrator's move requests that are being published
+	nonce         uint32           // the ID of the last move request
+	sequence      uint64           // the number of the last published message
+	published     []byte           // the last published message without its number, to detect changes
+	recent        []Transition
 
-	fresh     bool          // the kernel may still have the addresses of the previous process
-	lifetime  time.Duration // the address lifetime in the last successful Kernel.Apply
-	appliedAt time.Time
-	tried     []Address // the addresses in the last Kernel.Apply; nil before the first call
-	failed    bool
-	wanted    []Address // the result of desiredAddresses; nil if it is outdated
-	dirty     bool      // another program may have changed the addresses
-	retryAt   time.Time
+	nothingApplied bool          // the kernel may still have the addresses of the previous process
+	lifetime       time.Duration // the address lifetime in the last successful Kernel.Apply
+	appliedAt      time.Time
+	triedAddresses []Address // the addresses in the last Kernel.Apply; nil before the first call
+	applyFailed    bool
+	desiredCache   []Address // the result of desiredAddresses; nil if it is outdated
+	dirty          bool      // another program may have changed the addresses
+	retryAt        time.Time
 	// triedLifetime is the address lifetime in the last Kernel.Apply, whether or not it succeeded.
 	triedLifetime time.Duration
 	linksStale    bool // the links must be read again
-	stepped       time.Time
+	lastStep      time.Time
 	graceUntil    time.Time // after a stall, no unowned VIP is taken before this time, because events may still be queued
 	stalls        uint64    // how often this process was stalled
 
@@ -61,34 +61,34 @@ type machine struct {
 }
 
 func newMachine(c Config, boot uint64) *machine {
-	m := &machine{Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, fresh: true}
+	m := &machine{Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true}
 	m.grade = c.Grade
 	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current)
 	for _, v := range c.VIPs {
-		u := newVIPState(v)
-		u.drainUntil = c.Kept[v.Name]
-		u.impeded = slices.Contains(c.Impeded, v.Name)
-		m.vipStates = append(m.vipStates, u)
+		vip := newVIPState(v)
+		vip.drainUntil = c.DrainDeadlines[v.Name]
+		vip.impeded = slices.Contains(c.Impeded, v.Name)
+		m.vipStates = append(m.vipStates, vip)
 	}
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
 	return m
 }
 
-// lackedBy returns a function that reports whether an address is missing from held.
-func lackedBy(held []Address) func(Address) bool {
-	type place struct {
+// missingFrom returns a function that reports whether an address is missing from held.
+func missingFrom(held []Address) func(Address) bool {
+	type key struct {
 		ip    netip.Addr
 		iface string
 	}
-	there := make(map[place]bool, len(held))
+	present := make(map[key]bool, len(held))
 	for _, h := range held {
-		there[place{h.IP, h.Interface}] = true
+		present[key{h.IP, h.Interface}] = true
 	}
-	return func(a Address) bool { return !there[place{a.IP, a.Interface}] }
+	return func(a Address) bool { return !present[key{a.IP, a.Interface}] }
 }
 
 func (m *machine) setHealth(h Health) {
-	m.known = true
+	m.healthKnown = true
 	m.health = h
 }
 
@@ -97,45 +97,45 @@ func (m *machine) kernelChanged() { m.dirty, m.linksStale = true, true }
 // step decides the state of each VIP, applies the result to the routers and the kernel, and publishes it to the members. It returns
 // the time by which it must be called again.
 func (m *machine) step(now time.Time) time.Time {
-	m.stall(now)
+	m.handleStall(now)
 	if m.linksStale {
 		m.linksStale = false
 		m.readLinks()
 	}
-	for _, u := range m.vipStates {
-		u.lowered = m.lowersPriority(u, now)
+	for _, vip := range m.vipStates {
+		vip.priorityLowered = m.lowersPriority(vip, now)
 	}
-	m.settle(now)
-	for _, u := range m.vipStates {
-		m.updateRing(u, now) // set up forwarding for other hosts' connections first, so that it works as soon as the VIP is taken
-		m.decide(u, now)
-		m.probePending(u, now)
+	m.endStartupWaitIfDue(now)
+	for _, vip := range m.vipStates {
+		m.updateRing(vip, now) // set up forwarding for other hosts' connections first, so that it works as soon as the VIP is taken
+		m.decide(vip, now)
+		m.probePending(vip, now)
 	}
 	m.updateServers(now)
 	m.advertise(now)
 	m.reconcile(now)
-	for _, u := range m.vipStates {
-		if u.onLink() && u.announceDue(now) {
-			m.announce(u)
+	for _, vip := range m.vipStates {
+		if vip.isActiveOnLink() && vip.announceDue(now) {
+			m.announce(vip)
 		}
 	}
-	m.finish(now)
+	m.finishStop(now)
 	m.publish(now)
-	m.stepped = now
-	return m.next(now)
+	m.lastStep = now
+	return m.nextWakeup(now)
 }
 
 // readLinks refreshes the cached state of the interfaces and of the BGP sessions. An interface that cannot be read counts as down.
 func (m *machine) readLinks() {
 	m.readvertise = true
-	for _, u := range m.vipStates {
-		if u.Mode.BGP() {
-			m.readPaths(u)
+	for _, vip := range m.vipStates {
+		if vip.Mode.BGP() {
+			m.readPaths(vip)
 		} else if m.Routers != nil {
-			m.readPathsOfARP(u)
+			m.readARPPaths(vip)
 		}
-		m.updateImpeded(u)
-		for _, name := range u.interfaces {
+		m.updateImpeded(vip)
+		for _, name := range vip.interfaces {
 			m.links[name] = Link{}
 		}
 	}

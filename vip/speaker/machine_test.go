@@ -21,7 +21,7 @@ import (
 //   - runUntil takes a description, a timeout and a condition, and returns the elapsed time.
 
 // newVIP returns a VIP with one address on eth0.
-func vip(ip string, options ...func(*VIP)) VIP {
+func newVIP(ip string, options ...func(*VIP)) VIP {
 	a := netip.MustParseAddr(ip)
 	v := VIP{Name: ip, Addresses: []Address{{IP: a, Bits: a.BitLen(), Interface: "eth0"}}}
 	for _, o := range options {
@@ -34,24 +34,24 @@ func noPreempt(v *VIP)                        { v.NoPreempt = true }
 func preemptAfter(d time.Duration) func(*VIP) { return func(v *VIP) { v.PreemptDelay = d } }
 
 // startGroup starts the given number of hosts, and waits until each VIP has one owner.
-func settled(t *testing.T, hosts int, vips ...VIP) *world {
+func startGroup(t *testing.T, hosts int, vips ...VIP) *simulation {
 	t.Helper()
-	return settledFrom(t, 1, hosts, vips...)
+	return startGroupWithSeed(t, 1, hosts, vips...)
 }
 
-func settledFrom(t *testing.T, seed uint64, hosts int, vips ...VIP) *world {
+func startGroupWithSeed(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulation {
 	t.Helper()
-	w := newWorld(t, seed, hosts, vips...)
-	for _, h := range w.hosts {
+	sim := newSimulation(t, seed, hosts, vips...)
+	for _, h := range sim.hosts {
 		h.start()
 	}
-	w.until("one owner each", time.Second, w.oneOwnerEach)
-	w.run(2 * time.Second)
-	w.gaps, w.gapFrom = map[string]time.Duration{}, map[string]time.Duration{}
-	return w
+	sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
+	sim.run(2 * time.Second)
+	sim.longestOutage, sim.outageStart = map[string]time.Duration{}, map[string]time.Duration{}
+	return sim
 }
 
-func (w *world) oneOwnerEach() bool {
+func (w *simulation) oneOwnerEach() bool {
 	for _, v := range w.vips {
 		if len(w.owners(v)) != 1 {
 			return false
@@ -61,7 +61,7 @@ func (w *world) oneOwnerEach() bool {
 }
 
 // owner returns the owner of the first VIP, and fails the test unless there is exactly one.
-func (w *world) owner() *simHost {
+func (w *simulation) owner() *simHost {
 	w.t.Helper()
 	owners := w.owners(w.vips[0])
 	if len(owners) != 1 {
@@ -70,29 +70,29 @@ func (w *world) owner() *simHost {
 	return w.host(owners[0])
 }
 
-func (w *world) host(name election.Host) *simHost {
+func (w *simulation) host(name election.Host) *simHost {
 	i := slices.IndexFunc(w.hosts, func(h *simHost) bool { return h.name == name })
 	return w.hosts[i]
 }
 
 // hostAfter returns the next host in the list, wrapping around. With two hosts, that is the other host.
-func (w *world) other(than *simHost) *simHost { return w.hosts[(than.index+1)%len(w.hosts)] }
+func (w *simulation) hostAfter(h *simHost) *simHost { return w.hosts[(h.index+1)%len(w.hosts)] }
 
-func (w *world) noGap() {
+func (w *simulation) wantNoOutage() {
 	w.t.Helper()
-	for name, gap := range w.gaps {
+	for name, gap := range w.longestOutage {
 		if gap > 0 {
 			w.fail("%s had no owner for %s", name, gap)
 		}
 	}
 }
 
-func (w *world) ownedBy(h *simHost) func() bool {
+func (w *simulation) ownedBy(h *simHost) func() bool {
 	return func() bool { return slices.Equal(w.owners(w.vips[0]), []election.Host{h.name}) }
 }
 
 // wantStable runs the simulation for d, and checks that no VIP changes its state on any host.
-func (w *world) quiet(d time.Duration) {
+func (w *simulation) wantStable(d time.Duration) {
 	w.t.Helper()
 	before := w.transitions
 	w.run(d)
@@ -101,30 +101,30 @@ func (w *world) quiet(d time.Duration) {
 	}
 }
 
-func TestAlone(t *testing.T) {
-	w := newWorld(t, 1, 1, vip("192.0.2.10"))
-	w.hosts[0].start()
-	took := w.until("an owner", time.Second, w.oneOwnerEach)
+func TestLoneHostTakesTheVIP(t *testing.T) {
+	sim := newSimulation(t, 1, 1, newVIP("192.0.2.10"))
+	sim.hosts[0].start()
+	took := sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
 	if took > 150*time.Millisecond {
 		t.Errorf("a lone host took %s", took)
 	}
-	w.quiet(200 * time.Second)
-	if w.owner().machine.lifetime != time.Minute {
+	sim.wantStable(200 * time.Second)
+	if sim.owner().machine.lifetime != time.Minute {
 		t.Error("a lone host's address has the short lifetime")
 	}
 }
 
 func TestStartAllAtOnce(t *testing.T) {
 	for hosts := 2; hosts <= 5; hosts++ {
-		w := newWorld(t, uint64(hosts), hosts, vip("192.0.2.10"), vip("2001:db8::10"))
-		for _, h := range w.hosts {
+		sim := newSimulation(t, uint64(hosts), hosts, newVIP("192.0.2.10"), newVIP("2001:db8::10"))
+		for _, h := range sim.hosts {
 			h.start()
 		}
-		took := w.until("one owner each", time.Second, w.oneOwnerEach)
+		took := sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
 		starts := hosts * 2 // each host moves both VIPs from Init to Backup; then each VIP becomes Active once
-		w.run(30 * time.Second)
-		if w.transitions != starts+2 {
-			w.fail("%d transitions of %d hosts, want %d", w.transitions, hosts, starts+2)
+		sim.run(30 * time.Second)
+		if sim.transitions != starts+2 {
+			sim.fail("%d transitions of %d hosts, want %d", sim.transitions, hosts, starts+2)
 		}
 		t.Logf("%d hosts: one owner after %s", hosts, took)
 	}
@@ -132,104 +132,104 @@ func TestStartAllAtOnce(t *testing.T) {
 
 // Two of three configured hosts must elect an owner without the third, which starts later.
 func TestStartWithoutAMember(t *testing.T) {
-	w := newWorld(t, 1, 3, vip("192.0.2.10"))
-	w.hosts[0].start()
-	w.hosts[1].start()
-	w.until("one owner", time.Second, w.oneOwnerEach)
-	w.hosts[2].start()
-	w.run(time.Second)
-	w.owner()
+	sim := newSimulation(t, 1, 3, newVIP("192.0.2.10"))
+	sim.hosts[0].start()
+	sim.hosts[1].start()
+	sim.runUntil("one owner", time.Second, sim.oneOwnerEach)
+	sim.hosts[2].start()
+	sim.run(time.Second)
+	sim.owner()
 }
 
 func TestSpeakerKilled(t *testing.T) {
 	for hosts := 2; hosts <= 5; hosts++ {
-		w := settled(t, hosts, vip("192.0.2.10"))
-		old := w.owner()
+		sim := startGroup(t, hosts, newVIP("192.0.2.10"))
+		old := sim.owner()
 		old.kill()
-		took := w.until("another owner", time.Second, func() bool { return len(w.owners(w.vips[0])) == 1 })
+		took := sim.runUntil("another owner", time.Second, func() bool { return len(sim.owners(sim.vips[0])) == 1 })
 		if took > 20*time.Millisecond {
 			t.Errorf("taken over after %s", took)
 		}
-		took = w.until("the old address expires", 3*time.Second, func() bool { return len(w.holders(w.vips[0])) == 1 })
+		took = sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 1 })
 		if took > 2500*time.Millisecond {
 			t.Errorf("one holder after %s", took)
 		}
-		w.noGap()
+		sim.wantNoOutage()
 		old.start()
-		w.run(time.Second)
-		w.owner()
-		w.noGap()
+		sim.run(time.Second)
+		sim.owner()
+		sim.wantNoOutage()
 	}
 }
 
 // The only running speaker restarts before its address expires. It must adopt the address without an outage.
 func TestRestartAdopts(t *testing.T) {
-	w := newWorld(t, 1, 2, vip("192.0.2.10"))
-	h := w.hosts[0]
+	sim := newSimulation(t, 1, 2, newVIP("192.0.2.10"))
+	h := sim.hosts[0]
 	h.start()
-	w.until("an owner", time.Second, w.oneOwnerEach)
-	w.run(time.Minute)
-	w.gaps = map[string]time.Duration{}
+	sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
+	sim.run(time.Minute)
+	sim.longestOutage = map[string]time.Duration{}
 	h.kill()
-	w.run(30 * time.Second)
+	sim.run(30 * time.Second)
 	h.start()
-	w.until("adopted", time.Second, w.oneOwnerEach)
-	if got := h.vipState(w.vips[0]).reason; got != Adopted {
+	sim.runUntil("adopted", time.Second, sim.oneOwnerEach)
+	if got := h.vipState(sim.vips[0]).reason; got != Adopted {
 		t.Errorf("owner again by %s", got)
 	}
-	w.quiet(2 * time.Minute)
-	w.noGap()
+	sim.wantStable(2 * time.Minute)
+	sim.wantNoOutage()
 }
 
 // If no other host can take over, a stopping speaker leaves the address in the kernel, and adopts it at its next start.
 func TestStopAlone(t *testing.T) {
-	w := newWorld(t, 1, 2, vip("192.0.2.10"))
-	h := w.hosts[0]
+	sim := newSimulation(t, 1, 2, newVIP("192.0.2.10"))
+	h := sim.hosts[0]
 	h.start()
-	w.hosts[1].proxy = false
-	w.hosts[1].start()
-	w.until("an owner", time.Second, w.oneOwnerEach)
-	w.gaps = map[string]time.Duration{}
+	sim.hosts[1].proxyUp = false
+	sim.hosts[1].start()
+	sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
+	sim.longestOutage = map[string]time.Duration{}
 	h.machine.stop(h.clock())
 	h.step()
 	if h.machine != nil {
 		t.Fatal("still runs")
 	}
-	w.run(50 * time.Second)
+	sim.run(50 * time.Second)
 	h.start()
-	w.until("adopted", time.Second, w.oneOwnerEach)
-	w.noGap()
+	sim.runUntil("adopted", time.Second, sim.oneOwnerEach)
+	sim.wantNoOutage()
 }
 
 func TestPlannedMoves(t *testing.T) {
-	for name, leave := range map[string]func(w *world, h *simHost){
-		"stop":  func(_ *world, h *simHost) { h.machine.stop(h.clock()) },
-		"drain": func(_ *world, h *simHost) { h.machine.draining = true },
-		"move": func(w *world, h *simHost) {
-			if err := h.machine.move(h.clock(), "192.0.2.10", w.other(h).name); err != nil {
-				w.fail("%v", err)
+	for name, leave := range map[string]func(sim *simulation, h *simHost){
+		"stop":  func(_ *simulation, h *simHost) { h.machine.stop(h.clock()) },
+		"drain": func(_ *simulation, h *simHost) { h.machine.draining = true },
+		"move": func(sim *simulation, h *simHost) {
+			if err := h.machine.move(h.clock(), "192.0.2.10", sim.hostAfter(h).name); err != nil {
+				sim.fail("%v", err)
 			}
 		},
-		"release": func(w *world, h *simHost) {
+		"release": func(sim *simulation, h *simHost) {
 			if err := h.machine.release("192.0.2.10"); err != nil {
-				w.fail("%v", err)
+				sim.fail("%v", err)
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := settled(t, 3, vip("192.0.2.10"))
-			old := w.owner()
-			leave(w, old)
+			sim := startGroup(t, 3, newVIP("192.0.2.10"))
+			old := sim.owner()
+			leave(sim, old)
 			old.step()
-			took := w.until("one other owner", time.Second, func() bool {
-				return w.oneOwnerEach() && !slices.Contains(w.owners(w.vips[0]), old.name)
+			took := sim.runUntil("one other owner", time.Second, func() bool {
+				return sim.oneOwnerEach() && !slices.Contains(sim.owners(sim.vips[0]), old.name)
 			})
 			if took > 20*time.Millisecond {
 				t.Errorf("moved after %s", took)
 			}
-			w.quiet(time.Minute)
-			w.noGap()
-			if n := len(w.holders(w.vips[0])); n != 1 {
+			sim.wantStable(time.Minute)
+			sim.wantNoOutage()
+			if n := len(sim.holders(sim.vips[0])); n != 1 {
 				t.Errorf("%d kernels hold the address", n)
 			}
 		})
@@ -238,16 +238,16 @@ func TestPlannedMoves(t *testing.T) {
 
 // A move can be ordered on any host, and the new owner then keeps the VIP although another host ranks better.
 func TestMoveFromAThirdHost(t *testing.T) {
-	w := settled(t, 3, vip("192.0.2.10", preemptAfter(time.Second)))
-	old := w.owner()
-	third, to := w.other(old), w.other(w.other(old))
+	sim := startGroup(t, 3, newVIP("192.0.2.10", preemptAfter(time.Second)))
+	old := sim.owner()
+	third, to := sim.hostAfter(old), sim.hostAfter(sim.hostAfter(old))
 	if err := third.machine.move(third.clock(), "192.0.2.10", to.name); err != nil {
 		t.Fatal(err)
 	}
 	third.step()
-	w.until("moved", time.Second, w.ownedBy(to))
-	w.quiet(time.Minute)
-	w.noGap()
+	sim.runUntil("moved", time.Second, sim.ownedBy(to))
+	sim.wantStable(time.Minute)
+	sim.wantNoOutage()
 	if err := to.machine.move(to.clock(), "192.0.2.10", "edge9"); err == nil || err.Error() !=
 		fmt.Sprintf("192.0.2.10 cannot be moved to edge9: no host of that name is known: write one of [%q %q %q]", min(old.name, third.name), max(old.name, third.name), to.name) {
 		t.Error(err)
@@ -255,8 +255,8 @@ func TestMoveFromAThirdHost(t *testing.T) {
 	if err := to.machine.move(to.clock(), "192.0.2.99", old.name); err == nil || err.Error() != `no VIP is called "192.0.2.99": write one of ["192.0.2.10"]` {
 		t.Error(err)
 	}
-	old.proxy = false
-	w.run(time.Second)
+	old.proxyUp = false
+	sim.run(time.Second)
 	if err := third.machine.move(third.clock(), "192.0.2.10", old.name); err == nil || err.Error() != "192.0.2.10 cannot be moved to "+string(old.name)+": its proxy is not ready" {
 		t.Error(err)
 	}
@@ -264,62 +264,62 @@ func TestMoveFromAThirdHost(t *testing.T) {
 
 // A released VIP comes back to a host when it is moved there.
 func TestReleaseAndMoveBack(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	old := w.owner()
-	next := w.other(old)
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	old := sim.owner()
+	next := sim.hostAfter(old)
 	_ = old.machine.release("192.0.2.10")
 	old.step()
-	w.until("moved", time.Second, w.ownedBy(next))
+	sim.runUntil("moved", time.Second, sim.ownedBy(next))
 	next.kill()
-	w.run(10 * time.Second)
-	if owners := w.owners(w.vips[0]); len(owners) != 0 {
+	sim.run(10 * time.Second)
+	if owners := sim.owners(sim.vips[0]); len(owners) != 0 {
 		t.Fatalf("released, and owned by %v", owners)
 	}
 	next.start()
-	w.until("owned again", 2*time.Second, w.ownedBy(next))
+	sim.runUntil("owned again", 2*time.Second, sim.ownedBy(next))
 	if err := next.machine.move(next.clock(), "192.0.2.10", old.name); err != nil {
 		t.Fatal(err)
 	}
 	next.step()
-	w.until("moved back", time.Second, w.ownedBy(old))
+	sim.runUntil("moved back", time.Second, sim.ownedBy(old))
 }
 
 // After both hosts have released the VIP, it has no owner. A move must assign it again, whichever host gets the command.
-func TestMoveOfWhatIsNobodys(t *testing.T) {
+func TestMoveOfAnUnownedVIP(t *testing.T) {
 	for _, to := range []int{0, 1} {
-		for _, by := range []int{0, 1} {
-			w := settled(t, 2, vip("192.0.2.10"))
-			for range w.hosts {
-				old := w.owner()
+		for _, orderedOn := range []int{0, 1} {
+			sim := startGroup(t, 2, newVIP("192.0.2.10"))
+			for range sim.hosts {
+				old := sim.owner()
 				_ = old.machine.release("192.0.2.10")
 				old.step()
-				w.run(time.Second)
+				sim.run(time.Second)
 			}
-			if owners := w.owners(w.vips[0]); len(owners) != 0 {
+			if owners := sim.owners(sim.vips[0]); len(owners) != 0 {
 				t.Fatalf("released, and owned by %v", owners)
 			}
-			if err := w.hosts[by].machine.move(w.hosts[by].clock(), "192.0.2.10", w.hosts[to].name); err != nil {
+			if err := sim.hosts[orderedOn].machine.move(sim.hosts[orderedOn].clock(), "192.0.2.10", sim.hosts[to].name); err != nil {
 				t.Fatal(err)
 			}
-			w.hosts[by].step()
-			w.until("taken", time.Second, w.ownedBy(w.hosts[to]))
-			w.quietAfter(time.Second, time.Minute)
+			sim.hosts[orderedOn].step()
+			sim.runUntil("taken", time.Second, sim.ownedBy(sim.hosts[to]))
+			sim.wantStableAfter(time.Second, time.Minute)
 		}
 	}
 }
 
 func TestReleaseWithNobodyElse(t *testing.T) {
-	w := settled(t, 1, vip("192.0.2.10"))
-	h := w.owner()
+	sim := startGroup(t, 1, newVIP("192.0.2.10"))
+	h := sim.owner()
 	_ = h.machine.release("192.0.2.10")
 	h.step()
-	if len(w.holders(w.vips[0])) != 0 || h.vipState(w.vips[0]).reason != Released {
-		w.fail("not released")
+	if len(sim.holders(sim.vips[0])) != 0 || h.vipState(sim.vips[0]).reason != Released {
+		sim.fail("not released")
 	}
-	w.quiet(time.Minute)
+	sim.wantStable(time.Minute)
 	h.machine.undrain()
 	h.step()
-	w.until("owned again", time.Second, w.oneOwnerEach)
+	sim.runUntil("owned again", time.Second, sim.oneOwnerEach)
 }
 
 func TestPreferredReturns(t *testing.T) {
@@ -331,20 +331,20 @@ func TestPreferredReturns(t *testing.T) {
 		"nopreempt": {noPreempt, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := settled(t, 2, vip("192.0.2.10", c.option))
-			best := w.owner()
+			sim := startGroup(t, 2, newVIP("192.0.2.10", c.option))
+			best := sim.owner()
 			best.machine.draining = true
 			best.step()
-			w.until("moved", time.Second, w.ownedBy(w.other(best)))
+			sim.runUntil("moved", time.Second, sim.ownedBy(sim.hostAfter(best)))
 			best.machine.draining = false
 			best.step()
-			w.run(4 * time.Second)
-			w.ownerIs(w.other(best))
-			w.run(3 * time.Second)
-			if got := w.owner() == best; got != c.returns {
-				w.fail("the best host owns it: %t, want %t", got, c.returns)
+			sim.run(4 * time.Second)
+			sim.wantOwner(sim.hostAfter(best))
+			sim.run(3 * time.Second)
+			if got := sim.owner() == best; got != c.returns {
+				sim.fail("the best host owns it: %t, want %t", got, c.returns)
 			}
-			w.noGap()
+			sim.wantNoOutage()
 		})
 	}
 }
@@ -352,10 +352,10 @@ func TestPreferredReturns(t *testing.T) {
 func TestHostDies(t *testing.T) {
 	for name, die := range map[string]func(h *simHost){
 		"power off": func(h *simHost) { h.powerOff() },
-		"vanishes":  func(h *simHost) { h.vanish() },
+		"vanishes":  func(h *simHost) { h.freeze() },
 		"link down": func(h *simHost) { h.linkUp = false; h.machine.kernelChanged(); h.step() },
 		"cut off": func(h *simHost) {
-			for _, o := range h.w.hosts {
+			for _, o := range h.sim.hosts {
 				h.l2To[o.index], o.l2To[h.index] = false, false
 			}
 		},
@@ -363,12 +363,12 @@ func TestHostDies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var longest time.Duration
 			for seed := range uint64(30) {
-				w := settledFrom(t, seed, 3, vip("192.0.2.10"))
-				old := w.owner()
-				w.run(w.between(0, 200*time.Millisecond))
+				sim := startGroupWithSeed(t, seed, 3, newVIP("192.0.2.10"))
+				old := sim.owner()
+				sim.run(sim.randomDuration(0, 200*time.Millisecond))
 				die(old)
-				took := w.until("another owner", time.Second, func() bool {
-					return slices.ContainsFunc(w.owners(w.vips[0]), func(n election.Host) bool { return n != old.name })
+				took := sim.runUntil("another owner", time.Second, func() bool {
+					return slices.ContainsFunc(sim.owners(sim.vips[0]), func(n election.Host) bool { return n != old.name })
 				})
 				longest = max(longest, took)
 			}
@@ -383,20 +383,20 @@ func TestHostDies(t *testing.T) {
 
 // A host that takes a VIP back is killed after its gratuitous ARP, but before its next heartbeat. So clients send to it, while the
 // owner knows nothing of the takeover. The owner must win the clients back before the address disappears from the killed host.
-func TestKilledWhileItTakes(t *testing.T) {
+func TestSuccessorIsKilledDuringHandover(t *testing.T) {
 	for name, restart := range map[string]time.Duration{"and starts at once": 0, "and starts": 100 * time.Millisecond, "and does not start": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(20) {
-				w := settledFrom(t, seed, 2, vip("192.0.2.10", preemptAfter(300*time.Millisecond)))
-				best := w.owner()
+				sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10", preemptAfter(300*time.Millisecond)))
+				best := sim.owner()
 				best.kill()
-				w.run(w.between(0, 3*time.Second))
+				sim.run(sim.randomDuration(0, 3*time.Second))
 				best.start()
 				best.diesAfterAnnouncing = true
-				w.until("it dies", 2*time.Second, func() bool { return best.machine == nil })
-				w.after(restart, best.start)
-				for end := w.now + 5*time.Second; w.now < end; w.run(time.Millisecond) {
-					w.served(w.vips[0])
+				sim.runUntil("it dies", 2*time.Second, func() bool { return best.machine == nil })
+				sim.after(restart, best.start)
+				for end := sim.now + 5*time.Second; sim.now < end; sim.run(time.Millisecond) {
+					sim.wantClientsServed(sim.vips[0])
 				}
 			}
 		})
@@ -405,89 +405,89 @@ func TestKilledWhileItTakes(t *testing.T) {
 
 // The old owner is killed during a handover. Its kernel responds to ARP until the address expires, so the new owner must keep
 // announcing the VIP until after that.
-func TestKilledWhileItGives(t *testing.T) {
+func TestOwnerIsKilledDuringHandover(t *testing.T) {
 	for seed := range uint64(20) {
-		w := settledFrom(t, seed, 2, vip("192.0.2.10"))
-		old := w.owner()
-		other := w.other(old)
+		sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10"))
+		old := sim.owner()
+		other := sim.hostAfter(old)
 		old.machine.draining = true
 		old.step()
-		w.until("both have it", time.Second, func() bool { return len(w.holders(w.vips[0])) == 2 })
+		sim.runUntil("both have it", time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 2 })
 		old.kill()
-		w.until("the old address expires", 3*time.Second, func() bool { return len(w.holders(w.vips[0])) == 1 })
-		w.cache[w.vips[0].Addresses[0].IP] = old // as if the old kernel had responded to a client just before the expiry
-		took := w.until("clients are led to the owner", contestedEvery+100*time.Millisecond, func() bool { return w.cache[w.vips[0].Addresses[0].IP] == other })
+		sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 1 })
+		sim.arpCache[sim.vips[0].Addresses[0].IP] = old // as if the old kernel had responded to a client just before the expiry
+		took := sim.runUntil("clients are led to the owner", contestedEvery+100*time.Millisecond, func() bool { return sim.arpCache[sim.vips[0].Addresses[0].IP] == other })
 		t.Logf("after %s", took)
 	}
 }
 
 // wantClientsServed checks that the host in the clients' ARP cache serves the VIP.
-func (w *world) served(v VIP) {
+func (w *simulation) wantClientsServed(v VIP) {
 	w.t.Helper()
-	if h := w.cache[v.Addresses[0].IP]; !h.serves(v) {
+	if h := w.arpCache[v.Addresses[0].IP]; !h.serves(v) {
 		w.fail("clients ask %s, which does not serve %s", h.name, v.Name)
 	}
 }
 
 func TestHealAfterAPartition(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	old := w.owner()
-	other := w.other(old)
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	old := sim.owner()
+	other := sim.hostAfter(old)
 	old.l2To[other.index], other.l2To[old.index] = false, false
-	w.until("one owner on each side", time.Second, func() bool { return len(w.owners(w.vips[0])) == 2 })
-	w.run(20 * time.Second)
+	sim.runUntil("one owner on each side", time.Second, func() bool { return len(sim.owners(sim.vips[0])) == 2 })
+	sim.run(20 * time.Second)
 	old.l2To[other.index], other.l2To[old.index] = true, true
-	took := w.until("one owner", time.Second, w.ownedBy(other))
+	took := sim.runUntil("one owner", time.Second, sim.ownedBy(other))
 	if took > 100*time.Millisecond {
 		t.Errorf("healed after %s", took)
 	}
-	w.noGap()
-	if n := len(w.holders(w.vips[0])); n != 1 {
+	sim.wantNoOutage()
+	if n := len(sim.holders(sim.vips[0])); n != 1 {
 		t.Errorf("%d kernels hold the address", n)
 	}
 }
 
 // Heartbeats are blocked, but ARP works. The backup's ARP probe finds the owner, so the VIP must not move.
-func TestBlockedSessions(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	old := w.owner()
-	other := w.other(old)
-	old.sessionTo[other.index], other.sessionTo[old.index] = false, false
-	w.quiet(time.Minute)
-	w.noGap()
-	old.sessionTo[other.index], other.sessionTo[old.index] = true, true
-	w.quiet(time.Minute)
-	if other.machine.lifetime != 0 && w.owner() != old || old.machine.lifetime != 2*time.Second {
+func TestBlockedHeartbeatsMoveNothing(t *testing.T) {
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	old := sim.owner()
+	other := sim.hostAfter(old)
+	old.heartbeatsTo[other.index], other.heartbeatsTo[old.index] = false, false
+	sim.wantStable(time.Minute)
+	sim.wantNoOutage()
+	old.heartbeatsTo[other.index], other.heartbeatsTo[old.index] = true, true
+	sim.wantStable(time.Minute)
+	if other.machine.lifetime != 0 && sim.owner() != old || old.machine.lifetime != 2*time.Second {
 		t.Errorf("lifetime %s once the peer is back", old.machine.lifetime)
 	}
-	w.noGap()
+	sim.wantNoOutage()
 }
 
 func TestProxyDies(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	old := w.owner()
-	old.proxy = false
-	took := w.until("another owner", time.Second, w.ownedBy(w.other(old)))
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	old := sim.owner()
+	old.proxyUp = false
+	took := sim.runUntil("another owner", time.Second, sim.ownedBy(sim.hostAfter(old)))
 	if took > 100*time.Millisecond {
 		t.Errorf("taken over after %s", took)
 	}
-	if r := w.other(old).vipState(w.vips[0]).reason; r != OwnerUnready {
+	if r := sim.hostAfter(old).vipState(sim.vips[0]).reason; r != OwnerUnready {
 		t.Errorf("taken because of %s", r)
 	}
 	// While both proxies are dead, the VIP stays where it is. It moves as soon as the other proxy is back.
-	w.other(old).proxy = false
-	w.quietAfter(100*time.Millisecond, 2*time.Minute)
-	w.ownerIs(w.other(old))
-	if lasts := w.other(old).machine.lifetime; lasts != time.Minute {
+	sim.hostAfter(old).proxyUp = false
+	sim.wantStableAfter(100*time.Millisecond, 2*time.Minute)
+	sim.wantOwner(sim.hostAfter(old))
+	if lasts := sim.hostAfter(old).machine.lifetime; lasts != time.Minute {
 		t.Errorf("the address lasts %s while no peer could take over", lasts)
 	}
-	old.proxy = true
-	if took := w.until("owned again", time.Second, w.ownedBy(old)); took > 100*time.Millisecond {
+	old.proxyUp = true
+	if took := sim.runUntil("owned again", time.Second, sim.ownedBy(old)); took > 100*time.Millisecond {
 		t.Errorf("taken over after %s", took)
 	}
 }
 
-func (w *world) ownerIs(h *simHost) {
+func (w *simulation) wantOwner(h *simHost) {
 	w.t.Helper()
 	if !w.ownedBy(h)() {
 		w.fail("owners %v, want %s", w.owners(w.vips[0]), h.name)
@@ -496,18 +496,18 @@ func (w *world) ownerIs(h *simHost) {
 
 // The VIP leaves a host whose proxy hangs. If all proxies hang, it stays until another proxy has been ready for a moment.
 func TestProxyHangs(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10", noPreempt))
-	old := w.owner()
-	other := w.other(old)
-	old.hangs = true
-	if took := w.until("another owner", time.Second, w.ownedBy(other)); took > 100*time.Millisecond {
+	sim := startGroup(t, 2, newVIP("192.0.2.10", noPreempt))
+	old := sim.owner()
+	other := sim.hostAfter(old)
+	old.proxyHangs = true
+	if took := sim.runUntil("another owner", time.Second, sim.ownedBy(other)); took > 100*time.Millisecond {
 		t.Errorf("taken over after %s", took)
 	}
-	other.hangs = true
-	w.quietAfter(100*time.Millisecond, 2*time.Minute)
-	w.ownerIs(other)
-	old.hangs = false
-	if took := w.until("owned by the one that is ready", time.Second, w.ownedBy(old)); took > 350*time.Millisecond {
+	other.proxyHangs = true
+	sim.wantStableAfter(100*time.Millisecond, 2*time.Minute)
+	sim.wantOwner(other)
+	old.proxyHangs = false
+	if took := sim.runUntil("owned by the one that is ready", time.Second, sim.ownedBy(old)); took > 350*time.Millisecond {
 		t.Errorf("taken over after %s", took)
 	}
 }
@@ -515,73 +515,73 @@ func TestProxyHangs(t *testing.T) {
 // Under heavy load, both proxies may seem to hang at about the same time. The VIP must end up where it was.
 func TestBothProxiesHang(t *testing.T) {
 	for seed := range uint64(50) {
-		w := settledFrom(t, seed, 2, vip("192.0.2.10"))
-		old := w.owner()
-		for _, h := range w.hosts {
-			w.after(w.between(0, 20*time.Millisecond), func() { h.hangs = true })
-			w.after(w.between(500*time.Millisecond, 600*time.Millisecond), func() { h.hangs = false })
+		sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10"))
+		old := sim.owner()
+		for _, h := range sim.hosts {
+			sim.after(sim.randomDuration(0, 20*time.Millisecond), func() { h.proxyHangs = true })
+			sim.after(sim.randomDuration(500*time.Millisecond, 600*time.Millisecond), func() { h.proxyHangs = false })
 		}
-		before := w.transitions
-		w.run(10 * time.Second)
-		w.ownerIs(old)
+		before := sim.transitions
+		sim.run(10 * time.Second)
+		sim.wantOwner(old)
 		// If the owner notices its own hang first, the VIP may move away and back. That is four transitions.
-		if moved := w.transitions - before; moved > 4 {
-			w.fail("%d transitions", moved)
+		if moved := sim.transitions - before; moved > 4 {
+			sim.fail("%d transitions", moved)
 		}
 		// If both hosts notice the hang at once, nothing may move, even if the backup's proxy recovers slightly earlier.
-		for _, h := range w.hosts {
-			h.hangs = true
+		for _, h := range sim.hosts {
+			h.proxyHangs = true
 			h.machine.setHealth(h.health())
 		}
-		for _, h := range w.hosts {
+		for _, h := range sim.hosts {
 			h.step()
 		}
-		before = w.transitions
-		w.run(w.between(100*time.Millisecond, 3*time.Second))
-		w.other(old).hangs = false
-		w.run(w.between(0, 100*time.Millisecond))
-		old.hangs = false
-		w.run(10 * time.Second)
-		if w.transitions != before {
-			w.fail("%d transitions", w.transitions-before)
+		before = sim.transitions
+		sim.run(sim.randomDuration(100*time.Millisecond, 3*time.Second))
+		sim.hostAfter(old).proxyHangs = false
+		sim.run(sim.randomDuration(0, 100*time.Millisecond))
+		old.proxyHangs = false
+		sim.run(10 * time.Second)
+		if sim.transitions != before {
+			sim.fail("%d transitions", sim.transitions-before)
 		}
 	}
 }
 
 // Heartbeats are blocked, so the owner cannot know whether the other host could serve. If the owner's proxy is dead, it gives the VIP
 // up to let the other host try. If the proxy only hangs, it may still be serving, so the VIP stays.
-func TestUnheardProxyFails(t *testing.T) {
-	for _, dead := range []string{"hangs", "dies"} {
-		w := settled(t, 2, vip("192.0.2.10", noPreempt))
-		old := w.owner()
-		other := w.other(old)
-		old.sessionTo[other.index], other.sessionTo[old.index] = false, false
-		w.run(time.Second)
-		if dead == "hangs" {
-			old.hangs = true
-			w.quiet(time.Minute)
-			w.ownerIs(old)
+func TestProxyFailsWhileHeartbeatsAreBlocked(t *testing.T) {
+	for _, failure := range []string{"hangs", "dies"} {
+		sim := startGroup(t, 2, newVIP("192.0.2.10", noPreempt))
+		old := sim.owner()
+		other := sim.hostAfter(old)
+		old.heartbeatsTo[other.index], other.heartbeatsTo[old.index] = false, false
+		sim.run(time.Second)
+		if failure == "hangs" {
+			old.proxyHangs = true
+			sim.wantStable(time.Minute)
+			sim.wantOwner(old)
 			continue
 		}
-		old.proxy = false
-		w.until("another owner", time.Second, w.ownedBy(other))
-		w.quiet(time.Minute)
+		old.proxyUp = false
+		sim.runUntil("another owner", time.Second, sim.ownedBy(other))
+		sim.wantStable(time.Minute)
 	}
 }
 
 // The owner's proxy fails, but the owner receives no heartbeats, so it offers the VIP to nobody. The other host must take it anyway.
 func TestDeafOwnerWithoutProxy(t *testing.T) {
-	for _, fault := range []func(h *simHost){func(h *simHost) { h.hangs = true }, func(h *simHost) { h.proxy = false }} {
+	for _, fault := range []func(h *simHost){func(h *simHost) { h.proxyHangs = true }, func(h *simHost) { h.proxyUp = false }} {
 		for seed := range uint64(10) {
-			w := settledFrom(t, seed, 2, vip("192.0.2.10"))
-			old := w.owner()
-			other := w.other(old)
-			other.sessionTo[old.index] = false
-			w.run(time.Second)
+			sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10"))
+			old := sim.owner()
+			other := sim.hostAfter(old)
+			other.heartbeatsTo[old.index] = false
+			sim.run(time.Second)
 			fault(old)
-			w.until("the other one is the owner", 2*time.Second, w.ownedBy(other))
-			w.quietAfter(time.Second, time.Minute)
-			w.ownerIs(other)
+			sim.runUntil("the other one is the owner", 2*time.Second, sim.ownedBy(other))
+			sim.wantStableAfter(time.Second, time.Minute)
+			sim.wantOwner(other)
 		}
 	}
 }
@@ -590,59 +590,59 @@ func TestDeafOwnerWithoutProxy(t *testing.T) {
 // way even to an unknown machine that responds for the VIP.
 func TestOwnerWithoutProxyThatNeverHeardOfTheOther(t *testing.T) {
 	for seed := range uint64(10) {
-		w := settledFrom(t, seed, 2, vip("192.0.2.10"))
-		old := w.owner()
-		other := w.other(old)
-		other.sessionTo[old.index] = false
-		w.run(time.Second)
+		sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10"))
+		old := sim.owner()
+		other := sim.hostAfter(old)
+		other.heartbeatsTo[old.index] = false
+		sim.run(time.Second)
 		old.kill()
 		old.start()
-		w.until("adopted", 2*time.Second, func() bool { return old.vipState(w.vips[0]).state == Active })
-		w.run(5 * time.Second)
-		w.ownerIs(old)
-		old.hangs = true
-		w.until("the other one is the owner", 4*time.Second, w.ownedBy(other))
-		w.quietAfter(time.Second, time.Minute)
-		w.ownerIs(other)
+		sim.runUntil("adopted", 2*time.Second, func() bool { return old.vipState(sim.vips[0]).state == Active })
+		sim.run(5 * time.Second)
+		sim.wantOwner(old)
+		old.proxyHangs = true
+		sim.runUntil("the other one is the owner", 4*time.Second, sim.ownedBy(other))
+		sim.wantStableAfter(time.Second, time.Minute)
+		sim.wantOwner(other)
 	}
 }
 
 // Both proxies hang. Then the backup's proxy recovers, and the owner's proxy dies after a varying delay. Whatever the delay, the owner
 // must offer the VIP before it removes the address, so that the address always has a holder.
-func TestProxyDiesWhileItIsWaitedFor(t *testing.T) {
+func TestOwnerProxyDiesAfterACommonHang(t *testing.T) {
 	for after := time.Duration(0); after < 400*time.Millisecond; after += 5 * time.Millisecond {
-		w := settled(t, 2, vip("192.0.2.10"))
-		old := w.owner()
-		other := w.other(old)
-		for _, h := range w.hosts {
-			h.hangs = true
+		sim := startGroup(t, 2, newVIP("192.0.2.10"))
+		old := sim.owner()
+		other := sim.hostAfter(old)
+		for _, h := range sim.hosts {
+			h.proxyHangs = true
 			h.machine.setHealth(h.health())
 		}
-		for _, h := range w.hosts {
+		for _, h := range sim.hosts {
 			h.step()
 		}
-		w.run(time.Second)
-		w.ownerIs(old)
-		other.hangs = false
-		for end := w.now + after; w.now < end; w.run(time.Millisecond) {
-			w.allHeld()
+		sim.run(time.Second)
+		sim.wantOwner(old)
+		other.proxyHangs = false
+		for end := sim.now + after; sim.now < end; sim.run(time.Millisecond) {
+			sim.wantAllVIPsHeld()
 		}
-		old.proxy = false
-		for end := w.now + time.Second; w.now < end; w.run(time.Millisecond) {
-			w.allHeld()
+		old.proxyUp = false
+		for end := sim.now + time.Second; sim.now < end; sim.run(time.Millisecond) {
+			sim.wantAllVIPsHeld()
 		}
-		w.ownerIs(other)
+		sim.wantOwner(other)
 	}
 }
 
 // A host that is forbidden to serve gives the VIP up, even if there is no other host.
 func TestForbidden(t *testing.T) {
-	w := settled(t, 1, vip("192.0.2.10"))
-	h := w.owner()
+	sim := startGroup(t, 1, newVIP("192.0.2.10"))
+	h := sim.owner()
 	h.machine.setHealth(Health{Reason: "another host has this host's name"})
 	h.step()
-	if len(w.holders(w.vips[0])) != 0 || h.vipState(w.vips[0]).reason != ProxyNotReady {
-		w.fail("not given up")
+	if len(sim.holders(sim.vips[0])) != 0 || h.vipState(sim.vips[0]).reason != ProxyNotReady {
+		sim.fail("not given up")
 	}
 }
 
@@ -656,15 +656,15 @@ func TestLeavingWithoutProxy(t *testing.T) {
 		"link down": {func(h *simHost) { h.linkUp = false; h.machine.kernelChanged() }, LinkDown},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := settled(t, 1, vip("192.0.2.10"))
-			h := w.owner()
-			h.proxy = false
-			w.quiet(time.Second)
-			w.ownerIs(h)
+			sim := startGroup(t, 1, newVIP("192.0.2.10"))
+			h := sim.owner()
+			h.proxyUp = false
+			sim.wantStable(time.Second)
+			sim.wantOwner(h)
 			c.do(h)
 			h.step()
-			if got := h.vipState(w.vips[0]).reason; len(w.holders(w.vips[0])) != 0 || got != c.want {
-				w.fail("held by %v, %s", w.holders(w.vips[0]), got)
+			if got := h.vipState(sim.vips[0]).reason; len(sim.holders(sim.vips[0])) != 0 || got != c.want {
+				sim.fail("held by %v, %s", sim.holders(sim.vips[0]), got)
 			}
 		})
 	}
@@ -678,253 +678,255 @@ func TestRestartWithoutProxy(t *testing.T) {
 		if heard {
 			want = 1
 		}
-		w := settled(t, 2, vip("192.0.2.10"))
-		h := w.owner()
-		for _, each := range w.hosts {
-			each.proxy = false
+		sim := startGroup(t, 2, newVIP("192.0.2.10"))
+		h := sim.owner()
+		for _, each := range sim.hosts {
+			each.proxyUp = false
 		}
-		w.run(time.Second)
+		sim.run(time.Second)
 		if !heard {
-			w.other(h).powerOff()
-			w.run(time.Second)
+			sim.hostAfter(h).powerOff()
+			sim.run(time.Second)
 		}
 		h.kill()
-		w.run(time.Second)
+		sim.run(time.Second)
 		h.start()
-		w.run(3 * time.Second)
-		if got := len(w.holders(w.vips[0])); got != want {
-			w.fail("%d holders, want %d", got, want)
+		sim.run(3 * time.Second)
+		if got := len(sim.holders(sim.vips[0])); got != want {
+			sim.fail("%d holders, want %d", got, want)
 		}
 	}
 }
 
 // The owner's speaker is paused until its address has expired. The other host takes over, and keeps the VIP when the speaker resumes.
-func TestSleep(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10", noPreempt))
-	old := w.owner()
-	old.sleep()
-	w.run(10 * time.Second)
-	other := w.other(old)
-	if !w.ownedBy(other)() {
-		w.fail("owners %v", w.owners(w.vips[0]))
+func TestLongPauseMovesTheVIP(t *testing.T) {
+	sim := startGroup(t, 2, newVIP("192.0.2.10", noPreempt))
+	old := sim.owner()
+	old.pause()
+	sim.run(10 * time.Second)
+	other := sim.hostAfter(old)
+	if !sim.ownedBy(other)() {
+		sim.fail("owners %v", sim.owners(sim.vips[0]))
 	}
-	if gap := w.gaps["192.0.2.10"]; gap > 500*time.Millisecond {
+	if gap := sim.longestOutage["192.0.2.10"]; gap > 500*time.Millisecond {
 		t.Errorf("nobody served for %s", gap)
 	}
-	old.wakeUp(0)
-	w.run(100 * time.Millisecond)
-	if !w.ownedBy(other)() {
-		w.fail("owners %v", w.owners(w.vips[0]))
+	old.resume(0)
+	sim.run(100 * time.Millisecond)
+	if !sim.ownedBy(other)() {
+		sim.fail("owners %v", sim.owners(sim.vips[0]))
 	}
-	w.quietAfter(time.Second, time.Minute)
+	sim.wantStableAfter(time.Second, time.Minute)
 }
 
 // wantStableAfter lets the group settle for the time wait, and then calls wantStable(d).
-func (w *world) quietAfter(first, d time.Duration) {
+func (w *simulation) wantStableAfter(wait, d time.Duration) {
 	w.t.Helper()
-	w.run(first)
-	w.quiet(d)
+	w.run(wait)
+	w.wantStable(d)
 }
 
 // During a short pause of the speaker, the kernel still has the address and responds to probes, so the VIP stays.
-func TestNap(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	old := w.owner()
+func TestShortPauseMovesNothing(t *testing.T) {
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	old := sim.owner()
 	for range 20 {
-		old.sleep()
-		w.run(w.between(200*time.Millisecond, 1500*time.Millisecond))
-		old.wakeUp(0)
-		w.run(w.between(500*time.Millisecond, time.Second))
+		old.pause()
+		sim.run(sim.randomDuration(200*time.Millisecond, 1500*time.Millisecond))
+		old.resume(0)
+		sim.run(sim.randomDuration(500*time.Millisecond, time.Second))
 	}
-	if w.owner() != old {
+	if sim.owner() != old {
 		t.Error("the owner changed")
 	}
-	w.noGap()
+	sim.wantNoOutage()
 }
 
-func TestForeignMachine(t *testing.T) {
-	w := newWorld(t, 1, 2, vip("192.0.2.10"), vip("192.0.2.11"))
-	w.foreign[w.vips[0].Addresses[0].IP] = true
-	for _, h := range w.hosts {
+func TestAddressOfAnUnknownMachineIsNotTaken(t *testing.T) {
+	sim := newSimulation(t, 1, 2, newVIP("192.0.2.10"), newVIP("192.0.2.11"))
+	sim.foreign[sim.vips[0].Addresses[0].IP] = true
+	for _, h := range sim.hosts {
 		h.start()
 	}
-	w.run(30 * time.Second)
-	if owners := w.owners(w.vips[0]); len(owners) != 0 {
+	sim.run(30 * time.Second)
+	if owners := sim.owners(sim.vips[0]); len(owners) != 0 {
 		t.Fatalf("%v took an address that another machine has", owners)
 	}
-	if owners := w.owners(w.vips[1]); len(owners) != 1 {
+	if owners := sim.owners(sim.vips[1]); len(owners) != 1 {
 		t.Errorf("the other VIP is owned by %v", owners)
 	}
-	for _, h := range w.hosts {
+	for _, h := range sim.hosts {
 		s := h.machine.snapshot(h.clock()).VIPs[0]
 		if s.Occupant != "aa:00:00:00:00:01" || s.Wants != "refuses to take it: aa:00:00:00:00:01 answers for it" {
 			t.Errorf("%s: occupant %q, %q", h.name, s.Occupant, s.Wants)
 		}
 	}
-	w.foreign[w.vips[0].Addresses[0].IP] = false
-	w.until("owned", 7*time.Second, w.oneOwnerEach)
+	sim.foreign[sim.vips[0].Addresses[0].IP] = false
+	sim.runUntil("owned", 7*time.Second, sim.oneOwnerEach)
 }
 
 // The owner responds to a forged ARP announcement with its own announcement, and keeps the VIP.
 func TestForgedAnnouncements(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	old := w.owner()
-	u := old.vipState(w.vips[0])
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	old := sim.owner()
+	state := old.vipState(sim.vips[0])
 	for range 100 {
-		old.hear(Conflict{u.Addresses[0].IP, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}})
-		before := w.now
-		w.until("answered", 110*time.Millisecond, func() bool { return u.defend.IsZero() && u.announced.After(old.clock().Add(-150*time.Millisecond)) })
-		w.run(110*time.Millisecond - (w.now - before))
+		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}})
+		before := sim.now
+		sim.runUntil("answered", 110*time.Millisecond, func() bool {
+			return state.defendAt.IsZero() && state.lastAnnounced.After(old.clock().Add(-150*time.Millisecond))
+		})
+		sim.run(110*time.Millisecond - (sim.now - before))
 	}
-	w.quiet(time.Minute)
-	w.noGap()
-	if u.conflicts != 100 || text(u.rival) != "aa:00:00:00:00:01" {
-		t.Errorf("%d conflicts with %s", u.conflicts, u.rival)
+	sim.wantStable(time.Minute)
+	sim.wantNoOutage()
+	if state.conflicts != 100 || macString(state.rival) != "aa:00:00:00:00:01" {
+		t.Errorf("%d conflicts with %s", state.conflicts, state.rival)
 	}
 	// The VIP also stays if the forgeries use the MAC address of the other host, whether that host is running or not.
-	other := w.other(old)
+	other := sim.hostAfter(old)
 	for range 20 {
-		old.hear(Conflict{u.Addresses[0].IP, other.hardware})
-		w.run(20 * time.Millisecond)
+		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, other.hardware})
+		sim.run(20 * time.Millisecond)
 	}
 	other.powerOff()
-	w.run(time.Second)
+	sim.run(time.Second)
 	for range 20 {
-		old.hear(Conflict{u.Addresses[0].IP, other.hardware})
-		w.run(100 * time.Millisecond)
+		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, other.hardware})
+		sim.run(100 * time.Millisecond)
 	}
-	w.quiet(time.Minute)
-	w.noGap()
+	sim.wantStable(time.Minute)
+	sim.wantNoOutage()
 }
 
 // A partition creates two owners. Then ARP works again, but heartbeats stay blocked. One owner must give way through ARP alone.
 func TestSplitOnOneLink(t *testing.T) {
 	for _, first := range []int{0, 1} {
-		w := settled(t, 2, vip("192.0.2.10"))
-		a, b := w.hosts[first], w.hosts[1-first]
-		a.sessionTo[b.index], b.sessionTo[a.index] = false, false
+		sim := startGroup(t, 2, newVIP("192.0.2.10"))
+		a, b := sim.hosts[first], sim.hosts[1-first]
+		a.heartbeatsTo[b.index], b.heartbeatsTo[a.index] = false, false
 		a.l2To[b.index], b.l2To[a.index] = false, false
-		w.until("two owners", time.Second, func() bool { return len(w.owners(w.vips[0])) == 2 })
+		sim.runUntil("two owners", time.Second, func() bool { return len(sim.owners(sim.vips[0])) == 2 })
 		a.l2To[b.index], b.l2To[a.index] = true, true
-		took := w.until("one owner", shadowBound, func() bool { return len(w.owners(w.vips[0])) == 1 })
+		took := sim.runUntil("one owner", maxSplitOnSameLink, func() bool { return len(sim.owners(sim.vips[0])) == 1 })
 		t.Logf("after %s", took)
-		w.quiet(30 * time.Second)
-		w.noGap()
+		sim.wantStable(30 * time.Second)
+		sim.wantNoOutage()
 		// The host that gave way takes the VIP again as soon as the winner stops responding.
-		w.owner().powerOff()
-		w.until("the other one", 400*time.Millisecond, func() bool { return len(w.owners(w.vips[0])) == 1 })
+		sim.owner().powerOff()
+		sim.runUntil("the other one", 400*time.Millisecond, func() bool { return len(sim.owners(sim.vips[0])) == 1 })
 	}
 }
 
 // A partition creates two owners, and afterwards heartbeats flow in only one direction. One owner must still give way.
 func TestDeafRival(t *testing.T) {
 	for _, deaf := range []int{0, 1} {
-		w := settled(t, 2, vip("192.0.2.10"))
-		a, b := w.hosts[deaf], w.hosts[1-deaf]
+		sim := startGroup(t, 2, newVIP("192.0.2.10"))
+		a, b := sim.hosts[deaf], sim.hosts[1-deaf]
 		a.l2To[b.index], b.l2To[a.index] = false, false
-		w.until("two owners", time.Second, func() bool { return len(w.owners(w.vips[0])) == 2 })
-		b.sessionTo[a.index] = false
+		sim.runUntil("two owners", time.Second, func() bool { return len(sim.owners(sim.vips[0])) == 2 })
+		b.heartbeatsTo[a.index] = false
 		a.l2To[b.index], b.l2To[a.index] = true, true
-		w.until("one owner", shadowBound, func() bool { return len(w.owners(w.vips[0])) == 1 })
-		w.quiet(30 * time.Second)
-		w.noGap()
+		sim.runUntil("one owner", maxSplitOnSameLink, func() bool { return len(sim.owners(sim.vips[0])) == 1 })
+		sim.wantStable(30 * time.Second)
+		sim.wantNoOutage()
 	}
 }
 
 func TestSpreadAndPinned(t *testing.T) {
 	var vips []VIP
 	for i := range 20 {
-		vips = append(vips, vip(fmt.Sprintf("192.0.2.%d", i+1)))
+		vips = append(vips, newVIP(fmt.Sprintf("192.0.2.%d", i+1)))
 	}
-	w := settled(t, 2, vips...)
+	sim := startGroup(t, 2, vips...)
 	count := map[election.Host]int{}
 	for _, v := range vips {
-		count[w.owners(v)[0]]++
+		count[sim.owners(v)[0]]++
 	}
 	if count["edge1"] < 5 || count["edge2"] < 5 {
 		t.Errorf("20 VIPs are spread as %v", count)
 	}
 	// When a host dies, only its own VIPs move. When it returns, only those VIPs move back.
-	before := w.transitions
-	w.hosts[0].powerOff()
-	w.until("all owned", time.Second, w.oneOwnerEach)
-	w.run(time.Second)
-	if got := w.transitions - before; got != count["edge1"] {
+	before := sim.transitions
+	sim.hosts[0].powerOff()
+	sim.runUntil("all owned", time.Second, sim.oneOwnerEach)
+	sim.run(time.Second)
+	if got := sim.transitions - before; got != count["edge1"] {
 		t.Errorf("%d transitions, want %d", got, count["edge1"])
 	}
-	before = w.transitions
-	w.hosts[0].off = false
-	w.hosts[0].start()
-	w.run(5 * time.Second)
-	if got, want := w.transitions-before, 20+2*count["edge1"]; got != want {
+	before = sim.transitions
+	sim.hosts[0].off = false
+	sim.hosts[0].start()
+	sim.run(5 * time.Second)
+	if got, want := sim.transitions-before, 20+2*count["edge1"]; got != want {
 		t.Errorf("%d transitions, want %d", got, want)
 	}
 
 	// With alternating priorities, each VIP goes to the host that has the higher priority for it.
-	pinned := []VIP{vip("192.0.2.1"), vip("192.0.2.2"), vip("192.0.2.3"), vip("192.0.2.4")}
-	w = newWorld(t, 1, 2, pinned...)
-	for i, h := range w.hosts {
-		w.vips = nil
+	pinned := []VIP{newVIP("192.0.2.1"), newVIP("192.0.2.2"), newVIP("192.0.2.3"), newVIP("192.0.2.4")}
+	sim = newSimulation(t, 1, 2, pinned...)
+	for i, h := range sim.hosts {
+		sim.vips = nil
 		for n, v := range pinned {
 			v.Priority = uint8(100 + 50*((n+i)%2))
-			w.vips = append(w.vips, v)
+			sim.vips = append(sim.vips, v)
 		}
 		h.start()
 	}
-	w.until("all owned", time.Second, w.oneOwnerEach)
-	w.run(time.Second)
+	sim.runUntil("all owned", time.Second, sim.oneOwnerEach)
+	sim.run(time.Second)
 	for n, v := range pinned {
-		if want := w.hosts[(n+1)%2].name; w.owners(v)[0] != want {
-			t.Errorf("%s is at %s, want %s", v.Name, w.owners(v)[0], want)
+		if want := sim.hosts[(n+1)%2].name; sim.owners(v)[0] != want {
+			t.Errorf("%s is at %s, want %s", v.Name, sim.owners(v)[0], want)
 		}
 	}
 }
 
 func TestKernelRefuses(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	best := w.owner()
-	other := w.other(best)
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	best := sim.owner()
+	other := sim.hostAfter(best)
 	best.machine.draining = true
 	best.step()
-	w.until("moved", time.Second, w.ownedBy(other))
-	best.refuse = errors.New("no space left on device")
+	sim.runUntil("moved", time.Second, sim.ownedBy(other))
+	best.applyErr = errors.New("no space left on device")
 	best.machine.draining = false
 	best.step()
-	w.run(30 * time.Second)
-	if w.owner() != other {
+	sim.run(30 * time.Second)
+	if sim.owner() != other {
 		t.Error("a host that cannot hold it got the VIP")
 	}
-	w.noGap()
-	best.refuse = nil
-	w.until("moved back", time.Minute, w.ownedBy(best))
-	w.noGap()
+	sim.wantNoOutage()
+	best.applyErr = nil
+	sim.runUntil("moved back", time.Minute, sim.ownedBy(best))
+	sim.wantNoOutage()
 	// If the owner's kernel refuses to refresh the address, the owner serves until it expires, and then the other host takes over.
-	best.refuse = errors.New("no buffer space available")
-	w.until("another owner", 4*time.Second, w.ownedBy(other))
-	if gap := w.gaps["192.0.2.10"]; gap > 100*time.Millisecond {
+	best.applyErr = errors.New("no buffer space available")
+	sim.runUntil("another owner", 4*time.Second, sim.ownedBy(other))
+	if gap := sim.longestOutage["192.0.2.10"]; gap > 100*time.Millisecond {
 		t.Errorf("nobody served for %s", gap)
 	}
 }
 
 func TestAddressDeletedByHand(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	h := w.owner()
-	delete(h.kernel, w.vips[0].Addresses[0].IP)
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	h := sim.owner()
+	delete(h.kernel, sim.vips[0].Addresses[0].IP)
 	h.machine.kernelChanged()
 	h.step()
-	if !h.holds(w.vips[0].Addresses[0].IP) {
+	if !h.hasAddress(sim.vips[0].Addresses[0].IP) {
 		t.Fatal("not added again")
 	}
-	w.quiet(time.Second)
+	sim.wantStable(time.Second)
 }
 
 func TestInterfaceGone(t *testing.T) {
-	w := settled(t, 2, vip("192.0.2.10"))
-	h := w.owner()
+	sim := startGroup(t, 2, newVIP("192.0.2.10"))
+	h := sim.owner()
 	h.linkErr = errNoLink
 	h.machine.kernelChanged()
 	h.step()
-	took := w.until("another owner", time.Second, w.ownedBy(w.other(h)))
+	took := sim.runUntil("another owner", time.Second, sim.ownedBy(sim.hostAfter(h)))
 	if took > 20*time.Millisecond {
 		t.Errorf("after %s", took)
 	}
@@ -934,19 +936,19 @@ func TestInterfaceGone(t *testing.T) {
 	h.linkErr = nil
 	h.machine.kernelChanged()
 	h.step()
-	w.until("back", time.Second, w.ownedBy(h))
+	sim.runUntil("back", time.Second, sim.ownedBy(h))
 }
 
 // A host is a candidate only for the VIPs in its own configuration.
 func TestDifferentConfigurations(t *testing.T) {
-	w := newWorld(t, 1, 2, vip("192.0.2.10"), vip("192.0.2.11"))
-	w.hosts[0].start()
-	all := w.vips
-	w.vips = all[:1]
-	w.hosts[1].start()
-	w.run(2 * time.Second)
-	if u, _ := w.hosts[0].machine.findVIP("192.0.2.11"); u.state != Active {
+	sim := newSimulation(t, 1, 2, newVIP("192.0.2.10"), newVIP("192.0.2.11"))
+	sim.hosts[0].start()
+	all := sim.vips
+	sim.vips = all[:1]
+	sim.hosts[1].start()
+	sim.run(2 * time.Second)
+	if u, _ := sim.hosts[0].machine.findVIP("192.0.2.11"); u.state != Active {
 		t.Error("nobody serves the VIP that only one host has")
 	}
-	w.owner()
+	sim.owner()
 }

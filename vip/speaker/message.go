@@ -70,17 +70,17 @@ type request struct {
 
 // message is the state of one host, published as a whole whenever it changes.
 type message struct {
-	Boot     uint64 // the random ID of the sending process
-	Sequence uint64 // rises with each message of that process
-	Ready    bool   // the proxy serves a complete configuration
-	Draining bool
-	Leaving  bool // the process is shutting down
-	Lasting  bool // the host's addresses expire after Timing.LongLifetime
-	Ring     bool // the host's release can forward packets of other hosts' connections (see Next)
-	Sharing  bool // that forwarding is enabled
-	Hardware []net.HardwareAddr
-	Entries  []entry
-	Requests []request
+	Boot         uint64 // the random ID of the sending process
+	Sequence     uint64 // rises with each message of that process
+	Ready        bool   // the proxy serves a complete configuration
+	Draining     bool
+	Leaving      bool // the process is shutting down
+	LongLifetime bool // the host's addresses expire after Timing.LongLifetime
+	Ring         bool // the host's release can forward packets of other hosts' connections (see Next)
+	Sharing      bool // that forwarding is enabled
+	Hardware     []net.HardwareAddr
+	Entries      []entry
+	Requests     []request
 
 	// Graded is false for release 0.3 and older, which send none of the following fields.
 	Graded    bool
@@ -97,7 +97,7 @@ type message struct {
 // fake request with the reserved VIP ID gradeRecord. Its field Nonce holds Level and two flags, and its field To holds Facts.
 const (
 	gradeRecord    = 0
-	gradeLevel     = 0xff
+	gradeLevelMask = 0xff
 	gradeHoldsBack = 1 << 8
 	gradeImpeded   = 1 << 9
 )
@@ -135,8 +135,8 @@ func summaryRecords(s served.Summary) []request {
 
 // summaryOf is the inverse of summaryRecords. It gets all requests for the VIP gradeRecord.
 func summaryOf(r []request) served.Summary {
-	const withGrade = 7 // six for the summary, and one for the grade
-	if len(r) < withGrade {
+	const minRecords = 7 // six for the summary, and one for the grade
+	if len(r) < minRecords {
 		return served.Summary{}
 	}
 	return served.Summary{
@@ -156,7 +156,7 @@ func (m *message) addRecord(r request) {
 		return
 	}
 	m.Graded = true
-	m.Level = int(r.Nonce & gradeLevel)
+	m.Level = int(r.Nonce & gradeLevelMask)
 	m.Facts = r.To
 	m.HoldsBack = r.Nonce&gradeHoldsBack != 0
 	m.Impeded = r.Nonce&gradeImpeded != 0
@@ -175,17 +175,17 @@ const (
 	flagReady = 1 << iota
 	flagDraining
 	flagLeaving
-	flagLasting
+	flagLongLifetime
 	flagRing
 	flagSharing
 )
 
 // These are the bits in the flags byte of an entry.
 const (
-	entryClaim     = 0b11
-	entryAble      = 1 << 2
-	entryManual    = 1 << 3
-	entrySuccessor = 4 // the upper four bits are a 1-based index into the successors; 0 means no offer
+	entryClaimMask      = 0b11
+	entryAble           = 1 << 2
+	entryManual         = 1 << 3
+	entrySuccessorShift = 4 // the upper four bits are a 1-based index into the successors; 0 means no offer
 )
 
 // vipID returns the ID of a VIP in messages, which is never gradeRecord. New rejects a configuration in which two IDs collide.
@@ -229,7 +229,7 @@ func (m *message) encode() []byte {
 	}
 	b = append(b, byte(len(m.Entries)))
 	for _, e := range m.Entries {
-		b = e.append(b, successors)
+		b = e.appendTo(b, successors)
 	}
 	records := m.records()
 	b = append(b, byte(len(records)))
@@ -246,7 +246,7 @@ func (m *message) flags() byte {
 	for _, bit := range []struct {
 		set  bool
 		flag byte
-	}{{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.Lasting, flagLasting}, {m.Ring, flagRing}, {m.Sharing, flagSharing}} {
+	}{{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime}, {m.Ring, flagRing}, {m.Sharing, flagSharing}} {
 		if bit.set {
 			f |= bit.flag
 		}
@@ -265,8 +265,8 @@ func (m *message) successors() []uint32 {
 	return ids
 }
 
-func (e entry) append(b []byte, successors []uint32) []byte {
-	bits := byte(e.Claim) | byte(1+slices.Index(successors, e.Offered))<<entrySuccessor //nolint:gosec // at most maxSuccessors
+func (e entry) appendTo(b []byte, successors []uint32) []byte {
+	bits := byte(e.Claim) | byte(1+slices.Index(successors, e.Offered))<<entrySuccessorShift //nolint:gosec // at most maxSuccessors
 	if e.Able {
 		bits |= entryAble
 	}
@@ -279,7 +279,7 @@ func (e entry) append(b []byte, successors []uint32) []byte {
 }
 
 // errInvalidMessage means that a message has another version or is malformed.
-var errMessage = errors.New("the state of another host cannot be read")
+var errInvalidMessage = errors.New("the state of another host cannot be read")
 
 // reader decodes a message. If the input is too short or invalid, it sets fault and returns zeros, so callers can check once at the end.
 type reader struct {
@@ -304,9 +304,9 @@ func (r *reader) u64() uint64  { return binary.BigEndian.Uint64(r.take(8)) }
 func (r *reader) count() int   { return int(r.byte()) }
 func (r *reader) failed() bool { return r.fault }
 
-func (r *reader) uvarint(most uint64) uint64 {
+func (r *reader) uvarint(maxValue uint64) uint64 {
 	v, n := binary.Uvarint(r.rest)
-	if n <= 0 || v > most {
+	if n <= 0 || v > maxValue {
 		r.fault = true
 		r.rest = nil
 		return 0
@@ -316,14 +316,14 @@ func (r *reader) uvarint(most uint64) uint64 {
 }
 
 // decode is the inverse of encode. Its errors wrap errInvalidMessage.
-func decode(text []byte) (*message, error) {
-	r := &reader{rest: text}
+func decode(encoded []byte) (*message, error) {
+	r := &reader{rest: encoded}
 	if v := r.byte(); v != version {
-		return nil, fmt.Errorf("%w: version %d, this host speaks %d: let all hosts run the same version of headgate", errMessage, v, version)
+		return nil, fmt.Errorf("%w: version %d, this host speaks %d: let all hosts run the same version of headgate", errInvalidMessage, v, version)
 	}
 	f := r.byte()
 	m := &message{
-		Ready: f&flagReady != 0, Draining: f&flagDraining != 0, Leaving: f&flagLeaving != 0, Lasting: f&flagLasting != 0,
+		Ready: f&flagReady != 0, Draining: f&flagDraining != 0, Leaving: f&flagLeaving != 0, LongLifetime: f&flagLongLifetime != 0,
 		Ring: f&flagRing != 0, Sharing: f&flagSharing != 0,
 		Boot: r.u64(), Sequence: r.uvarint(1<<63 - 1),
 	}
@@ -337,17 +337,17 @@ func decode(text []byte) (*message, error) {
 	for n := r.count(); n > 0 && !r.failed(); n-- {
 		m.Entries = append(m.Entries, r.entry(successors))
 	}
-	var aboutHost []request
+	var fakeRequests []request
 	for n := r.count(); n > 0 && !r.failed(); n-- {
 		record := request{r.u32(), r.u32(), r.u32()}
 		m.addRecord(record)
 		if record.VIP == gradeRecord {
-			aboutHost = append(aboutHost, record)
+			fakeRequests = append(fakeRequests, record)
 		}
 	}
-	m.Serves = summaryOf(aboutHost)
+	m.Serves = summaryOf(fakeRequests)
 	if r.failed() || len(r.rest) > 0 || len(m.Hardware) > maxHardware || len(m.Entries) > MaxVIPs {
-		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errMessage, len(text), version)
+		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errInvalidMessage, len(encoded), version)
 	}
 	return m, nil
 }
@@ -355,10 +355,10 @@ func decode(text []byte) (*message, error) {
 func (r *reader) entry(successors []uint32) entry {
 	e := entry{ID: r.u32()}
 	bits := r.byte()
-	e.Claim = claimState(bits & entryClaim)
+	e.Claim = claimState(bits & entryClaimMask)
 	e.Able = bits&entryAble != 0
 	e.Manual = bits&entryManual != 0
-	if number := int(bits >> entrySuccessor); number > len(successors) {
+	if number := int(bits >> entrySuccessorShift); number > len(successors) {
 		r.fault = true
 	} else if number > 0 {
 		e.Offered = successors[number-1]

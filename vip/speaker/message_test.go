@@ -18,7 +18,7 @@ func drawMessage(t *rapid.T) *message {
 	m := &message{
 		Boot: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(1<<63-1).Draw(t, "sequence"),
 		Ready: rapid.Bool().Draw(t, "ready"), Draining: rapid.Bool().Draw(t, "draining"),
-		Leaving: rapid.Bool().Draw(t, "leaving"), Lasting: rapid.Bool().Draw(t, "lasting"),
+		Leaving: rapid.Bool().Draw(t, "leaving"), LongLifetime: rapid.Bool().Draw(t, "lasting"),
 		Ring: rapid.Bool().Draw(t, "ring"), Sharing: rapid.Bool().Draw(t, "sharing"),
 	}
 	for range rapid.IntRange(0, maxHardware).Draw(t, "hardware") {
@@ -37,7 +37,7 @@ func drawMessage(t *rapid.T) *message {
 		m.Requests = append(m.Requests, request{rapid.Uint32().Draw(t, "nonce"), vip, rapid.Uint32().Draw(t, "to")})
 	}
 	if m.Graded = rapid.Bool().Draw(t, "graded"); m.Graded {
-		m.Level = rapid.IntRange(0, gradeLevel).Draw(t, "level")
+		m.Level = rapid.IntRange(0, gradeLevelMask).Draw(t, "level")
 		m.Facts = rapid.Uint32().Draw(t, "facts")
 		m.HoldsBack = rapid.Bool().Draw(t, "holdsBack")
 		m.Impeded = rapid.Bool().Draw(t, "impeded")
@@ -48,11 +48,11 @@ func drawMessage(t *rapid.T) *message {
 func TestMessageRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := drawMessage(t)
-		text := m.encode()
-		if len(text) > MaxMessageBytes {
-			t.Fatalf("%d bytes", len(text))
+		encoded := m.encode()
+		if len(encoded) > MaxMessageBytes {
+			t.Fatalf("%d bytes", len(encoded))
 		}
-		got, err := decode(text)
+		got, err := decode(encoded)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,9 +60,9 @@ func TestMessageRoundTrip(t *testing.T) {
 			t.Fatal(diff)
 		}
 		// Every truncated message must be rejected.
-		for n := range text {
-			if _, err := decode(text[:n]); !errors.Is(err, errMessage) {
-				t.Fatalf("%d of %d bytes: %v", n, len(text), err)
+		for n := range encoded {
+			if _, err := decode(encoded[:n]); !errors.Is(err, errInvalidMessage) {
+				t.Fatalf("%d of %d bytes: %v", n, len(encoded), err)
 			}
 		}
 	})
@@ -88,7 +88,7 @@ func TestLargestMessageFits(t *testing.T) {
 
 func TestOtherVersion(t *testing.T) {
 	_, err := decode([]byte{version + 1, 0, 0})
-	if !errors.Is(err, errMessage) || err.Error() != "the state of another host cannot be read: version 2, this host speaks 1: let all hosts run the same version of headgate" {
+	if !errors.Is(err, errInvalidMessage) || err.Error() != "the state of another host cannot be read: version 2, this host speaks 1: let all hosts run the same version of headgate" {
 		t.Error(err)
 	}
 }
@@ -114,8 +114,8 @@ func TestTooManySuccessors(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	f.Add((&message{Boot: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, Offered: 9}}, Requests: []request{{1, 2, 3}}}).encode())
 	f.Add([]byte{version})
-	f.Fuzz(func(t *testing.T, text []byte) {
-		m, err := decode(text)
+	f.Fuzz(func(t *testing.T, encoded []byte) {
+		m, err := decode(encoded)
 		if err != nil {
 			return
 		}
@@ -137,11 +137,11 @@ func TestSummaryPrecedesTheGrade(t *testing.T) {
 	if got, err := decode(sent.encode()); err != nil || !cmp.Equal(sent, got) {
 		t.Errorf("decoded as %+v, %v", got, err)
 	}
-	var by04 message // release 0.4 calls only addRecord
+	var readByRelease04 message // release 0.4 calls only addRecord
 	for _, r := range sent.records() {
-		by04.addRecord(r)
+		readByRelease04.addRecord(r)
 	}
-	if diff := cmp.Diff(message{Graded: true, Level: 2, Facts: 8}, by04); diff != "" {
+	if diff := cmp.Diff(message{Graded: true, Level: 2, Facts: 8}, readByRelease04); diff != "" {
 		t.Error(diff)
 	}
 }

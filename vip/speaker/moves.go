@@ -22,25 +22,25 @@ import (
 const giveWayToSteadier = 2 * time.Minute
 
 // ownHost describes this host for served.Compare. An independent VIP needs no proxy, so only the health level is set for it.
-func (m *machine) ownHost(u *vipState) served.Host {
-	if u.Independent {
-		return served.Host{Level: m.level(u)}
+func (m *machine) ownHost(vip *vipState) served.Host {
+	if vip.Independent {
+		return served.Host{Level: m.level(vip)}
 	}
-	return served.Host{Grade: m.grade, Level: m.level(u), State: m.serves}
+	return served.Host{Grade: m.grade, Level: m.level(vip), State: m.serves}
 }
 
-func (m *machine) memberHost(p *member, e *entry) served.Host {
-	if e.independent {
-		return served.Host{Level: m.levelOf(p, e)}
+func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
+	if peerEntry.independent {
+		return served.Host{Level: m.levelOf(peer, peerEntry)}
 	}
-	return served.Host{Grade: p.grade, Level: m.levelOf(p, e), State: p.state.Serves}
+	return served.Host{Grade: peer.grade, Level: m.levelOf(peer, peerEntry), State: peer.state.Serves}
 }
 
-// verdict says how a member would serve a VIP, compared with this host.
-func (m *machine) verdict(u *vipState, p *member, e *entry) served.Verdict {
-	own, other := m.ownHost(u), m.memberHost(p, e)
+// compareMember says how a member would serve a VIP, compared with this host.
+func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
+	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
 	v := served.Compare(&own, &other)
-	if v > served.Preferred && other.Blind() && !own.Blind() && !m.unfit() && m.onlyOthersLostNodes() {
+	if v > served.Preferred && other.Blind() && !own.Blind() && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
 		// A third host cannot reach the cluster's nodes, and this member does not probe them (it is "blind"), so it may have the same fault.
 		// It could also pass the VIP on to the third host, which would pass it back here.
 		return served.Preferred
@@ -50,8 +50,8 @@ func (m *machine) verdict(u *vipState, p *member, e *entry) served.Verdict {
 
 // onlyOthersLostNodes reports whether a live member cannot reach most nodes of the cluster, while this host can.
 func (m *machine) onlyOthersLostNodes() bool {
-	for _, p := range m.members {
-		if p.alive && p.grade.Has(grade.Network) {
+	for _, peer := range m.members {
+		if peer.alive && peer.grade.Has(grade.Network) {
 			return !m.grade.Has(grade.Network)
 		}
 	}
@@ -59,10 +59,10 @@ func (m *machine) onlyOthersLostNodes() bool {
 }
 
 // mismatchesGroup reports whether this host's configuration does not match its group, for example because it reads another cluster.
-func (m *machine) unfit() bool {
+func (m *machine) mismatchesGroup() bool {
 	own := served.Host{State: m.serves}
-	for _, p := range m.members {
-		if p.alive && p.state != nil && own.UnfitBeside(&served.Host{State: p.state.Serves}) {
+	for _, peer := range m.members {
+		if peer.alive && peer.state != nil && own.UnfitComparedTo(&served.Host{State: peer.state.Serves}) {
 			return true
 		}
 	}
@@ -70,91 +70,91 @@ func (m *machine) unfit() bool {
 }
 
 // awaitsGroupCheck reports whether a host has just started, and has yet to compare its configuration with the partner's.
-func unchecked(host, partner served.Summary) bool {
+func awaitsGroupCheck(host, partner served.Summary) bool {
 	return host.Is(served.Unchecked) && partner.Known()
 }
 
 // updateHandoverTimers starts or resets the two timers that isHandoverDue reads. best is the highest verdict among the members.
-func (m *machine) noteVerdict(u *vipState, best served.Verdict, now time.Time) {
-	if m.IgnoreGrade && !u.impeded {
+func (m *machine) updateHandoverTimers(vip *vipState, best served.Verdict, now time.Time) {
+	if m.IgnoreGrade && !vip.impeded {
 		best = served.Equal
 	}
 	if best < served.LessImpaired {
-		u.outranked = time.Time{}
-	} else if u.outranked.IsZero() {
-		u.outranked = now
+		vip.outrankedSince = time.Time{}
+	} else if vip.outrankedSince.IsZero() {
+		vip.outrankedSince = now
 	}
 	if best < served.Steadier {
-		u.unsteady = time.Time{}
-	} else if u.unsteady.IsZero() {
-		u.unsteady = now
+		vip.lessSteadySince = time.Time{}
+	} else if vip.lessSteadySince.IsZero() {
+		vip.lessSteadySince = now
 	}
 }
 
 // isHandoverDue reports whether a member has been better for long enough. The delay gives other hosts time to notice a fault that
 // affects them too. It is skipped for an impeded VIP, which this host cannot fully serve because of its own settings.
-func (m *machine) waitedOut(u *vipState, now time.Time) bool {
-	if u.unsteady.IsZero() {
+func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
+	if vip.lessSteadySince.IsZero() {
 		return false
 	}
-	premature := u.takenAlone && m.booting() // this host took the VIP at start-up only because it had not yet heard from any member
-	return now.Sub(u.unsteady) >= giveWayToSteadier ||
-		!u.outranked.IsZero() && (u.impeded || premature || now.Sub(u.outranked) >= patience(m.level(u)))
+	premature := vip.takenAlone && m.isBooting() // this host took the VIP at start-up only because it had not yet heard from any member
+	return now.Sub(vip.lessSteadySince) >= giveWayToSteadier ||
+		!vip.outrankedSince.IsZero() && (vip.impeded || premature || now.Sub(vip.outrankedSince) >= failoverDelay(m.level(vip)))
 }
 
 // preferredOwner names the host that should own a VIP that this host owns now.
-func (m *machine) preferredOwner(u *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
-	u.pinnedAt = min(u.pinnedAt, m.level(u))
+func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
+	vip.pinnedLevel = min(vip.pinnedLevel, m.level(vip))
 	// Health is not compared if this host is draining, or if the administrator has moved the VIP here and this host's health has not
 	// become worse since.
-	if pinned := u.sticky && m.level(u) == u.pinnedAt; pinned || m.draining {
-		m.noteVerdict(u, served.Equal, now)
+	if pinned := vip.pinned && m.level(vip) == vip.pinnedLevel; pinned || m.draining {
+		m.updateHandoverTimers(vip, served.Equal, now)
 		return election.Owner(policy, candidates, m.Host)
 	}
 	best := served.Equal
 	// healthier may get the VIP after a delay. rivals are this host and the members that may preempt it by priority.
-	var better, rivals []election.Candidate
+	var healthier, rivals []election.Candidate
 	for _, c := range candidates {
-		if p := m.members[c.Host]; p != nil {
-			if !c.Ready || c.Draining || !u.Independent && unchecked(p.state.Serves, m.serves) {
+		if peer := m.members[c.Host]; peer != nil {
+			if !c.Ready || c.Draining || !vip.Independent && awaitsGroupCheck(peer.state.Serves, m.serves) {
 				continue
 			}
-			e := p.state.find(u.id)
-			v := m.verdict(u, p, e)
+			peerEntry := peer.state.find(vip.id)
+			v := m.compareMember(vip, peer, peerEntry)
 			best = max(best, v)
 			if v >= served.Steadier {
-				better = append(better, c)
+				healthier = append(healthier, c)
 			}
-			if v < served.Equal || !m.mayPreempt(u, p, m.levelOf(p, e)) {
+			if v < served.Equal || !m.mayPreempt(vip, peer, m.levelOf(peer, peerEntry)) {
 				continue
 			}
 		}
 		c.Level = 0 // among the rivals, only the priority counts
 		rivals = append(rivals, c)
 	}
-	m.noteVerdict(u, best, now)
+	m.updateHandoverTimers(vip, best, now)
 	switch {
-	case m.waitedOut(u, now):
-		return election.Rank(u.Name, better)[0].Host
-	case !u.unsteady.IsZero() || len(rivals) == 1:
+	case m.isHandoverDue(vip, now):
+		return election.Rank(vip.Name, healthier)[0].Host
+	case !vip.lessSteadySince.IsZero() || len(rivals) == 1:
 		return m.Host
 	}
 	return election.Owner(policy, rivals, m.Host)
 }
 
 // mayPreempt reports whether a member that serves no worse may get the VIP by its priority. Nothing moves between faulty hosts.
-func (m *machine) mayPreempt(u *vipState, p *member, level int) bool {
-	return !u.impeded && !p.state.HoldsBack && (level == 0 || !u.Independent && m.bothWithoutDaemon(p))
+func (m *machine) mayPreempt(vip *vipState, peer *member, level int) bool {
+	return !vip.impeded && !peer.state.HoldsBack && (level == 0 || !vip.Independent && m.bothWithoutDaemon(peer))
 }
 
 // bothWithoutDaemon reports whether both hosts run only the VIP process, without the headgate daemon. Such hosts never reach the best
 // health level, so they are treated as healthy in elections.
-func (m *machine) bothWithoutDaemon(p *member) bool {
-	return m.grade.HasOnly(grade.NoDaemon) && p.grade.HasOnly(grade.NoDaemon)
+func (m *machine) bothWithoutDaemon(peer *member) bool {
+	return m.grade.HasOnly(grade.NoDaemon) && peer.grade.HasOnly(grade.NoDaemon)
 }
 
 // ecmpView compares this host with the members that could announce a VIP in the mode ByAll, where many hosts announce it at once.
-type sharedView struct {
+type ecmpView struct {
 	hosts      int // the hosts that could announce the VIP, including this host
 	ahead      int // the members that are healthier, or equally healthy with a name that sorts first
 	asGood     int // the members that announce the VIP and serve at least as well as this host
@@ -165,29 +165,29 @@ type sharedView struct {
 	risky bool
 }
 
-func (m *machine) sharedView(u *vipState) sharedView {
-	view := sharedView{hosts: 1}
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		if !p.alive || !p.can(e) || p.state.Draining {
+func (m *machine) buildECMPView(vip *vipState) ecmpView {
+	view := ecmpView{hosts: 1}
+	for _, peer := range m.members {
+		peerEntry := peer.state.find(vip.id)
+		if !peer.alive || !peer.canOwn(peerEntry) || peer.state.Draining {
 			continue
 		}
 		view.hosts++
-		v := m.verdict(u, p, e)
-		if v > served.Equal || v == served.Equal && p.host < m.Host {
+		v := m.compareMember(vip, peer, peerEntry)
+		if v > served.Equal || v == served.Equal && peer.host < m.Host {
 			view.ahead++
 		}
-		if e.Claim != claimActive {
+		if peerEntry.Claim != claimActive {
 			continue
 		}
 		view.announcing++
-		if v >= served.Equal && !m.bothWithoutDaemon(p) {
+		if v >= served.Equal && !m.bothWithoutDaemon(peer) {
 			view.asGood++
 		}
-		if v == served.Unrelated || v > served.Equal && v != served.LessImpaired || unchecked(m.serves, p.state.Serves) {
+		if v == served.Unrelated || v > served.Equal && v != served.LessImpaired || awaitsGroupCheck(m.serves, peer.state.Serves) {
 			view.risky = true
 		}
-		if u.Independent || !unchecked(p.state.Serves, m.serves) {
+		if vip.Independent || !awaitsGroupCheck(peer.state.Serves, m.serves) {
 			view.best = max(view.best, v)
 		}
 	}
@@ -200,19 +200,19 @@ func (m *machine) sharedView(u *vipState) sharedView {
 }
 
 // half is the number of hosts that make up at least half of the group.
-func (v sharedView) half() int { return (v.hosts + 1) / 2 }
+func (v ecmpView) half() int { return (v.hosts + 1) / 2 }
 
 // yieldsToHealthier reports whether this host leaves a VIP in the mode ByAll to hosts that serve better.
-func (m *machine) givesWay(u *vipState, now time.Time) bool {
-	if u.state == Active {
-		return m.waitedOut(u, now)
+func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
+	if vip.state == Active {
+		return m.isHandoverDue(vip, now)
 	}
-	v := m.sharedView(u)
-	if u.Independent {
-		return v.best > served.Equal
+	view := m.buildECMPView(vip)
+	if vip.Independent {
+		return view.best > served.Equal
 	}
 	// A host that is recovering, starting or still faulty may have an older configuration than the others, even if their health level is
 	// as bad. It joins only if fewer than half of the hosts announce the VIP and serve at least as well.
-	doubtful := m.holdsBack(now) || m.booting() || u.bgp.gaveWay && m.level(u) > 0
-	return v.risky || v.announcing > 0 && m.unfit() || v.best > served.Equal || doubtful && v.asGood >= v.half()
+	mayBeOutdated := m.holdsBack(now) || m.isBooting() || vip.bgp.withdrawnForHealth && m.level(vip) > 0
+	return view.risky || view.announcing > 0 && m.mismatchesGroup() || view.best > served.Equal || mayBeOutdated && view.asGood >= view.half()
 }

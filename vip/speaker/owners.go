@@ -9,7 +9,7 @@ import (
 )
 
 // maxOwnerChanges limits the history in Status.OwnerChanges.
-const keptOwnerChanges = 200
+const maxOwnerChanges = 200
 
 // OwnerChange records that this host has seen a virtual IP (VIP) get another owner. It may be a move between two other hosts, whereas
 // a Transition is always about this host.
@@ -23,7 +23,7 @@ type OwnerChange struct {
 }
 
 // ownerHistory derives the changes of owner by comparing successive Status snapshots.
-type owners struct {
+type ownerHistory struct {
 	byVIP   map[string]*ownership
 	changes []OwnerChange // shared with readers of Status, so existing elements must not be modified
 	round   uint64        // counts the calls of update
@@ -38,74 +38,74 @@ type ownership struct {
 }
 
 // update records the changes since the previous snapshot, and fills in the fields OwnerSince and OwnerChanges of this snapshot.
-func (o *owners) note(s *Status) {
+func (o *ownerHistory) update(status *Status) {
 	if o.byVIP == nil {
 		o.byVIP = map[string]*ownership{}
 	}
 	o.round++
-	for i := range s.VIPs {
-		v := &s.VIPs[i]
-		if v.Mode == ByAll { // all healthy hosts announce such a VIP, so it has no owner
-			v.OwnerSince = v.Since
+	for i := range status.VIPs {
+		vip := &status.VIPs[i]
+		if vip.Mode == ByAll { // all healthy hosts announce such a VIP, so it has no owner
+			vip.OwnerSince = vip.Since
 			continue
 		}
-		known := o.byVIP[v.Name]
+		known := o.byVIP[vip.Name]
 		if known == nil {
-			known = &ownership{since: s.Time}
-			o.byVIP[v.Name] = known
+			known = &ownership{since: status.Time}
+			o.byVIP[vip.Name] = known
 		}
-		if known.host != v.Owner {
-			o.changes = append(o.changes, known.change(s, v))
-			known.host = v.Owner
-			known.since = s.Time
+		if known.host != vip.Owner {
+			o.changes = append(o.changes, known.describeChange(status, vip))
+			known.host = vip.Owner
+			known.since = status.Time
 		}
-		known.settled = v.State != Init
+		known.settled = vip.State != Init
 		known.round = o.round
-		v.OwnerSince = known.since
+		vip.OwnerSince = known.since
 	}
-	if len(o.byVIP) > len(s.VIPs) {
+	if len(o.byVIP) > len(status.VIPs) {
 		maps.DeleteFunc(o.byVIP, func(_ string, known *ownership) bool { return known.round != o.round })
 	}
-	o.changes = o.changes[max(0, len(o.changes)-keptOwnerChanges):]
-	s.OwnerChanges = slices.Clip(o.changes)
+	o.changes = o.changes[max(0, len(o.changes)-maxOwnerChanges):]
+	status.OwnerChanges = slices.Clip(o.changes)
 }
 
 // describeChange builds the record for a VIP whose owner has just changed. If this host was not involved, the reason is inferred from
 // the state of the previous owner.
-func (o *ownership) change(s *Status, v *VIPStatus) OwnerChange {
-	c := OwnerChange{At: s.Time, VIP: v.Name, From: o.host, To: v.Owner, Reason: HandedOver}
-	var from MemberStatus
-	if c.From == s.Host {
-		from = MemberStatus{Alive: true, Ready: s.Ready, Draining: s.Draining, Leaving: s.Stopping}
-	} else if i := slices.IndexFunc(s.Members, func(m MemberStatus) bool { return m.Host == c.From }); i >= 0 {
-		from = s.Members[i]
+func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
+	c := OwnerChange{At: status.Time, VIP: vip.Name, From: o.host, To: vip.Owner, Reason: HandedOver}
+	var previous MemberStatus
+	if c.From == status.Host {
+		previous = MemberStatus{Alive: true, Ready: status.Ready, Draining: status.Draining, Leaving: status.Stopping}
+	} else if i := slices.IndexFunc(status.Members, func(m MemberStatus) bool { return m.Host == c.From }); i >= 0 {
+		previous = status.Members[i]
 	}
 	switch {
-	case c.From == s.Host || c.To == s.Host:
-		c.Reason = v.Reason
+	case c.From == status.Host || c.To == status.Host:
+		c.Reason = vip.Reason
 	case c.From == "" && !o.settled:
 		c.Reason = Started
 	case c.From == "":
 		c.Reason = Vacant
-	case from.Crashed:
+	case previous.Crashed:
 		c.Reason = OwnerCrashed
-	case !from.Alive:
+	case !previous.Alive:
 		c.Reason = OwnerSilent
-	case !from.Ready:
+	case !previous.Ready:
 		c.Reason = OwnerUnready
 	case c.To == "":
 		c.Reason = OwnerReleased
 	}
 	switch {
-	case v.Manual:
+	case vip.Manual:
 		c.Detail = "the administrator moved it"
-	case !from.Alive:
-		c.Detail = from.Reason
-	case from.Leaving:
+	case !previous.Alive:
+		c.Detail = previous.Reason
+	case previous.Leaving:
 		c.Detail = string(c.From) + " is stopping"
-	case from.Draining:
+	case previous.Draining:
 		c.Detail = string(c.From) + " is drained"
-	case c.Reason == HandedOver && v.priorityOf(c.To) > v.priorityOf(c.From):
+	case c.Reason == HandedOver && vip.priorityOf(c.To) > vip.priorityOf(c.From):
 		c.Detail = string(c.To) + " has the higher priority"
 	}
 	return c

@@ -11,37 +11,37 @@ import (
 // Host a watches the virtual IP "web" move between the hosts b, c and itself. The history must infer the reason for each move from
 // successive status snapshots.
 func TestOwnerChangesAmongOtherHosts(t *testing.T) {
-	var history owners
+	var history ownerHistory
 	// observe passes in a snapshot with the given time, owner ("" for none) and status of host b.
-	look := func(second int, owner election.Host, b MemberStatus) Status {
-		b.Host = "b"
+	observe := func(second int, owner election.Host, hostB MemberStatus) Status {
+		hostB.Host = "b"
 		s := Status{
-			Host: "a", Time: time.Unix(int64(second), 0), Members: []MemberStatus{b, {Host: "c", Alive: true, Ready: true}},
+			Host: "a", Time: time.Unix(int64(second), 0), Members: []MemberStatus{hostB, {Host: "c", Alive: true, Ready: true}},
 			VIPs: []VIPStatus{{Name: "web", State: Backup, Reason: Adopted, Owner: owner, Views: []View{{Host: "b", Priority: 150}}}},
 		}
-		history.note(&s)
+		history.update(&s)
 		return s
 	}
-	well := MemberStatus{Alive: true, Ready: true}
-	look(1, "b", well)
-	look(2, "c", MemberStatus{Alive: true, Ready: true, Draining: true})
-	look(3, "b", well)
-	look(4, "", MemberStatus{Reason: "no heartbeat"})
-	look(5, "a", well)
-	s := look(6, "a", well)
+	healthy := MemberStatus{Alive: true, Ready: true}
+	observe(1, "b", healthy)
+	observe(2, "c", MemberStatus{Alive: true, Ready: true, Draining: true})
+	observe(3, "b", healthy)
+	observe(4, "", MemberStatus{Reason: "no heartbeat"})
+	observe(5, "a", healthy)
+	status := observe(6, "a", healthy)
 	// Many more moves must neither exceed the limit of the history nor change the snapshot above.
-	for i := range 2 * keptOwnerChanges {
-		if n := len(look(7+i, []election.Host{"b", "c"}[i%2], well).OwnerChanges); n > keptOwnerChanges {
+	for i := range 2 * maxOwnerChanges {
+		if n := len(observe(7+i, []election.Host{"b", "c"}[i%2], healthy).OwnerChanges); n > maxOwnerChanges {
 			t.Fatalf("%d changes are kept", n)
 		}
 	}
 	var got string
-	for _, c := range s.OwnerChanges {
+	for _, c := range status.OwnerChanges {
 		got += fmt.Sprintf("%s>%s %s (%s); ", c.From, c.To, c.Reason, c.Detail)
 	}
 	// Each change is written as "from>to reason (detail)".
 	const want = ">b started (); b>c handed-over (b is drained); c>b handed-over (b has the higher priority); b> owner-silent (no heartbeat); >a adopted (); "
-	if got != want || s.VIPs[0].OwnerSince.Unix() != 5 {
-		t.Errorf("since %d: %s", s.VIPs[0].OwnerSince.Unix(), got)
+	if got != want || status.VIPs[0].OwnerSince.Unix() != 5 {
+		t.Errorf("since %d: %s", status.VIPs[0].OwnerSince.Unix(), got)
 	}
 }

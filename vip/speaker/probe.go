@@ -15,44 +15,44 @@ type probe struct {
 }
 
 // probeResponse holds the MAC address of the machine that responded for an address.
-type answer struct {
+type probeResponse struct {
 	address  Address
 	hardware net.HardwareAddr
 }
 
 // probeResult collects the responses to a probe. If one address fails, it still has the responses for the other addresses.
 type probeResult struct {
-	token   uint64
-	vip     uint32
-	answers []answer
-	err     error
-	failed  []Address // the addresses that could not be probed
+	token     uint64
+	vip       uint32
+	responses []probeResponse
+	err       error
+	failed    []Address // the addresses that could not be probed
 }
 
 // probeTimeout is only a safeguard. A probe without any response normally ends after 40 ms.
 const probeTimeout = time.Second
 
 // run probes all addresses in parallel, and waits for the results.
-func (p probe) ask(ctx context.Context, wire Wire) probeResult {
+func (p probe) run(ctx context.Context, wire Wire) probeResult {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	result := probeResult{token: p.token, vip: p.vip}
 	var lock sync.Mutex // guards result
-	var asked sync.WaitGroup
-	for _, a := range p.addresses {
-		asked.Go(func() {
-			hardware, answered, err := wire.Probe(ctx, a)
+	var wg sync.WaitGroup
+	for _, address := range p.addresses {
+		wg.Go(func() {
+			hardware, responded, err := wire.Probe(ctx, address)
 			lock.Lock()
 			defer lock.Unlock()
 			if err != nil {
 				result.err = err
-				result.failed = append(result.failed, a)
+				result.failed = append(result.failed, address)
 			}
-			if answered {
-				result.answers = append(result.answers, answer{a, hardware})
+			if responded {
+				result.responses = append(result.responses, probeResponse{address, hardware})
 			}
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	return result
 }

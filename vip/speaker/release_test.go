@@ -15,7 +15,7 @@ func statesOfRelease04() map[string]*message {
 	vip := vipID("192.0.2.10")
 	return map[string]*message{
 		"owner": {
-			Boot: 1 << 40, Sequence: 300, Ready: true, Lasting: true, Ring: true, Sharing: true, Graded: true,
+			Boot: 1 << 40, Sequence: 300, Ready: true, LongLifetime: true, Ring: true, Sharing: true, Graded: true,
 			Hardware: []net.HardwareAddr{{2, 0, 0, 0, 0, 1}},
 			Entries:  []entry{{ID: vip, Claim: claimActive, Able: true, Priority: 150, Term: 4, Offered: hostID("edge2"), Manual: true}},
 		},
@@ -25,7 +25,7 @@ func statesOfRelease04() map[string]*message {
 			Requests: []request{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
 		},
 		"leaving": {
-			Boot: 3, Sequence: 2, Leaving: true, Lasting: true, Ring: true, Graded: true, HoldsBack: true,
+			Boot: 3, Sequence: 2, Leaving: true, LongLifetime: true, Ring: true, Graded: true, HoldsBack: true,
 			Entries: []entry{{ID: vip, Claim: claimAdopting, Priority: 100}},
 		},
 	}

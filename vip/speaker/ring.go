@@ -36,31 +36,31 @@ func Next(self election.Host, others []Holder) election.Host {
 		}
 		return cmp.Compare(a.Host, b.Host)
 	})
-	at := slices.IndexFunc(all, func(h Holder) bool { return h.Host == self })
-	return all[(at+1)%len(all)].Host
+	position := slices.IndexFunc(all, func(h Holder) bool { return h.Host == self })
+	return all[(position+1)%len(all)].Host
 }
 
 // silentHolderGrace is how long a host stays in the ring after its heartbeats have timed out. It may only be overloaded.
-const silentHolds = 10 * time.Second
+const silentHolderGrace = 10 * time.Second
 
 // ringHolders returns the other hosts in the VIP's ring. It returns nil, rather than an empty list, if no ring is possible because a
 // host runs an older release that always forwards to the previous owner.
-func (m *machine) sharing(u *vipState, now time.Time) []Holder {
+func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	holders := []Holder{}
-	for _, p := range m.members {
-		if p.older && (p.alive || now.Sub(p.since) < m.KeepFlows) {
+	for _, peer := range m.members {
+		if peer.lacksRingSupport && (peer.alive || now.Sub(peer.since) < m.KeepFlows) {
 			return nil
 		}
-		e := p.state.find(u.id)
-		_, keeps := p.keeping[u.id]
-		keeps = keeps || p.gave(e, u.highestTerm())
-		owns := e != nil && p.state.Sharing && (e.Claim == claimActive || e.Claim == claimAdopting)
-		gracePeriod := silentHolds
-		if p.proven {
+		e := peer.state.find(vip.id)
+		_, draining := peer.drainingSince[vip.id]
+		draining = draining || peer.endedDuringHandover(e, vip.highestTerm())
+		owns := e != nil && peer.state.Sharing && (e.Claim == claimActive || e.Claim == claimAdopting)
+		gracePeriod := silentHolderGrace
+		if peer.crashed {
 			gracePeriod = m.KeepFlows
 		}
-		if p.alive && (keeps || owns) || !p.alive && keeps && now.Sub(p.since) < gracePeriod {
-			holders = append(holders, Holder{Host: p.host, Owner: !keeps, Ended: !p.alive})
+		if peer.alive && (draining || owns) || !peer.alive && draining && now.Sub(peer.since) < gracePeriod {
+			holders = append(holders, Holder{Host: peer.host, Owner: !draining, Ended: !peer.alive})
 		}
 	}
 	slices.SortFunc(holders, func(a, b Holder) int { return cmp.Compare(a.Host, b.Host) })
@@ -69,31 +69,31 @@ func (m *machine) sharing(u *vipState, now time.Time) []Holder {
 
 // endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. A
 // higher term (a counter of owner changes) shows that. The host is then draining, even if its message about that was lost.
-func (p *member) gave(e *entry, top uint32) bool {
-	return p.proven && e != nil && p.state.Sharing && e.Claim == claimActive && e.Offered != 0 && top > e.Term
+func (p *member) endedDuringHandover(e *entry, highestTerm uint32) bool {
+	return p.crashed && e != nil && p.state.Sharing && e.Claim == claimActive && e.Offered != 0 && highestTerm > e.Term
 }
 
 // isDraining reports whether the host drains connections of the VIP that e describes. It signals that by offering the VIP to itself.
-func (p *member) keeps(e *entry) bool {
+func (p *member) isDraining(e *entry) bool {
 	return p.state.Sharing && e.Claim != claimActive && e.Offered == p.id
 }
 
 // updateRing calls Config.Share if the holders of a VIP have changed.
-func (m *machine) updateRing(u *vipState, now time.Time) {
+func (m *machine) updateRing(vip *vipState, now time.Time) {
 	// during the start-up wait, the list of holders may be incomplete
-	if m.Share == nil || m.KeepFlows == 0 || u.Mode.BGP() || !m.settled {
+	if m.Share == nil || m.KeepFlows == 0 || vip.Mode.BGP() || !m.settled {
 		return
 	}
-	holders := m.sharing(u, now)
-	if u.shared && (holders == nil) == (u.sharing == nil) && slices.Equal(holders, u.sharing) {
+	holders := m.ringHolders(vip, now)
+	if vip.holdersReported && (holders == nil) == (vip.lastHolders == nil) && slices.Equal(holders, vip.lastHolders) {
 		return
 	}
-	u.sharing = holders
-	u.shared = true
-	m.Share(u.Name, holders)
+	vip.lastHolders = holders
+	vip.holdersReported = true
+	m.Share(vip.Name, holders)
 }
 
 // drainsConnections reports that this host is draining connections of a VIP that it handed over.
-func (m *machine) drainsConnections(u *vipState, now time.Time) bool {
-	return u.state != Active && now.Before(u.drainUntil)
+func (m *machine) drainsConnections(vip *vipState, now time.Time) bool {
+	return vip.state != Active && now.Before(vip.drainUntil)
 }

@@ -12,103 +12,103 @@ import (
 // form a ring, along which they forward each other's packets. These tests simulate three hosts, and check each host's list of holders.
 
 // moveTo moves the first VIP to h, and waits until h owns it.
-func (w *world) moveTo(h *simHost) {
+func (w *simulation) moveTo(h *simHost) {
 	w.t.Helper()
 	owner := w.owner()
 	if err := owner.machine.move(owner.clock(), w.vips[0].Name, h.name); err != nil {
 		w.fail("%v", err)
 	}
 	owner.step()
-	w.until("moved", time.Second, w.ownedBy(h))
+	w.runUntil("moved", time.Second, w.ownedBy(h))
 }
 
 // seesHolders returns the condition that h lists exactly the given owner and draining hosts as holders, apart from h itself.
-func (w *world) tells(h, owner *simHost, gave ...*simHost) func() bool {
+func (w *simulation) seesHolders(h, owner *simHost, draining ...*simHost) func() bool {
 	var want []Holder
-	for _, o := range w.hosts {
-		if o != h && (o == owner || slices.Contains(gave, o)) {
-			want = append(want, Holder{Host: o.name, Owner: o == owner})
+	for _, other := range w.hosts {
+		if other != h && (other == owner || slices.Contains(draining, other)) {
+			want = append(want, Holder{Host: other.name, Owner: other == owner})
 		}
 	}
-	return func() bool { return slices.Equal(h.shared[w.vips[0].Name], want) }
+	return func() bool { return slices.Equal(h.ringHolders[w.vips[0].Name], want) }
 }
 
 // After each move, the new owner and all draining hosts must know each other.
 func TestWhoHoldsConnections(t *testing.T) {
-	w := settled(t, 3, vip("192.0.2.10", noPreempt))
-	a := w.owner()
-	b, c := w.other(a), w.other(w.other(a))
+	sim := startGroup(t, 3, newVIP("192.0.2.10", noPreempt))
+	a := sim.owner()
+	b, c := sim.hostAfter(a), sim.hostAfter(sim.hostAfter(a))
 	const soon = 200 * time.Millisecond
 	for _, step := range []struct {
-		to   *simHost
-		gave []*simHost
+		to       *simHost
+		draining []*simHost
 	}{
 		{b, []*simHost{a}}, {a, []*simHost{b}}, {c, []*simHost{a, b}}, {b, []*simHost{a, c}}, {c, []*simHost{a, b}},
 	} {
-		w.moveTo(step.to)
-		for _, h := range append(step.gave, step.to) {
-			w.until(string(h.name)+" knows the holders", soon, w.tells(h, step.to, step.gave...))
+		sim.moveTo(step.to)
+		for _, h := range append(step.draining, step.to) {
+			sim.runUntil(string(h.name)+" knows the holders", soon, sim.seesHolders(h, step.to, step.draining...))
 		}
 	}
 	// A draining host must stay in the list while its VIP process restarts, because its connections survive that.
 	a.kill()
 	a.start()
 	for range 1000 {
-		w.run(time.Millisecond)
-		if len(c.shared[w.vips[0].Name]) != 2 {
-			w.fail("%s had the holders %v during a restart", c.name, c.shared)
+		sim.run(time.Millisecond)
+		if len(c.ringHolders[sim.vips[0].Name]) != 2 {
+			sim.fail("%s had the holders %v during a restart", c.name, c.ringHolders)
 		}
 	}
 	// A host that is powered off is dropped after a grace period. The last draining host is dropped when its draining time ends.
 	a.powerOff()
-	w.until("a dead host is left out", silentHolds+time.Second, w.tells(c, c, b))
-	w.until("connections end", w.keepFlows+soon, w.tells(c, c))
+	sim.runUntil("a dead host is left out", silentHolderGrace+time.Second, sim.seesHolders(c, c, b))
+	sim.runUntil("connections end", sim.keepFlows+soon, sim.seesHolders(c, c))
 }
 
 // A stopping host hands its VIP over, but its last message, which says that it is draining, is lost. The new owner must still list it
 // as draining.
-func TestTheLastWordIsLost(t *testing.T) {
-	w := settled(t, 3, vip("192.0.2.10", noPreempt))
-	old := w.owner()
+func TestStoppedHostIsDrainingEvenIfItsLastMessageIsLost(t *testing.T) {
+	sim := startGroup(t, 3, newVIP("192.0.2.10", noPreempt))
+	old := sim.owner()
 	old.machine.stop(old.clock())
 	old.step()
-	w.until("another host takes it", time.Second, func() bool { return len(w.holders(w.vips[0])) > 1 })
-	w.loss = 1 // drop all packets
-	w.until("the old one has stopped", time.Second, func() bool { return old.machine == nil })
-	w.loss = 0
-	w.run(100 * time.Millisecond)
-	if got := w.owner().shared[w.vips[0].Name]; len(got) != 1 || got[0].Host != old.name || got[0].Owner {
-		w.fail("%s has the holders %v", w.owner().name, got)
+	sim.runUntil("another host takes it", time.Second, func() bool { return len(sim.holders(sim.vips[0])) > 1 })
+	sim.loss = 1 // drop all packets
+	sim.runUntil("the old one has stopped", time.Second, func() bool { return old.machine == nil })
+	sim.loss = 0
+	sim.run(100 * time.Millisecond)
+	if got := sim.owner().ringHolders[sim.vips[0].Name]; len(got) != 1 || got[0].Host != old.name || got[0].Owner {
+		sim.fail("%s has the holders %v", sim.owner().name, got)
 	}
 }
 
 // There is no ring (the lists are nil) while one host runs a release without ring support. Once that host is upgraded, it joins the
 // ring with the connections that it was already draining.
-func TestAnOlderVersion(t *testing.T) {
-	w := newWorld(t, 1, 3, vip("192.0.2.10", noPreempt))
-	a, b, c := w.hosts[0], w.hosts[1], w.hosts[2]
-	a.older = true
-	for _, h := range w.hosts {
+func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
+	sim := newSimulation(t, 1, 3, newVIP("192.0.2.10", noPreempt))
+	a, b, c := sim.hosts[0], sim.hosts[1], sim.hosts[2]
+	a.lacksRingSupport = true
+	for _, h := range sim.hosts {
 		h.start()
 	}
-	w.until("one owner each", time.Second, w.oneOwnerEach)
+	sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
 	for _, h := range []*simHost{b, a, c} {
-		if w.owner() != h {
-			w.moveTo(h)
+		if sim.owner() != h {
+			sim.moveTo(h)
 		}
-		w.run(200 * time.Millisecond)
+		sim.run(200 * time.Millisecond)
 	}
-	name := w.vips[0].Name
-	none := func() bool { return b.shared[name] == nil && c.shared[name] == nil }
-	if !none() {
-		w.fail("got the holders %v and %v, want no ring", b.shared, c.shared)
+	name := sim.vips[0].Name
+	noRing := func() bool { return b.ringHolders[name] == nil && c.ringHolders[name] == nil }
+	if !noRing() {
+		sim.fail("got the holders %v and %v, want no ring", b.ringHolders, c.ringHolders)
 	}
 	a.kill()
-	w.run(100 * time.Millisecond)
-	a.older = false
+	sim.run(100 * time.Millisecond)
+	a.lacksRingSupport = false
 	a.start()
-	w.until("there is a ring", 2*time.Second, func() bool { return !none() })
-	w.until("the ring includes all hosts", 10*time.Millisecond, func() bool { return w.tells(c, c, a, b)() && w.tells(b, c, a)() })
+	sim.runUntil("there is a ring", 2*time.Second, func() bool { return !noRing() })
+	sim.runUntil("the ring includes all hosts", 10*time.Millisecond, func() bool { return sim.seesHolders(c, c, a, b)() && sim.seesHolders(b, c, a)() })
 }
 
 // The ring is ordered by name, except that hosts whose VIP process has ended come last. Here the order is a, c, d, b.
@@ -119,11 +119,11 @@ func TestNext(t *testing.T) {
 			continue
 		}
 		var path []election.Host
-		for at := begin.Host; len(path) < len(ring); {
-			others := slices.DeleteFunc(slices.Clone(ring), func(h Holder) bool { return h.Host == at })
-			at = Next(at, others)
-			path = append(path, at)
-			if at == "b" {
+		for current := begin.Host; len(path) < len(ring); {
+			others := slices.DeleteFunc(slices.Clone(ring), func(h Holder) bool { return h.Host == current })
+			current = Next(current, others)
+			path = append(path, current)
+			if current == "b" {
 				break // b no longer runs Next, and keeps forwarding to its last known successor
 			}
 		}

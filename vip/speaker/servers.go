@@ -45,50 +45,50 @@ func (m *machine) updateServers(now time.Time) {
 	if !m.settled { // during the start-up wait, this host may not know all other hosts yet
 		return
 	}
-	for _, u := range m.vipStates {
-		if u.Mode.BGP() {
-			m.setServers(u, m.servers(u, now))
+	for _, vip := range m.vipStates {
+		if vip.Mode.BGP() {
+			m.setServers(vip, m.listServers(vip, now))
 		}
 	}
 }
 
-func (m *machine) setServers(u *vipState, list []Server) {
-	if slices.Equal(list, u.bgp.servers) {
+func (m *machine) setServers(vip *vipState, list []Server) {
+	if slices.Equal(list, vip.bgp.servers) {
 		return
 	}
-	u.bgp.servers = list
+	vip.bgp.servers = list
 	if m.Serve != nil {
-		m.Serve(u.Name, list)
+		m.Serve(vip.Name, list)
 	}
 }
 
 // listServers returns the VIP's servers, sorted by name. It omits hosts whose heartbeats have timed out, and hosts that crashed while
 // they were announcing the VIP.
-func (m *machine) servers(u *vipState, now time.Time) (list []Server) {
+func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	var successor uint32 // the ID of the host to which the owner is handing the VIP, or 0
-	if u.offer.to != "" {
-		successor = hostID(u.offer.to)
-	} else if owner, claimed := m.strongest(u); owner != nil {
-		successor = claimed.Offered
+	if vip.offer.to != "" {
+		successor = hostID(vip.offer.to)
+	} else if owner, ownerEntry := m.strongestLiveOwner(vip); owner != nil {
+		successor = ownerEntry.Offered
 	}
 	switch {
-	case u.state == Active:
+	case vip.state == Active:
 		list = append(list, Server{Host: m.Host, Role: Serving})
-	case !u.bgp.joining.IsZero(), successor == hostID(m.Host):
+	case !vip.bgp.joiningSince.IsZero(), successor == hostID(m.Host):
 		list = append(list, Server{Host: m.Host, Role: Joining})
-	case m.drainsConnections(u, now):
+	case m.drainsConnections(vip, now):
 		list = append(list, Server{Host: m.Host, Role: Draining})
 	}
-	for _, p := range m.members {
-		e := p.state.find(u.id)
-		_, keeps := p.keeping[u.id]
+	for _, peer := range m.members {
+		peerEntry := peer.state.find(vip.id)
+		_, draining := peer.drainingSince[vip.id]
 		switch {
-		case p.alive && e != nil && e.Claim == claimActive:
-			list = append(list, Server{Host: p.host, Role: Serving})
-		case p.alive && e != nil && (e.Claim == claimProbing || successor == p.id):
-			list = append(list, Server{Host: p.host, Role: Joining})
-		case keeps && (p.alive || p.proven && now.Sub(p.since) < m.KeepFlows):
-			list = append(list, Server{Host: p.host, Role: Draining, Ended: !p.alive})
+		case peer.alive && peerEntry != nil && peerEntry.Claim == claimActive:
+			list = append(list, Server{Host: peer.host, Role: Serving})
+		case peer.alive && peerEntry != nil && (peerEntry.Claim == claimProbing || successor == peer.id):
+			list = append(list, Server{Host: peer.host, Role: Joining})
+		case draining && (peer.alive || peer.crashed && now.Sub(peer.since) < m.KeepFlows):
+			list = append(list, Server{Host: peer.host, Role: Draining, Ended: !peer.alive})
 		}
 	}
 	slices.SortFunc(list, func(a, b Server) int { return cmp.Compare(a.Host, b.Host) })

@@ -19,12 +19,12 @@ import (
 // faults. The simulation itself continuously checks that two hosts which can reach each other do not own the same VIP for long.
 
 // defaultSchedules is the number of schedules per test. HEADGATE_TEST_SCHEDULES overrides it.
-const schedules = 30
+const defaultSchedules = 30
 
 // seedRange returns the first seed and the number of schedules to run.
-func seeds(t *testing.T) (first, n uint64) {
+func seedRange(t *testing.T) (first, n uint64) {
 	t.Helper()
-	n = schedules
+	n = defaultSchedules
 	if testing.Short() {
 		n /= 5
 	}
@@ -41,162 +41,168 @@ func seeds(t *testing.T) (first, n uint64) {
 // host, such as a partition, also use other.
 type fault struct {
 	name string
-	do   func(w *world, h, other *simHost)
+	do   func(sim *simulation, h, other *simHost)
 }
 
 func faults() []fault {
-	at := func(f func(h *simHost)) func(*world, *simHost, *simHost) {
-		return func(_ *world, h, _ *simHost) { f(h) }
+	onHost := func(f func(h *simHost)) func(*simulation, *simHost, *simHost) {
+		return func(_ *simulation, h, _ *simHost) { f(h) }
 	}
 	return []fault{
-		{"kill", at(func(h *simHost) { h.kill() })},                       // kills only the VIP process
-		{"kill both", at(func(h *simHost) { h.kill(); h.proxy = false })}, // kills the VIP process and the proxy
-		{"kill and start", func(w *world, h, _ *simHost) {
+		{"kill", onHost(func(h *simHost) { h.kill() })},                         // kills only the VIP process
+		{"kill both", onHost(func(h *simHost) { h.kill(); h.proxyUp = false })}, // kills the VIP process and the proxy
+		{"kill and start", func(sim *simulation, h, _ *simHost) {
 			h.kill()
-			w.after(w.between(0, 3*time.Second), h.start)
+			sim.after(sim.randomDuration(0, 3*time.Second), h.start)
 		}},
-		{"start", at(func(h *simHost) { h.off = false; h.start() })},
-		{"power off", at(func(h *simHost) { h.powerOff() })},
-		{"proxy dies", at(func(h *simHost) { h.proxy = false })},
-		{"proxy is back", at(func(h *simHost) { h.proxy = true })},
-		{"proxy hangs", at(func(h *simHost) { h.hangs = true })},
-		{"proxy goes on", at(func(h *simHost) { h.hangs = false })},
-		{"all proxies hang", func(w *world, _, _ *simHost) {
-			for _, h := range w.hosts {
-				h.hangs = true
-				w.after(w.between(0, 2*time.Second), func() { h.hangs = false })
+		{"start", onHost(func(h *simHost) { h.off = false; h.start() })},
+		{"power off", onHost(func(h *simHost) { h.powerOff() })},
+		{"proxy dies", onHost(func(h *simHost) { h.proxyUp = false })},
+		{"proxy is back", onHost(func(h *simHost) { h.proxyUp = true })},
+		{"proxy hangs", onHost(func(h *simHost) { h.proxyHangs = true })},
+		{"proxy goes on", onHost(func(h *simHost) { h.proxyHangs = false })},
+		{"all proxies hang", func(sim *simulation, _, _ *simHost) {
+			for _, h := range sim.hosts {
+				h.proxyHangs = true
+				sim.after(sim.randomDuration(0, 2*time.Second), func() { h.proxyHangs = false })
 			}
 		}},
-		{"proxy flaps", func(w *world, h, _ *simHost) {
+		{"proxy flaps", func(sim *simulation, h, _ *simHost) {
 			for i := range 6 {
-				w.after(time.Duration(i)*w.between(20*time.Millisecond, 200*time.Millisecond), func() { h.proxy = i%2 == 1 })
+				sim.after(time.Duration(i)*sim.randomDuration(20*time.Millisecond, 200*time.Millisecond), func() { h.proxyUp = i%2 == 1 })
 			}
 		}},
-		{"link down", at(func(h *simHost) { h.link(false) })},
-		{"link up", at(func(h *simHost) { h.link(true) })},
-		{"link flaps", func(w *world, h, _ *simHost) {
+		{"link down", onHost(func(h *simHost) { h.setLinkUp(false) })},
+		{"link up", onHost(func(h *simHost) { h.setLinkUp(true) })},
+		{"link flaps", func(sim *simulation, h, _ *simHost) {
 			for i := range 4 {
-				w.after(time.Duration(i)*w.between(20*time.Millisecond, 300*time.Millisecond), func() { h.link(i%2 == 1) })
+				sim.after(time.Duration(i)*sim.randomDuration(20*time.Millisecond, 300*time.Millisecond), func() { h.setLinkUp(i%2 == 1) })
 			}
 		}},
-		{"sleep", func(w *world, h, _ *simHost) { // pauses the VIP process
-			begin := w.now
-			h.sleep()
-			w.after(w.between(10*time.Millisecond, 5*time.Second), func() { h.wakeUp(begin) })
+		{"sleep", func(sim *simulation, h, _ *simHost) { // pauses the VIP process
+			begin := sim.now
+			h.pause()
+			sim.after(sim.randomDuration(10*time.Millisecond, 5*time.Second), func() { h.resume(begin) })
 		}},
-		{"vanish", func(w *world, h, _ *simHost) { // freezes the whole host
-			if h.vanished {
+		{"vanish", func(sim *simulation, h, _ *simHost) { // freezes the whole host
+			if h.isFrozen {
 				return
 			}
-			begin := w.now
-			h.vanish()
-			w.after(w.between(10*time.Millisecond, 5*time.Second), func() { h.wakeUp(begin) })
+			begin := sim.now
+			h.freeze()
+			sim.after(sim.randomDuration(10*time.Millisecond, 5*time.Second), func() { h.resume(begin) })
 		}},
 		// The first two cuts block only heartbeats. The next two block all traffic, including ARP.
-		{"cut sessions", func(_ *world, h, o *simHost) { h.sessionTo[o.index], o.sessionTo[h.index] = false, false }},
-		{"cut one way", func(_ *world, h, o *simHost) { h.sessionTo[o.index] = false }},
-		{"cut all", func(_ *world, h, o *simHost) { h.l2To[o.index], o.l2To[h.index] = false, false }},
-		{"cut all one way", func(_ *world, h, o *simHost) { h.l2To[o.index] = false }},
-		{"isolate", func(w *world, h, _ *simHost) {
-			for _, o := range w.hosts {
-				h.l2To[o.index], o.l2To[h.index] = false, false
+		{"cut sessions", func(_ *simulation, h, other *simHost) {
+			h.heartbeatsTo[other.index], other.heartbeatsTo[h.index] = false, false
+		}},
+		{"cut one way", func(_ *simulation, h, other *simHost) { h.heartbeatsTo[other.index] = false }},
+		{"cut all", func(_ *simulation, h, other *simHost) { h.l2To[other.index], other.l2To[h.index] = false, false }},
+		{"cut all one way", func(_ *simulation, h, other *simHost) { h.l2To[other.index] = false }},
+		{"isolate", func(sim *simulation, h, _ *simHost) {
+			for _, other := range sim.hosts {
+				h.l2To[other.index], other.l2To[h.index] = false, false
 			}
 		}},
-		{"heal", func(w *world, _, _ *simHost) { w.heal() }},
-		{"loss", func(w *world, _, _ *simHost) { w.loss, w.duplicates = 0.2*w.rand.Float64(), 0.3*w.rand.Float64() }},
-		{"delay", func(w *world, _, _ *simHost) { w.slowest = w.between(time.Millisecond, 60*time.Millisecond) }},
-		{"drain", at(func(h *simHost) { h.command(func(m *machine) { m.draining = true }) })},
-		{"undrain", at(func(h *simHost) { h.command(func(m *machine) { m.undrain() }) })},
-		{"lose the nodes", at(func(h *simHost) { h.has(grade.Network) })},
-		{"become stale", at(func(h *simHost) { h.has(grade.Source) })},
-		{"become current", at(func(h *simHost) { h.has() })},
-		{"stop", at(func(h *simHost) { h.command(func(m *machine) { m.stop(h.clock()) }) })},
-		{"move", func(w *world, h, o *simHost) {
-			h.command(func(m *machine) { _ = m.move(h.clock(), w.vips[w.rand.IntN(len(w.vips))].Name, o.name) })
+		{"heal", func(sim *simulation, _, _ *simHost) { sim.healNetwork() }},
+		{"loss", func(sim *simulation, _, _ *simHost) {
+			sim.loss, sim.duplicates = 0.2*sim.rand.Float64(), 0.3*sim.rand.Float64()
 		}},
-		{"release", func(w *world, h, _ *simHost) {
-			h.command(func(m *machine) { _ = m.release(w.vips[w.rand.IntN(len(w.vips))].Name) })
+		{"delay", func(sim *simulation, _, _ *simHost) {
+			sim.maxDelay = sim.randomDuration(time.Millisecond, 60*time.Millisecond)
 		}},
-		{"forged announcement", func(w *world, h, _ *simHost) {
-			for _, v := range w.vips {
-				h.hear(Conflict{v.Addresses[0].IP, net.HardwareAddr{0xaa, 1, 2, 3, 4, 5}})
+		{"drain", onHost(func(h *simHost) { h.command(func(m *machine) { m.draining = true }) })},
+		{"undrain", onHost(func(h *simHost) { h.command(func(m *machine) { m.undrain() }) })},
+		{"lose the nodes", onHost(func(h *simHost) { h.setFaults(grade.Network) })},
+		{"become stale", onHost(func(h *simHost) { h.setFaults(grade.Source) })},
+		{"become current", onHost(func(h *simHost) { h.setFaults() })},
+		{"stop", onHost(func(h *simHost) { h.command(func(m *machine) { m.stop(h.clock()) }) })},
+		{"move", func(sim *simulation, h, other *simHost) {
+			h.command(func(m *machine) { _ = m.move(h.clock(), sim.vips[sim.rand.IntN(len(sim.vips))].Name, other.name) })
+		}},
+		{"release", func(sim *simulation, h, _ *simHost) {
+			h.command(func(m *machine) { _ = m.release(sim.vips[sim.rand.IntN(len(sim.vips))].Name) })
+		}},
+		{"forged announcement", func(sim *simulation, h, _ *simHost) {
+			for _, v := range sim.vips {
+				h.receiveAnnouncement(Conflict{v.Addresses[0].IP, net.HardwareAddr{0xaa, 1, 2, 3, 4, 5}})
 			}
 		}},
-		{"announcement forged for a peer", func(w *world, h, o *simHost) {
-			for _, v := range w.vips {
-				h.hear(Conflict{v.Addresses[0].IP, o.hardware})
+		{"announcement forged for a peer", func(sim *simulation, h, other *simHost) {
+			for _, v := range sim.vips {
+				h.receiveAnnouncement(Conflict{v.Addresses[0].IP, other.hardware})
 			}
 		}},
-		{"address deleted", func(w *world, h, _ *simHost) {
+		{"address deleted", func(sim *simulation, h, _ *simHost) {
 			clear(h.kernel)
 			h.command(func(m *machine) { m.kernelChanged() })
 		}},
-		{"kernel refuses", func(w *world, h, _ *simHost) {
-			h.refuse = errNoLink
-			w.after(w.between(time.Millisecond, 3*time.Second), func() { h.refuse = nil })
+		{"kernel refuses", func(sim *simulation, h, _ *simHost) {
+			h.applyErr = errNoLink
+			sim.after(sim.randomDuration(time.Millisecond, 3*time.Second), func() { h.applyErr = nil })
 		}},
 	}
 }
 
-func (h *simHost) link(up bool) {
+func (h *simHost) setLinkUp(up bool) {
 	h.linkUp = up
 	h.command(func(m *machine) { m.kernelChanged() })
 }
 
 // command calls do on the host's state machine, as an event of its current process.
-func (h *simHost) command(do func(m *machine)) { h.give(h.boot, do) }
+func (h *simHost) command(do func(m *machine)) { h.deliver(h.boot, do) }
 
-func (w *world) heal() {
-	w.loss, w.duplicates, w.slowest = 0, 0, 2*time.Millisecond
+func (w *simulation) healNetwork() {
+	w.loss, w.duplicates, w.maxDelay = 0, 0, 2*time.Millisecond
 	for _, h := range w.hosts {
 		for i := range w.hosts {
-			h.sessionTo[i], h.l2To[i] = true, true
+			h.heartbeatsTo[i], h.l2To[i] = true, true
 		}
 		if !h.linkUp {
-			h.link(true)
+			h.setLinkUp(true)
 		}
 	}
 }
 
 // repair ends every fault.
-func (w *world) repair() {
-	w.note("repair")
-	w.heal()
+func (w *simulation) repair() {
+	w.addTrace("repair")
+	w.healNetwork()
 	for _, h := range w.hosts {
-		h.refuse = nil
-		if h.asleep || h.vanished {
-			h.wakeUp(w.now)
+		h.applyErr = nil
+		if h.paused || h.isFrozen {
+			h.resume(w.now)
 		}
-		h.proxy, h.hangs, h.off = true, false, false
+		h.proxyUp, h.proxyHangs, h.off = true, false, false
 		h.start()
 		h.command(func(m *machine) { m.undrain() })
-		h.has()
+		h.setFaults()
 	}
 }
 
 // wantRecovery repairs all faults, and checks that the group converges and then stays stable.
-func (w *world) atPeace() {
+func (w *simulation) wantRecovery() {
 	w.t.Helper()
 	w.repair()
 	w.run(4 * time.Second)
 	w.repair() // a host that was still stopping must be started again
-	w.until("the group converges", time.Minute+maxRecovery, w.peaceful)
+	w.runUntil("the group converges", time.Minute+maxRecoveryDelay, w.isConverged)
 	w.run(time.Second)
-	w.quiet(5 * time.Second)
-	if !w.peaceful() {
+	w.wantStable(5 * time.Second)
+	if !w.isConverged() {
 		w.fail("the group did not stay converged")
 	}
 }
 
 // isConverged reports whether each VIP has one owner, and no other host has its address. The owner must be the winner of the election,
 // unless preemption is off or the administrator has moved the VIP.
-func (w *world) peaceful() bool {
+func (w *simulation) isConverged() bool {
 	for _, v := range w.vips {
 		owners := w.owners(v)
 		if len(owners) != 1 || !slices.Equal(owners, w.holders(v)) {
 			return false
 		}
-		if v.NoPreempt || w.host(owners[0]).vipState(v).sticky {
+		if v.NoPreempt || w.host(owners[0]).vipState(v).pinned {
 			continue
 		}
 		var candidates []election.Candidate
@@ -212,28 +218,28 @@ func (w *world) peaceful() bool {
 
 // TestRandomSchedules injects 5 to 29 random faults. After their repair, each VIP must have exactly one owner.
 func TestRandomSchedules(t *testing.T) {
-	first, n := seeds(t)
+	first, n := seedRange(t)
 	longest := map[string]time.Duration{}
 	for seed := first; seed < first+n; seed++ {
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			w := randomWorld(t, seed)
+			sim := randomSimulation(t, seed)
 			all := faults()
-			for range 5 + w.rand.IntN(25) {
-				w.run(w.between(0, 2*time.Second))
-				h := w.hosts[w.rand.IntN(len(w.hosts))]
-				o := w.other(h)
-				if w.chance(0.5) {
-					o = w.other(o)
+			for range 5 + sim.rand.IntN(25) {
+				sim.run(sim.randomDuration(0, 2*time.Second))
+				h := sim.hosts[sim.rand.IntN(len(sim.hosts))]
+				other := sim.hostAfter(h)
+				if sim.chance(0.5) {
+					other = sim.hostAfter(other)
 				}
-				if o == h {
-					o = w.other(h)
+				if other == h {
+					other = sim.hostAfter(h)
 				}
-				f := all[w.rand.IntN(len(all))]
-				w.note("%s: %s (%s)", f.name, h.name, o.name)
-				f.do(w, h, o)
+				f := all[sim.rand.IntN(len(all))]
+				sim.addTrace("%s: %s (%s)", f.name, h.name, other.name)
+				f.do(sim, h, other)
 			}
-			w.atPeace()
-			for kind, d := range w.longest {
+			sim.wantRecovery()
+			for kind, d := range sim.longestSplit {
 				longest[kind] = max(longest[kind], d)
 			}
 		})
@@ -247,37 +253,37 @@ func TestRandomSchedules(t *testing.T) {
 // TestAlwaysAnOwner injects only proxy failures and restarts of VIP processes, while hosts and network stay healthy. Each VIP must be
 // configured on some host at all times.
 func TestAlwaysAnOwner(t *testing.T) {
-	first, n := seeds(t)
+	first, n := seedRange(t)
 	for seed := first; seed < first+n; seed++ {
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			w := randomWorld(t, seed)
-			for _, h := range w.hosts {
+			sim := randomSimulation(t, seed)
+			for _, h := range sim.hosts {
 				h.start()
 			}
-			w.until("one owner each", 2*time.Second, w.oneOwnerEach)
-			w.run(2 * time.Second)
-			only := slices.DeleteFunc(faults(), func(f fault) bool {
+			sim.runUntil("one owner each", 2*time.Second, sim.oneOwnerEach)
+			sim.run(2 * time.Second)
+			proxyFaults := slices.DeleteFunc(faults(), func(f fault) bool {
 				return !slices.Contains([]string{"proxy dies", "proxy is back", "proxy flaps", "proxy hangs", "proxy goes on", "all proxies hang"}, f.name)
 			})
 			for range 20 {
-				h := w.hosts[w.rand.IntN(len(w.hosts))]
-				f := only[w.rand.IntN(len(only))]
-				if w.chance(0.2) {
-					f = fault{"killed and started", func(w *world, h, _ *simHost) {
+				h := sim.hosts[sim.rand.IntN(len(sim.hosts))]
+				f := proxyFaults[sim.rand.IntN(len(proxyFaults))]
+				if sim.chance(0.2) {
+					f = fault{"killed and started", func(sim *simulation, h, _ *simHost) {
 						h.kill()
-						w.run(w.between(0, time.Second))
-						w.allHeld()
+						sim.run(sim.randomDuration(0, time.Second))
+						sim.wantAllVIPsHeld()
 						h.start()
-						w.run(time.Second)
+						sim.run(time.Second)
 					}}
 				}
-				w.note("%s: %s", f.name, h.name)
-				f.do(w, h, w.other(h))
-				for end := w.now + w.between(0, 4*time.Second); w.now < end; w.run(5 * time.Millisecond) {
-					w.allHeld()
+				sim.addTrace("%s: %s", f.name, h.name)
+				f.do(sim, h, sim.hostAfter(h))
+				for end := sim.now + sim.randomDuration(0, 4*time.Second); sim.now < end; sim.run(5 * time.Millisecond) {
+					sim.wantAllVIPsHeld()
 				}
 			}
-			w.atPeace()
+			sim.wantRecovery()
 		})
 		if !ok {
 			t.Fatalf("HEADGATE_TEST_SEED=%d begins with this schedule", seed)
@@ -285,7 +291,7 @@ func TestAlwaysAnOwner(t *testing.T) {
 	}
 }
 
-func (w *world) allHeld() {
+func (w *simulation) wantAllVIPsHeld() {
 	w.t.Helper()
 	for _, v := range w.vips {
 		if len(w.holders(v)) == 0 {
@@ -295,19 +301,19 @@ func (w *world) allHeld() {
 }
 
 // randomSimulation creates two to four hosts with one or three VIPs. About a quarter of the hosts run an older release.
-func randomWorld(t *testing.T, seed uint64) *world {
+func randomSimulation(t *testing.T, seed uint64) *simulation {
 	r := rand.New(rand.NewPCG(seed, 1))
 	options := [][]func(*VIP){nil, {noPreempt}, {preemptAfter(time.Second)}}
-	vips := []VIP{vip("192.0.2.10", options[r.IntN(3)]...)}
+	vips := []VIP{newVIP("192.0.2.10", options[r.IntN(3)]...)}
 	if r.IntN(2) == 0 {
-		vips = append(vips, vip("192.0.2.11", options[r.IntN(3)]...), vip("2001:db8::12"))
+		vips = append(vips, newVIP("192.0.2.11", options[r.IntN(3)]...), newVIP("2001:db8::12"))
 	}
-	w := newWorld(t, seed, 2+r.IntN(3), vips...)
-	for _, h := range w.hosts {
+	sim := newSimulation(t, seed, 2+r.IntN(3), vips...)
+	for _, h := range sim.hosts {
 		h.ungraded = r.IntN(4) == 0
-		w.after(w.between(0, 500*time.Millisecond), h.start)
+		sim.after(sim.randomDuration(0, 500*time.Millisecond), h.start)
 	}
-	return w
+	return sim
 }
 
 // TestEveryPairOfFaults injects ordered pairs of faults, each in eight variants (see runFaultPair). To save time, it normally runs one
@@ -319,7 +325,7 @@ func TestEveryPairOfFaults(t *testing.T) {
 			for j, b := range faults() {
 				for variant := range variants {
 					if os.Getenv("HEADGATE_TEST_SCHEDULES") != "" || variant == (i*7+j)%variants && (i+j)%3 == 0 {
-						pairOfFaults(t, uint64(i*1000+j*10+variant), a, b)
+						runFaultPair(t, uint64(i*1000+j*10+variant), a, b)
 					}
 				}
 			}
@@ -329,28 +335,28 @@ func TestEveryPairOfFaults(t *testing.T) {
 
 // runFaultPair injects a and then b. The lowest three bits of the seed select the variant: two or three hosts, whether a hits the
 // owner or a backup, and a short or long delay before b.
-func pairOfFaults(t *testing.T, seed uint64, a, b fault) {
+func runFaultPair(t *testing.T, seed uint64, a, b fault) {
 	t.Helper()
-	w := newWorld(t, seed, 2+int(seed%2), vip("192.0.2.10"))
-	for _, h := range w.hosts {
+	sim := newSimulation(t, seed, 2+int(seed%2), newVIP("192.0.2.10"))
+	for _, h := range sim.hosts {
 		h.start()
 	}
-	w.until("an owner", time.Second, w.oneOwnerEach)
-	w.run(time.Second)
-	victim := w.owner()
+	sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
+	sim.run(time.Second)
+	victim := sim.owner()
 	if seed&2 != 0 {
-		victim = w.other(victim)
+		victim = sim.hostAfter(victim)
 	}
-	w.note("%s: %s", a.name, victim.name)
-	a.do(w, victim, w.other(victim))
-	distance := 15 * time.Millisecond
+	sim.addTrace("%s: %s", a.name, victim.name)
+	a.do(sim, victim, sim.hostAfter(victim))
+	delay := 15 * time.Millisecond
 	if seed&4 != 0 {
-		distance = 700 * time.Millisecond
+		delay = 700 * time.Millisecond
 	}
-	w.run(distance)
-	victim = w.hosts[w.rand.IntN(len(w.hosts))]
-	w.note("%s: %s", b.name, victim.name)
-	b.do(w, victim, w.other(victim))
-	w.run(4 * time.Second)
-	w.atPeace()
+	sim.run(delay)
+	victim = sim.hosts[sim.rand.IntN(len(sim.hosts))]
+	sim.addTrace("%s: %s", b.name, victim.name)
+	b.do(sim, victim, sim.hostAfter(victim))
+	sim.run(4 * time.Second)
+	sim.wantRecovery()
 }

@@ -52,7 +52,7 @@ type Link struct {
 	Up           bool // administratively up and with a carrier
 	HardwareAddr net.HardwareAddr
 	// why the host could not respond for a /32 IPv4 VIP on this interface, such as a missing route; "" if it could
-	Mute string
+	UnreachableReason string
 }
 
 // Kernel configures the addresses of VIPs on the interfaces. Its methods are only called from the goroutine of Run.
@@ -172,7 +172,7 @@ type Config struct {
 	// KeepFlows is how long this host keeps serving the open connections of a VIP that it has handed over. 0 drops them at once.
 	KeepFlows time.Duration
 	// DrainDeadlines holds, by VIP name, when that time ends for the VIPs that the previous process has handed over.
-	Kept map[string]time.Time
+	DrainDeadlines map[string]time.Time
 	// Share is told which other hosts may hold connections of a VIP, so that their packets can be forwarded. It is called from the
 	// goroutine of Run when the list changes, before any resulting transition. holders is nil if a member's release is too old for the
 	// forwarding ring (see Next). Share may be nil.
@@ -196,7 +196,7 @@ type Timing struct {
 	// Lifetime is how long an address stays in the kernel without a refresh, if a member could take over. The default is 2 s.
 	// The kernel may keep the address up to 0.3 s longer.
 	Lifetime     time.Duration
-	Lasting      time.Duration // replaces Lifetime while no member could take over; default 60 s
+	LongLifetime time.Duration // replaces Lifetime while no member could take over; default 60 s
 	Settle       time.Duration // how long to wait for the members at start-up before taking a VIP; default 400 ms
 	OfferTimeout time.Duration // how long a successor gets to take an offered VIP; default 1 s
 	StopTimeout  time.Duration // how long the handovers at shutdown may take; default 3 s
@@ -205,16 +205,16 @@ type Timing struct {
 func (t Timing) withDefaults() Timing {
 	for _, d := range []struct {
 		value    *time.Duration
-		standard time.Duration
+		fallback time.Duration
 	}{
 		{&t.Lifetime, 2 * time.Second},
-		{&t.Lasting, time.Minute},
+		{&t.LongLifetime, time.Minute},
 		{&t.Settle, 400 * time.Millisecond},
 		{&t.OfferTimeout, time.Second},
 		{&t.StopTimeout, 3 * time.Second},
 	} {
 		if *d.value <= 0 {
-			*d.value = d.standard
+			*d.value = d.fallback
 		}
 	}
 	return t
@@ -238,26 +238,26 @@ type command struct {
 
 // New validates the configuration and creates a Speaker. Call Run to start it.
 func New(c Config) (*Speaker, error) {
-	if err := c.check(); err != nil {
+	if err := c.validate(); err != nil {
 		return nil, err
 	}
 	c.Timing = c.Timing.withDefaults()
 	s := &Speaker{config: c, commands: make(chan command), results: make(chan probeResult), ended: make(chan struct{})}
-	s.machine = newMachine(c, randomBoot())
+	s.machine = newMachine(c, randomBootID())
 	return s, nil
 }
 
-func randomBoot() uint64 {
+func randomBootID() uint64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // documented never to fail
 	return binary.BigEndian.Uint64(b[:])
 }
 
-func (c Config) check() error {
+func (c Config) validate() error {
 	if c.Host == "" || c.Kernel == nil || c.Wire == nil || c.Publisher == nil || c.Log == nil {
 		return errors.New("a speaker needs a host, a kernel, a wire, a publisher and a log")
 	}
-	c.VIPs = slices.Concat(withRouted(c.VIPs, c.Groups))
+	c.VIPs = slices.Concat(mergeIntoVIPs(c.VIPs, c.Groups))
 	if len(c.VIPs) > MaxVIPs {
 		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
 	}
@@ -297,20 +297,20 @@ func (s *Speaker) Run(ctx context.Context) error {
 	defer close(s.ended)
 	var probes sync.WaitGroup
 	defer probes.Wait()
-	probing, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	probeCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	s.machine.probe = func(p probe) {
+	s.machine.launchProbe = func(p probe) {
 		probes.Go(func() {
-			result := p.ask(probing, s.config.Wire)
+			result := p.run(probeCtx, s.config.Wire)
 			select {
 			case s.results <- result:
-			case <-probing.Done():
+			case <-probeCtx.Done():
 			}
 		})
 	}
-	s.machine.begin(time.Now())
-	var stepped time.Time
-	var history owners
+	s.machine.start(time.Now())
+	var lastStep time.Time
+	var history ownerHistory
 	stop := ctx.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -320,11 +320,11 @@ func (s *Speaker) Run(ctx context.Context) error {
 			stop = nil
 			s.machine.stop(time.Now())
 		case e := <-s.config.MemberEvents:
-			s.machine.memberEvent(time.Now(), e)
+			s.machine.handleMemberEvent(time.Now(), e)
 		case c := <-s.config.Conflicts:
 			now := time.Now()
-			s.machine.conflict(now, c)
-			if wait := conflictBatch - now.Sub(stepped); wait > 0 {
+			s.machine.handleConflict(now, c)
+			if wait := conflictBatch - now.Sub(lastStep); wait > 0 {
 				timer.Reset(wait)
 				continue
 			}
@@ -335,16 +335,16 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case <-s.config.RoutersChanged:
 			s.machine.linksStale = true
 		case r := <-s.results:
-			s.machine.probed(time.Now(), r)
+			s.machine.handleProbeResult(time.Now(), r)
 		case c := <-s.commands:
 			c.done <- c.do(time.Now())
 		case <-timer.C:
 		}
 		now := time.Now()
-		stepped = now
+		lastStep = now
 		next := s.machine.step(now)
 		status := s.machine.snapshot(now)
-		history.note(&status)
+		history.update(&status)
 		s.status.Store(&status)
 		if s.machine.stopped {
 			return nil
@@ -357,7 +357,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 var errEnded = errors.New("the VIP speaker has stopped")
 
 // runInLoop runs a function in the goroutine of Run, and returns its error.
-func (s *Speaker) order(ctx context.Context, do func(now time.Time) error) error {
+func (s *Speaker) runInLoop(ctx context.Context, do func(now time.Time) error) error {
 	c := command{do, make(chan error, 1)}
 	select {
 	case s.commands <- c:
@@ -371,24 +371,24 @@ func (s *Speaker) order(ctx context.Context, do func(now time.Time) error) error
 
 // Drain hands all VIPs to other hosts. This host then takes only those that no other host can serve.
 func (s *Speaker) Drain(ctx context.Context) error {
-	return s.order(ctx, func(time.Time) error { s.machine.draining = true; return nil })
+	return s.runInLoop(ctx, func(time.Time) error { s.machine.draining = true; return nil })
 }
 
 // Undrain ends Drain, and makes this host a candidate again for the VIPs that Release gave up.
 func (s *Speaker) Undrain(ctx context.Context) error {
-	return s.order(ctx, func(time.Time) error { s.machine.undrain(); return nil })
+	return s.runInLoop(ctx, func(time.Time) error { s.machine.undrain(); return nil })
 }
 
 // Move asks the owner of a VIP to hand it to a host, which then keeps it for as long as it can serve it. It returns once the request is made;
 // Status shows the result.
 func (s *Speaker) Move(ctx context.Context, vip string, to election.Host) error {
-	return s.order(ctx, func(now time.Time) error { return s.machine.move(now, vip, to) })
+	return s.runInLoop(ctx, func(now time.Time) error { return s.machine.move(now, vip, to) })
 }
 
 // Release gives a VIP up, even if no other host can take it. This host does not take it again until Undrain, a Move to this host, or a
 // restart.
 func (s *Speaker) Release(ctx context.Context, vip string) error {
-	return s.order(ctx, func(time.Time) error { return s.machine.release(vip) })
+	return s.runInLoop(ctx, func(time.Time) error { return s.machine.release(vip) })
 }
 
 // Status returns the newest status, which is never changed afterwards. It is empty before Run.
@@ -400,7 +400,7 @@ func (s *Speaker) Status() Status {
 }
 
 // nextTerm increments a term without wrapping around.
-func saturating(term uint32) uint32 {
+func nextTerm(term uint32) uint32 {
 	if term == math.MaxUint32 {
 		return term
 	}

@@ -16,53 +16,53 @@ import (
 
 // testHost runs a real Speaker, the component that decides which host owns a virtual IP (VIP). It is also the Speaker's fake Kernel,
 // Wire (ARP) and Publisher, and sends messages to its peer through a channel.
-type runner struct {
+type testHost struct {
 	*Speaker
-	name       election.Host
-	events     chan MemberEvent
-	health     chan Health
-	member     *runner
-	cancel     context.CancelFunc
-	ended      chan error
-	transition []Transition
+	name        election.Host
+	events      chan MemberEvent
+	health      chan Health
+	peer        *testHost
+	cancel      context.CancelFunc
+	ended       chan error
+	transitions []Transition
 
 	mu   sync.Mutex // guards held
 	held []Address
 }
 
-func (r *runner) Publish(state []byte) {
+func (r *testHost) Publish(state []byte) {
 	go func() {
 		select {
-		case r.member.events <- MemberEvent{Host: r.name, Kind: MemberHeard, State: state}:
-		case <-r.member.Speaker.ended:
+		case r.peer.events <- MemberEvent{Host: r.name, Kind: MemberHeard, State: state}:
+		case <-r.peer.Speaker.ended:
 		}
 	}()
 }
 
-func (r *runner) Apply(desired []Address, _ time.Duration) error {
+func (r *testHost) Apply(desired []Address, _ time.Duration) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.held = desired
 	return nil
 }
 
-func (r *runner) Held() ([]Address, error) {
+func (r *testHost) Held() ([]Address, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.held, nil
 }
 
 // Link derives a unique six-byte MAC address from the last character of the host's name.
-func (r *runner) Link(string) (Link, error) {
+func (r *testHost) Link(string) (Link, error) {
 	return Link{Up: true, HardwareAddr: net.HardwareAddr("12345" + r.name[len(r.name)-1:])}, nil
 }
-func (r *runner) Announce(Address) error { return nil }
-func (r *runner) Watch([]Address)        {}
+func (r *testHost) Announce(Address) error { return nil }
+func (r *testHost) Watch([]Address)        {}
 
 // Probe gets a response if the peer has the VIP, and otherwise times out like a real ARP probe.
-func (r *runner) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, error) {
-	if held, _ := r.member.Held(); len(held) > 0 {
-		return net.HardwareAddr("12345" + r.member.name[len(r.member.name)-1:]), true, nil
+func (r *testHost) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, error) {
+	if held, _ := r.peer.Held(); len(held) > 0 {
+		return net.HardwareAddr("12345" + r.peer.name[len(r.peer.name)-1:]), true, nil
 	}
 	select {
 	case <-time.After(40 * time.Millisecond):
@@ -72,37 +72,37 @@ func (r *runner) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, 
 	}
 }
 
-func pairOfRunners(t *testing.T) (*runner, *runner) {
+func startTwoHosts(t *testing.T) (*testHost, *testHost) {
 	t.Helper()
-	a, b := &runner{name: "edge1"}, &runner{name: "edge2"}
-	a.member, b.member = b, a
-	for _, r := range []*runner{a, b} {
-		r.events, r.health, r.ended = make(chan MemberEvent), make(chan Health), make(chan error, 1)
+	a, b := &testHost{name: "edge1"}, &testHost{name: "edge2"}
+	a.peer, b.peer = b, a
+	for _, h := range []*testHost{a, b} {
+		h.events, h.health, h.ended = make(chan MemberEvent), make(chan Health), make(chan error, 1)
 		var err error
-		r.Speaker, err = New(Config{
-			Host: r.name, VIPs: []VIP{vip("192.0.2.10")}, Members: 1, Kernel: r, Wire: r, Publisher: r,
-			Log: slog.New(slog.DiscardHandler), MemberEvents: r.events, Health: r.health,
-			Observe: func(tr Transition) { r.transition = append(r.transition, tr) },
+		h.Speaker, err = New(Config{
+			Host: h.name, VIPs: []VIP{newVIP("192.0.2.10")}, Members: 1, Kernel: h, Wire: h, Publisher: h,
+			Log: slog.New(slog.DiscardHandler), MemberEvents: h.events, Health: h.health,
+			Observe: func(tr Transition) { h.transitions = append(h.transitions, tr) },
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, r := range []*runner{a, b} {
+	for _, h := range []*testHost{a, b} {
 		ctx, cancel := context.WithCancel(t.Context())
-		r.cancel = cancel
-		go func() { r.ended <- r.Run(ctx) }()
-		r.health <- Health{Ready: true}
+		h.cancel = cancel
+		go func() { h.ended <- h.Run(ctx) }()
+		h.health <- Health{Ready: true}
 	}
 	return a, b
 }
 
-func (r *runner) owns() bool { return r.Status().VIPs[0].State == Active }
+func (r *testHost) owns() bool { return r.Status().VIPs[0].State == Active }
 
 // TestRun takes two hosts through an election, a manual move, a shutdown and a release, with the fake clock of synctest.
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pairOfRunners(t)
+		a, b := startTwoHosts(t)
 		time.Sleep(45 * time.Millisecond) // the election needs only the 40 ms of one probe
 		if a.owns() == b.owns() {
 			t.Fatalf("owners: %t and %t", a.owns(), b.owns())
@@ -147,7 +147,7 @@ func TestRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		var reasons []string
-		for _, tr := range owner.transition {
+		for _, tr := range owner.transitions {
 			reasons = append(reasons, string(tr.Reason))
 		}
 		if got, want := strings.Join(reasons, " "), "started vacant handed-over handed-over released"; got != want {
@@ -156,15 +156,17 @@ func TestRun(t *testing.T) {
 	})
 }
 
-func TestConfigurationsThatAreRefused(t *testing.T) {
-	r := &runner{name: "edge1"}
-	good := Config{Host: "edge1", Kernel: r, Wire: r, Publisher: r, Log: slog.New(slog.DiscardHandler)}
+func TestInvalidConfigIsRejected(t *testing.T) {
+	h := &testHost{name: "edge1"}
+	good := Config{Host: "edge1", Kernel: h, Wire: h, Publisher: h, Log: slog.New(slog.DiscardHandler)}
 	for want, change := range map[string]func(c *Config){
 		"a speaker needs a host, a kernel":                                               func(c *Config) { c.Host = "" },
 		"65 VIPs are too many, at most 64 are elected one by one":                        func(c *Config) { c.VIPs = make([]VIP, 65) },
 		`VIP "a" has no address`:                                                         func(c *Config) { c.VIPs = []VIP{{Name: "a"}} },
-		`VIP "192.0.2.1" cannot be distinguished from "192.0.2.1": give it another name`: func(c *Config) { c.VIPs = []VIP{vip("192.0.2.1"), vip("192.0.2.1")} },
-		`VIP "192.0.2.1" and VIP "b" have the address 192.0.2.1: leave it in one`:        func(c *Config) { c.VIPs = []VIP{vip("192.0.2.1"), vip("192.0.2.1", func(v *VIP) { v.Name = "b" })} },
+		`VIP "192.0.2.1" cannot be distinguished from "192.0.2.1": give it another name`: func(c *Config) { c.VIPs = []VIP{newVIP("192.0.2.1"), newVIP("192.0.2.1")} },
+		`VIP "192.0.2.1" and VIP "b" have the address 192.0.2.1: leave it in one`: func(c *Config) {
+			c.VIPs = []VIP{newVIP("192.0.2.1"), newVIP("192.0.2.1", func(v *VIP) { v.Name = "b" })}
+		},
 	} {
 		c := good
 		change(&c)

@@ -21,8 +21,8 @@ import (
 
 // Each host runs two state machines with the same inputs, which take part in separate elections. These are their indexes.
 const (
-	byGrade = iota // moves the VIP to healthier hosts
-	twin           // has those moves turned off (vip.moveByGrade), as a baseline
+	mainGroup    = iota // moves the VIP to healthier hosts
+	controlGroup        // has those moves turned off (vip.moveByGrade), as a baseline
 )
 
 // site is a cluster and its edge hosts.
@@ -32,7 +32,7 @@ type site struct {
 	rand     *rand.Rand
 	now      time.Time
 	vip      VIP
-	edges    []*edge
+	edges    []*edgeHost
 	versions []clusterVersion
 	moves    int // how often a host of mainGroup has taken or left the VIP
 	trace    []string
@@ -62,34 +62,34 @@ type edgeFaults struct {
 }
 
 // edgeHost is a simulated host. Its daemon reads the cluster and configures its proxy.
-type edge struct {
+type edgeHost struct {
 	edgeFaults
-	s        *site
-	name     string
-	priority uint8
-	old      bool // release 0.4 does not report which version it serves
-	off      bool
-	stopped  time.Time // zero while the daemon runs
+	site            *site
+	name            string
+	priority        uint8
+	runsRelease04   bool // release 0.4 does not report which version it serves
+	off             bool
+	daemonStoppedAt time.Time // zero while the daemon runs
 
-	version   int         // the index in site.versions of the version that the proxy serves
-	appliedAt []time.Time // by version
-	wrong     bool        // its proxy serves another cluster, outdated shares or no routes
-	state     *served.State
-	listed    time.Time // the start of the last completed listing of the cluster
-	listing   time.Time // the start of a listing that has not finished
-	listings  int       // how often the tracker has asked for a new listing
-	tracker   *served.Tracker
-	sent      served.Report
-	fitness   Fitness
-	machines  [2]*machine
-	published [2]*message
+	version          int         // the index in site.versions of the version that the proxy serves
+	appliedAt        []time.Time // by version
+	misconfigured    bool        // its proxy serves another cluster, outdated shares or no routes
+	state            *served.State
+	lastListStart    time.Time // the start of the last completed listing of the cluster
+	pendingListStart time.Time // the start of a listing that has not finished
+	listings         int       // how often the tracker has asked for a new listing
+	tracker          *served.Tracker
+	sent             served.Report
+	fitness          Fitness
+	machines         [2]*machine
+	published        [2]*message
 }
 
 func newSite(t *testing.T, seed uint64, hosts int, v VIP) *site {
 	s := &site{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 7)), now: time.Unix(1000, 0), vip: v}
 	s.versions = []clusterVersion{{&served.Sums{1}, s.now}}
 	for i := range hosts {
-		s.edges = append(s.edges, &edge{s: s, name: string(rune('a' + i)), priority: uint8(150 - i), off: true})
+		s.edges = append(s.edges, &edgeHost{site: s, name: string(rune('a' + i)), priority: uint8(150 - i), off: true})
 	}
 	return s
 }
@@ -103,24 +103,24 @@ func (s *site) start() *site {
 	return s
 }
 
-func (s *site) note(words ...any) { s.trace = append(s.trace, fmt.Sprintln(s.now.Unix(), words)) }
+func (s *site) addTrace(words ...any) { s.trace = append(s.trace, fmt.Sprintln(s.now.Unix(), words)) }
 
 func (s *site) fail(format string, args ...any) {
 	s.t.Helper()
 	for _, e := range s.edges {
-		s.note(e.name, "0.4:", e.old, "version", e.version, e.fitness.Assessment.Bits(), e.fitness.Serves)
+		s.addTrace(e.name, "0.4:", e.runsRelease04, "version", e.version, e.fitness.Assessment.Bits(), e.fitness.Serves)
 	}
 	s.t.Fatalf("HEADGATE_TEST_SEED=%d, mode %q: %s\n%s", s.seed, s.vip.Mode, fmt.Sprintf(format, args...), strings.Join(s.trace, ""))
 }
 
-// change changes one of a few objects in the cluster.
-func (s *site) change() {
+// changeCluster changes one of a few objects in the cluster.
+func (s *site) changeCluster() {
 	sums := *s.versions[len(s.versions)-1].sums
 	sums[s.rand.IntN(3)] = s.rand.Uint32()
 	s.versions = append(s.versions, clusterVersion{&sums, s.now})
 }
 
-func (s *site) serving(group int) (edges []*edge) {
+func (s *site) serving(group int) (edges []*edgeHost) {
 	for _, e := range s.edges {
 		if !e.off && e.machines[group].vipStates[0].state == Active {
 			edges = append(edges, e)
@@ -143,23 +143,23 @@ func (s *site) step(d time.Duration) {
 		}
 	}
 	for _, e := range s.edges {
-		e.exchange()
+		e.exchangeReports()
 	}
 	for _, e := range s.edges {
-		e.assess()
+		e.assessHealth()
 	}
-	s.elect(byGrade)
-	s.elect(twin)
+	s.elect(mainGroup)
+	s.elect(controlGroup)
 }
 
 // elect runs the state machines of one group until they have settled, for at most four rounds within the current second.
 func (s *site) elect(group int) {
-	for news := true; news; { // first, every host publishes its health, so that no host decides on outdated information
-		news = false
+	for changed := true; changed; { // first, every host publishes its health, so that no host decides on outdated information
+		changed = false
 		for _, e := range s.edges {
-			if !e.off && e.takeFitness(group) {
+			if !e.off && e.updateHealth(group) {
 				e.publish(group, s.now)
-				news = true
+				changed = true
 			}
 		}
 	}
@@ -176,37 +176,37 @@ func (s *site) elect(group int) {
 }
 
 // updateHealth passes the host's health to its state machine, and reports whether the machine has something new to publish.
-func (e *edge) takeFitness(group int) bool {
+func (e *edgeHost) updateHealth(group int) bool {
 	m, last := e.machines[group], e.published[group]
 	newGrade := !m.grade.Equal(e.fitness.Assessment)
 	if newGrade {
-		m.setGrade(e.s.now, e.fitness.Assessment)
+		m.setGrade(e.site.now, e.fitness.Assessment)
 	}
 	m.serves = e.fitness.Serves
-	u := m.vipStates[0]
-	if lowered := m.lowersPriority(u, e.s.now); lowered != u.lowered {
-		u.lowered = lowered
+	state := m.vipStates[0]
+	if lowered := m.lowersPriority(state, e.site.now); lowered != state.priorityLowered {
+		state.priorityLowered = lowered
 		return true
 	}
-	return newGrade || last == nil || last.Serves != m.serves || last.HoldsBack != m.holdsBack(e.s.now) || last.Draining != m.draining
+	return newGrade || last == nil || last.Serves != m.serves || last.HoldsBack != m.holdsBack(e.site.now) || last.Draining != m.draining
 }
 
 // decide runs one decision of the state machine, and reports whether a move is in progress. ARP probes finish at once, with no response.
-func (e *edge) decide(group int, now time.Time) bool {
+func (e *edgeHost) decide(group int, now time.Time) bool {
 	m := e.machines[group]
-	u := m.vipStates[0]
-	claim, offered := m.claim(u), u.offer.to
-	m.decide(u, now)
-	if u.probe.token != 0 {
-		m.probed(now, probeResult{token: u.probe.token, vip: u.id})
+	state := m.vipStates[0]
+	claim, offered := m.claimOf(state), state.offer.to
+	m.decide(state, now)
+	if state.probe.token != 0 {
+		m.handleProbeResult(now, probeResult{token: state.probe.token, vip: state.id})
 	}
-	return claim != m.claim(u) || offered != u.offer.to || !u.bgp.leaving.IsZero() || !u.freeSince.IsZero()
+	return claim != m.claimOf(state) || offered != state.offer.to || !state.bgp.leavingSince.IsZero() || !state.freeSince.IsZero()
 }
 
 // publish delivers the host's message to all other running hosts.
-func (e *edge) publish(group int, now time.Time) {
-	e.published[group] = e.machines[group].message(now)
-	for _, other := range e.s.edges {
+func (e *edgeHost) publish(group int, now time.Time) {
+	e.published[group] = e.machines[group].buildMessage(now)
+	for _, other := range e.site.edges {
 		if other == e || other.off {
 			continue
 		}
@@ -215,56 +215,56 @@ func (e *edge) publish(group int, now time.Time) {
 			m.members[host] = newMember(host, now)
 		}
 		understood := *e.published[group]
-		if other.old {
+		if other.runsRelease04 {
 			understood.Serves = served.Summary{}
 		}
-		before, _ := m.members[host].hear(now, &understood, nil)
-		m.learn(now, m.members[host], before)
+		before, _ := m.members[host].updateState(now, &understood, nil)
+		m.handleClaimChanges(now, m.members[host], before)
 	}
 }
 
-func (e *edge) hasDaemon() bool { return !e.off && e.stopped.IsZero() }
+func (e *edgeHost) hasDaemon() bool { return !e.off && e.daemonStoppedAt.IsZero() }
 
-func (e *edge) boot() {
+func (e *edgeHost) boot() {
 	e.off = false
-	v := e.s.vip
+	v := e.site.vip
 	v.Priority = e.priority
 	for group := range e.machines {
 		m := newMachine(Config{
-			Host: election.Host(e.name), VIPs: []VIP{v}, Members: len(e.s.edges) - 1, IgnoreGrade: group == twin,
+			Host: election.Host(e.name), VIPs: []VIP{v}, Members: len(e.site.edges) - 1, IgnoreGrade: group == controlGroup,
 			Timing: Timing{}.withDefaults(), Log: slog.New(slog.DiscardHandler),
-		}, e.s.rand.Uint64())
-		m.probe = func(probe) {}
+		}, e.site.rand.Uint64())
+		m.launchProbe = func(probe) {}
 		m.health.Ready = true
 		m.links[v.Addresses[0].Interface] = Link{Up: true}
 		m.vipStates[0].state = Backup
 		m.vipStates[0].bgp.path.Connected = true
 		e.machines[group] = m
 	}
-	e.machines[byGrade].Observe = e.checkMove
+	e.machines[mainGroup].Observe = e.checkMove
 	e.startDaemon()
 }
 
-func (e *edge) powerOff() {
+func (e *edgeHost) powerOff() {
 	e.off = true
-	for _, other := range e.s.edges {
+	for _, other := range e.site.edges {
 		for _, m := range other.machines {
-			m.memberEvent(e.s.now, MemberEvent{Host: election.Host(e.name), Kind: MemberSilent})
+			m.handleMemberEvent(e.site.now, MemberEvent{Host: election.Host(e.name), Kind: MemberSilent})
 		}
 	}
-	e.s.updateMembers()
+	e.site.updateMembers()
 }
 
-func (e *edge) startDaemon() {
+func (e *edgeHost) startDaemon() {
 	var memory served.Memory
 	if e.tracker != nil {
 		memory = e.tracker.Memory()
 	}
-	e.tracker = served.NewTracker(e.s.now, memory)
-	e.stopped = time.Time{}
+	e.tracker = served.NewTracker(e.site.now, memory)
+	e.daemonStoppedAt = time.Time{}
 	e.state = nil
-	e.listing = e.s.now.Add(time.Millisecond)
-	e.s.updateMembers()
+	e.pendingListStart = e.site.now.Add(time.Millisecond)
+	e.site.updateMembers()
 }
 
 // updateMembers tells each tracker which hosts are running, and makes all hosts send their reports and messages again.
@@ -285,38 +285,38 @@ func (s *site) updateMembers() {
 }
 
 // readCluster simulates one second of the daemon's lists and watches, and passes the result to the tracker.
-func (e *edge) readCluster() {
-	s := e.s
+func (e *edgeHost) readCluster() {
+	s := e.site
 	switch {
 	case e.noSource:
-		e.listing = s.now // the daemon lists again when the API server is back
+		e.pendingListStart = s.now // the daemon lists again when the API server is back
 	case e.failingPush || e.slowBuild:
-	case !e.listing.IsZero() && !e.stalledLists:
-		e.listed = e.listing
-		e.listing = time.Time{}
-		e.apply(len(s.versions) - 1)
+	case !e.pendingListStart.IsZero() && !e.stalledLists:
+		e.lastListStart = e.pendingListStart
+		e.pendingListStart = time.Time{}
+		e.serveVersion(len(s.versions) - 1)
 	case e.state != nil && !e.stalledWatch:
 		for e.version+1 < len(s.versions) && s.now.Sub(s.versions[e.version+1].at) > e.lateBy {
-			e.apply(e.version + 1)
+			e.serveVersion(e.version + 1)
 		}
 	}
 	e.tracker.Observe(s.now, served.Observation{State: e.state, Busy: e.slowBuild, Sources: []served.Source{
-		{Bit: served.HomeBit, Failing: e.noSource || e.slowReadyz, Listed: e.listed},
-		{Bit: 2, Failing: e.noStandby, Listed: e.listed},
+		{Bit: served.HomeBit, Failing: e.noSource || e.slowReadyz, Listed: e.lastListStart},
+		{Bit: 2, Failing: e.noStandby, Listed: e.lastListStart},
 	}})
 	if e.tracker.StartListing(s.now) {
-		e.listing = s.now
+		e.pendingListStart = s.now
 		e.listings++
 	}
 }
 
-func (e *edge) apply(version int) {
+func (e *edgeHost) serveVersion(version int) {
 	e.version = version
 	for len(e.appliedAt) <= version {
-		e.appliedAt = append(e.appliedAt, e.s.now)
+		e.appliedAt = append(e.appliedAt, e.site.now)
 	}
-	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.s.versions[version].sums, Routes: 20, Shares: "new", Shift: 2}
-	e.wrong = e.otherCluster || e.oldShares || e.empty
+	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.site.versions[version].sums, Routes: 20, Shares: "new", Shift: 2}
+	e.misconfigured = e.otherCluster || e.oldShares || e.empty
 	switch {
 	case e.otherCluster:
 		e.state = &served.State{Scope: 2, Cluster: "cluster of " + e.name, Sums: &served.Sums{2}, Routes: 20}
@@ -329,26 +329,26 @@ func (e *edge) apply(version int) {
 }
 
 // exchangeReports swaps tracker reports with the other daemons, if this host's report has changed.
-func (e *edge) exchange() {
-	if !e.hasDaemon() || e.old || e.sent == e.tracker.Report() {
+func (e *edgeHost) exchangeReports() {
+	if !e.hasDaemon() || e.runsRelease04 || e.sent == e.tracker.Report() {
 		return
 	}
-	now := e.s.now
+	now := e.site.now
 	e.sent = e.tracker.Report()
-	for _, other := range e.s.edges {
-		if other != e && other.hasDaemon() && !other.old {
-			other.tracker.Hear(now, e.name, e.tracker.Clock(now), e.tracker.Report())
-			e.tracker.Hear(now, other.name, other.tracker.Clock(now), other.tracker.Report())
+	for _, other := range e.site.edges {
+		if other != e && other.hasDaemon() && !other.runsRelease04 {
+			other.tracker.ReceiveReport(now, e.name, e.tracker.Clock(now), e.tracker.Report())
+			e.tracker.ReceiveReport(now, other.name, other.tracker.Clock(now), other.tracker.Report())
 		}
 	}
 	e.tracker.SkipCheck()
 }
 
 // assessHealth derives the host's health grade from its faults, as the real daemon and VIP process would.
-func (e *edge) assess() {
-	now := e.s.now
+func (e *edgeHost) assessHealth() {
+	now := e.site.now
 	if !e.hasDaemon() {
-		if now.Sub(e.stopped) >= 8*time.Second {
+		if now.Sub(e.daemonStoppedAt) >= 8*time.Second {
 			e.fitness.Assessment = e.fitness.Assessment.With(grade.DaemonLost, "")
 			e.fitness.Serves.Flags &^= served.Changing
 		}
@@ -362,14 +362,14 @@ func (e *edge) assess() {
 	}
 	add(grade.Starting, e.state == nil)
 	add(grade.Source, e.noSource || e.slowReadyz || e.noStandby)
-	add(grade.Behind, e.failingPush && e.version < len(e.s.versions)-1 || e.tracker.Finding(now).Fault != "")
+	add(grade.Behind, e.failingPush && e.version < len(e.site.versions)-1 || e.tracker.Finding(now).Fault != "")
 	add(grade.Files, e.noFiles)
 	add(grade.Disk, e.fullDisk)
 	add(grade.Network, e.lostNodes && e.state != nil)
 	e.fitness = Fitness{Assessment: a}
-	if !e.old {
+	if !e.runsRelease04 {
 		e.fitness.Serves = e.tracker.Summary(now)
 	}
 }
 
-func (e *edge) serves() bool { return slices.Contains(e.s.serving(byGrade), e) }
+func (e *edgeHost) serves() bool { return slices.Contains(e.site.serving(mainGroup), e) }

@@ -113,93 +113,93 @@ type MemberStatus struct {
 func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
 		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining,
-		Grade: m.assessment(), Recovering: m.grade.Grade == grade.Current && now.Before(m.recovery.until), Lowered: m.whyLowered(),
-		Stopping: !m.stopping.IsZero(), Lasting: m.lifetime >= m.Timing.Lasting, Stalls: m.stalls, Recent: m.recent,
+		Grade: m.assessment(), Recovering: m.grade.Grade == grade.Current && now.Before(m.recovery.until), Lowered: m.degradedReason(),
+		Stopping: !m.stoppingSince.IsZero(), Lasting: m.lifetime >= m.Timing.LongLifetime, Stalls: m.stalls, Recent: m.recent,
 		VIPs: []VIPStatus{}, Members: []MemberStatus{},
 	}
-	for _, u := range m.vipStates {
-		s.VIPs = append(s.VIPs, m.vipStatus(u, now))
+	for _, vip := range m.vipStates {
+		s.VIPs = append(s.VIPs, m.vipStatus(vip, now))
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
-		p := m.members[name]
-		status := MemberStatus{Host: p.host, Alive: p.alive, Since: p.since, Reason: p.reason, Crashed: p.proven, Error: p.err}
-		status.Grade = p.assessment()
-		if p.state != nil {
-			status.Ready = p.state.Ready
-			status.Draining = p.state.Draining
-			status.Leaving = p.state.Leaving
+		peer := m.members[name]
+		status := MemberStatus{Host: peer.host, Alive: peer.alive, Since: peer.since, Reason: peer.reason, Crashed: peer.crashed, Error: peer.err}
+		status.Grade = peer.assessment()
+		if peer.state != nil {
+			status.Ready = peer.state.Ready
+			status.Draining = peer.state.Draining
+			status.Leaving = peer.state.Leaving
 			own := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.serves}
-			other := served.Host{Grade: p.grade, Level: p.state.Level, State: p.state.Serves}
-			status.ServesBetter = p.alive && p.state.Ready && p.state.Graded && served.Compare(&own, &other) >= served.Steadier
+			other := served.Host{Grade: peer.grade, Level: peer.state.Level, State: peer.state.Serves}
+			status.ServesBetter = peer.alive && peer.state.Ready && peer.state.Graded && served.Compare(&own, &other) >= served.Steadier
 		}
 		s.Members = append(s.Members, status)
 	}
 	return s
 }
 
-func (m *machine) vipStatus(u *vipState, now time.Time) VIPStatus {
-	why := m.obstacle(u, now)
+func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
+	why := m.obstacle(vip, now)
 	s := VIPStatus{
-		Name: u.Name, State: u.state, Term: u.highestTerm(), Since: u.since, Reason: u.reason, Priority: u.priority(),
-		Able: why == "", Why: why, Wants: m.wants(u, now), Successor: u.offer.to, Occupant: text(u.occupant),
-		Conflicts: u.conflicts, Rival: text(u.rival), Manual: u.sticky, Released: u.released, Moves: u.moves, Addresses: u.texts,
-		Mode: u.Mode, Servers: u.bgp.servers, Excluded: u.bgp.path.Excluded, Converging: u.converging(now),
+		Name: vip.Name, State: vip.state, Term: vip.highestTerm(), Since: vip.since, Reason: vip.reason, Priority: vip.priority(),
+		Able: why == "", Why: why, Wants: m.describeIntent(vip, now), Successor: vip.offer.to, Occupant: macString(vip.occupant),
+		Conflicts: vip.conflicts, Rival: macString(vip.rival), Manual: vip.pinned, Released: vip.released, Moves: vip.moves, Addresses: vip.addressStrings,
+		Mode: vip.Mode, Servers: vip.bgp.servers, Excluded: vip.bgp.path.Excluded, Converging: vip.converging(now),
 	}
-	if u.Mode.BGP() && u.state == Active {
-		s.Unrouted = !u.bgp.path.Connected
-		s.Needed = !slices.ContainsFunc(m.candidates(u, now), func(c election.Candidate) bool { return c.Host != m.Host && c.Ready && !c.Draining })
+	if vip.Mode.BGP() && vip.state == Active {
+		s.Unrouted = !vip.bgp.path.Connected
+		s.Needed = !slices.ContainsFunc(m.candidates(vip, now), func(c election.Candidate) bool { return c.Host != m.Host && c.Ready && !c.Draining })
 	}
-	if u.group != nil {
-		s.Occupied = u.group.occupied
+	if vip.group != nil {
+		s.Occupied = vip.group.occupied
 	}
-	own := View{Host: m.Host, Claim: m.claim(u).String(), Able: why == "", Priority: u.priority(), Term: u.highestTerm()}
+	own := View{Host: m.Host, Claim: m.claimOf(vip).String(), Able: why == "", Priority: vip.priority(), Term: vip.highestTerm()}
 	s.Views = []View{own}
-	if u.state == Active {
+	if vip.state == Active {
 		s.Owner = m.Host
-	} else if rival, _ := m.strongest(u); rival != nil {
+	} else if rival, _ := m.strongestLiveOwner(vip); rival != nil {
 		s.Owner = rival.host
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
-		if e := m.members[name].state.find(u.id); e != nil {
+		if e := m.members[name].state.find(vip.id); e != nil {
 			s.Views = append(s.Views, View{Host: name, Claim: e.Claim.String(), Able: e.Able, Priority: e.Priority, Term: e.Term})
 		}
 	}
 	return s
 }
 
-// wants says in a few words what this host does about the VIP.
-func (m *machine) wants(u *vipState, now time.Time) string {
-	owner, _ := m.strongest(u)
+// describeIntent says in a few words what this host does about the VIP.
+func (m *machine) describeIntent(vip *vipState, now time.Time) string {
+	owner, _ := m.strongestLiveOwner(vip)
 	switch {
-	case u.state == Init:
+	case vip.state == Init:
 		return "looks around"
-	case u.Mode == ByAll:
-		return m.wantsShared(u, now)
-	case u.state == Active && u.Mode == ByOwner && u.bgp.extent != everything:
+	case vip.Mode == ByAll:
+		return m.describeECMPIntent(vip, now)
+	case vip.state == Active && vip.Mode == ByOwner && vip.bgp.scope != announceAll:
 		return "keeps it, but has withdrawn what needs the proxy: " + m.health.Reason
-	case u.state == Active && u.offer.to != "":
-		return "gives it to " + string(u.offer.to)
-	case u.state == Active && !m.healthFor(u).Ready:
+	case vip.state == Active && vip.offer.to != "":
+		return "gives it to " + string(vip.offer.to)
+	case vip.state == Active && !m.healthFor(vip).Ready:
 		return "keeps it although its proxy is not ready, for no other host can serve it"
-	case u.state == Active && u.defend.IsZero() && u.conflictSince.IsZero():
+	case vip.state == Active && vip.defendAt.IsZero() && vip.conflictSince.IsZero():
 		return "serves it"
-	case u.state == Active:
-		return "serves it and defends it against " + text(u.rival)
-	case owner != nil && !u.Independent && m.health.Ready && m.whyLowered() != "":
+	case vip.state == Active:
+		return "serves it and defends it against " + macString(vip.rival)
+	case owner != nil && !vip.Independent && m.health.Ready && m.degradedReason() != "":
 		return "stands by, because this host is " + string(m.grade.Grade)
 	case owner != nil:
 		return "stands by"
-	case !m.healthFor(u).Ready:
+	case !m.healthFor(vip).Ready:
 		return "waits for the proxy: " + m.health.Reason
-	case m.obstacle(u, now) != "":
-		return "cannot take it: " + m.obstacle(u, now)
-	case u.occupant != nil:
-		return "refuses to take it: " + text(u.occupant) + " answers for it"
+	case m.obstacle(vip, now) != "":
+		return "cannot take it: " + m.obstacle(vip, now)
+	case vip.occupant != nil:
+		return "refuses to take it: " + macString(vip.occupant) + " answers for it"
 	}
 	return "is about to take it, unless a better host does"
 }
 
-func text(a net.HardwareAddr) string { return a.String() }
+func macString(a net.HardwareAddr) string { return a.String() }
 
 // String returns the name that the status shows.
 func (c claimState) String() string {

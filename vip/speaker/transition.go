@@ -99,10 +99,10 @@ type Transition struct {
 }
 
 // maxRecentTransitions limits the length of Status.Recent.
-const recentTransitions = 32
+const maxRecentTransitions = 32
 
 // stateChange describes a transition that has been decided but not made yet.
-type change struct {
+type stateChange struct {
 	to     State
 	reason Reason
 	member election.Host
@@ -110,26 +110,26 @@ type change struct {
 }
 
 // changeState sets the VIP's new state, and logs and reports the transition. reconcile updates the kernel afterwards.
-func (m *machine) change(u *vipState, now time.Time, c change) {
+func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	t := Transition{
-		VIP: u.Name, From: u.state, To: c.to, Term: u.highestTerm(), Reason: c.reason, Member: c.member, Detail: c.detail,
-		Priority: u.priority(), At: now,
+		VIP: vip.Name, From: vip.state, To: c.to, Term: vip.highestTerm(), Reason: c.reason, Member: c.member, Detail: c.detail,
+		Priority: vip.priority(), At: now,
 	}
 	if c.to == Active {
-		t.Term = u.term
+		t.Term = vip.term
 	}
-	u.state = c.to
-	u.since = now
-	u.reason = c.reason
-	m.wanted = nil
-	if t.From == Active && (c.reason == HandedOver || u.Mode.BGP()) {
-		u.drainUntil = now.Add(m.KeepFlows)
+	vip.state = c.to
+	vip.since = now
+	vip.reason = c.reason
+	m.desiredCache = nil
+	if t.From == Active && (c.reason == HandedOver || vip.Mode.BGP()) {
+		vip.drainUntil = now.Add(m.KeepFlows)
 	}
-	if t.From == Active && c.reason == HandedOver && u.Mode == ByOwner {
-		u.bgp.lingers = now.Add(overlap)
+	if t.From == Active && c.reason == HandedOver && vip.Mode == ByOwner {
+		vip.bgp.lingerUntil = now.Add(convergenceTime)
 	}
 	m.recent = append(m.recent, t)
-	m.recent = slices.Clone(m.recent[max(0, len(m.recent)-recentTransitions):])
+	m.recent = slices.Clone(m.recent[max(0, len(m.recent)-maxRecentTransitions):])
 	m.Log.Info("VIP "+t.To.String(), //nolint:sloglint // the state is one of three words
 		slog.String("vip", t.VIP), slog.String("from", t.From.String()), slog.String("reason", string(t.Reason)),
 		slog.Uint64("term", uint64(t.Term)), slog.String("peer", string(t.Member)), slog.String("detail", t.Detail))

@@ -18,62 +18,62 @@ import (
 //   - A host is silent if its heartbeats have timed out.
 type vipState struct {
 	VIP
-	interfaces []string // the distinct interfaces of the addresses
-	texts      []string // the addresses formatted for Status, which shares the slice
-	bare       bool     // all addresses are IPv4 /32, so they depend on other routes of the interface
-	group      *group   // nil unless the VIP comes from Config.Groups
-	bgp        bgpState
+	interfaces      []string      // the distinct interfaces of the addresses
+	addressStrings  []string      // the addresses formatted for Status, which shares the slice
+	onlyIPv4Slash32 bool          // all addresses are IPv4 /32, so they depend on other routes of the interface
+	group           *addressGroup // nil unless the VIP comes from Config.Groups
+	bgp             bgpState
 
-	id     uint32
-	state  State
-	since  time.Time
-	reason Reason
-	term   uint32 // the term with which this host last took the VIP
-	heard  uint32 // the highest term that any other host has reported
-	moves  uint64 // how often this host has taken the VIP
-	held   bool   // the previous process has left all addresses in the kernel; only used in Init
+	id                uint32
+	state             State
+	since             time.Time
+	reason            Reason
+	term              uint32 // the term with which this host last took the VIP
+	highestMemberTerm uint32 // the highest term that any other host has reported
+	moves             uint64 // how often this host has taken the VIP
+	adoptable         bool   // the previous process has left all addresses in the kernel; only used in Init
 
-	impeded    bool          // this host cannot fully serve the VIP
-	lowered    bool          // this host publishes the lowest priority, so that it is not offered the VIP
-	outranked  time.Time     // when another host became healthier than this owner; zero if none is
-	unsteady   time.Time     // likewise, but it is enough that only the other host can read configuration updates
-	takenAlone bool          // this host took the VIP before it had heard from any other host
-	pinnedAt   int           // a pinned VIP stays unless this host's health becomes worse than this level
-	released   bool          // the administrator has told this host to give the VIP up
-	sticky     bool          // the administrator has moved the VIP to this host
-	wanted     election.Host // the target of a move that the administrator ordered; only while Active
-	wantedAt   time.Time
-	unready    time.Time // when the proxy became unable to serve; zero while it can
-	evacuation evacuation
+	impeded         bool          // this host cannot fully serve the VIP
+	priorityLowered bool          // this host publishes the lowest priority, so that it is not offered the VIP
+	outrankedSince  time.Time     // when another host became healthier than this owner; zero if none is
+	lessSteadySince time.Time     // likewise, but it is enough that only the other host can read configuration updates
+	takenAlone      bool          // this host took the VIP before it had heard from any other host
+	pinnedLevel     int           // a pinned VIP stays unless this host's health becomes worse than this level
+	released        bool          // the administrator has told this host to give the VIP up
+	pinned          bool          // the administrator has moved the VIP to this host
+	moveTarget      election.Host // the target of a move that the administrator ordered; only while Active
+	moveRequestedAt time.Time
+	unreadySince    time.Time // when the proxy became unable to serve; zero while it can
+	evacuation      evacuation
 
-	drainUntil time.Time // the end of connection draining after a handover
-	sharing    []Holder  // the list that was last passed to Config.Share
-	shared     bool      // Config.Share has been called
+	drainUntil      time.Time // the end of connection draining after a handover
+	lastHolders     []Holder  // the list that was last passed to Config.Share
+	holdersReported bool      // Config.Share has been called
 
-	blocked  time.Time // the end of the backoff after the kernel has refused the addresses
-	refusals int
+	blockedUntil time.Time // the end of the backoff after the kernel has refused the addresses
+	refusals     int
 
 	// These fields are used in the state Backup.
-	freed     freed
-	freeSince time.Time // zero while somebody owns the VIP
-	probe     probing
-	early     early
-	nextProbe time.Time
-	pause     time.Duration    // the backoff between probes while another machine responds
-	occupant  net.HardwareAddr // the MAC address of that machine
+	lastRelease  releaseNotice
+	freeSince    time.Time // zero while somebody owns the VIP
+	probe        runningProbe
+	early        earlyProbe
+	nextProbe    time.Time
+	probeBackoff time.Duration    // the backoff between probes while another machine responds
+	occupant     net.HardwareAddr // the MAC address of that machine
 	// ownerUnreadySince is when this host noticed that it could serve the VIP, while the owner cannot.
-	ownerUnready time.Time
+	ownerUnreadySince time.Time
 
 	// These fields are used in the state Active.
 	offer          offer
 	skipped        map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
 	announces      []time.Time                 // the times of the scheduled announcements, in order
-	contested      time.Time                   // until then, another kernel may respond too, so announcements repeat
-	announced      time.Time
-	defend         time.Time // when to respond to a conflicting announcement; zero if there is none
-	check          probing   // checks whether another machine responds for the VIP too
-	checkAt        time.Time // zero if no such probe is scheduled
-	conflictSince  time.Time // when conflictHost, which should give way, was first seen owning the VIP too
+	contestedUntil time.Time                   // until then, another kernel may respond too, so announcements repeat
+	lastAnnounced  time.Time
+	defendAt       time.Time    // when to respond to a conflicting announcement; zero if there is none
+	rivalProbe     runningProbe // checks whether another machine responds for the VIP too
+	rivalProbeAt   time.Time    // zero if no such probe is scheduled
+	conflictSince  time.Time    // when conflictHost, which should give way, was first seen owning the VIP too
 	conflictHost   election.Host
 	conflicts      uint64
 	rival          net.HardwareAddr // the other machine in the last conflict
@@ -81,23 +81,23 @@ type vipState struct {
 }
 
 func newVIPState(v VIP) *vipState {
-	u := &vipState{VIP: v, id: v.id(), bare: true}
+	s := &vipState{VIP: v, id: v.id(), onlyIPv4Slash32: true}
 	for _, a := range v.Addresses {
 		if v.Mode.BGP() {
-			u.texts = append(u.texts, fmt.Sprintf("%s/%d lo", a.IP, a.IP.BitLen()))
+			s.addressStrings = append(s.addressStrings, fmt.Sprintf("%s/%d lo", a.IP, a.IP.BitLen()))
 			continue
 		}
-		u.bare = u.bare && a.IP.Is4() && a.Bits == a.IP.BitLen()
-		u.texts = append(u.texts, fmt.Sprintf("%s/%d %s", a.IP, a.Bits, a.Interface))
-		if !slices.Contains(u.interfaces, a.Interface) {
-			u.interfaces = append(u.interfaces, a.Interface)
+		s.onlyIPv4Slash32 = s.onlyIPv4Slash32 && a.IP.Is4() && a.Bits == a.IP.BitLen()
+		s.addressStrings = append(s.addressStrings, fmt.Sprintf("%s/%d %s", a.IP, a.Bits, a.Interface))
+		if !slices.Contains(s.interfaces, a.Interface) {
+			s.interfaces = append(s.interfaces, a.Interface)
 		}
 	}
-	return u
+	return s
 }
 
-// freed is a host's report that it gave the VIP up.
-type freed struct {
+// releaseNotice is a host's report that it gave the VIP up.
+type releaseNotice struct {
 	term uint32
 	at   time.Time
 	host election.Host
@@ -111,7 +111,7 @@ type offer struct {
 }
 
 // earlyProbe is a probe that starts when the owner first misses heartbeats. If the owner becomes silent, the result is already known.
-type early struct {
+type earlyProbe struct {
 	owner election.Host // "" if there is no early probe
 	began time.Time
 	token uint64 // identifies the probe while it runs
@@ -120,10 +120,10 @@ type early struct {
 
 // earlyProbeValidity is how long the result of an early probe may be used. It is longer than the time from the first missed heartbeats
 // to their timeout, and shorter than the owner needs to come back.
-const earlyLasts = 500 * time.Millisecond
+const earlyProbeValidity = 500 * time.Millisecond
 
 // runningProbe identifies a probe in progress. The token 0 means that there is none.
-type probing struct {
+type runningProbe struct {
 	token uint64
 }
 
@@ -149,7 +149,7 @@ const (
 	// conflictAnnounceFor is how long an owner repeats its announcements after a silent host announced the VIP, too.
 	conflictAnnounceFor = 5 * time.Second
 	// rivalProbeDelay is the minimum time from an announcement to the probe that a conflict triggers.
-	checkGap = 500 * time.Millisecond
+	rivalProbeDelay = 500 * time.Millisecond
 	// conflictTimeout is how long an owner waits for a second owner with a lower term to give way. After that, it assumes that its own
 	// heartbeats are being lost, and gives way if the other owner ranks better in the election.
 	conflictTimeout = time.Second
@@ -171,8 +171,8 @@ const (
 	maxRefusalPause = 30 * time.Second
 	// skipPause is how long a host gets no further offer after it has ignored one.
 	skipPause = 10 * time.Second
-	// requestLasts is how long a request for a move is published.
-	requestLasts = 2 * time.Second
+	// moveRequestLifetime is how long a request for a move is published.
+	moveRequestLifetime = 2 * time.Second
 	// conflictLogGap is the shortest time between two log lines about conflicts of one VIP.
 	conflictLogGap = 10 * time.Second
 	// healthTimeout is how long the start waits for the proxy's first health report.
@@ -181,12 +181,12 @@ const (
 
 // announceSchedule returns the delays of a new owner's announcements. They are repeated because a frame may be lost, and because a
 // neighbour may ignore updates to an ARP entry that is less than 1 s old (the sysctl locktime).
-func announceAfter() []time.Duration {
+func announceSchedule() []time.Duration {
 	return []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond}
 }
 
 func (u *vipState) priority() uint8 {
-	if u.lowered {
+	if u.priorityLowered {
 		return election.MinPriority
 	}
 	if u.Priority == 0 || u.Mode == ByAll {
@@ -195,53 +195,53 @@ func (u *vipState) priority() uint8 {
 	return u.Priority
 }
 
-func (u *vipState) highestTerm() uint32 { return max(u.term, u.heard) }
+func (u *vipState) highestTerm() uint32 { return max(u.term, u.highestMemberTerm) }
 
 // isActiveOnLink reports whether this host responds to ARP and NDP for the VIP.
-func (u *vipState) onLink() bool { return u.state == Active && !u.Mode.BGP() }
+func (u *vipState) isActiveOnLink() bool { return u.state == Active && !u.Mode.BGP() }
 
-func (u *vipState) has(ip netip.Addr) bool {
+func (u *vipState) hasIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(u.Addresses, func(a Address) bool { return a.IP == ip })
 }
 
 // scheduleAnnounces restarts the series of announcements. contestFor is how long the old owner's kernel may still respond, or 0.
 // Announcements repeat during that time, and a final announcement follows it.
-func (u *vipState) scheduleAnnounces(now time.Time, contest time.Duration) {
+func (u *vipState) scheduleAnnounces(now time.Time, contestFor time.Duration) {
 	u.announces = u.announces[:0]
-	for _, after := range announceAfter() {
+	for _, after := range announceSchedule() {
 		u.announces = append(u.announces, now.Add(after))
 	}
-	if contest > 0 {
-		u.contest(now, contest+kernelMargin)
-		u.announces = append(u.announces, now.Add(contest+kernelMargin))
+	if contestFor > 0 {
+		u.markContested(now, contestFor+kernelMargin)
+		u.announces = append(u.announces, now.Add(contestFor+kernelMargin))
 	}
 }
 
-func (u *vipState) contest(now time.Time, d time.Duration) {
-	if until := now.Add(d); until.After(u.contested) {
-		u.contested = until
+func (u *vipState) markContested(now time.Time, d time.Duration) {
+	if until := now.Add(d); until.After(u.contestedUntil) {
+		u.contestedUntil = until
 	}
 }
 
 // announceDue reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
 func (u *vipState) announceDue(now time.Time) bool {
-	due := !u.defend.IsZero() && !now.Before(u.defend) || !now.Before(u.nextRepeat(now))
+	due := !u.defendAt.IsZero() && !now.Before(u.defendAt) || !now.Before(u.nextRepeat(now))
 	for len(u.announces) > 0 && !now.Before(u.announces[0]) {
 		u.announces = u.announces[1:]
 		due = true
 	}
 	if due {
-		u.defend = time.Time{}
-		u.announced = now
+		u.defendAt = time.Time{}
+		u.lastAnnounced = now
 	}
 	return due
 }
 
 func (u *vipState) nextRepeat(now time.Time) time.Time {
-	if now.Before(u.contested) {
-		return u.announced.Add(contestedEvery)
+	if now.Before(u.contestedUntil) {
+		return u.lastAnnounced.Add(contestedEvery)
 	}
-	return u.announced.Add(refreshAnnounce)
+	return u.lastAnnounced.Add(refreshAnnounce)
 }
 
 // nextAnnounce is when announceDue will be true; only while Active.
@@ -250,41 +250,41 @@ func (u *vipState) nextAnnounce(now time.Time) time.Time {
 	if len(u.announces) > 0 && u.announces[0].Before(next) {
 		next = u.announces[0]
 	}
-	if !u.defend.IsZero() && u.defend.Before(next) {
-		next = u.defend
+	if !u.defendAt.IsZero() && u.defendAt.Before(next) {
+		next = u.defendAt
 	}
 	return next
 }
 
-// want notes that the administrator wants the VIP moved.
-func (u *vipState) want(to election.Host, now time.Time) {
-	u.wanted = to
-	u.wantedAt = now
+// requestMove notes that the administrator wants the VIP moved.
+func (u *vipState) requestMove(to election.Host, now time.Time) {
+	u.moveTarget = to
+	u.moveRequestedAt = now
 	delete(u.skipped, to)
 }
 
 // reset clears the fields that belong to the state Active or Backup. It is called when this host takes or gives up the VIP.
 func (u *vipState) reset() {
-	u.sticky = false
-	u.outranked = time.Time{}
-	u.unsteady = time.Time{}
-	u.wanted = ""
+	u.pinned = false
+	u.outrankedSince = time.Time{}
+	u.lessSteadySince = time.Time{}
+	u.moveTarget = ""
 	u.offer = offer{}
 	u.announces = nil
-	u.contested = time.Time{}
-	u.defend = time.Time{}
-	u.checkAt = time.Time{}
+	u.contestedUntil = time.Time{}
+	u.defendAt = time.Time{}
+	u.rivalProbeAt = time.Time{}
 	u.conflictSince = time.Time{}
-	u.unready = time.Time{}
-	u.probe = probing{}
-	u.check = probing{}
-	u.early = early{}
+	u.unreadySince = time.Time{}
+	u.probe = runningProbe{}
+	u.rivalProbe = runningProbe{}
+	u.early = earlyProbe{}
 	u.skipped = nil
 	u.freeSince = time.Time{}
 	u.nextProbe = time.Time{}
-	u.pause = 0
+	u.probeBackoff = 0
 	u.occupant = nil
-	u.ownerUnready = time.Time{}
+	u.ownerUnreadySince = time.Time{}
 	u.evacuation = evacuation{}
-	u.held = false
+	u.adoptable = false
 }

@@ -11,96 +11,96 @@ import (
 //
 // These timings match the defaults of vip/heartbeat.
 const (
-	heartbeat  = 50 * time.Millisecond
-	deadAfter  = 3 * heartbeat
-	quietAfter = 2 * heartbeat // the early warning before deadAfter
+	heartbeatInterval = 50 * time.Millisecond
+	deadAfter         = 3 * heartbeatInterval
+	quietAfter        = 2 * heartbeatInterval // the early warning before deadAfter
 )
 
 // Publish implements Publisher. If the host simulates an older release, it first removes the fields that this release lacks.
 func (h *simHost) Publish(state []byte) {
 	if len(state) > MaxMessageBytes {
-		h.w.fail("%s publishes %d bytes", h.name, len(state))
+		h.sim.fail("%s publishes %d bytes", h.name, len(state))
 	}
-	if h.older {
+	if h.lacksRingSupport {
 		m, err := decode(state)
 		if err != nil {
-			h.w.fail("%v", err)
+			h.sim.fail("%v", err)
 		}
 		m.Ring, m.Sharing = false, false
 		state = m.encode()
 	}
 	if h.ungraded {
-		state = h.w.withoutGrade(state)
+		state = h.sim.withoutGrade(state)
 	}
 	h.state = state
-	h.send()
+	h.sendState()
 }
 
 // heartbeatLoop sends the host's newest state at every interval, until this run of the process ends.
-func (h *simHost) beat(boot uint64) {
+func (h *simHost) heartbeatLoop(boot uint64) {
 	if h.boot != boot || h.machine == nil {
 		return
 	}
 	if h.running() {
-		h.send()
+		h.sendState()
 	}
-	h.w.after(heartbeat, func() { h.beat(boot) })
+	h.sim.after(heartbeatInterval, func() { h.heartbeatLoop(boot) })
 }
 
-func (h *simHost) send() {
+func (h *simHost) sendState() {
 	if h.state == nil || h.dying {
 		return
 	}
-	for _, other := range h.w.hosts {
-		if other == h || !h.reaches(other) || !h.sessionTo[other.index] || h.w.chance(h.w.loss) {
+	for _, other := range h.sim.hosts {
+		if other == h || !h.reaches(other) || !h.heartbeatsTo[other.index] || h.sim.chance(h.sim.loss) {
 			continue
 		}
 		copies := 1
-		if h.w.chance(h.w.duplicates) {
+		if h.sim.chance(h.sim.duplicates) {
 			copies = 2
 		}
 		state, boot := bytes.Clone(h.state), h.boot
 		for range copies {
-			h.w.after(h.w.between(50*time.Microsecond, h.w.slowest), func() { other.receive(h, boot, state) })
+			h.sim.after(h.sim.randomDuration(50*time.Microsecond, h.sim.maxDelay), func() { other.receive(h, boot, state) })
 		}
 	}
 }
 
 func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
-	h.give(h.boot, func(m *machine) {
+	h.deliver(h.boot, func(m *machine) {
 		// Like vip/heartbeat, drop a packet if its process is known to have crashed, if a newer process has replaced it, or if it ended
 		// before any of its packets was accepted.
-		if lives := from.machine != nil && from.boot == boot; h.dead[from.index] == boot || boot < h.believed[from.index] || !lives && boot != h.believed[from.index] {
+		if senderAlive := from.machine != nil && from.boot == boot; h.crashedBoot[from.index] == boot || boot < h.acceptedBoot[from.index] || !senderAlive && boot != h.acceptedBoot[from.index] {
 			return
 		}
-		h.believed[from.index] = boot
-		h.heard[from.index], h.alive[from.index] = h.w.now, true
+		h.acceptedBoot[from.index] = boot
+		h.lastHeard[from.index], h.alive[from.index] = h.sim.now, true
 		if h.ungraded {
-			state = h.w.withoutGrade(state)
+			state = h.sim.withoutGrade(state)
 		}
-		m.memberEvent(h.clock(), MemberEvent{Host: from.name, Kind: MemberHeard, State: state})
+		m.handleMemberEvent(h.clock(), MemberEvent{Host: from.name, Kind: MemberHeard, State: state})
 	})
 }
 
 // timeoutLoop checks every 10 ms for hosts whose heartbeats are overdue (MemberQuiet) or have timed out (MemberSilent).
-func (h *simHost) detect(boot uint64) {
+func (h *simHost) timeoutLoop(boot uint64) {
 	if h.boot != boot || h.machine == nil {
 		return
 	}
-	for i, other := range h.w.hosts {
-		quiet := h.alive[i] && h.w.now-h.heard[i] > quietAfter
+	for i, other := range h.sim.hosts {
+		quiet := h.alive[i] && h.sim.now-h.lastHeard[i] > quietAfter
 		if h.running() && quiet && !h.quiet[i] {
-			h.give(boot, func(m *machine) {
-				m.memberEvent(h.clock(), MemberEvent{Host: other.name, Kind: MemberQuiet, Reason: "nothing for 100ms"})
+			h.deliver(boot, func(m *machine) {
+				m.handleMemberEvent(h.clock(), MemberEvent{Host: other.name, Kind: MemberQuiet, Reason: "nothing for 100ms"})
 			})
 		}
 		h.quiet[i] = quiet
-		if h.running() && h.alive[i] && h.w.now-h.heard[i] > deadAfter {
+		if h.running() && h.alive[i] && h.sim.now-h.lastHeard[i] > deadAfter {
 			h.alive[i] = false
-			h.give(boot, func(m *machine) {
-				m.memberEvent(h.clock(), MemberEvent{Host: other.name, Kind: MemberSilent, Reason: "nothing for 150ms"})
+			h.deliver(boot, func(m *machine) {
+				m.handleMemberEvent(h.clock(), MemberEvent{Host: other.name, Kind: MemberSilent, Reason: "nothing for 150ms"})
 			})
 		}
 	}
-	h.w.after(10*time.Millisecond, func() { h.detect(boot) })
+	h.sim.after(10*time.Millisecond, func() { h.timeoutLoop(boot) })
 }

@@ -13,36 +13,36 @@ import (
 // simHost is one host in the failover simulation of world_test.go. It has a fake kernel, a fake proxy, and a process that runs the
 // real state machine for virtual IPs (VIPs). Tests can kill or pause the process, and freeze or power off the whole host.
 type simHost struct {
-	w        *world
-	index    int
-	name     election.Host
-	hardware net.HardwareAddr
-	offset   time.Duration
-	rate     float64       // simulates drift; 1 is exact
-	frozen   time.Duration // the total time for which the host and its clock were frozen
+	sim         *simulation
+	index       int
+	name        election.Host
+	hardware    net.HardwareAddr
+	clockOffset time.Duration
+	clockRate   float64       // simulates drift; 1 is exact
+	frozenFor   time.Duration // the total time for which the host and its clock were frozen
 
 	machine  *machine // nil while there is no process
 	boot     uint64   // counts the starts of the process, so that events for an earlier process can be dropped
-	asleep   bool     // the process is paused, but the kernel still works
-	vanished bool     // the whole host is frozen, like a virtual machine during a migration
+	paused   bool     // the process is paused, but the kernel still works
+	isFrozen bool     // the whole host is frozen, like a virtual machine during a migration
 	off      bool
 	waiting  []func() // the events that the process will handle when it resumes
-	wake     uint64   // the ID of the latest timer; earlier timers are ignored
+	timerID  uint64   // the ID of the latest timer; earlier timers are ignored
 
-	proxy  bool
-	hangs  bool // the proxy runs, but does not respond
-	linkUp bool
-	kernel map[netip.Addr]simAddress
-	watch  []Address
-	refuse error // if set, the kernel refuses to add or refresh addresses
+	proxyUp    bool
+	proxyHangs bool // the proxy runs, but does not respond
+	linkUp     bool
+	kernel     map[netip.Addr]simAddress
+	watch      []Address
+	applyErr   error // if set, the kernel refuses to add or refresh addresses
 	// diesAfterAnnouncing kills the process after its next ARP announcement, before it can send a heartbeat. dying is set in between.
 	diesAfterAnnouncing, dying bool
 	// linkErr is the error that Link returns.
 	linkErr error
 
-	kept   map[string]time.Time // by VIP name: when connection draining ends; survives a restart
-	shared map[string][]Holder  // by VIP name: the last list passed to Config.Share
-	older  bool                 // simulates a release that cannot forward other hosts' connections
+	drainDeadlines   map[string]time.Time // by VIP name: when connection draining ends; survives a restart
+	ringHolders      map[string][]Holder  // by VIP name: the last list passed to Config.Share
+	lacksRingSupport bool                 // simulates a release that cannot forward other hosts' connections
 
 	ungraded bool             // simulates release 0.3, which neither sends nor reads a health grade
 	grade    grade.Assessment // survives a restart, because it comes from the separate daemon
@@ -51,19 +51,19 @@ type simHost struct {
 
 	state []byte // the last published message
 	// The remaining slices are indexed by the other host's index.
-	heard []time.Duration // 0 means never
-	alive []bool
-	quiet []bool   // the other host's heartbeats are overdue
-	dead  []uint64 // the boot that is known to have crashed
+	lastHeard   []time.Duration // 0 means never
+	alive       []bool
+	quiet       []bool   // the other host's heartbeats are overdue
+	crashedBoot []uint64 // the boot that is known to have crashed
 	// acceptedBoot is the boot whose heartbeats were last accepted.
-	believed []uint64
+	acceptedBoot []uint64
 
 	// heartbeatsTo is false if heartbeats to the other host are blocked. l2To is false if all traffic is blocked, including ARP.
-	sessionTo, l2To []bool
+	heartbeatsTo, l2To []bool
 }
 
 func (h *simHost) running() bool {
-	return h.machine != nil && !h.asleep && !h.vanished && !h.off
+	return h.machine != nil && !h.paused && !h.isFrozen && !h.off
 }
 
 func (h *simHost) vipState(v VIP) *vipState {
@@ -77,7 +77,7 @@ func (h *simHost) vipState(v VIP) *vipState {
 
 // clock is the host's own monotonic clock.
 func (h *simHost) clock() time.Time {
-	return time.Unix(0, 0).Add(h.offset + time.Duration(float64(h.kernelNow())*h.rate))
+	return time.Unix(0, 0).Add(h.clockOffset + time.Duration(float64(h.kernelNow())*h.clockRate))
 }
 
 // start starts a new process, unless one is running or the host is off.
@@ -88,33 +88,33 @@ func (h *simHost) start() {
 	h.boot++
 	h.waiting = nil
 	c := Config{
-		Host: h.name, VIPs: h.w.vips, Members: len(h.w.hosts) - 1, Timing: h.w.timing, Kernel: h, Wire: h, Publisher: h,
+		Host: h.name, VIPs: h.sim.vips, Members: len(h.sim.hosts) - 1, Timing: h.sim.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
-		KeepFlows: h.w.keepFlows, Kept: h.kept, Share: func(vip string, holders []Holder) { h.shared[vip] = holders },
+		KeepFlows: h.sim.keepFlows, DrainDeadlines: h.drainDeadlines, Share: func(vip string, holders []Holder) { h.ringHolders[vip] = holders },
 		Grade: h.grade, Routers: &h.routers, Serve: h.routers.serve, Resumed: h.boot > 1,
 	}
-	h.routers.routes, h.routers.first, h.routers.servers = nil, nil, map[string][]Server{}
-	for i := range h.heard {
-		h.heard[i], h.alive[i], h.believed[i] = 0, false, 0
+	h.routers.routes, h.routers.firstRoutes, h.routers.servers = nil, nil, map[string][]Server{}
+	for i := range h.lastHeard {
+		h.lastHeard[i], h.alive[i], h.acceptedBoot[i] = 0, false, 0
 	}
 	h.machine = newMachine(c, uint64(h.index+1)<<32|h.boot)
-	h.machine.probe = h.ask
-	h.w.note("%s starts", h.name)
-	h.machine.begin(h.clock())
+	h.machine.launchProbe = h.simulateProbe
+	h.sim.addTrace("%s starts", h.name)
+	h.machine.start(h.clock())
 	boot := h.boot
-	h.beat(boot)
-	h.detect(boot)
-	h.w.after(h.w.between(time.Millisecond, 60*time.Millisecond), func() { h.checkProxy(boot) })
+	h.heartbeatLoop(boot)
+	h.timeoutLoop(boot)
+	h.sim.after(h.sim.randomDuration(time.Millisecond, 60*time.Millisecond), func() { h.checkProxy(boot) })
 	h.step()
 }
 
 // deliver passes an event to the process with the given boot number, and runs a step. A paused process gets the event when it resumes.
-func (h *simHost) give(boot uint64, do func(m *machine)) {
+func (h *simHost) deliver(boot uint64, do func(m *machine)) {
 	switch {
 	case h.machine == nil || h.boot != boot || h.off:
-	case h.asleep || h.vanished:
+	case h.paused || h.isFrozen:
 		if len(h.waiting) < 1000 {
-			h.waiting = append(h.waiting, func() { h.give(boot, do) })
+			h.waiting = append(h.waiting, func() { h.deliver(boot, do) })
 		}
 	default:
 		do(h.machine)
@@ -126,25 +126,25 @@ func (h *simHost) give(boot uint64, do func(m *machine)) {
 func (h *simHost) step() {
 	next := h.machine.step(h.clock())
 	if h.dying {
-		h.w.note("%s dies after announcing", h.name)
+		h.sim.addTrace("%s dies after announcing", h.name)
 		h.kill()
 		h.dying = false
 		return
 	}
 	if h.machine.stopped {
-		h.w.note("%s has stopped", h.name)
+		h.sim.addTrace("%s has stopped", h.name)
 		h.kill()
 		return
 	}
-	wait := time.Duration(float64(min(next.Sub(h.clock()), maxSleep))/h.rate) + h.w.between(0, 2*time.Millisecond)
+	wait := time.Duration(float64(min(next.Sub(h.clock()), maxSleep))/h.clockRate) + h.sim.randomDuration(0, 2*time.Millisecond)
 	boot := h.boot
 	var serial uint64
-	serial = h.w.after(max(wait, time.Microsecond), func() {
-		if h.wake == serial && h.boot == boot && h.running() {
+	serial = h.sim.after(max(wait, time.Microsecond), func() {
+		if h.timerID == serial && h.boot == boot && h.running() {
 			h.step()
 		}
 	})
-	h.wake = serial
+	h.timerID = serial
 }
 
 // checkProxy reports the proxy's health to the state machine every 50 ms.
@@ -152,18 +152,18 @@ func (h *simHost) checkProxy(boot uint64) {
 	if h.boot != boot || h.machine == nil {
 		return
 	}
-	h.give(boot, func(m *machine) { m.setHealth(h.health()) })
-	h.w.after(50*time.Millisecond, func() { h.checkProxy(boot) })
+	h.deliver(boot, func(m *machine) { m.setHealth(h.health()) })
+	h.sim.after(50*time.Millisecond, func() { h.checkProxy(boot) })
 }
 
-func (h *simHost) fit() bool { return h.proxy && !h.hangs }
+func (h *simHost) proxyServes() bool { return h.proxyUp && !h.proxyHangs }
 
 func (h *simHost) health() Health {
-	health := Health{Ready: h.fit(), Reason: "simulated"}
+	health := Health{Ready: h.proxyServes(), Reason: "simulated"}
 	switch {
-	case !h.proxy:
+	case !h.proxyUp:
 		health.Why = Dead
-	case h.hangs:
+	case h.proxyHangs:
 		health.Why = Silent
 	}
 	return health
@@ -175,21 +175,21 @@ func (h *simHost) kill() {
 		return
 	}
 	boot := h.boot
-	h.machine, h.asleep, h.state = nil, false, nil
-	for _, other := range h.w.hosts {
-		if other == h || !h.reaches(other) || !other.reaches(h) || !h.sessionTo[other.index] || !other.sessionTo[h.index] || h.vanished {
+	h.machine, h.paused, h.state = nil, false, nil
+	for _, other := range h.sim.hosts {
+		if other == h || !h.reaches(other) || !other.reaches(h) || !h.heartbeatsTo[other.index] || !other.heartbeatsTo[h.index] || h.isFrozen {
 			continue
 		}
-		h.w.after(h.w.between(5*time.Millisecond, 15*time.Millisecond), func() {
+		h.sim.after(h.sim.randomDuration(5*time.Millisecond, 15*time.Millisecond), func() {
 			if !h.reaches(other) || !other.reaches(h) || h.boot != boot && h.machine != nil {
 				return // the crash cannot be detected if the network has failed or a new process has started
 			}
-			other.give(other.boot, func(m *machine) {
-				if other.dead[h.index] == boot || !other.alive[h.index] {
+			other.deliver(other.boot, func(m *machine) {
+				if other.crashedBoot[h.index] == boot || !other.alive[h.index] {
 					return
 				}
-				other.dead[h.index], other.alive[h.index] = boot, false
-				m.memberEvent(other.clock(), MemberEvent{Host: h.name, Kind: MemberCrashed, Reason: "connection refused"})
+				other.crashedBoot[h.index], other.alive[h.index] = boot, false
+				m.handleMemberEvent(other.clock(), MemberEvent{Host: h.name, Kind: MemberCrashed, Reason: "connection refused"})
 			})
 		})
 	}
@@ -197,34 +197,34 @@ func (h *simHost) kill() {
 
 // powerOff ends everything on the host.
 func (h *simHost) powerOff() {
-	h.off, h.machine, h.asleep, h.vanished, h.state = true, nil, false, false, nil
+	h.off, h.machine, h.paused, h.isFrozen, h.state = true, nil, false, false, nil
 	h.kernel = map[netip.Addr]simAddress{}
-	clear(h.kept)
+	clear(h.drainDeadlines)
 }
 
-func (h *simHost) sleep() { h.asleep = h.machine != nil }
+func (h *simHost) pause() { h.paused = h.machine != nil }
 
-func (h *simHost) vanish() { h.vanished = !h.off }
+func (h *simHost) freeze() { h.isFrozen = !h.off }
 
 // resume ends pause and freeze. since is the time at which the freeze began. As in vip/heartbeat, the timeouts of all other hosts
 // restart, so that queued heartbeats are handled before any host is declared dead.
-func (h *simHost) wakeUp(since time.Duration) {
-	if !h.asleep && !h.vanished {
+func (h *simHost) resume(since time.Duration) {
+	if !h.paused && !h.isFrozen {
 		return
 	}
-	if h.vanished {
-		h.frozen += h.w.now - since
+	if h.isFrozen {
+		h.frozenFor += h.sim.now - since
 	}
-	h.asleep, h.vanished = false, false
+	h.paused, h.isFrozen = false, false
 	if h.machine == nil {
 		return
 	}
-	for i := range h.heard {
-		h.heard[i] = h.w.now
+	for i := range h.lastHeard {
+		h.lastHeard[i] = h.sim.now
 	}
 	waiting := h.waiting
 	h.waiting = nil
-	if h.w.chance(0.5) { // in a real process, the timer may fire before the queued events are read
+	if h.sim.chance(0.5) { // in a real process, the timer may fire before the queued events are read
 		h.step()
 	}
 	for _, do := range waiting {

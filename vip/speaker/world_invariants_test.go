@@ -10,80 +10,80 @@ import (
 // hosts own the same virtual IP (VIP) only briefly. These are the limits for such a split brain.
 const (
 	// maxSplitWithHeartbeats applies to owners that exchange heartbeats. It allows for a few lost heartbeats.
-	togetherBound = 400 * time.Millisecond
+	maxSplitWithHeartbeats = 400 * time.Millisecond
 	// maxSplitOnSameLink applies to owners on the same layer 2 network, even if they can only notice each other through ARP.
-	shadowBound = 10 * time.Second
+	maxSplitOnSameLink = 10 * time.Second
 )
 
 // checkInvariants fails the test if the simulated hosts violate an invariant.
-func (w *world) checkInvariants() {
+func (w *simulation) checkInvariants() {
 	for _, v := range w.vips {
-		w.lookAt(v)
+		w.checkVIP(v)
 	}
 }
 
 // checkVIP checks each pair of hosts for a split brain, and records the longest time for which no host has served the VIP.
-func (w *world) lookAt(v VIP) {
+func (w *simulation) checkVIP(v VIP) {
 	reachable := false
 	for i, a := range w.hosts {
 		if a.serves(v) {
 			reachable = true
 		}
 		for _, b := range w.hosts[i+1:] {
-			both := a.speaksFor(v) && b.speaksFor(v)
-			c := couple{v.Name, a.index, b.index}
-			l2 := a.reaches(b) && b.reaches(a)
-			session := l2 && a.sessionTo[b.index] && b.sessionTo[a.index]
-			w.bound(w.together, "with heartbeats", c, both && session, togetherBound)
-			w.bound(w.shadowed, "on the same link", c, both && l2 && a.knows(b), shadowBound)
+			bothOwn := a.isOwner(v) && b.isOwner(v)
+			pair := ownerPair{v.Name, a.index, b.index}
+			sameLink := a.reaches(b) && b.reaches(a)
+			heartbeatsFlow := sameLink && a.heartbeatsTo[b.index] && b.heartbeatsTo[a.index]
+			w.limitSplitBrain(w.splitWithHeartbeats, "with heartbeats", pair, bothOwn && heartbeatsFlow, maxSplitWithHeartbeats)
+			w.limitSplitBrain(w.splitOnSameLink, "on the same link", pair, bothOwn && sameLink && a.eitherKnows(b), maxSplitOnSameLink)
 		}
 	}
 	if reachable {
-		delete(w.gapFrom, v.Name)
+		delete(w.outageStart, v.Name)
 		return
 	}
-	if _, open := w.gapFrom[v.Name]; !open {
-		w.gapFrom[v.Name] = w.now
+	if _, open := w.outageStart[v.Name]; !open {
+		w.outageStart[v.Name] = w.now
 	}
-	w.gaps[v.Name] = max(w.gaps[v.Name], w.now-w.gapFrom[v.Name])
+	w.longestOutage[v.Name] = max(w.longestOutage[v.Name], w.now-w.outageStart[v.Name])
 }
 
 // eitherKnows reports whether one of the two hosts has received the other's state. Otherwise the limit does not apply, because a
 // healthy owner never gives way to an unknown machine. Only the ARP probe before a takeover then prevents a second owner.
-func (h *simHost) knows(other *simHost) bool {
+func (h *simHost) eitherKnows(other *simHost) bool {
 	knows := func(a, b *simHost) bool {
 		return a.running() && a.machine.members[b.name] != nil && a.machine.members[b.name].state != nil
 	}
 	return knows(h, other) || knows(other, h)
 }
 
-// couple is two hosts, by index, and a VIP.
-type couple struct {
+// ownerPair is two hosts, by index, and a VIP.
+type ownerPair struct {
 	vip  string
 	a, b int
 }
 
 // limitSplitBrain tracks in since when a pair's split brain began, and fails the test if it lasts longer than limit.
-func (w *world) bound(since map[couple]time.Duration, kind string, c couple, so bool, most time.Duration) {
-	begin, open := since[c]
+func (w *simulation) limitSplitBrain(since map[ownerPair]time.Duration, kind string, pair ownerPair, isSplit bool, limit time.Duration) {
+	begin, wasSplit := since[pair]
 	switch {
-	case !so && open:
-		delete(since, c)
-	case so && !open:
-		since[c] = w.now
-	case so:
-		w.longest[kind] = max(w.longest[kind], w.now-begin)
-		if w.now-begin > most {
-			w.fail("%s: %s and %s have both owned it (%s) for %s", c.vip, w.hosts[c.a].name, w.hosts[c.b].name, kind, w.now-begin)
+	case !isSplit && wasSplit:
+		delete(since, pair)
+	case isSplit && !wasSplit:
+		since[pair] = w.now
+	case isSplit:
+		w.longestSplit[kind] = max(w.longestSplit[kind], w.now-begin)
+		if w.now-begin > limit {
+			w.fail("%s: %s and %s have both owned it (%s) for %s", pair.vip, w.hosts[pair.a].name, w.hosts[pair.b].name, kind, w.now-begin)
 		}
 	}
 }
 
 // owners returns the hosts whose running process considers itself the owner, and whose kernel has the address.
-func (w *world) owners(v VIP) []election.Host {
+func (w *simulation) owners(v VIP) []election.Host {
 	var list []election.Host
 	for _, h := range w.hosts {
-		if h.speaksFor(v) {
+		if h.isOwner(v) {
 			list = append(list, h.name)
 		}
 	}
@@ -91,47 +91,47 @@ func (w *world) owners(v VIP) []election.Host {
 }
 
 // holders returns the hosts whose kernel has the address, even if their process has ended.
-func (w *world) holders(v VIP) []election.Host {
+func (w *simulation) holders(v VIP) []election.Host {
 	var list []election.Host
 	for _, h := range w.hosts {
-		if h.holds(v.Addresses[0].IP) {
+		if h.hasAddress(v.Addresses[0].IP) {
 			list = append(list, h.name)
 		}
 	}
 	return list
 }
 
-func (h *simHost) speaksFor(v VIP) bool {
-	return len(h.kernel) > 0 && h.running() && h.vipState(v).state == Active && h.holds(v.Addresses[0].IP)
+func (h *simHost) isOwner(v VIP) bool {
+	return len(h.kernel) > 0 && h.running() && h.vipState(v).state == Active && h.hasAddress(v.Addresses[0].IP)
 }
 
 // serves reports that a client that sends to this host is served.
 func (h *simHost) serves(v VIP) bool {
 	if v.Mode.BGP() {
-		return h.announces(v.Addresses[0].IP) && (v.Independent || h.fit())
+		return h.announces(v.Addresses[0].IP) && (v.Independent || h.proxyServes())
 	}
-	return h.holds(v.Addresses[0].IP) && (v.Independent || h.fit()) && h.linkUp && !h.off && !h.vanished
+	return h.hasAddress(v.Addresses[0].IP) && (v.Independent || h.proxyServes()) && h.linkUp && !h.off && !h.isFrozen
 }
 
 // observe records a state change of a VIP. It fails the test if the host drops a VIP because of its proxy although that helps nobody.
 func (h *simHost) observe(t Transition) {
-	h.w.note("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
-	if t.From == Active && t.Reason == ProxyNotReady && h.vipState(VIP{Name: t.VIP}).Mode != ByAll && t.Member == "" && h.machine.health.Why != Forbidden && !h.helps(t.VIP) {
-		h.w.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
+	h.sim.addTrace("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
+	if t.From == Active && t.Reason == ProxyNotReady && h.vipState(VIP{Name: t.VIP}).Mode != ByAll && t.Member == "" && h.machine.health.Why != Forbidden && !h.givingUpHelps(t.VIP) {
+		h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 	}
 	if t.From == Active && t.Reason == HandedOver {
-		h.kept[t.VIP] = h.clock().Add(h.w.keepFlows)
+		h.drainDeadlines[t.VIP] = h.clock().Add(h.sim.keepFlows)
 	}
-	h.w.transitions++
-	h.w.lastChange = h.w.now
+	h.sim.transitions++
+	h.sim.lastChange = h.sim.now
 }
 
 // givingUpHelps reports whether a host with a failed proxy has a reason to give up the VIP. Either another host has reported that it
 // can serve, or this host's proxy is certainly dead and a host whose heartbeats are missing might be able to serve.
-func (h *simHost) helps(vip string) bool {
-	u, _ := h.machine.findVIP(vip)
-	for _, p := range h.machine.members {
-		if p.alive && p.can(p.state.find(u.id)) || !p.alive && !p.proven && h.machine.health.Why == Dead {
+func (h *simHost) givingUpHelps(vip string) bool {
+	state, _ := h.machine.findVIP(vip)
+	for _, peer := range h.machine.members {
+		if peer.alive && peer.canOwn(peer.state.find(state.id)) || !peer.alive && !peer.crashed && h.machine.health.Why == Dead {
 			return true
 		}
 	}

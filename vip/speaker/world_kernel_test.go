@@ -16,26 +16,26 @@ const probeEvery = 20 * time.Millisecond
 
 type simAddress struct {
 	address Address
-	until   time.Duration
+	expires time.Duration
 }
 
-func (h *simHost) holds(ip netip.Addr) bool {
+func (h *simHost) hasAddress(ip netip.Addr) bool {
 	a, found := h.kernel[ip]
-	return found && a.until > h.kernelNow() && !h.off
+	return found && a.expires > h.kernelNow() && !h.off
 }
 
 // kernelNow is the simulated time, minus the time for which the host was frozen.
-func (h *simHost) kernelNow() time.Duration { return h.w.now - h.frozen }
+func (h *simHost) kernelNow() time.Duration { return h.sim.now - h.frozenFor }
 
 // reaches reports whether Ethernet frames from this host arrive at the other host.
 func (h *simHost) reaches(other *simHost) bool {
-	return h.linkUp && other.linkUp && h.l2To[other.index] && !h.off && !other.off && !h.vanished && !other.vanished
+	return h.linkUp && other.linkUp && h.l2To[other.index] && !h.off && !other.off && !h.isFrozen && !other.isFrozen
 }
 
 // Apply implements Kernel.
 func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
-	if h.refuse != nil && len(desired) > 0 {
-		return h.refuse
+	if h.applyErr != nil && len(desired) > 0 {
+		return h.applyErr
 	}
 	for ip := range h.kernel {
 		if !slices.ContainsFunc(desired, func(a Address) bool { return a.IP == ip }) {
@@ -44,7 +44,7 @@ func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
 	}
 	for _, a := range desired {
 		// A real kernel removes an expired address up to 300 ms late.
-		h.kernel[a.IP] = simAddress{a, h.kernelNow() + lifetime + h.w.between(0, 300*time.Millisecond)}
+		h.kernel[a.IP] = simAddress{a, h.kernelNow() + lifetime + h.sim.randomDuration(0, 300*time.Millisecond)}
 	}
 	return nil
 }
@@ -53,7 +53,7 @@ func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
 func (h *simHost) Held() ([]Address, error) {
 	var held []Address
 	for ip, a := range h.kernel {
-		if h.holds(ip) {
+		if h.hasAddress(ip) {
 			held = append(held, a.address)
 		}
 	}
@@ -70,21 +70,21 @@ func (h *simHost) Link(string) (Link, error) {
 // Announce implements Wire. It simulates a gratuitous ARP, which updates the clients' ARP cache and reaches the other hosts.
 func (h *simHost) Announce(a Address) error {
 	if h.linkUp && !h.off {
-		h.w.cache[a.IP] = h
+		h.sim.arpCache[a.IP] = h
 	}
 	h.dying, h.diesAfterAnnouncing = h.dying || h.diesAfterAnnouncing, false
-	for _, other := range h.w.hosts {
-		if other == h || !h.reaches(other) || h.w.chance(h.w.loss) {
+	for _, other := range h.sim.hosts {
+		if other == h || !h.reaches(other) || h.sim.chance(h.sim.loss) {
 			continue
 		}
-		h.w.after(h.w.between(20*time.Microsecond, time.Millisecond), func() { other.hear(Conflict{a.IP, h.hardware}) })
+		h.sim.after(h.sim.randomDuration(20*time.Microsecond, time.Millisecond), func() { other.receiveAnnouncement(Conflict{a.IP, h.hardware}) })
 	}
 	return nil
 }
 
-func (h *simHost) hear(c Conflict) {
+func (h *simHost) receiveAnnouncement(c Conflict) {
 	if slices.ContainsFunc(h.watch, func(a Address) bool { return a.IP == c.IP }) {
-		h.give(h.boot, func(m *machine) { m.conflict(h.clock(), c) })
+		h.deliver(h.boot, func(m *machine) { m.handleConflict(h.clock(), c) })
 	}
 }
 
@@ -97,29 +97,31 @@ func (h *simHost) Probe(_ context.Context, _ Address) (net.HardwareAddr, bool, e
 }
 
 // simulateProbe sends two ARP queries, 20 ms apart. It delivers the first response, or an empty result after 40 ms.
-func (h *simHost) ask(p probe) {
+func (h *simHost) simulateProbe(p probe) {
 	boot := h.boot
 	done := false
-	finish := func(answers []answer) {
+	finish := func(responses []probeResponse) {
 		if !done {
 			done = true
-			h.give(boot, func(m *machine) { m.probed(h.clock(), probeResult{token: p.token, vip: p.vip, answers: answers}) })
+			h.deliver(boot, func(m *machine) {
+				m.handleProbeResult(h.clock(), probeResult{token: p.token, vip: p.vip, responses: responses})
+			})
 		}
 	}
 	for n := range 2 {
-		h.w.after(time.Duration(n)*probeEvery, func() {
+		h.sim.after(time.Duration(n)*probeEvery, func() {
 			for _, a := range p.addresses {
-				if h.w.foreign[a.IP] && h.linkUp {
-					h.w.after(time.Millisecond, func() { finish([]answer{{a, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}}}) })
+				if h.sim.foreign[a.IP] && h.linkUp {
+					h.sim.after(time.Millisecond, func() { finish([]probeResponse{{a, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}}}) })
 				}
-				for _, other := range h.w.hosts {
+				for _, other := range h.sim.hosts {
 					// Loss is drawn twice: for the query and for the response.
-					if other != h && h.reaches(other) && other.reaches(h) && other.holds(a.IP) && !h.w.chance(h.w.loss) && !h.w.chance(h.w.loss) {
-						h.w.after(h.w.between(20*time.Microsecond, time.Millisecond), func() { finish([]answer{{a, other.hardware}}) })
+					if other != h && h.reaches(other) && other.reaches(h) && other.hasAddress(a.IP) && !h.sim.chance(h.sim.loss) && !h.sim.chance(h.sim.loss) {
+						h.sim.after(h.sim.randomDuration(20*time.Microsecond, time.Millisecond), func() { finish([]probeResponse{{a, other.hardware}}) })
 					}
 				}
 			}
 		})
 	}
-	h.w.after(2*probeEvery, func() { finish(nil) })
+	h.sim.after(2*probeEvery, func() { finish(nil) })
 }

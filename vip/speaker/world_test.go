@@ -16,11 +16,11 @@ import (
 // simulation is a discrete-event simulation of hosts that share virtual IPs (VIPs). Each host runs the real state machine, with a fake
 // kernel, network and clock. All randomness comes from one seed, so that a run can be repeated.
 
-type world struct {
+type simulation struct {
 	t      *testing.T
 	rand   *rand.Rand
 	now    time.Duration
-	queue  events
+	queue  eventQueue
 	serial uint64 // the ID of the last scheduled event
 	hosts  []*simHost
 	vips   []VIP
@@ -29,18 +29,18 @@ type world struct {
 	keepFlows time.Duration
 
 	loss, duplicates float64                 // the probabilities that a packet is lost or duplicated
-	slowest          time.Duration           // the longest delay of a heartbeat
+	maxDelay         time.Duration           // the longest delay of a heartbeat
 	foreign          map[netip.Addr]bool     // the addresses that a machine outside the group uses
-	cache            map[netip.Addr]*simHost // a client's ARP cache: the host that last announced each address
+	arpCache         map[netip.Addr]*simHost // a client's ARP cache: the host that last announced each address
 	trace            []string
 	transitions      int // counts the state changes of all VIPs on all hosts
 	lastChange       time.Duration
 
-	together map[couple]time.Duration // when two hosts that exchange heartbeats began to own the same VIP
-	shadowed map[couple]time.Duration // the same for two hosts that can reach each other by ARP
-	longest  map[string]time.Duration // the longest split brain of each of these two kinds
-	gaps     map[string]time.Duration // by VIP name: the longest time in which no host served it
-	gapFrom  map[string]time.Duration
+	splitWithHeartbeats map[ownerPair]time.Duration // when two hosts that exchange heartbeats began to own the same VIP
+	splitOnSameLink     map[ownerPair]time.Duration // the same for two hosts that can reach each other by ARP
+	longestSplit        map[string]time.Duration    // the longest split brain of each of these two kinds
+	longestOutage       map[string]time.Duration    // by VIP name: the longest time in which no host served it
+	outageStart         map[string]time.Duration
 }
 
 type event struct {
@@ -50,60 +50,60 @@ type event struct {
 }
 
 // eventQueue is a heap of events, ordered by time and then by the order in which they were scheduled.
-type events []event
+type eventQueue []event
 
-func (e events) Len() int { return len(e) }
-func (e events) Less(i, j int) bool {
+func (e eventQueue) Len() int { return len(e) }
+func (e eventQueue) Less(i, j int) bool {
 	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].serial < e[j].serial
 }
-func (e events) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
-func (e *events) Push(x any)   { *e = append(*e, x.(event)) } //nolint:forcetypeassert // only events are pushed
-func (e *events) Pop() any {
+func (e eventQueue) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
+func (e *eventQueue) Push(x any)   { *e = append(*e, x.(event)) } //nolint:forcetypeassert // only events are pushed
+func (e *eventQueue) Pop() any {
 	last := (*e)[len(*e)-1]
 	*e = (*e)[:len(*e)-1]
 	return last
 }
 
 // newSimulation creates healthy, fully connected hosts, but does not start them. Their clocks differ, and drift by up to 2%.
-func newWorld(t *testing.T, seed uint64, hosts int, vips ...VIP) *world {
-	w := &world{
-		t: t, rand: rand.New(rand.NewPCG(seed, 42)), vips: vips, slowest: 2 * time.Millisecond,
-		foreign: map[netip.Addr]bool{}, cache: map[netip.Addr]*simHost{}, together: map[couple]time.Duration{}, shadowed: map[couple]time.Duration{},
-		longest: map[string]time.Duration{}, gaps: map[string]time.Duration{}, gapFrom: map[string]time.Duration{},
+func newSimulation(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulation {
+	sim := &simulation{
+		t: t, rand: rand.New(rand.NewPCG(seed, 42)), vips: vips, maxDelay: 2 * time.Millisecond,
+		foreign: map[netip.Addr]bool{}, arpCache: map[netip.Addr]*simHost{}, splitWithHeartbeats: map[ownerPair]time.Duration{}, splitOnSameLink: map[ownerPair]time.Duration{},
+		longestSplit: map[string]time.Duration{}, longestOutage: map[string]time.Duration{}, outageStart: map[string]time.Duration{},
 		timing: Timing{}.withDefaults(), keepFlows: time.Minute,
 	}
 	for i := range hosts {
 		h := &simHost{
-			w: w, index: i, name: election.Host(fmt.Sprintf("edge%d", i+1)), hardware: net.HardwareAddr{2, 0, 0, 0, 0, byte(i + 1)},
-			offset: time.Duration(w.rand.Int64N(int64(time.Hour))), rate: 0.98 + 0.04*w.rand.Float64(),
-			proxy: true, linkUp: true, kernel: map[netip.Addr]simAddress{}, kept: map[string]time.Time{}, shared: map[string][]Holder{},
-			heard: make([]time.Duration, hosts), alive: make([]bool, hosts), quiet: make([]bool, hosts), dead: make([]uint64, hosts), believed: make([]uint64, hosts),
+			sim: sim, index: i, name: election.Host(fmt.Sprintf("edge%d", i+1)), hardware: net.HardwareAddr{2, 0, 0, 0, 0, byte(i + 1)},
+			clockOffset: time.Duration(sim.rand.Int64N(int64(time.Hour))), clockRate: 0.98 + 0.04*sim.rand.Float64(),
+			proxyUp: true, linkUp: true, kernel: map[netip.Addr]simAddress{}, drainDeadlines: map[string]time.Time{}, ringHolders: map[string][]Holder{},
+			lastHeard: make([]time.Duration, hosts), alive: make([]bool, hosts), quiet: make([]bool, hosts), crashedBoot: make([]uint64, hosts), acceptedBoot: make([]uint64, hosts),
 		}
 		h.routers.host = h
 		for range hosts {
-			h.sessionTo, h.l2To = append(h.sessionTo, true), append(h.l2To, true)
+			h.heartbeatsTo, h.l2To = append(h.heartbeatsTo, true), append(h.l2To, true)
 		}
-		w.hosts = append(w.hosts, h)
+		sim.hosts = append(sim.hosts, h)
 	}
-	return w
+	return sim
 }
 
 // after schedules do, and returns the ID of the event.
-func (w *world) after(d time.Duration, do func()) uint64 {
+func (w *simulation) after(d time.Duration, do func()) uint64 {
 	w.serial++
 	heap.Push(&w.queue, event{w.now + d, w.serial, do})
 	return w.serial
 }
 
 // randomDuration returns a duration from low to high, inclusive.
-func (w *world) between(low, high time.Duration) time.Duration {
+func (w *simulation) randomDuration(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rand.Int64N(int64(high-low)+1))
 }
 
-func (w *world) chance(p float64) bool { return p > 0 && w.rand.Float64() < p }
+func (w *simulation) chance(p float64) bool { return p > 0 && w.rand.Float64() < p }
 
 // run advances the simulation by d, and checks the invariants after each event.
-func (w *world) run(d time.Duration) {
+func (w *simulation) run(d time.Duration) {
 	end := w.now + d
 	for len(w.queue) > 0 && w.queue[0].at <= end {
 		e := heap.Pop(&w.queue).(event) //nolint:forcetypeassert // only events are pushed
@@ -116,24 +116,24 @@ func (w *world) run(d time.Duration) {
 }
 
 // runUntil advances the simulation until the condition is true, and returns how long that took. It fails the test after the timeout.
-func (w *world) until(what string, most time.Duration, so func() bool) time.Duration {
+func (w *simulation) runUntil(description string, timeout time.Duration, condition func() bool) time.Duration {
 	w.t.Helper()
 	begin := w.now
-	for !so() {
-		if len(w.queue) == 0 || w.queue[0].at > begin+most {
-			w.fail("%s: not within %s", what, most)
+	for !condition() {
+		if len(w.queue) == 0 || w.queue[0].at > begin+timeout {
+			w.fail("%s: not within %s", description, timeout)
 		}
 		w.run(w.queue[0].at - w.now)
 	}
 	return w.now - begin
 }
 
-func (w *world) note(format string, args ...any) {
+func (w *simulation) addTrace(format string, args ...any) {
 	w.trace = append(w.trace, fmt.Sprintf("%9.3fs  ", w.now.Seconds())+fmt.Sprintf(format, args...))
 }
 
 // fail ends the test, and prints the last 80 lines of the trace.
-func (w *world) fail(format string, args ...any) {
+func (w *simulation) fail(format string, args ...any) {
 	w.t.Helper()
 	w.t.Fatalf("at %.3fs: %s\n%s", w.now.Seconds(), fmt.Sprintf(format, args...), strings.Join(w.trace[max(0, len(w.trace)-80):], "\n"))
 }

@@ -34,7 +34,7 @@ func DropUnmarked(bits uint32) []unix.SockFilter {
 //
 //	tc qdisc add dev DEVICE ingress; tc filter add dev DEVICE ingress bpf da bytecode PROGRAM
 func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
-	const ingress, priority = 0xffff0000, 1
+	const ingressHandle, priority = 0xffff0000, 1
 	code, err := binary.Append(nil, binary.NativeEndian, program)
 	if err != nil {
 		return err
@@ -43,10 +43,10 @@ func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
 	options.AddRtAttr(nl.TCA_BPF_OPS_LEN, nl.Uint16Attr(uint16(len(program))))
 	options.AddRtAttr(nl.TCA_BPF_OPS, code)
 	options.AddRtAttr(nl.TCA_BPF_FLAGS, nl.Uint32Attr(nl.TCA_BPF_FLAG_ACT_DIRECT))
-	qdisc := nl.TcMsg{Ifindex: int32(index), Handle: ingress, Parent: netlink.HANDLE_INGRESS}
-	filter := nl.TcMsg{Ifindex: int32(index), Handle: 1, Parent: ingress, Info: netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))}
-	if err = create(conn, unix.RTM_NEWQDISC, qdisc.Serialize(), kind("ingress")); err == nil {
-		err = create(conn, unix.RTM_NEWTFILTER, filter.Serialize(), kind("bpf"), options.Serialize())
+	qdisc := nl.TcMsg{Ifindex: int32(index), Handle: ingressHandle, Parent: netlink.HANDLE_INGRESS}
+	filter := nl.TcMsg{Ifindex: int32(index), Handle: 1, Parent: ingressHandle, Info: netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))}
+	if err = createIfMissing(conn, unix.RTM_NEWQDISC, qdisc.Serialize(), kindAttribute("ingress")); err == nil {
+		err = createIfMissing(conn, unix.RTM_NEWTFILTER, filter.Serialize(), kindAttribute("bpf"), options.Serialize())
 	}
 	if err != nil {
 		return fmt.Errorf("filter incoming packets (kernel modules sch_ingress and cls_bpf): %w", err)
@@ -54,12 +54,14 @@ func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
 	return nil
 }
 
-func kind(name string) []byte { return nl.NewRtAttr(nl.TCA_KIND, nl.ZeroTerminated(name)).Serialize() }
+func kindAttribute(name string) []byte {
+	return nl.NewRtAttr(nl.TCA_KIND, nl.ZeroTerminated(name)).Serialize()
+}
 
 // createIfMissing sends a netlink request that creates an object. It is not an error if the object already exists.
-func create(conn *rawnetlink.Conn, what rawnetlink.HeaderType, parts ...[]byte) error {
+func createIfMissing(conn *rawnetlink.Conn, messageType rawnetlink.HeaderType, parts ...[]byte) error {
 	_, err := conn.Execute(rawnetlink.Message{
-		Header: rawnetlink.Header{Type: what, Flags: rawnetlink.Request | rawnetlink.Acknowledge | rawnetlink.Create | rawnetlink.Excl},
+		Header: rawnetlink.Header{Type: messageType, Flags: rawnetlink.Request | rawnetlink.Acknowledge | rawnetlink.Create | rawnetlink.Excl},
 		Data:   slices.Concat(parts...),
 	})
 	if errors.Is(err, unix.EEXIST) {

@@ -14,7 +14,7 @@ import (
 
 // readTestSources returns the source code of the test functions in the directories listed below, keyed by function name. Tests of the
 // same name in different packages are concatenated.
-func testBodies(t *testing.T) map[string]string {
+func readTestSources(t *testing.T) map[string]string {
 	t.Helper()
 	bodies := map[string]string{}
 	read := func(path string, _ fs.DirEntry, err error) error {
@@ -29,8 +29,8 @@ func testBodies(t *testing.T) map[string]string {
 		}
 		return err
 	}
-	for _, room := range []string{"config", "gateway", "ops", "sync", "test"} {
-		if err := filepath.WalkDir(filepath.Join("../../..", room), read); err != nil {
+	for _, dir := range []string{"config", "gateway", "ops", "sync", "test"} {
+		if err := filepath.WalkDir(filepath.Join("../../..", dir), read); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -40,9 +40,9 @@ func testBodies(t *testing.T) map[string]string {
 // The page about compatibility with ingress-nginx names a test for each feature. That test must exist. For a supported ConfigMap key,
 // the test must also mention the key.
 func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
-	tests := testBodies(t)
+	tests := readTestSources(t)
 	// The pattern captures the first cell (the feature) and the last cell (the test) of each table row.
-	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` .* \\| (\\S*) \\|$").FindAllStringSubmatch(compatibility(), -1)
+	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` .* \\| (\\S*) \\|$").FindAllStringSubmatch(renderCompatibilityPage(), -1)
 	if len(rows) < 400 {
 		t.Fatalf("only %d rows", len(rows))
 	}
@@ -59,10 +59,10 @@ func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
 }
 
 // ingress-nginx v1.15 has 136 annotations and two older spellings. Each needs a "proof", which is its entry on the compatibility page.
-func TestKnowsIngressNginx(t *testing.T) {
+func TestEveryIngressNginxAnnotationIsListed(t *testing.T) {
 	count := 0
 	for _, a := range all.Annotations() {
-		if _, found := proofOf(a.Name); found {
+		if _, found := findProof(a.Name); found {
 			count++
 		}
 	}

@@ -15,7 +15,7 @@ conditions are shown. Use the codes in scripts and alerts, because the messages 
 
 // renderConditionsPage returns the Markdown page that lists every health condition. The conditions that make `headgate status` fail
 // have a table of their own.
-func conditions() string {
+func renderConditionsPage() string {
 	const header = "\n| code | severity | meaning | remedy |\n|---|---|---|---|\n"
 	var degrading, others strings.Builder
 	for _, kind := range health.Catalog() {

@@ -10,20 +10,20 @@ import (
 
 // howtoLink matches a Markdown link to a bare file name, such as "](authentication.md". The conversion tables link to how-to guides in
 // this way, so the generated page has to add their directory.
-var howto = regexp.MustCompile(`\]\(([\w-]+\.md)`)
+var howtoLink = regexp.MustCompile(`\]\(([\w-]+\.md)`)
 
 // renderConversionsPage returns a Markdown page with one table for each gateway product that `headgate migrate` supports. A row shows
 // what one setting of that product is converted to.
-func conversions() string {
+func renderConversionsPage() string {
 	text := "# What `headgate migrate` converts\n\nA field that is not listed here is reported, and closes its routes if it may restrict access. " +
 		"[The how-to](../howto/from-other-gateways.md) has the steps.\n"
 	// The first pair keeps a pipe that is already escaped from being escaped twice.
-	cell := strings.NewReplacer(`\|`, `\|`, "|", `\|`).Replace
-	for _, p := range converted.All() {
-		text += fmt.Sprintf("\n## %s\n\n| from | to | note |\n|---|---|---|\n", p.Name)
-		for _, row := range p.Table {
-			text += fmt.Sprintf("| %s | %s | %s |\n", cell(row.From), cell(row.To), cell(row.Note))
+	escapePipes := strings.NewReplacer(`\|`, `\|`, "|", `\|`).Replace
+	for _, product := range converted.All() {
+		text += fmt.Sprintf("\n## %s\n\n| from | to | note |\n|---|---|---|\n", product.Name)
+		for _, row := range product.Table {
+			text += fmt.Sprintf("| %s | %s | %s |\n", escapePipes(row.From), escapePipes(row.To), escapePipes(row.Note))
 		}
 	}
-	return howto.ReplaceAllString(text, "](../howto/$1")
+	return howtoLink.ReplaceAllString(text, "](../howto/$1")
 }

@@ -13,7 +13,7 @@ import (
 //
 // A raw string cannot contain backticks, so the template uses single quotes, which renderProductsPage replaces. Each %s stands for the
 // rows of a table.
-const productsText = `# Access control of other products
+const productsTemplate = `# Access control of other products
 
 headgate does not enforce the annotations and policies on this page. So that nothing becomes public in a migration, it closes what they
 protect, and reports the reason 'ForeignAccessControl' in 'headgate status', as an Event, and in the condition 'ResolvedRefs' of a route.
@@ -95,26 +95,26 @@ Ingresses and routes refer to these kinds by name, in an annotation or an 'Exten
 %s`
 
 // renderProductsPage fills the three tables of productsTemplate with the products that headgate recognizes.
-func products() string {
-	code := func(words []string) string {
+func renderProductsPage() string {
+	codeList := func(words []string) string {
 		if len(words) == 0 || words[0] == "" {
 			return ""
 		}
-		return codes("", words)
+		return formatCodeList("", words)
 	}
-	var ofAnnotations, ofPolicies, ofFilters strings.Builder
+	var annotationRows, policyRows, filterRows strings.Builder
 	for _, p := range snapshot.Products() {
 		if len(p.Prefixes) > 0 {
-			fmt.Fprintf(&ofAnnotations, "| %s | %s | %s | %s | %s |\n", p.Name, code(p.Prefixes), code(slices.Concat(p.Annotations, p.Snippets)), code(p.OfServices), code(p.Warnings))
+			fmt.Fprintf(&annotationRows, "| %s | %s | %s | %s | %s |\n", p.Name, codeList(p.Prefixes), codeList(slices.Concat(p.Annotations, p.Snippets)), codeList(p.ServiceAnnotations), codeList(p.Warnings))
 		}
-		ofPolicies.WriteString(kindsRow(p.Name, p.Policies))
-		ofFilters.WriteString(kindsRow(p.Name, p.Filters))
+		policyRows.WriteString(formatKindsRow(p.Name, p.Policies))
+		filterRows.WriteString(formatKindsRow(p.Name, p.Filters))
 	}
-	return fmt.Sprintf(strings.ReplaceAll(productsText, "'", "`"), &ofAnnotations, &ofPolicies, &ofFilters)
+	return fmt.Sprintf(strings.ReplaceAll(productsTemplate, "'", "`"), &annotationRows, &policyRows, &filterRows)
 }
 
 // formatKindsRow returns a table row with the Kubernetes kinds of one product, or "" if kinds is empty.
-func kindsRow(product string, kinds []snapshot.PolicyKind) string {
+func formatKindsRow(product string, kinds []snapshot.PolicyKind) string {
 	var names []string
 	for _, k := range kinds {
 		if !slices.Contains(names, k.Kind) { // Traefik has each kind in two API groups

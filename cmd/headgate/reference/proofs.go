@@ -13,13 +13,13 @@ import (
 // Difference describes how headgate's handling of an annotation differs from ingress-nginx. The text is empty if there is no
 // difference. known is false if ingress-nginx has no such annotation.
 func Difference(annotation string) (text string, known bool) {
-	p, found := proofOf(annotation)
+	p, found := findProof(annotation)
 	return p.Difference, found && slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == annotation })
 }
 
 // findProof returns the first filter.Proof that matches an annotation. A proof is an entry of the compatibility page: it names the
 // test that covers the annotation, and any difference from ingress-nginx. Annotations that only headgate has have no proof.
-func proofOf(annotation string) (_ filter.Proof, found bool) {
+func findProof(annotation string) (_ filter.Proof, found bool) {
 	// An annotation that belongs to a request filter is looked up in that filter's proofs. All others are routing annotations.
 	proofs := routingProofs()
 	for _, kind := range all.Kinds() {
@@ -41,11 +41,11 @@ func proofOf(annotation string) (_ filter.Proof, found bool) {
 func routingProofs() (proofs []filter.Proof) {
 	// Columns: annotation names or glob patterns separated by spaces, the test that covers them, and the difference from ingress-nginx.
 	for _, row := range [][3]string{
-		{"enable-rewrite-log http2-push-preload", "TestRegistry", filter.NoEffect},
+		{"enable-rewrite-log http2-push-preload", "TestEveryAnnotationIsDocumentedAndParsesItsExample", filter.NoEffect},
 		{"preserve-trailing-slash", "TestGoldens", ""},
 		{"fastcgi-index proxy-max-temp-file-size proxy-ssl-ciphers proxy-ssl-protocols proxy-ssl-server-name proxy-ssl-verify-depth " +
-			"session-cookie-change-on-failure", "TestValues", ""},
-		{"proxy-buffers-number proxy-busy-buffers-size proxy-http-version session-cookie-conditional-samesite-none", "TestTogether", ""},
+			"session-cookie-change-on-failure", "TestValidAndInvalidValues", ""},
+		{"proxy-buffers-number proxy-busy-buffers-size proxy-http-version session-cookie-conditional-samesite-none", "TestCombinationsOfAnnotations", ""},
 		{"affinity-mode", "TestCanaries", ""},
 		{"*-source-range", "TestSourceRanges", ""},
 		{"fastcgi-params-configmap", "TestHeaderAnnotations", "A ConfigMap of another namespace must be in sharedConfigMaps."},

@@ -16,7 +16,7 @@ import (
 
 // newCommandTree returns a small command tree with one visible and one hidden command. The real tree is in package main, which cannot
 // be imported.
-func tree() *cobra.Command {
+func newCommandTree() *cobra.Command {
 	root := &cobra.Command{Use: "headgate", Long: "What it is."}
 	run := &cobra.Command{Use: "run", Short: "Run it", Long: "It runs.", Example: "  headgate run", Run: func(*cobra.Command, []string) {}}
 	run.Flags().String("config", "", "configuration `file`")
@@ -25,8 +25,8 @@ func tree() *cobra.Command {
 	return root
 }
 
-func TestPagesHoldEveryEntryOfTheirList(t *testing.T) {
-	pages := Pages(tree())
+func TestPagesListEveryKeyAnnotationMetricAndCommand(t *testing.T) {
+	pages := Pages(newCommandTree())
 	for _, k := range config.Keys() {
 		if !strings.Contains(pages["configuration.md"], "| `"+k.Name+"` |") {
 			t.Errorf("configuration.md lacks %s", k.Name)
@@ -56,13 +56,13 @@ func TestPagesHoldEveryEntryOfTheirList(t *testing.T) {
 // The commands a and b share one description of --config and only refer to it. The command run has a different help text for the flag,
 // so it keeps its own description.
 func TestCommonFlagsAreDescribedOnce(t *testing.T) {
-	root := tree()
+	root := newCommandTree()
 	for _, name := range strings.Fields("a b") {
 		cmd := &cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}}
 		cmd.Flags().String("config", "", "the usual meaning")
 		root.AddCommand(cmd)
 	}
-	cli := commandLine(root)
+	cli := renderCLIPage(root)
 	for text, want := range map[string]int{"the usual meaning": 1, "`--config`": 2, "configuration file": 1} {
 		if got := strings.Count(cli, text); got != want {
 			t.Errorf("%q appears %d times, want %d:\n%s", text, got, want, cli)
@@ -85,12 +85,12 @@ func TestDefaults(t *testing.T) {
 // Some annotations document their default as "the setting NAME (VALUE)". VALUE must be the real default of that configuration key.
 func TestDefaultsOfAnnotations(t *testing.T) {
 	setting := regexp.MustCompile(`the setting ([A-Za-z.]+) \(([^)]*)\)`)
-	same := map[string]string{"on": "true", "0": "0s"}
+	equivalentSpelling := map[string]string{"on": "true", "0": "0s"}
 	checked := 0
 	for _, a := range slices.Concat(all.Annotations(), annotations.OfService()) {
 		for _, found := range setting.FindAllStringSubmatch(a.Default, -1) {
 			want := found[2]
-			if got := defaultOf(found[1]); got != want && got != same[want] {
+			if got := defaultOf(found[1]); got != want && got != equivalentSpelling[want] {
 				t.Errorf("%s says that %s is %s by default; it is %s", a.Name, found[1], want, got)
 			}
 			checked++
@@ -101,8 +101,8 @@ func TestDefaultsOfAnnotations(t *testing.T) {
 	}
 }
 
-func TestTables(t *testing.T) {
-	for name, page := range Pages(tree()) {
+func TestTableRowsHaveAsManyCellsAsTheHeader(t *testing.T) {
+	for name, page := range Pages(newCommandTree()) {
 		columns := 0
 		for i, line := range strings.Split(page, "\n") {
 			if !strings.HasPrefix(line, "|") {
@@ -122,7 +122,7 @@ func TestTables(t *testing.T) {
 
 // `make generate` must not change a page whose sources are unchanged.
 func TestSamePagesEachTime(t *testing.T) {
-	first, second := Pages(tree()), Pages(tree())
+	first, second := Pages(newCommandTree()), Pages(newCommandTree())
 	for name := range first {
 		if first[name] != second[name] {
 			t.Errorf("%s differs from one run to the next", name)

@@ -19,18 +19,18 @@ func Applied(w io.Writer, r apply.Result) error {
 			return err
 		}
 	}
-	what := changeOf(r.Version)
+	outcome := describeVersionChange(r.Version)
 	switch {
 	case !r.Changed:
-		what = "unchanged"
+		outcome = "unchanged"
 	case r.DryRun:
-		what = "would be " + what
+		outcome = "would be " + outcome
 	}
-	_, err := fmt.Fprintf(w, "%s: %s (version %d)\n", r.Name, what, r.Version.Version)
+	_, err := fmt.Fprintf(w, "%s: %s (version %d)\n", r.Name, outcome, r.Version.Version)
 	return err
 }
 
-func changeOf(v manifeststore.Version) string {
+func describeVersionChange(v manifeststore.Version) string {
 	switch {
 	case v.Damaged:
 		return "DAMAGED"
@@ -44,12 +44,12 @@ func changeOf(v manifeststore.Version) string {
 
 // Versions prints a table of manifest versions. It is used both for the list of all manifests and for the history of one manifest.
 func Versions(w io.Writer, list []manifeststore.Version) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "NAME\tVERSION\tOBJECTS\tCHANGE\tTIME\tBY")
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "NAME\tVERSION\tOBJECTS\tCHANGE\tTIME\tBY")
 	for _, v := range list {
-		fmt.Fprintf(t, "%s\t%d\t%d\t%s\t%s\t%s\n", v.Name, v.Version, v.Objects, changeOf(v), v.Time.Format(time.RFC3339), admin.OneLine(v.By))
+		fmt.Fprintf(table, "%s\t%d\t%d\t%s\t%s\t%s\n", v.Name, v.Version, v.Objects, describeVersionChange(v), v.Time.Format(time.RFC3339), admin.OneLine(v.By))
 	}
-	return t.Flush()
+	return table.Flush()
 }
 
 // Manifest prints the objects of a manifest.

@@ -17,12 +17,12 @@ const columnGap = 2
 // Upstreams prints a table of all upstreams. An upstream is a group of backend endpoints ("peers") over which the proxy balances
 // requests. An endpoint is down if it fails its health check, and ejected if it is paused after failed requests.
 func Upstreams(w io.Writer, l backends.List) error {
-	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
-	fmt.Fprintln(t, "UPSTREAM\tENDPOINTS\tDRAINING\tDOWN\tEJECTED\tIN FLIGHT\tNOTE")
+	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	fmt.Fprintln(table, "UPSTREAM\tENDPOINTS\tDRAINING\tDOWN\tEJECTED\tIN FLIGHT\tNOTE")
 	for _, u := range l.Upstreams {
-		fmt.Fprintf(t, "%s\t%d\t%d\t%d\t%d\t%d\t%s\n", u.Upstream, u.Peers, u.Draining, u.Down, u.Ejected, u.InFlight, upstreamNote(u))
+		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%d\t%d\t%s\n", u.Upstream, u.Peers, u.Draining, u.Down, u.Ejected, u.InFlight, upstreamNote(u))
 	}
-	if err := t.Flush(); err != nil {
+	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the upstreams: %w", err)
 	}
 	return nil
@@ -37,7 +37,7 @@ func upstreamNote(u backends.Upstream) string {
 	case u.Panic:
 		return "most endpoints are down or ejected, so all of them are tried"
 	case u.Clusters != nil && u.Down < u.Peers:
-		return upstreamShares(u.Clusters)
+		return formatClusterShares(u.Clusters)
 	case u.Down >= u.Peers-u.Draining && u.Down > 0:
 		return "all are down, so all are used"
 	}
@@ -46,21 +46,21 @@ func upstreamNote(u backends.Upstream) string {
 
 // Endpoints prints a table of the endpoints of one upstream.
 func Endpoints(w io.Writer, u luapush.UpstreamPeers) error {
-	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintf(w, "%s: %s, %d endpoints, revision %d%s\n", u.Upstream, u.Algorithm, len(u.Peers), u.Revision, upstreamState(u))
 	if u.Clusters != nil {
-		fmt.Fprintln(w, "clusters:", upstreamShares(u.Clusters))
+		fmt.Fprintln(w, "clusters:", formatClusterShares(u.Clusters))
 	}
 	if len(u.Peers) > 0 {
-		fmt.Fprintln(t, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE\tLAST ERROR")
+		fmt.Fprintln(table, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE\tLAST ERROR")
 	}
 	for _, p := range u.Peers {
 		address := addressInCluster(p.Address, p.Cluster)
-		failures := choose(p.EjectedMs > 0 && p.Failures == 0, "-", fmt.Sprint(p.Failures)) // an ejection resets the count
-		fmt.Fprintf(t, "%s\t%d\t%s\t%d\t%s\t%.0f%%\t%s\n",
-			address, p.Weight, peerState(p), p.InFlight, failures, 100*p.Share, lastError(p.LastError))
+		failures := ifElse(p.EjectedMs > 0 && p.Failures == 0, "-", fmt.Sprint(p.Failures)) // an ejection resets the count
+		fmt.Fprintf(table, "%s\t%d\t%s\t%d\t%s\t%.0f%%\t%s\n",
+			address, p.Weight, peerState(p), p.InFlight, failures, 100*p.Share, formatLastError(p.LastError))
 	}
-	if err := t.Flush(); err != nil {
+	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the endpoints: %w", err)
 	}
 	return nil
@@ -87,8 +87,8 @@ func peerState(p luapush.PeerView) string {
 		words = append(words, "down")
 	}
 	if p.EjectedMs > 0 {
-		left := time.Duration(p.EjectedMs) * time.Millisecond
-		words = append(words, fmt.Sprintf("ejected for %s (%d so far)", left.Round(time.Second/10), p.Ejections))
+		remaining := time.Duration(p.EjectedMs) * time.Millisecond
+		words = append(words, fmt.Sprintf("ejected for %s (%d so far)", remaining.Round(time.Second/10), p.Ejections))
 	}
 	if len(words) == 0 {
 		return "up"

@@ -13,7 +13,7 @@ import (
 
 // The test prints the table of all upstreams (backends), the endpoints of one upstream in various states, and an upstream without
 // endpoints.
-func TestPeers(t *testing.T) {
+func TestUpstreamAndEndpointTables(t *testing.T) {
 	var out bytes.Buffer
 	if err := Upstreams(&out, backends.List{Revision: 5, Upstreams: []backends.Upstream{
 		{Upstream: "a/b/80"}, {Upstream: "shop/web/80", Peers: 12, Ejected: 7, InFlight: 3, Panic: true},

@@ -15,35 +15,35 @@ import (
 
 // Certificates prints a table of TLS certificates, followed by their problems and notes. A row shows at most two host names.
 func Certificates(w io.Writer, list []certificates.Certificate) error {
-	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
-	minute := func(t time.Time) string {
+	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	formatTime := func(t time.Time) string {
 		if t.IsZero() {
 			return "-"
 		}
 		return t.UTC().Format("2006-01-02 15:04")
 	}
-	fmt.Fprintln(t, "NAMES\tFROM\tISSUER\tEXPIRES (UTC)\tNEXT ORDER")
+	fmt.Fprintln(table, "NAMES\tFROM\tISSUER\tEXPIRES (UTC)\tNEXT ORDER")
 	var notes []string
 	for _, c := range list {
 		names := cmp.Or(strings.Join(c.Names[:min(len(c.Names), 2)], ", "), "-")
-		from := "Secret " + c.ID
-		next := "-"
+		origin := "Secret " + c.ID
+		nextOrder := "-"
 		if c.NameCount > 2 {
 			names += fmt.Sprintf(" and %d more", c.NameCount-2)
 		}
 		if c.ID == certificates.Generated {
-			from = "generated"
+			origin = "generated"
 		}
 		// This ID marks a certificate that headgate obtained itself. If ACME still manages it, the next block overrides the origin.
 		if strings.HasPrefix(c.ID, claim.IssuedNamespace+"/") {
-			from = "stored, not renewed"
+			origin = "stored, not renewed"
 		}
 		if a := c.ACME; a != nil {
 			names = a.Name
-			from = "ACME, " + a.State
-			next = minute(a.NextOrder)
+			origin = "ACME, " + a.State
+			nextOrder = formatTime(a.NextOrder)
 			if a.Imported {
-				from = "imported, " + a.State
+				origin = "imported, " + a.State
 			}
 			if note := cmp.Or(a.Error, a.Note); note != "" {
 				notes = append(notes, a.Name+": "+note)
@@ -52,13 +52,13 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 		for _, p := range c.Problems {
 			notes = append(notes, p.Line())
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", admin.OneLine(names), from, admin.OneLine(cmp.Or(c.Issuer, "-")), minute(c.NotAfter), next)
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", admin.OneLine(names), origin, admin.OneLine(cmp.Or(c.Issuer, "-")), formatTime(c.NotAfter), nextOrder)
 	}
 	for _, note := range notes {
 		// Replace control characters with spaces, so that a note cannot break the layout or send escape sequences to the terminal.
-		fmt.Fprintf(t, "\n%s\n", strings.Map(func(r rune) rune { return max(r, ' ') }, note))
+		fmt.Fprintf(table, "\n%s\n", strings.Map(func(r rune) rune { return max(r, ' ') }, note))
 	}
-	if err := t.Flush(); err != nil {
+	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the certificates: %w", err)
 	}
 	return nil

@@ -48,15 +48,15 @@ func Imports(w io.Writer, report ImportReport) error {
 			warned[warning] = true
 		}
 	}
-	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	if rows.Len() > 0 {
-		fmt.Fprintf(t, "NAME\tRESULT\tEXPIRES\tNOTE\n%s", &rows)
+		fmt.Fprintf(table, "NAME\tRESULT\tEXPIRES\tNOTE\n%s", &rows)
 		if notes.Len() > 0 {
-			fmt.Fprintln(t)
+			fmt.Fprintln(table)
 		}
 	}
-	fmt.Fprint(t, &notes)
-	if err := t.Flush(); err != nil {
+	fmt.Fprint(table, &notes)
+	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the result of the import: %w", err)
 	}
 	return nil

@@ -10,19 +10,19 @@ import (
 
 // Checks prints the report of `headgate check` or `headgate doctor`: one line for each check, any suggested fix below it, and the
 // totals. Failures are marked in capitals so that they stand out.
-func Checks(w io.Writer, r doctor.Report) error {
+func Checks(w io.Writer, report doctor.Report) error {
 	var b strings.Builder
-	for _, l := range r.Lines {
-		word := string(l.Verdict)
-		if l.Verdict == doctor.Fail {
-			word = "FAIL"
+	for _, check := range report.Lines {
+		verdict := string(check.Verdict)
+		if check.Verdict == doctor.Fail {
+			verdict = "FAIL"
 		}
-		fmt.Fprintf(&b, "%-4s  %-10s  %s\n", word, l.Area, l.Message)
-		if l.Fix != "" {
-			fmt.Fprintf(&b, "%-4s  %-10s  -> %s\n", "", "", l.Fix)
+		fmt.Fprintf(&b, "%-4s  %-10s  %s\n", verdict, check.Area, check.Message)
+		if check.Fix != "" {
+			fmt.Fprintf(&b, "%-4s  %-10s  -> %s\n", "", "", check.Fix)
 		}
 	}
-	fmt.Fprintf(&b, "\nok: %d, warnings: %d, failed: %d\n", r.Count(doctor.OK), r.Count(doctor.Warn), r.Count(doctor.Fail))
+	fmt.Fprintf(&b, "\nok: %d, warnings: %d, failed: %d\n", report.Count(doctor.OK), report.Count(doctor.Warn), report.Count(doctor.Fail))
 	if _, err := io.WriteString(w, b.String()); err != nil {
 		return fmt.Errorf("write the report: %w", err)
 	}

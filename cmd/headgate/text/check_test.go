@@ -10,7 +10,7 @@ import (
 )
 
 // The report of `headgate doctor` shows a failure in capitals, each fix below its check, and the totals at the end.
-func TestChecks(t *testing.T) {
+func TestChecksPrintsVerdictsFixesAndTotals(t *testing.T) {
 	lines := []doctor.Line{
 		{Area: "proxy", Verdict: doctor.OK, Message: "fine"},
 		{Area: "proxy", Verdict: doctor.Fail, Message: "first; second  [31m", Fix: "apt-get install x"},

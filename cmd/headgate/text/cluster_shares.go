@@ -9,7 +9,7 @@ import (
 
 // formatClusterShares describes how the traffic of one backend is split between Kubernetes clusters, for example "blue 100%, green 0%
 // (no endpoints)".
-func upstreamShares(shares []luapush.ClusterShare) string {
+func formatClusterShares(shares []luapush.ClusterShare) string {
 	var parts []string
 	for _, s := range shares {
 		part := fmt.Sprintf("%s %.3g%%", s.Name, s.Percent)

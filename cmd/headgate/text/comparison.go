@@ -12,49 +12,49 @@ import (
 )
 
 // maxPrintedObjects is the maximum number of Kubernetes objects that are listed, each with an example request, for one difference.
-const shownObjects = 10
+const maxPrintedObjects = 10
 
 // Comparison prints the report of `headgate compare`, which sends the same requests to an old gateway and to its replacement. The
 // differences between the responses come first, and the totals last.
-func Comparison(w io.Writer, r compare.Report) error {
-	p := &page{labelWidth: 9, control: ' '}
-	for _, d := range r.Differences {
-		p.line("differs", "%s (requests: %d, objects: %d)", d.Title(), d.Requests, len(d.Objects))
-		for _, o := range d.Objects[:min(len(d.Objects), shownObjects)] {
-			p.line("", "%s: %s%s", o.Name, o.Examples[0].Request, choose(o.Requests > 1, fmt.Sprintf(", and %d more", o.Requests-1), ""))
-			p.line("", "  old  %s", o.Examples[0].Old)
-			p.line("", "  new  %s", o.Examples[0].New)
+func Comparison(w io.Writer, report compare.Report) error {
+	p := &page{labelWidth: 9, controlReplacement: ' '}
+	for _, difference := range report.Differences {
+		p.addLine("differs", "%s (requests: %d, objects: %d)", difference.Title(), difference.Requests, len(difference.Objects))
+		for _, object := range difference.Objects[:min(len(difference.Objects), maxPrintedObjects)] {
+			p.addLine("", "%s: %s%s", object.Name, object.Examples[0].Request, ifElse(object.Requests > 1, fmt.Sprintf(", and %d more", object.Requests-1), ""))
+			p.addLine("", "  old  %s", object.Examples[0].Old)
+			p.addLine("", "  new  %s", object.Examples[0].New)
 		}
-		if rest := len(d.Objects) - shownObjects; rest > 0 {
-			p.line("", "more objects: %d; -o json lists them", rest)
+		if rest := len(difference.Objects) - maxPrintedObjects; rest > 0 {
+			p.addLine("", "more objects: %d; -o json lists them", rest)
 		}
-		p.line("", "")
+		p.addLine("", "")
 	}
-	if len(r.Noise) > 0 {
-		p.line("noise", "not compared where the old gateway's own answers vary: %s", tally(r.Noise))
+	if len(report.Noise) > 0 {
+		p.addLine("noise", "not compared where the old gateway's own answers vary: %s", formatCounts(report.Noise))
 	}
-	if len(r.Ignored) > 0 {
-		p.line("ignored", "%s", tally(r.Ignored))
+	if len(report.Ignored) > 0 {
+		p.addLine("ignored", "%s", formatCounts(report.Ignored))
 	}
-	for _, note := range r.Notes {
-		p.line("note", "%s", note)
+	for _, note := range report.Notes {
+		p.addLine("note", "%s", note)
 	}
-	if r.Unselected > 0 {
-		p.line("skipped", "responses that did not depend on the cluster, such as redirects, refusals and cached pages: %d", r.Unselected)
+	if report.Unselected > 0 {
+		p.addLine("skipped", "responses that did not depend on the cluster, such as redirects, refusals and cached pages: %d", report.Unselected)
 	}
-	if len(r.Untested) > 0 {
-		p.line("untested", "%s; for a Gateway or class with its own address, repeat with --new ADDRESS", strings.Join(r.Untested, ", "))
+	if len(report.Untested) > 0 {
+		p.addLine("untested", "%s; for a Gateway or class with its own address, repeat with --new ADDRESS", strings.Join(report.Untested, ", "))
 	}
-	if r.Alike > 0 {
-		p.line("alike", "with status %s", tally(r.Statuses))
+	if report.Alike > 0 {
+		p.addLine("alike", "with status %s", formatCounts(report.Statuses))
 	}
-	p.line("requests", "%d: %d alike, %d different%s", r.Requests, r.Alike, r.Different,
-		choose(r.Unanswered > 0, fmt.Sprintf(", %d answered by neither gateway", r.Unanswered), ""))
-	return p.write(w)
+	p.addLine("requests", "%d: %d alike, %d different%s", report.Requests, report.Alike, report.Different,
+		ifElse(report.Unanswered > 0, fmt.Sprintf(", %d answered by neither gateway", report.Unanswered), ""))
+	return p.writeTo(w)
 }
 
 // formatCounts lists each key with its count, sorted by key, for example "200 (12), 404 (3)".
-func tally[K int | string](counts map[K]int) string {
+func formatCounts[K int | string](counts map[K]int) string {
 	var parts []string
 	for _, key := range slices.Sorted(maps.Keys(counts)) {
 		parts = append(parts, fmt.Sprintf("%v (%d)", key, counts[key]))
@@ -68,28 +68,28 @@ type Bar struct {
 	// Overwrite redraws a single line, which suits a terminal. Otherwise a new line is printed at every 10% of progress.
 	Overwrite bool
 
-	tenths int // the progress, in tenths, at which the next line is printed
+	nextTenth int // the progress, in tenths, at which the next line is printed
 }
 
 // Show draws the bar, and estimates the time that is left.
 func (b *Bar) Show(done, total int, elapsed time.Duration) {
 	const width = 30
-	begin := eraseLine
-	end := ""
+	prefix := eraseLine
+	suffix := ""
 	if !b.Overwrite {
-		if done*10/total < b.tenths {
+		if done*10/total < b.nextTenth {
 			return
 		}
-		begin = ""
-		end = "\n"
-		b.tenths = done*10/total + 1
+		prefix = ""
+		suffix = "\n"
+		b.nextTenth = done*10/total + 1
 	}
-	left := ""
+	timeLeft := ""
 	if done > 0 && done < total {
-		left = fmt.Sprintf(", %s left", (elapsed / time.Duration(done) * time.Duration(total-done)).Round(time.Second))
+		timeLeft = fmt.Sprintf(", %s left", (elapsed / time.Duration(done) * time.Duration(total-done)).Round(time.Second))
 	}
 	// A failure to draw the bar must not stop the work.
-	_, _ = fmt.Fprintf(b.W, "%s[%-*s] %d of %d%s%s", begin, width, strings.Repeat("=", done*width/total), done, total, left, end)
+	_, _ = fmt.Fprintf(b.W, "%s[%-*s] %d of %d%s%s", prefix, width, strings.Repeat("=", done*width/total), done, total, timeLeft, suffix)
 }
 
 // End removes the bar from a terminal.

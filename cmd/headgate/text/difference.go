@@ -10,50 +10,50 @@ import (
 
 // Difference prints how a proposed change would affect the proxy. Changes that need a reload of nginx come first, because they are the
 // most disruptive. "Pushes" follow: these are changes that the running proxy applies without a reload.
-func Difference(w io.Writer, r diffreport.Report) error {
+func Difference(w io.Writer, report diffreport.Report) error {
 	var b strings.Builder
 	sign := map[diffreport.Action]string{diffreport.Add: "+", diffreport.Edit: "~", diffreport.Remove: "-"}
-	for _, reload := range r.Reloads {
+	for _, reload := range report.Reloads {
 		fmt.Fprintf(&b, "reload for %s", reload.Reason)
 		if reload.Detail != "" {
 			fmt.Fprintf(&b, ": %s", reload.Detail)
 		}
 		b.WriteString("\n")
 	}
-	for _, change := range r.Pushes {
+	for _, change := range report.Pushes {
 		fmt.Fprintf(&b, "%s %s %s\n", sign[change.Action], change.Kind, change.Name)
 		for _, detail := range change.Details {
 			fmt.Fprintf(&b, "    %s\n", detail)
 		}
 	}
-	for _, p := range r.Problems.New {
+	for _, p := range report.Problems.New {
 		fmt.Fprintf(&b, "new %s\n", p.Line())
 	}
-	for _, p := range r.Problems.Gone {
+	for _, p := range report.Problems.Gone {
 		fmt.Fprintf(&b, "gone %s\n", p.Line())
 	}
-	for _, note := range r.Notes {
+	for _, note := range report.Notes {
 		fmt.Fprintf(&b, "note: %s\n", note)
 	}
-	b.WriteString(differenceSummary(r) + "\n")
+	b.WriteString(differenceSummary(report) + "\n")
 	if _, err := io.WriteString(w, b.String()); err != nil {
 		return fmt.Errorf("write the difference: %w", err)
 	}
 	return nil
 }
 
-func differenceSummary(r diffreport.Report) string {
-	if r.Empty() {
-		return fmt.Sprintf("nothing would change at revision %d", r.Revision)
+func differenceSummary(report diffreport.Report) string {
+	if report.Empty() {
+		return fmt.Sprintf("nothing would change at revision %d", report.Revision)
 	}
 	count := map[diffreport.Action]int{}
-	for _, change := range r.Pushes {
+	for _, change := range report.Pushes {
 		count[change.Action]++
 	}
 	reload := "no reload"
-	if len(r.Reloads) > 0 {
+	if len(report.Reloads) > 0 {
 		reload = "one reload"
 	}
 	return fmt.Sprintf("objects: %d to add, %d to change, %d to remove; %s; problems: %d new, %d gone",
-		count[diffreport.Add], count[diffreport.Edit], count[diffreport.Remove], reload, len(r.Problems.New), len(r.Problems.Gone))
+		count[diffreport.Add], count[diffreport.Edit], count[diffreport.Remove], reload, len(report.Problems.New), len(report.Problems.Gone))
 }

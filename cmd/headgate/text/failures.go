@@ -13,20 +13,20 @@ import (
 const maxFailureRows = 10
 
 // printFailures prints why requests have failed in the last five minutes, with advice for each reason.
-func (p *page) failures(list []failure.Summary) {
+func (p *page) printFailures(list []failure.Summary) {
 	for i, s := range list {
 		if i == maxFailureRows {
-			p.line("", "and %d more; add -o json to see them", len(list)-i)
+			p.addLine("", "and %d more; add -o json to see them", len(list)-i)
 			break
 		}
-		p.line(onlyFirst(i, "failures"), "%s: %d in 5 minutes, last at %s UTC, for %s",
-			s.Reason, s.Recent, s.Last.UTC().Format(time.TimeOnly), failedRoute(s))
-		p.line("", "  %s. %s", s.Explanation, s.Advice)
+		p.addLine(labelIfFirst(i, "failures"), "%s: %d in 5 minutes, last at %s UTC, for %s",
+			s.Reason, s.Recent, s.Last.UTC().Format(time.TimeOnly), describeFailedRoute(s))
+		p.addLine("", "  %s. %s", s.Explanation, s.Advice)
 	}
 }
 
 // describeFailedRoute names the route on which the requests failed, for example "shop.example.com (Ingress shop/web)".
-func failedRoute(s failure.Summary) string {
+func describeFailedRoute(s failure.Summary) string {
 	if s.Object == "" {
 		return cmp.Or(s.Host, "requests without a route")
 	}
@@ -34,17 +34,17 @@ func failedRoute(s failure.Summary) string {
 }
 
 // printFailures prints the recent failures as a compact table for `headgate top`.
-func (v TopView) failures(w io.Writer, list []failure.Summary) {
+func (v TopView) printFailures(w io.Writer, list []failure.Summary) {
 	if len(list) == 0 {
 		return
 	}
 	fmt.Fprintln(w, "\nFAILED IN 5 MIN\tREASON\tROUTE")
-	for _, s := range list[:v.rows(len(list))] {
-		fmt.Fprintf(w, "%d\t%s\t%s\n", s.Recent, admin.OneLine(string(s.Reason)), admin.OneLine(failedRoute(s)))
+	for _, s := range list[:v.limitRows(len(list))] {
+		fmt.Fprintf(w, "%d\t%s\t%s\n", s.Recent, admin.OneLine(string(s.Reason)), admin.OneLine(describeFailedRoute(s)))
 	}
 }
 
-func lastError(e *failure.EndpointError) string {
+func formatLastError(e *failure.EndpointError) string {
 	if e == nil {
 		return "-"
 	}

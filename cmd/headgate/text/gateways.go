@@ -13,25 +13,25 @@ import (
 )
 
 // Gateways prints the output of `headgate gateways`: for each Gateway API Gateway, a table of its listeners and a table of its routes.
-func Gateways(w io.Writer, l gateways.List) error {
-	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
-	if len(l.Gateways) == 0 {
-		fmt.Fprintln(t, "no Gateways: each needs a GatewayClass whose controllerName is among controllerNames; headgate status shows problems")
+func Gateways(w io.Writer, list gateways.List) error {
+	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	if len(list.Gateways) == 0 {
+		fmt.Fprintln(table, "no Gateways: each needs a GatewayClass whose controllerName is among controllerNames; headgate status shows problems")
 	}
-	for i := range l.Gateways {
+	for i := range list.Gateways {
 		if i > 0 {
-			fmt.Fprintln(t)
+			fmt.Fprintln(table)
 		}
-		printGateway(t, &l.Gateways[i])
+		printGateway(table, &list.Gateways[i])
 	}
-	if err := t.Flush(); err != nil {
+	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the Gateways: %w", err)
 	}
 	return nil
 }
 
 func printGateway(w io.Writer, g *gateways.Gateway) {
-	row := func(cells ...string) {
+	printRow := func(cells ...string) {
 		for i := range cells {
 			cells[i] = admin.OneLine(cells[i])
 		}
@@ -39,41 +39,41 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 	}
 	fmt.Fprintln(w, admin.OneLine(fmt.Sprintf("Gateway %s, class %s: %s", withOrigin(g.Name, g.Origin), g.Class, stateWithReasons(g.Verdict))))
 	if g.OnHosts {
-		row("on the addresses of the edge hosts")
+		printRow("on the addresses of the edge hosts")
 	}
 	for _, a := range g.Addresses {
-		row("address " + a.Value + choose(a.Refused == "", "", " is not used: "+a.Refused))
+		printRow("address " + a.Value + ifElse(a.Refused == "", "", " is not used: "+a.Refused))
 	}
 	for _, set := range g.ListenerSets {
 		if set.State == gateways.NotServing {
-			row("ListenerSet " + set.Name + ": " + stateWithReasons(set.Verdict))
+			printRow("ListenerSet " + set.Name + ": " + stateWithReasons(set.Verdict))
 		}
 	}
 	for _, policy := range g.Policies {
 		if policy.State != gateways.Serving {
-			row("BackendTLSPolicy " + policy.Name + ": " + stateWithReasons(policy.Verdict))
+			printRow("BackendTLSPolicy " + policy.Name + ": " + stateWithReasons(policy.Verdict))
 		}
 	}
 	fmt.Fprintln(w)
-	row("LISTENER", "PORT", "HOSTNAME", "ROUTES", "STATE")
+	printRow("LISTENER", "PORT", "HOSTNAME", "ROUTES", "STATE")
 	for _, l := range g.Listeners {
-		row(withOrigin(l.Name, l.ListenerSet), fmt.Sprintf("%d/%s", l.Port, l.Protocol), cmp.Or(l.Hostname, "-"), fmt.Sprint(l.AttachedRoutes), stateWithReasons(l.Verdict))
+		printRow(withOrigin(l.Name, l.ListenerSet), fmt.Sprintf("%d/%s", l.Port, l.Protocol), cmp.Or(l.Hostname, "-"), fmt.Sprint(l.AttachedRoutes), stateWithReasons(l.Verdict))
 	}
 	if g.RouteCount == 0 {
 		return
 	}
 	fmt.Fprintln(w)
-	row("ROUTE", "LISTENERS", "STATE")
+	printRow("ROUTE", "LISTENERS", "STATE")
 	for _, r := range g.Routes {
-		row(r.Kind+" "+withOrigin(r.Name, r.Origin), cmp.Or(strings.Join(r.Listeners, ", "), "-"), stateWithReasons(r.Verdict))
+		printRow(r.Kind+" "+withOrigin(r.Name, r.Origin), cmp.Or(strings.Join(r.Listeners, ", "), "-"), stateWithReasons(r.Verdict))
 	}
 	if more := g.RouteCount - len(g.Routes); more > 0 {
-		row(fmt.Sprintf("and %d more: headgate gateways %s", more, g.Name))
+		printRow(fmt.Sprintf("and %d more: headgate gateways %s", more, g.Name))
 	}
 }
 
 // withOrigin returns "name (origin)", or only the name if origin is empty. The origin says where an object was defined.
-func withOrigin(name, origin string) string { return name + choose(origin == "", "", " ("+origin+")") }
+func withOrigin(name, origin string) string { return name + ifElse(origin == "", "", " ("+origin+")") }
 
 // stateWithReasons returns the state of an object followed by the messages of its status conditions. It drops duplicate messages,
 // because one fault often makes several conditions false.

@@ -11,16 +11,16 @@ import (
 )
 
 // The test runs with synctest's fake clock, so that the age of the problem is exactly 0s.
-func TestGossipStatus(t *testing.T) { synctest.Test(t, gossipStatus) }
+func TestGossipStatus(t *testing.T) { synctest.Test(t, testGossipStatus) }
 
 // testGossipStatus prints a status with every kind of line: a reason why the host must not serve (Clash), a peer with a wrong key, a
 // member, and the keys of an unfinished rotation.
-func gossipStatus(t *testing.T) {
-	s := gossip.Status{Host: "a", Keys: []string{"11111111", "22222222"}, Retired: []gossip.RetiredKeyID{{ID: "33333333", At: time.Unix(0, 0)}},
+func testGossipStatus(t *testing.T) {
+	status := gossip.Status{Host: "a", Keys: []string{"11111111", "22222222"}, Retired: []gossip.RetiredKeyID{{ID: "33333333", At: time.Unix(0, 0)}},
 		Members: []gossip.Member{{Name: "b", Address: netip.MustParseAddrPort("10.0.0.2:7946")}},
 		Clash:   "an older one", Conditions: []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.3", Message: "another key", Since: time.Now()}}}
 	var out strings.Builder
-	if err := GossipStatus(&out, s); err != nil {
+	if err := GossipStatus(&out, status); err != nil {
 		t.Fatal(err)
 	}
 	want := `REFUSED     an older one
@@ -31,16 +31,16 @@ key         11111111 in use
 key         22222222 accepted: the rotation is not finished
 key         33333333 retired at 1970-01-01T00:00:00Z
 `
-	if out.String() != want || !s.Degraded() {
+	if out.String() != want || !status.Degraded() {
 		t.Errorf("printed\n%s\nwant\n%s", out.String(), want)
 	}
 }
 
 // Host b could not store the new gossip key, so the output must mark that host and say that the old key is still accepted.
-func TestRotation(t *testing.T) {
+func TestRotationReportsHostWithoutNewKey(t *testing.T) {
 	r := gossip.Rotation{Old: "1", New: "2", Used: true, Hosts: []gossip.Outcome{{Host: "a", OK: true, Message: "done"}, {Host: "b", Message: "add: write the keyring"}}}
 	want := "ok       a: done\nMISSING  b: add: write the keyring\nthe key 2 is in use, and 1 is still accepted"
-	if got := printed(t, Rotation, r); !strings.HasPrefix(got, want) {
+	if got := printToString(t, Rotation, r); !strings.HasPrefix(got, want) {
 		t.Errorf("printed\n%s\nwant\n%s", got, want)
 	}
 }

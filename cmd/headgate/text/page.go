@@ -14,16 +14,16 @@ type page struct {
 	labelWidth int
 	// controlReplacement is printed in place of each control character. This keeps text from a client or another host from forging lines
 	// or sending escape sequences to the terminal.
-	control rune
+	controlReplacement rune
 }
 
 // addLine appends one line. Pass an empty label to continue the previous entry.
-func (p *page) line(label, format string, args ...any) {
-	text := textfile.Printable(fmt.Sprintf(format, args...), p.control)
+func (p *page) addLine(label, format string, args ...any) {
+	text := textfile.Printable(fmt.Sprintf(format, args...), p.controlReplacement)
 	p.text.WriteString(strings.TrimRight(fmt.Sprintf("%-*s %s", p.labelWidth, label, text), " ") + "\n")
 }
 
-func (p *page) write(w io.Writer) error {
+func (p *page) writeTo(w io.Writer) error {
 	_, err := io.WriteString(w, p.text.String())
 	return err
 }

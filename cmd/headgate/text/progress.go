@@ -14,49 +14,49 @@ type Progress struct {
 	// Overwrite redraws a single line, which suits a terminal. Otherwise each new count is printed on its own line.
 	Overwrite bool
 
-	last int // 0 until a count has been shown
+	lastShown int // 0 until a count has been shown
 }
 
 const (
 	// pollInterval is how often the open connections are counted.
-	countPeriod = 500 * time.Millisecond
+	pollInterval = 500 * time.Millisecond
 	// eraseLine moves the cursor to the start of the line and erases the line (an ECMA-48 escape sequence).
 	eraseLine = "\r\x1b[K"
 )
 
 // Wait polls count and shows the result until it is zero or ctx is done. It returns the last count. A cancelled or expired ctx is not
 // an error.
-func (p *Progress) Wait(ctx context.Context, count func() (int, error)) (left int, err error) {
-	ticker := time.NewTicker(countPeriod)
+func (p *Progress) Wait(ctx context.Context, count func() (int, error)) (remaining int, err error) {
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	for {
-		if left, err = count(); err != nil || left == 0 {
-			return left, err
+		if remaining, err = count(); err != nil || remaining == 0 {
+			return remaining, err
 		}
-		p.show(left)
+		p.show(remaining)
 		select {
 		case <-ctx.Done():
-			return left, nil
+			return remaining, nil
 		case <-ticker.C:
 		}
 	}
 }
 
 func (p *Progress) show(open int) {
-	if open == p.last {
+	if open == p.lastShown {
 		return
 	}
-	p.last = open
-	begin := ""
-	end := "\n"
+	p.lastShown = open
+	prefix := ""
+	suffix := "\n"
 	if p.Overwrite {
-		begin = eraseLine
-		end = ""
+		prefix = eraseLine
+		suffix = ""
 	}
-	_, _ = fmt.Fprintf(p.W, "%s%s to the VIPs open%s", begin, connections(open), end) // if W is broken, End reports the error
+	_, _ = fmt.Fprintf(p.W, "%s%s to the VIPs open%s", prefix, formatConnectionCount(open), suffix) // if W is broken, End reports the error
 }
 
-func connections(n int) string {
+func formatConnectionCount(n int) string {
 	if n == 1 {
 		return "1 connection"
 	}
@@ -65,11 +65,11 @@ func connections(n int) string {
 
 // End prints the final message. On a terminal, the message replaces the count.
 func (p *Progress) End(format string, args ...any) error {
-	begin := ""
-	if p.Overwrite && p.last > 0 {
-		begin = eraseLine
+	prefix := ""
+	if p.Overwrite && p.lastShown > 0 {
+		prefix = eraseLine
 	}
-	if _, err := fmt.Fprintf(p.W, begin+format+"\n", args...); err != nil {
+	if _, err := fmt.Fprintf(p.W, prefix+format+"\n", args...); err != nil {
 		return fmt.Errorf("print: %w", err)
 	}
 	return nil

@@ -11,11 +11,11 @@ import (
 )
 
 // fakeCounter returns a connection counter that yields the given numbers in order, and then keeps repeating the last number.
-func counts(list ...int) func() (int, error) {
-	n := 0
+func fakeCounter(list ...int) func() (int, error) {
+	calls := 0
 	return func() (int, error) {
-		n++
-		return list[min(n, len(list))-1], nil
+		calls++
+		return list[min(calls, len(list))-1], nil
 	}
 }
 
@@ -25,11 +25,11 @@ func TestProgressWaitsUntilNothingIsLeft(t *testing.T) {
 		var out bytes.Buffer
 		start := time.Now()
 		p := Progress{W: &out}
-		left, err := p.Wait(t.Context(), counts(3, 3, 1, 0))
+		left, err := p.Wait(t.Context(), fakeCounter(3, 3, 1, 0))
 		if err := errors.Join(err, p.End("no connection is open")); err != nil || left != 0 {
 			t.Fatal(left, err)
 		}
-		if took := time.Since(start); took != 3*countPeriod {
+		if took := time.Since(start); took != 3*pollInterval {
 			t.Errorf("Wait took %s, want three poll intervals", took)
 		}
 		if want := "3 connections to the VIPs open\n1 connection to the VIPs open\nno connection is open\n"; out.String() != want {
@@ -40,14 +40,14 @@ func TestProgressWaitsUntilNothingIsLeft(t *testing.T) {
 
 // If connections stay open, Wait returns the last count at the deadline, and the final message replaces the progress line. If counting
 // fails, Wait returns the error.
-func TestProgressEnds(t *testing.T) {
+func TestProgressStopsOnTimeoutOrError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		start := time.Now()
 		p := Progress{W: &out, Overwrite: true}
-		left, err := p.Wait(ctx, counts(9, 7))
+		left, err := p.Wait(ctx, fakeCounter(9, 7))
 		if err := errors.Join(err, p.End("%d left", left)); err != nil || left != 7 || time.Since(start) != time.Minute {
 			t.Errorf("got %d connections and error %v after %s, want 7 after one minute", left, err, time.Since(start))
 		}
@@ -55,9 +55,9 @@ func TestProgressEnds(t *testing.T) {
 			t.Errorf("got %q, want one line that ends with the final message", got)
 		}
 	})
-	broken := errors.New("no /proc")
+	countErr := errors.New("no /proc")
 	p := Progress{W: &bytes.Buffer{}}
-	if _, err := p.Wait(t.Context(), func() (int, error) { return 0, broken }); !errors.Is(err, broken) {
+	if _, err := p.Wait(t.Context(), func() (int, error) { return 0, countErr }); !errors.Is(err, countErr) {
 		t.Error(err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // `headgate reach` shows how the gateway reaches the pods on each Kubernetes node. When the report is limited to the Service shop/web,
 // the output must leave out shop/web2 and the node n3, which only shop/web2 uses.
 func TestReachOfOneService(t *testing.T) {
-	const answer = `{"mode": "auto", "nodes": [
+	const reportJSON = `{"mode": "auto", "nodes": [
 		{"node": "n1", "family": "IPv4", "way": "route", "state": "up", "why": "pods answer",
 		 "routes": [{"route": {"to": "10.244.1.0/24", "via": "10.0.0.11", "interface": "eth0", "source": "10.0.0.2"}}],
 		 "probes": [{"target": "10.244.1.2:80", "outcome": "connected"}]},
@@ -34,7 +34,7 @@ shop/web/80  auto  10.9.0.1:80    -     direct  not probed
 shop/web/80  auto  -              n2    none    its pods are left out
 `
 	var r reach.Report
-	if err := json.Unmarshal([]byte(answer), &r); err != nil {
+	if err := json.Unmarshal([]byte(reportJSON), &r); err != nil {
 		t.Fatal(err)
 	}
 	var got strings.Builder

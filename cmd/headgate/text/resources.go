@@ -25,7 +25,7 @@ func fullestOfEachKind(resources []admin.Resource) (fullest []admin.Resource) {
 
 // printResources prints the resources section of `headgate status`: the fullest resource of each kind, and every other resource that
 // is running out.
-func (p *statusPage) resources(s admin.Status) {
+func (p *statusPage) printResources(s admin.Status) {
 	label := "resources"
 	for _, fullest := range fullestOfEachKind(s.Resources) {
 		for _, r := range s.Resources {
@@ -33,9 +33,9 @@ func (p *statusPage) resources(s admin.Status) {
 			case r.Kind != fullest.Kind:
 				continue
 			case r.State != admin.ResourceOK:
-				p.line(label, "%s %s", strings.ToUpper(string(r.State)), r.String())
+				p.addLine(label, "%s %s", strings.ToUpper(string(r.State)), r.String())
 			case r.Name == fullest.Name:
-				p.line(label, "%s", r.String())
+				p.addLine(label, "%s", r.String())
 			default:
 				continue
 			}
@@ -43,14 +43,14 @@ func (p *statusPage) resources(s admin.Status) {
 		}
 	}
 	if s.Proxy.DroppedLogLines > 0 {
-		p.line("logs", "nginx has dropped %d lines since it started; check the journal and the reader of the access log",
+		p.addLine("logs", "nginx has dropped %d lines since it started; check the journal and the reader of the access log",
 			s.Proxy.DroppedLogLines)
 	}
 }
 
 // printResources prints the resources section of `headgate top`: one line with the three fullest kinds, and a line for each resource
 // that is low. Exhausted resources get no line here, because the section above already lists them as needing attention.
-func (v TopView) resources(w io.Writer, resources []admin.Resource) {
+func (v TopView) printResources(w io.Writer, resources []admin.Resource) {
 	const kindsShown = 3
 	fullest := fullestOfEachKind(resources)
 	slices.SortStableFunc(fullest, func(a, b admin.Resource) int { return int(b.Percent() - a.Percent()) })
@@ -62,7 +62,7 @@ func (v TopView) resources(w io.Writer, resources []admin.Resource) {
 		fmt.Fprintf(w, "Fullest resources: %s\n", strings.Join(parts, ", "))
 	}
 	low := slices.DeleteFunc(slices.Clone(resources), func(r admin.Resource) bool { return r.State != admin.ResourceLow })
-	for _, r := range low[:v.rows(len(low))] {
+	for _, r := range low[:v.limitRows(len(low))] {
 		fmt.Fprintf(w, "LOW %s\n", r)
 	}
 }

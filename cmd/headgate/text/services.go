@@ -12,17 +12,17 @@ import (
 
 // Services prints the output of `headgate services`: a table of the TCP and UDP ports that the gateway forwards, and a table of the
 // pools from which their IP addresses are allocated.
-func Services(w io.Writer, l services.List) error {
-	t := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
-	if len(l.Services) == 0 {
-		fmt.Fprintln(t, "no TCP or UDP services: see loadBalancer and compat.ingressNginx in the configuration")
+func Services(w io.Writer, list services.List) error {
+	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
+	if len(list.Services) == 0 {
+		fmt.Fprintln(table, "no TCP or UDP services: see loadBalancer and compat.ingressNginx in the configuration")
 	} else {
-		fmt.Fprintln(t, "SERVICE\tADDRESS\tPORT\tPODS\tMETHOD\tOPEN\tTOTAL\tSTATE")
+		fmt.Fprintln(table, "SERVICE\tADDRESS\tPORT\tPODS\tMETHOD\tOPEN\tTOTAL\tSTATE")
 	}
-	for _, s := range l.Services {
+	for _, s := range list.Services {
 		name := s.Namespace + "/" + s.Name
-		port := "-\t-\t-"     // PORT, PODS and METHOD
-		connections := "-\t-" // OPEN and TOTAL
+		portColumns := "-\t-\t-"    // PORT, PODS and METHOD
+		connectionColumns := "-\t-" // OPEN and TOTAL
 		// If the port does not come from a plain Service, add a hint to the name: the kind of object, the TLS server name or the backend.
 		if backend, _, _ := strings.Cut(s.Upstream, "#"); s.MoreServerNames > 0 {
 			name += fmt.Sprintf(" (%s %s and %d more)", s.Kind, s.ServerName, s.MoreServerNames)
@@ -32,30 +32,30 @@ func Services(w io.Writer, l services.List) error {
 			name += " (" + cmp.Or(s.ServerName, backend, s.Kind) + ")"
 		}
 		if s.State != services.Pending {
-			port = fmt.Sprintf("%d/%s\t%d/%d\t%s", s.Port, s.Protocol, s.Ready, s.Peers, s.Way)
+			portColumns = fmt.Sprintf("%d/%s\t%d/%d\t%s", s.Port, s.Protocol, s.Ready, s.Peers, s.Way)
 		}
 		if s.Traffic != nil {
-			connections = fmt.Sprintf("%d\t%d", s.Traffic.Active, s.Traffic.Connections)
+			connectionColumns = fmt.Sprintf("%d\t%d", s.Traffic.Active, s.Traffic.Connections)
 		}
 		// With direct server return, responses bypass the gateway. NotDirect says why this port cannot use it.
 		if s.NotDirect != "" {
 			s.Reason = cmp.Or(s.Reason, "without direct return, because "+s.NotDirect)
 		}
 		if s.Clusters != nil {
-			s.Reason = strings.TrimPrefix(s.Reason+"; "+upstreamShares(s.Clusters), "; ")
+			s.Reason = strings.TrimPrefix(s.Reason+"; "+formatClusterShares(s.Clusters), "; ")
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", name, cmp.Or(s.Address, "-"), port, connections, strings.TrimSuffix(string(s.State)+": "+s.Reason, ": "))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", name, cmp.Or(s.Address, "-"), portColumns, connectionColumns, strings.TrimSuffix(string(s.State)+": "+s.Reason, ": "))
 	}
-	if len(l.Pools) > 0 {
-		fmt.Fprintln(t, "\nPOOL\tUSED\tADDRESSES")
+	if len(list.Pools) > 0 {
+		fmt.Fprintln(table, "\nPOOL\tUSED\tADDRESSES")
 	}
-	for _, p := range l.Pools {
-		fmt.Fprintf(t, "%s\t%d/%d\t%s\n", p.Name, p.Used, p.Size, strings.Join(p.Addresses, ", "))
+	for _, p := range list.Pools {
+		fmt.Fprintf(table, "%s\t%d/%d\t%s\n", p.Name, p.Used, p.Size, strings.Join(p.Addresses, ", "))
 	}
-	for _, note := range l.Notes {
-		fmt.Fprintln(t, "note:", note)
+	for _, note := range list.Notes {
+		fmt.Fprintln(table, "note:", note)
 	}
-	if err := t.Flush(); err != nil {
+	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the services: %w", err)
 	}
 	return nil

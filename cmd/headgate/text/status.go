@@ -18,24 +18,24 @@ import (
 // A "revision" numbers the routing state that the daemon pushes to nginx, and a "generation" identifies an nginx configuration. The
 // "grade" is the health rating by which the hosts decide who owns a virtual IP.
 func Status(w io.Writer, s admin.Status) error {
-	t := &statusPage{page{labelWidth: 13, control: ' '}, s.Time}
-	t.summary(s)
-	t.source(s)
-	t.clusters(s)
-	t.revision(s)
-	t.proxy(s)
-	t.process("vip", s.VIPProcess)
-	t.process("stream", s.StreamProcess)
-	t.group(s.Group)
-	t.health(s.Health)
-	t.resources(s)
-	t.activity(s)
-	t.failures(s.FailedRequests)
+	p := &statusPage{page{labelWidth: 13, controlReplacement: ' '}, s.Time}
+	p.printSummary(s)
+	p.printSource(s)
+	p.printClusters(s)
+	p.printRevision(s)
+	p.printProxy(s)
+	p.printProcess("vip", s.VIPProcess)
+	p.printProcess("stream", s.StreamProcess)
+	p.printGroup(s.Group)
+	p.printHealthChecks(s.Health)
+	p.printResources(s)
+	p.printActivity(s)
+	p.printFailures(s.FailedRequests)
 	for i, line := range s.IgnoredIngresses {
-		t.line(onlyFirst(i, "ignored"), "%s", line)
+		p.addLine(labelIfFirst(i, "ignored"), "%s", line)
 	}
-	t.problems(s.Problems)
-	return t.write(w)
+	p.printProblems(s.Problems)
+	return p.writeTo(w)
 }
 
 // statusPage builds the status output. It shows times relative to now, which is the time at which the status was taken.
@@ -52,7 +52,7 @@ func (p *statusPage) ago(t time.Time) string {
 }
 
 // forDuration returns the time since t as a suffix such as " for 5m0s", or "" if t is unknown.
-func (p *statusPage) since(t time.Time) string {
+func (p *statusPage) forDuration(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
@@ -60,49 +60,49 @@ func (p *statusPage) since(t time.Time) string {
 }
 
 // formatState returns every state except "ok" in capitals, so that it stands out.
-func stateWord(state health.State) string {
-	return choose(state == health.OK, string(state), strings.ToUpper(string(state)))
+func formatState(state health.State) string {
+	return ifElse(state == health.OK, string(state), strings.ToUpper(string(state)))
 }
 
-func (p *statusPage) summary(s admin.Status) {
+func (p *statusPage) printSummary(s admin.Status) {
 	conditions := s.AllConditions()
-	p.line("headgate", "%s", stateWord(conditions.State()))
+	p.addLine("headgate", "%s", formatState(conditions.State()))
 	for _, c := range conditions.Abridged() {
-		p.line("", "- %s", admin.OneLine(c.Message))
-		p.line("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
+		p.addLine("", "- %s", admin.OneLine(c.Message))
+		p.addLine("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
 	}
 	if s.Grade.Grade != "" { // daemons of older releases report no grade
-		p.line("grade", "%s", s.Grade)
+		p.addLine("grade", "%s", s.Grade)
 	}
-	p.line("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
+	p.addLine("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
 }
 
 // printSource prints where the Kubernetes objects come from, such as an API server or files, and whether that source works.
-func (p *statusPage) source(s admin.Status) {
-	p.line("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
-		choose(s.Source.Synced, "synced", "NOT SYNCED"), choose(s.Source.Healthy, "healthy", "UNHEALTHY"), p.since(s.Source.Since))
+func (p *statusPage) printSource(s admin.Status) {
+	p.addLine("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
+		ifElse(s.Source.Synced, "synced", "NOT SYNCED"), ifElse(s.Source.Healthy, "healthy", "UNHEALTHY"), p.forDuration(s.Source.Since))
 	if others := s.Source.OtherAPIServers; len(others) > 0 {
-		p.line("", "API server %s; if it fails: %s", s.Source.APIServer, strings.Join(others, ", "))
+		p.addLine("", "API server %s; if it fails: %s", s.Source.APIServer, strings.Join(others, ", "))
 	}
 	if c := s.ConfigMap; c != nil {
-		p.line("configmap", "%s changes %s", c.Name, choose(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
+		p.addLine("configmap", "%s changes %s", c.Name, ifElse(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
 	}
 }
 
 // ifElse is the conditional operator (?:) for strings.
-func choose(yes bool, ifSo, ifNot string) string { //nolint:revive // flag-parameter: the boolean is the value to convert
-	if yes {
-		return ifSo
+func ifElse(condition bool, ifTrue, ifFalse string) string { //nolint:revive // flag-parameter: the boolean is the value to convert
+	if condition {
+		return ifTrue
 	}
-	return ifNot
+	return ifFalse
 }
 
-func (p *statusPage) revision(s admin.Status) {
-	p.line("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
+func (p *statusPage) printRevision(s admin.Status) {
+	p.addLine("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
 	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
-		p.line("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
+		p.addLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {
-		p.line("serves", "%d hosts, %d routes, %d upstreams, %d endpoints, %d certificates",
+		p.addLine("serves", "%d hosts, %d routes, %d upstreams, %d endpoints, %d certificates",
 			s.Counts.Hosts, s.Counts.Routes, s.Counts.Upstreams, s.Counts.Peers, s.Counts.Certificates)
 	}
 	if l := s.LastKnownGoodState; l != nil {
@@ -110,88 +110,88 @@ func (p *statusPage) revision(s admin.Status) {
 		if !l.Pushed.IsZero() {
 			age = ", pushed " + p.ago(l.Pushed)
 		}
-		p.line("", "the last known good state, revision %d%s", l.Revision, age)
+		p.addLine("", "the last known good state, revision %d%s", l.Revision, age)
 	}
 	if len(s.Certificates) > 0 {
 		first := s.Certificates[0]
-		p.line("", "first to expire: %s on %s", first.ID, first.NotAfter.UTC().Format(time.DateOnly))
+		p.addLine("", "first to expire: %s on %s", first.ID, first.NotAfter.UTC().Format(time.DateOnly))
 	}
 	if c := s.Counts; c.Gateways > 0 {
-		p.line("gateways", "%d of %d programmed; `headgate gateways` lists them", c.Gateways-c.UnprogrammedGateways, c.Gateways)
+		p.addLine("gateways", "%d of %d programmed; `headgate gateways` lists them", c.Gateways-c.UnprogrammedGateways, c.Gateways)
 	}
 }
 
-func (p *statusPage) proxy(s admin.Status) {
-	x := s.Proxy
-	if !x.Reachable {
-		p.line("proxy", "%s, DOES NOT ANSWER", x.Mode)
+func (p *statusPage) printProxy(s admin.Status) {
+	proxy := s.Proxy
+	if !proxy.Reachable {
+		p.addLine("proxy", "%s, DOES NOT ANSWER", proxy.Mode)
 		return
 	}
-	p.line("proxy", "%s, nginx %s, master PID %d, generation %s", x.Mode, x.NginxVersion, x.MasterPID, short(x.Generation))
-	if x.DictCapacityBytes > 0 {
-		used := x.DictCapacityBytes - x.DictFreeBytes
-		p.line("", "state memory %s of %s used", size(used), size(x.DictCapacityBytes))
+	p.addLine("proxy", "%s, nginx %s, master PID %d, generation %s", proxy.Mode, proxy.NginxVersion, proxy.MasterPID, shortenHash(proxy.Generation))
+	if proxy.DictCapacityBytes > 0 {
+		used := proxy.DictCapacityBytes - proxy.DictFreeBytes
+		p.addLine("", "state memory %s of %s used", formatBytes(used), formatBytes(proxy.DictCapacityBytes))
 	}
-	if x.WorkerCrashes > 0 {
-		p.line("", "worker crashes: %d, the last %s ago", x.WorkerCrashes, (time.Duration(x.LastCrashMs) * time.Millisecond).Round(time.Second))
+	if proxy.WorkerCrashes > 0 {
+		p.addLine("", "worker crashes: %d, the last %s ago", proxy.WorkerCrashes, (time.Duration(proxy.LastCrashMs) * time.Millisecond).Round(time.Second))
 	}
-	for _, w := range x.Workers {
-		p.line("  worker", "PID %d: revision %d, generation %s, seen %s ago", w.PID, w.Revision, short(w.Generation),
+	for _, w := range proxy.Workers {
+		p.addLine("  worker", "PID %d: revision %d, generation %s, seen %s ago", w.PID, w.Revision, shortenHash(w.Generation),
 			(time.Duration(w.SeenMs) * time.Millisecond).String())
 		for _, e := range w.Errors {
-			p.line("", "ERROR %s", admin.OneLine(e))
+			p.addLine("", "ERROR %s", admin.OneLine(e))
 		}
 	}
 }
 
 // printProcess prints the version and PID of another headgate process. process is nil if this host does not need that process.
-func (p *statusPage) process(label string, x *admin.Process) {
+func (p *statusPage) printProcess(label string, process *admin.Process) {
 	switch {
-	case x == nil:
-	case x.Error != "":
-		p.line(label, "DOES NOT ANSWER")
+	case process == nil:
+	case process.Error != "":
+		p.addLine(label, "DOES NOT ANSWER")
 	default:
-		p.line(label, "%s, PID %d", cmp.Or(x.Version, "an older release"), x.PID)
+		p.addLine(label, "%s, PID %d", cmp.Or(process.Version, "an older release"), process.PID)
 	}
 }
 
 // printGroup prints whether this host differs from the other edge hosts, if it knows any. The details of a difference are printed with
 // the conditions in the summary.
-func (p *statusPage) group(g admin.Group) {
+func (p *statusPage) printGroup(g admin.Group) {
 	if g.Compared+len(g.Replication.Behind) == 0 {
 		return
 	}
-	p.line("group", "compared with %d other host%s: %s", g.Compared, choose(g.Compared == 1, "", "s"), choose(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
+	p.addLine("group", "compared with %d other host%s: %s", g.Compared, ifElse(g.Compared == 1, "", "s"), ifElse(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
 }
 
-func size(n int64) string {
+func formatBytes(n int64) string {
 	if n < 1<<20 {
 		return fmt.Sprintf("%.1f KiB", float64(n)/(1<<10))
 	}
 	return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
 }
 
-func short(hash string) string {
-	const enough = 12
-	if len(hash) > enough {
-		return hash[:enough]
+func shortenHash(hash string) string {
+	const maxLength = 12
+	if len(hash) > maxLength {
+		return hash[:maxLength]
 	}
 	return hash
 }
 
 // printHealthChecks prints the totals of the active health checks of endpoints, if there are any.
-func (p *statusPage) health(h admin.Health) {
+func (p *statusPage) printHealthChecks(h admin.Health) {
 	if h.Up+h.Down+h.Unknown == 0 {
 		return
 	}
-	p.line("checks", "%d endpoints up, %d down, %d not yet known", h.Up, h.Down, h.Unknown)
+	p.addLine("checks", "%d endpoints up, %d down, %d not yet known", h.Up, h.Down, h.Unknown)
 	if len(h.AllDown) > 0 {
-		p.line("", "%d upstreams have only endpoints that are down, such as %s; those still get requests", len(h.AllDown), h.AllDown[0])
+		p.addLine("", "%d upstreams have only endpoints that are down, such as %s; those still get requests", len(h.AllDown), h.AllDown[0])
 	}
 }
 
-func (p *statusPage) activity(s admin.Status) {
-	p.line("sync runs", "%d (%d failed), %d pushes", s.Passes, s.Failures, s.Pushes)
+func (p *statusPage) printActivity(s admin.Status) {
+	p.addLine("sync runs", "%d (%d failed), %d pushes", s.Passes, s.Failures, s.Pushes)
 	var reloads []string
 	for _, reason := range slices.Sorted(maps.Keys(s.Reloads)) {
 		reloads = append(reloads, fmt.Sprintf("%s %d", reason, s.Reloads[reason]))
@@ -199,23 +199,23 @@ func (p *statusPage) activity(s admin.Status) {
 	if len(reloads) == 0 {
 		reloads = []string{"none"}
 	}
-	p.line("reloads", "%s", strings.Join(reloads, ", "))
+	p.addLine("reloads", "%s", strings.Join(reloads, ", "))
 	if r := s.LastReload; r != nil {
-		p.line("", "last %s for %s", p.ago(r.Time), strings.Join(r.Reasons, ", "))
+		p.addLine("", "last %s for %s", p.ago(r.Time), strings.Join(r.Reasons, ", "))
 		if r.Error != "" {
-			p.line("", "it FAILED: %s", admin.OneLine(r.Error))
+			p.addLine("", "it FAILED: %s", admin.OneLine(r.Error))
 		}
 	}
-	p.line("state log", "revision %d, %s, %s", s.StateLog.Revision, size(s.StateLog.SizeBytes), choose(s.StateLog.Error == "", "healthy", "FAILING"))
+	p.addLine("state log", "revision %d, %s, %s", s.StateLog.Revision, formatBytes(s.StateLog.SizeBytes), ifElse(s.StateLog.Error == "", "healthy", "FAILING"))
 }
 
-func (p *statusPage) problems(problems []admin.Problem) {
+func (p *statusPage) printProblems(problems []admin.Problem) {
 	if len(problems) == 0 {
-		p.line("problems", "none")
+		p.addLine("problems", "none")
 		return
 	}
-	p.line("problems", "%d", len(problems))
+	p.addLine("problems", "%d", len(problems))
 	for _, problem := range problems {
-		p.line("", "%s", problem.Line())
+		p.addLine("", "%s", problem.Line())
 	}
 }

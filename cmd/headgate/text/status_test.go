@@ -19,7 +19,7 @@ func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {
 		1:   "needs a new kubeconfig: the token expired at 2026-12-31T00:00:00Z",
 	} {
 		s.Time = expires.AddDate(0, 0, days)
-		if got := printed(t, Status, s); !strings.Contains(got, want) || strings.Contains(got, "CredentialExpiring") != (want != "") {
+		if got := printToString(t, Status, s); !strings.Contains(got, want) || strings.Contains(got, "CredentialExpiring") != (want != "") {
 			t.Errorf("on day %d, want %q:\n%s", days, want, got)
 		}
 	}
@@ -27,7 +27,7 @@ func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {
 
 // The message already names the annotation, so the status must not print the field path as well.
 func TestStatusNamesAnAnnotationOnce(t *testing.T) {
-	got := printed(t, Status, admin.Status{Problems: []admin.Problem{{
+	got := printToString(t, Status, admin.Status{Problems: []admin.Problem{{
 		Kind: "Ingress", Namespace: "shop", Name: "web", Field: "metadata.annotations[example.io/auth]",
 		Reason: "InvalidAnnotation", Message: "annotation example.io/auth: the URL is invalid",
 	}}})

@@ -16,25 +16,25 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-func TestStatus(t *testing.T)      { printAll(t, "api/admin", "status", Status) }
-func TestVIPStatus(t *testing.T)   { printAll(t, "daemon/vipd", "vip", VIPStatus) }
-func TestExplanation(t *testing.T) { printAll(t, "ops/explain", "explain", Explanation) }
+func TestStatus(t *testing.T)      { checkGoldenOutputs(t, "api/admin", "status", Status) }
+func TestVIPStatus(t *testing.T)   { checkGoldenOutputs(t, "daemon/vipd", "vip", VIPStatus) }
+func TestExplanation(t *testing.T) { checkGoldenOutputs(t, "ops/explain", "explain", Explanation) }
 
 // Error messages can contain untrusted text. In all three places, line breaks and terminal escape sequences must be replaced.
 func TestMessagesInTheStatusStayOnTheirLine(t *testing.T) {
 	const message = "first\nMAINPID=1\x1b[31m"
 	s := admin.Status{Error: message, LastReload: &admin.Reload{Error: message}, Problems: []admin.Problem{{Message: message}}}
-	if got := printed(t, Status, s); strings.Count(got, "first; MAINPID=1 [31m") != 3 || strings.Contains(got, "\x1b") {
+	if got := printToString(t, Status, s); strings.Count(got, "first; MAINPID=1 [31m") != 3 || strings.Contains(got, "\x1b") {
 		t.Error(got)
 	}
 }
 
 // checkGoldenOutputs formats each JSON file in the testdata directory of packageDir with write, and compares the text with the golden
 // file of the same name in testdata/goldenDir. The JSON files are sample API responses, such as a command gets from the daemon.
-func printAll[T any](t *testing.T, room, folder string, write func(io.Writer, T) error) {
-	files, err := filepath.Glob(filepath.Join("../../..", room, "testdata", "*.json"))
+func checkGoldenOutputs[T any](t *testing.T, packageDir, goldenDir string, write func(io.Writer, T) error) {
+	files, err := filepath.Glob(filepath.Join("../../..", packageDir, "testdata", "*.json"))
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no sample responses in %s: %v", room, err)
+		t.Fatalf("no sample responses in %s: %v", packageDir, err)
 	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".json")
@@ -43,26 +43,26 @@ func printAll[T any](t *testing.T, room, folder string, write func(io.Writer, T)
 			if err != nil {
 				t.Fatal(err)
 			}
-			var answer T
-			if err := json.Unmarshal(body, &answer); err != nil {
+			var response T
+			if err := json.Unmarshal(body, &response); err != nil {
 				t.Fatal(err)
 			}
-			golden(t, filepath.Join(folder, name+".txt"), printed(t, write, answer))
+			checkGolden(t, filepath.Join(goldenDir, name+".txt"), printToString(t, write, response))
 		})
 	}
 }
 
-func printed[T any](t *testing.T, write func(io.Writer, T) error, answer T) string {
+func printToString[T any](t *testing.T, write func(io.Writer, T) error, response T) string {
 	t.Helper()
 	var out strings.Builder
-	if err := write(&out, answer); err != nil {
+	if err := write(&out, response); err != nil {
 		t.Fatal(err)
 	}
 	return out.String()
 }
 
 // checkGolden compares got with the named file in testdata. With -update, it rewrites the file first.
-func golden(t *testing.T, name, got string) {
+func checkGolden(t *testing.T, name, got string) {
 	t.Helper()
 	file := filepath.Join("testdata", name)
 	if *update {

@@ -34,23 +34,23 @@ const sparkWidth = 45
 // otherwise the traffic of this host.
 func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	var page strings.Builder
-	t := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
-	fmt.Fprintf(t, "%s  %s  revision %d: %d hosts, %d routes, %d endpoints\n\n",
+	table := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
+	fmt.Fprintf(table, "%s  %s  revision %d: %d hosts, %d routes, %d endpoints\n\n",
 		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hosts, o.Counts.Routes, o.Counts.Peers)
-	v.attention(t, o)
-	v.resources(t, o.Resources)
+	v.printAttentionItems(table, o)
+	v.printResources(table, o.Resources)
 	shown := o.Traffic
 	title := ""
 	if g := o.GroupTraffic; g != nil {
 		shown = g.Traffic
 		title = admin.OneLine(cmp.Or(g.Only, "GROUP"))
 	}
-	topTraffic(t, shown, title)
-	v.group(t, o)
-	v.services(t)
-	v.failures(t, shown.Failures)
-	v.routes(t, shown)
-	_ = t.Flush() // writing to a strings.Builder cannot fail
+	printTrafficSummary(table, shown, title)
+	v.printHostsAndVIPs(table, o)
+	v.printServices(table)
+	v.printFailures(table, shown.Failures)
+	v.printRoutes(table, shown)
+	_ = table.Flush() // writing to a strings.Builder cannot fail
 	_, err := io.WriteString(w, v.Fit(page.String()))
 	return err
 }
@@ -73,18 +73,18 @@ func (v TopView) Fit(page string) string {
 
 // limitRows returns how many of n items a section may show. A section gets a tenth of the terminal's height, so that the routes at the
 // bottom stay on the screen.
-func (v TopView) rows(n int) int {
+func (v TopView) limitRows(n int) int {
 	if v.Height == 0 {
 		return n
 	}
 	return min(n, max(1, v.Height/10))
 }
 
-func (v TopView) attention(w io.Writer, o overview.Overview) {
+func (v TopView) printAttentionItems(w io.Writer, o overview.Overview) {
 	if len(o.Attention) == 0 {
 		fmt.Fprintln(w, "Nothing needs attention.")
 	}
-	shown := v.rows(len(o.Attention))
+	shown := v.limitRows(len(o.Attention))
 	for _, a := range o.Attention[:shown] {
 		fmt.Fprintf(w, "%s\t%s\n\t→ %s\n", strings.ToUpper(string(a.Severity)), a.Sentence, a.Remedy)
 	}
@@ -93,7 +93,7 @@ func (v TopView) attention(w io.Writer, o overview.Overview) {
 	}
 }
 
-func topTraffic(w io.Writer, t traffic.Traffic, title string) {
+func printTrafficSummary(w io.Writer, t traffic.Traffic, title string) {
 	if t.Unavailable != "" {
 		fmt.Fprintf(w, "\nNo traffic statistics: %s\n", admin.OneLine(t.Unavailable))
 		return
@@ -103,9 +103,9 @@ func topTraffic(w io.Writer, t traffic.Traffic, title string) {
 		line, peak := sparkline(hour)
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", label, format(now), line, format(max(now, peak)))
 	}
-	row("req/s", t.Now.Rate, t.Hour.Rate, perSecond)
-	row("5xx", t.Now.ErrorShare, t.Hour.ErrorShare, percent)
-	row("p99", t.Now.P99Ms, t.Hour.P99Ms, latency)
+	row("req/s", t.Now.Rate, t.Hour.Rate, formatRate)
+	row("5xx", t.Now.ErrorShare, t.Hour.ErrorShare, formatPercent)
+	row("p99", t.Now.P99Ms, t.Hour.P99Ms, formatLatency)
 }
 
 // sparkline draws values as a one-line bar chart, scaled to their peak. A column that covers several values shows the highest. A nil
@@ -113,8 +113,8 @@ func topTraffic(w io.Writer, t traffic.Traffic, title string) {
 func sparkline(values []*float64) (line string, peak float64) {
 	columns := slices.Repeat([]float64{-1}, sparkWidth) // -1 marks a column without a measurement
 	for i, value := range values {
-		if at := i * sparkWidth / len(values); value != nil {
-			columns[at], peak = max(columns[at], *value), max(peak, *value)
+		if column := i * sparkWidth / len(values); value != nil {
+			columns[column], peak = max(columns[column], *value), max(peak, *value)
 		}
 	}
 	bars := []rune("▁▂▃▄▅▆▇█")
@@ -127,14 +127,14 @@ func sparkline(values []*float64) (line string, peak float64) {
 	return string(drawn), peak
 }
 
-func perSecond(rate float64) string {
+func formatRate(rate float64) string {
 	if rate < 10 {
 		return fmt.Sprintf("%.2f", rate)
 	}
 	return fmt.Sprintf("%.0f", rate)
 }
 
-func percent(share float64) string {
+func formatPercent(share float64) string {
 	if share > 0 && share < 0.001 {
 		return "<0.1%"
 	}
@@ -143,7 +143,7 @@ func percent(share float64) string {
 
 // formatLatency formats a latency that was estimated from a histogram. For the first bucket (up to 5 ms) and the last (over 10 s),
 // only the bound is known.
-func latency(ms float64) string {
+func formatLatency(ms float64) string {
 	switch {
 	case ms == 0:
 		return "-"
@@ -158,8 +158,8 @@ func latency(ms float64) string {
 }
 
 // printHostsAndVIPs prints the health of each edge host and the owner of each virtual IP (VIP).
-func (v TopView) group(w io.Writer, o overview.Overview) {
-	lasting := func(since time.Time) string {
+func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
+	forDuration := func(since time.Time) string {
 		if since.IsZero() {
 			return ""
 		}
@@ -171,14 +171,14 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 		if h.State == health.Degraded && h.Grade.Grade.Level() > 0 {
 			reason = "grade " + h.Grade.String()
 		}
-		state := cmp.Or(stateWord(h.State), h.Health) // a daemon of release 0.4 or older sends no state
-		state += choose(reason != "", ": "+reason, "")
-		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), shareOf(o.GroupTraffic, h.Name), admin.OneLine(state))
+		state := cmp.Or(formatState(h.State), h.Health) // a daemon of release 0.4 or older sends no state
+		state += ifElse(reason != "", ": "+reason, "")
+		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), formatHostRate(o.GroupTraffic, h.Name), admin.OneLine(state))
 	}
-	shown := v.rows(len(o.VIPs))
+	shown := v.limitRows(len(o.VIPs))
 	for _, vip := range o.VIPs[:shown] {
-		owner := choose(vip.Owner != "", "at "+vip.Owner, "NO OWNER")
-		fmt.Fprintf(w, "VIP\t%s\t%s\n", admin.OneLine(vip.Name), admin.OneLine(owner+lasting(vip.Since)+purposeOf(vip)))
+		owner := ifElse(vip.Owner != "", "at "+vip.Owner, "NO OWNER")
+		fmt.Fprintf(w, "VIP\t%s\t%s\n", admin.OneLine(vip.Name), admin.OneLine(owner+forDuration(vip.Since)+formatVIPDetails(vip)))
 	}
 	if n := len(o.VIPs) - shown + o.MoreVIPs; n > 0 {
 		fmt.Fprintf(w, "and %d more: headgate vip status\n", n)
@@ -187,7 +187,7 @@ func (v TopView) group(w io.Writer, o overview.Overview) {
 
 // formatVIPDetails returns the address of a VIP and the object that uses it, such as ": 192.0.2.7, Gateway shop/public". It omits an
 // address that is also the VIP's name.
-func purposeOf(vip overview.VIP) string {
+func formatVIPDetails(vip overview.VIP) string {
 	var addresses, parts []string
 	for _, withInterface := range vip.Addresses {
 		if address, _, _ := strings.Cut(withInterface, "/"); address != vip.Name {
@@ -196,35 +196,35 @@ func purposeOf(vip overview.VIP) string {
 	}
 	for _, names := range [][]string{addresses, vip.UsedBy} {
 		if len(names) > 0 {
-			parts = append(parts, names[0]+more(len(names)-1))
+			parts = append(parts, names[0]+andMore(len(names)-1))
 		}
 	}
-	return choose(len(parts) > 0, ": "+strings.Join(parts, ", "), "")
+	return ifElse(len(parts) > 0, ": "+strings.Join(parts, ", "), "")
 }
 
 // formatHostRate returns the request rate of one host as a prefix for its health, such as "120 req/s, ".
-func shareOf(g *traffic.GroupTraffic, host string) string {
+func formatHostRate(g *traffic.GroupTraffic, host string) string {
 	if g == nil {
 		return ""
 	}
 	for _, h := range g.Hosts {
 		if h.Name == host && h.Unavailable == "" {
-			return perSecond(h.Now.Rate) + " req/s, "
+			return formatRate(h.Now.Rate) + " req/s, "
 		}
 	}
 	return "not counted, "
 }
 
 // printServices lists the TCP and UDP services with the most open connections. With Failing, it only lists services that are not serving.
-func (v TopView) services(w io.Writer) {
-	const most = 10
+func (v TopView) printServices(w io.Writer) {
+	const maxServices = 10
 	list := slices.DeleteFunc(slices.Clone(v.Services), func(s services.Service) bool { return v.Failing && s.State == services.Serving })
 	if len(list) == 0 {
 		return
 	}
-	open := func(s services.Service) uint64 { return cmp.Or(s.Traffic, new(services.Traffic)).Active }
-	slices.SortStableFunc(list, func(a, b services.Service) int { return cmp.Compare(open(b), open(a)) })
-	shown := min(most, v.rows(len(list)))
+	openConnections := func(s services.Service) uint64 { return cmp.Or(s.Traffic, new(services.Traffic)).Active }
+	slices.SortStableFunc(list, func(a, b services.Service) int { return cmp.Compare(openConnections(b), openConnections(a)) })
+	shown := min(maxServices, v.limitRows(len(list)))
 	fmt.Fprintln(w)
 	_ = Services(w, services.List{Services: list[:shown]}) // w writes to a strings.Builder, which cannot fail
 	if n := len(list) - shown; n > 0 {
@@ -232,21 +232,21 @@ func (v TopView) services(w io.Writer) {
 	}
 }
 
-func (v TopView) routes(w io.Writer, t traffic.Traffic) {
+func (v TopView) printRoutes(w io.Writer, t traffic.Traffic) {
 	routes := t.Busiest
 	if v.Failing {
 		routes = t.Failing
 	}
 	if len(routes) == 0 {
 		if t.Unavailable == "" {
-			fmt.Fprintf(w, "\nNo %s in the last half minute.\n", choose(v.Failing, "errors", "requests"))
+			fmt.Fprintf(w, "\nNo %s in the last half minute.\n", ifElse(v.Failing, "errors", "requests"))
 		}
 		return
 	}
 	fmt.Fprintln(w, "\nREQ/S\t5XX\t4XX\tP50\tP99\tHOST\tSERVICE\tOBJECT")
 	for _, r := range routes {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", perSecond(r.Rate), percent(r.ErrorShare), percent(r.ClientErrorShare),
-			latency(r.P50Ms), latency(r.P99Ms), admin.OneLine(cmp.Or(r.Host, "*")),
-			admin.OneLine(choose(r.Service != "", r.Service+":"+r.Port, "-")), admin.OneLine(cmp.Or(r.Object, "(no route)")))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", formatRate(r.Rate), formatPercent(r.ErrorShare), formatPercent(r.ClientErrorShare),
+			formatLatency(r.P50Ms), formatLatency(r.P99Ms), admin.OneLine(cmp.Or(r.Host, "*")),
+			admin.OneLine(ifElse(r.Service != "", r.Service+":"+r.Port, "-")), admin.OneLine(cmp.Or(r.Object, "(no route)")))
 	}
 }

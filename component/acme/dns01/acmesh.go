@@ -30,14 +30,14 @@ type AcmeSh struct {
 	log      *slog.Logger
 	// lock is a mutex that supports cancellation, and is held while a script runs. Some scripts download a zone, edit it and upload it
 	// again, so two at a time would undo each other's change.
-	turn chan struct{}
+	lock chan struct{}
 	// homes holds the temporary home folder of each added record. Some scripts save the record's ID there, to remove the record later.
 	homes sync.Map // from Record to string
 }
 
 // NewAcmeSh returns the Provider. It logs what a failed script has printed.
 func NewAcmeSh(settings config.AcmeSh, log *slog.Logger) *AcmeSh {
-	return &AcmeSh{settings: settings, log: log, turn: make(chan struct{}, 1)}
+	return &AcmeSh{settings: settings, log: log, lock: make(chan struct{}, 1)}
 }
 
 // Installation holds the paths of acme.sh and of the configured provider's script.
@@ -71,7 +71,7 @@ func FindAcmeSh(settings config.AcmeSh) (Installation, error) {
 }
 
 func (a *AcmeSh) Add(ctx context.Context, r Record) error {
-	return a.inTurn(ctx, func() error {
+	return a.withLock(ctx, func() error {
 		home, err := os.MkdirTemp("", "headgate-acme.sh-")
 		if err != nil {
 			return fmt.Errorf("create a folder for acme.sh: %w", err)
@@ -87,14 +87,14 @@ func (a *AcmeSh) Remove(ctx context.Context, r Record) error {
 	if !wasAdded {
 		return nil
 	}
-	err := a.inTurn(ctx, func() error { return a.call(ctx, a.settings.Provider+"_rm", r, home) })
+	err := a.withLock(ctx, func() error { return a.call(ctx, a.settings.Provider+"_rm", r, home) })
 	return errors.Join(err, os.RemoveAll(home))
 }
 
-func (a *AcmeSh) inTurn(ctx context.Context, change func() error) error {
+func (a *AcmeSh) withLock(ctx context.Context, change func() error) error {
 	select {
-	case a.turn <- struct{}{}:
-		defer func() { <-a.turn }()
+	case a.lock <- struct{}{}:
+		defer func() { <-a.lock }()
 		return change()
 	case <-ctx.Done():
 		return fmt.Errorf("wait for acme.sh to finish other changes: %w", ctx.Err())
@@ -156,7 +156,7 @@ func (o *limitedOutput) String() string {
 
 // lastLines shortens a script's output to one log line. The reason for a failure is usually at the end.
 func lastLines(output string) string {
-	const most = 2000
+	const maxRunes = 2000
 	text := []rune(strings.ReplaceAll(strings.TrimSpace(output), "\n", " | "))
-	return string(text[max(0, len(text)-most):])
+	return string(text[max(0, len(text)-maxRunes):])
 }

@@ -28,7 +28,7 @@ func installProvider(t *testing.T, script string) (settings config.AcmeSh, out s
 	t.Helper()
 	dir := t.TempDir()
 	out = filepath.Join(dir, "out")
-	settings = config.AcmeSh{Provider: "dns_test", Program: filepath.Join(dir, "acme.sh"), CredentialsFile: write(t, "OUT="+out)}
+	settings = config.AcmeSh{Provider: "dns_test", Program: filepath.Join(dir, "acme.sh"), CredentialsFile: writeTempFile(t, "OUT="+out)}
 	if err := errors.Join(
 		os.Mkdir(filepath.Join(dir, "dnsapi"), 0o700),
 		os.WriteFile(settings.Program, []byte("_initpath() { :; }\n"), 0o600),

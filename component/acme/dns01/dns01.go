@@ -45,13 +45,13 @@ type Provider interface {
 type Client struct {
 	lookup   lookup
 	provider Provider // nil if the configuration has none
-	longest  time.Duration
+	maxWait  time.Duration
 	log      *slog.Logger
 }
 
 // New returns a Client for the provider in the settings.
 func New(settings config.ACMEDNS, resolver Resolver, log *slog.Logger) *Client {
-	c := &Client{lookup: lookup{resolver: resolver, exchange: exchange}, longest: propagationTimeout(settings), log: log}
+	c := &Client{lookup: lookup{resolver: resolver, exchange: exchange}, maxWait: propagationTimeout(settings), log: log}
 	switch {
 	case settings.RFC2136.Server != "":
 		c.provider = rfc2136(settings.RFC2136)
@@ -67,7 +67,7 @@ func New(settings config.ACMEDNS, resolver Resolver, log *slog.Logger) *Client {
 
 // MaxSolveTime is the longest time that a Solver may need: the wait for propagation, plus adding and removing the record at up to two
 // locations.
-func LongestSolve(settings config.ACMEDNS) time.Duration {
+func MaxSolveTime(settings config.ACMEDNS) time.Duration {
 	return propagationTimeout(settings) + 4*changeTimeout
 }
 
@@ -75,17 +75,17 @@ func LongestSolve(settings config.ACMEDNS) time.Duration {
 // Orders with the same result share a record. If DNS does not respond, RecordName assumes that there is no CNAME.
 func (c *Client) RecordName(ctx context.Context, hostname string) string {
 	name := dns.Fqdn("_acme-challenge." + strings.TrimPrefix(hostname, "*."))
-	if places, err := c.lookup.locate(ctx, name, maxAliases); err == nil {
-		return places[0].Name
+	if locations, err := c.lookup.locate(ctx, name, maxAliases); err == nil {
+		return locations[0].Name
 	}
 	return name
 }
 
 // Solver implements acmez.Solver and acmez.Waiter for one order of one name.
 type Solver struct {
-	client *Client
-	added  Record
-	doubt  string
+	client  *Client
+	added   Record
+	warning string
 }
 
 // NewSolver returns the Solver for one order.
@@ -94,12 +94,12 @@ func (c *Client) NewSolver() *Solver { return &Solver{client: c} }
 // Present adds the TXT record. Below a wildcard CNAME, there are two possible locations: the name itself and the CNAME's target.
 // Present tries them in turn, and returns the first error if both fail.
 func (s *Solver) Present(ctx context.Context, c acme.Challenge) error {
-	places, err := s.client.places(ctx, dns.Fqdn(c.DNS01TXTRecordName()))
+	locations, err := s.client.findLocations(ctx, dns.Fqdn(c.DNS01TXTRecordName()))
 	if err != nil {
 		return err
 	}
-	var first error
-	for _, record := range places {
+	var firstErr error
+	for _, record := range locations {
 		record.Value = c.DNS01KeyAuthorization()
 		err := s.client.provider.Add(ctx, record)
 		if err == nil {
@@ -108,14 +108,14 @@ func (s *Solver) Present(ctx context.Context, c acme.Challenge) error {
 		}
 		// An error does not prove that nothing was added. The removal probably fails for the same reason, so it is not reported.
 		_ = s.client.remove(ctx, record)
-		if first == nil {
-			first = fmt.Errorf("%w: %s: %w", ErrProvider, record.place(), err)
+		if firstErr == nil {
+			firstErr = fmt.Errorf("%w: %s: %w", ErrProvider, record.location(), err)
 		}
 	}
-	return first
+	return firstErr
 }
 
-func (r Record) place() string {
+func (r Record) location() string {
 	if r.Zone == "" {
 		return r.Name
 	}
@@ -124,29 +124,29 @@ func (r Record) place() string {
 
 // findLocations looks up where the TXT record may be written. If DNS fails, the acme.sh provider continues without a zone, because it
 // gets the zone from the provider's API. That helps on a host which reaches the internet only through an HTTP proxy.
-func (c *Client) places(ctx context.Context, name string) ([]Record, error) {
-	places, err := c.lookup.locate(ctx, name, maxAliases)
+func (c *Client) findLocations(ctx context.Context, name string) ([]Record, error) {
+	locations, err := c.lookup.locate(ctx, name, maxAliases)
 	if _, findsZone := c.provider.(*AcmeSh); err != nil && findsZone && ctx.Err() == nil {
 		c.log.Warn("the zone of a TXT record was not found; writing the record at its own name", "record", name, "err", err)
 		return []Record{{Name: name}}, nil
 	}
-	return places, err
+	return locations, err
 }
 
 // Wait returns when the name servers have the record, or when the propagation timeout has passed. It fails only if ctx ends.
 func (s *Solver) Wait(ctx context.Context, _ acme.Challenge) error {
-	missing := s.client.lookup.await(ctx, s.added, s.client.longest)
+	missing := s.client.lookup.waitForRecord(ctx, s.added, s.client.maxWait)
 	if missing == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	s.doubt = fmt.Sprintf("after %s, %v (raise acme.dns.propagationTimeout if the DNS provider is slow, "+
-		"or set acme.dns.resolvers if the edge hosts see an internal copy of the zone)", s.client.longest, missing)
-	s.client.log.Warn("a TXT record could not be confirmed; asking the CA anyway", "record", s.added.Name, "reason", s.doubt)
+	s.warning = fmt.Sprintf("after %s, %v (raise acme.dns.propagationTimeout if the DNS provider is slow, "+
+		"or set acme.dns.resolvers if the edge hosts see an internal copy of the zone)", s.client.maxWait, missing)
+	s.client.log.Warn("a TXT record could not be confirmed; asking the CA anyway", "record", s.added.Name, "reason", s.warning)
 	return nil
 }
 
-// Doubt says why Wait could not confirm the record, or returns "". It helps to explain an order that the CA has then refused.
-func (s *Solver) Doubt() string { return s.doubt }
+// PropagationWarning says why Wait could not confirm the record, or returns "". It helps to explain an order that the CA has then refused.
+func (s *Solver) PropagationWarning() string { return s.warning }
 
 // CleanUp removes the record, also after ctx has ended. It logs a failure instead of returning it, because the order goes on either way.
 func (s *Solver) CleanUp(ctx context.Context, _ acme.Challenge) error {

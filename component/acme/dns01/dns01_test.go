@@ -66,8 +66,8 @@ func (f *fakeDNS) Remove(ctx context.Context, r Record) error {
 
 func (f *fakeDNS) exchange(_ context.Context, question *dns.Msg, server netip.AddrPort) (*dns.Msg, error) {
 	address := server.Addr().String()
-	answer := &dns.Msg{MsgHdr: dns.MsgHdr{Authoritative: address != resolver && address != f.lame}}
-	texts, responds := f.answers(question.Question[0], address)
+	response := &dns.Msg{MsgHdr: dns.MsgHdr{Authoritative: address != resolver && address != f.lame}}
+	texts, responds := f.recordsFor(question.Question[0], address)
 	if !responds {
 		time.Sleep(queryTimeout) // in synctest's time
 		return nil, errors.New("timeout")
@@ -77,13 +77,13 @@ func (f *fakeDNS) exchange(_ context.Context, question *dns.Msg, server netip.Ad
 		if err != nil {
 			return nil, err
 		}
-		answer.Answer = append(answer.Answer, record)
+		response.Answer = append(response.Answer, record)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // recordsFor returns the records that the server at address has for a question, in zone file syntax without the name.
-func (f *fakeDNS) answers(q dns.Question, address string) (texts []string, responds bool) {
+func (f *fakeDNS) recordsFor(q dns.Question, address string) (texts []string, responds bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.dropped[address] > 0 {
@@ -139,38 +139,38 @@ func (f *fakeDNS) solver(settings config.ACMEDNS) (*Solver, *strings.Builder) {
 var challenge = acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: "shop.example.com"}, KeyAuthorization: "token.thumbprint"}
 
 // The Solver waits for the TXT record to reach the name servers. If it does not arrive in time, the order continues with a warning.
-func TestTheWaitOnlyAdvises(t *testing.T) {
+func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 	const always = 1 << 30
 	type delays = map[string]time.Duration
 	withHook := config.ACMEDNS{Hook: "/hook"}
 	for name, c := range map[string]struct {
-		dns      *fakeDNS
-		settings config.ACMEDNS
-		waits    time.Duration
-		doubt    string
+		dns         *fakeDNS
+		settings    config.ACMEDNS
+		wantWait    time.Duration
+		wantWarning string
 	}{
 		"all name servers have it": {dns: &fakeDNS{}},
 		"a dead secondary":         {dns: &fakeDNS{dropped: map[string]int{secondary: always}}},
 		"a lame secondary":         {dns: &fakeDNS{lame: secondary}},
 		"port 53 is closed":        {dns: &fakeDNS{dropped: map[string]int{primary: always, secondary: always}}},
-		"a slow secondary":         {dns: &fakeDNS{delays: delays{secondary: time.Minute}}, waits: time.Minute},
+		"a slow secondary":         {dns: &fakeDNS{delays: delays{secondary: time.Minute}}, wantWait: time.Minute},
 		"a provider of ten minutes": {
-			dns: &fakeDNS{delays: delays{primary: 10 * time.Minute, secondary: 10 * time.Minute}}, settings: withHook, waits: 10 * time.Minute,
+			dns: &fakeDNS{delays: delays{primary: 10 * time.Minute, secondary: 10 * time.Minute}}, settings: withHook, wantWait: 10 * time.Minute,
 		},
 		"a slow secondary loses one query": {
-			dns: &fakeDNS{delays: delays{secondary: time.Minute}, dropped: map[string]int{secondary: 1}}, waits: time.Minute,
+			dns: &fakeDNS{delays: delays{secondary: time.Minute}, dropped: map[string]int{secondary: 1}}, wantWait: time.Minute,
 		},
 		"a provider of 50 minutes, and the setting": {
-			dns: &fakeDNS{delays: delays{primary: 50 * time.Minute}}, waits: 50 * time.Minute,
+			dns: &fakeDNS{delays: delays{primary: 50 * time.Minute}}, wantWait: 50 * time.Minute,
 			settings: config.ACMEDNS{PropagationTimeout: config.Duration(time.Hour)},
 		},
 		"split horizon": {
-			dns: &fakeDNS{delays: delays{primary: never, secondary: never, resolver: never}}, waits: 3 * time.Minute,
-			doubt: "after 3m0s, the name server ns2.example.com. did not have the record",
+			dns: &fakeDNS{delays: delays{primary: never, secondary: never, resolver: never}}, wantWait: 3 * time.Minute,
+			wantWarning: "after 3m0s, the name server ns2.example.com. did not have the record",
 		},
 		"port 53 is closed, and the resolver has cached that there is no record": {
-			dns:   &fakeDNS{delays: delays{resolver: never}, dropped: map[string]int{primary: always, secondary: always}},
-			waits: 3 * time.Minute, doubt: "no name server of the zone responded",
+			dns:      &fakeDNS{delays: delays{resolver: never}, dropped: map[string]int{primary: always, secondary: always}},
+			wantWait: 3 * time.Minute, wantWarning: "no name server of the zone responded",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -180,12 +180,12 @@ func TestTheWaitOnlyAdvises(t *testing.T) {
 				if err := errors.Join(solver.Present(t.Context(), challenge), solver.Wait(t.Context(), challenge)); err != nil {
 					t.Fatal(err)
 				}
-				if took := time.Since(start); took < c.waits || took > c.waits+10*time.Second || took > LongestSolve(c.settings) {
-					t.Errorf("the CA is asked after %s, want about %s", took, c.waits)
+				if took := time.Since(start); took < c.wantWait || took > c.wantWait+10*time.Second || took > MaxSolveTime(c.settings) {
+					t.Errorf("the CA is asked after %s, want about %s", took, c.wantWait)
 				}
-				doubt := solver.Doubt()
-				if (doubt == "") != (c.doubt == "") || !strings.Contains(doubt, c.doubt) || !strings.Contains(log.String(), c.doubt) {
-					t.Errorf("the warning is %q, want %q; log: %s", doubt, c.doubt, log)
+				warning := solver.PropagationWarning()
+				if (warning == "") != (c.wantWarning == "") || !strings.Contains(warning, c.wantWarning) || !strings.Contains(log.String(), c.wantWarning) {
+					t.Errorf("the warning is %q, want %q; log: %s", warning, c.wantWarning, log)
 				}
 			})
 		})
@@ -193,20 +193,20 @@ func TestTheWaitOnlyAdvises(t *testing.T) {
 }
 
 func TestWhereTheRecordIsWritten(t *testing.T) {
-	const own = "_acme-challenge.shop.example.com."
+	const challengeName = "_acme-challenge.shop.example.com."
 	type aliases = map[string]string
 	for name, c := range map[string]struct {
 		aliases        aliases
 		writable, want string // the zone that the provider may change (default example.com.), and the expected record name
 	}{
-		"no CNAME":                     {want: own},
-		"a delegation":                 {aliases{own: "shop.acme.test."}, "acme.test.", "shop.acme.test."},
-		"a wildcard into another zone": {aliases: aliases{"*.example.com.": "home.dyndns.test."}, want: own},
-		"a wildcard to an odd name":    {aliases: aliases{"*.example.com.": `a\;b.dyndns.test.`}, want: own},
+		"no CNAME":                     {want: challengeName},
+		"a delegation":                 {aliases{challengeName: "shop.acme.test."}, "acme.test.", "shop.acme.test."},
+		"a wildcard into another zone": {aliases: aliases{"*.example.com.": "home.dyndns.test."}, want: challengeName},
+		"a wildcard to an odd name":    {aliases: aliases{"*.example.com.": `a\;b.dyndns.test.`}, want: challengeName},
 		"a wildcard in the same zone":  {aliases: aliases{"*.example.com.": "www.example.com."}, want: "www.example.com."},
 		"a wildcard as a delegation":   {aliases{"*.example.com.": "all.acme.test."}, "acme.test.", "all.acme.test."},
 		"a delegation beside a wildcard": {
-			aliases{own: "shop.acme.test.", "*.example.com.": "home.dyndns.test."}, "acme.test.", "shop.acme.test.",
+			aliases{challengeName: "shop.acme.test.", "*.example.com.": "home.dyndns.test."}, "acme.test.", "shop.acme.test.",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -223,11 +223,11 @@ func TestWhereTheRecordIsWritten(t *testing.T) {
 }
 
 func TestPresentFails(t *testing.T) {
-	const own = "_acme-challenge.shop.example.com."
+	const challengeName = "_acme-challenge.shop.example.com."
 	for want, aliases := range map[string]map[string]string{
-		own + " in the zone example.com.: NOTAUTH": {"*.example.com.": "home.dyndns.test."},
-		"more than 8 CNAME records":                {own: own},
-		"other characters":                         {own: `a\;b.example.com.`},
+		challengeName + " in the zone example.com.: NOTAUTH": {"*.example.com.": "home.dyndns.test."},
+		"more than 8 CNAME records":                          {challengeName: challengeName},
+		"other characters":                                   {challengeName: `a\;b.example.com.`},
 	} {
 		solver, _ := (&fakeDNS{aliases: aliases, writable: "other.test."}).solver(config.ACMEDNS{})
 		if err := solver.Present(t.Context(), challenge); err == nil || !strings.Contains(err.Error(), want) {

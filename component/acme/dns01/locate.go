@@ -39,28 +39,28 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 	} else {
 		err = errors.New("its CNAME has other characters than letters, digits, - and _")
 	}
-	own, isWildcard := l.belowWildcard(ctx, name, target)
+	atName, isWildcard := l.belowWildcard(ctx, name, target)
 	switch {
 	case !isWildcard:
 		return atTarget, err
 	case err != nil:
-		return []Record{own}, nil //nolint:nilerr // the wildcard's target is not needed
-	case atTarget[0].Zone == own.Zone:
+		return []Record{atName}, nil //nolint:nilerr // the wildcard's target is not needed
+	case atTarget[0].Zone == atName.Zone:
 		// Prefer the target. A record at _acme-challenge.shop.example.com would stop *.example.com from matching shop.example.com (RFC
 		// 4592), which would make the site unreachable during the order.
-		return []Record{atTarget[0], own}, nil
+		return []Record{atTarget[0], atName}, nil
 	}
 	// Prefer the name itself, because the target's zone usually belongs to somebody else, such as a CDN or a dynamic DNS service.
-	return []Record{own, atTarget[0]}, nil
+	return []Record{atName, atTarget[0]}, nil
 }
 
 // aliasOf returns the target of the name's CNAME record, or "" if there is none.
 func (l lookup) aliasOf(ctx context.Context, name string) (string, error) {
-	answer, err := l.ask(ctx, name, dns.TypeCNAME)
+	response, err := l.query(ctx, name, dns.TypeCNAME)
 	if err != nil {
 		return "", err
 	}
-	if aliases := ofType[*dns.CNAME](answer.Answer); len(aliases) > 0 {
+	if aliases := ofType[*dns.CNAME](response.Answer); len(aliases) > 0 {
 		return strings.ToLower(aliases[0].Target), nil
 	}
 	return "", nil
@@ -70,7 +70,7 @@ func (l lookup) aliasOf(ctx context.Context, name string) (string, error) {
 // response does not reveal a wildcard, so it queries a made-up sibling name, and checks whether that has the same target.
 func (l lookup) belowWildcard(ctx context.Context, name, target string) (Record, bool) {
 	_, parent, _ := strings.Cut(name, ".")
-	if ofSibling, err := l.aliasOf(ctx, "_headgate-probe."+parent); err != nil || ofSibling != target {
+	if siblingTarget, err := l.aliasOf(ctx, "_headgate-probe."+parent); err != nil || siblingTarget != target {
 		return Record{}, false
 	}
 	zone, err := l.zoneOf(ctx, parent)
@@ -80,12 +80,12 @@ func (l lookup) belowWildcard(ctx context.Context, name, target string) (Record,
 // zoneOf returns the zone that contains name, by removing labels from the left until a name has an SOA record.
 func (l lookup) zoneOf(ctx context.Context, name string) (string, error) {
 	for _, start := range dns.Split(name) {
-		answer, err := l.ask(ctx, name[start:], dns.TypeSOA)
+		response, err := l.query(ctx, name[start:], dns.TypeSOA)
 		if err != nil {
 			return "", err
 		}
 		isApex := func(s *dns.SOA) bool { return strings.EqualFold(s.Hdr.Name, name[start:]) }
-		if slices.ContainsFunc(ofType[*dns.SOA](answer.Answer), isApex) {
+		if slices.ContainsFunc(ofType[*dns.SOA](response.Answer), isApex) {
 			return name[start:], nil
 		}
 	}

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	longestPoll = 5 * time.Second
+	maxPollInterval = 5 * time.Second
 	// maxMissedPolls is how many polls in a row a name server must miss before it is ignored. A single miss may be a lost packet.
-	silentPolls = 2
+	maxMissedPolls = 2
 )
 
 // propagationTimeout returns how long to wait for the TXT record of a DNS-01 challenge to appear on the name servers. RFC 2136 servers
@@ -34,13 +34,13 @@ func propagationTimeout(settings config.ACMEDNS) time.Duration {
 	return 3 * time.Minute
 }
 
-// await polls until the record is visible. If it is not visible in time, the error says what the last poll has found.
-func (l lookup) await(ctx context.Context, record Record, longest time.Duration) error {
-	deadline := time.Now().Add(longest)
-	silences := map[string]int{}
-	backoff := retry.Backoff{Initial: longestPoll / 32, Max: longestPoll}
+// waitForRecord polls until the record is visible. If it is not visible in time, the error says what the last poll has found.
+func (l lookup) waitForRecord(ctx context.Context, record Record, timeout time.Duration) error {
+	deadline := time.Now().Add(timeout)
+	missedPolls := map[string]int{}
+	backoff := retry.Backoff{Initial: maxPollInterval / 32, Max: maxPollInterval}
 	for pause := backoff.Initial; ; pause = backoff.Next(pause) {
-		missing := l.poll(ctx, record, silences)
+		missing := l.poll(ctx, record, missedPolls)
 		if missing == nil || !time.Now().Before(deadline) {
 			return missing
 		}
@@ -53,43 +53,43 @@ func (l lookup) await(ctx context.Context, record Record, longest time.Duration)
 }
 
 // recordStatus says whether one name server has the record.
-type sighting int
+type recordStatus int
 
 const (
-	noResponse sighting = iota // also a response from a server that is not authoritative for the zone
+	noResponse recordStatus = iota // also a response from a server that is not authoritative for the zone
 	absent
 	present
 )
 
 // poll returns nil if every name server that responds has the record. If none responds, for example because a firewall blocks port 53,
 // it checks the recursive resolver instead. missedPolls counts each name server's consecutive polls without a response.
-func (l lookup) poll(ctx context.Context, record Record, silences map[string]int) error {
+func (l lookup) poll(ctx context.Context, record Record, missedPolls map[string]int) error {
 	servers := l.nameServers(ctx, record.Zone)
-	sightings := make([]sighting, len(servers))
+	statuses := make([]recordStatus, len(servers))
 	var queries sync.WaitGroup
 	for i, server := range servers {
-		queries.Go(func() { sightings[i] = l.askNameServer(ctx, server, record) })
+		queries.Go(func() { statuses[i] = l.queryNameServer(ctx, server, record) })
 	}
 	queries.Wait()
 
 	var missing error
 	for i, server := range servers {
-		if sightings[i] == noResponse {
-			silences[server]++
+		if statuses[i] == noResponse {
+			missedPolls[server]++
 		} else {
-			silences[server] = 0
+			missedPolls[server] = 0
 		}
 		switch {
-		case sightings[i] == absent:
+		case statuses[i] == absent:
 			missing = fmt.Errorf("the name server %s did not have the record %s", server, record.Name)
-		case sightings[i] == noResponse && silences[server] < silentPolls && missing == nil:
+		case statuses[i] == noResponse && missedPolls[server] < maxMissedPolls && missing == nil:
 			missing = fmt.Errorf("the name server %s did not respond", server)
 		}
 	}
-	if missing != nil || slices.Contains(sightings, present) {
+	if missing != nil || slices.Contains(statuses, present) {
 		return missing
 	}
-	if answer, err := l.ask(ctx, record.Name, dns.TypeTXT); err == nil && contains(answer, record) {
+	if response, err := l.query(ctx, record.Name, dns.TypeTXT); err == nil && containsTXT(response, record) {
 		return nil
 	}
 	return fmt.Errorf("no name server of the zone responded, and the resolver did not have the record %s", record.Name)
@@ -100,11 +100,11 @@ func (l lookup) nameServers(ctx context.Context, zone string) (names []string) {
 	if zone == "" {
 		return nil
 	}
-	answer, err := l.ask(ctx, zone, dns.TypeNS)
+	response, err := l.query(ctx, zone, dns.TypeNS)
 	if err != nil {
 		return nil
 	}
-	for _, server := range ofType[*dns.NS](answer.Answer) {
+	for _, server := range ofType[*dns.NS](response.Answer) {
 		names = append(names, server.Ns)
 	}
 	slices.Sort(names)
@@ -113,23 +113,23 @@ func (l lookup) nameServers(ctx context.Context, zone string) (names []string) {
 
 // queryNameServer queries each address of a name server, and reports the record as present if any has it. One address is enough,
 // because this host may lack IPv6 or IPv4.
-func (l lookup) askNameServer(ctx context.Context, server string, record Record) sighting {
+func (l lookup) queryNameServer(ctx context.Context, server string, record Record) recordStatus {
 	best := noResponse
 	addresses, _ := l.addresses(ctx, server) // a server without addresses does not respond
 	for _, address := range addresses {
 		question := new(dns.Msg).SetQuestion(record.Name, dns.TypeTXT)
 		question.RecursionDesired = false
-		answer, err := l.exchange(ctx, question, netip.AddrPortFrom(address, 53))
-		if err == nil && contains(answer, record) {
+		response, err := l.exchange(ctx, question, netip.AddrPortFrom(address, 53))
+		if err == nil && containsTXT(response, record) {
 			return present
 		}
-		if err == nil && answer.Authoritative {
+		if err == nil && response.Authoritative {
 			best = absent
 		}
 	}
 	return best
 }
 
-func contains(answer *dns.Msg, record Record) bool {
-	return slices.ContainsFunc(ofType[*dns.TXT](answer.Answer), func(t *dns.TXT) bool { return strings.Join(t.Txt, "") == record.Value })
+func containsTXT(response *dns.Msg, record Record) bool {
+	return slices.ContainsFunc(ofType[*dns.TXT](response.Answer), func(t *dns.TXT) bool { return strings.Join(t.Txt, "") == record.Value })
 }

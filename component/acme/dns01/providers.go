@@ -58,9 +58,9 @@ func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []d
 	const fudgeSeconds = 300 // the clock skew that TSIG tolerates
 	update.SetTsig(key, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())
 	client := dns.Client{Net: "tcp", Timeout: changeTimeout, TsigSecret: map[string]string{key: secret}}
-	answer, _, err := client.ExchangeContext(ctx, update, p.Server)
-	if answer != nil && answer.Rcode != dns.RcodeSuccess {
-		return fmt.Errorf("%s answers %s; check the key, the clock, and that the key may update this zone", p.Server, dns.RcodeToString[answer.Rcode])
+	response, _, err := client.ExchangeContext(ctx, update, p.Server)
+	if response != nil && response.Rcode != dns.RcodeSuccess {
+		return fmt.Errorf("%s answers %s; check the key, the clock, and that the key may update this zone", p.Server, dns.RcodeToString[response.Rcode])
 	}
 	return err
 }

@@ -14,7 +14,7 @@ import (
 
 var record = Record{Zone: "example.com.", Name: "_acme-challenge.shop.example.com.", Value: "-value"}
 
-func write(t *testing.T, text string) string {
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte(text), 0o700); err != nil {
@@ -29,14 +29,14 @@ func TestHook(t *testing.T) {
 	t.Setenv("KUBE_TOKEN", "secret")
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:3128")
 	t.Setenv("no_proxy", "internal")
-	program := write(t, `#!/bin/sh
+	program := writeTempFile(t, `#!/bin/sh
 echo "$* $HEADGATE_ACME_ZONE $HTTPS_PROXY $no_proxy$KUBE_TOKEN" >>"$0.calls"
 echo credential
 [ "$1" = present ]
 `)
-	added, removed := hook(program).Add(t.Context(), record), hook(program).Remove(t.Context(), record)
-	if added != nil || removed == nil || strings.Contains(removed.Error(), "credential") {
-		t.Errorf("present: %v; cleanup, which fails: %v", added, removed)
+	addErr, removeErr := hook(program).Add(t.Context(), record), hook(program).Remove(t.Context(), record)
+	if addErr != nil || removeErr == nil || strings.Contains(removeErr.Error(), "credential") {
+		t.Errorf("present: %v; cleanup, which fails: %v", addErr, removeErr)
 	}
 	const arguments = " _acme-challenge.shop.example.com. -value example.com. http://127.0.0.1:3128 internal\n"
 	if calls, err := os.ReadFile(program + ".calls"); string(calls) != "present"+arguments+"cleanup"+arguments {
@@ -71,12 +71,12 @@ func (f *fakeCloudflare) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestCloudflare(t *testing.T) {
 	api := new(fakeCloudflare)
 	// a byte order mark and CRLF must be ignored
-	provider := cloudflareAPI{tokenFile: write(t, "\ufefftoken\r\n"), client: &http.Client{Transport: api}}
-	added, removed := provider.Add(t.Context(), record), provider.Remove(t.Context(), record)
-	if added != nil || removed != nil || !slices.Equal(api.changes, []string{"add true", "DELETE r1"}) {
-		t.Errorf("%v, %v, changes %q", added, removed, api.changes)
+	provider := cloudflareAPI{tokenFile: writeTempFile(t, "\ufefftoken\r\n"), client: &http.Client{Transport: api}}
+	addErr, removeErr := provider.Add(t.Context(), record), provider.Remove(t.Context(), record)
+	if addErr != nil || removeErr != nil || !slices.Equal(api.changes, []string{"add true", "DELETE r1"}) {
+		t.Errorf("%v, %v, changes %q", addErr, removeErr, api.changes)
 	}
-	provider.tokenFile = write(t, "CF_API_TOKEN = token\n")
+	provider.tokenFile = writeTempFile(t, "CF_API_TOKEN = token\n")
 	if err := provider.Add(t.Context(), record); err == nil || strings.Contains(err.Error(), "CF_API") {
 		t.Errorf("want an error that does not quote the malformed file, got: %v", err)
 	}

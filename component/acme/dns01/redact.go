@@ -14,7 +14,7 @@ import (
 
 // minLengthInWord is the minimum length at which a secret is redacted even inside a word. Shorter values occur inside words by chance,
 // as the user name "ann" does in "cannot".
-const shortestInWord = 4
+const minLengthInWord = 4
 
 var (
 	percentEscape = regexp.MustCompile(`%[0-9A-F]{2}`)
@@ -47,7 +47,7 @@ func redact(output string, credentials []Variable) string {
 		for from := 0; strings.Contains(output[from:], form.Value); {
 			start := from + strings.Index(output[from:], form.Value)
 			from = start + len(form.Value)
-			if len(form.Value) >= shortestInWord || !isLetter(output, start-1) && !isLetter(output, from) {
+			if len(form.Value) >= minLengthInWord || !isLetter(output, start-1) && !isLetter(output, from) {
 				mark(start, from, form.Name)
 			}
 		}
@@ -95,7 +95,7 @@ func mayBeSecret(word string, forms []Variable) bool {
 	// After an error, decoded holds the part that was valid.
 	decoded, _ := base64.RawStdEncoding.DecodeString(strings.NewReplacer("-", "+", "_", "/").Replace(word))
 	return slices.ContainsFunc(forms, func(form Variable) bool {
-		return len(form.Value) >= shortestInWord && strings.Contains(string(decoded), form.Value)
+		return len(form.Value) >= minLengthInWord && strings.Contains(string(decoded), form.Value)
 	})
 }
 

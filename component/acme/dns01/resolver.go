@@ -24,24 +24,24 @@ type lookup struct {
 }
 
 // query tries the resolver's servers in turn, and returns the first usable response. NXDOMAIN counts as usable.
-func (l lookup) ask(ctx context.Context, name string, kind uint16) (*dns.Msg, error) {
-	r := l.resolver
-	if len(r) == 0 {
+func (l lookup) query(ctx context.Context, name string, recordType uint16) (*dns.Msg, error) {
+	servers := l.resolver
+	if len(servers) == 0 {
 		conf, err := dns.ClientConfigFromFile("/etc/resolv.conf")
 		if err != nil {
 			return nil, fmt.Errorf("find the name servers (write acme.dns.resolvers): %w", err)
 		}
 		for _, server := range conf.Servers {
 			if address, err := netip.ParseAddr(server); err == nil {
-				r = append(r, netip.AddrPortFrom(address, 53))
+				servers = append(servers, netip.AddrPortFrom(address, 53))
 			}
 		}
 	}
 	err := errors.New("there is no name server; write acme.dns.resolvers")
-	for _, server := range r {
-		var answer *dns.Msg
-		if answer, err = l.exchange(ctx, new(dns.Msg).SetQuestion(name, kind), server); err == nil {
-			return answer, nil
+	for _, server := range servers {
+		var response *dns.Msg
+		if response, err = l.exchange(ctx, new(dns.Msg).SetQuestion(name, recordType), server); err == nil {
+			return response, nil
 		}
 	}
 	return nil, fmt.Errorf("look up %s: %w", name, err)
@@ -50,22 +50,22 @@ func (l lookup) ask(ctx context.Context, name string, kind uint16) (*dns.Msg, er
 // exchange sends one query over UDP, and repeats it over TCP if the response is truncated.
 func exchange(ctx context.Context, question *dns.Msg, server netip.AddrPort) (*dns.Msg, error) {
 	client := dns.Client{Timeout: queryTimeout}
-	answer, _, err := client.ExchangeContext(ctx, question, server.String())
-	if err == nil && answer.Truncated {
+	response, _, err := client.ExchangeContext(ctx, question, server.String())
+	if err == nil && response.Truncated {
 		client.Net = "tcp"
-		answer, _, err = client.ExchangeContext(ctx, question, server.String())
+		response, _, err = client.ExchangeContext(ctx, question, server.String())
 	}
 	if _, failed := errors.AsType[*net.OpError](err); failed {
 		return nil, fmt.Errorf("%s does not answer", server) // the original error has the local port, so it would differ each time
-	} else if err == nil && answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
-		return nil, fmt.Errorf("%s answers %s", server, dns.RcodeToString[answer.Rcode])
+	} else if err == nil && response.Rcode != dns.RcodeSuccess && response.Rcode != dns.RcodeNameError {
+		return nil, fmt.Errorf("%s answers %s", server, dns.RcodeToString[response.Rcode])
 	}
-	return answer, err
+	return response, err
 }
 
 func ofType[T dns.RR](records []dns.RR) (found []T) {
 	for _, record := range records {
-		if typed, is := record.(T); is {
+		if typed, ok := record.(T); ok {
 			found = append(found, typed)
 		}
 	}
@@ -78,13 +78,13 @@ func (r Resolver) Addresses(ctx context.Context, name string) ([]netip.Addr, err
 }
 
 func (l lookup) addresses(ctx context.Context, name string) (found []netip.Addr, err error) {
-	for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA} {
-		answer, err := l.ask(ctx, dns.Fqdn(name), kind)
+	for _, recordType := range []uint16{dns.TypeA, dns.TypeAAAA} {
+		response, err := l.query(ctx, dns.Fqdn(name), recordType)
 		if err != nil {
 			return nil, err
 		}
-		for _, record := range answer.Answer {
-			if record.Header().Rrtype != kind {
+		for _, record := range response.Answer {
+			if record.Header().Rrtype != recordType {
 				continue
 			}
 			if address, err := netip.ParseAddr(dns.Field(record, 1)); err == nil {

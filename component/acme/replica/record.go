@@ -67,15 +67,15 @@ type State struct {
 	Ordering  string    `json:"ordering,omitempty"`
 	Challenge Challenge `json:"challenge,omitzero"`
 	// RenewAt is the planned time of renewal. It applies only while the certificate's Number equals RenewFor.
-	RenewAt time.Time `json:"renewAt,omitzero"`
-	Of      int64     `json:"of,omitempty"`
+	RenewAt  time.Time `json:"renewAt,omitzero"`
+	RenewFor int64     `json:"of,omitempty"`
 	// Forced is set if the administrator requested the renewal. The CA's suggested time then does not override RenewAt.
 	Forced bool `json:"forced,omitempty"`
 	// Failure is the error of the last order, and Failures counts the consecutive failures. FailedCA is the URL of the CA at which they
 	// happened, and RetryAt is the end of the backoff.
 	Failure  string    `json:"failure,omitempty"`
 	Failures int       `json:"failures,omitempty"`
-	FailedAt string    `json:"failedAt,omitempty"`
+	FailedCA string    `json:"failedAt,omitempty"`
 	RetryAt  time.Time `json:"retryAt,omitzero"`
 
 	// Release 0.3 drops the fields below when it replicates a record. Add new fields at the end. The stripped copy then wins the final
@@ -132,11 +132,11 @@ func Parse(text []byte) (*Record, error) {
 	if json.Unmarshal(text, r) != nil || r.Name == "" {
 		return nil, errors.New("it is not a record of ACME")
 	}
-	return r, r.seal()
+	return r, r.finalize()
 }
 
 // finalize computes the digest, and parses and validates the certificate.
-func (r *Record) seal() error {
+func (r *Record) finalize() error {
 	r.digest = filter.Hash(r.Encode())
 	if r.leaf != nil || len(r.Issued.Chain) == 0 {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"headgate/internal/statefile"
 )
 
-func open(t *testing.T, dir, host string) *Store {
+func openStore(t *testing.T, dir, host string) *Store {
 	t.Helper()
 	s := New(dir, host, func() {})
 	if err := s.Load(slog.New(slog.DiscardHandler)); err != nil {
@@ -23,7 +23,7 @@ func open(t *testing.T, dir, host string) *Store {
 }
 
 // editRecord changes the ACME record of the host name a.test.
-func edit(t *testing.T, s *Store, change func(*Record)) *Record {
+func editRecord(t *testing.T, s *Store, change func(*Record)) *Record {
 	t.Helper()
 	r, err := s.Edit("a.test", func(r *Record) error {
 		change(r)
@@ -40,7 +40,7 @@ func edit(t *testing.T, s *Store, change func(*Record)) *Record {
 func TestCopiesConverge(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		copies, last := make([]*Record, 3), int64(0)
+		copies, lastIssued := make([]*Record, 3), int64(0)
 		for step := range 20 {
 			i, j := random.IntN(3), random.IntN(3)
 			if copies[j] != nil && random.IntN(2) == 0 {
@@ -54,21 +54,21 @@ func TestCopiesConverge(t *testing.T) {
 			// a random writer also covers hosts with the same name
 			next.State = State{Version: next.State.Version + 1, Writer: fmt.Sprint(j), Failures: step}
 			if random.IntN(3) == 0 {
-				last++
-				next.Issued = Issued{Number: last, Key: Key(fmt.Sprint(last))}
+				lastIssued++
+				next.Issued = Issued{Number: lastIssued, Key: Key(fmt.Sprint(lastIssued))}
 			}
-			_ = next.seal()
+			_ = next.finalize()
 			copies[i] = &next
 		}
-		var ends [3]*Record
-		for i := range ends {
+		var merged [3]*Record
+		for i := range merged {
 			for _, j := range random.Perm(3) {
 				if copies[j] != nil {
-					ends[i] = merge(ends[i], copies[j])
+					merged[i] = merge(merged[i], copies[j])
 				}
 			}
-			if ends[i].Digest() != ends[0].Digest() || ends[i].Issued.Number != last {
-				t.Fatalf("%+v and %+v, after %d keys", ends[0], ends[i], last)
+			if merged[i].Digest() != merged[0].Digest() || merged[i].Issued.Number != lastIssued {
+				t.Fatalf("%+v and %+v, after %d keys", merged[0], merged[i], lastIssued)
 			}
 		}
 	}
@@ -76,8 +76,8 @@ func TestCopiesConverge(t *testing.T) {
 
 func TestStore(t *testing.T) {
 	dir := t.TempDir()
-	s := open(t, dir, "a")
-	written := edit(t, s, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("secret")} })
+	s := openStore(t, dir, "a")
+	written := editRecord(t, s, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("secret")} })
 	// Printing a record must not reveal the key, either as text or as bytes (115 is the letter s).
 	if shown := fmt.Sprintf("%v %+v %#v", written, written, written.Issued); strings.Contains(shown, "secret") || strings.Contains(shown, "115") {
 		t.Errorf("the key is shown: %s", shown)
@@ -92,33 +92,33 @@ func TestStore(t *testing.T) {
 	if err := os.WriteFile(s.path("b.test"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s = open(t, dir, "a")
-	if _, err := os.Stat(statefile.Aside(s.path("b.test"))); err != nil || len(s.All()) != 1 || s.Get("a.test").Digest() != written.Digest() {
+	s = openStore(t, dir, "a")
+	if _, err := os.Stat(statefile.AsidePath(s.path("b.test"))); err != nil || len(s.All()) != 1 || s.Get("a.test").Digest() != written.Digest() {
 		t.Errorf("after a restart: %+v, %v", s.All(), err)
 	}
 
 	// replace the folder with a file, so that even root cannot write
 	err := errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600))
-	if edit(t, s, func(r *Record) { r.State.Failures = 1 }); err != nil || s.Save() == nil || s.Get("a.test").State.Failures != 1 {
+	if editRecord(t, s, func(r *Record) { r.State.Failures = 1 }); err != nil || s.Save() == nil || s.Get("a.test").State.Failures != 1 {
 		t.Errorf("a record that cannot be written is not kept and reported: %v", err)
 	}
-	if err := errors.Join(os.Remove(dir), s.Save()); err != nil || open(t, dir, "a").Get("a.test").State.Failures != 1 {
+	if err := errors.Join(os.Remove(dir), s.Save()); err != nil || openStore(t, dir, "a").Get("a.test").State.Failures != 1 {
 		t.Errorf("it is not written later: %v", err)
 	}
 
 	err = s.Expire(func(*Record) bool { return true })
-	if s.Merge(written); err != nil || len(s.All())+len(open(t, dir, "a").All()) > 0 {
+	if s.Merge(written); err != nil || len(s.All())+len(openStore(t, dir, "a").All()) > 0 {
 		t.Errorf("an expired record has come back: %v", err)
 	}
 }
 
-func TestADiskThatCannotBeWrittenStopsNothing(t *testing.T) {
+func TestUnwritableDiskIsReportedWithAStableError(t *testing.T) {
 	blocked := filepath.Join(t.TempDir(), "state")
 	if err := os.Symlink("nowhere", blocked); err != nil {
 		t.Fatal(err)
 	}
-	s := open(t, filepath.Join(blocked, "acme"), "a")
-	edit(t, s, func(r *Record) { r.State.Failures = 1 })
+	s := openStore(t, filepath.Join(blocked, "acme"), "a")
+	editRecord(t, s, func(r *Record) { r.State.Failures = 1 })
 	if first, second := s.Save(), s.Save(); first == nil || first.Error() != second.Error() {
 		t.Errorf("want the same error twice, got %v, and then %v", first, second)
 	}
@@ -127,10 +127,10 @@ func TestADiskThatCannotBeWrittenStopsNothing(t *testing.T) {
 // During a network partition, host a gets a certificate while the orders of host b keep failing. After the merge, the certificate must
 // cancel those failures, although b has the higher version.
 func TestFailuresEndWithACertificate(t *testing.T) {
-	a, b := open(t, t.TempDir(), "a"), open(t, t.TempDir(), "b")
-	edit(t, a, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("key")} })
+	a, b := openStore(t, t.TempDir(), "a"), openStore(t, t.TempDir(), "b")
+	editRecord(t, a, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("key")} })
 	for range 3 {
-		edit(t, b, func(r *Record) { r.State.Failure, r.State.Ordering = "refused", "b" })
+		editRecord(t, b, func(r *Record) { r.State.Failure, r.State.Ordering = "refused", "b" })
 	}
 	if r := a.Merge(b.Get("a.test")); r.State.Failure+r.State.Ordering != "" || b.Merge(r).Digest() != r.Digest() {
 		t.Errorf("after the partition: %+v", r.State)

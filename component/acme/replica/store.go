@@ -92,7 +92,7 @@ func (s *Store) write(r *Record) error {
 	if err == nil {
 		err = statefile.Write(s.path(r.Name), r.Encode(), 0o600)
 	}
-	if cause, is := errors.AsType[syscall.Errno](err); is {
+	if cause, ok := errors.AsType[syscall.Errno](err); ok {
 		return cause
 	}
 	return err
@@ -102,7 +102,7 @@ func (s *Store) path(name string) string { return filepath.Join(s.dir, FileName(
 
 // Get returns the record with the given name, or an empty record if there is none.
 func (s *Store) Get(name string) *Record {
-	if r := s.known(name); r != nil {
+	if r := s.lookup(name); r != nil {
 		return r
 	}
 	return &Record{Name: name}
@@ -120,7 +120,7 @@ func find(records []*Record, name string) (int, bool) {
 }
 
 // lookup returns the record with the given name, or nil.
-func (s *Store) known(name string) *Record {
+func (s *Store) lookup(name string) *Record {
 	all := s.All()
 	if at, found := find(all, name); found {
 		return all[at]
@@ -132,7 +132,7 @@ func (s *Store) known(name string) *Record {
 func (s *Store) Merge(theirs *Record) *Record {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	ours := s.known(theirs.Name)
+	ours := s.lookup(theirs.Name)
 	merged := merge(ours, theirs)
 	if merged != ours && (ours != nil || s.expired == nil || !s.expired(merged)) {
 		s.put(merged)
@@ -155,7 +155,7 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	next.State.After = next.Issued.Number
 	next.State.Version = before.State.Version + 1
 	next.State.Writer = s.host
-	if err := next.seal(); err != nil {
+	if err := next.finalize(); err != nil {
 		return nil, err
 	}
 	s.put(&next)

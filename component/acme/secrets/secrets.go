@@ -65,7 +65,7 @@ func (c *Cluster) api() (typed.SecretInterface, error) {
 	return client.CoreV1().Secrets(c.namespace), nil
 }
 
-func (c *Cluster) explain(verb string, err error) error {
+func (c *Cluster) wrapError(verb string, err error) error {
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 		return fmt.Errorf("the Secrets in namespace %s may not be %s; apply the output of headgate rbac with this configuration", c.namespace, verb)
 	}
@@ -80,7 +80,7 @@ func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func
 			pause /= 20 // poll quickly while the daemon connects; it reports connection errors itself
 		} else if err := c.followClient(ctx, store, changed); err != nil && ctx.Err() == nil {
 			c.mu.Lock()
-			c.err = c.explain("read", err)
+			c.err = c.wrapError("read", err)
 			c.mu.Unlock()
 			changed()
 		}
@@ -129,7 +129,7 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 	c.digest = map[string]string{}
 	c.mu.Unlock()
 	for i := range list.Items {
-		c.take(&list.Items[i], store)
+		c.mergeSecret(&list.Items[i], store)
 	}
 	options.ResourceVersion = list.ResourceVersion
 	watcher, err := api.Watch(ctx, options)
@@ -143,9 +143,9 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 	c.mu.Unlock()
 	changed()
 	for event := range watcher.ResultChan() {
-		secret, is := event.Object.(*corev1.Secret)
+		secret, ok := event.Object.(*corev1.Secret)
 		switch {
-		case !is:
+		case !ok:
 			return nil // an error event, usually an expired resource version; the caller lists again
 		case event.Type == watch.Deleted:
 			c.mu.Lock()
@@ -154,7 +154,7 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 			c.mu.Unlock()
 			changed()
 		default:
-			c.take(secret, store)
+			c.mergeSecret(secret, store)
 		}
 	}
 	return nil
@@ -162,7 +162,7 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 
 // mergeSecret merges the record in a Secret into the store. It also remembers a Secret that cannot be parsed, so that Write can
 // overwrite it.
-func (c *Cluster) take(secret *corev1.Secret, store *replica.Store) {
+func (c *Cluster) mergeSecret(secret *corev1.Secret, store *replica.Store) {
 	digest := ""
 	if r, err := replica.Parse(secret.Data[dataKey]); err == nil && replica.FileName(r.Name) == secret.Name {
 		store.Merge(r)
@@ -189,15 +189,15 @@ func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) 
 		}
 		theirs, getErr := api.Get(ctx, replica.FileName(name), metav1.GetOptions{})
 		if getErr != nil {
-			return c.explain("read", getErr)
+			return c.wrapError("read", getErr)
 		}
 		if theirs.Type != secretType {
 			return fmt.Errorf("the Secret %s/%s belongs to somebody else; remove it, or write another acme.secretNamespace", c.namespace, theirs.Name)
 		}
-		c.take(theirs, store)
+		c.mergeSecret(theirs, store)
 	}
 	if err != nil {
-		return c.explain("written", err)
+		return c.wrapError("written", err)
 	}
 	return nil
 }
@@ -225,34 +225,34 @@ func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, stor
 		secret, err = api.Update(ctx, secret, metav1.UpdateOptions{})
 	}
 	if err == nil {
-		c.take(secret, store)
+		c.mergeSecret(secret, store)
 	}
 	return err
 }
 
 // Reconcile writes each record that differs from its Secret, and deletes the Secrets whose record the store has dropped.
-func (c *Cluster) Align(ctx context.Context, store *replica.Store) error {
+func (c *Cluster) Reconcile(ctx context.Context, store *replica.Store) error {
 	api, err := c.api()
 	if err != nil {
 		return err
 	}
 	c.mu.Lock()
-	left := maps.Clone(c.known)
+	orphaned := maps.Clone(c.known)
 	// Keep Secrets that cannot be parsed, because a newer release may have written them.
-	maps.DeleteFunc(left, func(name string, _ *corev1.Secret) bool { return c.digest[name] == "" })
+	maps.DeleteFunc(orphaned, func(name string, _ *corev1.Secret) bool { return c.digest[name] == "" })
 	c.mu.Unlock()
 	for _, r := range store.All() {
-		delete(left, replica.FileName(r.Name))
+		delete(orphaned, replica.FileName(r.Name))
 		if err := c.Write(ctx, store, r.Name); err != nil {
 			return err
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	for name, secret := range left {
+	for name, secret := range orphaned {
 		err := api.Delete(ctx, name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &secret.ResourceVersion}})
 		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
-			return c.explain("deleted", err)
+			return c.wrapError("deleted", err)
 		}
 	}
 	return nil

@@ -17,9 +17,9 @@ import (
 )
 
 // emptyCluster starts a fake API server without Secrets, whose watches stay open. watchStarted is signalled when a client opens a watch.
-func emptyCluster(t *testing.T) (client *kubernetes.Clientset, began chan struct{}) {
+func emptyCluster(t *testing.T) (client *kubernetes.Clientset, watchStarted chan struct{}) {
 	t.Helper()
-	began = make(chan struct{}, 1)
+	watchStarted = make(chan struct{}, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		if !r.URL.Query().Has("watch") {
@@ -27,18 +27,18 @@ func emptyCluster(t *testing.T) (client *kubernetes.Clientset, began chan struct
 			return
 		}
 		_ = http.NewResponseController(w).Flush()
-		wakeup.Send(began)
+		wakeup.Send(watchStarted)
 		<-r.Context().Done()
 	}))
 	t.Cleanup(server.Close)
-	return kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL}), began
+	return kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL}), watchStarted
 }
 
 // ACME's Secrets are stored in the "home" cluster, which is the gateway's main cluster. When the administrator makes another cluster
 // the home, the watch must move there without reporting an error.
 func TestWatchMovesToTheNewHome(t *testing.T) {
-	blue, ofBlue := emptyCluster(t)
-	green, ofGreen := emptyCluster(t)
+	blue, blueWatched := emptyCluster(t)
+	green, greenWatched := emptyCluster(t)
 	var home atomic.Pointer[kubernetes.Clientset]
 	home.Store(blue)
 	c := New("headgate-acme", func() kubernetes.Interface { return home.Load() })
@@ -47,10 +47,10 @@ func TestWatchMovesToTheNewHome(t *testing.T) {
 	t.Cleanup(following.Wait)
 	following.Go(func() { c.Follow(t.Context(), store, func() {}) })
 
-	<-ofBlue
+	<-blueWatched
 	home.Store(green)
 	select {
-	case <-ofGreen:
+	case <-greenWatched:
 	case <-time.After(time.Minute):
 		t.Fatal("the Secrets of the new home are not watched")
 	}

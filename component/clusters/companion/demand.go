@@ -66,7 +66,7 @@ func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifie
 // SameDemands reports whether two lists of backends lead to the same demands, for example because only endpoints have changed.
 func SameDemands(old, next sorted.List[*reach.Backend]) bool {
 	for before, after := range old.Changes(next) {
-		if before == nil || after == nil || before.Terms != after.Terms || before.NeedsCompanion != after.NeedsCompanion {
+		if before == nil || after == nil || before.BackendSettings != after.BackendSettings || before.NeedsCompanion != after.NeedsCompanion {
 			return false
 		}
 	}

@@ -26,8 +26,8 @@ const (
 	defaultHeadStart = 2 * time.Second
 	defaultLinger    = 5 * time.Minute
 	// The delay after a failed write doubles from minRetryDelay to maxRetryDelay.
-	firstRetry = 250 * time.Millisecond
-	lastRetry  = 30 * time.Second
+	minRetryDelay = 250 * time.Millisecond
+	maxRetryDelay = 30 * time.Second
 )
 
 // Config configures a Reconciler. Only the durations are optional.
@@ -46,13 +46,13 @@ type Config struct {
 	Linger time.Duration
 }
 
-// Keeper maintains the companions of one cluster. Its methods may be called from any goroutine, and only Run blocks.
-type Keeper struct {
-	config  Config
-	wake    chan struct{} // capacity 1: several changes wake Run once
-	demands atomic.Pointer[Demands]
-	leads   atomic.Bool
-	current atomic.Bool
+// Reconciler maintains the companions of one cluster. Its methods may be called from any goroutine, and only Run blocks.
+type Reconciler struct {
+	config   Config
+	wake     chan struct{} // capacity 1: several changes wake Run once
+	demands  atomic.Pointer[Demands]
+	isLeader atomic.Bool
+	upToDate atomic.Bool
 	// interrupted is set when isLeader or upToDate has changed. The delays before a removal then start again.
 	interrupted atomic.Bool
 	refusals    atomic.Pointer[map[snapshot.Key]string]
@@ -75,26 +75,26 @@ func (e *entry) schedule(at time.Time) {
 }
 
 // New creates a Reconciler. Call Run to start it.
-func New(config Config) *Keeper {
+func New(config Config) *Reconciler {
 	config.HeadStart = cmp.Or(config.HeadStart, defaultHeadStart)
 	config.Linger = cmp.Or(config.Linger, defaultLinger)
-	k := &Keeper{config: config, wake: make(chan struct{}, 1), entries: map[snapshot.Key]*entry{}}
-	k.demands.Store(&Demands{})
-	k.refusals.Store(&map[snapshot.Key]string{})
-	return k
+	r := &Reconciler{config: config, wake: make(chan struct{}, 1), entries: map[snapshot.Key]*entry{}}
+	r.demands.Store(&Demands{})
+	r.refusals.Store(&map[snapshot.Key]string{})
+	return r
 }
 
 // Want replaces the list of Services and ports for which this host needs companions.
-func (k *Keeper) Want(demands Demands) {
+func (k *Reconciler) Want(demands Demands) {
 	k.demands.Store(&demands)
 	wakeup.Send(k.wake)
 }
 
 // SetCurrent says whether the demands are based on up-to-date objects. While they are not, no port is removed for being unneeded.
-func (k *Keeper) SetCurrent(current bool) { k.set(&k.current, current) }
+func (k *Reconciler) SetCurrent(current bool) { k.setFlag(&k.upToDate, current) }
 
-func (k *Keeper) set(condition *atomic.Bool, value bool) {
-	before := condition.Swap(value)
+func (k *Reconciler) setFlag(flag *atomic.Bool, value bool) {
+	before := flag.Swap(value)
 	changed := before != value
 	if changed {
 		k.interrupted.Store(true)
@@ -103,13 +103,13 @@ func (k *Keeper) set(condition *atomic.Bool, value bool) {
 }
 
 // Refusals returns an error message with a fix for each Service whose needed companion cannot be written. Do not modify the result.
-func (k *Keeper) Refusals() map[snapshot.Key]string { return *k.refusals.Load() }
+func (k *Reconciler) Refusals() map[snapshot.Key]string { return *k.refusals.Load() }
 
 // Run works until ctx ends. The companions stay in the cluster afterwards.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *Reconciler) Run(ctx context.Context) {
 	election := kubestatus.Election{
 		Client: k.config.Client, Lease: k.config.Lease, Identity: k.config.Identity,
-		Leads: func(leads bool) { k.set(&k.leads, leads) },
+		Leads: func(leads bool) { k.setFlag(&k.isLeader, leads) },
 		Fault: func(err error) {
 			k.config.Logger.Warn("the Lease cannot be used: unneeded companions are not removed", "lease", k.config.Lease.String(), "err", err)
 		},
@@ -135,7 +135,7 @@ func (k *Keeper) Run(ctx context.Context) {
 }
 
 // next returns the entry that is due first, or nil.
-func (k *Keeper) next() (key snapshot.Key, first *entry) {
+func (k *Reconciler) next() (key snapshot.Key, first *entry) {
 	for candidate, e := range k.entries {
 		if !e.due.IsZero() && (first == nil || e.due.Before(first.due)) {
 			key, first = candidate, e
@@ -145,7 +145,7 @@ func (k *Keeper) next() (key snapshot.Key, first *entry) {
 }
 
 // takeDemands schedules the Services for which something has changed.
-func (k *Keeper) takeDemands() {
+func (k *Reconciler) takeDemands() {
 	demands := *k.demands.Load()
 	interrupted := k.interrupted.Swap(false)
 	maps.DeleteFunc(k.entries, func(key snapshot.Key, _ *entry) bool {
@@ -164,7 +164,7 @@ func (k *Keeper) takeDemands() {
 			continue
 		}
 		e.Demand = demand
-		if k.leads.Load() {
+		if k.isLeader.Load() {
 			e.schedule(time.Now())
 		} else if len(e.Needed) > 0 {
 			e.schedule(time.Now().Add(k.config.HeadStart))
@@ -173,7 +173,7 @@ func (k *Keeper) takeDemands() {
 }
 
 // attempt reconciles one Service, and schedules a retry if that fails.
-func (k *Keeper) attempt(ctx context.Context, key snapshot.Key, e *entry) {
+func (k *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	e.due = time.Time{}
 	err := k.reconcile(ctx, key, e)
 	if err == nil {
@@ -181,9 +181,9 @@ func (k *Keeper) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 		e.refusal = ""
 		return
 	}
-	e.retry = retry.Backoff{Initial: firstRetry, Max: lastRetry}.Next(e.retry)
+	e.retry = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(e.retry)
 	e.due = time.Now().Add(e.retry)
-	switch text := refusal(err); text {
+	switch text := explainRefusal(err); text {
 	case "", e.refusal:
 		k.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)
 	default:
@@ -192,7 +192,7 @@ func (k *Keeper) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	}
 }
 
-func (k *Keeper) publishRefusals() {
+func (k *Reconciler) publishRefusals() {
 	refusals := map[snapshot.Key]string{}
 	for key, e := range k.entries {
 		if e.refusal != "" && len(e.Needed) > 0 {

@@ -28,18 +28,18 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 		"another host needs it":           {otherNeeds: true, wantMinutes: never},
 		"an outage starts the wait again": {outageAt: 9, wantMinutes: 14},
 	} {
-		k := New(Config{})
-		k.SetCurrent(true)
-		k.Want(Demands{key: c.demand})
+		reconciler := New(Config{})
+		reconciler.SetCurrent(true)
+		reconciler.Want(Demands{key: c.demand})
 		ports := map[Port]bool{port: false} // the value is the "unused" mark
 		got := never
 		for minute := 0; minute < 300 && got == never; minute++ {
 			if minute == c.outageAt {
-				k.SetCurrent(false)
-				k.SetCurrent(true)
+				reconciler.SetCurrent(false)
+				reconciler.SetCurrent(true)
 			}
-			k.takeDemands()
-			k.entries[key].retire(ports, defaultLinger, time.Unix(int64(60*minute), 0))
+			reconciler.takeDemands()
+			reconciler.entries[key].retire(ports, defaultLinger, time.Unix(int64(60*minute), 0))
 			if len(ports) == 0 {
 				got = minute
 			} else if c.otherNeeds {
@@ -55,10 +55,10 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 // An exhausted NodePort range needs the administrator, so it gets an explanation. An unavailable API server does not.
 func TestAFullRangeIsAProblemAndAnOutageIsNot(t *testing.T) {
 	full := apierrors.NewInternalError(errors.New("failed to allocate a nodePort: range is full"))
-	if got := refusal(full); !strings.Contains(got, "--service-node-port-range") {
+	if got := explainRefusal(full); !strings.Contains(got, "--service-node-port-range") {
 		t.Errorf("a full range: %q", got)
 	}
-	if got := refusal(apierrors.NewServiceUnavailable("starting")); got != "" {
+	if got := explainRefusal(apierrors.NewServiceUnavailable("starting")); got != "" {
 		t.Errorf("an outage: %q", got)
 	}
 }

@@ -28,7 +28,7 @@ var (
 // reconcile creates, updates or deletes the companion of a Service. A companion is a NodePort Service with the same selector, through
 // which the gateway reaches the pods. Each write is conditional on the resourceVersion that was read, so two gateway hosts cannot
 // overwrite each other's changes.
-func (k *Keeper) reconcile(ctx context.Context, key snapshot.Key, e *entry) error {
+func (k *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) error {
 	client := k.config.Client()
 	if client == nil {
 		return errNotConnected
@@ -36,14 +36,14 @@ func (k *Keeper) reconcile(ctx context.Context, key snapshot.Key, e *entry) erro
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	services := client.CoreV1().Services(key.Namespace)
-	existing, err := read(ctx, services, snapshot.CompanionKey(key).Name)
+	existing, err := getService(ctx, services, snapshot.CompanionKey(key).Name)
 	if err != nil {
 		return err
 	}
 	if existing != nil && existing.Labels[snapshot.CompanionLabel] != key.Name {
 		return errNameTaken
 	}
-	original, err := read(ctx, services, key.Name)
+	original, err := getService(ctx, services, key.Name)
 	if err != nil {
 		return err
 	}
@@ -52,10 +52,10 @@ func (k *Keeper) reconcile(ctx context.Context, key snapshot.Key, e *entry) erro
 	}
 	ports := keptPorts(existing, e.Needed)
 	// Only the leader removes unneeded ports, and only while its view of the cluster is up to date.
-	if k.leads.Load() && k.current.Load() {
+	if k.isLeader.Load() && k.upToDate.Load() {
 		e.retire(ports, k.config.Linger, time.Now())
 	}
-	if err := k.write(ctx, services, existing, desired(original, existing, ports)); err != nil {
+	if err := k.write(ctx, services, existing, desiredCompanion(original, existing, ports)); err != nil {
 		return err
 	}
 	if original != nil && !selectsPods(original) {
@@ -65,7 +65,7 @@ func (k *Keeper) reconcile(ctx context.Context, key snapshot.Key, e *entry) erro
 }
 
 // getService returns nil without an error if the Service does not exist.
-func read(ctx context.Context, services corev1client.ServiceInterface, name string) (*corev1.Service, error) {
+func getService(ctx context.Context, services corev1client.ServiceInterface, name string) (*corev1.Service, error) {
 	service, err := services.Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil, nil
@@ -74,7 +74,7 @@ func read(ctx context.Context, services corev1client.ServiceInterface, name stri
 }
 
 // write turns existing into wanted. Either may be nil.
-func (k *Keeper) write(ctx context.Context, services corev1client.ServiceInterface, existing, wanted *corev1.Service) (err error) {
+func (k *Reconciler) write(ctx context.Context, services corev1client.ServiceInterface, existing, wanted *corev1.Service) (err error) {
 	var action string
 	subject := existing
 	switch {
@@ -100,7 +100,7 @@ func (k *Keeper) write(ctx context.Context, services corev1client.ServiceInterfa
 // explainRefusal describes an error that the administrator has to fix. It returns "" for a write conflict, which is retried, and for
 // an unreachable API server, which is reported elsewhere. It has to match error texts, because the API server has no specific status
 // codes for an exhausted port range or quota.
-func refusal(err error) string {
+func explainRefusal(err error) string {
 	switch {
 	case errors.Is(err, errNoSelector), errors.Is(err, errNameTaken):
 		return err.Error()

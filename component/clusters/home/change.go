@@ -58,7 +58,7 @@ func (c Change) Outcome() string {
 }
 
 // changeHome handles the request, and waits until all live hosts serve the new home.
-func (k *Keeper) change(ctx context.Context, r Request) (Change, error) {
+func (k *Coordinator) changeHome(ctx context.Context, r Request) (Change, error) {
 	if err := k.checkRequest(r); err != nil {
 		return Change{}, err
 	}
@@ -69,19 +69,19 @@ func (k *Keeper) change(ctx context.Context, r Request) (Change, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ChangeTimeout) // the REST API's usual timeout is too short
 	defer cancel()
 
-	change := Change{From: nameOf(k.host.CurrentConfig(), k.wanted()), To: r.Cluster}
+	change := Change{From: nameOf(k.host.CurrentConfig(), k.wantedKubeconfig()), To: r.Cluster}
 	if change.From != change.To {
 		if err := k.compareAndCommit(ctx, r, &change); err != nil {
 			return Change{}, api.Errorf(http.StatusConflict, "the home is still %s: %v", change.From, err)
 		}
 	}
 	if change.Changed || change.From == change.To && !r.DryRun {
-		change.Pending = k.awaitHosts(ctx, readTimeout, func(a answer) bool { return a.Home == r.Cluster })
+		change.Pending = k.awaitHosts(ctx, readTimeout, func(a hostResponse) bool { return a.Home == r.Cluster })
 	}
 	return change, nil
 }
 
-func (k *Keeper) checkRequest(r Request) error {
+func (k *Coordinator) checkRequest(r Request) error {
 	c := k.host.CurrentConfig()
 	var names []string
 	for _, cluster := range c.Clusters {
@@ -101,8 +101,8 @@ func (k *Keeper) checkRequest(r Request) error {
 
 // compareAndCommit previews the change. Unless it is a dry run or would lose something, it then distributes the handover and switches
 // the home. The order matters, because a host without the handover would assign new addresses.
-func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change) error {
-	_ = k.exchange(ctx) // unreadyHosts reports any host that does not respond
+func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *Change) error {
+	_ = k.syncHandover(ctx) // unreadyHosts reports any host that does not respond
 	p, err := k.preview(ctx, r.Cluster)
 	if err != nil {
 		return err
@@ -119,11 +119,11 @@ func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change
 	if err := k.layer.save(); err != nil {
 		return err
 	}
-	lacking := k.awaitHosts(ctx, spreadTimeout, func(a answer) bool { return a.Number == p.handover.Number })
+	lacking := k.awaitHosts(ctx, spreadTimeout, func(a hostResponse) bool { return a.Number == p.handover.Number })
 	if len(lacking) > 0 && !r.Force {
 		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(lacking, ", "))
 	}
-	if err := k.record(ctx, r.Cluster); err != nil {
+	if err := k.recordHome(ctx, r.Cluster); err != nil {
 		return err
 	}
 	k.log.Info("the home cluster changes", "from", change.From, "to", change.To, "losses", len(change.Losses))
@@ -132,8 +132,8 @@ func (k *Keeper) compareAndCommit(ctx context.Context, r Request, change *Change
 }
 
 // unreadyHosts reports the other hosts that could not switch to the cluster. They would go on serving the routes of the old home.
-func (k *Keeper) unreadyHosts(ctx context.Context, cluster string) (losses []Loss) {
-	results, err := k.callAll(ctx, question{Candidate: cluster})
+func (k *Coordinator) unreadyHosts(ctx context.Context, cluster string) (losses []Loss) {
+	results, err := k.callAll(ctx, hostRequest{Candidate: cluster})
 	if err != nil {
 		return []Loss{{Kind: "host", Message: err.Error()}}
 	}
@@ -146,7 +146,7 @@ func (k *Keeper) unreadyHosts(ctx context.Context, cluster string) (losses []Los
 }
 
 // checkCandidate returns an error if this host could not use the cluster as its home.
-func (k *Keeper) checkCandidate(ctx context.Context, name string) error {
+func (k *Coordinator) checkCandidate(ctx context.Context, name string) error {
 	c := k.host.CurrentConfig()
 	if clusterNamed(c, name) == nil {
 		return errors.New("its configuration does not list the cluster: add it there, and run `headgate reload`")
@@ -159,7 +159,7 @@ func (k *Keeper) checkCandidate(ctx context.Context, name string) error {
 	if len(c.Namespaces) > 0 {
 		namespace = c.Namespaces[0]
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	_, err := client.NetworkingV1().Ingresses(namespace).List(ctx, metav1.ListOptions{Limit: 1})
 	if apierrors.IsForbidden(err) {
@@ -169,15 +169,15 @@ func (k *Keeper) checkCandidate(ctx context.Context, name string) error {
 }
 
 // awaitHosts polls until done is true for this host and for all other live hosts. After the timeout, it returns the remaining hosts.
-func (k *Keeper) awaitHosts(ctx context.Context, limit time.Duration, done func(answer) bool) []string {
-	deadline := time.After(limit)
+func (k *Coordinator) awaitHosts(ctx context.Context, timeout time.Duration, done func(hostResponse) bool) []string {
+	deadline := time.After(timeout)
 	for {
 		var pending []string
-		results, err := k.callAll(ctx, question{})
+		results, err := k.callAll(ctx, hostRequest{})
 		if err != nil {
 			pending = append(pending, "the other hosts")
 		}
-		own := group.Result[answer]{Host: k.host.Name, Response: answer{Number: k.layer.current.Load().Number, Home: k.servedHome()}}
+		own := group.Result[hostResponse]{Host: k.host.Name, Response: hostResponse{Number: k.layer.current.Load().Number, Home: k.servedHome()}}
 		for _, r := range append(results, own) {
 			if r.Err != nil || !done(r.Response) {
 				pending = append(pending, r.Host)

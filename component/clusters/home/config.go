@@ -35,19 +35,19 @@ func InForce(c config.Config) config.Config {
 
 // HandlesReload reports whether the old or the new configuration lists clusters. In that case, CheckReload decides whether the setting
 // kubeconfig may change. Otherwise such a change needs a restart.
-func Decides(before, next config.Config) bool {
+func HandlesReload(before, next config.Config) bool {
 	return before.Kubeconfig != "" && len(before.Clusters)+len(next.Clusters) > 0
 }
 
 // CheckReload rejects a configuration that would change the home, because only the command may do that. The path of the home's
 // kubeconfig may change, as long as the file names the same API server.
-func (k *Keeper) CheckReload(file string, next config.Config) error {
-	present := k.wanted()
-	reading, server := k.daemon.Watch.Kubeconfig()
-	if reading != present || server == "" {
+func (k *Coordinator) CheckReload(file string, next config.Config) error {
+	present := k.wantedKubeconfig()
+	watched, server := k.daemon.Watch.Kubeconfig()
+	if watched != present || server == "" {
 		server = serverOf(present)
 	}
-	key, message := refusal(k.host.CurrentConfig(), &next, k.daemon.Clusters.Record(), func(kubeconfig string) bool {
+	key, message := reloadError(k.host.CurrentConfig(), &next, k.daemon.Clusters.Record(), func(kubeconfig string) bool {
 		return kubeconfig != "" && (absolute(kubeconfig) == present || server != "" && serverOf(kubeconfig) == server)
 	})
 	if message == "" {
@@ -58,7 +58,7 @@ func (k *Keeper) CheckReload(file string, next config.Config) error {
 
 // reloadError returns the offending setting and a message if next would change the home, and otherwise two empty strings. isHome
 // reports whether a kubeconfig points to the current home.
-func refusal(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
+func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
 	// The other hosts have chosen a home that this host's configuration lacked. Allow the reload that adds it, so that this host can follow.
 	if record.Forgotten == 0 && clusterNamed(before, chosen) == nil && isHome(next.Kubeconfig) {

@@ -10,7 +10,7 @@ import (
 
 // configWith returns a configuration with the named Kubernetes clusters. home is the cluster that defines the routes. The kubeconfig
 // of a cluster NAME is /NAME. Without names, the result has only the home's kubeconfig and no list of clusters.
-func fileWith(home string, names ...string) *config.Config {
+func configWith(home string, names ...string) *config.Config {
 	c := &config.Config{Kubeconfig: "/" + home}
 	for _, name := range names {
 		c.Clusters = append(c.Clusters, config.Cluster{Name: name, Kubeconfig: "/" + name, Home: name == home})
@@ -20,23 +20,23 @@ func fileWith(home string, names ...string) *config.Config {
 
 // Only the command `headgate clusters home` may change the home. A reload of the configuration file that would change it is rejected.
 func TestReloadKeepsTheHome(t *testing.T) {
-	before := fileWith("blue", "blue", "green")
+	before := configWith("blue", "blue", "green")
 	for _, c := range []struct {
 		name, chosen string // chosen is the home that the command has set, or ""
 		next         *config.Config
 		want         string // a part of the error; "" if the reload is accepted
 	}{
 		{"an unchanged file after the command", "green", before, ""},
-		{"the file follows the command", "green", fileWith("green", "blue", "green"), ""},
-		{"only the new kubeconfig", "green", fileWith("green"), ""},
-		{"the move is given up", "", fileWith("blue"), ""},
-		{"another home without the command", "", fileWith("green", "blue", "green"), "cluster blue (/blue) is the home, and the file names"},
-		{"a third home", "green", fileWith("red", "red", "green"), "names another one"},
-		{"the home is removed", "green", fileWith("blue", "blue"), "no longer lists it"},
-		{"only the old kubeconfig", "green", fileWith("blue"), "write kubeconfig: /green"},
+		{"the file follows the command", "green", configWith("green", "blue", "green"), ""},
+		{"only the new kubeconfig", "green", configWith("green"), ""},
+		{"the move is given up", "", configWith("blue"), ""},
+		{"another home without the command", "", configWith("green", "blue", "green"), "cluster blue (/blue) is the home, and the file names"},
+		{"a third home", "green", configWith("red", "red", "green"), "names another one"},
+		{"the home is removed", "green", configWith("blue", "blue"), "no longer lists it"},
+		{"only the old kubeconfig", "green", configWith("blue"), "write kubeconfig: /green"},
 	} {
 		isHome := func(kubeconfig string) bool { return kubeconfig == homeKubeconfig(before, c.chosen) }
-		_, got := refusal(before, c.next, clusters.Record{Home: c.chosen}, isHome)
+		_, got := reloadError(before, c.next, clusters.Record{Home: c.chosen}, isHome)
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s: the refusal is %q, want %q", c.name, got, c.want)
 		}
@@ -44,14 +44,14 @@ func TestReloadKeepsTheHome(t *testing.T) {
 }
 
 func TestHostCanAddTheHomeThatItsGroupHasChosen(t *testing.T) {
-	before, next := fileWith("blue"), fileWith("blue", "blue", "green")
+	before, next := configWith("blue"), configWith("blue", "blue", "green")
 	isBlue := func(kubeconfig string) bool { return kubeconfig == "/blue" }
-	if _, got := refusal(before, next, clusters.Record{Home: "green"}, isBlue); got != "" {
+	if _, got := reloadError(before, next, clusters.Record{Home: "green"}, isBlue); got != "" {
 		t.Errorf("the reload is refused: %s", got)
 	}
 	// Forgotten is set after a finished migration. The name green then refers to the cluster that this host already reads, so another
 	// cluster must not reuse it.
-	if _, got := refusal(before, next, clusters.Record{Home: "green", Forgotten: 1}, isBlue); !strings.Contains(got, "a new name") {
+	if _, got := reloadError(before, next, clusters.Record{Home: "green", Forgotten: 1}, isBlue); !strings.Contains(got, "a new name") {
 		t.Errorf("a new cluster has the name of the home, and the refusal is %q", got)
 	}
 }

@@ -20,9 +20,9 @@ import (
 const (
 	// The pause after a write is savePause plus saveDurationFactor times the duration of the write, but at most maxSavePause. That keeps
 	// a large cluster from occupying the disk.
-	savePause        = time.Second
-	saveRest         = 30
-	longestSavePause = 30 * time.Second
+	savePause          = time.Second
+	saveDurationFactor = 30
+	maxSavePause       = 30 * time.Second
 	// startCheck is how often a daemon that has not read the home yet checks whether the attempt has failed.
 	startCheck = 250 * time.Millisecond
 )
@@ -41,12 +41,12 @@ type fallback struct {
 	changed chan struct{} // signals the loop that there is a new snapshot
 	synced  chan struct{} // signals that there is something to save
 
-	mu       sync.Mutex         // guards the fields below, and the renaming and removal of the file
-	stored   *storedHome        // the copy in use, or nil
-	given    *snapshot.Snapshot // the last snapshot returned to the loop
-	pending  *served            // the state that the proxy has last accepted, until it is saved
-	onDisk   bool               // the file may exist
-	rejected string             // why the copy is not used
+	mu           sync.Mutex         // guards the fields below, and the renaming and removal of the file
+	stored       *storedHome        // the copy in use, or nil
+	lastSnapshot *snapshot.Snapshot // the last snapshot returned to the loop
+	pending      *gatewayState      // the state that the proxy has last accepted, until it is saved
+	onDisk       bool               // the file may exist
+	rejected     string             // why the copy is not used
 }
 
 type fallbackConfig struct {
@@ -82,15 +82,15 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 		if f.stored == nil {
 			return objects, false
 		}
-		f.given = f.stored.Objects
-		return f.given, true
+		f.lastSnapshot = f.stored.Objects
+		return f.lastSnapshot, true
 	}
-	if f.onDisk && !sameRules(f.given, objects) {
+	if f.onDisk && !sameRules(f.lastSnapshot, objects) {
 		f.removeFile()
 	}
 	f.stored = nil
 	f.rejected = ""
-	f.given = objects
+	f.lastSnapshot = objects
 	return objects, true
 }
 
@@ -118,7 +118,7 @@ func (f *fallback) afterSync(result *compose.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.onDisk || f.enabled() {
-		f.pending = &served{f.given, result}
+		f.pending = &gatewayState{f.lastSnapshot, result}
 		wakeup.Send(f.synced)
 	}
 }
@@ -156,7 +156,7 @@ func (f *fallback) run(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(min(savePause+saveRest*time.Since(began), longestSavePause)):
+		case <-time.After(min(savePause+saveDurationFactor*time.Since(began), maxSavePause)):
 		}
 		select {
 		case <-ctx.Done():
@@ -168,7 +168,7 @@ func (f *fallback) run(ctx context.Context) error {
 // restore puts the copy in use if the home cannot be read. It returns false if it is too early to decide.
 func (f *fallback) restore() (decided bool) {
 	f.mu.Lock()
-	hasObjects := f.given != nil || f.stored != nil
+	hasObjects := f.lastSnapshot != nil || f.stored != nil
 	f.mu.Unlock()
 	if hasObjects || !f.failing() {
 		return hasObjects
@@ -179,12 +179,12 @@ func (f *fallback) restore() (decided bool) {
 	}
 	stored, err := readStoredHome(f.file)
 	if err == nil {
-		err = stored.check(f.scope, rulesDigest(pointers), f.listed)
+		err = stored.validate(f.scope, rulesDigest(pointers), f.listed)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
-	case f.given != nil: // the home has been read meanwhile
+	case f.lastSnapshot != nil: // the home has been read meanwhile
 	case err != nil:
 		f.rejected = err.Error()
 		f.log.Warn("the home cluster cannot be read, and no stored copy can replace it: changes of all clusters wait", "err", err)
@@ -225,7 +225,7 @@ func (f *fallback) save() error {
 		f.pending = nil
 	}
 	// Discard the copy if the rules have changed while it was being written.
-	if !sameRules(pending.objects, f.given) {
+	if !sameRules(pending.objects, f.lastSnapshot) {
 		return statefile.Remove(f.stagingFile())
 	}
 	f.onDisk = true

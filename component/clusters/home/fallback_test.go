@@ -16,22 +16,22 @@ import (
 
 // fakeHome simulates the home's API server and the state of the proxy.
 type fakeHome struct {
-	config   fallbackConfig
-	objects  *snapshot.Snapshot // nil while the API server is down
-	pointers map[string]string  // the name and hash of each object in the proxy; nil if they are unknown
-	single   bool               // only one cluster is configured, which turns the copy off
+	config        fallbackConfig
+	objects       *snapshot.Snapshot // nil while the API server is down
+	pointers      map[string]string  // the name and hash of each object in the proxy; nil if they are unknown
+	singleCluster bool               // only one cluster is configured, which turns the copy off
 }
 
 func (*fakeHome) Changed() <-chan struct{}               { return nil }
 func (h *fakeHome) Snapshot() (*snapshot.Snapshot, bool) { return h.objects, h.objects != nil }
 
 // savedHome returns a host that has served a state and saved its copy.
-func savedHome(t *testing.T, s served) (*fakeHome, *fallback) {
+func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 	t.Helper()
 	h := &fakeHome{objects: s.objects, pointers: map[string]string{"host/shop.test": "1", "upstream/default/web/80": "1"}}
 	h.config = fallbackConfig{
 		source: h, file: filepath.Join(t.TempDir(), "home.json"), log: slog.New(slog.DiscardHandler),
-		enabled:  func() bool { return !h.single },
+		enabled:  func() bool { return !h.singleCluster },
 		listed:   func(string) bool { return true },
 		failing:  func() bool { return h.objects == nil },
 		pointers: func() (map[string]string, bool) { return h.pointers, h.pointers != nil },
@@ -63,7 +63,7 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	if !complete {
 		t.Fatalf("the copy is not used: %s", f.rejected)
 	}
-	if got, want := pushed(build(t, objects)), pushed(blue); got != want {
+	if got, want := summarize(build(t, objects)), summarize(blue); got != want {
 		t.Errorf("the copy serves\n%s\nwant\n%s", got, want)
 	}
 	if info, _ := os.Stat(f.file); info.Mode() != 0o600 || strings.Contains(readFile(t, f.file), "unused") {
@@ -76,11 +76,11 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	}
 }
 
-func TestDoubtfulCopyIsNotServed(t *testing.T) {
+func TestPossiblyOutdatedCopyIsNotServed(t *testing.T) {
 	text := siteManifests(t)
 	blue := blueHome(t, text)
 	stricter := objectsOf(t, "blue", strings.Replace(text, "10.0.0.0/8", "10.0.0.0/24", 1))
-	for name, spoil := range map[string]func(*testing.T, *fakeHome, *fallback){
+	for name, invalidate := range map[string]func(*testing.T, *fakeHome, *fallback){
 		"a crash right after a new check": func(_ *testing.T, h *fakeHome, f *fallback) {
 			h.objects = stricter
 			f.Snapshot()
@@ -102,13 +102,13 @@ func TestDoubtfulCopyIsNotServed(t *testing.T) {
 		},
 		"half a file": func(t *testing.T, _ *fakeHome, f *fallback) { must(t, os.Truncate(f.file, 500)) },
 		"a time with one cluster": func(t *testing.T, h *fakeHome, f *fallback) {
-			h.single = true
+			h.singleCluster = true
 			must(t, f.save())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, f := savedHome(t, blue)
-			spoil(t, h, f)
+			invalidate(t, h, f)
 			if _, complete := h.restartDuringOutage().Snapshot(); complete {
 				t.Error("the copy is served")
 			}

@@ -18,13 +18,13 @@ const (
 	// traffic shares, because it can exceed one message, and because it is still needed when only one cluster is left.
 	topic gossip.Topic = "home"
 
-	askTimeout       = 5 * time.Second
+	callTimeout      = 5 * time.Second
 	maxHandoverBytes = 16 << 20
 )
 
 // hostRequest is a message to another host. In both requests and responses, Number is the version of the sender's handover. A host
 // that sees a higher Number than its own fetches that handover.
-type question struct {
+type hostRequest struct {
 	Number uint64 `json:"number"`
 	// Offset asks for the chunk of the handover's JSON that starts there. The chunk is the body of the response.
 	Offset *int `json:"offset,omitempty"`
@@ -32,7 +32,7 @@ type question struct {
 	Candidate string `json:"candidate,omitempty"`
 }
 
-type answer struct {
+type hostResponse struct {
 	Number uint64 `json:"number"`
 	// Home is the cluster whose routes the host's proxy has.
 	Home string `json:"home,omitempty"`
@@ -43,47 +43,47 @@ type answer struct {
 
 func digestOf(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }
 
-func (k *Keeper) answer(ctx context.Context, asked group.Message[question]) group.Message[answer] {
-	q := asked.Head
+func (k *Coordinator) handleRequest(ctx context.Context, in group.Message[hostRequest]) group.Message[hostResponse] {
+	request := in.Head
 	current := k.layer.current.Load()
-	if q.Number > current.Number {
+	if request.Number > current.Number {
 		k.behind.Store(true)
 		k.wakeUp()
 	}
-	out := group.Message[answer]{Head: answer{Number: current.Number, Home: k.servedHome()}}
-	if q.Candidate != "" {
-		if err := k.checkCandidate(ctx, q.Candidate); err != nil {
+	out := group.Message[hostResponse]{Head: hostResponse{Number: current.Number, Home: k.servedHome()}}
+	if request.Candidate != "" {
+		if err := k.checkCandidate(ctx, request.Candidate); err != nil {
 			out.Error = err.Error()
 		}
 	}
-	if q.Offset != nil {
+	if request.Offset != nil {
 		text, _ := json.Marshal(current) // cannot fail for this type
 		out.Head.Size = len(text)
 		out.Head.Digest = digestOf(text)
-		rest := text[min(max(*q.Offset, 0), len(text)):]
+		rest := text[min(max(*request.Offset, 0), len(text)):]
 		out.Body = rest[:min(len(rest), group.MaxBodyBytes)]
 	}
 	return out
 }
 
-func (k *Keeper) ask(ctx context.Context, host string, q question) (group.Message[answer], error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (k *Coordinator) call(ctx context.Context, host string, request hostRequest) (group.Message[hostResponse], error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	q.Number = k.layer.current.Load().Number
-	return group.Ask[answer](ctx, k.channel, host, group.Message[question]{Head: q})
+	request.Number = k.layer.current.Load().Number
+	return group.SendMessage[hostResponse](ctx, k.channel, host, group.Message[hostRequest]{Head: request})
 }
 
 // newCall returns a call that sends the request together with the number of this host's handover.
-func (k *Keeper) newCall(q question) group.Call[answer] {
-	q.Number = k.layer.current.Load().Number
-	return group.NewCall[answer](k.channel, q)
+func (k *Coordinator) newCall(request hostRequest) group.Call[hostResponse] {
+	request.Number = k.layer.current.Load().Number
+	return group.NewCall[hostResponse](k.channel, request)
 }
 
 // callAll sends the request to all other live hosts.
-func (k *Keeper) callAll(ctx context.Context, q question) ([]group.Result[answer], error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (k *Coordinator) callAll(ctx context.Context, request hostRequest) ([]group.Result[hostResponse], error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	results, err := group.CallAll(ctx, k.channel, k.newCall(q))
+	results, err := group.CallAll(ctx, k.channel, k.newCall(request))
 	if err != nil {
 		return nil, unknownHostsError(err)
 	}
@@ -95,11 +95,11 @@ func unknownHostsError(cause error) error {
 }
 
 // syncHandover compares handover numbers with the other hosts, and fetches a newer handover. After an error, this host may still lack it.
-func (k *Keeper) exchange(ctx context.Context) error {
-	results, err := group.Sync(ctx, k.layer.current, group.SyncProtocol[handover, answer]{
+func (k *Coordinator) syncHandover(ctx context.Context) error {
+	results, err := group.Sync(ctx, k.layer.current, group.SyncProtocol[handover, hostResponse]{
 		Channel:         k.channel,
-		Announce:        k.newCall(question{}),
-		AnnounceTimeout: askTimeout,
+		Announce:        k.newCall(hostRequest{}),
+		AnnounceTimeout: callTimeout,
 		Fetch:           k.fetchNewerHandover,
 	})
 	if err != nil {
@@ -114,13 +114,13 @@ func (k *Keeper) exchange(ctx context.Context) error {
 }
 
 // fetchNewerHandover downloads another host's handover in chunks. It returns nil if the host's response shows that it has no newer one.
-func (k *Keeper) fetchNewerHandover(ctx context.Context, host string, response answer) (*handover, error) {
+func (k *Coordinator) fetchNewerHandover(ctx context.Context, host string, response hostResponse) (*handover, error) {
 	if response.Number <= k.layer.current.Load().Number {
 		return nil, nil
 	}
 	var text []byte
 	for {
-		part, err := k.ask(ctx, host, question{Offset: new(len(text))})
+		part, err := k.call(ctx, host, hostRequest{Offset: new(len(text))})
 		if err != nil {
 			return nil, err
 		}

@@ -15,21 +15,21 @@ import (
 )
 
 // partner is a channel to one other host.
-type partner struct{ *Keeper }
+type partner struct{ *Coordinator }
 
 func (partner) Members(context.Context) ([]string, error) { return []string{"partner"}, nil }
 
 func (p partner) Ask(_ context.Context, _ string, request []byte) ([]byte, error) {
 	response := httptest.NewRecorder()
-	group.Handler(p.answer).ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(request)))
+	group.Handler(p.handleRequest).ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(request)))
 	return response.Body.Bytes(), nil
 }
 
 // A handover holds the addresses and cookie keys that objects inherit when the gateway's routes move to another cluster. A host that
 // missed the move must fetch the newer handover, even if it needs several messages, and must still have it after a restart.
 func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
-	newHost := func() *Keeper {
-		return &Keeper{layer: newLayer(filepath.Join(t.TempDir(), "handover.json"), slog.New(slog.DiscardHandler))}
+	newHost := func() *Coordinator {
+		return &Coordinator{layer: newLayer(filepath.Join(t.TempDir(), "handover.json"), slog.New(slog.DiscardHandler))}
 	}
 	leader, late := newHost(), newHost()
 	leader.channel = partner{late}
@@ -41,11 +41,11 @@ func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
 	leader.layer.current.Adopt(want)
 	late.layer.current.Adopt(&handover{Number: 3, To: "blue"})
 
-	must(t, leader.exchange(t.Context()))
+	must(t, leader.syncHandover(t.Context()))
 	if !late.behind.Load() || leader.layer.current.Load() != want {
 		t.Fatal("the late host has not noticed the newer handover, or its older one has won")
 	}
-	must(t, late.exchange(t.Context()))
+	must(t, late.syncHandover(t.Context()))
 	must(t, late.layer.save())
 	restarted := newLayer(late.layer.file, late.layer.log)
 	must(t, restarted.load(t.Context()))

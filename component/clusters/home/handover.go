@@ -67,36 +67,36 @@ func (s storedSecret) secret() *snapshot.Secret {
 func (h *handover) empty() bool { return len(h.Addresses)+len(h.Sessions) == 0 && h.Webhook == nil }
 
 // gatewayState is a set of Kubernetes objects together with the proxy configuration that was built from them.
-type served struct {
+type gatewayState struct {
 	objects *snapshot.Snapshot
 	result  *compose.Result
 }
 
 // next returns the handover from the current home to the cluster with the given objects. It keeps the entries that apply to the
 // current home, because the hosts go on serving that cluster for a moment, or permanently if the change fails.
-func (h *handover) next(now served, objects *snapshot.Snapshot, webhook snapshot.Key) *handover {
+func (h *handover) next(current gatewayState, objects *snapshot.Snapshot, webhook snapshot.Key) *handover {
 	next := &handover{}
 	for _, entry := range h.Addresses {
-		if entry.find(now.objects) != nil {
+		if entry.find(current.objects) != nil {
 			next.Addresses = append(next.Addresses, entry)
 		}
 	}
 	for _, entry := range h.Sessions {
-		if entry.find(now.objects) != nil {
+		if entry.find(current.objects) != nil {
 			next.Sessions = append(next.Sessions, entry)
 		}
 	}
-	for _, lease := range now.result.Leases {
+	for _, lease := range current.result.Leases {
 		next.carryAddresses(lease, find(objects, lease.Owner))
 	}
-	for _, key := range stickyObjects(now) {
-		old, successor := find(now.objects, key), find(objects, key)
+	for _, key := range stickyObjects(current) {
+		old, successor := find(current.objects, key), find(objects, key)
 		if old != nil && successor != nil {
 			former := cmp.Or(old.Metadata().FormerUID, old.Metadata().UID)
 			next.Sessions = append(next.Sessions, carriedSessions{objectRef{key, successor.Metadata().UID}, former})
 		}
 	}
-	if secret := findSecret(now.objects, webhook); secret != nil && findSecret(objects, webhook) == nil {
+	if secret := findSecret(current.objects, webhook); secret != nil && findSecret(objects, webhook) == nil {
 		next.Webhook = new(storeSecret(secret))
 	}
 	return next
@@ -141,20 +141,20 @@ func (c carriedAddresses) appliesTo(object snapshot.Object) bool {
 }
 
 // stickyObjects lists the Services and routes whose UID is the key of a cookie.
-func stickyObjects(now served) (keys []claim.Key) {
-	for u := range now.result.Model.Upstreams.All() {
+func stickyObjects(current gatewayState) (keys []claim.Key) {
+	for u := range current.result.Model.Upstreams.All() {
 		if u.Cookie != nil && u.Cookie.Key != "" {
 			keys = append(keys, claim.Key{Kind: "Service", Key: serviceOf(u.ID)})
 		}
 	}
-	for _, route := range now.objects.HTTPRoutes {
+	for _, route := range current.objects.HTTPRoutes {
 		for _, rule := range route.Spec.Rules {
 			if rule.SessionPersistence != nil {
 				keys = append(keys, claim.Key{Kind: "HTTPRoute", Key: route.Key})
 			}
 		}
 	}
-	for _, route := range now.objects.GRPCRoutes {
+	for _, route := range current.objects.GRPCRoutes {
 		for _, rule := range route.Spec.Rules {
 			if rule.SessionPersistence != nil {
 				keys = append(keys, claim.Key{Kind: "GRPCRoute", Key: route.Key})

@@ -40,14 +40,14 @@ func objectsOf(t *testing.T, cluster, text string) *snapshot.Snapshot {
 	return s
 }
 
-func build(t *testing.T, objects *snapshot.Snapshot) served {
+func build(t *testing.T, objects *snapshot.Snapshot) gatewayState {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	const settings = "kubeconfig: /blue\nloadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [192.0.2.20-192.0.2.29]}]}\n"
 	must(t, os.WriteFile(file, []byte(settings), 0o600))
-	c, err := config.Load(file, nil, config.Source)
+	c, err := config.Load(file, nil, config.SourceRequired)
 	must(t, err)
-	return served{objects, compose.New(assemble.Build(c)).Build(objects, time.Now())}
+	return gatewayState{objects, compose.New(assemble.BuildOptions(c)).Build(objects, time.Now())}
 }
 
 func statusWith(address string) snapshot.AddressStatus {
@@ -55,7 +55,7 @@ func statusWith(address string) snapshot.AddressStatus {
 }
 
 // blueHome builds the starting state. Its Service and Gateway have addresses that a fresh allocation would not choose.
-func blueHome(t *testing.T, text string) served {
+func blueHome(t *testing.T, text string) gatewayState {
 	t.Helper()
 	objects := objectsOf(t, "blue", text)
 	objects.Services[0].LoadBalancer.Status = statusWith("192.0.2.27")
@@ -64,14 +64,14 @@ func blueHome(t *testing.T, text string) served {
 }
 
 // moveTo makes the cluster with the given objects the home. It returns the new handover, and the state that the gateway then serves.
-func moveTo(t *testing.T, previous *handover, from served, objects *snapshot.Snapshot) (*handover, served) {
+func moveTo(t *testing.T, previous *handover, from gatewayState, objects *snapshot.Snapshot) (*handover, gatewayState) {
 	t.Helper()
 	h := previous.next(from, objects, snapshot.Key{})
 	return h, build(t, withObjects(objects, h.changesTo(objects)))
 }
 
 // summarize describes a state for comparison: a hash of each object in the proxy's configuration, and the assigned addresses.
-func pushed(s served) string {
+func summarize(s gatewayState) string {
 	var text strings.Builder
 	for _, object := range luastate.NewEncoder().Encode(s.result.Model).Objects() {
 		fmt.Fprintf(&text, "%s %s\n", object.Pointer, digestOf(object.Body))
@@ -91,10 +91,10 @@ func TestEqualManifestsAreServedAlikeAfterTwoChanges(t *testing.T) {
 	}
 	second, red := moveTo(t, first, green, objectsOf(t, "red", text))
 	lagging := objectsOf(t, "green", text)
-	for name, s := range map[string]served{
+	for name, s := range map[string]gatewayState{
 		"green": green, "red": red, "a host that still reads green": build(t, withObjects(lagging, second.changesTo(lagging))),
 	} {
-		if got, want := pushed(s), pushed(blue); got != want {
+		if got, want := summarize(s), summarize(blue); got != want {
 			t.Errorf("%s serves\n%s\nwant\n%s", name, got, want)
 		}
 	}
@@ -115,8 +115,8 @@ func TestBalancedCookiesKeepTheirKey(t *testing.T) {
 		return objects
 	}
 	blue := build(t, withClusters("blue"))
-	if _, green := moveTo(t, &handover{}, blue, withClusters("green")); pushed(green) != pushed(blue) {
-		t.Errorf("green serves\n%s\nwant\n%s", pushed(green), pushed(blue))
+	if _, green := moveTo(t, &handover{}, blue, withClusters("green")); summarize(green) != summarize(blue) {
+		t.Errorf("green serves\n%s\nwant\n%s", summarize(green), summarize(blue))
 	}
 }
 
@@ -125,8 +125,8 @@ func TestCarriedAddressEndsWithTheWrittenStatus(t *testing.T) {
 	green := objectsOf(t, "green", text)
 	green.Services[0].LoadBalancer.Status = statusWith("192.0.2.21") // a stale address from an earlier time when green was the home
 	h, after := moveTo(t, &handover{}, blueHome(t, text), green)
-	if !strings.Contains(pushed(after), "192.0.2.27") || h.withoutFinished(green) != h {
-		t.Fatalf("the address is not carried over:\n%s", pushed(after))
+	if !strings.Contains(summarize(after), "192.0.2.27") || h.withoutFinished(green) != h {
+		t.Fatalf("the address is not carried over:\n%s", summarize(after))
 	}
 	green.Services[0].LoadBalancer.Status = statusWith("192.0.2.27")
 	if left := h.withoutFinished(green).Addresses; len(left) != 1 || left[0].Object.Kind != "Gateway" {

@@ -63,8 +63,8 @@ type Baseline struct {
 	Compare func(ctx context.Context, objects *snapshot.Snapshot, ways *reach.Table) (diffreport.Report, *compose.Result, error)
 }
 
-// Keeper makes this host follow the home of its group. Its methods may be called from any goroutine.
-type Keeper struct {
+// Coordinator makes this host follow the home of its group. Its methods may be called from any goroutine.
+type Coordinator struct {
 	host     *component.Host
 	daemon   Daemon
 	log      *slog.Logger
@@ -79,18 +79,20 @@ type Keeper struct {
 }
 
 // Component connects the feature to the daemon. Its layer must be applied first. The Coordinator is nil unless the home is a cluster.
-func Component(h *component.Host, d Daemon) (component.Component, *Keeper) {
-	k := &Keeper{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
+func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) {
+	k := &Coordinator{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
 	c := component.Component{
 		Name: "home",
 		Operations: []api.Operation{api.Write("changeHome", "POST /clusters/home",
 			"Make another cluster the home, on all hosts of the group. If something would be lost, changed is false, and losses says what.",
-			func(ctx context.Context, in struct{ Body Request }) (Change, error) { return k.change(ctx, in.Body) })},
+			func(ctx context.Context, in struct{ Body Request }) (Change, error) {
+				return k.changeHome(ctx, in.Body)
+			})},
 	}
 	if d.Watch == nil {
 		return c, nil
 	}
-	d.Watch.VetWith(func(path, server string) error { return d.Clusters.VetKubeconfig(path, server) })
+	d.Watch.SetKubeconfigValidator(func(path, server string) error { return d.Clusters.VetKubeconfig(path, server) })
 	k.channel = h.Channel(topic)
 	k.layer = newLayer(h.Paths.Handover, k.log)
 	k.fallback = newFallback(fallbackConfig{
@@ -117,15 +119,15 @@ func Component(h *component.Host, d Daemon) (component.Component, *Keeper) {
 	}
 	c.Reconfigure = func(*config.Config) { k.wakeUp() }
 	c.Status = k.addToStatus
-	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(k.answer)}
+	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(k.handleRequest)}
 	return c, k
 }
 
 // Source provides the home's objects to the reconcile loop: those of Daemon.Guarded, or else the stored copy.
-func (k *Keeper) Source() layers.Source { return k.fallback }
+func (k *Coordinator) Source() layers.Source { return k.fallback }
 
 // Stored returns the stored copy while it stands in for the home, and otherwise nil.
-func (k *Keeper) Stored() *snapshot.Snapshot {
+func (k *Coordinator) Stored() *snapshot.Snapshot {
 	if stored, _ := k.fallback.inUse(); stored != nil {
 		return stored.Objects
 	}
@@ -133,9 +135,9 @@ func (k *Keeper) Stored() *snapshot.Snapshot {
 }
 
 // wakeUp makes follow check which cluster is the home. It does not block.
-func (k *Keeper) wakeUp() { wakeup.Send(k.wake) }
+func (k *Coordinator) wakeUp() { wakeup.Send(k.wake) }
 
-func (k *Keeper) addToStatus(s *admin.Status) {
+func (k *Coordinator) addToStatus(s *admin.Status) {
 	stored, rejected := k.fallback.inUse()
 	s.Source.StoredCopyError = rejected
 	if stored != nil {
@@ -144,22 +146,22 @@ func (k *Keeper) addToStatus(s *admin.Status) {
 }
 
 // servedHome is the name of the cluster whose routes the proxy has. It is "" before the first sync run.
-func (k *Keeper) servedHome() string {
+func (k *Coordinator) servedHome() string {
 	if kubeconfig := k.applied.Load(); kubeconfig != nil {
 		return nameOf(k.host.CurrentConfig(), *kubeconfig)
 	}
 	return ""
 }
 
-// wanted returns the kubeconfig of the cluster that should be the home.
-func (k *Keeper) wanted() string {
+// wantedKubeconfig returns the kubeconfig of the cluster that should be the home.
+func (k *Coordinator) wantedKubeconfig() string {
 	chosen := k.daemon.Clusters.Record().Home
 	return homeKubeconfig(k.host.CurrentConfig(), chosen)
 }
 
 // recordHome makes a cluster the home of the group. Once the record has changed, a timeout of Update is not an error, because reading
 // the new home may take longer than Update waits.
-func (k *Keeper) record(ctx context.Context, name string) error {
+func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 	err := k.daemon.Clusters.Update(ctx, func(record *clusters.Record) error {
 		record.Home = name
 		return nil
@@ -174,10 +176,10 @@ func (k *Keeper) record(ctx context.Context, name string) error {
 // overwrittenHome returns the current home if it has vanished from the record, and otherwise "". That happens when a host that has
 // missed the change edits the traffic shares, because the newest record wins as a whole. The caller then restores the entry, so that
 // the group does not fall back to the configured home without any checks.
-func (k *Keeper) lostChoice(wanted string) string {
-	reading, _ := k.daemon.Watch.Kubeconfig()
-	name := nameOf(k.host.CurrentConfig(), reading)
-	if wanted != reading && k.daemon.Clusters.Record().Home == "" && k.layer.current.Load().To == name {
+func (k *Coordinator) overwrittenHome(wanted string) string {
+	watched, _ := k.daemon.Watch.Kubeconfig()
+	name := nameOf(k.host.CurrentConfig(), watched)
+	if wanted != watched && k.daemon.Clusters.Record().Home == "" && k.layer.current.Load().To == name {
 		return name
 	}
 	return ""
@@ -185,24 +187,24 @@ func (k *Keeper) lostChoice(wanted string) string {
 
 // follow keeps the handover equal on all hosts, and points the watch at the group's home, until ctx ends. With one cluster and no
 // handover, it sets no timer and sends no message.
-func (k *Keeper) follow(ctx context.Context) error {
+func (k *Coordinator) follow(ctx context.Context) error {
 	var exchanged time.Time
 	for {
-		wanted := k.wanted()
-		if lost := k.lostChoice(wanted); lost != "" {
-			if err := k.record(ctx, lost); err != nil {
+		wanted := k.wantedKubeconfig()
+		if lost := k.overwrittenHome(wanted); lost != "" {
+			if err := k.recordHome(ctx, lost); err != nil {
 				return fmt.Errorf("record again that cluster %s is the home: %w", lost, err)
 			}
 			continue
 		}
 		name := nameOf(k.host.CurrentConfig(), wanted)
-		reading, _ := k.daemon.Watch.Kubeconfig()
+		watched, _ := k.daemon.Watch.Kubeconfig()
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
-		lacksHandover := func() bool { return wanted != reading && name != "" && k.layer.current.Load().To != name }
+		lacksHandover := func() bool { return wanted != watched && name != "" && k.layer.current.Load().To != name }
 		active := name != "" || !k.layer.current.Load().empty()
 		var err error
 		if k.behind.Swap(false) || lacksHandover() || active && time.Since(exchanged) >= exchangePeriod {
-			err = k.exchange(ctx)
+			err = k.syncHandover(ctx)
 			exchanged = time.Now()
 		}
 		if err != nil && lacksHandover() {

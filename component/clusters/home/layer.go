@@ -147,7 +147,7 @@ func copyOf(object snapshot.Object) snapshot.Object {
 	pointer := reflect.New(original.Type())
 	pointer.Elem().Set(original)
 	copied := pointer.Interface().(snapshot.Object)
-	if service, is := copied.(*snapshot.Service); is && service.LoadBalancer != nil {
+	if service, ok := copied.(*snapshot.Service); ok && service.LoadBalancer != nil {
 		service.LoadBalancer = new(*service.LoadBalancer)
 	}
 	return copied

@@ -31,13 +31,13 @@ type Loss struct {
 
 // comparison finds what the gateway serves with the present home, and would not serve with the next one.
 type comparison struct {
-	old, next served
+	old, next gatewayState
 	// validBefore and validAfter have the certificates that are usable and have not expired.
 	validBefore, validAfter map[model.CertificateID]bool
 	losses                  []Loss
 }
 
-func findLosses(old, next served, now time.Time) []Loss {
+func findLosses(old, next gatewayState, now time.Time) []Loss {
 	c := comparison{old: old, next: next, validBefore: validCertificates(old, now), validAfter: validCertificates(next, now)}
 	c.compareHosts()
 	c.compareListeners()
@@ -49,7 +49,7 @@ func findLosses(old, next served, now time.Time) []Loss {
 	return slices.Compact(c.losses)
 }
 
-func (c *comparison) lose(kind, format string, args ...any) {
+func (c *comparison) addLoss(kind, format string, args ...any) {
 	c.losses = append(c.losses, Loss{Kind: kind, Message: admin.OneLine(fmt.Sprintf(format, args...))})
 }
 
@@ -62,7 +62,7 @@ func indexBy[K comparable, T any](list []T, key func(T) K) map[K]T {
 	return index
 }
 
-func validCertificates(s served, now time.Time) map[model.CertificateID]bool {
+func validCertificates(s gatewayState, now time.Time) map[model.CertificateID]bool {
 	valid := map[model.CertificateID]bool{}
 	for _, certificate := range s.result.Model.Certificates {
 		valid[certificate.ID] = certificate.NotAfter.After(now)
@@ -75,7 +75,7 @@ func (c *comparison) compareHosts() {
 	for _, old := range c.old.result.Model.Hosts {
 		next := cmp.Or(hosts[old.Key()], &model.Host{})
 		if c.validBefore[old.Certificate] && !c.validAfter[next.Certificate] {
-			c.lose("certificate", "%s would have no valid certificate; it now has that of Secret %s", old.Key(), old.Certificate)
+			c.addLoss("certificate", "%s would have no valid certificate; it now has that of Secret %s", old.Key(), old.Certificate)
 		}
 		c.compareRoutes(old, next)
 	}
@@ -103,7 +103,7 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 			continue
 		}
 		if old := routeFor(oldHost, added.Match.Path.Value); old != nil && !keepsChecks(old, added) {
-			c.lose("check", "the new route %s %s of %s lacks the access control that %s applies to these requests now",
+			c.addLoss("check", "the new route %s %s of %s lacks the access control that %s applies to these requests now",
 				oldHost.Key(), added.Match.Path.Value, ownerOf(added.Source), ownerOf(old.Source))
 		}
 	}
@@ -115,18 +115,18 @@ func (c *comparison) compareRoute(name string, old, next *model.Route) {
 	case next == nil:
 		// even a failing route matters if it has a check, because its requests would fall through to an unprotected route
 		if old.Unavailable == "" || old.Checks != "" {
-			c.lose("route", "%s would disappear", name)
+			c.addLoss("route", "%s would disappear", name)
 		}
 	case next.Unavailable != "":
 		if old.Unavailable == "" {
-			c.lose("route", "%s would return an error: %s", name, next.Unavailable)
+			c.addLoss("route", "%s would return an error: %s", name, next.Unavailable)
 		}
 	case ownerOf(old.Source) != ownerOf(next.Source) && find(c.next.objects, ownerOf(old.Source)) != nil:
-		c.lose("conflict", "%s would go to %s; of two objects that conflict, the older one wins", name, ownerOf(next.Source))
+		c.addLoss("conflict", "%s would go to %s; of two objects that conflict, the older one wins", name, ownerOf(next.Source))
 	case !keepsChecks(old, next):
-		c.lose("check", "the access control of %s would be removed or changed", name)
+		c.addLoss("check", "the access control of %s would be removed or changed", name)
 	case !slices.Equal(old.Backends, next.Backends) && c.old.canServe(old) && !c.next.canServe(next):
-		c.lose("endpoints", "%s would get other backends, and none of them has a healthy endpoint", name)
+		c.addLoss("endpoints", "%s would get other backends, and none of them has a healthy endpoint", name)
 	}
 }
 
@@ -175,7 +175,7 @@ func sameFilter(a, b model.Filter) bool {
 	return a.Kind() == b.Kind() && firstErr == nil && secondErr == nil && bytes.Equal(first, second)
 }
 
-func listenersOf(s served) []*model.PortListener {
+func listenersOf(s gatewayState) []*model.PortListener {
 	return cmp.Or(s.result.Model.Gateways, &model.Gateways{}).Listeners
 }
 
@@ -186,9 +186,9 @@ func (c *comparison) compareListeners() {
 		switch {
 		case old.Closed:
 		case next == nil || next.Closed:
-			c.lose("route", "listener %s would not be served", old.ID)
+			c.addLoss("route", "listener %s would not be served", old.ID)
 		case old.Clients != nil && !reflect.DeepEqual(old.Clients, next.Clients):
-			c.lose("check", "the validation of client certificates on listener %s would be removed or changed", old.ID)
+			c.addLoss("check", "the validation of client certificates on listener %s would be removed or changed", old.ID)
 		default:
 			c.compareListenerCertificates(old, next)
 		}
@@ -201,7 +201,7 @@ func (c *comparison) compareListenerCertificates(old, next *model.PortListener) 
 			return c.validAfter[other.ID] && (other.ID == certificate.ID || slices.Equal(other.Names, certificate.Names))
 		}
 		if c.validBefore[certificate.ID] && !slices.ContainsFunc(next.Certificates, replaces) {
-			c.lose("certificate", "listener %s would lose the certificate of Secret %s", old.ID, certificate.ID)
+			c.addLoss("certificate", "listener %s would lose the certificate of Secret %s", old.ID, certificate.ID)
 		}
 	}
 }
@@ -214,7 +214,7 @@ func (c *comparison) compareDefaultCertificates() {
 	}
 	for _, id := range defaults {
 		if c.validBefore[id] && !c.validAfter[id] {
-			c.lose("certificate", "the default certificate, Secret %s, would be missing or invalid", id)
+			c.addLoss("certificate", "the default certificate, Secret %s, would be missing or invalid", id)
 		}
 	}
 }
@@ -230,15 +230,15 @@ func (c *comparison) compareStreams() {
 		name := fmt.Sprintf("%s of %s %s/%s", portOf(old), old.Kind, old.Namespace, old.Name)
 		switch next := streams[portOf(old)]; {
 		case next == nil:
-			c.lose("route", "%s would disappear", name)
+			c.addLoss("route", "%s would disappear", name)
 		case next.Kind != old.Kind || next.Namespace != old.Namespace || next.Name != old.Name:
-			c.lose("conflict", "%s would go to %s %s/%s", name, next.Kind, next.Namespace, next.Name)
+			c.addLoss("conflict", "%s would go to %s %s/%s", name, next.Kind, next.Namespace, next.Name)
 		case old.Sources != nil && (next.Sources == nil || !slices.Equal(old.Sources, next.Sources)):
-			c.lose("check", "the source ranges of %s would be removed or changed", name)
+			c.addLoss("check", "the source ranges of %s would be removed or changed", name)
 		case len(next.Certificates) < len(old.Certificates):
-			c.lose("certificate", "%s would lose a certificate", name)
+			c.addLoss("certificate", "%s would lose a certificate", name)
 		case len(next.ServerNames) < len(old.ServerNames):
-			c.lose("route", "%s would lose a hostname", name)
+			c.addLoss("route", "%s would lose a hostname", name)
 		}
 	}
 }
@@ -248,7 +248,7 @@ func (c *comparison) compareAddresses() {
 	for _, old := range c.old.result.Leases {
 		kept := ipam.Addresses(leases[old.Owner].Assigned)
 		for _, address := range slices.DeleteFunc(ipam.Addresses(old.Served), func(a netip.Addr) bool { return slices.Contains(kept, a) }) {
-			c.lose("address", "%s would lose the address %s", old.Owner, address)
+			c.addLoss("address", "%s would lose the address %s", old.Owner, address)
 		}
 	}
 }
@@ -259,13 +259,13 @@ func (c *comparison) compareEndpoints() {
 	after := servingPorts(c.next)
 	for u := range c.next.result.Model.Upstreams.All() {
 		if before[servicePortOf(u)] && !after[servicePortOf(u)] {
-			c.lose("endpoints", "Service %s would have no healthy endpoint that gets traffic", serviceOf(u.ID))
+			c.addLoss("endpoints", "Service %s would have no healthy endpoint that gets traffic", serviceOf(u.ID))
 		}
 	}
 	for u := range c.old.result.Model.Upstreams.All() {
 		service := claim.Key{Kind: "Service", Key: serviceOf(u.ID)}
 		if before[servicePortOf(u)] && find(c.old.objects, service) != nil && find(c.next.objects, service) == nil {
-			c.lose("endpoints", "%s does not exist in the new home", service)
+			c.addLoss("endpoints", "%s does not exist in the new home", service)
 		}
 	}
 }
@@ -277,15 +277,15 @@ func servicePortOf(u *model.Upstream) string {
 }
 
 // servingPorts says for each port of a Service, such as shop/web/80, whether it has a healthy endpoint in a cluster that gets traffic.
-func servingPorts(s served) map[string]bool {
+func servingPorts(s gatewayState) map[string]bool {
 	serving := map[string]bool{}
 	for u := range s.result.Model.Upstreams.All() {
-		serving[servicePortOf(u)] = serving[servicePortOf(u)] || serves(u)
+		serving[servicePortOf(u)] = serving[servicePortOf(u)] || hasUsableEndpoint(u)
 	}
 	return serving
 }
 
-func serves(u *model.Upstream) bool {
+func hasUsableEndpoint(u *model.Upstream) bool {
 	return u != nil && slices.ContainsFunc(u.Peers, func(p model.Peer) bool {
 		if u.Clusters == nil {
 			return !p.Down
@@ -296,8 +296,8 @@ func serves(u *model.Upstream) bool {
 }
 
 // canServe reports whether some backend of a route has an endpoint.
-func (s served) canServe(r *model.Route) bool {
-	return slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return serves(s.result.Model.UpstreamNamed(b.Upstream)) })
+func (s gatewayState) canServe(r *model.Route) bool {
+	return slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return hasUsableEndpoint(s.result.Model.UpstreamNamed(b.Upstream)) })
 }
 
 // compareLogins checks the Secrets of OpenID Connect clients. The key of the login cookies is derived from their content.
@@ -308,7 +308,7 @@ func (c *comparison) compareLogins() {
 	for _, key := range c.old.result.PeerSecrets {
 		old, next := findSecret(c.old.objects, key), findSecret(c.next.objects, key)
 		if old != nil && next != nil && cookieKey(old) != cookieKey(next) {
-			c.lose("login", "Secret %s has another cookieKey or clientSecret, so its users would have to log in again; copy the Secret", key)
+			c.addLoss("login", "Secret %s has another cookieKey or clientSecret, so its users would have to log in again; copy the Secret", key)
 		}
 	}
 }

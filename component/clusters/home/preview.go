@@ -36,7 +36,7 @@ type preview struct {
 
 // preview reads a cluster with a temporary watch, and builds the proxy's configuration as if that cluster were the home. Some Secrets
 // and ConfigMaps are fetched only once a build has found a reference to them, so it repeats the build until no new references appear.
-func (k *Keeper) preview(ctx context.Context, name string) (*preview, error) {
+func (k *Coordinator) preview(ctx context.Context, name string) (*preview, error) {
 	c := k.host.CurrentConfig()
 	watch, err := kubewatch.New(assemble.HomeWatch(*c, homeKubeconfig(c, name), k.host.Version))
 	if err != nil {
@@ -59,9 +59,9 @@ func (k *Keeper) preview(ctx context.Context, name string) (*preview, error) {
 			return nil, err
 		}
 		known := len(secrets) + len(configMaps)
-		_, ofSettings := configmap.Inputs(*c, objects)
+		_, settingsConfigMaps := configmap.Inputs(*c, objects)
 		secrets = union(secrets, p.result.PeerSecrets, p.result.CertificateSecrets)
-		configMaps = union(configMaps, p.result.ConfigMaps, ofSettings)
+		configMaps = union(configMaps, p.result.ConfigMaps, settingsConfigMaps)
 		if len(secrets)+len(configMaps) == known {
 			return p, nil
 		}
@@ -97,30 +97,30 @@ func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configM
 
 // compare builds the objects of the named cluster as the daemon would, including the handover, and compares the result with the
 // current configuration.
-func (k *Keeper) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
+func (k *Coordinator) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
 	baseline, err := k.daemon.Applied(ctx)
 	if err != nil {
 		return nil, err
 	}
 	p := &preview{}
 	loop := k.host.Loop()
-	now := served{loop.Objects, loop.Result}
-	if now.result == nil || now.objects == nil {
+	current := gatewayState{loop.Objects, loop.Result}
+	if current.result == nil || current.objects == nil {
 		// this file at least has the assigned addresses; the daemon reports damage elsewhere
 		kept, _ := lastgood.Read(k.host.Paths.LastGood)
-		now = served{&snapshot.Snapshot{}, &compose.Result{Model: &model.Model{}, Leases: kept.Leases}}
+		current = gatewayState{&snapshot.Snapshot{}, &compose.Result{Model: &model.Model{}, Leases: kept.Leases}}
 		p.losses = []Loss{{Kind: "unknown", Message: "this host has not read the present home since its start, and has no copy of it. " +
 			"It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
 	}
 	webhook, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
-	p.handover = k.layer.current.Load().next(now, objects, webhook)
+	p.handover = k.layer.current.Load().next(current, objects, webhook)
 	objects = k.daemon.PreviewAbove(k.layer, withObjects(objects, p.handover.changesTo(objects)))
 
-	ways := withHome(baseline.Ways, nameOf(k.host.CurrentConfig(), now.objects.Kubeconfig), name)
+	ways := withHome(baseline.Ways, nameOf(k.host.CurrentConfig(), current.objects.Kubeconfig), name)
 	if p.report, p.result, err = baseline.Compare(ctx, objects, ways); err != nil {
 		return nil, err
 	}
-	p.losses = append(p.losses, findLosses(now, served{objects, p.result}, time.Now())...)
+	p.losses = append(p.losses, findLosses(current, gatewayState{objects, p.result}, time.Now())...)
 	if p.handover.Webhook != nil {
 		p.report.Notes = append(p.report.Notes, fmt.Sprintf(
 			"the admission webhook keeps its CA, but cluster %s does not call it: after the change, run `headgate webhook uninstall` "+

@@ -10,7 +10,7 @@ import (
 // During a rolling upgrade, gateway hosts with different releases talk to each other. So the messages recorded from release 0.4 must
 // still decode.
 func TestMessagesOfRelease04(t *testing.T) {
-	samples.DecodeExchanges[group.Message[question], group.Message[answer]](t, "testdata/0.4/"+string(topic)+".txt")
+	samples.DecodeExchanges[group.Message[hostRequest], group.Message[hostResponse]](t, "testdata/0.4/"+string(topic)+".txt")
 }
 
 // The state files of release 0.4 must still be readable. home.json is a copy of the objects in the home, the Kubernetes cluster that
@@ -40,10 +40,10 @@ func TestTheCopyOfRelease04IsServed(t *testing.T) {
 	// A copy is only valid for its scope, which consists of the format, the namespaces, the optional features and the ConfigMaps.
 	const kinds = " [NamedConfigMaps NodeAddresses GatewayClasses EdgePolicies PodBlocks] []"
 	listed := func(string) bool { return true }
-	if err := stored.check(copyFormat+"[]"+kinds, stored.Rules, listed); err != nil {
+	if err := stored.validate(copyFormat+"[]"+kinds, stored.Rules, listed); err != nil {
 		t.Errorf("the copy is refused: %v", err)
 	}
-	if err := stored.check(copyFormat+"[shop]"+kinds, stored.Rules, listed); err == nil {
+	if err := stored.validate(copyFormat+"[shop]"+kinds, stored.Rules, listed); err == nil {
 		t.Error("the copy is served although it was made for other namespaces")
 	}
 }

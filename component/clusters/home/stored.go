@@ -85,7 +85,7 @@ func readStoredHome(path string) (*storedHome, error) {
 }
 
 // validate returns an error if the copy may be outdated or incomplete. scope and rules are the current values.
-func (s storedHome) check(scope, rules string, listed func(kubeconfig string) bool) error {
+func (s storedHome) validate(scope, rules string, listed func(kubeconfig string) bool) error {
 	switch {
 	case s.Scope != scope:
 		return errors.New("the copy was made by a newer version of headgate, or for other namespaces or kinds of objects")
@@ -99,11 +99,11 @@ func (s storedHome) check(scope, rules string, listed func(kubeconfig string) bo
 
 // rulesDigest hashes the proxy's configuration, given as the name and hash of each object. It leaves out the upstreams, which change
 // with every pod.
-func rulesDigest(pointers map[string]string) string {
+func rulesDigest(proxyObjects map[string]string) string {
 	hash := sha256.New()
-	for _, pointer := range slices.Sorted(maps.Keys(pointers)) {
+	for _, pointer := range slices.Sorted(maps.Keys(proxyObjects)) {
 		if !strings.HasPrefix(pointer, "upstream/") {
-			_, _ = fmt.Fprintln(hash, pointer, pointers[pointer]) // writing to a hash cannot fail
+			_, _ = fmt.Fprintln(hash, pointer, proxyObjects[pointer]) // writing to a hash cannot fail
 		}
 	}
 	return fmt.Sprintf("%x", hash.Sum(nil))
@@ -124,7 +124,7 @@ func sameRules(old, next *snapshot.Snapshot) bool {
 }
 
 // withSecretsInUse returns the objects without the Secrets that the gateway does not need, such as the TLS keys of other programs.
-func withSecretsInUse(s served, configured []snapshot.Key) *snapshot.Snapshot {
+func withSecretsInUse(s gatewayState, configured []snapshot.Key) *snapshot.Snapshot {
 	used := map[string]bool{}
 	for _, key := range slices.Concat(configured, s.result.PeerSecrets, s.result.CertificateSecrets) {
 		used[key.String()] = true

@@ -32,10 +32,10 @@ type Case struct {
 	Name    string
 	Options compose.Options
 	// RegexErrors maps a regex to the compile error that the simulated proxy reports. All other regexes are valid.
-	Verdicts map[string]string
+	RegexErrors map[string]string
 	// SkipRegexValidation simulates a proxy that has not validated the regexes yet.
-	Hold  bool
-	Steps []Step
+	SkipRegexValidation bool
+	Steps               []Step
 
 	archive *txtar.Archive
 }
@@ -76,8 +76,8 @@ func Load(files fs.FS, name string) (*Case, error) {
 		return nil, fmt.Errorf("reading options.yaml of %s: %w", name, err)
 	}
 	c.Options = s.options()
-	c.Verdicts = s.Verdicts
-	c.Hold = s.Hold
+	c.RegexErrors = s.Verdicts
+	c.SkipRegexValidation = s.Hold
 	for n := 1; ; n++ {
 		dir := ""
 		if n > 1 {
@@ -87,7 +87,7 @@ func Load(files fs.FS, name string) (*Case, error) {
 		if text == nil {
 			break
 		}
-		o, err := read(text)
+		o, err := parseObjects(text)
 		if err != nil {
 			return nil, fmt.Errorf("reading %sin.yaml of %s: %w", dir, name, err)
 		}
@@ -146,10 +146,10 @@ func (c *Case) Run(shuffle *rand.Rand) []*compose.Result {
 	for _, step := range c.Steps {
 		s := step.objects.snapshot(shuffle)
 		r := b.Build(s, Now())
-		if len(r.UnknownRegexes) > 0 && !c.Hold {
+		if len(r.UnknownRegexes) > 0 && !c.SkipRegexValidation {
 			verdicts := map[string]string{}
 			for _, pattern := range r.UnknownRegexes {
-				verdicts[pattern] = c.Verdicts[pattern]
+				verdicts[pattern] = c.RegexErrors[pattern]
 			}
 			b.LearnRegexes(verdicts)
 			r = b.Build(s, Now())
@@ -161,7 +161,7 @@ func (c *Case) Run(shuffle *rand.Rand) []*compose.Result {
 
 // Snapshot parses objects from YAML in the format of in.yaml.
 func Snapshot(text []byte) (*snapshot.Snapshot, error) {
-	o, err := read(text)
+	o, err := parseObjects(text)
 	if err != nil {
 		return nil, err
 	}

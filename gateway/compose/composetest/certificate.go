@@ -37,8 +37,8 @@ type CertificateSpec struct {
 // Certificate generates the Secret. It panics if the spec is invalid, which is a bug in the test.
 func Certificate(spec CertificateSpec) *snapshot.Secret {
 	seed := spec.Namespace + "/" + spec.Name + "/" + spec.Edition
-	caKey := keyFrom("ca " + seed)
-	key := keyFrom(seed)
+	caKey := keyFromSeed("ca " + seed)
+	key := keyFromSeed(seed)
 	ca := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "Test CA"},
 		NotBefore: Now().AddDate(-5, 0, 0), NotAfter: Now().AddDate(5, 0, 0),
@@ -46,19 +46,19 @@ func Certificate(spec CertificateSpec) *snapshot.Secret {
 	}
 	leaf := &x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: spec.CommonName}, DNSNames: spec.DNSNames,
-		NotBefore: timeOr(spec.NotBefore, Now().AddDate(0, -1, 0)),
-		NotAfter:  timeOr(spec.NotAfter, Now().AddDate(0, 2, 0)),
+		NotBefore: parseTimeOr(spec.NotBefore, Now().AddDate(0, -1, 0)),
+		NotAfter:  parseTimeOr(spec.NotAfter, Now().AddDate(0, 2, 0)),
 	}
-	caDER := signed(ca, ca, caKey.Public(), caKey)
-	leafDER := signed(leaf, ca, key.Public(), caKey)
-	chain := append(pemOf("CERTIFICATE", leafDER), pemOf("CERTIFICATE", caDER)...)
+	caDER := signCertificate(ca, ca, caKey.Public(), caKey)
+	leafDER := signCertificate(leaf, ca, key.Public(), caKey)
+	chain := append(encodePEM("CERTIFICATE", leafDER), encodePEM("CERTIFICATE", caDER)...)
 	s := &snapshot.Secret{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: spec.Namespace, Name: spec.Name}, UID: string(spec.UID)},
 		Type: "kubernetes.io/tls",
-		Data: snapshot.SecretData{"tls.crt": chain, "tls.key": pemOf("PRIVATE KEY", pkcs8(key))},
+		Data: snapshot.SecretData{"tls.crt": chain, "tls.key": encodePEM("PRIVATE KEY", pkcs8(key))},
 	}
 	breakSecret(s, spec.Fault, seed, leafDER, caDER)
-	addCA(s, spec.CA, pemOf("CERTIFICATE", caDER))
+	addCA(s, spec.CA, encodePEM("CERTIFICATE", caDER))
 	return s
 }
 
@@ -70,13 +70,13 @@ func breakSecret(s *snapshot.Secret, fault, seed string, leafDER, caDER []byte) 
 	case "no-key":
 		delete(s.Data, "tls.key")
 	case "other-key":
-		s.Data["tls.key"] = pemOf("PRIVATE KEY", pkcs8(keyFrom("other "+seed)))
+		s.Data["tls.key"] = encodePEM("PRIVATE KEY", pkcs8(keyFromSeed("other "+seed)))
 	case "garbage":
-		s.Data["tls.crt"] = pemOf("CERTIFICATE", []byte("no certificate"))
+		s.Data["tls.crt"] = encodePEM("CERTIFICATE", []byte("no certificate"))
 	case "encrypted":
-		s.Data["tls.key"] = pemOf("ENCRYPTED PRIVATE KEY", []byte("no key"))
+		s.Data["tls.key"] = encodePEM("ENCRYPTED PRIVATE KEY", []byte("no key"))
 	case "leaf-last":
-		s.Data["tls.crt"] = append(pemOf("CERTIFICATE", caDER), pemOf("CERTIFICATE", leafDER)...)
+		s.Data["tls.crt"] = append(encodePEM("CERTIFICATE", caDER), encodePEM("CERTIFICATE", leafDER)...)
 	case "too-long":
 		s.Data["tls.crt"] = append(s.Data["tls.crt"], make([]byte, 200<<10)...)
 	default:
@@ -84,8 +84,8 @@ func breakSecret(s *snapshot.Secret, fault, seed string, leafDER, caDER []byte) 
 	}
 }
 
-func addCA(s *snapshot.Secret, how string, ca []byte) {
-	switch how {
+func addCA(s *snapshot.Secret, mode string, ca []byte) {
+	switch mode {
 	case "":
 	case "too":
 		s.Data["ca.crt"] = ca
@@ -93,18 +93,18 @@ func addCA(s *snapshot.Secret, how string, ca []byte) {
 		s.Type = "Opaque"
 		s.Data = snapshot.SecretData{"ca.crt": ca}
 	case "garbage":
-		s.Data["ca.crt"] = pemOf("CERTIFICATE", []byte("no certificate"))
+		s.Data["ca.crt"] = encodePEM("CERTIFICATE", []byte("no certificate"))
 	default:
-		panic(fmt.Sprintf("unknown ca %q of a TestCertificate", how))
+		panic(fmt.Sprintf("unknown ca %q of a TestCertificate", mode))
 	}
 }
 
-func keyFrom(seed string) ed25519.PrivateKey {
+func keyFromSeed(seed string) ed25519.PrivateKey {
 	sum := sha256.Sum256([]byte(seed))
 	return ed25519.NewKeyFromSeed(sum[:])
 }
 
-func signed(template, parent *x509.Certificate, public, signer any) []byte {
+func signCertificate(template, parent *x509.Certificate, public, signer any) []byte {
 	der, err := x509.CreateCertificate(nil, template, parent, public, signer)
 	if err != nil {
 		panic(fmt.Sprintf("making a test certificate: %v", err))
@@ -120,11 +120,11 @@ func pkcs8(key any) []byte {
 	return der
 }
 
-func pemOf(kind string, der []byte) []byte {
+func encodePEM(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
-func timeOr(text string, fallback time.Time) time.Time {
+func parseTimeOr(text string, fallback time.Time) time.Time {
 	if text == "" {
 		return fallback
 	}

@@ -130,7 +130,7 @@ func dumpRoute(w io.Writer, r *model.Route) {
 		fmt.Fprintf(w, " 503 (%s)", r.Unavailable)
 	}
 	for _, f := range r.Inline {
-		fmt.Fprintf(w, " %s", inline(f))
+		fmt.Fprintf(w, " %s", formatInlineFilter(f))
 	}
 	if r.MaxBodyBytes != 1<<20 { // 1 MiB is the default.
 		fmt.Fprintf(w, " body=%d", r.MaxBodyBytes)
@@ -138,7 +138,7 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	if r.Profile.BodyClass != model.Body1M {
 		fmt.Fprintf(w, " class=%s", r.Profile.BodyClass)
 	}
-	dumpTuning(w, r)
+	dumpProxySettings(w, r)
 	fmt.Fprintf(w, " of %s/%s\n", r.Source.Namespace, r.Source.Name)
 	for _, c := range r.Closings {
 		fmt.Fprintf(w, "    503 for %s, which %s %s/%s protects\n", &c, c.For.Kind, c.For.Namespace, c.For.Name)
@@ -153,7 +153,7 @@ func dumpRoute(w io.Writer, r *model.Route) {
 }
 
 // dumpProxySettings writes the proxy settings of a route that differ from the defaults.
-func dumpTuning(w io.Writer, r *model.Route) {
+func dumpProxySettings(w io.Writer, r *model.Route) {
 	if t := r.Timeouts; t != (model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}) {
 		fmt.Fprintf(w, " timeouts=%s,%s,%s", t.Connect, t.Send, t.Read)
 	}
@@ -180,18 +180,18 @@ func dumpTuning(w io.Writer, r *model.Route) {
 	p.BodyClass = ""
 	p.Steps = false
 	p.Filters = false
-	writeSet(w, " ", p)
+	writeNonZeroFields(w, " ", p)
 }
 
-// writeSet writes the fields of a struct that are not zero.
-func writeSet(w io.Writer, before string, v any) {
+// writeNonZeroFields writes the fields of a struct that are not zero.
+func writeNonZeroFields(w io.Writer, separator string, v any) {
 	value := reflect.ValueOf(v)
 	for i := range value.NumField() {
 		if f := value.Field(i); !f.IsZero() {
 			if f.Kind() == reflect.Pointer {
 				f = f.Elem()
 			}
-			fmt.Fprintf(w, "%s%s=%+v", before, value.Type().Field(i).Name, f.Interface())
+			fmt.Fprintf(w, "%s%s=%+v", separator, value.Type().Field(i).Name, f.Interface())
 		}
 	}
 }
@@ -205,11 +205,11 @@ func dumpUpstream(w io.Writer, u *model.Upstream) {
 	}
 	if policy.Cookie != nil {
 		fmt.Fprint(w, " cookie(")
-		writeSet(w, " ", *policy.Cookie)
+		writeNonZeroFields(w, " ", *policy.Cookie)
 		fmt.Fprint(w, ")")
 		policy.Cookie = nil
 	}
-	writeSet(w, " ", policy)
+	writeNonZeroFields(w, " ", policy)
 	fmt.Fprintln(w)
 	for _, p := range u.Peers {
 		fmt.Fprintf(w, "  %s", p.Address)
@@ -224,20 +224,20 @@ func dumpUpstream(w io.Writer, u *model.Upstream) {
 }
 
 // dumpIdentity writes the TLS settings for a backend. It shows whether there is a private key, but never the key itself.
-func dumpIdentity(w io.Writer, i *model.Identity) {
-	shown := *i
-	fmt.Fprintf(w, "identity %s certificates=%d key=%v ca=%d", i.ID,
-		bytes.Count(i.Certificate, []byte("BEGIN CERTIFICATE")), len(i.Key) > 0, bytes.Count(i.CA, []byte("BEGIN CERTIFICATE")))
+func dumpIdentity(w io.Writer, identity *model.Identity) {
+	shown := *identity
+	fmt.Fprintf(w, "identity %s certificates=%d key=%v ca=%d", identity.ID,
+		bytes.Count(identity.Certificate, []byte("BEGIN CERTIFICATE")), len(identity.Key) > 0, bytes.Count(identity.CA, []byte("BEGIN CERTIFICATE")))
 	shown.ID = ""
 	shown.Certificate = nil
 	shown.Key = nil
 	shown.CA = nil
-	writeSet(w, " ", shown)
+	writeNonZeroFields(w, " ", shown)
 	fmt.Fprintln(w)
 }
 
 // formatInlineFilter formats an HTTPS redirect or a path rewrite, for example as "https(308)".
-func inline(f model.Inline) string {
+func formatInlineFilter(f model.Inline) string {
 	switch f := f.(type) {
 	case model.RedirectHTTPS:
 		if f.KeepTrailingSlash {

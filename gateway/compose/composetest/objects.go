@@ -22,7 +22,7 @@ type objects struct{ snapshot.Snapshot }
 
 // parseObjects parses YAML documents. Besides Kubernetes objects, it accepts three kinds that exist only in tests: TestCertificate (a
 // generated TLS Secret, see CertificateSpec), Resolution (a DNS result) and Fault (an input that could not be read).
-func read(text []byte) (*objects, error) {
+func parseObjects(text []byte) (*objects, error) {
 	o := &objects{}
 	for i, document := range bytes.Split(text, []byte("\n---\n")) {
 		if len(bytes.TrimSpace(document)) == 0 {
@@ -91,13 +91,13 @@ func decode[T any](document []byte, add func(*T)) error {
 // snapshot returns the objects as a Snapshot. Its lists are sorted, or in random order if shuffle is not nil.
 func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 	return &snapshot.Snapshot{
-		Ingresses:      arranged(o.Ingresses, shuffle, func(v *snapshot.Ingress) string { return v.String() }),
-		IngressClasses: arranged(o.IngressClasses, shuffle, func(v *snapshot.IngressClass) string { return v.String() }),
-		Services:       arranged(o.Services, shuffle, func(v *snapshot.Service) string { return v.String() }),
+		Ingresses:      sortOrShuffle(o.Ingresses, shuffle, func(v *snapshot.Ingress) string { return v.String() }),
+		IngressClasses: sortOrShuffle(o.IngressClasses, shuffle, func(v *snapshot.IngressClass) string { return v.String() }),
+		Services:       sortOrShuffle(o.Services, shuffle, func(v *snapshot.Service) string { return v.String() }),
 		EndpointSlices: sorted.Of(o.shuffledSlices(shuffle)...),
-		Secrets:        arranged(o.Secrets, shuffle, func(v *snapshot.Secret) string { return v.String() }),
-		ConfigMaps:     arranged(o.ConfigMaps, shuffle, func(v *snapshot.ConfigMap) string { return v.String() }),
-		Resolutions:    arranged(o.Resolutions, shuffle, func(v *snapshot.Resolution) string { return v.Name }),
+		Secrets:        sortOrShuffle(o.Secrets, shuffle, func(v *snapshot.Secret) string { return v.String() }),
+		ConfigMaps:     sortOrShuffle(o.ConfigMaps, shuffle, func(v *snapshot.ConfigMap) string { return v.String() }),
+		Resolutions:    sortOrShuffle(o.Resolutions, shuffle, func(v *snapshot.Resolution) string { return v.Name }),
 		Faults:         o.Faults,
 	}
 }
@@ -117,7 +117,7 @@ func (o *objects) shuffledSlices(shuffle *rand.Rand) []*snapshot.EndpointSlice {
 	return out
 }
 
-func arranged[T any](in []*T, shuffle *rand.Rand, key func(*T) string) []*T {
+func sortOrShuffle[T any](in []*T, shuffle *rand.Rand, key func(*T) string) []*T {
 	out := slices.Clone(in)
 	if shuffle != nil {
 		shuffle.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })

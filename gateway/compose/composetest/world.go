@@ -26,7 +26,7 @@ type World struct {
 	// Origin, if set, marks new objects as coming from a manifest file, for example "site.yaml:1".
 	Origin string
 	// ClockOffset is added to Now() to get the time of a build.
-	Later time.Duration
+	ClockOffset time.Duration
 
 	builder *compose.Builder
 	edits   int64
@@ -124,7 +124,7 @@ func (w *World) Restart() (kept compose.Kept) {
 
 // buildWith builds the snapshot, and simulates a proxy that rejects every regex that contains the word "broken".
 func (w *World) buildWith(b *compose.Builder) *compose.Result {
-	r := b.Build(w.Snapshot, Now().Add(w.Later))
+	r := b.Build(w.Snapshot, Now().Add(w.ClockOffset))
 	if len(r.UnknownRegexes) == 0 {
 		return r
 	}
@@ -135,5 +135,5 @@ func (w *World) buildWith(b *compose.Builder) *compose.Result {
 		}
 	}
 	b.LearnRegexes(verdicts)
-	return b.Build(w.Snapshot, Now().Add(w.Later))
+	return b.Build(w.Snapshot, Now().Add(w.ClockOffset))
 }

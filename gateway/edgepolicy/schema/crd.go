@@ -11,7 +11,7 @@ import (
 
 // crdHeader is the fixed part of the CRD. Its format arguments are the plural name, the API group, the kind, the singular name and the
 // API version. The properties of spec are appended to it.
-const crdHead = `# Made by: headgate crd
+const crdHeader = `# Made by: headgate crd
 # The API server checks only the types of known fields. It keeps unknown fields and empty values, so that headgate can refuse
 # them: a misspelled check that was dropped would leave its routes open. The status says what is wrong with a policy.
 apiVersion: apiextensions.k8s.io/v1
@@ -72,7 +72,7 @@ spec:
 func CRD() []byte {
 	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
 	var b strings.Builder
-	fmt.Fprintf(&b, crdHead, kind.Resource, kind.Group, kind.Name, strings.ToLower(kind.Name), kind.Version)
+	fmt.Fprintf(&b, crdHeader, kind.Resource, kind.Group, kind.Name, strings.ToLower(kind.Name), kind.Version)
 	const indentOfSpec = 14
 	writeProperties(&b, strings.Repeat(" ", indentOfSpec), fieldsOfSpec())
 	return []byte(b.String())
@@ -92,22 +92,22 @@ func writeProperties(b *strings.Builder, indent string, fields []filter.SpecFiel
 
 // writeType writes the OpenAPI schema of a Go type. It allows null values and unknown fields, so that the API server does not prune them.
 func writeType(b *strings.Builder, indent string, t reflect.Type) {
-	name, t := typeOf(t)
-	if name != anyValue {
-		b.WriteString(indent + "type: " + name + "\n")
+	schemaType, t := openAPIType(t)
+	if schemaType != anyType {
+		b.WriteString(indent + "type: " + schemaType + "\n")
 	}
 	b.WriteString(indent + "nullable: true\n")
 	switch {
-	case name == array:
+	case schemaType == arrayType:
 		b.WriteString(indent + "items:\n")
 		writeType(b, indent+"  ", t.Elem())
-	case name == object && t.Kind() == reflect.Map:
+	case schemaType == objectType && t.Kind() == reflect.Map:
 		b.WriteString(indent + "additionalProperties:\n")
 		writeType(b, indent+"  ", t.Elem())
-	case name == object:
+	case schemaType == objectType:
 		b.WriteString(indent + "x-kubernetes-preserve-unknown-fields: true\n")
 		writeProperties(b, indent, filter.SpecFields(t))
-	case name == anyValue:
+	case schemaType == anyType:
 		b.WriteString(indent + "x-kubernetes-preserve-unknown-fields: true\n")
 	}
 }

@@ -27,7 +27,7 @@ func fieldsOfSpec() (fields []filter.SpecField) {
 
 // docOf returns the result of a type's Doc method. For a slice without that method, it uses the element type.
 func docOf(t reflect.Type) string {
-	if documented, is := reflect.New(t).Interface().(interface{ Doc() string }); is {
+	if documented, hasDoc := reflect.New(t).Interface().(interface{ Doc() string }); hasDoc {
 		return documented.Doc()
 	}
 	if t.Kind() == reflect.Slice {
@@ -38,55 +38,55 @@ func docOf(t reflect.Type) string {
 
 // The OpenAPI type names. anyType is empty, because OpenAPI allows any value by omitting the type.
 const (
-	anyValue = ""
-	object   = "object"
-	array    = "array"
-	text     = "string"
-	boolean  = "boolean"
-	integer  = "integer"
-	number   = "number"
+	anyType     = ""
+	objectType  = "object"
+	arrayType   = "array"
+	stringType  = "string"
+	booleanType = "boolean"
+	integerType = "integer"
+	numberType  = "number"
 )
 
 // openAPIType returns the OpenAPI type name of a Go type, and the Go type without pointers.
 // It must stay consistent with filter.Block.Decode, which parses the values.
-func typeOf(t reflect.Type) (string, reflect.Type) {
+func openAPIType(t reflect.Type) (string, reflect.Type) {
 	if t.Kind() == reflect.Pointer {
-		return typeOf(t.Elem())
+		return openAPIType(t.Elem())
 	}
 	if reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
-		return anyValue, t
+		return anyType, t
 	}
 	switch t.Kind() {
 	case reflect.Interface:
-		return anyValue, t
+		return anyType, t
 	case reflect.Struct, reflect.Map:
-		return object, t
+		return objectType, t
 	case reflect.Slice:
-		return array, t
+		return arrayType, t
 	case reflect.String:
-		return text, t
+		return stringType, t
 	case reflect.Bool:
-		return boolean, t
+		return booleanType, t
 	case reflect.Float64:
-		return number, t
+		return numberType, t
 	default:
-		return integer, t
+		return integerType, t
 	}
 }
 
 // description returns a field's documentation, followed by its allowed values, its default, and whether it is required.
 // formatValue formats a literal value, for example by adding backticks.
-func description(f filter.SpecField, code func(string) string) string {
+func description(f filter.SpecField, formatValue func(string) string) string {
 	sentences := []string{f.Doc}
 	if len(f.Enum) > 0 {
 		values := slices.Clone(f.Enum)
 		for i := range values {
-			values[i] = code(values[i])
+			values[i] = formatValue(values[i])
 		}
 		sentences = append(sentences, "Values: "+strings.Join(values, ", ")+".")
 	}
 	if f.Default != "" {
-		sentences = append(sentences, "Default: "+code(f.Default)+".")
+		sentences = append(sentences, "Default: "+formatValue(f.Default)+".")
 	}
 	if f.Required {
 		sentences = append(sentences, "Required.")

@@ -35,13 +35,13 @@ func TestEveryFieldIsDocumented(t *testing.T) {
 			if !strings.HasSuffix(f.Doc, ".") {
 				t.Errorf("%s.%s needs a sentence: in the tag doc, or for a block from a method Doc of its type", path, f.Name)
 			}
-			name, inner := typeOf(f.Type)
+			schemaType, goType := openAPIType(f.Type)
 			// Unwrap lists and maps to reach their element type.
-			for name == array || name == object && inner.Kind() == reflect.Map {
-				name, inner = typeOf(inner.Elem())
+			for schemaType == arrayType || schemaType == objectType && goType.Kind() == reflect.Map {
+				schemaType, goType = openAPIType(goType.Elem())
 			}
-			if name == object {
-				check(path+"."+f.Name, filter.SpecFields(inner))
+			if schemaType == objectType {
+				check(path+"."+f.Name, filter.SpecFields(goType))
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func TestEveryFieldIsDocumented(t *testing.T) {
 
 // The API server must keep unknown fields and null values in an EdgePolicy. If it pruned a misspelled access check, headgate could not
 // reject the policy, and the routes would be unprotected.
-func TestTheCRDDropsNothing(t *testing.T) {
+func TestCRDPreservesUnknownFieldsAndNulls(t *testing.T) {
 	type node struct {
 		Type                        string
 		Nullable                    bool
@@ -74,7 +74,7 @@ func TestTheCRDDropsNothing(t *testing.T) {
 			return
 		}
 		prunesNull := !n.Nullable && path != "spec"
-		prunesUnknownFields := (n.Type == object || n.Type == anyValue) && !n.Preserves && n.AdditionalProperties == nil
+		prunesUnknownFields := (n.Type == objectType || n.Type == anyType) && !n.Preserves && n.AdditionalProperties == nil
 		if prunesNull || prunesUnknownFields {
 			t.Errorf("the API server would prune values at %s: %+v", path, n)
 		}

@@ -25,17 +25,17 @@ func TestLuaHasTheSameList(t *testing.T) {
 -- describes the fields.
 return {
 `
-	for _, k := range Kinds() {
-		if k.Module == "" {
+	for _, kind := range Kinds() {
+		if kind.Module == "" {
 			continue
 		}
-		want += fmt.Sprintf("    { name = %q, module = %q", k.Name(), k.Module)
-		want += filter.Either(k.Access != filter.Open, ", check = true", "") + filter.Either(k.Skippable, ", skippable = true", "")
-		if k.Ignored != nil {
-			want += ",\n        ignored = { \"" + strings.Join(k.Ignored, `", "`) + `" }`
+		want += fmt.Sprintf("    { name = %q, module = %q", kind.Name(), kind.Module)
+		want += filter.Either(kind.Access != filter.Open, ", check = true", "") + filter.Either(kind.Skippable, ", skippable = true", "")
+		if kind.Ignored != nil {
+			want += ",\n        ignored = { \"" + strings.Join(kind.Ignored, `", "`) + `" }`
 		}
 		want += " },\n"
-		if _, err := os.Stat(luaFolder + strings.ReplaceAll(k.Module, ".", "/") + ".lua"); err != nil {
+		if _, err := os.Stat(luaFolder + strings.ReplaceAll(kind.Module, ".", "/") + ".lua"); err != nil {
 			t.Error(err)
 		}
 	}
@@ -51,23 +51,23 @@ return {
 }
 
 // Each filter must have a unique name, a Lua folder that is named like its Go package, and the standard tests.
-func TestEachKindIsOneFolder(t *testing.T) {
+func TestEachKindFollowsTheConventions(t *testing.T) {
 	seen := map[string]bool{}
-	for _, k := range Kinds() {
-		folder := path.Base(reflect.TypeOf(k.Zero).PkgPath())
-		if seen[k.Name()] || k.Module != "" && !strings.HasPrefix(k.Module, folder+".") {
-			t.Errorf("%s: the name is taken, or module %s is not in a folder %s", k.Name(), k.Module, folder)
+	for _, kind := range Kinds() {
+		folder := path.Base(reflect.TypeOf(kind.Zero).PkgPath())
+		if seen[kind.Name()] || kind.Module != "" && !strings.HasPrefix(kind.Module, folder+".") {
+			t.Errorf("%s: the name is taken, or module %s is not in a folder %s", kind.Name(), kind.Module, folder)
 		}
-		seen[k.Name()] = true
+		seen[kind.Name()] = true
 		tests, _ := os.ReadFile(filepath.Join("..", folder, folder+"_test.go"))
-		if k.Module != "" && !bytes.Contains(tests, []byte("filtertest.Pushes(")) || k.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
+		if kind.Module != "" && !bytes.Contains(tests, []byte("filtertest.Pushes(")) || kind.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
 			t.Errorf("%s_test.go must call filtertest.Pushes, and filtertest.Hostile for its annotations", folder)
 		}
 	}
 }
 
 // An annotation with Guards makes its paths fail closed if its value is invalid. For filters, Guards is derived from Kind.Access.
-func TestGuards(t *testing.T) {
+func TestWhichAnnotationsFailClosed(t *testing.T) {
 	guards := map[string]bool{}
 	for _, a := range Annotations() {
 		guards[a.Name] = a.Guards
@@ -85,16 +85,16 @@ func TestGuards(t *testing.T) {
 // A request must pass the access checks of all of its policies. If a check did not implement Merger,
 // a route's policy would replace the same check of its Gateway's policy.
 func TestChecksOfPoliciesAddUp(t *testing.T) {
-	for _, k := range Kinds() {
-		if _, merges := k.Zero.(filter.Merger); k.Policy.Name != "" && k.Access != filter.Open && !merges {
-			t.Errorf("the block %s is a check, and its filter has no method Behind", k.Policy.Name)
+	for _, kind := range Kinds() {
+		if _, merges := kind.Zero.(filter.Merger); kind.Policy.Name != "" && kind.Access != filter.Open && !merges {
+			t.Errorf("the block %s is a check, and its filter has no method Behind", kind.Policy.Name)
 		}
-		if k.Policy.Name == "" || k.Access == filter.Open {
+		if kind.Policy.Name == "" || kind.Access == filter.Open {
 			continue
 		}
 		// The proxy splits the list by who has attached each policy (Gateway, route, …), and would drop any other field.
-		if !filter.IsPolicyCheck(k.Zero) || string(filter.Encode(k.Zero)) != `{"list":[]}` {
-			t.Errorf("the block %s is a check, so its filter must push only a field List whose entries embed filter.Origin", k.Policy.Name)
+		if !filter.IsPolicyCheck(kind.Zero) || string(filter.Encode(kind.Zero)) != `{"list":[]}` {
+			t.Errorf("the block %s is a check, so its filter must push only a field List whose entries embed filter.Origin", kind.Policy.Name)
 		}
 	}
 }

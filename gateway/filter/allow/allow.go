@@ -16,7 +16,7 @@ const maxRules, maxMethods = 32, 16
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, Module: "allow.handler", Policy: filter.ReadsBlock("allow", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, Module: "allow.handler", Policy: filter.ReadsBlock("allow", readBlock)}
 }
 
 // Spec is a rule as users write it.
@@ -49,8 +49,8 @@ type Rule struct {
 	Clients *clients.List     `json:"clients,omitzero"`
 }
 
-func read(b *filter.Block, specs *[]Spec) {
-	b.AtMost("", len(*specs), maxRules)
+func readBlock(b *filter.Block, specs *[]Spec) {
+	b.CheckMaxLength("", len(*specs), maxRules)
 	entry := Entry{Origin: b.Origin}
 	for i, spec := range *specs {
 		entry.Rules = append(entry.Rules, readRule(b.At("[%d]", i), spec))
@@ -66,12 +66,12 @@ func readRule(b *filter.Block, spec Spec) Rule {
 		b.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
 	}
 	if spec.Claims == nil && spec.Clients == nil {
-		b.AdmitsStrangers = true
+		b.AdmitsAnonymous = true
 	}
-	b.AtMost(".methods", len(spec.Methods), maxMethods)
+	b.CheckMaxLength(".methods", len(spec.Methods), maxMethods)
 	rule := Rule{Claims: claims.Read(b, ".claims", spec.Claims), Clients: clients.ReadList(b, ".clients", spec.Clients)}
 	for i, method := range spec.Methods {
-		b.At(".methods[%d]", i).Token("", method)
+		b.At(".methods[%d]", i).CheckToken("", method)
 		rule.Methods = append(rule.Methods, strings.ToUpper(method))
 	}
 	return rule
@@ -100,13 +100,13 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	return f, nil
 }
 
-func (f Filter) Describe() (all filter.Settings) {
-	for _, e := range f.List {
-		for i, rule := range e.Rules {
-			name := func(field string) string { return fmt.Sprintf("allow[%d].%s of %s", i, field, e.Policy) }
-			all = all.Add(name("claims"), rule.Claims.String(), "").Add(name("methods"), strings.Join(rule.Methods, " "), "")
-			all = rule.Clients.Describe(all, name("clients"))
+func (f Filter) Describe() (settings filter.Settings) {
+	for _, entry := range f.List {
+		for i, rule := range entry.Rules {
+			name := func(field string) string { return fmt.Sprintf("allow[%d].%s of %s", i, field, entry.Policy) }
+			settings = settings.Add(name("claims"), rule.Claims.String(), "").Add(name("methods"), strings.Join(rule.Methods, " "), "")
+			settings = rule.Clients.Describe(settings, name("clients"))
 		}
 	}
-	return all
+	return settings
 }

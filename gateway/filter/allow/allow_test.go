@@ -8,15 +8,15 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for an allow block in the policy shop/p.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for an allow block in the policy shop/p.
+func TestPushedJSON(t *testing.T) {
 	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `[{methods: [get], clients: [DE]}, {claims: {scope: ["orders:write"], groups: [a, b]}}]`),
 		`{"list":[{"policy":"shop/p","rules":[{"methods":["GET"],"clients":{"countries":"DE"}},{"claims":[["groups","a","b"],["scope","orders:write"]]}]}]}`)
 }
 
 // Each case is an invalid rule in YAML, with a part of the expected error.
-func TestMistakes(t *testing.T) {
-	for written, want := range map[string]string{
+func TestInvalidRulesAreRejected(t *testing.T) {
+	for ruleYAML, want := range map[string]string{
 		`{}`:                             "spec.allow[0]: the rule would admit every request",
 		`methods: []`:                    "spec.allow[0].methods: the list is empty",
 		`methods: ["GET, POST"]`:         "spec.allow[0].methods[0]: ",
@@ -29,11 +29,11 @@ func TestMistakes(t *testing.T) {
 		`claims: {email: [example.com]}`: `"*@example.com" for a domain`,
 		`claims: {scope: [read write]}`:  "is more than one scope",
 	} {
-		blocktest.Refuses(t, Kind(), "- "+written, want)
+		blocktest.Refuses(t, Kind(), "- "+ruleYAML, want)
 	}
 }
 
-func TestAStarIsNoWildcard(t *testing.T) {
+func TestStarInAClaimValueCausesAWarning(t *testing.T) {
 	read := blocktest.Read(t, Kind(), `- claims: {groups: ["team-*"]}`)
 	if got := blocktest.Texts(read.Problems); read.Invalid || !strings.Contains(got, "is compared as it is written") {
 		t.Errorf("invalid: %t, with the problems %s", read.Invalid, got)

@@ -23,7 +23,7 @@ const maxMethods = 16
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "authenticate.handler", Ignored: []string{"heirs", "realm", "namespace"},
-		Policy: filter.ReadsBlock("authenticate", read),
+		Policy: filter.ReadsBlock("authenticate", readBlock),
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
 		ReadsKey: func(key string, value []byte) bool {
 			return apikey.MayBeKeys(value) || hmac.ReadsKey(key) || oidc.ReadsKey(key) || provider.ReadsKey(key)
@@ -40,27 +40,27 @@ type Filter struct {
 type Entry struct {
 	filter.Origin
 	Methods []Method `json:"methods"`
-	// Heirs lists the more specific policies that use this entry's identity claims, because they have no authenticate block.
-	Heirs []string `json:"heirs,omitzero" show:"plain" stored:"no"`
+	// Inheritors lists the more specific policies that use this entry's identity claims, because they have no authenticate block.
+	Inheritors []string `json:"heirs,omitzero" show:"plain" stored:"no"`
 }
 
-// read parses the block. Each element of its list must set exactly one method.
-func read(b *filter.Block, specs *[]Spec) {
-	b.AtMost("", len(*specs), maxMethods)
+// readBlock parses the block. Each element of its list must set exactly one method.
+func readBlock(b *filter.Block, specs *[]Spec) {
+	b.CheckMaxLength("", len(*specs), maxMethods)
 	entry := Entry{Origin: b.Origin, Methods: make([]Method, len(*specs))}
 	for i := range *specs {
-		var names, written []string
-		for _, w := range ways(&(*specs)[i], &entry.Methods[i]) {
-			if names = append(names, w.name); w.read(b.At("[%d].%s", i, w.name)) {
-				written = append(written, w.name)
+		var knownMethods, setMethods []string
+		for _, method := range methodAdapters(&(*specs)[i], &entry.Methods[i]) {
+			if knownMethods = append(knownMethods, method.name); method.read(b.At("[%d].%s", i, method.name)) {
+				setMethods = append(setMethods, method.name)
 			}
 		}
-		switch at := b.At("[%d]", i); {
-		case len(written) == 0:
-			at.Refuse("", "the entry has no method; write one of %s", strings.Join(names, ", "))
-		case len(written) > 1:
-			at.Refuse("", "the entry has %s; write each as an entry of the list if one suffices, or in a policy of its own if all are needed",
-				strings.Join(written, " and "))
+		switch element := b.At("[%d]", i); {
+		case len(setMethods) == 0:
+			element.Refuse("", "the entry has no method; write one of %s", strings.Join(knownMethods, ", "))
+		case len(setMethods) > 1:
+			element.Refuse("", "the entry has %s; write each as an entry of the list if one suffices, or in a policy of its own if all are needed",
+				strings.Join(setMethods, " and "))
 		}
 	}
 	b.Add(Filter{List: []Entry{entry}})
@@ -76,18 +76,18 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 
 // Resolve continues after an error, so that all Secrets are watched, and all problems are reported at once.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
-	var first error
+	var firstErr error
 	f.List = slices.Clone(f.List)
 	for i := range f.List {
 		methods := slices.Clone(f.List[i].Methods)
 		for j := range methods {
-			for _, w := range ways(&Spec{}, &methods[j]) {
-				first = cmp.Or(first, w.resolve(env))
+			for _, method := range methodAdapters(&Spec{}, &methods[j]) {
+				firstErr = cmp.Or(firstErr, method.resolve(env))
 			}
 		}
 		f.List[i].Methods = methods
 	}
-	return f, first
+	return f, firstErr
 }
 
 // Fit implements filter.Fitter. It lets each policy without an authenticate block inherit the identity claims of the nearest
@@ -95,13 +95,13 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 // the first. Otherwise a route could choose which claims a policy of its Gateway sees.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	f.List = slices.Clone(f.List)
-	var above *Entry
-	names := env.Path.Filters.OfPolicies().Mentions
-	for at, name := range names {
+	var claimSource *Entry
+	policies := env.Path.Filters.AttachedPolicies().Mentions
+	for position, name := range policies {
 		if i := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name }); i >= 0 {
-			above = &f.List[i]
-		} else if above != nil && slices.Index(names, name) == at {
-			above.Heirs = append(slices.Clip(above.Heirs), name)
+			claimSource = &f.List[i]
+		} else if claimSource != nil && slices.Index(policies, name) == position {
+			claimSource.Inheritors = append(slices.Clip(claimSource.Inheritors), name)
 		}
 	}
 	for _, e := range f.List {
@@ -116,7 +116,7 @@ func (f Filter) SessionCheck() (mode, message string) {
 	var messages []string
 	for _, e := range f.List {
 		for _, m := range e.Methods {
-			if m.OIDC == nil || !m.OIDC.Asked.Discovered { // the discovery document decides whether a refresh token is requested
+			if m.OIDC == nil || !m.OIDC.Inputs.Discovered { // the discovery document decides whether a refresh token is requested
 				continue
 			}
 			ownMode, ownMessage := m.OIDC.SessionCheck()
@@ -128,29 +128,31 @@ func (f Filter) SessionCheck() (mode, message string) {
 }
 
 // ReadsBody implements filter.BodyReader.
-func (f Filter) ReadsBody() bool { return f.has(func(m Method) bool { return m.HMAC != nil }) }
+func (f Filter) ReadsBody() bool { return f.hasMethod(func(m Method) bool { return m.HMAC != nil }) }
 
 // HashesPasswords implements filter.Hasher.
-func (f Filter) HashesPasswords() bool { return f.has(func(m Method) bool { return m.Basic != nil }) }
+func (f Filter) HashesPasswords() bool {
+	return f.hasMethod(func(m Method) bool { return m.Basic != nil })
+}
 
 // HasLogin reports whether a method gives browsers a session cookie.
-func (f Filter) HasLogin() bool { return f.has(func(m Method) bool { return m.OIDC != nil }) }
+func (f Filter) HasLogin() bool { return f.hasMethod(func(m Method) bool { return m.OIDC != nil }) }
 
-func (f Filter) has(wanted func(Method) bool) bool {
+func (f Filter) hasMethod(wanted func(Method) bool) bool {
 	return slices.ContainsFunc(f.List, func(e Entry) bool { return slices.ContainsFunc(e.Methods, wanted) })
 }
 
-func (f Filter) Describe() (all filter.Settings) {
+func (f Filter) Describe() (settings filter.Settings) {
 	for _, e := range f.List {
-		all = all.Derived("policies that read the claims of "+e.Policy, strings.Join(e.Heirs, ", "))
+		settings = settings.Derived("policies that read the claims of "+e.Policy, strings.Join(e.Inheritors, ", "))
 		for i := range e.Methods {
-			for _, w := range ways(&Spec{}, &e.Methods[i]) {
-				for _, s := range w.describe() {
-					s.Name = fmt.Sprintf("authenticate[%d].%s.%s of %s", i, w.name, s.Name, e.Policy)
-					all = append(all, s)
+			for _, method := range methodAdapters(&Spec{}, &e.Methods[i]) {
+				for _, s := range method.describe() {
+					s.Name = fmt.Sprintf("authenticate[%d].%s.%s of %s", i, method.name, s.Name, e.Policy)
+					settings = append(settings, s)
 				}
 			}
 		}
 	}
-	return all
+	return settings
 }

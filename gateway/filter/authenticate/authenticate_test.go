@@ -12,8 +12,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// world returns a fake cluster with the Secrets that the tests reference, in the namespace "shop".
-func world() *blocktest.World {
+// worldWithSecrets returns a fake cluster with the Secrets that the tests reference, in the namespace "shop".
+func worldWithSecrets() *blocktest.World {
 	return &blocktest.World{Secrets: map[string]map[string]string{
 		"keys":  {"ann": "0123456789abcdef\n"},
 		"file":  {"auth": "ann:{PLAIN}x"},
@@ -26,10 +26,10 @@ func world() *blocktest.World {
 	}}
 }
 
-// TestPushed checks the JSON that the proxy receives for each method. SHARED and USERS stand for generated hashes.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for each method. SHARED and USERS stand for generated hashes.
+func TestPushedJSON(t *testing.T) {
 	const users = `"users":"users-USERS","namespace":"shop"`
-	for written, want := range map[string]string{
+	for methodYAML, want := range map[string]string{
 		`apiKey: {secret: keys, claims: {plan: free}}`: `"apikey":{"from":"X-Api-Key","issuer":"shop/keys","claims":[["plan","free"]],"pages":["SHARED"]}`,
 		`basic: {secret: file}`:                        `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/file"}`,
 		`basic: {secret: users}`:                       `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/users"}`,
@@ -39,21 +39,21 @@ func TestPushed(t *testing.T) {
 		`external: {url: "http://id.test/check"}`: `"external":{"server":{"upstream":"id.test:80","tls":false,"host":"id.test","target":"/check","method":"GET",` +
 			`"timeoutMs":10000,"headers":[],"copied":["X-Auth-Request-User"],"alwaysCookie":false,"keepalive":[128,1000,60000]},"issuer":"id.test","claims":["sub"]}`,
 	} {
-		w := world()
-		got := w.Pushed(t, Kind(), "- "+written)
+		w := worldWithSecrets()
+		got := w.Pushed(t, Kind(), "- "+methodYAML)
 		for name := range w.Shared {
 			want = strings.NewReplacer("SHARED", name, "USERS", filter.Hash([]byte("ann\t{PLAIN}x\n"))).Replace(want)
 		}
 		filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","methods":[{`+want+`}]}]}`)
 		if len(w.Problems) > 0 {
-			t.Errorf("%s: %s", written, blocktest.Texts(w.Problems))
+			t.Errorf("%s: %s", methodYAML, blocktest.Texts(w.Problems))
 		}
 	}
 }
 
 // Each case is an invalid method in YAML, with a part of the expected error.
-func TestMistakes(t *testing.T) {
-	for written, want := range map[string]string{
+func TestInvalidMethodsAreRejected(t *testing.T) {
+	for methodYAML, want := range map[string]string{
 		`{}`: "spec.authenticate[0]: the entry has no method; write one of ",
 		`{apiKey: {secret: a}, basic: {secret: a}}`:            "the entry has apiKey and basic; write each as an entry",
 		`apikey: {secret: a}`:                                  "apiKey",
@@ -72,13 +72,13 @@ func TestMistakes(t *testing.T) {
 		`hmac: {secret: a, style: gitlab}`:                     "[0].hmac.style: ",
 		`hmac: {secret: a, style: github, maxAge: 1m}`:         "signs no time",
 	} {
-		blocktest.Refuses(t, Kind(), "- "+written, want)
+		blocktest.Refuses(t, Kind(), "- "+methodYAML, want)
 	}
 }
 
 // One method with an unusable Secret or server makes the whole block fail closed, even if it stands between two valid methods.
-func TestWhatIsMissingCloses(t *testing.T) {
-	for written, want := range map[string]string{
+func TestUnusableReferencesFailClosed(t *testing.T) {
+	for methodYAML, want := range map[string]string{
 		`apiKey: {secret: missing}`:                      "there is no Secret shop/missing",
 		`basic: {secret: two}`:                           "is not a user with a supported hash",
 		`basic: {secret: other}`:                         "is not a user with a supported hash",
@@ -86,9 +86,9 @@ func TestWhatIsMissingCloses(t *testing.T) {
 		`hmac: {secret: text, style: standard-webhooks}`: "the key secret is not base64",
 		`external: {url: "http://refused.test"}`:         "no address that may be used",
 	} {
-		_, err := world().Resolve(t, Kind(), "- apiKey: {secret: keys}\n- "+written+"\n- apiKey: {secret: keys}")
+		_, err := worldWithSecrets().Resolve(t, Kind(), "- apiKey: {secret: keys}\n- "+methodYAML+"\n- apiKey: {secret: keys}")
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", written, err, want)
+			t.Errorf("%s: %v, want %q", methodYAML, err, want)
 		}
 	}
 }
@@ -96,14 +96,14 @@ func TestWhatIsMissingCloses(t *testing.T) {
 // A route references the policies a to g, some of them twice, and only b and d authenticate. Every other policy inherits
 // its claims from whichever of b and d precedes its first mention. So a inherits nothing.
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
-	of := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
-	both, env := of("d").Behind([]model.Filter{of("b")}).(Filter), world().Env()
+	filterOfPolicy := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
+	merged, env := filterOfPolicy("d").Behind([]model.Filter{filterOfPolicy("b")}).(Filter), worldWithSecrets().Env()
 	env.Path = &claim.Path{Filters: &claim.Filters{Attached: &claim.Attached{Mentions: []string{"a", "b", "c", "d", "e", "f", "a", "c", "b", "g"}}}}
-	fitted, err := both.Fit(env)
-	if list := fitted.(Filter).List; err != nil || !slices.Equal(list[0].Heirs, []string{"c", "g"}) || !slices.Equal(list[1].Heirs, []string{"e", "f"}) {
+	fitted, err := merged.Fit(env)
+	if list := fitted.(Filter).List; err != nil || !slices.Equal(list[0].Inheritors, []string{"c", "g"}) || !slices.Equal(list[1].Inheritors, []string{"e", "f"}) {
 		t.Errorf("%+v, %v", list, err)
 	}
-	if both.List[0].Heirs != nil {
+	if merged.List[0].Inheritors != nil {
 		t.Error("the filter that other routes share was changed")
 	}
 }

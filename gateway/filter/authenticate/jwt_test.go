@@ -16,7 +16,7 @@ import (
 func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string) {
 	t.Helper()
 	for name, value := range w.Shared {
-		if p, is := value.(provider.Provider); is {
+		if p, ok := value.(provider.Provider); ok {
 			return p, name
 		}
 	}
@@ -25,7 +25,7 @@ func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string
 }
 
 // With keys from a Secret, nothing is fetched, and entries that are not keys are ignored. "Zm9v" is "foo" in base64.
-func TestJWTWithKeysOfASecret(t *testing.T) {
+func TestJWTWithKeysFromASecret(t *testing.T) {
 	w := &blocktest.World{Secrets: map[string]map[string]string{"keys": {"a.hmac": strings.Repeat("foo", 11), "README": "text"}}}
 	got := w.Pushed(t, Kind(), `- jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:Token"}`)
 	p, name := pushedProvider(t, w)
@@ -63,8 +63,8 @@ func TestJWTWithAProvider(t *testing.T) {
 }
 
 // Each case has invalid fields of a jwt method in YAML, with a part of the expected error.
-func TestJWTMistakes(t *testing.T) {
-	for written, want := range map[string]string{
+func TestInvalidJWTSettingsAreRejected(t *testing.T) {
+	for fields, want := range map[string]string{
 		`issuer: "https://id.test"`:                                        "audiences",
 		`issuer: "https://id.test", audiences: []`:                         "audiences",
 		`issuer: "https://id.test", optionalClaims: [exp]`:                 "audiences",
@@ -85,12 +85,12 @@ func TestJWTMistakes(t *testing.T) {
 		`issuer: app, audiences: [a], jwksURL: "file:///etc/hostname"`:     "jwt.jwksURL: it is not a valid URL",
 		`issuer: app, audiences: [a], secret: a, ca: b`:                    "remove either secret, or jwksURL and ca",
 	} {
-		blocktest.Refuses(t, Kind(), "- jwt: {"+written+"}", want)
+		blocktest.Refuses(t, Kind(), "- jwt: {"+fields+"}", want)
 	}
 }
 
-func TestJWTClosesWithoutWhatItNames(t *testing.T) {
-	for written, want := range map[string]string{
+func TestJWTFailsClosedWithUnusableKeysOrCA(t *testing.T) {
+	for fields, want := range map[string]string{
 		`secret: missing`: "there is no Secret shop/missing",
 		`secret: unnamed`: "Secret shop/unnamed has 0 keys for tokens",
 		`secret: short`:   `"a.hmac" of Secret shop/short cannot be used: it has 6 bytes`,
@@ -101,9 +101,9 @@ func TestJWTClosesWithoutWhatItNames(t *testing.T) {
 			Secrets:    map[string]map[string]string{"unnamed": {"key": strings.Repeat("a", 32)}, "short": {"a.hmac": "secret"}},
 			ConfigMaps: map[string]map[string]string{"text": {"ca.crt": "text"}},
 		}
-		_, err := w.Resolve(t, Kind(), `- jwt: {issuer: "https://id.test", audiences: [a], `+written+"}")
+		_, err := w.Resolve(t, Kind(), `- jwt: {issuer: "https://id.test", audiences: [a], `+fields+"}")
 		if got := blocktest.Texts(w.Problems); err == nil || !strings.Contains(got, want) {
-			t.Errorf("%s: %v, with the problems\n%swant %q", written, err, got, want)
+			t.Errorf("%s: %v, with the problems\n%swant %q", fields, err, got, want)
 		}
 	}
 }

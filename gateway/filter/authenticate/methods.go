@@ -45,36 +45,36 @@ type Method struct {
 	OIDC *oidc.Conf `json:"oidc,omitzero"`
 }
 
-// ways returns an adapter for each authentication method, which connects its field in s to its field in m.
-func ways(s *Spec, m *Method) []way {
-	return []way{
-		wayOf("jwt", s.JWT, &m.JWT, jwt.Read),
-		wayOf("apiKey", s.APIKey, &m.APIKey, apikey.Read),
-		wayOf("basic", s.Basic, &m.Basic, basic.Read),
-		wayOf("external", s.External, &m.External, external.Read),
-		wayOf("hmac", s.HMAC, &m.HMAC, hmac.Read),
-		wayOf("oidc", s.OIDC, &m.OIDC, oidc.Read),
+// methodAdapters returns an adapter for each authentication method, which connects its field in s to its field in m.
+func methodAdapters(s *Spec, m *Method) []methodAdapter {
+	return []methodAdapter{
+		newMethodAdapter("jwt", s.JWT, &m.JWT, jwt.Read),
+		newMethodAdapter("apiKey", s.APIKey, &m.APIKey, apikey.Read),
+		newMethodAdapter("basic", s.Basic, &m.Basic, basic.Read),
+		newMethodAdapter("external", s.External, &m.External, external.Read),
+		newMethodAdapter("hmac", s.HMAC, &m.HMAC, hmac.Read),
+		newMethodAdapter("oidc", s.OIDC, &m.OIDC, oidc.Read),
 	}
 }
 
-// way lets callers handle all authentication methods uniformly, although their types differ. Its functions do nothing
+// methodAdapter lets callers handle all authentication methods uniformly, although their types differ. Its functions do nothing
 // if the element uses another method. read reports whether the element uses this method.
-type way struct {
+type methodAdapter struct {
 	name     string
 	read     func(*filter.Block) bool
 	resolve  func(*filter.Env) error
 	describe func() filter.Settings
 }
 
-// conf is the constraint for a pointer to a method's settings, such as *jwt.Conf.
-type conf[C any] interface {
+// methodConf is the constraint for a pointer to a method's settings, such as *jwt.Conf.
+type methodConf[C any] interface {
 	*C
 	filter.Describer
 	Resolve(*filter.Env) (*C, error)
 }
 
-func wayOf[S, C any, P conf[C]](name string, spec *S, field **C, read func(*filter.Block, *S) P) way {
-	return way{
+func newMethodAdapter[S, C any, P methodConf[C]](name string, spec *S, field **C, read func(*filter.Block, *S) P) methodAdapter {
+	return methodAdapter{
 		name: name,
 		read: func(b *filter.Block) bool {
 			if spec != nil {

@@ -15,18 +15,18 @@ import (
 // and no allow block restricts the users. This is checked for each route, because the allow block may be in another
 // of the route's policies that inherits this entry's identity claims.
 func (e Entry) warnIfPublic(env *filter.Env) {
-	public := slices.IndexFunc(e.Methods, func(m Method) bool { return m.OIDC != nil && catalog.IsPublic(m.OIDC.Issuer) })
-	if public < 0 {
+	publicIndex := slices.IndexFunc(e.Methods, func(m Method) bool { return m.OIDC != nil && catalog.IsPublic(m.OIDC.Issuer) })
+	if publicIndex < 0 {
 		return
 	}
-	rules, _ := model.FilterOf[allow.Filter](env.Path.Filters.OfPolicies().Filters)
+	rules, _ := model.FilterOf[allow.Filter](env.Path.Filters.AttachedPolicies().Filters)
 	for _, block := range rules.List {
-		if block.Policy == e.Policy || slices.Contains(e.Heirs, block.Policy) {
+		if block.Policy == e.Policy || slices.Contains(e.Inheritors, block.Policy) {
 			return
 		}
 	}
 	env.Report(env.Claim.Warning("", problem.DoubtfulInput, fmt.Sprintf(
 		"EdgePolicy %s admits everyone who has an account at %s, and anyone can create one; "+
 			`add an allow block to the policy, such as allow: [{claims: {email: ["*@example.com"]}}]`,
-		e.Policy, e.Methods[public].OIDC.Issuer)))
+		e.Policy, e.Methods[publicIndex].OIDC.Issuer)))
 }

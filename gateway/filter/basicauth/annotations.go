@@ -19,17 +19,17 @@ const (
 	maxRealmBytes = 256
 )
 
-// anyOne is the value of the annotation satisfy: true for "any", and false for "all".
-type anyOne bool
+// satisfyAny is the value of the annotation satisfy: true for "any", and false for "all".
+type satisfyAny bool
 
 // SatisfiesAny reports whether a request only needs to pass one of the Ingress's access checks (`satisfy: any`).
-func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[anyOne](v)) }
+func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[satisfyAny](v)) }
 
 // fromIngress adds the filter if the annotations enable password authentication or auth-url. It also extends in.Guards,
 // a fingerprint that must change whenever the set of admitted clients does.
 func fromIngress(in *filter.Ingress) {
 	f := Filter{Any: SatisfiesAny(in.Values), External: forwardauth.FromIngress(in), Except: in.NoAuthLocations}
-	if password, asked := annotations.Lookup[Password](in.Values); asked {
+	if password, enabled := annotations.Lookup[Password](in.Values); enabled {
 		password.Setting, f.Password = in.Setting("auth-secret"), &password
 	}
 	if f.External == nil && f.Password == nil {
@@ -46,8 +46,8 @@ func fromIngress(in *filter.Ingress) {
 	in.Add(f)
 }
 
-// family declares the annotations for password authentication, and the annotation satisfy.
-func family() []annotations.Annotation {
+// declareAnnotations declares the annotations for password authentication, and the annotation satisfy.
+func declareAnnotations() []annotations.Annotation {
 	types := []string{"basic", "digest"}
 	formats := []string{"auth-file", "auth-map"}
 	modes := []string{"all", "any"}
@@ -56,7 +56,7 @@ func family() []annotations.Annotation {
 		Doc:    "Asks clients for the name and password of a user in auth-secret; others get 401. The backend does not get the header Authorization.",
 		Values: annotations.WordValues(types), Default: "none", Example: "basic", Risk: annotations.Low,
 		Parse: annotations.Word(types, func(v *Password, word string) { v.Digest = word == "digest" }),
-		Clash: func(v *Password) error {
+		CheckConflict: func(v *Password) error {
 			if v.Secret.Name == "" {
 				return errors.New("there are no users; add the annotation auth-secret with the name of a Secret")
 			}
@@ -66,7 +66,7 @@ func family() []annotations.Annotation {
 		Name: "auth-secret",
 		Doc: "The Secret with the users of auth-type. It has type Opaque and is in the namespace of the Ingress. Without " +
 			"auth-type, and while the Secret is missing or has no valid user, the paths return 503.",
-		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium, Needs: authTypeName, AsksAlone: true,
+		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium, Needs: authTypeName, ImpliesRestriction: true,
 		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
 	}, {
 		Name:   "auth-secret-type",
@@ -78,12 +78,12 @@ func family() []annotations.Annotation {
 		Doc:    "The realm in WWW-Authenticate. With digest authentication, only the users of this realm can sign in.",
 		Values: fmt.Sprintf("text of at most %d bytes", maxRealmBytes), Default: "empty", Example: "Staff only", Risk: annotations.Medium, Needs: authTypeName,
 		Parse: annotations.ParsedBy(ParseRealm, func(v *Password, realm string) { v.Realm = realm }),
-	}}), annotations.Family(false, []annotations.Of[anyOne]{{
+	}}), annotations.Family(false, []annotations.Of[satisfyAny]{{
 		Name: "satisfy",
 		Doc: "Whether a request must pass all of the lists of client addresses, auth-type and auth-url, or any one of them. With any, clients in " +
 			"allowlist-source-range need not sign in, and all others may, including those in denylist-source-range.",
 		Values: annotations.WordValues(modes), Default: "all", Example: "any", Risk: annotations.Low, Lenient: true,
-		Parse: annotations.Word(modes, func(v *anyOne, word string) { *v = word == "any" }),
+		Parse: annotations.Word(modes, func(v *satisfyAny, word string) { *v = word == "any" }),
 	}}))
 }
 

@@ -16,7 +16,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "basicauth.handler", Ignored: []string{"realm", "namespace"},
-		Annotations: slices.Concat(family(), forwardauth.Annotations()), Ingress: fromIngress,
+		Annotations: slices.Concat(declareAnnotations(), forwardauth.Annotations()), Ingress: fromIngress,
 		Shared: []filter.Shared{{Prefix: usersPrefix, Zero: Users{}}},
 		ReadsKey: func(key string, value []byte) bool {
 			return key == htpasswd.FileKey || htpasswd.IsEntry(value) || htpasswd.IsFile(value)

@@ -8,8 +8,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{
 		Any: true, ByAddress: true, Password: &Password{Digest: true, Realm: "staff", Users: "users-abc", Namespace: "shop"},
 		External: &forwardauth.Server{
@@ -32,7 +32,7 @@ func TestHostileValues(t *testing.T) {
 		"auth-type":        `basic|digest`,
 		"satisfy":          `all|any`,
 	}
-	for _, a := range family() {
+	for _, a := range declareAnnotations() {
 		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
 	}
 }

@@ -26,21 +26,21 @@ func Read(t testing.TB, kind filter.Kind, text string) *filter.Outcome {
 	if err != nil {
 		t.Fatal(err)
 	}
-	written, err := filter.ParseJSON(asJSON)
+	value, err := filter.ParseJSON(asJSON)
 	if err != nil {
 		t.Fatal(err)
 	}
 	b := filter.NewBlock(policy(), "spec."+kind.Policy.Name)
-	kind.Policy.Read(b, written)
+	kind.Policy.Read(b, value)
 	return b.Outcome
 }
 
 // Refuses checks that a block is invalid, and that one of its problems, written as "FIELD: MESSAGE", contains a text.
 func Refuses(t testing.TB, kind filter.Kind, text, want string) {
 	t.Helper()
-	read := Read(t, kind, text)
-	if got := Texts(read.Problems); !read.Invalid || !strings.Contains(got, want) {
-		t.Errorf("%s: invalid: %t, with the problems\n%swant %q", text, read.Invalid, got, want)
+	outcome := Read(t, kind, text)
+	if got := Texts(outcome.Problems); !outcome.Invalid || !strings.Contains(got, want) {
+		t.Errorf("%s: invalid: %t, with the problems\n%swant %q", text, outcome.Invalid, got, want)
 	}
 }
 
@@ -73,12 +73,12 @@ func (w *World) Env() *filter.Env {
 // Resolve reads a block, which must be valid, and resolves its filters.
 func (w *World) Resolve(t testing.TB, kind filter.Kind, text string) (resolved []filter.Filter, err error) {
 	t.Helper()
-	read := Read(t, kind, text)
-	if read.Invalid {
-		t.Fatalf("%s is refused:\n%s", text, Texts(read.Problems))
+	outcome := Read(t, kind, text)
+	if outcome.Invalid {
+		t.Fatalf("%s is refused:\n%s", text, Texts(outcome.Problems))
 	}
-	for _, f := range read.Filters {
-		if resolver, is := f.(filter.Resolver); is {
+	for _, f := range outcome.Filters {
+		if resolver, ok := f.(filter.Resolver); ok {
 			if f, err = resolver.Resolve(w.Env()); err != nil {
 				return nil, err
 			}
@@ -161,7 +161,7 @@ func (w *World) Share(name string, value func() any) {
 	w.Shared[name] = value()
 }
 
-func (w *World) ShareClients(c *model.Clients) string {
+func (w *World) ShareClients(c *model.IPAllowList) string {
 	if c == nil {
 		return ""
 	}

@@ -13,7 +13,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "breaker.handler", Skippable: true, Policy: filter.ReadsBlock("breaker", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "breaker.handler", Skippable: true, Policy: filter.ReadsBlock("breaker", readBlock)}
 }
 
 // Spec is the block as users write it.
@@ -43,27 +43,27 @@ const (
 	maxMinRequests      = 1_000_000
 )
 
-// read validates the block, and adds its filter to b.
-func read(b *filter.Block, s *Spec) {
-	digits, isShare := strings.CutSuffix(s.Failures, "%")
+// readBlock validates the block, and adds its filter to b.
+func readBlock(b *filter.Block, spec *Spec) {
+	digits, isPercentage := strings.CutSuffix(spec.Failures, "%")
 	percent, err := strconv.Atoi(digits)
-	if !isShare || err != nil || percent < 1 || percent > 100 {
-		b.Refuse(".failures", "%s is not a share; write a whole number from 1%% to 100%%", problem.Quote(s.Failures))
+	if !isPercentage || err != nil || percent < 1 || percent > 100 {
+		b.Refuse(".failures", "%s is not a share; write a whole number from 1%% to 100%%", problem.Quote(spec.Failures))
 	}
-	if s.MinRequests < 1 || s.MinRequests > maxMinRequests {
-		b.Refuse(".minRequests", "%d is out of range; write from 1 to %d", s.MinRequests, maxMinRequests)
+	if spec.MinRequests < 1 || spec.MinRequests > maxMinRequests {
+		b.Refuse(".minRequests", "%d is out of range; write from 1 to %d", spec.MinRequests, maxMinRequests)
 	}
 	b.Add(Filter{
-		Origin: b.Origin, Percent: percent, MinRequests: s.MinRequests,
-		WindowMs: milliseconds(b, ".window", s.Window, maxWindow), PauseMs: milliseconds(b, ".pause", s.Pause, maxPause),
+		Origin: b.Origin, Percent: percent, MinRequests: spec.MinRequests,
+		WindowMs: readMilliseconds(b, ".window", spec.Window, maxWindow), PauseMs: readMilliseconds(b, ".pause", spec.Pause, maxPause),
 	})
 }
 
-func milliseconds(b *filter.Block, field, text string, most time.Duration) int64 {
+func readMilliseconds(b *filter.Block, field, text string, maxDuration time.Duration) int64 {
 	if text == "" {
 		b.Refuse(field, "it is empty; write a time such as 10s, or remove the field")
 	}
-	return b.Duration(field, text, time.Second, most).Milliseconds()
+	return b.Duration(field, text, time.Second, maxDuration).Milliseconds()
 }
 
 func (Filter) Kind() string   { return "breaker" }

@@ -7,13 +7,13 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for an empty block, which has all the defaults.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for an empty block, which has all the defaults.
+func TestPushedJSON(t *testing.T) {
 	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `{}`), `{"policy":"shop/p","percent":50,"windowMs":10000,"minRequests":10,"pauseMs":30000}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.
-func TestMistakes(t *testing.T) {
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		`{failures: "50"}`: `spec.breaker.failures: "50" is not a share`,
 		`{failures: 0%}`:   "from 1% to 100%",

@@ -20,7 +20,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "cache.handler", Skippable: true, Policy: filter.ReadsBlock("cache", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "cache.handler", Skippable: true, Policy: filter.ReadsBlock("cache", readBlock)}
 }
 
 // Spec is the block as users write it.
@@ -57,58 +57,58 @@ type Filter struct {
 }
 
 const (
-	longest     = 365 * 24 * time.Hour
-	mostNames   = 16
-	longestName = 64
-	mostVersion = 1e14 - 1 // Lua formats numbers with at most 14 digits
-	matchDigits = 32
+	maxDuration  = 365 * 24 * time.Hour
+	maxNames     = 16
+	maxNameBytes = 64
+	maxVersion   = 1e14 - 1 // Lua formats numbers with at most 14 digits
+	matchDigits  = 32
 )
 
 var cookieName = regexp.MustCompile(`^([\w.~!#$%&'+^|-]+\*?|\*)$`)
 
-func read(b *filter.Block, s *Spec) {
+func readBlock(b *filter.Block, spec *Spec) {
 	f := Filter{
-		Policy: b.Origin.Policy, Version: s.Version, TTL: seconds(b, ".ttl", s.TTL), Stale: seconds(b, ".stale", s.Stale),
+		Policy: b.Origin.Policy, Version: spec.Version, TTL: readSeconds(b, ".ttl", spec.TTL), Stale: readSeconds(b, ".stale", spec.Stale),
 	}
-	if f.StaleIfError = f.Stale; s.StaleIfError != "" {
-		f.StaleIfError = seconds(b, ".staleIfError", s.StaleIfError)
+	if f.StaleIfError = f.Stale; spec.StaleIfError != "" {
+		f.StaleIfError = readSeconds(b, ".staleIfError", spec.StaleIfError)
 	}
-	if s.Version < 0 || s.Version > mostVersion {
-		b.Refuse(".version", "%d is out of range; write a whole number from 0, of at most 14 digits", s.Version)
+	if spec.Version < 0 || spec.Version > maxVersion {
+		b.Refuse(".version", "%d is out of range; write a whole number from 0, of at most 14 digits", spec.Version)
 	}
-	f.KeyHeaders = names(b.At(".keyHeaders"), s.KeyHeaders, func(at *filter.Block, name string) string {
-		at.Token("", name)
+	f.KeyHeaders = readNameSet(b.At(".keyHeaders"), spec.KeyHeaders, func(element *filter.Block, name string) string {
+		element.CheckToken("", name)
 		return strings.ToLower(name)
 	})
-	f.IgnoreCookies = names(b.At(".ignoreCookies"), s.IgnoreCookies, func(at *filter.Block, name string) string {
+	f.IgnoreCookies = readNameSet(b.At(".ignoreCookies"), spec.IgnoreCookies, func(element *filter.Block, name string) string {
 		if !cookieName.MatchString(name) {
-			at.Refuse("", "%s is not the name of a cookie; write one such as theme, or its beginning and *, such as _ga*", problem.Quote(name))
+			element.Refuse("", "%s is not the name of a cookie; write one such as theme, or its beginning and *, such as _ga*", problem.Quote(name))
 		}
 		return name
 	})
 	if len(f.IgnoreCookies) > 0 && slices.Contains(f.KeyHeaders, "cookie") {
 		b.Warn(".ignoreCookies", "it has no effect, because keyHeaders has Cookie; remove one of them")
 	}
-	if !s.Disabled {
+	if !spec.Disabled {
 		b.Add(f)
 	}
 }
 
-func seconds(b *filter.Block, field, text string) int64 {
-	d := b.Duration(field, text, 0, longest)
+func readSeconds(b *filter.Block, field, text string) int64 {
+	d := b.Duration(field, text, 0, maxDuration)
 	if d%time.Second != 0 {
 		b.Refuse(field, "%s is not a whole number of seconds; write a time such as 1s or 5m", problem.Quote(text))
 	}
 	return int64(d / time.Second)
 }
 
-// names validates a list of header or cookie names with parse, and returns it sorted and without duplicates.
-func names(b *filter.Block, written []string, parse func(*filter.Block, string) string) (list []string) {
-	b.AtMost("", len(written), mostNames)
-	for i, name := range written {
-		at := b.At("[%d]", i)
-		at.AtMost("", len(name), longestName)
-		list = append(list, parse(at, name))
+// readNameSet validates a list of header or cookie names with parse, and returns it sorted and without duplicates.
+func readNameSet(b *filter.Block, input []string, parse func(*filter.Block, string) string) (list []string) {
+	b.CheckMaxLength("", len(input), maxNames)
+	for i, name := range input {
+		element := b.At("[%d]", i)
+		element.CheckMaxLength("", len(name), maxNameBytes)
+		list = append(list, parse(element, name))
 	}
 	slices.Sort(list)
 	return slices.Compact(list)
@@ -120,25 +120,25 @@ func (Filter) Optional() bool { return true }
 // Fit enables caching in the route's profile, which is its set of nginx proxy settings. It omits the filter for backends
 // that do not speak HTTP/1, because nginx's proxy cache does not support them.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
-	r := env.Route
-	p := &r.Profile
-	if r.Elsewhere() || env.Path.GRPC {
+	route := env.Route
+	profile := &route.Profile
+	if route.RespondsItself() || env.Path.GRPC {
 		return nil, nil
 	}
-	if protocol := cmp.Or(p.Protocol, model.ProtocolHTTP); protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
+	if protocol := cmp.Or(profile.Protocol, model.ProtocolHTTP); protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
 		env.Report(env.Claim.Warning("", problem.Unsupported, fmt.Sprintf(
 			"the cache of policy %s has no effect on a backend that speaks %s; use HTTP/1.1 to the backend, or name a policy with cache.disabled", f.Policy, protocol)))
 		return nil, nil
 	}
-	f.Buffered = p.Buffering
-	if !p.Buffering {
-		p.Buffering, p.MaxTempFile = true, -1 // caching needs buffering; -1 keeps uncached responses off the disk
+	f.Buffered = profile.Buffering
+	if !profile.Buffering {
+		profile.Buffering, profile.MaxTempFile = true, -1 // caching needs buffering; -1 keeps uncached responses off the disk
 	}
-	if p.BufferKiB() < model.DefaultBufferKiB {
-		p.BufferSize, p.BusyBuffers = 0, 0 // use the default: the cache key shares this buffer with the response headers
+	if profile.BufferKiB() < model.DefaultBufferKiB {
+		profile.BufferSize, profile.BusyBuffers = 0, 0 // use the default: the cache key shares this buffer with the response headers
 	}
-	p.Cache = true
-	if when := r.Match.When; when != nil {
+	profile.Cache = true
+	if when := route.Match.When; when != nil {
 		text, _ := json.Marshal(when) // strings always encode
 		f.Match = filter.Hash(text)[:matchDigits]
 	}
@@ -147,7 +147,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 
 func (f Filter) Describe() filter.Settings {
 	duration := func(seconds int64) string {
-		return filter.Either(seconds == 0, "", units.Duration(time.Duration(seconds)*time.Second))
+		return filter.Either(seconds == 0, "", units.FormatDuration(time.Duration(seconds)*time.Second))
 	}
 	return filter.Settings{}.
 		Add("cache", "of policy "+f.Policy, "").

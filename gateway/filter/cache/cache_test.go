@@ -12,7 +12,7 @@ import (
 )
 
 // Each case is a cache block in YAML, with the JSON that the proxy receives.
-func TestPushes(t *testing.T) {
+func TestPushedJSON(t *testing.T) {
 	for text, want := range map[string]string{
 		"{}": `{"policy":"shop/p"}`,
 		"{ttl: 5m, stale: 1h, keyHeaders: [X-B, Accept-Language, x-b], ignoreCookies: [_ga*], version: 2}": `{"policy":"shop/p","ttl":300,"stale":3600,` +
@@ -24,7 +24,7 @@ func TestPushes(t *testing.T) {
 	}
 }
 
-func TestRefuses(t *testing.T) {
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"{ttl: soon}":              "spec.cache.ttl: ",
 		"{ttl: 1500ms}":            "not a whole number of seconds",
@@ -32,19 +32,19 @@ func TestRefuses(t *testing.T) {
 		"{version: -1}":            "spec.cache.version: -1 is out of range",
 		"{keyHeaders: [a, 'b c']}": "spec.cache.keyHeaders[1]: ",
 		"{ignoreCookies: ['*a']}":  "spec.cache.ignoreCookies[0]: ",
-		"{keyHeaders: [" + strings.Repeat("a,", mostNames) + "a]}": "write at most 16",
+		"{keyHeaders: [" + strings.Repeat("a,", maxNames) + "a]}": "write at most 16",
 	} {
 		blocktest.Refuses(t, Kind(), text, want)
 	}
 }
 
-// fit applies the cache filter to a route. It returns the resulting filter, the route's new profile (its nginx proxy settings),
+// fitToRoute applies the cache filter to a route. It returns the resulting filter, the route's new profile (its nginx proxy settings),
 // and the reported problems.
-func fit(t *testing.T, route model.Route, grpc bool) (filter.Filter, model.Profile, string) {
+func fitToRoute(t *testing.T, route model.Route, isGRPCRoute bool) (filter.Filter, model.Profile, string) {
 	t.Helper()
 	w := new(blocktest.World)
 	env := w.Env()
-	env.Route, env.Path = &route, &claim.Path{Match: claim.Match{GRPC: grpc}}
+	env.Route, env.Path = &route, &claim.Path{Match: claim.Match{GRPC: isGRPCRoute}}
 	f, err := Filter{Policy: "shop/p"}.Fit(env)
 	if err != nil {
 		t.Fatal(err)
@@ -52,13 +52,13 @@ func fit(t *testing.T, route model.Route, grpc bool) (filter.Filter, model.Profi
 	return f, route.Profile, blocktest.Texts(w.Problems)
 }
 
-func TestFitGivesAProfileThatStores(t *testing.T) {
+func TestFitEnablesCachingAndBuffering(t *testing.T) {
 	for before, want := range map[model.Profile]model.Profile{
 		{}:                               {Cache: true, Buffering: true, MaxTempFile: -1},
 		{Buffering: true, BufferSize: 4}: {Cache: true, Buffering: true},
 		{Protocol: model.ProtocolHTTPS, BufferSize: 64}: {Protocol: model.ProtocolHTTPS, BufferSize: 64, Cache: true, Buffering: true, MaxTempFile: -1},
 	} {
-		if f, got, _ := fit(t, model.Route{Profile: before}, false); f == nil || got != want || f.(Filter).Buffered != before.Buffering {
+		if f, got, _ := fitToRoute(t, model.Route{Profile: before}, false); f == nil || got != want || f.(Filter).Buffered != before.Buffering {
 			t.Errorf("%+v: %v with the profile %+v", before, f, got)
 		}
 	}
@@ -67,18 +67,18 @@ func TestFitGivesAProfileThatStores(t *testing.T) {
 // A gRPC backend is never cached. That causes a warning, except on a GRPCRoute.
 func TestFitLeavesOutOtherProtocols(t *testing.T) {
 	for _, grpcRoute := range []bool{false, true} {
-		f, p, problems := fit(t, model.Route{Profile: model.Profile{Protocol: model.ProtocolGRPC}}, grpcRoute)
+		f, p, problems := fitToRoute(t, model.Route{Profile: model.Profile{Protocol: model.ProtocolGRPC}}, grpcRoute)
 		if f != nil || p.Cache || strings.Contains(problems, "has no effect") == grpcRoute {
 			t.Errorf("GRPCRoute %t: %v, %+v, %s", grpcRoute, f, p, problems)
 		}
 	}
 }
 
-func TestFitKeepsRulesApart(t *testing.T) {
+func TestRulesWithDifferentConditionsGetDifferentCacheKeys(t *testing.T) {
 	seen := map[string]bool{}
 	for _, value := range []string{"1", "2"} {
 		when := &model.Conditions{Headers: []model.ValueMatch{{Name: "x-version", Type: model.ValueExact, Value: value}}}
-		f, _, _ := fit(t, model.Route{Match: model.Match{When: when}}, false)
+		f, _, _ := fitToRoute(t, model.Route{Match: model.Match{When: when}}, false)
 		seen[f.(Filter).Match] = true
 	}
 	if len(seen) != 2 || seen[""] {

@@ -43,8 +43,8 @@ func FromRule(r *filter.Rule, ref gatewayv1.BackendObjectReference) Call {
 	return Call{Callee: r.Callee(ref)}
 }
 
-// Follow records the header edits and the path rewrite of the filters that precede this call.
-func (c *Call) Follow(before []model.Filter) {
+// ApplyEarlierFilters records the header edits and the path rewrite of the filters that precede this call.
+func (c *Call) ApplyEarlierFilters(before []model.Filter) {
 	edited, _ := model.FilterOf[headers.Request](before)
 	c.After += len(edited.List)
 	if rewritten, found := model.FilterOf[rewrite.Filter](before); found && c.Path == nil {
@@ -96,7 +96,7 @@ func Authorities(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	bundle, err := pki.Authorities([]byte(found.Data[key]))
+	bundle, err := pki.ParseCABundle([]byte(found.Data[key]))
 	if err != nil {
 		return nil, env.RefuseConfigMap(found.Key, setting, fmt.Sprintf("its key %s must hold the certificates of authorities as PEM: %v", key, err))
 	}
@@ -112,8 +112,8 @@ func Profiles() []model.Profile {
 }
 
 func profile(p model.Protocol) model.Profile {
-	const headKiB = 32 // authentication servers answer with large cookies and tokens
-	return model.Profile{Calls: true, Protocol: p, Supervised: p != model.ProtocolGRPC, RequestUnbuffered: true, BodyClass: model.BodyUnlimited, BufferSize: headKiB}
+	const headerBufferKiB = 32 // authentication servers answer with large cookies and tokens
+	return model.Profile{Calls: true, Protocol: p, Supervised: p != model.ProtocolGRPC, RequestUnbuffered: true, BodyClass: model.BodyUnlimited, BufferSize: headerBufferKiB}
 }
 
 // Describe lists the call's settings, each prefixed with the filter's name.

@@ -37,7 +37,7 @@ func Mark(in *filter.Ingress) {
 	in.Filters.Bytes += nameBytes + len(filter.Encode(c.CanaryRule))
 }
 
-func family() []annotations.Annotation {
+func declareAnnotations() []annotations.Annotation {
 	words := []string{"sticky", "legacy"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
 		Name: "canary",
@@ -50,45 +50,45 @@ func family() []annotations.Annotation {
 		Name:   "canary-weight",
 		Doc:    "Share of the requests that go to the canary at random, out of canary-weight-total. A larger value means all requests.",
 		Values: annotations.NumberValues(0, maxWeight), Default: "0", Example: "10", Risk: annotations.Low,
-		Lenient: true, Idle: withoutCanary,
+		Lenient: true, NoEffectReason: requiresCanary,
 		Parse: annotations.Number(0, maxWeight, func(v *settings, n int) { v.Weight = n }),
 	}, {
 		Name:   "canary-weight-total",
 		Doc:    "The canary-weight that stands for all requests.",
 		Values: annotations.NumberValues(defaultWeightTotal, maxWeight), Default: "100", Example: "1000", Risk: annotations.Low,
-		Lenient: true, Idle: withoutCanary,
+		Lenient: true, NoEffectReason: requiresCanary,
 		Parse: annotations.Number(defaultWeightTotal, maxWeight, func(v *settings, n int) { v.Total = n }),
 	}, {
 		Name:   "canary-by-header",
 		Doc:    `Request header that selects the canary with "always" and excludes it with "never". With other values, cookie and weight decide.`,
 		Values: "a header name", Default: "none", Example: "X-Canary", Risk: annotations.Medium,
-		Lenient: true,
-		Idle:    withoutCanary,
-		Parse:   annotations.CheckedText(checkHeaderName, func(v *settings, name string) { v.Header = name }),
+		Lenient:        true,
+		NoEffectReason: requiresCanary,
+		Parse:          annotations.CheckedText(checkHeaderName, func(v *settings, name string) { v.Header = name }),
 	}, {
 		Name:   "canary-by-header-value",
 		Doc:    `Value of canary-by-header that selects the canary. "always" and "never" then have no special meaning.`,
 		Values: fmt.Sprintf("text of at most %d bytes", annotations.MaxMatchBytes), Default: "none", Example: "beta", Risk: annotations.Medium,
-		Idle:  withoutCanaryHeader,
-		Parse: annotations.CheckedText(annotations.CheckMatchText, func(v *settings, text string) { v.Value = text }),
+		NoEffectReason: requiresCanaryHeader,
+		Parse:          annotations.CheckedText(annotations.CheckMatchText, func(v *settings, text string) { v.Value = text }),
 	}, {
 		Name:   "canary-by-header-pattern",
 		Doc:    "Like canary-by-header-value, but a regular expression. It is case-sensitive and not anchored.",
 		Values: fmt.Sprintf("a PCRE of at most %d bytes", annotations.MaxMatchBytes), Default: "none", Example: "^beta-", Risk: annotations.Medium,
 		Parse: annotations.CheckedText(annotations.CheckMatchText, func(v *settings, text string) { v.Pattern = text }),
-		Idle: func(v *settings) string {
+		NoEffectReason: func(v *settings) string {
 			if v.Value != "" {
 				return "canary-by-header-value takes precedence; remove one of the two"
 			}
-			return withoutCanaryHeader(v)
+			return requiresCanaryHeader(v)
 		},
 	}, {
 		Name:   "canary-by-cookie",
 		Doc:    `Cookie that selects the canary with "always" and excludes it with "never". With other values, the weight decides.`,
 		Values: "a cookie name", Default: "none", Example: "canary", Risk: annotations.Medium,
-		Lenient: true,
-		Idle:    withoutCanary,
-		Parse:   annotations.CheckedText(annotations.CheckCookieName, func(v *settings, name string) { v.Cookie = name }),
+		Lenient:        true,
+		NoEffectReason: requiresCanary,
+		Parse:          annotations.CheckedText(annotations.CheckCookieName, func(v *settings, name string) { v.Cookie = name }),
 	}, {
 		Name: "affinity-canary-behavior",
 		Doc: `With "sticky", a canary inherits the affinity of its main Ingress, and a session that began on the canary stays there. ` +
@@ -99,19 +99,19 @@ func family() []annotations.Annotation {
 	}})
 }
 
-// withoutCanary explains that an annotation has no effect because the Ingress is not a canary. Otherwise it returns "".
-func withoutCanary(v *settings) string {
+// requiresCanary explains that an annotation has no effect because the Ingress is not a canary. Otherwise it returns "".
+func requiresCanary(v *settings) string {
 	if !v.Enabled {
 		return `there is no canary: "true"; write it, or remove this one`
 	}
 	return ""
 }
 
-func withoutCanaryHeader(v *settings) string {
+func requiresCanaryHeader(v *settings) string {
 	if v.Enabled && v.Header == "" {
 		return "there is no canary-by-header; write the name of the header there"
 	}
-	return withoutCanary(v)
+	return requiresCanary(v)
 }
 
 func checkHeaderName(value string) error {

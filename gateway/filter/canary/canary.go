@@ -14,7 +14,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "canary.handler", Skippable: true, Annotations: family(),
+		Zero: Filter{}, Access: filter.Open, Module: "canary.handler", Skippable: true, Annotations: declareAnnotations(),
 		Proofs: []filter.Proof{
 			{Names: "canary", Test: "TestCanaries", Difference: "The main Ingress must be in the same namespace."},
 			{Names: "*", Test: "TestCanaries"},

@@ -8,8 +8,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{Session: "route", List: []Canary{{
 		CanaryRule: claim.CanaryRule{Header: "X", Value: "a", Pattern: "b", Cookie: "c", Weight: 1, Total: 100},
 		Upstream:   "shop/new/80", Session: "route", Mark: "ab", From: [5]string{"Ingress", "shop", "new"},

@@ -22,8 +22,8 @@ const (
 )
 
 var (
-	validName = regexp.MustCompile(`^[!-~]{1,128}$`)
-	address   = regexp.MustCompile(`^(\*|[^@*\s]+)@[^@*\s]+$`)
+	validName    = regexp.MustCompile(`^[!-~]{1,128}$`)
+	emailPattern = regexp.MustCompile(`^(\*|[^@*\s]+)@[^@*\s]+$`)
 )
 
 // CheckName checks the name of a claim.
@@ -43,9 +43,9 @@ func CheckValue(value string) error {
 }
 
 // Names checks the keys of a mapping of claims, and returns those that are valid, sorted.
-func Names[V any](b *filter.Block, field string, written map[string]V) []string {
-	b.AtMost(field, len(written), MaxNames)
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(written)), func(name string) bool {
+func Names[V any](b *filter.Block, field string, byClaim map[string]V) []string {
+	b.CheckMaxLength(field, len(byClaim), MaxNames)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(byClaim)), func(name string) bool {
 		err := CheckName(name)
 		if err != nil {
 			b.Refuse(field, "%v", err)
@@ -59,13 +59,13 @@ func Names[V any](b *filter.Block, field string, written map[string]V) []string 
 type Conditions [][]string
 
 // Read validates and converts the conditions in a policy's field. It returns nil if the field is not set.
-func Read(b *filter.Block, field string, written map[string][]string) (list Conditions) {
-	if written != nil && len(written) == 0 {
+func Read(b *filter.Block, field string, valuesByClaim map[string][]string) (list Conditions) {
+	if valuesByClaim != nil && len(valuesByClaim) == 0 {
 		b.Refuse(field, "no claim is named; write one such as {groups: [staff]}, or remove the field")
 	}
-	for _, name := range Names(b, field, written) {
-		checkValues(b.At("%s.%s", field, name), name, written[name])
-		list = append(list, append([]string{name}, written[name]...))
+	for _, name := range Names(b, field, valuesByClaim) {
+		checkValues(b.At("%s.%s", field, name), name, valuesByClaim[name])
+		list = append(list, append([]string{name}, valuesByClaim[name]...))
 	}
 	return list
 }
@@ -74,12 +74,12 @@ func checkValues(b *filter.Block, name string, values []string) {
 	if len(values) == 0 {
 		b.Refuse("", "the list is empty, so nobody would match; write the values of which the claim must have one")
 	}
-	b.AtMost("", len(values), maxValues)
+	b.CheckMaxLength("", len(values), maxValues)
 	for _, value := range values {
 		switch err := CheckValue(value); {
 		case err != nil:
 			b.Refuse("", "%v", err)
-		case name == "email" && !address.MatchString(value):
+		case name == "email" && !emailPattern.MatchString(value):
 			b.Refuse("", `%s is not an email address; write one such as "ann@example.com", or "*@example.com" for a domain`, problem.Quote(value))
 		case (name == "scope" || name == "scp") && strings.Contains(value, " "):
 			b.Refuse("", "%s is more than one scope; write each as an element of the list, of which one suffices", problem.Quote(value))

@@ -15,38 +15,38 @@ import (
 	"headgate/gateway/redact"
 )
 
-const secretName, matchCNName = "auth-tls-secret", "auth-tls-match-cn"
+const secretAnnotation, matchCNAnnotation = "auth-tls-secret", "auth-tls-match-cn"
 
 // fromIngress makes the Ingress's hosts request client certificates in the TLS handshake, if auth-tls-secret is set.
 func fromIngress(in *filter.Ingress) {
-	if _, set := in.Written(secretName); !set {
+	if _, set := in.Written(secretAnnotation); !set {
 		return
 	}
-	asked := annotations.Get[claim.ClientCertificates](in.Values)
-	asked.Verify = cmp.Or(asked.Verify, model.VerifyAlways)
-	asked.Depth = max(asked.Depth, 1)
-	off := asked.Verify == model.VerifyNothing
-	if _, matches := in.Written(matchCNName); matches && (asked.Subject == "" || off) {
+	config := annotations.Get[claim.ClientCertificates](in.Values)
+	config.Verify = cmp.Or(config.Verify, model.VerifyAlways)
+	config.Depth = max(config.Depth, 1)
+	off := config.Verify == model.VerifyNothing
+	if _, hasMatchCN := in.Written(matchCNAnnotation); hasMatchCN && (config.Subject == "" || off) {
 		// auth-tls-match-cn is invalid or cannot match, so it is unknown who should be admitted. Require a certificate without
 		// naming a CA, so that the host's other paths fail closed too.
-		asked = claim.ClientCertificates{Verify: model.VerifyAlways}
+		config = claim.ClientCertificates{Verify: model.VerifyAlways}
 	} else if off {
 		return
 	}
-	in.Listener.ClientCertificates = &asked
+	in.Listener.ClientCertificates = &config
 	// Add these settings to the fingerprint of the access rules. Otherwise an older, more permissive version of the Ingress could
 	// stay in use after an invalid edit.
-	in.Guards += fmt.Sprint(asked.Verify, asked.Depth)
-	in.Filters.Bytes += filter.Size(Filter{Authority: filter.Hash(nil), Verify: asked.Verify, Subjects: []string{asked.Subject}, ErrorPage: asked.ErrorPage, Pass: true, Cleartext: true})
+	in.Guards += fmt.Sprint(config.Verify, config.Depth)
+	in.Filters.Bytes += filter.Size(Filter{Authority: filter.Hash(nil), Verify: config.Verify, Subjects: []string{config.Subject}, ErrorPage: config.ErrorPage, Pass: true, Cleartext: true})
 }
 
 type settings = claim.ClientCertificates
 
-// family declares the annotations for client certificates (mutual TLS).
-func family() []annotations.Annotation {
+// declareAnnotations declares the annotations for client certificates (mutual TLS).
+func declareAnnotations() []annotations.Annotation {
 	words := []string{"on", "optional", "optional_no_ca", "off"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
-		Name: secretName,
+		Name: secretAnnotation,
 		Doc: "Asks the clients of the host for a certificate, and verifies it with ca.crt and the optional ca.crl of this Secret. The backend " +
 			"gets the headers ssl-client-verify, ssl-client-subject-dn and ssl-client-issuer-dn. It also applies to other Ingresses of the " +
 			"host, except older ones of other namespaces. If the Secret is missing or broken, the paths return 503. A change reloads nginx.",
@@ -58,26 +58,26 @@ func family() []annotations.Annotation {
 		Doc: `"on" answers 400 without a valid certificate. "optional" also admits clients without any, and "optional_no_ca" also those ` +
 			`whose issuer is unknown: the backend must then check ssl-client-verify. "off" asks for none.`,
 		Values: annotations.WordValues(words), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
-		Lenient: true, Idle: withoutClientCA, // the default is the strictest value
+		Lenient: true, NoEffectReason: missingCAReason, // the default is the strictest value
 		Incomplete: func(v *settings) bool {
-			return v.Verify == model.VerifyAlways && withoutClientCA(v) != ""
+			return v.Verify == model.VerifyAlways && missingCAReason(v) != ""
 		},
 		Parse: annotations.Word(words, func(v *settings, word string) { v.Verify = model.ClientVerification(word) }),
 	}, {
 		Name:   "auth-tls-verify-depth",
 		Doc:    "Maximum number of intermediate authorities between a client certificate and the root in ca.crt.",
 		Values: annotations.NumberValues(1, annotations.MaxVerifyDepth), Default: "1", Example: "2", Risk: annotations.Low, Scope: annotations.Host,
-		Lenient: true, Idle: withoutClientCA,
+		Lenient: true, NoEffectReason: missingCAReason,
 		Parse: annotations.Number(1, annotations.MaxVerifyDepth, func(v *settings, n int) { v.Depth = n }),
 	}, {
-		Name: matchCNName,
+		Name: matchCNAnnotation,
 		Doc: `Answers 403 unless the subject of the client certificate, such as "CN=pay,O=Shop", matches this regular expression. ` +
 			`As in ingress-nginx it is not anchored: "CN=pay" also admits "CN=payroll".`,
 		Values:  fmt.Sprintf(`a regular expression that contains "CN=", at most %d bytes`, annotations.MaxMatchBytes),
 		Default: "any subject", Example: "^CN=pay$", Risk: annotations.High, Scope: annotations.Host,
-		Idle: withoutClientCA, Incomplete: func(v *settings) bool { return withoutClientCA(v) != "" },
+		NoEffectReason: missingCAReason, Incomplete: func(v *settings) bool { return missingCAReason(v) != "" },
 		Parse: annotations.CheckedText(checkSubjectPattern, func(v *settings, pattern string) { v.Subject = pattern }),
-		Clash: func(v *settings) error {
+		CheckConflict: func(v *settings) error {
 			if v.Secret.Name != "" && v.Verify == model.VerifyNothing {
 				return errors.New(`no client can match while auth-tls-verify-client is "off"; write "on" there; removing this annotation instead lets everybody in`)
 			}
@@ -87,19 +87,19 @@ func family() []annotations.Annotation {
 		Name:   "auth-tls-error-page",
 		Doc:    "Redirects clients without a valid certificate to this URL (302). The page must be reachable without a certificate.",
 		Values: "an http or https URL, or a path", Default: "400", Example: "https://help.example.com/certificates", Risk: annotations.High, Scope: annotations.Host,
-		Lenient: true, Idle: withoutClientCA,
+		Lenient: true, NoEffectReason: missingCAReason,
 		Parse: annotations.CheckedText(checkErrorPage, func(v *settings, url string) { v.ErrorPage = url }),
 	}, {
 		Name:   "auth-tls-pass-certificate-to-upstream",
 		Doc:    "Sends the client certificate to the backend in the header ssl-client-cert, as URL-encoded PEM.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Scope: annotations.Host,
-		Lenient: true, Idle: withoutClientCA,
+		Lenient: true, NoEffectReason: missingCAReason,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.Pass = on }),
 	}})
 }
 
-// withoutClientCA explains that an annotation has no effect because auth-tls-secret is missing. Otherwise it returns "".
-func withoutClientCA(v *settings) string {
+// missingCAReason explains that an annotation has no effect because auth-tls-secret is missing. Otherwise it returns "".
+func missingCAReason(v *settings) string {
 	if v.Secret.Name == "" {
 		return "there is no auth-tls-secret, so clients are not asked for a certificate; name a Secret with ca.crt"
 	}

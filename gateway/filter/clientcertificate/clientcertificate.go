@@ -17,9 +17,9 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "clientcertificate.handler", Ignored: []string{"errorPage", "pass"},
-		Annotations: family(), Ingress: fromIngress,
+		Annotations: declareAnnotations(), Ingress: fromIngress,
 		Proofs: []filter.Proof{
-			{Names: secretName, Test: "TestClientCertificates", Difference: filter.OwnNamespace + " " + filter.EmptyCloses},
+			{Names: secretAnnotation, Test: "TestClientCertificates", Difference: filter.OwnNamespace + " " + filter.EmptyCloses},
 			{Names: "*", Test: "TestClientCertificates"},
 		},
 	}
@@ -44,12 +44,12 @@ type Filter struct {
 func (Filter) Kind() string { return "client_certificate" }
 
 // Tighten merges one Ingress's settings into the filter. The stricter verification mode wins, and subject patterns accumulate.
-func (f *Filter) Tighten(asked *claim.ClientCertificates) {
-	f.Verify = f.Verify.Stricter(asked.Verify)
-	f.ErrorPage = cmp.Or(f.ErrorPage, asked.ErrorPage)
-	f.Pass = f.Pass || asked.Pass
-	if asked.Subject != "" && !slices.Contains(f.Subjects, asked.Subject) {
-		f.Subjects = append(f.Subjects, asked.Subject)
+func (f *Filter) Tighten(requested *claim.ClientCertificates) {
+	f.Verify = f.Verify.Stricter(requested.Verify)
+	f.ErrorPage = cmp.Or(f.ErrorPage, requested.ErrorPage)
+	f.Pass = f.Pass || requested.Pass
+	if requested.Subject != "" && !slices.Contains(f.Subjects, requested.Subject) {
+		f.Subjects = append(f.Subjects, requested.Subject)
 	}
 }
 

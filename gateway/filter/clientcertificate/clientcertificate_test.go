@@ -8,8 +8,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true}
 	filtertest.Pushes(t, filter.Encode(f), `{"authority":"ab","verify":"on","subjects":["CN=a"],"errorPage":"/help","pass":true,"cleartext":true}`)
 }

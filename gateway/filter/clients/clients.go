@@ -12,7 +12,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "clients.handler", Ignored: []string{"summary"},
-		Policy: filter.ReadsBlock("clients", read),
+		Policy: filter.ReadsBlock("clients", readBlock),
 	}
 }
 
@@ -40,11 +40,11 @@ type Entry struct {
 	Deny  *List `json:"deny,omitzero"`
 }
 
-func read(b *filter.Block, spec *Spec) {
+func readBlock(b *filter.Block, spec *Spec) {
 	if spec.Allow == nil && spec.Deny == nil {
 		b.Refuse("", "the block is empty; write allow or deny")
 	}
-	b.AdmitsStrangers = spec.Allow == nil
+	b.AdmitsAnonymous = spec.Allow == nil
 	b.Add(Filter{List: []Entry{{Origin: b.Origin, Allow: ReadList(b, ".allow", spec.Allow), Deny: ReadList(b, ".deny", spec.Deny)}}})
 }
 

@@ -13,10 +13,10 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for a clients block.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for a clients block.
+func TestPushedJSON(t *testing.T) {
 	var w blocktest.World
-	allowed := model.NewClients([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)
+	allowed := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{allow: [DE, 192.0.2.0/24, "NO", DE, "2001:db8::1"], deny: [AT]}`), fmt.Sprintf(
 		`{"list":[{"policy":"shop/p","allow":{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 2001:db8::1"},"deny":{"countries":"AT"}}]}`, allowed.ID))
 	// Networks that cover every address become "all" instead of a named list.
@@ -24,7 +24,7 @@ func TestPushed(t *testing.T) {
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error. YAML reads an unquoted NO as false.
-func TestMistakes(t *testing.T) {
+func TestInvalidListsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		`{}`:                        "spec.clients: the block is empty",
 		`{allow: []}`:               "spec.clients.allow: the list is empty",
@@ -41,13 +41,13 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-func TestOnlyCountriesNeedTheDatabase(t *testing.T) {
-	for text, closes := range map[string]bool{`{deny: [DE]}`: true, `{allow: [DE, 10.0.0.1]}`: true, `{deny: [10.0.0.1]}`: false} {
+func TestOnlyCountriesNeedTheGeoIPDatabase(t *testing.T) {
+	for text, wantErr := range map[string]bool{`{deny: [DE]}`: true, `{allow: [DE, 10.0.0.1]}`: true, `{deny: [10.0.0.1]}`: false} {
 		var w blocktest.World
 		env := w.Env()
 		env.NoCountries = "there is no database"
 		_, err := blocktest.Read(t, Kind(), text).Filters[0].(filter.Resolver).Resolve(env)
-		if (err != nil) != closes || closes && w.Problems[0].Reason != problem.GeoIPUnavailable {
+		if (err != nil) != wantErr || wantErr && w.Problems[0].Reason != problem.GeoIPUnavailable {
 			t.Errorf("%s: %v, with the problems %v", text, err, w.Problems)
 		}
 	}

@@ -25,8 +25,8 @@ type List struct {
 	// Summary shows the first few networks, for display.
 	Summary string `json:"summary,omitzero" show:"plain"`
 
-	Networks *model.Clients `json:"-"`
-	Setting  claim.Setting  `json:"-"`
+	Networks *model.IPAllowList `json:"-"`
+	Setting  claim.Setting      `json:"-"`
 }
 
 // ReadList parses IP addresses, networks and country codes. It returns nil if the field is not set, or if the block is invalid.
@@ -37,15 +37,15 @@ func ReadList(b *filter.Block, field string, entries []string) *List {
 	if len(entries) == 0 {
 		b.Refuse(field, "the list is empty; write addresses, networks or countries such as [192.0.2.0/24, DE], or remove the field")
 	}
-	b.AtMost(field, len(entries), annotations.MaxNetworks)
+	b.CheckMaxLength(field, len(entries), annotations.MaxNetworks)
 	var networks []netip.Prefix
-	var countries, written []string
+	var countries, networkTexts []string
 	for i, entry := range entries[:min(len(entries), annotations.MaxNetworks)] {
 		if isCountry(entry) {
 			countries = append(countries, entry)
 		} else if network, err := annotations.ParseNetwork(entry); err == nil {
 			networks = append(networks, network)
-			written = append(written, entry)
+			networkTexts = append(networkTexts, entry)
 		} else {
 			b.At("%s[%d]", field, i).Refuse("", "%s is not an address, a network or a country; %s", problem.Quote(entry), adviceOn(entry))
 		}
@@ -54,9 +54,9 @@ func ReadList(b *filter.Block, field string, entries []string) *List {
 		return nil
 	}
 	slices.Sort(countries)
-	list := &List{Countries: strings.Join(slices.Compact(countries), " "), Summary: Summary(written), Setting: b.Setting(field)}
+	list := &List{Countries: strings.Join(slices.Compact(countries), " "), Summary: Summary(networkTexts), Setting: b.Setting(field)}
 	if networks != nil {
-		list.Networks = model.NewClients(networks, nil)
+		list.Networks = model.NewIPAllowList(networks, nil)
 		list.All = list.Networks == nil
 	}
 	return list
@@ -74,11 +74,11 @@ func adviceOn(entry string) string {
 
 // Summary shows the first networks of a list, and counts the others.
 func Summary(networks []string) string {
-	const most = 5
-	if len(networks) <= most {
+	const maxShown = 5
+	if len(networks) <= maxShown {
 		return strings.Join(networks, " ")
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(networks[:most], " "), len(networks)-most)
+	return fmt.Sprintf("%s and %d more", strings.Join(networks[:maxShown], " "), len(networks)-maxShown)
 }
 
 // Resolve pushes the networks to the proxy. It fails if the list has countries and this host has no GeoIP database.

@@ -41,25 +41,25 @@ const minBytes = 256
 
 // Fit turns compression on or off in the route's profile. Values that an nginx snippet annotation has set take precedence.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
-	p := &env.Route.Profile
-	switch t := &p.Tuning; {
-	case t.Gzip != 0 || env.Path.GRPC || env.Route.Elsewhere():
+	profile := &env.Route.Profile
+	switch tuning := &profile.Tuning; {
+	case tuning.Gzip != 0 || env.Path.GRPC || env.Route.RespondsItself():
 	case f.On:
-		t.Gzip = model.ToggleOn
-		t.GzipVary = cmp.Or(t.GzipVary, model.ToggleOn)
-		t.GzipMinBytes = cmp.Or(t.GzipMinBytes, minBytes)
-		t.GzipTypes = cmp.Or(t.GzipTypes, setOf(model.GzipTypeWords(), shrinks))
-		t.GzipProxied = cmp.Or(t.GzipProxied, setOf(model.GzipProxiedWords(), func(word string) bool { return word == "any" }))
+		tuning.Gzip = model.ToggleOn
+		tuning.GzipVary = cmp.Or(tuning.GzipVary, model.ToggleOn)
+		tuning.GzipMinBytes = cmp.Or(tuning.GzipMinBytes, minBytes)
+		tuning.GzipTypes = cmp.Or(tuning.GzipTypes, setOf(model.GzipTypeWords(), isCompressible))
+		tuning.GzipProxied = cmp.Or(tuning.GzipProxied, setOf(model.GzipProxiedWords(), func(word string) bool { return word == "any" }))
 	default:
-		t.Gzip = model.ToggleOff
-		p.NoBrotli = true
+		tuning.Gzip = model.ToggleOff
+		profile.NoBrotli = true
 	}
 	return nil, nil
 }
 
-// shrinks reports whether a media type should be compressed. It excludes formats that are already compressed, generic binary
+// isCompressible reports whether a media type should be compressed. It excludes formats that are already compressed, generic binary
 // types, and event streams, which must not wait in a buffer.
-func shrinks(mediaType string) bool {
+func isCompressible(mediaType string) bool {
 	switch mediaType {
 	case "*", "text/event-stream", "application/x-ndjson", "application/pdf", "application/octet-stream", "application/x-protobuf",
 		"image/gif", "image/jpeg", "image/png":

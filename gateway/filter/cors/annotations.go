@@ -22,10 +22,10 @@ type settings struct {
 }
 
 const (
-	usualMethods = "GET, PUT, POST, DELETE, PATCH, OPTIONS"
-	usualHeaders = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization"
-	usualMaxAge  = 1728000
-	maxListBytes = 4096
+	defaultMethods = "GET, PUT, POST, DELETE, PATCH, OPTIONS"
+	defaultHeaders = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization"
+	defaultMaxAge  = 1728000
+	maxListBytes   = 4096
 )
 
 // fromIngress adds the filter if CORS is enabled. Without cors-allow-origin, all origins are allowed.
@@ -58,11 +58,11 @@ func parseOrigin(word string) (string, error) {
 	return origin, nil
 }
 
-// nameList returns the Parse function for a comma-separated list of methods or headers that must match pattern.
-func nameList(form *regexp.Regexp, field func(*settings) *string) func(string, *settings) error {
+// nameListParser returns the Parse function for a comma-separated list of methods or headers that must match pattern.
+func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(string, *settings) error {
 	return func(value string, into *settings) error {
 		value = strings.Join(strings.Fields(value), " ")
-		if len(value) > maxListBytes || !form.MatchString(value) {
+		if len(value) > maxListBytes || !pattern.MatchString(value) {
 			return fmt.Errorf("%s is not a list of names; write each name, separated by commas, in at most %d bytes", problem.Quote(value), maxListBytes)
 		}
 		*field(into) = value
@@ -70,7 +70,7 @@ func nameList(form *regexp.Regexp, field func(*settings) *string) func(string, *
 	}
 }
 
-func family() []annotations.Annotation {
+func declareAnnotations() []annotations.Annotation {
 	list := []annotations.Of[settings]{{
 		Name: "cors-allow-origin",
 		Doc: "Origins that get the CORS headers. Other requests are served without them. A wrong entry is ignored; if all are wrong, no " +
@@ -81,31 +81,31 @@ func family() []annotations.Annotation {
 		Skipped: func(v *settings) string { return v.Origins.Skipped },
 	}, {
 		Name: "cors-allow-methods", Doc: "Value of Access-Control-Allow-Methods.",
-		Values: "methods, separated by commas", Default: usualMethods, Example: "GET, POST", Risk: annotations.Medium,
-		Parse: nameList(methodList, func(c *settings) *string { return &c.Methods }),
+		Values: "methods, separated by commas", Default: defaultMethods, Example: "GET, POST", Risk: annotations.Medium,
+		Parse: nameListParser(methodList, func(c *settings) *string { return &c.Methods }),
 	}, {
 		Name: "cors-allow-headers", Doc: "Value of Access-Control-Allow-Headers.",
-		Values: "header names, separated by commas", Default: usualHeaders, Example: "Content-Type, X-Api-Key", Risk: annotations.Medium,
-		Parse: nameList(headerList, func(c *settings) *string { return &c.Headers }),
+		Values: "header names, separated by commas", Default: defaultHeaders, Example: "Content-Type, X-Api-Key", Risk: annotations.Medium,
+		Parse: nameListParser(headerList, func(c *settings) *string { return &c.Headers }),
 	}, {
 		Name: "cors-expose-headers", Doc: "Value of Access-Control-Expose-Headers.",
 		Values: `header names or "*", separated by commas`, Default: "none", Example: "X-Total-Count", Risk: annotations.Medium,
-		Parse: nameList(exposeList, func(c *settings) *string { return &c.Expose }),
+		Parse: nameListParser(exposeList, func(c *settings) *string { return &c.Expose }),
 	}, {
 		Name: "cors-allow-credentials", Doc: "Sends Access-Control-Allow-Credentials.",
 		Values: annotations.BooleanValues, Default: "true", Example: "false", Risk: annotations.Low,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.Credentials = on }),
 	}, {
 		Name: "cors-max-age", Doc: "Seconds for which a browser may cache the answer to a preflight request.",
-		Values: annotations.NumberValues(0, math.MaxInt32), Default: strconv.Itoa(usualMaxAge), Example: "600", Risk: annotations.Low,
+		Values: annotations.NumberValues(0, math.MaxInt32), Default: strconv.Itoa(defaultMaxAge), Example: "600", Risk: annotations.Low,
 		Parse: annotations.Number(0, math.MaxInt32, func(v *settings, n int) { v.MaxAge = n }),
 	}}
 	for i := range list {
 		list[i].Lenient = true
-		list[i].Idle = annotations.IdleIf(`enable-cors is not "true"`, func(v *settings) bool { return !v.Enabled })
+		list[i].NoEffectReason = annotations.NoEffectIf(`enable-cors is not "true"`, func(v *settings) bool { return !v.Enabled })
 	}
-	usual := settings{Filter: Filter{Methods: usualMethods, Headers: usualHeaders, Credentials: true, MaxAge: usualMaxAge}}
-	return annotations.Family(usual, append(list, annotations.Of[settings]{
+	defaults := settings{Filter: Filter{Methods: defaultMethods, Headers: defaultHeaders, Credentials: true, MaxAge: defaultMaxAge}}
+	return annotations.Family(defaults, append(list, annotations.Of[settings]{
 		Name: "enable-cors",
 		Doc: "Adds the CORS headers to all responses for an allowed origin, including errors, and answers its OPTIONS requests with 204, " +
 			"before redirects, limits and authentication.",

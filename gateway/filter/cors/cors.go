@@ -14,7 +14,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "cors.handler", Skippable: true,
-		Annotations: family(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterCORS, fromRule),
+		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterCORS, fromRule),
 		Proofs: []filter.Proof{
 			{Names: "cors-allow-origin", Test: "TestCORS", Difference: "Without a valid entry, no origin is allowed. A list adds Vary: Origin."},
 			{Names: "*", Test: "TestCORS"},

@@ -11,8 +11,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{Origins: []string{"https://a.test"}, Methods: "GET", Headers: "A", Expose: "B", Credentials: true, MaxAge: 5}
 	filtertest.Pushes(t, filter.Encode(f), `{"origins":["https://a.test"],"methods":"GET","headers":"A","expose":"B","credentials":true,"maxAge":"5"}`)
 }
@@ -41,7 +41,7 @@ func FuzzOrigins(f *testing.F) {
 		f.Add(strings.ReplaceAll(pattern, "%s", "https://a.test,b.test"))
 	}
 	harmless, blank := regexp.MustCompile(`^[a-z0-9*+./:-]{1,300}$`), regexp.MustCompile(`^[\s\v\x85\pZ,]*$`)
-	reader := annotations.NewReader("x", family())
+	reader := annotations.NewReader("x", declareAnnotations())
 	f.Fuzz(func(t *testing.T, value string) {
 		values, _ := reader.Read(map[string]string{"x/enable-cors": "true", "x/cors-allow-origin": value})
 		in := &filter.Ingress{Values: &values, Filters: &claim.Filters{}}

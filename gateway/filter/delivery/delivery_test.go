@@ -9,8 +9,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for a route's timeouts, retries and session persistence.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for a route's timeouts, retries and session persistence.
+func TestPushedJSON(t *testing.T) {
 	f := New(nil, &model.Delivery{
 		Request: time.Minute, Try: time.Second, Retries: &model.Retries{Attempts: 2, Codes: []uint16{503}, Backoff: time.Second},
 		Session: &model.Session{Name: "s", Header: true, Lifetime: time.Hour, Permanent: true, Key: model.Secret("0123")},

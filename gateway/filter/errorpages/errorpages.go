@@ -18,15 +18,15 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "errorpages.handler", Skippable: true, Annotations: family(), Ingress: fromIngress,
+		Zero: Filter{}, Access: filter.Open, Module: "errorpages.handler", Skippable: true, Annotations: declareAnnotations(), Ingress: fromIngress,
 		Proofs: []filter.Proof{
-			{Names: statusesName, Test: "TestErrorPages", Difference: "Without a Service for the pages, a plain page keeps the original status."},
+			{Names: statusesAnnotation, Test: "TestErrorPages", Difference: "Without a Service for the pages, a plain page keeps the original status."},
 			{Names: "*", Test: "TestErrorPages"},
 		},
 	}
 }
 
-const statusesName = "custom-http-errors"
+const statusesAnnotation = "custom-http-errors"
 
 // Filter says which errors get a page, and from where.
 type Filter struct {
@@ -45,8 +45,8 @@ type Filter struct {
 	// Service is the value of the annotation default-backend. If it is "", the setting errorBackend serves the pages.
 	Service string        `json:"-"`
 	Setting claim.Setting `json:"-"`
-	// OwnOnly replaces only errors that the gateway generates, and passes the backend's error responses through.
-	OwnOnly bool `json:"-"`
+	// GatewayErrorsOnly replaces only errors that the gateway generates, and passes the backend's error responses through.
+	GatewayErrorsOnly bool `json:"-"`
 }
 
 func (Filter) Kind() string   { return "error_pages" }
@@ -55,9 +55,9 @@ func (Filter) Optional() bool { return true }
 // Resolve finds the Service for the pages, and enables error pages in the route's profile.
 // It never fails: if that Service is missing, the path is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
-	r := env.Route
+	route := env.Route
 	service := snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
-	if r.Elsewhere() {
+	if route.RespondsItself() {
 		return nil, nil
 	}
 	if f.Service != "" {
@@ -70,17 +70,17 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	}
 	if !f.Standby && env.ErrorBackend.Name != "" {
 		service = env.ErrorBackend
-		f.Upstream, f.Guarded = env.FirstPort(service, env.Claim.Object.Setting(statusesName))
+		f.Upstream, f.Guarded = env.FirstPort(service, env.Claim.Object.Setting(statusesAnnotation))
 	}
-	f.Guarded = f.Guarded || f.Upstream != "" && service == snapshot.Key{Namespace: r.Source.Namespace, Name: r.Source.Service}
-	r.Profile.ErrorPages = f.Statuses
-	r.Profile.InterceptErrors = f.Statuses != "" && !f.OwnOnly
+	f.Guarded = f.Guarded || f.Upstream != "" && service == snapshot.Key{Namespace: route.Source.Namespace, Name: route.Source.Service}
+	route.Profile.ErrorPages = f.Statuses
+	route.Profile.InterceptErrors = f.Statuses != "" && !f.GatewayErrorsOnly
 	return f, nil
 }
 
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
-		Add(statusesName, string(f.Statuses), "").
+		Add(statusesAnnotation, string(f.Statuses), "").
 		Add(filter.Either(f.Standby, "default-backend", "errorBackend"), string(f.Upstream), "").
 		Derived("service is missing", strconv.FormatBool(f.BackendMissing)).
 		Derived("error pages for refused clients", filter.OnOff(!f.Guarded))
@@ -93,9 +93,9 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
-func family() []annotations.Annotation {
+func declareAnnotations() []annotations.Annotation {
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
-		Name: statusesName,
+		Name: statusesAnnotation,
 		Doc: "Replaces responses with these statuses, of endpoints or of the gateway, by the response of default-backend, or else of errorBackend " +
 			"in headgate.yaml. That Service is asked for \"/\" over HTTP without a body, with X-Code, X-Format, X-Original-URI, X-Namespace, " +
 			"X-Ingress-Name, X-Service-Name and X-Service-Port; its status is final. Without one, the gateway sends a plain page with the original status.",
@@ -116,7 +116,7 @@ func family() []annotations.Annotation {
 	}, {
 		Name: "disable-proxy-intercept-errors", Doc: "Limits custom-http-errors to errors of the gateway: responses of endpoints pass unchanged.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
-		Parse: annotations.Boolean(func(v *Filter, on bool) { v.OwnOnly = on }),
+		Parse: annotations.Boolean(func(v *Filter, on bool) { v.GatewayErrorsOnly = on }),
 	}})
 }
 

@@ -7,8 +7,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{Statuses: "404", Upstream: "shop/web/80", Standby: true}
 	filtertest.Pushes(t, filter.Encode(f), `{"statuses":"404","upstream":"shop/web/80","standby":true,"missing":false,"guarded":false}`)
 }

@@ -76,8 +76,8 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 	}
 	var texts Texts
 	var statuses []int
-	warn := func(key, why string) {
-		env.Warn(p.Setting, problem.InvalidConfigMap, fmt.Sprintf("the key %s of ConfigMap %s %s", problem.Quote(key), configMap.Key, why))
+	warn := func(key, message string) {
+		env.Warn(p.Setting, problem.InvalidConfigMap, fmt.Sprintf("the key %s of ConfigMap %s %s", problem.Quote(key), configMap.Key, message))
 	}
 	var unused []string
 	for _, key := range slices.Sorted(maps.Keys(configMap.Data)) {
@@ -126,15 +126,15 @@ func statusesOf(key string) []int {
 // Fit adds the pages' statuses to those that custom-http-errors or a snippet has set for the route.
 // If those annotations pass the backend's errors through, the pages do so too.
 func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
-	r := env.Route
-	if env.Path.GRPC || r.Elsewhere() {
+	route := env.Route
+	if env.Path.GRPC || route.RespondsItself() {
 		return nil, nil
 	}
 	// nginx replaces either all of these statuses in the responses of a backend, or none.
-	ownOnly := r.Profile.ErrorPages != "" && !r.Profile.InterceptErrors
-	overHTTP2 := r.Profile.Protocol == model.ProtocolGRPC || r.Profile.Protocol == model.ProtocolGRPCS
-	r.Profile.ErrorPages = model.NewStatuses(append(r.Profile.ErrorPages.List(), p.Statuses.List()...))
-	r.Profile.InterceptErrors = !ownOnly && !overHTTP2
+	gatewayErrorsOnly := route.Profile.ErrorPages != "" && !route.Profile.InterceptErrors
+	overHTTP2 := route.Profile.Protocol == model.ProtocolGRPC || route.Profile.Protocol == model.ProtocolGRPCS
+	route.Profile.ErrorPages = model.NewStatuses(append(route.Profile.ErrorPages.List(), p.Statuses.List()...))
+	route.Profile.InterceptErrors = !gatewayErrorsOnly && !overHTTP2
 	return p, nil
 }
 

@@ -11,15 +11,15 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// withPages returns a fake cluster with a ConfigMap named "pages".
-func withPages(pages map[string]string) *blocktest.World {
+// worldWithPages returns a fake cluster with a ConfigMap named "pages".
+func worldWithPages(pages map[string]string) *blocktest.World {
 	return &blocktest.World{ConfigMaps: map[string]map[string]string{"pages": pages}}
 }
 
 // The pages are pushed to the proxy as one shared value, to which the filter refers by name. Invalid JSON is kept with a warning,
 // and keys that name no usable status are ignored.
 func TestPushedPages(t *testing.T) {
-	w := withPages(map[string]string{"404.html": "gone", "5xx.json": "{", "499.html": "", "index.html": ""})
+	w := worldWithPages(map[string]string{"404.html": "gone", "5xx.json": "{", "499.html": "", "index.html": ""})
 	pushed, name := w.Pushed(t, PagesKind(), `{configMap: pages}`), ""
 	for name = range w.Shared {
 		filtertest.Pushes(t, filter.Encode(w.Shared[name]), `{"pages":[{"name":"404.html","text":"gone"},{"name":"5xx.json","text":"{"}]}`)
@@ -31,16 +31,16 @@ func TestPushedPages(t *testing.T) {
 	}
 }
 
-func TestMistakesInPages(t *testing.T) {
+func TestUnusableConfigMapIsRejected(t *testing.T) {
 	blocktest.Refuses(t, PagesKind(), `{configMap: other/pages}`, "write it without a namespace")
-	w := withPages(map[string]string{"404": "gone"})
+	w := worldWithPages(map[string]string{"404": "gone"})
 	if _, err := w.Resolve(t, PagesKind(), `{configMap: pages}`); err == nil || !strings.Contains(blocktest.Texts(w.Problems), "it has no page") {
 		t.Errorf("%v, with the problems\n%s", err, blocktest.Texts(w.Problems))
 	}
 }
 
 // Each case maps the route's settings from annotations to its settings after a policy has added a page for 503.
-func TestPagesBesideAnnotations(t *testing.T) {
+func TestPagesAreMergedWithAnnotations(t *testing.T) {
 	for before, want := range map[model.Profile]model.Profile{
 		{}: {ErrorPages: "503", InterceptErrors: true},
 		{ErrorPages: "404", InterceptErrors: true}: {ErrorPages: "404,503", InterceptErrors: true},

@@ -17,7 +17,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "forward.handler", Policy: filter.ReadsBlock("forward", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "forward.handler", Policy: filter.ReadsBlock("forward", readBlock)}
 }
 
 // Spec is the block as users write it.
@@ -52,11 +52,11 @@ func MaySet(name string) bool {
 	return headerName.MatchString(name) && !reserved.MatchString(strings.ToLower(name))
 }
 
-func read(b *filter.Block, spec *Spec) {
+func readBlock(b *filter.Block, spec *Spec) {
 	if len(*spec) == 0 {
 		b.Refuse("", "no header is named; write one such as {X-User: sub}, or remove the field")
 	}
-	b.AtMost("", len(*spec), claims.MaxNames)
+	b.CheckMaxLength("", len(*spec), claims.MaxNames)
 	entry := Entry{Origin: b.Origin}
 	seen := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(*spec)) {
@@ -98,13 +98,13 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
-func (f Filter) Describe() (all filter.Settings) {
+func (f Filter) Describe() (settings filter.Settings) {
 	for _, e := range f.List {
 		var headers []string
 		for _, pair := range e.Headers {
 			headers = append(headers, pair[0]+": "+cmp.Or(pair[1], "(removed)"))
 		}
-		all = all.Add("forward of "+e.Policy, strings.Join(headers, ", "), "")
+		settings = settings.Add("forward of "+e.Policy, strings.Join(headers, ", "), "")
 	}
-	return all
+	return settings
 }

@@ -7,15 +7,15 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for a forward block, which maps request headers to identity claims.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for a forward block, which maps request headers to identity claims.
+func TestPushedJSON(t *testing.T) {
 	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `{X-User: email, X-Forwarded-Groups: realm_access.roles}`),
 		`{"list":[{"policy":"shop/p","headers":[["X-Forwarded-Groups","realm_access.roles"],["X-User","email"]]}]}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.
-func TestMistakes(t *testing.T) {
-	for written, want := range map[string]string{
+func TestInvalidHeadersAreRejected(t *testing.T) {
+	for blockYAML, want := range map[string]string{
 		`{}`:                         "no header is named",
 		`{X_User: sub}`:              "is not a header name",
 		`{"X-User\r\nX-Admin": sub}`: "is not a header name",
@@ -24,6 +24,6 @@ func TestMistakes(t *testing.T) {
 		`{X-User: sub, x-user: sub}`: "is named twice",
 		`{X-User: ""}`:               "is not the name of a claim",
 	} {
-		blocktest.Refuses(t, Kind(), written, want)
+		blocktest.Refuses(t, Kind(), blockYAML, want)
 	}
 }

@@ -30,8 +30,8 @@ type settings struct {
 // Proofs lists, for each annotation, how it differs from ingress-nginx and which test covers it.
 func Proofs() []filter.Proof {
 	return []filter.Proof{
-		{Names: "auth-keepalive-share-vars", Test: "TestRegistry", Difference: filter.NoEffect},
-		{Names: "auth-keepalive-*", Test: "TestRegistry"},
+		{Names: "auth-keepalive-share-vars", Test: "TestEveryAnnotationIsDocumentedAndParsesItsExample", Difference: filter.NoEffect},
+		{Names: "auth-keepalive-*", Test: "TestEveryAnnotationIsDocumentedAndParsesItsExample"},
 		{Names: "auth-signin-redirect-param", Test: "TestGoldens"},
 		{Names: "auth-snippet", Test: "TestExternalAuth", Difference: "Translated; what cannot be translated closes the paths."},
 		{Names: "auth-url", Test: "TestExternalAuth", Difference: filter.EmptyCloses},
@@ -66,14 +66,14 @@ func FromIngress(in *filter.Ingress) *Server {
 
 // ServerOf builds a Server from the parsed annotations. It returns nil if auth-url is not set.
 func ServerOf(v *annotations.Values) *Server {
-	asked := annotations.Get[settings](v)
-	if asked.URL == nil {
+	parsed := annotations.Get[settings](v)
+	if parsed.URL == nil {
 		return nil
 	}
-	s := asked.Server
-	s.TLS, s.Target, s.SignIn = s.URL.TLS, s.URL.Target, withReturnAddress(s.SignIn, asked.RedirectParam)
-	if asked.RequestRedirect != "" {
-		s.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(asked.RequestRedirect)}}, s.Headers...)
+	s := parsed.Server
+	s.TLS, s.Target, s.SignIn = s.URL.TLS, s.URL.Target, withReturnAddress(s.SignIn, parsed.RedirectParam)
+	if parsed.RequestRedirect != "" {
+		s.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}}, s.Headers...)
 	}
 	// A zero in any of the three settings disables keepalive.
 	if slices.Contains(s.Keepalive[:], 0) {
@@ -89,12 +89,12 @@ func ServerOf(v *annotations.Values) *Server {
 
 // Annotations declares auth-url and the related annotations.
 func Annotations() []annotations.Annotation {
-	const mostIdle, mostRequests = 1024, 1_000_000
-	words := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
+	const maxIdleConnections, maxRequests = 1024, 1_000_000
+	methods := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 	list := []annotations.Of[settings]{{
 		Name: "auth-method", Doc: "The method of the request to auth-url.",
-		Values: annotations.WordValues(words), Default: "GET", Example: "POST", Risk: annotations.Low,
-		Parse: annotations.Word(words, func(v *settings, word string) { v.Method = word }),
+		Values: annotations.WordValues(methods), Default: "GET", Example: "POST", Risk: annotations.Low,
+		Parse: annotations.Word(methods, func(v *settings, word string) { v.Method = word }),
 	}, {
 		Name: "auth-signin", Doc: "Redirects clients here (302) instead of answering 401. The URL that they asked for is added as the parameter rd, unless the value has it.",
 		Values: "a URL or a path, which may contain variables", Default: "no redirect", Example: "https://$host/oauth2/start?rd=$escaped_request_uri", Risk: annotations.High, Lenient: true,
@@ -137,16 +137,16 @@ func Annotations() []annotations.Annotation {
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.AlwaysSetCookie = on }),
 	}, {
 		Name: "auth-keepalive", Doc: "How many idle connections a worker keeps to each endpoint of auth-url. 0, the default of ingress-nginx, keeps none.",
-		Values: annotations.NumberValues(0, mostIdle), Default: "128", Example: "64", Risk: annotations.Low, Lenient: true,
-		Parse: annotations.Number(0, mostIdle, func(v *settings, n int) { v.Keepalive[idleConnections] = int64(n) }),
+		Values: annotations.NumberValues(0, maxIdleConnections), Default: "128", Example: "64", Risk: annotations.Low, Lenient: true,
+		Parse: annotations.Number(0, maxIdleConnections, func(v *settings, n int) { v.Keepalive[idleConnections] = int64(n) }),
 	}, {
 		Name: "auth-keepalive-requests", Doc: "How many requests are sent over one connection to auth-url.",
-		Values: annotations.NumberValues(0, mostRequests), Default: "1000", Example: "100", Risk: annotations.Low, Lenient: true,
-		Parse: annotations.Number(0, mostRequests, func(v *settings, n int) { v.Keepalive[requestsEach] = int64(n) }),
+		Values: annotations.NumberValues(0, maxRequests), Default: "1000", Example: "100", Risk: annotations.Low, Lenient: true,
+		Parse: annotations.Number(0, maxRequests, func(v *settings, n int) { v.Keepalive[requestsPerConnection] = int64(n) }),
 	}, {
 		Name: "auth-keepalive-timeout", Doc: "How long an idle connection to auth-url is kept.",
 		Values: annotations.TimeValues(0, time.Hour), Default: "60", Example: "30", Risk: annotations.Low, Lenient: true,
-		Parse: annotations.Seconds(0, time.Hour, func(v *settings, d time.Duration) { v.Keepalive[idleMs] = d.Milliseconds() }),
+		Parse: annotations.Seconds(0, time.Hour, func(v *settings, d time.Duration) { v.Keepalive[idleTimeoutMs] = d.Milliseconds() }),
 	}, {
 		Name: "auth-keepalive-share-vars", Doc: "Not needed: the request to auth-url always has the variables of the client's request, and the same X-Request-ID.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
@@ -167,8 +167,8 @@ func Annotations() []annotations.Annotation {
 	for i := range list {
 		list[i].Needs = authURLName
 	}
-	usual := settings{Server: defaultServer(), RedirectParam: returnParam}
-	return annotations.Family(usual, append(list, []annotations.Of[settings]{{
+	defaults := settings{Server: defaultServer(), RedirectParam: returnParam}
+	return annotations.Family(defaults, append(list, []annotations.Of[settings]{{
 		Name: authURLName,
 		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, 401 and 403 go to the client, " +
 			"and any other answer, or none, ends in 500. The host NAME.NAMESPACE.svc[.cluster.local] means the endpoints of that Service.",

@@ -56,8 +56,8 @@ type Server struct {
 // The indexes of Server.Keepalive.
 const (
 	idleConnections = iota // per worker and endpoint
-	requestsEach
-	idleMs
+	requestsPerConnection
+	idleTimeoutMs
 )
 
 // Cache configures the caching of the server's responses. The zero value disables it.
@@ -87,7 +87,7 @@ func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
 
 // Resolve finds the server for one route, or for a policy.
 func (s Server) Resolve(env *filter.Env) (*Server, error) {
-	to, problems, err := env.Remote(s.URL, s.URLSetting)
+	remote, problems, err := env.Remote(s.URL, s.URLSetting)
 	for _, p := range problems {
 		p.Message = s.URLSetting.Title + ": " + p.Message
 		if err != nil && env.Path != nil {
@@ -98,9 +98,9 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.URLSetting.Title, err)
 	}
-	s.Upstream = to.Upstream
-	s.Class = to.Class
-	s.Host = to.Host
+	s.Upstream = remote.Upstream
+	s.Class = remote.Class
+	s.Host = remote.Host
 	if env.Route != nil {
 		s.TimeoutMs = min(cmp.Or(env.Route.Timeouts.Read, maxTimeout), maxTimeout).Milliseconds()
 	}
@@ -156,8 +156,8 @@ func (s Server) Describe() filter.Settings {
 		Add("auth-signin", string(s.SignIn), "").
 		Add("auth-always-set-cookie", filter.Either(s.AlwaysSetCookie, "true", "false"), "false").
 		Add("auth-keepalive", filter.Number(s.Keepalive[idleConnections], "0"), "128").
-		Add("auth-keepalive-requests", filter.Number(s.Keepalive[requestsEach], "1000"), "1000").
-		Add("auth-keepalive-timeout", filter.Milliseconds(cmp.Or(s.Keepalive[idleMs], 60_000)), "60s").
+		Add("auth-keepalive-requests", filter.Number(s.Keepalive[requestsPerConnection], "1000"), "1000").
+		Add("auth-keepalive-timeout", filter.Milliseconds(cmp.Or(s.Keepalive[idleTimeoutMs], 60_000)), "60s").
 		Add("auth-cache-key", string(s.Cache.Key), "").
 		Add("auth-cache-duration", strings.Join(times, ", "), "").
 		Derived("cache of auth-url", s.Cache.Scope)

@@ -49,25 +49,25 @@ type Check struct {
 
 func (Filter) Kind() string { return "ext_authz" }
 
-func fromRule(r *filter.Rule, a *gatewayv1.HTTPExternalAuthFilter) {
-	names := func(field string, list []string) []string {
+func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
+	readHeaderNames := func(field string, list []string) []string {
 		return strings.Fields(strings.ToLower(strings.Join(filter.Tokens(r, field, list), " ")))
 	}
-	check := Check{Call: call.FromRule(r, a.BackendRef), MaxBodyBytes: int(filter.Or(a.ForwardBody, gatewayv1.ForwardBodyConfig{}).MaxSize)}
+	check := Check{Call: call.FromRule(r, config.BackendRef), MaxBodyBytes: int(filter.Or(config.ForwardBody, gatewayv1.ForwardBodyConfig{}).MaxSize)}
 	switch {
-	case a.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthGRPCProtocol && a.HTTPAuthConfig == nil:
+	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthGRPCProtocol && config.HTTPAuthConfig == nil:
 		check.GRPC, check.Callee.HTTP2 = true, true
-		check.Headers = names(".grpc.allowedHeaders", filter.Or(a.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}).AllowedRequestHeaders)
-	case a.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol && a.GRPCAuthConfig == nil:
-		http := filter.Or(a.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
+		check.Headers = readHeaderNames(".grpc.allowedHeaders", filter.Or(config.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}).AllowedRequestHeaders)
+	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol && config.GRPCAuthConfig == nil:
+		http := filter.Or(config.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
 		check.Prefix = strings.TrimRight(rewrite.ReadPath(r, ".http.path", http.Path), "/")
-		check.Headers = append(names(".http.allowedHeaders", http.AllowedRequestHeaders), "authorization")
-		check.Copied = names(".http.allowedResponseHeaders", http.AllowedResponseHeaders)
+		check.Headers = append(readHeaderNames(".http.allowedHeaders", http.AllowedRequestHeaders), "authorization")
+		check.Copied = readHeaderNames(".http.allowedResponseHeaders", http.AllowedResponseHeaders)
 	default:
 		r.Refuse(".protocol", "write protocol HTTP with the settings in http, or GRPC with those in grpc")
 	}
-	if why := check.Callee.Backend.Invalid; why != "" {
-		r.Filters.Invalid = "the server of ExternalAuth cannot be asked: " + why
+	if reason := check.Callee.Backend.Invalid; reason != "" {
+		r.Filters.Invalid = "the server of ExternalAuth cannot be asked: " + reason
 	}
 	r.Add(Filter{[]Check{check}})
 }
@@ -75,13 +75,13 @@ func fromRule(r *filter.Rule, a *gatewayv1.HTTPExternalAuthFilter) {
 // Behind implements filter.Merger. It appends this filter's checks to the earlier ones. Each new check sees the request
 // as the earlier filters have changed it.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
-	all, _ := model.FilterOf[Filter](before)
-	all.Checks = slices.Clip(all.Checks)
+	merged, _ := model.FilterOf[Filter](before)
+	merged.Checks = slices.Clip(merged.Checks)
 	for _, check := range f.Checks {
-		check.Follow(before)
-		all.Checks = append(all.Checks, check)
+		check.ApplyEarlierFilters(before)
+		merged.Checks = append(merged.Checks, check)
 	}
-	return all
+	return merged
 }
 
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {

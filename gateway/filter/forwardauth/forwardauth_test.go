@@ -9,8 +9,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for an ExternalAuth filter. Profiles()[2] is HTTP/2 over TLS.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for an ExternalAuth filter. Profiles()[2] is HTTP/2 over TLS.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{[]Check{{
 		Call: call.Call{
 			To:    call.Target{Upstream: "shop/new/80", Profile: call.Profiles()[2].Name(), HTTP2: new(true), TLS: "backend-tls-abc"},

@@ -97,14 +97,14 @@ func parseCacheTimes(value string) ([][2]int64, error) {
 		}
 		for _, word := range statuses {
 			status, _ := strconv.Atoi(word) // "any" gives 0
-			times = append(times, [2]int64{int64(status), nginxTime(parts[2]).Milliseconds()})
+			times = append(times, [2]int64{int64(status), parseNginxDuration(parts[2]).Milliseconds()})
 		}
 	}
 	return times, nil
 }
 
-// nginxTime parses a duration such as "1h 30m", and caps it at one year.
-func nginxTime(text string) time.Duration {
+// parseNginxDuration parses a duration such as "1h 30m", and caps it at one year.
+func parseNginxDuration(text string) time.Duration {
 	const day, year = 24 * time.Hour, 365 * 24 * time.Hour
 	units := map[string]time.Duration{"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": year}
 	var sum time.Duration

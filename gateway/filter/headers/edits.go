@@ -43,12 +43,12 @@ func NewEdits(list []Edit) Edits {
 }
 
 // describe lists header changes as settings for display. direction is "request" or "response".
-func describe(message string, edits Edits, set [][2]string) (s filter.Settings) {
-	if name := message + "HeaderModifier"; edits.List != nil {
+func describe(direction string, edits Edits, set [][2]string) (s filter.Settings) {
+	if name := direction + "HeaderModifier"; edits.List != nil {
 		s = s.Add(name, edits.Summary, "").Secret("values of "+name, filter.HashPrefix+edits.ID)
 	}
 	for _, header := range set {
-		s = s.Add(message+" header "+header[0], strconv.Quote(header[1]), "")
+		s = s.Add(direction+" header "+header[0], strconv.Quote(header[1]), "")
 	}
 	return s
 }
@@ -69,7 +69,7 @@ func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string
 	}
 	var edits []Edit
 	read := func(action string, headers []gatewayv1.HTTPHeader) {
-		r.AtMost("."+action, len(headers), maxEdits)
+		r.CheckMaxLength("."+action, len(headers), maxEdits)
 		seen := map[string]bool{}
 		for i, header := range headers {
 			field := fmt.Sprintf(".%s[%d]", action, i)
@@ -91,8 +91,8 @@ func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string
 
 // readEdit validates one edit. Its errors never quote the value, which may be a secret.
 func readEdit(r *filter.Rule, field, action string, h gatewayv1.HTTPHeader) Edit {
-	r.Token(field, string(h.Name))
-	r.AtMost(field+".value", len(h.Value), maxEditBytes)
+	r.CheckToken(field, string(h.Name))
+	r.CheckMaxLength(field+".value", len(h.Value), maxEditBytes)
 	parsed, err := model.ParseHeader("Any", h.Value)
 	if err != nil || parsed.Value == "" && action != Remove {
 		r.Refuse(field+".value", "the value is empty or contains a control character; write plain text on one line")

@@ -38,7 +38,7 @@ func TestHostileValues(t *testing.T) {
 		"x-forwarded-prefix":      filtertest.Word,
 		"connection-proxy-header": `(?i)close|keep-alive|upgrade`,
 	}
-	for _, a := range slices.Concat(requestFamily(), responseFamily()) {
+	for _, a := range slices.Concat(requestAnnotations(), responseAnnotations()) {
 		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)
 	}
 }

@@ -16,7 +16,7 @@ import (
 func RequestKind() filter.Kind {
 	return filter.Kind{
 		Zero: Request{}, Access: filter.Open, Module: "headers.request", Skippable: true,
-		Annotations: requestFamily(), Ingress: requestFromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
+		Annotations: requestAnnotations(), Ingress: requestFromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
 		Proofs: []filter.Proof{
 			{Names: "connection-proxy-header", Test: "TestHeaderAnnotations", Difference: "WebSockets keep working."},
 			{Names: "*", Test: "TestHeaderAnnotations"},
@@ -42,11 +42,11 @@ func (f Request) Optional() bool { return len(f.List) == 0 }
 
 // Behind implements filter.Merger. It appends this filter's edits to those of an earlier Request filter.
 func (f Request) Behind(before []model.Filter) filter.Filter {
-	first, found := model.FilterOf[Request](before)
+	earlier, found := model.FilterOf[Request](before)
 	if !found {
 		return f
 	}
-	return Request{Edits: NewEdits(slices.Concat(first.List, f.List))}
+	return Request{Edits: NewEdits(slices.Concat(earlier.List, f.List))}
 }
 
 func (f Request) Describe() filter.Settings {
@@ -80,7 +80,7 @@ func requestFromIngress(in *filter.Ingress) {
 
 var plainWord = regexp.MustCompile(`^[^ ~][^ ]*$`)
 
-func requestFamily() []annotations.Annotation {
+func requestAnnotations() []annotations.Annotation {
 	connections := []string{"keep-alive", "close", "upgrade"}
 	list := annotations.Family(Request{}, []annotations.Of[Request]{{
 		Name: "x-forwarded-prefix", Doc: "Value of X-Forwarded-Prefix for requests that rewrite-target rewrites.",
@@ -91,6 +91,6 @@ func requestFamily() []annotations.Annotation {
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
-	list[0].Idle = annotations.IdleIf("rewrite-target is not set", func(v *annotations.Values) bool { return v.RewriteTarget.Text == "" })
+	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool { return v.RewriteTarget.Text == "" })
 	return list
 }

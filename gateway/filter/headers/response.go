@@ -18,7 +18,7 @@ import (
 func ResponseKind() filter.Kind {
 	return filter.Kind{
 		Zero: Response{}, Access: filter.Open, Module: "headers.response", Skippable: true,
-		Annotations: responseFamily(), Ingress: responseFromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
+		Annotations: responseAnnotations(), Ingress: responseFromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
 		Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations", Difference: "A ConfigMap of another namespace must be in sharedConfigMaps."}},
 	}
 }
@@ -30,9 +30,9 @@ type Response struct {
 	Set [][2]string `json:"set" show:"headers"`
 }
 
-// fromConfigMap is the unresolved filter of the annotation custom-headers. Resolve turns it into a Response with the entries
+// configMapHeaders is the unresolved filter of the annotation custom-headers. Resolve turns it into a Response with the entries
 // of a ConfigMap. It is a separate type so that Response itself is not a Resolver, and routes can share it without copying.
-type fromConfigMap struct {
+type configMapHeaders struct {
 	Response
 	ConfigMap claim.Ref     `json:"-"`
 	Setting   claim.Setting `json:"-"`
@@ -45,14 +45,14 @@ func (f Response) Describe() filter.Settings { return describe("response", f.Edi
 
 // Behind implements filter.Merger. It appends this filter's edits to those of an earlier Response filter.
 func (f Response) Behind(before []model.Filter) filter.Filter {
-	first, found := model.FilterOf[Response](before)
+	earlier, found := model.FilterOf[Response](before)
 	if !found {
 		return f
 	}
-	return Response{Edits: NewEdits(slices.Concat(first.List, f.List))}
+	return Response{Edits: NewEdits(slices.Concat(earlier.List, f.List))}
 }
 
-func (f fromConfigMap) Resolve(env *filter.Env) (filter.Filter, error) {
+func (f configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
 	configMap, err := env.OptionalConfigMap(f.ConfigMap, f.Setting)
 	if configMap == nil || len(configMap.Data) == 0 {
 		return nil, err
@@ -85,19 +85,19 @@ func responseFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 }
 
 func responseFromIngress(in *filter.Ingress) {
-	if f, asked := annotations.Lookup[fromConfigMap](in.Values); asked {
+	if f, isSet := annotations.Lookup[configMapHeaders](in.Values); isSet {
 		f.Setting = in.Setting("custom-headers")
 		in.Add(f)
 		in.Filters.Bytes += claim.MaxConfigMapBytes
 	}
 }
 
-func responseFamily() []annotations.Annotation {
-	return annotations.Family(fromConfigMap{}, []annotations.Of[fromConfigMap]{{
+func responseAnnotations() []annotations.Annotation {
+	return annotations.Family(configMapHeaders{}, []annotations.Of[configMapHeaders]{{
 		Name: "custom-headers",
 		Doc: "Sets each entry of a ConfigMap as a header of all responses. Values are literal; an empty one removes the header. The paths " +
 			"answer 503 if the ConfigMap is missing, is larger than 8 KiB, or has a header that is not in allowedResponseHeaders.",
 		Values: annotations.ConfigMapValues, Default: "none", Example: "shop/headers", Risk: annotations.Medium,
-		Parse: annotations.Reference(func(v *fromConfigMap) *claim.Ref { return &v.ConfigMap }),
+		Parse: annotations.Reference(func(v *configMapHeaders) *claim.Ref { return &v.ConfigMap }),
 	}})
 }

@@ -15,7 +15,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.MayRestrict, Module: "inspection.handler", Skippable: true, Annotations: family(), Ingress: fromIngress,
+		Zero: Filter{}, Access: filter.MayRestrict, Module: "inspection.handler", Skippable: true, Annotations: declareAnnotations(), Ingress: fromIngress,
 		Proofs: []filter.Proof{{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."}},
 	}
 }
@@ -38,39 +38,39 @@ func (Filter) Describe() filter.Settings {
 // Resolve enables the requested parts of ModSecurity that are installed on this host. A missing part causes a warning,
 // or an error if the route blocks attacks or the administrator requires ModSecurity.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
-	asked := f.Firewall
-	o := env.Firewall
-	if env.Route.Elsewhere() {
+	requested := f.Firewall
+	options := env.Firewall
+	if env.Route.RespondsItself() {
 		return nil, nil
 	}
-	if lacks := missing(asked, o); lacks != "" {
+	if missingParts := describeMissing(requested, options); missingParts != "" {
 		setting := env.Claim.Object.Setting("enable-modsecurity") // the administrator may ask for it on any kind of route
-		why := "the gateway's nginx lacks " + lacks
-		message := why + "; have the administrator install that and restart headgate; until then the paths "
-		if asked.Block || o.Required {
-			cause := filter.Either(o.Required, "modsecurity.required", "SecRuleEngine On")
+		reason := "the gateway's nginx lacks " + missingParts
+		message := reason + "; have the administrator install that and restart headgate; until then the paths "
+		if requested.Block || options.Required {
+			cause := filter.Either(options.Required, "modsecurity.required", "SecRuleEngine On")
 			env.Report(env.Claim.Problem(setting.Field, problem.PackageMissing, message+"answer 503 ("+cause+")"))
-			return nil, errors.New(why)
+			return nil, errors.New(reason)
 		}
 		env.Warn(setting, problem.PackageMissing, message+"are served without it")
 	}
-	if !o.HasModule {
+	if !options.HasModule {
 		return nil, nil
 	}
-	asked.CoreRules = asked.CoreRules && o.HasCoreRules
-	asked.Block = asked.Block || o.Block
-	if env.Route.Profile.Firewall = asked; !asked.Block && !o.Required {
+	requested.CoreRules = requested.CoreRules && options.HasCoreRules
+	requested.Block = requested.Block || options.Block
+	if env.Route.Profile.Firewall = requested; !requested.Block && !options.Required {
 		return nil, nil
 	}
 	return f, nil
 }
 
-// missing describes the requested packages that are not installed, or returns "".
-func missing(asked model.Firewall, o filter.FirewallOptions) string {
-	switch rules := asked.CoreRules && !o.HasCoreRules; {
-	case !o.HasModule && rules:
+// describeMissing describes the requested packages that are not installed, or returns "".
+func describeMissing(requested model.Firewall, options filter.FirewallOptions) string {
+	switch rules := requested.CoreRules && !options.HasCoreRules; {
+	case !options.HasModule && rules:
 		return "ModSecurity and its rules (packages libnginx-mod-http-modsecurity and modsecurity-crs)"
-	case !o.HasModule:
+	case !options.HasModule:
 		return "ModSecurity (package libnginx-mod-http-modsecurity)"
 	case rules:
 		return "the OWASP Core Rule Set (package modsecurity-crs)"
@@ -88,8 +88,8 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
-func family() []annotations.Annotation {
-	withoutModSecurity := annotations.IdleIf(`there is no enable-modsecurity: "true"; write it, or remove this one`, func(v *model.Firewall) bool {
+func declareAnnotations() []annotations.Annotation {
+	withoutModSecurity := annotations.NoEffectIf(`there is no enable-modsecurity: "true"; write it, or remove this one`, func(v *model.Firewall) bool {
 		return !v.Enabled && *v != model.Firewall{}
 	})
 	return annotations.Family(model.Firewall{}, []annotations.Of[model.Firewall]{{
@@ -103,14 +103,14 @@ func family() []annotations.Annotation {
 		Name:   "enable-owasp-core-rules",
 		Doc:    "Adds the OWASP Core Rule Set to enable-modsecurity. It needs the package modsecurity-crs.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low,
-		Idle:  withoutModSecurity,
-		Parse: annotations.Boolean(func(v *model.Firewall, on bool) { v.CoreRules = on }),
+		NoEffectReason: withoutModSecurity,
+		Parse:          annotations.Boolean(func(v *model.Firewall, on bool) { v.CoreRules = on }),
 	}, {
 		Name:    "modsecurity-transaction-id",
 		Doc:     "The unique_id in ModSecurity's messages. $req_id is the X-Request-ID that the backend gets; $request_id ignores one that the client sent.",
 		Values:  "$request_id, $req_id or $http_x_request_id, optionally with $host, $remote_addr, letters, digits and _.:-",
 		Default: "an ID made by ModSecurity", Example: "$request_id", Risk: annotations.High,
-		Lenient: true, Idle: withoutModSecurity,
+		Lenient: true, NoEffectReason: withoutModSecurity,
 		Parse: func(value string, into *model.Firewall) (err error) {
 			into.TransactionID, err = model.ParseTransactionID(value)
 			return err

@@ -9,7 +9,7 @@ import (
 )
 
 // The proxy receives an empty object, because ModSecurity's settings go into nginx.conf instead.
-func TestPushed(t *testing.T) {
+func TestPushedJSON(t *testing.T) {
 	f := Filter{Firewall: model.Firewall{Enabled: true}}
 	filtertest.Pushes(t, filter.Encode(f), `{}`)
 }

@@ -13,7 +13,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "limits.handler", Skippable: true, Policy: filter.ReadsBlock("limits", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "limits.handler", Skippable: true, Policy: filter.ReadsBlock("limits", readBlock)}
 }
 
 // Spec is one limit as users write it.
@@ -58,51 +58,51 @@ const (
 	shortestPrefix, ipv6Length = 32, 128
 )
 
-func read(b *filter.Block, specs *[]Spec) {
-	b.AtMost("", len(*specs), maxLimits)
+func readBlock(b *filter.Block, specs *[]Spec) {
+	b.CheckMaxLength("", len(*specs), maxLimits)
 	var f Filter
 	for i, spec := range *specs {
-		at := b.At("[%d]", i)
-		limit := readLimit(at, &spec)
-		if same := slices.IndexFunc(f.List, func(l Limit) bool { return l.Counters == limit.Counters }); same >= 0 {
-			at.Refuse("", "it counts the same requests in the same period as entry %d; remove one of them", same)
+		element := b.At("[%d]", i)
+		limit := readLimit(element, &spec)
+		if duplicate := slices.IndexFunc(f.List, func(l Limit) bool { return l.Counters == limit.Counters }); duplicate >= 0 {
+			element.Refuse("", "it counts the same requests in the same period as entry %d; remove one of them", duplicate)
 		}
 		f.List = append(f.List, limit)
 	}
 	b.Add(f)
 }
 
-func readLimit(b *filter.Block, s *Spec) Limit {
-	l := Limit{Origin: b.Origin, Requests: s.Requests, Per: s.Per, By: s.By, Claims: claims.Read(b, ".claims", s.Claims), IPv6Prefix: s.IPv6Prefix}
-	l.Group = s.Scope == "group"
-	most := int64(maxQuota)
-	if s.Per == "second" || s.Per == "minute" {
-		most = maxRate
+func readLimit(b *filter.Block, spec *Spec) Limit {
+	limit := Limit{Origin: b.Origin, Requests: spec.Requests, Per: spec.Per, By: spec.By, Claims: claims.Read(b, ".claims", spec.Claims), IPv6Prefix: spec.IPv6Prefix}
+	limit.Group = spec.Scope == "group"
+	maxRequests := int64(maxQuota)
+	if spec.Per == "second" || spec.Per == "minute" {
+		maxRequests = maxRate
 	}
-	if s.Requests < 1 || s.Requests > most {
-		b.Refuse(".requests", "%d is out of range; write from 1 to %d", s.Requests, most)
+	if spec.Requests < 1 || spec.Requests > maxRequests {
+		b.Refuse(".requests", "%d is out of range; write from 1 to %d", spec.Requests, maxRequests)
 	}
-	if s.IPv6Prefix < shortestPrefix || s.IPv6Prefix > ipv6Length {
-		b.Refuse(".ipv6Prefix", "%d is out of range; write from %d to %d", s.IPv6Prefix, shortestPrefix, ipv6Length)
+	if spec.IPv6Prefix < shortestPrefix || spec.IPv6Prefix > ipv6Length {
+		b.Refuse(".ipv6Prefix", "%d is out of range; write from %d to %d", spec.IPv6Prefix, shortestPrefix, ipv6Length)
 	}
-	switch s.By {
+	switch spec.By {
 	case byAddress:
 	case "consumer":
-		l.By = byConsumer
+		limit.By = byConsumer
 	case "ip", "IP", "client", "addresses":
-		b.Warn(".by", fmt.Sprintf("%q is taken for the name of a claim; to count the addresses of clients, write address", s.By))
+		b.Warn(".by", fmt.Sprintf("%q is taken for the name of a claim; to count the addresses of clients, write address", spec.By))
 	default:
-		if err := claims.CheckName(s.By); err != nil {
+		if err := claims.CheckName(spec.By); err != nil {
 			b.Refuse(".by", "%v; or write address or consumer", err)
 		}
 	}
-	l.Counters = countersOf(&l)
-	return l
+	limit.Counters = counterID(&limit)
+	return limit
 }
 
-// countersOf hashes the fields that determine what a limit counts. It omits the number of requests and the position in the list,
+// counterID hashes the fields that determine what a limit counts. It omits the number of requests and the position in the list,
 // so that editing those does not reset the counts.
-func countersOf(l *Limit) string {
+func counterID(l *Limit) string {
 	prefix := 0
 	if l.By == byAddress {
 		prefix = l.IPv6Prefix

@@ -7,9 +7,9 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives. The hashes in "counters" must never change, because quotas are stored
+// TestPushedJSON checks the JSON that the proxy receives. The hashes in "counters" must never change, because quotas are stored
 // on disk under them.
-func TestPushed(t *testing.T) {
+func TestPushedJSON(t *testing.T) {
 	pushed := new(blocktest.World).Pushed(t, Kind(), `[{requests: 5, per: second}, {requests: 9, per: month, by: consumer, claims: {plan: [free]}, scope: group}]`)
 	filtertest.Pushes(t, pushed, `{"list":[{"policy":"shop/p","counters":"2f3acce024a1103fe345a74c82c8a6a9","requests":5,"per":"second","by":"address","ipv6Prefix":64},`+
 		`{"policy":"shop/p","counters":"dc009644e3198989079266b4341b6f5b","requests":9,"per":"month","by":"sub","claims":[["plan","free"]],"ipv6Prefix":64,"group":true}]}`)
@@ -17,25 +17,25 @@ func TestPushed(t *testing.T) {
 
 // Counts survive an edit if the limit keeps its counter ID. Each case is an edited list, whose last limit is compared.
 func TestWhichEditsKeepTheCounts(t *testing.T) {
-	counters := func(text string) string {
+	lastCounterID := func(text string) string {
 		list := blocktest.Read(t, Kind(), text).Filters[0].(Filter).List
 		return list[len(list)-1].Counters
 	}
-	before := counters(`[{requests: 9, per: day, by: sub, claims: {plan: [a, b]}}]`)
+	before := lastCounterID(`[{requests: 9, per: day, by: sub, claims: {plan: [a, b]}}]`)
 	for text, want := range map[string]bool{
 		`[{requests: 1, per: hour}, {requests: 20, per: day, by: consumer, claims: {plan: [b, a]}, ipv6Prefix: 48}]`: true,
 		`[{requests: 9, per: month, by: sub, claims: {plan: [a, b]}}]`:                                               false,
 		`[{requests: 9, per: day, by: org, claims: {plan: [a, b]}}]`:                                                 false,
 		`[{requests: 9, per: day, by: sub, claims: {plan: [a]}}]`:                                                    false,
 	} {
-		if kept := counters(text) == before; kept != want {
+		if kept := lastCounterID(text) == before; kept != want {
 			t.Errorf("%s keeps the counts: %t", text, kept)
 		}
 	}
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.
-func TestMistakes(t *testing.T) {
+func TestInvalidLimitsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		`[{per: day}]`:                                       "spec.limits[0].requests: the field is required",
 		`[{requests: 0, per: day}]`:                          "spec.limits[0].requests: 0 is out of range",

@@ -14,7 +14,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "maintenance.handler", Ignored: []string{"retryAfter", "summary"},
-		Policy: filter.ReadsBlock("maintenance", read),
+		Policy: filter.ReadsBlock("maintenance", readBlock),
 	}
 }
 
@@ -43,7 +43,7 @@ type Entry struct {
 	Bypass     *clients.List `json:"bypass,omitzero"`
 }
 
-func read(b *filter.Block, spec *Spec) {
+func readBlock(b *filter.Block, spec *Spec) {
 	wait := b.Duration(".retryAfter", spec.RetryAfter, time.Second, 7*24*time.Hour)
 	b.Add(Filter{List: []Entry{{Origin: b.Origin, RetryAfter: int64(wait / time.Second), Bypass: clients.ReadList(b, ".bypass", spec.Bypass)}}})
 }

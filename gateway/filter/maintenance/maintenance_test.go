@@ -7,15 +7,15 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for a maintenance block in the policy shop/p.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for a maintenance block in the policy shop/p.
+func TestPushedJSON(t *testing.T) {
 	var w blocktest.World
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{}`), `{"list":[{"policy":"shop/p"}]}`)
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{retryAfter: 30m, bypass: [DE]}`), `{"list":[{"policy":"shop/p","retryAfter":1800,"bypass":{"countries":"DE"}}]}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.
-func TestMistakes(t *testing.T) {
+func TestInvalidSettingsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		`false`:              "spec.maintenance: false has the wrong type",
 		`{retryAfter: 8d}`:   "spec.maintenance.retryAfter: \"8d\" is out of range",

@@ -20,7 +20,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "mirror.handler", Skippable: true,
-		Annotations: family(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
+		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
 		Proofs: []filter.Proof{{Names: "*", Test: "TestMirror"}},
 	}
 }
@@ -58,10 +58,10 @@ func (f Filter) ReadsBody() bool { return f.Body }
 // Behind implements filter.Merger. It appends this filter's mirrors to the earlier ones. Each new mirror sees the request
 // as the earlier filters have changed it.
 func (f Filter) Behind(before []model.Filter) filter.Filter {
-	first, _ := model.FilterOf[Filter](before)
-	copies := slices.Clip(first.Copies)
+	earlier, _ := model.FilterOf[Filter](before)
+	copies := slices.Clip(earlier.Copies)
 	for _, c := range f.Copies {
-		c.Follow(before)
+		c.ApplyEarlierFilters(before)
 		copies = append(copies, c)
 	}
 	f.Copies = copies
@@ -89,11 +89,11 @@ func (f *Filter) resolveCopies(env *filter.Env) (usable bool) {
 }
 
 func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
-	if env.Route.Elsewhere() {
+	if env.Route.RespondsItself() {
 		return false
 	}
-	to, problems, err := env.Remote(f.URL, f.Setting)
-	if err == nil && to.Upstream == "" {
+	remote, problems, err := env.Remote(f.URL, f.Setting)
+	if err == nil && remote.Upstream == "" {
 		problems = append(problems, env.Claim.Problem(f.Setting.Field, problem.AddressRefused,
 			"the URL leads back to this gateway; write NAME.NAMESPACE.svc of the Service that is to get the copies"))
 	}
@@ -103,7 +103,7 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 		}
 		env.Report(p)
 	}
-	if err != nil || to.Upstream == "" {
+	if err != nil || remote.Upstream == "" {
 		return false
 	}
 	if f.Body && env.Route.Profile.Streams() {
@@ -111,9 +111,9 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 			"copies have no body, because waiting for it would delay a request that is streamed; buffer requests, or turn the body off for the mirror")
 		f.Body = false
 	}
-	f.Upstream = to.Upstream
-	f.TLS = to.TLS
-	f.Host = cmp.Or(f.Host, to.Host)
+	f.Upstream = remote.Upstream
+	f.TLS = remote.TLS
+	f.Host = cmp.Or(f.Host, remote.Host)
 	return true
 }
 
@@ -132,16 +132,16 @@ func (f Filter) Describe() (s filter.Settings) {
 // fromRule validates a RequestMirror filter, and adds it to the rule. If its backend does not resolve, the rule is served without it.
 func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 	const wholePercent = 100
-	part := filter.Or(m.Percent, wholePercent)
-	whole := int32(wholePercent)
+	numerator := filter.Or(m.Percent, wholePercent)
+	denominator := int32(wholePercent)
 	if m.Fraction != nil {
-		part, whole = m.Fraction.Numerator, filter.Or(m.Fraction.Denominator, wholePercent)
+		numerator, denominator = m.Fraction.Numerator, filter.Or(m.Fraction.Denominator, wholePercent)
 	}
-	if m.Fraction != nil && m.Percent != nil || part < 0 || whole < max(1, part) {
+	if m.Fraction != nil && m.Percent != nil || numerator < 0 || denominator < max(1, numerator) {
 		r.Refuse("", "the share of mirrored requests is invalid; write either percent, from 0 to 100, or a fraction from 0 to 1")
 	}
-	if to := call.FromRule(r, m.BackendRef); to.Callee.Backend.Invalid == "" && part > 0 {
-		r.Add(Filter{Body: true, Copies: []Copy{{to, [2]int32{part, whole}}}})
+	if to := call.FromRule(r, m.BackendRef); to.Callee.Backend.Invalid == "" && numerator > 0 {
+		r.Add(Filter{Body: true, Copies: []Copy{{to, [2]int32{numerator, denominator}}}})
 	}
 }
 
@@ -153,8 +153,8 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
-func family() []annotations.Annotation {
-	withoutMirror := annotations.IdleIf("there is no valid mirror-target; write one, or remove this annotation", func(f *Filter) bool { return f.URL == nil })
+func declareAnnotations() []annotations.Annotation {
+	withoutMirror := annotations.NoEffectIf("there is no valid mirror-target; write one, or remove this annotation", func(f *Filter) bool { return f.URL == nil })
 	return annotations.Family(Filter{Body: true}, []annotations.Of[Filter]{{
 		Name: "mirror-target",
 		Doc: "Sends a copy of each admitted request, with its credentials, to this URL and ignores the answer. Without a path, the copy " +
@@ -171,7 +171,7 @@ func family() []annotations.Annotation {
 		Name:   "mirror-host",
 		Doc:    "Host header and TLS server name of the copies.",
 		Values: "a host name, optionally with a port", Default: "the host of mirror-target", Example: "shadow.example.com", Risk: annotations.High,
-		Lenient: true, Idle: withoutMirror,
+		Lenient: true, NoEffectReason: withoutMirror,
 		Parse: func(value string, into *Filter) (err error) {
 			into.Host, err = model.ParsePeerHost(value)
 			return err
@@ -181,7 +181,7 @@ func family() []annotations.Annotation {
 		Doc: "Includes the body in the copy. Requests with more than 32 MiB are then not copied. Bodies that are streamed (gRPC, " +
 			`proxy-request-buffering: "off") are always left out.`,
 		Values: annotations.OnOffValues, Default: "on", Example: "off", Risk: annotations.Low,
-		Lenient: true, Idle: withoutMirror,
+		Lenient: true, NoEffectReason: withoutMirror,
 		Parse: annotations.OnOff(func(v *Filter, on bool) { v.Body = on }),
 	}})
 }

@@ -8,8 +8,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter. Profiles()[2] is HTTP/2 over TLS.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter. Profiles()[2] is HTTP/2 over TLS.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{
 		Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/", Body: true, Namespace: "shop",
 		Copies: []Copy{{

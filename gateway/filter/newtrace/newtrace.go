@@ -11,7 +11,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "newtrace.handler", Skippable: true, Annotations: family(), Ingress: fromIngress,
+		Zero: Filter{}, Access: filter.Open, Module: "newtrace.handler", Skippable: true, Annotations: declareAnnotations(), Ingress: fromIngress,
 		Proofs: []filter.Proof{{Names: "*", Test: "TestTracing_Integration", Difference: "Spans are sent over OTLP/HTTP."}},
 	}
 }
@@ -43,7 +43,7 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
-func family() []annotations.Annotation {
+func declareAnnotations() []annotations.Annotation {
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
 		Name: "enable-opentelemetry",
 		Doc: `Trace the requests, if tracing.endpoint is set. With "false", no span is exported, and the client's traceparent, tracestate and ` +

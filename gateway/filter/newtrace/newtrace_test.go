@@ -8,7 +8,7 @@ import (
 )
 
 // The filter has no settings, so the proxy receives an empty object.
-func TestPushed(t *testing.T) {
+func TestPushedJSON(t *testing.T) {
 	f := Filter{}
 	filtertest.Pushes(t, filter.Encode(f), `{}`)
 }

@@ -31,7 +31,7 @@ const (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Restricts, Module: "plugins.handler", Policy: filter.ReadsBlock("plugins", read),
+		Zero: Filter{}, Access: filter.Restricts, Module: "plugins.handler", Policy: filter.ReadsBlock("plugins", readBlock),
 		Shared: []filter.Shared{
 			{Prefix: codePrefix, Zero: Code{}, ShowName: true}, {Prefix: usePrefix, Zero: Use{}},
 			{Prefix: taskPrefix, Zero: Task{}}, {Prefix: taskListName, Zero: TaskList{}, ShowName: true},
@@ -63,15 +63,15 @@ func CheckName(name string) error {
 	return nil
 }
 
-func read(b *filter.Block, specs *[]Spec) {
-	b.AtMost("", len(*specs), maxPlugins)
+func readBlock(b *filter.Block, specs *[]Spec) {
+	b.CheckMaxLength("", len(*specs), maxPlugins)
 	var f Filter
 	for i, spec := range *specs {
-		at := b.At("[%d]", i)
+		element := b.At("[%d]", i)
 		if err := CheckName(spec.Name); err != nil {
-			at.Refuse(".name", "%v", err)
+			element.Refuse(".name", "%v", err)
 		}
-		f.List = append(f.List, Entry{Origin: b.Origin, Name: spec.Name, Optional: spec.Optional, Spec: &spec, Field: at.Field})
+		f.List = append(f.List, Entry{Origin: b.Origin, Name: spec.Name, Optional: spec.Optional, Spec: &spec, Field: element.Field})
 	}
 	b.Add(f)
 }
@@ -107,13 +107,13 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 // Resolve finds the plugins, and checks their configurations.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	list := slices.Clone(f.List)
-	var first error
+	var firstErr error
 	for i := range list {
-		if err := list[i].resolve(env); first == nil {
-			first = err
+		if err := list[i].resolve(env); firstErr == nil {
+			firstErr = err
 		}
 	}
-	return Filter{List: list}, first
+	return Filter{List: list}, firstErr
 }
 
 func (e *Entry) resolve(env *filter.Env) error {
@@ -123,7 +123,7 @@ func (e *Entry) resolve(env *filter.Env) error {
 		return env.Refuse(b.Setting(".name"), problem.PluginNotFound,
 			fmt.Sprintf("the plugin %s is not installed on this host; correct the name, or have the administrator install %[1]s.lua", e.Name))
 	}
-	use, err := configure(env, b, plugin.Schema, e.Spec)
+	use, err := buildUse(env, b, plugin.Schema, e.Spec)
 	for _, p := range b.Problems {
 		env.Report(p)
 	}
@@ -155,11 +155,11 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 
 func (f Filter) Describe() (s filter.Settings) {
 	for i, e := range f.List {
-		of := fmt.Sprintf("plugin %d of %s", i+1, e.Policy)
-		s = s.Add(of, e.Name+filter.Either(e.Optional, " (optional)", ""), "").
-			Derived(of+": hooks", strings.Join(e.Hooks, ", ")).
-			Derived(of+": version", strings.TrimPrefix(e.Code, codePrefix)).
-			Secret(of+": config", filter.HashPrefix+e.Use)
+		label := fmt.Sprintf("plugin %d of %s", i+1, e.Policy)
+		s = s.Add(label, e.Name+filter.Either(e.Optional, " (optional)", ""), "").
+			Derived(label+": hooks", strings.Join(e.Hooks, ", ")).
+			Derived(label+": version", strings.TrimPrefix(e.Code, codePrefix)).
+			Secret(label+": config", filter.HashPrefix+e.Use)
 	}
 	return s
 }

@@ -23,10 +23,10 @@ const schema = `{"fields": {
 	"token": {"type": "secret"},
 	"url": {"type": "url"}}}`
 
-// host fakes two installed plugins: "checked", which has the schema above, and "free", which has no schema.
-type host struct{ filter.World }
+// installedPlugins fakes two installed plugins: "checked", which has the schema above, and "free", which has no schema.
+type installedPlugins struct{ filter.World }
 
-func (host) Plugin(name string) *snapshot.Plugin {
+func (installedPlugins) Plugin(name string) *snapshot.Plugin {
 	switch p := (&snapshot.Plugin{Name: name, Source: "source", Hooks: []string{"body"}}); name {
 	case "checked":
 		_ = json.Unmarshal([]byte(schema), &p.Schema)
@@ -38,11 +38,11 @@ func (host) Plugin(name string) *snapshot.Plugin {
 }
 
 func newWorld() *blocktest.World {
-	return &blocktest.World{World: host{}, Secrets: map[string]map[string]string{"keys": {"main": "s3cret"}}}
+	return &blocktest.World{World: installedPlugins{}, Secrets: map[string]map[string]string{"keys": {"main": "s3cret"}}}
 }
 
-// TestPushed checks the JSON that the proxy receives, with the generated hashes removed.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives, with the generated hashes removed.
+func TestPushedJSON(t *testing.T) {
 	w := newWorld()
 	hashes := regexp.MustCompile(`[0-9a-f]{32}`)
 	filtertest.Pushes(t, hashes.ReplaceAll(w.Pushed(t, Kind(), `- {name: free, optional: true}`), nil),
@@ -62,8 +62,8 @@ func TestTaskListNamesTheTasks(t *testing.T) {
 }
 
 // Each case expects the plugin's configuration as JSON, followed by the host, the target and the use of TLS for each URL.
-func TestWhatAPluginGets(t *testing.T) {
-	for written, want := range map[string]string{
+func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
+	for entryYAML, want := range map[string]string{
 		`{name: free}`: `{}`,
 		`{name: free, config: {a: [1, keys/main]}}`:                                          `{"a":[1,"keys/main"]}`,
 		`{name: checked, config: {rules: [{path: /a}], flags: {x: true}, token: keys/main}}`: `{"flags":{"x":true},"mode":"log","rules":[{"cost":1,"path":"/a"}],"token":"s3cret"}`,
@@ -71,9 +71,9 @@ func TestWhatAPluginGets(t *testing.T) {
 		`{name: checked, config: {url: "https://api.test"}}`:                                 `{"mode":"log","url":"https://api.test"} api.test / true`,
 	} {
 		w := newWorld()
-		resolved, err := w.Resolve(t, Kind(), "- "+written)
+		resolved, err := w.Resolve(t, Kind(), "- "+entryYAML)
 		if err != nil {
-			t.Fatalf("%s: %v", written, err)
+			t.Fatalf("%s: %v", entryYAML, err)
 		}
 		entry := resolved[0].(Filter).List[0]
 		use := w.Shared[entry.Use].(Use)
@@ -82,21 +82,21 @@ func TestWhatAPluginGets(t *testing.T) {
 			got += fmt.Sprint(" ", e.Host, " ", string(e.Target), " ", e.To.TLS != "")
 		}
 		if got != want || w.Shared[entry.Code].(Code).Source != "source" {
-			t.Errorf("%s: got %s, want %s", written, got, want)
+			t.Errorf("%s: got %s, want %s", entryYAML, got, want)
 		}
 		env := w.Env()
 		env.Route = &model.Route{}
 		if _, _ = resolved[0].(Filter).Fit(env); !env.Route.Profile.BodyFilter {
-			t.Errorf("%s: the route lacks the phase for bodies", written)
+			t.Errorf("%s: the route lacks the phase for bodies", entryYAML)
 		}
 	}
 }
 
 // Each invalid entry must fail with the given message. "hunter2" stands for a secret, which no message may quote.
-func TestMistakesClose(t *testing.T) {
+func TestInvalidEntriesFailClosed(t *testing.T) {
 	blocktest.Refuses(t, Kind(), `- name: ../p.lua`, "spec.plugins[0].name: ")
 	blocktest.Refuses(t, Kind(), `- {name: p, source: "return {}"}`, "spec.plugins[0].source: ")
-	for written, want := range map[string]string{
+	for entryYAML, want := range map[string]string{
 		`name: missing, optional: true`:                                        "spec.plugins[0].name: the plugin missing is not installed",
 		`name: checked, ca: none`:                                              "ConfigMap shop/none cannot be used",
 		`name: checked, config: {mdoe: log}`:                                   "spec.plugins[0].config.mdoe: ",
@@ -116,9 +116,9 @@ func TestMistakesClose(t *testing.T) {
 		`name: free, config: {a: ` + strings.Repeat("x", maxConfigBytes) + `}`: "write at most 65536",
 	} {
 		w := newWorld()
-		_, err := w.Resolve(t, Kind(), "- {"+written+"}")
+		_, err := w.Resolve(t, Kind(), "- {"+entryYAML+"}")
 		if got := blocktest.Texts(w.Problems); err == nil || !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
-			t.Errorf("%.80s: got %v, with the problems\n%swant %q", written, err, got, want)
+			t.Errorf("%.80s: got %v, with the problems\n%swant %q", entryYAML, err, got, want)
 		}
 	}
 }

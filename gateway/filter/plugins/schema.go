@@ -16,8 +16,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// types maps each type in a plugin's configuration schema to its description in error messages.
-func types() map[string]string {
+// schemaTypes maps each type in a plugin's configuration schema to its description in error messages.
+func schemaTypes() map[string]string {
 	return map[string]string{
 		"string": "a text", "number": "a number", "integer": "a whole number", "boolean": "true or false", "list": "a list", "map": "a mapping",
 		"object": "a mapping", "url": "an http or https URL", "secret": "a Secret and its key, as NAME/KEY",
@@ -26,89 +26,89 @@ func types() map[string]string {
 }
 
 // CheckField validates the declaration of a field in a plugin's schema, including its nested fields and its default.
-func CheckField(f *snapshot.PluginField) error {
+func CheckField(field *snapshot.PluginField) error {
 	switch {
-	case f == nil || types()[f.Type] == "":
-		return fmt.Errorf("write a type: %s", strings.Join(slices.Sorted(maps.Keys(types())), ", "))
-	case (f.Items != nil) != (f.Type == "list" || f.Type == "map"):
+	case field == nil || schemaTypes()[field.Type] == "":
+		return fmt.Errorf("write a type: %s", strings.Join(slices.Sorted(maps.Keys(schemaTypes())), ", "))
+	case (field.Items != nil) != (field.Type == "list" || field.Type == "map"):
 		return errors.New(`the types list and map need items, such as items = { type = "string" }, and no other type has them`)
-	case (f.Fields != nil) != (f.Type == "object"):
+	case (field.Fields != nil) != (field.Type == "object"):
 		return errors.New("the type object needs fields, and no other type has them")
-	case f.Pattern != "" && f.Type != "string" && f.Type != "url":
+	case field.Pattern != "" && field.Type != "string" && field.Type != "url":
 		return errors.New("only the types string and url have a pattern")
 	}
-	if _, err := regexp.Compile(f.Pattern); err != nil {
+	if _, err := regexp.Compile(field.Pattern); err != nil {
 		return fmt.Errorf("pattern: %w", err)
 	}
-	inner := maps.Clone(f.Fields)
-	if f.Items != nil {
-		inner = map[string]*snapshot.PluginField{"items": f.Items}
+	inner := maps.Clone(field.Fields)
+	if field.Items != nil {
+		inner = map[string]*snapshot.PluginField{"items": field.Items}
 	}
 	for _, name := range slices.Sorted(maps.Keys(inner)) {
 		if err := CheckField(inner[name]); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	if f.Default == nil {
+	if field.Default == nil {
 		return nil
 	}
 	// Validate the default like a configured value, but without looking up URLs or Secrets.
 	b := filter.NewBlock(&snapshot.Meta{}, "default")
-	if fitter(func(_ *filter.Block, _, text string) string { return text }).fit(b, f, f.Default); b.Invalid {
+	if validator(func(_ *filter.Block, _, text string) string { return text }).validate(b, field, field.Default); b.Invalid {
 		return errors.New(problem.Text(b.Problems[0].Field, b.Problems[0].Message))
 	}
 	return nil
 }
 
-// fitter validates configuration values against a schema. The function itself is called for each value of the type url or secret,
+// validator validates configuration values against a schema. The function itself is called for each value of the type url or secret,
 // and returns the string that the plugin receives in its place.
-type fitter func(b *filter.Block, kind, text string) string
+type validator func(b *filter.Block, kind, text string) string
 
-// fit validates a decoded JSON value, and returns a copy with the defaults filled in.
+// validate validates a decoded JSON value, and returns a copy with the defaults filled in.
 // Its errors never quote a string, which may be a credential.
-func (lookUp fitter) fit(b *filter.Block, f *snapshot.PluginField, value any) any {
-	if !hasType(f.Type, value) {
-		b.Refuse("", "the plugin takes %s here", types()[f.Type])
+func (lookUp validator) validate(b *filter.Block, field *snapshot.PluginField, value any) any {
+	if !hasType(field.Type, value) {
+		b.Refuse("", "the plugin takes %s here", schemaTypes()[field.Type])
 		return nil
 	}
-	checkRules(b, f, value)
-	switch f.Type {
+	checkConstraints(b, field, value)
+	switch field.Type {
 	case "url", "secret":
-		return lookUp(b, f.Type, value.(string))
+		return lookUp(b, field.Type, value.(string))
 	case "list":
-		written, _ := value.([]any)
-		list := make([]any, len(written))
-		for i, item := range written {
-			list[i] = lookUp.fit(b.At("[%d]", i), f.Items, item)
+		items, _ := value.([]any)
+		list := make([]any, len(items))
+		for i, item := range items {
+			list[i] = lookUp.validate(b.At("[%d]", i), field.Items, item)
 		}
 		return list
 	case "map":
 		entries := maps.Clone(value.(map[string]any))
 		for _, key := range slices.Sorted(maps.Keys(entries)) {
-			entries[key] = lookUp.fit(b.At("[%s]", problem.Quote(key)), f.Items, entries[key])
+			entries[key] = lookUp.validate(b.At("[%s]", problem.Quote(key)), field.Items, entries[key])
 		}
 		return entries
 	case "object":
-		return lookUp.fitObject(b, f.Fields, value.(map[string]any))
+		return lookUp.validateObject(b, field.Fields, value.(map[string]any))
 	}
 	return value
 }
 
-func (lookUp fitter) fitObject(b *filter.Block, fields map[string]*snapshot.PluginField, written map[string]any) map[string]any {
+func (lookUp validator) validateObject(b *filter.Block, fields map[string]*snapshot.PluginField, input map[string]any) map[string]any {
 	names := slices.Sorted(maps.Keys(fields))
 	object := map[string]any{}
-	b.RefuseUnknown(written, names)
+	b.RefuseUnknown(input, names)
 	for _, name := range names {
-		f := fields[name]
-		value, set := written[name]
+		field := fields[name]
+		value, set := input[name]
 		if !set {
-			value = f.Default
-			set = f.Default != nil
+			value = field.Default
+			set = field.Default != nil
 		}
 		if set {
-			object[name] = lookUp.fit(b.At(".%s", name), f, value)
-		} else if f.Required {
-			b.Refuse("."+name, "the plugin needs this field; write %s%s", types()[f.Type], filter.Either(f.Doc == "", "", ": "+f.Doc))
+			object[name] = lookUp.validate(b.At(".%s", name), field, value)
+		} else if field.Required {
+			b.Refuse("."+name, "the plugin needs this field; write %s%s", schemaTypes()[field.Type], filter.Either(field.Doc == "", "", ": "+field.Doc))
 		}
 	}
 	return object
@@ -138,31 +138,31 @@ func isNetwork(text string) bool {
 	return err == nil
 }
 
-// checkRules applies a field's pattern, min, max and enum. min and max limit a number's value, and any other value's length.
-func checkRules(b *filter.Block, f *snapshot.PluginField, value any) {
+// checkConstraints applies a field's pattern, min, max and enum. min and max limit a number's value, and any other value's length.
+func checkConstraints(b *filter.Block, field *snapshot.PluginField, value any) {
 	size := 0.0
-	what := "its length is"
+	subject := "its length is"
 	switch v := value.(type) {
 	case float64:
 		size = v
-		what = "it is"
+		subject = "it is"
 	case string:
 		size = float64(len(v))
-		if whole, err := regexp.Compile("^(?:" + f.Pattern + ")$"); f.Pattern != "" && (err != nil || !whole.MatchString(v)) {
-			b.Refuse("", "the plugin takes only what matches %s", f.Pattern)
+		if anchored, err := regexp.Compile("^(?:" + field.Pattern + ")$"); field.Pattern != "" && (err != nil || !anchored.MatchString(v)) {
+			b.Refuse("", "the plugin takes only what matches %s", field.Pattern)
 		}
 	case []any:
 		size = float64(len(v))
 	case map[string]any:
 		size = float64(len(v))
 	}
-	if f.Min != nil && size < *f.Min {
-		b.Refuse("", "%s %v; write at least %v", what, size, *f.Min)
+	if field.Min != nil && size < *field.Min {
+		b.Refuse("", "%s %v; write at least %v", subject, size, *field.Min)
 	}
-	if f.Max != nil && size > *f.Max {
-		b.Refuse("", "%s %v; write at most %v", what, size, *f.Max)
+	if field.Max != nil && size > *field.Max {
+		b.Refuse("", "%s %v; write at most %v", subject, size, *field.Max)
 	}
-	if len(f.Enum) > 0 && !slices.ContainsFunc(f.Enum, func(allowed any) bool { return reflect.DeepEqual(allowed, value) }) {
-		b.Refuse("", "the plugin takes only one of %v", f.Enum)
+	if len(field.Enum) > 0 && !slices.ContainsFunc(field.Enum, func(allowed any) bool { return reflect.DeepEqual(allowed, value) }) {
+		b.Refuse("", "the plugin takes only one of %v", field.Enum)
 	}
 }

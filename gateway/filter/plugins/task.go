@@ -43,12 +43,12 @@ func (l TaskList) Describe() filter.Settings {
 // it returns a copy with the TaskList inserted in order.
 func WithTaskList(sorted []*model.Shared) []*model.Shared {
 	var list TaskList
-	for _, task := range model.SharedWith(taskPrefix, sorted) {
+	for _, task := range model.SharedWithPrefix(taskPrefix, sorted) {
 		list.Names = append(list.Names, task.Name)
 	}
 	if len(list.Names) == 0 {
 		return sorted
 	}
-	at, _ := slices.BinarySearchFunc(sorted, taskListName, func(s *model.Shared, name string) int { return strings.Compare(s.Name, name) })
-	return slices.Concat(sorted[:at], []*model.Shared{{Name: taskListName, Value: list}}, sorted[at:])
+	index, _ := slices.BinarySearchFunc(sorted, taskListName, func(s *model.Shared, name string) int { return strings.Compare(s.Name, name) })
+	return slices.Concat(sorted[:index], []*model.Shared{{Name: taskListName, Value: list}}, sorted[index:])
 }

@@ -52,8 +52,8 @@ func (u Use) Describe() filter.Settings {
 	return s
 }
 
-// configuration holds the state while a Use is being built.
-type configuration struct {
+// useBuilder holds the state while a Use is being built.
+type useBuilder struct {
 	env *filter.Env
 	ca  []byte
 	use Use
@@ -61,16 +61,16 @@ type configuration struct {
 	err error
 }
 
-// configure validates a plugin's configuration, and resolves its Secrets and URLs. It reports invalid values to b,
+// buildUse validates a plugin's configuration, and resolves its Secrets and URLs. It reports invalid values to b,
 // and returns an error if a referenced object is unusable. schema may be nil.
-func configure(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
-	c := configuration{env: env}
+func buildUse(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
+	c := useBuilder{env: env}
 	if c.ca, c.err = call.Authorities(env, b.Ref(spec.CA), b.Setting(".ca")); c.err != nil {
 		return Use{}, c.err
 	}
 	config := spec.Config
 	if schema != nil {
-		config = fitter(c.lookUp).fitObject(b.At(".config"), schema.Fields, config)
+		config = validator(c.lookUp).validateObject(b.At(".config"), schema.Fields, config)
 	}
 	text, _ := json.Marshal(config) // it was read from JSON
 	if len(config) == 0 {
@@ -84,9 +84,9 @@ func configure(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, s
 }
 
 // lookUp resolves a value of the type "secret" or "url", and returns the string that the plugin receives.
-func (c *configuration) lookUp(b *filter.Block, kind, text string) string {
+func (c *useBuilder) lookUp(b *filter.Block, kind, text string) string {
 	if kind == "secret" {
-		return c.secret(b, text)
+		return c.readSecret(b, text)
 	}
 	if !slices.ContainsFunc(c.use.Endpoints, func(e Endpoint) bool { return string(e.URL) == text }) {
 		c.addEndpoint(b, text)
@@ -94,7 +94,7 @@ func (c *configuration) lookUp(b *filter.Block, kind, text string) string {
 	return text
 }
 
-func (c *configuration) secret(b *filter.Block, text string) string {
+func (c *useBuilder) readSecret(b *filter.Block, text string) string {
 	name, key, _ := strings.Cut(text, "/")
 	if !secretKey.MatchString(text) { // do not quote the text: a user may have pasted the secret itself
 		b.Refuse("", "write the name of a Secret in the namespace of the policy and one of its keys, as NAME/KEY")
@@ -111,18 +111,18 @@ func (c *configuration) secret(b *filter.Block, text string) string {
 	return string(secret.Data[key])
 }
 
-func (c *configuration) addEndpoint(b *filter.Block, text string) {
+func (c *useBuilder) addEndpoint(b *filter.Block, text string) {
 	if len(c.use.Endpoints) == maxEndpoints {
 		b.Refuse("", "the configuration has too many URLs; write at most %d", maxEndpoints)
 		return
 	}
-	written, server, err := parseURL(text)
+	parsed, server, err := parseURL(text)
 	if err != nil {
 		b.Refuse("", "%v", err)
 		return
 	}
-	id, found := c.env.Server(server, b.Setting(""))
-	for _, p := range found {
+	id, problems := c.env.Server(server, b.Setting(""))
+	for _, p := range problems {
 		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.
 		p.Warning = p.Warning || p.Reason == problem.UnresolvedExternalName
 		if c.env.Report(p); !p.Warning {
@@ -133,15 +133,15 @@ func (c *configuration) addEndpoint(b *filter.Block, text string) {
 	if server.TLS {
 		to = call.Verified(c.env, id, server.Host, c.ca)
 	}
-	c.use.Endpoints = append(c.use.Endpoints, Endpoint{URL: filter.Secret(text), Target: filter.Secret(written.RequestURI()), Host: written.Host, To: to})
+	c.use.Endpoints = append(c.use.Endpoints, Endpoint{URL: filter.Secret(text), Target: filter.Secret(parsed.RequestURI()), Host: parsed.Host, To: to})
 }
 
 func parseURL(text string) (*url.URL, *claim.URL, error) {
-	written, err := url.Parse(text)
-	if err != nil || len(text) > maxURLBytes || written.User != nil || written.Host == "" || strings.Contains(written.Host, "$") ||
+	parsed, err := url.Parse(text)
+	if err != nil || len(text) > maxURLBytes || parsed.User != nil || parsed.Host == "" || strings.Contains(parsed.Host, "$") ||
 		strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
 		return nil, nil, errors.New("it is not a valid URL; write http:// or https://, a host, and optionally a port, a path and a query, without credentials")
 	}
-	server, err := annotations.ParseRemoteURL(written.Scheme + "://" + written.Host)
-	return written, server, err
+	server, err := annotations.ParseRemoteURL(parsed.Scheme + "://" + parsed.Host)
+	return parsed, server, err
 }

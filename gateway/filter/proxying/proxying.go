@@ -12,7 +12,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Ingress: noteAnnotations, Policy: filter.ReadsBlock("proxy", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Ingress: recordExplicitAnnotations, Policy: filter.ReadsBlock("proxy", readBlock)}
 }
 
 // Spec is the block as users write it.
@@ -41,12 +41,12 @@ const (
 	maxIdle              = 24 * 24 * time.Hour
 )
 
-func read(b *filter.Block, s *Spec) {
-	idle := b.Duration(".idleTimeout", s.IdleTimeout, time.Second, maxIdle)
-	header := b.Size(".headerBuffer", s.HeaderBuffer, minHeader, maxHeader)
-	p := claim.Proxying{Send: idle, Read: idle, RequestBuffering: s.BufferRequests, BufferSize: uint16((header + kib - 1) / kib)}
-	if s.MaxBodySize != "" {
-		p.MaxBody = new(b.Size(".maxBodySize", s.MaxBodySize, 0, maxBody))
+func readBlock(b *filter.Block, spec *Spec) {
+	idle := b.Duration(".idleTimeout", spec.IdleTimeout, time.Second, maxIdle)
+	header := b.Size(".headerBuffer", spec.HeaderBuffer, minHeader, maxHeader)
+	p := claim.Proxying{Send: idle, Read: idle, RequestBuffering: spec.BufferRequests, BufferSize: uint16((header + kib - 1) / kib)}
+	if spec.MaxBodySize != "" {
+		p.MaxBody = new(b.Size(".maxBodySize", spec.MaxBodySize, 0, maxBody))
 	}
 	b.Add(Filter{p})
 }
@@ -59,9 +59,9 @@ func (Filter) Describe() filter.Settings { return nil }
 // Fit applies the policy's settings, except those that the Ingress or route object sets itself.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	switch p := f.Settings; {
-	case env.Route.Elsewhere():
+	case env.Route.RespondsItself():
 	case !env.Claim.Derived: // an Ingress
-		env.Tune(besideAnnotations(p, env.Path.Settings))
+		env.Tune(mergeWithAnnotations(p, env.Path.Settings))
 	default: // a Gateway API route
 		if !env.Route.Profile.RequestUnbuffered {
 			// Keep the route's buffering: a retry or a filter needs the whole body, or the setting does not apply to the protocol.
@@ -70,34 +70,34 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		env.Tune(&p)
 		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
 	}
-	if asked := f.Settings.RequestBuffering; asked != nil && *asked && !env.Route.Profile.Streams() {
+	if buffering := f.Settings.RequestBuffering; buffering != nil && *buffering && !env.Route.Profile.Streams() {
 		env.Route.MustBuffer = true
 	}
 	return nil, nil
 }
 
-// besideAnnotations returns the policy's settings, overridden by an Ingress's annotations.
-func besideAnnotations(p claim.Proxying, s *claim.Settings) *claim.Proxying {
-	own := cmp.Or(s.Proxying, &claim.Proxying{})
-	p.Send = cmp.Or(own.Send, p.Send)
-	p.Read = cmp.Or(own.Read, p.Read)
-	p.MaxBody = cmp.Or(own.MaxBody, p.MaxBody)
-	if s.OwnBuffering {
-		p.RequestBuffering = nil
+// mergeWithAnnotations returns the policy's settings, overridden by an Ingress's annotations.
+func mergeWithAnnotations(policy claim.Proxying, ingress *claim.Settings) *claim.Proxying {
+	annotated := cmp.Or(ingress.Proxying, &claim.Proxying{})
+	policy.Send = cmp.Or(annotated.Send, policy.Send)
+	policy.Read = cmp.Or(annotated.Read, policy.Read)
+	policy.MaxBody = cmp.Or(annotated.MaxBody, policy.MaxBody)
+	if ingress.OwnBuffering {
+		policy.RequestBuffering = nil
 	}
-	if s.OwnBuffers {
-		p.BufferSize = 0 // the Ingress's buffer sizes were validated as a set, so change none of them
+	if ingress.OwnBuffers {
+		policy.BufferSize = 0 // the Ingress's buffer sizes were validated as a set, so change none of them
 	}
-	return &p
+	return &policy
 }
 
-// noteAnnotations records whether the Ingress itself sets the buffering annotations. Only then do they override a policy;
+// recordExplicitAnnotations records whether the Ingress itself sets the buffering annotations. Only then do they override a policy;
 // the administrator's ingressDefaults do not.
-func noteAnnotations(in *filter.Ingress) {
+func recordExplicitAnnotations(in *filter.Ingress) {
 	if in.Settings.Proxying == nil {
 		return
 	}
-	written := func(name string) bool { _, set := in.Written(name); return set }
-	in.Settings.OwnBuffering = written("proxy-request-buffering")
-	in.Settings.OwnBuffers = written("proxy-buffer-size") || written("proxy-buffers-number") || written("proxy-busy-buffers-size")
+	isSet := func(name string) bool { _, set := in.Written(name); return set }
+	in.Settings.OwnBuffering = isSet("proxy-request-buffering")
+	in.Settings.OwnBuffers = isSet("proxy-buffer-size") || isSet("proxy-buffers-number") || isSet("proxy-busy-buffers-size")
 }

@@ -14,7 +14,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "ratelimit.handler", Skippable: true, Ignored: []string{"zone", "rateStatus", "inFlightStatus"},
-		Annotations: family(), Ingress: fromIngress,
+		Annotations: declareAnnotations(), Ingress: fromIngress,
 		Proofs: []filter.Proof{
 			{Names: "limit-whitelist", Test: "TestGoldens"},
 			{Names: "limit-connections", Test: "TestLimitConnections", Difference: "Counted for each edge host."},
@@ -42,8 +42,8 @@ type Filter struct {
 	BytesPerSecond int64 `json:"bytesPerSecond,omitzero"`
 	AfterBytes     int64 `json:"afterBytes,omitzero"`
 	// Allowlist holds the clients that are not limited. Exempt is the name under which that list is pushed to the proxy.
-	Exempt    string         `json:"exempt,omitzero" show:"plain"`
-	Allowlist *model.Clients `json:"-"`
+	Exempt    string             `json:"exempt,omitzero" show:"plain"`
+	Allowlist *model.IPAllowList `json:"-"`
 }
 
 func (Filter) Kind() string   { return "limits" }

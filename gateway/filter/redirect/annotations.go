@@ -46,7 +46,7 @@ var (
 	pathBelowRoot  = regexp.MustCompile(`^/[^ ]+$`)
 )
 
-func family() []annotations.Annotation {
+func declareAnnotations() []annotations.Annotation {
 	const (
 		target    = "a URL that begins with http:// or https://, or a path, without spaces"
 		variables = "; variables such as $request_uri and $host, and the groups $1 to $9 of a path with use-regex, are filled in"
@@ -63,13 +63,13 @@ func family() []annotations.Annotation {
 		Doc: "Answers every request with a redirect to this address, before the redirect to https, lists of client addresses and " +
 			"authentication. The Service of the path need not exist. With an invalid address the backend stays hidden, and the paths return 503.",
 		Values: target + variables, Default: "no redirect", Example: "https://shop.example.com$request_uri", Risk: annotations.Medium,
-		Parse: annotations.Template(redirectTarget, target, func(v *settings, t model.Template) { v.Permanent = t }),
-		Idle:  annotations.IdleIf("temporal-redirect takes precedence", func(v *settings) bool { return v.Temporal != "" }),
+		Parse:          annotations.Template(redirectTarget, target, func(v *settings, t model.Template) { v.Permanent = t }),
+		NoEffectReason: annotations.NoEffectIf("temporal-redirect takes precedence", func(v *settings) bool { return v.Temporal != "" }),
 	}, {
 		Name: "permanent-redirect-code", Doc: "Status of permanent-redirect.",
 		Values: annotations.NumberValues(300, 308), Default: "301", Example: "308", Risk: annotations.Low, Lenient: true,
-		Parse: annotations.Number(300, 308, func(v *settings, n int) { v.PermanentCode = n }),
-		Idle:  annotations.IdleIf("permanent-redirect is not set", func(v *settings) bool { return v.Permanent == "" }),
+		Parse:          annotations.Number(300, 308, func(v *settings, n int) { v.PermanentCode = n }),
+		NoEffectReason: annotations.NoEffectIf("permanent-redirect is not set", func(v *settings) bool { return v.Permanent == "" }),
 	}, {
 		Name: "temporal-redirect", Doc: "Like permanent-redirect, but with status 302. It takes precedence.",
 		Values: target + variables, Default: "no redirect", Example: "https://status.example.com", Risk: annotations.Medium,
@@ -77,7 +77,7 @@ func family() []annotations.Annotation {
 	}, {
 		Name: "temporal-redirect-code", Doc: "Status of temporal-redirect.",
 		Values: annotations.NumberValues(300, 307), Default: "302", Example: "307", Risk: annotations.Low, Lenient: true,
-		Parse: annotations.Number(300, 307, func(v *settings, n int) { v.TemporalCode = n }),
-		Idle:  annotations.IdleIf("temporal-redirect is not set", func(v *settings) bool { return v.Temporal == "" }),
+		Parse:          annotations.Number(300, 307, func(v *settings, n int) { v.TemporalCode = n }),
+		NoEffectReason: annotations.NoEffectIf("temporal-redirect is not set", func(v *settings) bool { return v.Temporal == "" }),
 	}})
 }

@@ -20,7 +20,7 @@ const movedPermanently, movedTemporarily = 301, 302
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "redirect.handler",
-		Annotations: family(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestRedirect, fromRule),
+		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestRedirect, fromRule),
 		Proofs: []filter.Proof{{Names: "permanent-redirect-code", Test: "TestGoldens"}, {Names: "*", Test: "TestRedirectAnnotations"}},
 	}
 }
@@ -83,7 +83,7 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 	to := &URL{Scheme: model.Scheme(filter.Or(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
 	if in.Path != nil {
 		path := *in.Path
-		path.ReplaceFullPath, path.ReplacePrefixMatch = to.cutPath(r, path.ReplaceFullPath), to.cutPath(r, path.ReplacePrefixMatch)
+		path.ReplaceFullPath, path.ReplacePrefixMatch = to.extractQueryAndFragment(r, path.ReplaceFullPath), to.extractQueryAndFragment(r, path.ReplacePrefixMatch)
 		to.Path = rewrite.ReadModifier(r, &path)
 	}
 	if to.Scheme != "" && to.Scheme != model.HTTP && to.Scheme != model.HTTPS {
@@ -102,27 +102,27 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 	r.Add(Filter{Status: status, URL: to})
 }
 
-// cutPath moves the query and fragment of a replacement path into u, as Envoy does, and returns the bare path. It returns nil for nil.
-func (u *URL) cutPath(r *filter.Rule, written *string) *string {
-	if written == nil {
+// extractQueryAndFragment moves the query and fragment of a replacement path into u, as Envoy does, and returns the bare path. It returns nil for nil.
+func (u *URL) extractQueryAndFragment(r *filter.Rule, replacement *string) *string {
+	if replacement == nil {
 		return nil
 	}
-	path, fragment, hasFragment := strings.Cut(*written, "#")
+	path, fragment, hasFragment := strings.Cut(*replacement, "#")
 	path, query, hasQuery := strings.Cut(path, "?")
 	if hasQuery || hasFragment {
-		r.AtMost(".path", len(*written), rewrite.MaxPathBytes)
+		r.CheckMaxLength(".path", len(*replacement), rewrite.MaxPathBytes)
 	}
 	if hasQuery {
-		u.Query = "?" + encodeBehindPath(query)
+		u.Query = "?" + encodeQueryOrFragment(query)
 	}
 	if hasFragment {
-		u.Fragment = "#" + encodeBehindPath(fragment)
+		u.Fragment = "#" + encodeQueryOrFragment(fragment)
 	}
 	return &path
 }
 
-// encodeBehindPath percent-encodes text like a path, but keeps "?", which is valid in a query or fragment (RFC 3986 section 3.4).
-func encodeBehindPath(text string) string {
+// encodeQueryOrFragment percent-encodes text like a path, but keeps "?", which is valid in a query or fragment (RFC 3986 section 3.4).
+func encodeQueryOrFragment(text string) string {
 	parts := strings.Split(text, "?")
 	for i := range parts {
 		parts[i] = rewrite.Encode(parts[i])

@@ -12,8 +12,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{Status: 301, To: "/new", Relative: true, Host: "b.test", URL: &URL{Scheme: model.HTTPS, Host: "c.test", Port: 8, Path: &rewrite.Path{To: "/new", Prefix: new("/old")}}}
 	f.URL.Query, f.URL.Fragment = "?a=b", "#c"
 	filtertest.Pushes(t, filter.Encode(f), `{"status":301,"to":"/new","host":"b.test","relative":true,`+
@@ -35,12 +35,12 @@ func TestHostileValues(t *testing.T) {
 }
 
 // Whatever a redirect's path contains, such as CR and LF, its query and fragment must be valid in a Location header.
-func TestNoQueryOrFragmentLeavesItsPlace(t *testing.T) {
+func TestQueryAndFragmentAreAlwaysEncoded(t *testing.T) {
 	const part = `(%[0-9a-fA-F]{2}|[-A-Za-z0-9/._~!$&'()*+,;=:@?])*`
 	valid := regexp.MustCompile(`^(\?` + part + `)?(#` + part + `)?$`)
 	rapid.Check(t, func(t *rapid.T) {
 		var u URL
-		u.cutPath(&filter.Rule{}, new(rapid.StringOfN(rapid.RuneFrom([]rune("a0/?#%&= \r\n\x00\"\\é")), 0, 40, -1).Draw(t, "path")))
+		u.extractQueryAndFragment(&filter.Rule{}, new(rapid.StringOfN(rapid.RuneFrom([]rune("a0/?#%&= \r\n\x00\"\\é")), 0, 40, -1).Draw(t, "path")))
 		if !valid.MatchString(u.Query + u.Fragment) {
 			t.Errorf("query %q, fragment %q", u.Query, u.Fragment)
 		}

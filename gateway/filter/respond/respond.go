@@ -11,7 +11,7 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "respond.handler", Policy: filter.ReadsBlock("respond", read)}
+	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "respond.handler", Policy: filter.ReadsBlock("respond", readBlock)}
 }
 
 // Spec is the block as users write it.
@@ -36,7 +36,7 @@ type Filter struct {
 
 var mediaType = regexp.MustCompile(`^[\w.+-]{1,64}/[\w.+-]{1,64}(;[ -~]{1,128})?$`)
 
-func read(b *filter.Block, spec *Spec) {
+func readBlock(b *filter.Block, spec *Spec) {
 	const maxBodyBytes = 4 << 10
 	switch status := spec.Status; {
 	case status < 200 || status > 599:
@@ -44,7 +44,7 @@ func read(b *filter.Block, spec *Spec) {
 	case (status == 204 || status == 304) && spec.Body != "":
 		b.Refuse(".body", "the status %d has no body; remove the field, or write another status", status)
 	}
-	if b.AtMost(".body", len(spec.Body), maxBodyBytes); !mediaType.MatchString(spec.ContentType) {
+	if b.CheckMaxLength(".body", len(spec.Body), maxBodyBytes); !mediaType.MatchString(spec.ContentType) {
 		b.Refuse(".contentType", `%s is not a media type; write one such as "application/json"`, problem.Quote(spec.ContentType))
 	}
 	b.Add(Filter{Origin: b.Origin, Status: spec.Status, Body: spec.Body, ContentType: spec.ContentType})

@@ -7,14 +7,14 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for a respond block in the policy shop/p.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for a respond block in the policy shop/p.
+func TestPushedJSON(t *testing.T) {
 	var w blocktest.World
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{body: ok}`), `{"policy":"shop/p","status":200,"body":"ok","contentType":"text/plain"}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.
-func TestMistakes(t *testing.T) {
+func TestInvalidResponsesAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		`{status: 101}`:                   "spec.respond.status: 101 is out of range",
 		`{status: 204, body: a}`:          "spec.respond.body: the status 204 has no body",

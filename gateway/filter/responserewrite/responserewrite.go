@@ -17,7 +17,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "responserewrite.handler", Skippable: true,
-		Annotations: family(), Ingress: fromIngress, Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations"}},
+		Annotations: declareAnnotations(), Ingress: fromIngress, Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations"}},
 	}
 }
 
@@ -58,29 +58,29 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
-func family() []annotations.Annotation {
-	const pair = `"off", or the old and the new text, in double quotes if they contain spaces; variables such as $host are filled in`
-	halfSet := annotations.IdleIf("proxy-redirect-from and proxy-redirect-to work only together", func(v *Filter) bool {
+func declareAnnotations() []annotations.Annotation {
+	const pairValues = `"off", or the old and the new text, in double quotes if they contain spaces; variables such as $host are filled in`
+	requiresBoth := annotations.NoEffectIf("proxy-redirect-from and proxy-redirect-to work only together", func(v *Filter) bool {
 		return (v.Location[0] == "") != (v.Location[1] == "")
 	})
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: "proxy-cookie-domain", Doc: "Replaces the Domain of cookies that endpoints set. Case and a leading dot are ignored.",
-		Values: pair, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, Lenient: true,
-		Parse: replacement(func(h *Filter) *Replacement { return &h.CookieDomain }),
+		Values: pairValues, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, Lenient: true,
+		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookieDomain }),
 	}, {
 		Name: "proxy-cookie-path", Doc: "Replaces the beginning of the Path of cookies that endpoints set. Attributes in the new text, as in `/ \"/; Secure\"`, follow the whole path.",
-		Values: pair, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, Lenient: true,
-		Parse: replacement(func(h *Filter) *Replacement { return &h.CookiePath }),
+		Values: pairValues, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, Lenient: true,
+		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookiePath }),
 	}, {
 		Name: "proxy-redirect-from", Doc: "Beginning of the URL in an endpoint's Location or Refresh header that proxy-redirect-to replaces.",
 		Values:  `the beginning of a URL, in which variables such as $host are filled in; "off" and "default" replace nothing`,
-		Default: switchedOff, Example: "http://shop.internal/", Risk: annotations.Medium, Lenient: true, Idle: halfSet,
-		Parse: location(func(h *Filter) *model.Template { return &h.Location[0] }),
+		Default: switchedOff, Example: "http://shop.internal/", Risk: annotations.Medium, Lenient: true, NoEffectReason: requiresBoth,
+		Parse: locationParser(func(h *Filter) *model.Template { return &h.Location[0] }),
 	}, {
 		Name: "proxy-redirect-to", Doc: "Replacement for proxy-redirect-from.",
 		Values:  `"off", or the beginning of a URL or path, in which variables such as $host are filled in`,
-		Default: switchedOff, Example: "https://$host/shop/", Risk: annotations.Medium, Lenient: true, Idle: halfSet,
-		Parse: location(func(h *Filter) *model.Template { return &h.Location[1] }),
+		Default: switchedOff, Example: "https://$host/shop/", Risk: annotations.Medium, Lenient: true, NoEffectReason: requiresBoth,
+		Parse: locationParser(func(h *Filter) *model.Template { return &h.Location[1] }),
 	}})
 }
 
@@ -91,8 +91,8 @@ var (
 	wordPair  = regexp.MustCompile(`^([^ ~"][^ "]*|"[^~"][^"]*") +([^ "]+|"[^"]+")$`)
 )
 
-// replacement returns the Parse function for an annotation whose value is "FROM TO" or "off".
-func replacement(field func(*Filter) *Replacement) func(string, *Filter) error {
+// replacementParser returns the Parse function for an annotation whose value is "FROM TO" or "off".
+func replacementParser(field func(*Filter) *Replacement) func(string, *Filter) error {
 	return func(value string, into *Filter) error {
 		if value = strings.TrimSpace(value); value == switchedOff {
 			return nil
@@ -114,9 +114,9 @@ func replacement(field func(*Filter) *Replacement) func(string, *Filter) error {
 	}
 }
 
-// location returns the Parse function for proxy-redirect-from or proxy-redirect-to. It treats "default" like "off",
+// locationParser returns the Parse function for proxy-redirect-from or proxy-redirect-to. It treats "default" like "off",
 // because in ingress-nginx "default" never matches a real Location.
-func location(field func(*Filter) *model.Template) func(string, *Filter) error {
+func locationParser(field func(*Filter) *model.Template) func(string, *Filter) error {
 	return annotations.Template(plainWord, "the beginning of a URL, without spaces or regular expressions", func(v *Filter, t model.Template) {
 		if t != switchedOff && t != "default" {
 			*field(v) = t

@@ -7,8 +7,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{CookieDomain: Replacement{"a", "b"}, CookiePath: Replacement{"/a", "/b"}, Location: Replacement{"/c", "/d"}}
 	filtertest.Pushes(t, filter.Encode(f), `{"domain":["a","b"],"path":["/a","/b"],"location":["/c","/d"],"relative":false}`)
 }

@@ -55,8 +55,8 @@ func fromRule(r *filter.Rule, u *gatewayv1.HTTPURLRewriteFilter) {
 }
 
 // ReadHost validates the field hostname of a rewrite or redirect filter, and returns it in lower case.
-func ReadHost(r *filter.Rule, written *gatewayv1.PreciseHostname) model.HostName {
-	text := string(filter.Or(written, ""))
+func ReadHost(r *filter.Rule, hostname *gatewayv1.PreciseHostname) model.HostName {
+	text := string(filter.Or(hostname, ""))
 	if _, err := model.ParsePeerHost(text); text != "" && (err != nil || strings.ContainsAny(text, ":*$")) {
 		r.Refuse(".hostname", "%.80q is not a host name; write one like shop.example, without wildcard or port", text)
 	}
@@ -83,12 +83,12 @@ func ReadModifier(r *filter.Rule, p *gatewayv1.HTTPPathModifier) *Path {
 // MaxPathBytes is the limit of the CRDs for a new path.
 const MaxPathBytes = 1024
 
-// notPlain matches an existing percent escape, or a character that must be escaped in a path.
-var notPlain = regexp.MustCompile(`%[0-9a-fA-F]{2}|[^-A-Za-z0-9/._~!$&'()*+,;=:@]`)
+// escapeOrUnsafeChar matches an existing percent escape, or a character that must be escaped in a path.
+var escapeOrUnsafeChar = regexp.MustCompile(`%[0-9a-fA-F]{2}|[^-A-Za-z0-9/._~!$&'()*+,;=:@]`)
 
 // ReadPath validates a replacement path, and returns it percent-encoded and with a leading slash.
 func ReadPath(r *filter.Rule, field, text string) string {
-	r.AtMost(field, len(text), MaxPathBytes)
+	r.CheckMaxLength(field, len(text), MaxPathBytes)
 	if strings.ContainsAny(text, "?#") {
 		r.Warn(field, `"?" and "#" are sent percent-encoded, because this filter changes only the path; remove the query or fragment`)
 	}
@@ -97,7 +97,7 @@ func ReadPath(r *filter.Rule, field, text string) string {
 
 // Encode percent-encodes the characters that are not allowed in a path. It keeps existing escapes.
 func Encode(text string) string {
-	return notPlain.ReplaceAllStringFunc(text, func(found string) string {
+	return escapeOrUnsafeChar.ReplaceAllStringFunc(text, func(found string) string {
 		if len(found) > 1 && found[0] == '%' {
 			return found
 		}

@@ -7,8 +7,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the filter.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the filter.
+func TestPushedJSON(t *testing.T) {
 	f := Filter{Path{To: "/new", Prefix: new("/old")}}
 	filtertest.Pushes(t, filter.Encode(f), `{"path":{"to":"/new","prefix":"/old"}}`)
 }

@@ -22,7 +22,7 @@ import (
 func Kind() filter.Kind {
 	const test = "TestSnippetCases"
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.MayRestrict, Module: "snippet.handler", Annotations: family(),
+		Zero: Filter{}, Access: filter.MayRestrict, Module: "snippet.handler", Annotations: declareAnnotations(),
 		Proofs: []filter.Proof{
 			{Names: snippet.Configuration, Test: test, Difference: "Translated, never pasted."},
 			{Names: snippet.Server, Test: test, Difference: "Translated, and only for the paths of its own Ingress."},
@@ -62,13 +62,13 @@ type Filter struct {
 }
 
 // New creates the filter from a translation's result. gateway/compose later fills in the path of each route.
-func New(t *snippet.Result) Filter {
-	r := &t.Rules
-	program := t.Rules.Program.JSON()
+func New(result *snippet.Result) Filter {
+	rules := &result.Rules
+	program := result.Rules.Program.JSON()
 	return Filter{
-		Program: program, ID: filter.Hash(program), Summary: r.Summary, Restricts: r.Restricts, Everywhere: r.Everywhere, Routes: r.Routes,
-		SetsHeaders: len(r.Program.Paths.Send)+len(r.Program.Paths.Input) > 0, Tuning: t.Tuning, Statuses: t.Statuses, Intercept: t.Intercept,
-		RequestHeaders: append(requestHeaders(&r.Program.Server), requestHeaders(&r.Program.Paths)...),
+		Program: program, ID: filter.Hash(program), Summary: rules.Summary, Restricts: rules.Restricts, Everywhere: rules.Everywhere, Routes: rules.Routes,
+		SetsHeaders: len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0, Tuning: result.Tuning, Statuses: result.Statuses, Intercept: result.Intercept,
+		RequestHeaders: append(requestHeaders(&rules.Program.Server), requestHeaders(&rules.Program.Paths)...),
 	}
 }
 
@@ -104,10 +104,10 @@ func (f Filter) Describe() (s filter.Settings) {
 		Derived("only rules answer", strconv.FormatBool(f.NoBackend))
 }
 
-// family declares the snippet annotations so that they are known and documented. gateway/snippet parses their values.
-func family() []annotations.Annotation {
+// declareAnnotations declares the snippet annotations so that they are known and documented. gateway/snippet parses their values.
+func declareAnnotations() []annotations.Annotation {
 	const translated = " It is [translated](../howto/snippets.md) and never reaches nginx.conf. A restriction that cannot be translated closes the paths (503)."
-	of := func(name, values, example, doc string) annotations.Annotation {
+	declare := func(name, values, example, doc string) annotations.Annotation {
 		return annotations.Annotation{
 			Name: name, Doc: doc, Values: values, Default: "none", Example: example, Risk: annotations.Critical, Scope: annotations.Paths,
 			Parse: func(value string, _ *annotations.Values) error {
@@ -118,12 +118,12 @@ func family() []annotations.Annotation {
 			},
 		}
 	}
-	stream := of("stream-snippet", "nginx directives", "server { listen 9000; }", "Has no effect: "+snippet.StreamAdvice+".")
-	stream.Idle = func(*annotations.Values) string { return snippet.StreamAdvice }
+	stream := declare("stream-snippet", "nginx directives", "server { listen 9000; }", "Has no effect: "+snippet.StreamAdvice+".")
+	stream.NoEffectReason = func(*annotations.Values) string { return snippet.StreamAdvice }
 	return []annotations.Annotation{
-		of(snippet.Configuration, "nginx directives", "add_header X-Team core;", "What nginx would do in the location of each path."+translated),
-		of(snippet.Server, "nginx directives", "location /metrics { deny all; }", "What nginx would do in the server, but only for the paths of this Ingress."+translated),
-		of(snippet.ModSecurity, "SecRuleEngine, SecRuleRemoveById", "SecRuleEngine On", "Tunes enable-modsecurity."+translated),
+		declare(snippet.Configuration, "nginx directives", "add_header X-Team core;", "What nginx would do in the location of each path."+translated),
+		declare(snippet.Server, "nginx directives", "location /metrics { deny all; }", "What nginx would do in the server, but only for the paths of this Ingress."+translated),
+		declare(snippet.ModSecurity, "SecRuleEngine, SecRuleRemoveById", "SecRuleEngine On", "Tunes enable-modsecurity."+translated),
 		stream,
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushed checks the JSON that the proxy receives for the rules that were translated from an nginx snippet.
-func TestPushed(t *testing.T) {
+// TestPushedJSON checks the JSON that the proxy receives for the rules that were translated from an nginx snippet.
+func TestPushedJSON(t *testing.T) {
 	f := New(&snippet.Result{Rules: model.Rules{
 		Program: &model.Program{Paths: model.Scope{Send: []model.HeaderRule{{Name: "Token", Value: "very secret"}}}},
 		Summary: []string{"server-snippet: deny all"}, Restricts: true, Everywhere: true, Routes: true,

@@ -47,8 +47,8 @@ func (s *scanner) take(n int) string {
 	return taken
 }
 
-// through consumes everything up to and including end, or the rest.
-func (s *scanner) through(end string) {
+// skipPast consumes everything up to and including end, or the rest.
+func (s *scanner) skipPast(end string) {
 	_, rest, _ := strings.Cut(s.text, end)
 	s.take(len(s.text) - len(rest))
 }
@@ -61,16 +61,16 @@ func (s *scanner) skipSpace() {
 		if !strings.HasPrefix(s.text, "#") {
 			return
 		}
-		s.through("\n")
+		s.skipPast("\n")
 	}
 }
 
 func unclosed(line int) error { return fmt.Errorf(`line %d: the block is never closed; add "}"`, line) }
 
 // block reads directives up to the closing brace. openLine is the line of the opening brace.
-func (s *scanner) block(depth, opened int) ([]Directive, error) {
+func (s *scanner) block(depth, openLine int) ([]Directive, error) {
 	if depth > maxDepth {
-		return nil, fmt.Errorf("line %d: blocks are nested too deeply; write at most %d levels", opened, maxDepth)
+		return nil, fmt.Errorf("line %d: blocks are nested too deeply; write at most %d levels", openLine, maxDepth)
 	}
 	var list []Directive
 	for {
@@ -79,7 +79,7 @@ func (s *scanner) block(depth, opened int) ([]Directive, error) {
 		case s.text == "" && depth == 0:
 			return list, nil
 		case s.text == "":
-			return nil, unclosed(opened)
+			return nil, unclosed(openLine)
 		case s.text[0] == '}' && depth > 0:
 			s.take(1)
 			return list, nil
@@ -182,10 +182,10 @@ func (s *scanner) lua() (string, error) {
 		code, comment := strings.CutPrefix(s.text, "--")
 		switch c, end := s.text[0], longBracketEnd(code); {
 		case end != "":
-			s.through(end)
+			s.skipPast(end)
 			continue
 		case comment:
-			s.through("\n")
+			s.skipPast("\n")
 			continue
 		case c == '"' || c == '\'':
 			n := quoteLength(s.text)

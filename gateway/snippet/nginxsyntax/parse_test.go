@@ -7,8 +7,8 @@ import (
 
 var escaper = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 
-// write formats directives in nginx syntax. It quotes every word, so that the word boundaries are visible.
-func write(list []Directive) string {
+// formatQuoted formats directives in nginx syntax. It quotes every word, so that the word boundaries are visible.
+func formatQuoted(list []Directive) string {
 	var b strings.Builder
 	for _, d := range list {
 		b.WriteString("'" + escaper.Replace(d.Name) + "'")
@@ -16,7 +16,7 @@ func write(list []Directive) string {
 			b.WriteString(" '" + escaper.Replace(arg) + "'")
 		}
 		if d.HasBlock {
-			b.WriteString("{" + d.Lua + write(d.Block) + "}")
+			b.WriteString("{" + d.Lua + formatQuoted(d.Block) + "}")
 		} else {
 			b.WriteString(";")
 		}
@@ -46,7 +46,7 @@ var cases = map[string]string{
 func TestParse(t *testing.T) {
 	for text, want := range cases {
 		list, err := Parse(text)
-		if got := write(list); got != want && (err == nil || !strings.HasPrefix(err.Error(), want)) {
+		if got := formatQuoted(list); got != want && (err == nil || !strings.HasPrefix(err.Error(), want)) {
 			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
 		}
 	}
@@ -62,8 +62,8 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := Parse(write(list)); err != nil || write(again) != write(list) {
-			t.Errorf("%q reads as %q, and that as %q, %v", text, write(list), write(again), err)
+		if again, err := Parse(formatQuoted(list)); err != nil || formatQuoted(again) != formatQuoted(list) {
+			t.Errorf("%q reads as %q, and that as %q, %v", text, formatQuoted(list), formatQuoted(again), err)
 		}
 	})
 }

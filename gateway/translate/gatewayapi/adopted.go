@@ -29,8 +29,8 @@ type Adopted struct {
 // NoController is the controller in the status entries for a shadowed Gateway. Such entries are shown by commands, but never written.
 const NoController gatewayv1.GatewayController = ""
 
-// adopted returns nil for a Gateway that the configuration does not name.
-func (s Source) adopted(key snapshot.Key) *Adopted {
+// findAdopted returns nil for a Gateway that the configuration does not name.
+func (s Source) findAdopted(key snapshot.Key) *Adopted {
 	if at := slices.IndexFunc(s.Adopted, func(a Adopted) bool { return a.Key == key }); at >= 0 {
 		return &s.Adopted[at]
 	}
@@ -70,17 +70,17 @@ func (t *route) onlyShadowed() bool {
 	return len(t.bindings) > 0 && !slices.ContainsFunc(t.bindings, func(b binding) bool { return b.controller != NoController })
 }
 
-// configuredFor lists the EdgePolicies that headgate.yaml attaches to a whole object. sections holds the names of its rules or listeners.
+// configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object. sections holds the names of its rules or listeners.
 // A policy that targets an unknown section applies to the whole object, so that renaming a rule or listener does not remove its
 // protection.
-func (l *lookup) configuredFor(object claim.Key, sections []string) []claim.PolicyRef {
+func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
 	return edgepolicy.Targeting(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
 		return t.Object == object && (t.Section == "" || !slices.Contains(sections, t.Section))
 	})
 }
 
-// configuredForSection lists the policies that the configuration attaches to one rule or listener, under any of its names.
-func (l *lookup) configuredForSection(object claim.Key, names ...string) []claim.PolicyRef {
+// configuredSectionPolicies lists the policies that the configuration attaches to one rule or listener, under any of its names.
+func (l *lookup) configuredSectionPolicies(object claim.Key, names ...string) []claim.PolicyRef {
 	return edgepolicy.Targeting(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
 		return t.Object == object && t.Section != "" && slices.Contains(names, t.Section)
 	})

@@ -17,9 +17,9 @@ type serviceUse struct {
 	service, gateway snapshot.Key
 }
 
-// countUses adds delta (1 or -1) to the reference count r.routed[service][gateway] of each use.
+// updateServiceUses adds delta (1 or -1) to the reference count r.routed[service][gateway] of each use.
 // It marks the policies of those Services for re-evaluation.
-func (r *reader) countUses(uses []serviceUse, delta int) {
+func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 	for _, use := range uses {
 		if r.routed[use.service] == nil {
 			r.routed[use.service] = map[snapshot.Key]int{}
@@ -31,26 +31,26 @@ func (r *reader) countUses(uses []serviceUse, delta int) {
 		if len(counts) == 0 {
 			delete(r.routed, use.service)
 		}
-		r.changed(gatewaysOf, use.service)
+		r.markChanged(gatewaysOf, use.service)
 	}
 }
 
-// readAncestors computes the status of a BackendTLSPolicy. The status has one entry for each headgate Gateway that routes to one of the
+// updateBackendTLSPolicyStatus computes the status of a BackendTLSPolicy. The status has one entry for each headgate Gateway that routes to one of the
 // policy's Services. A policy without such a Gateway gets no status.
-func (r *reader) readAncestors(key snapshot.Key) {
-	l := r.begin(keyOf(KindBackendTLSPolicy, key))
+func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
+	objects := r.newLookup(keyOf(KindBackendTLSPolicy, key))
 	policy := find(r.last.BackendTLSPolicies, key)
 	ancestors := map[snapshot.Key]int{}
 	for _, service := range targetedServices(policy) {
-		l.dependOn(gatewaysOf, service)
+		objects.dependOn(gatewaysOf, service)
 		maps.Copy(ancestors, r.routed[service])
 	}
 	if len(ancestors) == 0 {
-		r.publish(l.reader, nil)
-		r.board.policies.set(key, nil)
+		r.publish(objects.reader, nil)
+		r.statuses.policies.set(key, nil)
 		return
 	}
-	conditions, problems := policyConditions(l, policy)
+	conditions, problems := policyConditions(objects, policy)
 	for i := range conditions {
 		conditions[i].ObservedGeneration = policy.Generation
 	}
@@ -62,11 +62,11 @@ func (r *reader) readAncestors(key snapshot.Key) {
 	}
 	// The claim (the translated form of an object) carries the policy's problems. It is marked as Shadow if
 	// another controller still writes the status of all its Gateways.
-	c := newClaim(KindBackendTLSPolicy, &policy.Meta)
-	c.Problems = problems
-	c.Shadow = !slices.ContainsFunc(status.Status.Ancestors, func(a gatewayv1.PolicyAncestorStatus) bool {
+	policyClaim := newClaim(KindBackendTLSPolicy, &policy.Meta)
+	policyClaim.Problems = problems
+	policyClaim.Shadow = !slices.ContainsFunc(status.Status.Ancestors, func(a gatewayv1.PolicyAncestorStatus) bool {
 		return a.ControllerName != NoController
 	})
-	r.publish(l.reader, c)
-	r.board.policies.set(key, status)
+	r.publish(objects.reader, policyClaim)
+	r.statuses.policies.set(key, status)
 }

@@ -51,59 +51,59 @@ func countHosts(list []attachment) int {
 	return n
 }
 
-// bind adds a binding to the route for each parent that headgate serves, including default Gateways.
-func (r *reader) bind(t *route) {
-	names, invalid := readHostnames(t.hostnames)
-	most := maxRouteHosts
-	if t.kind == KindTLSRoute {
-		most = maxTLSRouteHosts
+// bindParents adds a binding to the route for each parent that headgate serves, including default Gateways.
+func (r *reader) bindParents(rt *route) {
+	names, invalid := readHostnames(rt.hostnames)
+	maxHosts := maxRouteHosts
+	if rt.kind == KindTLSRoute {
+		maxHosts = maxTLSRouteHosts
 	}
-	room := most
-	offer := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
+	remainingHosts := maxHosts
+	newBinding := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
 		b := binding{field: field, ref: ref, gateway: p.gateway, controller: p.controller}
-		if b.offered, b.unmatched = t.match(&b, p, names); invalid != nil && b.unmatched == nil {
+		if b.offered, b.unmatched = rt.matchListeners(&b, p, names); invalid != nil && b.unmatched == nil {
 			b.offered = nil
 			b.unmatched = invalid
 		}
 		return b
 	}
 	add := func(b binding) {
-		if len(t.bindings) == maxParents || slices.ContainsFunc(t.bindings, func(o binding) bool { return reflect.DeepEqual(o.ref, b.ref) }) {
+		if len(rt.bindings) == maxParents || slices.ContainsFunc(rt.bindings, func(o binding) bool { return reflect.DeepEqual(o.ref, b.ref) }) {
 			return
 		}
-		if countHosts(b.offered) > room {
+		if countHosts(b.offered) > remainingHosts {
 			b.offered, b.unmatched = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
-				"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", most))
+				"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", maxHosts))
 		}
-		t.bindings, room = append(t.bindings, b), room-countHosts(b.offered)
+		rt.bindings, remainingHosts = append(rt.bindings, b), remainingHosts-countHosts(b.offered)
 	}
-	if len(t.common.ParentRefs) > maxParents {
+	if len(rt.common.ParentRefs) > maxParents {
 		invalid = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf("there are too many parents; write at most %d", maxParents))
 	}
 	var explicit []*parent
-	for i, ref := range t.common.ParentRefs {
+	for i, ref := range rt.common.ParentRefs {
 		field := fmt.Sprintf("spec.parentRefs[%d]", i)
-		if p := r.parentOf(t, field, ref); p != nil {
+		if p := r.parentOf(rt, field, ref); p != nil {
 			explicit = append(explicit, p)
-			add(offer(field, ref, p))
+			add(newBinding(field, ref, p))
 		}
 	}
-	if t.common.UseDefaultGateways != gatewayv1.GatewayDefaultScopeAll {
+	if rt.common.UseDefaultGateways != gatewayv1.GatewayDefaultScopeAll {
 		return
 	}
 	const field = "spec.useDefaultGateways"
-	t.lookup.dependOn(defaultGateways, snapshot.Key{})
+	rt.lookup.dependOn(defaultGateways, snapshot.Key{})
 	for _, key := range r.defaults {
 		ref := refToGateway(key)
-		if p := r.parentOf(t, field, ref); !slices.Contains(explicit, p) {
+		if p := r.parentOf(rt, field, ref); !slices.Contains(explicit, p) {
 			// A default Gateway that does not accept the route gets no binding, and so no entry in the route's status.
-			if b := offer(field, ref, p); b.unmatched == nil || b.unmatched == invalid {
+			if b := newBinding(field, ref, p); b.unmatched == nil || b.unmatched == invalid {
 				add(b)
 			}
 		}
 	}
-	if len(t.bindings) == 0 && t.missing == nil {
-		t.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent, "no default Gateway admits the route; write defaultScope: All into one, or name it in parentRefs")
+	if len(rt.bindings) == 0 && rt.missing == nil {
+		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent, "no default Gateway admits the route; write defaultScope: All into one, or name it in parentRefs")
 	}
 }
 
@@ -116,41 +116,41 @@ func refToGateway(key snapshot.Key) gatewayv1.ParentReference {
 
 // ParentKey names the parent that a route in a namespace refers to.
 func ParentKey(namespace string, ref gatewayv1.ParentReference) claim.Key {
-	return keyOf(string(value(ref.Kind, KindGateway)), named(namespace, ref.Namespace, ref.Name))
+	return keyOf(string(valueOr(ref.Kind, KindGateway)), refKey(namespace, ref.Namespace, ref.Name))
 }
 
 // parentOf resolves a parentRef. It returns nil if headgate does not serve that parent. A parent that does not exist is recorded in
 // the route.
-func (r *reader) parentOf(t *route, field string, ref gatewayv1.ParentReference) *parent {
-	key := ParentKey(t.meta.Namespace, ref)
-	if value(ref.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || key.Kind != KindGateway && key.Kind != KindListenerSet {
+func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference) *parent {
+	key := ParentKey(rt.meta.Namespace, ref)
+	if valueOr(ref.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || key.Kind != KindGateway && key.Kind != KindListenerSet {
 		return nil
 	}
-	t.lookup.dependOn(key.Kind, key.Key)
+	rt.lookup.dependOn(key.Kind, key.Key)
 	exists := key.Kind == KindGateway && find(r.last.Gateways, key.Key) != nil || key.Kind == KindListenerSet && find(r.last.ListenerSets, key.Key) != nil
-	if !exists && t.missing == nil {
-		t.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent, fmt.Sprintf("there is no %s; create it, or correct name and namespace", key))
+	if !exists && rt.missing == nil {
+		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent, fmt.Sprintf("there is no %s; create it, or correct name and namespace", key))
 	}
 	return r.parents[key]
 }
 
-// match returns the listeners of a parent that accept the route. If there are none, the fault describes the check at which
+// matchListeners returns the listeners of a parent that accept the route. If there are none, the fault describes the check at which
 // the best candidate failed. The checks are, in order: section and port, route kind, namespace, and host name.
-func (t *route) match(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
+func (t *route) matchListeners(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
 	var offered []attachment
-	var selected, ofKind, admitted bool
+	var sectionMatched, kindAllowed, namespaceAllowed bool
 	for _, l := range p.listeners {
-		if value(b.ref.SectionName, l.spec.Name) != l.spec.Name || value(b.ref.Port, l.spec.Port) != l.spec.Port {
+		if valueOr(b.ref.SectionName, l.spec.Name) != l.spec.Name || valueOr(b.ref.Port, l.spec.Port) != l.spec.Port {
 			continue
 		}
-		if selected = true; !slices.Contains(l.kinds, t.kind) {
+		if sectionMatched = true; !slices.Contains(l.kinds, t.kind) {
 			continue
 		}
-		if ofKind = true; !t.lookup.admits(l.namespaces, t.meta) {
+		if kindAllowed = true; !t.lookup.admits(l.namespaces, t.meta) {
 			continue
 		}
-		admitted = true
-		if hosts := intersect(l.host, names); len(hosts) > 0 {
+		namespaceAllowed = true
+		if hosts := intersectHostnames(l.host, names); len(hosts) > 0 {
 			offered = append(offered, attachment{listener: l, hosts: hosts})
 		}
 		if countHosts(offered) > maxTLSRouteHosts { // already over the limit of every route kind, so the caller will reject it
@@ -163,11 +163,11 @@ func (t *route) match(b *binding, p *parent, names []model.HostName) ([]attachme
 	switch {
 	case len(offered) > 0:
 		return offered, nil
-	case admitted:
+	case namespaceAllowed:
 		return fail(gatewayv1.RouteReasonNoMatchingListenerHostname, " has no listener for any of spec.hostnames; write a name that the hostname of a listener covers")
-	case ofKind:
+	case kindAllowed:
 		return fail(gatewayv1.RouteReasonNotAllowedByListeners, " does not admit routes of namespace %s; have it added to allowedRoutes.namespaces of the listener", t.meta.Namespace)
-	case selected:
+	case sectionMatched:
 		return fail(gatewayv1.RouteReasonNotAllowedByListeners, " does not admit the kind %s there; name a listener that has it in supportedKinds", t.kind)
 	case len(p.listeners) == 0:
 		return fail(gatewayv1.RouteReasonNoMatchingParent, " is not accepted; see its status")
@@ -191,16 +191,16 @@ func readHostnames(written []gatewayv1.Hostname) ([]model.HostName, *fault) {
 	return slices.Compact(names), nil
 }
 
-// intersect returns the names that a listener and a route both serve.
-func intersect(listener model.HostName, names []model.HostName) []model.HostName {
+// intersectHostnames returns the names that a listener and a route both serve.
+func intersectHostnames(listener model.HostName, names []model.HostName) []model.HostName {
 	if len(names) == 0 {
 		return []model.HostName{listener}
 	}
 	var both []model.HostName
 	for _, name := range names {
-		if includes(listener, name) {
+		if hostnameCovers(listener, name) {
 			both = append(both, name)
-		} else if includes(name, listener) {
+		} else if hostnameCovers(name, listener) {
 			both = append(both, listener)
 		}
 	}
@@ -208,8 +208,8 @@ func intersect(listener model.HostName, names []model.HostName) []model.HostName
 	return slices.Compact(both)
 }
 
-// includes reports whether wide matches every host that narrow matches. A wildcard matches one or more labels,
+// hostnameCovers reports whether wide matches every host that narrow matches. A wildcard matches one or more labels,
 // so "*.test" covers "a.b.test".
-func includes(wide, narrow model.HostName) bool {
+func hostnameCovers(wide, narrow model.HostName) bool {
 	return wide == model.AnyHost || wide == narrow || wide.Wildcard() && strings.HasSuffix(string(narrow), string(wide[1:]))
 }

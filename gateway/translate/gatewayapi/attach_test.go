@@ -14,10 +14,10 @@ import (
 //   - "hosts = a.example@web" lists the served host names with their listeners, and "upstreams = a/app/80" the backends in use.
 //
 // In this test, the last two parents are not served by headgate, so they get no status entry.
-func TestEachParentHasItsOwnVerdict(t *testing.T) {
+func TestEachParentRefGetsItsOwnStatus(t *testing.T) {
 	s := newScene(t)
-	s.edge("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, {name: exact, port: 81, protocol: HTTP, hostname: a.blog.example}, "+
-		"{name: other, port: 80, protocol: HTTP, hostname: other.example}, {name: tcp, port: 25, protocol: TCP}", anySet)
+	s.putGateway("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, {name: exact, port: 81, protocol: HTTP, hostname: a.blog.example}, "+
+		"{name: other, port: 80, protocol: HTTP, hostname: other.example}, {name: tcp, port: 25, protocol: TCP}", allowAllListenerSets)
 	s.Spec("ListenerSet a/team", "parentRef: {name: edge}", "listeners: ["+webListener+"]")
 	s.Spec("HTTPRoute a/shop", toApp, "hostnames: [a.b.shop.example, shop.example, '*.blog.example']",
 		`parentRefs: [{name: edge}, {name: edge, port: 81},
@@ -33,7 +33,7 @@ func TestEachParentHasItsOwnVerdict(t *testing.T) {
 
 func TestRoutesOfEveryKindAttach(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener + ", {name: tcp, port: 25, protocol: TCP}, {name: udp, port: 25, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+	s.putGateway(webListener + ", {name: tcp, port: 25, protocol: TCP}, {name: udp, port: 25, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
 	for _, name := range []string{"GRPCRoute a/grpc", "TCPRoute a/tcp", "TCPRoute a/second", "UDPRoute a/udp", "TLSRoute a/tls"} {
 		s.Spec(name, toEdge, toApp)
 	}
@@ -41,19 +41,19 @@ func TestRoutesOfEveryKindAttach(t *testing.T) {
 }
 
 // An invalid route keeps serving its last valid rules. Revoking its ReferenceGrant or its access to the listener must still take effect.
-func TestWhatIsWithdrawnEndsEvenWhileTheRouteIsBroken(t *testing.T) {
+func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 	s := newScene(t)
-	s.edge("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchExpressions: [{key: banned, operator: DoesNotExist}]}}}}")
+	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchExpressions: [{key: banned, operator: DoesNotExist}]}}}}")
 	const rule = "{backendRefs: [{name: app, namespace: a, port: 80}]}"
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+"]")
 	s.expect("shop = !Accepted:NotAllowedByListeners !ResolvedRefs:RefNotPermitted") // the labels of b are not known
 	s.Apply("Namespace b", "")
 	// These ReferenceGrants have the wrong route kind, the wrong Service name and the wrong namespace.
-	s.grant("a/kind", "GRPCRoute", "b", "kind: Service")
-	s.grant("a/name", "HTTPRoute", "b", "kind: Service, name: other")
-	s.grant("b/place", "HTTPRoute", "b", "kind: Service")
+	s.putReferenceGrant("a/kind", "GRPCRoute", "b", "kind: Service")
+	s.putReferenceGrant("a/name", "HTTPRoute", "b", "kind: Service, name: other")
+	s.putReferenceGrant("b/place", "HTTPRoute", "b", "kind: Service")
 	s.expect("shop = !ResolvedRefs:RefNotPermitted", "upstreams =")
-	s.grant("a/right", "HTTPRoute", "b", "kind: Service, name: app")
+	s.putReferenceGrant("a/right", "HTTPRoute", "b", "kind: Service, name: app")
 	s.expect("shop = ok", "upstreams = a/app/80")
 
 	const broken = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
@@ -70,7 +70,7 @@ func TestWhatIsWithdrawnEndsEvenWhileTheRouteIsBroken(t *testing.T) {
 func TestManifestsNeedNoNamespaceObject(t *testing.T) {
 	s := newScene(t)
 	s.Origin = "site.yaml:1"
-	s.edge("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {kubernetes.io/metadata.name: b}}}}}")
+	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {kubernetes.io/metadata.name: b}}}}}")
 	s.Spec("HTTPRoute b/shop", toEdge, toApp)
 	s.expect("shop = ok")
 	s.Snapshot = new(*s.Snapshot)
@@ -80,7 +80,7 @@ func TestManifestsNeedNoNamespaceObject(t *testing.T) {
 
 func TestHTTPAndGRPCRoutesShareAHostName(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.Spec("HTTPRoute a/first", toEdge, toApp, "hostnames: [a.example]")
 	s.Spec("GRPCRoute a/second", toEdge, toApp, "hostnames: [a.example, b.example]")
 	s.Spec("HTTPRoute a/third", toEdge, toApp, "hostnames: [b.example]")
@@ -89,19 +89,19 @@ func TestHTTPAndGRPCRoutesShareAHostName(t *testing.T) {
 
 func TestDefaultGateways(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener, "defaultScope: All")
+	s.putGateway(webListener, "defaultScope: All")
 	s.Spec("HTTPRoute a/willing", "useDefaultGateways: All", toApp)
 	s.Spec("HTTPRoute a/both", "useDefaultGateways: All", toEdge, toApp)
 	s.Spec("HTTPRoute b/outside", "useDefaultGateways: All", toApp)
 	s.Spec("HTTPRoute a/silent", toApp)
 	s.expect("edge = DefaultGateway:DefaultGateway", "willing = ok", "both = ok", "outside =", "silent =")
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.expect("edge = ok", "willing =", "edge.web = 1 ok")
 }
 
 func TestAncestorsOfAPolicyFollowTheRoutes(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: app}]", "validation: {hostname: app.example, wellKnownCACertificates: System}")
 	s.Spec("HTTPRoute a/shop", toEdge, toApp)
 	s.expect("tls = edge ok")
@@ -121,7 +121,7 @@ func numbered(n int, format string) string {
 // The limits are 1,024 listener and host name pairs and 16,384 paths per route, and 2,048 ListenerSet listeners per namespace.
 func TestFanOutIsBounded(t *testing.T) {
 	s := newScene(t)
-	s.edge(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), anySet)
+	s.putGateway(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), allowAllListenerSets)
 	s.Spec("HTTPRoute a/hosts", toEdge, toApp, "hostnames: ["+numbered(17, "h%d.example")+"]")
 	s.Spec("HTTPRoute a/paths", toEdge, "hostnames: ["+numbered(16, "h%d.example")+"]", "rules: [{matches: ["+numbered(17, "{path: {value: /%d}}")+"]}]")
 	s.expect("hosts problems = spec.parentRefs[0]", "paths = !Accepted:UnsupportedValue", "edge.l1 = 0 ok")

@@ -35,8 +35,8 @@ func (l *lookup) aliasTarget(alias *snapshot.Service) *snapshot.Service {
 		return nil
 	}
 	name := alias.ExternalHost()
-	key, meant := snapshot.ServiceMeantBy(name, l.resolution(name))
-	if !meant {
+	key, isService := snapshot.ServiceForDNSName(name, l.resolution(name))
+	if !isService {
 		return nil
 	}
 	return l.service(key)

@@ -18,30 +18,30 @@ const (
 	maxClientChainBytes = 64 << 10
 )
 
-// policyBundle is a resolved entry of a BackendTLSPolicy's caCertificateRefs. configMap and secret are both nil if the object is missing.
-type policyBundle struct {
-	ref       gatewayv1.LocalObjectReference
-	key       snapshot.Key
-	configMap *snapshot.ConfigMap
-	secret    *snapshot.Secret
-	otherKind bool
+// caBundle is a resolved entry of a BackendTLSPolicy's caCertificateRefs. configMap and secret are both nil if the object is missing.
+type caBundle struct {
+	ref             gatewayv1.LocalObjectReference
+	key             snapshot.Key
+	configMap       *snapshot.ConfigMap
+	secret          *snapshot.Secret
+	unsupportedKind bool
 }
 
-func (l *lookup) policyBundle(namespace string, ref gatewayv1.LocalObjectReference) policyBundle {
-	b := policyBundle{ref: ref, key: snapshot.Key{Namespace: namespace, Name: safeName(ref.Name)}}
+func (l *lookup) resolveCABundle(namespace string, ref gatewayv1.LocalObjectReference) caBundle {
+	b := caBundle{ref: ref, key: snapshot.Key{Namespace: namespace, Name: safeName(ref.Name)}}
 	switch {
 	case ref.Group == "" && ref.Kind == kindConfigMap:
 		b.configMap = l.configMap(b.key)
 	case ref.Group == "" && ref.Kind == kindSecret:
 		b.secret = l.secret(b.key)
 	default:
-		b.otherKind = true
+		b.unsupportedKind = true
 	}
 	return b
 }
 
-// authorities returns the bundle's CA certificates, re-encoded as PEM, or a message that says why they cannot be used.
-func (b policyBundle) authorities(room int) (all []byte, why string) {
+// caCertificates returns the bundle's CA certificates, re-encoded as PEM, or a message that says why they cannot be used.
+func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string) {
 	var text []byte
 	switch {
 	case b.secret != nil:
@@ -53,43 +53,43 @@ func (b policyBundle) authorities(room int) (all []byte, why string) {
 	default:
 		text = []byte(b.configMap.Data["ca.crt"])
 	}
-	if len(text) > room || len(text) == 0 && b.configMap != nil && b.configMap.TooLarge {
+	if len(text) > maxBytes || len(text) == 0 && b.configMap != nil && b.configMap.TooLarge {
 		return nil, fmt.Sprintf("it is too large; write at most %d KiB into all bundles of a policy", maxPolicyCABytes>>10)
 	}
-	all, err := pki.LenientAuthorities(text)
+	certificates, err := pki.ParseLenientCABundle(text)
 	if err != nil {
 		return nil, err.Error()
 	}
-	return all, ""
+	return certificates, ""
 }
 
 // joinBundles concatenates the CA certificates of all usable bundles. It also returns the error of the first unusable bundle.
-func joinBundles(bundles []policyBundle) (all []byte, first *fault) {
+func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 	for i, b := range bundles {
 		field := fmt.Sprintf("spec.validation.caCertificateRefs[%d]", i)
-		switch some, why := b.authorities(maxPolicyCABytes - len(all)); {
-		case b.otherKind:
-			first = cmp.Or(first, newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKind(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
+		switch certificates, why := b.caCertificates(maxPolicyCABytes - len(joined)); {
+		case b.unsupportedKind:
+			firstFault = cmp.Or(firstFault, newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKind(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
 		case why != "":
 			message := fmt.Sprintf("%s %s cannot be used: %s", b.ref.Kind, b.key, why)
 			f := newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidCACertificateRef, message)
 			if b.secret == nil && b.configMap == nil {
 				f = f.waitsFor(string(b.ref.Kind), b.key)
 			}
-			first = cmp.Or(first, f)
+			firstFault = cmp.Or(firstFault, f)
 		default:
-			all = append(all, some...)
+			joined = append(joined, certificates...)
 		}
 	}
-	return all, first
+	return joined, firstFault
 }
 
 // withClientCertificate returns a copy of the TLS settings with the Secret's client certificate and key, or nil if the Secret is unusable.
-func withClientCertificate(t model.BackendTLS, secret *snapshot.Secret) *model.BackendTLS {
+func withClientCertificate(settings model.BackendTLS, secret *snapshot.Secret) *model.BackendTLS {
 	pair, err := pki.ParseLenientPair(secret.Data)
 	if err != nil || len(secret.Data["tls.crt"]) > maxClientChainBytes {
 		return nil
 	}
-	t.Certificate, t.Key = pki.CertificatesPEM(pair.Chain), pki.KeyPEM(pair.Key)
-	return model.NewBackendTLS(t)
+	settings.Certificate, settings.Key = pki.CertificatesPEM(pair.Chain), pki.KeyPEM(pair.Key)
+	return model.NewBackendTLS(settings)
 }

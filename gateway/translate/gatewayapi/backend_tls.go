@@ -25,9 +25,9 @@ const (
 
 var absoluteURI = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$`)
 
-// readPolicy is a parsed BackendTLSPolicy together with its CA bundles. It is cached and shared by all routes, because parsing is slow.
-type readPolicy struct {
-	bundles []policyBundle
+// parsedTLSPolicy is a parsed BackendTLSPolicy together with its CA bundles. It is cached and shared by all routes, because parsing is slow.
+type parsedTLSPolicy struct {
+	bundles []caBundle
 	// If refused is set, the condition Accepted is false and the backends get no requests. If unresolved is set, ResolvedRefs is false.
 	refused, unresolved *fault
 	tls                 *model.BackendTLS
@@ -46,13 +46,13 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	policy := ctx.policyBehindAliases(service, port)
 	if policy == nil {
-		if foreign := ctx.foreignPolicy(service, port.Name); foreign != nil {
+		if foreign := ctx.crossNamespacePolicy(service, port.Name); foreign != nil {
 			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", foreign.Key)
 		}
 		return nil, ""
 	}
-	read := ctx.readPolicy(policy)
-	if read.refused != nil {
+	parsed := ctx.parseTLSPolicy(policy)
+	if parsed.refused != nil {
 		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
 	}
 	key, invalid := ctx.clientCertificate(ctx.gateway)
@@ -60,88 +60,88 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 		return nil, invalid
 	}
 	if key.Name == "" {
-		return read.tls, ""
+		return parsed.tls, ""
 	}
-	if secret := ctx.secret(key); read.clients[key].secret != secret {
-		read.clients[key] = policyClient{secret, withClientCertificate(*read.tls, secret)}
+	if secret := ctx.secret(key); parsed.clients[key].secret != secret {
+		parsed.clients[key] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
 	}
-	if read.clients[key].tls == nil {
+	if parsed.clients[key].tls == nil {
 		invalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB", ctx.gateway.Key, maxClientChainBytes>>10)
 	}
-	return read.clients[key].tls, invalid
+	return parsed.clients[key].tls, invalid
 }
 
 // oldestPolicy returns the policy that applies to a named port of a Service, or to the whole Service if section is "".
 // If several policies have that target, the oldest wins.
 func (l *lookup) oldestPolicy(service snapshot.Key, section string) *snapshot.BackendTLSPolicy {
-	for _, p := range l.policies(service) {
-		if !isForeign(p) && targets(p, service, section) {
+	for _, p := range l.backendTLSPolicies(service) {
+		if !isCrossNamespace(p) && targetsService(p, service, section) {
 			return p
 		}
 	}
 	return nil
 }
 
-func targets(p *snapshot.BackendTLSPolicy, service snapshot.Key, section string) bool {
+func targetsService(p *snapshot.BackendTLSPolicy, service snapshot.Key, section string) bool {
 	return slices.ContainsFunc(p.Spec.TargetRefs, func(ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) bool {
-		return ref.Group == "" && ref.Kind == kindService && string(ref.Name) == service.Name && string(value(ref.SectionName, "")) == section
+		return ref.Group == "" && ref.Kind == kindService && string(ref.Name) == service.Name && string(valueOr(ref.SectionName, "")) == section
 	})
 }
 
-// readPolicy parses a BackendTLSPolicy. It returns the cached result if neither the policy nor its CA bundles have changed.
-func (l *lookup) readPolicy(p *snapshot.BackendTLSPolicy) *readPolicy {
-	v := &p.Spec.Validation
-	var bundles []policyBundle
-	for _, ref := range v.CACertificateRefs[:min(len(v.CACertificateRefs), maxPolicyCAs)] {
-		bundles = append(bundles, l.policyBundle(p.Namespace, ref))
+// parseTLSPolicy parses a BackendTLSPolicy. It returns the cached result if neither the policy nor its CA bundles have changed.
+func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
+	validation := &p.Spec.Validation
+	var bundles []caBundle
+	for _, ref := range validation.CACertificateRefs[:min(len(validation.CACertificateRefs), maxPolicyCAs)] {
+		bundles = append(bundles, l.resolveCABundle(p.Namespace, ref))
 	}
-	if known := l.index.readPolicies[p]; known != nil && slices.Equal(known.bundles, bundles) {
-		return known
+	if cached := l.index.parsedTLSPolicies[p]; cached != nil && slices.Equal(cached.bundles, bundles) {
+		return cached
 	}
-	read := &readPolicy{bundles: bundles, clients: map[snapshot.Key]policyClient{}}
+	parsed := &parsedTLSPolicy{bundles: bundles, clients: map[snapshot.Key]policyClient{}}
 	var tls model.BackendTLS
-	tls, read.refused = readValidation(v)
+	tls, parsed.refused = readValidation(validation)
 	// Fail closed on unknown fields, because they might ask for stricter verification.
-	if why := unknownGuard(&p.Meta, guardsBackendTLS, ""); why != "" {
-		read.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
+	if why := checkUnknownAccessFields(&p.Meta, backendTLSFields, ""); why != "" {
+		parsed.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
 	}
 	if p.Unreadable {
-		read.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, "the manifest cannot be read; correct it; until then the backends get no requests")
+		parsed.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, "the manifest cannot be read; correct it; until then the backends get no requests")
 	}
-	tls.CA, read.unresolved = joinBundles(bundles)
-	if read.refused == nil && !tls.SystemCA && len(tls.CA) == 0 {
-		read.refused = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,
+	tls.CA, parsed.unresolved = joinBundles(bundles)
+	if parsed.refused == nil && !tls.SystemCA && len(tls.CA) == 0 {
+		parsed.refused = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,
 			"none of them can be used; until one can, the backends get no requests")
 	}
-	read.refused, read.unresolved = asWritten(p, read.refused), asWritten(p, read.unresolved)
-	read.tls = model.NewBackendTLS(tls)
-	l.index.readPolicies[p] = read
-	return read
+	parsed.refused, parsed.unresolved = withOriginalFieldNames(p, parsed.refused), withOriginalFieldNames(p, parsed.unresolved)
+	parsed.tls = model.NewBackendTLS(tls)
+	l.index.parsedTLSPolicies[p] = parsed
+	return parsed
 }
 
 // readValidation converts spec.validation to TLS settings, except for the CA certificates.
-func readValidation(v *gatewayv1.BackendTLSPolicyValidation) (model.BackendTLS, *fault) {
+func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.BackendTLS, *fault) {
 	refuse := func(field, message string) (model.BackendTLS, *fault) {
 		return model.BackendTLS{}, newFault("spec.validation."+field, gatewayv1.PolicyReasonInvalid, message+"; until then the backends get no requests")
 	}
-	name, ok := certifiedName(string(v.Hostname))
-	known := value(v.WellKnownCACertificates, "")
+	name, ok := parseCertificateName(string(validation.Hostname))
+	wellKnownCAs := valueOr(validation.WellKnownCACertificates, "")
 	switch {
 	case !ok || strings.HasPrefix(name, "*"):
-		return refuse("hostname", problem.Quote(string(v.Hostname))+" is not a host name; write a DNS name without a wildcard")
-	case known != "" && known != gatewayv1.WellKnownCACertificatesSystem:
-		return refuse("wellKnownCACertificates", problem.Quote(string(known))+" is not supported; write System")
-	case (known == "") == (len(v.CACertificateRefs) == 0) || len(v.CACertificateRefs) > maxPolicyCAs:
+		return refuse("hostname", problem.Quote(string(validation.Hostname))+" is not a host name; write a DNS name without a wildcard")
+	case wellKnownCAs != "" && wellKnownCAs != gatewayv1.WellKnownCACertificatesSystem:
+		return refuse("wellKnownCACertificates", problem.Quote(string(wellKnownCAs))+" is not supported; write System")
+	case (wellKnownCAs == "") == (len(validation.CACertificateRefs) == 0) || len(validation.CACertificateRefs) > maxPolicyCAs:
 		return refuse("caCertificateRefs", fmt.Sprintf("write either 1 to %d of them, or wellKnownCACertificates", maxPolicyCAs))
-	case len(v.SubjectAltNames) > maxPolicyNames:
+	case len(validation.SubjectAltNames) > maxPolicyNames:
 		return refuse("subjectAltNames", fmt.Sprintf("there are too many; write at most %d", maxPolicyNames))
 	}
-	tls := model.BackendTLS{ServerName: model.HostName(name), SystemCA: known != ""}
-	if len(v.SubjectAltNames) == 0 {
+	tls := model.BackendTLS{ServerName: model.HostName(name), SystemCA: wellKnownCAs != ""}
+	if len(validation.SubjectAltNames) == 0 {
 		tls.DNSNames = []string{name}
 	}
-	for i, san := range v.SubjectAltNames {
-		switch name, ok := certifiedName(string(san.Hostname)); {
+	for i, san := range validation.SubjectAltNames {
+		switch name, ok := parseCertificateName(string(san.Hostname)); {
 		case san.Type == gatewayv1.HostnameSubjectAltNameType && ok:
 			tls.DNSNames = append(tls.DNSNames, name)
 		case san.Type == gatewayv1.URISubjectAltNameType && len(san.URI) <= maxURIBytes && absoluteURI.MatchString(string(san.URI)):
@@ -153,8 +153,8 @@ func readValidation(v *gatewayv1.BackendTLSPolicyValidation) (model.BackendTLS, 
 	return tls, nil
 }
 
-// certifiedName normalizes a DNS name for certificate verification. It returns false for an empty or invalid name, and for an IP address.
-func certifiedName(text string) (string, bool) {
+// parseCertificateName normalizes a DNS name for certificate verification. It returns false for an empty or invalid name, and for an IP address.
+func parseCertificateName(text string) (string, bool) {
 	name, err := model.ParseHostName(text)
 	_, notAddress := netip.ParseAddr(text)
 	return string(name), err == nil && name != "" && notAddress != nil
@@ -163,41 +163,41 @@ func certifiedName(text string) (string, bool) {
 // policyConditions returns the status conditions and the problems of a policy. The policy is accepted if it applies to at least one
 // of its targets. Each other target is reported as a problem.
 func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Condition, []problem.Problem) {
-	read := l.readPolicy(p)
+	parsed := l.parseTLSPolicy(p)
 	c := newClaim(KindBackendTLSPolicy, &p.Meta)
-	var missed []*fault
+	var targetFaults []*fault
 	for i, ref := range p.Spec.TargetRefs {
-		if f := l.missedTarget(p, fmt.Sprintf("spec.targetRefs[%d]", i), ref); f != nil {
-			missed = append(missed, asWritten(p, f))
+		if f := l.checkPolicyTarget(p, fmt.Sprintf("spec.targetRefs[%d]", i), ref); f != nil {
+			targetFaults = append(targetFaults, withOriginalFieldNames(p, f))
 		}
 	}
-	refused := read.refused
-	if len(missed) > 0 && len(missed) == len(p.Spec.TargetRefs) {
-		refused = missed[0]
+	refused := parsed.refused
+	if len(targetFaults) > 0 && len(targetFaults) == len(p.Spec.TargetRefs) {
+		refused = targetFaults[0]
 	} else {
 		addProblems(c, refused)
 	}
-	addProblems(c, append(missed, read.unresolved)...)
+	addProblems(c, append(targetFaults, parsed.unresolved)...)
 	if len(p.Spec.Options) > 0 {
 		c.Problems = append(c.Problems, c.Warning("spec.options", problem.DoubtfulInput, "headgate has no options and ignores these; remove them"))
 	}
 	return []metav1.Condition{
-		holdsUnless(&p.Meta, gatewayv1.PolicyConditionAccepted, refused),
-		holdsUnless(&p.Meta, gatewayv1.BackendTLSPolicyConditionResolvedRefs, read.unresolved),
+		conditionTrueUnless(&p.Meta, gatewayv1.PolicyConditionAccepted, refused),
+		conditionTrueUnless(&p.Meta, gatewayv1.BackendTLSPolicyConditionResolvedRefs, parsed.unresolved),
 	}, c.Problems
 }
 
-// missedTarget returns the reason why the policy does not apply to a target, or nil if it applies.
-func (l *lookup) missedTarget(p *snapshot.BackendTLSPolicy, field string, ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) *fault {
+// checkPolicyTarget returns the reason why the policy does not apply to a target, or nil if it applies.
+func (l *lookup) checkPolicyTarget(p *snapshot.BackendTLSPolicy, field string, ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) *fault {
 	if ref.Group != "" || ref.Kind != kindService {
 		return newFault(field, gatewayv1.PolicyReasonInvalid, wrongKind(ref.Group, ref.Kind, kindService))
 	}
-	if isForeign(p) {
+	if isCrossNamespace(p) {
 		return newFault(field+".namespace", gatewayv1.PolicyReasonInvalid, "a Service of another namespace is not supported; create the policy "+
 			"in the namespace of the Service; until it has one, the routes and Gateways of this namespace send nothing to it")
 	}
 	key := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)}
-	section := string(value(ref.SectionName, ""))
+	section := string(valueOr(ref.SectionName, ""))
 	service := l.service(key)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)

@@ -6,9 +6,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// asWritten translates the field names in an error to the v1alpha2 names, if the BackendTLSPolicy was written in that version.
+// withOriginalFieldNames translates the field names in an error to the v1alpha2 names, if the BackendTLSPolicy was written in that version.
 // For example, "spec.validation" becomes "spec.tls". The user then sees the names that are in the manifest.
-func asWritten(p *snapshot.BackendTLSPolicy, f *fault) *fault {
+func withOriginalFieldNames(p *snapshot.BackendTLSPolicy, f *fault) *fault {
 	if f == nil || !p.V1alpha2 {
 		return f
 	}
@@ -20,18 +20,18 @@ func asWritten(p *snapshot.BackendTLSPolicy, f *fault) *fault {
 	return &renamed
 }
 
-// isForeign reports whether a policy targets a Service in another namespace. That is only possible in v1alpha2 and in unreadable
+// isCrossNamespace reports whether a policy targets a Service in another namespace. That is only possible in v1alpha2 and in unreadable
 // manifests.
-func isForeign(p *snapshot.BackendTLSPolicy) bool {
+func isCrossNamespace(p *snapshot.BackendTLSPolicy) bool {
 	return p.TargetNamespace != "" && p.TargetNamespace != p.Namespace
 }
 
-// foreignPolicy returns a policy that targets the Service port from the namespace of the route or of the Gateway, or nil.
+// crossNamespacePolicy returns a policy that targets the Service port from the namespace of the route or of the Gateway, or nil.
 // Cross-namespace policies are not supported. But the author expects TLS, so the caller must not send plain text.
 // Policies in any third namespace are ignored, so that they cannot break other tenants' traffic.
-func (c *routeContext) foreignPolicy(service snapshot.Key, port string) *snapshot.BackendTLSPolicy {
-	for _, p := range c.policies(service) {
-		if !isForeign(p) || !targets(p, service, port) && !targets(p, service, "") {
+func (c *routeContext) crossNamespacePolicy(service snapshot.Key, port string) *snapshot.BackendTLSPolicy {
+	for _, p := range c.backendTLSPolicies(service) {
+		if !isCrossNamespace(p) || !targetsService(p, service, port) && !targetsService(p, service, "") {
 			continue
 		}
 		// Record that the result depends on the Gateway's namespace, so it cannot be reused for every Gateway.

@@ -16,56 +16,56 @@ import (
 
 // Two values for spec.validation of a BackendTLSPolicy.
 const (
-	bySystem = "hostname: app.example, wellKnownCACertificates: System"
-	byBundle = "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: ca}]"
+	systemCAValidation = "hostname: app.example, wellKnownCACertificates: System"
+	bundleCAValidation = "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: ca}]"
 )
 
-// policyOfApp creates a BackendTLSPolicy for the Service a/app. section is "" or, for example, "sectionName: tcp".
-func (s scene) policyOfApp(name, section, validation string) {
+// putTLSPolicy creates a BackendTLSPolicy for the Service a/app. section is "" or, for example, "sectionName: tcp".
+func (s scene) putTLSPolicy(name, section, validation string) {
 	s.Spec("BackendTLSPolicy a/"+name, "targetRefs: [{kind: Service, name: app, "+section+"}]", "validation: {"+validation+"}")
 }
 
-// ruleToApp creates the route a/route with one rule that leads to a/app and has the extra fields.
-func (s scene) ruleToApp(kind, fields string) {
+// putRouteToApp creates the route a/route with one rule that leads to a/app and has the extra fields.
+func (s scene) putRouteToApp(kind, fields string) {
 	s.Spec(kind+" a/route", toEdge, "rules: [{backendRefs: [{name: app, port: 80}], "+fields+"}]")
 }
 
-func (s scene) putBundle() {
-	s.Put("ConfigMap a/ca", &snapshot.ConfigMap{Data: map[string]string{"ca.crt": string(aCertificate().Data["tls.crt"])}})
+func (s scene) putCABundle() {
+	s.Put("ConfigMap a/ca", &snapshot.ConfigMap{Data: map[string]string{"ca.crt": string(wildcardCertificate().Data["tls.crt"])}})
 }
 
 // In expected strings, "policy = edge !Accepted:Invalid" means that the policy's condition Accepted is False with the reason Invalid
 // for the Gateway edge. "upstreams =" means that no backend receives requests.
 func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
-	s.ruleToApp("HTTPRoute", "")
+	s.putGateway(webListener)
+	s.putRouteToApp("HTTPRoute", "")
 	const noCA, invalid = "!Accepted:NoValidCACertificate !ResolvedRefs:", "!Accepted:Invalid"
 	// Each case is {spec.validation, expected conditions}.
 	for _, c := range [][2]string{
 		{"hostname: app.example", invalid},
 		{"hostname: 10.0.0.1, wellKnownCACertificates: System", invalid},
 		{"hostname: app.example, wellKnownCACertificates: example.com/ours", invalid},
-		{bySystem + `, subjectAltNames: [{type: URI, uri: "spiffe://a DNS:b"}]`, invalid},
+		{systemCAValidation + `, subjectAltNames: [{type: URI, uri: "spiffe://a DNS:b"}]`, invalid},
 		{"hostname: app.example, caCertificateRefs: [{kind: Bundle, name: ca}]", noCA + "InvalidKind"},
 		{"hostname: app.example, caCertificateRefs: [{kind: Secret, name: cert}]", noCA + "InvalidCACertificateRef"},
-		{byBundle, noCA + "InvalidCACertificateRef"},
+		{bundleCAValidation, noCA + "InvalidCACertificateRef"},
 	} {
-		s.policyOfApp("policy", "", c[0])
+		s.putTLSPolicy("policy", "", c[0])
 		s.expect("policy = edge "+c[1], "route = ok", "upstreams =")
 	}
-	s.putBundle()
+	s.putCABundle()
 	s.expect("policy = edge ok", "upstreams = a/app/80")
-	s.Put("Secret a/ca", &snapshot.Secret{Data: map[string][]byte{"ca.crt": aCertificate().Data["tls.crt"]}})
-	s.policyOfApp("policy", "", "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: gone}, {kind: Secret, name: ca}]")
+	s.Put("Secret a/ca", &snapshot.Secret{Data: map[string][]byte{"ca.crt": wildcardCertificate().Data["tls.crt"]}})
+	s.putTLSPolicy("policy", "", "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: gone}, {kind: Secret, name: ca}]")
 	s.expect("policy = edge !ResolvedRefs:InvalidCACertificateRef", "upstreams = a/app/80")
 }
 
 // The policies are added one after another. The oldest policy wins, and a policy for a port wins over a policy for the whole Service.
 func TestPrecedenceOfPolicies(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
-	s.ruleToApp("HTTPRoute", "")
+	s.putGateway(webListener)
+	s.putRouteToApp("HTTPRoute", "")
 	for _, c := range []struct{ name, section, verdict, winner string }{
 		{"p1", "", "ok", "p1"},
 		{"p2", "", "!Accepted:Conflicted", "p1"},
@@ -73,9 +73,9 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 		{"p4", "sectionName: tcp", "ok", "p4"},
 		{"p5", "sectionName: tcp", "!Accepted:Conflicted", "p4"},
 	} {
-		s.policyOfApp(c.name, c.section, "wellKnownCACertificates: System, hostname: "+c.name)
+		s.putTLSPolicy(c.name, c.section, "wellKnownCACertificates: System, hostname: "+c.name)
 		s.expect(c.name+" = edge "+c.verdict, "p1 = edge ok")
-		if all := s.Build().Model.Shared; len(all) != 1 || string(all[0].Value.(delivery.TLS).ServerName) != c.winner {
+		if shared := s.Build().Model.Shared; len(shared) != 1 || string(shared[0].Value.(delivery.TLS).ServerName) != c.winner {
 			t.Errorf("with %s, %s has not won", c.name, c.winner)
 		}
 	}
@@ -83,42 +83,42 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 
 func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
-	s.ruleToApp("HTTPRoute", "")
+	s.putGateway(webListener)
+	s.putRouteToApp("HTTPRoute", "")
 	s.Spec("Service b/vault", "ports: [{name: api, port: 443, targetPort: 8443}]")
-	aliasOf := func(name string) {
+	pointAliasAt := func(name string) {
 		s.Spec("Service a/app", "type: ExternalName", "externalName: "+name, "ports: [{port: 80, targetPort: 8443}]")
 	}
-	policyOfVault := func(validation string) {
+	putVaultPolicy := func(validation string) {
 		s.Spec("BackendTLSPolicy b/vault", "targetRefs: [{kind: Service, name: vault, sectionName: api}]", "validation: {"+validation+"}")
 	}
 	expectName := func(when string, want model.HostName) {
 		t.Helper()
-		if all := s.Build().Model.Shared; len(all) != 1 || string(all[0].Value.(delivery.TLS).ServerName) != string(want) {
+		if shared := s.Build().Model.Shared; len(shared) != 1 || string(shared[0].Value.(delivery.TLS).ServerName) != string(want) {
 			t.Errorf("%s: the backend is not verified as %s", when, want)
 		}
 	}
 
-	aliasOf("vault.b.svc")
-	policyOfVault("hostname: vault.example, wellKnownCACertificates: System")
+	pointAliasAt("vault.b.svc")
+	putVaultPolicy("hostname: vault.example, wellKnownCACertificates: System")
 	expectName("only the target has a policy", "vault.example")
-	s.policyOfApp("alias", "", bySystem)
+	s.putTLSPolicy("alias", "", systemCAValidation)
 	expectName("both Services have a policy", "vault.example")
 
-	aliasOf("vault.b")
+	pointAliasAt("vault.b")
 	expectName("the name may be a public one", "app.example")
 	s.Snapshot = new(*s.Snapshot)
 	s.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "vault.b", Err: "no such name", Unknown: true}}
 	expectName("DNS does not know the name", "vault.example")
 
-	policyOfVault("hostname: vault.example")
+	putVaultPolicy("hostname: vault.example")
 	s.expect("upstreams =")
 }
 
 func TestInvalidSettingsOfRules(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
-	for fields, at := range map[string]string{
+	s.putGateway(webListener)
+	for fields, wantField := range map[string]string{
 		"timeouts: {request: 1.5s}":                                       "timeouts.request",
 		"timeouts: {request: 1s, backendRequest: 2s}":                     "timeouts.backendRequest",
 		"retry: {codes: [200]}":                                           "retry.codes[0]",
@@ -127,14 +127,14 @@ func TestInvalidSettingsOfRules(t *testing.T) {
 		"sessionPersistence: {type: Header, sessionName: Content-Length}": "sessionPersistence.sessionName",
 		"sessionPersistence: {cookieConfig: {lifetimeType: Permanent}}":   "sessionPersistence.absoluteTimeout",
 	} {
-		s.ruleToApp("HTTPRoute", fields)
-		s.expect("route = !Accepted:UnsupportedValue", "route problems = spec.rules[0]."+at, "upstreams =")
+		s.putRouteToApp("HTTPRoute", fields)
+		s.expect("route = !Accepted:UnsupportedValue", "route problems = spec.rules[0]."+wantField, "upstreams =")
 	}
 }
 
 // Timeouts, retries, sessions and backend TLS must not need a new profile, because a profile is an nginx location and causes a reload.
 // The redacted configuration dump must contain neither the client's private key nor the session key.
-func TestDeliveryNeedsNoReloadAndShowsNoKey(t *testing.T) {
+func TestBackendSettingsNeedNoReloadAndKeysAreRedacted(t *testing.T) {
 	// Each case is {route kind, appProtocol, extra fields of the rule}.
 	for _, c := range [][3]string{
 		{"HTTPRoute", "http", "timeouts: {request: 2h}, retry: {codes: [418]}"},
@@ -143,14 +143,14 @@ func TestDeliveryNeedsNoReloadAndShowsNoKey(t *testing.T) {
 	} {
 		s := newScene(t)
 		s.Spec("Service a/app", "ports: [{port: 80, appProtocol: "+c[1]+"}]")
-		s.edge(webListener, "tls: {backend: {clientCertificateRef: {name: cert}}}")
-		s.putBundle()
-		standing := s.Build().Model.Profiles
-		s.ruleToApp(c[0], "sessionPersistence: {}, "+c[2])
+		s.putGateway(webListener, "tls: {backend: {clientCertificateRef: {name: cert}}}")
+		s.putCABundle()
+		initialProfiles := s.Build().Model.Profiles
+		s.putRouteToApp(c[0], "sessionPersistence: {}, "+c[2])
 		plain := s.Build().Model
-		s.policyOfApp("policy", "", byBundle)
+		s.putTLSPolicy("policy", "", bundleCAValidation)
 		secured := s.Build().Model
-		if !slices.Equal(plain.Profiles, standing) || !slices.Equal(secured.Profiles, standing) {
+		if !slices.Equal(plain.Profiles, initialProfiles) || !slices.Equal(secured.Profiles, initialProfiles) {
 			t.Errorf("%v needs a new profile", c)
 		}
 		d, tls := deliveryOf(secured, secured.Hosts[0])
@@ -167,7 +167,7 @@ func deliveryOf(m *model.Model, h *model.Host) (delivery.Filter, delivery.TLS) {
 	return d, m.Shared[slices.IndexFunc(m.Shared, func(s *model.Shared) bool { return s.Name == d.TLS })].Value.(delivery.TLS)
 }
 
-func (s scene) policyOfV1alpha2(name, spec string) {
+func (s scene) putV1alpha2Policy(name, spec string) {
 	s.t.Helper()
 	kind, _ := snapshot.KindNamed("BackendTLSPolicy")
 	list := kind.ListAt("v1alpha2")
@@ -184,8 +184,8 @@ func (s scene) policyOfV1alpha2(name, spec string) {
 
 func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
-	s.ruleToApp("HTTPRoute", "")
+	s.putGateway(webListener)
+	s.putRouteToApp("HTTPRoute", "")
 	// Each case is {extra targetRef field, spec.tls, fields with problems, upstreams in use}.
 	for _, c := range [][4]string{
 		{"", "hostname: app.example", "spec.tls.caCertRefs"},
@@ -194,7 +194,7 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 		{"sectionName: typo", "hostname: app.example, wellKnownCACerts: System", "spec.targetRef", "a/app/80"},
 		{"namespace: a", "hostname: app.example, wellKnownCACerts: System", "", "a/app/80"},
 	} {
-		s.policyOfV1alpha2("a/policy", "targetRef: {kind: Service, name: app, "+c[0]+"}, tls: {"+c[1]+"}")
+		s.putV1alpha2Policy("a/policy", "targetRef: {kind: Service, name: app, "+c[0]+"}, tls: {"+c[1]+"}")
 		s.expect("policy problems = "+c[2], "upstreams = "+c[3])
 	}
 }
@@ -204,32 +204,32 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	const toB = "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: foreign.example, wellKnownCACerts: System}"
 	s := newScene(t)
-	s.edge("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}")
-	s.grant("b/all", "HTTPRoute", "c", "kind: Service")
+	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}")
+	s.putReferenceGrant("b/all", "HTTPRoute", "c", "kind: Service")
 	s.Spec("HTTPRoute b/own", toEdge, "hostnames: [b]", toApp)
 	s.Spec("HTTPRoute c/guest", toEdge, "hostnames: [c], rules: [{backendRefs: [{name: app, namespace: b, port: 80}]}]")
-	s.policyOfV1alpha2("c/policy", toB)
+	s.putV1alpha2Policy("c/policy", toB)
 	s.expect("policy = edge !Accepted:Invalid", "policy problems = spec.targetRef.namespace")
-	s.serves("b/ c/!")
+	s.expectServed("b/ c/!")
 	if tls := s.Build().Model.Shared; len(tls) > 0 {
 		t.Errorf("another namespace has chosen the TLS of the Service: %+v", tls)
 	}
-	s.policyOfV1alpha2("a/gateway", toB)
-	s.serves("b/! c/!")
-	s.Spec("BackendTLSPolicy b/local", "targetRefs: [{kind: Service, name: app}]", "validation: {"+bySystem+"}")
+	s.putV1alpha2Policy("a/gateway", toB)
+	s.expectServed("b/! c/!")
+	s.Spec("BackendTLSPolicy b/local", "targetRefs: [{kind: Service, name: app}]", "validation: {"+systemCAValidation+"}")
 	s.expect("local = edge ok")
-	s.serves("b/ c/")
+	s.expectServed("b/ c/")
 }
 
 func TestAPolicyForAnotherNamespaceClosesOneOfTwoGateways(t *testing.T) {
 	const forAll = "{name: web, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}, "
 	for _, namespace := range []string{"a", "c"} {
 		s := newScene(t)
-		s.edge(forAll + "port: 80, hostname: a}")
+		s.putGateway(forAll + "port: 80, hostname: a}")
 		s.Spec("Gateway c/edge", "gatewayClassName: us", "listeners: ["+forAll+"port: 80, hostname: c}]")
 		s.Spec("HTTPRoute b/own", "parentRefs: [{name: edge, namespace: a}, {name: edge, namespace: c}]", toApp)
-		s.serves("a/ c/")
-		s.policyOfV1alpha2(namespace+"/policy", "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: app.example, wellKnownCACerts: System}")
-		s.serves(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1))
+		s.expectServed("a/ c/")
+		s.putV1alpha2Policy(namespace+"/policy", "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: app.example, wellKnownCACerts: System}")
+		s.expectServed(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1))
 	}
 }

@@ -23,7 +23,7 @@ func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 	for i, tls := range []string{"", "", "backend: {clientCertificateRef: {name: cert}}", ""} {
 		s.Spec(fmt.Sprint("Gateway a/g", i), "gatewayClassName: us", fmt.Sprintf("listeners: [{name: l, port: 100%d, protocol: HTTP}], tls: {%s}", i, tls))
 	}
-	s.policyOfApp("policy", "", bySystem)
+	s.putTLSPolicy("policy", "", systemCAValidation)
 	s.Spec("HTTPRoute a/r", "parentRefs: "+listOf(4, "{name: g#}"), "rules: [{backendRefs: [{name: app, port: 80}]}]")
 	m := s.Build().Model
 	hosts := m.Hosts
@@ -39,7 +39,7 @@ func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 
 // These routes are valid by the CRDs, but their lists (parents, listeners, host names, matches, backends, filters) multiply to millions
 // of combinations. Translating them must stay cheap, because it blocks all other updates. Allocated memory measures the work.
-func TestTheWorkForARouteIsNoProductOfItsLists(t *testing.T) {
+func TestHugeRoutesTranslateWithBoundedWork(t *testing.T) {
 	mirrors := listOf(16, "{type: RequestMirror, requestMirror: {backendRef: {name: gone#, port: 80}}}")
 	for kind, c := range map[string]struct{ listeners, spec string }{
 		"TLSRoute": {listOf(64, "{name: l#, port: 10#, protocol: TLS, hostname: '*.example', tls: {mode: Passthrough}}"), toApp + ", hostnames: " + listOf(4096, "h#.example")},

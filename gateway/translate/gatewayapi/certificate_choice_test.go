@@ -11,24 +11,24 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// lasting returns a Secret with a certificate for the names that expires d after composetest.Now.
-func lasting(d time.Duration, names ...string) *snapshot.Secret {
+// certificateValidFor returns a Secret with a certificate for the names that expires d after composetest.Now.
+func certificateValidFor(d time.Duration, names ...string) *snapshot.Secret {
 	return composetest.Certificate(composetest.CertificateSpec{DNSNames: names, NotAfter: composetest.Now().Add(d).Format(time.RFC3339)})
 }
 
-// fromStaging returns a certificate from an ACME staging CA, which clients do not trust.
-func fromStaging(names ...string) *snapshot.Secret {
-	secret := lasting(1000*time.Hour, names...)
+// stagingCertificate returns a certificate from an ACME staging CA, which clients do not trust.
+func stagingCertificate(names ...string) *snapshot.Secret {
+	secret := certificateValidFor(1000*time.Hour, names...)
 	secret.Data[claim.StagingMark] = nil
 	return secret
 }
 
-// presents checks the certificates of the first listener. want lists these parts, separated by "; ":
+// expectCertificates checks the certificates of the first listener. want lists these parts, separated by "; ":
 //   - "closed" if the listener rejects connections;
 //   - each certificate, with the names it is used for, as in "a/cert [*.example]" ("@acme/" marks certificates issued by ACME);
 //   - "placeholder [names]" for the names that get a fallback certificate while they wait for ACME;
 //   - the reason of each problem.
-func (s scene) presents(want string) {
+func (s scene) expectCertificates(want string) {
 	s.t.Helper()
 	r := s.Build()
 	l := r.Model.Gateways.Listeners[0]
@@ -56,13 +56,13 @@ func TestAWaitingListenerHasAPlaceholder(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
 	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: none}]}")
-	s.presents("placeholder [x.example]; CertificateNotIssued")
-	s.Put("Secret @acme/x.example", aCertificate())
-	s.presents("@acme/x.example")
+	s.expectCertificates("placeholder [x.example]; CertificateNotIssued")
+	s.Put("Secret @acme/x.example", wildcardCertificate())
+	s.expectCertificates("@acme/x.example")
 
 	s.edgeWithACME("tls: {certificateRefs: [{name: none}]}")
-	s.routeOfHosts("a/shop", "x.example, y.example")
-	s.presents("@acme/x.example [x.example]; placeholder [y.example]")
+	s.putRouteWithHosts("a/shop", "x.example, y.example")
+	s.expectCertificates("@acme/x.example [x.example]; placeholder [y.example]")
 }
 
 // Unlike an HTTPS listener, a TLS listener stays closed while it waits. Without a certificate, it would act as a passthrough listener,
@@ -70,12 +70,12 @@ func TestAWaitingListenerHasAPlaceholder(t *testing.T) {
 func TestAWaitingTLSListenerIsClosed(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true, Domains: []string{"example"}})
-	s.edge("{name: tls, port: 443, protocol: TLS, hostname: x.example, tls: {mode: Terminate}}")
-	s.presents("closed; CertificateNotIssued")
+	s.putGateway("{name: tls, port: 443, protocol: TLS, hostname: x.example, tls: {mode: Terminate}}")
+	s.expectCertificates("closed; CertificateNotIssued")
 	s.Put("Secret @acme/x.example", &snapshot.Secret{Type: "kubernetes.io/tls"})
-	s.presents("closed")
-	s.Put("Secret @acme/x.example", aCertificate())
-	s.presents("@acme/x.example")
+	s.expectCertificates("closed")
+	s.Put("Secret @acme/x.example", wildcardCertificate())
+	s.expectCertificates("@acme/x.example")
 }
 
 func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
@@ -90,11 +90,11 @@ func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
 		s := newScene(t)
 		s.UseACME(claim.ACME{On: true, Wildcards: []string{"*.example"}})
 		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: none}]}")
-		s.routeOfHosts("a/shop", "x.example")
-		s.Put("Secret @acme/x.example", lasting(time.Hour, "x.example"))
-		s.presents(want[0])
-		s.Put("Secret @acme/*.example", aCertificate())
-		s.presents(want[1])
+		s.putRouteWithHosts("a/shop", "x.example")
+		s.Put("Secret @acme/x.example", certificateValidFor(time.Hour, "x.example"))
+		s.expectCertificates(want[0])
+		s.Put("Secret @acme/*.example", wildcardCertificate())
+		s.expectCertificates(want[1])
 	}
 }
 
@@ -104,47 +104,47 @@ func TestAListenerFallsBackToItsSecret(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
 	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: cert}]}")
-	s.Put("Secret @acme/x.example", lasting(time.Hour, "x.example"))
-	s.presents("@acme/x.example")
-	if s.Later = s.Build().CertificatesChange.Sub(composetest.Now()); s.Later != 55*time.Minute {
-		t.Errorf("the next build is due after %s, want five minutes before the certificate expires", s.Later)
+	s.Put("Secret @acme/x.example", certificateValidFor(time.Hour, "x.example"))
+	s.expectCertificates("@acme/x.example")
+	if s.ClockOffset = s.Build().CertificatesChange.Sub(composetest.Now()); s.ClockOffset != 55*time.Minute {
+		t.Errorf("the next build is due after %s, want five minutes before the certificate expires", s.ClockOffset)
 	}
-	s.presents("a/cert")
-	s.Put("Secret @acme/x.example", fromStaging("x.example"))
-	s.presents("a/cert")
+	s.expectCertificates("a/cert")
+	s.Put("Secret @acme/x.example", stagingCertificate("x.example"))
+	s.expectCertificates("a/cert")
 	s.Put("Secret a/cert", nil)
-	s.presents("@acme/x.example")
+	s.expectCertificates("@acme/x.example")
 }
 
 func TestAListenerWithSeveralSecretsPrefersTheValidOnes(t *testing.T) {
 	s := newScene(t)
-	s.Put("Secret a/old", lasting(time.Hour, "x.example", "other.test"))
-	s.edge("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: old}, {name: cert}]}}")
-	s.presents("a/old [x.example other.test]; a/cert [*.example]")
-	s.Later = 2 * time.Hour
-	s.presents("a/cert [*.example]; a/old [other.test]; CertificateExpired")
+	s.Put("Secret a/old", certificateValidFor(time.Hour, "x.example", "other.test"))
+	s.putGateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: old}, {name: cert}]}}")
+	s.expectCertificates("a/old [x.example other.test]; a/cert [*.example]")
+	s.ClockOffset = 2 * time.Hour
+	s.expectCertificates("a/cert [*.example]; a/old [other.test]; CertificateExpired")
 }
 
 // The listener's domain is no longer among the configured ACME domains. It keeps its certificate, with a warning.
-func TestAListenerThatLeavesTheListsIsWarned(t *testing.T) {
+func TestUnlistedDomainKeepsItsCertificateWithAWarning(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
-	s.Put("Secret @acme/x.example", aCertificate())
-	s.edge("{name: https, port: 443, protocol: HTTPS, hostname: x.example}")
-	s.presents("@acme/x.example; CertificateNotRenewed")
+	s.Put("Secret @acme/x.example", wildcardCertificate())
+	s.putGateway("{name: https, port: 443, protocol: HTTPS, hostname: x.example}")
+	s.expectCertificates("@acme/x.example; CertificateNotRenewed")
 }
 
 func TestAnIngressFallsBackToTheDefaultCertificate(t *testing.T) {
 	s := newScene(t)
 	s.Options.Settings.DefaultCertificate = "b/cert"
-	s.Put("Secret a/own", lasting(time.Hour, "x.example"))
+	s.Put("Secret a/own", certificateValidFor(time.Hour, "x.example"))
 	s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 	s.Spec("Ingress a/shop", "ingressClassName: headgate", "tls: [{hosts: [x.example], secretName: own}]",
 		"rules: [{host: x.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]")
 	if got := s.Build().Model.Hosts[0].Certificate; got != "a/own" {
 		t.Errorf("the host has %q, want its own Secret", got)
 	}
-	s.Later = 2 * time.Hour
+	s.ClockOffset = 2 * time.Hour
 	r := s.Build()
 	problems := string(composetest.Problems(r))
 	if got := r.Model.Hosts[0].Certificate; got != "b/cert" || !strings.Contains(problems, "Secret a/own data[tls.crt]: CertificateExpired") {
@@ -160,37 +160,37 @@ func TestAListenerThatLosesItsAnnotationKeepsItsCertificate(t *testing.T) {
 	} {
 		s := newScene(t)
 		s.UseACME(claim.ACME{On: true, Domains: []string{"example"}})
-		s.edge("{name: https, port: 443, protocol: HTTPS, " + hostname + "tls: {certificateRefs: [{name: none}]}}")
-		s.routeOfHosts("a/shop", "x.example")
-		s.presents("closed; InvalidCertificateRef")
+		s.putGateway("{name: https, port: 443, protocol: HTTPS, " + hostname + "tls: {certificateRefs: [{name: none}]}}")
+		s.putRouteWithHosts("a/shop", "x.example")
+		s.expectCertificates("closed; InvalidCertificateRef")
 
-		s.Put("Secret @acme/x.example", aCertificate())
-		s.presents(want)
+		s.Put("Secret @acme/x.example", wildcardCertificate())
+		s.expectCertificates(want)
 		if orders := s.Build().Orders; len(orders) > 0 {
 			t.Errorf("a listener that references a Secret and has no annotation orders %v", orders)
 		}
 
 		s.Put("Secret @acme/x.example", nil)
-		s.presents("closed; InvalidCertificateRef")
+		s.expectCertificates("closed; InvalidCertificateRef")
 	}
 }
 
 func TestTheCertificateOfAnotherHostDoesNotMakeAListenerProgrammed(t *testing.T) {
 	s := newScene(t)
-	s.Put("Secret @acme/unrelated.example", aCertificate())
-	s.edge("{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: none}]}}")
+	s.Put("Secret @acme/unrelated.example", wildcardCertificate())
+	s.putGateway("{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: none}]}}")
 	s.expect("edge.web = 0 !Programmed:Invalid !ResolvedRefs:InvalidCertificateRef")
 }
 
 func TestAStoredCertificateDoesNotDisplaceTheSecretOfAListenerWithoutAnnotation(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
-	s.Put("Secret a/own", lasting(time.Hour, "x.example"))
-	s.Put("Secret @acme/*.example", aCertificate())
-	s.edge("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: own}]}}")
-	s.routeOfHosts("a/shop", "x.example, y.example")
-	s.presents("@acme/*.example [y.example]; a/own; CertificateNotRenewed")
+	s.Put("Secret a/own", certificateValidFor(time.Hour, "x.example"))
+	s.Put("Secret @acme/*.example", wildcardCertificate())
+	s.putGateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: own}]}}")
+	s.putRouteWithHosts("a/shop", "x.example, y.example")
+	s.expectCertificates("@acme/*.example [y.example]; a/own; CertificateNotRenewed")
 
-	s.Put("Secret @acme/*.example", fromStaging("*.example"))
-	s.presents("a/own")
+	s.Put("Secret @acme/*.example", stagingCertificate("*.example"))
+	s.expectCertificates("a/own")
 }

@@ -19,7 +19,7 @@ func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 		closed    = "edge.web = 0 !Programmed:Invalid !ResolvedRefs:InvalidCertificateRef"
 	)
 	s := newScene(t)
-	s.edge("{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
+	s.putGateway("{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
 	s.Build()
 	// Restart returns the state that is saved to disk.
 	if len(s.Restart().Certificates) > 0 {
@@ -40,23 +40,23 @@ func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 // Listeners on the same port get the condition OverlappingTLSConfig if their host names or their certificates overlap.
 func TestOverlappingHostNamesAndCertificates(t *testing.T) {
 	s := newScene(t)
-	certify := func(name string, names ...string) {
+	putCertificate := func(name string, names ...string) {
 		s.Put("Secret a/"+name, composetest.Certificate(composetest.CertificateSpec{DNSNames: names}))
 	}
 	var listeners []string
-	listen := func(name string, port int, host string) {
-		certify(name, host)
+	addListener := func(name string, port int, host string) {
+		putCertificate(name, host)
 		listeners = append(listeners, fmt.Sprintf("{name: %s, port: %d, hostname: '%s', protocol: HTTPS, tls: {certificateRefs: [{name: %[1]s}]}}", name, port, host))
 	}
-	listen("wild", 443, "*.shop.example")
-	listen("deep", 443, "a.b.shop.example")
-	listen("bare", 443, "shop.example")
-	listen("apart", 8443, "a.shop.example")
-	s.edge(strings.Join(listeners, ", "))
+	addListener("wild", 443, "*.shop.example")
+	addListener("deep", 443, "a.b.shop.example")
+	addListener("bare", 443, "shop.example")
+	addListener("apart", 8443, "a.shop.example")
+	s.putGateway(strings.Join(listeners, ", "))
 	const hosts, certificates = " = 0 OverlappingTLSConfig:OverlappingHostnames", " = 0 OverlappingTLSConfig:OverlappingCertificates"
 	s.expect("edge.wild"+hosts, "edge.deep"+hosts, "edge.bare = 0 ok", "edge.apart = 0 ok")
-	certify("bare", "shop.example", "www.shop.example")
+	putCertificate("bare", "shop.example", "www.shop.example")
 	s.expect("edge.wild"+certificates, "edge.deep"+hosts, "edge.bare"+certificates, "edge.apart = 0 ok")
-	certify("bare", "shop.example", "a.b.shop.example")
+	putCertificate("bare", "shop.example", "a.b.shop.example")
 	s.expect("edge.wild"+hosts, "edge.deep"+certificates, "edge.bare"+certificates)
 }

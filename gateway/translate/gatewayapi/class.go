@@ -22,11 +22,11 @@ func (s Source) controls(class *snapshot.GatewayClass) bool {
 // readClass re-evaluates a GatewayClass that has changed. It publishes the class's status and its problems.
 // It withdraws both if the class was deleted or belongs to another controller.
 func (r *reader) readClass(key snapshot.Key) {
-	r.changed(KindGatewayClass, key)
+	r.markChanged(KindGatewayClass, key)
 	class := find(r.last.GatewayClasses, key)
 	if !r.controls(class) {
 		r.publish(keyOf(KindGatewayClass, key), nil)
-		r.board.classes.set(key, nil)
+		r.statuses.classes.set(key, nil)
 		return
 	}
 	var refused *fault
@@ -36,8 +36,8 @@ func (r *reader) readClass(key snapshot.Key) {
 	c := newClaim(KindGatewayClass, &class.Meta)
 	addProblems(c, refused)
 	r.publish(c.Key(), c)
-	r.board.classes.set(key, &Status[gatewayv1.GatewayClassStatus]{Meta: c.Meta, Status: gatewayv1.GatewayClassStatus{
-		Conditions:        []metav1.Condition{holdsUnless(c.Meta, gatewayv1.GatewayClassConditionStatusAccepted, refused)},
+	r.statuses.classes.set(key, &Status[gatewayv1.GatewayClassStatus]{Meta: c.Meta, Status: gatewayv1.GatewayClassStatus{
+		Conditions:        []metav1.Condition{conditionTrueUnless(c.Meta, gatewayv1.GatewayClassConditionStatusAccepted, refused)},
 		SupportedFeatures: supportedFeatures(),
 	}})
 }

@@ -43,22 +43,22 @@ type ruleFaults struct {
 	invalid    []*fault
 }
 
-// backend resolves a backendRef to a Service port. On failure, it reports the reason, sets Backend.Invalid and returns a nil port.
-func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReference) (claim.Backend, *snapshot.ServicePort) {
+// resolveBackend resolves a backendRef to a Service port. On failure, it reports the reason, sets Backend.Invalid and returns a nil port.
+func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectReference) (claim.Backend, *snapshot.ServicePort) {
 	fail := func(reason gatewayv1.RouteConditionReason, message string) (claim.Backend, *snapshot.ServicePort) {
-		c.unresolved(field, reason, message)
+		c.reportUnresolved(field, reason, message)
 		return claim.Backend{Invalid: message}, nil
 	}
-	if group, kind := value(ref.Group, ""), value(ref.Kind, kindService); group != "" || kind != kindService {
+	if group, kind := valueOr(ref.Group, ""), valueOr(ref.Kind, kindService); group != "" || kind != kindService {
 		return fail(gatewayv1.RouteReasonInvalidKind, wrongKind(group, kind, kindService))
 	}
-	key := named(c.meta.Namespace, ref.Namespace, ref.Name)
+	key := refKey(c.meta.Namespace, ref.Namespace, ref.Name)
 	if why := c.lacksGrant(c.kind, c.meta.Namespace, kindService, key); why != "" {
 		return fail(gatewayv1.RouteReasonRefNotPermitted, why)
 	}
 	c.services = append(c.services, key)
 	service := c.service(key)
-	number := value(ref.Port, 0)
+	number := valueOr(ref.Port, 0)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
 		c.addUnresolved(newFault(field, gatewayv1.RouteReasonBackendNotFound, message).waitsFor(kindService, key))
@@ -72,27 +72,27 @@ func (c *routeContext) backend(field string, ref gatewayv1.BackendObjectReferenc
 	if c.kind == KindUDPRoute {
 		protocol = "UDP"
 	}
-	var others []uint16
+	var otherPorts []uint16
 	for i := range service.Ports {
 		if port := &service.Ports[i]; port.Protocol == protocol {
 			if port.Number == backend.PortNumber {
 				return backend, port
 			}
-			others = append(others, port.Number)
+			otherPorts = append(otherPorts, port.Number)
 		}
 	}
 	if service.Type == snapshot.ServiceExternalName { // an ExternalName Service need not list its ports
 		return backend, &snapshot.ServicePort{Number: backend.PortNumber, Protocol: protocol}
 	}
 	message := fmt.Sprintf("Service %s has no %s port %d; add it", key, protocol, number)
-	if len(others) > 0 {
-		message += fmt.Sprintf(", or write one of %v", others[:min(len(others), 8)])
+	if len(otherPorts) > 0 {
+		message += fmt.Sprintf(", or write one of %v", otherPorts[:min(len(otherPorts), 8)])
 	}
 	return fail(gatewayv1.RouteReasonBackendNotFound, message)
 }
 
-// unresolved reports a broken reference, which makes the route's ResolvedRefs condition false.
-func (c *routeContext) unresolved(field string, reason gatewayv1.RouteConditionReason, message string) {
+// reportUnresolved reports a broken reference, which makes the route's ResolvedRefs condition false.
+func (c *routeContext) reportUnresolved(field string, reason gatewayv1.RouteConditionReason, message string) {
 	c.addUnresolved(newFault(field, reason, message))
 }
 
@@ -103,13 +103,13 @@ func (c *routeContext) addUnresolved(f *fault) {
 	}
 }
 
-// unsupported marks the rule that contains the field as invalid in the route's status. The caller decides how the rule is served.
-func (c *routeContext) unsupported(field, message string) {
+// reportUnsupported marks the rule that contains the field as invalid in the route's status. The caller decides how the rule is served.
+func (c *routeContext) reportUnsupported(field, message string) {
 	c.invalidate(newFault(field, gatewayv1.RouteReasonUnsupportedValue, message))
 }
 
-// incompatible is like reportUnsupported, but for filters that cannot be combined.
-func (c *routeContext) incompatible(field, message string) {
+// reportIncompatible is like reportUnsupported, but for filters that cannot be combined.
+func (c *routeContext) reportIncompatible(field, message string) {
 	c.invalidate(newFault(field, gatewayv1.RouteReasonIncompatibleFilters, message))
 }
 

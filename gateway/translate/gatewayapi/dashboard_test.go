@@ -20,7 +20,7 @@ func TestTLSRoutesDoNotGetTheHostOfTheDashboard(t *testing.T) {
 	} {
 		s := newScene(t)
 		s.Options.Dashboard = compose.Dashboard{Service: snapshot.Key{Namespace: "b", Name: "dashboard"}, Host: "edge.example"}
-		s.edge("{name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+		s.putGateway("{name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
 		s.Spec("TLSRoute a/tenant", toEdge, "hostnames: ["+hostnames+"]", toApp)
 		var got []string
 		for _, stream := range s.Build().Model.Streams {

@@ -63,27 +63,27 @@ func newDependencies() dependencies {
 	}
 }
 
-func (d *dependencies) record(reader, what claim.Key) {
-	if d.readers[what.Kind] == nil {
-		d.readers[what.Kind] = relation[snapshot.Key, claim.Key]{}
+func (d *dependencies) record(reader, dependency claim.Key) {
+	if d.readers[dependency.Kind] == nil {
+		d.readers[dependency.Kind] = relation[snapshot.Key, claim.Key]{}
 	}
-	if _, known := d.readers[what.Kind][what.Key][reader]; !known {
-		d.readers[what.Kind].add(what.Key, reader)
-		d.reads[reader] = append(d.reads[reader], what)
-		delete(d.lists, what.Kind)
+	if _, known := d.readers[dependency.Kind][dependency.Key][reader]; !known {
+		d.readers[dependency.Kind].add(dependency.Key, reader)
+		d.reads[reader] = append(d.reads[reader], dependency)
+		delete(d.lists, dependency.Kind)
 	}
 }
 
 func (d *dependencies) forget(reader claim.Key) {
-	for _, what := range d.reads[reader] {
-		d.readers[what.Kind].remove(what.Key, reader)
-		delete(d.lists, what.Kind)
+	for _, dependency := range d.reads[reader] {
+		d.readers[dependency.Kind].remove(dependency.Key, reader)
+		delete(d.lists, dependency.Kind)
 	}
 	delete(d.reads, reader)
 }
 
-// changed marks all readers of a dependency as stale.
-func (d *dependencies) changed(kind string, key snapshot.Key) {
+// markChanged marks all readers of a dependency as stale.
+func (d *dependencies) markChanged(kind string, key snapshot.Key) {
 	for reader := range d.readers[kind][key] {
 		d.stale.add(reader.Kind, reader.Key)
 	}
@@ -93,7 +93,7 @@ func (d *dependencies) changed(kind string, key snapshot.Key) {
 func (d *dependencies) keysRead(kind string) []snapshot.Key {
 	list, known := d.lists[kind]
 	if !known {
-		list = slices.DeleteFunc(slices.SortedFunc(maps.Keys(d.readers[kind]), snapshot.Key.Compare), impossible)
+		list = slices.DeleteFunc(slices.SortedFunc(maps.Keys(d.readers[kind]), snapshot.Key.Compare), isInvalidKey)
 		d.lists[kind] = list
 	}
 	return list

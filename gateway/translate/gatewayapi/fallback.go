@@ -26,11 +26,11 @@ func (h history) drop(key claim.Key) {
 
 // fallback records that an earlier version of a route is served, because the newest version has these faults.
 type fallback struct {
-	to     snapshot.Object
+	served snapshot.Object
 	faults []*fault
 }
 
-func (f *fallback) String() string { return ServedRules(f.to) + " are served" }
+func (f *fallback) String() string { return ServedRules(f.served) + " are served" }
 
 // ServedRules describes the earlier version of a route in messages. Objects from manifest files have no generation.
 func ServedRules(o snapshot.Object) string {
@@ -43,54 +43,54 @@ func ServedRules(o snapshot.Object) string {
 // chooseRules decides whether to serve the newest version of a route or its last valid version. It takes the translation
 // (the "claim") of the newest version, and returns the claim to serve. The earlier version is translated again instead of being cached,
 // so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
-func (r *reader) chooseRules(t *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
-	key := t.key()
-	unresolved := t.bindings[0].unresolved
-	ofRegexes, rejected := r.judgeRegexes(t, newest, paths)
-	faults := slices.Concat(t.bindings[0].invalid, ofRegexes)
+func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
+	key := rt.key()
+	unresolved := rt.bindings[0].unresolved
+	regexFaults, rejected := r.validateRegexes(rt, newest, paths)
+	faults := slices.Concat(rt.bindings[0].invalid, regexFaults)
 	if len(faults) == 0 {
-		r.history.valid[key] = t.object
+		r.history.valid[key] = rt.object
 		delete(r.history.outdated, key)
 		return newest
 	}
-	valid := r.history.valid[key]
+	lastValid := r.history.valid[key]
 	// Do not fall back if there is no earlier version, if the route was recreated, or if it is a non-HTTP route without backends.
-	if valid == nil || valid == t.object || valid.Metadata().UID != t.meta.UID || t.paths == nil && lacksBackends(t.backends) {
+	if lastValid == nil || lastValid == rt.object || lastValid.Metadata().UID != rt.meta.UID || rt.paths == nil && lacksBackends(rt.backends) {
 		r.history.drop(key)
 		return newest
 	}
-	r.history.outdated[key] = valid
-	earlier := routeOf(valid)
-	if !earlier.standsInFor(t, faults) {
+	r.history.outdated[key] = lastValid
+	earlier := routeOf(lastValid)
+	if !earlier.isSafeFallbackFor(rt, faults) {
 		return newest
 	}
-	c, _ := t.claimWith(earlier)
-	t.fallback = &fallback{to: valid, faults: faults}
-	c.Unchecked = newest.Unchecked
-	c.Newest = newest
-	for i := range t.bindings {
-		t.bindings[i].unresolved = cmp.Or(t.bindings[i].unresolved, unresolved)
+	earlierClaim, _ := rt.buildClaim(earlier)
+	rt.fallback = &fallback{served: lastValid, faults: faults}
+	earlierClaim.Unchecked = newest.Unchecked
+	earlierClaim.Newest = newest
+	for i := range rt.bindings {
+		rt.bindings[i].unresolved = cmp.Or(rt.bindings[i].unresolved, unresolved)
 	}
-	c.Problems = t.fallback.joinProblems(c.Problems, append(newest.Problems, rejected...))
-	return c
+	earlierClaim.Problems = rt.fallback.joinProblems(earlierClaim.Problems, append(newest.Problems, rejected...))
+	return earlierClaim
 }
 
 // joinProblems merges the problems of the served version and the newest version.
 // If only one version has a problem, the message is extended to say which.
 func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Problem {
 	const inServed, inNewest = 1, 2
-	where := map[problem.Problem]int{}
+	foundIn := map[problem.Problem]int{}
 	for _, p := range served {
-		where[p] |= inServed
+		foundIn[p] |= inServed
 	}
 	for _, p := range newest {
-		where[p] |= inNewest
+		foundIn[p] |= inNewest
 	}
 	var all []problem.Problem
-	for p, in := range where {
+	for p, in := range foundIn {
 		switch in {
 		case inServed:
-			p.Message = "in " + ServedRules(f.to) + ": " + p.Message
+			p.Message = "in " + ServedRules(f.served) + ": " + p.Message
 		case inNewest:
 			p.Message += "; meanwhile " + f.String()
 			p.Effect = problem.LastGood
@@ -100,9 +100,9 @@ func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Prob
 	return all
 }
 
-// judgeRegexes returns a fault for each regular expression that the proxy has not yet accepted, and a problem for each that it has
+// validateRegexes returns a fault for each regular expression that the proxy has not yet accepted, and a problem for each that it has
 // rejected. It adds patterns that the proxy has not seen yet to c.Unchecked, which requests their validation.
-func (r *reader) judgeRegexes(t *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
+func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
 	for i := range paths {
 		for _, pattern := range paths[i].Regexes() {
 			why, known := r.regexVerdict(pattern)
@@ -115,7 +115,7 @@ func (r *reader) judgeRegexes(t *route, c *claim.Claim, paths []claim.Path) (fau
 				rejected = append(rejected, c.Problem(field, problem.InvalidRegex, why))
 			} else {
 				c.Unchecked = append(c.Unchecked, pattern)
-				t.lookup.dependOn(regexVerdicts, snapshot.Key{})
+				rt.lookup.dependOn(regexVerdicts, snapshot.Key{})
 			}
 			faults = append(faults, newFault(field, gatewayv1.RouteReasonUnsupportedValue, why))
 		}
@@ -126,7 +126,7 @@ func (r *reader) judgeRegexes(t *route, c *claim.Claim, paths []claim.Path) (fau
 // UseRegexVerdicts sets the function that looks up the proxy's validation results, and re-evaluates the routes that wait for one.
 func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
 	r.regexVerdict = verdict
-	r.changed(regexVerdicts, snapshot.Key{})
+	r.markChanged(regexVerdicts, snapshot.Key{})
 }
 
 // Keep exports the last valid versions of currently invalid routes, so that they survive a restart.

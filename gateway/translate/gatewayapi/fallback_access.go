@@ -14,22 +14,22 @@ type ruleAccess struct {
 	guards  string
 }
 
-// standsInFor reports whether it is safe to keep serving t, the last valid version of a route, in place of a newer, invalid version.
+// isSafeFallbackFor reports whether it is safe to keep serving t, the last valid version of a route, in place of a newer, invalid version.
 // It is not safe if the newer version adds access checks that t lacks, or if t would expose a rule that the author has removed.
-func (t *route) standsInFor(newer *route, faults []*fault) bool {
+func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	// An unknown field in the newer version might be an access check.
-	if unknownGuard(newer.meta, guardsSection, "") != "" {
+	if checkUnknownAccessFields(newer.meta, sectionAccessFields, "") != "" {
 		return false
 	}
-	if named := policiesOn(t.key(), newer.object); named != nil && !slices.Equal(named, policiesOn(t.key(), t.object)) {
+	if newPolicies := annotatedPolicies(t.key(), newer.object); newPolicies != nil && !slices.Equal(newPolicies, annotatedPolicies(t.key(), t.object)) {
 		return false
 	}
-	before := accessOf(t.object)
-	after := accessOf(newer.object)
-	guarded := false
-	for _, rule := range after {
+	oldRules := accessOf(t.object)
+	newRules := accessOf(newer.object)
+	hasAccessChecks := false
+	for _, rule := range newRules {
 		if rule.guards != "" {
-			if guarded = true; !rule.in(before) {
+			if hasAccessChecks = true; !rule.isIn(oldRules) {
 				return false
 			}
 		}
@@ -38,16 +38,16 @@ func (t *route) standsInFor(newer *route, faults []*fault) bool {
 	// access checks, because it could bypass them. In that second case, a rule that merely became invalid does not count as removed.
 	moved := !equality.Semantic.DeepEqual(t.common, newer.common) || !slices.Equal(t.hostnames, newer.hostnames)
 	invalid, _ := invalidRules(faults)
-	for i, rule := range before {
-		if _, mistyped := invalid[i]; (moved || guarded && !mistyped) && !rule.in(after) {
+	for i, rule := range oldRules {
+		if _, becameInvalid := invalid[i]; (moved || hasAccessChecks && !becameInvalid) && !rule.isIn(newRules) {
 			return false
 		}
 	}
 	return true
 }
 
-// in reports whether rules contains an equal rule. Empty and nil lists are equal, because storing a route as JSON loses that difference.
-func (a ruleAccess) in(rules []ruleAccess) bool {
+// isIn reports whether rules contains an equal rule. Empty and nil lists are equal, because storing a route as JSON loses that difference.
+func (a ruleAccess) isIn(rules []ruleAccess) bool {
 	return slices.ContainsFunc(rules, func(other ruleAccess) bool {
 		return equality.Semantic.DeepEqual(a.matches, other.matches) && a.guards == other.guards
 	})
@@ -66,7 +66,7 @@ func accessOf(o snapshot.Object) []ruleAccess {
 		}
 	default: // TCP, UDP and TLS routes have no matches, so each backend counts as a rule
 		for _, ref := range slices.Concat(routeOf(o).backends...) {
-			if value(ref.Weight, 1) != 0 {
+			if valueOr(ref.Weight, 1) != 0 {
 				rules = append(rules, ruleAccess{matches: ref.BackendObjectReference})
 			}
 		}

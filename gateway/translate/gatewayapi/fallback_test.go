@@ -36,7 +36,7 @@ func servedPaths(r *compose.Result) string {
 	return strings.Join(paths, " ")
 }
 
-func (s scene) serves(want string) {
+func (s scene) expectServed(want string) {
 	s.t.Helper()
 	if r := s.Build(); servedPaths(r) != want {
 		s.t.Errorf("%q is served, want %q\n%s", servedPaths(r), want, composetest.Problems(r))
@@ -66,16 +66,16 @@ func TestWhenARouteFallsBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t)
-			s.edge(webListener)
+			s.putGateway(webListener)
 			s.Spec("HTTPRoute a/shop", toEdge, c.before)
 			s.Build()
 			s.Spec("HTTPRoute a/shop", toEdge, c.after)
 			if got := servedPaths(s.FromScratch()); got != c.want {
 				t.Errorf("with new options %q is served, want %q", got, c.want)
 			}
-			s.serves(c.want)
+			s.expectServed(c.want)
 			s.Restart()
-			s.serves(c.want)
+			s.expectServed(c.want)
 		})
 	}
 }
@@ -86,50 +86,50 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 	const good, bad = "{backendRefs: [{name: app, port: 80}]}", "{matches: [{headers: [{name: a, type: RegularExpression, value: '(broken'}]}]}"
 	for _, kind := range []string{"HTTPRoute", "GRPCRoute"} {
 		s := newScene(t)
-		s.edge(webListener)
+		s.putGateway(webListener)
 		edit := func(list ...string) *snapshot.Meta { return s.Spec(kind+" a/shop", toEdge, rules(list...)).Metadata() }
-		keeps := func(want int) {
+		restartAndExpectSaved := func(want int) {
 			t.Helper()
 			if kept := s.Restart(); len(kept.HTTPRoutes)+len(kept.GRPCRoutes) != want {
 				t.Errorf("%+v is kept, want %d routes", kept, want)
 			}
 		}
 		valid := edit(good)
-		s.serves("/")
-		keeps(0)
-		s.serves("/")
+		s.expectServed("/")
+		restartAndExpectSaved(0)
+		s.expectServed("/")
 
 		edit(good, bad)
 		s.expect("shop = PartiallyInvalid:UnsupportedValue", "shop problems = spec.rules[1].matches[0]", "edge.web = 1 ok")
 		r, served := s.Build(), fmt.Sprintf("the last valid rules (generation %d) are served", valid.Generation)
-		c := gatewayapi.StatusesOf(r.Report).Routes[kind][0].Status.Parents[0].Conditions
-		if c[0].ObservedGeneration != valid.Generation || !strings.HasPrefix(c[2].Message, "Fall Back: "+served+": spec.rules[1]") || !strings.HasSuffix(r.Problems[0].Message, served) {
-			t.Errorf("%+v\n%s", c, composetest.Problems(r))
+		conditions := gatewayapi.StatusesOf(r.Report).Routes[kind][0].Status.Parents[0].Conditions
+		if conditions[0].ObservedGeneration != valid.Generation || !strings.HasPrefix(conditions[2].Message, "Fall Back: "+served+": spec.rules[1]") || !strings.HasSuffix(r.Problems[0].Message, served) {
+			t.Errorf("%+v\n%s", conditions, composetest.Problems(r))
 		}
 		edit(bad)
 		s.expect("shop = Accepted:FallBack", "edge.web = 1 ok") // external-dns keeps the records of accepted routes only
-		keeps(1)
+		restartAndExpectSaved(1)
 		s.expect("shop = Accepted:FallBack")
-		s.serves("/")
+		s.expectServed("/")
 
 		edit(bad).UID = "another"
-		s.serves("/!")
+		s.expectServed("/!")
 		s.expect("shop = !Accepted:UnsupportedValue")
 		edit(good)
-		s.serves("/")
+		s.expectServed("/")
 		edit(bad)
-		s.serves("/")
-		keeps(1)
+		s.expectServed("/")
+		restartAndExpectSaved(1)
 		s.Put(kind+" a/shop", nil)
-		s.serves("")
-		keeps(0)
+		s.expectServed("")
+		restartAndExpectSaved(0)
 	}
 }
 
 // The proxy has to validate a new regex first. Until then, the previous rules are served, and no problem is reported.
 func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.Spec("HTTPRoute a/shop", toEdge, toApp)
 	b := compose.New(s.Options)
 	b.Build(s.Snapshot, composetest.Now())

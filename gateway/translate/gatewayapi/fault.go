@@ -29,8 +29,8 @@ func (f *fault) waitsFor(kind string, key snapshot.Key) *fault {
 	return f
 }
 
-// problemOf converts the fault into a problem of the object that the claim was translated from.
-func (f *fault) problemOf(c *claim.Claim) problem.Problem {
+// toProblem converts the fault into a problem of the object that the claim was translated from.
+func (f *fault) toProblem(c *claim.Claim) problem.Problem {
 	p := c.Problem(f.field, problem.Reason(f.reason), f.message)
 	p.Missing = f.missing
 	if f.stillServed {
@@ -54,23 +54,23 @@ func (f *fault) String() string {
 func addProblems(c *claim.Claim, faults ...*fault) {
 	for _, f := range faults {
 		if f != nil {
-			c.Problems = append(c.Problems, f.problemOf(c))
+			c.Problems = append(c.Problems, f.toProblem(c))
 		}
 	}
 }
 
-// holdsUnless builds a status condition that is True if f is nil, and otherwise False with the reason and message of f.
-func holdsUnless[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
+// conditionTrueUnless builds a status condition that is True if f is nil, and otherwise False with the reason and message of f.
+func conditionTrueUnless[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
 	if f == nil {
-		return holdsBecause(meta, name, newFault("", name, ""))
+		return conditionTrue(meta, name, newFault("", name, ""))
 	}
-	c := holdsBecause(meta, name, f)
+	c := conditionTrue(meta, name, f)
 	c.Status = metav1.ConditionFalse
 	return c
 }
 
-// holdsBecause builds a status condition that is True, with the reason and message of f.
-func holdsBecause[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
+// conditionTrue builds a status condition that is True, with the reason and message of f.
+func conditionTrue[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
 	message := f.String()
 	if len(message) > maxMessageBytes {
 		message = strings.ToValidUTF8(message[:maxMessageBytes], "") + "…"

@@ -24,32 +24,32 @@ var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and
 // httpFilters translates the HTTPRoute filters of a rule or a backend, for one match of the rule.
 // Results are cached by field path, except for rewrites and redirects, which depend on the matched path.
 func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteFilter, match claim.Match) *claim.Filters {
-	if known := ctx.filters[field]; known != nil {
-		return known
+	if cached := ctx.filters[field]; cached != nil {
+		return cached
 	}
 	if why := incompatibleFilters(filters); why != "" {
-		ctx.incompatible(field, why)
+		ctx.reportIncompatible(field, why)
 		ctx.filters[field] = &claim.Filters{Invalid: why}
 		return ctx.filters[field]
 	}
 	merged := noFilters
-	byMatch := false
+	dependsOnMatch := false
 	for i := range filters {
-		at := fmt.Sprintf("%s[%d]", field, i)
-		one := ctx.filters[at]
-		if one == nil {
-			r := filter.Rule{Route: filterContext{ctx}, Field: at, Match: match}
+		filterField := fmt.Sprintf("%s[%d]", field, i)
+		translated := ctx.filters[filterField]
+		if translated == nil {
+			r := filter.Rule{Route: filterContext{ctx}, Field: filterField, Match: match}
 			ctx.readFilter(&r, filters[i])
-			one = new(r.Filters) // copy it, so that the result does not keep r and its context in memory
+			translated = new(r.Filters) // copy it, so that the result does not keep r and its context in memory
 		}
 		if filters[i].URLRewrite != nil || filters[i].RequestRedirect != nil {
-			byMatch = true
+			dependsOnMatch = true
 		} else {
-			ctx.filters[at] = one
+			ctx.filters[filterField] = translated
 		}
-		merged = mergeFilters(merged, one)
+		merged = mergeFilters(merged, translated)
 	}
-	if !byMatch {
+	if !dependsOnMatch {
 		ctx.filters[field] = merged
 	}
 	return merged
@@ -61,14 +61,14 @@ func grpcFilters(ctx *routeContext, field string, filters []gatewayv1.GRPCRouteF
 }
 
 func asHTTPFilters(filters []gatewayv1.GRPCRouteFilter) []gatewayv1.HTTPRouteFilter {
-	same := make([]gatewayv1.HTTPRouteFilter, len(filters))
+	converted := make([]gatewayv1.HTTPRouteFilter, len(filters))
 	for i, f := range filters {
-		same[i] = gatewayv1.HTTPRouteFilter{
+		converted[i] = gatewayv1.HTTPRouteFilter{
 			Type: gatewayv1.HTTPRouteFilterType(f.Type), RequestHeaderModifier: f.RequestHeaderModifier,
 			ResponseHeaderModifier: f.ResponseHeaderModifier, RequestMirror: f.RequestMirror, ExtensionRef: f.ExtensionRef,
 		}
 	}
-	return same
+	return converted
 }
 
 // incompatibleFilters returns the reason why the filters cannot be used together, or "" if they can.
@@ -89,8 +89,8 @@ func incompatibleFilters(filters []gatewayv1.HTTPRouteFilter) string {
 	return ""
 }
 
-// kindOf returns the headgate filter that implements a Gateway API filter type, or nil.
-func kindOf(name gatewayv1.HTTPRouteFilterType) *filter.Kind {
+// filterKindFor returns the headgate filter that implements a Gateway API filter type, or nil.
+func filterKindFor(name gatewayv1.HTTPRouteFilterType) *filter.Kind {
 	kinds := all.Kinds()
 	if at := slices.IndexFunc(kinds, func(k filter.Kind) bool { return k.GatewayAPI.Type == name && name != "" }); at >= 0 {
 		return &kinds[at]
@@ -99,7 +99,7 @@ func kindOf(name gatewayv1.HTTPRouteFilterType) *filter.Kind {
 }
 
 func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
-	switch kind := kindOf(f.Type); {
+	switch kind := filterKindFor(f.Type); {
 	case kind != nil:
 		kind.GatewayAPI.Read(r, &f)
 	case f.Type == gatewayv1.HTTPRouteFilterExtensionRef:
@@ -117,7 +117,7 @@ func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 // to policies. Any other reference fails closed, because it may be an access check.
 func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectReference) {
 	if ref.Group == snapshot.PolicyGroup && ref.Kind == snapshot.KindEdgePolicy {
-		r.Filters.Policies = []claim.PolicyRef{edgepolicy.Ref(c.claim.Key(), r.Field, string(ref.Name))}
+		r.Filters.Policies = []claim.PolicyRef{edgepolicy.ParseRef(c.claim.Key(), r.Field, string(ref.Name))}
 		return
 	}
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
@@ -126,25 +126,25 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 		r.Filters.Policies = replacements
 		return
 	}
-	const edit = "if the filter restricts access, name an EdgePolicy of group headgate.io in its place; removing it alone lets everybody in"
+	const defaultAdvice = "if the filter restricts access, name an EdgePolicy of group headgate.io in its place; removing it alone lets everybody in"
 	r.Filters.Invalid = fmt.Sprintf("headgate has no filters of kind %.63q in group %.63q", ref.Kind, ref.Group)
-	c.unresolved(r.Field, gatewayv1.RouteReasonInvalidKind, r.Filters.Invalid+", so the requests get 500; "+cmp.Or(unmapped[0].Advice, edit))
+	c.reportUnresolved(r.Field, gatewayv1.RouteReasonInvalidKind, r.Filters.Invalid+", so the requests get 500; "+cmp.Or(unmapped[0].Advice, defaultAdvice))
 }
 
 // filterContext implements filter.RouteContext.
 type filterContext struct{ *routeContext }
 
-func (c filterContext) Unsupported(field, message string) { c.unsupported(field, message) }
+func (c filterContext) Unsupported(field, message string) { c.reportUnsupported(field, message) }
 func (c filterContext) Warn(field, message string)        { c.warn(field, message) }
 
 // Callee resolves a backend that a filter calls itself, such as a mirror or an authentication server.
 func (c filterContext) Callee(field string, ref gatewayv1.BackendObjectReference) claim.Callee {
-	backend, port := c.backend(field, ref)
-	to := claim.Callee{Backend: backend, Settings: &claim.Settings{}, HTTP2: c.kind == KindGRPCRoute}
+	backend, port := c.resolveBackend(field, ref)
+	callee := claim.Callee{Backend: backend, Settings: &claim.Settings{}, HTTP2: c.kind == KindGRPCRoute}
 	if backend.Invalid == "" {
-		to.Settings, to.Backend.Invalid = backendSettings(c.routeContext, field, to.Settings, backend, port)
+		callee.Settings, callee.Backend.Invalid = backendSettings(c.routeContext, field, callee.Settings, backend, port)
 	}
-	return to
+	return callee
 }
 
 // mergeFilters returns filters that apply first and then second. It modifies neither argument.

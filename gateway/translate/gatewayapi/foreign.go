@@ -30,32 +30,32 @@ type foreignIndex struct {
 	objects *foreign.Objects
 }
 
-func (x *index) takeForeignObjects(s *snapshot.Snapshot) {
+func (x *index) updateForeignObjects(s *snapshot.Snapshot) {
 	if !x.foreign.mappings.Adopting {
 		return
 	}
 	var changed bool
 	if x.foreign.objects, changed = x.foreign.objects.Update(s); changed {
-		x.changed(foreignObjects, snapshot.Key{})
+		x.markChanged(foreignObjects, snapshot.Key{})
 	}
 }
 
-func (x *index) takeForeignPolicies(last, next map[string][]*snapshot.ForeignPolicy) {
-	take := func(key snapshot.Key, old, next *snapshot.ForeignPolicy) {
+func (x *index) updateForeignPolicies(last, next map[string][]*snapshot.ForeignPolicy) {
+	update := func(key snapshot.Key, old, next *snapshot.ForeignPolicy) {
 		for _, target := range foreignTargets(old) {
 			x.foreign.policies.remove(target, old)
 		}
 		for _, target := range foreignTargets(next) {
 			x.foreign.policies.add(target, next)
 		}
-		x.changed(foreignIn, snapshot.Key{Name: key.Namespace})
+		x.markChanged(foreignIn, snapshot.Key{Name: key.Namespace})
 	}
 	for kind, list := range next {
-		eachChange(last[kind], list, take)
+		eachChange(last[kind], list, update)
 	}
 	for kind, list := range last {
 		if _, stays := next[kind]; !stays {
-			eachChange(list, nil, take)
+			eachChange(list, nil, update)
 		}
 	}
 }
@@ -72,14 +72,14 @@ func foreignTargets(p *snapshot.ForeignPolicy) (keys []snapshot.Key) {
 
 // foreignPolicies returns a finding for each foreign policy that targets the given kind and name, or that selects the labels.
 // Only policies in the object's own namespace count. Otherwise any tenant could close another tenant's routes.
-func (l *lookup) foreignPolicies(on claim.Key, kind, name string, labels map[string]string) (findings []foreign.Finding) {
-	l.dependOn(foreignIn, snapshot.Key{Name: on.Namespace})
+func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels map[string]string) (findings []foreign.Finding) {
+	l.dependOn(foreignIn, snapshot.Key{Name: affected.Namespace})
 	for _, wanted := range []string{name, ""} {
-		for p := range l.index.foreign.policies[snapshot.Key{Namespace: on.Namespace, Name: wanted}] {
+		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: wanted}] {
 			for _, t := range p.Targets {
-				ofKind := t.Kind == kind || t.Kind == "" && kind != kindService && kind != KindGatewayClass
-				if ofKind && t.Name == wanted && cmp.Or(t.Namespace, on.Namespace) == on.Namespace && (t.Name != "" || t.Selects(labels)) {
-					findings = append(findings, foreign.OfPolicy(p, on, t.Section))
+				kindMatches := t.Kind == kind || t.Kind == "" && kind != kindService && kind != KindGatewayClass
+				if kindMatches && t.Name == wanted && cmp.Or(t.Namespace, affected.Namespace) == affected.Namespace && (t.Name != "" || t.Selects(labels)) {
+					findings = append(findings, foreign.OfPolicy(p, affected, t.Section))
 				}
 			}
 		}
@@ -87,19 +87,19 @@ func (l *lookup) foreignPolicies(on claim.Key, kind, name string, labels map[str
 	return findings
 }
 
-// foreignOn adds an object's foreign policies to the given findings. It then removes the findings that annotations or headgate.yaml
+// collectForeignFindings adds an object's foreign policies to the given findings. It then removes the findings that annotations or headgate.yaml
 // replace, and marks the rest as accepted if the user accepts the risk. The caller must attach the returned replacement policies.
 // class is the zero value unless the object is a Gateway.
-func (l *lookup) foreignOn(
-	on, class claim.Key, marks snapshot.Marks, findings []foreign.Finding,
+func (l *lookup) collectForeignFindings(
+	affected, class claim.Key, marks snapshot.Marks, findings []foreign.Finding,
 ) (rest []foreign.Finding, replacements []claim.PolicyRef) {
-	findings = foreign.Unreplaced(append(findings, l.foreignPolicies(on, on.Kind, on.Name, marks.Labels)...), marks.Annotations[snapshot.Replaces])
+	findings = foreign.RemoveReplaced(append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, marks.Labels)...), marks.Annotations[snapshot.Replaces])
 	findings, replacements = l.replaceForeign(findings, foreign.Place{Class: class})
 	if l.index.foreign.ignore || snapshot.IgnoresForeign(marks.Annotations) {
-		foreign.Accept(findings)
+		foreign.AcceptRisk(findings)
 	}
 	slices.SortFunc(findings, func(a, b foreign.Finding) int {
-		return cmp.Or(cmp.Compare(a.Effect, b.Effect), cmp.Compare(a.What, b.What), cmp.Compare(a.Section, b.Section), cmp.Compare(a.Field, b.Field))
+		return cmp.Or(cmp.Compare(a.Effect, b.Effect), cmp.Compare(a.Description, b.Description), cmp.Compare(a.Section, b.Section), cmp.Compare(a.Field, b.Field))
 	})
 	return findings, replacements
 }
@@ -114,44 +114,44 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 func (g *gateway) readForeign(l *lookup) {
 	o := g.gateway
 	read := l.index.foreign.annotations.Read
-	inner := read(g.key(), infrastructureOf(o).Annotations)
-	for i := range inner {
-		inner[i].Field = strings.Replace(inner[i].Field, "metadata.", "spec.infrastructure.", 1)
+	infrastructureFindings := read(g.key(), infrastructureOf(o).Annotations)
+	for i := range infrastructureFindings {
+		infrastructureFindings[i].Field = strings.Replace(infrastructureFindings[i].Field, "metadata.", "spec.infrastructure.", 1)
 	}
-	ofClass := l.foreignPolicies(g.key(), KindGatewayClass, string(o.Spec.GatewayClassName), nil)
+	classFindings := l.foreignPolicies(g.key(), KindGatewayClass, string(o.Spec.GatewayClassName), nil)
 	marks := marksOf(o)
-	ofGateway, replacements := l.foreignOn(g.key(), classKey(o), marks, slices.Concat(read(g.key(), marks.Annotations), inner, ofClass))
+	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(o), marks, slices.Concat(read(g.key(), marks.Annotations), infrastructureFindings, classFindings))
 	g.replacements = replacements
 	for _, p := range g.members {
-		own := ofGateway
+		memberFindings := gatewayFindings
 		if p != g.parent {
 			marks := marksOf(find(l.index.last.ListenerSets, p.key().Key))
-			own, p.replacements = l.foreignOn(p.key(), claim.Key{}, marks, read(p.key(), marks.Annotations))
+			memberFindings, p.replacements = l.collectForeignFindings(p.key(), claim.Key{}, marks, read(p.key(), marks.Annotations))
 		}
-		for _, one := range p.listeners {
-			one.foreign = cmp.Or(foreign.Closing(own, string(one.spec.Name)), foreign.Closing(ofGateway, ""))
+		for _, lis := range p.listeners {
+			lis.foreign = cmp.Or(foreign.FirstFailClosed(memberFindings, string(lis.spec.Name)), foreign.FirstFailClosed(gatewayFindings, ""))
 		}
-		reportForeign(p.claim, slices.DeleteFunc(slices.Clone(own), p.lacksSection), "")
+		reportForeign(p.claim, slices.DeleteFunc(slices.Clone(memberFindings), p.warnIfListenerMissing), "")
 	}
 }
 
-// lacksSection reports whether a finding names a listener that does not exist, and adds a warning if so.
-func (p *parent) lacksSection(f foreign.Finding) bool {
+// warnIfListenerMissing reports whether a finding names a listener that does not exist, and adds a warning if so.
+func (p *parent) warnIfListenerMissing(f foreign.Finding) bool {
 	if f.Section == "" || slices.ContainsFunc(p.listeners, func(l *listener) bool { return string(l.spec.Name) == f.Section }) {
 		return false
 	}
 	p.claim.Problems = append(p.claim.Problems, p.claim.Warning("spec.listeners", problem.Unsupported,
-		f.What+" names the listener "+problem.Quote(f.Section)+", which does not exist, so it closes nothing; correct its sectionName"))
+		f.Description+" names the listener "+problem.Quote(f.Section)+", which does not exist, so it closes nothing; correct its sectionName"))
 	return true
 }
 
 // infrastructureOf returns the labels and annotations that a Gateway wants on its load balancer.
 func infrastructureOf(o *snapshot.Gateway) snapshot.Marks {
-	in := value(o.Spec.Infrastructure, gatewayv1.GatewayInfrastructure{})
-	return snapshot.Marks{Labels: plainTexts(in.Labels), Annotations: plainTexts(in.Annotations)}
+	in := valueOr(o.Spec.Infrastructure, gatewayv1.GatewayInfrastructure{})
+	return snapshot.Marks{Labels: toStringMap(in.Labels), Annotations: toStringMap(in.Annotations)}
 }
 
-func plainTexts[K, V ~string](in map[K]V) map[string]string {
+func toStringMap[K, V ~string](in map[K]V) map[string]string {
 	out := make(map[string]string, len(in))
 	for k, v := range in {
 		out[string(k)] = string(v)
@@ -165,7 +165,7 @@ func marksOf(o snapshot.Object) snapshot.Marks {
 	marks := writtenMarks(o)
 	if draft := o.Metadata().Draft; draft != nil {
 		newest := writtenMarks(draft)
-		marks = snapshot.Marks{Labels: overlaid(marks.Labels, newest.Labels), Annotations: overlaid(marks.Annotations, newest.Annotations)}
+		marks = snapshot.Marks{Labels: mergeStringMaps(marks.Labels, newest.Labels), Annotations: mergeStringMaps(marks.Annotations, newest.Annotations)}
 		if !snapshot.IgnoresForeign(writtenMarks(o).Annotations) || !snapshot.IgnoresForeign(newest.Annotations) {
 			delete(marks.Annotations, snapshot.IgnoreForeign)
 		}
@@ -180,9 +180,9 @@ func writtenMarks(o snapshot.Object) snapshot.Marks {
 	return *o.(interface{ Marked() *snapshot.Marks }).Marked()
 }
 
-func overlaid(below, above map[string]string) map[string]string {
-	both := maps.Collect(maps.All(below))
-	maps.Copy(both, above)
+func mergeStringMaps(base, overrides map[string]string) map[string]string {
+	both := maps.Collect(maps.All(base))
+	maps.Copy(both, overrides)
 	return both
 }
 
@@ -191,7 +191,7 @@ func overlaid(below, above map[string]string) map[string]string {
 func (t *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
 	marks := marksOf(t.object)
 	ofAnnotations := t.lookup.index.foreign.annotations.Read(t.key(), marks.Annotations)
-	findings, replacements := t.lookup.foreignOn(t.key(), claim.Key{}, marks, ofAnnotations)
+	findings, replacements := t.lookup.collectForeignFindings(t.key(), claim.Key{}, marks, ofAnnotations)
 	for i := range findings {
 		if t.paths == nil || !slices.Contains(version.ruleNames(), findings[i].Section) {
 			findings[i].Section = ""
@@ -204,11 +204,11 @@ func (t *route) ruleNames() (names []string) {
 	switch o := t.object.(type) {
 	case *snapshot.HTTPRoute:
 		for _, rule := range o.Spec.Rules {
-			names = append(names, string(value(rule.Name, "")))
+			names = append(names, string(valueOr(rule.Name, "")))
 		}
 	case *snapshot.GRPCRoute:
 		for _, rule := range o.Spec.Rules {
-			names = append(names, string(value(rule.Name, "")))
+			names = append(names, string(valueOr(rule.Name, "")))
 		}
 	}
 	return names
@@ -232,19 +232,19 @@ func (c *routeContext) foreignOnBackend(field string, backend claim.Backend) str
 	service := c.service(key)
 	// Discard the replacements: only mappings that target the Service itself can apply, and gateway/compose attaches their policies.
 	marks := snapshot.Marks{Annotations: service.Annotations}
-	findings, _ := c.foreignOn(keyOf(kindService, key), claim.Key{}, marks, foreign.OfService(service))
+	findings, _ := c.collectForeignFindings(keyOf(kindService, key), claim.Key{}, marks, foreign.OfService(service))
 	if key.Namespace == c.meta.Namespace {
-		findings = foreign.Unreplaced(findings, c.replaces)
+		findings = foreign.RemoveReplaced(findings, c.replaces)
 	}
 	if c.ignoresForeign && key.Namespace == c.meta.Namespace {
-		foreign.Accept(findings)
+		foreign.AcceptRisk(findings)
 	}
 	reportForeign(c.claim, findings, field)
-	return c.faults.closedBy(foreign.Closing(findings, ""), c.claim)
+	return c.faults.closedBy(foreign.FirstFailClosed(findings, ""), c.claim)
 }
 
-// unserved returns a copy of the filters that rejects all requests for the given reason. If why is "", it returns them unchanged.
-func unserved(filters *claim.Filters, why string) *claim.Filters {
+// failClosedFilters returns a copy of the filters that rejects all requests for the given reason. If why is "", it returns them unchanged.
+func failClosedFilters(filters *claim.Filters, why string) *claim.Filters {
 	if why == "" {
 		return filters
 	}
@@ -261,13 +261,13 @@ func pathsOn(l *listener, paths []claim.Path) []claim.Path {
 	}
 	paths, why := slices.Clone(paths), l.foreign.Why()
 	for i := range paths {
-		paths[i].Filters = unserved(paths[i].Filters, why)
+		paths[i].Filters = failClosedFilters(paths[i].Filters, why)
 	}
 	return paths
 }
 
-// refusing returns a copy of the backends that rejects all connections for the given reason. If why is "", it returns them unchanged.
-func refusing(backends []claim.StreamBackend, why string) []claim.StreamBackend {
+// failClosedBackends returns a copy of the backends that rejects all connections for the given reason. If why is "", it returns them unchanged.
+func failClosedBackends(backends []claim.StreamBackend, why string) []claim.StreamBackend {
 	if why == "" {
 		return backends
 	}
@@ -278,8 +278,8 @@ func refusing(backends []claim.StreamBackend, why string) []claim.StreamBackend 
 	return backends
 }
 
-// reportListeners adds a problem to the route for each foreign setting that closes one of its listeners.
-func (b *binding) reportListeners(c *claim.Claim) {
+// reportClosedListeners adds a problem to the route for each foreign setting that closes one of its listeners.
+func (b *binding) reportClosedListeners(c *claim.Claim) {
 	var last *foreign.Finding
 	for _, a := range b.attached {
 		if f := a.listener.foreign; f != nil && (last == nil || *f != *last) {

@@ -19,35 +19,35 @@ import (
 const (
 	securityPolicy = "SecurityPolicy.gateway.envoyproxy.io "
 	istioPolicy    = "AuthorizationPolicy.security.istio.io "
-	accepted       = `headgate.io/ignore-foreign-access-control: "true"`
+	acceptRisk     = `headgate.io/ignore-foreign-access-control: "true"`
 	kongPlugins    = "konghq.com/plugins: key-auth"
 	toBackend      = "backendRefs: [{name: app, port: 80}]"
 )
 
-// foreignObjects returns the test's objects as {name, spec}: a Service, a Gateway with a ListenerSet, and routes of every kind.
-func foreignObjects() [][2]string {
+// foreignTestObjects returns the test's objects as {name, spec}: a Service, a Gateway with a ListenerSet, and routes of every kind.
+func foreignTestObjects() [][2]string {
 	const all = "allowedRoutes: {namespaces: {from: All}}"
-	on := func(section string) string {
+	onListener := func(section string) string {
 		return "parentRefs: [{name: edge, namespace: a, sectionName: " + section + "}]"
 	}
 	return [][2]string{
 		{"Service a/app", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]"},
-		{"Gateway a/edge", "gatewayClassName: us, " + anySet + ", listeners: [{name: web, port: 80, protocol: HTTP, " + all + "}, {name: rpc, port: 81, protocol: HTTP}, " +
+		{"Gateway a/edge", "gatewayClassName: us, " + allowAllListenerSets + ", listeners: [{name: web, port: 80, protocol: HTTP, " + all + "}, {name: rpc, port: 81, protocol: HTTP}, " +
 			"{name: tcp, port: 25, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}]"},
 		{"ListenerSet a/more", "parentRef: {name: edge}, listeners: [{name: web, port: 82, protocol: HTTP}]"},
-		{"HTTPRoute a/shop", on("web") + ", rules: [{name: admin, matches: [{path: {value: /admin}}], " + toBackend + "}, {" + toBackend + "}]"},
-		{"HTTPRoute b/blog", on("web") + ", hostnames: [blog.example], " + toApp},
+		{"HTTPRoute a/shop", onListener("web") + ", rules: [{name: admin, matches: [{path: {value: /admin}}], " + toBackend + "}, {" + toBackend + "}]"},
+		{"HTTPRoute b/blog", onListener("web") + ", hostnames: [blog.example], " + toApp},
 		{"HTTPRoute a/extra", "parentRefs: [{kind: ListenerSet, name: more}], " + toApp},
-		{"GRPCRoute a/rpc", on("rpc") + ", " + toApp},
-		{"TCPRoute a/tcp", on("tcp") + ", " + toApp},
-		{"TLSRoute a/tls", on("tls") + ", hostnames: [x.example], " + toApp},
-		{"UDPRoute a/udp", on("udp") + ", rules: [{backendRefs: [{name: app, port: 53}]}]"},
+		{"GRPCRoute a/rpc", onListener("rpc") + ", " + toApp},
+		{"TCPRoute a/tcp", onListener("tcp") + ", " + toApp},
+		{"TLSRoute a/tls", onListener("tls") + ", hostnames: [x.example], " + toApp},
+		{"UDPRoute a/udp", onListener("udp") + ", rules: [{backendRefs: [{name: app, port: 53}]}]"},
 	}
 }
 
-// mark writes one of foreignTestObjects with the given metadata. An empty name writes all of them.
-func (s scene) mark(name, metadata string) {
-	for _, o := range foreignObjects() {
+// putWithMetadata writes one of foreignTestObjects with the given metadata. An empty name writes all of them.
+func (s scene) putWithMetadata(name, metadata string) {
+	for _, o := range foreignTestObjects() {
 		if o[0] == name || name == "" {
 			s.Apply(o[0], "{metadata: {"+metadata+"}, spec: {"+o[1]+"}}")
 		}
@@ -73,8 +73,8 @@ func closedRoutes(r *compose.Result) string {
 	return strings.Join(slices.Compact(closed), " ")
 }
 
-// closes checks which routes are closed, both in an incremental and in a fresh build, and that a problem explains it.
-func (s scene) closes(want string) *compose.Result {
+// expectClosed checks which routes are closed, both in an incremental and in a fresh build, and that a problem explains it.
+func (s scene) expectClosed(want string) *compose.Result {
 	s.t.Helper()
 	r := s.Build()
 	if got, again := closedRoutes(r), closedRoutes(s.FromScratch()); got != want || again != want {
@@ -99,62 +99,62 @@ func (s scene) closes(want string) *compose.Result {
 const allOfEdge, allOfApp = "blog extra rpc shop shop/admin tcp tls udp", "extra rpc shop shop/admin tcp tls udp"
 
 func TestForeignPolicies(t *testing.T) {
-	to := func(kind, name string) string {
+	targetRef := func(kind, name string) string {
 		return fmt.Sprintf("targetRefs: [{group: %s, kind: %s, name: %s}]", snapshot.GatewayGroup, kind, name)
 	}
 	const jwt, shop = "jwt: {providers: []}, ", "shop shop/admin"
-	for _, c := range []struct{ policy, spec, want, warns string }{
-		{securityPolicy + "a/p", jwt + to("HTTPRoute", "shop"), shop, ""},
-		{securityPolicy + "a/p", jwt + to("HTTPRoute", "shop, sectionName: admin"), "shop/admin", ""},
+	for _, c := range []struct{ policy, spec, wantClosed, wantWarning string }{
+		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop"), shop, ""},
+		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop, sectionName: admin"), "shop/admin", ""},
 		// a misspelled rule name closes the whole route
-		{securityPolicy + "a/p", jwt + to("HTTPRoute", "shop, sectionName: amdin"), shop, ""},
-		{securityPolicy + "a/p", jwt + to("GRPCRoute", "rpc"), "rpc", ""},
-		{securityPolicy + "a/p", jwt + to("GRPCRoute", "shop"), "", ""},
-		{securityPolicy + "a/p", jwt + to("TCPRoute", "tcp"), "tcp", ""},
-		{securityPolicy + "a/p", jwt + to("TLSRoute", "tls"), "tls", ""},
-		{securityPolicy + "a/p", jwt + to("UDPRoute", "udp"), "udp", ""},
-		{securityPolicy + "a/p", jwt + to("Gateway", "edge"), allOfEdge, ""},
-		{securityPolicy + "a/p", jwt + to("GatewayClass", "us"), allOfEdge, ""},
-		{securityPolicy + "a/p", jwt + to("Gateway", "edge, sectionName: web"), "blog " + shop, ""},
-		{securityPolicy + "a/p", jwt + to("Gateway", "edge, sectionName: gone"), "", "does not exist"},
-		{securityPolicy + "a/p", jwt + to("ListenerSet", "more"), "extra", ""},
+		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop, sectionName: amdin"), shop, ""},
+		{securityPolicy + "a/p", jwt + targetRef("GRPCRoute", "rpc"), "rpc", ""},
+		{securityPolicy + "a/p", jwt + targetRef("GRPCRoute", "shop"), "", ""},
+		{securityPolicy + "a/p", jwt + targetRef("TCPRoute", "tcp"), "tcp", ""},
+		{securityPolicy + "a/p", jwt + targetRef("TLSRoute", "tls"), "tls", ""},
+		{securityPolicy + "a/p", jwt + targetRef("UDPRoute", "udp"), "udp", ""},
+		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge"), allOfEdge, ""},
+		{securityPolicy + "a/p", jwt + targetRef("GatewayClass", "us"), allOfEdge, ""},
+		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge, sectionName: web"), "blog " + shop, ""},
+		{securityPolicy + "a/p", jwt + targetRef("Gateway", "edge, sectionName: gone"), "", "does not exist"},
+		{securityPolicy + "a/p", jwt + targetRef("ListenerSet", "more"), "extra", ""},
 		{securityPolicy + "a/p", jwt + "targetRef: {kind: HTTPRoute, name: shop, namespace: a}", shop, ""},
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchLabels: {team: red}}]", shop, ""},
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchExpressions: [{key: team, operator: DoesNotExist}]}]", "extra", ""},
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: Gateway}]", allOfEdge, ""},
 		{securityPolicy + "a/p", "jtw: {}, tragetRefs: {kind: httproute, name: shop}", shop, ""}, // misspelled on purpose
-		{securityPolicy + "a/p", "cors: {}, " + to("HTTPRoute", "shop"), "", "has no effect"},
-		{securityPolicy + "b/p", jwt + to("Gateway", "edge, namespace: a"), "", ""},
-		{securityPolicy + "b/p", jwt + to("GatewayClass", "us"), "", ""},
-		{securityPolicy + "a/p", jwt + to("HTTPRoute", "shop, namespace: b"), "", ""},
-		{istioPolicy + "a/p", to("Gateway", "edge"), allOfEdge, ""},
-		{istioPolicy + "a/p", "action: AUDIT, " + to("Gateway", "edge"), "", "has no effect"},
+		{securityPolicy + "a/p", "cors: {}, " + targetRef("HTTPRoute", "shop"), "", "has no effect"},
+		{securityPolicy + "b/p", jwt + targetRef("Gateway", "edge, namespace: a"), "", ""},
+		{securityPolicy + "b/p", jwt + targetRef("GatewayClass", "us"), "", ""},
+		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop, namespace: b"), "", ""},
+		{istioPolicy + "a/p", targetRef("Gateway", "edge"), allOfEdge, ""},
+		{istioPolicy + "a/p", "action: AUDIT, " + targetRef("Gateway", "edge"), "", "has no effect"},
 		{istioPolicy + "a/p", "selector: {matchLabels: {team: red}}", "", ""},
 		{istioPolicy + "a/p", "selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: edge}}", allOfEdge, ""},
 		{istioPolicy + "a/p", "selector: {matchLabels: {istio.io/gateway-name: edge}}", allOfEdge, ""},
 		{istioPolicy + "a/p", "selector: {matchLabels: {istio.io/gateway-name: shop}}", "", ""},
 		{istioPolicy + "a/p", "targetRefs: [{kind: Service, name: app}]", "", ""},
-		{"BackendTrafficPolicy.gateway.envoyproxy.io a/p", "timeout: {}, " + to("Gateway", "edge"), "", "has no effect"},
-		{"ClientTrafficPolicy.gateway.envoyproxy.io a/p", "tls: {minVersion: '1.3'}, " + to("Gateway", "edge"), "", "has no effect"},
-		{"ClientTrafficPolicy.gateway.envoyproxy.io a/p", "tls: {clientValidation: {}}, " + to("Gateway", "edge, sectionName: rpc"), "rpc", ""},
-		{"TrafficPolicy.gateway.kgateway.dev a/p", "extAuth: {disable: {}}, " + to("HTTPRoute", "shop"), "", "has no effect"},
+		{"BackendTrafficPolicy.gateway.envoyproxy.io a/p", "timeout: {}, " + targetRef("Gateway", "edge"), "", "has no effect"},
+		{"ClientTrafficPolicy.gateway.envoyproxy.io a/p", "tls: {minVersion: '1.3'}, " + targetRef("Gateway", "edge"), "", "has no effect"},
+		{"ClientTrafficPolicy.gateway.envoyproxy.io a/p", "tls: {clientValidation: {}}, " + targetRef("Gateway", "edge, sectionName: rpc"), "rpc", ""},
+		{"TrafficPolicy.gateway.kgateway.dev a/p", "extAuth: {disable: {}}, " + targetRef("HTTPRoute", "shop"), "", "has no effect"},
 		{"GCPBackendPolicy.networking.gke.io a/p", "default: {iap: {enabled: true}}, targetRef: {kind: Service, name: app}", allOfApp, ""},
 	} {
 		t.Run(c.policy+" "+c.spec, func(t *testing.T) {
 			s := newScene(t)
-			s.mark("", "")
-			s.mark("HTTPRoute a/shop", "labels: {team: red}")
-			s.closes("")
+			s.putWithMetadata("", "")
+			s.putWithMetadata("HTTPRoute a/shop", "labels: {team: red}")
+			s.expectClosed("")
 			s.Spec(c.policy, c.spec)
-			if said := string(composetest.Problems(s.closes(c.want))); !strings.Contains(said, c.warns) {
-				t.Errorf("no %q in %s", c.warns, said)
+			if problems := string(composetest.Problems(s.expectClosed(c.wantClosed))); !strings.Contains(problems, c.wantWarning) {
+				t.Errorf("no %q in %s", c.wantWarning, problems)
 			}
-			s.Apply(c.policy, "{metadata: {annotations: {"+accepted+"}}, spec: {"+c.spec+"}}")
-			s.closes("")
+			s.Apply(c.policy, "{metadata: {annotations: {"+acceptRisk+"}}, spec: {"+c.spec+"}}")
+			s.expectClosed("")
 			s.Spec(c.policy, c.spec)
-			s.closes(c.want)
+			s.expectClosed(c.wantClosed)
 			s.Put(c.policy, nil)
-			s.closes("")
+			s.expectClosed("")
 		})
 	}
 }
@@ -168,8 +168,8 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 		{"HTTPRoute a/shop", nginx + "configuration-snippet: 'add_header A b;'", ""},
 		{"HTTPRoute a/shop", nginx + "proxy-body-size: 1m", ""},
 		{"HTTPRoute a/shop", "headgate.io/deny-paths: /metrics", shop},
-		{"HTTPRoute a/shop", "headgate.io/policies: login, " + accepted, shop},
-		{"HTTPRoute a/shop", kongPlugins + ", " + accepted, ""},
+		{"HTTPRoute a/shop", "headgate.io/policies: login, " + acceptRisk, shop},
+		{"HTTPRoute a/shop", kongPlugins + ", " + acceptRisk, ""},
 		{"HTTPRoute a/shop", nginx + "enable-modsecurity: 'true'", shop},
 		{"HTTPRoute a/shop", nginx + "enable-modsecurity: 'false'", ""},
 		{"Service a/app", "cloud.google.com/backend-config: iap", allOfApp},
@@ -177,18 +177,18 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 		{"ListenerSet a/more", kongPlugins, "extra"},
 		{"Gateway a/edge", nginx + "auth-url: 'http://auth'", allOfEdge},
 		{"Gateway a/edge", "headgate.io/policies: base", allOfEdge},
-		{"Gateway a/edge", kongPlugins + ", " + accepted, ""},
+		{"Gateway a/edge", kongPlugins + ", " + acceptRisk, ""},
 		{"Service a/app", kongPlugins, allOfApp},
-		{"Service a/app", kongPlugins + ", " + accepted, ""},
+		{"Service a/app", kongPlugins + ", " + acceptRisk, ""},
 	} {
 		t.Run(c[0]+" "+c[1], func(t *testing.T) {
 			s := newScene(t)
-			s.mark("", "")
-			s.closes("")
-			s.mark(c[0], "annotations: {"+c[1]+"}")
-			s.closes(c[2])
-			s.mark(c[0], "")
-			s.closes("")
+			s.putWithMetadata("", "")
+			s.expectClosed("")
+			s.putWithMetadata(c[0], "annotations: {"+c[1]+"}")
+			s.expectClosed(c[2])
+			s.putWithMetadata(c[0], "")
+			s.expectClosed("")
 		})
 	}
 }
@@ -205,10 +205,10 @@ func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 		"nginx.ingress.kubernetes.io/permanent-redirect: 'https://a.test'": true,
 	} {
 		s := newScene(t)
-		s.mark("", "")
-		s.mark("Gateway a/edge", "annotations: {"+annotation+"}")
-		if said := string(composetest.Problems(s.closes(""))); strings.Contains(said, "to keep it private") != warns {
-			t.Errorf("%s: %s", annotation, said)
+		s.putWithMetadata("", "")
+		s.putWithMetadata("Gateway a/edge", "annotations: {"+annotation+"}")
+		if problems := string(composetest.Problems(s.expectClosed(""))); strings.Contains(problems, "to keep it private") != warns {
+			t.Errorf("%s: %s", annotation, problems)
 		}
 	}
 }
@@ -217,23 +217,23 @@ func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 // but that does not open a route whose own EdgePolicy is missing.
 func TestWhoMayAcceptForeignAccessControl(t *testing.T) {
 	s := newScene(t)
-	s.mark("", "")
-	s.mark("Gateway a/edge", "annotations: {"+kongPlugins+"}")
-	s.mark("HTTPRoute a/shop", "annotations: {"+accepted+"}")
-	s.closes(allOfEdge)
+	s.putWithMetadata("", "")
+	s.putWithMetadata("Gateway a/edge", "annotations: {"+kongPlugins+"}")
+	s.putWithMetadata("HTTPRoute a/shop", "annotations: {"+acceptRisk+"}")
+	s.expectClosed(allOfEdge)
 	s.expect("blog = !ResolvedRefs:ForeignAccessControl", "edge = ok")
 
-	s.mark("TCPRoute a/tcp", "annotations: {headgate.io/policies: base}")
+	s.putWithMetadata("TCPRoute a/tcp", "annotations: {headgate.io/policies: base}")
 	s.Options.Sources[1] = gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}, IgnoreForeign: true}
 	s.Restart()
-	s.closes("tcp")
+	s.expectClosed("tcp")
 }
 
 func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.Spec("HTTPRoute a/shop", toEdge, toApp)
-	s.serves("/")
+	s.expectServed("/")
 	s.Apply("HTTPRoute a/shop", "{metadata: {annotations: {"+kongPlugins+"}}, spec: {"+toEdge+", "+rules("{"+toBackend+"}", invalidRule)+"}}")
 	for range 2 {
 		if got := servedPaths(s.Build()); !slices.Contains(strings.Fields(got), "/!") {
@@ -248,14 +248,14 @@ func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
 	for name, want := range map[string]string{"Gateway a/edge": allOfEdge, "ListenerSet a/more": "extra", "TCPRoute a/tcp": "tcp", "Service a/app": allOfApp} {
 		s := newScene(t)
-		s.mark("", "")
+		s.putWithMetadata("", "")
 		kindName, key, _ := strings.Cut(name, " a/")
 		kind, _ := snapshot.KindNamed(kindName)
-		s.mark(name, "annotations: {"+kongPlugins+"}")
+		s.putWithMetadata(name, "annotations: {"+kongPlugins+"}")
 		draft := kind.Find(s.Snapshot, snapshot.Key{Namespace: "a", Name: key})
-		s.mark(name, "")
+		s.putWithMetadata(name, "")
 		kind.Find(s.Snapshot, draft.Metadata().Key).Metadata().Draft = draft
-		s.closes(want)
+		s.expectClosed(want)
 	}
 }
 
@@ -269,16 +269,16 @@ func TestForeignAnnotationsOnIngresses(t *testing.T) {
 		s := newScene(t)
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 		write(s, "")
-		s.closes("")
+		s.expectClosed("")
 		return s
 	}
 	for annotations, want := range map[string]string{
-		kongPlugins:                   "shop",
-		kongPlugins + ", " + accepted: "",
+		kongPlugins:                     "shop",
+		kongPlugins + ", " + acceptRisk: "",
 		kongPlugins + ", " + nginx + "proxy-read-timeout: wrong":        "shop",
 		"konghq.com/plugins: ''":                                        "",
 		"konghq.com/strip-path: 'true'":                                 "",
-		"headgate.io/policies: login, " + accepted:                      "shop",
+		"headgate.io/policies: login, " + acceptRisk:                    "shop",
 		"traefik.ingress.kubernetes.io/router.middlewares: a-auth@file": "shop",
 		"konghq.com/override: get-only":                                 "shop",
 		"plugins.konghq.com: key-auth":                                  "shop",
@@ -298,16 +298,16 @@ func TestForeignAnnotationsOnIngresses(t *testing.T) {
 		t.Run(annotations, func(t *testing.T) {
 			s := start(t)
 			write(s, annotations)
-			if said := string(composetest.Problems(s.closes(want))); strings.Contains(said, "unknown") {
-				t.Error(said)
+			if problems := string(composetest.Problems(s.expectClosed(want))); strings.Contains(problems, "unknown") {
+				t.Error(problems)
 			}
 		})
 	}
 	t.Run("on the Service", func(t *testing.T) {
 		s := start(t)
-		s.mark("Service a/app", "annotations: {"+kongPlugins+"}")
-		s.closes("shop")
-		write(s, accepted)
-		s.closes("")
+		s.putWithMetadata("Service a/app", "annotations: {"+kongPlugins+"}")
+		s.expectClosed("shop")
+		write(s, acceptRisk)
+		s.expectClosed("")
 	})
 }

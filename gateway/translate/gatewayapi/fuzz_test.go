@@ -14,43 +14,43 @@ import (
 
 // YAML templates for valid filters and matches. "<x|y>" is replaced by a random choice of x or y.
 const (
-	filtersOfBoth = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: b}], remove: [c]}}|` +
+	httpAndGRPCFilters = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: b}], remove: [c]}}|` +
 		`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: a, value: b}]}}|` +
 		`{type: RequestMirror, requestMirror: {backendRef: {name: app, port: 80}, <percent: 5|fraction: {numerator: 1, denominator: 3}>}}`
 	anyPath   = `path: {<type: ReplacePrefixMatch, replacePrefixMatch|type: ReplaceFullPath, replaceFullPath>: /b}`
-	anyFilter = `<` + filtersOfBoth + `|{type: URLRewrite, urlRewrite: {` + anyPath + `}}|{type: RequestRedirect, requestRedirect: {port: 8, ` + anyPath + `}}|` +
+	anyFilter = `<` + httpAndGRPCFilters + `|{type: URLRewrite, urlRewrite: {` + anyPath + `}}|{type: RequestRedirect, requestRedirect: {port: 8, ` + anyPath + `}}|` +
 		`{type: CORS, cors: {allowOrigins: ['https://*.example'], allowMethods: [GET]}}|` +
 		`{type: ExternalAuth, externalAuth: {<protocol: HTTP, http: {path: /a}|protocol: GRPC, grpc: {}>, backendRef: {name: app, port: 80}}}>`
 	anyValue = `[{name: a, value: b, type: <Exact|RegularExpression>}]`
 )
 
-// damage walks v recursively, and replaces about one value in 25 with a zero, duplicated or unusual value.
-func damage(chance *rand.Rand, v reflect.Value) {
-	hit := chance.IntN(25) == 0
+// corruptFields walks v recursively, and replaces about one value in 25 with a zero, duplicated or unusual value.
+func corruptFields(rng *rand.Rand, v reflect.Value) {
+	corrupt := rng.IntN(25) == 0
 	switch kind := v.Kind(); {
 	case kind == reflect.Struct:
 		for i := range v.NumField() {
-			damage(chance, v.Field(i))
+			corruptFields(rng, v.Field(i))
 		}
-	case hit && chance.IntN(3) == 0:
+	case corrupt && rng.IntN(3) == 0:
 		v.SetZero()
-	case kind == reflect.Pointer && (hit || !v.IsNil()):
-		if hit {
+	case kind == reflect.Pointer && (corrupt || !v.IsNil()):
+		if corrupt {
 			v.Set(reflect.New(v.Type().Elem()))
 		}
-		damage(chance, v.Elem())
+		corruptFields(rng, v.Elem())
 	case kind == reflect.Slice:
-		if hit {
+		if corrupt {
 			v.Set(reflect.Append(reflect.AppendSlice(v, v), reflect.Zero(v.Type().Elem())))
 		}
 		for i := range v.Len() {
-			damage(chance, v.Index(i))
+			corruptFields(rng, v.Index(i))
 		}
-	case hit && kind == reflect.String:
+	case corrupt && kind == reflect.String:
 		texts := strings.Split("* *. . / // /% /%00 /%ff /a/../ a/b \x00 \r\n \" $a ( ü A.Example :: 0.0.0.0 192.0.2.10 0s -1s 9999999h Host Secret Header Hostname CORS "+strings.Repeat("a", 5000), " ")
-		v.SetString(texts[chance.IntN(len(texts))])
-	case hit && v.CanInt():
-		v.SetInt([]int64{-1, 1, 80, 65536 + 80, math.MaxInt32, math.MinInt32}[chance.IntN(6)])
+		v.SetString(texts[rng.IntN(len(texts))])
+	case corrupt && v.CanInt():
+		v.SetInt([]int64{-1, 1, 80, 65536 + 80, math.MaxInt32, math.MinInt32}[rng.IntN(6)])
 	}
 }
 
@@ -64,18 +64,18 @@ func FuzzDamagedObjects(f *testing.F) {
 			"filters: [" + anyFilter + "], backendRefs: [{name: app, port: 80, weight: 2}, {name: app, port: 80, filters: [" + anyFilter + "]}]}]}"})
 	}
 	edits = append(edits, [2]string{"GRPCRoute a/u", "spec: {" + toEdge + ", hostnames: [g.example], rules: [{matches: [{method: {type: <Exact|RegularExpression>, " +
-		"<service|method>: a}, headers: " + anyValue + "}], filters: [<" + filtersOfBoth + ">], backendRefs: [{name: app, port: 80}]}]}"})
+		"<service|method>: a}, headers: " + anyValue + "}], filters: [<" + httpAndGRPCFilters + ">], backendRefs: [{name: app, port: 80}]}]}"})
 	f.Add(uint64(0))
 	f.Add(uint64(5))
 	f.Fuzz(func(t *testing.T, seed uint64) {
-		s, chance := newScene(t), rand.New(rand.NewPCG(seed, 0))
-		if s.edge(webListener); seed%2 == 0 {
+		s, rng := newScene(t), rand.New(rand.NewPCG(seed, 0))
+		if s.putGateway(webListener); seed%2 == 0 {
 			s.Options.Addresses.Pools = nil
 		}
 		for range 100 {
-			edit := edits[chance.IntN(len(edits))]
-			if spec := reflect.ValueOf(s.Apply(choose(chance, edit[0]), choose(chance, edit[1]))).Elem().FieldByName("Spec"); spec.IsValid() {
-				damage(chance, spec)
+			edit := edits[rng.IntN(len(edits))]
+			if spec := reflect.ValueOf(s.Apply(choose(rng, edit[0]), choose(rng, edit[1]))).Elem().FieldByName("Spec"); spec.IsValid() {
+				corruptFields(rng, spec)
 			}
 			r := s.Build()
 			for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
@@ -95,7 +95,7 @@ func FuzzDamagedObjects(f *testing.F) {
 // The CRDs accept any text as the name in a reference. An invalid name must not be watched, and must be escaped in messages.
 func TestImpossibleNamesAreQuotedAndNotWatched(t *testing.T) {
 	s := newScene(t)
-	s.edge(`{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: b/cert}]}}`,
+	s.putGateway(`{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: b/cert}]}}`,
 		`tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: "\e[2J"}]}}}}`)
 	r := s.Build()
 	if text := string(composetest.Problems(r)); len(r.PeerSecrets)+len(r.ConfigMaps) > 0 || !strings.Contains(text, `a/"\x1b[2J"`) {

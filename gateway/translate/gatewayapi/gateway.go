@@ -30,10 +30,10 @@ func (p *parent) key() claim.Key { return p.claim.Key() }
 
 // sameForRoutes reports whether two versions of a parent are equal in everything that affects routes.
 // If they are, the routes need not be translated again.
-func (p *parent) sameForRoutes(o *parent) bool {
-	return o != nil && p.controller == o.controller && p.gateway.Key == o.gateway.Key && reflect.DeepEqual(p.gateway.Spec.TLS, o.gateway.Spec.TLS) &&
-		reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(o.gateway).Spec.TLS) &&
-		slices.EqualFunc(p.listeners, o.listeners, func(a, b *listener) bool {
+func (p *parent) sameForRoutes(other *parent) bool {
+	return other != nil && p.controller == other.controller && p.gateway.Key == other.gateway.Key && reflect.DeepEqual(p.gateway.Spec.TLS, other.gateway.Spec.TLS) &&
+		reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(other.gateway).Spec.TLS) &&
+		slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
 			return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign) && slices.Equal(a.policies, b.policies)
 		})
 }
@@ -44,10 +44,10 @@ type gateway struct {
 	// members lists the Gateway and then its ListenerSets, in order of precedence.
 	members []*parent
 	// unresolved is set if the client certificate for connections to backends cannot be used.
-	unresolved *fault
-	wishes     []addressWish                      // the entries of spec.addresses
-	acme       claim.ACMEWish                     // the ACME settings, which also apply to the ListenerSets
-	frontends  map[gatewayv1.PortNumber]*frontend // the client certificate validation of each port
+	unresolved         *fault
+	requestedAddresses []addressRequest                           // the entries of spec.addresses
+	acme               claim.ACMEPreference                       // the ACME settings, which also apply to the ListenerSets
+	frontends          map[gatewayv1.PortNumber]*clientValidation // the client certificate validation of each port
 }
 
 // readGateways translates all Gateways that have changed, and marks the affected routes for translation.
@@ -57,21 +57,21 @@ func (r *reader) readGateways() {
 		return
 	}
 	// Remove all changed Gateways before adding any of them again, because a ListenerSet may have moved between two of them.
-	before := map[claim.Key]*parent{}
+	oldParents := map[claim.Key]*parent{}
 	for key := range stale {
 		if g := r.gateways[key]; g != nil {
 			for _, p := range g.members {
-				before[p.key()] = p
+				oldParents[p.key()] = p
 				delete(r.parents, p.key())
 			}
 		}
 		delete(r.gateways, key)
-		r.board.staleGateways[key] = struct{}{}
+		r.statuses.staleGateways[key] = struct{}{}
 	}
 	for key := range stale {
 		g, warning := r.readGateway(key)
 		if g == nil {
-			delete(before, keyOf(KindGateway, key))
+			delete(oldParents, keyOf(KindGateway, key))
 			r.dropParent(keyOf(KindGateway, key), warning)
 			continue
 		}
@@ -79,25 +79,25 @@ func (r *reader) readGateways() {
 		for _, p := range g.members {
 			r.parents[p.key()] = p
 			r.publish(p.key(), p.claim)
-			if !p.sameForRoutes(before[p.key()]) {
-				r.changed(p.claim.Kind, p.claim.Meta.Key)
+			if !p.sameForRoutes(oldParents[p.key()]) {
+				r.markChanged(p.claim.Kind, p.claim.Meta.Key)
 			}
-			delete(before, p.key())
+			delete(oldParents, p.key())
 		}
 	}
-	for key := range before {
+	for key := range oldParents {
 		r.dropParent(key, nil)
 	}
-	r.listDefaults()
+	r.updateDefaultGateways()
 }
 
 func (r *reader) dropParent(key claim.Key, warning *claim.Claim) {
 	r.publish(key, warning)
-	r.changed(key.Kind, key.Key)
-	r.board.staleParents[key] = struct{}{}
+	r.markChanged(key.Kind, key.Key)
+	r.statuses.staleParents[key] = struct{}{}
 }
 
-func (r *reader) listDefaults() {
+func (r *reader) updateDefaultGateways() {
 	var defaults []snapshot.Key
 	for key, g := range r.gateways {
 		if g.isDefault() {
@@ -107,7 +107,7 @@ func (r *reader) listDefaults() {
 	slices.SortFunc(defaults, func(a, b snapshot.Key) int { return byAge(r.gateways[a].claim.Meta, r.gateways[b].claim.Meta) })
 	if !slices.Equal(defaults, r.defaults) {
 		r.defaults = defaults
-		r.changed(defaultGateways, snapshot.Key{})
+		r.markChanged(defaultGateways, snapshot.Key{})
 	}
 }
 
@@ -118,23 +118,23 @@ func (g *gateway) isDefault() bool {
 // readGateway translates one Gateway. It returns nil if the Gateway is deleted or headgate does not serve it,
 // in the second case possibly with a warning about the GatewayClass.
 func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim) {
-	l := r.begin(keyOf(KindGateway, key))
-	o := find(r.last.Gateways, key)
-	if o == nil {
+	objects := r.newLookup(keyOf(KindGateway, key))
+	obj := find(r.last.Gateways, key)
+	if obj == nil {
 		return nil, nil
 	}
-	className := snapshot.Key{Name: string(o.Spec.GatewayClassName)}
-	l.dependOn(KindGatewayClass, className)
+	className := snapshot.Key{Name: string(obj.Spec.GatewayClassName)}
+	objects.dependOn(KindGatewayClass, className)
 	class := find(r.last.GatewayClasses, className)
-	adopted := r.adopted(key)
+	adopted := r.findAdopted(key)
 	if adopted == nil && !r.controls(class) {
-		return nil, orphan(KindGateway, &o.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, fmt.Sprintf(
+		return nil, orphanWarning(KindGateway, &obj.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, fmt.Sprintf(
 			"headgate has no GatewayClass %s; create it with the controllerName %s", problem.Quote(className.Name), cmp.Or(r.ControllerNames...))))
 	}
-	c := newClaim(KindGateway, &o.Meta)
-	c.Shadow = adopted != nil && adopted.Shadow
-	g = &gateway{parent: &parent{claim: c, gateway: o, controller: r.controllerOf(class, adopted)}}
-	g.frontends = map[gatewayv1.PortNumber]*frontend{}
+	gatewayClaim := newClaim(KindGateway, &obj.Meta)
+	gatewayClaim.Shadow = adopted != nil && adopted.Shadow
+	g = &gateway{parent: &parent{claim: gatewayClaim, gateway: obj, controller: r.controllerOf(class, adopted)}}
+	g.frontends = map[gatewayv1.PortNumber]*clientValidation{}
 	g.members = []*parent{g.parent}
 	var addresses *claim.Addresses
 	// An adopted Gateway was taken over from another controller. Its addresses and parameters were meant for that controller, so skip them.
@@ -142,32 +142,32 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		addresses = g.adoptAddresses(adopted)
 	} else {
 		addresses, g.refused = g.readAddresses()
-		g.refused = cmp.Or(g.refused, checkParameters(class, o))
+		g.refused = cmp.Or(g.refused, checkParameters(class, obj))
 	}
-	g.refused = cmp.Or(g.refused, countListeners(o.Spec.Listeners))
+	g.refused = cmp.Or(g.refused, checkListenerCount(obj.Spec.Listeners))
 	// If headgate has written addresses into the status, the Gateway is already in service. An invalid edit must not take it down.
-	if g.refused == nil || o.Status.Ours && len(o.Status.Addresses) > 0 {
-		c.Addresses = addresses
-		c.Gateway = &claim.Gateway{}
+	if g.refused == nil || obj.Status.Ours && len(obj.Status.Addresses) > 0 {
+		gatewayClaim.Addresses = addresses
+		gatewayClaim.Gateway = &claim.Gateway{}
 		if g.refused != nil {
 			g.refused.message += "; until then the Gateway goes on serving on its addresses"
 			g.refused.stillServed = true
 		}
 	}
-	_, g.unresolved = l.checkClientCertificate(o)
-	addProblems(c, g.unresolved)
-	g.readListeners(l, g.parent, listenersWithinDraft(o))
-	g.readSets(l)
-	g.readForeign(l)
-	g.readPolicies(l)
-	g.findConflicts()
+	_, g.unresolved = objects.checkClientCertificate(obj)
+	addProblems(gatewayClaim, g.unresolved)
+	g.readListeners(objects, g.parent, listenersWithinDraft(obj))
+	g.readListenerSets(objects)
+	g.readForeign(objects)
+	g.attachListenerPolicies(objects)
+	g.resolveListenerConflicts()
 	g.findOverlaps()
 	for _, p := range g.members {
 		addProblems(p.claim, p.refused)
-		for _, one := range p.listeners {
-			addProblems(p.claim, one.refused, one.conflict)
-			if c.Gateway != nil && one.port != nil {
-				c.Gateway.Listeners = append(c.Gateway.Listeners, *one.port)
+		for _, lis := range p.listeners {
+			addProblems(p.claim, lis.refused, lis.conflict)
+			if gatewayClaim.Gateway != nil && lis.port != nil {
+				gatewayClaim.Gateway.Listeners = append(gatewayClaim.Gateway.Listeners, *lis.port)
 			}
 		}
 	}
@@ -184,23 +184,23 @@ func checkParameters(class *snapshot.GatewayClass, o *snapshot.Gateway) *fault {
 	return nil
 }
 
-func countListeners(listeners []gatewayv1.Listener) *fault {
+func checkListenerCount(listeners []gatewayv1.Listener) *fault {
 	if n := len(listeners); n == 0 || n > maxListeners {
 		return newFault("spec.listeners", gatewayv1.GatewayReasonListenersNotValid, fmt.Sprintf("there are %d listeners; write 1 to %d, and more in ListenerSets", n, maxListeners))
 	}
 	return nil
 }
 
-// readSets adds the Gateway's ListenerSets to its members, oldest first.
-func (g *gateway) readSets(l *lookup) {
+// readListenerSets adds the Gateway's ListenerSets to its members, oldest first.
+func (g *gateway) readListenerSets(l *lookup) {
 	var allowed namespaceFilter
 	if a := g.gateway.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
 		var f *fault
-		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gateway.Namespace, value(a.Namespaces.From, gatewayv1.NamespacesFromNone), a.Namespaces.Selector)
+		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gateway.Namespace, valueOr(a.Namespaces.From, gatewayv1.NamespacesFromNone), a.Namespaces.Selector)
 		addProblems(g.claim, f)
 	}
-	used := map[string]int{}
-	for _, set := range slices.SortedFunc(maps.Keys(l.index.sets[g.gateway.Key]), func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }) {
+	listenersByNamespace := map[string]int{}
+	for _, set := range slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gateway.Key]), func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }) {
 		p := &parent{claim: newClaim(KindListenerSet, &set.Meta), gateway: g.gateway, controller: g.controller}
 		p.claim.Shadow = g.claim.Shadow
 		g.members = append(g.members, p)
@@ -211,14 +211,14 @@ func (g *gateway) readSets(l *lookup) {
 				"%s does not admit ListenerSets of namespace %s; have it added to spec.allowedListeners of the Gateway", g.key(), set.Namespace))
 		case g.claim.Gateway == nil:
 			p.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonParentNotAccepted, g.key().String()+" is not accepted; see its status")
-		case used[set.Namespace]+len(specs) > maxSetListeners:
+		case listenersByNamespace[set.Namespace]+len(specs) > maxSetListeners:
 			p.refused = newFault("spec.listeners", gatewayv1.ListenerEntryReasonTooManyListeners, fmt.Sprintf(
 				"the ListenerSets of a namespace may add %d listeners to a Gateway; use wildcards, or another Gateway", maxSetListeners))
 		default:
-			p.refused = countListeners(specs)
+			p.refused = checkListenerCount(specs)
 		}
 		if p.refused == nil {
-			used[set.Namespace] += len(specs)
+			listenersByNamespace[set.Namespace] += len(specs)
 			g.readListeners(l, p, specs)
 		}
 	}

@@ -19,26 +19,26 @@ import (
 // maxAddresses is Gateway API's limit for status.addresses.
 const maxAddresses = 16
 
-// addressWish is a parsed entry of a Gateway's spec.addresses. The zero value requests any free address.
-type addressWish struct {
+// addressRequest is a parsed entry of a Gateway's spec.addresses. The zero value requests any free address.
+type addressRequest struct {
 	ip    netip.Addr
 	name  model.HostName // a DNS name, which is only copied to the status and never resolved
 	fault *fault         // set if the entry is invalid
 }
 
-func readAddress(field string, a gatewayv1.GatewaySpecAddress) addressWish {
-	var wish addressWish
-	fail := func(format, written string) addressWish {
-		wish.fault = newFault(field, gatewayv1.GatewayReasonUnsupportedAddress, fmt.Sprintf(format, problem.Quote(written)))
-		return wish
+func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRequest {
+	var request addressRequest
+	fail := func(format, written string) addressRequest {
+		request.fault = newFault(field, gatewayv1.GatewayReasonUnsupportedAddress, fmt.Sprintf(format, problem.Quote(written)))
+		return request
 	}
-	switch kind := value(a.Type, gatewayv1.IPAddressType); {
+	switch kind := valueOr(a.Type, gatewayv1.IPAddressType); {
 	case kind == gatewayv1.HostnameAddressType:
 		name, err := model.ParseHostName(a.Value)
 		if err != nil || name == model.AnyHost {
 			return fail("%s is not a DNS name, and headgate assigns none; write one such as edge.example.org", a.Value)
 		}
-		wish.name = name
+		request.name = name
 	case kind != gatewayv1.IPAddressType:
 		return fail("the type %s is not supported; write IPAddress or Hostname", string(kind))
 	case a.Value != "":
@@ -46,24 +46,24 @@ func readAddress(field string, a gatewayv1.GatewaySpecAddress) addressWish {
 		if err != nil || ip.Zone() != "" {
 			return fail("%s is not an IP address; write one such as 192.0.2.20, or no value for any", a.Value)
 		}
-		wish.ip = ip.Unmap()
+		request.ip = ip.Unmap()
 	}
-	return wish
+	return request
 }
 
 // readAddresses returns the addresses that a Gateway requests. Besides spec.addresses, it reads the annotations with which
 // LoadBalancer Services choose an address or a pool. They may be in spec.infrastructure or on the Gateway itself.
 func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
-	o := g.gateway
-	out = &claim.Addresses{Field: "spec.addresses", Labels: o.Labels, Status: o.Status}
+	obj := g.gateway
+	out = &claim.Addresses{Field: "spec.addresses", Labels: obj.Labels, Status: obj.Status}
 	// On a Service, a host name in the status points to another load balancer. On a Gateway, it was only copied from the spec.
 	out.Status.Named = false
-	if inner := infrastructureOf(o).Labels; len(inner) > 0 {
-		out.Labels = overlaid(o.Labels, inner)
+	if infrastructureLabels := infrastructureOf(obj).Labels; len(infrastructureLabels) > 0 {
+		out.Labels = mergeStringMaps(obj.Labels, infrastructureLabels)
 	}
 	var values annotations.Values
 	for _, a := range annotations.OfAddresses() {
-		field, text := addressSetting(o, a.Name)
+		field, text := addressSetting(obj, a.Name)
 		if text == "" {
 			continue
 		}
@@ -72,16 +72,16 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 		}
 	}
 	out.AddressWish = values.Addresses
-	for i, a := range o.Spec.Addresses {
-		wish := readAddress(fmt.Sprintf("spec.addresses[%d]", i), a)
+	for i, a := range obj.Spec.Addresses {
+		request := parseAddressRequest(fmt.Sprintf("spec.addresses[%d]", i), a)
 		// Only one error is returned, so report any further errors here.
 		if unsupported != nil {
-			addProblems(g.claim, wish.fault)
+			addProblems(g.claim, request.fault)
 		}
-		g.wishes = append(g.wishes, wish)
-		unsupported = cmp.Or(unsupported, wish.fault)
-		if wish.ip.IsValid() && !slices.Contains(out.Wanted, wish.ip) {
-			out.Wanted = append(out.Wanted, wish.ip)
+		g.requestedAddresses = append(g.requestedAddresses, request)
+		unsupported = cmp.Or(unsupported, request.fault)
+		if request.ip.IsValid() && !slices.Contains(out.Wanted, request.ip) {
+			out.Wanted = append(out.Wanted, request.ip)
 		}
 	}
 	out.Unreadable = unsupported != nil
@@ -91,26 +91,26 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 // addressSetting returns the field path and the value of an address annotation. It prefers headgate's annotation, and falls back to the
 // MetalLB and Cilium equivalents, so that a migrated private Gateway does not get a public address.
 // For the address pool it also checks labels, because Cilium selects pools by label.
-func addressSetting(o *snapshot.Gateway, name string) (field, text string) {
+func addressSetting(obj *snapshot.Gateway, name string) (field, text string) {
 	names := snapshot.AddressAnnotations(name)
-	namesAddress := func(a gatewayv1.GatewaySpecAddress) bool {
-		return a.Value != "" && value(a.Type, gatewayv1.IPAddressType) == gatewayv1.IPAddressType
+	isExplicitIP := func(a gatewayv1.GatewaySpecAddress) bool {
+		return a.Value != "" && valueOr(a.Type, gatewayv1.IPAddressType) == gatewayv1.IPAddressType
 	}
-	if name == "loadBalancerIPs" && slices.ContainsFunc(o.Spec.Addresses, namesAddress) {
+	if name == "loadBalancerIPs" && slices.ContainsFunc(obj.Spec.Addresses, isExplicitIP) {
 		names = names[:1] // spec.addresses overrides the annotations of other products
 	}
-	type place struct {
-		field string
-		in    map[string]string
+	type location struct {
+		field  string
+		values map[string]string
 	}
-	inner := infrastructureOf(o)
-	places := []place{{"spec.infrastructure.annotations", inner.Annotations}, {"metadata.annotations", o.Annotations}}
+	infrastructure := infrastructureOf(obj)
+	locations := []location{{"spec.infrastructure.annotations", infrastructure.Annotations}, {"metadata.annotations", obj.Annotations}}
 	if name == "address-pool" {
-		places = append(places, place{"spec.infrastructure.labels", inner.Labels}, place{"metadata.labels", o.Labels})
+		locations = append(locations, location{"spec.infrastructure.labels", infrastructure.Labels}, location{"metadata.labels", obj.Labels})
 	}
 	for _, full := range names {
-		for _, p := range places {
-			if text := p.in[full]; text != "" {
+		for _, p := range locations {
+			if text := p.values[full]; text != "" {
 				return p.field + "[" + full + "]", text
 			}
 		}
@@ -125,31 +125,31 @@ type AddressVerdict struct {
 	Refused string
 }
 
-func (g *gateway) addressVerdicts(at *claim.Placement) []AddressVerdict {
+func (g *gateway) addressVerdicts(placement *claim.Placement) []AddressVerdict {
 	var verdicts []AddressVerdict
-	for i, wish := range g.wishes {
+	for i, request := range g.requestedAddresses {
 		v := AddressVerdict{Value: g.gateway.Spec.Addresses[i].Value}
 		switch {
-		case wish.fault != nil:
-			v.Refused = wish.fault.message
+		case request.fault != nil:
+			v.Refused = request.fault.message
 		case g.claim.Gateway == nil:
 			v.Refused = "the Gateway is not accepted"
-		case wish.name == "" && !slices.Contains(at.Addresses, wish.ip):
-			v.Refused = at.AddressError
+		case request.name == "" && !slices.Contains(placement.Addresses, request.ip):
+			v.Refused = placement.AddressError
 		}
 		verdicts = append(verdicts, v)
 	}
 	return verdicts
 }
 
-func (g *gateway) statusAddresses(at *claim.Placement) []gatewayv1.GatewayStatusAddress {
+func (g *gateway) statusAddresses(placement *claim.Placement) []gatewayv1.GatewayStatusAddress {
 	var list []gatewayv1.GatewayStatusAddress
-	for _, ip := range at.Addresses {
+	for _, ip := range placement.Addresses {
 		list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.IPAddressType), Value: ip.String()})
 	}
-	for _, wish := range g.wishes {
-		if wish.name != "" && (len(at.Addresses) > 0 || at.OnHosts) {
-			list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.HostnameAddressType), Value: string(wish.name)})
+	for _, request := range g.requestedAddresses {
+		if request.name != "" && (len(placement.Addresses) > 0 || placement.OnHosts) {
+			list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.HostnameAddressType), Value: string(request.name)})
 		}
 	}
 	return list[:min(len(list), maxAddresses)]
@@ -157,15 +157,15 @@ func (g *gateway) statusAddresses(at *claim.Placement) []gatewayv1.GatewayStatus
 
 // addressFault returns the address problem that makes the Gateway's Programmed condition false, or nil.
 // placement is the result of the address allocation.
-func (g *gateway) addressFault(at *claim.Placement) *fault {
+func (g *gateway) addressFault(placement *claim.Placement) *fault {
 	switch {
 	case g.claim.Gateway == nil:
 		return newFault("", gatewayv1.GatewayReasonInvalid, "the Gateway is not accepted")
-	case at.AddressError != "" && len(g.claim.Addresses.Wanted) > 0:
-		return newFault("spec.addresses", gatewayv1.GatewayReasonAddressNotUsable, at.AddressError)
-	case at.AddressError != "" || len(at.Addresses) == 0 && !at.OnHosts:
-		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, cmp.Or(at.AddressError, "the Gateway has no address"))
-	case at.Pending:
+	case placement.AddressError != "" && len(g.claim.Addresses.Wanted) > 0:
+		return newFault("spec.addresses", gatewayv1.GatewayReasonAddressNotUsable, placement.AddressError)
+	case placement.AddressError != "" || len(placement.Addresses) == 0 && !placement.OnHosts:
+		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, cmp.Or(placement.AddressError, "the Gateway has no address"))
+	case placement.Pending:
 		return newFault("", gatewayv1.GatewayReasonPending, "the address is served once it stands in the status")
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 // A Gateway selects its address pool with the same annotations and labels as a LoadBalancer Service, including those of MetalLB and
 // Cilium.
 // The default pool "edge" starts at 192.0.2.10.
-func TestAGatewayAsksForAPoolAsAServiceDoes(t *testing.T) {
+func TestGatewaySelectsAnAddressPool(t *testing.T) {
 	const private = "198.51.100.20"
 	// Each case is {metadata, spec.infrastructure, expected address or "" for none}.
 	for _, c := range [][3]string{
@@ -26,11 +26,11 @@ func TestAGatewayAsksForAPoolAsAServiceDoes(t *testing.T) {
 		{"annotations: {headgate.io/address-pool: edge}", "annotations: {metallb.io/address-pool: private}", "192.0.2.10"},
 	} {
 		s := newScene(t)
-		one := func(text string) []ipam.Range {
+		singleAddress := func(text string) []ipam.Range {
 			return []ipam.Range{{First: netip.MustParseAddr(text), Last: netip.MustParseAddr(text)}}
 		}
 		s.Options.Addresses.Pools = append(s.Options.Addresses.Pools,
-			ipam.Pool{Name: "private", Manual: true, Ranges: one(private)}, ipam.Pool{Name: "inner", Selectors: []ipam.Selector{"zone=inner"}, Ranges: one("203.0.113.1")})
+			ipam.Pool{Name: "private", Manual: true, Ranges: singleAddress(private)}, ipam.Pool{Name: "inner", Selectors: []ipam.Selector{"zone=inner"}, Ranges: singleAddress("203.0.113.1")})
 		s.Apply("Gateway a/edge", "{metadata: {"+c[0]+"}, spec: {gatewayClassName: us, infrastructure: {"+c[1]+"}, listeners: ["+webListener+"]}}")
 		s.expect("edge addresses = " + c[2])
 	}

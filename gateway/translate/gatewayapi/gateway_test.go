@@ -19,7 +19,7 @@ func httpsListener(name, more string) string {
 // The GatewayClass "us" belongs to headgate.
 func TestOnlyOurClassesAreServed(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.Spec("HTTPRoute a/shop", toEdge, toApp)
 	s.expect("us = ok", "edge = ok", "edge.web = 1 ok", "shop = ok", "hosts = @web")
 	s.Spec("GatewayClass us", "controllerName: example.org/other")
@@ -27,12 +27,12 @@ func TestOnlyOurClassesAreServed(t *testing.T) {
 
 	// Objects from manifest files cannot be meant for another controller, so a missing class or parent is reported as a problem.
 	s.Origin = "site.yaml:1"
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.Spec("HTTPRoute a/shop", "parentRefs: [{name: typo}]")
 	s.expect("edge problems = spec.gatewayClassName", "shop problems = spec.parentRefs[0]")
 }
 
-func TestABadListenerCostsOnlyItself(t *testing.T) {
+func TestInvalidListenerDoesNotAffectOthers(t *testing.T) {
 	const unsupported = "!Accepted:UnsupportedValue !Programmed:Invalid"
 	const https, unresolved = "port: 443, protocol: HTTPS, tls: ", "!Programmed:Invalid !ResolvedRefs:"
 	for _, c := range []struct{ spec, field, want string }{
@@ -52,26 +52,26 @@ func TestABadListenerCostsOnlyItself(t *testing.T) {
 	} {
 		s := newScene(t)
 		s.Apply("Secret a/empty", "type: kubernetes.io/tls")
-		s.edge(webListener + ", {name: bad, " + c.spec + "}")
+		s.putGateway(webListener + ", {name: bad, " + c.spec + "}")
 		s.expect("edge.web = 0 ok", "edge.bad = 0 "+c.want, "edge problems = spec.listeners[1]."+c.field)
 	}
 }
 
 func TestListenerConflicts(t *testing.T) {
-	lost := func(reason string) string {
+	conflicted := func(reason string) string {
 		return fmt.Sprintf("0 !Accepted:%[1]s !Programmed:%[1]s Conflicted:%[1]s", reason+"Conflict")
 	}
 	s := newScene(t)
-	s.edge(webListener + ", {name: tcp, port: 80, protocol: TCP}, {name: udp, port: 80, protocol: UDP}")
-	s.expect("edge = Accepted:ListenersNotValid", "edge.web = "+lost("Protocol"), "edge.tcp = "+lost("Protocol"), "edge.udp = 0 ok")
+	s.putGateway(webListener + ", {name: tcp, port: 80, protocol: TCP}, {name: udp, port: 80, protocol: UDP}")
+	s.expect("edge = Accepted:ListenersNotValid", "edge.web = "+conflicted("Protocol"), "edge.tcp = "+conflicted("Protocol"), "edge.udp = 0 ok")
 
 	const shop = "{name: shop, port: 80, protocol: HTTP, hostname: shop.example}"
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.Spec("ListenerSet b/older", "parentRef: {name: edge, namespace: a}", "listeners: ["+shop+", {name: tcp, port: 80, protocol: TCP}]")
 	s.Spec("ListenerSet a/younger", "parentRef: {name: edge}", "listeners: ["+shop+"]")
 	s.expect("older = !Accepted:NotAllowed !Programmed:NotAllowed", "edge sets = 0")
-	s.edge(webListener, anySet)
-	s.expect("edge = ok", "edge sets = 1", "older.shop = 0 ok", "older.tcp = "+lost("Protocol"), "younger.shop = "+lost("Hostname"),
+	s.putGateway(webListener, allowAllListenerSets)
+	s.expect("edge = ok", "edge sets = 1", "older.shop = 0 ok", "older.tcp = "+conflicted("Protocol"), "younger.shop = "+conflicted("Hostname"),
 		"younger = !Accepted:ListenersNotValid !Programmed:ListenersNotValid")
 	s.Put("ListenerSet b/older", nil)
 	s.expect("older =", "younger = ok")
@@ -79,7 +79,7 @@ func TestListenerConflicts(t *testing.T) {
 
 func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	s := newScene(t)
-	s.edge(httpsListener("strict", "port: 443")+","+httpsListener("exempt", "port: 8443"), anySet,
+	s.putGateway(httpsListener("strict", "port: 443")+","+httpsListener("exempt", "port: 8443"), allowAllListenerSets,
 		"tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: ca, namespace: b}]}}, perPort: [{port: 8443, tls: {}}]}}")
 	s.Spec("ListenerSet b/team", "parentRef: {name: edge, namespace: a}", "listeners: ["+httpsListener("own", "port: 9443")+"]")
 	expect := func(want string) {
@@ -88,15 +88,15 @@ func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	}
 	const closed = "!Accepted:NoValidCACertificate !Programmed:Invalid !ResolvedRefs:"
 	expect(closed + "RefNotPermitted")
-	if named := s.Build().ConfigMaps; len(named) > 0 {
-		t.Errorf("%v are read without a grant", named)
+	if watched := s.Build().ConfigMaps; len(watched) > 0 {
+		t.Errorf("%v are read without a grant", watched)
 	}
-	s.grant("b/ca", "Gateway", "a", "kind: ConfigMap")
+	s.putReferenceGrant("b/ca", "Gateway", "a", "kind: ConfigMap")
 	expect(closed + "InvalidCACertificateRef")
-	if named := s.Build().ConfigMaps; !slices.Equal(named, []snapshot.Key{{Namespace: "b", Name: "ca"}}) {
-		t.Errorf("the build asks for the ConfigMaps %v", named)
+	if watched := s.Build().ConfigMaps; !slices.Equal(watched, []snapshot.Key{{Namespace: "b", Name: "ca"}}) {
+		t.Errorf("the build asks for the ConfigMaps %v", watched)
 	}
-	s.Apply("ConfigMap b/ca", fmt.Sprintf("data: {ca.crt: %q}", aCertificate().Data["tls.crt"]))
+	s.Apply("ConfigMap b/ca", fmt.Sprintf("data: {ca.crt: %q}", wildcardCertificate().Data["tls.crt"]))
 	expect("ok")
 	s.Apply("ConfigMap b/ca", "data: {ca.crt: garbage}")
 	expect(closed + "InvalidCACertificateRef")
@@ -104,18 +104,18 @@ func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 
 func TestWantedAddresses(t *testing.T) {
 	s := newScene(t)
-	s.edge(webListener, "addresses: [{type: NamedAddress, value: x}]")
+	s.putGateway(webListener, "addresses: [{type: NamedAddress, value: x}]")
 	s.expect("edge = !Accepted:UnsupportedAddress !Programmed:Invalid", "edge addresses =")
-	s.edge(webListener, "addresses: [{type: Hostname, value: edge.example}, {value: 192.0.2.20}]")
+	s.putGateway(webListener, "addresses: [{type: Hostname, value: edge.example}, {value: 192.0.2.20}]")
 	s.expect("edge = ok", "edge addresses = 192.0.2.20, edge.example")
-	s.edge(webListener, "addresses: [{value: 192.0.2.20}, {value: 198.51.100.1}]")
+	s.putGateway(webListener, "addresses: [{value: 192.0.2.20}, {value: 198.51.100.1}]")
 	s.expect("edge = !Programmed:AddressNotUsable", "edge addresses = 192.0.2.20", "edge.web = 0 ok")
 	if w := gatewayapi.StatusesOf(s.Build().Report).Gateways[0].Wishes; w[0].Refused != "" || w[1].Refused == "" {
 		t.Errorf("verdicts %+v, want only the second one refused", w)
 	}
 
 	// An invalid edit does not take down a Gateway that already has an address.
-	g := s.edge(webListener, "infrastructure: {parametersRef: {group: x, kind: X, name: x}}")
+	g := s.putGateway(webListener, "infrastructure: {parametersRef: {group: x, kind: X, name: x}}")
 	g.Status = snapshot.AddressStatus{Ours: true, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.20")}}
 	s.expect("edge = !Accepted:InvalidParameters", "edge addresses = 192.0.2.20", "edge.web = 0 ok")
 }

@@ -28,46 +28,46 @@ func randomEdits() [][2]string {
 		ca        = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
 		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + from + "}, {name: two, allowedRoutes: " + from +
 			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host + ", tls: {certificateRefs: [" + secret + "]}>}]"
-		parent  = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, sectionName: one|, port: 443>}"
-		parents = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
-		named   = "<||||headgate.io/policies: '<p|q|a/p|p, b/q>'>"
-		acme    = "<||headgate.io/acme: '<true|true|false>',> "
-		backend = "backendRefs: [{name: app, <||namespace: b,> port: <80|80|53>}]"
-		hosts   = ", hostnames: [<|" + host + "|x.example, y.example>]"
+		parent           = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, sectionName: one|, port: 443>}"
+		parents          = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
+		policyAnnotation = "<||||headgate.io/policies: '<p|q|a/p|p, b/q>'>"
+		acme             = "<||headgate.io/acme: '<true|true|false>',> "
+		backend          = "backendRefs: [{name: app, <||namespace: b,> port: <80|80|53>}]"
+		hosts            = ", hostnames: [<|" + host + "|x.example, y.example>]"
 	)
 	return [][2]string{
 		{"GatewayClass other", "spec: {controllerName: <headgate.io/ingress|example.org/other><|, parametersRef: {name: x}>}"},
-		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + acme + named + "}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
+		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + acme + policyAnnotation + "}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
 			",> http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}"},
 		{"Ingress <a|b>/solver", "spec: {ingressClassName: headgate, rules: [{host: <x|y>.example, http: {paths: [{path: /.well-known/acme-challenge/<t|u>, " +
 			"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]}"},
-		{"Gateway <a/g|a/h|b/g>", "metadata: {annotations: {" + acme + named + "}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
+		{"Gateway <a/g|a/h|b/g>", "metadata: {annotations: {" + acme + policyAnnotation + "}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
 			", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}"},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
 		{"HTTPRoute <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{<||filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: p}}],> " + backend + "}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}"},
-		{"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>", "metadata: {annotations: {" + named + "}}\nspec: {" + parents + hosts + ", rules: [{" + backend + "}]}"},
+		{"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>", "metadata: {annotations: {" + policyAnnotation + "}}\nspec: {" + parents + hosts + ", rules: [{" + backend + "}]}"},
 		{"<TCPRoute|UDPRoute> <a|b>/p", "spec: {" + parents + ", rules: [{" + backend + "}<||, {}>]}"},
 		{"ReferenceGrant b/<p|q>", "spec: {from: [{group: gateway.networking.k8s.io, kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, namespace: a}], to: [{kind: Service}, {kind: Secret}]}"},
 		{"BackendTLSPolicy <a|b>/<p|q>", "spec: {targetRefs: [{kind: Service, name: <app|other>}], validation: {hostname: x.example, " + ca + "}}"},
 		{"SecurityPolicy.gateway.envoyproxy.io <a|b>/p", "spec: {<jwt|cors>: {}, targetRefs: [{kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, name: <g|s|p><||, sectionName: one>}]}"},
 		{"EdgePolicy <a|b>/<p|q>", "spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> breaker: {pause: <1m|2m|soon>}}"},
 		{"Secret <a|b>/users", "stringData: {auth: '<ann|bob>:{PLAIN}pw'}"},
-		{"Secret @acme/<x|y|*>.example", fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q}}", aCertificate().Data["tls.crt"], aCertificate().Data["tls.key"])},
+		{"Secret @acme/<x|y|*>.example", fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q}}", wildcardCertificate().Data["tls.crt"], wildcardCertificate().Data["tls.key"])},
 		{"Namespace <a|b>", "metadata: {labels: {team: <red|blue>}}"},
 		{"Service <a|b>/app", "spec: {ports: [{port: <80|80|81>}, {name: udp, port: 53, protocol: UDP}]}"},
-		{"ConfigMap <a|b>/ca", fmt.Sprintf("data: {ca.crt: <garbage|%q>}", aCertificate().Data["tls.crt"])},
-		{"Secret <a|b>/cert", fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: <garbage|%q|%[2]q>}}", aCertificate().Data["tls.crt"], aCertificate().Data["tls.key"])},
+		{"ConfigMap <a|b>/ca", fmt.Sprintf("data: {ca.crt: <garbage|%q>}", wildcardCertificate().Data["tls.crt"])},
+		{"Secret <a|b>/cert", fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: <garbage|%q|%[2]q>}}", wildcardCertificate().Data["tls.crt"], wildcardCertificate().Data["tls.key"])},
 	}
 }
 
 var choice = regexp.MustCompile(`<[^<>]*>`)
 
 // choose replaces each "<x|y>" in a template with a random option, innermost first.
-func choose(chance *rand.Rand, text string) string {
+func choose(rng *rand.Rand, text string) string {
 	for strings.Contains(text, "<") {
 		text = choice.ReplaceAllStringFunc(text, func(group string) string {
 			options := strings.Split(strings.Trim(group, "<>"), "|")
-			return options[chance.IntN(len(options))]
+			return options[rng.IntN(len(options))]
 		})
 	}
 	return text
@@ -78,7 +78,7 @@ func choose(chance *rand.Rand, text string) string {
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	edits, served := randomEdits(), 0
 	for seed := range uint64(4) {
-		s, chance := newScene(t), rand.New(rand.NewPCG(seed, 0))
+		s, rng := newScene(t), rand.New(rand.NewPCG(seed, 0))
 		s.Origin = []string{"", "site.yaml:1"}[seed%2]
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 		s.UseACME([]claim.ACME{{On: true}, {On: true, Namespaces: []string{"b"}}, {On: true, Wildcards: []string{"*.example"}}, {}}[seed])
@@ -90,11 +90,11 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			s.Options.Listeners = append(s.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
 		}
 		for step := range 120 {
-			for range 1 + chance.IntN(3) {
-				if edit := edits[chance.IntN(len(edits))]; chance.IntN(6) == 0 {
-					s.Put(choose(chance, edit[0]), nil)
+			for range 1 + rng.IntN(3) {
+				if edit := edits[rng.IntN(len(edits))]; rng.IntN(6) == 0 {
+					s.Put(choose(rng, edit[0]), nil)
 				} else {
-					s.Apply(choose(chance, edit[0]), choose(chance, edit[1]))
+					s.Apply(choose(rng, edit[0]), choose(rng, edit[1]))
 				}
 			}
 			got, want := s.Build(), s.FromScratch()
@@ -116,10 +116,10 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 	}
 }
 
-// crowdedScene creates a Gateway with the given number of routes. edit changes the path of one route.
-func crowdedScene(t testing.TB, routes int) (s scene, edit func(route, version int)) {
+// sceneWithRoutes creates a Gateway with the given number of routes. edit changes the path of one route.
+func sceneWithRoutes(t testing.TB, routes int) (s scene, edit func(route, version int)) {
 	s = newScene(t)
-	s.edge(webListener, anySet)
+	s.putGateway(webListener, allowAllListenerSets)
 	edit = func(route, version int) {
 		s.Spec(fmt.Sprint("HTTPRoute a/r", route), toEdge, fmt.Sprintf("hostnames: [h%d.example], rules: [{matches: [{path: {value: /%d}}], backendRefs: [{name: app, port: 80}]}]", route, version))
 	}
@@ -129,8 +129,8 @@ func crowdedScene(t testing.TB, routes int) (s scene, edit func(route, version i
 	return s, edit
 }
 
-func TestWhatDidNotChangeKeepsItsPointer(t *testing.T) {
-	s, edit := crowdedScene(t, 2)
+func TestUnchangedResultsKeepTheirPointers(t *testing.T) {
+	s, edit := sceneWithRoutes(t, 2)
 	first := s.Build()
 	if s.Build().Report != first.Report {
 		t.Error("the same snapshot has new statuses")
@@ -140,14 +140,14 @@ func TestWhatDidNotChangeKeepsItsPointer(t *testing.T) {
 	if old, next := before.Routes["HTTPRoute"], after.Routes["HTTPRoute"]; old[0] == next[0] || old[1] != next[1] || before.Gateways[0] != after.Gateways[0] {
 		t.Error("an edit must renew the status of its route, and no other")
 	}
-	s.edge(webListener + ", {name: tcp, port: 25, protocol: TCP}")
+	s.putGateway(webListener + ", {name: tcp, port: 25, protocol: TCP}")
 	if s.Build().Model.Hosts[1] != first.Model.Hosts[1] {
 		t.Error("a new listener rebuilt the hosts of another")
 	}
 }
 
 func BenchmarkOneOf5000Routes(b *testing.B) {
-	s, edit := crowdedScene(b, 5000)
+	s, edit := sceneWithRoutes(b, 5000)
 	s.Build()
 	for version := 1; b.Loop(); version++ {
 		edit(version%5000, version)

@@ -17,10 +17,10 @@ import (
 // RuleName returns the name of a rule of an HTTPRoute or GRPCRoute, or "".
 func RuleName(route snapshot.Object, index int) string {
 	if o, ok := route.(*snapshot.HTTPRoute); ok && index < len(o.Spec.Rules) {
-		return string(value(o.Spec.Rules[index].Name, ""))
+		return string(valueOr(o.Spec.Rules[index].Name, ""))
 	}
 	if o, ok := route.(*snapshot.GRPCRoute); ok && index < len(o.Spec.Rules) {
-		return string(value(o.Spec.Rules[index].Name, ""))
+		return string(valueOr(o.Spec.Rules[index].Name, ""))
 	}
 	return ""
 }
@@ -33,9 +33,11 @@ func InvalidatesRule(reason string) bool {
 // MayPrevent reports whether a problem in a field of a route, Gateway or ListenerSet could explain why a host name is not served
 // on a port. For example, a problem in spec.listeners[1] matters only if that listener has the port and matches the name.
 func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model.HostName, port uint16) bool {
-	covers := func(h gatewayv1.Hostname) bool { return includes(model.HostName(strings.ToLower(string(h))), name) }
-	if t := findRoute(s, object); t != nil {
-		return !strings.HasPrefix(field, "spec.rules[") && (len(t.hostnames) == 0 || slices.ContainsFunc(t.hostnames, covers))
+	covers := func(h gatewayv1.Hostname) bool {
+		return hostnameCovers(model.HostName(strings.ToLower(string(h))), name)
+	}
+	if rt := findRoute(s, object); rt != nil {
+		return !strings.HasPrefix(field, "spec.rules[") && (len(rt.hostnames) == 0 || slices.ContainsFunc(rt.hostnames, covers))
 	}
 	var listeners []gatewayv1.Listener
 	if g := find(s.Gateways, object.Key); g != nil && object.Kind == KindGateway {
@@ -44,8 +46,8 @@ func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model
 		listeners = listenersOfSet(set)
 	}
 	for i, l := range listeners {
-		ofAnother := strings.HasPrefix(field, "spec.listeners[") && !strings.HasPrefix(field, fmt.Sprintf("spec.listeners[%d]", i))
-		if !ofAnother && l.Port == int32(port) && covers(value(l.Hostname, "")) {
+		isAboutOtherListener := strings.HasPrefix(field, "spec.listeners[") && !strings.HasPrefix(field, fmt.Sprintf("spec.listeners[%d]", i))
+		if !isAboutOtherListener && l.Port == int32(port) && covers(valueOr(l.Hostname, "")) {
 			return true
 		}
 	}

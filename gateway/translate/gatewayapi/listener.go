@@ -51,7 +51,7 @@ func (l *listener) possibleKinds() []string {
 	case gatewayv1.HTTPProtocolType, gatewayv1.HTTPSProtocolType:
 		return []string{KindHTTPRoute, KindGRPCRoute}
 	case gatewayv1.TLSProtocolType:
-		if l.passesThrough() {
+		if l.isPassthrough() {
 			return []string{KindTLSRoute}
 		}
 		return []string{KindTLSRoute, KindTCPRoute}
@@ -64,22 +64,22 @@ func (l *listener) possibleKinds() []string {
 }
 
 // readListeners translates the listeners of p, which is the Gateway itself or one of its ListenerSets.
-func (g *gateway) readListeners(look *lookup, p *parent, specs []gatewayv1.Listener) {
-	c := p.claim
+func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Listener) {
+	parentClaim := p.claim
 	if p == g.parent {
-		g.acme = look.index.acme.Wish(c, g.gateway.Annotations)
+		g.acme = objects.index.acme.ParseAnnotation(parentClaim, g.gateway.Annotations)
 	}
 	for i, spec := range specs[:min(len(specs), maxListeners)] {
 		l := &listener{spec: spec, field: fmt.Sprintf("spec.listeners[%d]", i)}
-		if l.refused = l.readAddress(p.listeners); l.refused == nil {
-			l.id = model.NewListenerID(c.Kind, c.Meta.Namespace, c.Meta.Name, string(spec.Name))
+		if l.refused = l.validateIdentity(p.listeners); l.refused == nil {
+			l.id = model.NewListenerID(parentClaim.Kind, parentClaim.Meta.Namespace, parentClaim.Meta.Name, string(spec.Name))
 			l.port = &claim.PortListener{
-				ID: l.id, Owner: problem.ObjectOf(c.Kind, c.Meta), Field: l.field, Port: uint16(spec.Port), Protocol: claim.ListenerProtocol(spec.Protocol), Host: l.host,
+				ID: l.id, Owner: problem.ObjectOf(parentClaim.Kind, parentClaim.Meta), Field: l.field, Port: uint16(spec.Port), Protocol: claim.ListenerProtocol(spec.Protocol), Host: l.host,
 			}
-			l.readTLS(look, c, g.acme)
-			g.verifyClients(look, l, c)
-			l.readAllowedRoutes(c)
-			l.refused = cmp.Or(l.refused, g.unknownOnListener(p, l))
+			l.readTLS(objects, parentClaim, g.acme)
+			g.applyClientValidation(objects, l, parentClaim)
+			l.readAllowedRoutes(parentClaim)
+			l.refused = cmp.Or(l.refused, g.checkUnknownListenerFields(p, l))
 			l.port.Closed = l.port.Closed || l.refused != nil
 		}
 		p.listeners = append(p.listeners, l)
@@ -90,16 +90,16 @@ func (l *listener) unsupported(field, message string) *fault {
 	return newFault(l.field+field, gatewayv1.ListenerReasonUnsupportedValue, message)
 }
 
-// unresolve reports a broken reference as a problem of the object, and makes the listener's ResolvedRefs condition false.
-func (l *listener) unresolve(c *claim.Claim, f *fault) {
+// reportUnresolved reports a broken reference as a problem of the object, and makes the listener's ResolvedRefs condition false.
+func (l *listener) reportUnresolved(c *claim.Claim, f *fault) {
 	addProblems(c, f)
 	l.unresolved = cmp.Or(l.unresolved, f)
 }
 
-// readAddress validates the listener's name, protocol, port and host name, and sets l.host.
-func (l *listener) readAddress(earlier []*listener) *fault {
+// validateIdentity validates the listener's name, protocol, port and host name, and sets l.host.
+func (l *listener) validateIdentity(earlier []*listener) *fault {
 	spec := &l.spec
-	host, err := model.ParseHostName(string(value(spec.Hostname, "")))
+	host, err := model.ParseHostName(string(valueOr(spec.Hostname, "")))
 	switch {
 	case len(validation.IsDNS1123Subdomain(string(spec.Name))) > 0:
 		return l.unsupported(".name", problem.Quote(string(spec.Name))+" is not a name; write lower-case letters, digits and dashes")
@@ -119,18 +119,18 @@ func (l *listener) readAddress(earlier []*listener) *fault {
 }
 
 func (l *listener) readAllowedRoutes(c *claim.Claim) {
-	allowed := value(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{})
+	allowed := valueOr(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{})
 	possible := l.possibleKinds()
-	from := value(allowed.Namespaces, gatewayv1.RouteNamespaces{})
-	filter, f := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, value(from.From, gatewayv1.NamespacesFromSame), from.Selector)
+	from := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
+	filter, f := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, valueOr(from.From, gatewayv1.NamespacesFromSame), from.Selector)
 	l.namespaces = filter
 	l.refused = cmp.Or(l.refused, f)
 	if len(allowed.Kinds) == 0 {
 		l.kinds = possible
 	}
 	for i, k := range allowed.Kinds {
-		if kind := string(k.Kind); value(k.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || !slices.Contains(possible, kind) {
-			l.unresolve(c, newFault(fmt.Sprintf("%s.allowedRoutes.kinds[%d]", l.field, i), gatewayv1.ListenerReasonInvalidRouteKinds, fmt.Sprintf(
+		if kind := string(k.Kind); valueOr(k.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || !slices.Contains(possible, kind) {
+			l.reportUnresolved(c, newFault(fmt.Sprintf("%s.allowedRoutes.kinds[%d]", l.field, i), gatewayv1.ListenerReasonInvalidRouteKinds, fmt.Sprintf(
 				"%s cannot attach to the protocol %s; write %s of group %s", problem.Quote(kind), l.spec.Protocol, strings.Join(possible, " or "), snapshot.GatewayGroup)))
 		} else if !slices.Contains(l.kinds, kind) {
 			l.kinds = append(l.kinds, kind)

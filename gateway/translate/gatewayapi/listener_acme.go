@@ -18,21 +18,21 @@ import (
 //
 // Even a listener that orders nothing may use stored certificates, unless its Gateway opts out of ACME. So it keeps its
 // certificates when the annotation is removed, when its domain is removed from the configuration, or when ACME is turned off.
-func (l *listener) useACME(look *lookup, c *claim.Claim, wish claim.ACMEWish) bool {
-	acme := look.index.acme
-	bare := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
-	if wish == claim.ACMERefused {
+func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACMEPreference) bool {
+	acme := objects.index.acme
+	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
+	if preference == claim.ACMERefused {
 		return false
 	}
-	if mayOrder := wish == claim.ACMEWanted || wish == claim.ACMEUnsaid && bare && acme.On; !mayOrder {
-		l.keepStored(look)
+	if mayOrder := preference == claim.ACMEWanted || preference == claim.ACMEUnset && hasNoSecrets && acme.On; !mayOrder {
+		l.fallBackToStoredCertificates(objects)
 		return false
 	}
 	if l.servesManyNames() {
 		l.port.OrdersForRoutes = true
-		l.port.OnlyListed = wish != claim.ACMEWanted
+		l.port.OnlyListed = preference != claim.ACMEWanted
 	}
-	if wish == claim.ACMEWanted || acme.Lists(c.Meta.Namespace, l.host) {
+	if preference == claim.ACMEWanted || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, why := acme.NameFor(l.host)
 		l.port.Order = name
 		if why != "" && !l.port.OrdersForRoutes {
@@ -42,7 +42,7 @@ func (l *listener) useACME(look *lookup, c *claim.Claim, wish claim.ACMEWish) bo
 	if l.port.OrdersForRoutes && l.port.Order == "" {
 		return true // gateway/compose later finds the stored certificates for each route
 	}
-	l.listStored(look)
+	l.addStoredCertificates(objects)
 	return l.port.Order != "" || len(l.port.Stored) > 0
 }
 
@@ -51,19 +51,19 @@ func (l *listener) servesManyNames() bool {
 	return l.spec.Protocol == gatewayv1.HTTPSProtocolType && (l.host == model.AnyHost || l.host.Wildcard())
 }
 
-// keepStored lets a listener that orders no certificates fall back to stored certificates, if there are any.
-func (l *listener) keepStored(look *lookup) {
+// fallBackToStoredCertificates lets a listener that orders no certificates fall back to stored certificates, if there are any.
+func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 	if l.servesManyNames() {
-		l.port.OrdersForRoutes = look.storesAnyBelow(l.host)
+		l.port.OrdersForRoutes = objects.hasStoredCertificateUnder(l.host)
 	} else {
-		l.listStored(look)
+		l.addStoredCertificates(objects)
 	}
 	l.port.OnlyStored = l.port.OrdersForRoutes || len(l.port.Stored) > 0
 }
 
-// storesAnyBelow reports whether a stored ACME certificate exists for any name that host, a wildcard or model.AnyHost, matches.
+// hasStoredCertificateUnder reports whether a stored ACME certificate exists for any name that host, a wildcard or model.AnyHost, matches.
 // Stored certificates appear in the snapshot as Secrets in the namespace claim.IssuedNamespace.
-func (l *lookup) storesAnyBelow(host model.HostName) bool {
+func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 	l.dependOn(storedNames, snapshot.Key{})
 	secrets := l.index.last.Secrets
 	compare := func(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
@@ -79,11 +79,11 @@ func (l *lookup) storesAnyBelow(host model.HostName) bool {
 	return false
 }
 
-// listStored adds the stored certificates for the listener's own host name to l.port.Stored.
-func (l *listener) listStored(look *lookup) {
-	for _, key := range look.index.acme.StoredFor(l.host) {
-		look.dependOn(listedSecret, key)
-		if find(look.index.last.Secrets, key) != nil {
+// addStoredCertificates adds the stored certificates for the listener's own host name to l.port.Stored.
+func (l *listener) addStoredCertificates(objects *lookup) {
+	for _, key := range objects.index.acme.StoredFor(l.host) {
+		objects.dependOn(listedSecret, key)
+		if find(objects.index.last.Secrets, key) != nil {
 			l.port.Stored = append(l.port.Stored, key)
 		}
 	}
@@ -107,9 +107,9 @@ func (l *listener) lacksCertificate() bool {
 }
 
 // hasSecret reports whether any reference to a certificate resolves.
-func (l *listener) hasSecret(look *lookup, c *claim.Claim) bool {
+func (l *listener) hasSecret(objects *lookup, c *claim.Claim) bool {
 	return l.spec.TLS != nil && slices.ContainsFunc(l.spec.TLS.CertificateRefs, func(ref gatewayv1.SecretObjectReference) bool {
-		_, f := look.tlsSecret(c.Key(), "", ref, "")
+		_, f := objects.tlsSecret(c.Key(), "", ref, "")
 		return f == nil
 	})
 }

@@ -12,10 +12,10 @@ import (
 
 // Changing the ACME annotation must take effect, although Kubernetes does not increase an object's generation for that.
 // Secrets in the pseudo-namespace "@acme" are certificates that ACME has issued.
-func TestTheAnnotationOfACMEIsEdited(t *testing.T) {
+func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
-	written := s.edge("{name: https, port: 443, protocol: HTTPS, hostname: x.example, tls: {certificateRefs: [{name: cert}]}}")
+	written := s.putGateway("{name: https, port: 443, protocol: HTTPS, hostname: x.example, tls: {certificateRefs: [{name: cert}]}}")
 	check := func(annotation, want string) {
 		t.Helper()
 		edited := *written
@@ -29,16 +29,16 @@ func TestTheAnnotationOfACMEIsEdited(t *testing.T) {
 	}
 	check("false", "0 orders, 0 problems, a/cert")
 	check("true", "1 orders, 0 problems, a/cert")
-	s.Put("Secret @acme/x.example", aCertificate())
+	s.Put("Secret @acme/x.example", wildcardCertificate())
 	check("true", "1 orders, 0 problems, @acme/x.example")
 	check("false", "0 orders, 0 problems, a/cert")
 	check("yes", "0 orders, 1 problems, a/cert")
 }
 
-// ordersAndCertificates runs a build and compares a summary with want. The parts are "<host> for <object>" for each ACME order,
+// expectOrdersAndCertificates runs a build and compares a summary with want. The parts are "<host> for <object>" for each ACME order,
 // "offers <Secret> only=<bool>" for each certificate of the first listener, and "<reason> at <object>" for each problem.
 // only=true means that the certificate is used only for the specific names that it was chosen for.
-func (s scene) ordersAndCertificates(want string) {
+func (s scene) expectOrdersAndCertificates(want string) {
 	s.t.Helper()
 	r := s.Build()
 	var got []string
@@ -62,39 +62,39 @@ func (s scene) edgeWithACME(listener string) {
 		"spec: {gatewayClassName: us, listeners: [{name: https, port: 443, protocol: HTTPS, allowedRoutes: {namespaces: {from: All}}, "+listener+"}]}")
 }
 
-func (s scene) routeOfHosts(name, hosts string) {
+func (s scene) putRouteWithHosts(name, hosts string) {
 	s.Spec("HTTPRoute "+name, "parentRefs: [{name: edge, namespace: a}], hostnames: ["+hosts+"], rules: [{backendRefs: [{name: app, port: 80}]}]")
 }
 
-func TestAListenerForManyNamesOrdersThoseOfItsRoutes(t *testing.T) {
+func TestWildcardListenerOrdersCertificatesForItsRoutes(t *testing.T) {
 	for _, hostname := range []string{"", "hostname: '*.example', "} {
 		s := newScene(t)
 		s.UseACME(claim.ACME{On: true})
 		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: none}]}")
-		s.ordersAndCertificates("")
-		s.routeOfHosts("b/shop", "x.example, y.example")
-		s.routeOfHosts("a/all", "'*.all.example'")
-		s.ordersAndCertificates("x.example for b/shop; y.example for b/shop; CertificateNotIssued at a/all")
-		s.Put("Secret @acme/x.example", aCertificate())
+		s.expectOrdersAndCertificates("")
+		s.putRouteWithHosts("b/shop", "x.example, y.example")
+		s.putRouteWithHosts("a/all", "'*.all.example'")
+		s.expectOrdersAndCertificates("x.example for b/shop; y.example for b/shop; CertificateNotIssued at a/all")
+		s.Put("Secret @acme/x.example", wildcardCertificate())
 		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: cert}]}")
-		s.ordersAndCertificates("x.example for b/shop; y.example for b/shop; offers @acme/x.example only=true; offers a/cert only=false")
-		s.routeOfHosts("b/shop", "y.example")
-		s.ordersAndCertificates("y.example for b/shop; offers a/cert only=false")
+		s.expectOrdersAndCertificates("x.example for b/shop; y.example for b/shop; offers @acme/x.example only=true; offers a/cert only=false")
+		s.putRouteWithHosts("b/shop", "y.example")
+		s.expectOrdersAndCertificates("y.example for b/shop; offers a/cert only=false")
 	}
 }
 
-func TestTheListsCountForTheRoutesOfAListenerWithoutSecrets(t *testing.T) {
+func TestListenerWithoutSecretsOrdersOnlyConfiguredDomains(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true, Domains: []string{"x.example"}})
-	s.edge("{name: https, port: 443, protocol: HTTPS}")
-	s.routeOfHosts("a/shop", "x.example, y.example")
-	s.ordersAndCertificates("x.example for a/shop; CertificateNotIssued at a/shop")
+	s.putGateway("{name: https, port: 443, protocol: HTTPS}")
+	s.putRouteWithHosts("a/shop", "x.example, y.example")
+	s.expectOrdersAndCertificates("x.example for a/shop; CertificateNotIssued at a/shop")
 }
 
 // An Ingress in namespace b and a Gateway in namespace a use the same host name, on different addresses. The older object owns the name.
 // The Gateway may order the first certificate only if it is the owner, or if the owner's namespace has attached a route to it.
 // It may always renew an existing certificate.
-func TestTheFirstOrderIsUpToTheOwnerOfTheName(t *testing.T) {
+func TestFirstOrderNeedsTheOwnerOfTheHostName(t *testing.T) {
 	const ingress = "metadata: {annotations: {headgate.io/acme: '%t'}}\nspec: {ingressClassName: headgate, " +
 		"rules: [{host: x.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}"
 	s := newScene(t)
@@ -102,19 +102,19 @@ func TestTheFirstOrderIsUpToTheOwnerOfTheName(t *testing.T) {
 	s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 	s.Apply("Ingress b/old", fmt.Sprintf(ingress, false))
 	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: cert}]}")
-	s.routeOfHosts("a/shop", "x.example")
-	s.ordersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
+	s.putRouteWithHosts("a/shop", "x.example")
+	s.expectOrdersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
 
-	s.routeOfHosts("b/moving", "x.example")
-	s.ordersAndCertificates("x.example for a/edge; offers a/cert only=false")
+	s.putRouteWithHosts("b/moving", "x.example")
+	s.expectOrdersAndCertificates("x.example for a/edge; offers a/cert only=false")
 
 	s.Put("HTTPRoute b/moving", nil)
-	s.ordersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
-	s.Put("Secret @acme/x.example", aCertificate())
-	s.ordersAndCertificates("x.example for a/edge; offers @acme/x.example only=false")
+	s.expectOrdersAndCertificates("offers a/cert only=false; HostConflict at a/edge")
+	s.Put("Secret @acme/x.example", wildcardCertificate())
+	s.expectOrdersAndCertificates("x.example for a/edge; offers @acme/x.example only=false")
 
 	s.Put("Secret @acme/x.example", nil)
 	s.Put("Ingress b/old", nil)
 	s.Apply("Ingress b/young", fmt.Sprintf(ingress, true))
-	s.ordersAndCertificates("x.example for a/edge; offers a/cert only=false; HostConflict at b/young")
+	s.expectOrdersAndCertificates("x.example for a/edge; offers a/cert only=false; HostConflict at b/young")
 }

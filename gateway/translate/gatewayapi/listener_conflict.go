@@ -11,45 +11,45 @@ import (
 	"headgate/gateway/problem"
 )
 
-// place is a map key for finding listeners that conflict. It identifies a port, or a host name on a port.
-type place struct {
+// listenerKey is a map key for finding listeners that conflict. It identifies a port, or a host name on a port.
+type listenerKey struct {
 	udp  bool
 	port gatewayv1.PortNumber
 	host model.HostName
 }
 
-func (l *listener) place(host model.HostName) place {
-	return place{udp: l.spec.Protocol == gatewayv1.UDPProtocolType, port: l.spec.Port, host: host}
+func (l *listener) keyFor(host model.HostName) listenerKey {
+	return listenerKey{udp: l.spec.Protocol == gatewayv1.UDPProtocolType, port: l.spec.Port, host: host}
 }
 
-// clash returns the conflict between two listeners, or nil. Listeners on the same port conflict if they have different protocols
+// conflictWith returns the conflict between two listeners, or nil. Listeners on the same port conflict if they have different protocols
 // or the same host name. HTTPS and TLS can share a port, because SNI tells them apart. otherName describes other in the message.
-func (l *listener) clash(other *listener, who string) *fault {
+func (l *listener) conflictWith(other *listener, otherName string) *fault {
 	switch {
-	case other == nil || other == l || other.port == nil || l.place("") != other.place(""):
+	case other == nil || other == l || other.port == nil || l.keyFor("") != other.keyFor(""):
 		return nil
-	case l.spec.Protocol != other.spec.Protocol && (!l.speaksTLS() || !other.speaksTLS()):
-		return newFault(l.field, gatewayv1.ListenerReasonProtocolConflict, fmt.Sprintf("%s has port %d with the protocol %s; write another port", who, l.spec.Port, other.spec.Protocol))
+	case l.spec.Protocol != other.spec.Protocol && (!l.usesTLS() || !other.usesTLS()):
+		return newFault(l.field, gatewayv1.ListenerReasonProtocolConflict, fmt.Sprintf("%s has port %d with the protocol %s; write another port", otherName, l.spec.Port, other.spec.Protocol))
 	case l.host == other.host:
 		return newFault(l.field, gatewayv1.ListenerReasonHostnameConflict, fmt.Sprintf(
-			"%s has port %d for %s; write another host name or port", who, l.spec.Port, problem.Quote(l.host.String())))
+			"%s has port %d for %s; write another host name or port", otherName, l.spec.Port, problem.Quote(l.host.String())))
 	}
 	return nil
 }
 
-// findConflicts disables conflicting listeners. The Gateway wins over its ListenerSets, and an older set wins over a newer one.
+// resolveListenerConflicts disables conflicting listeners. The Gateway wins over its ListenerSets, and an older set wins over a newer one.
 // If two listeners of the same object conflict, both are disabled. A listener that has lost to another object causes no further conflicts.
-func (g *gateway) findConflicts() {
+func (g *gateway) resolveListenerConflicts() {
 	const earlier = "the Gateway or an older ListenerSet"
-	ports := map[place]*listener{}
-	hosts := map[place]*listener{}
+	ports := map[listenerKey]*listener{}
+	hosts := map[listenerKey]*listener{}
 	for _, p := range g.members {
 		p.dropConflicted(func(l *listener) *fault {
-			return cmp.Or(l.clash(ports[l.place("")], earlier), l.clash(hosts[l.place(l.host)], earlier))
+			return cmp.Or(l.conflictWith(ports[l.keyFor("")], earlier), l.conflictWith(hosts[l.keyFor(l.host)], earlier))
 		})
 		p.dropConflicted(func(l *listener) *fault {
 			for _, other := range p.listeners {
-				if f := l.clash(other, "another listener of this object"); f != nil {
+				if f := l.conflictWith(other, "another listener of this object"); f != nil {
 					return f
 				}
 			}
@@ -57,7 +57,7 @@ func (g *gateway) findConflicts() {
 		})
 		for _, l := range p.listeners {
 			if l.port != nil {
-				ports[l.place("")], hosts[l.place(l.host)] = l, l
+				ports[l.keyFor("")], hosts[l.keyFor(l.host)] = l, l
 			}
 		}
 	}
@@ -80,11 +80,11 @@ func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 
 // findOverlaps marks TLS listeners on the same port whose host names overlap, such as "a.shop.test" and "*.shop.test".
 func (g *gateway) findOverlaps() {
-	hosts := map[place]*listener{}
+	hosts := map[listenerKey]*listener{}
 	for _, p := range g.members {
 		for _, l := range p.listeners {
-			if l.port != nil && l.speaksTLS() {
-				hosts[l.place(l.host)] = l
+			if l.port != nil && l.usesTLS() {
+				hosts[l.keyFor(l.host)] = l
 			}
 		}
 	}
@@ -92,16 +92,16 @@ func (g *gateway) findOverlaps() {
 		"the host name overlaps with that of another listener on the port; a client that reuses a connection for the other one gets 421 and connects again")
 	for _, l := range hosts {
 		for name := l.host; name != model.AnyHost; {
-			name = wider(name)
-			if other := hosts[l.place(name)]; other != nil {
+			name = parentWildcard(name)
+			if other := hosts[l.keyFor(name)]; other != nil {
 				l.overlap, other.overlap = overlap, overlap
 			}
 		}
 	}
 }
 
-// wider returns the next more general host name: "a.shop.test", then "*.shop.test", then "*.test", and finally model.AnyHost.
-func wider(name model.HostName) model.HostName {
+// parentWildcard returns the next more general host name: "a.shop.test", then "*.shop.test", then "*.test", and finally model.AnyHost.
+func parentWildcard(name model.HostName) model.HostName {
 	if _, rest, found := strings.Cut(strings.TrimPrefix(string(name), "*."), "."); found {
 		return model.HostName("*." + rest)
 	}

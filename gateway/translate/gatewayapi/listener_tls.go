@@ -13,30 +13,30 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-func (l *listener) speaksTLS() bool {
+func (l *listener) usesTLS() bool {
 	return l.spec.Protocol == gatewayv1.HTTPSProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType
 }
 
-func (l *listener) passesThrough() bool {
-	return l.spec.TLS != nil && value(l.spec.TLS.Mode, "") == gatewayv1.TLSModePassthrough
+func (l *listener) isPassthrough() bool {
+	return l.spec.TLS != nil && valueOr(l.spec.TLS.Mode, "") == gatewayv1.TLSModePassthrough
 }
 
 // readTLS validates a listener's TLS settings and resolves its certificates. One usable certificate is enough to keep the listener open.
 // Problems are added to c, the translated Gateway or ListenerSet.
-func (l *listener) readTLS(look *lookup, c *claim.Claim, acme claim.ACMEWish) {
-	if !l.speaksTLS() {
+func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPreference) {
+	if !l.usesTLS() {
 		if l.spec.TLS != nil {
 			l.refused = l.unsupported(".tls", "the protocol "+string(l.spec.Protocol)+" is not encrypted; write HTTPS or TLS, or remove tls")
 		}
 		return
 	}
-	tls := value(l.spec.TLS, gatewayv1.ListenerTLSConfig{})
+	tls := valueOr(l.spec.TLS, gatewayv1.ListenerTLSConfig{})
 	if len(tls.Options) > 0 {
 		c.Problems = append(c.Problems, c.Warning(l.field+".tls.options", problem.Unsupported,
 			"headgate has no TLS options for a listener, and admits the clients that they would refuse; "+
 				"write spec.tls.frontend for client certificates, and set versions and ciphers in headgate.yaml"))
 	}
-	switch mode := value(tls.Mode, gatewayv1.TLSModeTerminate); {
+	switch mode := valueOr(tls.Mode, gatewayv1.TLSModeTerminate); {
 	case mode == gatewayv1.TLSModePassthrough && l.spec.Protocol == gatewayv1.TLSProtocolType:
 		return
 	case mode != gatewayv1.TLSModeTerminate:
@@ -45,21 +45,21 @@ func (l *listener) readTLS(look *lookup, c *claim.Claim, acme claim.ACMEWish) {
 	}
 	const invalid = string(gatewayv1.ListenerReasonInvalidCertificateRef)
 	field := l.field + ".tls.certificateRefs"
-	if l.useACME(look, c, acme) && !l.hasSecret(look, c) {
+	if l.useACME(objects, c, acme) && !l.hasSecret(objects, c) {
 		if l.port.Order != "" && len(l.port.Stored) == 0 {
 			l.waitForACME(c, field)
 		}
 		return
 	}
 	if len(tls.CertificateRefs) == 0 {
-		l.unresolve(c, newFault(field, invalid, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
+		l.reportUnresolved(c, newFault(field, invalid, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
 	// A missing Secret is an error unless the listener has a stored certificate that ACME keeps renewing.
 	needsSecrets := len(l.port.Stored) == 0 || l.port.OnlyStored
 	for i, ref := range tls.CertificateRefs {
-		switch key, f := look.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalid); {
+		switch key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalid); {
 		case f != nil && needsSecrets:
-			l.unresolve(c, f)
+			l.reportUnresolved(c, f)
 		case f == nil && !slices.Contains(l.port.Certificates, key):
 			l.port.Certificates = append(l.port.Certificates, key)
 		}
@@ -67,44 +67,44 @@ func (l *listener) readTLS(look *lookup, c *claim.Claim, acme claim.ACMEWish) {
 	l.port.Closed = len(l.port.Certificates) == 0 && !l.port.OnlyStored
 }
 
-// frontend is the client certificate validation for one port, from spec.tls.frontend.
-type frontend struct {
+// clientValidation is the client certificate validation for one port, from spec.tls.frontend.
+type clientValidation struct {
 	claim.ClientAuthorities
 	unresolved *fault
 }
 
 // validationOf returns the client certificate settings for a port and their field path. They are nil if clients are not verified.
-func validationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string, v *gatewayv1.FrontendTLSValidation) {
+func validationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string, settings *gatewayv1.FrontendTLSValidation) {
 	if g.Spec.TLS == nil || g.Spec.TLS.Frontend == nil {
 		return "", nil
 	}
-	for i, one := range g.Spec.TLS.Frontend.PerPort {
-		if one.Port == port {
-			return fmt.Sprintf("spec.tls.frontend.perPort[%d].tls.validation", i), one.TLS.Validation
+	for i, perPort := range g.Spec.TLS.Frontend.PerPort {
+		if perPort.Port == port {
+			return fmt.Sprintf("spec.tls.frontend.perPort[%d].tls.validation", i), perPort.TLS.Validation
 		}
 	}
 	return "spec.tls.frontend.default.validation", g.Spec.TLS.Frontend.Default.Validation
 }
 
-// insecure reports whether any port uses AllowInsecureFallback, which accepts clients without a valid certificate.
-func (g *gateway) insecure() bool {
-	f := value(value(g.gateway.Spec.TLS, gatewayv1.GatewayTLSConfig{}).Frontend, gatewayv1.FrontendTLSConfig{})
+// allowsInsecureFallback reports whether any port uses AllowInsecureFallback, which accepts clients without a valid certificate.
+func (g *gateway) allowsInsecureFallback() bool {
+	f := valueOr(valueOr(g.gateway.Spec.TLS, gatewayv1.GatewayTLSConfig{}).Frontend, gatewayv1.FrontendTLSConfig{})
 	lenient := func(c gatewayv1.TLSConfig) bool {
 		return c.Validation != nil && c.Validation.Mode == gatewayv1.AllowInsecureFallback
 	}
 	return lenient(f.Default) || slices.ContainsFunc(f.PerPort, func(p gatewayv1.TLSPortConfig) bool { return lenient(p.TLS) })
 }
 
-// verifyClients applies the Gateway's spec.tls.frontend to a listener of the Gateway or of a ListenerSet.
-func (g *gateway) verifyClients(look *lookup, l *listener, c *claim.Claim) {
-	field, v := validationOf(g.gateway, l.spec.Port)
+// applyClientValidation applies the Gateway's spec.tls.frontend to a listener of the Gateway or of a ListenerSet.
+func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.Claim) {
+	field, settings := validationOf(g.gateway, l.spec.Port)
 	// If the Gateway's manifest has a mistake, its last good version is served. Fail closed if the new version verifies clients differently.
 	_, newest := validationOf(newestOf(g.gateway), l.spec.Port)
-	if newest != nil && l.spec.Protocol == gatewayv1.HTTPSProtocolType && !equality.Semantic.DeepEqual(v, newest) {
+	if newest != nil && l.spec.Protocol == gatewayv1.HTTPSProtocolType && !equality.Semantic.DeepEqual(settings, newest) {
 		l.refused = cmp.Or(l.refused, newFault(l.field, problem.ClosedForProtection, fmt.Sprintf(
 			"the listener is closed, because the newest version of %s changes how its clients are verified, and has a mistake; fix that", g.key())))
 	}
-	if v == nil {
+	if settings == nil {
 		return
 	}
 	if l.spec.Protocol != gatewayv1.HTTPSProtocolType {
@@ -114,41 +114,41 @@ func (g *gateway) verifyClients(look *lookup, l *listener, c *claim.Claim) {
 		}
 		return
 	}
-	f := g.frontends[l.spec.Port]
-	if f == nil {
-		f = g.readFrontend(look, field, v)
-		g.frontends[l.spec.Port] = f
+	clients := g.frontends[l.spec.Port]
+	if clients == nil {
+		clients = g.readFrontend(objects, field, settings)
+		g.frontends[l.spec.Port] = clients
 	}
-	l.port.Clients = &f.ClientAuthorities
-	l.unresolved = cmp.Or(l.unresolved, f.unresolved)
-	if len(f.Bundles) == 0 {
+	l.port.Clients = &clients.ClientAuthorities
+	l.unresolved = cmp.Or(l.unresolved, clients.unresolved)
+	if len(clients.Bundles) == 0 {
 		l.refused = cmp.Or(l.refused, newFault(l.field, gatewayv1.ListenerReasonNoValidCACertificate,
 			fmt.Sprintf("the listener is closed, because it cannot verify clients; correct %s.caCertificateRefs of %s", field, g.key())))
 	}
 }
 
-func (g *gateway) readFrontend(look *lookup, field string, v *gatewayv1.FrontendTLSValidation) *frontend {
-	f := &frontend{}
-	f.Optional = v.Mode == gatewayv1.AllowInsecureFallback
-	if !f.Optional && v.Mode != "" && v.Mode != gatewayv1.AllowValidOnly {
+func (g *gateway) readFrontend(objects *lookup, field string, settings *gatewayv1.FrontendTLSValidation) *clientValidation {
+	clients := &clientValidation{}
+	clients.Optional = settings.Mode == gatewayv1.AllowInsecureFallback
+	if !clients.Optional && settings.Mode != "" && settings.Mode != gatewayv1.AllowValidOnly {
 		addProblems(g.claim, newFault(field+".mode", gatewayv1.ListenerReasonUnsupportedValue,
-			problem.Quote(string(v.Mode))+" is not supported; write AllowValidOnly or AllowInsecureFallback; until then clients need a valid certificate"))
+			problem.Quote(string(settings.Mode))+" is not supported; write AllowValidOnly or AllowInsecureFallback; until then clients need a valid certificate"))
 	}
-	for i, ref := range v.CACertificateRefs {
-		bundle, wrong := look.clientBundle(fmt.Sprintf("%s.caCertificateRefs[%d]", field, i), g.gateway.Namespace, ref)
-		if wrong == nil {
-			f.Bundles = append(f.Bundles, bundle)
+	for i, ref := range settings.CACertificateRefs {
+		bundle, bundleFault := objects.clientBundle(fmt.Sprintf("%s.caCertificateRefs[%d]", field, i), g.gateway.Namespace, ref)
+		if bundleFault == nil {
+			clients.Bundles = append(clients.Bundles, bundle)
 		}
-		addProblems(g.claim, wrong)
-		f.unresolved = cmp.Or(f.unresolved, wrong)
+		addProblems(g.claim, bundleFault)
+		clients.unresolved = cmp.Or(clients.unresolved, bundleFault)
 	}
-	return f
+	return clients
 }
 
 // clientBundle loads the CA certificates for verifying clients from the key ca.crt of a ConfigMap or Secret.
 // An object with a Draft has an invalid newer version, and is rejected because its CAs may be outdated.
 func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectReference) (claim.Bundle, *fault) {
-	key := keyOf(string(ref.Kind), named(namespace, ref.Namespace, ref.Name))
+	key := keyOf(string(ref.Kind), refKey(namespace, ref.Namespace, ref.Name))
 	bundle := claim.Bundle{From: key.String()}
 	if ref.Group != "" || key.Kind != kindConfigMap && key.Kind != kindSecret {
 		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind, wrongKind(ref.Group, ref.Kind, "ConfigMap or Secret"))

@@ -21,8 +21,8 @@ type lookup struct {
 	reader claim.Key
 }
 
-// begin starts a new translation of an object, and forgets its previous dependencies.
-func (x *index) begin(reader claim.Key) *lookup {
+// newLookup starts a new translation of an object, and forgets its previous dependencies.
+func (x *index) newLookup(reader claim.Key) *lookup {
 	x.forget(reader)
 	return &lookup{index: x, reader: reader}
 }
@@ -45,14 +45,14 @@ func (l *lookup) configMap(key snapshot.Key) *snapshot.ConfigMap {
 	return l.index.last.ConfigMap(key)
 }
 
-// policies returns the BackendTLSPolicies that target a Service, oldest first.
-func (l *lookup) policies(service snapshot.Key) []*snapshot.BackendTLSPolicy {
+// backendTLSPolicies returns the BackendTLSPolicies that target a Service, oldest first.
+func (l *lookup) backendTLSPolicies(service snapshot.Key) []*snapshot.BackendTLSPolicy {
 	l.dependOn(policiesOf, service)
-	return slices.SortedFunc(maps.Keys(l.index.targeted[service]), func(a, b *snapshot.BackendTLSPolicy) int { return byAge(&a.Meta, &b.Meta) })
+	return slices.SortedFunc(maps.Keys(l.index.tlsPolicies[service]), func(a, b *snapshot.BackendTLSPolicy) int { return byAge(&a.Meta, &b.Meta) })
 }
 
-// unread reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete.
-func (l *lookup) unread(kind string) bool {
+// isKindUnreadable reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete.
+func (l *lookup) isKindUnreadable(kind string) bool {
 	l.dependOn(unreadKinds, snapshot.Key{})
 	return slices.ContainsFunc(l.index.last.Unread, func(u snapshot.Unread) bool { return u.Kind == kind && u.Cause != snapshot.NotInstalled })
 }
@@ -77,7 +77,7 @@ func (l *lookup) lacksGrant(fromKind, fromNamespace, toKind string, to snapshot.
 	switch {
 	case l.permitted(fromKind, fromNamespace, toKind, to):
 		return ""
-	case l.unread(KindReferenceGrant):
+	case l.isKindUnreadable(KindReferenceGrant):
 		return fmt.Sprintf("%s %s is in another namespace, and headgate cannot read ReferenceGrants; have the administrator run `headgate doctor`", toKind, to)
 	}
 	return fmt.Sprintf("%s %s is in another namespace; create a ReferenceGrant in namespace %s from %s in namespace %s to this %[1]s",
@@ -90,10 +90,10 @@ func wrongKind(group gatewayv1.Group, kind gatewayv1.Kind, wanted string) string
 }
 
 // tlsSecret resolves a reference to a certificate Secret. All errors get invalidReason, except for a missing ReferenceGrant.
-func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalid string) (snapshot.Key, *fault) {
-	key := named(from.Namespace, ref.Namespace, ref.Name)
-	if group, kind := value(ref.Group, ""), value(ref.Kind, kindSecret); group != "" || kind != kindSecret {
-		return key, newFault(field, invalid, wrongKind(group, kind, kindSecret))
+func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalidReason string) (snapshot.Key, *fault) {
+	key := refKey(from.Namespace, ref.Namespace, ref.Name)
+	if group, kind := valueOr(ref.Group, ""), valueOr(ref.Kind, kindSecret); group != "" || kind != kindSecret {
+		return key, newFault(field, invalidReason, wrongKind(group, kind, kindSecret))
 	}
 	if why := l.lacksGrant(from.Kind, from.Namespace, kindSecret, key); why != "" {
 		return key, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
@@ -106,7 +106,7 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 		if grants := l.index.last.SecretGrants; grants.Forbids(key.Namespace) {
 			message = problem.ForbiddenSecret(grants, key)
 		}
-		return key, newFault(field, invalid, message).waitsFor(kindSecret, key)
+		return key, newFault(field, invalidReason, message).waitsFor(kindSecret, key)
 	}
 	return key, nil
 }

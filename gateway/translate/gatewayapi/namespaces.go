@@ -20,7 +20,7 @@ type namespaceFilter struct {
 	selector labels.Selector
 }
 
-func readNamespaces(field, own string, from gatewayv1.FromNamespaces, selector *metav1.LabelSelector) (namespaceFilter, *fault) {
+func readNamespaces(field, ownNamespace string, from gatewayv1.FromNamespaces, selector *metav1.LabelSelector) (namespaceFilter, *fault) {
 	fail := func(name, message string) (namespaceFilter, *fault) {
 		return namespaceFilter{}, newFault(field+name, gatewayv1.ListenerReasonUnsupportedValue, message+"; until then nothing attaches")
 	}
@@ -30,7 +30,7 @@ func readNamespaces(field, own string, from gatewayv1.FromNamespaces, selector *
 	case gatewayv1.NamespacesFromAll:
 		return namespaceFilter{all: true}, nil
 	case gatewayv1.NamespacesFromSame:
-		return namespaceFilter{same: own}, nil
+		return namespaceFilter{same: ownNamespace}, nil
 	case gatewayv1.NamespacesFromSelector:
 		parsed, err := metav1.LabelSelectorAsSelector(selector)
 		if err != nil || selector == nil {
@@ -53,5 +53,5 @@ func (l *lookup) admits(f namespaceFilter, object *snapshot.Meta) bool {
 	if namespace := find(l.index.last.Namespaces, key); namespace != nil {
 		return f.selector.Matches(labels.Set(namespace.Labels))
 	}
-	return object.Origin != "" && !l.unread(kindNamespace) && f.selector.Matches(labels.Set{corev1.LabelMetadataName: key.Name})
+	return object.Origin != "" && !l.isKindUnreadable(kindNamespace) && f.selector.Matches(labels.Set{corev1.LabelMetadataName: key.Name})
 }

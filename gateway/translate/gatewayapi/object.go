@@ -7,39 +7,39 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// object implements claim.Object for the Gateway API kinds. A claim is the kind-independent translation of a Kubernetes object.
+// claimObject implements claim.Object for the Gateway API kinds. A claim is the kind-independent translation of a Kubernetes object.
 // Later stages use these methods to name the original fields, such as "spec.rules[0]", in their error messages.
-type object struct {
+type claimObject struct {
 	kind string
 	// orphan is true if the object's parent or GatewayClass is missing. The claim then serves nothing, and only carries a warning.
 	orphan bool
 }
 
 func newClaim(kind string, meta *snapshot.Meta) *claim.Claim {
-	return &claim.Claim{Kind: kind, Meta: meta, Object: object{kind: kind}, Derived: true}
+	return &claim.Claim{Kind: kind, Meta: meta, Object: claimObject{kind: kind}, Derived: true}
 }
 
-func (o object) Plural() string { return o.kind + "s" }
+func (o claimObject) Plural() string { return o.kind + "s" }
 
-func (o object) RulesField() string {
+func (o claimObject) RulesField() string {
 	if o.kind == KindGateway || o.kind == KindListenerSet {
 		return "spec.listeners"
 	}
 	return "spec.rules"
 }
 
-func (object) PathFields(at claim.Position) claim.PathFields {
+func (claimObject) PathFields(at claim.Position) claim.PathFields {
 	rule := fmt.Sprintf("spec.rules[%d]", at.Rule)
 	return claim.PathFields{Whole: rule, Match: fmt.Sprintf("%s.matches[%d]", rule, at.Index), Service: rule + ".backendRefs", Port: rule + ".backendRefs"}
 }
 
-func (object) TLSFields(index int) claim.TLSFields {
+func (claimObject) TLSFields(index int) claim.TLSFields {
 	whole := fmt.Sprintf("spec.listeners[%d].tls", index)
 	return claim.TLSFields{Whole: whole, Secret: whole + ".certificateRefs"}
 }
 
 // Setting describes where a setting came from. For Gateway API objects, it is only called for global settings from headgate.yaml.
-func (o object) Setting(string) claim.Setting {
+func (o claimObject) Setting(string) claim.Setting {
 	const name = "the gateway's configuration"
 	return claim.Setting{Name: name, Title: name, Field: o.RulesField()}
 }

@@ -45,7 +45,7 @@ type ruleBackend struct {
 	field   string
 	path    claim.Path
 	// closedReason says why the backend must get no requests, or is "".
-	unserved string
+	closedReason string
 }
 
 func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
@@ -55,7 +55,7 @@ func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
 	var paths []claim.Path
 	for i, spec := range atLeastOne(route.Spec.Rules) {
 		r := requestRule{
-			index: i, name: string(value(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
+			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
 			timeouts: spec.Timeouts, retry: spec.Retry, session: spec.SessionPersistence, guards: httpGuards(&spec),
 		}
 		for k, match := range atLeastOne(spec.Matches) {
@@ -76,7 +76,7 @@ func grpcPaths(ctx *routeContext, route *snapshot.GRPCRoute) []claim.Path {
 	var paths []claim.Path
 	for i, spec := range route.Spec.Rules {
 		r := requestRule{
-			index: i, name: string(value(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
+			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
 			session: spec.SessionPersistence, guards: grpcGuards(&spec),
 		}
 		for k, match := range atLeastOne(spec.Matches) {
@@ -101,22 +101,22 @@ func atLeastOne[T any](list []T) []T {
 // paths returns one path for each match and backend. Without a usable backend, a match gets one path with an invalid backend.
 func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
-	broken := r.resolve(ctx, settings)
+	broken := r.resolveBackends(ctx, settings)
 	if !ok {
 		broken = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
-	closed := ctx.faults.closedBy(foreign.Closing(ctx.foreign, r.name), ctx.claim)
-	closed = cmp.Or(closed, ctx.unknownOnRule(r.field))
+	closedReason := ctx.faults.closedBy(foreign.FirstFailClosed(ctx.foreign, r.name), ctx.claim)
+	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields(r.field))
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)}
 	// headgate.yaml can attach policies to a rule by its name or index.
 	configured := noFilters
-	if refs := ctx.configuredForSection(ctx.claim.Key(), ctx.sections...); refs != nil {
+	if refs := ctx.configuredSectionPolicies(ctx.claim.Key(), ctx.sections...); refs != nil {
 		configured = &claim.Filters{Policies: refs}
 	}
 	var paths []claim.Path
 	for i, match := range r.matches {
-		filters := unserved(mergeFilters(configured, r.filters(r.field+".filters", match)), closed)
+		filters := failClosedFilters(mergeFilters(configured, r.filters(r.field+".filters", match)), closedReason)
 		variants := r.variants(match, filters)
 		if len(variants) == 0 || broken != "" {
 			none := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
@@ -132,28 +132,28 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	return paths
 }
 
-// resolve looks up the backends. It returns why the rule as a whole is broken, or "".
-func (r *requestRule) resolve(ctx *routeContext, settings *claim.Settings) (broken string) {
+// resolveBackends looks up the backends. It returns why the rule as a whole is broken, or "".
+func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (broken string) {
 	if len(r.backends) > maxRuleBackends {
 		broken = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
-		ctx.unsupported(r.field+".backendRefs", broken)
+		ctx.reportUnsupported(r.field+".backendRefs", broken)
 		r.backends = nil
 	}
 	for i := range r.backends {
 		b := &r.backends[i]
 		b.field = fmt.Sprintf("%s.backendRefs[%d]", r.field, i)
-		backend, port := ctx.backend(b.field, b.ref.BackendObjectReference)
-		var own *claim.Settings
+		backend, port := ctx.resolveBackend(b.field, b.ref.BackendObjectReference)
+		var withProtocol *claim.Settings
 		if port != nil {
-			own, backend.Invalid = backendSettings(ctx, b.field, settings, backend, port)
-			b.unserved = ctx.foreignOnBackend(b.field, backend)
+			withProtocol, backend.Invalid = backendSettings(ctx, b.field, settings, backend, port)
+			b.closedReason = ctx.foreignOnBackend(b.field, backend)
 		}
-		b.path = claim.Path{Backend: backend, Settings: cmp.Or(own, settings)}
-		if weight := value(b.ref.Weight, 1); weight >= 0 && weight <= maxRuleWeight {
+		b.path = claim.Path{Backend: backend, Settings: cmp.Or(withProtocol, settings)}
+		if weight := valueOr(b.ref.Weight, 1); weight >= 0 && weight <= maxRuleWeight {
 			b.path.Variant.Weight = uint32(weight)
 		} else {
 			broken = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
-			ctx.unsupported(b.field+".weight", broken)
+			ctx.reportUnsupported(b.field+".weight", broken)
 		}
 	}
 	return broken
@@ -162,22 +162,22 @@ func (r *requestRule) resolve(ctx *routeContext, settings *claim.Settings) (brok
 // variants returns one weighted path for each backend that can receive requests.
 // With session persistence, that includes backends of weight 0, because they keep their existing sessions.
 func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []claim.Path {
-	var all []claim.Path
+	var paths []claim.Path
 	var number uint16
 	for _, b := range r.backends {
 		p := b.path
-		p.Filters = unserved(mergeFilters(filters, b.filters(b.field+".filters", match)), b.unserved)
+		p.Filters = failClosedFilters(mergeFilters(filters, b.filters(b.field+".filters", match)), b.closedReason)
 		if p.Variant.Weight > 0 || r.session != nil {
 			number++
 			p.Variant.Number = number
-			all = append(all, p)
+			paths = append(paths, p)
 		}
 	}
-	if !slices.ContainsFunc(all, func(p claim.Path) bool { return p.Variant.Weight > 0 }) {
+	if !slices.ContainsFunc(paths, func(p claim.Path) bool { return p.Variant.Weight > 0 }) {
 		return nil
 	}
-	if len(all) == 1 {
-		all[0].Variant = model.Variant{}
+	if len(paths) == 1 {
+		paths[0].Variant = model.Variant{}
 	}
-	return all
+	return paths
 }

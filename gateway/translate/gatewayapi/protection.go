@@ -37,11 +37,11 @@ func grpcGuards(rule *gatewayv1.GRPCRouteRule) string {
 
 // guardsOf hashes the filters that may restrict access. An unknown filter is assumed to do so.
 // position is 0 for the filters of the rule itself, and n for the filters of its nth backend.
-func guardsOf(place int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
+func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
 	for _, f := range filters {
-		if kind := kindOf(f.Type); kind == nil || kind.Access != filter.Open || f.ExternalAuth != nil || f.ExtensionRef != nil {
+		if kind := filterKindFor(f.Type); kind == nil || kind.Access != filter.Open || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON
-			guards += fmt.Sprintf("%d:%.16x ", place, sha256.Sum256(text))
+			guards += fmt.Sprintf("%d:%.16x ", position, sha256.Sum256(text))
 		}
 	}
 	return guards
@@ -50,32 +50,32 @@ func guardsOf(place int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
 // readDraft translates the draft of a route, or returns nil if there is none. A draft is the readable part of a manifest that has a
 // mistake. It is never served and wins no conflicts. It only shows which paths the author wanted to protect, so that they can fail closed.
 // A route with an invalid host name is treated as its own draft.
-func (r *reader) readDraft(t *route) *claim.Claim {
-	if t.paths == nil {
+func (r *reader) readDraft(rt *route) *claim.Claim {
+	if rt.paths == nil {
 		return nil
 	}
-	if _, invalid := readHostnames(t.hostnames); t.meta.Draft == nil && invalid == nil {
+	if _, invalid := readHostnames(rt.hostnames); rt.meta.Draft == nil && invalid == nil {
 		return nil
 	}
-	draft := routeOf(cmp.Or(t.meta.Draft, t.object))
+	draft := routeOf(cmp.Or(rt.meta.Draft, rt.object))
 	// The mistake may have removed the draft's parents or host names. In that case, take them from the served version.
 	if len(draft.common.ParentRefs) == 0 && draft.common.UseDefaultGateways == "" {
-		draft.common = t.common
+		draft.common = rt.common
 	}
 	written := draft.hostnames
 	draft.hostnames = nil
 	for _, text := range written {
-		if name, meant := model.MeantHostName(string(text)); meant {
+		if name, recognized := model.GuessHostName(string(text)); recognized {
 			draft.hostnames = append(draft.hostnames, gatewayv1.Hostname(name))
 		}
 	}
 	if draft.hostnames == nil && len(written) > 0 {
-		draft.hostnames = t.hostnames
+		draft.hostnames = rt.hostnames
 	}
-	draft.lookup = t.lookup
-	r.bind(draft)
-	c, _ := draft.claimWith(draft)
-	if t.meta.OnlyDraft() {
+	draft.lookup = rt.lookup
+	r.bindParents(draft)
+	c, _ := draft.buildClaim(draft)
+	if rt.meta.OnlyDraft() {
 		draft.guardVerifiedHosts(c)
 	}
 	return c
@@ -125,8 +125,8 @@ func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 		return g.Spec.Listeners
 	}
 	namespaces := func(l *gatewayv1.Listener) (gatewayv1.FromNamespaces, *metav1.LabelSelector) {
-		n := value(value(l.AllowedRoutes, gatewayv1.AllowedRoutes{}).Namespaces, gatewayv1.RouteNamespaces{})
-		return value(n.From, gatewayv1.NamespacesFromSame), n.Selector
+		n := valueOr(valueOr(l.AllowedRoutes, gatewayv1.AllowedRoutes{}).Namespaces, gatewayv1.RouteNamespaces{})
+		return valueOr(n.From, gatewayv1.NamespacesFromSame), n.Selector
 	}
 	listeners := g.Spec.DeepCopy().Listeners
 	for i := range listeners {
@@ -135,22 +135,22 @@ func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 		if at < 0 || from == gatewayv1.NamespacesFromSame {
 			continue
 		}
-		switch next, narrower := namespaces(&draft.Spec.Listeners[at]); {
-		case next == gatewayv1.NamespacesFromSame, next == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll:
-			listeners[i].AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &next, Selector: narrower}
-		case next == gatewayv1.NamespacesFromSelector && selector != nil && narrower != nil:
-			selector.MatchExpressions = append(selector.MatchExpressions, narrower.MatchExpressions...)
-			for _, key := range slices.Sorted(maps.Keys(narrower.MatchLabels)) {
+		switch draftFrom, draftSelector := namespaces(&draft.Spec.Listeners[at]); {
+		case draftFrom == gatewayv1.NamespacesFromSame, draftFrom == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll:
+			listeners[i].AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &draftFrom, Selector: draftSelector}
+		case draftFrom == gatewayv1.NamespacesFromSelector && selector != nil && draftSelector != nil:
+			selector.MatchExpressions = append(selector.MatchExpressions, draftSelector.MatchExpressions...)
+			for _, key := range slices.Sorted(maps.Keys(draftSelector.MatchLabels)) {
 				selector.MatchExpressions = append(selector.MatchExpressions,
-					metav1.LabelSelectorRequirement{Key: key, Operator: metav1.LabelSelectorOpIn, Values: []string{narrower.MatchLabels[key]}})
+					metav1.LabelSelectorRequirement{Key: key, Operator: metav1.LabelSelectorOpIn, Values: []string{draftSelector.MatchLabels[key]}})
 			}
 		}
 	}
 	return listeners
 }
 
-// unattached returns the translation of a route that is not served: the optional warning, plus the draft if that protects any path.
-func (t *route) unattached(warning *claim.Claim) *claim.Claim {
+// unattachedClaim returns the translation of a route that is not served: the optional warning, plus the draft if that protects any path.
+func (t *route) unattachedClaim(warning *claim.Claim) *claim.Claim {
 	if t.draft == nil || !t.draft.ProtectsAny() {
 		return warning
 	}

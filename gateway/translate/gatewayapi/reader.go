@@ -25,14 +25,14 @@ type reader struct {
 	history      history            // the last valid version of each route
 	regexVerdict claim.RegexVerdict // says whether the proxy accepts a regex
 
-	claims map[claim.Key]*claim.Claim    // the claims that were last published
-	change func(claim.Key, *claim.Claim) // the callback of the current Read
-	board  board                         // the statuses of the objects
+	claims   map[claim.Key]*claim.Claim    // the claims that were last published
+	change   func(claim.Key, *claim.Claim) // the callback of the current Read
+	statuses statusCache                   // the statuses of the objects
 }
 
 func newReader(s Source) *reader {
 	return &reader{
-		Source: s, index: newIndex(s), board: newBoard(s),
+		Source: s, index: newIndex(s), statuses: newStatusCache(s),
 		gateways: map[snapshot.Key]*gateway{}, parents: map[claim.Key]*parent{}, routes: map[claim.Key]*route{},
 		routed: map[snapshot.Key]map[snapshot.Key]int{}, claims: map[claim.Key]*claim.Claim{},
 		history: history{valid: map[claim.Key]snapshot.Object{}, outdated: map[claim.Key]snapshot.Object{}},
@@ -41,7 +41,7 @@ func newReader(s Source) *reader {
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
-	r.takeIn(s)
+	r.applySnapshot(s)
 	if len(r.stale) == 0 {
 		return false
 	}
@@ -52,7 +52,7 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 	r.readGateways()
 	r.readRoutes()
 	for key := range r.stale.take(KindBackendTLSPolicy) {
-		r.readAncestors(key)
+		r.updateBackendTLSPolicyStatus(key)
 	}
 	return false
 }
@@ -73,21 +73,21 @@ func (r *reader) publish(key claim.Key, c *claim.Claim) {
 	r.change(key, c)
 }
 
-// orphan returns a claim that only warns about a missing GatewayClass or parent. It does so only for objects from manifest files
+// orphanWarning returns a claim that only warns about a missing GatewayClass or parent. It does so only for objects from manifest files
 // (Origin is set), because an object in a cluster may be meant for another controller.
-func orphan(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
+func orphanWarning(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	if meta.Origin == "" || f == nil {
 		return nil
 	}
 	c := newClaim(kind, meta)
-	c.Object = object{kind: kind, orphan: true}
-	c.Problems = []problem.Problem{f.problemOf(c).AsWarning().WithEffect(problem.LeftOut)}
+	c.Object = claimObject{kind: kind, orphan: true}
+	c.Problems = []problem.Problem{f.toProblem(c).AsWarning().WithEffect(problem.LeftOut)}
 	return c
 }
 
 // Owns reports whether headgate is responsible for a claim's object. For an orphan, it returns false and the warning.
 func (*reader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
-	if c.Object.(object).orphan {
+	if c.Object.(claimObject).orphan {
 		return false, c.Problems
 	}
 	return true, nil

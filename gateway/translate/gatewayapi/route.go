@@ -24,7 +24,7 @@ type route struct {
 	meta      *snapshot.Meta
 	common    *gatewayv1.CommonRouteSpec
 	hostnames []gatewayv1.Hostname
-	rules     int
+	ruleCount int
 	// paths is set for HTTPRoutes and GRPCRoutes. For TLS, TCP and UDP routes it is nil, and backends holds the backends of each rule.
 	paths    pathReader
 	backends [][]gatewayv1.BackendRef
@@ -62,7 +62,7 @@ func findRoute(s *snapshot.Snapshot, key claim.Key) *route {
 	return nil
 }
 
-func routeIn[T any, P listed[T]](list []*T, key snapshot.Key) *route {
+func routeIn[T any, P objectPointer[T]](list []*T, key snapshot.Key) *route {
 	if o := find[T, P](list, key); o != nil {
 		return routeOf(P(o))
 	}
@@ -70,32 +70,32 @@ func routeIn[T any, P listed[T]](list []*T, key snapshot.Key) *route {
 }
 
 func routeOf(o snapshot.Object) *route {
-	t := &route{object: o, meta: o.Metadata()}
+	rt := &route{object: o, meta: o.Metadata()}
 	switch o := o.(type) {
 	case *snapshot.HTTPRoute:
-		t.kind = KindHTTPRoute
-		t.common = &o.Spec.CommonRouteSpec
-		t.hostnames = o.Spec.Hostnames
-		t.rules = len(o.Spec.Rules)
-		t.paths = func(ctx *routeContext) []claim.Path { return httpPaths(ctx, o) }
+		rt.kind = KindHTTPRoute
+		rt.common = &o.Spec.CommonRouteSpec
+		rt.hostnames = o.Spec.Hostnames
+		rt.ruleCount = len(o.Spec.Rules)
+		rt.paths = func(ctx *routeContext) []claim.Path { return httpPaths(ctx, o) }
 	case *snapshot.GRPCRoute:
-		t.kind = KindGRPCRoute
-		t.common = &o.Spec.CommonRouteSpec
-		t.hostnames = o.Spec.Hostnames
-		t.rules = len(o.Spec.Rules)
-		t.paths = func(ctx *routeContext) []claim.Path { return grpcPaths(ctx, o) }
+		rt.kind = KindGRPCRoute
+		rt.common = &o.Spec.CommonRouteSpec
+		rt.hostnames = o.Spec.Hostnames
+		rt.ruleCount = len(o.Spec.Rules)
+		rt.paths = func(ctx *routeContext) []claim.Path { return grpcPaths(ctx, o) }
 	case *snapshot.TLSRoute:
-		t.kind = KindTLSRoute
-		t.common = &o.Spec.CommonRouteSpec
-		t.hostnames = o.Spec.Hostnames
-		t.rules = len(o.Spec.Rules)
-		t.backends = streamRules(o.Spec.Rules)
+		rt.kind = KindTLSRoute
+		rt.common = &o.Spec.CommonRouteSpec
+		rt.hostnames = o.Spec.Hostnames
+		rt.ruleCount = len(o.Spec.Rules)
+		rt.backends = streamRules(o.Spec.Rules)
 	case *snapshot.TCPRoute:
-		t.kind, t.common, t.rules, t.backends = KindTCPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
+		rt.kind, rt.common, rt.ruleCount, rt.backends = KindTCPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
 	case *snapshot.UDPRoute:
-		t.kind, t.common, t.rules, t.backends = KindUDPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
+		rt.kind, rt.common, rt.ruleCount, rt.backends = KindUDPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
 	}
-	return t
+	return rt
 }
 
 func streamRules[R gatewayv1.TLSRouteRule | gatewayv1.TCPRouteRule | gatewayv1.UDPRouteRule](rules []R) [][]gatewayv1.BackendRef {
@@ -110,8 +110,8 @@ func streamRules[R gatewayv1.TLSRouteRule | gatewayv1.TCPRouteRule | gatewayv1.U
 func (r *reader) readRoutes() {
 	for _, kind := range RouteKinds() {
 		for key := range r.stale.take(kind) {
-			if t := r.reattach(keyOf(kind, key)); t != nil {
-				r.translate(t)
+			if rt := r.reattach(keyOf(kind, key)); rt != nil {
+				r.translateRoute(rt)
 			}
 		}
 	}
@@ -119,55 +119,55 @@ func (r *reader) readRoutes() {
 
 // reattach binds a route to its parents again. It returns nil if the route was deleted or headgate serves none of its parents.
 func (r *reader) reattach(key claim.Key) *route {
-	r.board.staleRoutes[key] = struct{}{}
+	r.statuses.staleRoutes[key] = struct{}{}
 	if old := r.routes[key]; old != nil {
-		r.countUses(old.uses, -1)
+		r.updateServiceUses(old.uses, -1)
 		delete(r.routes, key)
 	}
-	l := r.begin(key)
-	t := findRoute(r.last, key)
-	if t == nil {
+	l := r.newLookup(key)
+	rt := findRoute(r.last, key)
+	if rt == nil {
 		r.history.drop(key)
 		r.publish(key, nil)
 		return nil
 	}
-	t.lookup = l
-	if t.draft = r.readDraft(t); !t.meta.OnlyDraft() {
-		r.bind(t)
+	rt.lookup = l
+	if rt.draft = r.readDraft(rt); !rt.meta.OnlyDraft() {
+		r.bindParents(rt)
 	}
-	if len(t.bindings) == 0 {
+	if len(rt.bindings) == 0 {
 		r.history.drop(key)
-		r.publish(key, t.unattached(orphan(t.kind, t.meta, t.missing)))
+		r.publish(key, rt.unattachedClaim(orphanWarning(rt.kind, rt.meta, rt.missing)))
 		return nil
 	}
-	r.routes[key] = t
-	return t
+	r.routes[key] = rt
+	return rt
 }
 
-// translate builds and publishes the claim of a route.
-func (r *reader) translate(t *route) {
-	c, paths := t.claimWith(t)
-	c = r.chooseRules(t, c, paths)
-	c.Newest = cmp.Or(t.draft, c.Newest)
-	r.countUses(t.uses, 1)
-	r.publish(t.key(), c)
+// translateRoute builds and publishes the claim of a route.
+func (r *reader) translateRoute(rt *route) {
+	c, paths := rt.buildClaim(rt)
+	c = r.chooseRules(rt, c, paths)
+	c.Newest = cmp.Or(rt.draft, c.Newest)
+	r.updateServiceUses(rt.uses, 1)
+	r.publish(rt.key(), c)
 }
 
-// claimWith builds a claim from the parents of t and the rules of version, which is either t itself or an earlier version.
+// buildClaim builds a claim from the parents of t and the rules of version, which is either t itself or an earlier version.
 // It also returns the translated paths for one of the route's Gateways.
-func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
+func (t *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) {
 	t.uses = nil
 	c = newClaim(t.kind, t.meta)
 	// The draft of a TLS, TCP or UDP route is not translated separately, so add its policies here.
-	if c.Policies = policiesOn(t.key(), version.object); t.paths == nil {
+	if c.Policies = annotatedPolicies(t.key(), version.object); t.paths == nil {
 		c.Policies = withDraftPolicies(t.key(), version.object)
 	}
 	if len(t.lookup.index.foreign.mappings.Entries) > 0 {
 		_, replacements := t.foreignOnRules(version)
-		c.Policies = slices.Concat(t.lookup.configuredFor(t.key(), version.ruleSections()), replacements, c.Policies)
+		c.Policies = slices.Concat(t.lookup.configuredPolicies(t.key(), version.ruleSections()), replacements, c.Policies)
 	}
 	c.Shadow = t.onlyShadowed()
-	if warning := orphan(t.kind, t.meta, t.missing); warning != nil {
+	if warning := orphanWarning(t.kind, t.meta, t.missing); warning != nil {
 		c.Problems = warning.Problems
 	}
 	byGateway := map[snapshot.Key][]*binding{}
@@ -179,7 +179,7 @@ func (t *route) claimWith(version *route) (c *claim.Claim, paths []claim.Path) {
 	for i := range t.bindings {
 		b := &t.bindings[i]
 		if group := byGateway[b.gateway.Key]; group[0] == b { // once for each Gateway
-			last = t.translateFor(group, version, c, last)
+			last = t.translateForGateway(group, version, c, last)
 			paths = last.paths
 		}
 	}
@@ -193,9 +193,9 @@ type translation struct {
 	paths []claim.Path
 }
 
-// holdsFor reports whether the translation can be reused for another Gateway. Only the Gateway's client certificate
+// isReusableFor reports whether the translation can be reused for another Gateway. Only the Gateway's client certificate
 // and its namespace can change the result.
-func (t *translation) holdsFor(gateway *snapshot.Gateway) bool {
+func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 	if t.byNamespace && t.gateway.Namespace != gateway.Namespace {
 		return false
 	}
@@ -213,40 +213,40 @@ func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Cl
 	return &translation{ctx, version.paths(ctx)}
 }
 
-// translateFor adds the route's hosts or streams on one Gateway to the claim. rules is the translation for the previous Gateway, or nil.
+// translateForGateway adds the route's hosts or streams on one Gateway to the claim. rules is the translation for the previous Gateway, or nil.
 // It is reused where possible, and always if no listener attaches, so that maxRoutePaths also limits the work.
-func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
+func (t *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
 	gateway := bindings[0].gateway
 	if rules == nil || t.paths == nil {
 		rules = t.readRules(version, gateway, c)
 	}
-	room := maxRoutePaths
+	remainingPaths := maxRoutePaths
 	for i := range c.Hosts {
-		room -= len(c.Hosts[i].Paths)
+		remainingPaths -= len(c.Hosts[i].Paths)
 	}
-	var on []attachment
+	var attachments []attachment
 	for _, b := range bindings {
 		b.attached = b.offered
 		b.refused = b.unmatched
-		more := slices.DeleteFunc(slices.Clone(b.attached), func(a attachment) bool {
-			return slices.ContainsFunc(on, func(known attachment) bool { return known.listener.id == a.listener.id })
+		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), func(a attachment) bool {
+			return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
 		})
-		if needed := countHosts(more) * len(rules.paths); needed <= room {
-			on = append(on, more...)
-			room = room - needed
+		if needed := countHosts(newAttachments) * len(rules.paths); needed <= remainingPaths {
+			attachments = append(attachments, newAttachments...)
+			remainingPaths = remainingPaths - needed
 		} else {
 			b.attached, b.refused = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
 				"listeners × host names × matches × backends of the route exceed %d; split it, or select listeners with sectionName", maxRoutePaths))
 		}
 		addProblems(c, b.refused)
 	}
-	if len(on) > 0 && !rules.holdsFor(gateway) {
+	if len(attachments) > 0 && !rules.isReusableFor(gateway) {
 		rules = t.readRules(version, gateway, c)
 	}
 	if t.paths == nil {
-		c.Streams = append(c.Streams, routeStreams(rules.routeContext, version.backends, on)...)
+		c.Streams = append(c.Streams, routeStreams(rules.routeContext, version.backends, attachments)...)
 	} else {
-		for _, a := range on {
+		for _, a := range attachments {
 			paths := pathsOn(a.listener, rules.paths)
 			for _, name := range a.hosts {
 				c.Hosts = append(c.Hosts, claim.Host{HostKey: name.On(a.listener.id), Paths: paths, Policies: a.listener.policies})
@@ -255,9 +255,9 @@ func (t *route) translateFor(bindings []*binding, version *route, c *claim.Claim
 	}
 	for _, b := range bindings {
 		b.ruleFaults = rules.faults
-		b.reportListeners(c)
+		b.reportClosedListeners(c)
 	}
-	if len(on) > 0 {
+	if len(attachments) > 0 {
 		reportForeign(c, rules.foreign, "")
 		for _, service := range rules.services {
 			t.uses = append(t.uses, serviceUse{service: service, gateway: gateway.Key})

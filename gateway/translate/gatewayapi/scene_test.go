@@ -15,10 +15,10 @@ import (
 
 // YAML fragments that many tests use.
 const (
-	webListener = "{name: web, port: 80, protocol: HTTP}"
-	toEdge      = "parentRefs: [{name: edge, namespace: a}]"
-	toApp       = "rules: [{backendRefs: [{name: app, port: 80}]}]"
-	anySet      = "allowedListeners: {namespaces: {from: All}}"
+	webListener          = "{name: web, port: 80, protocol: HTTP}"
+	toEdge               = "parentRefs: [{name: edge, namespace: a}]"
+	toApp                = "rules: [{backendRefs: [{name: app, port: 80}]}]"
+	allowAllListenerSets = "allowedListeners: {namespaces: {from: All}}"
 )
 
 // scene is the fixture of this package's tests: a fake cluster whose objects a test edits and then translates with Build.
@@ -32,27 +32,27 @@ func newScene(t testing.TB) scene {
 	s := scene{composetest.NewWorld(), t}
 	for _, namespace := range []string{"a", "b"} {
 		s.Spec("Service "+namespace+"/app", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]")
-		s.Put("Secret "+namespace+"/cert", aCertificate())
+		s.Put("Secret "+namespace+"/cert", wildcardCertificate())
 	}
 	return s
 }
 
-func aCertificate() *snapshot.Secret {
+func wildcardCertificate() *snapshot.Secret {
 	return composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"*.example"}})
 }
 
-// edge creates or replaces the Gateway a/edge. The arguments are YAML: its listeners, and further fields of its spec.
-func (s scene) edge(listeners string, more ...string) *snapshot.Gateway {
-	return s.Spec("Gateway a/edge", append(more, "gatewayClassName: us", "listeners: ["+listeners+"]")...).(*snapshot.Gateway)
+// putGateway creates or replaces the Gateway a/edge. The arguments are YAML: its listeners, and further fields of its spec.
+func (s scene) putGateway(listeners string, specFields ...string) *snapshot.Gateway {
+	return s.Spec("Gateway a/edge", append(specFields, "gatewayClassName: us", "listeners: ["+listeners+"]")...).(*snapshot.Gateway)
 }
 
-func (s scene) grant(name, fromKind, fromNamespace, to string) {
+func (s scene) putReferenceGrant(name, fromKind, fromNamespace, to string) {
 	s.Spec("ReferenceGrant "+name, fmt.Sprintf("from: [{group: %s, kind: %s, namespace: %s}], to: [{%s}]", snapshot.GatewayGroup, fromKind, fromNamespace, to))
 }
 
-// brief formats conditions as "Type:Reason", with a leading "!" if they are False. It omits healthy conditions, and returns "ok" if
+// formatConditions formats conditions as "Type:Reason", with a leading "!" if they are False. It omits healthy conditions, and returns "ok" if
 // none remain. It also checks observedGeneration, which may be old only in Accepted, while a route falls back to an earlier version.
-func (s scene) brief(meta *snapshot.Meta, conditions []metav1.Condition) string {
+func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Condition) string {
 	var words []string
 	fallsBack := slices.ContainsFunc(conditions, func(c metav1.Condition) bool {
 		return strings.HasPrefix(c.Message, "Fall Back")
@@ -88,36 +88,36 @@ func (s scene) expect(lines ...string) {
 	s.t.Helper()
 	r, got := s.Build(), map[string][]string{}
 	add := func(subject string, verdict ...any) { got[subject] = append(got[subject], fmt.Sprint(verdict...)) }
-	all := gatewayapi.StatusesOf(r.Report)
-	for _, o := range all.Classes {
-		add(o.Name, s.brief(o.Meta, o.Status.Conditions))
+	statuses := gatewayapi.StatusesOf(r.Report)
+	for _, o := range statuses.Classes {
+		add(o.Name, s.formatConditions(o.Meta, o.Status.Conditions))
 	}
-	for _, o := range all.Gateways {
-		add(o.Name, s.brief(o.Meta, o.Status.Conditions))
+	for _, o := range statuses.Gateways {
+		add(o.Name, s.formatConditions(o.Meta, o.Status.Conditions))
 		add(o.Name+" sets", *o.Status.AttachedListenerSets)
 		for _, a := range o.Status.Addresses {
 			add(o.Name+" addresses", a.Value)
 		}
 		for _, l := range o.Status.Listeners {
-			add(o.Name+"."+string(l.Name), l.AttachedRoutes, " ", s.brief(o.Meta, l.Conditions))
+			add(o.Name+"."+string(l.Name), l.AttachedRoutes, " ", s.formatConditions(o.Meta, l.Conditions))
 		}
 	}
-	for _, o := range all.ListenerSets {
-		add(o.Name, s.brief(o.Meta, o.Status.Conditions))
+	for _, o := range statuses.ListenerSets {
+		add(o.Name, s.formatConditions(o.Meta, o.Status.Conditions))
 		for _, l := range o.Status.Listeners {
-			add(o.Name+"."+string(l.Name), l.AttachedRoutes, " ", s.brief(o.Meta, l.Conditions))
+			add(o.Name+"."+string(l.Name), l.AttachedRoutes, " ", s.formatConditions(o.Meta, l.Conditions))
 		}
 	}
-	for _, routes := range all.Routes {
+	for _, routes := range statuses.Routes {
 		for _, o := range routes {
 			for _, p := range o.Status.Parents {
-				add(o.Name, s.brief(o.Meta, p.Conditions))
+				add(o.Name, s.formatConditions(o.Meta, p.Conditions))
 			}
 		}
 	}
-	for _, o := range all.Policies {
+	for _, o := range statuses.Policies {
 		for _, a := range o.Status.Ancestors {
-			add(o.Name, a.AncestorRef.Name, " ", s.brief(o.Meta, a.Conditions))
+			add(o.Name, a.AncestorRef.Name, " ", s.formatConditions(o.Meta, a.Conditions))
 		}
 	}
 	for _, h := range r.Model.Hosts {

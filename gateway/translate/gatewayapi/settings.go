@@ -46,33 +46,33 @@ func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRoute
 ) (_ *claim.Settings, ok bool) {
 	r := settingsReader{ctx: ctx, rule: field}
 	settings := &claim.Settings{}
-	d := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
+	delivery := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
 	if timeouts != nil {
-		d.Request, d.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest", timeouts.BackendRequest, 0)
+		delivery.Request, delivery.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest", timeouts.BackendRequest, 0)
 		settings.Patient = timeouts.Request != nil || timeouts.BackendRequest != nil
-		if d.Request > 0 && d.Try > d.Request {
-			r.refuse("timeouts.backendRequest", "it is longer than timeouts.request; write at most "+string(*timeouts.Request))
+		if delivery.Request > 0 && delivery.Try > delivery.Request {
+			r.reportInvalid("timeouts.backendRequest", "it is longer than timeouts.request; write at most "+string(*timeouts.Request))
 		}
 	}
-	if d != (model.Delivery{}) {
-		settings.Delivery = &d
+	if delivery != (model.Delivery{}) {
+		settings.Delivery = &delivery
 	}
 	return settings, !r.failed
 }
 
-func (r *settingsReader) refuse(field, message string) {
+func (r *settingsReader) reportInvalid(field, message string) {
 	r.failed = true
-	r.ctx.unsupported(r.rule+"."+field, message)
+	r.ctx.reportUnsupported(r.rule+"."+field, message)
 }
 
-func (r *settingsReader) duration(field string, text *gatewayv1.Duration, unset time.Duration) time.Duration {
+func (r *settingsReader) duration(field string, text *gatewayv1.Duration, defaultValue time.Duration) time.Duration {
 	if text == nil {
-		return unset
+		return defaultValue
 	}
 	d, err := time.ParseDuration(string(*text))
 	if err != nil || !durationText.MatchString(string(*text)) {
-		r.refuse(field, problem.Quote(string(*text))+" is not a duration; write whole numbers with h, m, s or ms, such as 1m30s")
-		return unset
+		r.reportInvalid(field, problem.Quote(string(*text))+" is not a duration; write whole numbers with h, m, s or ms, such as 1m30s")
+		return defaultValue
 	}
 	return d
 }
@@ -81,17 +81,17 @@ func (r *settingsReader) retries(in *gatewayv1.HTTPRouteRetry) *model.Retries {
 	if in == nil {
 		return nil
 	}
-	out := &model.Retries{Attempts: value(in.Attempts, defaultAttempts), Backoff: r.duration("retry.backoff", in.Backoff, defaultBackoff)}
+	out := &model.Retries{Attempts: valueOr(in.Attempts, defaultAttempts), Backoff: r.duration("retry.backoff", in.Backoff, defaultBackoff)}
 	switch {
 	case out.Attempts < 0: // older CRDs allow 0
-		r.refuse("retry.attempts", fmt.Sprintf("it is negative; write 1 to %d", model.MaxRetries))
+		r.reportInvalid("retry.attempts", fmt.Sprintf("it is negative; write 1 to %d", model.MaxRetries))
 	case out.Attempts > model.MaxRetries:
 		out.Attempts = model.MaxRetries
 		r.ctx.warn(r.rule+".retry.attempts", fmt.Sprintf("a request is retried at most %d times; write %[1]d or fewer", model.MaxRetries))
 	}
 	for i, code := range in.Codes {
 		if code < 400 || code > 599 {
-			r.refuse(fmt.Sprintf("retry.codes[%d]", i), fmt.Sprintf("status %d cannot be retried; write 400 to 599", code))
+			r.reportInvalid(fmt.Sprintf("retry.codes[%d]", i), fmt.Sprintf("status %d cannot be retried; write 400 to 599", code))
 			break
 		}
 		out.Codes = append(out.Codes, uint16(code))
@@ -107,37 +107,37 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	}
 	const field = "sessionPersistence."
 	route := r.ctx.kind + " " + r.ctx.meta.String()
-	ofRule := sha256.Sum256([]byte(route + " " + r.rule))
+	ruleHash := sha256.Sum256([]byte(route + " " + r.rule))
 	out := &model.Session{
-		Name:     cmp.Or(value(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ofRule[:4])),
+		Name:     cmp.Or(valueOr(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ruleHash[:4])),
 		Lifetime: r.duration(field+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
 	// Derive the session key from the route's UID, which all edge hosts know and clients do not. Without a UID, use the route's name.
 	key := sha256.Sum256([]byte("headgate session " + cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, route) + " " + out.Name))
 	out.Key = hex.AppendEncode(nil, key[:16])
 
-	switch kind := value(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
+	switch kind := valueOr(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
 	case gatewayv1.CookieBasedSessionPersistence:
 		if !sessionCookie.MatchString(out.Name) {
-			r.refuse(field+"sessionName", model.QuoteWord(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
+			r.reportInvalid(field+"sessionName", model.QuoteWord(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
 		}
 	case gatewayv1.HeaderBasedSessionPersistence:
 		out.Header = true
 		if !sessionHeader.MatchString(out.Name) || framingHeader.MatchString(out.Name) {
-			r.refuse(field+"sessionName", model.QuoteWord(out.Name)+` cannot carry a session; write a header name of letters, digits and "-", such as X-Session`)
+			r.reportInvalid(field+"sessionName", model.QuoteWord(out.Name)+` cannot carry a session; write a header name of letters, digits and "-", such as X-Session`)
 		}
 	default:
-		r.refuse(field+"type", problem.Quote(string(kind))+" is not supported; write Cookie or Header")
+		r.reportInvalid(field+"type", problem.Quote(string(kind))+" is not supported; write Cookie or Header")
 	}
-	switch lifetime := value(value(in.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType, gatewayv1.SessionCookieLifetimeType); lifetime {
+	switch lifetime := valueOr(valueOr(in.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType, gatewayv1.SessionCookieLifetimeType); lifetime {
 	case gatewayv1.SessionCookieLifetimeType:
 	case gatewayv1.PermanentCookieLifetimeType:
 		out.Permanent = true
 		if out.Lifetime == 0 {
-			r.refuse(field+"absoluteTimeout", "a Permanent cookie needs a lifetime; write one, such as 24h")
+			r.reportInvalid(field+"absoluteTimeout", "a Permanent cookie needs a lifetime; write one, such as 24h")
 		}
 	default:
-		r.refuse(field+"cookieConfig.lifetimeType", problem.Quote(string(lifetime))+" is not supported; write Session or Permanent")
+		r.reportInvalid(field+"cookieConfig.lifetimeType", problem.Quote(string(lifetime))+" is not supported; write Session or Permanent")
 	}
 	return out
 }
@@ -161,18 +161,18 @@ func backendSettings(ctx *routeContext, field string, rule *claim.Settings, back
 		if strings.HasPrefix(app, "kubernetes.io/") && app != "kubernetes.io/ws" {
 			invalid = fmt.Sprintf("port %d of Service %s/%s has appProtocol %s; write kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https",
 				port.Number, backend.Namespace, backend.Service, problem.Quote(port.AppProtocol))
-			ctx.unresolved(field, gatewayv1.RouteReasonUnsupportedProtocol, invalid)
+			ctx.reportUnresolved(field, gatewayv1.RouteReasonUnsupportedProtocol, invalid)
 			return rule, invalid
 		}
 	}
 	if tls == nil && !http2 {
 		return rule, ""
 	}
-	settings, proxying := *rule, value(rule.Proxying, claim.Proxying{})
+	settings, proxying := *rule, valueOr(rule.Proxying, claim.Proxying{})
 	settings.Proxying = &proxying
 	proxying.Protocol = model.ProtocolGRPC // nginx uses its gRPC module for any HTTP/2 backend
 	if tls != nil {
-		delivery := value(rule.Delivery, model.Delivery{})
+		delivery := valueOr(rule.Delivery, model.Delivery{})
 		settings.Delivery = &delivery
 		delivery.TLS = tls
 		proxying.Protocol = model.ProtocolHTTPS

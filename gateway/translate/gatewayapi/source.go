@@ -61,17 +61,17 @@ func (Source) Kind() string { return KindGateway }
 // NewReader implements claim.Source.
 func (s Source) NewReader() claim.Reader { return newReader(s) }
 
-// value returns *field, or defaultValue if field is nil.
-func value[T any](field *T, otherwise T) T {
+// valueOr returns *field, or defaultValue if field is nil.
+func valueOr[T any](field *T, defaultValue T) T {
 	if field == nil {
-		return otherwise
+		return defaultValue
 	}
 	return *field
 }
 
-// named returns the key of the object that a reference points to. The reference's namespace is optional.
-func named[N, O ~string](from string, namespace *N, name O) snapshot.Key {
-	return snapshot.Key{Namespace: safeName(cmp.Or(string(value(namespace, "")), from)), Name: safeName(name)}
+// refKey returns the key of the object that a reference points to. The reference's namespace is optional.
+func refKey[N, O ~string](defaultNamespace string, namespace *N, name O) snapshot.Key {
+	return snapshot.Key{Namespace: safeName(cmp.Or(string(valueOr(namespace, "")), defaultNamespace)), Name: safeName(name)}
 }
 
 // safeName returns a valid object name unchanged, and quotes any other name. References can hold arbitrary text, which ends up in
@@ -83,8 +83,8 @@ func safeName[T ~string](name T) string {
 	return string(name)
 }
 
-// impossible reports whether a key contains an invalid name, which safeName has quoted.
-func impossible(key snapshot.Key) bool {
+// isInvalidKey reports whether a key contains an invalid name, which safeName has quoted.
+func isInvalidKey(key snapshot.Key) bool {
 	return strings.HasPrefix(key.Namespace, `"`) || strings.HasPrefix(key.Name, `"`)
 }
 

@@ -104,8 +104,8 @@ func (l *statusList[T]) commit(changed *bool) []*Status[T] {
 	return l.list
 }
 
-// board holds the current statuses and their inputs, so that only stale statuses have to be computed again.
-type board struct {
+// statusCache holds the current statuses and their inputs, so that only stale statuses have to be computed again.
+type statusCache struct {
 	last     *Statuses
 	classes  statusList[gatewayv1.GatewayClassStatus]
 	gateways statusList[gatewayv1.GatewayStatus]
@@ -123,8 +123,8 @@ type board struct {
 	rejected, unresolved map[claim.Key][]*fault
 }
 
-func newBoard(s Source) board {
-	b := board{
+func newStatusCache(s Source) statusCache {
+	b := statusCache{
 		last: &Statuses{Controllers: s.ControllerNames}, routes: map[string]*statusList[gatewayv1.RouteStatus]{},
 		staleGateways: map[snapshot.Key]struct{}{}, staleParents: map[claim.Key]struct{}{}, staleRoutes: map[claim.Key]struct{}{},
 		outcomes: map[snapshot.Key]*gatewayOutcome{}, attached: map[model.ListenerID]int32{},
@@ -137,18 +137,18 @@ func newBoard(s Source) board {
 
 // Report updates the statuses with the results of the later stages, and returns them. It implements claim.Reporter.
 func (r *reader) Report(found claim.Findings) claim.Report {
-	b := &r.board
+	cache := &r.statuses
 	if len(r.routes) > 0 {
-		b.takeProblems(found.Problems)
+		cache.recordRouteProblems(found.Problems)
 	}
-	r.reportRoutes()
-	r.reportParents(found.Placements)
+	r.updateRouteStatuses()
+	r.updateParentStatuses(found.Placements)
 	changed := false
 	next := Statuses{
-		Controllers: r.ControllerNames, Classes: b.classes.commit(&changed), Gateways: b.gateways.commit(&changed),
-		ListenerSets: b.sets.commit(&changed), Policies: b.policies.commit(&changed),
+		Controllers: r.ControllerNames, Classes: cache.classes.commit(&changed), Gateways: cache.gateways.commit(&changed),
+		ListenerSets: cache.sets.commit(&changed), Policies: cache.policies.commit(&changed),
 	}
-	for kind, routes := range b.routes {
+	for kind, routes := range cache.routes {
 		if list := routes.commit(&changed); list != nil {
 			if next.Routes == nil {
 				next.Routes = map[string][]*Status[gatewayv1.RouteStatus]{}
@@ -157,7 +157,7 @@ func (r *reader) Report(found claim.Findings) claim.Report {
 		}
 	}
 	if changed {
-		b.last = &next
+		cache.last = &next
 	}
-	return b.last
+	return cache.last
 }

@@ -18,10 +18,10 @@ const conditionDefault = "DefaultGateway"
 // gatewayOutcome holds the inputs that the statuses of a Gateway and of its ListenerSets share.
 // The Placement comes from gateway/compose, and has the assigned addresses and any port conflicts or certificate errors.
 type gatewayOutcome struct {
-	from *claim.Placement // the original pointer, to detect changes; nil if the Gateway is not served
+	source *claim.Placement // the original pointer, to detect changes; nil if the Gateway is not served
 	claim.Placement
-	address *fault
-	sets    int32
+	addressProblem *fault
+	acceptedSets   int32
 }
 
 // listenerVerdict combines the errors in a listener's spec with the errors that gateway/compose has found.
@@ -39,26 +39,26 @@ func faultIf[R ~string](field string, reason R, message string) *fault {
 	return newFault(field, reason, message)
 }
 
-func (o *gatewayOutcome) judge(l *listener) listenerVerdict {
+func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 	found := o.Faults[l.id]
-	v := listenerVerdict{
+	verdict := listenerVerdict{
 		conflict: cmp.Or(l.conflict,
 			faultIf(l.field, gatewayv1.ListenerReasonProtocolConflict, found.Protocol), faultIf(l.field, gatewayv1.ListenerReasonHostnameConflict, found.Host)),
 		unresolved: cmp.Or(l.unresolved,
 			faultIf(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, found.Certificate), faultIf("", gatewayv1.ListenerReasonInvalidCACertificateRef, found.Authority)),
 	}
-	v.refused = cmp.Or(v.conflict, l.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, found.Port))
+	verdict.refused = cmp.Or(verdict.conflict, l.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, found.Port))
 	if found.NoAuthority {
-		v.refused = cmp.Or(v.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, found.Authority))
+		verdict.refused = cmp.Or(verdict.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, found.Authority))
 	}
 	// An unresolved reference makes the listener invalid only if it leaves the listener closed or without a certificate.
-	switch cause := cmp.Or(v.refused, v.unresolved); {
-	case v.conflict != nil:
-		v.invalid = v.conflict
-	case v.refused != nil || cause != nil && (l.port.Closed || found.Closed || l.lacksCertificate()):
-		v.invalid = newFault(cause.field, gatewayv1.ListenerReasonInvalid, cause.message)
+	switch cause := cmp.Or(verdict.refused, verdict.unresolved); {
+	case verdict.conflict != nil:
+		verdict.invalid = verdict.conflict
+	case verdict.refused != nil || cause != nil && (l.port.Closed || found.Closed || l.lacksCertificate()):
+		verdict.invalid = newFault(cause.field, gatewayv1.ListenerReasonInvalid, cause.message)
 	}
-	return v
+	return verdict
 }
 
 // listenerSummary sums up the state of all listeners of a Gateway or ListenerSet.
@@ -71,14 +71,14 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	var s listenerSummary
 	var invalid, unresolved []string
 	for _, l := range p.listeners {
-		v := o.judge(l)
-		if v.refused == nil {
+		verdict := o.evaluateListener(l)
+		if verdict.refused == nil {
 			s.accepted++
 		}
-		if v.invalid != nil {
+		if verdict.invalid != nil {
 			invalid = append(invalid, string(l.spec.Name))
 		}
-		if v.unresolved != nil {
+		if verdict.unresolved != nil {
 			unresolved = append(unresolved, string(l.spec.Name))
 		}
 	}
@@ -92,32 +92,32 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	return s
 }
 
-// waiting returns the reason why valid listeners are still pending, or nil.
+// pendingReason returns the reason why valid listeners are still pending, or nil.
 // A Gateway that cannot get a new address is not pending, because it keeps serving on its old address.
-func (o *gatewayOutcome) waiting() *fault {
-	if o.address == nil || !o.Pending && (o.OnHosts || len(o.Addresses) > 0) {
+func (o *gatewayOutcome) pendingReason() *fault {
+	if o.addressProblem == nil || !o.Pending && (o.OnHosts || len(o.Addresses) > 0) {
 		return nil
 	}
-	return newFault("", gatewayv1.ListenerReasonPending, o.address.message)
+	return newFault("", gatewayv1.ListenerReasonPending, o.addressProblem.message)
 }
 
-// reportParents recomputes the statuses of the Gateways and ListenerSets that are stale, or whose placement has changed.
-func (r *reader) reportParents(placements map[snapshot.Key]*claim.Placement) {
-	b := &r.board
+// updateParentStatuses recomputes the statuses of the Gateways and ListenerSets that are stale, or whose placement has changed.
+func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placement) {
+	b := &r.statuses
 	for key := range b.staleGateways {
 		delete(b.outcomes, key)
 	}
 	clear(b.staleGateways)
 	for key, g := range r.gateways {
-		if o := b.outcomes[key]; o != nil && o.from == placements[key] {
+		if o := b.outcomes[key]; o != nil && o.source == placements[key] {
 			continue
 		}
-		o := &gatewayOutcome{from: placements[key], Placement: value(placements[key], claim.Placement{})}
-		o.address, b.outcomes[key] = g.addressFault(&o.Placement), o
+		outcome := &gatewayOutcome{source: placements[key], Placement: valueOr(placements[key], claim.Placement{})}
+		outcome.addressProblem, b.outcomes[key] = g.addressFault(&outcome.Placement), outcome
 		for _, p := range g.members {
 			b.staleParents[p.key()] = struct{}{}
-			if p != g.parent && o.summarize(p).valid > 0 {
-				o.sets++
+			if p != g.parent && outcome.summarize(p).valid > 0 {
+				outcome.acceptedSets++
 			}
 		}
 	}
@@ -125,98 +125,98 @@ func (r *reader) reportParents(placements map[snapshot.Key]*claim.Placement) {
 		if key.Kind == KindGateway {
 			b.gateways.set(key.Key, b.gatewayStatus(r.gateways[key.Key]))
 		} else {
-			b.sets.set(key.Key, b.setStatus(r.parents[key]))
+			b.sets.set(key.Key, b.listenerSetStatus(r.parents[key]))
 		}
 	}
 	clear(b.staleParents)
 }
 
-// acceptance builds the Accepted condition of a Gateway, ListenerSet or listener. It is False if refused is set.
+// acceptedCondition builds the Accepted condition of a Gateway, ListenerSet or listener. It is False if refused is set.
 // If only invalid is set, the object is partly served, and the condition is True with that reason.
-func acceptance(meta *snapshot.Meta, refused, invalid *fault) metav1.Condition {
+func acceptedCondition(meta *snapshot.Meta, refused, invalid *fault) metav1.Condition {
 	if refused == nil && invalid != nil {
-		return holdsBecause(meta, gatewayv1.GatewayConditionAccepted, invalid)
+		return conditionTrue(meta, gatewayv1.GatewayConditionAccepted, invalid)
 	}
-	return holdsUnless(meta, gatewayv1.GatewayConditionAccepted, refused)
+	return conditionTrueUnless(meta, gatewayv1.GatewayConditionAccepted, refused)
 }
 
-func (b *board) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus] {
+func (b *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus] {
 	if g == nil {
 		return nil
 	}
 	meta := g.claim.Meta
-	o := b.outcomes[g.gateway.Key]
-	summary := o.summarize(g.parent)
+	outcome := b.outcomes[g.gateway.Key]
+	summary := outcome.summarize(g.parent)
 	refused := g.refused
-	unprogrammed := o.address
-	if summary.accepted == 0 && o.sets == 0 {
+	unprogrammed := outcome.addressProblem
+	if summary.accepted == 0 && outcome.acceptedSets == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
-	if summary.valid == 0 && o.sets == 0 {
+	if summary.valid == 0 && outcome.acceptedSets == 0 {
 		unprogrammed = cmp.Or(unprogrammed, newFault("", gatewayv1.GatewayReasonInvalid, "no listener is valid"))
 	}
 	conditions := []metav1.Condition{
-		acceptance(meta, refused, summary.invalid),
-		holdsUnless(meta, gatewayv1.GatewayConditionProgrammed, unprogrammed),
-		holdsUnless(meta, gatewayv1.GatewayConditionResolvedRefs, cmp.Or(g.unresolved, summary.unresolved)),
+		acceptedCondition(meta, refused, summary.invalid),
+		conditionTrueUnless(meta, gatewayv1.GatewayConditionProgrammed, unprogrammed),
+		conditionTrueUnless(meta, gatewayv1.GatewayConditionResolvedRefs, cmp.Or(g.unresolved, summary.unresolved)),
 	}
-	if g.insecure() {
-		conditions = append(conditions, holdsBecause(meta, gatewayv1.GatewayConditionInsecureFrontendValidationMode,
+	if g.allowsInsecureFallback() {
+		conditions = append(conditions, conditionTrue(meta, gatewayv1.GatewayConditionInsecureFrontendValidationMode,
 			newFault("spec.tls.frontend", gatewayv1.GatewayReasonConfigurationChanged, "AllowInsecureFallback admits clients without a valid certificate")))
 	}
 	if g.isDefault() {
-		conditions = append(conditions, holdsBecause(meta, conditionDefault, newFault("", conditionDefault, "the Gateway has the default scope All")))
+		conditions = append(conditions, conditionTrue(meta, conditionDefault, newFault("", conditionDefault, "the Gateway has the default scope All")))
 	}
 	s := &Status[gatewayv1.GatewayStatus]{
-		Meta: meta, Parent: &Parent{Gateway: g.gateway, OnHosts: o.OnHosts, Wishes: g.addressVerdicts(&o.Placement), Shadow: g.claim.Shadow},
-		Status: gatewayv1.GatewayStatus{Addresses: g.statusAddresses(&o.Placement), Conditions: conditions, AttachedListenerSets: new(o.sets)},
+		Meta: meta, Parent: &Parent{Gateway: g.gateway, OnHosts: outcome.OnHosts, Wishes: g.addressVerdicts(&outcome.Placement), Shadow: g.claim.Shadow},
+		Status: gatewayv1.GatewayStatus{Addresses: g.statusAddresses(&outcome.Placement), Conditions: conditions, AttachedListenerSets: new(outcome.acceptedSets)},
 	}
 	for _, l := range g.listeners {
-		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, b.listenerStatus(meta, l, o))
+		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, b.listenerStatus(meta, l, outcome))
 	}
 	return s
 }
 
-func (b *board) setStatus(p *parent) *Status[gatewayv1.ListenerSetStatus] {
+func (b *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSetStatus] {
 	if p == nil {
 		return nil
 	}
 	meta := p.claim.Meta
-	o := b.outcomes[p.gateway.Key]
-	summary := o.summarize(p)
+	outcome := b.outcomes[p.gateway.Key]
+	summary := outcome.summarize(p)
 	refused := p.refused
 	if summary.valid == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
 	s := &Status[gatewayv1.ListenerSetStatus]{Meta: meta, Parent: &Parent{Gateway: p.gateway, Shadow: p.claim.Shadow}}
 	s.Status.Conditions = []metav1.Condition{
-		acceptance(meta, refused, summary.invalid), holdsUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, o.waiting())),
+		acceptedCondition(meta, refused, summary.invalid), conditionTrueUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, outcome.pendingReason())),
 	}
 	for _, l := range p.listeners {
-		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, gatewayv1.ListenerEntryStatus(b.listenerStatus(meta, l, o)))
+		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, gatewayv1.ListenerEntryStatus(b.listenerStatus(meta, l, outcome)))
 	}
 	return s
 }
 
-func (b *board) listenerStatus(meta *snapshot.Meta, l *listener, o *gatewayOutcome) gatewayv1.ListenerStatus {
-	v := o.judge(l)
-	conflicted := holdsUnless(meta, gatewayv1.ListenerConditionConflicted, newFault("", gatewayv1.ListenerReasonNoConflicts, ""))
-	if v.conflict != nil {
-		conflicted = holdsBecause(meta, gatewayv1.ListenerConditionConflicted, v.conflict)
+func (b *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *gatewayOutcome) gatewayv1.ListenerStatus {
+	verdict := outcome.evaluateListener(l)
+	conflicted := conditionTrueUnless(meta, gatewayv1.ListenerConditionConflicted, newFault("", gatewayv1.ListenerReasonNoConflicts, ""))
+	if verdict.conflict != nil {
+		conflicted = conditionTrue(meta, gatewayv1.ListenerConditionConflicted, verdict.conflict)
 	}
 	s := gatewayv1.ListenerStatus{Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
-		acceptance(meta, v.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, o.Faults[l.id].PortInPart)),
-		holdsUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(v.invalid, o.waiting())),
-		holdsUnless(meta, gatewayv1.ListenerConditionResolvedRefs, v.unresolved),
+		acceptedCondition(meta, verdict.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortInPart)),
+		conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),
+		conditionTrueUnless(meta, gatewayv1.ListenerConditionResolvedRefs, verdict.unresolved),
 		conflicted,
 	}}
 	overlap := l.overlap
-	if o.Overlapping[l.id] {
+	if outcome.Overlapping[l.id] {
 		overlap = newFault("", gatewayv1.ListenerReasonOverlappingCertificates,
 			"the certificate overlaps with that of another listener on the port; a client that reuses a connection for the other one gets 421 and connects again")
 	}
 	if overlap != nil {
-		s.Conditions = append(s.Conditions, holdsBecause(meta, gatewayv1.ListenerConditionOverlappingTLSConfig, overlap))
+		s.Conditions = append(s.Conditions, conditionTrue(meta, gatewayv1.ListenerConditionOverlappingTLSConfig, overlap))
 	}
 	for _, kind := range l.kinds {
 		s.SupportedKinds = append(s.SupportedKinds, gatewayv1.RouteGroupKind{Group: new(gatewayv1.Group(snapshot.GatewayGroup)), Kind: gatewayv1.Kind(kind)})

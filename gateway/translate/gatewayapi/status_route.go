@@ -17,20 +17,20 @@ import (
 	"headgate/internal/sorted"
 )
 
-// takeProblems records the errors that later stages found in routes, such as an invalid regex or a missing policy.
+// recordRouteProblems records the errors that later stages found in routes, such as an invalid regex or a missing policy.
 // It marks the status of a route as stale if its errors have changed.
-func (b *board) takeProblems(problems []problem.Problem) {
+func (b *statusCache) recordRouteProblems(problems []problem.Problem) {
 	if sorted.SameSlice(problems, b.problems) {
 		return
 	}
-	closing := []problem.Reason{problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected}
+	rejectionReasons := []problem.Reason{problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected}
 	rejected := map[claim.Key][]*fault{}
 	unresolved := map[claim.Key][]*fault{}
 	for i := range problems {
 		p := &problems[i]
 		switch key := keyOf(p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}); {
 		case p.Warning || b.routes[p.Object.Kind] == nil: // ignore warnings, and objects that are not routes
-		case slices.Contains(closing, p.Reason):
+		case slices.Contains(rejectionReasons, p.Reason):
 			rejected[key] = append(rejected[key], newFault(p.Field, gatewayv1.RouteReasonUnsupportedValue, p.Message))
 		case lacksPolicy(p):
 			unresolved[key] = append(unresolved[key], newFault(p.Field, p.Reason, p.Message))
@@ -48,31 +48,31 @@ func (b *board) takeProblems(problems []problem.Problem) {
 	b.unresolved = unresolved
 }
 
-// reportRoutes recomputes the stale route statuses, and updates the number of attached routes of each listener.
-func (r *reader) reportRoutes() {
-	b := &r.board
+// updateRouteStatuses recomputes the stale route statuses, and updates the number of attached routes of each listener.
+func (r *reader) updateRouteStatuses() {
+	b := &r.statuses
 	if len(b.staleRoutes) == 0 {
 		return
 	}
-	moved := map[model.ListenerID]int32{}
+	attachedDelta := map[model.ListenerID]int32{}
 	for key := range b.staleRoutes {
 		list := b.routes[key.Kind]
 		if old := find(list.list, key.Key); old != nil {
 			for _, id := range old.On {
-				moved[id]--
+				attachedDelta[id]--
 			}
 		}
 		var status *Status[gatewayv1.RouteStatus]
-		if t := r.routes[key]; t != nil {
-			status = t.status(b.rejected[key], cmp.Or(b.unresolved[key]...))
+		if rt := r.routes[key]; rt != nil {
+			status = rt.status(b.rejected[key], cmp.Or(b.unresolved[key]...))
 			for _, id := range status.On {
-				moved[id]++
+				attachedDelta[id]++
 			}
 		}
 		list.set(key.Key, status)
 	}
 	b.staleRoutes = map[claim.Key]struct{}{} // clear() would keep the memory of the first build, when all routes are stale
-	for id, delta := range moved {
+	for id, delta := range attachedDelta {
 		if b.attached[id] += delta; b.attached[id] == 0 {
 			delete(b.attached, id)
 		}
@@ -83,21 +83,21 @@ func (r *reader) reportRoutes() {
 }
 
 // status builds the status of a route, with one entry for each parent. The arguments are the errors from later stages.
-func (t *route) status(rejected []*fault, ofPolicies *fault) *Status[gatewayv1.RouteStatus] {
+func (t *route) status(rejected []*fault, policyFault *fault) *Status[gatewayv1.RouteStatus] {
 	s := &Status[gatewayv1.RouteStatus]{Meta: t.meta}
 	for i := range t.bindings {
 		b := &t.bindings[i]
-		refused, dropped := t.judgeRules(slices.Concat(b.invalid, rejected))
-		accepted := holdsUnless(t.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.refused, refused))
-		if _, closed := invalidRules(rejected); t.fallback != nil && b.refused == nil && closed == nil {
-			s.Fallback = t.fallback.to
-			accepted, dropped = t.judgeFallback()
+		refused, dropped := t.classifyRuleFaults(slices.Concat(b.invalid, rejected))
+		accepted := conditionTrueUnless(t.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.refused, refused))
+		if _, routeWideFault := invalidRules(rejected); t.fallback != nil && b.refused == nil && routeWideFault == nil {
+			s.Fallback = t.fallback.served
+			accepted, dropped = t.fallbackConditions()
 		}
-		conditions := []metav1.Condition{accepted, holdsUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, ofPolicies))}
+		conditions := []metav1.Condition{accepted, conditionTrueUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, policyFault))}
 		if accepted.Status == metav1.ConditionTrue {
 			s.On = b.addListeners(s.On)
 			if dropped != nil {
-				conditions = append(conditions, holdsBecause(t.meta, gatewayv1.RouteConditionPartiallyInvalid, dropped))
+				conditions = append(conditions, conditionTrue(t.meta, gatewayv1.RouteConditionPartiallyInvalid, dropped))
 			}
 		}
 		s.Status.Parents = append(s.Status.Parents, gatewayv1.RouteParentStatus{ParentRef: b.ref, ControllerName: b.controller, Conditions: conditions})
@@ -114,9 +114,9 @@ func (b *binding) addListeners(ids []model.ListenerID) []model.ListenerID {
 	return slices.Compact(ids)
 }
 
-// judgeRules returns routeFault if the whole route is invalid, or partialFault if only some of its rules are.
+// classifyRuleFaults returns routeFault if the whole route is invalid, or partialFault if only some of its rules are.
 // A fault outside the rules makes the whole route invalid.
-func (t *route) judgeRules(faults []*fault) (all, some *fault) {
+func (t *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *fault) {
 	if len(faults) == 0 {
 		return nil, nil
 	}
@@ -124,23 +124,23 @@ func (t *route) judgeRules(faults []*fault) (all, some *fault) {
 	if outside != nil {
 		return outside, nil
 	}
-	if len(invalid) >= t.rules {
+	if len(invalid) >= t.ruleCount {
 		return faults[0], nil
 	}
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
 }
 
-// judgeFallback returns the Accepted condition and the reason for PartiallyInvalid, for an invalid route whose last valid rules are
+// fallbackConditions returns the Accepted condition and the reason for PartiallyInvalid, for an invalid route whose last valid rules are
 // served.
 // The route stays accepted, because external-dns would otherwise delete its DNS records. If no new rule is valid, the specification
 // forbids PartiallyInvalid, so the Accepted condition carries the message.
-func (t *route) judgeFallback() (accepted metav1.Condition, some *fault) {
-	first, served := t.fallback.faults[0], t.fallback.to.Metadata()
+func (t *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
+	first, served := t.fallback.faults[0], t.fallback.served.Metadata()
 	message := fmt.Sprintf("Fall Back: %s: %s", t.fallback, first)
-	if all, _ := t.judgeRules(t.fallback.faults); all != nil {
-		return holdsBecause(served, gatewayv1.RouteConditionAccepted, newFault("", "FallBack", message)), nil
+	if routeFault, _ := t.classifyRuleFaults(t.fallback.faults); routeFault != nil {
+		return conditionTrue(served, gatewayv1.RouteConditionAccepted, newFault("", "FallBack", message)), nil
 	}
-	return holdsUnless(served, gatewayv1.RouteConditionAccepted, nil), newFault("", first.reason, message)
+	return conditionTrueUnless(served, gatewayv1.RouteConditionAccepted, nil), newFault("", first.reason, message)
 }
 
 // invalidRules returns the indexes of the rules with faults, or the first fault outside of a rule.

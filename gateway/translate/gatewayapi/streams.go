@@ -17,34 +17,34 @@ const maxStreamBackends, maxStreamWeight = 16, 1_000_000
 
 // routeStreams translates a TCPRoute, UDPRoute or TLSRoute into one stream (a layer 4 forwarding rule) for each attached listener.
 // A route without a usable backend still occupies its port or server names, and rejects connections.
-func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attachment) []claim.Stream {
-	plain, secured := streamBackends(ctx, rules, on)
+func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) []claim.Stream {
+	plain, secured := streamBackends(ctx, rules, attachments)
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
-	closed := ctx.faults.closedBy(foreign.Closing(ctx.foreign, ""), ctx.claim)
-	closed = cmp.Or(closed, ctx.unknownOnRule("spec.rules[0]"))
+	closedReason := ctx.faults.closedBy(foreign.FirstFailClosed(ctx.foreign, ""), ctx.claim)
+	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields("spec.rules[0]"))
 	var streams []claim.Stream
-	for _, a := range on {
-		s := claim.Stream{Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain, Policies: a.listener.policies}
+	for _, a := range attachments {
+		stream := claim.Stream{Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain, Policies: a.listener.policies}
 		if a.mayEncrypt() {
-			s.Backends = secured
+			stream.Backends = secured
 		}
-		if s.Backends = refusing(s.Backends, closed); a.listener.foreign != nil {
-			s.Backends = refusing(s.Backends, a.listener.foreign.Why())
+		if stream.Backends = failClosedBackends(stream.Backends, closedReason); a.listener.foreign != nil {
+			stream.Backends = failClosedBackends(stream.Backends, a.listener.foreign.Why())
 		}
 		switch ctx.kind {
 		case KindUDPRoute:
-			s.Transport = model.UDP
+			stream.Transport = model.UDP
 		case KindTLSRoute:
-			s.Field = "spec.hostnames"
+			stream.Field = "spec.hostnames"
 		}
-		if a.listener.speaksTLS() { // a TCPRoute on a TLS listener inherits the listener's host name
-			s.Options.Retry = true
-			s.ServerNames = slices.Compact(slices.Sorted(slices.Values(a.hosts)))
-			if len(s.ServerNames) > 0 && s.ServerNames[0] == model.AnyHost {
-				s.ServerNames[0] = model.AnyServerName
+		if a.listener.usesTLS() { // a TCPRoute on a TLS listener inherits the listener's host name
+			stream.Options.Retry = true
+			stream.ServerNames = slices.Compact(slices.Sorted(slices.Values(a.hosts)))
+			if len(stream.ServerNames) > 0 && stream.ServerNames[0] == model.AnyHost {
+				stream.ServerNames[0] = model.AnyServerName
 			}
 		}
-		streams = append(streams, s)
+		streams = append(streams, stream)
 	}
 	return streams
 }
@@ -52,7 +52,7 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attach
 // mayEncrypt reports whether a BackendTLSPolicy applies on the listener. Passthrough traffic is already TLS, and is not encrypted again.
 func (a attachment) mayEncrypt() bool {
 	l := a.listener
-	return l.spec.Protocol == gatewayv1.TCPProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType && !l.passesThrough()
+	return l.spec.Protocol == gatewayv1.TCPProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType && !l.isPassthrough()
 }
 
 // lacksBackends reports whether a route has no backends. The specification then requires rejecting connections,
@@ -60,26 +60,26 @@ func (a attachment) mayEncrypt() bool {
 func lacksBackends(rules [][]gatewayv1.BackendRef) bool { return len(rules) == 0 || len(rules[0]) == 0 }
 
 // streamBackends returns the backends with a weight above 0 twice: plain ignores their BackendTLSPolicies, and secured applies them.
-func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []attachment) (plain, secured []claim.StreamBackend) {
+func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) (plain, secured []claim.StreamBackend) {
 	for i := 1; i < len(rules); i++ {
-		ctx.unsupported(fmt.Sprintf("spec.rules[%d]", i), "the first rule gets all connections; move these backends there, or write another route")
+		ctx.reportUnsupported(fmt.Sprintf("spec.rules[%d]", i), "the first rule gets all connections; move these backends there, or write another route")
 	}
 	if lacksBackends(rules) {
-		ctx.unsupported("spec.rules[0].backendRefs", fmt.Sprintf("write 1 to %d backends; until then connections are refused", maxStreamBackends))
+		ctx.reportUnsupported("spec.rules[0].backendRefs", fmt.Sprintf("write 1 to %d backends; until then connections are refused", maxStreamBackends))
 		return nil, nil
 	}
 	if len(rules[0]) > maxStreamBackends {
-		ctx.unsupported("spec.rules[0].backendRefs", fmt.Sprintf("there are too many; write at most %d", maxStreamBackends))
+		ctx.reportUnsupported("spec.rules[0].backendRefs", fmt.Sprintf("there are too many; write at most %d", maxStreamBackends))
 		return nil, nil
 	}
 	for i, ref := range rules[0] {
 		field := fmt.Sprintf("spec.rules[0].backendRefs[%d]", i)
-		weight := value(ref.Weight, 1)
+		weight := valueOr(ref.Weight, 1)
 		if weight < 0 || weight > maxStreamWeight {
-			ctx.unsupported(field+".weight", fmt.Sprintf("%d is out of range; write 0 to %d", weight, maxStreamWeight))
+			ctx.reportUnsupported(field+".weight", fmt.Sprintf("%d is out of range; write 0 to %d", weight, maxStreamWeight))
 			return nil, nil
 		}
-		backend, port := ctx.backend(field, ref.BackendObjectReference)
+		backend, port := ctx.resolveBackend(field, ref.BackendObjectReference)
 		if weight == 0 {
 			continue
 		}
@@ -90,7 +90,7 @@ func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, on []atta
 		}
 		b := claim.StreamBackend{Backend: backend, Field: field, Weight: uint32(weight)}
 		plain = append(plain, b)
-		if port != nil && slices.ContainsFunc(on, attachment.mayEncrypt) {
+		if port != nil && slices.ContainsFunc(attachments, attachment.mayEncrypt) {
 			if b.TLS, b.Invalid = backendTLS(ctx, backend, port); b.Invalid != "" {
 				ctx.warn(field, b.Invalid+"; its share of the connections is refused")
 			}

@@ -36,7 +36,7 @@ func (s scene) expectStreams(want ...string) {
 
 func TestTheOldestRouteHasThePort(t *testing.T) {
 	s := newScene(t)
-	s.edge("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}")
+	s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}")
 	s.Spec("TCPRoute a/old", toEdge, `rules: [{backendRefs: [{name: app, port: 80, weight: 5}, {name: gone, port: 80, weight: 2},
  {name: app, port: 80}, {name: app, namespace: b, port: 80}, {name: idle, port: 80, weight: 0}]}]`)
 	s.Spec("TCPRoute a/new", toEdge, toApp)
@@ -44,7 +44,7 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 	const dns = "53 dns a/app/53#udp4=1"
 	s.expectStreams("53 old a/app/80#tcp4=6 =3", dns)
 	s.expect("new = ok", "new problems = spec.parentRefs", "edge.tcp = 2 ok")
-	s.grant("b/all", "TCPRoute", "a", "kind: Service")
+	s.putReferenceGrant("b/all", "TCPRoute", "a", "kind: Service")
 	s.expectStreams("53 old a/app/80#tcp4=6 =2 b/app/80#tcp4=1", dns)
 	for _, backends := range []string{"", "{name: app, port: 80, weight: 0}", "{name: app, port: 80, weight: -1}"} {
 		s.Spec("TCPRoute a/old", toEdge, "rules: [{backendRefs: ["+backends+"]}]")
@@ -58,7 +58,7 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 // cannot.
 func TestOnlyTheKernelForwardsAPortOfTheProxy(t *testing.T) {
 	s := newScene(t)
-	s.edge("{name: one, port: 80, protocol: TCP}, {name: two, port: 81, protocol: TCP}")
+	s.putGateway("{name: one, port: 80, protocol: TCP}, {name: two, port: 81, protocol: TCP}")
 	s.Spec("TCPRoute a/db", toEdge, toApp)
 	s.expectStreams("80 db a/app/80#tcp4=1", "81 db a/app/80#tcp4=1")
 	s.Apply("Service a/app", "{metadata: {annotations: {headgate.io/proxy-protocol: v2}}, spec: {ports: [{port: 80}]}}")
@@ -66,9 +66,9 @@ func TestOnlyTheKernelForwardsAPortOfTheProxy(t *testing.T) {
 	s.expect("db problems = spec.parentRefs")
 }
 
-func TestServerNamesHaveOneRoute(t *testing.T) {
+func TestOldestTLSRouteWinsAServerName(t *testing.T) {
 	s := newScene(t)
-	s.edge(`{name: any, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: some, port: 443, protocol: TLS, hostname: "*.example", tls: {certificateRefs: [{name: cert}]}}`)
+	s.putGateway(`{name: any, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: some, port: 443, protocol: TLS, hostname: "*.example", tls: {certificateRefs: [{name: cert}]}}`)
 	s.Spec("TLSRoute a/old", toEdge, toApp, "hostnames: [a.example, a.test]")
 	s.Spec("TLSRoute a/new", toEdge, toApp, "hostnames: [a.test, b.test]")
 	const app = " a/app/80#tcp=1"
@@ -88,7 +88,7 @@ func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 	for i := range 4096 {
 		names = append(names, fmt.Sprintf("n%d.ZONE", i))
 	}
-	s.edge(strings.Join(listeners, ","))
+	s.putGateway(strings.Join(listeners, ","))
 	for _, route := range []string{"a/p", "a/q", "a/r", "a/last", "a/over", "b/other"} {
 		s.Spec("TLSRoute "+route, toEdge, toApp, "hostnames: ["+strings.ReplaceAll(strings.Join(names, ","), "ZONE", route[2:])+"]")
 	}
@@ -97,29 +97,29 @@ func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 
 // Another program already uses the listener's UDP port on the host's own addresses. The listener still works on a virtual IP (VIP),
 // so it is fully available, partly available or unavailable depending on its addresses.
-func TestAUDPPortOfAnotherProgram(t *testing.T) {
+func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 	const unavailable, inPart = "!Accepted:PortUnavailable !Programmed:Invalid", "Accepted:PortUnavailable"
 	for name, c := range map[string]struct {
-		vip, wanted string
-		inPart      bool
-		want        string
+		vip, requestedAddress string
+		inPart                bool
+		want                  string
 	}{
 		"no VIP":                 {want: unavailable},
 		"one address of several": {inPart: true, want: inPart},
 		"beside a VIP":           {vip: "198.51.100.1", want: inPart},
 		"VIP of another family":  {vip: "2001:db8::1", want: unavailable},
-		"only on a VIP":          {vip: "198.51.100.1", wanted: "{value: 198.51.100.1}", want: "ok"},
-		"address of a pool":      {wanted: "{value: 192.0.2.10}", want: "ok"},
+		"only on a VIP":          {vip: "198.51.100.1", requestedAddress: "{value: 198.51.100.1}", want: "ok"},
+		"address of a pool":      {requestedAddress: "{value: 192.0.2.10}", want: "ok"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t)
 			if c.vip != "" {
 				s.Options.VIPs = []netip.Addr{netip.MustParseAddr(c.vip)}
 			}
-			if c.wanted == "" {
+			if c.requestedAddress == "" {
 				s.Options.Addresses.Pools = nil
 			}
-			s.edge("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}", "addresses: ["+c.wanted+"]")
+			s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}", "addresses: ["+c.requestedAddress+"]")
 			s.Spec("UDPRoute a/dns", toEdge, "rules: [{backendRefs: [{name: app, port: 53}]}]")
 			taken := map[netip.AddrPort]compose.TakenPort{}
 			for _, a := range s.Build().UDPPorts {
@@ -148,8 +148,8 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 	)
 	rule := func(backends ...string) string { return "{backendRefs: [" + strings.Join(backends, ", ") + "]}" }
 	for name, c := range map[string]struct {
-		edits           []string
-		served, verdict string
+		edits                       []string
+		wantService, wantConditions string
 	}{
 		"second rule":           {[]string{rules(rule(other), rule(app))}, "app", partly},
 		"weight":                {[]string{rules(rule(negative))}, "app", "Accepted:FallBack"},
@@ -167,7 +167,7 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				s, route := newScene(t), strings.ToUpper(kind)+"Route"
 				s.Spec("Service a/other", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]")
-				s.edge("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+				s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
 				for _, spec := range append([]string{rules(rule(app))}, c.edits...) {
 					if !strings.HasPrefix(spec, moved) {
 						spec = toEdge + ", " + spec
@@ -182,11 +182,11 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 						service, _, _ := strings.Cut(strings.TrimPrefix(string(b.Upstream), "a/"), "/")
 						served += service
 					}
-					problems, fallsBack := string(composetest.Problems(r)), c.served == "app"
-					if served != c.served || strings.Contains(problems, "meanwhile the last valid rules") != fallsBack || fallsBack && strings.Contains(problems, "refused") {
-						t.Errorf("%s %q is served, want %q\n%s", when, served, c.served, problems)
+					problems, fallsBack := string(composetest.Problems(r)), c.wantService == "app"
+					if served != c.wantService || strings.Contains(problems, "meanwhile the last valid rules") != fallsBack || fallsBack && strings.Contains(problems, "refused") {
+						t.Errorf("%s %q is served, want %q\n%s", when, served, c.wantService, problems)
 					}
-					s.expect("db = " + c.verdict)
+					s.expect("db = " + c.wantConditions)
 				}
 				check("at first", s.Build())
 				check("with new options", s.FromScratch())
@@ -204,8 +204,8 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 
 func TestTheLastValidBackendsNeedTheirGrant(t *testing.T) {
 	s := newScene(t)
-	s.edge("{name: tcp, port: 53, protocol: TCP}")
-	s.grant("b/all", "TCPRoute", "a", "kind: Service")
+	s.putGateway("{name: tcp, port: 53, protocol: TCP}")
+	s.putReferenceGrant("b/all", "TCPRoute", "a", "kind: Service")
 	s.Spec("TCPRoute a/db", toEdge, "rules: [{backendRefs: [{name: app, namespace: b, port: 80}]}]")
 	s.Build()
 	s.Spec("TCPRoute a/db", toEdge, "rules: [{backendRefs: [{name: app, port: 80, weight: -1}]}]")

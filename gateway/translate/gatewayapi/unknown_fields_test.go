@@ -12,8 +12,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// fromCluster decodes and stores an object as if it came from the API server, so its spec may have fields that headgate does not know.
-func (s scene) fromCluster(name, spec string) snapshot.Object {
+// putFromCluster decodes and stores an object as if it came from the API server, so its spec may have fields that headgate does not know.
+func (s scene) putFromCluster(name, spec string) snapshot.Object {
 	s.t.Helper()
 	raw, err := yaml.YAMLToJSON([]byte("{spec: {" + spec + "}, status: {novelty: 1}}"))
 	if err != nil {
@@ -47,7 +47,7 @@ func TestUnknownFieldsOfAGateway(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t)
-			s.fromCluster("Gateway a/edge",
+			s.putFromCluster("Gateway a/edge",
 				"gatewayClassName: us, listeners: [{name: secure, port: 443, protocol: HTTPS, "+c.listener+"}, "+webListener+"], "+c.spec)
 			s.expect("edge.web = 0 ok")
 			result := s.Build()
@@ -74,10 +74,10 @@ func TestUnknownFieldsOfARule(t *testing.T) {
 		backend + ", sessionPersistence: {cookie: {path: /cart}}":                             false,
 	} {
 		s := newScene(t)
-		s.edge(webListener)
+		s.putGateway(webListener)
 		s.Spec("HTTPRoute a/web", toEdge, toApp)
 		s.expect("web = ok") // the route must not fall back to this unprotected version
-		s.fromCluster("HTTPRoute a/web", toEdge+", rules: [{"+rule+"}]")
+		s.putFromCluster("HTTPRoute a/web", toEdge+", rules: [{"+rule+"}]")
 		result := s.Build()
 		if served := len(result.Model.Hosts[0].Routes[0].Backends) > 0; served == closed || len(result.Problems) == 0 {
 			t.Errorf("%s: served is %t; problems:\n%s", rule, served, composetest.Problems(result))
@@ -92,7 +92,7 @@ func TestSessionFieldsOfGatewayAPI17(t *testing.T) {
 		"type: Header, header: {name: X-Basket}":                   "type: Header, sessionName: X-Basket",
 	} {
 		for _, name := range []string{"HTTPRoute a/web", "GRPCRoute a/web"} {
-			got := newScene(t).fromCluster(name, "rules: [{sessionPersistence: {"+newer+"}}]")
+			got := newScene(t).putFromCluster(name, "rules: [{sessionPersistence: {"+newer+"}}]")
 			want := newScene(t).Spec(name, "rules: [{sessionPersistence: {"+older+"}}]")
 			if !reflect.DeepEqual(got, want) {
 				t.Errorf("%s with %s is not read like %s", name, newer, older)
@@ -107,9 +107,9 @@ func TestUnknownFieldsOfGrantsAndBackendTLSFailClosed(t *testing.T) {
 		t.Errorf("a grant with an unknown field gives %v and the error %v", grant, err)
 	}
 	s := newScene(t)
-	s.edge(webListener)
+	s.putGateway(webListener)
 	s.Spec("HTTPRoute a/web", toEdge, toApp)
-	s.fromCluster("BackendTLSPolicy a/tls",
+	s.putFromCluster("BackendTLSPolicy a/tls",
 		`targetRefs: [{group: "", kind: Service, name: app}], validation: {hostname: app.example, wellKnownCACertificates: System, pins: [a]}`)
 	s.expect("tls = edge !Accepted:Invalid", "upstreams =")
 }

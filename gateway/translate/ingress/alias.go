@@ -36,7 +36,7 @@ func (in *parser) readAliases() {
 		}
 		if len(names)*len(host.Paths) > maxAliasPaths {
 			setting := in.Object.Setting("server-alias")
-			in.note(in.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
+			in.addProblem(in.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
 				"%s: %d aliases times %d paths exceed the limit of %d, so no alias is served; use a wildcard, or fewer aliases or paths",
 				setting.Title, len(names), len(host.Paths), maxAliasPaths)).WithEffect(problem.LeftOut))
 			names = nil

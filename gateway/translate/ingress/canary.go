@@ -5,22 +5,22 @@ import (
 	"headgate/gateway/filter/canary"
 )
 
-// asCanary prepares the parsing of a canary Ingress, which receives a share of the traffic of a main Ingress. A canary inherits most
+// prepareCanary prepares the parsing of a canary Ingress, which receives a share of the traffic of a main Ingress. A canary inherits most
 // annotations and its TLS settings from the main Ingress, so its own are removed here. Call the returned function after the remaining
 // annotations have been read. If the Ingress is not a canary, neither step does anything.
-func (in *parser) asCanary(reader *annotations.Reader) (complete func()) {
-	counting, guarded := reader.OfCanary(in.src.Annotations)
-	if counting == nil {
+func (in *parser) prepareCanary(reader *annotations.Reader) (complete func()) {
+	effectiveAnnotations, hasAccessControl := reader.OfCanary(in.src.Annotations)
+	if effectiveAnnotations == nil {
 		return func() {}
 	}
 	trimmed := *in.src
-	trimmed.Annotations = counting
+	trimmed.Annotations = effectiveAnnotations
 	trimmed.Spec.TLS = nil
 	in.src = &trimmed
 	in.isCanary = true
 	return func() {
-		canary.Mark(in.forFilters())
-		in.Canary.Guarded = guarded
+		canary.Mark(in.filterInput())
+		in.Canary.Guarded = hasAccessControl
 		in.Canary.Restricted = in.restrictsBySnippet()
 	}
 }

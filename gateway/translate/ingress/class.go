@@ -21,7 +21,7 @@ const (
 type classes struct {
 	ours map[string]bool // by name; false if the class belongs to another controller
 	// defaultClass is the cluster's default IngressClass if headgate serves it, and nil otherwise.
-	standard *snapshot.IngressClass
+	defaultClass *snapshot.IngressClass
 	// hasDefault is set if any class is the default, ours or not.
 	hasDefault bool
 }
@@ -30,12 +30,12 @@ func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 	c := classes{ours: make(map[string]bool, len(list))}
 	for _, class := range list {
 		ours := slices.Contains(r.ControllerNames, class.Controller) ||
-			(r.TakeOver && class.Controller == nginxController) || r.listedAs(class.Name) != nil
+			(r.TakeOver && class.Controller == nginxController) || r.findListedClass(class.Name) != nil
 		c.ours[class.Name] = ours
 		c.hasDefault = c.hasDefault || class.Default
 		// If several classes are marked as default, the API server picks the newest, and then the first by name.
-		if ours && class.Default && (c.standard == nil || class.Created.After(c.standard.Created)) {
-			c.standard = class
+		if ours && class.Default && (c.defaultClass == nil || class.Created.After(c.defaultClass.Created)) {
+			c.defaultClass = class
 		}
 	}
 	return c
@@ -85,14 +85,14 @@ func hasClass(in *snapshot.Ingress) bool {
 // lost its class, and may belong to another controller. headgate serves it only if it has served it before.
 // An Ingress from a manifest file (it has no UID) never passed an API server, so the default always applies to it.
 func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Problem) {
-	standard := r.classes.standard
+	defaultClass := r.classes.defaultClass
 	switch {
-	case standard == nil && r.defaultWasDeleted() && r.servedWithoutClass(c.Meta.Key):
+	case defaultClass == nil && r.defaultWasDeleted() && r.servedWithoutClass(c.Meta.Key):
 		r.classless.add(c.Meta.Key)
 		return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
 			"the Ingress names no class, and the default IngressClass is gone; it is served because it was before; write ingressClassName: %s",
 			r.IngressClass))}
-	case standard == nil:
+	case defaultClass == nil:
 		return false, nil
 	case c.Meta.UID == "":
 		r.classless.add(c.Meta.Key)
@@ -103,7 +103,7 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 	r.classless.add(c.Meta.Key)
 	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
 		"the Ingress names no class, and a default IngressClass counts only when an Ingress is created; it is served because it was before; "+
-			"write ingressClassName: %s", standard.Name))}
+			"write ingressClassName: %s", defaultClass.Name))}
 }
 
 // defaultWasDeleted reports whether headgate's default IngressClass seems to have been deleted: no class is the default, and headgate's
@@ -128,26 +128,26 @@ func (r *reader) servedWithoutClass(key snapshot.Key) bool {
 	return r.classless.has(key) || shared.Has(key) && !shared.All
 }
 
-// classless is the set of Ingresses that headgate serves although they have no class.
+// classlessSet is the set of Ingresses that headgate serves although they have no class.
 // An Ingress stays in the set even if it temporarily disappears from the cluster.
-type classless struct {
+type classlessSet struct {
 	keys map[snapshot.Key]struct{}
 	list []snapshot.Key // the cached result of sorted, or nil after a change
 }
 
-func (c *classless) has(key snapshot.Key) bool {
+func (c *classlessSet) has(key snapshot.Key) bool {
 	_, has := c.keys[key]
 	return has
 }
 
-func (c *classless) add(key snapshot.Key) {
+func (c *classlessSet) add(key snapshot.Key) {
 	if !c.has(key) {
 		c.keys[key] = struct{}{}
 		c.list = nil
 	}
 }
 
-func (c *classless) forget(key snapshot.Key) {
+func (c *classlessSet) forget(key snapshot.Key) {
 	if c.has(key) {
 		delete(c.keys, key)
 		c.list = nil
@@ -155,7 +155,7 @@ func (c *classless) forget(key snapshot.Key) {
 }
 
 // sorted returns the keys in order. The result is never nil, and is the same slice until the set changes.
-func (c *classless) sorted() []snapshot.Key {
+func (c *classlessSet) sorted() []snapshot.Key {
 	if c.list == nil {
 		c.list = slices.SortedFunc(maps.Keys(c.keys), snapshot.Key.Compare)
 		if c.list == nil {

@@ -15,28 +15,28 @@ import (
 // readFilters translates the annotations of an Ingress into the filters and proxy settings that all its paths share.
 func (in *parser) readFilters() {
 	r := in.reader
-	v := &in.values
+	values := &in.values
 	in.readAnnotations(r.annotations)
 	in.translateSnippets()
-	settings := v.Settings // copy it, so that the result does not keep the whole parser in memory
+	settings := values.Settings // copy it, so that the result does not keep the whole parser in memory
 	in.settings = &settings
-	in.filters = &claim.Filters{KeepTrailingSlash: v.PreserveTrailingSlash, RedirectWithPort: v.RedirectWithPort, Rewrite: v.RewriteTarget}
+	in.filters = &claim.Filters{KeepTrailingSlash: values.PreserveTrailingSlash, RedirectWithPort: values.RedirectWithPort, Rewrite: values.RewriteTarget}
 	switch {
-	case v.ForceSSLRedirect:
+	case values.ForceSSLRedirect:
 		in.filters.ToHTTPS = claim.RedirectAlways
-	case *cmp.Or(v.SSLRedirect, &r.SSLRedirect):
+	case *cmp.Or(values.SSLRedirect, &r.SSLRedirect):
 		in.filters.ToHTTPS = claim.RedirectWithTLS
 	}
-	in.Listener.Passthrough = v.Passthrough
-	in.Listener.Ciphers = v.Ciphers
+	in.Listener.Passthrough = values.Passthrough
+	in.Listener.Ciphers = values.Ciphers
 	// Let each kind of filter, such as CORS or authentication, read its own annotations.
-	in.forFilters().Read(all.Kinds())
+	in.filterInput().Read(all.Kinds())
 	in.addSnippets()
 	in.Rest = in.filters // the filters for requests that match none of the paths
 }
 
-// forFilters returns the view of the Ingress that the filter packages read from and add to.
-func (in *parser) forFilters() *filter.Ingress {
+// filterInput returns the view of the Ingress that the filter packages read from and add to.
+func (in *parser) filterInput() *filter.Ingress {
 	return &filter.Ingress{
 		Claim: in.Claim, Values: &in.values, Filters: in.filters, Settings: in.settings, IngressOptions: &in.reader.options,
 		Written: func(name string) (string, bool) {
@@ -51,8 +51,8 @@ func withoutRewrite(f *claim.Filters) *claim.Filters {
 	out := *f
 	out.Rewrite = claim.Rewrite{}
 	out.List = slices.Clone(f.List)
-	for i, one := range out.List {
-		if request, ok := one.(headers.Request); ok {
+	for i, entry := range out.List {
+		if request, ok := entry.(headers.Request); ok {
 			out.List[i] = headers.Request{Connection: request.Connection}
 		}
 	}

@@ -13,22 +13,22 @@ import (
 // If one of them restricts access, the Ingress fails closed (Withheld is set), because headgate cannot enforce it.
 // The function also attaches the policies that headgate.yaml defines for the Ingress, which may replace such annotations.
 func (in *parser) readForeign(mapper foreign.Mapper) {
-	all := ingressOf(in.Claim).Annotations
-	findings := in.reader.foreign.Read(in.Key(), all)
+	allAnnotations := ingressOf(in.Claim).Annotations
+	findings := in.reader.foreign.Read(in.Key(), allAnnotations)
 	if in.ListedClass != "" { // the class is listed in headgate.yaml, so it may come from another controller
 		foreign.CloseEntryPoints(findings)
-		in.StringPrefixes = mapper.Following && all[foreign.RouterMiddlewares] != ""
+		in.StringPrefixes = mapper.Following && allAnnotations[foreign.RouterMiddlewares] != ""
 	}
 	findings, replacements := mapper.Replace(findings, foreign.Place{})
 	in.Policies = edgepolicy.Targeting(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })
 	in.Policies = append(in.Policies, replacements...)
-	if in.IgnoresForeign = in.reader.IgnoreForeign || snapshot.IgnoresForeign(all); in.IgnoresForeign {
-		foreign.Accept(findings)
+	if in.IgnoresForeign = in.reader.IgnoreForeign || snapshot.IgnoresForeign(allAnnotations); in.IgnoresForeign {
+		foreign.AcceptRisk(findings)
 	}
 	for _, f := range findings {
-		in.note(f.Problem(in.Claim, f.Field))
+		in.addProblem(f.Problem(in.Claim, f.Field))
 	}
-	if f := foreign.Closing(findings, ""); f != nil {
+	if f := foreign.FirstFailClosed(findings, ""); f != nil {
 		in.Withheld = cmp.Or(in.Withheld, f.Why())
 	}
 }
@@ -43,9 +43,9 @@ func (r *reader) rereadForeign(s *snapshot.Snapshot, change func(claim.Key, *cla
 	if r.foreignObjects, changed = r.foreignObjects.Update(s); !changed {
 		return
 	}
-	for _, in := range s.Ingresses {
-		if key := (claim.Key{Kind: Kind, Key: in.Key}); in.Draft != nil || len(r.foreign.Read(key, in.Annotations)) > 0 {
-			change(key, r.parseWithDraft(in))
+	for _, src := range s.Ingresses {
+		if key := (claim.Key{Kind: Kind, Key: src.Key}); src.Draft != nil || len(r.foreign.Read(key, src.Annotations)) > 0 {
+			change(key, r.parseWithDraft(src))
 		}
 	}
 }

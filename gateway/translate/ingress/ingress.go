@@ -67,17 +67,17 @@ func (Source) Kind() string { return Kind }
 // NewReader implements claim.Source.
 func (s Source) NewReader() claim.Reader {
 	r := s.newReader()
-	r.listClasses()
+	r.initListedClasses()
 	return r
 }
 
 func (s Source) newReader() *reader {
-	known := all.NewReader(s.AnnotationPrefix)
+	annotationReader := all.NewReader(s.AnnotationPrefix)
 	options := filter.IngressOptions{
 		NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus, LimitForGroup: s.LimitForGroup,
 		FirewallBlocks: s.FirewallBlocks,
 	}
-	if values, errs := known.Parse(s.GlobalAuth); len(errs) > 0 {
+	if values, errs := annotationReader.Parse(s.GlobalAuth); len(errs) > 0 {
 		options.GlobalAuth = &annotations.Values{} // fail closed; validating the configuration should have caught this
 	} else if len(s.GlobalAuth) > 0 {
 		options.GlobalAuth = values
@@ -87,9 +87,9 @@ func (s Source) newReader() *reader {
 		options:     options,
 		foreign:     foreign.NewReader(s.AnnotationPrefix),
 		Source:      s,
-		annotations: known.WithDefaults(s.AnnotationDefaults),
+		annotations: annotationReader.WithDefaults(s.AnnotationDefaults),
 		last:        &snapshot.Snapshot{},
-		classless:   classless{keys: map[snapshot.Key]struct{}{}},
+		classless:   classlessSet{keys: map[snapshot.Key]struct{}{}},
 
 		foreignObjects: foreign.NewObjects(&snapshot.Snapshot{}),
 	}
@@ -104,7 +104,7 @@ type reader struct {
 	last        *snapshot.Snapshot
 	classes     classes
 	options     filter.IngressOptions
-	classless   classless
+	classless   classlessSet
 	listed      []*listedClass
 
 	foreignObjects *foreign.Objects
@@ -115,8 +115,8 @@ type reader struct {
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	last := r.last
 	r.last = s
-	newClasses := !slices.Equal(last.IngressClasses, s.IngressClasses)
-	if newClasses {
+	classesChanged := !slices.Equal(last.IngressClasses, s.IngressClasses)
+	if classesChanged {
 		before := r.classOfClassless()
 		r.classes = r.readClasses(s.IngressClasses)
 		if r.classOfClassless() != before {
@@ -132,7 +132,7 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 			change(claim.Key{Kind: Kind, Key: key}, r.parseWithDraft(next))
 		}
 	})
-	return newClasses || !last.Classless.Equal(s.Classless)
+	return classesChanged || !last.Classless.Equal(s.Classless)
 }
 
 // Keep exports the state that must survive a restart: the given versions of Ingresses, and the Ingresses served without a class.

@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-func has(r *compose.Result, reason problem.Reason) bool {
+func hasProblem(r *compose.Result, reason problem.Reason) bool {
 	return slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Reason == reason })
 }
 
@@ -42,7 +42,7 @@ func TestIngressesOutliveTheirClass(t *testing.T) {
 	w.Put("IngressClass headgate", nil)
 	w.Spec("Ingress shop/later", rules("later.test", 1))
 	for _, when := range []string{"before a restart", "after it"} {
-		if r := w.Build(); len(r.Served["Ingress"]) != 2 || !has(r, problem.ClassNotFound) || !has(r, problem.ClassMissing) {
+		if r := w.Build(); len(r.Served["Ingress"]) != 2 || !hasProblem(r, problem.ClassNotFound) || !hasProblem(r, problem.ClassMissing) {
 			t.Errorf("%s, %v are served with the problems %v", when, r.Served["Ingress"], r.Problems)
 		}
 		w.Restart()
@@ -63,7 +63,7 @@ func TestAliasesTimesPathsAreLimited(t *testing.T) {
 		began := time.Now()
 		r := w.Build()
 		t.Logf("%d paths: %s", paths, time.Since(began))
-		if refused := has(r, problem.InvalidAnnotation); len(r.Model.Hosts) != wantHosts || refused != (wantHosts == 1) {
+		if refused := hasProblem(r, problem.InvalidAnnotation); len(r.Model.Hosts) != wantHosts || refused != (wantHosts == 1) {
 			t.Errorf("%d paths: %d hosts, want %d; refused: %t", paths, len(r.Model.Hosts), wantHosts, refused)
 		}
 	}

@@ -47,7 +47,7 @@ func (c *Class) hostClass() model.ClassName {
 	return model.ClassName(c.Name)
 }
 
-func (r *reader) listClasses() {
+func (r *reader) initListedClasses() {
 	for _, class := range r.Classes {
 		listed := &listedClass{Class: class, reader: r}
 		if class.Defaults != nil {
@@ -57,8 +57,8 @@ func (r *reader) listClasses() {
 	}
 }
 
-// listedAs returns the listed class with the given name or alias, or nil.
-func (r *reader) listedAs(name string) *listedClass {
+// findListedClass returns the listed class with the given name or alias, or nil.
+func (r *reader) findListedClass(name string) *listedClass {
 	for _, class := range r.listed {
 		if class.Name == name || slices.Contains(class.Aliases, name) {
 			return class
@@ -73,10 +73,10 @@ func (r *reader) listedClassOf(src *snapshot.Ingress) *listedClass {
 		return nil
 	}
 	if name := src.Spec.IngressClassName; name != nil && *name != "" {
-		return r.listedAs(*name)
+		return r.findListedClass(*name)
 	}
 	if name := src.Annotations[annotations.IngressClass]; name != "" {
-		return r.listedAs(name)
+		return r.findListedClass(name)
 	}
 	return r.classOfClassless()
 }
@@ -88,10 +88,10 @@ func (r *reader) classOfClassless() *listedClass {
 			return class
 		}
 	}
-	if r.classes.standard == nil || r.WatchWithoutClass {
+	if r.classes.defaultClass == nil || r.WatchWithoutClass {
 		return nil
 	}
-	return r.listedAs(r.classes.standard.Name)
+	return r.findListedClass(r.classes.defaultClass.Name)
 }
 
 // rereadClassless parses the Ingresses without a class again, after the default IngressClass has moved them to another class.
@@ -116,6 +116,6 @@ func (in *parser) requireClientIP() {
 	snippets := []string{own.Server, own.Configuration, global.HTTP, global.Server, global.Location}
 	if in.Clients != nil || in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippets, testsClientIP.MatchString) {
 		in.Withheld = cmp.Or(in.Withheld, in.WhyNoClientIP())
-		in.note(in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP()).Until(problem.PathsClosed))
+		in.addProblem(in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP()).Until(problem.PathsClosed))
 	}
 }

@@ -35,33 +35,33 @@ type parser struct {
 }
 
 func (r *reader) newParser(src *snapshot.Ingress) *parser {
-	in := &parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
+	p := &parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
 	if class := r.listedClassOf(src); class != nil {
-		in.reader = class.reader
-		in.ListedClass = class.Name
-		in.Shadow = class.Shadow
-		in.LosesClientIP = class.LosesClientIP
-		in.Class = class.hostClass()
+		p.reader = class.reader
+		p.ListedClass = class.Name
+		p.Shadow = class.Shadow
+		p.LosesClientIP = class.LosesClientIP
+		p.Class = class.hostClass()
 	}
-	return in
+	return p
 }
 
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
-	in := r.newParser(src)
-	completeCanary := in.asCanary(in.reader.annotations)
-	in.readFilters()
-	in.requireClientIP()
+	p := r.newParser(src)
+	completeCanary := p.prepareCanary(p.reader.annotations)
+	p.readFilters()
+	p.requireClientIP()
 	completeCanary()
-	in.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
-	in.Policies = append(in.Policies, edgepolicy.Named(in.Key(), src.Annotations)...)
+	p.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
+	p.Policies = append(p.Policies, edgepolicy.RefsFromAnnotations(p.Key(), src.Annotations)...)
 	if src.PolicyLabel { // the policy annotation was written as a label by mistake
-		in.Policies = append(in.Policies, edgepolicy.Misplaced(in.Key(), "metadata.labels"))
+		p.Policies = append(p.Policies, edgepolicy.MisplacedRef(p.Key(), "metadata.labels"))
 	}
-	in.readRules()
-	in.readDefaultBackend()
-	in.readAliases()
-	in.readTLS()
-	return in.Claim
+	p.readRules()
+	p.readDefaultBackend()
+	p.readAliases()
+	p.readTLS()
+	return p.Claim
 }
 
 // parseWithDraft parses an Ingress and its draft. While a manifest has a mistake, the last good version is served, and the draft is
@@ -85,7 +85,7 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	return c
 }
 
-func (in *parser) note(p problem.Problem) { in.Problems = append(in.Problems, p) }
+func (in *parser) addProblem(p problem.Problem) { in.Problems = append(in.Problems, p) }
 
 func (in *parser) readAnnotations(reader *annotations.Reader) {
 	if in.src != ingressOf(in.Claim) { // only a canary has a modified src; it inherits the defaults from its main Ingress
@@ -97,7 +97,7 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		field := annotations.Field(f.Name)
 		switch f.Kind {
 		case annotations.Invalid:
-			in.refuse(field, f.Message)
+			in.rejectAnnotation(field, f.Message)
 			if f.Closes { // the annotation controls access, so the paths fail closed
 				in.Withheld = cmp.Or(in.Withheld, f.Message)
 			}
@@ -105,32 +105,32 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
 		case annotations.Unknown, annotations.Idle, annotations.Defaulted:
 			if !edgepolicy.Misspelled(f.Name) { // a misspelled policy annotation fails closed and is reported elsewhere
-				in.note(in.Warning(field, f.Kind.Reason(), f.Message))
+				in.addProblem(in.Warning(field, f.Kind.Reason(), f.Message))
 			}
 		}
 	}
-	in.checkPeerSecret()
+	in.checkBackendTLSSecret()
 	in.Clients = reader.Clients(&in.values)
 	if ranges := in.values.SourceRanges; in.Clients != nil && ranges != nil {
 		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil
 	}
-	in.Guards = reader.Guards(in.src.Annotations)
+	in.Guards = reader.AccessFingerprint(in.src.Annotations)
 }
 
-// refuse reports an invalid annotation, which prevents this version of the Ingress from being served.
-func (in *parser) refuse(field, message string) {
-	in.note(in.Problem(field, problem.InvalidAnnotation, message))
+// rejectAnnotation reports an invalid annotation, which prevents this version of the Ingress from being served.
+func (in *parser) rejectAnnotation(field, message string) {
+	in.addProblem(in.Problem(field, problem.InvalidAnnotation, message))
 	in.Invalid = cmp.Or(in.Invalid, message)
 }
 
-// checkPeerSecret rejects a proxy-ssl-secret in another namespace, so that an Ingress cannot use another tenant's private key.
-func (in *parser) checkPeerSecret() {
-	t := in.values.PeerTLS
-	if t == nil || t.SecretNamespace == "" || t.SecretNamespace == in.src.Namespace {
+// checkBackendTLSSecret rejects a proxy-ssl-secret in another namespace, so that an Ingress cannot use another tenant's private key.
+func (in *parser) checkBackendTLSSecret() {
+	backendTLS := in.values.PeerTLS
+	if backendTLS == nil || backendTLS.SecretNamespace == "" || backendTLS.SecretNamespace == in.src.Namespace {
 		return
 	}
 	setting := in.Object.Setting("proxy-ssl-secret")
-	in.refuse(setting.Field, fmt.Sprintf(
+	in.rejectAnnotation(setting.Field, fmt.Sprintf(
 		"%s: Secret %s/%s is of another namespace; copy it into namespace %s and write its name here",
-		setting.Title, t.SecretNamespace, t.Secret, in.src.Namespace))
+		setting.Title, backendTLS.SecretNamespace, backendTLS.Secret, in.src.Namespace))
 }

@@ -16,7 +16,7 @@ func (s Source) Restrictions(class model.ClassName) claim.Restrictions {
 			defaults = listed.Defaults
 		}
 	}
-	in := defaults.newReader().newParser(&snapshot.Ingress{})
-	in.readFilters()
-	return claim.Restrictions{Clients: in.Clients, Checks: in.filters.Checks, Guards: in.Guards, Withheld: in.Withheld}
+	parsed := defaults.newReader().newParser(&snapshot.Ingress{})
+	parsed.readFilters()
+	return claim.Restrictions{Clients: parsed.Clients, Checks: parsed.filters.Checks, Guards: parsed.Guards, Withheld: parsed.Withheld}
 }

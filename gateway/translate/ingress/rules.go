@@ -19,27 +19,27 @@ const maxPathBytes = 4096
 // readRules translates spec.rules into hosts and paths. A rule with an invalid host is normally dropped. If the Ingress restricts access
 // and the intended host can be guessed, its paths return 503 on that host instead, so that no other Ingress serves them unprotected.
 func (in *parser) readRules() {
-	places := make(map[model.HostName]int, len(in.src.Spec.Rules))
+	hostIndexes := make(map[model.HostName]int, len(in.src.Spec.Rules))
 	for i := range in.src.Spec.Rules {
 		rule := &in.src.Spec.Rules[i]
 		name, err := model.ParseHostName(rule.Host)
 		if err != nil {
 			field := fmt.Sprintf("spec.rules[%d].host", i)
-			meant := false
-			if name, meant = model.MeantHostName(rule.Host); !meant || !in.restricted() {
-				in.note(in.Problem(field, problem.InvalidHost, err.Error()+"; the rule is not served"))
+			guessed := false
+			if name, guessed = model.GuessHostName(rule.Host); !guessed || !in.restrictsAccess() {
+				in.addProblem(in.Problem(field, problem.InvalidHost, err.Error()+"; the rule is not served"))
 				continue
 			}
-			in.note(in.Problem(field, problem.ClosedForProtection,
+			in.addProblem(in.Problem(field, problem.ClosedForProtection,
 				fmt.Sprintf("%v; until then its paths return 503 on host %q, for they are not open to everybody", err, name)))
 		}
-		place, known := places[name]
+		hostIndex, known := hostIndexes[name]
 		if !known {
-			place = len(in.Hosts)
-			places[name] = place
+			hostIndex = len(in.Hosts)
+			hostIndexes[name] = hostIndex
 			in.Hosts = append(in.Hosts, claim.Host{HostKey: name.In(in.Class)})
 		}
-		host := &in.Hosts[place]
+		host := &in.Hosts[hostIndex]
 		first := len(host.Paths)
 		in.readPaths(i, rule.HTTP, host)
 		for k := first; err != nil && k < len(host.Paths); k++ {
@@ -49,7 +49,7 @@ func (in *parser) readRules() {
 	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 }
 
-func (in *parser) restricted() bool {
+func (in *parser) restrictsAccess() bool {
 	return in.Withheld != "" || in.Clients != nil || in.Guards != "" || len(in.Policies) > 0
 }
 
@@ -77,12 +77,12 @@ func (in *parser) newPath(at claim.Position, value string) claim.Path {
 func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (claim.Path, bool) {
 	p := in.newPath(claim.Position{Rule: rule, Index: index}, cmp.Or(src.Path, "/"))
 	if why := invalidPath(p.Value); why != "" {
-		if p.Value[0] != '/' || !in.restricted() {
-			in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served").WithEffect(problem.LeftOut))
+		if p.Value[0] != '/' || !in.restrictsAccess() {
+			in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served").WithEffect(problem.LeftOut))
 			return claim.Path{}, false
 		}
-		in.note(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
-		p.Value = readableBeginning(p.Value)
+		in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
+		p.Value = validPathPrefix(p.Value)
 		p.Regex = true
 		p.Unreadable = why
 		p.Backend.Invalid = why
@@ -91,19 +91,19 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 	p.Exact = src.PathType != nil && *src.PathType == networkingv1.PathTypeExact
 	if src.PathType != nil && !knownPathType(*src.PathType) {
 		p.Backend.Invalid = fmt.Sprintf("%q is not a path type; write Exact, Prefix or ImplementationSpecific", *src.PathType)
-		in.note(in.Problem(pathField(p.Position)+".pathType", problem.InvalidPath, p.Backend.Invalid+"; the path returns 503 as a Prefix"))
+		in.addProblem(in.Problem(pathField(p.Position)+".pathType", problem.InvalidPath, p.Backend.Invalid+"; the path returns 503 as a Prefix"))
 	}
-	p.Regex = in.asksRegex(&p.Match)
+	p.Regex = in.isRegexPath(&p.Match)
 	if p.Backend.Invalid == "" {
 		in.readBackend(&p, &src.Backend)
 	}
 	return p, true
 }
 
-// asksRegex reports whether a path is a regular expression. As in ingress-nginx, that is so with use-regex, or with a rewrite-target that
+// isRegexPath reports whether a path is a regular expression. As in ingress-nginx, that is so with use-regex, or with a rewrite-target that
 // differs from the path. If those annotations are invalid, a path that looks like a regex is treated as one.
 // As a literal it would match nothing, and another path would serve its requests.
-func (in *parser) asksRegex(m *claim.Match) bool {
+func (in *parser) isRegexPath(m *claim.Match) bool {
 	if in.perhapsRegex && !m.Plain() {
 		return true
 	}
@@ -112,22 +112,22 @@ func (in *parser) asksRegex(m *claim.Match) bool {
 }
 
 func (in *parser) readBackend(p *claim.Path, src *networkingv1.IngressBackend) {
-	p.Backend, p.Backend.Invalid = readBackend(src)
+	p.Backend, p.Backend.Invalid = convertBackend(src)
 	if p.Backend.Invalid != "" {
 		field := "service"
 		if src.Service == nil && src.Resource != nil {
 			field = "resource"
 		}
-		meanwhile := "; the path returns 503"
+		consequence := "; the path returns 503"
 		if in.Canary != nil {
-			meanwhile = "; the canary gets no requests"
+			consequence = "; the canary gets no requests"
 		}
-		in.note(in.Problem(backendField(p.Position)+"."+field, problem.InvalidBackend, p.Backend.Invalid+meanwhile))
+		in.addProblem(in.Problem(backendField(p.Position)+"."+field, problem.InvalidBackend, p.Backend.Invalid+consequence))
 	}
 }
 
-// readBackend converts an Ingress backend. The second result is an error message, or "".
-func readBackend(src *networkingv1.IngressBackend) (claim.Backend, string) {
+// convertBackend converts an Ingress backend. The second result is an error message, or "".
+func convertBackend(src *networkingv1.IngressBackend) (claim.Backend, string) {
 	if src.Service == nil {
 		if src.Resource != nil {
 			return claim.Backend{}, fmt.Sprintf("a backend of kind %q cannot be served; write a service and its port", src.Resource.Kind)
@@ -154,10 +154,10 @@ func readBackend(src *networkingv1.IngressBackend) (claim.Backend, string) {
 // If the Ingress has no rules, it becomes the catch-all for every host that no other Ingress serves.
 func (in *parser) readDefaultBackend() {
 	src := in.src.Spec.DefaultBackend
-	bare := len(in.src.Spec.Rules) == 0
-	if bare {
+	hasNoRules := len(in.src.Spec.Rules) == 0
+	if hasNoRules {
 		if src == nil {
-			in.note(in.Problem("spec", problem.NoRules, "the Ingress serves nothing; write spec.rules or spec.defaultBackend"))
+			in.addProblem(in.Problem("spec", problem.NoRules, "the Ingress serves nothing; write spec.rules or spec.defaultBackend"))
 			return
 		}
 		in.Hosts = append(in.Hosts, claim.Host{HostKey: model.AnyHost.In(in.Class)})
@@ -166,11 +166,11 @@ func (in *parser) readDefaultBackend() {
 		return
 	}
 	fallback := in.newPath(claim.Position{Rule: claim.FallbackRule}, "/")
-	if bare {
+	if hasNoRules {
 		fallback.Filters = forCatchAll(in.filters)
 		in.Root = nil
 	} else {
-		fallback.Regex = in.asksRegex(&fallback.Match)
+		fallback.Regex = in.isRegexPath(&fallback.Match)
 	}
 	in.readBackend(&fallback, src)
 	for i := range in.Hosts {
@@ -186,8 +186,8 @@ func knownPathType(t networkingv1.PathType) bool {
 	return false
 }
 
-// readableBeginning returns the part of an invalid path before its first control character, up to maxPathBytes.
-func readableBeginning(p string) string {
+// validPathPrefix returns the part of an invalid path before its first control character, up to maxPathBytes.
+func validPathPrefix(p string) string {
 	if i := strings.IndexFunc(p, isControl); i >= 0 {
 		p = p[:i]
 	}

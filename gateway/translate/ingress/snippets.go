@@ -42,45 +42,45 @@ func (in *parser) translateSnippets() {
 	if in.isCanary {
 		return
 	}
-	v := &in.values
+	values := &in.values
 	src := in.snippetsOf()
 	src.Ignore = in.reader.IgnoreSnippets
 	src.AllowedHeaders = in.reader.TypedResponseHeaders
 	src.Paths = in.literalPaths()
-	src.GRPC = v.Proxying != nil && (v.Proxying.Protocol == model.ProtocolGRPC || v.Proxying.Protocol == model.ProtocolGRPCS)
-	server := forwardauth.ServerOf(v)
-	src.AuthURL = server != nil
-	src.ErrorPages = annotations.Get[errorpages.Filter](v).Statuses != "" || src.AuthURL && server.SignIn != ""
-	src.Allowlist = in.annotated("allowlist-source-range") || in.annotated("whitelist-source-range")
-	src.PeerSecret = v.PeerTLS != nil && v.PeerTLS.Secret != ""
-	src.Firewall = annotations.Get[model.Firewall](v).Enabled
+	src.GRPC = values.Proxying != nil && (values.Proxying.Protocol == model.ProtocolGRPC || values.Proxying.Protocol == model.ProtocolGRPCS)
+	authServer := forwardauth.ServerOf(values)
+	src.AuthURL = authServer != nil
+	src.ErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || src.AuthURL && authServer.SignIn != ""
+	src.Allowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
+	src.PeerSecret = values.PeerTLS != nil && values.PeerTLS.Secret != ""
+	src.Firewall = annotations.Get[model.Firewall](values).Enabled
 	if in.snippets = in.reader.snippets.Translate(src); in.snippets == nil {
 		return
 	}
 	for _, f := range in.snippets.Findings {
-		in.noteFinding(f)
+		in.reportSnippetFinding(f)
 	}
 	for _, s := range in.snippets.Settings {
-		in.applySetting(s)
+		in.applySnippetSetting(s)
 	}
-	firewall := annotations.Get[model.Firewall](v)
+	firewall := annotations.Get[model.Firewall](values)
 	firewall.Enabled = firewall.Enabled && in.snippets.Engine != "off"
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
 	if in.snippets.Engine == "on" {
 		firewall.Block = true
 		in.Guards += " blocking" // Guards is a fingerprint of all access checks of the Ingress
 	}
-	annotations.Put(v, firewall)
+	annotations.Put(values, firewall)
 }
 
-func (in *parser) annotated(name string) bool {
+func (in *parser) hasAnnotation(name string) bool {
 	return ingressOf(in.Claim).Annotations[in.reader.annotations.Prefix()+name] != ""
 }
 
 // literalPaths lists the paths of an Ingress that has snippets. It returns nil if the list would be incomplete,
 // because the Ingress has a default backend or a path that may be a regular expression.
 func (in *parser) literalPaths() []string {
-	if !in.annotated(snippet.Server) && !in.annotated(snippet.Configuration) || in.src.Spec.DefaultBackend != nil {
+	if !in.hasAnnotation(snippet.Server) && !in.hasAnnotation(snippet.Configuration) || in.src.Spec.DefaultBackend != nil {
 		return nil
 	}
 	var paths []string
@@ -96,82 +96,82 @@ func (in *parser) literalPaths() []string {
 	return paths
 }
 
-func (in *parser) fullName(source string) string {
+func (in *parser) annotationName(source string) string {
 	if strings.HasPrefix(source, snippet.TypedPrefix) {
 		return source
 	}
 	return in.reader.annotations.Prefix() + source
 }
 
-// noteFinding reports a finding of the snippet translator as a problem or a warning. If f.Closes is set, the Ingress fails closed.
-func (in *parser) noteFinding(f snippet.Finding) {
-	field := annotations.Field(in.fullName(f.Source))
-	message := "annotation " + in.fullName(f.Source) + ": " + f.Message
+// reportSnippetFinding reports a finding of the snippet translator as a problem or a warning. If f.Closes is set, the Ingress fails closed.
+func (in *parser) reportSnippetFinding(f snippet.Finding) {
+	field := annotations.Field(in.annotationName(f.Source))
+	message := "annotation " + in.annotationName(f.Source) + ": " + f.Message
 	if f.Global {
 		field = ""
 		message = "the administrator's " + f.Source + ": " + f.Message
 	}
 	switch {
 	case f.Invalid:
-		in.refuse(field, message)
+		in.rejectAnnotation(field, message)
 	case f.Closes:
-		in.note(in.Problem(field, problem.Unsupported, message))
+		in.addProblem(in.Problem(field, problem.Unsupported, message))
 	case f.Remark:
-		in.note(in.Warning(field, problem.DoubtfulInput, message))
+		in.addProblem(in.Warning(field, problem.DoubtfulInput, message))
 	default:
-		in.note(in.Warning(field, problem.Unsupported, message))
+		in.addProblem(in.Warning(field, problem.Unsupported, message))
 	}
 	if f.Closes {
 		in.Withheld = cmp.Or(in.Withheld, message)
 	}
 }
 
-// applySetting applies a directive that is equivalent to an annotation. If the Ingress also has that annotation,
+// applySnippetSetting applies a directive that is equivalent to an annotation. If the Ingress also has that annotation,
 // the annotation wins, except for proxy-ssl-verify.
-func (in *parser) applySetting(s snippet.Setting) {
-	f := snippet.Finding{Source: s.Source, Global: s.Global}
-	if in.annotated(s.Annotation) && s.Annotation != proxySSLVerify {
-		if !s.Global {
+func (in *parser) applySnippetSetting(setting snippet.Setting) {
+	f := snippet.Finding{Source: setting.Source, Global: setting.Global}
+	if in.hasAnnotation(setting.Annotation) && setting.Annotation != proxySSLVerify {
+		if !setting.Global {
 			f.Remark = true
-			f.Message = fmt.Sprintf("directive %q has no effect beside the annotation %s; keep one of them", s.Directive, s.Annotation)
-			in.noteFinding(f)
+			f.Message = fmt.Sprintf("directive %q has no effect beside the annotation %s; keep one of them", setting.Directive, setting.Annotation)
+			in.reportSnippetFinding(f)
 		}
 		return
 	}
-	var ofHost bool
-	if s.Annotation == "proxy-ssl-name" {
-		s.Value, ofHost = in.peerName(s.Value)
+	var usesRuleHost bool
+	if setting.Annotation == "proxy-ssl-name" {
+		setting.Value, usesRuleHost = in.resolveBackendServerName(setting.Value)
 	}
-	if err := in.reader.annotations.Set(s.Annotation, s.Value, &in.values); err != nil {
-		f.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", s.Directive, err)
-		if s.Required {
+	if err := in.reader.annotations.Set(setting.Annotation, setting.Value, &in.values); err != nil {
+		f.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", setting.Directive, err)
+		if setting.Required {
 			f.Closes = true
-			f.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access", s.Directive, err)
+			f.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access", setting.Directive, err)
 		}
-		in.noteFinding(f)
+		in.reportSnippetFinding(f)
 		return
 	}
-	if t := in.values.PeerTLS; strings.HasPrefix(s.Annotation, "proxy-ssl-") {
-		t.WithoutSecret = true
-		t.NameOfHost = t.NameOfHost || ofHost
+	if backendTLS := in.values.PeerTLS; strings.HasPrefix(setting.Annotation, "proxy-ssl-") {
+		backendTLS.WithoutSecret = true
+		backendTLS.NameOfHost = backendTLS.NameOfHost || usesRuleHost
 	}
-	if ofHost {
-		s.Summary = s.Summary[:strings.LastIndex(s.Summary, " ")+1] + s.Value + " (the host of each rule)"
+	if usesRuleHost {
+		setting.Summary = setting.Summary[:strings.LastIndex(setting.Summary, " ")+1] + setting.Value + " (the host of each rule)"
 	}
-	if rules := &in.snippets.Rules; !slices.Contains(rules.Summary, s.Summary) {
-		rules.Summary = append(rules.Summary, s.Summary)
+	if rules := &in.snippets.Rules; !slices.Contains(rules.Summary, setting.Summary) {
+		rules.Summary = append(rules.Summary, setting.Summary)
 	}
 }
 
-// peerName resolves a variable such as "$host" in proxy_ssl_name to the first host of the Ingress. That works only if every rule has
+// resolveBackendServerName resolves a variable such as "$host" in proxy_ssl_name to the first host of the Ingress. That works only if every rule has
 // a fixed host name, because each backend server name needs its own connection pool. Otherwise the value is returned unchanged.
-func (in *parser) peerName(value string) (name string, ofHost bool) {
+func (in *parser) resolveBackendServerName(value string) (name string, usesRuleHost bool) {
 	rules := in.src.Spec.Rules
-	ofHost = len(rules) > 0 && slices.Contains([]string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}, value)
+	usesRuleHost = len(rules) > 0 && slices.Contains([]string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}, value)
 	for _, rule := range rules {
-		ofHost = ofHost && rule.Host != "" && rule.Host[0] != '*'
+		usesRuleHost = usesRuleHost && rule.Host != "" && rule.Host[0] != '*'
 	}
-	if !ofHost {
+	if !usesRuleHost {
 		return value, false
 	}
 	return rules[0].Host, true
@@ -179,37 +179,37 @@ func (in *parser) peerName(value string) (name string, ofHost bool) {
 
 // addSnippets adds the filter that runs the snippets' rules. Call it after all other filters have been added.
 func (in *parser) addSnippets() {
-	s := in.snippets
-	if s == nil || len(s.Rules.Summary) == 0 && !s.Rules.Routes {
+	snippets := in.snippets
+	if snippets == nil || len(snippets.Rules.Summary) == 0 && !snippets.Rules.Routes {
 		return
 	}
-	outer := &s.Rules.Program.HTTP
-	outer.RateStatus = cmp.Or(outer.RateStatus, in.reader.LimitRateStatus)
-	outer.InFlightStatus = cmp.Or(outer.InFlightStatus, in.reader.LimitInFlightStatus)
-	f := snippetfilter.New(s)
-	if s.HostWide {
-		f.HostWide = annotations.Field(in.fullName(snippet.Server))
+	httpBlock := &snippets.Rules.Program.HTTP
+	httpBlock.RateStatus = cmp.Or(httpBlock.RateStatus, in.reader.LimitRateStatus)
+	httpBlock.InFlightStatus = cmp.Or(httpBlock.InFlightStatus, in.reader.LimitInFlightStatus)
+	f := snippetfilter.New(snippets)
+	if snippets.HostWide {
+		f.HostWide = annotations.Field(in.annotationName(snippet.Server))
 	}
 	if filter.Add(in.filters, f); f.Restricts {
 		in.filters.Checks = append(in.filters.Checks, f)
 	}
 	// The rules also count as an access check if they can bypass other checks, by sending a response or through "satisfy any".
-	if s.Rules.Restricts || in.Guards != "" && (s.Rules.Routes || basicauth.SatisfiesAny(&in.values)) {
+	if snippets.Rules.Restricts || in.Guards != "" && (snippets.Rules.Routes || basicauth.SatisfiesAny(&in.values)) {
 		guard := " rules " + f.ID
 		in.Guards += guard
-		if s.Rules.Restricts && !s.MaySelectClients {
+		if snippets.Rules.Restricts && !snippets.MaySelectClients {
 			in.BanGuards = guard
 		}
 	}
-	for _, text := range slices.Sorted(maps.Keys(s.Patterns)) {
+	for _, text := range slices.Sorted(maps.Keys(snippets.Patterns)) {
 		pattern := claim.Pattern{Text: text}
-		if source := s.Patterns[text]; source != "" {
-			pattern.Field = annotations.Field(in.fullName(source))
+		if source := snippets.Patterns[text]; source != "" {
+			pattern.Field = annotations.Field(in.annotationName(source))
 		}
 		in.Patterns = append(in.Patterns, pattern)
 	}
 	if auth, _ := model.FilterOf[basicauth.Filter](in.filters.List); auth.External != nil {
-		auth.External.Kept = s.AuthHeaders
-		in.filters.Bytes += len(filter.Encode(s.AuthHeaders))
+		auth.External.Kept = snippets.AuthHeaders
+		in.filters.Bytes += len(filter.Encode(snippets.AuthHeaders))
 	}
 }

@@ -20,9 +20,9 @@ func (in *parser) readTLS() {
 			name, err := model.ParseHostName(h)
 			switch {
 			case err != nil:
-				in.note(in.Warning(field, problem.InvalidHost, err.Error()+"; the entry is ignored"))
-			case !in.servesCovered(name):
-				in.note(in.Warning(field, problem.TLSHostUnused, fmt.Sprintf(
+				in.addProblem(in.Warning(field, problem.InvalidHost, err.Error()+"; the entry is ignored"))
+			case !in.servesTLSHost(name):
+				in.addProblem(in.Warning(field, problem.TLSHostUnused, fmt.Sprintf(
 					"no rule of this Ingress is for host %q; add a rule or remove the host", h)))
 			default:
 				section.Hosts = append(section.Hosts, name)
@@ -36,11 +36,11 @@ func (in *parser) readTLS() {
 		sections = append(sections, section)
 	}
 	in.Listener.SetTLS(sections)
-	in.Listener.ACME = in.reader.ACME.Wish(in.Claim, in.src.Annotations) // whether the Ingress asks for automatic certificates
+	in.Listener.ACME = in.reader.ACME.ParseAnnotation(in.Claim, in.src.Annotations) // whether the Ingress asks for automatic certificates
 }
 
-// servesCovered reports whether a rule or an alias of the Ingress matches the TLS host name, which may be a wildcard.
-func (in *parser) servesCovered(name model.HostName) bool {
+// servesTLSHost reports whether a rule or an alias of the Ingress matches the TLS host name, which may be a wildcard.
+func (in *parser) servesTLSHost(name model.HostName) bool {
 	if in.Host(name.In(in.Class)) != nil || in.aliases[name] || slices.ContainsFunc(in.values.Aliases.Entries, name.Covers) {
 		return true
 	}

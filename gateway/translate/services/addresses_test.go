@@ -23,20 +23,20 @@ import (
 // newLAN has the pool 192.0.2.1 to 192.0.2.3, and headgate's loadBalancerClass is "us". A lease is the allocation for one Service.
 func TestAnAddressIsServedOnceItIsInTheStatus(t *testing.T) {
 	c := newLAN(t)
-	c.balancer("x", "", "")
+	c.applyLoadBalancer("x", "", "")
 	r := c.build()
-	c.equal([]any{r.Leases[0].Assigned, r.Model.Streams, r.Model.ServiceAddresses}, "[[{192.0.2.1 lan }] [] []]")
-	c.balancer("late", "", "loadBalancerIP: 192.0.2.1") // asks for the address before the status of x is written
-	c.equal(c.expect("x .1:25", "late: 192.0.2.1 belongs to Service a/x").ServiceAddresses, "[{192.0.2.1 lan }]")
+	c.expectPrinted([]any{r.Leases[0].Assigned, r.Model.Streams, r.Model.ServiceAddresses}, "[[{192.0.2.1 lan }] [] []]")
+	c.applyLoadBalancer("late", "", "loadBalancerIP: 192.0.2.1") // asks for the address before the status of x is written
+	c.expectPrinted(c.expect("x .1:25", "late: 192.0.2.1 belongs to Service a/x").ServiceAddresses, "[{192.0.2.1 lan }]")
 }
 
 // A Service keeps its address when it requests an impossible one, when its pool is removed, and when a new edge host starts.
-func TestAddressesStay(t *testing.T) {
+func TestAssignedAddressesAreStable(t *testing.T) {
 	c := newLAN(t)
 	for _, name := range []string{"p", "q", "r"} {
-		c.balancer(name, "", "loadBalancerClass: us")
+		c.applyLoadBalancer(name, "", "loadBalancerClass: us")
 	}
-	c.balancer("s", "", "loadBalancerIP: 192.0.2.1")
+	c.applyLoadBalancer("s", "", "loadBalancerIP: 192.0.2.1")
 	c.expect("s .1:25, p .2:25, q .3:25", "r: no IPv4 address is free in pool lan")
 	c.apply("Service", "s", "", "spec: {type: ClusterIP}")
 	const all = "r .1:25, p .2:25, q .3:25"
@@ -48,14 +48,14 @@ func TestAddressesStay(t *testing.T) {
 		"metallb.io/loadBalancerIPs: nonsense":      "is not an IP address",
 		"metallb.universe.tf/address-pool: gone":    "there is no pool gone",
 	} {
-		c.balancer("p", annotation, "ipFamilies: [IPv4]")
+		c.applyLoadBalancer("p", annotation, "ipFamilies: [IPv4]")
 		c.expect(all, problem)
 	}
-	c.balancer("p", "", "")
+	c.applyLoadBalancer("p", "", "")
 	c.options.Addresses.Pools = []ipam.Pool{pool("new", "192.0.2.64/30")}
 	c.restart()
 	c.expect(all, "in no pool any more", "in no pool any more", "in no pool any more")
-	c.balancer("p", "headgate.io/address-pool: new", "")
+	c.applyLoadBalancer("p", "headgate.io/address-pool: new", "")
 	c.settle()
 	c.builder = compose.New(c.options) // a new edge host, without saved state
 	c.expect("r .1:25, q .3:25, p .64:25", "q: ", "r: ")
@@ -66,16 +66,16 @@ func TestAddressesStay(t *testing.T) {
 func TestOtherControllers(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.9"))
 	c.apply("Node", "/n1", "", "status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}")
-	c.balancer("theirs", "", "loadBalancerClass: them")
+	c.applyLoadBalancer("theirs", "", "loadBalancerClass: them")
 	c.writeStatus("theirs", snapshot.AddressStatus{Addresses: addresses("192.0.2.1")})
 	for name, status := range map[string]snapshot.AddressStatus{
 		"cloud": {Named: true}, "k3s": {Addresses: addresses("192.0.2.2")}, "adopted": {Addresses: addresses("192.0.2.7")},
 		"twin": {Addresses: addresses("198.51.100.1"), Ours: true},
 	} {
-		c.balancer(name, "", "")
+		c.applyLoadBalancer(name, "", "")
 		c.writeStatus(name, status)
 	}
-	c.balancer("ours", "", "loadBalancerClass: us")
+	c.applyLoadBalancer("ours", "", "loadBalancerClass: us")
 	c.expect("ours .3:25, adopted .7:25", "cloud: another controller", "k3s: another controller", "twin: another controller")
 	c.options.Sources[0] = services.LoadBalancers{Class: "us"}
 	c.restart()
@@ -85,7 +85,7 @@ func TestOtherControllers(t *testing.T) {
 // A Service already has an IPv4 address from another controller. It gets an IPv6 address only if it requires or names one.
 func TestAnAdoptedStatusIsWrittenOnlyOnRequest(t *testing.T) {
 	const both = "ipFamilies: [IPv4, IPv6], ipFamilyPolicy: "
-	for _, wish := range []struct{ annotation, policy, want string }{
+	for _, tc := range []struct{ annotation, policy, want string }{
 		{"", "PreferDualStack", "p .7:25"},
 		{"metallb.io/address-pool: lan", "PreferDualStack", "p .7:25"},
 		{"metallb.io/loadBalancerIPs: 192.0.2.7", "PreferDualStack", "p .7:25"},
@@ -93,22 +93,22 @@ func TestAnAdoptedStatusIsWrittenOnlyOnRequest(t *testing.T) {
 		{"", "RequireDualStack", "p .7:25, p [2001:db8::1]:25"},
 	} {
 		c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.9", "2001:db8::1"))
-		c.balancer("p", wish.annotation, both+wish.policy)
+		c.applyLoadBalancer("p", tc.annotation, both+tc.policy)
 		c.writeStatus("p", snapshot.AddressStatus{Addresses: addresses("192.0.2.7")})
-		c.expect(wish.want)
+		c.expect(tc.want)
 	}
 }
 
-func TestSharing(t *testing.T) {
+func TestServicesWithTheSameKeyShareAnAddress(t *testing.T) {
 	c := newLAN(t)
 	const key = "metallb.universe.tf/allow-shared-ip: dns"
-	c.balancer("t", key, "ports: [{port: 53}]")
-	c.balancer("u", "headgate.io/allow-shared-ip: dns", "ports: [{port: 53, protocol: UDP}]")
+	c.applyLoadBalancer("t", key, "ports: [{port: 53}]")
+	c.applyLoadBalancer("u", "headgate.io/allow-shared-ip: dns", "ports: [{port: 53, protocol: UDP}]")
 	c.expect("t .1:53, u .1:53/udp")
-	c.balancer("v", key, "loadBalancerIP: 192.0.2.1, ports: [{port: 53}]")
+	c.applyLoadBalancer("v", key, "loadBalancerIP: 192.0.2.1, ports: [{port: 53}]")
 	c.expect("t .1:53, u .1:53/udp", "v: port 53/tcp of 192.0.2.1 belongs to Service a/t")
-	c.balancer("v", key, "ports: [{port: 53}]")
-	c.balancer("u", "", "ports: [{port: 53}, {port: 54}]")
+	c.applyLoadBalancer("v", key, "ports: [{port: 53}]")
+	c.applyLoadBalancer("u", "", "ports: [{port: 53}, {port: 54}]")
 	c.expect("t .1:53, u .1:54, v .2:53", "u: 192.0.2.1 belongs to Service a/t", "u: tcp://192.0.2.1:53 belongs to Service a/t")
 }
 
@@ -129,10 +129,10 @@ func TestPoolsOfMetalLB(t *testing.T) {
 	c.apply("L2Advertisement", "metallb/l2", "", "spec: {ipAddressPoolSelectors: [{matchLabels: {mode: l2}}]}")
 	c.apply("Namespace", "/a", "", "")
 	c.apply("Namespace", "/b", "labels: {team: x}", "")
-	c.balancer("plain", "", "")
-	c.balancer("named", "metallb.io/address-pool: manual", "")
-	c.balancer("b/team", "", "")
-	c.balancer("stranger", "", "loadBalancerIP: 192.0.2.35")
+	c.applyLoadBalancer("plain", "", "")
+	c.applyLoadBalancer("named", "metallb.io/address-pool: manual", "")
+	c.applyLoadBalancer("b/team", "", "")
+	c.applyLoadBalancer("stranger", "", "loadBalancerIP: 192.0.2.35")
 	c.apply("Service", "b/tier", "labels: {tier: x}", "spec: {type: LoadBalancer, ports: [{port: 25}]}")
 	c.expect("plain .1:25, named .20:25, team .30:25, tier .40:25", "no L2Advertisement", "overlaps pool all", "stranger: pool team is not for namespace a")
 }
@@ -140,11 +140,11 @@ func TestPoolsOfMetalLB(t *testing.T) {
 func TestDualStack(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.9"), pool("six", "2001:db8::1"))
 	const both = "ipFamilies: [IPv4, IPv6], ipFamilyPolicy: "
-	c.balancer("p", "", "")
+	c.applyLoadBalancer("p", "", "")
 	c.expect("p .1:25")
-	c.balancer("p", "", both+"RequireDualStack")
-	c.balancer("q", "", both+"RequireDualStack")
-	c.balancer("r", "", both+"PreferDualStack")
+	c.applyLoadBalancer("p", "", both+"RequireDualStack")
+	c.applyLoadBalancer("q", "", both+"RequireDualStack")
+	c.applyLoadBalancer("r", "", both+"PreferDualStack")
 	c.expect("p .1:25, r .2:25, p [2001:db8::1]:25", "q: no IPv6 address is free")
 }
 
@@ -153,42 +153,42 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	c := newLAN(t)
 	c.options.VIPs, c.options.OwnAddresses = addresses("192.0.2.1"), addresses("192.0.2.2")
 	c.restart()
-	c.balancer("any", "", "ports: [{port: 80}]")
-	c.balancer("host", "", "loadBalancerIP: 192.0.2.2")
+	c.applyLoadBalancer("any", "", "ports: [{port: 80}]")
+	c.applyLoadBalancer("host", "", "loadBalancerIP: 192.0.2.2")
 	c.apply("ConfigMap", "n/tcp", "", "data: {'90': 'a/any:80'}")
-	c.balancer("vip", "", "loadBalancerIP: 192.0.2.1, ports: [{port: 22}, {port: 80}, {port: 90}]")
+	c.applyLoadBalancer("vip", "", "loadBalancerIP: 192.0.2.1, ports: [{port: 22}, {port: 80}, {port: 90}]")
 	problems := []string{"belongs to an edge host", "vip: the gateway serves http on port 80", "belongs to ConfigMap n/tcp"}
-	c.equal(c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...).ServiceAddresses, "[{192.0.2.3 lan }]")
+	c.expectPrinted(c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...).ServiceAddresses, "[{192.0.2.3 lan }]")
 
 	// A Service is recreated while its old address is still configured on this host. It must get that address again.
 	c.builder.RefuseAddresses(addresses("192.0.2.1", "192.0.2.2", "192.0.2.3"), nil, nil)
 	c.set("Service", "any", nil)
 	c.settle()
-	c.balancer("any", "", "loadBalancerIP: 192.0.2.3, ports: [{port: 80}]")
+	c.applyLoadBalancer("any", "", "loadBalancerIP: 192.0.2.3, ports: [{port: 80}]")
 	c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
 }
 
 // Without a status to write to, addresses are chosen by hash. They must not depend on the order of creation, or change when the pool
 // grows.
-func TestWithoutAStatus(t *testing.T) {
-	served := func(size string, names ...string) *cluster {
-		c := newCluster(t, pool("lan", "192.0.2.0/"+size))
+func TestAllocationByHashIsStable(t *testing.T) {
+	clusterWith := func(prefixLength string, names ...string) *cluster {
+		c := newCluster(t, pool("lan", "192.0.2.0/"+prefixLength))
 		c.options.Addresses.ByStatus, c.options.Addresses.ByHash = false, true
 		for _, name := range names {
 			c.restart()
-			c.balancer(name, "", "")
+			c.applyLoadBalancer(name, "", "")
 			c.build()
 		}
 		return c
 	}
-	if x, y := served("24", "p", "q", "r").build(), served("24", "r", "q", "p").build(); len(x.Model.Streams) != 3 || !reflect.DeepEqual(x.Model, y.Model) {
+	if x, y := clusterWith("24", "p", "q", "r").build(), clusterWith("24", "r", "q", "p").build(); len(x.Model.Streams) != 3 || !reflect.DeepEqual(x.Model, y.Model) {
 		t.Errorf("the order of arrival decides: %v and %v", x.Leases, y.Leases)
 	}
-	c := served("30", "p", "q", "r", "s")
+	c := clusterWith("30", "p", "q", "r", "s")
 	before := c.build().Leases
 	c.options.Addresses.Pools = []ipam.Pool{pool("lan", "192.0.2.0/24")}
 	c.restart()
-	c.equal(c.build().Leases, fmt.Sprint(before))
+	c.expectPrinted(c.build().Leases, fmt.Sprint(before))
 }
 
 // This property test makes random edits, and drops some status writes. Three things must always hold:
@@ -199,17 +199,17 @@ func TestHostsAgree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.3"))
 		pick := func(from ...string) string { return rapid.SampledFrom(from).Draw(t, "") }
-		wishes, keys := map[string]string{}, map[string]string{"p": "k", "q": "k", "r": "r", "s": "s", "t": "t"}
+		requestedIPs, sharingKeys := map[string]string{}, map[string]string{"p": "k", "q": "k", "r": "r", "s": "s", "t": "t"}
 		for range 25 {
 			switch name := pick("p", "q", "r", "s", "t"); pick("apply", "apply", "delete", "pods", "map") {
 			case "apply":
-				wishes[name] = pick("", "", "192.0.2.1", "192.0.2.2", "bad")
-				c.balancer(name, "metallb.io/allow-shared-ip: "+keys[name]+pick("", ", headgate.io/proxy-protocol: v2"),
-					fmt.Sprintf("loadBalancerIP: %q, ports: [{port: %s}]", wishes[name], pick("25", "80", "25, protocol: UDP")))
+				requestedIPs[name] = pick("", "", "192.0.2.1", "192.0.2.2", "bad")
+				c.applyLoadBalancer(name, "metallb.io/allow-shared-ip: "+sharingKeys[name]+pick("", ", headgate.io/proxy-protocol: v2"),
+					fmt.Sprintf("loadBalancerIP: %q, ports: [{port: %s}]", requestedIPs[name], pick("25", "80", "25, protocol: UDP")))
 			case "delete":
 				c.set("Service", name, nil)
 			case "pods":
-				c.endpoints(name, name, "{port: 2525}", pick("", "{addresses: [10.0.0.1]}", "{addresses: [192.0.2.1]}"))
+				c.applyEndpointSlice(name, name, "{port: 2525}", pick("", "{addresses: [10.0.0.1]}", "{addresses: [192.0.2.1]}"))
 			case "map":
 				c.apply("ConfigMap", "n/tcp", "", "data: {'25': 'a/"+name+":25"+pick("", ":PROXY")+"'}")
 			}
@@ -221,17 +221,17 @@ func TestHostsAgree(t *testing.T) {
 			}
 			holders := map[netip.Addr]string{}
 			for _, l := range r.Leases {
-				if len(l.Served) > 0 && !slices.Equal(l.Served, l.Assigned) && l.Assigned[0].Address.String() != wishes[l.Owner.Name] {
+				if len(l.Served) > 0 && !slices.Equal(l.Served, l.Assigned) && l.Assigned[0].Address.String() != requestedIPs[l.Owner.Name] {
 					t.Fatalf("an address is taken away: %v", l)
 				}
 				for _, a := range slices.Concat(l.Assigned, l.Served) {
-					if key, taken := holders[a.Address]; taken && key != keys[l.Owner.Name] {
+					if key, taken := holders[a.Address]; taken && key != sharingKeys[l.Owner.Name] {
 						t.Fatalf("%s is given twice: %v", a.Address, r.Leases)
 					}
-					holders[a.Address] = keys[l.Owner.Name]
+					holders[a.Address] = sharingKeys[l.Owner.Name]
 				}
 				if rapid.Bool().Draw(t, "written") {
-					c.publish(l)
+					c.writeAssignedAddresses(l)
 				}
 			}
 		}
@@ -240,7 +240,7 @@ func TestHostsAgree(t *testing.T) {
 }
 
 // An Ingress's auth-url points at an address that is later allocated to a Service. The Ingress must then report the loop.
-func TestHostsLearnOfANewAddress(t *testing.T) {
+func TestIngressIsRecheckedWhenAnAddressIsAllocated(t *testing.T) {
 	c := newLAN(t)
 	c.options.Sources = append(c.options.Sources, ingress.Source{WatchWithoutClass: true})
 	c.restart()
@@ -248,7 +248,7 @@ func TestHostsLearnOfANewAddress(t *testing.T) {
 	c.apply("Ingress", "web", "annotations: {nginx.ingress.kubernetes.io/auth-url: 'http://192.0.2.1:25/'}",
 		"spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}")
 	c.expect("")
-	c.balancer("x", "", "")
+	c.applyLoadBalancer("x", "", "")
 	c.expect("x .1:25", "leads back to the gateway")
 }
 
@@ -257,18 +257,18 @@ func TestNoMoreAddressesThanTheHostsCanShare(t *testing.T) {
 	c.options.Addresses.ByStatus, c.options.Addresses.ByHash = false, true
 	c.restart()
 	for i := range ipam.MaxAddresses + 1 {
-		c.balancer(fmt.Sprint("s", i), "", "ipFamilies: [IPv6]")
+		c.applyLoadBalancer(fmt.Sprint("s", i), "", "ipFamilies: [IPv6]")
 	}
 	r := c.build()
-	c.equal([]any{len(r.Model.ServiceAddresses), len(r.Problems)}, fmt.Sprint([]int{ipam.MaxAddresses, 1}))
+	c.expectPrinted([]any{len(r.Model.ServiceAddresses), len(r.Problems)}, fmt.Sprint([]int{ipam.MaxAddresses, 1}))
 }
 
 func TestAnAddressThatIsPinnedForCilium(t *testing.T) {
 	c := newLAN(t)
-	c.balancer("new", "lbipam.cilium.io/ips: 192.0.2.3, lbipam.cilium.io/sharing-key: mail", "")
-	c.balancer("shares", "lbipam.cilium.io/ips: 192.0.2.3, lbipam.cilium.io/sharing-key: mail", "ports: [{port: 587}]")
-	c.balancer("old", "io.cilium/lb-ipam-ips: 192.0.2.2", "")
-	c.balancer("outside", "lbipam.cilium.io/ips: 198.51.100.1", "")
-	c.balancer("ours", "lbipam.cilium.io/ips: 198.51.100.1, headgate.io/loadBalancerIPs: 192.0.2.1", "")
+	c.applyLoadBalancer("new", "lbipam.cilium.io/ips: 192.0.2.3, lbipam.cilium.io/sharing-key: mail", "")
+	c.applyLoadBalancer("shares", "lbipam.cilium.io/ips: 192.0.2.3, lbipam.cilium.io/sharing-key: mail", "ports: [{port: 587}]")
+	c.applyLoadBalancer("old", "io.cilium/lb-ipam-ips: 192.0.2.2", "")
+	c.applyLoadBalancer("outside", "lbipam.cilium.io/ips: 198.51.100.1", "")
+	c.applyLoadBalancer("ours", "lbipam.cilium.io/ips: 198.51.100.1, headgate.io/loadBalancerIPs: 192.0.2.1", "")
 	c.expect("ours .1:25, old .2:25, new .3:25, shares .3:587", "outside: 198.51.100.1 is in no pool")
 }

@@ -16,30 +16,30 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.apply("BGPPeer", "a/tenant", "", "spec: {myASN: 1, peerASN: 2, peerAddress: 10.0.0.9}")
 	c.apply("BGPAdvertisement", "a/tenant", "", "")
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {communities: [inside, 'large:1:2:3'], localPref: 50, aggregationLength: 29}")
-	c.equal(c.expect("", "define the name in a Community", "no L2Advertisement or usable").Peering.Empty(), "true")
+	c.expectPrinted(c.expect("", "define the name in a Community", "no L2Advertisement or usable").Peering.Empty(), "true")
 
 	c.apply("Community", "metallb/names", "", "spec: {communities: [{name: inside, value: '65535:65281'}]}")
-	c.balancer("web", "", "")
+	c.applyLoadBalancer("web", "", "")
 	c.expect("web .8:25", "there is no BFDProfile")
 	c.apply("BFDProfile", "metallb/fast", "", "spec: {receiveInterval: 50}")
 	c.expect("web .8:25", "there is no Secret")
-	c.equal(c.build().PeerSecrets, "[metallb/tor]")
+	c.expectPrinted(c.build().PeerSecrets, "[metallb/tor]")
 
 	c.apply("Secret", "metallb/tor", "", "type: kubernetes.io/basic-auth, stringData: {password: sesame}")
 	plan := c.expect("web .8:25").Peering
 	peer := plan.Peers[0]
-	c.equal([]any{len(plan.Peers), peer.Address, string(peer.Password), peer.BFD}, "[1 10.0.0.1:179 sesame {300ms 50ms 3}]")
-	c.equal(plan.Routes("edge1", "tor", addresses("192.0.2.8")), "map[192.0.2.8/29:1:2:3 65535:65281 localPref=50]")
+	c.expectPrinted([]any{len(plan.Peers), peer.Address, string(peer.Password), peer.BFD}, "[1 10.0.0.1:179 sesame {300ms 50ms 3}]")
+	c.expectPrinted(plan.Routes("edge1", "tor", addresses("192.0.2.8")), "map[192.0.2.8/29:1:2:3 65535:65281 localPref=50]")
 
 	// Objects with unsupported settings are reported and ignored. The rest of the BGP configuration does not change.
 	c.apply("BGPAdvertisement", "metallb/some", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
 	c.apply("BGPAdvertisement", "metallb/wide", "", "spec: {aggregationLength: 0}")
 	c.apply("BGPPeer", "metallb/rack", "", "spec: {myASN: 1, peerASN: 2, peerAddress: 10.0.0.2, nodeSelectors: [{matchLabels: {rack: a}}]}")
 	problems := []string{"spec.serviceSelectors differ", "spec.aggregationLength 0 does not fit", "select nodes, not edge hosts"}
-	c.equal(c.expect("web .8:25", problems...).Peering.Equal(plan), "true")
+	c.expectPrinted(c.expect("web .8:25", problems...).Peering.Equal(plan), "true")
 
 	c.objects.Unread = []snapshot.Unread{{Kind: "BGPPeer", Cause: snapshot.Failed}}
-	c.equal(c.expect("web .8:25", problems...).Peering.Incomplete, "true")
+	c.expectPrinted(c.expect("web .8:25", problems...).Peering.Incomplete, "true")
 }
 
 func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
@@ -49,18 +49,18 @@ func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
 	c.apply("BGPPeer", "metallb/tor", "", "spec: {myASN: 64512, peerASN: 64500, peerAddress: 10.0.0.1}")
 	c.apply("L2Advertisement", "metallb/l2", "", "")
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
-	c.balancer("web", "", "")
+	c.applyLoadBalancer("web", "", "")
 	plan := c.expect("web .8:25").Peering
-	c.equal([]any{plan.AddsToARP(address), len(plan.Peers)}, "[true 1]")
+	c.expectPrinted([]any{plan.AddsToARP(address), len(plan.Peers)}, "[true 1]")
 
 	// The BGPAdvertisement does not select this Service. As in MetalLB, it is then announced only on layer 2.
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
-	c.equal(c.expect("web .8:25", "leave out Services of the pool's L2Advertisement").Peering.Empty(), "true")
+	c.expectPrinted(c.expect("web .8:25", "leave out Services of the pool's L2Advertisement").Peering.Empty(), "true")
 
 	// As in MetalLB, the Service is announced by BGP even if the L2Advertisement selects other Services.
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
 	c.apply("L2Advertisement", "metallb/l2", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
-	c.equal(c.expect("web .8:25").Peering.AddsToARP(address), "true")
+	c.expectPrinted(c.expect("web .8:25").Peering.AddsToARP(address), "true")
 }
 
 func TestPeersThatMetalLBAccepts(t *testing.T) {
@@ -81,7 +81,7 @@ func TestPeersThatMetalLBAccepts(t *testing.T) {
 	} {
 		applyPeer(fields)
 		peer := c.expect("").Peering.Peers[0]
-		c.equal([]any{peer.Address, peer.Multihop, peer.HoldTimeIsDefault}, want)
+		c.expectPrinted([]any{peer.Address, peer.Multihop, peer.HoldTimeIsDefault}, want)
 	}
 	for fields, problem := range map[string]string{
 		"peerAddress: 127.0.0.1":                 "not the address of a router",
@@ -90,6 +90,6 @@ func TestPeersThatMetalLBAccepts(t *testing.T) {
 		"interface: eth1, peerAddress: 10.0.0.1": "keep one",
 	} {
 		applyPeer(fields)
-		c.equal(len(c.expect("", problem).Peering.Peers), "0")
+		c.expectPrinted(len(c.expect("", problem).Peering.Peers), "0")
 	}
 }

@@ -117,8 +117,8 @@ func (c *cluster) set(kindName, name string, o snapshot.Object) {
 	kind.Patch(&c.objects, map[snapshot.Key]snapshot.Object{keyOf(name): o})
 }
 
-// balancer applies a Service of type LoadBalancer. Unless spec has ports, it gets port 25.
-func (c *cluster) balancer(name, annotations, spec string) {
+// applyLoadBalancer applies a Service of type LoadBalancer. Unless spec has ports, it gets port 25.
+func (c *cluster) applyLoadBalancer(name, annotations, spec string) {
 	c.t.Helper()
 	if !strings.Contains(spec, "ports:") {
 		spec = "ports: [{port: 25}], " + spec
@@ -126,7 +126,7 @@ func (c *cluster) balancer(name, annotations, spec string) {
 	c.apply("Service", name, "annotations: {"+annotations+"}", "spec: {type: LoadBalancer, "+spec+"}")
 }
 
-func (c *cluster) endpoints(slice, service, ports, endpoints string) {
+func (c *cluster) applyEndpointSlice(slice, service, ports, endpoints string) {
 	c.apply("EndpointSlice", slice, "labels: {kubernetes.io/service-name: "+service+"}", fmt.Sprintf("ports: [%s], endpoints: [%s]", ports, endpoints))
 }
 
@@ -138,8 +138,8 @@ func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
 	c.set("Service", name, &s)
 }
 
-// publish writes the assigned addresses into a Service's status, unless they are already served. It reports whether it wrote.
-func (c *cluster) publish(l ipam.Lease) bool {
+// writeAssignedAddresses writes the assigned addresses into a Service's status, unless they are already served. It reports whether it wrote.
+func (c *cluster) writeAssignedAddresses(l ipam.Lease) bool {
 	if fmt.Sprint(l.Assigned) == fmt.Sprint(l.Served) {
 		return false
 	}
@@ -154,7 +154,7 @@ func (c *cluster) settle() *compose.Result {
 	for range 10 {
 		r, written := c.build(), false
 		for _, l := range r.Leases {
-			written = c.publish(l) || written
+			written = c.writeAssignedAddresses(l) || written
 		}
 		if !written {
 			return r
@@ -188,7 +188,7 @@ func (c *cluster) expect(streams string, problems ...string) *model.Model {
 	return r.Model
 }
 
-func (c *cluster) equal(got any, want string) {
+func (c *cluster) expectPrinted(got any, want string) {
 	c.t.Helper()
 	if fmt.Sprint(got) != want {
 		c.t.Fatalf("got %v, want %s", got, want)

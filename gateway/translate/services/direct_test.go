@@ -30,47 +30,47 @@ func newDirectLAN(t *testing.T) *cluster {
 // DSR starts in two steps: a Ready verdict requests ipMode VIP for the address, and DSR is on once the Service's status has that mode.
 func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c := newDirectLAN(t)
-	c.balancer("x", "", localPolicy)
-	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}, {addresses: [10.1.0.3], nodeName: n2}")
-	step := func(verdict forward.Verdict, modes string, on bool, problems ...string) {
+	c.applyLoadBalancer("x", "", localPolicy)
+	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}, {addresses: [10.1.0.3], nodeName: n2}")
+	expectAfterVerdict := func(verdict forward.Verdict, wantVIPModeAddresses string, wantDirect bool, problems ...string) {
 		t.Helper()
 		c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: verdict})
 		c.expect("x .1:25", problems...)
 		d := c.build().Direct
-		if c.equal(d.Addresses[keyOf("x")], modes); d.Ports[smtp].On != on || (d.Obstacles[smtp] == "") != on {
+		if c.expectPrinted(d.Addresses[keyOf("x")], wantVIPModeAddresses); d.Ports[smtp].On != wantDirect || (d.Obstacles[smtp] == "") != wantDirect {
 			t.Fatalf("with %+v: %+v, %q", verdict, d.Ports[smtp], d.Obstacles[smtp])
 		}
 	}
-	step(forward.Verdict{}, "[]", false)
-	step(forward.Verdict{Ready: true}, "[192.0.2.1]", false)
+	expectAfterVerdict(forward.Verdict{}, "[]", false)
+	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", false)
 	c.writeStatus("x", snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), Ours: true})
-	step(forward.Verdict{Ready: true}, "[192.0.2.1]", true)
-	step(forward.Verdict{}, "[192.0.2.1]", true)
-	step(forward.Verdict{Obstacle: "of a subnet"}, "[]", false, "192.0.2.1 is served without direct return, because of a subnet")
+	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", true)
+	expectAfterVerdict(forward.Verdict{}, "[192.0.2.1]", true)
+	expectAfterVerdict(forward.Verdict{Obstacle: "of a subnet"}, "[]", false, "192.0.2.1 is served without direct return, because of a subnet")
 	// Each node is weighted by its number of ready pods. Terminating pods count only if no pod is ready.
-	c.equal(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
+	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
 
 	const terminating = "conditions: {ready: false, serving: true, terminating: true}"
-	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}, {addresses: [10.1.0.2], nodeName: n2}")
-	c.equal(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.2:0 1}]")
-	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}")
-	c.equal(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
+	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}, {addresses: [10.1.0.2], nodeName: n2}")
+	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.2:0 1}]")
+	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}")
+	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
 	// The pods of a deleted Node stay in the EndpointSlice for a while. That must not end direct return for the other nodes.
 	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true}})
-	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.4], nodeName: deleted}")
+	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.4], nodeName: deleted}")
 	c.expect("x .1:25")
-	c.equal(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
-	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.4], nodeName: deleted}")
+	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
+	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.4], nodeName: deleted}")
 	c.expect("x .1:25", "the node of the endpoint 10.1.0.4 is not known")
-	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1]}, {addresses: [10.1.0.2], nodeName: n2}")
+	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1]}, {addresses: [10.1.0.2], nodeName: n2}")
 	c.expect("x .1:25", "the node of the endpoint 10.1.0.1 is not known")
 }
 
 // newDirectService returns a cluster in which Service x has direct return to two nodes.
 func newDirectService(t *testing.T) *cluster {
 	c := newDirectLAN(t)
-	c.balancer("x", "", localPolicy)
-	c.endpoints("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}")
+	c.applyLoadBalancer("x", "", localPolicy)
+	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}")
 	c.expect("x .1:25")
 	c.writeStatus("x", statusVIP)
 	return c
@@ -81,12 +81,12 @@ var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct
 
 func TestFailingNodesAreReported(t *testing.T) {
 	c := newDirectService(t)
-	c.equal(c.build().Direct.Ports[smtp].Controls, "map[10.0.0.1:10.1.0.1:25 10.0.0.2:10.1.0.2:25]")
+	c.expectPrinted(c.build().Direct.Ports[smtp].Controls, "map[10.0.0.1:10.1.0.1:25 10.0.0.2:10.1.0.2:25]")
 
 	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, LeftOut: addresses("10.0.0.2"), Fault: "it is silent"}})
 	c.expect("x .1:25", "1 node gets no new connections to 192.0.2.1, because it is silent")
-	c.equal(c.build().Direct.Serves(smtp), "true")
-	c.equal(c.build().Direct.Nodes(smtp), "[{10.0.0.1:0 1}]")
+	c.expectPrinted(c.build().Direct.Serves(smtp), "true")
+	c.expectPrinted(c.build().Direct.Nodes(smtp), "[{10.0.0.1:0 1}]")
 
 	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, Fallback: true, Fault: "of a filter"}})
 	c.expect("x .1:25", "192.0.2.1 is served without direct return, because of a filter")
@@ -111,7 +111,7 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newDirectService(t)
-			c.balancer("x", test.annotations, test.spec)
+			c.applyLoadBalancer("x", test.annotations, test.spec)
 			c.writeStatus("x", statusVIP)
 			expect := func(when string, drains bool) {
 				t.Helper()
@@ -134,12 +134,12 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 func TestDirectReturnOnASharedAddress(t *testing.T) {
 	c := newDirectLAN(t)
 	const shared, other = "headgate.io/allow-shared-ip: k", ", ports: [{port: 26}]"
-	c.balancer("x", shared, localPolicy)
-	c.balancer("z", shared, localPolicy+other)
+	c.applyLoadBalancer("x", shared, localPolicy)
+	c.applyLoadBalancer("z", shared, localPolicy+other)
 	c.expect("x .1:25, z .1:26")
-	c.balancer("z", shared, "externalTrafficPolicy: Cluster"+other)
+	c.applyLoadBalancer("z", shared, "externalTrafficPolicy: Cluster"+other)
 	c.expect("x .1:25, z .1:26", "shares the address with Service a/z")
-	c.balancer("x", shared+", headgate.io/direct-return: 'true'", localPolicy)
+	c.applyLoadBalancer("x", shared+", headgate.io/direct-return: 'true'", localPolicy)
 	c.expect("x .1:25, z .1:26")
 }
 
@@ -151,8 +151,8 @@ func TestDirectReturnIsRefused(t *testing.T) {
 		{"headgate.io/direct-return: 'true'", "", "direct return needs spec.externalTrafficPolicy: Local"},
 		{"headgate.io/access-log: 'true'", localPolicy, "cannot be combined"},
 	} {
-		c.balancer("x", try[0], try[1])
+		c.applyLoadBalancer("x", try[0], try[1])
 		c.expect("x .1:25", try[2])
-		c.equal(len(c.build().Direct.Ports), "0")
+		c.expectPrinted(len(c.build().Direct.Ports), "0")
 	}
 }

@@ -60,10 +60,10 @@ func (*serviceReader) Keep([]*claim.Claim, *snapshot.Kept)  {}
 func (*serviceReader) Restore(snapshot.Kept) []*claim.Claim { return nil }
 
 // object implements claim.Object for objects that have only streams.
-type object struct{ plural, ports, class string }
+type object struct{ plural, portsField, class string }
 
 func (o object) Plural() string                           { return o.plural }
-func (o object) RulesField() string                       { return o.ports }
+func (o object) RulesField() string                       { return o.portsField }
 func (object) PathFields(claim.Position) claim.PathFields { return claim.PathFields{} }
 func (object) TLSFields(int) claim.TLSFields              { return claim.TLSFields{} }
 func (object) Setting(string) claim.Setting               { return claim.Setting{} }
@@ -76,14 +76,14 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 	}
 	// If the Service has no class, another headgate installation may have written its status.
 	c.Addresses.Status.Ours = lb.Status.Ours && lb.Class != ""
-	readWish(c, s)
-	c.Addresses.Families = withoutPreferred(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
+	readAddressRequest(c, s)
+	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
 	readSourceRanges(c, lb)
 	// A draft is a newer manifest of the Service that has a mistake. Allow only the clients that both versions allow.
 	if draft, has := s.Draft.(*snapshot.Service); has && draft.LoadBalancer != nil {
 		newest := &claim.Claim{Kind: Kind, Meta: &s.Meta}
 		readSourceRanges(newest, draft.LoadBalancer)
-		c.Clients = c.Clients.Within(newest.Clients)
+		c.Clients = c.Clients.Intersect(newest.Clients)
 	}
 	for i, port := range s.Ports {
 		field := fmt.Sprintf("spec.ports[%d]", i)
@@ -114,49 +114,49 @@ func familiesOf(s *snapshot.Service, wanted []netip.Addr) []snapshot.Family {
 	return []snapshot.Family{snapshot.IPv4}
 }
 
-// withoutPreferred handles a Service that has one address from another controller. If the second IP family is only preferred, and not
+// dropOptionalFamily handles a Service that has one address from another controller. If the second IP family is only preferred, and not
 // required or explicitly requested, it is dropped, so that headgate need not overwrite that controller's status.
-func withoutPreferred(families []snapshot.Family, lb *snapshot.LoadBalancer, wanted []netip.Addr) []snapshot.Family {
+func dropOptionalFamily(families []snapshot.Family, lb *snapshot.LoadBalancer, wanted []netip.Addr) []snapshot.Family {
 	if lb.Status.Ours || lb.RequireDualStack || len(lb.Status.Addresses) != 1 {
 		return families
 	}
-	given := snapshot.FamilyOf(lb.Status.Addresses[0])
-	if !slices.Contains(families, given) || slices.ContainsFunc(wanted, func(a netip.Addr) bool { return snapshot.FamilyOf(a) != given }) {
+	assignedFamily := snapshot.FamilyOf(lb.Status.Addresses[0])
+	if !slices.Contains(families, assignedFamily) || slices.ContainsFunc(wanted, func(a netip.Addr) bool { return snapshot.FamilyOf(a) != assignedFamily }) {
 		return families
 	}
-	return []snapshot.Family{given}
+	return []snapshot.Family{assignedFamily}
 }
 
-// readWish reads which address or pool a Service requests, from its annotations and from spec.loadBalancerIP.
-func readWish(c *claim.Claim, s *snapshot.Service) {
-	wish := c.Addresses
+// readAddressRequest reads which address or pool a Service requests, from its annotations and from spec.loadBalancerIP.
+func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
+	request := c.Addresses
 	fail := func(field string, err error) {
-		wish.Unreadable = true
+		request.Unreadable = true
 		p := c.Problem(field, problem.AllocationFailed, err.Error())
 		c.Problems = append(c.Problems, p.UntilThen(problem.LastGood, "its addresses stay as they are"))
 	}
 	var values annotations.Values
 	for _, a := range annotations.OfAddresses() {
 		if name, value := annotation(s, a.Name); value != "" {
-			wish.Field = annotations.Field(name)
+			request.Field = annotations.Field(name)
 			if err := a.Parse(strings.TrimSpace(value), &values); err != nil {
-				fail(wish.Field, err)
+				fail(request.Field, err)
 			}
 		}
 	}
-	wish.AddressWish = values.Addresses
+	request.AddressWish = values.Addresses
 	if s.LoadBalancer.IP == "" {
 		return
 	}
 	const field = "spec.loadBalancerIP"
-	switch wanted, err := annotations.ParseWanted(s.LoadBalancer.IP); {
+	switch wanted, err := annotations.ParseLoadBalancerIPs(s.LoadBalancer.IP); {
 	case err != nil:
 		fail(field, err)
-	case len(wish.Wanted) == 0:
-		wish.Wanted = wanted
-		wish.Field = field
-	case !slices.Contains(wish.Wanted, wanted[0]):
-		fail(field, fmt.Errorf("%s contradicts %s; remove one of the two", wanted[0], wish.Field))
+	case len(request.Wanted) == 0:
+		request.Wanted = wanted
+		request.Field = field
+	case !slices.Contains(request.Wanted, wanted[0]):
+		fail(field, fmt.Errorf("%s contradicts %s; remove one of the two", wanted[0], request.Field))
 	}
 }
 
@@ -189,5 +189,5 @@ func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 				problem.Quote(text)+" is not a CIDR; write one such as 192.0.2.0/24; until then only clients in the valid ranges may connect"))
 		}
 	}
-	c.Clients = model.NewClients(allowed, nil)
+	c.Clients = model.NewIPAllowList(allowed, nil)
 }

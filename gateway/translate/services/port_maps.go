@@ -55,14 +55,14 @@ func (p PortMaps) pairOf(key snapshot.Key) ClassPortMaps {
 
 // NewReader implements claim.Source.
 func (p PortMaps) NewReader() claim.Reader {
-	return &portReader{PortMaps: p, last: map[snapshot.Key]*snapshot.ConfigMap{}, good: map[snapshot.Key]*snapshot.ConfigMap{}}
+	return &portReader{PortMaps: p, last: map[snapshot.Key]*snapshot.ConfigMap{}, lastGood: map[snapshot.Key]*snapshot.ConfigMap{}}
 }
 
 type portReader struct {
 	PortMaps
 	last map[snapshot.Key]*snapshot.ConfigMap
 	// lastGood holds the last valid value of each entry, so that a mistake neither closes that entry's port nor blocks the other entries.
-	good map[snapshot.Key]*snapshot.ConfigMap
+	lastGood map[snapshot.Key]*snapshot.ConfigMap
 }
 
 func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
@@ -74,7 +74,7 @@ func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Cl
 		case next != nil:
 			change(claim.Key{Kind: r.Kind(), Key: key}, r.claimOf(next))
 		default:
-			delete(r.good, key)
+			delete(r.lastGood, key)
 			c := r.emptyClaim(&snapshot.Meta{Key: key})
 			c.Problems = append(c.Problems, c.Warning("", problem.InvalidConfigMap, "it does not exist; create it, or remove it from compat.ingressNginx"))
 			change(claim.Key{Kind: r.Kind(), Key: key}, c)
@@ -87,27 +87,27 @@ func (*portReader) Owns(_, _ *claim.Claim) (bool, []problem.Problem) { return tr
 
 // Keep exports the last valid entries, so that Restore can import them after a restart.
 func (r *portReader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
-	into.PortMaps = slices.SortedFunc(maps.Values(r.good), func(a, b *snapshot.ConfigMap) int { return a.Compare(b.Key) })
+	into.PortMaps = slices.SortedFunc(maps.Values(r.lastGood), func(a, b *snapshot.ConfigMap) int { return a.Compare(b.Key) })
 }
 
 func (r *portReader) Restore(kept snapshot.Kept) []*claim.Claim {
 	for _, c := range kept.PortMaps {
 		if c != nil && slices.Contains(r.keys(), c.Key) {
-			r.good[c.Key] = c
+			r.lastGood[c.Key] = c
 		}
 	}
 	return nil
 }
 
 func (r *portReader) emptyClaim(meta *snapshot.Meta) *claim.Claim {
-	return &claim.Claim{Kind: r.Kind(), Meta: meta, Object: object{plural: "ConfigMaps", ports: "data"}}
+	return &claim.Claim{Kind: r.Kind(), Meta: meta, Object: object{plural: "ConfigMaps", portsField: "data"}}
 }
 
 // claimOf translates a ConfigMap. An invalid entry keeps its last valid value, if it has one.
 func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	c := r.emptyClaim(&in.Meta)
 	data := in.Data
-	before := cmp.Or(r.good[in.Key], &snapshot.ConfigMap{}).Data
+	before := cmp.Or(r.lastGood[in.Key], &snapshot.ConfigMap{}).Data
 	if in.TooLarge || in.Unreadable != "" {
 		data = before
 		c.Problems = append(c.Problems, c.Problem("", problem.InvalidConfigMap,
@@ -127,15 +127,15 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 		}
 		if err == nil {
 			good[port] = value
-			r.add(c, stream)
+			r.addStream(c, stream)
 		}
 	}
-	r.good[in.Key] = &snapshot.ConfigMap{Meta: snapshot.Meta{Key: in.Key}, Data: good}
+	r.lastGood[in.Key] = &snapshot.ConfigMap{Meta: snapshot.Meta{Key: in.Key}, Data: good}
 	return c
 }
 
-// add adds a stream as TCP, as UDP, or as both if the same ConfigMap is configured for both protocols.
-func (r *portReader) add(c *claim.Claim, stream claim.Stream) {
+// addStream adds a stream as TCP, as UDP, or as both if the same ConfigMap is configured for both protocols.
+func (r *portReader) addStream(c *claim.Claim, stream claim.Stream) {
 	pair := r.pairOf(c.Meta.Key)
 	stream.Class = pair.Class
 	if c.Meta.Key == pair.TCP {

@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// peers returns the endpoint addresses of each upstream.
-func peers(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
+// endpointsByUpstream returns the endpoint addresses of each upstream.
+func endpointsByUpstream(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 	all := map[model.UpstreamID][]netip.AddrPort{}
 	for u := range m.Upstreams.All() {
 		for _, p := range u.Peers {
@@ -29,81 +29,81 @@ func TestUpstreams(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1", "2001:db8::1"))
 	const spec = "ipFamilies: [IPv4, IPv6], sessionAffinity: ClientIP, ports: [{name: t, port: 53}, {name: u, port: 53, protocol: UDP}]"
 	const ports, streams = "{name: t, port: 1}, {name: u, port: 2, protocol: UDP}", "x .1:53, x .1:53/udp, x [2001:db8::1]:53, x [2001:db8::1]:53/udp"
-	c.balancer("x", "headgate.io/health-check: tcp", spec)
-	c.endpoints("x4", "x", ports, "{addresses: [10.0.0.1]}, {addresses: [10.0.0.2], conditions: {ready: false}}")
-	c.endpoints("x6", "x", ports, "{addresses: ['fd00::1']}")
+	c.applyLoadBalancer("x", "headgate.io/health-check: tcp", spec)
+	c.applyEndpointSlice("x4", "x", ports, "{addresses: [10.0.0.1]}, {addresses: [10.0.0.2], conditions: {ready: false}}")
+	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['fd00::1']}")
 	before := c.expect(streams)
-	c.equal(peers(before), "map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
+	c.expectPrinted(endpointsByUpstream(before), "map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
 	// The UDP upstream is health-checked on the TCP port, and has the default affinity timeout.
-	c.equal([]any{before.Upstreams.Slice()[2].Check.Port, before.Upstreams.Slice()[2].ClientIP}, "[1 3h0m0s]")
+	c.expectPrinted([]any{before.Upstreams.Slice()[2].Check.Port, before.Upstreams.Slice()[2].ClientIP}, "[1 3h0m0s]")
 
-	c.balancer("x", "", spec+", publishNotReadyAddresses: true")
-	c.endpoints("x6", "x", ports, "{addresses: ['2001:db8::1']}")
+	c.applyLoadBalancer("x", "", spec+", publishNotReadyAddresses: true")
+	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['2001:db8::1']}")
 	after := c.expect(streams, "leads back to the gateway")
-	c.equal(peers(after), "map[a/x/53#tcp4:[10.0.0.1:1 10.0.0.2:1] a/x/53#udp4:[10.0.0.1:2 10.0.0.2:2]]")
+	c.expectPrinted(endpointsByUpstream(after), "map[a/x/53#tcp4:[10.0.0.1:1 10.0.0.2:1] a/x/53#udp4:[10.0.0.1:2 10.0.0.2:2]]")
 	if &before.Streams[0] != &after.Streams[0] {
 		t.Error("equal streams are in a new list")
 	}
 	c.set("Service", "x", nil)
-	c.equal(c.expect("").Upstreams.Slice(), "[]")
+	c.expectPrinted(c.expect("").Upstreams.Slice(), "[]")
 }
 
 func TestLocalTrafficPolicyGetsAWarning(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1"))
 	const local, proxied = "externalTrafficPolicy: Local", "headgate.io/proxy-protocol: v2"
-	c.balancer("x", "", local)
+	c.applyLoadBalancer("x", "", local)
 	c.expect("x .1:25", "x: pods do not see the addresses of clients")
-	c.balancer("x", proxied, local)
+	c.applyLoadBalancer("x", proxied, local)
 	c.expect("x .1:25")
-	c.balancer("x", proxied, local+", ports: [{port: 25}, {port: 53, protocol: UDP}]")
+	c.applyLoadBalancer("x", proxied, local+", ports: [{port: 25}, {port: 53, protocol: UDP}]")
 	c.expect("x .1:25, x .1:53/udp", "only on TCP ports")
-	c.balancer("x", "", "externalTrafficPolicy: Cluster")
+	c.applyLoadBalancer("x", "", "externalTrafficPolicy: Cluster")
 	c.expect("x .1:25")
 }
 
 func TestSourceRanges(t *testing.T) {
 	c := newLAN(t)
 	const annotation = snapshot.SourceRangesAnnotation + ": "
-	c.balancer("x", annotation+"0.0.0.0/0", "loadBalancerSourceRanges: [' 10.0.1.7/24', 10.0.2.0/24, 10.0.3.0/24, 10.0.3.8/32, '::/0']")
-	c.equal(c.expect("x .1:25").Streams[0].Sources, "[10.0.1.0/24 10.0.2.0/23 ::/0]")
-	c.balancer("x", annotation+"'office, 10.0.0.0/8, home'", "")
-	c.equal(c.expect("x .1:25", `"office" is not a CIDR`).Streams[0].Sources, "[10.0.0.0/8]")
-	c.balancer("x", annotation+"office", "")
+	c.applyLoadBalancer("x", annotation+"0.0.0.0/0", "loadBalancerSourceRanges: [' 10.0.1.7/24', 10.0.2.0/24, 10.0.3.0/24, 10.0.3.8/32, '::/0']")
+	c.expectPrinted(c.expect("x .1:25").Streams[0].Sources, "[10.0.1.0/24 10.0.2.0/23 ::/0]")
+	c.applyLoadBalancer("x", annotation+"'office, 10.0.0.0/8, home'", "")
+	c.expectPrinted(c.expect("x .1:25", `"office" is not a CIDR`).Streams[0].Sources, "[10.0.0.0/8]")
+	c.applyLoadBalancer("x", annotation+"office", "")
 	if sources := c.expect("x .1:25", "CIDR").Streams[0].Sources; sources == nil || len(sources) > 0 {
 		t.Errorf("a list without a valid range lets in %#v", sources)
 	}
 }
 
 // An invalid annotation makes the TCP port reject connections, unless there are earlier valid annotations to fall back to.
-func TestOptions(t *testing.T) {
+func TestStreamAnnotations(t *testing.T) {
 	c := newLAN(t)
 	const ports = "ports: [{port: 25}, {port: 25, protocol: UDP}, {port: 9, protocol: SCTP}]"
-	c.balancer("x", "headgate.io/proxy-protocol: v3", ports)
+	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v3", ports)
 	c.expect("x .1:25 refused, x .1:25/udp", `"v3" is not known`, "connections are refused", "SCTP")
-	c.balancer("x", "headgate.io/proxy-protocol: v2, headgate.io/accept-proxy-protocol: 'true', headgate.io/retry-connect: 'true', headgate.io/access-log: 'true'", ports)
+	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v2, headgate.io/accept-proxy-protocol: 'true', headgate.io/retry-connect: 'true', headgate.io/access-log: 'true'", ports)
 	c.settle()
-	c.balancer("x", "headgate.io/proxy-protocol: v3", ports)
+	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v3", ports)
 	s := c.expect("x .1:25, x .1:25/udp", "last good annotations hold", "SCTP").Streams
-	c.equal([]any{s[0].SendProxy, s[0].AcceptProxy, s[0].Retry, s[0].AccessLog, s[0].Upstream, s[1].InKernel()}, "[2 true true true a/x/25#tcp true]")
+	c.expectPrinted([]any{s[0].SendProxy, s[0].AcceptProxy, s[0].Retry, s[0].AccessLog, s[0].Upstream, s[1].InKernel()}, "[2 true true true a/x/25#tcp true]")
 }
 
 // This tests the tcp-services and udp-services ConfigMaps. Port 22 is reserved for the edge host, and nginx uses port 80.
 func TestPortMaps(t *testing.T) {
 	c := newCluster(t)
 	c.apply("Service", "db", "", "spec: {ports: [{name: sql, port: 5}, {name: dns, port: 6, protocol: UDP}]}")
-	tcp := func(data string) { c.apply("ConfigMap", "n/tcp", "", "data: {"+data+"}") }
-	tcp("'1': 'a/db:5:PROXY'")
+	applyTCPServices := func(data string) { c.apply("ConfigMap", "n/tcp", "", "data: {"+data+"}") }
+	applyTCPServices("'1': 'a/db:5:PROXY'")
 	c.expect("") // no endpoints
-	c.endpoints("db", "db", "{name: sql, port: 50}", "{addresses: [10.0.0.1]}")
+	c.applyEndpointSlice("db", "db", "{name: sql, port: 50}", "{addresses: [10.0.0.1]}")
 	for suffix, want := range map[string]string{":PROXY": "[true 0]", "::PROXY": "[false 1]", ":proxy:PROXY": "[true 1]"} {
-		tcp("'1': 'a/db:sql" + suffix + "'")
+		applyTCPServices("'1': 'a/db:sql" + suffix + "'")
 		s := c.expect("tcp 0.0.0.0:1, tcp [::]:1").Streams[0]
-		c.equal([]any{s.AcceptProxy, s.SendProxy}, want)
+		c.expectPrinted([]any{s.AcceptProxy, s.SendProxy}, want)
 	}
-	tcp("'1': 'a/db:5', '2': 'a/db:6', '22': 'a/db:5', '80': 'a/db:5', x: 'a/db:5'")
+	applyTCPServices("'1': 'a/db:5', '2': 'a/db:6', '22': 'a/db:5', '80': 'a/db:5', x: 'a/db:5'")
 	c.expect("tcp 0.0.0.0:1, tcp 0.0.0.0:2 refused", "need port 22 themselves", "has no TCP port 6; write one of sql (5)", "serves http on port 80", `"x" is not a port`)
 
-	tcp("'1': 'db:5', '22': 'a/db:5'")
+	applyTCPServices("'1': 'db:5', '22': 'a/db:5'")
 	c.apply("ConfigMap", "n/udp", "", "data: {'80': 'a/db:dns'}")
 	c.options.VIPs = addresses("192.0.2.10")
 	c.restart()
@@ -117,22 +117,22 @@ func TestPortMaps(t *testing.T) {
 }
 
 // A namespace is limited to one load balancer here, and to 256 ports with an access log. Namespace b must not be affected.
-func TestBoundsOfANamespace(t *testing.T) {
+func TestPerNamespaceLimits(t *testing.T) {
 	c := newLAN(t)
 	c.options.Addresses.PerNamespace = 1
 	c.restart()
 	const logged = "headgate.io/access-log: 'true'"
 	for _, name := range []string{"p", "q", "b/r"} {
-		c.balancer(name, logged, "")
+		c.applyLoadBalancer(name, logged, "")
 	}
 	c.expect("p .1:25, r .2:25", "q: namespace a has 1 load balancers")
 	var ports strings.Builder
 	for i := range 300 {
 		fmt.Fprintf(&ports, "{port: %d},", 1000+i)
 	}
-	c.balancer("p", logged, "ports: ["+ports.String()+"]")
+	c.applyLoadBalancer("p", logged, "ports: ["+ports.String()+"]")
 	r := c.settle()
-	c.equal([]any{len(r.Model.Streams), r.Model.Streams[256].Name, len(r.Problems), r.Problems[0].Reason}, "[257 r 2 TooManyPorts]")
+	c.expectPrinted([]any{len(r.Model.Streams), r.Model.Streams[256].Name, len(r.Problems), r.Problems[0].Reason}, "[257 r 2 TooManyPorts]")
 }
 
 // BenchmarkBuild changes one object among 1,000 load balancers of 10 pods.
@@ -143,10 +143,10 @@ func BenchmarkBuild(b *testing.B) {
 		for i := range 10 {
 			fmt.Fprintf(&list, "{addresses: [10.%d.%d.%d]},", 2+service/256, service%256, first+i)
 		}
-		c.endpoints(fmt.Sprint("s", service), fmt.Sprint("s", service), "{port: 25}", list.String())
+		c.applyEndpointSlice(fmt.Sprint("s", service), fmt.Sprint("s", service), "{port: 25}", list.String())
 	}
 	for i := range 1000 {
-		c.balancer(fmt.Sprint("s", i), "", "")
+		c.applyLoadBalancer(fmt.Sprint("s", i), "", "")
 		pods(i, 1)
 	}
 	c.settle()
@@ -158,7 +158,7 @@ func BenchmarkBuild(b *testing.B) {
 	})
 	b.Run("service", func(b *testing.B) {
 		for i := 0; b.Loop(); i++ {
-			c.balancer("s7", "", fmt.Sprintf("ports: [{port: %d}]", 25+i%2))
+			c.applyLoadBalancer("s7", "", fmt.Sprintf("ports: [{port: %d}]", 25+i%2))
 			c.build()
 		}
 	})

@@ -9,10 +9,10 @@ import (
 )
 
 // ToGatewayAPI converts the match to an HTTPRouteMatch. The host is left out, because Gateway API sets hostnames on the route.
-func (m Match) Written() gatewayv1.HTTPRouteMatch {
-	kind, path := m.Path.Written()
+func (m Match) ToGatewayAPI() gatewayv1.HTTPRouteMatch {
+	kind, path := m.Path.ToGatewayAPI()
 	pathType := map[Kind]gatewayv1.PathMatchType{
-		Exact: gatewayv1.PathMatchExact, Element: gatewayv1.PathMatchPathPrefix, Pattern: gatewayv1.PathMatchRegularExpression,
+		Exact: gatewayv1.PathMatchExact, SegmentPrefix: gatewayv1.PathMatchPathPrefix, Pattern: gatewayv1.PathMatchRegularExpression,
 	}[kind]
 	out := gatewayv1.HTTPRouteMatch{Path: &gatewayv1.HTTPPathMatch{Type: &pathType, Value: &path}}
 	if m.Method != "" {
@@ -38,9 +38,9 @@ func (m Match) Written() gatewayv1.HTTPRouteMatch {
 
 // FromGatewayAPI converts an HTTPRouteMatch, applying Gateway API's defaults for unset fields. It returns an error if the path is an
 // invalid regular expression.
-func Read(written gatewayv1.HTTPRouteMatch) (Match, error) {
-	m := Match{Method: string(*cmp.Or(written.Method, new(gatewayv1.HTTPMethod)))}
-	path := cmp.Or(written.Path, &gatewayv1.HTTPPathMatch{})
+func FromGatewayAPI(routeMatch gatewayv1.HTTPRouteMatch) (Match, error) {
+	m := Match{Method: string(*cmp.Or(routeMatch.Method, new(gatewayv1.HTTPMethod)))}
+	path := cmp.Or(routeMatch.Path, &gatewayv1.HTTPPathMatch{})
 	switch text := *cmp.Or(path.Value, new("/")); *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)) {
 	case gatewayv1.PathMatchExact:
 		m.Path = NewPath(Exact, text)
@@ -49,20 +49,20 @@ func Read(written gatewayv1.HTTPRouteMatch) (Match, error) {
 		if err != nil {
 			return m, fmt.Errorf("read the path: %w", err)
 		}
-		whole, err := regexp.Compile("^(?:" + text + ")$")
+		anchored, err := regexp.Compile("^(?:" + text + ")$")
 		if err != nil {
 			return m, fmt.Errorf("read the path: %w", err)
 		}
-		lead, _ := unanchored.LiteralPrefix()
-		m.Path = Path{in: []atom{{kind: Pattern, text: "(?:" + text + ")", lead: cmp.Or(lead, "/"), re: whole}}}
+		prefix, _ := unanchored.LiteralPrefix()
+		m.Path = Path{required: []pathMatcher{{kind: Pattern, text: "(?:" + text + ")", literalPrefix: cmp.Or(prefix, "/"), re: anchored}}}
 	default:
-		m.Path = NewPath(Element, text)
+		m.Path = NewPath(SegmentPrefix, text)
 	}
-	for _, h := range written.Headers {
+	for _, h := range routeMatch.Headers {
 		isRegex := h.Type != nil && *h.Type == gatewayv1.HeaderMatchRegularExpression
 		m.Headers = append(m.Headers, Condition{Name: string(h.Name), Value: h.Value, Regex: isRegex})
 	}
-	for _, q := range written.QueryParams {
+	for _, q := range routeMatch.QueryParams {
 		isRegex := q.Type != nil && *q.Type == gatewayv1.QueryParamMatchRegularExpression
 		m.Query = append(m.Query, Condition{Name: string(q.Name), Value: q.Value, Regex: isRegex})
 	}

@@ -10,9 +10,9 @@ type Claim[T any] struct {
 	Match
 	Target T
 	// StealsFrom is set by Order for a conflict that it cannot resolve: this claim would receive requests that belong to that target.
-	Takes *T
+	StealsFrom *T
 
-	place int // the index in Order's input; a lower index means a higher priority
+	position int // the index in Order's input; a lower index means a higher priority
 }
 
 // Order translates explicit priorities into the precedence of Gateway API, where the most specific match wins. It takes claims sorted
@@ -21,28 +21,28 @@ type Claim[T any] struct {
 // A claim that would never receive a request is dropped. A claim that would beat one of higher priority is narrowed, or else an extra
 // claim is added for their overlap. For example, if "POST" has priority over the more specific "/api", Order adds "POST /api" for the
 // first target. Overlaps are left alone if interchangeable reports that either target is acceptable.
-func Order[T any](claims []Claim[T], alike func(first, second T) bool) []Claim[T] {
-	o := &ordering[T]{alike: alike}
+func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool) []Claim[T] {
+	o := &ordering[T]{interchangeable: interchangeable}
 	for i, c := range claims {
-		c.place = i
+		c.position = i
 		o.add(c)
 	}
 	// In Gateway API, the prefix /a/ also matches the path /a. Give that path back to any claim that really matches it.
 	for _, c := range slices.Clone(o.claims) {
-		if kind, text := c.Path.Written(); kind == Element && !c.Path.Has(text) {
-			extra := c
-			extra.Path = NewPath(Exact, text)
-			extra.place = math.MaxInt
-			o.separate(&extra, c.rank(), nil)
+		if kind, text := c.Path.ToGatewayAPI(); kind == SegmentPrefix && !c.Path.Has(text) {
+			barePath := c
+			barePath.Path = NewPath(Exact, text)
+			barePath.position = math.MaxInt
+			o.addOverlapClaims(&barePath, c.rank(), nil)
 		}
 	}
-	slices.SortStableFunc(o.claims, func(a, b Claim[T]) int { return a.place - b.place })
+	slices.SortStableFunc(o.claims, func(a, b Claim[T]) int { return a.position - b.position })
 	return o.claims
 }
 
 type ordering[T any] struct {
-	claims []Claim[T]
-	alike  func(first, second T) bool
+	claims          []Claim[T]
+	interchangeable func(first, second T) bool
 }
 
 // rank returns the match's precedence in headgate, for slices.Compare; the greater rank wins. The criteria are, in order: host, kind
@@ -52,17 +52,17 @@ func (m Match) rank() []int {
 	if m.Host.IsExact() {
 		host = math.MaxInt
 	}
-	kind, text := m.Path.Written()
-	return []int{host, slices.Index([]Kind{Element, Pattern, Exact}, kind), len(text), min(1, len(m.Method)), len(m.Headers), len(m.Query)}
+	kind, text := m.Path.ToGatewayAPI()
+	return []int{host, slices.Index([]Kind{SegmentPrefix, Pattern, Exact}, kind), len(text), min(1, len(m.Method)), len(m.Headers), len(m.Query)}
 }
 
 // steals reports whether c, with the given rank, would take requests from a claim of higher priority. It also returns their overlap.
-func steals[T any](c *Claim[T], rank []int, first *Claim[T]) (Match, bool) {
-	if first.place >= c.place {
+func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
+	if higher.position >= c.position {
 		return Match{}, false
 	}
-	common, found := first.Meet(c.Match)
-	return common, found && c.Host.Includes(common.Host.Name) && (!first.Host.Includes(common.Host.Name) || slices.Compare(rank, first.rank()) >= 0)
+	common, found := higher.Intersect(c.Match)
+	return common, found && c.Host.Includes(common.Host.Name) && (!higher.Host.Includes(common.Host.Name) || slices.Compare(rank, higher.rank()) >= 0)
 }
 
 // add adds a claim, unless an existing claim makes it redundant. It resolves conflicts by narrowing the claim's path if possible, and
@@ -71,45 +71,45 @@ func (o *ordering[T]) add(c Claim[T]) {
 	// The loop restarts after each narrowing, because the longer pattern may outrank claims that were already checked.
 	for i := 0; i < len(o.claims); i++ {
 		first := &o.claims[i]
-		if first.place > c.place || !first.coversBesidePath(c.Match) {
+		if first.position > c.position || !first.coversIgnoringPath(c.Match) {
 			continue
 		}
-		alike := o.alike(first.Target, c.Target)
-		if first.Covers(c.Match) && (first.place == c.place && slices.Compare(first.rank(), c.rank()) >= 0 || first.place < c.place && (!alike || c.Covers(first.Match))) {
+		eitherTargetOK := o.interchangeable(first.Target, c.Target)
+		if first.Covers(c.Match) && (first.position == c.position && slices.Compare(first.rank(), c.rank()) >= 0 || first.position < c.position && (!eitherTargetOK || c.Covers(first.Match))) {
 			return
 		}
-		if _, stolen := steals(&c, c.rank(), first); stolen && !alike {
-			if rest, done := c.Path.without(first.Path); done && !rest.covers(c.Path) {
-				c.Path = rest
+		if _, stolen := steals(&c, c.rank(), first); stolen && !eitherTargetOK {
+			if narrowed, ok := c.Path.subtract(first.Path); ok && !narrowed.covers(c.Path) {
+				c.Path = narrowed
 				i = -1
 			}
 		}
 	}
-	o.separate(&c, c.rank(), o.alike)
+	o.addOverlapClaims(&c, c.rank(), o.interchangeable)
 	o.claims = append(o.claims, c)
 }
 
 // addOverlapClaims protects each higher-priority claim from c, by adding a claim for their overlap that outranks c. If that is
 // impossible, it sets c.StealsFrom.
-func (o *ordering[T]) separate(c *Claim[T], rank []int, alike func(first, second T) bool) {
+func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, alike func(first, second T) bool) {
 	for i := range len(o.claims) {
 		common, stolen := steals(c, rank, &o.claims[i])
 		if !stolen || alike != nil && alike(o.claims[i].Target, c.Target) {
 			continue
 		}
-		first := o.claims[i]
-		if kind, _ := c.Path.Written(); kind != Exact && slices.Compare(common.rank(), rank) <= 0 {
+		higher := o.claims[i]
+		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && slices.Compare(common.rank(), rank) <= 0 {
 			// The overlap does not outrank c yet. Write it as a deliberately redundant regular expression, because that outranks both a prefix
 			// and a shorter regular expression.
-			common.Path = Path{slices.Concat(first.Path.in, c.Path.in), slices.Concat(first.Path.not, c.Path.not)}
-			common.Path.in = append(common.Path.in, atom{kind: Start, text: "/", lead: "/"})
+			common.Path = Path{slices.Concat(higher.Path.required, c.Path.required), slices.Concat(higher.Path.excluded, c.Path.excluded)}
+			common.Path.required = append(common.Path.required, pathMatcher{kind: StringPrefix, text: "/", literalPrefix: "/"})
 		}
 		if slices.Compare(common.rank(), rank) <= 0 || len(o.claims) > maxClaims {
-			c.Takes = &first.Target
+			c.StealsFrom = &higher.Target
 			continue
 		}
-		first.Match = common
-		o.add(first)
+		higher.Match = common
+		o.add(higher)
 	}
 }
 

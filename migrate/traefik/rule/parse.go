@@ -27,68 +27,68 @@ func Parse(text string) ([]Match, error) {
 	if err != nil {
 		return nil, errors.New("it is not a valid rule; write matchers such as Host(`a.example`), joined by && and ||")
 	}
-	all, err := either(expr)
+	all, err := expandExpr(expr)
 	if err != nil {
 		return nil, err
 	}
 	var matches []Match
 	for _, m := range all {
-		if m, found := m.settleHost(); found {
-			matches = append(matches, m.split()...)
+		if m, found := m.resolveHost(); found {
+			matches = append(matches, m.splitStringPrefix()...)
 		}
 	}
 	return matches, nil
 }
 
 // expandExpr converts an expression to disjunctive normal form: (a || b) && c becomes the matches a && c and b && c.
-func either(expr ast.Expr) ([]Match, error) {
+func expandExpr(expr ast.Expr) ([]Match, error) {
 	switch e := ast.Unparen(expr).(type) {
 	case *ast.BinaryExpr:
-		left, errLeft := either(e.X)
-		right, errRight := either(e.Y)
+		left, errLeft := expandExpr(e.X)
+		right, errRight := expandExpr(e.Y)
 		switch err := errors.Join(errLeft, errRight); {
 		case err != nil:
 			return nil, err
 		case e.Op == token.LOR:
 			return append(left, right...), nil
 		case e.Op == token.LAND:
-			return both(left, right)
+			return intersectAll(left, right)
 		}
 	case *ast.UnaryExpr:
 		if e.Op == token.NOT {
-			return negation(e.X)
+			return expandNegation(e.X)
 		}
 	case *ast.CallExpr:
-		return call(e)
+		return parseMatcher(e)
 	}
 	return nil, errors.New("it has something other than matchers and the operators !, && and ||")
 }
 
 // expandNegation expands !expr, using De Morgan's laws to push the negation down to single matchers.
-func negation(expr ast.Expr) ([]Match, error) {
+func expandNegation(expr ast.Expr) ([]Match, error) {
 	not := func(x ast.Expr) ast.Expr { return &ast.UnaryExpr{Op: token.NOT, X: x} }
 	switch e := ast.Unparen(expr).(type) {
 	case *ast.BinaryExpr:
 		opposite := map[token.Token]token.Token{token.LOR: token.LAND, token.LAND: token.LOR}
-		return either(&ast.BinaryExpr{X: not(e.X), Op: opposite[e.Op], Y: not(e.Y)})
+		return expandExpr(&ast.BinaryExpr{X: not(e.X), Op: opposite[e.Op], Y: not(e.Y)})
 	case *ast.UnaryExpr:
 		if e.Op == token.NOT {
-			return either(e.X)
+			return expandExpr(e.X)
 		}
 	}
-	matches, err := either(expr)
+	matches, err := expandExpr(expr)
 	all := []Match{{}}
 	for i := 0; i < len(matches) && err == nil; i++ {
-		all, err = both(all, matches[i].complement())
+		all, err = intersectAll(all, matches[i].complement())
 	}
 	return all, err
 }
 
 // intersectAll expands left && right by intersecting each pair of alternatives.
-func both(left, right []Match) (all []Match, _ error) {
+func intersectAll(left, right []Match) (all []Match, _ error) {
 	for _, a := range left {
 		for _, b := range right {
-			if m, found := a.Meet(b); found {
+			if m, found := a.Intersect(b); found {
 				all = append(all, m)
 			}
 			if len(all) > maxAlternatives {
@@ -100,83 +100,83 @@ func both(left, right []Match) (all []Match, _ error) {
 }
 
 // parseMatcher parses a call such as Host(`a.example`, `b.example`).
-func call(e *ast.CallExpr) (all []Match, _ error) {
-	name, named := e.Fun.(*ast.Ident)
+func parseMatcher(e *ast.CallExpr) (all []Match, _ error) {
+	name, isIdent := e.Fun.(*ast.Ident)
 	var args []string
 	for _, arg := range e.Args {
-		if literal, is := arg.(*ast.BasicLit); is && literal.Kind == token.STRING {
+		if literal, ok := arg.(*ast.BasicLit); ok && literal.Kind == token.STRING {
 			text, _ := strconv.Unquote(literal.Value) // The parser has already validated the literal.
 			args = append(args, text)
 		}
 	}
-	if !named || len(args) == 0 || len(args) < len(e.Args) {
+	if !isIdent || len(args) == 0 || len(args) < len(e.Args) {
 		return nil, errors.New("a matcher needs values in backticks, as in Host(`a.example`)")
 	}
 	matcher := strings.ToLower(name.Name)
 	if strings.HasPrefix(matcher, "header") || strings.HasPrefix(matcher, "query") {
-		return conditions(matcher, args)
+		return parseConditions(matcher, args)
 	}
 	for _, arg := range args {
-		some, err := single(matcher, arg)
+		matches, err := parseMatcherValue(matcher, arg)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name.Name, err)
 		}
-		all = append(all, some...)
+		all = append(all, matches...)
 	}
 	return all, nil
 }
 
 // parseMatcherValue parses one argument of a matcher, such as Host or Path, whose arguments are alternatives.
-func single(matcher, arg string) ([]Match, error) {
+func parseMatcherValue(matcher, arg string) ([]Match, error) {
 	switch matcher {
 	case "host", "hostheader", "hostsni":
-		return namedHost(arg), nil
+		return parseHost(arg), nil
 	case "hostregexp", "hostsniregexp":
-		if variable.MatchString(arg) {
-			arg = "^" + fromTemplate(arg, "[^.]+") + "$"
+		if templateVariable.MatchString(arg) {
+			arg = "^" + templateToRegex(arg, "[^.]+") + "$"
 		}
-		return hostsOf(arg)
+		return parseHostRegexp(arg)
 	case "path", "pathprefix":
-		kind := Start
+		kind := StringPrefix
 		end := ""
 		if matcher == "path" {
 			kind = Exact
 			end = "$"
 		}
-		if variable.MatchString(arg) {
-			return pathsOf("^" + fromTemplate(arg, "[^/]+") + end)
+		if templateVariable.MatchString(arg) {
+			return parsePathRegexp("^" + templateToRegex(arg, "[^/]+") + end)
 		}
 		if !strings.HasPrefix(arg, "/") {
 			return nil, errors.New("a path must begin with /")
 		}
 		return []Match{{Path: NewPath(kind, arg)}}, nil
 	case "pathregexp":
-		return pathsOf(arg)
+		return parsePathRegexp(arg)
 	case "method":
 		return []Match{{Method: strings.ToUpper(arg)}}, nil
 	case "clientip":
 		return []Match{{Clients: arg}}, nil
 	case "alpn":
-		return []Match{{Vague: "ALPN"}}, nil
+		return []Match{{OmittedMatcher: "ALPN"}}, nil
 	}
 	return nil, errors.New("there is no such matcher")
 }
 
 // parseConditions parses a header or query matcher. Its arguments are pairs of name and value, all of which must match.
-func conditions(matcher string, args []string) ([]Match, error) {
-	what, isRegex := strings.CutSuffix(matcher, "regexp")
-	if !slices.Contains([]string{"header", "headers", "query"}, what) {
+func parseConditions(matcher string, args []string) ([]Match, error) {
+	baseName, isRegex := strings.CutSuffix(matcher, "regexp")
+	if !slices.Contains([]string{"header", "headers", "query"}, baseName) {
 		return nil, fmt.Errorf("there is no matcher %s", matcher)
 	}
 	// A query may also be written as Query(`name=value`) or Query(`name`).
-	if what == "query" && strings.Contains(args[0], "=") {
+	if baseName == "query" && strings.Contains(args[0], "=") {
 		var pairs []string
 		for _, arg := range args {
 			name, value, _ := strings.Cut(arg, "=")
 			pairs = append(pairs, name, value)
 		}
 		args = pairs
-	} else if what == "query" && len(args) == 1 {
+	} else if baseName == "query" && len(args) == 1 {
 		args = append(args, "")
 	}
 	if len(args)%2 == 1 {
@@ -186,7 +186,7 @@ func conditions(matcher string, args []string) ([]Match, error) {
 	for pair := range slices.Chunk(args, 2) {
 		c := Condition{Name: pair[0], Value: pair[1], Regex: true}
 		switch {
-		case c.Value == "" && (what == "headers" || isRegex):
+		case c.Value == "" && (baseName == "headers" || isRegex):
 			c.Value = ".*"
 		case c.Value == "":
 			c.Value = "^$" // Gateway API does not allow an empty value.
@@ -194,15 +194,15 @@ func conditions(matcher string, args []string) ([]Match, error) {
 			if _, err := regexp.Compile(c.Value); err != nil {
 				return nil, errPattern
 			}
-			c.Value = whole(c.Value)
-		case what == "query" && variable.MatchString(c.Value):
-			c.Value = fromTemplate(c.Value, ".*")
+			c.Value = toFullMatch(c.Value)
+		case baseName == "query" && templateVariable.MatchString(c.Value):
+			c.Value = templateToRegex(c.Value, ".*")
 		default:
 			c.Regex = false
 		}
 		list = append(list, c)
 	}
-	if what == "query" {
+	if baseName == "query" {
 		return []Match{{Query: list}}, nil
 	}
 	return []Match{{Headers: list}}, nil

@@ -12,60 +12,60 @@ import (
 // An outline keeps the literal text, and replaces everything else with these control characters.
 // For example, `^/(api|web)/.*` has the outlines markBegin+"/api/"+markDotStar and markBegin+"/web/"+markDotStar.
 const (
-	begin    = "\x01" // ^
-	end      = "\x02" // $
-	anything = "\x03" // .*
-	some     = "\x04" // .+
-	other    = "\x05" // a large character class, or any other repetition
-	anyChar  = "\x06" // an unescaped dot, which is usually meant literally
-	folded   = "\x07" // precedes case-insensitive text
+	markBegin      = "\x01" // ^
+	markEnd        = "\x02" // $
+	markDotStar    = "\x03" // .*
+	markDotPlus    = "\x04" // .+
+	markOther      = "\x05" // a large character class, or any other repetition
+	markDot        = "\x06" // an unescaped dot, which is usually meant literally
+	markIgnoreCase = "\x07" // precedes case-insensitive text
 
-	gaps  = anything + some + other
-	marks = begin + end + gaps + anyChar + folded
+	wildcardMarks = markDotStar + markDotPlus + markOther
+	allMarks      = markBegin + markEnd + wildcardMarks + markDot + markIgnoreCase
 )
 
 var (
 	errPattern = errors.New("the regular expression is invalid")
 	// templateVariable matches {name} or {name:pattern} in a Traefik 2 rule.
-	variable = regexp.MustCompile(`\{[A-Za-z_]\w*(?::((?:[^{}]|\{[^{}]*\})*))?\}`)
-	hostName = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
-	address  = regexp.MustCompile(`^[0-9.]+$|:`)
+	templateVariable = regexp.MustCompile(`\{[A-Za-z_]\w*(?::((?:[^{}]|\{[^{}]*\})*))?\}`)
+	hostName         = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
+	ipOrPort         = regexp.MustCompile(`^[0-9.]+$|:`)
 	// bracketed matches an escape, a character class or an innermost group. A "|" inside them is not a top-level alternation.
 	bracketed = regexp.MustCompile(`\\.|\[(\\.|[^\]\\])*\]|\([^()\[\\]*\)`)
 )
 
 // templateToRegex converts a Traefik 2 template, such as /users/{id:[0-9]+}. A variable without a pattern gets defaultPattern.
-func fromTemplate(text, unnamed string) (pattern string) {
+func templateToRegex(text, defaultPattern string) (pattern string) {
 	for {
-		at := variable.FindStringSubmatchIndex(text)
-		if at == nil {
+		indexes := templateVariable.FindStringSubmatchIndex(text)
+		if indexes == nil {
 			return pattern + regexp.QuoteMeta(text)
 		}
-		inner := unnamed
-		if at[2] >= 0 {
-			inner = text[at[2]:at[3]]
+		inner := defaultPattern
+		if indexes[2] >= 0 {
+			inner = text[indexes[2]:indexes[3]]
 		}
-		pattern, text = pattern+regexp.QuoteMeta(text[:at[0]])+"(?:"+inner+")", text[at[1]:]
+		pattern, text = pattern+regexp.QuoteMeta(text[:indexes[0]])+"(?:"+inner+")", text[indexes[1]:]
 	}
 }
 
 // toFullMatch converts a pattern that may match anywhere into one for the whole text. For example, `^/api` becomes `/api.*`.
-func whole(pattern string) string {
-	top := pattern
-	for bracketed.MatchString(top) {
-		top = bracketed.ReplaceAllString(top, "x")
+func toFullMatch(pattern string) string {
+	topLevel := pattern
+	for bracketed.MatchString(topLevel) {
+		topLevel = bracketed.ReplaceAllString(topLevel, "x")
 	}
-	if strings.Contains(top, "|") {
+	if strings.Contains(topLevel, "|") {
 		return ".*(?:" + pattern + ").*"
 	}
 	pattern, anchored := strings.CutPrefix(pattern, "^")
 	if !anchored && !strings.HasPrefix(pattern, ".*") {
 		pattern = ".*" + pattern
 	}
-	if strings.HasSuffix(top, "$") {
+	if strings.HasSuffix(topLevel, "$") {
 		return strings.TrimSuffix(pattern, "$")
 	}
-	if strings.HasSuffix(top, ".*") {
+	if strings.HasSuffix(topLevel, ".*") {
 		return pattern
 	}
 	return pattern + ".*"
@@ -74,51 +74,51 @@ func whole(pattern string) string {
 // outlines expands a regular expression into its outlines. It returns nil if there are more than maxAlternatives.
 func outlines(re *regexp.Regexp) []string {
 	tree, _ := syntax.Parse(re.String(), syntax.Perl) // The expression has already been compiled, so it is valid.
-	return outline(tree)
+	return outlinesOfNode(tree)
 }
 
-func outline(re *syntax.Regexp) (all []string) {
+func outlinesOfNode(re *syntax.Regexp) (all []string) {
 	switch re.Op {
 	case syntax.OpEmptyMatch:
 		return []string{""}
 	case syntax.OpBeginText:
-		return []string{begin}
+		return []string{markBegin}
 	case syntax.OpEndText:
-		return []string{end}
+		return []string{markEnd}
 	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
-		return []string{anyChar}
+		return []string{markDot}
 	case syntax.OpLiteral:
 		if re.Flags&syntax.FoldCase != 0 {
-			return []string{folded + strings.ToLower(string(re.Rune))}
+			return []string{markIgnoreCase + strings.ToLower(string(re.Rune))}
 		}
 		return []string{string(re.Rune)}
 	case syntax.OpCharClass: // The parser turns a|b into the class [ab], so expand classes of up to four characters.
 		for span := range slices.Chunk(re.Rune, 2) {
 			for r := span[0]; r <= span[1]; r++ {
 				if all = append(all, string(r)); len(all) > 4 {
-					return []string{other}
+					return []string{markOther}
 				}
 			}
 		}
 		return all
 	case syntax.OpStar, syntax.OpPlus:
 		if op := re.Sub[0].Op; op == syntax.OpAnyChar || op == syntax.OpAnyCharNotNL {
-			return []string{map[syntax.Op]string{syntax.OpStar: anything, syntax.OpPlus: some}[re.Op]}
+			return []string{map[syntax.Op]string{syntax.OpStar: markDotStar, syntax.OpPlus: markDotPlus}[re.Op]}
 		}
 	case syntax.OpCapture, syntax.OpAlternate, syntax.OpQuest, syntax.OpConcat:
-		return combine(re)
+		return combineOutlines(re)
 	default:
 	}
-	return []string{other}
+	return []string{markOther}
 }
 
 // combineOutlines returns the outlines of a node with children: their cross product for a concatenation, and otherwise their union.
-func combine(re *syntax.Regexp) (all []string) {
+func combineOutlines(re *syntax.Regexp) (all []string) {
 	if re.Op == syntax.OpQuest || re.Op == syntax.OpConcat {
 		all = []string{""}
 	}
 	for _, sub := range re.Sub {
-		parts := outline(sub)
+		parts := outlinesOfNode(sub)
 		if re.Op == syntax.OpConcat {
 			heads := all
 			all = nil
@@ -138,14 +138,14 @@ func combine(re *syntax.Regexp) (all []string) {
 }
 
 // parseHost converts the argument of a Host matcher.
-func namedHost(name string) []Match {
+func parseHost(name string) []Match {
 	switch name = strings.TrimSuffix(strings.ToLower(name), "."); {
 	case name == "*":
 		return []Match{{}}
 	// A Gateway API hostname cannot be an IP address or have a port, so match the Host header instead.
-	case address.MatchString(name):
+	case ipOrPort.MatchString(name):
 		pattern := regexp.QuoteMeta(name) + `(:\d+)?`
-		return []Match{{Host: Host{test: regexp.MustCompile("^" + pattern + "$")}, Headers: []Condition{{"Host", pattern, true}}}}
+		return []Match{{Host: Host{traefikPattern: regexp.MustCompile("^" + pattern + "$")}, Headers: []Condition{{"Host", pattern, true}}}}
 	case strings.HasPrefix(name, "*."):
 		return []Match{{Host: Host{name, regexp.MustCompile(`^[^.]+` + regexp.QuoteMeta(name[1:]) + "$")}}}
 	}
@@ -153,15 +153,15 @@ func namedHost(name string) []Match {
 }
 
 // parseHostRegexp converts a pattern into hostnames and wildcards. If that is impossible, it returns one match marked as complexHost.
-func hostsOf(pattern string) (all []Match, _ error) {
+func parseHostRegexp(pattern string) (all []Match, _ error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
 		return nil, errPattern
 	}
 	var names []string
 	for _, text := range outlines(re) {
-		text, anchored := strings.CutPrefix(strings.NewReplacer(anyChar, ".", folded, "", end, "").Replace(strings.ToLower(text)), begin)
-		switch rest := strings.TrimLeft(text, gaps); {
+		text, anchored := strings.CutPrefix(strings.NewReplacer(markDot, ".", markIgnoreCase, "", markEnd, "").Replace(strings.ToLower(text)), markBegin)
+		switch rest := strings.TrimLeft(text, wildcardMarks); {
 		case rest == "":
 			names = append(names, "")
 		case rest[0] == '.':
@@ -181,73 +181,73 @@ func hostsOf(pattern string) (all []Match, _ error) {
 		all = append(all, Match{Host: Host{name, re}})
 	}
 	if all == nil {
-		return []Match{{Host: Host{test: re}, vagueHost: true}}, nil
+		return []Match{{Host: Host{traefikPattern: re}, complexHost: true}}, nil
 	}
 	return all, nil
 }
 
 // parsePathRegexp converts a pattern into up to eight exact paths and prefixes if it can, because Gateway API can rewrite only those.
 // Otherwise it returns a single match with the regular expression.
-func pathsOf(pattern string) (all []Match, _ error) {
+func parsePathRegexp(pattern string) (all []Match, _ error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
 		return nil, errPattern
 	}
-	texts := outlines(re)
-	lead := ""
-	for i, text := range texts {
-		text, anchored := strings.CutPrefix(text, begin)
-		literal := text[:strings.IndexAny(text+end, marks)]
+	alternatives := outlines(re)
+	commonPrefix := ""
+	for i, text := range alternatives {
+		text, anchored := strings.CutPrefix(text, markBegin)
+		literal := text[:strings.IndexAny(text+markEnd, allMarks)]
 		rest := text[len(literal):]
 		if !anchored {
 			literal = ""
 		}
 		if i == 0 {
-			lead = literal
+			commonPrefix = literal
 		}
-		for !strings.HasPrefix(literal, lead) {
-			lead = lead[:len(lead)-1]
+		for !strings.HasPrefix(literal, commonPrefix) {
+			commonPrefix = commonPrefix[:len(commonPrefix)-1]
 		}
 		switch {
-		case literal == "" && strings.Trim(text, anything+end) == "" && strings.Contains(text, anything):
+		case literal == "" && strings.Trim(text, markDotStar+markEnd) == "" && strings.Contains(text, markDotStar):
 			all = append(all, Match{})
 		case !strings.HasPrefix(literal, "/"):
-		case rest == end:
+		case rest == markEnd:
 			all = append(all, Match{Path: NewPath(Exact, literal)})
-		case strings.TrimSuffix(rest, end) == anything || rest == "":
-			all = append(all, Match{Path: NewPath(Start, literal)})
+		case strings.TrimSuffix(rest, markEnd) == markDotStar || rest == "":
+			all = append(all, Match{Path: NewPath(StringPrefix, literal)})
 		}
 	}
-	if len(all) == len(texts) && len(all) > 0 && len(all) <= 8 {
+	if len(all) == len(alternatives) && len(all) > 0 && len(all) <= 8 {
 		return all, nil
 	}
-	return []Match{{Path: Path{in: []atom{{Pattern, whole(pattern), lead, re}}}}}, nil
+	return []Match{{Path: Path{required: []pathMatcher{{Pattern, toFullMatch(pattern), commonPrefix, re}}}}}, nil
 }
 
 // ExtractLiterals returns the literal hosts and paths in the pattern of a rewrite or redirect middleware. For example,
 // `^https://old\.example/docs/(.*)` gives "old.example" and "/docs/".
 // anyHost is false if the pattern tests only part of the hostname. ok is false if a path is more than a literal with an optional
 // wildcard at its end.
-func Landmarks(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool) {
-	texts := outlines(re)
+func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool) {
+	alternatives := outlines(re)
 	anyHost = true
-	for _, text := range texts {
-		text = strings.NewReplacer(begin, "", end, "", anyChar, ".").Replace(text)
+	for _, text := range alternatives {
+		text = strings.NewReplacer(markBegin, "", markEnd, "", markDot, ".").Replace(text)
 		if _, rest, isURL := strings.Cut(text, "://"); isURL {
 			text = rest
 		}
-		at := strings.IndexByte(text+"/", '/')
-		host := strings.TrimRight(text[:at], gaps)
-		path := strings.TrimRight(text[at:], anything+some)
-		if name, _, _ := strings.Cut(host, ":"); hostName.MatchString(name) && (host == text[:at] || strings.Contains(name, ".")) {
+		pathStart := strings.IndexByte(text+"/", '/')
+		host := strings.TrimRight(text[:pathStart], wildcardMarks)
+		path := strings.TrimRight(text[pathStart:], markDotStar+markDotPlus)
+		if name, _, _ := strings.Cut(host, ":"); hostName.MatchString(name) && (host == text[:pathStart] || strings.Contains(name, ".")) {
 			hosts = append(hosts, name)
 		} else if host != "" {
 			anyHost = false
 		}
-		if strings.ContainsAny(path, marks+"?") {
+		if strings.ContainsAny(path, allMarks+"?") {
 			return nil, nil, false, false
 		}
 		paths = append(paths, path)
 	}
-	return hosts, paths, anyHost, texts != nil
+	return hosts, paths, anyHost, alternatives != nil
 }

@@ -12,7 +12,7 @@ import (
 // regular expression, and a bare path is a prefix. The word "vague" means that the match omits a matcher which Gateway API cannot
 // express.
 func describe(m Match) string {
-	kind, path := m.Path.Written()
+	kind, path := m.Path.ToGatewayAPI()
 	text := m.Host.Name + " " + map[Kind]string{Exact: "=", Pattern: "~"}[kind] + path + " " + m.Method
 	for _, c := range slices.Concat(m.Headers, m.Query) {
 		operator := "="
@@ -21,14 +21,14 @@ func describe(m Match) string {
 		}
 		text += " " + c.Name + operator + c.Value
 	}
-	if m.Vague != "" {
+	if m.OmittedMatcher != "" {
 		text += " vague"
 	}
-	return strings.Join(strings.Fields(text+" "+m.Clients+" "+strings.Join(m.Refused, " ")), " ")
+	return strings.Join(strings.Fields(text+" "+m.Clients+" "+strings.Join(m.DeniedClients, " ")), " ")
 }
 
 // mustParse parses a Traefik rule in which single quotes stand for backticks.
-func parse(t *testing.T, text string) []Match {
+func mustParse(t *testing.T, text string) []Match {
 	t.Helper()
 	matches, err := Parse(strings.ReplaceAll(text, "'", "`"))
 	if err != nil {
@@ -66,7 +66,7 @@ func TestParse(t *testing.T) {
 		`HeaderRegexp('A', '^b.*$') && HeaderRegexp('a', 'c$')`: "/ a~(?=(?:b.*)$)(?:.*c)",
 	} {
 		var got []string
-		for _, m := range parse(t, text) {
+		for _, m := range mustParse(t, text) {
 			got = append(got, describe(m))
 		}
 		if got := strings.Join(got, "; "); got != want {
@@ -75,7 +75,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestMistakes(t *testing.T) {
+func TestParseRejectsInvalidRules(t *testing.T) {
 	for _, text := range []string{
 		"", "Host(a.test)", "Host()", "Hosts(`a`)", "Host(`a`) & Path(`/`)", "!(Host(`a`) + Path(`/`))", "Path(`a`)", "PathRegexp(`(`)", "Header(`A`)", "-Host(`a`)",
 		// This rule expands to too many alternatives.
@@ -88,11 +88,11 @@ func TestMistakes(t *testing.T) {
 }
 
 // matchesInGatewayAPI reports whether m matches a request after conversion to Gateway API, where prefixes and wildcards can be wider.
-func served(m, request Match) bool {
-	if kind, text := m.Path.Written(); kind == Element {
-		m.Path = NewPath(Element, text)
+func matchesInGatewayAPI(m, request Match) bool {
+	if kind, text := m.Path.ToGatewayAPI(); kind == SegmentPrefix {
+		m.Path = NewPath(SegmentPrefix, text)
 	}
-	m.Host.test = nil
+	m.Host.traefikPattern = nil
 	return m.Covers(request)
 }
 
@@ -100,7 +100,7 @@ func served(m, request Match) bool {
 // and Gateway API sends it to the most specific match. After Order, both must choose the same rule for every sample request.
 func TestOrderKeepsPriorities(t *testing.T) {
 	// A rule takes one matcher from each list: a host, a path and a further condition. Host('*') matches everything.
-	parts := [][]string{
+	matcherChoices := [][]string{
 		{"Host('*')", "Host('a.x.test')", "Host('a.x.test')", "Host('*.x.test')", "Host('b.x.test')"},
 		{
 			"PathPrefix('/')", "PathPrefix('/a')", "PathPrefix('/a/')", "PathPrefix('/ab')", "PathPrefix('/a/b')", "Path('/a')", "Path('/a/b')",
@@ -124,28 +124,28 @@ func TestOrderKeepsPriorities(t *testing.T) {
 		var rules []string
 		for i := range 5 {
 			var matchers []string
-			for _, choices := range parts {
+			for _, choices := range matcherChoices {
 				matchers = append(matchers, choices[random.IntN(len(choices))])
 			}
 			rules = append(rules, fmt.Sprint(i, ": ", strings.Join(matchers, " && ")))
-			for _, m := range parse(t, strings.Join(matchers, " && ")) {
+			for _, m := range mustParse(t, strings.Join(matchers, " && ")) {
 				claims = append(claims, Claim[string]{Match: m, Target: rules[i]})
 			}
 		}
 		ordered := Order(claims, func(a, b string) bool { return a == b })
 		for _, request := range requests {
-			i := slices.IndexFunc(claims, func(c Claim[string]) bool { return c.Covers(request) })
-			if i < 0 {
+			traefikChoice := slices.IndexFunc(claims, func(c Claim[string]) bool { return c.Covers(request) })
+			if traefikChoice < 0 {
 				continue
 			}
-			winners := slices.DeleteFunc(slices.Clone(ordered), func(c Claim[string]) bool { return !served(c.Match, request) })
-			if len(winners) == 0 {
+			candidates := slices.DeleteFunc(slices.Clone(ordered), func(c Claim[string]) bool { return !matchesInGatewayAPI(c.Match, request) })
+			if len(candidates) == 0 {
 				t.Fatalf("seed %d: no rule matches %s\n%s", seed, describe(request), strings.Join(rules, "\n"))
 			}
-			best := slices.MaxFunc(winners, func(a, b Claim[string]) int { return slices.Compare(a.rank(), b.rank()) }).rank()
-			for _, c := range winners {
-				if slices.Equal(c.rank(), best) && (c.Target != claims[i].Target || c.Takes != nil) {
-					t.Fatalf("seed %d: %s goes to %s (%s, %v), want %s\n%s", seed, describe(request), c.Target, describe(c.Match), c.Takes, claims[i].Target, strings.Join(rules, "\n"))
+			bestRank := slices.MaxFunc(candidates, func(a, b Claim[string]) int { return slices.Compare(a.rank(), b.rank()) }).rank()
+			for _, c := range candidates {
+				if slices.Equal(c.rank(), bestRank) && (c.Target != claims[traefikChoice].Target || c.StealsFrom != nil) {
+					t.Fatalf("seed %d: %s goes to %s (%s, %v), want %s\n%s", seed, describe(request), c.Target, describe(c.Match), c.StealsFrom, claims[traefikChoice].Target, strings.Join(rules, "\n"))
 				}
 			}
 		}

@@ -14,13 +14,13 @@ func Widen(text string) (all []Match) {
 	if matches, err := Parse(text); err == nil {
 		return matches
 	}
-	if left, right, found := cutOutside(text, "||"); found {
+	if left, right, found := cutAtTopLevel(text, "||"); found {
 		return append(Widen(left), Widen(right)...)
 	}
-	if left, right, found := cutOutside(text, "&&"); found {
+	if left, right, found := cutAtTopLevel(text, "&&"); found {
 		first := Widen(left)
-		if met, err := both(first, Widen(right)); err == nil {
-			return met
+		if intersection, err := intersectAll(first, Widen(right)); err == nil {
+			return intersection
 		}
 		return first
 	}
@@ -29,7 +29,7 @@ func Widen(text string) (all []Match) {
 	}
 	for _, call := range hostCall.FindAllStringSubmatch(text, -1) {
 		for _, name := range strings.FieldsFunc(call[1], func(r rune) bool { return strings.ContainsRune("`'\", ", r) }) {
-			all = append(all, namedHost(name)...)
+			all = append(all, parseHost(name)...)
 		}
 	}
 	if len(all) == 0 || strings.Contains(text, "!") {
@@ -42,7 +42,7 @@ func Widen(text string) (all []Match) {
 var hostCall = regexp.MustCompile("(?i)\\bHost(?:Header|SNI)?\\(([\\w.*`'\", -]+)(?:\\)|$|&)")
 
 // cutAtTopLevel splits text at the first occurrence of an operator outside quotes and parentheses.
-func cutOutside(text, operator string) (left, right string, found bool) {
+func cutAtTopLevel(text, operator string) (left, right string, found bool) {
 	depth := 0
 	quote := rune(0)
 	for i, r := range text {

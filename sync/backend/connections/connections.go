@@ -24,7 +24,7 @@ type Connection struct {
 
 // OfOtherProcesses lists the connections to the wanted remote addresses. It omits the connections of this process, such as health checks.
 func OfOtherProcesses(transport model.Transport, wanted func(netip.AddrPort) bool) ([]Connection, error) {
-	before, err := list(transport, wanted)
+	before, err := listSockets(transport, wanted)
 	if err != nil || len(before) == 0 {
 		return nil, err
 	}
@@ -37,11 +37,11 @@ func OfOtherProcesses(transport model.Transport, wanted func(netip.AddrPort) boo
 	}
 	// One of our own connections may have closed between the first listing and deleteOwnSockets, and would then look foreign. So list the
 	// sockets again, and keep only those that are still open.
-	after, err := list(transport, wanted)
+	after, err := listSockets(transport, wanted)
 	return slices.DeleteFunc(after, func(c Connection) bool { return !foreign[c.inode] }), err
 }
 
-func list(transport model.Transport, wanted func(netip.AddrPort) bool) ([]Connection, error) {
+func listSockets(transport model.Transport, wanted func(netip.AddrPort) bool) ([]Connection, error) {
 	dump := netlink.SocketDiagTCP
 	if transport == model.UDP {
 		dump = netlink.SocketDiagUDP

@@ -52,7 +52,7 @@ type Balancer struct {
 	changed   chan struct{} // signals that an endpoint's result has changed in connected or alive(); capacity 1
 
 	mu          sync.Mutex // guards the fields below
-	results     map[netip.AddrPort]result
+	results     map[netip.AddrPort]checkResult
 	credentials *credentials // nil if the checks are anonymous
 }
 
@@ -60,7 +60,7 @@ type Balancer struct {
 func New(c config.ControlPlane, log *slog.Logger) *Balancer {
 	b := &Balancer{
 		vip: c.VIP(), apiPort: uint16(c.Port), endpoints: c.Endpoints(),
-		changed: make(chan struct{}, 1), results: map[netip.AddrPort]result{},
+		changed: make(chan struct{}, 1), results: map[netip.AddrPort]checkResult{},
 	}
 	b.checker = healthcheck.New(healthcheck.Config{Probe: b.probe, Logger: log})
 	check := &compose.Check{
@@ -91,18 +91,18 @@ func (b *Balancer) Run(ctx context.Context, apply func(context.Context)) error {
 
 // AddTo returns a copy of the desired forwarding state with the control plane's services added. It removes all other services on the
 // VIP, so that no Kubernetes object can use that address, even if the daemon runs with an older configuration.
-func (b *Balancer) AddTo(d forward.Desired) forward.Desired {
-	services := make(map[forward.Key]*forward.Service, len(d.Services)+1)
-	maps.Copy(services, d.Services)
+func (b *Balancer) AddTo(desired forward.Desired) forward.Desired {
+	services := make(map[forward.Key]*forward.Service, len(desired.Services)+1)
+	maps.Copy(services, desired.Services)
 	maps.DeleteFunc(services, func(key forward.Key, _ *forward.Service) bool { return key.Address.Addr() == b.vip })
 	for _, endpoint := range b.endpoints {
 		key := forward.Key{Address: netip.AddrPortFrom(b.vip, endpoint.Port()), Transport: model.TCP}
 		if services[key] == nil {
-			services[key] = &forward.Service{Key: key, Peers: b.peers(endpoint.Port())}
+			services[key] = &forward.Service{Key: key, Peers: b.selectPeers(endpoint.Port())}
 		}
 	}
-	d.Services = services
-	return d
+	desired.Services = services
+	return desired
 }
 
 // selectPeers returns the endpoints of a port that get new connections. It takes the first of these groups that is not empty:
@@ -113,7 +113,7 @@ func (b *Balancer) AddTo(d forward.Desired) forward.Desired {
 //
 // An unready server is better than none: kubeadm talks to the first API server while it starts, and an administrator needs one to
 // repair the cluster.
-func (b *Balancer) peers(port uint16) []forward.Peer {
+func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 	var healthy, alive, listening, all []forward.Peer
 	for _, endpoint := range b.endpoints {
 		if endpoint.Port() != port {
@@ -146,7 +146,7 @@ func (b *Balancer) isDown(endpoint netip.AddrPort) bool {
 	return slices.ContainsFunc(b.checker.Verdicts(), func(v snapshot.Verdict) bool { return v.Address == endpoint })
 }
 
-func (b *Balancer) lastResult(endpoint netip.AddrPort) result {
+func (b *Balancer) lastResult(endpoint netip.AddrPort) checkResult {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.results[endpoint]

@@ -33,7 +33,7 @@ func startSlowServer(t *testing.T, address netip.AddrPort, status int) netip.Add
 
 // Both API servers are so slow that they are marked as down. The balancer must still prefer the one that is ready over the one that is
 // shutting down.
-func TestStoppingServerIsLeftWhileAllServersAreSlow(t *testing.T) {
+func TestStoppingServerIsAvoidedWhileAllServersAreSlow(t *testing.T) {
 	ready := startSlowServer(t, netip.MustParseAddrPort("127.0.0.21:0"), http.StatusOK)
 	stopping := startSlowServer(t, netip.AddrPortFrom(ready.Addr().Next(), ready.Port()), http.StatusInternalServerError)
 	nodes := []string{ready.Addr().String(), stopping.Addr().String()}
@@ -41,15 +41,15 @@ func TestStoppingServerIsLeftWhileAllServersAreSlow(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 
-	left := false
+	onlyReadyServerUsed := false
 	err := b.Run(ctx, func(context.Context) {
 		bothDown := b.isDown(ready) && b.isDown(stopping)
-		if peers := b.peers(ready.Port()); bothDown && len(peers) == 1 && peers[0].Address == ready {
-			left = true
+		if peers := b.selectPeers(ready.Port()); bothDown && len(peers) == 1 && peers[0].Address == ready {
+			onlyReadyServerUsed = true
 			cancel()
 		}
 	})
-	if !left {
-		t.Errorf("connections go to %v, want only %v; status: %v; Run returned %v", b.peers(ready.Port()), ready, b.Status(), err)
+	if !onlyReadyServerUsed {
+		t.Errorf("connections go to %v, want only %v; status: %v; Run returned %v", b.selectPeers(ready.Port()), ready, b.Status(), err)
 	}
 }

@@ -14,27 +14,27 @@ import (
 )
 
 // checkResult is the outcome of one health check of a control-plane endpoint. The zero value means that it has not been checked yet.
-type result struct {
+type checkResult struct {
 	err           error // nil if the endpoint is healthy
 	connected     bool
 	status        int  // HTTP status of /readyz; 0 without a response, and for ports other than the API server's
 	authenticated bool // the request carried the credentials
 }
 
-func (r result) refused() bool {
+func (r checkResult) accessDenied() bool {
 	return r.status == http.StatusUnauthorized || r.status == http.StatusForbidden
 }
 
 // alive reports that the check succeeded, or failed only because the response was late.
-func (r result) alive() bool {
+func (r checkResult) alive() bool {
 	return r.connected && (r.err == nil || errors.Is(r.err, errSlow))
 }
 
-func (r result) String() string {
+func (r checkResult) String() string {
 	switch {
 	case r.err != nil:
 		return healthcheck.StableError(r.err).Error()
-	case r.refused():
+	case r.accessDenied():
 		return fmt.Sprintf("alive, but its readiness is unknown: /readyz returns %d without valid credentials", r.status)
 	case r.status != 0:
 		return "ready"
@@ -46,14 +46,14 @@ func (r result) String() string {
 
 // check decides whether an endpoint is healthy. Distributions such as k3s refuse anonymous requests, so 401 and 403 count as alive
 // unless the credentials are known to be valid.
-func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) result {
-	c, provenValid := b.credentialsFor(endpoint)
-	r := b.request(ctx, endpoint, c)
+func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) checkResult {
+	creds, provenValid := b.credentialsFor(endpoint)
+	r := b.requestReadiness(ctx, endpoint, creds)
 	mustBeReady := provenValid && r.authenticated
-	if r.authenticated && r.refused() {
-		r = b.request(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
+	if r.authenticated && r.accessDenied() {
+		r = b.requestReadiness(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
 	}
-	alive := r.status == http.StatusOK || r.refused() && !mustBeReady
+	alive := r.status == http.StatusOK || r.accessDenied() && !mustBeReady
 	if r.status != 0 && !alive {
 		r.err = fmt.Errorf("/readyz returns %d", r.status)
 	}
@@ -61,7 +61,7 @@ func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) result {
 }
 
 // credentialsFor returns the current credentials, and whether a different API server accepted them in its last check.
-func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (c *credentials, provenValid bool) {
+func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (creds *credentials, provenValid bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for other, r := range b.results {
@@ -71,14 +71,14 @@ func (b *Balancer) credentialsFor(endpoint netip.AddrPort) (c *credentials, prov
 }
 
 // requestReadiness connects to an endpoint. On the API server's port, it also requests /readyz. If creds is nil, the request is anonymous.
-func (b *Balancer) request(ctx context.Context, endpoint netip.AddrPort, c *credentials) result {
+func (b *Balancer) requestReadiness(ctx context.Context, endpoint netip.AddrPort, creds *credentials) checkResult {
 	dialer := net.Dialer{Timeout: timeout}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, endpoint)
 	if err != nil {
-		return result{err: err}
+		return checkResult{err: err}
 	}
 	defer conn.Close()
-	r := result{connected: true}
+	r := checkResult{connected: true}
 	if endpoint.Port() != b.apiPort {
 		return r
 	}
@@ -87,13 +87,13 @@ func (b *Balancer) request(ctx context.Context, endpoint netip.AddrPort, c *cred
 		return r
 	}
 	// The handshake sets r.authenticated only if the server's certificate belongs to the cluster. Other servers never get the token.
-	secure := tls.Client(conn, c.tlsConfig(&r.authenticated))
+	secure := tls.Client(conn, creds.tlsConfig(&r.authenticated))
 	if r.err = secure.HandshakeContext(ctx); r.err != nil {
 		return r
 	}
 	head := "GET /readyz HTTP/1.1\r\nHost: " + endpoint.String() + "\r\nUser-Agent: headgate-health\r\nConnection: close\r\n"
-	if r.authenticated && c.Token != "" {
-		head += "Authorization: Bearer " + c.Token + "\r\n"
+	if r.authenticated && creds.Token != "" {
+		head += "Authorization: Bearer " + creds.Token + "\r\n"
 	}
 	if _, r.err = io.WriteString(secure, head+"\r\n"); r.err == nil {
 		r.status, r.err = healthcheck.ReadStatus(secure)

@@ -29,7 +29,7 @@ func must(t *testing.T, err error) {
 }
 
 // issueCertificate returns a certificate signed by issuer, or a self-signed CA if issuer is nil.
-func issue(t *testing.T, issuer *tls.Certificate, commonName string, hosts ...string) *tls.Certificate {
+func issueCertificate(t *testing.T, issuer *tls.Certificate, commonName string, hosts ...string) *tls.Certificate {
 	public, private, err := ed25519.GenerateKey(nil)
 	must(t, err)
 	c := &tls.Certificate{PrivateKey: private, Leaf: &x509.Certificate{
@@ -47,7 +47,7 @@ func issue(t *testing.T, issuer *tls.Certificate, commonName string, hosts ...st
 	return c
 }
 
-func encode(kind string, der []byte) string {
+func encodePEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
@@ -55,16 +55,16 @@ func encode(kind string, der []byte) string {
 // healthy, unless the request had credentials that another server has accepted.
 func TestReadinessCheck(t *testing.T) {
 	const name = "kubernetes.default.svc"
-	ca := issue(t, nil, "cluster")
-	apiServer := issue(t, ca, "api", name)
-	kubelet := issue(t, ca, "kubelet", "node1")
-	stranger := issue(t, issue(t, nil, "another cluster"), "api", name)
-	client := issue(t, ca, "headgate", "headgate")
+	ca := issueCertificate(t, nil, "cluster")
+	apiServer := issueCertificate(t, ca, "api", name)
+	kubelet := issueCertificate(t, ca, "kubelet", "node1")
+	otherCluster := issueCertificate(t, issueCertificate(t, nil, "another cluster"), "api", name)
+	client := issueCertificate(t, ca, "headgate", "headgate")
 	key, err := x509.MarshalPKCS8PrivateKey(client.PrivateKey)
 	must(t, err)
-	withToken := vipclient.ClusterCredentials{CA: encode("CERTIFICATE", ca.Leaf.Raw), ServerName: name, Token: "secret"}
+	withToken := vipclient.ClusterCredentials{CA: encodePEM("CERTIFICATE", ca.Leaf.Raw), ServerName: name, Token: "secret"}
 	withCertificate := vipclient.ClusterCredentials{
-		CA: withToken.CA, ServerName: name, Certificate: encode("CERTIFICATE", client.Leaf.Raw), Key: encode("PRIVATE KEY", key),
+		CA: withToken.CA, ServerName: name, Certificate: encodePEM("CERTIFICATE", client.Leaf.Raw), Key: encodePEM("PRIVATE KEY", key),
 	}
 	for title, c := range map[string]struct {
 		server                   *tls.Certificate
@@ -77,8 +77,8 @@ func TestReadinessCheck(t *testing.T) {
 		"expired credentials":               {apiServer, 401, 401, false, true},
 		"expired credentials, and unready":  {apiServer, 500, 401, false, false},
 		"starting, beside a working server": {apiServer, 403, 403, true, false},
-		"unknown CA":                        {stranger, 403, 500, true, true},
-		"unknown CA, and unready":           {stranger, 500, 200, false, false},
+		"unknown CA":                        {otherCluster, 403, 500, true, true},
+		"unknown CA, and unready":           {otherCluster, 500, 200, false, false},
 		"certificate of a kubelet":          {kubelet, 401, 500, false, true},
 	} {
 		for _, given := range []vipclient.ClusterCredentials{withToken, withCertificate} {
@@ -99,7 +99,7 @@ func TestReadinessCheck(t *testing.T) {
 				b := New(config.ControlPlane{Port: int(endpoint.Port())}, slog.New(slog.DiscardHandler))
 				b.SetCredentials(given)
 				if c.acceptedElsewhere {
-					b.results[netip.MustParseAddrPort("192.0.2.22:6443")] = result{authenticated: true, status: http.StatusOK}
+					b.results[netip.MustParseAddrPort("192.0.2.22:6443")] = checkResult{authenticated: true, status: http.StatusOK}
 				}
 
 				if got := b.check(t.Context(), endpoint); (got.err == nil) != c.wantHealthy {

@@ -20,22 +20,22 @@ import (
 )
 
 // fakeDNSServer serves records over UDP and TCP on one loopback port. Records are given in zone file syntax.
-type zone struct {
-	address  netip.AddrPort
-	mu       sync.Mutex
-	records  []dns.RR
-	rcode    map[string]int  // response codes to return, by name
-	lame     map[string]bool // names whose CNAME is returned without the records of its target
-	truncate map[string]bool // names whose UDP replies are empty and marked as truncated
-	noEDNS   bool
-	silent   atomic.Bool
-	tcp, udp atomic.Int32 // number of queries received
+type fakeDNSServer struct {
+	address     netip.AddrPort
+	mu          sync.Mutex
+	records     []dns.RR
+	rcode       map[string]int  // response codes to return, by name
+	stopAtCNAME map[string]bool // names whose CNAME is returned without the records of its target
+	truncate    map[string]bool // names whose UDP replies are empty and marked as truncated
+	noEDNS      bool
+	silent      atomic.Bool
+	tcp, udp    atomic.Int32 // number of queries received
 }
 
-func newZone(t *testing.T, records ...string) *zone {
+func startDNSServer(t *testing.T, records ...string) *fakeDNSServer {
 	t.Helper()
-	z := &zone{rcode: map[string]int{}, lame: map[string]bool{}, truncate: map[string]bool{}}
-	z.set(t, records...)
+	z := &fakeDNSServer{rcode: map[string]int{}, stopAtCNAME: map[string]bool{}, truncate: map[string]bool{}}
+	z.setRecords(t, records...)
 	listener, packets := listenBoth(t)
 	z.address = netip.MustParseAddrPort(listener.Addr().String())
 	var running sync.WaitGroup
@@ -69,7 +69,7 @@ func listenBoth(t *testing.T) (net.Listener, net.PacketConn) {
 	return nil, nil
 }
 
-func (z *zone) set(t *testing.T, records ...string) {
+func (z *fakeDNSServer) setRecords(t *testing.T, records ...string) {
 	t.Helper()
 	var parsed []dns.RR
 	for _, record := range records {
@@ -85,14 +85,14 @@ func (z *zone) set(t *testing.T, records ...string) {
 }
 
 // configure calls change under the server's lock.
-func (z *zone) with(change func(z *zone)) {
+func (z *fakeDNSServer) configure(change func(z *fakeDNSServer)) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	change(z)
 }
 
 // ServeDNS follows CNAMEs like a recursive resolver, except for the names in stopAtCNAME.
-func (z *zone) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
+func (z *fakeDNSServer) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	if z.silent.Load() {
 		return
 	}
@@ -114,12 +114,12 @@ func (z *zone) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	case udp && z.truncate[name]:
 		reply.Truncated = true
 	default:
-		z.answer(reply, name, question.Question[0].Qtype)
+		z.fillAnswer(reply, name, question.Question[0].Qtype)
 	}
 	_ = w.WriteMsg(reply)
 }
 
-func (z *zone) answer(reply *dns.Msg, name string, qtype uint16) {
+func (z *fakeDNSServer) fillAnswer(reply *dns.Msg, name string, qtype uint16) {
 	for seen := map[string]bool{}; !seen[name]; {
 		seen[name] = true
 		exists, alias := false, ""
@@ -141,18 +141,18 @@ func (z *zone) answer(reply *dns.Msg, name string, qtype uint16) {
 			}
 			return
 		}
-		if z.lame[name] {
+		if z.stopAtCNAME[name] {
 			return
 		}
 		name = alias
 	}
 }
 
-func (z *zone) client() *client {
+func (z *fakeDNSServer) client() *client {
 	return newClient(Config{Servers: []netip.AddrPort{z.address}})
 }
 
-func strings4(f family) []string {
+func sortedAddresses(f familyResult) []string {
 	var list []string
 	for _, a := range f.addresses {
 		list = append(list, a.String())
@@ -162,7 +162,7 @@ func strings4(f family) []string {
 }
 
 func TestLookup(t *testing.T) {
-	z := newZone(t,
+	z := startDNSServer(t,
 		"both.test. 30 A 10.0.0.1", "both.test. 20 A 10.0.0.2", "both.test. 40 AAAA fd00::1",
 		"alias.test. 9 CNAME middle.test.", "middle.test. 60 CNAME Both.Test.",
 		"lame.test. 50 CNAME next.test.", "next.test. 70 A 10.0.0.7",
@@ -170,8 +170,8 @@ func TestLookup(t *testing.T) {
 		"six.test. 5 AAAA fd00::6", "text.test. 5 TXT hello",
 		"dangling.test. 5 CNAME nowhere.test.", "_under.score.test. 5 A 10.0.0.8",
 		"big.test. 5 A 10.0.0.9")
-	z.with(func(z *zone) {
-		z.lame["lame.test."] = true
+	z.configure(func(z *fakeDNSServer) {
+		z.stopAtCNAME["lame.test."] = true
 		z.truncate["big.test."] = true
 		z.rcode["broken.test."] = dns.RcodeServerFailure
 	})
@@ -189,7 +189,7 @@ func TestLookup(t *testing.T) {
 		{name: "big.test", v4: []string{"10.0.0.9"}, ttl: 5 * time.Second},
 		{name: "_under.score.test", v4: []string{"10.0.0.8"}, ttl: 5 * time.Second},
 		{name: "text.test"},
-		{name: "circle.test", err: errChain.Error()},
+		{name: "circle.test", err: errCNAMEChain.Error()},
 		{name: "nowhere.test", err: errNoSuchName.Error()},
 		{name: "dangling.test", err: errNoSuchName.Error()},
 		{name: "broken.test", err: fmt.Sprintf("asking %s: the server answers SERVFAIL", z.address)},
@@ -205,7 +205,7 @@ func TestLookup(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := z.client().lookup(t.Context(), c.name)
-			if !slices.Equal(strings4(got.v4), c.v4) || !slices.Equal(strings4(got.v6), c.v6) {
+			if !slices.Equal(sortedAddresses(got.v4), c.v4) || !slices.Equal(sortedAddresses(got.v6), c.v6) {
 				t.Errorf("got %v and %v, want %v and %v", got.v4.addresses, got.v6.addresses, c.v4, c.v6)
 			}
 			if c.ttl != 0 && got.v4.ttl != c.ttl {
@@ -229,8 +229,8 @@ func TestALongChainIsRefused(t *testing.T) {
 	for i := range 30 {
 		records = append(records, fmt.Sprintf("n%d.test. 5 CNAME n%d.test.", i, i+1))
 	}
-	z := newZone(t, append(records, "n30.test. 5 A 10.0.0.1")...)
-	if got := z.client().lookup(t.Context(), "n0.test"); !errors.Is(got.v4.err, errChain) {
+	z := startDNSServer(t, append(records, "n30.test. 5 A 10.0.0.1")...)
+	if got := z.client().lookup(t.Context(), "n0.test"); !errors.Is(got.v4.err, errCNAMEChain) {
 		t.Errorf("got %v", got.v4)
 	}
 	if got := z.client().lookup(t.Context(), "n20.test"); got.v4.err != nil {
@@ -239,11 +239,11 @@ func TestALongChainIsRefused(t *testing.T) {
 }
 
 func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
-	dead, refusing, good := newZone(t), newZone(t), newZone(t, "a.test. 5 A 10.0.0.1")
+	dead, refusing, good := startDNSServer(t), startDNSServer(t), startDNSServer(t, "a.test. 5 A 10.0.0.1")
 	dead.silent.Store(true)
-	refusing.with(func(z *zone) { z.rcode["a.test."] = dns.RcodeRefused })
+	refusing.configure(func(z *fakeDNSServer) { z.rcode["a.test."] = dns.RcodeRefused })
 	c := newClient(Config{Servers: []netip.AddrPort{refusing.address, good.address}})
-	if got := c.lookup(t.Context(), "a.test"); !slices.Equal(strings4(got.v4), []string{"10.0.0.1"}) {
+	if got := c.lookup(t.Context(), "a.test"); !slices.Equal(sortedAddresses(got.v4), []string{"10.0.0.1"}) {
 		t.Errorf("got %v", got.v4)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -255,17 +255,17 @@ func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
 }
 
 func TestAServerWithoutEDNS(t *testing.T) {
-	z := newZone(t, "a.test. 5 A 10.0.0.1")
-	z.with(func(z *zone) { z.noEDNS = true })
-	if got := z.client().lookup(t.Context(), "a.test"); !slices.Equal(strings4(got.v4), []string{"10.0.0.1"}) {
+	z := startDNSServer(t, "a.test. 5 A 10.0.0.1")
+	z.configure(func(z *fakeDNSServer) { z.noEDNS = true })
+	if got := z.client().lookup(t.Context(), "a.test"); !slices.Equal(sortedAddresses(got.v4), []string{"10.0.0.1"}) {
 		t.Errorf("got %v", got.v4)
 	}
 }
 
 // mismatchingExchanger replies with the correct message ID, but for a different name.
-type forger struct{}
+type mismatchingExchanger struct{}
 
-func (forger) exchange(_ context.Context, question *dns.Msg, _ netip.AddrPort, _ string) (*dns.Msg, error) {
+func (mismatchingExchanger) exchange(_ context.Context, question *dns.Msg, _ netip.AddrPort, _ string) (*dns.Msg, error) {
 	other := new(dns.Msg).SetQuestion("other.test.", question.Question[0].Qtype)
 	reply := new(dns.Msg).SetReply(other)
 	reply.Id = question.Id
@@ -274,10 +274,10 @@ func (forger) exchange(_ context.Context, question *dns.Msg, _ netip.AddrPort, _
 	return reply, err
 }
 
-func TestAForeignAnswerIsRefused(t *testing.T) {
+func TestReplyForAnotherNameIsRejected(t *testing.T) {
 	c := newClient(Config{Servers: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1")}})
-	c.wire = forger{}
-	if got := c.lookup(t.Context(), "a.test"); !errors.Is(got.v4.err, errForeign) || len(got.v4.addresses) != 0 {
+	c.transport = mismatchingExchanger{}
+	if got := c.lookup(t.Context(), "a.test"); !errors.Is(got.v4.err, errMismatchedReply) || len(got.v4.addresses) != 0 {
 		t.Errorf("got %v", got.v4)
 	}
 }
@@ -299,7 +299,7 @@ func TestErrorsAreTheSameEachTime(t *testing.T) {
 		context.DeadlineExceeded: "no answer in time",
 		os.ErrDeadlineExceeded:   "no answer in time",
 	} {
-		if got := plain(err).Error(); got != want {
+		if got := stableError(err).Error(); got != want {
 			t.Errorf("%v: got %q, want %q", err, got, want)
 		}
 	}
@@ -334,33 +334,33 @@ func TestServersOfResolvConfAreKeptWhenItCannotBeRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := newClient(Config{ResolvConf: path})
-	if _, err := c.servers(); err != nil {
+	if _, err := c.loadServers(); err != nil {
 		t.Fatal(err)
 	}
 	// Expire the cache, and make the file unreadable by replacing it with a directory.
-	c.cached.read = time.Time{}
+	c.cached.readAt = time.Time{}
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Mkdir(path, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := c.servers(); err != nil || got.list[0].String() != "10.0.0.53:53" {
+	if got, err := c.loadServers(); err != nil || got.list[0].String() != "10.0.0.53:53" {
 		t.Errorf("got %v, %v", got, err)
 	}
 }
 
 // TestRunAgainstARealServer follows a record that changes, end to end.
 func TestRunAgainstARealServer(t *testing.T) {
-	z := newZone(t, "db.test. 0 A 10.0.0.1")
+	z := startDNSServer(t, "db.test. 0 A 10.0.0.1")
 	r := New(Config{Servers: []netip.AddrPort{z.address}, MinTTL: 10 * time.Millisecond})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- r.Run(ctx) }()
 	r.Want([]string{"db.test.", "192.0.2.7"})
-	until(t, r, "192.0.2.7 192.0.2.7", "db.test. 10.0.0.1")
-	z.set(t, "db.test. 0 A 10.0.0.2", "db.test. 0 AAAA fd00::2")
-	until(t, r, "192.0.2.7 192.0.2.7", "db.test. 10.0.0.2 fd00::2")
+	awaitResolutions(t, r, "192.0.2.7 192.0.2.7", "db.test. 10.0.0.1")
+	z.setRecords(t, "db.test. 0 A 10.0.0.2", "db.test. 0 AAAA fd00::2")
+	awaitResolutions(t, r, "192.0.2.7 192.0.2.7", "db.test. 10.0.0.2 fd00::2")
 	cancel()
 	if err := <-ended; err != nil {
 		t.Fatal(err)
@@ -368,14 +368,14 @@ func TestRunAgainstARealServer(t *testing.T) {
 }
 
 // awaitResolutions waits until the resolver has the wanted results, each written as "NAME ADDRESS...".
-func until(t *testing.T, r *Resolver, want ...string) {
+func awaitResolutions(t *testing.T, r *Resolver, want ...string) {
 	t.Helper()
 	deadline := time.After(10 * time.Second)
-	for !slices.Equal(text(r.Resolutions()), want) {
+	for !slices.Equal(formatResolutions(r.Resolutions()), want) {
 		select {
 		case <-r.Changed():
 		case <-deadline:
-			t.Fatalf("got %q, want %q", text(r.Resolutions()), want)
+			t.Fatalf("got %q, want %q", formatResolutions(r.Resolutions()), want)
 		}
 	}
 }
@@ -408,7 +408,7 @@ func FuzzFollow(f *testing.F) {
 			return
 		}
 		for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
-			_, addresses, _, err := follow(reply, "a.test.", qtype, map[string]bool{})
+			_, addresses, _, err := followCNAMEs(reply, "a.test.", qtype, map[string]bool{})
 			if err != nil && len(addresses) > 0 {
 				t.Error("got both an error and addresses")
 			}

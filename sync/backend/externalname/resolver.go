@@ -57,7 +57,7 @@ type Config struct {
 type Resolver struct {
 	config Config
 	log    *slog.Logger
-	lookup func(ctx context.Context, name string) answer
+	lookup func(ctx context.Context, name string) lookupResult
 
 	changed   chan struct{} // returned by Changed; capacity 1, so signals coalesce
 	wake      chan struct{} // tells Run that wanted has changed; capacity 1
@@ -68,20 +68,20 @@ type Resolver struct {
 }
 
 // lookupResult is the outcome of one lookup of a name.
-type answer struct {
-	v4, v6 family
+type lookupResult struct {
+	v4, v6 familyResult
 }
 
 // familyResult is the outcome of either the A or the AAAA query. If the name has no such records (NODATA), addresses is empty and err
 // is nil.
-type family struct {
+type familyResult struct {
 	addresses []netip.Addr
 	ttl       time.Duration
 	err       error
 }
 
 // nameState tracks one wanted name. Only the goroutine of Run accesses it.
-type state struct {
+type nameState struct {
 	v4, v6     []netip.Addr // last good addresses
 	resolution *snapshot.Resolution
 	due        time.Time // time of the next lookup
@@ -145,9 +145,9 @@ func (r *Resolver) Changed() <-chan struct{} { return r.changed }
 func (r *Resolver) Resolutions() []*snapshot.Resolution { return *r.published.Load() }
 
 // completedLookup carries a result from a lookup goroutine to Run.
-type result struct {
+type completedLookup struct {
 	name   string
-	answer answer
+	answer lookupResult
 }
 
 // Run resolves until ctx ends, and returns nil then. It must run at most once.
@@ -157,23 +157,23 @@ func (r *Resolver) Run(ctx context.Context) error {
 	defer lookups.Wait()
 	defer cancel()
 
-	results := make(chan result)
-	states := map[string]*state{}
+	results := make(chan completedLookup)
+	states := map[string]*nameState{}
 	running := 0
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	r.adopt(states)
+	r.syncWantedNames(states)
 	for {
-		running += r.startDue(states, r.config.Concurrency-running, func(name string) {
+		running += r.startDueLookups(states, r.config.Concurrency-running, func(name string) {
 			lookups.Go(func() {
 				select {
-				case results <- result{name, r.lookup(ctx, name)}:
+				case results <- completedLookup{name, r.lookup(ctx, name)}:
 				case <-ctx.Done():
 				}
 			})
 		})
 		if running < r.config.Concurrency {
-			resetTo(timer, states)
+			scheduleNextLookup(timer, states)
 		} else {
 			timer.Stop() // no lookup can start until a running one finishes
 		}
@@ -181,12 +181,12 @@ func (r *Resolver) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-r.wake:
-			r.adopt(states)
+			r.syncWantedNames(states)
 		case <-timer.C:
 		case found := <-results:
 			running--
 			if s := states[found.name]; s != nil && s.running {
-				r.absorb(s, found)
+				r.recordResult(s, found)
 				r.publish(states)
 			}
 		}
@@ -194,7 +194,7 @@ func (r *Resolver) Run(ctx context.Context) error {
 }
 
 // syncWantedNames adds states for newly wanted names, and removes the states of names that are no longer wanted.
-func (r *Resolver) adopt(states map[string]*state) {
+func (r *Resolver) syncWantedNames(states map[string]*nameState) {
 	r.mu.Lock()
 	wanted := r.wanted
 	r.mu.Unlock()
@@ -205,14 +205,14 @@ func (r *Resolver) adopt(states map[string]*state) {
 	}
 	for _, name := range wanted {
 		if states[name] == nil {
-			states[name] = &state{due: time.Now()}
+			states[name] = &nameState{due: time.Now()}
 		}
 	}
 	r.publish(states)
 }
 
 // startDueLookups starts up to freeSlots lookups, the most overdue first. It returns the number that it has started.
-func (r *Resolver) startDue(states map[string]*state, free int, start func(name string)) int {
+func (r *Resolver) startDueLookups(states map[string]*nameState, freeSlots int, start func(name string)) int {
 	now := time.Now()
 	var due []string
 	for name, s := range states {
@@ -226,7 +226,7 @@ func (r *Resolver) startDue(states map[string]*state, free int, start func(name 
 		}
 		return strings.Compare(a, b)
 	})
-	due = due[:min(len(due), max(free, 0))]
+	due = due[:min(len(due), max(freeSlots, 0))]
 	for _, name := range due {
 		states[name].running = true
 		start(name)
@@ -235,7 +235,7 @@ func (r *Resolver) startDue(states map[string]*state, free int, start func(name 
 }
 
 // scheduleNextLookup sets the timer to the earliest due time, or stops it if no lookup is waiting.
-func resetTo(timer *time.Timer, states map[string]*state) {
+func scheduleNextLookup(timer *time.Timer, states map[string]*nameState) {
 	next := time.Time{}
 	for _, s := range states {
 		if !s.running && (next.IsZero() || s.due.Before(next)) {
@@ -250,11 +250,11 @@ func resetTo(timer *time.Timer, states map[string]*state) {
 }
 
 // recordResult updates a name's state after a lookup. An address family whose query failed keeps its last good addresses.
-func (r *Resolver) absorb(s *state, found result) {
+func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	s.running = false
 	v4 := found.answer.v4
 	v6 := found.answer.v6
-	wait, err := r.judge(s, v4, v6)
+	wait, err := r.evaluateLookup(s, v4, v6)
 	if err == nil {
 		if v4.err == nil {
 			s.v4 = v4.addresses
@@ -264,21 +264,21 @@ func (r *Resolver) absorb(s *state, found result) {
 		}
 	}
 	s.due = time.Now().Add(wait)
-	next := &snapshot.Resolution{Name: found.name, Addresses: merge(s.v4, s.v6)}
+	next := &snapshot.Resolution{Name: found.name, Addresses: mergeAddresses(s.v4, s.v6)}
 	if err != nil {
 		next.Err, next.Unknown = err.Error(), errors.Is(err, errNoSuchName) || errors.Is(err, errNoAddresses)
 	}
-	r.tell(s.resolution, next)
-	if s.resolution == nil || !equal(s.resolution, next) {
+	r.logTransition(s.resolution, next)
+	if s.resolution == nil || !equalResolutions(s.resolution, next) {
 		s.resolution = next
 	}
 }
 
 // evaluateLookup updates the failure count, and returns the delay until the next lookup. It returns an error unless at least one
 // address family has addresses. One is enough, because many servers fail AAAA queries for names that have no such records.
-func (r *Resolver) judge(s *state, v4, v6 family) (time.Duration, error) {
+func (r *Resolver) evaluateLookup(s *nameState, v4, v6 familyResult) (time.Duration, error) {
 	var ttls []time.Duration
-	for _, f := range []family{v4, v6} {
+	for _, f := range []familyResult{v4, v6} {
 		if f.err == nil && len(f.addresses) > 0 {
 			ttls = append(ttls, f.ttl)
 		}
@@ -298,7 +298,7 @@ func (r *Resolver) judge(s *state, v4, v6 family) (time.Duration, error) {
 	return wait, errNoAddresses
 }
 
-func (r *Resolver) tell(before, after *snapshot.Resolution) {
+func (r *Resolver) logTransition(before, after *snapshot.Resolution) {
 	switch {
 	case after.Err != "" && (before == nil || before.Err == ""):
 		r.log.Warn("external name does not resolve", "name", after.Name, "err", after.Err, "kept", len(after.Addresses))
@@ -308,7 +308,7 @@ func (r *Resolver) tell(before, after *snapshot.Resolution) {
 }
 
 // publish updates the result of Resolutions, and signals Changed if it differs.
-func (r *Resolver) publish(states map[string]*state) {
+func (r *Resolver) publish(states map[string]*nameState) {
 	list := make([]*snapshot.Resolution, 0, len(states))
 	for _, s := range states {
 		if s.resolution != nil {
@@ -323,14 +323,14 @@ func (r *Resolver) publish(states map[string]*state) {
 }
 
 // mergeAddresses returns the sorted, unique addresses of both families, up to maxAddresses.
-func merge(v4, v6 []netip.Addr) []netip.Addr {
+func mergeAddresses(v4, v6 []netip.Addr) []netip.Addr {
 	all := slices.Concat(v4, v6)
 	slices.SortFunc(all, netip.Addr.Compare)
 	all = slices.Compact(all)
 	return slices.Clip(all[:min(len(all), maxAddresses)])
 }
 
-func equal(a, b *snapshot.Resolution) bool {
+func equalResolutions(a, b *snapshot.Resolution) bool {
 	return a.Name == b.Name && a.Err == b.Err && slices.Equal(a.Addresses, b.Addresses)
 }
 
@@ -354,13 +354,13 @@ func fqdn(name string) (string, error) {
 	if bare == "" {
 		return "", errEmptyName
 	}
-	if _, ok := dns.IsDomainName(bare + "."); !ok || !hostLabels(bare) {
+	if _, ok := dns.IsDomainName(bare + "."); !ok || !hasValidLabels(bare) {
 		return "", fmt.Errorf("%q is not a DNS name: write a name such as db.example.org", name)
 	}
 	return bare + ".", nil
 }
 
-func hostLabels(name string) bool {
+func hasValidLabels(name string) bool {
 	for label := range strings.SplitSeq(name, ".") {
 		if label == "" || label[0] == '-' || label[len(label)-1] == '-' {
 			return false

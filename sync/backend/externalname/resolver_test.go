@@ -19,33 +19,33 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeLookups replaces DNS in these tests. Set defines the result for a name, Slow delays all lookups, and Times returns when a name
 // was looked up. script.After advances the fake clock.
-type names = script.Script[string, answer]
+type fakeLookups = script.Script[string, lookupResult]
 
-func found(ttl time.Duration, addresses ...string) family {
-	f := family{ttl: ttl}
+func withAddresses(ttl time.Duration, addresses ...string) familyResult {
+	f := familyResult{ttl: ttl}
 	for _, a := range addresses {
 		f.addresses = append(f.addresses, netip.MustParseAddr(a))
 	}
 	return f
 }
 
-func failed(text string) answer {
-	return answer{family{err: errors.New(text)}, family{err: errors.New(text)}}
+func failedLookup(text string) lookupResult {
+	return lookupResult{familyResult{err: errors.New(text)}, familyResult{err: errors.New(text)}}
 }
 
 // withRunningResolver calls test while a Resolver runs with fake lookups and the fake clock of synctest.
-func inBubble(t *testing.T, config Config, test func(r *Resolver, s *names)) {
+func withRunningResolver(t *testing.T, config Config, test func(r *Resolver, lookups *fakeLookups)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := script.New[string, answer]()
+		lookups := script.New[string, lookupResult]()
 		r := New(config)
-		r.lookup = s.Ask
-		script.While(t, r.Run, func() { test(r, s) })
+		r.lookup = lookups.Call
+		script.While(t, r.Run, func() { test(r, lookups) })
 	})
 }
 
 // consumeChange reports whether the resolver has signalled a change, and clears the signal.
-func changes(r *Resolver) bool {
+func consumeChange(r *Resolver) bool {
 	select {
 	case <-r.Changed():
 		return true
@@ -55,7 +55,7 @@ func changes(r *Resolver) bool {
 }
 
 // formatResolutions formats each resolution as "NAME ADDRESS... [err=MESSAGE]".
-func text(resolutions []*snapshot.Resolution) []string {
+func formatResolutions(resolutions []*snapshot.Resolution) []string {
 	var lines []string
 	for _, r := range resolutions {
 		line := r.Name
@@ -70,157 +70,157 @@ func text(resolutions []*snapshot.Resolution) []string {
 	return lines
 }
 
-func expect(t *testing.T, r *Resolver, want ...string) {
+func expectResolutions(t *testing.T, r *Resolver, want ...string) {
 	t.Helper()
-	if got := text(r.Resolutions()); !slices.Equal(got, want) {
+	if got := formatResolutions(r.Resolutions()); !slices.Equal(got, want) {
 		t.Errorf("resolutions:\n got %q\nwant %q", got, want)
 	}
 }
 
 func TestTTLIsHonouredAndClamped(t *testing.T) {
-	inBubble(t, Config{}, func(r *Resolver, s *names) {
-		s.Set("short.", answer{v4: found(0, "10.0.0.1")})
-		s.Set("seven.", answer{v4: found(7*time.Second, "10.0.0.2"), v6: found(9*time.Second, "fd00::2")})
-		s.Set("long.", answer{v4: found(time.Hour, "10.0.0.3")})
+	withRunningResolver(t, Config{}, func(r *Resolver, lookups *fakeLookups) {
+		lookups.Set("short.", lookupResult{v4: withAddresses(0, "10.0.0.1")})
+		lookups.Set("seven.", lookupResult{v4: withAddresses(7*time.Second, "10.0.0.2"), v6: withAddresses(9*time.Second, "fd00::2")})
+		lookups.Set("long.", lookupResult{v4: withAddresses(time.Hour, "10.0.0.3")})
 		r.Want([]string{"short.", "seven.", "long.", "seven."})
 		script.After(601 * time.Second)
-		if got := s.Times("short."); got[1] != time.Second || got[2] != 2*time.Second {
+		if got := lookups.Times("short."); got[1] != time.Second || got[2] != 2*time.Second {
 			t.Errorf("a TTL of 0 must be asked every second, was %v", got[:3])
 		}
-		if got := s.Times("seven."); got[1] != 7*time.Second || got[2] != 14*time.Second {
+		if got := lookups.Times("seven."); got[1] != 7*time.Second || got[2] != 14*time.Second {
 			t.Errorf("the lower TTL of both families counts, was %v", got[:3])
 		}
-		if got, want := s.Times("long."), []time.Duration{0, 5 * time.Minute, 10 * time.Minute}; !slices.Equal(got, want) {
+		if got, want := lookups.Times("long."), []time.Duration{0, 5 * time.Minute, 10 * time.Minute}; !slices.Equal(got, want) {
 			t.Errorf("a long TTL must be clamped to 5 min, was %v", got)
 		}
-		expect(t, r, "long. 10.0.0.3", "seven. 10.0.0.2 fd00::2", "short. 10.0.0.1")
+		expectResolutions(t, r, "long. 10.0.0.3", "seven. 10.0.0.2 fd00::2", "short. 10.0.0.1")
 	})
 }
 
 func TestChangedOnlyWhenTheSortedSetChanges(t *testing.T) {
-	inBubble(t, Config{}, func(r *Resolver, s *names) {
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.2", "10.0.0.1")})
+	withRunningResolver(t, Config{}, func(r *Resolver, lookups *fakeLookups) {
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.2", "10.0.0.1")})
 		r.Want([]string{"a"})
 		script.After(0)
-		if !changes(r) {
+		if !consumeChange(r) {
 			t.Fatal("the first answer is a change")
 		}
 		before := r.Resolutions()[0]
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.1", "10.0.0.2", "10.0.0.1")})
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.1", "10.0.0.2", "10.0.0.1")})
 		script.After(3 * time.Second)
-		if changes(r) {
+		if consumeChange(r) {
 			t.Error("another order is no change")
 		}
 		if r.Resolutions()[0] != before {
 			t.Error("an answer that did not change must keep its pointer")
 		}
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.3")})
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.3")})
 		script.After(time.Second)
-		if !changes(r) {
+		if !consumeChange(r) {
 			t.Error("another address is a change")
 		}
-		expect(t, r, "a 10.0.0.3")
+		expectResolutions(t, r, "a 10.0.0.3")
 	})
 }
 
 func TestFailureKeepsTheLastGoodAnswerAndBacksOff(t *testing.T) {
-	inBubble(t, Config{}, func(r *Resolver, s *names) {
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.1"), v6: found(time.Second, "fd00::1")})
+	withRunningResolver(t, Config{}, func(r *Resolver, lookups *fakeLookups) {
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.1"), v6: withAddresses(time.Second, "fd00::1")})
 		r.Want([]string{"a"})
 		script.After(0)
-		changes(r)
-		s.Set("a", failed("asking 10.0.0.53:53: no answer in time"))
+		consumeChange(r)
+		lookups.Set("a", failedLookup("asking 10.0.0.53:53: no answer in time"))
 		script.After(200 * time.Second)
 		// Times of the lookups in seconds. The delay doubles after each failure, up to a minute.
 		want := []time.Duration{0, 1, 2, 4, 8, 16, 32, 64, 124, 184}
 		for i := range want {
 			want[i] *= time.Second
 		}
-		if got := s.Times("a"); !slices.Equal(got, want) {
+		if got := lookups.Times("a"); !slices.Equal(got, want) {
 			t.Errorf("asked at %v, want %v", got, want)
 		}
-		if !changes(r) {
+		if !consumeChange(r) {
 			t.Error("a failure must signal a change, so that it is reported for the Service")
 		}
-		expect(t, r, "a 10.0.0.1 fd00::1 err=asking 10.0.0.53:53: no answer in time")
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.1"), v6: found(time.Second, "fd00::1")})
+		expectResolutions(t, r, "a 10.0.0.1 fd00::1 err=asking 10.0.0.53:53: no answer in time")
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.1"), v6: withAddresses(time.Second, "fd00::1")})
 		script.After(time.Minute)
-		expect(t, r, "a 10.0.0.1 fd00::1")
-		s.Set("a", failed("again"))
+		expectResolutions(t, r, "a 10.0.0.1 fd00::1")
+		lookups.Set("a", failedLookup("again"))
 		script.After(1500 * time.Millisecond)
-		n := len(s.Times("a"))
+		n := len(lookups.Times("a"))
 		script.After(time.Second)
-		if got := len(s.Times("a")); got != n+1 {
+		if got := len(lookups.Times("a")); got != n+1 {
 			t.Errorf("after a success the back-off must start anew: %d questions in a second", got-n)
 		}
 	})
 }
 
 // A failed AAAA query keeps the previous IPv6 address, and an empty reply removes it. If both replies are empty, the lookup has failed.
-func TestFamiliesFailOnTheirOwn(t *testing.T) {
-	inBubble(t, Config{}, func(r *Resolver, s *names) {
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.1"), v6: found(time.Second, "fd00::1")})
+func TestAddressFamiliesFailIndependently(t *testing.T) {
+	withRunningResolver(t, Config{}, func(r *Resolver, lookups *fakeLookups) {
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.1"), v6: withAddresses(time.Second, "fd00::1")})
 		r.Want([]string{"a"})
 		script.After(0)
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.2"), v6: family{err: errNoSuchName}})
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.2"), v6: familyResult{err: errNoSuchName}})
 		script.After(time.Second)
-		expect(t, r, "a 10.0.0.2 fd00::1")
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.2"), v6: family{}})
+		expectResolutions(t, r, "a 10.0.0.2 fd00::1")
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.2"), v6: familyResult{}})
 		script.After(time.Second)
-		expect(t, r, "a 10.0.0.2")
-		s.Set("a", answer{})
+		expectResolutions(t, r, "a 10.0.0.2")
+		lookups.Set("a", lookupResult{})
 		script.After(time.Second)
-		expect(t, r, "a 10.0.0.2 err="+errNoAddresses.Error())
+		expectResolutions(t, r, "a 10.0.0.2 err="+errNoAddresses.Error())
 	})
 }
 
 func TestWantDropsAndAdds(t *testing.T) {
-	inBubble(t, Config{}, func(r *Resolver, s *names) {
+	withRunningResolver(t, Config{}, func(r *Resolver, lookups *fakeLookups) {
 		for _, name := range []string{"a", "b", "c"} {
-			s.Set(name, answer{v4: found(10*time.Second, "10.0.0.1")})
+			lookups.Set(name, lookupResult{v4: withAddresses(10*time.Second, "10.0.0.1")})
 		}
 		r.Want([]string{"b", "a"})
 		script.After(0)
-		expect(t, r, "a 10.0.0.1", "b 10.0.0.1")
+		expectResolutions(t, r, "a 10.0.0.1", "b 10.0.0.1")
 		r.Want([]string{"c", "b"})
 		script.After(time.Second)
-		expect(t, r, "b 10.0.0.1", "c 10.0.0.1")
-		if got := len(s.Times("b")); got != 1 {
+		expectResolutions(t, r, "b 10.0.0.1", "c 10.0.0.1")
+		if got := len(lookups.Times("b")); got != 1 {
 			t.Errorf("a name that stays wanted must not be asked before its TTL is over, asked %d times", got)
 		}
 		r.Want(nil)
 		script.After(time.Minute)
-		expect(t, r)
-		if got := len(s.Times("a")); got != 1 {
+		expectResolutions(t, r)
+		if got := len(lookups.Times("a")); got != 1 {
 			t.Errorf("a dropped name was asked %d times", got)
 		}
 	})
 }
 
-func TestANameDroppedWhileItIsAskedStaysAway(t *testing.T) {
-	inBubble(t, Config{}, func(r *Resolver, s *names) {
-		s.Slow(2 * time.Second)
-		s.Set("a", answer{v4: found(time.Second, "10.0.0.1")})
+func TestResultOfRemovedNameIsDiscarded(t *testing.T) {
+	withRunningResolver(t, Config{}, func(r *Resolver, lookups *fakeLookups) {
+		lookups.SetDelay(2 * time.Second)
+		lookups.Set("a", lookupResult{v4: withAddresses(time.Second, "10.0.0.1")})
 		r.Want([]string{"a"})
 		script.After(time.Second)
 		r.Want([]string{})
 		script.After(5 * time.Second)
-		expect(t, r)
+		expectResolutions(t, r)
 	})
 }
 
 func TestConcurrencyIsBounded(t *testing.T) {
-	inBubble(t, Config{Concurrency: 3}, func(r *Resolver, s *names) {
-		s.Slow(time.Second)
+	withRunningResolver(t, Config{Concurrency: 3}, func(r *Resolver, lookups *fakeLookups) {
+		lookups.SetDelay(time.Second)
 		var names []string
 		for c := 'a'; c < 'a'+10; c++ {
 			names = append(names, string(c))
-			s.Set(string(c), answer{v4: found(time.Hour, "10.0.0.1")})
+			lookups.Set(string(c), lookupResult{v4: withAddresses(time.Hour, "10.0.0.1")})
 		}
 		r.Want(names)
 		script.After(4 * time.Second)
-		if _, most := s.Running(); most != 3 {
-			t.Errorf("%d lookups at once, want 3", most)
+		if _, peak := lookups.Running(); peak != 3 {
+			t.Errorf("%d lookups at once, want 3", peak)
 		}
 		if got := len(r.Resolutions()); got != 10 {
 			t.Errorf("%d of 10 names answered after 4 s", got)
@@ -230,17 +230,17 @@ func TestConcurrencyIsBounded(t *testing.T) {
 
 func TestWantBeforeRunAndRunEndsWithLookupsUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := script.New[string, answer]()
-		s.Slow(time.Hour)
+		lookups := script.New[string, lookupResult]()
+		lookups.SetDelay(time.Hour)
 		r := New(Config{})
-		r.lookup = s.Ask
+		r.lookup = lookups.Call
 		r.Want([]string{"a", "b"})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := r.Run(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if got := len(s.Times("a")); got != 1 {
+		if got := len(lookups.Times("a")); got != 1 {
 			t.Errorf("asked %d times", got)
 		}
 	})
@@ -254,7 +254,7 @@ func TestAnswersAreCapped(t *testing.T) {
 		address = address.Next()
 	}
 	slices.Reverse(many)
-	if got := merge(many, nil); len(got) != maxAddresses || got[0].String() != "10.0.0.0" {
+	if got := mergeAddresses(many, nil); len(got) != maxAddresses || got[0].String() != "10.0.0.0" {
 		t.Errorf("merged to %d from %v", len(got), got[0])
 	}
 }

@@ -11,9 +11,9 @@ import (
 const (
 	// Each namespace may use only a share of the slots for concurrent health checks. If one of its checks waits longer than
 	// delayReportThreshold for a slot, the namespace is reported as delayed.
-	delayLimit = 10 * time.Second
+	delayReportThreshold = 10 * time.Second
 	// delayReportDuration is how long a namespace stays reported, so that the report does not flap with each round of checks.
-	delayMemory = 5 * time.Minute
+	delayReportDuration = 5 * time.Minute
 )
 
 // Delayed returns the sorted namespaces whose health checks were recently late because they need more than their share of slots. The
@@ -23,11 +23,11 @@ func (c *Checker) Delayed() []string { return *c.delayed.Load() }
 // publishDelayed updates the result of Delayed, and signals the checker's Changed channel if it differs.
 func (w *scheduler) publishDelayed(now time.Time) {
 	for name, t := range w.tenants {
-		if len(t.waiting) > 0 && now.Sub(t.waiting[0].due) > delayLimit {
+		if len(t.waiting) > 0 && now.Sub(t.waiting[0].due) > delayReportThreshold {
 			w.delayedAt[name] = now
 		}
 	}
-	maps.DeleteFunc(w.delayedAt, func(_ string, at time.Time) bool { return now.Sub(at) > delayMemory })
+	maps.DeleteFunc(w.delayedAt, func(_ string, at time.Time) bool { return now.Sub(at) > delayReportDuration })
 	if names := slices.Sorted(maps.Keys(w.delayedAt)); !slices.Equal(names, w.Delayed()) {
 		w.delayed.Store(&names)
 		wakeup.Send(w.changed)

@@ -30,9 +30,9 @@ import (
 const (
 	defaultConcurrency = 512
 	// maxFirstDelay limits the delay before the first check of a new peer, however long its interval is.
-	firstWithin = 10 * time.Second
+	maxFirstDelay = 10 * time.Second
 	// voidRetryDelay is the longest delay before an inconclusive check (see Stats.Void) is repeated.
-	voidRetry = time.Second
+	voidRetryDelay = time.Second
 	// If this process was not running for more than longStall, the overdue checks are spread out again.
 	longStall = time.Second
 	// jitter is the fraction by which an interval varies, so that checks drift apart.
@@ -55,7 +55,7 @@ type Config struct {
 type Checker struct {
 	concurrency int
 	log         *slog.Logger
-	ask         func(ctx context.Context, address netip.AddrPort, p *policy) error
+	runCheck    func(ctx context.Context, address netip.AddrPort, p *policy) error
 
 	changed   chan struct{} // returned by Changed; capacity 1, so signals coalesce
 	wake      chan struct{} // tells Run that wanted has changed; capacity 1
@@ -84,11 +84,11 @@ type Stats struct {
 // New makes a Checker. Checks begin with Run.
 func New(config Config) *Checker {
 	c := &Checker{
-		concurrency: config.Concurrency, log: config.Logger, ask: newWire().check,
+		concurrency: config.Concurrency, log: config.Logger, runCheck: newCheckClient().check,
 		changed: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 	}
 	if config.Probe != nil {
-		c.ask = func(ctx context.Context, address netip.AddrPort, _ *policy) error {
+		c.runCheck = func(ctx context.Context, address netip.AddrPort, _ *policy) error {
 			err := config.Probe(ctx, address)
 			if ctx.Err() != nil {
 				return errShutdown
@@ -128,23 +128,23 @@ func (c *Checker) Stats() Stats { return *c.stats.Load() }
 
 // outcome is the result of one check, sent to Run's goroutine.
 type outcome struct {
-	probe   *probe
-	failure error
-	stalled time.Duration // value of stalls.total when the check started
+	probe             *probe
+	failure           error
+	stallTotalAtStart time.Duration // value of stalls.total when the check started
 }
 
 // scheduler holds the state of Run, and is accessed only by its goroutine. Each probe is the recurring check of one peer.
 type scheduler struct {
 	*Checker
-	adopted        sorted.List[*compose.Check] // the wanted checks that probes currently reflects
-	probes         map[key]*probe
-	watched        map[model.UpstreamID]*watch
+	applied        sorted.List[*compose.Check] // the wanted checks that probes currently reflects
+	probes         map[probeKey]*probe
+	watched        map[model.UpstreamID]*checkedUpstream
 	queue          queue
 	tenants        map[string]*tenant // namespaces that have a running or waiting check
-	stalls         stalls
+	stalls         stallDetector
 	running        int
 	results        chan outcome
-	now            Stats
+	counters       Stats
 	dirty          bool // the verdicts must be published
 	changeLog      changeLog
 	shortageLogged bool // the lack of resources has been logged
@@ -154,7 +154,7 @@ type scheduler struct {
 }
 
 // checkedUpstream holds the probes of one upstream (a Service port).
-type watch struct {
+type checkedUpstream struct {
 	check  compose.Check
 	policy *policy // nil if the check is invalid
 	probes []*probe
@@ -164,43 +164,43 @@ type watch struct {
 func (c *Checker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &scheduler{
-		Checker: c, probes: map[key]*probe{}, watched: map[model.UpstreamID]*watch{}, results: make(chan outcome),
+		Checker: c, probes: map[probeKey]*probe{}, watched: map[model.UpstreamID]*checkedUpstream{}, results: make(chan outcome),
 		tenants: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
 	}
 	defer w.tasks.Wait()
 	defer cancel()
-	beat := time.NewTicker(tickInterval)
-	defer beat.Stop()
+	ticker := time.NewTicker(tickInterval)
+	defer ticker.Stop()
 	for {
 		if len(w.probes) == 0 {
-			beat.Stop() // avoid wakeups while there is nothing to check
+			ticker.Stop() // avoid wakeups while there is nothing to check
 			w.stalls.pause()
 			w.publishStats(time.Now()) // without ticks, checks that finish now would still be reported as running
 		} else {
-			w.start(ctx)
+			w.startDueChecks(ctx)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-c.wake:
-			w.adopt(beat)
-		case <-beat.C:
-			w.beat()
+			w.applyWantedChecks(ticker)
+		case <-ticker.C:
+			w.tick()
 		case done := <-w.results:
-			w.leave(done.probe, time.Now())
-			w.take(done)
+			w.releaseSlot(done.probe, time.Now())
+			w.handleOutcome(done)
 		}
 	}
 }
 
 // tick detects stalls of this process, and publishes changed verdicts and statistics.
-func (w *scheduler) beat() {
+func (w *scheduler) tick() {
 	now := time.Now()
-	if missed := w.stalls.look(now); missed > longStall {
+	if missed := w.stalls.observe(now); missed > longStall {
 		w.log.Debug("this process did not run", "for", missed)
-		w.spread(now)
+		w.spreadOverdueChecks(now)
 	}
-	w.changeLog.beat(now)
+	w.changeLog.flushIfWindowEnded(now)
 	w.publishDelayed(now)
 	if w.dirty {
 		w.publish()
@@ -209,36 +209,36 @@ func (w *scheduler) beat() {
 }
 
 func (w *scheduler) publishStats(now time.Time) {
-	s := w.now
+	s := w.counters
 	s.Running = w.running
-	if due := w.oldest(); !due.IsZero() {
+	if due := w.earliestDue(); !due.IsZero() {
 		s.Late = max(0, now.Sub(due))
 	}
 	w.stats.Store(&s)
 }
 
-// spread reschedules the checks that became due during a stall, so that they do not all start at once.
-func (w *scheduler) spread(now time.Time) {
-	for p := w.queue.next(now); p != nil; p = w.queue.next(now) {
-		p.due = now.Add(1 + upTo(min(p.policy.Interval, firstWithin)))
+// spreadOverdueChecks reschedules the checks that became due during a stall, so that they do not all start at once.
+func (w *scheduler) spreadOverdueChecks(now time.Time) {
+	for p := w.queue.popDue(now); p != nil; p = w.queue.popDue(now) {
+		p.due = now.Add(1 + randomDelay(min(p.policy.Interval, maxFirstDelay)))
 		w.queue.add(p)
 	}
 }
 
-// start begins the due checks for which there are free slots, the most overdue first.
-func (w *scheduler) start(ctx context.Context) {
+// startDueChecks begins the due checks for which there are free slots, the most overdue first.
+func (w *scheduler) startDueChecks(ctx context.Context) {
 	now := time.Now()
-	for w.running < w.slots() {
-		p := w.queue.next(now)
+	for w.running < w.totalSlots() {
+		p := w.queue.popDue(now)
 		if p == nil {
 			return
 		}
-		if !w.admit(p) {
+		if !w.acquireSlot(p) {
 			continue
 		}
 		stalled := w.stalls.total
 		w.tasks.Go(func() {
-			failure := w.ask(ctx, p.address, p.policy)
+			failure := w.runCheck(ctx, p.address, p.policy)
 			select {
 			case w.results <- outcome{p, failure, stalled}:
 			case <-ctx.Done():
@@ -248,42 +248,42 @@ func (w *scheduler) start(ctx context.Context) {
 }
 
 // handleOutcome records the outcome of a check, and schedules the next check.
-func (w *scheduler) take(done outcome) {
+func (w *scheduler) handleOutcome(done outcome) {
 	p := done.probe
 	if len(p.users) == 0 || errors.Is(done.failure, errShutdown) {
 		return // the probe was removed while it ran, or the checker is stopping
 	}
 	now := time.Now()
-	w.stalls.look(now)
+	w.stalls.observe(now)
 	switch {
 	case done.failure == nil:
-		w.now.Succeeded++
-		w.judge(p, nil)
-	case w.stalls.voids(done.stalled, p.policy.Timeout), w.lacksResources(done.failure):
-		w.now.Void++
-		p.due = now.Add(upTo(min(voidRetry, p.policy.Interval)))
+		w.counters.Succeeded++
+		w.applyResult(p, nil)
+	case w.stalls.mayExplainTimeout(done.stallTotalAtStart, p.policy.Timeout), w.lacksResources(done.failure):
+		w.counters.Void++
+		p.due = now.Add(randomDelay(min(voidRetryDelay, p.policy.Interval)))
 		w.queue.add(p)
 		return
 	default:
-		w.now.Failed++
-		w.judge(p, done.failure)
+		w.counters.Failed++
+		w.applyResult(p, done.failure)
 	}
-	p.due = now.Add(p.wait())
+	p.due = now.Add(p.nextDelay())
 	w.queue.add(p)
 }
 
 // nextDelay returns the time until the probe's next check. First checks all run within maxFirstDelay. If the interval is longer than
 // that, the second check gets a random delay, which spreads the peers evenly over the interval.
-func (p *probe) wait() time.Duration {
-	if p.asked == 1 && p.policy.Interval > firstWithin {
-		return upTo(p.policy.Interval)
+func (p *probe) nextDelay() time.Duration {
+	if p.checkCount == 1 && p.policy.Interval > maxFirstDelay {
+		return randomDelay(p.policy.Interval)
 	}
 	return time.Duration(float64(p.policy.Interval) * (1 - jitter + 2*jitter*rand.Float64())) //nolint:gosec // only jitter
 }
 
 // randomDelay returns a random duration between 0 and limit.
-func upTo(most time.Duration) time.Duration {
-	return time.Duration(rand.Int64N(int64(most) + 1)) //nolint:gosec // only jitter
+func randomDelay(limit time.Duration) time.Duration {
+	return time.Duration(rand.Int64N(int64(limit) + 1)) //nolint:gosec // only jitter
 }
 
 // lacksResources reports whether a check failed because this host lacks descriptors, ports or memory. It logs each shortage once.
@@ -299,58 +299,58 @@ func (w *scheduler) lacksResources(failure error) bool {
 }
 
 // applyResult updates a probe and the statistics with a conclusive result. failure is nil for a success.
-func (w *scheduler) judge(p *probe, failure error) {
+func (w *scheduler) applyResult(p *probe, failure error) {
 	w.shortageLogged = false
 	before := p.state
-	changed := p.count(failure)
-	w.tally(before, -1)
-	w.tally(p.state, 1)
+	changed := p.recordResult(failure)
+	w.adjustPeerCount(before, -1)
+	w.adjustPeerCount(p.state, 1)
 	if !changed {
 		return
 	}
 	w.dirty = true
 	if p.state == down {
-		w.now.WentDown++
+		w.counters.WentDown++
 	} else {
-		w.now.CameUp++
+		w.counters.CameUp++
 	}
 	w.changeLog.record(p)
 }
 
-func (w *scheduler) tally(s state, by int) {
+func (w *scheduler) adjustPeerCount(s state, delta int) {
 	switch s {
 	case up:
-		w.now.Up += by
+		w.counters.Up += delta
 	case down:
-		w.now.Down += by
+		w.counters.Down += delta
 	default:
-		w.now.Unknown += by
+		w.counters.Unknown += delta
 	}
 }
 
 // applyWantedChecks creates and removes probes to match the last call of Want. It restarts the ticker if the checker was idle.
-func (w *scheduler) adopt(beat *time.Ticker) {
+func (w *scheduler) applyWantedChecks(ticker *time.Ticker) {
 	w.mu.Lock()
 	wanted := w.wanted
 	w.mu.Unlock()
 	idle := len(w.probes) == 0
 	var removed []model.UpstreamID
-	for old, check := range w.adopted.Changes(wanted) {
+	for old, check := range w.applied.Changes(wanted) {
 		if check == nil {
 			removed = append(removed, old.Upstream)
 		} else {
-			w.adoptOne(*check)
+			w.applyCheck(*check)
 		}
 	}
 	for _, id := range removed { // remove last, so that a probe which moves to another upstream keeps its state
 		old := w.watched[id]
 		delete(w.watched, id)
-		w.release(id, old.probes)
+		w.releaseProbes(id, old.probes)
 	}
-	w.adopted = wanted
+	w.applied = wanted
 	if idle && len(w.probes) > 0 {
-		w.stalls.look(time.Now())
-		beat.Reset(tickInterval)
+		w.stalls.observe(time.Now())
+		ticker.Reset(tickInterval)
 	}
 	if w.dirty {
 		w.publish()
@@ -359,13 +359,13 @@ func (w *scheduler) adopt(beat *time.Ticker) {
 }
 
 // applyCheck updates the probes of one upstream, unless its peers and settings are unchanged.
-func (w *scheduler) adoptOne(check compose.Check) {
+func (w *scheduler) applyCheck(check compose.Check) {
 	old := w.watched[check.Upstream]
 	if old != nil && samePeers(old.check.Peers, check.Peers) && sameCheck(old.check.Check, check.Check) {
 		old.check = check
 		return
 	}
-	next := &watch{check: check}
+	next := &checkedUpstream{check: check}
 	w.watched[check.Upstream] = next
 	if old != nil && sameCheck(old.check.Check, check.Check) {
 		next.policy = old.policy
@@ -376,42 +376,42 @@ func (w *scheduler) adoptOne(check compose.Check) {
 		}
 	}
 	if next.policy != nil {
-		next.probes = w.acquire(check, next.policy, old)
+		next.probes = w.acquireProbes(check, next.policy, old)
 	}
 	if old != nil {
-		w.dropOthers(check.Upstream, old.probes, next.probes)
+		w.releaseUnused(check.Upstream, old.probes, next.probes)
 	}
 }
 
 // acquireProbes finds or creates a probe for each peer, in order, and registers the upstream as its user. If the check's settings have
 // changed, the new probe starts with the state of the old one.
-func (w *scheduler) acquire(check compose.Check, p *policy, old *watch) []*probe {
+func (w *scheduler) acquireProbes(check compose.Check, p *policy, old *checkedUpstream) []*probe {
 	now := time.Now()
 	probes := make([]*probe, 0, len(check.Peers))
 	for i := range check.Peers {
-		k := key{check.Peers[i].Address, p.text}
-		one := w.probes[k]
-		if one == nil {
-			one = &probe{address: k.address, policy: p, users: map[model.UpstreamID]struct{}{}, place: -1}
+		k := probeKey{check.Peers[i].Address, p.fingerprint}
+		peerProbe := w.probes[k]
+		if peerProbe == nil {
+			peerProbe = &probe{address: k.address, policy: p, users: map[model.UpstreamID]struct{}{}, heapIndex: -1}
 			if old != nil {
-				one.inherit(old.probes)
+				peerProbe.inheritState(old.probes)
 			}
-			one.due = now.Add(upTo(min(p.Interval, firstWithin)))
-			w.probes[k] = one
-			w.queue.add(one)
-			w.tally(one.state, 1)
+			peerProbe.due = now.Add(randomDelay(min(p.Interval, maxFirstDelay)))
+			w.probes[k] = peerProbe
+			w.queue.add(peerProbe)
+			w.adjustPeerCount(peerProbe.state, 1)
 		}
-		if _, known := one.users[check.Upstream]; !known {
-			one.users[check.Upstream] = struct{}{}
-			w.dirty = w.dirty || one.state == down
+		if _, known := peerProbe.users[check.Upstream]; !known {
+			peerProbe.users[check.Upstream] = struct{}{}
+			w.dirty = w.dirty || peerProbe.state == down
 		}
-		probes = append(probes, one)
+		probes = append(probes, peerProbe)
 	}
 	return probes
 }
 
-// inherit copies the state from the upstream's previous probe of the same address. old is sorted by address.
-func (p *probe) inherit(old []*probe) {
+// inheritState copies the state from the upstream's previous probe of the same address. old is sorted by address.
+func (p *probe) inheritState(old []*probe) {
 	at, found := slices.BinarySearchFunc(old, p.address, func(o *probe, a netip.AddrPort) int { return o.address.Compare(a) })
 	if found {
 		p.state, p.reason = old[at].state, old[at].reason
@@ -419,28 +419,28 @@ func (p *probe) inherit(old []*probe) {
 }
 
 // releaseUnused releases the upstream's probes that are in before but not in after.
-func (w *scheduler) dropOthers(id model.UpstreamID, before, after []*probe) {
+func (w *scheduler) releaseUnused(id model.UpstreamID, before, after []*probe) {
 	kept := make(map[*probe]struct{}, len(after))
 	for _, p := range after {
 		kept[p] = struct{}{}
 	}
-	w.release(id, slices.DeleteFunc(slices.Clone(before), func(p *probe) bool {
+	w.releaseProbes(id, slices.DeleteFunc(slices.Clone(before), func(p *probe) bool {
 		_, ok := kept[p]
 		return ok
 	}))
 }
 
 // releaseProbes removes an upstream from the users of the probes, and deletes each probe that has no user left.
-func (w *scheduler) release(id model.UpstreamID, probes []*probe) {
+func (w *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
 	for _, p := range probes {
 		delete(p.users, id)
 		w.dirty = w.dirty || p.state == down
 		if len(p.users) > 0 {
 			continue
 		}
-		w.forget(p)
-		delete(w.probes, key{p.address, p.policy.text})
-		w.tally(p.state, -1)
+		w.dequeue(p)
+		delete(w.probes, probeKey{p.address, p.policy.fingerprint})
+		w.adjustPeerCount(p.state, -1)
 	}
 }
 

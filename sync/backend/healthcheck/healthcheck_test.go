@@ -24,48 +24,48 @@ import (
 
 // fakePeers replaces the network in these tests. set defines the result of checking an endpoint (healthy by default), Slow delays all
 // checks, and times returns when an endpoint was checked. script.After advances the fake clock.
-type peersInPlay struct {
+type fakePeers struct {
 	*script.Script[netip.AddrPort, error]
 }
 
-func newPeersInPlay() peersInPlay { return peersInPlay{script.New[netip.AddrPort, error]()} }
+func newFakePeers() fakePeers { return fakePeers{script.New[netip.AddrPort, error]()} }
 
-func (s peersInPlay) set(address string, err error) { s.Set(netip.MustParseAddrPort(address), err) }
+func (s fakePeers) set(address string, err error) { s.Set(netip.MustParseAddrPort(address), err) }
 
-func (s peersInPlay) times(address string) []time.Duration {
+func (s fakePeers) times(address string) []time.Duration {
 	return s.Times(netip.MustParseAddrPort(address))
 }
 
-func (s peersInPlay) check(ctx context.Context, address netip.AddrPort, _ *policy) error {
-	return s.Ask(ctx, address)
+func (s fakePeers) check(ctx context.Context, address netip.AddrPort, _ *policy) error {
+	return s.Call(ctx, address)
 }
 
 // withRunningChecker calls test while a Checker runs against fakePeers, on the fake clock of synctest.
-func inBubble(t *testing.T, config Config, test func(c *Checker, s peersInPlay)) {
+func withRunningChecker(t *testing.T, config Config, test func(c *Checker, fake fakePeers)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := newPeersInPlay()
+		fake := newFakePeers()
 		c := New(config)
-		c.ask = s.check
-		script.While(t, c.Run, func() { test(c, s) })
+		c.runCheck = fake.check
+		script.While(t, c.Run, func() { test(c, fake) })
 	})
 }
 
 // upstreamCheck returns the health check of an upstream with these endpoints. id has the form "namespace/service/port".
-func check(id string, c model.HealthCheck, peers ...string) *compose.Check {
-	one := &compose.Check{Upstream: model.UpstreamID(id), Check: c}
+func upstreamCheck(id string, c model.HealthCheck, peers ...string) *compose.Check {
+	upstream := &compose.Check{Upstream: model.UpstreamID(id), Check: c}
 	for _, p := range peers {
-		one.Peers = append(one.Peers, model.Peer{Address: netip.MustParseAddrPort(p), Weight: 1})
+		upstream.Peers = append(upstream.Peers, model.Peer{Address: netip.MustParseAddrPort(p), Weight: 1})
 	}
-	return one
+	return upstream
 }
 
-func tcp() model.HealthCheck {
+func tcpSettings() model.HealthCheck {
 	return model.HealthCheck{Protocol: model.ProtocolTCP, Interval: 10 * time.Second, Rise: 2, Fall: 3}
 }
 
 // downPeers formats the verdicts as a comma-separated list of "UPSTREAM ADDRESS".
-func downs(c *Checker) string {
+func downPeers(c *Checker) string {
 	var list []string
 	for _, v := range c.Verdicts() {
 		list = append(list, v.Upstream+" "+v.Address.String())
@@ -73,14 +73,14 @@ func downs(c *Checker) string {
 	return strings.Join(list, ", ")
 }
 
-func requireDowns(t *testing.T, c *Checker, want string) {
+func expectDownPeers(t *testing.T, c *Checker, want string) {
 	t.Helper()
-	if got := downs(c); got != want {
+	if got := downPeers(c); got != want {
 		t.Errorf("down: %q, want %q", got, want)
 	}
 }
 
-func changedNow(c *Checker) bool {
+func consumeChange(c *Checker) bool {
 	select {
 	case <-c.Changed():
 		return true
@@ -93,57 +93,57 @@ func TestAChangeOfOnlyThePortTakesEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const healthyPort = 9090
 		c := New(Config{})
-		c.ask = func(_ context.Context, _ netip.AddrPort, p *policy) error {
+		c.runCheck = func(_ context.Context, _ netip.AddrPort, p *policy) error {
 			if p.Port != healthyPort {
-				return errIll
+				return errUnhealthy
 			}
 			return nil
 		}
 		script.While(t, c.Run, func() {
-			settings := tcp()
-			c.Want(sorted.Of(check("n/s/80", settings, "10.0.0.1:80")))
+			settings := tcpSettings()
+			c.Want(sorted.Of(upstreamCheck("n/s/80", settings, "10.0.0.1:80")))
 			script.After(time.Minute)
-			requireDowns(t, c, "n/s/80 10.0.0.1:80")
+			expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
 
 			settings.Port = healthyPort
-			c.Want(sorted.Of(check("n/s/80", settings, "10.0.0.1:80")))
+			c.Want(sorted.Of(upstreamCheck("n/s/80", settings, "10.0.0.1:80")))
 			script.After(time.Minute)
-			requireDowns(t, c, "")
+			expectDownPeers(t, c, "")
 		})
 	})
 }
 
-var errIll = errors.New("status 503, expected 200-399")
+var errUnhealthy = errors.New("status 503, expected 200-399")
 
 func TestFallAndRise(t *testing.T) {
 	var logged bytes.Buffer
 	log := slog.New(slog.NewTextHandler(&logged, nil))
-	inBubble(t, Config{Logger: log}, func(c *Checker, s peersInPlay) {
-		s.set("10.0.0.1:80", errIll)
-		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80", "10.0.0.2:80")))
+	withRunningChecker(t, Config{Logger: log}, func(c *Checker, fake fakePeers) {
+		fake.set("10.0.0.1:80", errUnhealthy)
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.2:80")))
 		script.After(time.Minute)
-		requireDowns(t, c, "n/s/80 10.0.0.1:80")
-		if !changedNow(c) {
+		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
+		if !consumeChange(c) {
 			t.Error("a verdict changed, but Changed was not signalled")
 		}
 		// The first check runs within 10 s, and the others about every 10 s.
-		if times := s.times("10.0.0.1:80"); len(times) < 5 || len(times) > 8 {
+		if times := fake.times("10.0.0.1:80"); len(times) < 5 || len(times) > 8 {
 			t.Errorf("asked at %v", times)
 		}
 		// The peer recovers. It stays down after one successful check, and is up after the second.
-		before := len(s.times("10.0.0.1:80"))
-		s.set("10.0.0.1:80", nil)
-		for len(s.times("10.0.0.1:80")) < before+1 {
+		before := len(fake.times("10.0.0.1:80"))
+		fake.set("10.0.0.1:80", nil)
+		for len(fake.times("10.0.0.1:80")) < before+1 {
 			script.After(tickInterval)
 		}
 		script.After(2 * tickInterval)
-		requireDowns(t, c, "n/s/80 10.0.0.1:80")
-		for len(s.times("10.0.0.1:80")) < before+2 {
+		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
+		for len(fake.times("10.0.0.1:80")) < before+2 {
 			script.After(tickInterval)
 		}
 		script.After(2 * tickInterval)
-		requireDowns(t, c, "")
-		if !changedNow(c) {
+		expectDownPeers(t, c, "")
+		if !consumeChange(c) {
 			t.Error("a verdict changed, but Changed was not signalled")
 		}
 		if got := c.Stats(); got.Up != 2 || got.Down != 0 || got.WentDown != 1 || got.CameUp != 1 || got.Failed == 0 || got.Succeeded == 0 {
@@ -160,43 +160,43 @@ func TestFallAndRise(t *testing.T) {
 	}
 }
 
-func TestAStreakThatBreaksCountsAnew(t *testing.T) {
+func TestOnlyConsecutiveResultsChangeTheState(t *testing.T) {
 	for _, c := range []struct {
-		answers string // "." is a success, and "x" a failure
+		results string // "." is a success, and "x" a failure
 		want    state
 	}{
 		{"", unknown}, {".", up}, {"x", unknown}, {"xx", unknown}, {"xxx", down},
 		{"xx.xx", up}, {"xx.xxx", down}, {"xxx.", down}, {"xxx..", up}, {"xxx.x.", down}, {"xxx.x..", up}, {"xxx..xx", up},
 	} {
-		p := &probe{policy: &policy{HealthCheck: tcp()}}
+		p := &probe{policy: &policy{HealthCheck: tcpSettings()}}
 		var changes int
-		for _, a := range c.answers {
+		for _, a := range c.results {
 			var failure error
 			if a == 'x' {
-				failure = errIll
+				failure = errUnhealthy
 			}
-			if p.count(failure) {
+			if p.recordResult(failure) {
 				changes++
 			}
 		}
 		if p.state != c.want {
-			t.Errorf("%q: state %d, want %d after %d changes", c.answers, p.state, c.want, changes)
+			t.Errorf("%q: state %d, want %d after %d changes", c.results, p.state, c.want, changes)
 		}
 	}
 }
 
-func TestWhatStaysKeepsItsState(t *testing.T) {
-	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
-		s.set("10.0.0.1:80", errIll)
-		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80")))
+func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
+	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
+		fake.set("10.0.0.1:80", errUnhealthy)
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
-		requireDowns(t, c, "n/s/80 10.0.0.1:80")
-		before := s.times("10.0.0.1:80")
+		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
+		before := fake.times("10.0.0.1:80")
 
-		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80", "10.0.0.3:80"), check("n/t/80", tcp(), "10.0.0.4:80")))
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.3:80"), upstreamCheck("n/t/80", tcpSettings(), "10.0.0.4:80")))
 		script.After(11 * time.Second)
-		requireDowns(t, c, "n/s/80 10.0.0.1:80")
-		got := s.times("10.0.0.1:80")
+		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
+		got := fake.times("10.0.0.1:80")
 		if len(got) == len(before) {
 			t.Error("not asked within an interval")
 		}
@@ -205,18 +205,18 @@ func TestWhatStaysKeepsItsState(t *testing.T) {
 				t.Errorf("asked again after %s, want 10s ± 5 %%", gap)
 			}
 		}
-		slower := tcp()
+		slower := tcpSettings()
 		slower.Interval = 20 * time.Second
-		c.Want(sorted.Of(check("n/s/80", slower, "10.0.0.1:80", "10.0.0.3:80")))
+		c.Want(sorted.Of(upstreamCheck("n/s/80", slower, "10.0.0.1:80", "10.0.0.3:80")))
 		script.After(time.Second)
-		requireDowns(t, c, "n/s/80 10.0.0.1:80") // the settings have changed, but the verdict stays until new results change it
+		expectDownPeers(t, c, "n/s/80 10.0.0.1:80") // the settings have changed, but the verdict stays until new results change it
 
 		c.Want(sorted.List[*compose.Check]{})
 		script.After(time.Second)
-		requireDowns(t, c, "")
-		asked := len(s.times("10.0.0.3:80"))
+		expectDownPeers(t, c, "")
+		asked := len(fake.times("10.0.0.3:80"))
 		script.After(time.Hour)
-		if got := len(s.times("10.0.0.3:80")); got != asked {
+		if got := len(fake.times("10.0.0.3:80")); got != asked {
 			t.Error("a removed peer is still checked")
 		}
 		if got := c.Stats(); got.Up+got.Down+got.Unknown != 0 {
@@ -225,33 +225,33 @@ func TestWhatStaysKeepsItsState(t *testing.T) {
 	})
 }
 
-func TestEqualChecksOfAPeerAreOne(t *testing.T) {
-	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
-		s.set("10.0.0.1:80", errIll)
-		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80"), check("n/s/80#1", tcp(), "10.0.0.1:80")))
+func TestIdenticalChecksShareAProbe(t *testing.T) {
+	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
+		fake.set("10.0.0.1:80", errUnhealthy)
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80"), upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
-		requireDowns(t, c, "n/s/80 10.0.0.1:80, n/s/80#1 10.0.0.1:80")
-		if got := len(s.times("10.0.0.1:80")); got > 8 {
+		expectDownPeers(t, c, "n/s/80 10.0.0.1:80, n/s/80#1 10.0.0.1:80")
+		if got := len(fake.times("10.0.0.1:80")); got > 8 {
 			t.Errorf("asked %d times in a minute", got)
 		}
-		c.Want(sorted.Of(check("n/s/80#1", tcp(), "10.0.0.1:80")))
+		c.Want(sorted.Of(upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Second)
-		requireDowns(t, c, "n/s/80#1 10.0.0.1:80")
+		expectDownPeers(t, c, "n/s/80#1 10.0.0.1:80")
 	})
 }
 
 // An Ingress with its own load-balancing settings creates a variant of the upstream ("#…") with the same peers. If both have the same
 // health check, each peer is checked only once, and the verdict applies to both.
 func TestVariantsOfAServiceShareProbes(t *testing.T) {
-	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
+	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		const address = "10.0.0.1:80"
-		usual, variant := check("n/s/80", tcp(), address), check("n/s/80#0a1b2c3d", tcp(), address)
-		s.set(address, errIll)
+		usual, variant := upstreamCheck("n/s/80", tcpSettings(), address), upstreamCheck("n/s/80#0a1b2c3d", tcpSettings(), address)
+		fake.set(address, errUnhealthy)
 		c.Want(sorted.Of(usual, variant))
 		script.After(10 * time.Minute)
-		requireDowns(t, c, "n/s/80 "+address+", n/s/80#0a1b2c3d "+address)
+		expectDownPeers(t, c, "n/s/80 "+address+", n/s/80#0a1b2c3d "+address)
 		// One probe makes about 60 checks, depending on the jitter.
-		if n := len(s.times(address)); n < 55 || n > 66 {
+		if n := len(fake.times(address)); n < 55 || n > 66 {
 			t.Errorf("asked %d times in 10 min, want about 60", n)
 		}
 		if got := c.Stats(); got.Down != 1 {
@@ -260,14 +260,14 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 		// When one upstream is removed, the other keeps the verdict.
 		c.Want(sorted.Of(variant))
 		script.After(time.Second)
-		requireDowns(t, c, "n/s/80#0a1b2c3d "+address)
+		expectDownPeers(t, c, "n/s/80#0a1b2c3d "+address)
 		// With different settings, each upstream has its own probe: 120 plus 60 checks.
-		other := tcp()
+		other := tcpSettings()
 		other.Interval = 5 * time.Second
-		before := len(s.times(address))
-		c.Want(sorted.Of(check("n/s/80", other, address), variant))
+		before := len(fake.times(address))
+		c.Want(sorted.Of(upstreamCheck("n/s/80", other, address), variant))
 		script.After(10 * time.Minute)
-		if n := len(s.times(address)) - before; n < 165 || n > 195 {
+		if n := len(fake.times(address)) - before; n < 165 || n > 195 {
 			t.Errorf("asked %d times in 10 min, want about 180", n)
 		}
 	})
@@ -276,15 +276,15 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 // If many peers are added at once, their checks must be spread evenly over the interval, and each peer must keep its interval.
 func TestEvenSpread(t *testing.T) {
 	const peers, minutes = 1000, 5
-	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
-		one := check("n/s/80", tcp())
+	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
+		upstream := upstreamCheck("n/s/80", tcpSettings())
 		for i := range peers {
-			one.Peers = append(one.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 80), Weight: 1})
+			upstream.Peers = append(upstream.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 80), Weight: 1})
 		}
-		c.Want(sorted.Of(one))
+		c.Want(sorted.Of(upstream))
 		script.After(minutes * time.Minute)
 		bySecond := map[int]int{}
-		for _, times := range s.Asked() {
+		for _, times := range fake.AllTimes() {
 			for i, at := range times {
 				bySecond[int(at/time.Second)]++
 				if i > 0 {
@@ -303,16 +303,16 @@ func TestEvenSpread(t *testing.T) {
 }
 
 func TestNeverMoreThanConcurrency(t *testing.T) {
-	inBubble(t, Config{Concurrency: 3}, func(c *Checker, s peersInPlay) {
-		s.Slow(3 * time.Second)
-		fast := tcp()
+	withRunningChecker(t, Config{Concurrency: 3}, func(c *Checker, fake fakePeers) {
+		fake.SetDelay(3 * time.Second)
+		fast := tcpSettings()
 		fast.Interval = time.Second
-		c.Want(sorted.Of(check("n/s/80", fast, "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80", "10.0.0.6:80")))
+		c.Want(sorted.Of(upstreamCheck("n/s/80", fast, "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80", "10.0.0.6:80")))
 		script.After(time.Minute)
-		if _, most := s.Running(); most != 3 {
-			t.Errorf("%d checks at once", most)
+		if _, peak := fake.Running(); peak != 3 {
+			t.Errorf("%d checks at once", peak)
 		}
-		for a, times := range s.Asked() {
+		for a, times := range fake.AllTimes() {
 			if len(times) < 8 { // the most overdue check runs first, so no peer starves
 				t.Errorf("%s was asked %d times", a, len(times))
 			}
@@ -324,9 +324,9 @@ func TestNeverMoreThanConcurrency(t *testing.T) {
 }
 
 func TestACheckThatOutlivesTheLastPeerStopsCountingAsRunning(t *testing.T) {
-	inBubble(t, Config{}, func(c *Checker, s peersInPlay) {
-		s.Slow(time.Hour)
-		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80")))
+	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
+		fake.SetDelay(time.Hour)
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		c.Want(sorted.List[*compose.Check]{})
 		script.After(time.Hour)
@@ -338,16 +338,16 @@ func TestACheckThatOutlivesTheLastPeerStopsCountingAsRunning(t *testing.T) {
 
 func TestShutdownWaitsForNoTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newPeersInPlay()
-		s.Slow(time.Hour)
+		fake := newFakePeers()
+		fake.SetDelay(time.Hour)
 		c := New(Config{})
-		c.ask = s.check
+		c.runCheck = fake.check
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- c.Run(ctx) }()
-		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80")))
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
-		if now, _ := s.Running(); now != 1 {
+		if now, _ := fake.Running(); now != 1 {
 			t.Fatalf("%d checks run", now)
 		}
 		before := time.Now()
@@ -358,13 +358,13 @@ func TestShutdownWaitsForNoTimeout(t *testing.T) {
 	})
 }
 
-func TestMeansThatLackSayNothing(t *testing.T) {
+func TestLocalResourceShortageDoesNotMarkPeersDown(t *testing.T) {
 	var logged bytes.Buffer
-	inBubble(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(c *Checker, s peersInPlay) {
-		s.set("10.0.0.1:80", fmt.Errorf("%w: too many open files", errNoResources))
-		c.Want(sorted.Of(check("n/s/80", tcp(), "10.0.0.1:80")))
+	withRunningChecker(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(c *Checker, fake fakePeers) {
+		fake.set("10.0.0.1:80", fmt.Errorf("%w: too many open files", errNoResources))
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Hour)
-		requireDowns(t, c, "")
+		expectDownPeers(t, c, "")
 		if got := c.Stats(); got.Void < 100 || got.Failed != 0 || got.Unknown != 1 {
 			t.Errorf("stats %+v", got)
 		}
@@ -374,16 +374,16 @@ func TestMeansThatLackSayNothing(t *testing.T) {
 	}
 }
 
-func TestAWholeClusterIsNotToldLineByLine(t *testing.T) {
+func TestLoggingOfMassFailuresIsRateLimited(t *testing.T) {
 	var logged bytes.Buffer
-	inBubble(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(c *Checker, s peersInPlay) {
-		one := check("n/s/80", tcp())
+	withRunningChecker(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(c *Checker, fake fakePeers) {
+		upstream := upstreamCheck("n/s/80", tcpSettings())
 		for i := range 1000 {
 			a := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 80)
-			one.Peers = append(one.Peers, model.Peer{Address: a, Weight: 1})
-			s.set(a.String(), errIll)
+			upstream.Peers = append(upstream.Peers, model.Peer{Address: a, Weight: 1})
+			fake.set(a.String(), errUnhealthy)
 		}
-		c.Want(sorted.Of(one))
+		c.Want(sorted.Of(upstream))
 		script.After(3 * time.Minute)
 		if got := len(c.Verdicts()); got != 1000 {
 			t.Errorf("%d are down", got)
@@ -399,21 +399,21 @@ func TestAWholeClusterIsNotToldLineByLine(t *testing.T) {
 
 func TestStalls(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(100, 0).Add(d) }
-	var s stalls
+	var s stallDetector
 	for _, d := range []time.Duration{0, tickInterval, 2 * tickInterval, 2*tickInterval + time.Millisecond, 4 * tickInterval} {
-		if s.look(at(d)) != 0 {
+		if s.observe(at(d)) != 0 {
 			t.Errorf("nothing stalled at %s", d)
 		}
 	}
 	before := s.total
-	if got, want := s.look(at(4*tickInterval+time.Second)), time.Second-tickInterval; got != want {
+	if got, want := s.observe(at(4*tickInterval+time.Second)), time.Second-tickInterval; got != want {
 		t.Errorf("missed %s, want %s", got, want)
 	}
-	if !s.voids(before, time.Second) || !s.voids(before, 3*time.Second) || s.voids(before, 5*time.Second) || s.voids(s.total, time.Second) {
+	if !s.mayExplainTimeout(before, time.Second) || !s.mayExplainTimeout(before, 3*time.Second) || s.mayExplainTimeout(before, 5*time.Second) || s.mayExplainTimeout(s.total, time.Second) {
 		t.Error("a check is void when a quarter of its time-out was missed")
 	}
 	s.pause()
-	if s.look(at(time.Hour)) != 0 {
+	if s.observe(at(time.Hour)) != 0 {
 		t.Error("a pause is no stall")
 	}
 }
@@ -422,11 +422,11 @@ func TestStalls(t *testing.T) {
 // must count each probe once.
 func TestVerdictsFollowAnyHistory(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
-		inBubble(t, Config{Concurrency: 4}, func(c *Checker, s peersInPlay) {
+		withRunningChecker(t, Config{Concurrency: 4}, func(c *Checker, fake fakePeers) {
 			addresses := []string{"10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"}
 			for range rapid.IntRange(1, 12).Draw(r, "steps") {
 				for _, a := range addresses {
-					s.set(a, rapid.SampledFrom([]error{nil, errIll}).Draw(r, a))
+					fake.set(a, rapid.SampledFrom([]error{nil, errUnhealthy}).Draw(r, a))
 				}
 				var wanted sorted.List[*compose.Check]
 				targets := map[string]bool{}
@@ -435,16 +435,16 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 					if !rapid.Bool().Draw(r, id) {
 						continue
 					}
-					how := tcp()
-					how.Interval = rapid.SampledFrom([]time.Duration{time.Second, 5 * time.Second}).Draw(r, "interval")
+					settings := tcpSettings()
+					settings.Interval = rapid.SampledFrom([]time.Duration{time.Second, 5 * time.Second}).Draw(r, "interval")
 					var peers []string
 					for _, a := range addresses {
 						if rapid.Bool().Draw(r, "peer") {
 							peers = append(peers, a)
-							targets[id+" "+a], probes[a+how.Interval.String()] = true, true
+							targets[id+" "+a], probes[a+settings.Interval.String()] = true, true
 						}
 					}
-					wanted = wanted.With(check(id, how, peers...))
+					wanted = wanted.With(upstreamCheck(id, settings, peers...))
 				}
 				c.Want(wanted)
 				script.After(time.Duration(rapid.IntRange(1, 40_000).Draw(r, "ms")) * time.Millisecond)

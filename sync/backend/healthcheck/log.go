@@ -15,46 +15,46 @@ const (
 
 // changeLog is a rate-limited log of endpoints that go down or come back up.
 type changeLog struct {
-	log    *slog.Logger
-	since  time.Time
-	lines  int // changes in this window, whether logged or not
-	downs  int
-	backUp int
+	log            *slog.Logger
+	windowStart    time.Time
+	changes        int // changes in this window, whether logged or not
+	suppressedDown int
+	suppressedUp   int
 }
 
 // record logs that the probe's endpoint has just changed its state, or only counts the change if the limit is reached.
 func (t *changeLog) record(p *probe) {
-	if t.lines == 0 {
-		t.since = time.Now()
+	if t.changes == 0 {
+		t.windowStart = time.Now()
 	}
-	t.lines++
-	if t.lines > linesPerWindow {
+	t.changes++
+	if t.changes > linesPerWindow {
 		if p.state == down {
-			t.downs++
+			t.suppressedDown++
 		} else {
-			t.backUp++
+			t.suppressedUp++
 		}
 		return
 	}
-	users := slices.Sorted(maps.Keys(p.users))
-	about := []any{"upstream", users[0], "peer", p.address.String()}
-	if len(users) > 1 {
-		about = append(about, "upstreams", len(users))
+	upstreams := slices.Sorted(maps.Keys(p.users))
+	attrs := []any{"upstream", upstreams[0], "peer", p.address.String()}
+	if len(upstreams) > 1 {
+		attrs = append(attrs, "upstreams", len(upstreams))
 	}
 	if p.state == down {
-		t.log.Info("endpoint is down: its health check fails", append(about, "reason", p.reason.Error(), "failures", p.policy.Fall)...)
+		t.log.Info("endpoint is down: its health check fails", append(attrs, "reason", p.reason.Error(), "failures", p.policy.Fall)...)
 		return
 	}
-	t.log.Info("endpoint is up again", append(about, "successes", p.policy.Rise)...)
+	t.log.Info("endpoint is up again", append(attrs, "successes", p.policy.Rise)...)
 }
 
 // flushIfWindowEnded logs the number of suppressed changes once the window is over, and resets the counts.
-func (t *changeLog) beat(now time.Time) {
-	if t.lines == 0 || now.Sub(t.since) < lineWindow {
+func (t *changeLog) flushIfWindowEnded(now time.Time) {
+	if t.changes == 0 || now.Sub(t.windowStart) < lineWindow {
 		return
 	}
-	if t.downs+t.backUp > 0 {
-		t.log.Info("more endpoints changed than are logged one by one", "down", t.downs, "upAgain", t.backUp)
+	if t.suppressedDown+t.suppressedUp > 0 {
+		t.log.Info("more endpoints changed than are logged one by one", "down", t.suppressedDown, "upAgain", t.suppressedUp)
 	}
-	t.lines, t.downs, t.backUp = 0, 0, 0
+	t.changes, t.suppressedDown, t.suppressedUp = 0, 0, 0
 }

@@ -27,9 +27,9 @@ const (
 // policy holds the settings of an active health check, with defaults filled in and the HTTP request prepared.
 type policy struct {
 	model.HealthCheck
-	text string // equal for equal settings, so that identical checks of an endpoint can be merged
-	head string // the HTTP request, up to and including "Host: "
-	tls  *tls.Config
+	fingerprint   string // equal for equal settings, so that identical checks of an endpoint can be merged
+	requestPrefix string // the HTTP request, up to and including "Host: "
+	tls           *tls.Config
 }
 
 // errPolicy reports invalid health check settings.
@@ -46,7 +46,7 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	if len(c.Statuses) == 0 {
 		c.Statuses = []model.StatusRange{{From: defaultStatusFrom, To: defaultStatusTo}}
 	}
-	p := &policy{HealthCheck: c, text: fmt.Sprintf("%#v", c)}
+	p := &policy{HealthCheck: c, fingerprint: fmt.Sprintf("%#v", c)}
 	switch c.Protocol {
 	case model.ProtocolTCP:
 		return p, nil
@@ -54,15 +54,15 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	default:
 		return nil, fmt.Errorf("%w: protocol %q is not http, https or tcp", errPolicy, c.Protocol)
 	}
-	if !strings.HasPrefix(c.Path, "/") || !visible(c.Path) {
+	if !strings.HasPrefix(c.Path, "/") || !isVisibleASCII(c.Path) {
 		return nil, fmt.Errorf("%w: path %q must begin with \"/\" and hold visible ASCII only", errPolicy, c.Path)
 	}
-	if !visible(c.Host) {
+	if !isVisibleASCII(c.Host) {
 		return nil, fmt.Errorf("%w: host %q must hold visible ASCII only", errPolicy, c.Host)
 	}
-	p.head = "GET " + c.Path + " HTTP/1.1\r\nUser-Agent: headgate-health\r\nAccept: */*\r\nConnection: close\r\nHost: "
+	p.requestPrefix = "GET " + c.Path + " HTTP/1.1\r\nUser-Agent: headgate-health\r\nAccept: */*\r\nConnection: close\r\nHost: "
 	if c.Protocol == model.ProtocolHTTPS {
-		p.tls = p.unverified()
+		p.tls = p.newTLSConfig()
 	}
 	return p, nil
 }
@@ -77,7 +77,7 @@ func UnverifiedTLS() *tls.Config {
 }
 
 // newTLSConfig returns UnverifiedTLS with the check's host as the server name.
-func (p *policy) unverified() *tls.Config {
+func (p *policy) newTLSConfig() *tls.Config {
 	c := UnverifiedTLS()
 	name := p.Host
 	if host, _, err := net.SplitHostPort(name); err == nil {
@@ -89,7 +89,7 @@ func (p *policy) unverified() *tls.Config {
 	return c
 }
 
-func visible(s string) bool {
+func isVisibleASCII(s string) bool {
 	for _, c := range []byte(s) {
 		if c <= ' ' || c > '~' {
 			return false
@@ -104,7 +104,7 @@ func (p *policy) request(address netip.AddrPort) string {
 	if host == "" {
 		host = address.String()
 	}
-	return p.head + host + "\r\n\r\n"
+	return p.requestPrefix + host + "\r\n\r\n"
 }
 
 // checkStatus returns an error unless the status is an expected one.
@@ -114,11 +114,11 @@ func (p *policy) checkStatus(status int) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("status %d, expected %s", status, p.expected())
+	return fmt.Errorf("status %d, expected %s", status, p.formatExpectedStatuses())
 }
 
 // formatExpectedStatuses returns a text such as "204, 401-403".
-func (p *policy) expected() string {
+func (p *policy) formatExpectedStatuses() string {
 	ranges := make([]string, len(p.Statuses))
 	for i, r := range p.Statuses {
 		ranges[i] = fmt.Sprint(r.From)

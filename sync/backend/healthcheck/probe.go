@@ -9,7 +9,7 @@ import (
 )
 
 // probeKey identifies a probe. Upstreams that check the same endpoint with the same settings (policy) share one probe.
-type key struct {
+type probeKey struct {
 	address netip.AddrPort
 	policy  string
 }
@@ -20,11 +20,11 @@ type probe struct {
 	policy  *policy
 	users   map[model.UpstreamID]struct{} // the upstreams that share this probe
 
-	due    time.Time
-	place  int     // position in the queue that holds it, or -1
-	tenant *tenant // while a check runs, the namespace whose concurrency limit it counts against
-	held   *tenant // while a check is delayed by a namespace's concurrency limit, that namespace
-	asked  int     // number of conclusive checks so far
+	due        time.Time
+	heapIndex  int     // position in the queue that holds it, or -1
+	tenant     *tenant // while a check runs, the namespace whose concurrency limit it counts against
+	waitingIn  *tenant // while a check is delayed by a namespace's concurrency limit, that namespace
+	checkCount int     // number of conclusive checks so far
 
 	state  state
 	streak uint8 // consecutive results that contradict state
@@ -43,8 +43,8 @@ const (
 
 // recordResult records one check, where a nil failure means success. It reports whether the endpoint went down or came back up. That
 // takes policy.Fall consecutive failures, or policy.Rise consecutive successes.
-func (p *probe) count(failure error) bool {
-	p.asked++
+func (p *probe) recordResult(failure error) bool {
+	p.checkCount++
 	failing := failure != nil
 	if failing {
 		p.reason = failure
@@ -62,13 +62,13 @@ func (p *probe) count(failure error) bool {
 		return false
 	}
 	p.streak++
-	need := p.policy.Fall
+	threshold := p.policy.Fall
 	next := down
 	if !failing {
-		need = p.policy.Rise
+		threshold = p.policy.Rise
 		next = up
 	}
-	if p.streak < need {
+	if p.streak < threshold {
 		return false
 	}
 	p.state = next
@@ -88,20 +88,20 @@ func (q queue) Less(i, j int) bool { return q[i].due.Before(q[j].due) }
 // Swap implements heap.Interface.
 func (q queue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].place, q[j].place = i, j
+	q[i].heapIndex, q[j].heapIndex = i, j
 }
 
 // Push implements heap.Interface.
 func (q *queue) Push(x any) {
 	p, _ := x.(*probe)
-	p.place = len(*q)
+	p.heapIndex = len(*q)
 	*q = append(*q, p)
 }
 
 // Pop implements heap.Interface.
 func (q *queue) Pop() any {
 	last := (*q)[len(*q)-1]
-	last.place = -1
+	last.heapIndex = -1
 	(*q)[len(*q)-1] = nil
 	*q = (*q)[:len(*q)-1]
 	return last
@@ -110,13 +110,13 @@ func (q *queue) Pop() any {
 func (q *queue) add(p *probe) { heap.Push(q, p) }
 
 func (q *queue) remove(p *probe) {
-	if p.place >= 0 {
-		heap.Remove(q, p.place)
+	if p.heapIndex >= 0 {
+		heap.Remove(q, p.heapIndex)
 	}
 }
 
 // popDue removes and returns the most overdue probe, or nil if none is due.
-func (q *queue) next(now time.Time) *probe {
+func (q *queue) popDue(now time.Time) *probe {
 	if len(*q) == 0 || (*q)[0].due.After(now) {
 		return nil
 	}

@@ -38,26 +38,26 @@ var (
 
 // checkClient sends health checks to endpoints. It speaks HTTP by hand, because net/http would cost three times as much for such a
 // small exchange.
-type wire struct{ readers sync.Pool }
+type checkClient struct{ readers sync.Pool }
 
-func newWire() *wire {
-	return &wire{sync.Pool{New: func() any { return bufio.NewReaderSize(nil, readBuffer) }}}
+func newCheckClient() *checkClient {
+	return &checkClient{sync.Pool{New: func() any { return bufio.NewReaderSize(nil, readBuffer) }}}
 }
 
 // check returns nil if the endpoint is healthy. It gives up at the policy's timeout, or when ctx is cancelled.
-func (w *wire) check(ctx context.Context, address netip.AddrPort, p *policy) error {
+func (w *checkClient) check(ctx context.Context, address netip.AddrPort, p *policy) error {
 	if p.Port != 0 {
 		address = netip.AddrPortFrom(address.Addr(), p.Port)
 	}
 	deadline := time.Now().Add(p.Timeout)
-	err := w.try(ctx, address, p, deadline)
+	err := w.connectAndCheck(ctx, address, p, deadline)
 	if err != nil && ctx.Err() != nil {
 		return errShutdown
 	}
 	return err
 }
 
-func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadline time.Time) error {
+func (w *checkClient) connectAndCheck(ctx context.Context, address netip.AddrPort, p *policy, deadline time.Time) error {
 	dialer := net.Dialer{Deadline: deadline, KeepAlive: -1}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, address)
 	if err != nil {
@@ -87,15 +87,15 @@ func (w *wire) try(ctx context.Context, address netip.AddrPort, p *policy, deadl
 }
 
 // exchange sends the request and checks the status of the response. It does not follow redirects.
-func (w *wire) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) error {
+func (w *checkClient) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) error {
 	if _, err := io.WriteString(conn, p.request(address)); err != nil {
 		return StableError(err)
 	}
-	from, _ := w.readers.Get().(*bufio.Reader)
-	from.Reset(conn)
-	status, err := readStatus(from)
-	from.Reset(nil)
-	w.readers.Put(from)
+	reader, _ := w.readers.Get().(*bufio.Reader)
+	reader.Reset(conn)
+	status, err := readStatus(reader)
+	reader.Reset(nil)
+	w.readers.Put(reader)
 	if err != nil {
 		return StableError(err)
 	}
@@ -104,16 +104,16 @@ func (w *wire) exchange(conn io.ReadWriter, address netip.AddrPort, p *policy) e
 
 // ReadStatus returns the status of an HTTP/1 response, and reads only a limited number of bytes. It is meant for implementations of
 // Config.Probe.
-func ReadStatus(from io.Reader) (int, error) {
-	return readStatus(bufio.NewReaderSize(from, readBuffer))
+func ReadStatus(reader io.Reader) (int, error) {
+	return readStatus(bufio.NewReaderSize(reader, readBuffer))
 }
 
 // readStatus reads a response up to the end of its headers, and returns its status. It skips 1xx responses (RFC 9110 section 15.2),
 // except 101, which is final.
-func readStatus(from *bufio.Reader) (int, error) {
-	left := maxHeaderBytes
+func readStatus(reader *bufio.Reader) (int, error) {
+	bytesLeft := maxHeaderBytes
 	for {
-		line, err := readLine(from, &left)
+		line, err := readLine(reader, &bytesLeft)
 		if err != nil {
 			return 0, err
 		}
@@ -121,7 +121,7 @@ func readStatus(from *bufio.Reader) (int, error) {
 		if !ok {
 			return 0, errNotHTTP
 		}
-		if err := skipFields(from, &left); err != nil {
+		if err := skipHeaders(reader, &bytesLeft); err != nil {
 			return 0, err
 		}
 		if status >= 200 || status == 101 {
@@ -131,9 +131,9 @@ func readStatus(from *bufio.Reader) (int, error) {
 }
 
 // skipHeaders reads header lines up to the empty line that ends them (RFC 9112 section 5).
-func skipFields(from *bufio.Reader, left *int) error {
+func skipHeaders(reader *bufio.Reader, bytesLeft *int) error {
 	for {
-		line, err := readLine(from, left)
+		line, err := readLine(reader, bytesLeft)
 		if err != nil || len(line) == 0 {
 			return err
 		}
@@ -145,18 +145,18 @@ func skipFields(from *bufio.Reader, left *int) error {
 
 // readLine returns a line without its line ending, and subtracts its length from bytesLeft. A line that is longer than the buffer is
 // consumed completely, but only its beginning is returned.
-func readLine(from *bufio.Reader, left *int) ([]byte, error) {
-	line, err := from.ReadSlice('\n')
-	*left -= len(line)
+func readLine(reader *bufio.Reader, bytesLeft *int) ([]byte, error) {
+	line, err := reader.ReadSlice('\n')
+	*bytesLeft -= len(line)
 	if errors.Is(err, bufio.ErrBufferFull) {
 		line = bytes.Clone(line)
 	}
-	for errors.Is(err, bufio.ErrBufferFull) && *left > 0 {
+	for errors.Is(err, bufio.ErrBufferFull) && *bytesLeft > 0 {
 		var more []byte
-		more, err = from.ReadSlice('\n')
-		*left -= len(more)
+		more, err = reader.ReadSlice('\n')
+		*bytesLeft -= len(more)
 	}
-	if *left < 0 || errors.Is(err, bufio.ErrBufferFull) {
+	if *bytesLeft < 0 || errors.Is(err, bufio.ErrBufferFull) {
 		return nil, errTooLong
 	}
 	if err != nil {
@@ -195,14 +195,14 @@ func StableError(err error) error {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		return errClosed
 	}
-	for _, own := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EADDRNOTAVAIL} {
-		if errors.Is(err, own) {
-			return fmt.Errorf("%w: %w", errNoResources, own)
+	for _, shortage := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EADDRNOTAVAIL} {
+		if errors.Is(err, shortage) {
+			return fmt.Errorf("%w: %w", errNoResources, shortage)
 		}
 	}
-	var number syscall.Errno
-	if errors.As(err, &number) {
-		return number // "no route to host", without addresses and ports that differ each time
+	var errno syscall.Errno
+	if errors.As(err, &errno) {
+		return errno // "no route to host", without addresses and ports that differ each time
 	}
 	return err
 }

@@ -20,7 +20,7 @@ import (
 
 // startRawServer starts a TCP server that reads the request headers of each connection, and then calls respond. It returns its
 // address, and a channel that receives the raw request.
-func answering(t *testing.T, answer func(conn net.Conn)) (netip.AddrPort, <-chan string) {
+func startRawServer(t *testing.T, respond func(conn net.Conn)) (netip.AddrPort, <-chan string) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -48,14 +48,14 @@ func answering(t *testing.T, answer func(conn net.Conn)) (netip.AddrPort, <-chan
 			case requests <- head:
 			default:
 			}
-			answer(conn)
+			respond(conn)
 			_ = conn.Close()
 		}
 	}()
 	return netip.MustParseAddrPort(l.Addr().String()), requests
 }
 
-func text(s string) func(net.Conn) {
+func respondWith(s string) func(net.Conn) {
 	return func(conn net.Conn) { _, _ = io.WriteString(conn, s) }
 }
 
@@ -69,40 +69,40 @@ func mustPolicy(t *testing.T, c model.HealthCheck) *policy {
 }
 
 // Each case sends a raw response to an HTTP health check. want is the expected error message, or empty if the endpoint should be healthy.
-func TestAnswers(t *testing.T) {
+func TestHTTPCheckResponses(t *testing.T) {
 	for _, c := range []struct {
-		name, answer, want string
-		statuses           []model.StatusRange // the statuses that count as healthy; the default is 200-399
+		name, response, want string
+		statuses             []model.StatusRange // the statuses that count as healthy; the default is 200-399
 	}{
-		{name: "well", answer: "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"},
-		{name: "HTTP/1.0, no reason, bare line feeds", answer: "HTTP/1.0 204\n\n"},
-		{name: "a redirect is well and not followed", answer: "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\n\r\n"},
-		{name: "interim answers are not the answer", answer: "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 500 No\r\n\r\n", want: "status 500, expected 200-399"},
-		{name: "ill", answer: "HTTP/1.1 503 Service Unavailable\r\n\r\n", want: "status 503, expected 200-399"},
-		{name: "expected otherwise", answer: "HTTP/1.1 401 Unauthorized\r\n\r\n", statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}},
-		{name: "200 is not among those", answer: "HTTP/1.1 200 OK\r\n\r\n", statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}, want: "status 200, expected 204, 401-403"},
-		{name: "a long body is not waited for", answer: "HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\nx"},
-		{name: "a long line of a header", answer: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 3*readBuffer) + "\r\n\r\n"},
-		{name: "a folded header", answer: "HTTP/1.1 200 OK\r\nA: b\r\n\tc\r\n\r\n"},
-		{name: "nothing", answer: "", want: errClosed.Error()},
-		{name: "half a status line", answer: "HTTP/1.1 20", want: errClosed.Error()},
-		{name: "half a head", answer: "HTTP/1.1 200 OK\r\nA: b\r\n", want: errClosed.Error()},
-		{name: "another protocol", answer: "SSH-2.0-OpenSSH_9.2\r\n", want: errNotHTTP.Error()},
-		{name: "HTTP/2", answer: "HTTP/2 200\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "two digits", answer: "HTTP/1.1 20 OK\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "four digits", answer: "HTTP/1.1 2000 OK\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "no number", answer: "HTTP/1.1 2+0 OK\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "below 100", answer: "HTTP/1.1 099 OK\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "no header", answer: "HTTP/1.1 200 OK\r\nwhat\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "a header without a name", answer: "HTTP/1.1 200 OK\r\n: x\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "headers without an end", answer: "HTTP/1.1 200 OK\r\n" + strings.Repeat("A: b\r\n", maxHeaderBytes/6+1), want: errTooLong.Error()},
-		{name: "a line without an end", answer: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 2*maxHeaderBytes), want: errTooLong.Error()},
-		{name: "interim answers without an end", answer: strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", maxHeaderBytes/25+1), want: errTooLong.Error()},
+		{name: "well", response: "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"},
+		{name: "HTTP/1.0, no reason, bare line feeds", response: "HTTP/1.0 204\n\n"},
+		{name: "a redirect is well and not followed", response: "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\n\r\n"},
+		{name: "interim answers are not the answer", response: "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 500 No\r\n\r\n", want: "status 500, expected 200-399"},
+		{name: "ill", response: "HTTP/1.1 503 Service Unavailable\r\n\r\n", want: "status 503, expected 200-399"},
+		{name: "expected otherwise", response: "HTTP/1.1 401 Unauthorized\r\n\r\n", statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}},
+		{name: "200 is not among those", response: "HTTP/1.1 200 OK\r\n\r\n", statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}, want: "status 200, expected 204, 401-403"},
+		{name: "a long body is not waited for", response: "HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\nx"},
+		{name: "a long line of a header", response: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 3*readBuffer) + "\r\n\r\n"},
+		{name: "a folded header", response: "HTTP/1.1 200 OK\r\nA: b\r\n\tc\r\n\r\n"},
+		{name: "nothing", response: "", want: errClosed.Error()},
+		{name: "half a status line", response: "HTTP/1.1 20", want: errClosed.Error()},
+		{name: "half a head", response: "HTTP/1.1 200 OK\r\nA: b\r\n", want: errClosed.Error()},
+		{name: "another protocol", response: "SSH-2.0-OpenSSH_9.2\r\n", want: errNotHTTP.Error()},
+		{name: "HTTP/2", response: "HTTP/2 200\r\n\r\n", want: errNotHTTP.Error()},
+		{name: "two digits", response: "HTTP/1.1 20 OK\r\n\r\n", want: errNotHTTP.Error()},
+		{name: "four digits", response: "HTTP/1.1 2000 OK\r\n\r\n", want: errNotHTTP.Error()},
+		{name: "no number", response: "HTTP/1.1 2+0 OK\r\n\r\n", want: errNotHTTP.Error()},
+		{name: "below 100", response: "HTTP/1.1 099 OK\r\n\r\n", want: errNotHTTP.Error()},
+		{name: "no header", response: "HTTP/1.1 200 OK\r\nwhat\r\n\r\n", want: errNotHTTP.Error()},
+		{name: "a header without a name", response: "HTTP/1.1 200 OK\r\n: x\r\n\r\n", want: errNotHTTP.Error()},
+		{name: "headers without an end", response: "HTTP/1.1 200 OK\r\n" + strings.Repeat("A: b\r\n", maxHeaderBytes/6+1), want: errTooLong.Error()},
+		{name: "a line without an end", response: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 2*maxHeaderBytes), want: errTooLong.Error()},
+		{name: "interim answers without an end", response: strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", maxHeaderBytes/25+1), want: errTooLong.Error()},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			address, requests := answering(t, text(c.answer))
+			address, requests := startRawServer(t, respondWith(c.response))
 			p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP, Path: "/healthz?full=1", Statuses: c.statuses, Timeout: 10 * time.Second})
-			if got := errorText(newWire().check(t.Context(), address, p)); got != c.want {
+			if got := errorText(newCheckClient().check(t.Context(), address, p)); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 			want := "GET /healthz?full=1 HTTP/1.1\r\nUser-Agent: headgate-health\r\nAccept: */*\r\nConnection: close\r\nHost: " + address.String() + "\r\n\r\n"
@@ -121,10 +121,10 @@ func errorText(err error) string {
 }
 
 func TestConnections(t *testing.T) {
-	w := newWire()
-	silent, _ := answering(t, func(conn net.Conn) { _, _ = conn.Read(make([]byte, 1)) })
-	quick := 200 * time.Millisecond
-	gone := netip.MustParseAddrPort(closedPort(t))
+	client := newCheckClient()
+	silent, _ := startRawServer(t, func(conn net.Conn) { _, _ = conn.Read(make([]byte, 1)) })
+	shortTimeout := 200 * time.Millisecond
+	closed := netip.MustParseAddrPort(closedPort(t))
 	for _, c := range []struct {
 		name     string
 		protocol model.Protocol
@@ -132,23 +132,23 @@ func TestConnections(t *testing.T) {
 		want     error
 	}{
 		{"TCP", model.ProtocolTCP, silent, nil},
-		{"TCP refused", model.ProtocolTCP, gone, errRefused},
-		{"HTTP refused", model.ProtocolHTTP, gone, errRefused},
+		{"TCP refused", model.ProtocolTCP, closed, errRefused},
+		{"HTTP refused", model.ProtocolHTTP, closed, errRefused},
 		{"HTTP silent", model.ProtocolHTTP, silent, errTimeout},
 		{"HTTPS silent", model.ProtocolHTTPS, silent, errTimeout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := mustPolicy(t, model.HealthCheck{Protocol: c.protocol, Timeout: quick})
-			if err := w.check(t.Context(), c.address, p); !errors.Is(err, c.want) {
+			p := mustPolicy(t, model.HealthCheck{Protocol: c.protocol, Timeout: shortTimeout})
+			if err := client.check(t.Context(), c.address, p); !errors.Is(err, c.want) {
 				t.Errorf("got %v, want %v", err, c.want)
 			}
 		})
 	}
 	t.Run("the end of the daemon ends a check", func(t *testing.T) {
-		address, requests := answering(t, func(conn net.Conn) { _, _ = conn.Read(make([]byte, 1)) })
+		address, requests := startRawServer(t, func(conn net.Conn) { _, _ = conn.Read(make([]byte, 1)) })
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() { <-requests; cancel() }()
-		err := w.check(ctx, address, mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP, Interval: time.Hour, Timeout: time.Hour}))
+		err := client.check(ctx, address, mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP, Interval: time.Hour, Timeout: time.Hour}))
 		if !errors.Is(err, errShutdown) {
 			t.Errorf("got %v", err)
 		}
@@ -187,7 +187,7 @@ func TestHTTPS(t *testing.T) {
 		{"[2001:db8::1]", "", "[2001:db8::1]"},
 	} {
 		p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTPS, Host: c.host, Timeout: 10 * time.Second})
-		if err := newWire().check(t.Context(), address, p); err != nil {
+		if err := newCheckClient().check(t.Context(), address, p); err != nil {
 			t.Errorf("host %q: %v", c.host, err)
 		}
 		if name != c.wantName || host != c.wantHost {
@@ -196,7 +196,7 @@ func TestHTTPS(t *testing.T) {
 	}
 	status = http.StatusInternalServerError
 	p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTPS, Timeout: 10 * time.Second})
-	if err := newWire().check(t.Context(), address, p); errorText(err) != "status 500, expected 200-399" {
+	if err := newCheckClient().check(t.Context(), address, p); errorText(err) != "status 500, expected 200-399" {
 		t.Errorf("got %v", err)
 	}
 }
@@ -231,8 +231,8 @@ func FuzzReadStatus(f *testing.F) {
 	for _, seed := range []string{"HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 100 \r\n\r\nHTTP/1.0 503\n\n", "HTTP/1.1 200 OK\r\n a\r\n", "HTTP/1.x 200"} {
 		f.Add(seed)
 	}
-	f.Fuzz(func(t *testing.T, answer string) {
-		source := strings.NewReader(answer)
+	f.Fuzz(func(t *testing.T, response string) {
+		source := strings.NewReader(response)
 		status, err := readStatus(bufio.NewReaderSize(source, readBuffer))
 		if err == nil && (status < 101 || status > 999) {
 			t.Errorf("status %d", status)
@@ -240,19 +240,19 @@ func FuzzReadStatus(f *testing.F) {
 		if err != nil && status != 0 {
 			t.Errorf("status %d with %v", status, err)
 		}
-		if read := len(answer) - source.Len(); read > maxHeaderBytes+2*readBuffer {
+		if read := len(response) - source.Len(); read > maxHeaderBytes+2*readBuffer {
 			t.Errorf("%d bytes read", read)
 		}
-		if err == nil && !strings.Contains(answer, fmt.Sprintf(" %03d", status)) {
+		if err == nil && !strings.Contains(response, fmt.Sprintf(" %03d", status)) {
 			t.Errorf("status %d is nowhere in it", status)
 		}
 	})
 }
 
 func TestACheckOnAnotherPort(t *testing.T) {
-	address, _ := answering(t, text("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"))
+	address, _ := startRawServer(t, respondWith("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"))
 	p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP, Port: address.Port(), Interval: time.Minute, Timeout: time.Minute})
-	if err := newWire().check(t.Context(), netip.AddrPortFrom(address.Addr(), 0), p); err != nil {
+	if err := newCheckClient().check(t.Context(), netip.AddrPortFrom(address.Addr(), 0), p); err != nil {
 		t.Error(err)
 	}
 }

@@ -8,14 +8,14 @@ const tickInterval = 25 * time.Millisecond
 // stallDetector measures how long this process did not run, for example because of SIGSTOP or a lack of CPU time. A health check that
 // times out during such a stall is not the endpoint's fault.
 // A suspended machine causes no stall, because Go's monotonic clock stops too.
-type stalls struct {
+type stallDetector struct {
 	last  time.Time     // time of the last call of observe; zero while paused
 	total time.Duration // sum of all stalls
 }
 
 // observe returns the length of the stall since the last call, or 0. It must be called once per tickInterval, and treats a gap of more
 // than two intervals as a stall.
-func (s *stalls) look(now time.Time) time.Duration {
+func (s *stallDetector) observe(now time.Time) time.Duration {
 	var missed time.Duration
 	if gap := now.Sub(s.last); !s.last.IsZero() && gap > 2*tickInterval {
 		missed = gap - tickInterval
@@ -26,8 +26,10 @@ func (s *stalls) look(now time.Time) time.Duration {
 }
 
 // pause keeps the time until the next call of observe from counting as a stall. The checker calls it when it stops ticking.
-func (s *stalls) pause() { s.last = time.Time{} }
+func (s *stallDetector) pause() { s.last = time.Time{} }
 
 // mayExplainTimeout reports whether this process was stalled for at least a quarter of a check's timeout. totalAtStart is the value of
 // total when the check started.
-func (s *stalls) voids(before, timeout time.Duration) bool { return s.total-before >= timeout/4 }
+func (s *stallDetector) mayExplainTimeout(totalAtStart, timeout time.Duration) bool {
+	return s.total-totalAtStart >= timeout/4
+}

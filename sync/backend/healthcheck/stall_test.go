@@ -23,8 +23,8 @@ import (
 )
 
 // sensitiveCheck returns a health check that runs every 300 ms, and marks the endpoint as down after a single failure.
-func impatient(address string) sorted.List[*compose.Check] {
-	return sorted.Of(check("n/s/80", model.HealthCheck{
+func sensitiveCheck(address string) sorted.List[*compose.Check] {
+	return sorted.Of(upstreamCheck("n/s/80", model.HealthCheck{
 		Protocol: model.ProtocolHTTP, Interval: 300 * time.Millisecond, Timeout: 300 * time.Millisecond, Fall: 1, Rise: 1,
 	}, address))
 }
@@ -33,22 +33,22 @@ func impatient(address string) sorted.List[*compose.Check] {
 func checkForever(address string) {
 	c := New(Config{})
 	go func() { panic(c.Run(context.Background())) }()
-	c.Want(impatient(address))
+	c.Want(sensitiveCheck(address))
 	for range c.Changed() {
-		fmt.Println("down:", downs(c))
+		fmt.Println("down:", downPeers(c))
 	}
 }
 
 // The test freezes a checker process during a check, for longer than the check's timeout. When it resumes, it must not mark the
 // endpoint as down. It must still detect a real failure afterwards.
-func TestAStoppedProcessBlamesNobody(t *testing.T) {
-	var asked atomic.Int64
+func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
+	var requests atomic.Int64
 	var failing atomic.Bool
-	answer := make(chan struct{}) // each value lets the server respond to one request
+	releaseRequest := make(chan struct{}) // each value lets the server respond to one request
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		asked.Add(1)
+		requests.Add(1)
 		select {
-		case <-answer:
+		case <-releaseRequest:
 		case <-r.Context().Done():
 		}
 		if failing.Load() {
@@ -77,23 +77,23 @@ func TestAStoppedProcessBlamesNobody(t *testing.T) {
 
 	for range 3 {
 		// Wait until a new request arrives, and freeze the checker before it gets the response.
-		before := asked.Load()
-		for asked.Load() == before {
+		before := requests.Load()
+		for requests.Load() == before {
 			select {
-			case answer <- struct{}{}: // respond to earlier requests in time
+			case releaseRequest <- struct{}{}: // respond to earlier requests in time
 			case line := <-lines:
 				t.Fatalf("before any stop: %s", line)
 			case <-time.After(time.Millisecond):
 			}
 		}
-		stop(t, child.Process.Pid)
+		freezeProcess(t, child.Process.Pid)
 		<-time.After(time.Second) // longer than the check's timeout
 		if err := child.Process.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		for seen := asked.Load(); asked.Load() < seen+3; { // the checker must continue, and must print nothing
+		for seen := requests.Load(); requests.Load() < seen+3; { // the checker must continue, and must print nothing
 			select {
-			case answer <- struct{}{}:
+			case releaseRequest <- struct{}{}:
 			case line := <-lines:
 				t.Fatalf("after a stop: %s", line)
 			case <-time.After(time.Millisecond):
@@ -104,7 +104,7 @@ func TestAStoppedProcessBlamesNobody(t *testing.T) {
 	failing.Store(true)
 	for {
 		select {
-		case answer <- struct{}{}:
+		case releaseRequest <- struct{}{}:
 			continue
 		case line := <-lines:
 			if !strings.HasPrefix(line, "down: n/s/80 ") {
@@ -122,7 +122,7 @@ func TestAStoppedProcessBlamesNobody(t *testing.T) {
 }
 
 // freezeProcess sends SIGSTOP, and waits until the process is in the stopped state (T).
-func stop(t *testing.T, pid int) {
+func freezeProcess(t *testing.T, pid int) {
 	t.Helper()
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -167,25 +167,25 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	one := check("n/s/80", model.HealthCheck{Protocol: protocol, Interval: 10 * time.Second, Timeout: 5 * time.Second})
+	upstream := upstreamCheck("n/s/80", model.HealthCheck{Protocol: protocol, Interval: 10 * time.Second, Timeout: 5 * time.Second})
 	for i := range peers { // all of 127.0.0.0/8 is this host
 		a := netip.MustParseAddrPort(fmt.Sprintf("127.%d.%d.%d:%s", 1+i>>16, byte(i>>8), byte(i), port))
-		one.Peers = append(one.Peers, model.Peer{Address: a, Weight: 1})
+		upstream.Peers = append(upstream.Peers, model.Peer{Address: a, Weight: 1})
 	}
 	c := New(Config{})
 	ctx, cancel := context.WithCancel(b.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- c.Run(ctx) }()
-	c.Want(sorted.Of(one))
+	c.Want(sorted.Of(upstream))
 	for c.Stats().Unknown != 0 || c.Stats().Up == 0 {
 		<-time.After(tickInterval)
 	}
 	b.ResetTimer()
-	before, was := processTime(), c.Stats()
+	cpuBefore, statsBefore := processTime(), c.Stats()
 	for range b.N {
 		<-time.After(10 * time.Second)
 	}
-	spent, now := processTime()-before, c.Stats()
+	spent, statsAfter := processTime()-cpuBefore, c.Stats()
 	b.StopTimer()
 	cancel()
 	if err := <-ended; err != nil {
@@ -193,8 +193,8 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	}
 	window := time.Duration(b.N) * 10 * time.Second
 	b.ReportMetric(100*spent.Seconds()/window.Seconds(), "%core")
-	b.ReportMetric(float64(now.Succeeded-was.Succeeded)/window.Seconds(), "checks/s")
-	if failed := now.Failed + now.Void; failed > 0 {
+	b.ReportMetric(float64(statsAfter.Succeeded-statsBefore.Succeeded)/window.Seconds(), "checks/s")
+	if failed := statsAfter.Failed + statsAfter.Void; failed > 0 {
 		b.ReportMetric(float64(failed), "failed")
 	}
 }

@@ -18,24 +18,24 @@ type tenant struct {
 }
 
 // totalSlots returns the limit on concurrent checks of all namespaces together.
-func (c *Checker) slots() int { return 2 * c.concurrency }
+func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 
 // tenantOf returns the namespace that a check counts against. If upstreams of several namespaces share the probe, it picks the least
 // busy one. So a namespace cannot delay another's check by configuring the same check.
 func (w *scheduler) tenantOf(p *probe) *tenant {
-	var fewest *tenant
+	var leastBusy *tenant
 	for id := range p.users {
 		name := namespaceOf(id)
 		t := w.tenants[name]
 		if t == nil {
 			t = &tenant{name: name}
 		}
-		if fewest == nil || cmp.Or(cmp.Compare(t.running, fewest.running), cmp.Compare(t.name, fewest.name)) < 0 {
-			fewest = t
+		if leastBusy == nil || cmp.Or(cmp.Compare(t.running, leastBusy.running), cmp.Compare(t.name, leastBusy.name)) < 0 {
+			leastBusy = t
 		}
 	}
-	w.tenants[fewest.name] = fewest
-	return fewest
+	w.tenants[leastBusy.name] = leastBusy
+	return leastBusy
 }
 
 func namespaceOf(id model.UpstreamID) string {
@@ -45,11 +45,11 @@ func namespaceOf(id model.UpstreamID) string {
 
 // acquireSlot gives a due probe a slot. If its namespace has used up its share, it puts the probe on the namespace's waiting list and
 // returns false.
-func (w *scheduler) admit(p *probe) bool {
+func (w *scheduler) acquireSlot(p *probe) bool {
 	t := w.tenantOf(p)
-	if t.running >= w.slots()-w.running {
+	if t.running >= w.totalSlots()-w.running {
 		t.waiting.add(p)
-		p.held = t
+		p.waitingIn = t
 		return false
 	}
 	t.running++
@@ -60,18 +60,18 @@ func (w *scheduler) admit(p *probe) bool {
 
 // releaseSlot frees the slot of a finished check. It moves waiting probes of the namespace back to the main queue, as far as its share
 // allows.
-func (w *scheduler) leave(p *probe, now time.Time) {
+func (w *scheduler) releaseSlot(p *probe, now time.Time) {
 	t := p.tenant
 	t.running--
 	w.running--
 	p.tenant = nil
 	// If that was the namespace's last running check, move all of them, because no later call would do it.
-	for free := w.slots() - w.running - t.running; free > 0 || t.running == 0; free-- {
-		next := t.waiting.next(now)
+	for free := w.totalSlots() - w.running - t.running; free > 0 || t.running == 0; free-- {
+		next := t.waiting.popDue(now)
 		if next == nil {
 			break
 		}
-		next.held = nil
+		next.waitingIn = nil
 		w.queue.add(next)
 	}
 	if t.running == 0 && len(t.waiting) == 0 {
@@ -80,26 +80,26 @@ func (w *scheduler) leave(p *probe, now time.Time) {
 }
 
 // dequeue removes a probe from the main queue or from its namespace's waiting list.
-func (w *scheduler) forget(p *probe) {
-	if p.held != nil {
-		p.held.waiting.remove(p)
-		p.held = nil
+func (w *scheduler) dequeue(p *probe) {
+	if p.waitingIn != nil {
+		p.waitingIn.waiting.remove(p)
+		p.waitingIn = nil
 		return
 	}
 	w.queue.remove(p)
 }
 
 // earliestDue returns the earliest due time of all checks that are not running, or the zero time if there is none.
-func (w *scheduler) oldest() time.Time {
+func (w *scheduler) earliestDue() time.Time {
 	var due time.Time
-	look := func(q queue) {
+	consider := func(q queue) {
 		if len(q) > 0 && (due.IsZero() || q[0].due.Before(due)) {
 			due = q[0].due
 		}
 	}
-	look(w.queue)
+	consider(w.queue)
 	for _, t := range w.tenants {
-		look(t.waiting)
+		consider(t.waiting)
 	}
 	return due
 }

@@ -23,28 +23,28 @@ func manyPeers(network, count int) []string {
 // shop must still be checked on time, although aaa checks the same endpoint.
 // These tests use a fake clock, which script.After advances. Upstream IDs have the form "namespace/service/port".
 func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
-	inBubble(t, Config{Concurrency: 16}, func(c *Checker, s peersInPlay) {
-		s.Slow(8 * time.Second) // every check takes this long
-		often := tcp()
-		often.Interval = 10 * time.Second
+	withRunningChecker(t, Config{Concurrency: 16}, func(c *Checker, fake fakePeers) {
+		fake.SetDelay(8 * time.Second) // every check takes this long
+		settings := tcpSettings()
+		settings.Interval = 10 * time.Second
 		c.Want(sorted.Of(
-			check("aaa/s/80", often, append(manyPeers(1, 400), "10.9.0.1:80")...), check("aab/s/80", often, manyPeers(2, 400)...),
-			check("shop/s/80", often, "10.9.0.1:80"),
+			upstreamCheck("aaa/s/80", settings, append(manyPeers(1, 400), "10.9.0.1:80")...), upstreamCheck("aab/s/80", settings, manyPeers(2, 400)...),
+			upstreamCheck("shop/s/80", settings, "10.9.0.1:80"),
 		))
 		script.After(5 * time.Minute)
-		asked := s.times("10.9.0.1:80")
-		if len(asked) < 14 { // each takes 8 s, and the next one is due 10 s later
-			t.Errorf("the peer was asked %d times in five minutes, at %v", len(asked), asked)
+		checkTimes := fake.times("10.9.0.1:80")
+		if len(checkTimes) < 14 { // each takes 8 s, and the next one is due 10 s later
+			t.Errorf("the peer was asked %d times in five minutes, at %v", len(checkTimes), checkTimes)
 		}
 		// The total limit is twice Concurrency. Two busy namespaces get about a third of it each.
-		if _, most := s.Running(); most > 32 || most < 20 {
-			t.Errorf("%d checks at once", most)
+		if _, peak := fake.Running(); peak > 32 || peak < 20 {
+			t.Errorf("%d checks at once", peak)
 		}
 		if got := fmt.Sprint(c.Delayed()); got != "[aaa aab]" {
 			t.Errorf("delayed namespaces: %s", got)
 		}
-		s.Slow(0)
-		script.After(2 * delayMemory)
+		fake.SetDelay(0)
+		script.After(2 * delayReportDuration)
 		if got := c.Delayed(); len(got) > 0 {
 			t.Errorf("delayed although all peers answer at once: %v", got)
 		}
@@ -53,17 +53,17 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 
 // If an endpoint is removed while its check waits for a free slot, that check must not run later.
 func TestWaitingChecksAreForgotten(t *testing.T) {
-	inBubble(t, Config{Concurrency: 2}, func(c *Checker, s peersInPlay) {
-		s.Slow(20 * time.Second)
-		c.Want(sorted.Of(check("n/s/80", tcp(), manyPeers(1, 30)...)))
+	withRunningChecker(t, Config{Concurrency: 2}, func(c *Checker, fake fakePeers) {
+		fake.SetDelay(20 * time.Second)
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), manyPeers(1, 30)...)))
 		script.After(15 * time.Second)
 		if late := c.Stats().Late; late == 0 {
 			t.Error("nothing is late")
 		}
 		c.Want(sorted.List[*compose.Check]{})
-		before := len(s.Asked())
+		before := len(fake.AllTimes())
 		script.After(5 * time.Minute)
-		if after := len(s.Asked()); after != before {
+		if after := len(fake.AllTimes()); after != before {
 			t.Errorf("%d peers were asked, and %d in the end", before, after)
 		}
 	})

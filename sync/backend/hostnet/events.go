@@ -17,9 +17,9 @@ import (
 
 const (
 	// resyncInterval catches changes that cause no netlink event, such as a new resolv.conf or a flushed neighbour table.
-	resync = 10 * time.Second
+	resyncInterval = 10 * time.Second
 	// retryDelay is the time until a failed callback is repeated.
-	retry = time.Second
+	retryDelay = time.Second
 	// The pause between two callbacks grows with the number of routes, so that constant route changes cannot keep a CPU core busy.
 	minPause, pausePerRoute = 5 * time.Millisecond, 20 * time.Microsecond
 )
@@ -50,17 +50,17 @@ func (e *Events) Trigger() { wakeup.Send(e.due) }
 
 // Run calls onChange immediately, after each change, and periodically, until ctx is cancelled. If onChange returns false, it is
 // retried after retryDelay.
-func (e *Events) Run(ctx context.Context, pass func() bool) error {
+func (e *Events) Run(ctx context.Context, onChange func() bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return e.listen(ctx) })
 	for ctx.Err() == nil {
-		next := resync
-		if !pass() {
-			next = retry
+		next := resyncInterval
+		if !onChange() {
+			next = retryDelay
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(minPause + time.Duration(e.reader.listed)*pausePerRoute):
+		case <-time.After(minPause + time.Duration(e.reader.routeCount)*pausePerRoute):
 		}
 		select {
 		case <-ctx.Done():
@@ -76,19 +76,19 @@ func (e *Events) listen(ctx context.Context) error {
 	for ctx.Err() == nil {
 		messages, err := e.conn.Receive()
 		switch {
-		case errors.Is(err, unix.ENOBUFS), slices.ContainsFunc(messages, e.matters): // ENOBUFS: the kernel dropped events
+		case errors.Is(err, unix.ENOBUFS), slices.ContainsFunc(messages, e.isRelevant): // ENOBUFS: the kernel dropped events
 			e.Trigger()
 		case err != nil && ctx.Err() == nil:
 			return fmt.Errorf("read events of links and routes: %w", err)
 		}
-		e.reader.rest()
+		e.reader.yield()
 	}
 	return nil
 }
 
 // isRelevant reports whether an event should trigger the callback. It ignores routes outside the main and local tables, and the local
 // routes that appear and disappear when a virtual IP moves.
-func (e *Events) matters(m netlink.Message) bool {
+func (e *Events) isRelevant(m netlink.Message) bool {
 	if m.Header.Type != unix.RTM_NEWROUTE && m.Header.Type != unix.RTM_DELROUTE || len(m.Data) < unix.SizeofRtMsg {
 		return true
 	}

@@ -36,19 +36,19 @@ type Reader struct {
 	// Netlink is closed with the Reader.
 	Netlink *netlink.Handle
 
-	vips   map[netip.Addr]bool
-	rest   func()
-	listed int // number of routes that the last Read has found
+	vips       map[netip.Addr]bool
+	yield      func()
+	routeCount int // number of routes that the last Read has found
 }
 
 // Open returns a Reader that ignores the given virtual IP addresses, because they move between hosts. The Reader calls yield for each
 // route and each batch of events, so that the caller can pause long-running work.
-func Open(vips []netip.Addr, rest func()) (*Reader, error) {
+func Open(vips []netip.Addr, yield func()) (*Reader, error) {
 	handle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
 	}
-	r := &Reader{Netlink: handle, vips: map[netip.Addr]bool{}, rest: rest}
+	r := &Reader{Netlink: handle, vips: map[netip.Addr]bool{}, yield: yield}
 	for _, vip := range vips {
 		r.vips[vip] = true
 	}
@@ -73,30 +73,30 @@ func Read(vips []netip.Addr) (reach.Host, error) {
 func (r *Reader) Read() (State, error) {
 	const tries = 10 // the kernel interrupts a dump if its content changes meanwhile
 	for try := 1; ; try++ {
-		s, err := r.read()
+		s, err := r.readOnce()
 		if try == tries || !errors.Is(err, netlink.ErrDumpInterrupted) {
 			return s, err
 		}
 	}
 }
 
-func (r *Reader) read() (State, error) {
+func (r *Reader) readOnce() (State, error) {
 	links, err := r.Netlink.LinkList()
 	if err != nil {
 		return State{}, fmt.Errorf("list interfaces: %w", err)
 	}
-	v := newView(links, r.vips)
+	builder := newStateBuilder(links, r.vips)
 	addresses, err := r.Netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return State{}, fmt.Errorf("list addresses: %w", err)
 	}
-	v.addAddresses(addresses)
-	r.listed = 0
+	builder.addAddresses(addresses)
+	r.routeCount = 0
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		err := r.Netlink.RouteListFilteredIter(family, &netlink.Route{}, 0, func(route netlink.Route) bool {
-			r.rest()
-			r.listed++
-			v.addRoute(route)
+			r.yield()
+			r.routeCount++
+			builder.addRoute(route)
 			return true
 		})
 		if err != nil {
@@ -104,12 +104,12 @@ func (r *Reader) read() (State, error) {
 		}
 	}
 	// With systemd-resolved, /etc/resolv.conf lists only the local stub. The real servers are in the second file.
-	v.Resolvers = resolvers("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
-	return v.sorted(), nil
+	builder.Resolvers = remoteNameservers("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
+	return builder.sortedState(), nil
 }
 
 // remoteNameservers returns the name servers in the given resolv.conf(5) files, except loopback and link-local ones.
-func resolvers(paths ...string) []netip.Addr {
+func remoteNameservers(paths ...string) []netip.Addr {
 	var list []netip.Addr
 	for _, path := range paths {
 		text, _ := os.ReadFile(path) // a missing file counts as empty

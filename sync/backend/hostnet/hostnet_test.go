@@ -56,7 +56,7 @@ func TestWatcher(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	becomes := func(commands, want string) {
+	runIPAndExpect := func(commands, want string) {
 		t.Helper()
 		ip := exec.Command("ip", "-batch", "-")
 		ip.Stdin, ip.Stderr = strings.NewReader(commands), t.Output()
@@ -71,7 +71,7 @@ func TestWatcher(t *testing.T) {
 			}
 		}
 	}
-	becomes(`address add 10.50.0.100/24 dev eth0
+	runIPAndExpect(`address add 10.50.0.100/24 dev eth0
 		address add 10.50.0.2/24 dev eth0
 		address add 203.0.113.10/29 dev eth0
 		address add fd00:99::10/64 dev eth0 nodad
@@ -97,7 +97,7 @@ default {0.0.0.0/0 10.50.0.1 eth0 10.50.0.2 dhcp 100 false}
 default {0.0.0.0/0 10.50.0.9 eth0 10.50.0.2 boot 200 false}
 default {::/0 fe80::1 eth0 fd00:50::2 ra 1024 false}
 `)
-	becomes("link set eth0 down\n", `[10.50.0.2 192.0.2.1]
+	runIPAndExpect("link set eth0 down\n", `[10.50.0.2 192.0.2.1]
 network {10.50.0.0/24 eth0 10.50.0.2 true}
 route {10.244.3.0/24 -  - boot 0 true}
 `)
@@ -109,7 +109,7 @@ func TestResolvers(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprint(resolvers(file, file, file+".missing")); got != "[10.0.0.53 fd00::53]" {
+	if got := fmt.Sprint(remoteNameservers(file, file, file+".missing")); got != "[10.0.0.53 fd00::53]" {
 		t.Error(got)
 	}
 }

@@ -14,8 +14,8 @@ func IsLocal(a netip.Addr) bool {
 }
 
 // SourceFor returns the source address that this host uses for a destination, or the zero value if there is no route.
-func SourceFor(a netip.Addr) (source netip.Addr) {
-	if routes, err := netlink.RouteGet(a.AsSlice()); err == nil && len(routes) > 0 {
+func SourceFor(destination netip.Addr) (source netip.Addr) {
+	if routes, err := netlink.RouteGet(destination.AsSlice()); err == nil && len(routes) > 0 {
 		source, _ = netip.AddrFromSlice(routes[0].Src)
 	}
 	return source.Unmap()

@@ -13,21 +13,21 @@ import (
 
 // stateBuilder assembles a State from netlink dumps. It must get the links first, then the addresses, and then the routes.
 // It leaves out virtual IP addresses (VIPs), because they can move to another host at any time.
-type view struct {
+type stateBuilder struct {
 	State
 	vips    map[netip.Addr]bool
 	sources map[int][]netip.Addr // usable source addresses by link index, the preferred one first
 }
 
-func newView(links []netlink.Link, vips map[netip.Addr]bool) *view {
-	v := &view{State: State{Links: map[int]netlink.Link{}}, vips: vips, sources: map[int][]netip.Addr{}}
+func newStateBuilder(links []netlink.Link, vips map[netip.Addr]bool) *stateBuilder {
+	v := &stateBuilder{State: State{Links: map[int]netlink.Link{}}, vips: vips, sources: map[int][]netip.Addr{}}
 	for _, l := range links {
 		v.Links[l.Attrs().Index] = l
 	}
 	return v
 }
 
-func (v *view) addAddresses(addresses []netlink.Addr) {
+func (v *stateBuilder) addAddresses(addresses []netlink.Addr) {
 	const (
 		unusable   = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // in IPv6 the first flag means "temporary"
@@ -35,7 +35,7 @@ func (v *view) addAddresses(addresses []netlink.Addr) {
 	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
 	for _, a := range addresses {
 		ip := Addr(a.IP)
-		if !ip.IsGlobalUnicast() || v.vips[ip] || moves(a) {
+		if !ip.IsGlobalUnicast() || v.vips[ip] || isServiceVIP(a) {
 			continue
 		}
 		v.Addresses = append(v.Addresses, ip)
@@ -50,9 +50,9 @@ func (v *view) addAddresses(addresses []netlink.Addr) {
 }
 
 // addNetwork records a directly connected network, unless it is on loopback or already known.
-func (v *view) addNetwork(prefix netip.Prefix, index int, source netip.Addr) {
+func (v *stateBuilder) addNetwork(prefix netip.Prefix, index int, source netip.Addr) {
 	link := v.Links[index]
-	if link == nil || link.Attrs().RawFlags&unix.IFF_LOOPBACK != 0 || v.connected(prefix, link.Attrs().Name) {
+	if link == nil || link.Attrs().RawFlags&unix.IFF_LOOPBACK != 0 || v.hasNetwork(prefix, link.Attrs().Name) {
 		return
 	}
 	v.Networks = append(v.Networks, reach.Network{
@@ -60,11 +60,11 @@ func (v *view) addNetwork(prefix netip.Prefix, index int, source netip.Addr) {
 	})
 }
 
-func (v *view) connected(prefix netip.Prefix, iface string) bool {
+func (v *stateBuilder) hasNetwork(prefix netip.Prefix, iface string) bool {
 	return slices.ContainsFunc(v.Networks, func(n reach.Network) bool { return n.Prefix == prefix && n.Interface == iface })
 }
 
-func (v *view) addRoute(r netlink.Route) {
+func (v *stateBuilder) addRoute(r netlink.Route) {
 	to := Prefix(r.Dst)
 	switch {
 	case !to.IsValid(), to.Addr().IsLinkLocalUnicast(), to.Addr().IsMulticast(), to.Addr().IsLoopback(): // ignored
@@ -73,67 +73,67 @@ func (v *view) addRoute(r netlink.Route) {
 			r.LinkIndex = hop.LinkIndex
 			r.Gw = hop.Gw
 			r.Via = hop.Via
-			v.addForeign(to, r)
+			v.addForeignRoute(to, r)
 		}
 	case r.Protocol == Protocol:
 		v.Own = append(v.Own, r)
 	default:
-		v.addForeign(to, r)
+		v.addForeignRoute(to, r)
 	}
 }
 
 // addForeignRoute classifies a route that headgate has not installed: as a default route, a connected network, or an ordinary route.
-func (v *view) addForeign(to netip.Prefix, r netlink.Route) {
-	f := reach.ForeignRoute{To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST}
+func (v *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
+	foreign := reach.ForeignRoute{To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST}
 	if via, ok := r.Via.(*netlink.Via); ok { // a gateway of the other family (RFC 8950)
-		f.Via = Addr(via.Addr)
+		foreign.Via = Addr(via.Addr)
 	}
-	if link := v.Links[r.LinkIndex]; link != nil && !f.Discards {
-		f.Interface = link.Attrs().Name
-		f.Source = v.source(f, r)
+	if link := v.Links[r.LinkIndex]; link != nil && !foreign.Discards {
+		foreign.Interface = link.Attrs().Name
+		foreign.Source = v.sourceAddress(foreign, r)
 	}
 	switch {
 	case to.Bits() == 0:
-		v.Defaults = append(v.Defaults, f)
-	case f.Via.IsValid() || f.Discards:
-		v.Routes = append(v.Routes, f)
-	case v.connected(to, f.Interface): // already known as a connected network
-	case to.Contains(f.Source):
+		v.Defaults = append(v.Defaults, foreign)
+	case foreign.Via.IsValid() || foreign.Discards:
+		v.Routes = append(v.Routes, foreign)
+	case v.hasNetwork(to, foreign.Interface): // already known as a connected network
+	case to.Contains(foreign.Source):
 		// This is a connected network that no address shows: DHCPv6 assigns a /128, and a router advertisement adds the network.
 		if !to.IsSingleIP() {
-			v.addNetwork(to, r.LinkIndex, f.Source)
+			v.addNetwork(to, r.LinkIndex, foreign.Source)
 		}
-	case r.Protocol == unix.RTPROT_KERNEL && (to.Addr().Is6() || !f.Source.IsValid()), v.vips[Addr(r.Src)]:
+	case r.Protocol == unix.RTPROT_KERNEL && (to.Addr().Is6() || !foreign.Source.IsValid()), v.vips[Addr(r.Src)]:
 		// Ignore the network of a VIP, or of an address that is not usable yet.
 	default:
-		v.Routes = append(v.Routes, f)
+		v.Routes = append(v.Routes, foreign)
 	}
 }
 
 // sourceAddress returns the address from which this host would send over a route. It prefers the route's src attribute, then the
 // host's address in the gateway's network, then an address within the destination, and last any address of the link.
-func (v *view) source(f reach.ForeignRoute, r netlink.Route) netip.Addr {
+func (v *stateBuilder) sourceAddress(foreign reach.ForeignRoute, r netlink.Route) netip.Addr {
 	if own := Addr(r.Src); own.IsGlobalUnicast() && !v.vips[own] {
 		return own
 	}
 	for _, n := range v.Networks {
-		if n.Interface == f.Interface && n.Prefix.Contains(f.Via) && n.Source.Is6() == f.To.Addr().Is6() {
+		if n.Interface == foreign.Interface && n.Prefix.Contains(foreign.Via) && n.Source.Is6() == foreign.To.Addr().Is6() {
 			return n.Source
 		}
 	}
 	var first netip.Addr
 	for _, a := range v.sources[r.LinkIndex] {
-		if f.To.Contains(a) {
+		if foreign.To.Contains(a) {
 			return a
 		}
-		if a.Is6() == f.To.Addr().Is6() {
+		if a.Is6() == foreign.To.Addr().Is6() {
 			first = cmp.Or(first, a)
 		}
 	}
 	return first
 }
 
-func (v *view) sorted() State {
+func (v *stateBuilder) sortedState() State {
 	slices.SortFunc(v.Addresses, netip.Addr.Compare)
 	v.Addresses = slices.Compact(v.Addresses)
 	slices.SortFunc(v.Networks, func(a, b reach.Network) int {
@@ -148,8 +148,8 @@ func (v *view) sorted() State {
 
 // isServiceVIP recognizes the VIPs of Services and Gateways, which are allocated dynamically and so are not in vips. headgate adds
 // them as single, non-permanent addresses with noprefixroute, either on loopback or with a lifetime of at most a minute.
-func moves(a netlink.Addr) bool {
-	const loopbackIndex, longestSeconds = 1, 60
+func isServiceVIP(a netlink.Addr) bool {
+	const loopbackIndex, maxLifetimeSeconds = 1, 60
 	return Prefix(a.IPNet).IsSingleIP() && a.Flags&(unix.IFA_F_NOPREFIXROUTE|unix.IFA_F_PERMANENT) == unix.IFA_F_NOPREFIXROUTE &&
-		(a.ValidLft <= longestSeconds || a.LinkIndex == loopbackIndex)
+		(a.ValidLft <= maxLifetimeSeconds || a.LinkIndex == loopbackIndex)
 }

@@ -46,7 +46,7 @@ func (w *Watcher) Host() reach.Host { return *w.host.Load() }
 // Run watches for changes until ctx is cancelled, and then closes the Watcher.
 func (w *Watcher) Run(ctx context.Context) error {
 	defer w.Close()
-	return w.events.Run(ctx, w.pass)
+	return w.events.Run(ctx, w.refresh)
 }
 
 // Close releases the netlink sockets. Call it if Run is never called.
@@ -56,7 +56,7 @@ func (w *Watcher) Close() {
 }
 
 // refresh reads the network again, and reports whether that succeeded.
-func (w *Watcher) pass() bool {
+func (w *Watcher) refresh() bool {
 	s, err := w.reader.Read()
 	if err != nil && !w.failing {
 		w.log.Error("cannot read the network of this host; using the last reading", "err", err)

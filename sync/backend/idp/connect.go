@@ -25,21 +25,21 @@ const (
 
 // newTransport returns a transport that connects only to the endpoints of this identity provider URL. The endpoints come from the
 // routing model, which has resolved the hostname and rejected forbidden addresses. It uses no HTTP proxy and no keepalive.
-func (a *attempt) transport(ctx context.Context, u provider.URL) (*http.Transport, error) {
-	peers, err := a.peers(ctx, u.Origin())
+func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.Transport, error) {
+	peers, err := a.awaitEndpoints(ctx, u.Origin())
 	if err != nil {
 		return nil, err
 	}
 	server := a.fetch.ServerOf(u)
-	secure := &tls.Config{ServerName: server.Host, MinVersion: tls.VersionTLS12}
+	tlsConfig := &tls.Config{ServerName: server.Host, MinVersion: tls.VersionTLS12}
 	if a.fetch.CA != nil {
-		secure.RootCAs = x509.NewCertPool()
-		secure.RootCAs.AppendCertsFromPEM(a.fetch.CA)
+		tlsConfig.RootCAs = x509.NewCertPool()
+		tlsConfig.RootCAs.AppendCertsFromPEM(a.fetch.CA)
 	}
 	transport := &http.Transport{
 		// Use our own ctx, because the context that net/http passes to a dial is not cancelled with the request.
 		DialContext:     func(context.Context, string, string) (net.Conn, error) { return dial(ctx, peers) },
-		TLSClientConfig: secure, TLSHandshakeTimeout: fetchTimeout, DisableKeepAlives: true, MaxResponseHeaderBytes: maxHeaderBytes,
+		TLSClientConfig: tlsConfig, TLSHandshakeTimeout: fetchTimeout, DisableKeepAlives: true, MaxResponseHeaderBytes: maxHeaderBytes,
 	}
 	if !server.TLS {
 		// The setting internalURL can map an https URL to a Service without TLS. Setting DialTLSContext makes the transport skip the handshake.
@@ -50,16 +50,16 @@ func (a *attempt) transport(ctx context.Context, u provider.URL) (*http.Transpor
 
 // awaitEndpoints returns the endpoints of an origin such as "https://id.example.com". It publishes the origin, so that the next build
 // of the routing model resolves it, and waits for a build in which it has endpoints.
-func (a *attempt) peers(ctx context.Context, origin string) ([]model.Peer, error) {
-	k := a.keeper
-	a.origins = with(a.origins, origin)
-	k.update(a.fetch.ID, func(p *snapshot.Provider) { p.Origins = with(p.Origins, origin) })
+func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]model.Peer, error) {
+	cache := a.cache
+	a.origins = withOrigin(a.origins, origin)
+	cache.update(a.fetch.ID, func(p *snapshot.Provider) { p.Origins = withOrigin(p.Origins, origin) })
 	for {
-		k.mu.Lock()
-		fetch := k.wanted[a.fetch.ID]
-		upstreams := k.upstreams
-		built := k.built
-		k.mu.Unlock()
+		cache.mu.Lock()
+		fetch := cache.wanted[a.fetch.ID]
+		upstreams := cache.upstreams
+		built := cache.built
+		cache.mu.Unlock()
 		var server provider.Server
 		if fetch != nil {
 			server = fetch.Servers[origin]
@@ -79,7 +79,7 @@ func (a *attempt) peers(ctx context.Context, origin string) ([]model.Peer, error
 }
 
 // withOrigin returns a sorted copy of origins that includes origin.
-func with(origins []string, origin string) []string {
+func withOrigin(origins []string, origin string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(append(slices.Clip(origins), origin))))
 }
 
@@ -109,28 +109,28 @@ func dial(ctx context.Context, peers []model.Peer) (connection net.Conn, err err
 
 // sanitizeError converts a connection error into a message that is safe to show to users. The message stays the same between attempts,
 // and contains nothing that the server has sent.
-func plain(err error) error {
+func sanitizeError(err error) error {
 	var (
-		network   net.Error
-		number    syscall.Errno
-		authority x509.UnknownAuthorityError
-		name      x509.HostnameError
-		invalid   x509.CertificateInvalidError
-		refused   *tls.CertificateVerificationError
+		netErr           net.Error
+		errno            syscall.Errno
+		unknownAuthority x509.UnknownAuthorityError
+		wrongHostname    x509.HostnameError
+		invalid          x509.CertificateInvalidError
+		verificationErr  *tls.CertificateVerificationError
 	)
 	switch {
-	case errors.As(err, &authority):
+	case errors.As(err, &unknownAuthority):
 		return errors.New("its certificate is from an unknown authority; put that CA into a ConfigMap, and set the field ca to its name")
-	case errors.As(err, &name):
-		return fmt.Errorf("its certificate is not for %s", name.Host)
+	case errors.As(err, &wrongHostname):
+		return fmt.Errorf("its certificate is not for %s", wrongHostname.Host)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return errors.New("its certificate has expired, or is not valid yet")
-	case errors.As(err, &refused):
+	case errors.As(err, &verificationErr):
 		return errors.New("its certificate is invalid")
-	case errors.As(err, &network) && network.Timeout():
+	case errors.As(err, &netErr) && netErr.Timeout():
 		return errors.New("it does not answer in time")
-	case errors.As(err, &number):
-		return number
+	case errors.As(err, &errno):
+		return errno
 	}
 	return errors.New("it closes the connection, or does not speak the protocol of the URL")
 }

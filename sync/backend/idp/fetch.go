@@ -23,21 +23,21 @@ const (
 	// fetchTimeout limits the total time for discovery and for fetching the keys.
 	fetchTimeout = 10 * time.Second
 	// maxResponseBytes equals the limit that the nginx workers apply to their own requests.
-	maxAnswerBytes = 256 << 10
-	maxRedirects   = 3
+	maxResponseBytes = 256 << 10
+	maxRedirects     = 3
 	// Keys are refreshed after the max-age of their Cache-Control header, clamped to this range.
 	minLifetime, maxLifetime = 10 * time.Second, 5 * time.Minute
 )
 
 // fetchAttempt is one attempt to fetch an identity provider's OpenID metadata and signing keys.
-type attempt struct {
-	keeper  *Keeper
+type fetchAttempt struct {
+	cache   *Cache
 	fetch   *provider.Fetch
 	origins []string // the servers that this attempt has needed so far
 }
 
 // fetchResult is the outcome of an attempt. After a failure, only origins is meaningful.
-type result struct {
+type fetchResult struct {
 	endpoints snapshot.ProviderEndpoints
 	keys      []jwk.Key
 	lifetime  time.Duration // time until the next refresh
@@ -53,7 +53,7 @@ type document struct {
 
 // run fetches the keys, after discovering their URL if none is configured. Its errors are shown to the authors of policies, so they do
 // not quote response bodies, and they stay the same while a failure lasts.
-func (a *attempt) run(ctx context.Context) (r result, err error) {
+func (a *fetchAttempt) run(ctx context.Context) (r fetchResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	defer func() { r.origins = a.origins }()
@@ -62,14 +62,14 @@ func (a *attempt) run(ctx context.Context) (r result, err error) {
 			return r, err
 		}
 	}
-	set, err := a.get(ctx, r.endpoints.Keys)
+	keySet, err := a.get(ctx, r.endpoints.Keys)
 	if err != nil {
 		return r, err
 	}
-	if r.keys, err = jwk.Published(set.body); err != nil {
-		return r, failed(set.url, err)
+	if r.keys, err = jwk.FromProviderSet(keySet.body); err != nil {
+		return r, errorAtURL(keySet.url, err)
 	}
-	r.endpoints.Keys, r.lifetime = set.url, lifetime(set.header)
+	r.endpoints.Keys, r.lifetime = keySet.url, cacheLifetime(keySet.header)
 	return r, nil
 }
 
@@ -87,45 +87,45 @@ type metadata struct {
 }
 
 // discover fetches and validates the discovery document. It reads the endpoints for a browser login only if the policy uses one.
-func (a *attempt) discover(ctx context.Context) (at snapshot.ProviderEndpoints, err error) {
+func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.ProviderEndpoints, err error) {
 	found, err := a.get(ctx, strings.TrimSuffix(a.fetch.Issuer, "/")+"/.well-known/openid-configuration")
 	if err != nil {
-		return at, err
+		return endpoints, err
 	}
 	var m metadata
 	if json.Unmarshal(found.body, &m) != nil || m.Issuer == "" {
-		return at, failed(found.url, errors.New("it is not the metadata of an OpenID provider"))
+		return endpoints, errorAtURL(found.url, errors.New("it is not the metadata of an OpenID provider"))
 	}
 	if m.Issuer != a.fetch.Issuer {
-		return at, failed(found.url, fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(m.Issuer)))
+		return endpoints, errorAtURL(found.url, fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(m.Issuer)))
 	}
 	required := func(name, url string) string {
-		if _, why := follow(found.url, url); why != nil && err == nil {
-			err = failed(found.url, fmt.Errorf("its %s cannot be used: %w", name, why))
+		if _, cause := parseReferencedURL(found.url, url); cause != nil && err == nil {
+			err = errorAtURL(found.url, fmt.Errorf("its %s cannot be used: %w", name, cause))
 		}
 		return url
 	}
 	optional := func(url string) string {
-		if _, why := follow(found.url, url); why != nil {
+		if _, cause := parseReferencedURL(found.url, url); cause != nil {
 			return ""
 		}
 		return url
 	}
-	if at.Keys = required("jwks_uri", m.Keys); a.fetch.Login {
-		at.Authorization, at.Token = required("authorization_endpoint", m.Authorization), required("token_endpoint", m.Token)
-		at.UserInfo, at.Revocation, at.EndSession = optional(m.UserInfo), optional(m.Revocation), optional(m.EndSession)
-		at.Offline = slices.Contains(m.Scopes, "offline_access")
+	if endpoints.Keys = required("jwks_uri", m.Keys); a.fetch.Login {
+		endpoints.Authorization, endpoints.Token = required("authorization_endpoint", m.Authorization), required("token_endpoint", m.Token)
+		endpoints.UserInfo, endpoints.Revocation, endpoints.EndSession = optional(m.UserInfo), optional(m.Revocation), optional(m.EndSession)
+		endpoints.Offline = slices.Contains(m.Scopes, "offline_access")
 		for _, method := range []string{"client_secret_basic", "client_secret_post", "client_secret_jwt", "private_key_jwt", "none"} {
 			if slices.Contains(m.AuthMethods, method) {
-				at.AuthMethods = append(at.AuthMethods, method)
+				endpoints.AuthMethods = append(endpoints.AuthMethods, method)
 			}
 		}
 	}
-	return at, err
+	return endpoints, err
 }
 
 // parseReferencedURL parses the URL to, which the response from the URL from has named. It rejects a downgrade from https to http.
-func follow(from, to string) (provider.URL, error) {
+func parseReferencedURL(from, to string) (provider.URL, error) {
 	u, err := provider.ParseURL(to)
 	switch {
 	case to == "":
@@ -137,16 +137,16 @@ func follow(from, to string) (provider.URL, error) {
 }
 
 // get fetches a URL, following up to maxRedirects redirects.
-func (a *attempt) get(ctx context.Context, url string) (document, error) {
+func (a *fetchAttempt) get(ctx context.Context, url string) (document, error) {
 	from := url
 	for range maxRedirects + 1 {
-		u, err := follow(from, url)
+		u, err := parseReferencedURL(from, url)
 		if err != nil {
-			return document{}, failed(from, fmt.Errorf("its redirect cannot be followed: %w", err))
+			return document{}, errorAtURL(from, fmt.Errorf("its redirect cannot be followed: %w", err))
 		}
-		found, next, err := a.ask(ctx, url, u)
+		found, next, err := a.getOnce(ctx, url, u)
 		if err != nil {
-			return document{}, failed(url, err)
+			return document{}, errorAtURL(url, err)
 		}
 		if next == "" {
 			return found, nil
@@ -154,53 +154,53 @@ func (a *attempt) get(ctx context.Context, url string) (document, error) {
 		from = url
 		url = next
 	}
-	return document{}, failed(from, fmt.Errorf("it is redirected more than %d times", maxRedirects))
+	return document{}, errorAtURL(from, fmt.Errorf("it is redirected more than %d times", maxRedirects))
 }
 
 // getOnce sends one request. It returns either the document, or the target of a redirect in next.
-func (a *attempt) ask(ctx context.Context, url string, u provider.URL) (_ document, next string, err error) {
-	transport, err := a.transport(ctx, u)
+func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) (_ document, next string, err error) {
+	transport, err := a.newTransport(ctx, u)
 	if err != nil {
 		return document{}, "", err
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return document{}, "", plain(err)
+		return document{}, "", sanitizeError(err)
 	}
 	request.Header = http.Header{"Accept": {"application/json"}, "User-Agent": {"headgate"}}
 	if a.fetch.IsInternal(u) { // many providers build their issuer from Host and this header
 		request.Header.Set("X-Forwarded-Proto", "https")
 	}
-	answer, err := transport.RoundTrip(request)
+	response, err := transport.RoundTrip(request)
 	if err != nil {
-		return document{}, "", plain(err)
+		return document{}, "", sanitizeError(err)
 	}
-	defer answer.Body.Close()
-	if to, err := answer.Location(); err == nil && answer.StatusCode/100 == 3 {
+	defer response.Body.Close()
+	if to, err := response.Location(); err == nil && response.StatusCode/100 == 3 {
 		return document{}, to.String(), nil
 	}
-	if answer.StatusCode != http.StatusOK {
-		return document{}, "", fmt.Errorf("it answers with status %d", answer.StatusCode)
+	if response.StatusCode != http.StatusOK {
+		return document{}, "", fmt.Errorf("it answers with status %d", response.StatusCode)
 	}
-	body, err := io.ReadAll(io.LimitReader(answer.Body, maxAnswerBytes+1))
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes+1))
 	switch {
 	case err != nil:
-		return document{}, "", plain(err)
-	case len(body) > maxAnswerBytes:
-		return document{}, "", fmt.Errorf("its answer is larger than %d KiB", maxAnswerBytes>>10)
+		return document{}, "", sanitizeError(err)
+	case len(body) > maxResponseBytes:
+		return document{}, "", fmt.Errorf("its answer is larger than %d KiB", maxResponseBytes>>10)
 	}
-	return document{url, answer.Header, body}, "", nil
+	return document{url, response.Header, body}, "", nil
 }
 
 // errorAtURL prefixes an error with a URL. It omits the query, which may contain a token.
-func failed(url string, why error) error {
+func errorAtURL(url string, cause error) error {
 	url, _, _ = strings.Cut(url, "?")
-	return fmt.Errorf("%.200s: %w", url, why)
+	return fmt.Errorf("%.200s: %w", url, cause)
 }
 
 var maxAge = regexp.MustCompile(`(?i)(?:^|[ ,])max-age=([0-9]{1,9})`)
 
-func lifetime(h http.Header) time.Duration {
+func cacheLifetime(h http.Header) time.Duration {
 	found := maxAge.FindStringSubmatch(h.Get("Cache-Control"))
 	if found == nil {
 		return maxLifetime

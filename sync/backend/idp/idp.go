@@ -31,12 +31,12 @@ const (
 	minRetry, maxRetry = time.Second, 30 * time.Second
 	// unusedRetention is how long a provider's keys are kept after the last policy has stopped using it. A policy may be missing only
 	// briefly, for example while its ConfigMap has not been read after a restart.
-	keptUnused = 10 * time.Minute
+	unusedRetention = 10 * time.Minute
 )
 
 // Cache holds the keys and endpoints of all identity providers. It refreshes each in a separate goroutine, so a slow provider delays
 // no other. It is safe for concurrent use.
-type Keeper struct {
+type Cache struct {
 	file string
 	log  *slog.Logger
 	// Signals with capacity 1: known has changed, wanted has changed, and the file must be written.
@@ -52,8 +52,8 @@ type Keeper struct {
 }
 
 // New reads the last good keys from a file. It fetches nothing before Run.
-func New(file string, log *slog.Logger) *Keeper {
-	k := &Keeper{
+func New(file string, log *slog.Logger) *Cache {
+	c := &Cache{
 		file: file, log: log, known: map[string]*snapshot.Provider{}, built: make(chan struct{}),
 		changed: make(chan struct{}, 1), wake: make(chan struct{}, 1), unsaved: make(chan struct{}, 1),
 	}
@@ -62,13 +62,13 @@ func New(file string, log *slog.Logger) *Keeper {
 		log.Warn("last good keys of providers are lost", "err", err)
 	}
 	for _, p := range stored {
-		k.known[p.ID] = &p
+		c.known[p.ID] = &p
 	}
-	return k
+	return c
 }
 
 // Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build. It never blocks.
-func (k *Keeper) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
+func (k *Cache) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.upstreams = upstreams
@@ -86,10 +86,10 @@ func (k *Keeper) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstr
 }
 
 // Changed receives a value when a provider in the result of Known is added or updated.
-func (k *Keeper) Changed() <-chan struct{} { return k.changed }
+func (k *Cache) Changed() <-chan struct{} { return k.changed }
 
 // Known returns the providers, sorted by ID. An unchanged provider keeps its pointer. The caller must not modify them.
-func (k *Keeper) Known() []*snapshot.Provider {
+func (k *Cache) Known() []*snapshot.Provider {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.sorted == nil {
@@ -99,7 +99,7 @@ func (k *Keeper) Known() []*snapshot.Provider {
 }
 
 // Run refreshes the providers until ctx is cancelled. It then saves any pending changes and returns nil.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Cache) Run(ctx context.Context) error {
 	defer func() {
 		select {
 		case <-k.unsaved:
@@ -109,8 +109,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}()
 	var running sync.WaitGroup
 	defer running.Wait()
-	jobs := map[string]job{}
-	unused := map[string]time.Time{}
+	jobs := map[string]refreshJob{}
+	unusedSince := map[string]time.Time{}
 	var sweep <-chan time.Time
 	for {
 		select {
@@ -125,22 +125,22 @@ func (k *Keeper) Run(ctx context.Context) error {
 		k.mu.Lock()
 		wanted := k.wanted
 		k.mu.Unlock()
-		k.adopt(ctx, &running, jobs, wanted)
-		if k.forget(wanted, unused); len(unused) > 0 {
-			sweep = time.After(keptUnused)
+		k.syncJobs(ctx, &running, jobs, wanted)
+		if k.evictUnused(wanted, unusedSince); len(unusedSince) > 0 {
+			sweep = time.After(unusedRetention)
 		}
 	}
 }
 
 // refreshJob controls the goroutine that refreshes one provider.
-type job struct {
-	fetch *provider.Fetch
-	stop  context.CancelFunc
-	again chan struct{} // ends the wait for the next refresh; capacity 1
+type refreshJob struct {
+	fetch      *provider.Fetch
+	stop       context.CancelFunc
+	refreshNow chan struct{} // ends the wait for the next refresh; capacity 1
 }
 
 // syncJobs starts and stops jobs, so that each wanted provider has one.
-func (k *Keeper) adopt(ctx context.Context, running *sync.WaitGroup, jobs map[string]job, wanted map[string]*provider.Fetch) {
+func (k *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[string]refreshJob, wanted map[string]*provider.Fetch) {
 	for id, j := range jobs {
 		if wanted[id] == nil {
 			j.stop()
@@ -150,12 +150,12 @@ func (k *Keeper) adopt(ctx context.Context, running *sync.WaitGroup, jobs map[st
 	for id, fetch := range wanted {
 		j, exists := jobs[id]
 		if !exists {
-			own, stop := context.WithCancel(ctx)
-			again := make(chan struct{}, 1)
-			j = job{stop: stop, again: again}
-			running.Go(func() { k.keep(own, id, again) })
-		} else if mayHelp(j.fetch, fetch) {
-			wakeup.Send(j.again)
+			jobCtx, stop := context.WithCancel(ctx)
+			refreshNow := make(chan struct{}, 1)
+			j = refreshJob{stop: stop, refreshNow: refreshNow}
+			running.Go(func() { k.refreshLoop(jobCtx, id, refreshNow) })
+		} else if needsImmediateRefresh(j.fetch, fetch) {
+			wakeup.Send(j.refreshNow)
 		}
 		j.fetch = fetch
 		jobs[id] = j
@@ -164,7 +164,7 @@ func (k *Keeper) adopt(ctx context.Context, running *sync.WaitGroup, jobs map[st
 
 // needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed. Other changes of
 // Servers are caused by a fetch itself, and must not trigger another fetch.
-func mayHelp(before, after *provider.Fetch) bool {
+func needsImmediateRefresh(before, after *provider.Fetch) bool {
 	for origin, server := range before.Servers {
 		if server.Refused != "" && after.Servers[origin].Upstream != "" {
 			return true
@@ -174,27 +174,27 @@ func mayHelp(before, after *provider.Fetch) bool {
 }
 
 // evictUnused removes providers that no policy has used for unusedRetention. It removes an unused provider without keys at once.
-func (k *Keeper) forget(wanted map[string]*provider.Fetch, unused map[string]time.Time) {
+func (k *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[string]time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for id, p := range k.known {
-		switch since, noted := unused[id]; {
+		switch since, noted := unusedSince[id]; {
 		case wanted[id] != nil:
-			delete(unused, id)
-		case p.Keys == nil || noted && time.Since(since) >= keptUnused:
+			delete(unusedSince, id)
+		case p.Keys == nil || noted && time.Since(since) >= unusedRetention:
 			delete(k.known, id)
-			delete(unused, id)
+			delete(unusedSince, id)
 			if k.sorted = nil; p.Keys != nil {
 				wakeup.Send(k.unsaved)
 			}
 		case !noted:
-			unused[id] = time.Now()
+			unusedSince[id] = time.Now()
 		}
 	}
 }
 
 // refreshLoop fetches one provider whenever its keys expire, and retries failures with backoff.
-func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
+func (k *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan struct{}) {
 	retryDelay := minRetry
 	for {
 		k.mu.Lock()
@@ -202,11 +202,11 @@ func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
 		k.mu.Unlock()
 		pause := minRetry
 		if fetch != nil { // if it is nil, this job is about to be stopped
-			found, err := (&attempt{keeper: k, fetch: fetch}).run(ctx)
+			found, err := (&fetchAttempt{cache: k, fetch: fetch}).run(ctx)
 			if ctx.Err() != nil {
 				return
 			}
-			k.record(fetch, found, err)
+			k.recordResult(fetch, found, err)
 			if pause = found.lifetime; err == nil {
 				retryDelay = minRetry
 			} else {
@@ -217,14 +217,14 @@ func (k *Keeper) keep(ctx context.Context, id string, again <-chan struct{}) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-again:
+		case <-refreshNow:
 		case <-time.After(pause - rand.N(pause/10)): // jitter, so that the fetches of different hosts and providers spread out
 		}
 	}
 }
 
 // recordResult stores and logs the outcome of a fetch. A failed fetch keeps the previous keys and endpoints.
-func (k *Keeper) record(fetch *provider.Fetch, found result, err error) {
+func (k *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error) {
 	before, after := k.update(fetch.ID, func(p *snapshot.Provider) {
 		if p.Origins = found.origins; err != nil {
 			p.Err = err.Error()
@@ -249,7 +249,7 @@ func (k *Keeper) record(fetch *provider.Fetch, found result, err error) {
 }
 
 // update applies change to a copy of a provider's entry. If the copy differs, it stores the copy and signals Changed.
-func (k *Keeper) update(id string, change func(*snapshot.Provider)) (before, after snapshot.Provider) {
+func (k *Cache) update(id string, change func(*snapshot.Provider)) (before, after snapshot.Provider) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if before.ID = id; k.known[id] != nil {
@@ -264,7 +264,7 @@ func (k *Keeper) update(id string, change func(*snapshot.Provider)) (before, aft
 	return before, after
 }
 
-func (k *Keeper) save() {
+func (k *Cache) save() {
 	stored := []snapshot.Provider{}
 	for _, p := range k.Known() {
 		if p.Keys != nil {

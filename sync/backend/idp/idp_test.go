@@ -35,16 +35,16 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // fakeProvider is an OpenID provider. Its TLS certificate is valid for 127.0.0.1 and example.com.
-type server struct {
+type fakeProvider struct {
 	*httptest.Server
 	down atomic.Bool
 }
 
 // startProvider serves a key set at /keys, and the discovery document at every other path. handlers overrides single paths.
-func serve(t *testing.T, handlers map[string]http.HandlerFunc) *server {
+func startProvider(t *testing.T, handlers map[string]http.HandlerFunc) *fakeProvider {
 	t.Helper()
 	public, _, _ := ed25519.GenerateKey(nil)
-	s := &server{}
+	s := &fakeProvider{}
 	s.Server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch origin := "https://" + r.Host; {
 		case s.down.Load():
@@ -66,13 +66,13 @@ func serve(t *testing.T, handlers map[string]http.HandlerFunc) *server {
 	return s
 }
 
-func (s *server) ca() string {
+func (s *fakeProvider) ca() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}))
 }
 
 // buildModel imitates the build of the routing model, which tells the Cache the providers to fetch and their servers' addresses. Every
 // hostname except refused.test resolves to 127.0.0.1.
-func build(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
+func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
 	m, upstreams := &model.Model{}, map[model.UpstreamID]*model.Upstream{}
 	for _, spec := range specs {
 		w := &blocktest.World{ConfigMaps: map[string]map[string]string{"ca": {"ca.crt": ca}}}
@@ -103,23 +103,23 @@ func build(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Pro
 
 // runCacheUntil runs a Cache and rebuilds the model after each change, like the daemon. It returns the first provider that satisfies
 // the condition.
-func run(t *testing.T, file, ca string, wanted func(*snapshot.Provider) bool, specs ...provider.Spec) *snapshot.Provider {
+func runCacheUntil(t *testing.T, file, ca string, condition func(*snapshot.Provider) bool, specs ...provider.Spec) *snapshot.Provider {
 	t.Helper()
-	k := New(file, slog.New(slog.DiscardHandler))
+	cache := New(file, slog.New(slog.DiscardHandler))
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	running.Go(func() { _ = k.Run(ctx) })
+	running.Go(func() { _ = cache.Run(ctx) })
 	for {
-		known := k.Known()
-		if at := slices.IndexFunc(known, wanted); at >= 0 {
+		known := cache.Known()
+		if at := slices.IndexFunc(known, condition); at >= 0 {
 			return known[at]
 		}
-		m := build(t, specs, ca, known)
-		k.Want(m.Shared, m.Upstreams)
+		m := buildModel(t, specs, ca, known)
+		cache.Want(m.Shared, m.Upstreams)
 		select {
-		case <-k.Changed():
+		case <-cache.Changed():
 		case <-ctx.Done():
 			text, _ := json.Marshal(known)
 			t.Fatalf("no provider is as wanted: %s", text)
@@ -127,16 +127,16 @@ func run(t *testing.T, file, ca string, wanted func(*snapshot.Provider) bool, sp
 	}
 }
 
-func ended(p *snapshot.Provider) bool    { return !p.Pending() }
-func hasError(p *snapshot.Provider) bool { return p.Err != "" }
-func newFile(t *testing.T) string        { return filepath.Join(t.TempDir(), "providers.json") }
+func fetchFinished(p *snapshot.Provider) bool { return !p.Pending() }
+func hasError(p *snapshot.Provider) bool      { return p.Err != "" }
+func newFile(t *testing.T) string             { return filepath.Join(t.TempDir(), "providers.json") }
 
 func redirect(to string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, to, http.StatusFound) }
 }
 
 // respondWith returns a handler that sends body, with "HOST" replaced by the request's host.
-func answer(body string) http.HandlerFunc {
+func respondWith(body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, strings.ReplaceAll(body, "HOST", r.Host))
 	}
@@ -144,10 +144,10 @@ func answer(body string) http.HandlerFunc {
 
 func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	t.Parallel()
-	other := serve(t, nil)
+	other := startProvider(t, nil)
 	moved := strings.Replace(other.URL, "127.0.0.1", "example.com", 1) + "/keys"
-	s := serve(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
-	p := run(t, newFile(t), s.ca(), ended, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
+	s := startProvider(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
+	p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
 	want := snapshot.ProviderEndpoints{Keys: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"}, Offline: true}
 	if fmt.Sprint(p.Endpoints) != fmt.Sprint(want) || len(p.Keys) != 1 || p.Err != "" {
 		t.Errorf("got %+v, want one key and %+v", p, want)
@@ -159,23 +159,23 @@ func TestFailures(t *testing.T) {
 	t.Parallel()
 	const discovery = "/.well-known/openid-configuration"
 	for want, c := range map[string]struct {
-		path   string
-		answer http.HandlerFunc
+		path    string
+		handler http.HandlerFunc
 	}{
-		`the provider calls itself "https://other.test"`: {discovery, answer(`{"issuer": "https://other.test"}`)},
-		"not the metadata of an OpenID provider":         {discovery, answer(`<html>`)},
-		"its jwks_uri cannot be used: it is missing":     {discovery, answer(`{"issuer": "https://HOST"}`)},
-		"https://refused.test/: the host has no address": {discovery, answer(`{"issuer": "https://HOST", "jwks_uri": "https://refused.test/?token"}`)},
+		`the provider calls itself "https://other.test"`: {discovery, respondWith(`{"issuer": "https://other.test"}`)},
+		"not the metadata of an OpenID provider":         {discovery, respondWith(`<html>`)},
+		"its jwks_uri cannot be used: it is missing":     {discovery, respondWith(`{"issuer": "https://HOST"}`)},
+		"https://refused.test/: the host has no address": {discovery, respondWith(`{"issuer": "https://HOST", "jwks_uri": "https://refused.test/?token"}`)},
 		"https://refused.test: the host has no address":  {"/keys", redirect("https://refused.test")},
 		"it leads from https to http":                    {"/keys", redirect("http://keys.shop.svc/")},
 		"redirected more than 3 times":                   {"/keys", redirect("/keys")},
-		"larger than 256 KiB":                            {"/keys", answer(strings.Repeat(" ", 300<<10))},
-		"it has no keys":                                 {"/keys", answer(`{"keys": []}`)},
+		"larger than 256 KiB":                            {"/keys", respondWith(strings.Repeat(" ", 300<<10))},
+		"it has no keys":                                 {"/keys", respondWith(`{"keys": []}`)},
 		"status 404":                                     {"/keys", http.NotFound},
 		"it closes the connection":                       {"/keys", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }},
 	} {
-		s := serve(t, map[string]http.HandlerFunc{c.path: c.answer})
-		if p := run(t, newFile(t), s.ca(), ended, provider.Spec{Issuer: s.URL, CA: "ca"}); !strings.Contains(p.Err, want) || p.Keys != nil {
+		s := startProvider(t, map[string]http.HandlerFunc{c.path: c.handler})
+		if p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca"}); !strings.Contains(p.Err, want) || p.Keys != nil {
 			t.Errorf("got %+v, want %q", p, want)
 		}
 	}
@@ -183,24 +183,24 @@ func TestFailures(t *testing.T) {
 
 func TestTheCertificateIsVerified(t *testing.T) {
 	t.Parallel()
-	s := serve(t, nil)
+	s := startProvider(t, nil)
 	for want, spec := range map[string]provider.Spec{
 		"from an unknown authority": {Issuer: s.URL},
 		"is not for other.test":     {Issuer: strings.Replace(s.URL, "127.0.0.1", "other.test", 1), CA: "ca"},
 	} {
-		if p := run(t, newFile(t), s.ca(), ended, spec); !strings.Contains(p.Err, want) {
+		if p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, spec); !strings.Contains(p.Err, want) {
 			t.Errorf("got %+v, want %q", p, want)
 		}
 	}
 }
 
-func TestKeysOutliveTheProviderAndTheProcess(t *testing.T) {
+func TestStoredKeysSurviveRestartDuringProviderOutage(t *testing.T) {
 	t.Parallel()
-	s, file := serve(t, nil), newFile(t)
+	s, file := startProvider(t, nil), newFile(t)
 	spec := provider.Spec{Issuer: s.URL, CA: "ca"}
-	first := run(t, file, s.ca(), ended, spec)
+	first := runCacheUntil(t, file, s.ca(), fetchFinished, spec)
 	s.down.Store(true)
-	if p := run(t, file, s.ca(), hasError, spec); len(p.Keys) != 1 || !slices.Equal(p.Keys, first.Keys) ||
+	if p := runCacheUntil(t, file, s.ca(), hasError, spec); len(p.Keys) != 1 || !slices.Equal(p.Keys, first.Keys) ||
 		p.KeysSince != first.KeysSince || p.Endpoints.Keys != s.URL+"/keys" {
 		t.Errorf("after a restart: %+v, before: %+v", p, first)
 	}
@@ -208,12 +208,12 @@ func TestKeysOutliveTheProviderAndTheProcess(t *testing.T) {
 
 func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
 	t.Parallel()
-	s, file := serve(t, nil), newFile(t)
+	s, file := startProvider(t, nil), newFile(t)
 	if err := os.WriteFile(file, []byte("[{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s.down.Store(true)
-	run(t, file, s.ca(), func(p *snapshot.Provider) bool {
+	runCacheUntil(t, file, s.ca(), func(p *snapshot.Provider) bool {
 		s.down.Store(s.down.Load() && p.Err == "") // the provider recovers after the first failed fetch
 		return p.Keys != nil && p.Err == ""
 	}, provider.Spec{Issuer: s.URL, CA: "ca"})
@@ -239,12 +239,12 @@ func TestSlowProvidersDelayNoOther(t *testing.T) {
 			<-r.Context().Done()
 		}
 	}
-	s := serve(t, handlers)
+	s := startProvider(t, handlers)
 	var specs []provider.Spec
 	for path := range handlers {
 		specs = append(specs, provider.Spec{Issuer: "app", KeysURL: s.URL + path, CA: "ca"})
 	}
-	if p := run(t, newFile(t), s.ca(), ended, specs...); p.Keys == nil {
+	if p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, specs...); p.Keys == nil {
 		t.Errorf("the first fetch that ended: %+v", p)
 	}
 }
@@ -253,7 +253,7 @@ func TestLifetime(t *testing.T) {
 	for header, want := range map[string]time.Duration{
 		"": maxLifetime, "public, max-age=60": time.Minute, "max-age=0": minLifetime, "max-age=86400": maxLifetime, "s-max-age=1": maxLifetime,
 	} {
-		if got := lifetime(http.Header{"Cache-Control": {header}}); got != want {
+		if got := cacheLifetime(http.Header{"Cache-Control": {header}}); got != want {
 			t.Errorf("%q: %s, want %s", header, got, want)
 		}
 	}

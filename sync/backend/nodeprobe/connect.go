@@ -15,7 +15,7 @@ import (
 
 // inconclusive is the outcome of a connection attempt that was cancelled, or for which this host lacked resources. It says nothing
 // about the network.
-const void reach.Outcome = ""
+const inconclusive reach.Outcome = ""
 
 // connect is like connectFrom, but lets the kernel choose the source address.
 func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) reach.Outcome {
@@ -25,7 +25,7 @@ func connect(ctx context.Context, target netip.AddrPort, timeout time.Duration) 
 // Accepts reports whether the target accepts TCP connections. conclusive is false if the attempt was cancelled or lacked local resources.
 func Accepts(ctx context.Context, target netip.AddrPort, timeout time.Duration) (accepted, conclusive bool) {
 	outcome := connect(ctx, target, timeout)
-	return outcome == reach.ProbeConnected, outcome != void
+	return outcome == reach.ProbeConnected, outcome != inconclusive
 }
 
 // connectFrom opens a TCP connection, closes it again, and classifies the result. The kernel enforces the timeout (TCP_USER_TIMEOUT),
@@ -35,7 +35,7 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 	socket := -1                      // a duplicate of the dialer's socket, which can still be inspected after a failed dial
 	dialer := net.Dialer{Timeout: timeout + backstop, KeepAlive: -1, Control: func(_, _ string, raw syscall.RawConn) error {
 		var err error
-		closed := raw.Control(func(fd uintptr) {
+		controlErr := raw.Control(func(fd uintptr) {
 			if socket >= 0 { // the dialer tries again after some errors
 				_ = unix.Close(socket)
 			}
@@ -43,7 +43,7 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 				err = unix.SetsockoptInt(socket, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
 			}
 		})
-		return errors.Join(closed, err)
+		return errors.Join(controlErr, err)
 	}}
 	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPortFrom(source, 0), target)
 	if socket >= 0 {
@@ -55,12 +55,12 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 		_ = conn.Close() // nothing was written
 		return reach.ProbeConnected
 	case ctx.Err() != nil, errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.ENOBUFS):
-		return void
+		return inconclusive
 	case source.IsValid() && (errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EADDRINUSE)):
-		return void // the source is a virtual IP that has moved to another host, or has no free port
+		return inconclusive // the source is a virtual IP that has moved to another host, or has no free port
 	case errors.Is(err, unix.ECONNRESET), errors.Is(err, unix.EPIPE): // the target accepted the connection, and reset it at once
 		return reach.ProbeConnected
-	case errors.Is(err, unix.ECONNREFUSED) && gotSegment(socket):
+	case errors.Is(err, unix.ECONNREFUSED) && receivedTCPSegment(socket):
 		return reach.ProbeRefused
 	case errors.Is(err, unix.ECONNREFUSED):
 		return reach.ProbeRejected
@@ -72,7 +72,7 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 }
 
 // receivedTCPSegment distinguishes a TCP reset from a firewall's ICMP "port unreachable". Both cause ECONNREFUSED.
-func gotSegment(socket int) bool {
+func receivedTCPSegment(socket int) bool {
 	info, err := unix.GetsockoptTCPInfo(socket, unix.IPPROTO_TCP, unix.TCP_INFO)
 	return err != nil || info.Segs_in > 0
 }

@@ -29,9 +29,9 @@ type Config struct {
 
 const (
 	// maxConcurrentRounds is high enough to probe a thousand unresponsive nodes within four timeouts.
-	maxRounds = 256
+	maxConcurrentRounds = 256
 	// stragglerGrace is how long a round waits for its remaining attempts after one has connected.
-	stragglers = 200 * time.Millisecond
+	stragglerGrace = 200 * time.Millisecond
 )
 
 // Prober periodically tests the network paths to nodes. A key identifies one such path, and has a few target addresses behind it. In
@@ -55,7 +55,7 @@ type entry struct {
 	targets []netip.AddrPort // nil: the key was removed
 	timer   *time.Timer
 	busy    bool // queued or in a round, instead of waiting for timer
-	again   bool // another round was requested while it was busy
+	rerun   bool // another round was requested while it was busy
 }
 
 // New makes a Prober without keys.
@@ -134,9 +134,9 @@ func (p *Prober) Run(ctx context.Context) error {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
 	for ctx.Err() == nil {
-		if e, targets := p.next(); e != nil {
+		if e, targets := p.dequeue(); e != nil {
 			rounds.Go(func() {
-				if p.finish(e, p.round(ctx, targets)) {
+				if p.finishRound(e, p.runRound(ctx, targets)) {
 					p.config.Changed()
 				}
 			})
@@ -158,7 +158,7 @@ func (e *entry) stopTimer() {
 
 // enqueue schedules a round for the entry, or requests a rerun if the entry is busy. The caller must hold p.mu.
 func (p *Prober) enqueue(e *entry) {
-	if e.again = e.busy; e.busy {
+	if e.rerun = e.busy; e.busy {
 		return
 	}
 	e.stopTimer()
@@ -170,35 +170,35 @@ func (p *Prober) enqueue(e *entry) {
 func (p *Prober) signal() { wakeup.Send(p.wake) }
 
 // dequeue returns the next due entry and its targets. It returns nil if none is due, or if too many rounds are running.
-func (p *Prober) next() (*entry, []netip.AddrPort) {
+func (p *Prober) dequeue() (*entry, []netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.queue) == 0 || p.running == maxRounds {
+	if len(p.queue) == 0 || p.running == maxConcurrentRounds {
 		return nil, nil
 	}
 	e := p.queue[0]
 	p.queue = p.queue[1:]
-	e.again = false
+	e.rerun = false
 	p.running++
 	return e, e.targets
 }
 
 // runRound connects to all targets in parallel. It returns nil if no target responded and at least one attempt was inconclusive.
-func (p *Prober) round(ctx context.Context, targets []netip.AddrPort) []reach.Attempt {
+func (p *Prober) runRound(ctx context.Context, targets []netip.AddrPort) []reach.Attempt {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	attempts := make([]reach.Attempt, len(targets))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, target := range targets {
-		all.Go(func() {
+		wg.Go(func() {
 			attempts[i] = reach.Attempt{Target: target, Outcome: p.connect(ctx, target, p.config.Timeout)}
 			if attempts[i].Outcome == reach.ProbeConnected {
-				time.AfterFunc(stragglers, cancel)
+				time.AfterFunc(stragglerGrace, cancel)
 			}
 		})
 	}
-	all.Wait()
-	attempts = slices.DeleteFunc(attempts, func(a reach.Attempt) bool { return a.Outcome == void })
+	wg.Wait()
+	attempts = slices.DeleteFunc(attempts, func(a reach.Attempt) bool { return a.Outcome == inconclusive })
 	if len(attempts) < len(targets) && !slices.ContainsFunc(attempts, succeeded) {
 		return nil
 	}
@@ -206,7 +206,7 @@ func (p *Prober) round(ctx context.Context, targets []netip.AddrPort) []reach.At
 }
 
 // finishRound records a round, schedules the next one, and reports whether the results have changed.
-func (p *Prober) finish(e *entry, attempts []reach.Attempt) bool {
+func (p *Prober) finishRound(e *entry, attempts []reach.Attempt) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.running--
@@ -215,8 +215,8 @@ func (p *Prober) finish(e *entry, attempts []reach.Attempt) bool {
 		return false
 	}
 	before := e.Probe
-	wait := e.count(attempts, p.config)
-	if e.busy = false; e.again {
+	wait := e.recordRound(attempts, p.config)
+	if e.busy = false; e.rerun {
 		wait = 0
 	}
 	e.timer = time.AfterFunc(wait, func() {

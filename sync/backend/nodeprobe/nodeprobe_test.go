@@ -27,36 +27,36 @@ var (
 )
 
 // testProber is a Prober on a simulated network with a fake clock. Connections to pod end with outcome, and all others time out.
-type bench struct {
+type testProber struct {
 	*Prober
 	outcome           atomic.Value
 	attempts, changes atomic.Int64
 }
 
-func onBench(t *testing.T, test func(*testing.T, *bench)) {
+func withTestProber(t *testing.T, test func(*testing.T, *testProber)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &bench{}
-		b.outcome.Store(reach.ProbeConnected)
-		b.Prober = New(Config{Changed: func() { b.changes.Add(1) }})
-		b.connect = func(ctx context.Context, target netip.AddrPort, timeout time.Duration) reach.Outcome {
-			b.attempts.Add(1)
+		prober := &testProber{}
+		prober.outcome.Store(reach.ProbeConnected)
+		prober.Prober = New(Config{Changed: func() { prober.changes.Add(1) }})
+		prober.connect = func(ctx context.Context, target netip.AddrPort, timeout time.Duration) reach.Outcome {
+			prober.attempts.Add(1)
 			if target == pod {
-				return b.outcome.Load().(reach.Outcome)
+				return prober.outcome.Load().(reach.Outcome)
 			}
 			select {
 			case <-ctx.Done():
-				return void
+				return inconclusive
 			case <-time.After(timeout):
 				return reach.ProbeTimedOut
 			}
 		}
-		go func() { _ = b.Run(t.Context()) }()
-		test(t, b)
+		go func() { _ = prober.Run(t.Context()) }()
+		test(t, prober)
 	})
 }
 
 // expectAfter advances the clock, and checks that the verdict for key is "up", "down" or "unknown".
-func (b *bench) after(t *testing.T, d time.Duration, want string) {
+func (b *testProber) expectAfter(t *testing.T, d time.Duration, want string) {
 	t.Helper()
 	<-time.After(d)
 	synctest.Wait()
@@ -74,63 +74,63 @@ func (b *bench) after(t *testing.T, d time.Duration, want string) {
 
 // A node goes down after three failed rounds, and up after two successful ones. Such confirming rounds are one second apart.
 func TestRiseAndFall(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		b.Set(keys{key: {pod}})
-		b.after(t, 0, "up")
-		b.Set(keys{key: {pod}})
-		b.after(t, time.Minute, "up")
-		if a, c := b.attempts.Load(), b.changes.Load(); a != 7 || c != 1 {
+	withTestProber(t, func(t *testing.T, prober *testProber) {
+		prober.Set(keys{key: {pod}})
+		prober.expectAfter(t, 0, "up")
+		prober.Set(keys{key: {pod}})
+		prober.expectAfter(t, time.Minute, "up")
+		if a, c := prober.attempts.Load(), prober.changes.Load(); a != 7 || c != 1 {
 			t.Errorf("a quiet minute: %d attempts and %d changes, want 7 and 1", a, c)
 		}
-		b.outcome.Store(reach.ProbeUnreachable)
-		b.Recheck(key, reach.ProbeKey{Node: "unknown"})
-		b.after(t, time.Second, "up")
-		b.after(t, time.Second, "down")
-		b.outcome.Store(reach.ProbeRefused) // a reset proves that the network path works
-		b.after(t, time.Second, "down")
-		b.after(t, time.Second, "up")
-		b.outcome.Store(void)
-		b.after(t, time.Minute, "up")
+		prober.outcome.Store(reach.ProbeUnreachable)
+		prober.Recheck(key, reach.ProbeKey{Node: "unknown"})
+		prober.expectAfter(t, time.Second, "up")
+		prober.expectAfter(t, time.Second, "down")
+		prober.outcome.Store(reach.ProbeRefused) // a reset proves that the network path works
+		prober.expectAfter(t, time.Second, "down")
+		prober.expectAfter(t, time.Second, "up")
+		prober.outcome.Store(inconclusive)
+		prober.expectAfter(t, time.Minute, "up")
 	})
 }
 
 func TestOneAnswerIsEnough(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		b.Set(keys{key: {silent, silent, silent, pod}}) // only the first three targets are probed
-		b.after(t, time.Second, "unknown")
-		b.after(t, time.Second, "down")
-		b.Set(keys{key: {silent, pod}})
-		b.after(t, confirmAfter+2*stragglers, "up")
-		b.Set(keys{key: {silent}})
-		b.after(t, time.Second, "up")
+	withTestProber(t, func(t *testing.T, prober *testProber) {
+		prober.Set(keys{key: {silent, silent, silent, pod}}) // only the first three targets are probed
+		prober.expectAfter(t, time.Second, "unknown")
+		prober.expectAfter(t, time.Second, "down")
+		prober.Set(keys{key: {silent, pod}})
+		prober.expectAfter(t, confirmDelay+2*stragglerGrace, "up")
+		prober.Set(keys{key: {silent}})
+		prober.expectAfter(t, time.Second, "up")
 	})
 }
 
 func TestRemovedKeyIsForgotten(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
-		b.Set(keys{key: {silent}})
-		b.after(t, time.Second, "unknown")
-		b.Set(nil) // while the key's probe is still running
-		b.after(t, time.Minute, "unknown")
-		if n := b.attempts.Load(); n != 1 {
+	withTestProber(t, func(t *testing.T, prober *testProber) {
+		prober.Set(keys{key: {silent}})
+		prober.expectAfter(t, time.Second, "unknown")
+		prober.Set(nil) // while the key's probe is still running
+		prober.expectAfter(t, time.Minute, "unknown")
+		if n := prober.attempts.Load(); n != 1 {
 			t.Errorf("%d attempts", n)
 		}
 	})
 }
 
 func TestThousandSilentNodes(t *testing.T) {
-	onBench(t, func(t *testing.T, b *bench) {
+	withTestProber(t, func(t *testing.T, prober *testProber) {
 		all := keys{}
 		for i := range 1000 {
 			all[reach.ProbeKey{Node: fmt.Sprint("n", i)}] = slices.Repeat([]netip.AddrPort{silent}, 3)
 		}
-		b.Set(all)
-		b.after(t, time.Second, "unknown")
-		if n := b.attempts.Load(); n != 3*maxRounds {
+		prober.Set(all)
+		prober.expectAfter(t, time.Second, "unknown")
+		if n := prober.attempts.Load(); n != 3*maxConcurrentRounds {
 			t.Errorf("%d connections at a time", n)
 		}
-		b.after(t, 7*time.Second, "down")
-		if n := len(b.Results()); n != len(all) {
+		prober.expectAfter(t, 7*time.Second, "down")
+		if n := len(prober.Results()); n != len(all) {
 			t.Errorf("%d verdicts", n)
 		}
 	})

@@ -20,7 +20,7 @@ const (
 	// cluster, where each Service is then probed less often.
 	batchSize = 64
 	// healthyIntervals is the number of intervals between two probes of a Service that responds.
-	restIntervals = 3
+	healthyIntervals = 3
 )
 
 // Services detects Services whose pods this host cannot reach, for example because of a NetworkPolicy.
@@ -54,8 +54,8 @@ type pathKey struct {
 
 type pathEntry struct {
 	path  reach.ServicePath
-	judge reach.ServiceJudge // derives a verdict from the results of successive rounds
-	due   time.Time          // zero for a new path, which therefore goes first
+	judge reach.ServiceMonitor // derives a verdict from the results of successive rounds
+	due   time.Time            // zero for a new path, which therefore goes first
 }
 
 // NewServices returns a prober that has nothing to probe yet. It calls c.Changed when the result of Failing changes, and ignores
@@ -121,7 +121,7 @@ func (s *Services) Run(ctx context.Context) error {
 		}
 		if wanted := s.wanted.Load(); wanted != current {
 			current = wanted
-			s.adopt(wanted)
+			s.syncEntries(wanted)
 		}
 		s.probeBatch(ctx, current)
 		s.publish()
@@ -129,7 +129,7 @@ func (s *Services) Run(ctx context.Context) error {
 }
 
 // syncEntries makes the entries match the wanted paths. A path that remains keeps its verdict.
-func (s *Services) adopt(wanted *reach.ServiceProbes) {
+func (s *Services) syncEntries(wanted *reach.ServiceProbes) {
 	var paths []reach.ServicePath
 	if wanted.Paths != nil {
 		paths = wanted.Paths()
@@ -177,48 +177,48 @@ func keepOldest(list []*pathEntry, e *pathEntry, limit int) []*pathEntry {
 
 func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) {
 	now := time.Now()
-	owned := map[string][]netip.Addr{} // caches each interface's addresses, of which there can be 2,000
+	localAddresses := map[string][]netip.Addr{} // caches each interface's addresses, of which there can be 2,000
 	var rounds sync.WaitGroup
 	for _, e := range s.nextBatch(now) {
-		round, possible := s.prepare(wanted, e.path, owned)
+		round, possible := s.prepareRound(wanted, e.path, localAddresses)
 		if !possible {
 			s.mu.Lock()
-			e.judge = reach.ServiceJudge{}
+			e.judge = reach.ServiceMonitor{}
 			e.due = now.Add(s.config.Interval)
 			s.mu.Unlock()
 			continue
 		}
-		rounds.Go(func() { s.probe(ctx, e, round, now) })
+		rounds.Go(func() { s.runRound(ctx, e, round, now) })
 	}
 	rounds.Wait()
 }
 
 // prepareRound chooses the targets and the source address of a round. It returns false if this host cannot probe the path now, for
 // example because another host holds the shared address.
-func (s *Services) prepare(wanted *reach.ServiceProbes, path reach.ServicePath, owned map[string][]netip.Addr) (reach.ServiceRound, bool) {
+func (s *Services) prepareRound(wanted *reach.ServiceProbes, path reach.ServicePath, localAddresses map[string][]netip.Addr) (reach.ServiceRound, bool) {
 	round := reach.ServiceRound{Sample: wanted.Table.Sample(path.Backend)}
 	if len(round.Sample) == 0 {
 		return round, false
 	}
-	own := s.network.sourceFor(round.Sample[0].Address)
-	source, known := wanted.SNAT.Source(wanted.Host, path.Shared, own)
-	if !own.IsValid() || !known {
+	defaultSource := s.network.sourceFor(round.Sample[0].Address)
+	source, known := wanted.SNAT.Source(wanted.Host, path.Shared, defaultSource)
+	if !defaultSource.IsValid() || !known {
 		return round, false
 	}
 	round.Source = source
 	if source.Interface == "" {
 		return round, true
 	}
-	if _, read := owned[source.Interface]; !read {
-		owned[source.Interface] = s.network.addressesOf(source.Interface)
+	if _, read := localAddresses[source.Interface]; !read {
+		localAddresses[source.Interface] = s.network.addressesOf(source.Interface)
 	}
-	return round, slices.Contains(owned[source.Interface], source.Address)
+	return round, slices.Contains(localAddresses[source.Interface], source.Address)
 }
 
 // runRound probes a path and schedules its next round. If the first target responds, that usually takes a single connection.
 // Otherwise it tries the other targets, and also an unused "control" port on each pod, so at most 2 × reach.MaxProbeTargets
 // connections. A reset from the control port shows that the pod is reachable, and only its application port is not responding.
-func (s *Services) probe(ctx context.Context, e *pathEntry, round reach.ServiceRound, started time.Time) {
+func (s *Services) runRound(ctx context.Context, e *pathEntry, round reach.ServiceRound, started time.Time) {
 	var targets, controls []netip.AddrPort
 	for _, p := range round.Sample {
 		targets = append(targets, p.Address)
@@ -238,8 +238,8 @@ func (s *Services) probe(ctx context.Context, e *pathEntry, round reach.ServiceR
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !slices.Contains(round.Outcomes, void) && !slices.Contains(round.Controls, void) {
-		e.judge.Count(e.path, round)
+	if !slices.Contains(round.Outcomes, inconclusive) && !slices.Contains(round.Controls, inconclusive) {
+		e.judge.RecordRound(e.path, round)
 	}
 	switch {
 	case e.judge.Verdict.Failing():
@@ -247,7 +247,7 @@ func (s *Services) probe(ctx context.Context, e *pathEntry, round reach.ServiceR
 	case e.judge.Suspicious():
 		e.due = started
 	default:
-		e.due = started.Add(restIntervals * s.config.Interval)
+		e.due = started.Add(healthyIntervals * s.config.Interval)
 	}
 }
 
@@ -257,11 +257,11 @@ func (s *Services) connectAll(ctx context.Context, source reach.Source, targets 
 		from = source.Address
 	}
 	outcomes := make([]reach.Outcome, len(targets))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, target := range targets {
-		all.Go(func() { outcomes[i] = s.network.connect(ctx, from, target, s.config.Timeout) })
+		wg.Go(func() { outcomes[i] = s.network.connect(ctx, from, target, s.config.Timeout) })
 	}
-	all.Wait()
+	wg.Wait()
 	return outcomes
 }
 

@@ -35,7 +35,7 @@ func byPort(service, control reach.Outcome) responder {
 }
 
 // fakeCluster runs the Service prober against three simulated nodes, on a fake clock.
-type cluster struct {
+type fakeCluster struct {
 	*Services
 	probes reach.ServiceProbes
 
@@ -45,14 +45,14 @@ type cluster struct {
 	attempts int
 }
 
-func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
+func withFakeCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{Services: NewServices(Config{}), respond: byPort(reach.ProbeConnected, reach.ProbeRefused)}
+		c := &fakeCluster{Services: NewServices(Config{}), respond: byPort(reach.ProbeConnected, reach.ProbeRefused)}
 		c.probes.Host.Networks = []reach.Network{{Prefix: netip.MustParsePrefix("10.50.0.0/24"), Interface: "eth0", Source: hostAddress}}
 		c.probes.Table = &reach.Table{Nodes: map[string]*reach.NodeState{}}
 		for i := range 3 {
 			c.probes.Table.Nodes[fmt.Sprint("n", i)] = &reach.NodeState{
-				Pods:      []reach.Span{{To: netip.MustParsePrefix("10.128.0.0/9"), Way: reach.WayRoute, State: reach.Up}},
+				Pods:      []reach.PrefixState{{To: netip.MustParsePrefix("10.128.0.0/9"), Way: reach.WayRoute, State: reach.Up}},
 				Addresses: [2]netip.Addr{netip.AddrFrom4([4]byte{10, 50, 0, byte(11 + i)})},
 				NodePorts: [2]reach.State{reach.Up},
 			}
@@ -63,7 +63,7 @@ func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
 	})
 }
 
-func (c *cluster) connect(ctx context.Context, from netip.Addr, to netip.AddrPort, timeout time.Duration) reach.Outcome {
+func (c *fakeCluster) connect(ctx context.Context, from netip.Addr, to netip.AddrPort, timeout time.Duration) reach.Outcome {
 	c.lock.Lock()
 	c.attempts++
 	outcome := c.respond(from, to)
@@ -71,20 +71,20 @@ func (c *cluster) connect(ctx context.Context, from netip.Addr, to netip.AddrPor
 	if outcome == reach.ProbeTimedOut {
 		select {
 		case <-ctx.Done():
-			return void
+			return inconclusive
 		case <-time.After(timeout):
 		}
 	}
 	return outcome
 }
 
-func (c *cluster) addresses(string) []netip.Addr {
+func (c *fakeCluster) addresses(string) []netip.Addr {
 	c.lock.Lock()
 	defer c.lock.Unlock()
 	return c.owned
 }
 
-func (c *cluster) change(change func()) {
+func (c *fakeCluster) locked(change func()) {
 	c.lock.Lock()
 	defer c.lock.Unlock()
 	change()
@@ -93,7 +93,7 @@ func (c *cluster) change(change func()) {
 // backend returns the nth Service, which has five pods.
 func backend(n int) *reach.Backend {
 	service := snapshot.Key{Namespace: "shop", Name: fmt.Sprint("web", n)}
-	b := &reach.Backend{Terms: reach.Terms{Upstream: model.UpstreamID(service.String() + "/80"), Service: service}}
+	b := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: model.UpstreamID(service.String() + "/80"), Service: service}}
 	for i := range 5 {
 		address := netip.AddrFrom4([4]byte{10, byte(128 + n>>8), byte(n), byte(i + 2)})
 		b.Endpoints = append(b.Endpoints, reach.Endpoint{Address: netip.AddrPortFrom(address, 8080), Node: fmt.Sprint("n", i%3)})
@@ -101,13 +101,13 @@ func backend(n int) *reach.Backend {
 	return b
 }
 
-func (c *cluster) serve(paths ...reach.ServicePath) {
+func (c *fakeCluster) setPaths(paths ...reach.ServicePath) {
 	c.probes.Paths = func() []reach.ServicePath { return paths }
 	c.Set(c.probes)
 }
 
 // expectVerdicts advances the clock by a minute, and checks the verdicts. Each has the form "SOURCE_ADDRESS STATE".
-func (c *cluster) expect(t *testing.T, want string) {
+func (c *fakeCluster) expectVerdicts(t *testing.T, want string) {
 	t.Helper()
 	<-time.After(time.Minute)
 	synctest.Wait()
@@ -139,10 +139,10 @@ func TestOnlyABlockedServiceIsCalledBlocked(t *testing.T) {
 		}, reach.ServiceOpen},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inCluster(t, func(t *testing.T, c *cluster) {
-				c.change(func() { c.respond = test.respond })
-				c.serve(reach.ServicePath{Backend: backend(0)})
-				c.expect(t, "10.50.0.101 "+string(test.want))
+			withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
+				c.locked(func() { c.respond = test.respond })
+				c.setPaths(reach.ServicePath{Backend: backend(0)})
+				c.expectVerdicts(t, "10.50.0.101 "+string(test.want))
 				if failing := c.Failing(); (len(failing) > 0) != (test.want == reach.ServiceBlocked) {
 					t.Errorf("failing: %v", failing)
 				}
@@ -153,36 +153,36 @@ func TestOnlyABlockedServiceIsCalledBlocked(t *testing.T) {
 
 // A new pod may be unreachable until the CNI has applied its policies. Ten seconds of silence must not be reported.
 func TestANewPodGetsTimeForItsPolicies(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		c.config.Changed = func() { t.Error("the Service was reported") }
-		c.change(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeTimedOut) })
-		c.serve(reach.ServicePath{Backend: backend(0)})
+		c.locked(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeTimedOut) })
+		c.setPaths(reach.ServicePath{Backend: backend(0)})
 		<-time.After(10 * time.Second)
-		c.change(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeRefused) })
-		c.expect(t, "10.50.0.101 open")
+		c.locked(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeRefused) })
+		c.expectVerdicts(t, "10.50.0.101 open")
 	})
 }
 
 // If a NetworkPolicy allows only the Service's port, a pod with a full accept queue times out on both ports. That must not count as
 // blocked.
 func TestAFullPodBehindANarrowPolicyIsNotCalledBlocked(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		c.change(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeTimedOut) })
-		c.serve(reach.ServicePath{Backend: backend(0)})
-		c.expect(t, "10.50.0.101 open")
-		c.change(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeTimedOut) })
-		c.expect(t, "10.50.0.101 silent")
+	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
+		c.locked(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeTimedOut) })
+		c.setPaths(reach.ServicePath{Backend: backend(0)})
+		c.expectVerdicts(t, "10.50.0.101 open")
+		c.locked(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeTimedOut) })
+		c.expectVerdicts(t, "10.50.0.101 silent")
 	})
 }
 
 func TestASilentNodePortIsNotCalledBlocked(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		b := backend(0)
 		b.Mode = model.ReachNodePort
 		b.NodePort = 30080
-		c.change(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeRefused) })
-		c.serve(reach.ServicePath{Backend: b})
-		c.expect(t, "10.50.0.101 silent")
+		c.locked(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeRefused) })
+		c.setPaths(reach.ServicePath{Backend: b})
+		c.expectVerdicts(t, "10.50.0.101 silent")
 		advice := c.Failing()[0].Advice
 		if !strings.Contains(advice, "NodePort 30080") || !strings.Contains(advice, "addresses of the nodes") {
 			t.Errorf("the advice does not name the nodes: %s", advice)
@@ -193,8 +193,8 @@ func TestASilentNodePortIsNotCalledBlocked(t *testing.T) {
 // Traffic of a LoadBalancer Service has the load balancer's address as its source, which is blocked here. Only the host that holds
 // that address can probe from it.
 func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		c.change(func() {
+	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
+		c.locked(func() {
 			c.respond = func(from netip.Addr, _ netip.AddrPort) reach.Outcome {
 				if from == serviceAddress {
 					return reach.ProbeTimedOut
@@ -203,36 +203,36 @@ func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 			}
 		})
 		paths := []reach.ServicePath{{Backend: backend(0)}, {Backend: backend(0), Shared: serviceAddress}}
-		c.serve(paths...)
-		c.expect(t, "10.50.0.101 open")
+		c.setPaths(paths...)
+		c.expectVerdicts(t, "10.50.0.101 open")
 
-		c.change(func() { c.owned = []netip.Addr{serviceAddress} })
-		c.expect(t, "10.50.0.101 open, 10.50.0.150 blocked")
+		c.locked(func() { c.owned = []netip.Addr{serviceAddress} })
+		c.expectVerdicts(t, "10.50.0.101 open, 10.50.0.150 blocked")
 		const rule = `namespace shop: {from: [{ipBlock: {cidr: "10.50.0.150/32"}}], ports: [{port: 8080}]}`
 		if advice := c.Failing()[0].Advice; !strings.HasSuffix(advice, rule) {
 			t.Errorf("the advice lacks the rule: %s", advice)
 		}
 
-		c.change(func() { c.owned = nil })
-		c.expect(t, "10.50.0.101 open")
+		c.locked(func() { c.owned = nil })
+		c.expectVerdicts(t, "10.50.0.101 open")
 
 		// With SNAT.Never, both paths are probed from the host's own address.
 		c.probes.SNAT.Never = true
-		c.serve(paths...)
-		c.expect(t, "10.50.0.101 open, 10.50.0.101 open")
-		c.serve()
-		c.expect(t, "")
+		c.setPaths(paths...)
+		c.expectVerdicts(t, "10.50.0.101 open, 10.50.0.101 open")
+		c.setPaths()
+		c.expectVerdicts(t, "")
 	})
 }
 
 func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
+	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
 		const services, blocked = 10000, 100
 		var paths []reach.ServicePath
 		for n := range services {
 			paths = append(paths, reach.ServicePath{Backend: backend(n)})
 		}
-		c.change(func() {
+		c.locked(func() {
 			c.respond = func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
 				if to.Addr().Less(paths[blocked].Backend.Endpoints[0].Address.Addr()) { // the first 100 Services
 					return reach.ProbeTimedOut
@@ -240,13 +240,13 @@ func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
 				return reach.ProbeConnected
 			}
 		})
-		c.serve(paths...)
+		c.setPaths(paths...)
 		for range 45 {
 			<-time.After(time.Minute)
-			c.change(func() {
+			c.locked(func() {
 				const batchesPerMinute = 13
-				if most := batchesPerMinute * batchSize * 2 * reach.MaxProbeTargets; c.attempts > most {
-					t.Errorf("%d connections in a minute, want at most %d", c.attempts, most)
+				if limit := batchesPerMinute * batchSize * 2 * reach.MaxProbeTargets; c.attempts > limit {
+					t.Errorf("%d connections in a minute, want at most %d", c.attempts, limit)
 				}
 				c.attempts = 0
 			})
@@ -258,8 +258,8 @@ func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
 }
 
 func TestManySyncRunsListThePathsOnce(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *cluster) {
-		c.serve(reach.ServicePath{Backend: backend(0)})
+	withFakeCluster(t, func(t *testing.T, c *fakeCluster) {
+		c.setPaths(reach.ServicePath{Backend: backend(0)})
 		synctest.Wait()
 		lists := 0
 		c.probes.Paths = func() []reach.ServicePath {
@@ -270,7 +270,7 @@ func TestManySyncRunsListThePathsOnce(t *testing.T) {
 			c.Set(c.probes)
 			synctest.Wait()
 		}
-		c.expect(t, "")
+		c.expectVerdicts(t, "")
 		if lists != 1 {
 			t.Errorf("the paths were listed %d times, want once", lists)
 		}

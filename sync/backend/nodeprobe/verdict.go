@@ -10,39 +10,39 @@ import (
 )
 
 // confirmDelay is the time until the next round, after a round that contradicts the verdict.
-const confirmAfter = time.Second
+const confirmDelay = time.Second
 
 // verdict tracks whether the network path to one node is up. It is updated after each round, a set of connection attempts over that path.
 type verdict struct {
 	reach.Probe
-	known   bool          // at least one round was conclusive
-	against int           // consecutive rounds that contradict Up
-	backoff time.Duration // the last delay between rounds while the path is down
+	known          bool          // at least one round was conclusive
+	contradictions int           // consecutive rounds that contradict Up
+	backoff        time.Duration // the last delay between rounds while the path is down
 }
 
 func succeeded(a reach.Attempt) bool { return a.Outcome.Answered() }
 
 // recordRound updates the verdict, and returns the delay until the next round. No attempts mean an inconclusive round. The first round
 // sets the verdict at once. Changing it later takes c.Rise successful or c.Fall failed rounds in a row.
-func (v *verdict) count(attempts []reach.Attempt, c Config) time.Duration {
-	soon := min(confirmAfter, c.Interval)
+func (v *verdict) recordRound(attempts []reach.Attempt, c Config) time.Duration {
+	shortDelay := min(confirmDelay, c.Interval)
 	if len(attempts) == 0 {
-		return soon
+		return shortDelay
 	}
 	up := slices.ContainsFunc(attempts, succeeded)
 	first := !v.known
 	v.Attempts = attempts
 	v.known = true
 	if !first && up != v.Up {
-		v.against++
-		if up && v.against < c.Rise || !up && v.against < c.Fall {
-			return soon
+		v.contradictions++
+		if up && v.contradictions < c.Rise || !up && v.contradictions < c.Fall {
+			return shortDelay
 		}
 	}
 	v.Up = up
-	v.against = 0
+	v.contradictions = 0
 	if !up { // retry quickly at first, because a new node or link may need a moment
-		v.backoff = retry.Backoff{Initial: soon, Max: c.Interval}.Next(v.backoff)
+		v.backoff = retry.Backoff{Initial: shortDelay, Max: c.Interval}.Next(v.backoff)
 		return v.backoff
 	}
 	v.backoff = 0

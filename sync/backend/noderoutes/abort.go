@@ -16,7 +16,7 @@ import (
 const (
 	// For activePeriod after the set of unreachable addresses has changed, stuck connections are searched twice per second. After that,
 	// they are searched only every idleScanInterval, because the proxy opens no new connections to these addresses.
-	young, seldom = 30 * time.Second, 10 * time.Second
+	activePeriod, idleScanInterval = 30 * time.Second, 10 * time.Second
 	// pausePerSocket lengthens the time between scans on a host with many sockets. With 100,000 sockets, a scan runs every 2 s.
 	pausePerSocket = 20 * time.Microsecond
 )
@@ -24,48 +24,48 @@ const (
 // connectionAborter destroys the proxy's TCP connections to unreachable nodes, like `ss --kill`. The proxy then retries on another
 // endpoint at once, instead of waiting for its read timeout. Only connections that are retransmitting are aborted, so little harm is
 // done if a node is wrongly considered unreachable.
-type aborter struct {
-	config  Config
-	socket  *nl.SocketHandle
-	err     error // set if the netlink socket could not be opened
-	warned  bool
-	last    []netip.Prefix
-	changed time.Time // when lastUnreachable changed
-	next    time.Time
+type connectionAborter struct {
+	config          Config
+	socket          *nl.SocketHandle
+	openErr         error // set if the netlink socket could not be opened
+	warned          bool
+	lastUnreachable []netip.Prefix
+	changedAt       time.Time // when lastUnreachable changed
+	nextScan        time.Time
 	// abandoned are the endpoints whose connections have been reset already.
 	abandoned []netip.AddrPort
 }
 
-func openAborter(c Config) *aborter {
+func openAborter(c Config) *connectionAborter {
 	socket, err := nl.Subscribe(unix.NETLINK_SOCK_DIAG)
-	return &aborter{config: c, socket: &nl.SocketHandle{Socket: socket}, err: err}
+	return &connectionAborter{config: c, socket: &nl.SocketHandle{Socket: socket}, openErr: err}
 }
 
 // abortStuck aborts the retransmitting connections to the unreachable networks, if a scan is due.
-func (a *aborter) look(unreachable []netip.Prefix) {
-	if !slices.Equal(unreachable, a.last) {
-		a.last = unreachable
-		a.changed = time.Now()
-		a.next = time.Time{}
+func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
+	if !slices.Equal(unreachable, a.lastUnreachable) {
+		a.lastUnreachable = unreachable
+		a.changedAt = time.Now()
+		a.nextScan = time.Time{}
 	}
-	if len(unreachable) == 0 || time.Now().Before(a.next) {
+	if len(unreachable) == 0 || time.Now().Before(a.nextScan) {
 		return
 	}
-	stuck, listed, err := a.find(func(s tcpSocket) bool {
+	stuck, listed, err := a.findSockets(func(s tcpSocket) bool {
 		// After activePeriod, a new connection is not a request, but a probe that tests whether the node is back.
-		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changed) > young
+		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changedAt) > activePeriod
 		return s.retransmits() && !isProbe && slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) })
 	})
-	a.next = time.Now().Add(time.Duration(listed) * pausePerSocket)
-	if time.Since(a.changed) > young {
-		a.next = a.next.Add(seldom)
+	a.nextScan = time.Now().Add(time.Duration(listed) * pausePerSocket)
+	if time.Since(a.changedAt) > activePeriod {
+		a.nextScan = a.nextScan.Add(idleScanInterval)
 	}
-	a.abort(stuck, err)
+	a.destroySockets(stuck, err)
 }
 
 // resetAbandoned aborts all connections to the endpoints that were added to the list since the last call. That includes idle
 // connections, such as a quiet WebSocket.
-func (a *aborter) resetAbandoned(abandoned []netip.AddrPort) {
+func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
 	added := map[netip.AddrPort]bool{}
 	for _, endpoint := range abandoned {
 		added[endpoint] = true
@@ -77,19 +77,19 @@ func (a *aborter) resetAbandoned(abandoned []netip.AddrPort) {
 	if len(added) == 0 {
 		return
 	}
-	stuck, _, err := a.find(func(s tcpSocket) bool { return added[netip.AddrPortFrom(s.remote(), s.remotePort())] })
-	a.abort(stuck, err)
+	stuck, _, err := a.findSockets(func(s tcpSocket) bool { return added[netip.AddrPortFrom(s.remote(), s.remotePort())] })
+	a.destroySockets(stuck, err)
 	if a.config.ResetForwarded != nil {
 		a.config.ResetForwarded(added)
 	}
 }
 
 // destroySockets destroys the sockets that findSockets has returned, and logs the result. err is the error of findSockets.
-func (a *aborter) abort(stuck []tcpSocket, err error) {
+func (a *connectionAborter) destroySockets(stuck []tcpSocket, err error) {
 	for _, s := range stuck {
 		a.config.Rest()
-		_, failure := a.request(nl.SOCK_DESTROY, unix.NLM_F_ACK, s.family(), s.id()).Execute(unix.NETLINK_SOCK_DIAG, 0)
-		err = cmp.Or(err, unlessGone(failure))
+		_, failure := a.newDiagRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK, s.family(), s.id()).Execute(unix.NETLINK_SOCK_DIAG, 0)
+		err = cmp.Or(err, ignoreNotFound(failure))
 	}
 	switch {
 	case err == nil && len(stuck) > 0:
@@ -101,13 +101,13 @@ func (a *aborter) abort(stuck []tcpSocket, err error) {
 }
 
 // findSockets returns the proxy's outgoing connections for which isStuck is true, and the number of sockets that it has examined.
-func (a *aborter) find(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed int, err error) {
-	if a.err != nil {
-		return nil, 0, a.err
+func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed int, err error) {
+	if a.openErr != nil {
+		return nil, 0, a.openErr
 	}
 	listening := map[uint16]bool{}
-	hosts := a.config.Hosts()
-	take := func(message []byte) bool {
+	edgeHosts := a.config.Hosts()
+	visit := func(message []byte) bool {
 		a.config.Rest()
 		listed++
 		if len(message) < len(tcpSocket{}) {
@@ -117,15 +117,15 @@ func (a *aborter) find(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed 
 		case s.state() == netlink.TCP_LISTEN:
 			listening[s.localPort()] = true
 		case !a.config.IsProxy(s.uid()):
-		case slices.Contains(hosts, s.remote()): // aborting a heartbeat connection to another edge host would look like a crash
+		case slices.Contains(edgeHosts, s.remote()): // aborting a heartbeat connection to another edge host would look like a crash
 		case isStuck(s):
 			stuck = append(stuck, s)
 		}
 		return true
 	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
-		dump := a.request(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP, family, tcpSocket{}.id())
-		if err := dump.ExecuteIter(unix.NETLINK_SOCK_DIAG, nl.SOCK_DIAG_BY_FAMILY, take); unlessGone(err) != nil {
+		dump := a.newDiagRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP, family, tcpSocket{}.id())
+		if err := dump.ExecuteIter(unix.NETLINK_SOCK_DIAG, nl.SOCK_DIAG_BY_FAMILY, visit); ignoreNotFound(err) != nil {
 			return nil, listed, fmt.Errorf("list TCP sockets: %w", err)
 		}
 	}
@@ -135,7 +135,7 @@ func (a *aborter) find(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed 
 
 // newDiagRequest builds a request with a struct inet_diag_req_v2. The netlink library's own functions can neither pause during a dump
 // nor destroy IPv6 sockets.
-func (a *aborter) request(kind, flags int, family byte, id []byte) *nl.NetlinkRequest {
+func (a *connectionAborter) newDiagRequest(kind, flags int, family byte, id []byte) *nl.NetlinkRequest {
 	const states = 1<<netlink.TCP_ESTABLISHED | 1<<netlink.TCP_SYN_SENT | 1<<netlink.TCP_LISTEN
 	r := nl.NewNetlinkRequest(kind, flags)
 	r.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_SOCK_DIAG: a.socket}

@@ -15,8 +15,8 @@ import (
 // When a node is unreachable, the proxy's outgoing connections that are retransmitting to it must be aborted. Idle connections,
 // connections to addresses that are not listed as unreachable, incoming connections, and connections of other users must survive.
 func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
-	l := started(t)
-	l.install(both()...)
+	l := startLab(t)
+	l.install(podRoutes()...)
 	stuck4, _ := l.connect(l.edge, l.node, "10.244.1.5")
 	stuck6, _ := l.connect(l.edge, l.node, "fd00:244:0:1::5")
 	idle, _ := l.connect(l.edge, l.node, "10.244.1.5")
@@ -34,14 +34,14 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 		_, err := c.Write([]byte("request"))
 		l.must(err)
 	}
-	l.client.Set(reach.Desired{Routes: both(), Unreachable: []netip.Prefix{both()[0].To, both()[1].To, prefix("10.50.0.11/32")}})
+	l.client.Set(reach.Desired{Routes: podRoutes(), Unreachable: []netip.Prefix{podRoutes()[0].To, podRoutes()[1].To, prefix("10.50.0.11/32")}})
 	for _, c := range []net.Conn{stuck4, stuck6} {
 		l.must(c.SetDeadline(time.Now().Add(waitTimeout)))
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNABORTED) {
 			t.Errorf("to %s: %v", c.RemoteAddr(), err)
 		}
 	}
-	l.stopKeeper()
+	l.stopReconciler()
 	for name, c := range map[string]net.Conn{"idle": idle, "unlisted": unlisted, "incoming": incoming, "another user's": foreign} {
 		if _, err := c.Write([]byte("more")); err != nil {
 			t.Errorf("%s connection: %v", name, err)

@@ -32,12 +32,12 @@ const (
 // Client lets the daemon manage the kernel's routes to pods, which only headgate's privileged VIP process can change. Over a Unix
 // socket, it sends the desired routes with PUT, and long-polls with GET for their observed state. It is safe for concurrent use.
 type Client struct {
-	http      *http.Client
-	changed   func()
-	log       *slog.Logger
-	installed func() (map[netip.Prefix]reach.RouteState, error)
-	ready     chan struct{}
-	once      sync.Once
+	http       *http.Client
+	changed    func()
+	log        *slog.Logger
+	readRoutes func() (map[netip.Prefix]reach.RouteState, error)
+	ready      chan struct{}
+	once       sync.Once
 
 	mu        sync.Mutex     // guards the fields below
 	desired   *reach.Desired // nil before the first Set
@@ -49,7 +49,7 @@ type Client struct {
 // must not block.
 func NewClient(path string, changed func(), log *slog.Logger) *Client {
 	return &Client{
-		http: socket.Client(path, 2*pollLimit), changed: changed, log: log, installed: installed, ready: make(chan struct{}), interrupt: func() {},
+		http: socket.Client(path, 2*pollLimit), changed: changed, log: log, readRoutes: readInstalledRoutes, ready: make(chan struct{}), interrupt: func() {},
 	}
 }
 
@@ -85,7 +85,7 @@ type session struct {
 // Run talks to the VIP process until ctx ends, across its restarts.
 func (c *Client) Run(ctx context.Context) error {
 	var s session
-	var report time.Time // when a failure is published next
+	var nextReport time.Time // when a failure is published next
 	wait := minRetry
 	connected := false
 	for ctx.Err() == nil {
@@ -99,11 +99,11 @@ func (c *Client) Run(ctx context.Context) error {
 			continue
 		}
 		if connected {
-			s, connected, report = session{}, false, time.Now().Add(restartGrace)
+			s, connected, nextReport = session{}, false, time.Now().Add(restartGrace)
 		}
-		if time.Now().After(report) {
-			c.unavailable(err)
-			report = time.Now().Add(rereadInterval)
+		if time.Now().After(nextReport) {
+			c.publishUnavailable(err)
+			nextReport = time.Now().Add(rereadInterval)
 		}
 		select {
 		case <-ctx.Done():
@@ -171,23 +171,23 @@ func (c *Client) call(ctx context.Context, method, query string, body io.Reader)
 
 // publishUnavailable reports that the VIP process is unreachable. It includes the routes that the kernel still has, so that they stay
 // in use.
-func (c *Client) unavailable(failure error) {
-	routes, err := c.installed()
+func (c *Client) publishUnavailable(failure error) {
+	routes, err := c.readRoutes()
 	if err != nil {
 		c.log.Debug("cannot read the routes from the kernel", "err", err)
 		routes = c.Observed().Routes
 	}
-	c.publish(reach.Observed{Routes: routes, Unavailable: socket.Reason(failure, "the VIP process is not running: systemctl start headgate-vip")})
+	c.publish(reach.Observed{Routes: routes, Unavailable: socket.DescribeError(failure, "the VIP process is not running: systemctl start headgate-vip")})
 }
 
-func installed() (map[netip.Prefix]reach.RouteState, error) {
+func readInstalledRoutes() (map[netip.Prefix]reach.RouteState, error) {
 	k, err := openKernel(nil, func() {})
 	if err != nil {
 		return nil, err
 	}
 	defer k.close()
-	have, err := k.read()
-	return have.routes(), err
+	current, err := k.read()
+	return current.routes(), err
 }
 
 func (c *Client) publish(o reach.Observed) {

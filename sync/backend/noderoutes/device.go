@@ -21,14 +21,14 @@ const overhead4, overhead6 = 50, 70
 // device if needed. underlay is the interface that carries the encapsulated packets.
 // A device that cannot be configured is left in place. Removing it would cause a netlink event, which would trigger another attempt,
 // in an endless loop.
-func (p *pass) ensureDevice(id tunnelID, source netip.Addr, below *netlink.LinkAttrs) (*device, error) {
+func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *netlink.LinkAttrs) (*device, error) {
 	name := id.name()
-	d := p.have.devices[name]
+	d := p.current.devices[name]
 	if d != nil && (hostnet.Addr(d.SrcAddr) != source || d.VxlanId != int(id.vni) || d.Port != int(id.port)) {
-		if err := unlessGone(p.Netlink.LinkDel(d.Vxlan)); err != nil {
+		if err := ignoreNotFound(p.Netlink.LinkDel(d.Vxlan)); err != nil {
 			return nil, fmt.Errorf("remove the outdated %s: %w", name, err)
 		}
-		delete(p.have.devices, name)
+		delete(p.current.devices, name)
 		d = nil
 	}
 	if d == nil {
@@ -45,25 +45,25 @@ func (p *pass) ensureDevice(id tunnelID, source netip.Addr, below *netlink.LinkA
 		}
 		d = &device{link, newEntries()}
 	}
-	if err := p.configure(d.Vxlan, below); err != nil {
+	if err := p.configureDevice(d.Vxlan, underlay); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return d, nil
 }
 
 // configureDevice sets the MTU, alias and ingress filter of a VXLAN device, and brings it up.
-func (k *kernel) configure(link *netlink.Vxlan, below *netlink.LinkAttrs) error {
-	mtu := below.MTU - overhead4
+func (k *kernel) configureDevice(link *netlink.Vxlan, underlay *netlink.LinkAttrs) error {
+	mtu := underlay.MTU - overhead4
 	if hostnet.Addr(link.SrcAddr).Is6() {
-		mtu = below.MTU - overhead6
+		mtu = underlay.MTU - overhead6
 	}
 	if link.MTU != mtu {
 		if err := k.Netlink.LinkSetMTU(link, mtu); err != nil {
 			return fmt.Errorf("set the MTU to %d: %w", mtu, err)
 		}
 	}
-	if link.Alias != below.Name {
-		if err := k.Netlink.LinkSetAlias(link, below.Name); err != nil {
+	if link.Alias != underlay.Name {
+		if err := k.Netlink.LinkSetAlias(link, underlay.Name); err != nil {
 			return fmt.Errorf("set the alias: %w", err)
 		}
 	}

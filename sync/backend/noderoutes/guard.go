@@ -19,37 +19,37 @@ const minBits4, minBits6 = 12, 40
 // routeValidator rejects routes to pods that could cut this host off from the network.
 // The daemon already validates routes when it plans them. They are checked again here because the daemon parses untrusted cluster
 // objects, and because the host's network may have changed when a stored route is restored after a reboot.
-type guard struct {
+type routeValidator struct {
 	host      reach.Host
 	links     map[string]*netlink.LinkAttrs
 	own       map[netip.Addr]bool // this host's addresses and the virtual IPs (VIPs)
-	protected []protected         // sorted by address
+	protected []protectedAddress  // sorted by address
 }
 
-// protected is an address that no route may cover.
-type protected struct {
-	address netip.Addr
-	what    string // for error messages, such as "the default gateway"
+// protectedAddress is an address that no route may cover.
+type protectedAddress struct {
+	address     netip.Addr
+	description string // for error messages, such as "the default gateway"
 }
 
-func newGuard(s hostnet.State, vips, hosts []netip.Addr) *guard {
-	g := &guard{host: s.Host, links: linksByName(s), own: map[netip.Addr]bool{}}
+func newRouteValidator(s hostnet.State, vips, otherEdgeHosts []netip.Addr) *routeValidator {
+	g := &routeValidator{host: s.Host, links: linksByName(s), own: map[netip.Addr]bool{}}
 	for _, a := range slices.Concat(s.Addresses, vips) {
 		g.own[a] = true
 	}
 	protect := func(what string, addresses ...netip.Addr) {
 		for _, a := range addresses {
-			g.protected = append(g.protected, protected{a, what})
+			g.protected = append(g.protected, protectedAddress{a, what})
 		}
 	}
 	protect("an address of this host", s.Addresses...)
 	protect("a VIP", vips...)
-	protect("another edge host", hosts...)
+	protect("another edge host", otherEdgeHosts...)
 	protect("a name server of this host", s.Resolvers...)
 	for _, d := range s.Defaults {
 		protect("the default gateway", d.Via)
 	}
-	slices.SortStableFunc(g.protected, func(a, b protected) int { return a.address.Compare(b.address) })
+	slices.SortStableFunc(g.protected, func(a, b protectedAddress) int { return a.address.Compare(b.address) })
 	return g
 }
 
@@ -62,11 +62,11 @@ func linksByName(s hostnet.State) map[string]*netlink.LinkAttrs {
 }
 
 // validate returns the route's interface, or an error if the route is unsafe or cannot be installed.
-func (g *guard) check(r reach.Route) (*netlink.LinkAttrs, error) {
-	if err := wellFormed(r); err != nil {
+func (g *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
+	if err := checkWellFormed(r); err != nil {
 		return nil, err
 	}
-	if err := g.harmless(r); err != nil {
+	if err := g.checkNoConflict(r); err != nil {
 		return nil, err
 	}
 	link := g.links[r.Interface]
@@ -85,13 +85,13 @@ func (g *guard) check(r reach.Route) (*netlink.LinkAttrs, error) {
 }
 
 // checkNoConflict rejects a route that leads to this host itself, or that covers a protected address or a connected network.
-func (g *guard) harmless(r reach.Route) error {
+func (g *routeValidator) checkNoConflict(r reach.Route) error {
 	if g.own[r.Via] {
 		return fmt.Errorf("the node's address %s belongs to this host or is a VIP", r.Via)
 	}
-	at, _ := slices.BinarySearchFunc(g.protected, r.To.Addr(), func(p protected, a netip.Addr) int { return p.address.Compare(a) })
+	at, _ := slices.BinarySearchFunc(g.protected, r.To.Addr(), func(p protectedAddress, a netip.Addr) int { return p.address.Compare(a) })
 	if at < len(g.protected) && r.To.Contains(g.protected[at].address) {
-		return fmt.Errorf("%s covers %s, %s", r.To, g.protected[at].address, g.protected[at].what)
+		return fmt.Errorf("%s covers %s, %s", r.To, g.protected[at].address, g.protected[at].description)
 	}
 	for _, n := range g.host.Networks {
 		if n.Prefix.Overlaps(r.To) {
@@ -102,7 +102,7 @@ func (g *guard) harmless(r reach.Route) error {
 }
 
 // checkWellFormed runs the checks that do not depend on this host's network.
-func wellFormed(r reach.Route) error {
+func checkWellFormed(r reach.Route) error {
 	to := r.To.Addr()
 	shortest := minBits4
 	if to.Is6() {
@@ -113,9 +113,9 @@ func wellFormed(r reach.Route) error {
 		return fmt.Errorf("the destination %s is not a network address", r.To)
 	case r.To.Bits() < shortest:
 		return fmt.Errorf("%s is too large for the pods of a node: the limit is /%d", r.To, shortest)
-	case !unicast(to) || r.To.Contains(netip.AddrFrom4([4]byte{169, 254})):
+	case !isRoutableUnicast(to) || r.To.Contains(netip.AddrFrom4([4]byte{169, 254})):
 		return fmt.Errorf("%s holds loopback, link-local, multicast or unspecified addresses", r.To)
-	case !unicast(r.Via):
+	case !isRoutableUnicast(r.Via):
 		return fmt.Errorf("the node's address %s is not a routable unicast address", r.Via)
 	case r.Via.Is6() != to.Is6() || r.Source.Is6() != to.Is6():
 		return errors.New("destination, node and source are not of one address family")
@@ -127,4 +127,6 @@ func wellFormed(r reach.Route) error {
 
 // isRoutableUnicast is stricter than IsGlobalUnicast: it also rejects zones, 0.0.0.0/8, and ::/8, which contains the IPv4-mapped
 // addresses.
-func unicast(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Zone() == "" && a.AsSlice()[0] != 0 }
+func isRoutableUnicast(a netip.Addr) bool {
+	return a.IsGlobalUnicast() && a.Zone() == "" && a.AsSlice()[0] != 0
+}

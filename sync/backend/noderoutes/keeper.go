@@ -43,33 +43,33 @@ type Config struct {
 
 // desiredStateTTL is how long the desired state stays valid after the daemon's last request, because a dead daemon cannot withdraw it.
 // The routes themselves never expire.
-const lease = time.Minute
+const desiredStateTTL = time.Minute
 
 // Reconciler manages the routes marked with hostnet.Protocol in the network namespace in which it was created. In each pass, it
 // compares the desired routes with the kernel's, and applies the differences.
-type Keeper struct {
+type Reconciler struct {
 	config     Config
 	kernel     *kernel
 	events     *hostnet.Events
-	neighbours *neighbours
-	aborter    *aborter
+	neighbours *neighbourMonitor
+	aborter    *connectionAborter
 	unsaved    chan struct{} // signals that desired must be saved; capacity 1
 	ended      chan struct{} // closed when Run returns
 	failing    bool          // the last pass failed
 
-	mu       sync.Mutex // guards the fields below; their slices and maps are replaced, never modified
-	desired  reach.Desired
-	received uint64    // number of desired states received from the daemon; while 0, the routes are inherited
-	applied  uint64    // the generation that the last completed pass has applied
-	contact  time.Time // time of the daemon's last request
-	host     hostnet.State
-	observed reach.Observed // Routes is nil before the first pass
-	version  string         // random ID that changes whenever observed does
-	news     chan struct{}  // closed and replaced after each pass, and when a neighbour's state changes
+	mu                sync.Mutex // guards the fields below; their slices and maps are replaced, never modified
+	desired           reach.Desired
+	generation        uint64    // number of desired states received from the daemon; while 0, the routes are inherited
+	appliedGeneration uint64    // the generation that the last completed pass has applied
+	lastContact       time.Time // time of the daemon's last request
+	host              hostnet.State
+	observed          reach.Observed // Routes is nil before the first pass
+	version           string         // random ID that changes whenever observed does
+	updated           chan struct{}  // closed and replaced after each pass, and when a neighbour's state changes
 }
 
 // New opens the netlink sockets, but changes nothing yet. Close releases them.
-func New(c Config) (*Keeper, error) {
+func New(c Config) (*Reconciler, error) {
 	kernel, err := openKernel(c.VIPs, c.Rest)
 	if err != nil {
 		return nil, err
@@ -79,29 +79,29 @@ func New(c Config) (*Keeper, error) {
 		kernel.close()
 		return nil, err
 	}
-	return &Keeper{
-		config: c, kernel: kernel, events: events, neighbours: &neighbours{netlink: kernel.Netlink, rest: c.Rest, log: c.Log},
-		aborter: openAborter(c), unsaved: make(chan struct{}, 1), ended: make(chan struct{}), news: make(chan struct{}),
+	return &Reconciler{
+		config: c, kernel: kernel, events: events, neighbours: &neighbourMonitor{netlink: kernel.Netlink, yield: c.Rest, log: c.Log},
+		aborter: openAborter(c), unsaved: make(chan struct{}, 1), ended: make(chan struct{}), updated: make(chan struct{}),
 	}, nil
 }
 
 // Close releases the sockets. The routes stay.
-func (k *Keeper) Close() {
+func (k *Reconciler) Close() {
 	k.events.Close()
 	k.kernel.close()
 	k.aborter.socket.Close()
 }
 
 // Run reconciles the routes until ctx is cancelled. It leaves them in the kernel when it returns.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Reconciler) Run(ctx context.Context) error {
 	defer close(k.ended)
 	g, ctx := errgroup.WithContext(ctx)
-	stored := k.load()
-	g.Go(func() error { k.keepSaved(ctx, stored); return nil })
-	g.Go(func() error { k.watch(ctx); return nil })
+	stored := k.loadRoutes()
+	g.Go(func() error { k.saveLoop(ctx, stored); return nil })
+	g.Go(func() error { k.monitor(ctx); return nil })
 	g.Go(func() error {
 		return k.events.Run(ctx, func() bool {
-			err := k.pass(stored)
+			err := k.reconcile(stored)
 			if err != nil && !k.failing {
 				k.config.Log.Error("cannot check the routes to pods; trying again", "err", err)
 			}
@@ -113,59 +113,59 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // Observed returns the latest state of the routes and neighbours. It is safe for concurrent use.
-func (k *Keeper) Observed() reach.Observed {
+func (k *Reconciler) Observed() reach.Observed {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.observed
 }
 
 // setDesired replaces the desired state, triggers a pass, and returns the new generation.
-func (k *Keeper) set(d reach.Desired) uint64 {
+func (k *Reconciler) setDesired(d reach.Desired) uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.desired = d
-	k.contact = time.Now()
-	k.received++
+	k.lastContact = time.Now()
+	k.generation++
 	k.events.Trigger()
 	wakeup.Send(k.unsaved)
-	return k.received
+	return k.generation
 }
 
 // reconcile runs one pass. stored are the routes from Config.File, which only the first pass may use.
-func (k *Keeper) pass(stored []reach.Route) error {
+func (k *Reconciler) reconcile(stored []reach.Route) error {
 	k.mu.Lock()
 	desired := k.desired
-	received := k.received
+	generation := k.generation
 	before := k.observed.Routes
 	k.mu.Unlock()
 	if before != nil && len(before)+len(desired.Routes)+len(desired.Watch) == 0 && !k.failing {
 		// nothing is desired or installed, so skip reading the routing table
-		k.publish(desired.Routes, received, hostnet.State{}, before)
+		k.publish(desired.Routes, generation, hostnet.State{}, before)
 		return nil
 	}
-	have, err := k.kernel.read()
+	current, err := k.kernel.read()
 	if err != nil {
 		return err
 	}
-	if before == nil && received == 0 {
-		desired.Routes = inherit(stored, have.routes())
+	if before == nil && generation == 0 {
+		desired.Routes = inheritedRoutes(stored, current.routes())
 	}
-	p := &pass{kernel: k.kernel, have: have, guard: newGuard(have.State, k.config.VIPs, k.config.Hosts())}
+	p := &reconcilePass{kernel: k.kernel, current: current, validator: newRouteValidator(current.State, k.config.VIPs, k.config.Hosts())}
 	err = p.apply(desired.Routes)
-	p.report(k.config.Log, before)
-	k.publish(desired.Routes, received, have.State, p.states)
+	p.logChanges(k.config.Log, before)
+	k.publish(desired.Routes, generation, current.State, p.states)
 	return err
 }
 
 // inheritedRoutes returns the routes to keep until the daemon sends a desired state. An installed route takes precedence over a stored
 // one, because the previous process may have been killed before it saved a change that the proxy relies on.
-func inherit(stored []reach.Route, installed map[netip.Prefix]reach.RouteState) []reach.Route {
+func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.RouteState) []reach.Route {
 	var routes []reach.Route
 	for _, s := range installed {
 		routes = append(routes, s.Route)
 	}
 	for _, r := range stored {
-		if _, there := installed[r.To]; !there {
+		if _, found := installed[r.To]; !found {
 			routes = append(routes, r)
 		}
 	}
@@ -173,49 +173,49 @@ func inherit(stored []reach.Route, installed map[netip.Prefix]reach.RouteState) 
 }
 
 // publish records the result of a pass.
-func (k *Keeper) publish(routes []reach.Route, received uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState) {
+func (k *Reconciler) publish(routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.received == 0 {
+	if k.generation == 0 {
 		k.desired.Routes = routes
 	}
 	if k.observed.Routes == nil || !maps.Equal(k.observed.Routes, states) {
 		k.observed.Routes, k.version = states, rand.Text()
 	}
-	k.applied = received
+	k.appliedGeneration = generation
 	k.host = hostnet.State{Host: reach.Host{Networks: host.Networks, Addresses: host.Addresses}, Links: host.Links}
-	k.announce()
+	k.notifyWaiters()
 }
 
 // notifyWaiters wakes the HTTP requests that wait for a new state. The caller must hold k.mu.
-func (k *Keeper) announce() {
-	close(k.news)
-	k.news = make(chan struct{})
+func (k *Reconciler) notifyWaiters() {
+	close(k.updated)
+	k.updated = make(chan struct{})
 }
 
 // timeUntilNextCheck returns the time until the next tick of the neighbour check. It skips a tick that is very close, because nodes
 // are declared dead by the number of checks without a reply.
-func untilLook() time.Duration {
-	wait := tick.Until(lookInterval)
-	if wait < lookInterval/2 {
-		wait += lookInterval
+func timeUntilNextCheck() time.Duration {
+	wait := tick.Until(checkInterval)
+	if wait < checkInterval/2 {
+		wait += checkInterval
 	}
 	return wait
 }
 
 // monitor periodically checks the neighbours, aborts stuck connections, and passes on the request for a lower priority.
-func (k *Keeper) watch(ctx context.Context) {
+func (k *Reconciler) monitor(ctx context.Context) {
 	lowered := ""
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(untilLook()):
+		case <-time.After(timeUntilNextCheck()):
 		}
 		k.mu.Lock()
 		desired := k.desired
 		host := k.host
-		if time.Since(k.contact) > lease {
+		if time.Since(k.lastContact) > desiredStateTTL {
 			desired = reach.Desired{}
 		}
 		k.mu.Unlock()
@@ -223,14 +223,14 @@ func (k *Keeper) watch(ctx context.Context) {
 			lowered = desired.LowerPriority
 			k.config.LowerPriority(ctx, lowered)
 		}
-		verdicts := k.neighbours.look(desired.Watch, host)
+		verdicts := k.neighbours.check(desired.Watch, host)
 		k.mu.Lock()
 		if !maps.Equal(k.observed.Neighbours, verdicts) {
 			k.observed.Neighbours, k.version = verdicts, rand.Text()
-			k.announce()
+			k.notifyWaiters()
 		}
 		k.mu.Unlock()
-		k.aborter.look(desired.Unreachable)
+		k.aborter.abortStuck(desired.Unreachable)
 		k.aborter.resetAbandoned(desired.Abandoned)
 	}
 }

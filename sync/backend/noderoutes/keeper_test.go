@@ -17,17 +17,17 @@ import (
 
 // podRoutesTable is the output of `ip route` for the IPv4 and IPv6 routes to the test node's pods. In these tests, "proto 171" marks
 // headgate's routes, and 4096 is their metric.
-const bothTable = "10.244.1.0/24 via 10.50.0.11 dev eth0 src 10.50.0.2 metric 4096 " +
+const podRoutesTable = "10.244.1.0/24 via 10.50.0.11 dev eth0 src 10.50.0.2 metric 4096 " +
 	"fd00:244:0:1::/64 via fd00:50::11 dev eth0 src fd00:50::2 metric 4096 pref medium"
 
 // countRouteChanges returns how many times headgate's routes are changed in the kernel while do runs.
-func (l *lab) writes(do func()) int {
+func (l *lab) countRouteChanges(do func()) int {
 	updates, done := make(chan netlink.RouteUpdate), make(chan struct{})
 	l.must(l.edge.Do(func() error {
 		return netlink.RouteSubscribeWithOptions(updates, done, netlink.RouteSubscribeOptions{ReceiveBufferSize: 8 << 20, ReceiveBufferForceSize: true})
 	}))
 	do()
-	l.sh("ip route add blackhole 198.51.100.0/24 proto 99") // the event of this dummy route tells the loop below to stop
+	l.runOnEdge("ip route add blackhole 198.51.100.0/24 proto 99") // the event of this dummy route tells the loop below to stop
 	count := 0
 	for u := range updates {
 		if u.Protocol == 99 {
@@ -38,65 +38,65 @@ func (l *lab) writes(do func()) int {
 		}
 	}
 	close(done)
-	l.sh("ip route flush proto 99")
+	l.runOnEdge("ip route flush proto 99")
 	for range updates { // until the subscription has ended
 	}
 	return count
 }
 
 func TestAddReplaceRemove(t *testing.T) {
-	l := started(t)
+	l := startLab(t)
 	l.install(route("10.244.1.0/24", "10.50.0.12"), route("fd00:244:0:1::/64", "fd00:50::12"))
-	if n := l.writes(func() { l.install(both()...) }); n != 2 {
+	if n := l.countRouteChanges(func() { l.install(podRoutes()...) }); n != 2 {
 		t.Errorf("%d writes for two new next hops: a route must be replaced in one step", n)
 	}
-	l.awaitTable(bothTable)
-	l.podsAnswer()
+	l.awaitTable(podRoutesTable)
+	l.assertPodsReachable()
 	// Routes must also be removable while their link has no carrier.
 	l.lan.Unplug(t, l.edge, "eth0")
-	l.until("linkdown", func() bool { return strings.Contains(l.table(), "linkdown") })
+	l.waitFor("linkdown", func() bool { return strings.Contains(l.routeTable(), "linkdown") })
 	l.install()
 	l.awaitTable("")
 }
 
 func TestForeignRoutesStay(t *testing.T) {
-	l := started(t)
+	l := startLab(t)
 	const show = "ip route show proto static; ip -6 route show proto static; ip route show table 7"
-	before := l.sh(`ip route add 10.244.1.0/24 via 10.50.0.99 proto static; ip route add fd00:244:0:1::/64 via fd00:50::99 proto static
+	before := l.runOnEdge(`ip route add 10.244.1.0/24 via 10.50.0.99 proto static; ip route add fd00:244:0:1::/64 via fd00:50::99 proto static
 		ip route add 10.244.2.0/24 via 10.50.0.99 proto static metric 4096; ip route add 10.244.3.0/24 via 10.50.0.99 proto 171 table 7;` + show)
 	clash := route("10.244.2.0/24", "10.50.0.12")
-	if got := l.set(append(both(), clash)...)[clash.To].Error; !strings.Contains(got, "has headgate's metric") {
+	if got := l.setRoutes(append(podRoutes(), clash)...)[clash.To].Error; !strings.Contains(got, "has headgate's metric") {
 		t.Errorf("beside a route with our metric: %q", got)
 	}
-	l.reportsInstalled(both()...)
-	if got := l.sh("ip route get 10.244.1.5; ip route get fd00:244:0:1::5"); strings.Count(got, "99 dev") != 2 {
+	l.assertReportedInstalled(podRoutes()...)
+	if got := l.runOnEdge("ip route get 10.244.1.5; ip route get fd00:244:0:1::5"); strings.Count(got, "99 dev") != 2 {
 		t.Errorf("the foreign routes do not win: %s", got)
 	}
 	l.install()
-	if after := l.sh(show); after != before {
+	if after := l.runOnEdge(show); after != before {
 		t.Errorf("foreign routes were\n%sand are\n%s", before, after)
 	}
 }
 
-func TestLeftoversGo(t *testing.T) {
+func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
 	l := newLab(t)
-	l.sh(`ip route add 10.244.1.0/24 via 10.50.0.13 proto 171; ip route add 10.244.1.0/24 via 10.50.0.12 proto 171 metric 4096 src 10.50.0.2
+	l.runOnEdge(`ip route add 10.244.1.0/24 via 10.50.0.13 proto 171; ip route add 10.244.1.0/24 via 10.50.0.12 proto 171 metric 4096 src 10.50.0.2
 		ip route add 10.244.9.0/24 via 10.50.0.19 proto 171 metric 4096 src 10.50.0.2; ip route add fd00:244:0:9::/64 via fd00:50::19 proto 171
 		ip route add blackhole 10.244.8.0/24 proto 171
 		ip link add hgvx00000000 type vxlan id 7 dstport 8472; ip link add flannel.9 type vxlan id 9 dstport 8472`)
-	l.startKeeper()
+	l.startReconciler()
 	l.startClient()
-	l.reportsInstalled(route("10.244.9.0/24", "10.50.0.19")) // a complete route stays until the daemon sends the desired routes
-	l.install(both()...)
-	l.awaitTable(bothTable)
-	if links := l.sh("ip link"); strings.Contains(links, "hgvx") || !strings.Contains(links, "flannel.9") {
+	l.assertReportedInstalled(route("10.244.9.0/24", "10.50.0.19")) // a complete route stays until the daemon sends the desired routes
+	l.install(podRoutes()...)
+	l.awaitTable(podRoutesTable)
+	if links := l.runOnEdge("ip link"); strings.Contains(links, "hgvx") || !strings.Contains(links, "flannel.9") {
 		t.Errorf("want our device gone and the other one left:\n%s", links)
 	}
 }
 
-func TestRepairs(t *testing.T) {
-	l := started(t)
-	l.install(both()...)
+func TestDamagedRoutesAreRepaired(t *testing.T) {
+	l := startLab(t)
+	l.install(podRoutes()...)
 	const add6 = "ip address add fd00:50::2/64 dev eth0 nodad"
 	for _, damage := range []string{
 		"ip route del 10.244.1.0/24; ip route del fd00:244:0:1::/64",
@@ -104,16 +104,16 @@ func TestRepairs(t *testing.T) {
 		"ip link set eth0 down; ip link set eth0 up; " + add6,
 		"ip address flush dev eth0 scope global; ip address add 10.50.0.2/24 dev eth0; " + add6,
 	} {
-		l.sh(damage)
-		l.awaitTable(bothTable)
+		l.runOnEdge(damage)
+		l.awaitTable(podRoutesTable)
 	}
-	l.podsAnswer()
+	l.assertPodsReachable()
 	l.edge.Down(t, "eth0")
-	l.until("the reason", func() bool { return l.client.Observed().Routes[both()[0].To].Error == "eth0 is down" })
+	l.waitFor("the reason", func() bool { return l.client.Observed().Routes[podRoutes()[0].To].Error == "eth0 is down" })
 }
 
 func TestThousandRoutesWithoutChurn(t *testing.T) {
-	l := started(t)
+	l := startLab(t)
 	var routes []reach.Route
 	for i := range 500 {
 		routes = append(routes, route(fmt.Sprintf("10.%d.%d.0/24", 244+i/256, i%256), "10.50.0.11"), route(fmt.Sprintf("fd00:244:0:%x::/64", i), "fd00:50::11"))
@@ -121,45 +121,45 @@ func TestThousandRoutesWithoutChurn(t *testing.T) {
 	began := time.Now()
 	l.install(routes...)
 	t.Logf("installed in %s", time.Since(began))
-	n := l.writes(func() {
-		l.stopKeeper()
-		l.startKeeper()
+	n := l.countRouteChanges(func() {
+		l.stopReconciler()
+		l.startReconciler()
 		l.stopClient()
 		l.startClient()
-		l.reportsInstalled(routes...)
+		l.assertReportedInstalled(routes...)
 		routes[0].Via = addr("10.50.0.12")
 		l.install(routes...)
 	})
-	if have := strings.Count(l.table(), "via"); n != 1 || have != 1000 {
+	if have := strings.Count(l.routeTable(), "via"); n != 1 || have != 1000 {
 		t.Errorf("two restarts and one changed route: %d writes, %d routes", n, have)
 	}
 }
 
 func TestRebootWithoutDaemon(t *testing.T) {
-	l := started(t)
-	l.install(both()...)
+	l := startLab(t)
+	l.install(podRoutes()...)
 	l.stopClient()
-	l.stopKeeper()
-	l.sh("ip link set eth0 down; ip address flush dev eth0")
-	l.startKeeper() // before the network is configured
-	l.until("the first pass", func() bool { return len(l.keeper.Observed().Routes) == 2 })
-	l.sh("ip link set eth0 up; ip address add 10.50.0.2/24 dev eth0; ip address add fd00:50::2/64 dev eth0")
-	l.awaitTable(bothTable)
+	l.stopReconciler()
+	l.runOnEdge("ip link set eth0 down; ip address flush dev eth0")
+	l.startReconciler() // before the network is configured
+	l.waitFor("the first pass", func() bool { return len(l.reconciler.Observed().Routes) == 2 })
+	l.runOnEdge("ip link set eth0 up; ip address add 10.50.0.2/24 dev eth0; ip address add fd00:50::2/64 dev eth0")
+	l.awaitTable(podRoutesTable)
 }
 
-func TestBadFileCostsNoRoute(t *testing.T) {
-	l := started(t)
-	l.install(both()...)
+func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
+	l := startLab(t)
+	l.install(podRoutes()...)
 	var outdated strings.Builder
 	l.must(writeDesired(&outdated, reach.Desired{Routes: []reach.Route{route("10.244.1.0/24", "10.50.0.12")}}, func() {}))
 	for _, text := range []string{outdated.String(), "", "\x00{"} {
 		l.stopClient()
-		l.stopKeeper()
+		l.stopReconciler()
 		l.must(os.WriteFile(l.path("routes"), []byte(text), 0o600))
-		if n := l.writes(func() { l.startKeeper(); l.startClient() }); n != 0 {
+		if n := l.countRouteChanges(func() { l.startReconciler(); l.startClient() }); n != 0 {
 			t.Errorf("%d writes after a start with the file %q", n, text)
 		}
-		l.reportsInstalled(both()...)
+		l.assertReportedInstalled(podRoutes()...)
 	}
 	_, err := os.Stat(l.path("routes.refused"))
 	l.must(err)
@@ -167,45 +167,45 @@ func TestBadFileCostsNoRoute(t *testing.T) {
 
 // The client must resend its desired state after the reconciler restarts. The test observes that through LowerPriority, which unlike
 // the routes is not stored, and which expires without the client.
-func TestClientOutlivesTheKeeper(t *testing.T) {
-	l := started(t)
-	l.install(both()...)
-	l.client.Set(reach.Desired{Routes: both(), LowerPriority: "no node answers"})
-	lowered := func() bool { return l.lowered.CompareAndSwap("no node answers", "seen") }
-	l.until("the lower priority", lowered)
-	l.stopKeeper()
-	l.until("the report", func() bool { return strings.Contains(l.client.Observed().Unavailable, "systemctl start headgate-vip") })
-	l.reportsInstalled(both()...)
-	l.startKeeper()
-	l.until("the request is sent again", lowered)
-	l.until("the end of the report", func() bool { return l.client.Observed().Unavailable == "" })
+func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
+	l := startLab(t)
+	l.install(podRoutes()...)
+	l.client.Set(reach.Desired{Routes: podRoutes(), LowerPriority: "no node answers"})
+	lowered := func() bool { return l.lowerPriorityReason.CompareAndSwap("no node answers", "seen") }
+	l.waitFor("the lower priority", lowered)
+	l.stopReconciler()
+	l.waitFor("the report", func() bool { return strings.Contains(l.client.Observed().Unavailable, "systemctl start headgate-vip") })
+	l.assertReportedInstalled(podRoutes()...)
+	l.startReconciler()
+	l.waitFor("the request is sent again", lowered)
+	l.waitFor("the end of the report", func() bool { return l.client.Observed().Unavailable == "" })
 
 	l.stopClient()
-	l.until("the request lapses without a daemon", func() bool {
-		l.keeper.mu.Lock()
-		defer l.keeper.mu.Unlock()
-		l.keeper.contact = time.Now().Add(-2 * lease)
-		return l.lowered.Load() == ""
+	l.waitFor("the request lapses without a daemon", func() bool {
+		l.reconciler.mu.Lock()
+		defer l.reconciler.mu.Unlock()
+		l.reconciler.lastContact = time.Now().Add(-2 * desiredStateTTL)
+		return l.lowerPriorityReason.Load() == ""
 	})
-	l.awaitTable(bothTable)
+	l.awaitTable(podRoutesTable)
 }
 
 func TestInvalidRequestsChangeNothing(t *testing.T) {
-	l := started(t)
-	l.install(both()...)
+	l := startLab(t)
+	l.install(podRoutes()...)
 	for _, body := range []string{"", "{}\n", "[", `{"route":{"to":"x"}}`, strings.Repeat(" ", 2*maxLineBytes), strings.Repeat("{}\n", maxLines+1) + `{"end":true}`} {
-		answer := httptest.NewRecorder()
-		l.keeper.ServeHTTP(answer, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body)))
-		if answer.Code != http.StatusBadRequest {
-			t.Errorf("%.30q: status %d", body, answer.Code)
+		response := httptest.NewRecorder()
+		l.reconciler.ServeHTTP(response, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body)))
+		if response.Code != http.StatusBadRequest {
+			t.Errorf("%.30q: status %d", body, response.Code)
 		}
 	}
-	l.awaitTable(bothTable)
+	l.awaitTable(podRoutesTable)
 }
 
 func TestUnsafeRoutesAreRefused(t *testing.T) {
-	l := started(t)
-	l.sh("ip address add 10.50.0.100/32 dev eth0; ip address add 10.70.0.1/32 dev lo; ip route add default via 10.80.0.1 dev eth0 onlink")
+	l := startLab(t)
+	l.runOnEdge("ip address add 10.50.0.100/32 dev eth0; ip address add 10.70.0.1/32 dev lo; ip route add default via 10.80.0.1 dev eth0 onlink")
 	const node, node6 = "10.50.0.11", "fd00:50::11"
 	fromVIP, elsewhere := route("10.245.1.0/24", node), route("10.245.2.0/24", node)
 	fromVIP.Source, elsewhere.Interface = addr("10.50.0.100"), "eth9"
@@ -232,15 +232,15 @@ func TestUnsafeRoutesAreRefused(t *testing.T) {
 		fromVIP:                               "not a fixed address",
 		elsewhere:                             "no interface",
 	}
-	routes := both()
+	routes := podRoutes()
 	for r := range cases {
 		routes = append(routes, r)
 	}
-	states := l.set(routes...)
+	states := l.setRoutes(routes...)
 	for r, want := range cases {
 		if got := states[r.To].Error; !strings.Contains(got, want) {
 			t.Errorf("%s via %s: %q, want %q", r.To, r.Via, got, want)
 		}
 	}
-	l.awaitTable(bothTable)
+	l.awaitTable(podRoutesTable)
 }

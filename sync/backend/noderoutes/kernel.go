@@ -19,12 +19,12 @@ const Metric = 4096
 // kernel holds the netlink sockets of one network namespace. Reading through them needs no capability.
 type kernel struct {
 	*hostnet.Reader
-	raw  *rawnetlink.Conn // for requests that the Reader's netlink library does not support
-	rest func()           // called between the steps of long-running work, so that the process can pause
+	raw   *rawnetlink.Conn // for requests that the Reader's netlink library does not support
+	yield func()           // called between the steps of long-running work, so that the process can pause
 }
 
-func openKernel(vips []netip.Addr, rest func()) (*kernel, error) {
-	reader, err := hostnet.Open(vips, rest)
+func openKernel(vips []netip.Addr, yield func()) (*kernel, error) {
+	reader, err := hostnet.Open(vips, yield)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func openKernel(vips []netip.Addr, rest func()) (*kernel, error) {
 		reader.Close()
 		return nil, fmt.Errorf("open netlink: %w", err)
 	}
-	return &kernel{Reader: reader, raw: raw, rest: rest}, nil
+	return &kernel{Reader: reader, raw: raw, yield: yield}, nil
 }
 
 func (k *kernel) close() {
@@ -42,21 +42,21 @@ func (k *kernel) close() {
 }
 
 // kernelState is a snapshot of the kernel's links, addresses and routes.
-type contents struct {
+type kernelState struct {
 	hostnet.State
 	devices map[string]*device // our VXLAN devices, by name
 }
 
-func (k *kernel) read() (contents, error) {
+func (k *kernel) read() (kernelState, error) {
 	s, err := k.Read()
 	if err != nil {
-		return contents{}, err
+		return kernelState{}, err
 	}
-	c := contents{State: s, devices: map[string]*device{}}
+	c := kernelState{State: s, devices: map[string]*device{}}
 	for _, link := range s.Links {
 		if vxlan, ok := link.(*netlink.Vxlan); ok && deviceName.MatchString(vxlan.Name) {
 			if c.devices[vxlan.Name], err = k.readDevice(vxlan); err != nil {
-				return contents{}, err
+				return kernelState{}, err
 			}
 		}
 	}
@@ -65,7 +65,7 @@ func (k *kernel) read() (contents, error) {
 
 // routes converts headgate's kernel routes back into the form in which the daemon requests them. It omits routes without a node or
 // source address.
-func (c contents) routes() map[netip.Prefix]reach.RouteState {
+func (c kernelState) routes() map[netip.Prefix]reach.RouteState {
 	states := map[netip.Prefix]reach.RouteState{}
 	for _, own := range c.Own {
 		link := c.Links[own.LinkIndex]
@@ -94,9 +94,9 @@ func Remove() (int, error) {
 		return 0, err
 	}
 	defer k.close()
-	have, err := k.read()
+	current, err := k.read()
 	if err != nil {
 		return 0, err
 	}
-	return len(have.Own), (&pass{kernel: k, have: have}).apply(nil)
+	return len(current.Own), (&reconcilePass{kernel: k, current: current}).apply(nil)
 }

@@ -34,14 +34,14 @@ var (
 // 10.244.1.5 and fd00:244:0:1::5. The Reconciler manages the edge host's routes, and the test drives it through a Client.
 type lab struct {
 	*testing.T
-	lan        *netns.LAN
-	edge, node *netns.Namespace
-	dir        string
-	keeper     *Keeper
-	client     *Client
-	lowered    atomic.Value // the last reason passed to Config.LowerPriority
+	lan                 *netns.LAN
+	edge, node          *netns.Namespace
+	dir                 string
+	reconciler          *Reconciler
+	client              *Client
+	lowerPriorityReason atomic.Value // the last reason passed to Config.LowerPriority
 
-	stopKeeper, stopClient func()
+	stopReconciler, stopClient func()
 }
 
 func newLab(t *testing.T) *lab {
@@ -54,9 +54,9 @@ func newLab(t *testing.T) *lab {
 	return l
 }
 
-func started(t *testing.T) *lab {
+func startLab(t *testing.T) *lab {
 	l := newLab(t)
-	l.startKeeper()
+	l.startReconciler()
 	l.startClient()
 	return l
 }
@@ -69,17 +69,17 @@ func (l *lab) must(err error) {
 }
 
 // runInBackground starts each of runs in a goroutine. stop cancels them, waits for them, and then calls cleanup.
-func (l *lab) background(after func(), runs ...func(context.Context) error) (stop func()) {
+func (l *lab) runInBackground(cleanup func(), runs ...func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(l.Context())
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, run := range runs {
-		all.Go(func() {
+		wg.Go(func() {
 			if err := run(ctx); err != nil {
 				l.Error(err)
 			}
 		})
 	}
-	stop = sync.OnceFunc(func() { cancel(); all.Wait(); after() })
+	stop = sync.OnceFunc(func() { cancel(); wg.Wait(); cleanup() })
 	l.Cleanup(stop)
 	return stop
 }
@@ -87,35 +87,35 @@ func (l *lab) background(after func(), runs ...func(context.Context) error) (sto
 func (l *lab) path(name string) string { return filepath.Join(l.dir, name) }
 func (l *lab) log() *slog.Logger       { return slog.New(slog.NewTextHandler(l.Output(), nil)) }
 
-func (l *lab) startKeeper() {
-	var k *Keeper
+func (l *lab) startReconciler() {
+	var k *Reconciler
 	l.must(l.edge.Do(func() (err error) {
 		k, err = New(Config{
 			File: l.path("routes"), VIPs: []netip.Addr{addr("10.50.0.100"), addr("203.0.113.7")}, Rest: func() {}, Log: l.log(),
 			Hosts:         func() []netip.Addr { return []netip.Addr{addr("10.60.0.3")} },
 			IsProxy:       func(uid int) bool { return uid == 0 },
-			LowerPriority: func(_ context.Context, why string) { l.lowered.Store(why) },
+			LowerPriority: func(_ context.Context, why string) { l.lowerPriorityReason.Store(why) },
 		})
 		return err
 	}))
 	// Use a new lock file each time, because a child process that a parallel test has just forked may still hold the old lock.
 	s, err := socket.Open(l.Context(), l.path("s"), filepath.Join(l.TempDir(), "lock"))
 	l.must(err)
-	l.keeper = k
-	l.stopKeeper = l.background(func() { k.Close(); _ = s.Close() }, k.Run, func(ctx context.Context) error { return s.Serve(ctx, k) })
+	l.reconciler = k
+	l.stopReconciler = l.runInBackground(func() { k.Close(); _ = s.Close() }, k.Run, func(ctx context.Context) error { return s.Serve(ctx, k) })
 }
 
 func (l *lab) startClient() {
 	l.client = NewClient(l.path("s"), func() {}, l.log())
-	l.client.installed = func() (routes map[netip.Prefix]reach.RouteState, err error) {
-		err = l.edge.Do(func() (err error) { routes, err = installed(); return err })
+	l.client.readRoutes = func() (routes map[netip.Prefix]reach.RouteState, err error) {
+		err = l.edge.Do(func() (err error) { routes, err = readInstalledRoutes(); return err })
 		return routes, err
 	}
-	l.stopClient = l.background(func() {}, l.client.Run)
+	l.stopClient = l.runInBackground(func() {}, l.client.Run)
 	<-l.client.Ready()
 }
 
-func (l *lab) in(n *netns.Namespace, script string) string {
+func (l *lab) runIn(n *netns.Namespace, script string) string {
 	l.Helper()
 	var out []byte
 	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
@@ -124,11 +124,11 @@ func (l *lab) in(n *netns.Namespace, script string) string {
 	return string(out)
 }
 
-func (l *lab) sh(script string) string { l.Helper(); return l.in(l.edge, script) }
+func (l *lab) runOnEdge(script string) string { l.Helper(); return l.runIn(l.edge, script) }
 
-func (l *lab) until(what string, so func() bool) {
+func (l *lab) waitFor(description string, condition func() bool) {
 	l.Helper()
-	netns.Eventually(l, waitTimeout, what, so)
+	netns.Eventually(l, waitTimeout, description, condition)
 }
 
 func route(to, via string) reach.Route {
@@ -140,16 +140,16 @@ func route(to, via string) reach.Route {
 }
 
 // podRoutes returns the IPv4 and the IPv6 route to the node's pods.
-func both() []reach.Route {
+func podRoutes() []reach.Route {
 	return []reach.Route{route("10.244.1.0/24", "10.50.0.11"), route("fd00:244:0:1::/64", "fd00:50::11")}
 }
 
 // setRoutes requests exactly these routes, and waits until each is reported as installed or failed.
-func (l *lab) set(routes ...reach.Route) map[netip.Prefix]reach.RouteState {
+func (l *lab) setRoutes(routes ...reach.Route) map[netip.Prefix]reach.RouteState {
 	l.Helper()
 	l.client.Set(reach.Desired{Routes: slices.Clone(routes)})
 	var states map[netip.Prefix]reach.RouteState
-	l.until("an outcome for each route", func() bool {
+	l.waitFor("an outcome for each route", func() bool {
 		states = l.client.Observed().Routes
 		return len(states) == len(routes) && !slices.ContainsFunc(routes, func(r reach.Route) bool { return states[r.To].Route != r })
 	})
@@ -159,11 +159,11 @@ func (l *lab) set(routes ...reach.Route) map[netip.Prefix]reach.RouteState {
 // install is like setRoutes, but requires every route to be installed. Without arguments, it removes all routes.
 func (l *lab) install(routes ...reach.Route) {
 	l.Helper()
-	l.set(routes...)
-	l.reportsInstalled(routes...)
+	l.setRoutes(routes...)
+	l.assertReportedInstalled(routes...)
 }
 
-func (l *lab) reportsInstalled(routes ...reach.Route) {
+func (l *lab) assertReportedInstalled(routes ...reach.Route) {
 	l.Helper()
 	o := l.client.Observed()
 	for _, r := range routes {
@@ -174,16 +174,16 @@ func (l *lab) reportsInstalled(routes ...reach.Route) {
 }
 
 // routeTable returns headgate's routes (protocol 171) as `ip route` prints them, on one line.
-func (l *lab) table() string {
+func (l *lab) routeTable() string {
 	l.Helper()
-	return strings.Join(strings.Fields(l.sh("ip -4 route show proto 171; ip -6 route show proto 171")), " ")
+	return strings.Join(strings.Fields(l.runOnEdge("ip -4 route show proto 171; ip -6 route show proto 171")), " ")
 }
 
 func (l *lab) awaitTable(want string) {
 	l.Helper()
-	l.until("the routes "+want, func() bool {
+	l.waitFor("the routes "+want, func() bool {
 		time.Sleep(20 * time.Millisecond) // poll slowly, because each call starts three processes
-		return l.table() == want
+		return l.routeTable() == want
 	})
 }
 
@@ -203,7 +203,7 @@ func (l *lab) connect(from, to *netns.Namespace, address string) (client, server
 	return client, server
 }
 
-func (l *lab) podsAnswer() {
+func (l *lab) assertPodsReachable() {
 	l.Helper()
 	l.connect(l.edge, l.node, "10.244.1.5")
 	l.connect(l.edge, l.node, "fd00:244:0:1::5")

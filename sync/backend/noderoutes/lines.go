@@ -38,23 +38,23 @@ type line struct {
 }
 
 // writeLines writes each line that fill adds, followed by the end marker.
-func writeLines(w io.Writer, rest func(), fill func(add func(line))) error {
+func writeLines(w io.Writer, yield func(), fill func(add func(line))) error {
 	buffer := bufio.NewWriter(w)
 	encoder := json.NewEncoder(buffer)
 	var err error
 	fill(func(l line) {
-		rest()
+		yield()
 		err = cmp.Or(err, encoder.Encode(l))
 	})
 	return cmp.Or(err, encoder.Encode(line{End: true}), buffer.Flush())
 }
 
 // readLines calls handle for each line up to the end marker.
-func readLines(r io.Reader, rest func(), take func(line)) error {
+func readLines(r io.Reader, yield func(), handle func(line)) error {
 	scanner := bufio.NewScanner(r)
 	scanner.Buffer(nil, maxLineBytes)
 	for number := 1; scanner.Scan(); number++ {
-		rest()
+		yield()
 		var l line
 		switch err := json.Unmarshal(scanner.Bytes(), &l); {
 		case err != nil:
@@ -64,13 +64,13 @@ func readLines(r io.Reader, rest func(), take func(line)) error {
 		case number > maxLines:
 			return fmt.Errorf("more than %d routes and nodes", maxLines)
 		}
-		take(l)
+		handle(l)
 	}
 	return cmp.Or(scanner.Err(), errors.New("the last line is missing"))
 }
 
-func writeDesired(w io.Writer, d reach.Desired, rest func()) error {
-	return writeLines(w, rest, func(add func(line)) {
+func writeDesired(w io.Writer, d reach.Desired, yield func()) error {
+	return writeLines(w, yield, func(add func(line)) {
 		for _, r := range d.Routes {
 			add(line{Route: r})
 		}
@@ -89,9 +89,9 @@ func writeDesired(w io.Writer, d reach.Desired, rest func()) error {
 	})
 }
 
-func readDesired(r io.Reader, rest func()) (reach.Desired, error) {
+func readDesired(r io.Reader, yield func()) (reach.Desired, error) {
 	var d reach.Desired
-	err := readLines(r, rest, func(l line) {
+	err := readLines(r, yield, func(l line) {
 		if l.Route.To.IsValid() {
 			d.Routes = append(d.Routes, l.Route)
 		}
@@ -109,8 +109,8 @@ func readDesired(r io.Reader, rest func()) (reach.Desired, error) {
 	return d, err
 }
 
-func writeObserved(w io.Writer, o reach.Observed, rest func()) error {
-	return writeLines(w, rest, func(add func(line)) {
+func writeObserved(w io.Writer, o reach.Observed, yield func()) error {
+	return writeLines(w, yield, func(add func(line)) {
 		for _, s := range o.Routes {
 			add(line{Route: s.Route, Error: s.Error})
 		}

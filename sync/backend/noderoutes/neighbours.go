@@ -19,46 +19,46 @@ import (
 // gives up after 3 s. With these constants, a node is probed at most 1.1 s after it was last confirmed, and is declared dead 3.5 s
 // later.
 const (
-	lookInterval = 500 * time.Millisecond
+	checkInterval = 500 * time.Millisecond
 	// freshCentiseconds is how long after a confirmation a node needs no probe. TCP traffic confirms a neighbour, so busy nodes are never
 	// probed.
-	fresh = 60
+	freshCentiseconds = 60
 	// deadAfterChecks is the number of consecutive checks without a reply after which a node is dead. The kernel receives the replies, so
 	// if this process lacks CPU time, detection is delayed but never wrong.
-	deadLooks = 7
+	deadAfterChecks = 7
 )
 
 // neighbourMonitor detects dead Kubernetes nodes on the local link, using the kernel's neighbour (ARP and NDP) table.
-type neighbours struct {
-	netlink *netlink.Handle
-	rest    func() // lets the process pause between nodes
-	log     *slog.Logger
-	nodes   map[place]node
-	warned  time.Time
+type neighbourMonitor struct {
+	netlink     *netlink.Handle
+	yield       func() // lets the process pause between nodes
+	log         *slog.Logger
+	nodes       map[neighbourKey]nodeLiveness
+	lastWarning time.Time
 }
 
-// place is a key of the neighbour table.
-type place struct {
+// neighbourKey is a key of the neighbour table.
+type neighbourKey struct {
 	link    int
 	address netip.Addr
 }
 
 // nodeLiveness is the state of one monitored node.
-type node struct {
+type nodeLiveness struct {
 	verdict    reach.Neighbour
 	unanswered int // checks since probing began, including the check that started it
 }
 
 // check reads the neighbour table, makes the kernel probe the watched nodes that are due, and returns the known verdicts.
-func (n *neighbours) look(watch []netip.Addr, host hostnet.State) map[netip.Addr]reach.Neighbour {
+func (n *neighbourMonitor) check(watch []netip.Addr, host hostnet.State) map[netip.Addr]reach.Neighbour {
 	var err error
 	if len(watch) == 0 {
 		n.nodes = nil
 	} else {
 		err = n.update(watch, host)
 	}
-	if err != nil && time.Since(n.warned) > time.Hour {
-		n.warned = time.Now()
+	if err != nil && time.Since(n.lastWarning) > time.Hour {
+		n.lastWarning = time.Now()
 		if errors.Is(err, unix.ENOBUFS) {
 			n.log.Warn("the kernel's neighbour table is full: raise net.ipv4.neigh.default.gc_thresh3, and the same for ipv6", "nodes", len(watch))
 		} else {
@@ -66,41 +66,41 @@ func (n *neighbours) look(watch []netip.Addr, host hostnet.State) map[netip.Addr
 		}
 	}
 	verdicts := make(map[netip.Addr]reach.Neighbour, len(n.nodes))
-	for at, node := range n.nodes {
+	for key, node := range n.nodes {
 		if node.verdict != reach.NeighbourUnknown {
-			verdicts[at.address] = node.verdict
+			verdicts[key.address] = node.verdict
 		}
 	}
 	return verdicts
 }
 
-func (n *neighbours) update(watch []netip.Addr, host hostnet.State) error {
+func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error {
 	list, err := n.netlink.NeighList(0, netlink.FAMILY_ALL)
 	if err != nil {
 		return err
 	}
-	table := make(map[place]netlink.Neigh, len(list))
+	table := make(map[neighbourKey]netlink.Neigh, len(list))
 	for _, entry := range list {
-		table[place{entry.LinkIndex, hostnet.Addr(entry.IP)}] = entry
+		table[neighbourKey{entry.LinkIndex, hostnet.Addr(entry.IP)}] = entry
 	}
 	links := linksByName(host)
-	nodes := make(map[place]node, len(watch))
+	nodes := make(map[neighbourKey]nodeLiveness, len(watch))
 	for _, address := range watch {
-		n.rest()
+		n.yield()
 		link := links[interfaceOf(address, host.Host)]
 		if link == nil || link.RawFlags&unix.IFF_NOARP != 0 {
 			continue
 		}
-		at := place{link.Index, address}
-		next, request := n.nodes[at].next(table[at])
+		key := neighbourKey{link.Index, address}
+		next, request := n.nodes[key].advance(table[key])
 		if request != nil {
-			request.LinkIndex, request.IP = at.link, address.AsSlice()
+			request.LinkIndex, request.IP = key.link, address.AsSlice()
 			// EINVAL: the entry has failed or was flushed since the listing.
 			if failure := n.netlink.NeighSet(request); failure != nil && !errors.Is(failure, unix.EINVAL) {
-				next, err = node{}, cmp.Or(err, failure) // a node that could not be probed must not count as dead
+				next, err = nodeLiveness{}, cmp.Or(err, failure) // a node that could not be probed must not count as dead
 			}
 		}
-		nodes[at] = next
+		nodes[key] = next
 	}
 	n.nodes = nodes
 	return err
@@ -123,24 +123,24 @@ func interfaceOf(address netip.Addr, host reach.Host) string {
 
 // advance returns the node's next state, given its entry in the neighbour table (zero if it has none). If a probe is due, it also
 // returns the netlink request that starts it.
-func (n node) next(entry netlink.Neigh) (node, *netlink.Neigh) {
+func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh) {
 	probe := &netlink.Neigh{State: unix.NUD_PROBE, Flags: entry.Flags & unix.NTF_ROUTER}
 	switch {
 	case entry.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0, entry.Flags&unix.NTF_EXT_LEARNED != 0, entry.FlagsExt != 0:
-		return node{}, nil // the entry is static, or another program manages it
-	case entry.State == unix.NUD_REACHABLE && entry.Confirmed < fresh:
-		return node{verdict: reach.NeighbourAlive}, nil
+		return nodeLiveness{}, nil // the entry is static, or another program manages it
+	case entry.State == unix.NUD_REACHABLE && entry.Confirmed < freshCentiseconds:
+		return nodeLiveness{verdict: reach.NeighbourAlive}, nil
 	case entry.State == unix.NUD_REACHABLE:
-		return node{reach.NeighbourAlive, 1}, probe
+		return nodeLiveness{reach.NeighbourAlive, 1}, probe
 	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY:
-		return node{n.verdict, 1}, probe
+		return nodeLiveness{n.verdict, 1}, probe
 	case entry.State == unix.NUD_PROBE:
-		return node{n.verdict, n.unanswered + 1}, nil
+		return nodeLiveness{n.verdict, n.unanswered + 1}, nil
 	}
 	// The entry is missing, FAILED or INCOMPLETE. Any traffic turns FAILED into INCOMPLETE, so they are treated alike. NTF_USE makes the
 	// kernel resolve the address again.
-	if n.unanswered >= deadLooks {
+	if n.unanswered >= deadAfterChecks {
 		n.verdict = reach.NeighbourDead
 	}
-	return node{n.verdict, n.unanswered + 1}, &netlink.Neigh{Flags: unix.NTF_USE}
+	return nodeLiveness{n.verdict, n.unanswered + 1}, &netlink.Neigh{Flags: unix.NTF_USE}
 }

@@ -14,41 +14,41 @@ import (
 
 // The reconciler reports whether the watched nodes respond to ARP or neighbour discovery.
 func TestNodeDiesAndReturns(t *testing.T) {
-	l := started(t)
-	l.sh("ip neigh add 10.50.0.12 dev eth0 lladdr 02:00:00:00:00:12 nud permanent")
+	l := startLab(t)
+	l.runOnEdge("ip neigh add 10.50.0.12 dev eth0 lladdr 02:00:00:00:00:12 nud permanent")
 	v4, v6 := addr("10.50.0.11"), addr("fd00:50::11")
 	// The last three addresses must get no verdict: one has a static entry, one is on another network, and one is this host's.
 	l.client.Set(reach.Desired{Watch: []netip.Addr{v4, v6, addr("10.50.0.12"), addr("10.51.0.11"), addr("10.50.0.2")}})
-	becomes := func(want reach.Neighbour) {
+	awaitVerdict := func(want reach.Neighbour) {
 		t.Helper()
 		began := time.Now()
-		l.until("the verdict "+string(want), func() bool {
+		l.waitFor("the verdict "+string(want), func() bool {
 			n := l.client.Observed().Neighbours
 			return n[v4] == want && n[v6] == want && len(n) <= 2
 		})
 		t.Logf("%q after %s", want, time.Since(began))
 	}
-	becomes(reach.NeighbourAlive)
+	awaitVerdict(reach.NeighbourAlive)
 	l.lan.Cut(t, l.node, "eth0")
-	becomes(reach.NeighbourDead)
+	awaitVerdict(reach.NeighbourDead)
 	l.lan.Heal(t, l.node, "eth0")
-	becomes(reach.NeighbourAlive)
-	if got := l.sh("ip neigh show 10.50.0.12"); !strings.Contains(got, "PERMANENT") {
+	awaitVerdict(reach.NeighbourAlive)
+	if got := l.runOnEdge("ip neigh show 10.50.0.12"); !strings.Contains(got, "PERMANENT") {
 		t.Errorf("the static entry has become %q", got)
 	}
 	// If this host's own link is down, the node's state is unknown.
 	l.lan.Unplug(t, l.edge, "eth0")
-	becomes(reach.NeighbourUnknown)
+	awaitVerdict(reach.NeighbourUnknown)
 }
 
-func TestVerdicts(t *testing.T) {
+func TestLivenessFromNeighbourStates(t *testing.T) {
 	// States of the kernel's neighbour entry, by letter. '-' is no entry, and 'r' is reachable but not confirmed recently.
 	entries := map[rune]netlink.Neigh{
-		'-': {}, 'R': {State: unix.NUD_REACHABLE}, 'r': {State: unix.NUD_REACHABLE, Confirmed: fresh}, 'S': {State: unix.NUD_STALE},
+		'-': {}, 'R': {State: unix.NUD_REACHABLE}, 'r': {State: unix.NUD_REACHABLE, Confirmed: freshCentiseconds}, 'S': {State: unix.NUD_STALE},
 		'P': {State: unix.NUD_PROBE}, 'F': {State: unix.NUD_FAILED}, 'I': {State: unix.NUD_INCOMPLETE},
 	}
 	// Each letter of states is one periodic check. want has the verdict after each check: a (alive), d (dead) or ? (unknown).
-	for _, c := range []struct{ name, looks, want string }{
+	for _, c := range []struct{ name, states, want string }{
 		{"dies", "RrPPPPPPFIR", "aaaaaaaadda"},
 		{"dies under traffic", "rPPPPPPI", "aaaaaaad"},
 		{"two requests are lost", "rPPPPRrPPPPR", "aaaaaaaaaaaa"},
@@ -58,10 +58,10 @@ func TestVerdicts(t *testing.T) {
 		{"a stale entry proves nothing", "SPPPPPPFSR", "???????dda"},
 		{"the kernel is set to be patient", "rPPPPPPPPPPR", "aaaaaaaaaaaa"},
 	} {
-		var n node
+		var n nodeLiveness
 		got := ""
-		for _, look := range c.looks {
-			n, _ = n.next(entries[look])
+		for _, letter := range c.states {
+			n, _ = n.advance(entries[letter])
 			got += string(n.verdict + "?")[:1]
 		}
 		if got != c.want {

@@ -17,10 +17,10 @@ import (
 
 // reconcilePass makes the kernel's routes to pods match the desired routes, once. It writes only the differences, and adds new routes
 // before it removes old ones.
-type pass struct {
+type reconcilePass struct {
 	*kernel
-	have  contents // the kernel's state at the start of the pass
-	guard *guard
+	current   kernelState // the kernel's state at the start of the pass
+	validator *routeValidator
 
 	own     map[netip.Prefix]*netlink.Route // our existing routes that have our Metric, by destination
 	foreign map[netip.Prefix]bool           // destinations for which another program's route has our Metric
@@ -32,12 +32,12 @@ type pass struct {
 
 // apply installs the routes, and records the outcome for each in p.states. It returns an error only if an obsolete route or tunnel
 // cannot be removed.
-func (p *pass) apply(routes []reach.Route) error {
-	p.index()
+func (p *reconcilePass) apply(routes []reach.Route) error {
+	p.indexExistingRoutes()
 	p.states = make(map[netip.Prefix]reach.RouteState, len(routes))
-	for _, r := range p.establishedFirst(routes) {
-		p.rest()
-		if _, twice := p.states[r.To]; twice {
+	for _, r := range p.installedFirst(routes) {
+		p.yield()
+		if _, duplicate := p.states[r.To]; duplicate {
 			continue
 		}
 		state := reach.RouteState{Route: r}
@@ -48,17 +48,17 @@ func (p *pass) apply(routes []reach.Route) error {
 		}
 		p.states[r.To] = state
 	}
-	return errors.Join(p.sweepRoutes(), p.sweepTunnels())
+	return errors.Join(p.removeObsoleteRoutes(), p.removeUnusedTunnels())
 }
 
-func (p *pass) index() {
+func (p *reconcilePass) indexExistingRoutes() {
 	p.own, p.foreign, p.tunnels = map[netip.Prefix]*netlink.Route{}, map[netip.Prefix]bool{}, map[tunnelID]*tunnel{}
-	for i, r := range p.have.Own {
+	for i, r := range p.current.Own {
 		if to := hostnet.Prefix(r.Dst); r.Priority == Metric && p.own[to] == nil {
-			p.own[to] = &p.have.Own[i]
+			p.own[to] = &p.current.Own[i]
 		}
 	}
-	for _, r := range p.have.Routes {
+	for _, r := range p.current.Routes {
 		if r.Metric == Metric {
 			p.foreign[r.To] = true
 		}
@@ -67,24 +67,24 @@ func (p *pass) index() {
 
 // installedFirst moves the routes that are already installed to the front. So a working VXLAN route wins against a new route that
 // conflicts with its MAC address or its device.
-func (p *pass) establishedFirst(routes []reach.Route) []reach.Route {
-	if len(p.have.devices) == 0 {
+func (p *reconcilePass) installedFirst(routes []reach.Route) []reach.Route {
+	if len(p.current.devices) == 0 {
 		return routes
 	}
-	installed := reach.Observed{Routes: p.have.routes()}
-	var old, young []reach.Route
+	installed := reach.Observed{Routes: p.current.routes()}
+	var existing, added []reach.Route
 	for _, r := range routes {
 		if installed.Installed(r) {
-			old = append(old, r)
+			existing = append(existing, r)
 		} else {
-			young = append(young, r)
+			added = append(added, r)
 		}
 	}
-	return append(old, young...)
+	return append(existing, added...)
 }
 
-func (p *pass) install(r reach.Route) error {
-	link, err := p.guard.check(r)
+func (p *reconcilePass) install(r reach.Route) error {
+	link, err := p.validator.validate(r)
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (p *pass) install(r reach.Route) error {
 		Gw:  r.Via.AsSlice(), LinkIndex: link.Index, Src: r.Source.AsSlice(), Protocol: hostnet.Protocol, Priority: Metric,
 	}
 	if r.Tunnel != (reach.Tunnel{}) {
-		index, gateway, err := p.join(r, link)
+		index, gateway, err := p.prepareTunnel(r, link)
 		if err != nil {
 			return err
 		}
@@ -119,26 +119,26 @@ func (p *pass) install(r reach.Route) error {
 }
 
 // removeObsoleteRoutes removes each of our routes that this pass has not successfully installed or kept.
-func (p *pass) sweepRoutes() error {
-	var first error
-	for i, r := range p.have.Own {
+func (p *reconcilePass) removeObsoleteRoutes() error {
+	var firstErr error
+	for i, r := range p.current.Own {
 		to := hostnet.Prefix(r.Dst)
-		if state, wanted := p.states[to]; wanted && state.Error == "" && p.own[to] == &p.have.Own[i] {
+		if state, wanted := p.states[to]; wanted && state.Error == "" && p.own[to] == &p.current.Own[i] {
 			continue
 		}
-		p.rest()
+		p.yield()
 		r.Flags = 0 // the kernel reports the flag "linkdown", but rejects it in a request
-		if err := p.Netlink.RouteDel(&r); unlessGone(err) != nil {
-			first = cmp.Or(first, fmt.Errorf("remove the route to %s: %w", to, err))
+		if err := p.Netlink.RouteDel(&r); ignoreNotFound(err) != nil {
+			firstErr = cmp.Or(firstErr, fmt.Errorf("remove the route to %s: %w", to, err))
 			continue
 		}
 		p.removed++
 	}
-	return first
+	return firstErr
 }
 
 // ignoreNotFound returns nil if the error says that the object to remove no longer exists.
-func unlessGone(err error) error {
+func ignoreNotFound(err error) error {
 	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) {
 		return nil
 	}
@@ -146,7 +146,7 @@ func unlessGone(err error) error {
 }
 
 // logChanges logs one line with the numbers of changed routes, and one about routes that have newly failed.
-func (p *pass) report(log *slog.Logger, before map[netip.Prefix]reach.RouteState) {
+func (p *reconcilePass) logChanges(log *slog.Logger, before map[netip.Prefix]reach.RouteState) {
 	if p.added+p.replaced+p.removed > 0 {
 		log.Info("routes to pods changed", "added", p.added, "replaced", p.replaced, "removed", p.removed, "desired", len(p.states))
 	}

@@ -21,8 +21,8 @@ const (
 
 // ServeHTTP responds with the observed state of the routes and neighbours. A PUT first replaces the desired state, and waits until it
 // is applied.
-func (k *Keeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var number uint64
+func (k *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var generation uint64
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodPut:
@@ -31,19 +31,19 @@ func (k *Keeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "invalid list of routes: "+err.Error(), http.StatusBadRequest)
 			return
 		}
-		number = k.set(d)
+		generation = k.setDesired(d)
 	default:
 		http.Error(w, "use GET or PUT", http.StatusMethodNotAllowed)
 		return
 	}
-	if !k.await(r.Context(), number, r.URL.Query().Get("after")) {
+	if !k.awaitState(r.Context(), generation, r.URL.Query().Get("after")) {
 		http.Error(w, "it is stopping, or cannot read the kernel's routes", http.StatusServiceUnavailable)
 		return
 	}
 	k.mu.Lock()
 	observed := k.observed
 	w.Header().Set(versionHeader, k.version)
-	w.Header().Set(inheritedHeader, strconv.FormatBool(k.received == 0))
+	w.Header().Set(inheritedHeader, strconv.FormatBool(k.generation == 0))
 	k.mu.Unlock()
 	w.Header().Set("Content-Type", "application/jsonl")
 	_ = writeObserved(w, observed, k.config.Rest) // an error only means that the client has disconnected
@@ -51,23 +51,23 @@ func (k *Keeper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // awaitState waits until the given generation of the desired state is applied, and the observed version differs from knownVersion.
 // After pollLimit, it settles for the current state. It returns false if there is no state yet, or if the Reconciler has stopped.
-func (k *Keeper) await(ctx context.Context, number uint64, known string) bool {
+func (k *Reconciler) awaitState(ctx context.Context, generation uint64, knownVersion string) bool {
 	ctx, cancel := context.WithTimeout(ctx, pollLimit)
 	defer cancel()
 	for {
 		k.mu.Lock()
-		k.contact = time.Now()
-		passed := k.observed.Routes != nil
-		news := k.news
-		ready := passed && k.applied >= number && k.version != known
+		k.lastContact = time.Now()
+		hasState := k.observed.Routes != nil
+		updated := k.updated
+		ready := hasState && k.appliedGeneration >= generation && k.version != knownVersion
 		k.mu.Unlock()
 		if ready {
 			return true
 		}
 		select {
-		case <-news:
+		case <-updated:
 		case <-ctx.Done():
-			return passed
+			return hasState
 		case <-k.ended:
 			return false
 		}

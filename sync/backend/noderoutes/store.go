@@ -11,7 +11,7 @@ import (
 )
 
 // loadRoutes returns the routes to pods that were saved before the last restart or reboot. A damaged file is logged and moved aside.
-func (k *Keeper) load() []reach.Route {
+func (k *Reconciler) loadRoutes() []reach.Route {
 	d, err := statefile.Load(k.config.File, func(text []byte) (reach.Desired, error) { return readDesired(bytes.NewReader(text), k.config.Rest) })
 	if err != nil {
 		k.config.Log.Warn("cannot read the stored routes; the daemon will send them again", "file", k.config.File, "err", err)
@@ -21,20 +21,20 @@ func (k *Keeper) load() []reach.Route {
 
 // saveLoop saves the desired routes whenever they change, and once more on shutdown. It runs in its own goroutine, so that a slow disk
 // does not delay route changes. saved is the file's initial content.
-func (k *Keeper) keepSaved(ctx context.Context, saved []reach.Route) {
+func (k *Reconciler) saveLoop(ctx context.Context, saved []reach.Route) {
 	var retry <-chan time.Time
-	for last := false; !last; {
+	for stopping := false; !stopping; {
 		select {
 		case <-ctx.Done():
-			last = true
+			stopping = true
 		case <-k.unsaved:
 		case <-retry:
 		}
 		k.mu.Lock()
 		routes := k.desired.Routes
-		received := k.received
+		generation := k.generation
 		k.mu.Unlock()
-		if received == 0 || slices.Equal(routes, saved) { // generation 0 means that the daemon has sent no routes yet
+		if generation == 0 || slices.Equal(routes, saved) { // generation 0 means that the daemon has sent no routes yet
 			continue
 		}
 		err := k.save(routes)
@@ -50,7 +50,7 @@ func (k *Keeper) keepSaved(ctx context.Context, saved []reach.Route) {
 	}
 }
 
-func (k *Keeper) save(routes []reach.Route) error {
+func (k *Reconciler) save(routes []reach.Route) error {
 	var text bytes.Buffer
 	if err := writeDesired(&text, reach.Desired{Routes: routes}, k.config.Rest); err != nil {
 		return err

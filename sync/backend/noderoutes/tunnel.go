@@ -34,24 +34,26 @@ func (id tunnelID) name() string {
 
 // tunnelEntries are the two tables through which a VXLAN device finds the node for a route. The route's gateway maps to the MAC
 // address of the node's own VXLAN device, and that maps to the node's IP address.
-type entries struct {
+type tunnelEntries struct {
 	macs  map[netip.Addr]string // the neighbour table: gateway to MAC address
 	nodes map[string]netip.Addr // the forwarding database: MAC address to node address
 }
 
-func newEntries() entries { return entries{map[netip.Addr]string{}, map[string]netip.Addr{}} }
+func newEntries() tunnelEntries {
+	return tunnelEntries{map[netip.Addr]string{}, map[string]netip.Addr{}}
+}
 
 // device is the current state of one of our VXLAN devices. Its alias holds the name of the underlying interface.
 type device struct {
 	*netlink.Vxlan
-	entries
+	tunnelEntries
 }
 
 // tunnel is a device that the desired routes need, together with the entries that it should have.
 type tunnel struct {
 	device *device
 	err    error // set if the device could not be created or configured
-	wanted entries
+	wanted tunnelEntries
 }
 
 func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
@@ -62,7 +64,7 @@ func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 			return nil, fmt.Errorf("list the neighbours of %s: %w", link.Name, err)
 		}
 		for _, n := range list {
-			k.rest()
+			k.yield()
 			switch {
 			case n.State&unix.NUD_PERMANENT == 0:
 			case n.Family == unix.AF_BRIDGE:
@@ -77,7 +79,7 @@ func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 
 // prepareTunnel sets up the device and its entries for a route. It returns the device's index and the gateway address for the kernel
 // route.
-func (p *pass) join(r reach.Route, below *netlink.LinkAttrs) (int, netip.Addr, error) {
+func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs) (int, netip.Addr, error) {
 	mac, err := checkTunnel(r.Tunnel)
 	if err != nil {
 		return 0, netip.Addr{}, err
@@ -89,7 +91,7 @@ func (p *pass) join(r reach.Route, below *netlink.LinkAttrs) (int, netip.Addr, e
 			return 0, netip.Addr{}, fmt.Errorf("the nodes name more than %d different VXLANs", maxTunnels)
 		}
 		t = &tunnel{wanted: newEntries()}
-		t.device, t.err = p.ensureDevice(id, r.Source, below)
+		t.device, t.err = p.ensureDevice(id, r.Source, underlay)
 		p.tunnels[id] = t
 	}
 	if t.err != nil {
@@ -118,7 +120,7 @@ func checkTunnel(t reach.Tunnel) (net.HardwareAddr, error) {
 }
 
 // addEntries adds a node to the tunnel's tables. It fails if an earlier route of this pass needs a conflicting entry.
-func (p *pass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.Addr) error {
+func (p *reconcilePass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.Addr) error {
 	if other := cmp.Or(t.wanted.nodes[mac], node); other != node {
 		return fmt.Errorf("the node %s has the same VtepMAC, %s", other, mac)
 	}
@@ -128,13 +130,13 @@ func (p *pass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.
 	t.wanted.nodes[mac], t.wanted.macs[gateway] = node, mac
 	d := t.device
 	if d.nodes[mac] != node {
-		if err := p.Netlink.NeighSet(d.forwarding(mac, node)); err != nil {
+		if err := p.Netlink.NeighSet(d.forwardingEntry(mac, node)); err != nil {
 			return fmt.Errorf("add the node to %s: %w", d.Name, err)
 		}
 		d.nodes[mac] = node
 	}
 	if d.macs[gateway] != mac {
-		if err := p.Netlink.NeighSet(d.neighbour(gateway, mac)); err != nil {
+		if err := p.Netlink.NeighSet(d.neighbourEntry(gateway, mac)); err != nil {
 			return fmt.Errorf("add the neighbour to %s: %w", d.Name, err)
 		}
 		d.macs[gateway] = mac
@@ -142,52 +144,52 @@ func (p *pass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.
 	return nil
 }
 
-func (d *device) neighbour(ip netip.Addr, mac string) *netlink.Neigh {
+func (d *device) neighbourEntry(ip netip.Addr, mac string) *netlink.Neigh {
 	hardware, _ := net.ParseMAC(mac) // cannot fail, because mac was formatted from a valid address
 	return &netlink.Neigh{LinkIndex: d.Index, State: unix.NUD_PERMANENT, IP: ip.AsSlice(), HardwareAddr: hardware}
 }
 
-func (d *device) forwarding(mac string, node netip.Addr) *netlink.Neigh {
-	n := d.neighbour(node, mac)
+func (d *device) forwardingEntry(mac string, node netip.Addr) *netlink.Neigh {
+	n := d.neighbourEntry(node, mac)
 	n.Family = unix.AF_BRIDGE
 	n.Flags = unix.NTF_SELF
 	return n
 }
 
 // removeUnusedTunnels removes the devices and table entries that no desired route needs.
-func (p *pass) sweepTunnels() error {
-	wanted := map[string]entries{}
+func (p *reconcilePass) removeUnusedTunnels() error {
+	wanted := map[string]tunnelEntries{}
 	for id, t := range p.tunnels {
 		wanted[id.name()] = t.wanted
 	}
-	var first error
-	for name, d := range p.have.devices {
+	var firstErr error
+	for name, d := range p.current.devices {
 		var err error
 		if keep, used := wanted[name]; used {
-			err = p.sweepEntries(d, keep)
+			err = p.removeUnusedEntries(d, keep)
 		} else {
-			err = unlessGone(p.Netlink.LinkDel(d.Vxlan))
+			err = ignoreNotFound(p.Netlink.LinkDel(d.Vxlan))
 		}
 		if err != nil {
-			first = cmp.Or(first, fmt.Errorf("clean up %s: %w", name, err))
+			firstErr = cmp.Or(firstErr, fmt.Errorf("clean up %s: %w", name, err))
 		}
 	}
-	return first
+	return firstErr
 }
 
-func (p *pass) sweepEntries(d *device, keep entries) error {
-	var first error
+func (p *reconcilePass) removeUnusedEntries(d *device, keep tunnelEntries) error {
+	var firstErr error
 	for gateway, mac := range d.macs {
 		if keep.macs[gateway] == "" {
-			p.rest()
-			first = cmp.Or(first, unlessGone(p.Netlink.NeighDel(d.neighbour(gateway, mac))))
+			p.yield()
+			firstErr = cmp.Or(firstErr, ignoreNotFound(p.Netlink.NeighDel(d.neighbourEntry(gateway, mac))))
 		}
 	}
 	for mac, node := range d.nodes {
 		if !keep.nodes[mac].IsValid() {
-			p.rest()
-			first = cmp.Or(first, unlessGone(p.Netlink.NeighDel(d.forwarding(mac, node))))
+			p.yield()
+			firstErr = cmp.Or(firstErr, ignoreNotFound(p.Netlink.NeighDel(d.forwardingEntry(mac, node))))
 		}
 	}
-	return first
+	return firstErr
 }

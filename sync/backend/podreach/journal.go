@@ -8,17 +8,17 @@ import (
 
 // changeLogger logs when this host gains or loses its network path to the pods of a node. A reach.Way is the kind of such a path, for
 // example a direct route or a tunnel.
-type journal struct {
+type changeLogger struct {
 	log    *slog.Logger
 	frozen bool // most nodes were unreachable at the last call of logFreeze
-	last   map[subject]reach.Way
+	last   map[nodeFamily]reach.Way
 }
 
-type subject struct{ node, family string }
+type nodeFamily struct{ node, family string }
 
 // logFreeze logs when the planner freezes or resumes. It freezes if most nodes become unreachable at once, because the fault is then
 // probably this host's. why is empty while it is not frozen.
-func (j *journal) freeze(why string) {
+func (j *changeLogger) logFreeze(why string) {
 	switch {
 	case why != "" && !j.frozen:
 		j.log.Warn("most nodes are lost at once: their endpoints are kept, and this host is graded down", "why", why)
@@ -30,10 +30,10 @@ func (j *journal) freeze(why string) {
 
 // logWayChanges logs each node and address family whose way has changed since the last call. A node can be listed several times. It
 // counts as unreachable if any of its entries is down.
-func (j *journal) ways(p *reach.Planner) {
-	next := make(map[subject]reach.Way, len(j.last))
+func (j *changeLogger) logWayChanges(p *reach.Planner) {
+	next := make(map[nodeFamily]reach.Way, len(j.last))
 	p.EachWay(func(node, family string, way reach.Way, state reach.State) {
-		s := subject{node, family}
+		s := nodeFamily{node, family}
 		switch {
 		case state == reach.Down:
 			next[s] = reach.WayNone

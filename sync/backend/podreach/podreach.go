@@ -36,7 +36,7 @@ type Config struct {
 }
 
 // Manager connects the planner to the host's network, the probers and the VIP process. It is safe for concurrent use.
-type Keeper struct {
+type Manager struct {
 	host     *hostnet.Watcher // nil if the network cannot be read
 	hostErr  error
 	routes   *noderoutes.Client
@@ -44,32 +44,32 @@ type Keeper struct {
 	services *nodeprobe.Services
 	changed  chan struct{} // capacity 1: changes coalesce
 	// noNodes is set while the cluster has no Nodes. Reports of the VIP process then trigger a new plan only if routes are still installed.
-	idle atomic.Bool
+	noNodes atomic.Bool
 
-	mu       sync.Mutex // guards all below
-	planner  *reach.Planner
-	plan     reach.Plan
-	aborting []netip.Prefix // the unreachable networks of the last plan that the proxy has received
-	applied  *reach.Table   // the table of that plan
-	timer    *time.Timer    // signals Changed when the plan asks to be recomputed
-	journal  journal
+	mu        sync.Mutex // guards all below
+	planner   *reach.Planner
+	plan      reach.Plan
+	aborting  []netip.Prefix // the unreachable networks of the last plan that the proxy has received
+	applied   *reach.Table   // the table of that plan
+	timer     *time.Timer    // signals Changed when the plan asks to be recomputed
+	changeLog changeLogger
 }
 
 // New returns a Manager. If the host's network cannot be read, it logs that and plans nothing, so the proxy uses all endpoints unchanged.
-func New(c Config) *Keeper {
-	k := &Keeper{changed: make(chan struct{}, 1), planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}, journal: journal{log: c.Log}}
-	k.idle.Store(true)
-	k.routes = noderoutes.NewClient(c.Socket, k.routesChanged, c.Log)
-	k.prober = nodeprobe.New(nodeprobe.Config{Changed: k.signal, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: probeFall})
-	k.services = nodeprobe.NewServices(nodeprobe.Config{Changed: k.signal, Interval: c.ProbeInterval, Timeout: probeTimeout})
-	if k.host, k.hostErr = hostnet.NewWatcher(c.VIPs, k.signal, c.Log); k.hostErr != nil {
-		c.Log.Error("the routes of this host cannot be read: endpoints are used as they are", "err", k.hostErr)
+func New(c Config) *Manager {
+	m := &Manager{changed: make(chan struct{}, 1), planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}, changeLog: changeLogger{log: c.Log}}
+	m.noNodes.Store(true)
+	m.routes = noderoutes.NewClient(c.Socket, m.routesChanged, c.Log)
+	m.prober = nodeprobe.New(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: probeFall})
+	m.services = nodeprobe.NewServices(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout})
+	if m.host, m.hostErr = hostnet.NewWatcher(c.VIPs, m.signal, c.Log); m.hostErr != nil {
+		c.Log.Error("the routes of this host cannot be read: endpoints are used as they are", "err", m.hostErr)
 	}
-	return k
+	return m
 }
 
 // Run watches the network and runs the probes until ctx is cancelled. The routes stay in the kernel afterwards.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Manager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.routes.Run(ctx) })
 	g.Go(func() error { return k.prober.Run(ctx) })
@@ -86,39 +86,39 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // Changed signals that Plan should be called again.
-func (k *Keeper) Changed() <-chan struct{} { return k.changed }
+func (k *Manager) Changed() <-chan struct{} { return k.changed }
 
-func (k *Keeper) signal() { wakeup.Send(k.changed) }
+func (k *Manager) signal() { wakeup.Send(k.changed) }
 
-func (k *Keeper) routesChanged() {
-	if !k.idle.Load() || len(k.routes.Observed().Routes) > 0 {
+func (k *Manager) routesChanged() {
+	if !k.noNodes.Load() || len(k.routes.Observed().Routes) > 0 {
 		k.signal()
 	}
 }
 
 // Plan adds the observed network state and probe results to the input, and computes a new plan. It requests that plan's routes and
 // probes without waiting for them.
-func (k *Keeper) Plan(in reach.Input) reach.Plan {
+func (k *Manager) Plan(input reach.Input) reach.Plan {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.hostErr != nil {
 		return k.plan
 	}
-	k.idle.Store(!reach.HasNodes(in.Snapshot))
-	in.Host, in.Probes, in.Applied = k.host.Host(), k.prober.Results(), k.applied == k.plan.Table
-	unheard := false
+	k.noNodes.Store(!reach.HasNodes(input.Snapshot))
+	input.Host, input.Probes, input.Applied = k.host.Host(), k.prober.Results(), k.applied == k.plan.Table
+	awaitingRoutes := false
 	select {
 	case <-k.routes.Ready():
-		in.Observed = k.routes.Observed()
+		input.Observed = k.routes.Observed()
 	default:
-		in.Observed.Unavailable, unheard = "it has not answered yet", !k.idle.Load()
+		input.Observed.Unavailable, awaitingRoutes = "it has not answered yet", !k.noNodes.Load()
 	}
 	before := k.plan.Table
-	k.plan = k.planner.Plan(in)
-	k.plan.Waiting = k.plan.Waiting || unheard
+	k.plan = k.planner.Plan(input)
+	k.plan.Waiting = k.plan.Waiting || awaitingRoutes
 	if d := k.plan.Desired; d != nil {
-		k.routes.Set(abortingOnly(*d, k.aborting))
-		k.journal.freeze(d.LowerPriority)
+		k.routes.Set(restrictUnreachable(*d, k.aborting))
+		k.changeLog.logFreeze(d.LowerPriority)
 	}
 	k.prober.Set(k.plan.Targets)
 	k.prober.Recheck(k.plan.Recheck...)
@@ -129,17 +129,17 @@ func (k *Keeper) Plan(in reach.Input) reach.Plan {
 		k.timer = time.AfterFunc(time.Until(k.plan.Next), k.signal)
 	}
 	if k.plan.Table != before {
-		k.journal.ways(k.planner)
+		k.changeLog.logWayChanges(k.planner)
 	}
 	return k.plan
 }
 
 // ProbeServices sets the Services to probe, and returns those that are currently failing. It probes nothing if there are no Nodes, or
 // while this host cannot reach most of them, because every Service would then look blocked.
-func (k *Keeper) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
+func (k *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.hostErr != nil || k.idle.Load() || k.planner.Frozen() {
+	if k.hostErr != nil || k.noNodes.Load() || k.planner.Frozen() {
 		k.services.Set(reach.ServiceProbes{})
 		return nil
 	}
@@ -148,11 +148,11 @@ func (k *Keeper) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT
 }
 
 // ServiceVerdicts returns the probe results of all Services.
-func (k *Keeper) ServiceVerdicts() []reach.ServiceVerdict { return k.services.Verdicts() }
+func (k *Manager) ServiceVerdicts() []reach.ServiceVerdict { return k.services.Verdicts() }
 
 // Applied records that the proxy has received the endpoints of the last plan. Only now may connections to newly unreachable nodes be
 // aborted.
-func (k *Keeper) Applied() {
+func (k *Manager) Applied() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.applied = k.plan.Table
@@ -164,7 +164,7 @@ func (k *Keeper) Applied() {
 
 // restrictUnreachable keeps only those networks in d.Unreachable that are in the sorted list allowed. Connections to these networks
 // get aborted. If that happened before the proxy had the new endpoints, it would retry the requests on the old ones.
-func abortingOnly(d reach.Desired, allowed []netip.Prefix) reach.Desired {
+func restrictUnreachable(d reach.Desired, allowed []netip.Prefix) reach.Desired {
 	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
 		_, found := slices.BinarySearchFunc(allowed, p, netip.Prefix.Compare)
 		return !found
@@ -173,21 +173,21 @@ func abortingOnly(d reach.Desired, allowed []netip.Prefix) reach.Desired {
 }
 
 // Waiting reports whether the last plan is still waiting for the first results of probes or routes.
-func (k *Keeper) Waiting() bool {
+func (k *Manager) Waiting() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.plan.Waiting
 }
 
 // Summary returns counts of the network paths and routes to nodes.
-func (k *Keeper) Summary() reach.Summary {
+func (k *Manager) Summary() reach.Summary {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.planner.Summary()
 }
 
 // Report describes how each node's pods are reached.
-func (k *Keeper) Report() reach.Report {
+func (k *Manager) Report() reach.Report {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := k.planner.Report()

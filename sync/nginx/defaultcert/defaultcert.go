@@ -26,7 +26,7 @@ import (
 // CommonName is the subject of the generated certificate. It distinguishes that certificate from an administrator's own.
 const CommonName = "headgate default certificate"
 
-const lifetime = 10
+const lifetimeYears = 10
 
 // Files holds the paths of the certificate and its key, both in PEM format.
 type Files struct {
@@ -78,7 +78,7 @@ func generate(files Files, now time.Time) (Files, error) {
 		Subject:      pkix.Name{CommonName: CommonName},
 		// Backdate the certificate for clients whose clocks are slightly behind.
 		NotBefore:   now.Add(-time.Hour),
-		NotAfter:    now.AddDate(lifetime, 0, 0),
+		NotAfter:    now.AddDate(lifetimeYears, 0, 0),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		DNSNames:    []string{"headgate.invalid"},
@@ -103,8 +103,8 @@ func generate(files Files, now time.Time) (Files, error) {
 	return files, nil
 }
 
-func writePEM(path, kind string, der []byte, mode fs.FileMode) error {
-	text := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
+func writePEM(path, blockType string, der []byte, mode fs.FileMode) error {
+	text := pem.EncodeToMemory(&pem.Block{Type: blockType, Bytes: der})
 	if err := statefile.WriteExact(path, text, mode); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-func at() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
+func testTime() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
 // mustEnsure calls Ensure, and also returns the contents of the certificate file.
-func ensure(t *testing.T, dir string, now time.Time) (Files, []byte) {
+func mustEnsure(t *testing.T, dir string, now time.Time) (Files, []byte) {
 	t.Helper()
 	files, err := Ensure(dir, now)
 	if err != nil {
@@ -27,10 +27,10 @@ func ensure(t *testing.T, dir string, now time.Time) (Files, []byte) {
 	return files, text
 }
 
-func TestMadeOnceAndKept(t *testing.T) {
+func TestCertificateIsGeneratedOnceAndReused(t *testing.T) {
 	dir := t.TempDir()
-	files, first := ensure(t, dir, at())
-	if _, again := ensure(t, dir, at().AddDate(9, 11, 0)); !bytes.Equal(first, again) {
+	files, first := mustEnsure(t, dir, testTime())
+	if _, again := mustEnsure(t, dir, testTime().AddDate(9, 11, 0)); !bytes.Equal(first, again) {
 		t.Error("a second start made another certificate")
 	}
 	pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key)
@@ -38,7 +38,7 @@ func TestMadeOnceAndKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	leaf := pair.Leaf
-	if leaf.Subject.CommonName != CommonName || !leaf.NotAfter.Equal(at().AddDate(10, 0, 0)) || leaf.IsCA || leaf.PublicKeyAlgorithm.String() != "ECDSA" {
+	if leaf.Subject.CommonName != CommonName || !leaf.NotAfter.Equal(testTime().AddDate(10, 0, 0)) || leaf.IsCA || leaf.PublicKeyAlgorithm.String() != "ECDSA" {
 		t.Errorf("certificate %v, until %v, CA %t, %v", leaf.Subject, leaf.NotAfter, leaf.IsCA, leaf.PublicKeyAlgorithm)
 	}
 	if !files.NotAfter.Equal(leaf.NotAfter) {
@@ -51,21 +51,21 @@ func TestMadeOnceAndKept(t *testing.T) {
 	}
 }
 
-func TestAnExpiredOneIsMadeAnew(t *testing.T) {
+func TestExpiredCertificateIsRegenerated(t *testing.T) {
 	dir := t.TempDir()
-	_, first := ensure(t, dir, at())
-	if files, second := ensure(t, dir, at().AddDate(11, 0, 0)); bytes.Equal(first, second) || files.Refused != nil {
+	_, first := mustEnsure(t, dir, testTime())
+	if files, second := mustEnsure(t, dir, testTime().AddDate(11, 0, 0)); bytes.Equal(first, second) || files.Refused != nil {
 		t.Errorf("an expired certificate was kept, or refused: %v", files.Refused)
 	}
 }
 
 // Unusable files must not keep the proxy from starting. They may be the administrator's own, so they are renamed and not deleted.
-func TestWhatCannotBeUsedIsSetAside(t *testing.T) {
+func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 	for _, c := range []struct {
-		name     string
-		spoil    func(Files) error
-		aside    []string // the files that must get the suffix ".refused"
-		contents string   // how the last file in wantRenamed must begin
+		name        string
+		damage      func(Files) error
+		wantRenamed []string // the files that must get the suffix ".refused"
+		wantPrefix  string   // how the last file in wantRenamed must begin
 	}{
 		{"empty certificate", func(f Files) error { return os.WriteFile(f.Certificate, nil, 0o600) }, []string{"default.key", "default.crt"}, ""},
 		{"empty key", func(f Files) error { return os.WriteFile(f.Key, nil, 0o600) }, []string{"default.crt", "default.key"}, ""},
@@ -76,16 +76,16 @@ func TestWhatCannotBeUsedIsSetAside(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
-			files, _ := ensure(t, dir, at())
-			if err := c.spoil(files); err != nil {
+			files, _ := mustEnsure(t, dir, testTime())
+			if err := c.damage(files); err != nil {
 				t.Fatal(err)
 			}
-			files, _ = ensure(t, dir, at())
-			if _, err := tls.LoadX509KeyPair(files.Certificate, files.Key); err != nil || !files.NotAfter.Equal(at().AddDate(10, 0, 0)) {
+			files, _ = mustEnsure(t, dir, testTime())
+			if _, err := tls.LoadX509KeyPair(files.Certificate, files.Key); err != nil || !files.NotAfter.Equal(testTime().AddDate(10, 0, 0)) {
 				t.Errorf("no new pair: %v, until %v", err, files.NotAfter)
 			}
 			var last []byte
-			for _, name := range c.aside {
+			for _, name := range c.wantRenamed {
 				path := filepath.Join(dir, name+".refused")
 				if files.Refused == nil || !strings.Contains(files.Refused.Error(), path) {
 					t.Errorf("refused %v does not name %s", files.Refused, path)
@@ -95,18 +95,18 @@ func TestWhatCannotBeUsedIsSetAside(t *testing.T) {
 				}
 				last, _ = os.ReadFile(path)
 			}
-			if !strings.HasPrefix(string(last), c.contents) {
-				t.Errorf("set aside: %.40q, want %q", last, c.contents)
+			if !strings.HasPrefix(string(last), c.wantPrefix) {
+				t.Errorf("set aside: %.40q, want %q", last, c.wantPrefix)
 			}
-			if again, _ := ensure(t, dir, at()); again.Refused != nil {
+			if again, _ := mustEnsure(t, dir, testTime()); again.Refused != nil {
 				t.Errorf("the new pair is refused: %v", again.Refused)
 			}
 		})
 	}
 }
 
-func TestNoFolder(t *testing.T) {
-	if _, err := Ensure(filepath.Join(t.TempDir(), "missing"), at()); err == nil {
+func TestMissingStateDirIsAnError(t *testing.T) {
+	if _, err := Ensure(filepath.Join(t.TempDir(), "missing"), testTime()); err == nil {
 		t.Error("a missing folder: no error")
 	}
 }

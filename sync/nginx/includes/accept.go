@@ -15,7 +15,7 @@ import (
 )
 
 // Validator tests the administrator's files of custom nginx directives, by including them in a complete nginx.conf.
-type Trial struct {
+type Validator struct {
 	// Dir has one subfolder per nginx context: main, http, server and location.
 	Dir string
 	// Model and Layout are the inputs for rendering the rest of nginx.conf.
@@ -30,7 +30,7 @@ type Result struct {
 	// Files are the files to include in nginx.conf. A missing file that restricts access is replaced by a safe fallback.
 	Files Set
 	// LastGood has the last good version of each file, including the missing files. Store it, and pass it to the next Accept.
-	Remembered Set
+	LastGood Set
 	// Refused has one message per rejected file, with the path and, if known, the line number.
 	Refused []string
 	// Missing lists the previously active files of which nginx now rejects every version. Each entry says what applies instead.
@@ -39,32 +39,32 @@ type Result struct {
 
 // Accept reads the files in Dir, and returns a set of them that nginx accepts together. A rejected file falls back to its version in
 // lastGood. If nginx rejects that version too, the file counts as missing, and its access control fails closed.
-func (t Trial) Accept(ctx context.Context, last Set) Result {
-	wanted, refused := read(t.Dir, last)
-	if len(wanted) == 0 || t.Try(ctx, wanted) == nil {
-		return Result{Files: wanted, Remembered: wanted, Refused: refused}
+func (t Validator) Accept(ctx context.Context, lastGood Set) Result {
+	wanted, refused := readAll(t.Dir, lastGood)
+	if len(wanted) == 0 || t.Validate(ctx, wanted) == nil {
+		return Result{Files: wanted, LastGood: wanted, Refused: refused}
 	}
-	accepted := last
-	if err := t.Try(ctx, last); err != nil {
-		if len(last) == 0 || t.Try(ctx, nil) != nil {
+	accepted := lastGood
+	if err := t.Validate(ctx, lastGood); err != nil {
+		if len(lastGood) == 0 || t.Validate(ctx, nil) != nil {
 			// The test fails even without any file, so it says nothing about the files. Keep the old files, which may restrict access.
-			return Result{Files: last, Remembered: last, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", t.Dir, err))}
+			return Result{Files: lastGood, LastGood: lastGood, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", t.Dir, err))}
 		}
 		accepted = nil // the old files are now invalid too, for example because a module was removed
 	}
-	accepted, reasons := t.apply(ctx, accepted, changes(accepted, wanted))
+	accepted, reasons := t.applyChanges(ctx, accepted, changedFiles(accepted, wanted))
 	// lostFiles lists the last good versions of the files that still exist on disk but have no accepted version.
-	lost := func() Set {
-		return slices.DeleteFunc(slices.Clone(last), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
+	lostFiles := func() Set {
+		return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
 	}
-	accepted, _ = t.apply(ctx, accepted, lost())
-	result := Result{Files: accepted, Remembered: accepted, Refused: append(refused, reasons...)}
-	for _, file := range lost() {
-		replacement, effect, needed := standIn(file)
+	accepted, _ = t.applyChanges(ctx, accepted, lostFiles())
+	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
+	for _, file := range lostFiles() {
+		replacement, effect, needed := fallbackFor(file)
 		if needed {
 			result.Files = result.Files.with(replacement)
 		}
-		result.Remembered = result.Remembered.with(file)
+		result.LastGood = result.LastGood.with(file)
 		result.Missing = append(result.Missing, fmt.Sprintf("%s (%s)", pathOf(t.Dir, file), effect))
 	}
 	return result
@@ -72,34 +72,34 @@ func (t Trial) Accept(ctx context.Context, last Set) Result {
 
 // AcceptFirst is Accept for a host that has no last good versions, such as a new host. The files on disk are then the only record of
 // the intended access control, so any file that nginx rejects counts as missing.
-func (t Trial) AcceptFirst(ctx context.Context) Result {
-	onDisk, _ := read(t.Dir, nil) // Accept reports the files that cannot be read
+func (t Validator) AcceptFirst(ctx context.Context) Result {
+	onDisk, _ := readAll(t.Dir, nil) // Accept reports the files that cannot be read
 	return t.Accept(ctx, onDisk)
 }
 
 // applyChanges adds the pending changes to accepted one by one, and returns the new set and a message per rejected change.
 // A change may depend on a later change, so the rejected changes are retried until a round makes no progress.
-func (t Trial) apply(ctx context.Context, accepted, waiting Set) (Set, []string) {
+func (t Validator) applyChanges(ctx context.Context, accepted, pending Set) (Set, []string) {
 	for {
 		var failed Set
 		var reasons []string
-		for _, file := range waiting {
+		for _, file := range pending {
 			next := accepted.with(file)
-			if err := t.Try(ctx, next); err != nil {
-				failed, reasons = append(failed, file), append(reasons, t.reason(file, next, err))
+			if err := t.Validate(ctx, next); err != nil {
+				failed, reasons = append(failed, file), append(reasons, t.describeError(file, next, err))
 			} else {
 				accepted = next
 			}
 		}
-		if len(failed) == len(waiting) {
+		if len(failed) == len(pending) {
 			return accepted, reasons
 		}
-		waiting = failed
+		pending = failed
 	}
 }
 
 // Validate renders nginx.conf with these files included, and lets nginx test it.
-func (t Trial) Try(ctx context.Context, files Set) error {
+func (t Validator) Validate(ctx context.Context, files Set) error {
 	t.Layout.Includes = files
 	rendered, err := nginxconf.Render(t.Model, t.Layout)
 	if err != nil {
@@ -113,14 +113,14 @@ func (t Trial) Try(ctx context.Context, files Set) error {
 }
 
 // changedFiles lists the added, modified and removed files. A removed file has an empty Hash.
-func changes(from, to Set) (changed Set) {
+func changedFiles(from, to Set) (changed Set) {
 	for _, file := range to {
 		if !slices.ContainsFunc(from, func(i nginxconf.Include) bool { return i.Copy() == file.Copy() }) {
 			changed = append(changed, file)
 		}
 	}
 	for _, file := range from {
-		if _, stays := slices.BinarySearchFunc(to, file, compare); !stays {
+		if _, exists := slices.BinarySearchFunc(to, file, compareByContextAndName); !exists {
 			changed = append(changed, nginxconf.Include{Context: file.Context, Name: file.Name})
 		}
 	}
@@ -129,43 +129,43 @@ func changes(from, to Set) (changed Set) {
 
 // These patterns match nginx's error messages. errorLocation captures the file name and line in "... in /path/file.conf:12".
 var (
-	inFile          = regexp.MustCompile(` in /.*/([^/]+):(\d+)$`)
+	errorLocation   = regexp.MustCompile(` in /.*/([^/]+):(\d+)$`)
 	unknownVariable = regexp.MustCompile(`^unknown "(\w+)" variable`)
 )
 
 // describeError explains why nginx rejected the set after the file `changed` was changed. nginx reads copies of the files under
 // generated names, so the message is rewritten to name the administrator's original file.
-func (t Trial) reason(changed nginxconf.Include, files Set, err error) string {
+func (t Validator) describeError(changed nginxconf.Include, files Set, err error) string {
 	path := pathOf(t.Dir, changed)
 	if changed.Hash == "" {
 		path += " stays although it was removed"
 	}
-	refusal, is := errors.AsType[*nginxproc.ConfError](err)
-	if !is {
+	confErr, ok := errors.AsType[*nginxproc.ConfError](err)
+	if !ok {
 		return fmt.Sprintf("%s: %v", path, err)
 	}
-	message := refusal.Message
-	if at := inFile.FindStringSubmatch(message); at != nil {
+	message := confErr.Message
+	if match := errorLocation.FindStringSubmatch(message); match != nil {
 		for _, file := range files {
-			if file.Copy() != at[1] {
+			if file.Copy() != match[1] {
 				continue
 			}
-			if compare(file, changed) != 0 {
+			if compareByContextAndName(file, changed) != 0 {
 				path += ": " + pathOf(t.Dir, file)
 			}
-			return fmt.Sprintf("%s: line %s: %s%s", path, at[2], message[:len(message)-len(at[0])], advice(file, message))
+			return fmt.Sprintf("%s: line %s: %s%s", path, match[2], message[:len(message)-len(match[0])], fixHint(file, message))
 		}
 	}
 	// nginx gives no line number, so search for the variable
 	if variable := unknownVariable.FindStringSubmatch(message); variable != nil {
-		if at := regexp.MustCompile(`\$\{?` + variable[1] + `\b`).FindIndex(changed.Text); at != nil {
-			return fmt.Sprintf("%s: line %d: %s", path, 1+bytes.Count(changed.Text[:at[0]], []byte("\n")), message)
+		if position := regexp.MustCompile(`\$\{?` + variable[1] + `\b`).FindIndex(changed.Text); position != nil {
+			return fmt.Sprintf("%s: line %d: %s", path, 1+bytes.Count(changed.Text[:position[0]], []byte("\n")), message)
 		}
 	}
 	return path + ": " + message
 }
 
-func advice(file nginxconf.Include, message string) string {
+func fixHint(file nginxconf.Include, message string) string {
 	if file.Context == nginxconf.HTTPContext && strings.Contains(message, "directive is duplicate") {
 		return "; to override headgate's value, move it to the folder server"
 	}

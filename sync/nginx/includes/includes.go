@@ -24,7 +24,7 @@ const (
 // Set is a list of files in the order in which nginx reads them: by nginx context (main, http, server, location), and then by name.
 type Set []nginxconf.Include
 
-func compare(a, b nginxconf.Include) int {
+func compareByContextAndName(a, b nginxconf.Include) int {
 	contexts := nginxconf.Contexts()
 	return cmp.Or(slices.Index(contexts, a.Context)-slices.Index(contexts, b.Context), strings.Compare(a.Name, b.Name))
 }
@@ -37,55 +37,55 @@ func (s Set) Equal(other Set) bool {
 
 // has reports whether s holds any version of the file.
 func (s Set) has(file nginxconf.Include) bool {
-	return slices.ContainsFunc(s, func(i nginxconf.Include) bool { return compare(i, file) == 0 })
+	return slices.ContainsFunc(s, func(include nginxconf.Include) bool { return compareByContextAndName(include, file) == 0 })
 }
 
 // with returns a copy of s that contains this version of the file. If the file's Hash is empty, the file is removed instead.
 func (s Set) with(file nginxconf.Include) Set {
-	next := slices.DeleteFunc(slices.Clone(s), func(i nginxconf.Include) bool { return compare(i, file) == 0 })
+	next := slices.DeleteFunc(slices.Clone(s), func(include nginxconf.Include) bool { return compareByContextAndName(include, file) == 0 })
 	if file.Hash != "" {
 		next = append(next, file)
-		slices.SortFunc(next, compare)
+		slices.SortFunc(next, compareByContextAndName)
 	}
 	return next
 }
 
-func pathOf(dir string, i nginxconf.Include) string {
-	return filepath.Join(dir, string(i.Context), i.Name)
+func pathOf(dir string, include nginxconf.Include) string {
+	return filepath.Join(dir, string(include.Context), include.Name)
 }
 
 // readAll reads the files in the context folders below dir. For a file or folder that is unreadable or invalid, it returns the
 // versions in lastGood, and adds a message to refused.
-func read(dir string, last Set) (wanted Set, refused []string) {
-	keep := func(path string, why error, same func(nginxconf.Include) bool) {
-		refused = append(refused, fmt.Sprintf("%s: %v", path, why))
-		for _, i := range last {
-			if same(i) {
-				wanted = append(wanted, i)
+func readAll(dir string, lastGood Set) (wanted Set, refused []string) {
+	keepLastGood := func(path string, cause error, isAffected func(nginxconf.Include) bool) {
+		refused = append(refused, fmt.Sprintf("%s: %v", path, cause))
+		for _, include := range lastGood {
+			if isAffected(include) {
+				wanted = append(wanted, include)
 			}
 		}
 	}
-	strays, err := adminfile.List(dir, suffix)
+	misplaced, err := adminfile.List(dir, suffix)
 	if err != nil {
-		keep(dir, err, func(nginxconf.Include) bool { return true })
+		keepLastGood(dir, err, func(nginxconf.Include) bool { return true })
 		return wanted, refused
 	}
 	for _, context := range nginxconf.Contexts() {
 		folder := filepath.Join(dir, string(context))
 		names, err := adminfile.List(folder, suffix)
 		if err != nil {
-			keep(folder, err, func(i nginxconf.Include) bool { return i.Context == context })
+			keepLastGood(folder, err, func(include nginxconf.Include) bool { return include.Context == context })
 		}
 		for _, name := range names {
 			path := filepath.Join(folder, name)
-			if i, err := readFile(path, context); err != nil {
-				keep(path, err, func(i nginxconf.Include) bool { return i.Context == context && i.Name == name })
+			if include, err := readFile(path, context); err != nil {
+				keepLastGood(path, err, func(include nginxconf.Include) bool { return include.Context == context && include.Name == name })
 			} else {
-				wanted = append(wanted, i)
+				wanted = append(wanted, include)
 			}
 		}
 	}
-	for _, name := range strays {
+	for _, name := range misplaced {
 		refused = append(refused, filepath.Join(dir, name)+": it is in no context; move it to one of the folders main, http, server and location")
 	}
 	return wanted, refused
@@ -105,7 +105,7 @@ func readFile(path string, context nginxconf.Context) (nginxconf.Include, error)
 }
 
 // storedFile is the JSON form in which Save stores one file.
-type stored struct {
+type storedFile struct {
 	Context nginxconf.Context `json:"context"`
 	Name    string            `json:"name"`
 	Hash    string            `json:"hash"`
@@ -114,7 +114,7 @@ type stored struct {
 
 // Load returns the set that Save stored. It writes nothing, so the proxy's systemd unit may call it too.
 func Load(path string) (Set, error) {
-	files, err := statefile.Read(path, statefile.JSON[[]stored])
+	files, err := statefile.Read(path, statefile.JSON[[]storedFile])
 	var s Set
 	for _, f := range files {
 		s = append(s, nginxconf.RestoreInclude(f.Context, f.Name, f.Hash, f.Text))
@@ -127,9 +127,9 @@ func (s Set) Save(path string) error {
 	if len(s) == 0 {
 		return statefile.Remove(path)
 	}
-	files := make([]stored, len(s))
+	files := make([]storedFile, len(s))
 	for i, file := range s {
-		files[i] = stored{Context: file.Context, Name: file.Name, Hash: file.Hash, Text: file.Text}
+		files[i] = storedFile{Context: file.Context, Name: file.Name, Hash: file.Hash, Text: file.Text}
 	}
 	return statefile.Save(path, files, 0o640)
 }

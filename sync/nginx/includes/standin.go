@@ -17,30 +17,30 @@ import (
 //   - If it does not restrict access, needed is false.
 //
 // effect describes the outcome for `headgate status`.
-func standIn(file nginxconf.Include) (replacement nginxconf.Include, effect string, needed bool) {
+func fallbackFor(file nginxconf.Include) (replacement nginxconf.Include, effect string, needed bool) {
 	directives, err := nginxsyntax.Parse(string(file.Text))
-	closed := err != nil
+	failClosed := err != nil
 	var rules strings.Builder
 	for _, d := range directives {
 		switch {
 		case file.Context == nginxconf.MainContext: // the main context has no access control
 		case file.Context == nginxconf.HTTPContext:
 			// Ignore the restrictions inside the file's own server blocks, because those servers disappear with the file.
-			closed = closed || d.Name == "ssl_verify_client"
+			failClosed = failClosed || d.Name == "ssl_verify_client"
 		case isAddressRule(d):
 			fmt.Fprintf(&rules, "%s %s;\n", d.Name, d.Args[0])
 		default:
-			nginxsyntax.Walk([]nginxsyntax.Directive{d}, func(d nginxsyntax.Directive) { closed = closed || restricts(d.Name) })
+			nginxsyntax.Walk([]nginxsyntax.Directive{d}, func(d nginxsyntax.Directive) { failClosed = failClosed || restrictsAccess(d.Name) })
 		}
 	}
 	switch {
-	case closed:
-		return closingFile(), "it restricts access, so all routes return 503", true
+	case failClosed:
+		return failClosedFile(), "it restricts access, so all routes return 503", true
 	case rules.Len() == 0:
 		return nginxconf.Include{}, "it is left out", false
 	}
 	if replacement, err = nginxconf.NewInclude(file.Context, file.Name, []byte(rules.String())); err != nil {
-		return closingFile(), "it restricts access, so all routes return 503", true
+		return failClosedFile(), "it restricts access, so all routes return 503", true
 	}
 	return replacement, "only its allow and deny rules apply", true
 }
@@ -55,13 +55,13 @@ func isAddressRule(d nginxsyntax.Directive) bool {
 	return d.Args[0] == "all" || d.Args[0] == "unix:" || prefixErr == nil || (addressErr == nil && address.Zone() == "")
 }
 
-// restricts reports whether a directive can refuse a client.
-func restricts(name string) bool {
+// restrictsAccess reports whether a directive can refuse a client.
+func restrictsAccess(name string) bool {
 	return strings.HasPrefix(name, "auth_") || slices.Contains([]string{"allow", "deny", "return", "internal"}, name)
 }
 
 // failClosedFile returns a file that makes every route return 503. Its name sorts before other file names, so nginx runs it first.
-func closingFile() nginxconf.Include {
+func failClosedFile() nginxconf.Include {
 	file, err := nginxconf.NewInclude(nginxconf.LocationContext, "--closed.conf", []byte("return 503;\n"))
 	if err != nil {
 		panic(fmt.Sprintf("includes: the closing file is invalid: %v", err))

@@ -45,8 +45,8 @@ type Client struct {
 
 // These limits keep a faulty proxy from using up the daemon's memory.
 const (
-	maxAnswerBytes = 1 << 20
-	maxKeysBytes   = 256 << 20
+	maxResponseBytes = 1 << 20
+	maxKeysBytes     = 256 << 20
 )
 
 // New makes a client; it opens no connection.
@@ -68,7 +68,7 @@ func New(c Config) *Client {
 				DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 					ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 					defer cancel()
-					return dialWatched(ctx, c.Socket)
+					return dialWithDropDetection(ctx, c.Socket)
 				},
 				// nginx closes the connection after each response. So a pool would hold only the unused connections of cancelled requests, and
 				// such a connection would keep an old worker from exiting.
@@ -91,42 +91,42 @@ func (c *Client) Pusher() string { return c.pusher }
 // Close aborts the connection attempts of cancelled requests. The client stays usable.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-type answer struct {
+type controlResponse struct {
 	status int
 	body   []byte
 }
 
 // exitingRetryDelay is the delay before retrying a request that an exiting worker has rejected.
 // Old workers still accept connections for about 0.1 s after a reload.
-const retiredPause = 10 * time.Millisecond
+const exitingRetryDelay = 10 * time.Millisecond
 
 // call sends a request and reads the whole response within the client's timeout. If an exiting worker rejects the request, call
 // retries it. That is safe, because the worker has not acted on it.
-func (c *Client) call(ctx context.Context, req request) (answer, error) {
+func (c *Client) call(ctx context.Context, req controlRequest) (controlResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	var refused answer // returned if the timeout expires
+	var lastRejection controlResponse // returned if the timeout expires
 	for {
-		a, err := c.retryWhileFull(ctx, req)
+		resp, err := c.retryWhileFull(ctx, req)
 		switch {
-		case err != nil && refused.status != 0 && ctx.Err() != nil:
-			return refused, nil
-		case err != nil || !a.retired():
-			return a, err
+		case err != nil && lastRejection.status != 0 && ctx.Err() != nil:
+			return lastRejection, nil
+		case err != nil || !resp.isFromExitingWorker():
+			return resp, err
 		}
-		refused = a
-		again := time.NewTimer(retiredPause)
+		lastRejection = resp
+		retryTimer := time.NewTimer(exitingRetryDelay)
 		select {
 		case <-ctx.Done():
-			again.Stop()
-			return refused, nil
-		case <-again.C:
+			retryTimer.Stop()
+			return lastRejection, nil
+		case <-retryTimer.C:
 		}
 	}
 }
 
 // isFromExitingWorker reports whether a worker rejected the request because it is shutting down.
-func (a answer) retired() bool {
+func (a controlResponse) isFromExitingWorker() bool {
 	if a.status != http.StatusServiceUnavailable {
 		return false
 	}
@@ -136,56 +136,56 @@ func (a answer) retired() bool {
 	return json.Unmarshal(a.body, &body) == nil && body.Error == "exiting"
 }
 
-func (c *Client) once(ctx context.Context, req request) (answer, error) {
-	r, err := http.NewRequestWithContext(ctx, req.method, "http://control"+req.path, bytes.NewReader(req.body))
+func (c *Client) sendOnce(ctx context.Context, req controlRequest) (controlResponse, error) {
+	httpRequest, err := http.NewRequestWithContext(ctx, req.method, "http://control"+req.path, bytes.NewReader(req.body))
 	if err != nil {
-		return answer{}, fmt.Errorf("make request %s %s: %w", req.method, req.path, err)
+		return controlResponse{}, fmt.Errorf("make request %s %s: %w", req.method, req.path, err)
 	}
 	for k, v := range req.header {
-		r.Header[k] = v
+		httpRequest.Header[k] = v
 	}
-	res, err := c.http.Do(r)
+	res, err := c.http.Do(httpRequest)
 	if err != nil {
-		return answer{}, fmt.Errorf("%s %s: %w", req.method, req.path, unreachable(err))
+		return controlResponse{}, fmt.Errorf("%s %s: %w", req.method, req.path, wrapUnreachable(err))
 	}
 	defer func() { _ = res.Body.Close() }()
 	limit := req.limit
 	if limit == 0 {
-		limit = maxAnswerBytes
+		limit = maxResponseBytes
 	}
 	body, err := io.ReadAll(io.LimitReader(res.Body, limit+1))
 	if err != nil {
-		return answer{}, fmt.Errorf("read answer of %s %s: %w", req.method, req.path, unreachable(err))
+		return controlResponse{}, fmt.Errorf("read answer of %s %s: %w", req.method, req.path, wrapUnreachable(err))
 	}
 	if int64(len(body)) > limit {
-		return answer{}, fmt.Errorf("read answer of %s %s: more than %d bytes", req.method, req.path, limit)
+		return controlResponse{}, fmt.Errorf("read answer of %s %s: more than %d bytes", req.method, req.path, limit)
 	}
-	return answer{status: res.StatusCode, body: body}, nil
+	return controlResponse{status: res.StatusCode, body: body}, nil
 }
 
-type request struct {
+type controlRequest struct {
 	method, path string
 	header       http.Header
 	body         []byte
 	limit        int64 // maximum response size in bytes; 0 means maxResponseBytes
 }
 
-// unreachable strips the URL that net/http repeats, and marks the error as ErrUnreachable.
-func unreachable(err error) error {
-	var u *url.Error
-	if errors.As(err, &u) {
-		err = u.Err
+// wrapUnreachable strips the URL that net/http repeats, and marks the error as ErrUnreachable.
+func wrapUnreachable(err error) error {
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) {
+		err = urlErr.Err
 	}
 	return fmt.Errorf("%w: %w", ErrUnreachable, err)
 }
 
 // decodeResponse unmarshals a 200 response into v, and turns any other status into an error. operation names the request in errors.
-func decode(a answer, what string, v any) error {
-	if a.status != http.StatusOK {
-		return fmt.Errorf("%s: %w", what, refusal(a))
+func decodeResponse(resp controlResponse, operation string, v any) error {
+	if resp.status != http.StatusOK {
+		return fmt.Errorf("%s: %w", operation, parseErrorResponse(resp))
 	}
-	if err := json.Unmarshal(a.body, v); err != nil {
-		return fmt.Errorf("decode the answer of %s: %w", what, err)
+	if err := json.Unmarshal(resp.body, v); err != nil {
+		return fmt.Errorf("decode the answer of %s: %w", operation, err)
 	}
 	return nil
 }

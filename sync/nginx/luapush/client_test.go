@@ -21,7 +21,7 @@ import (
 )
 
 // startFakeProxy serves h on a Unix socket in place of nginx's control socket, and returns a client for it.
-func serve(t *testing.T, h http.HandlerFunc) *Client {
+func startFakeProxy(t *testing.T, h http.HandlerFunc) *Client {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "unix", socket)
@@ -42,7 +42,7 @@ func serve(t *testing.T, h http.HandlerFunc) *Client {
 	return c
 }
 
-func answerWith(status int, body string) http.HandlerFunc {
+func respondWith(status int, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)
@@ -50,7 +50,7 @@ func answerWith(status int, body string) http.HandlerFunc {
 }
 
 func TestState(t *testing.T) {
-	c := serve(t, answerWith(200, `{"boot":"b","schema":1,"luaBuild":"l","generation":"g","revision":41,
+	c := startFakeProxy(t, respondWith(200, `{"boot":"b","schema":1,"luaBuild":"l","generation":"g","revision":41,
 		"nginxVersion":"1.22.1","masterPid":7,"workers":[{"pid":8,"generation":"g","revision":40,"seenMs":12,"errors":{}},
 		{"pid":9,"generation":"f","revision":39,"seenMs":5,"errors":["host/x: no JSON"]}],
 		"dict":{"capacity":100,"free":50},"loaded":{"from":"log","revision":3,"error":""},"pusher":"me"}`))
@@ -71,7 +71,7 @@ func TestState(t *testing.T) {
 
 func TestStateWithoutWorkers(t *testing.T) {
 	for _, workers := range []string{`{}`, `[]`, `null`} {
-		c := serve(t, answerWith(200, `{"boot":"b","workers":`+workers+`}`))
+		c := startFakeProxy(t, respondWith(200, `{"boot":"b","workers":`+workers+`}`))
 		if s, err := c.State(t.Context()); err != nil || len(s.Workers) != 0 || s.Boot != "b" {
 			t.Errorf("%s: %+v, %v", workers, s, err)
 		}
@@ -80,7 +80,7 @@ func TestStateWithoutWorkers(t *testing.T) {
 
 // TestKeys parses a listing of the proxy's shared memory, with lines of the forms "<name> <hash>" and "body/<hash>".
 func TestKeys(t *testing.T) {
-	c := serve(t, answerWith(200, "host/ h0\nhost/a.example h1\nbody/h0\nbody/h1\nbody/orphan\n"))
+	c := startFakeProxy(t, respondWith(200, "host/ h0\nhost/a.example h1\nbody/h0\nbody/h1\nbody/orphan\n"))
 	got, err := c.Keys(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -89,21 +89,21 @@ func TestKeys(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
-	c = serve(t, answerWith(200, "host/a h1\nhost/b\n"))
+	c = startFakeProxy(t, respondWith(200, "host/a h1\nhost/b\n"))
 	if _, err := c.Keys(t.Context()); err == nil || !strings.Contains(err.Error(), "line 2") {
 		t.Errorf("a broken line: %v", err)
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestErrorResponses(t *testing.T) {
 	for name, tc := range map[string]struct {
-		status int
-		body   string
-		want   error  // the sentinel error, if any
-		text   string // must appear in the error message
+		status   int
+		body     string
+		want     error  // the sentinel error, if any
+		wantText string // must appear in the error message
 	}{
 		"stale":      {409, `{"error":"stale","revision":9}`, ErrStale, "(revision 9)"},
-		"base":       {409, `{"error":"base","revision":9,"pusher":"other"}`, ErrBase, "(pusher other)"},
+		"base":       {409, `{"error":"base","revision":9,"pusher":"other"}`, ErrBaseMismatch, "(pusher other)"},
 		"busy":       {409, `{"error":"busy","revision":9,"pusher":"other"}`, ErrBusy, "(pusher other)"},
 		"schema":     {409, `{"error":"schema","revision":9}`, ErrSchema, "schema"},
 		"memory":     {507, `{"error":"memory","revision":9}`, ErrMemory, "full"},
@@ -111,13 +111,13 @@ func TestRefusals(t *testing.T) {
 		"not ours":   {502, "<html>\nBad", nil, "the proxy answered 502: <html>"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := serve(t, answerWith(tc.status, tc.body))
+			c := startFakeProxy(t, respondWith(tc.status, tc.body))
 			_, err := c.Push(t.Context(), Push{Revision: 10, Records: []luastate.Record{{Op: luastate.OpRevision, Value: []byte("10")}}})
-			var r *Refused
-			if !errors.As(err, &r) || r.Status != tc.status {
+			var responseErr *ResponseError
+			if !errors.As(err, &responseErr) || responseErr.Status != tc.status {
 				t.Fatalf("%v", err)
 			}
-			if tc.want != nil && !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.text) {
+			if tc.want != nil && !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.wantText) {
 				t.Errorf("%v", err)
 			}
 		})
@@ -125,8 +125,8 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestSmallRecordsAreSplitByNumber(t *testing.T) {
-	parts := split(make([]luastate.Record, 2*partRecords+1))
-	if len(parts) != 3 || len(parts[0]) != partRecords || len(parts[2]) != 1 {
+	parts := splitIntoParts(make([]luastate.Record, 2*maxRecordsPerPart+1))
+	if len(parts) != 3 || len(parts[0]) != maxRecordsPerPart || len(parts[2]) != 1 {
 		t.Errorf("%d parts, the first of %d records", len(parts), len(parts[0]))
 	}
 }
@@ -136,15 +136,15 @@ func TestSmallRecordsAreSplitByNumber(t *testing.T) {
 func TestPush(t *testing.T) {
 	var parts [][]byte
 	var headers []http.Header
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		b, err := io.ReadAll(r.Body)
 		if err != nil {
 			t.Error(err)
 		}
 		parts, headers = append(parts, b), append(headers, r.Header.Clone())
 		// The header has the form "3/42". The fake proxy commits the new revision with the last part.
-		k, n, _ := strings.Cut(r.Header.Get("X-Headgate-Part"), "/")
-		if k == n {
+		index, total, _ := strings.Cut(r.Header.Get("X-Headgate-Part"), "/")
+		if index == total {
 			_, _ = io.WriteString(w, `{"revision":42}`)
 			return
 		}
@@ -161,18 +161,18 @@ func TestPush(t *testing.T) {
 	if err != nil || got != 42 {
 		t.Fatalf("%d, %v", got, err)
 	}
-	var back []luastate.Record
-	for i, p := range parts {
+	var received []luastate.Record
+	for i, part := range parts {
 		// Only the part with the single huge record may exceed the size limit.
-		if len(p) > PartBytes && p[0] != byte(luastate.OpBody) || len(p) > PartBytes && len(p) < luastate.MaxValueBytes {
-			t.Errorf("part %d has %d bytes", i+1, len(p))
+		if len(part) > PartBytes && part[0] != byte(luastate.OpBody) || len(part) > PartBytes && len(part) < luastate.MaxValueBytes {
+			t.Errorf("part %d has %d bytes", i+1, len(part))
 		}
-		for len(p) > 0 {
-			r, rest, err := luastate.ParseRecord(p)
+		for len(part) > 0 {
+			r, rest, err := luastate.ParseRecord(part)
 			if err != nil {
 				t.Fatalf("part %d: %v", i+1, err)
 			}
-			back, p = append(back, r), rest
+			received, part = append(received, r), rest
 		}
 		h := headers[i]
 		for name, want := range map[string]string{
@@ -184,11 +184,11 @@ func TestPush(t *testing.T) {
 			}
 		}
 	}
-	if d := cmp.Diff(len(records), len(back)); d != "" {
+	if d := cmp.Diff(len(records), len(received)); d != "" {
 		t.Error(d)
 	}
-	for i := range back {
-		if back[i].Key != records[i].Key || !bytes.Equal(back[i].Value, records[i].Value) {
+	for i := range received {
+		if received[i].Key != records[i].Key || !bytes.Equal(received[i].Value, records[i].Value) {
 			t.Fatalf("record %d differs", i)
 		}
 	}
@@ -204,7 +204,7 @@ func TestPush(t *testing.T) {
 
 func TestWrongAcknowledgement(t *testing.T) {
 	for _, body := range []string{`{"revision":41}`, `{`, ``} {
-		c := serve(t, answerWith(200, body))
+		c := startFakeProxy(t, respondWith(200, body))
 		if _, err := c.Push(t.Context(), Push{Revision: 42, Records: []luastate.Record{{Op: luastate.OpRevision}}}); err == nil {
 			t.Errorf("%q was taken as an acknowledgement of 42", body)
 		}
@@ -213,7 +213,7 @@ func TestWrongAcknowledgement(t *testing.T) {
 
 func TestCheckRegexes(t *testing.T) {
 	var bodies []string
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		b, err := io.ReadAll(r.Body)
 		if err != nil {
 			t.Error(err)
@@ -241,7 +241,7 @@ func TestCheckRegexes(t *testing.T) {
 	if got, err := c.CheckRegexes(t.Context(), nil); err != nil || len(got) != 0 || len(bodies) != 2 {
 		t.Errorf("no patterns: %v, %v", got, err)
 	}
-	c = serve(t, answerWith(200, `[]`))
+	c = startFakeProxy(t, respondWith(200, `[]`))
 	if _, err := c.CheckRegexes(t.Context(), []string{"/a"}); err == nil {
 		t.Error("a response with too few results was accepted")
 	}
@@ -259,7 +259,7 @@ func TestUnreachable(t *testing.T) {
 
 func TestDeadline(t *testing.T) {
 	block := make(chan struct{})
-	c := serve(t, func(_ http.ResponseWriter, r *http.Request) {
+	c := startFakeProxy(t, func(_ http.ResponseWriter, r *http.Request) {
 		select {
 		case <-block:
 		case <-r.Context().Done():
@@ -273,7 +273,7 @@ func TestDeadline(t *testing.T) {
 }
 
 func TestPeers(t *testing.T) {
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		if got := r.URL.Query().Get("upstream"); got != "shop/cart & co/80" {
 			t.Errorf("asked for %q", got)
 		}
@@ -282,9 +282,9 @@ func TestPeers(t *testing.T) {
 	if got, err := c.Peers(t.Context(), "shop/cart & co/80"); err != nil || string(got) != `{"peers":[]}` {
 		t.Errorf("%s, %v", got, err)
 	}
-	c = serve(t, answerWith(404, `{"error":"unknown"}`))
-	var r *Refused
-	if _, err := c.Peers(t.Context(), "x"); !errors.As(err, &r) || r.Status != 404 {
+	c = startFakeProxy(t, respondWith(404, `{"error":"unknown"}`))
+	var responseErr *ResponseError
+	if _, err := c.Peers(t.Context(), "x"); !errors.As(err, &responseErr) || responseErr.Status != 404 {
 		t.Error(err)
 	}
 }
@@ -310,7 +310,7 @@ func FuzzRefusal(f *testing.F) {
 	f.Add(409, []byte(`{"error":"busy","pusher":"x"}`))
 	f.Add(502, []byte("<html>"))
 	f.Fuzz(func(t *testing.T, status int, body []byte) {
-		if refusal(answer{status: status, body: body}).Error() == "" {
+		if parseErrorResponse(controlResponse{status: status, body: body}).Error() == "" {
 			t.Error("the error message is empty")
 		}
 	})
@@ -318,14 +318,14 @@ func FuzzRefusal(f *testing.F) {
 
 // After a reload, an exiting nginx worker rejects requests without acting on them. The client must retry, and send the whole body again.
 // The fake proxy rejects two of every three requests.
-func TestRetiredWorkersAreAskedAgain(t *testing.T) {
-	var refusals, bodies atomic.Int32
-	h := func(w http.ResponseWriter, r *http.Request) {
+func TestRequestsRejectedByExitingWorkersAreRetried(t *testing.T) {
+	var requests, bodies atomic.Int32
+	handler := func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
 		if r.Method == http.MethodPut && len(b) > 0 {
 			bodies.Add(1)
 		}
-		if refusals.Add(1)%3 != 0 {
+		if requests.Add(1)%3 != 0 {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			_, _ = io.WriteString(w, `{"error":"exiting","revision":1,"message":"an old worker answered; ask again"}`)
 			return
@@ -337,7 +337,7 @@ func TestRetiredWorkersAreAskedAgain(t *testing.T) {
 			_, _ = io.WriteString(w, `{"revision":2,"luaBuild":"new"}`)
 		}
 	}
-	c := serve(t, h)
+	c := startFakeProxy(t, handler)
 	if s, err := c.State(t.Context()); err != nil || s.LuaBuild != "new" {
 		t.Errorf("%+v, %v", s, err)
 	}
@@ -351,8 +351,8 @@ func TestRetiredWorkersAreAskedAgain(t *testing.T) {
 }
 
 // If only exiting workers respond, the client retries until its timeout and then reports their error.
-func TestRetiredWorkersOnly(t *testing.T) {
-	c := serve(t, answerWith(http.StatusServiceUnavailable, `{"error":"exiting"}`))
+func TestRetriesEndAtTheTimeout(t *testing.T) {
+	c := startFakeProxy(t, respondWith(http.StatusServiceUnavailable, `{"error":"exiting"}`))
 	c.timeout = 50 * time.Millisecond
 	_, err := c.State(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "exiting") {

@@ -54,26 +54,26 @@ type Connection struct {
 
 // ClusterActivity fetches the proxy's recent activity for the named cluster (GET /v1/cluster).
 func (c *Client) ClusterActivity(ctx context.Context, name string) (ClusterActivity, error) {
-	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/cluster?name=" + url.QueryEscape(name), limit: maxPeersBytes})
+	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/cluster?name=" + url.QueryEscape(name), limit: maxPeersBytes})
 	if err != nil {
 		return ClusterActivity{}, err
 	}
-	var response struct {
+	var body struct {
 		LastRequest, LastSession *float64
 		IdleSockets              string
 	}
-	if err := decode(a, "GET /v1/cluster", &response); err != nil {
+	if err := decodeResponse(resp, "GET /v1/cluster", &body); err != nil {
 		return ClusterActivity{}, err
 	}
-	activity := ClusterActivity{LastRequest: response.LastRequest, LastSession: response.LastSession, Idle: map[Connection]bool{}}
+	activity := ClusterActivity{LastRequest: body.LastRequest, LastSession: body.LastSession, Idle: map[Connection]bool{}}
 	// Each entry is "local port/remote IP in hex/remote port", for example "40000/0a000001/80".
-	for text := range strings.FieldsSeq(response.IdleSockets) {
+	for text := range strings.FieldsSeq(body.IdleSockets) {
 		var localPort, remotePort uint16
-		var bytes []byte
-		if _, err := fmt.Sscanf(text, "%d/%x/%d", &localPort, &bytes, &remotePort); err != nil {
+		var ipBytes []byte
+		if _, err := fmt.Sscanf(text, "%d/%x/%d", &localPort, &ipBytes, &remotePort); err != nil {
 			return ClusterActivity{}, fmt.Errorf("decode the idle connection %q: %w", text, err)
 		}
-		ip, _ := netip.AddrFromSlice(bytes) // an invalid address matches no connection
+		ip, _ := netip.AddrFromSlice(ipBytes) // an invalid address matches no connection
 		activity.Idle[Connection{localPort, netip.AddrPortFrom(ip.Unmap(), remotePort)}] = true
 	}
 	return activity, nil

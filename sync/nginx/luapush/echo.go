@@ -27,39 +27,39 @@ type Echo struct {
 	conn     net.Conn
 	raw      rawio.Conn
 	accepted bool // the worker has sent its 101 response
-	answer   [1]byte
+	reply    [1]byte
 }
 
 // Echo connects and sends the HTTP request, which counts as the first ping. It does not wait for the reply. The caller closes the result.
 func (c *Client) Echo(ctx context.Context) (*Echo, error) {
 	conn, err := socket.Dial(ctx, c.socket)
 	if err != nil {
-		return nil, unreachable(err)
+		return nil, wrapUnreachable(err)
 	}
 	raw, err := rawio.New(conn.(*net.UnixConn)) //nolint:forcetypeassert // Dial opens a Unix socket
 	if err == nil {
 		err = raw.Send([]byte(echoRequest))
 	}
 	if err != nil {
-		return nil, errors.Join(unreachable(err), conn.Close())
+		return nil, errors.Join(wrapUnreachable(err), conn.Close())
 	}
 	return &Echo{conn: conn, raw: raw}, nil
 }
 
 // Ping sends the next ping. Call it only after the previous reply has arrived. It never blocks.
-func (e *Echo) Ask() error { return e.raw.Send([]byte{'?'}) }
+func (e *Echo) Ping() error { return e.raw.Send([]byte{'?'}) }
 
 // AwaitReply waits for the reply to the last ping. After an error, the connection is unusable.
-func (e *Echo) Await() error {
+func (e *Echo) AwaitReply() error {
 	if e.accepted {
-		_, err := e.raw.Read(e.answer[:])
+		_, err := e.raw.Read(e.reply[:])
 		return err
 	}
 	head := make([]byte, len(echoAccepted))
 	_, err := io.ReadFull(e.raw, head)
 	switch {
 	case err != nil:
-		return unreachable(err)
+		return wrapUnreachable(err)
 	case strings.HasPrefix(string(head), "HTTP/1.1 404 "):
 		return ErrNoEcho
 	case string(head) != echoAccepted:

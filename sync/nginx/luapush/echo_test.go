@@ -10,8 +10,8 @@ import (
 
 // Echo is the health check connection to an nginx worker. Releases 0.1 and 0.2 do not have it and respond with 404, which must become
 // ErrNoEcho. Any other error status must become a different error.
-func TestEchoOfOtherAnswers(t *testing.T) {
-	for status, old := range map[int]bool{http.StatusNotFound: true, http.StatusServiceUnavailable: false} {
+func TestEchoErrorResponses(t *testing.T) {
+	for status, wantErrNoEcho := range map[int]bool{http.StatusNotFound: true, http.StatusServiceUnavailable: false} {
 		path := filepath.Join(t.TempDir(), "s")
 		listener, err := net.Listen("unix", path)
 		if err != nil {
@@ -20,13 +20,13 @@ func TestEchoOfOtherAnswers(t *testing.T) {
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })}
 		go func() { _ = server.Serve(listener) }()
 		t.Cleanup(func() { _ = server.Close() })
-		e, err := New(Config{Socket: path}).Echo(t.Context())
+		echo, err := New(Config{Socket: path}).Echo(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := e.Await(); err == nil || errors.Is(err, ErrNoEcho) != old {
+		if err := echo.AwaitReply(); err == nil || errors.Is(err, ErrNoEcho) != wantErrNoEcho {
 			t.Errorf("status %d gives %v", status, err)
 		}
-		e.Close()
+		echo.Close()
 	}
 }

@@ -14,7 +14,7 @@ var (
 	// ErrStale means that the proxy already has this revision or a newer one.
 	ErrStale = errors.New("the proxy already holds this revision or a newer one")
 	// ErrBaseMismatch means that the push is a delta against a revision that is not the proxy's current revision.
-	ErrBase = errors.New("the proxy holds another state than the push was computed against")
+	ErrBaseMismatch = errors.New("the proxy holds another state than the push was computed against")
 	// ErrBusy means that another process holds the push lock. ResponseError.Pusher names that process.
 	ErrBusy = errors.New("another pusher is at work")
 	// ErrSchema means that the proxy's Lua code expects a different version of the state format.
@@ -30,7 +30,7 @@ var (
 )
 
 // ResponseError is an error response from the proxy's control socket.
-type Refused struct {
+type ResponseError struct {
 	// Kind is one of the sentinel errors above, or nil if none of them applies.
 	Kind error
 	// Status is the HTTP status.
@@ -44,7 +44,7 @@ type Refused struct {
 }
 
 // Error implements error.
-func (r *Refused) Error() string {
+func (r *ResponseError) Error() string {
 	var b strings.Builder
 	if r.Kind != nil {
 		b.WriteString(r.Kind.Error())
@@ -64,47 +64,47 @@ func (r *Refused) Error() string {
 }
 
 // Unwrap returns Kind, for errors.Is.
-func (r *Refused) Unwrap() error { return r.Kind }
+func (r *ResponseError) Unwrap() error { return r.Kind }
 
 // parseErrorResponse converts an error response. If the body is not JSON, such as nginx's own error page, Detail is its first line.
-func refusal(a answer) *Refused {
+func parseErrorResponse(resp controlResponse) *ResponseError {
 	var body struct {
 		Error    string `json:"error"`
 		Revision uint64 `json:"revision"`
 		Pusher   string `json:"pusher"`
 		Message  string `json:"message"`
 	}
-	r := &Refused{Status: a.status}
-	if err := json.Unmarshal(a.body, &body); err != nil {
-		r.Detail = firstLine(a.body)
-		return r
+	result := &ResponseError{Status: resp.status}
+	if err := json.Unmarshal(resp.body, &body); err != nil {
+		result.Detail = firstLine(resp.body)
+		return result
 	}
-	r.Revision = body.Revision
-	r.Pusher = body.Pusher
-	r.Detail = body.Error
+	result.Revision = body.Revision
+	result.Pusher = body.Pusher
+	result.Detail = body.Error
 	if body.Message != "" {
-		r.Detail += ": " + body.Message
+		result.Detail += ": " + body.Message
 	}
 	switch {
-	case a.status == http.StatusConflict && body.Error == "stale":
-		r.Kind = ErrStale
-	case a.status == http.StatusConflict && body.Error == "base":
-		r.Kind = ErrBase
-	case a.status == http.StatusConflict && body.Error == "busy":
-		r.Kind = ErrBusy
-	case a.status == http.StatusConflict && body.Error == "schema":
-		r.Kind = ErrSchema
-	case a.status == http.StatusInsufficientStorage:
-		r.Kind = ErrMemory
+	case resp.status == http.StatusConflict && body.Error == "stale":
+		result.Kind = ErrStale
+	case resp.status == http.StatusConflict && body.Error == "base":
+		result.Kind = ErrBaseMismatch
+	case resp.status == http.StatusConflict && body.Error == "busy":
+		result.Kind = ErrBusy
+	case resp.status == http.StatusConflict && body.Error == "schema":
+		result.Kind = ErrSchema
+	case resp.status == http.StatusInsufficientStorage:
+		result.Kind = ErrMemory
 	}
-	return r
+	return result
 }
 
 func firstLine(b []byte) string {
-	const most = 200
+	const maxBytes = 200
 	s, _, _ := strings.Cut(strings.TrimSpace(string(b)), "\n")
-	if len(s) > most {
-		s = s[:most] + "…"
+	if len(s) > maxBytes {
+		s = s[:maxBytes] + "…"
 	}
 	return s
 }

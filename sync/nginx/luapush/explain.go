@@ -42,10 +42,10 @@ type Probe struct {
 }
 
 // ErrInvalidProbe means that a Probe contains a line break or an empty header, which would split it into two requests.
-var ErrProbe = errors.New("the request cannot be sent")
+var ErrInvalidProbe = errors.New("the request cannot be sent")
 
 // ProbeResult describes how the proxy handled a Probe.
-type Sighting struct {
+type ProbeResult struct {
 	// Status is the status of a response that the proxy generated itself. Ignore it if Sent is set, because a backend would respond.
 	Status int
 	// Reason is the failure reason, if the Lua code sent an error response.
@@ -55,13 +55,13 @@ type Sighting struct {
 	// Router has the router's decisions. It is nil if nginx rejected the request before routing.
 	Router *RouterView
 	// Sent is the request that a backend would receive. It is nil if the proxy responds itself.
-	Sent *Sent
+	Sent *BackendRequest
 	// Certificate is the server certificate of the TLS handshake, or nil without TLS.
 	Certificate *x509.Certificate
 }
 
 // BackendRequest has the request line and the Host header that a backend would receive.
-type Sent struct {
+type BackendRequest struct {
 	Method, URI, Host string
 }
 
@@ -132,10 +132,10 @@ type UpstreamView struct {
 
 // Explain sends p and returns how the proxy handled it. It returns ErrUnreachable if no proxy listens on the socket, and
 // ErrInvalidProbe if p cannot be sent as one request.
-func (e Explainer) Explain(ctx context.Context, p Probe) (Sighting, error) {
-	head, err := p.head()
+func (e Explainer) Explain(ctx context.Context, p Probe) (ProbeResult, error) {
+	head, err := p.requestHead()
 	if err != nil {
-		return Sighting{}, err
+		return ProbeResult{}, err
 	}
 	timeout := e.Timeout
 	if timeout <= 0 {
@@ -149,29 +149,29 @@ func (e Explainer) Explain(ctx context.Context, p Probe) (Sighting, error) {
 	}
 	conn, err := socket.Dial(ctx, path)
 	if err != nil {
-		return Sighting{}, fmt.Errorf("explain: %w: %w", ErrUnreachable, err)
+		return ProbeResult{}, fmt.Errorf("explain: %w: %w", ErrUnreachable, err)
 	}
 	defer func() { _ = conn.Close() }()
 	// A deadline in the past interrupts blocked reads and writes.
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	s, err := p.exchange(ctx, conn, head)
+	result, err := p.roundTrip(ctx, conn, head)
 	if err != nil {
-		return Sighting{}, fmt.Errorf("explain over %s: %w", path, err)
+		return ProbeResult{}, fmt.Errorf("explain over %s: %w", path, err)
 	}
-	return s, nil
+	return result, nil
 }
 
 // requestHead formats the request line and the headers. It appends the client IP as the last X-Forwarded-For hop, because the explain
 // sockets take the client IP from that header if trusted proxies are configured.
-func (p Probe) head() (string, error) {
+func (p Probe) requestHead() (string, error) {
 	var b strings.Builder
 	for i, line := range append([]string{p.Method + " " + p.Target + " HTTP/1.1"}, p.Header...) {
 		if strings.ContainsAny(line, "\r\n") {
-			return "", fmt.Errorf("%w: %q holds a line end", ErrProbe, line)
+			return "", fmt.Errorf("%w: %q holds a line end", ErrInvalidProbe, line)
 		}
 		if i > 0 && line == "" {
-			return "", fmt.Errorf("%w: header %d is empty", ErrProbe, i)
+			return "", fmt.Errorf("%w: header %d is empty", ErrInvalidProbe, i)
 		}
 		b.WriteString(line + "\r\n")
 	}
@@ -182,36 +182,36 @@ func (p Probe) head() (string, error) {
 	return b.String(), nil
 }
 
-func (p Probe) exchange(ctx context.Context, conn net.Conn, head string) (Sighting, error) {
-	var s Sighting
+func (p Probe) roundTrip(ctx context.Context, conn net.Conn, head string) (ProbeResult, error) {
+	var result ProbeResult
 	if _, err := io.WriteString(conn, p.proxyHeader()); err != nil {
-		return s, err
+		return result, err
 	}
 	if p.TLS {
 		// Do not verify the certificate. The goal is only to report which certificate the proxy presents.
-		secure := tls.Client(conn, &tls.Config{ServerName: p.ServerName, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // see above
-		if err := secure.HandshakeContext(ctx); err != nil {
-			return s, fmt.Errorf("TLS handshake: %w", err)
+		tlsConn := tls.Client(conn, &tls.Config{ServerName: p.ServerName, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // see above
+		if err := tlsConn.HandshakeContext(ctx); err != nil {
+			return result, fmt.Errorf("TLS handshake: %w", err)
 		}
-		s.Certificate = secure.ConnectionState().PeerCertificates[0]
-		conn = secure
+		result.Certificate = tlsConn.ConnectionState().PeerCertificates[0]
+		conn = tlsConn
 	}
 	if _, err := io.WriteString(conn, head); err != nil {
-		return s, err
+		return result, err
 	}
-	res, err := finalResponse(bufio.NewReader(conn), p.Method)
+	res, err := readFinalResponse(bufio.NewReader(conn), p.Method)
 	if err != nil {
-		return s, fmt.Errorf("read the answer: %w", err)
+		return result, fmt.Errorf("read the answer: %w", err)
 	}
 	defer func() { _ = res.Body.Close() }() // only the headers are needed
-	s.Status, s.Location = res.StatusCode, res.Header.Get("Location")
-	return s, s.read(res.Header)
+	result.Status, result.Location = res.StatusCode, res.Header.Get("Location")
+	return result, result.parseHeaders(res.Header)
 }
 
 // readFinalResponse skips interim responses, such as 100 Continue (RFC 9110 section 15.2). 101 Switching Protocols counts as final.
-func finalResponse(from *bufio.Reader, method string) (*http.Response, error) {
+func readFinalResponse(reader *bufio.Reader, method string) (*http.Response, error) {
 	for {
-		res, err := http.ReadResponse(from, &http.Request{Method: method})
+		res, err := http.ReadResponse(reader, &http.Request{Method: method})
 		if err != nil || res.StatusCode >= http.StatusOK || res.StatusCode == http.StatusSwitchingProtocols {
 			return res, err
 		}
@@ -226,11 +226,11 @@ func (p Probe) proxyHeader() string {
 	if client.Addr().Is6() || listener.Addr().Is6() {
 		family = "TCP6"
 	}
-	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, inFamily(client.Addr(), family), inFamily(listener.Addr(), family),
+	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, formatForFamily(client.Addr(), family), formatForFamily(listener.Addr(), family),
 		client.Port(), listener.Port())
 }
 
-func inFamily(a netip.Addr, family string) string {
+func formatForFamily(a netip.Addr, family string) string {
 	if family == "TCP6" && a.Is4() {
 		return "::ffff:" + a.String()
 	}
@@ -238,7 +238,7 @@ func inFamily(a netip.Addr, family string) string {
 }
 
 // parseHeaders fills in the result from the diagnostic headers that the explain sockets add to the response.
-func (s *Sighting) read(h http.Header) error {
+func (s *ProbeResult) parseHeaders(h http.Header) error {
 	s.Reason = failure.Reason(h.Get("X-Headgate-Reason"))
 	if text := h.Get("X-Headgate-Explain"); text != "" {
 		s.Router = new(RouterView)
@@ -258,7 +258,7 @@ func (s *Sighting) read(h http.Header) error {
 	if end := strings.LastIndex(rest, " HTTP/"); end >= 0 {
 		rest = rest[:end]
 	}
-	s.Sent = &Sent{Method: method, URI: rest, Host: sent.Host}
+	s.Sent = &BackendRequest{Method: method, URI: rest, Host: sent.Host}
 	return nil
 }
 
@@ -272,11 +272,11 @@ type Peer struct {
 
 // ParsePeers decodes the result of Client.Peers.
 func ParsePeers(raw json.RawMessage) ([]Peer, error) {
-	var answer struct{ Peers json.RawMessage }
-	if err := json.Unmarshal(raw, &answer); err != nil {
+	var body struct{ Peers json.RawMessage }
+	if err := json.Unmarshal(raw, &body); err != nil {
 		return nil, fmt.Errorf("decode the endpoints: %w", err)
 	}
-	peers, err := lenientList[Peer](answer.Peers)
+	peers, err := decodeLuaList[Peer](body.Peers)
 	if err != nil {
 		return nil, fmt.Errorf("decode the endpoints: %w", err)
 	}

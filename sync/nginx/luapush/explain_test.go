@@ -19,14 +19,14 @@ import (
 
 // serveOnce accepts one connection on a Unix socket, reads the request up to the end of its headers, and writes rawResponse.
 // If rawResponse is empty, it never responds. The returned channel delivers the bytes that were received.
-func answerOnce(t *testing.T, text string) (socket string, got <-chan string) {
+func serveOnce(t *testing.T, rawResponse string) (socket string, got <-chan string) {
 	t.Helper()
 	socket = filepath.Join(t.TempDir(), "explain.sock")
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	heard := make(chan string, 1) // buffered, because some tests never read it
+	received := make(chan string, 1) // buffered, because some tests never read it
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -44,22 +44,22 @@ func answerOnce(t *testing.T, text string) (socket string, got <-chan string) {
 				break
 			}
 		}
-		heard <- b.String()
-		if text == "" {
+		received <- b.String()
+		if rawResponse == "" {
 			_, _ = io.Copy(io.Discard, lines) // until the client gives up
 			return
 		}
-		_, _ = io.WriteString(conn, text)
+		_, _ = io.WriteString(conn, rawResponse)
 	}()
 	t.Cleanup(func() {
 		_ = l.Close()
 		<-ended
 	})
-	return socket, heard
+	return socket, received
 }
 
 // testProbe returns a request with a space in its path and two Host headers, to show that malformed requests are sent verbatim.
-func probe() Probe {
+func testProbe() Probe {
 	return Probe{
 		Client: netip.MustParseAddrPort("192.0.2.1:50000"), Listener: netip.MustParseAddrPort("10.0.0.1:80"),
 		Method: "GET", Target: "/a b", Header: []string{"Host: h", "Host: i"},
@@ -75,46 +75,46 @@ func TestExplain(t *testing.T) {
 		Profile: "p", Redirects: true, Rewrites: true, Backends: []string{"u"}, Unavailable: true,
 	}
 	for _, c := range []struct {
-		name, answer string
-		want         Sighting
-		err          string
+		name, response string
+		want           ProbeResult
+		wantErr        string
 	}{
-		{"nothing to tell", "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n", Sighting{Status: 400}, ""},
+		{"nothing to tell", "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n", ProbeResult{Status: 400}, ""},
 		{
 			"redirect", "HTTP/1.1 308 x\r\nLocation: https://h/\r\nX-Headgate-Explain: {\"revision\":7,\"name\":\"h\",\"host\":\"h\",\"path\":\"\\/e\"}\r\n\r\n",
-			Sighting{Status: 308, Location: "https://h/", Router: &RouterView{Revision: 7, Name: "h", Host: &host, Path: "/e"}}, "",
+			ProbeResult{Status: 308, Location: "https://h/", Router: &RouterView{Revision: 7, Name: "h", Host: &host, Path: "/e"}}, "",
 		},
 		{
 			"sent", `HTTP/1.1 200 OK` + "\r\n" + `X-Headgate-Explain: {"host":"h","upstream":{"id":"u","known":true,"count":2,"algorithm":"a"},"route":` +
 				`{"type":"exact","path":"/e","source":["Ingress","n","i","s","80"],"maxBody":5,"policy":"1,2,3,4","profile":"p",` +
 				`"redirects":true,"rewrites":true,"backends":["u"],"unavailable":true}}` + "\r\n" +
 				`X-Headgate-Sent: {"request":"PUT /a b HTTP/1.1","host":"h:1"}` + "\r\n\r\n",
-			Sighting{
-				Status: 200, Sent: &Sent{Method: "PUT", URI: "/a b", Host: "h:1"},
+			ProbeResult{
+				Status: 200, Sent: &BackendRequest{Method: "PUT", URI: "/a b", Host: "h:1"},
 				Router: &RouterView{Host: &host, Route: route, Upstream: &UpstreamView{ID: "u", Known: true, Count: 2, Algorithm: "a"}},
 			}, "",
 		},
-		{"no HTTP", "hello\r\n\r\n", Sighting{}, "read the answer"},
-		{"bad account", "HTTP/1.1 200 OK\r\nX-Headgate-Explain: x\r\n\r\n", Sighting{}, "decode the router's account"},
-		{"bad echo", "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n", Sighting{}, "decode what the backend was sent"},
+		{"no HTTP", "hello\r\n\r\n", ProbeResult{}, "read the answer"},
+		{"bad account", "HTTP/1.1 200 OK\r\nX-Headgate-Explain: x\r\n\r\n", ProbeResult{}, "decode the router's account"},
+		{"bad echo", "HTTP/1.1 200 OK\r\nX-Headgate-Sent: x\r\n\r\n", ProbeResult{}, "decode what the backend was sent"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			socket, got := answerOnce(t, c.answer)
-			s, err := Explainer{HTTP: socket}.Explain(t.Context(), probe())
+			socket, got := serveOnce(t, c.response)
+			result, err := Explainer{HTTP: socket}.Explain(t.Context(), testProbe())
 			want := "PROXY TCP4 192.0.2.1 10.0.0.1 50000 80\r\nGET /a b HTTP/1.1\r\nHost: h\r\nHost: i\r\nX-Forwarded-For: 192.0.2.1\r\n\r\n"
 			if head := <-got; head != want {
 				t.Errorf("sent %q, want %q", head, want)
 			}
-			if c.err != "" {
-				if err == nil || !strings.Contains(err.Error(), c.err) {
-					t.Errorf("%v, want %q", err, c.err)
+			if c.wantErr != "" {
+				if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+					t.Errorf("%v, want %q", err, c.wantErr)
 				}
 				return
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(c.want, s); diff != "" {
+			if diff := cmp.Diff(c.want, result); diff != "" {
 				t.Errorf("-want +got:\n%s", diff)
 			}
 		})
@@ -122,31 +122,31 @@ func TestExplain(t *testing.T) {
 }
 
 func TestExplainErrors(t *testing.T) {
-	_, err := Explainer{HTTP: filepath.Join(t.TempDir(), "absent.sock")}.Explain(t.Context(), probe())
+	_, err := Explainer{HTTP: filepath.Join(t.TempDir(), "absent.sock")}.Explain(t.Context(), testProbe())
 	if !errors.Is(err, ErrUnreachable) {
 		t.Errorf("no socket: %v", err)
 	}
 	// A line break or an empty header would split the probe into two requests.
-	for _, spoil := range []func(*Probe){
+	for _, makeInvalid := range []func(*Probe){
 		func(p *Probe) { p.Target = "/\r\nX: y" },
 		func(p *Probe) { p.Method = "GET\n" },
 		func(p *Probe) { p.Header = []string{"A: b\rC: d"} },
 		func(p *Probe) { p.Header = []string{"A: b", ""} },
 	} {
-		p := probe()
-		spoil(&p)
-		if _, err := (Explainer{}).Explain(t.Context(), p); !errors.Is(err, ErrProbe) {
+		p := testProbe()
+		makeInvalid(&p)
+		if _, err := (Explainer{}).Explain(t.Context(), p); !errors.Is(err, ErrInvalidProbe) {
 			t.Errorf("%+v: %v", p, err)
 		}
 	}
-	socket, _ := answerOnce(t, "")
+	socket, _ := serveOnce(t, "")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := (Explainer{HTTP: socket}).Explain(ctx, probe()); err == nil {
+	if _, err := (Explainer{HTTP: socket}).Explain(ctx, testProbe()); err == nil {
 		t.Error("no error although the context is cancelled")
 	}
-	socket, _ = answerOnce(t, "")
-	if _, err := (Explainer{HTTP: socket, Timeout: 20 * time.Millisecond}).Explain(t.Context(), probe()); err == nil {
+	socket, _ = serveOnce(t, "")
+	if _, err := (Explainer{HTTP: socket, Timeout: 20 * time.Millisecond}).Explain(t.Context(), testProbe()); err == nil {
 		t.Error("no error although the server never responds")
 	}
 }
@@ -166,9 +166,9 @@ func TestProxyHeader(t *testing.T) {
 
 func TestParsePeers(t *testing.T) {
 	for _, c := range []struct {
-		raw  string
-		want []Peer
-		bad  bool
+		raw     string
+		want    []Peer
+		wantErr bool
 	}{
 		{`{"upstream":"u","peers":[{"address":"10.0.0.1:80","weight":2,"draining":true}]}`, []Peer{{"10.0.0.1:80", 2, true, ""}}, false},
 		{`{"peers":{}}`, nil, false},
@@ -176,7 +176,7 @@ func TestParsePeers(t *testing.T) {
 		{`x`, nil, true},
 	} {
 		got, err := ParsePeers(json.RawMessage(c.raw))
-		if (err != nil) != c.bad || cmp.Diff(c.want, got) != "" {
+		if (err != nil) != c.wantErr || cmp.Diff(c.want, got) != "" {
 			t.Errorf("%s: %v, %v", c.raw, got, err)
 		}
 	}
@@ -190,14 +190,14 @@ func TestFinalResponse(t *testing.T) {
 		"interim ones are skipped": {"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", 200},
 		"a switch of protocols":    {"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n", 101},
 	} {
-		res, err := finalResponse(bufio.NewReader(strings.NewReader(c.stream)), http.MethodGet)
+		res, err := readFinalResponse(bufio.NewReader(strings.NewReader(c.stream)), http.MethodGet)
 		if err != nil || res.StatusCode != c.want {
 			t.Errorf("%s: %v, %v", name, res, err)
 			continue
 		}
 		_ = res.Body.Close()
 	}
-	if res, err := finalResponse(bufio.NewReader(strings.NewReader("HTTP/1.1 100 Continue\r\n\r\n")), http.MethodGet); err == nil {
+	if res, err := readFinalResponse(bufio.NewReader(strings.NewReader("HTTP/1.1 100 Continue\r\n\r\n")), http.MethodGet); err == nil {
 		_ = res.Body.Close()
 		t.Error("no final response: no error")
 	}

@@ -17,9 +17,9 @@ import (
 const (
 	// dropsUntilFull is how many connections in a row nginx must close unread before it counts as "full", which means that it has no free
 	// connection. A single drop proves nothing: an nginx that is being killed also drops one connection, but refuses the next.
-	dropsOfAFullProxy = 3
+	dropsUntilFull = 3
 	// fullRetryDelay is the delay between later attempts. A retry may reach another worker, or get a connection that a client has freed.
-	fullPause = 20 * time.Millisecond
+	fullRetryDelay = 20 * time.Millisecond
 )
 
 // droppedKey is the context key of an *atomic.Bool that is set if the proxy closes the request's connection unread.
@@ -27,76 +27,78 @@ type droppedKey struct{}
 
 // retryWhileFull makes a request, and repeats it for as long as workers drop it. That is safe for every call, because no worker
 // has read the request.
-func (c *Client) retryWhileFull(ctx context.Context, req request) (answer, error) {
-	full := func() (answer, error) { return answer{}, fmt.Errorf("%s %s: %w", req.method, req.path, ErrFull) }
-	for try := 1; ; try++ {
+func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (controlResponse, error) {
+	fullError := func() (controlResponse, error) {
+		return controlResponse{}, fmt.Errorf("%s %s: %w", req.method, req.path, ErrFull)
+	}
+	for attempt := 1; ; attempt++ {
 		var dropped atomic.Bool
-		a, err := c.once(context.WithValue(ctx, droppedKey{}, &dropped), req)
+		resp, err := c.sendOnce(context.WithValue(ctx, droppedKey{}, &dropped), req)
 		switch {
 		case err == nil:
-			return a, nil
-		case try > dropsOfAFullProxy && ctx.Err() != nil:
-			return full()
+			return resp, nil
+		case attempt > dropsUntilFull && ctx.Err() != nil:
+			return fullError()
 		case !dropped.Load():
-			return a, err
-		case try < dropsOfAFullProxy:
+			return resp, err
+		case attempt < dropsUntilFull:
 			continue
 		case c.failFastWhenFull:
-			return full()
+			return fullError()
 		}
 		select {
 		case <-ctx.Done():
-			return full()
-		case <-time.After(fullPause):
+			return fullError()
+		case <-time.After(fullRetryDelay):
 		}
 	}
 }
 
-func dialWatched(ctx context.Context, path string) (net.Conn, error) {
+func dialWithDropDetection(ctx context.Context, path string) (net.Conn, error) {
 	conn, err := socket.Dial(ctx, path)
 	if dropped, ok := ctx.Value(droppedKey{}).(*atomic.Bool); ok && err == nil {
-		return &watchedConn{Conn: conn, dropped: dropped}, nil
+		return &dropDetectingConn{Conn: conn, dropped: dropped}, nil
 	}
 	return conn, err
 }
 
-// watchedConn notices when the other end of a unix socket closes it without reading the request. A worker that crashes while it
+// dropDetectingConn notices when the other end of a unix socket closes it without reading the request. A worker that crashes while it
 // handles a request looks different: it has read everything, so the connection ends with a plain EOF.
-type watchedConn struct {
+type dropDetectingConn struct {
 	net.Conn
-	dropped  *atomic.Bool
-	answered atomic.Bool // at least one byte of the response has arrived
+	dropped     *atomic.Bool
+	gotResponse atomic.Bool // at least one byte of the response has arrived
 
-	writing sync.Mutex
+	writeMu sync.Mutex
 	wrote   bool // at least one byte of the request was written; guarded by writeMu
 }
 
-func (c *watchedConn) Write(p []byte) (int, error) {
-	c.writing.Lock()
-	defer c.writing.Unlock()
+func (c *dropDetectingConn) Write(p []byte) (int, error) {
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
 	n, err := c.Conn.Write(p)
 	c.wrote = c.wrote || n > 0
-	c.noteError(err)
+	c.recordIfDropped(err)
 	return n, err
 }
 
-func (c *watchedConn) Read(p []byte) (int, error) {
+func (c *dropDetectingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
-		c.answered.Store(true)
+		c.gotResponse.Store(true)
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
-		c.writing.Lock() // wait for a concurrent Write, so that its result is recorded first
-		defer c.writing.Unlock()
-		c.noteError(err)
+		c.writeMu.Lock() // wait for a concurrent Write, so that its result is recorded first
+		defer c.writeMu.Unlock()
+		c.recordIfDropped(err)
 	}
 	return n, err
 }
 
 // recordIfDropped sets c.dropped if err shows that the request was never read. The caller must hold c.writeMu.
-func (c *watchedConn) noteError(err error) {
+func (c *dropDetectingConn) recordIfDropped(err error) {
 	unread := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, io.EOF) && !c.wrote
-	if unread && !c.answered.Load() {
+	if unread && !c.gotResponse.Load() {
 		c.dropped.Store(true)
 	}
 }

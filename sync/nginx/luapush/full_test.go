@@ -31,7 +31,7 @@ func acceptEach(t *testing.T, handle func(listener net.Listener, conn net.Conn))
 
 // nginx is "full" when all its connections are in use. It then closes new connections unread, as this fake server does.
 // The client must not mistake that for a dead proxy.
-func TestFullIsNotDead(t *testing.T) {
+func TestFullProxyIsNotReportedAsUnreachable(t *testing.T) {
 	path := acceptEach(t, func(net.Listener, net.Conn) {})
 	client := New(Config{Socket: path, FailFastWhenFull: true, Timeout: time.Minute})
 	for range 300 { // repeat, because the server may close before or after the client writes
@@ -41,7 +41,7 @@ func TestFullIsNotDead(t *testing.T) {
 	}
 }
 
-func TestDeadIsNotFull(t *testing.T) {
+func TestDeadProxyIsNotReportedAsFull(t *testing.T) {
 	for name, handle := range map[string]func(net.Listener, net.Conn){
 		"the proxy is killed": func(listener net.Listener, _ net.Conn) { _ = listener.Close() },
 		"each worker crashes": func(_ net.Listener, conn net.Conn) { _, _ = http.ReadRequest(bufio.NewReader(conn)) },
@@ -52,10 +52,10 @@ func TestDeadIsNotFull(t *testing.T) {
 	}
 }
 
-func TestCallWaitsForRoom(t *testing.T) {
+func TestCallRetriesUntilAConnectionIsFree(t *testing.T) {
 	var tries atomic.Int32
 	path := acceptEach(t, func(_ net.Listener, conn net.Conn) {
-		if tries.Add(1) > 2*dropsOfAFullProxy {
+		if tries.Add(1) > 2*dropsUntilFull {
 			_, _ = http.ReadRequest(bufio.NewReader(conn))
 			_, _ = io.WriteString(conn, "HTTP/1.0 200 OK\r\n\r\n"+`{"revision": 7}`)
 		}

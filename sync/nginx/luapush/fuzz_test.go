@@ -15,7 +15,7 @@ func FuzzState(f *testing.F) {
 	f.Add([]byte(`{"revision":1e400}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var s State
-		if decode(answer{status: 200, body: body}, "GET /v1/state", &s) != nil {
+		if decodeResponse(controlResponse{status: 200, body: body}, "GET /v1/state", &s) != nil {
 			return
 		}
 		text, err := json.Marshal(s)
@@ -29,20 +29,20 @@ func FuzzState(f *testing.F) {
 	})
 }
 
-// FuzzProbeResult checks that parsing the diagnostic headers for `headgate explain` never panics or silently drops a header.
+// FuzzSighting checks that parsing the diagnostic headers for `headgate explain` never panics or silently drops a header.
 // It also feeds the second input to the parser of endpoint lists.
 func FuzzSighting(f *testing.F) {
 	f.Add(`{"host":"a","path":"/"}`, `{"request":"GET /x HTTP/1.1","host":"a"}`)
 	f.Add(`[]`, `{"request":" HTTP/ HTTP/1.1"}`)
 	f.Add(`{"upstream":{"count":-1}}`, `{"request":1}`)
 	f.Add(`{"peers":{}}`, `{"peers":[{"address":"10.0.0.1:80","weight":1}]}`)
-	f.Fuzz(func(t *testing.T, router, sent string) {
-		var s Sighting
-		err := s.read(http.Header{"X-Headgate-Explain": {router}, "X-Headgate-Sent": {sent}})
-		if err == nil && sent != "" && s.Sent == nil {
-			t.Errorf("%q was lost", sent)
+	f.Fuzz(func(t *testing.T, explainHeader, sentHeader string) {
+		var result ProbeResult
+		err := result.parseHeaders(http.Header{"X-Headgate-Explain": {explainHeader}, "X-Headgate-Sent": {sentHeader}})
+		if err == nil && sentHeader != "" && result.Sent == nil {
+			t.Errorf("%q was lost", sentHeader)
 		}
-		if _, err := ParsePeers(json.RawMessage(sent)); err != nil && err.Error() == "" {
+		if _, err := ParsePeers(json.RawMessage(sentHeader)); err != nil && err.Error() == "" {
 			t.Error("the error message is empty")
 		}
 	})

@@ -16,31 +16,31 @@ const groupPath = "/v1/group"
 // TakeRecords removes and returns the records that the workers have queued for the other hosts.
 // It also returns the number of batches that the proxy has dropped since the last call.
 func (c *Client) TakeRecords(ctx context.Context) ([]byte, uint64, error) {
-	return c.take(ctx, groupPath)
+	return c.drainQueue(ctx, groupPath)
 }
 
 // PutRecords delivers another host's records to the proxy. hosts is the number of hosts that currently share their counts.
 func (c *Client) PutRecords(ctx context.Context, records []byte, hosts int) error {
-	a, err := c.call(ctx, request{method: http.MethodPut, path: fmt.Sprint(groupPath, "?hosts=", hosts), body: records})
+	resp, err := c.call(ctx, controlRequest{method: http.MethodPut, path: fmt.Sprint(groupPath, "?hosts=", hosts), body: records})
 	if err != nil {
 		return err
 	}
-	return decode(a, "PUT "+groupPath, new(struct{}))
+	return decodeResponse(resp, "PUT "+groupPath, new(struct{}))
 }
 
 // ListRecords returns one page of the proxy's ticket keys and quotas. Pass an empty cursor for the first page; next is empty on the last.
 // An origin is the random ID under which a host counts quotas. The page omits the origins in skip. The result origin is this proxy's ID.
 func (c *Client) ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error) {
 	query := url.Values{"cursor": {cursor}, "skip": {strings.Join(skip, ",")}}
-	a, err := c.call(ctx, request{method: http.MethodGet, path: groupPath + "?" + query.Encode()})
+	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: groupPath + "?" + query.Encode()})
 	if err != nil {
 		return nil, "", "", err
 	}
-	if a.status != http.StatusOK {
-		return nil, "", "", fmt.Errorf("GET %s: %w", groupPath, refusal(a))
+	if resp.status != http.StatusOK {
+		return nil, "", "", fmt.Errorf("GET %s: %w", groupPath, parseErrorResponse(resp))
 	}
 	// The first line is "ORIGIN NEXT".
-	head, records, _ := bytes.Cut(a.body, []byte("\n"))
+	head, records, _ := bytes.Cut(resp.body, []byte("\n"))
 	origin, next, _ = strings.Cut(string(head), " ")
 	return records, origin, next, nil
 }

@@ -16,9 +16,9 @@ type LoadedFiles struct {
 // LoadedFiles asks a worker what it has loaded. The call fails while the proxy still runs the Lua code of release 0.4 or older.
 func (c *Client) LoadedFiles(ctx context.Context) (LoadedFiles, error) {
 	var files LoadedFiles
-	response, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/files"})
+	response, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/files"})
 	if err == nil {
-		err = decode(response, "GET /v1/files", &files)
+		err = decodeResponse(response, "GET /v1/files", &files)
 	}
 	return files, err
 }

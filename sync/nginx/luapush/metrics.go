@@ -11,12 +11,12 @@ const maxMetricsBytes = 512 << 20
 
 // Metrics asks for the proxy's metrics, in the format that api/proxymetrics reads.
 func (c *Client) Metrics(ctx context.Context) ([]byte, error) {
-	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/metrics", limit: maxMetricsBytes})
+	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/metrics", limit: maxMetricsBytes})
 	if err != nil {
 		return nil, err
 	}
-	if a.status != http.StatusOK {
-		return nil, fmt.Errorf("metrics of the proxy: %w", refusal(a))
+	if resp.status != http.StatusOK {
+		return nil, fmt.Errorf("metrics of the proxy: %w", parseErrorResponse(resp))
 	}
-	return a.body, nil
+	return resp.body, nil
 }

@@ -56,7 +56,7 @@ func (u *UpstreamPeers) UnmarshalJSON(b []byte) error {
 	if err != nil {
 		return err
 	}
-	u.Peers, err = lenientList[PeerView](v.Peers)
+	u.Peers, err = decodeLuaList[PeerView](v.Peers)
 	return err
 }
 
@@ -98,7 +98,7 @@ func (o *Overview) UnmarshalJSON(b []byte) error {
 	if err != nil {
 		return err
 	}
-	o.Upstreams, err = lenientList[UpstreamSummary](v.Upstreams)
+	o.Upstreams, err = decodeLuaList[UpstreamSummary](v.Upstreams)
 	return err
 }
 
@@ -108,21 +108,21 @@ const maxPeersBytes = 64 << 20
 // View fetches the state of one upstream. For an unknown upstream, it returns a *ResponseError with status 404.
 func (c *Client) View(ctx context.Context, upstream string) (UpstreamPeers, error) {
 	var v UpstreamPeers
-	return v, c.askPeers(ctx, "/v1/peers?upstream="+url.QueryEscape(upstream), &v)
+	return v, c.getPeers(ctx, "/v1/peers?upstream="+url.QueryEscape(upstream), &v)
 }
 
 // Overview fetches the summaries of the active upstreams.
 func (c *Client) Overview(ctx context.Context) (Overview, error) {
 	var o Overview
-	return o, c.askPeers(ctx, "/v1/peers", &o)
+	return o, c.getPeers(ctx, "/v1/peers", &o)
 }
 
-func (c *Client) askPeers(ctx context.Context, path string, v any) error {
-	a, err := c.call(ctx, request{method: http.MethodGet, path: path, limit: maxPeersBytes})
+func (c *Client) getPeers(ctx context.Context, path string, v any) error {
+	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: path, limit: maxPeersBytes})
 	if err != nil {
 		return err
 	}
-	if err := decode(a, "GET /v1/peers", v); err != nil {
+	if err := decodeResponse(resp, "GET /v1/peers", v); err != nil {
 		return fmt.Errorf("ask for the endpoints: %w", err)
 	}
 	return nil

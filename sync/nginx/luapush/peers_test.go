@@ -11,7 +11,7 @@ import (
 
 // TestView decodes the proxy's report about an upstream's endpoints ("peers"). A missing "share" must default to 1.
 func TestView(t *testing.T) {
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		if got := r.URL.Query().Get("upstream"); r.URL.Path != "/v1/peers" || got != "shop/web/80#1" {
 			t.Errorf("asked %s for %q", r.URL.Path, got)
 		}
@@ -39,24 +39,24 @@ func TestView(t *testing.T) {
 	}
 }
 
-func TestViewOfNothing(t *testing.T) {
-	c := serve(t, answerWith(200, `{"upstream":"n/s/80","peers":{}}`)) // Lua encodes an empty list as {}
+func TestViewWithEmptyOrInvalidResponses(t *testing.T) {
+	c := startFakeProxy(t, respondWith(200, `{"upstream":"n/s/80","peers":{}}`)) // Lua encodes an empty list as {}
 	if got, err := c.View(t.Context(), "n/s/80"); err != nil || len(got.Peers) != 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
-	c = serve(t, answerWith(404, `{"error":"unknown"}`))
-	var r *Refused
+	c = startFakeProxy(t, respondWith(404, `{"error":"unknown"}`))
+	var r *ResponseError
 	if _, err := c.View(t.Context(), "x"); !errors.As(err, &r) || r.Status != http.StatusNotFound {
 		t.Error(err)
 	}
-	c = serve(t, answerWith(200, `{"peers":[{"weight":"x"}]}`))
+	c = startFakeProxy(t, respondWith(200, `{"peers":[{"weight":"x"}]}`))
 	if _, err := c.View(t.Context(), "x"); err == nil {
 		t.Error("no error for a weight that is not a number")
 	}
 }
 
 func TestOverview(t *testing.T) {
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RequestURI() != "/v1/peers" {
 			t.Errorf("asked %s", r.URL.RequestURI())
 		}
@@ -66,7 +66,7 @@ func TestOverview(t *testing.T) {
 	if got, err := c.Overview(t.Context()); err != nil || !cmp.Equal(got, want) {
 		t.Errorf("%+v, %v", got, err)
 	}
-	c = serve(t, answerWith(200, `{"revision":7,"upstreams":{}}`))
+	c = startFakeProxy(t, respondWith(200, `{"revision":7,"upstreams":{}}`))
 	if got, err := c.Overview(t.Context()); err != nil || len(got.Upstreams) != 0 || got.Revision != 7 {
 		t.Errorf("%+v, %v", got, err)
 	}

@@ -14,13 +14,13 @@ func (c *Client) LoadPlugin(ctx context.Context, name, source string, hooks []st
 	if err != nil {
 		return "", fmt.Errorf("encode the plugin: %w", err)
 	}
-	a, err := c.call(ctx, request{method: http.MethodPost, path: "/v1/plugin", body: body, header: http.Header{"Content-Type": {"application/json"}}})
+	resp, err := c.call(ctx, controlRequest{method: http.MethodPost, path: "/v1/plugin", body: body, header: http.Header{"Content-Type": {"application/json"}}})
 	if err != nil {
 		return "", err
 	}
-	var tried struct {
+	var result struct {
 		Verdict string `json:"verdict"`
 	}
-	err = decode(a, "POST /v1/plugin", &tried)
-	return tried.Verdict, err
+	err = decodeResponse(resp, "POST /v1/plugin", &result)
+	return result.Verdict, err
 }

@@ -15,8 +15,8 @@ import (
 const (
 	// PartBytes is the maximum size of a part, unless a single record is larger. Even such a part stays below the control socket's
 	// client_body_buffer_size, so that nginx never writes private keys to a temporary file.
-	PartBytes   = 32 << 10
-	partRecords = 128
+	PartBytes         = 32 << 10
+	maxRecordsPerPart = 128
 )
 
 // Push is one update of the routing state in nginx's shared memory. That state consists of bodies (JSON objects, stored under their
@@ -36,15 +36,15 @@ type Push struct {
 // Push sends p in parts and returns the revision that the proxy committed. If the proxy rejects a part, the error is a *ResponseError
 // that wraps a sentinel error such as ErrStale. After any error, the proxy's state is unknown, so read it again before the next push.
 func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
-	parts := split(p.Records)
+	parts := splitIntoParts(p.Records)
 	base := strconv.FormatUint(p.Base, 10)
 	if p.AnyBase {
 		base = "*"
 	}
 	committed := uint64(0)
 	for i, part := range parts {
-		a, err := c.call(ctx, request{
-			method: http.MethodPut, path: "/v1/state", body: encode(part),
+		resp, err := c.call(ctx, controlRequest{
+			method: http.MethodPut, path: "/v1/state", body: encodeRecords(part),
 			header: http.Header{
 				"Content-Type":        {"application/octet-stream"},
 				"X-Headgate-Schema":   {strconv.Itoa(luastate.Schema)},
@@ -57,13 +57,13 @@ func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 		if err != nil {
 			return 0, fmt.Errorf("push revision %d, part %d of %d: %w", p.Revision, i+1, len(parts), err)
 		}
-		if a.status != http.StatusOK && a.status != http.StatusAccepted {
-			return 0, fmt.Errorf("push revision %d, part %d of %d: %w", p.Revision, i+1, len(parts), refusal(a))
+		if resp.status != http.StatusOK && resp.status != http.StatusAccepted {
+			return 0, fmt.Errorf("push revision %d, part %d of %d: %w", p.Revision, i+1, len(parts), parseErrorResponse(resp))
 		}
 		var ack struct {
 			Revision uint64 `json:"revision"`
 		}
-		if err := json.Unmarshal(a.body, &ack); err != nil {
+		if err := json.Unmarshal(resp.body, &ack); err != nil {
 			return 0, fmt.Errorf("push revision %d, part %d of %d: decode the acknowledgement: %w",
 				p.Revision, i+1, len(parts), err)
 		}
@@ -76,12 +76,12 @@ func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 }
 
 // splitIntoParts groups the records into parts within the size limits. Each part has at least one record.
-func split(records []luastate.Record) [][]luastate.Record {
+func splitIntoParts(records []luastate.Record) [][]luastate.Record {
 	var parts [][]luastate.Record
 	for len(records) > 0 {
 		n := 1
 		size := records[0].Len()
-		for ; n < min(len(records), partRecords) && size+records[n].Len() <= PartBytes; n++ {
+		for ; n < min(len(records), maxRecordsPerPart) && size+records[n].Len() <= PartBytes; n++ {
 			size += records[n].Len()
 		}
 		parts = append(parts, records[:n])
@@ -90,7 +90,7 @@ func split(records []luastate.Record) [][]luastate.Record {
 	return parts
 }
 
-func encode(records []luastate.Record) []byte {
+func encodeRecords(records []luastate.Record) []byte {
 	size := 0
 	for _, r := range records {
 		size += r.Len()

@@ -30,9 +30,9 @@ type Usage struct {
 // Resources asks the proxy for the usage of its resources. Workers of release 0.3 return an error.
 func (c *Client) Resources(ctx context.Context) (Resources, error) {
 	var resources Resources
-	response, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/resources"})
+	response, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/resources"})
 	if err == nil {
-		err = decode(response, "GET /v1/resources", &resources)
+		err = decodeResponse(response, "GET /v1/resources", &resources)
 	}
 	return resources, err
 }

@@ -75,13 +75,13 @@ type Loaded struct {
 }
 
 // decodeLuaList decodes a JSON list, and accepts {} as an empty list. Lua's cjson cannot tell an empty list from an empty object.
-func lenientList[T any](raw json.RawMessage) ([]T, error) {
-	t := bytes.TrimSpace(raw)
-	if len(t) == 0 || string(t) == "null" || string(t) == "{}" {
+func decodeLuaList[T any](raw json.RawMessage) ([]T, error) {
+	trimmed := bytes.TrimSpace(raw)
+	if len(trimmed) == 0 || string(trimmed) == "null" || string(trimmed) == "{}" {
 		return nil, nil
 	}
 	var list []T
-	err := json.Unmarshal(t, &list)
+	err := json.Unmarshal(trimmed, &list)
 	return list, err
 }
 
@@ -96,7 +96,7 @@ func (s *State) UnmarshalJSON(b []byte) error {
 	if err != nil {
 		return err
 	}
-	s.Workers, err = lenientList[Worker](v.Workers)
+	s.Workers, err = decodeLuaList[Worker](v.Workers)
 	return err
 }
 
@@ -111,18 +111,18 @@ func (w *Worker) UnmarshalJSON(b []byte) error {
 	if err != nil {
 		return err
 	}
-	w.Errors, err = lenientList[string](v.Errors)
+	w.Errors, err = decodeLuaList[string](v.Errors)
 	return err
 }
 
 // State fetches the proxy's state. It returns ErrUnreachable if the proxy does not respond.
 func (c *Client) State(ctx context.Context) (State, error) {
-	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/state"})
+	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/state"})
 	if err != nil {
 		return State{}, err
 	}
 	var s State
-	return s, decode(a, "GET /v1/state", &s)
+	return s, decodeResponse(resp, "GET /v1/state", &s)
 }
 
 // Keys lists the contents of the shared dict. Each pushed object is stored as a "body" under its hash.
@@ -136,78 +136,78 @@ type Keys struct {
 
 // Keys lists the shared dict (GET /v1/keys). The dict is locked meanwhile, so call it only if the proxy's contents are unknown.
 func (c *Client) Keys(ctx context.Context) (Keys, error) {
-	a, err := c.call(ctx, request{method: http.MethodGet, path: "/v1/keys", limit: maxKeysBytes})
+	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/keys", limit: maxKeysBytes})
 	if err != nil {
 		return Keys{}, err
 	}
-	if a.status != http.StatusOK {
-		return Keys{}, fmt.Errorf("GET /v1/keys: %w", refusal(a))
+	if resp.status != http.StatusOK {
+		return Keys{}, fmt.Errorf("GET /v1/keys: %w", parseErrorResponse(resp))
 	}
-	k, err := parseKeys(string(a.body))
+	keys, err := parseKeys(string(resp.body))
 	if err != nil {
 		return Keys{}, fmt.Errorf("read the answer of GET /v1/keys: %w", err)
 	}
-	return k, nil
+	return keys, nil
 }
 
 const bodyPrefix = "body/"
 
 // parseKeys parses lines of the forms "<pointer> <hash>" and "body/<hash>".
 func parseKeys(text string) (Keys, error) {
-	k := Keys{Pointers: make(map[string]string)}
-	n := 0
+	keys := Keys{Pointers: make(map[string]string)}
+	lineNumber := 0
 	for line := range strings.Lines(text) {
-		n++
+		lineNumber++
 		line = strings.TrimSuffix(line, "\n")
 		if line == "" {
 			continue
 		}
 		if hash, ok := strings.CutPrefix(line, bodyPrefix); ok {
-			k.Bodies = append(k.Bodies, hash)
+			keys.Bodies = append(keys.Bodies, hash)
 			continue
 		}
 		// Splitting at a space is safe, because pointers consist of hostnames and IDs, which contain no spaces or line breaks.
 		pointer, hash, ok := strings.Cut(line, " ")
 		if !ok || hash == "" || strings.Contains(hash, " ") {
-			return Keys{}, fmt.Errorf("line %d is neither a pointer with its hash nor a body", n)
+			return Keys{}, fmt.Errorf("line %d is neither a pointer with its hash nor a body", lineNumber)
 		}
-		k.Pointers[pointer] = hash
+		keys.Pointers[pointer] = hash
 	}
-	return k, nil
+	return keys, nil
 }
 
 // CheckRegexes has the proxy's PCRE compile patterns (POST /v1/regex). The result maps each pattern
 // to the error text, or to "" when it compiles.
 func (c *Client) CheckRegexes(ctx context.Context, patterns []string) (map[string]string, error) {
-	verdicts := make(map[string]string, len(patterns))
-	for _, part := range regexParts(patterns) {
-		body, err := json.Marshal(part)
+	results := make(map[string]string, len(patterns))
+	for _, batch := range splitPatterns(patterns) {
+		body, err := json.Marshal(batch)
 		if err != nil {
 			return nil, fmt.Errorf("encode patterns: %w", err)
 		}
-		a, err := c.call(ctx, request{
+		resp, err := c.call(ctx, controlRequest{
 			method: http.MethodPost, path: "/v1/regex", body: body,
 			header: http.Header{"Content-Type": {"application/json"}},
 		})
 		if err != nil {
 			return nil, err
 		}
-		var texts []*string
-		if err := decode(a, "POST /v1/regex", &texts); err != nil {
+		var messages []*string
+		if err := decodeResponse(resp, "POST /v1/regex", &messages); err != nil {
 			return nil, err
 		}
-		if len(texts) != len(part) {
-			return nil, fmt.Errorf("POST /v1/regex: %d verdicts for %d patterns", len(texts), len(part))
+		if len(messages) != len(batch) {
+			return nil, fmt.Errorf("POST /v1/regex: %d verdicts for %d patterns", len(messages), len(batch))
 		}
-		for i, t := range texts {
-			verdicts[part[i]] = verdict(t)
+		for i, message := range messages {
+			results[batch[i]] = compileErrorText(message)
 		}
 	}
-	return verdicts, nil
+	return results, nil
 }
 
 // compileErrorText converts the proxy's result for one pattern. JSON null means that the pattern compiles.
-func verdict(text *string) string {
+func compileErrorText(text *string) string {
 	switch {
 	case text == nil:
 		return ""
@@ -218,18 +218,18 @@ func verdict(text *string) string {
 }
 
 // splitPatterns splits the patterns into batches that stay below the control socket's client_body_buffer_size.
-func regexParts(patterns []string) [][]string {
-	const most = 128 << 10
+func splitPatterns(patterns []string) [][]string {
+	const maxBytes = 128 << 10
 	var parts [][]string
 	start, size := 0, 0
 	for i, p := range patterns {
-		n := 2*len(p) + 3 // escaping usually doubles the length at most; add two quotes and a comma
-		if i > start && size+n > most {
+		encodedSize := 2*len(p) + 3 // escaping usually doubles the length at most; add two quotes and a comma
+		if i > start && size+encodedSize > maxBytes {
 			parts = append(parts, patterns[start:i])
 			start = i
 			size = 0
 		}
-		size += n
+		size += encodedSize
 	}
 	if start < len(patterns) {
 		parts = append(parts, patterns[start:])
@@ -241,10 +241,10 @@ func regexParts(patterns []string) [][]string {
 // For an unknown upstream, it returns a *ResponseError with status 404.
 func (c *Client) Peers(ctx context.Context, upstream string) (json.RawMessage, error) {
 	path := "/v1/peers?upstream=" + url.QueryEscape(upstream)
-	a, err := c.call(ctx, request{method: http.MethodGet, path: path})
+	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: path})
 	if err != nil {
 		return nil, err
 	}
 	var raw json.RawMessage
-	return raw, decode(a, "GET /v1/peers", &raw)
+	return raw, decodeResponse(resp, "GET /v1/peers", &raw)
 }

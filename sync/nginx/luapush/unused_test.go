@@ -18,19 +18,19 @@ func TestACancelledRequestLeavesNoConnection(t *testing.T) {
 		defer client.Close()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		ours, proxy := net.Pipe()
+		clientEnd, proxyEnd := net.Pipe()
 		connected := make(chan struct{})
 		client.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
 			cancel()
 			<-connected
-			return ours, nil
+			return clientEnd, nil
 		}
 		if _, err := client.State(ctx); err == nil {
 			t.Error("the cancelled request succeeded")
 		}
 		close(connected)
-		_ = proxy.SetReadDeadline(time.Now().Add(time.Second))
-		if _, err := io.ReadAll(proxy); err != nil {
+		_ = proxyEnd.SetReadDeadline(time.Now().Add(time.Second))
+		if _, err := io.ReadAll(proxyEnd); err != nil {
 			t.Errorf("the unused connection stays open: %v", err)
 		}
 	})

@@ -71,10 +71,10 @@ func MainPID(ctx context.Context, unit string) (int, error) {
 		return 0, fmt.Errorf("ask systemd about %s: %w", unit, err)
 	}
 	defer bus.Close()
-	p, err := bus.GetServicePropertyContext(ctx, unit, "MainPID")
+	property, err := bus.GetServicePropertyContext(ctx, unit, "MainPID")
 	if err != nil {
 		return 0, fmt.Errorf("ask systemd about %s: %w", unit, err)
 	}
-	pid, _ := p.Value.Value().(uint32) // systemd declares the property as uint32
+	pid, _ := property.Value.Value().(uint32) // systemd declares the property as uint32
 	return int(pid), nil
 }

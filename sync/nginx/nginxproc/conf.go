@@ -50,8 +50,8 @@ const (
 )
 
 // A new configuration is first written to the candidate path and tested there. Only then does it replace nginx.conf.
-func (p *Proxy) candidate() string { return p.cfg.Candidate }
-func (p *Proxy) lastGood() string  { return p.cfg.Conf + ".last" }
+func (p *Proxy) candidatePath() string { return p.cfg.Candidate }
+func (p *Proxy) lastGoodPath() string  { return p.cfg.Conf + ".last" }
 
 // Test has nginx check a configuration without loading it. The error is a *ConfError when nginx does
 // not accept it. A configuration that passes may still fail: nginx -t runs no Lua.
@@ -59,7 +59,7 @@ func (p *Proxy) Test(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	err := p.writeCandidate(ctx, c)
-	return errors.Join(err, statefile.Remove(p.candidate()), p.pruneFiles())
+	return errors.Join(err, statefile.Remove(p.candidatePath()), p.pruneFiles())
 }
 
 // writeCandidate writes c to the candidate path, and tests it with `nginx -t`. After an error, it removes the candidate but leaves
@@ -68,17 +68,17 @@ func (p *Proxy) writeCandidate(ctx context.Context, c Conf) error {
 	if err := p.writeFiles(c.Files); err != nil {
 		return err
 	}
-	if err := writeSynced(p.candidate(), c.Text); err != nil {
-		return errors.Join(err, statefile.Remove(p.candidate()))
+	if err := writeSynced(p.candidatePath(), c.Text); err != nil {
+		return errors.Join(err, statefile.Remove(p.candidatePath()))
 	}
-	if err := p.test(ctx, p.candidate()); err != nil {
-		return errors.Join(err, statefile.Remove(p.candidate()))
+	if err := p.runConfigTest(ctx, p.candidatePath()); err != nil {
+		return errors.Join(err, statefile.Remove(p.candidatePath()))
 	}
 	return nil
 }
 
 // runConfigTest runs `nginx -t` on the configuration file at path.
-func (p *Proxy) test(ctx context.Context, path string) error {
+func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 	ctx, cancel := context.WithTimeout(ctx, testTimeout)
 	defer cancel()
 	if p.cfg.BeforeTest != nil {
@@ -95,16 +95,16 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 		}
 		defer func() { _ = statefile.Remove(tested) }() // a leftover copy is no reason to refuse a configuration
 	}
-	more := []string{"-t", "-q"}
+	flags := []string{"-t", "-q"}
 	if p.cfg.PIDFile != "" {
 		// nginx -t creates the PID file. Use a separate file per process, because an existing file may belong to another user.
 		pid := p.testPIDPrefix() + strconv.Itoa(os.Getpid())
-		more = append(more, pidArgument(pid)...)
+		flags = append(flags, pidArgument(pid)...)
 		defer func() { _ = statefile.Remove(pid) }() // a leftover empty file is no reason to refuse a configuration
 	}
-	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(tested, more...)...) //nolint:gosec // the administrator's own binary
-	cmd.Env = environment()
-	cmd.SysProcAttr = runAs(p.cfg.As)
+	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(tested, flags...)...) //nolint:gosec // the administrator's own binary
+	cmd.Env = nginxEnv()
+	cmd.SysProcAttr = processAttributes(p.cfg.RunAs)
 	out, err := cmd.CombinedOutput()
 	if err := shareLogs(p.cfg.LogDir); err != nil {
 		return fmt.Errorf("let the proxy write its log files: %w", err)
@@ -116,7 +116,7 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 	case ctx.Err() != nil:
 		return fmt.Errorf("run nginx -t: %w", ctx.Err())
 	case errors.As(err, &exit) && exit.Exited():
-		return parseTest(strings.ReplaceAll(string(out), tested, path), path)
+		return parseTestOutput(strings.ReplaceAll(string(out), tested, path), path)
 	}
 	return fmt.Errorf("run nginx -t: %w: %.200s", err, out)
 }
@@ -125,25 +125,25 @@ func (p *Proxy) test(ctx context.Context, path string) error {
 var errorLine = regexp.MustCompile(`(?m)^(?:nginx:|[\d/]+ [\d:]+) \[(emerg|crit|alert|error)\] (?:\d+#\d+: )?(.*)$`)
 
 // parseTestOutput extracts the message and the line number from the output of `nginx -t` for the file at path.
-func parseTest(output, path string) *ConfError {
-	e := &ConfError{Output: strings.TrimSpace(output)}
-	all := errorLine.FindAllStringSubmatch(output, -1)
+func parseTestOutput(output, path string) *ConfError {
+	confErr := &ConfError{Output: strings.TrimSpace(output)}
+	matches := errorLine.FindAllStringSubmatch(output, -1)
 	// Prefer the first [emerg] message, which is the fatal error. Earlier messages may only concern an optional log file.
-	first := max(0, slices.IndexFunc(all, func(m []string) bool { return m[1] == "emerg" }))
-	if len(all) == 0 {
-		e.Message, _, _ = strings.Cut(e.Output, "\n")
-		if e.Message == "" {
-			e.Message = "no reason given"
+	first := max(0, slices.IndexFunc(matches, func(m []string) bool { return m[1] == "emerg" }))
+	if len(matches) == 0 {
+		confErr.Message, _, _ = strings.Cut(confErr.Output, "\n")
+		if confErr.Message == "" {
+			confErr.Message = "no reason given"
 		}
-		return e
+		return confErr
 	}
-	e.Message = all[first][2]
-	before, line, found := cutLast(e.Message, " in "+path+":")
+	confErr.Message = matches[first][2]
+	before, line, found := cutLast(confErr.Message, " in "+path+":")
 	if n, err := strconv.Atoi(line); found && err == nil {
-		e.Message = before
-		e.Line = n
+		confErr.Message = before
+		confErr.Line = n
 	}
-	return e
+	return confErr
 }
 
 func cutLast(s, sep string) (before, after string, found bool) {
@@ -155,14 +155,14 @@ func cutLast(s, sep string) (before, after string, found bool) {
 }
 
 // installCandidate replaces nginx.conf with the candidate, and keeps the previous nginx.conf as the last good configuration.
-func (p *Proxy) install() error {
-	if err := statefile.Remove(p.lastGood()); err != nil {
+func (p *Proxy) installCandidate() error {
+	if err := statefile.Remove(p.lastGoodPath()); err != nil {
 		return err
 	}
-	if err := os.Link(p.cfg.Conf, p.lastGood()); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Link(p.cfg.Conf, p.lastGoodPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("keep the last good configuration: %w", err)
 	}
-	if err := os.Rename(p.candidate(), p.cfg.Conf); err != nil {
+	if err := os.Rename(p.candidatePath(), p.cfg.Conf); err != nil {
 		return fmt.Errorf("put the configuration in place: %w", err)
 	}
 	return statefile.SyncFolder(filepath.Dir(p.cfg.Conf))
@@ -170,8 +170,8 @@ func (p *Proxy) install() error {
 
 // restoreLastGood puts the last good configuration back in place. If there is none, it returns false and removes the new nginx.conf,
 // so that nginx cannot start with it.
-func (p *Proxy) restore() (ok bool, err error) {
-	err = os.Rename(p.lastGood(), p.cfg.Conf)
+func (p *Proxy) restoreLastGood() (ok bool, err error) {
+	err = os.Rename(p.lastGoodPath(), p.cfg.Conf)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, statefile.Remove(p.cfg.Conf)
 	}

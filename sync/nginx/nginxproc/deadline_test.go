@@ -19,26 +19,26 @@ func busyFor(d time.Duration) string {
 }
 
 // runningProxy starts a real nginx with a configuration named "first". reloadTimeout applies to later reloads.
-func (b *bench) runningProxy(reloadTimeout time.Duration) *Proxy {
-	p := New(b.config())
-	b.apply(p, b.conf("first", "", ""))
-	p.cfg.ReloadTimeout = reloadTimeout
-	b.run(p)
-	return p
+func (b *nginxTestEnv) runningProxy(reloadTimeout time.Duration) *Proxy {
+	proxy := New(b.proxyConfig())
+	b.apply(proxy, b.conf("first", "", ""))
+	proxy.cfg.ReloadTimeout = reloadTimeout
+	b.runInBackground(proxy)
+	return proxy
 }
 
 // The reload takes 4 s, which exceeds the timeout. It must still succeed, because the timeout is extended while the master is busy.
 func TestSlowReloadIsNotRolledBack(t *testing.T) {
-	b := newBench(t)
-	p := b.runningProxy(3 * time.Second)
-	b.apply(p, b.conf("slow", busyFor(4*time.Second), ""))
-	b.eventually("the slow generation", b.serves("slow"))
+	env := newNginxTestEnv(t)
+	proxy := env.runningProxy(3 * time.Second)
+	env.apply(proxy, env.conf("slow", busyFor(4*time.Second), ""))
+	env.eventually("the slow generation", env.serves("slow"))
 }
 
 func TestBusyMasterIsNotAwaitedForever(t *testing.T) {
-	b := newBench(t)
-	p := b.runningProxy(100 * time.Millisecond)
-	if err := p.Apply(t.Context(), b.conf("endless", busyFor(time.Hour), "")); !errors.Is(err, context.DeadlineExceeded) {
+	env := newNginxTestEnv(t)
+	proxy := env.runningProxy(100 * time.Millisecond)
+	if err := proxy.Apply(t.Context(), env.conf("endless", busyFor(time.Hour), "")); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want a timeout", err)
 	}
 }

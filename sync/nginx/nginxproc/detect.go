@@ -28,7 +28,7 @@ type Search struct {
 	// If they are empty, Detect searches for lua-resty-core, lua-resty-lrucache and lua-cjson.
 	LuaPath, LuaCPath string
 	// RunAs is the user for running nginx if this process is root; nil keeps this process's user.
-	As *syscall.Credential
+	RunAs *syscall.Credential
 }
 
 // Reason says why a binary was chosen.
@@ -62,7 +62,7 @@ type Installation struct {
 }
 
 // binaryPaths and the next three functions list the usual install locations, in order of preference. "*" matches the CPU architecture.
-func binaryPlaces() []string {
+func binaryPaths() []string {
 	return []string{
 		"/usr/local/openresty/nginx/sbin/nginx",
 		"/usr/sbin/nginx",
@@ -72,7 +72,7 @@ func binaryPlaces() []string {
 	}
 }
 
-func modulePlaces() []string {
+func moduleDirs() []string {
 	return []string{
 		"/usr/lib/nginx/modules",   // Debian, Ubuntu
 		"/usr/lib64/nginx/modules", // RHEL family
@@ -81,7 +81,7 @@ func modulePlaces() []string {
 	}
 }
 
-func luaPlaces() []string {
+func luaDirs() []string {
 	return []string{
 		"/usr/local/openresty/lualib",
 		"/usr/share/lua/5.1",       // Debian, Ubuntu; Fedora's LuaJIT
@@ -91,7 +91,7 @@ func luaPlaces() []string {
 	}
 }
 
-func luaCPlaces() []string {
+func luaCDirs() []string {
 	return []string{
 		"/usr/local/openresty/lualib",
 		"/usr/lib/*-linux-gnu*/lua/5.1", // Debian, Ubuntu
@@ -105,29 +105,29 @@ func luaCPlaces() []string {
 // install or the setting to change.
 func Detect(ctx context.Context, s Search) (Installation, error) {
 	inst := Installation{Modules: s.Modules, LuaPath: s.LuaPath, LuaCPath: s.LuaCPath}
-	s.choose(&inst)
+	s.chooseBinary(&inst)
 	if inst.Binary == "" {
 		return Installation{}, errors.New("no nginx found: install nginx with libnginx-mod-http-lua, or OpenResty, or set proxy.binary")
 	}
-	s.Root = s.treeOf(inst.Binary)
-	b, err := askVersion(ctx, inst.Binary, s.As)
+	s.Root = s.installRootOf(inst.Binary)
+	info, err := readBuildInfo(ctx, inst.Binary, s.RunAs)
 	if err != nil {
 		return Installation{}, err
 	}
-	inst.Version, inst.OpenResty, inst.Features = b.version, b.openResty, b.features()
-	inst.Features.ModSecurity, inst.Features.CoreRules = s.optionalModule(b, "ngx_http_modsecurity_module.so"), s.coreRules()
-	inst.Features.Brotli = s.optionalModule(b, "ngx_http_brotli_filter_module.so")
+	inst.Version, inst.OpenResty, inst.Features = info.version, info.openResty, info.features()
+	inst.Features.ModSecurity, inst.Features.CoreRules = s.optionalModule(info, "ngx_http_modsecurity_module.so"), s.coreRules()
+	inst.Features.Brotli = s.optionalModule(info, "ngx_http_brotli_filter_module.so")
 	var errs []error
-	if !atLeast(b.version, oldest) {
-		errs = append(errs, fmt.Errorf("version %s is too old: install nginx %s or newer, as Debian 12 and Ubuntu 24.04 have it, or OpenResty 1.21.4 or newer", b.version, oldest))
+	if !versionAtLeast(info.version, minVersion) {
+		errs = append(errs, fmt.Errorf("version %s is too old: install nginx %s or newer, as Debian 12 and Ubuntu 24.04 have it, or OpenResty 1.21.4 or newer", info.version, minVersion))
 	}
 	if len(inst.Modules) == 0 {
-		inst.Modules, err = s.modules(b)
+		inst.Modules, err = s.findLuaModules(info)
 		errs = append(errs, err)
 	} else {
 		errs = append(errs, checkModules(inst.Modules))
 	}
-	errs = append(errs, s.lua(&inst, b))
+	errs = append(errs, s.findLuaPaths(&inst, info))
 	if err := errors.Join(errs...); err != nil {
 		return Installation{}, fmt.Errorf("proxy %s: %w", inst.Binary, err)
 	}
@@ -135,7 +135,7 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 }
 
 // buildInfo is the parsed output of `nginx -V`.
-type build struct {
+type buildInfo struct {
 	version     string
 	openResty   bool
 	prefix      string
@@ -147,77 +147,77 @@ type build struct {
 }
 
 // minVersion is the first nginx version that supports all directives that headgate uses. The newest of them is keepalive_time.
-const oldest = "1.19.10"
+const minVersion = "1.19.10"
 
 var versionLine = regexp.MustCompile(`(?m)^nginx version: ([a-zA-Z-]+)/(\d+\.\d+\.\d+)`)
 
-func parseVersion(text string) (build, error) {
+func parseVersion(text string) (buildInfo, error) {
 	m := versionLine.FindStringSubmatch(text)
 	if m == nil {
-		return build{}, fmt.Errorf("%.100q contains no nginx version", text)
+		return buildInfo{}, fmt.Errorf("%.100q contains no nginx version", text)
 	}
-	b := build{version: m[2], openResty: strings.EqualFold(m[1], "openresty")}
+	info := buildInfo{version: m[2], openResty: strings.EqualFold(m[1], "openresty")}
 	for arg := range strings.FieldsSeq(text) {
-		b.hasThreads = b.hasThreads || strings.Trim(arg, "'") == "--with-threads"
-		b.hasHTTP3 = b.hasHTTP3 || strings.Trim(arg, "'") == "--with-http_v3_module"
+		info.hasThreads = info.hasThreads || strings.Trim(arg, "'") == "--with-threads"
+		info.hasHTTP3 = info.hasHTTP3 || strings.Trim(arg, "'") == "--with-http_v3_module"
 		if path, ok := strings.CutPrefix(arg, "--prefix="); ok {
-			b.prefix = strings.Trim(path, "'")
+			info.prefix = strings.Trim(path, "'")
 		}
 		if path, ok := strings.CutPrefix(arg, "--modules-path="); ok {
-			b.modulesPath = strings.Trim(path, "'")
+			info.modulesPath = strings.Trim(path, "'")
 		}
 		if module, ok := strings.CutPrefix(arg, "--add-module="); ok {
 			name := filepath.Base(strings.Trim(module, "'"))
-			b.hasLua = b.hasLua || strings.HasPrefix(name, "ngx_lua-") || strings.HasPrefix(name, "lua-nginx-module") || name == "ngx_lua"
-			b.hasNDK = b.hasNDK || strings.HasPrefix(name, "ngx_devel_kit")
+			info.hasLua = info.hasLua || strings.HasPrefix(name, "ngx_lua-") || strings.HasPrefix(name, "lua-nginx-module") || name == "ngx_lua"
+			info.hasNDK = info.hasNDK || strings.HasPrefix(name, "ngx_devel_kit")
 		}
 	}
-	return b, nil
+	return info, nil
 }
 
-func askVersion(ctx context.Context, binary string, as *syscall.Credential) (build, error) {
+func readBuildInfo(ctx context.Context, binary string, credential *syscall.Credential) (buildInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "-V") //nolint:gosec // the administrator's own binary
-	cmd.Env = environment()
-	cmd.SysProcAttr = runAs(as)
+	cmd.Env = nginxEnv()
+	cmd.SysProcAttr = processAttributes(credential)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		return build{}, fmt.Errorf("run %s -V: %w: %.200s", binary, err, out)
+		return buildInfo{}, fmt.Errorf("run %s -V: %w: %.200s", binary, err, out)
 	}
-	b, err := parseVersion(string(out))
+	info, err := parseVersion(string(out))
 	if err != nil {
-		return build{}, fmt.Errorf("run %s -V: %w", binary, err)
+		return buildInfo{}, fmt.Errorf("run %s -V: %w", binary, err)
 	}
-	return b, nil
+	return info, nil
 }
 
 // nginxEnv returns the environment for running nginx. Nothing is inherited from this process: the variable NGINX would make nginx take
 // over file descriptors, and nginx has no need for settings such as the kubeconfig.
-func environment() []string {
+func nginxEnv() []string {
 	return []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
 }
 
-func (s Search) modules(b build) ([]string, error) {
-	if b.hasLua {
+func (s Search) findLuaModules(info buildInfo) ([]string, error) {
+	if info.hasLua {
 		return nil, nil
 	}
-	places := modulePlaces()
-	if b.modulesPath != "" {
-		places = slices.Insert(places, 0, b.modulesPath)
+	searchDirs := moduleDirs()
+	if info.modulesPath != "" {
+		searchDirs = slices.Insert(searchDirs, 0, info.modulesPath)
 	}
 	var found []string
 	var errs []error
 	for _, name := range []string{"ndk_http_module.so", "ngx_http_lua_module.so"} {
-		if name == "ndk_http_module.so" && b.hasNDK {
+		if name == "ndk_http_module.so" && info.hasNDK {
 			continue
 		}
-		if dir := s.folderWith(places, name); dir != "" {
+		if dir := s.findFolderWith(searchDirs, name); dir != "" {
 			found = append(found, filepath.Join(dir, name))
 			continue
 		}
 		errs = append(errs, fmt.Errorf("module %s is in none of %s: install libnginx-mod-http-lua, or set proxy.modules",
-			name, strings.Join(places, ", ")))
+			name, strings.Join(searchDirs, ", ")))
 	}
 	return found, errors.Join(errs...)
 }
@@ -236,28 +236,28 @@ func checkModules(files []string) error {
 	return errors.Join(errs...)
 }
 
-// lua fills in the search paths that are not set.
-func (s Search) lua(inst *Installation, b build) error {
-	places := luaPlaces()
-	cPlaces := luaCPlaces()
-	if !b.openResty {
+// findLuaPaths fills in the search paths that are not set.
+func (s Search) findLuaPaths(inst *Installation, info buildInfo) error {
+	searchDirs := luaDirs()
+	cSearchDirs := luaCDirs()
+	if !info.openResty {
 		// OpenResty's lualib is written for OpenResty's version of the Lua module, so search it last for any other nginx.
-		rotate := func(l []string) []string { return append(slices.Clone(l[1:]), l[0]) }
-		places, cPlaces = rotate(places), rotate(cPlaces)
-	} else if filepath.IsAbs(b.prefix) {
+		moveFirstToEnd := func(l []string) []string { return append(slices.Clone(l[1:]), l[0]) }
+		searchDirs, cSearchDirs = moveFirstToEnd(searchDirs), moveFirstToEnd(cSearchDirs)
+	} else if filepath.IsAbs(info.prefix) {
 		// Wherever OpenResty is installed, its libraries lie beside the folder of its nginx.
-		own := filepath.Join(b.prefix, "..", "lualib")
-		places = slices.Compact(slices.Insert(places, 0, own))
-		cPlaces = slices.Compact(slices.Insert(cPlaces, 0, own))
+		lualib := filepath.Join(info.prefix, "..", "lualib")
+		searchDirs = slices.Compact(slices.Insert(searchDirs, 0, lualib))
+		cSearchDirs = slices.Compact(slices.Insert(cSearchDirs, 0, lualib))
 	}
 	var errs []error
 	if inst.LuaPath == "" {
 		var dirs []string
 		for _, file := range []string{"resty/core.lua", "resty/lrucache.lua"} {
-			dir := s.folderWith(places, file)
+			dir := s.findFolderWith(searchDirs, file)
 			if dir == "" {
 				errs = append(errs, fmt.Errorf("%s is in none of %s: install lua-resty-core and lua-resty-lrucache, or set proxy.luaPath",
-					file, strings.Join(places, ", ")))
+					file, strings.Join(searchDirs, ", ")))
 			} else if !slices.Contains(dirs, dir) {
 				dirs = append(dirs, dir)
 			}
@@ -269,10 +269,10 @@ func (s Search) lua(inst *Installation, b build) error {
 		inst.LuaPath = strings.Join(patterns, ";")
 	}
 	if inst.LuaCPath == "" {
-		dir := s.folderWith(cPlaces, "cjson.so")
+		dir := s.findFolderWith(cSearchDirs, "cjson.so")
 		if dir == "" {
 			errs = append(errs, fmt.Errorf("cjson.so is in none of %s: install lua-cjson, or set proxy.luaCPath",
-				strings.Join(cPlaces, ", ")))
+				strings.Join(cSearchDirs, ", ")))
 		}
 		inst.LuaCPath = dir + "/?.so"
 	}
@@ -281,17 +281,17 @@ func (s Search) lua(inst *Installation, b build) error {
 
 // installRootOf returns the root folder for searching a binary's modules and libraries. For example, if Debian's packages were
 // unpacked to /opt/trixie, then /opt/trixie/usr/sbin/nginx needs the modules below /opt/trixie. The host's modules would not load.
-func (s Search) treeOf(binary string) string {
+func (s Search) installRootOf(binary string) string {
 	tree, found := strings.CutSuffix(binary, "/usr/sbin/nginx")
-	if found && tree != "" && (Search{Root: tree}).folderWith(modulePlaces(), "ngx_http_lua_module.so") != "" {
+	if found && tree != "" && (Search{Root: tree}).findFolderWith(moduleDirs(), "ngx_http_lua_module.so") != "" {
 		return tree
 	}
 	return s.Root
 }
 
 // chooseBinary sets inst.Binary, inst.Reason and inst.Others.
-func (s Search) choose(inst *Installation) {
-	installed := s.installed()
+func (s Search) chooseBinary(inst *Installation) {
+	installed := s.installedBinaries()
 	switch {
 	case s.Binary != "":
 		inst.Binary = s.Binary
@@ -312,13 +312,13 @@ func (s Search) choose(inst *Installation) {
 }
 
 // installedBinaries lists the nginx binaries in the usual paths. If several paths lead to one file, only the first path is listed.
-func (s Search) installed() []string {
+func (s Search) installedBinaries() []string {
 	var found []string
-	for _, place := range binaryPlaces() {
+	for _, place := range binaryPaths() {
 		path := filepath.Join(s.root(), place)
 		info, err := os.Stat(path)
-		known := func(other string) bool { return SameProgram(path, other) }
-		if err == nil && info.Mode().IsRegular() && !slices.ContainsFunc(found, known) {
+		isSame := func(other string) bool { return SameProgram(path, other) }
+		if err == nil && info.Mode().IsRegular() && !slices.ContainsFunc(found, isSame) {
 			found = append(found, path)
 		}
 	}
@@ -336,8 +336,8 @@ func SameProgram(a, b string) bool {
 }
 
 // findFolderWith returns the first of searchDirs that contains the file, or "".
-func (s Search) folderWith(places []string, file string) string {
-	for _, place := range places {
+func (s Search) findFolderWith(searchDirs []string, file string) string {
+	for _, place := range searchDirs {
 		matches, err := filepath.Glob(filepath.Join(s.root(), place, file))
 		if err != nil { // only for a malformed pattern, which finds nothing
 			continue

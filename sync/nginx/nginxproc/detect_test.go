@@ -31,7 +31,7 @@ configure arguments: --with-threads --prefix=/usr/share/nginx --modules-path=/us
 
 // makeFakeRoot creates a fake root file system, and returns its path. nginx maps the path of each fake binary to the text that it
 // prints for `nginx -V`. The other files are empty.
-func tree(t *testing.T, nginx map[string]string, files ...string) string {
+func makeFakeRoot(t *testing.T, nginx map[string]string, files ...string) string {
 	t.Helper()
 	root := t.TempDir()
 	write := func(path, content string, mode os.FileMode) {
@@ -188,21 +188,21 @@ func TestDetect(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			root := tree(t, tc.nginx, tc.files...)
-			s := tc.search
-			s.Root, s.Binary, s.Current = root, strings.Replace(s.Binary, "ROOT", root, 1), strings.Replace(s.Current, "ROOT", root, 1)
-			for i, m := range s.Modules {
-				s.Modules[i] = strings.Replace(m, "ROOT", root, 1)
+			root := makeFakeRoot(t, tc.nginx, tc.files...)
+			search := tc.search
+			search.Root, search.Binary, search.Current = root, strings.Replace(search.Binary, "ROOT", root, 1), strings.Replace(search.Current, "ROOT", root, 1)
+			for i, m := range search.Modules {
+				search.Modules[i] = strings.Replace(m, "ROOT", root, 1)
 			}
-			got, err := Detect(t.Context(), s)
+			got, err := Detect(t.Context(), search)
 			if err != nil {
 				t.Fatal(err)
 			}
-			unroot := func(s string) string { return strings.ReplaceAll(s, root, "ROOT") }
-			got.Binary, got.LuaPath, got.LuaCPath = unroot(got.Binary), unroot(got.LuaPath), unroot(got.LuaCPath)
+			maskRoot := func(s string) string { return strings.ReplaceAll(s, root, "ROOT") }
+			got.Binary, got.LuaPath, got.LuaCPath = maskRoot(got.Binary), maskRoot(got.LuaPath), maskRoot(got.LuaCPath)
 			for _, paths := range [][]string{got.Modules, got.Others} {
 				for i, path := range paths {
-					paths[i] = unroot(path)
+					paths[i] = maskRoot(path)
 				}
 			}
 			if d := cmp.Diff(tc.want, got); d != "" {
@@ -212,25 +212,25 @@ func TestDetect(t *testing.T) {
 	}
 }
 
-func TestDetectTellsWhatIsMissing(t *testing.T) {
+func TestDetectReportsMissingComponents(t *testing.T) {
 	nginx := map[string]string{"/usr/sbin/nginx": debianVersion}
 	for name, tc := range map[string]struct {
 		root   string
 		search Search
 		want   []string
 	}{
-		"nothing":       {root: tree(t, nil), want: []string{"no nginx found", "proxy.binary"}},
-		"no lua at all": {root: tree(t, nginx), want: []string{"ndk_http_module.so", "ngx_http_lua_module.so", "proxy.modules", "resty/core.lua", "lua-resty-lrucache", "cjson.so", "proxy.luaCPath"}},
-		"no cjson":      {root: tree(t, nginx, debianFiles()[:4]...), want: []string{"cjson.so is in none of", "install lua-cjson"}},
-		"module set, missing": {root: tree(t, nginx, debianFiles()...), search: Search{Modules: []string{"/nowhere/lua.so"}},
+		"nothing":       {root: makeFakeRoot(t, nil), want: []string{"no nginx found", "proxy.binary"}},
+		"no lua at all": {root: makeFakeRoot(t, nginx), want: []string{"ndk_http_module.so", "ngx_http_lua_module.so", "proxy.modules", "resty/core.lua", "lua-resty-lrucache", "cjson.so", "proxy.luaCPath"}},
+		"no cjson":      {root: makeFakeRoot(t, nginx, debianFiles()[:4]...), want: []string{"cjson.so is in none of", "install lua-cjson"}},
+		"module set, missing": {root: makeFakeRoot(t, nginx, debianFiles()...), search: Search{Modules: []string{"/nowhere/lua.so"}},
 			want: []string{"proxy.modules", "/nowhere/lua.so"}},
-		"module set, relative": {root: tree(t, nginx, debianFiles()...), search: Search{Modules: []string{"lua.so"}},
+		"module set, relative": {root: makeFakeRoot(t, nginx, debianFiles()...), search: Search{Modules: []string{"lua.so"}},
 			want: []string{"proxy.modules", "not an absolute path"}},
 		"an nginx that lacks directives": {
-			root: tree(t, map[string]string{"/usr/sbin/nginx": strings.Replace(debianVersion, "1.22.1", "1.18.0", 1)}),
+			root: makeFakeRoot(t, map[string]string{"/usr/sbin/nginx": strings.Replace(debianVersion, "1.22.1", "1.18.0", 1)}),
 			want: []string{"version 1.18.0 is too old: install nginx 1.19.10 or newer"},
 		},
-		"not nginx": {root: tree(t, map[string]string{"/usr/sbin/nginx": "Apache/2.4\n"}), want: []string{"contains no nginx version"}},
+		"not nginx": {root: makeFakeRoot(t, map[string]string{"/usr/sbin/nginx": "Apache/2.4\n"}), want: []string{"contains no nginx version"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tc.search.Root = tc.root
@@ -245,7 +245,7 @@ func TestDetectTellsWhatIsMissing(t *testing.T) {
 }
 
 // TestParseTestOutput extracts the error message and the line number from outputs of `nginx -t`.
-func TestParseTest(t *testing.T) {
+func TestParseTestOutput(t *testing.T) {
 	for name, tc := range map[string]struct {
 		output string
 		want   ConfError
@@ -275,7 +275,7 @@ func TestParseTest(t *testing.T) {
 		"silence":       {"", ConfError{Message: "no reason given"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got := *parseTest(tc.output, "/run/h/nginx.conf.new")
+			got := *parseTestOutput(tc.output, "/run/h/nginx.conf.new")
 			tc.want.Output = strings.TrimSpace(tc.output)
 			if got != tc.want {
 				t.Errorf("got %+v\nwant %+v", got, tc.want)
@@ -292,28 +292,28 @@ func FuzzParseTest(f *testing.F) {
 	f.Add("nginx: [emerg]  in /c:\n")
 	f.Add("")
 	f.Fuzz(func(t *testing.T, output string) {
-		if e := parseTest(output, "/c"); e.Line < 0 && e.Message == "" {
+		if e := parseTestOutput(output, "/c"); e.Line < 0 && e.Message == "" {
 			t.Error("the error has no message")
 		}
 	})
 }
 
-func TestOldest(t *testing.T) {
-	for version, want := range map[string]bool{"1.18.0": true, "1.19.9": true, "1.19.10": false, "1.22.1": false, "1.9.15": true, "2.0.0": false} {
-		if got := !atLeast(version, oldest); got != want {
+func TestMinimumVersion(t *testing.T) {
+	for version, wantTooOld := range map[string]bool{"1.18.0": true, "1.19.9": true, "1.19.10": false, "1.22.1": false, "1.9.15": true, "2.0.0": false} {
+		if got := !versionAtLeast(version, minVersion); got != wantTooOld {
 			t.Errorf("%s: %v", version, got)
 		}
 	}
 }
 
 func TestFeatures(t *testing.T) {
-	const with = "configure arguments: --with-threads --with-http_v2_module --with-http_v3_module"
+	const http3Args = "configure arguments: --with-threads --with-http_v2_module --with-http_v3_module"
 	for text, want := range map[string]Features{
-		debianVersion:                          {},
-		openRestyVersion:                       {HTTP2Directive: true, HTTP3: true},
-		"nginx version: nginx/1.25.0\n" + with: {},
-		"nginx version: nginx/1.25.2\n" + with: {HTTP2Directive: true}, // the Lua module supports HTTP/3 only from 1.25.3
-		"nginx version: nginx/1.25.3\n" + with: {HTTP2Directive: true, HTTP3: true},
+		debianVersion:    {},
+		openRestyVersion: {HTTP2Directive: true, HTTP3: true},
+		"nginx version: nginx/1.25.0\n" + http3Args:                               {},
+		"nginx version: nginx/1.25.2\n" + http3Args:                               {HTTP2Directive: true}, // the Lua module supports HTTP/3 only from 1.25.3
+		"nginx version: nginx/1.25.3\n" + http3Args:                               {HTTP2Directive: true, HTTP3: true},
 		"nginx version: nginx/1.31.0\nconfigure arguments: --with-http_v2_module": {HTTP2Directive: true, NoThreads: true},
 	} {
 		b, err := parseVersion(text)

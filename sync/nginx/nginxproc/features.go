@@ -31,24 +31,24 @@ const NeededForBrotli = "the package libnginx-mod-http-brotli-filter, and then a
 
 // features derives the features from the output of `nginx -V`. HTTP/3 needs version 0.10.26 of the Lua module.
 // nginx 1.25.3 implies that version, because older Lua modules do not compile with it.
-func (b build) features() Features {
+func (b buildInfo) features() Features {
 	return Features{
-		HTTP2Directive: atLeast(b.version, "1.25.1"),
-		HTTP3:          b.hasHTTP3 && atLeast(b.version, "1.25.3"),
+		HTTP2Directive: versionAtLeast(b.version, "1.25.1"),
+		HTTP3:          b.hasHTTP3 && versionAtLeast(b.version, "1.25.3"),
 		NoThreads:      !b.hasThreads,
 	}
 }
 
 // DelaysHTTP2Headers reports a fault of nginx before 1.23.0: over HTTP/2 with TLS, it holds the headers of a response back until the
 // first byte of the body arrives.
-func (i Installation) DelaysHTTP2Headers() bool { return !atLeast(i.Version, "1.23.0") }
+func (i Installation) DelaysHTTP2Headers() bool { return !versionAtLeast(i.Version, "1.23.0") }
 
 // versionAtLeast compares dotted versions such as "1.25.1". A non-numeric part counts as 0.
-func atLeast(version, oldest string) bool {
-	return slices.Compare(numbers(version), numbers(oldest)) >= 0
+func versionAtLeast(version, minimum string) bool {
+	return slices.Compare(versionNumbers(version), versionNumbers(minimum)) >= 0
 }
 
-func numbers(version string) []int {
+func versionNumbers(version string) []int {
 	var all []int
 	for part := range strings.SplitSeq(version, ".") {
 		n, err := strconv.Atoi(part)

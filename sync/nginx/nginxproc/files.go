@@ -39,8 +39,8 @@ func (p *Proxy) writeFiles(files []File) error {
 		if filepath.Dir(f.Path) != filepath.Clean(p.cfg.FilesDir) {
 			return fmt.Errorf("write %s: it is not in %s", f.Path, p.cfg.FilesDir)
 		}
-		have, err := os.ReadFile(f.Path)
-		if err == nil && bytes.Equal(have, f.Content) {
+		existing, err := os.ReadFile(f.Path)
+		if err == nil && bytes.Equal(existing, f.Content) {
 			continue
 		}
 		if err := statefile.WriteExact(f.Path, f.Content, confMode); err != nil {
@@ -57,7 +57,7 @@ func (p *Proxy) removeLeftovers() {
 		return
 	}
 	p.leftoversRemoved = true
-	if err := errors.Join(statefile.Remove(p.candidate()), p.removeTestPIDs(), p.pruneFiles()); err != nil {
+	if err := errors.Join(statefile.Remove(p.candidatePath()), p.removeTestPIDs(), p.pruneFiles()); err != nil {
 		p.cfg.Log.Warn("cannot clean up after a killed process", "err", err)
 	}
 }
@@ -97,12 +97,12 @@ func (p *Proxy) pruneFiles() error {
 	if len(entries) == 0 {
 		return nil
 	}
-	beside, err := filepath.Glob(p.cfg.Conf + ".*")
+	siblings, err := filepath.Glob(p.cfg.Conf + ".*")
 	if err != nil {
 		return fmt.Errorf("look for configurations: %w", err)
 	}
 	var texts []byte
-	for _, conf := range append(beside, p.cfg.Conf) {
+	for _, conf := range append(siblings, p.cfg.Conf) {
 		text, err := os.ReadFile(conf)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("look for certificates that nobody uses: %w", err) // when in doubt, keep them all

@@ -12,7 +12,7 @@ import (
 )
 
 // withFiles adds the named files to c, each with an include directive, so that nginx fails if a file is missing.
-func (b *bench) with(c Conf, names ...string) Conf {
+func (b *nginxTestEnv) withFiles(c Conf, names ...string) Conf {
 	var extra strings.Builder
 	for _, name := range names {
 		path := filepath.Join(b.path("tls"), name)
@@ -25,7 +25,7 @@ func (b *bench) with(c Conf, names ...string) Conf {
 	return c
 }
 
-func (b *bench) files() []string {
+func (b *nginxTestEnv) listFilesDir() []string {
 	b.t.Helper()
 	entries, err := os.ReadDir(b.path("tls"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -43,90 +43,90 @@ func (b *bench) files() []string {
 //
 // The arguments of conf are the configuration's name, Lua code for init_by_lua, and extra directives.
 func TestFiles(t *testing.T) {
-	b := newBench(t)
-	cfg := b.config()
-	cfg.FilesDir = b.path("tls")
-	p := New(cfg)
-	b.run(p)
-	expect := func(step string, want ...string) {
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
+	cfg.FilesDir = env.path("tls")
+	proxy := New(cfg)
+	env.runInBackground(proxy)
+	expectFiles := func(step string, want ...string) {
 		t.Helper()
-		if got := b.files(); !slices.Equal(got, want) {
+		if got := env.listFilesDir(); !slices.Equal(got, want) {
 			t.Errorf("%s: files %v, want %v", step, got, want)
 		}
 	}
-	b.apply(p, b.conf("none", "", ""))
-	expect("none")
-	b.apply(p, b.with(b.conf("one", "", ""), "a.pem", "b.pem"))
-	expect("one", "a.pem", "b.pem")
-	info, err := os.Stat(filepath.Join(b.path("tls"), "a.pem"))
+	env.apply(proxy, env.conf("none", "", ""))
+	expectFiles("none")
+	env.apply(proxy, env.withFiles(env.conf("one", "", ""), "a.pem", "b.pem"))
+	expectFiles("one", "a.pem", "b.pem")
+	info, err := os.Stat(filepath.Join(env.path("tls"), "a.pem"))
 	if err != nil || info.Mode().Perm() != confMode {
 		t.Errorf("%v %v", info, err)
 	}
-	if info, err := os.Stat(b.path("tls")); err != nil || info.Mode().Perm() != filesDirMode {
+	if info, err := os.Stat(env.path("tls")); err != nil || info.Mode().Perm() != filesDirMode {
 		t.Errorf("%v %v", info, err)
 	}
-	b.apply(p, b.with(b.conf("two", "", ""), "b.pem", "c.pem"))
-	expect("the last good configuration still uses a.pem", "a.pem", "b.pem", "c.pem")
-	b.apply(p, b.with(b.conf("three", "", ""), "c.pem"))
-	expect("a.pem is no longer used", "b.pem", "c.pem")
+	env.apply(proxy, env.withFiles(env.conf("two", "", ""), "b.pem", "c.pem"))
+	expectFiles("the last good configuration still uses a.pem", "a.pem", "b.pem", "c.pem")
+	env.apply(proxy, env.withFiles(env.conf("three", "", ""), "c.pem"))
+	expectFiles("a.pem is no longer used", "b.pem", "c.pem")
 
 	// A configuration that is only tested, or is rejected, leaves no files behind.
-	if err := p.Test(t.Context(), b.with(b.conf("tried", "", ""), "d.pem")); err != nil {
+	if err := proxy.Test(t.Context(), env.withFiles(env.conf("tried", "", ""), "d.pem")); err != nil {
 		t.Error(err)
 	}
-	expect("tried", "b.pem", "c.pem")
-	bad := b.with(b.conf("bad", "", ""), "e.pem")
+	expectFiles("tried", "b.pem", "c.pem")
+	bad := env.withFiles(env.conf("bad", "", ""), "e.pem")
 	bad.Files[0].Content = []byte("no_such_directive on;")
-	var refused *ConfError
-	if err := p.Apply(t.Context(), bad); !errors.As(err, &refused) || !strings.Contains(refused.Message, "no_such_directive") {
+	var confErr *ConfError
+	if err := proxy.Apply(t.Context(), bad); !errors.As(err, &confErr) || !strings.Contains(confErr.Message, "no_such_directive") {
 		t.Errorf("%v", err)
 	}
-	expect("refused", "b.pem", "c.pem")
+	expectFiles("refused", "b.pem", "c.pem")
 	// This configuration passes nginx -t but fails to load. The rollback needs the files of the previous configuration.
-	err = p.Apply(t.Context(), b.with(b.conf("broken", `error("broken")`, ""), "f.pem"))
-	var failed *ReloadError
-	if !errors.As(err, &failed) {
+	err = proxy.Apply(t.Context(), env.withFiles(env.conf("broken", `error("broken")`, ""), "f.pem"))
+	var reloadErr *ReloadError
+	if !errors.As(err, &reloadErr) {
 		t.Errorf("%v", err)
 	}
-	b.eventually("the previous configuration", b.serves("three"))
-	expect("rolled back", "c.pem")
+	env.eventually("the previous configuration", env.serves("three"))
+	expectFiles("rolled back", "c.pem")
 
 	// A damaged file is rewritten, and an unknown file is deleted.
 	for _, name := range []string{"c.pem", "leftover"} {
-		if err := os.WriteFile(filepath.Join(b.path("tls"), name), []byte("damaged"), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(env.path("tls"), name), []byte("damaged"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b.apply(p, b.with(b.conf("four", "", ""), "c.pem"))
-	expect("repaired", "c.pem")
-	if text, err := os.ReadFile(filepath.Join(b.path("tls"), "c.pem")); err != nil || string(text) != "# c.pem\n" {
+	env.apply(proxy, env.withFiles(env.conf("four", "", ""), "c.pem"))
+	expectFiles("repaired", "c.pem")
+	if text, err := os.ReadFile(filepath.Join(env.path("tls"), "c.pem")); err != nil || string(text) != "# c.pem\n" {
 		t.Errorf("%q, %v", text, err)
 	}
 }
 
 // TestAdoptRemovesLeftovers simulates a daemon that was killed while it prepared a new configuration.
 // The next daemon must delete that configuration's files, but keep the files that are still in use.
-func TestTidy(t *testing.T) {
-	b := newBench(t)
-	cfg := b.config()
-	cfg.FilesDir = b.path("tls")
+func TestAdoptRemovesLeftovers(t *testing.T) {
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
+	cfg.FilesDir = env.path("tls")
 	first := New(cfg)
-	b.run(first)
-	b.apply(first, b.with(b.conf("one", "", ""), "a.pem"))
+	env.runInBackground(first)
+	env.apply(first, env.withFiles(env.conf("one", "", ""), "a.pem"))
 	// Run a short command to get the PID of a process that has exited.
-	gone := exec.CommandContext(t.Context(), "true")
-	if err := gone.Run(); err != nil {
+	exited := exec.CommandContext(t.Context(), "true")
+	if err := exited.Run(); err != nil {
 		t.Fatal(err)
 	}
-	cfg.PIDFile = b.path("nginx.pid")
-	tests := func(pid int) string { return fmt.Sprintf("%s.test-%d", cfg.PIDFile, pid) }
-	left := []string{b.path("nginx.conf.new"), filepath.Join(cfg.FilesDir, "b.pem"), filepath.Join(cfg.FilesDir, ".b.pem123"), tests(gone.Process.Pid)}
-	boot := b.with(b.conf("boot", "", ""), "c.pem").Text // nginx's systemd unit is testing this configuration
-	if err := os.WriteFile(b.path("nginx.conf.boot"), boot, 0o600); err != nil {
+	cfg.PIDFile = env.path("nginx.pid")
+	testPIDFile := func(pid int) string { return fmt.Sprintf("%s.test-%d", cfg.PIDFile, pid) }
+	wantRemoved := []string{env.path("nginx.conf.new"), filepath.Join(cfg.FilesDir, "b.pem"), filepath.Join(cfg.FilesDir, ".b.pem123"), testPIDFile(exited.Process.Pid)}
+	boot := env.withFiles(env.conf("boot", "", ""), "c.pem").Text // nginx's systemd unit is testing this configuration
+	if err := os.WriteFile(env.path("nginx.conf.boot"), boot, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	stays := []string{filepath.Join(cfg.FilesDir, "a.pem"), filepath.Join(cfg.FilesDir, "c.pem"), tests(os.Getpid()), tests(0), cfg.PIDFile + ".test-x"}
-	for _, path := range append(slices.Clone(left), stays...) {
+	wantKept := []string{filepath.Join(cfg.FilesDir, "a.pem"), filepath.Join(cfg.FilesDir, "c.pem"), testPIDFile(os.Getpid()), testPIDFile(0), cfg.PIDFile + ".test-x"}
+	for _, path := range append(slices.Clone(wantRemoved), wantKept...) {
 		if err := os.WriteFile(path, []byte("# left\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -134,28 +134,28 @@ func TestTidy(t *testing.T) {
 	if !New(cfg).Adopt(t.Context()) {
 		t.Error("the proxy that runs is not taken over")
 	}
-	for _, path := range left {
+	for _, path := range wantRemoved {
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s is still there: %v", path, err)
 		}
 	}
-	for _, path := range stays {
+	for _, path := range wantKept {
 		if _, err := os.Stat(path); err != nil {
 			t.Errorf("%v", err)
 		}
 	}
 }
 
-func TestFilesElsewhereAreRefused(t *testing.T) {
-	b := newBench(t)
-	cfg := b.config()
-	cfg.FilesDir = b.path("tls")
-	c := b.conf("one", "", "")
-	c.Files = []File{{Path: b.path("elsewhere"), Content: []byte("x")}}
+func TestFilesOutsideFilesDirAreRejected(t *testing.T) {
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
+	cfg.FilesDir = env.path("tls")
+	c := env.conf("one", "", "")
+	c.Files = []File{{Path: env.path("elsewhere"), Content: []byte("x")}}
 	if err := New(cfg).Apply(t.Context(), c); err == nil || !strings.Contains(err.Error(), "is not in") {
 		t.Errorf("%v", err)
 	}
-	if _, err := os.Stat(b.path("elsewhere")); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(env.path("elsewhere")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("it was written: %v", err)
 	}
 }

@@ -13,14 +13,14 @@ func FuzzParseVersion(f *testing.F) {
 	f.Add("nginx version: nginx/1.22.1\nconfigure arguments: --modules-path='/a b' --add-module=../ngx_lua-0.10")
 	f.Add("nginx version: nginx/99999999999999999999.0.0")
 	f.Add("")
-	plain := regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+$`)
+	versionPattern := regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+$`)
 	f.Fuzz(func(t *testing.T, text string) {
-		b, err := parseVersion(text)
-		if err == nil && !plain.MatchString(b.version) {
-			t.Errorf("version %q", b.version)
+		info, err := parseVersion(text)
+		if err == nil && !versionPattern.MatchString(info.version) {
+			t.Errorf("version %q", info.version)
 		}
-		if err != nil && b != (build{}) {
-			t.Errorf("got an error together with the result %+v", b)
+		if err != nil && info != (buildInfo{}) {
+			t.Errorf("got an error together with the result %+v", info)
 		}
 	})
 }

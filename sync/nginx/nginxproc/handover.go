@@ -28,29 +28,29 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 		return false, nil // a start or a reload is in progress; check again at the next call
 	}
 	defer p.mu.Unlock()
-	p.reap()
+	p.reapOldMasters()
 	if p.master.pid == 0 {
 		return false, nil
 	}
-	before, after, ok := p.succession()
+	oldMaster, newMaster, ok := p.findUpgradePair()
 	if !ok || !p.master.alive() {
 		return false, nil
 	}
-	err := p.retire(ctx, before)
+	err := p.retireWorkers(ctx, oldMaster)
 	if errors.Is(err, os.ErrPermission) {
 		return false, nil // nginx runs as another user, so Upgrade has to stop the old workers
 	}
 	if err != nil {
-		return false, fmt.Errorf("hand over from master %d to %d: %w", before.pid, after.pid, err)
+		return false, fmt.Errorf("hand over from master %d to %d: %w", oldMaster.pid, newMaster.pid, err)
 	}
-	p.cfg.Log.Info("proxy handed over to a new binary", "pid", after.pid, "formerPid", before.pid)
-	if p.master == after {
+	p.cfg.Log.Info("proxy handed over to a new binary", "pid", newMaster.pid, "formerPid", oldMaster.pid)
+	if p.master == newMaster {
 		return true, nil
 	}
 	if p.child != nil {
 		p.oldMasters = append(p.oldMasters, p.child)
 	}
-	p.watch(after, nil)
+	p.setMaster(newMaster, nil)
 	if p.unwatch != nil {
 		p.unwatch()
 	}
@@ -59,31 +59,31 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 
 // findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master, and p.master may be
 // either of them. The other master must have a worker that accepts requests.
-func (p *Proxy) succession() (before, after process, ok bool) {
+func (p *Proxy) findUpgradePair() (oldMaster, newMaster process, ok bool) {
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {
-		if c, ok := inspectMaster(pid); ok && p.ours(c) && accepts(c) {
+		if c, ok := inspectMaster(pid); ok && p.isOwnMaster(c) && hasActiveWorker(c) {
 			return p.master, c, true
 		}
 	}
 	parent, ok := inspectMaster(p.master.parent)
-	if !ok || !p.ours(parent) || !accepts(parent) {
+	if !ok || !p.isOwnMaster(parent) || !hasActiveWorker(parent) {
 		return process{}, process{}, false
 	}
 	return parent, p.master, true
 }
 
 // retireWorkers shuts down the workers of oldMaster gracefully, and returns once they no longer accept requests.
-func (p *Proxy) retire(ctx context.Context, before process) error {
-	if !accepts(before) {
+func (p *Proxy) retireWorkers(ctx context.Context, oldMaster process) error {
+	if !hasActiveWorker(oldMaster) {
 		return nil
 	}
 	var err error
-	for _, how := range retirements(p.cfg.Mode) {
-		if err := before.signal(how); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	for _, sig := range retireSignals(p.cfg.Mode) {
+		if err := oldMaster.signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			return err
 		}
-		retiring, cancel := context.WithTimeout(ctx, time.Second)
-		err = poll(retiring, 5*time.Millisecond, func() bool { return !accepts(before) })
+		waitCtx, cancel := context.WithTimeout(ctx, time.Second)
+		err = poll(waitCtx, 5*time.Millisecond, func() bool { return !hasActiveWorker(oldMaster) })
 		cancel()
 		if err == nil {
 			return nil
@@ -94,7 +94,7 @@ func (p *Proxy) retire(ctx context.Context, before process) error {
 
 // retireSignals lists the signals that stop a master's workers, in the order in which to try them. WINCH allows a rollback, but a
 // master in the foreground ignores it.
-func retirements(mode Mode) []unix.Signal {
+func retireSignals(mode Mode) []unix.Signal {
 	if mode == Managed {
 		return []unix.Signal{unix.SIGQUIT}
 	}
@@ -102,7 +102,7 @@ func retirements(mode Mode) []unix.Signal {
 }
 
 // hasActiveWorker reports whether a master has a worker that accepts requests. A worker that is shutting down has a different title.
-func accepts(master process) bool {
+func hasActiveWorker(master process) bool {
 	for _, c := range children(master.pid) {
 		if c.title == workerTitle {
 			return true
@@ -123,15 +123,15 @@ func children(pid int) []process {
 }
 
 // reapOldMasters reaps the former masters that this process started and that have exited, so that they do not remain as zombies.
-func (p *Proxy) reap() {
-	left := p.oldMasters[:0]
-	for _, f := range p.oldMasters {
-		pid, err := unix.Wait4(f.Pid, nil, unix.WNOHANG, nil)
+func (p *Proxy) reapOldMasters() {
+	running := p.oldMasters[:0]
+	for _, master := range p.oldMasters {
+		pid, err := unix.Wait4(master.Pid, nil, unix.WNOHANG, nil)
 		if pid == 0 && err == nil {
-			left = append(left, f)
+			running = append(running, master)
 			continue
 		}
-		_ = f.Release() // Wait4 has already reaped the process
+		_ = master.Release() // Wait4 has already reaped the process
 	}
-	p.oldMasters = left
+	p.oldMasters = running
 }

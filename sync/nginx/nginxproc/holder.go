@@ -31,12 +31,12 @@ type Holder struct {
 
 // String describes the holder, for example as "apache2 (PID 812, unit apache2.service)".
 func (h Holder) String() string {
-	var in []string
+	var details []string
 	if h.PID != 0 {
-		in = append(in, "PID "+strconv.Itoa(h.PID))
+		details = append(details, "PID "+strconv.Itoa(h.PID))
 	}
 	if h.Unit != "" {
-		in = append(in, "unit "+h.Unit)
+		details = append(details, "unit "+h.Unit)
 	}
 	name := h.Name
 	switch {
@@ -45,10 +45,10 @@ func (h Holder) String() string {
 	case name == "":
 		name = "another process"
 	}
-	if len(in) == 0 {
+	if len(details) == 0 {
 		return name
 	}
-	return name + " (" + strings.Join(in, ", ") + ")"
+	return name + " (" + strings.Join(details, ", ") + ")"
 }
 
 // Remedy is the command that frees the address.
@@ -63,14 +63,14 @@ func (h Holder) Remedy() string {
 }
 
 // TakenAddress is an address on which nginx cannot listen, because another process uses it.
-type Taken struct {
+type TakenAddress struct {
 	Address string // as nginx writes it: "0.0.0.0:80"
 	UDP     bool   // nginx uses UDP only for HTTP/3
 	By      Holder
 }
 
 // String says who has the address and how to free it.
-func (t Taken) String() string {
+func (t TakenAddress) String() string {
 	if t.UDP {
 		return "UDP port " + t.Address + " is taken by " + t.By.String() + ": free it (" + strings.Replace(t.By.Remedy(), "ss -ltnp", "ss -lunp", 1) + ")"
 	}
@@ -79,12 +79,12 @@ func (t Taken) String() string {
 
 // HolderOf finds the process that occupies a TCP address. ok is false if the address is free, or if the sockets cannot be listed.
 func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
-	all, err := listening()
+	sockets, err := listListeningSockets()
 	if err != nil {
 		return Holder{}, false
 	}
-	for _, s := range all {
-		if s.excludes(endpoint{AddrPort: a}) {
+	for _, s := range sockets {
+		if s.conflictsWith(listenAddress{AddrPort: a}) {
 			return s.holder(), true
 		}
 	}
@@ -92,23 +92,23 @@ func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
 }
 
 // findTaken returns the given addresses that other programs occupy.
-func (p *Proxy) occupied(addresses []endpoint) []Taken {
+func (p *Proxy) findTaken(addresses []listenAddress) []TakenAddress {
 	if len(addresses) == 0 {
 		return nil
 	}
-	all, err := listening()
+	sockets, err := listListeningSockets()
 	if err != nil {
 		p.cfg.Log.Warn("cannot list the listening ports", "err", err)
 		return nil
 	}
-	var found []Taken
+	var found []TakenAddress
 	for _, a := range addresses {
-		for _, s := range all {
-			if !s.excludes(a) {
+		for _, s := range sockets {
+			if !s.conflictsWith(a) {
 				continue
 			}
-			if h := s.holder(); !p.isOurs(h) {
-				found = append(found, Taken{Address: a.String(), UDP: a.udp, By: h})
+			if h := s.holder(); !p.isOwnNginx(h) {
+				found = append(found, TakenAddress{Address: a.String(), UDP: a.udp, By: h})
 				break
 			}
 		}
@@ -117,22 +117,22 @@ func (p *Proxy) occupied(addresses []endpoint) []Taken {
 }
 
 // isOwnNginx reports whether the holder is headgate's nginx. It returns true for an unknown holder, to avoid blaming another program.
-func (p *Proxy) isOurs(h Holder) bool {
+func (p *Proxy) isOwnNginx(h Holder) bool {
 	if p.cfg.Unit != "" && h.Unit == p.cfg.Unit {
 		return true
 	}
 	if h.PID == 0 {
 		return h.Unit == ""
 	}
-	one, ok := inspect(h.PID)
+	holderProcess, ok := inspect(h.PID)
 	// A master that is starting still has its command line instead of a title.
-	if !ok || strings.Contains(one.title+" ", " -c "+p.cfg.Conf+" ") {
+	if !ok || strings.Contains(holderProcess.title+" ", " -c "+p.cfg.Conf+" ") {
 		return true
 	}
 	// A worker is recognised by its master or, if the master has died, by its control socket.
-	parent, ok := inspect(one.parent)
-	return ok && parent.runs(p.cfg.Conf) ||
-		strings.HasPrefix(one.title, workerTitle) && hostprocess.ByPID(one.pid).HasAnySocket(p.controlInodes()...)
+	parent, ok := inspect(holderProcess.parent)
+	return ok && parent.isMasterFor(p.cfg.Conf) ||
+		strings.HasPrefix(holderProcess.title, workerTitle) && hostprocess.ByPID(holderProcess.pid).HasAnySocket(p.controlInodes()...)
 }
 
 // controlInodes returns the inodes of the proxy's control socket.
@@ -148,42 +148,42 @@ func (p *Proxy) controlInodes() []uint64 {
 var listenDirective = regexp.MustCompile(`(?m)^\s*listen\s+([^\s;]+)([^;\n]*)`)
 
 // listenAddress is a TCP or UDP address from a listen directive.
-type endpoint struct {
+type listenAddress struct {
 	netip.AddrPort
 	udp bool
 }
 
 // parseListenAddresses returns the distinct IP addresses and ports on which an nginx.conf listens. It skips Unix sockets.
-func addresses(conf []byte) []endpoint {
-	var all []endpoint
+func parseListenAddresses(conf []byte) []listenAddress {
+	var all []listenAddress
 	for _, m := range listenDirective.FindAllSubmatch(conf, -1) {
 		a, err := netip.ParseAddrPort(string(m[1]))
-		at := endpoint{a, slices.Contains(strings.Fields(string(m[2])), "quic")}
-		if err == nil && !slices.Contains(all, at) {
-			all = append(all, at)
+		address := listenAddress{a, slices.Contains(strings.Fields(string(m[2])), "quic")}
+		if err == nil && !slices.Contains(all, address) {
+			all = append(all, address)
 		}
 	}
 	return all
 }
 
 // addedAddresses returns the listen addresses that are in conf but not in previousConf.
-func newIn(conf, before []byte) []endpoint {
-	known := addresses(before)
-	return slices.DeleteFunc(addresses(conf), func(a endpoint) bool { return slices.Contains(known, a) })
+func addedAddresses(conf, previousConf []byte) []listenAddress {
+	known := parseListenAddresses(previousConf)
+	return slices.DeleteFunc(parseListenAddresses(conf), func(a listenAddress) bool { return slices.Contains(known, a) })
 }
 
-// listener is a listening TCP socket or an unconnected UDP socket.
-type listener struct {
+// listeningSocket is a listening TCP socket or an unconnected UDP socket.
+type listeningSocket struct {
 	address netip.AddrPort
 	udp     bool
-	only6   bool // IPV6_V6ONLY
+	v6Only  bool // IPV6_V6ONLY
 	inode   uint32
-	user    uint32
+	uid     uint32
 	cgroup  uint64 // 0: not reported (Linux before 5.9)
 }
 
 // conflictsWith reports whether the socket prevents nginx from binding the address (ip(7), ipv6(7)). It ignores SO_REUSEPORT.
-func (l listener) excludes(a endpoint) bool {
+func (l listeningSocket) conflictsWith(a listenAddress) bool {
 	have := l.address.Addr()
 	want := a.Addr()
 	switch {
@@ -192,7 +192,7 @@ func (l listener) excludes(a endpoint) bool {
 	case have.Is4() == want.Is4():
 		return have == want || have.IsUnspecified() || want.IsUnspecified()
 	case have.Is6():
-		return have.IsUnspecified() && !l.only6 // a dual-stack [::] also occupies the IPv4 port
+		return have.IsUnspecified() && !l.v6Only // a dual-stack [::] also occupies the IPv4 port
 	}
 	// An IPv4 socket never conflicts with nginx's IPv6 sockets, because nginx sets IPV6_V6ONLY.
 	return false
@@ -200,12 +200,12 @@ func (l listener) excludes(a endpoint) bool {
 
 // These constants belong to the kernel's netlink interface for listing sockets (include/uapi/linux/inet_diag.h).
 const (
-	diagRequestSize = 56 // sizeof(struct inet_diag_req_v2)
-	diagAnswerSize  = 72 // sizeof(struct inet_diag_msg), which is followed by attributes
-	diagOnly6       = 11 // INET_DIAG_SKV6ONLY
-	diagCgroup      = 21 // INET_DIAG_CGROUP_ID
-	stateListen     = 10 // TCP_LISTEN
-	stateClose      = 7  // TCP_CLOSE, the state of an unconnected UDP socket
+	diagRequestSize  = 56 // sizeof(struct inet_diag_req_v2)
+	diagResponseSize = 72 // sizeof(struct inet_diag_msg), which is followed by attributes
+	diagOnly6        = 11 // INET_DIAG_SKV6ONLY
+	diagCgroup       = 21 // INET_DIAG_CGROUP_ID
+	stateListen      = 10 // TCP_LISTEN
+	stateClose       = 7  // TCP_CLOSE, the state of an unconnected UDP socket
 )
 
 // diagRequest is inet_diag_req_v2 for all sockets that listen.
@@ -231,54 +231,54 @@ func (r diagRequest) Serialize() []byte {
 // Len implements nl.NetlinkRequestData.
 func (diagRequest) Len() int { return diagRequestSize }
 
-// listening lists the sockets of this network namespace that listen (sock_diag(7)).
-func listening() ([]listener, error) {
-	return socketsOf([]diagRequest{{unix.AF_INET, false}, {unix.AF_INET6, false}, {unix.AF_INET, true}, {unix.AF_INET6, true}}...)
+// listListeningSockets lists the sockets of this network namespace that listen (sock_diag(7)).
+func listListeningSockets() ([]listeningSocket, error) {
+	return querySockets([]diagRequest{{unix.AF_INET, false}, {unix.AF_INET6, false}, {unix.AF_INET, true}, {unix.AF_INET6, true}}...)
 }
 
-func socketsOf(requests ...diagRequest) ([]listener, error) {
-	var all []listener
-	for _, of := range requests {
+func querySockets(requests ...diagRequest) ([]listeningSocket, error) {
+	var sockets []listeningSocket
+	for _, query := range requests {
 		request := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
-		request.AddData(of)
-		answers, err := request.Execute(unix.NETLINK_INET_DIAG, 0)
-		if errors.Is(err, unix.ENOENT) && (of.family == unix.AF_INET6 || of.udp) {
+		request.AddData(query)
+		responses, err := request.Execute(unix.NETLINK_INET_DIAG, 0)
+		if errors.Is(err, unix.ENOENT) && (query.family == unix.AF_INET6 || query.udp) {
 			continue // no IPv6, or a kernel without udp_diag
 		}
 		if err != nil {
 			return nil, fmt.Errorf("ask the kernel for sockets: %w", err)
 		}
-		for _, a := range answers {
-			if l, ok := parseListener(a); ok {
-				l.udp = of.udp
-				all = append(all, l)
+		for _, response := range responses {
+			if l, ok := parseListener(response); ok {
+				l.udp = query.udp
+				sockets = append(sockets, l)
 			}
 		}
 	}
-	return all, nil
+	return sockets, nil
 }
 
 // parseListener decodes a struct inet_diag_msg and its attributes. The byte offsets are: family 0, port 4, IP 8, UID 64, inode 68.
-func parseListener(b []byte) (listener, bool) {
-	if len(b) < diagAnswerSize {
-		return listener{}, false
+func parseListener(b []byte) (listeningSocket, bool) {
+	if len(b) < diagResponseSize {
+		return listeningSocket{}, false
 	}
 	ip, ok := netip.AddrFromSlice(b[8:24])
 	if b[0] == unix.AF_INET {
 		ip, ok = netip.AddrFromSlice(b[8:12])
 	}
-	l := listener{
+	l := listeningSocket{
 		address: netip.AddrPortFrom(ip, binary.BigEndian.Uint16(b[4:])),
-		user:    binary.NativeEndian.Uint32(b[64:]), inode: binary.NativeEndian.Uint32(b[68:]),
+		uid:     binary.NativeEndian.Uint32(b[64:]), inode: binary.NativeEndian.Uint32(b[68:]),
 	}
-	attributes, err := nl.ParseRouteAttr(b[diagAnswerSize:])
+	attributes, err := nl.ParseRouteAttr(b[diagResponseSize:])
 	if err != nil {
 		return l, ok // the address is known anyway
 	}
 	for _, a := range attributes {
 		switch {
 		case a.Attr.Type == diagOnly6 && len(a.Value) >= 1:
-			l.only6 = a.Value[0] != 0
+			l.v6Only = a.Value[0] != 0
 		case a.Attr.Type == diagCgroup && len(a.Value) >= 8:
 			l.cgroup = binary.NativeEndian.Uint64(a.Value)
 		}
@@ -287,8 +287,8 @@ func parseListener(b []byte) (listener, bool) {
 }
 
 // holder finds the socket's process by searching the visible file descriptors. If that fails, it uses the socket's cgroup.
-func (l listener) holder() Holder {
-	h := Holder{User: strconv.FormatUint(uint64(l.user), 10)}
+func (l listeningSocket) holder() Holder {
+	h := Holder{User: strconv.FormatUint(uint64(l.uid), 10)}
 	if u, err := user.LookupId(h.User); err == nil {
 		h.User = u.Username
 	}
@@ -300,8 +300,8 @@ func (l listener) holder() Holder {
 	if dir == "" {
 		return h
 	}
-	h.Unit = unitIn(dir)
-	if pids := members(dir); len(pids) > 0 && oneProgram(pids) {
+	h.Unit = unitOfCgroup(dir)
+	if pids := cgroupPIDs(dir); len(pids) > 0 && allRunSameProgram(pids) {
 		h.PID, h.Name = pids[0], hostprocess.ByPID(pids[0]).Name()
 	}
 	return h
@@ -320,7 +320,7 @@ func openedBy(inode uint32) int {
 
 func unitOf(pid int) string {
 	for _, cgroup := range hostprocess.ByPID(pid).Cgroups() {
-		if unit := unitIn(cgroup); unit != "" {
+		if unit := unitOfCgroup(cgroup); unit != "" {
 			return unit
 		}
 	}
@@ -328,7 +328,7 @@ func unitOf(pid int) string {
 }
 
 // unitOfCgroup returns the outermost systemd unit in a cgroup path: a service, or a scope such as a login session.
-func unitIn(path string) string {
+func unitOfCgroup(path string) string {
 	for part := range strings.SplitSeq(path, "/") {
 		if strings.HasSuffix(part, ".service") || strings.HasSuffix(part, ".scope") {
 			return part
@@ -367,7 +367,7 @@ func cgroupFolder(id uint64) string {
 }
 
 // cgroupPIDs returns the sorted PIDs of a cgroup's processes.
-func members(dir string) []int {
+func cgroupPIDs(dir string) []int {
 	text, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
 	if err != nil {
 		return nil
@@ -382,8 +382,8 @@ func members(dir string) []int {
 	return pids
 }
 
-// oneProgram reports whether all the processes run the same program.
-func oneProgram(pids []int) bool {
+// allRunSameProgram reports whether all the processes run the same program.
+func allRunSameProgram(pids []int) bool {
 	for _, pid := range pids {
 		if hostprocess.ByPID(pid).Name() != hostprocess.ByPID(pids[0]).Name() {
 			return false

@@ -23,14 +23,14 @@ func TestHolderOf(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = l.Close() })
-		at := netip.MustParseAddrPort(l.Addr().String())
-		h, ok := HolderOf(at)
+		bound := netip.MustParseAddrPort(l.Addr().String())
+		h, ok := HolderOf(bound)
 		if !ok || h.PID != os.Getpid() || h.Name != hostprocess.ByPID(os.Getpid()).Name() || h.User == "" {
 			t.Errorf("%s: %+v, %t", address, h, ok)
 		}
-		wildcard := netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port())
-		if at.Addr().Is6() {
-			wildcard = netip.AddrPortFrom(netip.IPv6Unspecified(), at.Port())
+		wildcard := netip.AddrPortFrom(netip.IPv4Unspecified(), bound.Port())
+		if bound.Addr().Is6() {
+			wildcard = netip.AddrPortFrom(netip.IPv6Unspecified(), bound.Port())
 		}
 		if h, ok := HolderOf(wildcard); !ok || h.PID != os.Getpid() {
 			t.Errorf("%s: %+v, %t", wildcard, h, ok)
@@ -38,19 +38,19 @@ func TestHolderOf(t *testing.T) {
 		if err := l.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if h, ok := HolderOf(at); ok {
-			t.Errorf("%s is free, but its holder is reported as %+v", at, h)
+		if h, ok := HolderOf(bound); ok {
+			t.Errorf("%s is free, but its holder is reported as %+v", bound, h)
 		}
 	}
 }
 
 // TestSocketConflicts checks whether an existing socket prevents nginx from binding the requested address.
-func TestExcludes(t *testing.T) {
+func TestSocketConflicts(t *testing.T) {
 	for _, c := range []struct {
-		have  string
-		only6 bool
-		want  string
-		same  bool
+		existing     string
+		v6Only       bool
+		requested    string
+		wantConflict bool
 	}{
 		{"0.0.0.0:80", false, "127.0.0.1:80", true},
 		{"127.0.0.1:80", false, "0.0.0.0:80", true},
@@ -62,18 +62,18 @@ func TestExcludes(t *testing.T) {
 		{"[::]:80", true, "[::1]:80", true},
 		{"[::1]:80", false, "127.0.0.1:80", false},
 	} {
-		l := listener{address: netip.MustParseAddrPort(c.have), only6: c.only6}
-		if got := l.excludes(endpoint{AddrPort: netip.MustParseAddrPort(c.want)}); got != c.same {
-			t.Errorf("%s (only IPv6: %t) conflicts with %s: %t", c.have, c.only6, c.want, got)
+		l := listeningSocket{address: netip.MustParseAddrPort(c.existing), v6Only: c.v6Only}
+		if got := l.conflictsWith(listenAddress{AddrPort: netip.MustParseAddrPort(c.requested)}); got != c.wantConflict {
+			t.Errorf("%s (only IPv6: %t) conflicts with %s: %t", c.existing, c.v6Only, c.requested, got)
 		}
 	}
 }
 
 // The fields of each Holder are: PID, program name, systemd unit, user.
-func TestHolderIsNamedAsFarAsItIsKnown(t *testing.T) {
+func TestHolderDescriptionAndRemedy(t *testing.T) {
 	for _, c := range []struct {
-		holder         Holder
-		called, remedy string
+		holder              Holder
+		description, remedy string
 	}{
 		{Holder{812, "apache2", "apache2.service", "root"}, "apache2 (PID 812, unit apache2.service)", "systemctl disable --now apache2.service"},
 		{Holder{0, "", "docker.service", "root"}, "a process of the user root (unit docker.service)", "systemctl disable --now docker.service"},
@@ -82,8 +82,8 @@ func TestHolderIsNamedAsFarAsItIsKnown(t *testing.T) {
 		{Holder{0, "", "", "33"}, "a process of the user 33", "ss -ltnp, as root, shows its process: stop that"},
 		{Holder{}, "another process", "ss -ltnp, as root, shows its process: stop that"},
 	} {
-		if got := c.holder.String(); got != c.called {
-			t.Errorf("%+v is called %q, want %q", c.holder, got, c.called)
+		if got := c.holder.String(); got != c.description {
+			t.Errorf("%+v is called %q, want %q", c.holder, got, c.description)
 		}
 		if got := c.holder.Remedy(); got != c.remedy {
 			t.Errorf("%+v: %q, want %q", c.holder, got, c.remedy)
@@ -91,7 +91,7 @@ func TestHolderIsNamedAsFarAsItIsKnown(t *testing.T) {
 	}
 }
 
-func TestUnitIn(t *testing.T) {
+func TestUnitOfCgroup(t *testing.T) {
 	for path, want := range map[string]string{
 		"0::/system.slice/nginx.service":                           "nginx.service",
 		"/sys/fs/cgroup/system.slice/docker.service/sub":           "docker.service",
@@ -99,26 +99,26 @@ func TestUnitIn(t *testing.T) {
 		"0::/user.slice/user-1000.slice/user@1000.service/x.scope": "user@1000.service",
 		"0::/": "",
 	} {
-		if got := unitIn(path); got != want {
+		if got := unitOfCgroup(path); got != want {
 			t.Errorf("%s: got the unit %q, want %q", path, got, want)
 		}
 	}
 }
 
-func TestAddressesOfAConfiguration(t *testing.T) {
+func TestParseListenAddresses(t *testing.T) {
 	const before = "http {\n    server {\n        listen 0.0.0.0:80 default_server;\n    }\n}\n"
 	const after = before + "server {\n listen [::]:443 ssl;\n listen 0.0.0.0:80;\n listen \"unix:/run/x.sock\";\n listen unix:/y;\n # listen 1.2.3.4:5;\n}\n"
-	if got := fmt.Sprint(addresses([]byte(after))); got != "[0.0.0.0:80 [::]:443]" {
+	if got := fmt.Sprint(parseListenAddresses([]byte(after))); got != "[0.0.0.0:80 [::]:443]" {
 		t.Errorf("%s", got)
 	}
-	if got := fmt.Sprint(newIn([]byte(after), []byte(before))); got != "[[::]:443]" {
+	if got := fmt.Sprint(addedAddresses([]byte(after), []byte(before))); got != "[[::]:443]" {
 		t.Errorf("%s", got)
 	}
 }
 
-func TestAddressesOfQUIC(t *testing.T) {
+func TestQUICListenerIsASeparateUDPAddress(t *testing.T) {
 	const before = "listen 0.0.0.0:443 ssl;\n"
-	added := newIn([]byte(before+"listen 0.0.0.0:443 default_server quic reuseport;\n"), []byte(before))
+	added := addedAddresses([]byte(before+"listen 0.0.0.0:443 default_server quic reuseport;\n"), []byte(before))
 	if len(added) != 1 || !added[0].udp || added[0].String() != "0.0.0.0:443" {
 		t.Errorf("%+v", added)
 	}
@@ -128,43 +128,43 @@ func TestAddressesOfQUIC(t *testing.T) {
 //
 // This test and the following tests use a real nginx. conf(name, "", "") is a minimal nginx.conf that responds with its name.
 func TestUDPPortIsTaken(t *testing.T) {
-	b := newBench(t)
-	if !b.inst.Features.HTTP3 {
-		t.Skipf("nginx %s has no HTTP/3, which needs %s: name one with HEADGATE_TEST_PROXY", b.inst.Version, NeededForHTTP3)
+	env := newNginxTestEnv(t)
+	if !env.installation.Features.HTTP3 {
+		t.Skipf("nginx %s has no HTTP/3, which needs %s: name one with HEADGATE_TEST_PROXY", env.installation.Version, NeededForHTTP3)
 	}
-	b.writeCertificate()
-	l, err := (&net.ListenConfig{}).ListenPacket(t.Context(), "udp", fmt.Sprintf("127.0.0.1:%d", b.port))
+	env.writeCertificate()
+	l, err := (&net.ListenConfig{}).ListenPacket(t.Context(), "udp", fmt.Sprintf("127.0.0.1:%d", env.port))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	p := New(b.config())
-	b.run(p)
-	check := func(err error) {
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	expectUDPConflict := func(err error) {
 		t.Helper()
 		var failure *ReloadError
 		if !errors.As(err, &failure) || len(failure.Taken) != 1 || !failure.Taken[0].UDP || failure.Taken[0].By.PID != os.Getpid() {
 			t.Errorf("%v", err)
 		}
 	}
-	check(p.Apply(t.Context(), b.quicConf("one")))
-	b.apply(p, b.conf("two", "", ""))
-	check(p.Apply(t.Context(), b.quicConf("three")))
-	if got, err := b.get("/"); got != "two" {
+	expectUDPConflict(proxy.Apply(t.Context(), env.quicConf("one")))
+	env.apply(proxy, env.conf("two", "", ""))
+	expectUDPConflict(proxy.Apply(t.Context(), env.quicConf("three")))
+	if got, err := env.get("/"); got != "two" {
 		t.Errorf("the last good configuration does not serve: %q, %v", got, err)
 	}
 }
 
 // In external mode, systemd runs nginx and there is no log file that explains a failed bind.
 // The error must still name the conflicting process, and must arrive before the reload timeout.
-func TestAnotherHasTheAddressOfAnExternalProxy(t *testing.T) {
-	b := newBench(t)
-	c := b.config()
-	c.Mode, c.ErrorLog, c.ReloadTimeout = External, "", time.Minute
-	p := New(c)
-	b.startElsewhere(b.conf("one", "", ""))
-	b.eventually("the proxy", func() bool {
-		running, err := p.Resume(t.Context())
+func TestPortConflictInExternalMode(t *testing.T) {
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
+	cfg.Mode, cfg.ErrorLog, cfg.ReloadTimeout = External, "", time.Minute
+	proxy := New(cfg)
+	env.startIndependently(env.conf("one", "", ""))
+	env.eventually("the proxy", func() bool {
+		running, err := proxy.Resume(t.Context())
 		return running && err == nil
 	})
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -172,9 +172,9 @@ func TestAnotherHasTheAddressOfAnExternalProxy(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	more := b.conf("two", "", "")
-	more.Text = []byte(strings.Replace(string(more.Text), "listen 127.0.0.1:", "listen "+l.Addr().String()+";\n        listen 127.0.0.1:", 1))
-	err = p.Apply(t.Context(), more)
+	conflicting := env.conf("two", "", "")
+	conflicting.Text = []byte(strings.Replace(string(conflicting.Text), "listen 127.0.0.1:", "listen "+l.Addr().String()+";\n        listen 127.0.0.1:", 1))
+	err = proxy.Apply(t.Context(), conflicting)
 	var failure *ReloadError
 	if !errors.As(err, &failure) || len(failure.Taken) != 1 || failure.Taken[0].Address != l.Addr().String() || failure.Taken[0].By.PID != os.Getpid() {
 		t.Fatalf("%v", err)
@@ -182,26 +182,26 @@ func TestAnotherHasTheAddressOfAnExternalProxy(t *testing.T) {
 	if errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the conflict was reported only after the timeout: %v", err)
 	}
-	if got, err := b.get("/"); got != "one" {
+	if got, err := env.get("/"); got != "one" {
 		t.Errorf("%q, %v", got, err)
 	}
 }
 
 // If nginx is not running and another process occupies its port, the error must name that process as the cause.
-func TestAnotherHasTheAddressOfAProxyThatDoesNotRun(t *testing.T) {
-	b := newBench(t)
-	c := b.config()
-	c.Mode = External
-	p := New(c)
-	if err := p.Apply(t.Context(), b.conf("one", "", "")); err != ErrNotRunning { //nolint:errorlint // the error must not be wrapped
+func TestPortConflictWhileNginxIsNotRunning(t *testing.T) {
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
+	cfg.Mode = External
+	proxy := New(cfg)
+	if err := proxy.Apply(t.Context(), env.conf("one", "", "")); err != ErrNotRunning { //nolint:errorlint // the error must not be wrapped
 		t.Errorf("%v", err)
 	}
-	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", fmt.Sprintf("127.0.0.1:%d", b.port))
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", fmt.Sprintf("127.0.0.1:%d", env.port))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	err = p.Apply(t.Context(), b.conf("one", "", ""))
+	err = proxy.Apply(t.Context(), env.conf("one", "", ""))
 	var failure *ReloadError
 	if !errors.Is(err, ErrNotRunning) || !errors.As(err, &failure) || len(failure.Taken) != 1 || failure.Taken[0].By.PID != os.Getpid() {
 		t.Errorf("%v", err)
@@ -209,19 +209,19 @@ func TestAnotherHasTheAddressOfAProxyThatDoesNotRun(t *testing.T) {
 }
 
 // A port of a Proxy's own nginx is not a conflict. For a Proxy with a different nginx.conf, the same port is a conflict.
-func TestOurOwnListenersAreNotAnothers(t *testing.T) {
-	b := newBench(t)
-	p := New(b.config())
-	b.run(p)
-	b.apply(p, b.conf("one", "", ""))
-	at := []endpoint{{AddrPort: netip.MustParseAddrPort(fmt.Sprintf("127.0.0.1:%d", b.port))}}
-	if found := p.occupied(at); len(found) > 0 {
+func TestOwnListenersAreNotConflicts(t *testing.T) {
+	env := newNginxTestEnv(t)
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	env.apply(proxy, env.conf("one", "", ""))
+	wanted := []listenAddress{{AddrPort: netip.MustParseAddrPort(fmt.Sprintf("127.0.0.1:%d", env.port))}}
+	if found := proxy.findTaken(wanted); len(found) > 0 {
 		t.Errorf("%v", found)
 	}
-	other := b.config()
+	other := env.proxyConfig()
 	other.Conf += ".another"
-	other.Sockets = []string{b.path("another.sock")}
-	if found := New(other).occupied(at); len(found) != 1 || !slices.Contains([]string{"nginx", "openresty"}, found[0].By.Name) {
+	other.Sockets = []string{env.path("another.sock")}
+	if found := New(other).findTaken(wanted); len(found) != 1 || !slices.Contains([]string{"nginx", "openresty"}, found[0].By.Name) {
 		t.Errorf("%v", found)
 	}
 }

@@ -20,53 +20,53 @@ import (
 // A new master inherits the sockets, so that no connection is refused while the workers are replaced. Without this, connections were
 // refused for 20–60 ms. The descriptors are passed in the environment variable NGINX, as in a binary upgrade
 // (https://nginx.org/en/docs/control.html#upgrade).
-type listeners struct {
-	files  []*os.File
-	from   []process // the workers from which the sockets were copied
-	master process   // set only if the workers' master is still alive and is being replaced
+type inheritedSockets struct {
+	files   []*os.File
+	workers []process // the workers from which the sockets were copied
+	master  process   // set only if the workers' master is still alive and is being replaced
 }
 
-// firstExtra is the number of the first descriptor of os/exec.Cmd.ExtraFiles in the child.
-const firstExtra = 3
+// firstExtraFD is the number of the first descriptor of os/exec.Cmd.ExtraFiles in the child.
+const firstExtraFD = 3
 
 // copyOrphanSockets copies the listening sockets of orphaned workers. That needs Linux 5.6 and ptrace permission for the workers.
 // If it fails, the result is empty, and the new master binds the addresses itself.
-func (p *Proxy) inherit() listeners {
-	lost, err := p.findOrphans()
+func (p *Proxy) copyOrphanSockets() inheritedSockets {
+	orphans, err := p.findOrphans()
 	if err != nil {
-		return listeners{}
+		return inheritedSockets{}
 	}
 	// Start with the newest worker. If two workers have different sockets for one Unix path, the path leads to the newer socket.
-	slices.SortFunc(lost, func(a, b process) int { return cmp.Compare(b.started, a.started) })
-	all := listeners{from: lost}
+	slices.SortFunc(orphans, func(a, b process) int { return cmp.Compare(b.started, a.started) })
+	sockets := inheritedSockets{workers: orphans}
 	seen := make(map[string]bool)
-	for _, o := range lost {
-		if err := all.takeFrom(o, seen); err != nil {
+	for _, worker := range orphans {
+		if err := sockets.copyFrom(worker, seen); err != nil {
 			p.cfg.Log.Warn("listeners of workers whose master is gone cannot be taken over: connections will be refused for a moment", "err", err)
-			all.close()
-			return listeners{}
+			sockets.close()
+			return inheritedSockets{}
 		}
 	}
-	return all
+	return sockets
 }
 
 // copyFrom copies a worker's listening sockets, except for the addresses in seen. One TCP socket per address is enough.
 // But all UDP sockets are needed: each worker has its own, and the kernel keeps delivering packets to it while the old worker has it open.
-func (l *listeners) takeFrom(o process, seen map[string]bool) error {
-	dir := filepath.Join("/proc", strconv.Itoa(o.pid), "fd")
+func (l *inheritedSockets) copyFrom(worker process, seen map[string]bool) error {
+	dir := filepath.Join("/proc", strconv.Itoa(worker.pid), "fd")
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil // the worker has exited
 	}
 	if err != nil {
-		return fmt.Errorf("list the descriptors of process %d: %w", o.pid, err)
+		return fmt.Errorf("list the descriptors of process %d: %w", worker.pid, err)
 	}
-	pidfd, err := unix.PidfdOpen(o.pid, 0)
+	pidfd, err := unix.PidfdOpen(worker.pid, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("open process %d: %w", o.pid, err)
+		return fmt.Errorf("open process %d: %w", worker.pid, err)
 	}
 	defer func() { _ = unix.Close(pidfd) }()
 	for _, e := range entries {
@@ -80,15 +80,15 @@ func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 			continue // closed meanwhile
 		}
 		if err != nil {
-			return fmt.Errorf("copy descriptor %d of process %d: %w", fd, o.pid, err)
+			return fmt.Errorf("copy descriptor %d of process %d: %w", fd, worker.pid, err)
 		}
-		address := listensOn(copied)
+		address := listeningAddressOf(copied)
 		if address == "" && isUDPListener(copied) {
 			address = "udp " + link
 		}
 		socket, isUnix := strings.CutPrefix(address, "unix:")
 		// Also skip a Unix socket whose file was deleted, because nginx does not recreate the file of an inherited socket.
-		if address == "" || seen[address] || (isUnix && removed(socket)) {
+		if address == "" || seen[address] || (isUnix && isMissing(socket)) {
 			_ = unix.Close(copied)
 			continue
 		}
@@ -100,7 +100,7 @@ func (l *listeners) takeFrom(o process, seen map[string]bool) error {
 }
 
 // listeningAddressOf returns the address of a listening socket, or "" if fd is not listening.
-func listensOn(fd int) string {
+func listeningAddressOf(fd int) string {
 	accepting, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ACCEPTCONN)
 	if err != nil || accepting == 0 {
 		return ""
@@ -130,33 +130,33 @@ func isUDPListener(fd int) bool {
 	if err != nil {
 		return false
 	}
-	_, connected := unix.Getpeername(fd)
+	_, peerErr := unix.Getpeername(fd)
 	switch a := local.(type) {
 	case *unix.SockaddrInet4:
-		return a.Port != 0 && errors.Is(connected, unix.ENOTCONN)
+		return a.Port != 0 && errors.Is(peerErr, unix.ENOTCONN)
 	case *unix.SockaddrInet6:
-		return a.Port != 0 && errors.Is(connected, unix.ENOTCONN)
+		return a.Port != 0 && errors.Is(peerErr, unix.ENOTCONN)
 	}
 	return false
 }
 
-func (l *listeners) none() bool { return len(l.files) == 0 }
+func (l *inheritedSockets) isEmpty() bool { return len(l.files) == 0 }
 
 // environment returns the variable that passes the sockets to nginx, such as "NGINX=3;4;".
-func (l *listeners) environment() []string {
-	if l.none() {
+func (l *inheritedSockets) environment() []string {
+	if l.isEmpty() {
 		return nil
 	}
 	var b strings.Builder
 	b.WriteString("NGINX=")
 	for i := range l.files {
-		b.WriteString(strconv.Itoa(firstExtra+i) + ";")
+		b.WriteString(strconv.Itoa(firstExtraFD+i) + ";")
 	}
 	return []string{b.String()}
 }
 
 // close closes the copies.
-func (l *listeners) close() {
+func (l *inheritedSockets) close() {
 	for _, f := range l.files {
 		_ = f.Close() // closing twice does no harm
 	}
@@ -165,28 +165,28 @@ func (l *listeners) close() {
 // replaceOrphans waits until the new master has a worker that accepts connections, and then stops the orphans. If the new master fails
 // to start a worker, the orphans keep serving. Only the previously known orphans are stopped, so the new workers also keep serving if
 // the new master dies at this moment.
-func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, m process, inherited listeners) error {
+func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster process, inherited inheritedSockets) error {
 	var failed error
-	err := p.pollMaster(ctx, m, 5*time.Millisecond, func() bool {
+	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool {
 		switch {
-		case !m.alive():
+		case !newMaster.alive():
 			failed = errExited
-		case gaveUp(logs.text()):
+		case hasFatalError(logs.text()):
 			failed = errGaveUp
 		default:
-			return accepts(m)
+			return hasActiveWorker(newMaster)
 		}
 		return true
 	})
 	if err := errors.Join(failed, err); err != nil {
 		return err
 	}
-	orphans := inherited.from
+	orphans := inherited.workers
 	if old := inherited.master; old.pid != 0 {
 		orphans = append(orphans, children(old.pid)...) // the old master may have started another worker since
-		if err := old.kill(ctx, lastRestart); err != nil {
+		if err := old.kill(ctx, maxRestartDelay); err != nil {
 			return err
 		}
 	}
-	return p.endOrphansIf(ctx, func(o process) bool { return among(orphans, o) })
+	return p.stopOrphansIf(ctx, func(worker process) bool { return containsProcess(orphans, worker) })
 }

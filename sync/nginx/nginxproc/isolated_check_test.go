@@ -12,13 +12,13 @@ import (
 // nginx's user can write to ProxyDir, and could plant symlinks there for the files that `nginx -t` creates.
 // Install must therefore test a temporary copy of the configuration (".check-*") that avoids this folder.
 // The symlinks here point into a private folder, which must stay empty.
-func TestCheckFollowsNoLinkInTheProxysFolder(t *testing.T) {
-	b := newBench(t)
+func TestConfigTestFollowsNoSymlinksInProxyDir(t *testing.T) {
+	env := newNginxTestEnv(t)
 	private := t.TempDir()
-	cfg := b.unit().cfg
-	cfg.ProxyDir = b.path("proxy")
-	cfg.PIDFile = b.path("proxy/nginx.pid")
-	queue := b.path("proxy/errors.queue")
+	cfg := env.newUnitProxy().cfg
+	cfg.ProxyDir = env.path("proxy")
+	cfg.PIDFile = env.path("proxy/nginx.pid")
+	queue := env.path("proxy/errors.queue")
 	err := errors.Join(
 		os.Mkdir(cfg.ProxyDir, 0o770),
 		os.Symlink(filepath.Join(private, "through-the-queue"), queue),
@@ -27,7 +27,7 @@ func TestCheckFollowsNoLinkInTheProxysFolder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf := b.detached("one", "")
+	conf := env.daemonizedConf("one", "")
 	conf.Text = fmt.Appendf(conf.Text, "error_log %s;\n", queue)
 	if err := New(cfg).Install(t.Context(), conf); err != nil {
 		t.Fatal(err)
@@ -40,10 +40,10 @@ func TestCheckFollowsNoLinkInTheProxysFolder(t *testing.T) {
 	}
 
 	conf.Text = append(conf.Text, "misspelt on;\n"...)
-	if said := fmt.Sprint(New(cfg).Install(t.Context(), conf)); !strings.Contains(said, "misspelt") || strings.Contains(said, ".check-") {
-		t.Errorf("the error must name the mistake, and not the copy: %s", said)
+	if message := fmt.Sprint(New(cfg).Install(t.Context(), conf)); !strings.Contains(message, "misspelt") || strings.Contains(message, ".check-") {
+		t.Errorf("the error must name the mistake, and not the copy: %s", message)
 	}
-	if copies, _ := filepath.Glob(b.path(".check-*")); len(copies) > 0 {
+	if copies, _ := filepath.Glob(env.path(".check-*")); len(copies) > 0 {
 		t.Errorf("copies are left: %v", copies)
 	}
 }

@@ -11,7 +11,7 @@ import (
 // and nginx -t runs as the daemon's user, so the proxy's user could not open it. The setgid bit of the folder gives a new file the
 // proxy's group. Folders without that bit, and files of other users, are left alone.
 func shareLogs(dir string) error {
-	if info, err := os.Stat(dir); err != nil || info.Mode()&fs.ModeSetgid == 0 || !isOwn(info) {
+	if info, err := os.Stat(dir); err != nil || info.Mode()&fs.ModeSetgid == 0 || !isOwnedByCurrentUser(info) {
 		return nil // the folder was not set up by headgate's installation package
 	}
 	entries, err := os.ReadDir(dir)
@@ -25,7 +25,7 @@ func shareLogs(dir string) error {
 	defer root.Close()
 	var errs []error
 	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil && info.Mode().IsRegular() && isOwn(info) && info.Mode().Perm() != logMode {
+		if info, err := entry.Info(); err == nil && info.Mode().IsRegular() && isOwnedByCurrentUser(info) && info.Mode().Perm() != logMode {
 			errs = append(errs, root.Chmod(entry.Name(), logMode))
 		}
 	}
@@ -34,7 +34,7 @@ func shareLogs(dir string) error {
 
 const logMode = 0o660
 
-func isOwn(info fs.FileInfo) bool {
+func isOwnedByCurrentUser(info fs.FileInfo) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	return ok && int(stat.Uid) == os.Geteuid()
 }

@@ -10,7 +10,7 @@ import (
 
 // `nginx -t` runs as the daemon's user and creates missing log files with mode 0644. They must become group-writable, so that nginx's
 // own user can write them. The target of a symlink in the log folder must keep its mode.
-func TestATestOfTheConfigurationLeavesLogsThatTheProxyCanWrite(t *testing.T) {
+func TestConfigTestMakesNewLogsGroupWritable(t *testing.T) {
 	dir := t.TempDir()
 	logs := filepath.Join(dir, "logs")
 	outside := filepath.Join(dir, "key")

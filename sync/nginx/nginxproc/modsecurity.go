@@ -8,11 +8,11 @@ import (
 
 // optionalModule returns the path of an nginx module such as ModSecurity, or "" if it is not installed. It looks only at the
 // configured modules and in the binary's own module folder, because a module that was built for another nginx would not load.
-func (s Search) optionalModule(b build, name string) string {
-	if at := slices.IndexFunc(s.Modules, func(file string) bool { return filepath.Base(file) == name }); at >= 0 {
-		return s.Modules[at]
+func (s Search) optionalModule(info buildInfo, name string) string {
+	if i := slices.IndexFunc(s.Modules, func(file string) bool { return filepath.Base(file) == name }); i >= 0 {
+		return s.Modules[i]
 	}
-	if dir := s.folderWith([]string{b.modulesPath}, name); b.modulesPath != "" && dir != "" {
+	if dir := s.findFolderWith([]string{info.modulesPath}, name); info.modulesPath != "" && dir != "" {
 		return filepath.Join(dir, name)
 	}
 	return ""

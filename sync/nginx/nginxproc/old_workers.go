@@ -13,13 +13,13 @@ import (
 // maxDrainingGenerations limits how many previous configurations (generations) may still have nginx workers.
 // After a reload, the old workers stay until their connections close, which can take days with WebSockets. Each worker keeps its
 // memory, so without a limit, a tenant who causes many reloads could exhaust the host's memory.
-const maxOldLoads = 8
+const maxDrainingGenerations = 8
 
 // signalReload sends SIGHUP to the master. If the reload exceeds maxDrainingGenerations, it also terminates the oldest workers, which
 // closes their connections.
-func (p *Proxy) signalReload(m process) error {
-	surplus := surplusWorkers(children(m.pid))
-	if err := m.signal(unix.SIGHUP); err != nil {
+func (p *Proxy) signalReload(master process) error {
+	surplus := surplusWorkers(children(master.pid))
+	if err := master.signal(unix.SIGHUP); err != nil {
 		return err
 	}
 	for _, w := range surplus {
@@ -30,37 +30,37 @@ func (p *Proxy) signalReload(m process) error {
 			continue
 		}
 		p.cfg.Log.Warn("worker of a previous configuration ended with its connections: too many reloads while they were open",
-			"pid", w.pid, "bound", maxOldLoads)
+			"pid", w.pid, "bound", maxDrainingGenerations)
 	}
 	return nil
 }
 
 // DrainingGenerations estimates how many previous configurations still have workers. It also returns the limit.
-func (p *Proxy) DrainingLoads() (now, most int) {
-	old, present := split(children(p.Condition().MasterPID))
-	return (len(old) + present - 1) / present, maxOldLoads
+func (p *Proxy) DrainingGenerations() (count, limit int) {
+	draining, activeCount := classifyWorkers(children(p.Condition().MasterPID))
+	return (len(draining) + activeCount - 1) / activeCount, maxDrainingGenerations
 }
 
 // surplusWorkers lists the old workers that exceed the limit after the next reload.
 func surplusWorkers(workers []process) []process {
-	old, present := split(workers)
+	draining, activeCount := classifyWorkers(workers)
 	// Assume that each generation has as many workers as the active generation, although some of its workers may have exited.
 	// Subtract one generation, because the active workers are about to start draining too.
-	surplus := len(old) - (maxOldLoads-1)*present
-	return old[:max(0, surplus)]
+	surplus := len(draining) - (maxDrainingGenerations-1)*activeCount
+	return draining[:max(0, surplus)]
 }
 
 // classifyWorkers returns the draining workers, oldest first, and the number of active workers. That number is at least 1, so that
 // callers can divide by it.
-func split(workers []process) (old []process, present int) {
+func classifyWorkers(workers []process) (draining []process, activeCount int) {
 	for _, w := range workers {
 		switch {
 		case w.title == workerTitle:
-			present++
+			activeCount++
 		case strings.HasPrefix(w.title, workerTitle): // "nginx: worker process is shutting down"
-			old = append(old, w)
+			draining = append(draining, w)
 		}
 	}
-	slices.SortFunc(old, func(a, b process) int { return cmp.Compare(a.started, b.started) })
-	return old, max(1, present)
+	slices.SortFunc(draining, func(a, b process) int { return cmp.Compare(a.started, b.started) })
+	return draining, max(1, activeCount)
 }

@@ -11,7 +11,7 @@ import (
 
 // startPendingRequest sends a request to the current nginx worker, but withholds its one-byte body.
 // The unfinished request keeps that worker alive after a reload.
-func (b *bench) hold() net.Conn {
+func (b *nginxTestEnv) startPendingRequest() net.Conn {
 	b.t.Helper()
 	conn, err := net.Dial("unix", b.path("held.sock"))
 	if err != nil {
@@ -23,17 +23,17 @@ func (b *bench) hold() net.Conn {
 		b.t.Fatal(err)
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(5 * time.Minute))
-	begun := make([]byte, len("HTTP/1.1 100 Continue\r\n\r\n"))
-	if _, err := io.ReadFull(conn, begun); err != nil {
+	interimResponse := make([]byte, len("HTTP/1.1 100 Continue\r\n\r\n"))
+	if _, err := io.ReadFull(conn, interimResponse); err != nil {
 		b.t.Fatal(err)
 	}
 	return conn
 }
 
 // countWorkers returns the number of nginx workers with the given process title.
-func count(p *Proxy, title string) int {
+func countWorkers(proxy *Proxy, title string) int {
 	n := 0
-	for _, c := range children(p.Condition().MasterPID) {
+	for _, c := range children(proxy.Condition().MasterPID) {
 		if c.title == title {
 			n++
 		}
@@ -43,33 +43,33 @@ func count(p *Proxy, title string) int {
 
 // TestDrainingGenerationsAreLimited reloads nginx many times, and leaves a pending request on the worker of each configuration
 // (generation). The oldest workers beyond the limit must be terminated, and the requests on all other workers must complete.
-func TestOldLoadsAreBounded(t *testing.T) {
-	b := newBench(t)
-	p := New(b.config())
-	extra := fmt.Sprintf("server { listen unix:%s; location / { content_by_lua_block { ngx.req.read_body() ngx.print(ngx.req.get_body_data()) } } }", b.path("held.sock"))
-	var held []net.Conn
-	const loads = maxOldLoads + 3
-	for n := range loads {
-		b.apply(p, b.conf(fmt.Sprintf("g%d", n), "", extra))
-		b.eventually("the new generation", b.serves(fmt.Sprintf("g%d", n)))
-		b.eventually("the old worker shuts down", func() bool { return count(p, workerTitle) == 1 })
-		held = append(held, b.hold())
+func TestDrainingGenerationsAreLimited(t *testing.T) {
+	env := newNginxTestEnv(t)
+	proxy := New(env.proxyConfig())
+	echoServer := fmt.Sprintf("server { listen unix:%s; location / { content_by_lua_block { ngx.req.read_body() ngx.print(ngx.req.get_body_data()) } } }", env.path("held.sock"))
+	var pending []net.Conn
+	const generations = maxDrainingGenerations + 3
+	for n := range generations {
+		env.apply(proxy, env.conf(fmt.Sprintf("g%d", n), "", echoServer))
+		env.eventually("the new generation", env.serves(fmt.Sprintf("g%d", n)))
+		env.eventually("the old worker shuts down", func() bool { return countWorkers(proxy, workerTitle) == 1 })
+		pending = append(pending, env.startPendingRequest())
 	}
-	b.eventually("old workers end", func() bool { return count(p, workerTitle+" is shutting down") == maxOldLoads })
-	if now, most := p.DrainingLoads(); now != maxOldLoads || most != maxOldLoads {
-		t.Errorf("%d draining generations, with a limit of %d", now, most)
+	env.eventually("old workers end", func() bool { return countWorkers(proxy, workerTitle+" is shutting down") == maxDrainingGenerations })
+	if draining, limit := proxy.DrainingGenerations(); draining != maxDrainingGenerations || limit != maxDrainingGenerations {
+		t.Errorf("%d draining generations, with a limit of %d", draining, limit)
 	}
 	var served []bool
-	for _, conn := range held {
+	for _, conn := range pending {
 		_, err := io.WriteString(conn, "x")
-		answer := make([]byte, len("HTTP/1.1 200 OK"))
+		statusLine := make([]byte, len("HTTP/1.1 200 OK"))
 		if err == nil {
-			_, err = io.ReadFull(conn, answer)
+			_, err = io.ReadFull(conn, statusLine)
 		}
-		served = append(served, err == nil && string(answer) == "HTTP/1.1 200 OK")
+		served = append(served, err == nil && string(statusLine) == "HTTP/1.1 200 OK")
 	}
-	cut := loads - 1 - maxOldLoads // the newest generation is active, so it does not count
-	want := slices.Concat(slices.Repeat([]bool{false}, cut), slices.Repeat([]bool{true}, loads-cut))
+	terminated := generations - 1 - maxDrainingGenerations // the newest generation is active, so it does not count
+	want := slices.Concat(slices.Repeat([]bool{false}, terminated), slices.Repeat([]bool{true}, generations-terminated))
 	if !slices.Equal(served, want) {
 		t.Errorf("served %v, want %v", served, want)
 	}

@@ -21,10 +21,12 @@ type UDPSocket struct {
 // Only one goroutine may call it, at most once a second.
 func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	// If the sockets cannot be listed, report no conflicts.
-	all, _ := socketsOf(diagRequest{family: unix.AF_INET, udp: true}, diagRequest{family: unix.AF_INET6, udp: true})
-	slices.SortFunc(all, func(a, b listener) int { return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.inode, b.inode)) })
-	byPort := map[uint16][]listener{}
-	for _, s := range all {
+	sockets, _ := querySockets(diagRequest{family: unix.AF_INET, udp: true}, diagRequest{family: unix.AF_INET6, udp: true})
+	slices.SortFunc(sockets, func(a, b listeningSocket) int {
+		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.inode, b.inode))
+	})
+	byPort := map[uint16][]listeningSocket{}
+	for _, s := range sockets {
 		if s.address = netip.AddrPortFrom(s.address.Addr().Unmap(), s.address.Port()); !s.address.Addr().IsLoopback() {
 			byPort[s.address.Port()] = append(byPort[s.address.Port()], s)
 		}
@@ -33,19 +35,19 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	holders := map[uint32]*Holder{} // by socket inode; becomes the cache for the next call
 	for _, a := range wanted {
 		for _, s := range byPort[a.Port()] {
-			if !s.excludes(endpoint{AddrPort: a, udp: true}) {
+			if !s.conflictsWith(listenAddress{AddrPort: a, udp: true}) {
 				continue
 			}
 			// Replace an earlier match only if that gets us from a specific address to a wildcard.
 			if earlier, ok := found[a]; ok && (earlier.Address.Addr().IsUnspecified() || !s.address.Addr().IsUnspecified()) {
 				continue
 			}
-			h, known := p.udpHolders[s.inode]
-			if !known {
-				h = p.otherProgram(s)
+			holder, cached := p.udpHolders[s.inode]
+			if !cached {
+				holder = p.otherProgram(s)
 			}
-			if holders[s.inode] = h; h != nil {
-				found[a] = UDPSocket{s.address, *h}
+			if holders[s.inode] = holder; holder != nil {
+				found[a] = UDPSocket{s.address, *holder}
 			}
 		}
 	}
@@ -54,8 +56,8 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 }
 
 // otherProgram returns the process that owns the socket, or nil if that is headgate's nginx or its stream process (the TCP proxy).
-func (p *Proxy) otherProgram(s listener) *Holder {
-	if h := s.holder(); !p.isOurs(h) && !h.isHeadgate() {
+func (p *Proxy) otherProgram(s listeningSocket) *Holder {
+	if h := s.holder(); !p.isOwnNginx(h) && !h.mayBeStreamProcess() {
 		return &h
 	}
 	return nil

@@ -22,11 +22,11 @@ const (
 
 // process is one process of this host. The start time distinguishes it from a later one with the same ID.
 type process struct {
-	pid     int
-	started uint64 // clock ticks since boot (proc(5), field 22)
-	parent  int
-	title   string // the command line, NULs as spaces
-	copied  bool   // forked, but has called neither exec nor setsid, like an nginx worker
+	pid        int
+	started    uint64 // clock ticks since boot (proc(5), field 22)
+	parent     int
+	title      string // the command line, NULs as spaces
+	forkedOnly bool   // forked, but has called neither exec nor setsid, like an nginx worker
 }
 
 // forkedFlag is the process flag PF_FORKNOEXEC, "forked but did not exec" (include/linux/sched.h). ps shows it as 1 in the column F.
@@ -42,8 +42,8 @@ func inspect(pid int) (process, bool) {
 	if err != nil {
 		return process{}, false
 	}
-	copied := stat.Flags&forkedFlag != 0 && stat.Session != pid
-	return process{pid: pid, started: stat.Starttime, parent: stat.PPID, title: title, copied: copied}, true
+	forkedOnly := stat.Flags&forkedFlag != 0 && stat.Session != pid
+	return process{pid: pid, started: stat.Starttime, parent: stat.PPID, title: title, forkedOnly: forkedOnly}, true
 }
 
 // inspectMaster is like inspect, but returns false early if the process does not have the title of an nginx master.
@@ -59,8 +59,8 @@ func isBusy(pid int) bool { return hostprocess.IsBusyState(hostprocess.ByPID(pid
 
 // alive reports whether p is still running. It returns false if another process has reused the PID.
 func (p process) alive() bool {
-	now, ok := inspect(p.pid)
-	return ok && now.started == p.started
+	current, ok := inspect(p.pid)
+	return ok && current.started == p.started
 }
 
 // same reports whether p and q are the same process, even if its title has changed.
@@ -68,15 +68,15 @@ func (p process) same(q process) bool { return p.pid == q.pid && p.started == q.
 
 // isMaster reports whether p is an nginx master. The title alone is not enough, because a freshly forked worker still has the master's
 // title.
-func (p process) isMaster() bool { return strings.HasPrefix(p.title, masterTitle) && !p.copied }
+func (p process) isMaster() bool { return strings.HasPrefix(p.title, masterTitle) && !p.forkedOnly }
 
 // isMasterFor reports whether p is a master that was started with the given configuration file.
-func (p process) runs(conf string) bool {
-	return p.isMaster() && strings.Contains(p.title+" ", " -c "+conf+" ")
+func (p process) isMasterFor(confPath string) bool {
+	return p.isMaster() && strings.Contains(p.title+" ", " -c "+confPath+" ")
 }
 
 // binaryPath returns the path with which a master was started.
-func (p process) program() string {
+func (p process) binaryPath() string {
 	path, _, _ := strings.Cut(strings.TrimPrefix(p.title, masterTitle), " ")
 	return path
 }
@@ -157,7 +157,7 @@ func poll(ctx context.Context, period time.Duration, done func() bool) error {
 
 // socketHolders returns the nginx processes that have the listening Unix socket at path open.
 // Without privileges, it does not find the processes of other users.
-func holders(path string) ([]process, error) {
+func socketHolders(path string) ([]process, error) {
 	inodes, err := hostprocess.UnixListeners(path)
 	if err != nil || len(inodes) == 0 {
 		return nil, err

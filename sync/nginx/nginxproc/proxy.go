@@ -88,7 +88,7 @@ type Config struct {
 	// Unit is the systemd unit in which nginx runs, or "". Sockets of this unit are not reported as port conflicts.
 	Unit string
 	// RunAs is the user for running nginx if this process is root; nil keeps this process's user.
-	As *syscall.Credential
+	RunAs *syscall.Credential
 	// Observer queries the control socket. It is normally a *luapush.Client.
 	Observer Observer
 	// Log may be nil.
@@ -124,7 +124,7 @@ type Proxy struct {
 	child            *os.Process        // the master, if this process started it
 	oldMasters       []*os.Process      // child processes that an upgrade has replaced and that are not yet reaped
 	unwatch          context.CancelFunc // interrupts Run's wait for the current master; nil until Run starts
-	known            Condition          // working copy that publishCondition stores in condition
+	pendingCondition Condition          // working copy that publishCondition stores in condition
 	leftoversRemoved bool               // the leftovers of a killed process were removed
 }
 
@@ -143,7 +143,7 @@ func New(cfg Config) *Proxy {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	p := &Proxy{cfg: cfg, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
-	p.publish()
+	p.publishCondition()
 	return p
 }
 
@@ -168,8 +168,8 @@ func (p *Proxy) HasEnded(masterPID int) bool {
 	return p.cfg.Mode == Managed && masterPID > 0 && errors.Is(unix.Kill(masterPID, 0), unix.ESRCH)
 }
 
-func (p *Proxy) publish() {
-	c := p.known
+func (p *Proxy) publishCondition() {
+	c := p.pendingCondition
 	c.MasterPID = p.master.pid
 	p.condition.Store(&c)
 }
@@ -180,7 +180,7 @@ func (p *Proxy) Adopt(ctx context.Context) (running bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.removeLeftovers()
-	return p.find(ctx) && !p.socketRemoved()
+	return p.findMaster(ctx) && !p.socketRemoved()
 }
 
 // Resume is like Adopt, but in managed mode it starts nginx with the configuration on disk if there is no usable master.
@@ -188,7 +188,7 @@ func (p *Proxy) Adopt(ctx context.Context) (running bool) {
 func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	running, err = p.usable(ctx)
+	running, err = p.findUsableMaster(ctx)
 	if running || errors.Is(err, ErrSocketGone) {
 		return running, nil
 	}
@@ -197,7 +197,7 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	}
 	if _, err := os.Stat(p.cfg.Conf); err != nil {
 		if errors.Is(err, os.ErrNotExist) {
-			return false, p.clear(ctx)
+			return false, p.cleanUpBeforeStart(ctx)
 		}
 		return false, fmt.Errorf("look for the last good configuration: %w", err)
 	}
@@ -228,32 +228,32 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	if err := p.writeCandidate(ctx, c); err != nil {
 		return err
 	}
-	before, err := os.ReadFile(p.cfg.Conf)
+	previousConf, err := os.ReadFile(p.cfg.Conf)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("read the configuration that is there: %w", err)
 	}
-	if err := p.install(); err != nil {
+	if err := p.installCandidate(); err != nil {
 		return err
 	}
-	running, err := p.usable(ctx)
+	running, err := p.findUsableMaster(ctx)
 	if err != nil {
 		return err
 	}
 	switch {
 	case running:
-		err = p.reload(ctx, c.Generation, newIn(c.Text, before))
+		err = p.reload(ctx, c.Generation, addedAddresses(c.Text, previousConf))
 	case p.cfg.Mode == Managed:
 		err = p.start(ctx, c.Generation)
 	default:
-		return p.notRunning(c)
+		return p.notRunningError(c)
 	}
 	if err == nil {
 		return nil
 	}
 	// The rollback must work even while the daemon stops.
-	back, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.ReloadTimeout)
+	rollbackCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.ReloadTimeout)
 	defer cancel()
-	return errors.Join(err, p.fallBack(back))
+	return errors.Join(err, p.rollBack(rollbackCtx))
 }
 
 // Reload has nginx replace its workers without a change of the configuration, and does not wait for that. The old workers close idle
@@ -261,29 +261,29 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 func (p *Proxy) Reload(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.find(ctx) {
+	if !p.findMaster(ctx) {
 		return ErrNotRunning
 	}
-	return p.hangUp(ctx)
+	return p.triggerReload(ctx)
 }
 
 // notRunningError returns ErrNotRunning. If other programs occupy c's addresses and so keep nginx from starting, the error lists them.
-func (p *Proxy) notRunning(c Conf) error {
-	if held := p.occupied(addresses(c.Text)); len(held) > 0 {
-		return &ReloadError{Doing: "start", Taken: held, Cause: ErrNotRunning}
+func (p *Proxy) notRunningError(c Conf) error {
+	if held := p.findTaken(parseListenAddresses(c.Text)); len(held) > 0 {
+		return &ReloadError{Operation: "start", Taken: held, Cause: ErrNotRunning}
 	}
 	return ErrNotRunning
 }
 
-// fallBack puts the last good configuration in place and has nginx run it.
-func (p *Proxy) fallBack(ctx context.Context) error {
-	ok, err := p.restore()
+// rollBack puts the last good configuration in place and has nginx run it.
+func (p *Proxy) rollBack(ctx context.Context) error {
+	ok, err := p.restoreLastGood()
 	if !ok || err != nil {
 		return err
 	}
 	if p.master.alive() {
 		// The master has dropped the new configuration, or runs it with broken workers. A reload fixes both.
-		return p.hangUp(ctx)
+		return p.triggerReload(ctx)
 	}
 	if p.cfg.Mode == Managed {
 		return p.start(ctx, "")
@@ -292,30 +292,30 @@ func (p *Proxy) fallBack(ctx context.Context) error {
 }
 
 // findMaster reports whether nginx is running. If p.master is unknown or has exited, it searches for a master and adopts it.
-func (p *Proxy) find(ctx context.Context) bool {
+func (p *Proxy) findMaster(ctx context.Context) bool {
 	if p.master.pid != 0 && p.master.alive() {
 		return true
 	}
 	if p.master.pid != 0 {
 		p.cfg.Log.Error("proxy master ended", "pid", p.master.pid)
 	}
-	p.forget()
-	m, ok := p.byState(ctx)
+	p.forgetMaster()
+	master, ok := p.masterByReportedPID(ctx)
 	if !ok {
-		m, ok = p.bySocket()
+		master, ok = p.masterByOpenSocket()
 	}
 	if !ok {
 		return false
 	}
-	p.cfg.Log.Info("proxy adopted", "pid", m.pid)
-	p.watch(m, nil)
+	p.cfg.Log.Info("proxy adopted", "pid", master.pid)
+	p.setMaster(master, nil)
 	return true
 }
 
 // findUsableMaster reports whether a master is running and has its control socket. In managed mode, it kills a master whose socket
 // file was deleted. That master's workers keep serving until the next master has inherited their listeners.
-func (p *Proxy) usable(ctx context.Context) (bool, error) {
-	if !p.find(ctx) {
+func (p *Proxy) findUsableMaster(ctx context.Context) (bool, error) {
+	if !p.findMaster(ctx) {
 		return false, nil
 	}
 	if !p.socketRemoved() {
@@ -325,91 +325,91 @@ func (p *Proxy) usable(ctx context.Context) (bool, error) {
 		return false, fmt.Errorf("the control socket %s is gone: %w", p.cfg.Sockets[0], ErrSocketGone)
 	}
 	p.cfg.Log.Warn("the control socket of the proxy is gone: another master takes over", "socket", p.cfg.Sockets[0], "formerPid", p.master.pid)
-	if err := p.master.kill(ctx, lastRestart); err != nil {
+	if err := p.master.kill(ctx, maxRestartDelay); err != nil {
 		return false, err
 	}
-	p.forget()
-	p.known.Restarts++
+	p.forgetMaster()
+	p.pendingCondition.Restarts++
 	return false, nil
 }
 
 // socketRemoved reports whether the control socket's file was deleted while a process still listens on the socket.
 // It returns false during a normal shutdown, because nginx then also closes the socket.
 func (p *Proxy) socketRemoved() bool {
-	if !removed(p.cfg.Sockets[0]) {
+	if !isMissing(p.cfg.Sockets[0]) {
 		return false
 	}
 	inodes, err := hostprocess.UnixListeners(p.cfg.Sockets[0])
 	return err == nil && len(inodes) > 0
 }
 
-func removed(path string) bool {
+func isMissing(path string) bool {
 	_, err := os.Lstat(path)
 	return errors.Is(err, os.ErrNotExist)
 }
 
 // masterByReportedPID asks the control socket for the master's PID. It verifies the process, because a worker keeps reporting the PID
 // after its master has died.
-func (p *Proxy) byState(ctx context.Context) (process, bool) {
+func (p *Proxy) masterByReportedPID(ctx context.Context) (process, bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	s, err := p.cfg.Observer.State(ctx)
 	if err != nil || s.MasterPID <= 0 {
 		return process{}, false
 	}
-	m, ok := inspect(s.MasterPID)
-	return m, ok && p.ours(m)
+	master, ok := inspect(s.MasterPID)
+	return master, ok && p.isOwnMaster(master)
 }
 
 // masterByOpenSocket searches /proc for the master that has the control socket open. That works even if the Lua code does not respond.
-func (p *Proxy) bySocket() (process, bool) {
-	hs, err := holders(p.cfg.Sockets[0])
+func (p *Proxy) masterByOpenSocket() (process, bool) {
+	candidates, err := socketHolders(p.cfg.Sockets[0])
 	if err != nil {
 		p.cfg.Log.Warn("cannot look for a running proxy", "err", err)
 		return process{}, false
 	}
-	for _, h := range hs {
+	for _, candidate := range candidates {
 		// During a binary upgrade there are two masters. Choose the old master, which is the parent.
-		if parent, ok := inspect(h.parent); p.ours(h) && (!ok || !p.ours(parent)) {
-			return h, true
+		if parent, ok := inspect(candidate.parent); p.isOwnMaster(candidate) && (!ok || !p.isOwnMaster(parent)) {
+			return candidate, true
 		}
 	}
 	return process{}, false
 }
 
-func (p *Proxy) ours(m process) bool {
+func (p *Proxy) isOwnMaster(master process) bool {
 	if p.cfg.Mode == Managed {
-		return m.runs(p.cfg.Conf)
+		return master.isMasterFor(p.cfg.Conf)
 	}
-	return m.isMaster() // the systemd unit may start nginx without -c
+	return master.isMaster() // the systemd unit may start nginx without -c
 }
 
 // setMaster records the current master, and makes Run watch it. child is nil unless the master is a child of this process.
-func (p *Proxy) watch(m process, child *os.Process) {
-	p.master = m
+func (p *Proxy) setMaster(master process, child *os.Process) {
+	p.master = master
 	p.child = child
-	p.known.Err = nil
-	p.publish()
+	p.pendingCondition.Err = nil
+	p.publishCondition()
 	wakeup.Send(p.wake)
 	wakeup.Send(p.changed)
 }
 
 // forgetMaster clears the record of a master that has exited, and reaps it if it was a child of this process.
-func (p *Proxy) forget() {
+func (p *Proxy) forgetMaster() {
 	if p.child != nil {
 		_, _ = p.child.Wait() // its error log says how it ended
 	}
 	p.master = process{}
 	p.child = nil
-	p.publish()
+	p.publishCondition()
 }
 
 // Run watches the master until ctx ends. In managed mode it restarts a master that has died, and stops leftover nginx processes.
 // When ctx ends, it stops nginx or leaves it running, depending on Config.Stop.
 func (p *Proxy) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		m, watching, cancel := p.watched(ctx)
-		if m.pid == 0 {
+		master, watchCtx, cancel := p.beginWatch(ctx)
+		if master.pid == 0 {
 			select {
 			case <-ctx.Done():
 			case <-p.wake:
@@ -417,48 +417,48 @@ func (p *Proxy) Run(ctx context.Context) error {
 			cancel()
 			continue
 		}
-		err := p.supervise(watching, m)
+		err := p.supervise(watchCtx, master)
 		cancel()
 		if err != nil {
 			continue // ctx has ended, or there is another master to watch
 		}
-		p.noteExit(m)
+		p.handleExit(master)
 		if p.cfg.Mode == Managed {
 			p.restart(ctx)
 		}
 	}
-	return p.end(context.WithoutCancel(ctx))
+	return p.shutDown(context.WithoutCancel(ctx))
 }
 
 // beginWatch returns the current master, and a context that is cancelled when an upgrade replaces that master.
-func (p *Proxy) watched(ctx context.Context) (process, context.Context, context.CancelFunc) {
+func (p *Proxy) beginWatch(ctx context.Context) (process, context.Context, context.CancelFunc) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	ctx, p.unwatch = context.WithCancel(ctx)
 	return p.master, ctx, p.unwatch
 }
 
-func (p *Proxy) noteExit(m process) {
+func (p *Proxy) handleExit(master process) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.master == m { // otherwise it has been replaced, and that was logged
-		p.cfg.Log.Error("proxy master ended", "pid", m.pid)
-		p.forget()
+	if p.master == master { // otherwise it has been replaced, and that was logged
+		p.cfg.Log.Error("proxy master ended", "pid", master.pid)
+		p.forgetMaster()
 	}
 	wakeup.Send(p.changed)
 }
 
 // These are the bounds of the backoff between restarts. maxRestartDelay also limits the wait for a killed master.
 const (
-	firstRestart = 50 * time.Millisecond
-	lastRestart  = 10 * time.Second
+	initialRestartDelay = 50 * time.Millisecond
+	maxRestartDelay     = 10 * time.Second
 )
 
 // restart tries to start a new master until it succeeds. The first attempt is immediate, to keep an outage short.
 func (p *Proxy) restart(ctx context.Context) {
-	backoff := retry.Backoff{Initial: firstRestart, Max: lastRestart}
+	backoff := retry.Backoff{Initial: initialRestartDelay, Max: maxRestartDelay}
 	for wait := backoff.Initial; ; wait = backoff.Next(wait) {
-		err := p.startAgain(ctx)
+		err := p.tryRestart(ctx)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
@@ -469,20 +469,20 @@ func (p *Proxy) restart(ctx context.Context) {
 	}
 }
 
-func (p *Proxy) startAgain(ctx context.Context) error {
+func (p *Proxy) tryRestart(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.find(ctx) {
+	if p.findMaster(ctx) {
 		return nil // Apply has already started a master, or the other master of an upgrade still runs
 	}
-	p.known.Restarts++
+	p.pendingCondition.Restarts++
 	err := p.start(ctx, "")
-	p.known.Err = err
-	p.publish()
+	p.pendingCondition.Err = err
+	p.publishCondition()
 	return err
 }
 
-func (p *Proxy) end(ctx context.Context) error {
+func (p *Proxy) shutDown(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cfg.Mode == Managed && p.cfg.Stop == StopWithDaemon {
@@ -494,13 +494,13 @@ func (p *Proxy) end(ctx context.Context) error {
 	return nil
 }
 
-func (p *Proxy) files() []string {
-	return append([]string{p.candidate(), p.lastGood()}, p.cfg.Sockets...)
+func (p *Proxy) filesToRemoveOnStop() []string {
+	return append([]string{p.candidatePath(), p.lastGoodPath()}, p.cfg.Sockets...)
 }
 
 // arguments returns nginx's command-line arguments. Without -e, OpenResty logs an alert that it cannot open logs/error.log.
-func (p *Proxy) arguments(conf string, more ...string) []string {
-	return append([]string{"-e", "stderr", "-p", filepath.Clean(p.cfg.Prefix) + "/", "-c", conf}, more...)
+func (p *Proxy) arguments(conf string, extra ...string) []string {
+	return append([]string{"-e", "stderr", "-p", filepath.Clean(p.cfg.Prefix) + "/", "-c", conf}, extra...)
 }
 
 // pidArgument returns the arguments that set the PID file. nginx rejects them if nginx.conf also has a pid directive.
@@ -508,7 +508,7 @@ func pidArgument(path string) []string { return []string{"-g", `pid "` + path + 
 
 // processAttributes makes nginx run in its own session, so that it outlives this process and cannot inject input into our terminal.
 // If user is set, nginx runs as that user, with the capability to bind ports below 1024.
-func runAs(user *syscall.Credential) *syscall.SysProcAttr {
+func processAttributes(user *syscall.Credential) *syscall.SysProcAttr {
 	attributes := &syscall.SysProcAttr{Setsid: true, Credential: user}
 	if user != nil {
 		attributes.AmbientCaps = []uintptr{unix.CAP_NET_BIND_SERVICE}

@@ -28,7 +28,7 @@ import (
 
 // confTemplate is a minimal nginx.conf. Like the real one, it reports the master's PID and each worker's generation on the control
 // socket. The generation is the name of a configuration. GET / responds with it, so that tests can see which configuration is active.
-var stand = template.Must(template.New("").Parse(`
+var confTemplate = template.Must(template.New("").Parse(`
 {{range .Modules}}load_module {{.}};
 {{end}}daemon off;
 worker_processes 1;
@@ -73,15 +73,15 @@ http {
 `))
 
 // nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends.
-type bench struct {
-	t      *testing.T
-	dir    string
-	inst   Installation
-	port   int
-	client *luapush.Client
+type nginxTestEnv struct {
+	t            *testing.T
+	dir          string
+	installation Installation
+	port         int
+	client       *luapush.Client
 }
 
-func newBench(t *testing.T) *bench {
+func newNginxTestEnv(t *testing.T) *nginxTestEnv {
 	t.Helper()
 	inst, err := Detect(t.Context(), Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 	needs.OrSkip(t, err)
@@ -93,25 +93,25 @@ func newBench(t *testing.T) *bench {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &bench{t: t, dir: dir, inst: inst, port: l.Addr().(*net.TCPAddr).Port}
+	env := &nginxTestEnv{t: t, dir: dir, installation: inst, port: l.Addr().(*net.TCPAddr).Port}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.client = luapush.New(luapush.Config{Socket: b.path("control.sock"), Timeout: 10 * time.Second})
+	env.client = luapush.New(luapush.Config{Socket: env.path("control.sock"), Timeout: 10 * time.Second})
 	t.Cleanup(func() {
-		b.client.Close()
+		env.client.Close()
 		// Kill in a loop, because a master may start a new worker just before it is killed itself.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 2*time.Minute)
 		defer cancel()
 		err := poll(ctx, 10*time.Millisecond, func() bool {
-			hs, err := holders(b.path("control.sock"))
+			processes, err := socketHolders(env.path("control.sock"))
 			if err != nil {
 				t.Error(err)
 			}
-			for _, h := range hs {
+			for _, h := range processes {
 				_ = unix.Kill(h.pid, unix.SIGKILL)
 			}
-			return len(hs) == 0
+			return len(processes) == 0
 		})
 		if err != nil {
 			t.Errorf("the end of nginx: %v", err)
@@ -120,18 +120,18 @@ func newBench(t *testing.T) *bench {
 			t.Error(err)
 		}
 	})
-	return b
+	return env
 }
 
-func (b *bench) path(name string) string { return filepath.Join(b.dir, name) }
+func (b *nginxTestEnv) path(name string) string { return filepath.Join(b.dir, name) }
 
 // conf renders confTemplate. initLua runs when nginx loads the configuration, and extraDirectives are added to the http block.
-func (b *bench) conf(generation, init, extra string) Conf {
+func (b *nginxTestEnv) conf(generation, initLua, extraDirectives string) Conf {
 	b.t.Helper()
 	var text bytes.Buffer
-	err := stand.Execute(&text, map[string]any{
-		"Modules": b.inst.Modules, "LuaPath": b.inst.LuaPath, "LuaCPath": b.inst.LuaCPath,
-		"Dir": b.dir, "Port": b.port, "Generation": generation, "Init": init, "Extra": extra,
+	err := confTemplate.Execute(&text, map[string]any{
+		"Modules": b.installation.Modules, "LuaPath": b.installation.LuaPath, "LuaCPath": b.installation.LuaCPath,
+		"Dir": b.dir, "Port": b.port, "Generation": generation, "Init": initLua, "Extra": extraDirectives,
 	})
 	if err != nil {
 		b.t.Fatal(err)
@@ -139,9 +139,9 @@ func (b *bench) conf(generation, init, extra string) Conf {
 	return Conf{Text: text.Bytes(), Generation: generation}
 }
 
-func (b *bench) config() Config {
+func (b *nginxTestEnv) proxyConfig() Config {
 	return Config{
-		Mode: Managed, Binary: b.inst.Binary, Prefix: b.dir, Conf: b.path("nginx.conf"),
+		Mode: Managed, Binary: b.installation.Binary, Prefix: b.dir, Conf: b.path("nginx.conf"),
 		Sockets: []string{b.path("control.sock")}, ErrorLog: b.path("error.log"), Output: b.path("output.log"),
 		ReloadTimeout: time.Minute, Observer: b.client,
 		Log: slog.New(slog.NewTextHandler(b.t.Output(), nil)),
@@ -149,18 +149,18 @@ func (b *bench) config() Config {
 }
 
 // runInBackground calls Run in a goroutine, as the daemon does. The returned function stops it, and may be called repeatedly.
-func (b *bench) run(p *Proxy) (stop func() error) {
+func (b *nginxTestEnv) runInBackground(proxy *Proxy) (stop func() error) {
 	ctx, cancel := context.WithCancel(b.t.Context())
 	done := make(chan error, 1)
-	go func() { done <- p.Run(ctx) }()
-	var once error
+	go func() { done <- proxy.Run(ctx) }()
+	var runErr error
 	ended := false
 	stop = func() error {
 		cancel()
 		if !ended {
-			once, ended = <-done, true
+			runErr, ended = <-done, true
 		}
-		return once
+		return runErr
 	}
 	b.t.Cleanup(func() {
 		if err := stop(); err != nil {
@@ -172,13 +172,13 @@ func (b *bench) run(p *Proxy) (stop func() error) {
 
 // startIndependently starts nginx from a shell that then exits, as if an earlier daemon had started it.
 // The shell must exit because nginx ignores the upgrade signal USR2 while its original parent lives.
-func (b *bench) startElsewhere(c Conf) {
+func (b *nginxTestEnv) startIndependently(c Conf) {
 	b.t.Helper()
 	if err := os.WriteFile(b.path("nginx.conf"), c.Text, confMode); err != nil {
 		b.t.Fatal(err)
 	}
 	parent := exec.CommandContext(b.t.Context(), "/bin/sh", "-c", `"$0" "$@" >/dev/null 2>&1 & read end`,
-		b.inst.Binary, "-p", b.dir+"/", "-c", b.path("nginx.conf"))
+		b.installation.Binary, "-p", b.dir+"/", "-c", b.path("nginx.conf"))
 	parent.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	in, err := parent.StdinPipe()
 	if err != nil {
@@ -193,7 +193,7 @@ func (b *bench) startElsewhere(c Conf) {
 }
 
 // get sends a request to nginx on a new connection, and returns the response body.
-func (b *bench) get(path string) (string, error) {
+func (b *nginxTestEnv) get(path string) (string, error) {
 	c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	res, err := c.Get(fmt.Sprintf("http://127.0.0.1:%d%s", b.port, path))
 	if err != nil {
@@ -204,7 +204,7 @@ func (b *bench) get(path string) (string, error) {
 }
 
 // eventually polls until done returns true. what describes the awaited event in the failure message.
-func (b *bench) eventually(what string, done func() bool) {
+func (b *nginxTestEnv) eventually(what string, done func() bool) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -213,45 +213,45 @@ func (b *bench) eventually(what string, done func() bool) {
 	}
 }
 
-func (b *bench) serves(generation string) func() bool {
+func (b *nginxTestEnv) serves(generation string) func() bool {
 	return func() bool {
 		got, err := b.get("/")
 		return err == nil && got == generation
 	}
 }
 
-func (b *bench) apply(p *Proxy, c Conf) {
+func (b *nginxTestEnv) apply(proxy *Proxy, c Conf) {
 	b.t.Helper()
-	if err := p.Apply(b.t.Context(), c); err != nil {
+	if err := proxy.Apply(b.t.Context(), c); err != nil {
 		b.t.Fatal(err)
 	}
 }
 
 func TestStartReloadStop(t *testing.T) {
-	b := newBench(t)
-	cfg := b.config()
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
 	cfg.Stop = StopWithDaemon
-	p := New(cfg)
-	stop := b.run(p)
-	if running, err := p.Resume(t.Context()); running || err != nil {
+	proxy := New(cfg)
+	stop := env.runInBackground(proxy)
+	if running, err := proxy.Resume(t.Context()); running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	b.apply(p, b.conf("one", "", ""))
-	if got, err := b.get("/"); got != "one" {
+	env.apply(proxy, env.conf("one", "", ""))
+	if got, err := env.get("/"); got != "one" {
 		t.Fatalf("%q, %v", got, err)
 	}
-	pid := p.Condition().MasterPID
+	pid := proxy.Condition().MasterPID
 	slow := make(chan string, 1)
 	go func() {
-		got, err := b.get("/slow")
+		got, err := env.get("/slow")
 		slow <- fmt.Sprint(got, err)
 	}()
-	b.apply(p, b.conf("two", "", ""))
-	b.eventually("the new generation", b.serves("two"))
+	env.apply(proxy, env.conf("two", "", ""))
+	env.eventually("the new generation", env.serves("two"))
 	if got := <-slow; got != "slow\n<nil>" {
 		t.Errorf("a request during the reload: %s", got)
 	}
-	if p.Condition().MasterPID != pid {
+	if proxy.Condition().MasterPID != pid {
 		t.Error("the master changed")
 	}
 	// The master must lead its own process group, so that it outlives the daemon.
@@ -265,37 +265,37 @@ func TestStartReloadStop(t *testing.T) {
 		t.Error("the master is still running")
 	}
 	for _, f := range []string{"control.sock", "nginx.conf.new", "nginx.conf.last", "nginx.pid"} {
-		if _, err := os.Stat(b.path(f)); !errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Stat(env.path(f)); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s left behind (%v)", f, err)
 		}
 	}
 }
 
 func TestBrokenConfKeepsLastGood(t *testing.T) {
-	b := newBench(t)
-	p := New(b.config())
-	b.run(p)
-	good := b.conf("good", "", "")
-	b.apply(p, good)
+	env := newNginxTestEnv(t)
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	good := env.conf("good", "", "")
+	env.apply(proxy, good)
 
 	for name, tc := range map[string]struct {
 		conf Conf
 		want string
 	}{
-		"syntax":       {b.conf("bad", "", "no_such_directive on;"), `unknown directive "no_such_directive"`},
-		"Lua at start": {b.conf("bad", `error("as if a module were missing")`, ""), "as if a module were missing"},
-		"never reports": {b.conf("bad", `ngx.shared.meta:set("lie", 1)`, `init_worker_by_lua_block { }
+		"syntax":       {env.conf("bad", "", "no_such_directive on;"), `unknown directive "no_such_directive"`},
+		"Lua at start": {env.conf("bad", `error("as if a module were missing")`, ""), "as if a module were missing"},
+		"never reports": {env.conf("bad", `ngx.shared.meta:set("lie", 1)`, `init_worker_by_lua_block { }
 			`), "is duplicate"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := p.Apply(t.Context(), tc.conf)
+			err := proxy.Apply(t.Context(), tc.conf)
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Fatalf("error %v", err)
 			}
-			if b, err := os.ReadFile(b.path("nginx.conf")); err != nil || !bytes.Equal(b, good.Text) {
+			if onDisk, err := os.ReadFile(env.path("nginx.conf")); err != nil || !bytes.Equal(onDisk, good.Text) {
 				t.Errorf("the last good file is not in place (%v)", err)
 			}
-			b.eventually("the last good generation", b.serves("good"))
+			env.eventually("the last good generation", env.serves("good"))
 			if name == "syntax" {
 				var refused *ConfError
 				if !errors.As(err, &refused) || refused.Line == 0 {
@@ -305,96 +305,96 @@ func TestBrokenConfKeepsLastGood(t *testing.T) {
 		})
 	}
 	// A valid configuration must still work after the failures.
-	b.apply(p, b.conf("better", "", ""))
-	b.eventually("the better generation", b.serves("better"))
+	env.apply(proxy, env.conf("better", "", ""))
+	env.eventually("the better generation", env.serves("better"))
 }
 
 // If the workers never report the expected generation, Apply must time out and roll back.
-func TestReloadThatNobodyReports(t *testing.T) {
-	b := newBench(t)
-	cfg := b.config()
+func TestReloadWithWrongGenerationIsRolledBack(t *testing.T) {
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
 	cfg.ReloadTimeout = 5 * time.Second // long enough for the good start; the bad reload waits this long
-	p := New(cfg)
-	b.run(p)
-	b.apply(p, b.conf("good", "", ""))
-	c := b.conf("other", "", "")
+	proxy := New(cfg)
+	env.runInBackground(proxy)
+	env.apply(proxy, env.conf("good", "", ""))
+	c := env.conf("other", "", "")
 	c.Generation = "expected"
-	err := p.Apply(t.Context(), c)
+	err := proxy.Apply(t.Context(), c)
 	var failed *ReloadError
 	if !errors.As(err, &failed) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("error %v", err)
 	}
-	b.eventually("the last good generation", b.serves("good"))
+	env.eventually("the last good generation", env.serves("good"))
 }
 
 func TestFirstStartFails(t *testing.T) {
-	b := newBench(t)
-	p := New(b.config())
-	b.run(p)
-	err := p.Apply(t.Context(), b.conf("bad", `error("broken")`, ""))
+	env := newNginxTestEnv(t)
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	err := proxy.Apply(t.Context(), env.conf("bad", `error("broken")`, ""))
 	var failed *ReloadError
 	if !errors.As(err, &failed) || !strings.Contains(err.Error(), "broken") {
 		t.Fatalf("error %v", err)
 	}
-	if _, err := os.Stat(b.path("nginx.conf")); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(env.path("nginx.conf")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a configuration that never ran is in place: %v", err)
 	}
-	b.apply(p, b.conf("good", "", ""))
+	env.apply(proxy, env.conf("good", "", ""))
 }
 
 // A killed master must be restarted, and its orphaned workers must be stopped.
 func TestMasterKilled(t *testing.T) {
-	b := newBench(t)
-	p := New(b.config())
-	b.run(p)
-	b.apply(p, b.conf("one", "", ""))
+	env := newNginxTestEnv(t)
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	env.apply(proxy, env.conf("one", "", ""))
 	for range 2 {
-		old := p.Condition().MasterPID
-		before, err := b.client.State(t.Context())
+		old := proxy.Condition().MasterPID
+		before, err := env.client.State(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := unix.Kill(old, unix.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		b.eventually("another master", func() bool {
-			c := p.Condition()
+		env.eventually("another master", func() bool {
+			c := proxy.Condition()
 			return c.MasterPID != 0 && c.MasterPID != old
 		})
-		if got, err := b.get("/"); got != "one" {
+		if got, err := env.get("/"); got != "one" {
 			t.Fatalf("%q, %v", got, err)
 		}
 		for _, w := range before.Workers {
-			b.eventually("the end of the orphan", func() bool { _, ok := inspect(w.PID); return !ok })
+			env.eventually("the end of the orphan", func() bool { _, ok := inspect(w.PID); return !ok })
 		}
 	}
-	if n := p.Condition().Restarts; n != 2 {
+	if n := proxy.Condition().Restarts; n != 2 {
 		t.Errorf("%d restarts", n)
 	}
 }
 
 // The new master inherits the listeners of the killed master's workers, so no connection is refused.
 func TestMasterKilledUnderLoad(t *testing.T) {
-	b := newBench(t)
-	b.startElsewhere(b.conf("one", "", ""))
-	p := New(b.config())
-	b.run(p)
-	if running, err := p.Resume(t.Context()); !running || err != nil {
+	env := newNginxTestEnv(t)
+	env.startIndependently(env.conf("one", "", ""))
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	if running, err := proxy.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	old := p.Condition().MasterPID
+	old := proxy.Condition().MasterPID
 	if err := unix.Kill(old, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	b.eventually("another master", func() bool {
-		if got, err := b.get("/"); got != "one" {
+	env.eventually("another master", func() bool {
+		if got, err := env.get("/"); got != "one" {
 			t.Fatalf("%q, %v", got, err)
 		}
-		c := p.Condition()
+		c := proxy.Condition()
 		return c.MasterPID != 0 && c.MasterPID != old
 	})
 	for range 100 {
-		if got, err := b.get("/"); got != "one" {
+		if got, err := env.get("/"); got != "one" {
 			t.Fatalf("%q, %v", got, err)
 		}
 	}
@@ -403,169 +403,169 @@ func TestMasterKilledUnderLoad(t *testing.T) {
 // TestHandOver triggers nginx's binary upgrade with USR2. The Proxy must switch to the new master exactly once.
 // If the new master is then killed, another master must take over.
 func TestHandOver(t *testing.T) {
-	b := newBench(t)
-	b.startElsewhere(b.conf("one", "", ""))
-	p := New(b.config())
-	b.run(p)
-	if running, err := p.Resume(t.Context()); !running || err != nil {
+	env := newNginxTestEnv(t)
+	env.startIndependently(env.conf("one", "", ""))
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	if running, err := proxy.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	old := p.Condition().MasterPID
-	if over, err := p.HandOver(t.Context()); over || err != nil {
-		t.Fatalf("handed over without a successor: %v, %v", over, err)
+	old := proxy.Condition().MasterPID
+	if switched, err := proxy.HandOver(t.Context()); switched || err != nil {
+		t.Fatalf("handed over without a successor: %v, %v", switched, err)
 	}
 	if err := unix.Kill(old, unix.SIGUSR2); err != nil {
 		t.Fatal(err)
 	}
-	b.eventually("the successor", func() bool {
-		over, err := p.HandOver(t.Context())
+	env.eventually("the successor", func() bool {
+		switched, err := proxy.HandOver(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		return over
+		return switched
 	})
-	next := p.Condition().MasterPID
+	next := proxy.Condition().MasterPID
 	if next == old || next == 0 {
 		t.Fatalf("master %d, was %d", next, old)
 	}
-	b.eventually("the new master's answer", func() bool {
-		s, err := b.client.State(t.Context())
+	env.eventually("the new master's answer", func() bool {
+		s, err := env.client.State(t.Context())
 		return err == nil && s.MasterPID == next
 	})
-	if over, err := p.HandOver(t.Context()); over || err != nil {
-		t.Fatalf("handed over twice: %v, %v", over, err)
+	if switched, err := proxy.HandOver(t.Context()); switched || err != nil {
+		t.Fatalf("handed over twice: %v, %v", switched, err)
 	}
 	if err := unix.Kill(next, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	b.eventually("a master that serves", func() bool {
-		got, err := b.get("/")
-		c := p.Condition()
+	env.eventually("a master that serves", func() bool {
+		got, err := env.get("/")
+		c := proxy.Condition()
 		return err == nil && got == "one" && c.MasterPID != next && c.MasterPID != 0
 	})
 }
 
 // While the daemon restarts, nginx keeps serving. The next daemon adopts nginx and can reload it.
 func TestAdopt(t *testing.T) {
-	b := newBench(t)
-	first := New(b.config())
-	stop := b.run(first)
-	b.apply(first, b.conf("one", "", ""))
+	env := newNginxTestEnv(t)
+	first := New(env.proxyConfig())
+	stop := env.runInBackground(first)
+	env.apply(first, env.conf("one", "", ""))
 	pid := first.Condition().MasterPID
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := b.get("/"); got != "one" {
+	if got, err := env.get("/"); got != "one" {
 		t.Fatalf("%q, %v", got, err)
 	}
-	second := New(b.config())
-	b.run(second)
+	second := New(env.proxyConfig())
+	env.runInBackground(second)
 	if running, err := second.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
 	if got := second.Condition().MasterPID; got != pid {
 		t.Errorf("adopted %d, want %d", got, pid)
 	}
-	b.apply(second, b.conf("two", "", ""))
-	b.eventually("the new generation", b.serves("two"))
+	env.apply(second, env.conf("two", "", ""))
+	env.eventually("the new generation", env.serves("two"))
 	// The second daemon must notice the master's death, although it did not start that master.
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	b.eventually("another master", func() bool {
+	env.eventually("another master", func() bool {
 		c := second.Condition()
 		return c.MasterPID != 0 && c.MasterPID != pid
 	})
-	b.eventually("the last configuration", b.serves("two"))
+	env.eventually("the last configuration", env.serves("two"))
 }
 
 // The daemon and the master die, but the workers keep serving. The next daemon must replace them with a new master.
 func TestOrphansAtStart(t *testing.T) {
-	b := newBench(t)
-	pid := b.leftRunning(b.conf("one", "", ""))
-	b.kill(pid)
-	if got, err := b.get("/"); got != "one" {
+	env := newNginxTestEnv(t)
+	pid := env.startUnsupervised(env.conf("one", "", ""))
+	env.kill(pid)
+	if got, err := env.get("/"); got != "one" {
 		t.Fatalf("the orphan does not serve: %q, %v", got, err)
 	}
-	second := New(b.config())
-	b.run(second)
+	second := New(env.proxyConfig())
+	env.runInBackground(second)
 	if running, err := second.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
 	if got := second.Condition().MasterPID; got == pid || got == 0 {
 		t.Errorf("master %d", got)
 	}
-	b.eventually("service", b.serves("one"))
+	env.eventually("service", env.serves("one"))
 }
 
-func TestDeadAndLivingSockets(t *testing.T) {
-	b := newBench(t)
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: b.path("control.sock")})
+func TestControlSocketIsReplacedOnlyIfStale(t *testing.T) {
+	env := newNginxTestEnv(t)
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: env.path("control.sock")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	l.SetUnlinkOnClose(false)
-	p := New(b.config())
-	b.run(p)
-	err = p.Apply(t.Context(), b.conf("one", "", ""))
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	err = proxy.Apply(t.Context(), env.conf("one", "", ""))
 	if err == nil || !strings.Contains(err.Error(), "another process listens") {
 		t.Errorf("while another process listens on the socket: %v", err)
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.apply(p, b.conf("one", "", ""))
+	env.apply(proxy, env.conf("one", "", ""))
 }
 
 // In external mode, the Proxy reloads nginx but never starts or restarts it.
 func TestExternal(t *testing.T) {
-	b := newBench(t)
-	cfg := b.config()
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
 	cfg.Mode = External
-	p := New(cfg)
-	b.run(p)
-	if running, err := p.Resume(t.Context()); running || err != nil {
+	proxy := New(cfg)
+	env.runInBackground(proxy)
+	if running, err := proxy.Resume(t.Context()); running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	if err := p.Apply(t.Context(), b.conf("one", "", "")); !errors.Is(err, ErrNotRunning) {
+	if err := proxy.Apply(t.Context(), env.conf("one", "", "")); !errors.Is(err, ErrNotRunning) {
 		t.Fatalf("error %v", err)
 	}
 	// Start nginx, as systemd would.
-	cmd := exec.CommandContext(t.Context(), b.inst.Binary, "-p", b.dir, "-c", b.path("nginx.conf"))
+	cmd := exec.CommandContext(t.Context(), env.installation.Binary, "-p", env.dir, "-c", env.path("nginx.conf"))
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	b.eventually("the start", b.serves("one"))
-	b.apply(p, b.conf("two", "", ""))
-	b.eventually("the new generation", b.serves("two"))
+	env.eventually("the start", env.serves("one"))
+	env.apply(proxy, env.conf("two", "", ""))
+	env.eventually("the new generation", env.serves("two"))
 	if err := cmd.Process.Signal(unix.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	_ = cmd.Wait()
-	b.eventually("the death to be seen", func() bool { return p.Condition().MasterPID == 0 })
-	if p.Condition().Restarts != 0 {
+	env.eventually("the death to be seen", func() bool { return proxy.Condition().MasterPID == 0 })
+	if proxy.Condition().Restarts != 0 {
 		t.Error("restarted a proxy that is not ours to start")
 	}
 }
 
 // If another program has reused the PID of a dead master, it must not be adopted, even if the PID file and the workers report that PID.
 func TestForeignProcessIsNotAdopted(t *testing.T) {
-	b := newBench(t)
+	env := newNginxTestEnv(t)
 	self := strconv.Itoa(os.Getpid())
-	if err := os.WriteFile(b.path("nginx.pid"), []byte(self), 0o600); err != nil {
+	if err := os.WriteFile(env.path("nginx.pid"), []byte(self), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cfg := b.config()
-	cfg.Observer = liar{os.Getpid()}
-	p := New(cfg)
-	if running, err := p.Resume(t.Context()); running || err != nil {
+	cfg := env.proxyConfig()
+	cfg.Observer = fixedPIDObserver{os.Getpid()}
+	proxy := New(cfg)
+	if running, err := proxy.Resume(t.Context()); running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
 }
 
-type liar struct{ pid int }
+type fixedPIDObserver struct{ pid int }
 
-func (l liar) State(context.Context) (luapush.State, error) {
+func (l fixedPIDObserver) State(context.Context) (luapush.State, error) {
 	return luapush.State{MasterPID: l.pid}, nil
 }
 
@@ -609,59 +609,59 @@ func TestProcessWait(t *testing.T) {
 func TestSocketRemoved(t *testing.T) {
 	for name, child := range map[string]bool{"our child": true, "adopted": false} {
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t)
-			p := New(b.config())
-			b.run(p)
+			env := newNginxTestEnv(t)
+			proxy := New(env.proxyConfig())
+			env.runInBackground(proxy)
 			if child {
-				b.apply(p, b.conf("one", "", ""))
+				env.apply(proxy, env.conf("one", "", ""))
 			} else {
-				b.startElsewhere(b.conf("one", "", ""))
-				if running, err := p.Resume(t.Context()); !running || err != nil {
+				env.startIndependently(env.conf("one", "", ""))
+				if running, err := proxy.Resume(t.Context()); !running || err != nil {
 					t.Fatalf("resume: %v, %v", running, err)
 				}
 			}
-			old := p.Condition().MasterPID
+			old := proxy.Condition().MasterPID
 			for range 2 {
-				if err := os.Remove(b.path("control.sock")); err != nil {
+				if err := os.Remove(env.path("control.sock")); err != nil {
 					t.Fatal(err)
 				}
-				if p.Adopt(t.Context()) {
+				if proxy.Adopt(t.Context()) {
 					t.Error("adopted a proxy without a control socket")
 				}
 				ended := make(chan struct{})
-				refused := make(chan error, 1)
+				requestErr := make(chan error, 1)
 				go func() {
 					for {
-						if got, err := b.get("/"); got != "one" {
-							refused <- fmt.Errorf("%q, %w", got, err)
+						if got, err := env.get("/"); got != "one" {
+							requestErr <- fmt.Errorf("%q, %w", got, err)
 							return
 						}
 						select {
 						case <-ended:
-							refused <- nil
+							requestErr <- nil
 							return
 						default:
 						}
 					}
 				}()
-				running, err := p.Resume(t.Context())
+				running, err := proxy.Resume(t.Context())
 				close(ended)
 				if !running || err != nil {
 					t.Fatalf("resume: %v, %v", running, err)
 				}
-				if err := <-refused; err != nil {
+				if err := <-requestErr; err != nil {
 					t.Errorf("a request meanwhile: %v", err)
 				}
-				now := p.Condition().MasterPID
-				if s, err := b.client.State(t.Context()); err != nil || s.MasterPID != now || now == old {
-					t.Errorf("state %+v, %v; master %d, was %d", s, err, now, old)
+				current := proxy.Condition().MasterPID
+				if s, err := env.client.State(t.Context()); err != nil || s.MasterPID != current || current == old {
+					t.Errorf("state %+v, %v; master %d, was %d", s, err, current, old)
 				}
-				b.eventually("the end of the old master", func() bool { _, ok := inspect(old); return !ok })
-				old = now
+				env.eventually("the end of the old master", func() bool { _, ok := inspect(old); return !ok })
+				old = current
 			}
-			b.apply(p, b.conf("two", "", ""))
-			b.eventually("the new generation", b.serves("two"))
-			if got := p.Condition(); got.MasterPID != old || got.Restarts != 2 {
+			env.apply(proxy, env.conf("two", "", ""))
+			env.eventually("the new generation", env.serves("two"))
+			if got := proxy.Condition(); got.MasterPID != old || got.Restarts != 2 {
 				t.Errorf("condition %+v", got)
 			}
 		})
@@ -670,43 +670,43 @@ func TestSocketRemoved(t *testing.T) {
 
 // In external mode, a deleted control socket must lead to an error that asks for a restart, and not to a useless reload.
 func TestSocketRemovedExternal(t *testing.T) {
-	b := newBench(t)
-	cfg := b.config()
+	env := newNginxTestEnv(t)
+	cfg := env.proxyConfig()
 	cfg.Mode = External
-	b.startElsewhere(b.conf("one", "", ""))
-	for name, known := range map[string]bool{"known": true, "found": false} {
+	env.startIndependently(env.conf("one", "", ""))
+	for name, adoptedBefore := range map[string]bool{"known": true, "found": false} {
 		t.Run(name, func(t *testing.T) {
-			p := New(cfg)
-			if known {
-				if running, err := p.Resume(t.Context()); !running || err != nil {
+			proxy := New(cfg)
+			if adoptedBefore {
+				if running, err := proxy.Resume(t.Context()); !running || err != nil {
 					t.Fatalf("resume: %v, %v", running, err)
 				}
-				if err := os.Remove(b.path("control.sock")); err != nil {
+				if err := os.Remove(env.path("control.sock")); err != nil {
 					t.Fatal(err)
 				}
-			} else if err := os.Remove(b.path("control.sock")); err != nil && !errors.Is(err, os.ErrNotExist) {
+			} else if err := os.Remove(env.path("control.sock")); err != nil && !errors.Is(err, os.ErrNotExist) {
 				t.Fatal(err)
 			}
-			if running, err := p.Resume(t.Context()); running || err != nil {
+			if running, err := proxy.Resume(t.Context()); running || err != nil {
 				t.Errorf("resume: %v, %v", running, err)
 			}
-			err := p.Apply(t.Context(), b.conf("one", "", ""))
-			if !errors.Is(err, ErrSocketGone) || !strings.Contains(err.Error(), b.path("control.sock")+" is gone: systemctl restart headgate-proxy") {
+			err := proxy.Apply(t.Context(), env.conf("one", "", ""))
+			if !errors.Is(err, ErrSocketGone) || !strings.Contains(err.Error(), env.path("control.sock")+" is gone: systemctl restart headgate-proxy") {
 				t.Errorf("error %v", err)
 			}
-			if s, err := os.ReadFile(b.path("error.log")); err != nil || bytes.Contains(s, []byte("signal 1 (SIGHUP)")) {
+			if s, err := os.ReadFile(env.path("error.log")); err != nil || bytes.Contains(s, []byte("signal 1 (SIGHUP)")) {
 				t.Errorf("reloaded for nothing (%v): %s", err, s)
 			}
-			if got, err := b.get("/"); got != "one" {
+			if got, err := env.get("/"); got != "one" {
 				t.Errorf("%q, %v", got, err)
 			}
-			b.startedAgain(p)
+			env.restartExternally(proxy)
 		})
 	}
 }
 
 // restartExternally restarts nginx as systemd would, and waits until the Proxy can use the control socket again.
-func (b *bench) startedAgain(p *Proxy) {
+func (b *nginxTestEnv) restartExternally(proxy *Proxy) {
 	b.t.Helper()
 	master, err := os.ReadFile(b.path("nginx.pid"))
 	if err != nil {
@@ -720,23 +720,23 @@ func (b *bench) startedAgain(p *Proxy) {
 		b.t.Fatal(err)
 	}
 	b.eventually("the end", func() bool { _, ok := inspect(pid); return !ok })
-	b.startElsewhere(b.conf("one", "", ""))
+	b.startIndependently(b.conf("one", "", ""))
 	b.eventually("the new control socket", func() bool {
-		running, err := p.Resume(b.t.Context())
+		running, err := proxy.Resume(b.t.Context())
 		return running && err == nil
 	})
 }
 
 func TestAddressTaken(t *testing.T) {
-	b := newBench(t)
-	p := New(b.config())
-	b.run(p)
-	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(b.port))
+	env := newNginxTestEnv(t)
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(env.port))
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = p.Apply(t.Context(), b.conf("one", "", ""))
+	err = proxy.Apply(t.Context(), env.conf("one", "", ""))
 	var failure *ReloadError
 	if !errors.As(err, &failure) || len(failure.Taken) != 1 || failure.Taken[0].Address != address || failure.Taken[0].By.PID != os.Getpid() {
 		t.Errorf("error %v", err)
@@ -748,10 +748,10 @@ func TestAddressTaken(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.apply(p, b.conf("one", "", ""))
+	env.apply(proxy, env.conf("one", "", ""))
 }
 
-func TestTaken(t *testing.T) {
+func TestParseBindFailures(t *testing.T) {
 	const line = "2026/11/29 15:00:00 [emerg] 7#7: bind() to 127.0.0.1:80 failed (98: Address already in use) | "
 	for name, tc := range map[string]struct {
 		log  string
@@ -762,7 +762,7 @@ func TestTaken(t *testing.T) {
 		"two":          {line + "nginx: [emerg] bind() to [::]:443 failed (98: Address already in use) | " + line, []string{"127.0.0.1:80", "[::]:443"}},
 		"other reason": {"bind() to 0.0.0.0:80 failed (13: Permission denied)", nil},
 	} {
-		if got := taken(tc.log); !slices.Equal(got, tc.want) {
+		if got := parseBindFailures(tc.log); !slices.Equal(got, tc.want) {
 			t.Errorf("%s: %q, want %q", name, got, tc.want)
 		}
 	}

@@ -17,61 +17,61 @@ import (
 // TestQUICListenersAreInherited kills the master of an nginx whose two workers each have a UDP socket for QUIC.
 // The next daemon must start a master that inherits both sockets instead of creating new ones.
 func TestQUICListenersAreInherited(t *testing.T) {
-	b := newBench(t)
-	if !b.inst.Features.HTTP3 {
-		t.Skipf("nginx %s has no HTTP/3, which needs %s: name one with HEADGATE_TEST_PROXY", b.inst.Version, NeededForHTTP3)
+	env := newNginxTestEnv(t)
+	if !env.installation.Features.HTTP3 {
+		t.Skipf("nginx %s has no HTTP/3, which needs %s: name one with HEADGATE_TEST_PROXY", env.installation.Version, NeededForHTTP3)
 	}
-	b.writeCertificate()
-	conf := b.quicConf("one")
+	env.writeCertificate()
+	conf := env.quicConf("one")
 	conf.Text = []byte(strings.Replace(string(conf.Text), "worker_processes 1;", "worker_processes 2;", 1))
-	first := New(b.config())
-	stop := b.run(first)
-	b.apply(first, conf)
-	before := b.udpSockets()
+	firstDaemon := New(env.proxyConfig())
+	stop := env.runInBackground(firstDaemon)
+	env.apply(firstDaemon, conf)
+	before := env.udpSockets()
 	if len(before) != 2 {
 		t.Fatalf("sockets %v, want one for each worker", before)
 	}
-	pid := first.Condition().MasterPID
+	pid := firstDaemon.Condition().MasterPID
 	if err := errors.Join(stop(), unix.Kill(pid, unix.SIGKILL)); err != nil {
 		t.Fatal(err)
 	}
-	b.eventually("the end of the master", func() bool { _, ok := inspect(pid); return !ok })
-	second := New(b.config())
-	b.run(second)
-	if running, err := second.Resume(t.Context()); !running || err != nil {
+	env.eventually("the end of the master", func() bool { _, ok := inspect(pid); return !ok })
+	secondDaemon := New(env.proxyConfig())
+	env.runInBackground(secondDaemon)
+	if running, err := secondDaemon.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	if after := b.udpSockets(); !slices.Equal(before, after) {
+	if after := env.udpSockets(); !slices.Equal(before, after) {
 		t.Errorf("sockets %v, before %v", after, before)
 	}
 }
 
 // quicConf returns a test configuration with an additional HTTP/3 listener. generation is the configuration's name.
-func (b *bench) quicConf(generation string) Conf {
+func (b *nginxTestEnv) quicConf(generation string) Conf {
 	b.t.Helper()
 	return b.conf(generation, "", fmt.Sprintf("server {\n listen 127.0.0.1:%d quic reuseport;\n ssl_certificate %s; ssl_certificate_key %s; }", b.port, b.path("crt"), b.path("key")))
 }
 
 // udpSockets returns the sorted inodes of the UDP sockets on nginx's port.
-func (b *bench) udpSockets() []string {
+func (b *nginxTestEnv) udpSockets() []string {
 	b.t.Helper()
 	text, err := os.ReadFile("/proc/net/udp")
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	const local, inode = 1, 9
-	var all []string
+	const addressColumn, inodeColumn = 1, 9
+	var inodes []string
 	for line := range strings.Lines(string(text)) {
-		if fields := strings.Fields(line); len(fields) > inode && strings.HasSuffix(fields[local], fmt.Sprintf(":%04X", b.port)) {
-			all = append(all, fields[inode])
+		if fields := strings.Fields(line); len(fields) > inodeColumn && strings.HasSuffix(fields[addressColumn], fmt.Sprintf(":%04X", b.port)) {
+			inodes = append(inodes, fields[inodeColumn])
 		}
 	}
-	slices.Sort(all)
-	return all
+	slices.Sort(inodes)
+	return inodes
 }
 
 // writeCertificate writes httptest's built-in certificate and key to the files "crt" and "key".
-func (b *bench) writeCertificate() {
+func (b *nginxTestEnv) writeCertificate() {
 	b.t.Helper()
 	server := httptest.NewTLSServer(nil)
 	defer server.Close()

@@ -18,13 +18,13 @@ func (p *Proxy) CheckUpgradable() error {
 // Such an nginx ignores the usual upgrade signal, USR2. So replaceManaged starts a new master with copies of the listening sockets,
 // and stops the old master only when the new master has a worker.
 func (p *Proxy) replaceManaged(ctx context.Context) error {
-	if !p.find(ctx) {
+	if !p.findMaster(ctx) {
 		return ErrNotRunning
 	}
 	oldChild := p.child
-	inherited := listeners{from: children(p.master.pid), master: p.master}
+	inherited := inheritedSockets{workers: children(p.master.pid), master: p.master}
 	defer inherited.close()
-	if err := inherited.takeFrom(p.master, map[string]bool{}); err != nil {
+	if err := inherited.copyFrom(p.master, map[string]bool{}); err != nil {
 		return fmt.Errorf("pass the listening sockets to the new nginx: %w", err)
 	}
 	// Finish the switch even if the daemon is being stopped. Aborting after the old workers have exited would cause an outage.
@@ -40,15 +40,15 @@ func (p *Proxy) replaceManaged(ctx context.Context) error {
 // killPreviousMaster kills a master that is left from an earlier upgrade, for example because of an open WebSocket.
 // That master is the parent of the current master, and nginx ignores USR2 while its parent lives. The old workers keep their
 // connections, and exit by themselves.
-func (p *Proxy) endPreviousMaster(ctx context.Context, current process) error {
+func (p *Proxy) killPreviousMaster(ctx context.Context, current process) error {
 	parent, ok := inspectMaster(current.parent)
-	if !ok || !parent.runs(p.cfg.Conf) {
+	if !ok || !parent.isMasterFor(p.cfg.Conf) {
 		return nil
 	}
-	if err := p.retire(ctx, parent); err != nil {
+	if err := p.retireWorkers(ctx, parent); err != nil {
 		return fmt.Errorf("finish the previous upgrade: %w", err)
 	}
-	return parent.kill(ctx, lastRestart)
+	return parent.kill(ctx, maxRestartDelay)
 }
 
 // WithoutReloads calls f, and makes Apply and Reload wait until it returns. f must not call the methods of p.

@@ -22,11 +22,11 @@ import (
 // ReloadError means that a configuration passed nginx -t, but that no worker came up with it.
 type ReloadError struct {
 	// Operation is "start", "reload" or "upgrade".
-	Doing string
+	Operation string
 	// LogTail has the last lines that nginx logged during the operation.
-	Tail string
+	LogTail string
 	// Taken lists the addresses that nginx could not bind because other processes use them.
-	Taken []Taken
+	Taken []TakenAddress
 	// Cause is the underlying error, such as a timeout or the exit of the master.
 	Cause error
 }
@@ -34,15 +34,15 @@ type ReloadError struct {
 // Error implements error.
 func (e *ReloadError) Error() string {
 	if len(e.Taken) > 0 {
-		words := make([]string, len(e.Taken))
+		conflicts := make([]string, len(e.Taken))
 		for i, t := range e.Taken {
-			words[i] = t.String()
+			conflicts[i] = t.String()
 		}
-		return fmt.Sprintf("%s nginx: %s, or listen elsewhere", e.Doing, strings.Join(words, "; "))
+		return fmt.Sprintf("%s nginx: %s, or listen elsewhere", e.Operation, strings.Join(conflicts, "; "))
 	}
-	s := fmt.Sprintf("%s nginx: no worker of the new generation reported: %v", e.Doing, e.Cause)
-	if e.Tail != "" {
-		s += "; nginx says: " + e.Tail
+	s := fmt.Sprintf("%s nginx: no worker of the new generation reported: %v", e.Operation, e.Cause)
+	if e.LogTail != "" {
+		s += "; nginx says: " + e.LogTail
 	}
 	return s
 }
@@ -51,12 +51,12 @@ func (e *ReloadError) Error() string {
 func (e *ReloadError) Unwrap() error { return e.Cause }
 
 // newReloadError describes a failed operation, with nginx's recent log lines and any port conflicts.
-func (p *Proxy) failed(doing string, logs *logTails, cause error) *ReloadError {
+func (p *Proxy) newReloadError(operation string, logs *logTails, cause error) *ReloadError {
 	tail := logs.text()
-	e := &ReloadError{Doing: doing, Tail: tail, Taken: p.occupied(logs.binds), Cause: cause}
-	for _, address := range taken(tail) {
-		if !slices.ContainsFunc(e.Taken, func(t Taken) bool { return t.Address == address }) {
-			e.Taken = append(e.Taken, Taken{Address: address}) // the conflicting process has since released the address
+	e := &ReloadError{Operation: operation, LogTail: tail, Taken: p.findTaken(logs.binds), Cause: cause}
+	for _, address := range parseBindFailures(tail) {
+		if !slices.ContainsFunc(e.Taken, func(t TakenAddress) bool { return t.Address == address }) {
+			e.Taken = append(e.Taken, TakenAddress{Address: address}) // the conflicting process has since released the address
 		}
 	}
 	return e
@@ -66,7 +66,7 @@ func (p *Proxy) failed(doing string, logs *logTails, cause error) *ReloadError {
 var bindFailed = regexp.MustCompile(`bind\(\) to (\S+) failed \(98: `)
 
 // parseBindFailures returns the distinct addresses that the log reports as in use.
-func taken(log string) []string {
+func parseBindFailures(log string) []string {
 	var all []string
 	for _, m := range bindFailed.FindAllStringSubmatch(log, -1) {
 		if !slices.Contains(all, m[1]) {
@@ -83,19 +83,19 @@ var (
 
 // reload reloads nginx, and waits until a worker reports the generation, which is the ID of the new configuration.
 // binds lists the listen addresses that the new configuration adds.
-func (p *Proxy) reload(ctx context.Context, generation string, binds []endpoint) error {
+func (p *Proxy) reload(ctx context.Context, generation string, binds []listenAddress) error {
 	logs := p.openTails(binds)
-	if err := p.hangUp(ctx); err != nil {
+	if err := p.triggerReload(ctx); err != nil {
 		return err
 	}
-	if err := p.await(ctx, logs, func(s luapush.State) bool { return reported(s, generation) }, p.master); err != nil {
-		return p.failed("reload", logs, err)
+	if err := p.awaitState(ctx, logs, func(s luapush.State) bool { return hasWorkerOf(s, generation) }, p.master); err != nil {
+		return p.newReloadError("reload", logs, err)
 	}
 	return nil
 }
 
 // triggerReload sends SIGHUP to the master. If this user may not signal the master, it asks systemd to reload the unit.
-func (p *Proxy) hangUp(ctx context.Context) error {
+func (p *Proxy) triggerReload(ctx context.Context) error {
 	err := p.signalReload(p.master)
 	if p.cfg.ReloadUnit == nil || !errors.Is(err, os.ErrPermission) {
 		return err
@@ -104,7 +104,7 @@ func (p *Proxy) hangUp(ctx context.Context) error {
 }
 
 // hasWorkerOf reports whether a worker runs the given generation. An empty generation matches any worker.
-func reported(s luapush.State, generation string) bool {
+func hasWorkerOf(s luapush.State, generation string) bool {
 	for _, w := range s.Workers {
 		if generation == "" || w.Generation == generation {
 			return true
@@ -118,14 +118,14 @@ func reported(s luapush.State, generation string) bool {
 // The workers of a dead master ("orphans") may still be running. The new master inherits their listening sockets, and they serve until
 // the new workers are ready. If the sockets cannot be inherited, the orphans are stopped first.
 func (p *Proxy) start(ctx context.Context, generation string) error {
-	inherited := p.inherit()
+	inherited := p.copyOrphanSockets()
 	defer inherited.close()
 	return p.startWith(ctx, generation, inherited)
 }
 
-func (p *Proxy) startWith(ctx context.Context, generation string, inherited listeners) error {
-	if inherited.none() {
-		if err := p.clear(ctx); err != nil {
+func (p *Proxy) startWith(ctx context.Context, generation string, inherited inheritedSockets) error {
+	if inherited.isEmpty() {
+		if err := p.cleanUpBeforeStart(ctx); err != nil {
 			return err
 		}
 	}
@@ -134,50 +134,50 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited list
 		return fmt.Errorf("open the output of nginx: %w", err)
 	}
 	defer func() { _ = out.Close() }() // nginx has its own copy of the descriptor
-	logs := p.openTails(p.binds())
+	logs := p.openTails(p.configuredAddresses())
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, p.arguments(p.cfg.Conf)...) //nolint:gosec // the administrator's own binary
-	cmd.Env = append(environment(), inherited.environment()...)
+	cmd.Env = append(nginxEnv(), inherited.environment()...)
 	cmd.ExtraFiles = inherited.files
 	cmd.Dir = p.cfg.Prefix
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.SysProcAttr = runAs(p.cfg.As)
+	cmd.SysProcAttr = processAttributes(p.cfg.RunAs)
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start nginx: %w", err)
 	}
 	inherited.close() // if nginx exited, open copies would make new connections hang
 	pid := cmd.Process.Pid
-	m, ok := inspect(pid)
+	master, ok := inspect(pid)
 	if !ok {
-		m = process{pid: pid}
+		master = process{pid: pid}
 	}
-	if !inherited.none() {
-		if err := p.replaceOrphans(ctx, logs, m, inherited); err != nil {
-			return errors.Join(p.failed("start", logs, err), p.discard(ctx, cmd.Process, m))
+	if !inherited.isEmpty() {
+		if err := p.replaceOrphans(ctx, logs, master, inherited); err != nil {
+			return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
 		}
 	}
-	err = p.await(ctx, logs, func(s luapush.State) bool { return s.MasterPID == pid && reported(s, generation) }, m)
+	err = p.awaitState(ctx, logs, func(s luapush.State) bool { return s.MasterPID == pid && hasWorkerOf(s, generation) }, master)
 	if err != nil {
-		return errors.Join(p.failed("start", logs, err), p.discard(ctx, cmd.Process, m))
+		return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
 	}
-	m, _ = inspect(pid) // now with the title that nginx gave itself
+	master, _ = inspect(pid) // now with the title that nginx gave itself
 	p.cfg.Log.Info("proxy started", "pid", pid)
-	p.watch(m, cmd.Process)
+	p.setMaster(master, cmd.Process)
 	return nil
 }
 
 // abortStart terminates a master that failed to come up, together with its workers. If the master has already died, its workers are
 // left running, because they may be serving requests.
-func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error {
-	if !m.alive() {
+func (p *Proxy) abortStart(ctx context.Context, child *os.Process, master process) error {
+	if !master.alive() {
 		_, _ = child.Wait() // the error log has the cause
 		return nil
 	}
 	// Signal the whole process group. It contains only nginx's processes, because the master has its own session.
-	err := unix.Kill(-m.pid, unix.SIGTERM)
+	err := unix.Kill(-master.pid, unix.SIGTERM)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
-	if m.wait(ctx) != nil {
-		err = errors.Join(err, unix.Kill(-m.pid, unix.SIGKILL))
+	if master.wait(ctx) != nil {
+		err = errors.Join(err, unix.Kill(-master.pid, unix.SIGKILL))
 	}
 	_, _ = child.Wait() // the error log has the cause
 	if errors.Is(err, unix.ESRCH) {
@@ -190,47 +190,47 @@ func (p *Proxy) discard(ctx context.Context, child *os.Process, m process) error
 // (ngx_open_listening_sockets).
 const bindTimeout = 3 * time.Second
 
-// await polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another program holds
+// awaitState polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another program holds
 // an address, or when the master ends.
-func (p *Proxy) await(ctx context.Context, logs *logTails, done func(luapush.State) bool, master process) error {
-	var broken error
-	late := time.Now().Add(bindTimeout)
+func (p *Proxy) awaitState(ctx context.Context, logs *logTails, done func(luapush.State) bool, master process) error {
+	var failure error
+	nextPortCheck := time.Now().Add(bindTimeout)
 	err := p.pollMaster(ctx, master, 10*time.Millisecond, func() bool {
 		if !master.alive() {
-			broken = errExited
+			failure = errExited
 			return true
 		}
 		// Use a short timeout, because there may be no worker to respond.
-		asking, cancel := context.WithTimeout(ctx, time.Second)
+		requestCtx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		s, err := p.cfg.Observer.State(asking)
+		s, err := p.cfg.Observer.State(requestCtx)
 		if err == nil && done(s) {
 			return true
 		}
-		if gaveUp(logs.text()) {
-			broken = errGaveUp
+		if hasFatalError(logs.text()) {
+			failure = errGaveUp
 			return true
 		}
-		if time.Now().After(late) {
-			late = late.Add(bindTimeout)
-			if len(p.occupied(logs.binds)) > 0 {
-				broken = errGaveUp
+		if time.Now().After(nextPortCheck) {
+			nextPortCheck = nextPortCheck.Add(bindTimeout)
+			if len(p.findTaken(logs.binds)) > 0 {
+				failure = errGaveUp
 				return true
 			}
 		}
 		return false
 	})
-	return errors.Join(broken, err)
+	return errors.Join(failure, err)
 }
 
 // hasFatalError reports whether the log shows that nginx has given up on a configuration, so that waiting longer is pointless.
-func gaveUp(log string) bool {
+func hasFatalError(log string) bool {
 	return strings.Contains(log, "[emerg]") || strings.Contains(log, "init_by_lua error")
 }
 
 // cleanUpBeforeStart stops orphaned workers and removes stale socket files. Both would keep a new master from starting.
-func (p *Proxy) clear(ctx context.Context) error {
-	if err := p.endOrphans(ctx); err != nil {
+func (p *Proxy) cleanUpBeforeStart(ctx context.Context) error {
+	if err := p.stopOrphans(ctx); err != nil {
 		return err
 	}
 	for _, s := range p.cfg.Sockets {
@@ -266,13 +266,13 @@ func (p *Proxy) stop(ctx context.Context) error {
 	var errs []error
 	// During a binary upgrade there are two masters, and the old one resumes when the new one is gone.
 	for range 2 {
-		if !p.find(ctx) {
+		if !p.findMaster(ctx) {
 			break
 		}
 		errs = append(errs, p.stopMaster(ctx))
 	}
-	errs = append(errs, p.endOrphans(ctx))
-	for _, f := range p.files() {
+	errs = append(errs, p.stopOrphans(ctx))
+	for _, f := range p.filesToRemoveOnStop() {
 		errs = append(errs, statefile.Remove(f))
 	}
 	return errors.Join(errs...)
@@ -288,15 +288,15 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 		if err := p.master.signal(step.signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			errs = append(errs, err)
 		}
-		waiting, cancel := context.WithTimeout(ctx, step.wait)
-		err := p.master.wait(waiting)
+		waitCtx, cancel := context.WithTimeout(ctx, step.wait)
+		err := p.master.wait(waitCtx)
 		cancel()
 		if err == nil {
 			break
 		}
 	}
 	p.cfg.Log.Info("proxy stopped", "pid", p.master.pid)
-	p.forget()
+	p.forgetMaster()
 	return errors.Join(errs...)
 }
 
@@ -306,19 +306,19 @@ type logTails struct {
 	offsets []int64
 	// binds lists the addresses that nginx is about to bind. They are checked for conflicts directly, because there is no log file to
 	// read if systemd runs nginx.
-	binds []endpoint
+	binds []listenAddress
 }
 
 // configuredAddresses returns the listen addresses of the nginx.conf on disk.
-func (p *Proxy) binds() []endpoint {
+func (p *Proxy) configuredAddresses() []listenAddress {
 	text, err := os.ReadFile(p.cfg.Conf)
 	if err != nil {
 		return nil // nginx reports that itself
 	}
-	return addresses(text)
+	return parseListenAddresses(text)
 }
 
-func (p *Proxy) openTails(binds []endpoint) *logTails {
+func (p *Proxy) openTails(binds []listenAddress) *logTails {
 	t := &logTails{binds: binds}
 	for _, path := range []string{p.cfg.ErrorLog, p.cfg.Output} {
 		if path == "" {
@@ -336,8 +336,8 @@ func (p *Proxy) openTails(binds []endpoint) *logTails {
 
 // text returns the new lines, joined by " | ". It reads at most the last 2 KiB of each log, and skips unreadable logs.
 func (t *logTails) text() string {
-	const most = 2048
-	var all []string
+	const maxBytes = 2048
+	var lines []string
 	for i, path := range t.paths {
 		f, err := os.Open(path) //nolint:gosec // the administrator's own path
 		if err != nil {
@@ -345,13 +345,13 @@ func (t *logTails) text() string {
 		}
 		info, err := f.Stat()
 		if err == nil && info.Size() > t.offsets[i] {
-			from := max(t.offsets[i], info.Size()-most)
+			from := max(t.offsets[i], info.Size()-maxBytes)
 			b, err := io.ReadAll(io.NewSectionReader(f, from, info.Size()-from))
 			if err == nil {
-				all = append(all, strings.Split(strings.TrimSpace(string(b)), "\n")...)
+				lines = append(lines, strings.Split(strings.TrimSpace(string(b)), "\n")...)
 			}
 		}
 		_ = f.Close()
 	}
-	return strings.Join(all, " | ")
+	return strings.Join(lines, " | ")
 }

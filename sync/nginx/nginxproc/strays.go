@@ -19,24 +19,24 @@ import (
 // A stray is an nginx process that is left over after a master or the daemon has died: either an orphan (a worker without a master) or
 // a second master. Strays are most likely right after the master has changed, so the interval between searches starts short and grows.
 const (
-	firstSweep = 100 * time.Millisecond
-	lastSweep  = time.Minute
+	initialSweepInterval = 100 * time.Millisecond
+	maxSweepInterval     = time.Minute
 )
 
 // supervise waits until the master exits or ctx ends. In managed mode, where the daemon runs nginx, it stops strays meanwhile.
-func (p *Proxy) supervise(ctx context.Context, m process) error {
+func (p *Proxy) supervise(ctx context.Context, master process) error {
 	if p.cfg.Mode != Managed {
-		return m.wait(ctx) // systemd runs nginx, and Launch stops orphans at the unit's next start
+		return master.wait(ctx) // systemd runs nginx, and Launch stops orphans at the unit's next start
 	}
-	backoff := retry.Backoff{Initial: firstSweep, Max: lastSweep}
+	backoff := retry.Backoff{Initial: initialSweepInterval, Max: maxSweepInterval}
 	for period := backoff.Initial; ; period = backoff.Next(period) {
-		waiting, cancel := context.WithTimeout(ctx, period)
-		err := m.wait(waiting)
+		waitCtx, cancel := context.WithTimeout(ctx, period)
+		err := master.wait(waitCtx)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if err := p.endStrays(ctx); err != nil && ctx.Err() == nil {
+		if err := p.stopStrays(ctx); err != nil && ctx.Err() == nil {
 			p.cfg.Log.Warn("nginx processes beside the master were not ended: they may serve old routes", "err", err)
 		}
 	}
@@ -44,40 +44,40 @@ func (p *Proxy) supervise(ctx context.Context, m process) error {
 
 // stopStrays stops orphans and any second master. They would accept requests, but miss the route updates that the daemon pushes.
 // They are left behind if the daemon dies while it replaces a master.
-func (p *Proxy) endStrays(ctx context.Context) error {
+func (p *Proxy) stopStrays(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.master.pid == 0 || !accepts(p.master) {
+	if p.master.pid == 0 || !hasActiveWorker(p.master) {
 		return nil // the strays may be the only processes that serve requests
 	}
-	all, err := holders(p.cfg.Sockets[0])
+	all, err := socketHolders(p.cfg.Sockets[0])
 	if err != nil {
 		return err
 	}
-	for _, m := range all {
+	for _, master := range all {
 		// Spare the current master's parent or child, which is the other master of a binary upgrade (see HandOver).
-		if !p.ours(m) || m.same(p.master) || m.pid == p.master.parent || m.parent == p.master.pid {
+		if !p.isOwnMaster(master) || master.same(p.master) || master.pid == p.master.parent || master.parent == p.master.pid {
 			continue
 		}
-		p.cfg.Log.Warn("ending a second master of the proxy", "pid", m.pid, "keptPid", p.master.pid)
-		if err := m.kill(ctx, lastRestart); err != nil {
+		p.cfg.Log.Warn("ending a second master of the proxy", "pid", master.pid, "keptPid", p.master.pid)
+		if err := master.kill(ctx, maxRestartDelay); err != nil {
 			return err
 		}
 	}
-	lost, err := p.findOrphans()
+	orphans, err := p.findOrphans()
 	// If the current master is dying right now, its workers must keep serving. They already look like orphans, because a dying process
 	// loses its title before its children are reparented.
-	lost = slices.DeleteFunc(lost, func(o process) bool { return o.parent == p.master.pid })
-	if err != nil || len(lost) == 0 || !accepts(p.master) {
+	orphans = slices.DeleteFunc(orphans, func(o process) bool { return o.parent == p.master.pid })
+	if err != nil || len(orphans) == 0 || !hasActiveWorker(p.master) {
 		return err
 	}
 	defer wakeup.Send(p.changed) // a push may have gone to the orphans instead of the current master
-	return p.endOrphansIf(ctx, func(o process) bool { return among(lost, o) })
+	return p.stopOrphansIf(ctx, func(o process) bool { return containsProcess(orphans, o) })
 }
 
 // findOrphans lists the workers whose master is gone. They go on serving and hold the ports, but cannot be reloaded.
 func (p *Proxy) findOrphans() ([]process, error) {
-	all, err := holders(p.cfg.Sockets[0])
+	all, err := socketHolders(p.cfg.Sockets[0])
 	return slices.DeleteFunc(all, func(h process) bool {
 		parent, ok := inspect(h.parent)
 		return h.isMaster() || ok && parent.isMaster()
@@ -85,61 +85,61 @@ func (p *Proxy) findOrphans() ([]process, error) {
 }
 
 // stopOrphans stops all orphans.
-func (p *Proxy) endOrphans(ctx context.Context) error {
-	return p.endOrphansIf(ctx, func(process) bool { return true })
+func (p *Proxy) stopOrphans(ctx context.Context) error {
+	return p.stopOrphansIf(ctx, func(process) bool { return true })
 }
 
 // stopOrphansIf stops the matching orphans: first gracefully, then by force.
-func (p *Proxy) endOrphansIf(ctx context.Context, these func(process) bool) error {
-	p.endLostCacheManagers()
-	left := func() ([]process, error) {
-		lost, err := p.findOrphans()
-		return slices.DeleteFunc(lost, func(o process) bool { return !these(o) }), err
+func (p *Proxy) stopOrphansIf(ctx context.Context, matches func(process) bool) error {
+	p.stopOrphanedCacheManagers()
+	findRemaining := func() ([]process, error) {
+		orphans, err := p.findOrphans()
+		return slices.DeleteFunc(orphans, func(o process) bool { return !matches(o) }), err
 	}
 	for _, step := range []struct {
 		signal unix.Signal
 		wait   time.Duration
 	}{{unix.SIGQUIT, 3 * time.Second}, {unix.SIGTERM, time.Second}, {unix.SIGKILL, 5 * time.Second}} {
-		lost, err := left()
-		if err != nil || len(lost) == 0 {
+		orphans, err := findRemaining()
+		if err != nil || len(orphans) == 0 {
 			return err
 		}
-		p.cfg.Log.Warn("ending workers whose master is gone", "workers", len(lost), "signal", unix.SignalName(step.signal))
-		for _, o := range lost {
+		p.cfg.Log.Warn("ending workers whose master is gone", "workers", len(orphans), "signal", unix.SignalName(step.signal))
+		for _, o := range orphans {
 			if err := o.signal(step.signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
 				return err
 			}
 		}
-		waiting, cancel := context.WithTimeout(ctx, step.wait)
-		_ = poll(waiting, 5*time.Millisecond, func() bool { // after a timeout the next signal follows
-			lost, err = left()
-			return err != nil || len(lost) == 0
+		waitCtx, cancel := context.WithTimeout(ctx, step.wait)
+		_ = poll(waitCtx, 5*time.Millisecond, func() bool { // after a timeout the next signal follows
+			orphans, err = findRemaining()
+			return err != nil || len(orphans) == 0
 		})
 		cancel()
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
-	lost, err := left()
-	if err == nil && len(lost) > 0 {
-		err = fmt.Errorf("process %d, a worker whose master is gone, does not end", lost[0].pid)
+	orphans, err := findRemaining()
+	if err == nil && len(orphans) > 0 {
+		err = fmt.Errorf("process %d, a worker whose master is gone, does not end", orphans[0].pid)
 	}
 	return err
 }
 
 // stopOrphanedCacheManagers stops the cache manager and loader processes of a dead master. They would run forever, and delete cache
 // files of the next master. They hold no sockets, so they are recognised by their working directory.
-func (p *Proxy) endLostCacheManagers() {
-	ours, _ := os.Stat(p.cfg.Prefix) // if this call or the next fails, no process matches
+func (p *Proxy) stopOrphanedCacheManagers() {
+	prefixDir, _ := os.Stat(p.cfg.Prefix) // if this call or the next fails, no process matches
 	all, _ := hostprocess.Host.All()
 	for _, candidate := range all {
 		if title, _ := candidate.CommandLine(); !strings.HasPrefix(title, cacheTitle) {
 			continue
 		}
-		one, _ := inspect(candidate.PID)
-		parent, _ := inspect(one.parent)
-		if dir, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", candidate.PID)); err == nil && os.SameFile(dir, ours) && !parent.isMaster() {
-			_ = one.signal(unix.SIGTERM) // it may have ended by itself
+		manager, _ := inspect(candidate.PID)
+		parent, _ := inspect(manager.parent)
+		if dir, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", candidate.PID)); err == nil && os.SameFile(dir, prefixDir) && !parent.isMaster() {
+			_ = manager.signal(unix.SIGTERM) // it may have ended by itself
 		}
 	}
 }

@@ -22,9 +22,9 @@ import (
 // Each Proxy plays one run of the daemon. conf("one", initLua, "") is a minimal nginx.conf that responds with "one".
 //
 // crashOnLog is a log writer that simulates a crash of the daemon. It ends the goroutine that logs the given text.
-type diesAt string
+type crashOnLog string
 
-func (d diesAt) Write(line []byte) (int, error) {
+func (d crashOnLog) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte(d)) {
 		runtime.Goexit()
 	}
@@ -32,18 +32,18 @@ func (d diesAt) Write(line []byte) (int, error) {
 }
 
 // startUnsupervised starts nginx, stops the daemon that started it, and returns the PID of the master, which keeps running.
-func (b *bench) leftRunning(c Conf) int {
+func (b *nginxTestEnv) startUnsupervised(c Conf) int {
 	b.t.Helper()
-	p := New(b.config())
-	stop := b.run(p)
-	b.apply(p, c)
+	proxy := New(b.proxyConfig())
+	stop := b.runInBackground(proxy)
+	b.apply(proxy, c)
 	if err := stop(); err != nil {
 		b.t.Fatal(err)
 	}
-	return p.Condition().MasterPID
+	return proxy.Condition().MasterPID
 }
 
-func (b *bench) kill(pid int) {
+func (b *nginxTestEnv) kill(pid int) {
 	b.t.Helper()
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
 		b.t.Fatal(err)
@@ -52,11 +52,11 @@ func (b *bench) kill(pid int) {
 }
 
 // waitForNoStrays waits until the proxy's master and its single worker are the only nginx processes that listen.
-func (b *bench) servesAlone(p *Proxy) {
+func (b *nginxTestEnv) waitForNoStrays(proxy *Proxy) {
 	b.t.Helper()
 	b.eventually("one master with its worker", func() bool {
-		master := p.Condition().MasterPID
-		all, err := holders(b.path("control.sock"))
+		master := proxy.Condition().MasterPID
+		all, err := socketHolders(b.path("control.sock"))
 		return err == nil && len(all) == 2 && !slices.ContainsFunc(all, func(h process) bool { return h.pid != master && h.parent != master })
 	})
 	b.eventually("service", b.serves("one"))
@@ -64,11 +64,11 @@ func (b *bench) servesAlone(p *Proxy) {
 
 // The second daemon starts a new master, but crashes before it stops the orphans of the first master. The third daemon must stop them.
 func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
-	b := newBench(t)
-	b.kill(b.leftRunning(b.conf("one", "", "")))
+	env := newNginxTestEnv(t)
+	env.kill(env.startUnsupervised(env.conf("one", "", "")))
 
-	dying := b.config()
-	dying.Log = slog.New(slog.NewTextHandler(diesAt("ending workers"), nil))
+	dying := env.proxyConfig()
+	dying.Log = slog.New(slog.NewTextHandler(crashOnLog("ending workers"), nil))
 	var second sync.WaitGroup
 	second.Go(func() {
 		_, err := New(dying).Resume(t.Context())
@@ -76,79 +76,79 @@ func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
 	})
 	second.Wait()
 
-	third := New(b.config())
-	b.run(third)
+	third := New(env.proxyConfig())
+	env.runInBackground(third)
 	if !third.Adopt(t.Context()) {
 		t.Fatal("no master was adopted")
 	}
-	b.servesAlone(third)
+	env.waitForNoStrays(third)
 }
 
 // A daemon dies while its new master is still loading the configuration. The next daemon cannot recognise that process as a master
 // yet, and starts another master on the same listeners. It must stop the slow master later.
 func TestTwoMasters(t *testing.T) {
-	b := newBench(t)
-	b.kill(b.leftRunning(b.conf("one", b.holding(), "")))
-	if err := os.WriteFile(b.path("hold"), nil, confMode); err != nil {
+	env := newNginxTestEnv(t)
+	env.kill(env.startUnsupervised(env.conf("one", env.pauseLua(), "")))
+	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
 
-	p := New(b.config())
-	inherited := p.inherit()
-	slow := exec.CommandContext(t.Context(), b.inst.Binary, p.arguments(b.path("nginx.conf"))...)
-	slow.Env, slow.ExtraFiles, slow.SysProcAttr = append(environment(), inherited.environment()...), inherited.files, runAs(nil)
+	proxy := New(env.proxyConfig())
+	inherited := proxy.copyOrphanSockets()
+	slow := exec.CommandContext(t.Context(), env.installation.Binary, proxy.arguments(env.path("nginx.conf"))...)
+	slow.Env, slow.ExtraFiles, slow.SysProcAttr = append(nginxEnv(), inherited.environment()...), inherited.files, processAttributes(nil)
 	if err := slow.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = slow.Wait() }) // the Proxy kills it
 	inherited.close()
-	b.eventually("the slow master", func() bool { return !removed(b.path("held")) })
+	env.eventually("the slow master", func() bool { return !isMissing(env.path("held")) })
 
-	b.run(p)
-	if running, err := p.Resume(t.Context()); !running || err != nil {
+	env.runInBackground(proxy)
+	if running, err := proxy.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	if err := os.Remove(b.path("held")); err != nil {
+	if err := os.Remove(env.path("held")); err != nil {
 		t.Fatal(err)
 	}
-	b.eventually("the end of the slow master", func() bool { _, ok := inspect(slow.Process.Pid); return !ok })
-	b.servesAlone(p)
+	env.eventually("the end of the slow master", func() bool { _, ok := inspect(slow.Process.Pid); return !ok })
+	env.waitForNoStrays(proxy)
 }
 
 // A starting worker still has its master's process title. If the master dies at that moment, the worker must not be adopted as a master.
-func TestStartingWorkerIsNoMaster(t *testing.T) {
-	b := newBench(t)
-	c := b.conf("one", "", "")
-	c.Text = []byte(strings.Replace(string(c.Text), "init_worker_by_lua_block { ", "init_worker_by_lua_block { "+b.holding(), 1))
-	master := b.leftRunning(c)
-	if err := os.Chmod(b.dir, 0o777); err != nil { //nolint:gosec // under root, the workers run as the user "nobody"
+func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
+	env := newNginxTestEnv(t)
+	c := env.conf("one", "", "")
+	c.Text = []byte(strings.Replace(string(c.Text), "init_worker_by_lua_block { ", "init_worker_by_lua_block { "+env.pauseLua(), 1))
+	master := env.startUnsupervised(c)
+	if err := os.Chmod(env.dir, 0o777); err != nil { //nolint:gosec // under root, the workers run as the user "nobody"
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(b.path("hold"), nil, confMode); err != nil {
+	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
-	b.kill(hostprocess.ByPID(master).Children()[0])
-	b.eventually("the next worker", func() bool { return !removed(b.path("held")) })
+	env.kill(hostprocess.ByPID(master).Children()[0])
+	env.eventually("the next worker", func() bool { return !isMissing(env.path("held")) })
 	starting := hostprocess.ByPID(master).Children()[0]
-	b.kill(master)
+	env.kill(master)
 
-	p := New(b.config())
-	b.run(p)
-	if p.Adopt(t.Context()) {
-		t.Fatalf("adopted %d; the worker is %d", p.Condition().MasterPID, starting)
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	if proxy.Adopt(t.Context()) {
+		t.Fatalf("adopted %d; the worker is %d", proxy.Condition().MasterPID, starting)
 	}
-	if err := os.Remove(b.path("held")); err != nil {
+	if err := os.Remove(env.path("held")); err != nil {
 		t.Fatal(err)
 	}
-	if running, err := p.Resume(t.Context()); !running || err != nil {
+	if running, err := proxy.Resume(t.Context()); !running || err != nil {
 		t.Fatalf("resume: %v, %v", running, err)
 	}
-	b.servesAlone(p)
+	env.waitForNoStrays(proxy)
 }
 
 // pauseLua returns Lua code with which a test can pause an nginx process. The test creates the file "hold".
 // The next process that runs the code renames the file to "held", and blocks until the test deletes it.
-func (b *bench) holding() string {
+func (b *nginxTestEnv) pauseLua() string {
 	return fmt.Sprintf(`if os.rename(%q, %[2]q) then
 		local ffi = require("ffi")
 		ffi.cdef("int usleep(unsigned); int access(const char *, int);")
@@ -158,29 +158,29 @@ func (b *bench) holding() string {
 
 // If the master dies during the search for strays, its workers must not be stopped, because they are the only processes that serve.
 func TestMasterDiesDuringTheSearch(t *testing.T) {
-	b := newBench(t)
-	p := New(b.config())
+	env := newNginxTestEnv(t)
+	proxy := New(env.proxyConfig())
 	// A large process takes longer to die, which makes the race more likely.
-	b.apply(p, b.conf("one", `package.ballast = string.rep("x", 64 * 2^20)`, ""))
+	env.apply(proxy, env.conf("one", `package.ballast = string.rep("x", 64 * 2^20)`, ""))
 	for range 10 {
-		master := p.Condition().MasterPID
+		master := proxy.Condition().MasterPID
 		searching, stop := context.WithCancel(t.Context())
 		var search sync.WaitGroup
 		search.Go(func() {
 			for searching.Err() == nil {
-				if err := p.endStrays(t.Context()); err != nil {
+				if err := proxy.stopStrays(t.Context()); err != nil {
 					t.Error(err)
 				}
 			}
 		})
-		b.eventually("service", b.serves("one"))
-		b.kill(master)
+		env.eventually("service", env.serves("one"))
+		env.kill(master)
 		stop()
 		search.Wait()
-		if _, err := b.get("/"); err != nil {
+		if _, err := env.get("/"); err != nil {
 			t.Fatalf("without a master: %v", err)
 		}
-		if running, err := p.Resume(t.Context()); !running || err != nil {
+		if running, err := proxy.Resume(t.Context()); !running || err != nil {
 			t.Fatalf("resume: %v, %v", running, err)
 		}
 	}
@@ -189,14 +189,14 @@ func TestMasterDiesDuringTheSearch(t *testing.T) {
 // This simulates changing proxy.mode to managed while an nginx that systemd started is running.
 // Its master has forked to daemonize, and must not be mistaken for a forked worker.
 func TestDetachedMasterIsAdopted(t *testing.T) {
-	b := newBench(t)
-	c := b.conf("one", "", "")
+	env := newNginxTestEnv(t)
+	c := env.conf("one", "", "")
 	c.Text = bytes.Replace(c.Text, []byte("daemon off;"), []byte("daemon on;"), 1)
-	b.startElsewhere(c)
-	p := New(b.config())
-	b.run(p)
-	if !p.Adopt(t.Context()) {
+	env.startIndependently(c)
+	proxy := New(env.proxyConfig())
+	env.runInBackground(proxy)
+	if !proxy.Adopt(t.Context()) {
 		t.Fatal("no master was adopted")
 	}
-	b.servesAlone(p)
+	env.waitForNoStrays(proxy)
 }

@@ -11,18 +11,18 @@ import (
 )
 
 // swapPrefix is the name prefix of the scratch folders that replaceFolder creates.
-const asidePrefix = ".aside-"
+const swapPrefix = ".aside-"
 
 // EnsureOwnedFolders creates dir, the parent of nginx's temporary folders. It replaces each subfolder that belongs to another user,
 // and returns their names. Call it as nginx's user. It is safe while nginx is running.
 //
 // The wrong owner comes from nginx -t, which creates the temporary folders for the calling user, or for "nobody" under root.
 // The workers could not write to them, so each request with a body larger than the buffer would get 500.
-func OwnFolder(dir string) (repaired []string, err error) {
+func EnsureOwnedFolders(dir string) (repaired []string, err error) {
 	if err := os.MkdirAll(dir, 0o770); err != nil { //nolint:gosec // the daemon's nginx -t makes folders in it
 		return nil, fmt.Errorf("make the folder of temporary files: %w", err)
 	}
-	foreign, err := Foreign(dir, os.Geteuid())
+	foreign, err := EntriesNotOwnedBy(dir, os.Geteuid())
 	if err != nil {
 		return nil, err
 	}
@@ -35,17 +35,17 @@ func OwnFolder(dir string) (repaired []string, err error) {
 	return repaired, nil
 }
 
-// Foreign lists the entries of dir that do not belong to uid.
-func Foreign(dir string, uid int) ([]string, error) {
+// EntriesNotOwnedBy lists the entries of dir that do not belong to uid.
+func EntriesNotOwnedBy(dir string, uid int) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("look at the folder of temporary files: %w", err)
 	}
 	var names []string
 	for _, e := range entries {
-		var s unix.Stat_t
-		err := unix.Lstat(filepath.Join(dir, e.Name()), &s)
-		if err == nil && int(s.Uid) != uid && !strings.HasPrefix(e.Name(), asidePrefix) {
+		var stat unix.Stat_t
+		err := unix.Lstat(filepath.Join(dir, e.Name()), &stat)
+		if err == nil && int(stat.Uid) != uid && !strings.HasPrefix(e.Name(), swapPrefix) {
 			names = append(names, e.Name())
 		}
 	}
@@ -54,24 +54,24 @@ func Foreign(dir string, uid int) ([]string, error) {
 
 // replaceFolder replaces another user's folder with an empty folder of the current user. Its mode is 0700, as if nginx had created it.
 func replaceFolder(dir, name string) error {
-	fresh, err := os.MkdirTemp(dir, asidePrefix)
+	scratch, err := os.MkdirTemp(dir, swapPrefix)
 	if err != nil {
 		return fmt.Errorf("make a folder for temporary files: %w", err)
 	}
 	path := filepath.Join(dir, name)
 	// Swap the folders atomically, because nginx may be running. Fall back to two renames if the file system cannot do that.
-	err = unix.Renameat2(unix.AT_FDCWD, fresh, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE)
+	err = unix.Renameat2(unix.AT_FDCWD, scratch, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE)
 	if errors.Is(err, unix.EINVAL) {
-		old := fresh + "-old"
+		old := scratch + "-old"
 		if err = os.Rename(path, old); err == nil {
-			err = os.Rename(fresh, path)
+			err = os.Rename(scratch, path)
 		}
-		fresh = old
+		scratch = old
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("replace %s, which belongs to another user: %w", path, err), os.Remove(fresh))
+		return errors.Join(fmt.Errorf("replace %s, which belongs to another user: %w", path, err), os.Remove(scratch))
 	}
 	// The scratch path now has the old folder. Files that this user may not delete are harmless, and disappear at the next boot.
-	_ = os.RemoveAll(fresh)
+	_ = os.RemoveAll(scratch)
 	return nil
 }

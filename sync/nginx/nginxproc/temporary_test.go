@@ -11,7 +11,7 @@ import (
 
 // TestEnsureOwnedFolders covers temporary folders that `nginx -t` has created for the wrong user.
 // They must be replaced with empty folders of the current user. The current user's folder, "mine", must keep its contents.
-func TestOwnFolder(t *testing.T) {
+func TestEnsureOwnedFolders(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("changing the owner of a folder needs root")
 	}
@@ -27,21 +27,21 @@ func TestOwnFolder(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	repaired, err := OwnFolder(dir)
+	repaired, err := EnsureOwnedFolders(dir)
 	if err != nil || !slices.Equal(repaired, []string{"foreign", "full"}) {
 		t.Fatalf("repaired %v, %v", repaired, err)
 	}
 	for _, name := range []string{"mine", "foreign", "full"} {
-		var s unix.Stat_t
-		if err := unix.Stat(filepath.Join(dir, name), &s); err != nil || s.Uid != 0 || s.Mode&0o777 != 0o700 {
-			t.Errorf("%s belongs to %d, mode %o, %v", name, s.Uid, s.Mode, err)
+		var stat unix.Stat_t
+		if err := unix.Stat(filepath.Join(dir, name), &stat); err != nil || stat.Uid != 0 || stat.Mode&0o777 != 0o700 {
+			t.Errorf("%s belongs to %d, mode %o, %v", name, stat.Uid, stat.Mode, err)
 		}
 	}
 	entries, err := os.ReadDir(dir)
-	if err != nil || len(entries) != 3 || removed(filepath.Join(dir, "mine", "kept")) {
+	if err != nil || len(entries) != 3 || isMissing(filepath.Join(dir, "mine", "kept")) {
 		t.Errorf("left: %v, %v", entries, err)
 	}
-	if repaired, err = OwnFolder(dir); err != nil || len(repaired) > 0 {
+	if repaired, err = EnsureOwnedFolders(dir); err != nil || len(repaired) > 0 {
 		t.Errorf("the second time: %v, %v", repaired, err)
 	}
 }

@@ -28,7 +28,7 @@ func (p *Proxy) Install(ctx context.Context, c Conf) error {
 	if err := p.writeCandidate(ctx, c); err != nil {
 		return err
 	}
-	return p.install()
+	return p.installCandidate()
 }
 
 // Check tests the nginx.conf on disk. It returns a *ConfError if nginx rejects the file, and wraps os.ErrNotExist if the file is missing.
@@ -38,7 +38,7 @@ func (p *Proxy) Check(ctx context.Context) error {
 	if _, err := os.Stat(p.cfg.Conf); err != nil {
 		return fmt.Errorf("look at the configuration: %w", err)
 	}
-	return p.test(ctx, p.cfg.Conf)
+	return p.runConfigTest(ctx, p.cfg.Conf)
 }
 
 // ClearSockets removes the socket files on which no process listens. A socket may still be in use by the workers of a dead master.
@@ -64,43 +64,43 @@ var ErrRunning = errors.New("nginx runs already")
 func (p *Proxy) Launch(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.find(ctx) {
+	if p.findMaster(ctx) {
 		return fmt.Errorf("%w: PID %d", ErrRunning, p.master.pid)
 	}
-	inherited := p.inherit()
+	inherited := p.copyOrphanSockets()
 	defer inherited.close()
-	if inherited.none() {
-		if err := p.clear(ctx); err != nil {
+	if inherited.isEmpty() {
+		if err := p.cleanUpBeforeStart(ctx); err != nil {
 			return err
 		}
 	}
 	if err := statefile.Remove(p.cfg.PIDFile); err != nil {
 		return err
 	}
-	logs := &logTails{binds: p.binds()}
-	child, err := p.detach(ctx, &inherited)
+	logs := &logTails{binds: p.configuredAddresses()}
+	child, err := p.startDetached(ctx, &inherited)
 	if err != nil {
-		return p.failed("start", logs, err)
+		return p.newReloadError("start", logs, err)
 	}
 	inherited.close() // if nginx exited, open copies would make new connections hang
-	m, err := p.awaitLaunch(ctx, child)
+	master, err := p.awaitLaunch(ctx, child)
 	if err != nil {
-		return p.failed("start", logs, err)
+		return p.newReloadError("start", logs, err)
 	}
-	if err := p.endOrphansIf(ctx, func(o process) bool { return among(inherited.from, o) }); err != nil {
+	if err := p.stopOrphansIf(ctx, func(o process) bool { return containsProcess(inherited.workers, o) }); err != nil {
 		return err
 	}
-	if err := p.await(ctx, logs, func(s luapush.State) bool { return s.MasterPID == m.pid && reported(s, "") }, m); err != nil {
+	if err := p.awaitState(ctx, logs, func(s luapush.State) bool { return s.MasterPID == master.pid && hasWorkerOf(s, "") }, master); err != nil {
 		// Stop the failed master so that it releases the ports. systemd does not know its PID yet.
-		return errors.Join(p.failed("start", logs, err), m.signal(unix.SIGTERM))
+		return errors.Join(p.newReloadError("start", logs, err), master.signal(unix.SIGTERM))
 	}
-	p.watch(m, nil)
+	p.setMaster(master, nil)
 	return nil
 }
 
-func among(list []process, one process) bool {
+func containsProcess(list []process, wanted process) bool {
 	for _, p := range list {
-		if p.same(one) {
+		if p.same(wanted) {
 			return true
 		}
 	}
@@ -110,31 +110,31 @@ func among(list []process, one process) bool {
 // startDetached starts nginx so that it outlives this process. nginx logs to this process's standard error.
 // Normally nginx daemonizes, so the master's PID is unknown and the result is the zero process. With inherited listeners, nginx does
 // not daemonize, and the result is the master.
-func (p *Proxy) detach(ctx context.Context, inherited *listeners) (process, error) {
+func (p *Proxy) startDetached(ctx context.Context, inherited *inheritedSockets) (process, error) {
 	arguments := p.arguments(p.cfg.Conf, pidArgument(p.cfg.PIDFile)...)
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, arguments...) //nolint:gosec // the administrator's own binary
-	cmd.Env = append(environment(), inherited.environment()...)
+	cmd.Env = append(nginxEnv(), inherited.environment()...)
 	cmd.ExtraFiles = inherited.files
 	cmd.Dir = p.cfg.Prefix
 	cmd.Stdout = os.Stderr
 	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = runAs(p.cfg.As)
-	if inherited.none() {
+	cmd.SysProcAttr = processAttributes(p.cfg.RunAs)
+	if inherited.isEmpty() {
 		return process{}, cmd.Run()
 	}
 	if err := cmd.Start(); err != nil {
 		return process{}, err
 	}
-	m, ok := inspect(cmd.Process.Pid)
+	master, ok := inspect(cmd.Process.Pid)
 	if !ok {
 		return process{}, errExited
 	}
-	return m, nil
+	return master, nil
 }
 
 // awaitLaunch waits until the master in the PID file has an active worker. child is the result of startDetached.
 func (p *Proxy) awaitLaunch(ctx context.Context, child process) (process, error) {
-	var m process
+	var master process
 	var died error
 	err := p.pollMaster(ctx, child, 5*time.Millisecond, func() bool {
 		if child.pid != 0 && !child.alive() {
@@ -142,10 +142,10 @@ func (p *Proxy) awaitLaunch(ctx context.Context, child process) (process, error)
 			return true
 		}
 		var ok bool
-		m, ok = p.masterByPIDFile()
-		return ok && accepts(m)
+		master, ok = p.masterByPIDFile()
+		return ok && hasActiveWorker(master)
 	})
-	return m, errors.Join(died, err)
+	return master, errors.Join(died, err)
 }
 
 // masterByPIDFile returns the running master that PIDFile names. It returns false if another program has reused the PID.
@@ -158,33 +158,33 @@ func (p *Proxy) masterByPIDFile() (process, bool) {
 	if err != nil || pid <= 1 {
 		return process{}, false
 	}
-	m, ok := inspect(pid)
-	return m, ok && m.runs(p.cfg.Conf)
+	master, ok := inspect(pid)
+	return master, ok && master.isMasterFor(p.cfg.Conf)
 }
 
 // checkBinary returns an error if the running master was not started from the configured binary, for example after proxy.binary has
 // changed. That master would not understand the configuration, and an upgrade would only start its old binary again.
 func (p *Proxy) checkBinary() error {
-	m, ok := p.masterByPIDFile()
-	if !ok || SameProgram(m.program(), p.cfg.Binary) {
+	master, ok := p.masterByPIDFile()
+	if !ok || SameProgram(master.binaryPath(), p.cfg.Binary) {
 		return nil
 	}
-	return fmt.Errorf("%s runs (PID %d), but %s should: run systemctl restart headgate-proxy headgate, which refuses no request", m.program(), m.pid, p.cfg.Binary)
+	return fmt.Errorf("%s runs (PID %d), but %s should: run systemctl restart headgate-proxy headgate, which refuses no request", master.binaryPath(), master.pid, p.cfg.Binary)
 }
 
 // CheckAndReload tests the nginx.conf on disk, and then makes the master reload it.
 // It returns a *ConfError if nginx rejects the file, and ErrNotRunning if there is no master.
-func (p *Proxy) HangUp(ctx context.Context) error {
+func (p *Proxy) CheckAndReload(ctx context.Context) error {
 	if err := errors.Join(p.checkBinary(), p.Check(ctx)); err != nil {
 		return err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	m, ok := p.masterByPIDFile()
+	master, ok := p.masterByPIDFile()
 	if !ok {
 		return ErrNotRunning
 	}
-	return p.signalReload(m)
+	return p.signalReload(master)
 }
 
 // Quit ends the master and its workers: gracefully for Config.StopTimeout, then by force. It ends orphaned workers, too.
@@ -194,26 +194,26 @@ func (p *Proxy) Quit(ctx context.Context) error {
 	var errs []error
 	// During a binary upgrade there are two masters, and the old one resumes when the new one is gone.
 	for range 2 {
-		if !p.find(ctx) {
+		if !p.findMaster(ctx) {
 			break
 		}
 		errs = append(errs, p.stopMaster(ctx))
 	}
-	return errors.Join(append(errs, p.endOrphans(ctx))...)
+	return errors.Join(append(errs, p.stopOrphans(ctx))...)
 }
 
 // KillMaster kills only the master, for a restart without downtime. Its workers keep serving, and the master that Launch starts next
 // inherits their listeners. No connection is refused and no request is interrupted.
-func (p *Proxy) Abandon(ctx context.Context) error {
+func (p *Proxy) KillMaster(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.find(ctx) {
+	if !p.findMaster(ctx) {
 		return nil
 	}
 	if err := p.master.kill(ctx, 2*time.Second); err != nil {
 		return err
 	}
-	p.forget()
+	p.forgetMaster()
 	return nil
 }
 
@@ -225,7 +225,7 @@ func (p *Proxy) Abandon(ctx context.Context) error {
 //
 // The error is a *ConfError if the new binary rejects the configuration, and ErrNotRunning if there is no master.
 // It is a *ReloadError if the new master fails to come up; the old master then keeps serving.
-func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
+func (p *Proxy) Upgrade(ctx context.Context) (stillDraining bool, err error) {
 	if err := errors.Join(p.checkBinary(), p.Check(ctx)); err != nil {
 		return false, err
 	}
@@ -234,65 +234,65 @@ func (p *Proxy) Upgrade(ctx context.Context) (lingers bool, err error) {
 	if p.cfg.Mode == Managed {
 		return false, p.replaceManaged(ctx)
 	}
-	before, ok := p.masterByPIDFile()
+	oldMaster, ok := p.masterByPIDFile()
 	if !ok {
 		return false, ErrNotRunning
 	}
-	if err := p.endPreviousMaster(ctx, before); err != nil {
+	if err := p.killPreviousMaster(ctx, oldMaster); err != nil {
 		return false, err
 	}
-	if err := before.signal(unix.SIGUSR2); err != nil {
+	if err := oldMaster.signal(unix.SIGUSR2); err != nil {
 		return false, err
 	}
-	after, err := p.successor(ctx, before)
+	newMaster, err := p.awaitNewMaster(ctx, oldMaster)
 	if err != nil {
-		return false, p.failed("upgrade", &logTails{}, err)
+		return false, p.newReloadError("upgrade", &logTails{}, err)
 	}
-	if err := p.completeUpgrade(ctx, before, after); err != nil {
+	if err := p.completeUpgrade(ctx, oldMaster, newMaster); err != nil {
 		return false, err
 	}
-	p.watch(after, nil)
-	ending, cancel := context.WithTimeout(ctx, lingering)
+	p.setMaster(newMaster, nil)
+	waitCtx, cancel := context.WithTimeout(ctx, oldMasterExitWait)
 	defer cancel()
-	return before.wait(ending) != nil, nil
+	return oldMaster.wait(waitCtx) != nil, nil
 }
 
 // oldMasterExitWait is how long Upgrade waits for the old master to exit. If all its connections are idle, it exits immediately.
-const lingering = time.Second
+const oldMasterExitWait = time.Second
 
 // awaitNewMaster waits until the new master has an active worker. It does not use the control socket, where an old worker might respond.
-func (p *Proxy) successor(ctx context.Context, before process) (process, error) {
-	var after process
+func (p *Proxy) awaitNewMaster(ctx context.Context, oldMaster process) (process, error) {
+	var newMaster process
 	gone := false
-	err := p.pollMaster(ctx, before, 5*time.Millisecond, func() bool {
-		m, ok := p.masterByPIDFile()
-		if ok && !m.same(before) && accepts(m) {
-			after = m
+	err := p.pollMaster(ctx, oldMaster, 5*time.Millisecond, func() bool {
+		master, ok := p.masterByPIDFile()
+		if ok && !master.same(oldMaster) && hasActiveWorker(master) {
+			newMaster = master
 			return true
 		}
-		gone = !before.alive()
+		gone = !oldMaster.alive()
 		return gone
 	})
 	if gone {
 		err = errExited
 	}
-	return after, err
+	return newMaster, err
 }
 
 // completeUpgrade stops the old workers (WINCH), waits for the new master to respond, and then stops the old master (QUIT).
 // If the new master does not respond, it rolls back: the old master restarts its workers (HUP), and the new master quits.
-func (p *Proxy) completeUpgrade(ctx context.Context, before, after process) error {
-	if err := before.signal(unix.SIGWINCH); err != nil {
+func (p *Proxy) completeUpgrade(ctx context.Context, oldMaster, newMaster process) error {
+	if err := oldMaster.signal(unix.SIGWINCH); err != nil {
 		return err
 	}
-	err := p.pollMaster(ctx, after, 5*time.Millisecond, func() bool { return !accepts(before) })
+	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool { return !hasActiveWorker(oldMaster) })
 	if err == nil {
-		err = p.await(ctx, &logTails{}, func(s luapush.State) bool { return s.MasterPID == after.pid && reported(s, "") }, after)
+		err = p.awaitState(ctx, &logTails{}, func(s luapush.State) bool { return s.MasterPID == newMaster.pid && hasWorkerOf(s, "") }, newMaster)
 	}
 	if err != nil {
-		return errors.Join(p.failed("upgrade", &logTails{}, err), before.signal(unix.SIGHUP), after.signal(unix.SIGQUIT))
+		return errors.Join(p.newReloadError("upgrade", &logTails{}, err), oldMaster.signal(unix.SIGHUP), newMaster.signal(unix.SIGQUIT))
 	}
-	if err := before.signal(unix.SIGQUIT); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := oldMaster.signal(unix.SIGQUIT); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	return nil

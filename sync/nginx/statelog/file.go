@@ -24,7 +24,7 @@ func openLog(path string) (*os.File, error) {
 }
 
 // setPermissions sets the mode and the group of a new log file.
-func (l *Log) own(f *os.File) error {
+func (l *Log) setPermissions(f *os.File) error {
 	if err := f.Chmod(fileMode); err != nil {
 		return fmt.Errorf("set the mode of the state log: %w", err)
 	}

@@ -34,14 +34,14 @@ const (
 )
 
 // IncompatibleError means that the file is not a state log, or that it has another schema version.
-type ForeignError struct {
+type IncompatibleError struct {
 	// Reason describes the mismatch.
-	What string
+	Reason string
 }
 
 // Error implements error.
-func (e *ForeignError) Error() string {
-	return "not a state log of this version: " + e.What
+func (e *IncompatibleError) Error() string {
+	return "not a state log of this version: " + e.Reason
 }
 
 func bodyBytes(hash string, size int) int64 {
@@ -53,7 +53,7 @@ func pointerBytes(name string) int64 {
 }
 
 // liveBytes returns the total size of the records that are needed to store the given state.
-func liveBytes(pointers map[string]string, bodies map[string]place) int64 {
+func liveBytes(pointers map[string]string, bodies map[string]bodyLocation) int64 {
 	var n int64
 	for name := range pointers {
 		n += pointerBytes(name)
@@ -65,22 +65,22 @@ func liveBytes(pointers map[string]string, bodies map[string]place) int64 {
 }
 
 // encodedPush is a push in the file format.
-type encoded struct {
-	bytes  []byte
-	places map[string]int64 // hash → offset of the body within bytes
+type encodedPush struct {
+	bytes       []byte
+	bodyOffsets map[string]int64 // hash → offset of the body within bytes
 }
 
-func encode(revision uint64, records []luastate.Record) encoded {
+func encode(revision uint64, records []luastate.Record) encodedPush {
 	schema := schemaRecord()
-	payload := schema.Len()
-	bodies := 0
+	payloadBytes := schema.Len()
+	bodyCount := 0
 	for _, r := range records {
-		payload += r.Len()
+		payloadBytes += r.Len()
 		if r.Op == luastate.OpBody {
-			bodies++
+			bodyCount++
 		}
 	}
-	w := newWriter("", revision, payload, bodies)
+	w := newWriter("", revision, payloadBytes, bodyCount)
 	w.add(schema)
 	for _, r := range records {
 		w.add(r)
@@ -94,50 +94,50 @@ func schemaRecord() luastate.Record {
 
 // writer builds the batches of one push.
 type writer struct {
-	revision uint64
-	out      []byte
-	start    int // offset of the current batch's header in out
-	places   map[string]int64
+	revision    uint64
+	out         []byte
+	batchStart  int // offset of the current batch's header in out
+	bodyOffsets map[string]int64
 }
 
 // newWriter starts a push whose output begins with prefix. It allocates the whole buffer up front, because growing a buffer to 10 MB
 // would produce more than 10 MB of garbage.
-func newWriter(head string, revision uint64, payload, bodies int) *writer {
+func newWriter(prefix string, revision uint64, payloadBytes, bodyCount int) *writer {
 	// To estimate the number of headers, assume that all batches except the last are at least half full.
-	room := len(head) + payload + (payload/maxPayloadBytes*2+1)*batchHeaderBytes
-	w := &writer{revision: revision, out: append(make([]byte, 0, room), head...), places: make(map[string]int64, bodies)}
-	w.open()
+	capacity := len(prefix) + payloadBytes + (payloadBytes/maxPayloadBytes*2+1)*batchHeaderBytes
+	w := &writer{revision: revision, out: append(make([]byte, 0, capacity), prefix...), bodyOffsets: make(map[string]int64, bodyCount)}
+	w.beginBatch()
 	return w
 }
 
-func (w *writer) open() {
-	w.start = len(w.out)
+func (w *writer) beginBatch() {
+	w.batchStart = len(w.out)
 	w.out = append(w.out, make([]byte, batchHeaderBytes)...)
 }
 
 func (w *writer) add(r luastate.Record) {
 	size := r.Len()
-	payload := len(w.out) - w.start - batchHeaderBytes
+	payload := len(w.out) - w.batchStart - batchHeaderBytes
 	if payload > 0 && payload+size > maxPayloadBytes {
-		w.seal(0)
-		w.open()
+		w.endBatch(0)
+		w.beginBatch()
 	}
 	w.out = luastate.AppendRecord(w.out, r)
 	if r.Op == luastate.OpBody {
-		if _, twice := w.places[r.Key]; !twice {
-			w.places[r.Key] = int64(len(w.out) - len(r.Value))
+		if _, exists := w.bodyOffsets[r.Key]; !exists {
+			w.bodyOffsets[r.Key] = int64(len(w.out) - len(r.Value))
 		}
 	}
 }
 
 // endBatch fills in the header of the current batch.
-func (w *writer) seal(flags uint32) {
-	h := w.out[w.start:]
-	copy(h, batchMagic)
-	binary.BigEndian.PutUint32(h[4:], flags)
-	binary.BigEndian.PutUint64(h[8:], w.revision)
-	binary.BigEndian.PutUint32(h[16:], uint32(len(h)-batchHeaderBytes))
-	binary.BigEndian.PutUint32(h[20:], checksum(h))
+func (w *writer) endBatch(flags uint32) {
+	batch := w.out[w.batchStart:]
+	copy(batch, batchMagic)
+	binary.BigEndian.PutUint32(batch[4:], flags)
+	binary.BigEndian.PutUint64(batch[8:], w.revision)
+	binary.BigEndian.PutUint32(batch[16:], uint32(len(batch)-batchHeaderBytes))
+	binary.BigEndian.PutUint32(batch[20:], checksum(batch))
 }
 
 // checksum returns the CRC-32 of a batch's flags, revision, length and payload.
@@ -145,15 +145,15 @@ func checksum(batch []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE(batch[4:20]), crc32.IEEETable, batch[batchHeaderBytes:])
 }
 
-func (w *writer) finish() encoded {
-	w.seal(flagLast)
-	return encoded{bytes: w.out, places: w.places}
+func (w *writer) finish() encodedPush {
+	w.endBatch(flagLast)
+	return encodedPush{bytes: w.out, bodyOffsets: w.bodyOffsets}
 }
 
 // contents is the state that results from replaying a log file.
 type contents struct {
 	pointers map[string]string
-	bodies   map[string]place
+	bodies   map[string]bodyLocation
 	revision uint64
 	end      int64 // offset after the last complete push; 0 if the magic is incomplete
 	total    int64 // size of the file
@@ -161,7 +161,7 @@ type contents struct {
 
 // readLog replays all complete pushes of f. It stops without an error at the first truncated or corrupt push.
 // It returns only I/O errors and *IncompatibleError.
-func read(f *os.File) (contents, error) {
+func readLog(f *os.File) (contents, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return contents{}, err
@@ -170,13 +170,13 @@ func read(f *os.File) (contents, error) {
 }
 
 func readFrom(r io.ReaderAt, total int64) (contents, error) {
-	c := contents{pointers: make(map[string]string), bodies: make(map[string]place), total: total}
+	c := contents{pointers: make(map[string]string), bodies: make(map[string]bodyLocation), total: total}
 	head := make([]byte, min(int64(len(magic)), total))
 	if _, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
 		return c, err
 	}
 	if magic[:len(head)] != string(head) {
-		return c, &ForeignError{What: "it does not begin with " + magic}
+		return c, &IncompatibleError{Reason: "it does not begin with " + magic}
 	}
 	if len(head) < len(magic) {
 		return c, nil
@@ -184,7 +184,7 @@ func readFrom(r io.ReaderAt, total int64) (contents, error) {
 	c.end = int64(len(magic))
 	for {
 		p, err := readPush(r, c.end, total)
-		if errors.Is(err, errBroken) {
+		if errors.Is(err, errCorruptPush) {
 			return c, nil
 		}
 		if err != nil {
@@ -197,18 +197,18 @@ func readFrom(r io.ReaderAt, total int64) (contents, error) {
 }
 
 // errCorruptPush means that a push is truncated or corrupt.
-var errBroken = errors.New("no whole push")
+var errCorruptPush = errors.New("no whole push")
 
 // parsedPush is a push that was read from the file. It has only the locations of the bodies, not their data.
-type push struct {
-	revision uint64
-	records  []located
-	end      int64 // file offset after the push
-	commits  int   // number of commit records; must be 1
-	begun    bool
+type parsedPush struct {
+	revision  uint64
+	records   []parsedRecord
+	end       int64 // file offset after the push
+	commits   int   // number of commit records; must be 1
+	hasSchema bool
 }
 
-type located struct {
+type parsedRecord struct {
 	op     luastate.Op
 	key    string
 	hash   string // for OpPointer: the hash of the body
@@ -216,107 +216,107 @@ type located struct {
 	size   int
 }
 
-func readPush(r io.ReaderAt, at, total int64) (push, error) {
-	var p push
+func readPush(r io.ReaderAt, offset, total int64) (parsedPush, error) {
+	var p parsedPush
 	for first := true; ; first = false {
-		payload, flags, revision, err := readBatch(r, at, total)
+		payload, flags, revision, err := readBatch(r, offset, total)
 		if err != nil {
 			return p, err
 		}
 		if !first && revision != p.revision {
-			return p, errBroken
+			return p, errCorruptPush
 		}
 		p.revision = revision
-		if err := p.take(payload, at+batchHeaderBytes); err != nil {
+		if err := p.parseBatch(payload, offset+batchHeaderBytes); err != nil {
 			return p, err
 		}
-		at += int64(batchHeaderBytes + len(payload))
+		offset += int64(batchHeaderBytes + len(payload))
 		if flags&flagLast != 0 {
 			if p.commits != 1 {
-				return p, errBroken
+				return p, errCorruptPush
 			}
-			p.end = at
+			p.end = offset
 			return p, nil
 		}
 	}
 }
 
-func readBatch(r io.ReaderAt, at, total int64) (payload []byte, flags uint32, revision uint64, err error) {
-	if total-at < batchHeaderBytes {
-		return nil, 0, 0, errBroken
+func readBatch(r io.ReaderAt, offset, total int64) (payload []byte, flags uint32, revision uint64, err error) {
+	if total-offset < batchHeaderBytes {
+		return nil, 0, 0, errCorruptPush
 	}
-	var h [batchHeaderBytes]byte
-	if _, err := r.ReadAt(h[:], at); err != nil && !errors.Is(err, io.EOF) {
+	var header [batchHeaderBytes]byte
+	if _, err := r.ReadAt(header[:], offset); err != nil && !errors.Is(err, io.EOF) {
 		return nil, 0, 0, err
 	}
-	flags = binary.BigEndian.Uint32(h[4:])
-	length := int64(binary.BigEndian.Uint32(h[16:]))
-	if string(h[:4]) != batchMagic || flags&^flagLast != 0 ||
-		length > maxBatchBytes || length > total-at-batchHeaderBytes {
-		return nil, 0, 0, errBroken
+	flags = binary.BigEndian.Uint32(header[4:])
+	length := int64(binary.BigEndian.Uint32(header[16:]))
+	if string(header[:4]) != batchMagic || flags&^flagLast != 0 ||
+		length > maxBatchBytes || length > total-offset-batchHeaderBytes {
+		return nil, 0, 0, errCorruptPush
 	}
 	batch := make([]byte, batchHeaderBytes+length)
-	if _, err := r.ReadAt(batch, at); err != nil && !errors.Is(err, io.EOF) {
+	if _, err := r.ReadAt(batch, offset); err != nil && !errors.Is(err, io.EOF) {
 		return nil, 0, 0, err
 	}
-	if checksum(batch) != binary.BigEndian.Uint32(h[20:]) {
-		return nil, 0, 0, errBroken
+	if checksum(batch) != binary.BigEndian.Uint32(header[20:]) {
+		return nil, 0, 0, errCorruptPush
 	}
-	return batch[batchHeaderBytes:], flags, binary.BigEndian.Uint64(h[8:]), nil
+	return batch[batchHeaderBytes:], flags, binary.BigEndian.Uint64(header[8:]), nil
 }
 
 // parseBatch adds the records of one batch to p. offset is the position of the payload in the file.
-func (p *push) take(payload []byte, offset int64) error {
+func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 	rest := payload
 	for len(rest) > 0 {
 		rec, after, err := luastate.ParseRecord(rest)
 		if err != nil {
-			return errBroken
+			return errCorruptPush
 		}
 		rest = after
-		if !p.begun {
+		if !p.hasSchema {
 			if rec.Op != luastate.OpBody || rec.Key != luastate.SchemaKey {
-				return &ForeignError{What: "a push does not begin with its schema"}
+				return &IncompatibleError{Reason: "a push does not begin with its schema"}
 			}
 			if string(rec.Value) != strconv.Itoa(luastate.Schema) {
-				return &ForeignError{What: fmt.Sprintf("its schema is %.20q, this version's is %d", rec.Value, luastate.Schema)}
+				return &IncompatibleError{Reason: fmt.Sprintf("its schema is %.20q, this version's is %d", rec.Value, luastate.Schema)}
 			}
-			p.begun = true
+			p.hasSchema = true
 			continue
 		}
-		l := located{op: rec.Op, key: rec.Key, size: len(rec.Value)}
+		parsed := parsedRecord{op: rec.Op, key: rec.Key, size: len(rec.Value)}
 		switch rec.Op {
 		case luastate.OpBody:
-			l.offset = offset + int64(len(payload)-len(rest)-len(rec.Value))
+			parsed.offset = offset + int64(len(payload)-len(rest)-len(rec.Value))
 		case luastate.OpPointer:
-			l.hash = string(rec.Value)
+			parsed.hash = string(rec.Value)
 		case luastate.OpRevision:
 			if string(rec.Value) != strconv.FormatUint(p.revision, 10) {
-				return errBroken
+				return errCorruptPush
 			}
 			p.commits++
 		case luastate.OpDelete, luastate.OpDrop:
 		default:
-			return errBroken
+			return errCorruptPush
 		}
-		p.records = append(p.records, l)
+		p.records = append(p.records, parsed)
 	}
-	if !p.begun {
-		return &ForeignError{What: "a push does not begin with its schema"}
+	if !p.hasSchema {
+		return &IncompatibleError{Reason: "a push does not begin with its schema"}
 	}
 	return nil
 }
 
 // apply replays a push. If the push refers to a missing body, it changes nothing and returns false.
-func (c *contents) apply(p push) bool {
-	if !c.fits(p) {
+func (c *contents) apply(p parsedPush) bool {
+	if !c.hasAllBodies(p) {
 		return false
 	}
 	for _, r := range p.records {
 		switch r.op {
 		case luastate.OpBody:
-			if _, there := c.bodies[r.key]; !there {
-				c.bodies[r.key] = place{offset: r.offset, size: r.size}
+			if _, exists := c.bodies[r.key]; !exists {
+				c.bodies[r.key] = bodyLocation{offset: r.offset, size: r.size}
 			}
 		case luastate.OpPointer:
 			c.pointers[r.key] = r.hash
@@ -333,14 +333,14 @@ func (c *contents) apply(p push) bool {
 }
 
 // hasAllBodies reports whether every pointer in p refers to an existing body or to a body that p adds.
-func (c *contents) fits(p push) bool {
-	fresh := make(map[string]bool)
+func (c *contents) hasAllBodies(p parsedPush) bool {
+	added := make(map[string]bool)
 	for _, r := range p.records {
 		switch r.op {
 		case luastate.OpBody:
-			fresh[r.key] = true
+			added[r.key] = true
 		case luastate.OpPointer:
-			if _, there := c.bodies[r.hash]; !there && !fresh[r.hash] {
+			if _, exists := c.bodies[r.hash]; !exists && !added[r.hash] {
 				return false
 			}
 		case luastate.OpRevision, luastate.OpDelete, luastate.OpDrop: // these records need no body

@@ -45,13 +45,13 @@ type Log struct {
 	cfg  Config
 	wake chan struct{} // wakes Run; capacity 1, so that wake-ups coalesce
 
-	mu       sync.Mutex        // guards everything below
-	lock     *os.File          // the flock file; nil unless this process holds the lock
-	file     *os.File          // nil if the file could not be opened
-	size     int64             // length of the file up to the end of the last complete push
-	live     int64             // approximate size of the file after a compaction
-	pointers map[string]string // name → hash
-	bodies   map[string]place  // hash → location
+	mu       sync.Mutex              // guards everything below
+	lock     *os.File                // the flock file; nil unless this process holds the lock
+	file     *os.File                // nil if the file could not be opened
+	size     int64                   // length of the file up to the end of the last complete push
+	liveSize int64                   // approximate size of the file after a compaction
+	pointers map[string]string       // name → hash
+	bodies   map[string]bodyLocation // hash → location
 	revision uint64
 	appended bool  // Append was called in this process
 	detached bool  // the file is behind the state in memory, and must be rewritten
@@ -62,7 +62,7 @@ type Log struct {
 }
 
 // bodyLocation says where a body is stored: in the file, or in memory if the file could not be written.
-type place struct {
+type bodyLocation struct {
 	offset int64
 	size   int
 	memory []byte // nil when the file has it
@@ -70,8 +70,8 @@ type place struct {
 
 // tail collects the encoded pushes that arrive during a compaction. The offsets are relative to the start of bytes.
 type tail struct {
-	bytes  []byte
-	places map[string]int64
+	bytes       []byte
+	bodyOffsets map[string]int64
 }
 
 // Recovery says what Open found.
@@ -97,9 +97,9 @@ func Open(cfg Config) (*Log, Recovery) {
 		cfg:      cfg,
 		wake:     make(chan struct{}, 1),
 		pointers: make(map[string]string),
-		bodies:   make(map[string]place),
+		bodies:   make(map[string]bodyLocation),
 	}
-	rec, err := l.recover()
+	rec, err := l.loadFile()
 	if err != nil {
 		l.detach(err)
 	}
@@ -107,57 +107,57 @@ func Open(cfg Config) (*Log, Recovery) {
 }
 
 // loadFile loads the state from the file, and repairs or creates the file. After an error, l is still usable in memory.
-func (l *Log) recover() (Recovery, error) {
+func (l *Log) loadFile() (Recovery, error) {
 	lockErr := l.takeLock()
 	f, err := openLog(l.cfg.Path)
 	if errors.Is(err, os.ErrNotExist) {
 		if lockErr != nil {
 			return Recovery{}, lockErr
 		}
-		return Recovery{}, l.begin()
+		return Recovery{}, l.createEmptyFile()
 	}
 	if err != nil {
 		return Recovery{}, errors.Join(err, lockErr)
 	}
-	c, err := read(f)
-	var foreign *ForeignError
+	loaded, err := readLog(f)
+	var incompatible *IncompatibleError
 	switch {
-	case errors.As(err, &foreign):
+	case errors.As(err, &incompatible):
 		_ = f.Close()
 		if lockErr != nil {
-			return Recovery{Refused: foreign}, lockErr
+			return Recovery{Refused: incompatible}, lockErr
 		}
-		return l.refuse(foreign)
+		return l.replaceIncompatibleFile(incompatible)
 	case err != nil:
 		_ = f.Close()
 		return Recovery{}, fmt.Errorf("read the state log %s: %w", l.cfg.Path, err)
 	}
 	l.file = f
-	l.size = c.end
-	l.pointers = c.pointers
-	l.bodies = c.bodies
-	l.revision = c.revision
-	l.live = liveBytes(l.pointers, l.bodies)
-	rec := Recovery{Revision: c.revision, CutBytes: c.total - c.end}
+	l.size = loaded.end
+	l.pointers = loaded.pointers
+	l.bodies = loaded.bodies
+	l.revision = loaded.revision
+	l.liveSize = liveBytes(l.pointers, l.bodies)
+	rec := Recovery{Revision: loaded.revision, CutBytes: loaded.total - loaded.end}
 	if lockErr != nil {
 		return rec, lockErr
 	}
-	return rec, l.cut(c)
+	return rec, l.truncateCorruptTail(loaded)
 }
 
 // replaceIncompatibleFile moves a file of an unknown format aside, and creates an empty log.
-func (l *Log) refuse(foreign *ForeignError) (Recovery, error) {
-	err := statefile.SetAside(l.cfg.Path, foreign)
+func (l *Log) replaceIncompatibleFile(incompatible *IncompatibleError) (Recovery, error) {
+	err := statefile.SetAside(l.cfg.Path, incompatible)
 	if errors.Is(err, statefile.ErrStillThere) {
-		return Recovery{Refused: foreign}, err
+		return Recovery{Refused: incompatible}, err
 	}
-	l.cfg.Log.Warn("state log refused and moved aside", "err", err, "path", statefile.Aside(l.cfg.Path))
-	return Recovery{Refused: foreign}, l.begin()
+	l.cfg.Log.Warn("state log refused and moved aside", "err", err, "path", statefile.AsidePath(l.cfg.Path))
+	return Recovery{Refused: incompatible}, l.createEmptyFile()
 }
 
 // truncateCorruptTail removes all bytes after the last complete push.
-func (l *Log) cut(c contents) error {
-	if err := l.own(l.file); err != nil {
+func (l *Log) truncateCorruptTail(c contents) error {
+	if err := l.setPermissions(l.file); err != nil {
 		return err
 	}
 	if c.total == c.end && c.end > 0 {
@@ -183,12 +183,12 @@ func (l *Log) cut(c contents) error {
 	return nil
 }
 
-func (l *Log) begin() error {
+func (l *Log) createEmptyFile() error {
 	f, err := os.OpenFile(l.cfg.Path, os.O_RDWR|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
 		return fmt.Errorf("make the state log: %w", err)
 	}
-	if err := l.own(f); err != nil {
+	if err := l.setPermissions(f); err != nil {
 		return errors.Join(err, f.Close())
 	}
 	if _, err := f.Write([]byte(magic)); err != nil {
@@ -197,23 +197,23 @@ func (l *Log) begin() error {
 	l.file = f
 	l.size = int64(len(magic))
 	l.dirty = true
-	l.poke()
+	l.wakeRun()
 	return nil
 }
 
 // Append adds one push with a single write. records are the changes of the push, including its commit record.
 // The state in memory is always updated. An error only means that the file is behind for now, so the caller should report it and continue.
 func (l *Log) Append(revision uint64, records []luastate.Record) error {
-	e := encode(revision, records)
+	data := encode(revision, records)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	at, err := l.write(e.bytes)
+	offset, err := l.write(data.bytes)
 	l.appended = true
-	l.apply(revision, records, e, at)
+	l.applyInMemory(revision, records, data, offset)
 	if l.tail != nil {
-		l.tail.add(e)
+		l.tail.add(data)
 	}
-	l.poke()
+	l.wakeRun()
 	return err
 }
 
@@ -222,16 +222,16 @@ func (l *Log) write(b []byte) (int64, error) {
 	if l.detached {
 		return -1, fmt.Errorf("%w: %w", errDetached, l.err)
 	}
-	at := l.size
-	if _, err := l.file.WriteAt(b, at); err != nil {
+	offset := l.size
+	if _, err := l.file.WriteAt(b, offset); err != nil {
 		// Remove a partly written push, because a reader would stop there and miss all later pushes.
-		err = errors.Join(fmt.Errorf("append to the state log: %w", err), l.file.Truncate(at))
+		err = errors.Join(fmt.Errorf("append to the state log: %w", err), l.file.Truncate(offset))
 		l.detach(err)
 		return -1, err
 	}
 	l.size += int64(len(b))
 	l.dirty = true
-	return at, nil
+	return offset, nil
 }
 
 // detach stops appending to the file after an error, and wakes Run to rewrite the file.
@@ -242,36 +242,36 @@ func (l *Log) detach(err error) {
 	l.detached = true
 	l.err = err
 	l.failures++
-	l.poke()
+	l.wakeRun()
 }
 
 // applyInMemory updates the pointers and bodies. offset is the position of the push in the file, or -1 if it was not written.
-func (l *Log) apply(revision uint64, records []luastate.Record, e encoded, at int64) {
+func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data encodedPush, offset int64) {
 	for _, r := range records {
 		switch r.Op {
 		case luastate.OpBody:
-			if _, there := l.bodies[r.Key]; there {
+			if _, exists := l.bodies[r.Key]; exists {
 				continue
 			}
-			p := place{offset: at + e.places[r.Key], size: len(r.Value)}
-			if at < 0 {
+			p := bodyLocation{offset: offset + data.bodyOffsets[r.Key], size: len(r.Value)}
+			if offset < 0 {
 				p.memory = append([]byte{}, r.Value...)
 			}
 			l.bodies[r.Key] = p
-			l.live += bodyBytes(r.Key, p.size)
+			l.liveSize += bodyBytes(r.Key, p.size)
 		case luastate.OpPointer:
-			if _, there := l.pointers[r.Key]; !there {
-				l.live += pointerBytes(r.Key)
+			if _, exists := l.pointers[r.Key]; !exists {
+				l.liveSize += pointerBytes(r.Key)
 			}
 			l.pointers[r.Key] = string(r.Value)
 		case luastate.OpDelete:
-			if _, there := l.pointers[r.Key]; there {
-				l.live -= pointerBytes(r.Key)
+			if _, exists := l.pointers[r.Key]; exists {
+				l.liveSize -= pointerBytes(r.Key)
 			}
 			delete(l.pointers, r.Key)
 		case luastate.OpDrop:
-			if p, there := l.bodies[r.Key]; there {
-				l.live -= bodyBytes(r.Key, p.size)
+			if p, exists := l.bodies[r.Key]; exists {
+				l.liveSize -= bodyBytes(r.Key, p.size)
 			}
 			delete(l.bodies, r.Key)
 		case luastate.OpRevision: // the revision is set below
@@ -280,7 +280,7 @@ func (l *Log) apply(revision uint64, records []luastate.Record, e encoded, at in
 	l.revision = revision
 }
 
-func (l *Log) poke() { wakeup.Send(l.wake) }
+func (l *Log) wakeRun() { wakeup.Send(l.wake) }
 
 // Revision returns the revision of the newest push, or 0.
 func (l *Log) Revision() uint64 {
@@ -311,7 +311,7 @@ func (l *Log) Body(hash string) ([]byte, error) {
 	return p.read(l.file)
 }
 
-func (p place) read(f io.ReaderAt) ([]byte, error) {
+func (p bodyLocation) read(f io.ReaderAt) ([]byte, error) {
 	if p.memory != nil {
 		return p.memory, nil
 	}

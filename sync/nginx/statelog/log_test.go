@@ -21,11 +21,11 @@ import (
 
 // The log stores "pushes": lists of records that update nginx's state. The next five helpers build records.
 // A body is an object that is stored under its hash, a pointer is a name for a hash, and a commit sets the push's revision number.
-func body(hash, data string) luastate.Record {
+func addBody(hash, data string) luastate.Record {
 	return luastate.Record{Op: luastate.OpBody, Key: hash, Value: []byte(data)}
 }
 
-func pointer(name, hash string) luastate.Record {
+func setPointer(name, hash string) luastate.Record {
 	return luastate.Record{Op: luastate.OpPointer, Key: name, Value: []byte(hash)}
 }
 
@@ -33,20 +33,22 @@ func commit(revision uint64) luastate.Record {
 	return luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)}
 }
 
-func remove(name string) luastate.Record { return luastate.Record{Op: luastate.OpDelete, Key: name} }
+func deletePointer(name string) luastate.Record {
+	return luastate.Record{Op: luastate.OpDelete, Key: name}
+}
 
-func drop(hash string) luastate.Record { return luastate.Record{Op: luastate.OpDrop, Key: hash} }
+func dropBody(hash string) luastate.Record { return luastate.Record{Op: luastate.OpDrop, Key: hash} }
 
 // logState is the complete state of a Log, as its methods return it.
-type view struct {
+type logState struct {
 	Revision uint64
 	Pointers map[string]string
 	Bodies   map[string]string
 }
 
-func look(t testing.TB, l *Log) view {
+func stateOf(t testing.TB, l *Log) logState {
 	t.Helper()
-	v := view{Revision: l.Revision(), Bodies: map[string]string{}}
+	v := logState{Revision: l.Revision(), Bodies: map[string]string{}}
 	pointers, bodies := l.Held()
 	v.Pointers = pointers
 	for hash, size := range bodies {
@@ -62,34 +64,34 @@ func look(t testing.TB, l *Log) view {
 	return v
 }
 
-func open(t testing.TB, path string) (*Log, Recovery) {
+func openForTest(t testing.TB, path string) (*Log, Recovery) {
 	t.Helper()
-	l, rec := Open(Config{Path: path})
+	l, recovery := Open(Config{Path: path})
 	t.Cleanup(func() { _ = l.Close() })
-	return l, rec
+	return l, recovery
 }
 
 // samplePushes returns four pushes that together use every kind of record.
-func history() [][]luastate.Record {
+func samplePushes() [][]luastate.Record {
 	return [][]luastate.Record{
-		{body("h1", "one"), body("h2", "two"), pointer("upstream/a", "h1"), pointer("host/x", "h2"), commit(1)},
-		{body("h3", "three"), pointer("upstream/a", "h3"), commit(2), drop("h1")},
-		{commit(3), remove("host/x"), drop("h2")},
-		{body("h1", "one"), pointer("cert/c", "h1"), commit(7)},
+		{addBody("h1", "one"), addBody("h2", "two"), setPointer("upstream/a", "h1"), setPointer("host/x", "h2"), commit(1)},
+		{addBody("h3", "three"), setPointer("upstream/a", "h3"), commit(2), dropBody("h1")},
+		{commit(3), deletePointer("host/x"), dropBody("h2")},
+		{addBody("h1", "one"), setPointer("cert/c", "h1"), commit(7)},
 	}
 }
 
 // appendAll appends the pushes, and returns the initial state followed by the state after each push.
-func appendAll(t testing.TB, l *Log, pushes [][]luastate.Record) []view {
+func appendAll(t testing.TB, l *Log, pushes [][]luastate.Record) []logState {
 	t.Helper()
-	views := []view{look(t, l)}
+	states := []logState{stateOf(t, l)}
 	for _, p := range pushes {
 		if err := l.Append(revisionOf(p), p); err != nil {
 			t.Fatal(err)
 		}
-		views = append(views, look(t, l))
+		states = append(states, stateOf(t, l))
 	}
-	return views
+	return states
 }
 
 func revisionOf(p []luastate.Record) uint64 {
@@ -105,15 +107,15 @@ func revisionOf(p []luastate.Record) uint64 {
 func TestReopenGivesWhatWasAppended(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	l, _ := Open(Config{Path: path})
-	views := appendAll(t, l, history())
+	states := appendAll(t, l, samplePushes())
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, rec := open(t, path)
-	if rec != (Recovery{Revision: 7}) {
-		t.Errorf("recovery %+v", rec)
+	reopened, recovery := openForTest(t, path)
+	if recovery != (Recovery{Revision: 7}) {
+		t.Errorf("recovery %+v", recovery)
 	}
-	if d := cmp.Diff(views[len(views)-1], look(t, again)); d != "" {
+	if d := cmp.Diff(states[len(states)-1], stateOf(t, reopened)); d != "" {
 		t.Error(d)
 	}
 	info, err := os.Stat(path)
@@ -130,66 +132,66 @@ func TestReopenGivesWhatWasAppended(t *testing.T) {
 func TestCutAtEveryByte(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "state.log")
-	l, _ := open(t, path)
-	views := appendAll(t, l, history())
+	l, _ := openForTest(t, path)
+	states := appendAll(t, l, samplePushes())
 	whole, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	last := 0 // a longer file must never yield an older state
+	lastStateIndex := 0 // a longer file must never yield an older state
 	for n := range len(whole) + 1 {
-		cut := filepath.Join(dir, "cut", "state.log")
-		if err := os.RemoveAll(filepath.Dir(cut)); err != nil {
+		cutPath := filepath.Join(dir, "cut", "state.log")
+		if err := os.RemoveAll(filepath.Dir(cutPath)); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Mkdir(filepath.Dir(cut), 0o750); err != nil {
+		if err := os.Mkdir(filepath.Dir(cutPath), 0o750); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(cut, whole[:n], 0o640); err != nil {
+		if err := os.WriteFile(cutPath, whole[:n], 0o640); err != nil {
 			t.Fatal(err)
 		}
-		c, rec := Open(Config{Path: cut})
-		if c.Condition() != nil || rec.Refused != nil {
-			t.Fatalf("cut at %d: condition %v, refused %v", n, c.Condition(), rec.Refused)
+		truncated, recovery := Open(Config{Path: cutPath})
+		if truncated.Condition() != nil || recovery.Refused != nil {
+			t.Fatalf("cut at %d: condition %v, refused %v", n, truncated.Condition(), recovery.Refused)
 		}
-		got := look(t, c)
-		i := last
-		for i < len(views) && !cmp.Equal(views[i], got) {
+		got := stateOf(t, truncated)
+		i := lastStateIndex
+		for i < len(states) && !cmp.Equal(states[i], got) {
 			i++
 		}
-		if i == len(views) {
+		if i == len(states) {
 			t.Fatalf("cut at %d gives a state that never existed: %+v", n, got)
 		}
-		last = i
-		next := []luastate.Record{body("h9", "nine"), pointer("host/new", "h9"), commit(99)}
-		if err := c.Append(99, next); err != nil {
+		lastStateIndex = i
+		next := []luastate.Record{addBody("h9", "nine"), setPointer("host/new", "h9"), commit(99)}
+		if err := truncated.Append(99, next); err != nil {
 			t.Fatal(err)
 		}
-		want := look(t, c)
-		if err := c.Close(); err != nil {
+		want := stateOf(t, truncated)
+		if err := truncated.Close(); err != nil {
 			t.Fatal(err)
 		}
-		c, rec = Open(Config{Path: cut})
-		if rec.CutBytes != 0 {
-			t.Errorf("cut at %d: the append after it was cut: %+v", n, rec)
+		truncated, recovery = Open(Config{Path: cutPath})
+		if recovery.CutBytes != 0 {
+			t.Errorf("cut at %d: the append after it was cut: %+v", n, recovery)
 		}
-		if d := cmp.Diff(want, look(t, c)); d != "" {
+		if d := cmp.Diff(want, stateOf(t, truncated)); d != "" {
 			t.Fatalf("cut at %d: %s", n, d)
 		}
-		if err := c.Close(); err != nil {
+		if err := truncated.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if last != len(views)-1 {
-		t.Errorf("the whole file gives view %d of %d", last, len(views)-1)
+	if lastStateIndex != len(states)-1 {
+		t.Errorf("the whole file gives view %d of %d", lastStateIndex, len(states)-1)
 	}
 }
 
 // A corrupt byte may lose its push and all later pushes, but must never produce a wrong state.
 func TestFlipEveryByte(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
-	l, _ := open(t, path)
-	views := appendAll(t, l, history())
+	l, _ := openForTest(t, path)
+	states := appendAll(t, l, samplePushes())
 	whole, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -198,7 +200,7 @@ func TestFlipEveryByte(t *testing.T) {
 		b := bytes.Clone(whole)
 		b[n] ^= 0x20
 		c, err := readFrom(bytes.NewReader(b), int64(len(b)))
-		var foreign *ForeignError
+		var foreign *IncompatibleError
 		if errors.As(err, &foreign) && n < len(magic) {
 			continue
 		}
@@ -206,7 +208,7 @@ func TestFlipEveryByte(t *testing.T) {
 			t.Fatalf("flip at %d: %v", n, err)
 		}
 		ok := false
-		for _, v := range views {
+		for _, v := range states {
 			ok = ok || v.Revision == c.revision && cmp.Equal(v.Pointers, c.pointers)
 		}
 		if !ok {
@@ -215,16 +217,16 @@ func TestFlipEveryByte(t *testing.T) {
 	}
 }
 
-func TestForeignFilesAreMovedAside(t *testing.T) {
-	other := newWriter("", 1, 0, 0)
-	other.add(luastate.Record{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: []byte("2")})
-	none := newWriter("", 1, 0, 0)
-	none.add(commit(1))
+func TestIncompatibleFilesAreMovedAside(t *testing.T) {
+	otherSchema := newWriter("", 1, 0, 0)
+	otherSchema.add(luastate.Record{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: []byte("2")})
+	noSchema := newWriter("", 1, 0, 0)
+	noSchema.add(commit(1))
 	for name, tc := range map[string]struct{ file, want string }{
 		"other magic":  {"HGSTATE2whatever", "does not begin with HGSTATE1"},
 		"text":         {"hello", "does not begin with HGSTATE1"},
-		"other schema": {magic + string(other.finish().bytes), `schema is "2"`},
-		"no schema":    {magic + string(none.finish().bytes), "does not begin with its schema"},
+		"other schema": {magic + string(otherSchema.finish().bytes), `schema is "2"`},
+		"no schema":    {magic + string(noSchema.finish().bytes), "does not begin with its schema"},
 		"empty push":   {magic + string(newWriter("", 1, 0, 0).finish().bytes), "does not begin with its schema"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -232,9 +234,9 @@ func TestForeignFilesAreMovedAside(t *testing.T) {
 			if err := os.WriteFile(path, []byte(tc.file), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			l, rec := open(t, path)
-			if rec.Refused == nil || !strings.Contains(rec.Refused.Error(), tc.want) {
-				t.Errorf("refused: %v", rec.Refused)
+			l, recovery := openForTest(t, path)
+			if recovery.Refused == nil || !strings.Contains(recovery.Refused.Error(), tc.want) {
+				t.Errorf("refused: %v", recovery.Refused)
 			}
 			if b, err := os.ReadFile(path + ".refused"); err != nil || string(b) != tc.file {
 				t.Errorf("moved aside: %q, %v", b, err)
@@ -242,7 +244,7 @@ func TestForeignFilesAreMovedAside(t *testing.T) {
 			if l.Condition() != nil {
 				t.Error(l.Condition())
 			}
-			appendAll(t, l, history())
+			appendAll(t, l, samplePushes())
 		})
 	}
 }
@@ -252,38 +254,38 @@ func TestCompaction(t *testing.T) {
 	l, _ := Open(Config{Path: path, CompactBytes: 4096})
 	for i := range uint64(500) {
 		hash := fmt.Sprintf("hash-%d", i)
-		p := []luastate.Record{body(hash, strings.Repeat("x", 50)), pointer("host/a", hash), commit(i + 1)}
+		p := []luastate.Record{addBody(hash, strings.Repeat("x", 50)), setPointer("host/a", hash), commit(i + 1)}
 		if i > 0 {
-			p = append(p, drop(fmt.Sprintf("hash-%d", i-1)))
+			p = append(p, dropBody(fmt.Sprintf("hash-%d", i-1)))
 		}
 		if err := l.Append(i+1, p); err != nil {
 			t.Fatal(err)
 		}
 	}
-	before := look(t, l)
-	if l.due() != dueCompaction {
+	before := stateOf(t, l)
+	if l.nextTask() != dueCompaction {
 		t.Fatal("no compaction due")
 	}
 	l.maintain()
 	if l.size > 1000 {
 		t.Errorf("%d bytes after the compaction", l.size)
 	}
-	if d := cmp.Diff(before, look(t, l)); d != "" {
+	if d := cmp.Diff(before, stateOf(t, l)); d != "" {
 		t.Error(d)
 	}
-	more := []luastate.Record{body("z", "after"), pointer("host/z", "z"), commit(501)}
+	more := []luastate.Record{addBody("z", "after"), setPointer("host/z", "z"), commit(501)}
 	if err := l.Append(501, more); err != nil {
 		t.Fatal(err)
 	}
-	want := look(t, l)
+	want := stateOf(t, l)
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, rec := open(t, path)
-	if rec.CutBytes != 0 || rec.Revision != 501 {
-		t.Errorf("recovery %+v", rec)
+	reopened, recovery := openForTest(t, path)
+	if recovery.CutBytes != 0 || recovery.Revision != 501 {
+		t.Errorf("recovery %+v", recovery)
 	}
-	if d := cmp.Diff(want, look(t, again)); d != "" {
+	if d := cmp.Diff(want, stateOf(t, reopened)); d != "" {
 		t.Error(d)
 	}
 	if _, err := os.Stat(path + ".new"); !errors.Is(err, os.ErrNotExist) {
@@ -295,30 +297,30 @@ func TestCompaction(t *testing.T) {
 func TestAppendDuringCompaction(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	l, _ := Open(Config{Path: path})
-	h := history()
-	appendAll(t, l, h[:2])
-	s, err := l.freeze()
+	pushes := samplePushes()
+	appendAll(t, l, pushes[:2])
+	s, err := l.beginCompaction()
 	if err != nil {
 		t.Fatal(err)
 	}
-	appendAll(t, l, h[2:3])
-	f, places, size, err := l.writeWhole(path+".new", s)
+	appendAll(t, l, pushes[2:3])
+	f, bodyOffsets, size, err := l.writeSnapshot(path+".new", s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	appendAll(t, l, h[3:])
-	want := look(t, l)
-	if err := l.takeOver(f, path+".new", places, size); err != nil {
+	appendAll(t, l, pushes[3:])
+	want := stateOf(t, l)
+	if err := l.switchToFile(f, path+".new", bodyOffsets, size); err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff(want, look(t, l)); d != "" {
+	if d := cmp.Diff(want, stateOf(t, l)); d != "" {
 		t.Error(d)
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, _ := open(t, path)
-	if d := cmp.Diff(want, look(t, again)); d != "" {
+	reopened, _ := openForTest(t, path)
+	if d := cmp.Diff(want, stateOf(t, reopened)); d != "" {
 		t.Error(d)
 	}
 }
@@ -328,8 +330,8 @@ func TestBrokenDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "state.log")
 		l, _ := Open(Config{Path: path})
-		h := history()
-		appendAll(t, l, h[:1])
+		pushes := samplePushes()
+		appendAll(t, l, pushes[:1])
 
 		// A read-only descriptor makes appends fail, and a folder in place of the temporary file makes the rewrite fail.
 		readOnly, err := os.Open(path)
@@ -342,12 +344,12 @@ func TestBrokenDisk(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(obstacle, "full"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		for _, p := range h[1:] {
+		for _, p := range pushes[1:] {
 			if err := l.Append(revisionOf(p), p); err == nil {
 				t.Fatal("append to a broken disk succeeded")
 			}
 		}
-		want := look(t, l)
+		want := stateOf(t, l)
 		if want.Revision != 7 || want.Bodies["h3"] != "three" {
 			t.Fatalf("the state in memory was not updated: %+v", want)
 		}
@@ -367,7 +369,7 @@ func TestBrokenDisk(t *testing.T) {
 		if err := l.Condition(); err != nil {
 			t.Fatalf("still %v", err)
 		}
-		if d := cmp.Diff(want, look(t, l)); d != "" {
+		if d := cmp.Diff(want, stateOf(t, l)); d != "" {
 			t.Error(d)
 		}
 		cancel()
@@ -377,8 +379,8 @@ func TestBrokenDisk(t *testing.T) {
 		if err := l.Close(); err != nil {
 			t.Fatal(err)
 		}
-		again, _ := open(t, path)
-		if d := cmp.Diff(want, look(t, again)); d != "" {
+		reopened, _ := openForTest(t, path)
+		if d := cmp.Diff(want, stateOf(t, reopened)); d != "" {
 			t.Error(d)
 		}
 	})
@@ -389,14 +391,14 @@ func TestBrokenDisk(t *testing.T) {
 func TestFolderMissing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
 	path := filepath.Join(dir, "state.log")
-	l, _ := open(t, path)
+	l, _ := openForTest(t, path)
 	if l.Condition() == nil {
 		t.Fatal("the missing folder is not reported")
 	}
-	if l.due() != dueNothing {
+	if l.nextTask() != dueNothing {
 		t.Error("something is due before the first push")
 	}
-	if err := l.Append(1, history()[0]); err == nil {
+	if err := l.Append(1, samplePushes()[0]); err == nil {
 		t.Error("no error")
 	}
 	if err := os.Mkdir(dir, 0o750); err != nil {
@@ -411,10 +413,10 @@ func TestFolderMissing(t *testing.T) {
 func TestSecondProcessIsKeptOut(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	first, _ := Open(Config{Path: path})
-	appendAll(t, first, history()[:2])
-	second, rec := open(t, path)
-	if rec.Revision != 2 {
-		t.Errorf("recovery %+v", rec)
+	appendAll(t, first, samplePushes()[:2])
+	second, recovery := openForTest(t, path)
+	if recovery.Revision != 2 {
+		t.Errorf("recovery %+v", recovery)
 	}
 	if !errors.Is(second.Condition(), ErrLocked) {
 		t.Fatalf("condition %v", second.Condition())
@@ -438,8 +440,8 @@ func TestSecondProcessIsKeptOut(t *testing.T) {
 func TestRemovedFileIsWrittenAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	l, _ := Open(Config{Path: path})
-	appendAll(t, l, history())
-	want := look(t, l)
+	appendAll(t, l, samplePushes())
+	want := stateOf(t, l)
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
@@ -448,8 +450,8 @@ func TestRemovedFileIsWrittenAgain(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, _ := open(t, path)
-	if d := cmp.Diff(want, look(t, again)); d != "" {
+	reopened, _ := openForTest(t, path)
+	if d := cmp.Diff(want, stateOf(t, reopened)); d != "" {
 		t.Error(d)
 	}
 }
@@ -460,13 +462,13 @@ func TestLargePushIsSeveralBatches(t *testing.T) {
 	var p []luastate.Record
 	for i := range 5 {
 		hash := fmt.Sprintf("h%d", i)
-		p = append(p, body(hash, strings.Repeat(strconv.Itoa(i), 700<<10)))
+		p = append(p, addBody(hash, strings.Repeat(strconv.Itoa(i), 700<<10)))
 	}
-	p = append(p, body("huge", strings.Repeat("x", luastate.MaxValueBytes)), pointer("host/a", "huge"), commit(1))
+	p = append(p, addBody("huge", strings.Repeat("x", luastate.MaxValueBytes)), setPointer("host/a", "huge"), commit(1))
 	if err := l.Append(1, p); err != nil {
 		t.Fatal(err)
 	}
-	want := look(t, l)
+	want := stateOf(t, l)
 	info, err := l.file.Stat()
 	if err != nil {
 		t.Fatal(err)
@@ -475,32 +477,32 @@ func TestLargePushIsSeveralBatches(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again, _ := Open(Config{Path: path})
-	if d := cmp.Diff(want, look(t, again)); d != "" {
+	reopened, _ := Open(Config{Path: path})
+	if d := cmp.Diff(want, stateOf(t, reopened)); d != "" {
 		t.Error(d)
 	}
-	if err := again.Close(); err != nil {
+	if err := reopened.Close(); err != nil {
 		t.Fatal(err)
 	}
 	// Without its last batch the push is invalid.
 	if err := os.Truncate(path, size-1); err != nil {
 		t.Fatal(err)
 	}
-	again, rec := open(t, path)
-	if again.Revision() != 0 || rec.CutBytes == 0 {
-		t.Errorf("revision %d, recovery %+v", again.Revision(), rec)
+	reopened, recovery := openForTest(t, path)
+	if reopened.Revision() != 0 || recovery.CutBytes == 0 {
+		t.Errorf("revision %d, recovery %+v", reopened.Revision(), recovery)
 	}
 }
 
 // Random pushes, compactions and reopenings never lose anything.
-func TestProperty(t *testing.T) {
+func TestRandomOperationsLoseNoData(t *testing.T) {
 	root := t.TempDir()
 	n := 0
 	rapid.Check(t, func(t *rapid.T) {
 		n++
 		path := filepath.Join(root, strconv.Itoa(n)+".log")
 		l, _ := Open(Config{Path: path, CompactBytes: 1})
-		want := view{Pointers: map[string]string{}, Bodies: map[string]string{}}
+		want := logState{Pointers: map[string]string{}, Bodies: map[string]string{}}
 		for range rapid.IntRange(1, 30).Draw(t, "steps") {
 			switch rapid.IntRange(0, 4).Draw(t, "step") {
 			case 0:
@@ -515,7 +517,7 @@ func TestProperty(t *testing.T) {
 				data := rapid.StringN(0, 20, 40).Draw(t, "data")
 				hash := fmt.Sprintf("hash of %q", data)
 				name := rapid.SampledFrom([]string{"host/a", "host/b", "cert/c"}).Draw(t, "pointer")
-				p := []luastate.Record{body(hash, data), pointer(name, hash), commit(want.Revision)}
+				p := []luastate.Record{addBody(hash, data), setPointer(name, hash), commit(want.Revision)}
 				old, had := want.Pointers[name]
 				want.Pointers[name], want.Bodies[hash] = hash, data
 				used := false
@@ -523,14 +525,14 @@ func TestProperty(t *testing.T) {
 					used = used || h == old
 				}
 				if had && !used {
-					p = append(p, drop(old))
+					p = append(p, dropBody(old))
 					delete(want.Bodies, old)
 				}
 				if err := l.Append(want.Revision, p); err != nil {
 					t.Fatal(err)
 				}
 			}
-			got := view{Revision: l.Revision(), Bodies: map[string]string{}}
+			got := logState{Revision: l.Revision(), Bodies: map[string]string{}}
 			got.Pointers, _ = l.Held()
 			for hash := range want.Bodies {
 				b, err := l.Body(hash)
@@ -551,8 +553,8 @@ func TestProperty(t *testing.T) {
 
 func FuzzRead(f *testing.F) {
 	path := filepath.Join(f.TempDir(), "state.log")
-	l, _ := open(f, path)
-	appendAll(f, l, history())
+	l, _ := openForTest(f, path)
+	appendAll(f, l, samplePushes())
 	whole, err := os.ReadFile(path)
 	if err != nil {
 		f.Fatal(err)

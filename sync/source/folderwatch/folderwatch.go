@@ -33,16 +33,16 @@ type Watch struct {
 	watcher *inotify      // nil if inotify is unavailable
 	signal  chan struct{} // has capacity 1, so that several changes merge into one signal
 	ended   chan struct{}
-	sought  atomic.Pointer[trail] // the entries that affect the followed paths; set by Follow, read by listen
+	targets atomic.Pointer[watchTargets] // the entries that affect the followed paths; set by Follow, read by listen
 
 	watched map[string]os.FileInfo // each folder as it was when its watch was added, to detect a replacement
-	told    map[string]bool        // the folders for which a failure has been logged
+	warned  map[string]bool        // the folders for which a failure has been logged
 }
 
 // Start returns a Watch without any paths. Call Follow to set them, and Close when done.
 func Start(config Config) *Watch {
 	w := newWatch(config)
-	watcher, err := newInotify(w.changed)
+	watcher, err := newInotify(w.onChange)
 	if err != nil {
 		w.log.Warn("no file events: changes are seen by the slow rescan only", "err", err)
 		close(w.ended)
@@ -57,12 +57,12 @@ func newWatch(config Config) *Watch {
 	w := &Watch{
 		config: config, log: config.Logger,
 		signal: make(chan struct{}, 1), ended: make(chan struct{}),
-		watched: map[string]os.FileInfo{}, told: map[string]bool{},
+		watched: map[string]os.FileInfo{}, warned: map[string]bool{},
 	}
 	if w.log == nil {
 		w.log = slog.New(slog.DiscardHandler)
 	}
-	w.sought.Store(newTrail(nil))
+	w.targets.Store(newWatchTargets(nil))
 	return w
 }
 
@@ -78,9 +78,9 @@ func (w *Watch) Follow(paths []string) bool {
 	added := false
 	// An entry that is created between resolving a path and watching it causes no event. So repeat until no watch is added.
 	for range 10 {
-		sought := newTrail(paths)
-		w.sought.Store(sought)
-		if !w.watch(sought) {
+		targets := newWatchTargets(paths)
+		w.targets.Store(targets)
+		if !w.syncWatches(targets) {
 			break
 		}
 		added = true
@@ -89,9 +89,9 @@ func (w *Watch) Follow(paths []string) bool {
 }
 
 // syncWatches adds and removes inotify watches to match targets, and reports whether it added any.
-func (w *Watch) watch(sought *trail) bool {
+func (w *Watch) syncWatches(targets *watchTargets) bool {
 	wanted := map[string]os.FileInfo{}
-	for folder := range sought.folders {
+	for folder := range targets.folders {
 		if info, err := os.Stat(folder); err == nil {
 			wanted[folder] = info
 		}
@@ -106,24 +106,24 @@ func (w *Watch) watch(sought *trail) bool {
 	added := false
 	for folder, info := range wanted {
 		if w.watched[folder] == nil {
-			added = w.add(folder, info) || added
+			added = w.addWatch(folder, info) || added
 		}
-		if sought.read[folder] && w.watched[folder] != nil {
-			_ = w.watcher.add(folder, useEvents) // The folder was watchable a moment ago, so ignore the error.
+		if targets.contentFolders[folder] && w.watched[folder] != nil {
+			_ = w.watcher.add(folder, accessEvents) // The folder was watchable a moment ago, so ignore the error.
 		}
 	}
 	return added
 }
 
-func (w *Watch) add(folder string, info os.FileInfo) bool {
+func (w *Watch) addWatch(folder string, info os.FileInfo) bool {
 	err := w.watcher.add(folder, changeEvents)
 	if err == nil {
 		w.watched[folder] = info
-		delete(w.told, folder)
+		delete(w.warned, folder)
 		return true
 	}
-	if !w.told[folder] {
-		w.told[folder] = true
+	if !w.warned[folder] {
+		w.warned[folder] = true
 		w.log.Warn("a folder sends no events: its changes are seen by the slow rescan only", "folder", folder, "err", err)
 	}
 	return false
@@ -137,8 +137,8 @@ func (w *Watch) listen() {
 
 // onChange sends the signal if the changed path is relevant. An empty path means that the kernel's event queue overflowed, so anything
 // may have changed.
-func (w *Watch) changed(path string) {
-	if path != "" && !w.sought.Load().concerns(path) {
+func (w *Watch) onChange(path string) {
+	if path != "" && !w.targets.Load().isRelevant(path) {
 		return
 	}
 	wakeup.Send(w.signal)
@@ -151,33 +151,33 @@ func (w *Watch) Writing(path string) bool {
 	if w.watcher == nil || err != nil {
 		return false
 	}
-	a := w.watcher.activityOf(path)
-	if !a.created && !a.written {
+	state := w.watcher.activityOf(path)
+	if !state.created && !state.written {
 		return false
 	}
 	if info, err := os.Stat(path); err == nil && info.Size() == 0 {
-		return a.opens > 0 // truncate(2) empties a file without opening it, so no close event would ever follow.
+		return state.opens > 0 // truncate(2) empties a file without opening it, so no close event would ever follow.
 	}
-	return a.written
+	return state.written
 }
 
 // Settle debounces changes, because one save in an editor causes several events. Call it after a signal. It waits until there has been
 // no signal for Config.Quiet, but at most for Config.MaxWait. It returns false if ctx ends first.
 func (w *Watch) Settle(ctx context.Context) bool {
-	rest := time.NewTimer(w.config.Quiet)
-	defer rest.Stop()
+	quiet := time.NewTimer(w.config.Quiet)
+	defer quiet.Stop()
 	limit := time.NewTimer(w.config.MaxWait)
 	defer limit.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-rest.C:
+		case <-quiet.C:
 			return true
 		case <-limit.C:
 			return true
 		case <-w.signal:
-			rest.Reset(w.config.Quiet)
+			quiet.Reset(w.config.Quiet)
 		}
 	}
 }

@@ -22,222 +22,222 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // testDir is a temporary folder. Its methods take relative paths, and fail the test on any error.
-type disk struct {
+type testDir struct {
 	t    *testing.T
 	base string
 }
 
-func newDisk(t *testing.T) disk {
+func newTestDir(t *testing.T) testDir {
 	t.Helper()
 	base, err := filepath.EvalSymlinks(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return disk{t, base}
+	return testDir{t, base}
 }
 
-func (d disk) path(name string) string { return filepath.Join(d.base, name) }
+func (d testDir) path(name string) string { return filepath.Join(d.base, name) }
 
-func (d disk) must(err error) {
+func (d testDir) must(err error) {
 	d.t.Helper()
 	if err != nil {
 		d.t.Fatal(err)
 	}
 }
 
-func (d disk) mkdir(name string) { d.t.Helper(); d.must(os.MkdirAll(d.path(name), 0o700)) }
+func (d testDir) mkdir(name string) { d.t.Helper(); d.must(os.MkdirAll(d.path(name), 0o700)) }
 
 // write writes a file, and creates its parent folders if needed.
-func (d disk) write(name, content string) {
+func (d testDir) write(name, content string) {
 	d.t.Helper()
 	d.mkdir(filepath.Dir(name))
 	d.must(os.WriteFile(d.path(name), []byte(content), 0o600))
 }
 
-func (d disk) rename(from, to string) { d.t.Helper(); d.must(os.Rename(d.path(from), d.path(to))) }
-func (d disk) remove(name string)     { d.t.Helper(); d.must(os.RemoveAll(d.path(name))) }
+func (d testDir) rename(from, to string) { d.t.Helper(); d.must(os.Rename(d.path(from), d.path(to))) }
+func (d testDir) remove(name string)     { d.t.Helper(); d.must(os.RemoveAll(d.path(name))) }
 
 // symlink atomically creates or replaces a symbolic link.
-func (d disk) point(link, target string) {
+func (d testDir) symlink(link, target string) {
 	d.t.Helper()
 	d.must(os.Symlink(target, d.path(link+".new")))
 	d.rename(link+".new", link)
 }
 
-func (d disk) exchange(one, other string) {
+func (d testDir) exchange(one, other string) {
 	d.t.Helper()
 	d.must(unix.Renameat2(unix.AT_FDCWD, d.path(one), unix.AT_FDCWD, d.path(other), unix.RENAME_EXCHANGE))
 }
 
-func expectSignal(t *testing.T, w *Watch, what string) {
+func expectSignal(t *testing.T, w *Watch, description string) {
 	t.Helper()
 	select {
 	case <-w.Changed():
 	case <-time.After(10 * time.Second):
-		t.Fatalf("%s: no signal", what)
+		t.Fatalf("%s: no signal", description)
 	}
 }
 
 // step is one change to the file system that must cause a signal.
 type step struct {
 	name string
-	do   func(d disk)
+	do   func(d testDir)
 }
 
 // Each case creates some files, follows a path, and then runs its steps in order. The test lets the signals of a step settle before it
 // starts the next, so every step must cause its own signal.
-func TestEachChangeIsTold(t *testing.T) {
+func TestEachChangeCausesASignal(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		follow []string
-		given  func(d disk)
+		setup  func(d testDir)
 		steps  []step
 	}{
 		{
-			name: "files of a folder", follow: []string{"conf"}, given: func(d disk) { d.mkdir("conf") },
+			name: "files of a folder", follow: []string{"conf"}, setup: func(d testDir) { d.mkdir("conf") },
 			steps: []step{
-				{"a file appears", func(d disk) { d.write("conf/a", "1") }},
-				{"it is written", func(d disk) { d.write("conf/a", "2") }},
-				{"another is renamed over it", func(d disk) { d.write("elsewhere", "3"); d.rename("elsewhere", "conf/a") }},
-				{"it becomes a backup", func(d disk) { d.rename("conf/a", "conf/a~") }},
-				{"it is created again", func(d disk) { d.write("conf/a", "4") }},
-				{"its permissions change", func(d disk) { d.must(os.Chmod(d.path("conf/a"), 0o644)) }},
-				{"it is removed", func(d disk) { d.remove("conf/a") }},
+				{"a file appears", func(d testDir) { d.write("conf/a", "1") }},
+				{"it is written", func(d testDir) { d.write("conf/a", "2") }},
+				{"another is renamed over it", func(d testDir) { d.write("elsewhere", "3"); d.rename("elsewhere", "conf/a") }},
+				{"it becomes a backup", func(d testDir) { d.rename("conf/a", "conf/a~") }},
+				{"it is created again", func(d testDir) { d.write("conf/a", "4") }},
+				{"its permissions change", func(d testDir) { d.must(os.Chmod(d.path("conf/a"), 0o644)) }},
+				{"it is removed", func(d testDir) { d.remove("conf/a") }},
 			},
 		},
 		{
-			name: "a single file", follow: []string{"conf/a"}, given: func(d disk) { d.write("conf/a", "1") },
+			name: "a single file", follow: []string{"conf/a"}, setup: func(d testDir) { d.write("conf/a", "1") },
 			steps: []step{
-				{"it is written", func(d disk) { d.write("conf/a", "2") }},
-				{"a tool writes a temporary file beside it and renames", func(d disk) { d.write("conf/.ansible_tmp1", "3"); d.rename("conf/.ansible_tmp1", "conf/a") }},
-				{"and once more", func(d disk) { d.write("conf/.ansible_tmp2", "4"); d.rename("conf/.ansible_tmp2", "conf/a") }},
-				{"it is removed", func(d disk) { d.remove("conf/a") }},
-				{"it comes back", func(d disk) { d.write("conf/a", "5") }},
-				{"its folder is renamed away", func(d disk) { d.rename("conf", "old") }},
-				{"the folder and the file are created again", func(d disk) { d.write("conf/a", "6") }},
-				{"and is written", func(d disk) { d.write("conf/a", "7") }},
+				{"it is written", func(d testDir) { d.write("conf/a", "2") }},
+				{"a tool writes a temporary file beside it and renames", func(d testDir) { d.write("conf/.ansible_tmp1", "3"); d.rename("conf/.ansible_tmp1", "conf/a") }},
+				{"and once more", func(d testDir) { d.write("conf/.ansible_tmp2", "4"); d.rename("conf/.ansible_tmp2", "conf/a") }},
+				{"it is removed", func(d testDir) { d.remove("conf/a") }},
+				{"it comes back", func(d testDir) { d.write("conf/a", "5") }},
+				{"its folder is renamed away", func(d testDir) { d.rename("conf", "old") }},
+				{"the folder and the file are created again", func(d testDir) { d.write("conf/a", "6") }},
+				{"and is written", func(d testDir) { d.write("conf/a", "7") }},
 			},
 		},
 		{
-			name: "a folder that comes and goes", follow: []string{"a/b/conf"}, given: func(disk) {},
+			name: "a folder that comes and goes", follow: []string{"a/b/conf"}, setup: func(testDir) {},
 			steps: []step{
-				{"it appears with the folders above it", func(d disk) { d.mkdir("a/b/conf") }},
-				{"a file appears", func(d disk) { d.write("a/b/conf/f", "1") }},
-				{"it is removed", func(d disk) { d.remove("a/b/conf") }},
-				{"it is made again", func(d disk) { d.mkdir("a/b/conf") }},
-				{"a file appears", func(d disk) { d.write("a/b/conf/f", "2") }},
-				{"everything is removed", func(d disk) { d.remove("a") }},
-				{"the first folder of the path appears", func(d disk) { d.mkdir("a") }},
-				{"and the rest", func(d disk) { d.write("a/b/conf/f", "3") }},
-				{"the file is written", func(d disk) { d.write("a/b/conf/f", "4") }},
+				{"it appears with the folders above it", func(d testDir) { d.mkdir("a/b/conf") }},
+				{"a file appears", func(d testDir) { d.write("a/b/conf/f", "1") }},
+				{"it is removed", func(d testDir) { d.remove("a/b/conf") }},
+				{"it is made again", func(d testDir) { d.mkdir("a/b/conf") }},
+				{"a file appears", func(d testDir) { d.write("a/b/conf/f", "2") }},
+				{"everything is removed", func(d testDir) { d.remove("a") }},
+				{"the first folder of the path appears", func(d testDir) { d.mkdir("a") }},
+				{"and the rest", func(d testDir) { d.write("a/b/conf/f", "3") }},
+				{"the file is written", func(d testDir) { d.write("a/b/conf/f", "4") }},
 			},
 		},
 		{
-			name: "a folder that is replaced", follow: []string{"conf"}, given: func(d disk) { d.write("conf/f", "1"); d.write("next/f", "2") },
+			name: "a folder that is replaced", follow: []string{"conf"}, setup: func(d testDir) { d.write("conf/f", "1"); d.write("next/f", "2") },
 			steps: []step{
-				{"it is exchanged", func(d disk) { d.exchange("conf", "next") }},
-				{"the new one is written", func(d disk) { d.write("conf/f", "3") }},
-				{"it is renamed away", func(d disk) { d.rename("conf", "old") }},
-				{"and the other one takes its name", func(d disk) { d.rename("next", "conf") }},
-				{"and is written", func(d disk) { d.write("conf/f", "4") }},
+				{"it is exchanged", func(d testDir) { d.exchange("conf", "next") }},
+				{"the new one is written", func(d testDir) { d.write("conf/f", "3") }},
+				{"it is renamed away", func(d testDir) { d.rename("conf", "old") }},
+				{"and the other one takes its name", func(d testDir) { d.rename("next", "conf") }},
+				{"and is written", func(d testDir) { d.write("conf/f", "4") }},
 			},
 		},
 		{
 			name: "a folder that somebody has open", follow: []string{"conf"},
-			given: func(d disk) {
+			setup: func(d testDir) {
 				d.mkdir("conf")
 				open, err := os.Open(d.path("conf"))
 				d.must(err)
 				d.t.Cleanup(func() { _ = open.Close() })
 			},
 			steps: []step{
-				{"it is removed", func(d disk) { d.remove("conf") }},
-				{"it is made again", func(d disk) { d.mkdir("conf") }},
-				{"a file appears", func(d disk) { d.write("conf/f", "1") }},
+				{"it is removed", func(d testDir) { d.remove("conf") }},
+				{"it is made again", func(d testDir) { d.mkdir("conf") }},
+				{"a file appears", func(d testDir) { d.write("conf/f", "1") }},
 			},
 		},
 		{
 			name: "a mounted ConfigMap, as a folder", follow: []string{"mount"},
-			given: func(d disk) { mounted(d, "..2026_1"); d.must(os.Symlink("..data/file", d.path("mount/file"))) },
+			setup: func(d testDir) { updateVolume(d, "..2026_1"); d.must(os.Symlink("..data/file", d.path("mount/file"))) },
 			steps: []step{
-				{"the next version", func(d disk) { mounted(d, "..2026_2"); d.remove("mount/..2026_1") }},
-				{"and one more", func(d disk) { mounted(d, "..2026_3"); d.remove("mount/..2026_2") }},
+				{"the next version", func(d testDir) { updateVolume(d, "..2026_2"); d.remove("mount/..2026_1") }},
+				{"and one more", func(d testDir) { updateVolume(d, "..2026_3"); d.remove("mount/..2026_2") }},
 			},
 		},
 		{
 			name: "a mounted Secret, as a file", follow: []string{"mount/file"},
-			given: func(d disk) { mounted(d, "..2026_1"); d.must(os.Symlink("..data/file", d.path("mount/file"))) },
+			setup: func(d testDir) { updateVolume(d, "..2026_1"); d.must(os.Symlink("..data/file", d.path("mount/file"))) },
 			steps: []step{
-				{"the next version", func(d disk) { mounted(d, "..2026_2"); d.remove("mount/..2026_1") }},
-				{"and one more", func(d disk) { mounted(d, "..2026_3"); d.remove("mount/..2026_2") }},
-				{"its content is written in place", func(d disk) { d.write("mount/..2026_3/file", "x") }},
+				{"the next version", func(d testDir) { updateVolume(d, "..2026_2"); d.remove("mount/..2026_1") }},
+				{"and one more", func(d testDir) { updateVolume(d, "..2026_3"); d.remove("mount/..2026_2") }},
+				{"its content is written in place", func(d testDir) { d.write("mount/..2026_3/file", "x") }},
 			},
 		},
 		{
 			name: "a folder that is a link", follow: []string{"current"},
-			given: func(d disk) { d.mkdir("one"); d.mkdir("two"); d.point("current", "one") },
+			setup: func(d testDir) { d.mkdir("one"); d.mkdir("two"); d.symlink("current", "one") },
 			steps: []step{
-				{"it points elsewhere", func(d disk) { d.point("current", "two") }},
-				{"a file appears there", func(d disk) { d.write("two/f", "1") }},
-				{"it points back, by its full path", func(d disk) { d.point("current", d.path("one")) }},
-				{"a file appears there", func(d disk) { d.write("one/f", "1") }},
+				{"it points elsewhere", func(d testDir) { d.symlink("current", "two") }},
+				{"a file appears there", func(d testDir) { d.write("two/f", "1") }},
+				{"it points back, by its full path", func(d testDir) { d.symlink("current", d.path("one")) }},
+				{"a file appears there", func(d testDir) { d.write("one/f", "1") }},
 			},
 		},
 		{
 			name: "a folder in the current release", follow: []string{"srv/current/conf"},
-			given: func(d disk) {
+			setup: func(d testDir) {
 				d.write("srv/releases/1/conf/f", "1")
 				d.write("srv/releases/2/conf/f", "2")
-				d.point("srv/current", "releases/1")
+				d.symlink("srv/current", "releases/1")
 			},
 			steps: []step{
-				{"the next release", func(d disk) { d.point("srv/current", "releases/2") }},
-				{"it is edited", func(d disk) { d.write("srv/releases/2/conf/f", "3") }},
-				{"the link is removed", func(d disk) { d.remove("srv/current") }},
-				{"and made again", func(d disk) { d.point("srv/current", "releases/1") }},
-				{"the release is edited", func(d disk) { d.write("srv/releases/1/conf/f", "4") }},
+				{"the next release", func(d testDir) { d.symlink("srv/current", "releases/2") }},
+				{"it is edited", func(d testDir) { d.write("srv/releases/2/conf/f", "3") }},
+				{"the link is removed", func(d testDir) { d.remove("srv/current") }},
+				{"and made again", func(d testDir) { d.symlink("srv/current", "releases/1") }},
+				{"the release is edited", func(d testDir) { d.write("srv/releases/1/conf/f", "4") }},
 			},
 		},
 		{
 			name: "links to links, up and down", follow: []string{"etc/kube/config"},
-			given: func(d disk) {
+			setup: func(d testDir) {
 				d.mkdir("etc/kube")
 				d.write("var/keys/a/config", "1")
 				d.write("var/keys/b/config", "2")
-				d.point("var/live", "../var/./keys/a")
-				d.point("etc/kube/config", "../../var/live/config")
+				d.symlink("var/live", "../var/./keys/a")
+				d.symlink("etc/kube/config", "../../var/live/config")
 			},
 			steps: []step{
-				{"the last link points elsewhere", func(d disk) { d.point("var/live", "keys/b") }},
-				{"the file is replaced", func(d disk) {
+				{"the last link points elsewhere", func(d testDir) { d.symlink("var/live", "keys/b") }},
+				{"the file is replaced", func(d testDir) {
 					d.write("var/keys/b/config.new", "3")
 					d.rename("var/keys/b/config.new", "var/keys/b/config")
 				}},
-				{"the first link becomes a file", func(d disk) { d.write("new", "4"); d.rename("new", "etc/kube/config") }},
-				{"the file is written", func(d disk) { d.write("etc/kube/config", "5") }},
+				{"the first link becomes a file", func(d testDir) { d.write("new", "4"); d.rename("new", "etc/kube/config") }},
+				{"the file is written", func(d testDir) { d.write("etc/kube/config", "5") }},
 			},
 		},
 		{
-			name: "a link to nothing, and one to itself", follow: []string{"conf"}, given: func(d disk) { d.point("conf", "later/conf") },
+			name: "a link to nothing, and one to itself", follow: []string{"conf"}, setup: func(d testDir) { d.symlink("conf", "later/conf") },
 			steps: []step{
-				{"what it points to appears", func(d disk) { d.mkdir("later/conf") }},
-				{"a file appears", func(d disk) { d.write("later/conf/f", "1") }},
-				{"it points to itself", func(d disk) { d.point("conf", "conf") }},
-				{"it is a folder", func(d disk) { d.remove("conf"); d.mkdir("conf") }},
-				{"a file appears", func(d disk) { d.write("conf/f", "1") }},
+				{"what it points to appears", func(d testDir) { d.mkdir("later/conf") }},
+				{"a file appears", func(d testDir) { d.write("later/conf/f", "1") }},
+				{"it points to itself", func(d testDir) { d.symlink("conf", "conf") }},
+				{"it is a folder", func(d testDir) { d.remove("conf"); d.mkdir("conf") }},
+				{"a file appears", func(d testDir) { d.write("conf/f", "1") }},
 			},
 		},
 		{
-			name: "a file where a folder should be", follow: []string{"a/conf"}, given: func(d disk) { d.write("a", "") },
+			name: "a file where a folder should be", follow: []string{"a/conf"}, setup: func(d testDir) { d.write("a", "") },
 			steps: []step{
-				{"the file is replaced by a folder", func(d disk) { d.remove("a"); d.mkdir("a/conf") }},
-				{"a file appears", func(d disk) { d.write("a/conf/f", "1") }},
+				{"the file is replaced by a folder", func(d testDir) { d.remove("a"); d.mkdir("a/conf") }},
+				{"a file appears", func(d testDir) { d.write("a/conf/f", "1") }},
 			},
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := newDisk(t)
-			c.given(d)
+			d := newTestDir(t)
+			c.setup(d)
 			paths := make([]string, len(c.follow))
 			for i, name := range c.follow {
 				paths[i] = d.path(name)
@@ -259,15 +259,15 @@ func TestEachChangeIsTold(t *testing.T) {
 
 // updateVolume publishes a new version of a mounted volume as the kubelet's AtomicWriter does: it writes a new folder, and then
 // atomically points the link "..data" to it.
-func mounted(d disk, version string) {
+func updateVolume(d testDir, version string) {
 	d.t.Helper()
 	d.write("mount/"+version+"/file", version)
 	d.must(os.Symlink(version, d.path("mount/..data_tmp")))
 	d.rename("mount/..data_tmp", "mount/..data")
 }
 
-func TestFollowLetsGo(t *testing.T) {
-	d := newDisk(t)
+func TestFollowRemovesUnneededWatches(t *testing.T) {
+	d := newTestDir(t)
 	d.write("a/f", "1")
 	d.write("b/f", "1")
 	w := Start(Config{})
@@ -291,15 +291,15 @@ func TestFollowLetsGo(t *testing.T) {
 
 // Each case has a followed path, the folders that must be watched, the single entries that must be tracked, and further paths whose
 // events must count as changes. "" is the test's folder, and ".." is its parent.
-func TestATrailHoldsWhatMatters(t *testing.T) {
-	d := newDisk(t)
+func TestWatchTargetsOfAPath(t *testing.T) {
+	d := newTestDir(t)
 	d.write("etc/f", "1")
 	d.write("srv/releases/1/conf/f", "1")
-	d.point("srv/current", "releases/1")
-	d.point("loop", "loop")
+	d.symlink("srv/current", "releases/1")
+	d.symlink("loop", "loop")
 	for _, c := range []struct {
-		follow                  string
-		folders, names, notable []string
+		follow                       string
+		folders, names, alsoRelevant []string
 	}{
 		{"etc/f", []string{"", "etc"}, []string{"etc", "etc/f"}, nil},
 		{"etc", []string{"", "etc"}, []string{"etc"}, []string{"etc/anything"}},
@@ -310,27 +310,27 @@ func TestATrailHoldsWhatMatters(t *testing.T) {
 		},
 		{"loop", []string{"", ".."}, []string{"", "loop"}, nil},
 	} {
-		got := newTrail([]string{d.path(c.follow)})
-		for what, pair := range map[string][2][]string{"folders": {keys(got.folders), c.folders}, "names": {keys(got.names), c.names}} {
-			want := make([]string, len(pair[1]))
-			for i, name := range pair[1] {
+		got := newWatchTargets([]string{d.path(c.follow)})
+		for field, gotAndWant := range map[string][2][]string{"folders": {keys(got.folders), c.folders}, "names": {keys(got.names), c.names}} {
+			want := make([]string, len(gotAndWant[1]))
+			for i, name := range gotAndWant[1] {
 				want[i] = d.path(name)
 			}
 			slices.Sort(want)
-			if !slices.Equal(pair[0], want) {
-				t.Errorf("%s: %s %q, want %q", c.follow, what, pair[0], want)
+			if !slices.Equal(gotAndWant[0], want) {
+				t.Errorf("%s: %s %q, want %q", c.follow, field, gotAndWant[0], want)
 			}
 		}
-		for _, name := range c.notable {
-			if !got.concerns(d.path(name)) {
+		for _, name := range c.alsoRelevant {
+			if !got.isRelevant(d.path(name)) {
 				t.Errorf("%s: events on %s are ignored", c.follow, name)
 			}
 		}
-		if got.concerns(d.path("neighbour")) || got.concerns("") {
+		if got.isRelevant(d.path("neighbour")) || got.isRelevant("") {
 			t.Errorf("%s: events on an unrelated path count as changes", c.follow)
 		}
 	}
-	if got := keys(newTrail([]string{"/"}).folders); !slices.Equal(got, []string{"/"}) {
+	if got := keys(newWatchTargets([]string{"/"}).folders); !slices.Equal(got, []string{"/"}) {
 		t.Errorf("/: folders %q", got)
 	}
 }
@@ -339,28 +339,28 @@ func keys(m map[string]bool) []string { return slices.Sorted(maps.Keys(m)) }
 
 // The test fills the kernel's queue with irrelevant events, so that the relevant event is dropped. The overflow itself must cause a
 // signal.
-func TestALostEventIsASignal(t *testing.T) {
+func TestQueueOverflowCausesASignal(t *testing.T) {
 	text, err := os.ReadFile("/proc/sys/fs/inotify/max_queued_events")
 	if err != nil {
 		t.Fatal(err)
 	}
-	room, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	queueSize, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if room > 1<<18 {
-		t.Skipf("a queue of %d events takes too long to fill", room)
+	if queueSize > 1<<18 {
+		t.Skipf("a queue of %d events takes too long to fill", queueSize)
 	}
-	d := newDisk(t)
+	d := newTestDir(t)
 	d.mkdir("conf")
 	w := newWatch(Config{})
 	// Nobody reads the events until the queue is full.
-	if w.watcher, err = newInotify(w.changed); err != nil {
+	if w.watcher, err = newInotify(w.onChange); err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()
 	w.Follow([]string{d.path("conf")})
-	for i := range room/2 + 1 {
+	for i := range queueSize/2 + 1 {
 		// Each iteration causes two events. The names differ, because the kernel merges identical consecutive events.
 		neighbour := d.path("neighbour" + strconv.Itoa(i))
 		d.must(os.Mkdir(neighbour, 0o700))
@@ -371,8 +371,8 @@ func TestALostEventIsASignal(t *testing.T) {
 	expectSignal(t, w, "a full queue")
 }
 
-func TestAFolderThatCannotBeWatchedIsToldOnce(t *testing.T) {
-	d := newDisk(t)
+func TestUnwatchableFolderIsLoggedOnce(t *testing.T) {
+	d := newTestDir(t)
 	var log bytes.Buffer
 	w := Start(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	if err := w.watcher.file.Close(); err != nil { // This makes every attempt to add a watch fail.
@@ -387,7 +387,7 @@ func TestAFolderThatCannotBeWatchedIsToldOnce(t *testing.T) {
 	}
 }
 
-func TestWithoutEventsItIsQuiet(t *testing.T) {
+func TestFollowDoesNothingWithoutInotify(t *testing.T) {
 	w := newWatch(Config{})
 	close(w.ended) // Start leaves this state if inotify is unavailable.
 	if w.Follow([]string{t.TempDir()}) {

@@ -19,7 +19,7 @@ const (
 		unix.IN_MOVE_SELF | unix.IN_DELETE_SELF
 	// accessEvents are used to count how often a file is open. They are requested only for folders that hold followed files, because a
 	// parent folder such as /etc produces very many of them.
-	useEvents = unix.IN_OPEN | unix.IN_CLOSE_NOWRITE
+	accessEvents = unix.IN_OPEN | unix.IN_CLOSE_NOWRITE
 )
 
 // inotify wraps an inotify(7) instance, and tracks which files are being written. It is used instead of the fsnotify library, which
@@ -33,14 +33,14 @@ type inotify struct {
 	mu      sync.Mutex         // guards the fields below, and ensures that events are handled in order
 	folders map[string]int32   // the watch descriptor of each folder
 	paths   map[int32][]string // the folders of each descriptor; mounts can give one folder several paths
-	files   map[entry]activity
+	files   map[fileKey]activity
 	moved   activity // the state of the most recently renamed file
 	cookie  uint32   // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
 	buffer  [16 << 10]byte
 }
 
 // fileKey identifies a file by its folder's watch descriptor and its name.
-type entry struct {
+type fileKey struct {
 	watch int32
 	name  string
 }
@@ -58,7 +58,7 @@ func newInotify(changed func(path string)) (*inotify, error) {
 	}
 	n := &inotify{
 		file: os.NewFile(uintptr(fd), "inotify"), changed: changed,
-		folders: map[string]int32{}, paths: map[int32][]string{}, files: map[entry]activity{},
+		folders: map[string]int32{}, paths: map[int32][]string{}, files: map[fileKey]activity{},
 	}
 	if n.conn, err = n.file.SyscallConn(); err != nil {
 		return nil, errors.Join(err, n.file.Close())
@@ -71,11 +71,11 @@ func (n *inotify) add(folder string, events uint32) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var watch int
-	var refused error
+	var addErr error
 	err := n.conn.Control(func(fd uintptr) {
-		watch, refused = unix.InotifyAddWatch(int(fd), folder, events|unix.IN_MASK_ADD|unix.IN_EXCL_UNLINK)
+		watch, addErr = unix.InotifyAddWatch(int(fd), folder, events|unix.IN_MASK_ADD|unix.IN_EXCL_UNLINK)
 	})
-	if err = errors.Join(err, refused); err != nil {
+	if err = errors.Join(err, addErr); err != nil {
 		return err
 	}
 	if _, known := n.folders[folder]; !known {
@@ -104,7 +104,7 @@ func (n *inotify) forget(watch int32) {
 		delete(n.folders, folder)
 	}
 	delete(n.paths, watch)
-	maps.DeleteFunc(n.files, func(e entry, _ activity) bool { return e.watch == watch })
+	maps.DeleteFunc(n.files, func(e fileKey, _ activity) bool { return e.watch == watch })
 }
 
 // watched returns the watched folders, sorted.
@@ -127,7 +127,7 @@ func (n *inotify) activityOf(path string) activity {
 	_ = n.conn.Control(n.drain) // This fails only if the instance is closed, and then there are no events.
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.files[entry{n.folders[filepath.Dir(path)], filepath.Base(path)}]
+	return n.files[fileKey{n.folders[filepath.Dir(path)], filepath.Base(path)}]
 }
 
 func (n *inotify) drain(fd uintptr) {
@@ -140,9 +140,9 @@ func (n *inotify) drain(fd uintptr) {
 		}
 		for rest := n.buffer[:size]; len(rest) >= unix.SizeofInotifyEvent; {
 			var event unix.InotifyEvent
-			head, _ := binary.Decode(rest, binary.NativeEndian, &event) // The loop condition guarantees enough bytes.
-			end := head + int(event.Len)
-			n.handle(event, unix.ByteSliceToString(rest[head:end]))
+			headerSize, _ := binary.Decode(rest, binary.NativeEndian, &event) // The loop condition guarantees enough bytes.
+			end := headerSize + int(event.Len)
+			n.handle(event, unix.ByteSliceToString(rest[headerSize:end]))
 			rest = rest[end:]
 		}
 	}
@@ -155,9 +155,9 @@ func (n *inotify) handle(event unix.InotifyEvent, name string) {
 		return
 	}
 	if event.Mask&unix.IN_ISDIR == 0 && name != "" && n.paths[event.Wd] != nil {
-		n.track(event, entry{event.Wd, name})
+		n.updateActivity(event, fileKey{event.Wd, name})
 	}
-	if event.Mask&useEvents == 0 {
+	if event.Mask&accessEvents == 0 {
 		for _, folder := range n.paths[event.Wd] {
 			n.changed(filepath.Join(folder, name))
 		}
@@ -167,30 +167,30 @@ func (n *inotify) handle(event unix.InotifyEvent, name string) {
 	}
 }
 
-func (n *inotify) track(event unix.InotifyEvent, file entry) {
-	a := n.files[file]
+func (n *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
+	state := n.files[file]
 	switch event.Mask {
 	case unix.IN_CREATE:
-		a = activity{created: true}
+		state = activity{created: true}
 	case unix.IN_OPEN:
-		a.opens++
+		state.opens++
 	case unix.IN_CLOSE_NOWRITE:
-		a.opens = max(0, a.opens-1)
-		a.created = a.created && a.opens > 0 // A new link has no writer, so no IN_CLOSE_WRITE will reset the flag.
+		state.opens = max(0, state.opens-1)
+		state.created = state.created && state.opens > 0 // A new link has no writer, so no IN_CLOSE_WRITE will reset the flag.
 	case unix.IN_MODIFY:
-		a.written = true
+		state.written = true
 	case unix.IN_MOVED_FROM:
-		n.moved = a
+		n.moved = state
 		n.cookie = event.Cookie
-		a = activity{}
+		state = activity{}
 	case unix.IN_MOVED_TO:
-		if a = n.moved; event.Cookie != n.cookie {
-			a = activity{}
+		if state = n.moved; event.Cookie != n.cookie {
+			state = activity{}
 		}
 	case unix.IN_CLOSE_WRITE, unix.IN_DELETE:
-		a = activity{}
+		state = activity{}
 	}
-	if n.files[file] = a; a == (activity{}) {
+	if n.files[file] = state; state == (activity{}) {
 		delete(n.files, file)
 	}
 }

@@ -12,68 +12,70 @@ const maxLinks = 40
 // watchTargets lists the folders to watch, and the entries in them that matter, in order to notice any change to a set of paths. For
 // /srv/current/conf, where "current" is a symbolic link, that includes the link as well as the folder that the path resolves to. All
 // folders are stored with their symbolic links resolved.
-type trail struct {
-	folders map[string]bool // all folders that need an inotify watch
-	whole   map[string]bool // the folders in which every entry matters
-	read    map[string]bool // the followed folders, and the folders of followed files
-	names   map[string]bool // single entries that matter, so that other events in a busy folder such as /tmp are ignored
+type watchTargets struct {
+	folders        map[string]bool // all folders that need an inotify watch
+	wholeFolders   map[string]bool // the folders in which every entry matters
+	contentFolders map[string]bool // the followed folders, and the folders of followed files
+	names          map[string]bool // single entries that matter, so that other events in a busy folder such as /tmp are ignored
 }
 
 // newWatchTargets resolves absolute paths.
-func newTrail(paths []string) *trail {
-	t := &trail{folders: map[string]bool{}, whole: map[string]bool{}, read: map[string]bool{}, names: map[string]bool{}}
+func newWatchTargets(paths []string) *watchTargets {
+	t := &watchTargets{folders: map[string]bool{}, wholeFolders: map[string]bool{}, contentFolders: map[string]bool{}, names: map[string]bool{}}
 	for _, path := range paths {
-		t.follow(path)
+		t.addPath(path)
 	}
 	return t
 }
 
 // isRelevant reports whether an event on the entry with this full path may affect a followed path.
-func (t *trail) concerns(name string) bool { return t.names[name] || t.whole[filepath.Dir(name)] }
+func (t *watchTargets) isRelevant(name string) bool {
+	return t.names[name] || t.wholeFolders[filepath.Dir(name)]
+}
 
 // addPath resolves a path one element at a time. It records each symbolic link, and then the final entry or the first missing one.
-func (t *trail) follow(path string) {
-	at := "/"
-	rest := elements(path)
+func (t *watchTargets) addPath(path string) {
+	resolved := "/"
+	rest := splitPath(path)
 	for links := 0; len(rest) > 0; {
-		next := filepath.Join(at, rest[0]) // Join handles ".." correctly here, because the path so far has no symbolic links.
+		next := filepath.Join(resolved, rest[0]) // Join handles ".." correctly here, because the path so far has no symbolic links.
 		rest = rest[1:]
 		info, err := os.Lstat(next)
 		if err != nil {
-			t.note(at, next)
+			t.addEntry(resolved, next)
 			return
 		}
 		if info.Mode()&os.ModeSymlink == 0 {
-			at = next
+			resolved = next
 			continue
 		}
-		t.note(at, next)
+		t.addEntry(resolved, next)
 		target, err := os.Readlink(next)
 		if links++; err != nil || links > maxLinks {
 			return
 		}
 		if filepath.IsAbs(target) {
-			at = "/"
+			resolved = "/"
 		}
-		rest = append(elements(target), rest...)
+		rest = append(splitPath(target), rest...)
 	}
-	if info, err := os.Lstat(at); err == nil && info.IsDir() {
-		t.whole[at], t.read[at] = true, true
-		t.note(at, at)
+	if info, err := os.Lstat(resolved); err == nil && info.IsDir() {
+		t.wholeFolders[resolved], t.contentFolders[resolved] = true, true
+		t.addEntry(resolved, resolved)
 		return
 	}
-	t.read[filepath.Dir(at)] = true
-	t.note(filepath.Dir(at), at)
+	t.contentFolders[filepath.Dir(resolved)] = true
+	t.addEntry(filepath.Dir(resolved), resolved)
 }
 
 // addEntry watches an entry in a folder, and also watches the folder from its parent. A watch on the folder alone would miss its
 // replacement, and would report its removal only when no process has it open any more.
-func (t *trail) note(folder, name string) {
+func (t *watchTargets) addEntry(folder, name string) {
 	parent := filepath.Dir(folder)
 	t.folders[folder], t.folders[parent] = true, true
 	t.names[name], t.names[folder] = true, true
 }
 
-func elements(path string) []string {
+func splitPath(path string) []string {
 	return strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
 }

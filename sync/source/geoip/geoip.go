@@ -26,16 +26,16 @@ type Config struct {
 }
 
 // Updater regenerates the table whenever the database changes.
-type Keeper struct {
-	config Config
-	ready  atomic.Bool
-	fault  atomic.Pointer[error]
-	read   os.FileInfo // the database file at the last successful conversion
+type Updater struct {
+	config        Config
+	ready         atomic.Bool
+	fault         atomic.Pointer[error]
+	lastConverted os.FileInfo // the database file at the last successful conversion
 }
 
 // Open returns an Updater after bringing the table up to date. If no database is configured, it removes the table.
-func Open(c Config) *Keeper {
-	k := &Keeper{config: c}
+func Open(c Config) *Updater {
+	k := &Updater{config: c}
 	if c.Database == "" {
 		if err := statefile.Remove(c.Table); err != nil {
 			c.Log.Warn("the table of countries cannot be removed", "err", err)
@@ -44,16 +44,16 @@ func Open(c Config) *Keeper {
 	}
 	if k.refresh(); !k.Ready() {
 		last, _ := os.ReadFile(c.Table) // Fall back to the table of an earlier run. A read error fails the check below.
-		k.ready.Store(intact(last))
+		k.ready.Store(isIntact(last))
 	}
 	return k
 }
 
 // Ready reports whether there is a table. Once it is true, it stays true.
-func (k *Keeper) Ready() bool { return k.ready.Load() }
+func (k *Updater) Ready() bool { return k.ready.Load() }
 
 // Fault returns the reason why the current database cannot be used, or nil.
-func (k *Keeper) Fault() error {
+func (k *Updater) Fault() error {
 	if fault := k.fault.Load(); fault != nil {
 		return *fault
 	}
@@ -61,7 +61,7 @@ func (k *Keeper) Fault() error {
 }
 
 // Run watches the database and updates the table until ctx ends. It calls onReady when Ready becomes true.
-func (k *Keeper) Run(ctx context.Context, appeared func()) {
+func (k *Updater) Run(ctx context.Context, onReady func()) {
 	if k.config.Database == "" {
 		return
 	}
@@ -69,9 +69,9 @@ func (k *Keeper) Run(ctx context.Context, appeared func()) {
 	defer watch.Close()
 	for {
 		watch.Follow([]string{k.config.Database})
-		was := k.Ready()
-		if k.refresh(); !was && k.Ready() {
-			appeared()
+		wasReady := k.Ready()
+		if k.refresh(); !wasReady && k.Ready() {
+			onReady()
 		}
 		select {
 		case <-ctx.Done():
@@ -86,21 +86,21 @@ func (k *Keeper) Run(ctx context.Context, appeared func()) {
 }
 
 // refresh updates the table and records the error, if any. A repeated error is logged only once.
-func (k *Keeper) refresh() {
-	err := k.convert()
+func (k *Updater) refresh() {
+	err := k.convertIfChanged()
 	if before := k.Fault(); err != nil && (before == nil || before.Error() != err.Error()) {
 		k.config.Log.Warn("the GeoIP database cannot be used: the last good one stays in use, if there was one", "err", err)
 	}
 	k.fault.Store(&err)
 }
 
-func (k *Keeper) convert() error {
+func (k *Updater) convertIfChanged() error {
 	path := k.config.Database
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
-	if k.read != nil && os.SameFile(info, k.read) && info.Size() == k.read.Size() && info.ModTime().Equal(k.read.ModTime()) {
+	if k.lastConverted != nil && os.SameFile(info, k.lastConverted) && info.Size() == k.lastConverted.Size() && info.ModTime().Equal(k.lastConverted.ModTime()) {
 		return nil
 	}
 	table, err := Read(path)
@@ -110,7 +110,7 @@ func (k *Keeper) convert() error {
 	if err := statefile.WriteExact(k.config.Table, table, 0o644); err != nil {
 		return err
 	}
-	k.read = info
+	k.lastConverted = info
 	k.ready.Store(true)
 	k.config.Log.Info("GeoIP database read", "file", path)
 	return nil
@@ -123,7 +123,7 @@ func Read(path string) (table []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if table, err = flatten(database); err != nil {
+	if table, err = buildTable(database); err != nil {
 		return nil, fmt.Errorf("%s is not a database of countries in the MMDB format: %w", path, err)
 	}
 	return table, nil

@@ -25,26 +25,26 @@ const (
 	headerBytes = len(magic) + 2*4 + hashBytes
 )
 
-type code [2]byte
+type countryCode [2]byte
 
 // rangeList holds the encoded ranges of one address family.
-type family struct {
+type rangeList struct {
 	starts, codes []byte
 	next          netip.Addr // the first address after the last range; invalid at the end of the address space
 }
 
 // add appends a network. Networks must be added in ascending order. A gap before the network becomes a range without a country.
-func (f *family) add(network netip.Prefix, country code) {
+func (f *rangeList) add(network netip.Prefix, country countryCode) {
 	if network.Addr() != f.next {
-		f.begin(f.next, code{})
+		f.startRange(f.next, countryCode{})
 	}
-	f.begin(network.Addr(), country)
+	f.startRange(network.Addr(), country)
 	f.next = model.RangeOf(network).Last.Next()
 }
 
 // startRange starts a new range at an address, unless the previous range has the same country and can simply continue.
-func (f *family) begin(first netip.Addr, country code) {
-	if n := len(f.codes); !first.IsValid() || n > 0 && code(f.codes[n-len(country):]) == country {
+func (f *rangeList) startRange(first netip.Addr, country countryCode) {
+	if n := len(f.codes); !first.IsValid() || n > 0 && countryCode(f.codes[n-len(country):]) == country {
 		return
 	}
 	for word := range slices.Chunk(first.AsSlice(), 4) {
@@ -54,14 +54,14 @@ func (f *family) begin(first netip.Addr, country code) {
 }
 
 // buildTable converts a database in MaxMind's MMDB format into a table.
-func flatten(database []byte) ([]byte, error) {
+func buildTable(database []byte) ([]byte, error) {
 	reader, err := maxminddb.OpenBytes(database)
 	if err != nil {
 		return nil, err
 	}
-	v4 := family{next: netip.IPv4Unspecified()}
-	v6 := family{next: netip.IPv6Unspecified()}
-	countries, found := map[uintptr]code{}, false // Cache the countries by record offset, because many networks share a record.
+	v4 := rangeList{next: netip.IPv4Unspecified()}
+	v6 := rangeList{next: netip.IPv6Unspecified()}
+	countries, foundCountry := map[uintptr]countryCode{}, false // Cache the countries by record offset, because many networks share a record.
 	for entry := range reader.Networks() {
 		if err := entry.Err(); err != nil {
 			return nil, err
@@ -72,7 +72,7 @@ func flatten(database []byte) ([]byte, error) {
 				return nil, fmt.Errorf("the record of %s: %w", entry.Prefix(), err)
 			}
 			countries[entry.Offset()] = country
-			found = found || country != code{}
+			foundCountry = foundCountry || country != countryCode{}
 		}
 		if network := entry.Prefix(); network.Addr().Is4() {
 			v4.add(network, country)
@@ -80,14 +80,14 @@ func flatten(database []byte) ([]byte, error) {
 			v6.add(network, country)
 		}
 	}
-	if !found {
+	if !foundCountry {
 		return nil, errors.New("no record has country.iso_code or country_code")
 	}
-	v4.begin(v4.next, code{})
-	v6.begin(v6.next, code{})
+	v4.startRange(v4.next, countryCode{})
+	v6.startRange(v6.next, countryCode{})
 	table := []byte(magic)
-	for _, f := range []family{v4, v6} {
-		table = binary.NativeEndian.AppendUint32(table, uint32(len(f.codes)/len(code{})))
+	for _, f := range []rangeList{v4, v6} {
+		table = binary.NativeEndian.AppendUint32(table, uint32(len(f.codes)/len(countryCode{})))
 	}
 	table = slices.Concat(table, make([]byte, hashBytes), v4.starts, v6.starts, v4.codes, v6.codes)
 	copy(table[headerBytes-hashBytes:], hashOf(table))
@@ -95,21 +95,21 @@ func flatten(database []byte) ([]byte, error) {
 }
 
 // countryOf reads a record's country.iso_code (MaxMind and DB-IP) or country_code (IPinfo and ip-location-db).
-func countryOf(entry maxminddb.Result) (code, error) {
+func countryOf(entry maxminddb.Result) (countryCode, error) {
 	var record struct {
 		Country any    `maxminddb:"country"` // a map, or the country's name in databases that have country_code
 		Code    string `maxminddb:"country_code"`
 	}
 	if err := entry.Decode(&record); err != nil {
-		return code{}, err
+		return countryCode{}, err
 	}
 	if fields, nested := record.Country.(map[string]any); nested && record.Code == "" {
 		record.Code, _ = fields["iso_code"].(string)
 	}
-	if len(record.Code) != len(code{}) {
-		return code{}, nil
+	if len(record.Code) != len(countryCode{}) {
+		return countryCode{}, nil
 	}
-	return code([]byte(record.Code)), nil
+	return countryCode([]byte(record.Code)), nil
 }
 
 func hashOf(table []byte) []byte {
@@ -118,6 +118,6 @@ func hashOf(table []byte) []byte {
 }
 
 // isIntact reports whether a table has the right magic and checksum.
-func intact(table []byte) bool {
+func isIntact(table []byte) bool {
 	return len(table) > headerBytes && string(table[:len(magic)]) == magic && slices.Equal(table[headerBytes-hashBytes:headerBytes], hashOf(table))
 }

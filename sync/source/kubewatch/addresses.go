@@ -67,9 +67,9 @@ func (s *serverAddresses) remember(address netip.Addr) {
 	if !known && len(s.dialed) < maxDialed {
 		s.dialed[address] = struct{}{}
 	}
-	news := !known && !slices.Contains(s.resolved, address)
+	isNew := !known && !slices.Contains(s.resolved, address)
 	s.mu.Unlock()
-	if news {
+	if isNew {
 		s.changed()
 	}
 }
@@ -104,10 +104,10 @@ func (s *serverAddresses) resolve(ctx context.Context) {
 	}
 	slices.SortFunc(found, netip.Addr.Compare)
 	s.mu.Lock()
-	news := !slices.Equal(s.resolved, found)
+	hasChanged := !slices.Equal(s.resolved, found)
 	s.resolved = found
 	s.mu.Unlock()
-	if news {
+	if hasChanged {
 		s.changed()
 	}
 }

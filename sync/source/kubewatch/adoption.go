@@ -20,11 +20,11 @@ func (s *Source) SetAdoption(a Adoption) {
 	s.mu.Lock()
 	s.adoption = a
 	s.mu.Unlock()
-	for _, one := range s.sessions() {
-		one.tables.setAdoption(a)
-		one.noticeClasses()
+	for _, sess := range s.sessions() {
+		sess.tables.setAdoption(a)
+		sess.startNeededWatches()
 	}
-	s.signalFrom()
+	s.onSessionChange()
 }
 
 func (t *tables) setAdoption(a Adoption) {

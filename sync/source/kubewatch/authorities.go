@@ -108,23 +108,23 @@ func addsAuthority(bundle, trusted []byte) bool {
 	return slices.ContainsFunc(offered, func(c *x509.Certificate) bool { return !slices.ContainsFunc(known, c.Equal) })
 }
 
-func (l loaded) anchor() string {
-	return fmt.Sprintf("%x", sha256.Sum256(slices.Concat([]byte(l.config.Host+"\n"), l.writtenCA)))
+func (l loadedKubeconfig) anchor() string {
+	return fmt.Sprintf("%x", sha256.Sum256(slices.Concat([]byte(l.config.Host+"\n"), l.fileCA)))
 }
 
 // withAuthorities returns a kubeconfig that trusts the learned bundle in addition to the CA in its file.
-func (k *knownServers) withAuthorities(file loaded) loaded {
+func (k *knownServers) withAuthorities(file loadedKubeconfig) loadedKubeconfig {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if learned := k.known.Authorities; learned.Anchor == file.anchor() {
 		file.config = rest.CopyConfig(file.config)
-		file.config.CAData = slices.Concat(file.writtenCA, []byte("\n"+learned.Bundle))
+		file.config.CAData = slices.Concat(file.fileCA, []byte("\n"+learned.Bundle))
 	}
 	return file
 }
 
 // acceptAuthorities stores a bundle that ReadAuthorities has returned.
-func (k *knownServers) acceptAuthorities(file loaded, bundle string) {
+func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	before := k.known.Authorities
@@ -132,7 +132,7 @@ func (k *knownServers) acceptAuthorities(file loaded, bundle string) {
 	// Detect a rotation only by comparing with an earlier bundle, because some distributions always publish several CAs.
 	if before.Anchor == next.Anchor {
 		next.RotatedUnder = before.RotatedUnder
-		if addsAuthority([]byte(bundle), slices.Concat(file.writtenCA, []byte("\n"+before.Bundle))) {
+		if addsAuthority([]byte(bundle), slices.Concat(file.fileCA, []byte("\n"+before.Bundle))) {
 			next.RotatedUnder = fmt.Sprintf("%x", file.identity)
 		}
 	}
@@ -143,30 +143,30 @@ func (k *knownServers) acceptAuthorities(file loaded, bundle string) {
 }
 
 // predatesRotation reports whether the cluster has added a CA since this kubeconfig came into use.
-func (k *knownServers) predatesRotation(file loaded) bool {
+func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.known.Authorities.RotatedUnder == fmt.Sprintf("%x", file.identity)
 }
 
 // followAuthorities polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
-func (s *Source) followAuthorities(ctx context.Context, one *session) {
-	namespace := OwnNamespace(one.cluster)
-	if namespace == "" || !s.config.SaveServers || !await(ctx, one.inUse) {
+func (s *Source) followAuthorities(ctx context.Context, sess *session) {
+	namespace := OwnNamespace(sess.cluster)
+	if namespace == "" || !s.config.SaveServers || !await(ctx, sess.inUse) {
 		return
 	}
 	poll := time.NewTicker(s.config.Recheck)
 	defer poll.Stop()
 	for renewing := false; ; {
-		if bundle, err := ReadAuthorities(ctx, one.cluster, one.http, namespace); err != nil {
-			one.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // `headgate doctor` reports this to the user.
+		if bundle, err := ReadAuthorities(ctx, sess.cluster, sess.http, namespace); err != nil {
+			sess.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // `headgate doctor` reports this to the user.
 		} else {
-			s.servers.acceptAuthorities(one.kubeconfig, bundle)
+			s.servers.acceptAuthorities(sess.kubeconfig, bundle)
 		}
-		trusted := s.servers.withAuthorities(one.kubeconfig).config.CAData
-		if !renewing && (addsAuthority(trusted, one.cluster.CAData) || addsAuthority(one.cluster.CAData, trusted)) {
-			one.log.Info("the cluster's CA bundle has changed: connecting again with it")
-			one.ask(relist)
+		trusted := s.servers.withAuthorities(sess.kubeconfig).config.CAData
+		if !renewing && (addsAuthority(trusted, sess.cluster.CAData) || addsAuthority(sess.cluster.CAData, trusted)) {
+			sess.log.Info("the cluster's CA bundle has changed: connecting again with it")
+			sess.requestRenewal(relist)
 			renewing = true
 		}
 		select {

@@ -9,22 +9,22 @@ import (
 type callbacks struct {
 	changed func() // called when the session's view of the cluster changes
 
-	mu   sync.Mutex // guards the fields below
-	at   time.Time
-	what string
+	mu          sync.Mutex // guards the fields below
+	faultTime   time.Time
+	faultReason string
 }
 
 // recordFault records a connection fault, such as a broken watch. Call it before reacting to the fault, for example by listing the
 // objects again, so that anyone who sees the result also sees the fault.
-func (s *callbacks) mark(what string) {
+func (s *callbacks) recordFault(reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at = time.Now()
-	s.what = what
+	s.faultTime = time.Now()
+	s.faultReason = reason
 }
 
-func (s *callbacks) last() (time.Time, string) {
+func (s *callbacks) lastFault() (time.Time, string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.at, s.what
+	return s.faultTime, s.faultReason
 }

@@ -10,9 +10,9 @@ import (
 // the result also trusts any CAs that were saved during a rotation of the cluster's CA. An error tells the user how to fix the
 // kubeconfig.
 func ClientConfig(config Config) (*rest.Config, error) {
-	read, err := loadKubeconfig(config)
+	file, err := loadKubeconfig(config)
 	if err != nil {
 		return nil, err
 	}
-	return loadServers(config, slog.New(slog.DiscardHandler)).withAuthorities(read).config, nil
+	return loadServers(config, slog.New(slog.DiscardHandler)).withAuthorities(file).config, nil
 }

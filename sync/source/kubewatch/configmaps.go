@@ -32,8 +32,8 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	s.mu.Unlock()
 	current := s.current.Load()
 	known := false
-	for _, one := range s.sessions() {
-		if done := one.configMaps.want(keys); one == current {
+	for _, sess := range s.sessions() {
+		if done := sess.configMaps.want(keys); sess == current {
 			known = done
 		}
 	}
@@ -49,40 +49,40 @@ type configMaps struct {
 
 	mu sync.Mutex // guards the fields below, and the ConfigMaps in the tables
 	// runCtx is nil until the session's initial lists are complete, and again after the session ends.
-	run     context.Context //nolint:containedctx // watches that start later need the session's context
-	wanted  []snapshot.Key
-	watches map[snapshot.Key]*configMapWatch
-	leftOut []snapshot.Key // wanted, but not watched because of the limit
-	running sync.WaitGroup
+	runCtx    context.Context //nolint:containedctx // watches that start later need the session's context
+	wanted    []snapshot.Key
+	watches   map[snapshot.Key]*configMapWatch
+	overLimit []snapshot.Key // wanted, but not watched because of the limit
+	running   sync.WaitGroup
 }
 
 type configMapWatch struct {
 	cancel context.CancelFunc
 	// settled is closed when the ConfigMap has been read or found missing, or when access to it is denied.
 	settled chan struct{}
-	read    cache.DoneChecker
+	synced  cache.DoneChecker
 }
 
 // start starts the watches, and waits up to namedTimeout for their first results.
-func (c *configMaps) begin(ctx context.Context) {
+func (c *configMaps) start(ctx context.Context) {
 	c.mu.Lock()
-	c.run = context.WithValue(ctx, optionalRequest{}, true)
+	c.runCtx = context.WithValue(ctx, optionalRequest{}, true)
 	for _, key := range c.pinned {
 		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: "the API server has not sent it yet"})
 	}
-	pending := c.follow() //nolint:contextcheck // the method uses the stored context
+	pending := c.syncWatches() //nolint:contextcheck // the method uses the stored context
 	c.mu.Unlock()
-	limit, cancel := context.WithTimeout(ctx, namedTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, namedTimeout)
 	defer cancel()
 	for _, settled := range pending {
-		await(limit, settled)
+		await(waitCtx, settled)
 	}
 }
 
 // stop waits for the watches to end. The context that was passed to start must already be canceled.
 func (c *configMaps) stop() {
 	c.mu.Lock()
-	c.run = nil
+	c.runCtx = nil
 	c.mu.Unlock()
 	c.running.Wait()
 }
@@ -91,7 +91,7 @@ func (c *configMaps) want(keys []snapshot.Key) (known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = keys
-	return c.run != nil && len(c.follow()) == 0
+	return c.runCtx != nil && len(c.syncWatches()) == 0
 }
 
 // inherit copies the ConfigMaps that this session has not read yet from the previous session's snapshot.
@@ -99,7 +99,7 @@ func (c *configMaps) inherit(previous *snapshot.Snapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, o := range previous.ConfigMaps {
-		if w := c.watches[o.Key]; w != nil && !cache.IsDone(w.read) {
+		if w := c.watches[o.Key]; w != nil && !cache.IsDone(w.synced) {
 			c.put(o)
 		}
 	}
@@ -107,8 +107,8 @@ func (c *configMaps) inherit(previous *snapshot.Snapshot) {
 
 // syncWatches starts and stops watches to match the wanted ConfigMaps. The number of watches is limited, and is shared fairly among
 // namespaces. It returns a channel for each watch that has not settled yet. The caller holds c.mu.
-func (c *configMaps) follow() (pending []<-chan struct{}) {
-	watched, left := shareWatches(slices.DeleteFunc(slices.Clone(c.wanted), c.isPinned))
+func (c *configMaps) syncWatches() (pending []<-chan struct{}) {
+	watched, overLimit := shareWatches(slices.DeleteFunc(slices.Clone(c.wanted), c.isPinned))
 	for _, key := range c.pinned {
 		watched[key] = struct{}{}
 	}
@@ -119,10 +119,10 @@ func (c *configMaps) follow() (pending []<-chan struct{}) {
 			c.remove(key)
 		}
 	}
-	c.leaveOut(left)
+	c.setOverLimit(overLimit)
 	for key := range watched {
 		if c.watches[key] == nil {
-			c.watches[key] = c.watch(key)
+			c.watches[key] = c.startWatch(key)
 		}
 		select {
 		case <-c.watches[key].settled:
@@ -136,30 +136,30 @@ func (c *configMaps) follow() (pending []<-chan struct{}) {
 func (c *configMaps) isPinned(key snapshot.Key) bool { return slices.Contains(c.pinned, key) }
 
 // setOverLimit stores a placeholder for each ConfigMap that exceeds the limit on watches, and removes outdated placeholders.
-func (c *configMaps) leaveOut(left []snapshot.Key) {
-	if slices.Equal(left, c.leftOut) {
+func (c *configMaps) setOverLimit(overLimit []snapshot.Key) {
+	if slices.Equal(overLimit, c.overLimit) {
 		return
 	}
-	for _, key := range c.leftOut {
+	for _, key := range c.overLimit {
 		c.remove(key)
 	}
-	for _, key := range left {
+	for _, key := range overLimit {
 		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: fmt.Sprintf(
 			"at most %d ConfigMaps are read, and its namespace names more than its share; name fewer", maxNamed)})
 	}
-	c.leftOut = left
+	c.overLimit = overLimit
 	c.session.changed()
 }
 
 func (c *configMaps) put(o *snapshot.ConfigMap) {
-	c.session.tables.put(&held{id: identity{configMapKind, o.Key}, value: o})
+	c.session.tables.put(&cachedObject{id: objectID{configMapKind, o.Key}, value: o})
 }
 
-func (c *configMaps) remove(key snapshot.Key) { c.session.tables.remove(identity{configMapKind, key}) }
+func (c *configMaps) remove(key snapshot.Key) { c.session.tables.remove(objectID{configMapKind, key}) }
 
 // startWatch runs an informer on one ConfigMap. If access is denied, it retries with client-go's backoff. The caller holds c.mu.
-func (c *configMaps) watch(key snapshot.Key) *configMapWatch {
-	ctx, cancel := context.WithCancel(c.run)
+func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
+	ctx, cancel := context.WithCancel(c.runCtx)
 	w := &configMapWatch{cancel: cancel, settled: make(chan struct{})}
 	settle := sync.OnceFunc(func() { close(w.settled) })
 	informer := cache.NewSharedInformer(cache.NewListWatchFromClient(c.session.client.CoreV1().RESTClient(), "configmaps", key.Namespace,
@@ -173,42 +173,42 @@ func (c *configMaps) watch(key snapshot.Key) *configMapWatch {
 			c.session.changed()
 		}
 	}
-	copyStore := func(any) { update(func() { c.take(key, informer.GetStore()) }) }
-	failed := func(_ context.Context, _ *cache.Reflector, err error) {
+	copyStore := func(any) { update(func() { c.copyFromStore(key, informer.GetStore()) }) }
+	onWatchError := func(_ context.Context, _ *cache.Reflector, err error) {
 		c.session.log.Debug("a watch ended", "err", err)
-		if apierrors.IsForbidden(err) && !cache.IsDone(w.read) {
-			update(func() { c.forbidden(key) })
+		if apierrors.IsForbidden(err) && !cache.IsDone(w.synced) {
+			update(func() { c.markForbidden(key) })
 		}
 	}
 	registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: copyStore, DeleteFunc: copyStore, UpdateFunc: func(_, o any) { copyStore(o) },
 	})
 	// These three calls fail only if the informer has already been started.
-	if err := errors.Join(err, informer.SetTransform(c.trim), informer.SetWatchErrorHandlerWithContext(failed)); err != nil {
+	if err := errors.Join(err, informer.SetTransform(c.trim), informer.SetWatchErrorHandlerWithContext(onWatchError)); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on ConfigMap %s: %v", key, err))
 	}
-	w.read = registration.HasSyncedChecker()
+	w.synced = registration.HasSyncedChecker()
 	c.running.Go(func() { informer.RunWithContext(ctx) })
 	c.running.Go(func() {
-		if await(ctx, w.read.Done()) {
+		if await(ctx, w.synced.Done()) {
 			copyStore(nil) // a missing object causes no event
 		}
 	})
 	return w
 }
 
-func (c *configMaps) take(key snapshot.Key, store cache.Store) {
+func (c *configMaps) copyFromStore(key snapshot.Key, store cache.Store) {
 	if o, exists, _ := store.GetByKey(key.String()); exists {
-		c.session.tables.put(o.(*held))
+		c.session.tables.put(o.(*cachedObject))
 	} else {
 		c.remove(key)
 	}
 }
 
 // markForbidden stores a placeholder for a ConfigMap that RBAC denies access to, unless an earlier version was read.
-func (c *configMaps) forbidden(key snapshot.Key) {
+func (c *configMaps) markForbidden(key snapshot.Key) {
 	c.warned.Do(func() {
-		c.session.log.Warn("named ConfigMaps cannot be read", "err", read{verb: "watch", resource: "configmaps"}.advice())
+		c.session.log.Warn("named ConfigMaps cannot be read", "err", resourceRead{verb: "watch", resource: "configmaps"}.advice())
 	})
 	if known := c.session.tables.snapshot().ConfigMap(key); known == nil || known.Unreadable != "" && !known.Forbidden {
 		c.put(&snapshot.ConfigMap{
@@ -228,5 +228,5 @@ func (c *configMaps) trim(in any) (any, error) {
 	if !c.isPinned(trimmed.Key) {
 		trimmed = trimmed.Bounded()
 	}
-	return &held{id: identity{configMapKind, trimmed.Key}, uid: o.UID, version: o.ResourceVersion, value: trimmed}, nil
+	return &cachedObject{id: objectID{configMapKind, trimmed.Key}, uid: o.UID, version: o.ResourceVersion, value: trimmed}, nil
 }

@@ -23,7 +23,7 @@ func Installed(ctx context.Context, client kubernetes.Interface, kind snapshot.K
 // ServedVersion returns the newest version of a kind that the API server serves, or "" if the kind is not installed.
 func ServedVersion(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) string {
 	for _, kind.Version = range versionsOf(ctx, client, kind) {
-		if !kind.Custom || serves(ctx, client, kind) {
+		if !kind.Custom || isServed(ctx, client, kind) {
 			return kind.Version
 		}
 	}
@@ -47,17 +47,17 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 
 // isServed reports whether the API server serves kind.Version. If kind.Beside names a companion resource, that must be served too. If
 // discovery fails without a definite result, the kind is assumed to exist.
-func serves(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
+func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
 		// A 404 is definite. For a kind with a companion resource, so is a 503 from an API server that is ready: the group then belongs to
 		// an aggregated API server rather than to CRDs.
-		return !apierrors.IsNotFound(err) && (kind.Beside == "" || !apierrors.IsServiceUnavailable(err) || poll(ctx, client.Discovery().RESTClient()) != nil)
+		return !apierrors.IsNotFound(err) && (kind.RequiredSibling == "" || !apierrors.IsServiceUnavailable(err) || checkReady(ctx, client.Discovery().RESTClient()) != nil)
 	}
-	lists := func(resource string) bool {
+	hasResource := func(resource string) bool {
 		return slices.ContainsFunc(served.APIResources, func(r metav1.APIResource) bool { return r.Name == resource })
 	}
-	return lists(kind.Resource) && (kind.Beside == "" || lists(kind.Beside))
+	return hasResource(kind.Resource) && (kind.RequiredSibling == "" || hasResource(kind.RequiredSibling))
 }
 
 func discover(ctx context.Context, client kubernetes.Interface, into runtime.Object, path ...string) error {
@@ -69,21 +69,21 @@ func discover(ctx context.Context, client kubernetes.Interface, into runtime.Obj
 // apiGroups caches the cluster's list of API groups. headgate looks for the policies of many other products, and this lets a single
 // request rule out all products that are not installed.
 type apiGroups struct {
-	mu    sync.Mutex // guards the fields below, and is held during the request
-	asked time.Time
-	list  *metav1.APIGroupList // nil if the last request failed
+	mu        sync.Mutex // guards the fields below, and is held during the request
+	fetchedAt time.Time
+	list      *metav1.APIGroupList // nil if the last request failed
 }
 
 // lacks reports whether a group is definitely absent, according to a list from a ready API server that is at most maxAge old.
 func (g *apiGroups) lacks(ctx context.Context, client kubernetes.Interface, group string, maxAge time.Duration) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if time.Since(g.asked) > maxAge {
+	if time.Since(g.fetchedAt) > maxAge {
 		g.list = &metav1.APIGroupList{}
-		if poll(ctx, client.Discovery().RESTClient()) != nil || discover(ctx, client, g.list) != nil {
+		if checkReady(ctx, client.Discovery().RESTClient()) != nil || discover(ctx, client, g.list) != nil {
 			g.list = nil
 		}
-		g.asked = time.Now()
+		g.fetchedAt = time.Now()
 	}
 	return g.list != nil && !slices.ContainsFunc(g.list.Groups, func(known metav1.APIGroup) bool { return known.Name == group })
 }

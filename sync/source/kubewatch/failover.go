@@ -21,13 +21,13 @@ const (
 )
 
 // failoverRequest asks Run to replace a session (a Kubernetes client with its informers) whose API server has failed.
-type move struct {
+type failoverRequest struct {
 	from *session
 	to   netip.AddrPort // the new server; in this file, the zero address means the server in the kubeconfig
 }
 
 // searchServers looks for a working API server whenever the newest session fails a health check, until ctx ends.
-func (s *Source) searchServers(ctx context.Context, moves chan<- move) {
+func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverRequest) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -49,7 +49,7 @@ func (s *Source) searchServers(ctx context.Context, moves chan<- move) {
 		s.searchMetUnknownCA.Store(isUnknownCA(err))
 		if err == nil && server != newest.server {
 			select {
-			case moves <- move{from: newest, to: server}:
+			case failovers <- failoverRequest{from: newest, to: server}:
 			case <-ctx.Done():
 			}
 		}
@@ -61,17 +61,17 @@ func (s *Source) searchServers(ctx context.Context, moves chan<- move) {
 }
 
 // failOver starts a session on another API server. Like any new session, it takes over once it has read the whole cluster.
-func (s *Source) failOver(ctx context.Context, m move) {
-	if sessions := s.sessions(); len(sessions) == 0 || sessions[len(sessions)-1] != m.from {
+func (s *Source) failOver(ctx context.Context, request failoverRequest) {
+	if sessions := s.sessions(); len(sessions) == 0 || sessions[len(sessions)-1] != request.from {
 		return // The session was already replaced during the search.
 	}
 	s.log.Warn("the API server cannot be used: switching to another one",
-		"apiServer", m.from.cluster.Host, "next", redirected(m.from.kubeconfig.config, m.to).Host)
+		"apiServer", request.from.cluster.Host, "next", configForServer(request.from.kubeconfig.config, request.to).Host)
 	s.mu.Lock()
-	s.sure = false // Record that a fault, not an explicit Relist, caused the new session.
+	s.plannedRelist = false // Record that a fault, not an explicit Relist, caused the new session.
 	s.mu.Unlock()
-	if err := s.connect(ctx, m.from.kubeconfig, m.to); err != nil {
-		s.note(err.Error())
+	if err := s.connect(ctx, request.from.kubeconfig, request.to); err != nil {
+		s.setKubeconfigError(err.Error())
 	}
 }
 
@@ -88,7 +88,7 @@ func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPo
 			result := make(chan error, 1) // buffered, because nobody reads it if an earlier server is ready
 			results[server] = result
 			distinct = append(distinct, server)
-			probes.Go(func() { result <- probeServer(ctx, redirected(config, server)) })
+			probes.Go(func() { result <- probeServer(ctx, configForServer(config, server)) })
 		}
 	}
 	var failures []error
@@ -98,7 +98,7 @@ func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPo
 			return server, nil
 		}
 		failures = append(failures, err)
-		log.Debug("an API server fails its probe", "apiServer", redirected(config, server).Host, "err", err)
+		log.Debug("an API server fails its probe", "apiServer", configForServer(config, server).Host, "err", err)
 	}
 	return netip.AddrPort{}, errors.Join(failures...)
 }
@@ -118,7 +118,7 @@ func probeServer(ctx context.Context, config *rest.Config) error {
 	if err != nil {
 		return err
 	}
-	return poll(ctx, client.Discovery().RESTClient())
+	return checkReady(ctx, client.Discovery().RESTClient())
 }
 
 // WorkingServer provides failover for commands that connect only once. client is the result of ClientConfig, and is normally returned
@@ -130,5 +130,5 @@ func WorkingServer(ctx context.Context, config Config, client *rest.Config) *res
 		return client
 	}
 	server, _ := firstReady(ctx, client, slices.Concat([]netip.AddrPort{{}}, others), log)
-	return redirected(client, server)
+	return configForServer(client, server)
 }

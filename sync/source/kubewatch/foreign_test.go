@@ -13,8 +13,8 @@ func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 	kind, _ := snapshot.ForeignKind("security.istio.io/v1", "AuthorizationPolicy")
 	exists := func(snapshot.Key) bool { return true }
 	for name, c := range map[string]struct {
-		then   []snapshot.Cause // the outcomes of successive attempts to list the policies
-		served bool
+		failures []snapshot.Cause // the outcomes of successive attempts to list the policies
+		served   bool
 	}{
 		"not listed yet":         {nil, false},
 		"failing":                {[]snapshot.Cause{snapshot.Failed}, false},
@@ -24,10 +24,10 @@ func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 	} {
 		tables := newTables()
 		tables.markUnread(notListedYet(kind))
-		tables.put(&held{id: identity{kind: "HTTPRoute"}, value: &snapshot.HTTPRoute{}})
+		tables.put(&cachedObject{id: objectID{kind: "HTTPRoute"}, value: &snapshot.HTTPRoute{}})
 		tables.markRead("HTTPRoute", exists)
 		tables.markRead(tlsPolicyKind, exists)
-		for _, cause := range c.then {
+		for _, cause := range c.failures {
 			tables.markUnread(snapshot.Unread{Kind: kind.Name, Cause: cause})
 		}
 		if served := len(tables.snapshot().HTTPRoutes) > 0; served != c.served {

@@ -20,11 +20,11 @@ func (s *Source) SetControllers(names []string) {
 	s.mu.Lock()
 	s.controllers = names
 	s.mu.Unlock()
-	for _, one := range s.sessions() {
-		one.tables.setControllers(names)
-		one.noticeClasses()
+	for _, sess := range s.sessions() {
+		sess.tables.setControllers(names)
+		sess.startNeededWatches()
 	}
-	s.signalFrom()
+	s.onSessionChange()
 }
 
 // Observed returns the current status of a Gateway API object in the cluster, or nil if there is no such object.
@@ -36,7 +36,7 @@ func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.Observed {
 	t := current.tables
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.observed[identity{kind, key}]
+	return t.observed[objectID{kind, key}]
 }
 
 // addGatewayKinds registers the kinds that are watched only after a GatewayClass of headgate appears. The watches then never stop,
@@ -53,16 +53,16 @@ func (s *session) addGatewayKinds(config Config) {
 }
 
 // startNeededWatches enables the watches on Gateway API kinds and on other products' filters, if they are now needed.
-func (s *session) noticeClasses() {
+func (s *session) startNeededWatches() {
 	if !s.readsGateways() && s.tables.usesGateways(s.tables.snapshot()) {
-		s.demandGateways()
+		s.enableGatewayWatches()
 	}
 	if s.tables.wantsFilters() {
 		s.filters.demand()
 	}
 }
 
-func (s *session) demandGateways() { s.gateways.demand() }
+func (s *session) enableGatewayWatches() { s.gateways.demand() }
 
 func (s *session) readsGateways() bool { return s.gateways.isDemanded() }
 
@@ -82,13 +82,13 @@ func (t *tables) usesGateways(s *snapshot.Snapshot) bool {
 }
 
 // observe replaces the status of an object; nil removes it.
-func (t *tables) observe(id identity, status *snapshot.Observed) {
+func (t *tables) observe(id objectID, status *snapshot.Observed) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.setObserved(id, status)
 }
 
-func (t *tables) setObserved(id identity, status *snapshot.Observed) {
+func (t *tables) setObserved(id objectID, status *snapshot.Observed) {
 	switch status {
 	case t.observed[id]:
 		return
@@ -113,7 +113,7 @@ func (t *tables) reportStatuses(changed func(string, snapshot.Key)) {
 // isWithheld reports whether the objects of a kind must be kept out of snapshots, because they or their policies are not fully listed.
 // With an incomplete list, a request could fall through to a route without authentication. A route without its policies could be
 // unprotected, or send plain text to a TLS backend. The caller holds t.mu.
-func (t *tables) withheld(kind snapshot.Kind) bool {
+func (t *tables) isWithheld(kind snapshot.Kind) bool {
 	if kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.ReferenceGrants {
 		return false
 	}
@@ -134,12 +134,12 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 		return nil
 	}
 	for _, kind := range t.kinds {
-		u, unread := t.unread[kind.Name]
-		if !unread || !kind.ForGateways() || u.Cause == snapshot.NotInstalled || u == notListedYet(kind) {
+		reason, unread := t.unread[kind.Name]
+		if !unread || !kind.ForGateways() || reason.Cause == snapshot.NotInstalled || reason == notListedYet(kind) {
 			continue
 		}
-		if u.Cause == snapshot.Forbidden {
-			u.Message = "headgate may not list and watch " + kind.Resource + ": run headgate rbac --gateway-api | kubectl apply -f -"
+		if reason.Cause == snapshot.Forbidden {
+			reason.Message = "headgate may not list and watch " + kind.Resource + ": run headgate rbac --gateway-api | kubectl apply -f -"
 		}
 		effect := "they are ignored"
 		switch {
@@ -151,7 +151,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 			effect = "those that were read last stay in force"
 		}
 		faults = append(faults, snapshot.Fault{
-			Kind: kind.Name, Origin: "cluster", Message: u.Message + "; until then " + effect, Warning: kind.Foreign() && !t.holdsRoutesBack(kind),
+			Kind: kind.Name, Origin: "cluster", Message: reason.Message + "; until then " + effect, Warning: kind.Foreign() && !t.holdsRoutesBack(kind),
 		})
 	}
 	return faults

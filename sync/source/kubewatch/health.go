@@ -39,38 +39,38 @@ const (
 
 // healthMonitor tracks the health of a connection to the Kubernetes API server. It observes every response, and also polls /readyz,
 // because client-go's informers do not report refused connections, and a dead watch looks like an idle one.
-type health struct {
+type healthMonitor struct {
 	log        *slog.Logger
 	kubeconfig string
-	nudge      chan struct{} // capacity 1; triggers an immediate poll after a failed request
+	pollNow    chan struct{} // capacity 1; triggers an immediate poll after a failed request
 	// recordFault is called for each sign of an unstable connection.
-	mark    func(what string)
-	settled atomic.Bool // true once the informers have finished their initial lists
+	recordFault func(reason string)
+	synced      atomic.Bool // true once the informers have finished their initial lists
 	// onRecovery is called when the server responds again after a failure, and after each further poll until it returns true.
-	back func(ctx context.Context, outage bool) bool
-	// failed is called after each failed poll. It must not block.
-	failed func()
+	onRecovery func(ctx context.Context, outage bool) bool
+	// onPollFailure is called after each failed poll. It must not block.
+	onPollFailure func()
 
-	mu          sync.Mutex // guards the fields below
-	healthy     bool
-	since       time.Time
-	lastError   string
-	refused     bool // the last poll got a 401
-	unknownCA   bool // the last poll could not verify the server
-	lastContact time.Time
-	failures    int
-	forbidden   map[read]string // for each denied request, the RBAC rule to add
-	missing     []string        // see Health.MissingPermissions
+	mu           sync.Mutex // guards the fields below
+	healthy      bool
+	since        time.Time
+	lastError    string
+	unauthorized bool // the last poll got a 401
+	unknownCA    bool // the last poll could not verify the server
+	lastContact  time.Time
+	failures     int
+	forbidden    map[resourceRead]string // for each denied request, the RBAC rule to add
+	missing      []string                // see Health.MissingPermissions
 }
 
-func newHealth(log *slog.Logger, kubeconfig string) *health {
-	return &health{
-		mark: func(string) {}, back: func(context.Context, bool) bool { return true }, failed: func() {},
-		log: log, kubeconfig: kubeconfig, nudge: make(chan struct{}, 1), since: time.Now(), forbidden: map[read]string{},
+func newHealthMonitor(log *slog.Logger, kubeconfig string) *healthMonitor {
+	return &healthMonitor{
+		recordFault: func(string) {}, onRecovery: func(context.Context, bool) bool { return true }, onPollFailure: func() {},
+		log: log, kubeconfig: kubeconfig, pollNow: make(chan struct{}, 1), since: time.Now(), forbidden: map[resourceRead]string{},
 	}
 }
 
-func (h *health) condition() Health {
+func (h *healthMonitor) condition() Health {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return Health{
@@ -80,42 +80,42 @@ func (h *health) condition() Health {
 }
 
 // run polls until ctx ends.
-func (h *health) run(ctx context.Context, client rest.Interface) {
+func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	broken, outage := false, false
+	recovering, outage := false, false
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-		case <-h.nudge:
-			broken = true
+		case <-h.pollNow:
+			recovering = true
 		}
-		err := poll(ctx, client)
+		err := checkReady(ctx, client)
 		if ctx.Err() != nil {
 			return
 		}
 		wait := pollInterval
-		if !h.take(err) {
-			h.failed()
-			broken, outage = true, outage || !h.condition().Healthy
-		} else if broken && h.back(ctx, outage) {
-			broken, outage = false, false
+		if !h.recordPoll(err) {
+			h.onPollFailure()
+			recovering, outage = true, outage || !h.condition().Healthy
+		} else if recovering && h.onRecovery(ctx, outage) {
+			recovering, outage = false, false
 		}
-		if broken {
+		if recovering {
 			wait = retryInterval
 		}
 		timer.Reset(wait)
 		// Drop a pending trigger, because this poll has covered it.
 		select {
-		case <-h.nudge:
+		case <-h.pollNow:
 		default:
 		}
 	}
 }
 
-func poll(ctx context.Context, client rest.Interface) error {
+func checkReady(ctx context.Context, client rest.Interface) error {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	err := client.Get().AbsPath(readyPath).Do(ctx).Error()
@@ -127,10 +127,10 @@ func poll(ctx context.Context, client rest.Interface) error {
 }
 
 // recordPoll updates the state with the result of a poll, and reports whether the poll succeeded.
-func (h *health) take(err error) bool {
+func (h *healthMonitor) recordPoll(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.refused = apierrors.IsUnauthorized(err)
+	h.unauthorized = apierrors.IsUnauthorized(err)
 	h.unknownCA = isUnknownCA(err)
 	if err == nil {
 		h.failures = 0
@@ -143,9 +143,9 @@ func (h *health) take(err error) bool {
 		return true
 	}
 	h.failures++
-	h.mark("the API server does not answer")
+	h.recordFault("the API server does not answer")
 	first := h.lastError == ""
-	h.lastError = h.explain(err)
+	h.lastError = h.describeError(err)
 	switch {
 	case h.healthy && h.failures >= failuresToReport:
 		h.healthy = false
@@ -157,7 +157,7 @@ func (h *health) take(err error) bool {
 	return false
 }
 
-func (h *health) explain(err error) string {
+func (h *healthMonitor) describeError(err error) string {
 	var timed interface{ Timeout() bool }
 	switch {
 	case apierrors.IsUnauthorized(err):
@@ -183,18 +183,18 @@ func (h *health) explain(err error) string {
 
 func isUnknownCA(err error) bool { return errors.As(err, new(x509.UnknownAuthorityError)) }
 
-func (h *health) isRefused() bool {
+func (h *healthMonitor) isUnauthorized() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.refused
+	return h.unauthorized
 }
 
 // wrap is a transport.WrapperFunc.
-func (h *health) wrap(next http.RoundTripper) http.RoundTripper { return &observer{h, next} }
+func (h *healthMonitor) wrap(next http.RoundTripper) http.RoundTripper { return &observer{h, next} }
 
 // observer is an HTTP transport that reports each response and error to the monitor.
 type observer struct {
-	health *health
+	health *healthMonitor
 	next   http.RoundTripper
 }
 
@@ -203,20 +203,20 @@ func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := o.next.RoundTrip(request)
 	if request.URL.Path == readyPath || request.Context().Value(optionalRequest{}) != nil {
 		if err == nil {
-			o.health.contact()
+			o.health.recordContact()
 		}
 		return response, err
 	}
 	switch {
 	case err == nil:
-		o.health.answered(request, response.StatusCode)
+		o.health.recordResponse(request, response.StatusCode)
 		if response.Body != nil {
-			ended := func() bool { return request.Context().Err() != nil }
-			response.Body = &observedBody{response.Body, o.health, ended}
+			canceled := func() bool { return request.Context().Err() != nil }
+			response.Body = &observedBody{response.Body, o.health, canceled}
 		}
 	case request.Context().Err() == nil:
-		o.health.mark("a request to the API server failed")
-		o.health.look()
+		o.health.recordFault("a request to the API server failed")
+		o.health.requestPoll()
 	}
 	return response, err
 }
@@ -227,58 +227,58 @@ func (o *observer) WrappedRoundTripper() http.RoundTripper { return o.next }
 // observedBody reports a watch stream that breaks off, which is the first sign that the API server is going down.
 type observedBody struct {
 	io.ReadCloser
-	health *health
-	ended  func() bool // reports whether we canceled the request ourselves
+	health   *healthMonitor
+	canceled func() bool // reports whether we canceled the request ourselves
 }
 
 func (b *observedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !b.ended() {
-		b.health.mark("a watch broke off")
-		b.health.look()
+	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) && !b.canceled() {
+		b.health.recordFault("a watch broke off")
+		b.health.requestPoll()
 	}
 	return n, err
 }
 
-func (h *health) look() { wakeup.Send(h.nudge) }
+func (h *healthMonitor) requestPoll() { wakeup.Send(h.pollNow) }
 
-func (h *health) contact() {
+func (h *healthMonitor) recordContact() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lastContact = time.Now()
 }
 
 // recordResponse records faults, and tracks which lists and watches RBAC denies.
-func (h *health) answered(request *http.Request, status int) {
+func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lastContact = time.Now()
-	if troubling(status) {
-		h.mark(fmt.Sprintf("the API server answered with status %d", status))
+	if isFaultStatus(status) {
+		h.recordFault(fmt.Sprintf("the API server answered with status %d", status))
 	}
 	if status == http.StatusUnauthorized {
-		h.look()
+		h.requestPoll()
 		return
 	}
-	r, ok := readOf(request)
+	r, ok := parseResourceRead(request)
 	if !ok || status == http.StatusForbidden && request.Context().Value(refusalExpected{}) != nil {
 		return
 	}
-	if status < 300 && h.settled.Load() && anew(request, r) {
-		h.mark("the " + r.resource + " were listed again")
+	if status < 300 && h.synced.Load() && isFullList(request, r) {
+		h.recordFault("the " + r.resource + " were listed again")
 	}
 	switch {
 	case status == http.StatusForbidden && h.forbidden[r] == "":
 		h.forbidden[r] = r.advice()
 		h.log.Warn("the API server refuses a read", "verb", r.verb, "resource", r.resource, "group", r.group, "namespace", r.namespace, "advice", r.advice())
 	case status < 300:
-		h.allow(r)
+		h.clearForbidden(r)
 	}
 }
 
 // isFullList reports whether a request fetches all objects of a resource. Requests for a single name do not count, because new ones
 // start during normal operation.
-func anew(request *http.Request, r read) bool {
+func isFullList(request *http.Request, r resourceRead) bool {
 	query := request.URL.Query()
 	if strings.Contains(query.Get("fieldSelector"), "metadata.name=") {
 		return false
@@ -288,15 +288,15 @@ func anew(request *http.Request, r read) bool {
 
 // isFaultStatus reports whether a status code suggests that later data may be unreliable: a server error, rejected credentials,
 // throttling, or an expired watch (410).
-func troubling(status int) bool {
+func isFaultStatus(status int) bool {
 	return status >= http.StatusInternalServerError || status == http.StatusUnauthorized ||
 		status == http.StatusTooManyRequests || status == http.StatusGone
 }
 
 // clearForbidden forgets that a request was denied. A successful watch also clears the list of the same resource, because a watch
 // either follows a successful list or replaces it (KEP-3157).
-func (h *health) allow(r read) {
-	allowed := []read{r}
+func (h *healthMonitor) clearForbidden(r resourceRead) {
+	allowed := []resourceRead{r}
 	if r.verb == "watch" {
 		list := r
 		list.verb = "list"
@@ -310,18 +310,18 @@ func (h *health) allow(r read) {
 	}
 }
 
-// read is a list or watch of one resource.
-type read struct {
+// resourceRead is a list or watch of one resource.
+type resourceRead struct {
 	verb, group, resource, namespace string
 }
 
 // parseResourceRead parses an informer's request, whose path is /api/v1/[namespaces/NS/]RESOURCE or
 // /apis/GROUP/VERSION/[namespaces/NS/]RESOURCE. It returns false for any other request.
-func readOf(request *http.Request) (read, bool) {
+func parseResourceRead(request *http.Request) (resourceRead, bool) {
 	if request.Method != http.MethodGet || request.URL.Query().Get("limit") == strconv.Itoa(probeLimit) {
-		return read{}, false
+		return resourceRead{}, false
 	}
-	r := read{verb: "list"}
+	r := resourceRead{verb: "list"}
 	if watch := request.URL.Query().Get("watch"); watch == "true" || watch == "1" {
 		r.verb = "watch"
 	}
@@ -331,32 +331,32 @@ func readOf(request *http.Request) (read, bool) {
 	case slices.Contains(parts, "apis"):
 		parts = parts[slices.Index(parts, "apis")+1:]
 		if len(parts) < 3 {
-			return read{}, false
+			return resourceRead{}, false
 		}
 		r.group = parts[0]
 		parts = parts[2:]
 	case slices.Contains(parts, "api"):
 		parts = parts[slices.Index(parts, "api")+1:]
 		if len(parts) < 2 {
-			return read{}, false
+			return resourceRead{}, false
 		}
 		parts = parts[1:]
 	default:
-		return read{}, false
+		return resourceRead{}, false
 	}
 	if len(parts) == 3 && parts[0] == "namespaces" {
 		r.namespace = parts[1]
 		parts = parts[2:]
 	}
 	if len(parts) != 1 {
-		return read{}, false
+		return resourceRead{}, false
 	}
 	r.resource = parts[0]
 	return r, true
 }
 
 // advice returns a message with the RBAC rule that would allow the request.
-func (r read) advice() string {
+func (r resourceRead) advice() string {
 	role := "ClusterRole"
 	where := ""
 	if r.namespace != "" {

@@ -21,19 +21,19 @@ const (
 	// namedKind is for Secrets that are watched individually by name. A separate kind keeps the two watches from overwriting each other.
 	namedKind = "Secret by name"
 	// overLimitKind is for placeholders of Secrets that are not read, because the limit on individual watches is reached.
-	leftOutKind = "Secret left out"
+	overLimitKind = "Secret left out"
 )
 
 // objectID identifies an object across all kinds.
-type identity struct {
+type objectID struct {
 	kind string
 	key  snapshot.Key
 }
 
 // cachedObject is the trimmed copy that an informer stores in place of a Kubernetes object. With 10,000 Ingresses and 100,000
 // endpoints, the full objects would take twice as much memory.
-type held struct {
-	id      identity
+type cachedObject struct {
+	id      objectID
 	uid     types.UID
 	version string             // resourceVersion
 	value   snapshot.Object    // nil if headgate has no use for the object
@@ -42,40 +42,40 @@ type held struct {
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor: the informer takes its key and resourceVersion from here.
-func (h *held) GetObjectMeta() metav1.Object {
+func (h *cachedObject) GetObjectMeta() metav1.Object {
 	return &metav1.ObjectMeta{Namespace: h.id.key.Namespace, Name: h.id.key.Name, UID: h.uid, ResourceVersion: h.version}
 }
 
-func (h *held) sameAs(other any) bool {
-	o, ok := other.(*held)
+func (h *cachedObject) sameAs(other any) bool {
+	o, ok := other.(*cachedObject)
 	return ok && h.value == o.value && h.fault == o.fault
 }
 
 // objectCache converts Kubernetes objects into trimmed copies, and returns the same pointer for the same version of an object. Changes
 // are detected by comparing pointers, so a relist, a reconnect or a new kubeconfig does not make every object look changed.
-type memo struct {
+type objectCache struct {
 	mu    sync.Mutex // guards known
-	known map[identity]*held
+	known map[objectID]*cachedObject
 }
 
-func newMemo() *memo { return &memo{known: map[identity]*held{}} }
+func newObjectCache() *objectCache { return &objectCache{known: map[objectID]*cachedObject{}} }
 
 // transform returns an informer's transform function for a kind. An object that is already converted is passed through.
-func (m *memo) transform(kind snapshot.Kind) cache.TransformFunc {
+func (m *objectCache) transform(kind snapshot.Kind) cache.TransformFunc {
 	return func(in any) (any, error) {
 		o, ok := in.(metav1.Object)
 		if !ok {
 			return in, nil
 		}
 		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasStatus() {
-			return m.holdWithStatus(kind, custom)
+			return m.convertWithStatus(kind, custom)
 		}
-		return m.hold(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
+		return m.getOrConvert(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
 	}
 }
 
 // convertWithStatus converts a custom resource, and keeps its status separately as JSON.
-func (m *memo) holdWithStatus(kind snapshot.Kind, in *unstructured.Unstructured) (*held, error) {
+func (m *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Unstructured) (*cachedObject, error) {
 	status, err := json.Marshal(in.Object["status"])
 	if err != nil {
 		return nil, err
@@ -84,12 +84,12 @@ func (m *memo) holdWithStatus(kind snapshot.Kind, in *unstructured.Unstructured)
 		delete(in.Object, "status")
 		in.SetManagedFields(nil)
 	}
-	h := *m.hold(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
-	h.status = &snapshot.Observed{
-		Meta:    snapshot.Meta{Key: h.id.key, UID: string(h.uid), ResourceVersion: h.version, Generation: in.GetGeneration()},
+	cached := *m.getOrConvert(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
+	cached.status = &snapshot.Observed{
+		Meta:    snapshot.Meta{Key: cached.id.key, UID: string(cached.uid), ResourceVersion: cached.version, Generation: in.GetGeneration()},
 		Version: kind.Version, Status: status,
 	}
-	return &h, nil
+	return &cached, nil
 }
 
 func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
@@ -106,17 +106,17 @@ func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
 }
 
 // transformNamed is a cache.TransformFunc for Secrets that are read by their names.
-func (m *memo) transformNamed(in any) (any, error) {
+func (m *objectCache) transformNamed(in any) (any, error) {
 	o, ok := in.(*corev1.Secret)
 	if !ok {
 		return in, nil
 	}
-	return m.hold(namedKind, o, func() (snapshot.Object, error) {
+	return m.getOrConvert(namedKind, o, func() (snapshot.Object, error) {
 		out := snapshot.FromSecret(o)
 		out.Data = snapshot.SecretData{}
 		for key, text := range o.Data {
 			// The password is needed for MetalLB's BGPPeers.
-			if keeps(key, text) || key == snapshot.PasswordKey && o.Type == corev1.SecretTypeBasicAuth {
+			if isNeededSecretEntry(key, text) || key == snapshot.PasswordKey && o.Type == corev1.SecretTypeBasicAuth {
 				out.Data[key] = text
 			}
 		}
@@ -125,15 +125,15 @@ func (m *memo) transformNamed(in any) (any, error) {
 }
 
 // getOrConvert returns the cached copy of this version of an object, or calls convert and caches the result.
-func (m *memo) hold(kind string, in metav1.Object, convert func() (snapshot.Object, error)) *held {
-	id := identity{kind, snapshot.Key{Namespace: in.GetNamespace(), Name: in.GetName()}}
+func (m *objectCache) getOrConvert(kind string, in metav1.Object, convert func() (snapshot.Object, error)) *cachedObject {
+	id := objectID{kind, snapshot.Key{Namespace: in.GetNamespace(), Name: in.GetName()}}
 	m.mu.Lock()
 	before := m.known[id]
 	m.mu.Unlock()
 	if before != nil && before.uid == in.GetUID() && before.version == in.GetResourceVersion() {
 		return before
 	}
-	fresh := &held{id: id, uid: in.GetUID(), version: in.GetResourceVersion()}
+	fresh := &cachedObject{id: id, uid: in.GetUID(), version: in.GetResourceVersion()}
 	var err error
 	if fresh.value, err = convert(); err != nil {
 		fresh.fault = &snapshot.Fault{Kind: kind, Key: id.key, Message: err.Error()}
@@ -148,7 +148,7 @@ func (m *memo) hold(kind string, in metav1.Object, convert func() (snapshot.Obje
 }
 
 // drop removes a deleted object from the cache, unless a newer object has already taken its name.
-func (m *memo) drop(h *held) {
+func (m *objectCache) drop(h *cachedObject) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if known := m.known[h.id]; known != nil && known.uid == h.uid && known.version == h.version {
@@ -157,11 +157,11 @@ func (m *memo) drop(h *held) {
 }
 
 // retain removes all objects for which exists returns false.
-func (m *memo) keep(has func(identity) bool) {
+func (m *objectCache) retain(exists func(objectID) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id := range m.known {
-		if !has(id) {
+		if !exists(id) {
 			delete(m.known, id)
 		}
 	}
@@ -171,13 +171,13 @@ func (m *memo) keep(has func(identity) bool) {
 type handler struct {
 	kind    string
 	tables  *tables
-	memo    *memo
+	objects *objectCache
 	changed func()
 }
 
 // OnAdd implements cache.ResourceEventHandler.
 func (h *handler) OnAdd(in any, _ bool) {
-	if o, ok := in.(*held); ok {
+	if o, ok := in.(*cachedObject); ok {
 		h.tables.put(o)
 		h.changed()
 	}
@@ -185,7 +185,7 @@ func (h *handler) OnAdd(in any, _ bool) {
 
 // OnUpdate implements cache.ResourceEventHandler. After a relist, it is also called for unchanged objects.
 func (h *handler) OnUpdate(before, in any) {
-	if o, ok := in.(*held); ok && !o.sameAs(before) {
+	if o, ok := in.(*cachedObject); ok && !o.sameAs(before) {
 		h.tables.put(o)
 		h.changed()
 	} else if ok && o.status != nil {
@@ -196,14 +196,14 @@ func (h *handler) OnUpdate(before, in any) {
 // OnDelete implements cache.ResourceEventHandler. If the watch missed the deletion, it receives only the last known state, or just the
 // key.
 func (h *handler) OnDelete(in any) {
-	id := identity{kind: h.kind}
+	id := objectID{kind: h.kind}
 	if unknown, ok := in.(cache.DeletedFinalStateUnknown); ok {
 		id.key = splitKey(unknown.Key)
 		in = unknown.Obj
 	}
-	if o, ok := in.(*held); ok {
+	if o, ok := in.(*cachedObject); ok {
 		id = o.id
-		h.memo.drop(o)
+		h.objects.drop(o)
 	}
 	if id.key.Name == "" {
 		return

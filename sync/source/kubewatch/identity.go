@@ -50,7 +50,7 @@ func (s *Source) Reading() Reading {
 // that has just begun. Unlike Relist, it counts as a connection fault, so objects that suddenly vanish are not trusted to be deleted.
 func (s *Source) Reconnect() {
 	if all := s.sessions(); len(all) == 1 && s.current.Load() != nil || len(all) == 2 && time.Since(all[1].began) > slowSync {
-		all[0].ask(reconnect)
+		all[0].requestRenewal(reconnect)
 	}
 }
 
@@ -61,11 +61,11 @@ func (s *Source) ConfirmKubeconfig() {
 	s.mu.Unlock()
 	if file, err := loadKubeconfig(Config{Kubeconfig: path}); err == nil { // Run reports a file that cannot be used
 		s.confirmed.Store(&file.identity)
-		wakeup.Send(s.redirected)
+		wakeup.Send(s.reloadKubeconfig)
 	}
 }
 
-func (s *Source) isConfirmed(file loaded) bool {
+func (s *Source) isConfirmed(file loadedKubeconfig) bool {
 	confirmed := s.confirmed.Load()
 	return confirmed != nil && *confirmed == file.identity
 }
@@ -77,26 +77,26 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	if len(all) < 2 {
 		return false
 	}
-	current, fresh := all[0], all[1]
-	replaced := fresh.kubeconfig.path == current.kubeconfig.path && fresh.kubeconfig.identity != current.kubeconfig.identity
-	if !replaced || s.isConfirmed(fresh.kubeconfig) || !fresh.readsOtherClusterThan(current) || !current.health.condition().Healthy {
+	current, candidate := all[0], all[1]
+	replaced := candidate.kubeconfig.path == current.kubeconfig.path && candidate.kubeconfig.identity != current.kubeconfig.identity
+	if !replaced || s.isConfirmed(candidate.kubeconfig) || !candidate.readsOtherClusterThan(current) || !current.health.condition().Healthy {
 		return false
 	}
-	if current.readIdentity(ctx) && !fresh.readsOtherClusterThan(current) {
+	if current.readIdentity(ctx) && !candidate.readsOtherClusterThan(current) {
 		return false // It is the same cluster, whose Service was recreated after the previous read.
 	}
-	s.otherCluster = fresh.kubeconfig.identity
+	s.otherCluster = candidate.kubeconfig.identity
 	s.mu.Lock()
 	s.candidate = nil
 	s.mu.Unlock()
-	fresh.stop()
-	s.memo.keep(current.tables.has)
+	candidate.stop()
+	s.objects.retain(current.tables.has)
 	return true
 }
 
 // chooseKubeconfig returns the kubeconfig to connect with. While file is rejected for naming another cluster, it returns the previous
 // kubeconfig and a warning.
-func (s *Source) usable(file loaded) (use loaded, why string) {
+func (s *Source) chooseKubeconfig(file loadedKubeconfig) (chosen loadedKubeconfig, warning string) {
 	current := s.current.Load()
 	if current == nil || file.identity != s.otherCluster || s.isConfirmed(file) {
 		return file, ""

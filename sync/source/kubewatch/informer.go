@@ -22,7 +22,7 @@ import (
 // as protobuf, and custom resources as JSON.
 func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWatch, error) {
 	version := schema.GroupVersion{Group: kind.Group, Version: kind.Version}
-	narrow := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
+	applySelector := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
 	if kind.Custom {
 		client, err := dynamic.NewForConfigAndClient(s.cluster, s.http)
 		if err != nil {
@@ -31,11 +31,11 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 		resource := client.Resource(version.WithResource(kind.Resource)).Namespace(namespace)
 		return &cache.ListWatch{
 			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-				narrow(&o)
+				applySelector(&o)
 				return resource.List(ctx, o)
 			},
 			WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-				narrow(&o)
+				applySelector(&o)
 				return resource.Watch(ctx, o)
 			},
 		}, nil
@@ -49,30 +49,30 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 	if err != nil {
 		return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)
 	}
-	return cache.NewFilteredListWatchFromClient(client, kind.Resource, namespace, narrow), nil
+	return cache.NewFilteredListWatchFromClient(client, kind.Resource, namespace, applySelector), nil
 }
 
 // newInformer creates an informer that stores trimmed copies of a kind's objects in the session's tables. The caller must run it.
 // listed is done when the initial list has been stored.
-func (s *session) informer(
-	kind snapshot.Kind, requests *cache.ListWatch, failed cache.WatchErrorHandlerWithContext,
+func (s *session) newInformer(
+	kind snapshot.Kind, listWatch *cache.ListWatch, onWatchError cache.WatchErrorHandlerWithContext,
 ) (informer cache.SharedIndexInformer, listed cache.DoneChecker) {
 	var example runtime.Object = &unstructured.Unstructured{}
 	if !kind.Custom {
 		example = kind.New().(runtime.Object)
 	}
-	informer = cache.NewSharedIndexInformerWithOptions(requests, example, cache.SharedIndexInformerOptions{ObjectDescription: kind.Resource})
+	informer = cache.NewSharedIndexInformerWithOptions(listWatch, example, cache.SharedIndexInformerOptions{ObjectDescription: kind.Resource})
 	changed := s.changed
 	if kind.Name == gatewayClassKind {
 		changed = func() {
 			// A new GatewayClass may require watching the other Gateway API kinds.
-			s.noticeClasses()
+			s.startNeededWatches()
 			s.changed()
 		}
 	}
-	registration, err := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, memo: s.memo, changed: changed})
+	registration, err := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, objects: s.objects, changed: changed})
 	// These three calls fail only if the informer has already been started.
-	if err := errors.Join(err, informer.SetTransform(s.memo.transform(kind)), informer.SetWatchErrorHandlerWithContext(failed)); err != nil {
+	if err := errors.Join(err, informer.SetTransform(s.objects.transform(kind)), informer.SetWatchErrorHandlerWithContext(onWatchError)); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on %s: %v", kind.Resource, err))
 	}
 	return informer, registration.HasSyncedChecker()

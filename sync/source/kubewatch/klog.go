@@ -10,13 +10,13 @@ import (
 // RouteKlog sends the output of klog, client-go's process-wide logger, to log. Errors become warnings, because headgate reports the
 // important failures itself. Everything else becomes debug output. Call it before creating any client.
 func RouteKlog(log *slog.Logger) {
-	klog.SetSlogLogger(slog.New(quieter{log.With("component", "client-go").Handler()}))
+	klog.SetSlogLogger(slog.New(demotingHandler{log.With("component", "client-go").Handler()}))
 }
 
 // demotingHandler is a slog.Handler that lowers the level of client-go's log records.
-type quieter struct{ slog.Handler }
+type demotingHandler struct{ slog.Handler }
 
-func lowered(level slog.Level) slog.Level {
+func demote(level slog.Level) slog.Level {
 	if level >= slog.LevelError {
 		return slog.LevelWarn
 	}
@@ -24,20 +24,22 @@ func lowered(level slog.Level) slog.Level {
 }
 
 // Enabled implements slog.Handler. It drops klog's verbose messages (V(1) and higher), which arrive with levels below Info.
-func (q quieter) Enabled(ctx context.Context, level slog.Level) bool {
-	return level >= slog.LevelInfo && q.Handler.Enabled(ctx, lowered(level))
+func (q demotingHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelInfo && q.Handler.Enabled(ctx, demote(level))
 }
 
 // Handle implements slog.Handler.
-func (q quieter) Handle(ctx context.Context, record slog.Record) error {
-	record.Level = lowered(record.Level)
+func (q demotingHandler) Handle(ctx context.Context, record slog.Record) error {
+	record.Level = demote(record.Level)
 	return q.Handler.Handle(ctx, record)
 }
 
 // WithAttrs implements slog.Handler.
-func (q quieter) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return quieter{q.Handler.WithAttrs(attrs)}
+func (q demotingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return demotingHandler{q.Handler.WithAttrs(attrs)}
 }
 
 // WithGroup implements slog.Handler.
-func (q quieter) WithGroup(name string) slog.Handler { return quieter{q.Handler.WithGroup(name)} }
+func (q demotingHandler) WithGroup(name string) slog.Handler {
+	return demotingHandler{q.Handler.WithGroup(name)}
+}

@@ -22,7 +22,7 @@ const (
 	// rescanInterval is how often the kubeconfig is checked even without a file event.
 	rescanInterval = 30 * time.Second
 	// debounceDelay is how long the files must be unchanged before they are read, because they may be written in several steps.
-	quiet = 100 * time.Millisecond
+	debounceDelay = 100 * time.Millisecond
 	// settleTimeout limits that wait if the files keep changing.
 	settleTimeout = time.Second
 )
@@ -31,22 +31,22 @@ const (
 type fingerprint [sha256.Size]byte
 
 // loadedKubeconfig is a parsed kubeconfig, together with the files that it references.
-type loaded struct {
+type loadedKubeconfig struct {
 	path     string
 	config   *rest.Config
 	identity fingerprint // covers the path, the content, and the certificates and key
 	token    fingerprint // covers the content of the tokenFile; zero if there is none
 	files    []string    // the kubeconfig and the files it names
 	// fileCA is the CA in the file. config may also trust CAs that were learned from the cluster; see withAuthorities.
-	writtenCA []byte
+	fileCA []byte
 }
 
 // loadKubeconfig loads the kubeconfig's current context. It also reads the certificate files, so that they all change together and
 // client-go does not start its own file watcher.
 // A tokenFile is left to client-go, which rereads it every minute. A renewed token therefore needs no new connection, unless the API
 // server has rejected the previous token.
-func loadKubeconfig(config Config) (loaded, error) {
-	result := loaded{path: config.Kubeconfig, files: []string{config.Kubeconfig}}
+func loadKubeconfig(config Config) (loadedKubeconfig, error) {
+	result := loadedKubeconfig{path: config.Kubeconfig, files: []string{config.Kubeconfig}}
 	raw, err := os.ReadFile(config.Kubeconfig)
 	if errors.Is(err, fs.ErrNotExist) {
 		return result, fmt.Errorf("the kubeconfig %s does not exist: create it, or name another one", config.Kubeconfig)
@@ -105,7 +105,7 @@ func loadKubeconfig(config Config) (loaded, error) {
 	cluster.QPS = 100
 	cluster.Burst = 200
 	result.config = cluster
-	result.writtenCA = cluster.CAData
+	result.fileCA = cluster.CAData
 	return result, nil
 }
 

@@ -40,27 +40,27 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // After random puts and removes, the snapshot must hold exactly the remaining objects, sorted. An earlier snapshot must not change.
-func TestTablesEqualASort(t *testing.T) {
+func TestSnapshotsAreSortedAndImmutable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		table := newTables()
 		model := map[snapshot.Key]*snapshot.Service{}
 		keys := rapid.Custom(func(t *rapid.T) snapshot.Key {
 			return snapshot.Key{Namespace: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "ns"), Name: rapid.StringMatching(`[a-d]{1,2}`).Draw(t, "name")}
 		})
-		var handed, copied []*snapshot.Service
+		var earlier, earlierCopy []*snapshot.Service
 		for range rapid.IntRange(0, 60).Draw(t, "steps") {
 			key := keys.Draw(t, "key")
 			switch rapid.IntRange(0, 3).Draw(t, "step") {
 			case 0, 1:
 				o := &snapshot.Service{Meta: snapshot.Meta{Key: key}}
-				table.put(&held{id: identity{"Service", key}, value: o})
+				table.put(&cachedObject{id: objectID{"Service", key}, value: o})
 				model[key] = o
 			case 2:
-				table.remove(identity{"Service", key})
+				table.remove(objectID{"Service", key})
 				delete(model, key)
 			case 3:
-				handed = table.snapshot().Services
-				copied = slices.Clone(handed)
+				earlier = table.snapshot().Services
+				earlierCopy = slices.Clone(earlier)
 			}
 		}
 		got := table.snapshot().Services
@@ -72,51 +72,51 @@ func TestTablesEqualASort(t *testing.T) {
 				t.Fatalf("%s is not the object that was stored last", o.Key)
 			}
 		}
-		if !slices.Equal(handed, copied) {
+		if !slices.Equal(earlier, earlierCopy) {
 			t.Fatal("a list that was handed out has changed")
 		}
 	})
 }
 
-func meta(name, uid, version string) metav1.ObjectMeta {
+func objectMeta(name, uid, version string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(uid), ResourceVersion: version}
 }
 
 // convert passes a Kubernetes object through the cache, as an informer does, and returns the trimmed copy.
-func convert(t *testing.T, m *memo, in any) *held {
+func convert(t *testing.T, objects *objectCache, in any) *cachedObject {
 	t.Helper()
 	kind, _ := snapshot.KindNamed(reflect.TypeOf(in).Elem().Name())
-	out, err := m.transform(kind)(in)
+	out, err := objects.transform(kind)(in)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return out.(*held)
+	return out.(*cachedObject)
 }
 
-func TestTheMemoKeepsPointers(t *testing.T) {
-	m := newMemo()
-	first := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u1", "5")})
-	if again := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u1", "5")}); again != first {
+func TestObjectCacheReturnsSamePointerForSameVersion(t *testing.T) {
+	objects := newObjectCache()
+	first := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u1", "5")})
+	if again := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u1", "5")}); again != first {
 		t.Error("the same version must give the same copy")
 	}
-	if out, _ := m.transform(snapshot.Kind{})(first); out != first {
+	if out, _ := objects.transform(snapshot.Kind{})(first); out != first {
 		t.Error("an object that is already converted must be returned unchanged")
 	}
-	newer := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u1", "6")})
-	other := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u2", "6")})
+	newer := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u1", "6")})
+	other := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")})
 	if newer == first || other == newer {
 		t.Error("a different version or UID must give a new copy")
 	}
-	if sameName := convert(t, m, &networkingv1.Ingress{ObjectMeta: meta("web", "u2", "6")}); sameName == other {
+	if sameName := convert(t, objects, &networkingv1.Ingress{ObjectMeta: objectMeta("web", "u2", "6")}); sameName == other {
 		t.Error("an object of another kind with the same name must give a new copy")
 	}
-	m.drop(newer)
-	if convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u2", "6")}) != other {
+	objects.drop(newer)
+	if convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")}) != other {
 		t.Error("dropping an older version must not forget the newer one")
 	}
-	m.keep(func(identity) bool { return false })
-	if len(m.known) != 0 {
-		t.Errorf("%d objects are left in the cache, want 0", len(m.known))
+	objects.retain(func(objectID) bool { return false })
+	if len(objects.known) != 0 {
+		t.Errorf("%d objects are left in the cache, want 0", len(objects.known))
 	}
 	// The informer must be able to read the key and the version from the trimmed copy.
 	key, err := cache.MetaNamespaceKeyFunc(other)
@@ -125,12 +125,12 @@ func TestTheMemoKeepsPointers(t *testing.T) {
 	}
 }
 
-func TestTheHandler(t *testing.T) {
-	tables, m := newTables(), newMemo()
-	count := 0
-	h := &handler{kind: "Service", tables: tables, memo: m, changed: func() { count++ }}
-	web := convert(t, m, &corev1.Service{ObjectMeta: meta("web", "u1", "5")})
-	api := convert(t, m, &corev1.Service{ObjectMeta: meta("api", "u3", "5")})
+func TestHandlerAppliesInformerEvents(t *testing.T) {
+	tables, objects := newTables(), newObjectCache()
+	changes := 0
+	h := &handler{kind: "Service", tables: tables, objects: objects, changed: func() { changes++ }}
+	web := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u1", "5")})
+	api := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("api", "u3", "5")})
 	names := func() (list []string) {
 		for _, o := range tables.snapshot().Services {
 			list = append(list, o.Name)
@@ -139,38 +139,38 @@ func TestTheHandler(t *testing.T) {
 	}
 	h.OnAdd(web, true)
 	h.OnAdd(api, true)
-	if got := names(); !slices.Equal(got, []string{"api", "web"}) || count != 2 {
-		t.Errorf("%v after %d changes", got, count)
+	if got := names(); !slices.Equal(got, []string{"api", "web"}) || changes != 2 {
+		t.Errorf("%v after %d changes", got, changes)
 	}
 	before := tables.snapshot()
 	h.OnUpdate(web, web)
-	if count != 2 || tables.snapshot() != before {
+	if changes != 2 || tables.snapshot() != before {
 		t.Error("relisting an unchanged object must not count as a change")
 	}
 	h.OnDelete(cache.DeletedFinalStateUnknown{Key: "shop/web", Obj: web})
-	if got := names(); !slices.Equal(got, []string{"api"}) || count != 3 {
-		t.Errorf("%v after %d changes", got, count)
+	if got := names(); !slices.Equal(got, []string{"api"}) || changes != 3 {
+		t.Errorf("%v after %d changes", got, changes)
 	}
 	h.OnDelete(cache.DeletedFinalStateUnknown{Key: "shop/api"})
-	if got := names(); len(got) != 0 || count != 4 {
-		t.Errorf("%v after %d changes", got, count)
+	if got := names(); len(got) != 0 || changes != 4 {
+		t.Errorf("%v after %d changes", got, changes)
 	}
 	h.OnDelete("nonsense")
 	h.OnAdd("nonsense", false)
-	if count != 4 || tables.size() != 0 {
+	if changes != 4 || tables.size() != 0 {
 		t.Error("events with an unexpected type must be ignored")
 	}
 }
 
-func TestSlicesWithoutAddressesAreTold(t *testing.T) {
-	tables, m := newTables(), newMemo()
-	fqdn := convert(t, m, &discoveryv1.EndpointSlice{ObjectMeta: meta("web-1", "u1", "5"), AddressType: discoveryv1.AddressTypeFQDN})
+func TestFQDNEndpointSliceIsReportedAsFault(t *testing.T) {
+	tables, objects := newTables(), newObjectCache()
+	fqdn := convert(t, objects, &discoveryv1.EndpointSlice{ObjectMeta: objectMeta("web-1", "u1", "5"), AddressType: discoveryv1.AddressTypeFQDN})
 	tables.put(fqdn)
 	s := tables.snapshot()
 	if s.EndpointSlices.Len() != 0 || len(s.Faults) != 1 || s.Faults[0].Key.Name != "web-1" || !tables.has(fqdn.id) {
 		t.Errorf("got %+v", s)
 	}
-	tables.put(convert(t, m, &discoveryv1.EndpointSlice{ObjectMeta: meta("web-1", "u1", "6"), AddressType: discoveryv1.AddressTypeIPv4}))
+	tables.put(convert(t, objects, &discoveryv1.EndpointSlice{ObjectMeta: objectMeta("web-1", "u1", "6"), AddressType: discoveryv1.AddressTypeIPv4}))
 	if s := tables.snapshot(); s.EndpointSlices.Len() != 1 || len(s.Faults) != 0 {
 		t.Errorf("got %+v", s)
 	}
@@ -181,64 +181,64 @@ func TestSlicesWithoutAddressesAreTold(t *testing.T) {
 	}
 }
 
-func TestReadOf(t *testing.T) {
+func TestParseResourceRead(t *testing.T) {
 	for _, c := range []struct {
 		method, url string
-		want        read // verb, group, resource, namespace
+		want        resourceRead // verb, group, resource, namespace
 		ok          bool
 	}{
-		{"GET", "/api/v1/services", read{"list", "", "services", ""}, true},
-		{"GET", "/api/v1/services?watch=true", read{"watch", "", "services", ""}, true},
-		{"GET", "/api/v1/namespaces/shop/secrets?fieldSelector=x&watch=1", read{"watch", "", "secrets", "shop"}, true},
-		{"GET", "/apis/networking.k8s.io/v1/ingresses", read{"list", "networking.k8s.io", "ingresses", ""}, true},
-		{"GET", "/k8s/clusters/c-1/apis/discovery.k8s.io/v1/namespaces/a/endpointslices", read{"list", "discovery.k8s.io", "endpointslices", "a"}, true},
-		{"GET", "/api/v1/namespaces/shop/secrets/one", read{}, false},
-		{"GET", "/apis/coordination.k8s.io/v1/namespaces/a/leases/b", read{}, false},
-		{"PATCH", "/apis/networking.k8s.io/v1/namespaces/a/ingresses", read{}, false},
-		{"GET", "/readyz", read{}, false},
-		{"GET", "/api", read{}, false},
-		{"GET", "/apis/a/b", read{}, false},
+		{"GET", "/api/v1/services", resourceRead{"list", "", "services", ""}, true},
+		{"GET", "/api/v1/services?watch=true", resourceRead{"watch", "", "services", ""}, true},
+		{"GET", "/api/v1/namespaces/shop/secrets?fieldSelector=x&watch=1", resourceRead{"watch", "", "secrets", "shop"}, true},
+		{"GET", "/apis/networking.k8s.io/v1/ingresses", resourceRead{"list", "networking.k8s.io", "ingresses", ""}, true},
+		{"GET", "/k8s/clusters/c-1/apis/discovery.k8s.io/v1/namespaces/a/endpointslices", resourceRead{"list", "discovery.k8s.io", "endpointslices", "a"}, true},
+		{"GET", "/api/v1/namespaces/shop/secrets/one", resourceRead{}, false},
+		{"GET", "/apis/coordination.k8s.io/v1/namespaces/a/leases/b", resourceRead{}, false},
+		{"PATCH", "/apis/networking.k8s.io/v1/namespaces/a/ingresses", resourceRead{}, false},
+		{"GET", "/readyz", resourceRead{}, false},
+		{"GET", "/api", resourceRead{}, false},
+		{"GET", "/apis/a/b", resourceRead{}, false},
 	} {
 		request := httptest.NewRequest(c.method, c.url, nil)
-		got, ok := readOf(request)
+		got, ok := parseResourceRead(request)
 		if ok != c.ok || (ok && got != c.want) {
 			t.Errorf("%s %s: got %+v, %v", c.method, c.url, got, ok)
 		}
 	}
 	const want = `may not watch secrets in namespace shop: add to the Role (or ClusterRole) of headgate's ServiceAccount: {apiGroups: [""], resources: [secrets], verbs: [list, watch]}`
-	if got := (read{"watch", "", "secrets", "shop"}).advice(); got != want {
+	if got := (resourceRead{"watch", "", "secrets", "shop"}).advice(); got != want {
 		t.Errorf("advice %s", got)
 	}
 }
 
-func TestHealthIsToldOnTransitionsOnly(t *testing.T) {
+func TestHealthIsLoggedOnlyWhenItChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		h := newHealth(slog.New(slog.NewTextHandler(&log, nil)), "/etc/kubeconfig")
+		monitor := newHealthMonitor(slog.New(slog.NewTextHandler(&log, nil)), "/etc/kubeconfig")
 		began := time.Now()
 		// recordPolls simulates one health check per second. nil is a success.
-		steps := func(errs ...error) {
+		recordPolls := func(errs ...error) {
 			for _, err := range errs {
 				<-time.After(time.Second)
-				h.take(err)
+				monitor.recordPoll(err)
 			}
 		}
 		refused := &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
-		steps(refused, refused, refused)
-		if c := h.condition(); c.Healthy || !c.Since.Equal(began) || c.LastError != "connection refused" {
+		recordPolls(refused, refused, refused)
+		if c := monitor.condition(); c.Healthy || !c.Since.Equal(began) || c.LastError != "connection refused" {
 			t.Errorf("at the start: %+v", c)
 		}
-		steps(nil)
+		recordPolls(nil)
 		healthySince := time.Now()
-		steps(nil, refused, nil)
-		if c := h.condition(); !c.Healthy || !c.Since.Equal(healthySince) || c.LastError != "" {
+		recordPolls(nil, refused, nil)
+		if c := monitor.condition(); !c.Healthy || !c.Since.Equal(healthySince) || c.LastError != "" {
 			t.Errorf("one failure must not count as an outage: %+v", c)
 		}
-		steps(refused, refused)
-		if c := h.condition(); c.Healthy || !c.Since.Equal(time.Now()) {
+		recordPolls(refused, refused)
+		if c := monitor.condition(); c.Healthy || !c.Since.Equal(time.Now()) {
 			t.Errorf("two failures in a row must count as an outage: %+v", c)
 		}
-		steps(refused, nil)
+		recordPolls(refused, nil)
 		for _, line := range []string{"retrying", "what was read last stays"} {
 			if n := strings.Count(log.String(), line); n != 1 {
 				t.Errorf("%q was logged %d times:\n%s", line, n, log.String())
@@ -250,8 +250,8 @@ func TestHealthIsToldOnTransitionsOnly(t *testing.T) {
 	})
 }
 
-func TestExplain(t *testing.T) {
-	h := newHealth(slog.New(slog.DiscardHandler), "/etc/kubeconfig")
+func TestDescribeError(t *testing.T) {
+	monitor := newHealthMonitor(slog.New(slog.DiscardHandler), "/etc/kubeconfig")
 	for _, c := range []struct {
 		err  error
 		want string
@@ -267,35 +267,35 @@ func TestExplain(t *testing.T) {
 		},
 		{errors.New("other"), "other"},
 	} {
-		if got := h.explain(c.err); got != c.want {
+		if got := monitor.describeError(c.err); got != c.want {
 			t.Errorf("%v: got %q, want %q", c.err, got, c.want)
 		}
 	}
 }
 
 // A successful watch clears the denied list of the same resource too. Success in one namespace does not clear a cluster-wide denial.
-func TestRefusalsComeAndGo(t *testing.T) {
-	h := newHealth(slog.New(slog.DiscardHandler), "")
-	ask := func(url string, status int) {
-		h.answered(httptest.NewRequest(http.MethodGet, url, nil), status)
+func TestForbiddenRequestsAreTrackedUntilAllowed(t *testing.T) {
+	monitor := newHealthMonitor(slog.New(slog.DiscardHandler), "")
+	respond := func(url string, status int) {
+		monitor.recordResponse(httptest.NewRequest(http.MethodGet, url, nil), status)
 	}
-	ask("/api/v1/secrets?watch=true", http.StatusForbidden)
-	ask("/api/v1/secrets", http.StatusForbidden)
-	ask("/api/v1/services", http.StatusForbidden)
-	if got := h.condition().Forbidden; len(got) != 3 {
+	respond("/api/v1/secrets?watch=true", http.StatusForbidden)
+	respond("/api/v1/secrets", http.StatusForbidden)
+	respond("/api/v1/services", http.StatusForbidden)
+	if got := monitor.condition().Forbidden; len(got) != 3 {
 		t.Errorf("forbidden: %q", got)
 	}
-	ask("/api/v1/secrets?watch=true", http.StatusOK)
-	ask("/api/v1/namespaces/a/services", http.StatusOK)
-	if got := h.condition().Forbidden; len(got) != 1 || !strings.HasPrefix(got[0], "may not list services") {
+	respond("/api/v1/secrets?watch=true", http.StatusOK)
+	respond("/api/v1/namespaces/a/services", http.StatusOK)
+	if got := monitor.condition().Forbidden; len(got) != 1 || !strings.HasPrefix(got[0], "may not list services") {
 		t.Errorf("forbidden: %q", got)
 	}
-	if h.condition().LastContact.IsZero() {
+	if monitor.condition().LastContact.IsZero() {
 		t.Error("a response must set LastContact")
 	}
-	ask("/api/v1/secrets", http.StatusUnauthorized)
+	respond("/api/v1/secrets", http.StatusUnauthorized)
 	select {
-	case <-h.nudge:
+	case <-monitor.pollNow:
 	default:
 		t.Error("a 401 must trigger an immediate health check")
 	}
@@ -318,26 +318,26 @@ func TestServerAddresses(t *testing.T) {
 	}
 	defer listener.Close()
 	changed := 0
-	p := newServerAddresses("https://api.test", func() { changed++ })
+	addresses := newServerAddresses("https://api.test", func() { changed++ })
 	for range 2 {
-		conn, err := p.dial(t.Context(), "tcp", listener.Addr().String())
+		conn, err := addresses.dial(t.Context(), "tcp", listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		_ = conn.Close()
 	}
-	if got := p.list(); !slices.Equal(got, []netip.Addr{netip.MustParseAddr("127.0.0.1")}) || changed != 1 {
+	if got := addresses.list(); !slices.Equal(got, []netip.Addr{netip.MustParseAddr("127.0.0.1")}) || changed != 1 {
 		t.Errorf("dialed %v, %d changes", got, changed)
 	}
-	p.name = "localhost"
-	p.resolve(t.Context())
-	if len(p.resolved) == 0 {
+	addresses.name = "localhost"
+	addresses.resolve(t.Context())
+	if len(addresses.resolved) == 0 {
 		t.Error("localhost must resolve")
 	}
 }
 
 // kubeconfigFormat takes the server URL, optionally followed by more fields of the cluster, and then additional fields of the user.
-const kubeconfig = `apiVersion: v1
+const kubeconfigFormat = `apiVersion: v1
 kind: Config
 clusters: [{name: c, cluster: {server: %s}}]
 users: [{name: u, user: {token: secret-token%s}}]
@@ -345,7 +345,7 @@ contexts: [{name: x, context: {cluster: c, user: u}}]
 current-context: x
 `
 
-func write(t *testing.T, path, content string) {
+func writeFile(t *testing.T, path, content string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
@@ -363,14 +363,14 @@ func TestLoadKubeconfig(t *testing.T) {
 		{"a tag", "users: [{user: {token: !!int secret-token}}]", "does not fit its tag"},
 		{"not base64", "users: [{user: {client-key-data: secret-token}}]", "not base64"},
 		{"a user twice", "users: [{name: u, user: {token: secret-token}}, {name: u, user: {token: secret-token}}]", "the same name"},
-		{"a proxy with a password", fmt.Sprintf(kubeconfig, "https://x, proxy-url: 'ftp://u:secret-token@p'", ""), "proxy-url is invalid"},
+		{"a proxy with a password", fmt.Sprintf(kubeconfigFormat, "https://x, proxy-url: 'ftp://u:secret-token@p'", ""), "proxy-url is invalid"},
 		{"UTF-16 without a BOM", "{\x00}\x00\r\x00\n\x00", "has no current-context"},
 		{"empty", "{}", "has no current-context: write the name of one of its contexts"},
-		{"context without cluster", strings.Replace(fmt.Sprintf(kubeconfig, "https://x", ""), "cluster: c, ", "", 1), "cannot be used"},
-		{"missing certificate", fmt.Sprintf(kubeconfig, "https://x, certificate-authority: ca.crt", ""), "ca.crt"},
+		{"context without cluster", strings.Replace(fmt.Sprintf(kubeconfigFormat, "https://x", ""), "cluster: c, ", "", 1), "cannot be used"},
+		{"missing certificate", fmt.Sprintf(kubeconfigFormat, "https://x, certificate-authority: ca.crt", ""), "ca.crt"},
 	} {
 		if c.content != "" {
-			write(t, path, c.content)
+			writeFile(t, path, c.content)
 		}
 		_, err := loadKubeconfig(config)
 		if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), path) {
@@ -380,9 +380,9 @@ func TestLoadKubeconfig(t *testing.T) {
 			t.Errorf("%s: the error shows a token", c.name)
 		}
 	}
-	write(t, path, fmt.Sprintf(kubeconfig, "https://127.0.0.1:1, certificate-authority: ca.crt", ", tokenFile: token"))
-	write(t, filepath.Join(folder, "ca.crt"), "one")
-	write(t, filepath.Join(folder, "token"), "one")
+	writeFile(t, path, fmt.Sprintf(kubeconfigFormat, "https://127.0.0.1:1, certificate-authority: ca.crt", ", tokenFile: token"))
+	writeFile(t, filepath.Join(folder, "ca.crt"), "one")
+	writeFile(t, filepath.Join(folder, "token"), "one")
 	first, err := loadKubeconfig(config)
 	if err != nil {
 		t.Fatal(err)
@@ -393,17 +393,17 @@ func TestLoadKubeconfig(t *testing.T) {
 	if want := []string{path, filepath.Join(folder, "ca.crt"), filepath.Join(folder, "token")}; !slices.Equal(first.files, want) {
 		t.Errorf("files %v", first.files)
 	}
-	write(t, filepath.Join(folder, "token"), "two")
+	writeFile(t, filepath.Join(folder, "token"), "two")
 	if again, _ := loadKubeconfig(config); again.identity != first.identity || again.token == first.token {
 		t.Error("a new tokenFile must change the token's fingerprint, but not the kubeconfig's")
 	}
-	write(t, filepath.Join(folder, "ca.crt"), "two")
+	writeFile(t, filepath.Join(folder, "ca.crt"), "two")
 	if again, _ := loadKubeconfig(config); again.identity == first.identity {
 		t.Error("a new CA must change the kubeconfig's fingerprint")
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRequiresKubeconfigAndStartsEmpty(t *testing.T) {
 	if _, err := New(Config{}); err == nil {
 		t.Error("no kubeconfig must be an error")
 	}
@@ -435,7 +435,7 @@ func TestRunEndsWhateverTheServerDoes(t *testing.T) {
 			}))
 			defer server.Close()
 			path := filepath.Join(t.TempDir(), "kubeconfig")
-			write(t, path, fmt.Sprintf(kubeconfig, server.URL, ""))
+			writeFile(t, path, fmt.Sprintf(kubeconfigFormat, server.URL, ""))
 			source, err := New(Config{Kubeconfig: path, Version: "9"})
 			if err != nil {
 				t.Fatal(err)
@@ -496,7 +496,7 @@ func TestRunFollowsTheKubeconfig(t *testing.T) {
 		if err := os.MkdirAll(content, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		write(t, filepath.Join(content, "kubeconfig"), fmt.Sprintf(kubeconfig, server.URL+"/"+version, ""))
+		writeFile(t, filepath.Join(content, "kubeconfig"), fmt.Sprintf(kubeconfigFormat, server.URL+"/"+version, ""))
 		link := filepath.Join(folder, "..data")
 		if err := errors.Join(os.Symlink(filepath.Base(content), link+"_tmp"), os.Rename(link+"_tmp", link)); err != nil {
 			t.Fatal(err)
@@ -510,7 +510,7 @@ func TestRunFollowsTheKubeconfig(t *testing.T) {
 		{"a file that is renamed over", func(t *testing.T, folder, version string) {
 			t.Helper()
 			path := filepath.Join(folder, "kubeconfig")
-			write(t, path+".new", fmt.Sprintf(kubeconfig, server.URL+"/"+version, ""))
+			writeFile(t, path+".new", fmt.Sprintf(kubeconfigFormat, server.URL+"/"+version, ""))
 			if err := os.Rename(path+".new", path); err != nil {
 				t.Fatal(err)
 			}
@@ -520,7 +520,7 @@ func TestRunFollowsTheKubeconfig(t *testing.T) {
 			if err := os.Mkdir(folder+version, 0o700); err != nil {
 				t.Fatal(err)
 			}
-			write(t, filepath.Join(folder+version, "kubeconfig"), fmt.Sprintf(kubeconfig, server.URL+"/"+version, ""))
+			writeFile(t, filepath.Join(folder+version, "kubeconfig"), fmt.Sprintf(kubeconfigFormat, server.URL+"/"+version, ""))
 			if err := errors.Join(os.Rename(folder, folder+version+".old"), os.Rename(folder+version, folder)); err != nil {
 				t.Fatal(err)
 			}
@@ -571,9 +571,9 @@ func expectVersion(t *testing.T, versions <-chan string, want string) {
 	}
 }
 
-func TestQuieter(t *testing.T) {
+func TestClientGoLogLevelsAreLowered(t *testing.T) {
 	var out bytes.Buffer
-	log := slog.New(quieter{slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})})
+	log := slog.New(demotingHandler{slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})})
 	log.Log(t.Context(), slog.Level(-4), "verbose")
 	log.Info("info")
 	log.With("a", 1).WithGroup("g").Error("error", "b", 2)
@@ -582,7 +582,7 @@ func TestQuieter(t *testing.T) {
 		t.Errorf("log:\n%s", got)
 	}
 	out.Reset()
-	log = slog.New(quieter{slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo})})
+	log = slog.New(demotingHandler{slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo})})
 	log.Info("info")
 	if out.Len() > 0 {
 		t.Errorf("log: %s", out.String())

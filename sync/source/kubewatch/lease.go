@@ -23,9 +23,9 @@ const (
 // followLease polls the leader-election Lease until ctx ends. The headgate hosts share two records in its annotations: which Ingresses
 // without a class they serve, and which object last had each released IP address.
 // It calls onFirstRead after the first attempt. It polls rather than watches, because the RBAC role may allow only "get".
-func (s *session) followLease(ctx context.Context, lease snapshot.Key, looked func()) {
+func (s *session) followLease(ctx context.Context, lease snapshot.Key, onFirstRead func()) {
 	if lease == (snapshot.Key{}) {
-		looked()
+		onFirstRead()
 		return
 	}
 	timer := time.NewTimer(0)
@@ -41,7 +41,7 @@ func (s *session) followLease(ctx context.Context, lease snapshot.Key, looked fu
 			wait = leaseRetry
 		}
 		if first {
-			looked()
+			onFirstRead()
 		}
 		timer.Reset(wait)
 	}
@@ -54,11 +54,11 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	object, err := s.client.CoordinationV1().Leases(lease.Namespace).Get(ctx, lease.Name, metav1.GetOptions{})
 	switch {
 	case err == nil:
-		noted := snapshot.FromLease(object, time.Now())
-		s.note(noted, object.Annotations[snapshot.FreedAddressesAnnotation])
-		return !noted.All // All means that an older release, which writes no record, holds the Lease.
+		classless := snapshot.FromLease(object, time.Now())
+		s.storeLeaseRecords(classless, object.Annotations[snapshot.FreedAddressesAnnotation])
+		return !classless.All // All means that an older release, which writes no record, holds the Lease.
 	case apierrors.IsNotFound(err):
-		s.note(nil, "")
+		s.storeLeaseRecords(nil, "")
 	case apierrors.IsForbidden(err): // The status writer already reports the missing permission.
 	default:
 		s.log.Debug("the Lease of the edge hosts is not read", "lease", lease.String(), "err", err)
@@ -67,8 +67,8 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	return true
 }
 
-func (s *session) note(c *snapshot.Classless, freedAddresses string) {
-	if s.tables.note(c, freedAddresses) {
+func (s *session) storeLeaseRecords(classless *snapshot.Classless, freedAddresses string) {
+	if s.tables.setLeaseRecords(classless, freedAddresses) {
 		s.changed()
 	}
 }

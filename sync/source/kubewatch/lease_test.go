@@ -25,7 +25,7 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		web := snapshot.Key{Namespace: "shop", Name: "web"}
 		var mu sync.Mutex // guards the fake response and the request count
-		status, body, asked := http.StatusInternalServerError, "{}", 0
+		status, body, requests := http.StatusInternalServerError, "{}", 0
 		client, err := kubernetes.NewForConfig(&rest.Config{
 			Host: "http://api.test", QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
 			Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
@@ -34,7 +34,7 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				asked++
+				requests++
 				return &http.Response{
 					StatusCode: status, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(strings.NewReader(body)), Request: r,
 				}, nil
@@ -46,15 +46,15 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 		changes := 0
 		s := &session{client: client, log: slog.New(slog.DiscardHandler), tables: newTables(), changed: func() { changes++ }}
 		ctx, cancel := context.WithCancel(t.Context())
-		looked, ended := make(chan struct{}), make(chan struct{})
+		firstRead, ended := make(chan struct{}), make(chan struct{})
 		go func() {
 			defer close(ended)
-			s.followLease(ctx, snapshot.Key{Namespace: "headgate-system", Name: "edge-status"}, func() { close(looked) })
+			s.followLease(ctx, snapshot.Key{Namespace: "headgate-system", Name: "edge-status"}, func() { close(firstRead) })
 		}()
-		<-looked
+		<-firstRead
 		renewed := `"spec": {"renewTime": "` + time.Now().UTC().Format("2006-01-02T15:04:05.000000Z07:00") + `"}`
 		for _, step := range []struct {
-			what   string
+			name   string
 			status int
 			body   string
 			after  time.Duration // the longest time until the next poll
@@ -68,13 +68,13 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 		} {
 			mu.Lock()
 			status, body = step.status, step.body
-			before := asked
+			before := requests
 			mu.Unlock()
 			<-time.After(step.after)
 			synctest.Wait()
 			mu.Lock()
-			if got := s.tables.snapshot().Classless; !got.Equal(step.want) || asked == before {
-				t.Errorf("%s: %+v after %d requests, want %+v", step.what, got, asked-before, step.want)
+			if got := s.tables.snapshot().Classless; !got.Equal(step.want) || requests == before {
+				t.Errorf("%s: %+v after %d requests, want %+v", step.name, got, requests-before, step.want)
 			}
 			mu.Unlock()
 		}

@@ -38,6 +38,6 @@ func (s *Source) Lookup(ctx context.Context, kind string, key snapshot.Key) snap
 		return nil
 	}
 	secret := snapshot.FromSecret(&list.Items[0])
-	maps.DeleteFunc(secret.Data, func(key string, value []byte) bool { return !keeps(key, value) })
+	maps.DeleteFunc(secret.Data, func(key string, value []byte) bool { return !isNeededSecretEntry(key, value) })
 	return secret
 }

@@ -29,7 +29,7 @@ const namedTimeout = 5 * time.Second
 
 // isNeededSecretEntry reports whether an entry of a Secret must be kept in memory: certificate data, or an entry that a request filter
 // reads.
-func keeps(key string, value []byte) bool {
+func isNeededSecretEntry(key string, value []byte) bool {
 	return slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key"}, key) || all.ReadsKey(key, value)
 }
 
@@ -38,13 +38,13 @@ func keeps(key string, value []byte) bool {
 // It reports whether all have been read or found missing. If not, Changed signals when they have.
 func (s *Source) Want(secrets []snapshot.Key) bool {
 	s.mu.Lock()
-	s.wanted = slices.Clone(secrets)
+	s.wantedSecrets = slices.Clone(secrets)
 	s.mu.Unlock()
 	current := s.current.Load()
 	known := false
-	for _, one := range s.sessions() {
+	for _, sess := range s.sessions() {
 		// Also tell a session that is still starting, so that it has the Secrets when it replaces the current session.
-		if done := one.named.want(secrets); one == current {
+		if done := sess.named.want(secrets); sess == current {
 			known = done
 		}
 	}
@@ -53,44 +53,44 @@ func (s *Source) Want(secrets []snapshot.Key) bool {
 
 // namedSecrets manages the individual Secret watches of a session (a Kubernetes client with its informers). It stores the Secrets in
 // the session's tables, from which snapshots of the cluster are made.
-type named struct {
-	client  kubernetes.Interface
-	log     *slog.Logger
-	tables  *tables
-	memo    *memo
-	changed func()
-	failed  cache.WatchErrorHandlerWithContext
-	metalLB string // Config.MetalLBNamespace
+type namedSecrets struct {
+	client       kubernetes.Interface
+	log          *slog.Logger
+	tables       *tables
+	objects      *objectCache
+	changed      func()
+	onWatchError cache.WatchErrorHandlerWithContext
+	metalLB      string // Config.MetalLBNamespace
 
 	namespaces []string // Config.Namespaces
 
 	mu sync.Mutex // guards the fields below
 	// runCtx is nil until the session's initial lists are complete, and again after the session ends.
-	run     context.Context //nolint:containedctx // watches that start later need the session's context
-	wanted  []snapshot.Key
-	grants  *secretGrants // tracks per-namespace RBAC permissions; nil if all Secrets are readable
-	watches map[snapshot.Key]*namedWatch
-	running sync.WaitGroup
-	leftOut []snapshot.Key // wanted, but not watched because of maxNamed
+	runCtx    context.Context //nolint:containedctx // watches that start later need the session's context
+	wanted    []snapshot.Key
+	grants    *secretGrants // tracks per-namespace RBAC permissions; nil if all Secrets are readable
+	watches   map[snapshot.Key]*namedWatch
+	running   sync.WaitGroup
+	overLimit []snapshot.Key // wanted, but not watched because of maxNamed
 }
 
 // namedWatch is the informer for one Secret.
 type namedWatch struct {
 	informer cache.SharedIndexInformer
-	read     cache.DoneChecker
+	synced   cache.DoneChecker
 	cancel   context.CancelFunc
 }
 
 // start starts the watches, and waits up to namedTimeout for their first results. Call it after the TLS Secrets have been listed,
 // because those need no individual watch.
-func (n *named) begin(ctx context.Context, grants *secretGrants) {
+func (n *namedSecrets) start(ctx context.Context, grants *secretGrants) {
 	n.mu.Lock()
 	n.grants = grants
-	n.run = ctx
-	n.follow() //nolint:contextcheck // the method uses the stored context
+	n.runCtx = ctx
+	n.syncWatches() //nolint:contextcheck // the method uses the stored context
 	reads := make([]cache.DoneChecker, 0, len(n.watches))
 	for _, w := range n.watches {
-		reads = append(reads, w.read)
+		reads = append(reads, w.synced)
 	}
 	n.mu.Unlock()
 	limit := time.NewTimer(namedTimeout)
@@ -108,108 +108,108 @@ func (n *named) begin(ctx context.Context, grants *secretGrants) {
 }
 
 // stop waits for the watches to end. The context that was passed to start must already be canceled.
-func (n *named) stop() {
+func (n *namedSecrets) stop() {
 	n.mu.Lock()
-	n.run = nil
+	n.runCtx = nil
 	n.mu.Unlock()
 	n.running.Wait()
 }
 
 // want sets the wanted Secrets, and reports whether all have been looked up.
-func (n *named) want(secrets []snapshot.Key) bool {
+func (n *namedSecrets) want(secrets []snapshot.Key) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.wanted = secrets
-	return n.follow()
+	return n.syncWatches()
 }
 
-func (n *named) wantedNow() []snapshot.Key {
+func (n *namedSecrets) wantedNow() []snapshot.Key {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.wanted
 }
 
 // refresh updates the watches after the permission to read a namespace's Secrets has been granted or revoked.
-func (n *named) refresh() {
+func (n *namedSecrets) refresh() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.follow()
+	n.syncWatches()
 }
 
 // syncWatches starts and stops watches to match n.wanted, and reports whether all have synced. The caller holds n.mu.
-func (n *named) follow() bool {
-	if n.run == nil {
+func (n *namedSecrets) syncWatches() bool {
+	if n.runCtx == nil {
 		return false
 	}
 	readable, known := n.grants.want(n.wanted)
-	watched, left := n.toWatch(readable)
-	n.markLeftOut(left)
+	watched, overLimit := n.toWatch(readable)
+	n.setOverLimit(overLimit)
 	for key, w := range n.watches {
 		if _, stays := watched[key]; !stays {
 			w.cancel()
 			delete(n.watches, key)
-			n.tables.remove(identity{namedKind, key})
+			n.tables.remove(objectID{namedKind, key})
 		}
 	}
 	for key := range watched {
 		w := n.watches[key]
 		if w == nil {
-			w = n.watch(key)
+			w = n.startWatch(key)
 			n.watches[key] = w
 		}
-		known = known && cache.IsDone(w.read)
+		known = known && cache.IsDone(w.synced)
 	}
 	return known
 }
 
 // toWatch selects the Secrets to watch individually. It skips Secrets that the list of TLS Secrets already covers.
-func (n *named) toWatch(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, left []snapshot.Key) {
-	listed := func(key snapshot.Key) bool { return n.tables.has(identity{secretKind, key}) }
+func (n *namedSecrets) toWatch(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overLimit []snapshot.Key) {
+	listed := func(key snapshot.Key) bool { return n.tables.has(objectID{secretKind, key}) }
 	return shareWatches(slices.DeleteFunc(slices.Clone(keys), listed))
 }
 
 // shareWatches gives each namespace a fair share of maxNamed watches.
-func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, left []snapshot.Key) {
+func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overLimit []snapshot.Key) {
 	counts := make(map[string]int64)
 	for _, key := range keys {
 		counts[key.Namespace]++
 	}
-	share := fairshare.Level(slices.Collect(maps.Values(counts)), maxNamed)
+	share := fairshare.ShareLimit(slices.Collect(maps.Values(counts)), maxNamed)
 	watched = make(map[snapshot.Key]struct{})
 	given := make(map[string]int64)
 	for _, key := range keys {
 		if given[key.Namespace] == share {
-			left = append(left, key)
+			overLimit = append(overLimit, key)
 			continue
 		}
 		given[key.Namespace]++
 		watched[key] = struct{}{}
 	}
-	return watched, left
+	return watched, overLimit
 }
 
 // setOverLimit stores a fault for each Secret that exceeds the limit. It logs a warning when the limit is first exceeded.
-func (n *named) markLeftOut(left []snapshot.Key) {
-	if slices.Equal(left, n.leftOut) {
+func (n *namedSecrets) setOverLimit(overLimit []snapshot.Key) {
+	if slices.Equal(overLimit, n.overLimit) {
 		return
 	}
-	if len(n.leftOut) == 0 {
-		n.log.Warn("too many Secrets of type Opaque are named: some are not read; give them type kubernetes.io/tls", "left", len(left), "most", maxNamed)
+	if len(n.overLimit) == 0 {
+		n.log.Warn("too many Secrets of type Opaque are named: some are not read; give them type kubernetes.io/tls", "left", len(overLimit), "most", maxNamed)
 	}
-	for _, key := range n.leftOut {
-		n.tables.remove(identity{leftOutKind, key})
+	for _, key := range n.overLimit {
+		n.tables.remove(objectID{overLimitKind, key})
 	}
-	for _, key := range left {
-		n.tables.put(&held{id: identity{leftOutKind, key}, fault: &snapshot.Fault{Kind: "Secret", Key: key, Message: fmt.Sprintf(
+	for _, key := range overLimit {
+		n.tables.put(&cachedObject{id: objectID{overLimitKind, key}, fault: &snapshot.Fault{Kind: "Secret", Key: key, Message: fmt.Sprintf(
 			"the Secret is not read: Ingresses name more Secrets of type Opaque than the %d that are read for all namespaces, and namespace %s has its share; "+
 				"recreate it with type kubernetes.io/tls, or name fewer", maxNamed, key.Namespace)}})
 	}
-	n.leftOut = left
+	n.overLimit = overLimit
 	n.changed()
 }
 
 // startWatch runs an informer on one Opaque Secret, until the Secret is no longer wanted or the session ends. The caller holds n.mu.
-func (n *named) watch(key snapshot.Key) *namedWatch {
+func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	ofType := fields.OneTermEqualSelector("type", string(corev1.SecretTypeOpaque))
 	// MetalLB's BGP passwords have the type kubernetes.io/basic-auth. A field selector cannot allow two types, so exclude others instead.
 	if key.Namespace == n.metalLB {
@@ -219,15 +219,15 @@ func (n *named) watch(key snapshot.Key) *namedWatch {
 	selector := fields.AndSelectors(fields.OneTermEqualSelector("metadata.name", key.Name), ofType)
 	requests := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
 	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(requests, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
-	h := &namedHandler{handler{kind: namedKind, tables: n.tables, memo: n.memo, changed: n.changed}, n, w}
+	h := &namedHandler{handler{kind: namedKind, tables: n.tables, objects: n.objects, changed: n.changed}, n, w}
 	// These three calls fail only on an informer that was started.
 	registration, err := w.informer.AddEventHandler(h)
-	err = errors.Join(err, w.informer.SetTransform(n.memo.transformNamed), w.informer.SetWatchErrorHandlerWithContext(n.failed))
+	err = errors.Join(err, w.informer.SetTransform(n.objects.transformNamed), w.informer.SetWatchErrorHandlerWithContext(n.onWatchError))
 	if err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on Secret %s: %v", key, err))
 	}
-	w.read = registration.HasSyncedChecker()
-	ctx, cancel := context.WithCancel(n.run)
+	w.synced = registration.HasSyncedChecker()
+	ctx, cancel := context.WithCancel(n.runCtx)
 	w.cancel = cancel
 	if len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace) {
 		// A 403 is not a connection fault. The periodic permission check handles a revoked permission.
@@ -237,7 +237,7 @@ func (n *named) watch(key snapshot.Key) *namedWatch {
 	n.running.Go(func() {
 		select {
 		case <-ctx.Done():
-		case <-w.read.Done():
+		case <-w.synced.Done():
 			n.changed() // A missing Secret causes no event, so signal here.
 		}
 	})
@@ -247,12 +247,12 @@ func (n *named) watch(key snapshot.Key) *namedWatch {
 // namedHandler applies the events of one Secret only while its watch is current, because a stopped informer may still deliver events.
 type namedHandler struct {
 	handler
-	named *named
+	named *namedSecrets
 	watch *namedWatch
 }
 
-func (h *namedHandler) wanted(in any) bool {
-	o, ok := in.(*held)
+func (h *namedHandler) isCurrentWatch(in any) bool {
+	o, ok := in.(*cachedObject)
 	if !ok {
 		return true // This is a deletion of which only the key is known. Always apply it.
 	}
@@ -263,7 +263,7 @@ func (h *namedHandler) wanted(in any) bool {
 func (h *namedHandler) OnAdd(in any, first bool) {
 	h.named.mu.Lock()
 	defer h.named.mu.Unlock()
-	if h.wanted(in) {
+	if h.isCurrentWatch(in) {
 		h.handler.OnAdd(in, first)
 	}
 }
@@ -272,7 +272,7 @@ func (h *namedHandler) OnAdd(in any, first bool) {
 func (h *namedHandler) OnUpdate(before, in any) {
 	h.named.mu.Lock()
 	defer h.named.mu.Unlock()
-	if h.wanted(in) {
+	if h.isCurrentWatch(in) {
 		h.handler.OnUpdate(before, in)
 	}
 }
@@ -285,7 +285,7 @@ func (h *namedHandler) OnDelete(in any) {
 	if unknown, ok := in.(cache.DeletedFinalStateUnknown); ok {
 		object = unknown.Obj
 	}
-	if h.wanted(object) {
+	if h.isCurrentWatch(object) {
 		h.handler.OnDelete(in)
 	}
 }

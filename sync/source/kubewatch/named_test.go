@@ -15,21 +15,21 @@ import (
 
 // TLS Secrets come from a list, and Opaque Secrets from individual watches. Here the Secret "peers" is recreated as Opaque and then as
 // TLS again, with the events of the two watches out of order. An event of one watch must never remove the other watch's Secret.
-func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
-	tables, m := newTables(), newMemo()
-	usual := func(uid string) *held {
-		return convert(t, m, &corev1.Secret{ObjectMeta: meta("peers", uid, uid), Type: corev1.SecretTypeTLS})
+func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
+	tables, objects := newTables(), newObjectCache()
+	tlsSecret := func(uid string) *cachedObject {
+		return convert(t, objects, &corev1.Secret{ObjectMeta: objectMeta("peers", uid, uid), Type: corev1.SecretTypeTLS})
 	}
-	opaque := func(name, uid string) *held {
-		out, err := m.transformNamed(&corev1.Secret{
-			ObjectMeta: meta(name, uid, uid), Type: corev1.SecretTypeOpaque, Data: map[string][]byte{"ca.crt": []byte("x"), "password": []byte(strings.Repeat("y ", 9000)), "auth": []byte("z"), "ann": []byte("{PLAIN}z")},
+	opaqueSecret := func(name, uid string) *cachedObject {
+		out, err := objects.transformNamed(&corev1.Secret{
+			ObjectMeta: objectMeta(name, uid, uid), Type: corev1.SecretTypeOpaque, Data: map[string][]byte{"ca.crt": []byte("x"), "password": []byte(strings.Repeat("y ", 9000)), "auth": []byte("z"), "ann": []byte("{PLAIN}z")},
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return out.(*held)
+		return out.(*cachedObject)
 	}
-	seen := func() string {
+	namesAndUIDs := func() string {
 		var all []string
 		for _, s := range tables.snapshot().Secrets {
 			all = append(all, s.Name+" "+s.UID)
@@ -38,14 +38,14 @@ func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 	}
 	want := func(step, want string) {
 		t.Helper()
-		if got := seen(); got != want {
+		if got := namesAndUIDs(); got != want {
 			t.Errorf("%s: %s, want %s", step, got, want)
 		}
 	}
-	first, second, third := usual("u1"), opaque("peers", "u2"), usual("u3")
+	first, second, third := tlsSecret("u1"), opaqueSecret("peers", "u2"), tlsSecret("u3")
 	tables.put(first)
-	tables.put(opaque("zone", "u9"))
-	tables.put(opaque("alpha", "u8"))
+	tables.put(opaqueSecret("zone", "u9"))
+	tables.put(opaqueSecret("alpha", "u8"))
 	want("sorted", "alpha u8, peers u1, zone u9")
 	tables.put(second)
 	want("both", "alpha u8, peers u1, zone u9")
@@ -59,47 +59,47 @@ func TestNamedSecretsStandBesideTheOthers(t *testing.T) {
 		t.Errorf("%d objects", got)
 	}
 	// Only entries that headgate can use are kept in memory, which excludes the long text under "password".
-	named := tables.snapshot().Secrets[0]
-	if keys := slices.Sorted(maps.Keys(named.Data)); !slices.Equal(keys, []string{"ann", "auth", "ca.crt"}) {
+	alpha := tables.snapshot().Secrets[0]
+	if keys := slices.Sorted(maps.Keys(alpha.Data)); !slices.Equal(keys, []string{"ann", "auth", "ca.crt"}) {
 		t.Errorf("kept %v", keys)
 	}
 }
 
 // At most 600 Secrets are watched by name. Namespaces that reference thousands must not crowd out a small one: "shop" gets all its 20,
 // and the two large namespaces share the other 580. Each Secret over the limit is reported as a fault until there is room again.
-func TestNamedSecretsAreSharedOut(t *testing.T) {
+func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 	changes := 0
-	n := &named{log: slog.New(slog.DiscardHandler), tables: newTables(), changed: func() { changes++ }}
-	name := func(namespace string, count int) {
+	secrets := &namedSecrets{log: slog.New(slog.DiscardHandler), tables: newTables(), changed: func() { changes++ }}
+	reference := func(namespace string, count int) {
 		for i := range count {
-			n.wanted = append(n.wanted, snapshot.Key{Namespace: namespace, Name: fmt.Sprintf("s%04d", i)})
+			secrets.wanted = append(secrets.wanted, snapshot.Key{Namespace: namespace, Name: fmt.Sprintf("s%04d", i)})
 		}
 	}
 	// applyLimit returns the numbers of watched Secrets and of faults, by namespace.
-	look := func() (map[string]int, map[string]int) {
-		watched, left := n.toWatch(n.wanted)
-		n.markLeftOut(left)
-		read, told := map[string]int{}, map[string]int{}
+	applyLimit := func() (map[string]int, map[string]int) {
+		watched, left := secrets.toWatch(secrets.wanted)
+		secrets.setOverLimit(left)
+		read, faults := map[string]int{}, map[string]int{}
 		for key := range watched {
 			read[key.Namespace]++
 		}
-		for _, f := range n.tables.snapshot().Faults {
-			told[f.Key.Namespace]++
+		for _, f := range secrets.tables.snapshot().Faults {
+			faults[f.Key.Namespace]++
 		}
-		return read, told
+		return read, faults
 	}
-	name("aaa", 3000)
-	name("aab", 3000)
-	name("shop", 20)
-	if read, told := look(); read["shop"] != 20 || read["aaa"] != 290 || read["aab"] != 290 || told["shop"] != 0 || told["aaa"] != 2710 {
-		t.Errorf("read %v, faults %v", read, told)
+	reference("aaa", 3000)
+	reference("aab", 3000)
+	reference("shop", 20)
+	if read, faults := applyLimit(); read["shop"] != 20 || read["aaa"] != 290 || read["aab"] != 290 || faults["shop"] != 0 || faults["aaa"] != 2710 {
+		t.Errorf("read %v, faults %v", read, faults)
 	}
-	n.wanted = nil
-	name("aaa", 500)
-	if read, told := look(); read["aaa"] != 500 || len(told) != 0 {
-		t.Errorf("with enough for all: read %v, faults %v", read, told)
+	secrets.wanted = nil
+	reference("aaa", 500)
+	if read, faults := applyLimit(); read["aaa"] != 500 || len(faults) != 0 {
+		t.Errorf("with enough for all: read %v, faults %v", read, faults)
 	}
-	look()
+	applyLimit()
 	if changes != 2 {
 		t.Errorf("%d changes were signaled, want 2", changes)
 	}

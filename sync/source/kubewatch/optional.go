@@ -27,7 +27,7 @@ type optionalRequest struct{}
 
 // optionalKind watches a kind that RBAC may forbid, or whose CRD may not be installed. Both can change at any time. The objects, or
 // the reason why they cannot be read, are stored in the session's tables.
-type optional struct {
+type optionalKind struct {
 	session    *session
 	kind       snapshot.Kind
 	namespaces []string
@@ -36,14 +36,14 @@ type optional struct {
 	settle     func()
 }
 
-func (s *session) newOptional(kind snapshot.Kind, config Config) *optional {
-	o := &optional{session: s, kind: kind, namespaces: namespacesOf(kind, config), recheck: config.Recheck, settled: make(chan struct{})}
+func (s *session) newOptional(kind snapshot.Kind, config Config) *optionalKind {
+	o := &optionalKind{session: s, kind: kind, namespaces: namespacesOf(kind, config), recheck: config.Recheck, settled: make(chan struct{})}
 	o.settle = sync.OnceFunc(func() { close(o.settled) })
 	return o
 }
 
-// expect marks the kind as unread until it is listed.
-func (o *optional) expect() { o.session.tables.markUnread(notListedYet(o.kind)) }
+// markPending marks the kind as unread until it is listed.
+func (o *optionalKind) markPending() { o.session.tables.markUnread(notListedYet(o.kind)) }
 
 func notListedYet(kind snapshot.Kind) snapshot.Unread {
 	return snapshot.Unread{Kind: kind.Name, Cause: snapshot.Failed, Message: "the API server has not listed the " + kind.Resource + " yet"}
@@ -51,7 +51,7 @@ func notListedYet(kind snapshot.Kind) snapshot.Unread {
 
 // onDemand is a group of optional kinds that are watched only after demand is called. The watches then last as long as the session.
 type onDemand struct {
-	kinds    []*optional
+	kinds    []*optionalKind
 	demanded chan struct{}
 	once     sync.Once
 }
@@ -69,7 +69,7 @@ func (d *onDemand) start(ctx context.Context, running *sync.WaitGroup) {
 func (d *onDemand) demand() {
 	d.once.Do(func() {
 		for _, o := range d.kinds {
-			o.expect()
+			o.markPending()
 		}
 		close(d.demanded)
 	})
@@ -85,11 +85,11 @@ func (d *onDemand) isDemanded() bool {
 }
 
 // awaitOptionals waits up to optionalTimeout for the optional kinds, so that the first snapshot can include them.
-func (s *session) awaitOptionals(ctx context.Context, optionals []*optional) {
-	limit, cancel := context.WithTimeout(ctx, optionalTimeout)
+func (s *session) awaitOptionals(ctx context.Context, optionals []*optionalKind) {
+	waitCtx, cancel := context.WithTimeout(ctx, optionalTimeout)
 	defer cancel()
 	for _, o := range optionals {
-		if !await(limit, o.settled) && ctx.Err() == nil {
+		if !await(waitCtx, o.settled) && ctx.Err() == nil {
 			s.log.Warn("an optional kind is not listed yet: serving without it", "resource", o.kind.Resource)
 		}
 	}
@@ -110,7 +110,7 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 }
 
 // run watches the kind until ctx ends. Whenever that fails, it records the reason and tries again later.
-func (o *optional) run(ctx context.Context) {
+func (o *optionalKind) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
 	overdue := time.AfterFunc(optionalTimeout, func() {
 		if o.session.tables.markOverdue(o.kind) {
@@ -119,11 +119,11 @@ func (o *optional) run(ctx context.Context) {
 	})
 	defer overdue.Stop()
 	for {
-		cause, message := o.attempt(ctx)
+		cause, message := o.watchUntilFailure(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		o.report(cause, message)
+		o.reportUnreadable(cause, message)
 		select {
 		case <-ctx.Done():
 			return
@@ -133,17 +133,17 @@ func (o *optional) run(ctx context.Context) {
 }
 
 // watchUntilFailure watches the kind for as long as possible, and returns the reason why it had to stop.
-func (o *optional) attempt(ctx context.Context) (cause snapshot.Cause, message string) {
+func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Cause, message string) {
 	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
 	kind := o.kind
 	for kind.Version = o.servedVersion(ctx); kind.Version != ""; {
 		kind.List = o.kind.ListAt(kind.Version)
-		err := o.follow(ctx, kind)
+		err := o.runInformers(ctx, kind)
 		switch version := o.servedVersion(ctx); {
 		case version != kind.Version: // the CRD was upgraded or removed
 			kind.Version = version
 		case apierrors.IsForbidden(err):
-			return snapshot.Forbidden, read{verb: "watch", group: o.kind.Group, resource: o.kind.Resource}.advice()
+			return snapshot.Forbidden, resourceRead{verb: "watch", group: o.kind.Group, resource: o.kind.Resource}.advice()
 		default:
 			return snapshot.Failed, err.Error()
 		}
@@ -153,28 +153,28 @@ func (o *optional) attempt(ctx context.Context) (cause snapshot.Cause, message s
 
 // servedVersion returns the API version to watch, or "" if the kind is not installed. An API server that is starting does not know its
 // CRDs yet. So if routes depend on the kind, its absence counts only when a ready server confirms it.
-func (o *optional) servedVersion(ctx context.Context) string {
+func (o *optionalKind) servedVersion(ctx context.Context) string {
 	client := o.session.client
 	if o.kind.Foreign() && o.session.groups.lacks(ctx, client, o.kind.Group, o.recheck/2) {
 		return ""
 	}
 	version := ServedVersion(ctx, client, o.kind)
 	inUse := o.session.readsGateways() || o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
-	if version != "" || !decidesRoutes(o.kind) || !inUse || o.session.tables.cause(o.kind.Name) == snapshot.NotInstalled {
+	if version != "" || !affectsRoutes(o.kind) || !inUse || o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled {
 		return version
 	}
-	if poll(ctx, client.Discovery().RESTClient()) != nil {
+	if checkReady(ctx, client.Discovery().RESTClient()) != nil {
 		return o.kind.Version
 	}
 	return ServedVersion(ctx, client, o.kind)
 }
 
-func decidesRoutes(kind snapshot.Kind) bool {
+func affectsRoutes(kind snapshot.Kind) bool {
 	return kind.Group == snapshot.GatewayGroup || kind.Foreign() || kind.Name == snapshot.KindEdgePolicy
 }
 
 // reportUnreadable records why the kind cannot be read, and logs the reason if it is new.
-func (o *optional) report(cause snapshot.Cause, message string) {
+func (o *optionalKind) reportUnreadable(cause snapshot.Cause, message string) {
 	defer o.settle()
 	if !o.session.tables.markUnread(snapshot.Unread{Kind: o.kind.Name, Cause: cause, Message: message}) {
 		return
@@ -197,53 +197,53 @@ func (o *optional) report(cause snapshot.Cause, message string) {
 
 // runInformers runs an informer for each namespace until the API server responds with 403 or 404, and returns that error. It also
 // gives up on a 500 for a kind that routes depend on and that is still unread. The informers retry after all other errors.
-func (o *optional) follow(ctx context.Context, kind snapshot.Kind) error {
-	var all []*cache.ListWatch
+func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) error {
+	var listWatches []*cache.ListWatch
 	for _, namespace := range o.namespaces {
 		requests, err := o.session.listWatch(kind, namespace)
 		if err != nil {
 			return err
 		}
-		all = append(all, requests)
+		listWatches = append(listWatches, requests)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	failed := func(_ context.Context, _ *cache.Reflector, err error) {
+	onWatchError := func(_ context.Context, _ *cache.Reflector, err error) {
 		o.session.log.Debug("a watch ended", "err", err)
 		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 			cancel(err)
-		} else if decidesRoutes(kind) && apierrors.IsInternalError(err) && o.session.tables.cause(kind.Name) != "" {
+		} else if affectsRoutes(kind) && apierrors.IsInternalError(err) && o.session.tables.unreadCause(kind.Name) != "" {
 			cancel(err) // The cause, such as a broken conversion webhook, should be reported to the user.
 		}
 	}
 	var (
-		running sync.WaitGroup
-		stores  []cache.Store
-		steps   []<-chan struct{}
+		running      sync.WaitGroup
+		stores       []cache.Store
+		readySignals []<-chan struct{}
 	)
-	for _, requests := range all {
+	for _, requests := range listWatches {
 		// Wait for the watch as well as the list. Otherwise a role that allows only "list" would make the kind look readable for a moment.
 		requests, watching := onFirstWatch(requests)
-		informer, listed := o.session.informer(kind, requests, failed)
-		stores, steps = append(stores, informer.GetStore()), append(steps, watching, listed.Done())
+		informer, listed := o.session.newInformer(kind, requests, onWatchError)
+		stores, readySignals = append(stores, informer.GetStore()), append(readySignals, watching, listed.Done())
 		running.Go(func() { informer.RunWithContext(ctx) })
 	}
-	if !slices.ContainsFunc(steps, func(step <-chan struct{}) bool { return !await(ctx, step) }) {
-		o.listed(stores)
+	if !slices.ContainsFunc(readySignals, func(step <-chan struct{}) bool { return !await(ctx, step) }) {
+		o.markListed(stores)
 	}
 	running.Wait()
 	return context.Cause(ctx)
 }
 
 // markListed marks the kind as readable, and drops stored objects that the informers no longer have.
-func (o *optional) listed(stores []cache.Store) {
+func (o *optionalKind) markListed(stores []cache.Store) {
 	o.session.tables.markRead(o.kind.Name, func(key snapshot.Key) bool {
 		return slices.ContainsFunc(stores, func(store cache.Store) bool {
 			_, exists, _ := store.GetByKey(key.String())
 			return exists
 		})
 	})
-	if o.session.health.settled.Load() {
+	if o.session.health.synced.Load() {
 		o.session.log.Info("an optional kind can be read now", "resource", o.kind.Resource)
 	}
 	o.session.changed()

@@ -71,13 +71,13 @@ func (s *session) reviewPermissions(ctx context.Context) {
 			return
 		case <-time.After(pause):
 		}
-		if missing, err := s.denied(ctx, s.permissionsInUse()); err == nil {
+		if missing, err := s.missingPermissions(ctx, s.permissionsInUse()); err == nil {
 			s.health.setMissing(missing)
 		}
 		// Reconnecting is safe: the new session takes over only after it has read the Secrets that it may read, so no certificate goes missing.
-		if s.secretListsChanged(ctx) && s.readsRequiredKinds(ctx) {
+		if s.secretListsChanged(ctx) && s.canReadRequiredKinds(ctx) {
 			s.log.Info("the permission to read Secrets has changed: reading the cluster again")
-			s.ask(reconnect)
+			s.requestRenewal(reconnect)
 		}
 	}
 }
@@ -92,7 +92,7 @@ func (s *session) permissionsInUse() []Permission {
 		}
 	}
 	for _, o := range optionals {
-		if s.tables.cause(o.kind.Name) != "" {
+		if s.tables.unreadCause(o.kind.Name) != "" {
 			continue
 		}
 		for _, namespace := range o.namespaces {
@@ -105,14 +105,14 @@ func (s *session) permissionsInUse() []Permission {
 func (s *session) requiredWatches() (permissions []Permission) {
 	for _, l := range s.lists {
 		if l.secrets == nil {
-			permissions = append(permissions, l.needs)
+			permissions = append(permissions, l.permission)
 		}
 	}
 	return permissions
 }
 
 // missingPermissions returns a description of each permission that the API server denies.
-func (s *session) denied(ctx context.Context, permissions []Permission) (missing []string, err error) {
+func (s *session) missingPermissions(ctx context.Context, permissions []Permission) (missing []string, err error) {
 	for _, p := range permissions {
 		allowed, err := p.Allowed(ctx, s.reviews)
 		if err != nil {
@@ -128,12 +128,12 @@ func (s *session) denied(ctx context.Context, permissions []Permission) (missing
 // canReadRequiredKinds reports whether the API server is ready and allows watching all required kinds other than Secrets. Only then is
 // a denial for Secrets deliberate. Otherwise all role bindings may have been deleted, or not loaded yet, and the host must keep its
 // certificates along with its routes.
-func (s *session) readsRequiredKinds(ctx context.Context) bool {
-	missing, err := s.denied(ctx, s.requiredWatches())
-	return err == nil && len(missing) == 0 && poll(ctx, s.client.Discovery().RESTClient()) == nil
+func (s *session) canReadRequiredKinds(ctx context.Context) bool {
+	missing, err := s.missingPermissions(ctx, s.requiredWatches())
+	return err == nil && len(missing) == 0 && checkReady(ctx, s.client.Discovery().RESTClient()) == nil
 }
 
-func (h *health) setMissing(missing []string) {
+func (h *healthMonitor) setMissing(missing []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {

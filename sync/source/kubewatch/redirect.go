@@ -7,7 +7,7 @@ import (
 )
 
 // switchGracePeriod is how long reading the new cluster may take after UseKubeconfig, before Health reports the delay.
-const plannedTakeover = 2 * time.Minute
+const switchGracePeriod = 2 * time.Minute
 
 // UseKubeconfig makes the source read the cluster of another kubeconfig, whose path must be absolute. Snapshots come from the previous
 // cluster until the new one has been read completely. Snapshot.Kubeconfig tells the two apart.
@@ -16,7 +16,7 @@ func (s *Source) UseKubeconfig(path string) {
 	defer s.mu.Unlock()
 	if s.path != path {
 		s.path = path
-		wakeup.Send(s.redirected)
+		wakeup.Send(s.reloadKubeconfig)
 	}
 }
 
@@ -33,7 +33,7 @@ func (s *Source) Kubeconfig() (path, server string) {
 
 // applyKubeconfigPath switches to the path that UseKubeconfig has set. It runs on Run's goroutine. It stops any candidate session (a
 // connection that is still listing objects) for the old path, so that this session cannot become the current one.
-func (s *Source) followPath() (changed bool) {
+func (s *Source) applyKubeconfigPath() (changed bool) {
 	s.mu.Lock()
 	if s.config.Kubeconfig == s.path {
 		s.mu.Unlock()
@@ -43,7 +43,7 @@ func (s *Source) followPath() (changed bool) {
 	obsolete := s.candidate
 	s.candidate = nil
 	s.mu.Unlock()
-	s.memo = newMemo()
+	s.objects = newObjectCache()
 	if obsolete != nil {
 		obsolete.stop()
 	}
@@ -53,11 +53,13 @@ func (s *Source) followPath() (changed bool) {
 // isPlannedSwitch reports whether this candidate session was started by UseKubeconfig, has had no errors, and is within the grace
 // period. The source counts as healthy meanwhile, because an unhealthy source would make this host hand its virtual IPs to another
 // host.
-func (s *session) takesOverAsPlanned(current *session) bool {
+func (s *session) isPlannedSwitch(current *session) bool {
 	h := s.health.condition()
-	return s.kubeconfig.path != current.kubeconfig.path && h.LastError == "" && len(h.Forbidden) == 0 && time.Since(s.began) < plannedTakeover
+	return s.kubeconfig.path != current.kubeconfig.path && h.LastError == "" && len(h.Forbidden) == 0 && time.Since(s.began) < switchGracePeriod
 }
 
 // SetKubeconfigValidator sets a function that checks each new version of the kubeconfig, given its absolute path and server URL. If
 // the function returns an error, the previous connection stays in use. Call this before Run.
-func (s *Source) VetWith(vet func(path, server string) error) { s.vet = vet }
+func (s *Source) SetKubeconfigValidator(vet func(path, server string) error) {
+	s.validateKubeconfig = vet
+}

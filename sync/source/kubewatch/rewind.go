@@ -14,7 +14,7 @@ import (
 const probeLimit = 1
 
 // newVersionProbe returns a function that fetches the API server's current resourceVersion. KEP-5504 allows comparing these versions.
-func version(requests *cache.ListWatch) func(context.Context) (string, error) {
+func newVersionProbe(requests *cache.ListWatch) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		// A list without a resourceVersion returns the latest state rather than a cached one.
 		all, err := requests.ListWithContext(ctx, metav1.ListOptions{Limit: probeLimit})
@@ -26,12 +26,12 @@ func version(requests *cache.ListWatch) func(context.Context) (string, error) {
 }
 
 // renewalReason says why a session (a Kubernetes client with its informers) must be replaced by a new one.
-type renewal int
+type renewalReason int
 
 const (
 	// reconnect follows an outage. Failed informers wait up to 30 s before they retry, and a stalled watch takes even longer to time out,
 	// so a new session recovers faster.
-	reconnect renewal = iota
+	reconnect renewalReason = iota
 	// rewind means that the API server's resource versions have gone backwards, as after restoring etcd from a backup.
 	rewind
 	// relist requests a fresh list without a connection fault, for example to confirm that many objects were really deleted.
@@ -44,11 +44,11 @@ const (
 // check failed and must be repeated.
 func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
 	for _, l := range s.lists {
-		seen := l.version()
+		seen := l.seenVersion()
 		if !cache.IsDone(l.done) || seen == "" {
 			continue
 		}
-		now, err := l.ask(ctx)
+		now, err := l.fetchServerVersion(ctx)
 		if apierrors.IsForbidden(err) {
 			continue // The informer may work with the permission to watch alone.
 		}
@@ -57,26 +57,26 @@ func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint
 		}
 		if order, err := resourceversion.CompareResourceVersion(now, seen); err == nil && order < 0 {
 			s.log.Warn("the API server went back to an older state: reading it again", "list", l.name, "seen", seen, "now", now)
-			s.ask(rewind)
+			s.requestRenewal(rewind)
 			return true
 		}
 	}
 	if outage {
-		s.ask(reconnect)
+		s.requestRenewal(reconnect)
 	}
 	return true
 }
 
 // requestRenewal asks for a new session, unless a request is already pending.
-func (s *session) ask(why renewal) {
+func (s *session) requestRenewal(why renewalReason) {
 	select {
 	case s.renew <- why:
 	default:
 	}
 }
 
-func (l list) ask(ctx context.Context) (string, error) {
+func (l requiredInformer) fetchServerVersion(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	return l.now(ctx)
+	return l.serverVersion(ctx)
 }

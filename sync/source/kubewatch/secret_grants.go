@@ -44,7 +44,7 @@ type secretGrants struct {
 
 // startGrants starts tracking the grants, and returns when the granted namespaces have been read or ctx has ended. It returns nil if
 // no list of Secrets was denied.
-func (s *session) beginGrants(ctx context.Context) *secretGrants {
+func (s *session) startGrants(ctx context.Context) *secretGrants {
 	g := &secretGrants{
 		session: s, account: AccountOf(s.cluster), unlisted: map[string]bool{}, wake: make(chan struct{}, 1),
 		forbidden: map[snapshot.Key]bool{}, watched: map[snapshot.Key]func(){},
@@ -160,7 +160,7 @@ func (g *secretGrants) run(ctx context.Context) {
 // check asks the API server about the scopes, and starts or stops their watches. A scope keeps its state if a request fails.
 func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 	// A denial is deliberate only if the other permissions still work. Otherwise RBAC as a whole may be broken or not loaded yet.
-	deliberate := sync.OnceValue(func() bool { return g.session.readsRequiredKinds(ctx) })
+	deliberate := sync.OnceValue(func() bool { return g.session.canReadRequiredKinds(ctx) })
 	changed := make([]bool, len(scopes))
 	var checks errgroup.Group
 	checks.SetLimit(parallelGrantChecks)
@@ -216,7 +216,7 @@ func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func
 	if err != nil {
 		return nil, err
 	}
-	informer, listed := g.session.informer(kind, requests, g.session.watchFailed)
+	informer, listed := g.session.newInformer(kind, requests, g.session.watchFailed)
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	g.session.running.Go(func() {
@@ -266,7 +266,7 @@ func (g *secretGrants) forgetSecrets(scope snapshot.Key) {
 		inScope := key == scope || namespaceScope(key) == scope
 		return !inScope || g.watched[key] != nil || g.watched[namespaceScope(key)] != nil
 	})
-	g.session.memo.keep(func(id identity) bool { return id.key.Namespace != scope.Namespace || g.session.tables.has(id) })
+	g.session.objects.retain(func(id objectID) bool { return id.key.Namespace != scope.Namespace || g.session.tables.has(id) })
 }
 
 // publish puts the forbidden namespaces into the snapshot, and reports whether they have changed.

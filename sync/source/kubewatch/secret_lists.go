@@ -55,10 +55,10 @@ func (l *secretList) isGivenUp() bool {
 }
 
 // settled reports whether the initial list has completed or has been given up.
-func (l list) settled() bool { return cache.IsDone(l.done) || l.secrets.isGivenUp() }
+func (l requiredInformer) settled() bool { return cache.IsDone(l.done) || l.secrets.isGivenUp() }
 
 // runList runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the cluster's audit log.
-func (s *session) runList(ctx context.Context, l list) {
+func (s *session) runList(ctx context.Context, l requiredInformer) {
 	if l.secrets == nil {
 		l.run(ctx)
 		return
@@ -87,7 +87,7 @@ func (s *session) mayReadSecrets(ctx context.Context, scope snapshot.Key) (bool,
 
 // secretListsChanged reports whether a running list of Secrets is now forbidden, or one that was given up is now allowed.
 func (s *session) secretListsChanged(ctx context.Context) bool {
-	return slices.ContainsFunc(s.lists, func(l list) bool {
+	return slices.ContainsFunc(s.lists, func(l requiredInformer) bool {
 		if l.secrets == nil {
 			return false
 		}

@@ -27,7 +27,7 @@ const (
 
 	maxServers = 16
 	// rechecksPerRefresh sets how often the list of API servers is refreshed, as a multiple of Config.Recheck: once a minute by default.
-	rechecksPerLearning = 4
+	rechecksPerRefresh = 4
 )
 
 // ListServers returns the sorted addresses of the cluster's API servers. Each API server publishes its address in the EndpointSlice
@@ -66,8 +66,8 @@ func canFailOver(config *rest.Config) bool {
 	return err == nil && server.Scheme == "https" && strings.Trim(server.Path, "/") == "" && len(config.CAData) > 0 && !config.Insecure
 }
 
-// redirected returns a copy of config that connects to another API server. The zero address means the server of the kubeconfig.
-func redirected(config *rest.Config, server netip.AddrPort) *rest.Config {
+// configForServer returns a copy of config that connects to another API server. The zero address means the server of the kubeconfig.
+func configForServer(config *rest.Config, server netip.AddrPort) *rest.Config {
 	config = rest.CopyConfig(config)
 	if server.IsValid() {
 		config.Host = "https://" + server.String()
@@ -155,12 +155,12 @@ func (k *knownServers) save() {
 }
 
 // refreshLoop periodically lists the API servers over a connection to the cluster, until ctx ends.
-func (k *knownServers) learn(ctx context.Context, s *session, recheck time.Duration) {
+func (k *knownServers) refreshLoop(ctx context.Context, s *session, recheck time.Duration) {
 	if !await(ctx, s.synced) {
 		return
 	}
 	for {
-		pause := rechecksPerLearning * recheck
+		pause := rechecksPerRefresh * recheck
 		listed, err := ListServers(ctx, s.client)
 		if err != nil {
 			// Debug is enough: Health reports a failing server, and `headgate doctor` reports a missing permission.

@@ -14,7 +14,9 @@ import (
 // be used with a kubeconfig for the same cluster that verifies the server's certificate.
 func TestKnownServers(t *testing.T) {
 	const cluster = "https://192.0.2.1:6443"
-	server := func(last int) netip.AddrPort { return netip.MustParseAddrPort(fmt.Sprintf("192.0.2.%d:6443", last)) }
+	server := func(lastOctet int) netip.AddrPort {
+		return netip.MustParseAddrPort(fmt.Sprintf("192.0.2.%d:6443", lastOctet))
+	}
 	config := Config{ServersFile: filepath.Join(t.TempDir(), "api-servers.json"), SaveServers: true}
 	log := slog.New(slog.DiscardHandler)
 	known := loadServers(config, log)
@@ -38,8 +40,8 @@ func TestKnownServers(t *testing.T) {
 	if canFailOver(&rest.Config{Host: "https://rancher.test/k8s/clusters/c-1", TLSClientConfig: withCA}) {
 		t.Error("the credentials for a proxy would be sent to the API servers")
 	}
-	for last := range 3 * maxServers {
-		known.add(cluster, []netip.AddrPort{server(10 + last)})
+	for lastOctet := range 3 * maxServers {
+		known.add(cluster, []netip.AddrPort{server(10 + lastOctet)})
 	}
 	if got := known.others(&rest.Config{Host: cluster, TLSClientConfig: withCA}); len(got) != maxServers || got[0] != server(9+3*maxServers) {
 		t.Errorf("got %v, want the %d newest servers", got, maxServers)

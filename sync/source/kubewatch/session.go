@@ -30,22 +30,22 @@ const slowSync = 10 * time.Second
 // session is one connection to a Kubernetes API server: the clients, the informers, and the objects that they have read. To reconnect,
 // a Source starts a new session, and switches to it once it has synced.
 type session struct {
-	kubeconfig loaded
-	server     netip.AddrPort // the API server, if it is not the one in the kubeconfig
-	credential atomic.Pointer[Credential]
-	identity   atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
-	learn      func(context.Context)  // keeps the API servers and their CAs up to date
+	kubeconfig   loadedKubeconfig
+	server       netip.AddrPort // the API server, if it is not the one in the kubeconfig
+	credential   atomic.Pointer[Credential]
+	identity     atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
+	trackServers func(context.Context)  // keeps the API servers and their CAs up to date
 
 	host      string // the server URL in the kubeconfig, which identifies the cluster
 	log       *slog.Logger
 	cluster   *rest.Config
-	memo      *memo
+	objects   *objectCache
 	client    kubernetes.Interface
 	http      *http.Client
 	tables    *tables // the objects, from which snapshots are made
-	health    *health
+	health    *healthMonitor
 	addresses *serverAddresses
-	named     *named // the Secrets that are watched individually
+	named     *namedSecrets // the Secrets that are watched individually
 
 	configMaps *configMaps
 
@@ -62,12 +62,12 @@ type session struct {
 	gateways, filters onDemand
 	groups            apiGroups
 
-	optionals []*optional   // kinds that may be forbidden or not installed
-	lists     []list        // the informers that the first snapshot waits for
-	renew     chan renewal  // capacity 1; asks the Source to replace this session
-	synced    chan struct{} // closed when all initial lists are stored in the tables
-	inUse     chan struct{} // closed when snapshots begin to come from this session
-	began     time.Time     // when the session was created; none of its reads is older
+	optionals []*optionalKind    // kinds that may be forbidden or not installed
+	lists     []requiredInformer // the informers that the first snapshot waits for
+	renew     chan renewalReason // capacity 1; asks the Source to replace this session
+	synced    chan struct{}      // closed when all initial lists are stored in the tables
+	inUse     chan struct{}      // closed when snapshots begin to come from this session
+	began     time.Time          // when the session was created; none of its reads is older
 	cancel    context.CancelFunc
 	// lastFailure is the most recent error of a list or watch.
 	lastFailure atomic.Pointer[error]
@@ -76,22 +76,22 @@ type session struct {
 }
 
 // requiredInformer is an informer for a required kind, in one namespace or in all.
-type list struct {
+type requiredInformer struct {
 	name string
 	run  func(context.Context)
 	done cache.DoneChecker // done when the initial list is stored
 	// seenVersion returns the newest resourceVersion that the informer has seen. serverVersion fetches the API server's current one.
-	version func() string
-	now     func(context.Context) (string, error)
-	needs   Permission
-	secrets *secretList // nil unless the kind is Secret
+	seenVersion   func() string
+	serverVersion func(context.Context) (string, error)
+	permission    Permission
+	secrets       *secretList // nil unless the kind is Secret
 }
 
 // newSession builds the clients and informers. No request is sent until start is called.
 func newSession(
-	config Config, kubeconfig loaded, server netip.AddrPort, memo *memo, log *slog.Logger, callbacks *callbacks,
+	config Config, kubeconfig loadedKubeconfig, server netip.AddrPort, objects *objectCache, log *slog.Logger, callbacks *callbacks,
 ) (*session, error) {
-	cluster := redirected(kubeconfig.config, server)
+	cluster := configForServer(kubeconfig.config, server)
 	s := &session{
 		kubeconfig: kubeconfig,
 		server:     server,
@@ -101,7 +101,7 @@ func newSession(
 		tables: newTables(),
 		synced: make(chan struct{}),
 		inUse:  make(chan struct{}),
-		renew:  make(chan renewal, 1),
+		renew:  make(chan renewalReason, 1),
 		cancel: func() {},
 		began:  time.Now(),
 
@@ -112,11 +112,11 @@ func newSession(
 	s.changed = changed
 	s.tables.lists.Kubeconfig = kubeconfig.path
 	s.lease = config.Lease
-	s.health = newHealth(s.log, kubeconfig.path)
-	s.health.back = s.detectRewind
-	s.health.mark = func(what string) {
+	s.health = newHealthMonitor(s.log, kubeconfig.path)
+	s.health.onRecovery = s.detectRewind
+	s.health.recordFault = func(reason string) {
 		if !s.stopping.Load() {
-			callbacks.mark(what)
+			callbacks.recordFault(reason)
 		}
 	}
 	s.credential.Store(new(credentialOf(cluster)))
@@ -124,7 +124,7 @@ func newSession(
 	cluster.Dial = s.addresses.dial
 	cluster.Wrap(s.health.wrap)
 	s.cluster = cluster
-	s.memo = memo
+	s.objects = objects
 	var err error
 	if s.http, err = rest.HTTPClientFor(cluster); err != nil {
 		return nil, fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", config.Kubeconfig, err)
@@ -141,8 +141,8 @@ func newSession(
 	s.writes = config.Writes
 	s.configuredSecrets = config.Secrets
 	s.configMaps = &configMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
-	s.named = &named{
-		client: s.client, log: s.log, tables: s.tables, memo: memo, changed: changed, failed: s.watchFailed,
+	s.named = &namedSecrets{
+		client: s.client, log: s.log, tables: s.tables, objects: objects, changed: changed, onWatchError: s.watchFailed,
 		watches: map[snapshot.Key]*namedWatch{}, metalLB: config.MetalLBNamespace, namespaces: config.Namespaces,
 	}
 	if err := s.addInformers(config); err != nil {
@@ -160,7 +160,7 @@ func (s *session) addInformers(config Config) error {
 		}
 		if kind.Optional() {
 			o := s.newOptional(kind, config)
-			o.expect()
+			o.markPending()
 			s.optionals = append(s.optionals, o)
 			continue
 		}
@@ -198,13 +198,13 @@ func (s *session) addList(kind snapshot.Kind, scope snapshot.Key) error {
 	if kind.Name == secretKind {
 		secrets = newSecretList(scope)
 	}
-	informer, listed := s.informer(kind, requests, func(ctx context.Context, r *cache.Reflector, err error) {
+	informer, listed := s.newInformer(kind, requests, func(ctx context.Context, r *cache.Reflector, err error) {
 		s.watchFailed(ctx, r, err)
 		secrets.noteFailure(err)
 	})
-	s.lists = append(s.lists, list{
+	s.lists = append(s.lists, requiredInformer{
 		name: strings.TrimRight(kind.Name+" "+scope.String(), " /"), run: informer.RunWithContext, done: listed,
-		version: informer.LastSyncResourceVersion, now: version(requests), needs: watchPermission(kind, scope), secrets: secrets,
+		seenVersion: informer.LastSyncResourceVersion, serverVersion: newVersionProbe(requests), permission: watchPermission(kind, scope), secrets: secrets,
 	})
 	return nil
 }
@@ -250,7 +250,7 @@ func (s *session) start(ctx context.Context) {
 	s.running.Go(func() { s.awaitSync(ctx) })
 	s.running.Go(func() { s.health.run(ctx, s.client.Discovery().RESTClient()) })
 	s.running.Go(func() { s.addresses.run(ctx) })
-	s.running.Go(func() { s.learn(ctx) })
+	s.running.Go(func() { s.trackServers(ctx) })
 }
 
 // stop cancels the informers and background tasks, and waits for them to end.
@@ -277,37 +277,37 @@ func (s *session) awaitSync(ctx context.Context) {
 			case <-l.secrets.refusals():
 				s.confirmRefusal(ctx, l.secrets)
 			case <-slow.C:
-				why := slog.Any("err", nil)
+				errAttr := slog.Any("err", nil)
 				if err := s.lastFailure.Load(); err != nil {
-					why = slog.Any("err", *err)
+					errAttr = slog.Any("err", *err)
 				}
-				s.log.Warn("the cluster is not read completely yet", slog.Any("waitingFor", s.unsynced()), why)
+				s.log.Warn("the cluster is not read completely yet", slog.Any("waitingFor", s.unsynced()), errAttr)
 			}
 		}
 	}
 	identified := make(chan struct{})
 	s.running.Go(func() { s.followIdentity(ctx, sync.OnceFunc(func() { close(identified) })) })
 	s.awaitOptionals(ctx, s.optionals)
-	s.noticeClasses() // A GatewayClass event usually triggers this, but Gateways adopted from another controller need no class.
+	s.startNeededWatches() // A GatewayClass event usually triggers this, but Gateways adopted from another controller need no class.
 	if s.readsGateways() {
 		s.awaitOptionals(ctx, s.gateways.kinds)
 	}
 	if s.filters.isDemanded() {
 		s.awaitOptionals(ctx, s.filters.kinds)
 	}
-	s.named.begin(ctx, s.beginGrants(ctx))
-	s.configMaps.begin(ctx)
-	looked := make(chan struct{})
-	s.running.Go(func() { s.followLease(ctx, s.lease, func() { close(looked) }) })
+	s.named.start(ctx, s.startGrants(ctx))
+	s.configMaps.start(ctx)
+	leaseRead := make(chan struct{})
+	s.running.Go(func() { s.followLease(ctx, s.lease, func() { close(leaseRead) }) })
 	select {
-	case <-looked:
+	case <-leaseRead:
 	case <-ctx.Done():
 		return
 	}
 	if !await(ctx, identified) {
 		return
 	}
-	s.health.settled.Store(true)
+	s.health.synced.Store(true)
 	close(s.synced)
 	s.running.Go(func() { s.reviewPermissions(ctx) })
 }

@@ -75,7 +75,7 @@ type Source struct {
 	config    Config
 	log       *slog.Logger
 	changed   chan struct{} // has capacity 1, so that several changes merge into one signal
-	memo      *memo         // owned by Run
+	objects   *objectCache  // owned by Run
 	callbacks *callbacks
 	store     *store
 	servers   *knownServers
@@ -88,22 +88,22 @@ type Source struct {
 	// searchMetUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
 	searchMetUnknownCA atomic.Bool
 
-	vet func(path, server string) error // see SetKubeconfigValidator; may be nil
+	validateKubeconfig func(path, server string) error // see SetKubeconfigValidator; may be nil
 
-	serverFailed chan struct{} // capacity 1: a session has failed a health check
-	redirected   chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
+	serverFailed     chan struct{} // capacity 1: a session has failed a health check
+	reloadKubeconfig chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
 
 	mu               sync.Mutex // guards the fields below
 	path             string     // the kubeconfig to use; Run copies it to config
 	candidate        *session
 	swapped          time.Time      // when the current session took over
 	renewing         bool           // candidate has the same credentials as the current session
-	sure             bool           // candidate was started by Relist, not by a fault
-	wanted           []snapshot.Key // the Secrets that were passed to Want
+	plannedRelist    bool           // candidate was started by Relist, not by a fault
+	wantedSecrets    []snapshot.Key // the Secrets that were passed to Want
 	wantedConfigMaps []snapshot.Key
 	controllers      []string
 	adoption         Adoption
-	trouble          string    // why the kubeconfig cannot be used, "" if it can
+	kubeconfigError  string    // why the kubeconfig cannot be used, "" if it can
 	since            time.Time // when the kubeconfig on disk was last replaced, damaged or repaired
 }
 
@@ -122,7 +122,7 @@ func New(config Config) (*Source, error) {
 	}
 	config.Recheck = cmp.Or(config.Recheck, defaultRecheck)
 	config.Namespaces = slices.Compact(slices.Sorted(slices.Values(config.Namespaces)))
-	s := &Source{config: config, log: config.Logger, changed: make(chan struct{}, 1), memo: newMemo(), since: time.Now()}
+	s := &Source{config: config, log: config.Logger, changed: make(chan struct{}, 1), objects: newObjectCache(), since: time.Now()}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
@@ -132,8 +132,8 @@ func New(config Config) (*Source, error) {
 	s.servers = loadServers(config, s.log)
 	s.serverFailed = make(chan struct{}, 1)
 	s.path = absolute
-	s.redirected = make(chan struct{}, 1)
-	s.callbacks = &callbacks{changed: s.signalFrom}
+	s.reloadKubeconfig = make(chan struct{}, 1)
+	s.callbacks = &callbacks{changed: s.onSessionChange}
 	return s, nil
 }
 
@@ -161,8 +161,8 @@ func (s *Source) Client() kubernetes.Interface {
 // never be used as backends. Changed fires when they change.
 func (s *Source) APIServers() []netip.Addr {
 	var all []netip.Addr
-	for _, one := range s.sessions() {
-		all = append(all, one.addresses.list()...)
+	for _, sess := range s.sessions() {
+		all = append(all, sess.addresses.list()...)
 	}
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.Compact(all)
@@ -207,7 +207,7 @@ type Health struct {
 func (s *Source) Health() Health {
 	current := s.current.Load()
 	s.mu.Lock()
-	trouble := s.trouble
+	trouble := s.kubeconfigError
 	candidate := s.candidate
 	renewing := s.renewing
 	since := s.since
@@ -221,7 +221,7 @@ func (s *Source) Health() Health {
 		if h.Healthy && since.After(h.Since) {
 			h.Since = since
 		}
-		if candidate != nil && !renewing && trouble == "" && !candidate.takesOverAsPlanned(current) {
+		if candidate != nil && !renewing && trouble == "" && !candidate.isPlannedSwitch(current) {
 			trouble = "the new kubeconfig is being tried; the previous connection stays until it works"
 			if tried := candidate.health.condition(); tried.LastError != "" {
 				trouble += ": " + tried.LastError
@@ -234,20 +234,20 @@ func (s *Source) Health() Health {
 	}
 	h.Kubeconfig = trouble
 	h.UnknownCA = !h.Healthy && (h.UnknownCA || s.searchMetUnknownCA.Load())
-	h.Troubled, h.Trouble = s.callbacks.last()
+	h.Troubled, h.Trouble = s.callbacks.lastFault()
 	return h
 }
 
-func (s *Source) healthOf(one *session) Health {
-	h := one.health.condition()
-	h.Server = one.cluster.Host
-	h.CARotated = s.servers.predatesRotation(one.kubeconfig)
-	h.Credential = *one.credential.Load()
-	if one.server.IsValid() {
-		h.OtherServers = []string{one.host}
+func (s *Source) healthOf(sess *session) Health {
+	h := sess.health.condition()
+	h.Server = sess.cluster.Host
+	h.CARotated = s.servers.predatesRotation(sess.kubeconfig)
+	h.Credential = *sess.credential.Load()
+	if sess.server.IsValid() {
+		h.OtherServers = []string{sess.host}
 	}
-	for _, server := range s.servers.others(one.kubeconfig.config) {
-		if server != one.server {
+	for _, server := range s.servers.others(sess.kubeconfig.config) {
+		if server != sess.server {
 			h.OtherServers = append(h.OtherServers, "https://"+server.String())
 		}
 	}
@@ -258,7 +258,7 @@ func (s *Source) healthOf(one *session) Health {
 // first session has synced.
 func (s *Source) Relist() {
 	if current := s.current.Load(); current != nil {
-		current.ask(relist)
+		current.requestRenewal(relist)
 	}
 }
 
@@ -279,7 +279,7 @@ func (s *Source) sessions() []*session {
 
 // Run watches until ctx ends, and returns nil then. It must run at most once.
 func (s *Source) Run(ctx context.Context) error {
-	credentials := folderwatch.Start(folderwatch.Config{Quiet: quiet, MaxWait: settleTimeout, Logger: s.log})
+	credentials := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: settleTimeout, Logger: s.log})
 	defer credentials.Close()
 	rescan := time.NewTicker(rescanInterval)
 	defer rescan.Stop()
@@ -287,39 +287,39 @@ func (s *Source) Run(ctx context.Context) error {
 	var background sync.WaitGroup
 	defer background.Wait()
 	background.Go(func() { s.store.run(ctx, s.current.Load) })
-	moves := make(chan move)
-	background.Go(func() { s.searchServers(ctx, moves) })
+	failovers := make(chan failoverRequest)
+	background.Go(func() { s.searchServers(ctx, failovers) })
 	// lastTried identifies the kubeconfig of the newest session. Clearing it forces a new session.
-	var used fingerprint
+	var lastTried fingerprint
 	for {
-		if changed := s.followPath(); changed {
-			used = fingerprint{}
+		if changed := s.applyKubeconfigPath(); changed {
+			lastTried = fingerprint{}
 		}
-		used = s.adopt(ctx, credentials, used)
+		lastTried = s.connectIfChanged(ctx, credentials, lastTried)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-rescan.C:
-		case <-s.redirected:
+		case <-s.reloadKubeconfig:
 		case <-credentials.Changed():
 			if !credentials.Settle(ctx) {
 				return nil
 			}
 		case <-s.candidateSynced():
 			if s.refuseOtherCluster(ctx) {
-				used = s.current.Load().kubeconfig.identity
+				lastTried = s.current.Load().kubeconfig.identity
 			} else {
-				s.swap()
+				s.promoteCandidate()
 			}
-		case m := <-moves:
+		case m := <-failovers:
 			s.failOver(ctx, m)
-		case why := <-s.renewal():
-			used = fingerprint{}
-			if why == rewind {
-				s.memo = newMemo()
+		case reason := <-s.renewalRequests():
+			lastTried = fingerprint{}
+			if reason == rewind {
+				s.objects = newObjectCache()
 			}
 			s.mu.Lock()
-			s.sure = why == relist
+			s.plannedRelist = reason == relist
 			s.mu.Unlock()
 		}
 	}
@@ -327,118 +327,118 @@ func (s *Source) Run(ctx context.Context) error {
 
 // connectIfChanged reads the kubeconfig, and starts a candidate session if it differs from lastTried, or if a rejected token has been
 // renewed. It returns the new value for lastTried.
-func (s *Source) adopt(ctx context.Context, credentials *folderwatch.Watch, used fingerprint) fingerprint {
-	loaded, err := loadKubeconfig(s.config)
-	if credentials.Follow(loaded.files) {
+func (s *Source) connectIfChanged(ctx context.Context, credentials *folderwatch.Watch, lastTried fingerprint) fingerprint {
+	file, err := loadKubeconfig(s.config)
+	if credentials.Follow(file.files) {
 		// Read again, because a change before the file watch was added caused no event.
-		loaded, err = loadKubeconfig(s.config)
+		file, err = loadKubeconfig(s.config)
 	}
-	if err == nil && s.vet != nil {
-		err = s.vet(loaded.path, loaded.config.Host)
+	if err == nil && s.validateKubeconfig != nil {
+		err = s.validateKubeconfig(file.path, file.config.Host)
 	}
 	if err != nil {
-		s.note(err.Error())
-		return used
+		s.setKubeconfigError(err.Error())
+		return lastTried
 	}
-	loaded, refusal := s.usable(loaded)
-	s.note(refusal)
+	file, refusal := s.chooseKubeconfig(file)
+	s.setKubeconfigError(refusal)
 	// A new session with the same kubeconfig stays on the API server in use. A changed kubeconfig starts with the server that it names.
 	var server netip.AddrPort
-	for _, one := range s.sessions() {
-		if one.kubeconfig.identity == loaded.identity {
-			server = one.server
-			one.credential.Store(new(credentialOf(loaded.config))) // a token file may have been renewed
+	for _, sess := range s.sessions() {
+		if sess.kubeconfig.identity == file.identity {
+			server = sess.server
+			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
-	if loaded.identity == used && (loaded.token == s.token || !s.refused()) {
-		return used
+	if file.identity == lastTried && (file.token == s.token || !s.credentialsRejected()) {
+		return lastTried
 	}
-	s.token = loaded.token
-	if used != (fingerprint{}) {
-		s.log.Info("the kubeconfig changed: trying it", "apiServer", loaded.config.Host)
+	s.token = file.token
+	if lastTried != (fingerprint{}) {
+		s.log.Info("the kubeconfig changed: trying it", "apiServer", file.config.Host)
 	}
-	if err := s.connect(ctx, loaded, server); err != nil {
-		s.note(err.Error())
-		return used
+	if err := s.connect(ctx, file, server); err != nil {
+		s.setKubeconfigError(err.Error())
+		return lastTried
 	}
-	return loaded.identity
+	return file.identity
 }
 
 // connect starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
-func (s *Source) connect(ctx context.Context, kubeconfig loaded, server netip.AddrPort) error {
-	fresh, err := newSession(s.config, s.servers.withAuthorities(kubeconfig), server, s.memo, s.log, s.callbacks)
+func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, server netip.AddrPort) error {
+	candidate, err := newSession(s.config, s.servers.withAuthorities(kubeconfig), server, s.objects, s.log, s.callbacks)
 	if err != nil {
 		return err
 	}
-	fresh.health.failed = func() { wakeup.Send(s.serverFailed) }
-	fresh.learn = func(ctx context.Context) {
-		fresh.running.Go(func() { s.followAuthorities(ctx, fresh) })
-		s.servers.learn(ctx, fresh, s.config.Recheck)
+	candidate.health.onPollFailure = func() { wakeup.Send(s.serverFailed) }
+	candidate.trackServers = func(ctx context.Context) {
+		candidate.running.Go(func() { s.followAuthorities(ctx, candidate) })
+		s.servers.refreshLoop(ctx, candidate, s.config.Recheck)
 	}
 	current := s.current.Load()
 	if current != nil {
 		for _, secret := range current.tables.snapshot().Secrets {
-			fresh.previousSecrets = append(fresh.previousSecrets, namespaceScope(secret.Key))
+			candidate.previousSecrets = append(candidate.previousSecrets, namespaceScope(secret.Key))
 		}
-		fresh.previousSecrets = slices.Clone(slices.Compact(fresh.previousSecrets))
+		candidate.previousSecrets = slices.Clone(slices.Compact(candidate.previousSecrets))
 	}
 	s.mu.Lock()
 	old := s.candidate
-	s.candidate = fresh
+	s.candidate = candidate
 	s.renewing = current != nil && current.kubeconfig.identity == kubeconfig.identity
 	if !s.renewing && (old == nil || old.kubeconfig.identity != kubeconfig.identity) {
 		s.since = time.Now()
 	}
-	fresh.tables.setControllers(s.controllers)
-	fresh.tables.setAdoption(s.adoption)
-	s.sure = s.sure && s.renewing
-	fresh.configMaps.want(s.wantedConfigMaps) //nolint:contextcheck // as below
-	fresh.named.want(s.wanted)                //nolint:contextcheck // its watches live as long as its session
+	candidate.tables.setControllers(s.controllers)
+	candidate.tables.setAdoption(s.adoption)
+	s.plannedRelist = s.plannedRelist && s.renewing
+	candidate.configMaps.want(s.wantedConfigMaps) //nolint:contextcheck // as below
+	candidate.named.want(s.wantedSecrets)         //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
 	if old != nil {
 		old.stop()
 	}
-	if fresh.tables.usesGateways(s.before(fresh, func(kind string) bool { return kind == gatewayClassKind }).lists) {
-		fresh.demandGateways()
+	if candidate.tables.usesGateways(s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind }).lists) {
+		candidate.enableGatewayWatches()
 	}
-	fresh.start(ctx)
+	candidate.start(ctx)
 	return nil
 }
 
 // previousState returns the objects that are already known about a candidate's cluster, at least for the wanted kinds. They come from
 // the current session, or else from disk.
-func (s *Source) before(fresh *session, wanted func(kind string) bool) knowledge {
-	if old := s.current.Load(); old != nil && old.host == fresh.host {
-		return old.tables.knowledge()
+func (s *Source) previousState(candidate *session, wanted func(kind string) bool) knownState {
+	if old := s.current.Load(); old != nil && old.host == candidate.host {
+		return old.tables.exportState()
 	}
-	return s.store.load(fresh.host, wanted)
+	return s.store.load(candidate.host, wanted)
 }
 
 // credentialsRejected reports whether the API server responds to any session with 401.
-func (s *Source) refused() bool {
-	return slices.ContainsFunc(s.sessions(), func(one *session) bool { return one.health.isRefused() })
+func (s *Source) credentialsRejected() bool {
+	return slices.ContainsFunc(s.sessions(), func(sess *session) bool { return sess.health.isUnauthorized() })
 }
 
 // setKubeconfigError records why the kubeconfig cannot be used, or "" if it can, and logs each change.
-func (s *Source) note(trouble string) {
+func (s *Source) setKubeconfigError(message string) {
 	s.mu.Lock()
-	before := s.trouble
-	s.trouble = trouble
-	if (before == "") != (trouble == "") {
+	before := s.kubeconfigError
+	s.kubeconfigError = message
+	if (before == "") != (message == "") {
 		s.since = time.Now()
 	}
 	s.mu.Unlock()
-	if before == trouble {
+	if before == message {
 		return
 	}
-	s.callbacks.mark("the kubeconfig changed")
+	s.callbacks.recordFault("the kubeconfig changed")
 	switch {
-	case trouble == "":
+	case message == "":
 		s.log.Info("the kubeconfig can be used")
 	case s.current.Load() != nil:
-		s.log.Warn("the kubeconfig cannot be used: the previous connection stays", "err", trouble)
+		s.log.Warn("the kubeconfig cannot be used: the previous connection stays", "err", message)
 	default:
-		s.log.Warn("the kubeconfig cannot be used: waiting for it to change", "err", trouble)
+		s.log.Warn("the kubeconfig cannot be used: waiting for it to change", "err", message)
 	}
 }
 
@@ -454,7 +454,7 @@ func (s *Source) candidateSynced() <-chan struct{} {
 
 // renewalRequests returns the channel on which the current session asks to be replaced. Until there is a current session, it returns
 // the candidate's channel, or nil.
-func (s *Source) renewal() <-chan renewal {
+func (s *Source) renewalRequests() <-chan renewalReason {
 	if current := s.current.Load(); current != nil {
 		return current.renew
 	}
@@ -468,47 +468,47 @@ func (s *Source) renewal() <-chan renewal {
 
 // promoteCandidate makes the synced candidate the current session, and stops the old one. The candidate inherits the last known
 // objects of any kinds that it cannot read.
-func (s *Source) swap() {
+func (s *Source) promoteCandidate() {
 	s.mu.Lock()
-	fresh := s.candidate
-	sure := s.sure
+	candidate := s.candidate
+	plannedRelist := s.plannedRelist
 	s.candidate = nil
-	s.sure = false
+	s.plannedRelist = false
 	s.mu.Unlock()
-	if !sure && s.current.Load() != nil {
-		s.callbacks.mark("everything was read over a new connection")
+	if !plannedRelist && s.current.Load() != nil {
+		s.callbacks.recordFault("everything was read over a new connection")
 	}
-	if old := s.current.Load(); old != nil && old.host == fresh.host {
-		fresh.configMaps.inherit(old.tables.snapshot())
+	if old := s.current.Load(); old != nil && old.host == candidate.host {
+		candidate.configMaps.inherit(old.tables.snapshot())
 	}
-	before := s.before(fresh, func(kind string) bool { return fresh.tables.cause(kind) != "" })
-	if fresh.tables.usesGateways(before.lists) {
-		fresh.demandGateways()
+	previous := s.previousState(candidate, func(kind string) bool { return candidate.tables.unreadCause(kind) != "" })
+	if candidate.tables.usesGateways(previous.lists) {
+		candidate.enableGatewayWatches()
 	}
-	fresh.tables.inherit(before)
+	candidate.tables.inherit(previous)
 	s.mu.Lock()
-	fresh.tables.setControllers(s.controllers) // Catch up with any SetControllers call since s.candidate was cleared above.
-	fresh.tables.setAdoption(s.adoption)
-	old := s.current.Swap(fresh)
+	candidate.tables.setControllers(s.controllers) // Catch up with any SetControllers call since s.candidate was cleared above.
+	candidate.tables.setAdoption(s.adoption)
+	old := s.current.Swap(candidate)
 	s.swapped = time.Now()
 	s.mu.Unlock()
-	close(fresh.inUse)
+	close(candidate.inUse)
 	s.searchMetUnknownCA.Store(false)
-	fresh.noticeClasses()
+	candidate.startNeededWatches()
 	if s.config.StatusChanged != nil {
-		fresh.tables.reportStatuses(s.config.StatusChanged)
+		candidate.tables.reportStatuses(s.config.StatusChanged)
 	}
-	s.log.Info("the cluster is read completely", "apiServer", fresh.cluster.Host, "objects", fresh.tables.size())
+	s.log.Info("the cluster is read completely", "apiServer", candidate.cluster.Host, "objects", candidate.tables.size())
 	if old != nil {
 		old.stop()
-		s.memo.keep(fresh.tables.has)
+		s.objects.retain(candidate.tables.has)
 	}
 	s.signal()
 }
 
 // onSessionChange is called when any session's data changes. A candidate's changes matter only for the addresses of its API server,
 // but an extra signal does no harm.
-func (s *Source) signalFrom() {
+func (s *Source) onSessionChange() {
 	if s.current.Load() != nil {
 		s.signal()
 	}
@@ -517,7 +517,7 @@ func (s *Source) signalFrom() {
 func (s *Source) signal() { wakeup.Send(s.changed) }
 
 func (s *Source) stopAll() {
-	for _, one := range s.sessions() {
-		one.stop()
+	for _, sess := range s.sessions() {
+		sess.stop()
 	}
 }

@@ -18,12 +18,12 @@ const (
 	storePeriod = time.Second
 	// After each save, the pause grows by storePauseFactor times the duration of that save, up to maxStorePause. This limits the share of
 	// time that is spent on saving.
-	storeRest         = 50
-	longestStorePause = 30 * time.Second
+	storePauseFactor = 50
+	maxStorePause    = 30 * time.Second
 )
 
 // knownState holds the objects that a session (one connection to the cluster) passes on to its successor, directly or through disk.
-type knowledge struct {
+type knownState struct {
 	lists *snapshot.Snapshot
 	known map[string]bool // the optional kinds for which lists is complete
 }
@@ -36,7 +36,7 @@ type store struct {
 	log        *slog.Logger
 
 	// The state and the API server of the last save. Only run's goroutine uses them.
-	saved     knowledge
+	saved     knownState
 	savedHost string
 }
 
@@ -55,8 +55,8 @@ func (st *store) path(kind snapshot.Kind) string {
 }
 
 // load returns the saved objects of the wanted kinds. It ignores files that were saved for another API server or other namespaces.
-func (st *store) load(host string, wanted func(kind string) bool) knowledge {
-	k := knowledge{&snapshot.Snapshot{}, map[string]bool{}}
+func (st *store) load(host string, wanted func(kind string) bool) knownState {
+	state := knownState{&snapshot.Snapshot{}, map[string]bool{}}
 	for _, kind := range snapshot.Kinds() {
 		if st.dir == "" || !kind.ForGateways() || !wanted(kind.Name) {
 			continue
@@ -66,11 +66,11 @@ func (st *store) load(host string, wanted func(kind string) bool) knowledge {
 			st.log.Warn("stored objects of Gateway API cannot be read", "file", st.path(kind), "err", err)
 		}
 		if file != nil && file.APIServer == host && slices.Equal(file.Namespaces, st.namespaces) {
-			copyKind(kind, k.lists, &file.Objects)
-			k.known[kind.Name] = true
+			copyKind(kind, state.lists, &file.Objects)
+			state.known[kind.Name] = true
 		}
 	}
-	return k
+	return state
 }
 
 func copyKind(kind snapshot.Kind, to, from *snapshot.Snapshot) {
@@ -98,7 +98,7 @@ func (st *store) run(ctx context.Context, current func() *session) {
 		if err != nil && !failing {
 			st.log.Warn("objects of Gateway API are not stored: after a restart, kinds that cannot be read would be missing or old", "err", err)
 		}
-		pause = min(storePeriod+storeRest*time.Since(began), longestStorePause)
+		pause = min(storePeriod+storePauseFactor*time.Since(began), maxStorePause)
 		failing = err != nil
 	}
 }
@@ -108,27 +108,27 @@ func (st *store) save(s *session) error {
 	if s == nil || !s.readsGateways() {
 		return nil
 	}
-	now := s.tables.knowledge()
-	if !s.tables.usesGateways(now.lists) {
-		st.saved = knowledge{}
+	state := s.tables.exportState()
+	if !s.tables.usesGateways(state.lists) {
+		st.saved = knownState{}
 		return os.RemoveAll(st.dir)
 	}
 	for _, kind := range s.tables.kinds {
-		if !kind.ForGateways() || !now.known[kind.Name] {
+		if !kind.ForGateways() || !state.known[kind.Name] {
 			continue
 		}
 		changed := !st.saved.known[kind.Name] || st.savedHost != s.host
 		if !changed {
-			kind.EachChange(st.saved.lists, now.lists, func(snapshot.Key, snapshot.Object, snapshot.Object) { changed = true })
+			kind.EachChange(st.saved.lists, state.lists, func(snapshot.Key, snapshot.Object, snapshot.Object) { changed = true })
 		}
 		if changed {
-			if err := st.write(kind, s.host, now.lists); err != nil {
-				st.saved = knowledge{}
+			if err := st.write(kind, s.host, state.lists); err != nil {
+				st.saved = knownState{}
 				return fmt.Errorf("write %s: %w", st.path(kind), err)
 			}
 		}
 	}
-	st.saved = now
+	st.saved = state
 	st.savedHost = s.host
 	return nil
 }

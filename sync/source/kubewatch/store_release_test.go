@@ -19,7 +19,7 @@ func TestTheStoresOfReleasesAreRead(t *testing.T) {
 		"0.3":               "https://127.0.0.1:31329",
 		"0.4/cluster-state": "https://192.0.2.1:6443",
 	} {
-		t.Run(release, func(t *testing.T) { readStoreOfRelease(t, release, server) })
+		t.Run(release, func(t *testing.T) { checkStoreOfRelease(t, release, server) })
 	}
 }
 
@@ -36,16 +36,16 @@ func TestFilesOfRelease04LoseNoField(t *testing.T) {
 	}
 }
 
-func readStoreOfRelease(t *testing.T, release, server string) {
+func checkStoreOfRelease(t *testing.T, release, server string) {
 	st := &store{dir: "../../../test/e2e/upgrade/testdata/" + release + "/gateway-api", log: slog.New(slog.DiscardHandler)}
-	k := st.load(server, func(string) bool { return true })
+	state := st.load(server, func(string) bool { return true })
 	for name := range strings.FieldsSeq("GatewayClass Gateway ListenerSet HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute ReferenceGrant BackendTLSPolicy Namespace") {
 		kind, _ := snapshot.KindNamed(name)
-		if objects := slices.Collect(kind.All(k.lists)); !k.known[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {
-			t.Fatalf("%s: known %t, objects %+v", name, k.known[name], objects)
+		if objects := slices.Collect(kind.All(state.lists)); !state.known[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {
+			t.Fatalf("%s: known %t, objects %+v", name, state.known[name], objects)
 		}
 	}
-	if rules := k.lists.HTTPRoutes[0].Spec.Rules; len(rules) != 1 || len(rules[0].Filters) != 1 {
+	if rules := state.lists.HTTPRoutes[0].Spec.Rules; len(rules) != 1 || len(rules[0].Filters) != 1 {
 		t.Errorf("the HTTPRoute has lost its rule or its filter: %+v", rules)
 	}
 }

@@ -15,10 +15,10 @@ type tables struct {
 	kinds []snapshot.Kind
 
 	mu        sync.Mutex // guards everything below
-	objects   map[identity]snapshot.Object
+	objects   map[objectID]snapshot.Object
 	changes   map[string]map[snapshot.Key]snapshot.Object // by kind; not yet applied to lists; nil means deleted
 	lists     snapshot.Snapshot                           // the sorted objects of the last snapshot
-	faults    map[identity]snapshot.Fault
+	faults    map[objectID]snapshot.Fault
 	unread    map[string]snapshot.Unread // for each optional kind that cannot be read, the reason
 	classless *snapshot.Classless        // the served Ingresses without a class, as recorded on the Lease
 	latest    *snapshot.Snapshot         // the cached snapshot; nil after a change
@@ -26,26 +26,26 @@ type tables struct {
 	known         map[string]bool // optional kinds that were listed, found absent, or inherited
 	controllers   []string
 	adoption      Adoption
-	observed      map[identity]*snapshot.Observed // the statuses of Gateway API objects
+	observed      map[objectID]*snapshot.Observed // the statuses of Gateway API objects
 	statusChanged func(kind string, key snapshot.Key)
 }
 
 func newTables() *tables {
 	return &tables{
 		kinds:   snapshot.Kinds(),
-		objects: map[identity]snapshot.Object{},
+		objects: map[objectID]snapshot.Object{},
 		changes: map[string]map[snapshot.Key]snapshot.Object{},
-		faults:  map[identity]snapshot.Fault{},
+		faults:  map[objectID]snapshot.Fault{},
 		unread:  map[string]snapshot.Unread{},
 
 		known:         map[string]bool{},
-		observed:      map[identity]*snapshot.Observed{},
+		observed:      map[objectID]*snapshot.Observed{},
 		statusChanged: func(string, snapshot.Key) {},
 	}
 }
 
 // put stores an object with its status and its conversion fault, if any.
-func (t *tables) put(h *held) {
+func (t *tables) put(h *cachedObject) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.set(h.id, h.value)
@@ -55,10 +55,10 @@ func (t *tables) put(h *held) {
 	}
 }
 
-func (t *tables) remove(id identity) { t.put(&held{id: id}) }
+func (t *tables) remove(id objectID) { t.put(&cachedObject{id: id}) }
 
 // set replaces an object and drops its fault; nil removes it. t.mu is held.
-func (t *tables) set(id identity, o snapshot.Object) {
+func (t *tables) set(id objectID, o snapshot.Object) {
 	t.latest = nil
 	delete(t.faults, id)
 	switch o {
@@ -73,7 +73,7 @@ func (t *tables) set(id identity, o snapshot.Object) {
 		// TLS Secrets are listed, and other Secrets are watched by name. If both watches have a Secret, it was recreated with another type
 		// and one watch has not noticed yet. Until it does, the TLS Secret wins.
 		id.kind = secretKind
-		o = cmp.Or(t.objects[id], t.objects[identity{namedKind, id.key}])
+		o = cmp.Or(t.objects[id], t.objects[objectID{namedKind, id.key}])
 	}
 	if t.changes[id.kind] == nil {
 		t.changes[id.kind] = map[snapshot.Key]snapshot.Object{}
@@ -82,7 +82,7 @@ func (t *tables) set(id identity, o snapshot.Object) {
 }
 
 // setLeaseRecords stores the records that the hosts share on their Lease, and reports whether they changed.
-func (t *tables) note(c *snapshot.Classless, freedAddresses string) bool {
+func (t *tables) setLeaseRecords(c *snapshot.Classless, freedAddresses string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.classless.Equal(c) && t.lists.FreedAddresses == freedAddresses {
@@ -157,8 +157,8 @@ func (t *tables) markRead(kind string, exists func(snapshot.Key) bool) {
 }
 
 func (t *tables) prune(kind string, exists func(snapshot.Key) bool) {
-	gone := func(id identity) bool { return id.kind == kind && !exists(id.key) }
-	maps.DeleteFunc(t.faults, func(id identity, _ snapshot.Fault) bool { return gone(id) })
+	gone := func(id objectID) bool { return id.kind == kind && !exists(id.key) }
+	maps.DeleteFunc(t.faults, func(id objectID, _ snapshot.Fault) bool { return gone(id) })
 	for id := range t.objects {
 		if gone(id) {
 			t.set(id, nil)
@@ -169,7 +169,7 @@ func (t *tables) prune(kind string, exists func(snapshot.Key) bool) {
 
 // inherit copies the previous session's objects for the kinds that this session cannot read. Otherwise a reconnect could, for example,
 // lose all Nodes, and with them the IP routes to the pods.
-func (t *tables) inherit(previous knowledge) {
+func (t *tables) inherit(previous knownState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, kind := range t.kinds {
@@ -181,7 +181,7 @@ func (t *tables) inherit(previous knowledge) {
 			t.latest = nil
 		}
 		for o := range kind.All(previous.lists) {
-			if id := (identity{kind.Name, o.Metadata().Key}); t.objects[id] == nil {
+			if id := (objectID{kind.Name, o.Metadata().Key}); t.objects[id] == nil {
 				t.set(id, o)
 			}
 		}
@@ -189,24 +189,24 @@ func (t *tables) inherit(previous knowledge) {
 }
 
 // exportState returns the state that a later session can inherit.
-func (t *tables) knowledge() knowledge {
+func (t *tables) exportState() knownState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	k := knowledge{t.current(), map[string]bool{}}
+	k := knownState{t.snapshotLocked(), map[string]bool{}}
 	for _, kind := range t.kinds {
-		k.known[kind.Name] = t.known[kind.Name] && !t.withheld(kind)
+		k.known[kind.Name] = t.known[kind.Name] && !t.isWithheld(kind)
 	}
 	return k
 }
 
 // unreadCause returns why a kind is not being read, or "" if it is.
-func (t *tables) cause(kind string) snapshot.Cause {
+func (t *tables) unreadCause(kind string) snapshot.Cause {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.unread[kind].Cause
 }
 
-func (t *tables) has(id identity) bool {
+func (t *tables) has(id objectID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_, faulty := t.faults[id]
@@ -222,16 +222,16 @@ func (t *tables) size() int {
 func (t *tables) snapshot() *snapshot.Snapshot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.current()
+	return t.snapshotLocked()
 }
 
 // snapshotLocked applies the pending changes and returns the snapshot. The caller holds t.mu.
-func (t *tables) current() *snapshot.Snapshot {
+func (t *tables) snapshotLocked() *snapshot.Snapshot {
 	if t.latest != nil {
 		return t.latest
 	}
 	for _, kind := range t.kinds {
-		if !t.withheld(kind) {
+		if !t.isWithheld(kind) {
 			kind.Patch(&t.lists, t.changes[kind.Name])
 			delete(t.changes, kind.Name)
 		}

@@ -16,27 +16,27 @@ import (
 )
 
 // Store writes the last good versions to a file.
-type Keeper struct {
+type Store struct {
 	path string
 	log  *slog.Logger
 	// pending holds the next value to write. It has capacity 1, and a newer value replaces a waiting one.
-	newest chan compose.Kept
-	last   compose.Kept // the value that was loaded or queued last; used only by the goroutine that calls Keep
+	pending chan compose.Kept
+	last    compose.Kept // the value that was loaded or queued last; used only by the goroutine that calls Keep
 }
 
 // New returns a Store for a file whose folder must exist. log may be nil.
-func New(path string, log *slog.Logger) *Keeper {
+func New(path string, log *slog.Logger) *Store {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &Keeper{path: path, log: log, newest: make(chan compose.Kept, 1)}
+	return &Store{path: path, log: log, pending: make(chan compose.Kept, 1)}
 }
 
 // Load reads the saved versions. A damaged file is renamed, logged and treated as empty. That affects only objects that are invalid now.
-func (k *Keeper) Load() compose.Kept {
+func (k *Store) Load() compose.Kept {
 	kept, err := statefile.Load(k.path, parse)
 	if err != nil {
-		k.log.Warn("last good versions not read: what is broken now is not served", "err", err, "setAside", statefile.Aside(k.path))
+		k.log.Warn("last good versions not read: what is broken now is not served", "err", err, "setAside", statefile.AsidePath(k.path))
 	}
 	k.last = kept
 	return kept
@@ -47,44 +47,44 @@ func Read(path string) (compose.Kept, error) { return statefile.Read(path, parse
 
 func parse(text []byte) (compose.Kept, error) {
 	kept, err := statefile.JSON[compose.Kept](text)
-	kept.Ingresses = without(kept.Ingresses)
-	kept.HTTPRoutes = without(kept.HTTPRoutes)
-	kept.GRPCRoutes = without(kept.GRPCRoutes)
-	kept.TLSRoutes = without(kept.TLSRoutes)
-	kept.TCPRoutes = without(kept.TCPRoutes)
-	kept.UDPRoutes = without(kept.UDPRoutes)
-	kept.Services = without(kept.Services)
-	kept.PeerSecrets = without(kept.PeerSecrets)
-	kept.Certificates = without(kept.Certificates)
+	kept.Ingresses = withoutNils(kept.Ingresses)
+	kept.HTTPRoutes = withoutNils(kept.HTTPRoutes)
+	kept.GRPCRoutes = withoutNils(kept.GRPCRoutes)
+	kept.TLSRoutes = withoutNils(kept.TLSRoutes)
+	kept.TCPRoutes = withoutNils(kept.TCPRoutes)
+	kept.UDPRoutes = withoutNils(kept.UDPRoutes)
+	kept.Services = withoutNils(kept.Services)
+	kept.PeerSecrets = withoutNils(kept.PeerSecrets)
+	kept.Certificates = withoutNils(kept.Certificates)
 	return kept, err
 }
 
-func without[T any](list []*T) []*T {
+func withoutNils[T any](list []*T) []*T {
 	return slices.DeleteFunc(list, func(v *T) bool { return v == nil })
 }
 
 // Keep queues the versions for writing, unless they are unchanged. It never blocks. Only one goroutine may call it.
-func (k *Keeper) Keep(kept compose.Kept) {
+func (k *Store) Keep(kept compose.Kept) {
 	if k.last.Equal(kept) {
 		return
 	}
 	k.last = kept
 	select {
-	case <-k.newest: // Discard an outdated value that has not been written yet.
+	case <-k.pending: // Discard an outdated value that has not been written yet.
 	default:
 	}
-	k.newest <- kept
+	k.pending <- kept
 }
 
 // Run writes queued values until ctx ends, and then flushes any pending value. A failed write is logged and not retried.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Store) Run(ctx context.Context) error {
 	for {
 		select {
-		case kept := <-k.newest:
+		case kept := <-k.pending:
 			k.write(kept)
 		case <-ctx.Done():
 			select {
-			case kept := <-k.newest:
+			case kept := <-k.pending:
 				k.write(kept)
 			default:
 			}
@@ -93,7 +93,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-func (k *Keeper) write(kept compose.Kept) {
+func (k *Store) write(kept compose.Kept) {
 	if err := statefile.Save(k.path, kept, 0o640); err != nil {
 		k.log.Warn("last good versions not kept", "err", fmt.Errorf("write %s: %w", k.path, err))
 	}

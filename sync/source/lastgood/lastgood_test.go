@@ -34,22 +34,22 @@ func ingress(name string) *snapshot.Ingress {
 }
 
 // save queues the values in order in a new Store, and flushes it.
-func keep(t *testing.T, path string, all ...compose.Kept) {
+func save(t *testing.T, path string, values ...compose.Kept) {
 	t.Helper()
-	k := New(path, nil)
-	for _, kept := range all {
-		k.Keep(kept)
+	store := New(path, nil)
+	for _, kept := range values {
+		store.Keep(kept)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := k.Run(ctx); err != nil {
+	if err := store.Run(ctx); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // sampleVersions returns last good versions of Ingresses, a Service and a Secret. headgate serves such versions while the current
 // objects are invalid.
-func some() compose.Kept {
+func sampleVersions() compose.Kept {
 	key := snapshot.Key{Namespace: "shop", Name: "peers"}
 	return compose.Kept{
 		Kept:     snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("a"), ingress("b")}},
@@ -60,13 +60,13 @@ func some() compose.Kept {
 	}
 }
 
-func TestKeptOverARestart(t *testing.T) {
+func TestVersionsSurviveARestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "last-good.json")
 	if got := New(path, nil).Load(); !got.Equal(compose.Kept{}) {
 		t.Errorf("without a file: %v", got)
 	}
-	want := some()
-	keep(t, path, compose.Kept{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}, want)
+	want := sampleVersions()
+	save(t, path, compose.Kept{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}, want)
 	got := New(path, nil).Load()
 	parts := func(k compose.Kept) []any { return []any{k.Ingresses, k.Services, k.PeerSecrets} }
 	if diff := cmp.Diff(parts(want), parts(got)); diff != "" {
@@ -81,21 +81,21 @@ func TestKeptOverARestart(t *testing.T) {
 	}
 }
 
-func TestTheSameIsNotWrittenAgain(t *testing.T) {
+func TestUnchangedVersionsAreNotWrittenAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "last-good.json")
-	keep(t, path, some())
-	k := New(path, nil)
-	k.Keep(k.Load())
-	if len(k.newest) != 0 {
+	save(t, path, sampleVersions())
+	store := New(path, nil)
+	store.Keep(store.Load())
+	if len(store.pending) != 0 {
 		t.Error("a write was queued although nothing has changed since Load")
 	}
-	k.Keep(compose.Kept{})
-	if len(k.newest) != 1 {
+	store.Keep(compose.Kept{})
+	if len(store.pending) != 1 {
 		t.Error("no write was queued after the versions were cleared")
 	}
 }
 
-func TestABrokenFileCountsAsNone(t *testing.T) {
+func TestDamagedFileLoadsAsEmpty(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "last-good.json")
 	for _, text := range []string{"{", "[]", `{"Ingresses": 1}`, `{"Ingresses": [null], "Services": [null], "PeerSecrets": [null]}`} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -107,7 +107,7 @@ func TestABrokenFileCountsAsNone(t *testing.T) {
 	}
 }
 
-func TestABrokenFileIsSetAside(t *testing.T) {
+func TestLoadRenamesDamagedFileButReadDoesNot(t *testing.T) {
 	for _, text := range []string{"", "{", `[{"Name": "x"}]`} {
 		path := filepath.Join(t.TempDir(), "last-good.json")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

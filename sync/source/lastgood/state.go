@@ -19,13 +19,13 @@ type Log interface {
 
 // State summarizes the state log at startup. nginx serves this state until the daemon has read the cluster or the manifests completely.
 type State struct {
-	luastate.Held
+	luastate.Summary
 	// Pushed is when the log was last written, or zero if there is no log.
 	Pushed time.Time
 }
 
 // LastWritten returns the modification time of the state log at path, or zero. Call it before opening the log, which may write to it.
-func Written(path string) time.Time {
+func LastWritten(path string) time.Time {
 	info, err := os.Stat(path)
 	if err != nil {
 		return time.Time{}
@@ -36,11 +36,11 @@ func Written(path string) time.Time {
 // ReadState summarizes a state log. If part of the log cannot be read, it returns the rest together with an error.
 func ReadState(log Log, written time.Time) (State, error) {
 	pointers, _ := log.Held()
-	held, err := luastate.Sum(pointers, log.Body)
+	held, err := luastate.Summarize(pointers, log.Body)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil // The entry has been replaced by a newer push in the meantime.
 	}
-	return State{Held: held, Pushed: written}, err
+	return State{Summary: held, Pushed: written}, err
 }
 
 // Served returns the Ingresses that have routes in the state. The result is never nil.

@@ -38,7 +38,7 @@ func newFakes() (stack *Stack, source *fakeSource, lower, upper *fakeLayer) {
 	return NewStack(source, lower, upper), source, lower, upper
 }
 
-func texts(s *snapshot.Snapshot) (all string) {
+func trace(s *snapshot.Snapshot) (all string) {
 	for _, fault := range s.Faults {
 		all += fault.Message
 	}
@@ -50,17 +50,17 @@ func texts(s *snapshot.Snapshot) (all string) {
 func TestOnlyChangedLayersAreAppliedAgain(t *testing.T) {
 	stack, source, lower, upper := newFakes()
 	first, _ := stack.Snapshot()
-	if again, _ := stack.Snapshot(); again != first || texts(first) != "ab" {
-		t.Errorf("got %q at %p, then %p", texts(first), first, again)
+	if again, _ := stack.Snapshot(); again != first || trace(first) != "ab" {
+		t.Errorf("got %q at %p, then %p", trace(first), first, again)
 	}
 	upper.text = "c"
 	upper.Notify()
-	if s, _ := stack.Snapshot(); texts(s) != "ac" || lower.tracked != 1 {
-		t.Errorf("got %q; the lower layer was applied %d times", texts(s), lower.tracked)
+	if s, _ := stack.Snapshot(); trace(s) != "ac" || lower.tracked != 1 {
+		t.Errorf("got %q; the lower layer was applied %d times", trace(s), lower.tracked)
 	}
 	source.current = &snapshot.Snapshot{Faults: []snapshot.Fault{{Message: "s"}}}
-	if s, _ := stack.Snapshot(); texts(s) != "sac" {
-		t.Errorf("got %q after a change of the source", texts(s))
+	if s, _ := stack.Snapshot(); trace(s) != "sac" {
+		t.Errorf("got %q after a change of the source", trace(s))
 	}
 }
 
@@ -80,8 +80,8 @@ func TestTheStackIsIncompleteWhileAnyPartLoads(t *testing.T) {
 
 func TestPreviewsAreNotTracked(t *testing.T) {
 	stack, source, lower, upper := newFakes()
-	all := texts(stack.Preview(source.current))
-	above := texts(stack.PreviewAbove(lower, source.current))
+	all := trace(stack.Preview(source.current))
+	above := trace(stack.PreviewAbove(lower, source.current))
 	if all != "ab" || above != "b" || upper.tracked != 0 {
 		t.Errorf("got %q and %q, tracked %d times", all, above, upper.tracked)
 	}

@@ -10,9 +10,9 @@ import (
 
 const (
 	// faultWindow is how long after a connection fault a mass deletion is suspicious. The effects of a fault arrive with later lists.
-	troubleLasts = 30 * time.Second
+	faultWindow = 30 * time.Second
 	// checkpointsPerWindow limits how many earlier snapshots are kept for comparison within Limits.Window.
-	marksInWindow = 5
+	checkpointsPerWindow = 5
 )
 
 // Limits define a mass deletion, and how long it is held back.
@@ -51,54 +51,54 @@ func (l Limits) orDefaults() Limits {
 }
 
 // isMassDeletion reports whether any count has dropped by at least Minimum and by more than Share.
-func (l Limits) massive(before, now Sizes) bool {
-	return before.each(now, func(before, now int) bool {
+func (l Limits) isMassDeletion(before, now Sizes) bool {
+	return before.anyPair(now, func(before, now int) bool {
 		lost := before - now
 		return lost >= l.Minimum && lost*100 > l.Share*before
 	})
 }
 
 // SourceHealth describes how far a source of snapshots, such as a cluster, can currently be trusted.
-type Signs struct {
+type SourceHealth struct {
 	// Healthy is true if the source can be read.
 	Healthy bool
 	// LastFault is the time of the last connection fault, or zero. FaultReason describes that fault.
-	Trouble time.Time
-	What    string
+	LastFault   time.Time
+	FaultReason string
 	// IsRemote is true for a cluster, and false for local files. A loss in a remote source's first snapshot is suspicious even without a
 	// fault.
-	Elsewhere bool
+	IsRemote bool
 	// Listed is when the source last began a full listing. Everything in the snapshot was read after that time.
 	Listed time.Time
 }
 
 // isUnstable reports whether the source is unreadable or has had a recent fault, and gives the reason.
-func (s Signs) troubled(now time.Time) (bool, string) {
+func (s SourceHealth) isUnstable(now time.Time) (bool, string) {
 	if !s.Healthy {
 		return true, "the source cannot be read"
 	}
-	return !s.Trouble.IsZero() && now.Sub(s.Trouble) < troubleLasts, s.What
+	return !s.LastFault.IsZero() && now.Sub(s.LastFault) < faultWindow, s.FaultReason
 }
 
-func (s Signs) calm(now time.Time) bool {
-	troubled, _ := s.troubled(now)
-	return !troubled
+func (s SourceHealth) isStable(now time.Time) bool {
+	unstable, _ := s.isUnstable(now)
+	return !unstable
 }
 
 // confirmsLoss reports whether the source has been listed again since lostAt, with no fault shortly before that listing or after it.
-func (s Signs) confirms(now, last time.Time) bool {
-	return s.calm(now) && s.Listed.After(last) && s.Listed.Sub(s.Trouble) >= troubleLasts
+func (s SourceHealth) confirmsLoss(now, lostAt time.Time) bool {
+	return s.isStable(now) && s.Listed.After(lostAt) && s.Listed.Sub(s.LastFault) >= faultWindow
 }
 
-// Ending is why held objects were released.
-type Ending string
+// ReleaseReason is why held objects were released.
+type ReleaseReason string
 
 // The reasons, as they appear in the log.
 const (
-	CameBack  Ending = "they came back"
-	Confirmed Ending = "a complete reading of the source, in good order, confirms that they are gone"
-	Accepted  Ending = "accepted by the administrator"
-	TimeOver  Ending = "the time to hold them is over"
+	CameBack  ReleaseReason = "they came back"
+	Confirmed ReleaseReason = "a complete reading of the source, in good order, confirms that they are gone"
+	Accepted  ReleaseReason = "accepted by the administrator"
+	TimeOver  ReleaseReason = "the time to hold them is over"
 )
 
 // Filter protects against a faulty source that suddenly reports most objects as deleted. If a mass deletion coincides with a
@@ -107,20 +107,20 @@ const (
 type Filter struct {
 	limits Limits
 
-	raw, served       counter
-	latest            *snapshot.Snapshot // the source's most recent snapshot
-	in, out           *snapshot.Snapshot // out is the served snapshot, built from in; in is nil if out must be rebuilt
-	marks             []mark             // recent outputs, oldest first
-	withheld          time.Time          // when the whole first snapshot was withheld, or zero
-	remembered        Sizes              // the counts that the previous process served
-	why               string
-	lastEnding        Ending
-	kinds             []kept
-	now, before, kept Sizes
+	inputCounter, outputCounter               counter
+	latest                                    *snapshot.Snapshot // the source's most recent snapshot
+	in, out                                   *snapshot.Snapshot // out is the served snapshot, built from in; in is nil if out must be rebuilt
+	checkpoints                               []checkpoint       // recent outputs, oldest first
+	withheldSince                             time.Time          // when the whole first snapshot was withheld, or zero
+	remembered                                Sizes              // the counts that the previous process served
+	holdReason                                string
+	lastRelease                               ReleaseReason
+	heldByKind                                []heldSet
+	sourceSizes, sizesBeforeLoss, servedSizes Sizes
 }
 
 // checkpoint is an earlier output of the filter, against which losses are measured.
-type mark struct {
+type checkpoint struct {
 	at    time.Time
 	until time.Time // when the output was replaced, or zero if it is still current
 	out   *snapshot.Snapshot
@@ -130,7 +130,7 @@ type mark struct {
 // NewFilter returns a filter. remembered holds the counts that the previous process served, if known. A suspicious first snapshot that
 // is far smaller is withheld completely.
 func NewFilter(limits Limits, remembered Sizes) *Filter {
-	return &Filter{limits: limits.orDefaults(), remembered: remembered, kinds: keptOfEachKind()}
+	return &Filter{limits: limits.orDefaults(), remembered: remembered, heldByKind: newHeldSets()}
 }
 
 // SetLimits replaces the limits. Held objects stay held, under the new limits.
@@ -138,117 +138,117 @@ func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 
 // Pass takes a complete snapshot and returns the one to serve, or nil to keep serving the previous process's state. Call it for each snapshot,
 // and periodically while something is held.
-func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, signs Signs) *snapshot.Snapshot {
-	f.raw.controllers, f.served.controllers = f.limits.Controllers, f.limits.Controllers
-	f.raw.gateways, f.served.gateways = f.limits.Gateways, f.limits.Gateways
-	f.raw.setClass(f.limits.Class)
-	f.served.setClass(f.limits.Class)
-	f.now = f.raw.measure(s)
+func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
+	f.inputCounter.controllers, f.outputCounter.controllers = f.limits.Controllers, f.limits.Controllers
+	f.inputCounter.gateways, f.outputCounter.gateways = f.limits.Gateways, f.limits.Gateways
+	f.inputCounter.setClass(f.limits.Class)
+	f.outputCounter.setClass(f.limits.Class)
+	f.sourceSizes = f.inputCounter.measure(s)
 	f.latest = s
 	if f.out == nil {
-		return f.first(now, s, signs)
+		return f.passFirst(now, s, health)
 	}
-	f.forget(now)
-	released := f.release(now, s, signs)
-	base := f.base()
-	troubled, why := signs.troubled(now)
-	grew := false
+	f.dropOldCheckpoints(now)
+	released := f.release(now, s, health)
+	peak := f.peakSizes()
+	unstable, why := health.isUnstable(now)
+	heldMore := false
 	// Check even without a change, because the fault may be reported after the loss.
-	if troubled && !released && f.limits.massive(base, f.now) {
-		grew = f.hold(now, s, why)
+	if unstable && !released && f.limits.isMassDeletion(peak, f.sourceSizes) {
+		heldMore = f.holdLostObjects(now, s, why)
 	}
-	if s != f.in || released || grew {
+	if s != f.in || released || heldMore {
 		f.in = s
-		f.out = f.over(s)
-		f.kept = f.served.measure(f.out)
+		f.out = f.withHeldObjects(s)
+		f.servedSizes = f.outputCounter.measure(f.out)
 	}
 	if released {
-		f.marks = nil // released objects must not count as lost again
+		f.checkpoints = nil // released objects must not count as lost again
 	}
-	f.note(now)
+	f.addCheckpoint(now)
 	return f.out
 }
 
 // passFirst decides whether to serve the first snapshot of this process. Only the counts of the previous process are known, not its
 // objects, so the snapshot is either served or withheld as a whole.
-func (f *Filter) first(now time.Time, s *snapshot.Snapshot, signs Signs) *snapshot.Snapshot {
-	troubled, why := signs.troubled(now)
-	if !troubled && signs.Elsewhere {
-		troubled = true
+func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
+	unstable, why := health.isUnstable(now)
+	if !unstable && health.IsRemote {
+		unstable = true
 		why = "the daemon has just started"
 	}
-	massive := f.limits.massive(f.remembered, f.now)
+	massive := f.limits.isMassDeletion(f.remembered, f.sourceSizes)
 	switch {
-	case !massive && !f.withheld.IsZero():
-		f.lastEnding = CameBack
-	case !massive || (f.withheld.IsZero() && !troubled):
-	case f.withheld.IsZero():
-		f.withheld = now
-		f.why = why
-		f.before = f.remembered
+	case !massive && !f.withheldSince.IsZero():
+		f.lastRelease = CameBack
+	case !massive || (f.withheldSince.IsZero() && !unstable):
+	case f.withheldSince.IsZero():
+		f.withheldSince = now
+		f.holdReason = why
+		f.sizesBeforeLoss = f.remembered
 		return nil
-	case now.Sub(f.withheld) >= f.limits.Hold:
-		f.lastEnding = TimeOver
-	case !f.remembered.emptied(f.now) && signs.confirms(now, f.withheld):
-		f.lastEnding = Confirmed
+	case now.Sub(f.withheldSince) >= f.limits.Hold:
+		f.lastRelease = TimeOver
+	case !f.remembered.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince):
+		f.lastRelease = Confirmed
 	default:
 		return nil
 	}
-	f.withheld = time.Time{}
+	f.withheldSince = time.Time{}
 	f.in, f.out = s, s
-	f.kept = f.served.measure(s)
-	f.note(now)
+	f.servedSizes = f.outputCounter.measure(s)
+	f.addCheckpoint(now)
 	return s
 }
 
 // holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
-func (f *Filter) hold(now time.Time, s *snapshot.Snapshot, why string) bool {
-	before := f.holding()
-	for _, m := range append(slices.Clip(f.marks), mark{out: f.out}) {
-		for _, k := range f.kinds {
-			k.lose(m.out, s, now)
+func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string) bool {
+	before := f.heldCount()
+	for _, m := range append(slices.Clip(f.checkpoints), checkpoint{out: f.out}) {
+		for _, k := range f.heldByKind {
+			k.holdLost(m.out, s, now)
 		}
 	}
-	if f.holding() == before {
+	if f.heldCount() == before {
 		return false
 	}
-	f.why = why
-	f.lastEnding = ""
+	f.holdReason = why
+	f.lastRelease = ""
 	if before == 0 {
-		f.before = f.base()
+		f.sizesBeforeLoss = f.peakSizes()
 	}
-	f.before = f.before.most(f.base())
+	f.sizesBeforeLoss = f.sizesBeforeLoss.maxWith(f.peakSizes())
 	return true
 }
 
 // release stops holding objects that came back, were confirmed as deleted, or have been held for too long. It reports whether it
 // released any object that did not come back.
-func (f *Filter) release(now time.Time, s *snapshot.Snapshot, signs Signs) bool {
-	if f.holding() == 0 {
+func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealth) bool {
+	if f.heldCount() == 0 {
 		return false
 	}
-	_, last := f.times()
-	confirmed := !f.before.emptied(f.now) && signs.confirms(now, last)
+	_, last := f.lossTimes()
+	confirmed := !f.sizesBeforeLoss.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, last)
 	keep := func(since time.Time) bool { return !confirmed && now.Sub(since) < f.limits.Hold }
-	back, over := 0, 0
-	for _, k := range f.kinds {
-		b, o := k.settle(s, keep)
-		back = back + b
-		over = over + o
+	returned, dropped := 0, 0
+	for _, k := range f.heldByKind {
+		kindReturned, kindDropped := k.release(s, keep)
+		returned = returned + kindReturned
+		dropped = dropped + kindDropped
 	}
-	if back+over > 0 {
+	if returned+dropped > 0 {
 		f.in = nil
 	}
-	if f.holding() == 0 {
-		f.lastEnding = CameBack
+	if f.heldCount() == 0 {
+		f.lastRelease = CameBack
 		switch {
-		case over > 0 && confirmed:
-			f.lastEnding = Confirmed
-		case over > 0:
-			f.lastEnding = TimeOver
+		case dropped > 0 && confirmed:
+			f.lastRelease = Confirmed
+		case dropped > 0:
+			f.lastRelease = TimeOver
 		}
 	}
-	return over > 0
+	return dropped > 0
 }
 
 // Accept releases all held objects. The next Pass serves the source's snapshot unchanged.
@@ -256,25 +256,25 @@ func (f *Filter) Accept() {
 	if !f.Holding() {
 		return
 	}
-	for _, k := range f.kinds {
-		clear(k.held)
+	for _, k := range f.heldByKind {
+		clear(k.objects)
 	}
-	f.withheld = time.Time{}
+	f.withheldSince = time.Time{}
 	f.remembered = Sizes{}
-	f.marks, f.in = nil, nil
-	f.lastEnding = Accepted
+	f.checkpoints, f.in = nil, nil
+	f.lastRelease = Accepted
 	if f.out != nil { // Measure future losses against the accepted state.
-		f.out = f.over(f.latest)
-		f.kept = f.served.measure(f.out)
+		f.out = f.withHeldObjects(f.latest)
+		f.servedSizes = f.outputCounter.measure(f.out)
 	}
 }
 
-func (f *Filter) over(s *snapshot.Snapshot) *snapshot.Snapshot {
-	if f.holding() == 0 {
+func (f *Filter) withHeldObjects(s *snapshot.Snapshot) *snapshot.Snapshot {
+	if f.heldCount() == 0 {
 		return s
 	}
 	out := *s
-	for _, k := range f.kinds {
+	for _, k := range f.heldByKind {
 		k.dropReassigned(s)
 		k.addTo(&out)
 	}
@@ -282,14 +282,14 @@ func (f *Filter) over(s *snapshot.Snapshot) *snapshot.Snapshot {
 }
 
 // dropOldCheckpoints removes the checkpoints that were replaced before the window began.
-func (f *Filter) forget(now time.Time) {
-	f.marks = slices.DeleteFunc(f.marks, func(m mark) bool { return !m.until.IsZero() && now.Sub(m.until) >= f.limits.Window })
+func (f *Filter) dropOldCheckpoints(now time.Time) {
+	f.checkpoints = slices.DeleteFunc(f.checkpoints, func(m checkpoint) bool { return !m.until.IsZero() && now.Sub(m.until) >= f.limits.Window })
 }
 
 // addCheckpoint records the current output, at most checkpointsPerWindow times per window.
-func (f *Filter) note(now time.Time) {
-	if n := len(f.marks); n > 0 {
-		last := &f.marks[n-1]
+func (f *Filter) addCheckpoint(now time.Time) {
+	if n := len(f.checkpoints); n > 0 {
+		last := &f.checkpoints[n-1]
 		if last.out == f.out {
 			last.until = time.Time{}
 			return
@@ -297,40 +297,40 @@ func (f *Filter) note(now time.Time) {
 		if last.until.IsZero() {
 			last.until = now
 		}
-		if now.Sub(last.at) < f.limits.Window/marksInWindow {
+		if now.Sub(last.at) < f.limits.Window/checkpointsPerWindow {
 			return
 		}
 	}
-	f.marks = append(f.marks, mark{at: now, out: f.out, sizes: f.kept})
+	f.checkpoints = append(f.checkpoints, checkpoint{at: now, out: f.out, sizes: f.servedSizes})
 }
 
 // peakSizes returns the highest counts that were served within the window.
-func (f *Filter) base() Sizes {
-	most := f.kept
-	for _, m := range f.marks {
-		most = most.most(m.sizes)
+func (f *Filter) peakSizes() Sizes {
+	peak := f.servedSizes
+	for _, m := range f.checkpoints {
+		peak = peak.maxWith(m.sizes)
 	}
-	return most
+	return peak
 }
 
-func (f *Filter) holding() int {
+func (f *Filter) heldCount() int {
 	n := 0
-	for _, k := range f.kinds {
-		n += len(k.held)
+	for _, k := range f.heldByKind {
+		n += len(k.objects)
 	}
 	return n
 }
 
 // Holding reports whether something is held, or the whole snapshot is withheld.
-func (f *Filter) Holding() bool { return f.holding() > 0 || !f.withheld.IsZero() }
+func (f *Filter) Holding() bool { return f.heldCount() > 0 || !f.withheldSince.IsZero() }
 
 // lossTimes returns when the first and the last of the held objects were lost.
-func (f *Filter) times() (first, last time.Time) {
-	if !f.withheld.IsZero() {
-		return f.withheld, f.withheld
+func (f *Filter) lossTimes() (first, last time.Time) {
+	if !f.withheldSince.IsZero() {
+		return f.withheldSince, f.withheldSince
 	}
-	for _, k := range f.kinds {
-		k.times(&first, &last)
+	for _, k := range f.heldByKind {
+		k.extendTimeRange(&first, &last)
 	}
 	return first, last
 }
@@ -364,17 +364,17 @@ func (r Report) String() string {
 // Report describes the current hold, if any.
 func (f *Filter) Report() Report {
 	if !f.Holding() {
-		return Report{Now: f.now}
+		return Report{Now: f.sourceSizes}
 	}
-	first, last := f.times()
+	first, last := f.lossTimes()
 	return Report{
-		Since: first, Until: last.Add(f.limits.Hold), Withheld: !f.withheld.IsZero(),
-		Why: f.why, Before: f.before, Now: f.now,
+		Since: first, Until: last.Add(f.limits.Hold), Withheld: !f.withheldSince.IsZero(),
+		Why: f.holdReason, Before: f.sizesBeforeLoss, Now: f.sourceSizes,
 	}
 }
 
-// ServedSizes returns the counts of the served snapshot, to be saved for the next process. ok is false until a snapshot has been served.
-func (f *Filter) Passed() (sizes Sizes, ok bool) { return f.kept, f.out != nil }
+// Passed returns the counts of the served snapshot, to be saved for the next process. ok is false until a snapshot has been served.
+func (f *Filter) Passed() (sizes Sizes, ok bool) { return f.servedSizes, f.out != nil }
 
-// LastEnding says why the last hold ended.
-func (f *Filter) LastEnding() Ending { return f.lastEnding }
+// LastReleaseReason says why the last hold ended.
+func (f *Filter) LastReleaseReason() ReleaseReason { return f.lastRelease }

@@ -16,7 +16,7 @@ import (
 )
 
 // fakeCluster builds snapshots as a real source does: unchanged objects keep their pointers.
-type cluster struct {
+type fakeCluster struct {
 	ingresses map[snapshot.Key]*snapshot.Ingress
 	classes   map[snapshot.Key]*snapshot.IngressClass
 	services  map[snapshot.Key]*snapshot.Service
@@ -24,53 +24,53 @@ type cluster struct {
 }
 
 // newCluster returns a cluster with n apps, numbered from 0. Each app has an Ingress with one path, a Service, and two endpoints.
-func newCluster(n int) *cluster {
-	c := &cluster{
+func newCluster(n int) *fakeCluster {
+	c := &fakeCluster{
 		map[snapshot.Key]*snapshot.Ingress{}, map[snapshot.Key]*snapshot.IngressClass{},
 		map[snapshot.Key]*snapshot.Service{}, map[snapshot.Key]*snapshot.EndpointSlice{},
 	}
 	c.classes[snapshot.Key{Name: "ours"}] = &snapshot.IngressClass{Meta: snapshot.Meta{Key: snapshot.Key{Name: "ours"}}}
 	for i := range n {
-		c.add(i)
+		c.addApp(i)
 	}
 	return c
 }
 
-func key(i int) snapshot.Key { return snapshot.Key{Namespace: "n", Name: fmt.Sprintf("o%03d", i)} }
+func appKey(i int) snapshot.Key { return snapshot.Key{Namespace: "n", Name: fmt.Sprintf("o%03d", i)} }
 
-func (c *cluster) add(i int) {
+func (c *fakeCluster) addApp(i int) {
 	class := "ours"
-	meta := snapshot.Meta{Key: key(i)}
-	c.ingresses[key(i)] = &snapshot.Ingress{Meta: meta, Spec: networkingv1.IngressSpec{
+	meta := snapshot.Meta{Key: appKey(i)}
+	c.ingresses[appKey(i)] = &snapshot.Ingress{Meta: meta, Spec: networkingv1.IngressSpec{
 		IngressClassName: &class,
 		Rules: []networkingv1.IngressRule{{IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{
 			Paths: make([]networkingv1.HTTPIngressPath, 1),
 		}}}},
 	}}
-	c.services[key(i)] = &snapshot.Service{Meta: meta}
-	c.endpoints(i, 2)
+	c.services[appKey(i)] = &snapshot.Service{Meta: meta}
+	c.setEndpoints(i, 2)
 }
 
-func (c *cluster) endpoints(i, n int) {
-	slice := &snapshot.EndpointSlice{Meta: snapshot.Meta{Key: key(i)}, Service: key(i)}
-	for at := range n {
+func (c *fakeCluster) setEndpoints(app, count int) {
+	slice := &snapshot.EndpointSlice{Meta: snapshot.Meta{Key: appKey(app)}, Service: appKey(app)}
+	for at := range count {
 		slice.Endpoints = append(slice.Endpoints, snapshot.Endpoint{
-			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, byte(i), byte(at)})}, Ready: true, Serving: true,
+			Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, byte(app), byte(at)})}, Ready: true, Serving: true,
 		})
 	}
-	c.slices[key(i)] = slice
+	c.slices[appKey(app)] = slice
 }
 
 // removeApps deletes the apps in the range [from, to).
-func (c *cluster) remove(from, to int) {
+func (c *fakeCluster) removeApps(from, to int) {
 	for i := from; i < to; i++ {
-		delete(c.ingresses, key(i))
-		delete(c.services, key(i))
-		delete(c.slices, key(i))
+		delete(c.ingresses, appKey(i))
+		delete(c.services, appKey(i))
+		delete(c.slices, appKey(i))
 	}
 }
 
-func listed[T any](m map[snapshot.Key]*T) []*T {
+func sortedValues[T any](m map[snapshot.Key]*T) []*T {
 	var out []*T
 	for _, k := range slices.SortedFunc(maps.Keys(m), snapshot.Key.Compare) {
 		out = append(out, m[k])
@@ -78,38 +78,40 @@ func listed[T any](m map[snapshot.Key]*T) []*T {
 	return out
 }
 
-func (c *cluster) snapshot() *snapshot.Snapshot {
+func (c *fakeCluster) snapshot() *snapshot.Snapshot {
 	return &snapshot.Snapshot{
-		Ingresses: listed(c.ingresses), IngressClasses: listed(c.classes), Services: listed(c.services),
-		EndpointSlices: sorted.Of(listed(c.slices)...),
+		Ingresses: sortedValues(c.ingresses), IngressClasses: sortedValues(c.classes), Services: sortedValues(c.services),
+		EndpointSlices: sorted.Of(sortedValues(c.slices)...),
 	}
 }
 
 // scenario runs a Filter on a fake cluster. The test controls the clock and the health of the connection.
-type scene struct {
+type scenario struct {
 	t *testing.T
-	*cluster
+	*fakeCluster
 	filter *Filter
 	now    time.Time
-	signs  Signs
+	health SourceHealth
 }
 
-func newScene(t *testing.T, n int) *scene {
+func newScenario(t *testing.T, apps int) *scenario {
 	t.Helper()
-	s := &scene{t: t, cluster: newCluster(n), filter: NewFilter(Limits{}, Sizes{}), now: time.Unix(10_000, 0)}
-	s.signs = Signs{Healthy: true, Listed: s.now}
+	s := &scenario{t: t, fakeCluster: newCluster(apps), filter: NewFilter(Limits{}, Sizes{}), now: time.Unix(10_000, 0)}
+	s.health = SourceHealth{Healthy: true, Listed: s.now}
 	s.pass()
-	s.after(time.Minute)
-	s.serves(n, 2*n)
+	s.advance(time.Minute)
+	s.expectServed(apps, 2*apps)
 	return s
 }
 
-func (s *scene) pass() *snapshot.Snapshot { return s.filter.Pass(s.now, s.snapshot(), s.signs) }
-func (s *scene) after(d time.Duration)    { s.now = s.now.Add(d) }
-func (s *scene) trouble()                 { s.signs.Trouble, s.signs.What = s.now, "a watch broke off" }
+func (s *scenario) pass() *snapshot.Snapshot { return s.filter.Pass(s.now, s.snapshot(), s.health) }
+func (s *scenario) advance(d time.Duration)  { s.now = s.now.Add(d) }
+func (s *scenario) injectFault() {
+	s.health.LastFault, s.health.FaultReason = s.now, "a watch broke off"
+}
 
 // expectServed passes the cluster's snapshot through the filter, and checks the numbers of routes and endpoints in the output.
-func (s *scene) serves(routes, endpoints int) {
+func (s *scenario) expectServed(routes, endpoints int) {
 	s.t.Helper()
 	out := s.pass()
 	if out == nil {
@@ -125,34 +127,34 @@ func (s *scene) serves(routes, endpoints int) {
 // ("trouble"). By default, a mass deletion removes more than half of a count, and at least 10, within 5 seconds.
 func TestLosses(t *testing.T) {
 	for _, c := range []struct {
-		name    string
-		trouble time.Duration // the time from the fault to the deletion
-		never   bool
-		from    int // the range of apps to delete, out of 40
-		to      int
-		held    bool
+		name       string
+		sinceFault time.Duration // the time from the fault to the deletion
+		noFault    bool
+		from       int // the range of apps to delete, out of 40
+		to         int
+		wantHeld   bool
 	}{
-		{name: "all, while healthy", never: true, to: 40},
-		{name: "all, long after trouble", trouble: troubleLasts, to: 40},
-		{name: "all, right after trouble", trouble: troubleLasts - 1, to: 40, held: true},
-		{name: "all, with the trouble", to: 40, held: true},
+		{name: "all, while healthy", noFault: true, to: 40},
+		{name: "all, long after trouble", sinceFault: faultWindow, to: 40},
+		{name: "all, right after trouble", sinceFault: faultWindow - 1, to: 40, wantHeld: true},
+		{name: "all, with the trouble", to: 40, wantHeld: true},
 		{name: "half is not more than half", to: 20},
-		{name: "more than half", to: 21, held: true},
+		{name: "more than half", to: 21, wantHeld: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := newScene(t, 40)
-			if !c.never {
-				s.trouble()
+			s := newScenario(t, 40)
+			if !c.noFault {
+				s.injectFault()
 			}
-			s.after(c.trouble)
-			s.remove(c.from, c.to)
-			if left := 40 - c.to; c.held {
-				s.serves(40, 80)
+			s.advance(c.sinceFault)
+			s.removeApps(c.from, c.to)
+			if left := 40 - c.to; c.wantHeld {
+				s.expectServed(40, 80)
 				if r := s.filter.Report(); r.Held() != (Sizes{Routes: c.to, Endpoints: 2 * c.to, Services: c.to}) || r.Now.Routes != left || r.Why != "a watch broke off" || !r.Until.Equal(s.now.Add(10*time.Minute)) {
 					t.Errorf("report %+v", r)
 				}
 			} else {
-				s.serves(left, 2*left)
+				s.expectServed(left, 2*left)
 				if s.filter.Holding() {
 					t.Error("the filter holds objects, want none")
 				}
@@ -160,34 +162,34 @@ func TestLosses(t *testing.T) {
 		})
 	}
 	t.Run("fewer than the minimum", func(t *testing.T) {
-		s := newScene(t, 4) // eight endpoints
-		s.trouble()
-		s.remove(0, 4)
-		s.serves(0, 0)
+		s := newScenario(t, 4) // eight endpoints
+		s.injectFault()
+		s.removeApps(0, 4)
+		s.expectServed(0, 0)
 	})
 	t.Run("the source cannot be read", func(t *testing.T) {
-		s := newScene(t, 40)
-		s.signs.Healthy = false
-		s.remove(0, 40)
-		s.serves(40, 80)
+		s := newScenario(t, 40)
+		s.health.Healthy = false
+		s.removeApps(0, 40)
+		s.expectServed(40, 80)
 	})
 	t.Run("bit by bit within the window", func(t *testing.T) {
-		s := newScene(t, 40)
-		s.trouble()
+		s := newScenario(t, 40)
+		s.injectFault()
 		for i := range 40 {
-			s.remove(i, i+1)
+			s.removeApps(i, i+1)
 			s.pass()
-			s.after(100 * time.Millisecond)
+			s.advance(100 * time.Millisecond)
 		}
-		s.serves(40, 80)
+		s.expectServed(40, 80)
 	})
 	t.Run("bit by bit, slower than the window", func(t *testing.T) {
-		s := newScene(t, 40)
+		s := newScenario(t, 40)
 		for i := range 40 {
-			s.trouble()
-			s.remove(i, i+1)
+			s.injectFault()
+			s.removeApps(i, i+1)
 			s.pass()
-			s.after(2 * time.Second)
+			s.advance(2 * time.Second)
 		}
 		// At most six endpoints are lost within any 5 s, which is below the minimum.
 		if got := len(s.pass().Ingresses); got != 0 {
@@ -195,226 +197,226 @@ func TestLosses(t *testing.T) {
 		}
 	})
 	t.Run("the sign comes after the loss", func(t *testing.T) {
-		s := newScene(t, 40)
-		s.remove(0, 40)
-		s.serves(0, 0)
-		s.after(time.Second)
-		s.trouble()
-		s.serves(40, 80)
+		s := newScenario(t, 40)
+		s.removeApps(0, 40)
+		s.expectServed(0, 0)
+		s.advance(time.Second)
+		s.injectFault()
+		s.expectServed(40, 80)
 	})
 	t.Run("slices that are emptied, and not removed", func(t *testing.T) {
-		s := newScene(t, 40)
-		s.trouble()
+		s := newScenario(t, 40)
+		s.injectFault()
 		for i := range 40 {
-			s.endpoints(i, 0)
+			s.setEndpoints(i, 0)
 		}
-		s.serves(40, 80)
+		s.expectServed(40, 80)
 	})
 	t.Run("the class goes, and with it all routes", func(t *testing.T) {
-		s := newScene(t, 40)
-		s.trouble()
+		s := newScenario(t, 40)
+		s.injectFault()
 		clear(s.classes)
-		s.serves(40, 80)
+		s.expectServed(40, 80)
 	})
 	t.Run("services alone", func(t *testing.T) {
-		s := newScene(t, 40)
-		s.trouble()
+		s := newScenario(t, 40)
+		s.injectFault()
 		clear(s.services)
 		if got := len(s.pass().Services); got != 40 {
 			t.Errorf("%d services", got)
 		}
 	})
 	t.Run("a rollout is no loss", func(t *testing.T) {
-		s := newScene(t, 40)
-		s.trouble()
-		s.remove(0, 40)
+		s := newScenario(t, 40)
+		s.injectFault()
+		s.removeApps(0, 40)
 		for i := 100; i < 140; i++ {
-			s.add(i)
+			s.addApp(i)
 		}
-		s.serves(40, 80)
+		s.expectServed(40, 80)
 		if s.filter.Holding() {
 			t.Error("the filter holds objects although the counts have not dropped")
 		}
 	})
 }
 
-func TestWhatIsNewIsServedWhileTheRestIsHeld(t *testing.T) {
-	s := newScene(t, 40)
-	s.trouble()
-	s.remove(0, 30)
-	s.serves(40, 80)
-	s.add(50)
-	s.endpoints(35, 5)
-	s.serves(41, 85)
-	s.add(3) // one comes back
-	s.serves(41, 85)
+func TestNewObjectsAreServedDuringAHold(t *testing.T) {
+	s := newScenario(t, 40)
+	s.injectFault()
+	s.removeApps(0, 30)
+	s.expectServed(40, 80)
+	s.addApp(50)
+	s.setEndpoints(35, 5)
+	s.expectServed(41, 85)
+	s.addApp(3) // one comes back
+	s.expectServed(41, 85)
 	if got := s.filter.Report().Held().Routes; got != 28 {
 		t.Errorf("%d held", got)
 	}
-	s.remove(36, 40) // The fault is still recent, so these deletions are held too.
-	s.serves(41, 85)
-	s.after(time.Hour)
-	s.signs.Listed = s.now.Add(-time.Minute)
-	s.serves(8, 2*8+3) // The hold is over. Eight apps remain, and app 35 has three extra endpoints.
+	s.removeApps(36, 40) // The fault is still recent, so these deletions are held too.
+	s.expectServed(41, 85)
+	s.advance(time.Hour)
+	s.health.Listed = s.now.Add(-time.Minute)
+	s.expectServed(8, 2*8+3) // The hold is over. Eight apps remain, and app 35 has three extra endpoints.
 }
 
 // A hold must restore only the objects that were deleted within the window. App 20 was deleted an hour earlier, and must stay deleted
 // no matter how briefly it existed.
-func TestWhatWentLongAgoStaysAway(t *testing.T) {
-	for _, quick := range []time.Duration{time.Millisecond, 2 * time.Second} {
-		s := newScene(t, 20)
-		s.after(2 * time.Second) // Wait, so that the next change gets its own checkpoint.
-		s.add(20)
-		s.serves(21, 42)
-		s.after(quick)
-		s.remove(20, 21)
-		s.serves(20, 40)
-		s.after(time.Hour)
-		s.trouble()
-		s.remove(0, 15)
-		s.serves(20, 40)
+func TestHoldDoesNotRestoreOldDeletions(t *testing.T) {
+	for _, lifetime := range []time.Duration{time.Millisecond, 2 * time.Second} {
+		s := newScenario(t, 20)
+		s.advance(2 * time.Second) // Wait, so that the next change gets its own checkpoint.
+		s.addApp(20)
+		s.expectServed(21, 42)
+		s.advance(lifetime)
+		s.removeApps(20, 21)
+		s.expectServed(20, 40)
+		s.advance(time.Hour)
+		s.injectFault()
+		s.removeApps(0, 15)
+		s.expectServed(20, 40)
 	}
 }
 
-func TestEndings(t *testing.T) {
-	hold := func(t *testing.T, to int) *scene {
-		s := newScene(t, 40)
-		s.trouble()
-		s.remove(0, to)
-		s.serves(40, 80)
+func TestHowAHoldEnds(t *testing.T) {
+	startHold := func(t *testing.T, deletedApps int) *scenario {
+		s := newScenario(t, 40)
+		s.injectFault()
+		s.removeApps(0, deletedApps)
+		s.expectServed(40, 80)
 		return s
 	}
-	ended := func(t *testing.T, s *scene, want Ending) {
+	expectReleased := func(t *testing.T, s *scenario, want ReleaseReason) {
 		t.Helper()
-		if s.filter.Holding() || s.filter.LastEnding() != want {
-			t.Errorf("holding %v, ended as %q, want %q", s.filter.Holding(), s.filter.LastEnding(), want)
+		if s.filter.Holding() || s.filter.LastReleaseReason() != want {
+			t.Errorf("holding %v, ended as %q, want %q", s.filter.Holding(), s.filter.LastReleaseReason(), want)
 		}
 	}
 	t.Run("they come back", func(t *testing.T) {
-		s := hold(t, 40)
+		s := startHold(t, 40)
 		for i := range 40 {
-			s.add(i)
+			s.addApp(i)
 		}
-		s.serves(40, 80)
-		ended(t, s, CameBack)
+		s.expectServed(40, 80)
+		expectReleased(t, s, CameBack)
 	})
 	t.Run("the time is over", func(t *testing.T) {
-		s := hold(t, 40)
+		s := startHold(t, 40)
 		for range 599 {
-			s.after(time.Second)
-			s.trouble() // The faults continue throughout the 10 minutes.
-			s.serves(40, 80)
+			s.advance(time.Second)
+			s.injectFault() // The faults continue throughout the 10 minutes.
+			s.expectServed(40, 80)
 		}
-		s.after(time.Second)
-		s.trouble()
-		s.serves(0, 0)
-		ended(t, s, TimeOver)
-		s.after(time.Second)
-		s.trouble()
-		s.serves(0, 0) // The released objects must not be held again.
+		s.advance(time.Second)
+		s.injectFault()
+		s.expectServed(0, 0)
+		expectReleased(t, s, TimeOver)
+		s.advance(time.Second)
+		s.injectFault()
+		s.expectServed(0, 0) // The released objects must not be held again.
 	})
 	t.Run("accepted", func(t *testing.T) {
-		s := hold(t, 40)
+		s := startHold(t, 40)
 		s.filter.Accept()
-		s.trouble()
-		s.serves(0, 0)
-		ended(t, s, Accepted)
+		s.injectFault()
+		s.expectServed(0, 0)
+		expectReleased(t, s, Accepted)
 	})
 	t.Run("confirmed by a complete reading in good order", func(t *testing.T) {
-		s := hold(t, 30)
-		s.after(troubleLasts + time.Second)
-		s.serves(40, 80) // A stable connection alone does not confirm the loss; a fresh listing does.
-		s.signs.Listed = s.now
-		s.serves(10, 20)
-		ended(t, s, Confirmed)
+		s := startHold(t, 30)
+		s.advance(faultWindow + time.Second)
+		s.expectServed(40, 80) // A stable connection alone does not confirm the loss; a fresh listing does.
+		s.health.Listed = s.now
+		s.expectServed(10, 20)
+		expectReleased(t, s, Confirmed)
 	})
 	t.Run("a reading from before the loss confirms nothing", func(t *testing.T) {
-		s := hold(t, 30)
-		s.signs.Listed = s.now
-		s.after(5 * time.Minute)
-		s.serves(40, 80)
+		s := startHold(t, 30)
+		s.health.Listed = s.now
+		s.advance(5 * time.Minute)
+		s.expectServed(40, 80)
 	})
 	t.Run("a reading amid trouble confirms nothing", func(t *testing.T) {
-		s := hold(t, 30)
-		s.after(time.Minute)
-		s.trouble()
-		s.after(troubleLasts - time.Second)
-		s.signs.Listed = s.now
-		s.after(5 * time.Minute)
-		s.serves(40, 80)
+		s := startHold(t, 30)
+		s.advance(time.Minute)
+		s.injectFault()
+		s.advance(faultWindow - time.Second)
+		s.health.Listed = s.now
+		s.advance(5 * time.Minute)
+		s.expectServed(40, 80)
 	})
 	t.Run("that nothing is left is confirmed by no reading", func(t *testing.T) {
-		s := hold(t, 40)
-		s.after(5 * time.Minute)
-		s.signs.Listed = s.now
-		s.serves(40, 80)
-		s.after(5 * time.Minute)
-		s.serves(0, 0)
-		ended(t, s, TimeOver)
+		s := startHold(t, 40)
+		s.advance(5 * time.Minute)
+		s.health.Listed = s.now
+		s.expectServed(40, 80)
+		s.advance(5 * time.Minute)
+		s.expectServed(0, 0)
+		expectReleased(t, s, TimeOver)
 	})
 }
 
 // The previous process served 40 apps. A suspicious first snapshot with far fewer must be withheld as a whole.
-func TestStart(t *testing.T) {
-	start := func(t *testing.T, left int) *scene {
-		s := &scene{t: t, cluster: newCluster(left), now: time.Unix(10_000, 0)}
+func TestFirstSnapshotAfterRestart(t *testing.T) {
+	start := func(t *testing.T, apps int) *scenario {
+		s := &scenario{t: t, fakeCluster: newCluster(apps), now: time.Unix(10_000, 0)}
 		s.filter = NewFilter(Limits{}, Sizes{Routes: 40, Endpoints: 80, Services: 40})
-		s.signs = Signs{Healthy: true, Elsewhere: true, Listed: s.now}
+		s.health = SourceHealth{Healthy: true, IsRemote: true, Listed: s.now}
 		return s
 	}
-	withheld := func(t *testing.T, s *scene) {
+	expectWithheld := func(t *testing.T, s *scenario) {
 		t.Helper()
 		if out := s.pass(); out != nil || !s.filter.Report().Withheld {
 			t.Fatalf("passed %v, %+v", out, s.filter.Report())
 		}
 	}
 	t.Run("enough is left", func(t *testing.T) {
-		start(t, 20).serves(20, 40)
+		start(t, 20).expectServed(20, 40)
 	})
 	t.Run("an empty cluster is not believed", func(t *testing.T) {
 		s := start(t, 0)
-		withheld(t, s)
-		s.after(9 * time.Minute)
-		s.signs.Listed = s.now.Add(-time.Minute)
-		withheld(t, s)
-		s.after(time.Minute)
-		s.serves(0, 0)
+		expectWithheld(t, s)
+		s.advance(9 * time.Minute)
+		s.health.Listed = s.now.Add(-time.Minute)
+		expectWithheld(t, s)
+		s.advance(time.Minute)
+		s.expectServed(0, 0)
 	})
 	t.Run("a small one until it is confirmed", func(t *testing.T) {
 		s := start(t, 10)
-		withheld(t, s)
-		s.after(time.Minute)
-		withheld(t, s)
-		s.signs.Listed = s.now
-		s.serves(10, 20)
+		expectWithheld(t, s)
+		s.advance(time.Minute)
+		expectWithheld(t, s)
+		s.health.Listed = s.now
+		s.expectServed(10, 20)
 	})
 	t.Run("it fills up", func(t *testing.T) {
 		s := start(t, 0)
-		withheld(t, s)
-		s.cluster = newCluster(30)
-		s.serves(30, 60)
+		expectWithheld(t, s)
+		s.fakeCluster = newCluster(30)
+		s.expectServed(30, 60)
 	})
 	t.Run("accepted", func(t *testing.T) {
 		s := start(t, 0)
-		withheld(t, s)
+		expectWithheld(t, s)
 		s.filter.Accept()
-		s.serves(0, 0)
+		s.expectServed(0, 0)
 	})
 	t.Run("the administrator's own files are believed", func(t *testing.T) {
 		s := start(t, 1)
-		s.signs.Elsewhere = false
-		s.serves(1, 2)
+		s.health.IsRemote = false
+		s.expectServed(1, 2)
 	})
 	t.Run("and his empty folder is not", func(t *testing.T) {
 		s := start(t, 0)
-		s.signs.Elsewhere = false
-		s.trouble()
-		withheld(t, s)
+		s.health.IsRemote = false
+		s.injectFault()
+		expectWithheld(t, s)
 	})
 	t.Run("nothing is remembered", func(t *testing.T) {
 		s := start(t, 0)
 		s.filter = NewFilter(Limits{}, Sizes{})
-		s.serves(0, 0)
+		s.expectServed(0, 0)
 	})
 }
 
@@ -423,43 +425,43 @@ func TestStart(t *testing.T) {
 //   - Each EndpointSlice of the source is served in its current version, or in an older one with more endpoints.
 //   - No deleted Ingress is served for much longer than Limits.Hold.
 //   - If nothing is held, the output is the input.
-func TestAnyHistory(t *testing.T) {
+func TestInvariantsUnderRandomChanges(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		c := newCluster(30)
-		f := NewFilter(Limits{Minimum: 5, Hold: time.Minute}, Sizes{})
+		filter := NewFilter(Limits{Minimum: 5, Hold: time.Minute}, Sizes{})
 		now := time.Unix(10_000, 0)
-		signs := Signs{Healthy: true, Listed: now}
+		health := SourceHealth{Healthy: true, Listed: now}
 		lastSeen := map[*snapshot.Ingress]time.Time{}
 		for range rapid.IntRange(1, 40).Draw(r, "steps") {
 			now = now.Add(time.Duration(rapid.IntRange(1, 20_000).Draw(r, "ms")) * time.Millisecond)
-			at := rapid.IntRange(0, 29).Draw(r, "at")
+			app := rapid.IntRange(0, 29).Draw(r, "at")
 			switch rapid.IntRange(0, 7).Draw(r, "what") {
 			case 0, 1:
-				c.remove(at, min(30, at+rapid.IntRange(1, 30).Draw(r, "many")))
+				c.removeApps(app, min(30, app+rapid.IntRange(1, 30).Draw(r, "many")))
 			case 2:
-				c.add(at)
+				c.addApp(app)
 			case 3:
-				if c.slices[key(at)] != nil {
-					c.endpoints(at, rapid.IntRange(0, 4).Draw(r, "endpoints"))
+				if c.slices[appKey(app)] != nil {
+					c.setEndpoints(app, rapid.IntRange(0, 4).Draw(r, "endpoints"))
 				}
 			case 4:
-				signs.Trouble, signs.What = now, "x"
+				health.LastFault, health.FaultReason = now, "x"
 			case 5:
-				signs.Healthy = !signs.Healthy
+				health.Healthy = !health.Healthy
 			case 6:
-				signs.Listed = now
+				health.Listed = now
 			case 7:
-				f.Accept()
+				filter.Accept()
 			}
 			s := c.snapshot()
 			for _, i := range s.Ingresses {
 				lastSeen[i] = now
 			}
-			out := f.Pass(now, s, signs)
-			if got, want := f.now, new(counter).measure(s); got != want {
+			out := filter.Pass(now, s, health)
+			if got, want := filter.sourceSizes, new(counter).measure(s); got != want {
 				r.Fatalf("counted %s, from scratch %s", got, want)
 			}
-			if got, want := f.kept, new(counter).measure(out); got != want {
+			if got, want := filter.servedSizes, new(counter).measure(out); got != want {
 				r.Fatalf("counted %s of the output, from scratch %s", got, want)
 			}
 			served := map[snapshot.Key]*snapshot.EndpointSlice{}
@@ -467,34 +469,34 @@ func TestAnyHistory(t *testing.T) {
 				served[o.Key] = o
 			}
 			for o := range s.EndpointSlices.All() {
-				if got := served[o.Key]; got == nil || (got != o && endpoints(got) <= endpoints(o)) {
+				if got := served[o.Key]; got == nil || (got != o && countEndpoints(got) <= countEndpoints(o)) {
 					r.Fatalf("%s is served as %v", o.Key, got)
 				}
 			}
 			for _, i := range out.Ingresses {
 				// Allow for one step of up to 20 s, and for deletions in the window before the hold began.
-				if gone := now.Sub(lastSeen[i]); gone > time.Minute+20*time.Second+f.limits.Window {
+				if gone := now.Sub(lastSeen[i]); gone > time.Minute+20*time.Second+filter.limits.Window {
 					r.Fatalf("%s is served %s after it was gone", i.Key, gone)
 				}
 			}
-			if !f.Holding() && out != s {
+			if !filter.Holding() && out != s {
 				r.Fatal("nothing is held, and yet something else is served")
 			}
-			if again := f.Pass(now, s, signs); again != out {
+			if again := filter.Pass(now, s, health); again != out {
 				r.Fatal("passing the same snapshot again gives a different result")
 			}
 		}
 	})
 }
 
-func TestLoadBalancersCountByThemselves(t *testing.T) {
-	s := newScene(t, 100)
+func TestLoadBalancersAreCountedSeparately(t *testing.T) {
+	s := newScenario(t, 100)
 	for i := range 12 {
-		s.services[key(i)] = &snapshot.Service{Meta: snapshot.Meta{Key: key(i)}, LoadBalancer: &snapshot.LoadBalancer{}}
+		s.services[appKey(i)] = &snapshot.Service{Meta: snapshot.Meta{Key: appKey(i)}, LoadBalancer: &snapshot.LoadBalancer{}}
 	}
 	s.pass()
-	s.trouble()
-	s.remove(0, 12)
+	s.injectFault()
+	s.removeApps(0, 12)
 	if got := len(s.pass().Services); got != 100 {
 		t.Errorf("%d Services are served: the loss of all load balancers was believed", got)
 	}
@@ -504,16 +506,16 @@ func TestLoadBalancersCountByThemselves(t *testing.T) {
 func TestRoutesAreLostWithTheirGatewayClass(t *testing.T) {
 	class, gateway := &snapshot.GatewayClass{}, &snapshot.Gateway{}
 	class.Name, class.Spec.ControllerName, gateway.Spec.GatewayClassName = "edge", "example.org/ours", "edge"
-	whole := snapshot.Snapshot{GatewayClasses: []*snapshot.GatewayClass{class}, Gateways: []*snapshot.Gateway{gateway}}
+	complete := snapshot.Snapshot{GatewayClasses: []*snapshot.GatewayClass{class}, Gateways: []*snapshot.Gateway{gateway}}
 	for i := range 20 {
-		whole.HTTPRoutes = append(whole.HTTPRoutes, &snapshot.HTTPRoute{Meta: snapshot.Meta{Key: key(i)}})
+		complete.HTTPRoutes = append(complete.HTTPRoutes, &snapshot.HTTPRoute{Meta: snapshot.Meta{Key: appKey(i)}})
 	}
-	less, now := whole, time.Unix(10_000, 0)
-	less.GatewayClasses = nil
+	withoutClass, now := complete, time.Unix(10_000, 0)
+	withoutClass.GatewayClasses = nil
 	for controller, want := range map[string]int{"example.org/ours": 1, "example.org/other": 0} {
 		f := NewFilter(Limits{Controllers: []string{controller}}, Sizes{})
-		f.Pass(now, &whole, Signs{Healthy: true})
-		if got := len(f.Pass(now, &less, Signs{}).GatewayClasses); got != want {
+		f.Pass(now, &complete, SourceHealth{Healthy: true})
+		if got := len(f.Pass(now, &withoutClass, SourceHealth{}).GatewayClasses); got != want {
 			t.Errorf("as %s: %d classes are served, want %d", controller, got, want)
 		}
 	}

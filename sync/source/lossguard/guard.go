@@ -27,7 +27,7 @@ import (
 type Config struct {
 	Source layers.Source
 	// Health returns the state of the source's connection. It is called often.
-	Signs func() Signs
+	Health func() SourceHealth
 	// Relist asks the source to list all objects again. It is nil for a source that does so periodically by itself.
 	Relist func()
 	Limits Limits
@@ -52,7 +52,7 @@ const (
 	// savePeriod bounds how often the file is written.
 	savePeriod = 10 * time.Second
 	// timestampPeriod is how often the file's timestamp is refreshed if nothing else changes.
-	stampPeriod = 10 * time.Minute
+	timestampPeriod = 10 * time.Minute
 	// growthPeriod is the minimum time between two warnings that a held loss has grown.
 	growthPeriod = 10 * time.Second
 	fileMode     = 0o640
@@ -66,14 +66,14 @@ type Guard struct {
 
 	mu          sync.Mutex // guards the fields below
 	filter      *Filter
-	current     time.Time // when the source was last complete and healthy
-	seen        bool      // whether that has happened in this process
+	upToDateAt  time.Time // when the source was last complete and healthy
+	wasUpToDate bool      // whether that has happened in this process
 	tooOld      bool      // MaxAge is exceeded, and that has been logged
 	holds       uint64
-	relisted    time.Time
-	given       *snapshot.Snapshot // the last result of Snapshot
+	relistedAt  time.Time
+	returned    *snapshot.Snapshot // the last result of Snapshot
 	loggedSizes Sizes              // the held amount that was last logged
-	toldAt      time.Time
+	loggedAt    time.Time
 
 	// Only Run's goroutine uses these fields.
 	saved      record
@@ -90,7 +90,7 @@ type record struct {
 
 // New returns a guard; call Run to start it. If Config.File cannot be read, that is logged, and the guard starts without saved counts.
 func New(config Config) *Guard {
-	g := &Guard{config: config, log: config.Logger, changed: make(chan struct{}, 1), current: time.Now()}
+	g := &Guard{config: config, log: config.Logger, changed: make(chan struct{}, 1), upToDateAt: time.Now()}
 	if g.log == nil {
 		g.log = slog.New(slog.DiscardHandler)
 	}
@@ -100,8 +100,8 @@ func New(config Config) *Guard {
 	}
 	if g.saved.Source != config.Identity {
 		g.saved = record{}
-	} else if !g.saved.Seen.IsZero() && g.saved.Seen.Before(g.current) {
-		g.current = g.saved.Seen
+	} else if !g.saved.Seen.IsZero() && g.saved.Seen.Before(g.upToDateAt) {
+		g.upToDateAt = g.saved.Seen
 	}
 	g.filter = NewFilter(config.Limits, g.saved.Sizes)
 	return g
@@ -112,9 +112,9 @@ func (g *Guard) Changed() <-chan struct{} { return g.changed }
 
 // Snapshot returns the snapshot to serve. The second result is false while the source is incomplete or its first snapshot is withheld.
 func (g *Guard) Snapshot() (*snapshot.Snapshot, bool) {
-	out, complete := g.pass(time.Now())
+	out, complete := g.filterLatest(time.Now())
 	g.mu.Lock()
-	g.given = out
+	g.returned = out
 	g.mu.Unlock()
 	if out == nil {
 		return &snapshot.Snapshot{}, false
@@ -123,27 +123,27 @@ func (g *Guard) Snapshot() (*snapshot.Snapshot, bool) {
 }
 
 // filterLatest runs the source's newest snapshot through the filter, and logs any change of the hold.
-func (g *Guard) pass(now time.Time) (*snapshot.Snapshot, bool) {
+func (g *Guard) filterLatest(now time.Time) (*snapshot.Snapshot, bool) {
 	g.mu.Lock() // Lock before reading the source, so that the filter never gets an older snapshot after a newer one.
 	defer g.mu.Unlock()
 	s, complete := g.config.Source.Snapshot()
-	signs := g.config.Signs()
-	if complete && signs.Healthy {
-		g.renewed(now)
+	health := g.config.Health()
+	if complete && health.Healthy {
+		g.markUpToDate(now)
 	}
-	g.age(now)
+	g.checkAge(now)
 	if !complete {
 		return nil, false
 	}
-	g.followIdentity(s)
+	g.resetIfSourceChanged(s)
 	before := g.filter.Report()
-	out := g.filter.Pass(now, s, signs)
+	out := g.filter.Pass(now, s, health)
 	g.logChanges(now, before, g.filter.Report())
 	return out, out != nil
 }
 
-// followIdentity forgets all held objects and earlier sizes if s comes from another source. g.mu is held.
-func (g *Guard) followIdentity(s *snapshot.Snapshot) {
+// resetIfSourceChanged forgets all held objects and earlier sizes if s comes from another source. g.mu is held.
+func (g *Guard) resetIfSourceChanged(s *snapshot.Snapshot) {
 	if g.config.IdentityOf == nil {
 		return
 	}
@@ -159,30 +159,30 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 	case before.Since.IsZero() && !after.Since.IsZero():
 		g.holds++
 		g.loggedSizes = after.Held()
-		g.toldAt = now
+		g.loggedAt = now
 		g.log.Warn("the source suddenly lists far fewer objects; still serving the old ones",
 			"had", after.Before.String(), "has", after.Now.String(), "why", after.Why, "until", after.Until,
 			"advice", "headgate accept lets them go at once")
 	case !before.Since.IsZero() && after.Since.IsZero():
-		g.log.Info("serving what the source lists again", "why", string(g.filter.LastEnding()), "serves", after.Now.String())
-	case after.Held().minus(g.loggedSizes) != (Sizes{}) && now.Sub(g.toldAt) >= growthPeriod:
+		g.log.Info("serving what the source lists again", "why", string(g.filter.LastReleaseReason()), "serves", after.Now.String())
+	case after.Held().minus(g.loggedSizes) != (Sizes{}) && now.Sub(g.loggedAt) >= growthPeriod:
 		g.loggedSizes = after.Held()
-		g.toldAt = now
+		g.loggedAt = now
 		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(), "has", after.Now.String(), "until", after.Until)
 	}
 }
 
-func (g *Guard) renewed(now time.Time) { g.current, g.seen = now, true }
+func (g *Guard) markUpToDate(now time.Time) { g.upToDateAt, g.wasUpToDate = now, true }
 
 // checkAge logs when the source has been out of date for longer than MaxAge, and when it recovers.
-func (g *Guard) age(now time.Time) {
+func (g *Guard) checkAge(now time.Time) {
 	if g.config.MaxAge <= 0 {
 		return
 	}
-	switch old := now.Sub(g.current) > g.config.MaxAge; {
+	switch old := now.Sub(g.upToDateAt) > g.config.MaxAge; {
 	case old && !g.tooOld:
 		g.tooOld = true
-		g.log.Error("the served state is older than lossGuard.maxAge: still serving it", "age", now.Sub(g.current).Round(time.Second), "maxAge", g.config.MaxAge)
+		g.log.Error("the served state is older than lossGuard.maxAge: still serving it", "age", now.Sub(g.upToDateAt).Round(time.Second), "maxAge", g.config.MaxAge)
 	case !old && g.tooOld:
 		g.tooOld = false
 		g.log.Info("what is served is current again")
@@ -205,7 +205,7 @@ func (g *Guard) Accept() Report {
 
 // DoubtedListing returns the endpoints that the source really lists while a hold is active, or nil if there is no hold.
 func (g *Guard) DoubtedListing() (Owners, Report) {
-	g.pass(time.Now()) // the source may have changed a moment ago
+	g.filterLatest(time.Now()) // the source may have changed a moment ago
 	g.mu.Lock()
 	report := g.filter.Report()
 	listing := g.filter.latest
@@ -243,13 +243,13 @@ type Condition struct {
 
 // Condition returns the state of the guard.
 func (g *Guard) Condition() Condition {
-	healthy := g.config.Signs().Healthy
+	healthy := g.config.Health().Healthy
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	c := Condition{Report: g.filter.Report(), MaxAge: g.config.MaxAge, TooOld: g.tooOld, Holds: g.holds}
-	if !healthy || !g.seen {
-		c.Age = max(0, now.Sub(g.current))
+	if !healthy || !g.wasUpToDate {
+		c.Age = max(0, now.Sub(g.upToDateAt))
 	}
 	if !c.Since.IsZero() {
 		c.Age = max(c.Age, now.Sub(c.Since))
@@ -259,7 +259,7 @@ func (g *Guard) Condition() Condition {
 
 // Run does the periodic checks until ctx ends, and then returns nil.
 func (g *Guard) Run(ctx context.Context) error {
-	look := tick.After(checkPeriod)
+	nextCheck := tick.After(checkPeriod)
 	for {
 		select {
 		case <-ctx.Done():
@@ -267,13 +267,13 @@ func (g *Guard) Run(ctx context.Context) error {
 			return nil
 		case <-g.config.Source.Changed():
 			wakeup.Send(g.changed)
-		case now := <-look:
-			look = tick.After(checkPeriod)
-			if out, _ := g.pass(now); out != g.lastGiven() {
+		case now := <-nextCheck:
+			nextCheck = tick.After(checkPeriod)
+			if out, _ := g.filterLatest(now); out != g.lastReturned() {
 				wakeup.Send(g.changed)
 			}
-			g.askAgain(now)
-			if now.Sub(g.savedAt) >= savePeriod && g.worthSaving() {
+			g.relistIfHolding(now)
+			if now.Sub(g.savedAt) >= savePeriod && g.needsSave() {
 				g.save()
 			}
 		}
@@ -281,14 +281,14 @@ func (g *Guard) Run(ctx context.Context) error {
 }
 
 // relistIfHolding requests a fresh listing to confirm a held loss, once the connection is stable.
-func (g *Guard) askAgain(now time.Time) {
-	if g.config.Relist == nil || !g.config.Signs().calm(now) {
+func (g *Guard) relistIfHolding(now time.Time) {
+	if g.config.Relist == nil || !g.config.Health().isStable(now) {
 		return
 	}
 	g.mu.Lock()
-	due := g.filter.Holding() && now.Sub(g.relisted) >= relistPeriod
+	due := g.filter.Holding() && now.Sub(g.relistedAt) >= relistPeriod
 	if due {
-		g.relisted = now
+		g.relistedAt = now
 	}
 	g.mu.Unlock()
 	if due {
@@ -296,29 +296,29 @@ func (g *Guard) askAgain(now time.Time) {
 	}
 }
 
-func (g *Guard) lastGiven() *snapshot.Snapshot {
+func (g *Guard) lastReturned() *snapshot.Snapshot {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.given
+	return g.returned
 }
 
 // currentRecord returns the data to save. ok is false until this process has served a snapshot.
-func (g *Guard) record() (r record, ok bool) {
+func (g *Guard) currentRecord() (r record, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	sizes, ok := g.filter.Passed()
-	return record{Source: g.config.Identity, Seen: g.current, Sizes: sizes}, ok
+	return record{Source: g.config.Identity, Seen: g.upToDateAt, Sizes: sizes}, ok
 }
 
-// worthSaving reports whether the file is outdated.
-func (g *Guard) worthSaving() bool {
-	next, ok := g.record()
-	return ok && (next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.Seen.Sub(g.saved.Seen) >= stampPeriod)
+// needsSave reports whether the file is outdated.
+func (g *Guard) needsSave() bool {
+	next, ok := g.currentRecord()
+	return ok && (next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.Seen.Sub(g.saved.Seen) >= timestampPeriod)
 }
 
 // save writes the counts of the served objects to the file.
 func (g *Guard) save() {
-	next, ok := g.record()
+	next, ok := g.currentRecord()
 	if g.config.File == "" || !ok {
 		return
 	}

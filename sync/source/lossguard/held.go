@@ -8,21 +8,21 @@ import (
 
 // heldObject is the last version of an object that was deleted, or shrank, in a suspicious mass deletion. It stays in service for now,
 // because the deletion may be an error of the API server.
-type held struct {
+type heldObject struct {
 	object snapshot.Object
 	since  time.Time
 }
 
 // heldSet is the set of held objects of one kind.
-type kept struct {
-	kind snapshot.Kind
-	held map[snapshot.Key]held
+type heldSet struct {
+	kind    snapshot.Kind
+	objects map[snapshot.Key]heldObject
 }
 
-func keptOfEachKind() []kept {
-	var all []kept
+func newHeldSets() []heldSet {
+	var all []heldSet
 	for _, kind := range snapshot.Kinds() {
-		all = append(all, kept{kind, map[snapshot.Key]held{}})
+		all = append(all, heldSet{kind, map[snapshot.Key]heldObject{}})
 	}
 	return all
 }
@@ -32,53 +32,53 @@ func keptOfEachKind() []kept {
 func weight(o snapshot.Object) int {
 	switch o := o.(type) {
 	case *snapshot.Ingress:
-		return paths(o)
+		return countPaths(o)
 	case *snapshot.EndpointSlice:
-		return endpoints(o)
+		return countEndpoints(o)
 	default:
 		return 1
 	}
 }
 
 // holdLost starts holding each object of the earlier snapshot that is missing or smaller in the current one.
-func (k kept) lose(before, now *snapshot.Snapshot, at time.Time) {
-	k.kind.EachChange(before, now, func(key snapshot.Key, old, next snapshot.Object) {
-		if _, already := k.held[key]; already || old == nil {
+func (k heldSet) holdLost(before, current *snapshot.Snapshot, at time.Time) {
+	k.kind.EachChange(before, current, func(key snapshot.Key, old, next snapshot.Object) {
+		if _, already := k.objects[key]; already || old == nil {
 			return
 		}
 		if next == nil || weight(next) < weight(old) {
-			k.held[key] = held{old, at}
+			k.objects[key] = heldObject{old, at}
 		}
 	})
 }
 
 // release stops holding the objects that are back at full size, and the objects for which keep returns false. It counts both groups.
-func (k kept) settle(now *snapshot.Snapshot, until func(since time.Time) bool) (back, over int) {
-	for key, h := range k.held {
-		switch found := k.kind.Find(now, key); {
+func (k heldSet) release(current *snapshot.Snapshot, keep func(since time.Time) bool) (returned, dropped int) {
+	for key, h := range k.objects {
+		switch found := k.kind.Find(current, key); {
 		case found != nil && weight(found) >= weight(h.object):
-			delete(k.held, key)
-			back++
-		case !until(h.since):
-			delete(k.held, key)
-			over++
+			delete(k.objects, key)
+			returned++
+		case !keep(h.since):
+			delete(k.objects, key)
+			dropped++
 		}
 	}
-	return back, over
+	return returned, dropped
 }
 
 // addTo adds the held objects to a snapshot under construction.
-func (k kept) addTo(s *snapshot.Snapshot) {
-	objects := make(map[snapshot.Key]snapshot.Object, len(k.held))
-	for key, h := range k.held {
+func (k heldSet) addTo(s *snapshot.Snapshot) {
+	objects := make(map[snapshot.Key]snapshot.Object, len(k.objects))
+	for key, h := range k.objects {
 		objects[key] = h.object
 	}
 	k.kind.Patch(s, objects)
 }
 
 // extendTimeRange widens the range from first to last, so that it includes the time at which each object was lost.
-func (k kept) times(first, last *time.Time) {
-	for _, h := range k.held {
+func (k heldSet) extendTimeRange(first, last *time.Time) {
+	for _, h := range k.objects {
 		if first.IsZero() || h.since.Before(*first) {
 			*first = h.since
 		}

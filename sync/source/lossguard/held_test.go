@@ -9,18 +9,18 @@ import (
 // After a mass deletion during a connection fault, the filter holds (keeps serving) the deleted objects. Losing only the Nodes must
 // not start such a hold. But a hold must include the Nodes, because the held endpoints are reached through them.
 func TestOptionalKindsAreHeldWithTheRestButCauseNoHold(t *testing.T) {
-	s := newScene(t, 40) // 40 Ingresses with their Services and endpoints, but no Nodes
-	full := s.snapshot()
+	s := newScenario(t, 40) // 40 Ingresses with their Services and endpoints, but no Nodes
+	withNodes := s.snapshot()
 	for i := range 40 {
-		full.Nodes = append(full.Nodes, &snapshot.Node{Meta: snapshot.Meta{Key: key(i)}})
+		withNodes.Nodes = append(withNodes.Nodes, &snapshot.Node{Meta: snapshot.Meta{Key: appKey(i)}})
 	}
-	s.trouble()
-	s.filter.Pass(s.now, full, s.signs)
+	s.injectFault()
+	s.filter.Pass(s.now, withNodes, s.health)
 	if out := s.pass(); len(out.Nodes) != 0 || s.filter.Holding() {
 		t.Errorf("only the nodes are gone, and %d are held", len(out.Nodes))
 	}
-	s.filter.Pass(s.now, full, s.signs)
-	if out := s.filter.Pass(s.now, &snapshot.Snapshot{}, s.signs); len(out.Nodes) != 40 {
+	s.filter.Pass(s.now, withNodes, s.health)
+	if out := s.filter.Pass(s.now, &snapshot.Snapshot{}, s.health); len(out.Nodes) != 40 {
 		t.Errorf("everything is gone, and %d of 40 nodes are held", len(out.Nodes))
 	}
 }

@@ -47,7 +47,7 @@ func addressesOf(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) iter
 }
 
 // belongsToAnotherPod reports whether a held endpoint's address is now listed for other pods only.
-func (o Owners) givesToAnotherPod(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) bool {
+func (o Owners) belongsToAnotherPod(slice *snapshot.EndpointSlice, endpoint snapshot.Endpoint) bool {
 	samePod := func(owner Owner) bool {
 		return owner.Service.Namespace == slice.Service.Namespace && owner.Pod == endpoint.Pod
 	}
@@ -60,9 +60,9 @@ func (o Owners) givesToAnotherPod(slice *snapshot.EndpointSlice, endpoint snapsh
 }
 
 // dropReassigned removes the held endpoints whose addresses now belong to other pods. They stay removed even if those pods disappear.
-func (k kept) dropReassigned(listing *snapshot.Snapshot) {
+func (k heldSet) dropReassigned(listing *snapshot.Snapshot) {
 	var owners Owners
-	for key, h := range k.held {
+	for key, h := range k.objects {
 		slice, isSlice := h.object.(*snapshot.EndpointSlice)
 		if !isSlice {
 			return // All objects in the set have the same kind.
@@ -70,11 +70,11 @@ func (k kept) dropReassigned(listing *snapshot.Snapshot) {
 		if owners == nil {
 			owners = OwnersIn(listing)
 		}
-		reassigned := func(endpoint snapshot.Endpoint) bool { return owners.givesToAnotherPod(slice, endpoint) }
+		reassigned := func(endpoint snapshot.Endpoint) bool { return owners.belongsToAnotherPod(slice, endpoint) }
 		if slices.ContainsFunc(slice.Endpoints, reassigned) {
 			smaller := *slice
 			smaller.Endpoints = slices.DeleteFunc(slices.Clone(slice.Endpoints), reassigned)
-			k.held[key] = held{&smaller, h.since}
+			k.objects[key] = heldObject{&smaller, h.since}
 		}
 	}
 }

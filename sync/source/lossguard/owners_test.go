@@ -11,36 +11,36 @@ import (
 
 // snapshotWithOnePod returns a snapshot with a single endpoint. It is ready only for the Service "web", so that replacing that Service
 // with another counts as losing all endpoints.
-func listingOfOnePod(namespace, service, pod, address string) *snapshot.Snapshot {
+func snapshotWithOnePod(namespace, service, pod, address string) *snapshot.Snapshot {
 	key := snapshot.Key{Namespace: namespace, Name: service}
-	at := netip.MustParseAddrPort(address)
+	addrPort := netip.MustParseAddrPort(address)
 	return &snapshot.Snapshot{EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
-		Meta: snapshot.Meta{Key: key}, Service: key, Ports: []snapshot.EndpointPort{{Number: at.Port()}},
-		Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{at.Addr()}, Pod: pod, Ready: service == "web"}},
+		Meta: snapshot.Meta{Key: key}, Service: key, Ports: []snapshot.EndpointPort{{Number: addrPort.Port()}},
+		Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{addrPort.Addr()}, Pod: pod, Ready: service == "web"}},
 	})}
 }
 
 // The endpoint of shop/web vanishes while the connection is unhealthy, so the filter would normally hold it, that is, keep serving it.
 // It must not do so if the endpoint's IP address and port now belong to a different pod.
 func TestAnEndpointOfAnotherPodIsNotHeld(t *testing.T) {
-	shop := listingOfOnePod("shop", "web", "web-0", "10.244.1.2:8080")
+	shop := snapshotWithOnePod("shop", "web", "web-0", "10.244.1.2:8080")
 	for name, c := range map[string]struct {
 		listing  *snapshot.Snapshot
 		wantHeld int
 	}{
-		"a pod of another namespace":      {listingOfOnePod("payroll", "api", "web-0", "10.244.1.2:8080"), 0},
-		"another pod of the namespace":    {listingOfOnePod("shop", "api", "api-0", "10.244.1.2:8080"), 0},
-		"the same pod in another Service": {listingOfOnePod("shop", "api", "web-0", "10.244.1.2:8080"), 1},
-		"another port in a host network":  {listingOfOnePod("payroll", "api", "api-0", "10.244.1.2:9090"), 1},
+		"a pod of another namespace":      {snapshotWithOnePod("payroll", "api", "web-0", "10.244.1.2:8080"), 0},
+		"another pod of the namespace":    {snapshotWithOnePod("shop", "api", "api-0", "10.244.1.2:8080"), 0},
+		"the same pod in another Service": {snapshotWithOnePod("shop", "api", "web-0", "10.244.1.2:8080"), 1},
+		"another port in a host network":  {snapshotWithOnePod("payroll", "api", "api-0", "10.244.1.2:9090"), 1},
 	} {
 		now := time.Unix(1e9, 0)
 		filter := NewFilter(Limits{Minimum: 1}, Sizes{})
-		filter.Pass(now, shop, Signs{Healthy: true})
+		filter.Pass(now, shop, SourceHealth{Healthy: true})
 		// In the second step the other pod disappears too, which must not change the result.
 		for step, listing := range []*snapshot.Snapshot{c.listing, {}} {
-			served := filter.Pass(now, listing, Signs{})
+			served := filter.Pass(now, listing, SourceHealth{})
 			slice := served.EndpointSlices.Find(snapshot.Key{Namespace: "shop", Name: "web"}.SortKey())
-			if got := endpoints(slice); got != c.wantHeld {
+			if got := countEndpoints(slice); got != c.wantHeld {
 				t.Errorf("%s, step %d: %d endpoints are held, want %d", name, step, got, c.wantHeld)
 			}
 		}

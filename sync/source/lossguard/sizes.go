@@ -43,13 +43,13 @@ func (s Sizes) String() string {
 }
 
 // anyPair reports whether test is true for any pair of corresponding counts.
-func (s Sizes) each(o Sizes, visit func(a, b int) bool) bool {
-	return visit(s.Routes, o.Routes) || visit(s.Endpoints, o.Endpoints) || visit(s.Services, o.Services) || visit(s.Secrets, o.Secrets) ||
-		visit(s.LoadBalancers, o.LoadBalancers) || visit(s.GatewayRoutes, o.GatewayRoutes)
+func (s Sizes) anyPair(o Sizes, test func(a, b int) bool) bool {
+	return test(s.Routes, o.Routes) || test(s.Endpoints, o.Endpoints) || test(s.Services, o.Services) || test(s.Secrets, o.Secrets) ||
+		test(s.LoadBalancers, o.LoadBalancers) || test(s.GatewayRoutes, o.GatewayRoutes)
 }
 
-// most returns the maximum of each count.
-func (s Sizes) most(o Sizes) Sizes {
+// maxWith returns the maximum of each count.
+func (s Sizes) maxWith(o Sizes) Sizes {
 	return Sizes{
 		max(s.Routes, o.Routes), max(s.Endpoints, o.Endpoints), max(s.Services, o.Services), max(s.Secrets, o.Secrets),
 		max(s.LoadBalancers, o.LoadBalancers), max(s.GatewayRoutes, o.GatewayRoutes),
@@ -65,7 +65,7 @@ func (s Sizes) minus(o Sizes) Sizes {
 }
 
 // isTotalLoss reports whether all Ingress routes, all endpoints or all Gateway routes are gone in now.
-func (s Sizes) emptied(now Sizes) bool {
+func (s Sizes) isTotalLoss(now Sizes) bool {
 	return (s.Routes > 0 && now.Routes == 0) || (s.Endpoints > 0 && now.Endpoints == 0) || (s.GatewayRoutes > 0 && now.GatewayRoutes == 0)
 }
 
@@ -80,14 +80,14 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 		c.last.Ingresses = nil
 	}
 	snapshot.EachChange(c.last.Ingresses, s.Ingresses, ingressKey, func(_ snapshot.Key, old, next *snapshot.Ingress) {
-		c.sizes.Routes += c.routes(next) - c.routes(old)
+		c.sizes.Routes += c.countRoutes(next) - c.countRoutes(old)
 	})
 	for old, next := range c.last.EndpointSlices.Changes(s.EndpointSlices) {
-		c.sizes.Endpoints += endpoints(next) - endpoints(old)
+		c.sizes.Endpoints += countEndpoints(next) - countEndpoints(old)
 	}
 	snapshot.EachChange(c.last.Services, s.Services, serviceKey, func(_ snapshot.Key, old, next *snapshot.Service) {
-		c.sizes.LoadBalancers += loadBalancers(next) - loadBalancers(old)
-		c.sizes.Services += services(next) - services(old)
+		c.sizes.LoadBalancers += countLoadBalancer(next) - countLoadBalancer(old)
+		c.sizes.Services += countService(next) - countService(old)
 	})
 	c.sizes.Secrets = len(s.Secrets)
 	c.sizes.GatewayRoutes = c.gatewayRoutes(s)
@@ -128,25 +128,25 @@ func (c *counter) gatewayRoutes(s *snapshot.Snapshot) int {
 	return len(s.HTTPRoutes) + len(s.GRPCRoutes) + len(s.TLSRoutes) + len(s.TCPRoutes) + len(s.UDPRoutes)
 }
 
-func (c *counter) routes(in *snapshot.Ingress) int {
-	if in == nil {
+func (c *counter) countRoutes(ingress *snapshot.Ingress) int {
+	if ingress == nil {
 		return 0
 	}
-	if name := in.Spec.IngressClassName; name != nil && *name != c.class {
+	if name := ingress.Spec.IngressClassName; name != nil && *name != c.class {
 		if _, known := c.classes[*name]; !known {
 			return 0
 		}
 	}
-	return paths(in)
+	return countPaths(ingress)
 }
 
-func paths(in *snapshot.Ingress) int {
+func countPaths(ingress *snapshot.Ingress) int {
 	n := 0
-	if in.Spec.DefaultBackend != nil {
+	if ingress.Spec.DefaultBackend != nil {
 		n++
 	}
-	for i := range in.Spec.Rules {
-		if http := in.Spec.Rules[i].HTTP; http != nil {
+	for i := range ingress.Spec.Rules {
+		if http := ingress.Spec.Rules[i].HTTP; http != nil {
 			n += len(http.Paths)
 		}
 	}
@@ -155,7 +155,7 @@ func paths(in *snapshot.Ingress) int {
 
 // countEndpoints counts the usable addresses. It skips companions, the NodePort copies of Services that headgate creates, because they
 // repeat the original's endpoints.
-func endpoints(slice *snapshot.EndpointSlice) int {
+func countEndpoints(slice *snapshot.EndpointSlice) int {
 	if slice == nil || strings.HasPrefix(slice.Service.Name, snapshot.CompanionPrefix) {
 		return 0
 	}
@@ -169,14 +169,14 @@ func endpoints(slice *snapshot.EndpointSlice) int {
 }
 
 // countService returns 1 for a regular Service. Companions count as 0, because headgate itself may remove all of them at once.
-func services(s *snapshot.Service) int {
+func countService(s *snapshot.Service) int {
 	if s == nil || s.CompanionOf != "" {
 		return 0
 	}
 	return 1
 }
 
-func loadBalancers(s *snapshot.Service) int {
+func countLoadBalancer(s *snapshot.Service) int {
 	if s == nil || s.LoadBalancer == nil {
 		return 0
 	}

@@ -5,7 +5,7 @@ import "testing"
 // headgate serves the Ingress class in its configuration even if no IngressClass object exists. So the loss guard must count those
 // Ingresses, and keep serving them if they all vanish during a connection fault.
 func TestConfiguredClassCountsWithoutItsObject(t *testing.T) {
-	s := newScene(t, 40) // 40 Ingresses of the class "ours"
+	s := newScenario(t, 40) // 40 Ingresses of the class "ours"
 	clear(s.classes)
 	s.pass()
 	for _, step := range []struct {
@@ -19,7 +19,7 @@ func TestConfiguredClassCountsWithoutItsObject(t *testing.T) {
 		}
 	}
 
-	s.trouble()
+	s.injectFault()
 	clear(s.ingresses)
 	if served := len(s.pass().Ingresses); served != 40 || s.filter.Report().Held().Routes != 40 {
 		t.Errorf("after a suspicious loss, %d Ingresses are served and %s are held, want 40 routes", served, s.filter.Report().Held())

@@ -11,23 +11,23 @@ import (
 const maxAliasGrowth = 100
 
 // aliasBudgetFor returns how many bytes alias expansion may add to a file of the given size.
-func aliasRoom(size int) int {
-	const always = 64 << 10
-	return max(0, min(maxFileBytes-size, always+maxAliasGrowth*size))
+func aliasBudgetFor(size int) int {
+	const baseAllowance = 64 << 10
+	return max(0, min(maxFileBytes-size, baseAllowance+maxAliasGrowth*size))
 }
 
 // checkAliasExpansion checks that a document stays within the size limits when its aliases and merge keys are expanded, and deducts
 // the growth from the file's budget.
-func (y *yamlReader) admitAliases(root *yaml.Node, p part) *syntaxError {
+func (y *yamlReader) checkAliasExpansion(root *yaml.Node, raw rawDocument) *syntaxError {
 	_, added := anchorSizes{}.measure(root)
-	switch line := p.before + root.Line; {
-	case len(p.text)+added > maxObjectBytes:
+	switch line := raw.linesBefore + root.Line; {
+	case len(raw.text)+added > maxObjectBytes:
 		return tooLarge(line, "with its aliases resolved, the document")
-	case added > y.aliasRoom:
+	case added > y.aliasBudget:
 		return &syntaxError{line, fmt.Sprintf("with its aliases resolved, the file is larger than %d MiB or grows more than %d times: write fewer aliases",
 			maxFileBytes>>20, maxAliasGrowth)}
 	}
-	y.aliasRoom -= added
+	y.aliasBudget -= added
 	return nil
 }
 
@@ -37,15 +37,15 @@ type anchorSizes map[*yaml.Node]int
 // measure estimates the expanded size of a node in bytes, and how much of it comes from aliases. It visits each node once, and caps
 // both sums just above the limit. An alias inside its own anchor counts as 0; the YAML library rejects it later.
 func (sizes anchorSizes) measure(node *yaml.Node) (size, added int) {
-	const punctuation, tooMuch = 3, maxObjectBytes + 1
+	const punctuation, overLimit = 3, maxObjectBytes + 1
 	if node.Kind == yaml.AliasNode {
 		return sizes[node.Alias], sizes[node.Alias]
 	}
 	size = len(node.Value) + punctuation
-	for _, inner := range node.Content {
-		s, a := sizes.measure(inner)
-		size = min(size+s, tooMuch)
-		added = min(added+a, tooMuch)
+	for _, child := range node.Content {
+		childSize, childAdded := sizes.measure(child)
+		size = min(size+childSize, overLimit)
+		added = min(added+childAdded, overLimit)
 	}
 	if node.Anchor != "" {
 		sizes[node] = size

@@ -20,10 +20,10 @@ import (
 
 // document is one YAML document or JSON value of a manifest file, converted to JSON. Its YAML tree provides line numbers for errors.
 type document struct {
-	line int // the line of its first key, counted from 1
-	json []byte
-	node *yaml.Node // nil when only the line of the document is known
-	base int        // added to node's line numbers to get lines of the file
+	line       int // the line of its first key, counted from 1
+	json       []byte
+	node       *yaml.Node // nil when only the line of the document is known
+	lineOffset int        // added to node's line numbers to get lines of the file
 	// salvaged is true for a document with a syntax error. json is then a best-effort repair, or nil, and must never be served.
 	salvaged bool
 	text     []byte // the original text of a salvaged document
@@ -40,36 +40,36 @@ func (e *syntaxError) Error() string { return e.text }
 // parseDocuments splits a YAML or JSON file into documents. The error, if any, is the first *syntaxError. In that case nothing in the
 // file may be served, because a mistake in one document can swallow the separator of the next. The result then still has the valid
 // documents, and salvaged versions of the others.
-func documents(name string, content []byte) ([]document, error) {
+func parseDocuments(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content)
-	var first, notJSON *syntaxError
+	var firstErr, jsonErr *syntaxError
 	if undecoded := (*textfile.Error)(nil); errors.As(err, &undecoded) {
-		first = notYAML(undecoded, part{})
+		firstErr = notYAML(undecoded, rawDocument{})
 		content = bytes.ReplaceAll(content, []byte{0}, nil)
 	} else if looksLikeJSON(content) {
 		var list []document
-		if list, notJSON = jsonDocuments(content); notJSON == nil {
+		if list, jsonErr = jsonDocuments(content); jsonErr == nil {
 			return list, nil
 		}
 	}
 	var list []document
 	reader := newYAMLReader(content)
-	for _, p := range split(content) {
-		d, err := reader.document(p)
+	for _, p := range splitDocuments(content) {
+		d, err := reader.parseDocument(p)
 		if err != nil {
-			first = cmp.Or(first, err)
+			firstErr = cmp.Or(firstErr, err)
 			list = append(list, reader.salvage(p)...)
 		} else if d != nil {
 			list = append(list, *d)
 		}
 	}
 	switch {
-	case first == nil:
+	case firstErr == nil:
 		return list, nil
-	case notJSON != nil && meantAsJSON(name, content):
-		return list, notJSON // The JSON parser gives the more precise line.
+	case jsonErr != nil && meantAsJSON(name, content):
+		return list, jsonErr // The JSON parser gives the more precise line.
 	}
-	return list, first
+	return list, firstErr
 }
 
 // looksLikeJSON reports whether the content starts with an object whose first key is quoted. A YAML flow mapping can start that way too.
@@ -80,16 +80,16 @@ func looksLikeJSON(content []byte) bool {
 
 // meantAsJSON guesses the intended format of an invalid file. A file with a YAML name may hold JSON, but then has no document markers.
 func meantAsJSON(name string, content []byte) bool {
-	return filepath.Ext(name) == ".json" || len(split(content)) == 1 && !onlyYAML.Match(content)
+	return filepath.Ext(name) == ".json" || len(splitDocuments(content)) == 1 && !onlyYAML.Match(content)
 }
 
 // onlyYAML matches syntax that JSON lacks: an unquoted key or a comment at the start of a line.
 var onlyYAML = regexp.MustCompile(`(?m)^\s*(?:[A-Za-z][\w./-]*\s*:|#)`)
 
 // rawDocument is the unparsed text between two document markers.
-type part struct {
-	text   []byte
-	before int
+type rawDocument struct {
+	text        []byte
+	linesBefore int
 }
 
 // lines splits text at the same line breaks as the YAML libraries, which include NEL, LS and PS (YAML 1.1 section 5.4).
@@ -114,19 +114,19 @@ func lines(text []byte) iter.Seq[[]byte] {
 
 var (
 	// documentMarker matches "---" or "...". At the start of a line, these are never content (YAML 1.2 section 9.1.2).
-	marker           = regexp.MustCompile(`^(?:---|\.\.\.)(?:[ \t\n\x{85}\x{2028}\x{2029}]|$)`)
+	documentMarker   = regexp.MustCompile(`^(?:---|\.\.\.)(?:[ \t\n\x{85}\x{2028}\x{2029}]|$)`)
 	versionDirective = regexp.MustCompile(`^%YAML 1\.\d\s*$`)
 )
 
 // splitDocuments splits a file at its document markers.
-func split(content []byte) []part {
-	var parts []part
+func splitDocuments(content []byte) []rawDocument {
+	var parts []rawDocument
 	var text []byte
 	before, line := 0, 0
 	for raw := range lines(content) {
 		switch {
-		case (bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("..."))) && marker.Match(raw):
-			parts = append(parts, part{text, before})
+		case (bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("..."))) && documentMarker.Match(raw):
+			parts = append(parts, rawDocument{text, before})
 			// Text after a marker on the same line belongs to the new document. Spaces replace the marker to preserve the columns.
 			text = append([]byte("   "), bytes.TrimLeft(raw[3:], "\t")...)
 			before = line
@@ -137,24 +137,24 @@ func split(content []byte) []part {
 		}
 		line++
 	}
-	return append(parts, part{text, before})
+	return append(parts, rawDocument{text, before})
 }
 
 // yamlReader parses the documents of one file, and tracks the resource limits that they share.
 type yamlReader struct {
-	aliasRoom   int // bytes that aliases may still add
-	salvageRoom int // bytes that may still be parsed to repair documents
+	aliasBudget   int // bytes that aliases may still add
+	salvageBudget int // bytes that may still be parsed to repair documents
 }
 
 func newYAMLReader(content []byte) *yamlReader {
-	return &yamlReader{aliasRoom: aliasRoom(len(content)), salvageRoom: salvageRoom}
+	return &yamlReader{aliasBudget: aliasBudgetFor(len(content)), salvageBudget: maxSalvageBytes}
 }
 
 // parseDocument parses one document. It returns nil, nil for an empty document.
-func (y *yamlReader) document(p part) (*document, *syntaxError) {
-	node, refused := y.tree(p)
+func (y *yamlReader) parseDocument(p rawDocument) (*document, *syntaxError) {
+	node, syntaxErr := y.parseTree(p)
 	if node == nil {
-		return nil, refused
+		return nil, syntaxErr
 	}
 	// Values are read as kubectl reads them (YAML 1.1 booleans, duplicate keys refused).
 	raw, err := kyaml.YAMLToJSONStrict(p.text)
@@ -164,17 +164,17 @@ func (y *yamlReader) document(p part) (*document, *syntaxError) {
 	if string(raw) == "null" {
 		return nil, nil
 	}
-	return &document{line: p.before + node.Line, json: raw, node: node, base: p.before}, nil
+	return &document{line: p.linesBefore + node.Line, json: raw, node: node, lineOffset: p.linesBefore}, nil
 }
 
 // parseTree parses a document without expanding its aliases, and checks that expanding them would stay within the limits. It returns
 // nil, nil for a blank document.
-func (y *yamlReader) tree(p part) (*yaml.Node, *syntaxError) {
+func (y *yamlReader) parseTree(p rawDocument) (*yaml.Node, *syntaxError) {
 	if isBlank(p.text) {
 		return nil, nil
 	}
 	if len(p.text) > maxObjectBytes {
-		return nil, tooLarge(p.before+1, "the document")
+		return nil, tooLarge(p.linesBefore+1, "the document")
 	}
 	var tree yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(p.text))
@@ -182,7 +182,7 @@ func (y *yamlReader) tree(p part) (*yaml.Node, *syntaxError) {
 	if err == nil {
 		// The YAML libraries silently stop after the first value, so check that nothing follows it.
 		if err = decoder.Decode(new(yaml.Node)); err == nil {
-			return nil, &syntaxError{p.before + 1, "this is not YAML: a second document follows: write --- on a line of its own"}
+			return nil, &syntaxError{p.linesBefore + 1, "this is not YAML: a second document follows: write --- on a line of its own"}
 		}
 	}
 	if !errors.Is(err, io.EOF) {
@@ -192,11 +192,11 @@ func (y *yamlReader) tree(p part) (*yaml.Node, *syntaxError) {
 		return nil, nil
 	}
 	if bytes.Contains(p.text, []byte(noBreakSpace)) {
-		if word := besideNoBreakSpace(&tree); word != nil {
-			return nil, &syntaxError{p.before + word.Line, "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one"}
+		if word := findNoBreakSpace(&tree); word != nil {
+			return nil, &syntaxError{p.linesBefore + word.Line, "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one"}
 		}
 	}
-	if err := y.admitAliases(tree.Content[0], p); err != nil {
+	if err := y.checkAliasExpansion(tree.Content[0], p); err != nil {
 		return nil, err
 	}
 	return tree.Content[0], nil
@@ -207,12 +207,12 @@ const noBreakSpace = "\u00a0"
 
 // findNoBreakSpace finds an unquoted key or value that starts or ends with a non-breaking space. YAML treats that character as a
 // letter. So the document may parse, but lose its nesting or have different values than its author sees.
-func besideNoBreakSpace(node *yaml.Node) *yaml.Node {
+func findNoBreakSpace(node *yaml.Node) *yaml.Node {
 	for _, inner := range node.Content {
 		if inner.Style == 0 && strings.Trim(inner.Value, noBreakSpace) != inner.Value {
 			return inner
 		}
-		if word := besideNoBreakSpace(inner); word != nil {
+		if word := findNoBreakSpace(inner); word != nil {
 			return word
 		}
 	}
@@ -223,8 +223,8 @@ func tooLarge(line int, what string) *syntaxError {
 	return &syntaxError{line, fmt.Sprintf("%s is larger than %d MiB: no API server would take it", what, maxObjectBytes>>20)}
 }
 
-func notYAML(err *textfile.Error, p part) *syntaxError {
-	return &syntaxError{p.before + err.Line, "this is not YAML: " + err.Reason}
+func notYAML(err *textfile.Error, p rawDocument) *syntaxError {
+	return &syntaxError{p.linesBefore + err.Line, "this is not YAML: " + err.Reason}
 }
 
 // isBlank is true when there is nothing but comments and directives.
@@ -260,7 +260,7 @@ func jsonDocuments(content []byte) ([]document, *syntaxError) {
 		var tree yaml.Node
 		if yaml.Unmarshal(raw, &tree) == nil && len(tree.Content) > 0 {
 			d.node = tree.Content[0]
-			d.base = d.line - 1
+			d.lineOffset = d.line - 1
 		}
 		list = append(list, d)
 		end, line = start+len(raw), d.line+bytes.Count(raw, []byte("\n"))

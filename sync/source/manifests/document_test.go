@@ -28,15 +28,15 @@ func TestNoDocumentIsDropped(t *testing.T) {
 		"end marker":          a + "... # a\n" + b,
 	} {
 		t.Run(name, func(t *testing.T) {
-			expect(t, assembled(t, text), "Ingress default/a a.test @f:1", "Ingress default/b b.test @f:18")
+			expectSnapshot(t, snapshotOf(t, text), "Ingress default/a a.test @f:1", "Ingress default/b b.test @f:18")
 		})
 	}
 	secret := func(name string) string {
 		return `{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "` + name + `"}}`
 	}
-	expect(t, assembled(t, "\uFEFF"+secret("a")+"\uFEFF"+secret("b")+"\r"+secret("c")), "Secret default/a @f:1", "Secret default/b @f:1", "Secret default/c @f:2")
-	expect(t, assembled(t, secret("a")+"\n... "+secret("b")), "Secret default/a @f:1", "Secret default/b @f:2")
-	expect(t, assembled(t, service+"%YAML 1.1\n---\n"+secret("b")), "Service default/web @f:1", "Secret default/b @f:8")
+	expectSnapshot(t, snapshotOf(t, "\uFEFF"+secret("a")+"\uFEFF"+secret("b")+"\r"+secret("c")), "Secret default/a @f:1", "Secret default/b @f:1", "Secret default/c @f:2")
+	expectSnapshot(t, snapshotOf(t, secret("a")+"\n... "+secret("b")), "Secret default/a @f:1", "Secret default/b @f:2")
+	expectSnapshot(t, snapshotOf(t, service+"%YAML 1.1\n---\n"+secret("b")), "Service default/web @f:1", "Secret default/b @f:8")
 	for text, want := range map[string]string{
 		"# two\n" + secret("a") + "\n" + secret("b"):                "write --- between documents",
 		"  " + strings.ReplaceAll(service, "\n", "\n  ") + "\n" + a: "write --- between documents",
@@ -47,7 +47,7 @@ func TestNoDocumentIsDropped(t *testing.T) {
 		strings.Replace(both, "b.test", "k\xf6ln.test", 1):                 "f:24: this is not YAML: it has bytes that are not UTF-8",
 		strings.Replace(both, "number: 80\n---", "number: 80\uFEFF---", 1): "this is not YAML",
 	} {
-		if got := show(assembled(t, text)); len(got) != 1 || !strings.Contains(got[0], want) {
+		if got := describeSnapshot(snapshotOf(t, text)); len(got) != 1 || !strings.Contains(got[0], want) {
 			t.Errorf("%q: got %q, want a fault with %q", text, got, want)
 		}
 	}
@@ -55,7 +55,7 @@ func TestNoDocumentIsDropped(t *testing.T) {
 
 // Error messages must never leak the values of a Secret. In these invalid manifests, S stands for the password "hunter2", § for a
 // secret character, and 737373 is a numeric secret.
-func TestMessagesQuoteNoValue(t *testing.T) {
+func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 	const head = "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\n"
 	var texts []string
 	for _, value := range []string{
@@ -69,25 +69,25 @@ func TestMessagesQuoteNoValue(t *testing.T) {
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: db, creationTimestamp: S}", "apiVersion: v1\nkind: Secret\nmetadata: {name: db, S}",
 		`{"kind": "Secret", "data": {"a": §}}`, `{"kind": "Secret", "data": {"a": "\§"}}`, `{"kind": "Secret", "data": {"a": "b"§}}`)
 	// The first pair protects the word "Secret" from being replaced.
-	plant := strings.NewReplacer("Secret", "Secret", "S", "hunter2", "§", "^")
+	insertSecrets := strings.NewReplacer("Secret", "Secret", "S", "hunter2", "§", "^")
 	for _, text := range texts {
-		text = plant.Replace(text)
+		text = insertSecrets.Replace(text)
 		faults := Parse("f", []byte(text)).Faults
 		if len(faults) == 0 && !strings.Contains(text, "password: [737373]") {
 			t.Errorf("%q has no fault", text)
 		}
 		for _, f := range faults {
-			if said := fmt.Sprint(f); strings.Contains(said, "unter2") || strings.Contains(said, "737373") || strings.Contains(said, "^") {
-				t.Errorf("%q: %s", text, said)
+			if message := fmt.Sprint(f); strings.Contains(message, "unter2") || strings.Contains(message, "737373") || strings.Contains(message, "^") {
+				t.Errorf("%q: %s", text, message)
 			}
 		}
 	}
-	expect(t, assembled(t, head+"stringData:\n  password: *hunter2\n"),
+	expectSnapshot(t, snapshotOf(t, head+"stringData:\n  password: *hunter2\n"),
 		"fault f:5: this is not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes")
 }
 
 // The size limits must apply to the expanded YAML, and must reject it without allocating that much memory.
-func TestLimitsCountAfterAliases(t *testing.T) {
+func TestSizeLimitsApplyToExpandedAliases(t *testing.T) {
 	configMap := func(size, aliases int) string {
 		text := "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata:\n  a: &a " + strings.Repeat("x", size) + "\n"
 		for i := range aliases {
@@ -114,8 +114,8 @@ func TestLimitsCountAfterAliases(t *testing.T) {
 	}
 	text := []byte(strings.Repeat(configMap(100<<10, 25), 7))
 	reader, refused := newYAMLReader(text), 0
-	for _, p := range split(text) {
-		if _, err := reader.tree(p); err != nil && strings.Contains(err.text, "the file is larger than 16 MiB") {
+	for _, p := range splitDocuments(text) {
+		if _, err := reader.parseTree(p); err != nil && strings.Contains(err.text, "the file is larger than 16 MiB") {
 			refused++
 		}
 	}

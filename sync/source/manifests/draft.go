@@ -17,9 +17,9 @@ import (
 type draft struct {
 	*object
 	// text is saved across restarts. Its JSON is nil unless parsing it would produce this draft again.
-	text text
+	text objectText
 	// unknownNamespace is true if the manifest's namespace is invalid.
-	unplaced bool
+	unknownNamespace bool
 	// base and joined cache the argument and the result of the last call to join.
 	base, joined snapshot.Object
 	// renamed is a copy under a unique name, made if another draft has the same name.
@@ -27,7 +27,7 @@ type draft struct {
 }
 
 // draftSet has the drafts of all files.
-type draftSet map[identity]*draft
+type draftSet map[objectID]*draft
 
 // add adds a draft, and ignores nil. An object can have only one draft. A second draft of an Ingress or route is added under another
 // name, so that its paths fail closed too.
@@ -36,7 +36,7 @@ func (s draftSet) add(d *draft) {
 	case d == nil:
 	case s[d.id] == nil:
 		s[d.id] = d
-	case roleOf(d.id.kind) == protects:
+	case roleOf(d.id.kind) == roleProtectsPaths:
 		if d.renamed == nil {
 			o := &object{id: d.id, value: copyOfObject(d.value)}
 			o.id.key.Name = fmt.Sprintf("%.200s-duplicate-%.4x", d.id.key.Name, d.sum.content)
@@ -50,48 +50,48 @@ func (s draftSet) add(d *draft) {
 type draftRole uint8
 
 const (
-	harmless  draftRole = iota // The last good version is simply served.
-	protects                   // The draft's protected paths reject requests, even without a last good version.
-	restricts                  // The draft narrows who may use the last good version.
-	admits                     // The last good version authenticates nobody, because the edit may have removed a user.
-	closes                     // The routes that use the policy reject requests.
-	grants                     // The object is dropped, because the edit may have revoked a permission.
-	encrypts                   // Without a last good version the draft is used, so that backends get no plain text.
-	targets                    // Another product's policy applies to the targets of both versions.
+	roleNone          draftRole = iota // The last good version is simply served.
+	roleProtectsPaths                  // The draft's protected paths reject requests, even without a last good version.
+	roleRestrictsUse                   // The draft narrows who may use the last good version.
+	roleCredentials                    // The last good version authenticates nobody, because the edit may have removed a user.
+	roleEdgePolicy                     // The routes that use the policy reject requests.
+	roleGrant                          // The object is dropped, because the edit may have revoked a permission.
+	roleBackendTLS                     // Without a last good version the draft is used, so that backends get no plain text.
+	roleForeignPolicy                  // Another product's policy applies to the targets of both versions.
 )
 
 func roleOf(kind string) draftRole {
 	switch kind {
 	case "Ingress", "HTTPRoute", "GRPCRoute":
-		return protects
+		return roleProtectsPaths
 	case "Gateway", "ListenerSet", "TLSRoute", "TCPRoute", "UDPRoute", "Service":
-		return restricts
+		return roleRestrictsUse
 	case "Secret", "ConfigMap":
-		return admits
+		return roleCredentials
 	case snapshot.KindEdgePolicy:
-		return closes
+		return roleEdgePolicy
 	case "ReferenceGrant":
-		return grants
-	case policyKind:
-		return encrypts
+		return roleGrant
+	case backendTLSPolicyKind:
+		return roleBackendTLS
 	}
 	// The kinds of other products have a dot in their name. Checking that first avoids a lookup for every EndpointSlice.
 	if strings.Contains(kind, ".") {
 		if k, _ := snapshot.KindNamed(kind); k.Foreign() {
-			return targets
+			return roleForeignPolicy
 		}
 	}
-	return harmless
+	return roleNone
 }
 
 // messageSuffix returns the end of the error message for an invalid object that has a last good version.
-func (r draftRole) meanwhile() string {
+func (r draftRole) messageSuffix() string {
 	switch r {
-	case grants:
+	case roleGrant:
 		return "; until then it grants nothing"
-	case closes:
+	case roleEdgePolicy:
 		return "; until then its routes are closed"
-	case admits:
+	case roleCredentials:
 		return "; its last good version is still served, but not as a list of users or a client CA"
 	default:
 		return "; its last good version is still served"
@@ -99,74 +99,74 @@ func (r draftRole) meanwhile() string {
 }
 
 // addDraft adds a draft for an invalid document, or one for each item if the document is a list.
-func (r *reading) draftOf(name string, d document) {
+func (r *parseResult) addDraft(fileName string, d document) {
 	if items := itemsOf(d); items != nil {
 		for _, item := range items {
-			r.draftOf(name, item)
+			r.addDraft(fileName, item)
 			if n := len(r.drafts); n > 0 {
 				r.drafts[n-1].text.json = nil // Do not save the item: outside its invalid list, it might parse as a valid object.
 			}
 		}
 		return
 	}
-	value, kind := guess(d)
+	value, kind := guessObject(d)
 	if value == nil {
 		return
 	}
-	m := value.Metadata()
-	m.Namespace = strings.ToLower(cmp.Or(m.Namespace, "default"))
-	m.Name = strings.ToLower(m.Name)
-	if len(validation.IsDNS1123Subdomain(m.Name)) > 0 {
-		m.Name = fmt.Sprintf("unnamed-%.4x", sum(d).content)
+	meta := value.Metadata()
+	meta.Namespace = strings.ToLower(cmp.Or(meta.Namespace, "default"))
+	meta.Name = strings.ToLower(meta.Name)
+	if len(validation.IsDNS1123Subdomain(meta.Name)) > 0 {
+		meta.Name = fmt.Sprintf("unnamed-%.4x", checksumOf(d).content)
 	}
-	unplaced := len(validation.IsDNS1123Label(m.Namespace)) > 0
-	if unplaced {
-		m.Namespace = "default"
+	unknownNamespace := len(validation.IsDNS1123Label(meta.Namespace)) > 0
+	if unknownNamespace {
+		meta.Namespace = "default"
 	}
-	m.UID, m.ResourceVersion, m.Origin = "", "", at(name, d.line)
-	o := &object{id: identity{kind, m.Key}, value: value, sum: sum(d)}
-	r.drafts = append(r.drafts, &draft{object: o, text: text{o.id, d.line, d.json}, unplaced: unplaced})
+	meta.UID, meta.ResourceVersion, meta.Origin = "", "", formatOrigin(fileName, d.line)
+	o := &object{id: objectID{kind, meta.Key}, value: value, sum: checksumOf(d)}
+	r.drafts = append(r.drafts, &draft{object: o, text: objectText{o.id, d.line, d.json}, unknownNamespace: unknownNamespace})
 }
 
 // readBroken collects drafts from a file with a syntax error. Even its valid documents are not served, but only recorded in r.unserved.
-func (r *reading) readBroken(name string, documents []document) {
-	var rest reading
+func (r *parseResult) readBroken(name string, documents []document) {
+	var rest parseResult
 	for _, d := range documents {
 		if d.salvaged {
-			rest.draftOf(name, d)
+			rest.addDraft(name, d)
 		} else {
-			rest.document(name, d, header{})
+			rest.addDocument(name, d, header{})
 		}
 	}
 	for _, d := range rest.drafts {
-		r.drafts = append(r.drafts, &draft{object: d.object, unplaced: d.unplaced})
+		r.drafts = append(r.drafts, &draft{object: d.object, unknownNamespace: d.unknownNamespace})
 	}
 	r.unserved = rest.objects
 }
 
 // mergeDrafts returns all drafts of the file. before is the result for its previous content, and served are the objects now served for it.
-func (r *reading) draftsOver(before parsed, served []*object) []*draft {
+func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	drafts := r.drafts
-	known := map[identity]bool{}
+	known := map[objectID]bool{}
 	for _, o := range r.objects[:len(r.texts)] {
 		known[o.id] = true
 	}
 	// A draft with an invalid namespace takes the namespace of an earlier object with the same kind and name.
 	for _, d := range drafts {
-		for i := 0; d.unplaced && i < len(before.objects); i++ {
+		for i := 0; d.unknownNamespace && i < len(before.objects); i++ {
 			if was := before.objects[i].id; was.kind == d.id.kind && was.key.Name == d.id.key.Name {
 				d.id, d.meta().Key = was, was.key
 			}
 		}
 		known[d.id] = true
 	}
-	contents := map[identity]checksum{}
+	contents := map[objectID]checksum{}
 	for _, o := range served {
 		contents[o.id] = o.sum
 	}
 	// A valid document in a broken file becomes a draft if it differs from the served version.
 	for _, o := range r.unserved {
-		if role := roleOf(o.id.kind); role != harmless && !known[o.id] && contents[o.id].content != o.sum.content {
+		if role := roleOf(o.id.kind); role != roleNone && !known[o.id] && contents[o.id].content != o.sum.content {
 			if policy, isPolicy := o.value.(*snapshot.BackendTLSPolicy); isPolicy {
 				policy.Unreadable = true
 			}
@@ -183,7 +183,7 @@ func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 	}
 	// An object that grants access and can no longer be found in the file gets a draft too, so that it fails closed.
 	for _, o := range served {
-		if role := roleOf(o.id.kind); !known[o.id] && (role == admits || role == closes || role == grants) {
+		if role := roleOf(o.id.kind); !known[o.id] && (role == roleCredentials || role == roleEdgePolicy || role == roleGrant) {
 			drafts = append(drafts, &draft{object: &object{id: o.id, value: copyOfObject(o.value)}})
 		}
 	}
@@ -193,12 +193,12 @@ func (r *reading) draftsOver(before parsed, served []*object) []*draft {
 // asDraftOf handles an object that is defined twice, where either definition may be the newer one. It returns o as a draft of the
 // first definition, or nil if both are equal or the kind needs no drafts.
 func (o *object) asDraftOf(first snapshot.Object) *draft {
-	bare := func(o snapshot.Object) snapshot.Object {
+	withoutMeta := func(o snapshot.Object) snapshot.Object {
 		o = copyOfObject(o)
 		*o.Metadata() = snapshot.Meta{}
 		return o
 	}
-	if roleOf(o.id.kind) == harmless || reflect.DeepEqual(bare(o.value), bare(first)) {
+	if roleOf(o.id.kind) == roleNone || reflect.DeepEqual(withoutMeta(o.value), withoutMeta(first)) {
 		return nil
 	}
 	o.duplicate = cmp.Or(o.duplicate, &draft{object: o})
@@ -209,13 +209,13 @@ func (o *object) asDraftOf(first snapshot.Object) *draft {
 // The same base gives the same pointer, so that the object does not look changed.
 func (d *draft) join(base snapshot.Object) snapshot.Object {
 	switch role := roleOf(d.id.kind); {
-	case role == grants, base == nil && role != protects && role != encrypts && role != targets:
+	case role == roleGrant, base == nil && role != roleProtectsPaths && role != roleBackendTLS && role != roleForeignPolicy:
 		return nil
-	case role == encrypts:
+	case role == roleBackendTLS:
 		return cmp.Or(base, d.value)
 	case d.joined != nil && d.base == base:
 		return d.joined
-	case role == targets:
+	case role == roleForeignPolicy:
 		d.base, d.joined = base, withTargetsOf(base, d.value)
 		return d.joined
 	}

@@ -13,21 +13,21 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-const policyKind = "BackendTLSPolicy"
+const backendTLSPolicyKind = "BackendTLSPolicy"
 
 // unreadablePolicy returns a placeholder for an invalid BackendTLSPolicy manifest, so that the Services it targets do not silently get
 // plain text. It keeps only targets in the namespace of the first one, and returns nil if it finds no target.
 func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 	key := snapshot.Key{Namespace: cmp.Or(meta.GetNamespace(), "default"), Name: meta.GetName()}
 	policy := &snapshot.BackendTLSPolicy{Meta: snapshot.Meta{Key: key}, Unreadable: true}
-	for i, t := range namedServices(raw) {
+	for i, ref := range findServiceRefs(raw) {
 		if i == 0 {
-			policy.TargetNamespace = t.Namespace
+			policy.TargetNamespace = ref.Namespace
 		}
-		if cmp.Or(t.Namespace, policy.Namespace) == cmp.Or(policy.TargetNamespace, policy.Namespace) {
-			t.Group = ""
-			t.Kind = "Service"
-			policy.Spec.TargetRefs = append(policy.Spec.TargetRefs, t.LocalPolicyTargetReferenceWithSectionName)
+		if cmp.Or(ref.Namespace, policy.Namespace) == cmp.Or(policy.TargetNamespace, policy.Namespace) {
+			ref.Group = ""
+			ref.Kind = "Service"
+			policy.Spec.TargetRefs = append(policy.Spec.TargetRefs, ref.LocalPolicyTargetReferenceWithSectionName)
 		}
 	}
 	if len(policy.Spec.TargetRefs) == 0 {
@@ -36,24 +36,24 @@ func unreadablePolicy(meta metav1.Object, raw []byte) snapshot.Object {
 	return policy
 }
 
-type target struct {
+type policyTarget struct {
 	gatewayv1.LocalPolicyTargetReferenceWithSectionName
 	Namespace string
 }
 
 // findServiceRefs extracts everything that looks like a reference to a Service from a policy's JSON. It tries every field of the spec,
 // because "targetRefs" itself may be misspelled. Keys match in any case, and decoding errors are ignored on purpose.
-func namedServices(raw []byte) []target {
+func findServiceRefs(raw []byte) []policyTarget {
 	var policy struct{ Spec map[string]json.RawMessage }
 	_ = json.Unmarshal(raw, &policy)
-	var all []target
+	var refs []policyTarget
 	for _, field := range slices.Sorted(maps.Keys(policy.Spec)) {
-		var one target
-		var list []target
-		_, _ = json.Unmarshal(policy.Spec[field], &one), json.Unmarshal(policy.Spec[field], &list)
-		all = append(append(all, one), list...)
+		var single policyTarget
+		var list []policyTarget
+		_, _ = json.Unmarshal(policy.Spec[field], &single), json.Unmarshal(policy.Spec[field], &list)
+		refs = append(append(refs, single), list...)
 	}
-	return slices.DeleteFunc(all, func(t target) bool {
+	return slices.DeleteFunc(refs, func(t policyTarget) bool {
 		return t.Name == "" || t.Kind != "" && !strings.EqualFold(string(t.Kind), "Service")
 	})
 }

@@ -18,13 +18,13 @@ import (
 const firstSeenFile = "manifests-first-seen.json"
 
 // absenceGrace is how long an object may be missing and still keep its age, for example while it is moved from one file to another.
-const grace = time.Minute
+const absenceGrace = time.Minute
 
 // firstSeen remembers when each manifest without a creationTimestamp was first seen. The time stands in for that timestamp, which
 // matters because the older object wins a conflict.
 type firstSeen struct {
 	path    string // "" keeps nothing on disk
-	entries map[identity]seenEntry
+	entries map[objectID]seenEntry
 	dirty   bool
 }
 
@@ -52,14 +52,14 @@ func resumeFirstSeen(stateDir string, log *slog.Logger) *firstSeen {
 	f, err := loadFirstSeen(stateDir)
 	if err != nil {
 		log.Warn("first-seen times are lost: every object counts as new, and of two that conflict another one may win",
-			"err", statefile.SetAside(f.path, err), "setAside", statefile.Aside(f.path))
+			"err", statefile.SetAside(f.path, err), "setAside", statefile.AsidePath(f.path))
 	}
 	return f
 }
 
 // loadFirstSeen reads the saved times. Even on an error, it returns a usable, empty value.
 func loadFirstSeen(stateDir string) (*firstSeen, error) {
-	f := &firstSeen{entries: map[identity]seenEntry{}}
+	f := &firstSeen{entries: map[objectID]seenEntry{}}
 	if stateDir == "" {
 		return f, nil
 	}
@@ -72,13 +72,13 @@ func loadFirstSeen(stateDir string) (*firstSeen, error) {
 		return stored, err
 	})
 	for _, e := range stored.Objects {
-		f.entries[identity{e.Kind, snapshot.Key{Namespace: e.Namespace, Name: e.Name}}] = seenEntry{seen: e.Seen}
+		f.entries[objectID{e.Kind, snapshot.Key{Namespace: e.Namespace, Name: e.Name}}] = seenEntry{seen: e.Seen}
 	}
 	return f, err
 }
 
 // observe records that an object is present, and returns when it was first seen. Like a creationTimestamp, the time is in whole seconds.
-func (f *firstSeen) time(id identity, now time.Time) time.Time {
+func (f *firstSeen) observe(id objectID, now time.Time) time.Time {
 	entry, ok := f.entries[id]
 	if !ok {
 		entry.seen = now.UTC().Truncate(time.Second)
@@ -90,7 +90,7 @@ func (f *firstSeen) time(id identity, now time.Time) time.Time {
 }
 
 // pruneMissing drops the entries of objects that have been missing for longer than absenceGrace.
-func (f *firstSeen) forget(now time.Time, present func(identity) bool) {
+func (f *firstSeen) pruneMissing(now time.Time, present func(objectID) bool) {
 	for id, entry := range f.entries {
 		switch {
 		case present(id):
@@ -101,7 +101,7 @@ func (f *firstSeen) forget(now time.Time, present func(identity) bool) {
 		case entry.gone.IsZero():
 			entry.gone = now
 			f.entries[id] = entry
-		case now.Sub(entry.gone) > grace:
+		case now.Sub(entry.gone) > absenceGrace:
 			delete(f.entries, id)
 			f.dirty = true
 		}
@@ -128,6 +128,6 @@ func (f *firstSeen) save() error {
 	return nil
 }
 
-func compareIdentity(a, b identity) int {
+func compareIdentity(a, b objectID) int {
 	return cmp.Or(cmp.Compare(a.kind, b.kind), a.key.Compare(b.key))
 }

@@ -14,19 +14,19 @@ import (
 // to another file, but not a longer absence. The fixture's clock starts at noon.
 func TestFirstSeenTimes(t *testing.T) {
 	state := t.TempDir()
-	d := newDesk(t, Config{StateDir: state})
-	d.write("a.yaml", ingress("a", "a.test"))
-	d.scan()
-	d.now = noon.Add(time.Hour + time.Millisecond)
-	d.write("b.yaml", ingress("b", "b.test"))
-	d.scan()
-	if err := d.source.seen.save(); err != nil {
+	env := newTestEnv(t, Config{StateDir: state})
+	env.write("a.yaml", ingress("a", "a.test"))
+	env.scan()
+	env.now = noon.Add(time.Hour + time.Millisecond)
+	env.write("b.yaml", ingress("b", "b.test"))
+	env.scan()
+	if err := env.source.seen.save(); err != nil {
 		t.Fatal(err)
 	}
 
-	again := newDesk(t, Config{StateDir: state, Folders: []string{d.folder}})
-	again.folder, again.now = d.folder, noon.Add(48*time.Hour)
-	s := again.scan()
+	restarted := newTestEnv(t, Config{StateDir: state, Folders: []string{env.folder}})
+	restarted.folder, restarted.now = env.folder, noon.Add(48*time.Hour)
+	s := restarted.scan()
 	if a, b := s.Ingresses[0].Created, s.Ingresses[1].Created; !a.Equal(noon) || !b.Equal(noon.Add(time.Hour)) {
 		t.Errorf("after a restart: a %v, b %v", a, b)
 	}
@@ -34,19 +34,19 @@ func TestFirstSeenTimes(t *testing.T) {
 	// move deletes the Ingress's file, recreates it under another name after a delay, and returns the Ingress's creation time.
 	move := func(from, to string, away time.Duration) time.Time {
 		t.Helper()
-		if err := os.Remove(filepath.Join(d.folder, from)); err != nil {
+		if err := os.Remove(filepath.Join(env.folder, from)); err != nil {
 			t.Fatal(err)
 		}
-		again.scan()
-		again.now = again.now.Add(away)
-		again.scan()
-		again.write(to, ingress("a", "a.test"))
-		return again.scan().Ingresses[0].Created
+		restarted.scan()
+		restarted.now = restarted.now.Add(away)
+		restarted.scan()
+		restarted.write(to, ingress("a", "a.test"))
+		return restarted.scan().Ingresses[0].Created
 	}
-	if got := move("a.yaml", "c.yaml", grace/2); !got.Equal(noon) {
+	if got := move("a.yaml", "c.yaml", absenceGrace/2); !got.Equal(noon) {
 		t.Errorf("moved to another file in half a minute: %v", got)
 	}
-	if got := move("c.yaml", "a.yaml", 2*grace); !got.Equal(again.now) {
+	if got := move("c.yaml", "a.yaml", 2*absenceGrace); !got.Equal(restarted.now) {
 		t.Errorf("after a long absence the object must count as new, got %v", got)
 	}
 
@@ -59,7 +59,7 @@ func TestFirstSeenTimes(t *testing.T) {
 }
 
 // A damaged first-seen file must be renamed and replaced, and must not stop the manifests from being served.
-func TestABrokenFileOfTimesIsSetAside(t *testing.T) {
+func TestDamagedFirstSeenFileIsSetAside(t *testing.T) {
 	for _, text := range []string{"", "{", "null", `{"version": 2}`, `{"version": 1, "objects": [{"seen": "yesterday"}]}`} {
 		t.Run(text, func(t *testing.T) {
 			state, folder := t.TempDir(), t.TempDir()

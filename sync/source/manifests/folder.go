@@ -21,27 +21,27 @@ import (
 // folder is a folder of manifest files, with the objects that were last read from them. If a file becomes unreadable or invalid, its
 // previous objects stay in service.
 type folder struct {
-	path   string
-	prefix string // is put before file names in messages; "" if there is only one folder
-	read   bool   // at least one scan has succeeded
-	files  map[string]*file
-	fault  *snapshot.Fault // why the last scan failed, or nil
-	reason string          // the same including the folder's path, for the log and Health
-	id     identityOnDisk  // detects that the folder was replaced
-	doubt  string          // why deletions in the last scan may be accidental, or ""
-	good   *lastGood       // the last good objects of each file, saved across restarts
+	path      string
+	prefix    string // is put before file names in messages; "" if there is only one folder
+	everRead  bool   // at least one scan has succeeded
+	files     map[string]*file
+	fault     *snapshot.Fault // why the last scan failed, or nil
+	reason    string          // the same including the folder's path, for the log and Health
+	id        identityOnDisk  // detects that the folder was replaced
+	suspicion string          // why deletions in the last scan may be accidental, or ""
+	saved     *lastGood       // the last good objects of each file, saved across restarts
 	// misnamed warns about skipped files that were probably meant as manifests, such as "app.yaml.txt".
 	misnamed []snapshot.Fault
 
-	watch *folderwatch.Watch    // nil when the folder is read once
-	lease func(*os.File) writer // tells whether a file is open for writing; normally writerByLease
-	links []string              // paths of the symbolic links that lead to files within the folder
-	due   time.Duration         // the delay after which the last scan should be repeated, or 0
+	watch       *folderwatch.Watch         // nil when the folder is read once
+	checkWriter func(*os.File) writerState // tells whether a file is open for writing; normally writerByLease
+	links       []string                   // paths of the symbolic links that lead to files within the folder
+	rescanAfter time.Duration              // the delay after which the last scan should be repeated, or 0
 }
 
 // file is one file and the objects that are served for it, which may be older than its content.
 type file struct {
-	stamp   stamp
+	stamp   fileStamp
 	stable  bool // the stamp is old enough that an equal stamp proves equal content
 	content []byte
 	parsed
@@ -52,10 +52,10 @@ type file struct {
 }
 
 // fileContent is the result of reading a file.
-type content struct {
+type fileContent struct {
 	text   []byte // nil when the file is known to be the same as before
-	stamp  stamp
-	writer writer
+	stamp  fileStamp
+	writer writerState
 }
 
 // parsed holds the objects and errors of a file. drafts are best-effort readings of its invalid objects.
@@ -67,54 +67,54 @@ type parsed struct {
 }
 
 // fileStamp is the metadata by which a change of a file is detected. It includes the ctime, which touch(1) cannot set back.
-type stamp struct {
-	device, inode  uint64
-	size           int64
-	changed, wrote time.Time
+type fileStamp struct {
+	device, inode uint64
+	size          int64
+	ctime, mtime  time.Time
 }
 
 // scan reads the files that have changed. If the folder cannot be read, it records a fault and keeps the previous objects.
 func (f *folder) scan(now time.Time) {
-	f.doubt = ""
-	f.due = 0
-	err := f.look(now)
+	f.suspicion = ""
+	f.rescanAfter = 0
+	err := f.scanFiles(now)
 	if err == nil {
-		f.read = true
+		f.everRead = true
 		f.fault = nil
 		f.reason = ""
 		return
 	}
-	why := f.whyNot(err)
-	if f.read {
+	why := f.explainScanError(err)
+	if f.everRead {
 		why += "; what it last held is still served"
 	}
 	f.fault = &snapshot.Fault{Origin: f.path, Message: "the folder " + why}
 	f.reason = "the folder " + f.path + " " + why
-	f.doubt = "the folder " + f.path + " cannot be read"
+	f.suspicion = "the folder " + f.path + " cannot be read"
 }
 
 // identityOnDisk distinguishes a folder from another one of the same path.
 type identityOnDisk struct{ device, inode uint64 }
 
 // detectLostMount marks the scan as suspicious if the folder was replaced or is empty, because a missing mount looks like that.
-func (f *folder) recognise(root *os.Root, names map[string]bool) {
+func (f *folder) detectLostMount(root *os.Root, names map[string]bool) {
 	info, err := root.Stat(".")
 	if err != nil {
 		return // The scan itself has succeeded, so ignore this.
 	}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
-		now := identityOnDisk{uint64(sys.Dev), sys.Ino} // Dev is narrower on some architectures
-		if f.read && now != f.id {
-			f.doubt = "the folder " + f.path + " is another one than before"
+		current := identityOnDisk{uint64(sys.Dev), sys.Ino} // Dev is narrower on some architectures
+		if f.everRead && current != f.id {
+			f.suspicion = "the folder " + f.path + " is another one than before"
 		}
-		f.id = now
+		f.id = current
 	}
 	if len(names) == 0 {
-		f.doubt = "the folder " + f.path + " is empty"
+		f.suspicion = "the folder " + f.path + " is empty"
 	}
 }
 
-func (f *folder) whyNot(err error) string {
+func (f *folder) explainScanError(err error) string {
 	info, statErr := os.Stat(f.path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -127,7 +127,7 @@ func (f *folder) whyNot(err error) string {
 	return fmt.Sprintf("cannot be read (%v): make it readable for headgate", cause(err))
 }
 
-func (f *folder) look(now time.Time) error {
+func (f *folder) scanFiles(now time.Time) error {
 	root, err := os.OpenRoot(f.path)
 	if err != nil {
 		return err
@@ -155,7 +155,7 @@ func (f *folder) look(now time.Time) error {
 			return errTooMany
 		}
 		names[entry.Name()] = true
-		f.visit(root, entry.Name(), now)
+		f.refreshFile(root, entry.Name(), now)
 		if entry.Type()&fs.ModeSymlink == 0 {
 			continue
 		}
@@ -163,7 +163,7 @@ func (f *folder) look(now time.Time) error {
 			f.links = append(f.links, filepath.Join(f.path, entry.Name()))
 		}
 	}
-	f.recognise(root, names)
+	f.detectLostMount(root, names)
 	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !names[name] })
 	return nil
 }
@@ -180,69 +180,69 @@ func isManifest(name string) bool {
 }
 
 // refreshFile brings one file up to date. If a newly found file cannot be read yet, its objects are restored from the saved copy.
-func (f *folder) visit(root *os.Root, name string, now time.Time) {
+func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	known, path := f.files[name], filepath.Join(f.path, name)
-	first := known == nil
-	if first {
+	isNew := known == nil
+	if isNew {
 		known = &file{}
 		f.files[name] = known
 	}
 	if !known.keptUntil.IsZero() && !now.Before(known.keptUntil) {
-		known.stamp = stamp{}
+		known.stamp = fileStamp{}
 		known.stable = false
 	}
 	started := time.Now()
 	read, err := f.readFile(root, name, known)
 	switch {
 	case err != nil:
-		if first {
-			known.parsed = f.good.restore(path, f.origin(name))
+		if isNew {
+			known.parsed = f.saved.restore(path, f.origin(name))
 		}
 		*known = file{parsed: known.parsed}
 		known.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
 	case read.text == nil: // unchanged
 	case f.beingWritten(path, known, read):
-		if first {
-			known.parsed = f.good.restore(path, f.origin(name))
+		if isNew {
+			known.parsed = f.saved.restore(path, f.origin(name))
 		}
 		f.postpone(name, known, now)
 	default:
-		f.take(name, known, read, now)
+		f.applyContent(name, known, read, now)
 		// A file that changed a moment ago could change again within one tick of the clock of the file system.
-		known.stable = started.Sub(read.stamp.changed) > time.Second
+		known.stable = started.Sub(read.stamp.ctime) > time.Second
 	}
 	if !known.keptUntil.IsZero() {
-		f.lookAgain(max(quiet, known.keptUntil.Sub(now)))
+		f.scheduleScan(max(debounceDelay, known.keptUntil.Sub(now)))
 	}
 }
 
 // applyContent parses a completely written file, and merges the result with the file's previous objects.
-func (f *folder) take(name string, known *file, read content, now time.Time) {
+func (f *folder) applyContent(name string, known *file, read fileContent, now time.Time) {
 	path := filepath.Join(f.path, name)
 	keeping := !known.keptUntil.IsZero()
 	if keeping && read.stamp == known.stamp {
 		return
 	}
-	first := known.stamp == stamp{} && known.content == nil && len(known.objects)+len(known.drafts) == 0
-	unchanged := known.stamp != stamp{} && bytes.Equal(known.content, read.text) && !keeping
+	isNew := known.stamp == fileStamp{} && known.content == nil && len(known.objects)+len(known.drafts) == 0
+	unchanged := known.stamp != fileStamp{} && bytes.Equal(known.content, read.text) && !keeping
 	*known = file{stamp: read.stamp, content: read.text, parsed: known.parsed}
 	if len(read.text) == 0 && len(known.objects) > 0 {
-		f.doubt = "the file " + path + " has become empty"
+		f.suspicion = "the file " + path + " has become empty"
 	}
 	if unchanged {
 		return
 	}
-	r := parse(f.origin(name), read.text)
+	result := parse(f.origin(name), read.text)
 	// At startup, a program may still be writing the file without the watch having seen that.
-	unsure := !f.read && f.watch != nil && mayHaveEarlierWriter(read, now)
-	if first && (unsure || r.broken || r.nameless || len(r.failed)+len(r.kindless) > 0) {
-		known.parsed = f.good.restore(path, f.origin(name))
+	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
+	if isNew && (mayBeIncomplete || result.broken || result.nameless || len(result.failed)+len(result.kindless) > 0) {
+		known.parsed = f.saved.restore(path, f.origin(name))
 	}
-	if unsure {
-		f.keepMissing(name, known, r)
+	if mayBeIncomplete {
+		f.keepMissing(name, known, result)
 	}
-	known.parsed = r.over(known.parsed)
-	f.good.take(path, r)
+	known.parsed = result.mergeWith(known.parsed)
+	f.saved.enqueue(path, result)
 }
 
 func (f *folder) origin(name string) string { return filepath.Join(f.prefix, name) }
@@ -256,42 +256,42 @@ func (f *folder) sorted() []*file {
 	return list
 }
 
-func (f *folder) readFile(root *os.Root, name string, known *file) (content, error) {
+func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent, error) {
 	// Without O_NONBLOCK, the open of a FIFO would wait for a writer.
 	opened, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
-		return content{}, err
+		return fileContent{}, err
 	}
 	defer opened.Close()
 	info, err := opened.Stat()
 	if err != nil {
-		return content{}, err
+		return fileContent{}, err
 	}
 	if !info.Mode().IsRegular() {
-		return content{}, errNotRegular
+		return fileContent{}, errNotRegular
 	}
 	if info.Size() > maxFileBytes {
-		return content{}, errTooLarge
+		return fileContent{}, errTooLarge
 	}
-	now := stampOf(info)
-	if known.stable && now == known.stamp {
-		return content{stamp: now}, nil
+	current := stampOf(info)
+	if known.stable && current == known.stamp {
+		return fileContent{stamp: current}, nil
 	}
 	text, err := io.ReadAll(io.LimitReader(opened, maxFileBytes+1))
 	if err != nil {
-		return content{}, err
+		return fileContent{}, err
 	}
 	if len(text) > maxFileBytes {
-		return content{}, errTooLarge
+		return fileContent{}, errTooLarge
 	}
-	return content{append([]byte{}, text...), now, f.lease(opened)}, nil
+	return fileContent{append([]byte{}, text...), current, f.checkWriter(opened)}, nil
 }
 
-func stampOf(info fs.FileInfo) stamp {
-	s := stamp{size: info.Size(), wrote: info.ModTime()}
+func stampOf(info fs.FileInfo) fileStamp {
+	s := fileStamp{size: info.Size(), mtime: info.ModTime()}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
 		s.device, s.inode = uint64(sys.Dev), sys.Ino // Dev is narrower on some architectures
-		s.changed = time.Unix(sys.Ctim.Unix())
+		s.ctime = time.Unix(sys.Ctim.Unix())
 	}
 	return s
 }

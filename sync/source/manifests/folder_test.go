@@ -13,54 +13,54 @@ import (
 // object, such as "Service default/web @a.yaml:1", and a line for each fault or warning.
 
 func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
-	d := newDesk(t, Config{})
-	d.write("a.yaml", service)
-	if _, complete := d.source.Snapshot(); complete {
+	env := newTestEnv(t, Config{})
+	env.write("a.yaml", service)
+	if _, complete := env.source.Snapshot(); complete {
 		t.Error("before the first scan the snapshot must not count as complete")
 	}
-	d.scan()
-	if !d.changed() {
+	env.scan()
+	if !env.changed() {
 		t.Error("the first scan must signal a change")
 	}
-	s := d.scan()
-	d.write("a.yaml", service)
-	if d.scan() != s || d.changed() {
+	s := env.scan()
+	env.write("a.yaml", service)
+	if env.scan() != s || env.changed() {
 		t.Error("rewriting the same content must not signal a change")
 	}
-	d.write("a.yaml", service+"\n# a comment\n")
-	if d.scan() != s || d.changed() {
+	env.write("a.yaml", service+"\n# a comment\n")
+	if env.scan() != s || env.changed() {
 		t.Error("adding a comment must not signal a change")
 	}
-	d.write("b.yaml", ingress("a", "a.test"))
-	if next := d.scan(); next == s || !d.changed() || next.Services[0] != s.Services[0] {
+	env.write("b.yaml", ingress("a", "a.test"))
+	if next := env.scan(); next == s || !env.changed() || next.Services[0] != s.Services[0] {
 		t.Error("a new file must signal a change, and existing objects must keep their pointers")
 	}
 }
 
-func TestDuplicates(t *testing.T) {
+func TestFirstDefinitionOfAnObjectWins(t *testing.T) {
 	second := t.TempDir()
 	first := t.TempDir()
-	d := newDesk(t, Config{Folders: []string{first, second}})
-	d.folder = second
-	d.write("a.yaml", ingress("a", "second.test"))
-	d.folder = first
-	d.write("b.yaml", ingress("a", "b.test"))
-	d.write("a.yaml", ingress("a", "a.test")+"---\n"+ingress("a", "again.test"))
-	at := func(folder, name string) string { return filepath.Join(folder, name) }
+	env := newTestEnv(t, Config{Folders: []string{first, second}})
+	env.folder = second
+	env.write("a.yaml", ingress("a", "second.test"))
+	env.folder = first
+	env.write("b.yaml", ingress("a", "b.test"))
+	env.write("a.yaml", ingress("a", "a.test")+"---\n"+ingress("a", "again.test"))
+	inFolder := func(folder, name string) string { return filepath.Join(folder, name) }
 	fault := func(origin string) string {
-		return "fault " + origin + " Ingress default/a: " + at(first, "a.yaml:1") + " already defines this Ingress, and the first by file name is served: rename one of the two, or keep only the one with the right access control"
+		return "fault " + origin + " Ingress default/a: " + inFolder(first, "a.yaml:1") + " already defines this Ingress, and the first by file name is served: rename one of the two, or keep only the one with the right access control"
 	}
-	expect(t, d.scan(), "Ingress default/a a.test @"+at(first, "a.yaml:1"),
-		fault(at(first, "a.yaml:18")), fault(at(first, "b.yaml:1")), fault(at(second, "a.yaml:1")))
+	expectSnapshot(t, env.scan(), "Ingress default/a a.test @"+inFolder(first, "a.yaml:1"),
+		fault(inFolder(first, "a.yaml:18")), fault(inFolder(first, "b.yaml:1")), fault(inFolder(second, "a.yaml:1")))
 }
 
-func TestFilesThatAreNearlyNamedLikeManifestsAreReported(t *testing.T) {
-	d := newDesk(t, Config{})
+func TestWrongFileExtensionsCauseAWarning(t *testing.T) {
+	env := newTestEnv(t, Config{})
 	for _, name := range []string{"a.YAML", "b.yaml.txt", "c.txt", "d.yaml.off"} {
-		d.write(name, ingress("a", "a.test"))
+		env.write(name, ingress("a", "a.test"))
 	}
 	const advice = ": the file is not read: give it a name that ends in .yaml, .yml or .json, in lower case"
-	expect(t, d.scan(), "warning a.YAML"+advice, "warning b.yaml.txt"+advice)
+	expectSnapshot(t, env.scan(), "warning a.YAML"+advice, "warning b.yaml.txt"+advice)
 }
 
 // A missing folder makes the source unhealthy and is logged once. The source recovers by itself when the folder appears.
@@ -68,17 +68,17 @@ func TestHealth(t *testing.T) {
 	var log strings.Builder
 	folder := filepath.Join(t.TempDir(), "site")
 	other := t.TempDir()
-	d := newDesk(t, Config{Folders: []string{folder, other}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	if h := d.source.Health(); !h.Healthy || h.Since.IsZero() {
+	env := newTestEnv(t, Config{Folders: []string{folder, other}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	if h := env.source.Health(); !h.Healthy || h.Since.IsZero() {
 		t.Errorf("before the first scan: %+v", h)
 	}
 	gone := "the folder " + folder + " does not exist: create it, or correct manifests (--manifests)"
 	// scanAndExpect scans once, checks the resulting Health and the new log lines, and advances the clock by a minute.
-	look := func(step string, healthy bool, since time.Time, reason string, lines ...string) {
+	scanAndExpect := func(step string, healthy bool, since time.Time, reason string, lines ...string) {
 		t.Helper()
 		log.Reset()
-		d.source.scan(d.now)
-		if h := d.source.Health(); h.Healthy != healthy || !h.Since.Equal(since) || h.Reason != reason {
+		env.source.scan(env.now)
+		if h := env.source.Health(); h.Healthy != healthy || !h.Since.Equal(since) || h.Reason != reason {
 			t.Errorf("%s: %+v, want %t since %v: %s", step, h, healthy, since, reason)
 		}
 		if got := strings.Count(log.String(), "\n"); got != len(lines) {
@@ -89,7 +89,7 @@ func TestHealth(t *testing.T) {
 				t.Errorf("%s: log lacks %s:\n%s", step, line, log.String())
 			}
 		}
-		d.now = d.now.Add(time.Minute)
+		env.now = env.now.Add(time.Minute)
 	}
 	must := func(err error) {
 		t.Helper()
@@ -97,76 +97,76 @@ func TestHealth(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	start := d.now
-	look("missing at the start", false, start, gone, `level=WARN msg="a folder of manifests cannot be read" reason="`+gone)
-	look("still missing", false, start, gone)
-	if _, complete := d.source.Snapshot(); complete {
+	start := env.now
+	scanAndExpect("missing at the start", false, start, gone, `level=WARN msg="a folder of manifests cannot be read" reason="`+gone)
+	scanAndExpect("still missing", false, start, gone)
+	if _, complete := env.source.Snapshot(); complete {
 		t.Error("a source that lacks a folder is complete")
 	}
 	must(os.WriteFile(folder, nil, 0o600))
-	look("a file", false, start, "the folder "+folder+" is not a folder: name the folder that holds the files in manifests (--manifests)", "level=WARN")
+	scanAndExpect("a file", false, start, "the folder "+folder+" is not a folder: name the folder that holds the files in manifests (--manifests)", "level=WARN")
 	must(os.Remove(folder))
 	must(os.Mkdir(folder, 0o700))
 	must(os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(service), 0o600))
-	back := d.now
-	look("made", true, back, "", `level=INFO msg="the folder of manifests can be read again" folder=`+folder)
-	look("still there", true, back, "")
+	back := env.now
+	scanAndExpect("made", true, back, "", `level=INFO msg="the folder of manifests can be read again" folder=`+folder)
+	scanAndExpect("still there", true, back, "")
 	must(os.Rename(folder, folder+".away"))
-	away := d.now
-	look("vanished", false, away, gone+"; what it last held is still served", "level=WARN")
-	if s, complete := d.source.Snapshot(); !complete || len(s.Services) != 1 {
-		t.Errorf("the objects of a vanished folder must stay: %v, complete %t", show(s), complete)
+	away := env.now
+	scanAndExpect("vanished", false, away, gone+"; what it last held is still served", "level=WARN")
+	if s, complete := env.source.Snapshot(); !complete || len(s.Services) != 1 {
+		t.Errorf("the objects of a vanished folder must stay: %v, complete %t", describeSnapshot(s), complete)
 	}
 	must(os.Rename(folder+".away", folder))
-	look("back", true, d.now, "", "level=INFO")
+	scanAndExpect("back", true, env.now, "", "level=INFO")
 }
 
 func TestLinksStayInTheFolder(t *testing.T) {
-	d := newDesk(t, Config{})
+	env := newTestEnv(t, Config{})
 	outside := filepath.Join(t.TempDir(), "outside.yaml")
 	if err := os.WriteFile(outside, []byte(service), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	link := func(target, name string) {
 		t.Helper()
-		if err := os.Symlink(target, filepath.Join(d.folder, name)); err != nil {
+		if err := os.Symlink(target, filepath.Join(env.folder, name)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	link(outside, "absolute.yaml")
 	link("nowhere.yaml", "dangling.yaml")
-	if err := os.Mkdir(filepath.Join(d.folder, "folder.yaml"), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(env.folder, "folder.yaml"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	link("folder.yaml", "linked.yaml")
-	d.write(".hidden.yaml", "nonsense: [")
-	d.write("notes.txt", "nonsense: [")
-	d.write("shop.yaml~", "nonsense: [")
+	env.write(".hidden.yaml", "nonsense: [")
+	env.write("notes.txt", "nonsense: [")
+	env.write("shop.yaml~", "nonsense: [")
 	const kept = "; what it last held is still served"
-	expect(t, d.scan(),
+	expectSnapshot(t, env.scan(),
 		"fault absolute.yaml: the symbolic link leads out of the folder, and is not followed: copy the file into the folder"+kept,
 		"fault dangling.yaml: the symbolic link leads nowhere: remove it or its file's name must be corrected"+kept,
 		"fault linked.yaml: this is neither a regular file nor a link to one: remove it or give it another ending"+kept)
 }
 
-func TestAFolderThatVanishesKeepsWhatItHeld(t *testing.T) {
-	d := newDesk(t, Config{})
-	d.write("a.yaml", service)
-	d.scan()
-	if err := os.Rename(d.folder, d.folder+".away"); err != nil {
+func TestVanishedFolderKeepsItsObjects(t *testing.T) {
+	env := newTestEnv(t, Config{})
+	env.write("a.yaml", service)
+	env.scan()
+	if err := os.Rename(env.folder, env.folder+".away"); err != nil {
 		t.Fatal(err)
 	}
-	expect(t, d.scan(), "Service default/web @a.yaml:1",
-		"fault "+d.folder+": the folder does not exist: create it, or correct manifests (--manifests); what it last held is still served")
-	if err := os.Rename(d.folder+".away", d.folder); err != nil {
+	expectSnapshot(t, env.scan(), "Service default/web @a.yaml:1",
+		"fault "+env.folder+": the folder does not exist: create it, or correct manifests (--manifests); what it last held is still served")
+	if err := os.Rename(env.folder+".away", env.folder); err != nil {
 		t.Fatal(err)
 	}
-	expect(t, d.scan(), "Service default/web @a.yaml:1")
+	expectSnapshot(t, env.scan(), "Service default/web @a.yaml:1")
 }
 
 func TestLimits(t *testing.T) {
-	d := newDesk(t, Config{})
-	big, err := os.Create(filepath.Join(d.folder, "big.yaml"))
+	env := newTestEnv(t, Config{})
+	big, err := os.Create(filepath.Join(env.folder, "big.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -176,9 +176,9 @@ func TestLimits(t *testing.T) {
 	if err := big.Close(); err != nil {
 		t.Fatal(err)
 	}
-	d.write("long.yaml", "a: "+strings.Repeat("x", maxObjectBytes))
-	d.write("bomb.yaml", "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e,*e]\ng: &g [*f,*f,*f,*f,*f,*f,*f,*f,*f]\nh: [*g,*g,*g,*g,*g,*g,*g,*g,*g]\n")
-	expect(t, d.scan(),
+	env.write("long.yaml", "a: "+strings.Repeat("x", maxObjectBytes))
+	env.write("bomb.yaml", "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e,*e]\ng: &g [*f,*f,*f,*f,*f,*f,*f,*f,*f]\nh: [*g,*g,*g,*g,*g,*g,*g,*g,*g]\n")
+	expectSnapshot(t, env.scan(),
 		"fault big.yaml: the file is larger than 16 MiB: split it; what it last held is still served",
 		"fault bomb.yaml:1: with its aliases resolved, the document is larger than 3 MiB: no API server would take it",
 		"fault long.yaml:1: the document is larger than 3 MiB: no API server would take it")
@@ -193,7 +193,7 @@ func TestReadOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect(t, s, "Service default/web @a.yaml:1")
+	expectSnapshot(t, s, "Service default/web @a.yaml:1")
 	if _, err := Read(Config{Folders: []string{folder + "/none"}}, noon); err == nil {
 		t.Error("a missing folder must be an error")
 	}

@@ -17,10 +17,10 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 	if k, found := snapshot.ForeignKind(apiVersion, name); found {
 		return k, true
 	}
-	const longest = 40 // limits the cost of computing edit distances
+	const maxNameLength = 40 // limits the cost of computing edit distances
 	group, _, _ := strings.Cut(apiVersion, "/")
 	for _, k := range snapshot.Kinds() {
-		if k.Foreign() && max(len(name), len(group)) <= longest && spelling.Distance(group, k.Group) <= 2 && spelling.Distance(name, k.BareName()) <= 1 {
+		if k.Foreign() && max(len(name), len(group)) <= maxNameLength && spelling.Distance(group, k.Group) <= 2 && spelling.Distance(name, k.BareName()) <= 1 {
 			return k, true
 		}
 	}
@@ -29,8 +29,8 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 
 // guessForeign reads another product's policy from an invalid manifest, whose decoded top-level fields are in manifest. It returns nil
 // for any other kind.
-func guessForeign(d document, written map[string]any) (_ snapshot.Object, kind string) {
-	k, found := foreignKind(asText(written["apiVersion"]), asText(written["kind"]))
+func guessForeign(d document, manifest map[string]any) (_ snapshot.Object, kind string) {
+	k, found := foreignKind(asText(manifest["apiVersion"]), asText(manifest["kind"]))
 	if !found {
 		return nil, ""
 	}
@@ -41,11 +41,11 @@ func guessForeign(d document, written map[string]any) (_ snapshot.Object, kind s
 // withTargetsOf merges the last good version of a policy (base, which may be nil) with its invalid newer version. To fail closed, the
 // result applies to the targets of both, and restricts access if either does.
 func withTargetsOf(base, newest snapshot.Object) snapshot.Object {
-	both := *newest.(*snapshot.ForeignPolicy)
+	merged := *newest.(*snapshot.ForeignPolicy)
 	if last, has := base.(*snapshot.ForeignPolicy); has {
-		both.Targets = slices.Concat(last.Targets, both.Targets)
-		both.Restricts = both.Restricts || last.Restricts
-		both.Ignored = both.Ignored && last.Ignored
+		merged.Targets = slices.Concat(last.Targets, merged.Targets)
+		merged.Restricts = merged.Restricts || last.Restricts
+		merged.Ignored = merged.Ignored && last.Ignored
 	}
-	return &both
+	return &merged
 }

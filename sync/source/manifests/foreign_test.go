@@ -30,7 +30,7 @@ spec:
 		if strings.Contains(edit[1], "spec: {}") {
 			text = strings.Replace(text, "  authorization", "authorization", 1)
 		}
-		s := assembled(t, text)
+		s := snapshotOf(t, text)
 		found := s.ForeignPolicies["SecurityPolicy.gateway.envoyproxy.io"]
 		if len(found) != 1 || found[0].Namespace != "shop" || !found[0].Restricts ||
 			!slices.ContainsFunc(found[0].Targets, func(to snapshot.PolicyTarget) bool { return to.Name == "admin" }) {
@@ -42,8 +42,8 @@ spec:
 	}
 }
 
-func TestAPolicyOfAnotherProjectIsNotTakenForIstios(t *testing.T) {
-	s := assembled(t, "{apiVersion: policy.linkerd.io/v1alpha1, kind: AuthorizationPolicy, metadata: {name: a}, spec: {targetRef: {kind: HTTPRoute, name: a}}}")
+func TestLinkerdPolicyIsNotMistakenForIstioPolicy(t *testing.T) {
+	s := snapshotOf(t, "{apiVersion: policy.linkerd.io/v1alpha1, kind: AuthorizationPolicy, metadata: {name: a}, spec: {targetRef: {kind: HTTPRoute, name: a}}}")
 	if found := s.ForeignPolicies["AuthorizationPolicy.security.istio.io"]; len(found) > 0 {
 		t.Errorf("it is read as %+v", found[0])
 	}

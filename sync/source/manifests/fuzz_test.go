@@ -23,18 +23,18 @@ func FuzzFirstSeen(f *testing.F) {
 		if err != nil {
 			return
 		}
-		id := identity{kind: "Ingress"}
-		at := seen.time(id, time.Now())
+		id := objectID{kind: "Ingress"}
+		want := seen.observe(id, time.Now())
 		seen.dirty = true
 		if err := seen.save(); err != nil {
 			t.Fatal(err)
 		}
-		again, err := loadFirstSeen(dir)
+		reloaded, err := loadFirstSeen(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := again.time(id, time.Now().Add(time.Hour)); !got.Equal(at) {
-			t.Errorf("%v became %v", at, got)
+		if got := reloaded.observe(id, time.Now().Add(time.Hour)); !got.Equal(want) {
+			t.Errorf("%v became %v", want, got)
 		}
 	})
 }

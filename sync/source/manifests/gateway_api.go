@@ -11,35 +11,35 @@ import (
 // checkGatewayAPI reports missing required fields, without which a Gateway API object would be silently ignored. All other validation
 // happens in gateway/translate/gatewayapi.
 func checkGatewayAPI(in any) []finding {
-	var r required
+	var missing missingFields
 	switch in := in.(type) {
 	case *gatewayv1.GatewayClass:
-		r.need(len(in.Spec.ControllerName), "spec.controllerName", "controllerName: headgate.io/ingress")
+		missing.require(len(in.Spec.ControllerName), "spec.controllerName", "controllerName: headgate.io/ingress")
 	case *gatewayv1.Gateway:
-		r.need(len(in.Spec.GatewayClassName), "spec.gatewayClassName", "the name of a GatewayClass")
+		missing.require(len(in.Spec.GatewayClassName), "spec.gatewayClassName", "the name of a GatewayClass")
 	case *gatewayv1.ListenerSet:
-		r.need(len(in.Spec.ParentRef.Name), "spec.parentRef.name", "the name of a Gateway")
+		missing.require(len(in.Spec.ParentRef.Name), "spec.parentRef.name", "the name of a Gateway")
 	case *gatewayv1.ReferenceGrant:
-		r.need(len(in.Spec.From), "spec.from", "from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: …}]")
-		r.need(len(in.Spec.To), "spec.to", `to: [{group: "", kind: Service}]`)
+		missing.require(len(in.Spec.From), "spec.from", "from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: …}]")
+		missing.require(len(in.Spec.To), "spec.to", `to: [{group: "", kind: Service}]`)
 		for i, from := range in.Spec.From {
-			r.need(len(from.Kind), fmt.Sprintf("spec.from[%d].kind", i), "a kind such as HTTPRoute or Gateway")
-			r.need(len(from.Namespace), fmt.Sprintf("spec.from[%d].namespace", i), "the namespace that may refer to this one")
+			missing.require(len(from.Kind), fmt.Sprintf("spec.from[%d].kind", i), "a kind such as HTTPRoute or Gateway")
+			missing.require(len(from.Namespace), fmt.Sprintf("spec.from[%d].namespace", i), "the namespace that may refer to this one")
 		}
 		for i, to := range in.Spec.To {
-			r.need(len(to.Kind), fmt.Sprintf("spec.to[%d].kind", i), "Service, Secret or ConfigMap")
+			missing.require(len(to.Kind), fmt.Sprintf("spec.to[%d].kind", i), "Service, Secret or ConfigMap")
 		}
 	case *gatewayv1.BackendTLSPolicy:
-		r.need(len(in.Spec.TargetRefs), "spec.targetRefs", `targetRefs: [{group: "", kind: Service, name: …}]`)
+		missing.require(len(in.Spec.TargetRefs), "spec.targetRefs", `targetRefs: [{group: "", kind: Service, name: …}]`)
 		for i, target := range in.Spec.TargetRefs {
-			r.need(len(target.Kind), fmt.Sprintf("spec.targetRefs[%d].kind", i), "kind: Service")
-			r.need(len(target.Name), fmt.Sprintf("spec.targetRefs[%d].name", i), "the name of a Service")
+			missing.require(len(target.Kind), fmt.Sprintf("spec.targetRefs[%d].kind", i), "kind: Service")
+			missing.require(len(target.Name), fmt.Sprintf("spec.targetRefs[%d].name", i), "the name of a Service")
 		}
 	case *snapshot.BackendTLSPolicyV1alpha2:
-		r.need(len(in.Spec.TargetRef.Kind), "spec.targetRef.kind", "kind: Service")
-		r.need(len(in.Spec.TargetRef.Name), "spec.targetRef.name", "the name of a Service")
+		missing.require(len(in.Spec.TargetRef.Kind), "spec.targetRef.kind", "kind: Service")
+		missing.require(len(in.Spec.TargetRef.Name), "spec.targetRef.name", "the name of a Service")
 	}
-	return r
+	return missing
 }
 
 // renamedFields extends the advice to use the newest apiVersion, for objects whose fields have different names in that version.
@@ -50,10 +50,10 @@ func renamedFields(o snapshot.Object) string {
 	return ""
 }
 
-type required []finding
+type missingFields []finding
 
 // require adds a finding if length, the length of a field's value, is 0. example tells the user what to write.
-func (r *required) need(length int, field, example string) {
+func (r *missingFields) require(length int, field, example string) {
 	if length == 0 {
 		*r = append(*r, finding{field, "is missing: write " + example})
 	}

@@ -29,59 +29,59 @@ var (
 	// textPolicies captures the whole list in the policies annotation, because any of its entries may restrict access.
 	textPolicies = regexp.MustCompile(`(headgate\.io/policies)["']?[ \t]*[:= ]\s*["'\[]*([^\n"'\]}\\]*)`)
 	// textRouting matches the fields that decide which requests an Ingress receives.
-	textPlace = regexp.MustCompile(`\b(ingressClassName|host|path)["']?[ \t]*:[ \t]*["']?([^\s"',}]+)`)
-	comment   = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
+	textRouting = regexp.MustCompile(`\b(ingressClassName|host|path)["']?[ \t]*:[ \t]*["']?([^\s"',}]+)`)
+	yamlComment = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
 	// accessFilter matches the names of the Gateway API filters that can restrict access.
-	guardFilter = regexp.MustCompile(`(?i)external_?auth|extension_?ref`)
+	accessFilter = regexp.MustCompile(`(?i)external_?auth|extension_?ref`)
 )
 
 // guessObject reads an invalid document as its author probably meant it. It returns nil if the kind is unknown or needs no draft.
-func guess(d document) (_ snapshot.Object, kind string) {
-	var written map[string]any
-	if json.Unmarshal(d.json, &written) != nil || written == nil {
-		written = map[string]any{}
+func guessObject(d document) (_ snapshot.Object, kind string) {
+	var manifest map[string]any
+	if json.Unmarshal(d.json, &manifest) != nil || manifest == nil {
+		manifest = map[string]any{}
 	}
-	text := comment.ReplaceAll(d.text, nil)
-	lines := map[string]any{}
+	text := yamlComment.ReplaceAll(d.text, nil)
+	fromText := map[string]any{}
 	for _, entry := range slices.Backward(textEntry.FindAllSubmatch(text, -1)) {
-		lines[string(entry[1])] = string(bytes.Trim(entry[2], `"', `))
+		fromText[string(entry[1])] = string(bytes.Trim(entry[2], `"', `))
 	}
 	for _, key := range []string{"apiVersion", "kind", "name", "namespace"} {
-		if _, has := written["metadata"]; written[key] == nil && (!has || key == "kind") && lines[key] != nil {
-			written[key] = lines[key]
+		if _, has := manifest["metadata"]; manifest[key] == nil && (!has || key == "kind") && fromText[key] != nil {
+			manifest[key] = fromText[key]
 		}
 	}
-	liftSpec(written)
-	if policy, kind := guessForeign(d, written); policy != nil {
+	liftSpec(manifest)
+	if policy, kind := guessForeign(d, manifest); policy != nil {
 		return policy, kind
 	}
-	k, known := meantKind(written)
+	k, known := guessKind(manifest)
 	if !known {
 		return nil, ""
 	}
 	// The reader fits the manifest to a Go type, and collects the entries that fit nowhere in reader.strays.
-	var reader tolerant
+	var reader tolerantDecoder
 	if k.Name == snapshot.KindEdgePolicy { // Only the name is needed: routes that reference an invalid policy fail closed.
 		var header metav1.PartialObjectMetadata
-		raw, _ := json.Marshal(reader.fit(written, reflect.TypeOf(&header)))
+		raw, _ := json.Marshal(reader.fit(manifest, reflect.TypeOf(&header)))
 		_ = json.Unmarshal(raw, &header) // A partial result is good enough.
 		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, k.Name
 	}
 	api := k.New()
-	raw, _ := json.Marshal(reader.fit(written, reflect.TypeOf(api)))
+	raw, _ := json.Marshal(reader.fit(manifest, reflect.TypeOf(api)))
 	_ = json.Unmarshal(raw, api) // A partial result is good enough.
-	if k.Name == policyKind {
+	if k.Name == backendTLSPolicyKind {
 		return unreadablePolicy(api.(metav1.Object), d.json), k.Name
 	}
-	unplaced := append(reader.strays, lines)
+	unplaced := append(reader.strays, fromText)
 	addAnnotations(api.(metav1.Object), reader.strays, text)
-	lostGuard := len(guardFilter.FindAll(raw, -1)) < max(len(guardFilter.FindAll(text, -1)), len(guardFilter.FindAll(d.json, -1)))
+	lostAccessFilter := len(accessFilter.FindAll(raw, -1)) < max(len(accessFilter.FindAll(text, -1)), len(accessFilter.FindAll(d.json, -1)))
 	switch api := api.(type) {
 	case *networkingv1.Ingress:
 		if d.json == nil {
 			specFromText(&api.Spec, text)
 		}
-		completePaths(api, reader.strays)
+		recoverPaths(api, reader.strays)
 	case *gatewayv1.Gateway:
 		eachEntry(reader.strays, func(key string, _ any) {
 			// Assume client certificate validation, which older Gateway API versions had in another place.
@@ -90,14 +90,14 @@ func guess(d document) (_ snapshot.Object, kind string) {
 			}
 		})
 	case *gatewayv1.HTTPRoute:
-		completeHostnames(&api.Spec.Hostnames, unplaced)
+		recoverHostnames(&api.Spec.Hostnames, unplaced)
 		// It is unknown which rule the lost filter belongs to, so add an invalid filter to each, which makes them fail closed.
-		for i := 0; lostGuard && i < len(api.Spec.Rules); i++ {
+		for i := 0; lostAccessFilter && i < len(api.Spec.Rules); i++ {
 			api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.HTTPRouteFilter{})
 		}
 	case *gatewayv1.GRPCRoute:
-		completeHostnames(&api.Spec.Hostnames, unplaced)
-		for i := 0; lostGuard && i < len(api.Spec.Rules); i++ {
+		recoverHostnames(&api.Spec.Hostnames, unplaced)
+		for i := 0; lostAccessFilter && i < len(api.Spec.Rules); i++ {
 			api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.GRPCRouteFilter{})
 		}
 	}
@@ -106,11 +106,11 @@ func guess(d document) (_ snapshot.Object, kind string) {
 }
 
 // liftSpec repairs an indentation mistake: it moves the spec or its fields from metadata to the top level.
-func liftSpec(written map[string]any) {
-	metadata, _ := written["metadata"].(map[string]any)
+func liftSpec(manifest map[string]any) {
+	metadata, _ := manifest["metadata"].(map[string]any)
 	for _, key := range []string{"spec", "rules", "ingressClassName", "defaultBackend", "parentRefs", "hostnames"} {
-		if value, misplaced := metadata[key]; misplaced && written[key] == nil {
-			written[key] = value
+		if value, misplaced := metadata[key]; misplaced && manifest[key] == nil {
+			manifest[key] = value
 			delete(metadata, key)
 		}
 	}
@@ -129,7 +129,7 @@ func itemsOf(d document) (items []document) {
 	for _, value := range lists {
 		list, _ := value.([]any)
 		for _, item := range list {
-			if mapping(item)["metadata"] != nil {
+			if asMap(item)["metadata"] != nil {
 				raw, _ := json.Marshal(item)
 				items = append(items, document{line: d.line, json: raw})
 			}
@@ -139,12 +139,12 @@ func itemsOf(d document) (items []document) {
 }
 
 // guessKind finds the kind of a document despite a wrong version or a typo. It returns false for kinds that need no draft.
-func meantKind(written map[string]any) (snapshot.Kind, bool) {
+func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 	var h struct{ APIVersion, Kind string }
-	raw, _ := json.Marshal(new(tolerant).fit(written, reflect.TypeFor[metav1.TypeMeta]()))
+	raw, _ := json.Marshal(new(tolerantDecoder).fit(manifest, reflect.TypeFor[metav1.TypeMeta]()))
 	_ = json.Unmarshal(raw, &h)
 	if h.Kind == "" { // Infer the kind: routes have parentRefs, and Ingresses have rules without parentRefs.
-		spec := mapping(written["spec"])
+		spec := asMap(manifest["spec"])
 		if spec["rules"] != nil {
 			h.Kind = "Ingress"
 		}
@@ -152,20 +152,20 @@ func meantKind(written map[string]any) (snapshot.Kind, bool) {
 			h.Kind = "HTTPRoute"
 		}
 	}
-	k, known := nearKind(h.APIVersion, h.Kind)
-	return k, known && roleOf(k.Name) != harmless
+	k, known := closestKind(h.APIVersion, h.Kind)
+	return k, known && roleOf(k.Name) != roleNone
 }
 
 // closestKind finds the supported kind that a name was meant to be. Ingresses and HTTP or gRPC routes may have up to two typos. The
 // API group must be plausible too, because other projects use the same kind names.
-func nearKind(apiVersion, name string) (snapshot.Kind, bool) {
-	const longest = 40
+func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
+	const maxNameLength = 40
 	group, _, grouped := strings.Cut(apiVersion, "/")
 	builtIn := !grouped || !strings.Contains(group, ".") || group == "networking.k8s.io" || group == "discovery.k8s.io" // a CRD's group has a dot
 	ofKubernetes := strings.HasSuffix(group, ".k8s.io")
 	for _, typos := range []int{0, 1, 2} {
 		for _, k := range snapshot.Kinds() {
-			if k.Foreign() || max(len(name), len(group)) > longest || typos > 0 && roleOf(k.Name) != protects {
+			if k.Foreign() || max(len(name), len(group)) > maxNameLength || typos > 0 && roleOf(k.Name) != roleProtectsPaths {
 				continue
 			}
 			if spelling.Distance(strings.ToLower(name), strings.ToLower(k.BareName())) <= typos && (builtIn || spelling.Distance(group, k.Group) <= typos || typos > 0 && ofKubernetes) {
@@ -194,10 +194,10 @@ func addAnnotations(to metav1.Object, strays []any, text []byte) {
 
 // recoverHostnames fills an empty list from misplaced "hostnames" entries. It keeps even invalid names, because a route with no
 // hostnames would match every host.
-func completeHostnames(names *[]gatewayv1.Hostname, entries []any) {
-	lost := len(*names) == 0
+func recoverHostnames(names *[]gatewayv1.Hostname, entries []any) {
+	wasEmpty := len(*names) == 0
 	eachEntry(entries, func(key string, value any) {
-		if lost && strings.EqualFold(key, "hostnames") {
+		if wasEmpty && strings.EqualFold(key, "hostnames") {
 			for name := range strings.SplitSeq(asText(value), ",") {
 				*names = append(*names, gatewayv1.Hostname(strings.Trim(name, `[]"' `)))
 			}
@@ -207,8 +207,8 @@ func completeHostnames(names *[]gatewayv1.Hostname, entries []any) {
 
 // specFromText is the last resort for a text that cannot be repaired. Each path belongs to the host before it.
 func specFromText(spec *networkingv1.IngressSpec, text []byte) {
-	const most = 4096
-	for _, found := range textPlace.FindAllSubmatch(text, most) {
+	const maxMatches = 4096
+	for _, found := range textRouting.FindAllSubmatch(text, maxMatches) {
 		key := string(found[1])
 		value := string(found[2])
 		if key == "ingressClassName" {
@@ -228,7 +228,7 @@ func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 
 // recoverPaths adds misplaced paths to the rules that lack a path, or to the only rule. It also gives each path a leading slash and a
 // valid path type.
-func completePaths(in *networkingv1.Ingress, strays []any) {
+func recoverPaths(in *networkingv1.Ingress, strays []any) {
 	var stray []networkingv1.HTTPIngressPath
 	eachEntry(strays, func(key string, value any) {
 		if text, _ := value.(string); key == "path" || strings.HasPrefix(text, "/") && !strings.Contains(key, "/") {
@@ -240,11 +240,11 @@ func completePaths(in *networkingv1.Ingress, strays []any) {
 		if rule.HTTP == nil {
 			rule.HTTP = &networkingv1.HTTPIngressRuleValue{}
 		}
-		written := len(rule.HTTP.Paths)
+		originalCount := len(rule.HTTP.Paths)
 		if stray != nil {
 			rule.HTTP.Paths = slices.DeleteFunc(rule.HTTP.Paths, func(p networkingv1.HTTPIngressPath) bool { return p.Path == "" })
 		}
-		if len(rule.HTTP.Paths) < max(written, 1) || len(in.Spec.Rules) == 1 {
+		if len(rule.HTTP.Paths) < max(originalCount, 1) || len(in.Spec.Rules) == 1 {
 			rule.HTTP.Paths = append(rule.HTTP.Paths, stray...)
 		}
 		for k := range rule.HTTP.Paths {

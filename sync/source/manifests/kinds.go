@@ -43,19 +43,19 @@ func kindOf(apiVersion, name string) (*kind, string) {
 	case "networking.k8s.io/v1beta1 IngressClass":
 		return &kind{known, readIngressClassV1beta1}, ""
 	}
-	return nil, misspelt(apiVersion, name)
+	return nil, suggestKind(apiVersion, name)
 }
 
 func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 	in := k.New()
-	decode := strict
+	decode := decodeStrict
 	if k.Custom && k.Group != snapshot.GatewayGroup {
-		decode = lenient
+		decode = decodeLenient
 	}
 	if findings := decode(raw, in); len(findings) > 0 {
 		return nil, findings
 	}
-	if findings := admit(in); len(findings) > 0 {
+	if findings := validateObject(in); len(findings) > 0 {
 		return nil, findings
 	}
 	o, err := k.Trim(in)
@@ -66,7 +66,7 @@ func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 }
 
 // validateObject applies the API server's defaults and checks to the kinds that people write by hand.
-func admit(in any) []finding {
+func validateObject(in any) []finding {
 	switch in := in.(type) {
 	case *networkingv1.Ingress:
 		return checkIngress(in)
@@ -85,8 +85,8 @@ func admit(in any) []finding {
 }
 
 // suggestKind returns a correction if a kind or apiVersion is close to a supported one, and otherwise "".
-func misspelt(apiVersion, name string) string {
-	if k, near := nearKind(apiVersion, name); near {
+func suggestKind(apiVersion, name string) string {
+	if k, near := closestKind(apiVersion, name); near {
 		return fmt.Sprintf("there is no kind %s in apiVersion %s: write apiVersion: %s and kind: %s", name, apiVersion, k.APIVersion(), k.BareName())
 	}
 	return ""
@@ -232,16 +232,16 @@ func checkProtocol(field string, protocol corev1.Protocol) []finding {
 
 func checkNode(in *corev1.Node) []finding {
 	var findings []finding
-	network := func(field, text string) {
+	checkCIDR := func(field, text string) {
 		if _, err := netip.ParsePrefix(text); err != nil {
 			findings = append(findings, finding{field, fmt.Sprintf("%q is not a network: write one such as 10.244.1.0/24", text)})
 		}
 	}
 	if in.Spec.PodCIDR != "" {
-		network("spec.podCIDR", in.Spec.PodCIDR)
+		checkCIDR("spec.podCIDR", in.Spec.PodCIDR)
 	}
 	for i, text := range in.Spec.PodCIDRs {
-		network(fmt.Sprintf("spec.podCIDRs[%d]", i), text)
+		checkCIDR(fmt.Sprintf("spec.podCIDRs[%d]", i), text)
 	}
 	for i, a := range in.Status.Addresses {
 		if _, err := netip.ParseAddr(a.Address); err != nil && (a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP) {

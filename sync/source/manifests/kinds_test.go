@@ -21,7 +21,7 @@ func kindNames() string {
 
 // None of these manifests may yield an object. Each maps to the expected error, or to "" if it must be skipped silently, as a deleted
 // or pending Calico address block is.
-func TestNodesAndBlocksThatAreLeftOut(t *testing.T) {
+func TestInvalidNodesAndInactiveBlocksAreSkipped(t *testing.T) {
 	for text, want := range map[string]string{
 		`apiVersion: v1, kind: Node, spec: {podCIDRs: [10.244.1.0]}`:                                                     `spec.podCIDRs[0]: "10.244.1.0" is not a network`,
 		`apiVersion: v1, kind: Node, status: {addresses: [{type: InternalIP, address: n1}]}`:                             `status.addresses[0].address: "n1" is not an IP address`,
@@ -32,19 +32,19 @@ func TestNodesAndBlocksThatAreLeftOut(t *testing.T) {
 		`apiVersion: cilium.io/v2, kind: CiliumNode, spec: {ipam: {podCIDRs: 10.0.0.0/24}}`:                              "spec.ipam.podCIDRs: is of type string: write a list",
 		`apiVersion: crd.projectcalico.org/v1, kind: BlockAffinity, spec: {node: n1, cidr: 10.0.0.0/26, state: pending}`: "",
 	} {
-		r := parse("a.yaml", []byte("---\n{metadata: {name: n1}, "+text+"}"))
+		result := parse("a.yaml", []byte("---\n{metadata: {name: n1}, "+text+"}"))
 		got := ""
-		for _, f := range r.faults {
+		for _, f := range result.faults {
 			got += f.Message
 		}
-		if len(r.objects) > 0 || !strings.Contains(got, want) || (want == "" && got != "") {
-			t.Errorf("%s: %d objects and %q, want none and %q", text, len(r.objects), got, want)
+		if len(result.objects) > 0 || !strings.Contains(got, want) || (want == "" && got != "") {
+			t.Errorf("%s: %d objects and %q, want none and %q", text, len(result.objects), got, want)
 		}
 	}
 }
 
 // Each key continues the text "apiVersion: gateway.networking.k8s.io/". It maps to the expected error, or to "" if the object is valid.
-func TestGatewayAPI(t *testing.T) {
+func TestGatewayAPIValidation(t *testing.T) {
 	for text, want := range map[string]string{
 		`v1beta1, kind: HTTPRoute, spec: {parentRefs: [{name: web}]}`: "",
 		`v1alpha2, kind: TCPRoute, spec: {parentRefs: [{name: web}]}`: "",
@@ -57,18 +57,18 @@ func TestGatewayAPI(t *testing.T) {
 		`v1, kind: Gateway`:                                           "spec.gatewayClassName: is missing",
 		`v1, kind: BackendTLSPolicy, spec: {targetRefs: [{name: a}]}`: "spec.targetRefs[0].kind: is missing",
 	} {
-		r := parse("a.yaml", []byte("---\n{metadata: {name: a}, apiVersion: gateway.networking.k8s.io/"+text+"}"))
+		result := parse("a.yaml", []byte("---\n{metadata: {name: a}, apiVersion: gateway.networking.k8s.io/"+text+"}"))
 		got := ""
-		for _, f := range r.faults {
+		for _, f := range result.faults {
 			got += f.Message
 		}
-		if (len(r.objects) == 1) != (want == "") || !strings.Contains(got, want) {
-			t.Errorf("%s: %d objects and %q, want %q", text, len(r.objects), got, want)
+		if (len(result.objects) == 1) != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("%s: %d objects and %q, want %q", text, len(result.objects), got, want)
 		}
 	}
 }
 
-func TestBackendTLSPolicyOfV1alpha2(t *testing.T) {
+func TestV1alpha2BackendTLSPolicyIsConverted(t *testing.T) {
 	read := func(version, spec string) *snapshot.Snapshot {
 		return Decode("a.yaml", []byte("---\n{apiVersion: gateway.networking.k8s.io/"+version+", kind: BackendTLSPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
 	}

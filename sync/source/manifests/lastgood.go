@@ -23,15 +23,15 @@ const lastGoodFolder = "manifests-last-good"
 // objects are restored from that copy. A nil *lastGood stores nothing.
 type lastGood struct {
 	dir     string
-	log     *slog.Logger        // nil until enableWrites is called
-	copies  map[string]bool     // names of the files in dir
-	pending map[string]*reading // parse results that are not saved yet, by the manifest's path
-	failing bool                // the last write failed
+	log     *slog.Logger            // nil until enableWrites is called
+	copies  map[string]bool         // names of the files in dir
+	pending map[string]*parseResult // parse results that are not saved yet, by the manifest's path
+	failing bool                    // the last write failed
 }
 
 // objectText is the JSON of an object, with its line in the manifest file.
-type text struct {
-	id   identity
+type objectText struct {
+	id   objectID
 	line int
 	json []byte
 }
@@ -45,11 +45,11 @@ func openLastGood(stateDir string) *lastGood {
 }
 
 // enableWrites creates the folder and makes the store writable.
-func (l *lastGood) resume(log *slog.Logger) {
+func (l *lastGood) enableWrites(log *slog.Logger) {
 	if l == nil {
 		return
 	}
-	l.log, l.copies, l.pending = log, map[string]bool{}, map[string]*reading{}
+	l.log, l.copies, l.pending = log, map[string]bool{}, map[string]*parseResult{}
 	err := os.MkdirAll(l.dir, 0o700)
 	if err == nil {
 		var entries []os.DirEntry
@@ -58,11 +58,11 @@ func (l *lastGood) resume(log *slog.Logger) {
 			l.copies[entry.Name()] = true
 		}
 	}
-	l.note(err)
+	l.logFailure(err)
 }
 
 // logFailure logs an error, unless the previous attempt failed too.
-func (l *lastGood) note(err error) {
+func (l *lastGood) logFailure(err error) {
 	if err != nil && !l.failing {
 		l.log.Error("good versions of manifests are not saved: after a restart, objects with a mistake will not be served", "err", err)
 	}
@@ -70,7 +70,7 @@ func (l *lastGood) note(err error) {
 }
 
 // copyName returns the file name of a manifest's copy.
-func copyOf(path string) string {
+func copyName(path string) string {
 	sum := sha256.Sum256([]byte(path))
 	return hex.EncodeToString(sum[:16]) + ".json"
 }
@@ -80,18 +80,18 @@ func (l *lastGood) restore(path, origin string) parsed {
 	if l == nil {
 		return parsed{}
 	}
-	content, err := os.ReadFile(filepath.Join(l.dir, copyOf(path)))
+	content, err := os.ReadFile(filepath.Join(l.dir, copyName(path)))
 	if err != nil {
 		return parsed{} // An unreadable copy is treated like a missing one.
 	}
-	r := parse(origin, content)
-	return parsed{objects: r.objects, drafts: r.drafts}
+	result := parse(origin, content)
+	return parsed{objects: result.objects, drafts: result.drafts}
 }
 
 // enqueue schedules a file's parse result for saving, unless the file has a syntax error.
-func (l *lastGood) take(path string, r *reading) {
-	if l != nil && l.log != nil && !r.broken {
-		l.pending[path] = r
+func (l *lastGood) enqueue(path string, result *parseResult) {
+	if l != nil && l.log != nil && !result.broken {
+		l.pending[path] = result
 	}
 }
 
@@ -102,14 +102,14 @@ func (l *lastGood) save(folders []*folder) {
 		return
 	}
 	var faults []error
-	for path, r := range l.pending {
-		if err := l.write(copyOf(path), r); err != nil {
+	for path, result := range l.pending {
+		if err := l.write(copyName(path), result); err != nil {
 			faults = append(faults, err)
 			continue
 		}
 		delete(l.pending, path)
 	}
-	gone := l.gone(folders)
+	gone := l.orphanedCopies(folders)
 	for _, name := range gone {
 		if err := statefile.Remove(filepath.Join(l.dir, name)); err != nil {
 			faults = append(faults, err)
@@ -117,25 +117,25 @@ func (l *lastGood) save(folders []*folder) {
 		}
 		delete(l.copies, name)
 	}
-	l.note(errors.Join(faults...))
+	l.logFailure(errors.Join(faults...))
 }
 
-func (l *lastGood) write(name string, r *reading) error {
+func (l *lastGood) write(name string, result *parseResult) error {
 	path := filepath.Join(l.dir, name)
 	before, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	texts := append(stillServed(r, before), r.texts...)
-	for _, d := range r.drafts {
+	texts := append(stillServed(result, before), result.texts...)
+	for _, d := range result.drafts {
 		texts = append(texts, d.text)
 	}
-	now := join(texts)
-	if l.copies[name] && bytes.Equal(now, before) {
+	updated := encodeCopy(texts)
+	if l.copies[name] && bytes.Equal(updated, before) {
 		return nil
 	}
 	// Skip fsync, which would take a minute for thousands of files. A copy that a power failure has damaged is ignored.
-	if err := os.WriteFile(path+".new", now, 0o600); err != nil {
+	if err := os.WriteFile(path+".new", updated, 0o600); err != nil {
 		return err
 	}
 	if err := os.Rename(path+".new", path); err != nil {
@@ -146,24 +146,24 @@ func (l *lastGood) write(name string, r *reading) error {
 }
 
 // stillServed returns the objects from the previous copy that are still served in place of the file's invalid objects.
-func stillServed(r *reading, before []byte) []text {
-	if len(r.texts) == len(r.objects) {
+func stillServed(result *parseResult, before []byte) []objectText {
+	if len(result.texts) == len(result.objects) {
 		return nil
 	}
-	missing := map[identity]bool{}
-	for _, o := range r.objects {
+	missing := map[objectID]bool{}
+	for _, o := range result.objects {
 		missing[o.id] = true
 	}
-	for _, t := range r.texts {
+	for _, t := range result.texts {
 		delete(missing, t.id)
 	}
-	return slices.DeleteFunc(parse("", before).texts, func(t text) bool { return !missing[t.id] })
+	return slices.DeleteFunc(parse("", before).texts, func(t objectText) bool { return !missing[t.id] })
 }
 
 // encodeCopy writes each object as one line of JSON. It pads with blank lines to keep the original line numbers where possible,
 // because messages refer to them.
-func join(list []text) []byte {
-	slices.SortStableFunc(list, func(a, b text) int { return a.line - b.line })
+func encodeCopy(list []objectText) []byte {
+	slices.SortStableFunc(list, func(a, b objectText) int { return a.line - b.line })
 	var all bytes.Buffer
 	line := 1
 	for _, t := range list {
@@ -179,14 +179,14 @@ func join(list []text) []byte {
 }
 
 // orphanedCopies lists the copies whose manifest files no longer exist. It returns none until every folder has been read once.
-func (l *lastGood) gone(folders []*folder) []string {
+func (l *lastGood) orphanedCopies(folders []*folder) []string {
 	present := map[string]bool{}
 	for _, f := range folders {
-		if !f.read {
+		if !f.everRead {
 			return nil
 		}
 		for name := range f.files {
-			present[copyOf(filepath.Join(f.path, name))] = true
+			present[copyName(filepath.Join(f.path, name))] = true
 		}
 	}
 	var list []string

@@ -10,18 +10,18 @@ import (
 
 // Two Ingresses must stay in service through an unknown field, a syntax error and a missing name. Only deleting them removes them.
 // In the expected lines, "@f.yaml:18" is the place where the served version was defined.
-func TestWhatWasGoodStays(t *testing.T) {
-	d := newDesk(t, Config{})
+func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
+	env := newTestEnv(t, Config{})
 	good := ingress("a", "a.test") + "---\n" + ingress("b", "b.test")
-	d.write("f.yaml", good)
-	before := d.scan()
+	env.write("f.yaml", good)
+	before := env.scan()
 	a := before.Ingresses[0]
 
-	d.write("f.yaml", strings.Replace(good, "b.test\n", "b.test\n    hosst: x\n", 1))
-	s := d.scan()
-	expect(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
+	env.write("f.yaml", strings.Replace(good, "b.test\n", "b.test\n    hosst: x\n", 1))
+	s := env.scan()
+	expectSnapshot(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
 		"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: there is no such field: correct its spelling (capitals count) or remove it; its last good version is still served")
-	if s.Ingresses[0] != a || s.Ingresses[1] != d.scan().Ingresses[1] {
+	if s.Ingresses[0] != a || s.Ingresses[1] != env.scan().Ingresses[1] {
 		t.Error("unchanged objects must keep their pointers")
 	}
 	// The invalid edit is attached as a Draft to a copy of the last good version, so that its access control can fail closed.
@@ -29,30 +29,30 @@ func TestWhatWasGoodStays(t *testing.T) {
 		t.Errorf("want a copy of the last good version, with a draft of the same creation time: %+v", b.Meta)
 	}
 
-	d.write("f.yaml", "a: [")
-	s = d.scan()
-	expect(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
+	env.write("f.yaml", "a: [")
+	s = env.scan()
+	expectSnapshot(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
 		"fault f.yaml:1: this is not YAML: did not find expected node content; the objects the file last held are still served")
 
-	d.write("f.yaml", strings.Replace(good, "name: b", "nam: b", 1))
-	expect(t, d.scan(), "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
+	env.write("f.yaml", strings.Replace(good, "name: b", "nam: b", 1))
+	expectSnapshot(t, env.scan(), "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
 		"fault f.yaml:21 Ingress default/: metadata.nam: there is no such field: correct its spelling (capitals count) or remove it",
 		"fault f.yaml:20 Ingress default/: metadata.name: is missing: give the object a name")
 
-	d.write("f.yaml", ingress("a", "a.test"))
-	expect(t, d.scan(), "Ingress default/a a.test @f.yaml:1")
-	if err := os.Remove(filepath.Join(d.folder, "f.yaml")); err != nil {
+	env.write("f.yaml", ingress("a", "a.test"))
+	expectSnapshot(t, env.scan(), "Ingress default/a a.test @f.yaml:1")
+	if err := os.Remove(filepath.Join(env.folder, "f.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	expect(t, d.scan())
+	expectSnapshot(t, env.scan())
 }
 
 // Each step starts a new Source on the same state folder, checks that it serves exactly what the previous one did, and then edits the
 // file. So a restart must neither lose last good versions nor bring deleted objects back.
-func TestWhatWasGoodStaysOverRestarts(t *testing.T) {
+func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir(), Rescan: time.Hour}
 	path := filepath.Join(config.Folders[0], "f.yaml")
-	const last, held = "; its last good version is still served", "; the objects the file last held are still served"
+	const objectKept, fileKept = "; its last good version is still served", "; the objects the file last held are still served"
 	const noField = "there is no such field: correct its spelling (capitals count) or remove it"
 	a, b, c := ingress("a", "a.test"), ingress("b", "b.test"), ingress("c", "c.test")
 	broken := strings.Replace(b, "b.test\n", "b.test\n    hosst: x\n", 1)
@@ -63,17 +63,17 @@ func TestWhatWasGoodStaysOverRestarts(t *testing.T) {
 		want    []string
 	}{
 		{a + "---\n" + b, []string{"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18"}},
-		{a + "---\n" + broken, []string{"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18", "fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + last}},
-		{c + "---\n" + broken, []string{"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1", "fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + last}},
-		{"a: [", []string{"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1", "fault f.yaml:1: this is not YAML: did not find expected node content" + held}},
+		{a + "---\n" + broken, []string{"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18", "fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + objectKept}},
+		{c + "---\n" + broken, []string{"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1", "fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + objectKept}},
+		{"a: [", []string{"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1", "fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept}},
 		{list, []string{"Ingress default/l - @f.yaml:4"}},
-		{"a: [", []string{"Ingress default/l - @f.yaml:4", "fault f.yaml:1: this is not YAML: did not find expected node content" + held}},
+		{"a: [", []string{"Ingress default/l - @f.yaml:4", "fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept}},
 		{service, []string{"Service default/web @f.yaml:1"}},
 	} {
 		t.Run("", func(t *testing.T) {
-			wait := running(t, config)
+			wait := startSource(t, config)
 			wait(before...)
-			replace(t, path, step.content)
+			replaceAtomically(t, path, step.content)
 			wait(step.want...)
 			before = step.want
 		})
@@ -83,11 +83,11 @@ func TestWhatWasGoodStaysOverRestarts(t *testing.T) {
 // One edit deletes an Ingress and breaks the kind or apiVersion of another. Only the broken one may keep its last good version.
 func TestAnUnknownKindKeepsOnlyTheObjectOfItsName(t *testing.T) {
 	for right, wrong := range map[string]string{"k8s.io/v1": "k8s.io/v2", "kind: Ingress": "kind: ingress", "kind: ": "knd: "} {
-		d := newDesk(t, Config{})
-		d.write("f.yaml", ingress("edited", "a.test")+"---\n"+ingress("deleted", "b.test"))
-		d.scan()
-		d.write("f.yaml", strings.Replace(ingress("edited", "a.test"), right, wrong, 1))
-		s := d.scan()
+		env := newTestEnv(t, Config{})
+		env.write("f.yaml", ingress("edited", "a.test")+"---\n"+ingress("deleted", "b.test"))
+		env.scan()
+		env.write("f.yaml", strings.Replace(ingress("edited", "a.test"), right, wrong, 1))
+		s := env.scan()
 		if len(s.Faults) != 1 || len(s.Ingresses) != 1 || s.Ingresses[0].Name != "edited" || s.Ingresses[0].OnlyDraft() {
 			t.Errorf("with %q: got %d Ingresses and the faults %v, want only the last good version of edited", wrong, len(s.Ingresses), s.Faults)
 		}

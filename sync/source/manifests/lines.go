@@ -12,10 +12,10 @@ import (
 
 // item returns the i-th entry of a List's "items" as a document of its own. raw is the entry's JSON.
 func (d document) item(i int, raw []byte) document {
-	inner := document{line: d.line, json: raw, base: d.base, salvaged: d.salvaged, text: d.text}
+	inner := document{line: d.line, json: raw, lineOffset: d.lineOffset, salvaged: d.salvaged, text: d.text}
 	if list := child(d.node, "items"); list != nil && list.Kind == yaml.SequenceNode && i < len(list.Content) {
 		inner.node = list.Content[i]
-		inner.line = d.base + inner.node.Line
+		inner.line = d.lineOffset + inner.node.Line
 	}
 	return inner
 }
@@ -36,14 +36,14 @@ func (d document) lineOf(field string) int {
 				return line
 			}
 			node = node.Content[i]
-			line = d.base + node.Line
+			line = d.lineOffset + node.Line
 			continue
 		}
-		key, value := entry(node, step)
+		key, value := mappingEntry(node, step)
 		if key == nil {
 			return line
 		}
-		line = d.base + key.Line
+		line = d.lineOffset + key.Line
 		node = value
 	}
 	return line
@@ -51,25 +51,25 @@ func (d document) lineOf(field string) int {
 
 // lineOfTypeError locates a type error from encoding/json. Such an error has a path without list indexes, such as "spec.ports.port",
 // and the offending JSON type, such as "string" or "number 70000". The result is the line of the first value that fits both.
-func (d document) lineOfKind(field, kind string) int {
-	kind, _, _ = strings.Cut(kind, " ")
-	if found := search(d.node, strings.Split(field, "."), kind); found != nil {
-		return d.base + found.Line
+func (d document) lineOfTypeError(field, jsonType string) int {
+	jsonType, _, _ = strings.Cut(jsonType, " ")
+	if found := findValueOfType(d.node, strings.Split(field, "."), jsonType); found != nil {
+		return d.lineOffset + found.Line
 	}
 	return d.lineOf(field)
 }
 
 // findValueOfType returns the first node at path that has the given JSON type, trying every element of any list on the way.
-func search(node *yaml.Node, path []string, kind string) *yaml.Node {
+func findValueOfType(node *yaml.Node, path []string, jsonType string) *yaml.Node {
 	if node == nil {
 		return nil
 	}
-	if len(path) == 0 && jsonKind(node) == kind {
+	if len(path) == 0 && jsonTypeOf(node) == jsonType {
 		return node
 	}
 	if node.Kind == yaml.SequenceNode {
 		for _, element := range node.Content {
-			if found := search(element, path, kind); found != nil {
+			if found := findValueOfType(element, path, jsonType); found != nil {
 				return found
 			}
 		}
@@ -78,10 +78,10 @@ func search(node *yaml.Node, path []string, kind string) *yaml.Node {
 	if len(path) == 0 {
 		return nil
 	}
-	return search(child(node, path[0]), path[1:], kind)
+	return findValueOfType(child(node, path[0]), path[1:], jsonType)
 }
 
-func jsonKind(node *yaml.Node) string {
+func jsonTypeOf(node *yaml.Node) string {
 	switch node.Kind {
 	case yaml.MappingNode:
 		return "object"
@@ -101,12 +101,12 @@ func jsonKind(node *yaml.Node) string {
 }
 
 func child(node *yaml.Node, key string) *yaml.Node {
-	_, value := entry(node, key)
+	_, value := mappingEntry(node, key)
 	return value
 }
 
 // mappingEntry returns the key node and the value node of a key in a YAML mapping, or nil for both.
-func entry(node *yaml.Node, key string) (*yaml.Node, *yaml.Node) {
+func mappingEntry(node *yaml.Node, key string) (*yaml.Node, *yaml.Node) {
 	if node != nil && node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}

@@ -7,25 +7,25 @@ type Lines struct {
 
 // LinesOf indexes the content of a manifest file, including the items of Lists. Content that cannot be parsed is left out.
 func LinesOf(name string, content []byte) Lines {
-	l := Lines{map[int]document{}}
-	list, _ := documents(name, content) // Syntax errors are reported separately, by Parse.
+	index := Lines{map[int]document{}}
+	list, _ := parseDocuments(name, content) // Syntax errors are reported separately, by Parse.
 	for _, d := range list {
-		l.byLine[d.line] = d
+		index.byLine[d.line] = d
 		if items := child(d.node, "items"); items != nil {
 			for i := range items.Content {
 				item := d.item(i, nil)
-				l.byLine[item.line] = item
+				index.byLine[item.line] = item
 			}
 		}
 	}
-	return l
+	return index
 }
 
 // Of returns the line of a field, such as "spec.rules[0].host", in the object that starts at objectLine. If the field is missing, it
 // returns the line of its nearest existing ancestor.
-func (l Lines) Of(first int, field string) int {
-	if d, found := l.byLine[first]; found {
+func (l Lines) Of(objectLine int, field string) int {
+	if d, found := l.byLine[objectLine]; found {
 		return d.lineOf(field)
 	}
-	return first
+	return objectLine
 }

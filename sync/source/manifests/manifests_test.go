@@ -47,18 +47,18 @@ spec:
 `
 
 // testEnv is a temporary folder of manifests with a Source that is not running. The test triggers each scan and sets the clock.
-type desk struct {
+type testEnv struct {
 	t      *testing.T
 	folder string
 	source *Source
 	now    time.Time
 }
 
-func newDesk(t *testing.T, config Config) *desk {
+func newTestEnv(t *testing.T, config Config) *testEnv {
 	t.Helper()
-	d := &desk{t: t, folder: t.TempDir(), now: noon}
+	env := &testEnv{t: t, folder: t.TempDir(), now: noon}
 	if config.Folders == nil {
-		config.Folders = []string{d.folder}
+		config.Folders = []string{env.folder}
 	}
 	source, err := New(config)
 	if err != nil {
@@ -67,25 +67,25 @@ func newDesk(t *testing.T, config Config) *desk {
 	if source.seen, err = loadFirstSeen(config.StateDir); err != nil {
 		t.Fatal(err)
 	}
-	d.source = source
-	return d
+	env.source = source
+	return env
 }
 
-func (d *desk) write(name, content string) {
+func (d *testEnv) write(name, content string) {
 	d.t.Helper()
 	if err := os.WriteFile(filepath.Join(d.folder, name), []byte(content), 0o600); err != nil {
 		d.t.Fatal(err)
 	}
 }
 
-func (d *desk) scan() *snapshot.Snapshot {
+func (d *testEnv) scan() *snapshot.Snapshot {
 	d.source.scan(d.now)
 	s, _ := d.source.Snapshot()
 	return s
 }
 
 // changed consumes the source's pending change signal, and reports whether there was one.
-func (d *desk) changed() bool {
+func (d *testEnv) changed() bool {
 	select {
 	case <-d.source.Changed():
 		return true
@@ -95,7 +95,7 @@ func (d *desk) changed() bool {
 }
 
 // describeSnapshot returns a line for each valid object, such as "Ingress default/a a.test @f.yaml:1", followed by a line for each fault.
-func show(s *snapshot.Snapshot) []string {
+func describeSnapshot(s *snapshot.Snapshot) []string {
 	var lines []string
 	for _, o := range s.Ingresses {
 		if o.OnlyDraft() { // an invalid object that has no last good version
@@ -129,9 +129,9 @@ func show(s *snapshot.Snapshot) []string {
 	return lines
 }
 
-func expect(t *testing.T, s *snapshot.Snapshot, want ...string) {
+func expectSnapshot(t *testing.T, s *snapshot.Snapshot, want ...string) {
 	t.Helper()
-	if got := show(s); !slices.Equal(got, want) {
+	if got := describeSnapshot(s); !slices.Equal(got, want) {
 		t.Errorf("got\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 	}
 }

@@ -19,14 +19,14 @@ import (
 )
 
 // objectID identifies an object across all manifest files.
-type identity struct {
+type objectID struct {
 	kind string
 	key  snapshot.Key
 }
 
 // object is a valid object from a manifest file.
 type object struct {
-	id    identity
+	id    objectID
 	value snapshot.Object
 	sum   checksum
 	// duplicate caches the result of asDraftOf, which is used if the object is defined twice.
@@ -41,45 +41,45 @@ type checksum struct {
 
 // parseResult is the result of parsing one version of a manifest file. An invalid object yields a fault for the user, and a draft: a
 // best-effort reading that lets its access control fail closed.
-type reading struct {
+type parseResult struct {
 	parsed
-	broken   bool       // the file has a syntax error, so none of its objects is used
-	failed   []identity // the objects that are present but invalid
-	nameless bool       // some object has no readable name
-	kindless []string   // the names of objects whose kind or apiVersion is missing or wrong
-	texts    []text     // the JSON of the valid objects
-	unserved []*object  // the valid objects of a broken file
+	broken   bool         // the file has a syntax error, so none of its objects is used
+	failed   []objectID   // the objects that are present but invalid
+	nameless bool         // some object has no readable name
+	kindless []string     // the names of objects whose kind or apiVersion is missing or wrong
+	texts    []objectText // the JSON of the valid objects
+	unserved []*object    // the valid objects of a broken file
 	// namespace is used for objects without a namespace. "" means "default".
 	namespace string
 }
 
 // parse parses the content of a manifest file. name is the file's name in messages.
-func parse(name string, content []byte) *reading { return parseIn("", name, content) }
+func parse(name string, content []byte) *parseResult { return parseIn("", name, content) }
 
-func parseIn(namespace, name string, content []byte) *reading {
-	r := &reading{namespace: namespace}
-	documents, err := documents(name, content)
+func parseIn(namespace, name string, content []byte) *parseResult {
+	r := &parseResult{namespace: namespace}
+	documents, err := parseDocuments(name, content)
 	if err != nil {
 		r.broken = true
-		r.faults = []snapshot.Fault{{Origin: at(name, 1), Message: err.Error()}}
+		r.faults = []snapshot.Fault{{Origin: formatOrigin(name, 1), Message: err.Error()}}
 		var syntax *syntaxError
 		if errors.As(err, &syntax) {
-			r.faults[0].Origin = at(name, syntax.line)
+			r.faults[0].Origin = formatOrigin(name, syntax.line)
 		}
 		r.readBroken(name, documents)
 		return r
 	}
 	for _, d := range documents {
-		r.document(name, d, header{})
+		r.addDocument(name, d, header{})
 	}
 	return r
 }
 
-func at(name string, line int) string { return fmt.Sprintf("%s:%d", name, line) }
+func formatOrigin(name string, line int) string { return fmt.Sprintf("%s:%d", name, line) }
 
 // mergeWith combines the result with the file's previous result. Unchanged objects keep their pointers, and invalid objects keep their
 // last good versions.
-func (r *reading) over(before parsed) parsed {
+func (r *parseResult) mergeWith(before parsed) parsed {
 	if r.broken {
 		for i := range r.faults {
 			if len(before.objects) > 0 {
@@ -87,15 +87,15 @@ func (r *reading) over(before parsed) parsed {
 				r.faults[i].LastGood = true
 			}
 		}
-		return parsed{objects: before.objects, drafts: r.draftsOver(before, before.objects), faults: r.faults, ignored: before.ignored}
+		return parsed{objects: before.objects, drafts: r.mergeDrafts(before, before.objects), faults: r.faults, ignored: before.ignored}
 	}
-	old := map[identity]*object{}
+	old := map[objectID]*object{}
 	for _, o := range before.objects {
 		if old[o.id] == nil {
 			old[o.id] = o
 		}
 	}
-	present := map[identity]bool{}
+	present := map[objectID]bool{}
 	for i, o := range r.objects {
 		if was := old[o.id]; was != nil && was.sum == o.sum {
 			r.objects[i] = was
@@ -111,23 +111,23 @@ func (r *reading) over(before parsed) parsed {
 		for i := range r.faults {
 			f := &r.faults[i]
 			if f.Kind == o.id.kind && f.Key == o.id.key && !f.Warning {
-				f.Message += roleOf(o.id.kind).meanwhile()
-				f.LastGood = roleOf(o.id.kind) != grants && roleOf(o.id.kind) != closes
+				f.Message += roleOf(o.id.kind).messageSuffix()
+				f.LastGood = roleOf(o.id.kind) != roleGrant && roleOf(o.id.kind) != roleEdgePolicy
 			}
 		}
 	}
-	r.drafts = r.draftsOver(before, r.objects)
+	r.drafts = r.mergeDrafts(before, r.objects)
 	return r.parsed
 }
 
 // mayStillHave reports whether an object might be one of the file's invalid documents. An object counts as deleted only if that is
 // ruled out.
-func (r *reading) mayStillHave(id identity) bool {
+func (r *parseResult) mayStillHave(id objectID) bool {
 	return r.broken || r.nameless || slices.Contains(r.failed, id) || slices.Contains(r.kindless, id.key.Name)
 }
 
 // noteUnknownKind records a document with a missing or wrong kind or apiVersion. It could be any object with the same name.
-func (r *reading) noteUnknownKind(d document, h header) {
+func (r *parseResult) noteUnknownKind(d document, h header) {
 	if h.Metadata.Name == "" || itemsOf(d) != nil {
 		r.nameless = true
 		return
@@ -146,47 +146,47 @@ type header struct {
 }
 
 // addDocument parses one document into the result. For an item of a typed list, outer supplies the default apiVersion and kind.
-func (r *reading) document(name string, d document, outer header) {
+func (r *parseResult) addDocument(name string, d document, outer header) {
 	var h header
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h); err != nil {
 		r.nameless = true
-		r.fault(name, d, identity{kind: h.Kind}, wrongHeader(d.json, err))
-		r.draftOf(name, d)
+		r.addFault(name, d, objectID{kind: h.Kind}, wrongHeader(d.json, err))
+		r.addDraft(name, d)
 		return
 	}
 	if (h.APIVersion == "" || h.Kind == "") && outer != (header{}) {
 		h.APIVersion = cmp.Or(h.APIVersion, outer.APIVersion)
 		h.Kind = cmp.Or(h.Kind, outer.Kind)
-		d.json = named(d.json, h)
+		d.json = withTypeMeta(d.json, h)
 	}
 	if h.Kind == "" || h.APIVersion == "" {
 		r.noteUnknownKind(d, h)
-		r.fault(name, d, identity{}, finding{"", "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress"})
-		r.draftOf(name, d)
+		r.addFault(name, d, objectID{}, finding{"", "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress"})
+		r.addDraft(name, d)
 		return
 	}
 	if element, ok := strings.CutSuffix(h.Kind, "List"); ok && isList(d) {
-		r.list(name, d, h, element)
+		r.addListItems(name, d, h, element)
 		return
 	}
-	k, why := kindOf(h.APIVersion, h.Kind)
+	k, problem := kindOf(h.APIVersion, h.Kind)
 	if h.Kind == "List" && itemsOf(d) != nil {
-		why = "the list has no field items: write its objects there"
+		problem = "the list has no field items: write its objects there"
 	}
 	switch {
-	case why != "":
+	case problem != "":
 		r.noteUnknownKind(d, h)
-		r.fault(name, d, identity{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}}, finding{"", why})
-		r.draftOf(name, d)
+		r.addFault(name, d, objectID{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}}, finding{"", problem})
+		r.addDraft(name, d)
 	case k == nil:
 		r.ignored.add(kindCount{h.Kind: 1})
 	default:
-		r.object(name, d, h, k)
+		r.addObject(name, d, h, k)
 	}
 }
 
 // withTypeMeta adds apiVersion and kind to the JSON of a list item.
-func named(raw []byte, h header) []byte {
+func withTypeMeta(raw []byte, h header) []byte {
 	fields := map[string]any{}
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &fields); err != nil {
 		return raw
@@ -215,27 +215,27 @@ func isList(d document) bool {
 	return kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list) == nil && list.Items != nil
 }
 
-func (r *reading) list(name string, d document, h header, element string) {
+func (r *parseResult) addListItems(name string, d document, h header, itemKind string) {
 	var list struct {
 		Items []json.RawMessage `json:"items"`
 	}
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list); err != nil {
 		r.nameless = true
-		r.fault(name, d, identity{kind: h.Kind}, finding{"items", "must be a list of objects"})
+		r.addFault(name, d, objectID{kind: h.Kind}, finding{"items", "must be a list of objects"})
 		return
 	}
 	outer := header{}
-	if element != "" {
+	if itemKind != "" {
 		outer.APIVersion = h.APIVersion
-		outer.Kind = element
+		outer.Kind = itemKind
 	}
 	for i, raw := range list.Items {
-		r.document(name, d.item(i, raw), outer)
+		r.addDocument(name, d.item(i, raw), outer)
 	}
 }
 
-func (r *reading) object(name string, d document, h header, k *kind) {
-	id := identity{kind: k.Name, key: snapshot.Key{Name: h.Metadata.Name}}
+func (r *parseResult) addObject(name string, d document, h header, k *kind) {
+	id := objectID{kind: k.Name, key: snapshot.Key{Name: h.Metadata.Name}}
 	if k.Namespaced {
 		id.key.Namespace = cmp.Or(h.Metadata.Namespace, r.namespace, "default")
 	}
@@ -247,30 +247,30 @@ func (r *reading) object(name string, d document, h header, k *kind) {
 			r.nameless = true
 		}
 		for _, f := range findings {
-			r.fault(name, d, id, f)
+			r.addFault(name, d, id, f)
 		}
-		r.draftOf(name, d)
+		r.addDraft(name, d)
 		return
 	}
 	if value == nil {
 		return
 	}
 	if h.APIVersion != k.APIVersion() && !k.Foreign() {
-		r.faults = append(r.faults, snapshot.Fault{Origin: at(name, d.line), Kind: id.kind, Key: id.key, Warning: true,
+		r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(name, d.line), Kind: id.kind, Key: id.key, Warning: true,
 			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.APIVersion() + renamedFields(value)})
 	}
-	o := &object{id: id, value: value, sum: sum(d)}
+	o := &object{id: id, value: value, sum: checksumOf(d)}
 	m := o.meta()
 	// Clear the UID and resourceVersion, which only make sense in a cluster. A UID would, for example, cause Events to be written.
-	m.Key, m.UID, m.ResourceVersion, m.Origin = id.key, "", "", at(name, d.line)
+	m.Key, m.UID, m.ResourceVersion, m.Origin = id.key, "", "", formatOrigin(name, d.line)
 	if slice, ok := value.(*snapshot.EndpointSlice); ok {
 		slice.Service.Namespace = id.key.Namespace // the namespace may have been left out of the manifest
 	}
 	r.objects = append(r.objects, o)
-	r.texts = append(r.texts, text{id, d.line, d.json})
+	r.texts = append(r.texts, objectText{id, d.line, d.json})
 }
 
-func sum(d document) checksum { return checksum{d.line, sha256.Sum256(d.json)} }
+func checksumOf(d document) checksum { return checksum{d.line, sha256.Sum256(d.json)} }
 
 // finding is one mistake; field is "" when it concerns the whole object.
 type finding struct {
@@ -279,16 +279,16 @@ type finding struct {
 
 // typeErrorSeparator marks a finding as a type error. Its field is then a path without list indexes, this separator, and the offending
 // JSON type.
-const typed = "\x00"
+const typeErrorSeparator = "\x00"
 
 // addFault records a finding as a fault, with the line of its field.
-func (r *reading) fault(name string, d document, id identity, f finding) {
+func (r *parseResult) addFault(name string, d document, id objectID, f finding) {
 	line := d.line
 	text := f.text
-	field, kind, wrongKind := strings.Cut(f.field, typed)
+	field, kind, wrongKind := strings.Cut(f.field, typeErrorSeparator)
 	switch {
 	case wrongKind:
-		line = d.lineOfKind(field, kind)
+		line = d.lineOfTypeError(field, kind)
 	case field != "":
 		line = d.lineOf(field)
 	}
@@ -299,13 +299,13 @@ func (r *reading) fault(name string, d document, id identity, f finding) {
 	if field != "" {
 		text = field + ": " + text
 	}
-	r.faults = append(r.faults, snapshot.Fault{Origin: at(name, line), Kind: id.kind, Key: id.key, Message: text})
+	r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(name, line), Kind: id.kind, Key: id.key, Message: text})
 }
 
 const noSuchField = "there is no such field: correct its spelling (capitals count) or remove it"
 
-// strict decodes JSON as the API server does with fieldValidation=Strict.
-func strict(raw []byte, into any) []finding {
+// decodeStrict decodes JSON as the API server does with fieldValidation=Strict.
+func decodeStrict(raw []byte, into any) []finding {
 	unknown, err := snapshot.DecodeStrictly(raw, into)
 	if err != nil {
 		return []finding{wrongType(err)}
@@ -327,31 +327,31 @@ func strict(raw []byte, into any) []finding {
 }
 
 // decodeLenient ignores unknown fields. It is for custom resources, whose Go types have only the fields that headgate uses.
-func lenient(raw []byte, into any) []finding {
+func decodeLenient(raw []byte, into any) []finding {
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, into); err != nil {
 		return []finding{wrongType(err)}
 	}
 	return nil
 }
 
-var goStep = regexp.MustCompile(`\b[A-Z]\w*\.`)
+var goStructName = regexp.MustCompile(`\b[A-Z]\w*\.`)
 
 func wrongType(err error) finding {
 	var mismatch *json.UnmarshalTypeError
 	if !errors.As(err, &mismatch) {
 		return finding{"", textfile.ValueError(err)}
 	}
-	want := jsonName(mismatch.Type)
+	want := describeType(mismatch.Type)
 	// The decoder includes the names of embedded Go structs in the path. Remove them.
-	mismatch.Field = goStep.ReplaceAllString(mismatch.Field, "")
+	mismatch.Field = goStructName.ReplaceAllString(mismatch.Field, "")
 	if strings.HasPrefix(mismatch.Value, "number ") {
-		return finding{mismatch.Field + typed + mismatch.Value, "the number does not fit: write " + want}
+		return finding{mismatch.Field + typeErrorSeparator + mismatch.Value, "the number does not fit: write " + want}
 	}
-	return finding{mismatch.Field + typed + mismatch.Value, fmt.Sprintf("is of type %s: write %s", mismatch.Value, want)}
+	return finding{mismatch.Field + typeErrorSeparator + mismatch.Value, fmt.Sprintf("is of type %s: write %s", mismatch.Value, want)}
 }
 
 // describeType describes the value that a Go type expects, for an error message.
-func jsonName(t reflect.Type) string {
+func describeType(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Bool:
 		return "true or false"
@@ -376,7 +376,7 @@ func (o *object) duplicateOf(origin string) snapshot.Fault {
 }
 
 // sameSnapshot reports whether two snapshots are equal. It compares objects by pointer, because unchanged objects keep their pointers.
-func same(a, b *snapshot.Snapshot) bool {
+func sameSnapshot(a, b *snapshot.Snapshot) bool {
 	equal := slices.Equal(a.Faults, b.Faults)
 	for _, k := range snapshot.Kinds() {
 		k.EachChange(a, b, func(snapshot.Key, snapshot.Object, snapshot.Object) { equal = false })

@@ -71,20 +71,20 @@ func TestParse(t *testing.T) {
 		{"status and managed fields are fine", "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: a, uid: u, resourceVersion: \"7\", creationTimestamp: null, managedFields: [{manager: kubectl}]}\nspec: {defaultBackend: {service: {name: web, port: {name: http}}}}\nstatus: {loadBalancer: {}}\n", []string{"Ingress default/a - @f:1"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			expect(t, assembled(t, c.in), c.want...)
+			expectSnapshot(t, snapshotOf(t, c.in), c.want...)
 		})
 	}
 }
 
 // snapshotOf returns the snapshot of a folder whose only file is named "f" and has this content.
-func assembled(t *testing.T, content string) *snapshot.Snapshot {
+func snapshotOf(t *testing.T, content string) *snapshot.Snapshot {
 	t.Helper()
-	d := newDesk(t, Config{})
-	d.source.folders[0].files["f"] = &file{parsed: parse("f", []byte(content)).over(parsed{})}
-	return d.source.assemble(noon)
+	env := newTestEnv(t, Config{})
+	env.source.folders[0].files["f"] = &file{parsed: parse("f", []byte(content)).mergeWith(parsed{})}
+	return env.source.assemble(noon)
 }
 
-func TestFieldsAreNamedWithTheirLine(t *testing.T) {
+func TestErrorsNameFieldAndLine(t *testing.T) {
 	base := ingress("a", "a.test")
 	for _, c := range []struct {
 		name, in, want string
@@ -127,14 +127,14 @@ func TestFieldsAreNamedWithTheirLine(t *testing.T) {
 			"fault f:5 Ingress default/a: spec.backend.servicePort: write the number (1 to 65535) or the name of a port of the Service"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			expect(t, assembled(t, c.in), c.want)
+			expectSnapshot(t, snapshotOf(t, c.in), c.want)
 		})
 	}
 }
 
 // Manifests get the API server's defaults, and stringData overrides data. The base64 values below are "old" and "kept".
 func TestDefaults(t *testing.T) {
-	s := assembled(t, service+`---
+	s := snapshotOf(t, service+`---
 apiVersion: v1
 kind: Secret
 metadata: {name: merged, creationTimestamp: "2020-01-01T00:00:00Z"}
@@ -165,7 +165,7 @@ type: kubernetes.io/tls
 }
 
 func TestOldVersionsAreConverted(t *testing.T) {
-	s := assembled(t, `apiVersion: networking.k8s.io/v1beta1
+	s := snapshotOf(t, `apiVersion: networking.k8s.io/v1beta1
 kind: Ingress
 metadata: {name: old, annotations: {kubernetes.io/ingress.class: headgate}}
 spec:
@@ -186,7 +186,7 @@ kind: IngressClass
 metadata: {name: x}
 spec: {controller: headgate.io/ingress}
 `)
-	expect(t, s, "Ingress default/old a.test @f:1", "IngressClass x @f:17",
+	expectSnapshot(t, s, "Ingress default/old a.test @f:1", "IngressClass x @f:17",
 		"warning f:1 Ingress default/old: networking.k8s.io/v1beta1 is an old version that no cluster serves any more; it was converted: write apiVersion: networking.k8s.io/v1",
 		"warning f:17 IngressClass x: networking.k8s.io/v1beta1 is an old version that no cluster serves any more; it was converted: write apiVersion: networking.k8s.io/v1")
 	spec := s.Ingresses[0].Spec
@@ -200,7 +200,7 @@ spec: {controller: headgate.io/ingress}
 }
 
 // A syntax error must be reported as a JSON or a YAML error, depending on which format the file was probably meant to have.
-func TestWhatABrokenFileWasMeantToBe(t *testing.T) {
+func TestSyntaxErrorNamesTheIntendedFormat(t *testing.T) {
 	for _, c := range []struct{ file, text, want string }{
 		{"a.json", "{\"a\": 1,\n b: [}", "a.json:2: this is not JSON"},
 		{"a.yaml", "{\"a\": 1,\n \"b\": [}", "a.yaml:2: this is not JSON"},
@@ -209,9 +209,9 @@ func TestWhatABrokenFileWasMeantToBe(t *testing.T) {
 		{"a.yml", "{\"a\": 1, # why\n # more\n \"b\": }}\n", "a.yml:"},
 		{"a.yaml", "a: b: c\n", "a.yaml:1: this is not YAML"},
 	} {
-		d := newDesk(t, Config{})
-		d.write(c.file, c.text)
-		got := show(d.scan())
+		env := newTestEnv(t, Config{})
+		env.write(c.file, c.text)
+		got := describeSnapshot(env.scan())
 		if len(got) != 1 || !strings.HasPrefix(got[0], "fault "+c.want) {
 			t.Errorf("%s %q: %q, want %q", c.file, c.text, got, c.want)
 		}
@@ -237,7 +237,7 @@ func FuzzParse(f *testing.F) {
 				t.Errorf("object %+v", o.meta())
 			}
 		}
-		again := parse("f", content).over(r.parsed)
+		again := parse("f", content).mergeWith(r.parsed)
 		for i, o := range again.objects {
 			if !slices.Contains(r.objects, o) {
 				t.Errorf("object %d lost its pointer", i)

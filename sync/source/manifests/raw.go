@@ -26,9 +26,9 @@ type Raw struct {
 // Split returns the objects in a YAML or JSON file, with Lists expanded into their items. Documents without a kind, such as Helm
 // values, are skipped. For a syntax error, it returns only a Fault.
 func Split(name string, content []byte) ([]Raw, *snapshot.Fault) {
-	all, err := documents(name, content)
+	all, err := parseDocuments(name, content)
 	if syntax := (*syntaxError)(nil); errors.As(err, &syntax) {
-		return nil, &snapshot.Fault{Origin: at(name, syntax.line), Message: syntax.text}
+		return nil, &snapshot.Fault{Origin: formatOrigin(name, syntax.line), Message: syntax.text}
 	}
 	var objects []Raw
 	for _, d := range all {
@@ -45,7 +45,7 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	if (h.APIVersion == "" || h.Kind == "") && outer != (header{}) {
 		h.APIVersion = cmp.Or(h.APIVersion, outer.APIVersion)
 		h.Kind = cmp.Or(h.Kind, outer.Kind)
-		d.json = named(d.json, h)
+		d.json = withTypeMeta(d.json, h)
 	}
 	if h.Kind == "" {
 		return objects
@@ -53,15 +53,15 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	var list struct {
 		Items []json.RawMessage `json:"items"`
 	}
-	element, isList := strings.CutSuffix(h.Kind, "List")
+	itemKind, isList := strings.CutSuffix(h.Kind, "List")
 	if !isList || kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list) != nil {
 		key := snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}
-		return append(objects, Raw{APIVersion: h.APIVersion, Kind: h.Kind, Key: key, Origin: at(name, d.line), JSON: d.json, file: name, document: d})
+		return append(objects, Raw{APIVersion: h.APIVersion, Kind: h.Kind, Key: key, Origin: formatOrigin(name, d.line), JSON: d.json, file: name, document: d})
 	}
 	outer = header{}
-	if element != "" {
+	if itemKind != "" {
 		outer.APIVersion = h.APIVersion
-		outer.Kind = element
+		outer.Kind = itemKind
 	}
 	for i, item := range list.Items {
 		objects = appendRaw(objects, name, d.item(i, item), outer)
@@ -72,9 +72,9 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 // Read decodes and validates the object, using the name and namespace in Key. It returns nil and faults for an invalid object, and nil
 // without faults for an unsupported kind.
 func (o Raw) Read() (snapshot.Object, []snapshot.Fault) {
-	k, why := kindOf(o.APIVersion, o.Kind)
-	if why != "" {
-		return nil, []snapshot.Fault{{Origin: o.Origin, Kind: o.Kind, Key: o.Key, Message: why}}
+	k, problem := kindOf(o.APIVersion, o.Kind)
+	if problem != "" {
+		return nil, []snapshot.Fault{{Origin: o.Origin, Kind: o.Kind, Key: o.Key, Message: problem}}
 	}
 	if k == nil {
 		return nil, nil
@@ -84,10 +84,10 @@ func (o Raw) Read() (snapshot.Object, []snapshot.Fault) {
 	if k.Namespaced {
 		h.Metadata.Namespace = o.Key.Namespace
 	}
-	r := &reading{}
-	r.object(o.file, o.document, h, k)
-	if len(r.objects) == 0 {
-		return nil, r.faults
+	result := &parseResult{}
+	result.addObject(o.file, o.document, h, k)
+	if len(result.objects) == 0 {
+		return nil, result.faults
 	}
-	return r.objects[0].value, r.faults
+	return result.objects[0].value, result.faults
 }

@@ -24,19 +24,19 @@ import (
 const (
 	maxRepairs = 32 // edits per document
 	// maxSalvageBytes limits the total bytes that are parsed to repair one file. Parsing that much takes about a second.
-	salvageRoom = 8 << 20
+	maxSalvageBytes = 8 << 20
 	// parseCost is the fixed overhead that each parse is charged, in bytes.
 	parseCost = 256
 )
 
 // salvage returns best-effort documents for text with a syntax error. A document has no JSON if its repair fails.
-func (y *yamlReader) salvage(whole part) []document {
+func (y *yamlReader) salvage(whole rawDocument) []document {
 	var list []document
 	for _, p := range splitUnmarked(whole) {
-		d := document{line: p.before + 1, base: p.before, salvaged: true, text: p.text}
-		if node, _ := y.tree(part{y.repair(p.text), p.before}); node != nil {
+		d := document{line: p.linesBefore + 1, lineOffset: p.linesBefore, salvaged: true, text: p.text}
+		if node, _ := y.parseTree(rawDocument{y.repair(p.text), p.linesBefore}); node != nil {
 			if d.json = lenientJSON(node); d.json != nil {
-				d.line = p.before + node.Line
+				d.line = p.linesBefore + node.Line
 				d.node = node
 			}
 		}
@@ -56,14 +56,14 @@ func objectStart(line []byte) string {
 }
 
 // splitUnmarked separates objects that have no "---" between them, as after `cat a.yaml b.yaml`.
-func splitUnmarked(whole part) []part {
-	parts := []part{{before: whole.before}}
+func splitUnmarked(whole rawDocument) []rawDocument {
+	parts := []rawDocument{{linesBefore: whole.linesBefore}}
 	seen := map[string]bool{}
-	number := whole.before
+	number := whole.linesBefore
 	for line := range lines(whole.text) {
 		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) {
 			if seen[start] && (len(seen) > 1 || start == "{") {
-				parts = append(parts, part{before: number})
+				parts = append(parts, rawDocument{linesBefore: number})
 				clear(seen)
 			}
 			seen[start] = true
@@ -77,7 +77,7 @@ func splitUnmarked(whole part) []part {
 
 // lenientJSON converts a YAML tree to JSON, or returns nil. The size of its alias expansion must already have been checked.
 func lenientJSON(root *yaml.Node) []byte {
-	loosen(root)
+	makeJSONCompatible(root)
 	text, err := yaml.Marshal(root)
 	if err == nil {
 		text, err = kyaml.YAMLToJSON(text)
@@ -90,7 +90,7 @@ func lenientJSON(root *yaml.Node) []byte {
 
 // makeJSONCompatible removes tags, comments, and keys that are null or not scalars. If a key is repeated, its mappings or lists are
 // merged; for other values the last one wins.
-func loosen(node *yaml.Node) {
+func makeJSONCompatible(node *yaml.Node) {
 	if node.Style&yaml.TaggedStyle != 0 {
 		node.Tag = ""
 		node.Style = node.Style &^ yaml.TaggedStyle
@@ -116,14 +116,14 @@ func loosen(node *yaml.Node) {
 		node.Content = kept
 	}
 	for _, inner := range node.Content {
-		loosen(inner)
+		makeJSONCompatible(inner)
 	}
 }
 
 // repairLines holds the lines of a document under repair, without line endings.
-type attempt []string
+type repairLines []string
 
-func (d attempt) bytes() []byte { return []byte(strings.Join(d, "\n")) }
+func (d repairLines) bytes() []byte { return []byte(strings.Join(d, "\n")) }
 
 // noMistake is the result of firstMistake for a document that parses.
 const noMistake = math.MaxInt
@@ -131,21 +131,21 @@ const noMistake = math.MaxInt
 // repair edits one line at a time, always choosing the edit that lets the parser get furthest. It returns nil if the text still does
 // not parse.
 func (y *yamlReader) repair(text []byte) []byte {
-	if len(text) > min(maxObjectBytes, y.salvageRoom) {
+	if len(text) > min(maxObjectBytes, y.salvageBudget) {
 		return nil
 	}
 	if looksLikeJSON(text) { // The JSON may be truncated, so close its open brackets.
 		text = slices.Concat(bytes.TrimRight(text, ", \n"), []byte(closers(string(text))))
 	}
-	d := newAttempt(text)
-	at := y.firstMistake(d)
+	d := newRepairLines(text)
+	errorLine := y.firstMistake(d)
 	for range maxRepairs {
-		if at == noMistake || y.salvageRoom < 0 {
+		if errorLine == noMistake || y.salvageBudget < 0 {
 			break
 		}
-		d, at = y.bestEdit(d, at)
+		d, errorLine = y.bestEdit(d, errorLine)
 	}
-	if at != noMistake {
+	if errorLine != noMistake {
 		return nil
 	}
 	return d.bytes()
@@ -153,20 +153,20 @@ func (y *yamlReader) repair(text []byte) []byte {
 
 // bestEdit applies the single-line edit that moves the first error furthest down, and returns the new error line. If no edit helps, it
 // blanks the line with the error.
-func (y *yamlReader) bestEdit(d attempt, at int) (attempt, int) {
-	with := func(i int, line string) attempt {
+func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
+	withLine := func(i int, line string) repairLines {
 		next := slices.Clone(d)
 		next[i] = line
 		return next
 	}
-	var best attempt
-	furthest := at
-	for _, i := range d.suspects(at) {
+	var best repairLines
+	furthest := errorLine
+	for _, i := range d.suspects(errorLine) {
 		for _, line := range d.corrections(i) {
-			if furthest == noMistake || y.salvageRoom < 0 || line == d[i] {
+			if furthest == noMistake || y.salvageBudget < 0 || line == d[i] {
 				continue
 			}
-			next := with(i, line)
+			next := withLine(i, line)
 			if reached := y.firstMistake(next); reached > furthest {
 				best = next
 				furthest = reached
@@ -174,25 +174,25 @@ func (y *yamlReader) bestEdit(d attempt, at int) (attempt, int) {
 		}
 	}
 	if best == nil {
-		best = with(d.neighbour(at+1, -1), "")
+		best = withLine(d.neighbour(errorLine+1, -1), "")
 		furthest = y.firstMistake(best)
 	}
 	return best, furthest
 }
 
 // discardYAML is a decoding target that builds no value, and so never expands an alias.
-type unread struct{}
+type discardYAML struct{}
 
-func (unread) UnmarshalYAML(func(any) error) error { return nil }
+func (discardYAML) UnmarshalYAML(func(any) error) error { return nil }
 
 // firstMistake returns the index of the line with the first syntax error. It uses version 2 of the YAML library, because version 3
 // reports the start of the enclosing mapping instead.
-func (y *yamlReader) firstMistake(d attempt) int {
+func (y *yamlReader) firstMistake(d repairLines) int {
 	text := d.bytes()
-	y.salvageRoom -= len(text) + parseCost
+	y.salvageBudget -= len(text) + parseCost
 	decoder := yamlv2.NewDecoder(bytes.NewReader(text))
 	for {
-		switch err := decoder.Decode(&unread{}); {
+		switch err := decoder.Decode(&discardYAML{}); {
 		case errors.Is(err, io.EOF):
 			return noMistake
 		case err != nil:
@@ -205,7 +205,7 @@ func (y *yamlReader) firstMistake(d attempt) int {
 var debris = regexp.MustCompile(`(?m)\x1b\[[0-9;]*m|^[ \t]*\{\{.*\}\}[ \t]*$`)
 
 // newRepairLines splits text into lines. It removes debris and characters that YAML forbids, and replaces tab indentation with spaces.
-func newAttempt(text []byte) attempt {
+func newRepairLines(text []byte) repairLines {
 	printable := strings.Map(func(r rune) rune {
 		switch {
 		case r == '\u00a0': // a non-breaking space, as pasted from a web page
@@ -215,7 +215,7 @@ func newAttempt(text []byte) attempt {
 		}
 		return -1
 	}, debris.ReplaceAllString(string(text), ""))
-	d := attempt(strings.Split(printable, "\n"))
+	d := repairLines(strings.Split(printable, "\n"))
 	onlyTabs := !slices.ContainsFunc(d, func(line string) bool { return strings.HasPrefix(line, " ") && !isEmpty(line) })
 	for i, line := range d {
 		switch indent := line[:indentOf(line)]; {
@@ -237,8 +237,8 @@ func keyIndent(line string) int { return len(line) - len(strings.TrimLeft(line, 
 // indented returns the line with a new indentation. The depth is capped, because indentation is copied from line to line, and a huge
 // one would multiply the document's size.
 func indented(line string, indent int) string {
-	const deepest = 64
-	return strings.Repeat(" ", min(max(indent, 0), deepest)) + line[indentOf(line):]
+	const maxIndent = 64
+	return strings.Repeat(" ", min(max(indent, 0), maxIndent)) + line[indentOf(line):]
 }
 
 func isEmpty(line string) bool {
@@ -249,7 +249,7 @@ func isEmpty(line string) bool {
 func opensBlock(line string) bool { return strings.HasSuffix(strings.TrimSpace(line), ":") }
 
 // neighbour returns the index of the next (step 1) or previous (step -1) line with content, stopping at the ends of the document.
-func (d attempt) neighbour(i, step int) int {
+func (d repairLines) neighbour(i, step int) int {
 	i += step
 	for i > 0 && i < len(d)-1 && isEmpty(d[i]) {
 		i += step
@@ -258,7 +258,7 @@ func (d attempt) neighbour(i, step int) int {
 }
 
 // likelyIndent guesses the right indentation of line i from the lines around it.
-func (d attempt) likelyIndent(i int) int {
+func (d repairLines) likelyIndent(i int) int {
 	before, after := d[d.neighbour(i, -1)], d[d.neighbour(i, 1)]
 	spaces := !strings.Contains(after[:indentOf(after)], "\t")
 	switch {
@@ -273,19 +273,19 @@ func (d attempt) likelyIndent(i int) int {
 }
 
 // suspects returns the lines that may have caused an error, most likely first. Lines with unbalanced quotes or brackets come first.
-func (d attempt) suspects(at int) []int {
+func (d repairLines) suspects(errorLine int) []int {
 	var list []int
-	for i := at; i >= 0 && len(list) < 3; i-- {
+	for i := errorLine; i >= 0 && len(list) < 3; i-- {
 		if line := d[i]; !isEmpty(line) && (strings.Count(line, `"`)%2 == 1 || strings.Count(line, "'")%2 == 1 || closers(line) != "") {
 			list = append(list, i)
 		}
 	}
 	// A previous line with an odd indentation is more likely to be wrong than the line where the parser stopped.
-	before := d.neighbour(at, -1)
+	before := d.neighbour(errorLine, -1)
 	if indentOf(d[before])%2 == 1 {
-		return append(list, before, at)
+		return append(list, before, errorLine)
 	}
-	return append(list, at, before, d.neighbour(before, -1))
+	return append(list, errorLine, before, d.neighbour(before, -1))
 }
 
 // closers returns the brackets that would close all brackets left open in a line.
@@ -307,11 +307,11 @@ var (
 	keyAndValue  = regexp.MustCompile(`^([\s-]*[\w./-]+):\s+(\S.*)$`)
 	missingColon = regexp.MustCompile(`^([\s-]*[\w./-]+)(?:\s*=\s*|:|\s+|$)([^:]*|.*://.*)$`)
 	// lineTail matches trailing spaces, brackets and commas. A missing closing quote is inserted before them.
-	lastWord = regexp.MustCompile(`([\s\]},]*)$`)
+	lineTail = regexp.MustCompile(`([\s\]},]*)$`)
 )
 
 // corrections returns possible replacements for line i, most likely first.
-func (d attempt) corrections(i int) []string {
+func (d repairLines) corrections(i int) []string {
 	line := d[i]
 	if strings.HasPrefix(line, ":") { // a vi command such as :wq, typed into the file by accident
 		return []string{""}
@@ -324,7 +324,7 @@ func (d attempt) corrections(i int) []string {
 	for _, other := range []int{d.likelyIndent(i), indent + 1, indent - 1, indent - 2, indent + 2} {
 		list = append(list, indented(line, other))
 	}
-	list = append(list, line+closers(line), line+",", lastWord.ReplaceAllString(line, `"$1`), lastWord.ReplaceAllString(line, `'$1`))
+	list = append(list, line+closers(line), line+",", lineTail.ReplaceAllString(line, `"$1`), lineTail.ReplaceAllString(line, `'$1`))
 	if m := keyAndValue.FindStringSubmatch(line); m != nil {
 		list = append(list, m[1]+": "+strconv.Quote(strings.Trim(m[2], `"' `)))
 	}

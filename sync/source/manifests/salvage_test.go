@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-const guarded = `apiVersion: networking.k8s.io/v1
+const ingressWithAuth = `apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: admin
@@ -28,7 +28,7 @@ spec:
 // A document with a syntax error is salvaged, that is, repaired heuristically, so that the access control in it can fail closed.
 // Each case replaces old with typo, and puts the result between two valid documents. The repair must restore the original JSON.
 func TestADocumentWithATypoIsSalvaged(t *testing.T) {
-	clean, err := documents("f", []byte(guarded))
+	clean, err := parseDocuments("f", []byte(ingressWithAuth))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func TestADocumentWithATypoIsSalvaged(t *testing.T) {
 		{"colors", "kind: Ingress", "\x1b[36mkind\x1b[0m: Ingress"},
 		{"command of vi at the end", "Prefix\n", "Prefix\n:wq\n"},
 		{"command of vi in between", "spec:\n", ":w\nspec:\n"},
-		{"indented by non-breaking spaces", guarded, strings.ReplaceAll(guarded, "  ", "\u00a0\u00a0")},
+		{"indented by non-breaking spaces", ingressWithAuth, strings.ReplaceAll(ingressWithAuth, "  ", "\u00a0\u00a0")},
 		{"rest of a template", "spec:\n", "{{- end }}\nspec:\n"},
 		{"rest of a template before a key", "  rules:\n", "  {{- if .x }}\n  rules:\n"},
 		{"non-breaking space after a key", "auth-type:", "auth-type\u00a0:"},
@@ -65,8 +65,8 @@ func TestADocumentWithATypoIsSalvaged(t *testing.T) {
 		{"rest of a merge", "spec:\n", "=======\nspec:\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			broken := strings.Replace(guarded, c.old, c.typo, 1)
-			list, err := documents("f", []byte(service+"---\n"+broken+"---\n"+service))
+			broken := strings.Replace(ingressWithAuth, c.old, c.typo, 1)
+			list, err := parseDocuments("f", []byte(service+"---\n"+broken+"---\n"+service))
 			if err == nil || len(list) != 3 {
 				t.Fatalf("%d documents, error %v", len(list), err)
 			}
@@ -93,7 +93,7 @@ func TestWhatIsSalvaged(t *testing.T) {
 		{"too many mistakes", strings.Repeat("a: b: c\n", maxRepairs+1), ""},
 		{"too large", "a: &a " + strings.Repeat("x", 1<<20) + "\nb: [*a, *a, *a]\nc: d: e\n", ""},
 	} {
-		list, err := documents("f", []byte(c.text))
+		list, err := parseDocuments("f", []byte(c.text))
 		var got []string
 		for _, d := range list {
 			got = append(got, string(d.json))

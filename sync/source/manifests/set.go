@@ -18,7 +18,7 @@ const redacted = "[redacted]"
 type Set struct {
 	Objects []Object
 	Faults  []snapshot.Fault
-	texts   []text // the original JSON of the valid objects
+	texts   []objectText // the original JSON of the valid objects
 }
 
 // Object is a valid object with the name of its kind.
@@ -35,17 +35,17 @@ func Parse(name string, content []byte) Set { return ParseIn("", name, content) 
 
 // ParseIn is like Parse, but puts objects without a namespace into the given namespace instead of "default".
 func ParseIn(namespace, name string, content []byte) Set {
-	r := parseIn(namespace, name, content)
-	set := Set{Faults: r.faults, texts: r.texts}
-	owners := map[identity]string{}
-	for _, o := range r.objects {
-		if owner, taken := owners[o.id]; taken {
-			fault := o.duplicateOf(owner)
-			fault.Message = owner + " defines it already: remove one of the two"
+	result := parseIn(namespace, name, content)
+	set := Set{Faults: result.faults, texts: result.texts}
+	definedAt := map[objectID]string{}
+	for _, o := range result.objects {
+		if firstOrigin, taken := definedAt[o.id]; taken {
+			fault := o.duplicateOf(firstOrigin)
+			fault.Message = firstOrigin + " defines it already: remove one of the two"
 			set.Faults = append(set.Faults, fault)
 			continue
 		}
-		owners[o.id] = o.meta().Origin
+		definedAt[o.id] = o.meta().Origin
 		set.Objects = append(set.Objects, Object{o.id.kind, o.value})
 	}
 	for i, f := range set.Faults {
@@ -53,7 +53,7 @@ func ParseIn(namespace, name string, content []byte) Set {
 			set.Faults[i].Message += "; write the real values in place of " + redacted
 		}
 	}
-	if fault := r.ignored.fault(); fault != nil {
+	if fault := result.ignored.fault(); fault != nil {
 		fault.Origin = name
 		set.Faults = append(set.Faults, *fault)
 	}
@@ -82,7 +82,7 @@ func (s Set) Redacted() (string, error) {
 }
 
 // redactSecret hides a Secret's values. It also drops the annotations, because kubectl keeps a copy of the data in one of them.
-func redactSecret(t text) map[string]any {
+func redactSecret(t objectText) map[string]any {
 	var secret struct {
 		Type             string
 		Data, StringData map[string]any
@@ -101,7 +101,7 @@ func redactSecret(t text) map[string]any {
 }
 
 // redactPeer hides the password of a MetalLB BGPPeer. It also drops the annotations, which may hold a copy.
-func redactPeer(t text) map[string]any {
+func redactPeer(t objectText) map[string]any {
 	var peer map[string]any
 	_ = json.Unmarshal(t.json, &peer) // The JSON has already been validated.
 	if spec, _ := peer["spec"].(map[string]any); spec["password"] != nil {

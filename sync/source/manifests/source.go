@@ -45,7 +45,7 @@ const (
 	defaultRescan = 30 * time.Second
 	// debounceDelay is how long a folder must be unchanged before it is read. An editor may save by unlinking and renaming, and the
 	// moment in between must not count as a deletion.
-	quiet = 60 * time.Millisecond
+	debounceDelay = 60 * time.Millisecond
 	// settleTimeout bounds that wait.
 	settleTimeout = 500 * time.Millisecond
 )
@@ -100,7 +100,7 @@ func New(config Config) (*Source, error) {
 		if slices.ContainsFunc(s.folders, func(f *folder) bool { return f.path == absolute }) {
 			return nil, fmt.Errorf("the folder %s is named twice: name it once", path)
 		}
-		s.folders = append(s.folders, &folder{path: absolute, files: map[string]*file{}, good: s.good, lease: writerByLease})
+		s.folders = append(s.folders, &folder{path: absolute, files: map[string]*file{}, saved: s.good, checkWriter: writerByLease})
 	}
 	if len(s.folders) > 1 {
 		for _, f := range s.folders {
@@ -148,14 +148,14 @@ type Health struct {
 func (s *Source) Health() Health { return *s.health.Load() }
 
 // updateHealth updates Health, and logs each folder whose error has changed.
-func (s *Source) judge(before []string, now time.Time) {
+func (s *Source) updateHealth(previousReasons []string, now time.Time) {
 	var reasons []string
 	for i, f := range s.folders {
 		if f.reason != "" {
 			reasons = append(reasons, f.reason)
 		}
 		switch f.reason {
-		case before[i]:
+		case previousReasons[i]:
 		case "":
 			s.log.Info("the folder of manifests can be read again", "folder", f.path)
 		default:
@@ -171,9 +171,9 @@ func (s *Source) judge(before []string, now time.Time) {
 		next.Since = last.Since
 	}
 	for _, f := range s.folders {
-		if f.doubt != "" {
+		if f.suspicion != "" {
 			next.Troubled = now
-			next.Trouble = f.doubt
+			next.Trouble = f.suspicion
 		}
 	}
 	s.health.Store(&next)
@@ -194,8 +194,8 @@ func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 // Run watches the folders until ctx ends, and then returns nil. File system errors never stop it. Call it at most once.
 func (s *Source) Run(ctx context.Context) error {
 	s.seen = resumeFirstSeen(s.config.StateDir, s.log)
-	s.good.resume(s.log)
-	w := folderwatch.Start(folderwatch.Config{Quiet: quiet, MaxWait: settleTimeout, Logger: s.log})
+	s.good.enableWrites(s.log)
+	w := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: settleTimeout, Logger: s.log})
 	defer w.Close()
 	for _, f := range s.folders {
 		f.watch = w
@@ -208,7 +208,7 @@ func (s *Source) Run(ctx context.Context) error {
 		w.Follow(s.paths()) // Also watch the targets of links that the scan has found.
 		s.saveSeen()
 		s.good.save(s.folders)
-		if !slices.ContainsFunc(s.folders, func(f *folder) bool { return f.due > 0 }) {
+		if !slices.ContainsFunc(s.folders, func(f *folder) bool { return f.rescanAfter > 0 }) {
 			for _, scanned := range waiting {
 				close(scanned)
 			}
@@ -217,7 +217,7 @@ func (s *Source) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(s.nextLook()):
+		case <-time.After(s.nextScanDelay()):
 			continue
 		case scanned := <-s.rescans:
 			waiting = append(waiting, scanned)
@@ -255,11 +255,11 @@ func (s *Source) paths() []string {
 }
 
 // nextScanDelay returns the time until the next scan, if no event arrives first.
-func (s *Source) nextLook() time.Duration {
+func (s *Source) nextScanDelay() time.Duration {
 	wait := s.config.Rescan
 	for _, f := range s.folders {
-		if f.due > 0 {
-			wait = min(wait, f.due)
+		if f.rescanAfter > 0 {
+			wait = min(wait, f.rescanAfter)
 		}
 	}
 	return wait
@@ -281,14 +281,14 @@ func (s *Source) scan(now time.Time) {
 	for i, f := range s.folders {
 		before[i] = f.reason
 		f.scan(now)
-		complete = complete && f.read
+		complete = complete && f.everRead
 	}
-	s.judge(before, now)
+	s.updateHealth(before, now)
 	next := s.assemble(now)
 	if !complete {
 		return
 	}
-	if before := s.latest.Load(); before != nil && same(before, next) {
+	if before := s.latest.Load(); before != nil && sameSnapshot(before, next) {
 		return
 	}
 	s.latest.Store(next)
@@ -299,12 +299,12 @@ func (s *Source) scan(now time.Time) {
 // The second becomes a draft, so that its access control fails closed.
 func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	next := &snapshot.Snapshot{}
-	owners := map[identity]string{}
+	definedAt := map[objectID]string{}
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	add := func(o *object) {
-		owners[o.id] = o.meta().Origin
+		definedAt[o.id] = o.meta().Origin
 		if o.meta().Created.IsZero() {
-			o.meta().Created = s.seen.time(o.id, now)
+			o.meta().Created = s.seen.observe(o.id, now)
 		}
 		if byKind[o.id.kind] == nil {
 			byKind[o.id.kind] = map[snapshot.Key]snapshot.Object{}
@@ -318,17 +318,17 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			next.Faults = append(next.Faults, *f.fault)
 		}
 		next.Faults = append(next.Faults, f.misnamed...)
-		for _, one := range f.sorted() {
-			next.Faults = append(next.Faults, one.faults...)
-			if one.waiting != nil {
-				next.Faults = append(next.Faults, *one.waiting)
+		for _, manifest := range f.sorted() {
+			next.Faults = append(next.Faults, manifest.faults...)
+			if manifest.waiting != nil {
+				next.Faults = append(next.Faults, *manifest.waiting)
 			}
-			ignored.add(one.ignored)
-			for _, d := range one.drafts {
+			ignored.add(manifest.ignored)
+			for _, d := range manifest.drafts {
 				drafts.add(d)
 			}
-			for _, o := range one.objects {
-				if owner, taken := owners[o.id]; taken {
+			for _, o := range manifest.objects {
+				if owner, taken := definedAt[o.id]; taken {
 					next.Faults = append(next.Faults, o.duplicateOf(owner))
 					drafts.add(o.asDraftOf(byKind[o.id.kind][o.id.key]))
 					continue
@@ -344,7 +344,7 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			delete(byKind[id.kind], id.key)
 		}
 	}
-	s.seen.forget(now, func(id identity) bool { _, ok := owners[id]; return ok })
+	s.seen.pruneMissing(now, func(id objectID) bool { _, ok := definedAt[id]; return ok })
 	if fault := ignored.fault(); fault != nil {
 		next.Faults = append(next.Faults, *fault)
 	}

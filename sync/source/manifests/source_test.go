@@ -12,7 +12,7 @@ import (
 
 // startSource runs a Source until the test ends. It returns a function that waits until the snapshot consists of the given lines, such
 // as "Ingress default/a one.test @a.yaml:1". Without arguments, that function waits for an empty snapshot.
-func running(t *testing.T, config Config) func(want ...string) {
+func startSource(t *testing.T, config Config) func(want ...string) {
 	t.Helper()
 	source, err := New(config)
 	if err != nil {
@@ -32,19 +32,19 @@ func running(t *testing.T, config Config) func(want ...string) {
 		deadline := time.After(10 * time.Second)
 		for {
 			s, complete := source.Snapshot()
-			if complete && slices.Equal(show(s), want) {
+			if complete && slices.Equal(describeSnapshot(s), want) {
 				return
 			}
 			select {
 			case <-source.Changed():
 			case <-deadline:
-				t.Fatalf("complete %v, got\n  %s\nwant\n  %s", complete, strings.Join(show(s), "\n  "), strings.Join(want, "\n  "))
+				t.Fatalf("complete %v, got\n  %s\nwant\n  %s", complete, strings.Join(describeSnapshot(s), "\n  "), strings.Join(want, "\n  "))
 			}
 		}
 	}
 }
 
-func replace(t *testing.T, path, content string) {
+func replaceAtomically(t *testing.T, path, content string) {
 	t.Helper()
 	temp := path + ".tmp"
 	if err := os.WriteFile(temp, []byte(content), 0o600); err != nil {
@@ -57,15 +57,15 @@ func replace(t *testing.T, path, content string) {
 
 func TestRunSeesEdits(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "conf", "manifests")
-	wait := running(t, Config{Folders: []string{folder}, StateDir: t.TempDir(), Rescan: time.Hour})
+	wait := startSource(t, Config{Folders: []string{folder}, StateDir: t.TempDir(), Rescan: time.Hour})
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	wait()
 	path := filepath.Join(folder, "a.yaml")
-	replace(t, path, ingress("a", "one.test"))
+	replaceAtomically(t, path, ingress("a", "one.test"))
 	wait("Ingress default/a one.test @a.yaml:1")
-	replace(t, path, ingress("a", "two.test"))
+	replaceAtomically(t, path, ingress("a", "two.test"))
 	wait("Ingress default/a two.test @a.yaml:1")
 	// Save as vim does: rename the old file to a backup, and write a new file.
 	if err := os.Rename(path, path+"~"); err != nil {
@@ -84,14 +84,14 @@ func TestRunSeesEdits(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait()
-	replace(t, path, ingress("a", "four.test"))
+	replaceAtomically(t, path, ingress("a", "four.test"))
 	wait("Ingress default/a four.test @a.yaml:1")
 }
 
 func TestRunSeesTheSwapOfAMountedConfigMap(t *testing.T) {
 	folder := t.TempDir()
 	// publishVersion updates the volume as the kubelet does: it writes a new folder, and atomically points the link "..data" to it.
-	generation := func(name, host string) {
+	publishVersion := func(name, host string) {
 		t.Helper()
 		if err := os.Mkdir(filepath.Join(folder, name), 0o700); err != nil {
 			t.Fatal(err)
@@ -106,13 +106,13 @@ func TestRunSeesTheSwapOfAMountedConfigMap(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	generation("..2026_1", "one.test")
+	publishVersion("..2026_1", "one.test")
 	if err := os.Symlink("..data/a.yaml", filepath.Join(folder, "a.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	wait := running(t, Config{Folders: []string{folder}, Rescan: time.Hour})
+	wait := startSource(t, Config{Folders: []string{folder}, Rescan: time.Hour})
 	wait("Ingress default/a one.test @a.yaml:1")
-	generation("..2026_2", "two.test")
+	publishVersion("..2026_2", "two.test")
 	if err := os.RemoveAll(filepath.Join(folder, "..2026_1")); err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +133,7 @@ func TestRunFollowsAFolderThatIsALink(t *testing.T) {
 	if err := os.Symlink("one", link); err != nil {
 		t.Fatal(err)
 	}
-	wait := running(t, Config{Folders: []string{link}, Rescan: time.Hour})
+	wait := startSource(t, Config{Folders: []string{link}, Rescan: time.Hour})
 	wait("Ingress default/a one.test @a.yaml:1")
 	if err := os.Symlink("two", link+".new"); err != nil {
 		t.Fatal(err)
@@ -142,13 +142,13 @@ func TestRunFollowsAFolderThatIsALink(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait("Ingress default/a two.test @a.yaml:1")
-	replace(t, filepath.Join(base, "two", "a.yaml"), ingress("a", "three.test"))
+	replaceAtomically(t, filepath.Join(base, "two", "a.yaml"), ingress("a", "three.test"))
 	wait("Ingress default/a three.test @a.yaml:1")
 }
 
-func TestTheRescanFindsWhatNoEventTold(t *testing.T) {
+func TestPeriodicRescanFindsChangesWithoutEvents(t *testing.T) {
 	folder := t.TempDir()
-	wait := running(t, Config{Folders: []string{folder}, Rescan: 20 * time.Millisecond})
+	wait := startSource(t, Config{Folders: []string{folder}, Rescan: 20 * time.Millisecond})
 	wait()
 	// A write through a hard link in another folder causes no inotify event in the watched folder.
 	other := filepath.Join(t.TempDir(), "a")

@@ -36,7 +36,7 @@ func targetsOf(s *snapshot.Snapshot) string {
 
 // An invalid BackendTLSPolicy must not simply be ignored, because its Services would then get plain text. Any target that can still be
 // recognized must fail closed.
-func TestAPolicyWithAMistakeClosesWhatItNames(t *testing.T) {
+func TestInvalidBackendTLSPolicyFailsClosed(t *testing.T) {
 	for text, want := range map[string]string{
 		editedPolicy("hostname", "hostName"):                            "app!",
 		editedPolicy("app.test", "[app.test]"):                          "app!",
@@ -57,7 +57,7 @@ func TestAPolicyWithAMistakeClosesWhatItNames(t *testing.T) {
 		editedPolicy("BackendTLSPolicy", "HTTPRoute"):                   "",
 		editedPolicy("hostname", "hostName") + "\n" + goodPolicy + "\n": "app",
 	} {
-		if s := assembled(t, text); targetsOf(s) != want || len(s.Faults) == 0 {
+		if s := snapshotOf(t, text); targetsOf(s) != want || len(s.Faults) == 0 {
 			t.Errorf("%s\ngot %q with faults %v, want %q", text, targetsOf(s), s.Faults, want)
 		}
 	}
@@ -65,7 +65,7 @@ func TestAPolicyWithAMistakeClosesWhatItNames(t *testing.T) {
 
 // Each step has the file's new content and the expected targets. A Service must keep failing closed, even across restarts, until the
 // policy is fixed or removed. Once a valid version exists, a later typo keeps that version in use.
-func TestWhatAPolicyHasClosedStaysClosed(t *testing.T) {
+func TestInvalidBackendTLSPolicyStaysClosedAcrossRestarts(t *testing.T) {
 	config, misspelt := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}, editedPolicy("hostname", "hostName")
 	for i, step := range [][2]string{
 		{misspelt, "app!"},
@@ -78,14 +78,14 @@ func TestWhatAPolicyHasClosedStaysClosed(t *testing.T) {
 		{service, ""},
 	} {
 		for range 2 { // The second round simulates a restart with unchanged content.
-			d := newDesk(t, config)
-			d.folder = config.Folders[0]
-			d.source.good.resume(slog.New(slog.DiscardHandler))
-			d.write("f.yaml", step[0])
-			if got := targetsOf(d.scan()); got != step[1] {
+			env := newTestEnv(t, config)
+			env.folder = config.Folders[0]
+			env.source.good.enableWrites(slog.New(slog.DiscardHandler))
+			env.write("f.yaml", step[0])
+			if got := targetsOf(env.scan()); got != step[1] {
 				t.Errorf("step %d: got %q, want %q", i, got, step[1])
 			}
-			d.source.good.save(d.source.folders)
+			env.source.good.save(env.source.folders)
 		}
 	}
 }

@@ -14,13 +14,13 @@ import (
 
 // tolerantDecoder reshapes the JSON of an invalid manifest to fit a Go type, as its author probably meant it. It corrects misspelled
 // keys, wrong nesting and wrong value types. The result is never served; it only shows which access checks must fail closed.
-type tolerant struct {
+type tolerantDecoder struct {
 	// strays are the entries that fit nowhere.
 	strays []any
 }
 
 // fit returns a version of value that can be unmarshaled into type t, or nil if there is none.
-func (r *tolerant) fit(value any, t reflect.Type) any {
+func (r *tolerantDecoder) fit(value any, t reflect.Type) any {
 	list, isList := value.([]any)
 	switch {
 	case value == nil:
@@ -48,7 +48,7 @@ func (r *tolerant) fit(value any, t reflect.Type) any {
 			r.strays = append(r.strays, value)
 		}
 		entries := map[string]any{}
-		for key, entry := range mapping(value) {
+		for key, entry := range asMap(value) {
 			entries[key] = r.fit(entry, t.Elem())
 		}
 		return entries
@@ -64,29 +64,29 @@ func (r *tolerant) fit(value any, t reflect.Type) any {
 }
 
 // fitStruct moves or renames each unknown key if it can, and otherwise adds the key to strays.
-func (r *tolerant) fitStruct(value any, t reflect.Type) any {
+func (r *tolerantDecoder) fitStruct(value any, t reflect.Type) any {
 	fields := jsonFields(t)
-	written := mapping(value)
+	input := asMap(value)
 	out := map[string]any{}
 	// A string in place of an object, as in "path: /admin" or "parentRefs: [web]", is taken as its value or name.
 	if text, isText := value.(string); isText {
-		written = map[string]any{"value": text, "name": text}
+		input = map[string]any{"value": text, "name": text}
 	}
-	for _, key := range slices.Sorted(maps.Keys(written)) {
+	for _, key := range slices.Sorted(maps.Keys(input)) {
 		if fields[key] != nil {
 			continue
 		}
-		entry := map[string]any{key: written[key]}
-		delete(written, key)
-		if inner := holderOf(key, fields); inner != "" { // The key is not indented enough.
-			written[inner] = mapping([]any{written[inner], entry})
-		} else if name := meantField(key, fields, written); name != "" {
-			written[name] = entry[key]
+		entry := map[string]any{key: input[key]}
+		delete(input, key)
+		if inner := findParentField(key, fields); inner != "" { // The key is not indented enough.
+			input[inner] = asMap([]any{input[inner], entry})
+		} else if name := closestField(key, fields, input); name != "" {
+			input[name] = entry[key]
 		} else {
 			r.strays = append(r.strays, entry)
 		}
 	}
-	for name, entry := range written {
+	for name, entry := range input {
 		out[name] = r.fit(entry, fields[name])
 	}
 	return out
@@ -112,7 +112,7 @@ func jsonFields(t reflect.Type) map[string]reflect.Type {
 }
 
 // findParentField returns the field whose own type has the given key, such as "spec" for "rules", or "".
-func holderOf(key string, fields map[string]reflect.Type) string {
+func findParentField(key string, fields map[string]reflect.Type) string {
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if name != "status" && jsonFields(fields[name])[key] != nil {
 			return name
@@ -123,38 +123,38 @@ func holderOf(key string, fields map[string]reflect.Type) string {
 
 // closestField returns the unset field that a misspelled key most resembles, or "". It accepts up to two typos and, with the lowest
 // priority, a partial match such as "className" for "ingressClassName".
-func meantField(key string, fields map[string]reflect.Type, written map[string]any) (meant string) {
-	const shortest, longest, far = 4, 40, 3
-	key, best := strings.ToLower(key), far+1
+func closestField(key string, fields map[string]reflect.Type, input map[string]any) (closest string) {
+	const minPartialLength, maxKeyLength, partialMatchDistance = 4, 40, 3
+	key, best := strings.ToLower(key), partialMatchDistance+1
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		if written[name] != nil || len(key) < shortest-1 || len(key) > longest {
+		if input[name] != nil || len(key) < minPartialLength-1 || len(key) > maxKeyLength {
 			continue
 		}
 		lower := strings.ToLower(name)
 		distance := spelling.Distance(key, lower)
-		if distance >= far {
-			distance = far + 1
-			if len(key) >= shortest && (strings.HasPrefix(key, lower) || strings.HasPrefix(lower, key) || strings.HasSuffix(lower, key)) {
-				distance = far
+		if distance >= partialMatchDistance {
+			distance = partialMatchDistance + 1
+			if len(key) >= minPartialLength && (strings.HasPrefix(key, lower) || strings.HasPrefix(lower, key) || strings.HasSuffix(lower, key)) {
+				distance = partialMatchDistance
 			}
 		}
 		if distance < best {
-			meant = name
+			closest = name
 			best = distance
 		}
 	}
-	return meant
+	return closest
 }
 
 // asMap returns a copy of a mapping, or merges all mappings in a list.
-func mapping(value any) map[string]any {
+func asMap(value any) map[string]any {
 	entries := map[string]any{}
 	switch value := value.(type) {
 	case map[string]any:
 		maps.Copy(entries, value)
 	case []any:
 		for _, element := range value {
-			maps.Copy(entries, mapping(element))
+			maps.Copy(entries, asMap(element))
 		}
 	}
 	return entries

@@ -14,7 +14,7 @@ import (
 // the conversion of Kubernetes 1.21, the last release that served them.
 func readIngressV1beta1(raw []byte) (snapshot.Object, []finding) {
 	var in networkingv1beta1.Ingress
-	if findings := strict(raw, &in); len(findings) > 0 {
+	if findings := decodeStrict(raw, &in); len(findings) > 0 {
 		return nil, findings
 	}
 	out := &networkingv1.Ingress{ObjectMeta: in.ObjectMeta}
@@ -36,7 +36,7 @@ func readIngressV1beta1(raw []byte) (snapshot.Object, []finding) {
 		}
 		out.Spec.Rules = append(out.Spec.Rules, converted)
 	}
-	return snapshot.FromIngress(out), inV1beta1(checkIngress(out))
+	return snapshot.FromIngress(out), withV1beta1FieldNames(checkIngress(out))
 }
 
 // pathFromV1beta1 fills in the path type, which was optional.
@@ -62,7 +62,7 @@ func backendFromV1beta1(in *networkingv1beta1.IngressBackend) networkingv1.Ingre
 }
 
 // withV1beta1FieldNames rewrites validation errors to use the v1beta1 field names, which are the ones in the user's manifest.
-func inV1beta1(findings []finding) []finding {
+func withV1beta1FieldNames(findings []finding) []finding {
 	for i := range findings {
 		f := &findings[i]
 		if head, ok := strings.CutSuffix(f.field, ".service.name"); ok {
@@ -84,7 +84,7 @@ func inV1beta1(findings []finding) []finding {
 
 func readIngressClassV1beta1(raw []byte) (snapshot.Object, []finding) {
 	var in networkingv1beta1.IngressClass
-	if findings := strict(raw, &in); len(findings) > 0 {
+	if findings := decodeStrict(raw, &in); len(findings) > 0 {
 		return nil, findings
 	}
 	out := &networkingv1.IngressClass{ObjectMeta: in.ObjectMeta}

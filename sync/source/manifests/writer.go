@@ -25,18 +25,18 @@ const (
 	startGrace = 2 * time.Minute
 )
 
-// writer says whether a program has a file open for writing.
-type writer int
+// writerState says whether a program has a file open for writing.
+type writerState int
 
 const (
-	unknownWriter writer = iota
+	unknownWriter writerState = iota
 	noWriter
 	activeWriter
 )
 
 // writerByLease detects a writer by requesting a read lease, which the kernel grants only if nobody has the file open for writing
 // (fcntl(2)). Only root and the file's owner may request one.
-func writerByLease(opened *os.File) writer {
+func writerByLease(opened *os.File) writerState {
 	fd := opened.Fd()
 	_, err := unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_RDLCK)
 	if err == nil {
@@ -53,7 +53,7 @@ func writerByLease(opened *os.File) writer {
 }
 
 // beingWritten reports whether the content that was just read may be incomplete.
-func (f *folder) beingWritten(path string, known *file, read content) bool {
+func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
 	switch {
 	case read.writer == activeWriter:
 		return true
@@ -61,7 +61,7 @@ func (f *folder) beingWritten(path string, known *file, read content) bool {
 		return false // The folder is read only once, so there would be no second attempt.
 	case read.writer == unknownWriter && f.watch.Writing(path):
 		return true
-	case read.writer == unknownWriter && len(read.text) == 0 && len(known.objects) > 0 && within(time.Now(), read.stamp.changed, truncationLag):
+	case read.writer == unknownWriter && len(read.text) == 0 && len(known.objects) > 0 && within(time.Now(), read.stamp.ctime, truncationLag):
 		return true
 	}
 	// A writer may have finished since the content was read.
@@ -77,29 +77,29 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 		known.writtenSince = now
 	}
 	if known.stable = false; !known.keptUntil.IsZero() {
-		known.keptUntil, known.stamp = time.Time{}, stamp{} // A writer is now confirmed, so end the guess that keepMissing made.
+		known.keptUntil, known.stamp = time.Time{}, fileStamp{} // A writer is now confirmed, so end the guess that keepMissing made.
 	}
 	waited := now.Sub(known.writtenSince)
 	// Poll with a growing delay, because not every writer causes an event when it finishes.
-	f.lookAgain(max(quiet, waited))
+	f.scheduleScan(max(debounceDelay, waited))
 	if waited >= slowWriter || f.watch == nil {
 		known.waiting = &snapshot.Fault{Origin: f.origin(name), Message: "the file is not read while a program has it open for writing: " +
 			"let the program finish, or end it; what the file last held is still served"}
 	} else {
-		f.lookAgain(max(quiet, slowWriter-waited))
+		f.scheduleScan(max(debounceDelay, slowWriter-waited))
 	}
 }
 
 // mayHaveEarlierWriter reports whether a file was modified shortly before headgate started, and the kernel cannot tell whether it is
 // still open. A file whose ctime differs from its mtime was, for example, renamed into place, and counts as complete.
-func mayHaveEarlierWriter(read content, now time.Time) bool {
-	return read.writer == unknownWriter && read.stamp.changed.Equal(read.stamp.wrote) && within(now, read.stamp.wrote, startGrace)
+func mayHaveEarlierWriter(read fileContent, now time.Time) bool {
+	return read.writer == unknownWriter && read.stamp.ctime.Equal(read.stamp.mtime) && within(now, read.stamp.mtime, startGrace)
 }
 
 // keepMissing keeps serving the objects that a possibly incomplete file lacks, until the file changes or startGrace is over. The
 // objects that the file does contain take effect at once.
-func (f *folder) keepMissing(name string, known *file, r *reading) {
-	present := map[identity]bool{}
+func (f *folder) keepMissing(name string, known *file, r *parseResult) {
+	present := map[objectID]bool{}
 	for _, o := range r.objects {
 		present[o.id] = true
 	}
@@ -110,15 +110,15 @@ func (f *folder) keepMissing(name string, known *file, r *reading) {
 		return
 	}
 	r.nameless = true // This flag stops the missing objects from counting as deleted.
-	known.keptUntil = known.stamp.wrote.Add(startGrace)
+	known.keptUntil = known.stamp.mtime.Add(startGrace)
 	known.waiting = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
 		"the file lost objects just before headgate started, and may not be complete yet: they are still served for up to %.0f minutes; touch the file to remove them now",
 		startGrace.Minutes())}
 }
 
 // scheduleScan makes sure that the folder is scanned again within the given time.
-func (f *folder) lookAgain(after time.Duration) {
-	if f.due == 0 || after < f.due {
-		f.due = after
+func (f *folder) scheduleScan(after time.Duration) {
+	if f.rescanAfter == 0 || after < f.rescanAfter {
+		f.rescanAfter = after
 	}
 }

@@ -51,7 +51,7 @@ func (o *Overlay) Put(r Request, text []byte) (*Draft, error) {
 	if r.Plugin && !strings.HasSuffix(r.Name, pluginfile.Extension) {
 		return nil, api.Errorf(http.StatusBadRequest, "a plugin is stored under the name of its file: write %s.lua", r.Name)
 	}
-	return o.draft(r, record{Version: Version{Plugin: r.Plugin}, Text: string(text)})
+	return o.newDraft(r, record{Version: Version{Plugin: r.Plugin}, Text: string(text)})
 }
 
 // Delete returns a Draft that removes a manifest.
@@ -59,7 +59,7 @@ func (o *Overlay) Delete(r Request) (*Draft, error) {
 	if _, known := (*o.state.Load())[r.Name]; !known {
 		return nil, notFound(r.Name)
 	}
-	return o.draft(r, record{Version: Version{Deleted: true}})
+	return o.newDraft(r, record{Version: Version{Deleted: true}})
 }
 
 // Rollback returns a Draft for a new version with the content of version to. 0 selects the latest earlier version that is neither a
@@ -77,18 +77,18 @@ func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 	if to == 0 {
 		return nil, api.Errorf(http.StatusConflict, "%s has no earlier version: `headgate delete %[1]s` removes it", r.Name)
 	}
-	old, err := o.content(r.Name, to)
+	old, err := o.readContent(r.Name, to)
 	if err != nil {
 		return nil, err
 	}
-	return o.draft(r, record{Version: Version{RollbackTo: to, Plugin: old.Plugin}, Text: old.Text})
+	return o.newDraft(r, record{Version: Version{RollbackTo: to, Plugin: old.Plugin}, Text: old.Text})
 }
 
 // newDraft validates the next version of a manifest, and computes the state that would result.
-func (o *Overlay) draft(r Request, next record) (*Draft, error) {
+func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	all := *o.state.Load()
 	current := all[r.Name]
-	if err := r.check(current); err != nil {
+	if err := r.checkPreconditions(current); err != nil {
 		return nil, err
 	}
 	if (current.Plugin || next.Plugin) && !r.MayInstall {
@@ -110,28 +110,28 @@ func (o *Overlay) draft(r Request, next record) (*Draft, error) {
 	for _, object := range current.objects {
 		next.Created[object.ID()] = object.Metadata().Created
 	}
-	m := next.parse()
-	m.Objects, next.Objects = len(m.objects), len(m.objects)
-	if m.plugin != nil {
-		if other := base.Plugin(m.plugin.Name); other != nil && current.plugin == nil {
+	parsed := next.parse()
+	parsed.Objects, next.Objects = len(parsed.objects), len(parsed.objects)
+	if parsed.plugin != nil {
+		if other := base.Plugin(parsed.plugin.Name); other != nil && current.plugin == nil {
 			return nil, Refuse(http.StatusConflict, "the plugin is installed already", []string{other.Origin + " defines it: change it there, or remove that file"})
 		}
 	} else if !next.Deleted {
-		if err := readable(m.objects, m.faults); err != nil {
+		if err := checkParsed(parsed.objects, parsed.faults); err != nil {
 			return nil, err
 		}
 	}
-	added := slices.DeleteFunc(slices.Clone(m.objects), func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() })
-	if err := unclaimed(all.over(base), added); err != nil {
+	added := slices.DeleteFunc(slices.Clone(parsed.objects), func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() })
+	if err := checkNoConflicts(all.over(base), added); err != nil {
 		return nil, err
 	}
-	d := &Draft{Version: m.Version, Changed: true, Objects: m.objects, Plugin: m.plugin, record: next, next: maps.Clone(all)}
-	d.next[r.Name] = m
+	d := &Draft{Version: parsed.Version, Changed: true, Objects: parsed.objects, Plugin: parsed.plugin, record: next, next: maps.Clone(all)}
+	d.next[r.Name] = parsed
 	d.Snapshot = d.next.over(base)
 	return d, nil
 }
 
-func (r Request) check(current manifest) error {
+func (r Request) checkPreconditions(current manifest) error {
 	if err := CheckName(r.Name); err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (o *Overlay) lastBase() (*snapshot.Snapshot, error) {
 }
 
 // checkParsed rejects a manifest with any error. It also rejects an empty one, which is what a failed shell pipe delivers.
-func readable(objects []manifests.Object, faults []snapshot.Fault) error {
+func checkParsed(objects []manifests.Object, faults []snapshot.Fault) error {
 	var mistakes []string
 	for _, f := range faults {
 		if !f.Warning || len(objects) == 0 {
@@ -175,7 +175,7 @@ func readable(objects []manifests.Object, faults []snapshot.Fault) error {
 }
 
 // checkNoConflicts rejects objects that already exist in the snapshot.
-func unclaimed(s *snapshot.Snapshot, objects []manifests.Object) error {
+func checkNoConflicts(s *snapshot.Snapshot, objects []manifests.Object) error {
 	var taken []string
 	for _, o := range alsoIn(s, objects) {
 		kind, _ := snapshot.KindNamed(o.Kind)
@@ -187,12 +187,12 @@ func unclaimed(s *snapshot.Snapshot, objects []manifests.Object) error {
 
 // Refuse returns an API error that lists the mistakes of a change, or nil if there are none.
 func Refuse(status int, why string, mistakes []string) error {
-	const most = 100
+	const maxListed = 100
 	if len(mistakes) == 0 {
 		return nil
 	}
-	if len(mistakes) > most {
-		mistakes = append(mistakes[:most:most], fmt.Sprintf("and %d more", len(mistakes)-most))
+	if len(mistakes) > maxListed {
+		mistakes = append(mistakes[:maxListed:maxListed], fmt.Sprintf("and %d more", len(mistakes)-maxListed))
 	}
 	return &api.Error{Status: status, Message: "nothing is changed: " + why, Details: mistakes}
 }

@@ -18,9 +18,11 @@ import (
 // diskStore is the path of the folder that holds the manifests of `headgate apply`, as files named NAME/VERSION.json. The highest
 // number is the current version, so a single rename commits a change. The files can contain Secrets, so only the daemon's user may
 // read them.
-type disk string
+type diskStore string
 
-func diskOf(stateDir string) disk { return disk(filepath.Join(stateDir, "applied-manifests")) }
+func newDiskStore(stateDir string) diskStore {
+	return diskStore(filepath.Join(stateDir, "applied-manifests"))
+}
 
 // record is the content of a file.
 type record struct {
@@ -30,13 +32,13 @@ type record struct {
 	Text    string               `json:"text"`
 }
 
-func (d disk) folder(name string) string { return filepath.Join(string(d), name) }
+func (d diskStore) folder(name string) string { return filepath.Join(string(d), name) }
 
-func (d disk) file(name string, version int) string {
+func (d diskStore) file(name string, version int) string {
 	return filepath.Join(d.folder(name), strconv.Itoa(version)+".json")
 }
 
-func entries(folder string) ([]os.DirEntry, error) {
+func readDirIfExists(folder string) ([]os.DirEntry, error) {
 	list, err := os.ReadDir(folder)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the applied manifests: %w", err)
@@ -44,8 +46,8 @@ func entries(folder string) ([]os.DirEntry, error) {
 	return list, nil
 }
 
-func (d disk) names() ([]string, error) {
-	list, err := entries(string(d))
+func (d diskStore) names() ([]string, error) {
+	list, err := readDirIfExists(string(d))
 	var names []string
 	for _, e := range list {
 		if e.IsDir() && validName.MatchString(e.Name()) {
@@ -56,8 +58,8 @@ func (d disk) names() ([]string, error) {
 }
 
 // versions returns the stored version numbers of a manifest, highest first.
-func (d disk) versions(name string) ([]int, error) {
-	list, err := entries(d.folder(name))
+func (d diskStore) versions(name string) ([]int, error) {
+	list, err := readDirIfExists(d.folder(name))
 	var numbers []int
 	for _, e := range list {
 		n, _ := strconv.Atoi(strings.TrimSuffix(e.Name(), ".json"))
@@ -71,7 +73,7 @@ func (d disk) versions(name string) ([]int, error) {
 }
 
 // read loads one version. A file with invalid content gives a record that is marked as Damaged, not an error.
-func (d disk) read(name string, version int) (record, error) {
+func (d diskStore) read(name string, version int) (record, error) {
 	var r record
 	text, err := os.ReadFile(d.file(name, version))
 	if err != nil {
@@ -86,7 +88,7 @@ func (d disk) read(name string, version int) (record, error) {
 }
 
 // write stores a version durably, so that it survives a power failure. On an error, the version is not stored.
-func (d disk) write(r record) error {
+func (d diskStore) write(r record) error {
 	folder := d.folder(r.Name)
 	file := d.file(r.Name, r.Version.Version)
 	if err := os.MkdirAll(folder, 0o700); err != nil {
@@ -104,7 +106,7 @@ func (d disk) write(r record) error {
 }
 
 // prune deletes all but the newest keep versions. It deletes the oldest first, so that a crash never makes an old version current.
-func (d disk) prune(name string, keep int) error {
+func (d diskStore) prune(name string, keep int) error {
 	numbers, err := d.versions(name)
 	if err != nil {
 		return err

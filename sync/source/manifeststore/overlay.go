@@ -86,17 +86,17 @@ type Overlay struct {
 	*Store
 	*layers.Notifier
 
-	mu      sync.Mutex         // guards the fields below
-	base    *snapshot.Snapshot // the objects below this layer, as last read by the reconcile loop; nil before that
-	given   uint64             // the version of the layer that the loop has read
-	served  uint64             // the version that the proxy serves
-	waiting map[string]bool    // the manifests that need an nginx reload to take full effect
-	passed  chan struct{}      // closed and replaced when servedVersion or waiting changes
+	mu            sync.Mutex         // guards the fields below
+	base          *snapshot.Snapshot // the objects below this layer, as last read by the reconcile loop; nil before that
+	readVersion   uint64             // the version of the layer that the loop has read
+	servedVersion uint64             // the version that the proxy serves
+	waiting       map[string]bool    // the manifests that need an nginx reload to take full effect
+	progress      chan struct{}      // closed and replaced when servedVersion or waiting changes
 }
 
 // NewOverlay returns the layer of a Store.
 func NewOverlay(s *Store) *Overlay {
-	return &Overlay{Store: s, Notifier: layers.NewNotifier(), passed: make(chan struct{})}
+	return &Overlay{Store: s, Notifier: layers.NewNotifier(), progress: make(chan struct{})}
 }
 
 // Over implements layers.Layer. The result is always complete, because Open has read all manifests.
@@ -109,7 +109,7 @@ func (o *Overlay) Track(base *snapshot.Snapshot, version uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.base = base
-	o.given = version
+	o.readVersion = version
 }
 
 // Applied is called by the reconcile loop when the proxy serves the version that was last passed to Track.
@@ -123,11 +123,11 @@ func (o *Overlay) Applied(problems []problem.Problem) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.served != o.given || !maps.Equal(o.waiting, waiting) {
-		close(o.passed)
-		o.served = o.given
+	if o.servedVersion != o.readVersion || !maps.Equal(o.waiting, waiting) {
+		close(o.progress)
+		o.servedVersion = o.readVersion
 		o.waiting = waiting
-		o.passed = make(chan struct{})
+		o.progress = make(chan struct{})
 	}
 }
 
@@ -135,9 +135,9 @@ func (o *Overlay) Applied(problems []problem.Problem) {
 func (o *Overlay) AwaitServed(ctx context.Context, name string) bool {
 	for {
 		o.mu.Lock()
-		served := o.served
+		served := o.servedVersion
 		waits := o.waiting[name]
-		passed := o.passed
+		progress := o.progress
 		o.mu.Unlock()
 		if served == o.Version() && !waits {
 			return true
@@ -145,7 +145,7 @@ func (o *Overlay) AwaitServed(ctx context.Context, name string) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-passed:
+		case <-progress:
 		}
 	}
 }

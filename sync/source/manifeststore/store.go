@@ -85,14 +85,14 @@ type state map[string]manifest
 
 // Store holds the manifests. It is safe for concurrent use.
 type Store struct {
-	disk  disk
+	disk  diskStore
 	state atomic.Pointer[state]
 }
 
 // Open reads the manifests below stateDir and writes nothing. A damaged one becomes a Fault. Any other error is returned,
 // because serving without the manifests would remove their routes.
 func Open(stateDir string) (*Store, error) {
-	s := &Store{disk: diskOf(stateDir)}
+	s := &Store{disk: newDiskStore(stateDir)}
 	names, err := s.disk.names()
 	if err != nil {
 		return nil, err
@@ -192,7 +192,7 @@ func (s *Store) Get(name string, version int) (Manifest, error) {
 	if !known || version == 0 && current.Deleted {
 		return Manifest{}, notFound(name)
 	}
-	r, err := s.content(name, cmp.Or(version, current.Version.Version))
+	r, err := s.readContent(name, cmp.Or(version, current.Version.Version))
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -204,7 +204,7 @@ func (s *Store) Get(name string, version int) (Manifest, error) {
 }
 
 // readContent reads a version, and returns a 404 error if it is missing, damaged or a deletion.
-func (s *Store) content(name string, version int) (record, error) {
+func (s *Store) readContent(name string, version int) (record, error) {
 	r, err := s.disk.read(name, version)
 	if errors.Is(err, fs.ErrNotExist) || r.Deleted || r.Damaged {
 		return r, api.Errorf(http.StatusNotFound, "no content is kept for version %d of %s: see `headgate get %[2]s --history`", version, name)

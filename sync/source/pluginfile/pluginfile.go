@@ -45,7 +45,7 @@ func (e *Error) Error() string { return e.Place() + ": " + e.Message }
 func Parse(name, origin string, text []byte) (*snapshot.Plugin, *Error) {
 	text = bytes.TrimPrefix(text, []byte("\xef\xbb\xbf")) // Remove the byte order mark that Windows editors add.
 	p := &snapshot.Plugin{Name: name, Origin: origin, Source: string(text)}
-	if err := read(p); err != nil {
+	if err := analyze(p); err != nil {
 		err.Origin = origin
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func Parse(name, origin string, text []byte) (*snapshot.Plugin, *Error) {
 }
 
 // analyze validates p.Source, and fills in the hooks and the schema from the table that the plugin returns.
-func read(p *snapshot.Plugin) *Error {
+func analyze(p *snapshot.Plugin) *Error {
 	if err := plugins.CheckName(p.Name); err != nil {
 		return &Error{Message: err.Error()}
 	}
@@ -65,31 +65,31 @@ func read(p *snapshot.Plugin) *Error {
 	if err != nil {
 		return syntaxError(err, lastLine)
 	}
-	table := returned(statements)
+	table := returnedTable(statements)
 	if table == nil {
 		return &Error{Line: lastLine, Message: "a plugin ends by returning a table; write return { access = function(r, config) … end }"}
 	}
-	inPlace := 0
+	inlineHooks := 0
 	for _, field := range table.Fields {
 		if err := readField(p, field); err != nil {
 			return err
 		}
-		if _, is := field.Value.(*ast.FunctionExpr); is {
-			inPlace++
+		if _, ok := field.Value.(*ast.FunctionExpr); ok {
+			inlineHooks++
 		}
 	}
 	if slices.Sort(p.Hooks); len(p.Hooks) == 0 {
 		return &Error{Line: table.Line(), Message: "the plugin has no hook; write access, header, body, log or task"}
 	}
 	// The plugin's own code cannot loop forever if all hooks are written inline, and their "function" keywords are the only ones counted.
-	p.Finite = inPlace == len(p.Hooks) && countRepeaters(p.Source) == inPlace
+	p.Finite = inlineHooks == len(p.Hooks) && countLoopsAndFunctions(p.Source) == inlineHooks
 	return nil
 }
 
 func syntaxError(err error, lastLine int) *Error {
-	syntax, is := errors.AsType[*parse.Error](err)
+	syntax, ok := errors.AsType[*parse.Error](err)
 	switch {
-	case !is:
+	case !ok:
 		return &Error{Message: err.Error()}
 	case syntax.Pos.Line == parse.EOF:
 		return &Error{Line: lastLine, Message: syntax.Message + " at the end of the file; an end, a bracket or a quote may be missing"}
@@ -98,12 +98,12 @@ func syntaxError(err error, lastLine int) *Error {
 }
 
 // returnedTable returns the table literal of the final return statement, or nil.
-func returned(statements []ast.Stmt) *ast.TableExpr {
+func returnedTable(statements []ast.Stmt) *ast.TableExpr {
 	if len(statements) == 0 {
 		return nil
 	}
-	last, is := statements[len(statements)-1].(*ast.ReturnStmt)
-	if !is || len(last.Exprs) != 1 {
+	last, ok := statements[len(statements)-1].(*ast.ReturnStmt)
+	if !ok || len(last.Exprs) != 1 {
 		return nil
 	}
 	table, _ := last.Exprs[0].(*ast.TableExpr)
@@ -127,14 +127,14 @@ func readField(p *snapshot.Plugin, field *ast.Field) (err *Error) {
 }
 
 func keyOf(field *ast.Field) string {
-	if key, is := field.Key.(*ast.StringExpr); is {
+	if key, ok := field.Key.(*ast.StringExpr); ok {
 		return key.Value
 	}
 	return ""
 }
 
 // countLoopsAndFunctions counts the keywords that can make code run repeatedly: loops, goto, and functions, which allow recursion.
-func countRepeaters(source string) (n int) {
+func countLoopsAndFunctions(source string) (n int) {
 	scanner := parse.NewScanner(strings.NewReader(source), "")
 	for {
 		token, err := scanner.Scan(&parse.Lexer{})

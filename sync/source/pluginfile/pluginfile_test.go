@@ -5,53 +5,53 @@ import (
 	"testing"
 )
 
-const hook = "access = function(r) end"
+const accessHook = "access = function(r) end"
 
 // Each invalid Lua plugin maps to a part of the expected error.
-func TestMistakes(t *testing.T) {
+func TestParseRejectsInvalidPlugins(t *testing.T) {
 	// withField returns a plugin whose schema declares the field "a" in line 2.
-	field := func(text string) string { return "return { " + hook + ", schema = {\na = " + text + " } }" }
+	withField := func(text string) string { return "return { " + accessHook + ", schema = {\na = " + text + " } }" }
 	for source, want := range map[string]string{
-		"":                                                         "p.lua:1: a plugin ends by returning a table",
-		"local M = {}\nreturn M\n":                                 "p.lua:2: a plugin ends by returning a table",
-		"\nlocal x = = 1":                                          `p.lua:2: syntax error near "="`,
-		"return {\naccess = function()\n":                          "p.lua:2: syntax error at the end of the file",
-		"return {\nacess = function() end }":                       `p.lua:2: a plugin has no field "acess"`,
-		"return { schema = {} }":                                   "p.lua:1: the plugin has no hook",
-		"return { log = f, log = g }":                              "log is written twice",
-		"\x1bLJ\x02\xff":                                           "p.lua: a plugin is a text in UTF-8",
-		strings.Repeat(" ", MaxBytes+1):                            "at most 256 KiB",
-		"return { schema = make(), log = f }":                      "the schema is read without running the plugin",
-		field(`{ type = "str" .. "ing" }`):                         "p.lua:2: schema.a: the schema is read without",
-		field(`"string"`):                                          "p.lua:2: schema.a: it cannot be a string",
-		field(`{ type = "text" }`):                                 "schema.a: write a type: boolean, integer",
-		field(`{ type = "url", requird = true }`):                  `unknown field "requird"`,
-		field(`{ type = "list" }`):                                 "need items",
-		field(`{ type = "map", items = {} }`):                      "schema.a: items: write a type",
-		field(`{ type = "string", pattern = "(" }`):                "schema.a: pattern: ",
-		field(`{ type = "integer", min = -0x1, default = -2 }`):    "default: it is -2; write at least -1",
-		field(`{ type = "object", fields = { b = { min = 1 } } }`): "schema.a: b: write a type",
+		"":                                                             "p.lua:1: a plugin ends by returning a table",
+		"local M = {}\nreturn M\n":                                     "p.lua:2: a plugin ends by returning a table",
+		"\nlocal x = = 1":                                              `p.lua:2: syntax error near "="`,
+		"return {\naccess = function()\n":                              "p.lua:2: syntax error at the end of the file",
+		"return {\nacess = function() end }":                           `p.lua:2: a plugin has no field "acess"`,
+		"return { schema = {} }":                                       "p.lua:1: the plugin has no hook",
+		"return { log = f, log = g }":                                  "log is written twice",
+		"\x1bLJ\x02\xff":                                               "p.lua: a plugin is a text in UTF-8",
+		strings.Repeat(" ", MaxBytes+1):                                "at most 256 KiB",
+		"return { schema = make(), log = f }":                          "the schema is read without running the plugin",
+		withField(`{ type = "str" .. "ing" }`):                         "p.lua:2: schema.a: the schema is read without",
+		withField(`"string"`):                                          "p.lua:2: schema.a: it cannot be a string",
+		withField(`{ type = "text" }`):                                 "schema.a: write a type: boolean, integer",
+		withField(`{ type = "url", requird = true }`):                  `unknown field "requird"`,
+		withField(`{ type = "list" }`):                                 "need items",
+		withField(`{ type = "map", items = {} }`):                      "schema.a: items: write a type",
+		withField(`{ type = "string", pattern = "(" }`):                "schema.a: pattern: ",
+		withField(`{ type = "integer", min = -0x1, default = -2 }`):    "default: it is -2; write at least -1",
+		withField(`{ type = "object", fields = { b = { min = 1 } } }`): "schema.a: b: write a type",
 	} {
 		if _, err := Parse("p", "p.lua", []byte(source)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.80q: got %v, want %q", source, err, want)
 		}
 	}
-	if _, err := Parse("My Plugin", "My Plugin.lua", []byte("return { "+hook+" }")); err == nil {
+	if _, err := Parse("My Plugin", "My Plugin.lua", []byte("return { "+accessHook+" }")); err == nil {
 		t.Error("an invalid plugin name is accepted")
 	}
 }
 
 // A plugin is Finite if it has no loops, gotos or functions other than its hooks, and then runs without an execution budget. Keywords
 // inside strings and comments must not count.
-func TestFinite(t *testing.T) {
+func TestFiniteDetectsLoopsAndRecursion(t *testing.T) {
 	for source, want := range map[string]bool{
-		"\xef\xbb\xbfreturn { " + hook + ", log = function(r) r:log('info', 'for a while') end } -- function": true,
-		"return { log = function() while x do end end }":                                                      false,
-		"return { log = function() for _ in x do end end }":                                                   false,
-		"return { log = function() repeat until x end }":                                                      false,
-		"return { log = function() ::a:: goto a end }":                                                        false,
-		"local function f() return f() end return { log = f }":                                                false,
-		"return { log = function() local function f() return f() end f() end }":                               false,
+		"\xef\xbb\xbfreturn { " + accessHook + ", log = function(r) r:log('info', 'for a while') end } -- function": true,
+		"return { log = function() while x do end end }":                                                            false,
+		"return { log = function() for _ in x do end end }":                                                         false,
+		"return { log = function() repeat until x end }":                                                            false,
+		"return { log = function() ::a:: goto a end }":                                                              false,
+		"local function f() return f() end return { log = f }":                                                      false,
+		"return { log = function() local function f() return f() end f() end }":                                     false,
 	} {
 		if p, err := Parse("p", "p.lua", []byte(source)); err != nil || p.Finite != want {
 			t.Errorf("%q: got %+v, %v", source, p, err)
@@ -62,7 +62,7 @@ func TestFinite(t *testing.T) {
 // FuzzParse checks that Parse returns either a plugin or an error, and never panics.
 func FuzzParse(f *testing.F) {
 	f.Add(`return { log = f, schema = { a = { type = "list", default = {}, items = { type = "integer", enum = { 1, -2e3 } } } } }`)
-	f.Add("--[==[ ]==] return { " + hook + " }")
+	f.Add("--[==[ ]==] return { " + accessHook + " }")
 	f.Fuzz(func(t *testing.T, source string) {
 		if p, err := Parse("p", "p.lua", []byte(source)); (p == nil) == (err == nil) {
 			t.Errorf("got %v and %v", p, err)

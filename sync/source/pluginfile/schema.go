@@ -20,28 +20,28 @@ const onlyLiterals = "the schema is read without running the plugin; write it in
 // readSchema converts the "schema" table in a Lua plugin's syntax tree, which declares the plugin's configuration fields. For example:
 //
 //	schema = { header = { type = "string", required = true } }
-func readSchema(written ast.Expr) (*snapshot.PluginField, *Error) {
-	table, is := written.(*ast.TableExpr)
-	if !is {
-		return nil, &Error{Line: written.Line(), Message: onlyLiterals}
+func readSchema(expr ast.Expr) (*snapshot.PluginField, *Error) {
+	table, ok := expr.(*ast.TableExpr)
+	if !ok {
+		return nil, &Error{Line: expr.Line(), Message: onlyLiterals}
 	}
 	schema := &snapshot.PluginField{Type: "object", Fields: map[string]*snapshot.PluginField{}}
 	for _, field := range table.Fields {
 		name := keyOf(field)
-		f, err := readDescription(field.Value)
+		spec, err := readFieldSpec(field.Value)
 		if name == "" || err != nil {
 			err = cmp.Or(err, errors.New("write a name for the field"))
 			return nil, &Error{Line: field.Value.Line(), Message: fmt.Sprintf("schema.%s: %v", name, err)}
 		}
-		schema.Fields[name] = f
+		schema.Fields[name] = spec
 	}
 	return schema, nil
 }
 
 // readFieldSpec converts the declaration of one field. It goes through JSON, so that the decoder rejects unknown keys and wrong types.
-func readDescription(written ast.Expr) (f *snapshot.PluginField, err error) {
-	value, is := literal(written)
-	if !is {
+func readFieldSpec(expr ast.Expr) (spec *snapshot.PluginField, err error) {
+	value, ok := evalLiteral(expr)
+	if !ok {
 		return nil, errors.New(onlyLiterals)
 	}
 	text, err := json.Marshal(value)
@@ -50,18 +50,18 @@ func readDescription(written ast.Expr) (f *snapshot.PluginField, err error) {
 	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
-	err = decoder.Decode(&f)
-	if wrong, is := errors.AsType[*json.UnmarshalTypeError](err); is {
-		return nil, fmt.Errorf(`%s cannot be a %s; a field is like { type = "string", required = true }`, cmp.Or(wrong.Field, "it"), wrong.Value)
+	err = decoder.Decode(&spec)
+	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return nil, fmt.Errorf(`%s cannot be a %s; a field is like { type = "string", required = true }`, cmp.Or(typeErr.Field, "it"), typeErr.Value)
 	} else if err != nil {
 		return nil, fmt.Errorf("%s; write type, doc, required, default, enum, min, max, pattern, items or fields", strings.TrimPrefix(err.Error(), "json: "))
 	}
-	return f, plugins.CheckField(f)
+	return spec, plugins.CheckField(spec)
 }
 
 // evalLiteral converts a Lua constant into a Go value that encoding/json can marshal. ok is false for any other expression.
-func literal(written ast.Expr) (value any, is bool) {
-	switch e := written.(type) {
+func evalLiteral(expr ast.Expr) (value any, ok bool) {
+	switch e := expr.(type) {
 	case *ast.TrueExpr:
 		return true, true
 	case *ast.FalseExpr:
@@ -76,22 +76,22 @@ func literal(written ast.Expr) (value any, is bool) {
 		n, err := strconv.ParseFloat(text, 64)
 		return n, err == nil
 	case *ast.UnaryMinusOpExpr:
-		value, _ := literal(e.Expr)
-		n, is := value.(float64)
-		return -n, is
+		value, _ := evalLiteral(e.Expr)
+		n, ok := value.(float64)
+		return -n, ok
 	case *ast.TableExpr:
-		return literalTable(e)
+		return evalTable(e)
 	}
 	return nil, false
 }
 
 // evalTable converts a table into a slice or a map; an empty table becomes a map. It rejects a mix of list items and keys.
-func literalTable(table *ast.TableExpr) (value any, is bool) {
+func evalTable(table *ast.TableExpr) (value any, ok bool) {
 	var list []any
 	entries := map[string]any{}
 	for _, field := range table.Fields {
-		switch value, is := literal(field.Value); {
-		case !is, field.Key != nil && keyOf(field) == "":
+		switch value, ok := evalLiteral(field.Value); {
+		case !ok, field.Key != nil && keyOf(field) == "":
 			return nil, false
 		case field.Key == nil:
 			list = append(list, value)

@@ -12,20 +12,20 @@ import (
 // loading.
 type Loader interface {
 	// LoadPlugin returns Lua's error message, or "" if the plugin loads. A non-nil err means that nginx gave no result.
-	LoadPlugin(ctx context.Context, name, source string, hooks []string) (verdict string, err error)
+	LoadPlugin(ctx context.Context, name, source string, hooks []string) (luaError string, err error)
 }
 
 // luaErrorPattern splits an error such as "auth.lua:12: message" into the optional line number and the message.
-var placed = regexp.MustCompile(`(?s)^[\w-]+\.lua(?::(\d+))?: (.*)`)
+var luaErrorPattern = regexp.MustCompile(`(?s)^[\w-]+\.lua(?::(\d+))?: (.*)`)
 
 // TryLoad asks nginx to load a plugin without installing it. It returns the plugin's error, if any, and whether nginx responded.
-func Try(ctx context.Context, proxy Loader, p *snapshot.Plugin) (mistake *Error, answered bool) {
-	verdict, err := proxy.LoadPlugin(ctx, p.Name, p.Source, p.Hooks)
-	if err != nil || verdict == "" {
+func TryLoad(ctx context.Context, proxy Loader, p *snapshot.Plugin) (mistake *Error, responded bool) {
+	luaError, err := proxy.LoadPlugin(ctx, p.Name, p.Source, p.Hooks)
+	if err != nil || luaError == "" {
 		return nil, err == nil //nolint:nilerr // a missing response is not an error in the plugin
 	}
-	mistake = &Error{Origin: p.Origin, Message: verdict}
-	if parts := placed.FindStringSubmatch(verdict); parts != nil {
+	mistake = &Error{Origin: p.Origin, Message: luaError}
+	if parts := luaErrorPattern.FindStringSubmatch(luaError); parts != nil {
 		mistake.Line, _ = strconv.Atoi(parts[1]) // 0 if the message has no line number
 		mistake.Message = parts[2]
 	}

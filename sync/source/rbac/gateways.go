@@ -38,7 +38,7 @@ func (o Options) gatewayRules() (rules []Rule) {
 	}
 	for _, kind := range snapshot.Kinds() {
 		if kind.ForGateways() && !slices.Contains(o.Features, kind.Feature) {
-			add(kind, gatewayRole, o.read(kind))
+			add(kind, gatewayRole, o.watchRule(kind))
 		}
 		if o.Status && kind.HasGatewayStatus() {
 			add(kind, gatewayRole, Rule{Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"}})

@@ -25,13 +25,13 @@ func (r role) kind() string {
 }
 
 // groupIntoRoles groups the rules by role name and namespace, keeping their order.
-func roles(o Options) []role {
+func groupIntoRoles(o Options) []role {
 	var all []role
 	for _, rule := range Rules(o) {
 		name := o.Account.Name + "-" + rule.role
 		i := slices.IndexFunc(all, func(r role) bool { return r.name == name && r.namespace == rule.Namespace })
 		if i < 0 {
-			all = append(all, role{namespace: rule.Namespace, name: name, binding: name, why: whyOf(rule.role)})
+			all = append(all, role{namespace: rule.Namespace, name: name, binding: name, why: describeRole(rule.role)})
 			i = len(all) - 1
 		}
 		all[i].rules = append(all[i].rules, rule)
@@ -40,7 +40,7 @@ func roles(o Options) []role {
 }
 
 // describeRole returns the comment for a role in the generated YAML.
-func whyOf(role string) string {
+func describeRole(role string) string {
 	switch role {
 	case readRole:
 		return "What is served, in all namespaces."
@@ -78,7 +78,7 @@ func whyOf(role string) string {
 }
 
 // namespacesToCreate returns headgate's own namespaces: for its ServiceAccount, its Leases and its ACME Secrets.
-func namespaces(o Options) []string {
+func namespacesToCreate(o Options) []string {
 	list := []string{o.Account.Namespace}
 	if (o.Status || o.Companions) && !slices.Contains(list, o.LeaseNamespace) {
 		list = append(list, o.LeaseNamespace)
@@ -90,18 +90,18 @@ func namespaces(o Options) []string {
 }
 
 // yamlString quotes a name if YAML would otherwise not read it as a string. A namespace may be called 123 or null.
-func text(name string) string {
-	var read any
-	if err := yaml.Unmarshal([]byte(name), &read); err == nil && read == name {
+func yamlString(name string) string {
+	var parsed any
+	if err := yaml.Unmarshal([]byte(name), &parsed); err == nil && parsed == name {
 		return name
 	}
 	return `"` + name + `"`
 }
 
-func texts(names []string) string {
+func yamlStrings(names []string) string {
 	quoted := make([]string, len(names))
 	for i, name := range names {
-		quoted[i] = text(name)
+		quoted[i] = yamlString(name)
 	}
 	return strings.Join(quoted, ", ")
 }
@@ -122,18 +122,18 @@ func YAML(o Options, command string) []byte {
 # What headgate may do %s, and nothing else: each rule is needed, and together
 # they are enough. It %s.
 `, command, scope, never)
-	for i, n := range namespaces(o) {
+	for i, n := range namespacesToCreate(o) {
 		if i > 0 {
 			b.WriteString("---\n")
 		}
-		fmt.Fprintf(&b, "apiVersion: v1\nkind: Namespace\nmetadata: {name: %s}\n", text(n))
+		fmt.Fprintf(&b, "apiVersion: v1\nkind: Namespace\nmetadata: {name: %s}\n", yamlString(n))
 	}
-	fmt.Fprintf(&b, "---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: %s, name: %s}\n", text(o.Account.Namespace), text(o.Account.Name))
+	fmt.Fprintf(&b, "---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: %s, name: %s}\n", yamlString(o.Account.Namespace), yamlString(o.Account.Name))
 	for _, document := range slices.Concat(o.companionPolicy(), o.statusPolicies()) {
 		b.WriteString("---\n" + document)
 	}
-	for _, r := range roles(o) {
-		r.yaml(&b, o.Account)
+	for _, r := range groupIntoRoles(o) {
+		r.writeYAML(&b, o.Account)
 	}
 	return []byte(b.String())
 }
@@ -148,12 +148,12 @@ func (r role) metadata(name string) map[string]any {
 
 func (r role) metadataYAML(name string) string {
 	if r.namespace == "" {
-		return "{name: " + text(name) + "}"
+		return "{name: " + yamlString(name) + "}"
 	}
-	return "{namespace: " + text(r.namespace) + ", name: " + text(name) + "}"
+	return "{namespace: " + yamlString(r.namespace) + ", name: " + yamlString(name) + "}"
 }
 
-func (r role) yaml(b *strings.Builder, account Account) {
+func (r role) writeYAML(b *strings.Builder, account Account) {
 	fmt.Fprintf(b, "---\n# %s\napiVersion: rbac.authorization.k8s.io/v1\nkind: %s\nmetadata: %s\n", r.why, r.kind(), r.metadataYAML(r.name))
 	if len(r.rules) == 0 {
 		b.WriteString("rules: []\n")
@@ -167,7 +167,7 @@ func (r role) yaml(b *strings.Builder, account Account) {
 		}
 		names := ""
 		if len(rule.Names) > 0 {
-			names = ", resourceNames: [" + texts(rule.Names) + "]"
+			names = ", resourceNames: [" + yamlStrings(rule.Names) + "]"
 		}
 		fmt.Fprintf(b, "  # %s\n  - {apiGroups: [%s], resources: [%s]%s, verbs: [%s]}\n",
 			rule.Why, group, rule.Resource, names, strings.Join(rule.Verbs, ", "))
@@ -182,7 +182,7 @@ metadata: %[2]s
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: %[1]s, name: %[3]s}
 subjects:
   - {kind: ServiceAccount, namespace: %[4]s, name: %[5]s}
-`, r.kind(), r.metadataYAML(r.binding), text(r.name), text(account.Namespace), text(account.Name))
+`, r.kind(), r.metadataYAML(r.binding), yamlString(r.name), yamlString(account.Namespace), yamlString(account.Name))
 }
 
 // JSON returns the same objects as YAML does, as a single List.
@@ -190,7 +190,7 @@ func JSON(o Options) ([]byte, error) {
 	type object = map[string]any
 	const group = "rbac.authorization.k8s.io"
 	items := []object{}
-	for _, n := range namespaces(o) {
+	for _, n := range namespacesToCreate(o) {
 		items = append(items, object{"apiVersion": "v1", "kind": "Namespace", "metadata": object{"name": n}})
 	}
 	items = append(items, object{
@@ -204,14 +204,14 @@ func JSON(o Options) ([]byte, error) {
 		}
 		items = append(items, item)
 	}
-	for _, r := range roles(o) {
+	for _, r := range groupIntoRoles(o) {
 		rules := []object{}
 		for _, rule := range r.rules {
-			one := object{"apiGroups": []string{rule.Group}, "resources": []string{rule.Resource}, "verbs": rule.Verbs}
+			entry := object{"apiGroups": []string{rule.Group}, "resources": []string{rule.Resource}, "verbs": rule.Verbs}
 			if len(rule.Names) > 0 {
-				one["resourceNames"] = rule.Names
+				entry["resourceNames"] = rule.Names
 			}
-			rules = append(rules, one)
+			rules = append(rules, entry)
 		}
 		items = append(items, object{"apiVersion": group + "/v1", "kind": r.kind(), "metadata": r.metadata(r.name), "rules": rules})
 		if r.binding == "" {

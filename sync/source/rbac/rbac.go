@@ -62,7 +62,7 @@ func From(c config.Config) Options {
 		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: namedConfigMaps(c),
 		ClassCertificates: c.ClassCertificates(),
 		Status:            c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
-		LoadBalancers: c.LoadBalancer.Enabled(), WebhookSecret: c.Webhook.WatchedSecret(), ACMENamespace: c.ACME.StoredIn(),
+		LoadBalancers: c.LoadBalancer.Enabled(), WebhookSecret: c.Webhook.WatchedSecret(), ACMENamespace: c.ACME.StorageNamespace(),
 		GatewayAPI: len(c.Gateways) > 0,
 		Companions: c.Reach.Companions,
 		Account:    Account{Namespace: "headgate-system", Name: "headgate"},
@@ -129,21 +129,21 @@ const (
 // since Kubernetes 1.34) does not even need "list", but client-go falls back to it on older servers.
 func Rules(o Options) []Rule {
 	var rules []Rule
-	for _, kind := range o.kinds() {
+	for _, kind := range o.watchedKinds() {
 		if !kind.Namespaced {
-			rules = append(rules, o.read(kind))
+			rules = append(rules, o.watchRule(kind))
 		}
 	}
 	if len(o.Namespaces) == 0 {
-		rules = append(rules, o.inOne("")...)
+		rules = append(rules, o.namespacedRules("")...)
 	} else {
 		for _, namespace := range o.Namespaces {
-			for _, r := range o.inOne(namespace) {
+			for _, r := range o.namespacedRules(namespace) {
 				r.role = edgeRole
 				rules = append(rules, r)
 			}
 		}
-		rules = append(rules, o.apiServers()...)
+		rules = append(rules, o.apiServerRules()...)
 	}
 	rules = append(rules, o.configuredSecrets()...)
 	for _, key := range o.ConfigMaps {
@@ -159,7 +159,7 @@ func Rules(o Options) []Rule {
 		})
 	}
 	if o.Status {
-		rules = append(rules, lease(o)...)
+		rules = append(rules, leaseRules(o)...)
 	}
 	rules = append(rules, Rule{
 		Why:       "The cluster's CA certificates, so that the connection survives a rotation of the CA.",
@@ -169,7 +169,7 @@ func Rules(o Options) []Rule {
 }
 
 // watchRule returns the rule for watching a kind.
-func (o Options) read(kind snapshot.Kind) Rule {
+func (o Options) watchRule(kind snapshot.Kind) Rule {
 	r := Rule{Why: kind.Why, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource, Verbs: []string{"list", "watch"}, role: readRole}
 	switch {
 	case kind.Optional():
@@ -186,11 +186,11 @@ func (o Options) read(kind snapshot.Kind) Rule {
 }
 
 // namespacedRules returns the rules for namespaced resources in one namespace, or in all namespaces for "".
-func (o Options) inOne(namespace string) []Rule {
+func (o Options) namespacedRules(namespace string) []Rule {
 	var rules []Rule
-	for _, kind := range o.kinds() {
+	for _, kind := range o.watchedKinds() {
 		if kind.Namespaced && (kind.Name != "Secret" || !o.GrantedSecrets) {
-			rules = append(rules, o.read(kind))
+			rules = append(rules, o.watchRule(kind))
 		}
 	}
 	if o.Status {
@@ -224,19 +224,19 @@ func (o Options) inOne(namespace string) []Rule {
 
 // namedSecretRules allows reading one Secret, given as namespace/name, unless all Secrets of its namespace are readable. RBAC's
 // resourceNames also apply to a list or watch that selects this name.
-func (o Options) oneSecret(key, role, what string) []Rule {
+func (o Options) namedSecretRules(key, role, description string) []Rule {
 	namespace, name, found := strings.Cut(key, "/")
 	if !found || o.readsSecretsOf(namespace) {
 		return nil
 	}
 	return []Rule{{
-		Why:       what + ", and no other Secret of its namespace.",
+		Why:       description + ", and no other Secret of its namespace.",
 		Namespace: namespace, Resource: "secrets", Names: []string{name}, Verbs: []string{"list", "watch"}, role: role,
 	}}
 }
 
 // apiServerRules allows reading the API servers' addresses for failover, unless the namespace "default" is readable anyway.
-func (o Options) apiServers() []Rule {
+func (o Options) apiServerRules() []Rule {
 	if slices.Contains(o.Namespaces, "default") {
 		return nil
 	}
@@ -268,7 +268,7 @@ func (a Account) ReadRole() string { return a.Name + "-" + readRole }
 // SecretsRole is the name of the ClusterRole for Secrets. It is bound either in the whole cluster or in the granted namespaces.
 func (a Account) SecretsRole() string { return a.Name + "-" + secretsRole }
 
-func lease(o Options) []Rule {
+func leaseRules(o Options) []Rule {
 	return []Rule{
 		{
 			Why:       "The Lease that elects the one host which writes status and Events. A create cannot be limited to a name.",

@@ -14,28 +14,28 @@ import (
 )
 
 // optionsWith returns the RBAC options for the default configuration after a change.
-func options(change func(*config.Config)) Options {
+func optionsWith(change func(*config.Config)) Options {
 	c := config.Default()
 	change(&c)
 	return From(c)
 }
 
 // optionVariants returns the setups to test. Names such as "123", "null", "on" and "1e3" check that the YAML output quotes them.
-func variants() map[string]Options {
+func optionVariants() map[string]Options {
 	return map[string]Options{
-		"cluster": options(func(*config.Config) {}),
-		"namespaces": options(func(c *config.Config) {
+		"cluster": optionsWith(func(*config.Config) {}),
+		"namespaces": optionsWith(func(c *config.Config) {
 			c.Namespaces, c.DefaultCertificate = []string{"shop", "123", "null"}, "certs/wildcard"
 		}),
-		"read only": options(func(c *config.Config) { c.Status.Enabled = false }),
+		"read only": optionsWith(func(c *config.Config) { c.Status.Enabled = false }),
 		"granted":   {Account: Account{"edge", "edge"}, GrantedSecrets: true, DefaultCertificate: "certs/wildcard"},
 		"elsewhere": {Account: Account{"edge", "on"}, Status: true, LeaseNamespace: "leases", LeaseName: "1e3"},
 	}
 }
 
 // The YAML output is assembled as text, so that it can have comments. It must decode to the same objects as the JSON output.
-func TestBothFormatsSayTheSame(t *testing.T) {
-	for name, o := range variants() {
+func TestYAMLAndJSONOutputsAreEquivalent(t *testing.T) {
+	for name, o := range optionVariants() {
 		text, err := JSON(o)
 		if err != nil {
 			t.Fatal(err)
@@ -46,11 +46,11 @@ func TestBothFormatsSayTheSame(t *testing.T) {
 		}
 		var documents []any
 		for _, document := range bytes.Split(YAML(o, "test"), []byte("---\n")) {
-			var one any
-			if err := yaml.UnmarshalStrict(document, &one); err != nil {
+			var decoded any
+			if err := yaml.UnmarshalStrict(document, &decoded); err != nil {
 				t.Fatalf("%s: %v\n%s", name, err, document)
 			}
-			documents = append(documents, one)
+			documents = append(documents, decoded)
 		}
 		if diff := cmp.Diff(list.Items, documents); diff != "" {
 			t.Errorf("%s (-JSON +YAML):\n%s", name, diff)
@@ -58,8 +58,8 @@ func TestBothFormatsSayTheSame(t *testing.T) {
 	}
 }
 
-func TestRules(t *testing.T) {
-	for name, o := range variants() {
+func TestRulesAreUniqueAndMinimal(t *testing.T) {
+	for name, o := range optionVariants() {
 		seen := map[string]bool{}
 		for _, r := range Rules(o) {
 			id := r.Namespace + " " + r.Group + " " + r.Resource + " " + strings.Join(r.Names, ",")
@@ -83,7 +83,7 @@ func TestRules(t *testing.T) {
 			}
 		}
 	}
-	inside := options(func(c *config.Config) { c.Namespaces, c.DefaultCertificate = []string{"certs"}, "certs/wildcard" })
+	inside := optionsWith(func(c *config.Config) { c.Namespaces, c.DefaultCertificate = []string{"certs"}, "certs/wildcard" })
 	for _, r := range Rules(inside) {
 		if r.Resource == "secrets" && len(r.Names) > 0 {
 			t.Error("a default certificate in a namespace that is read needs no rule of its own")
@@ -94,7 +94,7 @@ func TestRules(t *testing.T) {
 // Cilium's and Calico's pod address blocks are needed only if headgate installs IP routes to the pods (reach.routes).
 func TestPodBlocksAreGrantedOnlyForRoutes(t *testing.T) {
 	for _, routes := range []bool{true, false} {
-		text := string(YAML(options(func(c *config.Config) { c.Reach.Routes = routes }), "test"))
+		text := string(YAML(optionsWith(func(c *config.Config) { c.Reach.Routes = routes }), "test"))
 		if !strings.Contains(text, "[nodes]") || strings.Contains(text, "[ciliumnodes]") != routes || strings.Contains(text, "[blockaffinities]") != routes {
 			t.Errorf("reach.routes: %t gives\n%s", routes, text)
 		}
@@ -113,7 +113,7 @@ func TestGrantedSecretsLeaveOnlyRulesForNamedSecrets(t *testing.T) {
 }
 
 func TestEveryModeCanReadTheClusterCA(t *testing.T) {
-	for name, o := range variants() {
+	for name, o := range optionVariants() {
 		readsCA := func(r Rule) bool {
 			return r.Namespace == o.Account.Namespace && r.OnlyName() == "kube-root-ca.crt" && r.Optional()
 		}

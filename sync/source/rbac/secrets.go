@@ -23,7 +23,7 @@ func (o Options) grantedSecretsRoles() []role {
 	return []role{{
 		name:  o.Account.SecretsRole(),
 		why:   "To grant the Secrets of a namespace: " + snapshot.GrantSecretsCommand(snapshot.Key(o.Account), "NAMESPACE"),
-		rules: []Rule{o.read(kind)},
+		rules: []Rule{o.watchRule(kind)},
 	}, {
 		name:    o.Account.NoSecretsRole(),
 		binding: o.Account.SecretsRole(),
@@ -33,11 +33,11 @@ func (o Options) grantedSecretsRoles() []role {
 
 // configuredSecrets returns the rules for the Secrets that the configuration names, unless another rule covers them.
 func (o Options) configuredSecrets() []Rule {
-	rules := o.oneSecret(o.DefaultCertificate, defaultRole, "The default certificate (defaultCertificate)")
+	rules := o.namedSecretRules(o.DefaultCertificate, defaultRole, "The default certificate (defaultCertificate)")
 	for _, key := range o.ClassCertificates {
-		rules = append(rules, o.oneSecret(key, defaultRole, "The default certificate of a class (ingressClasses)")...)
+		rules = append(rules, o.namedSecretRules(key, defaultRole, "The default certificate of a class (ingressClasses)")...)
 	}
-	return append(rules, o.oneSecret(o.WebhookSecret, webhookRole, "The keys of the admission webhook (webhook.secret)")...)
+	return append(rules, o.namedSecretRules(o.WebhookSecret, webhookRole, "The keys of the admission webhook (webhook.secret)")...)
 }
 
 func (o Options) readsSecretsOf(namespace string) bool {

@@ -22,8 +22,8 @@ func parseClassAddresses(byClass map[string][]string) (map[string][]networkingv1
 // addressesOf returns the addresses to publish for an IngressClass: its own if it has any, and otherwise the default ones. The caller
 // must hold w.mu.
 func (w *Writer) addressesOf(class string) []networkingv1.IngressLoadBalancerIngress {
-	if own := w.ofClass[class]; len(own) > 0 {
-		return own
+	if classAddresses := w.classAddresses[class]; len(classAddresses) > 0 {
+		return classAddresses
 	}
 	return w.addresses
 }
@@ -31,8 +31,8 @@ func (w *Writer) addressesOf(class string) []networkingv1.IngressLoadBalancerIng
 // isOurs reports whether an Ingress status lists exactly the addresses that headgate publishes, by default or for any class. The
 // caller must hold w.mu.
 func (w *Writer) isOurs(status []networkingv1.IngressLoadBalancerIngress) bool {
-	for _, own := range w.ofClass {
-		if sameAddresses(status, own) {
+	for _, classAddresses := range w.classAddresses {
+		if sameAddresses(status, classAddresses) {
 			return true
 		}
 	}

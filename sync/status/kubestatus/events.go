@@ -21,7 +21,7 @@ const (
 	reportingController = "headgate.io/gateway"
 	action              = "Serve"
 	// reasonResolved is the reason of the Normal Event that reports the end of a problem.
-	resolved problem.Reason = "Resolved"
+	reasonResolved problem.Reason = "Resolved"
 
 	// The API server's limits, in bytes, for the fields note and reportingInstance of an events.k8s.io/v1 Event.
 	noteLimit     = 1024
@@ -33,7 +33,7 @@ const (
 )
 
 // eventKey identifies a problem by its object, reason and message.
-type noteKey struct {
+type eventKey struct {
 	uid     string
 	reason  problem.Reason
 	message string
@@ -41,115 +41,115 @@ type noteKey struct {
 
 // trackedEvent is the local state of one Kubernetes Event. It is either a Warning about a problem (a mistake that headgate has found
 // in an object), or a Normal Event that reports the problem as resolved.
-type note struct {
-	key      noteKey
-	object   problem.Object
-	about    problem.Reason // the problem's reason, even if key.reason is reasonResolved
-	kind     string         // corev1.EventTypeNormal or EventTypeWarning
-	times    int            // how many times this host has seen the problem begin
-	reported int            // the value of occurrences when the Event was last written
-	gone     time.Time      // when the problem ended; zero while it lasts
+type trackedEvent struct {
+	key           eventKey
+	object        problem.Object
+	problemReason problem.Reason // the problem's reason, even if key.reason is reasonResolved
+	eventType     string         // corev1.EventTypeNormal or EventTypeWarning
+	occurrences   int            // how many times this host has seen the problem begin
+	reported      int            // the value of occurrences when the Event was last written
+	resolvedAt    time.Time      // when the problem ended; zero while it lasts
 
-	name string   // cached name of the Event; empty until a write is first queued
-	seen sighting // the last known state of the Event in the cluster; zero if unknown
+	name   string      // cached name of the Event; empty until a write is first queued
+	stored storedEvent // the last known state of the Event in the cluster; zero if unknown
 }
 
 // isHostSpecific reports whether this host must write the Event itself, because the elected leader may not see the problem. That
 // applies to the results of probes: each host probes from its own address, and from the load balancer addresses that it holds.
-func (n *note) ofThisHost() bool {
-	return n.about == problem.PodsBlocked || n.about == problem.PodsSilent
+func (n *trackedEvent) isHostSpecific() bool {
+	return n.problemReason == problem.PodsBlocked || n.problemReason == problem.PodsSilent
 }
 
 // eventTracker tracks the Events that should exist. Every host runs one, although mostly only the leader writes. An Event's name is
 // derived from its content, so a new leader creates no duplicates.
-type notes struct {
-	current map[noteKey]*note // Warnings for current and recently resolved problems
-	ends    map[noteKey]*note // Normal Events for resolved problems
-	period  time.Duration     // how often the Event of a lasting problem is refreshed
+type eventTracker struct {
+	warnings    map[eventKey]*trackedEvent // Warnings for current and recently resolved problems
+	resolutions map[eventKey]*trackedEvent // Normal Events for resolved problems
+	period      time.Duration              // how often the Event of a lasting problem is refreshed
 }
 
-func newNotes() *notes {
-	return &notes{current: map[noteKey]*note{}, ends: map[noteKey]*note{}, period: longestPeriod}
+func newEventTracker() *eventTracker {
+	return &eventTracker{warnings: map[eventKey]*trackedEvent{}, resolutions: map[eventKey]*trackedEvent{}, period: maxRefreshPeriod}
 }
 
 // update compares the current problems with the tracked ones, and records which have begun, recurred or ended.
-func (n *notes) update(d *Desired, now time.Time) {
-	present := map[noteKey]bool{}
-	still := map[noteKey]bool{} // like present, but without the messages
+func (n *eventTracker) update(d *Desired, now time.Time) {
+	present := map[eventKey]bool{}
+	presentReasons := map[eventKey]bool{} // like present, but without the messages
 	for _, p := range d.Problems {
 		if p.Object.UID == "" {
 			continue // the object comes from a manifest file, so it cannot have Events
 		}
-		key := noteKey{p.Object.UID, p.Reason, problem.Text(p.Field, p.Message)}
+		key := eventKey{p.Object.UID, p.Reason, problem.Text(p.Field, p.Message)}
 		present[key] = true
-		still[noteKey{p.Object.UID, p.Reason, ""}] = true
-		existing := n.current[key]
+		presentReasons[eventKey{p.Object.UID, p.Reason, ""}] = true
+		existing := n.warnings[key]
 		switch {
 		case existing == nil:
-			n.current[key] = &note{key: key, object: p.Object, about: p.Reason, kind: corev1.EventTypeWarning, times: 1}
-		case !existing.gone.IsZero():
-			existing.times++
-			existing.gone = time.Time{}
-			delete(n.ends, noteKey{key.uid, resolved, endText(existing)})
+			n.warnings[key] = &trackedEvent{key: key, object: p.Object, problemReason: p.Reason, eventType: corev1.EventTypeWarning, occurrences: 1}
+		case !existing.resolvedAt.IsZero():
+			existing.occurrences++
+			existing.resolvedAt = time.Time{}
+			delete(n.resolutions, eventKey{key.uid, reasonResolved, resolutionMessage(existing)})
 		}
 	}
-	for key, one := range n.current {
+	for key, tracked := range n.warnings {
 		switch {
 		case present[key]:
-		case one.gone.IsZero():
-			one.gone = now
+		case tracked.resolvedAt.IsZero():
+			tracked.resolvedAt = now
 			// Report the resolution only if the problem itself was reported, and the object has no other problem with the same reason. If its
 			// Warning is being written right now, markReported adds the resolution later.
-			if one.reported > 0 && !still[noteKey{key.uid, key.reason, ""}] {
-				n.end(one)
+			if tracked.reported > 0 && !presentReasons[eventKey{key.uid, key.reason, ""}] {
+				n.addResolution(tracked)
 			}
-		case now.Sub(one.gone) > retention:
-			delete(n.current, key)
+		case now.Sub(tracked.resolvedAt) > retention:
+			delete(n.warnings, key)
 		}
 	}
-	n.forgetEnds(d.Snapshot, now)
+	n.pruneResolutions(d.Snapshot, now)
 }
 
 // markReported records that an Event has been written with this number of occurrences. If the problem was resolved while its first
 // Event was being written, it adds the resolution and returns true.
-func (n *notes) markReported(one *note, times int) bool {
-	first := one.reported == 0
-	one.reported = max(one.reported, times)
-	if !first || one.kind != corev1.EventTypeWarning || one.gone.IsZero() {
+func (n *eventTracker) markReported(tracked *trackedEvent, occurrences int) bool {
+	first := tracked.reported == 0
+	tracked.reported = max(tracked.reported, occurrences)
+	if !first || tracked.eventType != corev1.EventTypeWarning || tracked.resolvedAt.IsZero() {
 		return false
 	}
-	for key, other := range n.current {
-		if key.uid == one.key.uid && key.reason == one.key.reason && other.gone.IsZero() {
+	for key, other := range n.warnings {
+		if key.uid == tracked.key.uid && key.reason == tracked.key.reason && other.resolvedAt.IsZero() {
 			return false
 		}
 	}
-	n.end(one)
+	n.addResolution(tracked)
 	return true
 }
 
 // pruneResolutions drops the resolutions that are older than retention, or whose object was deleted.
-func (n *notes) forgetEnds(s *snapshot.Snapshot, now time.Time) {
-	if len(n.ends) == 0 {
+func (n *eventTracker) pruneResolutions(s *snapshot.Snapshot, now time.Time) {
+	if len(n.resolutions) == 0 {
 		return
 	}
 	kinds := snapshot.Kinds()
-	for key, one := range n.ends {
-		if !exists(kinds, s, one.object) || now.Sub(one.gone) > retention {
-			delete(n.ends, key)
+	for key, tracked := range n.resolutions {
+		if !objectExists(kinds, s, tracked.object) || now.Sub(tracked.resolvedAt) > retention {
+			delete(n.resolutions, key)
 		}
 	}
 }
 
-func (n *notes) end(one *note) {
-	key := noteKey{one.key.uid, resolved, endText(one)}
-	n.ends[key] = &note{key: key, object: one.object, about: one.about, kind: corev1.EventTypeNormal, times: one.times, gone: one.gone}
+func (n *eventTracker) addResolution(tracked *trackedEvent) {
+	key := eventKey{tracked.key.uid, reasonResolved, resolutionMessage(tracked)}
+	n.resolutions[key] = &trackedEvent{key: key, object: tracked.object, problemReason: tracked.problemReason, eventType: corev1.EventTypeNormal, occurrences: tracked.occurrences, resolvedAt: tracked.resolvedAt}
 }
 
-func endText(one *note) string {
-	return fmt.Sprintf("%s is over: %s", one.key.reason, one.key.message)
+func resolutionMessage(tracked *trackedEvent) string {
+	return fmt.Sprintf("%s is over: %s", tracked.key.reason, tracked.key.message)
 }
 
-func exists(kinds []snapshot.Kind, s *snapshot.Snapshot, o problem.Object) bool {
+func objectExists(kinds []snapshot.Kind, s *snapshot.Snapshot, o problem.Object) bool {
 	for i := range kinds {
 		if kinds[i].Name == o.Kind {
 			found := kinds[i].Find(s, snapshot.Key{Namespace: o.Namespace, Name: o.Name})
@@ -159,22 +159,22 @@ func exists(kinds []snapshot.Kind, s *snapshot.Snapshot, o problem.Object) bool 
 	return false
 }
 
-func (w *Writer) event(one *note) *eventsv1.Event {
+func (w *Writer) buildEvent(tracked *trackedEvent) *eventsv1.Event {
 	return &eventsv1.Event{
-		ObjectMeta:          metav1.ObjectMeta{Namespace: one.namespace(), Name: one.eventName()},
+		ObjectMeta:          metav1.ObjectMeta{Namespace: tracked.namespace(), Name: tracked.eventName()},
 		EventTime:           metav1.NowMicro(),
 		ReportingController: reportingController,
-		ReportingInstance:   cut(w.config.Identity, instanceLimit),
+		ReportingInstance:   truncate(w.config.Identity, instanceLimit),
 		Action:              action,
-		Reason:              string(one.key.reason),
-		Regarding:           regarding(one.object),
-		Note:                cut(one.key.message, noteLimit),
-		Type:                one.kind,
+		Reason:              string(tracked.key.reason),
+		Regarding:           objectReference(tracked.object),
+		Note:                truncate(tracked.key.message, noteLimit),
+		Type:                tracked.eventType,
 	}
 }
 
 // namespace returns the namespace in which the Event is created.
-func (n *note) namespace() string {
+func (n *trackedEvent) namespace() string {
 	if n.object.Namespace == "" {
 		return metav1.NamespaceDefault // where Events of cluster-scoped objects live
 	}
@@ -182,7 +182,7 @@ func (n *note) namespace() string {
 }
 
 // eventName returns a name that is the same on every host. It is a DNS subdomain of at most 240 bytes, which leaves room for a suffix.
-func (n *note) eventName() string {
+func (n *trackedEvent) eventName() string {
 	hash := sha256.New()
 	for _, part := range []string{n.key.uid, string(n.key.reason), n.key.message} {
 		_, _ = fmt.Fprintf(hash, "%d %s", len(part), part)
@@ -191,7 +191,7 @@ func (n *note) eventName() string {
 	return strings.TrimRight(object[:min(len(object), 200)], ".-") + ".headgate." + hex.EncodeToString(hash.Sum(nil)[:8])
 }
 
-func regarding(o problem.Object) corev1.ObjectReference {
+func objectReference(o problem.Object) corev1.ObjectReference {
 	version := "v1"
 	if kind, known := snapshot.KindNamed(o.Kind); known {
 		version = kind.APIVersion()
@@ -200,14 +200,14 @@ func regarding(o problem.Object) corev1.ObjectReference {
 }
 
 // truncate shortens s to at most limit bytes, including an ellipsis, without splitting a UTF-8 character.
-func cut(s string, limit int) string {
+func truncate(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
-	const more = "…"
-	end := limit - len(more)
+	const ellipsis = "…"
+	end := limit - len(ellipsis)
 	for end > 0 && !utf8.RuneStart(s[end]) {
 		end--
 	}
-	return s[:end] + more
+	return s[:end] + ellipsis
 }

@@ -25,7 +25,7 @@ import (
 
 // fakeAPIServer stores a Lease and Events. Like kube-apiserver, it deletes an Event when ttl has passed since its last change. It is
 // an http.RoundTripper without a network, so tests can simulate hours on the fake clock of synctest.
-type apiServer struct {
+type fakeAPIServer struct {
 	ttl     time.Duration
 	noPatch bool // simulates a role that may create Events, but not patch them
 
@@ -37,12 +37,12 @@ type apiServer struct {
 	names   map[string]bool // names of all Events that were ever created
 }
 
-func newAPIServer(ttl time.Duration) *apiServer {
-	return &apiServer{ttl: ttl, events: map[string]*eventsv1.Event{}, expires: map[string]time.Time{}, names: map[string]bool{}}
+func newFakeAPIServer(ttl time.Duration) *fakeAPIServer {
+	return &fakeAPIServer{ttl: ttl, events: map[string]*eventsv1.Event{}, expires: map[string]time.Time{}, names: map[string]bool{}}
 }
 
 // RoundTrip implements http.RoundTripper.
-func (a *apiServer) RoundTrip(r *http.Request) (*http.Response, error) {
+func (a *fakeAPIServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var body []byte
@@ -51,22 +51,22 @@ func (a *apiServer) RoundTrip(r *http.Request) (*http.Response, error) {
 		_ = r.Body.Close()
 	}
 	var code int
-	var answer any
+	var response any
 	if strings.Contains(r.URL.Path, "/leases") {
-		code, answer = a.answerLease(r.Method, body)
+		code, response = a.handleLease(r.Method, body)
 	} else {
-		code, answer = a.answerEvent(r.Method, r.URL.Path[strings.LastIndex(r.URL.Path, "/")+1:], body)
+		code, response = a.handleEvent(r.Method, r.URL.Path[strings.LastIndex(r.URL.Path, "/")+1:], body)
 	}
-	if reason, failed := answer.(metav1.StatusReason); failed {
-		answer = metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusFailure, Reason: reason, Code: int32(code)}
+	if reason, failed := response.(metav1.StatusReason); failed {
+		response = metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusFailure, Reason: reason, Code: int32(code)}
 	}
-	text, err := json.Marshal(answer)
+	text, err := json.Marshal(response)
 	return &http.Response{
 		StatusCode: code, Header: http.Header{"Content-Type": {"application/json"}}, Body: io.NopCloser(bytes.NewReader(text)), Request: r,
 	}, err
 }
 
-func (a *apiServer) answerLease(method string, body []byte) (int, any) {
+func (a *fakeAPIServer) handleLease(method string, body []byte) (int, any) {
 	if method == http.MethodGet {
 		if a.lease == nil {
 			return http.StatusNotFound, metav1.StatusReasonNotFound
@@ -81,7 +81,7 @@ func (a *apiServer) answerLease(method string, body []byte) (int, any) {
 	return http.StatusOK, a.lease
 }
 
-func (a *apiServer) answerEvent(method, name string, body []byte) (int, any) {
+func (a *fakeAPIServer) handleEvent(method, name string, body []byte) (int, any) {
 	now := time.Now()
 	a.writes = append(a.writes, now)
 	event := &eventsv1.Event{}
@@ -114,24 +114,24 @@ func (a *apiServer) answerEvent(method, name string, body []byte) (int, any) {
 }
 
 // visibleEvents returns the count of each Event that has not expired, by its note.
-func (a *apiServer) shown() map[string]int {
+func (a *fakeAPIServer) visibleEvents() map[string]int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	shown := map[string]int{}
+	counts := map[string]int{}
 	for name, event := range a.events {
 		if !a.expires[name].After(time.Now()) {
 			continue
 		}
-		shown[event.Note]++
+		counts[event.Note]++
 		if event.Series != nil {
-			shown[event.Note] = int(event.Series.Count)
+			counts[event.Note] = int(event.Series.Count)
 		}
 	}
-	return shown
+	return counts
 }
 
 // takeWriteCounts returns the number of Event requests since the last call, and the highest number within one minute.
-func (a *apiServer) written() (all, most int) {
+func (a *fakeAPIServer) takeWriteCounts() (total, peakPerMinute int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	first := 0
@@ -139,14 +139,14 @@ func (a *apiServer) written() (all, most int) {
 		for at.Sub(a.writes[first]) >= time.Minute {
 			first++
 		}
-		most = max(most, i-first+1)
+		peakPerMinute = max(peakPerMinute, i-first+1)
 	}
-	all, a.writes = len(a.writes), nil
-	return all, most
+	total, a.writes = len(a.writes), nil
+	return total, peakPerMinute
 }
 
 // startWriter runs the Writer of one edge host, with these problems, until stop is called.
-func (a *apiServer) host(t *testing.T, name string, problems ...problem.Problem) (w *Writer, stop func()) {
+func (a *fakeAPIServer) startWriter(t *testing.T, name string, problems ...problem.Problem) (w *Writer, stop func()) {
 	t.Helper()
 	client, err := kubernetes.NewForConfig(&rest.Config{
 		Host: "http://api.test", Transport: a, QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
@@ -161,7 +161,7 @@ func (a *apiServer) host(t *testing.T, name string, problems ...problem.Problem)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- w.Run(ctx) }()
-	w.Update(having(problems...))
+	w.Update(desiredWithProblems(problems...))
 	return w, func() {
 		cancel()
 		if err := <-ended; err != nil {
@@ -170,10 +170,10 @@ func (a *apiServer) host(t *testing.T, name string, problems ...problem.Problem)
 	}
 }
 
-func pass(d time.Duration) { <-time.After(d) }
+func advanceClock(d time.Duration) { <-time.After(d) }
 
 // desiredWithProblems returns a desired state with these problems and one Ingress, whose UID is "1".
-func having(problems ...problem.Problem) Desired {
+func desiredWithProblems(problems ...problem.Problem) Desired {
 	return Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}, Problems: problems}
 }
 
@@ -189,28 +189,28 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a := newAPIServer(c.ttl)
-				a.noPatch = c.noPatch
-				_, stop := a.host(t, "host-1", problemWith("1", problem.BackendNotFound, "no web"))
+				server := newFakeAPIServer(c.ttl)
+				server.noPatch = c.noPatch
+				_, stop := server.startWriter(t, "host-1", problemWith("1", problem.BackendNotFound, "no web"))
 				defer stop()
-				pass(time.Minute)
+				advanceClock(time.Minute)
 				hidden := 0
 				for range 12 * 60 {
-					pass(time.Minute)
-					if a.shown()["no web"] == 0 {
+					advanceClock(time.Minute)
+					if server.visibleEvents()["no web"] == 0 {
 						hidden++
 					}
 				}
 				// With a short TTL, the Event is missing once, until the Writer notices that and refreshes more often.
 				allowed := 0
-				if c.ttl < longestPeriod {
+				if c.ttl < maxRefreshPeriod {
 					allowed = 11
 				}
 				if hidden > allowed {
 					t.Errorf("hidden for %d of 720 minutes, want at most %d", hidden, allowed)
 				}
-				if all, _ := a.written(); all > 100 {
-					t.Errorf("%d writes in 12 hours for one Problem", all)
+				if total, _ := server.takeWriteCounts(); total > 100 {
+					t.Errorf("%d writes in 12 hours for one Problem", total)
 				}
 			})
 		})
@@ -220,79 +220,79 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 // Only the leader refreshes an Event. A new leader must neither refresh a recent Event nor reset its count.
 func TestEventsOverRestartsAndLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newAPIServer(time.Hour)
+		server := newFakeAPIServer(time.Hour)
 		p := problemWith("1", problem.BackendNotFound, "no web")
-		_, stopOne := a.host(t, "host-1", p)
-		pass(time.Minute)
-		_, stopTwo := a.host(t, "host-2", p)
-		pass(2 * time.Hour)
-		count := a.shown()["no web"]
+		_, stopOne := server.startWriter(t, "host-1", p)
+		advanceClock(time.Minute)
+		_, stopTwo := server.startWriter(t, "host-2", p)
+		advanceClock(2 * time.Hour)
+		count := server.visibleEvents()["no web"]
 		if count != 5 {
 			t.Errorf("observed %d times in two hours, want 5: once, and every half hour by one host", count)
 		}
-		a.written()
+		server.takeWriteCounts()
 		for range 3 { // restarts, each with a change of the leader
 			stopOne()
-			pass(2 * time.Minute)
-			_, stopOne = a.host(t, "host-1", p)
-			pass(time.Minute)
+			advanceClock(2 * time.Minute)
+			_, stopOne = server.startWriter(t, "host-1", p)
+			advanceClock(time.Minute)
 			stopTwo()
-			pass(2 * time.Minute)
-			_, stopTwo = a.host(t, "host-2", p)
-			pass(time.Minute)
+			advanceClock(2 * time.Minute)
+			_, stopTwo = server.startWriter(t, "host-2", p)
+			advanceClock(time.Minute)
 		}
-		if now := a.shown()["no web"]; now != count {
+		if now := server.visibleEvents()["no web"]; now != count {
 			t.Errorf("restarts within half an hour made a count of %d into %d", count, now)
 		}
-		pass(12 * time.Hour)
-		if now := a.shown()["no web"]; now < count+23 || now > count+25 {
+		advanceClock(12 * time.Hour)
+		if now := server.visibleEvents()["no web"]; now < count+23 || now > count+25 {
 			t.Errorf("12 hours later: observed %d times after %d, want one more each half hour", now, count)
 		}
 		stopOne()
 		stopTwo()
-		if len(a.names) != 1 {
-			t.Errorf("%d Events for one Problem", len(a.names))
+		if len(server.names) != 1 {
+			t.Errorf("%d Events for one Problem", len(server.names))
 		}
 	})
 }
 
 func TestManyLastingProblemsAreNoStorm(t *testing.T) {
-	const many = 1500
+	const problemCount = 1500
 	synctest.Test(t, func(t *testing.T) {
-		a := newAPIServer(time.Hour)
-		problems := make([]problem.Problem, many)
+		server := newFakeAPIServer(time.Hour)
+		problems := make([]problem.Problem, problemCount)
 		for i := range problems {
 			problems[i] = problemWith("1", problem.BackendNotFound, fmt.Sprintf("no web-%d", i))
 		}
-		w, stop := a.host(t, "host-1", problems...)
-		pass(20 * time.Minute)
+		w, stop := server.startWriter(t, "host-1", problems...)
+		advanceClock(20 * time.Minute)
 		for hour := range 3 {
-			if shown := len(a.shown()); shown != many {
-				t.Errorf("after %d hours %d of %d Problems are visible", hour, shown, many)
+			if shown := len(server.visibleEvents()); shown != problemCount {
+				t.Errorf("after %d hours %d of %d Problems are visible", hour, shown, problemCount)
 			}
-			if all, most := a.written(); all > 3*many || most > 11*60 {
-				t.Errorf("after %d hours: %d writes, up to %d a minute", hour, all, most)
+			if total, peakPerMinute := server.takeWriteCounts(); total > 3*problemCount || peakPerMinute > 11*60 {
+				t.Errorf("after %d hours: %d writes, up to %d a minute", hour, total, peakPerMinute)
 			}
-			pass(time.Hour)
+			advanceClock(time.Hour)
 		}
 		// A new Event takes priority over refreshes.
-		w.Update(having(append(problems, problemWith("1", problem.BackendNotFound, "news"))...))
-		pass(time.Minute)
-		if a.shown()["news"] != 1 {
+		w.Update(desiredWithProblems(append(problems, problemWith("1", problem.BackendNotFound, "news"))...))
+		advanceClock(time.Minute)
+		if server.visibleEvents()["news"] != 1 {
 			t.Error("a new Problem is not visible after a minute")
 		}
 		stop()
 		// A new leader does not know the state of any Event, and must still keep them all visible.
-		_, stop = a.host(t, "host-2", problems...)
+		_, stop = server.startWriter(t, "host-2", problems...)
 		defer stop()
 		for range 12 {
-			pass(10 * time.Minute)
-			if shown := len(a.shown()); shown < many {
-				t.Errorf("after a change of the leader %d of %d Problems are visible", shown, many)
+			advanceClock(10 * time.Minute)
+			if shown := len(server.visibleEvents()); shown < problemCount {
+				t.Errorf("after a change of the leader %d of %d Problems are visible", shown, problemCount)
 			}
 		}
-		if _, most := a.written(); most > 11*60 {
-			t.Errorf("up to %d writes a minute after a change of the leader", most)
+		if _, peakPerMinute := server.takeWriteCounts(); peakPerMinute > 11*60 {
+			t.Errorf("up to %d writes a minute after a change of the leader", peakPerMinute)
 		}
 	})
 }
@@ -301,25 +301,25 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 // exist from the start, even if it is empty.
 func TestTheLeaseListsIngressesWithoutAClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newAPIServer(time.Hour)
+		server := newFakeAPIServer(time.Hour)
 		// annotation returns the annotation's value, directly followed by "true" if it exists.
-		noted := func() string {
-			a.mu.Lock()
-			defer a.mu.Unlock()
-			text, there := a.lease.Annotations[snapshot.ClasslessAnnotation]
-			return fmt.Sprint(text, there)
+		annotation := func() string {
+			server.mu.Lock()
+			defer server.mu.Unlock()
+			text, exists := server.lease.Annotations[snapshot.ClasslessAnnotation]
+			return fmt.Sprint(text, exists)
 		}
-		w, stop := a.host(t, "host-1")
+		w, stop := server.startWriter(t, "host-1")
 		defer stop()
 		synctest.Wait()
-		if got := noted(); got != "true" {
+		if got := annotation(); got != "true" {
 			t.Errorf("%q is noted at first, want an empty list", got)
 		}
-		d := having()
+		d := desiredWithProblems()
 		d.Classless = []snapshot.Key{{Namespace: "shop", Name: "a"}, {Namespace: "shop", Name: "b"}}
 		w.Update(d)
-		pass(defaultRetryPeriod + time.Second)
-		if got := noted(); got != "shop/a shop/btrue" {
+		advanceClock(defaultRetryPeriod + time.Second)
+		if got := annotation(); got != "shop/a shop/btrue" {
 			t.Errorf("%q is noted", got)
 		}
 	})

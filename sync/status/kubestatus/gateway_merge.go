@@ -78,7 +78,7 @@ func (e *statusEntry) MarshalJSON() ([]byte, error) {
 }
 
 // normalizedRef returns the entry's parent or ancestor reference with the CRD's defaults filled in, so that references can be compared.
-func (e *statusEntry) subject() gatewayv1.ParentReference {
+func (e *statusEntry) normalizedRef() gatewayv1.ParentReference {
 	ref := *cmp.Or(e.Parent, e.Ancestor, &gatewayv1.ParentReference{})
 	ref.Group, ref.Kind = cmp.Or(ref.Group, new(gatewayv1.Group(gatewayv1.GroupName))), cmp.Or(ref.Kind, new(gatewayv1.Kind("Gateway")))
 	return ref
@@ -86,37 +86,37 @@ func (e *statusEntry) subject() gatewayv1.ParentReference {
 
 // statusMerger merges headgate's desired status (want) into an object's current status (have). It preserves what other controllers
 // have written.
-type merger struct {
+type statusMerger struct {
 	controllers []string // the controller names that belong to headgate
 	now         metav1.Time
 }
 
 // changedFields returns the status fields for a JSON merge patch. The result is empty if the status is already correct.
-func (m merger) changes(have, want *gatewayStatus) map[string]any {
+func (m statusMerger) changedFields(have, want *gatewayStatus) map[string]any {
 	fields := map[string]any{}
 	compare := func(name string, have, want any) {
 		if !equality.Semantic.DeepEqual(have, want) {
 			fields[name] = want
 		}
 	}
-	compare("conditions", have.Conditions, m.conditions(have.Conditions, want.Conditions))
+	compare("conditions", have.Conditions, m.mergeConditions(have.Conditions, want.Conditions))
 	compare("supportedFeatures", have.SupportedFeatures, want.SupportedFeatures)
 	compare("addresses", have.Addresses, want.Addresses)
-	compare("listeners", have.Listeners, m.listeners(have.Listeners, want.Listeners))
+	compare("listeners", have.Listeners, m.mergeListeners(have.Listeners, want.Listeners))
 	compare("attachedListenerSets", have.AttachedListenerSets, want.AttachedListenerSets)
 	compare("users", have.Users, want.Users)
 	compare("observedGeneration", have.ObservedGeneration, want.ObservedGeneration)
-	if parents, changed := m.entries(have.Parents, want.Parents, maxParents); changed {
+	if parents, changed := m.mergeEntries(have.Parents, want.Parents, maxParents); changed {
 		fields["parents"] = parents
 	}
-	if ancestors, changed := m.entries(have.Ancestors, want.Ancestors, maxAncestors); changed {
+	if ancestors, changed := m.mergeEntries(have.Ancestors, want.Ancestors, maxAncestors); changed {
 		fields["ancestors"] = ancestors
 	}
 	return fields
 }
 
 // isOwnCondition reports whether headgate, as the object's controller, is responsible for this condition type.
-func ownCondition(name string) bool {
+func isOwnCondition(name string) bool {
 	return slices.Contains([]string{
 		conditionAccepted, conditionProgrammed, conditionResolvedRefs, "Conflicted", "PartiallyInvalid", "OverlappingTLSConfig",
 		"InsecureFrontendValidationMode", "SupportedVersion", "DefaultGateway", conditionProviderReady, conditionSessionCheck,
@@ -125,21 +125,21 @@ func ownCondition(name string) bool {
 
 // mergeConditions sets the wanted conditions, and removes our other ones. It preserves the order and other controllers' conditions. A
 // condition keeps its transition time if its status is unchanged.
-func (m merger) conditions(have, want []metav1.Condition) []metav1.Condition {
+func (m statusMerger) mergeConditions(have, want []metav1.Condition) []metav1.Condition {
 	out := slices.DeleteFunc(append([]metav1.Condition{}, have...), func(c metav1.Condition) bool {
-		return ownCondition(c.Type) && apimeta.FindStatusCondition(want, c.Type) == nil
+		return isOwnCondition(c.Type) && apimeta.FindStatusCondition(want, c.Type) == nil
 	})
 	for _, c := range want {
-		c.LastTransitionTime, c.Message = m.now, cut(c.Message, maxMessage)
+		c.LastTransitionTime, c.Message = m.now, truncate(c.Message, maxMessage)
 		apimeta.SetStatusCondition(&out, c)
 	}
 	return out[:min(len(out), max(maxConditions, len(have)))]
 }
 
-func (m merger) listeners(have, want []listenerStatus) []listenerStatus {
+func (m statusMerger) mergeListeners(have, want []listenerStatus) []listenerStatus {
 	var out []listenerStatus
 	for _, l := range want {
-		l.Conditions = m.conditions(conditionsOfListener(have, l.Name), l.Conditions)
+		l.Conditions = m.mergeConditions(conditionsOfListener(have, l.Name), l.Conditions)
 		l.SupportedKinds = append([]gatewayv1.RouteGroupKind{}, l.SupportedKinds...) // encode an empty list as [], not as null
 		out = append(out, l)
 	}
@@ -154,7 +154,7 @@ func conditionsOfListener(listeners []listenerStatus, name gatewayv1.SectionName
 }
 
 // mergeEntries updates our entries in place, removes those that are no longer wanted, and appends new ones up to limit.
-func (m merger) entries(have, want []statusEntry, limit int) (out []statusEntry, changed bool) {
+func (m statusMerger) mergeEntries(have, want []statusEntry, limit int) (out []statusEntry, changed bool) {
 	out = []statusEntry{}
 	want = slices.Clone(want)
 	for _, e := range have {
@@ -163,13 +163,13 @@ func (m merger) entries(have, want []statusEntry, limit int) (out []statusEntry,
 			continue
 		}
 		at := slices.IndexFunc(want, func(w statusEntry) bool {
-			return w.Controller == e.Controller && reflect.DeepEqual(w.subject(), e.subject())
+			return w.Controller == e.Controller && reflect.DeepEqual(w.normalizedRef(), e.normalizedRef())
 		})
 		if at < 0 {
 			changed = true
 			continue
 		}
-		if next := m.conditions(e.Conditions, want[at].Conditions); !equality.Semantic.DeepEqual(next, e.Conditions) {
+		if next := m.mergeConditions(e.Conditions, want[at].Conditions); !equality.Semantic.DeepEqual(next, e.Conditions) {
 			e.Conditions = next
 			e.raw = nil
 			changed = true
@@ -179,7 +179,7 @@ func (m merger) entries(have, want []statusEntry, limit int) (out []statusEntry,
 	}
 	for _, e := range want {
 		if len(out) < limit {
-			e.Conditions = m.conditions(nil, e.Conditions)
+			e.Conditions = m.mergeConditions(nil, e.Conditions)
 			out = append(out, e)
 			changed = true
 		}

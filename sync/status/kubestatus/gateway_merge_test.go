@@ -27,7 +27,7 @@ func TestEntriesOfOthersAreKept(t *testing.T) {
 		"in a full list":           {strings.Repeat(theirs+",", maxParents-1) + theirs, "{}"},
 		"beside a defaulted entry": {theirs + "," + strings.Replace(ours, `"name"`, `"kind":"Gateway","name"`, 1), "{}"},
 	} {
-		patch, err := json.Marshal(merger{controllers: []string{"a/a"}}.changes(parents(c.have), parents(ours)))
+		patch, err := json.Marshal(statusMerger{controllers: []string{"a/a"}}.changedFields(parents(c.have), parents(ours)))
 		if err != nil || string(patch) != c.patch {
 			t.Errorf("%s: %s (%v), want %s", name, patch, err, c.patch)
 		}

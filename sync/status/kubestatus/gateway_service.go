@@ -56,30 +56,30 @@ func serviceKey(gateway snapshot.Key) snapshot.Key {
 
 // enqueueServiceChanges queues a sync of a Gateway's Service if the Gateway, the Service or its EndpointSlices have changed. The
 // caller must hold g.lock.
-func (g *gatewayWriter) compareServices(old, next *snapshot.Snapshot) {
-	check := func(service snapshot.Key) {
+func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
+	invalidate := func(service snapshot.Key) {
 		if gateway, found := g.owners[service]; found {
 			if g.services[gateway] != nil {
 				g.services[gateway] = nil // forget the last write, so that the next sync compares with the cluster
 			}
-			g.enqueue(object{kindInfrastructure, gateway})
+			g.enqueue(workItem{kindInfrastructure, gateway})
 		}
 	}
 	g.kinds[gatewayapi.KindGateway].EachChange(old, next, func(key snapshot.Key, _, next snapshot.Object) {
 		service := serviceKey(key)
 		g.owners[service] = key
-		if check(service); next == nil {
+		if invalidate(service); next == nil {
 			delete(g.owners, service)
 		}
 	})
 	if len(g.services) == 0 {
 		return
 	}
-	g.kinds["Service"].EachChange(old, next, func(key snapshot.Key, _, _ snapshot.Object) { check(key) })
+	g.kinds["Service"].EachChange(old, next, func(key snapshot.Key, _, _ snapshot.Object) { invalidate(key) })
 	g.kinds["EndpointSlice"].EachChange(old, next, func(_ snapshot.Key, old, next snapshot.Object) {
 		for _, o := range []snapshot.Object{old, next} {
 			if slice, ok := o.(*snapshot.EndpointSlice); ok {
-				check(slice.Service)
+				invalidate(slice.Service)
 			}
 		}
 	})
@@ -87,35 +87,35 @@ func (g *gatewayWriter) compareServices(old, next *snapshot.Snapshot) {
 
 // wantedService returns the desired Service of a Gateway. It returns nil unless the Gateway is accepted, has spec.infrastructure, and
 // has an accepted listener.
-func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, s *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
-	if s == nil || s.Shadow { // Shadow means that another controller still serves the Gateway
+func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
+	if status == nil || status.Shadow { // Shadow means that another controller still serves the Gateway
 		return nil
 	}
-	if s.UID == "" || s.Gateway.Spec.Infrastructure == nil || !apimeta.IsStatusConditionTrue(s.Status.Conditions, conditionAccepted) {
+	if status.UID == "" || status.Gateway.Spec.Infrastructure == nil || !apimeta.IsStatusConditionTrue(status.Status.Conditions, conditionAccepted) {
 		return nil
 	}
-	seen := g.config.Observed(gatewayapi.KindGateway, s.Key)
-	spec := &s.Gateway.Spec
-	if seen == nil || seen.UID != s.UID {
+	observed := g.config.Observed(gatewayapi.KindGateway, status.Key)
+	spec := &status.Gateway.Spec
+	if observed == nil || observed.UID != status.UID {
 		return nil
 	}
 	want := &gatewayService{
 		owner: metav1.OwnerReference{
-			APIVersion: snapshot.GatewayGroup + "/" + seen.Version, Kind: gatewayapi.KindGateway, Name: s.Name, UID: types.UID(s.UID), Controller: new(true),
+			APIVersion: snapshot.GatewayGroup + "/" + observed.Version, Kind: gatewayapi.KindGateway, Name: status.Name, UID: types.UID(status.UID), Controller: new(true),
 		},
-		labels: plainMap(spec.Infrastructure.Labels), annotations: plainMap(spec.Infrastructure.Annotations),
-		addresses: slices.DeleteFunc(ipAddresses(g.addressesOf(s)), func(a netip.Addr) bool { return !a.IsGlobalUnicast() }),
+		labels: toStringMap(spec.Infrastructure.Labels), annotations: toStringMap(spec.Infrastructure.Annotations),
+		addresses: slices.DeleteFunc(ipAddresses(g.gatewayAddresses(status)), func(a netip.Addr) bool { return !a.IsGlobalUnicast() }),
 	}
-	for label, value := range map[string]string{gatewayv1.GatewayNameLabelKey: s.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName)} {
+	for label, value := range map[string]string{gatewayv1.GatewayNameLabelKey: status.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName)} {
 		if delete(want.labels, label); len(validation.IsValidLabelValue(value)) == 0 {
 			want.labels[label] = value
 		}
 	}
-	for i, l := range s.Status.Listeners {
-		want.addPort(s.Listeners[i], l.Conditions)
+	for i, l := range status.Status.Listeners {
+		want.addPort(status.Listeners[i], l.Conditions)
 	}
 	for _, set := range all.ListenerSets {
-		if set.Gateway.Key == s.Key && apimeta.IsStatusConditionTrue(set.Status.Conditions, conditionAccepted) {
+		if set.Gateway.Key == status.Key && apimeta.IsStatusConditionTrue(set.Status.Conditions, conditionAccepted) {
 			for i, l := range set.Status.Listeners {
 				want.addPort(set.Listeners[i], l.Conditions)
 			}
@@ -127,7 +127,7 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, s *gatewayapi.St
 	return want
 }
 
-func plainMap[K, V ~string](in map[K]V) map[string]string {
+func toStringMap[K, V ~string](in map[K]V) map[string]string {
 	out := map[string]string{}
 	for k, v := range in {
 		out[string(k)] = string(v)
@@ -173,18 +173,18 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 		err = g.removeService(ctx, serviceKey(key), types.UID(gateway.Metadata().UID))
 	}
 	if err == nil {
-		g.setProblem(key, problem.Problem{})
+		g.setGatewayProblem(key, problem.Problem{})
 		return nil
 	}
 	g.lock.Lock()
 	g.services[key] = nil
 	g.lock.Unlock()
-	if errors.Is(err, errForeign) || apierrors.IsInvalid(err) || apierrors.IsForbidden(err) {
+	if errors.Is(err, errNotOwned) || apierrors.IsInvalid(err) || apierrors.IsForbidden(err) {
 		message := err.Error()
 		if apierrors.IsForbidden(err) {
 			message += "; " + servicesDenied
 		}
-		g.setProblem(key, problem.Problem{
+		g.setGatewayProblem(key, problem.Problem{
 			Object: problem.ObjectOf(gatewayapi.KindGateway, gateway.Metadata()), Field: "spec.infrastructure", Reason: serviceNotWritten, Message: message, Warning: true,
 		})
 	}

@@ -17,26 +17,26 @@ import (
 
 // desiredStatus returns headgate's part of an object's status, or nil if headgate is not responsible for the object. That includes a
 // "shadowed" Gateway, which headgate serves during a migration while the old controller still writes its status.
-func (g *gatewayWriter) wanted(d *Desired, o object) *gatewayStatus {
+func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus {
 	want := &gatewayStatus{}
-	all := d.Gateways
-	switch o.kind {
+	statuses := d.Gateways
+	switch item.kind {
 	case snapshot.KindEdgePolicy:
-		return policyStatus(d, o.key)
+		return policyStatus(d, item.key)
 	case gatewayapi.KindGatewayClass:
-		if s := gatewayapi.FindStatus(all.Classes, o.key); s != nil {
+		if s := gatewayapi.FindStatus(statuses.Classes, item.key); s != nil {
 			return &gatewayStatus{Conditions: s.Status.Conditions, SupportedFeatures: s.Status.SupportedFeatures}
 		}
 	case gatewayapi.KindGateway:
-		if s := gatewayapi.FindStatus(all.Gateways, o.key); s != nil && !s.Shadow {
-			want.Conditions, want.Addresses, want.AttachedListenerSets = s.Status.Conditions, g.addressesOf(s), s.Status.AttachedListenerSets
+		if s := gatewayapi.FindStatus(statuses.Gateways, item.key); s != nil && !s.Shadow {
+			want.Conditions, want.Addresses, want.AttachedListenerSets = s.Status.Conditions, g.gatewayAddresses(s), s.Status.AttachedListenerSets
 			for _, l := range s.Status.Listeners {
 				want.Listeners = append(want.Listeners, listenerStatus(l))
 			}
 			return want
 		}
 	case gatewayapi.KindListenerSet:
-		if s := gatewayapi.FindStatus(all.ListenerSets, o.key); s != nil && !s.Shadow {
+		if s := gatewayapi.FindStatus(statuses.ListenerSets, item.key); s != nil && !s.Shadow {
 			want.Conditions = s.Status.Conditions
 			for _, l := range s.Status.Listeners {
 				want.Listeners = append(want.Listeners, listenerStatus(l))
@@ -44,7 +44,7 @@ func (g *gatewayWriter) wanted(d *Desired, o object) *gatewayStatus {
 			return want
 		}
 	case gatewayapi.KindBackendTLSPolicy:
-		if s := gatewayapi.FindStatus(all.Policies, o.key); s != nil {
+		if s := gatewayapi.FindStatus(statuses.Policies, item.key); s != nil {
 			for _, a := range s.Status.Ancestors {
 				want.Ancestors = append(want.Ancestors, statusEntry{entryFields: entryFields{Ancestor: &a.AncestorRef, Controller: a.ControllerName, Conditions: a.Conditions}})
 			}
@@ -52,7 +52,7 @@ func (g *gatewayWriter) wanted(d *Desired, o object) *gatewayStatus {
 			return want
 		}
 	default:
-		if s := gatewayapi.FindStatus(all.Routes[o.kind], o.key); s != nil {
+		if s := gatewayapi.FindStatus(statuses.Routes[item.kind], item.key); s != nil {
 			for _, p := range s.Status.Parents {
 				want.Parents = append(want.Parents, statusEntry{entryFields: entryFields{Parent: &p.ParentRef, Controller: p.ControllerName, Conditions: p.Conditions}})
 			}
@@ -67,7 +67,7 @@ func isForShadowedGateway(e statusEntry) bool { return e.Controller == gatewayap
 
 // gatewayAddresses returns the addresses for a Gateway's status. A Gateway without its own address (OnHosts) shares the addresses that
 // are published for Ingresses, or else uses those of the edge hosts.
-func (g *gatewayWriter) addressesOf(s *gatewayapi.Status[gatewayv1.GatewayStatus]) (addresses []gatewayv1.GatewayStatusAddress) {
+func (g *gatewayWriter) gatewayAddresses(s *gatewayapi.Status[gatewayv1.GatewayStatus]) (addresses []gatewayv1.GatewayStatusAddress) {
 	if !s.OnHosts {
 		return s.Status.Addresses
 	}
@@ -104,12 +104,12 @@ func ipAddresses(addresses []gatewayv1.GatewayStatusAddress) (ips []netip.Addr) 
 // withdrawnStatus returns the status for an object that headgate does not serve, or nil to leave the status unchanged.
 // A route or policy loses headgate's entries. A Gateway or ListenerSet that was ours returns to "Waiting for controller", unless
 // another controller is now responsible.
-func (g *gatewayWriter) withdrawn(s *snapshot.Snapshot, o snapshot.Object, have *gatewayStatus, p *progress) *gatewayStatus {
+func (g *gatewayWriter) withdrawnStatus(s *snapshot.Snapshot, o snapshot.Object, have *gatewayStatus, history *statusHistory) *gatewayStatus {
 	switch o := o.(type) {
 	case *snapshot.GatewayClass, *snapshot.EdgePolicy:
 		return nil
 	case *snapshot.Gateway:
-		if !p.wasOurs && !o.Status.Ours || g.hasController(s, o.Key) {
+		if !history.wasOurs && !o.Status.Ours || g.hasController(s, o.Key) {
 			return nil
 		}
 	case *snapshot.ListenerSet:
@@ -117,7 +117,7 @@ func (g *gatewayWriter) withdrawn(s *snapshot.Snapshot, o snapshot.Object, have 
 		if namespace := o.Spec.ParentRef.Namespace; namespace != nil {
 			parent.Namespace = string(*namespace)
 		}
-		if !p.wasOurs || g.hasController(s, parent) {
+		if !history.wasOurs || g.hasController(s, parent) {
 			return nil
 		}
 	default:
@@ -143,7 +143,7 @@ func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bo
 // appear not to be ours.
 func parentsUnread(s *snapshot.Snapshot) bool {
 	return slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
-		return u.Cause != snapshot.NotInstalled && object{kind: u.Kind}.urgent()
+		return u.Cause != snapshot.NotInstalled && workItem{kind: u.Kind}.isParentKind()
 	})
 }
 
@@ -151,20 +151,20 @@ func parentsUnread(s *snapshot.Snapshot) bool {
 // unconfirmed Programmed=True to False with the reason Pending. It reports whether all were confirmed.
 // It does not ask again about a condition that is already True for this generation and these addresses, so a failover causes no status
 // writes.
-func (g *gatewayWriter) confirm(ctx context.Context, q programmed.Question, have, want *gatewayStatus) bool {
-	var answer *programmed.Answer
+func (g *gatewayWriter) confirmProgrammed(ctx context.Context, query programmed.Request, have, want *gatewayStatus) bool {
+	var response *programmed.Response
 	confirmed := true
-	moved := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
+	addressesChanged := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
 	check := func(have []metav1.Condition, want *[]metav1.Condition, listener int) {
-		was := apimeta.FindStatusCondition(have, conditionProgrammed)
+		previous := apimeta.FindStatusCondition(have, conditionProgrammed)
 		if !apimeta.IsStatusConditionTrue(*want, conditionProgrammed) ||
-			!moved && was != nil && was.Status == metav1.ConditionTrue && was.ObservedGeneration == q.Generation {
+			!addressesChanged && previous != nil && previous.Status == metav1.ConditionTrue && previous.ObservedGeneration == query.Generation {
 			return
 		}
-		if answer == nil {
-			answer = new(g.config.Programmed(ctx, q))
+		if response == nil {
+			response = new(g.config.Programmed(ctx, query))
 		}
-		if why := answer.Why(listener); why != "" {
+		if why := response.PendingReason(listener); why != "" {
 			*want, confirmed = slices.Clone(*want), false
 			c := apimeta.FindStatusCondition(*want, conditionProgrammed)
 			c.Status = metav1.ConditionFalse
@@ -172,7 +172,7 @@ func (g *gatewayWriter) confirm(ctx context.Context, q programmed.Question, have
 			c.Message = why
 		}
 	}
-	check(have.Conditions, &want.Conditions, programmed.Whole)
+	check(have.Conditions, &want.Conditions, programmed.WholeObject)
 	for i := range want.Listeners {
 		check(conditionsOfListener(have.Listeners, want.Listeners[i].Name), &want.Listeners[i].Conditions, i)
 	}

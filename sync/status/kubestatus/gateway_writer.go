@@ -27,47 +27,47 @@ const (
 
 // workItem identifies an object whose status must be synced. With the kind kindInfrastructure, it stands for the Service of a Gateway
 // instead.
-type object struct {
+type workItem struct {
 	kind string
 	key  snapshot.Key
 }
 
 // isParentKind reports whether the item is a Gateway, GatewayClass or ListenerSet. These have a separate queue, because no traffic
 // flows until a Gateway's address is in its status.
-func (o object) urgent() bool {
+func (o workItem) isParentKind() bool {
 	return o.kind == gatewayapi.KindGateway || o.kind == gatewayapi.KindGatewayClass || o.kind == gatewayapi.KindListenerSet
 }
 
-type objectQueue = workqueue.TypedRateLimitingInterface[object]
+type workQueue = workqueue.TypedRateLimitingInterface[workItem]
 
 // gatewayWriter writes the statuses of Gateway API objects and EdgePolicies, and the Services of Gateways, while this host is the
 // leader. It syncs only objects whose desired or observed state has changed.
 type gatewayWriter struct {
 	*Writer
-	kinds   map[string]snapshot.Kind
-	changed chan struct{} // wakes dispatch; capacity 1, so signals coalesce
-	all     atomic.Bool   // the next dispatch must queue every object
-	limiter flowcontrol.RateLimiter
-	logged  *tries // only used to log each warning once
+	kinds     map[string]snapshot.Kind
+	changed   chan struct{} // wakes dispatch; capacity 1, so signals coalesce
+	resyncAll atomic.Bool   // the next dispatch must queue every object
+	limiter   flowcontrol.RateLimiter
+	logged    *writeTracker // only used to log each warning once
 	// current is the desired state that the workers use. They must not read Writer.latest: dispatch may skip a state, and would then not
 	// queue the objects that were written from it.
 	current atomic.Pointer[Desired]
 
 	// These fields belong to the dispatch goroutine.
-	urgent, others objectQueue
-	owners         map[snapshot.Key]snapshot.Key // maps the key of a Gateway's Service, existing or not, to the Gateway
+	parentQueue, otherQueue workQueue
+	owners                  map[snapshot.Key]snapshot.Key // maps the key of a Gateway's Service, existing or not, to the Gateway
 
-	lock     sync.Mutex          // guards the fields below
-	touched  map[object]struct{} // objects passed to StatusChanged since the last dispatch
-	progress map[object]progress
-	services map[snapshot.Key]*gatewayService // the last written Service of each Gateway; nil if it must be checked again
+	lock      sync.Mutex            // guards the fields below
+	touched   map[workItem]struct{} // objects passed to StatusChanged since the last dispatch
+	histories map[workItem]statusHistory
+	services  map[snapshot.Key]*gatewayService // the last written Service of each Gateway; nil if it must be checked again
 }
 
 func newGatewayWriter(w *Writer) *gatewayWriter {
 	g := &gatewayWriter{
-		Writer: w, kinds: map[string]snapshot.Kind{}, changed: make(chan struct{}, 1), logged: newTries(),
+		Writer: w, kinds: map[string]snapshot.Kind{}, changed: make(chan struct{}, 1), logged: newWriteTracker(),
 		limiter: flowcontrol.NewTokenBucketRateLimiter(gatewayWritesPerSecond, gatewayWriteBurst),
-		owners:  map[snapshot.Key]snapshot.Key{}, touched: map[object]struct{}{}, progress: map[object]progress{},
+		owners:  map[snapshot.Key]snapshot.Key{}, touched: map[workItem]struct{}{}, histories: map[workItem]statusHistory{},
 		services: map[snapshot.Key]*gatewayService{},
 	}
 	for _, kind := range snapshot.Kinds() {
@@ -78,127 +78,127 @@ func newGatewayWriter(w *Writer) *gatewayWriter {
 
 // StatusChanged tells the Writer that an object's status has changed in the cluster, as returned by Config.Observed. It does not block.
 func (w *Writer) StatusChanged(kind string, key snapshot.Key) {
-	if _, mine := w.leader.state(); mine {
+	if _, isLeader := w.leader.state(); isLeader {
 		g := w.gateways
 		g.lock.Lock()
-		g.touched[object{kind, key}] = struct{}{}
+		g.touched[workItem{kind, key}] = struct{}{}
 		g.lock.Unlock()
-		g.poke()
+		g.wakeDispatcher()
 	}
 }
 
-func (g *gatewayWriter) poke() { wakeup.Send(g.changed) }
+func (g *gatewayWriter) wakeDispatcher() { wakeup.Send(g.changed) }
 
-func (g *gatewayWriter) lookAtAll() {
-	g.all.Store(true)
-	g.poke()
+func (g *gatewayWriter) requestFullResync() {
+	g.resyncAll.Store(true)
+	g.wakeDispatcher()
 }
 
 // dispatch fills the queues and runs their workers until ctx ends.
 func (g *gatewayWriter) dispatch(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	start := func() objectQueue {
-		queue := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[object](firstRetry, longestGatewayRetry))
-		for range parallel {
-			workers.Go(func() { g.drain(ctx, queue) })
+	start := func() workQueue {
+		queue := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[workItem](firstRetry, longestGatewayRetry))
+		for range concurrentWrites {
+			workers.Go(func() { g.runWorker(ctx, queue) })
 		}
 		return queue
 	}
-	g.urgent, g.others = start(), start()
-	defer g.urgent.ShutDown()
-	defer g.others.ShutDown()
+	g.parentQueue, g.otherQueue = start(), start()
+	defer g.parentQueue.ShutDown()
+	defer g.otherQueue.ShutDown()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-g.changed:
 		}
-		if _, mine := g.leader.state(); mine {
-			g.advance()
+		if _, isLeader := g.leader.state(); isLeader {
+			g.applyLatest()
 		}
 	}
 }
 
 // applyLatest makes the latest desired state the current one, and queues the objects that it affects.
-func (g *gatewayWriter) advance() {
+func (g *gatewayWriter) applyLatest() {
 	next := g.latest.Load()
 	if next.Gateways == nil {
 		return
 	}
-	nothing := &Desired{Snapshot: &snapshot.Snapshot{}, Gateways: &gatewayapi.Statuses{}}
+	empty := &Desired{Snapshot: &snapshot.Snapshot{}, Gateways: &gatewayapi.Statuses{}}
 	old := g.current.Swap(next)
 	g.lock.Lock()
 	defer g.lock.Unlock()
 	if old != nil {
-		g.compare(old, next)
+		g.enqueueDifferences(old, next)
 	}
-	if g.all.Swap(false) || old == nil || parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot) ||
+	if g.resyncAll.Swap(false) || old == nil || parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot) ||
 		!slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers) {
-		g.compare(nothing, next) // queues every object
+		g.enqueueDifferences(empty, next) // queues every object
 	}
 	for o := range g.touched {
 		g.enqueue(o)
 	}
-	g.touched = map[object]struct{}{}
+	g.touched = map[workItem]struct{}{}
 }
 
-func (g *gatewayWriter) enqueue(o object) {
-	if o.urgent() {
-		g.urgent.Add(o)
+func (g *gatewayWriter) enqueue(o workItem) {
+	if o.isParentKind() {
+		g.parentQueue.Add(o)
 	} else {
-		g.others.Add(o)
+		g.otherQueue.Add(o)
 	}
 }
 
 // enqueueDifferences queues each object that differs between two desired states. The caller must hold g.lock.
-func (g *gatewayWriter) compare(old, next *Desired) {
+func (g *gatewayWriter) enqueueDifferences(old, next *Desired) {
 	for _, kind := range g.kinds {
 		if kind.HasStatus() {
-			kind.EachChange(old.Snapshot, next.Snapshot, func(key snapshot.Key, _, _ snapshot.Object) { g.enqueue(object{kind.Name, key}) })
+			kind.EachChange(old.Snapshot, next.Snapshot, func(key snapshot.Key, _, _ snapshot.Object) { g.enqueue(workItem{kind.Name, key}) })
 		}
 	}
-	was := old.Gateways
-	is := next.Gateways
-	enqueueChanges(g, gatewayapi.KindGatewayClass, was.Classes, is.Classes)
-	enqueueChanges(g, gatewayapi.KindGateway, was.Gateways, is.Gateways)
-	enqueueChanges(g, gatewayapi.KindListenerSet, was.ListenerSets, is.ListenerSets)
-	enqueueChanges(g, gatewayapi.KindBackendTLSPolicy, was.Policies, is.Policies)
+	oldStatuses := old.Gateways
+	newStatuses := next.Gateways
+	enqueueChanges(g, gatewayapi.KindGatewayClass, oldStatuses.Classes, newStatuses.Classes)
+	enqueueChanges(g, gatewayapi.KindGateway, oldStatuses.Gateways, newStatuses.Gateways)
+	enqueueChanges(g, gatewayapi.KindListenerSet, oldStatuses.ListenerSets, newStatuses.ListenerSets)
+	enqueueChanges(g, gatewayapi.KindBackendTLSPolicy, oldStatuses.Policies, newStatuses.Policies)
 	for _, kind := range gatewayapi.RouteKinds() {
-		enqueueChanges(g, kind, was.Routes[kind], is.Routes[kind])
+		enqueueChanges(g, kind, oldStatuses.Routes[kind], newStatuses.Routes[kind])
 	}
 	snapshot.EachChange(old.Policies, next.Policies, keyOfPolicy, func(key snapshot.Key, _, _ *edgepolicy.Status) {
-		g.enqueue(object{snapshot.KindEdgePolicy, key})
+		g.enqueue(workItem{snapshot.KindEdgePolicy, key})
 	})
-	g.compareServices(old.Snapshot, next.Snapshot)
+	g.enqueueServiceChanges(old.Snapshot, next.Snapshot)
 }
 
 func enqueueChanges[T any](g *gatewayWriter, kind string, old, next []*gatewayapi.Status[T]) {
 	keyOf := func(s *gatewayapi.Status[T]) snapshot.Key { return s.Key }
 	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, old, next *gatewayapi.Status[T]) {
-		g.enqueue(object{kind, key})
+		g.enqueue(workItem{kind, key})
 		for _, s := range []*gatewayapi.Status[T]{old, next} {
 			if s != nil && s.Parent != nil && s.Gateway != nil {
-				g.enqueue(object{kindInfrastructure, s.Gateway.Key})
+				g.enqueue(workItem{kindInfrastructure, s.Gateway.Key})
 			}
 		}
 	})
 }
 
-func (g *gatewayWriter) drain(ctx context.Context, queue objectQueue) {
+func (g *gatewayWriter) runWorker(ctx context.Context, queue workQueue) {
 	for {
 		o, closed := queue.Get()
 		if closed {
 			return
 		}
-		again, err := g.handle(ctx, o)
+		requeueAfter, err := g.syncItem(ctx, o)
 		if err != nil && ctx.Err() == nil {
 			g.logFailure(o, err, queue.NumRequeues(o))
 			queue.AddRateLimited(o)
 		} else {
 			queue.Forget(o)
-			if again > 0 {
-				queue.AddAfter(o, again)
+			if requeueAfter > 0 {
+				queue.AddAfter(o, requeueAfter)
 			}
 		}
 		queue.Done(o)
@@ -206,8 +206,8 @@ func (g *gatewayWriter) drain(ctx context.Context, queue objectQueue) {
 }
 
 // syncItem syncs one item. If requeueAfter is not zero, the item must be synced again after that time, even without a change.
-func (g *gatewayWriter) handle(ctx context.Context, o object) (again time.Duration, err error) {
-	if _, mine := g.leader.state(); !mine || ctx.Err() != nil {
+func (g *gatewayWriter) syncItem(ctx context.Context, o workItem) (requeueAfter time.Duration, err error) {
+	if _, isLeader := g.leader.state(); !isLeader || ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -219,7 +219,7 @@ func (g *gatewayWriter) handle(ctx context.Context, o object) (again time.Durati
 }
 
 // logFailure logs a missing permission once, and any other error at the third consecutive failure.
-func (g *gatewayWriter) logFailure(o object, err error, earlier int) {
+func (g *gatewayWriter) logFailure(o workItem, err error, previousFailures int) {
 	switch {
 	case apierrors.IsConflict(err): // the watch will soon deliver the newer version
 	case apierrors.IsForbidden(err):
@@ -233,7 +233,7 @@ func (g *gatewayWriter) logFailure(o object, err error, earlier int) {
 		if g.logged.firstTime(advice) {
 			g.log.Warn("the API server refuses a write", "advice", advice, "err", err)
 		}
-	case earlier == 2:
+	case previousFailures == 2:
 		g.log.Warn("a write to the cluster failed: retrying", "what", o.kind+" "+o.key.String(), "err", err)
 	}
 }

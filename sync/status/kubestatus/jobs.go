@@ -13,8 +13,8 @@ import (
 
 const (
 	// batchSize limits the writes that are made before the latest desired state is read again.
-	batch    = 50
-	parallel = 4
+	batchSize        = 50
+	concurrentWrites = 4
 
 	callTimeout  = 10 * time.Second
 	firstRetry   = 250 * time.Millisecond
@@ -26,39 +26,39 @@ type job struct {
 	name string
 	do   func(context.Context) error
 	// forbiddenAdvice is logged if the API server responds with 403. It names the missing RBAC rule.
-	denied string
+	forbiddenAdvice string
 	// anyHost is set if a host may make this write without being the leader.
 	anyHost bool
 }
 
 // writeTracker remembers the results of jobs, for retries with backoff and to avoid repeating a write.
-type tries struct {
-	mu       sync.Mutex         // guards the fields below; jobs run in parallel
-	failed   map[string]failure // by job name
-	written  map[string]string  // by Ingress UID: the resourceVersion on which the last status write was based
-	patched  map[string]string  // the same for Services
-	reported map[string]bool    // warnings that were already logged
+type writeTracker struct {
+	mu            sync.Mutex         // guards the fields below; jobs run in parallel
+	failed        map[string]failure // by job name
+	ingressWrites map[string]string  // by Ingress UID: the resourceVersion on which the last status write was based
+	serviceWrites map[string]string  // the same for Services
+	reported      map[string]bool    // warnings that were already logged
 }
 
 type failure struct {
-	times int
-	next  time.Time
+	count   int
+	retryAt time.Time
 }
 
-func newTries() *tries {
-	return &tries{failed: map[string]failure{}, written: map[string]string{}, reported: map[string]bool{}}
+func newWriteTracker() *writeTracker {
+	return &writeTracker{failed: map[string]failure{}, ingressWrites: map[string]string{}, reported: map[string]bool{}}
 }
 
 // dueJobs returns up to batchSize jobs that are not waiting for a retry, and the earliest time at which one of the others is due.
-func (t *tries) due(jobs []job, now time.Time) ([]job, time.Time) {
+func (t *writeTracker) dueJobs(jobs []job, now time.Time) ([]job, time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var due []job
 	var next time.Time
 	for _, j := range jobs {
-		at := t.failed[j.name].next
+		at := t.failed[j.name].retryAt
 		if !at.After(now) {
-			if len(due) < batch {
+			if len(due) < batchSize {
 				due = append(due, j)
 				continue
 			}
@@ -72,7 +72,7 @@ func (t *tries) due(jobs []job, now time.Time) ([]job, time.Time) {
 }
 
 // pruneFailures forgets the failures of all jobs that are not in the list.
-func (t *tries) forget(jobs []job) {
+func (t *writeTracker) pruneFailures(jobs []job) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.failed) == 0 {
@@ -90,24 +90,24 @@ func (t *tries) forget(jobs []job) {
 }
 
 // recordFailure schedules a job's retry, and returns the number of its consecutive failures.
-func (t *tries) fail(name string, now time.Time) int {
+func (t *writeTracker) recordFailure(name string, now time.Time) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.failed[name]
-	f.times++
-	f.next = now.Add(retry.Backoff{Initial: firstRetry, Max: longestRetry}.Delay(f.times - 1))
+	f.count++
+	f.retryAt = now.Add(retry.Backoff{Initial: firstRetry, Max: longestRetry}.Delay(f.count - 1))
 	t.failed[name] = f
-	return f.times
+	return f.count
 }
 
-func (t *tries) succeed(name string) {
+func (t *writeTracker) recordSuccess(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.failed, name)
 }
 
 // firstTime returns true only on the first call with a given text. Callers use it to log a warning once.
-func (t *tries) firstTime(text string) bool {
+func (t *writeTracker) firstTime(text string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.reported[text] {
@@ -118,18 +118,18 @@ func (t *tries) firstTime(text string) bool {
 }
 
 // runJobs runs the jobs concurrently and waits for them. If this host is no longer the leader, it skips all except the anyHost jobs.
-func (w *Writer) run(ctx context.Context, jobs []job, t *tries) {
+func (w *Writer) runJobs(ctx context.Context, jobs []job, tracker *writeTracker) {
 	queue := make(chan job)
 	var workers sync.WaitGroup
-	for range min(parallel, len(jobs)) {
+	for range min(concurrentWrites, len(jobs)) {
 		workers.Go(func() {
 			for j := range queue {
-				w.do(ctx, j, t)
+				w.runJob(ctx, j, tracker)
 			}
 		})
 	}
 	for _, j := range jobs {
-		if _, mine := w.leader.state(); (mine || j.anyHost) && ctx.Err() == nil {
+		if _, isLeader := w.leader.state(); (isLeader || j.anyHost) && ctx.Err() == nil {
 			queue <- j
 		}
 	}
@@ -141,24 +141,24 @@ func (w *Writer) run(ctx context.Context, jobs []job, t *tries) {
 	}
 }
 
-func (w *Writer) do(ctx context.Context, j job, t *tries) {
+func (w *Writer) runJob(ctx context.Context, j job, tracker *writeTracker) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	err := j.do(ctx)
 	switch {
 	case err == nil:
-		t.succeed(j.name)
+		tracker.recordSuccess(j.name)
 	case errors.Is(err, context.Canceled):
 	case apierrors.IsForbidden(err):
-		t.fail(j.name, time.Now())
-		if t.firstTime(j.denied) {
-			w.log.Warn("the API server refuses a write", "advice", j.denied, "err", err)
+		tracker.recordFailure(j.name, time.Now())
+		if tracker.firstTime(j.forbiddenAdvice) {
+			w.log.Warn("the API server refuses a write", "advice", j.forbiddenAdvice, "err", err)
 		}
 	case apierrors.IsConflict(err):
 		// Another writer changed the object first. The next snapshot will have the new version.
-		t.fail(j.name, time.Now())
+		tracker.recordFailure(j.name, time.Now())
 	default:
-		if times := t.fail(j.name, time.Now()); times == 3 {
+		if times := tracker.recordFailure(j.name, time.Now()); times == 3 {
 			w.log.Warn("a write to the cluster failed: retrying", "what", j.name, "err", err)
 		}
 	}

@@ -47,7 +47,7 @@ func ingress(name, uid, version string, published ...networkingv1.IngressLoadBal
 }
 
 // desiredState returns a state with these Ingresses, of which headgate serves those named in served.
-func of(served []string, ingresses ...*snapshot.Ingress) Desired {
+func desiredState(served []string, ingresses ...*snapshot.Ingress) Desired {
 	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: ingresses}}
 	for _, name := range served {
 		d.Served = append(d.Served, snapshot.Key{Namespace: "shop", Name: name})
@@ -57,13 +57,13 @@ func of(served []string, ingresses ...*snapshot.Ingress) Desired {
 
 // pendingJobs passes a desired state to the Writer, and returns the sorted names of the writes that it would make. A status write is
 // named "publish UID" or "withdraw UID".
-func wishes(w *Writer, tries *tries, d Desired) []string {
+func pendingJobs(w *Writer, tracker *writeTracker, d Desired) []string {
 	w.Update(d)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var names []string
 	events, _ := w.eventJobs(time.Now())
-	for _, j := range append(w.statusJobs(&d, tries), events...) {
+	for _, j := range append(w.statusJobs(&d, tracker), events...) {
 		names = append(names, j.name)
 	}
 	slices.Sort(names)
@@ -72,7 +72,7 @@ func wishes(w *Writer, tries *tries, d Desired) []string {
 
 // The steps run in order on the same Writer, which remembers the Ingresses that it has served.
 func TestStatusJobs(t *testing.T) {
-	w, tries := newWriter(t, "192.0.2.10", "edge.example.org"), newTries()
+	w, tracker := newWriter(t, "192.0.2.10", "edge.example.org"), newWriteTracker()
 	ours := []networkingv1.IngressLoadBalancerIngress{{Hostname: "edge.example.org", Ports: []networkingv1.IngressPortStatus{{Port: 80}}}, {IP: "192.0.2.10"}}
 	other := networkingv1.IngressLoadBalancerIngress{IP: "198.51.100.1"}
 	for _, step := range []struct {
@@ -80,34 +80,34 @@ func TestStatusJobs(t *testing.T) {
 		d    Desired
 		want []string
 	}{
-		{"served, nothing there", of([]string{"a", "b"}, ingress("a", "1", "5"), ingress("b", "2", "5", ours...)), []string{"publish 1"}},
-		{"others wrote", of([]string{"a", "b"}, ingress("a", "1", "6", ours...), ingress("b", "2", "6", other)), []string{"publish 2"}},
-		{"partly ours", of([]string{"b"}, ingress("b", "2", "7", ours[1])), []string{"publish 2"}},
-		{"never ours", of([]string{"b"}, ingress("b", "2", "8", ours...), ingress("c", "3", "1", ours...)), nil},
-		{"no longer ours", of(nil, ingress("b", "2", "9", ours...)), []string{"withdraw 2"}},
-		{"no longer ours, and others wrote", of(nil, ingress("b", "2", "10", other)), nil},
-		{"only once", of(nil, ingress("b", "2", "11", ours...)), nil},
-		{"of a manifest", of([]string{"m"}, ingress("m", "", "")), nil},
-		{"served but gone", of([]string{"x"}), nil},
+		{"served, nothing there", desiredState([]string{"a", "b"}, ingress("a", "1", "5"), ingress("b", "2", "5", ours...)), []string{"publish 1"}},
+		{"others wrote", desiredState([]string{"a", "b"}, ingress("a", "1", "6", ours...), ingress("b", "2", "6", other)), []string{"publish 2"}},
+		{"partly ours", desiredState([]string{"b"}, ingress("b", "2", "7", ours[1])), []string{"publish 2"}},
+		{"never ours", desiredState([]string{"b"}, ingress("b", "2", "8", ours...), ingress("c", "3", "1", ours...)), nil},
+		{"no longer ours", desiredState(nil, ingress("b", "2", "9", ours...)), []string{"withdraw 2"}},
+		{"no longer ours, and others wrote", desiredState(nil, ingress("b", "2", "10", other)), nil},
+		{"only once", desiredState(nil, ingress("b", "2", "11", ours...)), nil},
+		{"of a manifest", desiredState([]string{"m"}, ingress("m", "", "")), nil},
+		{"served but gone", desiredState([]string{"x"}), nil},
 	} {
-		if got := wishes(w, tries, step.d); !slices.Equal(got, step.want) {
+		if got := pendingJobs(w, tracker, step.d); !slices.Equal(got, step.want) {
 			t.Errorf("%s: got %q, want %q", step.name, got, step.want)
 		}
 	}
 }
 
 func TestAWriteIsNotRepeatedBeforeTheSnapshotShowsIt(t *testing.T) {
-	w, tries := newWriter(t, "192.0.2.10"), newTries()
-	d := of([]string{"a"}, ingress("a", "1", "5"))
-	tries.written["1"] = "5"
-	tries.written["gone"] = "7"
-	if got := wishes(w, tries, d); len(got) != 0 {
+	w, tracker := newWriter(t, "192.0.2.10"), newWriteTracker()
+	d := desiredState([]string{"a"}, ingress("a", "1", "5"))
+	tracker.ingressWrites["1"] = "5"
+	tracker.ingressWrites["gone"] = "7"
+	if got := pendingJobs(w, tracker, d); len(got) != 0 {
 		t.Errorf("got %q", got)
 	}
-	if _, left := tries.written["gone"]; left {
+	if _, left := tracker.ingressWrites["gone"]; left {
 		t.Error("the record of a deleted Ingress must be removed")
 	}
-	if got := wishes(w, tries, of([]string{"a"}, ingress("a", "1", "6"))); !slices.Equal(got, []string{"publish 1"}) {
+	if got := pendingJobs(w, tracker, desiredState([]string{"a"}, ingress("a", "1", "6"))); !slices.Equal(got, []string{"publish 1"}) {
 		t.Errorf("a newer version without the addresses must be written: %q", got)
 	}
 }
@@ -118,27 +118,27 @@ func TestAddressesAreWithdrawnOnceThoughTheWatchSkipsTheEmptyStatus(t *testing.T
 		_, _ = io.WriteString(w, "{}")
 	}))
 	defer server.Close()
-	w, tries := newWriter(t, "192.0.2.10"), newTries()
+	w, tracker := newWriter(t, "192.0.2.10"), newWriteTracker()
 	w.config.Client = func() kubernetes.Interface { return kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL}) }
 	ours := networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"}
-	w.Update(of([]string{"a"}, ingress("a", "1", "5", ours)))
-	left := of(nil, ingress("a", "1", "6", ours))
-	w.Update(left)
-	jobs := w.statusJobs(&left, tries)
+	w.Update(desiredState([]string{"a"}, ingress("a", "1", "5", ours)))
+	unserved := desiredState(nil, ingress("a", "1", "6", ours))
+	w.Update(unserved)
+	jobs := w.statusJobs(&unserved, tracker)
 	if len(jobs) != 1 {
 		t.Fatalf("got %d jobs, want the withdrawal", len(jobs))
 	}
 	if err := jobs[0].do(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got := wishes(w, tries, of(nil, ingress("a", "1", "8", ours))); len(got) != 0 {
+	if got := pendingJobs(w, tracker, desiredState(nil, ingress("a", "1", "8", ours))); len(got) != 0 {
 		t.Errorf("another controller has published the same address: got %q", got)
 	}
 }
 
 func TestNoAddressesTouchNoStatus(t *testing.T) {
 	w := newWriter(t)
-	if got := wishes(w, newTries(), of([]string{"a"}, ingress("a", "1", "5", networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"}))); len(got) != 0 {
+	if got := pendingJobs(w, newWriteTracker(), desiredState([]string{"a"}, ingress("a", "1", "5", networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"}))); len(got) != 0 {
 		t.Errorf("got %q", got)
 	}
 }
@@ -150,90 +150,90 @@ func problemWith(uid string, reason problem.Reason, message string) problem.Prob
 // An Event is written when a problem begins, recurs or ends, but not while it stays the same.
 func TestEventJobsFollowTransitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, tries := newWriter(t), newTries()
-		d := func(problems ...problem.Problem) Desired {
-			d := of(nil, ingress("a", "1", "5"))
+		w, tracker := newWriter(t), newWriteTracker()
+		withProblems := func(problems ...problem.Problem) Desired {
+			d := desiredState(nil, ingress("a", "1", "5"))
 			d.Problems = problems
 			return d
 		}
-		written := func() {
+		markAllWritten := func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			for _, list := range []map[noteKey]*note{w.notes.current, w.notes.ends} {
-				for _, one := range list {
-					one.reported, one.seen = one.times, sighting{one.times, time.Now()}
+			for _, list := range []map[eventKey]*trackedEvent{w.trackedEvents.warnings, w.trackedEvents.resolutions} {
+				for _, tracked := range list {
+					tracked.reported, tracked.stored = tracked.occurrences, storedEvent{tracked.occurrences, time.Now()}
 				}
 			}
 		}
-		count := func(name string, want int, d Desired) {
+		expectJobCount := func(name string, want int, d Desired) {
 			t.Helper()
-			if got := wishes(w, tries, d); len(got) != want {
+			if got := pendingJobs(w, tracker, d); len(got) != want {
 				t.Errorf("%s: got %q, want %d", name, got, want)
 			}
 		}
 		p := problemWith("1", problem.HostConflict, "m")
-		count("begins", 1, d(p))
-		count("still unwritten", 1, d(p))
-		written()
-		count("written", 0, d(p))
-		count("of a manifest", 0, d(p, problemWith("", problem.HostConflict, "m")))
-		count("the same message for another field", 1, d(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
-		written()
-		count("one of two problems with the same reason ends", 0, d(p))
-		count("all end", 1, d())
-		count("recurs before its end was written", 1, d(p))
-		written()
-		count("ends again", 1, d())
-		written()
-		count("stays away", 0, d())
+		expectJobCount("begins", 1, withProblems(p))
+		expectJobCount("still unwritten", 1, withProblems(p))
+		markAllWritten()
+		expectJobCount("written", 0, withProblems(p))
+		expectJobCount("of a manifest", 0, withProblems(p, problemWith("", problem.HostConflict, "m")))
+		expectJobCount("the same message for another field", 1, withProblems(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
+		markAllWritten()
+		expectJobCount("one of two problems with the same reason ends", 0, withProblems(p))
+		expectJobCount("all end", 1, withProblems())
+		expectJobCount("recurs before its end was written", 1, withProblems(p))
+		markAllWritten()
+		expectJobCount("ends again", 1, withProblems())
+		markAllWritten()
+		expectJobCount("stays away", 0, withProblems())
 		<-time.After(retention + time.Minute)
-		count("is forgotten", 0, d())
-		if len(w.notes.current)+len(w.notes.ends) != 0 {
-			t.Errorf("%d and %d left", len(w.notes.current), len(w.notes.ends))
+		expectJobCount("is forgotten", 0, withProblems())
+		if len(w.trackedEvents.warnings)+len(w.trackedEvents.resolutions) != 0 {
+			t.Errorf("%d and %d left", len(w.trackedEvents.warnings), len(w.trackedEvents.resolutions))
 		}
-		count("begins, and is not written", 1, d(p))
-		count("ends before it was written", 0, d())
-		count("begins again", 1, d(p))
-		written()
-		gone := of(nil)
-		count("the object is gone", 0, gone)
+		expectJobCount("begins, and is not written", 1, withProblems(p))
+		expectJobCount("ends before it was written", 0, withProblems())
+		expectJobCount("begins again", 1, withProblems(p))
+		markAllWritten()
+		gone := desiredState(nil)
+		expectJobCount("the object is gone", 0, gone)
 	})
 }
 
 // If a problem ends while its Warning is being written, users will still see the Warning. So its resolution must be reported too.
 func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
-	n := newNotes()
-	there := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}}
-	gone := there
-	there.Problems = []problem.Problem{problemWith("1", problem.BackendNotFound, "no web")}
-	n.update(&there, time.Unix(1, 0))
-	var one *note
-	for _, one = range n.current { // picks the only entry
+	events := newEventTracker()
+	withProblem := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}}
+	withoutProblem := withProblem
+	withProblem.Problems = []problem.Problem{problemWith("1", problem.BackendNotFound, "no web")}
+	events.update(&withProblem, time.Unix(1, 0))
+	var tracked *trackedEvent
+	for _, tracked = range events.warnings { // picks the only entry
 	}
-	n.update(&gone, time.Unix(2, 0))
-	if len(n.ends) != 0 {
-		t.Fatalf("a resolution for an unreported problem: %v", n.ends)
+	events.update(&withoutProblem, time.Unix(2, 0))
+	if len(events.resolutions) != 0 {
+		t.Fatalf("a resolution for an unreported problem: %v", events.resolutions)
 	}
-	if !n.markReported(one, 1) || len(n.ends) != 1 {
-		t.Fatalf("the Problem was reported after it ended: ends %v, want one", n.ends)
+	if !events.markReported(tracked, 1) || len(events.resolutions) != 1 {
+		t.Fatalf("the Problem was reported after it ended: ends %v, want one", events.resolutions)
 	}
-	if n.markReported(one, 1) {
+	if events.markReported(tracked, 1) {
 		t.Error("the resolution was added twice")
 	}
 
 	// No resolution is reported while the object has another problem with the same reason.
-	n = newNotes()
-	there.Problems = append(there.Problems, problemWith("1", problem.BackendNotFound, "no api"))
-	n.update(&there, time.Unix(1, 0))
-	one = n.current[noteKey{"1", problem.BackendNotFound, "no web"}]
-	there.Problems = there.Problems[1:]
-	n.update(&there, time.Unix(2, 0))
-	if n.markReported(one, 1) || len(n.ends) != 0 {
-		t.Errorf("ends %v while another Problem of the kind is there", n.ends)
+	events = newEventTracker()
+	withProblem.Problems = append(withProblem.Problems, problemWith("1", problem.BackendNotFound, "no api"))
+	events.update(&withProblem, time.Unix(1, 0))
+	tracked = events.warnings[eventKey{"1", problem.BackendNotFound, "no web"}]
+	withProblem.Problems = withProblem.Problems[1:]
+	events.update(&withProblem, time.Unix(2, 0))
+	if events.markReported(tracked, 1) || len(events.resolutions) != 0 {
+		t.Errorf("ends %v while another Problem of the kind is there", events.resolutions)
 	}
 }
 
-func TestEventsFitTheAPI(t *testing.T) {
+func TestEventsRespectAPIServerLimits(t *testing.T) {
 	w := newWriter(t)
 	w.config.Identity = strings.Repeat("h", 300)
 	long := strings.Repeat("ü", 2000)
@@ -243,7 +243,7 @@ func TestEventsFitTheAPI(t *testing.T) {
 		{Kind: "IngressClass", Name: "headgate", UID: "2"},
 		{Kind: "Secret", Namespace: "shop", Name: "tls", UID: "3"},
 	} {
-		e := w.event(&note{key: noteKey{o.UID, problem.HostConflict, long}, object: o, kind: "Warning"})
+		e := w.buildEvent(&trackedEvent{key: eventKey{o.UID, problem.HostConflict, long}, object: o, eventType: "Warning"})
 		if errs := validation.IsDNS1123Subdomain(e.Name); len(errs) > 0 || seen[e.Name] {
 			t.Errorf("name %q: %v", e.Name, errs)
 		}
@@ -255,57 +255,57 @@ func TestEventsFitTheAPI(t *testing.T) {
 			t.Errorf("event %+v", e)
 		}
 	}
-	if got := w.event(&note{key: noteKey{"2", "R", "m"}, object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"}}).Namespace; got != "default" {
+	if got := w.buildEvent(&trackedEvent{key: eventKey{"2", "R", "m"}, object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"}}).Namespace; got != "default" {
 		t.Errorf("namespace %s", got)
 	}
 	for in, want := range map[string]string{"": "", "abc": "abc", "äöüä": "äöüä", "äöüäö": "äö…"} {
-		if got := cut(in, 8); got != want {
+		if got := truncate(in, 8); got != want {
 			t.Errorf("%q: got %q, want %q", in, got, want)
 		}
 	}
 }
 
-func TestTries(t *testing.T) {
-	tries := newTries()
+func TestWriteTrackerBatchesAndBacksOff(t *testing.T) {
+	tracker := newWriteTracker()
 	now := time.Now()
 	var jobs []job
-	for i := range batch + 10 {
+	for i := range batchSize + 10 {
 		jobs = append(jobs, job{name: fmt.Sprint(i)})
 	}
-	due, next := tries.due(jobs, now)
-	if len(due) != batch || !next.Equal(now) {
+	due, next := tracker.dueJobs(jobs, now)
+	if len(due) != batchSize || !next.Equal(now) {
 		t.Errorf("%d due, next in %v", len(due), next.Sub(now))
 	}
-	one := jobs[:1]
+	firstJob := jobs[:1]
 	for i, want := range []time.Duration{firstRetry, 2 * firstRetry, 4 * firstRetry} {
-		if times := tries.fail("0", now); times != i+1 {
+		if times := tracker.recordFailure("0", now); times != i+1 {
 			t.Errorf("%d times", times)
 		}
-		if due, next := tries.due(one, now); len(due) != 0 || next.Sub(now) != want {
+		if due, next := tracker.dueJobs(firstJob, now); len(due) != 0 || next.Sub(now) != want {
 			t.Errorf("after %d failures: %d due, next in %v", i+1, len(due), next.Sub(now))
 		}
 	}
 	for range 100 {
-		tries.fail("0", now)
+		tracker.recordFailure("0", now)
 	}
-	if _, next := tries.due(one, now); next.Sub(now) != longestRetry {
+	if _, next := tracker.dueJobs(firstJob, now); next.Sub(now) != longestRetry {
 		t.Errorf("at the end: %v", next.Sub(now))
 	}
-	tries.forget(nil)
-	if due, next := tries.due(one, now); len(due) != 1 || !next.IsZero() {
+	tracker.pruneFailures(nil)
+	if due, next := tracker.dueJobs(firstJob, now); len(due) != 1 || !next.IsZero() {
 		t.Errorf("a forgotten failure: %d due, next %v", len(due), next)
 	}
-	tries.fail("0", now)
-	tries.succeed("0")
-	if due, _ := tries.due(one, now); len(due) != 1 {
+	tracker.recordFailure("0", now)
+	tracker.recordSuccess("0")
+	if due, _ := tracker.dueJobs(firstJob, now); len(due) != 1 {
 		t.Error("a success ends the back-off")
 	}
-	if !tries.firstTime("a") || tries.firstTime("a") || !tries.firstTime("b") {
+	if !tracker.firstTime("a") || tracker.firstTime("a") || !tracker.firstTime("b") {
 		t.Error("firstTime must be true once for each text")
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewValidatesConfigAndSetsDefaults(t *testing.T) {
 	client := func() kubernetes.Interface { return nil }
 	for name, c := range map[string]Config{
 		"no client":    {},
@@ -338,7 +338,7 @@ func TestRunWaitsForAClientAndEnds(t *testing.T) {
 		w := newWriter(t, "192.0.2.10")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		w.Update(of(nil))
+		w.Update(desiredState(nil))
 		if err := w.Run(ctx); err != nil {
 			t.Error(err)
 		}
@@ -396,37 +396,37 @@ func TestProblemLog(t *testing.T) {
 
 func TestLeadership(t *testing.T) {
 	var l leadership
-	over, cancel := context.WithCancelCause(t.Context())
+	cancelled, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("over"))
-	if l.begin(over) || l.ledAtStop() {
+	if l.startLeading(cancelled) || l.ledAtStop() {
 		t.Error("leadership must not start with a cancelled context")
 	}
-	if !l.begin(t.Context()) || !l.ledAtStop() {
+	if !l.startLeading(t.Context()) || !l.ledAtStop() {
 		t.Error("a term must begin")
 	}
-	if !l.end() || l.end() {
+	if !l.stopLeading() || l.stopLeading() {
 		t.Error("a term ends once")
 	}
 	if !l.ledAtStop() {
 		t.Error("after a shutdown, ledAtStop must stay true")
 	}
-	l.lose()
+	l.markLost()
 	if l.ledAtStop() {
 		t.Error("after losing the Lease, ledAtStop must be false")
 	}
 }
 
 func TestOtherAddressesArePublished(t *testing.T) {
-	w, tries := newWriter(t, "192.0.2.10"), newTries()
+	w, tracker := newWriter(t, "192.0.2.10"), newWriteTracker()
 	ours := networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"}
-	d := of([]string{"a"}, ingress("a", "1", "5", ours))
-	if got := wishes(w, tries, d); len(got) != 0 {
+	d := desiredState([]string{"a"}, ingress("a", "1", "5", ours))
+	if got := pendingJobs(w, tracker, d); len(got) != 0 {
 		t.Fatalf("got %q", got)
 	}
 	if err := w.Publish(Publishing{Addresses: []string{"192.0.2.11"}, ClearOnStop: true}); err != nil {
 		t.Fatal(err)
 	}
-	if got := wishes(w, tries, d); !slices.Equal(got, []string{"publish 1"}) {
+	if got := pendingJobs(w, tracker, d); !slices.Equal(got, []string{"publish 1"}) {
 		t.Errorf("got %q", got)
 	}
 	if err := w.Publish(Publishing{Addresses: []string{"no address"}}); err == nil {

@@ -19,20 +19,20 @@ import (
 
 // leadership tracks which edge host is the leader. The hosts elect it through a Lease, and it writes the statuses and Events.
 type leadership struct {
-	mu       sync.Mutex // guards the fields below
-	mine     bool
-	led      bool   // like isLeader, but stays true when leadership ends because of a shutdown
-	identity string // of the current leader
+	mu        sync.Mutex // guards the fields below
+	isLeader  bool
+	wasLeader bool   // like isLeader, but stays true when leadership ends because of a shutdown
+	identity  string // of the current leader
 }
 
 // state returns the leader's identity, and whether this host is the leader.
 func (l *leadership) state() (string, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.identity, l.mine
+	return l.identity, l.isLeader
 }
 
-func (l *leadership) seen(identity string) {
+func (l *leadership) setLeaderIdentity(identity string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.identity = identity
@@ -40,39 +40,39 @@ func (l *leadership) seen(identity string) {
 
 // startLeading marks this host as the leader, and reports whether it did. client-go calls back from a separate goroutine, so
 // leadership may already have ended. ctx is cancelled in that case.
-func (l *leadership) begin(ctx context.Context) bool {
+func (l *leadership) startLeading(ctx context.Context) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mine = ctx.Err() == nil
-	l.led = l.led || l.mine
-	return l.mine
+	l.isLeader = ctx.Err() == nil
+	l.wasLeader = l.wasLeader || l.isLeader
+	return l.isLeader
 }
 
 // markLost records that this host has lost the Lease, as opposed to releasing it at shutdown.
-func (l *leadership) lose() {
+func (l *leadership) markLost() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.led = false
+	l.wasLeader = false
 }
 
 // ledAtStop reports whether this process was the leader when it was stopped.
 func (l *leadership) ledAtStop() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.led
+	return l.wasLeader
 }
 
 // stopLeading marks this host as a follower, and reports whether it was the leader.
-func (l *leadership) end() bool {
+func (l *leadership) stopLeading() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	was := l.mine
-	l.mine = false
+	was := l.isLeader
+	l.isLeader = false
 	return was
 }
 
 // runElection takes part in the leader election until ctx is cancelled. After losing the Lease, it tries to acquire it again.
-func (w *Writer) elect(ctx context.Context) {
+func (w *Writer) runElection(ctx context.Context) {
 	releasing, cancel := grace.After(ctx, releaseGrace)
 	defer cancel()
 	for ctx.Err() == nil {
@@ -83,19 +83,19 @@ func (w *Writer) elect(ctx context.Context) {
 		}
 		elector.Run(ctx)
 		if ctx.Err() == nil {
-			w.leader.lose()
+			w.leader.markLost()
 		}
 	}
 }
 
 // electionConfig returns a client-go election without callbacks. annotate is called on the Lease before each write. report is called
 // when access to the Lease fails in a new way, and with nil when it works again.
-func electionConfig(c Config, note func(*coordinationv1.Lease), report func(error)) leaderelection.LeaderElectionConfig {
+func electionConfig(c Config, annotate func(*coordinationv1.Lease), report func(error)) leaderelection.LeaderElectionConfig {
 	return leaderelection.LeaderElectionConfig{
-		Lock: &lock{
+		Lock: &reportingLock{
 			LeaseLock: &resourcelock.LeaseLock{
 				LeaseMeta:  metav1.ObjectMeta{Namespace: c.LeaseNamespace, Name: c.LeaseName},
-				Client:     leases{c.Client, note},
+				Client:     leaseGetter{c.Client, annotate},
 				LockConfig: resourcelock.ResourceLockConfig{Identity: c.Identity},
 			},
 			report: report,
@@ -115,21 +115,21 @@ func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElect
 	config.Callbacks = leaderelection.LeaderCallbacks{
 		OnStartedLeading: func(ctx context.Context) {
 			w.mu.Lock()
-			w.notes.doubt()
+			w.trackedEvents.forgetStoredState()
 			w.mu.Unlock()
-			if w.leader.begin(ctx) {
+			if w.leader.startLeading(ctx) {
 				w.log.Info("this host writes status and Events")
 				w.signal()
-				w.gateways.lookAtAll()
+				w.gateways.requestFullResync()
 			}
 		},
 		OnStoppedLeading: func() {
-			if w.leader.end() {
+			if w.leader.stopLeading() {
 				w.log.Info("this host no longer writes status and Events")
 			}
 		},
 		OnNewLeader: func(identity string) {
-			w.leader.seen(identity)
+			w.leader.setLeaderIdentity(identity)
 			if identity != w.config.Identity {
 				w.log.Info("another host writes status and Events", "host", identity)
 			}
@@ -170,10 +170,10 @@ func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	if d == nil {
 		return
 	}
-	text, left := snapshot.ClasslessText(d.Classless)
-	if left > 0 {
-		w.crowded.Do(func() {
-			w.log.Warn("too many Ingresses without a class are served: a host that joins does not know all of them; write ingressClassName into them", "unknown", left)
+	text, omitted := snapshot.ClasslessText(d.Classless)
+	if omitted > 0 {
+		w.warnTooManyClassless.Do(func() {
+			w.log.Warn("too many Ingresses without a class are served: a host that joins does not know all of them; write ingressClassName into them", "unknown", omitted)
 		})
 	}
 	if lease.Annotations == nil {
@@ -186,76 +186,76 @@ func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 }
 
 // leaseGetter fetches the Kubernetes client anew for each request, because the client may be replaced at any time.
-type leases struct {
-	client func() kubernetes.Interface
-	note   func(*coordinationv1.Lease)
+type leaseGetter struct {
+	client   func() kubernetes.Interface
+	annotate func(*coordinationv1.Lease)
 }
 
 // Leases implements coordinationv1client.LeasesGetter.
-func (l leases) Leases(namespace string) coordinationv1client.LeaseInterface {
-	return notedLeases{l.client().CoordinationV1().Leases(namespace), l.note}
+func (l leaseGetter) Leases(namespace string) coordinationv1client.LeaseInterface {
+	return annotatingLeases{l.client().CoordinationV1().Leases(namespace), l.annotate}
 }
 
 // annotatingLeases calls annotate on each Lease before it is written.
-type notedLeases struct {
+type annotatingLeases struct {
 	coordinationv1client.LeaseInterface
-	note func(*coordinationv1.Lease)
+	annotate func(*coordinationv1.Lease)
 }
 
 // Create implements coordinationv1client.LeaseInterface.
-func (l notedLeases) Create(ctx context.Context, lease *coordinationv1.Lease, options metav1.CreateOptions) (*coordinationv1.Lease, error) {
-	l.note(lease)
+func (l annotatingLeases) Create(ctx context.Context, lease *coordinationv1.Lease, options metav1.CreateOptions) (*coordinationv1.Lease, error) {
+	l.annotate(lease)
 	return l.LeaseInterface.Create(ctx, lease, options)
 }
 
 // Update implements coordinationv1client.LeaseInterface.
-func (l notedLeases) Update(ctx context.Context, lease *coordinationv1.Lease, options metav1.UpdateOptions) (*coordinationv1.Lease, error) {
-	l.note(lease)
+func (l annotatingLeases) Update(ctx context.Context, lease *coordinationv1.Lease, options metav1.UpdateOptions) (*coordinationv1.Lease, error) {
+	l.annotate(lease)
 	return l.LeaseInterface.Update(ctx, lease, options)
 }
 
 // reportingLock passes Lease errors to report. client-go's election would only log them through klog.
-type lock struct {
+type reportingLock struct {
 	*resourcelock.LeaseLock
 	report   func(error)
 	reported string // the last reported error as "VERB REASON", or "" if the Lease works
 }
 
 // Get implements resourcelock.Interface.
-func (l *lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
+func (l *reportingLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
 	record, raw, err := l.LeaseLock.Get(ctx)
 	if !apierrors.IsNotFound(err) {
-		l.note(ctx, "get", err)
+		l.recordResult(ctx, "get", err)
 	}
 	return record, raw, err
 }
 
 // Create implements resourcelock.Interface.
-func (l *lock) Create(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+func (l *reportingLock) Create(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
 	err := l.LeaseLock.Create(ctx, record)
-	l.note(ctx, "create", err)
+	l.recordResult(ctx, "create", err)
 	return err
 }
 
 // Update implements resourcelock.Interface.
-func (l *lock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
+func (l *reportingLock) Update(ctx context.Context, record resourcelock.LeaderElectionRecord) error {
 	err := l.LeaseLock.Update(ctx, record)
-	l.note(ctx, "update", err)
+	l.recordResult(ctx, "update", err)
 	return err
 }
 
 // recordResult calls report if a request's result differs from the last reported one. It ignores errors that only mean that another
 // host was faster.
-func (l *lock) note(ctx context.Context, what string, err error) {
+func (l *reportingLock) recordResult(ctx context.Context, verb string, err error) {
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || ctx.Err() != nil {
 		return
 	}
-	if err == nil && what == "get" && l.reported != "" && l.reported[:3] != "get" {
+	if err == nil && verb == "get" && l.reported != "" && l.reported[:3] != "get" {
 		return // a successful read does not show that a failed write would work now
 	}
 	text := ""
 	if err != nil {
-		text = what + " " + apierrorReason(err)
+		text = verb + " " + apierrorReason(err)
 	}
 	if text != l.reported {
 		l.reported = text

@@ -46,7 +46,7 @@ func TestAFrozenAPIServerDoesNotHoldUpTheStop(t *testing.T) {
 			stop := time.Now().Add(2*time.Second + frozenFor)
 			ctx, cancel := context.WithDeadline(t.Context(), stop)
 			defer cancel()
-			w.elect(ctx)
+			w.runElection(ctx)
 			if took := time.Since(stop); took > 5*time.Second { // on the fake clock
 				t.Errorf("frozen for %s: the stop took %s", frozenFor, took)
 			}

@@ -20,7 +20,7 @@ const (
 	copiedAnnotations = "gateway.headgate.io/annotations"
 )
 
-var errForeign = errors.New("an object of this name exists and does not belong to the Gateway: delete it, or rename the Gateway")
+var errNotOwned = errors.New("an object of this name exists and does not belong to the Gateway: delete it, or rename the Gateway")
 
 // apiObject is a pointer to a Kubernetes object of type T.
 type apiObject[T any] interface {
@@ -44,7 +44,7 @@ func ownedBy(o metav1.Object, owner types.UID) bool {
 
 // ensureOwned creates or updates an object that belongs to a Gateway. setSpec sets the fields that are specific to the object's kind.
 // It returns errNotOwned if an object of that name has a different owner.
-func ensureOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T], name string, want *gatewayService, fill func(*T)) error {
+func ensureOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T], name string, want *gatewayService, setSpec func(*T)) error {
 	have, err := api.Get(ctx, name, metav1.GetOptions{})
 	missing := apierrors.IsNotFound(err)
 	switch {
@@ -55,11 +55,11 @@ func ensureOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T]
 	case err != nil:
 		return err
 	case !ownedBy(P(have), want.owner.UID):
-		return errForeign
+		return errNotOwned
 	}
 	next := P(have).DeepCopy()
 	want.copyMetadata(P(next))
-	fill(next)
+	setSpec(next)
 	if missing {
 		_, err = api.Create(ctx, next, metav1.CreateOptions{FieldManager: fieldManager})
 	} else if !equality.Semantic.DeepEqual(have, next) {
@@ -70,9 +70,9 @@ func ensureOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T]
 
 // copyMetadata replaces the labels and annotations that were previously copied from the Gateway with the current ones.
 func (s *gatewayService) copyMetadata(o metav1.Object) {
-	replace := func(have, want map[string]string, list string) (map[string]string, string) {
-		out := plainMap(have)
-		for key := range strings.FieldsSeq(o.GetAnnotations()[list]) {
+	replace := func(have, want map[string]string, keysAnnotation string) (map[string]string, string) {
+		out := toStringMap(have)
+		for key := range strings.FieldsSeq(o.GetAnnotations()[keysAnnotation]) {
 			delete(out, key)
 		}
 		maps.Copy(out, want)

@@ -26,37 +26,37 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 	if !found {
 		return nil
 	}
-	s := d.Policies[at]
+	policy := d.Policies[at]
 	// Users counts the objects that reference the policy
-	want := &gatewayStatus{Users: new(s.Users), ObservedGeneration: new(s.Object.Generation)}
+	want := &gatewayStatus{Users: new(policy.Users), ObservedGeneration: new(policy.Object.Generation)}
 	// addCondition appends a condition that is True with the given message, or False if fault is set.
-	add := func(name string, fault problem.Problem, message string) *metav1.Condition {
-		c := metav1.Condition{Type: name, Status: metav1.ConditionTrue, Reason: name, Message: message, ObservedGeneration: s.Object.Generation}
+	addCondition := func(name string, fault problem.Problem, message string) *metav1.Condition {
+		c := metav1.Condition{Type: name, Status: metav1.ConditionTrue, Reason: name, Message: message, ObservedGeneration: policy.Object.Generation}
 		if fault.Reason != "" {
 			c.Status, c.Reason, c.Message = metav1.ConditionFalse, string(fault.Reason), problem.Text(fault.Field, fault.Message)
 		}
 		want.Conditions = append(want.Conditions, c)
 		return &want.Conditions[len(want.Conditions)-1]
 	}
-	add(conditionAccepted, s.Invalid, "The policy is valid")
-	if c := add(conditionResolvedRefs, s.Unresolved, "All references are resolved"); s.Served == nil && s.Unresolved.Reason == "" {
+	addCondition(conditionAccepted, policy.Invalid, "The policy is valid")
+	if c := addCondition(conditionResolvedRefs, policy.Unresolved, "All references are resolved"); policy.Served == nil && policy.Unresolved.Reason == "" {
 		c.Status = metav1.ConditionUnknown
 		c.Reason = reasonPending
 		c.Message = "The references are checked once the policy is valid"
 	}
-	switch s.Provider {
+	switch policy.Provider {
 	case edgepolicy.NoProvider:
 	case edgepolicy.ProviderPending:
-		c := add(conditionProviderReady, problem.Problem{}, "The identity provider has not answered yet")
+		c := addCondition(conditionProviderReady, problem.Problem{}, "The identity provider has not answered yet")
 		c.Status = metav1.ConditionUnknown
 		c.Reason = reasonPending
 	case edgepolicy.ProviderReady, edgepolicy.ProviderFailing:
-		add(conditionProviderReady, s.ProviderFault, "The identity provider has given its keys")
+		addCondition(conditionProviderReady, policy.ProviderFault, "The identity provider has given its keys")
 	}
-	if s.SessionCheck.Mode != "" {
-		add(conditionSessionCheck, problem.Problem{}, s.SessionCheck.Message).Reason = s.SessionCheck.Mode
+	if policy.SessionCheck.Mode != "" {
+		addCondition(conditionSessionCheck, problem.Problem{}, policy.SessionCheck.Message).Reason = policy.SessionCheck.Mode
 	}
-	want.Conditions = append(want.Conditions, readyCondition(want.Conditions, s.Object.Generation))
+	want.Conditions = append(want.Conditions, readyCondition(want.Conditions, policy.Object.Generation))
 	return want
 }
 

@@ -60,7 +60,7 @@ func TestReadySumsUpTheConditionsOfAPolicy(t *testing.T) {
 	}
 }
 
-func TestAPolicyWithoutALoginLosesTheConditionsOfOne(t *testing.T) {
+func TestLoginConditionsAreRemovedWithTheLogin(t *testing.T) {
 	conditionsOf := func(s edgepolicy.Status) []metav1.Condition {
 		s.Object, s.Served = &snapshot.EdgePolicy{}, &edgepolicy.Policy{}
 		return policyStatus(&Desired{Policies: []*edgepolicy.Status{&s}}, snapshot.Key{}).Conditions
@@ -68,7 +68,7 @@ func TestAPolicyWithoutALoginLosesTheConditionsOfOne(t *testing.T) {
 	before := conditionsOf(edgepolicy.Status{Provider: edgepolicy.ProviderReady, SessionCheck: edgepolicy.SessionCheck{Mode: "Redirect"}})
 
 	var got []string
-	for _, c := range (merger{}).conditions(before, conditionsOf(edgepolicy.Status{})) {
+	for _, c := range (statusMerger{}).mergeConditions(before, conditionsOf(edgepolicy.Status{})) {
 		got = append(got, c.Type)
 	}
 	if want := "[Accepted ResolvedRefs Ready]"; fmt.Sprint(got) != want {

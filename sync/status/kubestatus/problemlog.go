@@ -28,15 +28,15 @@ func NewProblemLog(log *slog.Logger) *ProblemLog {
 }
 
 // problemIdentity identifies a problem regardless of its message.
-type concern struct {
+type problemIdentity struct {
 	object problem.Object
 	field  string
 	reason problem.Reason
 }
 
 // identityOf ignores the file and line of a named object, because the line changes with every edit above it.
-func concernOf(p problem.Problem) concern {
-	c := concern{p.Object, p.Field, p.Reason}
+func identityOf(p problem.Problem) problemIdentity {
+	c := problemIdentity{p.Object, p.Field, p.Reason}
 	if c.object.Name != "" {
 		c.object.Origin = ""
 	}
@@ -49,32 +49,32 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 		return
 	}
 	l.last = problems
-	now := make(map[problem.Problem]struct{}, len(problems))
-	concerns := make(map[concern]struct{}, len(problems))
-	lines, unsaid := 0, 0
+	current := make(map[problem.Problem]struct{}, len(problems))
+	identities := make(map[problemIdentity]struct{}, len(problems))
+	lines, suppressed := 0, 0
 	for _, p := range problems {
-		now[p] = struct{}{}
-		concerns[concernOf(p)] = struct{}{}
+		current[p] = struct{}{}
+		identities[identityOf(p)] = struct{}{}
 		if _, known := l.seen[p]; known {
 			continue
 		}
 		if lines++; lines > maxLines {
-			unsaid++
+			suppressed++
 			continue
 		}
 		l.log.Warn("problem", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason), "message", p.Message, "served", p.Warning)
 	}
 	ended := 0
 	for p := range l.seen {
-		if _, still := concerns[concernOf(p)]; still {
+		if _, stillPresent := identities[identityOf(p)]; stillPresent {
 			continue // if only its message has changed, that was logged above
 		}
 		if ended++; ended <= maxLines {
 			l.log.Info("problem is over", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason))
 		}
 	}
-	if unsaid > 0 {
-		l.log.Warn("more problems than fit into the log: see headgate status", "unsaid", unsaid)
+	if suppressed > 0 {
+		l.log.Warn("more problems than fit into the log: see headgate status", "unsaid", suppressed)
 	}
-	l.seen = now
+	l.seen = current
 }

@@ -16,7 +16,7 @@ import (
 // The Writer notices when it keeps writing the same status. It then backs off, and reports the conflict as a problem.
 const (
 	// undelayedWrites is the number of writes before the backoff starts. So a status that was cleared by hand is restored at once.
-	freeWrites = 3
+	undelayedWrites = 3
 	// The backoff starts at firstPause, and doubles with each write up to longestPause.
 	firstPause   = 10 * time.Second
 	longestPause = 5 * time.Minute
@@ -25,37 +25,37 @@ const (
 )
 
 // rewriteRecord counts how often the same status was written to one Service.
-type rewrites struct {
+type rewriteRecord struct {
 	addresses, direct []netip.Addr // the written addresses, and those of them that use direct server return
 	count             int
-	written           time.Time
+	lastWrite         time.Time
 	// expiresAt is when the record is deleted. It is zero while the Service's status is wrong.
-	settled time.Time
-	problem problem.Problem // zero until the backoff starts
+	expiresAt time.Time
+	problem   problem.Problem // zero until the backoff starts
 }
 
-func (r *rewrites) isAbout(addresses, direct []netip.Addr) bool {
+func (r *rewriteRecord) matches(addresses, direct []netip.Addr) bool {
 	return r != nil && slices.Equal(r.addresses, addresses) && slices.Equal(r.direct, direct)
 }
 
-// noteWrite counts a successful write.
-func (w *Writer) noteWrite(uid string, addresses, direct []netip.Addr) {
+// recordServiceWrite counts a successful write.
+func (w *Writer) recordServiceWrite(uid string, addresses, direct []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	r := w.rewrites[uid]
-	if !r.isAbout(addresses, direct) {
-		r = &rewrites{addresses: addresses, direct: direct}
+	if !r.matches(addresses, direct) {
+		r = &rewriteRecord{addresses: addresses, direct: direct}
 		w.rewrites[uid] = r
 	}
 	r.count++
-	r.written = time.Now()
+	r.lastWrite = time.Now()
 }
 
 // nextWriteTime returns the earliest time at which this status may be written, or zero for immediately. If the write must back off, it
 // also records the conflict. The caller must hold w.mu.
-func (w *Writer) nextWrite(service *snapshot.Service, addresses, direct []netip.Addr) time.Time {
+func (w *Writer) nextWriteTime(service *snapshot.Service, addresses, direct []netip.Addr) time.Time {
 	r := w.rewrites[service.UID]
-	if !r.isAbout(addresses, direct) || r.count < freeWrites {
+	if !r.matches(addresses, direct) || r.count < undelayedWrites {
 		return time.Time{}
 	}
 	other := "another controller"
@@ -65,23 +65,23 @@ func (w *Writer) nextWrite(service *snapshot.Service, addresses, direct []netip.
 	r.problem = problem.New(problem.ObjectOf("Service", &service.Meta), "status", problem.StatusConflict, fmt.Sprintf(
 		"%s keeps overwriting the address %s that headgate writes, so headgate writes it less and less often; stop that controller "+
 			"from handling the Service, for example by creating the Service with headgate's spec.loadBalancerClass", other, addresses[0]))
-	return r.written.Add(retry.Backoff{Initial: firstPause, Max: longestPause}.Delay(r.count - freeWrites))
+	return r.lastWrite.Add(retry.Backoff{Initial: firstPause, Max: longestPause}.Delay(r.count - undelayedWrites))
 }
 
 // expireRewriteRecords deletes the records of Services whose status has been correct for settleTime, and returns when the next record
 // expires. needsWrite holds the UIDs of the Services whose status is wrong. The caller must hold w.mu.
-func (w *Writer) settleRewrites(lacking map[string]bool, now time.Time) (next time.Time) {
+func (w *Writer) expireRewriteRecords(needsWrite map[string]bool, now time.Time) (next time.Time) {
 	for uid, r := range w.rewrites {
 		switch {
-		case lacking[uid]:
-			r.settled = time.Time{}
-		case r.settled.IsZero():
-			r.settled = now.Add(settleTime)
-		case !r.settled.After(now):
+		case needsWrite[uid]:
+			r.expiresAt = time.Time{}
+		case r.expiresAt.IsZero():
+			r.expiresAt = now.Add(settleTime)
+		case !r.expiresAt.After(now):
 			delete(w.rewrites, uid)
 			continue
 		}
-		next = earlier(next, r.settled)
+		next = earlier(next, r.expiresAt)
 	}
 	w.reportConflicts()
 	return next
@@ -98,7 +98,7 @@ func (w *Writer) reportConflicts() {
 	slices.SortFunc(conflicts, problem.Compare)
 	if !slices.Equal(conflicts, w.conflicts) {
 		w.conflicts = conflicts
-		w.updateNotes(*w.latest.Load())
+		w.updateTrackedEvents(*w.latest.Load())
 	}
 }
 

@@ -41,7 +41,7 @@ func (c *writeCounter) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: io.NopCloser(strings.NewReader("{}"))}, nil
 }
 
-func countedWriter(t *testing.T) (*Writer, *writeCounter) {
+func newCountingWriter(t *testing.T) (*Writer, *writeCounter) {
 	counter := &writeCounter{}
 	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://127.0.0.1", Transport: counter, QPS: -1})
 	w := newWriter(t)
@@ -51,7 +51,7 @@ func countedWriter(t *testing.T) (*Writer, *writeCounter) {
 
 // contestedService returns a desired state with one LoadBalancer Service, at this resourceVersion and with this status. headgate has
 // allocated 192.0.2.5 to it, and Cilium also writes its status.
-func movedService(version int, status ...corev1.LoadBalancerIngress) Desired {
+func contestedService(version int, status ...corev1.LoadBalancerIngress) Desired {
 	service := snapshot.FromService(&corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: "shop", Name: "moved", UID: "1", ResourceVersion: strconv.Itoa(version),
@@ -69,34 +69,34 @@ func movedService(version int, status ...corev1.LoadBalancerIngress) Desired {
 
 func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, counter := countedWriter(t)
-		w.leader.begin(t.Context())
-		tries := newTries()
+		w, counter := newCountingWriter(t)
+		w.leader.startLeading(t.Context())
+		tracker := newWriteTracker()
 		version := 0
 		// simulate shows the Writer a new version of the Service every second. Without a status, the other controller has cleared it each time.
-		run := func(seconds int, status ...corev1.LoadBalancerIngress) {
+		simulate := func(seconds int, status ...corev1.LoadBalancerIngress) {
 			for range seconds {
 				version++
-				w.Update(movedService(version, status...))
-				w.pass(t.Context(), tries)
+				w.Update(contestedService(version, status...))
+				w.writeBatch(t.Context(), tracker)
 				<-time.After(time.Second)
 			}
 		}
 
-		run(freeWrites)
-		if counter.statuses != freeWrites || len(w.Conflicts()) != 0 {
+		simulate(undelayedWrites)
+		if counter.statuses != undelayedWrites || len(w.Conflicts()) != 0 {
 			t.Fatalf("a cleared status is not restored at once: %d writes, %v", counter.statuses, w.Conflicts())
 		}
-		run(600) // the pauses are 10, 20, 40, 80 and 160 s, and then 5 minutes
-		if counter.statuses != freeWrites+5 || counter.events != 1 {
-			t.Errorf("%d writes and %d Events, want %d and 1", counter.statuses, counter.events, freeWrites+5)
+		simulate(600) // the pauses are 10, 20, 40, 80 and 160 s, and then 5 minutes
+		if counter.statuses != undelayedWrites+5 || counter.events != 1 {
+			t.Errorf("%d writes and %d Events, want %d and 1", counter.statuses, counter.events, undelayedWrites+5)
 		}
 		if c := w.Conflicts(); len(c) != 1 || !strings.Contains(c[0].Message, `"cilium-operator-lb-ipam"`) {
 			t.Errorf("the other controller is not named: %v", c)
 		}
 
 		// The conflict ends once the status has been correct for a minute.
-		run(62, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
+		simulate(62, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
 		if len(w.Conflicts()) != 0 || counter.events != 2 {
 			t.Errorf("the conflict is not resolved: %v, %d Events", w.Conflicts(), counter.events)
 		}
@@ -105,21 +105,21 @@ func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 
 func TestAHostWithoutTheLeaseWritesOnlyEventsOfBlockedServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, counter := countedWriter(t)
-		tries := newTries()
-		d := movedService(1)
+		w, counter := newCountingWriter(t)
+		tracker := newWriteTracker()
+		d := contestedService(1)
 		object := problem.ObjectOf("Service", &d.Snapshot.Services[0].Meta)
 		d.Problems = []problem.Problem{
 			problem.New(object, "", problem.NoNodePort, "every host sees this"),
 			problem.New(object, "", problem.PodsBlocked, "only this host sees this"),
 		}
 		w.Update(d)
-		w.pass(t.Context(), tries)
+		w.writeBatch(t.Context(), tracker)
 		if counter.events != 1 || counter.statuses != 0 {
 			t.Fatalf("%d Events and %d statuses, want 1 and 0", counter.events, counter.statuses)
 		}
-		w.Update(movedService(1))
-		w.pass(t.Context(), tries)
+		w.Update(contestedService(1))
+		w.writeBatch(t.Context(), tracker)
 		if counter.events != 2 {
 			t.Errorf("%d Events, want the problem and its resolution", counter.events)
 		}
@@ -129,14 +129,14 @@ func TestAHostWithoutTheLeaseWritesOnlyEventsOfBlockedServices(t *testing.T) {
 // Before Kubernetes 1.30, the API server drops the field ipMode. The Writer must not mistake that for another controller's change.
 func TestAStatusWithoutIPModeIsNotWrittenAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, counter := countedWriter(t)
-		w.leader.begin(t.Context())
-		tries := newTries()
-		for version := range 2 * freeWrites {
-			desired := movedService(version, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
+		w, counter := newCountingWriter(t)
+		w.leader.startLeading(t.Context())
+		tracker := newWriteTracker()
+		for version := range 2 * undelayedWrites {
+			desired := contestedService(version, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
 			desired.Snapshot.Services[0].LoadBalancer.Status.Ours = true
 			w.Update(desired)
-			w.pass(t.Context(), tries)
+			w.writeBatch(t.Context(), tracker)
 		}
 		if counter.statuses != 0 || len(w.Conflicts()) != 0 {
 			t.Errorf("%d writes, and the conflicts %v", counter.statuses, w.Conflicts())

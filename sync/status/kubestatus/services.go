@@ -22,11 +22,11 @@ const serviceStatusDenied = "may not patch services/status, so new Services of t
 // serviceJobs returns a write for each LoadBalancer Service whose status lacks its allocated addresses (d.Leases), or has the wrong
 // ipMode. It never clears a status, because the API server does that when a Service changes its type.
 // next is when it must be called again for a delayed write, or zero. The caller must hold w.mu.
-func (w *Writer) serviceJobs(d *Desired, t *tries, now time.Time) (jobs []job, next time.Time) {
+func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (jobs []job, next time.Time) {
 	kind, _ := snapshot.KindNamed("Service")
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	lacking := map[string]bool{}
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	needsWrite := map[string]bool{}
 	patched := map[string]string{}
 	for _, lease := range d.Leases {
 		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
@@ -36,33 +36,33 @@ func (w *Writer) serviceJobs(d *Desired, t *tries, now time.Time) (jobs []job, n
 		addresses := ipam.Addresses(lease.Assigned)
 		direct := d.Direct[lease.Owner.Key] // the addresses that use direct server return
 		switch {
-		case !found || service.LoadBalancer == nil || has(service.LoadBalancer.Status, addresses, direct):
-		case t.patched[service.UID] == service.ResourceVersion:
+		case !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, direct):
+		case tracker.serviceWrites[service.UID] == service.ResourceVersion:
 			patched[service.UID] = service.ResourceVersion // already written, but the snapshot does not show it yet
 		default:
-			lacking[service.UID] = true
-			if due := w.nextWrite(service, addresses, direct); due.After(now) {
+			needsWrite[service.UID] = true
+			if due := w.nextWriteTime(service, addresses, direct); due.After(now) {
 				next = earlier(next, due)
 				continue
 			}
 			jobs = append(jobs, job{
-				name: "assign " + service.UID, denied: serviceStatusDenied,
-				do: func(ctx context.Context) error { return w.assign(ctx, service, addresses, direct, t) },
+				name: "assign " + service.UID, forbiddenAdvice: serviceStatusDenied,
+				do: func(ctx context.Context) error { return w.writeServiceStatus(ctx, service, addresses, direct, tracker) },
 			})
 		}
 	}
-	t.patched = patched
-	return jobs, earlier(next, w.settleRewrites(lacking, now))
+	tracker.serviceWrites = patched
+	return jobs, earlier(next, w.expireRewriteRecords(needsWrite, now))
 }
 
 // statusIsCurrent reports whether a Service's status has these addresses with suitable ipModes. In a status that another controller
 // wrote, it accepts any mode, unless direct server return needs the mode VIP.
-func has(status snapshot.AddressStatus, addresses, direct []netip.Addr) bool {
+func statusIsCurrent(status snapshot.AddressStatus, addresses, direct []netip.Addr) bool {
 	if status.Carried { // the addresses come from a previous cluster, and are not written here yet
 		return false
 	}
-	lacks := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
-	modesFit := status.LacksModes || !lacks && (!status.Ours || len(direct) == len(status.Direct))
+	directModeMissing := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
+	modesFit := status.LacksModes || !directModeMissing && (!status.Ours || len(direct) == len(status.Direct))
 	return modesFit && slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses))
 }
 
@@ -72,8 +72,8 @@ func sortedCopy(addresses []netip.Addr) []netip.Addr {
 
 // writeServiceStatus patches the addresses into a Service's status. It fails with a conflict if the Service has changed since the
 // snapshot, so it never overwrites a faster controller.
-func (w *Writer) assign(ctx context.Context, service *snapshot.Service, addresses, direct []netip.Addr, t *tries) error {
-	if err := wait(ctx, w.statuses); err != nil {
+func (w *Writer) writeServiceStatus(ctx context.Context, service *snapshot.Service, addresses, direct []netip.Addr, tracker *writeTracker) error {
+	if err := waitForRateLimit(ctx, w.statusLimiter); err != nil {
 		return err
 	}
 	var status corev1.ServiceStatus
@@ -94,13 +94,13 @@ func (w *Writer) assign(ctx context.Context, service *snapshot.Service, addresse
 		Patch(ctx, service.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager}, "status")
 	switch {
 	case err == nil:
-		w.noteWrite(service.UID, addresses, direct)
+		w.recordServiceWrite(service.UID, addresses, direct)
 		w.log.Info("addresses assigned", "service", service.String(), "addresses", addresses, "directReturn", direct)
 	case !apierrors.IsNotFound(err):
 		return fmt.Errorf("writing the status of Service %s: %w", service.Key, err)
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.patched[service.UID] = service.ResourceVersion
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	tracker.serviceWrites[service.UID] = service.ResourceVersion
 	return nil
 }

@@ -44,22 +44,22 @@ func (h servedHistory) update(d *Desired) {
 		for len(served) > 0 && served[0].Compare(ingress.Key) < 0 {
 			served = served[1:]
 		}
-		mine := len(served) > 0 && served[0] == ingress.Key && ingress.UID != ""
-		before, known := h[ingress.UID]
-		if mine != before {
-			h[ingress.UID] = mine
+		isServed := len(served) > 0 && served[0] == ingress.Key && ingress.UID != ""
+		wasServed, known := h[ingress.UID]
+		if isServed != wasServed {
+			h[ingress.UID] = isServed
 		}
-		if mine || known {
+		if isServed || known {
 			present++
 		}
 	}
 	if present < len(h) {
-		h.forget(d.Snapshot.Ingresses)
+		h.removeDeleted(d.Snapshot.Ingresses)
 	}
 }
 
 // removeDeleted removes the entries of all Ingresses that are not in present.
-func (h servedHistory) forget(present []*snapshot.Ingress) {
+func (h servedHistory) removeDeleted(present []*snapshot.Ingress) {
 	alive := ingressUIDs(present)
 	maps.DeleteFunc(h, func(uid string, _ bool) bool { return !alive[uid] })
 }
@@ -72,7 +72,7 @@ func ingressUIDs(ingresses []*snapshot.Ingress) map[string]bool {
 	return all
 }
 
-func find(sorted []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingress {
+func findIngress(sorted []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingress {
 	at, ok := slices.BinarySearchFunc(sorted, key, func(o *snapshot.Ingress, key snapshot.Key) int { return o.Compare(key) })
 	if !ok {
 		return nil
@@ -82,56 +82,56 @@ func find(sorted []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingress {
 
 // statusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
 // must hold w.mu.
-func (w *Writer) statusJobs(d *Desired, t *tries) []job {
-	if len(w.addresses)+len(w.ofClass) == 0 || w.ingressesDone {
+func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
+	if len(w.addresses)+len(w.classAddresses) == 0 || w.ingressesUpToDate {
 		return nil
 	}
 	var jobs []job
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
 	for _, ingress := range d.Snapshot.Ingresses {
-		mine, known := w.served[ingress.UID]
+		isServed, known := w.served[ingress.UID]
 		if !known {
 			continue
 		}
-		if t.written[ingress.UID] == ingress.ResourceVersion {
+		if tracker.ingressWrites[ingress.UID] == ingress.ResourceVersion {
 			continue // written already; the snapshot has not shown it yet
 		}
-		delete(t.written, ingress.UID)
+		delete(tracker.ingressWrites, ingress.UID)
 		wanted := w.addressesOf(d.Classes[ingress.Key])
 		switch {
-		case mine && len(wanted) > 0:
+		case isServed && len(wanted) > 0:
 			if !sameAddresses(ingress.Published, wanted) {
-				jobs = append(jobs, w.statusJob(ingress, wanted, t))
+				jobs = append(jobs, w.statusJob(ingress, wanted, tracker))
 			}
 		case w.isOurs(ingress.Published): // no longer served, or its class has no addresses to publish
-			jobs = append(jobs, w.statusJob(ingress, nil, t))
-		case !mine:
+			jobs = append(jobs, w.statusJob(ingress, nil, tracker))
+		case !isServed:
 			// Another controller writes the status now, or it is empty.
 			delete(w.served, ingress.UID)
 		}
 	}
-	if len(t.written) > 0 { // entries exist only briefly, until the snapshot shows the write
+	if len(tracker.ingressWrites) > 0 { // entries exist only briefly, until the snapshot shows the write
 		alive := ingressUIDs(d.Snapshot.Ingresses)
-		maps.DeleteFunc(t.written, func(uid, _ string) bool {
+		maps.DeleteFunc(tracker.ingressWrites, func(uid, _ string) bool {
 			_, known := w.served[uid]
 			return !known || !alive[uid]
 		})
 	}
-	w.ingressesDone = len(jobs) == 0
+	w.ingressesUpToDate = len(jobs) == 0
 	return jobs
 }
 
-func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.IngressLoadBalancerIngress, t *tries) job {
+func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.IngressLoadBalancerIngress, tracker *writeTracker) job {
 	verb := "publish"
 	if len(addresses) == 0 {
 		verb = "withdraw"
 	}
 	return job{
-		name:   verb + " " + ingress.UID,
-		denied: statusDenied,
+		name:            verb + " " + ingress.UID,
+		forbiddenAdvice: statusDenied,
 		do: func(ctx context.Context) error {
-			if err := wait(ctx, w.statuses); err != nil {
+			if err := waitForRateLimit(ctx, w.statusLimiter); err != nil {
 				return err
 			}
 			if err := w.patchStatus(ctx, ingress, addresses); err != nil {
@@ -144,9 +144,9 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 				delete(w.served, ingress.UID)
 			}
 			w.mu.Unlock()
-			t.mu.Lock()
-			t.written[ingress.UID] = ingress.ResourceVersion
-			t.mu.Unlock()
+			tracker.mu.Lock()
+			tracker.ingressWrites[ingress.UID] = ingress.ResourceVersion
+			tracker.mu.Unlock()
 			w.log.Debug("status written", "ingress", ingress.String(), "action", verb)
 			return nil
 		},
@@ -181,14 +181,14 @@ func sameAddresses(a, b []networkingv1.IngressLoadBalancerIngress) bool {
 
 func addressSet(list []networkingv1.IngressLoadBalancerIngress) []string {
 	set := make([]string, 0, len(list))
-	for _, one := range list {
-		set = append(set, one.IP+" "+strings.ToLower(one.Hostname))
+	for _, entry := range list {
+		set = append(set, entry.IP+" "+strings.ToLower(entry.Hostname))
 	}
 	slices.Sort(set)
 	return slices.Compact(set)
 }
 
-func wait(ctx context.Context, limiter flowcontrol.RateLimiter) error {
+func waitForRateLimit(ctx context.Context, limiter flowcontrol.RateLimiter) error {
 	if err := limiter.Wait(ctx); err != nil {
 		return fmt.Errorf("waiting for the rate limit: %w", err)
 	}
@@ -197,26 +197,26 @@ func wait(ctx context.Context, limiter flowcontrol.RateLimiter) error {
 
 // clearStatusesIfLastHost runs after the leader has released its Lease at shutdown. It removes our addresses from the Ingresses,
 // unless another host takes over. With client-go's jitter, a follower acquires the Lease within 2.2 retry periods.
-func (w *Writer) clearUnlessSucceeded(ctx context.Context) {
+func (w *Writer) clearStatusesIfLastHost(ctx context.Context) {
 	maxWait := w.config.RetryPeriod*22/10 + time.Second
 	ctx, cancel := context.WithTimeout(ctx, maxWait+30*time.Second)
 	defer cancel()
-	succeeded, err := w.awaitSuccessor(ctx, maxWait)
+	hasSuccessor, err := w.awaitSuccessor(ctx, maxWait)
 	if err != nil {
 		w.log.Error("the addresses stay in the status of the Ingresses", "err", err)
 		return
 	}
-	if succeeded {
+	if hasSuccessor {
 		return
 	}
 	d := w.latest.Load()
 	cleared := 0
 	for _, key := range d.Served {
-		ingress := find(d.Snapshot.Ingresses, key)
+		ingress := findIngress(d.Snapshot.Ingresses, key)
 		if ingress == nil || ingress.UID == "" {
 			continue
 		}
-		if err := w.clear(ctx, ingress); err != nil {
+		if err := w.clearStatus(ctx, ingress); err != nil {
 			w.log.Error("an Ingress keeps its addresses", "ingress", key.String(), "err", err)
 			continue
 		}
@@ -226,24 +226,24 @@ func (w *Writer) clearUnlessSucceeded(ctx context.Context) {
 }
 
 // clearStatus removes our addresses from an Ingress. It reads the Ingress again first, because the snapshot may be outdated.
-func (w *Writer) clear(ctx context.Context, seen *snapshot.Ingress) error {
-	if err := wait(ctx, w.statuses); err != nil {
+func (w *Writer) clearStatus(ctx context.Context, cached *snapshot.Ingress) error {
+	if err := waitForRateLimit(ctx, w.statusLimiter); err != nil {
 		return err
 	}
-	now, err := w.config.Client().NetworkingV1().Ingresses(seen.Namespace).Get(ctx, seen.Name, metav1.GetOptions{})
+	current, err := w.config.Client().NetworkingV1().Ingresses(cached.Namespace).Get(ctx, cached.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("reading Ingress %s: %w", seen.Key, err)
+		return fmt.Errorf("reading Ingress %s: %w", cached.Key, err)
 	}
 	w.mu.Lock()
-	ours := w.isOurs(now.Status.LoadBalancer.Ingress)
+	ours := w.isOurs(current.Status.LoadBalancer.Ingress)
 	w.mu.Unlock()
-	if string(now.UID) != seen.UID || !ours {
+	if string(current.UID) != cached.UID || !ours {
 		return nil
 	}
-	return w.patchStatus(ctx, snapshot.FromIngress(now), nil)
+	return w.patchStatus(ctx, snapshot.FromIngress(current), nil)
 }
 
 // awaitSuccessor polls the Lease, and reports whether another host acquires it within maxWait.

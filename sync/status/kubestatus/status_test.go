@@ -20,21 +20,21 @@ func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 		Published: []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}},
 	}
 	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}, Served: []snapshot.Key{web.Key}}
-	tries := newTries()
+	tracker := newWriteTracker()
 	w.Update(d)
-	if jobs := w.statusJobs(&d, tries); len(jobs) != 0 {
+	if jobs := w.statusJobs(&d, tracker); len(jobs) != 0 {
 		t.Fatalf("%d writes for a correct status", len(jobs))
 	}
 
 	w.Update(d) // the Ingresses are unchanged, as when only an endpoint has changed
-	if n := testing.AllocsPerRun(100, func() { w.statusJobs(&d, tries) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { w.statusJobs(&d, tracker) }); n != 0 {
 		t.Errorf("%v allocations although no Ingress has changed", n)
 	}
 
 	if err := w.Publish(Publishing{Addresses: []string{"192.0.2.2"}}); err != nil {
 		t.Fatal(err)
 	}
-	if jobs := w.statusJobs(&d, tries); len(jobs) != 1 {
+	if jobs := w.statusJobs(&d, tracker); len(jobs) != 1 {
 		t.Errorf("%d writes after the address has changed, want 1", len(jobs))
 	}
 }

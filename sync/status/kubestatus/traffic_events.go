@@ -34,7 +34,7 @@ type TrafficEvent struct {
 	Minor bool
 }
 
-func (e TrafficEvent) key() noteKey { return noteKey{e.Object.UID, e.Reason, e.Cause} }
+func (e TrafficEvent) key() eventKey { return eventKey{e.Object.UID, e.Reason, e.Cause} }
 
 type writtenEvent struct {
 	namespace string
@@ -42,14 +42,14 @@ type writtenEvent struct {
 }
 
 // trafficBudget holds the TrafficEvents of the last trafficPeriod.
-type trafficBudget map[noteKey]writtenEvent
+type trafficBudget map[eventKey]writtenEvent
 
 func (b trafficBudget) expire(now time.Time) {
-	maps.DeleteFunc(b, func(_ noteKey, written writtenEvent) bool { return now.Sub(written.at) >= trafficPeriod })
+	maps.DeleteFunc(b, func(_ eventKey, written writtenEvent) bool { return now.Sub(written.at) >= trafficPeriod })
 }
 
 // tryConsume records an Event and returns true, unless the Event is a duplicate or would exceed a limit.
-func (b trafficBudget) take(e TrafficEvent, now time.Time) bool {
+func (b trafficBudget) tryConsume(e TrafficEvent, now time.Time) bool {
 	divisor := 1
 	if e.Minor {
 		divisor = 2
@@ -79,7 +79,7 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 	}
 	w.traffic.expire(now)
 	for _, e := range events {
-		if !w.traffic.take(e, now) {
+		if !w.traffic.tryConsume(e, now) {
 			continue
 		}
 		err := w.writeTrafficEvent(ctx, e, now)
@@ -101,9 +101,9 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 func (w *Writer) writeTrafficEvent(ctx context.Context, e TrafficEvent, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	event := w.event(&note{key: e.key(), object: e.Object, kind: corev1.EventTypeWarning})
+	event := w.buildEvent(&trackedEvent{key: e.key(), object: e.Object, eventType: corev1.EventTypeWarning})
 	event.Name = fmt.Sprintf("%s.%x", event.Name, now.Truncate(trafficPeriod).Unix())
-	event.Note = cut(e.Message, noteLimit)
+	event.Note = truncate(e.Message, noteLimit)
 	_, err := w.createEvent(ctx, event)
 	return err
 }

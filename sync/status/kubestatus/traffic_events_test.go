@@ -17,7 +17,7 @@ func TestEventsAboutTrafficAreBounded(t *testing.T) {
 	offer := func(namespace string, routes int, event TrafficEvent) (taken int) {
 		for i := range routes {
 			event.Object = problem.Object{Namespace: namespace, UID: fmt.Sprint(namespace, "/", i)}
-			if budget.take(event, now) {
+			if budget.tryConsume(event, now) {
 				taken++
 			}
 		}

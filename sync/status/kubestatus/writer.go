@@ -57,7 +57,7 @@ type Config struct {
 	// Observed returns the current status of a Gateway API object, or nil.
 	Observed func(kind string, key snapshot.Key) *snapshot.Observed
 	// Programmed asks the hosts that hold a Gateway's addresses whether they serve it.
-	Programmed func(context.Context, programmed.Question) programmed.Answer
+	Programmed func(context.Context, programmed.Request) programmed.Response
 	// Addresses are the IP addresses and DNS names to publish in the status of Ingresses. If there are none, that status is left unchanged.
 	Addresses []string
 	// ClassAddresses overrides Addresses for individual IngressClasses, by class name.
@@ -101,33 +101,33 @@ type Desired struct {
 
 // Writer writes status and Events. Its methods may be called from any goroutine.
 type Writer struct {
-	config    Config // its Addresses and ClearOnStop are only initial values; see Publish
-	log       *slog.Logger
-	wake      chan struct{} // triggers a write pass; capacity 1, so signals coalesce
-	latest    atomic.Pointer[Desired]
-	leader    leadership
-	gateways  *gatewayWriter
-	statuses  flowcontrol.RateLimiter
-	events    flowcontrol.RateLimiter
-	patchless sync.Once
-	crowded   sync.Once
+	config                  Config // its Addresses and ClearOnStop are only initial values; see Publish
+	log                     *slog.Logger
+	wake                    chan struct{} // triggers a write pass; capacity 1, so signals coalesce
+	latest                  atomic.Pointer[Desired]
+	leader                  leadership
+	gateways                *gatewayWriter
+	statusLimiter           flowcontrol.RateLimiter
+	eventLimiter            flowcontrol.RateLimiter
+	warnEventPatchForbidden sync.Once
+	warnTooManyClassless    sync.Once
 	// Only ReportTraffic uses these two.
 	traffic         trafficBudget
 	trafficFailedAt time.Time
 
 	// classAddresses is the parsed form of Config.ClassAddresses. It never changes.
-	ofClass map[string][]networkingv1.IngressLoadBalancerIngress
+	classAddresses map[string][]networkingv1.IngressLoadBalancerIngress
 
-	mu          sync.Mutex // guards the fields below
-	addresses   []networkingv1.IngressLoadBalancerIngress
-	clearOnStop bool
-	served      servedHistory
-	notes       *notes
-	problems    map[snapshot.Key]problem.Problem // by Gateway: the failure to write its Service
-	rewrites    map[string]*rewrites             // by the UID of a Service
-	conflicts   []problem.Problem                // Services whose status another controller keeps overwriting, sorted
+	mu            sync.Mutex // guards the fields below
+	addresses     []networkingv1.IngressLoadBalancerIngress
+	clearOnStop   bool
+	served        servedHistory
+	trackedEvents *eventTracker
+	problems      map[snapshot.Key]problem.Problem // by Gateway: the failure to write its Service
+	rewrites      map[string]*rewriteRecord        // by the UID of a Service
+	conflicts     []problem.Problem                // Services whose status another controller keeps overwriting, sorted
 	// ingressesUpToDate is set while no Ingress needs a write. It avoids comparing all Ingresses after each change of an endpoint.
-	ingressesDone bool
+	ingressesUpToDate bool
 }
 
 // New returns a Writer, or an error if the configuration is invalid. Nothing is written until Run is called.
@@ -139,7 +139,7 @@ func New(config Config) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	ofClass, err := parseClassAddresses(config.ClassAddresses)
+	classAddresses, err := parseClassAddresses(config.ClassAddresses)
 	if err != nil {
 		return nil, err
 	}
@@ -156,17 +156,17 @@ func New(config Config) (*Writer, error) {
 		config.Identity = host + "_" + rand.Text()[:8]
 	}
 	w := &Writer{
-		config: config, log: config.Logger, addresses: addresses, ofClass: ofClass, clearOnStop: config.ClearOnStop,
+		config: config, log: config.Logger, addresses: addresses, classAddresses: classAddresses, clearOnStop: config.ClearOnStop,
 		wake: make(chan struct{}, 1),
 		// At this rate, the first statuses of 10,000 Ingresses take 200 s. Their traffic does not wait for that, and the load on the API
 		// server stays low.
-		statuses: flowcontrol.NewTokenBucketRateLimiter(50, 100),
-		events:   flowcontrol.NewTokenBucketRateLimiter(10, 50),
-		served:   servedHistory{},
-		notes:    newNotes(),
-		traffic:  trafficBudget{},
-		problems: map[snapshot.Key]problem.Problem{},
-		rewrites: map[string]*rewrites{},
+		statusLimiter: flowcontrol.NewTokenBucketRateLimiter(50, 100),
+		eventLimiter:  flowcontrol.NewTokenBucketRateLimiter(10, 50),
+		served:        servedHistory{},
+		trackedEvents: newEventTracker(),
+		traffic:       trafficBudget{},
+		problems:      map[snapshot.Key]problem.Problem{},
+		rewrites:      map[string]*rewriteRecord{},
 	}
 	w.gateways = newGatewayWriter(w)
 	if w.log == nil {
@@ -209,14 +209,14 @@ func (w *Writer) Update(d Desired) {
 	servedChanged := before == nil || !sameServed(before, &d)
 	if servedChanged {
 		w.served.update(&d)
-		w.ingressesDone = false
+		w.ingressesUpToDate = false
 	}
 	if servedChanged || !onlyEndpointsChanged(before, &d) {
-		w.updateNotes(d)
+		w.updateTrackedEvents(d)
 		w.signal()
 	}
 	w.mu.Unlock()
-	w.gateways.poke()
+	w.gateways.wakeDispatcher()
 }
 
 // onlyEndpointsChanged reports whether the EndpointSlices have changed, but nothing that affects Events or the statuses of Services.
@@ -227,14 +227,14 @@ func onlyEndpointsChanged(a, b *Desired) bool {
 }
 
 // updateTrackedEvents tracks the problems in d together with those that the Writer has found itself. The caller must hold w.mu.
-func (w *Writer) updateNotes(d Desired) {
+func (w *Writer) updateTrackedEvents(d Desired) {
 	d.Problems = slices.AppendSeq(slices.Clip(d.Problems), maps.Values(w.problems))
 	d.Problems = append(d.Problems, w.conflicts...)
-	w.notes.update(&d, time.Now())
+	w.trackedEvents.update(&d, time.Now())
 }
 
 // setGatewayProblem sets the problem that the Writer itself reports for a Gateway. The zero value clears it.
-func (w *Writer) setProblem(gateway snapshot.Key, p problem.Problem) {
+func (w *Writer) setGatewayProblem(gateway snapshot.Key, p problem.Problem) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.problems[gateway] == p {
@@ -243,7 +243,7 @@ func (w *Writer) setProblem(gateway snapshot.Key, p problem.Problem) {
 	if w.problems[gateway] = p; p == (problem.Problem{}) {
 		delete(w.problems, gateway)
 	}
-	w.updateNotes(*w.latest.Load())
+	w.updateTrackedEvents(*w.latest.Load())
 	w.signal()
 }
 
@@ -261,11 +261,11 @@ func (w *Writer) Publish(p Publishing) error {
 	}
 	w.mu.Lock()
 	w.addresses = addresses
-	w.ingressesDone = false
+	w.ingressesUpToDate = false
 	w.clearOnStop = p.ClearOnStop
 	w.mu.Unlock()
 	w.signal()
-	w.gateways.lookAtAll()
+	w.gateways.requestFullResync()
 	return nil
 }
 
@@ -277,7 +277,7 @@ func (w *Writer) published() ([]networkingv1.IngressLoadBalancerIngress, bool) {
 }
 
 // Leader returns the identity of the last known leader, or "" if there is none yet, and whether that is this process.
-func (w *Writer) Leader() (identity string, mine bool) { return w.leader.state() }
+func (w *Writer) Leader() (identity string, isSelf bool) { return w.leader.state() }
 
 // Identity returns this process's name in the election.
 func (w *Writer) Identity() string { return w.config.Identity }
@@ -290,15 +290,15 @@ func (w *Writer) Run(ctx context.Context) error {
 	if !w.awaitClient(ctx) {
 		return nil
 	}
-	var election sync.WaitGroup
-	election.Go(func() { w.elect(ctx) })
+	var background sync.WaitGroup
+	background.Go(func() { w.runElection(ctx) })
 	if w.config.Observed != nil {
-		election.Go(func() { w.gateways.dispatch(ctx) })
+		background.Go(func() { w.gateways.dispatch(ctx) })
 	}
-	w.work(ctx)
-	election.Wait()
-	if addresses, clearThem := w.published(); w.leader.ledAtStop() && clearThem && len(addresses)+len(w.ofClass) > 0 {
-		w.clearUnlessSucceeded(context.WithoutCancel(ctx))
+	w.writeLoop(ctx)
+	background.Wait()
+	if addresses, clearOnStop := w.published(); w.leader.ledAtStop() && clearOnStop && len(addresses)+len(w.classAddresses) > 0 {
+		w.clearStatusesIfLastHost(context.WithoutCancel(ctx))
 	}
 	return nil
 }
@@ -316,8 +316,8 @@ func (w *Writer) awaitClient(ctx context.Context) bool {
 }
 
 // writeLoop writes a batch whenever the desired state changes or a retry is due.
-func (w *Writer) work(ctx context.Context) {
-	tries := newTries()
+func (w *Writer) writeLoop(ctx context.Context) {
+	tracker := newWriteTracker()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -327,7 +327,7 @@ func (w *Writer) work(ctx context.Context) {
 		case <-w.wake:
 		case <-timer.C:
 		}
-		if next := w.pass(ctx, tries); next.IsZero() {
+		if next := w.writeBatch(ctx, tracker); next.IsZero() {
 			timer.Stop()
 		} else {
 			timer.Reset(max(time.Until(next), 0))
@@ -336,29 +336,29 @@ func (w *Writer) work(ctx context.Context) {
 }
 
 // writeBatch writes one batch of statuses and Events. It returns when the next batch is due, or zero if only a change can make one due.
-func (w *Writer) pass(ctx context.Context, tries *tries) time.Time {
+func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Time {
 	now := time.Now()
-	_, leads := w.leader.state()
+	_, isLeader := w.leader.state()
 	var jobs []job
 	var later time.Time
 	w.mu.Lock()
-	if leads {
-		jobs, later = w.leaderJobs(w.latest.Load(), tries, now)
+	if isLeader {
+		jobs, later = w.leaderJobs(w.latest.Load(), tracker, now)
 	} else {
 		clear(w.rewrites)
 		w.reportConflicts()
-		jobs, later = w.eventJobsOf(now, (*note).ofThisHost)
+		jobs, later = w.eventJobsMatching(now, (*trackedEvent).isHostSpecific)
 	}
 	w.mu.Unlock()
-	tries.forget(jobs)
-	due, next := tries.due(jobs, now)
-	w.run(ctx, due, tries)
+	tracker.pruneFailures(jobs)
+	due, next := tracker.dueJobs(jobs, now)
+	w.runJobs(ctx, due, tracker)
 	return earlier(next, later)
 }
 
 // leaderJobs returns the leader's pending writes, and the time at which more become due. The caller must hold w.mu.
-func (w *Writer) leaderJobs(d *Desired, tries *tries, now time.Time) ([]job, time.Time) {
-	services, nextService := w.serviceJobs(d, tries, now) // first, because an address is served only once it is in the status
+func (w *Writer) leaderJobs(d *Desired, tracker *writeTracker, now time.Time) ([]job, time.Time) {
+	services, nextService := w.serviceJobs(d, tracker, now) // first, because an address is served only once it is in the status
 	events, nextEvent := w.eventJobs(now)
-	return slices.Concat(services, w.statusJobs(d, tries), events), earlier(nextService, nextEvent)
+	return slices.Concat(services, w.statusJobs(d, tracker), events), earlier(nextService, nextEvent)
 }

@@ -22,11 +22,11 @@ import (
 	"headgate/internal/socket"
 )
 
-const maxQuestionBytes = 4096
+const maxRequestBytes = 4096
 
 // Request asks about one generation of a Gateway or ListenerSet. Hosts with different releases exchange Request and Response, so their
 // JSON must stay compatible.
-type Question struct {
+type Request struct {
 	Kind       string       `json:"kind"`
 	Key        snapshot.Key `json:"key"`
 	UID        string       `json:"uid"`
@@ -36,7 +36,7 @@ type Question struct {
 }
 
 // Response lists the parts of the object that are not served. The zero value means that everything is served.
-type Answer struct {
+type Response struct {
 	// Pending, if set, explains why the whole object is not served yet.
 	Pending string `json:"pending,omitempty"`
 	// Closed holds the indexes of the listeners that are not served.
@@ -44,10 +44,10 @@ type Answer struct {
 }
 
 // WholeObject is passed to PendingReason instead of a listener's index, to ask about the Gateway or ListenerSet itself.
-const Whole = -1
+const WholeObject = -1
 
 // PendingReason explains why the listener with this index is not programmed. It returns "" if the listener is programmed.
-func (a Answer) Why(listener int) string {
+func (a Response) PendingReason(listener int) string {
 	if a.Pending == "" && slices.Contains(a.Closed, listener) {
 		return "the edge host that holds the address does not serve this listener: see headgate status there"
 	}
@@ -65,7 +65,7 @@ type Applied struct {
 // Host responds to requests about this edge host, and queries the other hosts. It is safe for concurrent use.
 type Host struct {
 	// CallHolder sends an encoded Request to the daemon of the host that holds a VIP. The response is nil if that is this host.
-	AskHolder func(ctx context.Context, vip netip.Addr, question []byte) (host string, answer []byte, err error)
+	CallHolder func(ctx context.Context, vip netip.Addr, request []byte) (host string, response []byte, err error)
 
 	applied atomic.Pointer[Applied]
 }
@@ -74,60 +74,60 @@ type Host struct {
 func (h *Host) Set(a Applied) { h.applied.Store(&a) }
 
 // Query combines the responses of this host and of every host that holds one of the object's addresses.
-func (h *Host) Ask(ctx context.Context, q Question) Answer {
-	all, vips := h.answer(q)
-	for _, q.Address = range vips {
-		var a Answer
-		question, _ := json.Marshal(q) // cannot fail for these field types
-		host, text, err := h.AskHolder(ctx, q.Address, question)
+func (h *Host) Query(ctx context.Context, request Request) Response {
+	combined, vips := h.localResponse(request)
+	for _, request.Address = range vips {
+		var response Response
+		encoded, _ := json.Marshal(request) // cannot fail for these field types
+		host, text, err := h.CallHolder(ctx, request.Address, encoded)
 		if err == nil && text != nil {
-			err = json.Unmarshal(text, &a)
+			err = json.Unmarshal(text, &response)
 		}
 		if err != nil {
-			return Answer{Pending: fmt.Sprintf("address %s: %v", q.Address, err)}
+			return Response{Pending: fmt.Sprintf("address %s: %v", request.Address, err)}
 		}
-		if a.Pending != "" {
-			return Answer{Pending: fmt.Sprintf("edge host %s holds %s: %s", host, q.Address, a.Pending)}
+		if response.Pending != "" {
+			return Response{Pending: fmt.Sprintf("edge host %s holds %s: %s", host, request.Address, response.Pending)}
 		}
-		all.Closed = append(all.Closed, a.Closed...)
+		combined.Closed = append(combined.Closed, response.Closed...)
 	}
-	return all
+	return combined
 }
 
 // ServeHTTP responds to another host's Request.
 func (h *Host) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var q Question
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxQuestionBytes)).Decode(&q); err != nil {
+	var request Request
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxRequestBytes)).Decode(&request); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	a, _ := h.answer(q)
-	socket.WriteJSON(w, http.StatusOK, a)
+	response, _ := h.localResponse(request)
+	socket.WriteJSON(w, http.StatusOK, response)
 }
 
 // localResponse returns this host's response. Unless the object is pending, it also returns the VIPs on which the object is served.
-func (h *Host) answer(q Question) (a Answer, vips []netip.Addr) {
+func (h *Host) localResponse(request Request) (response Response, vips []netip.Addr) {
 	applied := h.applied.Load()
 	if applied == nil {
-		return Answer{Pending: "the daemon has not applied anything since its start"}, nil
+		return Response{Pending: "the daemon has not applied anything since its start"}, nil
 	}
-	p := applied.parent(q)
+	p := applied.findParent(request)
 	switch {
-	case p.Meta == nil || p.UID != q.UID || p.Generation != q.Generation:
-		return Answer{Pending: "this generation is not applied yet"}, nil
+	case p.Meta == nil || p.UID != request.UID || p.Generation != request.Generation:
+		return Response{Pending: "this generation is not applied yet"}, nil
 	case !isProgrammed(p.conditions):
-		return Answer{Pending: "it is not served: see headgate status"}, nil
+		return Response{Pending: "it is not served: see headgate status"}, nil
 	}
-	vips, served := applied.vips(p.gateway)
-	if !served || q.Address.IsValid() && !slices.Contains(vips, q.Address) {
-		return Answer{Pending: "the address is not served yet"}, nil
+	vips, allServed := applied.vips(p.gateway)
+	if !allServed || request.Address.IsValid() && !slices.Contains(vips, request.Address) {
+		return Response{Pending: "the address is not served yet"}, nil
 	}
 	for i, conditions := range p.listeners {
 		if !isProgrammed(conditions) {
-			a.Closed = append(a.Closed, i)
+			response.Closed = append(response.Closed, i)
 		}
 	}
-	return a, vips
+	return response, vips
 }
 
 func isProgrammed(conditions []metav1.Condition) bool {
@@ -142,14 +142,14 @@ type parent struct {
 	listeners  [][]metav1.Condition
 }
 
-func (a *Applied) parent(q Question) (p parent) {
-	if s := gatewayapi.FindStatus(a.Statuses.Gateways, q.Key); s != nil && q.Kind == gatewayapi.KindGateway {
+func (a *Applied) findParent(request Request) (p parent) {
+	if s := gatewayapi.FindStatus(a.Statuses.Gateways, request.Key); s != nil && request.Kind == gatewayapi.KindGateway {
 		p = parent{Meta: s.Meta, gateway: s.Key, conditions: s.Status.Conditions}
 		for _, l := range s.Status.Listeners {
 			p.listeners = append(p.listeners, l.Conditions)
 		}
 	}
-	if s := gatewayapi.FindStatus(a.Statuses.ListenerSets, q.Key); s != nil && q.Kind == gatewayapi.KindListenerSet {
+	if s := gatewayapi.FindStatus(a.Statuses.ListenerSets, request.Key); s != nil && request.Kind == gatewayapi.KindListenerSet {
 		p = parent{Meta: s.Meta, gateway: s.Gateway.Key, conditions: s.Status.Conditions}
 		for _, l := range s.Status.Listeners {
 			p.listeners = append(p.listeners, l.Conditions)

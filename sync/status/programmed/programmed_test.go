@@ -32,16 +32,16 @@ func applied(generation int64, vip string, listener metav1.ConditionStatus) Appl
 // host, "b", which holds its virtual IP.
 func TestTheHolderDecides(t *testing.T) {
 	var holder Host
-	writer := Host{AskHolder: func(ctx context.Context, _ netip.Addr, question []byte) (string, []byte, error) {
+	writer := Host{CallHolder: func(ctx context.Context, _ netip.Addr, question []byte) (string, []byte, error) {
 		w := httptest.NewRecorder()
 		holder.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, "/", bytes.NewReader(question)))
 		return "b", w.Body.Bytes(), nil
 	}}
 	writer.Set(applied(2, "192.0.2.1", "True"))
 	for _, c := range []struct {
-		holder   Applied
-		whole    bool
-		listener string // a part of the reason why the listener is not programmed; "" if it is
+		holder                Applied
+		wantGatewayProgrammed bool
+		wantListenerReason    string // a part of the reason why the listener is not programmed; "" if it is
 	}{
 		{applied(2, "192.0.2.1", "True"), true, ""},
 		{applied(2, "192.0.2.1", "False"), true, "does not serve this listener"},
@@ -49,9 +49,9 @@ func TestTheHolderDecides(t *testing.T) {
 		{applied(2, "192.0.2.2", "True"), false, "the address is not served"},
 	} {
 		holder.Set(c.holder)
-		a := writer.Ask(t.Context(), Question{Kind: "Gateway", Generation: 2})
-		if (a.Why(Whole) == "") != c.whole || (a.Why(0) == "") != (c.listener == "") || !strings.Contains(a.Why(0), c.listener) {
-			t.Errorf("%+v, want %v and %q", a, c.whole, c.listener)
+		response := writer.Query(t.Context(), Request{Kind: "Gateway", Generation: 2})
+		if (response.PendingReason(WholeObject) == "") != c.wantGatewayProgrammed || (response.PendingReason(0) == "") != (c.wantListenerReason == "") || !strings.Contains(response.PendingReason(0), c.wantListenerReason) {
+			t.Errorf("%+v, want %v and %q", response, c.wantGatewayProgrammed, c.wantListenerReason)
 		}
 	}
 }

@@ -23,7 +23,7 @@ const (
 	checkInterval = time.Second
 	// restartGrace is how long the VIP process may be unreachable before that is reported.
 	restartGrace = 3 * time.Second
-	callLimit    = time.Minute
+	callTimeout  = time.Minute
 )
 
 var errRestarted = errors.New("the VIP process has restarted")
@@ -40,17 +40,17 @@ type Client struct {
 	sent    *forward.Desired
 	version string
 
-	mu       sync.Mutex       // guards the fields below
-	desired  *forward.Desired // nil before the first Set
-	tried    chan struct{}    // closed when the next attempt to send has finished
-	trouble  string           // result of Trouble
-	acked    *forward.Desired // the state that the last attempt has delivered; nil if it failed
-	verdicts map[forward.Key]forward.Verdict
+	mu          sync.Mutex       // guards the fields below
+	desired     *forward.Desired // nil before the first Set
+	attemptDone chan struct{}    // closed when the next attempt to send has finished
+	trouble     string           // result of Trouble
+	acked       *forward.Desired // the state that the last attempt has delivered; nil if it failed
+	verdicts    map[forward.Key]forward.Verdict
 }
 
 // NewClient returns a client for the VIP process's Unix socket at path.
 func NewClient(path string, log *slog.Logger) *Client {
-	return &Client{http: socket.Client(path, callLimit), log: log, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), tried: make(chan struct{})}
+	return &Client{http: socket.Client(path, callTimeout), log: log, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), attemptDone: make(chan struct{})}
 }
 
 // Set replaces the desired state. It waits until the kernel has that state, an attempt has failed, or ctx is cancelled. Run keeps
@@ -58,12 +58,12 @@ func NewClient(path string, log *slog.Logger) *Client {
 // Until the first call, the services from before the daemon's start stay in place.
 func (c *Client) Set(ctx context.Context, d forward.Desired) {
 	c.mu.Lock()
-	if c.desired != nil && len(difference(*c.desired, d)) == 0 {
+	if c.desired != nil && len(diffLines(*c.desired, d)) == 0 {
 		c.mu.Unlock()
 		return
 	}
 	c.desired = &d
-	tried := c.tried
+	tried := c.attemptDone
 	c.mu.Unlock()
 	wakeup.Send(c.wake)
 	select {
@@ -97,7 +97,7 @@ func (c *Client) Current() bool {
 
 // Run talks to the VIP process until ctx ends, across its restarts.
 func (c *Client) Run(ctx context.Context) error {
-	good := time.Now()
+	lastSuccess := time.Now()
 	for {
 		select {
 		case <-ctx.Done():
@@ -107,8 +107,8 @@ func (c *Client) Run(ctx context.Context) error {
 		}
 		c.mu.Lock()
 		desired := c.desired
-		tried := c.tried
-		c.tried = make(chan struct{})
+		tried := c.attemptDone
+		c.attemptDone = make(chan struct{})
 		c.mu.Unlock()
 		if desired == nil {
 			continue
@@ -119,11 +119,11 @@ func (c *Client) Run(ctx context.Context) error {
 		}
 		var acked *forward.Desired
 		if err == nil || desired.Empty() {
-			good = time.Now()
+			lastSuccess = time.Now()
 			acked = desired
-			c.report("")
-		} else if ctx.Err() == nil && time.Since(good) > restartGrace {
-			c.report(err.Error())
+			c.setTrouble("")
+		} else if ctx.Err() == nil && time.Since(lastSuccess) > restartGrace {
+			c.setTrouble(err.Error())
 		}
 		c.mu.Lock()
 		c.acked = acked
@@ -132,7 +132,7 @@ func (c *Client) Run(ctx context.Context) error {
 	}
 }
 
-func (c *Client) report(trouble string) {
+func (c *Client) setTrouble(trouble string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if trouble != "" && c.trouble == "" {
@@ -146,23 +146,23 @@ func (c *Client) report(trouble string) {
 func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	method, lines := http.MethodPatch, []line(nil)
 	if c.sent == nil {
-		method, lines = http.MethodPut, difference(forward.Desired{}, *d)
+		method, lines = http.MethodPut, diffLines(forward.Desired{}, *d)
 	} else if c.sent != d {
-		lines = difference(*c.sent, *d)
+		lines = diffLines(*c.sent, *d)
 	}
 	c.sent = nil
-	answer, version, err := c.call(ctx, method, c.version, lines)
+	response, version, err := c.call(ctx, method, c.version, lines)
 	if err == nil {
 		c.sent = d
 		c.version = version
 	}
-	if err == nil && len(answer) > 0 && answer[0].Verdicts {
-		c.takeVerdicts(answer[1:])
+	if err == nil && len(response) > 0 && response[0].Verdicts {
+		c.storeVerdicts(response[1:])
 	}
 	return err
 }
 
-func (c *Client) takeVerdicts(lines []line) {
+func (c *Client) storeVerdicts(lines []line) {
 	verdicts := map[forward.Key]forward.Verdict{}
 	for _, l := range lines {
 		if l.Service != nil {
@@ -189,11 +189,11 @@ func (c *Client) Verdicts() map[forward.Key]forward.Verdict {
 func (c *Client) Changed() <-chan struct{} { return c.changed }
 
 // Figures fetches the kernel's traffic counters for all services. Its error message tells the operator how to fix the problem.
-func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Figures, error) {
+func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Stats, error) {
 	c.mu.Lock()
 	none := c.desired != nil && c.desired.Empty()
 	c.mu.Unlock()
-	all := map[forward.Key]forward.Figures{}
+	all := map[forward.Key]forward.Stats{}
 	if none {
 		return all, nil
 	}
@@ -220,7 +220,7 @@ func (c *Client) call(ctx context.Context, method, version string, lines []line)
 	res, err := c.http.Do(request)
 	if err != nil {
 		err = fmt.Errorf("the VIP process does not answer: %w", errors.Unwrap(err)) // without the URL
-		return nil, "", errors.New(socket.Reason(err, "the VIP process is not running: systemctl start headgate-vip"))
+		return nil, "", errors.New(socket.DescribeError(err, "the VIP process is not running: systemctl start headgate-vip"))
 	}
 	defer func() { _ = res.Body.Close() }()
 	switch res.StatusCode {

@@ -19,18 +19,18 @@ import (
 
 // fakeVIPProcess stands in for the process to which the daemon's Client sends the TCP and UDP services. It is both the Client's HTTP
 // transport and the Server's Kernel.
-type fakeProcess struct {
+type fakeVIPProcess struct {
 	server  chan *Server         // holds the current Server, or nil while the process is down
 	applied chan forward.Desired // receives each state that is applied to the kernel
 }
 
-func (p fakeProcess) Apply(_ context.Context, d forward.Desired) { p.applied <- d }
+func (p fakeVIPProcess) Apply(_ context.Context, d forward.Desired) { p.applied <- d }
 
-func (fakeProcess) Verdicts() map[forward.Key]forward.Verdict { return nil }
+func (fakeVIPProcess) Verdicts() map[forward.Key]forward.Verdict { return nil }
 
-func (fakeProcess) Figures() (map[forward.Key]forward.Figures, error) { return nil, nil }
+func (fakeVIPProcess) Figures() (map[forward.Key]forward.Stats, error) { return nil, nil }
 
-func (p fakeProcess) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p fakeVIPProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 	s, w := <-p.server, httptest.NewRecorder()
 	if p.server <- s; s == nil {
 		return nil, os.ErrNotExist
@@ -40,24 +40,24 @@ func (p fakeProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // desiredWithPorts returns a state that has, for each port N, the address 192.0.2.N and a service on it.
-func desire(ports ...uint16) forward.Desired {
+func desiredWithPorts(ports ...uint16) forward.Desired {
 	var lines []line
 	for _, port := range ports {
 		ip := netip.AddrFrom4([4]byte{192, 0, 2, byte(port)})
 		lines = append(lines, line{Address: ip}, line{Service: &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(ip, port)}, Restricted: true}})
 	}
-	return patched(forward.Desired{}, lines)
+	return applyLines(forward.Desired{}, lines)
 }
 
-func TestAcrossARestart(t *testing.T) {
+func TestClientResendsStateAfterServerRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fakeProcess{make(chan *Server, 1), make(chan forward.Desired, 1)}
+		p := fakeVIPProcess{make(chan *Server, 1), make(chan forward.Desired, 1)}
 		c := NewClient("", slog.New(slog.DiscardHandler))
 		c.http = &http.Client{Transport: p}
 		p.server <- &Server{Kernel: p, Rest: func() {}}
 		go func() { _ = c.Run(t.Context()) }()
-		for _, d := range []forward.Desired{desire(1, 2), desire(2, 3)} {
-			if c.Set(t.Context(), d); len(p.applied) != 1 || difference(<-p.applied, d) != nil {
+		for _, d := range []forward.Desired{desiredWithPorts(1, 2), desiredWithPorts(2, 3)} {
+			if c.Set(t.Context(), d); len(p.applied) != 1 || diffLines(<-p.applied, d) != nil {
 				t.Fatalf("the kernel does not have %v when Set returns", d)
 			}
 		}
@@ -72,7 +72,7 @@ func TestAcrossARestart(t *testing.T) {
 			<-p.server
 			p.server <- &Server{Kernel: p, Rest: func() {}}
 			got := <-p.applied
-			if synctest.Wait(); difference(got, desire(2, 3)) != nil || c.Trouble() != "" {
+			if synctest.Wait(); diffLines(got, desiredWithPorts(2, 3)) != nil || c.Trouble() != "" {
 				t.Errorf("after a restart: %v, %q", got, c.Trouble())
 			}
 		}
@@ -93,7 +93,7 @@ func TestDamagedInputChangesNothing(t *testing.T) {
 // If the daemon marks its BGP configuration (Peering) as incomplete, the stored one stays in use. A complete one replaces it, even if
 // it is empty.
 func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
-	p, known := fakeProcess{applied: make(chan forward.Desired, 1)}, bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
+	p, known := fakeVIPProcess{applied: make(chan forward.Desired, 1)}, bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
 	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Rest: func() {}}
 	if err := s.save(forward.Desired{Peering: known}); err != nil || s.Stored() == nil {
 		t.Fatalf("not stored: %v", err)
@@ -101,7 +101,7 @@ func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
 	// Each step is the configuration that is sent, and the one that must be applied.
 	for _, step := range [][2]bgpconfig.Plan{{{Incomplete: true}, known}, {{}, {}}} {
 		var body strings.Builder
-		_ = writeLines(&body, difference(forward.Desired{}, forward.Desired{Peering: step[0]}), s.Rest)
+		_ = writeLines(&body, diffLines(forward.Desired{}, forward.Desired{Peering: step[0]}), s.Rest)
 		s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body.String())))
 		if got := (<-p.applied).Peering; !got.Equal(step[1]) {
 			t.Errorf("after %+v: %+v", step[0], got)

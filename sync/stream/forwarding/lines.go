@@ -36,8 +36,8 @@ type line struct {
 	Interface string           `json:"interface,omitempty"` // the interface that carries Address
 	Peering   *bgpconfig.Plan  `json:"peering,omitempty"`   // the BGP configuration
 	// Remove deletes Service or Address, instead of adding it.
-	Remove  bool            `json:"remove,omitempty"`
-	Figures forward.Figures `json:"figures,omitzero"` // the counters of Service; only in responses
+	Remove  bool          `json:"remove,omitempty"`
+	Figures forward.Stats `json:"figures,omitzero"` // the counters of Service; only in responses
 	// Verdict says whether Service can use direct server return. It occurs only in responses.
 	Verdict forward.Verdict `json:"verdict,omitzero"`
 	// Verdicts is set on the first line of a response whose other lines are the complete list of verdicts.
@@ -47,7 +47,7 @@ type line struct {
 }
 
 // diffLines returns the lines that turn one state into the other.
-func difference(from, to forward.Desired) []line {
+func diffLines(from, to forward.Desired) []line {
 	var lines []line
 	if !from.Peering.Equal(to.Peering) {
 		lines = append(lines, line{Peering: new(to.Peering)})
@@ -76,7 +76,7 @@ func difference(from, to forward.Desired) []line {
 }
 
 // applyLines returns a copy of base with the lines applied.
-func patched(base forward.Desired, lines []line) forward.Desired {
+func applyLines(base forward.Desired, lines []line) forward.Desired {
 	d := forward.Desired{Services: map[forward.Key]*forward.Service{}, Addresses: map[netip.Addr]string{}}
 	if !base.Empty() {
 		d = forward.Desired{Services: maps.Clone(base.Services), Addresses: maps.Clone(base.Addresses)}
@@ -99,11 +99,11 @@ func patched(base forward.Desired, lines []line) forward.Desired {
 	return d
 }
 
-func writeLines(w io.Writer, lines []line, rest func()) error {
+func writeLines(w io.Writer, lines []line, yield func()) error {
 	buffer := bufio.NewWriter(w)
 	encoder := json.NewEncoder(buffer)
 	for _, l := range append(lines, line{End: true}) {
-		rest()
+		yield()
 		if err := encoder.Encode(l); err != nil {
 			return err
 		}
@@ -111,12 +111,12 @@ func writeLines(w io.Writer, lines []line, rest func()) error {
 	return buffer.Flush()
 }
 
-func readLines(r io.Reader, rest func()) ([]line, error) {
+func readLines(r io.Reader, yield func()) ([]line, error) {
 	scanner := bufio.NewScanner(r)
 	scanner.Buffer(nil, maxLineBytes)
 	var lines []line
 	for scanner.Scan() {
-		rest()
+		yield()
 		var l line
 		switch err := json.Unmarshal(scanner.Bytes(), &l); {
 		case err != nil:

@@ -21,7 +21,7 @@ type Kernel interface {
 	// Apply installs the desired state before it returns. It reports failures through Figures, and retries by itself.
 	Apply(ctx context.Context, d forward.Desired)
 	// Figures returns the traffic counters of each service.
-	Figures() (map[forward.Key]forward.Figures, error)
+	Figures() (map[forward.Key]forward.Stats, error)
 	// Verdicts returns, for each service, whether direct server return is possible.
 	Verdicts() map[forward.Key]forward.Verdict
 }
@@ -109,7 +109,7 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if r.Method == http.MethodPut || len(lines) > 0 {
-		d := patched(base, lines)
+		d := applyLines(base, lines)
 		if d.Peering.Incomplete {
 			d.Peering = s.desired.Peering
 		}
@@ -122,25 +122,25 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 		s.Kernel.Apply(context.WithoutCancel(r.Context()), d)
 	}
 	w.Header().Set(versionHeader, s.version)
-	var answer []line
+	var response []line
 	// Send the verdicts only if they have changed, or after a PUT. That is safe, because a daemon that has missed a response continues
 	// with a PUT.
 	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.verdicts, forward.Verdict.Equal) {
 		s.verdicts = verdicts
-		answer = []line{{Verdicts: true}}
+		response = []line{{Verdicts: true}}
 		for key, v := range verdicts {
-			answer = append(answer, line{Service: &forward.Service{Key: key}, Verdict: v})
+			response = append(response, line{Service: &forward.Service{Key: key}, Verdict: v})
 		}
 	}
-	_ = writeLines(w, answer, s.Rest) // an error only means that the client has disconnected
+	_ = writeLines(w, response, s.Rest) // an error only means that the client has disconnected
 }
 
 // Run saves the desired state after each change, and once more when ctx is cancelled. Saving in the background keeps a slow disk from
 // delaying changes.
 func (s *Server) Run(ctx context.Context) error {
-	saved := ""
+	savedVersion := ""
 	failed := false
-	for last := false; !last; {
+	for stopping := false; !stopping; {
 		if !failed {
 			select {
 			case <-ctx.Done():
@@ -149,19 +149,19 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			last = true
+			stopping = true
 		case <-time.After(saveDelay):
 		}
 		s.mu.Lock()
 		d := s.desired
 		version := s.version
 		s.mu.Unlock()
-		if version == saved {
+		if version == savedVersion {
 			continue
 		}
 		err := s.save(d)
 		if err == nil {
-			saved = version
+			savedVersion = version
 		} else if !failed {
 			s.Log.Error("cannot store the services; after a restart they will be outdated until the daemon runs", "err", err)
 		}
@@ -175,7 +175,7 @@ func (s *Server) save(d forward.Desired) error {
 		return statefile.Remove(s.File)
 	}
 	var text bytes.Buffer
-	if err := writeLines(&text, difference(forward.Desired{}, d), s.Rest); err != nil {
+	if err := writeLines(&text, diffLines(forward.Desired{}, d), s.Rest); err != nil {
 		return err
 	}
 	return statefile.Write(s.File, text.Bytes(), 0o600)

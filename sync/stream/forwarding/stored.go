@@ -18,21 +18,21 @@ func ReadStored(file string) (*forward.Desired, error) {
 
 // parseStored decodes the file, which lists the differences from an empty state. It calls yield for each line, so that the caller can
 // pause.
-func parseStored(text []byte, rest func()) (*forward.Desired, error) {
-	lines, err := readLines(bytes.NewReader(text), rest)
+func parseStored(text []byte, yield func()) (*forward.Desired, error) {
+	lines, err := readLines(bytes.NewReader(text), yield)
 	if err != nil {
 		return nil, err
 	}
-	return new(patched(forward.Desired{}, lines)), nil
+	return new(applyLines(forward.Desired{}, lines)), nil
 }
 
 // WithoutPeers returns a copy of d in which no service has the excluded endpoints, so they get no new connections.
 func WithoutPeers(d forward.Desired, excluded map[netip.AddrPort]bool) forward.Desired {
 	d.Services = maps.Clone(d.Services)
 	for key, service := range d.Services {
-		smaller := *service // traffic shares need no adjustment, because they apply only to the listed endpoints
-		smaller.Peers = slices.DeleteFunc(slices.Clone(service.Peers), func(p forward.Peer) bool { return excluded[p.Address] })
-		d.Services[key] = &smaller
+		filtered := *service // traffic shares need no adjustment, because they apply only to the listed endpoints
+		filtered.Peers = slices.DeleteFunc(slices.Clone(service.Peers), func(p forward.Peer) bool { return excluded[p.Address] })
+		d.Services[key] = &filtered
 	}
 	return d
 }

@@ -17,7 +17,7 @@ import (
 const maxEntries = 32 << 10
 
 // accessLogEntry describes one finished TCP connection or UDP session.
-type entry struct {
+type accessLogEntry struct {
 	Time time.Time `json:"time"`
 	Key
 	Client   netip.AddrPort   `json:"client"`
@@ -32,7 +32,7 @@ type entry struct {
 type accessLog struct {
 	mu      sync.Mutex // guards all fields
 	path    string
-	entries []entry
+	entries []accessLogEntry
 	counts  map[string]int // entries per namespace since the last flush, including dropped ones
 }
 
@@ -43,8 +43,8 @@ func (a *accessLog) setPath(path string) {
 }
 
 // add records a finished connection or session, if its service has access logging enabled.
-func (a *accessLog) add(v *visit, how outcome, in, out uint64) {
-	if !v.service.AccessLog {
+func (a *accessLog) add(conn *connState, result outcome, bytesIn, bytesOut uint64) {
+	if !conn.service.AccessLog {
 		return
 	}
 	now := time.Now()
@@ -53,8 +53,8 @@ func (a *accessLog) add(v *visit, how outcome, in, out uint64) {
 	if a.counts == nil {
 		a.counts = map[string]int{}
 	}
-	if a.counts[v.service.Namespace]++; a.counts[v.service.Namespace] <= maxEntries {
-		a.entries = append(a.entries, entry{now, v.service.Key, v.Client, v.Tried, how, in, out, now.Sub(v.Started).Round(time.Millisecond).Seconds()})
+	if a.counts[conn.service.Namespace]++; a.counts[conn.service.Namespace] <= maxEntries {
+		a.entries = append(a.entries, accessLogEntry{now, conn.service.Key, conn.Client, conn.Tried, result, bytesIn, bytesOut, now.Sub(conn.Started).Round(time.Millisecond).Seconds()})
 	}
 }
 
@@ -85,7 +85,7 @@ func (a *accessLog) flush(log *slog.Logger) {
 }
 
 // appendEntries opens the file each time, so that rotating it needs no signal.
-func appendEntries(path string, entries []entry) error {
+func appendEntries(path string, entries []accessLogEntry) error {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	for _, e := range entries {

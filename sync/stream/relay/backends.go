@@ -16,17 +16,17 @@ type backend struct {
 }
 
 // trafficSplit distributes a route's connections among its backends by weight.
-type split struct {
+type trafficSplit struct {
 	// These fields change only while all event loops are paused.
-	backends []*backend
-	total    int64
-	sticky   bool // at least one backend has client IP affinity
+	backends    []*backend
+	totalWeight int64
+	sticky      bool // at least one backend has client IP affinity
 
 	mu sync.Mutex // guards the backends' credits, because several event loops call pick concurrently
 }
 
 // findOrNew returns the existing backend for an upstream, or else an empty one.
-func (s *split) named(id model.UpstreamID) *backend {
+func (s *trafficSplit) findOrNew(id model.UpstreamID) *backend {
 	if at := slices.IndexFunc(s.backends, func(b *backend) bool { return b.Upstream == id }); at >= 0 {
 		return s.backends[at]
 	}
@@ -35,19 +35,19 @@ func (s *split) named(id model.UpstreamID) *backend {
 
 // update replaces the backends. It restarts the round robin only if the backends or their weights have changed. maxBound is the number
 // of sticky clients that all backends together may remember.
-func (s *split) update(wanted []Backend, maxBound int) {
+func (s *trafficSplit) update(wanted []Backend, maxBound int) {
 	same := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool { return b.Upstream == want.Upstream && b.Weight == want.Weight })
 	var next []*backend
-	s.total = 0
+	s.totalWeight = 0
 	s.sticky = false
 	for _, want := range wanted {
-		b := s.named(want.Upstream)
+		b := s.findOrNew(want.Upstream)
 		if b.Backend = want; !same {
 			b.credit = 0
 		}
 		b.balancer.update(want, maxBound/len(wanted))
 		next = append(next, b)
-		s.total = s.total + int64(want.Weight)
+		s.totalWeight = s.totalWeight + int64(want.Weight)
 		s.sticky = s.sticky || want.Affinity > 0
 	}
 	s.backends = next
@@ -55,14 +55,14 @@ func (s *split) update(wanted []Backend, maxBound int) {
 
 // pick selects a backend by smooth weighted round robin. With session affinity, it hashes the client's address instead, which gives
 // the same result on all edge hosts. If all weights are 0, it returns a backend without endpoints.
-func (s *split) pick(client netip.Addr) *backend {
+func (s *trafficSplit) pick(client netip.Addr) *backend {
 	switch {
-	case s.total == 0:
+	case s.totalWeight == 0:
 		return &backend{}
 	case len(s.backends) == 1:
 		return s.backends[0]
 	case s.sticky:
-		point := int64(hashOf(client.AsSlice()) % uint64(s.total))
+		point := int64(hashOf(client.AsSlice()) % uint64(s.totalWeight))
 		for _, b := range s.backends {
 			if point -= int64(b.Weight); point < 0 {
 				return b
@@ -77,6 +77,6 @@ func (s *split) pick(client netip.Addr) *backend {
 			best = b
 		}
 	}
-	best.credit -= s.total
+	best.credit -= s.totalWeight
 	return best
 }

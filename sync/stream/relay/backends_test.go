@@ -12,17 +12,17 @@ import (
 // New TCP connections are split among the backends by weight, regardless of how many peers (endpoints) each has. Backends without
 // peers keep their share, here 3 of 10, and those connections are closed. Each test pod sends its name first.
 func TestBackendsShareByWeight(t *testing.T) {
-	l := startRelay(t, 1000)
-	s, u := l.stream(model.TCP), l.stream(model.UDP)
-	s.Backends = []Backend{
-		{Upstream: "a", Weight: 5, Peers: peersAt(l.pod("a"))}, {Upstream: "b", Weight: 2, Peers: peersAt(l.pod("b"), l.pod("b"), l.pod("b"))},
+	env := startRelay(t, 1000)
+	tcp, udp := env.newStream(model.TCP), env.newStream(model.UDP)
+	tcp.Backends = []Backend{
+		{Upstream: "a", Weight: 5, Peers: peersAt(env.startPod("a"))}, {Upstream: "b", Weight: 2, Peers: peersAt(env.startPod("b"), env.startPod("b"), env.startPod("b"))},
 		{Upstream: "empty", Weight: 1}, {Weight: 2},
 	}
-	u.Backends = []Backend{{Upstream: "a", Weight: 1, Peers: peersAt(l.udpPod("a"))}, {Upstream: "b", Weight: 1, Peers: peersAt(l.udpPod("b"))}}
+	udp.Backends = []Backend{{Upstream: "a", Weight: 1, Peers: peersAt(env.startUDPPod("a"))}, {Upstream: "b", Weight: 1, Peers: peersAt(env.startUDPPod("b"))}}
 	got := map[string]int{}
 	for range 20 {
-		l.load(s, u) // a reload must not reset the round-robin position
-		line, _ := l.dial(s).in.ReadString('\n')
+		env.load(tcp, udp) // a reload must not reset the round-robin position
+		line, _ := env.dial(tcp).in.ReadString('\n')
 		got[line]++
 	}
 	if want := (map[string]int{"a\n": 10, "b\n": 4, "": 6}); !maps.Equal(got, want) {
@@ -30,22 +30,22 @@ func TestBackendsShareByWeight(t *testing.T) {
 	}
 
 	// A UDP session stays with its backend until that backend is removed.
-	first := l.dial(u)
-	l.expect(first, "1", "a1")
-	l.expect(first, "2", "a2")
-	l.expect(l.dial(u), "3", "b3")
-	u.Backends = u.Backends[1:]
-	l.load(u)
-	l.expect(first, "4", "b4")
+	first := env.dial(udp)
+	env.sendAndExpect(first, "1", "a1")
+	env.sendAndExpect(first, "2", "a2")
+	env.sendAndExpect(env.dial(udp), "3", "b3")
+	udp.Backends = udp.Backends[1:]
+	env.load(udp)
+	env.sendAndExpect(first, "4", "b4")
 }
 
 // With session affinity, both connections of a client go to the same backend ("aa" or "bb"), and clients are split about 3:1.
 func TestAffinityKeepsTheBackend(t *testing.T) {
-	var s split
+	var s trafficSplit
 	s.update([]Backend{{Upstream: "a", Weight: 3, Affinity: time.Hour}, {Upstream: "b", Weight: 1}}, 0)
 	got := map[model.UpstreamID]int{}
 	for i := range 1000 {
-		got[s.pick(numbered(i).Addr()).Upstream+s.pick(numbered(i).Addr()).Upstream]++
+		got[s.pick(numberedAddr(i).Addr()).Upstream+s.pick(numberedAddr(i).Addr()).Upstream]++
 	}
 	if len(got) != 2 || got["aa"] < 700 || got["bb"] < 200 {
 		t.Errorf("two connections of each client went to %v", got)
@@ -54,10 +54,10 @@ func TestAffinityKeepsTheBackend(t *testing.T) {
 
 // A stream may list its peers and its PROXY protocol version directly, without a "backends" list.
 func TestTableWithoutBackendsLoads(t *testing.T) {
-	l := startRelay(t, 10)
-	s := l.stream(model.TCP)
-	_, err := Load(t.Context(), l.dir, fmt.Appendf(nil,
-		`{"streams":[{"kind":"Service","namespace":"a","name":"b","address":%q,"transport":"tcp","sendProxy":1,"peers":[{"address":%q,"weight":1}]}]}`, s.Address, l.pod("a")))
-	l.check(err)
-	l.expect(l.dial(s), "", "a\nPROXY TCP4 ")
+	env := startRelay(t, 10)
+	s := env.newStream(model.TCP)
+	_, err := Load(t.Context(), env.dir, fmt.Appendf(nil,
+		`{"streams":[{"kind":"Service","namespace":"a","name":"b","address":%q,"transport":"tcp","sendProxy":1,"peers":[{"address":%q,"weight":1}]}]}`, s.Address, env.startPod("a")))
+	env.must(err)
+	env.sendAndExpect(env.dial(s), "", "a\nPROXY TCP4 ")
 }

@@ -75,9 +75,9 @@ func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	untried := func(p *peer) bool { return !slices.Contains(tried, p.Address) }
-	p := b.choose(client, tried, now, func(p *peer) bool { return untried(p) && now.After(p.avoidUntil) })
+	p := b.pickEligible(client, tried, now, func(p *peer) bool { return untried(p) && now.After(p.avoidUntil) })
 	if p == nil {
-		p = b.choose(client, tried, now, untried)
+		p = b.pickEligible(client, tried, now, untried)
 	}
 	if p == nil {
 		return netip.AddrPort{}, false
@@ -86,14 +86,14 @@ func (b *balancer) pick(client netip.Addr, tried []netip.AddrPort, now time.Time
 }
 
 // pickEligible returns the client's bound peer if that is still eligible. Otherwise it selects another, and binds the client to it.
-func (b *balancer) choose(client netip.Addr, tried []netip.AddrPort, now time.Time, eligible func(*peer) bool) *peer {
+func (b *balancer) pickEligible(client netip.Addr, tried []netip.AddrPort, now time.Time, eligible func(*peer) bool) *peer {
 	if b.affinity == 0 {
-		return b.place(client, tried, eligible)
+		return b.pickUnbound(client, tried, eligible)
 	}
 	last, known := b.bound[client]
 	p := b.byAddress[last.Peer]
 	if p == nil || now.After(last.Until) || !eligible(p) {
-		p = b.place(client, tried, eligible)
+		p = b.pickUnbound(client, tried, eligible)
 	}
 	if p != nil && (known || len(b.bound) < b.maxBound) {
 		b.bound[client] = binding{p.Address, now.Add(b.affinity)}
@@ -102,14 +102,14 @@ func (b *balancer) choose(client netip.Addr, tried []netip.AddrPort, now time.Ti
 }
 
 // pickUnbound selects a peer without regard to bindings. With several clusters, it selects the cluster first.
-func (b *balancer) place(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) *peer {
+func (b *balancer) pickUnbound(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) *peer {
 	if b.clusters == nil {
-		return b.among(b.peers, client, eligible)
+		return b.pickAmong(b.peers, client, eligible)
 	}
-	return b.among(b.pickCluster(client, tried, eligible), client, eligible)
+	return b.pickAmong(b.pickCluster(client, tried, eligible), client, eligible)
 }
 
-func (b *balancer) among(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
+func (b *balancer) pickAmong(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
 	if b.affinity == 0 {
 		return roundRobin(peers, eligible)
 	}
@@ -159,7 +159,7 @@ func hashOf(b []byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-func (b *balancer) avoid(address netip.AddrPort, now time.Time) {
+func (b *balancer) markFailed(address netip.AddrPort, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if p := b.byAddress[address]; p != nil {
@@ -173,7 +173,7 @@ func (b *balancer) has(address netip.AddrPort) bool {
 	return b.byAddress[address] != nil
 }
 
-func (b *balancer) expire(now time.Time) {
+func (b *balancer) expireBindings(now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	maps.DeleteFunc(b.bound, func(_ netip.Addr, to binding) bool { return now.After(to.Until) })

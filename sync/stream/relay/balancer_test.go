@@ -10,34 +10,34 @@ import (
 	"headgate/internal/sorted"
 )
 
-// numbered returns a distinct address for each n. Its port is n, so a test can identify a peer (endpoint) by its port.
-func numbered(n int) netip.AddrPort {
+// numberedAddr returns a distinct address for each n. Its port is n, so a test can identify a peer (endpoint) by its port.
+func numberedAddr(n int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}), uint16(n))
 }
 
-// picks lets the balancer choose a peer for each of 600 clients. It returns the number of each client's peer, and how many clients
+// pickFor600Clients lets the balancer choose a peer for each of 600 clients. It returns the number of each client's peer, and how many clients
 // each of the peers 0 to 3 got.
-func picks(b *balancer, now time.Time) (all []uint16, counts [4]int) {
+func pickFor600Clients(b *balancer, now time.Time) (peerNumbers []uint16, counts [4]int) {
 	for i := range 600 {
-		p, _ := b.pick(numbered(i).Addr(), nil, now)
-		all = append(all, p.Port())
+		p, _ := b.pick(numberedAddr(i).Addr(), nil, now)
+		peerNumbers = append(peerNumbers, p.Port())
 		counts[p.Port()]++
 	}
-	return all, counts
+	return peerNumbers, counts
 }
 
 // A peer that has just failed gets no clients. If both peers have failed, or both have recovered, their weights of 1:2 apply.
 func TestWeightsAndFailures(t *testing.T) {
 	var b balancer
 	now := time.Now()
-	b.update(Backend{Peers: []Peer{{numbered(1), 1}, {numbered(2), 2}}}, 0)
-	b.avoid(numbered(2), now)
-	if _, counts := picks(&b, now); counts[1] != 600 {
+	b.update(Backend{Peers: []Peer{{numberedAddr(1), 1}, {numberedAddr(2), 2}}}, 0)
+	b.markFailed(numberedAddr(2), now)
+	if _, counts := pickFor600Clients(&b, now); counts[1] != 600 {
 		t.Errorf("after peer 2 failed, the clients per peer are %v, want all on peer 1", counts)
 	}
-	b.avoid(numbered(1), now)
+	b.markFailed(numberedAddr(1), now)
 	for _, when := range []time.Time{now, now.Add(2 * avoidFor)} {
-		if _, counts := picks(&b, when); counts != [4]int{0, 200, 400} {
+		if _, counts := pickFor600Clients(&b, when); counts != [4]int{0, 200, 400} {
 			t.Errorf("with equally healthy peers, the clients per peer are %v, want a ratio of 1:2", counts)
 		}
 	}
@@ -46,21 +46,21 @@ func TestWeightsAndFailures(t *testing.T) {
 // With session affinity, two hosts choose the same peer for a client, and a client keeps its peer until the affinity expires. The last
 // argument of update is the maximum number of clients to remember.
 func TestAffinity(t *testing.T) {
-	var here, elsewhere balancer
+	var thisHost, otherHost balancer
 	now := time.Now()
-	s := Backend{Affinity: time.Hour, Peers: peersAt(numbered(1), numbered(2))}
-	here.update(s, 1000)
-	elsewhere.update(s, 10)
-	first, _ := picks(&here, now)
-	if got, _ := picks(&elsewhere, now); !slices.Equal(got, first) || len(elsewhere.bound) != 10 {
-		t.Errorf("another host picks other peers, or remembers %d clients", len(elsewhere.bound))
+	backend := Backend{Affinity: time.Hour, Peers: peersAt(numberedAddr(1), numberedAddr(2))}
+	thisHost.update(backend, 1000)
+	otherHost.update(backend, 10)
+	first, _ := pickFor600Clients(&thisHost, now)
+	if got, _ := pickFor600Clients(&otherHost, now); !slices.Equal(got, first) || len(otherHost.bound) != 10 {
+		t.Errorf("another host picks other peers, or remembers %d clients", len(otherHost.bound))
 	}
-	s.Peers = peersAt(numbered(1), numbered(2), numbered(3))
-	here.update(s, 1000)
-	if got, _ := picks(&here, now); !slices.Equal(got, first) {
+	backend.Peers = peersAt(numberedAddr(1), numberedAddr(2), numberedAddr(3))
+	thisHost.update(backend, 1000)
+	if got, _ := pickFor600Clients(&thisHost, now); !slices.Equal(got, first) {
 		t.Error("a new peer has moved clients")
 	}
-	if _, counts := picks(&here, now.Add(2*time.Hour)); slices.Min(counts[1:]) < 160 {
+	if _, counts := pickFor600Clients(&thisHost, now.Add(2*time.Hour)); slices.Min(counts[1:]) < 160 {
 		t.Errorf("after the timeout: %v", counts)
 	}
 }
@@ -68,13 +68,13 @@ func TestAffinity(t *testing.T) {
 // The relay's table holds only the best available peers: healthy peers, else draining peers, else peers that are down. Each round
 // drops the best remaining peer. The two streams have the same key, so the table holds only one of them.
 func TestTableHasTheBestPeers(t *testing.T) {
-	peers := []model.Peer{{Address: numbered(0), Weight: 1}, {Address: numbered(1), Weight: 1, Draining: true}, {Address: numbered(2), Weight: 1, Down: true}}
+	peers := []model.Peer{{Address: numberedAddr(0), Weight: 1}, {Address: numberedAddr(1), Weight: 1, Draining: true}, {Address: numberedAddr(2), Weight: 1, Down: true}}
 	for i := range peers {
 		table := TableOf(&model.Model{
 			Upstreams: sorted.Of(&model.Upstream{ID: "u", Peers: peers[i:]}),
 			Streams:   []*model.Stream{{Upstream: "u"}, {Upstream: "u", Retry: true}},
 		})
-		if len(table.Streams) != 1 || !slices.Equal(table.Streams[0].Peers, peersAt(numbered(i))) {
+		if len(table.Streams) != 1 || !slices.Equal(table.Streams[0].Peers, peersAt(numberedAddr(i))) {
 			t.Errorf("of %v: %+v", peers[i:], table)
 		}
 	}

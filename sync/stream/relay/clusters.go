@@ -27,9 +27,9 @@ func clustersOf(u *model.Upstream) []Cluster {
 	var clusters []Cluster
 	for _, c := range u.Clusters.Divide(u.Peers) {
 		if c.Part > 0 {
-			clusters = append(clusters, Cluster{Name: c.Name, Weight: max(c.Weight, 1), Peers: usable(c.Peers)})
+			clusters = append(clusters, Cluster{Name: c.Name, Weight: max(c.Weight, 1), Peers: usablePeers(c.Peers)})
 		} else if c.Healthy() {
-			clusters = append(clusters, Cluster{Name: c.Name, Standby: c.Standby, Peers: usable(c.Peers)})
+			clusters = append(clusters, Cluster{Name: c.Name, Standby: c.Standby, Peers: usablePeers(c.Peers)})
 		}
 	}
 	return clusters
@@ -63,7 +63,7 @@ type cluster struct {
 	Cluster
 	peers []*peer
 	// asPeer represents the cluster as a peer, so that the algorithms which select peers can also select clusters.
-	turn peer
+	asPeer peer
 }
 
 // updateClusters replaces the clusters. It must be called after updatePeers, because it uses b.byAddress.
@@ -71,9 +71,9 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 	same := slices.EqualFunc(b.clusters, wanted, func(c *cluster, want Cluster) bool { return c.Name == want.Name && c.Weight == want.Weight })
 	var clusters []*cluster
 	for i, want := range wanted {
-		c := &cluster{Cluster: want, turn: peer{Peer: Peer{Weight: max(want.Weight, 1)}, hash: hashOf([]byte(want.Name))}}
+		c := &cluster{Cluster: want, asPeer: peer{Peer: Peer{Weight: max(want.Weight, 1)}, hash: hashOf([]byte(want.Name))}}
 		if same {
-			c.turn.credit = b.clusters[i].turn.credit
+			c.asPeer.credit = b.clusters[i].asPeer.credit
 		}
 		for _, p := range want.Peers {
 			c.peers = append(c.peers, b.byAddress[p.Address])
@@ -86,15 +86,15 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 // rank returns a cluster's priority for the next connection attempt; lower is better. Each failed attempt makes a cluster less
 // preferred. A standby ranks after a cluster with one failure, which may be the fault of a single pod, but before a cluster with two.
 func (c *cluster) rank(tried []netip.AddrPort) int {
-	const perFailure, ofStandby = 2, 3
+	const failurePenalty, standbyPenalty = 2, 3
 	rank := 0
 	for _, address := range tried {
 		if slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.Address == address }) {
-			rank += perFailure
+			rank += failurePenalty
 		}
 	}
 	if c.Standby {
-		rank += ofStandby
+		rank += standbyPenalty
 	}
 	return rank
 }
@@ -113,11 +113,11 @@ func (b *balancer) pickCluster(client netip.Addr, tried []netip.AddrPort, eligib
 			lowest = rank
 			best = nil
 		}
-		best = append(best, &c.turn)
+		best = append(best, &c.asPeer)
 	}
-	picked := b.among(best, client, func(*peer) bool { return true })
+	picked := b.pickAmong(best, client, func(*peer) bool { return true })
 	for _, c := range b.clusters {
-		if picked == &c.turn {
+		if picked == &c.asPeer {
 			return c.peers
 		}
 	}

@@ -10,14 +10,14 @@ import (
 	"headgate/internal/sorted"
 )
 
-// inTwoClusters returns a backend whose peers (endpoints) are in two clusters: peers 0 to 2 in "blue", and peer 3 in "green". Blue's
+// twoClusterBackend returns a backend whose peers (endpoints) are in two clusters: peers 0 to 2 in "blue", and peer 3 in "green". Blue's
 // weight is 100 minus green's weight.
-func inTwoClusters(green model.ClusterShare, affinity time.Duration) Backend {
+func twoClusterBackend(green model.ClusterShare, affinity time.Duration) Backend {
 	green.Name = "green"
 	shares := []model.ClusterShare{{Name: "blue", Weight: 100 - green.Weight}, green}
 	u := &model.Upstream{ID: "u", ClientIP: affinity, Clusters: &model.Clusters{Shares: shares}}
 	for i := range 4 {
-		u.Peers = append(u.Peers, model.Peer{Address: numbered(i), Weight: 1, Cluster: uint8(i / 3)})
+		u.Peers = append(u.Peers, model.Peer{Address: numberedAddr(i), Weight: 1, Cluster: uint8(i / 3)})
 	}
 	table := TableOf(&model.Model{Streams: []*model.Stream{{Upstream: u.ID, Retry: true}}, Upstreams: sorted.Of(u)})
 	return table.Streams[0].allBackends()[0]
@@ -29,8 +29,8 @@ func TestClustersShareConnections(t *testing.T) {
 	for green, want := range map[model.ClusterShare][4]int{
 		{}: {200, 200, 200, 0}, {Standby: true}: {200, 200, 200, 0}, {Weight: 10}: {180, 180, 180, 60}, {Weight: 100}: {0, 0, 0, 600},
 	} {
-		b.update(inTwoClusters(green, 0), 0)
-		if _, got := picks(&b, time.Now()); got != want {
+		b.update(twoClusterBackend(green, 0), 0)
+		if _, got := pickFor600Clients(&b, time.Now()); got != want {
 			t.Errorf("green has %+v: the peers get %v, want %v", green, got, want)
 		}
 	}
@@ -39,9 +39,9 @@ func TestClustersShareConnections(t *testing.T) {
 // The table maps green's share to the index of the attempt that should reach green. -1 means never: a cluster with weight 0 gets
 // retries only if it is a standby.
 func TestRetriesReachAnotherCluster(t *testing.T) {
-	for green, wantAt := range map[model.ClusterShare]int{{Weight: 1}: 1, {Standby: true}: 2, {}: -1} {
+	for green, wantAttempt := range map[model.ClusterShare]int{{Weight: 1}: 1, {Standby: true}: 2, {}: -1} {
 		var b balancer
-		backend := inTwoClusters(green, 0)
+		backend := twoClusterBackend(green, 0)
 		b.update(backend, 0)
 		var tried []netip.AddrPort
 		for backend.hasUntried(tried) {
@@ -51,23 +51,23 @@ func TestRetriesReachAnotherCluster(t *testing.T) {
 			}
 			tried = append(tried, p)
 		}
-		if slices.Index(tried, numbered(3)) != wantAt {
-			t.Errorf("green has %+v: the tries are %v, want green at index %d", green, tried, wantAt)
+		if slices.Index(tried, numberedAddr(3)) != wantAttempt {
+			t.Errorf("green has %+v: the tries are %v, want green at index %d", green, tried, wantAttempt)
 		}
 	}
 }
 
 // When all weight moves to green, clients with session affinity stay with their blue peers until the affinity expires.
-func TestBoundClientsSurviveAShift(t *testing.T) {
+func TestAffinitySurvivesAWeightChange(t *testing.T) {
 	var b balancer
 	now := time.Now()
-	b.update(Backend{Affinity: time.Hour, Peers: peersAt(numbered(0), numbered(1), numbered(2))}, 1000)
-	before, _ := picks(&b, now)
-	b.update(inTwoClusters(model.ClusterShare{Weight: 100}, time.Hour), 1000)
-	if after, _ := picks(&b, now); !slices.Equal(before, after) || !b.has(numbered(0)) {
+	b.update(Backend{Affinity: time.Hour, Peers: peersAt(numberedAddr(0), numberedAddr(1), numberedAddr(2))}, 1000)
+	before, _ := pickFor600Clients(&b, now)
+	b.update(twoClusterBackend(model.ClusterShare{Weight: 100}, time.Hour), 1000)
+	if after, _ := pickFor600Clients(&b, now); !slices.Equal(before, after) || !b.has(numberedAddr(0)) {
 		t.Error("a shift has moved bound clients, or would end UDP sessions")
 	}
-	if _, counts := picks(&b, now.Add(2*time.Hour)); counts[3] != 600 {
+	if _, counts := pickFor600Clients(&b, now.Add(2*time.Hour)); counts[3] != 600 {
 		t.Errorf("after their bindings have expired, the clients go to %v", counts)
 	}
 }

@@ -28,9 +28,9 @@ type flow struct {
 	Local  netip.AddrPort `json:"Local"`
 }
 
-// visit is the state that TCP connections and UDP sessions have in common. The exported fields of all three types are saved as JSON
+// connState is the state that TCP connections and UDP sessions have in common. The exported fields of all three types are saved as JSON
 // when the relay upgrades its binary.
-type visit struct {
+type connState struct {
 	service *service
 	// backend is nil until one is picked. After an upgrade, it is found again through Upstream.
 	backend  *backend
@@ -45,9 +45,9 @@ type visit struct {
 
 // admit assigns the connection to a service and counts it. It returns served if the source ranges and the connection limit allow it to
 // proceed.
-func (v *visit) admit(s *service, sender netip.Addr) outcome {
+func (v *connState) admit(s *service, sender netip.Addr) outcome {
 	v.service = s
-	s.hold()
+	s.acquire()
 	s.connections.Add(1)
 	switch {
 	case !s.admits(sender):
@@ -58,25 +58,25 @@ func (v *visit) admit(s *service, sender netip.Addr) outcome {
 	return served
 }
 
-func (v *visit) peer() netip.AddrPort { return v.Tried[len(v.Tried)-1] }
+func (v *connState) peer() netip.AddrPort { return v.Tried[len(v.Tried)-1] }
 
-func (v *visit) pickBackend() {
+func (v *connState) pickBackend() {
 	v.backend = v.service.split.pick(v.Client.Addr())
 	v.Upstream = v.backend.Upstream
 }
 
 // mayRetry reports whether another peer is tried if the last one fails.
-func (v *visit) mayRetry() bool {
-	const tries = 3
-	return v.service.Retry && len(v.Tried) < tries && v.backend.hasUntried(v.Tried)
+func (v *connState) mayRetry() bool {
+	const maxAttempts = 3
+	return v.service.Retry && len(v.Tried) < maxAttempts && v.backend.hasUntried(v.Tried)
 }
 
 // dialNext starts a non-blocking connect to the first peer, or to the next one after a failure. It returns the socket, or the reason
 // why no peer is left.
-func (v *visit) dialNext(kind int, now time.Time) (int, outcome) {
+func (v *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 	for {
 		if len(v.Tried) > 0 {
-			v.backend.balancer.avoid(v.peer(), now)
+			v.backend.balancer.markFailed(v.peer(), now)
 			if !v.mayRetry() {
 				return noFD, unreachable
 			}
@@ -87,7 +87,7 @@ func (v *visit) dialNext(kind int, now time.Time) (int, outcome) {
 			return noFD, noPeer
 		}
 		v.Tried = append(v.Tried, to)
-		if fd, err := dial(to, kind); err == nil {
+		if fd, err := dial(to, socketType); err == nil {
 			return fd, served
 		}
 	}
@@ -97,7 +97,7 @@ func (v *visit) dialNext(kind int, now time.Time) (int, outcome) {
 // steps: read the preface, TLS handshake with the client, connect, TLS handshake with the peer, and copy. The preface and the
 // handshakes are optional.
 type connection struct {
-	visit
+	connState
 	// Sender is the address that is checked against the source ranges.
 	Sender      netip.Addr `json:"Sender"`
 	NeedsHeader bool       `json:"NeedsHeader"` // the PROXY header has not been read yet
@@ -111,26 +111,26 @@ type connection struct {
 }
 
 func newConnection(fd int, f flow, now time.Time) *connection {
-	return &connection{visit: visit{flow: f, Started: now, Deadline: now.Add(prefaceTimeout)}, Sender: f.Client.Addr(), Front: side{FD: fd}, Back: side{FD: noFD}}
+	return &connection{connState: connState{flow: f, Started: now, Deadline: now.Add(prefaceTimeout)}, Sender: f.Client.Addr(), Front: side{FD: fd}, Back: side{FD: noFD}}
 }
 
 func (c *connection) start(l *loop, s *service) {
-	how := c.admit(s, c.Sender)
-	switch err := c.join(l); {
-	case how != served:
-		c.end(l, how)
+	result := c.admit(s, c.Sender)
+	switch err := c.register(l); {
+	case result != served:
+		c.end(l, result)
 	case err != nil:
 		c.end(l, overLimit)
 	case !c.NeedsHeader && !c.NeedsName:
-		c.begin(l)
+		c.route(l)
 	}
 }
 
 // register adds the connection's sockets and its deadline to an event loop.
-func (c *connection) join(l *loop) error {
-	c.Front.of, c.Back.of = c, c
+func (c *connection) register(l *loop) error {
+	c.Front.conn, c.Back.conn = c, c
 	l.load.Add(1)
-	l.timed[c] = struct{}{}
+	l.sweepers[c] = struct{}{}
 	err := l.watch(c.Front.FD, socketEvents, &c.Front)
 	if err == nil && c.Back.FD != noFD {
 		err = l.watch(c.Back.FD, socketEvents, &c.Back)
@@ -149,22 +149,22 @@ func (c *connection) readPreface(l *loop) {
 		c.Front.Pending = append(c.Front.Pending, l.buffer[:n]...)
 		ended = n == 0 || len(c.Front.Pending) >= maxPreface
 	}
-	switch how, err := c.parsePreface(l); {
+	switch result, err := c.parsePreface(l); {
 	case errors.Is(err, errIncomplete) && !ended: // wait for more data
-	case how != served:
-		c.end(l, how)
+	case result != served:
+		c.end(l, result)
 	default:
-		c.begin(l)
+		c.route(l)
 	}
 }
 
 func (c *connection) parsePreface(l *loop) (outcome, error) {
 	if c.NeedsHeader {
-		named, rest, err := parseProxyHeader(c.Front.Pending, c.flow)
+		fromHeader, rest, err := parseProxyHeader(c.Front.Pending, c.flow)
 		if err != nil {
 			return badHeader, err
 		}
-		c.flow = named
+		c.flow = fromHeader
 		c.Front.Pending = rest
 		c.NeedsHeader = false
 	}
@@ -184,7 +184,7 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 
 // route picks the backend, and then terminates TLS or connects. If the backend has no peers, the connection is rejected without a
 // handshake.
-func (c *connection) begin(l *loop) {
+func (c *connection) route(l *loop) {
 	if c.pickBackend(); len(c.service.Certificates) > 0 && len(c.backend.Peers) > 0 {
 		c.beginHandshake(l, &handshake{})
 		return
@@ -211,11 +211,11 @@ func (c *connection) proxyHeader() []byte {
 
 func (c *connection) connect(l *loop) {
 	l.close(c.Back.FD)
-	fd, how := c.dialNext(unix.SOCK_STREAM, l.now)
-	c.Back = side{FD: fd, of: c}
+	fd, result := c.dialNext(unix.SOCK_STREAM, l.now)
+	c.Back = side{FD: fd, conn: c}
 	switch {
-	case how != served:
-		c.end(l, how)
+	case result != served:
+		c.end(l, result)
 	case l.watch(fd, socketEvents, &c.Back) != nil:
 		c.end(l, overLimit)
 	case c.mayRetry():
@@ -233,7 +233,7 @@ func (c *connection) advance(l *loop, s *side, events uint32) {
 		c.readPreface(l)
 		return
 	case c.Handshake != nil:
-		c.awaitHandshake(l, s)
+		c.readHandshakeResult(l, s)
 		return
 	case s == &c.Front: // still connecting, so the client's data must wait
 		return
@@ -260,7 +260,7 @@ func (c *connection) sweep(l *loop) {
 	case c.Connected: // enabling keepalive this late saves the system calls for short connections
 		keepAlive(c.Front.FD)
 		keepAlive(c.Back.FD)
-		delete(l.timed, c)
+		delete(l.sweepers, c)
 	case c.Handshake != nil:
 		c.sweepHandshake(l)
 	case l.now.Before(c.Deadline):
@@ -274,14 +274,14 @@ func (c *connection) sweep(l *loop) {
 }
 
 // end closes both sockets, and records the result in the access log and the counters.
-func (c *connection) end(l *loop, how outcome) {
-	if how != served { // send a TCP reset, so that the client does not mistake the failure for an empty response
+func (c *connection) end(l *loop, result outcome) {
+	if result != served { // send a TCP reset, so that the client does not mistake the failure for an empty response
 		_ = unix.SetsockoptLinger(c.Front.FD, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	}
 	l.close(c.Front.FD)
 	l.close(c.Back.FD)
-	delete(l.timed, c)
+	delete(l.sweepers, c)
 	l.load.Add(-1)
-	l.relay.access.add(&c.visit, how, c.Front.Bytes, c.Back.Bytes)
-	c.service.release(how)
+	l.relay.access.add(&c.connState, result, c.Front.Bytes, c.Back.Bytes)
+	c.service.release(result)
 }

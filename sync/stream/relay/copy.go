@@ -24,25 +24,25 @@ type side struct {
 	Pending []byte `json:"Pending,omitempty"`
 	Bytes   uint64 `json:"Bytes"`
 	// Done is set once no more data flows from this side. FINSent is set once that was passed on to the other side as a FIN.
-	Done bool `json:"Done"`
-	Told bool `json:"Told"`
+	Done    bool `json:"Done"`
+	FINSent bool `json:"Told"`
 
-	of                 *connection
+	conn               *connection
 	readable, writable bool // remembered here, because epoll is edge-triggered
 	// mustDrain is set if a short read does not prove that the socket is empty, because a FIN or urgent data may follow without another
 	// event.
-	drain bool
+	mustDrain bool
 	// broken is set if nothing can be written any more.
 	broken bool
 }
 
 // ready records the socket's epoll events, and lets the connection proceed.
 func (s *side) ready(l *loop, events uint32) {
-	s.drain = s.drain || events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR|unix.EPOLLPRI) != 0
-	s.readable = s.readable || s.drain || events&unix.EPOLLIN != 0
+	s.mustDrain = s.mustDrain || events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR|unix.EPOLLPRI) != 0
+	s.readable = s.readable || s.mustDrain || events&unix.EPOLLIN != 0
 	s.writable = s.writable || events&unix.EPOLLOUT != 0
 	s.broken = s.broken || events&(unix.EPOLLERR|unix.EPOLLHUP) != 0
-	s.of.advance(l, s, events)
+	s.conn.advance(l, s, events)
 }
 
 func (s *side) count(n int, total *atomic.Uint64) {
@@ -58,20 +58,20 @@ func (c *connection) copy(l *loop) {
 		c.end(l, served)
 		return
 	}
-	c.Front.passEnd(&c.Back)
-	c.Back.passEnd(&c.Front)
+	c.Front.forwardFIN(&c.Back)
+	c.Back.forwardFIN(&c.Front)
 }
 
-func (s *side) passEnd(to *side) {
-	if s.Done && !s.Told {
-		s.Told = true
+func (s *side) forwardFIN(to *side) {
+	if s.Done && !s.FINSent {
+		s.FINSent = true
 		closeWrite(to.FD)
 	}
 }
 
 // pump transfers data in one direction until a socket would block, or for maxRounds. It adds the bytes to total.
 func (l *loop) pump(from, to *side, total *atomic.Uint64) {
-	bulk := false
+	useSplice := false
 	for range maxRounds {
 		if len(from.Pending) > 0 && to.writable {
 			from.Pending = to.write(from.Pending)
@@ -83,10 +83,10 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 		if from.Done || !from.readable || len(from.Pending) > 0 {
 			return
 		}
-		if bulk {
+		if useSplice {
 			n := l.spliceOnce(from, to)
 			from.count(n, total)
-			bulk = n > 0
+			useSplice = n > 0
 			continue
 		}
 		n, errno := receive(from.FD, l.buffer[:readSize])
@@ -98,14 +98,14 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 		default:
 			from.count(n, total)
 			from.Pending = bytes.Clone(to.write(l.buffer[:n]))
-			bulk = n == readSize
-			from.readable = bulk || from.drain
+			useSplice = n == readSize
+			from.readable = useSplice || from.mustDrain
 		}
 	}
 	// More data may be waiting. Re-arm both sockets, so that epoll reports them again after the other connections. That fails only for a
 	// closed socket.
-	_ = l.control(unix.EPOLL_CTL_MOD, from.FD, socketEvents)
-	_ = l.control(unix.EPOLL_CTL_MOD, to.FD, socketEvents)
+	_ = l.epollCtl(unix.EPOLL_CTL_MOD, from.FD, socketEvents)
+	_ = l.epollCtl(unix.EPOLL_CTL_MOD, to.FD, socketEvents)
 }
 
 // write sends as much of b as the socket accepts, and returns the rest.

@@ -15,17 +15,17 @@ import (
 
 // runtimeFiles holds the file descriptors of the relay's lock file and its two Unix sockets. They stay open while the relay upgrades
 // its binary, so callers only have to wait, and no second relay can start.
-type folder struct {
+type runtimeFiles struct {
 	Lock    int `json:"Lock"`
 	Control int `json:"Control"` // listens for the daemon's HTTP requests
 	Intake  int `json:"Intake"`  // listens for the TLS connections that nginx hands over
 }
 
 // open takes the lock in dir, and returns f with both sockets listening. It reuses sockets that were inherited from a previous process.
-func (f folder) open(dir string) (folder, error) {
-	lock, err := socket.Claim(filepath.Join(dir, lockFile))
+func (f runtimeFiles) open(dir string) (runtimeFiles, error) {
+	lock, err := socket.AcquireLock(filepath.Join(dir, lockFile))
 	if err != nil {
-		return folder{}, err
+		return runtimeFiles{}, err
 	}
 	var errs [4]error
 	f.Lock, errs[0] = unix.FcntlInt(lock.Fd(), unix.F_DUPFD_CLOEXEC, 0)
@@ -37,17 +37,17 @@ func (f folder) open(dir string) (folder, error) {
 
 // listenUnix returns a listening socket at path. It reuses the inherited descriptor, which may be noFD, only if that is bound to path
 // and the file still exists. So a restart repairs a deleted socket file.
-func listenUnix(path string, kind, kept int) (int, error) {
-	if kept != noFD {
-		name, _ := unix.Getsockname(kept) // nil after an error
+func listenUnix(path string, socketType, inherited int) (int, error) {
+	if inherited != noFD {
+		name, _ := unix.Getsockname(inherited) // nil after an error
 		_, err := os.Lstat(path)
 		if at, ok := name.(*unix.SockaddrUnix); ok && at.Name == path && err == nil {
-			return kept, nil
+			return inherited, nil
 		}
-		closeFD(kept)
+		closeFD(inherited)
 	}
 	_ = os.Remove(path) // left by a dead process; if it cannot be removed, bind fails
-	fd, err := unix.Socket(unix.AF_UNIX, kind|socketFlags, 0)
+	fd, err := unix.Socket(unix.AF_UNIX, socketType|socketFlags, 0)
 	if err == nil {
 		err = cmp.Or(unix.Bind(fd, &unix.SockaddrUnix{Name: path}), os.Chmod(path, 0o660), unix.Listen(fd, backlog))
 	}
@@ -58,7 +58,7 @@ func listenUnix(path string, kind, kept int) (int, error) {
 }
 
 // controlListener returns a listener on a duplicate of the control socket. The caller must close it.
-func (f folder) control() (net.Listener, error) {
+func (f runtimeFiles) controlListener() (net.Listener, error) {
 	fd, err := unix.FcntlInt(uintptr(f.Control), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, err

@@ -17,23 +17,23 @@ import (
 
 const waitTimeout = time.Minute
 
-// lab is the fixture of this package's tests. It runs a relay (the TCP and UDP proxy) inside the test process, and provides fake pods
+// testEnv is the fixture of this package's tests. It runs a relay (the TCP and UDP proxy) inside the test process, and provides fake pods
 // and clients. dir holds the relay's sockets and its access log.
-type lab struct {
+type testEnv struct {
 	*testing.T
 	dir string
 }
 
-func startRelay(t *testing.T, maxConnections int) lab {
-	l := lab{t, t.TempDir()}
+func startRelay(t *testing.T, maxConnections int) testEnv {
+	l := testEnv{t, t.TempDir()}
 	l.run(Config{MaxConnections: maxConnections})
 	return l
 }
 
 // run starts a relay and waits until it is ready. The relay runs until stop is called or the test ends.
-func (l lab) run(c Config) (stop func()) {
+func (l testEnv) run(c Config) (stop func()) {
 	ready, ended := make(chan struct{}), make(chan error, 1)
-	c.Dir, c.Loops, c.TLSArgs, c.Ready, c.Log = l.dir, 2, []string{asChild}, func() { close(ready) }, slog.New(slog.DiscardHandler)
+	c.Dir, c.Loops, c.TLSArgs, c.Ready, c.Log = l.dir, 2, []string{tlsChildArg}, func() { close(ready) }, slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithCancel(l.Context())
 	go func() { ended <- Run(ctx, c) }()
 	select {
@@ -51,7 +51,7 @@ func (l lab) run(c Config) (stop func()) {
 	return stop
 }
 
-func (l lab) check(err error) {
+func (l testEnv) must(err error) {
 	l.Helper()
 	if err != nil {
 		l.Fatal(err)
@@ -59,48 +59,48 @@ func (l lab) check(err error) {
 }
 
 // load replaces the relay's configuration with the given streams, and returns its status.
-func (l lab) load(streams ...Stream) Status {
+func (l testEnv) load(streams ...Stream) Status {
 	l.Helper()
 	return l.loadTable(Table{Streams: streams, AccessLog: l.dir + "/stream.log"})
 }
 
-func (l lab) loadTable(t Table) Status {
+func (l testEnv) loadTable(t Table) Status {
 	l.Helper()
 	table, err := json.Marshal(t)
-	l.check(err)
+	l.must(err)
 	status, err := Load(l.Context(), l.dir, table)
-	l.check(err)
+	l.must(err)
 	return status
 }
 
-// await polls the status of the streams until done returns true. On a timeout it fails the test with the description.
-func (l lab) await(what string, ok func([]StreamStatus) bool) {
+// waitForStatus polls the status of the streams until done returns true. On a timeout it fails the test with the description.
+func (l testEnv) waitForStatus(description string, done func([]StreamStatus) bool) {
 	l.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; <-time.After(5 * time.Millisecond) {
-		status, err := Ask(l.Context(), l.dir)
-		l.check(err)
-		if ok(status.Streams) {
+		status, err := FetchStatus(l.Context(), l.dir)
+		l.must(err)
+		if done(status.Streams) {
 			return
 		}
 		if time.Now().After(deadline) {
-			l.Fatalf("%s: %+v", what, status)
+			l.Fatalf("%s: %+v", description, status)
 		}
 	}
 }
 
-// free returns an address on which nothing listens. The same port is kept open on 127.0.0.1, so that the kernel does not assign it to
+// unusedAddr returns an address on which nothing listens. The same port is kept open on 127.0.0.1, so that the kernel does not assign it to
 // another test.
-func (l lab) free(transport model.Transport) netip.AddrPort {
-	reserve := l.pod
+func (l testEnv) unusedAddr(transport model.Transport) netip.AddrPort {
+	reserve := l.startPod
 	if transport == model.UDP {
-		reserve = l.udpPod
+		reserve = l.startUDPPod
 	}
 	return netip.AddrPortFrom(netip.MustParseAddr("127.18.0.1"), reserve("").Port())
 }
 
-// stream returns the configuration of a stream that listens on an unused address and forwards to the given endpoints.
-func (l lab) stream(transport model.Transport, peers ...netip.AddrPort) Stream {
-	return Stream{Key: Key{Kind: "Service", Namespace: "shop", Name: "db", Address: l.free(transport), Transport: transport}, Peers: peersAt(peers...)}
+// newStream returns the configuration of a stream that listens on an unused address and forwards to the given endpoints.
+func (l testEnv) newStream(transport model.Transport, peers ...netip.AddrPort) Stream {
+	return Stream{Key: Key{Kind: "Service", Namespace: "shop", Name: "db", Address: l.unusedAddr(transport), Transport: transport}, Peers: peersAt(peers...)}
 }
 
 func peersAt(addresses ...netip.AddrPort) (peers []Peer) {
@@ -110,10 +110,10 @@ func peersAt(addresses ...netip.AddrPort) (peers []Peer) {
 	return peers
 }
 
-// serve starts a TCP server that calls handle for each connection, and returns its address.
-func (l lab) serve(handle func(*net.TCPConn)) netip.AddrPort {
+// startTCPServer starts a TCP server that calls handle for each connection, and returns its address.
+func (l testEnv) startTCPServer(handle func(*net.TCPConn)) netip.AddrPort {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	l.check(err)
+	l.must(err)
 	l.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for c, err := listener.AcceptTCP(); err == nil; c, err = listener.AcceptTCP() {
@@ -126,23 +126,23 @@ func (l lab) serve(handle func(*net.TCPConn)) netip.AddrPort {
 	return netip.MustParseAddrPort(listener.Addr().String())
 }
 
-// pod starts a TCP server that sends its name and a newline, and then echoes all input.
-func (l lab) pod(name string) netip.AddrPort {
-	return l.serve(func(c *net.TCPConn) {
+// startPod starts a TCP server that sends its name and a newline, and then echoes all input.
+func (l testEnv) startPod(name string) netip.AddrPort {
+	return l.startTCPServer(func(c *net.TCPConn) {
 		_, _ = io.WriteString(c, name+"\n")
 		_, _ = io.Copy(c, c)
 	})
 }
 
-// udpPod starts a UDP server that replies to each datagram with its name followed by that datagram.
-func (l lab) udpPod(name string) netip.AddrPort {
+// startUDPPod starts a UDP server that replies to each datagram with its name followed by that datagram.
+func (l testEnv) startUDPPod(name string) netip.AddrPort {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
-	l.check(err)
+	l.must(err)
 	l.echoDatagrams(c, name)
 	return netip.MustParseAddrPort(c.LocalAddr().String())
 }
 
-func (l lab) echoDatagrams(c net.PacketConn, name string) {
+func (l testEnv) echoDatagrams(c net.PacketConn, name string) {
 	l.Cleanup(func() { _ = c.Close() })
 	go func() {
 		b := make([]byte, 1500)
@@ -158,7 +158,7 @@ type client struct {
 }
 
 // dial connects to the stream's address. If that fails, for example on an immediate reset, it returns a client that is already closed.
-func (l lab) dial(s Stream) client {
+func (l testEnv) dial(s Stream) client {
 	c, err := net.Dial(string(s.Transport), s.Address.String())
 	if err != nil {
 		c, _ = net.Pipe()
@@ -169,8 +169,8 @@ func (l lab) dial(s Stream) client {
 	return client{c, bufio.NewReader(c)}
 }
 
-// expect sends text and checks that the next bytes received are want. An empty want means that the connection must be closed.
-func (l lab) expect(c client, text, want string) {
+// sendAndExpect sends text and checks that the next bytes received are want. An empty want means that the connection must be closed.
+func (l testEnv) sendAndExpect(c client, text, want string) {
 	l.Helper()
 	_, _ = io.WriteString(c, text)
 	got := make([]byte, max(len(want), 1))

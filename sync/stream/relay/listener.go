@@ -19,10 +19,10 @@ type port struct {
 func (k Key) port() port { return port{k.Address, k.Transport} }
 
 // servicesByName holds the services of one port by TLS server name (SNI). A service under the name "" gets all connections of the port.
-type names map[model.HostName]*service
+type servicesByName map[model.HostName]*service
 
 // find returns the service for a server name. For "a.example.com", it falls back to "*.example.com".
-func (n names) find(name string) *service {
+func (n servicesByName) find(name string) *service {
 	name = strings.TrimSuffix(strings.ToLower(name), ".")
 	if s := n[model.HostName(name)]; s != nil {
 		return s
@@ -36,7 +36,7 @@ type listener struct {
 	port
 	fd       int   // noFD while it is not open
 	err      error // why the last attempt to open it failed
-	services names
+	services servicesByName
 	// unnamed is a placeholder service for the connections whose server name has not been read yet.
 	unnamed  *service
 	sessions map[flow]*session // only for UDP
@@ -45,32 +45,32 @@ type listener struct {
 // bind opens the socket. siblings are the relay's other sockets that overlap with it, such as 0.0.0.0:53 and 192.0.2.1:53. They need
 // SO_REUSEPORT to coexist.
 func (li *listener) bind(siblings []int) error {
-	kind := unix.SOCK_STREAM
+	socketType := unix.SOCK_STREAM
 	if li.Transport == model.UDP {
-		kind = unix.SOCK_DGRAM
+		socketType = unix.SOCK_DGRAM
 	}
-	fd, err := newSocket(li.Address, kind)
+	fd, err := newSocket(li.Address, socketType)
 	if err != nil {
 		return err
 	}
-	errs := []error{enable(fd, unix.IPPROTO_IP, unix.IP_FREEBIND)} // the virtual IP may currently be on another host
+	errs := []error{enableOption(fd, unix.IPPROTO_IP, unix.IP_FREEBIND)} // the virtual IP may currently be on another host
 	if li.Address.Addr().Is6() {
-		errs = append(errs, enable(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY))
+		errs = append(errs, enableOption(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY))
 	}
 	switch {
-	case kind == unix.SOCK_STREAM:
+	case socketType == unix.SOCK_STREAM:
 		noDelay(fd)
-		errs = append(errs, enable(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR))
+		errs = append(errs, enableOption(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR))
 	case li.Address.Addr().Is4():
-		errs = append(errs, enable(fd, unix.IPPROTO_IP, unix.IP_PKTINFO))
+		errs = append(errs, enableOption(fd, unix.IPPROTO_IP, unix.IP_PKTINFO))
 	default:
-		errs = append(errs, enable(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO))
+		errs = append(errs, enableOption(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO))
 	}
 	for _, other := range siblings {
-		errs = append(errs, enable(other, unix.SOL_SOCKET, unix.SO_REUSEPORT), enable(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT))
+		errs = append(errs, enableOption(other, unix.SOL_SOCKET, unix.SO_REUSEPORT), enableOption(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT))
 	}
 	err = errors.Join(append(errs, unix.Bind(fd, sockaddr(li.Address)))...)
-	if err == nil && kind == unix.SOCK_STREAM {
+	if err == nil && socketType == unix.SOCK_STREAM {
 		err = unix.Listen(fd, backlog)
 	}
 	if err != nil {
@@ -90,7 +90,7 @@ func (r *relay) loopsOf(p port) []*loop {
 }
 
 // openListener binds the socket, unless it was inherited, and adds it to the event loops.
-func (r *relay) open(li *listener) error {
+func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
 		var siblings []int
 		for _, o := range r.listeners {
@@ -104,7 +104,7 @@ func (r *relay) open(li *listener) error {
 	}
 	for _, l := range r.loopsOf(li.port) {
 		if err := l.watch(li.fd, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, li); err != nil {
-			r.shut(li)
+			r.closeListener(li)
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (r *relay) open(li *listener) error {
 }
 
 // closeListener closes the socket and ends its UDP sessions. Established TCP connections continue.
-func (r *relay) shut(li *listener) {
+func (r *relay) closeListener(li *listener) {
 	if li.fd == noFD {
 		return
 	}
@@ -146,5 +146,5 @@ func (li *listener) ready(l *loop, _ uint32) {
 		c.NeedsName = true
 	}
 	c.NeedsHeader = s.AcceptProxy
-	l.place(func(l *loop) { c.start(l, s) })
+	l.startBalanced(func(l *loop) { c.start(l, s) })
 }

@@ -14,8 +14,8 @@ import (
 
 // Several streams listen on port 53. A stream with a specific address takes precedence over the wildcard address, and may use an
 // address that this host does not have. UDP replies must come from the address that the client sent to.
-func TestAddressesOfAPort(t *testing.T) {
-	l, n := lab{T: t}, netns.New(t)
+func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
+	env, namespace := testEnv{T: t}, netns.New(t)
 	var table Table
 	for _, transport := range []model.Transport{model.TCP, model.UDP} {
 		for _, address := range []string{"0.0.0.0:53", "127.0.0.3:53", "[::]:53", "192.0.2.1:53", "[2001:db8::1]:53"} {
@@ -25,35 +25,35 @@ func TestAddressesOfAPort(t *testing.T) {
 		}
 	}
 	encoded, err := json.Marshal(table)
-	l.check(err)
+	env.must(err)
 	// The relay is assembled by hand, because its event loop must run inside the network namespace.
 	r, err := newRelay(Config{Loops: 1, MaxConnections: 100, Log: slog.New(slog.DiscardHandler)})
-	l.check(err)
-	r.folder = folder{noFD, noFD, noFD}
-	l.check(n.Do(func() error { return r.load(encoded) }))
+	env.must(err)
+	r.files = runtimeFiles{noFD, noFD, noFD}
+	env.must(namespace.Do(func() error { return r.loadTable(encoded) }))
 	ended := make(chan error, 1)
-	go func() { ended <- n.Do(r.loops[0].run) }()
+	go func() { ended <- namespace.Do(r.loops[0].run) }()
 	defer func() {
-		r.halt()
-		l.check(<-ended)
+		r.stopLoops()
+		env.must(<-ended)
 		r.close()
 	}()
 
 	var pod net.PacketConn
-	l.check(n.Do(func() (err error) {
+	env.must(namespace.Do(func() (err error) {
 		pod, err = net.ListenPacket("udp", "[::1]:5353")
 		return err
 	}))
-	l.echoDatagrams(pod, "pod ")
+	env.echoDatagrams(pod, "pod ")
 	// The pod listens only on UDP, so the TCP connections are counted and then closed.
 	for _, address := range []string{"127.0.0.2:53", "127.0.0.3:53", "[::1]:53"} {
 		for transport, want := range map[model.Transport]string{model.TCP: "", model.UDP: "pod hi"} {
 			var c client
-			l.check(n.Do(func() error {
-				c = l.dial(Stream{Key: Key{Address: netip.MustParseAddrPort(address), Transport: transport}})
+			env.must(namespace.Do(func() error {
+				c = env.dial(Stream{Key: Key{Address: netip.MustParseAddrPort(address), Transport: transport}})
 				return nil
 			}))
-			l.expect(c, "hi", want)
+			env.sendAndExpect(c, "hi", want)
 		}
 	}
 	// got has one digit per stream, its connection count: five TCP streams, then five UDP streams. Only the first three of each were dialed.

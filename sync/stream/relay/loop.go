@@ -13,7 +13,7 @@ import (
 
 const (
 	// sweepInterval is how often deadlines are checked.
-	sweepEvery = 250 * time.Millisecond
+	sweepInterval = 250 * time.Millisecond
 	// busyWait is how long a loop waits for events in a raw system call, without notifying Go's scheduler. The scheduler's thread handoff
 	// costs more than proxying a small message.
 	busyWait = 20 * time.Millisecond
@@ -25,7 +25,7 @@ const (
 type watcher interface{ ready(l *loop, events uint32) }
 
 // sweeper is a connection or session with a deadline, which it checks in sweep.
-type timed interface{ sweep(l *loop) }
+type sweeper interface{ sweep(l *loop) }
 
 // loop is one of the relay's event loops. It serves many connections on a single goroutine with epoll(7).
 type loop struct {
@@ -36,23 +36,23 @@ type loop struct {
 	load atomic.Int64
 
 	// mu is held while events are handled. It guards the fields below, and the state of the loop's connections.
-	mu         sync.Mutex
-	watched    map[int]watch
-	serial     int32
-	timed      map[timed]struct{}
-	now, swept time.Time
-	buffer     []byte
+	mu             sync.Mutex
+	watched        map[int]registration
+	serial         int32
+	sweepers       map[sweeper]struct{}
+	now, lastSweep time.Time
+	buffer         []byte
 }
 
 // registration is a watched descriptor. Descriptor numbers are reused, so each epoll event carries the serial number in its Pad field.
 // That identifies stale events of a descriptor that was closed.
-type watch struct {
+type registration struct {
 	watcher
 	serial int32
 }
 
 func newLoop(r *relay) (*loop, error) {
-	l := &loop{relay: r, watched: map[int]watch{}, timed: map[timed]struct{}{}, buffer: make([]byte, maxMessage)}
+	l := &loop{relay: r, watched: map[int]registration{}, sweepers: map[sweeper]struct{}{}, buffer: make([]byte, maxMessage)}
 	var err error
 	if l.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return nil, fmt.Errorf("create an event loop: %w", err)
@@ -67,16 +67,16 @@ func newLoop(r *relay) (*loop, error) {
 
 func (l *loop) watch(fd int, events uint32, w watcher) error {
 	l.serial++
-	l.watched[fd] = watch{w, l.serial}
-	return l.control(unix.EPOLL_CTL_ADD, fd, events)
+	l.watched[fd] = registration{w, l.serial}
+	return l.epollCtl(unix.EPOLL_CTL_ADD, fd, events)
 }
 
-func (l *loop) control(op, fd int, events uint32) error {
+func (l *loop) epollCtl(op, fd int, events uint32) error {
 	return unix.EpollCtl(l.epoll, op, fd, &unix.EpollEvent{Events: events, Fd: int32(fd), Pad: l.watched[fd].serial})
 }
 
 func (l *loop) unwatch(fd int) {
-	_ = l.control(unix.EPOLL_CTL_DEL, fd, 0) // fails only if it was not watched
+	_ = l.epollCtl(unix.EPOLL_CTL_DEL, fd, 0) // fails only if it was not watched
 	delete(l.watched, fd)
 }
 
@@ -96,7 +96,7 @@ func (l *loop) run() error {
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("wait for events: %w", err)
 		}
-		timeout = l.handle(events[:max(n, 0)])
+		timeout = l.handleEvents(events[:max(n, 0)])
 	}
 	return nil
 }
@@ -113,7 +113,7 @@ func (l *loop) wait(events []unix.EpollEvent, timeout int) (int, error) {
 
 // handleEvents dispatches the events, and checks the deadlines if that is due. It returns the next epoll timeout in milliseconds, or
 // -1 for none.
-func (l *loop) handle(events []unix.EpollEvent) int {
+func (l *loop) handleEvents(events []unix.EpollEvent) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.now = time.Now()
@@ -122,21 +122,21 @@ func (l *loop) handle(events []unix.EpollEvent) int {
 			w.ready(l, e.Events)
 		}
 	}
-	if l.now.Sub(l.swept) >= sweepEvery {
-		l.swept = l.now
-		for t := range l.timed {
+	if l.now.Sub(l.lastSweep) >= sweepInterval {
+		l.lastSweep = l.now
+		for t := range l.sweepers {
 			t.sweep(l)
 		}
 	}
-	if len(l.timed) == 0 {
+	if len(l.sweepers) == 0 {
 		return -1
 	}
-	return int(sweepEvery.Milliseconds())
+	return int(sweepInterval.Milliseconds())
 }
 
 // startBalanced starts a new connection on this loop, or on another that has far fewer connections. Without that, one loop would get
 // most connections, because the kernel always wakes the first idle loop.
-func (l *loop) place(start func(*loop)) {
+func (l *loop) startBalanced(start func(*loop)) {
 	const slack = 16
 	for _, other := range l.relay.loops {
 		if other.load.Load()+slack < l.load.Load() && other.mu.TryLock() {

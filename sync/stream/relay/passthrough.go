@@ -19,25 +19,25 @@ const passthroughSocket = "passthrough.sock"
 
 // Both types are file descriptors that an event loop watches.
 type (
-	intake   int // the listening passthroughSocket
-	delivery int // one connection from nginx, whose message has not been read yet
+	handoverListener int // the listening passthroughSocket
+	handoverConn     int // one connection from nginx, whose message has not been read yet
 )
 
 // ready accepts a connection from nginx.
-func (in intake) ready(l *loop, _ uint32) {
+func (in handoverListener) ready(l *loop, _ uint32) {
 	if fd, _, err := unix.Accept4(int(in), socketFlags); err == nil {
-		delivery(fd).join(l)
+		handoverConn(fd).register(l)
 	}
 }
 
-func (d delivery) join(l *loop) {
+func (d handoverConn) register(l *loop) {
 	if l.watch(int(d), unix.EPOLLIN, d) != nil {
 		l.close(int(d))
 	}
 }
 
 // ready reads nginx's message, and takes over the client's socket.
-func (d delivery) ready(l *loop, _ uint32) {
+func (d handoverConn) ready(l *loop, _ uint32) {
 	control := make([]byte, unix.CmsgLen(4)) // room for one descriptor; the kernel closes any others
 	n, controlLength, flags, _, err := unix.Recvmsg(int(d), l.buffer, control, unix.MSG_CMSG_CLOEXEC)
 	if errors.Is(err, unix.EAGAIN) {
@@ -62,16 +62,16 @@ func (l *loop) takeOver(fd int, message []byte) bool {
 	words := strings.Split(string(line), " ")
 	from, err := unix.Getpeername(fd)
 	f := flow{addrPort(from), localAddress(fd)}
-	s := l.relay.recipient(words[0], f.Local, hello)
+	s := l.relay.findHandoverService(words[0], f.Local, hello)
 	if err != nil || s == nil {
 		return false
 	}
-	if named, err := parseFlow(words[1:]); err == nil && within(l.relay.trusted, f.Client.Addr()) {
-		f = named
+	if fromHeader, err := parseFlow(words[1:]); err == nil && containsAddr(l.relay.trusted, f.Client.Addr()) {
+		f = fromHeader
 	}
 	noDelay(fd)
 	c := newConnection(fd, f, l.now)
 	c.Front.Pending = bytes.Clone(hello)
-	l.place(func(l *loop) { c.start(l, s) })
+	l.startBalanced(func(l *loop) { c.start(l, s) })
 	return true
 }

@@ -18,7 +18,7 @@ const (
 	maxLineV1   = 107
 
 	signatureV2            = "\r\n\r\n\x00\r\nQUIT\n"
-	fixedV2                = 16 // signature, command, family and length
+	fixedHeaderSizeV2      = 16 // signature, command, family and length
 	commandLocal           = 0x20
 	commandProxy           = 0x21
 	familyIPv4, familyIPv6 = 0x10, 0x20
@@ -31,32 +31,32 @@ var (
 
 // parseProxyHeader returns the client and destination addresses of the header at the start of b, and the bytes after it. If the header
 // has no addresses, as in a load balancer's health check, it returns fallback.
-func parseProxyHeader(b []byte, own flow) (flow, []byte, error) {
-	begins := func(signature string) bool {
+func parseProxyHeader(b []byte, fallback flow) (flow, []byte, error) {
+	mayStartWith := func(signature string) bool {
 		return strings.HasPrefix(signature, string(b[:min(len(b), len(signature))]))
 	}
 	switch {
-	case begins(signatureV1):
-		return parseV1(b, own)
-	case begins(signatureV2):
-		return parseV2(b, own)
+	case mayStartWith(signatureV1):
+		return parseV1(b, fallback)
+	case mayStartWith(signatureV2):
+		return parseV2(b, fallback)
 	}
-	return own, nil, errMalformed
+	return fallback, nil, errMalformed
 }
 
-func parseV1(b []byte, own flow) (flow, []byte, error) {
+func parseV1(b []byte, fallback flow) (flow, []byte, error) {
 	line, _, found := bytes.Cut(b[:min(len(b), maxLineV1)], []byte("\r\n"))
 	switch words := strings.Split(string(line), " "); {
 	case !found && len(b) < maxLineV1:
-		return own, nil, errIncomplete
+		return fallback, nil, errIncomplete
 	case !found:
 	case words[1] == "UNKNOWN":
-		return own, b[len(line)+2:], nil
+		return fallback, b[len(line)+2:], nil
 	case words[1] == "TCP4" || words[1] == "TCP6":
 		f, err := parseFlow(words[2:])
 		return f, b[len(line)+2:], err
 	}
-	return own, nil, errMalformed
+	return fallback, nil, errMalformed
 }
 
 // parseFlow reads source address, destination address, source port and destination port.
@@ -75,46 +75,46 @@ func parseFlow(words []string) (flow, error) {
 	return flow{ends[0], ends[1]}, nil
 }
 
-func parseV2(b []byte, own flow) (flow, []byte, error) {
-	if len(b) < fixedV2 {
-		return own, nil, errIncomplete
+func parseV2(b []byte, fallback flow) (flow, []byte, error) {
+	if len(b) < fixedHeaderSizeV2 {
+		return fallback, nil, errIncomplete
 	}
-	command, family, end := b[12], b[13]&0xf0, fixedV2+int(binary.BigEndian.Uint16(b[14:]))
+	command, family, end := b[12], b[13]&0xf0, fixedHeaderSizeV2+int(binary.BigEndian.Uint16(b[14:]))
 	size := net.IPv4len
 	if family == familyIPv6 {
 		size = net.IPv6len
 	}
 	switch {
 	case command != commandLocal && command != commandProxy:
-		return own, nil, errMalformed
+		return fallback, nil, errMalformed
 	case len(b) < end:
-		return own, nil, errIncomplete
+		return fallback, nil, errIncomplete
 	case command == commandLocal || family != familyIPv4 && family != familyIPv6:
-		return own, b[end:], nil
-	case end < fixedV2+2*size+4:
-		return own, nil, errMalformed
+		return fallback, b[end:], nil
+	case end < fixedHeaderSizeV2+2*size+4:
+		return fallback, nil, errMalformed
 	}
 	// The header has both IP addresses, followed by both ports. i is 0 for the source and 1 for the destination.
 	address := func(i int) netip.AddrPort {
-		ip, _ := netip.AddrFromSlice(b[fixedV2+i*size:][:size])
-		return netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(b[fixedV2+2*size+2*i:]))
+		ip, _ := netip.AddrFromSlice(b[fixedHeaderSizeV2+i*size:][:size])
+		return netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(b[fixedHeaderSizeV2+2*size+2*i:]))
 	}
 	return flow{address(0), address(1)}, b[end:], nil
 }
 
 // proxyHeader encodes a PROXY header. socketType is SOCK_STREAM or SOCK_DGRAM, whose values on Linux equal the protocol's own codes.
-func proxyHeader(version uint8, kind byte, f flow) []byte {
+func proxyHeader(version uint8, socketType byte, f flow) []byte {
 	from := f.Client.Addr()
 	to := f.Local.Addr()
-	word := "TCP4"
+	protocol := "TCP4"
 	family := byte(familyIPv4)
 	if !from.Is4() || !to.Is4() {
-		from, to, word, family = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16()), "TCP6", familyIPv6
+		from, to, protocol, family = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16()), "TCP6", familyIPv6
 	}
 	if version == 1 {
-		return fmt.Appendf(nil, "%s%s %s %s %d %d\r\n", signatureV1, word, from, to, f.Client.Port(), f.Local.Port())
+		return fmt.Appendf(nil, "%s%s %s %s %d %d\r\n", signatureV1, protocol, from, to, f.Client.Port(), f.Local.Port())
 	}
 	// The length field covers two IP addresses and two ports.
-	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | kind, 0, byte(from.BitLen()/4 + 4)}, from.AsSlice(), to.AsSlice())
+	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | socketType, 0, byte(from.BitLen()/4 + 4)}, from.AsSlice(), to.AsSlice())
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, f.Client.Port()), f.Local.Port())
 }

@@ -16,15 +16,15 @@ const (
 )
 
 func TestParseProxyHeader(t *testing.T) {
-	const named = "{192.0.2.1:4660 198.51.100.2:443}"
+	const headerFlow = "{192.0.2.1:4660 198.51.100.2:443}"
 	// A header without addresses (UNKNOWN, or LOCAL in version 2) yields the flow that was passed to the parser.
-	own := fmt.Sprint(flow{})
+	socketFlow := fmt.Sprint(flow{})
 	// Each case is a valid header and the expected flow. Every truncation of the header must be reported as incomplete.
 	for _, c := range [][2]string{
-		{headerV1, named}, {headerV2, named},
-		{strings.Replace(headerV2, "\x00\x0c", "\x00\x10", 1) + "\x04\x00\x01x", named}, // with a TLV
+		{headerV1, headerFlow}, {headerV2, headerFlow},
+		{strings.Replace(headerV2, "\x00\x0c", "\x00\x10", 1) + "\x04\x00\x01x", headerFlow}, // with a TLV
 		{"PROXY TCP6 2001:db8::1 ::1 1 2\r\n", "{[2001:db8::1]:1 [::1]:2}"},
-		{"PROXY UNKNOWN anything\r\n", own}, {signatureV2 + "\x20\x00\x00\x00", own},
+		{"PROXY UNKNOWN anything\r\n", socketFlow}, {signatureV2 + "\x20\x00\x00\x00", socketFlow},
 	} {
 		header, want := c[0], c[1]
 		if got, rest, err := parseProxyHeader([]byte(header+"data"), flow{}); fmt.Sprint(got) != want || string(rest) != "data" || err != nil {
@@ -53,13 +53,13 @@ func FuzzProxyHeader(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		named, _, err := parseProxyHeader(b, flow{})
-		if err != nil || named == (flow{}) {
+		parsed, _, err := parseProxyHeader(b, flow{})
+		if err != nil || parsed == (flow{}) {
 			return
 		}
 		for _, version := range []uint8{1, 2} {
-			if again, rest, err := parseProxyHeader(proxyHeader(version, unix.SOCK_STREAM, named), flow{}); again != named || len(rest) > 0 || err != nil {
-				t.Errorf("version %d turns %v into %v, %q, %v", version, named, again, rest, err)
+			if again, rest, err := parseProxyHeader(proxyHeader(version, unix.SOCK_STREAM, parsed), flow{}); again != parsed || len(rest) > 0 || err != nil {
+				t.Errorf("version %d turns %v into %v, %q, %v", version, parsed, again, rest, err)
 			}
 		}
 	})

@@ -31,7 +31,7 @@ type relay struct {
 	loops    []*loop
 	stop     int // an eventfd that wakes all loops at shutdown
 	stopped  atomic.Bool
-	folder   folder
+	files    runtimeFiles
 	free     atomic.Int64 // how many more connections the limit allows
 	access   accessLog
 	upgrades int
@@ -41,20 +41,20 @@ type relay struct {
 	mu         sync.Mutex
 	encoded    []byte // the current Table as JSON
 	hash       string
-	trusted    []netip.Prefix    // proxies whose PROXY header is believed for handed-over connections
-	listed     []*service        // the services of the current Table, in its order
-	services   map[Key]*service  // also includes removed services that linger or still have connections
-	shares     map[string]*share // connection limits by namespace
+	trusted    []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
+	listed     []*service                 // the services of the current Table, in its order
+	services   map[Key]*service           // also includes removed services that linger or still have connections
+	shares     map[string]*namespaceShare // connection limits by namespace
 	listeners  map[port]*listener
-	handedOver map[netip.AddrPort]names // TLS passthrough services whose port nginx listens on
+	handedOver map[netip.AddrPort]servicesByName // TLS passthrough services whose port nginx listens on
 	routes     tlsRoutes
-	tls        map[tlsUser]*tlsSettings
+	tls        map[tlsSettingsKey]*tlsSettings
 	child      tlsChild // the process that encrypts and decrypts TLS
 }
 
 func newRelay(c Config) (*relay, error) {
-	r := &relay{log: c.Log, version: c.Version, services: map[Key]*service{}, shares: map[string]*share{}, listeners: map[port]*listener{}}
-	r.child = tlsChild{args: c.TLSArgs, jobs: noFD}
+	r := &relay{log: c.Log, version: c.Version, services: map[Key]*service{}, shares: map[string]*namespaceShare{}, listeners: map[port]*listener{}}
+	r.child = tlsChild{args: c.TLSArgs, jobSocket: noFD}
 	r.free.Store(int64(c.MaxConnections))
 	var err error
 	if r.stop, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
@@ -85,7 +85,7 @@ func (r *relay) pause() (resume func()) {
 }
 
 // loadTable switches to a new JSON-encoded Table. Established TCP connections are not affected.
-func (r *relay) load(encoded []byte) error {
+func (r *relay) loadTable(encoded []byte) error {
 	var t Table
 	if err := json.Unmarshal(encoded, &t); err != nil {
 		return fmt.Errorf("read the table of streams: %w", err)
@@ -106,65 +106,65 @@ func (r *relay) load(encoded []byte) error {
 }
 
 // ensureService returns the service with this key. A newly created one counts as removed until a Table lists it.
-func (r *relay) service(k Key) *service {
+func (r *relay) ensureService(k Key) *service {
 	if r.shares[k.Namespace] == nil {
-		r.shares[k.Namespace] = &share{free: &r.free}
+		r.shares[k.Namespace] = &namespaceShare{free: &r.free}
 	}
 	if r.services[k] == nil {
-		r.services[k] = &service{Stream: Stream{Key: k}, share: r.shares[k.Namespace], removed: time.Now()}
+		r.services[k] = &service{Stream: Stream{Key: k}, share: r.shares[k.Namespace], removedAt: time.Now()}
 	}
 	return r.services[k]
 }
 
 func (r *relay) updateServices(streams []Stream, now time.Time) {
 	for _, s := range r.listed {
-		s.removed = now
+		s.removedAt = now
 	}
-	sticky := map[string]int{}
+	stickyStreamsByNamespace := map[string]int{}
 	for _, s := range streams {
 		if slices.ContainsFunc(s.allBackends(), func(b Backend) bool { return b.Affinity > 0 }) {
-			sticky[s.Namespace]++
+			stickyStreamsByNamespace[s.Namespace]++
 		}
 	}
 	r.listed = nil
 	for _, want := range streams {
-		s := r.service(want.Key)
+		s := r.ensureService(want.Key)
 		s.Stream = want
-		s.removed = time.Time{}
-		s.split.update(want.allBackends(), maxBindings/max(1, len(sticky)*sticky[want.Namespace]))
+		s.removedAt = time.Time{}
+		s.split.update(want.allBackends(), maxBindings/max(1, len(stickyStreamsByNamespace)*stickyStreamsByNamespace[want.Namespace]))
 		r.listed = append(r.listed, s)
 	}
-	r.forget(now)
+	r.pruneServices(now)
 }
 
 // pruneServices deletes the removed services whose linger time is over and that have no connections. It rebuilds shares and handedOver
 // from the rest.
-func (r *relay) forget(now time.Time) {
-	r.handedOver = map[netip.AddrPort]names{}
+func (r *relay) pruneServices(now time.Time) {
+	r.handedOver = map[netip.AddrPort]servicesByName{}
 	clear(r.shares)
 	for k, s := range r.services {
-		over := !s.removed.IsZero() && now.Sub(s.removed) > linger
-		if over && s.active.Load() == 0 {
+		expired := !s.removedAt.IsZero() && now.Sub(s.removedAt) > linger
+		if expired && s.active.Load() == 0 {
 			delete(r.services, k)
 			continue
 		}
 		r.shares[k.Namespace] = s.share
-		if over || !s.HandedOver || s.Listener != "" {
+		if expired || !s.HandedOver || s.Listener != "" {
 			continue
 		}
 		if r.handedOver[k.Address] == nil {
-			r.handedOver[k.Address] = names{}
+			r.handedOver[k.Address] = servicesByName{}
 		}
 		// If several services have the same address and server name, prefer a current one, and otherwise the most recently removed.
-		if other := r.handedOver[k.Address][k.ServerName]; other == nil || s.removed.IsZero() || !other.removed.IsZero() && s.removed.After(other.removed) {
+		if other := r.handedOver[k.Address][k.ServerName]; other == nil || s.removedAt.IsZero() || !other.removedAt.IsZero() && s.removedAt.After(other.removedAt) {
 			r.handedOver[k.Address][k.ServerName] = s
 		}
 	}
 }
 
-func (r *relay) listener(p port) *listener {
+func (r *relay) ensureListener(p port) *listener {
 	if r.listeners[p] == nil {
-		r.listeners[p] = &listener{port: p, fd: noFD, services: names{}, sessions: map[flow]*session{}}
+		r.listeners[p] = &listener{port: p, fd: noFD, services: servicesByName{}, sessions: map[flow]*session{}}
 	}
 	return r.listeners[p]
 }
@@ -177,16 +177,16 @@ func (r *relay) updateListeners() {
 		if s.HandedOver {
 			continue
 		}
-		li := r.listener(s.port())
+		li := r.ensureListener(s.port())
 		if s.ServerName != "" && len(li.services) == 0 {
-			li.unnamed = r.service(Key{Address: s.Address, Transport: model.TCP})
+			li.unnamed = r.ensureService(Key{Address: s.Address, Transport: model.TCP})
 			li.unnamed.AcceptProxy = s.AcceptProxy
 		}
 		li.services[s.ServerName] = s
 	}
 	for p, li := range r.listeners {
 		if len(li.services) == 0 {
-			r.shut(li)
+			r.closeListener(li)
 			delete(r.listeners, p)
 		}
 	}
@@ -198,7 +198,7 @@ func (r *relay) openListeners() {
 			continue
 		}
 		before := li.err
-		switch li.err = r.open(li); {
+		switch li.err = r.openListener(li); {
 		case li.err != nil && before == nil:
 			r.log.Error("cannot listen", "address", li.Address, "transport", li.Transport, "err", li.err)
 		case li.err == nil && before != nil:
@@ -210,21 +210,21 @@ func (r *relay) openListeners() {
 // repair retries the ports that could not be opened, and restarts the TLS child process if it has died.
 func (r *relay) repair() {
 	defer r.pause()()
-	r.keepChild()
+	r.superviseTLSChild()
 	r.openListeners()
 }
 
 // removeExpired deletes expired services and session affinity bindings.
-func (r *relay) tidy(now time.Time) {
+func (r *relay) removeExpired(now time.Time) {
 	resume := r.pause()
-	r.forget(now)
+	r.pruneServices(now)
 	var backends []*backend
 	for _, s := range r.listed {
 		backends = append(backends, s.split.backends...)
 	}
 	resume()
 	for _, b := range backends {
-		b.balancer.expire(now)
+		b.balancer.expireBindings(now)
 	}
 }
 
@@ -250,7 +250,7 @@ func (r *relay) status() Status {
 
 // descriptors returns all file descriptors that must stay open across an upgrade, with their event handlers.
 func (r *relay) descriptors() map[int]watcher {
-	all := map[int]watcher{r.folder.Lock: nil, r.folder.Control: nil, r.folder.Intake: nil}
+	all := map[int]watcher{r.files.Lock: nil, r.files.Control: nil, r.files.Intake: nil}
 	for _, l := range r.loops {
 		for fd, w := range l.watched {
 			all[fd] = w.watcher
@@ -260,7 +260,7 @@ func (r *relay) descriptors() map[int]watcher {
 	return all
 }
 
-func (r *relay) halt() {
+func (r *relay) stopLoops() {
 	r.stopped.Store(true)
 	_, _ = unix.Write(r.stop, []byte{1, 0, 0, 0, 0, 0, 0, 0}) // cannot fail
 }
@@ -268,10 +268,10 @@ func (r *relay) halt() {
 // close closes all connections and sockets. The loops must have stopped.
 func (r *relay) close() {
 	defer r.pause()()
-	defer closeFD(r.folder.Lock) // release the lock last, so that the next process finds the ports free
+	defer closeFD(r.files.Lock) // release the lock last, so that the next process finds the ports free
 	r.updateTLS(&Table{})
 	for fd := range r.descriptors() {
-		if fd != r.folder.Lock {
+		if fd != r.files.Lock {
 			closeFD(fd)
 		}
 	}

@@ -18,5 +18,5 @@ func TestHandoverOfRelease04(t *testing.T) {
 
 // A line of release 0.4's access log must still match the current format.
 func TestAccessLogOfRelease04(t *testing.T) {
-	samples.Decode[entry](t, samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/log/stream.log"))
+	samples.Decode[accessLogEntry](t, samples.File(t, "../../../test/e2e/upgrade/testdata/0.4/log/stream.log"))
 }

@@ -14,7 +14,7 @@ const stateKey = -2
 
 // saveForRestart passes the state and all sockets to keep. The event loops must have stopped. The lock file is not passed, because the
 // next process takes the lock itself.
-func (r *relay) leave(keep func(map[int]int) error) error {
+func (r *relay) saveForRestart(keep func(map[int]int) error) error {
 	defer r.pause()()
 	saved := r.save()
 	saved.Upgrades = 0
@@ -28,30 +28,30 @@ func (r *relay) leave(keep func(map[int]int) error) error {
 	for fd := range r.descriptors() {
 		fds[fd] = fd
 	}
-	delete(fds, r.folder.Lock)
+	delete(fds, r.files.Lock)
 	return errors.Join(keep(fds), file.Close())
 }
 
 // resumeAfterRestart restores the state and the connections of the previous process. kept maps the keys to descriptors of this process.
-func (r *relay) resume(dir string, kept map[int]int) error {
+func (r *relay) resumeAfterRestart(dir string, kept map[int]int) error {
 	fd, found := kept[stateKey]
 	if !found {
 		return errors.New("its state is missing")
 	}
-	from, err := readState(fd)
+	saved, err := readState(fd)
 	if err != nil {
 		return err
 	}
-	if from.Format != StateFormat {
-		return fmt.Errorf("its state has the format %q, and this binary reads %q", from.Format, StateFormat)
+	if saved.Format != StateFormat {
+		return fmt.Errorf("its state has the format %q, and this binary reads %q", saved.Format, StateFormat)
 	}
-	if missing := from.renumber(kept); missing > 0 {
+	if missing := saved.renumber(kept); missing > 0 {
 		return fmt.Errorf("%d of its sockets are missing", missing)
 	}
-	if from.Folder, err = from.Folder.open(dir); err != nil {
+	if saved.Folder, err = saved.Folder.open(dir); err != nil {
 		return err
 	}
-	if err := r.restore(from); err != nil {
+	if err := r.restore(saved); err != nil {
 		return err
 	}
 	r.log.Info("restarted; all connections go on")
@@ -60,31 +60,31 @@ func (r *relay) resume(dir string, kept map[int]int) error {
 
 // renumber replaces the old process's descriptor numbers with those of this process. It returns how many descriptors were not passed on.
 func (s *state) renumber(kept map[int]int) (missing int) {
-	now := func(before int) int {
-		fd, found := kept[before]
+	newFD := func(oldFD int) int {
+		fd, found := kept[oldFD]
 		if found {
 			return fd
 		}
-		if before != noFD {
+		if oldFD != noFD {
 			missing++
 		}
 		return noFD
 	}
-	s.Folder.Control, s.Folder.Intake = now(s.Folder.Control), now(s.Folder.Intake)
+	s.Folder.Control, s.Folder.Intake = newFD(s.Folder.Control), newFD(s.Folder.Intake)
 	listeners := map[int]port{}
 	for fd, p := range s.Listeners {
-		listeners[now(fd)] = p
+		listeners[newFD(fd)] = p
 	}
 	s.Listeners = listeners
 	for i, d := range s.Deliveries {
-		s.Deliveries[i] = delivery(now(int(d)))
+		s.Deliveries[i] = handoverConn(newFD(int(d)))
 	}
 	for _, saved := range s.Services {
-		for _, c := range slices.Concat(saved.Connections, saved.Securing) {
-			c.Front.FD, c.Back.FD = now(c.Front.FD), now(c.Back.FD)
+		for _, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
+			c.Front.FD, c.Back.FD = newFD(c.Front.FD), newFD(c.Back.FD)
 		}
 		for _, u := range saved.Sessions {
-			u.FD = now(u.FD)
+			u.FD = newFD(u.FD)
 		}
 	}
 	return missing

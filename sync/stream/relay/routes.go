@@ -10,7 +10,7 @@ import (
 
 // When nginx hands over a TLS connection, it names a target: either the hostname of a passthrough Ingress, or listenerPrefix followed
 // by the ID of a Gateway's TLS listener.
-const listenerMark = "@"
+const listenerPrefix = "@"
 
 // gatewayListener is a TLS listener of a Gateway on one of its addresses.
 type gatewayListener struct {
@@ -37,9 +37,9 @@ func tlsRoutesOf(streams []Stream) tlsRoutes {
 
 // findHandoverService returns the service for a connection that nginx hands over, or nil. local is the address to which the client
 // connected. For a Gateway listener, the server name in the ClientHello selects the TLSRoute.
-func (r *relay) recipient(word string, local netip.AddrPort, hello []byte) *service {
-	id, ofGateway := strings.CutPrefix(word, listenerMark)
-	if key := model.ParseHostKey(word); !ofGateway {
+func (r *relay) findHandoverService(target string, local netip.AddrPort, hello []byte) *service {
+	id, isListener := strings.CutPrefix(target, listenerPrefix)
+	if key := model.ParseHostKey(target); !isListener {
 		host := key.Name
 		if key.Class != "" { // this IngressClass has its own addresses; a stream on the wildcard address belongs to another class
 			return r.handedOver[local][host]

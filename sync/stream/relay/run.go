@@ -60,11 +60,11 @@ func Run(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	if err := r.begin(c); err != nil {
+	if err := r.initState(c); err != nil {
 		return err
 	}
 	defer r.close()
-	control, err := r.folder.control()
+	control, err := r.files.controlListener()
 	if err != nil {
 		return err
 	}
@@ -73,46 +73,46 @@ func Run(ctx context.Context, c Config) error {
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	loaded := make(chan struct{}, 1) // one pending signal is enough
+	tableLoaded := make(chan struct{}, 1) // one pending signal is enough
 	g, ctx := errgroup.WithContext(ctx)
 	for _, l := range r.loops {
 		g.Go(l.run)
 	}
-	g.Go(func() error { return socket.Serve(ctx, control, r.handler(loaded, stop)) })
-	r.maintain(ctx, c, loaded)
-	r.halt()
+	g.Go(func() error { return socket.Serve(ctx, control, r.controlHandler(tableLoaded, stop)) })
+	r.maintain(ctx, c, tableLoaded)
+	r.stopLoops()
 	err = g.Wait()
 	r.access.flush(r.log)
 	if err == nil && c.Keep != nil {
-		lost := r.leave(c.Keep)
-		if lost == nil {
+		keepErr := r.saveForRestart(c.Keep)
+		if keepErr == nil {
 			return nil
 		}
-		r.log.Error("the connections are closed, even if this is a restart", "err", lost)
+		r.log.Error("the connections are closed, even if this is a restart", "err", keepErr)
 	}
 	return errors.Join(err, os.RemoveAll(filepath.Join(c.Dir, passthroughSocket)), os.RemoveAll(filepath.Join(c.Dir, controlSocket)))
 }
 
 // initState restores the state from before an upgrade or a restart. Without such a state, it starts afresh with the stored Table.
-func (r *relay) begin(c Config) (err error) {
-	switch number, upgraded := os.LookupEnv(stateVariable); {
+func (r *relay) initState(c Config) (err error) {
+	switch stateFD, upgraded := os.LookupEnv(stateFDEnvVar); {
 	case upgraded:
-		if err := r.inherit(number); err != nil {
+		if err := r.resumeAfterUpgrade(stateFD); err != nil {
 			return fmt.Errorf("take over from the previous binary: %w", err)
 		}
 	case len(c.Kept) > 0:
-		if err := r.resume(c.Dir, c.Kept); err != nil {
+		if err := r.resumeAfterRestart(c.Dir, c.Kept); err != nil {
 			return fmt.Errorf("take over from the previous process (the next start does without its connections): %w", err)
 		}
 		r.loadStored(c.TableFile)
 	default:
-		if r.folder, err = (folder{noFD, noFD, noFD}).open(c.Dir); err != nil {
+		if r.files, err = (runtimeFiles{noFD, noFD, noFD}).open(c.Dir); err != nil {
 			return err
 		}
 		r.loadStored(c.TableFile)
 	}
 	for _, l := range r.loops {
-		if err := l.watch(r.folder.Intake, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, intake(r.folder.Intake)); err != nil {
+		if err := l.watch(r.files.Intake, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, handoverListener(r.files.Intake)); err != nil {
 			return err
 		}
 	}
@@ -127,7 +127,7 @@ func (r *relay) loadStored(file string) {
 		table, err = []byte("{}"), nil // the daemon deletes the file when the last stream is removed
 	}
 	if err == nil {
-		err = r.load(table)
+		err = r.loadTable(table)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.log.Error("the stored streams cannot be used: they are not served until the daemon sends them", "file", file, "err", err)
@@ -135,7 +135,7 @@ func (r *relay) loadStored(file string) {
 }
 
 // maintain runs the periodic housekeeping and the upgrades until ctx is cancelled.
-func (r *relay) maintain(ctx context.Context, c Config, loaded <-chan struct{}) {
+func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struct{}) {
 	second := time.NewTicker(time.Second)
 	minute := time.NewTicker(time.Minute)
 	defer second.Stop()
@@ -147,11 +147,11 @@ func (r *relay) maintain(ctx context.Context, c Config, loaded <-chan struct{}) 
 			return
 		case <-second.C:
 			r.repair()
-			r.logComplaints()
+			r.logTLSWarnings()
 			r.access.flush(r.log)
 		case now := <-minute.C:
-			r.tidy(now)
-		case <-loaded:
+			r.removeExpired(now)
+		case <-tableLoaded:
 			if onDisk, err := os.Stat(c.Binary); err == nil && !os.SameFile(binary, onDisk) {
 				binary = onDisk
 				err := r.upgrade(ctx, c.Binary) // replaces this process, and so returns only on failure
@@ -162,7 +162,7 @@ func (r *relay) maintain(ctx context.Context, c Config, loaded <-chan struct{}) 
 }
 
 // controlHandler returns the HTTP API of the control socket.
-func (r *relay) handler(loaded chan<- struct{}, stop func()) http.Handler {
+func (r *relay) controlHandler(tableLoaded chan<- struct{}, stop func()) http.Handler {
 	mux := http.NewServeMux()
 	status := func(w http.ResponseWriter, _ *http.Request) { socket.WriteJSON(w, http.StatusOK, r.status()) }
 	mux.HandleFunc("GET /v1/status", status)
@@ -173,14 +173,14 @@ func (r *relay) handler(loaded chan<- struct{}, stop func()) http.Handler {
 	mux.HandleFunc("PUT /v1/table", func(w http.ResponseWriter, request *http.Request) {
 		table, err := io.ReadAll(http.MaxBytesReader(w, request.Body, 256<<20))
 		if err == nil {
-			err = r.load(table)
+			err = r.loadTable(table)
 		}
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
 		status(w, request)
-		wakeup.Send(loaded)
+		wakeup.Send(tableLoaded)
 	})
 	mux.HandleFunc("POST /v1/stop", func(w http.ResponseWriter, request *http.Request) {
 		status(w, request)

@@ -16,7 +16,7 @@ func serverName(b []byte) (string, error) {
 		hello = h
 		return nil, errors.ErrUnsupported // ends the handshake
 	}}
-	switch err := tls.Server(recording{from: bytes.NewReader(b)}, config).Handshake(); { //nolint:noctx // reads from memory
+	switch err := tls.Server(replayConn{from: bytes.NewReader(b)}, config).Handshake(); { //nolint:noctx // reads from memory
 	case hello != nil:
 		return hello.ServerName, nil
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -26,10 +26,10 @@ func serverName(b []byte) (string, error) {
 }
 
 // replayConn is a fake connection that reads recorded client data, and discards everything written to it.
-type recording struct {
+type replayConn struct {
 	net.Conn
 	from io.Reader
 }
 
-func (r recording) Read(b []byte) (int, error) { return r.from.Read(b) }
-func (recording) Write(b []byte) (int, error)  { return len(b), nil }
+func (r replayConn) Read(b []byte) (int, error) { return r.from.Read(b) }
+func (replayConn) Write(b []byte) (int, error)  { return len(b), nil }

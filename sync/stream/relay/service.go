@@ -9,13 +9,13 @@ import (
 // have ended.
 type service struct {
 	Stream
-	split split
-	share *share
+	split trafficSplit
+	share *namespaceShare
 	// removedAt is when the stream was removed from the configuration, or zero if it is still there.
-	removed time.Time
+	removedAt time.Time
 	// pendingWarning is a message that has not been logged yet. lastWarningPeriod numbers the time period of the last one, for rate limiting.
-	complaint  atomic.Pointer[string]
-	complained atomic.Int64
+	pendingWarning    atomic.Pointer[string]
+	lastWarningPeriod atomic.Int64
 
 	active                                                  atomic.Int64
 	connections, bytesIn, bytesOut, denied, failed, retries atomic.Uint64
@@ -37,26 +37,26 @@ const (
 
 // namespaceShare keeps one namespace from using up the relay's connection limit. A namespace may have only as many connections as are
 // still free, so it gets at most half of the capacity that the other namespaces leave unused.
-type share struct {
+type namespaceShare struct {
 	used atomic.Int64
 	free *atomic.Int64 // shared by all namespaces
 }
 
-func (s *share) add(n int64) {
+func (s *namespaceShare) add(n int64) {
 	s.used.Add(n)
 	s.free.Add(-n)
 }
 
-func (s *share) exceeded() bool { return s.used.Load() > s.free.Load() }
+func (s *namespaceShare) exceeded() bool { return s.used.Load() > s.free.Load() }
 
 // acquire counts an open connection, until release is called.
-func (s *service) hold() {
+func (s *service) acquire() {
 	s.active.Add(1)
 	s.share.add(1)
 }
 
-func (s *service) release(how outcome) {
-	switch how {
+func (s *service) release(result outcome) {
+	switch result {
 	case served:
 	case denied:
 		s.denied.Add(1)

@@ -14,32 +14,32 @@ const (
 )
 
 // noDelay turns off Nagle's algorithm. Accepted sockets inherit it.
-func noDelay(fd int) { prefer(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1) }
+func noDelay(fd int) { trySetOption(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1) }
 
 // keepAlive enables TCP keepalive, so that the kernel closes a connection a few minutes after the remote host has vanished. The relay
 // has no idle timeout for TCP.
 func keepAlive(fd int) {
-	prefer(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 120)
-	prefer(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15)
-	prefer(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
+	trySetOption(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 120)
+	trySetOption(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15)
+	trySetOption(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
 }
 
-func enable(fd, level, option int) error { return unix.SetsockoptInt(fd, level, option, 1) }
+func enableOption(fd, level, option int) error { return unix.SetsockoptInt(fd, level, option, 1) }
 
-func newSocket(a netip.AddrPort, kind int) (int, error) {
+func newSocket(a netip.AddrPort, socketType int) (int, error) {
 	if a.Addr().Is4() {
-		return unix.Socket(unix.AF_INET, kind|socketFlags, 0)
+		return unix.Socket(unix.AF_INET, socketType|socketFlags, 0)
 	}
-	return unix.Socket(unix.AF_INET6, kind|socketFlags, 0)
+	return unix.Socket(unix.AF_INET6, socketType|socketFlags, 0)
 }
 
 // dial creates a non-blocking socket and starts connecting it.
-func dial(to netip.AddrPort, kind int) (int, error) {
-	fd, err := newSocket(to, kind)
+func dial(to netip.AddrPort, socketType int) (int, error) {
+	fd, err := newSocket(to, socketType)
 	if err != nil {
 		return noFD, err
 	}
-	if kind == unix.SOCK_STREAM {
+	if socketType == unix.SOCK_STREAM {
 		noDelay(fd)
 	}
 	if errno := connect(fd, to); errno != 0 && errno != unix.EINPROGRESS {

@@ -76,8 +76,8 @@ const (
 	callTimeout   = 5 * time.Second
 )
 
-// Ask returns the status of the relay whose sockets are in dir.
-func Ask(ctx context.Context, dir string) (Status, error) {
+// FetchStatus returns the status of the relay whose sockets are in dir.
+func FetchStatus(ctx context.Context, dir string) (Status, error) {
 	return call(ctx, dir, http.MethodGet, "/v1/status", nil)
 }
 
@@ -87,7 +87,7 @@ func Absent(err error) bool {
 }
 
 // IsRunning reports whether a relay holds the lock in dir, even if it does not respond.
-func Runs(dir string) bool { return socket.Holder(filepath.Join(dir, lockFile)) != "" }
+func IsRunning(dir string) bool { return socket.Holder(filepath.Join(dir, lockFile)) != "" }
 
 func call(ctx context.Context, dir, method, path string, body io.Reader) (Status, error) {
 	request, err := http.NewRequestWithContext(ctx, method, "http://relay"+path, body)

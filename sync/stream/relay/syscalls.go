@@ -33,7 +33,7 @@ func closeFD(fd int) { _, _, _ = unix.RawSyscall(unix.SYS_CLOSE, uintptr(fd), 0,
 func closeWrite(fd int) { _, _, _ = unix.RawSyscall(unix.SYS_SHUTDOWN, uintptr(fd), unix.SHUT_WR, 0) }
 
 // trySetOption sets a socket option and ignores errors. Use it only for options that a connection can work without.
-func prefer(fd, level, option int, value int32) {
+func trySetOption(fd, level, option int, value int32) {
 	_, _, _ = unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(fd), uintptr(level), uintptr(option), uintptr(unsafe.Pointer(&value)), unsafe.Sizeof(value), 0)
 }
 
@@ -41,30 +41,30 @@ func prefer(fd, level, option int, value int32) {
 type rawAddress [unix.SizeofSockaddrInet6]byte
 
 // Offsets in a rawAddress.
-const atPort, atIPv4, atIPv6 = 2, 4, 8
+const portOffset, ipv4Offset, ipv6Offset = 2, 4, 8
 
 func accept(listener int) (int, netip.AddrPort, unix.Errno) {
 	var raw rawAddress
 	size := uint32(len(raw))
 	fd, _, errno := unix.RawSyscall6(unix.SYS_ACCEPT4, uintptr(listener), uintptr(unsafe.Pointer(&raw)), uintptr(unsafe.Pointer(&size)), socketFlags, 0, 0)
-	ip := netip.AddrFrom4([4]byte(raw[atIPv4:]))
+	ip := netip.AddrFrom4([4]byte(raw[ipv4Offset:]))
 	if binary.NativeEndian.Uint16(raw[:]) == unix.AF_INET6 {
-		ip = netip.AddrFrom16([16]byte(raw[atIPv6:]))
+		ip = netip.AddrFrom16([16]byte(raw[ipv6Offset:]))
 	}
-	return int(fd), netip.AddrPortFrom(ip, binary.BigEndian.Uint16(raw[atPort:])), errno
+	return int(fd), netip.AddrPortFrom(ip, binary.BigEndian.Uint16(raw[portOffset:])), errno
 }
 
 func connect(fd int, to netip.AddrPort) unix.Errno {
 	var raw rawAddress
 	family := uint16(unix.AF_INET)
-	at := atIPv4
+	addressOffset := ipv4Offset
 	if to.Addr().Is6() {
 		family = unix.AF_INET6
-		at = atIPv6
+		addressOffset = ipv6Offset
 	}
 	binary.NativeEndian.PutUint16(raw[:], family)
-	binary.BigEndian.PutUint16(raw[atPort:], to.Port())
-	copy(raw[at:], to.Addr().AsSlice())
+	binary.BigEndian.PutUint16(raw[portOffset:], to.Port())
+	copy(raw[addressOffset:], to.Addr().AsSlice())
 	_, _, errno := unix.RawSyscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&raw)), uintptr(len(raw)))
 	return errno
 }

@@ -94,14 +94,14 @@ func TableOf(m *model.Model) Table {
 			t.TrustedProxies = m.Settings.TrustedProxies
 		}
 		u := m.UpstreamNamed(s.Upstream)
-		out.Affinity, out.Peers, out.ServerNames, out.Certificates = u.ClientIP, usable(u.PeersInUse()), s.ServerNames, s.Certificates
+		out.Affinity, out.Peers, out.ServerNames, out.Certificates = u.ClientIP, usablePeers(u.PeersInUse()), s.ServerNames, s.Certificates
 		out.Clusters = clustersOf(u)
 		out.BypassedNodePorts = m.BypassedNodePorts(s)
 		for _, b := range s.Backends {
 			u := m.UpstreamNamed(b.Upstream)
 			out.Backends = append(out.Backends, Backend{
 				Upstream: b.Upstream, Weight: b.Weight, SendProxy: b.SendProxy, Identity: b.Identity,
-				Affinity: u.ClientIP, Peers: usable(u.PeersInUse()), Clusters: clustersOf(u),
+				Affinity: u.ClientIP, Peers: usablePeers(u.PeersInUse()), Clusters: clustersOf(u),
 			})
 		}
 		t.Streams = append(t.Streams, out)
@@ -111,7 +111,7 @@ func TableOf(m *model.Model) Table {
 
 // usablePeers returns the ready peers. If there are none, it returns the draining ones, and as a last resort those that fail their
 // health check.
-func usable(peers []model.Peer) []Peer {
+func usablePeers(peers []model.Peer) []Peer {
 	var ready, draining, down []Peer
 	for _, p := range peers {
 		switch peer := (Peer{p.Address, p.Weight}); {
@@ -138,9 +138,11 @@ func Hash(table []byte) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-func (s *Stream) admits(client netip.Addr) bool { return s.Sources == nil || within(s.Sources, client) }
+func (s *Stream) admits(client netip.Addr) bool {
+	return s.Sources == nil || containsAddr(s.Sources, client)
+}
 
-func within(networks []netip.Prefix, a netip.Addr) bool {
+func containsAddr(networks []netip.Prefix, a netip.Addr) bool {
 	a = a.WithZone("")
 	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(a) })
 }

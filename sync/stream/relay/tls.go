@@ -10,9 +10,9 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// tlsUser is the key under which the relay stores TLS settings. One field is set: either the listener that terminates TLS from
+// tlsSettingsKey is the key under which the relay stores TLS settings. One field is set: either the listener that terminates TLS from
 // clients, or the TLS identity that is used to connect to a backend.
-type tlsUser struct {
+type tlsSettingsKey struct {
 	listener model.ListenerID
 	identity model.BackendTLSID
 }
@@ -23,15 +23,15 @@ type handshake struct {
 	// WithPeer is true for a handshake with the peer (the backend endpoint), and false for a handshake with the client.
 	WithPeer bool `json:"WithPeer"`
 	// SentToChild is set once the socket has been passed to the child process.
-	Given bool `json:"Given"`
+	SentToChild bool `json:"Given"`
 }
 
-// complainEvery limits the TLS warnings in the log: each stream gets at most one per interval.
-const complainEvery = 10 * time.Second
+// tlsWarningInterval limits the TLS warnings in the log: each stream gets at most one per interval.
+const tlsWarningInterval = 10 * time.Second
 
 func (c *connection) beginHandshake(l *loop, h *handshake) {
 	c.Handshake, c.Deadline = h, l.now.Add(relaytls.HandshakeTimeout)
-	c.offer(l)
+	c.sendToTLSChild(l)
 }
 
 func (c *connection) handshakeSide() *side {
@@ -41,46 +41,46 @@ func (c *connection) handshakeSide() *side {
 	return &c.Front
 }
 
-// offer passes the socket that needs the handshake to the TLS child process. If the child is busy or restarting, the connection stays
+// sendToTLSChild passes the socket that needs the handshake to the TLS child process. If the child is busy or restarting, the connection stays
 // as it is, and sweepHandshake tries again.
-func (c *connection) offer(l *loop) {
+func (c *connection) sendToTLSChild(l *loop) {
 	s := c.handshakeSide()
-	user := tlsUser{listener: c.service.Listener}
+	key := tlsSettingsKey{listener: c.service.Listener}
 	// The preface holds the bytes already read from the client, or the PROXY header to send to the peer before the handshake.
 	preface := c.Front.Pending
 	if c.Handshake.WithPeer {
-		user, preface = tlsUser{identity: c.backend.Identity}, c.proxyHeader()
+		key, preface = tlsSettingsKey{identity: c.backend.Identity}, c.proxyHeader()
 	}
-	settings := l.relay.tls[user]
+	settings := l.relay.tls[key]
 	if settings == nil {
 		c.failHandshake(l, "its certificates are gone")
 		return
 	}
 	keepAlive(s.FD)
-	plain, err := l.relay.child.give(s.FD, settings, preface)
+	plain, err := l.relay.child.sendSocket(s.FD, settings, preface)
 	if err != nil {
-		c.complain(l, err.Error())
+		c.queueTLSWarning(l, err.Error())
 		return
 	}
 	l.unwatch(s.FD) // closing alone would leave it in epoll, because the child holds a copy
 	closeFD(s.FD)
-	*s, c.Handshake.Given = side{FD: plain, of: c}, true
+	*s, c.Handshake.SentToChild = side{FD: plain, conn: c}, true
 	if l.watch(plain, socketEvents, s) != nil {
 		c.end(l, overLimit)
 	}
 }
 
-// awaitHandshake reads the result of the handshake from the child process: the byte relaytls.Established, or an error message. After a
+// readHandshakeResult reads the result of the handshake from the child process: the byte relaytls.Established, or an error message. After a
 // handshake with the peer it starts to copy data. After a handshake with the client it connects to a peer.
-func (c *connection) awaitHandshake(l *loop, s *side) {
-	const maxError = 512
-	if !c.Handshake.Given || s != c.handshakeSide() {
+func (c *connection) readHandshakeResult(l *loop, s *side) {
+	const maxErrorBytes = 512
+	if !c.Handshake.SentToChild || s != c.handshakeSide() {
 		return
 	}
 	switch n, errno := receive(s.FD, l.buffer[:1]); {
 	case errno == unix.EAGAIN: // no result yet
 	case n == 0 || l.buffer[0] != relaytls.Established:
-		more, _ := receive(s.FD, l.buffer[n:maxError])
+		more, _ := receive(s.FD, l.buffer[n:maxErrorBytes])
 		c.failHandshake(l, cmp.Or(string(l.buffer[:n+more]), "the TLS process has closed the connection"))
 	case c.Handshake.WithPeer:
 		c.Handshake = nil
@@ -98,41 +98,41 @@ func (c *connection) awaitHandshake(l *loop, s *side) {
 func (c *connection) sweepHandshake(l *loop) {
 	if l.now.After(c.Deadline) {
 		c.failHandshake(l, "the handshake has timed out")
-	} else if !c.Handshake.Given {
-		c.offer(l)
+	} else if !c.Handshake.SentToChild {
+		c.sendToTLSChild(l)
 	}
 }
 
 // failHandshake ends the connection if the handshake was with the client. If it was with a peer, the next peer may be tried.
-func (c *connection) failHandshake(l *loop, why string) {
+func (c *connection) failHandshake(l *loop, reason string) {
 	if !c.Handshake.WithPeer {
 		c.end(l, badHandshake)
 		return
 	}
-	c.complain(l, "endpoint "+c.peer().String()+": "+why)
+	c.queueTLSWarning(l, "endpoint "+c.peer().String()+": "+reason)
 	c.Handshake = nil
 	c.connect(l)
 }
 
-// complain stores a warning for logTLSWarnings. It does not log directly, because an event loop must never block on the log.
-func (c *connection) complain(l *loop, why string) {
-	s, period := c.service, l.now.UnixNano()/int64(complainEvery)
-	if s.complained.Swap(period) != period {
-		s.complaint.Store(&why)
+// queueTLSWarning stores a warning for logTLSWarnings. It does not log directly, because an event loop must never block on the log.
+func (c *connection) queueTLSWarning(l *loop, reason string) {
+	s, period := c.service, l.now.UnixNano()/int64(tlsWarningInterval)
+	if s.lastWarningPeriod.Swap(period) != period {
+		s.pendingWarning.Store(&reason)
 	}
 }
 
-// logComplaints logs and clears the pending warning of each stream.
-func (r *relay) logComplaints() {
-	complaints := map[Key]string{}
+// logTLSWarnings logs and clears the pending warning of each stream.
+func (r *relay) logTLSWarnings() {
+	warnings := map[Key]string{}
 	r.mu.Lock()
 	for _, s := range r.listed {
-		if why := s.complaint.Swap(nil); why != nil {
-			complaints[s.Key] = *why
+		if why := s.pendingWarning.Swap(nil); why != nil {
+			warnings[s.Key] = *why
 		}
 	}
 	r.mu.Unlock()
-	for k, why := range complaints {
-		r.log.Warn("TLS has failed", "kind", k.Kind, "object", k.Namespace+"/"+k.Name, "address", k.Address, "err", why)
+	for k, reason := range warnings {
+		r.log.Warn("TLS has failed", "kind", k.Kind, "object", k.Namespace+"/"+k.Name, "address", k.Address, "err", reason)
 	}
 }

@@ -20,32 +20,32 @@ import (
 type tlsChild struct {
 	args   []string
 	needed bool // whether the current table uses TLS at all
-	// jobs is the socket on which connections are sent to the child, or noFD while there is no child. Closing it, as an upgrade does,
+	// jobSocket is the socket on which connections are sent to the child, or noFD while there is no child. Closing it, as an upgrade does,
 	// tells the child to exit after its last connection.
-	jobs int
+	jobSocket int
 	// pids lists the running children, the newest last. The older children only finish their open connections.
 	pids    []int
 	failing bool // the last start failed, and that has been logged
 }
 
-// keepChild reaps the children that have exited. It then starts a child if TLS is needed, or retires the current child if it is not.
-func (r *relay) keepChild() {
+// superviseTLSChild reaps the children that have exited. It then starts a child if TLS is needed, or retires the current child if it is not.
+func (r *relay) superviseTLSChild() {
 	c := &r.child
 	var running []int
 	for i, pid := range c.pids {
 		var status unix.WaitStatus
-		switch ended, err := unix.Wait4(pid, &status, unix.WNOHANG, nil); {
-		case ended == 0 && err == nil:
+		switch exitedPID, err := unix.Wait4(pid, &status, unix.WNOHANG, nil); {
+		case exitedPID == 0 && err == nil:
 			running = append(running, pid)
-		case i == len(c.pids)-1 && c.jobs != noFD: // the current child has exited unexpectedly
+		case i == len(c.pids)-1 && c.jobSocket != noFD: // the current child has exited unexpectedly
 			r.log.Error("the TLS process has ended, and its connections with it", "pid", pid, "exitCode", status.ExitStatus(), "signal", int(status.Signal()))
-			c.dismiss()
+			c.retire()
 		}
 	}
 	c.pids = running
 	if !c.needed {
-		c.dismiss()
-	} else if c.jobs == noFD {
+		c.retire()
+	} else if c.jobSocket == noFD {
 		err := c.start()
 		if err != nil && !c.failing {
 			r.log.Error("cannot start the TLS process", "err", err)
@@ -64,29 +64,29 @@ func (c *tlsChild) start() error {
 		return err
 	}
 	defer closeFD(pair[1])
-	prefer(pair[0], unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<20)
+	trySetOption(pair[0], unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<20)
 	// Run /proc/self/exe, because the binary on disk may have been replaced by another release.
 	pid, err := syscall.ForkExec("/proc/self/exe", slices.Concat(os.Args[:1], c.args), &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(pair[1]), 1, 2}})
 	if err != nil {
 		closeFD(pair[0])
 		return err
 	}
-	c.jobs = pair[0]
+	c.jobSocket = pair[0]
 	c.pids = append(c.pids, pid)
 	return nil
 }
 
-// dismiss closes the job socket, so that the child exits after its last connection.
-func (c *tlsChild) dismiss() {
-	if c.jobs != noFD {
-		closeFD(c.jobs)
-		c.jobs = noFD
+// retire closes the job socket, so that the child exits after its last connection.
+func (c *tlsChild) retire() {
+	if c.jobSocket != noFD {
+		closeFD(c.jobSocket)
+		c.jobSocket = noFD
 	}
 }
 
-// give sends a copy of the socket fd to the child, and returns a Unix socket that carries the connection's plaintext. preface holds
+// sendSocket sends a copy of the socket fd to the child, and returns a Unix socket that carries the connection's plaintext. preface holds
 // the bytes already read from a client, or the bytes to send to a backend before the handshake.
-func (c *tlsChild) give(fd int, settings *tlsSettings, preface []byte) (int, error) {
+func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (int, error) {
 	file, id, err := settings.open()
 	if err != nil {
 		return noFD, err
@@ -96,7 +96,7 @@ func (c *tlsChild) give(fd int, settings *tlsSettings, preface []byte) (int, err
 		return noFD, err
 	}
 	defer closeFD(pair[1])
-	if err := unix.Sendmsg(c.jobs, append(id[:], preface...), unix.UnixRights(fd, pair[1], int(file.Fd())), nil, unix.MSG_NOSIGNAL); err != nil {
+	if err := unix.Sendmsg(c.jobSocket, append(id[:], preface...), unix.UnixRights(fd, pair[1], int(file.Fd())), nil, unix.MSG_NOSIGNAL); err != nil {
 		closeFD(pair[0])
 		return noFD, fmt.Errorf("the TLS process does not take the connection: %w", err)
 	}
@@ -140,9 +140,9 @@ func (r *relay) updateTLS(t *Table) {
 			_ = s.file.Close() // closing an in-memory file loses no data
 		}
 	}
-	r.tls = map[tlsUser]*tlsSettings{}
+	r.tls = map[tlsSettingsKey]*tlsSettings{}
 	for id, peer := range t.Identities {
-		r.tls[tlsUser{identity: id}] = &tlsSettings{Settings: relaytls.Settings{Peer: peer}}
+		r.tls[tlsSettingsKey{identity: id}] = &tlsSettings{Settings: relaytls.Settings{Peer: peer}}
 	}
 	for _, s := range t.Streams {
 		server := relaytls.Settings{OnlyTLS13: t.OnlyTLS13}
@@ -152,9 +152,9 @@ func (r *relay) updateTLS(t *Table) {
 			}
 		}
 		if server.Certificates != nil {
-			r.tls[tlsUser{listener: s.Listener}] = &tlsSettings{Settings: server}
+			r.tls[tlsSettingsKey{listener: s.Listener}] = &tlsSettings{Settings: server}
 		}
 	}
 	r.child.needed = len(r.tls) > 0
-	r.keepChild()
+	r.superviseTLSChild()
 }

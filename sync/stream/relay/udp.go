@@ -14,14 +14,14 @@ const (
 	// reply, as in DNS. If the client sends again after a reply, sessionTimeout applies. Linux conntrack does the same.
 	queryTimeout   = 30 * time.Second
 	sessionTimeout = 120 * time.Second
-	// maxResend is the size of the largest datagram that is kept, so that it can be resent to another peer.
-	maxResend = 2048
+	// maxResendBytes is the size of the largest datagram that is kept, so that it can be resent to another peer.
+	maxResendBytes = 2048
 )
 
 // session is the UDP equivalent of a connection: it relays the datagrams between one client and one peer (a backend endpoint). FD is
 // its own socket, connected to the peer.
 type session struct {
-	visit
+	connState
 	// Sender holds the real source and destination of the client's datagrams. Replies go there, even if a PROXY header names another client.
 	Sender   flow          `json:"Sender"`
 	FD       int           `json:"FD"`
@@ -30,8 +30,8 @@ type session struct {
 	Answered bool          `json:"Answered"`
 	Timeout  time.Duration `json:"Timeout"`
 
-	listener *listener
-	last     []byte // kept for a retry until the peer has replied
+	listener     *listener
+	lastDatagram []byte // kept for a retry until the peer has replied
 }
 
 // receive reads the datagrams that are queued on a UDP listener, and forwards them.
@@ -44,49 +44,49 @@ func (li *listener) receive(l *loop) {
 		}
 		// Services are keyed by TLS server name, which is always empty for UDP.
 		if s := li.services[""]; s != nil {
-			local := netip.AddrPortFrom(destination(control[:controlLength], li.Address.Addr()), li.Address.Port())
+			local := netip.AddrPortFrom(destinationAddr(control[:controlLength], li.Address.Addr()), li.Address.Port())
 			li.forward(l, s, flow{addrPort(from), local}, l.buffer[:n])
 		}
 	}
 }
 
-// destination returns the address that a datagram was sent to, from its IP_PKTINFO control message (see ip(7)). It returns listenAddr
+// destinationAddr returns the address that a datagram was sent to, from its IP_PKTINFO control message (see ip(7)). It returns listenAddr
 // if there is no such message.
-func destination(control []byte, otherwise netip.Addr) netip.Addr {
+func destinationAddr(control []byte, listenAddr netip.Addr) netip.Addr {
 	switch data := control[min(len(control), unix.CmsgLen(0)):]; {
-	case otherwise.Is4() && len(data) >= unix.SizeofInet4Pktinfo:
+	case listenAddr.Is4() && len(data) >= unix.SizeofInet4Pktinfo:
 		return netip.AddrFrom4([4]byte(data[4:]))
-	case otherwise.Is6() && len(data) >= unix.SizeofInet6Pktinfo:
+	case listenAddr.Is6() && len(data) >= unix.SizeofInet6Pktinfo:
 		return netip.AddrFrom16([16]byte(data))
 	}
-	return otherwise
+	return listenAddr
 }
 
 // forward sends a client's datagram to the peer of its session. It starts a new session if the client has no valid session.
-func (li *listener) forward(l *loop, to *service, sender flow, data []byte) {
-	if !to.admits(sender.Client.Addr()) {
-		to.denied.Add(1)
+func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
+	if !svc.admits(sender.Client.Addr()) {
+		svc.denied.Add(1)
 		return
 	}
 	s := li.sessions[sender]
-	named := sender
-	if s != nil && !s.current() {
+	clientFlow := sender
+	if s != nil && !s.stillConfigured() {
 		s.end(l, served)
 		s = nil
 	}
 	// Some proxies put a PROXY header before every datagram, and others only before the first.
-	if to.AcceptProxy && (s == nil || bytes.HasPrefix(data, []byte(signatureV2))) {
+	if svc.AcceptProxy && (s == nil || bytes.HasPrefix(data, []byte(signatureV2))) {
 		var err error
-		if named, data, err = parseProxyHeader(data, sender); err != nil {
-			to.failed.Add(1)
+		if clientFlow, data, err = parseProxyHeader(data, sender); err != nil {
+			svc.failed.Add(1)
 			return
 		}
 	}
 	if s == nil {
-		s = &session{visit: visit{flow: named, Started: l.now}, Sender: sender, FD: noFD, Timeout: queryTimeout}
-		s.join(l, li)
-		if how := s.admit(to, sender.Client.Addr()); how != served {
-			s.end(l, how)
+		s = &session{connState: connState{flow: clientFlow, Started: l.now}, Sender: sender, FD: noFD, Timeout: queryTimeout}
+		s.register(l, li)
+		if result := s.admit(svc, sender.Client.Addr()); result != served {
+			s.end(l, result)
 			return
 		}
 		if s.pickBackend(); !s.connect(l) {
@@ -96,30 +96,30 @@ func (li *listener) forward(l *loop, to *service, sender flow, data []byte) {
 	s.send(l, data)
 }
 
-// join adds the session to its listener, and to the loop's periodic timeout check.
-func (s *session) join(l *loop, li *listener) {
-	s.listener, li.sessions[s.Sender], l.timed[s] = li, s, struct{}{}
+// register adds the session to its listener, and to the loop's periodic timeout check.
+func (s *session) register(l *loop, li *listener) {
+	s.listener, li.sessions[s.Sender], l.sweepers[s] = li, s, struct{}{}
 }
 
-// current reports whether the session's service and peer are still in the relay's configuration.
-func (s *session) current() bool {
+// stillConfigured reports whether the session's service and peer are still in the relay's configuration.
+func (s *session) stillConfigured() bool {
 	if s.listener.services[""] != s.service {
 		return false
 	}
-	return s.service.split.named(s.Upstream).balancer.has(s.peer()) || slices.Contains(s.service.BypassedNodePorts, s.peer())
+	return s.service.split.findOrNew(s.Upstream).balancer.has(s.peer()) || slices.Contains(s.service.BypassedNodePorts, s.peer())
 }
 
 // connect opens a socket to the next peer to try. If that is not possible, it ends the session and returns false.
 func (s *session) connect(l *loop) bool {
 	l.close(s.FD)
-	var how outcome
-	if s.FD, how = s.dialNext(unix.SOCK_DGRAM, l.now); how == served && l.watch(s.FD, unix.EPOLLIN, s) != nil {
-		how = overLimit
+	var result outcome
+	if s.FD, result = s.dialNext(unix.SOCK_DGRAM, l.now); result == served && l.watch(s.FD, unix.EPOLLIN, s) != nil {
+		result = overLimit
 	}
-	if how != served {
-		s.end(l, how)
+	if result != served {
+		s.end(l, result)
 	}
-	return how == served
+	return result == served
 }
 
 func (s *session) send(l *loop, data []byte) {
@@ -130,19 +130,19 @@ func (s *session) send(l *loop, data []byte) {
 	}
 	if s.Answered {
 		s.Timeout = sessionTimeout
-	} else if s.service.Retry && len(data) <= maxResend {
-		s.last = append(s.last[:0], data...)
+	} else if s.service.Retry && len(data) <= maxResendBytes {
+		s.lastDatagram = append(s.lastDatagram[:0], data...)
 	}
 	s.Deadline = l.now.Add(s.Timeout)
 	if _, errno := send(s.FD, data); errno == unix.ECONNREFUSED {
-		s.refused(l)
+		s.retryWithNextPeer(l)
 	}
 }
 
-// refused moves on to the next peer after an error from the current peer, and resends the last datagram if it was kept.
-func (s *session) refused(l *loop) {
-	if s.connect(l) && s.last != nil {
-		_, _ = send(s.FD, s.last) // datagrams may be lost
+// retryWithNextPeer moves on to the next peer after an error from the current peer, and resends the last datagram if it was kept.
+func (s *session) retryWithNextPeer(l *loop) {
+	if s.connect(l) && s.lastDatagram != nil {
+		_, _ = send(s.FD, s.lastDatagram) // datagrams may be lost
 	}
 }
 
@@ -154,10 +154,10 @@ func (s *session) ready(l *loop, _ uint32) {
 		return
 	}
 	if errno != 0 {
-		s.refused(l)
+		s.retryWithNextPeer(l)
 		return
 	}
-	s.Answered, s.last, s.Deadline = true, nil, l.now.Add(s.Timeout)
+	s.Answered, s.lastDatagram, s.Deadline = true, nil, l.now.Add(s.Timeout)
 	s.BytesOut += uint64(n)
 	s.service.bytesOut.Add(uint64(n))
 	var source []byte
@@ -175,10 +175,10 @@ func (s *session) sweep(l *loop) {
 	}
 }
 
-func (s *session) end(l *loop, how outcome) {
+func (s *session) end(l *loop, result outcome) {
 	l.close(s.FD)
-	delete(l.timed, s)
+	delete(l.sweepers, s)
 	delete(s.listener.sessions, s.Sender)
-	l.relay.access.add(&s.visit, how, s.BytesIn, s.BytesOut)
-	s.service.release(how)
+	l.relay.access.add(&s.connState, result, s.BytesIn, s.BytesOut)
+	s.service.release(result)
 }

@@ -28,8 +28,8 @@ const (
 	FormatFlag  = "state-formats"
 )
 
-// stateVariable is the environment variable that tells the new binary which file descriptor holds the state.
-const stateVariable = "RELAY_STATE_FD"
+// stateFDEnvVar is the environment variable that tells the new binary which file descriptor holds the state.
+const stateFDEnvVar = "RELAY_STATE_FD"
 
 // state holds everything that the next binary or process needs to keep serving the open sockets. If you add a file descriptor to it,
 // also handle that descriptor in renumber.
@@ -37,8 +37,8 @@ type state struct {
 	Format     string          `json:"Format"` // empty if written by release 0.2
 	Upgrades   int             `json:"Upgrades"`
 	Table      []byte          `json:"Table"`      // the relay's configuration, in JSON
-	Folder     folder          `json:"Folder"`     // the open files in the runtime directory
-	Deliveries []delivery      `json:"Deliveries"` // connections on which nginx hands over client sockets
+	Folder     runtimeFiles    `json:"Folder"`     // the open files in the runtime directory
+	Deliveries []handoverConn  `json:"Deliveries"` // connections on which nginx hands over client sockets
 	Listeners  map[int]port    `json:"Listeners"`  // by file descriptor
 	Services   []*serviceState `json:"Services"`
 	Children   []int           `json:"Children"` // PIDs of the TLS child processes
@@ -56,7 +56,7 @@ type serviceState struct {
 	BoundTo map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
 	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections, so that a binary without
 	// TLS support cannot forward them unencrypted.
-	Securing []*connection `json:"Securing"`
+	AwaitingTLS []*connection `json:"Securing"`
 }
 
 // upgrade replaces the running program with the given binary (execve). The process keeps its PID and all its sockets. upgrade returns
@@ -80,7 +80,7 @@ func (r *relay) upgrade(ctx context.Context, binary string) error {
 	defer func() { _ = file.Close() }() // closing an in-memory file loses no data
 	r.setDescriptorFlags(0)             // clears FD_CLOEXEC, so that the sockets survive execve
 	defer r.setDescriptorFlags(unix.FD_CLOEXEC)
-	return unix.Exec(binary, os.Args, append(os.Environ(), stateVariable+"="+strconv.Itoa(int(file.Fd()))))
+	return unix.Exec(binary, os.Args, append(os.Environ(), stateFDEnvVar+"="+strconv.Itoa(int(file.Fd()))))
 }
 
 // write encodes the state into an in-memory file, which stays open across execve.
@@ -111,9 +111,9 @@ func (r *relay) setDescriptorFlags(flags int) {
 
 // save collects the state of all services and open sockets.
 func (r *relay) save() *state {
-	out := &state{Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.folder, Listeners: map[int]port{}, Children: r.child.pids}
+	out := &state{Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.files, Listeners: map[int]port{}, Children: r.child.pids}
 	saved := map[*service]*serviceState{}
-	of := func(s *service) *serviceState {
+	stateOf := func(s *service) *serviceState {
 		if saved[s] == nil {
 			saved[s] = s.save()
 			out.Services = append(out.Services, saved[s])
@@ -121,22 +121,22 @@ func (r *relay) save() *state {
 		return saved[s]
 	}
 	for _, s := range r.services {
-		of(s)
+		stateOf(s)
 	}
 	for fd, w := range r.descriptors() {
 		switch w := w.(type) {
-		case delivery:
+		case handoverConn:
 			out.Deliveries = append(out.Deliveries, w)
 		case *listener:
 			out.Listeners[fd] = w.port
 		case *session:
-			s := of(w.service)
+			s := stateOf(w.service)
 			s.Sessions = append(s.Sessions, w)
 		case *side:
-			switch s, c := of(w.of.service), w.of; {
+			switch s, c := stateOf(w.conn.service), w.conn; {
 			case w != &c.Front: // a connection has two sides, and is saved only for its client side
 			case c.Handshake != nil || c.PeerTLS && !c.Connected:
-				s.Securing = append(s.Securing, c)
+				s.AwaitingTLS = append(s.AwaitingTLS, c)
 			default:
 				s.Connections = append(s.Connections, c)
 			}
@@ -146,7 +146,7 @@ func (r *relay) save() *state {
 }
 
 func (s *service) save() *serviceState {
-	out := &serviceState{Stream: s.Stream, Removed: s.removed, Counters: s.status(), BoundTo: map[model.UpstreamID]map[netip.Addr]binding{}}
+	out := &serviceState{Stream: s.Stream, Removed: s.removedAt, Counters: s.status(), BoundTo: map[model.UpstreamID]map[netip.Addr]binding{}}
 	for _, b := range s.split.backends {
 		if b.Upstream == "" {
 			out.Bound = b.balancer.bound
@@ -157,17 +157,17 @@ func (s *service) save() *serviceState {
 	return out
 }
 
-// inherit loads the state that the previous binary saved. fdText is the value of the environment variable stateFDEnvVar.
-func (r *relay) inherit(number string) error {
-	fd, err := strconv.Atoi(number)
+// resumeAfterUpgrade loads the state that the previous binary saved. fdText is the value of the environment variable stateFDEnvVar.
+func (r *relay) resumeAfterUpgrade(fdText string) error {
+	fd, err := strconv.Atoi(fdText)
 	if err != nil {
-		return fmt.Errorf("%s: %w", stateVariable, err)
+		return fmt.Errorf("%s: %w", stateFDEnvVar, err)
 	}
-	from, err := readState(fd)
-	if err = errors.Join(err, os.Unsetenv(stateVariable)); err != nil {
+	previous, err := readState(fd)
+	if err = errors.Join(err, os.Unsetenv(stateFDEnvVar)); err != nil {
 		return err
 	}
-	if err := r.restore(from); err != nil {
+	if err := r.restore(previous); err != nil {
 		return err
 	}
 	r.log.Info("upgraded; all connections go on")
@@ -176,45 +176,45 @@ func (r *relay) inherit(number string) error {
 
 // restore rebuilds the relay from a saved state, and registers all sockets with epoll again. epoll then reports the events that
 // occurred in the meantime.
-func (r *relay) restore(from *state) error {
-	r.upgrades = from.Upgrades
-	r.folder = from.Folder
-	r.child.pids = from.Children
+func (r *relay) restore(previous *state) error {
+	r.upgrades = previous.Upgrades
+	r.files = previous.Folder
+	r.child.pids = previous.Children
 	var errs []error
-	for fd, p := range from.Listeners {
-		li := r.listener(p)
+	for fd, p := range previous.Listeners {
+		li := r.ensureListener(p)
 		li.fd = fd
-		errs = append(errs, r.open(li))
+		errs = append(errs, r.openListener(li))
 	}
-	for _, d := range from.Deliveries {
-		d.join(r.loops[0])
+	for _, d := range previous.Deliveries {
+		d.register(r.loops[0])
 	}
-	for _, saved := range from.Services {
-		s := r.service(saved.Stream.Key)
+	for _, saved := range previous.Services {
+		s := r.ensureService(saved.Stream.Key)
 		s.Stream = saved.Stream
-		s.removed = saved.Removed
+		s.removedAt = saved.Removed
 		s.split.update(s.allBackends(), 0)
 		for _, b := range s.split.backends {
 			maps.Copy(b.balancer.bound, saved.Bound)
 			maps.Copy(b.balancer.bound, saved.BoundTo[b.Upstream])
 		}
 		s.restore(saved.Counters)
-		for i, c := range slices.Concat(saved.Connections, saved.Securing) {
-			c.service, c.backend = s, s.split.named(c.Upstream)
-			s.hold()
-			errs = append(errs, c.join(r.loops[i%len(r.loops)]))
+		for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
+			c.service, c.backend = s, s.split.findOrNew(c.Upstream)
+			s.acquire()
+			errs = append(errs, c.register(r.loops[i%len(r.loops)]))
 		}
-		for _, u := range saved.Sessions {
+		for _, udpSession := range saved.Sessions {
 			l := r.loopsOf(s.port())[0]
-			u.service, u.backend = s, s.split.named(u.Upstream)
-			s.hold()
-			u.join(l, r.listener(s.port()))
-			errs = append(errs, l.watch(u.FD, unix.EPOLLIN, u))
+			udpSession.service, udpSession.backend = s, s.split.findOrNew(udpSession.Upstream)
+			s.acquire()
+			udpSession.register(l, r.ensureListener(s.port()))
+			errs = append(errs, l.watch(udpSession.FD, unix.EPOLLIN, udpSession))
 		}
 	}
 	r.setDescriptorFlags(unix.FD_CLOEXEC)
-	if from.Table != nil {
-		errs = append(errs, r.load(from.Table))
+	if previous.Table != nil {
+		errs = append(errs, r.loadTable(previous.Table))
 	}
 	return errors.Join(errs...)
 }

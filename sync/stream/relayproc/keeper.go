@@ -44,49 +44,49 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// Keeper keeps the stream process in sync with the desired table. It is safe for concurrent use.
-type Keeper struct {
+// Supervisor keeps the stream process in sync with the desired table. It is safe for concurrent use.
+type Supervisor struct {
 	cfg           Config
 	wake, changed chan struct{} // capacity 1: one pending signal is enough
 
-	mu       sync.Mutex // guards the next six fields
-	original *desired   // the table from the file, until the first Apply
-	want     *desired
-	troubles map[relay.Key]string // why each failing stream is not served
-	failures int                  // consecutive failed syncs
-	acked    *desired             // the table that the process confirmed in the last sync; nil if that sync failed
-	err      error                // the error of the last sync
+	mu           sync.Mutex    // guards the next six fields
+	original     *desiredTable // the table from the file, until the first Apply
+	want         *desiredTable
+	streamErrors map[relay.Key]string // why each failing stream is not served
+	failures     int                  // consecutive failed syncs
+	acked        *desiredTable        // the table that the process confirmed in the last sync; nil if that sync failed
+	err          error                // the error of the last sync
 
 	// Only the goroutine of Run uses the fields below.
-	sent, stored *desired
+	sent, stored *desiredTable
 	storeFailed  bool
-	emptied      *desired // an empty table that needs no more syncs, because the process has it or is not running
+	settledEmpty *desiredTable // an empty table that needs no more syncs, because the process has it or is not running
 }
 
-// desired is one version of the table that the stream process should serve.
-type desired struct {
+// desiredTable is one version of the table that the stream process should serve.
+type desiredTable struct {
 	relay.Table
-	asked    relay.Table // the table before any streams were dropped
-	encoded  []byte
-	hash     string
-	fromDisk bool
-	dropped  []relay.Key   // streams left out because their namespace is over its quota
-	tried    chan struct{} // closed after the first attempt to send this table
+	requested relay.Table // the table before any streams were dropped
+	encoded   []byte
+	hash      string
+	fromDisk  bool
+	dropped   []relay.Key   // streams left out because their namespace is over its quota
+	tried     chan struct{} // closed after the first attempt to send this table
 }
 
-func desire(t relay.Table) *desired {
-	d := &desired{asked: t, tried: make(chan struct{})}
-	d.Table, d.dropped = withinShares(t)
+func newDesiredTable(t relay.Table) *desiredTable {
+	d := &desiredTable{requested: t, tried: make(chan struct{})}
+	d.Table, d.dropped = applyNamespaceQuotas(t)
 	d.encoded, _ = json.Marshal(d.Table) // these types always marshal
 	d.hash = relay.Hash(d.encoded)
 	return d
 }
 
 // New returns a Supervisor. Until the first Apply, its desired table is the table stored in c.File.
-func New(c Config) *Keeper {
-	k := &Keeper{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+func New(c Config) *Supervisor {
+	k := &Supervisor{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 	if t, _ := statefile.Read(c.File, statefile.JSON[*relay.Table]); t != nil { // the next Apply replaces a damaged file
-		k.want = desire(*t)
+		k.want = newDesiredTable(*t)
 		k.stored = k.want
 		k.original = k.want
 		k.want.fromDisk = true
@@ -95,27 +95,27 @@ func New(c Config) *Keeper {
 }
 
 // Changed signals that the result of Problems has changed.
-func (k *Keeper) Changed() <-chan struct{} { return k.changed }
+func (k *Supervisor) Changed() <-chan struct{} { return k.changed }
 
 // Apply makes the streams of m the desired table, and waits until the process serves them. If the process does not respond, Apply
 // returns anyway, and Run sends the table later.
-func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
+func (k *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	t := relay.TableOf(m)
 	if slices.ContainsFunc(t.Streams, func(s relay.Stream) bool { return s.AccessLog }) {
 		t.AccessLog = k.cfg.AccessLog()
 	}
 	k.mu.Lock()
 	k.original = nil
-	before := cmp.Or(k.want, &desired{fromDisk: true})
+	before := cmp.Or(k.want, &desiredTable{fromDisk: true})
 	addTLS(&t, m, before.Table)
-	if before.fromDisk || !reflect.DeepEqual(before.asked, t) { // cheaper than encoding: unchanged slices compare by pointer
-		k.want = desire(t)
+	if before.fromDisk || !reflect.DeepEqual(before.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
+		k.want = newDesiredTable(t)
 		wakeup.Send(k.wake)
 	}
 	tried := k.want.tried
-	answers := k.failures == 0
+	responsive := k.failures == 0
 	k.mu.Unlock()
-	if answers {
+	if responsive {
 		select {
 		case <-tried:
 		case <-ctx.Done():
@@ -125,12 +125,12 @@ func (k *Keeper) Apply(ctx context.Context, m *model.Model) {
 }
 
 // Run syncs the stream process every second and after each change, until ctx is canceled.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Supervisor) Run(ctx context.Context) error {
 	for {
-		k.look(ctx)
+		k.syncOnce(ctx)
 		select {
 		case <-ctx.Done():
-			k.cfg.Managed.leave(context.WithoutCancel(ctx), k.cfg.Dir)
+			k.cfg.Managed.onDaemonExit(context.WithoutCancel(ctx), k.cfg.Dir)
 			return nil
 		case <-k.wake:
 		case <-tick.After(time.Second):
@@ -138,8 +138,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// look stores the desired table, sends it to the process if necessary, and records the result.
-func (k *Keeper) look(ctx context.Context) {
+// syncOnce stores the desired table, sends it to the process if necessary, and records the result.
+func (k *Supervisor) syncOnce(ctx context.Context) {
 	k.mu.Lock()
 	want := k.want
 	k.mu.Unlock()
@@ -149,7 +149,7 @@ func (k *Keeper) look(ctx context.Context) {
 	k.store(want) // store first, so that a restarting process does not load an older table
 	status, err := k.send(ctx, want)
 	if ctx.Err() == nil {
-		k.note(want, status, err)
+		k.recordResult(want, status, err)
 	}
 	if k.sent != want {
 		k.sent = want
@@ -159,21 +159,21 @@ func (k *Keeper) look(ctx context.Context) {
 
 // send loads the table into the process, unless the process already has it. In managed mode it starts a missing process. For an empty
 // table no process is needed, so errors are ignored.
-func (k *Keeper) send(ctx context.Context, want *desired) (relay.Status, error) {
-	if k.emptied == want {
+func (k *Supervisor) send(ctx context.Context, want *desiredTable) (relay.Status, error) {
+	if k.settledEmpty == want {
 		return relay.Status{}, nil
 	}
 	if k.sent == want || want.fromDisk {
 		// A table from the file must not replace the table of a running process, which is at least as new.
-		if status, err := relay.Ask(ctx, k.cfg.Dir); err == nil && (status.Table == want.hash || want.fromDisk && status.Table != "") {
+		if status, err := relay.FetchStatus(ctx, k.cfg.Dir); err == nil && (status.Table == want.hash || want.fromDisk && status.Table != "") {
 			return status, nil
 		}
 	}
-	k.cfg.Managed.prepareLog(want.AccessLog)
+	k.cfg.Managed.createAccessLog(want.AccessLog)
 	status, err := relay.Load(ctx, k.cfg.Dir, want.encoded)
 	switch {
 	case want.Empty() && k.stored == want && (err == nil || relay.Absent(err)):
-		k.emptied = want
+		k.settledEmpty = want
 		return status, nil
 	case err == nil || want.Empty():
 		return status, nil
@@ -187,14 +187,14 @@ func (k *Keeper) send(ctx context.Context, want *desired) (relay.Status, error) 
 }
 
 // store writes the table to its file, or removes the file if the table has no streams.
-func (k *Keeper) store(want *desired) {
+func (k *Supervisor) store(want *desiredTable) {
 	if k.stored == want {
 		return
 	}
 	var err error
 	if !want.Empty() {
 		err = statefile.Write(k.cfg.File, want.encoded, 0o640)
-	} else if _, missing := os.Lstat(k.cfg.File); !errors.Is(missing, os.ErrNotExist) {
+	} else if _, statErr := os.Lstat(k.cfg.File); !errors.Is(statErr, os.ErrNotExist) {
 		err = os.Remove(k.cfg.File)
 	}
 	if err == nil {
@@ -205,11 +205,11 @@ func (k *Keeper) store(want *desired) {
 	k.storeFailed = err != nil
 }
 
-// note records the outcome of a sync, and signals Changed if the errors of the streams have changed.
-func (k *Keeper) note(want *desired, status relay.Status, err error) {
+// recordResult records the outcome of a sync, and signals Changed if the errors of the streams have changed.
+func (k *Supervisor) recordResult(want *desiredTable, status relay.Status, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	troubles := map[relay.Key]string{}
+	streamErrors := map[relay.Key]string{}
 	k.acked = nil
 	k.err = err
 	if k.failures++; err == nil {
@@ -223,21 +223,21 @@ func (k *Keeper) note(want *desired, status relay.Status, err error) {
 	}
 	if err != nil {
 		for _, s := range want.Streams {
-			troubles[s.Key] = "the stream process does not answer; run 'headgate doctor' there"
+			streamErrors[s.Key] = "the stream process does not answer; run 'headgate doctor' there"
 		}
 	}
 	for _, s := range status.Streams {
 		if s.Error != "" {
-			troubles[s.Key] = s.Error
+			streamErrors[s.Key] = s.Error
 		}
 	}
 	for _, key := range want.dropped {
-		troubles[key] = fmt.Sprintf("the streams of namespace %s have too many endpoints, source ranges, host names and certificates "+
+		streamErrors[key] = fmt.Sprintf("the streams of namespace %s have too many endpoints, source ranges, host names and certificates "+
 			"(together at most %d, where a stream counts as %d, and %d bytes of the last two as 1); remove some",
-			key.Namespace, maxEntries, streamEntries, entryBytes)
+			key.Namespace, maxEntries, entriesPerStream, bytesPerEntry)
 	}
-	if !maps.Equal(troubles, k.troubles) {
-		k.troubles = troubles
+	if !maps.Equal(streamErrors, k.streamErrors) {
+		k.streamErrors = streamErrors
 		wakeup.Send(k.changed)
 	}
 }
@@ -254,7 +254,7 @@ type Condition struct {
 }
 
 // Condition returns the result of the last sync. A sync runs every second.
-func (k *Keeper) Condition() Condition {
+func (k *Supervisor) Condition() Condition {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.want == nil {
@@ -264,14 +264,14 @@ func (k *Keeper) Condition() Condition {
 }
 
 // Problems returns a problem for each stream that this host does not serve.
-func (k *Keeper) Problems(s *snapshot.Snapshot) []problem.Problem {
+func (k *Supervisor) Problems(s *snapshot.Snapshot) []problem.Problem {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var problems []problem.Problem
-	for key, why := range k.troubles {
+	for key, reason := range k.streamErrors {
 		problems = append(problems, problem.Problem{
 			Effect: problem.LeftOut,
-			Object: objectOf(key, s), Reason: problem.StreamNotServed, Message: fmt.Sprintf("%s is not served on this edge host: %s", key.Place(), why),
+			Object: objectOf(key, s), Reason: problem.StreamNotServed, Message: fmt.Sprintf("%s is not served on this edge host: %s", key.Place(), reason),
 		})
 	}
 	return problems

@@ -25,7 +25,7 @@ type Managed struct {
 	Args   []string
 	Output string
 	// RunAs is the user to run the process as, if the daemon is root. nil means the daemon's own user.
-	As             *syscall.Credential
+	RunAs          *syscall.Credential
 	StopWithDaemon bool
 
 	child *os.Process   // nil before the first start
@@ -34,7 +34,7 @@ type Managed struct {
 
 // start launches the process unless it is already running, and waits until it responds on its control socket in dir.
 func (m *Managed) start(ctx context.Context, dir string) error {
-	if !relay.Runs(dir) {
+	if !relay.IsRunning(dir) {
 		if err := m.spawn(ctx); err != nil {
 			return fmt.Errorf("start the stream process: %w", err)
 		}
@@ -42,7 +42,7 @@ func (m *Managed) start(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
-		_, err := relay.Ask(ctx, dir)
+		_, err := relay.FetchStatus(ctx, dir)
 		if err == nil {
 			return nil
 		}
@@ -69,9 +69,9 @@ func (m *Managed) spawn(ctx context.Context) error {
 	cmd.Env = []string{}
 	cmd.Stdout = out
 	cmd.Stderr = out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: m.As}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: m.RunAs}
 	// Let an unprivileged process bind ports below 1024, if the daemon is able to grant that capability.
-	if may, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_NET_BIND_SERVICE, 0, 0, 0); m.As != nil && may == 1 {
+	if inBoundingSet, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_NET_BIND_SERVICE, 0, 0, 0); m.RunAs != nil && inBoundingSet == 1 {
 		cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_BIND_SERVICE}
 	}
 	if err := cmd.Start(); err != nil {
@@ -87,27 +87,27 @@ func (m *Managed) spawn(ctx context.Context) error {
 	return nil
 }
 
-// prepareLog creates the access log and gives it to the RunAs user, who may lack the permission to create it. Errors are ignored,
+// createAccessLog creates the access log and gives it to the RunAs user, who may lack the permission to create it. Errors are ignored,
 // because the stream process reports a log that it cannot open. m may be nil.
-func (m *Managed) prepareLog(path string) {
-	if m == nil || m.As == nil || path == "" {
+func (m *Managed) createAccessLog(path string) {
+	if m == nil || m.RunAs == nil || path == "" {
 		return
 	}
 	if f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640); err == nil {
-		_ = f.Chown(int(m.As.Uid), -1)
+		_ = f.Chown(int(m.RunAs.Uid), -1)
 		_ = f.Close()
 	}
 }
 
-// leave stops the stream process if StopWithDaemon is set. m may be nil.
-func (m *Managed) leave(ctx context.Context, dir string) {
+// onDaemonExit stops the stream process if StopWithDaemon is set. m may be nil.
+func (m *Managed) onDaemonExit(ctx context.Context, dir string) {
 	if m == nil || !m.StopWithDaemon {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	_ = relay.Stop(ctx, dir) // an error usually means that no process is running
-	for relay.Runs(dir) && ctx.Err() == nil {
+	for relay.IsRunning(dir) && ctx.Err() == nil {
 		<-time.After(10 * time.Millisecond)
 	}
 	if m.child != nil {

@@ -12,7 +12,7 @@ import (
 // ExcludeStoredPeers removes the given peers (backend endpoints) from the table that was read from disk when the daemon started, and
 // has the result sent to the stream process. Each call starts again from the original table. After the first Apply, the table comes
 // from the current model, and this method does nothing.
-func (k *Keeper) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
+func (k *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var table relay.Table
@@ -33,7 +33,7 @@ func (k *Keeper) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
 			exclude(&stream.Backends[j].Peers, stream.Backends[j].Clusters)
 		}
 	}
-	if next := desire(table); next.hash != k.want.hash {
+	if next := newDesiredTable(table); next.hash != k.want.hash {
 		k.want = next
 		wakeup.Send(k.wake)
 	}

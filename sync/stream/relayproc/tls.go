@@ -12,24 +12,24 @@ import (
 // addTLS copies the TLS material that the streams need from the model into the table of the stream process: the server certificates,
 // and the settings for TLS to backends (identities). A certificate is marked Keep if its Secret is broken. In that case the
 // certificate from the previous table stays in use.
-func addTLS(t *relay.Table, m *model.Model, previous relay.Table) {
-	t.Certificates, t.Identities = map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
+func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
+	table.Certificates, table.Identities = map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
 	for _, s := range m.Streams {
 		for _, id := range s.Certificates {
-			at, found := slices.BinarySearchFunc(m.Certificates, id, func(c *model.Certificate, id model.CertificateID) int { return cmp.Compare(c.ID, id) })
-			if found && !m.Certificates[at].Keep {
-				t.Certificates[id] = relaytls.Certificate{Chain: m.Certificates[at].Chain, Key: m.Certificates[at].Key}
+			index, found := slices.BinarySearchFunc(m.Certificates, id, func(c *model.Certificate, id model.CertificateID) int { return cmp.Compare(c.ID, id) })
+			if found && !m.Certificates[index].Keep {
+				table.Certificates[id] = relaytls.Certificate{Chain: m.Certificates[index].Chain, Key: m.Certificates[index].Key}
 			} else if kept, had := previous.Certificates[id]; found && had {
-				t.Certificates[id] = kept
+				table.Certificates[id] = kept
 			}
 		}
 		for _, b := range s.Backends {
-			if p := b.TLS; p != nil {
-				t.Identities[p.ID] = &relaytls.Peer{
-					Name: string(p.ServerName), DNSNames: p.DNSNames, URIs: p.URIs, CA: p.CA, SystemCA: p.SystemCA, Certificate: p.Certificate, Key: p.Key,
+			if backendTLS := b.TLS; backendTLS != nil {
+				table.Identities[backendTLS.ID] = &relaytls.Peer{
+					Name: string(backendTLS.ServerName), DNSNames: backendTLS.DNSNames, URIs: backendTLS.URIs, CA: backendTLS.CA, SystemCA: backendTLS.SystemCA, Certificate: backendTLS.Certificate, Key: backendTLS.Key,
 				}
 			}
 		}
 	}
-	t.OnlyTLS13 = len(t.Certificates) > 0 && m.Settings.HTTP != nil && !slices.Contains(m.Settings.HTTP.TLS.Protocols, "TLSv1.2")
+	table.OnlyTLS13 = len(table.Certificates) > 0 && m.Settings.HTTP != nil && !slices.Contains(m.Settings.HTTP.TLS.Protocols, "TLSv1.2")
 }

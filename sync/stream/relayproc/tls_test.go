@@ -13,22 +13,22 @@ import (
 // broken (Keep), so the key must come from the stored table. The certificate shop/web, which no stream uses, must not be stored.
 func TestTheLastGoodCertificateOutlivesTheDaemon(t *testing.T) {
 	dir := t.TempDir()
-	c := Config{Dir: dir, File: dir + "/streams.json", Log: slog.New(slog.DiscardHandler)}
+	config := Config{Dir: dir, File: dir + "/streams.json", Log: slog.New(slog.DiscardHandler)}
 	// With a canceled context, Apply does not wait for the stream process.
-	impatient, cancel := context.WithCancel(t.Context())
+	canceledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, certificate := range []model.Certificate{{ID: "shop/db", Key: model.Secret("key")}, {ID: "shop/db", Keep: true}} {
-		k := New(c)
-		k.Apply(impatient, &model.Model{
+		supervisor := New(config)
+		supervisor.Apply(canceledCtx, &model.Model{
 			Certificates: []*model.Certificate{&certificate, {ID: "shop/web", Key: model.Secret("other")}},
 			Streams:      []*model.Stream{{ServerName: "db", Listener: "l", Certificates: []model.CertificateID{"shop/db"}}},
 		})
-		k.look(t.Context())
-		if stored := New(c).want.Certificates; len(stored) != 1 || string(stored["shop/db"].Key) != "key" {
+		supervisor.syncOnce(t.Context())
+		if stored := New(config).want.Certificates; len(stored) != 1 || string(stored["shop/db"].Key) != "key" {
 			t.Errorf("with %+v, the table has %v", certificate, stored)
 		}
 	}
-	if info, err := os.Stat(c.File); err != nil || info.Mode()&0o027 != 0 {
+	if info, err := os.Stat(config.File); err != nil || info.Mode()&0o027 != 0 {
 		t.Errorf("others can read the keys: %v, %v", info, err)
 	}
 }

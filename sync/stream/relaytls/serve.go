@@ -43,7 +43,7 @@ type ID = [sha256.Size]byte
 // Serve handles the jobs that arrive on the socket. It returns when the sender has closed the socket and all connections have ended,
 // or when ctx is canceled.
 func Serve(ctx context.Context, socket *os.File) error {
-	jobs, err := adopt[*net.UnixConn](socket)
+	jobs, err := fileToConn[*net.UnixConn](socket)
 	if err != nil {
 		return fmt.Errorf("only the stream process can start this command: %w", err)
 	}
@@ -51,7 +51,7 @@ func Serve(ctx context.Context, socket *os.File) error {
 	defer running.Wait()
 	defer func() { _ = jobs.Close() }() // nothing was written, so the error does not matter
 	defer context.AfterFunc(ctx, func() { _ = jobs.Close() })()
-	known := configs{}
+	cache := settingsCache{}
 	message := make([]byte, maxJobBytes)
 	control := make([]byte, unix.CmsgSpace(4*jobFiles))
 	for {
@@ -62,14 +62,14 @@ func Serve(ctx context.Context, socket *os.File) error {
 		case err != nil:
 			return fmt.Errorf("receive a connection: %w", err)
 		}
-		if t := known.take(message[:n], filesOf(control[:controlLength])); t != nil {
+		if t := cache.newTunnel(message[:n], receivedFiles(control[:controlLength])); t != nil {
 			running.Go(func() { t.run(ctx) })
 		}
 	}
 }
 
-// filesOf returns the file descriptors that were passed in a socket control message.
-func filesOf(control []byte) (files []*os.File) {
+// receivedFiles returns the file descriptors that were passed in a socket control message.
+func receivedFiles(control []byte) (files []*os.File) {
 	messages, _ := unix.ParseSocketControlMessage(control) // on an error, the job is dropped for having too few files
 	for i := range messages {
 		fds, _ := unix.ParseUnixRights(&messages[i])
@@ -80,8 +80,8 @@ func filesOf(control []byte) (files []*os.File) {
 	return files
 }
 
-// adopt turns a file into a connection, and closes the file.
-func adopt[T net.Conn](file *os.File) (T, error) {
+// fileToConn turns a file into a connection, and closes the file.
+func fileToConn[T net.Conn](file *os.File) (T, error) {
 	c, err := net.FileConn(file)
 	_ = file.Close() // c has its own descriptor
 	typed, ok := c.(T)
@@ -91,18 +91,18 @@ func adopt[T net.Conn](file *os.File) (T, error) {
 	return typed, err
 }
 
-// config is the result of parsing Settings: a TLS configuration, or an error.
-type config struct {
-	tls    *tls.Config
-	client bool
-	err    error
+// parsedSettings is the result of parsing Settings: a TLS configuration, or an error.
+type parsedSettings struct {
+	tls      *tls.Config
+	isClient bool
+	err      error
 }
 
-type configs map[ID]config
+type settingsCache map[ID]parsedSettings
 
-// take builds the tunnel for one job, and closes the files. It returns nil if the job is incomplete or its sockets cannot be used,
+// newTunnel builds the tunnel for one job, and closes the files. It returns nil if the job is incomplete or its sockets cannot be used,
 // which happens when the process runs out of file descriptors.
-func (all configs) take(message []byte, files []*os.File) *tunnel {
+func (all settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
 	defer func() {
 		for _, f := range files {
 			_ = f.Close()
@@ -111,28 +111,28 @@ func (all configs) take(message []byte, files []*os.File) *tunnel {
 	if len(files) != jobFiles || len(message) < len(ID{}) {
 		return nil
 	}
-	outer, err := adopt[*net.TCPConn](files[0])
+	encrypted, err := fileToConn[*net.TCPConn](files[0])
 	if err != nil {
 		return nil
 	}
-	plain, err := adopt[*net.UnixConn](files[1])
+	plain, err := fileToConn[*net.UnixConn](files[1])
 	if err != nil {
-		_ = outer.Close()
+		_ = encrypted.Close()
 		return nil
 	}
-	return &tunnel{TCPConn: outer, plain: plain, preface: bytes.Clone(message[len(ID{}):]), config: all.get(ID(message), files[2])}
+	return &tunnel{TCPConn: encrypted, plain: plain, preface: bytes.Clone(message[len(ID{}):]), config: all.get(ID(message), files[2])}
 }
 
 // get returns the cached settings with this ID, or parses them from the file. A full cache evicts an arbitrary entry.
-func (all configs) get(id ID, file *os.File) config {
+func (all settingsCache) get(id ID, file *os.File) parsedSettings {
 	c, known := all[id]
 	if known {
 		return c
 	}
 	var s Settings
 	if c.err = json.NewDecoder(io.NewSectionReader(file, 0, math.MaxInt64)).Decode(&s); c.err == nil {
-		c.client = s.Peer != nil
-		c.tls, c.err = s.config()
+		c.isClient = s.Peer != nil
+		c.tls, c.err = s.tlsConfig()
 	}
 	for other := range all {
 		if len(all) < maxConfigs {

@@ -41,9 +41,9 @@ type Peer struct {
 	Key         []byte `json:"key,omitempty"`
 }
 
-func (s *Settings) config() (*tls.Config, error) {
+func (s *Settings) tlsConfig() (*tls.Config, error) {
 	if s.Peer != nil {
-		return s.Peer.config()
+		return s.Peer.tlsConfig()
 	}
 	c := &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: []uint16{
 		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
@@ -53,32 +53,32 @@ func (s *Settings) config() (*tls.Config, error) {
 	if s.OnlyTLS13 {
 		c.MinVersion = tls.VersionTLS13
 	}
-	for _, one := range s.Certificates {
-		key, err := x509.ParsePKCS8PrivateKey(one.Key)
-		if err != nil || len(one.Chain) == 0 {
+	for _, cert := range s.Certificates {
+		key, err := x509.ParsePKCS8PrivateKey(cert.Key)
+		if err != nil || len(cert.Chain) == 0 {
 			return nil, errors.New("a certificate or its key cannot be read")
 		}
-		leaf, err := x509.ParseCertificate(one.Chain[0])
+		leaf, err := x509.ParseCertificate(cert.Chain[0])
 		if err != nil {
 			return nil, err
 		}
-		c.Certificates = append(c.Certificates, tls.Certificate{Certificate: one.Chain, PrivateKey: key, Leaf: leaf})
+		c.Certificates = append(c.Certificates, tls.Certificate{Certificate: cert.Chain, PrivateKey: key, Leaf: leaf})
 	}
 	return c, nil
 }
 
-func (p *Peer) config() (*tls.Config, error) {
+func (p *Peer) tlsConfig() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: p.Name}
 	if !p.SystemCA {
 		c.RootCAs = x509.NewCertPool()
 		c.RootCAs.AppendCertsFromPEM(p.CA) // an empty pool trusts nobody
 	}
 	if len(p.Certificate) > 0 {
-		own, err := tls.X509KeyPair(p.Certificate, p.Key)
+		clientCert, err := tls.X509KeyPair(p.Certificate, p.Key)
 		if err != nil {
 			return nil, fmt.Errorf("read the client certificate: %w", err)
 		}
-		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil }
+		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &clientCert, nil }
 	}
 	if len(p.DNSNames)+len(p.URIs) > 0 {
 		// The built-in verification can only check the name that was sent as SNI, so verify replaces it.
@@ -95,16 +95,16 @@ func (p *Peer) verify(chain []*x509.Certificate, roots *x509.CertPool) error {
 		return err
 	}
 	leaf := chain[0]
-	if slices.ContainsFunc(p.DNSNames, func(name string) bool { return hasName(leaf, name) }) ||
+	if slices.ContainsFunc(p.DNSNames, func(name string) bool { return matchesDNSName(leaf, name) }) ||
 		slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return slices.Contains(p.URIs, u.String()) }) {
 		return nil
 	}
 	return fmt.Errorf("the certificate has none of the subjectAltNames, but %v and %v", leaf.DNSNames, leaf.URIs)
 }
 
-func hasName(leaf *x509.Certificate, name string) bool {
+func matchesDNSName(leaf *x509.Certificate, name string) bool {
 	if suffix, wildcard := strings.CutPrefix(name, "*"); wildcard {
-		return slices.ContainsFunc(leaf.DNSNames, func(has string) bool { return strings.HasSuffix(strings.ToLower(has), suffix) })
+		return slices.ContainsFunc(leaf.DNSNames, func(certName string) bool { return strings.HasSuffix(strings.ToLower(certName), suffix) })
 	}
 	return leaf.VerifyHostname(name) == nil
 }

@@ -27,16 +27,16 @@ type tunnel struct {
 	*net.TCPConn
 	plain   *net.UnixConn
 	preface []byte // as TLS server: bytes already read from the client; as TLS client: bytes to send before the handshake
-	config  config
+	config  parsedSettings
 }
 
 // run performs the handshake, reports its result on the plaintext socket, and copies data until both directions have ended.
 func (t *tunnel) run(ctx context.Context) {
 	var decrypting sync.WaitGroup
 	defer decrypting.Wait()
-	defer t.end()
-	defer context.AfterFunc(ctx, t.end)()
-	secure, err := t.handshake(ctx)
+	defer t.closeSockets()
+	defer context.AfterFunc(ctx, t.closeSockets)()
+	tlsConn, err := t.handshake(ctx)
 	if err != nil {
 		_, _ = io.WriteString(t.plain, err.Error())
 		return
@@ -45,27 +45,27 @@ func (t *tunnel) run(ctx context.Context) {
 		return
 	}
 	decrypting.Go(func() {
-		if readErr := pass(t.plain, secure); readErr != nil {
-			t.end()
+		if readErr := copyData(t.plain, tlsConn); readErr != nil {
+			t.closeSockets()
 		}
 		_ = t.plain.CloseWrite()
 	})
-	_ = pass(secure, t.plain)
+	_ = copyData(tlsConn, t.plain)
 	// Close only the encrypting direction (half-close). These calls fail only if the other end is already gone.
-	_, _, _ = t.plain.CloseRead(), secure.CloseWrite(), t.CloseWrite()
+	_, _, _ = t.plain.CloseRead(), tlsConn.CloseWrite(), t.CloseWrite()
 	if raw, err := t.plain.SyscallConn(); err == nil {
 		_ = raw.Read(hungUp) // blocks until hungUp returns true
 	}
 }
 
-func (t *tunnel) end() { _, _ = t.Close(), t.plain.Close() }
+func (t *tunnel) closeSockets() { _, _ = t.Close(), t.plain.Close() }
 
 func (t *tunnel) handshake(ctx context.Context) (*tls.Conn, error) {
 	if t.config.err != nil {
 		return nil, t.config.err
 	}
 	wrap := tls.Server
-	if t.config.client {
+	if t.config.isClient {
 		if _, err := t.Write(t.preface); err != nil {
 			return nil, err
 		}
@@ -78,8 +78,8 @@ func (t *tunnel) handshake(ctx context.Context) (*tls.Conn, error) {
 	return secure, secure.HandshakeContext(ctx)
 }
 
-// pass copies data until EOF or an error. It returns only read errors: a failed write counts as a normal end.
-func pass(to io.Writer, from io.Reader) error {
+// copyData copies data until EOF or an error. It returns only read errors: a failed write counts as a normal end.
+func copyData(to io.Writer, from io.Reader) error {
 	for buffer := make([]byte, smallBuffer); ; {
 		n, err := from.Read(buffer)
 		written := 0

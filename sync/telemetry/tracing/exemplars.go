@@ -9,9 +9,9 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// generation is the number of exemplars at which the current map becomes the previous map, and the previous map is discarded. Two full
+// exemplarsPerGeneration is the number of exemplars at which the current map becomes the previous map, and the previous map is discarded. Two full
 // maps take about 8 MiB.
-const generation = 16384
+const exemplarsPerGeneration = 16384
 
 // Exemplar links a bucket of the request duration histogram to the trace of one request in that bucket. Only requests whose spans were
 // exported successfully become exemplars.
@@ -28,22 +28,22 @@ type bucketKey struct {
 
 // Exemplars holds the newest Exemplar for each route and histogram bucket.
 type Exemplars struct {
-	lock       sync.Mutex
-	young, old map[bucketKey]Exemplar
+	lock              sync.Mutex
+	current, previous map[bucketKey]Exemplar
 }
 
-func (x *Exemplars) remember(records []*record) {
+func (x *Exemplars) addExemplars(records []*record) {
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	for _, r := range records {
 		if r.Status == http.StatusSwitchingProtocols { // upgraded connections, such as WebSockets, are not in the histogram
 			continue
 		}
-		if x.young == nil || len(x.young) >= generation {
-			x.young, x.old = map[bucketKey]Exemplar{}, x.young
+		if x.current == nil || len(x.current) >= exemplarsPerGeneration {
+			x.current, x.previous = map[bucketKey]Exemplar{}, x.current
 		}
-		key := bucketKey{traffic.ParseLabel(r.Counted), traffic.Bucket(r.Seconds)}
-		x.young[key] = Exemplar{hex.EncodeToString(r.trace), max(0, r.Seconds), r.at(r.Micros)}
+		key := bucketKey{traffic.ParseLabel(r.MetricsLabel), traffic.Bucket(r.Seconds)}
+		x.current[key] = Exemplar{hex.EncodeToString(r.traceID), max(0, r.Seconds), r.timeAt(r.Micros)}
 	}
 }
 
@@ -51,9 +51,9 @@ func (x *Exemplars) remember(records []*record) {
 func (x *Exemplars) Exemplar(route traffic.RouteKey, bucket int) (Exemplar, bool) {
 	x.lock.Lock()
 	defer x.lock.Unlock()
-	e, found := x.young[bucketKey{route, bucket}]
+	e, found := x.current[bucketKey{route, bucket}]
 	if !found {
-		e, found = x.old[bucketKey{route, bucket}]
+		e, found = x.previous[bucketKey{route, bucket}]
 	}
 	return e, found
 }

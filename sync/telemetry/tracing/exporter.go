@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	takeInterval = 500 * time.Millisecond
-	firstBackoff = 500 * time.Millisecond
-	maxBackoff   = 30 * time.Second
-	// retryFor is how long the export of one batch is retried before the batch is dropped.
-	retryFor = 5 * time.Minute
+	fetchInterval = 500 * time.Millisecond
+	firstBackoff  = 500 * time.Millisecond
+	maxBackoff    = 30 * time.Second
+	// maxRetryDuration is how long the export of one batch is retried before the batch is dropped.
+	maxRetryDuration = 5 * time.Minute
 	// flushTimeout is how long the final export may delay the daemon's shutdown.
 	flushTimeout = time.Second
 )
@@ -31,7 +31,7 @@ type Config struct {
 	// Settings returns the current tracing settings.
 	Settings func() config.Tracing
 	// FetchRecords returns the proxy's new records, each terminated by NUL, and the number of records that the proxy had to drop.
-	Take func(context.Context) ([]byte, uint64, error)
+	FetchRecords func(context.Context) ([]byte, uint64, error)
 	// Model returns the routing configuration that the proxy currently serves, or nil.
 	Model         func() *model.Model
 	Host, Version string
@@ -52,10 +52,10 @@ type Stats struct {
 type Exporter struct {
 	Exemplars
 
-	config Config
-	sender sender
-	post   func(context.Context, config.Tracing, []byte) (uint64, error)
-	full   chan struct{} // signals that the queue holds a full batch; capacity 1
+	config     Config
+	sender     sender
+	post       func(context.Context, config.Tracing, []byte) (uint64, error)
+	batchReady chan struct{} // signals that the queue holds a full batch; capacity 1
 
 	mu    sync.Mutex // guards the fields below
 	queue [][]byte   // records stay here until they have been exported or dropped
@@ -64,7 +64,7 @@ type Exporter struct {
 
 // New returns an Exporter that does nothing while Settings has no endpoint.
 func New(c Config) *Exporter {
-	e := &Exporter{config: c, sender: sender{agent: "headgate/" + c.Version}, full: make(chan struct{}, 1)}
+	e := &Exporter{config: c, sender: sender{userAgent: "headgate/" + c.Version}, batchReady: make(chan struct{}, 1)}
 	e.post = e.sender.post
 	return e
 }
@@ -82,30 +82,30 @@ func (e *Exporter) Stats() Stats {
 // daemon's next start.
 func (e *Exporter) Run(ctx context.Context) error {
 	defer e.sender.close()
-	sending, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
-	var taking sync.WaitGroup
-	taking.Go(func() {
-		for retry.Sleep(ctx, min(takeInterval, time.Duration(e.config.Settings().Interval))) {
-			e.take(ctx)
+	sendCtx, cancelSend := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancelSend()
+	var fetcher sync.WaitGroup
+	fetcher.Go(func() {
+		for retry.Sleep(ctx, min(fetchInterval, time.Duration(e.config.Settings().Interval))) {
+			e.fetchIntoQueue(ctx)
 		}
-		time.AfterFunc(flushTimeout, stop)
+		time.AfterFunc(flushTimeout, cancelSend)
 	})
-	for retry.SleepOrWake(ctx, time.Duration(e.config.Settings().Interval), e.full) {
-		e.drain(sending)
+	for retry.SleepOrWake(ctx, time.Duration(e.config.Settings().Interval), e.batchReady) {
+		e.drain(sendCtx)
 	}
-	taking.Wait()
-	e.drain(sending)
+	fetcher.Wait()
+	e.drain(sendCtx)
 	return nil
 }
 
-// take moves the proxy's new records into the queue, and counts the records that do not fit.
-func (e *Exporter) take(ctx context.Context) {
+// fetchIntoQueue moves the proxy's new records into the queue, and counts the records that do not fit.
+func (e *Exporter) fetchIntoQueue(ctx context.Context) {
 	settings := e.config.Settings()
 	if settings.Endpoint == "" {
 		return
 	}
-	lines, dropped, err := e.config.Take(ctx)
+	lines, dropped, err := e.config.FetchRecords(ctx)
 	if err != nil {
 		return // the daemon's status already reports an unreachable proxy
 	}
@@ -120,7 +120,7 @@ func (e *Exporter) take(ctx context.Context) {
 		}
 	}
 	if len(e.queue) >= min(settings.BatchSize, settings.QueueSize) {
-		wakeup.Send(e.full)
+		wakeup.Send(e.batchReady)
 	}
 }
 
@@ -157,21 +157,21 @@ func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch []
 		}
 	}
 	var resource attributes
-	resource.text("service.name", settings.ServiceName)
-	resource.text("service.version", e.config.Version)
-	resource.text("service.instance.id", e.config.Host)
-	resource.text("host.name", e.config.Host)
-	if len(records) == 0 || !e.deliver(ctx, e.sender.compress(exportRequest(resource, spans))) {
+	resource.addString("service.name", settings.ServiceName)
+	resource.addString("service.version", e.config.Version)
+	resource.addString("service.instance.id", e.config.Host)
+	resource.addString("host.name", e.config.Host)
+	if len(records) == 0 || !e.deliver(ctx, e.sender.compress(encodeExportRequest(resource, spans))) {
 		return 0
 	}
-	e.remember(records)
+	e.addExemplars(records)
 	return len(records)
 }
 
 // deliver posts the body with retries, and reports whether it succeeded. It reads the settings again for each attempt, so that the
 // batch still arrives if an operator corrects the endpoint.
 func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
-	deadline := time.Now().Add(retryFor)
+	deadline := time.Now().Add(maxRetryDuration)
 	backoff := retry.Backoff{Initial: firstBackoff, Max: maxBackoff}
 	for delay := backoff.Initial; ; delay = backoff.Next(delay) {
 		settings := e.config.Settings()
@@ -179,16 +179,16 @@ func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
 			return false
 		}
 		rejected, err := e.post(ctx, settings, body)
-		e.report(rejected, err)
+		e.recordAttempt(rejected, err)
 		if err == nil {
 			return true
 		}
 		pause := delay/2 + rand.N(delay/2)
-		if refusal, ok := errors.AsType[*statusError](err); ok {
-			if !refusal.retryable() {
+		if statusErr, ok := errors.AsType[*statusError](err); ok {
+			if !statusErr.retryable() {
 				return false
 			}
-			pause = max(pause, min(refusal.after, retryFor))
+			pause = max(pause, min(statusErr.retryAfter, maxRetryDuration))
 		}
 		if !retry.Sleep(ctx, pause) || time.Now().After(deadline) {
 			return false
@@ -199,10 +199,10 @@ func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
 	}
 }
 
-// report updates the statistics after an attempt. It logs only when exports start to fail and when they recover.
-func (e *Exporter) report(rejected uint64, err error) {
+// recordAttempt updates the statistics after an attempt. It logs only when exports start to fail and when they recover.
+func (e *Exporter) recordAttempt(rejected uint64, err error) {
 	e.mu.Lock()
-	failing := e.stats.Error != ""
+	wasFailing := e.stats.Error != ""
 	e.stats.RejectedSpans += rejected
 	e.stats.Error = ""
 	if err != nil {
@@ -210,9 +210,9 @@ func (e *Exporter) report(rejected uint64, err error) {
 	}
 	e.mu.Unlock()
 	switch {
-	case err != nil && !failing:
+	case err != nil && !wasFailing:
 		e.config.Log.Warn("traces are not exported", "err", err)
-	case err == nil && failing:
+	case err == nil && wasFailing:
 		e.config.Log.Info("traces are exported again")
 	}
 }

@@ -20,8 +20,8 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// line is a minimal record of one traced request, in the format that the proxy writes.
-const line = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\rshare\r\r\r\r\r\r/\r200 0 0 0\r\x00"
+// sampleRecord is a minimal record of one traced request, in the format that the proxy writes.
+const sampleRecord = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\rshare\r\r\r\r\r\r/\r200 0 0 0\r\x00"
 
 // The proxy delivers five records, and reports that it has dropped one more. The queue holds four, which make two batches. In each
 // case the receiver fails with err for the first failFor, and the exporter runs for runFor. Time is simulated.
@@ -43,10 +43,10 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				settings := config.Tracing{Endpoint: "http://127.0.0.1", QueueSize: 4, BatchSize: 2, Interval: config.Duration(time.Second)}
-				lines, lost, began := strings.Repeat(line, 5), uint64(1), time.Now()
+				lines, lost, began := strings.Repeat(sampleRecord, 5), uint64(1), time.Now()
 				e := New(Config{
 					Settings: func() config.Tracing { return settings }, Model: func() *model.Model { return nil }, Log: slog.New(slog.DiscardHandler),
-					Take: func(context.Context) ([]byte, uint64, error) {
+					FetchRecords: func(context.Context) ([]byte, uint64, error) {
 						defer func() { lines, lost = "", 0 }()
 						return []byte(lines), lost, nil
 					},
@@ -63,10 +63,10 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 					t.Errorf("ended after %s: %v", time.Since(began), err)
 				}
 				s := e.Stats()
-				_, linked := e.Exemplar(traffic.RouteKey{}, 0)
+				_, hasExemplar := e.Exemplar(traffic.RouteKey{}, 0)
 				if s.Exported != c.exported || s.DroppedByExport != c.dropped || s.DroppedByQueue != 1 || s.DroppedByProxy != 1 ||
-					s.Retries > 0 != c.retried || linked != (c.exported > 0) || linked != (s.Error == "") {
-					t.Errorf("%+v, exemplar: %t", s, linked)
+					s.Retries > 0 != c.retried || hasExemplar != (c.exported > 0) || hasExemplar != (s.Error == "") {
+					t.Errorf("%+v, exemplar: %t", s, hasExemplar)
 				}
 			})
 		})
@@ -89,24 +89,24 @@ func TestPost(t *testing.T) {
 	receiver.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	receiver.StartTLS()
 	defer receiver.Close()
-	file := func(text string) string {
+	writeFile := func(text string) string {
 		path := filepath.Join(t.TempDir(), "file")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		return path
 	}
-	ca := file(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw})))
-	headers := file("# the token\nAuthorization: Bearer hush\r\n")
+	ca := writeFile(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw})))
+	headers := writeFile("# the token\nAuthorization: Bearer hush\r\n")
 	var s sender
 	defer s.close()
 	for _, c := range []struct{ path, ca, headers, want string }{
 		{"", ca, headers, "3 <nil>"},
 		{"/other", ca, headers, "answers 307"},
 		{"", ca, "", "answers 401"},
-		{"", ca, file("Bearer hush"), "file:1 is not a header"},
+		{"", ca, writeFile("Bearer hush"), "file:1 is not a header"},
 		{"", "", headers, "unknown authority"},
-		{"", file(""), headers, "holds no certificate"},
+		{"", writeFile(""), headers, "holds no certificate"},
 	} {
 		got := fmt.Sprint(s.post(t.Context(), config.Tracing{Endpoint: receiver.URL + c.path, CAFile: c.ca, HeadersFile: c.headers}, nil))
 		if !strings.Contains(got, c.want) || strings.Contains(got, "hush") {
@@ -117,14 +117,14 @@ func TestPost(t *testing.T) {
 
 // Without the load balancer's timestamps, the attempts are laid out backwards from the end of the request, which took 6 s. Each
 // expected line has the endpoint, the error type, and the start and end in milliseconds.
-func TestTriesWithoutTimesOfPicks(t *testing.T) {
+func TestAttemptTimesAreDerivedFromDurations(t *testing.T) {
 	r := record{
 		Micros: 6_000_000, Peers: "[2001:db8::1]:80, 192.0.2.1:80 : 192.0.2.2:80", Statuses: "504, 502 : -",
-		Connects: "-, 0.001 : 0.000", Headers: "-, - : -", Times: "5.000, 0.250 : 0.500",
+		ConnectTimes: "-, 0.001 : 0.000", HeaderTimes: "-, - : -", ResponseTimes: "5.000, 0.250 : 0.500",
 	}
 	var got string
-	for _, try := range r.tries() {
-		got += fmt.Sprintln(try.peer, try.failure(), try.begin/1000, try.end/1000)
+	for _, try := range r.attempts() {
+		got += fmt.Sprintln(try.peer, try.errorType(), try.begin/1000, try.end/1000)
 	}
 	if want := "[2001:db8::1]:80 connect_timeout 250 5250\n192.0.2.1:80 bad_response 5250 5500\n192.0.2.2:80 canceled 5500 6000\n"; got != want {
 		t.Errorf("got\n%swant\n%s", got, want)

@@ -7,19 +7,19 @@ import "google.golang.org/protobuf/encoding/protowire"
 // field numbers from opentelemetry/proto/{collector/trace,trace,resource,common}/v1, which are stable.
 type message []byte
 
-func (m message) bytes(field protowire.Number, value []byte) message {
+func (m message) appendBytes(field protowire.Number, value []byte) message {
 	return protowire.AppendBytes(protowire.AppendTag(m, field, protowire.BytesType), value)
 }
 
-func (m message) text(field protowire.Number, value string) message {
+func (m message) appendString(field protowire.Number, value string) message {
 	return protowire.AppendString(protowire.AppendTag(m, field, protowire.BytesType), value)
 }
 
-func (m message) varint(field protowire.Number, value uint64) message {
+func (m message) appendVarint(field protowire.Number, value uint64) message {
 	return protowire.AppendVarint(protowire.AppendTag(m, field, protowire.VarintType), value)
 }
 
-func (m message) fixed64(field protowire.Number, value int64) message {
+func (m message) appendFixed64(field protowire.Number, value int64) message {
 	return protowire.AppendFixed64(protowire.AppendTag(m, field, protowire.Fixed64Type), uint64(value))
 }
 
@@ -30,18 +30,18 @@ func (m message) appendAttributes(field protowire.Number, list attributes) messa
 	var pair, anyValue message
 	for _, a := range list {
 		if a.text != "" {
-			anyValue = anyValue[:0].text(stringValue, a.text)
+			anyValue = anyValue[:0].appendString(stringValue, a.text)
 		} else {
-			anyValue = anyValue[:0].varint(intValue, uint64(a.number))
+			anyValue = anyValue[:0].appendVarint(intValue, uint64(a.number))
 		}
-		pair = pair[:0].text(key, a.key).bytes(value, anyValue)
-		m = m.bytes(field, pair)
+		pair = pair[:0].appendString(key, a.key).appendBytes(value, anyValue)
+		m = m.appendBytes(field, pair)
 	}
 	return m
 }
 
-// span appends the fields of a Span.
-func (m message) span(s span) message {
+// appendSpan appends the fields of a Span.
+func (m message) appendSpan(s span) message {
 	const (
 		// Fields of Span.
 		traceID      = 1
@@ -58,39 +58,39 @@ func (m message) span(s span) message {
 		code      = 3 // field of Status
 		codeError = 2 // its value STATUS_CODE_ERROR
 	)
-	m = m.bytes(traceID, s.trace).bytes(spanID, s.id).text(traceState, s.state).bytes(parentSpanID, s.parent).text(name, s.name).
-		varint(kind, s.kind).fixed64(startTime, s.start.UnixNano()).fixed64(endTime, s.end.UnixNano()).appendAttributes(attributes, s.attributes)
+	m = m.appendBytes(traceID, s.trace).appendBytes(spanID, s.id).appendString(traceState, s.state).appendBytes(parentSpanID, s.parent).appendString(name, s.name).
+		appendVarint(kind, s.kind).appendFixed64(startTime, s.start.UnixNano()).appendFixed64(endTime, s.end.UnixNano()).appendAttributes(attributes, s.attributes)
 	if s.failed {
-		m = m.bytes(status, message{}.varint(code, codeError))
+		m = m.appendBytes(status, message{}.appendVarint(code, codeError))
 	}
 	return m
 }
 
-// exportRequest encodes an ExportTraceServiceRequest.
-func exportRequest(of attributes, list []span) message {
+// encodeExportRequest encodes an ExportTraceServiceRequest.
+func encodeExportRequest(resourceAttrs attributes, list []span) message {
 	const resourceSpans = 1           // field of ExportTraceServiceRequest
 	const resource, scopeSpans = 1, 2 // fields of ResourceSpans
 	const resourceAttributes = 1      // field of Resource
 	const scope, spans = 1, 2         // fields of ScopeSpans
 	const scopeName = 1               // field of InstrumentationScope
-	scoped := message{}.bytes(scope, message{}.text(scopeName, "headgate"))
-	var one message
+	scoped := message{}.appendBytes(scope, message{}.appendString(scopeName, "headgate"))
+	var encodedSpan message
 	for _, s := range list {
-		one = one[:0].span(s)
-		scoped = scoped.bytes(spans, one)
+		encodedSpan = encodedSpan[:0].appendSpan(s)
+		scoped = scoped.appendBytes(spans, encodedSpan)
 	}
-	encodedResource := message{}.appendAttributes(resourceAttributes, of)
-	return message{}.bytes(resourceSpans, message{}.bytes(resource, encodedResource).bytes(scopeSpans, scoped))
+	encodedResource := message{}.appendAttributes(resourceAttributes, resourceAttrs)
+	return message{}.appendBytes(resourceSpans, message{}.appendBytes(resource, encodedResource).appendBytes(scopeSpans, scoped))
 }
 
 // field returns the encoded value of a field, or nil if the field is missing or the message is malformed.
-func (m message) field(number protowire.Number, of protowire.Type) []byte {
+func (m message) field(number protowire.Number, wireType protowire.Type) []byte {
 	for {
 		found, kind, n := protowire.ConsumeField(m)
 		if n < 0 {
 			return nil
 		}
-		if found == number && kind == of {
+		if found == number && kind == wireType {
 			return m[protowire.SizeTag(number):n]
 		}
 		m = m[n:]

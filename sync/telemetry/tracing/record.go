@@ -22,22 +22,22 @@ type record struct {
 	Picks []int64
 	// Route is the metrics label of the matched route. MetricsLabel is the label under which the duration Seconds was actually counted,
 	// which may be the label of a canary route.
-	Route, Counted string
-	Seconds        float64
+	Route, MetricsLabel string
+	Seconds             float64
 
-	Name, Method, Scheme, Host, Port, Path, Protocol string
-	Client, Agent, ID, Received, Sent                string
-	Status                                           int
+	Name, Method, Scheme, Host, Port, Path, Protocol       string
+	Client, UserAgent, RequestID, BytesReceived, BytesSent string
+	Status                                                 int
 
 	Upstream, Pool string
 	// These fields hold nginx's $upstream_* variables, which are lists with one value per attempt.
-	Peers, Statuses, Connects, Headers, Times string
+	Peers, Statuses, ConnectTimes, HeaderTimes, ResponseTimes string
 	// PeerMark is the nginx variable $headgate_peer. It ends in "-" if the load balancer refused the last attempt.
-	Mark string
+	PeerMark string
 	// Failure is the reason why the request failed, or empty.
 	Failure string
 
-	trace, lastTry, parent []byte // decoded from Context and Parent
+	traceID, lastAttemptID, parentID []byte // decoded from Context and Parent
 }
 
 // parseRecord parses a record, in which each field ends with "\r". A field stays empty if it is missing or truncated, as it can be in
@@ -47,34 +47,34 @@ func parseRecord(line []byte) (*record, bool) {
 	var numbers string
 	rest := strings.ToValidUTF8(string(line), "\uFFFD") // invalid UTF-8 could make the receiver reject the whole batch
 	for _, field := range []*string{
-		&r.Context, &r.Parent, &r.Reason, &r.Route, &r.Counted, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
+		&r.Context, &r.Parent, &r.Reason, &r.Route, &r.MetricsLabel, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
 		// The remaining fields are nginx variables.
-		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.Received, &r.Sent, &r.Mark, &r.Peers, &r.Statuses, &r.Connects, &r.Headers, &r.Times,
-		&r.Method, &r.Host, &r.ID, &r.Agent, &r.State, &r.Failure,
+		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.BytesReceived, &r.BytesSent, &r.PeerMark, &r.Peers, &r.Statuses, &r.ConnectTimes, &r.HeaderTimes, &r.ResponseTimes,
+		&r.Method, &r.Host, &r.RequestID, &r.UserAgent, &r.State, &r.Failure,
 	} {
 		if value, after, whole := strings.Cut(rest, "\r"); whole {
 			*field, rest = value, after
 		}
 	}
-	var n []int64
+	var values []int64
 	for word := range strings.FieldsSeq(numbers) {
 		value, err := strconv.ParseInt(word, 10, 64)
 		if err != nil {
 			return nil, false
 		}
-		n = append(n, value)
+		values = append(values, value)
 	}
-	if len(n) < 4 {
+	if len(values) < 4 {
 		return nil, false
 	}
-	r.Status, r.StartMs, r.Seconds, r.Micros, r.Picks = int(n[0]), n[1], float64(n[2])/1e9, n[3], n[4:]
-	r.trace, r.lastTry = ids(r.Context)
-	_, r.parent = ids(r.Parent)
-	return r, r.trace != nil
+	r.Status, r.StartMs, r.Seconds, r.Micros, r.Picks = int(values[0]), values[1], float64(values[2])/1e9, values[3], values[4:]
+	r.traceID, r.lastAttemptID = parseTraceparent(r.Context)
+	_, r.parentID = parseTraceparent(r.Parent)
+	return r, r.traceID != nil
 }
 
-// ids returns the trace ID and the span ID of a traceparent ("00-<32 hex digits>-<16 hex digits>-<flags>"), or nil if it is malformed.
-func ids(traceparent string) (trace, span []byte) {
+// parseTraceparent returns the trace ID and the span ID of a traceparent ("00-<32 hex digits>-<16 hex digits>-<flags>"), or nil if it is malformed.
+func parseTraceparent(traceparent string) (trace, span []byte) {
 	if len(traceparent) < 55 {
 		return nil, nil
 	}
@@ -87,27 +87,27 @@ func ids(traceparent string) (trace, span []byte) {
 
 func (r *record) start() time.Time { return time.UnixMilli(r.StartMs) }
 
-// at converts an offset from the start of the request to a time. The offset is clamped to the request's duration, in case the clock
+// timeAt converts an offset from the start of the request to a time. The offset is clamped to the request's duration, in case the clock
 // was adjusted during the request.
-func (r *record) at(micros int64) time.Time {
+func (r *record) timeAt(micros int64) time.Time {
 	return r.start().Add(time.Duration(max(0, min(micros, r.Micros))) * time.Microsecond)
 }
 
-// try is one attempt to send the request to a backend endpoint (peer), including the load balancer's choice of that endpoint. Times
+// attempt is one attempt to send the request to a backend endpoint (peer), including the load balancer's choice of that endpoint. Times
 // are in microseconds since the start of the request.
-type try struct {
-	peer                netip.AddrPort // invalid if no endpoint was chosen
-	status              int
-	connected, answered bool
-	picking, begin, end int64
+type attempt struct {
+	peer                  netip.AddrPort // invalid if no endpoint was chosen
+	status                int
+	connected, responded  bool
+	pickStart, begin, end int64
 }
 
-// failure returns the value of the span attribute error.type, or "" if the attempt succeeded.
-func (t try) failure() string {
+// errorType returns the value of the span attribute error.type, or "" if the attempt succeeded.
+func (t attempt) errorType() string {
 	switch {
-	case t.answered && t.status >= 400:
+	case t.responded && t.status >= 400:
 		return strconv.Itoa(t.status)
-	case t.answered:
+	case t.responded:
 		return ""
 	case t.status == 0:
 		return "canceled"
@@ -123,9 +123,9 @@ func (t try) failure() string {
 	return "bad_response"
 }
 
-// column splits an nginx list such as "502, 504 : 200". It returns a function that gives the value at an index ("-" past the end), and
+// splitUpstreamList splits an nginx list such as "502, 504 : 200". It returns a function that gives the value at an index ("-" past the end), and
 // the number of values.
-func column(list string) (value func(int) string, n int) {
+func splitUpstreamList(list string) (value func(int) string, n int) {
 	values := strings.Fields(strings.ReplaceAll(strings.ReplaceAll(list, " : ", " "), ",", " "))
 	return func(i int) string {
 		if i < len(values) {
@@ -135,35 +135,35 @@ func column(list string) (value func(int) string, n int) {
 	}, len(values)
 }
 
-// tries reconstructs the attempts from nginx's lists. It works backwards from the end of the request, because without Picks only the
+// attempts reconstructs the attempts from nginx's lists. It works backwards from the end of the request, because without Picks only the
 // duration of each attempt is known.
-func (r *record) tries() []try {
-	peer, n := column(r.Peers)
-	status, _ := column(r.Statuses)
-	connect, _ := column(r.Connects)
-	header, _ := column(r.Headers)
-	took, _ := column(r.Times)
-	tries := make([]try, n)
+func (r *record) attempts() []attempt {
+	peer, n := splitUpstreamList(r.Peers)
+	status, _ := splitUpstreamList(r.Statuses)
+	connect, _ := splitUpstreamList(r.ConnectTimes)
+	header, _ := splitUpstreamList(r.HeaderTimes)
+	took, _ := splitUpstreamList(r.ResponseTimes)
+	attempts := make([]attempt, n)
 	end := r.Micros
 	for i := n - 1; i >= 0; i-- {
-		t := try{connected: connect(i) != "-", answered: header(i) != "-", end: end}
-		if i < n-1 || !strings.HasSuffix(r.Mark, "-") {
+		t := attempt{connected: connect(i) != "-", responded: header(i) != "-", end: end}
+		if i < n-1 || !strings.HasSuffix(r.PeerMark, "-") {
 			t.peer, _ = netip.ParseAddrPort(peer(i)) // fails for the pool's fallback server, which responds with 503
 		}
 		t.status, _ = strconv.Atoi(status(i))         // 0 for "-"
 		seconds, _ := strconv.ParseFloat(took(i), 64) // 0 for "-"
 		micros := int64(seconds * 1e6)
-		t.picking, t.begin = end-micros, end-micros
+		t.pickStart, t.begin = end-micros, end-micros
 		if len(r.Picks) == 2*n {
-			t.picking, t.begin = r.Picks[2*i], r.Picks[2*i+1]
+			t.pickStart, t.begin = r.Picks[2*i], r.Picks[2*i+1]
 			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored, because
 			// nginx's clock is that coarse.
 			if end-t.begin-micros > 10_000 {
 				t.end = t.begin + micros
 			}
 		}
-		tries[i] = t
-		end = t.picking
+		attempts[i] = t
+		end = t.pickStart
 	}
-	return tries
+	return attempts
 }

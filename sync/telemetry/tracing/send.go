@@ -29,8 +29,8 @@ const (
 
 // statusError is a non-2xx response from the OTLP receiver. The body is left out, because it might echo credentials.
 type statusError struct {
-	status int
-	after  time.Duration // from the Retry-After header
+	status     int
+	retryAfter time.Duration // from the Retry-After header
 }
 
 func (e *statusError) Error() string {
@@ -44,10 +44,10 @@ func (e *statusError) retryable() bool {
 
 // sender posts encoded spans to the OTLP receiver. It is not safe for concurrent use.
 type sender struct {
-	agent       string
-	transport   *http.Transport
-	authorities []byte // the CA certificates with which transport was built
-	zipper      *gzip.Writer
+	userAgent  string
+	transport  *http.Transport
+	caPEM      []byte // the CA certificates with which transport was built
+	gzipWriter *gzip.Writer
 }
 
 func (s *sender) close() {
@@ -56,8 +56,8 @@ func (s *sender) close() {
 	}
 }
 
-// trust creates the transport on first use, and replaces it whenever the content of caFile has changed.
-func (s *sender) trust(caFile string) (err error) {
+// updateTransport creates the transport on first use, and replaces it whenever the content of caFile has changed.
+func (s *sender) updateTransport(caFile string) (err error) {
 	var pem []byte
 	var pool *x509.CertPool
 	if caFile != "" {
@@ -69,7 +69,7 @@ func (s *sender) trust(caFile string) (err error) {
 		}
 		pem = append(pem, '\n') // so that an empty file does not compare equal to having no caFile
 	}
-	if s.transport != nil && bytes.Equal(pem, s.authorities) {
+	if s.transport != nil && bytes.Equal(pem, s.caPEM) {
 		return nil
 	}
 	if caFile != "" {
@@ -78,7 +78,7 @@ func (s *sender) trust(caFile string) (err error) {
 		}
 	}
 	s.close()
-	s.authorities = pem
+	s.caPEM = pem
 	s.transport = &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12},
 		TLSHandshakeTimeout: sendTimeout, IdleConnTimeout: 30 * time.Second, MaxConnsPerHost: 2,
@@ -114,12 +114,12 @@ func readHeaders(file string) (http.Header, error) {
 
 func (s *sender) compress(m message) []byte {
 	var packed bytes.Buffer
-	if s.zipper == nil {
-		s.zipper, _ = gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
+	if s.gzipWriter == nil {
+		s.gzipWriter, _ = gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
 	}
-	s.zipper.Reset(&packed)
-	_, _ = s.zipper.Write(m) // writing to a bytes.Buffer cannot fail
-	_ = s.zipper.Close()
+	s.gzipWriter.Reset(&packed)
+	_, _ = s.gzipWriter.Write(m) // writing to a bytes.Buffer cannot fail
+	_ = s.gzipWriter.Close()
 	return packed.Bytes()
 }
 
@@ -136,22 +136,22 @@ func (s *sender) post(ctx context.Context, c config.Tracing, body []byte) (uint6
 		request.URL.Path = "/v1/traces"
 	}
 	request.Header, err = readHeaders(c.HeadersFile)
-	if err = errors.Join(err, s.trust(c.CAFile)); err != nil {
+	if err = errors.Join(err, s.updateTransport(c.CAFile)); err != nil {
 		return 0, err
 	}
 	request.Header.Set("Content-Type", "application/x-protobuf")
 	request.Header.Set("Content-Encoding", "gzip")
-	request.Header.Set("User-Agent", s.agent)
+	request.Header.Set("User-Agent", s.userAgent)
 	response, err := s.transport.RoundTrip(request)
 	if err != nil {
 		return 0, fmt.Errorf("%w%s", err, portHint(request.URL))
 	}
 	defer func() { _ = response.Body.Close() }()
-	answer, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // the status alone decides about success
+	responseBody, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes)) // the status alone decides about success
 	if response.StatusCode/100 != 2 {
-		return 0, &statusError{response.StatusCode, retryAfter(response.Header.Get("Retry-After"))}
+		return 0, &statusError{response.StatusCode, parseRetryAfter(response.Header.Get("Retry-After"))}
 	}
-	return rejectedSpans(answer), nil
+	return rejectedSpans(responseBody), nil
 }
 
 func portHint(u *url.URL) string {
@@ -161,7 +161,7 @@ func portHint(u *url.URL) string {
 	return ""
 }
 
-func retryAfter(value string) time.Duration {
+func parseRetryAfter(value string) time.Duration {
 	if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
 		return time.Duration(seconds) * time.Second
 	}

@@ -19,9 +19,9 @@ import (
 
 // These are the values of OpenTelemetry's SpanKind.
 const (
-	internal = 1
-	server   = 2
-	client   = 3
+	kindInternal = 1
+	kindServer   = 2
+	kindClient   = 3
 )
 
 const maxNameBytes = 512
@@ -44,39 +44,39 @@ type attribute struct {
 
 type attributes []attribute
 
-// text adds a value unless it is empty.
-func (a *attributes) text(key, value string) {
+// addString adds a value unless it is empty.
+func (a *attributes) addString(key, value string) {
 	if value != "" {
 		*a = append(*a, attribute{key: key, text: value})
 	}
 }
 
-// number adds a value unless it is 0.
-func (a *attributes) number(key string, value int) {
+// addInt adds a value unless it is 0.
+func (a *attributes) addInt(key string, value int) {
 	if value != 0 {
 		*a = append(*a, attribute{key: key, number: value})
 	}
 }
 
-// digits parses a decimal string and adds it as an integer.
-func (a *attributes) digits(key, value string) {
+// addParsedInt parses a decimal string and adds it as an integer.
+func (a *attributes) addParsedInt(key, value string) {
 	n, _ := strconv.Atoi(value) // an invalid value gives 0, which is not added
-	a.number(key, n)
+	a.addInt(key, n)
 }
 
-// fail marks the span as failed, unless errorType is empty.
-func (s *span) fail(errorType string) {
+// setError marks the span as failed, unless errorType is empty.
+func (s *span) setError(errorType string) {
 	s.failed = errorType != ""
-	s.attributes.text("error.type", errorType)
+	s.attributes.addString("error.type", errorType)
 }
 
 // newSpan returns a span with a random, non-zero ID. from and to are microseconds since the start of the request.
-func (r *record) span(name string, kind uint64, parent []byte, from, to int64) span {
+func (r *record) newSpan(name string, kind uint64, parent []byte, from, to int64) span {
 	s := span{
-		trace: r.trace, id: binary.BigEndian.AppendUint64(nil, rand.Uint64()|1), parent: parent, name: name, kind: kind,
-		start: r.at(from), end: r.at(max(from, to)),
+		trace: r.traceID, id: binary.BigEndian.AppendUint64(nil, rand.Uint64()|1), parent: parent, name: name, kind: kind,
+		start: r.timeAt(from), end: r.timeAt(max(from, to)),
 	}
-	if r.parent != nil {
+	if r.parentID != nil {
 		s.state = r.State
 	}
 	return s
@@ -87,36 +87,36 @@ func (r *record) span(name string, kind uint64, parent []byte, from, to int64) s
 func (r *record) spans(m *model.Model, operationName string) []span {
 	request := r.requestSpan(m, operationName)
 	spans := []span{request}
-	tries := r.tries()
+	tries := r.attempts()
 	reason := "first" // why the next attempt was made
-	last := 0
+	lastClientSpan := 0
 	for i, t := range tries {
-		pick := r.span("pick", internal, request.id, t.picking, t.begin)
-		pick.attributes.text("headgate.upstream", r.Upstream)
-		pick.attributes.text("headgate.try.reason", reason)
+		pick := r.newSpan("pick", kindInternal, request.id, t.pickStart, t.begin)
+		pick.attributes.addString("headgate.upstream", r.Upstream)
+		pick.attributes.addString("headgate.try.reason", reason)
 		if !t.peer.IsValid() {
 			reason := "retry_refused"
 			if i == 0 {
 				reason = "no_peer"
 			}
-			pick.fail(reason)
+			pick.setError(reason)
 			spans = append(spans, pick)
 			continue
 		}
-		pick.attributes.text("headgate.peer", t.peer.String())
-		s := r.trySpan(t, request.id)
-		s.attributes.number("http.request.resend_count", i)
-		s.attributes.text("headgate.try.reason", reason)
+		pick.attributes.addString("headgate.peer", t.peer.String())
+		s := r.attemptSpan(t, request.id)
+		s.attributes.addInt("http.request.resend_count", i)
+		s.attributes.addString("headgate.try.reason", reason)
 		spans = append(spans, pick, s)
-		reason = cmp.Or(t.failure(), "redirect")
-		last = len(spans) - 1
+		reason = cmp.Or(t.errorType(), "redirect")
+		lastClientSpan = len(spans) - 1
 	}
 	// nginx builds the backend request once, so all attempts send the same span ID in traceparent. The last attempt gets that ID, and
 	// thereby becomes the parent of the backend's spans.
-	if last > 0 {
-		spans[last].id = r.lastTry
+	if lastClientSpan > 0 {
+		spans[lastClientSpan].id = r.lastAttemptID
 	} else if len(spans) == 1 {
-		spans[0].id = r.lastTry // there was no attempt, but an auth server may have received the ID
+		spans[0].id = r.lastAttemptID // there was no attempt, but an auth server may have received the ID
 	}
 	return spans
 }
@@ -131,79 +131,79 @@ func (r *record) method() (attribute, name string) {
 }
 
 func (r *record) requestSpan(m *model.Model, operationName string) span {
-	key := traffic.ParseLabel(cmp.Or(r.Counted, r.Route))
-	rule := r.rule(m)
+	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.Route))
+	routePath := r.matchedPath(m)
 	method, name := r.method()
-	s := r.span(strings.TrimSpace(name+" "+rule), server, r.parent, 0, r.Micros)
+	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.Micros)
 	if template := cmp.Or(r.Name, operationName); template != "" {
-		s.name = r.expand(template, rule, key)
+		s.name = r.expandSpanName(template, routePath, key)
 	}
 	s.attributes = make(attributes, 0, 20)
 	a := &s.attributes
-	a.text("http.request.method", method)
+	a.addString("http.request.method", method)
 	if method != r.Method {
-		a.text("http.request.method_original", r.Method)
+		a.addString("http.request.method_original", r.Method)
 	}
-	a.text("url.scheme", r.Scheme)
-	a.text("url.path", r.Path)
-	a.text("http.route", rule)
-	a.text("server.address", r.Host)
-	a.digits("server.port", r.Port)
-	a.text("client.address", r.Client)
-	a.text("user_agent.original", r.Agent)
+	a.addString("url.scheme", r.Scheme)
+	a.addString("url.path", r.Path)
+	a.addString("http.route", routePath)
+	a.addString("server.address", r.Host)
+	a.addParsedInt("server.port", r.Port)
+	a.addString("client.address", r.Client)
+	a.addString("user_agent.original", r.UserAgent)
 	version := strings.TrimPrefix(r.Protocol, "HTTP/")
 	if version != "1.0" {
 		version = strings.TrimSuffix(version, ".0")
 	}
-	a.text("network.protocol.version", version)
-	a.number("http.response.status_code", r.Status)
-	a.digits("http.request.size", r.Received)
-	a.digits("http.response.size", r.Sent)
-	a.text("headgate.request.id", r.ID)
-	a.text("headgate.source.kind", key.Kind)
-	a.text("headgate.source.name", key.Object)
-	a.text("headgate.upstream", r.Upstream)
-	a.text("headgate.sampling.reason", r.Reason)
-	a.text("headgate.failure.reason", r.Failure)
+	a.addString("network.protocol.version", version)
+	a.addInt("http.response.status_code", r.Status)
+	a.addParsedInt("http.request.size", r.BytesReceived)
+	a.addParsedInt("http.response.size", r.BytesSent)
+	a.addString("headgate.request.id", r.RequestID)
+	a.addString("headgate.source.kind", key.Kind)
+	a.addString("headgate.source.name", key.Object)
+	a.addString("headgate.upstream", r.Upstream)
+	a.addString("headgate.sampling.reason", r.Reason)
+	a.addString("headgate.failure.reason", r.Failure)
 	if r.Status >= 500 {
-		s.fail(strconv.Itoa(r.Status))
+		s.setError(strconv.Itoa(r.Status))
 	} else if r.Failure != "" && failure.Describe(failure.Reason(r.Failure)).Class == failure.Fault {
-		s.fail(r.Failure) // for example, a response that was cut off after status 200
+		s.setError(r.Failure) // for example, a response that was cut off after status 200
 	}
 	return s
 }
 
-func (r *record) trySpan(t try, parent []byte) span {
+func (r *record) attemptSpan(t attempt, parent []byte) span {
 	method, name := r.method()
-	s := r.span(name, client, parent, t.begin, t.end)
+	s := r.newSpan(name, kindClient, parent, t.begin, t.end)
 	scheme := "http"
 	if strings.Contains(r.Pool, string(model.ProtocolHTTPS)) || strings.Contains(r.Pool, string(model.ProtocolGRPCS)) {
 		scheme = "https"
 	}
 	a := &s.attributes
-	a.text("http.request.method", method)
-	a.text("url.full", scheme+"://"+t.peer.String()+r.Path)
+	a.addString("http.request.method", method)
+	a.addString("url.full", scheme+"://"+t.peer.String()+r.Path)
 	for _, prefix := range []string{"server", "network.peer"} {
-		a.text(prefix+".address", t.peer.Addr().String())
-		a.number(prefix+".port", int(t.peer.Port()))
+		a.addString(prefix+".address", t.peer.Addr().String())
+		a.addInt(prefix+".port", int(t.peer.Port()))
 	}
-	if t.answered || t.failure() == strconv.Itoa(t.status) {
-		a.number("http.response.status_code", t.status)
+	if t.responded || t.errorType() == strconv.Itoa(t.status) {
+		a.addInt("http.response.status_code", t.status)
 	}
-	s.fail(t.failure())
+	s.setError(t.errorType())
 	return s
 }
 
-var variable = regexp.MustCompile(`\$(\w+|\{\w+\})`)
+var variablePattern = regexp.MustCompile(`\$(\w+|\{\w+\})`)
 
-// expand fills in a span name template such as "$request_method $host". Unknown variables stay as written.
-func (r *record) expand(template, rule string, key traffic.RouteKey) string {
+// expandSpanName fills in a span name template such as "$request_method $host". Unknown variables stay as written.
+func (r *record) expandSpanName(template, routePath string, key traffic.RouteKey) string {
 	namespace, object, _ := strings.Cut(key.Object, "/")
 	values := map[string]string{
-		"request_method": r.Method, "scheme": r.Scheme, "host": r.Host, "uri": r.Path, "location_path": rule,
+		"request_method": r.Method, "scheme": r.Scheme, "host": r.Host, "uri": r.Path, "location_path": routePath,
 		"namespace": namespace, "ingress_name": object, "service_name": key.Service, "service_port": key.Port,
 	}
-	name := variable.ReplaceAllStringFunc(template, func(written string) string {
+	name := variablePattern.ReplaceAllStringFunc(template, func(written string) string {
 		if value, known := values[strings.Trim(written, "${}")]; known {
 			return value
 		}
@@ -212,10 +212,10 @@ func (r *record) expand(template, rule string, key traffic.RouteKey) string {
 	return strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
 }
 
-// rule returns the configured path that matched the request, such as "/api", for the attribute http.route. The record only has the
+// matchedPath returns the configured path that matched the request, such as "/api", for the attribute http.route. The record only has the
 // route's label, which all paths with the same object and backend share, so the request's path is matched against these again. The
 // result is "" if the match is ambiguous, for example between several regular expressions.
-func (r *record) rule(m *model.Model) string {
+func (r *record) matchedPath(m *model.Model) string {
 	if m == nil || r.Route == "" {
 		return ""
 	}
@@ -227,17 +227,17 @@ func (r *record) rule(m *model.Model) string {
 			if h.Name != name {
 				break
 			}
-			if rule := r.ruleOf(h); rule != "" {
-				return rule
+			if routePath := r.matchedPathInHost(h); routePath != "" {
+				return routePath
 			}
 		}
 	}
 	return ""
 }
 
-func (r *record) ruleOf(h *model.Host) string {
-	asked, _ := url.PathUnescape(r.Path) // "" if the path was truncated in the middle of an escape
-	cleaned := path.Clean(asked) + "/"
+func (r *record) matchedPathInHost(h *model.Host) string {
+	requestPath, _ := url.PathUnescape(r.Path) // "" if the path was truncated in the middle of an escape
+	cleaned := path.Clean(requestPath) + "/"
 	var regexes []string
 	var label []byte
 	wanted := []byte(r.Route)
@@ -248,7 +248,7 @@ func (r *record) ruleOf(h *model.Host) string {
 		switch p := route.Match.Path; {
 		case p.Type == model.PathRegex:
 			regexes = append(regexes, p.Value)
-		case p.Value == asked, p.Type == model.PathPrefix && strings.HasPrefix(cleaned, strings.TrimRight(p.Value, "/")+"/"):
+		case p.Value == requestPath, p.Type == model.PathPrefix && strings.HasPrefix(cleaned, strings.TrimRight(p.Value, "/")+"/"):
 			return p.Value
 		}
 	}

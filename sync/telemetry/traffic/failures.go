@@ -152,7 +152,7 @@ func (m *Meter) Failures() []failure.Summary {
 // summarizeFailures returns at most limit summaries. Recent counts the last five minutes, and Failed only the current window of 30 to
 // 40 seconds. The caller holds m.mu.
 func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
-	last := stepOf(m.now)
+	currentStep := stepOf(m.now)
 	for key, counted := range m.failures.routes {
 		route := ParseLabel(key.route)
 		s := failure.Summary{
@@ -160,15 +160,15 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 			Reason: key.reason, Last: counted.last,
 		}
 		for _, step := range &counted.steps {
-			if last-step.number < recentSteps {
+			if currentStep-step.number < recentSteps {
 				s.Recent += uint64(step.count)
 			}
-			if last-step.number < windowSteps {
+			if currentStep-step.number < windowSteps {
 				s.Failed += uint64(step.count)
 			}
 		}
 		if steps := m.routes[key.route]; steps != nil {
-			s.Requests = uint64(ring(steps[:]).window(last).Requests)
+			s.Requests = uint64(ring(steps[:]).window(currentStep).Requests)
 		}
 		s.Requests = max(s.Requests, s.Failed) // the two counts arrive in separate reports
 		if s.Recent > 0 {
@@ -219,14 +219,14 @@ func (m *Meter) sharedFailures() (list []failure.Summary, size int) {
 	return list, size
 }
 
-// addUpFailures merges the failures of several hosts. routes holds the request totals of all hosts, by route label.
-func addUpFailures(shares []*share, routes map[string]*total) (list []failure.Summary) {
+// mergeFailures merges the failures of several hosts. routes holds the request totals of all hosts, by route label.
+func mergeFailures(hosts []*hostStats, routes map[string]*total) (list []failure.Summary) {
 	type key struct {
 		route  RouteKey
 		reason failure.Reason
 	}
 	sums := map[key]failure.Summary{}
-	for _, host := range shares {
+	for _, host := range hosts {
 		for _, s := range host.Failures {
 			k := key{RouteOf(s), s.Reason}
 			s.Recent += sums[k].Recent

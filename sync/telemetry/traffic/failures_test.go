@@ -48,7 +48,7 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 		}
 		m.Add(now, nil)
 	}
-	g := &Group{Meter: &standby, Host: "standby", Channel: otherHosts{"first": &first, "second": &second, "old": nil}}
+	g := &Group{Meter: &standby, Host: "standby", Channel: fakeChannel{"first": &first, "second": &second, "old": nil}}
 	all, err := g.Traffic(t.Context(), 10, "")
 	if err != nil || len(all.Failures) == 0 {
 		t.Fatalf("got %+v, %v", all, err)

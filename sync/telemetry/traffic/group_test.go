@@ -15,15 +15,15 @@ import (
 	"headgate/group/gossip"
 )
 
-// otherHosts is a fake channel to the other hosts of the group, by host name. A nil Meter stands for a host with an older release,
+// fakeChannel is a fake channel to the other hosts of the group, by host name. A nil Meter stands for a host with an older release,
 // which does not support the request.
-type otherHosts map[string]*Meter
+type fakeChannel map[string]*Meter
 
-func (o otherHosts) Members(context.Context) ([]string, error) {
+func (o fakeChannel) Members(context.Context) ([]string, error) {
 	return slices.Collect(maps.Keys(o)), nil
 }
 
-func (o otherHosts) Ask(_ context.Context, host string, text []byte) ([]byte, error) {
+func (o fakeChannel) Ask(_ context.Context, host string, text []byte) ([]byte, error) {
 	if o[host] == nil {
 		return nil, gossip.ErrOlderRelease
 	}
@@ -37,17 +37,17 @@ func (o otherHosts) Ask(_ context.Context, host string, text []byte) ([]byte, er
 
 // For an hour, host a serves 100 requests per second for a.test. Host b serves 50 for a.test, and 50 for b.test, which all fail. The
 // arguments of encodeRecord are the second, the host name, and the numbers of requests and errors.
-func TestTheTrafficOfAGroup(t *testing.T) {
+func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var a, b Meter
+		var meterA, meterB Meter
 		const hour = 3605
 		for s := 1; s <= hour; s++ {
-			a.Add(after(s), record(s, "a.test", 100, 0))
-			b.Add(after(s), append(record(s, "a.test", 50, 0), record(s, "b.test", 50, 50)...))
+			meterA.Add(atSecond(s), encodeRecord(s, "a.test", 100, 0))
+			meterB.Add(atSecond(s), append(encodeRecord(s, "a.test", 50, 0), encodeRecord(s, "b.test", 50, 50)...))
 		}
-		<-time.After(time.Until(after(hour)))
-		others := otherHosts{"b": &b, "old": nil}
-		g := &Group{Meter: &a, Host: "a", Channel: others}
+		<-time.After(time.Until(atSecond(hour)))
+		others := fakeChannel{"b": &meterB, "old": nil}
+		g := &Group{Meter: &meterA, Host: "a", Channel: others}
 		near := func(got, want float64) bool { return got > want*0.96 && got < want*1.04 }
 
 		all, _ := g.Traffic(t.Context(), 10, "")
@@ -55,7 +55,7 @@ func TestTheTrafficOfAGroup(t *testing.T) {
 			!near(all.Busiest[0].Rate, 150) || all.Failing[0].Host != "b.test" || all.Unavailable != "" || all.Hosts[2].Unavailable == "" {
 			t.Errorf("the group: %+v", all)
 		}
-		if one, _ := g.Traffic(t.Context(), 10, "b"); one.Now != b.Traffic(1).Now || len(one.Hosts) != 3 {
+		if one, _ := g.Traffic(t.Context(), 10, "b"); one.Now != meterB.Traffic(1).Now || len(one.Hosts) != 3 {
 			t.Errorf("one host: %+v", one)
 		}
 		if _, err := g.Traffic(t.Context(), 10, "c"); !errors.Is(err, ErrUnknownHost) {

@@ -30,8 +30,8 @@ type step struct {
 // ring is a ring buffer of the newest steps. A step's index is its number modulo the length.
 type ring []step
 
-// at returns the counts of a step for writing. It resets the slot if that holds another step.
-func (r ring) at(number uint32) *counts {
+// getOrReset returns the counts of a step for writing. It resets the slot if that holds another step.
+func (r ring) getOrReset(number uint32) *counts {
 	s := &r[int(number)%len(r)]
 	if s.Number != number {
 		*s = step{Number: number}
@@ -45,9 +45,9 @@ func (r ring) find(number uint32) (*counts, bool) {
 }
 
 // window sums the steps of the window that ends with currentStep.
-func (r ring) window(last uint32) (sum counts) {
+func (r ring) window(currentStep uint32) (sum counts) {
 	for back := range uint32(windowSteps) {
-		if c, found := r.find(last - back); found {
+		if c, found := r.find(currentStep - back); found {
 			sum.add(c)
 		}
 	}
@@ -74,10 +74,10 @@ type Meter struct {
 // advance moves the window to now, and deletes the routes that have no requests in it.
 func (m *Meter) advance(now time.Time) {
 	now = now.Round(0) // strips the monotonic reading, because nginx's timestamps use the wall clock
-	last := stepOf(now)
-	if last != stepOf(m.now) {
+	currentStep := stepOf(now)
+	if currentStep != stepOf(m.now) {
 		maps.DeleteFunc(m.routes, func(_ string, steps *[windowSteps]step) bool {
-			return !slices.ContainsFunc(steps[:], func(s step) bool { return last-s.Number < windowSteps })
+			return !slices.ContainsFunc(steps[:], func(s step) bool { return currentStep-s.Number < windowSteps })
 		})
 	}
 	if len(m.routes) == 0 {
@@ -94,18 +94,18 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
-	last := stepOf(now)
-	ring(m.hour[:]).at(last) // creates the step, so that it shows as zero and not as unmeasured
-	m.err = decode(report, func(second uint32, label []byte, c *counts) {
-		number := min(second/stepSeconds, last)
-		if last-number > hourSteps {
+	currentStep := stepOf(now)
+	ring(m.hour[:]).getOrReset(currentStep) // creates the step, so that it shows as zero and not as unmeasured
+	m.err = decodeReport(report, func(second uint32, label []byte, c *counts) {
+		number := min(second/stepSeconds, currentStep)
+		if currentStep-number > hourSteps {
 			return
 		}
 		if begin := int64(second) - 1; begin < m.began.Unix() {
 			m.began = time.Unix(begin, 0)
 		}
-		ring(m.hour[:]).at(number).add(c)
-		if last-number >= windowSteps || string(label) == unnamed {
+		ring(m.hour[:]).getOrReset(number).add(c)
+		if currentStep-number >= windowSteps || string(label) == overflowLabel {
 			return
 		}
 		steps := m.routes[string(label)]
@@ -116,14 +116,14 @@ func (m *Meter) Add(now time.Time, report []byte) {
 			steps = new([windowSteps]step)
 			m.routes[string(label)] = steps
 		}
-		ring(steps[:]).at(number).add(c)
+		ring(steps[:]).getOrReset(number).add(c)
 	})
-	first := time.Unix((int64(last)-windowSteps+1)*stepSeconds, 0)
+	first := time.Unix((int64(currentStep)-windowSteps+1)*stepSeconds, 0)
 	m.seconds = max(1, min(m.now.Sub(first), m.now.Sub(m.began)).Seconds())
 }
 
-// miss records that fetching a report from the proxy has failed.
-func (m *Meter) miss(now time.Time, err error) {
+// recordFetchError records that fetching a report from the proxy has failed.
+func (m *Meter) recordFetchError(now time.Time, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
@@ -178,9 +178,9 @@ type Series struct {
 func (m *Meter) Traffic(top int) Traffic {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	last := stepOf(m.now)
+	currentStep := stepOf(m.now)
 	busiest, failing := m.rank(top)
-	sum := ring(m.hour[:]).window(last)
+	sum := ring(m.hour[:]).window(currentStep)
 	t := Traffic{
 		WindowSeconds: round(m.seconds, 10), Now: sum.figures(m.seconds), Hour: m.series(),
 		Busiest: busiest.list(m.figuresOf), Failing: failing.list(m.figuresOf), Failures: m.summarizeFailures(listedFailures),
@@ -207,19 +207,19 @@ func (m *Meter) figuresOf(label string) Figures {
 }
 
 func (m *Meter) rank(top int) (busiest, failing ranking) {
-	last := stepOf(m.now)
-	busiest = ranking{most: top}
-	failing = ranking{most: top}
+	currentStep := stepOf(m.now)
+	busiest = ranking{limit: top}
+	failing = ranking{limit: top}
 	for label, steps := range m.routes {
 		var requests, errors uint32
 		for i := range steps {
-			if s := &steps[i]; last-s.Number < windowSteps {
+			if s := &steps[i]; currentStep-s.Number < windowSteps {
 				requests = requests + s.Counts.Requests
 				errors = errors + s.Counts.Errors
 			}
 		}
-		busiest.offer(ranked{label, requests})
-		failing.offer(ranked{label, errors})
+		busiest.add(routeCount{label, requests})
+		failing.add(routeCount{label, errors})
 	}
 	return busiest, failing
 }
@@ -246,13 +246,13 @@ func (m *Meter) series() Series {
 	return s
 }
 
-type ranked struct {
+type routeCount struct {
 	label string
 	count uint32
 }
 
 // compare sorts higher counts first, and equal counts by label.
-func (a ranked) compare(b ranked) int {
+func (a routeCount) compare(b routeCount) int {
 	if a.count != b.count {
 		return cmp.Compare(b.count, a.count)
 	}
@@ -261,17 +261,17 @@ func (a ranked) compare(b ranked) int {
 
 // ranking keeps up to limit routes with the highest counts, in sorted order. It ignores routes with a count of 0.
 type ranking struct {
-	most int
-	best []ranked
+	limit int
+	best  []routeCount
 }
 
-func (r *ranking) offer(route ranked) {
-	if route.count == 0 || r.most <= 0 || len(r.best) == r.most && route.compare(r.best[r.most-1]) > 0 {
+func (r *ranking) add(route routeCount) {
+	if route.count == 0 || r.limit <= 0 || len(r.best) == r.limit && route.compare(r.best[r.limit-1]) > 0 {
 		return
 	}
-	at, _ := slices.BinarySearchFunc(r.best, route, ranked.compare)
+	at, _ := slices.BinarySearchFunc(r.best, route, routeCount.compare)
 	r.best = slices.Insert(r.best, at, route)
-	r.best = r.best[:min(len(r.best), r.most)]
+	r.best = r.best[:min(len(r.best), r.limit)]
 }
 
 func (r *ranking) list(figures func(label string) Figures) []RouteFigures {

@@ -17,13 +17,13 @@ var (
 	shop = model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "web", Port: "80"}
 )
 
-func after(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
+func atSecond(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
-// record encodes one record of the proxy's traffic report, with 1000 bytes sent. The successful requests took 10 to 25 ms, and the
+// encodeRecord encodes one record of the proxy's traffic report, with 1000 bytes sent. The successful requests took 10 to 25 ms, and the
 // errors took more than 10 s.
-func record(second int, host model.HostName, requests, errors uint32) []byte {
+func encodeRecord(second int, host model.HostName, requests, errors uint32) []byte {
 	label := AppendLabel(nil, host, shop)
-	words := [recordBytes / 4]uint32{uint32(after(second).Unix()), uint32(len(label)), requests, 0, errors, 0, math.Float32bits(1000)}
+	words := [recordBytes / 4]uint32{uint32(atSecond(second).Unix()), uint32(len(label)), requests, 0, errors, 0, math.Float32bits(1000)}
 	words[7+2], words[7+Buckets-1] = requests-errors, errors // the histogram starts at word 7
 	b, _ := binary.Append(nil, binary.NativeEndian, words)
 	return append(b, label...)
@@ -34,7 +34,7 @@ func record(second int, host model.HostName, requests, errors uint32) []byte {
 func TestFiguresFollowTheWindow(t *testing.T) {
 	var m Meter
 	for s := 1; s <= 20; s++ {
-		m.Add(after(s), append(record(s, "a.test", 100, 0), record(s, "b.test", 10, 5)...))
+		m.Add(atSecond(s), append(encodeRecord(s, "a.test", 100, 0), encodeRecord(s, "b.test", 10, 5)...))
 	}
 	if got, want := m.Route("a.test", shop), (Figures{Requests: 2000, Rate: 100, P50Ms: 17.5, P99Ms: 24.9, SentBytesPerSecond: 1000}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -44,12 +44,12 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 		f.RouteKey != (RouteKey{"b.test", "Ingress", "shop/web", "web", "80"}) || f.ErrorShare != 0.5 || f.P99Ms != 10000 {
 		t.Errorf("%+v", all)
 	}
-	m.miss(after(35), errors.New("no proxy"))
+	m.recordFetchError(atSecond(35), errors.New("no proxy"))
 	if got := m.Traffic(1).Unavailable; got != "no proxy" {
 		t.Errorf("unavailable: %q", got)
 	}
-	m.Add(after(55), nil)
-	m.Add(after(60), nil)
+	m.Add(atSecond(55), nil)
+	m.Add(atSecond(60), nil)
 	all = m.Traffic(1)
 	// rate holds the last six 10-second steps. Step 1 had traffic, step 3 had the failed poll, and step 5 was measured as idle.
 	if rate := all.Hour.Rate[hourSteps-6:]; len(m.routes) > 0 || all.Now != (Figures{}) || *rate[1] != 110 || rate[3] != nil || *rate[5] != 0 {
@@ -59,25 +59,25 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 
 // The history has one rate per 10 seconds, so 100 requests show as 10, and 50 requests as 5.
 func TestTheHourSurvivesARestart(t *testing.T) {
-	var before, m Meter
-	before.Add(after(1), record(1, "a.test", 100, 0))
+	var before, restarted Meter
+	before.Add(atSecond(1), encodeRecord(1, "a.test", 100, 0))
 	file := filepath.Join(t.TempDir(), "traffic.json")
 	if err := before.save(file); err != nil {
 		t.Fatal(err)
 	}
-	m.load(file, after(100))
-	m.Add(after(100), record(15, "a.test", 50, 0)) // the proxy buffered this record while the daemon was down
-	if all := m.Traffic(1); *all.Hour.Rate[hourSteps-10] != 10 || *all.Hour.Rate[hourSteps-9] != 5 || len(all.Busiest) > 0 {
+	restarted.load(file, atSecond(100))
+	restarted.Add(atSecond(100), encodeRecord(15, "a.test", 50, 0)) // the proxy buffered this record while the daemon was down
+	if all := restarted.Traffic(1); *all.Hour.Rate[hourSteps-10] != 10 || *all.Hour.Rate[hourSteps-9] != 5 || len(all.Busiest) > 0 {
 		t.Errorf("%+v", all)
 	}
 }
 
 // The clock jumps back by two hours, and the next report ends in the middle of its second record. Only the complete record counts, and
 // the truncation is reported.
-func TestAClockThatIsSetBackAndACutReport(t *testing.T) {
+func TestClockSetBackAndTruncatedReport(t *testing.T) {
 	var m Meter
-	m.Add(after(7200), record(7200, "a.test", 100, 0))
-	m.Add(after(1), append(record(1, "a.test", 7, 0), record(1, "b.test", 1, 0)[:recordBytes+1]...))
+	m.Add(atSecond(7200), encodeRecord(7200, "a.test", 100, 0))
+	m.Add(atSecond(1), append(encodeRecord(1, "a.test", 7, 0), encodeRecord(1, "b.test", 1, 0)[:recordBytes+1]...))
 	if all := m.Traffic(5); all.Now.Rate != 7 || all.Unavailable == "" {
 		t.Errorf("%+v", all)
 	}
@@ -88,12 +88,12 @@ func BenchmarkFiftyThousandRoutes(b *testing.B) {
 	var m Meter
 	var report []byte
 	for i := range uint32(50_000) {
-		report = append(report, record(1, model.HostName(fmt.Sprint("host-", i, ".test")), 1+i%100, i%2)...)
+		report = append(report, encodeRecord(1, model.HostName(fmt.Sprint("host-", i, ".test")), 1+i%100, i%2)...)
 	}
-	m.Add(after(1), report)
+	m.Add(atSecond(1), report)
 	b.Run("report", func(b *testing.B) {
 		for b.Loop() {
-			m.Add(after(1), report)
+			m.Add(atSecond(1), report)
 		}
 	})
 	b.Run("look", func(b *testing.B) {

@@ -11,16 +11,16 @@ import (
 // Hosts exchange traffic statistics, also during a rolling upgrade. Messages recorded from release 0.4 must therefore still decode.
 func TestMessagesOfRelease04(t *testing.T) {
 	const file = "testdata/0.4/traffic.txt"
-	samples.DecodeExchanges[group.Message[shareQuestion], group.Message[shareHead]](t, file)
+	samples.DecodeExchanges[group.Message[statsRequest], group.Message[statsHeader]](t, file)
 	sample := samples.Messages(t, file, "response")[0]
-	response := samples.Decode[group.Message[shareHead]](t, sample)
+	response := samples.Decode[group.Message[statsHeader]](t, sample)
 	_, response.Body, _ = bytes.Cut(sample, []byte("\n"))
-	var got share
-	if err := got.take(response); err != nil {
+	var got hostStats
+	if err := got.applyResponse(response); err != nil {
 		t.Fatal(err)
 	}
 	// The head has the sum of the newest steps as JSON, and the body has each step in binary.
-	if sum := ring(got.hour[:]).window(got.newest); sum != got.Window || sum.Requests == 0 {
+	if sum := ring(got.hour[:]).window(got.newestStep); sum != got.Window || sum.Requests == 0 {
 		t.Errorf("the steps add up to %+v, want %+v", sum, got.Window)
 	}
 }

@@ -16,9 +16,9 @@ const readInterval = 2 * time.Second
 type Config struct {
 	// FetchReport returns the request counts that the nginx workers have reported since the last call. Its error is shown as
 	// Traffic.Unavailable.
-	Take func(context.Context) ([]byte, error)
+	FetchReport func(context.Context) ([]byte, error)
 	// FetchFailures returns the workers' reports of failed requests. It may be nil.
-	TakeFailures func(context.Context) ([]byte, error)
+	FetchFailures func(context.Context) ([]byte, error)
 	// File stores the statistics of the last hour across a restart of the daemon.
 	File string
 	Log  *slog.Logger
@@ -37,16 +37,16 @@ func (m *Meter) Run(ctx context.Context, c Config) error {
 			return nil
 		case <-tick.After(readInterval):
 		}
-		report, err := c.Take(ctx)
+		report, err := c.FetchReport(ctx)
 		var failures []failureGroup
-		if len(report) > 0 && c.TakeFailures != nil { // without requests there are no failures, so an idle host saves the call
-			lines, _ := c.TakeFailures(ctx) // a proxy that still runs the code of release 0.4 has no such report
+		if len(report) > 0 && c.FetchFailures != nil { // without requests there are no failures, so an idle host saves the call
+			lines, _ := c.FetchFailures(ctx) // a proxy that still runs the code of release 0.4 has no such report
 			failures = decodeFailures(lines)
 		}
 		now := time.Now()
 		m.addFailures(now, failures)
 		if err != nil {
-			m.miss(now, err)
+			m.recordFetchError(now, err)
 		} else {
 			m.Add(now, report)
 		}
@@ -75,7 +75,7 @@ func (m *Meter) load(file string, now time.Time) {
 	m.advance(now)
 	for _, s := range steps {
 		if stepOf(now)-s.Number <= hourSteps {
-			*ring(m.hour[:]).at(s.Number) = s.Counts
+			*ring(m.hour[:]).getOrReset(s.Number) = s.Counts
 		}
 	}
 	// The restored steps cover the current window, so rates are computed over its full length.

@@ -13,14 +13,14 @@ import (
 // Buckets is the number of buckets in the histogram of request durations.
 const Buckets = 12
 
-// bounds returns the upper bounds of all buckets but the last, in milliseconds. They must match metrics.lua.
-func bounds() [Buckets - 1]float64 {
+// bucketBoundsMs returns the upper bounds of all buckets but the last, in milliseconds. They must match metrics.lua.
+func bucketBoundsMs() [Buckets - 1]float64 {
 	return [...]float64{5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000}
 }
 
 // Bucket returns the index of the bucket of a duration in seconds.
 func Bucket(seconds float64) int {
-	for i, bound := range bounds() {
+	for i, bound := range bucketBoundsMs() {
 		if seconds <= bound/1000 {
 			return i
 		}
@@ -128,7 +128,7 @@ func (c *counts) quantile(q float64) float64 {
 	if rank *= q; rank == 0 {
 		return 0
 	}
-	for i, upper := range bounds() {
+	for i, upper := range bucketBoundsMs() {
 		n := float64(c.Durations[i])
 		if rank <= n {
 			return round(lower+(upper-lower)*rank/n, 10)

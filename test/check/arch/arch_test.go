@@ -18,7 +18,7 @@ import (
 const module = "headgate"
 
 // goPackage is the output of `go list -json` for one package of the main module.
-type pkg struct {
+type goPackage struct {
 	Dir, ImportPath, Name, Doc                   string
 	GoFiles, TestGoFiles, XTestGoFiles, CgoFiles []string
 	IgnoredGoFiles                               []string
@@ -26,13 +26,13 @@ type pkg struct {
 }
 
 // path returns the package's folder relative to the repository root, such as "gateway/model".
-func (p pkg) path() string {
+func (p goPackage) path() string {
 	return strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 }
 
-func packages(t *testing.T) []pkg {
+func listPackages(t *testing.T) []goPackage {
 	t.Helper()
-	list, err := listOnce()
+	list, err := cachedGoList()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,9 +40,9 @@ func packages(t *testing.T) []pkg {
 }
 
 // cachedGoList runs `go list` once, and shares the result between all tests.
-var listOnce = sync.OnceValues(list)
+var cachedGoList = sync.OnceValues(runGoList)
 
-func list() ([]pkg, error) {
+func runGoList() ([]goPackage, error) {
 	cmd := exec.Command("go", "list", "-e", "-json", "./...")
 	cmd.Dir = filepath.Join("..", "..", "..")
 	cmd.Stderr = os.Stderr
@@ -50,11 +50,11 @@ func list() ([]pkg, error) {
 	if err != nil {
 		return nil, err
 	}
-	var all []pkg
-	stream := json.NewDecoder(strings.NewReader(string(out)))
+	var all []goPackage
+	decoder := json.NewDecoder(strings.NewReader(string(out)))
 	for {
-		var p pkg
-		err := stream.Decode(&p)
+		var p goPackage
+		err := decoder.Decode(&p)
 		if errors.Is(err, io.EOF) {
 			return all, nil
 		}
@@ -66,13 +66,13 @@ func list() ([]pkg, error) {
 }
 
 // repoFile is a file and its content. The path is relative to the repository root, and uses forward slashes.
-type file struct{ path, text string }
+type repoFile struct{ path, text string }
 
 // readMatchingFiles reads every file in the repository whose path satisfies match. It skips Git's data, build output and node_modules.
-func files(t *testing.T, match func(path string) bool) []file {
+func readMatchingFiles(t *testing.T, match func(path string) bool) []repoFile {
 	t.Helper()
 	root := filepath.Join("..", "..", "..")
-	var all []file
+	var all []repoFile
 	err := filepath.WalkDir(root, func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
 			if errors.Is(err, os.ErrNotExist) {
@@ -95,7 +95,7 @@ func files(t *testing.T, match func(path string) bool) []file {
 		if errors.Is(err, os.ErrNotExist) {
 			return nil
 		}
-		all = append(all, file{name, string(text)})
+		all = append(all, repoFile{name, string(text)})
 		return err
 	})
 	if err != nil {
@@ -106,7 +106,7 @@ func files(t *testing.T, match func(path string) bool) []file {
 
 func isGo(path string) bool { return strings.HasSuffix(path, ".go") }
 
-func read(t *testing.T, path string) string {
+func readRepoFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "..", "..", filepath.FromSlash(path)))
 	if err != nil {
@@ -115,7 +115,7 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-func exists(path string) bool {
+func existsInRepo(path string) bool {
 	_, err := os.Stat(filepath.Join("..", "..", "..", filepath.FromSlash(path)))
 	return err == nil
 }

@@ -9,7 +9,7 @@ import (
 
 // layerOrder lists the layers of the code as folders, from the highest to the lowest. A package belongs to the most specific folder
 // that contains it. It may import only from its own layer and from later ones. For example, daemon may import ops, but not cmd.
-var order = strings.Fields(`
+var layerOrder = strings.Fields(`
 	cmd migrate daemon ops component
 
 	sync/assemble sync/reconcile sync/status sync/source sync/stream sync/backend sync/nginx sync/telemetry
@@ -26,7 +26,7 @@ var order = strings.Fields(`
 
 // forbiddenImports maps a folder to the folders that it must not import, even though layerOrder allows it. Here and in the tables
 // below, a list is a string whose entries are separated by spaces.
-var apart = map[string]string{
+var forbiddenImports = map[string]string{
 	// The code that formats terminal output must not depend on Kubernetes types.
 	"cmd/headgate/text": "k8s.io",
 	// The converters do no I/O, so only cmd/ connects them to their input and output.
@@ -50,7 +50,7 @@ var apart = map[string]string{
 }
 
 // allowedImporters maps each third-party library to the folders that may import it. Libraries that are not listed are forbidden.
-var libraries = map[string]string{
+var allowedImporters = map[string]string{
 	"k8s.io/api": "component cmd migrate ops sync/status sync/source " +
 		"gateway/compose/composetest gateway/translate gateway/snapshot",
 	"k8s.io/apimachinery": "component cmd migrate ops sync/status sync/source " +
@@ -104,40 +104,40 @@ const pureHelpers = "internal/retry internal/shell internal/sorted internal/spel
 
 // Packages in pureFolders only compute. They must not import the standard packages in impurePackages.
 const (
-	pure   = "cmd/headgate/text migrate ops/scrapeconfig sync/source/rbac vip/election vip/served gateway " + pureHelpers
-	impure = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
+	pureFolders    = "cmd/headgate/text migrate ops/scrapeconfig sync/source/rbac vip/election vip/served gateway " + pureHelpers
+	impurePackages = "log log/slog math/rand math/rand/v2 net net/http os os/exec os/signal syscall"
 )
 
 func TestImports(t *testing.T) {
-	for _, p := range packages(t) {
-		if inAny(p.path(), "test bench") {
+	for _, p := range listPackages(t) {
+		if inAnyFolder(p.path(), "test bench") {
 			continue
 		}
-		if rank(p.path()) < 0 {
+		if layerIndex(p.path()) < 0 {
 			t.Errorf("%s has no place in the order of test/check/arch/imports_test.go", p.path())
 			continue
 		}
 		for _, imported := range p.Imports {
-			if why := refusal(p.path(), imported); why != "" {
-				t.Errorf("%s imports %s: %s (test/check/arch/imports_test.go)", p.path(), imported, why)
+			if violation := importViolation(p.path(), imported); violation != "" {
+				t.Errorf("%s imports %s: %s (test/check/arch/imports_test.go)", p.path(), imported, violation)
 			}
 		}
 	}
 }
 
 // importViolation returns the reason why importer must not import the package, or "" if the import is allowed.
-func refusal(importer, imported string) string {
-	path, ours := strings.CutPrefix(imported, module+"/")
-	for folder, refused := range apart {
-		if within(importer, folder) && inAny(path, refused) && !within(path, importer) {
-			return fmt.Sprintf("%s is kept apart from %s", folder, refused)
+func importViolation(importer, imported string) string {
+	path, inModule := strings.CutPrefix(imported, module+"/")
+	for folder, forbidden := range forbiddenImports {
+		if inFolder(importer, folder) && inAnyFolder(path, forbidden) && !inFolder(path, importer) {
+			return fmt.Sprintf("%s is kept apart from %s", folder, forbidden)
 		}
 	}
-	if ours {
-		if rank(path) < rank(importer) {
+	if inModule {
+		if layerIndex(path) < layerIndex(importer) {
 			return "that goes against the order"
 		}
-		if inAny(importer, "gateway "+pureHelpers) && within(path, "internal") && !inAny(path, pureHelpers) {
+		if inAnyFolder(importer, "gateway "+pureHelpers) && inFolder(path, "internal") && !inAnyFolder(path, pureHelpers) {
 			return "a pure package may import only the pure helpers of internal/"
 		}
 		return ""
@@ -145,14 +145,14 @@ func refusal(importer, imported string) string {
 	// An import path without a dot in its first element belongs to the standard library.
 	if host, _, _ := strings.Cut(imported, "/"); !strings.Contains(host, ".") {
 		// Test support packages are exempt. Their names end in "test", like net/http/httptest.
-		isPure := inAny(importer, pure) && !inAny(importer, migrationIO) && !strings.HasSuffix(importer, "test")
-		if isPure && slices.Contains(strings.Fields(impure), imported) {
+		isPure := inAnyFolder(importer, pureFolders) && !inAnyFolder(importer, migrationIO) && !strings.HasSuffix(importer, "test")
+		if isPure && slices.Contains(strings.Fields(impurePackages), imported) {
 			return "the package must stay pure"
 		}
 		return ""
 	}
-	for library, users := range libraries {
-		if within(imported, library) && inAny(importer, users) {
+	for library, users := range allowedImporters {
+		if inFolder(imported, library) && inAnyFolder(importer, users) {
 			return ""
 		}
 	}
@@ -160,10 +160,10 @@ func refusal(importer, imported string) string {
 }
 
 // layerIndex returns the index of the package's layer in layerOrder, or -1 if it has none.
-func rank(path string) int {
+func layerIndex(path string) int {
 	found := -1
-	for i, folder := range order {
-		if within(path, folder) && (found < 0 || len(folder) > len(order[found])) {
+	for i, folder := range layerOrder {
+		if inFolder(path, folder) && (found < 0 || len(folder) > len(layerOrder[found])) {
 			found = i
 		}
 	}
@@ -174,14 +174,14 @@ func rank(path string) int {
 // package, which is a package in test/ that imports no product code.
 func TestImportsOfTests(t *testing.T) {
 	standalone := map[string]bool{}
-	for _, p := range packages(t) {
-		standalone[p.ImportPath] = within(p.path(), "test") && !slices.ContainsFunc(p.Imports, func(imported string) bool {
-			return within(imported, module) && !within(imported, module+"/test")
+	for _, p := range listPackages(t) {
+		standalone[p.ImportPath] = inFolder(p.path(), "test") && !slices.ContainsFunc(p.Imports, func(imported string) bool {
+			return inFolder(imported, module) && !inFolder(imported, module+"/test")
 		})
 	}
-	for _, p := range packages(t) {
+	for _, p := range listPackages(t) {
 		for _, imported := range slices.Concat(p.TestImports, p.XTestImports) {
-			if path, ours := strings.CutPrefix(imported, module+"/"); ours && topRank(path) < topRank(p.path()) && !standalone[imported] {
+			if path, inModule := strings.CutPrefix(imported, module+"/"); inModule && topLevelLayerIndex(path) < topLevelLayerIndex(p.path()) && !standalone[imported] {
 				t.Errorf("the tests of %s import %s: move them to test/", p.path(), imported)
 			}
 		}
@@ -189,12 +189,12 @@ func TestImportsOfTests(t *testing.T) {
 }
 
 // topLevelLayerIndex returns the first index of the package's top-level folder in layerOrder. It returns -1 for test/ and bench/.
-func topRank(path string) int {
+func topLevelLayerIndex(path string) int {
 	top, _, _ := strings.Cut(path, "/")
-	return slices.IndexFunc(order, func(folder string) bool { return within(folder, top) })
+	return slices.IndexFunc(layerOrder, func(folder string) bool { return inFolder(folder, top) })
 }
 
-func TestRefusal(t *testing.T) {
+func TestImportViolation(t *testing.T) {
 	for _, c := range []struct {
 		from, to string
 		refused  bool
@@ -234,17 +234,17 @@ func TestRefusal(t *testing.T) {
 		{"gateway/model", "k8s.io/api/core/v1", true},
 		{"gateway/model", module + "/gateway/snapshot", true},
 	} {
-		if got := refusal(c.from, c.to) != ""; got != c.refused {
+		if got := importViolation(c.from, c.to) != ""; got != c.refused {
 			t.Errorf("%s imports %s: refused %t, want %t", c.from, c.to, got, c.refused)
 		}
 	}
 }
 
-func within(path, folder string) bool {
+func inFolder(path, folder string) bool {
 	return path == folder || strings.HasPrefix(path, folder+"/")
 }
 
 // inAnyFolder reports whether path is in one of the folders, which are separated by spaces. An entry may also name a single file.
-func inAny(path, folders string) bool {
-	return slices.ContainsFunc(strings.Fields(folders), func(folder string) bool { return within(path, folder) })
+func inAnyFolder(path, folders string) bool {
+	return slices.ContainsFunc(strings.Fields(folders), func(folder string) bool { return inFolder(path, folder) })
 }

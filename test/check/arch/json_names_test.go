@@ -21,11 +21,11 @@ const encodingFolders = "daemon ops component sync api group config vip internal
 // files and messages of an older release.
 func TestEncodedFieldsHaveExplicitJSONNames(t *testing.T) {
 	loader := newTypeLoader()
-	for _, p := range packages(t) {
+	for _, p := range listPackages(t) {
 		loader.sources[p.ImportPath] = p
 	}
-	for _, p := range packages(t) {
-		if !inAny(p.path(), encodingFolders) {
+	for _, p := range listPackages(t) {
+		if !inAnyFolder(p.path(), encodingFolders) {
 			continue
 		}
 		if _, err := loader.Import(p.ImportPath); err != nil {
@@ -67,13 +67,13 @@ func TestFieldsWithoutJSONName(t *testing.T) {
 // modules or the standard library, which would take much longer, and so it ignores type errors.
 type typeLoader struct {
 	fset    *token.FileSet
-	sources map[string]pkg
+	sources map[string]goPackage
 	loaded  map[string]*types.Package
 	encoded []types.Type
 }
 
 func newTypeLoader() *typeLoader {
-	return &typeLoader{fset: token.NewFileSet(), sources: map[string]pkg{}, loaded: map[string]*types.Package{}}
+	return &typeLoader{fset: token.NewFileSet(), sources: map[string]goPackage{}, loaded: map[string]*types.Package{}}
 }
 
 // Import implements types.Importer.
@@ -99,7 +99,7 @@ func (l *typeLoader) Import(path string) (*types.Package, error) {
 
 // check type-checks one package. If the package is in encodingFolders, the types that it encodes as JSON are added to l.encoded.
 func (l *typeLoader) check(path string, syntax []*ast.File) *types.Package {
-	encodes := inAny(strings.TrimPrefix(path, module+"/"), encodingFolders)
+	encodes := inAnyFolder(strings.TrimPrefix(path, module+"/"), encodingFolders)
 	config := types.Config{Importer: l, IgnoreFuncBodies: !encodes, Error: func(error) {}}
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
 	checked, _ := config.Check(path, l.fset, syntax, info)
@@ -131,7 +131,7 @@ func encodedExpressions(node ast.Node) []ast.Expr {
 			return n.Args
 		}
 	case *ast.IndexExpr:
-		if encodingGeneric.MatchString(selector(n.X)) {
+		if encodingGeneric.MatchString(qualifiedName(n.X)) {
 			return []ast.Expr{n.Index}
 		}
 	case *ast.Field:

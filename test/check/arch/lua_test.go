@@ -13,7 +13,7 @@ func TestLuaAllocatesArraysSafely(t *testing.T) {
 	isProxyCode := func(name string) bool {
 		return strings.HasPrefix(name, "lua/headgate/") && strings.HasSuffix(name, ".lua")
 	}
-	for _, f := range files(t, isProxyCode) {
+	for _, f := range readMatchingFiles(t, isProxyCode) {
 		if call := variableLength.FindString(f.text); call != "" {
 			t.Errorf("%s: %s: allocate arrays of variable length with headgate.ffi.array", f.path, call)
 		}

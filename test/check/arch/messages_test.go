@@ -18,17 +18,17 @@ const mayReadMessages = `test bench gateway/problem/problem.go sync/nginx/nginxp
 // The Message field of a reported problem is written for people, and its wording may change at any time. Code must therefore not
 // branch on that text. It should use the problem's structured fields: Reason, Effect and Missing.
 func TestNoCodeMatchesOnAMessage(t *testing.T) {
-	for _, f := range files(t, isGo) {
-		if strings.HasSuffix(f.path, "_test.go") || inAny(f.path, mayReadMessages) || !strings.Contains(f.text, ".Message") {
+	for _, f := range readMatchingFiles(t, isGo) {
+		if strings.HasSuffix(f.path, "_test.go") || inAnyFolder(f.path, mayReadMessages) || !strings.Contains(f.text, ".Message") {
 			continue
 		}
-		for _, line := range messageMatches(t, f.text) {
+		for _, line := range findMessageMatches(t, f.text) {
 			t.Errorf("%s:%d: decides by the text of a message; add a field that says what you need", f.path, line)
 		}
 	}
 }
 
-func TestMessageMatches(t *testing.T) {
+func TestFindMessageMatches(t *testing.T) {
 	for statement, want := range map[string]int{
 		`_ = strings.HasSuffix(p.Message, "503")`:            1,
 		`_ = absent.MatchString(strings.ToLower(p.Message))`: 1,
@@ -38,7 +38,7 @@ func TestMessageMatches(t *testing.T) {
 		`_ = p.Message == "" || p.Message == other.Message`:  0,
 		`_ = slices.Contains(shown, p.Message)`:              0,
 	} {
-		if got := messageMatches(t, "package x\nfunc f() {"+statement+"}"); len(got) != want {
+		if got := findMessageMatches(t, "package x\nfunc f() {"+statement+"}"); len(got) != want {
 			t.Errorf("%s: %d findings, want %d", statement, len(got), want)
 		}
 	}
@@ -51,23 +51,23 @@ var (
 
 // findMessageMatches returns the numbers of the lines in a Go file that search a message, compare it with a non-empty literal, or
 // switch on it. A message is a field named Message or Consequence, or a value that is derived from such a field.
-func messageMatches(t *testing.T, source string) (lines []int) {
+func findMessageMatches(t *testing.T, source string) (lines []int) {
 	t.Helper()
 	fset := token.NewFileSet()
 	parsed, err := parser.ParseFile(fset, "", source, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
-	copies := map[string]bool{} // variables of the current function that hold a message
+	messageVariables := map[string]bool{} // variables of the current function that hold a message
 	var isMessage func(ast.Expr) bool
 	isMessage = func(e ast.Expr) bool {
 		switch e := e.(type) {
 		case *ast.SelectorExpr:
 			return e.Sel.Name == "Message" || e.Sel.Name == "Consequence"
 		case *ast.Ident:
-			return copies[e.Name]
+			return messageVariables[e.Name]
 		case *ast.CallExpr:
-			return strings.HasPrefix(selector(e.Fun), "strings.") && slices.ContainsFunc(e.Args, isMessage)
+			return strings.HasPrefix(qualifiedName(e.Fun), "strings.") && slices.ContainsFunc(e.Args, isMessage)
 		}
 		return false
 	}
@@ -75,18 +75,18 @@ func messageMatches(t *testing.T, source string) (lines []int) {
 		matches := false
 		switch n := node.(type) {
 		case *ast.FuncDecl:
-			clear(copies)
+			clear(messageVariables)
 		case *ast.AssignStmt:
-			if name, is := n.Lhs[0].(*ast.Ident); is && isMessage(n.Rhs[0]) {
-				copies[name.Name] = true
+			if name, ok := n.Lhs[0].(*ast.Ident); ok && isMessage(n.Rhs[0]) {
+				messageVariables[name.Name] = true
 			}
 		case *ast.CallExpr:
-			method, is := n.Fun.(*ast.SelectorExpr)
-			searches := is && (stringSearch.MatchString(selector(method)) || regexpSearch.MatchString(method.Sel.Name))
+			method, ok := n.Fun.(*ast.SelectorExpr)
+			searches := ok && (stringSearch.MatchString(qualifiedName(method)) || regexpSearch.MatchString(method.Sel.Name))
 			matches = searches && slices.ContainsFunc(n.Args, isMessage)
 		case *ast.BinaryExpr:
-			literal, is := n.Y.(*ast.BasicLit)
-			matches = (n.Op == token.EQL || n.Op == token.NEQ) && isMessage(n.X) && is && literal.Value != `""`
+			literal, ok := n.Y.(*ast.BasicLit)
+			matches = (n.Op == token.EQL || n.Op == token.NEQ) && isMessage(n.X) && ok && literal.Value != `""`
 		case *ast.SwitchStmt:
 			matches = isMessage(n.Tag)
 		}

@@ -16,12 +16,12 @@ func TestOnlyCommandsPrint(t *testing.T) {
 	// These two files are exempt, because they interact with the user while a command runs. The first asks the questions of `headgate
 	// init`, and the second reports each object that `headgate bootstrap` applies.
 	const interactive = "ops/setup/ask.go ops/clustersetup/cluster.go"
-	checked := func(path string) bool {
-		return isGo(path) && !strings.HasSuffix(path, "_test.go") && !inAny(path, interactive) &&
-			inAny(path, "daemon ops component sync api group config vip gateway internal")
+	mustNotPrint := func(path string) bool {
+		return isGo(path) && !strings.HasSuffix(path, "_test.go") && !inAnyFolder(path, interactive) &&
+			inAnyFolder(path, "daemon ops component sync api group config vip gateway internal")
 	}
-	for _, f := range files(t, checked) {
-		for _, name := range printers(t, f.text) {
+	for _, f := range readMatchingFiles(t, mustNotPrint) {
+		for _, name := range findPrintingCode(t, f.text) {
 			t.Errorf("%s: %s prints: return data, and print it in cmd/headgate/text", f.path, name)
 		}
 	}
@@ -31,13 +31,13 @@ func TestOnlyCommandsPrint(t *testing.T) {
 //   - uses of os.Stdout, tabwriter.NewWriter and the fmt.Print functions;
 //   - exported functions that take an io.Writer, if the file also formats text. A file that only copies bytes, such as an archive,
 //     may have such functions.
-func printers(t *testing.T, source string) []string {
+func findPrintingCode(t *testing.T, source string) []string {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
-	isWriter := func(p *ast.Field) bool { return selector(p.Type) == "io.Writer" }
+	isWriter := func(p *ast.Field) bool { return qualifiedName(p.Type) == "io.Writer" }
 	writesText := regexp.MustCompile(`fmt\.Fprint|WriteString\(|"text/template"`).MatchString(source)
 	var found []string
 	for n := range ast.Preorder(parsed) {
@@ -47,7 +47,7 @@ func printers(t *testing.T, source string) []string {
 				found = append(found, n.Name.Name)
 			}
 		case *ast.SelectorExpr:
-			if name := selector(n); name == "os.Stdout" || name == "tabwriter.NewWriter" || strings.HasPrefix(name, "fmt.Print") {
+			if name := qualifiedName(n); name == "os.Stdout" || name == "tabwriter.NewWriter" || strings.HasPrefix(name, "fmt.Print") {
 				found = append(found, name)
 			}
 		}
@@ -55,8 +55,8 @@ func printers(t *testing.T, source string) []string {
 	return found
 }
 
-func TestPrinters(t *testing.T) {
-	got := printers(t, `package x
+func TestFindPrintingCode(t *testing.T) {
+	got := findPrintingCode(t, `package x
 func (r Report) WriteText(w io.Writer) {}
 func writeFrame(w io.Writer) { fmt.Fprintln(w) }
 func show() { fmt.Println(); tabwriter.NewWriter(os.Stdout) }`)

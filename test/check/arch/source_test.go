@@ -10,10 +10,10 @@ import (
 	"testing"
 )
 
-func TestNamesOfPackages(t *testing.T) {
-	refused := []string{"util", "utils", "common", "helper", "helpers", "types", "manager", "misc", "base", "shared", "sync"}
-	for _, p := range packages(t) {
-		if slices.Contains(refused, p.Name) {
+func TestPackageNamesAreSpecificAndLowerCase(t *testing.T) {
+	forbidden := []string{"util", "utils", "common", "helper", "helpers", "types", "manager", "misc", "base", "shared", "sync"}
+	for _, p := range listPackages(t) {
+		if slices.Contains(forbidden, p.Name) {
 			t.Errorf("%s: the package name %q is not allowed: name the package after its content", p.path(), p.Name)
 		}
 		if strings.ContainsAny(p.Name, "_ABCDEFGHIJKLMNOPQRSTUVWXYZ") && !strings.HasSuffix(p.Name, "_test") {
@@ -24,7 +24,7 @@ func TestNamesOfPackages(t *testing.T) {
 
 // A Go file directly in sync/ would create a package named sync, which could be confused with the standard library's.
 func TestSyncHoldsNoGoFile(t *testing.T) {
-	for _, f := range files(t, isGo) {
+	for _, f := range readMatchingFiles(t, isGo) {
 		if path.Dir(f.path) == "sync" {
 			t.Errorf("%s: sync/ holds no Go file of its own, only packages below it", f.path)
 		}
@@ -32,44 +32,44 @@ func TestSyncHoldsNoGoFile(t *testing.T) {
 }
 
 func TestEveryPackageHasAComment(t *testing.T) {
-	for _, p := range packages(t) {
+	for _, p := range listPackages(t) {
 		if p.Doc == "" && len(p.GoFiles) > 0 {
 			t.Errorf("%s: add a package comment that describes its input, output, limits and callers", p.path())
 		}
 	}
 }
 
-func TestGoFiles(t *testing.T) {
-	for _, f := range files(t, isGo) {
+func TestGoFilesFollowConventions(t *testing.T) {
+	for _, f := range readMatchingFiles(t, isGo) {
 		fset := token.NewFileSet()
 		parsed, err := parser.ParseFile(fset, f.path, f.text, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			t.Errorf("%v", err)
 			continue
 		}
-		for _, fault := range faults(fset, parsed) {
-			t.Errorf("%s:%d: %s", f.path, fault.line, fault.why)
+		for _, found := range findViolations(fset, parsed) {
+			t.Errorf("%s:%d: %s", f.path, found.line, found.message)
 		}
 	}
 }
 
-type fault struct {
-	line int
-	why  string
+type conventionViolation struct {
+	line    int
+	message string
 }
 
 // findViolations checks a Go file against three conventions:
 //   - There are no init functions.
 //   - A call of time.Sleep or SkipNow has a comment with its reason, on the same line or on the line above.
 //   - Pure packages (gateway/ and its helpers, which only compute) do not read the clock or call retry.Sleep.
-func faults(fset *token.FileSet, f *ast.File) []fault {
-	var found []fault
-	report := func(n ast.Node, why string) {
-		found = append(found, fault{fset.Position(n.Pos()).Line, why})
+func findViolations(fset *token.FileSet, f *ast.File) []conventionViolation {
+	var found []conventionViolation
+	report := func(n ast.Node, message string) {
+		found = append(found, conventionViolation{fset.Position(n.Pos()).Line, message})
 	}
 	commented := linesWithComments(fset, f)
 	name := fset.Position(f.Pos()).Filename
-	pure := inAny(name, "gateway "+pureHelpers) && !strings.HasSuffix(name, "_test.go")
+	mustBePure := inAnyFolder(name, "gateway "+pureHelpers) && !strings.HasSuffix(name, "_test.go")
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
@@ -77,12 +77,12 @@ func faults(fset *token.FileSet, f *ast.File) []fault {
 				report(n, "init() is not allowed: initialize in a constructor, and start work in Run")
 			}
 		case *ast.CallExpr:
-			called := selector(n.Fun)
+			called := qualifiedName(n.Fun)
 			line := fset.Position(n.Pos()).Line
 			if needsReason(called) && !commented[line] && !commented[line-1] {
 				report(n, called+" without its reason in a comment beside it")
 			}
-			if pure && (called == "time.Now" || called == "time.Since" || strings.HasPrefix(called, "retry.Sleep")) {
+			if mustBePure && (called == "time.Now" || called == "time.Since" || strings.HasPrefix(called, "retry.Sleep")) {
 				report(n, called+" in a pure package: take the time as an argument")
 			}
 		}
@@ -98,8 +98,8 @@ func needsReason(called string) bool {
 }
 
 // qualifiedName returns an expression of the form x.Name as a string, such as "time.Sleep". For any other expression, it returns "".
-func selector(fun ast.Expr) string {
-	s, ok := fun.(*ast.SelectorExpr)
+func qualifiedName(expression ast.Expr) string {
+	s, ok := expression.(*ast.SelectorExpr)
 	if !ok {
 		return ""
 	}
@@ -123,7 +123,7 @@ func linesWithComments(fset *token.FileSet, f *ast.File) map[int]bool {
 	return lines
 }
 
-func TestFaults(t *testing.T) {
+func TestFindViolations(t *testing.T) {
 	for _, c := range []struct {
 		name, file, source string
 		want               int
@@ -141,7 +141,7 @@ func TestFaults(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := faults(fset, parsed); len(got) != c.want {
+		if got := findViolations(fset, parsed); len(got) != c.want {
 			t.Errorf("%s: %d violations, want %d: %v", c.name, len(got), c.want, got)
 		}
 	}
@@ -149,17 +149,17 @@ func TestFaults(t *testing.T) {
 
 // The repository must build on any machine and with any package mirror. No file may therefore contain a machine-specific path or the
 // host name of a package registry.
-func TestNoFileNamesAMachine(t *testing.T) {
+func TestNoFileHardCodesLocalPathsOrRegistries(t *testing.T) {
 	// The strings are split so that this file passes its own test.
-	refused := []string{
+	forbidden := []string{
 		"/" + "work/", "/" + "farm/", "/" + "home/",
 		"proxy." + "golang.org", "sum." + "golang.org", "goproxy." + "io", "goproxy." + "cn",
 		"deb." + "debian.org", "registry." + "npmjs.org", "security." + "debian.org",
 	}
-	text := func(path string) bool { return !strings.HasSuffix(path, ".png") && !strings.HasSuffix(path, ".gz") }
-	for _, f := range files(t, text) {
+	isTextFile := func(path string) bool { return !strings.HasSuffix(path, ".png") && !strings.HasSuffix(path, ".gz") }
+	for _, f := range readMatchingFiles(t, isTextFile) {
 		for number, line := range strings.Split(f.text, "\n") {
-			for _, word := range refused {
+			for _, word := range forbidden {
 				if strings.Contains(line, word) {
 					t.Errorf("%s:%d: names %q", f.path, number+1, word)
 				}
@@ -170,10 +170,10 @@ func TestNoFileNamesAMachine(t *testing.T) {
 
 // A committed private key might end up in production. Examples and tests must generate their keys when they run.
 func TestNoKeyIsCommitted(t *testing.T) {
-	marks := []string{"-----BEGIN " + "PRIVATE KEY", "-----BEGIN " + "RSA PRIVATE KEY", "-----BEGIN " + "EC PRIVATE KEY"}
-	for _, f := range files(t, func(string) bool { return true }) {
-		for _, mark := range marks {
-			if strings.Contains(f.text, mark+"-----\n") {
+	pemHeaders := []string{"-----BEGIN " + "PRIVATE KEY", "-----BEGIN " + "RSA PRIVATE KEY", "-----BEGIN " + "EC PRIVATE KEY"}
+	for _, f := range readMatchingFiles(t, func(string) bool { return true }) {
+		for _, header := range pemHeaders {
+			if strings.Contains(f.text, header+"-----\n") {
 				t.Errorf("%s: holds a private key", f.path)
 			}
 		}

@@ -10,8 +10,8 @@ import (
 
 // Every how-to guide must have the structure that howto.Parse expects. The system tests in test/system/howto rely on that structure to
 // execute all code blocks of every guide.
-func TestEveryHowToHasTheStructureAndCanBeRun(t *testing.T) {
-	for _, p := range pages(t) {
+func TestEveryHowToGuideParses(t *testing.T) {
+	for _, p := range readPages(t) {
 		if path.Dir(p.path) != "docs/howto" {
 			continue
 		}
@@ -23,13 +23,13 @@ func TestEveryHowToHasTheStructureAndCanBeRun(t *testing.T) {
 
 // A valid guide becomes invalid without its goal, its prerequisites, a step's number, a YAML block's file name or the expected output.
 func TestMistakesInAHowToAreFound(t *testing.T) {
-	const good = "# Title\n\nThe goal.\n\n## Prerequisites\n\n- [A](a.md)\n\n## 1. Save\n\n```yaml\n# a.yaml\nk: v\n```\n\n" +
+	const validGuide = "# Title\n\nThe goal.\n\n## Prerequisites\n\n- [A](a.md)\n\n## 1. Save\n\n```yaml\n# a.yaml\nk: v\n```\n\n" +
 		"## 2. Check\n\n```sh\ncat a.yaml\n```\n\n```text\nk: v\n```\n"
-	if _, err := howto.Parse(good); err != nil {
+	if _, err := howto.Parse(validGuide); err != nil {
 		t.Fatal(err)
 	}
 	for _, part := range []string{"The goal.\n\n", "## Prerequisites\n", "1. ", "# a.yaml\n", "```text\nk: v\n```\n"} {
-		if _, err := howto.Parse(strings.Replace(good, part, "", 1)); err == nil {
+		if _, err := howto.Parse(strings.Replace(validGuide, part, "", 1)); err == nil {
 			t.Errorf("a page without %q was accepted", part)
 		}
 	}

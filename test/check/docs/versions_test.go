@@ -11,13 +11,13 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-func TestSupportedVersionsAreThoseOfTheCode(t *testing.T) {
+func TestDocumentedVersionRangesMatchCode(t *testing.T) {
 	page, err := os.ReadFile("../../../docs/reference/versions.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, r := range []kubewatch.VersionRange{kubewatch.KubernetesVersions(), kubewatch.GatewayAPIVersions()} {
-		if row := fmt.Sprintf("| %s | %s to %s |", r.Project, r.Oldest, r.Newest); !strings.Contains(string(page), row) {
+	for _, supported := range []kubewatch.VersionRange{kubewatch.KubernetesVersions(), kubewatch.GatewayAPIVersions()} {
+		if row := fmt.Sprintf("| %s | %s to %s |", supported.Project, supported.Oldest, supported.Newest); !strings.Contains(string(page), row) {
 			t.Errorf("docs/reference/versions.md lacks the row %s", row)
 		}
 	}
@@ -26,15 +26,15 @@ func TestSupportedVersionsAreThoseOfTheCode(t *testing.T) {
 // Some pages show a YAML block that the reader should add to headgate.yaml. If `headgate init` has already written the same top-level
 // section, such as "vip:", appending the block would duplicate that key. The section's line must then have a comment that tells the
 // reader where to put the settings.
-func TestAdditionsFitTheFileOfInit(t *testing.T) {
-	sectionOfInit := regexp.MustCompile("# Add to /etc/headgate/headgate.yaml(?:\n[^`]*)?\n(acme|gossip|loadBalancer|publish|vip):[^#\n]*\n")
+func TestConfigSnippetsDoNotDuplicateGeneratedSections(t *testing.T) {
+	sectionWithoutComment := regexp.MustCompile("# Add to /etc/headgate/headgate.yaml(?:\n[^`]*)?\n(acme|gossip|loadBalancer|publish|vip):[^#\n]*\n")
 	pages, _ := filepath.Glob("../../../docs/*/*.md") // the pattern is valid
 	for _, name := range pages {
 		page, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if found := sectionOfInit.FindSubmatch(page); found != nil {
+		if found := sectionWithoutComment.FindSubmatch(page); found != nil {
 			t.Errorf("%s: init writes the section %s: say in a comment on that line where the keys go", name, found[1])
 		}
 	}

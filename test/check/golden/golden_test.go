@@ -35,7 +35,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the goldens")
 
 // fixedLayout returns made-up file paths for nginx.conf, so that the golden files are the same on every machine.
-func layout() nginxconf.Layout {
+func fixedLayout() nginxconf.Layout {
 	return nginxconf.Layout{
 		Modules: []string{"/usr/lib/nginx/modules/ndk_http_module.so", "/usr/lib/nginx/modules/ngx_http_lua_module.so"},
 		PIDFile: "/run/headgate/nginx.pid", TempDir: "/run/headgate/temp", ControlSocket: "/run/headgate/proxy/control.sock",
@@ -54,7 +54,7 @@ func listeners(http, https string) []model.Listener {
 
 // forEachModel runs every test case of gateway/compose, and calls visit with the model of each of its steps. stepDir is the prefix of
 // that step's files in the txtar archive, and is empty for the first step. With -update, the archive is written back afterwards.
-func cases(t *testing.T, visit func(t *testing.T, c *composetest.Case, dir string, m *model.Model)) {
+func forEachModel(t *testing.T, visit func(t *testing.T, c *composetest.Case, stepDir string, m *model.Model)) {
 	t.Helper()
 	root := os.DirFS("../../../gateway/compose")
 	names, err := filepath.Glob("../../../gateway/compose/testdata/*.txtar")
@@ -68,8 +68,8 @@ func cases(t *testing.T, visit func(t *testing.T, c *composetest.Case, dir strin
 				t.Fatal(err)
 			}
 			c.Options.Listeners = listeners("0.0.0.0:80", "0.0.0.0:443")
-			for i, r := range c.Run(nil) {
-				visit(t, c, c.Steps[i].Dir, r.Model)
+			for i, result := range c.Run(nil) {
+				visit(t, c, c.Steps[i].Dir, result.Model)
 			}
 			if *update {
 				if err := os.WriteFile(name, c.Bytes(), 0o644); err != nil {
@@ -80,14 +80,14 @@ func cases(t *testing.T, visit func(t *testing.T, c *composetest.Case, dir strin
 	}
 }
 
-func TestObjects(t *testing.T) {
-	cases(t, func(t *testing.T, c *composetest.Case, dir string, m *model.Model) {
+func TestLuaStateMatchesGolden(t *testing.T) {
+	forEachModel(t, func(t *testing.T, c *composetest.Case, stepDir string, m *model.Model) {
 		got := luastate.Redacted(luastate.NewEncoder().Encode(m))
 		if *update {
-			c.SetFile(dir+"lua.json", got)
+			c.SetFile(stepDir+"lua.json", got)
 		}
-		if diff := cmp.Diff(string(c.File(dir+"lua.json")), string(got)); diff != "" {
-			t.Errorf("%slua.json (-want +got):\n%s", dir, diff)
+		if diff := cmp.Diff(string(c.File(stepDir+"lua.json")), string(got)); diff != "" {
+			t.Errorf("%slua.json (-want +got):\n%s", stepDir, diff)
 		}
 	})
 }
@@ -95,27 +95,27 @@ func TestObjects(t *testing.T) {
 // Kubernetes objects should rarely change nginx.conf, because each change needs a reload. All cases must therefore produce the same
 // base file, byte for byte, unless they use other global settings, TLS passthrough, limits or extra profiles. (A profile is a set of
 // route settings that only nginx directives can apply.) Such a case has its own golden file, which covers only its first step.
-func TestConfigurations(t *testing.T) {
+func TestNginxConfMatchesGolden(t *testing.T) {
 	configs := map[string]string{}
-	cases(t, func(t *testing.T, c *composetest.Case, dir string, m *model.Model) {
-		config, err := nginxconf.Render(m, layout())
+	forEachModel(t, func(t *testing.T, c *composetest.Case, stepDir string, m *model.Model) {
+		config, err := nginxconf.Render(m, fixedLayout())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if len(config.Refused) > 0 {
 			t.Errorf("the model has profiles that cannot be rendered: %v", config.Refused)
 		}
-		name := goldenconf.Base
-		usual := composetest.Defaults()
-		if !cmp.Equal(c.Options.Settings, usual.Settings) || c.Options.DefaultMaxBodyBytes != usual.DefaultMaxBodyBytes ||
+		goldenName := goldenconf.Base
+		defaults := composetest.Defaults()
+		if !cmp.Equal(c.Options.Settings, defaults.Settings) || c.Options.DefaultMaxBodyBytes != defaults.DefaultMaxBodyBytes ||
 			len(config.ProfileList) > 0 || config.Passthrough || config.Limited {
-			name = c.Name
+			goldenName = c.Name
 		}
-		if dir != "" && name != goldenconf.Base {
+		if stepDir != "" && goldenName != goldenconf.Base {
 			return
 		}
-		if earlier, ok := configs[name]; !ok {
-			configs[name] = string(config.Text)
+		if earlier, ok := configs[goldenName]; !ok {
+			configs[goldenName] = string(config.Text)
 		} else if diff := cmp.Diff(earlier, string(config.Text)); diff != "" {
 			t.Errorf("the case changes nginx.conf (-usual +got):\n%s", diff)
 		}
@@ -129,24 +129,24 @@ func TestConfigurations(t *testing.T) {
 // The installed nginx must accept the configuration of every case. Identical configurations have the same Generation, and are tested
 // only once.
 func TestNginxAccepts(t *testing.T) {
-	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
+	nginx, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 	needs.OrSkip(t, err)
-	judged := map[string]bool{}
-	cases(t, func(t *testing.T, _ *composetest.Case, _ string, m *model.Model) {
-		config, err := nginxconf.Render(m, layout())
+	tested := map[string]bool{}
+	forEachModel(t, func(t *testing.T, _ *composetest.Case, _ string, m *model.Model) {
+		config, err := nginxconf.Render(m, fixedLayout())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if judged[config.Generation] {
+		if tested[config.Generation] {
 			return
 		}
-		judged[config.Generation] = true
-		judge(t, found, m)
+		tested[config.Generation] = true
+		validateWithNginx(t, nginx, m)
 	})
 }
 
 // validateWithNginx renders the model with real paths in a temporary folder, and runs "nginx -t" on the result.
-func judge(t *testing.T, found nginxproc.Installation, m *model.Model) {
+func validateWithNginx(t *testing.T, nginx nginxproc.Installation, m *model.Model) {
 	t.Helper()
 	dir := t.TempDir()
 	for _, d := range []string{"lua", "temp", "proxy", "tls"} {
@@ -157,18 +157,18 @@ func judge(t *testing.T, found nginxproc.Installation, m *model.Model) {
 	if err := lua.Write(filepath.Join(dir, "lua")); err != nil {
 		t.Fatal(err)
 	}
-	l := layout()
-	l.HTTP2Directive, l.HTTP3, l.NoThreads = found.Features.HTTP2Directive, found.Features.HTTP3, found.Features.NoThreads
-	l.Modules, l.LuaPath, l.LuaCPath = found.Modules, found.LuaPath, found.LuaCPath
-	l.LuaDir, l.LuaBuild = lua.Dir(filepath.Join(dir, "lua")), lua.Build()
-	l.PIDFile, l.TempDir, l.ControlSocket = filepath.Join(dir, "pid"), filepath.Join(dir, "temp"), filepath.Join(dir, "proxy/control.sock")
-	l.ErrorLog, l.StateLog = filepath.Join(dir, "error.log"), filepath.Join(dir, "state.log")
-	l.DefaultCertificate, l.DefaultKey = certificate(t, dir)
-	l.TLSDir = filepath.Join(dir, "tls")
+	realLayout := fixedLayout()
+	realLayout.HTTP2Directive, realLayout.HTTP3, realLayout.NoThreads = nginx.Features.HTTP2Directive, nginx.Features.HTTP3, nginx.Features.NoThreads
+	realLayout.Modules, realLayout.LuaPath, realLayout.LuaCPath = nginx.Modules, nginx.LuaPath, nginx.LuaCPath
+	realLayout.LuaDir, realLayout.LuaBuild = lua.Dir(filepath.Join(dir, "lua")), lua.Build()
+	realLayout.PIDFile, realLayout.TempDir, realLayout.ControlSocket = filepath.Join(dir, "pid"), filepath.Join(dir, "temp"), filepath.Join(dir, "proxy/control.sock")
+	realLayout.ErrorLog, realLayout.StateLog = filepath.Join(dir, "error.log"), filepath.Join(dir, "state.log")
+	realLayout.DefaultCertificate, realLayout.DefaultKey = createCertificate(t, dir)
+	realLayout.TLSDir = filepath.Join(dir, "tls")
 	// "nginx -t" binds the listeners' ports, and ports 80 and 443 may be in use.
-	here := *m
-	here.Listeners = listeners(product.FreeAddress(t), product.FreeAddress(t))
-	config, err := nginxconf.Render(&here, l)
+	withFreePorts := *m
+	withFreePorts.Listeners = listeners(product.FreeAddress(t), product.FreeAddress(t))
+	config, err := nginxconf.Render(&withFreePorts, realLayout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,13 +183,13 @@ func judge(t *testing.T, found nginxproc.Installation, m *model.Model) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, found.Binary, "-t", "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log")).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, nginx.Binary, "-t", "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log")).CombinedOutput(); err != nil {
 		t.Errorf("nginx -t: %v\n%s", err, out)
 	}
 }
 
 // createCertificate writes a self-signed certificate and its key to dir, and returns their paths.
-func certificate(t *testing.T, dir string) (crt, key string) {
+func createCertificate(t *testing.T, dir string) (crt, key string) {
 	t.Helper()
 	crt, key = filepath.Join(dir, "default.crt"), filepath.Join(dir, "default.key")
 	out, err := exec.CommandContext(t.Context(), "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
@@ -202,7 +202,7 @@ func certificate(t *testing.T, dir string) (crt, key string) {
 
 // Each case is a txtar archive. Its files under in/ are written to a folder and read as manifests. Its files "model" and "problems"
 // are the expected results.
-func TestFolders(t *testing.T) {
+func TestManifestFoldersMatchGolden(t *testing.T) {
 	names, err := filepath.Glob("testdata/folders/*.txtar")
 	if err != nil || len(names) == 0 {
 		t.Fatalf("no cases: %v", err)
@@ -217,9 +217,9 @@ func TestFolders(t *testing.T) {
 			want := map[string][]byte{}
 			var inputs []txtar.File
 			for _, f := range archive.Files {
-				if in, ok := strings.CutPrefix(f.Name, "in/"); ok {
+				if fileName, ok := strings.CutPrefix(f.Name, "in/"); ok {
 					inputs = append(inputs, f)
-					if err := os.WriteFile(filepath.Join(dir, in), f.Data, 0o600); err != nil {
+					if err := os.WriteFile(filepath.Join(dir, fileName), f.Data, 0o600); err != nil {
 						t.Fatal(err)
 					}
 					continue

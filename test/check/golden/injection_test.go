@@ -14,7 +14,7 @@ import (
 // An Ingress annotation must not be able to inject text into nginx.conf. The test sets each supported annotation to values that
 // combine the marker "evil" with nginx syntax, such as ";" or "}". The marker must never appear in the rendered file. The values must
 // also be rejected before rendering, so the renderer's own safety check (config.Refused) must find nothing.
-func TestNoAnnotationIsSyntaxOfNginx_Integration(t *testing.T) {
+func TestAnnotationsCannotInjectNginxSyntax_Integration(t *testing.T) {
 	// TestCertificate is a shorthand of the test fixtures for a generated TLS Secret. With "ca: too", the Secret also has a CA certificate.
 	const objects = `kind: TestCertificate
 metadata: {namespace: shop, name: peers}
@@ -31,32 +31,32 @@ kind: Ingress
 metadata: {namespace: shop, name: web, annotations: {kubernetes.io/ingress.class: headgate}}
 spec: {rules: [{host: h.example, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: a, port: {number: 80}}}}]}}]}
 `
-	s, err := composetest.Snapshot([]byte(objects))
+	baseSnapshot, err := composetest.Snapshot([]byte(objects))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, a := range all.Annotations() {
+	for _, annotation := range all.Annotations() {
 		for _, hostile := range []string{
-			"evil;", "evil }", "{evil", "evil\"", "'evil", "evil\nx", "$evil", "evil#", "evil\\", a.Example + ";evil", a.Example + "\nevil", a.Example + " evil;",
+			"evil;", "evil }", "{evil", "evil\"", "'evil", "evil\nx", "$evil", "evil#", "evil\\", annotation.Example + ";evil", annotation.Example + "\nevil", annotation.Example + " evil;",
 		} {
 			for _, protocol := range []string{"HTTPS", "FCGI", "HTTP"} {
-				in := *s.Ingresses[0]
-				in.Annotations = map[string]string{"kubernetes.io/ingress.class": "headgate"}
+				ingress := *baseSnapshot.Ingresses[0]
+				ingress.Annotations = map[string]string{"kubernetes.io/ingress.class": "headgate"}
 				// Some annotations are only read together with a certain backend protocol, a client certificate or cookie affinity.
 				for name, value := range map[string]string{
-					"backend-protocol": protocol, "proxy-ssl-secret": "peers", "affinity": "cookie", a.Name: hostile,
+					"backend-protocol": protocol, "proxy-ssl-secret": "peers", "affinity": "cookie", annotation.Name: hostile,
 				} {
-					in.Annotations[annotations.DefaultPrefix+"/"+name] = value
+					ingress.Annotations[annotations.DefaultPrefix+"/"+name] = value
 				}
-				next := *s
-				next.Ingresses = next.Ingresses[:0:0] // zero capacity, so append leaves the base snapshot unchanged
-				next.Ingresses = append(next.Ingresses, &in)
-				config, err := nginxconf.Render(compose.New(composetest.Defaults()).Build(&next, composetest.Now()).Model, layout())
+				modified := *baseSnapshot
+				modified.Ingresses = modified.Ingresses[:0:0] // zero capacity, so append leaves the base snapshot unchanged
+				modified.Ingresses = append(modified.Ingresses, &ingress)
+				config, err := nginxconf.Render(compose.New(composetest.Defaults()).Build(&modified, composetest.Now()).Model, fixedLayout())
 				if err != nil {
 					t.Fatal(err)
 				}
 				if bytes.Contains(config.Text, []byte("evil")) || len(config.Refused) > 0 {
-					t.Errorf("%s: %q reaches nginx.conf, or its profile is refused there: %v", a.Name, hostile, config.Refused)
+					t.Errorf("%s: %q reaches nginx.conf, or its profile is refused there: %v", annotation.Name, hostile, config.Refused)
 				}
 			}
 		}

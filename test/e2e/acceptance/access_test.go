@@ -10,17 +10,17 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// from returns the header with which a trusted proxy passes on the client IP.
-func from(address string) string { return "X-Forwarded-For: " + address }
+// forwardedFor returns the header with which a trusted proxy passes on the client IP.
+func forwardedFor(address string) string { return "X-Forwarded-For: " + address }
 
-// trusting is configuration that trusts the test client as a proxy, so that a test can choose the client IP with X-Forwarded-For.
-const trusting = "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n"
+// trustLoopbackProxies is configuration that trusts the test client as a proxy, so that a test can choose the client IP with X-Forwarded-For.
+const trustLoopbackProxies = "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n"
 
 // IP allow-lists and deny-lists work as in ingress-nginx, and an invalid list fails closed with 503.
 // An expected response is a status, optionally followed by the backend that responded, as in "200 echo".
 func TestSourceRanges(t *testing.T) {
 	t.Parallel()
-	g := start(t, trusting)
+	g := startGateway(t, trustLoopbackProxies)
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	cases := map[string]struct {
 		pairs []string          // annotation names and values
@@ -46,12 +46,12 @@ func TestSourceRanges(t *testing.T) {
 		"a profile of its own": {[]string{allow, "10.0.0.0/8", "proxy-body-size", "20m"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"}},
 	}
 	for n, name := range seed.Keys(t, cases) {
-		g.scene(name, func(*testing.T) {
+		g.subtest(name, func(*testing.T) {
 			c := cases[name]
 			// Each case uses a new Ingress name, so that an invalid case cannot fall back to the previous case's version.
 			g.apply(join(g.service("echo"), ingress(fmt.Sprintf("guarded-%d", n), "guarded.test", "/", "Prefix", "echo", annotations(c.pairs...))))
 			for address, want := range c.want {
-				g.wants("http://guarded.test/x", want, from(address))
+				g.expectResponse("http://guarded.test/x", want, forwardedFor(address))
 			}
 		})
 	}
@@ -61,53 +61,53 @@ func TestSourceRanges(t *testing.T) {
 // If a list itself is invalid, all clients get 503.
 func TestSourceRangesKeepClosed(t *testing.T) {
 	t.Parallel()
-	g := start(t, trusting)
+	g := startGateway(t, trustLoopbackProxies)
 	apply := func(path string, pairs ...string) {
 		t.Helper()
 		g.apply(join(g.service("echo"), ingress("guarded", "guarded.test", path, "ImplementationSpecific", "echo", annotations(pairs...))))
 	}
 	// The arguments are the expected responses for a client inside and outside 10.0.0.0/9.
-	answers := func(inside, outside string) {
+	expectResponses := func(inside, outside string) {
 		t.Helper()
-		g.wants("http://guarded.test/", inside, from("10.0.0.1"))
-		g.wants("http://guarded.test/", outside, from("10.200.0.1"))
+		g.expectResponse("http://guarded.test/", inside, forwardedFor("10.0.0.1"))
+		g.expectResponse("http://guarded.test/", outside, forwardedFor("10.200.0.1"))
 	}
 	const allow, white, deny = "allowlist-source-range", "whitelist-source-range", "denylist-source-range"
 	apply("/")
-	answers("200 echo", "200 echo")
+	expectResponses("200 echo", "200 echo")
 	apply("/", allow, "10.0.0.0/9", "load-balance", "much") // load-balance is invalid, but the new list applies to the old version
-	answers("200 echo", "403")
+	expectResponses("200 echo", "403")
 	apply("/", allow, "10.0.0.0/9")
-	answers("200 echo", "403")
+	expectResponses("200 echo", "403")
 	apply("/", "load-balance", "much") // an invalid version cannot remove the list
-	answers("200 echo", "403")
+	expectResponses("200 echo", "403")
 	apply("/(", allow, "10.0.0.0/8", deny, "10.0.0.0/16", "use-regex", "true") // the path is an invalid regex
-	answers("403", "403")
+	expectResponses("403", "403")
 	for _, name := range []string{allow, white, deny} {
 		apply("/", allow, "10.0.0.0/9")
-		answers("200 echo", "403")
+		expectResponses("200 echo", "403")
 		pairs := []string{name, "10.0.0.0/9, 10.128.0/16"}
 		if name != allow {
 			pairs = append(pairs, allow, "10.0.0.0/9")
 		}
 		apply("/", pairs...)
-		answers("503", "503")
-		told := g.problemsOf("guarded")
-		if len(told) != 1 || told[0].field != "metadata.annotations[nginx.ingress.kubernetes.io/"+name+"]" || told[0].reason != "InvalidAnnotation" ||
-			!strings.Contains(told[0].message, `"10.128.0/16" is neither a network nor an address; write such as 10.0.0.0/8`) ||
-			!strings.HasSuffix(told[0].message, "until then its paths return 503") {
-			t.Errorf("unexpected problems for %s: %+v", name, told)
+		expectResponses("503", "503")
+		problems := g.problemsOf("guarded")
+		if len(problems) != 1 || problems[0].field != "metadata.annotations[nginx.ingress.kubernetes.io/"+name+"]" || problems[0].reason != "InvalidAnnotation" ||
+			!strings.Contains(problems[0].message, `"10.128.0/16" is neither a network nor an address; write such as 10.0.0.0/8`) ||
+			!strings.HasSuffix(problems[0].message, "until then its paths return 503") {
+			t.Errorf("unexpected problems for %s: %+v", name, problems)
 		}
 	}
 	apply("/")
-	answers("200 echo", "200 echo")
+	expectResponses("200 echo", "200 echo")
 }
 
 // Without trusted proxies, only the connection's address counts, and forwarding headers are ignored.
 // That applies to HTTP, HTTPS, gRPC and WebSockets, and to default backends and rewrites.
 func TestSourceRangesOfConnections(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.echoes["rpc"] = startGRPC(t, "rpc", nil)
 	manifests := []string{g.service("echo"), g.service("rpc")}
 	for host, list := range map[string]string{"in": "127.0.0.0/8", "out": "10.0.0.0/8, ::/0"} {
@@ -120,17 +120,17 @@ func TestSourceRangesOfConnections(t *testing.T) {
 	g.apply(join(manifests...))
 	for host, want := range map[string]string{"in": "200 echo", "out": "403"} {
 		for _, url := range []string{"http://" + host + ".test/api", "https://" + host + ".test/api/x", "http://" + host + ".test/", "http://rewrite-" + host + ".test/old/x"} {
-			g.wants(url, want, from("10.0.0.1"), "X-Real-IP: 10.0.0.1", "Forwarded: for=10.0.0.1")
+			g.expectResponse(url, want, forwardedFor("10.0.0.1"), "X-Real-IP: 10.0.0.1", "Forwarded: for=10.0.0.1")
 		}
 	}
-	g.wants("http://rewrite-out.test/new/x", "404")
+	g.expectResponse("http://rewrite-out.test/new/x", "404")
 	for host, want := range map[string]int{"rpc-in.test": http.StatusOK, "rpc-out.test": http.StatusForbidden} {
-		if res := g.call(host, "\x00\x00\x00\x00\x05hello"); res.Expect(want) != nil {
+		if res := g.callGRPC(host, "\x00\x00\x00\x00\x05hello"); res.Expect(want) != nil {
 			g.t.Errorf("gRPC call to %s: got %+v, want %d", host, res, want)
 		}
 	}
 	for host, want := range map[string]int{"in.test": http.StatusSwitchingProtocols, "out.test": http.StatusForbidden} {
-		if status := g.send(host, "Upgrade: websocket", ""); status != want {
+		if status := g.postRaw(host, "Upgrade: websocket", ""); status != want {
 			t.Errorf("a WebSocket to %s: %d, want %d", host, status, want)
 		}
 	}
@@ -139,7 +139,7 @@ func TestSourceRangesOfConnections(t *testing.T) {
 // A restricted /admin beside an open / cannot be reached through another spelling of the path, or over HTTP/2.
 func TestSourceRangesOfPaths(t *testing.T) {
 	t.Parallel()
-	g := start(t, trusting)
+	g := startGateway(t, trustLoopbackProxies)
 	closed := annotations("whitelist-source-range", "10.0.0.0/8", "use-regex", "true")
 	g.apply(join(g.service("site"), g.service("admin"),
 		ingress("site", "regex.test", "/", "Prefix", "site"), ingress("admin", "regex.test", "/admin(/|$)(.*)", "ImplementationSpecific", "admin", closed),
@@ -147,20 +147,20 @@ func TestSourceRangesOfPaths(t *testing.T) {
 		ingress("admin2", "prefix.test", "/admin", "Prefix", "admin", annotations("whitelist-source-range", "10.0.0.0/8"))))
 	for _, host := range []string{"regex.test", "prefix.test"} {
 		for _, path := range []string{"/admin", "/admin/users", "/admin%2Fusers", "//admin/users", "/x/../admin/users", "/%61dmin/"} {
-			g.wants("http://"+host+path, "403", from("11.0.0.1"))
-			g.wants("http://"+host+path, "200 admin", from("10.0.0.1"))
+			g.expectResponse("http://"+host+path, "403", forwardedFor("11.0.0.1"))
+			g.expectResponse("http://"+host+path, "200 admin", forwardedFor("10.0.0.1"))
 		}
-		g.wants("http://"+host+"/", "200 site", from("11.0.0.1"))
+		g.expectResponse("http://"+host+"/", "200 site", forwardedFor("11.0.0.1"))
 		for address, want := range map[string]int{"10.0.0.1": http.StatusOK, "11.0.0.1": http.StatusForbidden} {
-			if status := g.overHTTP2("https://"+host+"/admin/", address); status != want {
+			if status := g.statusOverHTTP2("https://"+host+"/admin/", address); status != want {
 				t.Errorf("%s from %s over HTTP/2: %d, want %d", host, address, status, want)
 			}
 		}
 	}
 }
 
-// overHTTP2 sends an HTTP/2 request with the client IP in X-Forwarded-For, and returns the status.
-func (g *gateway) overHTTP2(url, client string) int {
+// statusOverHTTP2 sends an HTTP/2 request with the client IP in X-Forwarded-For, and returns the status.
+func (g *gateway) statusOverHTTP2(url, client string) int {
 	g.t.Helper()
 	http2 := httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2}
 	return http2.Get(g.t.Context(), url, "X-Forwarded-For: "+client).Must(g.t).Status
@@ -169,16 +169,16 @@ func (g *gateway) overHTTP2(url, client string) int {
 // `headgate explain` applies the IP list to the given client, with and without trusted proxies, and names the address that it rejects.
 func TestExplainSourceRanges(t *testing.T) {
 	t.Parallel()
-	for name, extra := range map[string]string{"nobody is trusted": "", "trusted proxies": trusting} {
+	for name, extra := range map[string]string{"nobody is trusted": "", "trusted proxies": trustLoopbackProxies} {
 		t.Run(name, func(t *testing.T) {
-			g := start(t, extra)
+			g := startGateway(t, extra)
 			g.apply(join(g.service("echo"), ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
 			// If want is "!address", that address must be rejected. Any other value means that the request is allowed.
 			for _, c := range []struct{ client, header, want string }{
 				{"10.0.0.1", "", "10.0.0.1"}, {"11.0.0.1", "", "!11.0.0.1"}, {"2001:db8::1", "", ""}, {"2001:db9::1", "", "!2001:db9::1"}, {"", "", "!192.0.2.1"},
-				{"11.0.0.1", from("10.0.0.1"), "!11.0.0.1"}, // the header of an untrusted client is ignored
-				{"127.0.0.9", from("10.0.0.1"), map[string]string{"": "!127.0.0.9", trusting: ""}[extra]},
-				{"127.0.0.9", from("10.0.0.1, 11.0.0.1"), map[string]string{"": "!127.0.0.9", trusting: "!11.0.0.1"}[extra]},
+				{"11.0.0.1", forwardedFor("10.0.0.1"), "!11.0.0.1"}, // the header of an untrusted client is ignored
+				{"127.0.0.9", forwardedFor("10.0.0.1"), map[string]string{"": "!127.0.0.9", trustLoopbackProxies: ""}[extra]},
+				{"127.0.0.9", forwardedFor("10.0.0.1, 11.0.0.1"), map[string]string{"": "!127.0.0.9", trustLoopbackProxies: "!11.0.0.1"}[extra]},
 			} {
 				args := []string{"explain", "http://guarded.test/"}
 				if c.client != "" {

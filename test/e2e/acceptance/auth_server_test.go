@@ -46,18 +46,18 @@ func respondWithVerdict(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprint(w, "not for the client")
 }
 
-// protected returns an Ingress that routes <name>.test to the Service echo. pairs holds annotation names and values.
-func protected(name string, pairs ...string) string {
+// echoIngress returns an Ingress that routes <name>.test to the Service echo. pairs holds annotation names and values.
+func echoIngress(name string, pairs ...string) string {
 	return ingress(name, name+".test", "/", "Prefix", "echo", annotations(pairs...))
 }
 
 // runAuthCases runs each case as a subtest, against one shared gateway and authentication server.
-func runAuthCases(t *testing.T, extra string, cases map[string]func(*gateway, backendServer)) {
+func runAuthCases(t *testing.T, extraConfig string, cases map[string]func(*gateway, backendServer)) {
 	t.Helper()
-	g := start(t, extra)
+	g := startGateway(t, extraConfig)
 	server := g.startAuthServer("auth", httptest.NewServer)
 	for _, name := range seed.Keys(t, cases) {
-		g.scene(name, func(*testing.T) { cases[name](g, server) })
+		g.subtest(name, func(*testing.T) { cases[name](g, server) })
 	}
 }
 

@@ -24,36 +24,36 @@ import (
 // and each replaces the manifests of the previous case. An expected response such as "200 pod1" is a status and the responding pod.
 func TestBalancing(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	g.scenes(map[string]func(*testing.T, *gateway){
-		"S01 a sticky cookie leads back to its pod":         stickyCookie,
-		"S02 attributes of a sticky cookie":                 cookieAttributes,
-		"S05 a sticky cookie is Secure over https":          cookieSecure,
-		"S07 a persistent session outlives new pods":        persistentSession,
-		"S08 one value of a hash reaches one pod, or three": hashBy,
-		"S11 service-upstream asks the Service itself":      serviceUpstream,
-		"E04 largest bodies":                                bodySize,
-		"W15 the Host that peers are asked for":             peerHost,
-		"bodies are kept in as much memory as asked for":    bodyBuffer,
-		"E07 another pod answers for one that cannot":       nextUpstream,
-		"S15 a backend over TLS is verified":                verifiedBackend,
-		"a Service chooses the algorithm":                   serviceAlgorithm,
+	g := startGateway(t, "")
+	g.runCases(map[string]func(*testing.T, *gateway){
+		"S01 a sticky cookie leads back to its pod":         testStickyCookie,
+		"S02 attributes of a sticky cookie":                 testCookieAttributes,
+		"S05 a sticky cookie is Secure over https":          testSecureCookie,
+		"S07 a persistent session outlives new pods":        testPersistentSession,
+		"S08 one value of a hash reaches one pod, or three": testUpstreamHashBy,
+		"S11 service-upstream asks the Service itself":      testServiceUpstreamAnnotation,
+		"E04 largest bodies":                                testBodySizeLimit,
+		"W15 the Host that peers are asked for":             testUpstreamVhost,
+		"bodies are kept in as much memory as asked for":    testBodyBufferSize,
+		"E07 another pod answers for one that cannot":       testRetries,
+		"S15 a backend over TLS is verified":                testBackendTLSVerification,
+		"a Service chooses the algorithm":                   testServiceAlgorithms,
 	})
 }
 
-// pods returns the manifests of a Service with port 80, and of one EndpointSlice for each named echo pod.
-func (g *gateway) pods(name string, more string, pods ...string) string {
-	all := []string{fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s%s}\nspec: {clusterIP: 10.96.0.10, ports: [{name: web, port: 80}]}\n", name, more)}
+// serviceWithPods returns the manifests of a Service with port 80, and of one EndpointSlice for each named echo pod.
+func (g *gateway) serviceWithPods(name string, extraMetadata string, pods ...string) string {
+	all := []string{fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s%s}\nspec: {clusterIP: 10.96.0.10, ports: [{name: web, port: 80}]}\n", name, extraMetadata)}
 	for _, pod := range pods {
-		all = append(all, slice(name+"-"+pod, name, g.expand(endpoint(pod, ""))))
+		all = append(all, endpointSlice(name+"-"+pod, name, g.expand(endpoint(pod, ""))))
 	}
 	return join(all...)
 }
 
 // cookieOf returns the only cookie that a response sets, or nil.
-func cookieOf(t *testing.T, a httpclient.Response) *http.Cookie {
+func cookieOf(t *testing.T, response httpclient.Response) *http.Cookie {
 	t.Helper()
-	cookies := a.Cookies()
+	cookies := response.Cookies()
 	switch len(cookies) {
 	case 0:
 		return nil
@@ -64,22 +64,22 @@ func cookieOf(t *testing.T, a httpclient.Response) *http.Cookie {
 	return nil
 }
 
-func (g *gateway) withCookie(url string, c *http.Cookie) httpclient.Response {
+func (g *gateway) getWithCookie(url string, c *http.Cookie) httpclient.Response {
 	g.t.Helper()
-	return g.ask(httpclient.Request{URL: url, Header: []string{"Cookie: " + c.Name + "=" + c.Value}})
+	return g.mustRequest(httpclient.Request{URL: url, Header: []string{"Cookie: " + c.Name + "=" + c.Value}})
 }
 
-// binds starts a session, and checks that ten more requests with its cookie reach the same pod and get no new cookie.
+// startStickySession starts a session, and checks that ten more requests with its cookie reach the same pod and get no new cookie.
 // It returns the cookie and the pod's name.
-func (g *gateway) binds(t *testing.T, url string) (*http.Cookie, string) {
+func (g *gateway) startStickySession(t *testing.T, url string) (*http.Cookie, string) {
 	t.Helper()
-	first := g.ask(httpclient.Request{URL: url})
+	first := g.mustRequest(httpclient.Request{URL: url})
 	c := cookieOf(t, first)
 	if c == nil {
 		t.Fatalf("no cookie in %v", first.Header)
 	}
 	for range 10 {
-		again := g.withCookie(url, c)
+		again := g.getWithCookie(url, c)
 		if again.Echo.Name != first.Echo.Name {
 			t.Fatalf("the cookie of %s leads to %q", first.Echo.Name, again.Echo.Name)
 		}
@@ -90,19 +90,19 @@ func (g *gateway) binds(t *testing.T, url string) (*http.Cookie, string) {
 	return c, first.Echo.Name
 }
 
-func stickyCookie(t *testing.T, g *gateway) {
-	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie", "load-balance", "random")), g.pods("svc", "", "pod1")))
-	c, _ := g.binds(t, "http://h.test/shop/cart")
+func testStickyCookie(t *testing.T, g *gateway) {
+	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie", "load-balance", "random")), g.serviceWithPods("svc", "", "pod1")))
+	c, _ := g.startStickySession(t, "http://h.test/shop/cart")
 	if c.Name != "INGRESSCOOKIE" || c.Path != "/shop" || !c.HttpOnly || c.Secure || c.Domain != "" || c.MaxAge != 0 || !c.Expires.IsZero() {
 		t.Errorf("cookie %v", c)
 	}
-	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie")), g.pods("svc", "", "pod1", "pod2", "pod3")))
+	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie")), g.serviceWithPods("svc", "", "pod1", "pod2", "pod3")))
 	seen := map[string]bool{}
 	for range 80 {
-		a := g.ask(httpclient.Request{URL: "http://h.test/shop"})
-		seen[a.Echo.Name] = true
-		if again := g.withCookie("http://h.test/shop", cookieOf(t, a)); again.Echo.Name != a.Echo.Name {
-			t.Fatalf("the cookie of %s leads to %q", a.Echo.Name, again.Echo.Name)
+		response := g.mustRequest(httpclient.Request{URL: "http://h.test/shop"})
+		seen[response.Echo.Name] = true
+		if again := g.getWithCookie("http://h.test/shop", cookieOf(t, response)); again.Echo.Name != response.Echo.Name {
+			t.Fatalf("the cookie of %s leads to %q", response.Echo.Name, again.Echo.Name)
 		}
 	}
 	if len(seen) != 3 {
@@ -110,12 +110,12 @@ func stickyCookie(t *testing.T, g *gateway) {
 	}
 }
 
-func cookieAttributes(t *testing.T, g *gateway) {
+func testCookieAttributes(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.foo.bar", "/foo", "Prefix", "svc", annotations(
 		"affinity", "cookie", "session-cookie-name", "SERVERID", "session-cookie-expires", "172800", "session-cookie-max-age", "259200",
-		"session-cookie-domain", "foo.bar", "session-cookie-path", "/foo/bar", "session-cookie-samesite", "Lax")), g.pods("svc", "", "pod1", "pod2")))
+		"session-cookie-domain", "foo.bar", "session-cookie-path", "/foo/bar", "session-cookie-samesite", "Lax")), g.serviceWithPods("svc", "", "pod1", "pod2")))
 	before := time.Now().Truncate(time.Second)
-	c := cookieOf(t, g.ask(httpclient.Request{URL: "http://h.foo.bar/foo/bar"}))
+	c := cookieOf(t, g.mustRequest(httpclient.Request{URL: "http://h.foo.bar/foo/bar"}))
 	if c == nil || c.Name != "SERVERID" || c.MaxAge != 259200 || c.Domain != "foo.bar" || c.Path != "/foo/bar" || c.SameSite != http.SameSiteLaxMode || !c.HttpOnly {
 		t.Fatalf("cookie %v", c)
 	}
@@ -126,51 +126,51 @@ func cookieAttributes(t *testing.T, g *gateway) {
 	}
 }
 
-func cookieSecure(t *testing.T, g *gateway) {
+func testSecureCookie(t *testing.T, g *gateway) {
 	secure := func(url string) bool {
-		c := cookieOf(t, g.ask(httpclient.Request{URL: url}))
+		c := cookieOf(t, g.mustRequest(httpclient.Request{URL: url}))
 		if c == nil {
 			t.Fatalf("%s sets no cookie", url)
 		}
 		return c.Secure
 	}
-	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie")), g.pods("svc", "", "pod1", "pod2")))
+	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie")), g.serviceWithPods("svc", "", "pod1", "pod2")))
 	if !secure("https://h.test/") || secure("http://h.test/") {
 		t.Error("a cookie must be Secure over https, and over https only")
 	}
-	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "true")), g.pods("svc", "", "pod1", "pod2")))
+	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "true")), g.serviceWithPods("svc", "", "pod1", "pod2")))
 	if !secure("http://h.test/") {
 		t.Error("session-cookie-secure does not hold over http")
 	}
-	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "false")), g.pods("svc", "", "pod1", "pod2")))
+	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "false")), g.serviceWithPods("svc", "", "pod1", "pod2")))
 	if secure("https://h.test/") {
 		t.Error("session-cookie-secure false does not hold over https")
 	}
 }
 
-func persistentSession(t *testing.T, g *gateway) {
+func testPersistentSession(t *testing.T, g *gateway) {
 	rules := ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "affinity-mode", "persistent"))
-	g.apply(join(rules, g.pods("svc", "", "pod1", "pod2")))
+	g.apply(join(rules, g.serviceWithPods("svc", "", "pod1", "pod2")))
 	sessions := map[*http.Cookie]string{}
 	for range 8 {
-		c, pod := g.binds(t, "http://h.test/")
+		c, pod := g.startStickySession(t, "http://h.test/")
 		sessions[c] = pod
 	}
-	g.apply(join(rules, g.pods("svc", "", "pod1", "pod2", "pod3", "pod4", "pod5")))
+	g.apply(join(rules, g.serviceWithPods("svc", "", "pod1", "pod2", "pod3", "pod4", "pod5")))
 	for c, pod := range sessions {
-		a := g.withCookie("http://h.test/", c)
-		if a.Echo.Name != pod || cookieOf(t, a) != nil {
-			t.Errorf("a session of %s went to %q when pods were added", pod, a.Echo.Name)
+		response := g.getWithCookie("http://h.test/", c)
+		if response.Echo.Name != pod || cookieOf(t, response) != nil {
+			t.Errorf("a session of %s went to %q when pods were added", pod, response.Echo.Name)
 		}
 	}
 }
 
-func hashBy(t *testing.T, g *gateway) {
-	pods := g.pods("svc", "", "pod1", "pod2", "pod3", "pod4", "pod5")
+func testUpstreamHashBy(t *testing.T, g *gateway) {
+	pods := g.serviceWithPods("svc", "", "pod1", "pod2", "pod3", "pod4", "pod5")
 	reached := func(url string, times int) map[string]bool {
 		seen := map[string]bool{}
 		for range times {
-			seen[g.ask(httpclient.Request{URL: url}).Echo.Name] = true
+			seen[g.mustRequest(httpclient.Request{URL: url}).Echo.Name] = true
 		}
 		return seen
 	}
@@ -199,7 +199,7 @@ func hashBy(t *testing.T, g *gateway) {
 }
 
 // With service-upstream, requests go to the Service's cluster IP instead of its pods. An echo server named "cluster" plays that role.
-func serviceUpstream(_ *testing.T, g *gateway) {
+func testServiceUpstreamAnnotation(_ *testing.T, g *gateway) {
 	service := g.expand(`
 apiVersion: v1
 kind: Service
@@ -209,30 +209,30 @@ spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
 	backend := func(more ...string) string {
 		return strings.ReplaceAll(ingress("one", "h.test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
 	}
-	pod := slice("s1", "svc", g.expand(endpoint("pod1", "")))
+	pod := endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))
 	g.apply(join(backend(), service, pod))
-	g.wants("http://h.test/", "200 pod1")
+	g.expectResponse("http://h.test/", "200 pod1")
 	g.apply(join(backend(annotations("service-upstream", "true")), service, pod))
-	g.wants("http://h.test/", "200 cluster")
+	g.expectResponse("http://h.test/", "200 cluster")
 	g.apply(join(backend(annotations("service-upstream", "false")), service, pod))
-	g.wants("http://h.test/", "200 pod1")
+	g.expectResponse("http://h.test/", "200 pod1")
 }
 
 // The global setting sends all requests to cluster IPs, and the annotation service-upstream: "false" overrides it.
 func TestServiceUpstreamSetting(t *testing.T) {
 	t.Parallel()
-	g := start(t, "", "HEADGATE_UPSTREAMS_SERVICEUPSTREAM=true")
+	g := startGateway(t, "", "HEADGATE_UPSTREAMS_SERVICEUPSTREAM=true")
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: svc}\nspec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}\n"
 	backend := func(name string, more ...string) string {
 		return strings.ReplaceAll(ingress(name, name+".test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
 	}
 	g.apply(join(backend("usual"), backend("pods", annotations("service-upstream", "false")), service,
-		slice("s1", "svc", g.expand(endpoint("pod1", "")))))
-	g.wants("http://usual.test/", "200 cluster")
-	g.wants("http://pods.test/", "200 pod1")
+		endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))))
+	g.expectResponse("http://usual.test/", "200 cluster")
+	g.expectResponse("http://pods.test/", "200 pod1")
 }
 
-func bodySize(t *testing.T, g *gateway) {
+func testBodySizeLimit(t *testing.T, g *gateway) {
 	post := func(host string, bytes int, want int) {
 		t.Helper()
 		if status := g.upload(host, bytes); status != want {
@@ -254,85 +254,85 @@ func bodySize(t *testing.T, g *gateway) {
 	post("large.test", 8<<20, http.StatusOK)
 	post("large.test", 8<<20+1, http.StatusRequestEntityTooLarge)
 	post("free.test", 9<<20, http.StatusOK)
-	chunks := func(host string, bytes int, want int) {
+	postChunked := func(host string, bytes int, want int) {
 		t.Helper()
-		if status := g.send(host, "Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", bytes, strings.Repeat("x", bytes))); status != want {
+		if status := g.postRaw(host, "Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", bytes, strings.Repeat("x", bytes))); status != want {
 			t.Errorf("POST of %d bytes in chunks to %s: %d, want %d", bytes, host, status, want)
 		}
 	}
-	chunks("usual.test", 2<<20, http.StatusRequestEntityTooLarge)
-	chunks("free.test", 2<<20, http.StatusOK)
+	postChunked("usual.test", 2<<20, http.StatusRequestEntityTooLarge)
+	postChunked("free.test", 2<<20, http.StatusOK)
 	for _, host := range []string{"small.test", "streamed.test", "filtered.test", "paged.test"} {
-		chunks(host, 1025, http.StatusRequestEntityTooLarge)
-		chunks(host, 1024, http.StatusOK)
+		postChunked(host, 1025, http.StatusRequestEntityTooLarge)
+		postChunked(host, 1024, http.StatusOK)
 	}
 }
 
-// bodyBuffer checks that a request body is written to disk only if it exceeds client-body-buffer-size.
-func bodyBuffer(t *testing.T, g *gateway) {
+// testBodyBufferSize checks that a request body is written to disk only if it exceeds client-body-buffer-size.
+func testBodyBufferSize(t *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("usual", "usual.test", "/", "Prefix", "echo"),
 		ingress("large", "large.test", "/", "Prefix", "echo", annotations("client-body-buffer-size", "64k")),
 		ingress("small", "small.test", "/", "Prefix", "echo", annotations("client-body-buffer-size", "1k")), g.service("echo")))
 	for _, c := range []struct {
-		host  string
-		bytes int
-		filed bool
+		host     string
+		bytes    int
+		wantFile bool
 	}{{"usual.test", 32 << 10, true}, {"usual.test", 4 << 10, false}, {"large.test", 32 << 10, false}, {"large.test", 100 << 10, true}, {"small.test", 4 << 10, true}} {
-		filed := g.bodiesOnDisk()
+		wroteFile := g.watchBodyFiles()
 		if status := g.upload(c.host, c.bytes); status != http.StatusOK {
 			t.Errorf("POST of %d bytes to %s: %d", c.bytes, c.host, status)
 		}
-		if got := filed(); got != c.filed {
-			t.Errorf("POST of %d bytes to %s: a file %v, want %v", c.bytes, c.host, got, c.filed)
+		if got := wroteFile(); got != c.wantFile {
+			t.Errorf("POST of %d bytes to %s: a file %v, want %v", c.bytes, c.host, got, c.wantFile)
 		}
 	}
 }
 
-// bodiesOnDisk returns a function that reports whether nginx has written a body to disk since this call.
+// watchBodyFiles returns a function that reports whether nginx has written a body to disk since this call.
 // nginx unlinks such files at once, so the function checks the modification time of their folder.
-func (g *gateway) bodiesOnDisk() func() bool {
+func (g *gateway) watchBodyFiles() func() bool {
 	g.t.Helper()
-	folder, long := filepath.Join(g.Dir, "state", "bodies", "client_body"), time.Unix(0, 0)
-	product.Must(g.t, os.Chtimes(folder, long, long))
+	folder, epoch := filepath.Join(g.Dir, "state", "bodies", "client_body"), time.Unix(0, 0)
+	product.Must(g.t, os.Chtimes(folder, epoch, epoch))
 	return func() bool {
 		info, err := os.Stat(folder)
-		return err == nil && info.ModTime().After(long)
+		return err == nil && info.ModTime().After(epoch)
 	}
 }
 
-// peerHost checks that upstream-vhost sets the Host header for the backend, and that unsupported variables are rejected.
-func peerHost(t *testing.T, g *gateway) {
+// testUpstreamVhost checks that upstream-vhost sets the Host header for the backend, and that unsupported variables are rejected.
+func testUpstreamVhost(t *testing.T, g *gateway) {
 	rule := func(name, vhost string, more ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", "echo", annotations(append([]string{"upstream-vhost", vhost}, more...)...))
 	}
-	before := g.clear()
+	reloadsBefore := g.resetManifests()
 	g.apply(join(rule("fixed", "upstreamvhost.bar.com"), rule("named", "$service_name.$namespace.svc:$service_port"), rule("bad", "$remote_addr"),
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
 	for name, want := range map[string]string{"fixed": "upstreamvhost.bar.com", "named": "echo.default.svc:80", "usual": "usual.test"} {
-		a := g.wants("http://"+name+".test/x?y=z", "200 echo")
-		if a.Echo.Host != want || a.Echo.URI != "/x?y=z" {
-			t.Errorf("the peer of %s was asked for %q, %q, want %q", name, a.Echo.Host, a.Echo.URI, want)
+		response := g.expectResponse("http://"+name+".test/x?y=z", "200 echo")
+		if response.Echo.Host != want || response.Echo.URI != "/x?y=z" {
+			t.Errorf("the peer of %s was asked for %q, %q, want %q", name, response.Echo.Host, response.Echo.URI, want)
 		}
 		_, port, _ := net.SplitHostPort(g.HTTP)
-		expectHeaders(t, a, map[string]string{
+		expectBackendHeaders(t, response, map[string]string{
 			"X-Forwarded-Host": name + ".test", "X-Forwarded-For": "127.0.0.1", "X-Forwarded-Port": port, "X-Forwarded-Proto": "http", "Proxy": "",
 		})
 	}
-	g.wants("http://bad.test/", "503")
-	if told := g.problemsOf("bad"); len(told) != 1 || told[0].reason != "InvalidAnnotation" || !strings.Contains(told[0].message, "$service_name") {
-		t.Errorf("unexpected problems for an unsupported variable: %+v", told)
+	g.expectResponse("http://bad.test/", "503")
+	if problems := g.problemsOf("bad"); len(problems) != 1 || problems[0].reason != "InvalidAnnotation" || !strings.Contains(problems[0].message, "$service_name") {
+		t.Errorf("unexpected problems for an unsupported variable: %+v", problems)
 	}
 	// The first use of the annotation may cause one nginx reload. Changing its value must cause none.
-	after := g.reloads()
-	if after > before+1 {
-		t.Errorf("%v reloads for one profile", after-before)
+	after := g.reloadCount()
+	if after > reloadsBefore+1 {
+		t.Errorf("%v reloads for one profile", after-reloadsBefore)
 	}
 	g.apply(join(rule("fixed", "other.bar.com"), g.service("echo")))
-	if a := g.wants("http://fixed.test/", "200 echo"); a.Echo.Host != "other.bar.com" {
-		t.Errorf("the peer was asked for %q", a.Echo.Host)
+	if response := g.expectResponse("http://fixed.test/", "200 echo"); response.Echo.Host != "other.bar.com" {
+		t.Errorf("the peer was asked for %q", response.Echo.Host)
 	}
-	if again := g.reloads(); again != after {
+	if again := g.reloadCount(); again != after {
 		t.Errorf("another host caused %v reloads", again-after)
 	}
 }
@@ -344,11 +344,11 @@ const uploadTimeout = 20 * time.Second
 // because nginx may respond with 413 and close before the body is sent, which net/http would report as an error.
 func (g *gateway) upload(host string, bytes int) int {
 	g.t.Helper()
-	return g.send(host, fmt.Sprintf("Content-Length: %d", bytes), strings.Repeat("x", bytes))
+	return g.postRaw(host, fmt.Sprintf("Content-Length: %d", bytes), strings.Repeat("x", bytes))
 }
 
-// send posts a raw body with one extra header, such as Content-Length, and returns the status.
-func (g *gateway) send(host, header, body string) int {
+// postRaw posts a raw body with one extra header, such as Content-Length, and returns the status.
+func (g *gateway) postRaw(host, header, body string) int {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", g.HTTP)
 	product.Must(g.t, err)
@@ -374,8 +374,8 @@ func (g *gateway) send(host, header, body string) int {
 	return res.StatusCode
 }
 
-// startMute starts a backend that reads the request headers and closes the connection without a response. It returns the address.
-func startMute(t *testing.T) string {
+// startClosingBackend starts a backend that reads the request headers and closes the connection without a response. It returns the address.
+func startClosingBackend(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -395,23 +395,23 @@ func startMute(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-// nextUpstream checks which requests are retried when one of two pods fails.
-func nextUpstream(t *testing.T, g *gateway) {
+// testRetries checks which requests are retried when one of two pods fails.
+func testRetries(t *testing.T, g *gateway) {
 	// Disable ejection and the retry budget, so that any request can hit the bad pod and be retried.
-	const always = `, annotations: {headgate.io/eject: "off", headgate.io/retry-budget: "off"}`
-	with := func(bad string, more ...string) {
+	const noEjection = `, annotations: {headgate.io/eject: "off", headgate.io/retry-budget: "off"}`
+	applyWithBadPod := func(bad string, more ...string) {
 		host, port, _ := net.SplitHostPort(bad)
-		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", more...), g.pods("svc", always, "pod1"),
-			slice("svc-bad", "svc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host))))
+		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", more...), g.serviceWithPods("svc", noEjection, "pod1"),
+			endpointSlice("svc-bad", "svc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host))))
 	}
 	statuses := func(method string) map[int]int {
 		counted := map[int]int{}
 		for range 20 {
-			counted[g.ask(httpclient.Request{URL: "http://h.test/", Method: method, Body: "x"}).Status]++
+			counted[g.mustRequest(httpclient.Request{URL: "http://h.test/", Method: method, Body: "x"}).Status]++
 		}
 		return counted
 	}
-	only := func(what string, got map[int]int, want ...int) {
+	expectStatuses := func(what string, got map[int]int, want ...int) {
 		t.Helper()
 		for _, status := range want {
 			if got[status] == 0 {
@@ -423,29 +423,29 @@ func nextUpstream(t *testing.T, g *gateway) {
 			t.Errorf("%s: besides %v there are %v", what, want, got)
 		}
 	}
-	with(product.FreeAddress(t))
-	only("GET, a pod that refuses", statuses(http.MethodGet), http.StatusOK)
-	only("POST, a pod that refuses", statuses(http.MethodPost), http.StatusOK)
-	mute := startMute(t)
-	with(mute)
-	only("GET, a pod that hangs up", statuses(http.MethodGet), http.StatusOK)
-	only("POST, a pod that hangs up", statuses(http.MethodPost), http.StatusOK, http.StatusBadGateway)
-	with(mute, annotations("proxy-next-upstream", "error timeout non_idempotent"))
-	only("POST, allowed", statuses(http.MethodPost), http.StatusOK)
-	with(mute, annotations("proxy-next-upstream", "off"))
-	only("GET, never", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
-	with(mute, annotations("proxy-next-upstream-tries", "1"))
-	only("GET, one try", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
+	applyWithBadPod(product.FreeAddress(t))
+	expectStatuses("GET, a pod that refuses", statuses(http.MethodGet), http.StatusOK)
+	expectStatuses("POST, a pod that refuses", statuses(http.MethodPost), http.StatusOK)
+	mute := startClosingBackend(t)
+	applyWithBadPod(mute)
+	expectStatuses("GET, a pod that hangs up", statuses(http.MethodGet), http.StatusOK)
+	expectStatuses("POST, a pod that hangs up", statuses(http.MethodPost), http.StatusOK, http.StatusBadGateway)
+	applyWithBadPod(mute, annotations("proxy-next-upstream", "error timeout non_idempotent"))
+	expectStatuses("POST, allowed", statuses(http.MethodPost), http.StatusOK)
+	applyWithBadPod(mute, annotations("proxy-next-upstream", "off"))
+	expectStatuses("GET, never", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
+	applyWithBadPod(mute, annotations("proxy-next-upstream-tries", "1"))
+	expectStatuses("GET, one try", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
 }
 
-func serviceAlgorithm(t *testing.T, g *gateway) {
-	before := g.clear()
+func testServiceAlgorithms(t *testing.T, g *gateway) {
+	reloadsBefore := g.resetManifests()
 	for _, algorithm := range []string{"least_conn", "p2c", "ewma", "random", "round_robin"} {
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc"),
-			g.pods("svc", fmt.Sprintf(`, annotations: {headgate.io/load-balance: %q}`, algorithm), "pod1", "pod2")))
+			g.serviceWithPods("svc", fmt.Sprintf(`, annotations: {headgate.io/load-balance: %q}`, algorithm), "pod1", "pod2")))
 		seen := map[string]int{}
 		for range 40 {
-			seen[g.ask(httpclient.Request{URL: "http://h.test/"}).Echo.Name]++
+			seen[g.mustRequest(httpclient.Request{URL: "http://h.test/"}).Echo.Name]++
 		}
 		if seen["pod1"]+seen["pod2"] != 40 || len(seen) == 0 {
 			t.Errorf("%s: %v", algorithm, seen)
@@ -454,14 +454,14 @@ func serviceAlgorithm(t *testing.T, g *gateway) {
 			t.Errorf("%s used one pod only: %v", algorithm, seen)
 		}
 	}
-	if after := g.reloads(); after != before {
-		t.Errorf("algorithms caused %v reloads, want none", after-before)
+	if after := g.reloadCount(); after != reloadsBefore {
+		t.Errorf("algorithms caused %v reloads, want none", after-reloadsBefore)
 	}
 }
 
-// startTLS starts an HTTPS echo pod with a self-signed certificate for host. It returns the address, and the certificate in base64 for
+// startTLSBackend starts an HTTPS echo pod with a self-signed certificate for host. It returns the address, and the certificate in base64 for
 // ca.crt.
-func (g *gateway) startTLS(name, host string) (address, ca string) {
+func (g *gateway) startTLSBackend(name, host string) (address, ca string) {
 	g.t.Helper()
 	server := httptest.NewUnstartedServer(newEcho(name))
 	secret := tlsSecret(g.t, "unused", host, host)
@@ -480,27 +480,27 @@ func (g *gateway) startTLS(name, host string) (address, ca string) {
 	return server.Listener.Addr().String(), base64.StdEncoding.EncodeToString(decode("tls.crt"))
 }
 
-func verifiedBackend(t *testing.T, g *gateway) {
-	address, ca := g.startTLS("pod1", "svc.default.svc")
-	_, foreign := g.startTLS("other", "svc.default.svc")
+func testBackendTLSVerification(t *testing.T, g *gateway) {
+	address, ca := g.startTLSBackend("pod1", "svc.default.svc")
+	_, otherCA := g.startTLSBackend("other", "svc.default.svc")
 	host, port, _ := net.SplitHostPort(address)
 	service := join("apiVersion: v1\nkind: Service\nmetadata: {name: svc, annotations: {headgate.io/eject: \"off\"}}\nspec: {ports: [{name: web, port: 80}]}\n",
-		slice("svc-1", "svc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host)))
+		endpointSlice("svc-1", "svc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host)))
 	secret := func(ca string) string {
 		return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: peers}\ntype: Opaque\ndata: {ca.crt: %s}\n", ca)
 	}
-	serves := func(want, secret string, more ...string) {
+	applyAndExpect := func(want, secret string, more ...string) {
 		t.Helper()
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations(append([]string{"backend-protocol", "HTTPS"}, more...)...)), service, secret))
-		g.wants("http://h.test/", want)
+		g.expectResponse("http://h.test/", want)
 	}
 	verify := []string{"proxy-ssl-secret", "default/peers", "proxy-ssl-verify", "on"}
-	serves("200 pod1", secret(ca), verify...)
-	serves("502", secret(foreign), verify...)
-	serves("502", secret(ca), append(verify, "proxy-ssl-name", "another.name")...)
-	serves("200 pod1", secret(foreign), "proxy-ssl-verify", "on") // proxy-ssl-verify has no effect without proxy-ssl-secret
+	applyAndExpect("200 pod1", secret(ca), verify...)
+	applyAndExpect("502", secret(otherCA), verify...)
+	applyAndExpect("502", secret(ca), append(verify, "proxy-ssl-name", "another.name")...)
+	applyAndExpect("200 pod1", secret(otherCA), "proxy-ssl-verify", "on") // proxy-ssl-verify has no effect without proxy-ssl-secret
 	// If the Secret becomes invalid or is deleted, its last good version stays in use.
-	serves("200 pod1", secret(ca), verify...)
-	serves("200 pod1", secret("bm9uc2Vuc2U="), verify...)
-	serves("200 pod1", "", verify...)
+	applyAndExpect("200 pod1", secret(ca), verify...)
+	applyAndExpect("200 pod1", secret("bm9uc2Vuc2U="), verify...)
+	applyAndExpect("200 pod1", "", verify...)
 }

@@ -30,8 +30,8 @@ func canaryIngress(host, service string, pairs ...string) string {
 	return ingress(host+"-"+service, host+".test", "/", "Prefix", service, created("2020-01-01T00:00:00Z"), annotations(append(pairs, "canary", "true")...))
 }
 
-// wantsShares sends many requests, and checks the percentage that each backend receives. The tolerance is over six standard deviations.
-func (g *gateway) wantsShares(host string, want map[string]int, header ...string) {
+// expectTrafficSplit sends many requests, and checks the percentage that each backend receives. The tolerance is over six standard deviations.
+func (g *gateway) expectTrafficSplit(host string, want map[string]int, header ...string) {
 	g.t.Helper()
 	requests, tolerance := 1000, 10
 	if len(want) == 1 {
@@ -39,10 +39,10 @@ func (g *gateway) wantsShares(host string, want map[string]int, header ...string
 	}
 	got := map[string]int{}
 	for range requests {
-		got[g.ask(httpclient.Request{URL: "http://" + host + ".test/", Header: header}).Echo.Name]++
+		got[g.mustRequest(httpclient.Request{URL: "http://" + host + ".test/", Header: header}).Echo.Name]++
 	}
 	for name, percent := range want {
-		if off := 100*got[name]/requests - percent; off > tolerance || off < -tolerance || len(got) != len(want) {
+		if deviation := 100*got[name]/requests - percent; deviation > tolerance || deviation < -tolerance || len(got) != len(want) {
 			g.t.Fatalf("%s %q: got %v of %d requests, want %v percent", host, header, got, requests, want)
 		}
 	}
@@ -52,18 +52,18 @@ func (g *gateway) wantsShares(host string, want map[string]int, header ...string
 // The main Ingresses lead to the Service "main", and the canaries to "new" and "next".
 func TestCanaries(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	metrics := g.Metrics
 	services := join(g.service("main"), g.service("new"), g.service("next"), "apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{port: 80}]}")
-	main := func(host string, pairs ...string) string {
+	mainIngress := func(host string, pairs ...string) string {
 		return ingress(host, host+".test", "/", "Prefix", "main", annotations(pairs...))
 	}
-	g.scene("K01 K02 header and cookie", func(*testing.T) {
+	g.subtest("K01 K02 header and cookie", func(*testing.T) {
 		g.apply(join(services,
-			main("a"), canaryIngress("a", "new", "canary-by-header", "X-Try", "canary-by-cookie", "Try"),
-			main("b"), canaryIngress("b", "new", "canary-by-header", "X", "canary-by-header-value", "DoCanary", "canary-by-header-pattern", "."),
-			main("c"), canaryIngress("c", "new", "canary-by-header", "X", "canary-by-header-pattern", "^be(?!e)"), canaryIngress("c", "next", "canary-weight", "100"),
-			main("d"), canaryIngress("d", "new", "canary-by-header", "X", "canary-by-cookie", "c", "canary-weight", "100")))
+			mainIngress("a"), canaryIngress("a", "new", "canary-by-header", "X-Try", "canary-by-cookie", "Try"),
+			mainIngress("b"), canaryIngress("b", "new", "canary-by-header", "X", "canary-by-header-value", "DoCanary", "canary-by-header-pattern", "."),
+			mainIngress("c"), canaryIngress("c", "new", "canary-by-header", "X", "canary-by-header-pattern", "^be(?!e)"), canaryIngress("c", "next", "canary-weight", "100"),
+			mainIngress("d"), canaryIngress("d", "new", "canary-by-header", "X", "canary-by-cookie", "c", "canary-weight", "100")))
 		// Each case is {host, expected backend, request headers...}.
 		for _, c := range [][]string{
 			{"a", "new", "X-Try: always"}, {"a", "main", "X-Try: never"}, {"a", "main", "X-Try: other"}, {"a", "main"},
@@ -72,64 +72,64 @@ func TestCanaries(t *testing.T) {
 			{"c", "new", "X: beta"}, {"c", "next", "X: bee"}, {"c", "next", "X: Beta"},
 			{"d", "new"}, {"d", "main", "X: never"}, {"d", "main", "Cookie: c=never"},
 		} {
-			g.wants("http://"+c[0]+".test/", "200 "+c[1], c[2:]...)
+			g.expectResponse("http://"+c[0]+".test/", "200 "+c[1], c[2:]...)
 		}
 		g.explainSays("http://d.test/", "gets this request by chance")
 	})
-	g.scene("I06 only a canary may repeat a path", func(*testing.T) {
+	g.subtest("I06 only a canary may repeat a path", func(*testing.T) {
 		// There is no admission webhook to reject the duplicate Ingress, so it gets a problem instead.
-		g.apply(join(services, main("a"), canaryIngress("a", "new", "canary-by-header", "X"),
+		g.apply(join(services, mainIngress("a"), canaryIngress("a", "new", "canary-by-header", "X"),
 			ingress("copy", "a.test", "/", "Prefix", "next", created("2099-01-01T00:00:00Z"))))
 		g.awaitProblem("copy", "PathConflict", "belongs to Ingress default/a")
-		g.wants("http://a.test/", "200 main")
-		g.wants("http://a.test/", "200 new", "X: always")
+		g.expectResponse("http://a.test/", "200 main")
+		g.expectResponse("http://a.test/", "200 new", "X: always")
 	})
-	g.scene("K05 weights", func(*testing.T) {
+	g.subtest("K05 weights", func(*testing.T) {
 		g.apply(join(services,
-			main("a"), canaryIngress("a", "new", "canary-weight", "0"), main("b"), canaryIngress("b", "new", "canary-weight", "100"),
-			main("c"), canaryIngress("c", "new", "canary-weight", "100", "canary-weight-total", "200"), canaryIngress("c", "next", "canary-weight", "25"),
-			main("d"), canaryIngress("d", "new", "canary-weight", "100"), canaryIngress("d", "next", "canary-weight", "100")))
-		g.wantsShares("a", map[string]int{"main": 100})
-		g.wantsShares("b", map[string]int{"new": 100})
-		g.wantsShares("c", map[string]int{"new": 50, "next": 25, "main": 25})
-		g.wantsShares("d", map[string]int{"new": 50, "next": 50})
+			mainIngress("a"), canaryIngress("a", "new", "canary-weight", "0"), mainIngress("b"), canaryIngress("b", "new", "canary-weight", "100"),
+			mainIngress("c"), canaryIngress("c", "new", "canary-weight", "100", "canary-weight-total", "200"), canaryIngress("c", "next", "canary-weight", "25"),
+			mainIngress("d"), canaryIngress("d", "new", "canary-weight", "100"), canaryIngress("d", "next", "canary-weight", "100")))
+		g.expectTrafficSplit("a", map[string]int{"main": 100})
+		g.expectTrafficSplit("b", map[string]int{"new": 100})
+		g.expectTrafficSplit("c", map[string]int{"new": 50, "next": 25, "main": 25})
+		g.expectTrafficSplit("d", map[string]int{"new": 50, "next": 50})
 		g.await("requests are counted for the canary", func() bool {
 			_, series := scrape(g.t, metrics)
 			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET port=80 service=new status=200"] >= 50
 		})
 	})
-	g.scene("K06 a canary that cannot be used costs only itself", func(*testing.T) {
+	g.subtest("K06 a canary that cannot be used costs only itself", func(*testing.T) {
 		g.apply(join(services, canaryIngress("alone", "new", "canary-weight", "100"),
-			main("a"), canaryIngress("a", "empty", "canary-weight", "100"), main("b"), canaryIngress("b", "missing", "canary-weight", "100"),
-			main("e"), canaryIngress("e", "new", "canary-weight", "100", "canary-by-header", "X", "canary-by-header-pattern", "(")))
-		g.wants("http://alone.test/", "404")
+			mainIngress("a"), canaryIngress("a", "empty", "canary-weight", "100"), mainIngress("b"), canaryIngress("b", "missing", "canary-weight", "100"),
+			mainIngress("e"), canaryIngress("e", "new", "canary-weight", "100", "canary-by-header", "X", "canary-by-header-pattern", "(")))
+		g.expectResponse("http://alone.test/", "404")
 		for _, host := range []string{"a", "b", "e"} {
-			g.wants("http://"+host+".test/", "200 main")
+			g.expectResponse("http://"+host+".test/", "200 main")
 		}
 		g.awaitProblem("alone-new", "CanaryUnmatched", "gets no requests")
 		g.awaitProblem("e-new", "InvalidRegex", "the canary gets no requests")
 	})
-	g.scene("the settings of the main Ingress apply", func(t *testing.T) {
+	g.subtest("the settings of the main Ingress apply", func(t *testing.T) {
 		g.apply(join(services,
-			main("a", "allowlist-source-range", "192.0.2.0/24"), canaryIngress("a", "new", "canary-weight", "100", "allowlist-source-range", "0.0.0.0/0"),
-			main("b", "rewrite-target", "/main", "server-alias", "alias.test", "default-backend", "next"), canaryIngress("b", "new", "canary-weight", "100", "rewrite-target", "/canary")))
-		g.wants("http://a.test/", "403")
-		g.wants("http://alias.test/", "200 new")
-		if uri := g.wants("http://b.test/x", "200 new").Echo.URI; uri != "/main" {
+			mainIngress("a", "allowlist-source-range", "192.0.2.0/24"), canaryIngress("a", "new", "canary-weight", "100", "allowlist-source-range", "0.0.0.0/0"),
+			mainIngress("b", "rewrite-target", "/main", "server-alias", "alias.test", "default-backend", "next"), canaryIngress("b", "new", "canary-weight", "100", "rewrite-target", "/canary")))
+		g.expectResponse("http://a.test/", "403")
+		g.expectResponse("http://alias.test/", "200 new")
+		if uri := g.expectResponse("http://b.test/x", "200 new").Echo.URI; uri != "/main" {
 			t.Errorf("the canary got %s", uri)
 		}
 	})
 	for _, mode := range []string{"balanced", "persistent"} {
-		g.scene("sticky sessions, "+mode, func(t *testing.T) {
-			sticky := join(services, main("a", "affinity", "cookie", "affinity-mode", mode, "session-cookie-name", "route"))
+		g.subtest("sticky sessions, "+mode, func(t *testing.T) {
+			sticky := join(services, mainIngress("a", "affinity", "cookie", "affinity-mode", mode, "session-cookie-name", "route"))
 			session := func(backend string, header ...string) string {
-				cookie, _, _ := strings.Cut(g.wants("http://a.test/", "200 "+backend, header...).Header.Get("Set-Cookie"), ";")
+				cookie, _, _ := strings.Cut(g.expectResponse("http://a.test/", "200 "+backend, header...).Header.Get("Set-Cookie"), ";")
 				return cookie
 			}
 			g.apply(join(sticky, canaryIngress("a", "new", "canary-weight", "50", "canary-by-header", "X")))
 			onMain, onCanary := "Cookie: "+session("main", "X: never"), "Cookie: "+session("new", "X: always")
-			g.wantsShares("a", map[string]int{"main": 100}, onMain, "X: always")
-			g.wantsShares("a", map[string]int{"new": 100}, onCanary)
+			g.expectTrafficSplit("a", map[string]int{"main": 100}, onMain, "X: always")
+			g.expectTrafficSplit("a", map[string]int{"new": 100}, onCanary)
 			if again := session("new", onCanary); again != "" {
 				t.Errorf("the canary does not recognise its cookie and sets %s", again)
 			}

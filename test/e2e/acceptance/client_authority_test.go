@@ -17,8 +17,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// issue creates a certificate that can also sign others, and appends its issuer's chain. With a nil issuer, it creates a root CA.
-func issue(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
+// issueCertificate creates a certificate that can also sign others, and appends its issuer's chain. With a nil issuer, it creates a root CA.
+func issueCertificate(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
 	c := product.Issue(t, issuer, name)
 	if issuer != nil {
 		c.Certificate = append(c.Certificate, issuer.Certificate...)
@@ -28,8 +28,8 @@ func issue(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate 
 
 func pemText(kind string, der []byte) string { return string(product.PEM(kind, der)) }
 
-// authoritySecret returns the manifest of a Secret with the CA in ca.crt. If revoked is not nil, ca.crl revokes that certificate.
-func authoritySecret(t *testing.T, name string, ca, revoked *tls.Certificate) string {
+// caSecret returns the manifest of a Secret with the CA in ca.crt. If revoked is not nil, ca.crl revokes that certificate.
+func caSecret(t *testing.T, name string, ca, revoked *tls.Certificate) string {
 	t.Helper()
 	crl := ""
 	if revoked != nil {
@@ -43,11 +43,13 @@ func authoritySecret(t *testing.T, name string, ca, revoked *tls.Certificate) st
 	return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {ca.crt: %q, ca.crl: %q}", name, pemText("CERTIFICATE", ca.Leaf.Raw), crl)
 }
 
-// anySession is a TLS session cache that offers the latest session to any server name, to test resumption across hosts.
-type anySession struct{ last *tls.ClientSessionState }
+// crossHostSessionCache is a TLS session cache that offers the latest session to any server name, to test resumption across hosts.
+type crossHostSessionCache struct{ last *tls.ClientSessionState }
 
-func (s *anySession) Get(string) (*tls.ClientSessionState, bool)  { return s.last, s.last != nil }
-func (s *anySession) Put(_ string, state *tls.ClientSessionState) { s.last = state }
+func (s *crossHostSessionCache) Get(string) (*tls.ClientSessionState, bool) {
+	return s.last, s.last != nil
+}
+func (s *crossHostSessionCache) Put(_ string, state *tls.ClientSessionState) { s.last = state }
 
 // tlsClient holds the TLS options of a test request.
 type tlsClient struct {
@@ -60,38 +62,38 @@ type tlsClient struct {
 	body        io.Reader // makes the request a POST
 }
 
-type tlsAnswer struct {
+type tlsResponse struct {
 	httpclient.Response
-	asked bool // whether the server requested a client certificate
+	certificateRequested bool // whether the server requested a client certificate
 }
 
-// overTLS requests https://target on a new connection, and checks that the status is one of want. Status 0 means that the connection
+// requestOverTLS requests https://target on a new connection, and checks that the status is one of want. Status 0 means that the connection
 // failed.
 // Every request carries forged Ssl-Client-* headers, which the gateway must not pass on.
-func (g *gateway) overTLS(c tlsClient, target string, want ...int) (a tlsAnswer) {
+func (g *gateway) requestOverTLS(options tlsClient, target string, want ...int) (response tlsResponse) {
 	g.t.Helper()
 	client := g.HTTPClient()
-	if c.http2 {
+	if options.http2 {
 		client.Protocol = httpclient.Negotiated
 	}
 	client.TLS = &tls.Config{
-		InsecureSkipVerify: true, ServerName: c.sni, MaxVersion: c.version, CipherSuites: c.ciphers, ClientSessionCache: c.sessions,
+		InsecureSkipVerify: true, ServerName: options.sni, MaxVersion: options.version, CipherSuites: options.ciphers, ClientSessionCache: options.sessions,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			a.asked = true
-			return cmp.Or(c.certificate, &tls.Certificate{}), nil
+			response.certificateRequested = true
+			return cmp.Or(options.certificate, &tls.Certificate{}), nil
 		},
 	}
-	request := httpclient.Request{URL: "https://" + target, BodyReader: c.body}
-	if c.body != nil {
+	request := httpclient.Request{URL: "https://" + target, BodyReader: options.body}
+	if options.body != nil {
 		request.Method = http.MethodPost
 	}
 	for _, name := range []string{"Verify", "Subject-Dn", "Cert"} {
 		request.Header = append(request.Header, "Ssl-Client-"+name+": forged")
 	}
-	a.Response = client.Do(g.t.Context(), request)
-	if len(want) > 0 && !slices.Contains(want, a.Status) {
+	response.Response = client.Do(g.t.Context(), request)
+	if len(want) > 0 && !slices.Contains(want, response.Status) {
 		g.t.Errorf("GET https://%s (SNI %q, HTTP/2 %t): got %d (%v), want %v; problems %v",
-			target, c.sni, c.http2, a.Status, a.Err, want, g.Status(g.t).Problems)
+			target, options.sni, options.http2, response.Status, response.Err, want, g.Status(g.t).Problems)
 	}
-	return a
+	return response
 }

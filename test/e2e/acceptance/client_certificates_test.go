@@ -27,13 +27,13 @@ func verifyingIngress(host string, pairs ...string) string {
 // The client "good" has a valid certificate, "revoked" has one that is revoked near the end, and "stranger" has one from another CA.
 func TestClientCertificates(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	// Both CAs have the same name on purpose, because nginx separates TLS sessions only by the names of their CAs.
-	ca, otherCA := issue(t, nil, "ca"), issue(t, nil, "ca")
-	good, revoked, stranger := tlsClient{certificate: issue(t, ca, "b")}, tlsClient{certificate: issue(t, ca, "c")}, tlsClient{certificate: issue(t, otherCA, "b")}
-	long := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test"
-	hosts := join(g.service("echo"), authoritySecret(t, "other", otherCA, nil), tlsIngress("open.test"),
-		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(long), tlsIngress("other.test", "auth-tls-secret", "other"),
+	ca, otherCA := issueCertificate(t, nil, "ca"), issueCertificate(t, nil, "ca")
+	good, revoked, stranger := tlsClient{certificate: issueCertificate(t, ca, "b")}, tlsClient{certificate: issueCertificate(t, ca, "c")}, tlsClient{certificate: issueCertificate(t, otherCA, "b")}
+	longHostname := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test"
+	hosts := join(g.service("echo"), caSecret(t, "other", otherCA, nil), tlsIngress("open.test"),
+		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(longHostname), tlsIngress("other.test", "auth-tls-secret", "other"),
 		ingress("neighbour", "on.test", "/neighbour", "Prefix", "echo", annotations("proxy-buffer-size", "64k", "auth-tls-verify-client", "off")),
 		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
 		ingress("solver", "on.test", "/.well-known/acme-challenge/token", "Exact", "echo"),
@@ -45,31 +45,31 @@ func TestClientCertificates(t *testing.T) {
 		tlsIngress("variables.test", "temporal-redirect", "/$ssl_client_verify"), verifyingIngress("checked.test", "temporal-redirect", "/$ssl_client_verify"),
 		verifyingIngress("any.test", "satisfy", "any", "allowlist-source-range", "0.0.0.0/0", "auth-url", "http://echo.default.svc/"),
 		verifyingIngress("*.wild.test"), tlsIngress("own.wild.test"))
-	g.apply(join(hosts, authoritySecret(t, "ca", ca, nil)))
+	g.apply(join(hosts, caSecret(t, "ca", ca, nil)))
 
-	g.scene("A12 modes", func(*testing.T) {
+	g.subtest("A12 modes", func(*testing.T) {
 		// The expected statuses are for no certificate, a valid certificate, and a certificate from another CA.
 		for target, want := range map[string][3]int{
 			"on.test": {400, 200, 400}, "on.test/neighbour": {400, 200, 400}, "on.test/clear": {400, 200, 400}, "other.test": {400, 400, 200},
 			"any.test": {400, 200, 400}, "alias.test": {400, 200, 400}, "alias.test/neighbour": {400, 200, 400},
 			"optional.test": {200, 200, 400}, "no-ca.test": {200, 200, 200}, "off.test": {200, 200, 200}, "page.test": {302, 200, 302},
-			"a.wild.test": {400, 200, 400}, "own.wild.test": {200, 200, 200}, "ON.test.": {400, 200, 400}, long: {400, 200, 400}, "pass.test": {400, 200, 400},
+			"a.wild.test": {400, 200, 400}, "own.wild.test": {200, 200, 200}, "ON.test.": {400, 200, 400}, longHostname: {400, 200, 400}, "pass.test": {400, 200, 400},
 		} {
 			for i, c := range []tlsClient{{}, good, stranger} {
-				g.overTLS(c, target, want[i])
+				g.requestOverTLS(c, target, want[i])
 				c.http2, c.version = true, tls.VersionTLS12
-				g.overTLS(c, target, want[i])
+				g.requestOverTLS(c, target, want[i])
 			}
 		}
 	})
-	g.scene("other hosts ask for no certificate", func(t *testing.T) {
+	g.subtest("other hosts ask for no certificate", func(t *testing.T) {
 		for _, host := range []string{"open.test", "off.test", "own.wild.test", "a.b.wild.test"} {
-			if g.overTLS(good, host, 200, 404).asked {
+			if g.requestOverTLS(good, host, 200, 404).certificateRequested {
 				t.Errorf("%s asks", host)
 			}
 		}
 	})
-	g.scene("A13 headers", func(t *testing.T) {
+	g.subtest("A13 headers", func(t *testing.T) {
 		// want is "<verification result>|<subject>|<issuer>|<certificate>", as the backend receives them in headers.
 		for _, c := range []struct {
 			client     tlsClient
@@ -79,7 +79,7 @@ func TestClientCertificates(t *testing.T) {
 			{good, "on.test", "SUCCESS|CN=b|CN=ca|"}, {tlsClient{}, "optional.test", "NONE|||"},
 			{stranger, "no-ca.test", "FAILED|CN=b|CN=ca|"}, {good, "open.test", "|||"},
 		} {
-			h := g.overTLS(c.client, c.host, 200).Echo.Header
+			h := g.requestOverTLS(c.client, c.host, 200).Echo.Header
 			certificate, err := url.PathUnescape(h.Get("Ssl-Client-Cert"))
 			result, _, _ := strings.Cut(h.Get("Ssl-Client-Verify"), ":")
 			if got := strings.Join([]string{result, h.Get("Ssl-Client-Subject-Dn"), h.Get("Ssl-Client-Issuer-Dn"), certificate}, "|"); got != c.want || err != nil {
@@ -87,88 +87,88 @@ func TestClientCertificates(t *testing.T) {
 			}
 		}
 	})
-	g.scene("A14 subject, and depth", func(t *testing.T) {
-		g.overTLS(good, "cn.test", 200)
-		g.overTLS(revoked, "cn.test", 403)
-		deep := tlsClient{certificate: issue(t, issue(t, issue(t, ca, "one"), "two"), "b")}
-		g.overTLS(deep, "on.test", 400)
-		g.overTLS(deep, "deep.test", 200)
+	g.subtest("A14 subject, and depth", func(t *testing.T) {
+		g.requestOverTLS(good, "cn.test", 200)
+		g.requestOverTLS(revoked, "cn.test", 403)
+		deep := tlsClient{certificate: issueCertificate(t, issueCertificate(t, issueCertificate(t, ca, "one"), "two"), "b")}
+		g.requestOverTLS(deep, "on.test", 400)
+		g.requestOverTLS(deep, "deep.test", 200)
 	})
-	g.scene("explain", func(*testing.T) { g.explainSays("https://on.test/", "requires a client certificate") })
-	g.scene("http", func(*testing.T) {
+	g.subtest("explain", func(*testing.T) { g.explainSays("https://on.test/", "requires a client certificate") })
+	g.subtest("http", func(*testing.T) {
 		for target, want := range map[string]string{
 			"on.test/": "308", "on.test/clear": "200 echo", "on.test/.well-known/acme-challenge/token": "200 echo",
 			"on.test/.well-known/acme-challenge/other": "400", "pass.test/": "400",
 		} {
-			g.wants("http://"+target, want, "X-Forwarded-Proto: https", "Ssl-Client-Verify: SUCCESS")
+			g.expectResponse("http://"+target, want, "X-Forwarded-Proto: https", "Ssl-Client-Verify: SUCCESS")
 		}
 	})
-	g.scene("a connection to another name", func(*testing.T) {
+	g.subtest("a connection to another name", func(*testing.T) {
 		for sni, want := range map[string]int{"other.test": 421, "open.test": 421, "127.0.0.1": 400} {
 			for _, http2 := range []bool{false, true} {
-				g.overTLS(tlsClient{certificate: stranger.certificate, sni: sni, http2: http2}, "on.test", want)
-				g.overTLS(tlsClient{certificate: stranger.certificate, sni: sni, http2: http2}, "a.wild.test", want)
+				g.requestOverTLS(tlsClient{certificate: stranger.certificate, sni: sni, http2: http2}, "on.test", want)
+				g.requestOverTLS(tlsClient{certificate: stranger.certificate, sni: sni, http2: http2}, "a.wild.test", want)
 			}
 		}
 	})
-	g.scene("variables show only a certificate that the route has checked", func(t *testing.T) {
+	g.subtest("variables show only a certificate that the route has checked", func(t *testing.T) {
 		for host, want := range map[string]bool{"checked.test": true, "variables.test": false} {
-			to := g.overTLS(tlsClient{certificate: good.certificate, sni: "checked.test"}, host, 302, 421).Header.Get("Location")
+			to := g.requestOverTLS(tlsClient{certificate: good.certificate, sni: "checked.test"}, host, 302, 421).Header.Get("Location")
 			if strings.Contains(to, "SUCCESS") != want {
 				t.Errorf("%s redirects to %q", host, to)
 			}
 		}
 	})
-	g.scene("a session of another host, TLS 1.3", func(t *testing.T) {
+	g.subtest("a session of another host, TLS 1.3", func(t *testing.T) {
 		for _, sni := range []string{"on.test", "127.0.0.1"} {
-			sessions := &anySession{}
-			g.overTLS(tlsClient{certificate: stranger.certificate, sessions: sessions}, "other.test", 200)
+			sessions := &crossHostSessionCache{}
+			g.requestOverTLS(tlsClient{certificate: stranger.certificate, sessions: sessions}, "other.test", 200)
 			if sessions.last == nil {
 				t.Fatal("there is no session to offer")
 			}
-			g.overTLS(tlsClient{sessions: sessions, sni: sni}, "on.test", 400, 421)
+			g.requestOverTLS(tlsClient{sessions: sessions, sni: sni}, "on.test", 400, 421)
 		}
 	})
-	g.scene("a session of the same host, TLS 1.3", func(*testing.T) {
-		client := tlsClient{certificate: good.certificate, sessions: &anySession{}}
-		g.overTLS(client, "on.test", 200)
-		g.overTLS(client, "on.test", 200)
+	g.subtest("a session of the same host, TLS 1.3", func(*testing.T) {
+		client := tlsClient{certificate: good.certificate, sessions: &crossHostSessionCache{}}
+		g.requestOverTLS(client, "on.test", 200)
+		g.requestOverTLS(client, "on.test", 200)
 	})
-	g.scene("a session of another host, TLS 1.2", func(t *testing.T) {
-		resume := g.sessionTLS12(stranger.certificate, "other.test")
+	g.subtest("a session of another host, TLS 1.2", func(t *testing.T) {
+		resume := g.startTLS12Session(stranger.certificate, "other.test")
 		for _, sni := range []string{"-servername=on.test", "-noservername"} {
 			if out := resume("on.test", sni); !strings.Contains(out, "HTTP/1.1 4") {
 				t.Errorf("%s:\n%s", sni, out)
 			}
 		}
 	})
-	g.scene("revocation also ends sessions", func(t *testing.T) {
-		resume := g.sessionTLS12(revoked.certificate, "on.test")
-		g.apply(join(hosts, authoritySecret(t, "ca", ca, revoked.certificate)))
+	g.subtest("revocation also ends sessions", func(t *testing.T) {
+		resume := g.startTLS12Session(revoked.certificate, "on.test")
+		g.apply(join(hosts, caSecret(t, "ca", ca, revoked.certificate)))
 		if out := resume("on.test", "-servername=on.test"); !strings.Contains(out, "HTTP/1.1 400") {
 			t.Error(out)
 		}
-		g.overTLS(good, "on.test", 200)
-		g.overTLS(revoked, "on.test", 400)
-		g.overTLS(tlsClient{certificate: revoked.certificate, http2: true}, "no-ca.test", 400)
-		if to := g.overTLS(revoked, "page.test", 302).Header.Get("Location"); to != "https://open.test/help" {
+		g.requestOverTLS(good, "on.test", 200)
+		g.requestOverTLS(revoked, "on.test", 400)
+		g.requestOverTLS(tlsClient{certificate: revoked.certificate, http2: true}, "no-ca.test", 400)
+		if to := g.requestOverTLS(revoked, "page.test", 302).Header.Get("Location"); to != "https://open.test/help" {
 			t.Errorf("redirected to %q", to)
 		}
 	})
-	g.scene("a missing Secret closes its hosts only", func(*testing.T) {
+	g.subtest("a missing Secret closes its hosts only", func(*testing.T) {
 		g.apply(hosts)
 		for _, target := range []string{"on.test", "on.test/neighbour", "on.test/clear", "a.wild.test"} {
-			g.overTLS(good, target, 503)
+			g.requestOverTLS(good, target, 503)
 		}
-		g.wants("http://on.test/clear", "200 echo")
-		g.overTLS(stranger, "other.test", 200)
+		g.expectResponse("http://on.test/clear", "200 echo")
+		g.requestOverTLS(stranger, "other.test", 200)
 		g.awaitProblem("on.test", "SecretNotFound", "default/ca")
 	})
 }
 
-// sessionTLS12 starts a TLS 1.2 session, and returns a function that tries to resume it for a request.
+// startTLS12Session starts a TLS 1.2 session, and returns a function that tries to resume it for a request.
 // It runs openssl, because Go's client cannot resume by session ID.
-func (g *gateway) sessionTLS12(certificate *tls.Certificate, host string) func(host, sniFlag string) string {
+func (g *gateway) startTLS12Session(certificate *tls.Certificate, host string) func(host, sniFlag string) string {
 	g.t.Helper()
 	dir := g.t.TempDir()
 	key, err := x509.MarshalPKCS8PrivateKey(certificate.PrivateKey)
@@ -176,14 +176,14 @@ func (g *gateway) sessionTLS12(certificate *tls.Certificate, host string) func(h
 		err = os.WriteFile(filepath.Join(dir, "client.pem"), []byte(pemText("CERTIFICATE", certificate.Leaf.Raw)+pemText("PRIVATE KEY", key)), 0o600)
 	}
 	product.Must(g.t, err)
-	ask := func(host string, flags ...string) string {
+	runOpenSSL := func(host string, flags ...string) string {
 		cmd := exec.CommandContext(g.t.Context(), "openssl", append([]string{"s_client", "-connect", g.HTTPS, "-tls1_2", "-ign_eof"}, flags...)...)
 		cmd.Dir, cmd.Stdin = dir, strings.NewReader("GET / HTTP/1.0\r\nHost: "+host+"\r\n\r\n")
 		out, _ := cmd.CombinedOutput() // callers look for the status
 		return string(out)
 	}
-	resume := func(host, sniFlag string) string { return ask(host, sniFlag, "-sess_in=session") }
-	ask(host, "-servername="+host, "-cert=client.pem", "-sess_out=session")
+	resume := func(host, sniFlag string) string { return runOpenSSL(host, sniFlag, "-sess_in=session") }
+	runOpenSSL(host, "-servername="+host, "-cert=client.pem", "-sess_out=session")
 	if out := resume(host, "-servername="+host); !strings.Contains(out, "HTTP/1.1 200") {
 		g.t.Fatalf("the session is not resumed on its own host:\n%s", out)
 	}
@@ -193,31 +193,31 @@ func (g *gateway) sessionTLS12(certificate *tls.Certificate, host string) func(h
 // ssl-ciphers applies only to its own host. An invalid list is reported and ignored, and must not disable client verification.
 func TestCiphersOfOneHost(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	const gcm, cbc = tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA
 	const both = "ECDHE-ECDSA-AES128-SHA:ECDHE-ECDSA-AES128-GCM-SHA256"
-	ca := issue(t, nil, "ca")
-	g.apply(join(g.service("echo"), tlsIngress("usual.test"), authoritySecret(t, "ca", ca, nil), tlsSecret(t, "own", "own", "only.test"),
+	ca := issueCertificate(t, nil, "ca")
+	g.apply(join(g.service("echo"), tlsIngress("usual.test"), caSecret(t, "ca", ca, nil), tlsSecret(t, "own", "own", "only.test"),
 		ingress("only", "only.test", "/", "Prefix", "echo", tlsSection("own", "only.test"), annotations("ssl-ciphers", "ECDHE-ECDSA-AES128-SHA")),
 		tlsIngress("server.test", "ssl-ciphers", both), tlsIngress("client.test", "ssl-ciphers", both, "ssl-prefer-server-ciphers", "false"),
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
-	g.overTLS(tlsClient{}, "guarded.test", 400, 404, 503) // never 200, even while headgate is still isolating the invalid lists
+	g.requestOverTLS(tlsClient{}, "guarded.test", 400, 404, 503) // never 200, even while headgate is still isolating the invalid lists
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")
 	offering := func(ciphers ...uint16) tlsClient { return tlsClient{version: tls.VersionTLS12, ciphers: ciphers} }
 	for host, want := range map[string]uint16{"usual.test": gcm, "wrong.test": gcm, "server.test": cbc, "client.test": gcm} {
-		if got := g.overTLS(offering(gcm, cbc), host, 200).Must(g.t).TLS.CipherSuite; got != want {
+		if got := g.requestOverTLS(offering(gcm, cbc), host, 200).Must(g.t).TLS.CipherSuite; got != want {
 			t.Errorf("%s chose %s", host, tls.CipherSuiteName(got))
 		}
 	}
-	if got := g.overTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).Must(g.t).TLS.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
+	if got := g.requestOverTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).Must(g.t).TLS.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
 		t.Errorf("with TLS 1.3, a host with its own ciphers chose %s instead of OpenSSL's default", tls.CipherSuiteName(got))
 	}
-	g.overTLS(offering(cbc), "usual.test", 0)
-	g.overTLS(offering(gcm), "only.test", 0)
-	if chain := g.overTLS(offering(cbc), "only.test", 200).Must(g.t).TLS.PeerCertificates; len(chain) == 0 ||
+	g.requestOverTLS(offering(cbc), "usual.test", 0)
+	g.requestOverTLS(offering(gcm), "only.test", 0)
+	if chain := g.requestOverTLS(offering(cbc), "only.test", 200).Must(g.t).TLS.PeerCertificates; len(chain) == 0 ||
 		chain[0].Subject.CommonName != "own" {
 		t.Error("the host does not show its own certificate")
 	}
-	g.overTLS(tlsClient{}, "guarded.test", 400)
-	g.overTLS(tlsClient{certificate: issue(t, ca, "a")}, "guarded.test", 200)
+	g.requestOverTLS(tlsClient{}, "guarded.test", 400)
+	g.requestOverTLS(tlsClient{certificate: issueCertificate(t, ca, "a")}, "guarded.test", 200)
 }

@@ -20,19 +20,19 @@ import (
 // The burst is the rate times limit-burst-multiplier, which is 5 by default.
 func TestClientLimits(t *testing.T) {
 	t.Parallel()
-	g := start(t, trusting+"limitReqStatusCode: 429\n")
+	g := startGateway(t, trustLoopbackProxies+"limitReqStatusCode: 429\n")
 	g.apply(join(g.service("echo"),
-		protected("a", "limit-rpm", "1", "limit-burst-multiplier", "30", "limit-allowlist", "10.9.0.0/16"), protected("b", "limit-rpm", "1"),
-		protected("login", "limit-rps", "1", "auth-type", "basic", "auth-secret", "users"), usersSecret("users", "auth", passwordFile)))
+		echoIngress("a", "limit-rpm", "1", "limit-burst-multiplier", "30", "limit-allowlist", "10.9.0.0/16"), echoIngress("b", "limit-rpm", "1"),
+		echoIngress("login", "limit-rps", "1", "auth-type", "basic", "auth-secret", "users"), usersSecret("users", "auth", passwordFile)))
 	// Send 60 concurrent requests, and check how many are allowed.
-	admitted := func(host, client string, want int64) {
+	expectAllowed := func(host, client string, want int64) {
 		t.Helper()
 		var n atomic.Int64
 		var clients sync.WaitGroup
 		began := time.Now()
 		for range 60 {
 			clients.Go(func() {
-				if a, err := g.try(httpclient.Request{URL: "http://" + host, Header: []string{from(client)}}); a.Status == http.StatusOK {
+				if a, err := g.tryRequest(httpclient.Request{URL: "http://" + host, Header: []string{forwardedFor(client)}}); a.Status == http.StatusOK {
 					n.Add(1)
 				} else if a.Status != http.StatusTooManyRequests {
 					t.Errorf("status %d, %v", a.Status, err)
@@ -44,13 +44,13 @@ func TestClientLimits(t *testing.T) {
 			t.Errorf("%s admitted %d requests of %s, want %d", host, n.Load(), client, want)
 		}
 	}
-	admitted("a.test", "10.0.0.1", 31)
-	admitted("a.test", "2001:db8::1", 31)
-	admitted("a.test", "10.9.0.1", 60)
-	admitted("b.test", "10.0.0.1", 6)
+	expectAllowed("a.test", "10.0.0.1", 31)
+	expectAllowed("a.test", "2001:db8::1", 31)
+	expectAllowed("a.test", "10.9.0.1", 60)
+	expectAllowed("b.test", "10.0.0.1", 6)
 	// Failed logins count too, so 429 must appear. Once the limit recovers, the response is 401 again.
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusUnauthorized} {
-		g.await(http.StatusText(status), func() bool { return g.ask(httpclient.Request{URL: "http://login.test"}).Status == status })
+		g.await(http.StatusText(status), func() bool { return g.mustRequest(httpclient.Request{URL: "http://login.test"}).Status == status })
 	}
 }
 
@@ -59,11 +59,11 @@ func TestClientLimits(t *testing.T) {
 func TestLimitConnections(t *testing.T) {
 	t.Parallel()
 	const limit = 8
-	g := start(t, "")
+	g := startGateway(t, "")
 	backend := g.startAuthServer("echo", httptest.NewServer)
-	g.apply(join(g.service("echo"), protected("h", "limit-connections", strconv.Itoa(limit))))
+	g.apply(join(g.service("echo"), echoIngress("h", "limit-connections", strconv.Itoa(limit))))
 	for range 2 * limit { // failed requests must release their slots too
-		g.wants("http://h.test/", "502", "Raw: HTTP/1.1 200 OK|")
+		g.expectResponse("http://h.test/", "502", "Raw: HTTP/1.1 200 OK|")
 	}
 	var conn net.Conn
 	before := backend.Count()
@@ -80,11 +80,11 @@ func TestLimitConnections(t *testing.T) {
 		})
 	}
 	for range limit {
-		g.wants("http://h.test/", "503", signedIn)
+		g.expectResponse("http://h.test/", "503", signedIn)
 	}
 	_ = conn.Close()
 	g.await("a free place", func() bool {
-		return g.ask(httpclient.Request{URL: "http://h.test/", Header: []string{signedIn}}).Status == http.StatusOK
+		return g.mustRequest(httpclient.Request{URL: "http://h.test/", Header: []string{signedIn}}).Status == http.StatusOK
 	})
 }
 
@@ -105,11 +105,11 @@ func (g *gateway) keepOpen(text string) net.Conn {
 func TestLimitRate(t *testing.T) {
 	t.Parallel()
 	const half = 1 << 20
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.startAuthServer("echo", func(http.Handler) *httptest.Server {
 		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2*half)) }))
 	})
-	g.apply(join(g.service("echo"), protected("h", "limit-rate", "1", "limit-rate-after", "1024", "proxy-buffering", "on")))
+	g.apply(join(g.service("echo"), echoIngress("h", "limit-rate", "1", "limit-rate-after", "1024", "proxy-buffering", "on")))
 	conn := g.keepOpen("GET / HTTP/1.0\r\nHost: h.test\r\n\r\n")
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	if n, err := io.CopyN(io.Discard, conn, half); err != nil {

@@ -27,7 +27,7 @@ type collectedSpan struct {
 
 func startCollector(t *testing.T) *collector {
 	t.Helper()
-	product.LookAt(t, "test/programs/testcollector") // makes Go's test cache depend on the program's source
+	product.DependOnSources(t, "test/programs/testcollector") // makes Go's test cache depend on the program's source
 	c := &collector{address: product.FreeAddress(t)}
 	cmd := exec.Command(product.Program(t, "testcollector"), c.address)
 	cmd.Stdout, cmd.Stderr = &c.output, os.Stderr
@@ -48,51 +48,51 @@ func startCollector(t *testing.T) *collector {
 // spans returns the spans of the requests for a path and their child spans, in export order.
 func (c *collector) spans(path string) []collectedSpan {
 	var list []collectedSpan
-	var request string
+	var requestSpanID string
 	for line := range strings.Lines(c.output.String()) {
 		var s collectedSpan
 		if json.Unmarshal([]byte(line), &s) != nil {
 			break // it is still being written
 		}
 		if s.Attributes["url.path"] == path {
-			request = s.ID
+			requestSpanID = s.ID
 		}
-		if request != "" && (s.ID == request || s.Parent == request) {
+		if requestSpanID != "" && (s.ID == requestSpanID || s.Parent == requestSpanID) {
 			list = append(list, s)
 		}
 	}
 	return list
 }
 
-// await waits until the spans for a path match one of the summaries in anyOf. A summary lists the span names, separated by ", ",
+// awaitSpans waits until the spans for a path match one of the summaries in anyOf. A summary lists the span names, separated by ", ",
 // with " !<error.type>" after a failed span. It then checks that the child spans lie within the first span, in order and without overlap.
-func (c *collector) await(g *gateway, path string, anyOf ...string) []collectedSpan {
+func (c *collector) awaitSpans(g *gateway, path string, anyOf ...string) []collectedSpan {
 	g.t.Helper()
 	var list []collectedSpan
-	seen := &strings.Builder{}
+	summary := &strings.Builder{}
 	g.await(path+": "+strings.Join(anyOf, " or "), func() bool {
-		seen.Reset()
+		summary.Reset()
 		list = c.spans(path)
 		for _, s := range list {
-			fmt.Fprint(seen, ", ", s.Name)
+			fmt.Fprint(summary, ", ", s.Name)
 			if s.Status == "Error" {
-				fmt.Fprint(seen, " !", s.Attributes["error.type"])
+				fmt.Fprint(summary, " !", s.Attributes["error.type"])
 			}
 		}
-		return slices.Contains(anyOf, strings.TrimPrefix(seen.String(), ", "))
-	}, seen)
-	after := list[0].Start
+		return slices.Contains(anyOf, strings.TrimPrefix(summary.String(), ", "))
+	}, summary)
+	previousEnd := list[0].Start
 	for _, s := range list[1:] {
-		if s.Trace != list[0].Trace || s.Start.Before(after) || s.End.Before(s.Start) || s.End.After(list[0].End) {
+		if s.Trace != list[0].Trace || s.Start.Before(previousEnd) || s.End.Before(s.Start) || s.End.After(list[0].End) {
 			g.t.Errorf("the span %s is out of place in %+v", s.ID, list)
 		}
-		after = s.End
+		previousEnd = s.End
 	}
 	return list
 }
 
-// has checks the span's attributes. Each pair has the form "key=value".
-func (s collectedSpan) has(t *testing.T, pairs ...string) {
+// expectAttributes checks the span's attributes. Each pair has the form "key=value".
+func (s collectedSpan) expectAttributes(t *testing.T, pairs ...string) {
 	t.Helper()
 	for _, pair := range pairs {
 		if key, want, _ := strings.Cut(pair, "="); fmt.Sprint(s.Attributes[key]) != want {

@@ -29,14 +29,14 @@ import (
 // "Verdict: 200" sets its status (401 by default), and "Reply: Name: value" adds a response header.
 func startWithConfigMap(t *testing.T, extra string) *gateway {
 	t.Helper()
-	files := map[string]string{"nginx.yaml": entries{}.named("nginx")}
+	files := map[string]string{"nginx.yaml": entries{}.asConfigMap("nginx")}
 	return startWithFiles(t, files, "compat: {ingressNginx: {configMap: default/nginx}}\n"+extra)
 }
 
 // entries holds the data of a ConfigMap, or a set of expected headers.
 type entries map[string]string
 
-func (e entries) named(name string) string {
+func (e entries) asConfigMap(name string) string {
 	data, _ := json.Marshal(e)
 	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: %s\n", name, data)
 }
@@ -44,7 +44,7 @@ func (e entries) named(name string) string {
 // setConfigMap replaces the ConfigMap, writes any further manifests, and waits until they are in effect.
 func (g *gateway) setConfigMap(data entries, more ...string) {
 	g.t.Helper()
-	g.Write("nginx.yaml", join(append(more, data.named("nginx"))...))
+	g.Write("nginx.yaml", join(append(more, data.asConfigMap("nginx"))...))
 	g.Settle(g.t)
 }
 
@@ -58,7 +58,7 @@ func (g *gateway) keyProblem(key string) (messages string) {
 	return messages
 }
 
-func (g *gateway) mentions(text string, parts ...string) {
+func (g *gateway) expectContains(text string, parts ...string) {
 	g.t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
@@ -67,8 +67,8 @@ func (g *gateway) mentions(text string, parts ...string) {
 	}
 }
 
-// hasExactly checks the values of the listed headers. Several values are joined by "|", and "" means that the header is absent.
-func (g *gateway) hasExactly(h http.Header, want entries) {
+// expectHeaderValues checks the values of the listed headers. Several values are joined by "|", and "" means that the header is absent.
+func (g *gateway) expectHeaderValues(h http.Header, want entries) {
 	g.t.Helper()
 	for name, value := range want {
 		if got := strings.Join(h.Values(name), "|"); got != value {
@@ -81,64 +81,64 @@ func TestConfigMapRestrictions(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
 	auth := g.startAuthServer("auth", httptest.NewServer)
-	g.applyAuth(protected("plain"), protected("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
-		protected("wide", "configuration-snippet", "allow all; add_header X-Snippet yes;"),
+	g.applyAuth(echoIngress("plain"), echoIngress("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
+		echoIngress("wide", "configuration-snippet", "allow all; add_header X-Snippet yes;"),
 		ingress("free", "plain.test", "/noauth", "Prefix", "echo"))
 	const plain, own, from = "http://plain.test/", "http://own.test/", "X-Forwarded-For: "
 
-	g.scene("E08 global-block", func(t *testing.T) {
+	g.subtest("E08 global-block", func(t *testing.T) {
 		g.setConfigMap(entries{"block-cidrs": "192.0.2.7, 2001:db8::/32", "block-user-agents": `~*badbot,"Exact One"`, "block-referers": `~spam\.example`})
 		for _, header := range []string{from + "192.0.2.7", from + "2001:db8::1", "User-Agent: a BadBot/2", "User-Agent: exact one", "Referer: http://spam.example/"} {
-			g.wants(plain, "403", header)
-			g.wants("https://unknown.test/", "403", header)
+			g.expectResponse(plain, "403", header)
+			g.expectResponse("https://unknown.test/", "403", header)
 		}
-		g.wants(own, "403", from+"192.0.2.7")
-		g.wants(own, "200 echo", from+"192.0.2.8", "User-Agent: Exact One more", "Referer: http://SPAM.example/")
-		g.mentions(g.Output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
+		g.expectResponse(own, "403", from+"192.0.2.7")
+		g.expectResponse(own, "200 echo", from+"192.0.2.8", "User-Agent: Exact One more", "Referer: http://SPAM.example/")
+		g.expectContains(g.Output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
 
 		reloads := fmt.Sprint(g.Status(g.t).Reloads)
 		// invalid in PCRE, so the previous value stays
 		g.setConfigMap(entries{"block-cidrs": "192.0.2.8", "block-user-agents": "~[:alpha:]"})
-		g.wants(plain, "200 echo", from+"192.0.2.7")
-		g.wants(plain, "403", from+"192.0.2.8")
-		g.wants(plain, "403", "User-Agent: badbot")
+		g.expectResponse(plain, "200 echo", from+"192.0.2.7")
+		g.expectResponse(plain, "403", from+"192.0.2.8")
+		g.expectResponse(plain, "403", "User-Agent: badbot")
 		if now := fmt.Sprint(g.Status(g.t).Reloads); now != reloads {
 			t.Errorf("reloads went from %s to %s", reloads, now)
 		}
 	})
-	g.scene("lists outlast a wrong value and a deletion", func(*testing.T) {
-		holds := func() {
-			g.wants(plain, "200 echo", from+"10.0.0.1")
-			g.wants(plain, "403", from+"10.0.0.2")
-			g.wants("http://wide.test/", "403", from+"192.0.2.1")
-			g.wants(plain, "403", from+"192.0.2.1")
-			g.wants(own, "200 echo", from+"192.0.2.1")
+	g.subtest("lists outlast a wrong value and a deletion", func(*testing.T) {
+		expectListsApply := func() {
+			g.expectResponse(plain, "200 echo", from+"10.0.0.1")
+			g.expectResponse(plain, "403", from+"10.0.0.2")
+			g.expectResponse("http://wide.test/", "403", from+"192.0.2.1")
+			g.expectResponse(plain, "403", from+"192.0.2.1")
+			g.expectResponse(own, "200 echo", from+"192.0.2.1")
 		}
 		g.setConfigMap(entries{"whitelist-source-range": "10.0.0.0/8", "denylist-source-range": "10.0.0.2"})
-		holds()
+		expectListsApply()
 		g.setConfigMap(entries{"whitelist-source-range": "10.0.0.0/33", "denylist-source-range": "x"})
-		holds()
-		g.Write("nginx.yaml", entries{}.named("other"))
+		expectListsApply()
+		g.Write("nginx.yaml", entries{}.asConfigMap("other"))
 		g.await("the deletion", func() bool { return strings.Contains(g.keyProblem(""), "no longer exists") })
-		holds()
+		expectListsApply()
 	})
-	g.scene("global snippets apply while those of Ingresses do not", func(*testing.T) {
+	g.subtest("global snippets apply while those of Ingresses do not", func(*testing.T) {
 		g.setConfigMap(entries{"allow-snippet-annotations": "false", "server-snippet": "location /metrics { deny all; }"})
-		g.wants(plain+"metrics", "403")
-		g.wants(plain, "200 echo")
-		g.hasExactly(g.ask(httpclient.Request{URL: "http://wide.test/"}).Header, entries{"X-Snippet": ""})
+		g.expectResponse(plain+"metrics", "403")
+		g.expectResponse(plain, "200 echo")
+		g.expectHeaderValues(g.mustRequest(httpclient.Request{URL: "http://wide.test/"}).Header, entries{"X-Snippet": ""})
 	})
-	g.scene("A10 global-auth", func(t *testing.T) {
+	g.subtest("A10 global-auth", func(t *testing.T) {
 		g.setConfigMap(entries{"global-auth-url": "no url"})
-		g.wants(plain, "503")
-		g.wants(own, "200 echo", from+"192.0.2.1")
+		g.expectResponse(plain, "503")
+		g.expectResponse(own, "200 echo", from+"192.0.2.1")
 		g.setConfigMap(entries{
 			"global-auth-url": "http://auth.default.svc/check", "global-auth-method": "POST", "global-auth-response-headers": "X-User",
 			"global-auth-snippet": "proxy_set_header X-Site $host;", "no-auth-locations": "/noauth", "enable-underscores-in-headers": "true",
 		})
-		g.wants(plain, "401")
-		g.wants(plain+"noauth", "200 echo")
-		g.hasExactly(g.wants(plain, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob").Echo.Header,
+		g.expectResponse(plain, "401")
+		g.expectResponse(plain+"noauth", "200 echo")
+		g.expectHeaderValues(g.expectResponse(plain, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob").Echo.Header,
 			entries{"X-User": "ann", "X_User": ""})
 		if asked := auth.Last(); asked == nil || asked.Method != http.MethodPost || asked.Header.Get("X-Site") != "plain.test" {
 			t.Errorf("the server was asked %+v", asked)
@@ -146,9 +146,9 @@ func TestConfigMapRestrictions(t *testing.T) {
 	})
 }
 
-// viaBalancer sends a request after the given PROXY protocol header, as a load balancer would. It returns the headers that the backend
+// requestViaLoadBalancer sends a request after the given PROXY protocol header, as a load balancer would. It returns the headers that the backend
 // receives.
-func (g *gateway) viaBalancer(address, preface string, header ...string) http.Header {
+func (g *gateway) requestViaLoadBalancer(address, preface string, header ...string) http.Header {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", address)
 	product.Must(g.t, err)
@@ -171,79 +171,79 @@ func (g *gateway) viaBalancer(address, preface string, header ...string) http.He
 func TestConfigMapClientAddress(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
-	g.applyAuth(protected("plain"))
+	g.applyAuth(echoIngress("plain"))
 	// PROXY protocol headers. v1 still lacks its destination port, and v2 is from 192.168.0.2 to port 8443.
 	const v1 = "PROXY TCP4 192.168.0.1 192.168.0.11 56324 "
 	const v2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\xa8\x00\x02\xc0\xa8\x00\x0b\xdc\x04\x20\xfb"
-	claims := []string{"X-Forwarded-For: 203.0.113.1", "X-Forwarded-Proto: https", "CF-Connecting-IP: 203.0.113.2"}
-	sees := func(client, port, scheme string) entries {
+	forwardingHeaders := []string{"X-Forwarded-For: 203.0.113.1", "X-Forwarded-Proto: https", "CF-Connecting-IP: 203.0.113.2"}
+	forwarded := func(client, port, scheme string) entries {
 		return entries{"X-Forwarded-For": client, "X-Forwarded-Port": port, "X-Forwarded-Proto": scheme}
 	}
 	_, port, _ := net.SplitHostPort(g.HTTP)
 
-	g.scene("H04 proxy-protocol", func(*testing.T) {
+	g.subtest("H04 proxy-protocol", func(*testing.T) {
 		g.setConfigMap(entries{"use-proxy-protocol": "true"})
-		g.hasExactly(g.viaBalancer(g.HTTP, v1+"1234\r\n", claims...), sees("192.168.0.1", "1234", "http"))
-		g.hasExactly(g.viaBalancer(g.HTTP, v1+"443\r\n"), sees("192.168.0.1", "443", "https"))
-		g.hasExactly(g.viaBalancer(g.HTTPS, v2), sees("192.168.0.2", "8443", "https"))
-		g.hasExactly(g.viaBalancer(g.HTTP, "PROXY UNKNOWN\r\n"), sees("127.0.0.1", port, "http")) // a balancer's health check
-		g.mentions(g.Output("explain", "http://plain.test/"), "default/echo")
+		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"1234\r\n", forwardingHeaders...), forwarded("192.168.0.1", "1234", "http"))
+		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n"), forwarded("192.168.0.1", "443", "https"))
+		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTPS, v2), forwarded("192.168.0.2", "8443", "https"))
+		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "PROXY UNKNOWN\r\n"), forwarded("127.0.0.1", port, "http")) // a balancer's health check
+		g.expectContains(g.Output("explain", "http://plain.test/"), "default/echo")
 	})
 	g.setConfigMap(entries{"use-proxy-protocol": "true", "use-forwarded-headers": "true", "proxy-real-ip-cidr": "192.168.0.0/16"})
-	g.hasExactly(g.viaBalancer(g.HTTP, v1+"443\r\n", claims...), sees("127.0.0.1", port, "http"))
+	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n", forwardingHeaders...), forwarded("127.0.0.1", port, "http"))
 	g.setConfigMap(entries{"use-forwarded-headers": "true", "compute-full-forwarded-for": "true"})
-	g.hasExactly(g.viaBalancer(g.HTTP, "", claims...), sees("203.0.113.1, 127.0.0.1", "443", "https"))
+	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "", forwardingHeaders...), forwarded("203.0.113.1, 127.0.0.1", "443", "https"))
 	g.setConfigMap(entries{"enable-real-ip": "true", "forwarded-for-header": "CF-Connecting-IP"})
-	g.hasExactly(g.viaBalancer(g.HTTP, "", claims...), sees("203.0.113.2", port, "http"))
+	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "", forwardingHeaders...), forwarded("203.0.113.2", port, "http"))
 }
 
 func TestConfigMapHeaders(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
 	g.startAuthServer("auth", httptest.NewServer)
-	g.applyAuth(protected("plain"), protected("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.named("own"),
+	g.applyAuth(echoIngress("plain"), echoIngress("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.asConfigMap("own"),
 		ingress("replies", "replies.test", "/", "Prefix", "auth"))
 	token := "Authorization: " + strings.Repeat("t", 12<<10)
-	g.wants("http://plain.test/", "400", token)
+	g.expectResponse("http://plain.test/", "400", token)
 	const odd = `a"; } \ {` // would break nginx.conf if it were not escaped
 	g.setConfigMap(entries{
 		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out", "proxy-set-headers": "default/in",
 		"hide-headers": "X-Powered-By,Server", "global-allowed-response-headers": "X-Frame-Options",
 		"proxy-add-original-uri-header": "true", "generate-request-id": "false",
-	}, entries{"X-Frame-Options": "DENY", "X_Host": "$host$literal_dollar"}.named("out"),
-		entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}.named("in"))
+	}, entries{"X-Frame-Options": "DENY", "X_Host": "$host$literal_dollar"}.asConfigMap("out"),
+		entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}.asConfigMap("in"))
 	for name, frames := range map[string]string{"plain": "DENY", "own": "SAMEORIGIN"} {
-		a := g.wants("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1", "Remote_User: bob", "X-Drop: 1")
-		g.hasExactly(a.Echo.Header, entries{
+		a := g.expectResponse("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1", "Remote_User: bob", "X-Drop: 1")
+		g.expectHeaderValues(a.Echo.Header, entries{
 			"Api_Key": "1", "X_Forwarded_For": "", "Remote_User": "", "X-Drop": "", "X-Route": "default/" + name, "X-Odd": odd,
 			"X-Forwarded-Proto": "https", "X-Original-URI": "/a?b", "X-Request-ID": "",
 		})
-		g.hasExactly(a.Header, entries{"X-Frame-Options": frames, "X_Host": name + ".test$", "Server": ""})
+		g.expectHeaderValues(a.Header, entries{"X-Frame-Options": frames, "X_Host": name + ".test$", "Server": ""})
 	}
-	g.hasExactly(g.wants("https://replies.test/", "401", "Reply: X-Powered-By: PHP", "Reply: X-Frame-Options: ALLOW").Header,
+	g.expectHeaderValues(g.expectResponse("https://replies.test/", "401", "Reply: X-Powered-By: PHP", "Reply: X-Frame-Options: ALLOW").Header,
 		entries{"X-Powered-By": "", "X-Frame-Options": "DENY"})
-	g.hasExactly(g.wants("http://unknown.test/", "404").Header, entries{"X-Frame-Options": "DENY", "Server": ""})
-	g.wants("http://plain.test/", "400", token+token)
+	g.expectHeaderValues(g.expectResponse("http://unknown.test/", "404").Header, entries{"X-Frame-Options": "DENY", "Server": ""})
+	g.expectResponse("http://plain.test/", "400", token+token)
 }
 
 func TestConfigMapCompression(t *testing.T) {
 	t.Parallel()
 	needDebianModule(t, "Brotli")
 	g := startWithConfigMap(t, "")
-	g.applyAuth(protected("plain"))
+	g.applyAuth(echoIngress("plain"))
 	g.setConfigMap(entries{
 		"use-gzip": "true", "gzip-level": "5", "gzip-min-length": "1k", "gzip-types": "text/html application/json",
 		"enable-brotli": "true", "brotli-level": "6", "brotli-min-length": "10", "brotli-types": "text/plain",
 	})
-	g.hasExactly(g.wants("http://unknown.test/", "404", "Accept-Encoding: gzip, br").Header, entries{
+	g.expectHeaderValues(g.expectResponse("http://unknown.test/", "404", "Accept-Encoding: gzip, br").Header, entries{
 		"Content-Encoding": "br", "Vary": "Accept-Encoding",
 	})
-	g.hasExactly(g.wants("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").Header, entries{"Content-Encoding": ""})
+	g.expectHeaderValues(g.expectResponse("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").Header, entries{"Content-Encoding": ""})
 	// Go's client adds Accept-Encoding: gzip and decompresses the response, so the missing Content-Length shows the compression.
-	g.hasExactly(g.wants("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").Header, entries{
+	g.expectHeaderValues(g.expectResponse("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").Header, entries{
 		"Vary": "Accept-Encoding", "Content-Length": "",
 	})
-	g.mentions(g.NginxConf(), "gzip_comp_level 5;", "brotli_comp_level 6;")
+	g.expectContains(g.NginxConf(), "gzip_comp_level 5;", "brotli_comp_level 6;")
 }
 
 func TestConfigMapTLS(t *testing.T) {
@@ -259,7 +259,7 @@ func TestConfigMapTLS(t *testing.T) {
 		return tls.CipherSuiteName(conn.ConnectionState().CipherSuite)
 	}
 	// TLS 1.3 prefers AES-128 only as long as nobody has chosen ciphers.
-	g.mentions(suite("www.a.test"), "TLS_AES_128_GCM_SHA256")
+	g.expectContains(suite("www.a.test"), "TLS_AES_128_GCM_SHA256")
 	g.setConfigMap(entries{"ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-ECDSA-AES128-GCM-SHA256"})
 	g.await("TLS 1.3 has OpenSSL's order", func() bool { return suite("www.a.test") == "TLS_AES_256_GCM_SHA384" })
 
@@ -268,13 +268,13 @@ func TestConfigMapTLS(t *testing.T) {
 		"ssl-protocols": "TLSv1.2", "ssl-ciphers": "NO-SUCH-CIPHER", "ssl-reject-handshake": "true",
 		"hsts-max-age": "60", "hsts-include-subdomains": "false", "hsts-preload": "true", "http-redirect-code": "301",
 	})
-	g.mentions(g.keyProblem("ssl-ciphers"), "does not accept", "last good value")
-	g.mentions(g.Output("check"), "ssl-ciphers: the proxy does not accept it")
-	g.mentions(suite("www.a.test"), "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384")
-	g.mentions(suite("unknown.test"), "remote error")
-	g.mentions(suite(""), "remote error")
-	g.wants("http://www.a.test/", "301")
-	g.hasExactly(g.wants("https://www.a.test/", "200 echo").Header, entries{"Strict-Transport-Security": "max-age=60; preload"})
+	g.expectContains(g.keyProblem("ssl-ciphers"), "does not accept", "last good value")
+	g.expectContains(g.Output("check"), "ssl-ciphers: the proxy does not accept it")
+	g.expectContains(suite("www.a.test"), "ECDHE_ECDSA_WITH_AES_256_GCM_SHA384")
+	g.expectContains(suite("unknown.test"), "remote error")
+	g.expectContains(suite(""), "remote error")
+	g.expectResponse("http://www.a.test/", "301")
+	g.expectHeaderValues(g.expectResponse("https://www.a.test/", "200 echo").Header, entries{"Strict-Transport-Security": "max-age=60; preload"})
 }
 
 func TestConfigMapDefaults(t *testing.T) {
@@ -287,32 +287,32 @@ func TestConfigMapDefaults(t *testing.T) {
 	g.setConfigMap(data)
 	large := "Reply: X-Large: " + strings.Repeat("a", 40_000)
 	post := func(host string) string {
-		return fmt.Sprint(g.ask(httpclient.Request{URL: "http://" + host + "/x", Method: http.MethodPost,
+		return fmt.Sprint(g.mustRequest(httpclient.Request{URL: "http://" + host + "/x", Method: http.MethodPost,
 			Body: strings.Repeat("a", 2000)}).Status)
 	}
-	g.wants("http://a.test/", "302")
-	g.hasExactly(g.wants("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").Header, entries{"Set-Cookie": "a=b; Path=/out"})
-	g.wants("http://own.test/x", "502", large)
-	g.wants("http://a.test/x", "200 echo", "Verdict: 404")
-	g.wants("http://own.test/x", "404", "Verdict: 404")
-	g.mentions(post("a.test")+" "+post("own.test"), "413 401")
+	g.expectResponse("http://a.test/", "302")
+	g.expectHeaderValues(g.expectResponse("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").Header, entries{"Set-Cookie": "a=b; Path=/out"})
+	g.expectResponse("http://own.test/x", "502", large)
+	g.expectResponse("http://a.test/x", "200 echo", "Verdict: 404")
+	g.expectResponse("http://own.test/x", "404", "Verdict: 404")
+	g.expectContains(post("a.test")+" "+post("own.test"), "413 401")
 
-	g.scene("commands see the same settings", func(t *testing.T) {
-		g.mentions(g.Output("status"), "default/nginx changes maxBodySize")
-		g.mentions(g.Output("render"), "proxy_buffer_size 64k;")
-		g.mentions(g.Output("explain", "http://a.test/", "--manifests", g.Manifests), "/app")
-		g.mentions(g.Output("diff", "-o", "json", "--manifests", g.Manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
+	g.subtest("commands see the same settings", func(t *testing.T) {
+		g.expectContains(g.Output("status"), "default/nginx changes maxBodySize")
+		g.expectContains(g.Output("render"), "proxy_buffer_size 64k;")
+		g.expectContains(g.Output("explain", "http://a.test/", "--manifests", g.Manifests), "/app")
+		g.expectContains(g.Output("diff", "-o", "json", "--manifests", g.Manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
 		other := t.TempDir()
-		product.Replace(t, filepath.Join(other, "nginx.yaml"), entries{"block-cidrs": "192.0.2.0/24", "keep-alive": "soon"}.named("nginx"))
-		g.mentions(g.Output("diff", "--manifests", other), "block.cidrs", "192.0.2.0/24", "global-setting", `"soon"`)
+		product.Replace(t, filepath.Join(other, "nginx.yaml"), entries{"block-cidrs": "192.0.2.0/24", "keep-alive": "soon"}.asConfigMap("nginx"))
+		g.expectContains(g.Output("diff", "--manifests", other), "block.cidrs", "192.0.2.0/24", "global-setting", `"soon"`)
 	})
-	g.scene("the file wins, even with a default", func(t *testing.T) {
+	g.subtest("the file wins, even with a default", func(t *testing.T) {
 		product.Replace(t, g.Config, product.Read(t, g.Config)+"maxBodySize: 1MiB\n")
-		g.mentions(g.Output("reload"), "maxBodySize")
+		g.expectContains(g.Output("reload"), "maxBodySize")
 		g.setConfigMap(data)
-		g.mentions(g.keyProblem("proxy-body-size"), `"1k"`, `maxBodySize in headgate.yaml is "1MiB"`)
-		g.mentions(post("a.test"), "401")
-		g.wants("http://a.test/", "302")
+		g.expectContains(g.keyProblem("proxy-body-size"), `"1k"`, `maxBodySize in headgate.yaml is "1MiB"`)
+		g.expectContains(post("a.test"), "401")
+		g.expectResponse("http://a.test/", "302")
 	})
 }
 
@@ -327,8 +327,8 @@ func TestConfigMapAccessLog(t *testing.T) {
 			"route": "$namespace $ingress_name $service_name $service_port $location_path", "all": "$` +
 			strings.Join(model.FormatVariables(), " $") + `"}`,
 	})
-	g.wants("http://a.test/shop/health", "200 echo")
-	g.wants("http://a.test/shop/a?b", "200 echo", `User-Agent: "x"`, "Authorization: secret")
+	g.expectResponse("http://a.test/shop/health", "200 echo")
+	g.expectResponse("http://a.test/shop/a?b", "200 echo", `User-Agent: "x"`, "Authorization: secret")
 	var lines []string
 	g.await("the line", func() bool {
 		text, _ := os.ReadFile(file)
@@ -338,14 +338,14 @@ func TestConfigMapAccessLog(t *testing.T) {
 	if len(lines) != 1 || !json.Valid([]byte(lines[0])) {
 		t.Errorf("logged: %q", lines)
 	}
-	g.mentions(lines[0], `{"uri": "/shop/a?b", "agent": "\"x\"", "token": "-", "odd": "'; }", "route": "default a echo 80 /shop"`)
+	g.expectContains(lines[0], `{"uri": "/shop/a?b", "agent": "\"x\"", "token": "-", "odd": "'; }", "route": "default a echo 80 /shop"`)
 }
 
 // These keys only tune nginx. Each must appear in nginx.conf, and nginx must still serve requests.
 func TestConfigMapDirectives(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
-	g.applyAuth(protected("plain"))
+	g.applyAuth(echoIngress("plain"))
 	data, directives := entries{}, []string{}
 	// Each row is {ConfigMap key, value, expected directive}.
 	for _, row := range [][3]string{
@@ -381,17 +381,17 @@ func TestConfigMapDirectives(t *testing.T) {
 		data[row[0]], directives = row[1], append(directives, row[2]+";")
 	}
 	g.setConfigMap(data)
-	g.mentions(g.NginxConf(), directives...)
-	g.hasExactly(g.wants("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").Echo.Header, entries{"A.B": "1", "X.Real.IP": ""})
+	g.expectContains(g.NginxConf(), directives...)
+	g.expectHeaderValues(g.expectResponse("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").Echo.Header, entries{"A.B": "1", "X.Real.IP": ""})
 }
 
 func TestConfigMapOfAClassTurnsBlockingOn(t *testing.T) {
 	t.Parallel()
 	needDebianModule(t, "ModSecurity")
 	data := entries{"enable-modsecurity": "true", "enable-owasp-modsecurity-crs": "true", "modsecurity-snippet": "SecRuleEngine On"}
-	g := startWithFiles(t, map[string]string{"nginx.yaml": data.named("nginx")},
+	g := startWithFiles(t, map[string]string{"nginx.yaml": data.asConfigMap("nginx")},
 		"ingressClasses: [{name: edge, addresses: [127.0.0.1], configMap: default/nginx}]")
 	g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo")))
-	g.wants("http://crs.test/?q=shoes", "200 echo")
-	g.wants("http://crs.test/?"+scriptArgument, "403")
+	g.expectResponse("http://crs.test/?q=shoes", "200 echo")
+	g.expectResponse("http://crs.test/?"+scriptArgument, "403")
 }

@@ -15,205 +15,205 @@ import (
 	"headgate/test/kit/product"
 )
 
-// core returns the test cases for basic Ingress behaviour. They run one after another against one gateway, and each replaces the
+// coreCases returns the test cases for basic Ingress behaviour. They run one after another against one gateway, and each replaces the
 // manifests of the previous case, so leftover state would make them fail.
 //
 // ingress() takes a name, host, path, path type and Service. g.service("a") starts an echo backend named a,
 // and the expected response "200 a" means status 200 from that backend.
-func core() map[string]func(*testing.T, *gateway) {
+func coreCases() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
-		"P01 a prefix matches whole path elements":                 prefixElements,
-		"P02 exact and prefix of one path stand side by side":      exactBesidePrefix,
-		"P08 the longest prefix wins before any rewrite":           longestPrefix,
-		"P11 of two equal rules the older serves":                  olderWins,
-		"P12 of two rules of one age the later name serves":        tieByName,
-		"P13 a wildcard host stands for one label":                 wildcardHost,
-		"P14 an unknown host gets 404 and the default certificate": unknownHost,
-		"P15 a rule without a host serves every unclaimed host":    noHost,
-		"P16 a default backend serves the hosts of its Ingress":    defaultBackend,
-		"W07 W09 W10 W12 redirects to https":                       redirects,
-		"W13 HSTS on https":                                        hsts,
-		"S09 no endpoints or no service is 503":                    noEndpoints,
-		"S10 ExternalName":                                         externalName,
-		"S12 endpoints come and go without a reload":               endpointsChange,
-		"S13 named and headless ports":                             namedPorts,
-		"H01 X-Forwarded headers of a stranger are not believed":   forwardedUntrusted,
-		"H05 request ids":                                          requestID,
-		"H06 a WebSocket outlives changes":                         webSocket,
-		"T01 T02 T03 certificates by SNI":                          certificates,
-		"T05 TLS 1.2 and later":                                    tlsVersions,
-		"I01 class selection":                                      classes,
-		"I04 a bad Ingress costs itself":                           isolation,
-		"W01 rewrite with capture groups":                          rewrite,
-		"P03 P05 P06 regular expressions":                          regex,
-		"the path table of the Kubernetes documentation":           kubernetesPathTable,
-		"the host table of the Kubernetes documentation":           kubernetesHostTable,
-		"several slices, dual conditions":                          sliceSemantics,
-		"a Secret that breaks keeps its last good certificate":     secretBreaks,
-		"names of the cluster":                                     clusterNames,
-		"certificates that no entry names for the host":            borrowedCertificates,
-		"a backend names the targetPort":                           targetPort,
-		"the rest of a host follows its oldest Ingress":            restOfHost,
-		"try_files and charset close no snippet":                   harmlessBesideBan,
-		"unknown hosts answer healthz":                             healthOfUnknownHosts,
+		"P01 a prefix matches whole path elements":                 testPrefixMatchesWholeSegments,
+		"P02 exact and prefix of one path stand side by side":      testExactAndPrefixOfSamePath,
+		"P08 the longest prefix wins before any rewrite":           testLongestPrefixWins,
+		"P11 of two equal rules the older serves":                  testOlderIngressWins,
+		"P12 of two rules of one age the later name serves":        testNameBreaksAgeTie,
+		"P13 a wildcard host stands for one label":                 testWildcardHost,
+		"P14 an unknown host gets 404 and the default certificate": testUnknownHost,
+		"P15 a rule without a host serves every unclaimed host":    testRuleWithoutHost,
+		"P16 a default backend serves the hosts of its Ingress":    testDefaultBackend,
+		"W07 W09 W10 W12 redirects to https":                       testHTTPSRedirects,
+		"W13 HSTS on https":                                        testHSTS,
+		"S09 no endpoints or no service is 503":                    testNoEndpoints,
+		"S10 ExternalName":                                         testExternalName,
+		"S12 endpoints come and go without a reload":               testEndpointChanges,
+		"S13 named and headless ports":                             testNamedAndHeadlessPorts,
+		"H01 X-Forwarded headers of a stranger are not believed":   testUntrustedForwardedHeaders,
+		"H05 request ids":                                          testRequestID,
+		"H06 a WebSocket outlives changes":                         testWebSocketSurvivesChanges,
+		"T01 T02 T03 certificates by SNI":                          testCertificatesBySNI,
+		"T05 TLS 1.2 and later":                                    testTLSVersions,
+		"I01 class selection":                                      testIngressClassSelection,
+		"I04 a bad Ingress costs itself":                           testInvalidIngressIsIsolated,
+		"W01 rewrite with capture groups":                          testRewrite,
+		"P03 P05 P06 regular expressions":                          testRegexPaths,
+		"the path table of the Kubernetes documentation":           testKubernetesPathExamples,
+		"the host table of the Kubernetes documentation":           testKubernetesHostExamples,
+		"several slices, dual conditions":                          testEndpointConditions,
+		"a Secret that breaks keeps its last good certificate":     testBrokenSecretKeepsCertificate,
+		"names of the cluster":                                     testClusterDNSNames,
+		"certificates that no entry names for the host":            testCertificatesForUnlistedHosts,
+		"a backend names the targetPort":                           testBackendByTargetPort,
+		"the rest of a host follows its oldest Ingress":            testUnmatchedPathsOfHost,
+		"try_files and charset close no snippet":                   testHarmlessSnippetDirectives,
+		"unknown hosts answer healthz":                             testHealthzOnUnknownHosts,
 	}
 }
 
 func TestCore(t *testing.T) {
 	t.Parallel()
-	g := start(t, "takeOverIngressNginx: true\nhsts: {enabled: true}\n")
-	g.scenes(core())
+	g := startGateway(t, "takeOverIngressNginx: true\nhsts: {enabled: true}\n")
+	g.runCases(coreCases())
 }
 
-func prefixElements(_ *testing.T, g *gateway) {
+func testPrefixMatchesWholeSegments(_ *testing.T, g *gateway) {
 	for _, pathType := range []string{"Prefix", "ImplementationSpecific"} {
 		g.apply(join(ingress("one", "h.test", "/aaa", pathType, "echo"), g.service("echo")))
-		g.wants("http://h.test/aaa", "200 echo")
-		g.wants("http://h.test/aaa/", "200 echo")
-		g.wants("http://h.test/aaa/cccc", "200 echo")
-		g.wants("http://h.test/aaacccc", "404")
-		g.wants("http://h.test/", "404")
+		g.expectResponse("http://h.test/aaa", "200 echo")
+		g.expectResponse("http://h.test/aaa/", "200 echo")
+		g.expectResponse("http://h.test/aaa/cccc", "200 echo")
+		g.expectResponse("http://h.test/aaacccc", "404")
+		g.expectResponse("http://h.test/", "404")
 	}
 }
 
-func exactBesidePrefix(_ *testing.T, g *gateway) {
+func testExactAndPrefixOfSamePath(_ *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("a1", "h.test", "/", "Exact", "a"), ingress("b1", "h.test", "/", "Prefix", "b"),
 		ingress("a2", "h.test", "/foo", "Exact", "a"), ingress("b2", "h.test", "/foo", "Prefix", "b"),
 		g.service("a"), g.service("b")))
-	g.wants("http://h.test/", "200 a")
-	g.wants("http://h.test/bar", "200 b")
-	g.wants("http://h.test/foo", "200 a")
-	g.wants("http://h.test/foo/bar", "200 b")
+	g.expectResponse("http://h.test/", "200 a")
+	g.expectResponse("http://h.test/bar", "200 b")
+	g.expectResponse("http://h.test/foo", "200 a")
+	g.expectResponse("http://h.test/foo/bar", "200 b")
 }
 
-func longestPrefix(_ *testing.T, g *gateway) {
+func testLongestPrefixWins(_ *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("acme", "h.test", "/.well-known/acme/challenge", "Prefix", "a"),
 		ingress("rest", "h.test", "/", "Prefix", "b", annotations("rewrite-target", "/new/backend")),
 		g.service("a"), g.service("b")))
-	if a := g.wants("http://h.test/.well-known/acme/challenge", "200 a"); a.Echo.URI != "/.well-known/acme/challenge" {
-		g.t.Errorf("the challenge was rewritten to %q", a.Echo.URI)
+	if response := g.expectResponse("http://h.test/.well-known/acme/challenge", "200 a"); response.Echo.URI != "/.well-known/acme/challenge" {
+		g.t.Errorf("the challenge was rewritten to %q", response.Echo.URI)
 	}
-	if a := g.wants("http://h.test/other", "200 b"); a.Echo.URI != "/new/backend" {
-		g.t.Errorf("the rest was asked for %q, want /new/backend", a.Echo.URI)
+	if response := g.expectResponse("http://h.test/other", "200 b"); response.Echo.URI != "/new/backend" {
+		g.t.Errorf("the rest was asked for %q, want /new/backend", response.Echo.URI)
 	}
 }
 
-func olderWins(_ *testing.T, g *gateway) {
+func testOlderIngressWins(_ *testing.T, g *gateway) {
 	older := ingress("zz-older", "h.test", "/x", "Prefix", "a", created("2020-01-01T00:00:00Z"))
 	younger := ingress("aa-younger", "h.test", "/x", "Prefix", "b", created("2021-01-01T00:00:00Z"), annotations("rewrite-target", "/hijacked"))
 	g.apply(join(younger, older, g.service("a"), g.service("b")))
-	if a := g.wants("http://h.test/x", "200 a"); a.Echo.URI != "/x" {
-		g.t.Errorf("the younger Ingress's annotation took effect: %q", a.Echo.URI)
+	if response := g.expectResponse("http://h.test/x", "200 a"); response.Echo.URI != "/x" {
+		g.t.Errorf("the younger Ingress's annotation took effect: %q", response.Echo.URI)
 	}
-	if told := g.problemsOf("aa-younger"); len(told) != 1 || told[0].reason != "PathConflict" || !strings.Contains(told[0].message, "default/zz-older") {
-		g.t.Errorf("the younger Ingress has the problems %+v, want one that names the older Ingress", told)
+	if problems := g.problemsOf("aa-younger"); len(problems) != 1 || problems[0].reason != "PathConflict" || !strings.Contains(problems[0].message, "default/zz-older") {
+		g.t.Errorf("the younger Ingress has the problems %+v, want one that names the older Ingress", problems)
 	}
 	g.apply(join(younger, g.service("a"), g.service("b")))
-	g.wants("http://h.test/x", "200 b")
+	g.expectResponse("http://h.test/x", "200 b")
 }
 
-func tieByName(_ *testing.T, g *gateway) {
+func testNameBreaksAgeTie(_ *testing.T, g *gateway) {
 	at := created("2020-01-01T00:00:00Z")
 	g.apply(join(ingress("a", "h.test", "/", "Prefix", "a", at), ingress("b", "h.test", "/", "Prefix", "b", at), g.service("a"), g.service("b")))
-	g.wants("http://h.test/", "200 b")
+	g.expectResponse("http://h.test/", "200 b")
 }
 
-func wildcardHost(_ *testing.T, g *gateway) {
+func testWildcardHost(_ *testing.T, g *gateway) {
 	g.apply(join(ingress("wild", "*.foo.com", "/", "Prefix", "wild"), ingress("exact", "exact.foo.com", "/", "Prefix", "exact"), g.service("wild"), g.service("exact")))
-	g.wants("http://a.foo.com/", "200 wild")
-	g.wants("http://exact.foo.com/", "200 exact")
-	g.wants("http://a.b.foo.com/", "404")
-	g.wants("http://foo.com/", "404")
-	g.wants("http://A.FOO.com/", "200 wild")
+	g.expectResponse("http://a.foo.com/", "200 wild")
+	g.expectResponse("http://exact.foo.com/", "200 exact")
+	g.expectResponse("http://a.b.foo.com/", "404")
+	g.expectResponse("http://foo.com/", "404")
+	g.expectResponse("http://A.FOO.com/", "200 wild")
 }
 
-func unknownHost(_ *testing.T, g *gateway) {
+func testUnknownHost(_ *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	if a := g.wants("http://stranger.test/", "404"); !strings.Contains(a.Body, "default backend - 404") {
-		g.t.Errorf("body %q", a.Body)
+	if response := g.expectResponse("http://stranger.test/", "404"); !strings.Contains(response.Body, "default backend - 404") {
+		g.t.Errorf("body %q", response.Body)
 	}
-	if a := g.wants("https://stranger.test/", "404"); a.CommonName() != "headgate default certificate" {
-		g.t.Errorf("certificate of %q", a.CommonName())
+	if response := g.expectResponse("https://stranger.test/", "404"); response.CommonName() != "headgate default certificate" {
+		g.t.Errorf("certificate of %q", response.CommonName())
 	}
 }
 
-func noHost(_ *testing.T, g *gateway) {
+func testRuleWithoutHost(_ *testing.T, g *gateway) {
 	g.apply(join(ingress("any", "", "/", "Prefix", "any"), ingress("one", "h.test", "/only", "Prefix", "one"), g.service("any"), g.service("one")))
-	g.wants("http://whatever.test/x", "200 any")
-	g.wants("http://h.test/only", "200 one")
-	g.wants("http://h.test/else", "404")
+	g.expectResponse("http://whatever.test/x", "200 any")
+	g.expectResponse("http://h.test/only", "200 one")
+	g.expectResponse("http://h.test/else", "404")
 }
 
-func defaultBackend(_ *testing.T, g *gateway) {
+func testDefaultBackend(_ *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("one", "h.test", "/api", "Prefix", "api", "spec:defaultBackend: {service: {name: x, port: {number: 80}}}"),
 		g.service("api"), g.service("x")))
-	g.wants("http://h.test/api", "200 api")
-	g.wants("http://h.test/other", "200 x")
-	g.wants("http://stranger.test/", "404")
+	g.expectResponse("http://h.test/api", "200 api")
+	g.expectResponse("http://h.test/other", "200 x")
+	g.expectResponse("http://stranger.test/", "404")
 	g.apply(join(`
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: all}
 spec: {ingressClassName: edge, defaultBackend: {service: {name: x, port: {name: web}}}}
 `, g.service("x")))
-	g.wants("http://stranger.test/any/path", "200 x")
+	g.expectResponse("http://stranger.test/any/path", "200 x")
 }
 
-func redirects(t *testing.T, g *gateway) {
+func testHTTPSRedirects(t *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("tls", "tls.test", "/", "Prefix", "echo", tlsSection("cert", "tls.test")),
 		ingress("no-redirect", "off.test", "/", "Prefix", "echo", tlsSection("cert", "off.test"), annotations("ssl-redirect", "false")),
 		ingress("force", "force.test", "/", "Prefix", "echo", annotations("force-ssl-redirect", "true")),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		g.service("echo"), tlsSecret(t, "cert", "cert", "tls.test", "off.test")))
-	location := func(url, want string) {
-		if a := g.wants(url, "308"); a.Header.Get("Location") != want {
-			t.Errorf("GET %s: Location %q, want %q", url, a.Header.Get("Location"), want)
+	expectRedirect := func(url, want string) {
+		if response := g.expectResponse(url, "308"); response.Header.Get("Location") != want {
+			t.Errorf("GET %s: Location %q, want %q", url, response.Header.Get("Location"), want)
 		}
 	}
-	location("http://tls.test/", "https://tls.test")
-	location("http://tls.test/a/b?c=d", "https://tls.test/a/b?c=d")
-	location("http://tls.test/a/", "https://tls.test/a")
-	location("http://tls.test:80/b", "https://tls.test/b")
-	location("http://force.test/", "https://force.test")
-	location("http://force.test/x", "https://force.test/x")
-	g.wants("https://tls.test/", "200 echo")
-	g.wants("http://off.test/", "200 echo")
-	g.wants("http://plain.test/", "200 echo")
-	g.wants("http://force.test/.well-known/acme-challenge/x", "200 echo")
-	g.wants("http://tls.test/.well-known/acme-challenge/x", "200 echo")
+	expectRedirect("http://tls.test/", "https://tls.test")
+	expectRedirect("http://tls.test/a/b?c=d", "https://tls.test/a/b?c=d")
+	expectRedirect("http://tls.test/a/", "https://tls.test/a")
+	expectRedirect("http://tls.test:80/b", "https://tls.test/b")
+	expectRedirect("http://force.test/", "https://force.test")
+	expectRedirect("http://force.test/x", "https://force.test/x")
+	g.expectResponse("https://tls.test/", "200 echo")
+	g.expectResponse("http://off.test/", "200 echo")
+	g.expectResponse("http://plain.test/", "200 echo")
+	g.expectResponse("http://force.test/.well-known/acme-challenge/x", "200 echo")
+	g.expectResponse("http://tls.test/.well-known/acme-challenge/x", "200 echo")
 	// X-Forwarded-Proto from an untrusted client does not prevent the redirect.
-	g.wants("http://tls.test/", "308", "X-Forwarded-Proto: https")
+	g.expectResponse("http://tls.test/", "308", "X-Forwarded-Proto: https")
 }
 
-func hsts(t *testing.T, g *gateway) {
+func testHSTS(t *testing.T, g *gateway) {
 	g.apply(join(ingress("tls", "tls.test", "/", "Prefix", "echo", tlsSection("cert", "tls.test"), annotations("ssl-redirect", "false")),
 		g.service("echo"), tlsSecret(t, "cert", "cert", "tls.test")))
-	a := g.wants("https://tls.test/", "200 echo")
-	if got := a.Header.Values("Strict-Transport-Security"); len(got) != 1 || got[0] != "max-age=31536000; includeSubDomains" {
+	response := g.expectResponse("https://tls.test/", "200 echo")
+	if got := response.Header.Values("Strict-Transport-Security"); len(got) != 1 || got[0] != "max-age=31536000; includeSubDomains" {
 		t.Errorf("Strict-Transport-Security: %q", got)
 	}
-	a = g.wants("http://tls.test/", "200 echo")
-	if got := a.Header.Values("Strict-Transport-Security"); len(got) == 1 && strings.Contains(got[0], "31536000") {
+	response = g.expectResponse("http://tls.test/", "200 echo")
+	if got := response.Header.Values("Strict-Transport-Security"); len(got) == 1 && strings.Contains(got[0], "31536000") {
 		t.Errorf("HSTS over plain http: %q", got)
 	}
 }
 
-func noEndpoints(_ *testing.T, g *gateway) {
+func testNoEndpoints(_ *testing.T, g *gateway) {
 	g.apply(join(ingress("empty", "empty.test", "/", "Prefix", "empty"), ingress("missing", "missing.test", "/", "Prefix", "missing"), `
 apiVersion: v1
 kind: Service
 metadata: {name: empty}
 spec: {ports: [{name: web, port: 80}]}
 `))
-	g.wants("http://empty.test/", "503")
-	g.wants("http://missing.test/", "503")
+	g.expectResponse("http://empty.test/", "503")
+	g.expectResponse("http://missing.test/", "503")
 }
 
-func externalName(t *testing.T, g *gateway) {
+func testExternalName(t *testing.T, g *gateway) {
 	service := func(target string) string {
 		return g.expand(fmt.Sprintf(`
 ---
@@ -237,16 +237,16 @@ spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 	serves := func(host string) {
 		t.Helper()
 		g.await(host+" through ExternalName", func() bool {
-			a, err := g.try(httpclient.Request{URL: "http://" + host + "/"})
-			return err == nil && a.Status == http.StatusOK && a.Echo.Name == "ext"
+			response, err := g.tryRequest(httpclient.Request{URL: "http://" + host + "/"})
+			return err == nil && response.Status == http.StatusOK && response.Echo.Name == "ext"
 		})
 	}
 	g.apply(join(rules, service("one.example.")))
 	serves("name.test")
 	serves("numb.test")
-	if a := g.ask(httpclient.Request{URL: "http://gone.test/"}); a.Status != http.StatusServiceUnavailable &&
-		a.Status != http.StatusBadGateway {
-		t.Errorf("an unresolvable name: %d, want 502 or 503", a.Status)
+	if response := g.mustRequest(httpclient.Request{URL: "http://gone.test/"}); response.Status != http.StatusServiceUnavailable &&
+		response.Status != http.StatusBadGateway {
+		t.Errorf("an unresolvable name: %d, want 502 or 503", response.Status)
 	}
 	// Switch to a name that does not resolve yet. The gateway must pick it up once it resolves.
 	g.apply(join(rules, service("later.example")))
@@ -254,7 +254,7 @@ spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 	serves("name.test")
 }
 
-func endpointsChange(t *testing.T, g *gateway) {
+func testEndpointChanges(t *testing.T, g *gateway) {
 	rules := ingress("one", "h.test", "/", "Prefix", "svc")
 	service := `
 apiVersion: v1
@@ -262,37 +262,37 @@ kind: Service
 metadata: {name: svc}
 spec: {ports: [{name: web, port: 80}]}
 `
-	one := slice("s1", "svc", g.expand(endpoint("pod1", "")))
-	two := slice("s2", "svc", g.expand(endpoint("pod2", "")))
-	before := g.clear()
+	one := endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))
+	two := endpointSlice("s2", "svc", g.expand(endpoint("pod2", "")))
+	before := g.resetManifests()
 	g.apply(join(rules, service, one))
-	g.wants("http://h.test/", "200 pod1")
+	g.expectResponse("http://h.test/", "200 pod1")
 	g.apply(join(rules, service, one, two))
 	seen := map[string]int{}
 	for range 20 {
-		seen[g.ask(httpclient.Request{URL: "http://h.test/"}).Echo.Name]++
+		seen[g.mustRequest(httpclient.Request{URL: "http://h.test/"}).Echo.Name]++
 	}
 	if seen["pod1"] == 0 || seen["pod2"] == 0 {
 		t.Errorf("two endpoints were used %v", seen)
 	}
 	g.apply(join(rules, service))
-	g.wants("http://h.test/", "503")
+	g.expectResponse("http://h.test/", "503")
 	g.apply(join(rules, service, two))
-	g.wants("http://h.test/", "200 pod2")
-	if after := g.reloads(); after != before {
+	g.expectResponse("http://h.test/", "200 pod2")
+	if after := g.reloadCount(); after != before {
 		t.Errorf("endpoint changes caused %v reloads, want none", after-before)
 	}
 }
 
-// clear removes the previous case's manifests, which may cause an nginx reload. It returns the reload count as a baseline.
-func (g *gateway) clear() float64 {
+// resetManifests removes the previous case's manifests, which may cause an nginx reload. It returns the reload count as a baseline.
+func (g *gateway) resetManifests() float64 {
 	g.t.Helper()
 	g.apply("")
-	return g.reloads()
+	return g.reloadCount()
 }
 
-// reloads returns the total number of nginx reloads.
-func (g *gateway) reloads() float64 {
+// reloadCount returns the total number of nginx reloads.
+func (g *gateway) reloadCount() float64 {
 	g.t.Helper()
 	sum := 0.0
 	for _, n := range g.Status(g.t).Reloads {
@@ -301,7 +301,7 @@ func (g *gateway) reloads() float64 {
 	return sum
 }
 
-func namedPorts(_ *testing.T, g *gateway) {
+func testNamedAndHeadlessPorts(_ *testing.T, g *gateway) {
 	byName := strings.ReplaceAll(ingress("byname", "byname.test", "/", "Prefix", "echo"), "{number: 80}", "{name: web}")
 	headless := ingress("headless", "headless.test", "/", "Prefix", "headless")
 	g.apply(join(byName, headless, g.service("echo"), `
@@ -309,30 +309,30 @@ apiVersion: v1
 kind: Service
 metadata: {name: headless}
 spec: {clusterIP: None, ports: [{name: web, port: 80, targetPort: anything}]}
-`, slice("headless-1", "headless", g.expand(endpoint("headless", "")))))
-	g.wants("http://byname.test/", "200 echo")
-	g.wants("http://headless.test/", "200 headless")
+`, endpointSlice("headless-1", "headless", g.expand(endpoint("headless", "")))))
+	g.expectResponse("http://byname.test/", "200 echo")
+	g.expectResponse("http://headless.test/", "200 headless")
 }
 
-func forwardedUntrusted(t *testing.T, g *gateway) {
+func testUntrustedForwardedHeaders(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	a := g.wants("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost", "X-Forwarded-Proto: myproto", "X-Forwarded-Port: 1234", "Proxy: evil")
+	response := g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost", "X-Forwarded-Proto: myproto", "X-Forwarded-Port: 1234", "Proxy: evil")
 	_, port, _ := net.SplitHostPort(g.HTTP)
-	expectHeaders(t, a, map[string]string{
+	expectBackendHeaders(t, response, map[string]string{
 		"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Host": "h.test", "X-Forwarded-Port": port, "X-Forwarded-Proto": "http",
 		"X-Forwarded-Scheme": "http", "X-Scheme": "http", "X-Real-Ip": "127.0.0.1", "X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "myhost",
 		"Proxy": "",
 	})
-	if a.Echo.Host != "h.test" {
-		t.Errorf("Host %q", a.Echo.Host)
+	if response.Echo.Host != "h.test" {
+		t.Errorf("Host %q", response.Echo.Host)
 	}
 }
 
-// expectHeaders checks the request headers that the backend received. "" means that a header is absent.
-func expectHeaders(t *testing.T, a httpclient.Response, want map[string]string) {
+// expectBackendHeaders checks the request headers that the backend received. "" means that a header is absent.
+func expectBackendHeaders(t *testing.T, response httpclient.Response, want map[string]string) {
 	t.Helper()
 	for name, value := range want {
-		if got := strings.Join(a.Echo.Header[name], " | "); got != value {
+		if got := strings.Join(response.Echo.Header[name], " | "); got != value {
 			t.Errorf("the backend saw %s: %q, want %q", name, got, value)
 		}
 	}
@@ -340,33 +340,33 @@ func expectHeaders(t *testing.T, a httpclient.Response, want map[string]string) 
 
 func TestForwardedTrusted(t *testing.T) {
 	t.Parallel()
-	g := start(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
+	g := startGateway(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), ingress("a", "a.com", "/", "Prefix", "echo"),
 		ingress("tls", "tls.test", "/", "Prefix", "echo", tlsSection("", "tls.test")), g.service("echo")))
-	a := g.wants("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost", "X-Forwarded-Proto: https", "X-Forwarded-Port: 1234")
-	expectHeaders(t, a, map[string]string{
+	response := g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost", "X-Forwarded-Proto: https", "X-Forwarded-Port: 1234")
+	expectBackendHeaders(t, response, map[string]string{
 		"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "myhost", "X-Forwarded-Port": "1234", "X-Forwarded-Proto": "https",
 		"X-Real-Ip": "1.2.3.4",
 	})
-	a = g.wants("http://h.test/", "200 echo", "X-Forwarded-Host: a.com, b")
-	expectHeaders(t, a, map[string]string{"X-Forwarded-Host": "a.com"})
-	g.wants("http://tls.test/", "308")
-	g.wants("http://tls.test/", "200 echo", "X-Forwarded-Proto: https")
+	response = g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-Host: a.com, b")
+	expectBackendHeaders(t, response, map[string]string{"X-Forwarded-Host": "a.com"})
+	g.expectResponse("http://tls.test/", "308")
+	g.expectResponse("http://tls.test/", "200 echo", "X-Forwarded-Proto: https")
 }
 
-func requestID(t *testing.T, g *gateway) {
+func testRequestID(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	first := g.wants("http://h.test/", "200 echo").Echo.Header.Get("X-Request-Id")
-	second := g.wants("http://h.test/", "200 echo").Echo.Header.Get("X-Request-Id")
+	first := g.expectResponse("http://h.test/", "200 echo").Echo.Header.Get("X-Request-Id")
+	second := g.expectResponse("http://h.test/", "200 echo").Echo.Header.Get("X-Request-Id")
 	if len(first) != 32 || first == second {
 		t.Errorf("generated request ids %q and %q, want 32 digits, never the same", first, second)
 	}
-	if kept := g.wants("http://h.test/", "200 echo", "X-Request-ID: mine-1").Echo.Header.Get("X-Request-Id"); kept != "mine-1" {
+	if kept := g.expectResponse("http://h.test/", "200 echo", "X-Request-ID: mine-1").Echo.Header.Get("X-Request-Id"); kept != "mine-1" {
 		t.Errorf("the client's request id became %q", kept)
 	}
 }
 
-func webSocket(t *testing.T, g *gateway) {
+func testWebSocketSurvivesChanges(t *testing.T, g *gateway) {
 	rules := join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo"))
 	g.apply(rules)
 	conn, err := net.Dial("tcp", g.HTTP)
@@ -394,7 +394,7 @@ func webSocket(t *testing.T, g *gateway) {
 	}
 }
 
-func certificates(t *testing.T, g *gateway) {
+func testCertificatesBySNI(t *testing.T, g *gateway) {
 	rules := join(
 		ingress("one", "one.test", "/", "Prefix", "echo", tlsSection("one", "one.test")),
 		ingress("wild", "*.foo.com", "/", "Prefix", "echo", tlsSection("wild", "*.foo.com")),
@@ -402,33 +402,33 @@ func certificates(t *testing.T, g *gateway) {
 		ingress("mismatch", "mismatch.test", "/", "Prefix", "echo", tlsSection("one", "mismatch.test")),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		g.service("echo"), tlsSecret(t, "wild", "wild", "*.foo.com"))
-	before := g.clear()
-	shows := func(host, want string) {
+	before := g.resetManifests()
+	expectCertificate := func(host, want string) {
 		t.Helper()
-		if a := g.wants("https://"+host+"/", "200 echo"); a.CommonName() != want {
-			t.Errorf("https://%s shows the certificate %q, want %q", host, a.CommonName(), want)
+		if response := g.expectResponse("https://"+host+"/", "200 echo"); response.CommonName() != want {
+			t.Errorf("https://%s shows the certificate %q, want %q", host, response.CommonName(), want)
 		}
 	}
 	g.apply(join(rules, tlsSecret(t, "one", "first", "one.test")))
-	shows("one.test", "first")
-	shows("a.foo.com", "wild")
+	expectCertificate("one.test", "first")
+	expectCertificate("a.foo.com", "wild")
 	for _, host := range []string{"missing.test", "mismatch.test", "plain.test"} {
-		shows(host, "headgate default certificate")
+		expectCertificate(host, "headgate default certificate")
 	}
 	g.apply(join(rules, tlsSecret(t, "one", "second", "one.test")))
-	shows("one.test", "second")
+	expectCertificate("one.test", "second")
 	g.apply(rules)
-	shows("one.test", "headgate default certificate")
-	if after := g.reloads(); after != before {
+	expectCertificate("one.test", "headgate default certificate")
+	if after := g.reloadCount(); after != before {
 		t.Errorf("certificates caused %v reloads, want none", after-before)
 	}
 }
 
-func secretBreaks(t *testing.T, g *gateway) {
+func testBrokenSecretKeepsCertificate(t *testing.T, g *gateway) {
 	rules := join(ingress("one", "one.test", "/", "Prefix", "echo", tlsSection("one", "one.test")), g.service("echo"))
 	g.apply(join(rules, tlsSecret(t, "one", "good", "one.test")))
-	if a := g.wants("https://one.test/", "200 echo"); a.CommonName() != "good" {
-		t.Fatalf("certificate %q", a.CommonName())
+	if response := g.expectResponse("https://one.test/", "200 echo"); response.CommonName() != "good" {
+		t.Fatalf("certificate %q", response.CommonName())
 	}
 	g.apply(join(rules, `
 apiVersion: v1
@@ -437,29 +437,29 @@ metadata: {name: one}
 type: kubernetes.io/tls
 data: {tls.crt: Z2FyYmFnZQ==, tls.key: Z2FyYmFnZQ==}
 `))
-	if a := g.wants("https://one.test/", "200 echo"); a.CommonName() != "good" {
-		t.Errorf("a broken update of the Secret left %q, want the last good certificate", a.CommonName())
+	if response := g.expectResponse("https://one.test/", "200 echo"); response.CommonName() != "good" {
+		t.Errorf("a broken update of the Secret left %q, want the last good certificate", response.CommonName())
 	}
 	g.apply(rules)
-	if a := g.wants("https://one.test/", "200 echo"); a.CommonName() != "headgate default certificate" {
-		t.Errorf("a deleted Secret left %q", a.CommonName())
+	if response := g.expectResponse("https://one.test/", "200 echo"); response.CommonName() != "headgate default certificate" {
+		t.Errorf("a deleted Secret left %q", response.CommonName())
 	}
 }
 
-func tlsVersions(t *testing.T, g *gateway) {
+func testTLSVersions(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	if _, err := g.try(httpclient.Request{URL: "https://h.test/", TLS: upTo(tls.VersionTLS11)}); err == nil ||
+	if _, err := g.tryRequest(httpclient.Request{URL: "https://h.test/", TLS: tlsConfigUpTo(tls.VersionTLS11)}); err == nil ||
 		!strings.Contains(err.Error(), "protocol version") {
 		t.Errorf("TLS 1.1: %v, want a refusal of the protocol version", err)
 	}
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		if a := g.ask(httpclient.Request{URL: "https://h.test/", TLS: upTo(version)}); a.Status != http.StatusOK {
-			t.Errorf("TLS %x: %d", version, a.Status)
+		if response := g.mustRequest(httpclient.Request{URL: "https://h.test/", TLS: tlsConfigUpTo(version)}); response.Status != http.StatusOK {
+			t.Errorf("TLS %x: %d", version, response.Status)
 		}
 	}
 }
 
-func classes(_ *testing.T, g *gateway) {
+func testIngressClassSelection(_ *testing.T, g *gateway) {
 	class := func(controller string) string {
 		return "---\napiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: theirs}\nspec: {controller: " + controller + "}\n"
 	}
@@ -470,87 +470,87 @@ func classes(_ *testing.T, g *gateway) {
 		ingress("other", "other.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: traefik}"),
 		none, g.service("echo"))
 	g.apply(join(rules, class("k8s.io/ingress-nginx")))
-	g.wants("http://byclass.test/", "200 echo")
-	g.wants("http://byannotation.test/", "200 echo")
-	g.wants("http://none.test/", "404")
-	g.wants("http://other.test/", "404")
+	g.expectResponse("http://byclass.test/", "200 echo")
+	g.expectResponse("http://byannotation.test/", "200 echo")
+	g.expectResponse("http://none.test/", "404")
+	g.expectResponse("http://other.test/", "404")
 	g.apply(join(rules, class("example.com/other")))
-	g.wants("http://byclass.test/", "404")
+	g.expectResponse("http://byclass.test/", "404")
 	g.apply(join(rules, class("headgate.io/ingress")))
-	g.wants("http://byclass.test/", "200 echo")
+	g.expectResponse("http://byclass.test/", "200 echo")
 }
 
 func TestClassless(t *testing.T) {
 	t.Parallel()
-	g := start(t, "watchIngressWithoutClass: true\n")
+	g := startGateway(t, "watchIngressWithoutClass: true\n")
 	none := strings.ReplaceAll(ingress("none", "none.test", "/", "Prefix", "echo"), "  ingressClassName: edge\n", "")
 	nginx := ingress("nginx", "nginx.test", "/", "Prefix", "echo", "annotations: {kubernetes.io/ingress.class: nginx}")
 	g.apply(join(none, nginx, g.service("echo")))
-	g.wants("http://none.test/", "200 echo")
-	g.wants("http://nginx.test/", "404")
+	g.expectResponse("http://none.test/", "200 echo")
+	g.expectResponse("http://nginx.test/", "404")
 }
 
 // An invalid Ingress affects only its own paths. If it was valid before, its last good version is served.
-func isolation(_ *testing.T, g *gateway) {
+func testInvalidIngressIsIsolated(_ *testing.T, g *gateway) {
 	good := join(ingress("good", "good.test", "/", "Prefix", "echo"), g.service("echo"))
 	g.apply(join(good,
 		ingress("badvalue", "badvalue.test", "/", "Prefix", "echo", annotations("use-regex", "perhaps")),
 		ingress("defaulted", "defaulted.test", "/", "Prefix", "echo", annotations("proxy-body-size", "50MB", "proxy-connect-timeout", "86400", "rewrite-target", "")),
 		ingress("badregex", "badregex.test", "/a(b", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
-	g.wants("http://good.test/", "200 echo")
-	g.wants("http://defaulted.test/", "200 echo")
-	g.wants("http://badvalue.test/", "503")
-	g.wants("http://badregex.test/a(b", "503")
+	g.expectResponse("http://good.test/", "200 echo")
+	g.expectResponse("http://defaulted.test/", "200 echo")
+	g.expectResponse("http://badvalue.test/", "503")
+	g.expectResponse("http://badregex.test/a(b", "503")
 	for name, want := range map[string]problem{
 		"badvalue": {field: "metadata.annotations[nginx.ingress.kubernetes.io/use-regex]", reason: "InvalidAnnotation", message: `write "true" or "false"`},
 		"badregex": {field: "spec.rules[0].http.paths[0].path", reason: "InvalidRegex", message: `/a(b`},
 	} {
-		if told := g.problemsOf(name); len(told) != 1 || told[0].field != want.field || told[0].reason != want.reason || !strings.Contains(told[0].message, want.message) {
-			g.t.Errorf("%s has the problems %+v, want %+v", name, told, want)
+		if problems := g.problemsOf(name); len(problems) != 1 || problems[0].field != want.field || problems[0].reason != want.reason || !strings.Contains(problems[0].message, want.message) {
+			g.t.Errorf("%s has the problems %+v, want %+v", name, problems, want)
 		}
 	}
 	g.apply(join(good, ingress("was-good", "was.test", "/x", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
-	g.wants("http://was.test/x", "200 echo")
+	g.expectResponse("http://was.test/x", "200 echo")
 	g.apply(join(good, ingress("was-good", "was.test", "/x(", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
-	g.wants("http://was.test/x", "200 echo")
-	g.wants("http://good.test/", "200 echo")
+	g.expectResponse("http://was.test/x", "200 echo")
+	g.expectResponse("http://good.test/", "200 echo")
 }
 
-func rewrite(_ *testing.T, g *gateway) {
+func testRewrite(_ *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/something(/|$)(.*)", "ImplementationSpecific", "echo",
 		annotations("use-regex", "true", "rewrite-target", "/$2")), g.service("echo")))
 	for asked, want := range map[string]string{
 		"/something/new?x=1": "/new?x=1", "/something": "/", "/something/": "/", "/SOMETHING/a%20b": "/a%20b",
 	} {
-		if a := g.wants("http://h.test"+asked, "200 echo"); a.Echo.URI != want {
-			g.t.Errorf("%s was rewritten to %q, want %q", asked, a.Echo.URI, want)
+		if response := g.expectResponse("http://h.test"+asked, "200 echo"); response.Echo.URI != want {
+			g.t.Errorf("%s was rewritten to %q, want %q", asked, response.Echo.URI, want)
 		}
 	}
-	g.wants("http://h.test/somethingelse", "404")
+	g.expectResponse("http://h.test/somethingelse", "404")
 }
 
 // As in ingress-nginx, regexes are case-insensitive and anchored only at the start, and use-regex affects all paths of the host.
-func regex(_ *testing.T, g *gateway) {
+func testRegexPaths(_ *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("ids", "ids.test", "/id/[0-9]+", "ImplementationSpecific", "echo", annotations("use-regex", "true")),
 		ingress("foo", "foo.test", "/Foo", "ImplementationSpecific", "echo", annotations("use-regex", "true")),
 		ingress("upper", "both.test", "/Upper", "Exact", "a"),
 		ingress("lower", "both.test", "/b.*", "ImplementationSpecific", "b", annotations("use-regex", "true")),
 		g.service("echo"), g.service("a"), g.service("b")))
-	g.wants("http://ids.test/id/1", "200 echo")
-	g.wants("http://ids.test/id/aaa", "404")
-	g.wants("http://ids.test/id/123a", "200 echo")
-	g.wants("http://foo.test/foo/x", "200 echo")
-	g.wants("http://foo.test/FOO", "200 echo")
-	g.wants("http://both.test/upper/anything", "200 a")
-	g.wants("http://both.test/bcd", "200 b")
+	g.expectResponse("http://ids.test/id/1", "200 echo")
+	g.expectResponse("http://ids.test/id/aaa", "404")
+	g.expectResponse("http://ids.test/id/123a", "200 echo")
+	g.expectResponse("http://foo.test/foo/x", "200 echo")
+	g.expectResponse("http://foo.test/FOO", "200 echo")
+	g.expectResponse("http://both.test/upper/anything", "200 a")
+	g.expectResponse("http://both.test/bcd", "200 b")
 }
 
-// kubernetesPathTable runs the examples under "Path types" in the Kubernetes documentation of Ingress.
+// testKubernetesPathExamples runs the examples under "Path types" in the Kubernetes documentation of Ingress.
 // paths is a space-separated list of rules, and wantRule is the rule that must match ("" for the default backend).
-func kubernetesPathTable(_ *testing.T, g *gateway) {
+func testKubernetesPathExamples(_ *testing.T, g *gateway) {
 	type line struct {
-		pathType, paths, asked, served string
+		pathType, paths, requestPath, wantRule string
 	}
 	for i, l := range []line{
 		{"Prefix", "/", "/any/path", "/"},
@@ -575,50 +575,50 @@ func kubernetesPathTable(_ *testing.T, g *gateway) {
 		{"Exact+Prefix", "/foo /foo", "/foo", "/foo"},
 	} {
 		manifests := g.service("fallback")
-		owner := map[string]string{"": "fallback"}
+		serviceByPath := map[string]string{"": "fallback"}
 		for j, path := range strings.Fields(l.paths) {
 			pathType, service := l.pathType, fmt.Sprintf("p%d", j)
 			if l.pathType == "Exact+Prefix" {
 				pathType = []string{"Prefix", "Exact"}[j]
 			}
-			owner[path] = service
+			serviceByPath[path] = service
 			manifests = join(manifests, g.service(service), ingress(fmt.Sprintf("row-%d-%d", i, j), "h.test", path, pathType, service,
 				"spec:defaultBackend: {service: {name: fallback, port: {number: 80}}}"))
 		}
 		g.apply(manifests)
-		g.wants("http://h.test"+l.asked, "200 "+owner[l.served])
+		g.expectResponse("http://h.test"+l.requestPath, "200 "+serviceByPath[l.wantRule])
 	}
 }
 
-func kubernetesHostTable(_ *testing.T, g *gateway) {
+func testKubernetesHostExamples(_ *testing.T, g *gateway) {
 	g.apply(join(ingress("wild", "*.foo.com", "/", "Prefix", "echo"), g.service("echo")))
-	g.wants("http://bar.foo.com/", "200 echo")
-	g.wants("http://baz.bar.foo.com/", "404")
-	g.wants("http://foo.com/", "404")
+	g.expectResponse("http://bar.foo.com/", "200 echo")
+	g.expectResponse("http://baz.bar.foo.com/", "404")
+	g.expectResponse("http://foo.com/", "404")
 }
 
 // An endpoint without conditions ("silent") counts as ready. A terminating endpoint is used only if no endpoint is ready.
-func sliceSemantics(_ *testing.T, g *gateway) {
+func testEndpointConditions(_ *testing.T, g *gateway) {
 	rules := join(ingress("one", "h.test", "/", "Prefix", "svc"), `
 apiVersion: v1
 kind: Service
 metadata: {name: svc}
 spec: {ports: [{name: web, port: 80}]}
 `)
-	unready := slice("s1", "svc", g.expand(endpoint("unready", "{ready: false}")))
-	silent := slice("s2", "svc", g.expand(endpoint("silent", "")))
-	leaving := slice("s3", "svc", g.expand(endpoint("leaving", "{ready: false, serving: true, terminating: true}")))
+	unready := endpointSlice("s1", "svc", g.expand(endpoint("unready", "{ready: false}")))
+	silent := endpointSlice("s2", "svc", g.expand(endpoint("silent", "")))
+	leaving := endpointSlice("s3", "svc", g.expand(endpoint("leaving", "{ready: false, serving: true, terminating: true}")))
 	g.apply(join(rules, unready, silent, leaving))
 	for range 8 {
-		g.wants("http://h.test/", "200 silent")
+		g.expectResponse("http://h.test/", "200 silent")
 	}
 	g.apply(join(rules, unready, leaving))
-	g.wants("http://h.test/", "200 leaving")
+	g.expectResponse("http://h.test/", "200 leaving")
 	g.apply(join(rules, unready))
-	g.wants("http://h.test/", "503")
+	g.expectResponse("http://h.test/", "503")
 }
 
-// upTo returns the configuration of a client that offers all TLS versions up to this one.
-func upTo(version uint16) *tls.Config {
+// tlsConfigUpTo returns the configuration of a client that offers all TLS versions up to this one.
+func tlsConfigUpTo(version uint16) *tls.Config {
 	return &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS10, MaxVersion: version}
 }

@@ -18,8 +18,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// leadsBack returns an ExternalName Service that points at the gateway's own HTTP port.
-func (g *gateway) leadsBack(name string) string {
+// loopingService returns an ExternalName Service that points at the gateway's own HTTP port.
+func (g *gateway) loopingService(name string) string {
 	_, port, _ := net.SplitHostPort(g.HTTP)
 	return fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {type: ExternalName, externalName: 127.0.0.1, ports: [{name: web, port: 80, targetPort: %s}]}\n", name, port)
 }
@@ -29,17 +29,17 @@ func (g *gateway) leadsBack(name string) string {
 func TestNoRequestGoesRoundForEver(t *testing.T) {
 	t.Parallel()
 	t.Run("unknown", func(t *testing.T) {
-		g := start(t, "")
-		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.leadsBack("back")))
-		g.wants("http://loop.test/", "508")
+		g := startGateway(t, "")
+		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.loopingService("back")))
+		g.expectResponse("http://loop.test/", "508")
 	})
 	t.Run("known", func(t *testing.T) {
-		g := start(t, "publish: {addresses: [127.0.0.1]}\n")
-		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.leadsBack("back"), ingress("other", "other.test", "/", "Prefix", "echo"), g.service("echo")))
-		g.wants("http://loop.test/", "503")
-		g.wants("http://other.test/", "200 echo") // a backend on another port of the same address is allowed
-		if told := g.problemsOf("back"); len(told) != 1 || told[0].reason != "AddressRefused" || !strings.Contains(told[0].message, "the gateway itself") {
-			t.Errorf("unexpected problems: %+v", told)
+		g := startGateway(t, "publish: {addresses: [127.0.0.1]}\n")
+		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.loopingService("back"), ingress("other", "other.test", "/", "Prefix", "echo"), g.service("echo")))
+		g.expectResponse("http://loop.test/", "503")
+		g.expectResponse("http://other.test/", "200 echo") // a backend on another port of the same address is allowed
+		if problems := g.problemsOf("back"); len(problems) != 1 || problems[0].reason != "AddressRefused" || !strings.Contains(problems[0].message, "the gateway itself") {
+			t.Errorf("unexpected problems: %+v", problems)
 		}
 	})
 }
@@ -47,7 +47,7 @@ func TestNoRequestGoesRoundForEver(t *testing.T) {
 // A gRPC stream may be idle for as long as its proxy timeouts allow. The shorter clientBodyTimeout applies only to buffered uploads.
 func TestSilentGRPCStream(t *testing.T) {
 	t.Parallel()
-	g := start(t, "clientBodyTimeout: 1s\n")
+	g := startGateway(t, "clientBodyTimeout: 1s\n")
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
 	server := &http.Server{Protocols: new(http.Protocols), ReadHeaderTimeout: 10 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -65,23 +65,23 @@ func TestSilentGRPCStream(t *testing.T) {
 	g.apply(join(
 		ingress("grpc", "grpc.test", "/", "Prefix", "grpc", annotations("backend-protocol", "GRPC", "proxy-read-timeout", "300", "proxy-send-timeout", "300")),
 		"apiVersion: v1\nkind: Service\nmetadata: {name: grpc}\nspec: {ports: [{name: web, port: 80}]}\n",
-		slice("grpc-1", "grpc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [127.0.0.1]}]\n", port)),
+		endpointSlice("grpc-1", "grpc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [127.0.0.1]}]\n", port)),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"), g.service("echo")))
 
 	client := httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2, Timeout: 30 * time.Second}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	body, say := io.Pipe()
-	go func() { _, _ = io.WriteString(say, "one") }()
+	body, requestWriter := io.Pipe()
+	go func() { _, _ = io.WriteString(requestWriter, "one") }()
 	res := client.Open(t, httpclient.Request{Method: http.MethodPost, URL: "https://grpc.test/talk", BodyReader: body})
-	hear := func(want string) {
+	expectMessage := func(want string) {
 		t.Helper()
 		got := make([]byte, len(want))
 		if _, err := io.ReadFull(res.Body, got); err != nil || string(got) != want {
 			t.Fatalf("%d %q, %v; want %q", res.StatusCode, got, err, want)
 		}
 	}
-	hear("one")
+	expectMessage("one")
 	// Wait until a stalled upload times out. By then, the gRPC stream has been idle for longer than clientBodyTimeout.
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", g.HTTP)
 	product.Must(t, err)
@@ -91,20 +91,20 @@ func TestSilentGRPCStream(t *testing.T) {
 	if end, _ := io.ReadAll(conn); len(end) > 0 && !strings.HasPrefix(string(end), "HTTP/1.1 408 ") {
 		t.Errorf("a client that pauses in an upload gets %q", end)
 	}
-	if _, err := io.WriteString(say, "two"); err != nil {
+	if _, err := io.WriteString(requestWriter, "two"); err != nil {
 		t.Fatal(err)
 	}
-	hear("two")
-	_ = say.Close()
+	expectMessage("two")
+	_ = requestWriter.Close()
 }
 
 // Backends build links from X-Forwarded-Port. For HTTPS it must be the public port 443, not the port that nginx listens on.
 func TestPortBehindOthers(t *testing.T) {
 	t.Parallel()
-	g := start(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
+	g := startGateway(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
 	g.apply(join(ingress("a", "port.test", "/", "Prefix", "echo"), g.service("echo")))
 	for url, header := range map[string]string{"https://port.test/": "X-Any: 1", "http://port.test/": "X-Forwarded-Proto: https"} {
-		if a := g.wants(url, "200 echo", header); a.Echo.Header.Get("X-Forwarded-Port") != "443" {
+		if a := g.expectResponse(url, "200 echo", header); a.Echo.Header.Get("X-Forwarded-Port") != "443" {
 			t.Errorf("%s with %s: port %q", url, header, a.Echo.Header.Get("X-Forwarded-Port"))
 		}
 	}
@@ -119,7 +119,7 @@ func TestFirstRequests(t *testing.T) {
 	statuses := map[int]int{}
 	g.await("the host is served", func() bool {
 		for range 20 {
-			if a, err := g.try(httpclient.Request{URL: "http://first.test/"}); err == nil {
+			if a, err := g.tryRequest(httpclient.Request{URL: "http://first.test/"}); err == nil {
 				statuses[a.Status]++
 			}
 		}
@@ -136,9 +136,9 @@ func TestFirstRequests(t *testing.T) {
 func TestAccessLogWithoutReferer(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(product.PublicDir(t), "access.log")
-	g := start(t, fmt.Sprintf("accessLog: {path: %q}\n", path))
+	g := startGateway(t, fmt.Sprintf("accessLog: {path: %q}\n", path))
 	g.apply(join(ingress("a", "log.test", "/", "Prefix", "echo"), g.service("echo")))
-	g.wants("http://log.test/page?token=s3cret", "200 echo", "User-Agent: me")
+	g.expectResponse("http://log.test/page?token=s3cret", "200 echo", "User-Agent: me")
 	line := regexp.MustCompile(`(?m)^127\.0\.0\.1 - - \[[^\]]+\] "GET /page HTTP/1\.1" 200 \d+ "-" "me" `)
 	var text []byte
 	g.await("the request is in the log", func() bool {

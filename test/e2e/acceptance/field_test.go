@@ -11,31 +11,31 @@ import (
 	"headgate/test/kit/product"
 )
 
-// field returns test cases from real deployments: manifests as popular Helm charts and controllers write them, and problems that
+// realWorldCases returns test cases from real deployments: manifests as popular Helm charts and controllers write them, and problems that
 // users have run into. The cases share one gateway. Cases that need other settings are separate tests.
 // An expected response such as "200 site" is a status and the name of the backend that responded.
-func field() map[string]func(*testing.T, *gateway) {
+func realWorldCases() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
-		"F01 a regular expression opens no closed path":  closedRegex,
-		"F02 the solver of cert-manager":                 certManagerSolver,
-		"F03 service-upstream outside of the cluster":    unreachableService,
-		"F04 HSTS for hosts with TLS alone":              hstsWithTLS,
-		"F07 a rewrite keeps what is encoded":            encodedRewrite,
-		"F08 a rewrite to another host redirects":        rewriteElsewhere,
-		"F09 upstream-vhost with the host of a request":  requestHostForPeers,
-		"F10 ssl-passthrough as Argo CD has it":          passthroughToTLS,
-		"F14 a Secret for a rule without a host is told": secretWithoutHost,
+		"F01 a regular expression opens no closed path":  testProtectedRegexPath,
+		"F02 the solver of cert-manager":                 testCertManagerSolver,
+		"F03 service-upstream outside of the cluster":    testUnreachableClusterIP,
+		"F04 HSTS for hosts with TLS alone":              testHSTSOnlyWithTLS,
+		"F07 a rewrite keeps what is encoded":            testRewriteKeepsEncoding,
+		"F08 a rewrite to another host redirects":        testRewriteToAbsoluteURL,
+		"F09 upstream-vhost with the host of a request":  testUpstreamVhostWithRequestHost,
+		"F10 ssl-passthrough as Argo CD has it":          testArgoCDPassthrough,
+		"F14 a Secret for a rule without a host is told": testSecretWithoutHost,
 	}
 }
 
 func TestField(t *testing.T) {
 	t.Parallel()
-	g := start(t, "takeOverIngressNginx: true\n")
-	g.scenes(field())
+	g := startGateway(t, "takeOverIngressNginx: true\n")
+	g.runCases(realWorldCases())
 }
 
 // A protected regex path stays protected beside an open "/", for every spelling of the path.
-func closedRegex(_ *testing.T, g *gateway) {
+func testProtectedRegexPath(_ *testing.T, g *gateway) {
 	for _, c := range []struct{ name, value, want string }{
 		{"auth-url", "http://auth.example.com/", "500"}, {"auth-url", "http://auth..example.com/", "503"}, {"whitelist-source-range", "10.0.0.0/8", "403"},
 	} {
@@ -43,17 +43,17 @@ func closedRegex(_ *testing.T, g *gateway) {
 			ingress("site", "s1.test", "/", "Prefix", "site"),
 			ingress("admin", "s1.test", "/admin(/|$)(.*)", "ImplementationSpecific", "site", annotations("use-regex", "true", c.name, c.value)),
 			g.service("site")))
-		g.wants("http://s1.test/", "200 site")
-		g.wants("http://s1.test/administrator", "200 site")
+		g.expectResponse("http://s1.test/", "200 site")
+		g.expectResponse("http://s1.test/administrator", "200 site")
 		for _, path := range []string{"/admin", "/admin/users", "/ADMIN/users", "/x/../admin/", "/%61dmin/users", "//admin"} {
-			g.wants("http://s1.test"+path, c.want)
+			g.expectResponse("http://s1.test"+path, c.want)
 		}
 	}
 }
 
 // cert-manager's HTTP-01 solver Ingress has an allow-all IP list, and shares its host with an Ingress that redirects to HTTPS.
 // The challenge must be served over HTTP with each path type that cert-manager versions have used.
-func certManagerSolver(t *testing.T, g *gateway) {
+func testCertManagerSolver(t *testing.T, g *gateway) {
 	const path = "/.well-known/acme-challenge/token"
 	for _, pathType := range []string{"ImplementationSpecific", "Exact", "Prefix"} {
 		for _, redirect := range []string{"ssl-redirect", "force-ssl-redirect"} {
@@ -62,33 +62,33 @@ func certManagerSolver(t *testing.T, g *gateway) {
 				ingress("web", "cm.test", "/", "Prefix", "web", annotations(redirect, "true"), tlsSection("cm-tls", "cm.test")),
 				ingress("cm-acme-http-solver-x", "cm.test", path, pathType, "solver",
 					`annotations: {kubernetes.io/ingress.class: nginx, nginx.ingress.kubernetes.io/whitelist-source-range: "0.0.0.0/0,::/0"}`)))
-			g.wants("http://cm.test"+path, "200 solver")
-			g.wants("http://cm.test/", "308")
+			g.expectResponse("http://cm.test"+path, "200 solver")
+			g.expectResponse("http://cm.test/", "308")
 		}
 	}
-	if told := g.problemsOf("cm-acme-http-solver-x"); len(told) > 0 {
-		t.Errorf("the solver has problems: %+v", told)
+	if problems := g.problemsOf("cm-acme-http-solver-x"); len(problems) > 0 {
+		t.Errorf("the solver has problems: %+v", problems)
 	}
 }
 
 // GitLab's chart sets service-upstream, but a gateway outside the cluster cannot reach cluster IPs. Requests must fall back to the pods.
-func unreachableService(t *testing.T, g *gateway) {
+func testUnreachableClusterIP(t *testing.T, g *gateway) {
 	host, port, err := net.SplitHostPort(product.FreeAddress(t))
 	product.Must(t, err)
 	service := g.expand(fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: gitlab}\nspec: {clusterIP: %s, ports: [{name: web, port: %s}]}\n", host, port))
-	g.apply(join(service, slice("gitlab-1", "gitlab", g.expand(endpoint("gitlab", ""))),
+	g.apply(join(service, endpointSlice("gitlab-1", "gitlab", g.expand(endpoint("gitlab", ""))),
 		strings.ReplaceAll(ingress("gitlab", "gitlab.test", "/", "Prefix", "gitlab", annotations("service-upstream", "true", "proxy-connect-timeout", "15")),
 			"{number: 80}", "{name: web}")))
 	for range 10 {
-		g.wants("http://gitlab.test/", "200 gitlab")
+		g.expectResponse("http://gitlab.test/", "200 gitlab")
 	}
-	if a := g.ask(httpclient.Request{URL: "http://gitlab.test/", Method: http.MethodPost, Body: "x=y"}); a.Status != http.StatusOK {
-		t.Errorf("a POST was answered %d", a.Status)
+	if response := g.mustRequest(httpclient.Request{URL: "http://gitlab.test/", Method: http.MethodPost, Body: "x=y"}); response.Status != http.StatusOK {
+		t.Errorf("a POST was answered %d", response.Status)
 	}
 }
 
 // A rewrite must preserve percent-encoding. For example, RabbitMQ's default virtual host "/" appears in paths as "%2F".
-func encodedRewrite(t *testing.T, g *gateway) {
+func testRewriteKeepsEncoding(t *testing.T, g *gateway) {
 	regex := func(name, path, target string, more ...string) string {
 		return ingress(name, name+".test", path, "ImplementationSpecific", "mq", annotations(append(more, "rewrite-target", target)...))
 	}
@@ -107,14 +107,14 @@ func encodedRewrite(t *testing.T, g *gateway) {
 		"whole.test/%2Fetc":                        "/all/%2Fetc",
 		"whole.test/" + strings.Repeat("%2F", 500): "/all/" + strings.Repeat("%2F", 500),
 	} {
-		if a := g.wants("http://"+url, "200 mq"); a.Echo.URI != want {
-			t.Errorf("%s: the peer was asked for %q, want %q", url, a.Echo.URI, want)
+		if response := g.expectResponse("http://"+url, "200 mq"); response.Echo.URI != want {
+			t.Errorf("%s: the peer was asked for %q, want %q", url, response.Echo.URI, want)
 		}
 	}
 }
 
 // A rewrite-target that is an absolute URL causes a redirect.
-func rewriteElsewhere(t *testing.T, g *gateway) {
+func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 	rule := func(name, path, target string, more ...string) string {
 		return ingress(name, name+".test", path, "ImplementationSpecific", "nobody", annotations(append(more, "rewrite-target", target)...))
 	}
@@ -128,16 +128,16 @@ func rewriteElsewhere(t *testing.T, g *gateway) {
 		"http://old.test/a%2Fb%20c%0Dd": "https://new.test/a%2Fb%20c%0Dd", "http://lines.test/%0D%0Ax:%20y": "https://new.test/%0D%0Ax:%20y",
 		"http://port.test/a/x?y=z": "http://new.test:8080/b/x?from=a&y=z", "http://bare.test/x": "https://new.test/", "http://tls.test/x": "https://new.test/x",
 	} {
-		if a := g.wants(url, "302"); a.Header.Get("Location") != want {
-			t.Errorf("GET %s: Location %q, want %q", url, a.Header.Get("Location"), want)
+		if response := g.expectResponse(url, "302"); response.Header.Get("Location") != want {
+			t.Errorf("GET %s: Location %q, want %q", url, response.Header.Get("Location"), want)
 		}
 	}
-	if a := g.wants("http://guarded.test/x", "403"); a.Header.Get("Location") != "" {
-		t.Errorf("a rejected client got the redirect target %s", a.Header.Get("Location"))
+	if response := g.expectResponse("http://guarded.test/x", "403"); response.Header.Get("Location") != "" {
+		t.Errorf("a rejected client got the redirect target %s", response.Header.Get("Location"))
 	}
 	// A target whose host comes from a capture group is invalid. All paths that the regex matches then return 503.
-	g.wants("http://bad.test/old/x", "503")
-	g.wants("http://bad.test/x", "200 site")
+	g.expectResponse("http://bad.test/old/x", "503")
+	g.expectResponse("http://bad.test/x", "200 site")
 	if told := fmt.Sprint(g.problemsOf("bad")); !strings.Contains(told, `"https://$1.test/" names no host`) {
 		t.Errorf("unexpected problems for a target with a variable host: %s", told)
 	}
@@ -146,7 +146,7 @@ func rewriteElsewhere(t *testing.T, g *gateway) {
 // `headgate explain` shows the rewritten path, or the target of the redirect.
 func TestExplainRewrites(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.apply(join(g.service("mq"), ingress("mq", "mq.test", "/mq(/|$)(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "/$2")),
 		ingress("old", "old.test", "/(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "https://new.test/$1"))))
 	for url, want := range map[string]string{
@@ -159,7 +159,7 @@ func TestExplainRewrites(t *testing.T) {
 	}
 }
 
-func requestHostForPeers(t *testing.T, g *gateway) {
+func testUpstreamVhostWithRequestHost(t *testing.T, g *gateway) {
 	rule := func(name, host, vhost string) string {
 		return ingress(name, host, "/", "Prefix", "echo", annotations("upstream-vhost", vhost))
 	}
@@ -169,15 +169,15 @@ func requestHostForPeers(t *testing.T, g *gateway) {
 		"vh.test:8080": "vh.test", "VH.test": "vh.test", "usual.test:8080": "usual.test:8080", "a.vh.test:8080": "a.vh.test",
 		"a.part.test": "a.part.test.internal:8080", "any.test:81": "any.test",
 	} {
-		if a := g.wants("http://"+host+"/", "200 echo"); a.Echo.Host != want {
-			t.Errorf("the peer of %s was asked for %q, want %q", host, a.Echo.Host, want)
+		if response := g.expectResponse("http://"+host+"/", "200 echo"); response.Echo.Host != want {
+			t.Errorf("the peer of %s was asked for %q, want %q", host, response.Echo.Host, want)
 		}
 	}
 }
 
 // The chart of Argo CD proposes ssl-passthrough, and names a Secret that does not exist.
-func passthroughToTLS(t *testing.T, g *gateway) {
-	address, _ := g.startTLS("argocd", "argocd.test")
+func testArgoCDPassthrough(t *testing.T, g *gateway) {
+	address, _ := g.startTLSBackend("argocd", "argocd.test")
 	host, port, _ := net.SplitHostPort(address)
 	service := fmt.Sprintf(`
 ---
@@ -196,20 +196,20 @@ endpoints: [{addresses: [%s]}]
 	g.apply(join(service, ingress("argocd", "argocd.test", "/", "Prefix", "argocd",
 		annotations("ssl-passthrough", "true", "force-ssl-redirect", "true"), tlsSection("argocd-server-tls", "argocd.test"))))
 	g.await("the application's own TLS", func() bool {
-		a, err := g.try(httpclient.Request{URL: "https://argocd.test/"})
-		return err == nil && a.Echo.Name == "argocd" && len(g.problemsOf("argocd")) == 0
+		response, err := g.tryRequest(httpclient.Request{URL: "https://argocd.test/"})
+		return err == nil && response.Echo.Name == "argocd" && len(g.problemsOf("argocd")) == 0
 	})
-	g.wants("http://argocd.test/", "308")
-	if a := g.ask(httpclient.Request{URL: "https://argocd.test/",
-		TLS: httpclient.SNI("other.test")}); a.Status != http.StatusMisdirectedRequest {
-		t.Errorf("over a connection for another name: %d", a.Status)
+	g.expectResponse("http://argocd.test/", "308")
+	if response := g.mustRequest(httpclient.Request{URL: "https://argocd.test/",
+		TLS: httpclient.SNI("other.test")}); response.Status != http.StatusMisdirectedRequest {
+		t.Errorf("over a connection for another name: %d", response.Status)
 	}
 }
 
 // Only hosts with TLS get an HSTS header, because browsers would otherwise refuse plain HTTP for them and their subdomains for a year.
 // If a newer Ingress from another namespace adds TLS to a host, the older paths stay available over HTTP and get no HSTS.
 // "max-age=1" is the echo backend's own header.
-func hstsWithTLS(t *testing.T, g *gateway) {
+func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 	const header = "Strict-Transport-Security"
 	g.apply(join(
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
@@ -222,34 +222,34 @@ func hstsWithTLS(t *testing.T, g *gateway) {
 		"https://plain.test/": "200 echo", "https://nobody.test/": "404", "https://shared.test/": "200 echo",
 		"http://shared.test/": "200 echo", "http://shared.test/new": "308",
 	} {
-		if a := g.wants(url, want); a.Header.Get(header) != "" && a.Header.Get(header) != "max-age=1" {
-			t.Errorf("GET %s: %s: %q", url, header, a.Header.Get(header))
+		if response := g.expectResponse(url, want); response.Header.Get(header) != "" && response.Header.Get(header) != "max-age=1" {
+			t.Errorf("GET %s: %s: %q", url, header, response.Header.Get(header))
 		}
 	}
-	a := g.ask(httpclient.Request{URL: "https://plain.test/", Header: []string{"Cookie: " + strings.Repeat("x", 40_000)}})
-	if a.Status != 400 || a.Header.Get(header) != "" {
-		t.Errorf("an answer of nginx itself: %d, %s %q", a.Status, header, a.Header.Get(header))
+	response := g.mustRequest(httpclient.Request{URL: "https://plain.test/", Header: []string{"Cookie: " + strings.Repeat("x", 40_000)}})
+	if response.Status != 400 || response.Header.Get(header) != "" {
+		t.Errorf("an answer of nginx itself: %d, %s %q", response.Status, header, response.Header.Get(header))
 	}
 	for url, want := range map[string]string{"https://tls.test/app": "200 echo", "https://tls.test/": "404"} {
-		if a := g.wants(url, want); a.Header.Get(header) != "max-age=31536000; includeSubDomains" {
-			t.Errorf("GET %s: %s: %q", url, header, a.Header.Get(header))
+		if response := g.expectResponse(url, want); response.Header.Get(header) != "max-age=31536000; includeSubDomains" {
+			t.Errorf("GET %s: %s: %q", url, header, response.Header.Get(header))
 		}
 	}
 }
 
 // A TLS Secret for a rule without a host has no effect. The problem tells the user to set defaultCertificate instead.
-func secretWithoutHost(t *testing.T, g *gateway) {
+func testSecretWithoutHost(t *testing.T, g *gateway) {
 	g.apply(join(ingress("any", "", "/app", "Prefix", "echo", "spec:tls: [{secretName: ip}]"), g.service("echo"), tlsSecret(t, "ip", "ip")))
-	told := g.problemsOf("any")
-	if len(told) != 1 || told[0].field != "spec.tls[0]" || !strings.Contains(told[0].message, "defaultCertificate: default/ip") {
-		t.Errorf("unexpected problems: %+v", told)
+	problems := g.problemsOf("any")
+	if len(problems) != 1 || problems[0].field != "spec.tls[0]" || !strings.Contains(problems[0].message, "defaultCertificate: default/ip") {
+		t.Errorf("unexpected problems: %+v", problems)
 	}
 }
 
 // Another namespace's wildcard certificate is not used for existing hosts that have the default certificate.
 func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.apply(join(
 		ingress("pay", "pay.corp.test", "/", "Prefix", "echo", tlsSection("", "pay.corp.test")),
 		ingress("plain", "plain.corp.test", "/", "Prefix", "echo"),
@@ -259,8 +259,8 @@ func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 	for host, want := range map[string]string{
 		"pay.corp.test": "headgate default certificate", "plain.corp.test": "headgate default certificate", "else.corp.test": "wild",
 	} {
-		if a := g.ask(httpclient.Request{URL: "https://" + host + "/"}); a.CommonName() != want {
-			t.Errorf("%s shows the certificate of %q, want %q", host, a.CommonName(), want)
+		if response := g.mustRequest(httpclient.Request{URL: "https://" + host + "/"}); response.CommonName() != want {
+			t.Errorf("%s shows the certificate of %q, want %q", host, response.CommonName(), want)
 		}
 	}
 }
@@ -268,7 +268,7 @@ func TestWildcardLeavesDefaultCertificate(t *testing.T) {
 // If the default certificate covers a host, a newer Ingress from another namespace cannot replace it with its own certificate.
 func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 	t.Parallel()
-	g := start(t, "defaultCertificate: default/corp\n")
+	g := startGateway(t, "defaultCertificate: default/corp\n")
 	manifests := join(g.service("echo"), tlsSecret(t, "corp", "corp", "*.corp.test"))
 	cases := map[string]struct{ namespace, want string }{
 		"pay.corp.test": {"other", "corp"}, "own.corp.test": {"default", "added"}, "elsewhere.test": {"other", "added"},
@@ -281,8 +281,8 @@ func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 	}
 	g.apply(manifests)
 	for host, c := range cases {
-		if a := g.wants("https://"+host+"/", "200 echo"); a.CommonName() != c.want {
-			t.Errorf("%s shows the certificate of %q, want %q", host, a.CommonName(), c.want)
+		if response := g.expectResponse("https://"+host+"/", "200 echo"); response.CommonName() != c.want {
+			t.Errorf("%s shows the certificate of %q, want %q", host, response.CommonName(), c.want)
 		}
 	}
 	if problems := fmt.Sprint(g.problemsOf("new.pay.corp.test")); !strings.Contains(problems, "Ingress default/pay.corp.test is older") {
@@ -293,7 +293,7 @@ func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 // A newer Ingress from another namespace cannot change the matching or the redirects of older paths, even with regexes or TLS.
 func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.apply(join(
 		ingress("site", "h.test", "/", "Prefix", "site", created("2020-01-01T00:00:00Z")),
 		ingress("shop", "h.test", "/Shop", "Prefix", "shop", created("2020-01-01T00:00:00Z")),
@@ -301,13 +301,13 @@ func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 		inNamespace("other", ingress("api", "h.test", "/api/(.*)", "Prefix", "other", created("2021-01-01T00:00:00Z"),
 			annotations("rewrite-target", "/$1"), tlsSection("", "h.test"))),
 		inNamespace("other", g.service("other")), g.service("site"), g.service("shop")))
-	g.wants("http://h.test/", "200 site")
-	g.wants("http://h.test/Shop/x", "200 shop")
-	g.wants("http://h.test/shop", "200 site")
-	g.wants("http://h.test/Shopping", "200 site")
-	g.wants("http://h.test/api/x", "308")
-	if a := g.wants("https://h.test/api/x", "200 other"); a.Echo.URI != "/x" {
-		t.Errorf("the rewrite sent %q", a.Echo.URI)
+	g.expectResponse("http://h.test/", "200 site")
+	g.expectResponse("http://h.test/Shop/x", "200 shop")
+	g.expectResponse("http://h.test/shop", "200 site")
+	g.expectResponse("http://h.test/Shopping", "200 site")
+	g.expectResponse("http://h.test/api/x", "308")
+	if response := g.expectResponse("https://h.test/api/x", "200 other"); response.Echo.URI != "/x" {
+		t.Errorf("the rewrite sent %q", response.Echo.URI)
 	}
 }
 

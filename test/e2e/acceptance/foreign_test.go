@@ -14,7 +14,7 @@ import (
 // The routes that they protect must fail closed: with 500 for an HTTPRoute, and with 503 for an Ingress.
 func TestAccessControlOfOtherProducts(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	_, port, _ := net.SplitHostPort(g.HTTP)
 	object := func(kind, metadata, spec string) string {
 		return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s}, spec: {%s}}\n", kind, metadata, spec)
@@ -32,10 +32,10 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 	}
 	want := map[string]int{"routes.test/": 200, "routes.test/admin": 500, "routes.test/office": 500}
 	// One access control annotation for each Ingress. "own" is headgate's annotation, but it names a policy that does not exist.
-	guards := map[string]string{
+	accessAnnotations := map[string]string{
 		"own": "headgate.io/policies", "kong": "konghq.com/plugins", "traefik": "traefik.ingress.kubernetes.io/router.middlewares", "nic": "nginx.org/policies",
 	}
-	for name, annotation := range guards {
+	for name, annotation := range accessAnnotations {
 		manifests = append(manifests, ingress(name, name+".test", "/", "Prefix", "web", "annotations: {"+annotation+": login}"))
 		want[name+".test/"] = 503
 	}
@@ -44,17 +44,17 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 		var last httpclient.Response
 		var err error
 		g.await(fmt.Sprint(status, " from ", url), func() bool { // wait, because the first Gateway makes nginx reload
-			last, err = g.try(httpclient.Request{URL: "http://" + url})
+			last, err = g.tryRequest(httpclient.Request{URL: "http://" + url})
 			if status != 200 && last.Status == 200 {
 				t.Errorf("%s is open", url)
 			}
 			return err == nil && last.Status == status
 		}, &last, &err)
 	}
-	for name, annotation := range guards {
+	for name, annotation := range accessAnnotations {
 		reason := cmp.Or(map[string]string{"own": "PolicyNotFound"}[name], "ForeignAccessControl")
-		if said := fmt.Sprint(g.problemsOf(name)); name != "own" && !strings.Contains(said, annotation) || !strings.Contains(said, reason) {
-			t.Errorf("the problems of %s: %s", name, said)
+		if problems := fmt.Sprint(g.problemsOf(name)); name != "own" && !strings.Contains(problems, annotation) || !strings.Contains(problems, reason) {
+			t.Errorf("the problems of %s: %s", name, problems)
 		}
 	}
 }

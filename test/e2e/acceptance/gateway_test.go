@@ -33,18 +33,18 @@ type gateway struct {
 	dns    *nameServer
 }
 
-// start runs headgate with the default test configuration, extra top-level YAML keys and extra environment variables.
-func start(t *testing.T, extra string, variables ...string) *gateway {
+// startGateway runs headgate with the default test configuration, extra top-level YAML keys and extra environment variables.
+func startGateway(t *testing.T, extraConfig string, env ...string) *gateway {
 	t.Helper()
-	return startWithFiles(t, nil, extra, variables...)
+	return startWithFiles(t, nil, extraConfig, env...)
 }
 
 // startWithFiles is like startGateway, but first writes manifests. files maps file names to their contents.
-func startWithFiles(t *testing.T, files map[string]string, extra string, variables ...string) *gateway {
+func startWithFiles(t *testing.T, files map[string]string, extraConfig string, env ...string) *gateway {
 	t.Helper()
 	g := &gateway{owner: t, t: t, echoes: map[string]*backend.Backend{}, dns: startNameServer(t)}
-	g.Gateway = product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", g.dns.address, extra))
-	g.Env = append(g.Env, variables...)
+	g.Gateway = product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", g.dns.address, extraConfig))
+	g.Env = append(g.Env, env...)
 	for name, text := range files {
 		g.Write(name, text)
 	}
@@ -53,8 +53,8 @@ func startWithFiles(t *testing.T, files map[string]string, extra string, variabl
 	return g
 }
 
-// scene runs a subtest, and makes the fixture's helpers report their failures to it.
-func (g *gateway) scene(name string, run func(t *testing.T)) {
+// subtest runs a subtest, and makes the fixture's helpers report their failures to it.
+func (g *gateway) subtest(name string, run func(t *testing.T)) {
 	g.owner.Run(name, func(t *testing.T) {
 		g.t = t
 		defer func() { g.t = g.owner }()
@@ -62,10 +62,10 @@ func (g *gateway) scene(name string, run func(t *testing.T)) {
 	})
 }
 
-// scenes runs the cases as subtests, one after another. The test seed determines the order, so order-dependent failures are reproducible.
-func (g *gateway) scenes(cases map[string]func(*testing.T, *gateway)) {
+// runCases runs the cases as subtests, one after another. The test seed determines the order, so order-dependent failures are reproducible.
+func (g *gateway) runCases(cases map[string]func(*testing.T, *gateway)) {
 	for _, name := range seed.Keys(g.owner, cases) {
-		g.scene(name, func(t *testing.T) { cases[name](t, g) })
+		g.subtest(name, func(t *testing.T) { cases[name](t, g) })
 	}
 }
 
@@ -88,8 +88,8 @@ func (g *gateway) await(what string, ok func() bool, seen ...any) {
 	})
 }
 
-// try sends a request that may fail. After a failure, the response is empty.
-func (g *gateway) try(r httpclient.Request) (httpclient.Response, error) {
+// tryRequest sends a request that may fail. After a failure, the response is empty.
+func (g *gateway) tryRequest(r httpclient.Request) (httpclient.Response, error) {
 	client := g.HTTPClient()
 	client.Gzip = true
 	client.Timeout = 30 * time.Second // shorter than the proxy's own timeouts
@@ -103,27 +103,27 @@ func (g *gateway) try(r httpclient.Request) (httpclient.Response, error) {
 	return got, nil
 }
 
-// ask sends a request, and fails the test if there is no response.
-func (g *gateway) ask(r httpclient.Request) httpclient.Response {
+// mustRequest sends a request, and fails the test if there is no response.
+func (g *gateway) mustRequest(r httpclient.Request) httpclient.Response {
 	g.t.Helper()
-	a, err := g.try(r)
+	response, err := g.tryRequest(r)
 	product.Must(g.t, err)
-	return a
+	return response
 }
 
-// wants sends a GET request and checks the response. want is a status such as "404",
+// expectResponse sends a GET request and checks the response. want is a status such as "404",
 // followed by the backend's name if an echo backend responds, as in "200 echo".
-func (g *gateway) wants(url, want string, header ...string) httpclient.Response {
+func (g *gateway) expectResponse(url, want string, header ...string) httpclient.Response {
 	g.t.Helper()
-	a := g.ask(httpclient.Request{URL: url, Header: header})
-	got := fmt.Sprint(a.Status)
-	if a.Echo.Name != "" {
-		got += " " + a.Echo.Name
+	response := g.mustRequest(httpclient.Request{URL: url, Header: header})
+	got := fmt.Sprint(response.Status)
+	if response.Echo.Name != "" {
+		got += " " + response.Echo.Name
 	}
 	if got != want {
-		g.t.Errorf("GET %s %q: got %q, want %q (body %q); problems %v", url, header, got, want, a.Body, g.Status(g.t).Problems)
+		g.t.Errorf("GET %s %q: got %q, want %q (body %q); problems %v", url, header, got, want, response.Body, g.Status(g.t).Problems)
 	}
-	return a
+	return response
 }
 
 // nameServer is a fake DNS server. It answers A queries from records, which a test may replace, and returns NXDOMAIN for other names.

@@ -11,7 +11,7 @@ import (
 // That must also work with nginx before 1.25.1, where headgate's Lua code switches the connection to HTTP/2.
 func TestListenerWithH2CAcceptsBothProtocols(t *testing.T) {
 	t.Parallel()
-	g := start(t, "", "HEADGATE_LISTENERS_H2C=true")
+	g := startGateway(t, "", "HEADGATE_LISTENERS_H2C=true")
 	for name, protocol := range map[string]httpclient.Protocol{"HTTP/1.1": httpclient.HTTP1, "HTTP/2.0": httpclient.HTTP2} {
 		got := httpclient.Client{Protocol: protocol}.Get(t.Context(), "http://"+g.HTTP).Must(t)
 		if got.Proto != name || got.Status != http.StatusNotFound {

@@ -17,8 +17,8 @@ func configMapOf(name, data string) string {
 	return fmt.Sprintf("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {%s}\n", name, data)
 }
 
-// serving starts a backend with a custom handler, and returns the manifests of its Service. serve is http.Serve or fcgi.Serve.
-func (g *gateway) serving(name string, serve func(net.Listener, http.Handler) error, handler http.HandlerFunc) string {
+// serviceWithHandler starts a backend with a custom handler, and returns the manifests of its Service. serve is http.Serve or fcgi.Serve.
+func (g *gateway) serviceWithHandler(name string, serve func(net.Listener, http.Handler) error, handler http.HandlerFunc) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(g.t, err)
 	go func() { _ = serve(listener, handler) }()
@@ -33,15 +33,15 @@ func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 // Each Ingress serves <name>.test, and the expected response "200 echo" means status 200 from the echo backend.
 func TestCORS(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	const on, origins, ac = "enable-cors", "cors-allow-origin", "Access-Control-"
-	g.apply(join(g.service("echo"), g.serving("broken", http.Serve, hangUp),
-		annotated("any", on, "true", "proxy-body-size", "1k"), annotated("plain"),
-		annotated("list", on, "true", origins, "https://a.com, https://b.com:8080, https://*.c.com", "cors-allow-credentials", "false",
+	g := startGateway(t, "")
+	const enableCORS, origins, accessControl = "enable-cors", "cors-allow-origin", "Access-Control-"
+	g.apply(join(g.service("echo"), g.serviceWithHandler("broken", http.Serve, hangUp),
+		annotatedIngress("any", enableCORS, "true", "proxy-body-size", "1k"), annotatedIngress("plain"),
+		annotatedIngress("list", enableCORS, "true", origins, "https://a.com, https://b.com:8080, https://*.c.com", "cors-allow-credentials", "false",
 			"cors-allow-methods", "GET", "cors-allow-headers", "X-A", "cors-expose-headers", "*, X-B", "cors-max-age", "0"),
-		annotated("wrong", on, "true", origins, "https://a.com/"),
-		annotated("closed", on, "true", "allowlist-source-range", "192.0.2.0/24", "force-ssl-redirect", "true"),
-		ingress("broken", "broken.test", "/", "Prefix", "broken", annotations(on, "true")),
+		annotatedIngress("wrong", enableCORS, "true", origins, "https://a.com/"),
+		annotatedIngress("closed", enableCORS, "true", "allowlist-source-range", "192.0.2.0/24", "force-ssl-redirect", "true"),
+		ingress("broken", "broken.test", "/", "Prefix", "broken", annotations(enableCORS, "true")),
 	))
 	for _, c := range []struct {
 		httpclient.Request
@@ -52,27 +52,27 @@ func TestCORS(t *testing.T) {
 		{httpclient.Request{URL: "http://closed.test/", Method: "OPTIONS"}, 204}, {httpclient.Request{URL: "http://closed.test/"}, 308},
 		{httpclient.Request{URL: "https://closed.test/"}, 403}, {httpclient.Request{URL: "http://broken.test/"}, 502},
 	} {
-		a := g.ask(c.Request)
-		if a.Status != c.status {
-			t.Errorf("%s %s: status %d, want %d", c.Method, c.URL, a.Status, c.status)
+		response := g.mustRequest(c.Request)
+		if response.Status != c.status {
+			t.Errorf("%s %s: status %d, want %d", c.Method, c.URL, response.Status, c.status)
 		}
-		g.carries(a.Header, ac+"Allow-Origin", "*", ac+"Allow-Methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS",
-			ac+"Allow-Credentials", "true", ac+"Max-Age", "1728000", "Vary", "")
+		g.expectHeaderPairs(response.Header, accessControl+"Allow-Origin", "*", accessControl+"Allow-Methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS",
+			accessControl+"Allow-Credentials", "true", accessControl+"Max-Age", "1728000", "Vary", "")
 	}
 	for _, origin := range []string{"https://a.com", "https://A.com", "https://b.com:8080", "https://x-1.c.com"} {
-		g.carries(g.wants("http://list.test/", "200 echo", "Origin: "+origin).Header, ac+"Allow-Origin", origin, "Vary", "Origin",
-			ac+"Allow-Credentials", "", ac+"Allow-Methods", "GET", ac+"Allow-Headers", "X-A", ac+"Expose-Headers", "*, X-B", ac+"Max-Age", "0")
+		g.expectHeaderPairs(g.expectResponse("http://list.test/", "200 echo", "Origin: "+origin).Header, accessControl+"Allow-Origin", origin, "Vary", "Origin",
+			accessControl+"Allow-Credentials", "", accessControl+"Allow-Methods", "GET", accessControl+"Allow-Headers", "X-A", accessControl+"Expose-Headers", "*, X-B", accessControl+"Max-Age", "0")
 	}
 	// A preflight from any other origin gets no CORS headers, and is passed to the backend.
 	for _, origin := range []string{"https://b.com", "http://a.com", "https://a.com.x.test", "https://c.com", "https://x.y.c.com", "https://*.c.com", "null"} {
-		a := g.ask(httpclient.Request{URL: "http://list.test/", Method: "OPTIONS", Header: []string{"Origin: " + origin}})
-		g.carries(a.Header, ac+"Allow-Origin", "", "Vary", "Origin")
-		g.carries(a.Echo.Header, "Origin", origin)
+		response := g.mustRequest(httpclient.Request{URL: "http://list.test/", Method: "OPTIONS", Header: []string{"Origin: " + origin}})
+		g.expectHeaderPairs(response.Header, accessControl+"Allow-Origin", "", "Vary", "Origin")
+		g.expectHeaderPairs(response.Echo.Header, "Origin", origin)
 	}
 	for _, host := range []string{"wrong", "plain"} {
-		g.carries(g.wants("http://"+host+".test/", "200 echo", "Origin: https://x.test").Header, ac+"Allow-Origin", "")
+		g.expectHeaderPairs(g.expectResponse("http://"+host+".test/", "200 echo", "Origin: https://x.test").Header, accessControl+"Allow-Origin", "")
 	}
-	g.reportsOnce("wrong", "InvalidAnnotation", "is not an origin")
+	g.expectOneProblem("wrong", "InvalidAnnotation", "is not an origin")
 	for method, want := range map[string]string{"OPTIONS": "answers CORS preflight", "GET": "BACKEND"} {
 		out, err := g.Command("explain", "--method", method, "http://any.test/").CombinedOutput()
 		if err != nil || !strings.Contains(string(out), want) {
@@ -85,23 +85,23 @@ func TestCORS(t *testing.T) {
 // and FastCGI parameters. In expected headers, "" means absent, and " | " separates several values.
 func TestHeaderAnnotations(t *testing.T) {
 	t.Parallel()
-	g := start(t, "allowedResponseHeaders: [my-custom-header, X, X_Y, Strict-Transport-Security]\nsharedConfigMaps: [edge/shared]\n")
+	g := startGateway(t, "allowedResponseHeaders: [my-custom-header, X, X_Y, Strict-Transport-Security]\nsharedConfigMaps: [edge/shared]\n")
 	objects := join(g.service("echo"),
-		g.serving("app", http.Serve, func(w http.ResponseWriter, _ *http.Request) {
+		g.serviceWithHandler("app", http.Serve, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header()["Set-Cookie"] = []string{"path=/; Path=/a; domain=.App.internal", "b=2; Domain=other.internal"}
 			w.Header().Set("Location", "http://app.internal/login")
 			w.Header().Set("Refresh", "5; url=http://app.internal/next")
 			w.WriteHeader(http.StatusFound)
 		}),
-		g.serving("php", fcgi.Serve, func(w http.ResponseWriter, r *http.Request) {
+		g.serviceWithHandler("php", fcgi.Serve, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("X-Params", fcgi.ProcessEnv(r)["SCRIPT_FILENAME"]+" "+fcgi.ProcessEnv(r)["ODD"])
 		}),
 		ingress("prefix", "prefix.test", "/(shop)/(.*)", "ImplementationSpecific", "echo", annotations("rewrite-target", "/$2", "x-forwarded-prefix", "/test/$1")),
-		annotated("idle", "x-forwarded-prefix", "/test/value", "connection-proxy-header", "keep-alive"),
+		annotatedIngress("idle", "x-forwarded-prefix", "/test/value", "connection-proxy-header", "keep-alive"),
 		ingress("custom", "custom.test", "/", "Prefix", "echo", annotations("custom-headers", "default/headers"), tlsSection("", "custom.test")),
-		annotated("refused", "custom-headers", "refused"), configMapOf("refused", "Server: x"),
-		annotated("shared", "custom-headers", "edge/shared"), configMapOf("shared, namespace: edge", "X: shared"),
-		annotated("private", "custom-headers", "edge/private"), configMapOf("private, namespace: edge", "X: private"),
+		annotatedIngress("refused", "custom-headers", "refused"), configMapOf("refused", "Server: x"),
+		annotatedIngress("shared", "custom-headers", "edge/shared"), configMapOf("shared, namespace: edge", "X: shared"),
+		annotatedIngress("private", "custom-headers", "edge/private"), configMapOf("private, namespace: edge", "X: private"),
 		ingress("app", "app.test", "/", "Prefix", "app", annotations("proxy-cookie-path", "/ /shop/", "proxy-cookie-domain", "app.internal $host",
 			"proxy-redirect-from", "http://app.internal/", "proxy-redirect-to", "/shop/")),
 		ingress("relative", "relative.test", "/", "Prefix", "app",
@@ -111,28 +111,28 @@ func TestHeaderAnnotations(t *testing.T) {
 	)
 	g.apply(join(objects, configMapOf("headers", `My-Custom-Header: "42", X: $remote_addr, X_Y: z, Strict-Transport-Security: max-age=7`)))
 	forged := []string{"X-Forwarded-Prefix: /forged", "Remote-User: root"}
-	a := g.wants("http://prefix.test/shop/a%2Fb?c", "200 echo", forged...)
-	g.carries(a.Echo.Header, "X-Forwarded-Prefix", "/test/shop", "Remote-User", "")
-	if a.Echo.URI != "/a%2Fb?c" {
-		t.Errorf("the backend gets %s", a.Echo.URI)
+	response := g.expectResponse("http://prefix.test/shop/a%2Fb?c", "200 echo", forged...)
+	g.expectHeaderPairs(response.Echo.Header, "X-Forwarded-Prefix", "/test/shop", "Remote-User", "")
+	if response.Echo.URI != "/a%2Fb?c" {
+		t.Errorf("the backend gets %s", response.Echo.URI)
 	}
-	g.carries(g.wants("http://idle.test/", "200 echo", forged...).Echo.Header, "X-Forwarded-Prefix", "", "Connection", "keep-alive")
-	g.carries(g.wants("https://custom.test/", "200 echo").Header, "My-Custom-Header", "42", "X", "$remote_addr", "X_Y", "z",
+	g.expectHeaderPairs(g.expectResponse("http://idle.test/", "200 echo", forged...).Echo.Header, "X-Forwarded-Prefix", "", "Connection", "keep-alive")
+	g.expectHeaderPairs(g.expectResponse("https://custom.test/", "200 echo").Header, "My-Custom-Header", "42", "X", "$remote_addr", "X_Y", "z",
 		"Strict-Transport-Security", "max-age=7")
-	g.carries(g.wants("http://shared.test/", "200 echo").Header, "X", "shared")
-	g.carries(g.wants("http://app.test/", "302").Header, "Location", "http://app.test/shop/login", "Refresh", "5; url=/shop/next",
+	g.expectHeaderPairs(g.expectResponse("http://shared.test/", "200 echo").Header, "X", "shared")
+	g.expectHeaderPairs(g.expectResponse("http://app.test/", "302").Header, "Location", "http://app.test/shop/login", "Refresh", "5; url=/shop/next",
 		"Set-Cookie", "path=/; Path=/shop/a; domain=.app.test | b=2; Domain=other.internal")
-	g.carries(g.wants("http://relative.test/", "302").Header, "Location", "/login")
-	g.carries(g.wants("http://php.test/a.php", "200").Header, "X-Params", `/www/a.php "; } \`, "X", "shared")
+	g.expectHeaderPairs(g.expectResponse("http://relative.test/", "302").Header, "Location", "/login")
+	g.expectHeaderPairs(g.expectResponse("http://php.test/a.php", "200").Header, "X-Params", `/www/a.php "; } \`, "X", "shared")
 
 	g.apply(join(objects, configMapOf("headers", "X: changed")))
-	g.carries(g.wants("https://custom.test/", "200 echo").Header, "My-Custom-Header", "", "X", "changed")
+	g.expectHeaderPairs(g.expectResponse("https://custom.test/", "200 echo").Header, "My-Custom-Header", "", "X", "changed")
 	// Delete the ConfigMap "headers". A missing ConfigMap or a header that is not allowed gives 503.
 	g.apply(objects)
-	g.carries(g.wants("http://private.test/", "200 echo").Header, "X", "")
-	g.reportsOnce("private", "InvalidConfigMap", "sharedConfigMaps")
+	g.expectHeaderPairs(g.expectResponse("http://private.test/", "200 echo").Header, "X", "")
+	g.expectOneProblem("private", "InvalidConfigMap", "sharedConfigMaps")
 	for name, words := range map[string]string{"refused": "allowedResponseHeaders", "custom": "does not exist"} {
-		g.wants("https://"+name+".test/", "503")
-		g.reportsOnce(name, "InvalidConfigMap", words)
+		g.expectResponse("https://"+name+".test/", "503")
+		g.expectOneProblem(name, "InvalidConfigMap", words)
 	}
 }

@@ -12,20 +12,20 @@ import (
 	"headgate/test/kit/product"
 )
 
-// ownDirectives is a gateway whose proxy.includeDir is dir. The administrator's nginx directives in that folder are added to nginx.conf.
-type ownDirectives struct {
+// includeFixture is a gateway whose proxy.includeDir is dir. The administrator's nginx directives in that folder are added to nginx.conf.
+type includeFixture struct {
 	*gateway
 	dir string
 }
 
-func (o ownDirectives) write(name, text string) {
+func (o includeFixture) write(name, text string) {
 	path := filepath.Join(o.dir, name)
 	product.Must(o.t, os.MkdirAll(filepath.Dir(path), 0o755))
 	product.Must(o.t, os.WriteFile(path, []byte(text), 0o644))
 }
 
 // reload runs `headgate reload` and returns its output. The command must fail if and only if it reports a refused file.
-func (o ownDirectives) reload() string {
+func (o includeFixture) reload() string {
 	o.t.Helper()
 	out, err := o.Command("reload").CombinedOutput()
 	if (err != nil) != strings.Contains(string(out), "refused: ") {
@@ -34,40 +34,40 @@ func (o ownDirectives) reload() string {
 	return strings.ReplaceAll(string(out), o.dir+"/", "")
 }
 
-// serves checks that the included directives apply with the given value of $site, on a plain route and on a route with a filter.
+// expectDirectivesApply checks that the included directives apply with the given value of $site, on a plain route and on a route with a filter.
 // It also checks that they have not displaced headgate's own request headers.
-func (o ownDirectives) serves(site string) {
+func (o includeFixture) expectDirectivesApply(site string) {
 	o.t.Helper()
 	for _, host := range []string{"plain.test", "cors.test"} {
 		o.await("the directives hold on "+host, func() bool {
-			return o.ask(httpclient.Request{URL: "http://" + host + "/"}).Header.Get("X-Site") == site
+			return o.mustRequest(httpclient.Request{URL: "http://" + host + "/"}).Header.Get("X-Site") == site
 		})
-		got := o.wants("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").Echo
+		got := o.expectResponse("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").Echo
 		if h := got.Header; h.Get("X-Edge") != site || h.Get("X-Forwarded-For") != "127.0.0.1" || h.Get("Proxy") != "" || got.Host != host {
 			o.t.Errorf("the backend of %s got the host %s and %v", host, got.Host, h)
 		}
-		o.wants("http://"+host+"/", "403", "User-Agent: crawler")
+		o.expectResponse("http://"+host+"/", "403", "User-Agent: crawler")
 	}
 }
 
 func TestOwnDirectives(t *testing.T) {
 	t.Parallel()
 	dir := product.PublicDir(t)
-	o := ownDirectives{start(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, includeDir: "+dir+"}"), dir}
-	routes := join(o.service("echo"), ingress("plain", "plain.test", "/", "Prefix", "echo"),
+	fixture := includeFixture{startGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, includeDir: "+dir+"}"), dir}
+	routes := join(fixture.service("echo"), ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		ingress("cors", "cors.test", "/", "Prefix", "echo", annotations("enable-cors", "true")))
-	o.apply(routes)
-	o.write("http/tuning.conf", "http2_chunk_size 4k;\nssl_conf_command Ciphersuites TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256;\n")
-	o.write("main/priority.conf", "worker_shutdown_timeout 1h;\n")
-	o.write("http/site.conf", "\ufeffmap $host $site { default one; }\r\n") // with a byte order mark and CRLF
-	o.write("server/site.conf", "add_header X-Site $site always;\nclient_body_buffer_size 16k;\n")
-	o.write("location/site.conf", "proxy_set_header X-Edge $site;\nif ($http_user_agent = crawler) { return 403; }\n")
-	if out := o.reload(); out != "in force: proxy.includeDir\n" {
+	fixture.apply(routes)
+	fixture.write("http/tuning.conf", "http2_chunk_size 4k;\nssl_conf_command Ciphersuites TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256;\n")
+	fixture.write("main/priority.conf", "worker_shutdown_timeout 1h;\n")
+	fixture.write("http/site.conf", "\ufeffmap $host $site { default one; }\r\n") // with a byte order mark and CRLF
+	fixture.write("server/site.conf", "add_header X-Site $site always;\nclient_body_buffer_size 16k;\n")
+	fixture.write("location/site.conf", "proxy_set_header X-Edge $site;\nif ($http_user_agent = crawler) { return 403; }\n")
+	if out := fixture.reload(); out != "in force: proxy.includeDir\n" {
 		t.Errorf("reload: %s", out)
 	}
-	o.serves("one")
-	o.await("the file's order of TLS 1.3 ciphers replaces headgate's", func() bool {
-		conn, err := tls.Dial("tcp", o.HTTPS, &tls.Config{InsecureSkipVerify: true})
+	fixture.expectDirectivesApply("one")
+	fixture.await("the file's order of TLS 1.3 ciphers replaces headgate's", func() bool {
+		conn, err := tls.Dial("tcp", fixture.HTTPS, &tls.Config{InsecureSkipVerify: true})
 		product.Must(t, err)
 		defer func() { _ = conn.Close() }()
 		return conn.ConnectionState().CipherSuite == tls.TLS_CHACHA20_POLY1305_SHA256
@@ -75,30 +75,32 @@ func TestOwnDirectives(t *testing.T) {
 
 	// A typo in one file must block neither the other files nor a new route that needs a reload.
 	// The file's last good version stays in use, even after a restart.
-	o.write("http/site.conf", "map $host $site { default two; }\n")
-	o.write("server/site.conf", "add_header X-Site $site always;\nclient_body_bufer_size 16k;\n")
-	out := o.reload()
+	fixture.write("http/site.conf", "map $host $site { default two; }\n")
+	fixture.write("server/site.conf", "add_header X-Site $site always;\nclient_body_bufer_size 16k;\n")
+	out := fixture.reload()
 	const mistake = `server/site.conf: line 2: unknown directive "client_body_bufer_size"`
 	if out != "in force: proxy.includeDir\nrefused: "+mistake+"\n" {
 		t.Errorf("reload: %s", out)
 	}
-	if out := o.Output("check"); !strings.Contains(out, mistake) {
+	if out := fixture.Output("check"); !strings.Contains(out, mistake) {
 		t.Errorf("check: %s", out)
 	}
-	o.serves("two")
-	o.Stop()
-	o.Start()
-	o.Await(t, "the mistake is told", func(s admin.Status) bool {
+	fixture.expectDirectivesApply("two")
+	fixture.Stop()
+	fixture.Start()
+	fixture.Await(t, "the mistake is told", func(s admin.Status) bool {
 		return s.Ready && strings.Contains(strings.Join(s.Degraded(), "\n"), mistake)
 	})
-	o.apply(join(routes, ingress("new", "new.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", "64k"))))
-	o.wants("http://new.test/", "200 echo")
-	o.serves("two")
+	fixture.apply(join(routes, ingress("new", "new.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", "64k"))))
+	fixture.expectResponse("http://new.test/", "200 echo")
+	fixture.expectDirectivesApply("two")
 
 	product.Must(t, os.RemoveAll(dir))
-	o.reload()
-	o.await("the directives are gone", func() bool { return o.ask(httpclient.Request{URL: "http://plain.test/"}).Header.Get("X-Site") == "" })
-	if s := o.Status(t); len(s.RefusedIncludes) > 0 {
+	fixture.reload()
+	fixture.await("the directives are gone", func() bool {
+		return fixture.mustRequest(httpclient.Request{URL: "http://plain.test/"}).Header.Get("X-Site") == ""
+	})
+	if s := fixture.Status(t); len(s.RefusedIncludes) > 0 {
 		t.Errorf("refused: %q", s.RefusedIncludes)
 	}
 }

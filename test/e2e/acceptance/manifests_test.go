@@ -61,8 +61,8 @@ func (g *gateway) service(name string) string {
 		Spec: "clusterIP: 10.96.0.10"}.At(g.echo(name).Address)
 }
 
-// slice returns the manifest of an EndpointSlice. Each test backend has its own port, so each needs its own slice.
-func slice(name, service, endpoint string) string {
+// endpointSlice returns the manifest of an EndpointSlice. Each test backend has its own port, so each needs its own slice.
+func endpointSlice(name, service, endpoint string) string {
 	return fmt.Sprintf(`
 ---
 apiVersion: discovery.k8s.io/v1
@@ -82,13 +82,13 @@ func endpoint(backend, conditions string) string {
 
 // ingress returns the manifests of an Ingress with one rule, and of its IngressClass. With an empty host, the rule matches all hosts.
 // Each extra field is a line of YAML for the metadata or, if it starts with "spec:", for the spec.
-func ingress(name, host, path, pathType, service string, more ...string) string {
+func ingress(name, host, path, pathType, service string, extraFields ...string) string {
 	rule := "http"
 	if host != "" {
 		rule = "host: " + fmt.Sprintf("%q", host) + "\n    http"
 	}
 	metadata, spec := "", ""
-	for _, m := range more {
+	for _, m := range extraFields {
 		if strings.HasPrefix(m, "spec:") {
 			spec += "  " + strings.TrimPrefix(m, "spec:") + "\n"
 			continue

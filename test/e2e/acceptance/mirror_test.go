@@ -14,18 +14,18 @@ import (
 	"headgate/test/kit/product"
 )
 
-// copyText summarizes a request for comparison. The body is reduced to its length and a hash.
-func copyText(method, host, client, body string) string {
+// describeRequest summarizes a request for comparison. The body is reduced to its length and a hash.
+func describeRequest(method, host, client, body string) string {
 	return fmt.Sprintf("%s %s from %s, %d bytes %.4x", method, host, client, len(body), sha256.Sum256([]byte(body)))
 }
 
-// awaitCopy waits until a backend has received a request for target, and checks that request.
-func (g *gateway) awaitCopy(b *backend.Backend, target, method, host, body string) {
+// awaitRequest waits until a backend has received a request for target, and checks that request.
+func (g *gateway) awaitRequest(b *backend.Backend, target, method, host, body string) {
 	g.t.Helper()
 	g.await("a request for "+target, func() bool { return b.LastFor(target) != nil })
 	r := b.LastFor(target)
-	got := copyText(r.Method, r.Host, r.Header.Get("X-Forwarded-For"), string(r.Body))
-	if want := copyText(method, host, "127.0.0.1", body); got != want {
+	got := describeRequest(r.Method, r.Host, r.Header.Get("X-Forwarded-For"), string(r.Body))
+	if want := describeRequest(method, host, "127.0.0.1", body); got != want {
 		g.t.Errorf("%s: got %s, want %s", target, got, want)
 	}
 }
@@ -38,68 +38,68 @@ func TestMirror(t *testing.T) {
 			<-t.Context().Done()
 		}
 	}
-	g := start(t, "modsecurity: {block: true}")
+	g := startGateway(t, "modsecurity: {block: true}")
 	originals := g.startBackend("main", httptest.NewServer, stall).Backend
 	shadow := g.startBackend("shadow", httptest.NewServer, stall)
 	mirrored := shadow.Backend
 	secure := httptest.NewTLSServer(mirrored)
 	t.Cleanup(secure.Close)
-	mirroring := func(host, target string, pairs ...string) string {
+	mirroringIngress := func(host, target string, pairs ...string) string {
 		return ingress(host, host+".test", "/", "Prefix", "main", annotations(append(pairs, "mirror-target", target)...))
 	}
-	const name = "shadow.default.svc.cluster.local"
-	g.apply(join(g.service("main"), g.service("shadow"), mirroring("a", "http://"+name+"$request_uri", "proxy-body-size", "8m"),
-		mirroring("b", secure.URL+"/copy$request_uri", "mirror-host", "other.test", "mirror-request-body", "off"),
-		mirroring("closed", shadow.URL, "allowlist-source-range", "192.0.2.0/24"), mirroring("inspected", shadow.URL, "enable-modsecurity", "true"),
-		mirroring("dead", "http://"+product.FreeAddress(t)), mirroring("missing", "http://missing.default.svc"), mirroring("wrong", "x y"),
-		mirroring("slow", shadow.URL+"/stall")))
+	const shadowHost = "shadow.default.svc.cluster.local"
+	g.apply(join(g.service("main"), g.service("shadow"), mirroringIngress("a", "http://"+shadowHost+"$request_uri", "proxy-body-size", "8m"),
+		mirroringIngress("b", secure.URL+"/copy$request_uri", "mirror-host", "other.test", "mirror-request-body", "off"),
+		mirroringIngress("closed", shadow.URL, "allowlist-source-range", "192.0.2.0/24"), mirroringIngress("inspected", shadow.URL, "enable-modsecurity", "true"),
+		mirroringIngress("dead", "http://"+product.FreeAddress(t)), mirroringIngress("missing", "http://missing.default.svc"), mirroringIngress("wrong", "x y"),
+		mirroringIngress("slow", shadow.URL+"/stall")))
 	post := func(url, body string, want int) {
 		g.t.Helper()
-		a := g.ask(httpclient.Request{URL: url, Method: "POST", Body: body, Header: []string{"Content-Type: application/json"}})
+		a := g.mustRequest(httpclient.Request{URL: url, Method: "POST", Body: body, Header: []string{"Content-Type: application/json"}})
 		if a.Status != want {
 			g.t.Errorf("POST %s: %d, want %d", url, a.Status, want)
 		}
 	}
-	g.scene("target, host and body", func(*testing.T) {
-		g.wants("http://a.test/x%2Fy?z", "200", "X-Forwarded-For: 192.0.2.1")
-		g.awaitCopy(mirrored, "/x%2Fy?z", "GET", name, "")
+	g.subtest("target, host and body", func(*testing.T) {
+		g.expectResponse("http://a.test/x%2Fy?z", "200", "X-Forwarded-For: 192.0.2.1")
+		g.awaitRequest(mirrored, "/x%2Fy?z", "GET", shadowHost, "")
 		for target, body := range map[string]string{"/small": "abc", "/large": strings.Repeat("0123456789", 300_000)} {
 			post("http://a.test"+target, body, 200)
-			g.awaitCopy(originals, target, "POST", "a.test", body)
-			g.awaitCopy(mirrored, target, "POST", name, body)
+			g.awaitRequest(originals, target, "POST", "a.test", body)
+			g.awaitRequest(mirrored, target, "POST", shadowHost, body)
 		}
 		post("http://b.test/b", "abc", 200)
-		g.awaitCopy(originals, "/b", "POST", "b.test", "abc")
-		g.awaitCopy(mirrored, "/copy/b", "POST", "other.test", "")
+		g.awaitRequest(originals, "/b", "POST", "b.test", "abc")
+		g.awaitRequest(mirrored, "/copy/b", "POST", "other.test", "")
 	})
-	g.scene("senders that take one copy after another", func(*testing.T) {
+	g.subtest("senders that take one copy after another", func(*testing.T) {
 		target := func(i int) string { return fmt.Sprintf("/%s/%d", strings.Repeat("p", 300), i) }
 		for i := range 50 {
 			post("http://a.test"+target(i), target(i), 200)
 		}
 		for i := range 50 {
-			g.awaitCopy(mirrored, target(i), "POST", name, target(i))
+			g.awaitRequest(mirrored, target(i), "POST", shadowHost, target(i))
 		}
 	})
-	g.scene("bodies of unknown length", func(*testing.T) {
+	g.subtest("bodies of unknown length", func(*testing.T) {
 		for target, http2 := range map[string]bool{"/chunked": false, "/http2": true} {
-			g.overTLS(tlsClient{http2: http2, body: io.MultiReader(strings.NewReader("abc"))}, "a.test"+target, 200)
-			g.awaitCopy(originals, target, "POST", "a.test", "abc")
-			g.awaitCopy(mirrored, target, "POST", name, "abc")
+			g.requestOverTLS(tlsClient{http2: http2, body: io.MultiReader(strings.NewReader("abc"))}, "a.test"+target, 200)
+			g.awaitRequest(originals, target, "POST", "a.test", "abc")
+			g.awaitRequest(mirrored, target, "POST", shadowHost, "abc")
 		}
 	})
-	g.scene("refused requests are not copied", func(t *testing.T) {
+	g.subtest("refused requests are not copied", func(t *testing.T) {
 		needDebianModule(t, "ModSecurity")
-		g.wants("http://closed.test/refused", "403")
+		g.expectResponse("http://closed.test/refused", "403")
 		post("http://inspected.test/refused", "{", 400)
 		g.explainSays("http://a.test/refused", "a copy of the request goes to default/shadow/80")
 		post("http://inspected.test/admitted", "{}", 200)
-		g.awaitCopy(mirrored, "/admitted", "POST", "127.0.0.1", "{}")
+		g.awaitRequest(mirrored, "/admitted", "POST", "127.0.0.1", "{}")
 		if got := mirrored.LastFor("/refused"); got != nil {
 			t.Errorf("the mirror got %+v", got)
 		}
 	})
-	g.scene("a mirror that fails breaks nothing", func(*testing.T) {
+	g.subtest("a mirror that fails breaks nothing", func(*testing.T) {
 		for _, host := range []string{"dead", "missing", "wrong"} {
 			post("http://"+host+".test/", "abc", 200)
 		}
@@ -107,7 +107,7 @@ func TestMirror(t *testing.T) {
 		// The mirror never responds. Clients must not wait for it, so copies pile up until the gateway drops them.
 		g.await("copies are dropped", func() bool {
 			for range 50 {
-				g.wants("http://slow.test/", "200")
+				g.expectResponse("http://slow.test/", "200")
 			}
 			return strings.Contains(product.ErrorLogs(g.Dir), "too many copies")
 		})

@@ -22,11 +22,11 @@ func needDebianModule(t *testing.T, name string) {
 	needs.OrSkip(t, needs.File("/usr/lib/nginx/modules/"+file, "make deps"))
 }
 
-// startInspecting serves crs.test with the Core Rule Set, base.test without it, and plain.test without ModSecurity.
-func startInspecting(t *testing.T, config string) *gateway {
+// startWithModSecurity serves crs.test with the Core Rule Set, base.test without it, and plain.test without ModSecurity.
+func startWithModSecurity(t *testing.T, config string) *gateway {
 	t.Helper()
 	needDebianModule(t, "ModSecurity")
-	g := start(t, config)
+	g := startGateway(t, config)
 	g.apply(join(g.service("echo"), ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		ingress("base", "base.test", "/", "Prefix", "echo", annotations("enable-modsecurity", "true")),
 		ingress("crs", "crs.test", "/", "Prefix", "echo",
@@ -37,29 +37,29 @@ func startInspecting(t *testing.T, config string) *gateway {
 // By default, ModSecurity only logs a finding, and the request still reaches the echo backend.
 func TestModSecurityDetects(t *testing.T) {
 	t.Parallel()
-	g := startInspecting(t, "")
-	id := g.wants("http://crs.test/?"+scriptArgument, "200 echo").Echo.Header.Get("X-Request-Id")
+	g := startWithModSecurity(t, "")
+	id := g.expectResponse("http://crs.test/?"+scriptArgument, "200 echo").Echo.Header.Get("X-Request-Id")
 	g.await("the finding is logged with its ID", func() bool { return strings.Contains(product.ErrorLogs(g.Dir), `[unique_id "edge-`+id+`"]`) })
 }
 
 func TestModSecurityBlocks(t *testing.T) {
 	t.Parallel()
-	g := startInspecting(t, "modsecurity: {block: true, required: true}")
-	g.wants("http://crs.test/?q=shoes", "200 echo")
-	g.wants("http://crs.test/?"+scriptArgument, "403")
-	g.wants("https://crs.test/?"+scriptArgument, "403")
-	g.wants("http://base.test/?"+scriptArgument, "200 echo")
-	g.wants("http://plain.test/?"+scriptArgument, "200 echo")
+	g := startWithModSecurity(t, "modsecurity: {block: true, required: true}")
+	g.expectResponse("http://crs.test/?q=shoes", "200 echo")
+	g.expectResponse("http://crs.test/?"+scriptArgument, "403")
+	g.expectResponse("https://crs.test/?"+scriptArgument, "403")
+	g.expectResponse("http://base.test/?"+scriptArgument, "200 echo")
+	g.expectResponse("http://plain.test/?"+scriptArgument, "200 echo")
 	for _, c := range []struct {
-		host, kind, body string
-		want             int
+		host, contentType, body string
+		want                    int
 	}{
 		{"crs", "x-www-form-urlencoded", "q=shoes", 200}, {"crs", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 20_000) + "&" + scriptArgument, 403},
 		{"crs", "json", `{"q": "\u003cscript>alert(1)"}`, 403}, {"crs", "json", `{"q": "shoes"}`, 200}, {"base", "json", "{", 400}, {"plain", "json", "{", 200},
 		{"base", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 200_000), 400},
 	} {
-		a := g.ask(httpclient.Request{
-			URL: "http://" + c.host + ".test/", Method: "POST", Body: c.body, Header: []string{"Content-Type: application/" + c.kind},
+		a := g.mustRequest(httpclient.Request{
+			URL: "http://" + c.host + ".test/", Method: "POST", Body: c.body, Header: []string{"Content-Type: application/" + c.contentType},
 		})
 		if a.Status != c.want {
 			t.Errorf("POST %.40q to %s: %d, want %d", c.body, c.host, a.Status, c.want)
@@ -68,6 +68,6 @@ func TestModSecurityBlocks(t *testing.T) {
 	// Turn ModSecurity off. Each new buffer size forces an nginx reload, and the second reload unloads the module.
 	for _, size := range []string{"48k", "64k"} {
 		g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo", annotations("proxy-buffer-size", size))))
-		g.wants("http://crs.test/?"+scriptArgument, "200 echo")
+		g.expectResponse("http://crs.test/?"+scriptArgument, "200 echo")
 	}
 }

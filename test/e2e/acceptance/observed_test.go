@@ -23,8 +23,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// rpc imitates a gRPC server. It echoes the metadata and the message, and sends trailers.
-func rpc(w http.ResponseWriter, r *http.Request) {
+// serveFakeGRPC imitates a gRPC server. It echoes the metadata and the message, and sends trailers.
+func serveFakeGRPC(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
 	w.Header().Set("Trailer", "Grpc-Status, Grpc-Message")
 	w.Header().Set("X-Metadata", r.Proto+" "+r.Header.Get("X-Metadata")+" "+r.Header.Get("Te"))
@@ -34,25 +34,25 @@ func rpc(w http.ResponseWriter, r *http.Request) {
 }
 
 // startGRPC starts a fake gRPC backend. It uses cleartext HTTP/2 if tlsConfig is nil.
-func startGRPC(t *testing.T, name string, over *tls.Config) *backend.Backend {
+func startGRPC(t *testing.T, name string, tlsConfig *tls.Config) *backend.Backend {
 	t.Helper()
-	server := httptest.NewUnstartedServer(http.HandlerFunc(rpc))
+	server := httptest.NewUnstartedServer(http.HandlerFunc(serveFakeGRPC))
 	server.Config.ReadHeaderTimeout = 10 * time.Second
 	server.Config.Protocols = new(http.Protocols)
-	if over == nil {
+	if tlsConfig == nil {
 		server.Config.Protocols.SetUnencryptedHTTP2(true)
 		server.Start()
 	} else {
 		server.Config.Protocols.SetHTTP2(true)
-		server.TLS, server.EnableHTTP2 = over, true
+		server.TLS, server.EnableHTTP2 = tlsConfig, true
 		server.StartTLS()
 	}
 	t.Cleanup(server.Close)
 	return &backend.Backend{Name: name, Address: server.Listener.Addr().String()}
 }
 
-// call makes one gRPC call through the gateway, over HTTP/2 with TLS.
-func (g *gateway) call(host, message string) httpclient.Response {
+// callGRPC makes one gRPC call through the gateway, over HTTP/2 with TLS.
+func (g *gateway) callGRPC(host, message string) httpclient.Response {
 	return httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2}.Do(g.t.Context(), httpclient.Request{
 		Method: http.MethodPost, URL: "https://" + host + "/pkg.Service/Method", Body: message,
 		Header: []string{"Content-Type: application/grpc", "Te: trailers", "X-Metadata: mine"},
@@ -62,14 +62,14 @@ func (g *gateway) call(host, message string) httpclient.Response {
 // With backend-protocol GRPC or GRPCS, messages, metadata and trailers pass through unchanged.
 func TestGRPCBackend(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.echoes["rpc"] = startGRPC(t, "rpc", nil)
 	g.echoes["rpcs"] = startGRPC(t, "rpcs", &tls.Config{MinVersion: tls.VersionTLS12})
 	g.apply(join(g.service("rpc"), ingress("rpc", "rpc.test", "/", "Prefix", "rpc", annotations("backend-protocol", "GRPC")),
 		g.service("rpcs"), ingress("rpcs", "rpcs.test", "/", "Prefix", "rpcs", annotations("backend-protocol", "GRPCS"))))
 	const message = "\x00\x00\x00\x00\x05hello" // a gRPC frame: a flag byte, a 32-bit length and the payload
 	for _, host := range []string{"rpc.test", "rpcs.test"} {
-		res := g.call(host, message).Must(t)
+		res := g.callGRPC(host, message).Must(t)
 		if res.Status != 200 || res.Body != message || res.Header.Get("X-Metadata") != "HTTP/2.0 mine trailers" ||
 			res.Trailer.Get("Grpc-Status") != "0" || res.Trailer.Get("Grpc-Message") != "well" {
 			t.Errorf("%s: %d %q, header %v, trailer %v", host, res.Status, res.Body, res.Header, res.Trailer)
@@ -105,16 +105,16 @@ func scrape(t *testing.T, address string) (text []byte, series map[string]float6
 func TestMetricsAfterTraffic(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(product.PublicDir(t), "access.log")
-	g := start(t, fmt.Sprintf("accessLog: {path: %q, format: json}\n", log))
+	g := startGateway(t, fmt.Sprintf("accessLog: {path: %q, format: json}\n", log))
 	address := g.Metrics
 	g.apply(join(g.service("shop"), ingress("shop", "shop.test", "/", "Prefix", "shop"),
 		ingress("quiet", "quiet.test", "/", "Prefix", "shop", annotations("enable-access-log", "false"))))
 	for range 3 {
-		g.wants("http://shop.test/cart?token=s3cret", "200 shop")
-		g.wants("http://quiet.test/", "200 shop")
+		g.expectResponse("http://shop.test/cart?token=s3cret", "200 shop")
+		g.expectResponse("http://quiet.test/", "200 shop")
 	}
 	for i := range 10 {
-		g.wants(fmt.Sprintf("http://unknown%d.test/", i), "404")
+		g.expectResponse(fmt.Sprintf("http://unknown%d.test/", i), "404")
 	}
 	const shop = "headgate_proxy_requests_total host=shop.test ingress=default/shop kind=Ingress method=GET port=80 service=shop status=200"
 	const unknown = "headgate_proxy_requests_total host= ingress= kind= method=GET port= service= status=404"
@@ -139,12 +139,12 @@ func TestMetricsAfterTraffic(t *testing.T) {
 			t.Errorf("%s: %s", p.Metric, p.Text)
 		}
 	}
-	g.logged(log, "shop.test", 3)
+	g.expectAccessLog(log, "shop.test", 3)
 }
 
-// logged waits until the access log has n lines for a host. It checks that all lines are JSON,
+// expectAccessLog waits until the access log has n lines for a host. It checks that all lines are JSON,
 // and that they contain neither the query's token nor the host whose logging is off.
-func (g *gateway) logged(path, host string, n int) {
+func (g *gateway) expectAccessLog(path, host string, n int) {
 	g.t.Helper()
 	var text []byte
 	g.await("the requests are logged", func() bool {

@@ -12,8 +12,8 @@ import (
 	"headgate/test/kit/backend"
 )
 
-// eitherScheme is a listener that accepts both TLS and plain connections. It tells them apart by their first byte.
-type eitherScheme struct {
+// optionalTLSListener is a listener that accepts both TLS and plain connections. It tells them apart by their first byte.
+type optionalTLSListener struct {
 	net.Listener
 	config *tls.Config
 }
@@ -25,7 +25,7 @@ type peekedConn struct {
 
 func (c peekedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
-func (l eitherScheme) Accept() (net.Conn, error) {
+func (l optionalTLSListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
@@ -45,17 +45,17 @@ func TestAutoHTTP(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Seen", fmt.Sprint(r.TLS != nil, " ", r.RequestURI))
 	}))
-	server.Listener = eitherScheme{server.Listener, &tls.Config{Certificates: []tls.Certificate{*issue(t, nil, "peer")}}}
+	server.Listener = optionalTLSListener{server.Listener, &tls.Config{Certificates: []tls.Certificate{*issueCertificate(t, nil, "peer")}}}
 	server.Start()
 	t.Cleanup(server.Close)
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.echoes["both"] = &backend.Backend{Address: server.Listener.Addr().String()}
 	g.apply(join(g.service("both"),
 		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both", annotations("backend-protocol", "AUTO_HTTP", "rewrite-target", "/$1"))))
 	for range 4 { // repeat, so that keep-alive connections are used too
 		for _, target := range []string{"/a?b", "/a%2Fb?c"} {
 			for scheme, want := range map[string]string{"http": "false ", "https": "true "} {
-				if got := g.wants(scheme+"://a.test/x"+target, "200").Header.Get("Seen"); got != want+target {
+				if got := g.expectResponse(scheme+"://a.test/x"+target, "200").Header.Get("Seen"); got != want+target {
 					t.Errorf("over %s the backend saw %q, want %q", scheme, got, want+target)
 				}
 			}
@@ -66,12 +66,12 @@ func TestAutoHTTP(t *testing.T) {
 // The client's trace headers reach the backend only if opentelemetry-trust-incoming-span is true.
 func TestTraceContext(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	const parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01"
 	for trust, want := range map[string]string{"true": parent + "a=1", "false": ""} {
 		g.apply(join(g.service("echo"),
 			ingress("a", "a.test", "/", "Prefix", "echo", annotations("enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", trust))))
-		h := g.wants("http://a.test/", "200 echo", "traceparent: "+parent, "tracestate: a=1").Echo.Header
+		h := g.expectResponse("http://a.test/", "200 echo", "traceparent: "+parent, "tracestate: a=1").Echo.Header
 		if got := h.Get("Traceparent") + h.Get("Tracestate"); got != want {
 			t.Errorf("trust %s: the backend got %q, want %q", trust, got, want)
 		}

@@ -30,48 +30,48 @@ func basicAuth(user, password string) string {
 // The expected response "200 echo" means status 200 from the echo backend.
 func TestBasicAuth(t *testing.T) {
 	t.Parallel()
-	g := start(t, trusting)
+	g := startGateway(t, trustLoopbackProxies)
 	basic := func(more ...string) []string {
 		return append([]string{"auth-type", "basic", "auth-secret", "users"}, more...)
 	}
 	apply := func(secret string) {
 		g.apply(join(g.service("echo"), secret, usersSecret("map", "ann", "{PLAIN}other\n"),
-			protected("basic", basic("auth-realm", `Staff "only" $host; }`)...),
-			protected("map", "auth-type", "basic", "auth-secret", "map", "auth-secret-type", "auth-map"),
-			protected("all", basic("allowlist-source-range", "10.0.0.0/8")...),
-			protected("any", basic("allowlist-source-range", "10.0.0.0/8", "satisfy", "any")...),
-			protected("deny", basic("denylist-source-range", "10.0.0.0/8", "satisfy", "any")...),
+			echoIngress("basic", basic("auth-realm", `Staff "only" $host; }`)...),
+			echoIngress("map", "auth-type", "basic", "auth-secret", "map", "auth-secret-type", "auth-map"),
+			echoIngress("all", basic("allowlist-source-range", "10.0.0.0/8")...),
+			echoIngress("any", basic("allowlist-source-range", "10.0.0.0/8", "satisfy", "any")...),
+			echoIngress("deny", basic("denylist-source-range", "10.0.0.0/8", "satisfy", "any")...),
 			ingress("open", "basic.test", "/open", "Prefix", "echo"),
 			ingress("acme", "basic.test", "/.well-known/acme-challenge/x", "Exact", "echo", annotations(basic()...))))
 	}
 	apply(usersSecret("users", "auth", passwordFile))
-	g.carries(g.wants("http://basic.test/", "401").Header, "WWW-Authenticate", `Basic realm="Staff \"only\" $host; }"`)
+	g.expectHeaderPairs(g.expectResponse("http://basic.test/", "401").Header, "WWW-Authenticate", `Basic realm="Staff \"only\" $host; }"`)
 	for line := range strings.Lines(passwordFile) {
 		user, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
 		for range 2 { // the second result comes from the cache
-			g.carries(g.wants("http://basic.test/", "200 echo", basicAuth(user, "secret")).Echo.Header, "Authorization", "")
+			g.expectHeaderPairs(g.expectResponse("http://basic.test/", "200 echo", basicAuth(user, "secret")).Echo.Header, "Authorization", "")
 			for _, wrong := range []string{"wrong", "", "secret\x00x", hash} {
-				g.wants("http://basic.test/", "401", basicAuth(user, wrong))
+				g.expectResponse("http://basic.test/", "401", basicAuth(user, wrong))
 			}
 		}
 	}
-	right := basicAuth("bcrypt", "secret")
-	for _, header := range []string{right, basicAuth("", ""), "Authorization: Basic", "Authorization: Basic !", "Authorization: Bearer x"} {
-		g.wants("http://map.test/", "401", header)
+	validLogin := basicAuth("bcrypt", "secret")
+	for _, header := range []string{validLogin, basicAuth("", ""), "Authorization: Basic", "Authorization: Basic !", "Authorization: Bearer x"} {
+		g.expectResponse("http://map.test/", "401", header)
 	}
-	g.wants("http://map.test/", "200 echo", basicAuth("ann", "other"))
-	g.wants("http://basic.test/.well-known/acme-challenge/x", "200 echo")
-	g.wants("http://basic.test/.well-known/acme-challenge/y", "401")
+	g.expectResponse("http://map.test/", "200 echo", basicAuth("ann", "other"))
+	g.expectResponse("http://basic.test/.well-known/acme-challenge/x", "200 echo")
+	g.expectResponse("http://basic.test/.well-known/acme-challenge/y", "401")
 
-	inside, outside := from("10.0.0.1"), from("11.0.0.1")
+	inside, outside := forwardedFor("10.0.0.1"), forwardedFor("11.0.0.1")
 	// The four expected responses are for a client inside 10.0.0.0/8 without and with a password, and then for a client outside it.
 	for host, want := range map[string][4]string{
 		"all":  {"401", "200 echo", "403", "403"},
 		"any":  {"200 echo", "200 echo", "401", "200 echo"},
 		"deny": {"401", "200 echo", "401", "200 echo"},
 	} {
-		for i, headers := range [][]string{{inside}, {inside, right}, {outside}, {outside, right}} {
-			g.wants("http://"+host+".test/", want[i], headers...)
+		for i, headers := range [][]string{{inside}, {inside, validLogin}, {outside}, {outside, validLogin}} {
+			g.expectResponse("http://"+host+".test/", want[i], headers...)
 		}
 	}
 	if out := g.Output("render"); strings.Contains(out, "{PLAIN}") || !strings.Contains(out, "setting/users-") {
@@ -79,12 +79,12 @@ func TestBasicAuth(t *testing.T) {
 	}
 
 	apply(usersSecret("users", "auth", "bcrypt:{PLAIN}changed"))
-	g.wants("http://basic.test/", "401", right)
-	g.wants("http://basic.test/", "200 echo", basicAuth("bcrypt", "changed"))
+	g.expectResponse("http://basic.test/", "401", validLogin)
+	g.expectResponse("http://basic.test/", "200 echo", basicAuth("bcrypt", "changed"))
 	for reason, secret := range map[string]string{"SecretNotFound": "", "InvalidUsers": usersSecret("users", "auth", "")} {
 		apply(secret)
-		g.wants("http://basic.test/", "503", basicAuth("bcrypt", "changed"))
-		g.wants("http://basic.test/open", "200 echo")
+		g.expectResponse("http://basic.test/", "503", basicAuth("bcrypt", "changed"))
+		g.expectResponse("http://basic.test/open", "200 echo")
 		g.awaitProblem("basic", reason, "")
 	}
 }
@@ -93,37 +93,37 @@ func TestBasicAuth(t *testing.T) {
 // "401" means that the old version is served, and "503" that the Ingress fails closed. "load-balance much" makes each new version invalid.
 func TestLastGoodVersionAndAuth(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	const basic, here = "auth-type basic auth-secret users ", "allowlist-source-range 127.0.0.0/8 "
+	g := startGateway(t, "")
+	const basic, allowLoopback = "auth-type basic auth-secret users ", "allowlist-source-range 127.0.0.0/8 "
 	cases := map[string]struct{ before, after, want string }{
 		"added":     {"", basic, "503"},
 		"same":      {basic, basic, "401"},
 		"removed":   {basic, "", "401"},
-		"stricter":  {basic + here + "satisfy any", basic + here, "503"},
-		"no-bypass": {basic + here + "satisfy any", basic + "satisfy any", "503"},
+		"stricter":  {basic + allowLoopback + "satisfy any", basic + allowLoopback, "503"},
+		"no-bypass": {basic + allowLoopback + "satisfy any", basic + "satisfy any", "503"},
 		"list-only": {basic + "satisfy any", "allowlist-source-range 10.0.0.0/8", "503"},
 	}
 	before := join(g.service("echo"), usersSecret("users", "auth", passwordFile))
 	after := before
 	for name, c := range cases {
-		before = join(before, protected(name, strings.Fields(c.before)...))
-		after = join(after, protected(name, strings.Fields(c.after+" load-balance much")...))
+		before = join(before, echoIngress(name, strings.Fields(c.before)...))
+		after = join(after, echoIngress(name, strings.Fields(c.after+" load-balance much")...))
 	}
 	g.apply(before)
 	g.apply(after)
 	for name, c := range cases {
-		g.wants("http://"+name+".test/", c.want)
+		g.expectResponse("http://"+name+".test/", c.want)
 	}
 }
 
 func TestDigestAuth(t *testing.T) {
 	t.Parallel()
 	sum := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) } //nolint:gosec // RFC 7616
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.apply(join(g.service("echo"), usersSecret("users", "auth", "ann:Staff:"+sum("ann", "Staff", "secret")),
-		protected("digest", "auth-type", "digest", "auth-secret", "users", "auth-realm", "Staff")))
+		echoIngress("digest", "auth-type", "digest", "auth-secret", "users", "auth-realm", "Staff")))
 	const uri, url = "/a?b=1,2", "http://digest.test/a?b=1,2"
-	challenge := g.wants(url, "401").Header.Get("WWW-Authenticate")
+	challenge := g.expectResponse(url, "401").Header.Get("WWW-Authenticate")
 	found := regexp.MustCompile(`^Digest .*realm="Staff", nonce="(\w+)"$`).FindStringSubmatch(challenge)
 	if found == nil {
 		t.Fatalf("challenge %q", challenge)
@@ -134,14 +134,14 @@ func TestDigestAuth(t *testing.T) {
 	}
 	nonce := found[1]
 	// Nonce counts may arrive out of order, but each is valid only once.
-	g.wants(url, "200 echo", digest("secret", nonce, "00000002"))
-	g.wants(url, "200 echo", digest("secret", nonce, "00000001"))
-	g.wants("http://digest.test/other", "401", digest("secret", nonce, "00000003"))
+	g.expectResponse(url, "200 echo", digest("secret", nonce, "00000002"))
+	g.expectResponse(url, "200 echo", digest("secret", nonce, "00000001"))
+	g.expectResponse("http://digest.test/other", "401", digest("secret", nonce, "00000003"))
 	for header, stale := range map[string]bool{
 		digest("secret", nonce, "00000001"): true, digest("secret", "unknown", "00000001"): true, digest("wrong", nonce, "00000004"): false,
 		basicAuth("ann", "secret"): false, `Authorization: Digest username="ann`: false, `Authorization: Digest username="ann"`: false,
 	} {
-		if got := g.wants(url, "401", header).Header.Get("WWW-Authenticate"); strings.Contains(got, "stale=true") != stale {
+		if got := g.expectResponse(url, "401", header).Header.Get("WWW-Authenticate"); strings.Contains(got, "stale=true") != stale {
 			t.Errorf("%s: challenge %q, want stale=%v", header, got, stale)
 		}
 	}

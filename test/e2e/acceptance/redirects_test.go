@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-// annotated returns an Ingress that routes <name>.test to the Service echo. pairs holds annotation names and values.
-func annotated(name string, pairs ...string) string {
+// annotatedIngress returns an Ingress that routes <name>.test to the Service echo. pairs holds annotation names and values.
+func annotatedIngress(name string, pairs ...string) string {
 	return ingress(name, name+".test", "/", "Prefix", "echo", annotations(pairs...))
 }
 
-// carries checks headers against pairs of names and values. Several values are joined with " | ", and "" means that the header is absent.
-func (g *gateway) carries(header interface{ Values(string) []string }, pairs ...string) {
+// expectHeaderPairs checks headers against pairs of names and values. Several values are joined with " | ", and "" means that the header is absent.
+func (g *gateway) expectHeaderPairs(header interface{ Values(string) []string }, pairs ...string) {
 	g.t.Helper()
 	for i := 0; i < len(pairs); i += 2 {
 		if got := strings.Join(header.Values(pairs[i]), " | "); got != pairs[i+1] {
@@ -20,41 +20,41 @@ func (g *gateway) carries(header interface{ Values(string) []string }, pairs ...
 	}
 }
 
-// reportsOnce checks that an Ingress has exactly one problem.
-func (g *gateway) reportsOnce(name, reason, words string) {
+// expectOneProblem checks that an Ingress has exactly one problem.
+func (g *gateway) expectOneProblem(name, reason, messagePart string) {
 	g.t.Helper()
-	g.await(name+" has one problem, "+reason+" with "+words, func() bool {
+	g.await(name+" has one problem, "+reason+" with "+messagePart, func() bool {
 		p := g.problemsOf(name)
-		return len(p) == 1 && p[0].reason == reason && strings.Contains(p[0].message, words)
+		return len(p) == 1 && p[0].reason == reason && strings.Contains(p[0].message, messagePart)
 	})
 }
 
 // This test covers the annotations that cause redirects, such as app-root, permanent-redirect and from-to-www-redirect.
 func TestRedirectAnnotations(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	const permanent, temporal = "permanent-redirect", "temporal-redirect"
 	g.apply(join(g.service("echo"),
-		annotated("root", "app-root", "/foo"),
+		annotatedIngress("root", "app-root", "/foo"),
 		ingress("below", "below.test", "/app(/|$)(.*)", "ImplementationSpecific", "echo", annotations("app-root", "/app", "rewrite-target", "/$2")),
-		annotated("relative", "app-root", "/foo", "relative-redirects", "true"),
-		annotated("permanent", permanent, "http://redirect.example.com"),
-		annotated("both", permanent, "http://redirect.example.com", temporal, "http://t.example.com"),
-		annotated("code", permanent, "https://new.test$request_uri", permanent+"-code", "308", "force-ssl-redirect", "true"),
-		annotated("choices", temporal, "/list", temporal+"-code", "300"),
-		annotated("wrong", permanent, "https://new.test", permanent+"-code", "200"),
+		annotatedIngress("relative", "app-root", "/foo", "relative-redirects", "true"),
+		annotatedIngress("permanent", permanent, "http://redirect.example.com"),
+		annotatedIngress("both", permanent, "http://redirect.example.com", temporal, "http://t.example.com"),
+		annotatedIngress("code", permanent, "https://new.test$request_uri", permanent+"-code", "308", "force-ssl-redirect", "true"),
+		annotatedIngress("choices", temporal, "/list", temporal+"-code", "300"),
+		annotatedIngress("wrong", permanent, "https://new.test", permanent+"-code", "200"),
 		ingress("gone", "gone.test", "/old/([^#]*)", "ImplementationSpecific", "missing",
 			annotations("use-regex", "true", permanent, "https://new.test/$1")),
-		annotated("slashes", temporal, "/$arg_to", "relative-redirects", "true"),
+		annotatedIngress("slashes", temporal, "/$arg_to", "relative-redirects", "true"),
 		ingress("www", "bar.test", "/", "Prefix", "echo", annotations("from-to-www-redirect", "true"), tlsSection("bar", "bar.test", "www.bar.test")),
 		tlsSecret(t, "bar", "bar", "bar.test", "www.bar.test"),
-		annotated("www.baz", "from-to-www-redirect", "true"),
-		annotated("own", "from-to-www-redirect", "true"), annotated("www.own"),
-		annotated("moved", "rewrite-target", "https://new.test$request_uri"),
+		annotatedIngress("www.baz", "from-to-www-redirect", "true"),
+		annotatedIngress("own", "from-to-www-redirect", "true"), annotatedIngress("www.own"),
+		annotatedIngress("moved", "rewrite-target", "https://new.test$request_uri"),
 		ingress("inner", "inner.test", "/old/(.*)", "ImplementationSpecific", "echo", annotations("rewrite-target", "$scheme://www.$host/$1")),
-		annotated("named", temporal, "https://new.test/$namespace/$ingress_name/$service_name/$service_port"),
-		annotated("port", "force-ssl-redirect", "true", "use-port-in-redirects", "true"),
-		annotated("push", "http2-push-preload", "true"),
+		annotatedIngress("named", temporal, "https://new.test/$namespace/$ingress_name/$service_name/$service_port"),
+		annotatedIngress("port", "force-ssl-redirect", "true", "use-port-in-redirects", "true"),
+		annotatedIngress("push", "http2-push-preload", "true"),
 	))
 	// Each value is {status, Location}. "200 echo" means that the request reached the backend instead.
 	for url, want := range map[string][2]string{
@@ -80,38 +80,38 @@ func TestRedirectAnnotations(t *testing.T) {
 		"http://port.test/a":                 {"308", "https://port.test:443/a"},
 		"http://push.test/":                  {"200 echo"},
 	} {
-		g.carries(g.wants(url, want[0]).Header, "Location", want[1])
+		g.expectHeaderPairs(g.expectResponse(url, want[0]).Header, "Location", want[1])
 	}
-	if leaf := g.wants("https://www.bar.test/", "308").CommonName(); leaf != "bar" {
+	if leaf := g.expectResponse("https://www.bar.test/", "308").CommonName(); leaf != "bar" {
 		t.Errorf("the other name has the certificate %q", leaf)
 	}
-	g.reportsOnce("wrong", "InvalidAnnotation", "from 300 to 308")
-	g.reportsOnce("own", "HostConflict", "has a rule for it")
-	g.reportsOnce("push", "UnusedAnnotation", "dropped HTTP/2 push")
+	g.expectOneProblem("wrong", "InvalidAnnotation", "from 300 to 308")
+	g.expectOneProblem("own", "HostConflict", "has a rule for it")
+	g.expectOneProblem("push", "UnusedAnnotation", "dropped HTTP/2 push")
 }
 
 func TestServerAlias(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	shop := join(g.service("echo"), g.service("other"), tlsSecret(t, "shop", "shop", "shop.test"), tlsSecret(t, "store", "store", "store.test"),
 		ingress("shop", "shop.test", "/", "Prefix", "echo",
 			annotations("server-alias", "store.test, *.shop.test, ~^regex$", "upstream-vhost", "$host.internal"),
 			"spec:tls: [{hosts: [shop.test], secretName: shop}, {hosts: [store.test], secretName: store}]"))
 	g.apply(shop)
 	for name, leaf := range map[string]string{"store.test": "store", "a.shop.test": "shop"} {
-		if a := g.wants("https://"+name+"/admin", "200 echo"); a.CommonName() != leaf || a.Echo.Host != name+".internal" {
+		if a := g.expectResponse("https://"+name+"/admin", "200 echo"); a.CommonName() != leaf || a.Echo.Host != name+".internal" {
 			t.Errorf("%s: certificate %q, Host %q", name, a.CommonName(), a.Echo.Host)
 		}
 	}
-	g.wants("http://store.test/", "308")
-	g.reportsOnce("shop", "InvalidAnnotation", "the entry is ignored")
+	g.expectResponse("http://store.test/", "308")
+	g.expectOneProblem("shop", "InvalidAnnotation", "the entry is ignored")
 
 	// Another Ingress's restriction on the host also applies on the alias.
 	g.apply(join(shop, ingress("admin", "shop.test", "/admin", "Prefix", "echo", annotations("allowlist-source-range", "192.0.2.0/24"))))
-	g.wants("https://store.test/admin", "403")
+	g.expectResponse("https://store.test/admin", "403")
 	// An Ingress with a rule for the alias's name takes that name over.
 	g.apply(join(shop, ingress("store", "store.test", "/", "Prefix", "other")))
-	g.wants("https://store.test/", "200 other")
+	g.expectResponse("https://store.test/", "200 other")
 	g.apply(shop)
-	g.wants("https://store.test/", "200 echo")
+	g.expectResponse("https://store.test/", "200 echo")
 }

@@ -15,7 +15,7 @@ import (
 //
 // In this first case, cluster DNS names in ExternalName Services and in auth-url lead to the named Service, without the cluster's DNS.
 
-func clusterNames(_ *testing.T, g *gateway) {
+func testClusterDNSNames(_ *testing.T, g *gateway) {
 	alias := func(name, to string) string {
 		return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: ExternalName, externalName: %s, ports: [{port: 80}]}}", name, to)
 	}
@@ -24,25 +24,25 @@ func clusterNames(_ *testing.T, g *gateway) {
 		ingress("across", "across.test", "/", "Prefix", "across"), ingress("domain", "domain.test", "/", "Prefix", "domain"),
 		ingress("auth", "auth.test", "/", "Prefix", "echo", annotations("auth-url", "http://across.default.svc.cluster.local/")),
 		ingress("auth-domain", "auth-domain.test", "/", "Prefix", "echo", annotations("auth-url", "http://two.u.svc.k8s.example.test/"))))
-	g.wants("http://across.test/", "200 two")
+	g.expectResponse("http://across.test/", "200 two")
 	g.explainSays("http://across.test/", g.echo("two").Address)
-	g.wants("http://auth.test/", "200 echo")
+	g.expectResponse("http://auth.test/", "200 echo")
 	for host, want := range map[string]string{"domain.test": "two", "auth-domain.test": "echo"} {
 		g.await(host+" is served once DNS has denied the name", func() bool {
-			return g.ask(httpclient.Request{URL: "http://" + host}).Echo.Name == want
+			return g.mustRequest(httpclient.Request{URL: "http://" + host}).Echo.Name == want
 		})
 	}
 
 	g.apply(join(g.service("echo"), alias("alias", "echo.default.svc.cluster.local"), g.edgeGateway(),
 		"{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web}, "+
 			"spec: {parentRefs: [{name: edge}], hostnames: [route.test], rules: [{backendRefs: [{name: alias, port: 80}]}]}}"))
-	g.wants("http://route.test/", "200 echo")
+	g.expectResponse("http://route.test/", "200 echo")
 	// the Gateway's listener matches all hosts, so the built-in /healthz does not apply
-	g.wants("http://stranger.test/healthz", "404")
+	g.expectResponse("http://stranger.test/healthz", "404")
 }
 
 // A host gets a matching certificate from its own namespace, even if no spec.tls entry lists the host or the Secret's type is Opaque.
-func borrowedCertificates(t *testing.T, g *gateway) {
+func testCertificatesForUnlistedHosts(t *testing.T, g *gateway) {
 	g.apply(join(g.service("echo"), product.Service{Name: "echo", Namespace: "u"}.At(g.echo("echo").Address),
 		strings.Replace(tlsSecret(t, "opaque", "opaque", "opaque.test"), "kubernetes.io/tls", "Opaque", 1),
 		tlsSecret(t, "wild", "wild", "*.example.test", "*.www.example.test"),
@@ -52,41 +52,41 @@ func borrowedCertificates(t *testing.T, g *gateway) {
 		ingress("b", "b.www.example.test", "/", "Prefix", "echo"),
 		ingress("c", "c.www.example.test", "/", "Prefix", "echo", "namespace: u")))
 	for host, want := range map[string]string{"opaque.test": "opaque", "shop.example.test": "wild", "b.www.example.test": "wild"} {
-		g.wants("http://"+host+"/", "308")
-		if a := g.wants("https://"+host+"/", "200 echo"); a.CommonName() != want || a.Header.Get("Strict-Transport-Security") == "" {
-			t.Errorf("%s shows the certificate %q, want %q with HSTS: %v", host, a.CommonName(), want, a.Header)
+		g.expectResponse("http://"+host+"/", "308")
+		if response := g.expectResponse("https://"+host+"/", "200 echo"); response.CommonName() != want || response.Header.Get("Strict-Transport-Security") == "" {
+			t.Errorf("%s shows the certificate %q, want %q with HSTS: %v", host, response.CommonName(), want, response.Header)
 		}
 		g.explainSays("https://"+host+"/", `"default/`+want+`"`)
 	}
-	g.wants("http://c.www.example.test/", "200 echo")
-	if a := g.wants("https://c.www.example.test/", "200 echo"); a.CommonName() != "headgate default certificate" {
-		t.Errorf("a host of another namespace shows the certificate %q", a.CommonName())
+	g.expectResponse("http://c.www.example.test/", "200 echo")
+	if response := g.expectResponse("https://c.www.example.test/", "200 echo"); response.CommonName() != "headgate default certificate" {
+		t.Errorf("a host of another namespace shows the certificate %q", response.CommonName())
 	}
 }
 
 func TestHSTSWithTheDefaultCertificate(t *testing.T) {
 	t.Parallel()
-	g := start(t, "defaultCertificate: default/fallback\nhsts: {enabled: true}\n")
+	g := startGateway(t, "defaultCertificate: default/fallback\nhsts: {enabled: true}\n")
 	g.apply(join(g.service("echo"), tlsSecret(t, "fallback", "fallback", "*.example.test"),
 		ingress("app", "app.example.test", "/", "Prefix", "echo", annotations("force-ssl-redirect", "true")),
 		ingress("other", "other.test", "/", "Prefix", "echo")))
 	for host, want := range map[string]string{"app.example.test": "max-age=31536000; includeSubDomains", "other.test": ""} {
-		if got := g.wants("https://"+host+"/", "200 echo").Header.Get("Strict-Transport-Security"); got != want {
+		if got := g.expectResponse("https://"+host+"/", "200 echo").Header.Get("Strict-Transport-Security"); got != want {
 			t.Errorf("%s: Strict-Transport-Security is %q, want %q", host, got, want)
 		}
 	}
 }
 
 // The Ingress names port 80, which is only the Service's targetPort.
-func targetPort(_ *testing.T, g *gateway) {
+func testBackendByTargetPort(_ *testing.T, g *gateway) {
 	g.apply(join(product.Service{Name: "echo", Port: 8000, PortFields: "targetPort: 80"}.At(g.echo("echo").Address),
 		ingress("port", "port.test", "/", "Prefix", "echo")))
-	g.wants("http://port.test/", "200 echo")
+	g.expectResponse("http://port.test/", "200 echo")
 	g.explainSays("http://port.test/", "default/echo/8000")
 }
 
 // Each Ingress has only the path /app. The redirects and rewrites of a host's oldest Ingress also apply to the host's other paths.
-func restOfHost(t *testing.T, g *gateway) {
+func testUnmatchedPathsOfHost(t *testing.T, g *gateway) {
 	app := func(name string, more ...string) string {
 		return ingress(name, name+".test", "/app", "Prefix", "echo", more...)
 	}
@@ -101,23 +101,23 @@ func restOfHost(t *testing.T, g *gateway) {
 		"http://tls.test/x": "308 https://tls.test", "http://force.test/x": "308 https://force.test",
 	} {
 		status, location, _ := strings.Cut(want, " ")
-		if got := g.wants(url, status).Header.Get("Location"); !strings.HasPrefix(got, location) {
+		if got := g.expectResponse(url, status).Header.Get("Location"); !strings.HasPrefix(got, location) {
 			t.Errorf("%s leads to %q, want %s", url, got, location)
 		}
-		g.mentions(g.Output("explain", url), location, "the oldest Ingress of the host answers")
+		g.expectContains(g.Output("explain", url), location, "the oldest Ingress of the host answers")
 	}
 	for _, url := range []string{"http://plain.test/", "http://root.test/x", "https://tls.test/x"} {
-		g.wants(url, "404")
+		g.expectResponse(url, "404")
 		g.explainSays(url, "PathNotFound")
 	}
-	if a := g.wants("http://old.test/old/x", "200 echo"); a.Echo.URI != "/app/x" {
-		t.Errorf("the backend got %s", a.Echo.URI)
+	if response := g.expectResponse("http://old.test/old/x", "200 echo"); response.Echo.URI != "/app/x" {
+		t.Errorf("the backend got %s", response.Echo.URI)
 	}
-	g.wants("http://closed.test/old/x", "403")
+	g.expectResponse("http://closed.test/old/x", "403")
 }
 
 // A snippet that blocks some paths must not fail closed just because it also has harmless directives such as try_files and charset.
-func harmlessBesideBan(_ *testing.T, g *gateway) {
+func testHarmlessSnippetDirectives(_ *testing.T, g *gateway) {
 	g.apply(join(g.service("echo"), ingress("cloud", "cloud.test", "/", "Prefix", "echo", annotations("server-snippet", `
 		large_client_header_buffers 4 32k; charset utf-8;
 		location = /.well-known/pki-validation { try_files $uri =404; }
@@ -127,24 +127,24 @@ func harmlessBesideBan(_ *testing.T, g *gateway) {
 	for path, want := range map[string]string{
 		"/": "200 echo", "/config/a": "404", "/.well-known/pki-validation": "404", "/known/acme/a": "404", "/known/dav": "301", "/gone": "410",
 	} {
-		g.wants("http://cloud.test"+path, want)
+		g.expectResponse("http://cloud.test"+path, want)
 	}
 	g.explainSays("http://cloud.test/.well-known/pki-validation", "because there are no files")
 }
 
 // The gateway itself responds to /healthz on unknown hosts, unless a catch-all Ingress has exactly that path.
-func healthOfUnknownHosts(_ *testing.T, g *gateway) {
+func testHealthzOnUnknownHosts(_ *testing.T, g *gateway) {
 	named := join(g.service("echo"), ingress("all", "all.test", "/", "Prefix", "echo"), ingress("app", "app.test", "/app", "Prefix", "echo"))
 	g.apply(named)
-	g.wants("http://"+g.HTTP+"/healthz", "200")
-	g.wants("https://stranger.test/healthz?probe=1", "200")
-	g.mentions(g.Output("explain", "http://stranger.test/healthz"), "200", "the gateway itself answers /healthz")
-	g.wants("http://stranger.test/healthzone", "404")
-	g.wants("http://all.test/healthz", "200 echo")
-	g.wants("http://app.test/healthz", "404")
+	g.expectResponse("http://"+g.HTTP+"/healthz", "200")
+	g.expectResponse("https://stranger.test/healthz?probe=1", "200")
+	g.expectContains(g.Output("explain", "http://stranger.test/healthz"), "200", "the gateway itself answers /healthz")
+	g.expectResponse("http://stranger.test/healthzone", "404")
+	g.expectResponse("http://all.test/healthz", "200 echo")
+	g.expectResponse("http://app.test/healthz", "404")
 	g.apply(join(named, ingress("any", "", "/", "Prefix", "echo")))
-	g.wants("http://stranger.test/healthz", "200")
-	g.wants("http://stranger.test/health", "200 echo")
+	g.expectResponse("http://stranger.test/healthz", "200")
+	g.expectResponse("http://stranger.test/health", "200 echo")
 	g.apply(join(named, ingress("any", "", "/healthz", "Prefix", "echo")))
-	g.wants("http://stranger.test/healthz", "200 echo")
+	g.expectResponse("http://stranger.test/healthz", "200 echo")
 }

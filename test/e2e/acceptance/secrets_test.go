@@ -16,35 +16,35 @@ import (
 	"headgate/test/kit/product"
 )
 
-// withSecrets returns valid and invalid manifests with a secret in every place where users put credentials.
+// manifestsWithSecrets returns valid and invalid manifests with a secret in every place where users put credentials.
 // Each secret has a suffix that names the place, as in "hunter2url", so that a leak is easy to trace.
-func (g *gateway) withSecrets(secret string) string {
+func (g *gateway) manifestsWithSecrets(secret string) string {
 	route := func(name, rule string) string {
 		return fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: echo, port: 80}], %s}]}}`, name, rule)
 	}
 	return strings.ReplaceAll(join(g.service("echo"), g.service("next"), g.edgeGateway(),
 		usersSecret("users", "auth", "ann:{PLAIN}SECRETpassword"), configMapOf("extra", "X-Key: SECRETmap"), configMapOf("params", "DB_PASSWORD: SECRETfastcgi"),
 		configMapOf("broken", `DB_PASSWORD: "SECRETbroken\n"`),
-		protected("auth", "auth-url", "http://echo.default.svc/check?key=SECRETurl", "auth-signin", "https://login.test/?key=SECRETsignin",
+		echoIngress("auth", "auth-url", "http://echo.default.svc/check?key=SECRETurl", "auth-signin", "https://login.test/?key=SECRETsignin",
 			"auth-snippet", "proxy_set_header X-Other SECRETauth;", "auth-proxy-set-headers", "extra"),
-		protected("password", "auth-type", "basic", "auth-secret", "users"), protected("custom", "custom-headers", "extra"),
-		protected("snippet", inLocation, `proxy_set_header A SECRETrequest; add_header B SECRETresponse; if ($http_a ~ "^SECRETregex") { return 403; }`),
-		protected("mirror", "mirror-target", "http://echo.default.svc/?key=SECRETmirror"), protected("rewrite", "rewrite-target", "/a?key=SECRETrewrite"),
-		protected("php", "backend-protocol", "FCGI", "fastcgi-params-configmap", "params"),
-		protected("value"), canaryIngress("value", "next", "canary-by-header", "X-Key", "canary-by-header-value", "SECRETcanary"),
-		protected("pattern"), canaryIngress("pattern", "next", "canary-by-header", "X-Key", "canary-by-header-pattern", "^SECRETpattern"),
+		echoIngress("password", "auth-type", "basic", "auth-secret", "users"), echoIngress("custom", "custom-headers", "extra"),
+		echoIngress("snippet", locationSnippet, `proxy_set_header A SECRETrequest; add_header B SECRETresponse; if ($http_a ~ "^SECRETregex") { return 403; }`),
+		echoIngress("mirror", "mirror-target", "http://echo.default.svc/?key=SECRETmirror"), echoIngress("rewrite", "rewrite-target", "/a?key=SECRETrewrite"),
+		echoIngress("php", "backend-protocol", "FCGI", "fastcgi-params-configmap", "params"),
+		echoIngress("value"), canaryIngress("value", "next", "canary-by-header", "X-Key", "canary-by-header-value", "SECRETcanary"),
+		echoIngress("pattern"), canaryIngress("pattern", "next", "canary-by-header", "X-Key", "canary-by-header-pattern", "^SECRETpattern"),
 		route("match", `matches: [{headers: [{name: X-Key, value: SECRETmatch}], queryParams: [{name: key, type: RegularExpression, value: "SECRETquery.*"}]}]`),
 		route("filter", `filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: A, value: SECRETset}]}}, `+
 			`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: B, value: SECRETadd}]}}]`),
 
-		protected("bad-url", "auth-url", "http://ann:SECRETuser@echo.default.svc/"), protected("bad-mirror", "mirror-target", "http://SECRETuser@echo.default.svc/"),
-		protected("bad-signin", "auth-url", "http://echo.default.svc/", "auth-signin", "login.test/?key=SECRETsignin"),
-		protected("bad-dollar", "auth-url", "http://echo.default.svc/", "auth-snippet", "proxy_set_header A a$SECRETdollar;"),
-		protected("bad-redirect", "permanent-redirect", "ftp://ann:SECRETuser@a.test/?key=SECRETredirect"),
-		protected("bad-rewrite", "rewrite-target", "a?key=SECRETrewrite"), protected("bad-php", "backend-protocol", "FCGI", "fastcgi-params-configmap", "broken"),
-		protected("bad-snippet", inLocation, `if ($http_a ~ "SECRETregex(") { return 403; }`), protected("bad-variable", inLocation, `proxy_set_header A a$SECRETdollar;`),
-		protected("bad-value"), canaryIngress("bad-value", "next", "canary-by-header", "X-Key", "canary-by-header-value", "SECRETcanary\nb"),
-		protected("bad-pattern"), canaryIngress("bad-pattern", "next", "canary-by-header", "X-Key", "canary-by-header-pattern", "SECRETpattern("),
+		echoIngress("bad-url", "auth-url", "http://ann:SECRETuser@echo.default.svc/"), echoIngress("bad-mirror", "mirror-target", "http://SECRETuser@echo.default.svc/"),
+		echoIngress("bad-signin", "auth-url", "http://echo.default.svc/", "auth-signin", "login.test/?key=SECRETsignin"),
+		echoIngress("bad-dollar", "auth-url", "http://echo.default.svc/", "auth-snippet", "proxy_set_header A a$SECRETdollar;"),
+		echoIngress("bad-redirect", "permanent-redirect", "ftp://ann:SECRETuser@a.test/?key=SECRETredirect"),
+		echoIngress("bad-rewrite", "rewrite-target", "a?key=SECRETrewrite"), echoIngress("bad-php", "backend-protocol", "FCGI", "fastcgi-params-configmap", "broken"),
+		echoIngress("bad-snippet", locationSnippet, `if ($http_a ~ "SECRETregex(") { return 403; }`), echoIngress("bad-variable", locationSnippet, `proxy_set_header A a$SECRETdollar;`),
+		echoIngress("bad-value"), canaryIngress("bad-value", "next", "canary-by-header", "X-Key", "canary-by-header-value", "SECRETcanary\nb"),
+		echoIngress("bad-pattern"), canaryIngress("bad-pattern", "next", "canary-by-header", "X-Key", "canary-by-header-pattern", "SECRETpattern("),
 		route("bad-match", `matches: [{headers: [{name: X-Key, type: RegularExpression, value: "SECRETmatch("}]}]`),
 	), "SECRET", secret)
 }
@@ -53,15 +53,15 @@ func (g *gateway) withSecrets(secret string) string {
 // and gives a third version to diff and render.
 func TestOutputHasNoSecrets_Integration(t *testing.T) {
 	t.Parallel()
-	g := start(t, `allowedResponseHeaders: [X-Key]
+	g := startGateway(t, `allowedResponseHeaders: [X-Key]
 headers: {request: ["X-Edge-Key: hunter2request"], response: ["X-Edge-Key: hunter2response"]}
 globalSnippets: {http: 'map $http_a $known { hunter2table 1; }'}
 globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_set_header A hunter2global;"}
 `)
-	g.apply(g.withSecrets("hunter1"))
-	g.apply(g.withSecrets("hunter2"))
+	g.apply(g.manifestsWithSecrets("hunter1"))
+	g.apply(g.manifestsWithSecrets("hunter2"))
 	next := t.TempDir()
-	product.Must(t, os.WriteFile(filepath.Join(next, "next.yaml"), []byte(g.expand(g.withSecrets("hunter3"))), 0o600))
+	product.Must(t, os.WriteFile(filepath.Join(next, "next.yaml"), []byte(g.expand(g.manifestsWithSecrets("hunter3"))), 0o600))
 	// Also match hashes that are derived from secrets.
 	secret := regexp.MustCompile(`.{0,100}hunter\d\w*|users-[0-9a-f]{8}|redacted [0-9a-f]{32}`)
 	check := func(what, text string, wanted ...string) {
@@ -84,22 +84,22 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 	for _, host := range []string{"auth", "custom", "snippet", "mirror", "rewrite", "value", "match", "filter", "bad-match", "bad-snippet"} {
 		check("explain of "+host, g.Output("explain", "http://"+host+".test/", "-o", "json"), `"outcome"`)
 	}
-	check("the API", g.inventory(), "header x-key=[redacted", "/check?key=[redacted]", "auth-url changed")
+	check("the API", g.dumpAdminAPI(), "header x-key=[redacted", "/check?key=[redacted]", "auth-url changed")
 
 	bundle := filepath.Join(t.TempDir(), "bundle.tgz")
 	check("support-bundle", g.Output("support-bundle", "--out", bundle))
 	check("the bundle", unzipped(t, bundle), "/check?key=[secret ", "headers.request", "nginx.conf", "applied.json")
 }
 
-// inventory returns the concatenated admin API responses for all routes and all changes.
-func (g *gateway) inventory() string {
+// dumpAdminAPI returns the concatenated admin API responses for all routes and all changes.
+func (g *gateway) dumpAdminAPI() string {
 	g.t.Helper()
 	var all []byte
 	get := func(path string, into any) {
-		var answer json.RawMessage
-		product.Must(g.t, admin.Call(g.t.Context(), g.RuntimeDir, admin.Request{Path: path}, &answer))
-		product.Must(g.t, json.Unmarshal(answer, into))
-		all = append(all, answer...)
+		var response json.RawMessage
+		product.Must(g.t, admin.Call(g.t.Context(), g.RuntimeDir, admin.Request{Path: path}, &response))
+		product.Must(g.t, json.Unmarshal(response, into))
+		all = append(all, response...)
 	}
 	var routes, changes struct {
 		Items []struct {

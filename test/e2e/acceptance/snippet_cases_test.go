@@ -28,7 +28,7 @@ type snippetCase struct {
 	id, path, pathType string
 	hosts              []string
 	snippets           map[string]string // by annotation name
-	others             []string          // each of the form "name value"
+	otherAnnotations   []string          // each of the form "name value"
 	requests, expected []string          // expected[i] holds the assertions for requests[i]
 	asNginx            bool              // plain nginx must give the same results
 }
@@ -54,7 +54,7 @@ func readSnippetCase(id, line string) snippetCase {
 	cells := strings.Split(strings.NewReplacer("app.example.test", id+".test", `\\`, `\`, `\n`, "\n").Replace(line), "\t")
 	settings := strings.Split(cells[2], ", ")
 	c := snippetCase{
-		id: id, hosts: []string{id + ".test"}, snippets: map[string]string{}, others: settings[1:],
+		id: id, hosts: []string{id + ".test"}, snippets: map[string]string{}, otherAnnotations: settings[1:],
 		requests: strings.Split(cells[4], " || "), expected: strings.Split(cells[5], " || "), asNginx: cells[len(cells)-1] == "nginx",
 	}
 	c.path, c.pathType, _ = strings.Cut(settings[0], " ")
@@ -77,7 +77,7 @@ func (c snippetCase) manifest() string {
 			all[prefix+kind] = text
 		}
 	}
-	for _, other := range c.others {
+	for _, other := range c.otherAnnotations {
 		name, value, _ := strings.Cut(other, " ")
 		all[prefix+name] = cmp.Or(value, "http://auth.default.svc/")
 		if name == "auth-type" {
@@ -122,7 +122,7 @@ func respondWithPage(w http.ResponseWriter, r *http.Request) {
 // The status is 0 if there was no response.
 type exchange struct {
 	httpclient.Response
-	up, auth *backend.Request
+	upstream, auth *backend.Request
 }
 
 // sendCase sends a request in the tables' notation, such as "GET /a | X-Key: 1 | from: 192.0.2.1". "from" sets the client IP.
@@ -135,7 +135,7 @@ func sendCase(t *testing.T, address, host, written string) httpclient.Response {
 		request.Body = "a body"
 	}
 	for _, line := range lines[1:] {
-		request.Header = append(request.Header, strings.Replace(line, "from: ", from(""), 1))
+		request.Header = append(request.Header, strings.Replace(line, "from: ", forwardedFor(""), 1))
 	}
 	got := httpclient.Client{Header: []string{"Host: " + host, "Connection: close"}}.Do(t.Context(), request)
 	if got.Status == 0 { // some snippets close the connection on purpose
@@ -149,13 +149,13 @@ func hasLine(h http.Header, line string) bool {
 	return slices.ContainsFunc(h.Values(name), func(v string) bool { return !withValue || v == value })
 }
 
-// holds evaluates an assertion such as "status 403", "up X-Key: 1" (the backend got that header) or "no header Server".
+// satisfies evaluates an assertion such as "status 403", "up X-Key: 1" (the backend got that header) or "no header Server".
 // checkOther evaluates the kinds of assertion that are not about the exchange.
-func (e exchange) holds(fact string, others func(kind, rest string) bool) bool {
-	kind, rest, _ := strings.Cut(fact, " ")
+func (e exchange) satisfies(assertion string, checkOther func(kind, rest string) bool) bool {
+	kind, rest, _ := strings.Cut(assertion, " ")
 	switch kind {
 	case "no":
-		return !e.holds(rest, others) && e.Status != 0 && (e.up != nil || !strings.HasPrefix(rest, "up "))
+		return !e.satisfies(rest, checkOther) && e.Status != 0 && (e.upstream != nil || !strings.HasPrefix(rest, "up "))
 	case "status":
 		return strconv.Itoa(e.Status) == rest
 	case "header":
@@ -163,24 +163,24 @@ func (e exchange) holds(fact string, others func(kind, rest string) bool) bool {
 	case "body":
 		return strings.Contains(e.Body, strings.TrimPrefix(rest, "has "))
 	case "backend":
-		return e.up != nil
+		return e.upstream != nil
 	case "up":
-		return e.up != nil && hasLine(e.up.Header, rest)
+		return e.upstream != nil && hasLine(e.upstream.Header, rest)
 	case "uri":
-		return e.up != nil && e.up.URI == rest
+		return e.upstream != nil && e.upstream.URI == rest
 	case "auth":
 		return e.auth != nil && hasLine(e.auth.Header, rest)
 	}
-	return others(kind, rest)
+	return checkOther(kind, rest)
 }
 
-func (c snippetCase) run(t *testing.T, address string, app, auth backendServer, others func(kind, rest string) bool) {
+func (c snippetCase) run(t *testing.T, address string, app, auth backendServer, checkOther func(kind, rest string) bool) {
 	t.Helper()
 	for i, written := range c.requests {
 		e := exchange{sendCase(t, address, c.hosts[0], written), takeLast(app), takeLast(auth)}
-		for fact := range strings.SplitSeq(c.expected[i], " && ") {
-			if up := cmp.Or(e.up, &backend.Request{}); !e.holds(fact, others) {
-				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", written, fact, e.Status, e.Header, e.Body, up.URI, up.Header)
+		for assertion := range strings.SplitSeq(c.expected[i], " && ") {
+			if up := cmp.Or(e.upstream, &backend.Request{}); !e.satisfies(assertion, checkOther) {
+				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", written, assertion, e.Status, e.Header, e.Body, up.URI, up.Header)
 			}
 		}
 	}
@@ -198,19 +198,19 @@ func TestSnippetCases(t *testing.T) {
 	}
 	// The ConfigMap is named s60, because problems are looked up by case ID, and case s60 expects the ConfigMap's problems.
 	manifests = append(manifests, fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}", httpSnippet, mainSnippet))
-	empty := map[string]string{"case.yaml": entries{}.named("s60")} // apply replaces it
-	g := startWithFiles(t, empty, trusting+"compat: {ingressNginx: {configMap: default/s60}}\n")
+	empty := map[string]string{"case.yaml": entries{}.asConfigMap("s60")} // apply replaces it
+	g := startWithFiles(t, empty, trustLoopbackProxies+"compat: {ingressNginx: {configMap: default/s60}}\n")
 	app, auth := g.startBackend("app", httptest.NewServer, respondWithPage), g.startBackend("auth", httptest.NewServer, respondWithPage)
 	all := join(append(manifests, g.service("app"), g.service("auth"))...)
 	g.apply(all)
 	var problems map[string]string
 	g.await("the problems are reported", func() bool {
-		problems = g.messages()
+		problems = g.problemMessages()
 		return problems["bad-regex"] != "" && strings.Contains(problems["s60"], "main-snippet") && problems["s46"] == ""
 	}, &problems)
 	g.Settle(t)
 	for _, c := range cases {
-		g.scene(c.id, func(t *testing.T) {
+		g.subtest(c.id, func(t *testing.T) {
 			if strings.HasPrefix(c.id, "rule-") {
 				needDebianModule(t, "ModSecurity")
 			}
@@ -233,15 +233,15 @@ func TestSnippetCases(t *testing.T) {
 		t.Errorf("nginx.conf holds %q of a snippet", text)
 	}
 
-	cases = slices.DeleteFunc(cases, func(c snippetCase) bool { return !c.asNginx || len(c.others) > 0 })
+	cases = slices.DeleteFunc(cases, func(c snippetCase) bool { return !c.asNginx || len(c.otherAnnotations) > 0 })
 	plain := g.startPlainNginx(httpSnippet, cases)
 	for _, c := range cases {
 		t.Run("nginx/"+c.id, func(t *testing.T) { c.run(t, plain, app, auth, func(string, string) bool { return true }) })
 	}
 }
 
-// messages returns the concatenated problem messages of each object, by name.
-func (g *gateway) messages() map[string]string {
+// problemMessages returns the concatenated problem messages of each object, by name.
+func (g *gateway) problemMessages() map[string]string {
 	byName := map[string]string{}
 	for _, p := range g.Status(g.t).Problems {
 		byName[p.Name] += p.Message + "\n"

@@ -13,63 +13,65 @@ import (
 )
 
 // The ingress-nginx annotations that hold raw nginx configuration. headgate translates such snippets into its own rules.
-const inLocation, inServer = "configuration-snippet", "server-snippet"
+const locationSnippet, serverSnippet = "configuration-snippet", "server-snippet"
 
 // This test checks how snippets interact with other Ingresses, global snippets, auth-url and commands.
 // An expected response such as "200 other" is a status and the name of the backend that responded.
 func TestSnippetsBesideOtherObjects(t *testing.T) {
 	t.Parallel()
-	g := start(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
+	g := startGateway(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
 	secure := g.startBackend("secure", httptest.NewTLSServer, respondWithPage)
-	on := func(name, path string, more ...string) string {
+	onSharedHost := func(name, path string, more ...string) string {
 		return ingress(name, "shared.test", path, "Prefix", "other", more...)
 	}
-	fixed := join(g.service("echo"), g.service("other"), g.service("secure"),
-		protected("shared", inServer, "rewrite ^/to(/.*) $1 last; if ($arg_ban) { return 403; }"),
-		on("open", "/open"), on("listed", "/listed", annotations("allowlist-source-range", "192.0.2.1")), on("foreign", "/foreign", "namespace: foreign"),
-		ingress("moved", "moved.test", "/", "Prefix", "missing", annotations(inLocation, "rewrite ^/a https://b.test/;")),
-		ingress("sni", "sni.test", "/", "Prefix", "secure", annotations("backend-protocol", "HTTPS", inLocation, "proxy_ssl_server_name on; proxy_ssl_name $host;")),
-		protected("asks", "auth-url", "http://$host/check$request_uri"),
-		ingress("check", "asks.test", "/check", "Prefix", "other", annotations(inServer, "location /check/metrics { deny all; } rewrite ^/check/old /check;")),
-		protected("token", inLocation, `proxy_set_header Authorization "Bearer t0ps3cret"; if ($http_x_key = t0ps3cret) { return 204; }`))
-	g.apply(join(fixed, protected("edited"), protected("regex", inLocation, "rewrite ^/a /b;")))
+	baseManifests := join(g.service("echo"), g.service("other"), g.service("secure"),
+		echoIngress("shared", serverSnippet, "rewrite ^/to(/.*) $1 last; if ($arg_ban) { return 403; }"),
+		onSharedHost("open", "/open"), onSharedHost("listed", "/listed", annotations("allowlist-source-range", "192.0.2.1")), onSharedHost("foreign", "/foreign", "namespace: foreign"),
+		ingress("moved", "moved.test", "/", "Prefix", "missing", annotations(locationSnippet, "rewrite ^/a https://b.test/;")),
+		ingress("sni", "sni.test", "/", "Prefix", "secure", annotations("backend-protocol", "HTTPS", locationSnippet, "proxy_ssl_server_name on; proxy_ssl_name $host;")),
+		echoIngress("asks", "auth-url", "http://$host/check$request_uri"),
+		ingress("check", "asks.test", "/check", "Prefix", "other", annotations(serverSnippet, "location /check/metrics { deny all; } rewrite ^/check/old /check;")),
+		echoIngress("token", locationSnippet, `proxy_set_header Authorization "Bearer t0ps3cret"; if ($http_x_key = t0ps3cret) { return 204; }`))
+	g.apply(join(baseManifests, echoIngress("edited"), echoIngress("regex", locationSnippet, "rewrite ^/a /b;")))
 
-	g.scene("a snippet stays within its Ingress", func(*testing.T) {
-		g.wants("http://shared.test/?ban=1", "403")
-		g.wants("http://shared.test/open?ban=1", "200 other")
-		g.await("a warning", func() bool { return strings.Contains(g.messages()["shared"], "only for the paths of this Ingress") })
+	g.subtest("a snippet stays within its Ingress", func(*testing.T) {
+		g.expectResponse("http://shared.test/?ban=1", "403")
+		g.expectResponse("http://shared.test/open?ban=1", "200 other")
+		g.await("a warning", func() bool {
+			return strings.Contains(g.problemMessages()["shared"], "only for the paths of this Ingress")
+		})
 	})
-	g.scene("a rewritten path is routed and checked again", func(t *testing.T) {
-		if a := g.wants("http://shared.test/to/open/a%3Fb%25?c", "200 other"); a.Echo.URI != "/open/a%3Fb%25?c" {
+	g.subtest("a rewritten path is routed and checked again", func(t *testing.T) {
+		if a := g.expectResponse("http://shared.test/to/open/a%3Fb%25?c", "200 other"); a.Echo.URI != "/open/a%3Fb%25?c" {
 			t.Errorf("the backend got %s", a.Echo.URI)
 		}
-		g.wants("http://shared.test/to/listed", "403")
-		g.wants("http://shared.test/to/foreign", "404")
+		g.expectResponse("http://shared.test/to/listed", "403")
+		g.expectResponse("http://shared.test/to/foreign", "404")
 	})
-	g.scene("global snippets", func(t *testing.T) {
-		g.wants("http://edited.test/.git/config", "403")
-		if a := g.wants("http://edited.test/", "200 echo"); a.Header.Get("X-Edge") != "1" {
+	g.subtest("global snippets", func(t *testing.T) {
+		g.expectResponse("http://edited.test/.git/config", "403")
+		if a := g.expectResponse("http://edited.test/", "200 echo"); a.Header.Get("X-Edge") != "1" {
 			t.Errorf("headers: %v", a.Header)
 		}
 	})
-	g.scene("a redirect needs no Service", func(*testing.T) {
-		g.wants("http://moved.test/a", "302")
-		g.wants("http://moved.test/", "503")
+	g.subtest("a redirect needs no Service", func(*testing.T) {
+		g.expectResponse("http://moved.test/a", "302")
+		g.expectResponse("http://moved.test/", "503")
 	})
-	g.scene("SNI", func(t *testing.T) {
-		g.wants("http://sni.test/", "200")
+	g.subtest("SNI", func(t *testing.T) {
+		g.expectResponse("http://sni.test/", "200")
 		if seen := secure.Last(); seen == nil || seen.ServerName != "sni.test" {
 			t.Errorf("the backend got %+v", seen)
 		}
 	})
-	g.scene("auth-url leads to a route with a snippet", func(*testing.T) {
-		g.wants("http://asks.test/", "200 echo")
-		g.wants("http://asks.test/metrics", "500")
-		g.wants("http://asks.test/old", "500")
+	g.subtest("auth-url leads to a route with a snippet", func(*testing.T) {
+		g.expectResponse("http://asks.test/", "200 echo")
+		g.expectResponse("http://asks.test/metrics", "500")
+		g.expectResponse("http://asks.test/old", "500")
 	})
-	g.scene("explain and diff show rules but no tokens", func(t *testing.T) {
+	g.subtest("explain and diff show rules but no tokens", func(t *testing.T) {
 		dir := t.TempDir()
-		next := join(g.service("echo"), protected("token", inLocation, "proxy_set_header Authorization n3ws3cret; expires 1h;"))
+		next := join(g.service("echo"), echoIngress("token", locationSnippet, "proxy_set_header Authorization n3ws3cret; expires 1h;"))
 		product.Must(t, os.WriteFile(filepath.Join(dir, "next.yaml"), []byte(next), 0o600))
 		for want, args := range map[string][]string{
 			"configuration-snippet: set request header Authorization": {"explain", "http://token.test/"},
@@ -81,42 +83,42 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 			}
 		}
 	})
-	g.scene("the last good version does not replace a new restriction", func(*testing.T) {
-		g.apply(join(fixed, protected("edited", inLocation, "deny all;", "use-regex", "perhaps"), protected("regex", inLocation, `if ($uri ~ "(") { return 403; }`)))
-		g.wants("http://edited.test/", "503")
-		g.wants("http://regex.test/", "503")
+	g.subtest("the last good version does not replace a new restriction", func(*testing.T) {
+		g.apply(join(baseManifests, echoIngress("edited", locationSnippet, "deny all;", "use-regex", "perhaps"), echoIngress("regex", locationSnippet, `if ($uri ~ "(") { return 403; }`)))
+		g.expectResponse("http://edited.test/", "503")
+		g.expectResponse("http://regex.test/", "503")
 	})
 }
 
 // This gateway has no global snippet, so a rewrite can lead from a route with filters to a route without any.
 func TestSnippetsAndPlainRoutes(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	slow := g.startAuthServer("slow", httptest.NewServer)
 	canary := func(host string) string {
-		return ingress(host+"-canary", host+".test", "/", "Prefix", "other", annotations("canary", "true", "canary-weight", "100", inLocation, "deny 192.0.2.1;"))
+		return ingress(host+"-canary", host+".test", "/", "Prefix", "other", annotations("canary", "true", "canary-weight", "100", locationSnippet, "deny 192.0.2.1;"))
 	}
 	g.apply(join(g.service("echo"), g.service("other"),
-		protected("a", inLocation, "rewrite ^/to(/.*) $1 last; error_page 410 /pages/gone; return 410;"), ingress("pages", "a.test", "/pages", "Prefix", "other"),
-		protected("id", inLocation, "rewrite ^/to /pages?id=$req_id last;"), ingress("id-pages", "id.test", "/pages", "Prefix", "other"),
-		protected("open"), canary("open"), protected("guarded", inLocation, "if ($arg_ban) { return 403; }"), canary("guarded"),
-		ingress("hsts", "hsts.test", "/", "Prefix", "echo", tlsSection("", "hsts.test"), annotations(inLocation, `more_set_headers "Strict-Transport-Security: max-age=5";`)),
-		protected("slow-regex", inLocation, `if ($uri ~ "^/(a+)+$") { return 403; }`),
-		g.service("slow"), ingress("one", "one.test", "/", "Prefix", "slow", annotations(inLocation, "limit_conn_zone $host zone=a:1m; limit_conn a 1; limit_conn_status 429;")),
-		protected("large", inLocation, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
-	g.wants("http://a.test/to/pages", "200 other")
-	g.wants("http://a.test/", "410 other")
-	if got := g.wants("http://id.test/to", "200 other").Echo; got.URI != "/pages?id="+got.Header.Get("X-Request-Id") {
+		echoIngress("a", locationSnippet, "rewrite ^/to(/.*) $1 last; error_page 410 /pages/gone; return 410;"), ingress("pages", "a.test", "/pages", "Prefix", "other"),
+		echoIngress("id", locationSnippet, "rewrite ^/to /pages?id=$req_id last;"), ingress("id-pages", "id.test", "/pages", "Prefix", "other"),
+		echoIngress("open"), canary("open"), echoIngress("guarded", locationSnippet, "if ($arg_ban) { return 403; }"), canary("guarded"),
+		ingress("hsts", "hsts.test", "/", "Prefix", "echo", tlsSection("", "hsts.test"), annotations(locationSnippet, `more_set_headers "Strict-Transport-Security: max-age=5";`)),
+		echoIngress("slow-regex", locationSnippet, `if ($uri ~ "^/(a+)+$") { return 403; }`),
+		g.service("slow"), ingress("one", "one.test", "/", "Prefix", "slow", annotations(locationSnippet, "limit_conn_zone $host zone=a:1m; limit_conn a 1; limit_conn_status 429;")),
+		echoIngress("large", locationSnippet, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
+	g.expectResponse("http://a.test/to/pages", "200 other")
+	g.expectResponse("http://a.test/", "410 other")
+	if got := g.expectResponse("http://id.test/to", "200 other").Echo; got.URI != "/pages?id="+got.Header.Get("X-Request-Id") {
 		t.Errorf("the request changed its ID on the way to another route: %s, %q", got.URI, got.Header.Get("X-Request-Id"))
 	}
 	// A canary's own snippet is never applied. So a canary that restricts access gets traffic only if its main Ingress also restricts access.
-	g.wants("http://open.test/", "200 echo")
-	g.wants("http://guarded.test/", "200 other")
-	g.wants("http://guarded.test/?ban=1", "403")
+	g.expectResponse("http://open.test/", "200 echo")
+	g.expectResponse("http://guarded.test/", "200 other")
+	g.expectResponse("http://guarded.test/?ban=1", "403")
 	// A variable that grows too large, and a regex that takes too long, both fail the request.
-	g.wants("http://large.test/", "500")
-	g.wants("http://slow-regex.test/"+strings.Repeat("a", 60)+"b", "500")
-	if got := g.wants("https://hsts.test/", "200 echo").Header.Values("Strict-Transport-Security"); strings.Join(got, ",") != "max-age=5" {
+	g.expectResponse("http://large.test/", "500")
+	g.expectResponse("http://slow-regex.test/"+strings.Repeat("a", 60)+"b", "500")
+	if got := g.expectResponse("https://hsts.test/", "200 echo").Header.Values("Strict-Transport-Security"); strings.Join(got, ",") != "max-age=5" {
 		t.Errorf("HSTS: %q", got)
 	}
 
@@ -125,21 +127,21 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	defer func() { _ = conn.Close() }()
 	_, _ = conn.Write([]byte("GET / HTTP/1.1\r\nHost: one.test\r\nVerdict: hang\r\n\r\n"))
 	g.await("a request is in flight", func() bool { return slow.Count() > 0 })
-	g.wants("http://one.test/", "429")
+	g.expectResponse("http://one.test/", "429")
 	_ = conn.Close()
-	g.await("its place is free", func() bool { return g.ask(httpclient.Request{URL: "http://one.test/"}).Status == 401 })
+	g.await("its place is free", func() bool { return g.mustRequest(httpclient.Request{URL: "http://one.test/"}).Status == 401 })
 }
 
 // With "snippets: ignore", a harmless snippet is skipped with a warning, and a snippet that restricts access fails closed.
 // headgate's own annotations still work.
 func TestSnippetsIgnored(t *testing.T) {
 	t.Parallel()
-	g := start(t, "snippets: ignore\n")
-	g.apply(join(g.service("echo"), protected("redirect", inLocation, "return 302 /a;"), protected("ban", inServer, "location /a { deny all; }"),
+	g := startGateway(t, "snippets: ignore\n")
+	g.apply(join(g.service("echo"), echoIngress("redirect", locationSnippet, "return 302 /a;"), echoIngress("ban", serverSnippet, "location /a { deny all; }"),
 		ingress("typed", "typed.test", "/", "Prefix", "echo", "annotations: {headgate.io/deny-paths: /a}")))
-	g.wants("http://redirect.test/", "200 echo")
-	g.wants("http://ban.test/", "503")
-	g.wants("http://typed.test/", "200 echo")
-	g.wants("http://typed.test/a", "403")
-	g.await("a warning", func() bool { return strings.Contains(g.messages()["redirect"], "served without it") })
+	g.expectResponse("http://redirect.test/", "200 echo")
+	g.expectResponse("http://ban.test/", "503")
+	g.expectResponse("http://typed.test/", "200 echo")
+	g.expectResponse("http://typed.test/a", "403")
+	g.await("a warning", func() bool { return strings.Contains(g.problemMessages()["redirect"], "served without it") })
 }

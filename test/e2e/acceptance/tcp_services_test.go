@@ -13,8 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// lineServer starts a TCP server and returns its port. The server reads lines up to an empty line, and responds with "name|line|line".
-func lineServer(t *testing.T, name string) int {
+// startLineServer starts a TCP server and returns its port. The server reads lines up to an empty line, and responds with "name|line|line".
+func startLineServer(t *testing.T, name string) int {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -53,12 +53,12 @@ func exchangeLines(address, text string) string {
 // and "::PROXY" sends it to the pod. Without a ready pod, the port is closed.
 func TestTCPServices(t *testing.T) {
 	t.Parallel()
-	g := start(t, "compat: {ingressNginx: {tcpServices: ingress-nginx/tcp-services}}")
-	address, one, two := product.FreeAddress(t), lineServer(t, "one"), lineServer(t, "two")
+	g := startGateway(t, "compat: {ingressNginx: {tcpServices: ingress-nginx/tcp-services}}")
+	address, one, two := product.FreeAddress(t), startLineServer(t, "one"), startLineServer(t, "two")
 	const header = "PROXY TCP4 192.0.2.7 192.0.2.8 7 8\r\n"
 	for _, c := range []struct {
 		suffix     string
-		pod        int
+		podPort    int
 		ready      bool
 		send, want string
 	}{
@@ -85,7 +85,7 @@ kind: EndpointSlice
 metadata: {namespace: db, name: lines, labels: {kubernetes.io/service-name: lines}}
 addressType: IPv4
 ports: [{port: %d}]
-endpoints: [{addresses: [127.0.0.1], conditions: {ready: %t}}]`, netip.MustParseAddrPort(address).Port(), c.suffix, c.pod, c.ready))
+endpoints: [{addresses: [127.0.0.1], conditions: {ready: %t}}]`, netip.MustParseAddrPort(address).Port(), c.suffix, c.podPort, c.ready))
 		g.await(fmt.Sprintf("%+v", c), func() bool { return regexp.MustCompile(c.want).MatchString(exchangeLines(address, c.send)) })
 	}
 }

@@ -25,10 +25,10 @@ import (
 // as DiskFull. This file lists a way to cause each condition, and consumers_test.go checks how the conditions are reported.
 type host struct {
 	admin.Status
-	vip     vipclient.Status   // reported by the process that manages the virtual IP addresses (VIPs)
-	served  symptoms.Inventory // the numbers of routes, upstreams and endpoints
-	failing []traffic.RouteFigures
-	builds  symptoms.BuildTimer
+	vip           vipclient.Status   // reported by the process that manages the virtual IP addresses (VIPs)
+	served        symptoms.Inventory // the numbers of routes, upstreams and endpoints
+	failingRoutes []traffic.RouteFigures
+	builds        symptoms.BuildTimer
 }
 
 // healthyHost returns the host edge1 without any fault. It is the standby for edge2, which owns the VIP.
@@ -48,7 +48,7 @@ func healthyHost() *host {
 }
 
 // worseThanPartner returns a change that makes the host's served state worse than the state of edge2, for example by missing routes.
-func servesWorse(fault served.Fault) func(*host) {
+func worseThanPartner(fault served.Fault) func(*host) {
 	return func(h *host) { h.Conditions = servedstate.Conditions(served.Finding{Fault: fault, Partner: "edge2"}) }
 }
 
@@ -58,21 +58,21 @@ func neverClosed(traffic.RouteKey) string { return "" }
 // status combines the facts as the daemon does. It first records a healthy state one second earlier, so that a drop in the number of
 // routes or endpoints counts as a sudden loss.
 func (h *host) status() admin.Status {
-	var losses symptoms.Losses
+	var losses symptoms.LossDetector
 	losses.Observe(h.Time.Add(-time.Second), healthyHost().served)
 	withVIP := config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}}
 	s := h.Status
-	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.served), symptoms.FailingRoutes(h.failing, nil, neverClosed),
+	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.served), symptoms.FailingRoutes(h.failingRoutes, nil, neverClosed),
 		h.builds.Conditions(h.Time), h.vip.HostConditions(withVIP))
 	return s
 }
 
 // exitCodeEffect says whether a condition makes `headgate status` and `headgate doctor` exit with an error. Users' scripts rely on the
 // exit codes, so the tables below repeat them instead of reading them from health.Catalog.
-type effect int
+type exitCodeEffect int
 
 const (
-	noFailure effect = iota
+	noFailure exitCodeEffect = iota
 	statusFails
 	statusAndDoctorFail
 )
@@ -80,12 +80,12 @@ const (
 // cause is a test case: apply changes a healthy host so that it has exactly the condition named by code.
 type cause struct {
 	code   health.Code
-	effect effect
+	effect exitCodeEffect
 	apply  func(*host)
 }
 
 func causes() []cause {
-	return slices.Concat(sourceCauses(), hostCauses(), vipCauses(), outsideCauses())
+	return slices.Concat(sourceCauses(), hostCauses(), vipCauses(), externalCauses())
 }
 
 // sourceCauses covers faults in reading and applying the Kubernetes objects.
@@ -157,10 +157,10 @@ func hostCauses() []cause {
 		{health.RestartPending, statusFails, func(h *host) { h.PendingRestart = []string{"stateDir"} }},
 		{health.DirectivesRefused, statusFails, func(h *host) { h.RefusedIncludes = []string{"site.conf"} }},
 		{health.DirectivesMissing, statusAndDoctorFail, func(h *host) { h.MissingIncludes = []string{"site.conf"} }},
-		{health.WrongCluster, statusFails, servesWorse(served.OtherCluster)},
-		{health.SharesOutdated, statusFails, servesWorse(served.OutdatedShares)},
-		{health.RoutesMissing, statusFails, servesWorse(served.MissingRoutes)},
-		{health.BehindPartner, statusFails, servesWorse(served.MissedChanges)},
+		{health.WrongCluster, statusFails, worseThanPartner(served.OtherCluster)},
+		{health.SharesOutdated, statusFails, worseThanPartner(served.OutdatedShares)},
+		{health.RoutesMissing, statusFails, worseThanPartner(served.MissingRoutes)},
+		{health.BehindPartner, statusFails, worseThanPartner(served.MissedChanges)},
 		{health.FilesMissing, statusFails, func(h *host) { h.Group.Lacks = []string{"plugin tenant.lua"} }},
 		{health.Unknown, statusFails, func(h *host) {
 			h.VIPProcess = &admin.Process{Version: h.Version, Faults: []string{"from an older daemon"}}
@@ -219,7 +219,7 @@ func vipCauses() []cause {
 }
 
 // externalCauses covers faults outside this host's own processes: in other hosts of the group, in backends and in plugins.
-func outsideCauses() []cause {
+func externalCauses() []cause {
 	return []cause{
 		{health.MemberDown, noFailure, func(h *host) { h.vip.Members[0].Alive = false }},
 		{health.MemberDegraded, noFailure, func(h *host) { h.vip.Members[0].Ready = false }},
@@ -237,7 +237,7 @@ func outsideCauses() []cause {
 		{health.CountsNotShared, noFailure, func(h *host) { h.Group.Replication.Behind = map[string]string{"edge2": "timeout"} }},
 		{health.RouteFailing, noFailure, func(h *host) {
 			route := traffic.ParseLabel("shop.test\nshop/web\ncart\n80")
-			h.failing = []traffic.RouteFigures{{RouteKey: route, Figures: traffic.Figures{Requests: 100, ErrorShare: 0.86}}}
+			h.failingRoutes = []traffic.RouteFigures{{RouteKey: route, Figures: traffic.Figures{Requests: 100, ErrorShare: 0.86}}}
 		}},
 		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.Health.AllDown = []string{"shop/web/80"} }},
 		{health.NoEndpoints, noFailure, func(h *host) { h.served.Endpoints = 0 }},

@@ -40,8 +40,8 @@ func TestEveryConsumerShowsEveryCondition(t *testing.T) {
 		t.Run(string(c.code), func(t *testing.T) {
 			h := healthyHost()
 			c.apply(h)
-			runtimeDir := serve(t, h.status)
-			received, err := admin.Ask(t.Context(), runtimeDir)
+			runtimeDir := serveAdminSocket(t, h.status)
+			received, err := admin.FetchStatus(t.Context(), runtimeDir)
 			product.Must(t, err)
 			all := received.AllConditions()
 			if len(all) != 1 || all[0].Code != c.code {
@@ -53,23 +53,23 @@ func TestEveryConsumerShowsEveryCondition(t *testing.T) {
 			} else if c.code == health.HostDrained {
 				want.state = health.Drained
 			}
-			want.inStatus(t, received)
-			want.inDoctor(t, runtimeDir)
-			want.inDashboardAndTop(t, h)
-			want.inMetrics(t, h)
-			want.inSystemd(t, h)
-			want.inGrade(t, h)
+			want.checkStatusCommand(t, received)
+			want.checkDoctorCommand(t, runtimeDir)
+			want.checkDashboardAndTop(t, h)
+			want.checkMetrics(t, h)
+			want.checkSystemdStatus(t, h)
+			want.checkGrade(t, h)
 		})
 	}
 }
 
-// serve opens an admin socket until the test ends, and returns its runtime folder.
-func serve(t *testing.T, status func() admin.Status) string {
+// serveAdminSocket opens an admin socket until the test ends, and returns its runtime folder.
+func serveAdminSocket(t *testing.T, status func() admin.Status) string {
 	dir := product.PublicDir(t)
 	socket, err := admin.Open(t.Context(), dir)
 	product.Must(t, err)
 	ended := make(chan error, 1)
-	go func() { ended <- socket.Serve(t.Context(), admin.Answers{Status: status}) }()
+	go func() { ended <- socket.Serve(t.Context(), admin.Handlers{Status: status}) }()
 	t.Cleanup(func() {
 		product.Must(t, <-ended)
 		product.Must(t, socket.Close())
@@ -89,11 +89,11 @@ func mustContain(t *testing.T, output string, parts ...string) {
 // expectation describes the single condition that the host should report. Each method checks one consumer.
 type expectation struct {
 	health.Condition
-	effect effect
+	effect exitCodeEffect
 	state  health.State
 }
 
-func (e expectation) inStatus(t *testing.T, s admin.Status) {
+func (e expectation) checkStatusCommand(t *testing.T, s admin.Status) {
 	var page strings.Builder
 	product.Must(t, text.Status(&page, s))
 	lines := strings.Split(page.String(), "\n")
@@ -105,7 +105,7 @@ func (e expectation) inStatus(t *testing.T, s admin.Status) {
 	}
 }
 
-func (e expectation) inDoctor(t *testing.T, runtimeDir string) {
+func (e expectation) checkDoctorCommand(t *testing.T, runtimeDir string) {
 	want := doctor.Warn
 	if e.effect == statusAndDoctorFail {
 		want = doctor.Fail
@@ -116,22 +116,22 @@ func (e expectation) inDoctor(t *testing.T, runtimeDir string) {
 	}
 }
 
-func (e expectation) inDashboardAndTop(t *testing.T, h *host) {
-	o := overview.Of(overview.Facts{
-		Status: h.status(), Group: overview.Group{Status: h.vip}, Traffic: traffic.Traffic{Failing: h.failing}, Closed: neverClosed,
+func (e expectation) checkDashboardAndTop(t *testing.T, h *host) {
+	dashboard := overview.Of(overview.Facts{
+		Status: h.status(), Group: overview.Group{Status: h.vip}, Traffic: traffic.Traffic{Failing: h.failingRoutes}, Closed: neverClosed,
 	})
 	want := overview.Attention{
 		Code: e.Code, Severity: e.Severity, Topic: string(e.Topic), Subject: e.Subject, Sentence: e.Message, Remedy: e.Remedy,
 	}
-	if len(o.Attention) != 1 || o.Attention[0] != want || o.Hosts[0].State != e.state {
-		t.Errorf("the dashboard gets %+v and the state %q", o.Attention, o.Hosts[0].State)
+	if len(dashboard.Attention) != 1 || dashboard.Attention[0] != want || dashboard.Hosts[0].State != e.state {
+		t.Errorf("the dashboard gets %+v and the state %q", dashboard.Attention, dashboard.Hosts[0].State)
 	}
 	var page strings.Builder
-	product.Must(t, text.TopView{}.Top(&page, o))
+	product.Must(t, text.TopView{}.Top(&page, dashboard))
 	mustContain(t, page.String(), e.Message, e.Remedy, strings.ToUpper(string(e.state)))
 }
 
-func (e expectation) inMetrics(t *testing.T, h *host) {
+func (e expectation) checkMetrics(t *testing.T, h *host) {
 	families, err := admin.NewMetrics(h.status).Gatherer().Gather()
 	product.Must(t, err)
 	var series strings.Builder
@@ -145,7 +145,7 @@ func (e expectation) inMetrics(t *testing.T, h *host) {
 	mustContain(t, series.String(), "headgate_host_conditions{"+string(e.Code)+"} 1\n", "headgate_host_state{"+string(e.state)+"} 1\n")
 }
 
-func (e expectation) inSystemd(t *testing.T, h *host) {
+func (e expectation) checkSystemdStatus(t *testing.T, h *host) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // with a cancelled context, notify.Run reports once and returns
 	var sent []string
@@ -158,8 +158,8 @@ func (e expectation) inSystemd(t *testing.T, h *host) {
 
 // checkGrade checks the health grade, which decides whether a host hands its virtual IPs to a healthier host. Only the conditions in
 // the map lower the grade, each with the given reason (grade.Fact). All others leave the best grade, Current.
-func (e expectation) inGrade(t *testing.T, h *host) {
-	fact, lowers := map[health.Code]grade.Fact{
+func (e expectation) checkGrade(t *testing.T, h *host) {
+	fact, lowersGrade := map[health.Code]grade.Fact{
 		health.SourceNotSynced:   grade.Source,
 		health.SourceFailing:     grade.Source,
 		health.SourceUnreadable:  grade.Source,
@@ -175,7 +175,7 @@ func (e expectation) inGrade(t *testing.T, h *host) {
 		health.StateLogFailing:   grade.Disk,
 		health.MostNodesLost:     grade.Network,
 	}[e.Code]
-	if got := h.status().Assess(); lowers && !got.HasOnly(fact) || !lowers && got.Grade != grade.Current {
+	if got := h.status().Assess(); lowersGrade && !got.HasOnly(fact) || !lowersGrade && got.Grade != grade.Current {
 		t.Errorf("the grade is %q, want the fact %q", got, fact)
 	}
 }

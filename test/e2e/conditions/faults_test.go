@@ -58,7 +58,7 @@ func awaitAttention(t *testing.T, g *product.Gateway, code health.Code, message 
 	mustContain(t, string(output), "headgate      NEEDS ATTENTION\n", message)
 }
 
-func TestAFailingRouteIsNamed(t *testing.T) {
+func TestStatusReportsFailingRoute(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	for range 10 {
@@ -72,7 +72,7 @@ func TestAFailingRouteIsNamed(t *testing.T) {
 	awaitAttention(t, g, health.RouteFailing, "100% of the requests for shop.test to the Service default/web")
 }
 
-func TestLostEndpointsAndRoutesAreNamed(t *testing.T) {
+func TestStatusReportsLostEndpointsAndRoutes(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	g.Write("service.yaml", product.Service{Name: "web"}.At())
@@ -84,7 +84,7 @@ func TestLostEndpointsAndRoutesAreNamed(t *testing.T) {
 	awaitOK(t, g)
 }
 
-func TestAFailingPluginTaskIsNamed(t *testing.T) {
+func TestStatusReportsFailingPluginTask(t *testing.T) {
 	t.Parallel()
 	plugin := filepath.Join(product.PublicDir(t), "bans.lua")
 	product.Replace(t, plugin, `return { access = function() end, task = function() error("no list of bans") end }`)
@@ -100,11 +100,11 @@ func TestWorkerCrashesAreCountedButReloadsAreNot(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	g.ProxyIsKilled = true // tells the fixture to expect crash messages from nginx
-	before := g.Status(t).Proxy.Generation
+	oldGeneration := g.Status(t).Proxy.Generation
 	g.Configure("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 3}")
 	product.Must(t, g.Command("reload").Run())
 	s := g.Await(t, "only the new workers are left", func(s admin.Status) bool {
-		isOld := func(w admin.Worker) bool { return w.Generation == before }
+		isOld := func(w admin.Worker) bool { return w.Generation == oldGeneration }
 		return len(s.Proxy.Workers) == 3 && !slices.ContainsFunc(s.Proxy.Workers, isOld)
 	})
 	if s.Proxy.WorkerCrashes != 0 {

@@ -14,52 +14,52 @@ import (
 
 // This test installs four Ingresses that fail for different reasons: a wrong backend port, a rate limit, an IP allow-list and a
 // missing class. The diagnostic commands and the logs must name each reason. Every Ingress serves <name>.test.
-func TestCommandsNameTheCause(t *testing.T) {
+func TestCommandsReportFailureReasons(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, "")
+	s := newTestGateway(t, "")
 	s.Configure("accessLog: {path: " + s.accessLog + "}") // the default format
-	cause{name: "port", endpoints: refusing}.install(t, s)
-	cause{name: "limit", annotations: with("limit-rpm=1")}.install(t, s)
-	cause{name: "office", annotations: with("whitelist-source-range=198.51.100.0/24")}.install(t, s)
-	cause{name: "classless", edit: [2]string{"  ingressClassName: edge\n", ""}}.install(t, s)
+	failureCase{name: "port", endpoints: refusingEndpoints}.install(t, s)
+	failureCase{name: "limit", annotations: annotate("limit-rpm=1")}.install(t, s)
+	failureCase{name: "office", annotations: annotate("whitelist-source-range=198.51.100.0/24")}.install(t, s)
+	failureCase{name: "classless", edit: [2]string{"  ingressClassName: edge\n", ""}}.install(t, s)
 	s.Start()
 	s.Settle(t)
 	// command returns a function that runs a headgate command and returns its output. Some commands show only the last 30 seconds, so the
 	// function first sends ten more requests to each of two failing routes.
 	command := func(args ...string) func() string {
 		return func() string {
-			get("/app", 10)(t, s, "port.test")
-			get("/app", 10)(t, s, "limit.test")
+			sendGETs("/app", 10)(t, s, "port.test")
+			sendGETs("/app", 10)(t, s, "limit.test")
 			return s.Output(args...)
 		}
 	}
 
-	awaitParts(t, command("status"), "% of the requests for port.test", "connection-refused", "Check targetPort")
-	awaitParts(t, command("top", "--once"), "limit.test to Ingress default/limit", "rate-limited", "limit-rpm")
+	awaitLineContaining(t, command("status"), "% of the requests for port.test", "connection-refused", "Check targetPort")
+	awaitLineContaining(t, command("top", "--once"), "limit.test to Ingress default/limit", "rate-limited", "limit-rpm")
 	if top := s.Output("top", "--once"); strings.Contains(top, "backends default/limit") {
 		t.Errorf("top blames a healthy Service for a rate limit:\n%s", top)
 	}
 	if out, err := s.Command("status").CombinedOutput(); err != nil {
 		t.Errorf("a failing route has changed the exit code of status: %v\n%s", err, out)
 	}
-	awaitParts(t, command("backends"), "default/port/80", "requests fail: connection-refused")
-	for _, endpoint := range refusing {
-		awaitParts(t, command("backends", "default/port"), endpoint, "connection-refused")
+	awaitLineContaining(t, command("backends"), "default/port/80", "requests fail: connection-refused")
+	for _, endpoint := range refusingEndpoints {
+		awaitLineContaining(t, command("backends", "default/port"), endpoint, "connection-refused")
 	}
-	awaitParts(t, command("status"), "Ingress default/classless: it names no class")
-	awaitParts(t, command("explain", "http://port.test/app"), ":81", "last error: connection-refused")
-	awaitParts(t, command("explain", "http://limit.test/app"), "failures", "rate-limited")
-	awaitParts(t, command("explain", "http://office.test/app"), "reason", "ip-denied")
-	awaitParts(t, func() string { return product.Read(t, s.accessLog) }, `" 502 `, " reason=connection-refused\n")
-	awaitParts(t, s.Log.String, "request failed", "reason=connection-refused", "endpoint=127.0.0.")
+	awaitLineContaining(t, command("status"), "Ingress default/classless: it names no class")
+	awaitLineContaining(t, command("explain", "http://port.test/app"), ":81", "last error: connection-refused")
+	awaitLineContaining(t, command("explain", "http://limit.test/app"), "failures", "rate-limited")
+	awaitLineContaining(t, command("explain", "http://office.test/app"), "reason", "ip-denied")
+	awaitLineContaining(t, func() string { return product.Read(t, s.accessLog) }, `" 502 `, " reason=connection-refused\n")
+	awaitLineContaining(t, s.Log.String, "request failed", "reason=connection-refused", "endpoint=127.0.0.")
 }
 
 // nginx buffers a large request body in a temporary folder. Moving that folder away causes an error inside nginx.
-func TestAnErrorOfNginxItself(t *testing.T) {
+func TestNginxErrorIsLoggedAsInternalError(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, "")
+	s := newTestGateway(t, "")
 	s.ProxyIsKilled = true // nginx logs the missing folder as critical
-	cause{name: "upload"}.install(t, s)
+	failureCase{name: "upload"}.install(t, s)
 	s.Start()
 	s.Settle(t)
 	_, rest, _ := strings.Cut(s.NginxConf(), `client_body_temp_path "`)
@@ -67,12 +67,12 @@ func TestAnErrorOfNginxItself(t *testing.T) {
 	product.Must(t, os.Rename(folder, filepath.Join(filepath.Dir(folder), "moved")))
 
 	s.HTTPClient().Do(t.Context(), httpclient.Request{Method: "POST", URL: "http://upload.test/app", Body: strings.Repeat("a", 500_000)})
-	s.awaitLine(t, logLine{Host: "upload.test", Reason: "internal-error", Status: 500})
+	s.awaitAccessLog(t, logLine{Host: "upload.test", Reason: "internal-error", Status: 500})
 }
 
-func TestARestartRemembersASuddenLoss(t *testing.T) {
+func TestLostRoutesAreStillReportedAfterRestart(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, "")
+	s := newTestGateway(t, "")
 	s.Write("routes.yaml", ingress("a"), ingress("b"))
 	s.Start()
 	s.Settle(t)

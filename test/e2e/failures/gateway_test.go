@@ -40,13 +40,13 @@ spec:
 // handshake. It expects the reasons for requests in the access log, and the reasons for handshakes in the metrics.
 func TestReasonsOfGatewayAPIAndTLS(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, `
+	s := newTestGateway(t, `
 listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 tls: {rejectUnknownNames: true}
 loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.1/32]}]}`)
 	s.Write("gateway.yaml", gatewayObjects, product.TLSSecret("tls", product.Issue(t, nil, "good", "good.test")),
-		product.Service{Name: "hang"}.At(pod(t, hang)), product.Service{Name: "stall"}.At(pod(t, stallInBody)),
-		product.Service{Name: "refuse"}.At(refusing...), product.Service{Name: "busy"}.At(pod(t, respondWith(503))))
+		product.Service{Name: "hang"}.At(startBackend(t, hang)), product.Service{Name: "stall"}.At(startBackend(t, stallInBody)),
+		product.Service{Name: "refuse"}.At(refusingEndpoints...), product.Service{Name: "busy"}.At(startBackend(t, respondWith(503))))
 	s.Start()
 	s.Settle(t)
 	client := httpclient.To("10.244.128.1")
@@ -59,12 +59,12 @@ loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.1/32]}]}`)
 	client.Get(t.Context(), "https://unknown.test:8443/")                // no-tls-listener: no listener has this hostname
 	client.Get(t.Context(), "https://broken.test:8443/")                 // no-certificate: the listener's Secret is missing
 
-	s.awaitLine(t, logLine{"hang.test", "endpoint-timeout", 504})
-	s.awaitLine(t, logLine{"stall.test", "response-timeout", 200})
-	s.awaitLine(t, logLine{"refuse.test", "connection-refused", 502})
-	s.awaitLine(t, logLine{"busy.test", "application-5xx", 503})
-	s.awaitLine(t, logLine{"other-port.test", "no-listener", 444})
+	s.awaitAccessLog(t, logLine{"hang.test", "endpoint-timeout", 504})
+	s.awaitAccessLog(t, logLine{"stall.test", "response-timeout", 200})
+	s.awaitAccessLog(t, logLine{"refuse.test", "connection-refused", 502})
+	s.awaitAccessLog(t, logLine{"busy.test", "application-5xx", 503})
+	s.awaitAccessLog(t, logLine{"other-port.test", "no-listener", 444})
 	for _, reason := range []string{"unknown-server-name", "no-tls-listener", "no-certificate"} {
-		awaitParts(t, s.metrics(t), `headgate_proxy_tls_failures_total{reason="`+reason+`"} 1`)
+		awaitLineContaining(t, s.metrics(t), `headgate_proxy_tls_failures_total{reason="`+reason+`"} 1`)
 	}
 }

@@ -24,7 +24,7 @@ import (
 
 // failureCase describes one way to make a request fail, and the reason and HTTP status that the gateway must record for it. Each case
 // gets its own Ingress, Service and hostname.
-type cause struct {
+type failureCase struct {
 	reason failure.Reason // empty for a request that must count as a success
 	status int
 	// name defaults to the reason. Set it if several cases have the same reason.
@@ -42,82 +42,82 @@ type cause struct {
 	unrouted bool
 }
 
-func (c cause) id() string   { return cmp.Or(c.name, string(c.reason)) }
-func (c cause) host() string { return c.id() + ".test" }
+func (c failureCase) id() string   { return cmp.Or(c.name, string(c.reason)) }
+func (c failureCase) host() string { return c.id() + ".test" }
 
-func with(annotations ...string) []string { return annotations }
+func annotate(annotations ...string) []string { return annotations }
 
 const (
-	halfOfLength = "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhello"
-	halfOfChunks = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n"
-	untilClosed  = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nhello"
-	buffered     = "proxy-buffering=on"
-	unbuffered   = "proxy-buffering=off"
-	impatient    = "proxy-read-timeout=2"
+	truncatedResponse        = "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhello"
+	truncatedChunkedResponse = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n"
+	closeDelimitedResponse   = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nhello"
+	buffered                 = "proxy-buffering=on"
+	unbuffered               = "proxy-buffering=off"
+	shortReadTimeout         = "proxy-read-timeout=2"
 )
 
 // Nothing listens on these addresses in the test's network namespace.
-var refusing = []string{"127.0.0.1:81", "127.0.0.2:81", "127.0.0.3:81"}
+var refusingEndpoints = []string{"127.0.0.1:81", "127.0.0.2:81", "127.0.0.3:81"}
 
 // gatewayCases lists requests that the gateway itself rejects.
-func gatewayCauses() []cause {
+func gatewayCases() []failureCase {
 	withTLS := func(name string) [2]string {
 		return [2]string{"  rules:", "  tls: [{hosts: [" + name + ".test], secretName: tls}]\n  rules:"}
 	}
 	overTLS := func(serverName string) sender {
-		return func(t *testing.T, s *site, host string) {
+		return func(t *testing.T, s *testGateway, host string) {
 			settings := &tls.Config{ServerName: serverName, InsecureSkipVerify: true}
 			s.HTTPClient().Do(t.Context(), httpclient.Request{URL: "https://" + host + "/app", TLS: settings})
 		}
 	}
-	return []cause{
+	return []failureCase{
 		{reason: "unknown-host", status: 404, edit: [2]string{"  ingressClassName: edge\n", ""}, unrouted: true},
-		{reason: "no-route", status: 404, send: get("/other", 1), unrouted: true},
+		{reason: "no-route", status: 404, send: sendGETs("/other", 1), unrouted: true},
 		{reason: "route-closed", status: 503, edit: [2]string{"number: 80", "number: 99"}},
 		{
-			reason: "regex-failed", status: 503, annotations: with("use-regex=true"), unrouted: true,
+			reason: "regex-failed", status: 503, annotations: annotate("use-regex=true"), unrouted: true,
 			edit: [2]string{"/app, pathType: Prefix", `"/(a|aa)+$", pathType: ImplementationSpecific`},
-			send: get("/"+strings.Repeat("a", 60)+"b", 1), // makes the regular expression backtrack excessively
+			send: sendGETs("/"+strings.Repeat("a", 60)+"b", 1), // makes the regular expression backtrack excessively
 		},
-		{reason: "loop-detected", status: 500, annotations: with("configuration-snippet=rewrite ^ /app/again last;")},
+		{reason: "loop-detected", status: 500, annotations: annotate("configuration-snippet=rewrite ^ /app/again last;")},
 		{reason: "fixed-response", status: 410, policy: "respond: {status: 410, body: gone}"},
 		{reason: "maintenance", status: 503, policy: "maintenance: {}"},
-		{reason: "bad-request", status: 400, send: raw("POST", "Content-Length: many\r\n\r\n"), unrouted: true},
-		{reason: "ambiguous-url", status: 400, send: get("/app/admin;x", 1)},
-		{reason: "request-header-too-large", status: 400, send: get("/app", 1, "Cookie: "+strings.Repeat("a", 70_000)), unrouted: true},
-		{reason: "body-too-large", status: 413, send: raw("POST", "Content-Length: 99000000\r\nConnection: close\r\n\r\n")},
+		{reason: "bad-request", status: 400, send: sendRaw("POST", "Content-Length: many\r\n\r\n"), unrouted: true},
+		{reason: "ambiguous-url", status: 400, send: sendGETs("/app/admin;x", 1)},
+		{reason: "request-header-too-large", status: 400, send: sendGETs("/app", 1, "Cookie: "+strings.Repeat("a", 70_000)), unrouted: true},
+		{reason: "body-too-large", status: 413, send: sendRaw("POST", "Content-Length: 99000000\r\nConnection: close\r\n\r\n")},
 		{
-			name: "large-chunk", reason: "body-too-large", status: 413, annotations: with("proxy-body-size=1k"),
-			send: raw("POST", "Transfer-Encoding: chunked\r\nConnection: close\r\n\r\n800\r\n"+strings.Repeat("a", 0x800)+"\r\n0\r\n\r\n"),
+			name: "large-chunk", reason: "body-too-large", status: 413, annotations: annotate("proxy-body-size=1k"),
+			send: sendRaw("POST", "Transfer-Encoding: chunked\r\nConnection: close\r\n\r\n800\r\n"+strings.Repeat("a", 0x800)+"\r\n0\r\n\r\n"),
 		},
-		{reason: "client-timeout", status: 408, send: raw("POST", "Content-Length: 10\r\n\r\nhalf")},
-		{reason: "blocked", status: 403, send: get("/app", 1, "User-Agent: unwanted"), unrouted: true},
-		{reason: "ip-denied", status: 403, annotations: with("whitelist-source-range=192.0.2.0/24")},
-		{reason: "unauthenticated", status: 401, annotations: with("auth-url=http://auth-401.default.svc.cluster.local/")},
-		{reason: "forbidden", status: 403, annotations: with("auth-url=http://auth-403.default.svc.cluster.local/")},
-		{reason: "auth-unavailable", status: 500, annotations: with("auth-url=http://auth-dead.default.svc.cluster.local/")},
+		{reason: "client-timeout", status: 408, send: sendRaw("POST", "Content-Length: 10\r\n\r\nhalf")},
+		{reason: "blocked", status: 403, send: sendGETs("/app", 1, "User-Agent: unwanted"), unrouted: true},
+		{reason: "ip-denied", status: 403, annotations: annotate("whitelist-source-range=192.0.2.0/24")},
+		{reason: "unauthenticated", status: 401, annotations: annotate("auth-url=http://auth-401.default.svc.cluster.local/")},
+		{reason: "forbidden", status: 403, annotations: annotate("auth-url=http://auth-403.default.svc.cluster.local/")},
+		{reason: "auth-unavailable", status: 500, annotations: annotate("auth-url=http://auth-dead.default.svc.cluster.local/")},
 		{
-			reason: "client-certificate", status: 400, annotations: with("auth-tls-secret=default/ca"),
+			reason: "client-certificate", status: 400, annotations: annotate("auth-tls-secret=default/ca"),
 			edit: withTLS("client-certificate"), send: overTLS("client-certificate.test"),
 		},
 		{
-			reason: "misdirected", status: 421, annotations: with("auth-tls-secret=default/ca"),
+			reason: "misdirected", status: 421, annotations: annotate("auth-tls-secret=default/ca"),
 			edit: withTLS("misdirected"), send: overTLS("no-route.test"), unrouted: true,
 		},
 		{
-			reason: "firewall-denied", status: 403, send: get("/app/.git/config", 1),
-			annotations: with("enable-modsecurity=true", "enable-owasp-core-rules=true", "modsecurity-snippet=SecRuleEngine On"),
+			reason: "firewall-denied", status: 403, send: sendGETs("/app/.git/config", 1),
+			annotations: annotate("enable-modsecurity=true", "enable-owasp-core-rules=true", "modsecurity-snippet=SecRuleEngine On"),
 		},
 		{reason: "plugin-denied", status: 402, plugin: "return { access = function(r) r:respond(402) end }"},
 		{reason: "plugin-failed", status: 500, plugin: `return { access = function() error("broken") end }`},
 		{name: "plugin-cuts", reason: "plugin-failed", status: 200, plugin: `return { body = function() error("broken") end }`},
-		{reason: "rate-limited", status: 503, annotations: with("limit-rpm=1"), send: get("/app", 15)},
-		{reason: "connection-limited", status: 503, annotations: with("limit-connections=1", unbuffered), handler: stallInBody, send: twoAtOnce},
+		{reason: "rate-limited", status: 503, annotations: annotate("limit-rpm=1"), send: sendGETs("/app", 15)},
+		{reason: "connection-limited", status: 503, annotations: annotate("limit-connections=1", unbuffered), handler: stallInBody, send: sendTwoConcurrently},
 		{
-			reason: "no-body-space", status: 507, annotations: with("proxy-body-size=100m", "proxy-request-buffering=on"),
-			send: func(t *testing.T, s *site, host string) {
+			reason: "no-body-space", status: 507, annotations: annotate("proxy-body-size=100m", "proxy-request-buffering=on"),
+			send: func(t *testing.T, s *testGateway, host string) {
 				for range 3 {
-					raw("POST", "Content-Length: 9000000\r\nConnection: close\r\n\r\n")(t, s, host)
+					sendRaw("POST", "Content-Length: 9000000\r\nConnection: close\r\n\r\n")(t, s, host)
 				}
 			},
 		},
@@ -125,56 +125,56 @@ func gatewayCauses() []cause {
 }
 
 // backendCases lists failures during the exchange with a backend, followed by similar requests that must count as successes.
-func backendCauses() []cause {
-	return []cause{
+func backendCases() []failureCase {
+	return []failureCase{
 		{
 			reason: "backend-busy", status: 503, service: product.Service{Annotations: `headgate.io/max-requests: "1"`},
-			annotations: with(unbuffered), handler: stallInBody, send: twoAtOnce,
+			annotations: annotate(unbuffered), handler: stallInBody, send: sendTwoConcurrently,
 		},
-		{reason: "breaker-open", status: 503, policy: "breaker: {minRequests: 1, pause: 1h}", handler: respondWith(500), send: get("/app", 3)},
-		{reason: "tunnel-idle", status: 101, annotations: with(impatient), send: raw("GET", "Upgrade: websocket\r\nConnection: Upgrade\r\n\r\n")},
+		{reason: "breaker-open", status: 503, policy: "breaker: {minRequests: 1, pause: 1h}", handler: respondWith(500), send: sendGETs("/app", 3)},
+		{reason: "tunnel-idle", status: 101, annotations: annotate(shortReadTimeout), send: sendRaw("GET", "Upgrade: websocket\r\nConnection: Upgrade\r\n\r\n")},
 		{reason: "no-endpoints", status: 503, endpoints: []string{}},
-		{reason: "connection-refused", status: 502, endpoints: refusing},
-		{name: "refused-tls", reason: "connection-refused", status: 502, endpoints: refusing, annotations: with("backend-protocol=HTTPS")},
+		{reason: "connection-refused", status: 502, endpoints: refusingEndpoints},
+		{name: "refused-tls", reason: "connection-refused", status: 502, endpoints: refusingEndpoints, annotations: annotate("backend-protocol=HTTPS")},
 		{
-			name: "error-page", reason: "connection-refused", status: 403, endpoints: refusing,
-			annotations: with("custom-http-errors=502", "default-backend=auth-403"),
+			name: "error-page", reason: "connection-refused", status: 403, endpoints: refusingEndpoints,
+			annotations: annotate("custom-http-errors=502", "default-backend=auth-403"),
 		},
 		{reason: "endpoint-unreachable", status: 502, endpoints: []string{"192.0.2.1:80"}}, // the test's namespace has no route there
-		{reason: "endpoint-tls-failed", status: 502, annotations: with("backend-protocol=HTTPS")},
+		{reason: "endpoint-tls-failed", status: 502, annotations: annotate("backend-protocol=HTTPS")},
 		{reason: "endpoint-closed", status: 502, handler: writeAndClose("")},
-		{reason: "endpoint-timeout", status: 504, annotations: with(impatient), handler: hang},
-		{reason: "client-gave-up", status: 499, handler: hang, send: giveUp},
-		{reason: "client-closed", status: 200, annotations: with(unbuffered), handler: stallInBody, send: leaveInBody},
+		{reason: "endpoint-timeout", status: 504, annotations: annotate(shortReadTimeout), handler: hang},
+		{reason: "client-gave-up", status: 499, handler: hang, send: sendWithClientTimeout},
+		{reason: "client-closed", status: 200, annotations: annotate(unbuffered), handler: stallInBody, send: disconnectDuringBody},
 		{reason: "invalid-response", status: 502, handler: writeAndClose("HTTP/1.1 200 OK\r\nnot a header\r\n\r\n")},
 		{reason: "response-header-too-large", status: 502, handler: writeAndClose("HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 70_000))},
-		{reason: "response-timeout", status: 200, annotations: with(impatient, unbuffered), handler: stallInBody},
-		{name: "timeout-buffered", reason: "response-timeout", status: 200, annotations: with(impatient, buffered), handler: stallInBody},
-		{reason: "response-aborted", status: 200, annotations: with(unbuffered), handler: writeAndClose(halfOfLength)},
-		{name: "aborted-chunks", reason: "response-aborted", status: 200, annotations: with(unbuffered), handler: writeAndClose(halfOfChunks)},
-		{name: "aborted-buffered", reason: "response-aborted", status: 200, annotations: with(buffered), handler: writeAndClose(halfOfChunks)},
+		{reason: "response-timeout", status: 200, annotations: annotate(shortReadTimeout, unbuffered), handler: stallInBody},
+		{name: "timeout-buffered", reason: "response-timeout", status: 200, annotations: annotate(shortReadTimeout, buffered), handler: stallInBody},
+		{reason: "response-aborted", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(truncatedResponse)},
+		{name: "aborted-chunks", reason: "response-aborted", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(truncatedChunkedResponse)},
+		{name: "aborted-buffered", reason: "response-aborted", status: 200, annotations: annotate(buffered), handler: writeAndClose(truncatedChunkedResponse)},
 		{reason: "application-400", status: 400, handler: respondWith(400)},
 		{reason: "application-4xx", status: 404, handler: respondWith(404)},
 		{reason: "application-5xx", status: 502, handler: respondWith(502)},
 
 		{name: "ok", status: 200},
-		{name: "ok-head", status: 200, send: raw("HEAD", "\r\n")},
+		{name: "ok-head", status: 200, send: sendRaw("HEAD", "\r\n")},
 		{name: "ok-empty", status: 204, handler: respondWith(204)},
-		{name: "ok-buffered", status: 200, annotations: with(buffered)},
+		{name: "ok-buffered", status: 200, annotations: annotate(buffered)},
 		{name: "ok-cached", status: 200, policy: "cache: {}"},
-		{name: "ok-chunks", status: 200, annotations: with(unbuffered), handler: writeAndClose(halfOfChunks + "0\r\n\r\n")},
-		{name: "ok-chunks-buffered", status: 200, annotations: with(buffered), handler: writeAndClose(halfOfChunks + "0\r\n\r\n")},
-		{name: "ok-until-closed", status: 200, annotations: with(unbuffered), handler: writeAndClose(untilClosed)},
-		{name: "ok-until-closed-buffered", status: 200, annotations: with(buffered), handler: writeAndClose(untilClosed)},
+		{name: "ok-chunks", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(truncatedChunkedResponse + "0\r\n\r\n")},
+		{name: "ok-chunks-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(truncatedChunkedResponse + "0\r\n\r\n")},
+		{name: "ok-until-closed", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(closeDelimitedResponse)},
+		{name: "ok-until-closed-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(closeDelimitedResponse)},
 		{
-			name: "ok-grpc", status: 200, annotations: with("backend-protocol=GRPCS"),
+			name: "ok-grpc", status: 200, annotations: annotate("backend-protocol=GRPCS"),
 			edit: [2]string{"service: {name: ok-grpc", "service: {name: h2"},
 		},
 	}
 }
 
 // testedElsewhere maps each reason that needs a special setup to the file that tests it.
-var causedElsewhere = map[failure.Reason]string{
+var testedElsewhere = map[failure.Reason]string{
 	"no-listener":           "gateway_test.go",
 	"unknown-server-name":   "gateway_test.go",
 	"no-tls-listener":       "gateway_test.go",
@@ -186,20 +186,20 @@ var causedElsewhere = map[failure.Reason]string{
 	"client-ca-unavailable": "../../../lua/spec/listener/handshakes_spec.lua",
 }
 
-func TestEveryReasonHasACause(t *testing.T) {
-	causes := slices.Concat(gatewayCauses(), backendCauses())
-	for _, d := range slices.Concat(failure.Reasons(), failure.HandshakeReasons()) {
-		if slices.ContainsFunc(causes, func(c cause) bool { return c.reason == d.Reason }) {
+func TestEveryFailureReasonIsTested(t *testing.T) {
+	cases := slices.Concat(gatewayCases(), backendCases())
+	for _, definition := range slices.Concat(failure.Reasons(), failure.HandshakeReasons()) {
+		if slices.ContainsFunc(cases, func(c failureCase) bool { return c.reason == definition.Reason }) {
 			continue
 		}
-		if file := causedElsewhere[d.Reason]; file == "" || !strings.Contains(product.Read(t, file), `"`+string(d.Reason)+`"`) {
-			t.Errorf("no test causes the reason %s", d.Reason)
+		if file := testedElsewhere[definition.Reason]; file == "" || !strings.Contains(product.Read(t, file), `"`+string(definition.Reason)+`"`) {
+			t.Errorf("no test causes the reason %s", definition.Reason)
 		}
 	}
 }
 
 // install starts the case's backend, and writes its manifests and its plugin.
-func (c cause) install(t *testing.T, s *site) {
+func (c failureCase) install(t *testing.T, s *testGateway) {
 	if c.plugin != "" {
 		product.Replace(t, s.Path("plugins/"+c.id()+".lua"), c.plugin)
 		c.policy = "plugins: [{name: " + c.id() + "}]"
@@ -210,14 +210,14 @@ func (c cause) install(t *testing.T, s *site) {
 			fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {%s}}", c.id(), c.policy))
 	}
 	if c.endpoints == nil {
-		c.endpoints = []string{pod(t, c.handler)}
+		c.endpoints = []string{startBackend(t, c.handler)}
 	}
 	c.service.Name = c.id()
 	s.Write(c.id()+".yaml", strings.Replace(ingress(c.id(), c.annotations...), c.edit[0], c.edit[1], 1), c.service.At(c.endpoints...))
 }
 
 // installSharedObjects writes the Services and Secrets that the cases refer to by name.
-func installSharedObjects(t *testing.T, s *site) {
+func installSharedObjects(t *testing.T, s *testGateway) {
 	ca := product.Issue(t, nil, "ca")
 	h2 := httptest.NewUnstartedServer(&backend.Backend{})
 	h2.EnableHTTP2 = true
@@ -226,9 +226,9 @@ func installSharedObjects(t *testing.T, s *site) {
 	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list.
 	protectedPath := strings.NewReplacer("admin.test", "ambiguous-url.test", "/app", "/app/admin")
 	s.Write("shared.yaml",
-		product.Service{Name: "auth-401"}.At(pod(t, respondWith(401))),
-		product.Service{Name: "auth-403"}.At(pod(t, respondWith(403))),
-		product.Service{Name: "auth-dead"}.At(refusing[0]),
+		product.Service{Name: "auth-401"}.At(startBackend(t, respondWith(401))),
+		product.Service{Name: "auth-403"}.At(startBackend(t, respondWith(403))),
+		product.Service{Name: "auth-dead"}.At(refusingEndpoints[0]),
 		product.Service{Name: "h2"}.At(h2.Listener.Addr().String()),
 		product.TLSSecret("tls", product.Issue(t, ca, "site", "client-certificate.test", "misdirected.test")),
 		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(ca)),
@@ -236,40 +236,40 @@ func installSharedObjects(t *testing.T, s *site) {
 			"service: {name: admin", "service: {name: ambiguous-url", 1))
 }
 
-func TestReasonsOfTheGateway(t *testing.T) { checkCauses(t, gatewayCauses()) }
-func TestReasonsOfTheBackend(t *testing.T) { checkCauses(t, backendCauses()) }
+func TestReasonsOfTheGateway(t *testing.T) { runFailureCases(t, gatewayCases()) }
+func TestReasonsOfTheBackend(t *testing.T) { runFailureCases(t, backendCases()) }
 
 // runFailureCases sends the requests of all cases to one gateway in parallel, and then checks the reason recorded for each case.
-func checkCauses(t *testing.T, causes []cause) {
+func runFailureCases(t *testing.T, cases []failureCase) {
 	t.Parallel()
 	collector := (&backend.Backend{Handler: respondWith(200)}).Start(t)
-	s := newSite(t, `
+	s := newTestGateway(t, `
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, bodySpace: 16MiB}
 clientBodyTimeout: 2s
 block: {userAgents: [unwanted]}
 tracing: {endpoint: "http://`+collector.Address+`", share: 100%}`)
 	installSharedObjects(t, s)
-	for _, c := range causes {
+	for _, c := range cases {
 		c.install(t, s)
 	}
 	s.Start()
 	s.Settle(t)
 
 	var clients sync.WaitGroup
-	for _, c := range causes {
+	for _, c := range cases {
 		if c.send == nil {
-			c.send = get("/app", 1)
+			c.send = sendGETs("/app", 1)
 		}
 		clients.Go(func() { c.send(t, s, c.host()) })
 	}
 	clients.Wait()
 
-	for _, c := range causes {
+	for _, c := range cases {
 		t.Run(c.id(), func(t *testing.T) {
 			if c.reason == "firewall-denied" {
 				needModSecurity(t)
 			}
-			s.awaitLine(t, logLine{Host: c.host(), Reason: string(c.reason), Status: c.status})
+			s.awaitAccessLog(t, logLine{Host: c.host(), Reason: string(c.reason), Status: c.status})
 			if c.reason != "" {
 				c.checkReports(t, s, collector)
 			}
@@ -288,14 +288,14 @@ func needModSecurity(t *testing.T) {
 }
 
 // checkReports checks that the reason appears in the traces, the metrics, the daemon's log and the status.
-func (c cause) checkReports(t *testing.T, s *site, collector *backend.Backend) {
+func (c failureCase) checkReports(t *testing.T, s *testGateway, collector *backend.Backend) {
 	route := ""
 	if !c.unrouted {
 		route = "default/" + c.id()
-		awaitParts(t, func() string { return exportedSpans(t, collector) }, "headgate.failure.reason "+string(c.reason))
+		awaitLineContaining(t, func() string { return exportedSpans(t, collector) }, "headgate.failure.reason "+string(c.reason))
 	}
-	awaitParts(t, s.metrics(t), "headgate_proxy_failures_total{", route, `reason="`+string(c.reason)+`"`)
-	awaitParts(t, s.Log.String, "request failed", "reason="+string(c.reason), "host="+c.host(), route, "requestId=")
+	awaitLineContaining(t, s.metrics(t), "headgate_proxy_failures_total{", route, `reason="`+string(c.reason)+`"`)
+	awaitLineContaining(t, s.Log.String, "request failed", "reason="+string(c.reason), "host="+c.host(), route, "requestId=")
 	isThisFailure := func(f failure.Summary) bool { return f.Reason == c.reason && (c.unrouted || f.Object == route) }
 	if listed := s.Status(t).FailedRequests; !slices.ContainsFunc(listed, isThisFailure) {
 		t.Errorf("the status lacks the failure: %+v", listed)

@@ -27,13 +27,13 @@ func TestMain(m *testing.M) {
 }
 
 // testGateway is a gateway with a JSON access log and a folder for plugins.
-type site struct {
+type testGateway struct {
 	*product.Gateway
 	accessLog string
 }
 
-func newSite(t *testing.T, settings string) *site {
-	s := &site{Gateway: product.NewGateway(t, "")}
+func newTestGateway(t *testing.T, settings string) *testGateway {
+	s := &testGateway{Gateway: product.NewGateway(t, "")}
 	s.accessLog = s.Path("access.log")
 	s.Configure(fmt.Sprintf("accessLog: {path: %q, format: json}\npluginDir: %q\n%s", s.accessLog, s.Path("plugins"), settings))
 	product.Must(t, os.Mkdir(s.Path("plugins"), 0o755))
@@ -66,11 +66,11 @@ type logLine struct {
 	Status       int
 }
 
-// awaitLine waits until the access log has a request with exactly this host, reason and status.
-func (s *site) awaitLine(t *testing.T, want logLine) {
+// awaitAccessLog waits until the access log has a request with exactly this host, reason and status.
+func (s *testGateway) awaitAccessLog(t *testing.T, want logLine) {
 	t.Helper()
 	product.Eventually(t, func() error {
-		var ofHost []logLine
+		var linesForHost []logLine
 		for text := range strings.Lines(product.Read(t, s.accessLog)) {
 			var got logLine
 			if json.Unmarshal([]byte(text), &got) != nil || got.Host != want.Host {
@@ -79,14 +79,14 @@ func (s *site) awaitLine(t *testing.T, want logLine) {
 			if got == want {
 				return nil
 			}
-			ofHost = append(ofHost, got)
+			linesForHost = append(linesForHost, got)
 		}
-		return fmt.Errorf("the access log has %+v, want %+v", ofHost, want)
+		return fmt.Errorf("the access log has %+v, want %+v", linesForHost, want)
 	})
 }
 
 // awaitLineContaining calls read repeatedly until a single line of its result contains all the parts.
-func awaitParts(t *testing.T, read func() string, parts ...string) {
+func awaitLineContaining(t *testing.T, read func() string, parts ...string) {
 	t.Helper()
 	product.Eventually(t, func() error {
 		text := read()
@@ -103,12 +103,12 @@ func awaitParts(t *testing.T, read func() string, parts ...string) {
 	})
 }
 
-func (s *site) metrics(t *testing.T) func() string {
+func (s *testGateway) metrics(t *testing.T) func() string {
 	return func() string { return s.Scrape(t.Context()).Body }
 }
 
 // startBackend starts an HTTP server and returns its address. With a nil handler, the server echoes each request.
-func pod(t *testing.T, handler http.HandlerFunc) string {
+func startBackend(t *testing.T, handler http.HandlerFunc) string {
 	return (&backend.Backend{Handler: handler}).Start(t).Address
 }
 
@@ -135,13 +135,13 @@ func writeAndClose(text string) http.HandlerFunc {
 }
 
 // A sender sends the requests of a test case. It ignores failed requests, because the test reads their outcome from the access log.
-type sender func(t *testing.T, s *site, host string)
+type sender func(t *testing.T, s *testGateway, host string)
 
 // secretQuery is appended to requests, to check that the daemon never logs a query string.
 const secretQuery = "?token=hunter2"
 
-func get(path string, times int, header ...string) sender {
-	return func(t *testing.T, s *site, host string) {
+func sendGETs(path string, times int, header ...string) sender {
+	return func(t *testing.T, s *testGateway, host string) {
 		for range times {
 			s.HTTPClient().Get(t.Context(), "http://"+host+path+secretQuery, header...)
 		}
@@ -150,15 +150,15 @@ func get(path string, times int, header ...string) sender {
 
 // sendRaw returns a sender that writes a possibly malformed request, and keeps the connection open until the gateway closes it.
 // afterHostHeader holds the remaining headers and the body.
-func raw(method, rest string) sender {
-	return func(t *testing.T, s *site, host string) {
+func sendRaw(method, afterHostHeader string) sender {
+	return func(t *testing.T, s *testGateway, host string) {
 		conn, err := net.Dial("tcp", s.HTTP)
 		if err != nil {
 			t.Error(err)
 			return
 		}
 		t.Cleanup(func() { _ = conn.Close() })
-		_, _ = fmt.Fprintf(conn, "%s /app HTTP/1.1\r\nHost: %s\r\n%s", method, host, rest)
+		_, _ = fmt.Fprintf(conn, "%s /app HTTP/1.1\r\nHost: %s\r\n%s", method, host, afterHostHeader)
 		go func() {
 			_, _ = io.Copy(io.Discard, conn)
 			_ = conn.Close()
@@ -166,17 +166,17 @@ func raw(method, rest string) sender {
 	}
 }
 
-// twoAtOnce sends a request while the response to another one is still open.
-func twoAtOnce(t *testing.T, s *site, host string) {
+// sendTwoConcurrently sends a request while the response to another one is still open.
+func sendTwoConcurrently(t *testing.T, s *testGateway, host string) {
 	s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"})
-	get("/app", 1)(t, s, host)
+	sendGETs("/app", 1)(t, s, host)
 }
 
-func leaveInBody(t *testing.T, s *site, host string) {
+func disconnectDuringBody(t *testing.T, s *testGateway, host string) {
 	_ = s.HTTPClient().Open(t, httpclient.Request{URL: "http://" + host + "/app"}).Body.Close()
 }
 
-func giveUp(t *testing.T, s *site, host string) {
+func sendWithClientTimeout(t *testing.T, s *testGateway, host string) {
 	client := s.HTTPClient()
 	client.Timeout = 4 * time.Second
 	client.Get(t.Context(), "http://"+host+"/app")

@@ -20,12 +20,12 @@ import (
 // startTLSPod starts an HTTPS backend whose certificate is signed by ca. Its response body is "<protocol> <SNI name>", followed by the
 // common name of the client certificate, if any. The response header From holds the connection's source address. The backend stores
 // each request path in receivedPaths.
-func (s *site) securePod(ca *tls.Certificate, reached *sync.Map) net.Addr {
+func (s *site) startTLSPod(ca *tls.Certificate, receivedPaths *sync.Map) net.Addr {
 	certificate := product.Sign(s.t, ca, nil, &x509.Certificate{
 		DNSNames: []string{"pod.shop.test", "*.pods.test"}, URIs: []*url.URL{{Scheme: "spiffe", Host: "cluster", Path: "/shop"}},
 	})
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		reached.Store(r.URL.Path, true)
+		receivedPaths.Store(r.URL.Path, true)
 		w.Header().Set("From", r.RemoteAddr)
 		_, _ = fmt.Fprint(w, r.Proto, " ", r.TLS.ServerName)
 		for _, c := range r.TLS.PeerCertificates {
@@ -45,7 +45,7 @@ func backendPolicy(name, validation string) string {
 }
 
 // routeToService returns an HTTPRoute that sends the path /<name> to the Service <name>.
-func routeOfService(name string) string {
+func routeToService(name string) string {
 	return fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge}],
  rules: [{matches: [{path: {value: /%[1]s}}], backendRefs: [{name: %[1]s, port: 80}]}]}}`+"\n---\n", name)
 }
@@ -57,24 +57,24 @@ const trustCA = `caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}], `
 func TestBackendTLSPolicy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	var reached sync.Map
+	var receivedPaths sync.Map
 	ca := product.Issue(s.t, product.Issue(s.t, nil, "root"), "intermediate")
-	pod := s.securePod(ca, &reached)
-	s.gateway()
-	s.bundle("ca", ca)
-	const sans, h2 = trustCA + "hostname: sni.test, subjectAltNames: ", "appProtocol: kubernetes.io/h2c"
+	pod := s.startTLSPod(ca, &receivedPaths)
+	s.applyGateway()
+	s.applyCABundle("ca", ca)
+	const withSANs, http2Port = trustCA + "hostname: sni.test, subjectAltNames: ", "appProtocol: kubernetes.io/h2c"
 	// portFields is extra YAML for the Service's port. An empty validation means that the Service has no policy. An empty wantBody means
 	// that the request must not reach the pod.
-	type policyCase struct{ name, port, validation, want, body string }
+	type policyCase struct{ name, portFields, validation, wantStatus, wantBody string }
 	cases := []policyCase{
 		{"unverified", "appProtocol: https", "", "200", "HTTP/1.1 "},
 		{"name", "", trustCA + "hostname: pod.shop.test", "200", "HTTP/1.1 pod.shop.test"},
-		{"h2", h2, trustCA + "hostname: pod.shop.test", "200", "HTTP/2.0 pod.shop.test"},
-		{"dns", "", sans + "[{type: Hostname, hostname: no.test}, {type: Hostname, hostname: pod.shop.test}]", "200", "HTTP/1.1 sni.test"},
-		{"below", "", sans + `[{type: Hostname, hostname: "*.shop.test"}]`, "200", "HTTP/1.1 sni.test"},
-		{"uri", "", sans + `[{type: URI, uri: "spiffe://cluster/shop"}]`, "200", "HTTP/1.1 sni.test"},
+		{"h2", http2Port, trustCA + "hostname: pod.shop.test", "200", "HTTP/2.0 pod.shop.test"},
+		{"dns", "", withSANs + "[{type: Hostname, hostname: no.test}, {type: Hostname, hostname: pod.shop.test}]", "200", "HTTP/1.1 sni.test"},
+		{"below", "", withSANs + `[{type: Hostname, hostname: "*.shop.test"}]`, "200", "HTTP/1.1 sni.test"},
+		{"uri", "", withSANs + `[{type: URI, uri: "spiffe://cluster/shop"}]`, "200", "HTTP/1.1 sni.test"},
 		{"other-uri", "", trustCA + `hostname: pod.shop.test, subjectAltNames: [{type: URI, uri: "spiffe://cluster/sho"}]`, "502", ""},
-		{"other-name", h2, trustCA + "hostname: shop.test", "502", ""},
+		{"other-name", http2Port, trustCA + "hostname: shop.test", "502", ""},
 		{"too-deep", "appProtocol: https", trustCA + "hostname: a.b.pods.test", "502", ""},
 		{"system", "", "wellKnownCACertificates: System, hostname: pod.shop.test", "502", ""},
 		{"no-ca", "appProtocol: https", `caCertificateRefs: [{group: "", kind: Secret, name: none}], hostname: pod.shop.test`, "500", ""},
@@ -85,18 +85,18 @@ func TestBackendTLSPolicy(t *testing.T) {
 	}
 	var objects strings.Builder
 	for _, c := range cases {
-		s.service(c.name, pod, c.port)
-		objects.WriteString(routeOfService(c.name))
+		s.applyService(c.name, pod, c.portFields)
+		objects.WriteString(routeToService(c.name))
 		if c.validation != "" {
 			objects.WriteString(backendPolicy(c.name, c.validation))
 		}
 	}
 	s.apply("routes", objects.String())
 	// Reusing one client connection sends all requests to the same nginx worker, and thus through the same backend connection pools.
-	oneWorker := s.transport(nil)
-	defer oneWorker.CloseIdleConnections()
+	sameWorker := s.transport(nil)
+	defer sameWorker.CloseIdleConnections()
 	s.eventually(func() error {
-		r := httpclient.Request{URL: "http://a.test/name", Via: oneWorker}
+		r := httpclient.Request{URL: "http://a.test/name", Via: sameWorker}
 		if a, b := s.send(r).Header.Get("From"), s.send(r).Header.Get("From"); a == "" || a != b {
 			return fmt.Errorf("the backend connection is not reused: %q, %q", a, b)
 		}
@@ -105,45 +105,45 @@ func TestBackendTLSPolicy(t *testing.T) {
 	// In the second round, the pools hold the connections of the first round.
 	for range 2 {
 		for _, c := range cases {
-			got := s.await(httpclient.Request{URL: "http://a.test/" + c.name, Via: oneWorker}, c.want)
-			if _, sent := reached.Load("/" + c.name); sent != (c.body != "") || sent && got.Body != c.body {
-				t.Errorf("%s: sent %t, got %q, want %q", c.name, sent, got.Body, c.body)
+			got := s.awaitResponse(httpclient.Request{URL: "http://a.test/" + c.name, Via: sameWorker}, c.wantStatus)
+			if _, sent := receivedPaths.Load("/" + c.name); sent != (c.wantBody != "") || sent && got.Body != c.wantBody {
+				t.Errorf("%s: sent %t, got %q, want %q", c.name, sent, got.Body, c.wantBody)
 			}
 		}
 	}
 	// Replacing the CA must take effect in spite of pooled connections. A bundle that includes the right CA works again.
-	s.bundle("ca", product.Issue(s.t, nil, "another"))
-	s.await(httpclient.Request{URL: "http://a.test/name", Via: oneWorker}, "502")
-	s.bundle("ca", product.Issue(s.t, nil, "another"), ca)
-	s.await(httpclient.Request{URL: "http://a.test/name", Via: oneWorker}, "200")
+	s.applyCABundle("ca", product.Issue(s.t, nil, "another"))
+	s.awaitResponse(httpclient.Request{URL: "http://a.test/name", Via: sameWorker}, "502")
+	s.applyCABundle("ca", product.Issue(s.t, nil, "another"), ca)
+	s.awaitResponse(httpclient.Request{URL: "http://a.test/name", Via: sameWorker}, "200")
 }
 
 // Two Gateways share a route and a backend. Only the Gateway "known" has a client certificate, so only its requests may present that
 // certificate. It returns 500 until the certificate's Secret exists.
 func TestClientCertificateOfEachGateway(t *testing.T) {
 	t.Parallel()
-	s, other := newSite(t), newSite(t)
-	var reached sync.Map
+	s, withClientCert := newSite(t), newSite(t)
+	var receivedPaths sync.Map
 	ca := product.Issue(s.t, nil, "ca")
-	s.service("pod", s.securePod(ca, &reached))
-	s.bundle("ca", ca)
-	s.gateway()
+	s.applyService("pod", s.startTLSPod(ca, &receivedPaths))
+	s.applyCABundle("ca", ca)
+	s.applyGateway()
 	s.apply("routes", backendPolicy("pod", trustCA+"hostname: pod.shop.test")+
-		strings.Replace(routeOfService("pod"), "{name: edge}", "{name: edge}, {name: known}", 1)+
-		`{kind: Gateway, metadata: {name: known}, spec: {gatewayClassName: headgate, addresses: [{value: `+other.address+`}],
+		strings.Replace(routeToService("pod"), "{name: edge}", "{name: edge}, {name: known}", 1)+
+		`{kind: Gateway, metadata: {name: known}, spec: {gatewayClassName: headgate, addresses: [{value: `+withClientCert.address+`}],
  listeners: [{name: http, port: 80, protocol: HTTP}], tls: {backend: {clientCertificateRef: {name: client}}}}}`)
 	r := httpclient.Request{URL: "http://a.test/pod"}
-	s.await(r, "200")
-	other.await(r, "500")
+	s.awaitResponse(r, "200")
+	withClientCert.awaitResponse(r, "500")
 	for _, subject := range []string{"first", "renewed"} {
-		s.secret("client", product.Issue(s.t, ca, subject, "gateway.test"))
+		s.applyTLSSecret("client", product.Issue(s.t, ca, subject, "gateway.test"))
 		s.eventually(func() error {
-			if got := other.send(r); got.Body != "HTTP/1.1 pod.shop.test "+subject {
+			if got := withClientCert.send(r); got.Body != "HTTP/1.1 pod.shop.test "+subject {
 				return fmt.Errorf("got %s %q", got, got.Body)
 			}
 			return nil
 		})
-		if got := s.expect(r, "200"); got.Body != "HTTP/1.1 pod.shop.test" {
+		if got := s.expectResponse(r, "200"); got.Body != "HTTP/1.1 pod.shop.test" {
 			t.Errorf("the Gateway without a certificate: %q", got.Body)
 		}
 	}
@@ -153,14 +153,14 @@ func TestClientCertificateOfEachGateway(t *testing.T) {
 func TestAPolicyThatCannotBeReadClosesItsBackend(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	var reached sync.Map
+	var receivedPaths sync.Map
 	ca := product.Issue(s.t, nil, "ca")
-	s.gateway()
-	s.bundle("ca", ca)
-	s.service("pod", s.securePod(ca, &reached))
-	s.apply("routes", routeOfService("pod")+backendPolicy("pod", trustCA+"hostName: pod.shop.test"))
+	s.applyGateway()
+	s.applyCABundle("ca", ca)
+	s.applyService("pod", s.startTLSPod(ca, &receivedPaths))
+	s.apply("routes", routeToService("pod")+backendPolicy("pod", trustCA+"hostName: pod.shop.test"))
 	r := httpclient.Request{URL: "http://a.test/pod"}
-	s.expect(r, "500")
-	s.apply("routes", routeOfService("pod")+backendPolicy("pod", trustCA+"hostname: pod.shop.test"))
-	s.await(r, "200")
+	s.expectResponse(r, "500")
+	s.apply("routes", routeToService("pod")+backendPolicy("pod", trustCA+"hostname: pod.shop.test"))
+	s.awaitResponse(r, "200")
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // sendRaw writes text, which may be an incomplete request, to a port of the Gateway. It leaves the connection open.
-func (s *site) open(port, text string) (net.Conn, *bufio.Reader) {
+func (s *site) sendRaw(port, text string) (net.Conn, *bufio.Reader) {
 	s.t.Helper()
 	conn, err := net.Dial("tcp", net.JoinHostPort(s.address, port))
 	product.Must(s.t, err)
@@ -26,9 +26,9 @@ func (s *site) open(port, text string) (net.Conn, *bufio.Reader) {
 	return conn, bufio.NewReader(conn)
 }
 
-func (s *site) readsStatus(from *bufio.Reader, want int) {
+func (s *site) expectStatus(reader *bufio.Reader, want int) {
 	s.t.Helper()
-	res, err := http.ReadResponse(from, nil)
+	res, err := http.ReadResponse(reader, nil)
 	product.Must(s.t, err)
 	if res.StatusCode != want {
 		s.t.Fatalf("got %s, want %d", res.Status, want)
@@ -40,10 +40,10 @@ func (s *site) readsStatus(from *bufio.Reader, want int) {
 func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.gateway()
-	s.echoes("other")
+	s.applyGateway()
+	s.startEchoBackends("other")
 	// The backend responds with "<Content-Length> <bytes received>". With the query "early", it responds after the first byte instead.
-	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RawQuery == "early" {
 			w.Header().Set("Connection", "close") // otherwise Go's server would read the whole body before responding
 			_, _ = r.Body.Read(make([]byte, 1))
@@ -53,33 +53,35 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		_, _ = fmt.Fprint(w, r.ContentLength, " ", n)
 	}))
-	const auth = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: {allowedResponseHeaders: [none]}%s}}"
-	with := func(prefix, field string) string { return strings.Replace(filtered(prefix), "filters: []", field, 1) }
-	s.apply("routes", ruleRoute("HTTPRoute", "main", "", filtered("/plain"), filtered("/auth", fmt.Sprintf(auth, "")), with("/timeouts", "timeouts: {request: 1h}"),
-		with("/retry", "retry: {attempts: 1}"), filtered("/mirror", mirrorTo("other")), filtered("/body", fmt.Sprintf(auth, ", forwardBody: {maxSize: 60000}"))))
+	const authFilter = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: {allowedResponseHeaders: [none]}%s}}"
+	ruleWithField := func(prefix, field string) string {
+		return strings.Replace(ruleWithFilters(prefix), "filters: []", field, 1)
+	}
+	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"), ruleWithFilters("/auth", fmt.Sprintf(authFilter, "")), ruleWithField("/timeouts", "timeouts: {request: 1h}"),
+		ruleWithField("/retry", "retry: {attempts: 1}"), ruleWithFilters("/mirror", mirrorTo("other")), ruleWithFilters("/body", fmt.Sprintf(authFilter, ", forwardBody: {maxSize: 60000}"))))
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
 	// The client uploads in chunks, so the backend only gets a Content-Length if nginx has buffered the whole body. The large body
 	// exceeds the memory buffer for streaming, so nginx cannot read it in one piece by chance.
-	const large, unknown = 300_000, -1
-	for path, length := range map[string]int{"/plain": unknown, "/auth": unknown, "/timeouts": unknown, "/retry": large, "/mirror": large, "/body": 50_000} {
-		size := length
-		if length == unknown {
-			size = large
+	const largeSize, streamed = 300_000, -1
+	for path, wantContentLength := range map[string]int{"/plain": streamed, "/auth": streamed, "/timeouts": streamed, "/retry": largeSize, "/mirror": largeSize, "/body": 50_000} {
+		size := wantContentLength
+		if wantContentLength == streamed {
+			size = largeSize
 		}
-		s.await(httpclient.Request{URL: "http://a.test" + path}, "200")
-		got := s.expect(httpclient.Request{Method: http.MethodPut, URL: "http://a.test" + path, Body: strings.Repeat("x", size),
+		s.awaitResponse(httpclient.Request{URL: "http://a.test" + path}, "200")
+		got := s.expectResponse(httpclient.Request{Method: http.MethodPut, URL: "http://a.test" + path, Body: strings.Repeat("x", size),
 			Via: httpclient.WithoutLength(transport)}, "200")
-		if want := fmt.Sprint(length, " ", size); got.Body != want {
+		if want := fmt.Sprint(wantContentLength, " ", size); got.Body != want {
 			t.Errorf("%s: the Content-Length and body size at the backend are %s, want %s", path, got.Body, want)
 		}
-		if length != unknown {
+		if wantContentLength != streamed {
 			continue
 		}
 		// With streaming, the backend can respond although the client has sent only the start of the body.
-		for _, rest := range []string{"Content-Length: 1000000000\r\n\r\nfirst", "Content-Length: 10\r\n\r\nfirst", "Transfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n"} {
-			_, from := s.open("80", "PUT "+path+"?early HTTP/1.1\r\nHost: a.test\r\n"+rest)
-			s.readsStatus(from, http.StatusUnauthorized)
+		for _, partialBody := range []string{"Content-Length: 1000000000\r\n\r\nfirst", "Content-Length: 10\r\n\r\nfirst", "Transfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n"} {
+			_, reader := s.sendRaw("80", "PUT "+path+"?early HTTP/1.1\r\nHost: a.test\r\n"+partialBody)
+			s.expectStatus(reader, http.StatusUnauthorized)
 		}
 	}
 }
@@ -89,23 +91,23 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.ownDaemon("listeners: {http: [\"0.0.0.0:8390\"], https: []}\nupstreams: {allowLoopback: true, readTimeout: 1s}")
-	s.gateway("{name: http, port: 8391, protocol: HTTP}")
-	s.backend("web", &scripted{tries: map[string][]time.Time{}})
-	s.apply("routes", ruleRoute("HTTPRoute", "main", "", filtered("/plain"), filtered("/filter", "{type: URLRewrite, urlRewrite: {hostname: b.test}}")))
+	s.startOwnDaemon("listeners: {http: [\"0.0.0.0:8390\"], https: []}\nupstreams: {allowLoopback: true, readTimeout: 1s}")
+	s.applyGateway("{name: http, port: 8391, protocol: HTTP}")
+	s.startBackend("web", &scriptedBackend{tries: map[string][]time.Time{}})
+	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"), ruleWithFilters("/filter", "{type: URLRewrite, urlRewrite: {hostname: b.test}}")))
 	var checks []func()
 	for _, path := range []string{"/plain", "/filter"} {
-		s.await(httpclient.Request{URL: "http://a.test:8391" + path}, "200")
-		conn, from := s.open("8391", "GET "+path+"?do=upgrade HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
-		s.readsStatus(from, http.StatusSwitchingProtocols)
+		s.awaitResponse(httpclient.Request{URL: "http://a.test:8391" + path}, "200")
+		conn, reader := s.sendRaw("8391", "GET "+path+"?do=upgrade HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+		s.expectStatus(reader, http.StatusSwitchingProtocols)
 		checks = append(checks, func() {
 			_, _ = io.WriteString(conn, "still open\n")
-			if line, err := from.ReadString('\n'); line != "still open\n" {
+			if line, err := reader.ReadString('\n'); line != "still open\n" {
 				t.Errorf("%s: the silent WebSocket was closed: %v", path, err)
 			}
 		})
 	}
-	s.expect(httpclient.Request{URL: "http://a.test:8391/plain?do=hang,hang,hang"}, "504") // proves that the read timeout has passed
+	s.expectResponse(httpclient.Request{URL: "http://a.test:8391/plain?do=hang,hang,hang"}, "504") // proves that the read timeout has passed
 	for _, check := range checks {
 		check()
 	}

@@ -11,16 +11,16 @@ import (
 // that does not resolve them could treat /admin/../open as part of /admin, although the request matched the rule for /open.
 func TestBackendsGetThePathThatWasMatched(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	tell := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Target", r.RequestURI) })
+	s.applyGateway()
+	echoRequestURI := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Target", r.RequestURI) })
 	for name, protocol := range map[string]string{"http": "http", "h2c": "kubernetes.io/h2c"} {
-		s.backend(name, tell, "appProtocol: "+protocol)
-		to := "backendRefs: [{name: " + name + ", port: 80}]"
+		s.startBackend(name, echoRequestURI, "appProtocol: "+protocol)
+		backendRefs := "backendRefs: [{name: " + name + ", port: 80}]"
 		// The route has a plain rule (written as "match -> Service"), a rule with retries and a rule with a rewrite.
-		s.apply(name, ruleRoute("HTTPRoute", name, name+".test", `{path: {value: /open}} -> `+name,
-			`{matches: [{path: {value: /steps}}], retry: {}, `+to+`}`,
-			`{matches: [{path: {value: /old}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}], `+to+`}`))
-		s.await(httpclient.Request{URL: "http://" + name + ".test/open"}, "200")
+		s.apply(name, routeManifest("HTTPRoute", name, name+".test", `{path: {value: /open}} -> `+name,
+			`{matches: [{path: {value: /steps}}], retry: {}, `+backendRefs+`}`,
+			`{matches: [{path: {value: /old}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}], `+backendRefs+`}`))
+		s.awaitResponse(httpclient.Request{URL: "http://" + name + ".test/open"}, "200")
 		for sent, want := range map[string]string{
 			"/admin/../open?a=%2F":       "/open?a=%2F",
 			"/admin/..%2Fopen":           "/open",
@@ -32,7 +32,7 @@ func TestBackendsGetThePathThatWasMatched(t *testing.T) {
 			// Some servers read "..;" as "..", so the semicolon is escaped. Over h2c, it arrives escaped twice.
 			"/old/..;/admin": map[string]string{"http": "/new/..%3B/admin", "h2c": "/new/..%253B/admin"}[name],
 		} {
-			if got := s.expect(httpclient.Request{URL: "http://" + name + ".test" + sent}, "200").Header.Get("Target"); got != want {
+			if got := s.expectResponse(httpclient.Request{URL: "http://" + name + ".test" + sent}, "200").Header.Get("Target"); got != want {
 				t.Errorf("%s over %s: the backend got %s, want %s", sent, name, got, want)
 			}
 		}

@@ -16,53 +16,53 @@ import (
 func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.ownDaemon(`listeners: {http: ["0.0.0.0:8370"], https: []}`)
-	route := func(name, pattern, service string) {
-		s.apply("routes", ruleRoute("HTTPRoute", "shop", "fallback.test",
-			"{name: "+name+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+service+", port: 80}]}"))
+	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8370"], https: []}`)
+	applyRoute := func(ruleName, pattern, service string) {
+		s.apply("routes", routeManifest("HTTPRoute", "shop", "fallback.test",
+			"{name: "+ruleName+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+service+", port: 80}]}"))
 	}
-	certificate, cart := product.Issue(s.t, nil, "shop", "fallback.test"), httpclient.Request{URL: "https://fallback.test:8371/cart/1"}
-	s.echoes("old", "new")
-	s.secret("cert", certificate)
-	s.gateway("{name: web, port: 8371, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
-	route("first", "/cart/(.+)", "old")
-	s.await(cart, "old")
-	s.says("explain "+cart.URL, "(first)")
+	certificate, cartRequest := product.Issue(s.t, nil, "shop", "fallback.test"), httpclient.Request{URL: "https://fallback.test:8371/cart/1"}
+	s.startEchoBackends("old", "new")
+	s.applyTLSSecret("cert", certificate)
+	s.applyGateway("{name: web, port: 8371, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
+	applyRoute("first", "/cart/(.+)", "old")
+	s.awaitResponse(cartRequest, "old")
+	s.awaitOutput("explain "+cartRequest.URL, "(first)")
 
 	t.Log("diff predicts that an invalid regular expression would leave the last valid rules in use")
-	draft, file := t.TempDir(), s.namespace+"-routes.yaml"
-	product.Must(t, os.CopyFS(draft, os.DirFS(s.Path("manifests"))))
-	text, err := os.ReadFile(filepath.Join(draft, file))
+	draftDir, file := t.TempDir(), s.namespace+"-routes.yaml"
+	product.Must(t, os.CopyFS(draftDir, os.DirFS(s.Path("manifests"))))
+	text, err := os.ReadFile(filepath.Join(draftDir, file))
 	product.Must(t, err)
-	product.Must(t, os.WriteFile(filepath.Join(draft, file), bytes.ReplaceAll(text, []byte("(.+)"), []byte("(.+")), 0o600))
-	if out := s.Output("diff", "--manifests", draft); !strings.Contains(out, "last valid rules") || strings.Contains(out, "host fallback.test") {
+	product.Must(t, os.WriteFile(filepath.Join(draftDir, file), bytes.ReplaceAll(text, []byte("(.+)"), []byte("(.+")), 0o600))
+	if out := s.Output("diff", "--manifests", draftDir); !strings.Contains(out, "last valid rules") || strings.Contains(out, "host fallback.test") {
 		t.Error(out)
 	}
 
 	// Break both the route, with an unclosed parenthesis, and the certificate.
-	route("second", "/cart/(.+", "new")
+	applyRoute("second", "/cart/(.+", "new")
 	s.apply("secret-cert", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: cert}, stringData: {tls.crt: garbage, tls.key: garbage}}")
-	unchanged := func() {
+	expectLastValidVersion := func() {
 		t.Helper()
-		s.says("explain "+cart.URL, "spec.rules[0] (first) of the last valid rules", "is not accepted")
-		s.says("gateways "+s.namespace+"/edge", "Fall Back", "last good certificate")
-		if got := s.await(cart, "old"); !bytes.Equal(got.TLS.PeerCertificates[0].Raw, certificate.Certificate[0]) {
+		s.awaitOutput("explain "+cartRequest.URL, "spec.rules[0] (first) of the last valid rules", "is not accepted")
+		s.awaitOutput("gateways "+s.namespace+"/edge", "Fall Back", "last good certificate")
+		if got := s.awaitResponse(cartRequest, "old"); !bytes.Equal(got.TLS.PeerCertificates[0].Raw, certificate.Certificate[0]) {
 			t.Error("another certificate is served")
 		}
 		if out := s.Output("gateways", s.namespace+"/edge"); strings.Contains(out, "not serving") {
 			t.Error(out)
 		}
 	}
-	unchanged()
+	expectLastValidVersion()
 	s.Stop()
 	s.Start()
-	unchanged()
+	expectLastValidVersion()
 	if out := s.Output("diff"); strings.Contains(out, s.namespace+"/") {
 		t.Error(out)
 	}
 
-	route("third", "/cart/([0-9]+)", "new")
-	s.await(cart, "new")
+	applyRoute("third", "/cart/([0-9]+)", "new")
+	s.awaitResponse(cartRequest, "new")
 }
 
 // A TLSRoute also keeps its last valid version, here after it gets a negative weight. Each backend greets a client with its name: "old
@@ -70,39 +70,39 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 func TestABadEditKeepsTheBackendsOfATLSRoute(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.ownDaemon(`listeners: {http: ["0.0.0.0:8372"], https: []}`)
-	route := func(service, weight string) {
+	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8372"], https: []}`)
+	applyRoute := func(service, weight string) {
 		s.apply("route", "{kind: TLSRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], hostnames: [db.test], "+
 			"rules: [{backendRefs: [{name: "+service+", port: 80, weight: "+weight+"}]}]}}")
 	}
-	s.greeter("old", product.Issue(s.t, nil, "pod", "pod"))
-	s.greeter("new", product.Issue(s.t, nil, "pod", "pod"))
-	s.gateway("{name: tls, port: 8373, protocol: TLS, tls: {mode: Passthrough}}")
-	route("old", "7")
+	s.startGreeter("old", product.Issue(s.t, nil, "pod", "pod"))
+	s.startGreeter("new", product.Issue(s.t, nil, "pod", "pod"))
+	s.applyGateway("{name: tls, port: 8373, protocol: TLS, tls: {mode: Passthrough}}")
+	applyRoute("old", "7")
 	s.awaitGreetings(map[string]string{"db.test:8373": "old as pod"})
 
 	t.Log("diff predicts that a negative weight would leave the last valid rules in use")
-	draft, file := t.TempDir(), s.namespace+"-route.yaml"
-	product.Must(t, os.CopyFS(draft, os.DirFS(s.Path("manifests"))))
-	text, err := os.ReadFile(filepath.Join(draft, file))
+	draftDir, file := t.TempDir(), s.namespace+"-route.yaml"
+	product.Must(t, os.CopyFS(draftDir, os.DirFS(s.Path("manifests"))))
+	text, err := os.ReadFile(filepath.Join(draftDir, file))
 	product.Must(t, err)
-	product.Must(t, os.WriteFile(filepath.Join(draft, file), bytes.ReplaceAll(text, []byte("weight: 7"), []byte("weight: -7")), 0o600))
-	if out := s.Output("diff", "--manifests", draft); !strings.Contains(out, "last valid rules") {
+	product.Must(t, os.WriteFile(filepath.Join(draftDir, file), bytes.ReplaceAll(text, []byte("weight: 7"), []byte("weight: -7")), 0o600))
+	if out := s.Output("diff", "--manifests", draftDir); !strings.Contains(out, "last valid rules") {
 		t.Error(out)
 	}
 
-	route("new", "-7")
-	unchanged := func() {
+	applyRoute("new", "-7")
+	expectLastValidVersion := func() {
 		t.Helper()
-		s.says("gateways "+s.namespace+"/edge", "Fall Back")
-		s.says("explain tcp://db.test:8373", "last valid rules")
+		s.awaitOutput("gateways "+s.namespace+"/edge", "Fall Back")
+		s.awaitOutput("explain tcp://db.test:8373", "last valid rules")
 		s.awaitGreetings(map[string]string{"db.test:8373": "old as pod"})
 	}
-	unchanged()
+	expectLastValidVersion()
 	s.Stop()
 	s.Start()
-	unchanged()
+	expectLastValidVersion()
 
-	route("new", "7")
+	applyRoute("new", "7")
 	s.awaitGreetings(map[string]string{"db.test:8373": "new as pod"})
 }

@@ -15,16 +15,16 @@ import (
 )
 
 // supportsEarlyHints reports whether nginx is version 1.29 or newer. Older versions treat 103 Early Hints as the final response.
-func (s *site) passesEarlyHints() bool {
+func (s *site) supportsEarlyHints() bool {
 	return regexp.MustCompile(`nginx 1\.(29|[3-9]\d)\.`).MatchString(s.Output("status"))
 }
 
 func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.secret("cert", product.Issue(t, nil, "edge", "a.test"))
-	s.gateway("{name: http, port: 80, protocol: HTTP}", "{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
-	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.applyTLSSecret("cert", product.Issue(t, nil, "edge", "a.test"))
+	s.applyGateway("{name: http, port: 80, protocol: HTTP}", "{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
+	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hints" {
 			w.WriteHeader(http.StatusEarlyHints)
 			return
@@ -33,14 +33,14 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 			w.Header().Add("Set-Cookie", fmt.Sprintf("c%d=%s", i, strings.Repeat("x", 1000)))
 		}
 	}))
-	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `-> web`))
+	s.apply("routes", routeManifest("HTTPRoute", "main", "", `-> web`))
 	for _, url := range []string{"http://a.test/", "https://a.test/"} {
-		if got := s.await(httpclient.Request{URL: url}, "200"); len(got.Header["Set-Cookie"]) != 30 {
+		if got := s.awaitResponse(httpclient.Request{URL: url}, "200"); len(got.Header["Set-Cookie"]) != 30 {
 			t.Errorf("%s: %d cookies", url, len(got.Header["Set-Cookie"]))
 		}
 	}
 	// With an older nginx, this request fails. That limitation is documented in docs/reference/limits.md.
-	if got := s.send(httpclient.Request{URL: "https://a.test/hints"}); (got.String() == "200") != s.passesEarlyHints() {
+	if got := s.send(httpclient.Request{URL: "https://a.test/hints"}); (got.String() == "200") != s.supportsEarlyHints() {
 		t.Errorf("over HTTP/2, the response after early hints is %s", got)
 	}
 }
@@ -48,13 +48,13 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.secret("cert", product.Issue(t, nil, "edge", "a.test"))
-	s.gateway("{name: https, port: 443, protocol: HTTPS, hostname: a.test, tls: {certificateRefs: [{name: cert}]}}")
+	s.applyTLSSecret("cert", product.Issue(t, nil, "edge", "a.test"))
+	s.applyGateway("{name: https, port: 443, protocol: HTTPS, hostname: a.test, tls: {certificateRefs: [{name: cert}]}}")
 	for _, name := range []string{"page", "grpc"} {
-		s.backend(name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Backend", name+" "+r.Proto) }))
+		s.startBackend(name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Backend", name+" "+r.Proto) }))
 	}
-	s.apply("routes", ruleRoute("HTTPRoute", "page, creationTimestamp: 2026-01-01T00:00:00Z", "a.test", `-> page`)+
-		ruleRoute("GRPCRoute", "cli, creationTimestamp: 2026-02-01T00:00:00Z", "a.test",
+	s.apply("routes", routeManifest("HTTPRoute", "page, creationTimestamp: 2026-01-01T00:00:00Z", "a.test", `-> page`)+
+		routeManifest("GRPCRoute", "cli, creationTimestamp: 2026-02-01T00:00:00Z", "a.test",
 			`{headers: [{name: Content-Type, type: RegularExpression, value: "application/grpc.*"}]}, {method: {service: shop.Cart}} -> grpc`))
 	// The columns are the path, the Content-Type, and the expected backend with its protocol.
 	for _, c := range [][3]string{
@@ -76,18 +76,18 @@ func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 func TestARedirectToAPathWithAQuery(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.gateway()
+	s.applyGateway()
 	const redirect = "{type: RequestRedirect, requestRedirect: {path: {type: %s, %s: %q}}}"
-	full := func(prefix, to string) string {
-		return filtered(prefix, fmt.Sprintf(redirect, "ReplaceFullPath", "replaceFullPath", to))
+	fullPathRedirect := func(prefix, to string) string {
+		return ruleWithFilters(prefix, fmt.Sprintf(redirect, "ReplaceFullPath", "replaceFullPath", to))
 	}
-	s.serveFiltered(full("/login", "/authorize?provider=sso"), full("/bare", "/home?"), full("/app", "/#/start?a=b"), full("/odd", "/a b?c=d e\r\nX: y#f#g"),
-		filtered("/old", fmt.Sprintf(redirect, "ReplacePrefixMatch", "replacePrefixMatch", "/new?moved=1")))
+	s.serveRules(fullPathRedirect("/login", "/authorize?provider=sso"), fullPathRedirect("/bare", "/home?"), fullPathRedirect("/app", "/#/start?a=b"), fullPathRedirect("/odd", "/a b?c=d e\r\nX: y#f#g"),
+		ruleWithFilters("/old", fmt.Sprintf(redirect, "ReplacePrefixMatch", "replacePrefixMatch", "/new?moved=1")))
 	for target, want := range map[string]string{
 		"/login": "/authorize?provider=sso", "/login?provider=other": "/authorize?provider=sso", "/bare?a=b": "/home", "/app?q=1": "/?q=1#/start?a=b",
 		"/odd": "/a%20b?c=d%20e%0D%0AX:%20y#f%23g", "/old/page?a": "/new/page?moved=1",
 	} {
-		if got := s.expect(httpclient.Request{URL: "http://shop.test" + target}, "302").Header.Get("Location"); got != "http://shop.test"+want {
+		if got := s.expectResponse(httpclient.Request{URL: "http://shop.test" + target}, "302").Header.Get("Location"); got != "http://shop.test"+want {
 			t.Errorf("%s leads to %s, want %s", target, got, want)
 		}
 	}
@@ -97,17 +97,17 @@ func TestARedirectToAPathWithAQuery(t *testing.T) {
 // With headers.underscores, the match works. Each expectation has the form "URL | request header -> backend".
 func TestAMatchOnAHeaderWithAnUnderscore(t *testing.T) {
 	t.Parallel()
-	dropping, passing := newSite(t), newSite(t)
-	passing.ownDaemon("listeners: {http: [\"0.0.0.0:8392\"], https: []}\nheaders: {underscores: true}")
-	for _, s := range []*site{dropping, passing} {
-		s.gateway("{name: http, port: 8393, protocol: HTTP}")
-		s.echoes("a", "b")
-		s.apply("routes", ruleRoute("HTTPRoute", "tenant", "", `{headers: [{name: tenant_id, value: blue}]} -> b`, `-> a`))
+	withDefaults, withUnderscores := newSite(t), newSite(t)
+	withUnderscores.startOwnDaemon("listeners: {http: [\"0.0.0.0:8392\"], https: []}\nheaders: {underscores: true}")
+	for _, s := range []*site{withDefaults, withUnderscores} {
+		s.applyGateway("{name: http, port: 8393, protocol: HTTP}")
+		s.startEchoBackends("a", "b")
+		s.apply("routes", routeManifest("HTTPRoute", "tenant", "", `{headers: [{name: tenant_id, value: blue}]} -> b`, `-> a`))
 	}
-	dropping.answers("a.test:8393/ | tenant_id: blue -> a")
-	dropping.says("status", "spec.rules[0].matches[0].headers", `drops the header "tenant_id"`, "headers.underscores: true")
-	passing.answers("a.test:8393/ | tenant_id: blue -> b", "a.test:8393/ -> a")
-	if out := passing.Output("status"); strings.Contains(out, "tenant_id") {
+	withDefaults.awaitResults("a.test:8393/ | tenant_id: blue -> a")
+	withDefaults.awaitOutput("status", "spec.rules[0].matches[0].headers", `drops the header "tenant_id"`, "headers.underscores: true")
+	withUnderscores.awaitResults("a.test:8393/ | tenant_id: blue -> b", "a.test:8393/ -> a")
+	if out := withUnderscores.Output("status"); strings.Contains(out, "tenant_id") {
 		t.Error(out)
 	}
 }
@@ -117,22 +117,22 @@ func TestAMatchOnAHeaderWithAnUnderscore(t *testing.T) {
 func TestATCPRouteBehindTLS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.greeter("mqtt", nil)
-	s.greeter("db", nil)
-	s.secret("edge", product.Issue(t, nil, "edge", "*.sni.test"))
+	s.startGreeter("mqtt", nil)
+	s.startGreeter("db", nil)
+	s.applyTLSSecret("edge", product.Issue(t, nil, "edge", "*.sni.test"))
 	const terminate = "protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}"
-	s.gateway("{name: any, port: 8883, "+terminate+"}", "{name: named, port: 8884, hostname: mqtt.sni.test, "+terminate+"}",
+	s.applyGateway("{name: any, port: 8883, "+terminate+"}", "{name: named, port: 8884, hostname: mqtt.sni.test, "+terminate+"}",
 		"{name: through, port: 8885, protocol: TLS, tls: {mode: Passthrough}}")
 	s.apply("route", `{kind: TCPRoute, metadata: {name: mqtt}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: mqtt, port: 80}]}]}}`)
-	s.tlsRoute("db", "any", "db.sni.test", "{name: db, port: 80}") // route name, listener, hostname, backend
+	s.applyTLSRoute("db", "any", "db.sni.test", "{name: db, port: 80}") // route name, listener, hostname, backend
 	s.awaitGreetings(map[string]string{
 		"a.sni.test:8883": "mqtt as edge", "db.sni.test:8883": "db as edge", "mqtt.sni.test:8884": "mqtt as edge",
 		"192.0.2.1:8883": "mqtt as edge", // for an IP address, the client sends no SNI
 	})
 	for _, to := range []string{"a.sni.test:8884", "a.sni.test:8885"} {
-		if got := s.greeting(to); strings.HasPrefix(got, "mqtt") {
+		if got := s.readGreeting(to); strings.HasPrefix(got, "mqtt") {
 			t.Errorf("%s leads to %s", to, got)
 		}
 	}
-	s.says("explain tcp://a.sni.test:8883", s.namespace+"/mqtt")
+	s.awaitOutput("explain tcp://a.sni.test:8883", s.namespace+"/mqtt")
 }

@@ -17,7 +17,7 @@ import (
 
 // echoHandler returns a handler that responds with its name and the whole request as JSON. A request header "Answer-With: Name=value"
 // makes it add that header to the response.
-func reporter(name string) http.HandlerFunc {
+func echoHandler(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		for _, line := range r.Header.Values("Answer-With") {
 			key, value, _ := strings.Cut(line, "=")
@@ -28,23 +28,23 @@ func reporter(name string) http.HandlerFunc {
 }
 
 // ruleWithFilters returns an HTTPRoute rule that sends a path prefix through the filters to the Service web.
-func filtered(prefix string, filters ...string) string {
+func ruleWithFilters(prefix string, filters ...string) string {
 	return fmt.Sprintf(`{matches: [{path: {value: %q}}], backendRefs: [{name: web, port: 80}], filters: [%s]}`, prefix, strings.Join(filters, ", "))
 }
 
 // serveRules starts the backend "web" and applies an HTTPRoute for shop.test with the given rules. It waits until the gateway serves
 // this route and all objects that were applied earlier.
-func (s *site) serveFiltered(rules ...string) {
+func (s *site) serveRules(rules ...string) {
 	s.t.Helper()
-	s.backend("web", reporter("web"))
-	ready := filtered("/ready", `{type: URLRewrite, urlRewrite: {hostname: ready.test}}`)
+	s.startBackend("web", echoHandler("web"))
+	ready := ruleWithFilters("/ready", `{type: URLRewrite, urlRewrite: {hostname: ready.test}}`)
 	s.apply("filtered", `{kind: HTTPRoute, metadata: {name: filtered}, spec: {parentRefs: [{name: edge}], hostnames: [shop.test], rules: [`+
 		strings.Join(append(rules, ready), ", ")+`]}}`)
-	s.await(httpclient.Request{URL: "http://shop.test/ready"}, "web")
+	s.awaitResponse(httpclient.Request{URL: "http://shop.test/ready"}, "web")
 }
 
 // expectHeaders checks headers against lines of the form "Name: first value|second value". "Name:" means that the header must be absent.
-func hasHeaders(t *testing.T, got http.Header, lines ...string) {
+func expectHeaders(t *testing.T, got http.Header, lines ...string) {
 	t.Helper()
 	for _, line := range lines {
 		name, want, _ := strings.Cut(line, ":")
@@ -58,8 +58,8 @@ func hasHeaders(t *testing.T, got http.Header, lines ...string) {
 // variables stay literal, the first of two entries for a header wins, and setting Content-Length does not truncate the body.
 func TestHeaderFilters(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.backend("h2c", reporter("h2c"), "appProtocol: kubernetes.io/h2c")
+	s.applyGateway()
+	s.startBackend("h2c", echoHandler("h2c"), "appProtocol: kubernetes.io/h2c")
 	const filters = `{type: RequestHeaderModifier, requestHeaderModifier: {remove: [gone, X-Real-IP],
 		set: [{name: data, value: '${host} "$1";'}, {name: DATA, value: second},
 		    {name: host, value: inner.test}, {name: X-Forwarded-Proto, value: https},
@@ -67,43 +67,43 @@ func TestHeaderFilters(t *testing.T) {
 		add: [{name: list, value: c}, {name: Cookie, value: b=2}, {name: X-Forwarded-For, value: 192.0.2.1}]}},
 		{type: ResponseHeaderModifier, responseHeaderModifier: {remove: [Server, gone],
 		    set: [{name: a_b, value: $1}], add: [{name: Set-Cookie, value: b=2}]}}`
-	s.serveFiltered(filtered("/web", filters), strings.ReplaceAll(filtered("/web", filters), "web", "h2c"),
-		filtered("/server", `{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: Server, value: shop}]}}`),
+	s.serveRules(ruleWithFilters("/web", filters), strings.ReplaceAll(ruleWithFilters("/web", filters), "web", "h2c"),
+		ruleWithFilters("/server", `{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: Server, value: shop}]}}`),
 		`{matches: [{path: {value: /backend}}], filters: [`+filters+`], backendRefs: [{name: web, port: 80, filters: [
 		 {type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: list, value: d}], remove: [data]}}]}]}`)
 
 	for _, name := range []string{"web", "h2c"} {
-		got := s.expect(httpclient.Request{Method: "POST", URL: "http://shop.test/" + name, Body: "body", Header: []string{
+		got := s.expectResponse(httpclient.Request{Method: "POST", URL: "http://shop.test/" + name, Body: "body", Header: []string{
 			"Gone: 1", "Gone: 2", "Data: 1", "Data: 2", "List: a", "List: b", "Cookie: a=1", "Answer-With: Gone=1", "Answer-With: Set-Cookie=a=1",
 		}}, name)
-		a := got.Echo
-		hasHeaders(t, a.Header, "Gone:", "X-Real-IP:", `Data: ${host} "$1";`, "List: a,b,c", "Cookie: a=1; b=2", "X-Forwarded-Proto: https",
+		received := got.Echo
+		expectHeaders(t, received.Header, "Gone:", "X-Real-IP:", `Data: ${host} "$1";`, "List: a,b,c", "Cookie: a=1; b=2", "X-Forwarded-Proto: https",
 			"X-Forwarded-Prefix: /p", "X-Forwarded-Host: shop.test")
-		hasHeaders(t, got.Header, "Server:", "Gone:", "A_b: $1", "Set-Cookie: a=1|b=2")
-		if a.Host != "inner.test" || string(a.Body) != "body" || !strings.HasSuffix(a.Header.Get("X-Forwarded-For"), ",192.0.2.1") {
-			t.Errorf("the backend got %+v", a)
+		expectHeaders(t, got.Header, "Server:", "Gone:", "A_b: $1", "Set-Cookie: a=1|b=2")
+		if received.Host != "inner.test" || string(received.Body) != "body" || !strings.HasSuffix(received.Header.Get("X-Forwarded-For"), ",192.0.2.1") {
+			t.Errorf("the backend got %+v", received)
 		}
 	}
-	hasHeaders(t, s.expect(httpclient.Request{URL: "http://shop.test/server"}, "web").Header, "Server: shop")
+	expectHeaders(t, s.expectResponse(httpclient.Request{URL: "http://shop.test/server"}, "web").Header, "Server: shop")
 	// The filters of a backendRef run after the filters of its rule.
-	hasHeaders(t, s.expect(httpclient.Request{URL: "http://shop.test/backend"}, "web").Echo.Header, "List: c,d", "Data:")
+	expectHeaders(t, s.expectResponse(httpclient.Request{URL: "http://shop.test/backend"}, "web").Echo.Header, "List: c,d", "Data:")
 }
 
 func TestRedirectsAndRewrites(t *testing.T) {
 	s := newSite(t)
-	s.gateway("{name: a, port: 80, protocol: HTTP}", "{name: b, port: 8080, protocol: HTTP}")
-	s.backend("h2c", reporter("web"), "appProtocol: kubernetes.io/h2c")
+	s.applyGateway("{name: a, port: 80, protocol: HTTP}", "{name: b, port: 8080, protocol: HTTP}")
+	s.startBackend("h2c", echoHandler("web"), "appProtocol: kubernetes.io/h2c")
 	redirect := func(fields string) string { return "{type: RequestRedirect, requestRedirect: {" + fields + "}}" }
 	rewrite := func(fields string) string { return "{type: URLRewrite, urlRewrite: {" + fields + "}}" }
-	const prefix = "path: {type: ReplacePrefixMatch, replacePrefixMatch: "
-	s.serveFiltered(
-		filtered("/host", redirect("hostname: new.test")), filtered("/secure", redirect("scheme: https, statusCode: 308")),
-		filtered("/port", redirect("port: 443, statusCode: 303")), filtered("/strip", redirect(prefix+"/}")),
-		filtered("/old/", rewrite(prefix+"/new/}")), filtered("/bare", rewrite(prefix+`""}`)), filtered("/%C3%A4", rewrite(prefix+"/ö}")),
-		filtered("/full", rewrite(`hostname: inner.test, path: {type: ReplaceFullPath, replaceFullPath: "/a%2Fb $1\r\n"}`)),
-		strings.Replace(filtered("/h2c", rewrite(prefix+"/new}")), "web", "h2c", 1),
+	const replacePrefixWith = "path: {type: ReplacePrefixMatch, replacePrefixMatch: "
+	s.serveRules(
+		ruleWithFilters("/host", redirect("hostname: new.test")), ruleWithFilters("/secure", redirect("scheme: https, statusCode: 308")),
+		ruleWithFilters("/port", redirect("port: 443, statusCode: 303")), ruleWithFilters("/strip", redirect(replacePrefixWith+"/}")),
+		ruleWithFilters("/old/", rewrite(replacePrefixWith+"/new/}")), ruleWithFilters("/bare", rewrite(replacePrefixWith+`""}`)), ruleWithFilters("/%C3%A4", rewrite(replacePrefixWith+"/ö}")),
+		ruleWithFilters("/full", rewrite(`hostname: inner.test, path: {type: ReplaceFullPath, replaceFullPath: "/a%2Fb $1\r\n"}`)),
+		strings.Replace(ruleWithFilters("/h2c", rewrite(replacePrefixWith+"/new}")), "web", "h2c", 1),
 		`{matches: [{path: {value: /backend}}], backendRefs: [{name: web, port: 80, filters: [`+redirect("scheme: http, statusCode: 307")+`]}]}`)
-	s.await(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web")
+	s.awaitResponse(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web")
 
 	// Each key is appended to http://shop.test. Each value is the status, followed by either the redirect's Location or the host and URI
 	// that the backend received.
@@ -127,23 +127,23 @@ func TestRedirectsAndRewrites(t *testing.T) {
 		"/full/a?q":               "200 inner.test/a%2Fb%20$1%0D%0A?q",
 		"/h2c/a%20b?q":            "200 shop.test/new/a%20b?q",
 	} {
-		r := s.send(httpclient.Request{URL: "http://shop.test" + target})
-		if got := fmt.Sprint(r.Status, " ", cmp.Or(r.Header.Get("Location"), r.Echo.Host+r.Echo.URI)); got != want {
+		response := s.send(httpclient.Request{URL: "http://shop.test" + target})
+		if got := fmt.Sprint(response.Status, " ", cmp.Or(response.Header.Get("Location"), response.Echo.Host+response.Echo.URI)); got != want {
 			t.Errorf("%s: got %s, want %s", target, got, want)
 		}
 	}
 	// `headgate explain` must predict the same results.
 	for target, want := range map[string]string{"/old/a%2Fb": "/new/a%2Fb", ":8080/host": "http://new.test:8080/host"} {
-		s.says("explain http://"+s.address+target+" -H Host:shop.test", want)
+		s.awaitOutput("explain http://"+s.address+target+" -H Host:shop.test", want)
 	}
 }
 
 func TestCORSFilter(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.serveFiltered(
-		filtered("/some", `{type: CORS, cors: {allowOrigins: ["https://*.a.test", "https://b.test:443", "http://*:8080"], allowMethods: [PUT, GET]}}`),
-		filtered("/all", `{type: CORS, cors: {allowOrigins: ["*"], allowMethods: ["*"], allowHeaders: ["*"], exposeHeaders: ["*"], allowCredentials: true}}`))
+	s.applyGateway()
+	s.serveRules(
+		ruleWithFilters("/some", `{type: CORS, cors: {allowOrigins: ["https://*.a.test", "https://b.test:443", "http://*:8080"], allowMethods: [PUT, GET]}}`),
+		ruleWithFilters("/all", `{type: CORS, cors: {allowOrigins: ["*"], allowMethods: ["*"], allowHeaders: ["*"], exposeHeaders: ["*"], allowCredentials: true}}`))
 	const allow = "Access-Control-Allow-"
 	for origin, allowed := range map[string]bool{
 		"https://x.y.a.test": true, "https://b.test": true, "http://c.test:8080": true,
@@ -157,28 +157,28 @@ func TestCORSFilter(t *testing.T) {
 		r := httpclient.Request{
 			Method: "OPTIONS", URL: "http://shop.test/some", Header: []string{"Origin: " + origin, "Answer-With: " + allow + "Origin=*"},
 		}
-		hasHeaders(t, s.expect(r, "web").Header, want[0], "Vary: Origin", allow+"Credentials:")
+		expectHeaders(t, s.expectResponse(r, "web").Header, want[0], "Vary: Origin", allow+"Credentials:")
 		r.Header = append(r.Header, "Access-Control-Request-Method: PUT")
-		hasHeaders(t, s.expect(r, "204").Header, want...)
+		expectHeaders(t, s.expectResponse(r, "204").Header, want...)
 	}
 	// Browsers do not accept "*" together with credentials, so the gateway must list the actual values.
 	r := httpclient.Request{URL: "http://shop.test/all", Header: []string{
 		"Origin: https://c.test", "Access-Control-Request-Method: PUT", "Access-Control-Request-Headers: a, b", "Answer-With: Total=1",
 	}}
-	if exposed := s.expect(r, "web").Header.Get("Access-Control-Expose-Headers"); !strings.Contains(exposed, "total") {
+	if exposed := s.expectResponse(r, "web").Header.Get("Access-Control-Expose-Headers"); !strings.Contains(exposed, "total") {
 		t.Errorf("the exposed headers are %q", exposed)
 	}
 	r.Method = "OPTIONS"
-	hasHeaders(t, s.expect(r, "204").Header, allow+"Origin: https://c.test", allow+"Methods: PUT", allow+"Headers: a, b",
+	expectHeaders(t, s.expectResponse(r, "204").Header, allow+"Origin: https://c.test", allow+"Methods: PUT", allow+"Headers: a, b",
 		allow+"Credentials: true")
 }
 
 // A rule with an invalid filter returns 500, and its requests do not fall through to the rule for "/".
-func TestBadFiltersCloseTheirRule(t *testing.T) {
+func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
+	s.applyGateway()
 	// Each row holds the filters of a rule, and a part of the error message that `headgate status` must show.
-	bad := [][2]string{
+	invalidFilters := [][2]string{
 		{`{type: Magic}`, `"Magic" is not a known filter`},
 		{`{type: ExtensionRef, extensionRef: {group: a.test, kind: Login, name: a}}`, `no filters of kind "Login"`},
 		{`{type: ExternalAuth}`, "needs the field externalAuth"},
@@ -190,19 +190,19 @@ func TestBadFiltersCloseTheirRule(t *testing.T) {
 		{`{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: "b\r\nc: d"}]}}`, "control character"},
 		{`{type: RequestMirror, requestMirror: {backendRef: {name: web, port: 80}, fraction: {numerator: 0, denominator: 0}}}`, "share of mirrored"},
 	}
-	rules := []string{filtered("/")}
-	for i, b := range bad {
-		rules = append(rules, filtered(fmt.Sprint("/", i), b[0]))
+	rules := []string{ruleWithFilters("/")}
+	for i, row := range invalidFilters {
+		rules = append(rules, ruleWithFilters(fmt.Sprint("/", i), row[0]))
 	}
-	s.serveFiltered(rules...)
-	for i := range bad {
-		s.expect(httpclient.Request{URL: fmt.Sprint("http://shop.test/", i)}, "500")
+	s.serveRules(rules...)
+	for i := range invalidFilters {
+		s.expectResponse(httpclient.Request{URL: fmt.Sprint("http://shop.test/", i)}, "500")
 	}
 	s.eventually(func() error {
 		status := strings.ReplaceAll(s.Output("status", "-o", "json"), `\"`, `"`)
-		for _, b := range bad {
-			if !strings.Contains(status, b[1]) {
-				return fmt.Errorf("the status lacks %q", b[1])
+		for _, row := range invalidFilters {
+			if !strings.Contains(status, row[1]) {
+				return fmt.Errorf("the status lacks %q", row[1])
 			}
 		}
 		return nil
@@ -210,27 +210,27 @@ func TestBadFiltersCloseTheirRule(t *testing.T) {
 }
 
 // Adding filters must not change nginx.conf, because that would need a reload. The rendered state must also hide header values.
-func TestFiltersLeaveNginxConfAlone(t *testing.T) {
+func TestFiltersDoNotChangeNginxConf(t *testing.T) {
 	s := newSite(t)
-	s.daemon = newDaemon(t, sharedSettings) // never started
+	s.daemon = newDaemon(t, sharedDaemonSettings) // never started
 	render := func(file string) string {
 		out := t.TempDir()
-		said := s.Output("render", "--out", out, "--set", "runtimeDir=/run/headgate")
+		commandOutput := s.Output("render", "--out", out, "--set", "runtimeDir=/run/headgate")
 		text, err := os.ReadFile(filepath.Join(out, file))
 		if err != nil {
-			t.Fatal(err, said)
+			t.Fatal(err, commandOutput)
 		}
 		return string(text)
 	}
-	s.gateway()
-	s.backend("web", reporter("web"))
-	s.backend("h2c", reporter("h2c"), "appProtocol: kubernetes.io/h2c")
-	s.securedBackend("secured", "secured.test", reporter("secured"))
+	s.applyGateway()
+	s.startBackend("web", echoHandler("web"))
+	s.startBackend("h2c", echoHandler("h2c"), "appProtocol: kubernetes.io/h2c")
+	s.startTLSBackend("secured", "secured.test", echoHandler("secured"))
 	before := render("nginx.conf")
 	const headers = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-Real-IP, value: very secret}]}}`
 	s.apply("routes", `{kind: HTTPRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], hostnames: [a.test], rules: [`+strings.Join([]string{
-		filtered("/a", headers, mirrorTo("h2c"), mirrorTo("secured"), authBy("secured", "protocol: GRPC")), filtered("/b", `{type: RequestRedirect, requestRedirect: {}}`),
-		strings.ReplaceAll(filtered("/web", headers), "web", "h2c"), strings.ReplaceAll(filtered("/web", headers), "web", "secured"),
+		ruleWithFilters("/a", headers, mirrorTo("h2c"), mirrorTo("secured"), externalAuthFilter("secured", "protocol: GRPC")), ruleWithFilters("/b", `{type: RequestRedirect, requestRedirect: {}}`),
+		strings.ReplaceAll(ruleWithFilters("/web", headers), "web", "h2c"), strings.ReplaceAll(ruleWithFilters("/web", headers), "web", "secured"),
 	}, ", ")+`]}}
 ---
 {kind: GRPCRoute, metadata: {name: b}, spec: {parentRefs: [{name: edge}], hostnames: [b.test],

@@ -18,9 +18,9 @@ import (
 )
 
 // http3Transport returns a transport that connects to port 8171 of the test's Gateway, and presents the client certificate.
-func (s *site) overQUIC(c *tls.Certificate) http.RoundTripper {
+func (s *site) http3Transport(clientCert *tls.Certificate) http.RoundTripper {
 	transport := &http3.Transport{
-		TLSClientConfig: presenting(c, tls.VersionTLS13),
+		TLSClientConfig: clientTLSConfig(clientCert, tls.VersionTLS13),
 		QUICConfig:      &quic.Config{HandshakeIdleTimeout: product.WaitTimeout},
 		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddr(ctx, net.JoinHostPort(s.address, "8171"), t, q)
@@ -33,25 +33,25 @@ func (s *site) overQUIC(c *tls.Certificate) http.RoundTripper {
 // This test repeats the main Gateway API features over HTTP/3. The expected result of a request is a status code, the name of the
 // backend that responds ("a" or "b"), or "closed" if the connection fails.
 func TestGatewayOverHTTP3(t *testing.T) {
-	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	nginx, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)
-	if !found.Features.HTTP3 {
+	if !nginx.Features.HTTP3 {
 		t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
 	}
 	s := newSite(t)
-	s.ownDaemon(`listeners: {http: ["0.0.0.0:8170"], https: ["0.0.0.0:8171"], http3: true}
+	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8170"], https: ["0.0.0.0:8171"], http3: true}
 publish: {httpsPort: 8171}`)
-	ca, partners := product.Issue(s.t, nil, "ca"), product.Issue(s.t, nil, "partners")
-	employee, partner, nobody := product.Issue(s.t, ca, "employee", "e"), product.Issue(s.t, partners, "partner", "p"), &tls.Certificate{}
-	s.bundle("ca", ca)
-	s.bundle("clients", ca)
-	s.secret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
-	s.attachEchoes("a", "b")
-	s.service("pod", s.securePod(ca, &sync.Map{}))
+	ca, partnerCA := product.Issue(s.t, nil, "ca"), product.Issue(s.t, nil, "partners")
+	employee, partner, noCertificate := product.Issue(s.t, ca, "employee", "e"), product.Issue(s.t, partnerCA, "partner", "p"), &tls.Certificate{}
+	s.applyCABundle("ca", ca)
+	s.applyCABundle("clients", ca)
+	s.applyTLSSecret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
+	s.routeListenersToEchoes("a", "b")
+	s.applyService("pod", s.startTLSPod(ca, &sync.Map{}))
 	// These backends follow the query parameter "do". With do=409,409, the first two attempts get 409 and the third gets 200.
-	s.backend("tries", &scripted{tries: map[string][]time.Time{}})
-	s.backend("h2c", &scripted{tries: map[string][]time.Time{}}, "appProtocol: kubernetes.io/h2c")
-	s.apply("routes", backendPolicy("pod", trustCA+"hostname: pod.shop.test")+routeOfService("pod")+
+	s.startBackend("tries", &scriptedBackend{tries: map[string][]time.Time{}})
+	s.startBackend("h2c", &scriptedBackend{tries: map[string][]time.Time{}}, "appProtocol: kubernetes.io/h2c")
+	s.apply("routes", backendPolicy("pod", trustCA+"hostname: pod.shop.test")+routeToService("pod")+
 		`{kind: HTTPRoute, metadata: {name: tries}, spec: {parentRefs: [{name: edge}], rules: [
   {matches: [{path: {value: /retry}}], retry: {codes: [409]}, backendRefs: [{name: tries, port: 80}]},
   {matches: [{path: {value: /h2c}}], retry: {codes: [409]}, backendRefs: [{name: h2c, port: 80}]},
@@ -59,45 +59,45 @@ publish: {httpsPort: 8171}`)
   {matches: [{path: {value: /host}, headers: [{name: Host, value: "a.quic.test:8171"}]}], backendRefs: [{name: b, port: 80}]},
   {matches: [{path: {value: /old}}], filters: [{type: RequestRedirect,
       requestRedirect: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}]}]}}`)
-	gateway := func(more string) {
+	applyGateway := func(extraSpec string) {
 		s.apply("gateway", `{kind: Gateway, metadata: {name: edge},
 		    spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}], listeners: [
   {name: a, port: 8171, protocol: HTTPS, hostname: a.quic.test, tls: {certificateRefs: [{name: server}]}},
-  {name: b, port: 8171, protocol: HTTPS, hostname: b.quic.test, tls: {certificateRefs: [{name: server}]}}], `+more+`}}`)
+  {name: b, port: 8171, protocol: HTTPS, hostname: b.quic.test, tls: {certificateRefs: [{name: server}]}}], `+extraSpec+`}}`)
 	}
 	const url = "https://a.quic.test:8171/"
-	gateway("")
-	if got := s.await(httpclient.Request{URL: url}, "a").Header.Get("Alt-Svc"); got != `h3=":8171"; ma=86400` {
+	applyGateway("")
+	if got := s.awaitResponse(httpclient.Request{URL: url}, "a").Header.Get("Alt-Svc"); got != `h3=":8171"; ma=86400` {
 		t.Errorf("Alt-Svc is %q", got)
 	}
-	client := s.overQUIC(nobody)
-	s.shows(httpclient.Request{URL: url, Via: client}, "a", "server")
+	client := s.http3Transport(noCertificate)
+	s.awaitWithCertificate(httpclient.Request{URL: url, Via: client}, "a", "server")
 	for target, want := range map[string]string{"pod": "200", "retry?do=409": "200", "h2c?do=409": "200", "deadline?do=hang": "504", "host": "b"} {
-		s.expect(httpclient.Request{URL: url + target, Via: client}, want)
+		s.expectResponse(httpclient.Request{URL: url + target, Via: client}, want)
 	}
 	for _, target := range []string{"retry", "h2c"} {
-		got := s.expect(httpclient.Request{Method: "POST", URL: url + target + "?do=409,409", Body: "again", Via: client}, "200")
+		got := s.expectResponse(httpclient.Request{Method: "POST", URL: url + target + "?do=409,409", Body: "again", Via: client}, "200")
 		if got.Body != "again" {
 			t.Errorf("%s: the last try has the body %q", target, got.Body)
 		}
 	}
-	if got := s.expect(httpclient.Request{URL: url + "old/x", Via: client}, "302").Header.Get("Location"); got != url+"new/x" {
+	if got := s.expectResponse(httpclient.Request{URL: url + "old/x", Via: client}, "302").Header.Get("Location"); got != url+"new/x" {
 		t.Errorf("Location is %q", got)
 	}
-	s.expect(httpclient.Request{URL: url, Header: []string{"Host: b.quic.test"}, Via: client}, "421")
-	s.expect(httpclient.Request{URL: "https://unknown.test:8171/", Via: client}, "closed")
+	s.expectResponse(httpclient.Request{URL: url, Header: []string{"Host: b.quic.test"}, Via: client}, "421")
+	s.expectResponse(httpclient.Request{URL: "https://unknown.test:8171/", Via: client}, "closed")
 
 	t.Log("client certificates")
-	gateway(`tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: clients}]}}}}`)
-	s.await(httpclient.Request{URL: url}, "closed")
-	lasting := s.overQUIC(employee)
-	s.await(httpclient.Request{URL: url, Via: lasting}, "a")
-	s.await(httpclient.Request{URL: url, Via: s.overQUIC(nobody)}, "closed")
-	s.await(httpclient.Request{URL: url, Via: s.overQUIC(partner)}, "closed")
+	applyGateway(`tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: clients}]}}}}`)
+	s.awaitResponse(httpclient.Request{URL: url}, "closed")
+	employeeConnection := s.http3Transport(employee)
+	s.awaitResponse(httpclient.Request{URL: url, Via: employeeConnection}, "a")
+	s.awaitResponse(httpclient.Request{URL: url, Via: s.http3Transport(noCertificate)}, "closed")
+	s.awaitResponse(httpclient.Request{URL: url, Via: s.http3Transport(partner)}, "closed")
 	// An open connection survives when a CA is added, and closes when its own CA is removed.
-	s.bundle("clients", partners, ca)
-	s.await(httpclient.Request{URL: url, Via: s.overQUIC(partner)}, "a")
-	s.expect(httpclient.Request{Method: "POST", URL: url, Via: lasting}, "a")
-	s.bundle("clients", partners)
-	s.await(httpclient.Request{URL: url, Via: lasting}, "closed")
+	s.applyCABundle("clients", partnerCA, ca)
+	s.awaitResponse(httpclient.Request{URL: url, Via: s.http3Transport(partner)}, "a")
+	s.expectResponse(httpclient.Request{Method: "POST", URL: url, Via: employeeConnection}, "a")
+	s.applyCABundle("clients", partnerCA)
+	s.awaitResponse(httpclient.Request{URL: url, Via: employeeConnection}, "closed")
 }

@@ -20,9 +20,9 @@ import (
 // routeListenersToEchoes gives each named listener of the Gateway "edge" a route to an echo backend with the listener's name. Tests
 // then expect that name as the result of a request. The other possible results are a status code, and "closed" for a failed
 // connection.
-func (s *site) attachEchoes(listeners ...string) {
+func (s *site) routeListenersToEchoes(listeners ...string) {
 	s.t.Helper()
-	s.echoes(listeners...)
+	s.startEchoBackends(listeners...)
 	for _, name := range listeners {
 		s.apply("route-"+name, fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: %[1]s},
   spec: {parentRefs: [{name: edge, sectionName: %[1]s}], rules: [{backendRefs: [{name: %[1]s, port: 80}]}]}}`, name))
@@ -30,23 +30,23 @@ func (s *site) attachEchoes(listeners ...string) {
 }
 
 // applyIngress routes a host to a new echo backend named "ingress". annotations and extraSpec hold YAML fields of the Ingress.
-func (s *site) ingress(host, annotations, more string) {
+func (s *site) applyIngress(host, annotations, extraSpec string) {
 	s.t.Helper()
-	s.echoes("ingress")
+	s.startEchoBackends("ingress")
 	s.apply("ingress", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: ingress, annotations: {%s}},
   spec: {ingressClassName: headgate, rules: [{host: %q, http: {paths: [
-    {path: /, pathType: Prefix, backend: {service: {name: ingress, port: {number: 80}}}}]}}], %s}}`, annotations, host, more))
+    {path: /, pathType: Prefix, backend: {service: {name: ingress, port: {number: 80}}}}]}}], %s}}`, annotations, host, extraSpec))
 }
 
 // withAddress returns a copy of the fixture that uses another IP address for its Gateway and its requests.
-func (s *site) at(address string) *site {
+func (s *site) withAddress(address string) *site {
 	other := *s
 	other.address = address
 	return &other
 }
 
 // awaitOutput repeats a headgate command until its output contains all parts. Line breaks and repeated spaces count as one space.
-func (s *site) says(command string, parts ...string) {
+func (s *site) awaitOutput(command string, parts ...string) {
 	s.t.Helper()
 	s.eventually(func() error {
 		out := s.Output(strings.Fields(command)...)
@@ -60,14 +60,14 @@ func (s *site) says(command string, parts ...string) {
 }
 
 // startOwnDaemon starts a daemon for this test alone, which the fixture then uses instead of the shared daemon.
-func (s *site) ownDaemon(settings string) {
+func (s *site) startOwnDaemon(settings string) {
 	s.t.Helper()
 	s.daemon = newDaemon(s.t, settings)
 	s.Start()
 }
 
 // occupyPort listens on an address, as another program on the host might. It waits for the port to become free.
-func (s *site) occupy(address string) net.Listener {
+func (s *site) occupyPort(address string) net.Listener {
 	s.t.Helper()
 	var l net.Listener
 	s.eventually(func() (err error) {
@@ -80,8 +80,8 @@ func (s *site) occupy(address string) net.Listener {
 
 func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 	s := newSite(t)
-	s.attachEchoes("any", "wide", "narrow", "exact", "other")
-	s.gateway("{name: any, port: 80, protocol: HTTP}",
+	s.routeListenersToEchoes("any", "wide", "narrow", "exact", "other")
+	s.applyGateway("{name: any, port: 80, protocol: HTTP}",
 		`{name: wide, port: 80, protocol: HTTP, hostname: "*.iso.example"}`,
 		`{name: narrow, port: 80, protocol: HTTP, hostname: "*.b.iso.example"}`,
 		"{name: exact, port: 80, protocol: HTTP, hostname: a.b.iso.example}",
@@ -92,74 +92,74 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 		{"iso.example", "any"}, {"x.y.iso.example", "wide"}, {"b.iso.example", "wide"}, {"x.a.b.iso.example", "narrow"}, {"A.b.iso.example.", "exact"},
 		{"a.b.iso.example:443", "other"}, {"empty.iso.example", "404"}, {"iso.example:443", "404"},
 	} {
-		s.await(httpclient.Request{URL: "http://" + c[0] + "/"}, c[1])
+		s.awaitResponse(httpclient.Request{URL: "http://" + c[0] + "/"}, c[1])
 	}
 	// The port of the connection selects the listener. The port in the Host header does not.
-	got := s.expect(httpclient.Request{URL: "http://a.b.iso.example:443/", Header: []string{"Host: a.b.iso.example:80"}}, "other").Echo.Header
+	got := s.expectResponse(httpclient.Request{URL: "http://a.b.iso.example:443/", Header: []string{"Host: a.b.iso.example:80"}}, "other").Echo.Header
 	if got.Get("X-Forwarded-Port") != "443" || got.Get("X-Forwarded-Proto") != "http" {
 		t.Errorf("the backend got %v", got)
 	}
-	s.at(hostAddress).expect(httpclient.Request{URL: "http://a.b.iso.example/"}, "404")
-	s.says("explain http://x.a.b.iso.example/", s.address+":80", s.namespace+"/edge, listener narrow", "httproute")
-	s.says("explain http://empty.iso.example/ --address "+s.address, "no route that is attached to listener empty of Gateway "+s.namespace+"/edge")
+	s.withAddress(hostAddress).expectResponse(httpclient.Request{URL: "http://a.b.iso.example/"}, "404")
+	s.awaitOutput("explain http://x.a.b.iso.example/", s.address+":80", s.namespace+"/edge, listener narrow", "httproute")
+	s.awaitOutput("explain http://empty.iso.example/ --address "+s.address, "no route that is attached to listener empty of Gateway "+s.namespace+"/edge")
 }
 
 // A Gateway without an address shares the host's address with the Ingresses, and an Ingress wins if both match a hostname. A Gateway
 // with a dedicated address serves only its own listeners.
 func TestGatewaysBesideIngresses(t *testing.T) {
-	own, s := newSite(t), newSite(t).at(hostAddress)
-	own.attachEchoes("http")
-	own.gateway()
-	s.secret("ingress", product.Issue(s.t, nil, "ingress", "shop.beside.example"))
-	s.secret("gateway", product.Issue(s.t, nil, "gateway", "*.beside.example"))
-	s.ingress("shop.beside.example", "", "tls: [{hosts: [shop.beside.example], secretName: ingress}]")
-	s.attachEchoes("secure", "extra")
+	dedicated, s := newSite(t), newSite(t).withAddress(hostAddress)
+	dedicated.routeListenersToEchoes("http")
+	dedicated.applyGateway()
+	s.applyTLSSecret("ingress", product.Issue(s.t, nil, "ingress", "shop.beside.example"))
+	s.applyTLSSecret("gateway", product.Issue(s.t, nil, "gateway", "*.beside.example"))
+	s.applyIngress("shop.beside.example", "", "tls: [{hosts: [shop.beside.example], secretName: ingress}]")
+	s.routeListenersToEchoes("secure", "extra")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: extra, port: 8101, protocol: HTTP},
   {name: secure, port: 443, protocol: HTTPS, hostname: "*.beside.example", tls: {certificateRefs: [{name: gateway}]}}]}}`)
-	s.shows(httpclient.Request{URL: "https://blog.beside.example/"}, "secure", "gateway")
-	s.shows(httpclient.Request{URL: "https://shop.beside.example/"}, "ingress", "ingress")
-	s.expect(httpclient.Request{URL: "https://shop.beside.example/", Header: []string{"Host: blog.beside.example"}}, "421")
-	s.await(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "extra")
-	s.says("explain https://shop.beside.example/", "an Ingress goes first")
+	s.awaitWithCertificate(httpclient.Request{URL: "https://blog.beside.example/"}, "secure", "gateway")
+	s.awaitWithCertificate(httpclient.Request{URL: "https://shop.beside.example/"}, "ingress", "ingress")
+	s.expectResponse(httpclient.Request{URL: "https://shop.beside.example/", Header: []string{"Host: blog.beside.example"}}, "421")
+	s.awaitResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "extra")
+	s.awaitOutput("explain https://shop.beside.example/", "an Ingress goes first")
 
-	own.await(httpclient.Request{URL: "http://shop.beside.example/"}, "http")
-	own.expect(httpclient.Request{URL: "https://shop.beside.example/"}, "closed")
-	own.expect(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
+	dedicated.awaitResponse(httpclient.Request{URL: "http://shop.beside.example/"}, "http")
+	dedicated.expectResponse(httpclient.Request{URL: "https://shop.beside.example/"}, "closed")
+	dedicated.expectResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
 
 	// The first Gateway on port 8101 made nginx listen on all addresses. After that Gateway is deleted, by overwriting its file, the
 	// socket must still serve the dedicated Gateway.
-	own.gateway("{name: http, port: 8101, protocol: HTTP}")
-	own.await(httpclient.Request{URL: "http://any.example:8101/"}, "http")
+	dedicated.applyGateway("{name: http, port: 8101, protocol: HTTP}")
+	dedicated.awaitResponse(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 	s.apply("gateway", "{apiVersion: v1, kind: ConfigMap, metadata: {name: nothing}}")
-	s.await(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
-	own.expect(httpclient.Request{URL: "http://any.example:8101/"}, "http")
+	s.awaitResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
+	dedicated.expectResponse(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 }
 
 // A port that is in use or reserved (22) disables only its own listener, and the listener starts once the port is free.
-func TestPortsOfOneHost(t *testing.T) {
+func TestListenerPortConflictsAndReloads(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	const listeners = `listeners: {http: ["0.0.0.0:8110"], https: []}`
-	s.ownDaemon(listeners)
+	s.startOwnDaemon(listeners)
 	const first, taken = "{name: first, port: 8111, protocol: HTTP}", "{name: taken, port: 8112, protocol: HTTP}"
-	other := s.occupy("0.0.0.0:8112")
-	s.attachEchoes("first", "taken", "named", "known")
-	s.gateway(first, taken, "{name: known, port: 8110, protocol: HTTP}", "{name: ssh, port: 22, protocol: HTTP}")
-	s.await(httpclient.Request{URL: "http://a.example:8111/"}, "first")
-	s.says("status", s.address+":8112 is taken by", "the edge hosts need port 22")
-	product.Must(t, other.Close())
-	s.await(httpclient.Request{URL: "http://a.example:8112/"}, "taken")
+	otherProgram := s.occupyPort("0.0.0.0:8112")
+	s.routeListenersToEchoes("first", "taken", "named", "known")
+	s.applyGateway(first, taken, "{name: known, port: 8110, protocol: HTTP}", "{name: ssh, port: 22, protocol: HTTP}")
+	s.awaitResponse(httpclient.Request{URL: "http://a.example:8111/"}, "first")
+	s.awaitOutput("status", s.address+":8112 is taken by", "the edge hosts need port 22")
+	product.Must(t, otherProgram.Close())
+	s.awaitResponse(httpclient.Request{URL: "http://a.example:8112/"}, "taken")
 
 	t.Log("adding a listener or a Gateway on a port that is already open needs no reload")
 	before, err := os.ReadFile(s.Path("run/nginx.conf"))
 	product.Must(t, err)
 	next := newSite(t)
 	next.daemon = s.daemon
-	next.attachEchoes("next")
-	next.gateway("{name: next, port: 8110, protocol: HTTP}")
-	next.await(httpclient.Request{URL: "http://a.example:8110/"}, "next")
-	s.gateway(first, taken, "{name: named, port: 8111, protocol: HTTP, hostname: a.example}")
-	s.await(httpclient.Request{URL: "http://a.example:8111/"}, "named")
+	next.routeListenersToEchoes("next")
+	next.applyGateway("{name: next, port: 8110, protocol: HTTP}")
+	next.awaitResponse(httpclient.Request{URL: "http://a.example:8110/"}, "next")
+	s.applyGateway(first, taken, "{name: named, port: 8111, protocol: HTTP, hostname: a.example}")
+	s.awaitResponse(httpclient.Request{URL: "http://a.example:8111/"}, "named")
 	after, err := os.ReadFile(s.Path("run/nginx.conf"))
 	if err != nil || !bytes.Equal(before, after) {
 		t.Errorf("nginx.conf has changed (%v)", err)
@@ -167,38 +167,38 @@ func TestPortsOfOneHost(t *testing.T) {
 
 	t.Log("after a reboot with the cluster unreachable, the saved state is served on all ports that are still free")
 	s.Stop()
-	product.Must(t, errors.Join(os.RemoveAll(s.Path("run")), os.WriteFile(s.Path("kubeconfig"), fmt.Appendf(nil, unreachableCluster, product.FreeAddress(t)), 0o600)))
-	s.Configure(commonSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
-	s.occupy("0.0.0.0:8112")
+	product.Must(t, errors.Join(os.RemoveAll(s.Path("run")), os.WriteFile(s.Path("kubeconfig"), fmt.Appendf(nil, unreachableKubeconfig, product.FreeAddress(t)), 0o600)))
+	s.Configure(baseSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
+	s.occupyPort("0.0.0.0:8112")
 	s.Start()
-	s.await(httpclient.Request{URL: "http://a.example:8111/"}, "named")
-	next.expect(httpclient.Request{URL: "http://a.example:8110/"}, "next")
-	s.says("explain http://a.example:8111/", "BACKEND routed to "+s.namespace+"/named/80")
-	s.says("explain http://a.example:8110/ --address "+next.address, "BACKEND routed to "+next.namespace+"/next/80")
+	s.awaitResponse(httpclient.Request{URL: "http://a.example:8111/"}, "named")
+	next.expectResponse(httpclient.Request{URL: "http://a.example:8110/"}, "next")
+	s.awaitOutput("explain http://a.example:8111/", "BACKEND routed to "+s.namespace+"/named/80")
+	s.awaitOutput("explain http://a.example:8110/ --address "+next.address, "BACKEND routed to "+next.namespace+"/next/80")
 }
 
-const unreachableCluster = `{apiVersion: v1, kind: Config, current-context: c, clusters: [{name: c, cluster: {server: "https://%s"}}],
+const unreachableKubeconfig = `{apiVersion: v1, kind: Config, current-context: c, clusters: [{name: c, cluster: {server: "https://%s"}}],
  users: [{name: c, user: {token: none}}], contexts: [{name: c, context: {cluster: c, user: c}}]}`
 
 // After nginx's master process is killed, the daemon must not mistake nginx's remaining IPv6 socket for a port conflict.
-func TestAPortOnIPv6OutlivesTheMasterOfNginx(t *testing.T) {
+func TestIPv6ListenerSurvivesNginxMasterCrash(t *testing.T) {
 	t.Parallel()
-	s := newSite(t).at("::1")
-	s.ownDaemon(`listeners: {http: ["[::1]:8130"], https: []}`)
-	s.secret("six", product.Issue(s.t, nil, "six", "six.example"))
-	s.attachEchoes("before", "after")
+	s := newSite(t).withAddress("::1")
+	s.startOwnDaemon(`listeners: {http: ["[::1]:8130"], https: []}`)
+	s.applyTLSSecret("six", product.Issue(s.t, nil, "six", "six.example"))
+	s.routeListenersToEchoes("before", "after")
 	const listener = "{name: %s, port: 8131, protocol: HTTPS, tls: {certificateRefs: [{name: six}]}}"
-	s.gateway(fmt.Sprintf(listener, "before"))
-	s.shows(httpclient.Request{URL: "https://six.example:8131/"}, "before", "six")
+	s.applyGateway(fmt.Sprintf(listener, "before"))
+	s.awaitWithCertificate(httpclient.Request{URL: "https://six.example:8131/"}, "before", "six")
 
 	text, err := os.ReadFile(assemble.PathsOf(config.Config{RuntimeDir: s.Path("run")}).PID)
 	product.Must(t, err)
-	master, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	masterPID, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	product.Must(t, err)
-	product.Must(t, syscall.Kill(master, syscall.SIGKILL))
-	s.gateway(fmt.Sprintf(listener, "after"), "{name: before, port: 8132, protocol: HTTP}")
-	s.await(httpclient.Request{URL: "http://six.example:8132/"}, "before")
-	s.await(httpclient.Request{URL: "https://six.example:8131/"}, "after")
+	product.Must(t, syscall.Kill(masterPID, syscall.SIGKILL))
+	s.applyGateway(fmt.Sprintf(listener, "after"), "{name: before, port: 8132, protocol: HTTP}")
+	s.awaitResponse(httpclient.Request{URL: "http://six.example:8132/"}, "before")
+	s.awaitResponse(httpclient.Request{URL: "https://six.example:8131/"}, "after")
 	if log := s.Log.String(); strings.Contains(log, "PortConflict") {
 		t.Error("the daemon reported the proxy's own socket as a port conflict")
 	}

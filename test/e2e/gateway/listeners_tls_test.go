@@ -17,11 +17,11 @@ import (
 // awaitWithCertificate repeats a request until it has the result want, and the server's certificate has the given common name. A
 // result is a status code, "closed" for a failed connection, or the name of a backend. In this file, each listener has a backend with
 // the same name.
-func (s *site) shows(r httpclient.Request, want, subject string) {
+func (s *site) awaitWithCertificate(r httpclient.Request, want, commonName string) {
 	s.t.Helper()
 	s.eventually(func() error {
-		if got := s.await(r, want).TLS.PeerCertificates[0].Subject.CommonName; got != subject {
-			return fmt.Errorf("%s has the certificate %q, want %q", r.URL, got, subject)
+		if got := s.awaitResponse(r, want).TLS.PeerCertificates[0].Subject.CommonName; got != commonName {
+			return fmt.Errorf("%s has the certificate %q, want %q", r.URL, got, commonName)
 		}
 		return nil
 	})
@@ -32,65 +32,65 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	s := newSite(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
-	s.secret("rsa", product.Sign(s.t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
-	s.secret("ecdsa", product.Issue(s.t, nil, "ecdsa", "*.cert.example"))
-	s.secret("deep", product.Issue(s.t, nil, "deep", "a.b.cert.example"))
-	s.secret("exact", product.Issue(s.t, nil, "exact", "exact.cert.example"))
-	s.attachEchoes("wide", "exact", "broken")
-	s.gateway(`{name: wide, port: 443, protocol: HTTPS, hostname: "*.cert.example", tls: {certificateRefs: [{name: rsa}, {name: ecdsa}, {name: deep}]}}`,
+	s.applyTLSSecret("rsa", product.Sign(s.t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
+	s.applyTLSSecret("ecdsa", product.Issue(s.t, nil, "ecdsa", "*.cert.example"))
+	s.applyTLSSecret("deep", product.Issue(s.t, nil, "deep", "a.b.cert.example"))
+	s.applyTLSSecret("exact", product.Issue(s.t, nil, "exact", "exact.cert.example"))
+	s.routeListenersToEchoes("wide", "exact", "broken")
+	s.applyGateway(`{name: wide, port: 443, protocol: HTTPS, hostname: "*.cert.example", tls: {certificateRefs: [{name: rsa}, {name: ecdsa}, {name: deep}]}}`,
 		"{name: exact, port: 443, protocol: HTTPS, hostname: exact.cert.example, tls: {certificateRefs: [{name: exact}]}}",
 		"{name: broken, port: 443, protocol: HTTPS, hostname: broken.cert.example, tls: {certificateRefs: [{name: missing}]}}")
 	for subject, suite := range map[string]uint16{"rsa": tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "ecdsa": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256} {
-		only := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{suite}}
-		s.shows(httpclient.Request{URL: "https://a.cert.example/", TLS: only}, "wide", subject)
+		singleSuite := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{suite}}
+		s.awaitWithCertificate(httpclient.Request{URL: "https://a.cert.example/", TLS: singleSuite}, "wide", subject)
 	}
-	s.shows(httpclient.Request{URL: "https://a.b.cert.example/"}, "wide", "deep")
-	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "exact")
-	s.expect(httpclient.Request{URL: "https://broken.cert.example/"}, "closed")
-	s.expect(httpclient.Request{URL: "https://unknown.example/"}, "closed")
+	s.awaitWithCertificate(httpclient.Request{URL: "https://a.b.cert.example/"}, "wide", "deep")
+	s.awaitWithCertificate(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "exact")
+	s.expectResponse(httpclient.Request{URL: "https://broken.cert.example/"}, "closed")
+	s.expectResponse(httpclient.Request{URL: "https://unknown.example/"}, "closed")
 	// A Host header that belongs to a different listener than the SNI name gets 421 Misdirected Request.
 	for host, want := range map[string]string{"b.cert.example": "wide", "exact.cert.example": "421", "broken.cert.example": "421", "unknown.example": "404"} {
-		s.expect(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: " + host}}, want)
+		s.expectResponse(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: " + host}}, want)
 	}
-	s.says("explain https://exact.cert.example/ -o json", `"id": "`+s.namespace+`/exact"`, `"outcome": "backend"`)
-	s.says("explain https://broken.cert.example/", "the connection is closed", "missing")
+	s.awaitOutput("explain https://exact.cert.example/ -o json", `"id": "`+s.namespace+`/exact"`, `"outcome": "backend"`)
+	s.awaitOutput("explain https://broken.cert.example/", "the connection is closed", "missing")
 
 	// A renewed certificate takes effect, and stays in use when its Secret becomes invalid.
-	s.secret("exact", product.Issue(s.t, nil, "renewed", "exact.cert.example"))
-	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
+	s.applyTLSSecret("exact", product.Issue(s.t, nil, "renewed", "exact.cert.example"))
+	s.awaitWithCertificate(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 	s.apply("secret-exact", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: exact}, stringData: {tls.crt: x, tls.key: x}}")
-	s.says("status", "Secret "+s.namespace+"/exact cannot be used")
-	s.shows(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
+	s.awaitOutput("status", "Secret "+s.namespace+"/exact cannot be used")
+	s.awaitWithCertificate(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 
 	// An Ingress that requires client certificates for the same hostname does not affect a Gateway on another address.
 	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(product.Issue(s.t, nil, "ca"))))
-	s.ingress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", "tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
-	s.at(hostAddress).await(httpclient.Request{URL: "https://a.cert.example/"}, "400")
-	s.await(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: b.cert.example"}}, "wide")
+	s.applyIngress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", "tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
+	s.withAddress(hostAddress).awaitResponse(httpclient.Request{URL: "https://a.cert.example/"}, "400")
+	s.awaitResponse(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: b.cert.example"}}, "wide")
 }
 
 // clientTLSConfig returns a configuration that resumes sessions, and sends the certificate regardless of the CAs that the server lists.
-func presenting(c *tls.Certificate, version uint16) *tls.Config {
+func clientTLSConfig(clientCert *tls.Certificate, maxVersion uint16) *tls.Config {
 	return &tls.Config{
-		InsecureSkipVerify: true, MaxVersion: version, ClientSessionCache: tls.NewLRUClientSessionCache(1),
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c, nil },
+		InsecureSkipVerify: true, MaxVersion: maxVersion, ClientSessionCache: tls.NewLRUClientSessionCache(1),
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return clientCert, nil },
 	}
 }
 
 // Port 443 requires a client certificate from the staff CA, and port 8121 from the partners' CA. Port 8122 accepts every client.
 func TestClientCertificatesPerPort(t *testing.T) {
 	s := newSite(t)
-	staff, partners := product.Issue(s.t, nil, "staff"), product.Issue(s.t, product.Issue(s.t, nil, "root"), "partners")
-	employee, partner, nobody := product.Issue(s.t, staff, "employee", "e"), product.Issue(s.t, partners, "partner", "p"), &tls.Certificate{}
+	staffCA, partnerCA := product.Issue(s.t, nil, "staff"), product.Issue(s.t, product.Issue(s.t, nil, "root"), "partners")
+	employee, partner, noCertificate := product.Issue(s.t, staffCA, "employee", "e"), product.Issue(s.t, partnerCA, "partner", "p"), &tls.Certificate{}
 	// This CA has the same name as the staff CA, so only the signature check rejects its certificates. That check leaves entries in
 	// OpenSSL's error queue, which nginx must not log as alerts.
-	namesake := product.Issue(s.t, nil, "staff")
-	namesake.Leaf.SubjectKeyId = nil
-	stranger := product.Issue(s.t, namesake, "stranger", "s")
-	s.bundle("staff", staff)
-	s.bundle("partners", partners)
-	s.secret("server", product.Issue(s.t, nil, "server", "mtls.example"))
-	s.attachEchoes("staff", "partners", "lax")
+	fakeStaffCA := product.Issue(s.t, nil, "staff")
+	fakeStaffCA.Leaf.SubjectKeyId = nil
+	stranger := product.Issue(s.t, fakeStaffCA, "stranger", "s")
+	s.applyCABundle("staff", staffCA)
+	s.applyCABundle("partners", partnerCA)
+	s.applyTLSSecret("server", product.Issue(s.t, nil, "server", "mtls.example"))
+	s.routeListenersToEchoes("staff", "partners", "lax")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
   tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}, perPort: [
     {port: 8121, tls: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: partners}]}}},
@@ -98,40 +98,40 @@ func TestClientCertificatesPerPort(t *testing.T) {
   listeners: [{name: staff, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: server}]}},
     {name: partners, port: 8121, protocol: HTTPS, tls: {certificateRefs: [{name: server}]}},
     {name: lax, port: 8122, protocol: HTTPS, tls: {certificateRefs: [{name: server}]}}]}}`)
-	const strict, other, lax = "https://mtls.example/", "https://mtls.example:8121/", "https://mtls.example:8122/"
+	const staffURL, partnerURL, laxURL = "https://mtls.example/", "https://mtls.example:8121/", "https://mtls.example:8122/"
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		s.await(httpclient.Request{URL: strict, TLS: presenting(employee, version)}, "staff")
+		s.awaitResponse(httpclient.Request{URL: staffURL, TLS: clientTLSConfig(employee, version)}, "staff")
 		// Each client first gets a TLS session on a port that accepts it. Resuming that session must not give it access to the staff port.
 		for _, c := range []struct {
 			certificate *tls.Certificate
 			url, want   string
-		}{{partner, other, "partners"}, {partner, lax, "lax"}, {stranger, lax, "lax"}, {nobody, lax, "lax"}} {
-			client := presenting(c.certificate, version)
-			s.await(httpclient.Request{URL: c.url, TLS: client}, c.want)
-			s.expect(httpclient.Request{URL: strict, TLS: client}, "closed")
+		}{{partner, partnerURL, "partners"}, {partner, laxURL, "lax"}, {stranger, laxURL, "lax"}, {noCertificate, laxURL, "lax"}} {
+			client := clientTLSConfig(c.certificate, version)
+			s.awaitResponse(httpclient.Request{URL: c.url, TLS: client}, c.want)
+			s.expectResponse(httpclient.Request{URL: staffURL, TLS: client}, "closed")
 		}
-		s.expect(httpclient.Request{URL: "https://" + s.address + "/", TLS: presenting(nobody, version)}, "closed")
+		s.expectResponse(httpclient.Request{URL: "https://" + s.address + "/", TLS: clientTLSConfig(noCertificate, version)}, "closed")
 	}
-	s.says("explain "+strict+" --address "+s.address, "requires a valid client certificate")
+	s.awaitOutput("explain "+staffURL+" --address "+s.address, "requires a valid client certificate")
 
-	client := presenting(employee, tls.VersionTLS13)
+	client := clientTLSConfig(employee, tls.VersionTLS13)
 	s.eventually(func() error {
-		if !s.await(httpclient.Request{URL: strict, TLS: client}, "staff").TLS.DidResume {
+		if !s.awaitResponse(httpclient.Request{URL: staffURL, TLS: client}, "staff").TLS.DidResume {
 			return errors.New("the session is not resumed")
 		}
 		return nil
 	})
 
 	t.Log("open connections and TLS sessions stay valid until their CA is removed from the bundle")
-	lasting := s.transport(presenting(employee, tls.VersionTLS13))
-	defer lasting.CloseIdleConnections()
-	s.expect(httpclient.Request{URL: strict, Via: lasting}, "staff")
-	s.bundle("staff", partners, staff)
-	s.await(httpclient.Request{URL: strict, TLS: presenting(partner, tls.VersionTLS13)}, "staff")
-	s.expect(httpclient.Request{Method: "POST", URL: strict, Via: lasting}, "staff")
-	s.expect(httpclient.Request{URL: strict, TLS: client}, "staff")
-	s.bundle("staff", partners)
-	s.await(httpclient.Request{URL: strict, TLS: presenting(employee, tls.VersionTLS13)}, "closed")
-	s.await(httpclient.Request{URL: strict, Via: lasting}, "closed")
-	s.await(httpclient.Request{URL: strict, TLS: client}, "closed")
+	employeeConnection := s.transport(clientTLSConfig(employee, tls.VersionTLS13))
+	defer employeeConnection.CloseIdleConnections()
+	s.expectResponse(httpclient.Request{URL: staffURL, Via: employeeConnection}, "staff")
+	s.applyCABundle("staff", partnerCA, staffCA)
+	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: clientTLSConfig(partner, tls.VersionTLS13)}, "staff")
+	s.expectResponse(httpclient.Request{Method: "POST", URL: staffURL, Via: employeeConnection}, "staff")
+	s.expectResponse(httpclient.Request{URL: staffURL, TLS: client}, "staff")
+	s.applyCABundle("staff", partnerCA)
+	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: clientTLSConfig(employee, tls.VersionTLS13)}, "closed")
+	s.awaitResponse(httpclient.Request{URL: staffURL, Via: employeeConnection}, "closed")
+	s.awaitResponse(httpclient.Request{URL: staffURL, TLS: client}, "closed")
 }

@@ -13,7 +13,7 @@ import (
 func longSegment() string { return strings.Repeat("x", 140) }
 
 // expandTildes replaces each "~" in the texts with longSegment().
-func lengthen(texts ...string) []string {
+func expandTildes(texts ...string) []string {
 	for i := range texts {
 		texts[i] = strings.ReplaceAll(texts[i], "~", longSegment())
 	}
@@ -23,16 +23,16 @@ func lengthen(texts ...string) []string {
 // Rules have the form "matches -> backend", and expectations have the form "URL | request header -> backend".
 func TestLongTextsAreMatchedWhole(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.echoes("root", "prefix", "exact", "regex", "header", "query")
-	s.apply("routes", ruleRoute("HTTPRoute", "main", "a.test", lengthen(
+	s.applyGateway()
+	s.startEchoBackends("root", "prefix", "exact", "regex", "header", "query")
+	s.apply("routes", routeManifest("HTTPRoute", "main", "a.test", expandTildes(
 		`-> root`,
 		`{path: {value: /~a}}, {path: {value: /p}} -> prefix`,
 		`{path: {type: Exact, value: /~a/e}} -> exact`,
 		`{path: {type: RegularExpression, value: '/r/.*\.png'}} -> regex`,
 		`{headers: [{name: X-One, value: ~a}]}, {headers: [{name: X-Two, type: RegularExpression, value: 'x+b'}]} -> header`,
 		`{queryParams: [{name: q, value: "~ a"}]}, {queryParams: [{name: ~a, value: "1"}]}, {queryParams: [{name: ~b, value: "2"}]} -> query`)...))
-	s.answers(lengthen(
+	s.awaitResults(expandTildes(
 		"a.test/~a -> prefix", "a.test/~a/~ -> prefix", "a.test/~b -> root", "a.test/~ab -> root", "a.test/p/~ -> prefix", "a.test/~b/../p -> prefix",
 		"a.test/~a/e -> exact", "a.test/~%61/e -> exact", "a.test/~a/f -> prefix", "a.test/~a/e/ -> prefix",
 		"a.test/r/~.png -> regex", "a.test/r/~.png?~ -> regex", "a.test/r/~.pngs -> root", "a.test/r/~?.png -> root",
@@ -42,10 +42,10 @@ func TestLongTextsAreMatchedWhole(t *testing.T) {
 
 func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.serveFiltered(
-		filtered("/old", `{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`),
-		filtered("/open"),
+	s.applyGateway()
+	s.serveRules(
+		ruleWithFilters("/old", `{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`),
+		ruleWithFilters("/open"),
 		`{matches: [{path: {value: /moved}}], filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}`)
 	for name, annotation := range map[string]string{
 		"path":   `rewrite-target: /new/$2`,
@@ -61,10 +61,10 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 	// The Ingresses (*.long.test) are served on the host's address, and the HTTPRoute (shop.test) on the Gateway's address.
 	ingresses := *s
 	ingresses.address = hostAddress
-	ingresses.await(httpclient.Request{URL: "http://path.long.test/old"}, "web")
+	ingresses.awaitResponse(httpclient.Request{URL: "http://path.long.test/old"}, "web")
 
 	// Each line is a URL, followed by the URI that the backend must receive or by the Location of the redirect.
-	for _, line := range lengthen(
+	for _, line := range expandTildes(
 		"shop.test/old/~a?~b -> /new/~a?~b",
 		"shop.test/old/~%2F%20 -> /new/~%2F%20",
 		"shop.test/open/~a/b/../c?d -> /open/~a/c?d",
@@ -77,13 +77,13 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 		"secure.long.test/old/a?~b/ -> https://secure.long.test/old/a?~b/",
 	) {
 		url, want, _ := strings.Cut(line, " -> ")
-		from := s
+		client := s
 		if strings.Contains(url, ".long.test") {
-			from = &ingresses
+			client = &ingresses
 		}
-		answer := from.send(httpclient.Request{URL: "http://" + url})
-		if got := answer.Echo.URI + answer.Header.Get("Location"); got != want {
-			t.Errorf("%s: got %s with %s, want %s", url, answer, got, want)
+		response := client.send(httpclient.Request{URL: "http://" + url})
+		if got := response.Echo.URI + response.Header.Get("Location"); got != want {
+			t.Errorf("%s: got %s with %s, want %s", url, response, got, want)
 		}
 	}
 }

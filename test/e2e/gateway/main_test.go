@@ -16,18 +16,18 @@ import (
 // hostAddress is the address of the host itself. It serves the Ingresses, and the Gateways that do not specify an address.
 const hostAddress = "127.0.0.1"
 
-const sharedSettings = `
+const sharedDaemonSettings = `
 listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 `
 
 // baseSettings is the part of headgate.yaml that every daemon in this package gets.
-const commonSettings = `
+const baseSettings = `
 controllerNames: [headgate.io/test]
 upstreamKeepAlive: {timeout: 60s} # tests of reused connections must also pass on a busy machine
 loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.0/20], autoAssign: false}]}
 `
 
-const classes = `
+const classManifests = `
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: {name: headgate}
@@ -39,14 +39,14 @@ metadata: {name: headgate}
 spec: {controller: headgate.io/test}
 `
 
-var shared *daemon
+var sharedDaemon *daemon
 
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
 		needs.OrSkipPackage(netns.Isolated())
 		return product.Shared(m, func(tb testing.TB) {
-			shared = newDaemon(tb, sharedSettings)
-			shared.Start()
+			sharedDaemon = newDaemon(tb, sharedDaemonSettings)
+			sharedDaemon.Start()
 		})
 	}, product.Headgate))
 }
@@ -54,24 +54,24 @@ func TestMain(m *testing.M) {
 // daemon is a `headgate run` process together with its nginx.
 type daemon struct {
 	*product.Gateway
-	edits    atomic.Int32 // counts the writes of manifest files
-	settling sync.Mutex   // guards syncedEdits
-	settled  int32        // how many of the edits the proxy is known to serve
+	edits       atomic.Int32 // counts the writes of manifest files
+	syncMu      sync.Mutex   // guards syncedEdits
+	syncedEdits int32        // how many of the edits the proxy is known to serve
 }
 
 func newDaemon(tb testing.TB, settings string) *daemon {
-	d := &daemon{Gateway: product.NewGateway(tb, commonSettings+settings)}
-	d.Write("classes.yaml", classes)
+	d := &daemon{Gateway: product.NewGateway(tb, baseSettings+settings)}
+	d.Write("classes.yaml", classManifests)
 	return d
 }
 
 // awaitSync waits until the proxy serves all manifests written so far. It returns at once if none was written since the last call.
-func (s *site) settle() {
+func (s *site) awaitSync() {
 	s.t.Helper()
-	s.settling.Lock()
-	defer s.settling.Unlock()
-	if edits := s.edits.Load(); edits != s.settled {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	if edits := s.edits.Load(); edits != s.syncedEdits {
 		s.Settle(s.t)
-		s.settled = edits
+		s.syncedEdits = edits
 	}
 }

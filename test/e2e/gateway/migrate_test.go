@@ -29,11 +29,11 @@ func ingressToMigrate(name, host, path, service string, annotations ...string) s
 
 // This test converts Ingresses to Gateway API with `headgate migrate ingress`. It then serves both versions on different addresses,
 // and compares their responses to the same requests.
-func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
+func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 	s := newSite(t)
-	s.backend("web", reporter("web"))
-	s.backend("next", reporter("next"))
-	s.secret("tls", product.Issue(s.t, nil, "secure", "secure.migrate.test"))
+	s.startBackend("web", echoHandler("web"))
+	s.startBackend("next", echoHandler("next"))
+	s.applyTLSSecret("tls", product.Issue(s.t, nil, "secure", "secure.migrate.test"))
 	s.apply("ingresses", strings.Join([]string{
 		ingressToMigrate("shop", "shop", "/", "web", "app-root: /app", "server-alias: alias.migrate.test", `enable-cors: "true"`, `cors-allow-origin: "https://a.test"`),
 		ingressToMigrate("canary", "shop", "/", "next", `canary: "true"`, "canary-by-header: Canary", "canary-by-cookie: beta"),
@@ -56,16 +56,16 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 	s.apply("migrated", regexp.MustCompile(`(?m)^  gatewayClassName`).ReplaceAllLiteralString(string(out), "  addresses: [{value: $ADDRESS}]\n  gatewayClassName"))
 
 	// The Ingresses also respond on this address until the Gateway is ready.
-	s.await(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500")
-	old := *s
-	old.address = hostAddress
+	s.awaitResponse(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500")
+	ingresses := *s
+	ingresses.address = hostAddress
 	summary := func(r httpclient.Response) string {
-		a := r.Echo
-		return fmt.Sprintln(r.Header.Get("Location"), r.Header.Get("Access-Control-Allow-Origin"), a.Host, a.URI,
-			a.Header.Get("X-Forwarded-Prefix"))
+		received := r.Echo
+		return fmt.Sprintln(r.Header.Get("Location"), r.Header.Get("Access-Control-Allow-Origin"), received.Host, received.URI,
+			received.Header.Get("X-Forwarded-Prefix"))
 	}
 	// Each row holds the expected backend or status, the URL, and any request headers.
-	for _, c := range [][]string{
+	for _, row := range [][]string{
 		{"web", "http://api.migrate.test/api/a%2Fb?q"}, {"next", "http://api.migrate.test/ITEMS/12/a"}, {"404", "http://api.migrate.test/items/a"},
 		{"302", "http://shop.migrate.test/"}, {"301", "http://shop.migrate.test/moved/a?q"}, {"web", "http://alias.migrate.test/a"},
 		{"web", "http://shop.migrate.test/a", "Origin: https://a.test"}, {"web", "http://shop.migrate.test/a", "Origin: https://b.test"},
@@ -73,17 +73,17 @@ func TestMigratedRoutesAnswerLikeTheIngresses(t *testing.T) {
 		{"web", "http://shop.migrate.test/a", "Canary: never", "Cookie: beta=always"},
 		{"308", "http://secure.migrate.test/a?q"}, {"next", "https://secure.migrate.test/a"},
 	} {
-		r := httpclient.Request{URL: c[1], Header: c[2:]}
+		r := httpclient.Request{URL: row[1], Header: row[2:]}
 		s.eventually(func() error { // an Ingress is served without CORS until nginx has reloaded
-			if was, is := summary(old.await(r, c[0])), summary(s.await(r, c[0])); is != was {
-				return fmt.Errorf("%q: the Ingress gives %q, the route %q", c, was, is)
+			if fromIngress, fromRoute := summary(ingresses.awaitResponse(r, row[0])), summary(s.awaitResponse(r, row[0])); fromRoute != fromIngress {
+				return fmt.Errorf("%q: the Ingress gives %q, the route %q", row, fromIngress, fromRoute)
 			}
 			return nil
 		})
 	}
 	// The IP allow-list must still apply, also on the alias and with the canary header.
 	for _, url := range []string{"http://shop.migrate.test/admin/a", "http://alias.migrate.test/admin"} {
-		old.expect(httpclient.Request{URL: url}, "403")
-		s.expect(httpclient.Request{URL: url, Header: []string{"Canary: always"}}, "403")
+		ingresses.expectResponse(httpclient.Request{URL: url}, "403")
+		s.expectResponse(httpclient.Request{URL: url, Header: []string{"Canary: always"}}, "403")
 	}
 }

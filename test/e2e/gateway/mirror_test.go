@@ -24,35 +24,35 @@ func mirrorTo(name string, fields ...string) string {
 
 // startTLSBackend starts an HTTPS backend with a certificate for certHost, and applies its Service and a BackendTLSPolicy. The policy
 // expects <name>.test, so any other certHost fails verification.
-func (s *site) securedBackend(name, host string, handler http.Handler) {
+func (s *site) startTLSBackend(name, certHost string, handler http.Handler) {
 	s.t.Helper()
 	ca, server := product.Issue(s.t, nil, "authority"), httptest.NewUnstartedServer(handler)
-	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, ca, host, host)}}
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, ca, certHost, certHost)}}
 	server.EnableHTTP2, server.Config.ErrorLog = true, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
-	s.bundle(name, ca)
+	s.applyCABundle(name, ca)
 	s.apply("policy-"+name, fmt.Sprintf(`{kind: BackendTLSPolicy, metadata: {name: %[1]s},
 	    spec: {targetRefs: [{group: "", kind: Service, name: %[1]s}],
 		validation: {hostname: %[1]s.test, caCertificateRefs: [{group: "", kind: ConfigMap, name: %[1]s}]}}}`, name))
-	s.service(name, server.Listener.Addr())
+	s.applyService(name, server.Listener.Addr())
 }
 
 // mirrorBackends holds, by name, the backends that record mirrored requests.
-type copies map[string]*backend.Backend
+type mirrorBackends map[string]*backend.Backend
 
-func (c copies) of(name string) *backend.Backend {
+func (c mirrorBackends) add(name string) *backend.Backend {
 	c[name] = &backend.Backend{Name: name}
 	return c[name]
 }
 
 // awaitMirroredRequest returns the copy of a request that the named mirror received. It repeats the request until a copy arrives,
 // because mirroring is best effort.
-func (s *site) awaitCopy(c copies, name string, r httpclient.Request) (a backend.Request) {
+func (s *site) awaitMirroredRequest(mirrors mirrorBackends, name string, r httpclient.Request) (mirrored backend.Request) {
 	s.t.Helper()
 	s.eventually(func() error {
-		if last := c[name].Last(); last != nil && string(last.Body) == r.Body {
-			a = *last
+		if last := mirrors[name].Last(); last != nil && string(last.Body) == r.Body {
+			mirrored = *last
 			return nil
 		}
 		if got := s.send(r); string(got.Echo.Body) != r.Body {
@@ -60,23 +60,23 @@ func (s *site) awaitCopy(c copies, name string, r httpclient.Request) (a backend
 		}
 		return fmt.Errorf("mirror %s has no copy of %d bytes", name, len(r.Body))
 	})
-	return a
+	return mirrored
 }
 
 func TestMirrorFilters(t *testing.T) {
-	s, seen := newSite(t), copies{}
-	var half, none atomic.Int32
-	s.gateway()
-	s.backend("plain", seen.of("plain"))
-	s.backend("h2c", seen.of("h2c"), "appProtocol: kubernetes.io/h2c")
-	s.securedBackend("secured", "secured.test", seen.of("secured"))
-	s.securedBackend("impostor", "other.test", seen.of("impostor")) // has the wrong certificate, so it must get no request
-	s.backend("half", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { half.Add(1) }))
-	s.backend("none", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { none.Add(1) }))
-	s.backend("silent", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
-	s.serveFiltered(filtered("/share", mirrorTo("half", "fraction: {numerator: 1, denominator: 2}"), mirrorTo("none", "percent: 0")),
-		filtered("/silent", mirrorTo("silent"), mirrorTo("missing")),
-		filtered("/old", mirrorTo("impostor"), mirrorTo("plain"),
+	s, mirrors := newSite(t), mirrorBackends{}
+	var halfCount, noneCount atomic.Int32
+	s.applyGateway()
+	s.startBackend("plain", mirrors.add("plain"))
+	s.startBackend("h2c", mirrors.add("h2c"), "appProtocol: kubernetes.io/h2c")
+	s.startTLSBackend("secured", "secured.test", mirrors.add("secured"))
+	s.startTLSBackend("impostor", "other.test", mirrors.add("impostor")) // has the wrong certificate, so it must get no request
+	s.startBackend("half", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { halfCount.Add(1) }))
+	s.startBackend("none", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { noneCount.Add(1) }))
+	s.startBackend("silent", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
+	s.serveRules(ruleWithFilters("/share", mirrorTo("half", "fraction: {numerator: 1, denominator: 2}"), mirrorTo("none", "percent: 0")),
+		ruleWithFilters("/silent", mirrorTo("silent"), mirrorTo("missing")),
+		ruleWithFilters("/old", mirrorTo("impostor"), mirrorTo("plain"),
 			`{type: URLRewrite, urlRewrite: {hostname: inner.test, path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`, mirrorTo("h2c"), mirrorTo("secured")))
 
 	// Filters run in order: "plain" comes before the rewrite and gets the original URL, while the later mirrors get the rewritten URL.
@@ -84,64 +84,64 @@ func TestMirrorFilters(t *testing.T) {
 		for name, want := range map[string]string{
 			"plain": "PUT shop.test/old/a%2Fb?q HTTP/1.1", "h2c": "PUT inner.test/new/a%2Fb?q HTTP/2.0", "secured": "PUT inner.test/new/a%2Fb?q HTTP/1.1",
 		} {
-			a := s.awaitCopy(seen, name, httpclient.Request{
+			mirrored := s.awaitMirroredRequest(mirrors, name, httpclient.Request{
 				Method: "PUT", URL: "http://shop.test/old/a%2Fb?q", Body: body, Header: []string{"A: b", "X-Headgate-Call: a"},
 			})
-			if got := a.Method + " " + a.Host + a.URI + " " + a.Proto; got != want {
+			if got := mirrored.Method + " " + mirrored.Host + mirrored.URI + " " + mirrored.Proto; got != want {
 				t.Errorf("mirror %s got %s, want %s", name, got, want)
 			}
-			hasHeaders(t, a.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:") // the internal header must be removed
+			expectHeaders(t, mirrored.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:") // the internal header must be removed
 		}
 	}
 	// A mirror that hangs or does not exist must not block the request, or later requests on the same connection.
-	kept := s.transport(nil)
-	defer kept.CloseIdleConnections()
-	s.expect(httpclient.Request{URL: "http://shop.test/silent", Via: kept}, "web")
+	keepAlive := s.transport(nil)
+	defer keepAlive.CloseIdleConnections()
+	s.expectResponse(httpclient.Request{URL: "http://shop.test/silent", Via: keepAlive}, "web")
 	// Send requests until the 50% mirror has 100 copies. The choice is random, so the test tolerates up to 80%.
 	var sent int32
 	s.eventually(func() error {
 		for range 20 {
-			s.expect(httpclient.Request{URL: "http://shop.test/share", Via: kept}, "web")
+			s.expectResponse(httpclient.Request{URL: "http://shop.test/share", Via: keepAlive}, "web")
 		}
-		if sent += 20; half.Load() < 100 {
+		if sent += 20; halfCount.Load() < 100 {
 			return errors.New("too few copies")
 		}
 		return nil
 	})
-	if trusted := seen["impostor"].Count() > 0; trusted || none.Load() > 0 || half.Load() > sent*4/5 {
-		t.Errorf("of %d requests, %d went to half and %d to none; the impostor got one: %t", sent, half.Load(), none.Load(), trusted)
+	if impostorReached := mirrors["impostor"].Count() > 0; impostorReached || noneCount.Load() > 0 || halfCount.Load() > sent*4/5 {
+		t.Errorf("of %d requests, %d went to half and %d to none; the impostor got one: %t", sent, halfCount.Load(), noneCount.Load(), impostorReached)
 	}
 }
 
 func TestMirrorOfGRPC(t *testing.T) {
-	s, seen := newSite(t), copies{}
-	s.secret("tls", product.Issue(s.t, nil, "shop", "shop.test"))
-	s.gateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}")
-	s.backend("copy", seen.of("copy"))
-	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s, mirrors := newSite(t), mirrorBackends{}
+	s.applyTLSSecret("tls", product.Issue(s.t, nil, "shop", "shop.test"))
+	s.applyGateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}")
+	s.startBackend("copy", mirrors.add("copy"))
+	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/shop.Cart/Stream" {
 			_, _ = w.Write([]byte(" "))
 			_ = http.NewResponseController(w).Flush()
 		}
-		reporter("web")(w, r)
+		echoHandler("web")(w, r)
 	}))
 	s.apply("route", `{kind: GRPCRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}], filters: [`+mirrorTo("copy")+`]}]}}`)
 	call := httpclient.Request{Method: "POST", URL: "https://shop.test/shop.Cart/Add", Header: []string{"Content-Type: application/grpc"}}
-	s.await(call, "web")
+	s.awaitResponse(call, "web")
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
 	call.Via = httpclient.WithoutLength(transport)
 	for _, size := range []int{1, 12_000} {
-		call.Body = string(grpcFrameOf(make([]byte, size)))
-		hasHeaders(t, s.awaitCopy(seen, "copy", call).Header, "Content-Type: application/grpc", "Te: trailers")
+		call.Body = string(grpcFrame(make([]byte, size)))
+		expectHeaders(t, s.awaitMirroredRequest(mirrors, "copy", call).Header, "Content-Type: application/grpc", "Te: trailers")
 	}
 
 	// A streaming client ends its body only after the response has begun, so mirroring must not wait for the whole body.
-	body, more := io.Pipe()
+	body, bodyWriter := io.Pipe()
 	res := s.httpClient().Open(t, httpclient.Request{
 		Method: "POST", URL: "https://shop.test/shop.Cart/Stream", Header: call.Header, BodyReader: body, Via: transport,
 	})
-	product.Must(t, errors.Join(more.Close(), res.Body.Close()))
+	product.Must(t, errors.Join(bodyWriter.Close(), res.Body.Close()))
 	if res.StatusCode != http.StatusOK {
 		t.Errorf("the stream got %d", res.StatusCode)
 	}

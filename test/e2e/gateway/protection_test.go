@@ -16,27 +16,27 @@ import (
 //
 // In these annotations, "$/" stands for "nginx.ingress.kubernetes.io/".
 const (
-	locked   = "$/auth-type: basic\n    $/auth-secret: staff"
-	mistyped = "$/ssl-redirect: false" // makes the manifest invalid, because annotation values must be strings
-	invalid  = "$/rewrite-target: \"a b\\n\""
-	asEve    = " | Authorization: Basic ZXZlOnB3" // a request header with the login eve:pw
+	basicAuth       = "$/auth-type: basic\n    $/auth-secret: staff"
+	unquotedBoolean = "$/ssl-redirect: false" // makes the manifest invalid, because annotation values must be strings
+	invalidRewrite  = "$/rewrite-target: \"a b\\n\""
+	asEve           = " | Authorization: Basic ZXZlOnB3" // a request header with the login eve:pw
 )
 
 // protectionCase is a manifest file, an optional edit of that file, and the expected responses. In all texts, CASE stands for the
 // case's name, HOST for its hostname and PORT for the gateway's port.
-type protection struct {
+type protectionCase struct {
 	name    string
 	objects []string
 	edit    []string // if set, replaces objects
 	// wantBefore and want apply before and after the edit. Each has the form "URL -> status or name of the backend".
 	// A URL that begins with "/" is relative to HOST.
-	before, want []string
-	problems     []string // strings that `headgate status` must print
+	wantBefore, want []string
+	problems         []string // strings that `headgate status` must print
 }
 
 // ingressYAML returns an Ingress that was created in the given year, which matters because the older object wins a conflict. Each path
 // has the form "[host]/path[ service]". The defaults are HOST and the Service web.
-func ingressText(name string, year int, annotations string, paths ...string) string {
+func ingressYAML(name string, year int, annotations string, paths ...string) string {
 	text := fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: CASE-%s\n  creationTimestamp: %d-01-01T00:00:00Z\n  annotations:\n    %s\n"+
 		"spec:\n  ingressClassName: headgate\n  rules:\n", name, year, strings.ReplaceAll(annotations, "$/", "nginx.ingress.kubernetes.io/"))
 	for _, path := range paths {
@@ -50,7 +50,7 @@ func ingressText(name string, year int, annotations string, paths ...string) str
 
 // httpRouteYAML returns an HTTPRoute that was created in the given year. Each rule is a path prefix or the YAML of a match. A leading
 // "!" adds an ExternalAuth filter, whose server always responds with 401.
-func routeText(name string, year int, rules ...string) string {
+func httpRouteYAML(name string, year int, rules ...string) string {
 	text := fmt.Sprintf("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata:\n  name: CASE-%s\n  creationTimestamp: %d-01-01T00:00:00Z\n"+
 		"spec:\n  parentRefs: [{name: edge, namespace: default}]\n  hostnames: [HOST]\n  rules:\n", name, year)
 	for _, rule := range rules {
@@ -60,64 +60,66 @@ func routeText(name string, year int, rules ...string) string {
 		}
 		text += "  - matches: [{" + match + "}]\n    backendRefs: [{name: web, port: 80}]\n"
 		if guarded {
-			text += "    filters: [" + authBy("auth", "protocol: HTTP") + "]\n"
+			text += "    filters: [" + externalAuthFilter("auth", "protocol: HTTP") + "]\n"
 		}
 	}
 	return text
 }
 
-func changed(text string, pairs ...string) string { return strings.NewReplacer(pairs...).Replace(text) }
+func replace(text string, oldAndNew ...string) string {
+	return strings.NewReplacer(oldAndNew...).Replace(text)
+}
 
-func elsewhere(text string) string {
-	return changed(text, "metadata:\n", "metadata:\n  namespace: other\n")
+func inOtherNamespace(text string) string {
+	return replace(text, "metadata:\n", "metadata:\n  namespace: other\n")
 }
 
 // manifestMistakeCases covers mistakes that only manifest files can contain, because no API server validates them.
-func mistakesInFolders() []protection {
-	site, admin := ingressText("site", 2020, "", "/"), ingressText("admin", 2021, locked, "/admin")
-	root, open, guarded := routeText("r", 2020, "/"), routeText("r", 2020, "/", "/admin"), routeText("r", 2020, "/", "!/admin")
+func manifestMistakeCases() []protectionCase {
+	public, admin := ingressYAML("site", 2020, "", "/"), ingressYAML("admin", 2021, basicAuth, "/admin")
+	root, open, guarded := httpRouteYAML("r", 2020, "/"), httpRouteYAML("r", 2020, "/", "/admin"), httpRouteYAML("r", 2020, "/", "!/admin")
 	users := "apiVersion: v1\nkind: Secret\nmetadata: {name: CASE}\nstringData: {auth: \"ann:{PLAIN}pw\\neve:{PLAIN}pw\"}\n"
-	team := changed(admin, "secret: staff", "secret: CASE")
+	adminWithOwnUsers := replace(admin, "secret: staff", "secret: CASE")
 	grant := "apiVersion: gateway.networking.k8s.io/v1\nkind: ReferenceGrant\nmetadata: {name: CASE, namespace: other}\n" +
 		"spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: default}], to: [{group: '', kind: Service}]}\n"
-	across := changed(root, "name: web", "name: web, namespace: other")
-	cases := []protection{{
-		name: "edit", objects: []string{site}, edit: []string{ingressText("site", 2020, locked+"\n    "+mistyped, "/")},
-		before: []string{"/ -> web"}, want: []string{"/ -> 503"}, problems: []string{"Ingress default/CASE-site", "ClosedForProtection"},
+	crossNamespaceRoute := replace(root, "name: web", "name: web, namespace: other")
+	cases := []protectionCase{{
+		name: "edit", objects: []string{public}, edit: []string{ingressYAML("site", 2020, basicAuth+"\n    "+unquotedBoolean, "/")},
+		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 503"}, problems: []string{"Ingress default/CASE-site", "ClosedForProtection"},
 	}, {
-		name: "ranges", objects: []string{site}, edit: []string{ingressText("site", 2020, "$/allowlist-source-range: [192.0.2.0/24]", "/")},
-		before: []string{"/ -> web"}, want: []string{"/ -> 403"},
+		name: "ranges", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/allowlist-source-range: [192.0.2.0/24]", "/")},
+		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 403"},
 	}, {
-		name: "harmless", objects: []string{site, admin}, edit: []string{ingressText("site", 2020, mistyped, "/"), changed(admin, "pathType", "pathtype")},
+		name: "harmless", objects: []string{public, admin}, edit: []string{ingressYAML("site", 2020, unquotedBoolean, "/"), replace(admin, "pathType", "pathtype")},
 		want: []string{"/ -> web", "/admin -> 401"},
 	}, {
-		name: "unprotected", objects: []string{site, ingressText("new", 2021, mistyped, "/new next")}, want: []string{"/new -> web"},
+		name: "unprotected", objects: []string{public, ingressYAML("new", 2021, unquotedBoolean, "/new next")}, want: []string{"/new -> web"},
 	}, {
 		// The next two edits remove the user eve, but are invalid. The old Secret must not let her in.
-		name: "user", objects: []string{users, team}, edit: []string{changed(users, "stringData", "data", `\neve:{PLAIN}pw`, ""), team},
-		before: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
+		name: "user", objects: []string{users, adminWithOwnUsers}, edit: []string{replace(users, "stringData", "data", `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
+		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
-		name: "user-syntax", objects: []string{users, team}, edit: []string{changed(users, `\neve:{PLAIN}pw`, ""), team + "\tx"},
-		before: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
+		name: "user-syntax", objects: []string{users, adminWithOwnUsers}, edit: []string{replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers + "\tx"},
+		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
-		name: "user-kept", objects: []string{users, team}, edit: []string{users, team, "a: [\n"}, want: []string{"/admin" + asEve + " -> web"},
+		name: "user-kept", objects: []string{users, adminWithOwnUsers}, edit: []string{users, adminWithOwnUsers, "a: [\n"}, want: []string{"/admin" + asEve + " -> web"},
 	}, {
 		// The next cases define the same object more than once.
-		name: "twice", objects: []string{site, ingressText("site", 2020, "", "/"), users, users, team}, want: []string{"/ -> web", "/admin" + asEve + " -> web"},
+		name: "twice", objects: []string{public, ingressYAML("site", 2020, "", "/"), users, users, adminWithOwnUsers}, want: []string{"/ -> web", "/admin" + asEve + " -> web"},
 	}, {
-		name: "second", objects: []string{site, ingressText("site", 2020, locked, "/")}, want: []string{"/ -> 503"},
+		name: "second", objects: []string{public, ingressYAML("site", 2020, basicAuth, "/")}, want: []string{"/ -> 503"},
 	}, {
-		name: "first", objects: []string{ingressText("site", 2020, locked, "/"), site}, want: []string{"/ -> 401"},
+		name: "first", objects: []string{ingressYAML("site", 2020, basicAuth, "/"), public}, want: []string{"/ -> 401"},
 	}, {
-		name: "third", objects: []string{site, admin, changed(admin, "/admin", "/billing"), changed(admin, "/admin", "/metrics")},
+		name: "third", objects: []string{public, admin, replace(admin, "/admin", "/billing"), replace(admin, "/admin", "/metrics")},
 		want: []string{"/ -> web", "/admin -> 401", "/billing -> 503", "/metrics -> 503"},
 	}, {
-		name: "only-third", objects: []string{site, ingressText("site", 2020, "", "/", "/news"), ingressText("site", 2020, locked, "/")}, want: []string{"/ -> 503"},
+		name: "only-third", objects: []string{public, ingressYAML("site", 2020, "", "/", "/news"), ingressYAML("site", 2020, basicAuth, "/")}, want: []string{"/ -> 503"},
 	}, {
-		name: "second-users", objects: []string{users, changed(users, `\neve:{PLAIN}pw`, ""), team}, want: []string{"/admin" + asEve + " -> 503"},
+		name: "second-users", objects: []string{users, replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
-		name: "grant", objects: []string{grant, across}, edit: []string{changed(grant, "kind: Service", "kind: Service, nam: next"), across},
-		before: []string{"/ -> web"}, want: []string{"/ -> 500"},
+		name: "grant", objects: []string{grant, crossNamespaceRoute}, edit: []string{replace(grant, "kind: Service", "kind: Service, nam: next"), crossNamespaceRoute},
+		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 500"},
 	}}
 	// Each mistake is a list of old and new strings that corrupts the manifest of the protected Ingress.
 	for i, mistake := range [][]string{
@@ -137,8 +139,8 @@ func mistakesInFolders() []protection {
 		{"apiVersion", "kind: List\napiVersion: v1\nitems:\n- apiVersion", "\n", "\n  ", "basic", `"basic`},
 		{"apiVersion", "kind: List\napiVersion: v1\nitem:\n- apiVersion", "\n", "\n  "}, {"apiVersion", "- apiVersion", "\n", "\n  "},
 	} {
-		cases = append(cases, protection{
-			name: fmt.Sprint("ingress-", i), objects: []string{site}, edit: []string{site, changed(admin, mistake...)}, want: []string{"/admin -> 503", "/ -> web"},
+		cases = append(cases, protectionCase{
+			name: fmt.Sprint("ingress-", i), objects: []string{public}, edit: []string{public, replace(admin, mistake...)}, want: []string{"/admin -> 503", "/ -> web"},
 		})
 	}
 	// These mistakes corrupt an HTTPRoute. Each is tested as an edit of an existing route, and in a new route.
@@ -148,170 +150,170 @@ func mistakesInFolders() []protection {
 		{"  hostnames: [HOST]\n", "", "    backendRefs", "    hostnames: [HOST]\n    backendRefs"}, {"[HOST]", "[HOST"},
 		{"namespace: default}", "namespace: default, port: http}"},
 	} {
-		want, added := []string{"/admin -> 500", "/ -> web"}, changed(routeText("new", 2021, "!/admin"), mistake...)
+		want, added := []string{"/admin -> 500", "/ -> web"}, replace(httpRouteYAML("new", 2021, "!/admin"), mistake...)
 		cases = append(cases,
-			protection{name: fmt.Sprint("route-", i), objects: []string{open}, edit: []string{changed(guarded, mistake...)}, want: want},
-			protection{name: fmt.Sprint("new-route-", i), objects: []string{root}, edit: []string{root, added}, want: want})
+			protectionCase{name: fmt.Sprint("route-", i), objects: []string{open}, edit: []string{replace(guarded, mistake...)}, want: want},
+			protectionCase{name: fmt.Sprint("new-route-", i), objects: []string{root}, edit: []string{root, added}, want: want})
 	}
 	return cases
 }
 
 // lastGoodVersionCases covers invalid objects. The gateway normally keeps serving the last good version of such an object, but must
 // not do so for paths that the new version would have protected.
-func lastGoodVersions() []protection {
-	site, regex := ingressText("site", 2020, "", "/"), locked+"\n    $/use-regex: 'true'"
-	lockedSite, broken := ingressText("site", 2020, locked, "/"), locked+"\n    "+invalid
-	return []protection{{
-		name: "path", objects: []string{site, ingressText("admin", 2021, regex, "/admin")}, edit: []string{site, ingressText("admin", 2021, regex, "/admin", "/billing", "/v(1")},
-		before: []string{"/billing -> web"}, want: []string{"/billing -> 503", "/admin -> 401", "/ -> web"},
+func lastGoodVersionCases() []protectionCase {
+	public, regex := ingressYAML("site", 2020, "", "/"), basicAuth+"\n    $/use-regex: 'true'"
+	lockedSite, broken := ingressYAML("site", 2020, basicAuth, "/"), basicAuth+"\n    "+invalidRewrite
+	return []protectionCase{{
+		name: "path", objects: []string{public, ingressYAML("admin", 2021, regex, "/admin")}, edit: []string{public, ingressYAML("admin", 2021, regex, "/admin", "/billing", "/v(1")},
+		wantBefore: []string{"/billing -> web"}, want: []string{"/billing -> 503", "/admin -> 401", "/ -> web"},
 	}, {
 		name:    "host",
-		objects: []string{ingressText("site", 2020, "", "*.HOST/"), ingressText("admin", 2021, locked, "a.HOST/")},
-		edit:    []string{ingressText("site", 2020, "", "*.HOST/"), ingressText("admin", 2021, broken+"\n    $/server-alias: c.HOST", "a.HOST/", "b.HOST/")},
+		objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, basicAuth, "a.HOST/")},
+		edit:    []string{ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, broken+"\n    $/server-alias: c.HOST", "a.HOST/", "b.HOST/")},
 		want:    []string{"a.HOST:PORT/ -> 401", "b.HOST:PORT/ -> 503", "c.HOST:PORT/ -> 401", "d.HOST:PORT/ -> web"},
 	}, {
-		name: "exception", objects: []string{lockedSite, ingressText("open", 2021, "", "/help", "/news")}, edit: []string{lockedSite, ingressText("open", 2021, invalid, "/help")},
-		before: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"}, problems: []string{"by a rule of its last good version"},
+		name: "exception", objects: []string{lockedSite, ingressYAML("open", 2021, "", "/help", "/news")}, edit: []string{lockedSite, ingressYAML("open", 2021, invalidRewrite, "/help")},
+		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"}, problems: []string{"by a rule of its last good version"},
 	}, {
 		name:    "left-host",
-		objects: []string{ingressText("site", 2020, locked, "*.HOST/admin"), ingressText("open", 2021, "", "a.HOST/")},
-		edit:    []string{ingressText("site", 2020, locked, "*.HOST/admin"), ingressText("open", 2021, invalid, "b.HOST/")},
+		objects: []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, "", "a.HOST/")},
+		edit:    []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, invalidRewrite, "b.HOST/")},
 		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
-		name:    "route-exception",
-		objects: []string{routeText("site", 2020, "!/"), routeText("open", 2021, "/help", "/news")},
-		edit:    []string{routeText("site", 2020, "!/"), routeText("open", 2021, "/help", "path: {type: RegularExpression, value: '/v(1'}")},
-		before:  []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"},
+		name:       "route-exception",
+		objects:    []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "/news")},
+		edit:       []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "path: {type: RegularExpression, value: '/v(1'}")},
+		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"},
 	}, {
 		name:    "route-left-host",
-		objects: []string{changed(routeText("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"), changed(routeText("open", 2021, "/"), "[HOST]", "[a.HOST]")},
-		edit:    []string{changed(routeText("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"), changed(routeText("open", 2021, "/"), "  hostnames: [HOST]", "  x: y")},
+		objects: []string{replace(httpRouteYAML("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"), replace(httpRouteYAML("open", 2021, "/"), "[HOST]", "[a.HOST]")},
+		edit:    []string{replace(httpRouteYAML("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"), replace(httpRouteYAML("open", 2021, "/"), "  hostnames: [HOST]", "  x: y")},
 		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
-		name: "redirect", objects: []string{site}, edit: []string{ingressText("site", 2020, "$/permanent-redirect: new.example.test", "/")},
-		before: []string{"/ -> web"}, want: []string{"/ -> 503"},
+		name: "redirect", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/permanent-redirect: new.example.test", "/")},
+		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 503"},
 	}, {
-		name: "no-redirect", objects: []string{ingressText("site", 2020, `$/permanent-redirect: ""`, "/")}, want: []string{"/ -> web"},
+		name: "no-redirect", objects: []string{ingressYAML("site", 2020, `$/permanent-redirect: ""`, "/")}, want: []string{"/ -> web"},
 	}, {
-		name: "no-ca", objects: []string{ingressText("site", 2020, `$/auth-tls-verify-client: "on"`, "/")}, want: []string{"/ -> 503"},
+		name: "no-ca", objects: []string{ingressYAML("site", 2020, `$/auth-tls-verify-client: "on"`, "/")}, want: []string{"/ -> 503"},
 	}, {
-		name: "route-host", objects: []string{routeText("site", 2020, "/"), changed(routeText("admin", 2021, "!/admin"), "[HOST]", "['HOST:80']")},
+		name: "route-host", objects: []string{httpRouteYAML("site", 2020, "/"), replace(httpRouteYAML("admin", 2021, "!/admin"), "[HOST]", "['HOST:80']")},
 		want: []string{"/admin -> 500", "/ -> web"},
 	}, {
-		name: "no-type", objects: []string{site}, edit: []string{ingressText("site", 2020, "$/auth-secret: staff", "/")},
+		name: "no-type", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/auth-secret: staff", "/")},
 		want: []string{"/ -> 503"}, problems: []string{"auth-type is not set; add it, or remove this one to open the paths"},
 	}}
 }
 
 // conflictCases covers protected rules whose requests go to another, older object.
-func conflicts() []protection {
-	site, admin := ingressText("site", 2020, "", "/", "/admin/help"), routeText("r", 2021, "!/admin", "/admin/news")
-	pages := "\n    $/custom-http-errors: '401,403'\n    $/default-backend: "
-	return []protection{{
-		name: "route-loses", objects: []string{site, admin}, problems: []string{`HTTPRoute default/CASE-r restricts access to "/admin"`},
+func conflictCases() []protectionCase {
+	public, admin := ingressYAML("site", 2020, "", "/", "/admin/help"), httpRouteYAML("r", 2021, "!/admin", "/admin/news")
+	errorPagesFrom := "\n    $/custom-http-errors: '401,403'\n    $/default-backend: "
+	return []protectionCase{{
+		name: "route-loses", objects: []string{public, admin}, problems: []string{`HTTPRoute default/CASE-r restricts access to "/admin"`},
 		want: []string{"/admin -> 503", "/admin/x -> 503", "/admin/help -> web", "/admin/news -> web", "/administrator -> web", "/ -> web", "HOST:8401/admin -> web"},
 	}, {
-		name: "conditions", objects: []string{site, routeText("r", 2021, "!method: POST", "!path: {type: RegularExpression, value: '/users/[0-9]+'}")},
+		name: "conditions", objects: []string{public, httpRouteYAML("r", 2021, "!method: POST", "!path: {type: RegularExpression, value: '/users/[0-9]+'}")},
 		want: []string{"POST HOST:PORT/ -> 503", "/ -> web", "/users/7 -> 503", "/users/7x -> web"},
 	}, {
-		name: "ingress-loses", objects: []string{routeText("r", 2019, "/", "/admin/help"), ingressText("admin", 2020, locked, "/admin")},
+		name: "ingress-loses", objects: []string{httpRouteYAML("r", 2019, "/", "/admin/help"), ingressYAML("admin", 2020, basicAuth, "/admin")},
 		want: []string{"/admin -> 503", "/admin/help -> web", "/ -> web"},
 	}, {
-		name: "wildcard", objects: []string{ingressText("site", 2020, "", "*.HOST/"), changed(admin, "[HOST]", "[a.HOST]")},
+		name: "wildcard", objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), replace(admin, "[HOST]", "[a.HOST]")},
 		want: []string{"a.HOST:PORT/admin -> 503", "b.HOST:PORT/admin -> web"},
 	}, {
-		name: "resolved", objects: []string{site, admin}, edit: []string{site}, before: []string{"/admin -> 503"}, want: []string{"/admin -> web"},
+		name: "resolved", objects: []string{public, admin}, edit: []string{public}, wantBefore: []string{"/admin -> 503"}, want: []string{"/admin -> web"},
 	}, {
 		// An object in another namespace must not be able to block the path, so the conflict is only reported.
-		name: "stranger", objects: []string{site, elsewhere(admin)}, want: []string{"/admin -> web"},
+		name: "stranger", objects: []string{public, inOtherNamespace(admin)}, want: []string{"/admin -> web"},
 		problems: []string{`HTTPRoute other/CASE-r restricts access to "/admin" on host "HOST", but Ingress default/CASE-site gets those requests, so that check is not in force`},
 	}, {
-		name: "other-check", objects: []string{ingressText("site", 2020, locked, "/"), admin}, want: []string{"/admin -> 401"},
+		name: "other-check", objects: []string{ingressYAML("site", 2020, basicAuth, "/"), admin}, want: []string{"/admin -> 401"},
 	}, {
-		name: "same-path", objects: []string{ingressText("site", 2020, "", "/", "/admin"), ingressText("admin", 2021, locked, "/admin")},
+		name: "same-path", objects: []string{ingressYAML("site", 2020, "", "/", "/admin"), ingressYAML("admin", 2021, basicAuth, "/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
-		name: "same-match", objects: []string{routeText("old", 2020, "/admin"), routeText("new", 2021, "!/admin")}, want: []string{"/admin -> web"},
+		name: "same-match", objects: []string{httpRouteYAML("old", 2020, "/admin"), httpRouteYAML("new", 2021, "!/admin")}, want: []string{"/admin -> web"},
 		problems: []string{"but HTTPRoute default/CASE-old gets those requests, so that check is not in force"},
 	}, {
-		name: "alias", objects: []string{site, ingressText("admin", 2021, locked+"\n    $/server-alias: HOST", "a.HOST/admin")},
+		name: "alias", objects: []string{public, ingressYAML("admin", 2021, basicAuth+"\n    $/server-alias: HOST", "a.HOST/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
 		// In the remaining cases, a Service may serve the error pages only if it is not the backend of a protected path.
-		name: "error-page", objects: []string{ingressText("shop", 2020, locked+pages+"next", "/ next", "/api")}, want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
+		name: "error-page", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"next", "/ next", "/api")}, want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
 	}, {
 		name: "drafted", want: []string{"/ -> 401"}, objects: []string{
-			ingressText("shop", 2020, locked+pages+"drafted", "/"), changed(ingressText("app", 2021, locked, "a.HOST/ drafted"), "ImplementationSpecific", "prefix"),
+			ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"drafted", "/"), replace(ingressYAML("app", 2021, basicAuth, "a.HOST/ drafted"), "ImplementationSpecific", "prefix"),
 		},
 	}, {
-		name: "own-pages", objects: []string{ingressText("shop", 2020, locked+pages+"pages", "/")}, want: []string{"/ -> pages"},
+		name: "own-pages", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"pages", "/")}, want: []string{"/ -> pages"},
 	}, {
-		name: "later", objects: []string{ingressText("shop", 2020, locked+pages+"later", "/")}, before: []string{"/ -> later"},
-		edit: []string{ingressText("shop", 2020, locked+pages+"later", "/"), ingressText("app", 2021, locked, "a.HOST/ later")}, want: []string{"/ -> 401"},
+		name: "later", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"later", "/")}, wantBefore: []string{"/ -> later"},
+		edit: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"later", "/"), ingressYAML("app", 2021, basicAuth, "a.HOST/ later")}, want: []string{"/ -> 401"},
 	}}
 }
 
-func (p *protection) fill(texts []string) (filled []string) {
+func (p *protectionCase) expandPlaceholders(texts []string) (filled []string) {
 	for _, text := range texts {
 		if text[0] == '/' {
 			text = "HOST:PORT" + text
 		}
-		filled = append(filled, changed(text, "HOST", p.name+".test", "CASE", p.name, "PORT", "8400"))
+		filled = append(filled, replace(text, "HOST", p.name+".test", "CASE", p.name, "PORT", "8400"))
 	}
 	return filled
 }
 
-func TestWhatIsProtectedStaysClosed(t *testing.T) {
+func TestAccessControlFailsClosed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.namespace, s.address = "default", hostAddress
-	s.ownDaemon(`listeners: {http: ["0.0.0.0:8400", "0.0.0.0:8401"], https: []}`)
-	s.echoes("web", "next", "pages", "later", "drafted")
-	s.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
+	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8400", "0.0.0.0:8401"], https: []}`)
+	s.startEchoBackends("web", "next", "pages", "later", "drafted")
+	s.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
 	s.apply("common", `{apiVersion: v1, kind: Secret, metadata: {name: staff}, stringData: {auth: "ann:{PLAIN}pw"}}
 ---
 {kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
     listeners: [{name: http, port: 8400, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]}}`)
-	(&site{daemon: s.daemon, t: t, namespace: "other"}).echoes("web")
+	(&site{daemon: s.daemon, t: t, namespace: "other"}).startEchoBackends("web")
 
 	var before, want, problems []string
-	cases := slices.Concat(mistakesInFolders(), lastGoodVersions(), conflicts())
+	cases := slices.Concat(manifestMistakeCases(), lastGoodVersionCases(), conflictCases())
 	for _, c := range cases {
-		s.write(c.name, []byte(strings.Join(c.fill(c.objects), "---\n")))
-		before, want, problems = append(before, c.fill(c.before)...), append(want, c.fill(c.want)...), append(problems, c.fill(c.problems)...)
+		s.applyVerbatim(c.name, []byte(strings.Join(c.expandPlaceholders(c.objects), "---\n")))
+		before, want, problems = append(before, c.expandPlaceholders(c.wantBefore)...), append(want, c.expandPlaceholders(c.want)...), append(problems, c.expandPlaceholders(c.problems)...)
 	}
-	s.answers(before...)
+	s.awaitResults(before...)
 	for _, c := range cases {
 		if c.edit != nil {
-			s.write(c.name, []byte(strings.Join(c.fill(c.edit), "---\n")))
+			s.applyVerbatim(c.name, []byte(strings.Join(c.expandPlaceholders(c.edit), "---\n")))
 		}
 	}
-	s.answers(want...)
-	s.awaitWords("status", problems...)
-	s.awaitWords("explain http://route-loses.test:8400/admin", "HTTPRoute", "restricts access to this request")
-	s.awaitWords("check", "Ingress default/same-path-site", "Ingress default/no-type-site", "Ingress default/redirect-site", "HTTPRoute other/stranger-r")
+	s.awaitResults(want...)
+	s.awaitVerbatimOutput("status", problems...)
+	s.awaitVerbatimOutput("explain http://route-loses.test:8400/admin", "HTTPRoute", "restricts access to this request")
+	s.awaitVerbatimOutput("check", "Ingress default/same-path-site", "Ingress default/no-type-site", "Ingress default/redirect-site", "HTTPRoute other/stranger-r")
 
 	s.Stop()
 	s.Start()
 	s.edits.Add(1) // makes the next request wait until the restarted daemon is in sync
-	s.answers(want...)
+	s.awaitResults(want...)
 }
 
 // The default IP allow-list of the host's configuration also applies to TLSRoutes and TCPRoutes.
-func TestDefaultRangesHoldForRoutesOfEveryKind(t *testing.T) {
+func TestDefaultAllowListAppliesToTLSAndTCPRoutes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.ownDaemon(`listeners: {http: ["0.0.0.0:8402"], https: []}
+	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8402"], https: []}
 ingressDefaults: {allowlistSourceRange: [192.0.2.0/24]}`)
-	s.greeter("plain", nil)
-	s.secret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
-	s.gateway(`{name: db, port: 8403, protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`, `{name: tcp, port: 8404, protocol: TCP}`)
-	s.tlsRoute("db", "db", "db.sni.test", "{name: plain, port: 80}")
+	s.startGreeter("plain", nil)
+	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
+	s.applyGateway(`{name: db, port: 8403, protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`, `{name: tcp, port: 8404, protocol: TCP}`)
+	s.applyTLSRoute("db", "db", "db.sni.test", "{name: plain, port: 80}")
 	s.apply("tcp", `{kind: TCPRoute, metadata: {name: tcp}, spec: {parentRefs: [{name: edge, sectionName: tcp}], rules: [{backendRefs: [{name: plain, port: 80}]}]}}`)
-	s.settle()
-	s.awaitWords("explain -o json --client 198.51.100.1 tcp://"+s.address+":8404", "ClientRefused")
-	s.awaitWords("check", "TLSRoute "+s.namespace+"/db", "admits only clients that the default source ranges allow")
-	if got := s.greeting("db.sni.test:8403"); got != "closed" {
+	s.awaitSync()
+	s.awaitVerbatimOutput("explain -o json --client 198.51.100.1 tcp://"+s.address+":8404", "ClientRefused")
+	s.awaitVerbatimOutput("check", "TLSRoute "+s.namespace+"/db", "admits only clients that the default source ranges allow")
+	if got := s.readGreeting("db.sni.test:8403"); got != "closed" {
 		t.Errorf("a client outside the ranges: got %s", got)
 	}
 }

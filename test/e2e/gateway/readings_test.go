@@ -19,32 +19,32 @@ import (
 )
 
 const (
-	withPassword = "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: staff"
-	withRegex    = `nginx.ingress.kubernetes.io/use-regex: "true"`
-	forOthers    = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
+	withPassword   = "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: staff"
+	withRegex      = `nginx.ingress.kubernetes.io/use-regex: "true"`
+	denyTestClient = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
 )
 
 // pathFixture tests ambiguous paths, which it sends byte for byte to its own daemon.
 //
 // Backends normalize paths in different ways. For example, the gateway routes /admin;a to the rule for "/", but a backend may strip
 // ";a" and serve /admin. The gateway must respond with 400 if any such interpretation would bypass access control.
-type spelled struct {
+type pathFixture struct {
 	*site
 	// port serves the Ingresses over HTTP, port+1 serves them over HTTPS, and port+2 serves the Gateway.
 	port      int
 	manifests []string
 }
 
-func newSpelled(t *testing.T, port int, settings string) *spelled {
+func newPathFixture(t *testing.T, port int, settings string) *pathFixture {
 	t.Helper()
-	s := &spelled{site: newSite(t), port: port}
-	s.ownDaemon(fmt.Sprintf("listeners: {http: [\"0.0.0.0:%d\"], https: [\"0.0.0.0:%d\"]}\n%s", port, port+1, settings))
+	s := &pathFixture{site: newSite(t), port: port}
+	s.startOwnDaemon(fmt.Sprintf("listeners: {http: [\"0.0.0.0:%d\"], https: [\"0.0.0.0:%d\"]}\n%s", port, port+1, settings))
 	s.address = hostAddress
 	s.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: %d, protocol: HTTP}]}}`, port+2))
-	tell := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Target", r.RequestURI) })
-	s.backend("web", tell)
-	s.backend("next", tell)
-	s.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	echoRequestURI := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Target", r.RequestURI) })
+	s.startBackend("web", echoRequestURI)
+	s.startBackend("next", echoRequestURI)
+	s.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") == "" {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
@@ -54,7 +54,7 @@ func newSpelled(t *testing.T, port int, settings string) *spelled {
 }
 
 // addIngress adds an Ingress with one path. A leading "=" selects the path type Exact.
-func (s *spelled) ingress(host, path string, annotations ...string) {
+func (s *pathFixture) addIngress(host, path string, annotations ...string) {
 	pathType := "ImplementationSpecific"
 	if exact, found := strings.CutPrefix(path, "="); found {
 		path, pathType = exact, "Exact"
@@ -70,22 +70,22 @@ func (s *spelled) ingress(host, path string, annotations ...string) {
 }
 
 // addHTTPRoute adds an HTTPRoute. Its host must end in ".gw", so that portOf sends its requests to the Gateway.
-func (s *spelled) route(host string, rules ...string) {
-	s.manifests = append(s.manifests, ruleRoute("HTTPRoute", fmt.Sprintf("r%03d", len(s.manifests)), strconv.Quote(host), rules...))
+func (s *pathFixture) addHTTPRoute(host string, rules ...string) {
+	s.manifests = append(s.manifests, routeManifest("HTTPRoute", fmt.Sprintf("r%03d", len(s.manifests)), strconv.Quote(host), rules...))
 }
 
 // ruleWithAuth returns an HTTPRoute rule that requires an Authorization header.
-func checked(match string) string {
-	return `{matches: [` + match + `], filters: [` + authBy("auth", "protocol: HTTP") + `], backendRefs: [{name: web, port: 80}]}`
+func ruleWithAuth(match string) string {
+	return `{matches: [` + match + `], filters: [` + externalAuthFilter("auth", "protocol: HTTP") + `], backendRefs: [{name: web, port: 80}]}`
 }
 
 // rawTargetTransport sends a request target unchanged, without the escaping that net/url would apply.
-type asWritten struct {
+type rawTargetTransport struct {
 	http.RoundTripper
 	target string
 }
 
-func (w asWritten) RoundTrip(r *http.Request) (*http.Response, error) {
+func (w rawTargetTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if strings.HasPrefix(w.target, "//") {
 		r.URL.Path = w.target // in Opaque, a leading "//" would start a host
 	} else {
@@ -94,7 +94,7 @@ func (w asWritten) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.RoundTripper.RoundTrip(r) //nolint:wrapcheck // a transport passes errors on
 }
 
-func (s *spelled) portOf(host string) int {
+func (s *pathFixture) portOf(host string) int {
 	if strings.Contains(host, ".gw") {
 		return s.port + 2
 	}
@@ -102,8 +102,8 @@ func (s *spelled) portOf(host string) int {
 }
 
 // getOverHTTP1 returns the status, followed by the request target that the backend received, if any.
-func (s *spelled) overHTTP1(host, target string, header []string) string {
-	s.settle()
+func (s *pathFixture) getOverHTTP1(host, target string, header []string) string {
+	s.awaitSync()
 	conn, err := (&net.Dialer{}).DialContext(s.t.Context(), "tcp", net.JoinHostPort(s.address, strconv.Itoa(s.portOf(host))))
 	if err != nil {
 		return err.Error()
@@ -120,7 +120,7 @@ func (s *spelled) overHTTP1(host, target string, header []string) string {
 	return strings.TrimSpace(strconv.Itoa(res.StatusCode) + " " + res.Header.Get("Target"))
 }
 
-func (s *spelled) overHTTP2(host, target string, header []string) string {
+func (s *pathFixture) getOverHTTP2(host, target string, header []string) string {
 	transport, url := s.transport(nil), fmt.Sprintf("https://%s:%d", host, s.port+1)
 	defer transport.CloseIdleConnections()
 	transport.Protocols = &http.Protocols{}
@@ -129,11 +129,11 @@ func (s *spelled) overHTTP2(host, target string, header []string) string {
 		transport.Protocols.SetUnencryptedHTTP2(true)
 		url = fmt.Sprintf("http://%s:%d", host, port)
 	}
-	got := s.send(httpclient.Request{URL: url, Header: header, Via: asWritten{transport, target}})
+	got := s.send(httpclient.Request{URL: url, Header: header, Via: rawTargetTransport{transport, target}})
 	return strings.TrimSpace(got.String() + " " + got.Header.Get("Target"))
 }
 
-func (s *spelled) explained(host, target string) (e explain.Explanation) {
+func (s *pathFixture) runExplain(host, target string) (e explain.Explanation) {
 	out := s.Output("explain", fmt.Sprintf("http://%s:%d%s", host, s.portOf(host), target), "-o", "json")
 	if err := json.NewDecoder(strings.NewReader(out)).Decode(&e); err != nil {
 		s.t.Errorf("explain %s%s: %v\n%s", host, target, err, out)
@@ -144,13 +144,13 @@ func (s *spelled) explained(host, target string) (e explain.Explanation) {
 // applyAndExpect applies the added objects, and checks each line over HTTP/1.1 and HTTP/2. A line has the form "host target[ signed]
 // -> status[ target at the backend]". The word "signed" adds a valid login. A bare "200" means that the backend must receive the
 // target unchanged.
-func (s *spelled) check(lines ...string) {
+func (s *pathFixture) applyAndExpect(lines ...string) {
 	s.t.Helper()
-	s.ingress("ready.test", "/", withRegex)
+	s.addIngress("ready.test", "/", withRegex)
 	s.apply("all", strings.Join(s.manifests, "\n---\n"))
 	for i, line := range append([]string{"ready.test / -> 200"}, lines...) {
-		question, want, _ := strings.Cut(line, " -> ")
-		words := strings.Fields(question)
+		request, want, _ := strings.Cut(line, " -> ")
+		words := strings.Fields(request)
 		host, target := words[0], words[1]
 		var header []string
 		if len(words) > 2 {
@@ -159,12 +159,12 @@ func (s *spelled) check(lines ...string) {
 		if want == "200" {
 			want += " " + target
 		}
-		got := s.overHTTP1(host, target, header)
+		got := s.getOverHTTP1(host, target, header)
 		// The proxy serves regular expressions only after validating them, so poll for ready.test and for the caller's first line. That line
 		// should use a regular expression.
 		if i <= 1 {
 			s.eventually(func() error {
-				if got = s.overHTTP1(host, target, header); got != want {
+				if got = s.getOverHTTP1(host, target, header); got != want {
 					return fmt.Errorf("%s: got %s", line, got)
 				}
 				return nil
@@ -176,76 +176,76 @@ func (s *spelled) check(lines ...string) {
 		if strings.ContainsAny(host, `:@\?#%,`) || target[0] != '/' {
 			continue // Go's HTTP/2 client cannot send such hosts or targets
 		}
-		if got = s.overHTTP2(host, target, header); got != want {
+		if got = s.getOverHTTP2(host, target, header); got != want {
 			s.t.Errorf("%s: got %s over HTTP/2", line, got)
 		}
 	}
 }
 
 // addCommonHosts adds the hosts that both tests use. Each host mixes protected and public paths.
-func (s *spelled) addPlainHosts() {
-	s.ingress("a.test", "/", "headgate.io/deny-paths: /metrics")
-	s.ingress("a.test", "/admin", withPassword)
-	s.ingress("a.test", "/staff", withPassword, "nginx.ingress.kubernetes.io/auth-realm: Staff", "nginx.ingress.kubernetes.io/enable-cors: 'true'")
-	s.ingress("a.test", "/admin/help")
-	s.ingress("a.test", "=/Status", forOthers)
-	s.ingress("a.test", "/gone", "nginx.ingress.kubernetes.io/auth-type: basic", "nginx.ingress.kubernetes.io/auth-secret: missing")
-	s.ingress("closed.test", "/", withPassword)
-	s.ingress("closed.test", "/café")
-	s.ingress("closed.test", "=/healthz")
-	s.ingress("closed.test", "/.well-known/acme-challenge", withPassword)
-	s.ingress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; }
+func (s *pathFixture) addCommonHosts() {
+	s.addIngress("a.test", "/", "headgate.io/deny-paths: /metrics")
+	s.addIngress("a.test", "/admin", withPassword)
+	s.addIngress("a.test", "/staff", withPassword, "nginx.ingress.kubernetes.io/auth-realm: Staff", "nginx.ingress.kubernetes.io/enable-cors: 'true'")
+	s.addIngress("a.test", "/admin/help")
+	s.addIngress("a.test", "=/Status", denyTestClient)
+	s.addIngress("a.test", "/gone", "nginx.ingress.kubernetes.io/auth-type: basic", "nginx.ingress.kubernetes.io/auth-secret: missing")
+	s.addIngress("closed.test", "/", withPassword)
+	s.addIngress("closed.test", "/café")
+	s.addIngress("closed.test", "=/healthz")
+	s.addIngress("closed.test", "/.well-known/acme-challenge", withPassword)
+	s.addIngress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; }
 	    location = /key { return 403; }
 		location /slow { limit_req zone=z burst=100 nodelay; } if ($http_host = "alias.test") { return 403; }'`,
 		`nginx.ingress.kubernetes.io/configuration-snippet: 'set $ban 0; if ($request_uri ~ "^/flag") { set $ban 1; } if ($ban = 1) { return 403; }'`,
 		"nginx.ingress.kubernetes.io/server-alias: alias.test")
-	s.route("a.gw", "-> web", checked(`{path: {type: RegularExpression, value: /admin/.*}}`), checked(`{path: {type: Exact, value: /key}}`),
-		checked(`{path: {type: RegularExpression, value: "/projects/[^/]+/admin"}}, {path: {value: /Staff}}`),
-		filtered("/old", `{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /a/b}}}`))
-	s.route("closed.gw", checked(""), `{path: {type: Exact, value: /healthz}}, {path: {type: RegularExpression, value: '/Items/\d+'}} -> web`)
+	s.addHTTPRoute("a.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: /admin/.*}}`), ruleWithAuth(`{path: {type: Exact, value: /key}}`),
+		ruleWithAuth(`{path: {type: RegularExpression, value: "/projects/[^/]+/admin"}}, {path: {value: /Staff}}`),
+		ruleWithFilters("/old", `{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /a/b}}}`))
+	s.addHTTPRoute("closed.gw", ruleWithAuth(""), `{path: {type: Exact, value: /healthz}}, {path: {type: RegularExpression, value: '/Items/\d+'}} -> web`)
 }
 
 const limitZone = "globalSnippets: {http: 'limit_req_zone $binary_remote_addr zone=z:1m rate=100r/s;'}"
 
-func TestNoSpellingEscapesACheck(t *testing.T) {
-	s := newSpelled(t, 8410, limitZone)
-	s.addPlainHosts()
-	s.ingress("a.test", "/admin", "nginx.ingress.kubernetes.io/canary: 'true'", "nginx.ingress.kubernetes.io/canary-weight: '100'")
-	s.ingress("a.test", "/office", forOthers, withPassword, "nginx.ingress.kubernetes.io/satisfy: any")
-	s.ingress("open.test", "/")
-	s.ingress("mq.test", "/", withPassword)
+func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
+	s := newPathFixture(t, 8410, limitZone)
+	s.addCommonHosts()
+	s.addIngress("a.test", "/admin", "nginx.ingress.kubernetes.io/canary: 'true'", "nginx.ingress.kubernetes.io/canary-weight: '100'")
+	s.addIngress("a.test", "/office", denyTestClient, withPassword, "nginx.ingress.kubernetes.io/satisfy: any")
+	s.addIngress("open.test", "/")
+	s.addIngress("mq.test", "/", withPassword)
 	const appRoot = "nginx.ingress.kubernetes.io/app-root: /start"
-	s.ingress("root.test", "/", withPassword, appRoot)
-	s.ingress("root.test", "/pub")
-	s.ingress("exact-root.test", "=/", withPassword, appRoot)
-	s.ingress("exact-root.test", "/pub")
-	s.ingress("open-root.test", "/", appRoot)
-	s.ingress("open-root.test", "/admin", withPassword)
-	s.ingress("regex.test", "/api/.*/admin", withRegex, withPassword)
-	s.ingress("regex.test", "/")
-	s.ingress("strict.test", "/", withPassword)
-	s.ingress("strict.test", "/ping$", withRegex)
-	s.ingress("rewrite.test", "/app/(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
-	s.ingress("rewrite.test", "/app/(admin)$", withRegex, withPassword, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
-	s.ingress("rewrite.test", "/static(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /assets/$1")
-	s.ingress("rewrite.test", "/files", `headgate.io/rewrites: "^/files(.*) /assets/$1"`)
-	s.ingress("moved.test", "/to", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/to(/.*) $1 last;"`)
-	s.ingress("login.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($cookie_user = "") { rewrite ^/admin /login last; }'`)
-	s.ingress("same.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/go/(.*) /$1 last;"`)
-	s.ingress("same.test", "/admin", withPassword)
-	s.ingress("server.test", "/", `nginx.ingress.kubernetes.io/server-snippet: "rewrite ^/go/(.*) /$1;"`)
-	s.ingress("server.test", "/admin", withPassword)
-	s.ingress("a.test", "/c%20d", withPassword)
-	s.ingress("moved.test", "/")
-	s.ingress("moved.test", "/admin", withPassword)
+	s.addIngress("root.test", "/", withPassword, appRoot)
+	s.addIngress("root.test", "/pub")
+	s.addIngress("exact-root.test", "=/", withPassword, appRoot)
+	s.addIngress("exact-root.test", "/pub")
+	s.addIngress("open-root.test", "/", appRoot)
+	s.addIngress("open-root.test", "/admin", withPassword)
+	s.addIngress("regex.test", "/api/.*/admin", withRegex, withPassword)
+	s.addIngress("regex.test", "/")
+	s.addIngress("strict.test", "/", withPassword)
+	s.addIngress("strict.test", "/ping$", withRegex)
+	s.addIngress("rewrite.test", "/app/(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
+	s.addIngress("rewrite.test", "/app/(admin)$", withRegex, withPassword, "nginx.ingress.kubernetes.io/rewrite-target: /$1")
+	s.addIngress("rewrite.test", "/static(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /assets/$1")
+	s.addIngress("rewrite.test", "/files", `headgate.io/rewrites: "^/files(.*) /assets/$1"`)
+	s.addIngress("moved.test", "/to", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/to(/.*) $1 last;"`)
+	s.addIngress("login.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($cookie_user = "") { rewrite ^/admin /login last; }'`)
+	s.addIngress("same.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/go/(.*) /$1 last;"`)
+	s.addIngress("same.test", "/admin", withPassword)
+	s.addIngress("server.test", "/", `nginx.ingress.kubernetes.io/server-snippet: "rewrite ^/go/(.*) /$1;"`)
+	s.addIngress("server.test", "/admin", withPassword)
+	s.addIngress("a.test", "/c%20d", withPassword)
+	s.addIngress("moved.test", "/")
+	s.addIngress("moved.test", "/admin", withPassword)
 	// replaces malformed Host headers, which the backend would reject
-	s.ingress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test")
-	s.route("*.wild.gw", checked(`{path: {value: /admin}}`))
-	s.route("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
-	s.route("mq.gw", checked(""), checked(`{path: {value: /queues/x}}`))
-	s.route("split.gw", `{backendRefs: [{name: web, port: 80}, {name: next, port: 80}]}`, checked(`{path: {value: /admin}}`))
-	s.manifests = append(s.manifests, ruleRoute("GRPCRoute", "grpc", "grpc.gw", "-> web", `{method: {service: a.B, method: Drop}} -> missing`))
-	s.check(
+	s.addIngress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test")
+	s.addHTTPRoute("*.wild.gw", ruleWithAuth(`{path: {value: /admin}}`))
+	s.addHTTPRoute("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
+	s.addHTTPRoute("mq.gw", ruleWithAuth(""), ruleWithAuth(`{path: {value: /queues/x}}`))
+	s.addHTTPRoute("split.gw", `{backendRefs: [{name: web, port: 80}, {name: next, port: 80}]}`, ruleWithAuth(`{path: {value: /admin}}`))
+	s.manifests = append(s.manifests, routeManifest("GRPCRoute", "grpc", "grpc.gw", "-> web", `{method: {service: a.B, method: Drop}} -> missing`))
+	s.applyAndExpect(
 		"regex.test /api/7/admin -> 401", "regex.test /api/7%0a/admin -> 400", "regex.test /%61pi/7%0A/%61dmin -> 400", "regex.test /api/7%0a -> 200",
 		"strict.test /ping -> 200", "strict.test /ping%0a -> 400", "strict.test /ping%0a signed -> 400",
 
@@ -297,30 +297,30 @@ func TestNoSpellingEscapesACheck(t *testing.T) {
 	proxy, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)
 	if proxy.Version < "1.29" { // newer nginx refuses such hosts itself
-		s.check("x@a.test /x -> 200", "x@open.test /admin -> 200")
+		s.applyAndExpect("x@a.test /x -> 200", "x@open.test /admin -> 200")
 	}
 	// `headgate explain` must say why a request is rejected.
-	for question, why := range map[string]string{
+	for request, why := range map[string]string{
 		"a.test /admin/../x": `"/admin/../x" of host "a.test", which has a check that this request does not pass (Ingress ` + s.namespace + "/i002)",
 		"a.test /gone;a":     "which is closed", "snippet.test /key;a": `"/key"`, "a.gw /projects/a%2Fb/admin": "HTTPRoute", "rewrite.test /static../admin": "rewritten path",
 	} {
-		host, target, _ := strings.Cut(question, " ")
-		if e := s.explained(host, target); e.Status != http.StatusBadRequest || e.Reason != explain.Ambiguous || !strings.Contains(e.Why, why) {
-			t.Errorf("explain %s: %d %s: %s, want %s", question, e.Status, e.Reason, e.Why, why)
+		host, target, _ := strings.Cut(request, " ")
+		if e := s.runExplain(host, target); e.Status != http.StatusBadRequest || e.Reason != explain.Ambiguous || !strings.Contains(e.Why, why) {
+			t.Errorf("explain %s: %d %s: %s, want %s", request, e.Status, e.Reason, e.Why, why)
 		}
 	}
-	if e := s.explained("a.test", "/queues/%2F"); e.Sent == nil || e.Sent.URI != "/queues/%2F" {
+	if e := s.runExplain("a.test", "/queues/%2F"); e.Sent == nil || e.Sent.URI != "/queues/%2F" {
 		t.Errorf("explain: %+v", e)
 	}
 }
 
 // With guardLoosePaths, the gateway also assumes that a backend may ignore letter case and a trailing slash.
 func TestGuardLoosePaths(t *testing.T) {
-	s := newSpelled(t, 8420, limitZone+"\nguardLoosePaths: true")
-	s.addPlainHosts()
-	s.ingress("listed.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri !~ "^/Api/?$") { return 403; }'`)
-	s.ingress("equal.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri = /key) { return 403; } if ($uri ~ ^/door$) { return 403; }'`)
-	s.check(
+	s := newPathFixture(t, 8420, limitZone+"\nguardLoosePaths: true")
+	s.addCommonHosts()
+	s.addIngress("listed.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri !~ "^/Api/?$") { return 403; }'`)
+	s.addIngress("equal.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri = /key) { return 403; } if ($uri ~ ^/door$) { return 403; }'`)
+	s.applyAndExpect(
 		"closed.gw /Items/7 -> 200", "closed.gw /healthz -> 200", "closed.gw /HEALTHZ/ signed -> 200", "closed.test /healthz -> 200", "closed.test /caf%C3%A9 -> 200",
 		"a.test /ADMIN -> 400", "a.test /Admin;a/x -> 400", "a.test /status -> 400", "a.test /Status/ -> 400", "a.test /STATUS/ -> 400", "a.test /GONE -> 400",
 		"a.test /admin -> 401", "a.test /admin/ signed -> 200", "a.test /admin/help -> 200", "a.test /ADMIN/Help -> 200", "a.test /Other/ -> 200", "a.test / -> 200",
@@ -328,7 +328,7 @@ func TestGuardLoosePaths(t *testing.T) {
 		"equal.test /KEY/ -> 400", "equal.test /Door/ -> 400", "equal.test /keys -> 200", "listed.test /Api -> 200",
 		"a.gw /ADMIN/x -> 400", "a.gw /admin -> 400", "a.gw /KEY/ -> 400", "a.gw /staff/x -> 400", "a.gw /projects/a/Admin/ -> 400", "a.gw /Other/ -> 200",
 	)
-	if e := s.explained("a.test", "/ADMIN"); e.Reason != explain.Ambiguous {
+	if e := s.runExplain("a.test", "/ADMIN"); e.Reason != explain.Ambiguous {
 		t.Errorf("explain: %+v", e)
 	}
 }

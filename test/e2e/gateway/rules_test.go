@@ -13,7 +13,7 @@ import (
 // routeManifest returns a route that attaches to the Gateway "edge". metadata is the route's name, optionally followed by more YAML
 // fields. Each rule is either full YAML or the shorthand "matches -> Service". For example, "-> web" sends every request to the
 // Service web.
-func ruleRoute(kind, metadata, hostnames string, rules ...string) string {
+func routeManifest(kind, metadata, hostnames string, rules ...string) string {
 	for i, rule := range rules {
 		if matches, service, short := strings.Cut(rule, "-> "); short {
 			rules[i] = fmt.Sprintf(`{matches: [%s], backendRefs: [{name: %s, port: 80}]}`, matches, service)
@@ -25,7 +25,7 @@ func ruleRoute(kind, metadata, hostnames string, rules ...string) string {
 
 // awaitResults sends one request for each line, and repeats them until all have the expected result in the same round. A line has the
 // form "[METHOD ]host/path[ | Header: value]... -> result". The result is the name of an echo backend, or a status code.
-func (s *site) answers(lines ...string) {
+func (s *site) awaitResults(lines ...string) {
 	s.t.Helper()
 	s.eventually(func() error {
 		for _, line := range lines {
@@ -47,9 +47,9 @@ func (s *site) answers(lines ...string) {
 // oldest route wins, then the first route by name, and then the first rule.
 func TestPrecedenceOfMatches(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.echoes("root", "prefix", "exact", "regex", "method", "one", "two", "query", "old", "young")
-	s.apply("routes", ruleRoute("HTTPRoute", "main", "a.test",
+	s.applyGateway()
+	s.startEchoBackends("root", "prefix", "exact", "regex", "method", "one", "two", "query", "old", "young")
+	s.apply("routes", routeManifest("HTTPRoute", "main", "a.test",
 		`-> root`,
 		`{path: {value: /p/}}, {path: {value: /caf%C3%A9}} -> prefix`,
 		`{path: {value: /p}, queryParams: [{name: q, value: "a b"}]}, {queryParams: [{name: id, type: RegularExpression, value: '\d+'}]} -> query`,
@@ -58,10 +58,10 @@ func TestPrecedenceOfMatches(t *testing.T) {
 		`{path: {value: /p}, method: PUT}, {path: {type: Exact, value: /p/put}, method: PUT} -> method`,
 		`{path: {type: RegularExpression, value: '^/p/v\d+'}}, {path: {type: RegularExpression, value: '.*\.png'}, method: GET} -> regex`,
 		`{path: {type: Exact, value: /p/v1}} -> exact`)+
-		ruleRoute("HTTPRoute", "z, creationTimestamp: 2020-01-01T00:00:00Z", "a.test", `{path: {value: /age}} -> old`, `{path: {value: /age}} -> young`)+
-		ruleRoute("HTTPRoute", "b, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /age}}, {path: {value: /name}} -> young`)+
-		ruleRoute("HTTPRoute", "a, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /name}} -> old`))
-	s.answers(
+		routeManifest("HTTPRoute", "z, creationTimestamp: 2020-01-01T00:00:00Z", "a.test", `{path: {value: /age}} -> old`, `{path: {value: /age}} -> young`)+
+		routeManifest("HTTPRoute", "b, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /age}}, {path: {value: /name}} -> young`)+
+		routeManifest("HTTPRoute", "a, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /name}} -> old`))
+	s.awaitResults(
 		"a.test/p -> prefix", "a.test/p/x -> prefix", "a.test/px -> root", "a.test/P -> root", "a.test/caf%c3%a9/x -> prefix", "a.test/x/../p -> prefix",
 		"a.test/p/v1 -> exact", "a.test/p/v2 -> regex", "a.test/p/V2 -> prefix", "a.test/p/v2/x -> prefix", "a.test/p/v2%0A -> prefix",
 		"a.test/p/x.png -> regex", "POST a.test/p/x.png -> prefix", "a.test/p/put -> prefix",
@@ -74,36 +74,36 @@ func TestPrecedenceOfMatches(t *testing.T) {
 // The most specific hostname that has a matching rule wins: the exact name, then longer wildcards, then a route without hostnames.
 func TestPrecedenceOfHostNames(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.echoes("exact", "near", "far", "any")
-	routes := ruleRoute("HTTPRoute", "exact", "a.b.c.test", `{path: {value: /1}} -> exact`) +
-		ruleRoute("HTTPRoute", "far", `"*.test"`, `{path: {value: /2}}, {path: {value: /3}} -> far`) +
-		ruleRoute("HTTPRoute", "any", "", `{path: {type: Exact, value: /1}}, {path: {value: /4}} -> any`)
-	s.apply("routes", routes+ruleRoute("HTTPRoute", "near", `"*.c.test"`, `{path: {value: /1}}, {path: {value: /2}} -> near`))
-	s.answers("a.b.c.test/1 -> exact", "a.b.c.test/2 -> near", "a.b.c.test/3 -> far", "a.b.c.test/4 -> any", "a.b.c.test/5 -> 404",
+	s.applyGateway()
+	s.startEchoBackends("exact", "near", "far", "any")
+	routes := routeManifest("HTTPRoute", "exact", "a.b.c.test", `{path: {value: /1}} -> exact`) +
+		routeManifest("HTTPRoute", "far", `"*.test"`, `{path: {value: /2}}, {path: {value: /3}} -> far`) +
+		routeManifest("HTTPRoute", "any", "", `{path: {type: Exact, value: /1}}, {path: {value: /4}} -> any`)
+	s.apply("routes", routes+routeManifest("HTTPRoute", "near", `"*.c.test"`, `{path: {value: /1}}, {path: {value: /2}} -> near`))
+	s.awaitResults("a.b.c.test/1 -> exact", "a.b.c.test/2 -> near", "a.b.c.test/3 -> far", "a.b.c.test/4 -> any", "a.b.c.test/5 -> 404",
 		"c.test/2 -> far", "test/2 -> 404", "x/2 | Host: "+strings.Repeat("a.", 200)+"c.test -> near")
 	s.apply("routes", routes)
-	s.answers("a.b.c.test/2 -> far")
+	s.awaitResults("a.b.c.test/2 -> far")
 }
 
 // An invalid rule returns 500 for the requests that it was probably meant to match. It must not block the routes of other namespaces.
-func TestBrokenRulesStayClosedAndSpareOtherNamespaces(t *testing.T) {
+func TestInvalidRulesFailClosedWithinTheirNamespace(t *testing.T) {
 	s := newSite(t)
-	s.gateway(`{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}`)
-	s.echoes("open")
-	s.apply("routes", ruleRoute("HTTPRoute", "main", "",
+	s.applyGateway(`{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}`)
+	s.startEchoBackends("open")
+	s.apply("routes", routeManifest("HTTPRoute", "main", "",
 		`{path: {value: /}}, {path: {type: Exact, value: /admin/login}} -> open`,
 		`{path: {type: RegularExpression, value: "/admin/(.*"}} -> open`,
 		`{headers: [{name: role, type: RegularExpression, value: "a)(b"}]} -> open`,
 		`{path: {value: /verb}, method: get}, {path: {type: Prefix, value: /type}}, {path: {value: two//slashes}} -> open`,
 		`{path: {value: /missing}} -> missing`, `{matches: [{path: {value: /none}}]}`,
 		`{matches: [{path: {value: /weight}}], backendRefs: [{name: open, port: 80, weight: -1}, {name: open, port: 80}]}`)+
-		ruleRoute("HTTPRoute", "other, namespace: $NAMESPACE-other", "",
+		routeManifest("HTTPRoute", "other, namespace: $NAMESPACE-other", "",
 			`{path: {value: /admin/other}} -> open, namespace: $NAMESPACE`)+
-		ruleRoute("HTTPRoute", "typo, namespace: $NAMESPACE-third", "a.test", `{path: {type: RegularExpression, value: "*"}} -> open`)+
+		routeManifest("HTTPRoute", "typo, namespace: $NAMESPACE-third", "a.test", `{path: {type: RegularExpression, value: "*"}} -> open`)+
 		`{kind: ReferenceGrant, metadata: {name: other}, spec: {
 		  from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: $NAMESPACE-other}], to: [{group: "", kind: Service}]}}`)
-	s.answers("a.test/ -> open", "a.test/admin/login -> open", "a.test/admin/other -> open", "a.test/admin/users -> 500", "a.test/ | Role: x -> 500",
+	s.awaitResults("a.test/ -> open", "a.test/admin/login -> open", "a.test/admin/other -> open", "a.test/admin/users -> 500", "a.test/ | Role: x -> 500",
 		"a.test/verb -> 500", "a.test/verbs -> open", "a.test/type/x -> 500", "a.test/two/slashes -> 500",
 		"a.test/missing -> 500", "a.test/none -> 500", "a.test/weight -> 500")
 }
@@ -111,9 +111,9 @@ func TestBrokenRulesStayClosedAndSpareOtherNamespaces(t *testing.T) {
 // A broken backend keeps its share of the requests. They get 500 if its Service is missing, and 503 if it has no endpoints.
 func TestWeightsIncludeBrokenBackends(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.echoes("most", "never")
-	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `{backendRefs: [{name: never, port: 80, weight: 0}, {name: most, port: 80, weight: 4},
+	s.applyGateway()
+	s.startEchoBackends("most", "never")
+	s.apply("routes", routeManifest("HTTPRoute", "main", "", `{backendRefs: [{name: never, port: 80, weight: 0}, {name: most, port: 80, weight: 4},
 	  {name: missing, port: 80}, {name: empty, port: 80}]}`)+
 		`{apiVersion: v1, kind: Service, metadata: {name: empty}, spec: {ports: [{port: 80}]}}`)
 	transport := s.transport(nil)
@@ -130,51 +130,51 @@ func TestWeightsIncludeBrokenBackends(t *testing.T) {
 	})
 }
 
-func TestMatchesOfGRPC(t *testing.T) {
+func TestGRPCRouteMatches(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.echoes("both", "service", "method", "regex", "header")
-	s.apply("routes", ruleRoute("GRPCRoute", "main", "",
+	s.applyGateway()
+	s.startEchoBackends("both", "service", "method", "regex", "header")
+	s.apply("routes", routeManifest("GRPCRoute", "main", "",
 		`{headers: [{name: h, value: v}]} -> header`, `{method: {method: Get}} -> method`, `{method: {service: shop.Cart}} -> service`,
 		`{method: {service: shop.Cart, method: Add}} -> both`, `{method: {type: RegularExpression, service: '^blog\.[^.]+$', method: "A|B"}} -> regex`,
 		`{method: {service: Missing}} -> missing`))
-	s.answers("a.test/shop.Cart/Add -> both", "a.test/shop.Cart/Get | H: v -> service", "a.test/shop.Carts/Get | H: v -> method", "a.test/x/Gets | H: v -> header",
+	s.awaitResults("a.test/shop.Cart/Add -> both", "a.test/shop.Cart/Get | H: v -> service", "a.test/shop.Carts/Get | H: v -> method", "a.test/x/Gets | H: v -> header",
 		"a.test/blog.Post/B -> regex", "a.test/blog.Post/AB -> 404", "a.test/Missing/Get -> 503")
 }
 
 func TestHTTPRoutesTakeLargeBodies(t *testing.T) {
 	const size = 3 << 20
 	s := newSite(t)
-	s.gateway()
-	s.backend("sink", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.applyGateway()
+	s.startBackend("sink", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if n, _ := io.Copy(io.Discard, r.Body); n == size {
 			w.WriteHeader(http.StatusCreated)
 		}
 	}))
-	s.apply("routes", ruleRoute("HTTPRoute", "main", "", `-> sink`))
-	s.answers("a.test/ -> 200")
+	s.apply("routes", routeManifest("HTTPRoute", "main", "", `-> sink`))
+	s.awaitResults("a.test/ -> 200")
 	upload := httpclient.Request{Method: http.MethodPost, URL: "http://a.test/", Body: strings.Repeat("x", size)}
-	s.await(upload, "201")
+	s.awaitResponse(upload, "201")
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
 	upload.Via = httpclient.WithoutLength(transport)
-	s.await(upload, "201")
+	s.awaitResponse(upload, "201")
 }
 
 // Editing one route must not disturb the 100 other routes of the same host.
 func TestManyRulesOnOneHost(t *testing.T) {
 	s := newSite(t)
-	s.gateway()
-	s.echoes("a", "b")
+	s.applyGateway()
+	s.startEchoBackends("a", "b")
 	var routes string
 	for i := range 100 {
-		routes += ruleRoute("HTTPRoute", fmt.Sprint("r", i), "", fmt.Sprintf(
+		routes += routeManifest("HTTPRoute", fmt.Sprint("r", i), "", fmt.Sprintf(
 			`{path: {value: /p%d}}, {headers: [{name: tenant, value: t%[1]d}]}, {path: {type: RegularExpression, value: "/r/.*-%[1]d"}} -> a`, i))
 	}
 	s.apply("routes", routes)
 	for _, service := range []string{"b", "a", "b"} {
-		s.apply("one", ruleRoute("HTTPRoute", "one", "", `{path: {value: /p50}, method: GET} -> `+service))
-		s.answers("x/p50 -> "+service, "PUT x/p50 -> a", "x/p0 -> a", "x/p99/x -> a", "x/p100 -> 404",
+		s.apply("one", routeManifest("HTTPRoute", "one", "", `{path: {value: /p50}, method: GET} -> `+service))
+		s.awaitResults("x/p50 -> "+service, "PUT x/p50 -> a", "x/p0 -> a", "x/p99/x -> a", "x/p100 -> 404",
 			"x/ | Tenant: t99 -> a", "x/ | Tenant: t100 -> 404", "x/r/x-9 -> a", "x/R/x-9 -> 404")
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // addEchoPod adds an endpoint to a Service. The endpoint responds with its name, which the tests use as the expected result.
-func (s *site) secondPod(service, name string) *httptest.Server {
+func (s *site) addEchoPod(service, name string) *httptest.Server {
 	return s.addPod(service, name, echo.Handler{Name: name})
 }
 
@@ -34,21 +34,21 @@ func (s *site) addPod(service, name string, handler http.Handler) *httptest.Serv
 func TestSessionPersistence(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.gateway()
-	s.echoes("old", "new")
-	second := s.secondPod("old", "second")
+	s.applyGateway()
+	s.startEchoBackends("old", "new")
+	second := s.addEchoPod("old", "second")
 	// setOldWeight applies the route with a weight for "old". The path /weight-<n> shows when that version is being served.
-	weigh := func(old int) {
+	setOldWeight := func(weight int) {
 		s.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: shop}, spec: {parentRefs: [{name: edge}], rules: [
  {%[1]s, matches: [{path: {value: /cookie}}],
      sessionPersistence: {sessionName: cart, absoluteTimeout: 1h, cookieConfig: {lifetimeType: Permanent}}},
  {%[1]s, matches: [{path: {value: /header}}], sessionPersistence: {type: Header, sessionName: X-Session}, retry: {attempts: 1}},
  {%[1]s, matches: [{path: {value: /short}}, {path: {value: /weight-%[2]d}}], sessionPersistence: {absoluteTimeout: 100ms}}]}}`,
-			fmt.Sprintf("backendRefs: [{name: old, port: 80, weight: %d}, {name: new, port: 80}]", old), old))
-		s.await(httpclient.Request{URL: fmt.Sprint("http://a.test/weight-", old)}, "new")
+			fmt.Sprintf("backendRefs: [{name: old, port: 80, weight: %d}, {name: new, port: 80}]", weight), weight))
+		s.awaitResponse(httpclient.Request{URL: fmt.Sprint("http://a.test/weight-", weight)}, "new")
 	}
 	// sessionHeader returns the request header that continues the session which a response starts, or "" if it starts none.
-	token := func(got httpclient.Response) string {
+	sessionHeader := func(got httpclient.Response) string {
 		if cookie, err := http.ParseSetCookie(got.Header.Get("Set-Cookie")); err == nil {
 			return "Cookie: other=1; " + cookie.Name + "=" + cookie.Value
 		}
@@ -57,52 +57,52 @@ func TestSessionPersistence(t *testing.T) {
 		}
 		return ""
 	}
-	weigh(2)
+	setOldWeight(2)
 	// Start a cookie session and a header session on each pod.
 	sessions := map[string][]httpclient.Request{}
 	for _, pod := range []string{"old", "second", "new"} {
 		for _, url := range []string{"http://a.test/cookie", "http://a.test/header"} {
-			sessions[pod] = append(sessions[pod], httpclient.Request{URL: url, Header: []string{token(s.await(httpclient.Request{URL: url}, pod))}})
+			sessions[pod] = append(sessions[pod], httpclient.Request{URL: url, Header: []string{sessionHeader(s.awaitResponse(httpclient.Request{URL: url}, pod))}})
 		}
 	}
-	short := s.await(httpclient.Request{URL: "http://a.test/short"}, "old")
+	shortSession := s.awaitResponse(httpclient.Request{URL: "http://a.test/short"}, "old")
 	permanent := s.send(httpclient.Request{URL: "http://a.test/cookie"}).Header.Get("Set-Cookie")
 	if !strings.HasSuffix(permanent, "; Path=/; Max-Age=3600; HttpOnly; SameSite=Lax") ||
-		strings.Contains(short.Header.Get("Set-Cookie"), "Max-Age") {
-		t.Errorf("cookies: %q and %q", permanent, short.Header.Get("Set-Cookie"))
+		strings.Contains(shortSession.Header.Get("Set-Cookie"), "Max-Age") {
+		t.Errorf("cookies: %q and %q", permanent, shortSession.Header.Get("Set-Cookie"))
 	}
 
-	weigh(0) // existing sessions must stay on their pods
+	setOldWeight(0) // existing sessions must stay on their pods
 	for pod, requests := range sessions {
 		for i := range 20 {
-			if got := token(s.expect(requests[i%2], pod)); got != "" {
+			if got := sessionHeader(s.expectResponse(requests[i%2], pod)); got != "" {
 				t.Errorf("a running session got %s", got)
 			}
 		}
 	}
 	// After its 100 ms, the short session expires and moves to "new".
-	s.await(httpclient.Request{URL: "http://a.test/short", Header: []string{token(short)}}, "new")
+	s.awaitResponse(httpclient.Request{URL: "http://a.test/short", Header: []string{sessionHeader(shortSession)}}, "new")
 	// A token with a tampered timestamp is ignored.
-	prolonged := strings.Replace(sessions["old"][0].Header[0], ".1", ".2", 1)
-	s.expect(httpclient.Request{URL: "http://a.test/cookie", Header: []string{prolonged}}, "new")
+	tamperedCookie := strings.Replace(sessions["old"][0].Header[0], ".1", ".2", 1)
+	s.expectResponse(httpclient.Request{URL: "http://a.test/cookie", Header: []string{tamperedCookie}}, "new")
 
 	second.Close()
 	for _, r := range sessions["second"] {
-		if got := s.send(r); got.Status != http.StatusOK || token(got) == "" {
+		if got := s.send(r); got.Status != http.StatusOK || sessionHeader(got) == "" {
 			t.Errorf("the session of a dead pod has not moved: %s, %v", got, got.Header)
 		}
 	}
 	// Renaming the port leaves the Service "old" without endpoints, so its sessions move to the other Service.
 	s.apply("service-old", "{apiVersion: v1, kind: Service, metadata: {name: old}, spec: {ports: [{name: other, port: 80}]}}")
-	s.await(sessions["old"][0], "new")
+	s.awaitResponse(sessions["old"][0], "new")
 }
 
 // A pod that has closed an idle keepalive connection is still healthy, and still holds the client's session.
 func TestSessionPersistsAfterADroppedConnection(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.gateway()
-	s.echoes("shop")
+	s.applyGateway()
+	s.startEchoBackends("shop")
 	var usedConnections sync.Map
 	var dropped atomic.Int32
 	s.addPod("shop", "dropping", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -119,10 +119,10 @@ func TestSessionPersistsAfterADroppedConnection(t *testing.T) {
 		"backendRefs: [{name: shop, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}"))
 
 	for _, url := range []string{"http://a.test/plain", "http://a.test/retry"} {
-		token := s.await(httpclient.Request{URL: url}, "dropping").Header.Get("X-Session")
+		token := s.awaitResponse(httpclient.Request{URL: url}, "dropping").Header.Get("X-Session")
 		dropped.Store(0)
 		for range 10 {
-			s.expect(httpclient.Request{URL: url, Header: []string{"X-Session: " + token}}, "dropping")
+			s.expectResponse(httpclient.Request{URL: url, Header: []string{"X-Session: " + token}}, "dropping")
 		}
 		if dropped.Load() == 0 {
 			t.Errorf("%s: the proxy has reused no connection", url)

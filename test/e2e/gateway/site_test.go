@@ -19,7 +19,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-var sites atomic.Int32
+var siteCount atomic.Int32
 
 // site is the fixture of one test. It has its own Kubernetes namespace and Gateway IP address, so that tests can share a daemon. Its
 // methods write manifests into the folder that the daemon watches, start backends and send requests.
@@ -31,10 +31,10 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	t.Helper()
-	product.LookAt(t)
+	product.DependOnSources(t)
 	// Starting above 100 gives all namespaces three digits. They then sort in order of creation, and none is a prefix of another.
-	n := 100 + sites.Add(1)
-	return &site{daemon: shared, t: t, namespace: fmt.Sprintf("test-%d", n), address: fmt.Sprintf("10.244.%d.%d", 128+n/200, 1+n%200)}
+	n := 100 + siteCount.Add(1)
+	return &site{daemon: sharedDaemon, t: t, namespace: fmt.Sprintf("test-%d", n), address: fmt.Sprintf("10.244.%d.%d", 128+n/200, 1+n%200)}
 }
 
 // apply creates or replaces a manifest file, and removes it when the test ends. The namespace of each object defaults to the site's
@@ -56,11 +56,11 @@ func (s *site) apply(file, manifests string) {
 		product.Must(s.t, err)
 		all = append(append(all, "---\n"...), out...)
 	}
-	s.write(file, all)
+	s.applyVerbatim(file, all)
 }
 
 // applyVerbatim is like apply, but writes the text unchanged, so the text may be invalid YAML.
-func (s *site) write(file string, text []byte) {
+func (s *site) applyVerbatim(file string, text []byte) {
 	s.t.Helper()
 	name := s.namespace + "-" + file + ".yaml"
 	product.Replace(s.t, s.Path("manifests/"+name), string(text))
@@ -69,20 +69,20 @@ func (s *site) write(file string, text []byte) {
 }
 
 // applyGateway applies the Gateway "edge" on the site's address. The default listener is HTTP on port 80.
-func (s *site) gateway(listeners ...string) {
+func (s *site) applyGateway(listeners ...string) {
 	s.t.Helper()
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: "$ADDRESS"}], listeners: [`+
 		cmp.Or(strings.Join(listeners, ", "), "{name: http, port: 80, protocol: HTTP}")+`]}}`)
 }
 
 // applyService applies a Service with port 80 and one endpoint. portFields holds extra YAML for the port, such as "appProtocol: https".
-func (s *site) service(name string, peer net.Addr, fields ...string) {
+func (s *site) applyService(name string, endpoint net.Addr, portFields ...string) {
 	s.t.Helper()
-	s.apply("service-"+name, product.Service{Name: name, PortName: "main", PortFields: strings.Join(fields, ", ")}.At(peer.String()))
+	s.apply("service-"+name, product.Service{Name: name, PortName: "main", PortFields: strings.Join(portFields, ", ")}.At(endpoint.String()))
 }
 
 // startBackend starts a server for cleartext HTTP/1.1 and HTTP/2, and applies a Service for it.
-func (s *site) backend(name string, handler http.Handler, fields ...string) {
+func (s *site) startBackend(name string, handler http.Handler, portFields ...string) {
 	s.t.Helper()
 	server := httptest.NewUnstartedServer(handler)
 	server.Config.Protocols = &http.Protocols{}
@@ -90,14 +90,14 @@ func (s *site) backend(name string, handler http.Handler, fields ...string) {
 	server.Config.Protocols.SetUnencryptedHTTP2(true)
 	server.Start()
 	s.t.Cleanup(server.Close)
-	s.service(name, server.Listener.Addr(), fields...)
+	s.applyService(name, server.Listener.Addr(), portFields...)
 }
 
 // startEchoBackends starts a backend for each name. Each responds with its name and a description of the request.
-func (s *site) echoes(names ...string) {
+func (s *site) startEchoBackends(names ...string) {
 	s.t.Helper()
 	for _, name := range names {
-		s.backend(name, echo.Handler{Name: name})
+		s.startBackend(name, echo.Handler{Name: name})
 	}
 }
 
@@ -115,13 +115,13 @@ func (s *site) transport(config *tls.Config) *http.Transport {
 
 // send waits until the proxy serves all applied manifests, and then sends the request.
 func (s *site) send(r httpclient.Request) httpclient.Response {
-	s.settle()
+	s.awaitSync()
 	return s.httpClient().Do(s.t.Context(), r)
 }
 
 // awaitResponse repeats a request until its result is want: the name of an echo backend, a status code such as "404", or "closed" for
 // a failed connection.
-func (s *site) await(r httpclient.Request, want string) (got httpclient.Response) {
+func (s *site) awaitResponse(r httpclient.Request, want string) (got httpclient.Response) {
 	s.t.Helper()
 	s.eventually(func() error {
 		if got = s.send(r); got.String() != want {
@@ -133,7 +133,7 @@ func (s *site) await(r httpclient.Request, want string) (got httpclient.Response
 }
 
 // expectResponse is like awaitResponse, but sends the request only once.
-func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
+func (s *site) expectResponse(r httpclient.Request, want string) httpclient.Response {
 	s.t.Helper()
 	got := s.send(r)
 	if got.String() != want {

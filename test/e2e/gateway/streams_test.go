@@ -17,23 +17,23 @@ import (
 
 // startGreeter starts a TCP backend that greets each client with its name, and applies a Service for it. The backend uses TLS unless
 // certificate is nil.
-func (s *site) greeter(name string, certificate *tls.Certificate) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+func (s *site) startGreeter(name string, certificate *tls.Certificate) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(s.t, err)
 	if certificate != nil {
-		l = tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{*certificate}})
+		listener = tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{*certificate}})
 	}
-	s.t.Cleanup(func() { _ = l.Close() })
+	s.t.Cleanup(func() { _ = listener.Close() })
 	go func() {
-		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
 			go func() {
-				_, _ = io.WriteString(c, name+"\n")
-				_, _ = io.Copy(io.Discard, c)
-				_ = c.Close()
+				_, _ = io.WriteString(conn, name+"\n")
+				_, _ = io.Copy(io.Discard, conn)
+				_ = conn.Close()
 			}()
 		}
 	}()
-	s.service(name, l.Addr())
+	s.applyService(name, listener.Addr())
 }
 
 // readGreeting connects to the Gateway and reports which backend responded. target is "<SNI name>:<port>", or ":<port>" for plain TCP.
@@ -41,27 +41,27 @@ func (s *site) greeter(name string, certificate *tls.Certificate) {
 //   - "db": the backend db responded over plain TCP.
 //   - "db as edge": the backend db responded, and the client saw a certificate with the common name edge.
 //   - "alert" or "closed": the connection ended with or without a TLS alert.
-func (s *site) greeting(to string) string {
-	s.settle()
-	name, port, _ := strings.Cut(to, ":")
-	c, err := net.Dial("tcp", s.address+":"+port)
+func (s *site) readGreeting(target string) string {
+	s.awaitSync()
+	name, port, _ := strings.Cut(target, ":")
+	conn, err := net.Dial("tcp", s.address+":"+port)
 	if err != nil {
 		return "closed"
 	}
-	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(product.WaitTimeout))
-	shown := ""
+	defer func() { _ = conn.Close() }()
+	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
+	certificateSuffix := ""
 	if name != "" {
-		c = tls.Client(c, &tls.Config{ServerName: name, InsecureSkipVerify: true, VerifyConnection: func(state tls.ConnectionState) error {
-			shown = " as " + state.PeerCertificates[0].Subject.CommonName
+		conn = tls.Client(conn, &tls.Config{ServerName: name, InsecureSkipVerify: true, VerifyConnection: func(state tls.ConnectionState) error {
+			certificateSuffix = " as " + state.PeerCertificates[0].Subject.CommonName
 			return nil
 		}})
-		_, _ = io.WriteString(c, "? ? ?\n") // if the connection reaches nginx, this makes it respond instead of waiting for a request
+		_, _ = io.WriteString(conn, "? ? ?\n") // if the connection reaches nginx, this makes it respond instead of waiting for a request
 	}
-	line, err := bufio.NewReader(c).ReadString('\n')
+	line, err := bufio.NewReader(conn).ReadString('\n')
 	switch {
 	case err == nil:
-		return strings.TrimSpace(line) + shown
+		return strings.TrimSpace(line) + certificateSuffix
 	case strings.Contains(err.Error(), "remote error"):
 		return "alert"
 	}
@@ -72,9 +72,9 @@ func (s *site) greeting(to string) string {
 func (s *site) awaitGreetings(want map[string]string) {
 	s.t.Helper()
 	s.eventually(func() error {
-		for to, greeting := range want {
-			if got := s.greeting(to); got != greeting {
-				return fmt.Errorf("%s: got %q, want %q", to, got, greeting)
+		for target, greeting := range want {
+			if got := s.readGreeting(target); got != greeting {
+				return fmt.Errorf("%s: got %q, want %q", target, got, greeting)
 			}
 		}
 		return nil
@@ -82,7 +82,7 @@ func (s *site) awaitGreetings(want map[string]string) {
 }
 
 // awaitVerbatimOutput repeats a headgate command until its output contains all the texts, with exactly their spacing.
-func (s *site) awaitWords(command string, texts ...string) {
+func (s *site) awaitVerbatimOutput(command string, texts ...string) {
 	s.t.Helper()
 	s.eventually(func() error {
 		out := s.Output(strings.Fields(command)...)
@@ -96,7 +96,7 @@ func (s *site) awaitWords(command string, texts ...string) {
 }
 
 // applyTLSRoute attaches a TLSRoute to a listener of the Gateway "edge", or to all of its listeners if listener is "null".
-func (s *site) tlsRoute(name, listener, hosts, backends string) {
+func (s *site) applyTLSRoute(name, listener, hosts, backends string) {
 	s.apply("route-"+name, fmt.Sprintf(`{kind: TLSRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge, sectionName: %s}], hostnames: [%s], rules: [{backendRefs: [%s]}]}}`,
 		name, listener, hosts, backends))
 }
@@ -105,27 +105,27 @@ func (s *site) tlsRoute(name, listener, hosts, backends string) {
 // the client sees the certificate "pod". With termination, it sees "edge".
 func TestTLSRoutes(t *testing.T) {
 	s := newSite(t)
-	s.echoes("web")
-	s.greeter("plain", nil)
-	s.greeter("one", product.Issue(s.t, nil, "pod", "pod"))
-	s.greeter("two", product.Issue(s.t, nil, "pod", "pod"))
-	s.secret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
-	s.gateway(`{name: wide, port: 443, protocol: TLS, hostname: "*.sni.test", tls: {mode: Passthrough}}`,
+	s.startEchoBackends("web")
+	s.startGreeter("plain", nil)
+	s.startGreeter("one", product.Issue(s.t, nil, "pod", "pod"))
+	s.startGreeter("two", product.Issue(s.t, nil, "pod", "pod"))
+	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
+	s.applyGateway(`{name: wide, port: 443, protocol: TLS, hostname: "*.sni.test", tls: {mode: Passthrough}}`,
 		`{name: idle, port: 443, protocol: TLS, hostname: "*.idle.sni.test", tls: {mode: Passthrough}}`,
 		`{name: db, port: 443, protocol: TLS, hostname: db.sni.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`,
 		`{name: web, port: 443, protocol: HTTPS, hostname: web.sni.test, tls: {certificateRefs: [{name: edge}]}}`,
 		`{name: any, port: 8883, protocol: TLS, tls: {mode: Passthrough}}`)
 	s.apply("web", `{kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
-	var many []string
+	var manyHostnames []string
 	for i := range 4096 {
-		many = append(many, fmt.Sprintf("n%d.many.test", i))
+		manyHostnames = append(manyHostnames, fmt.Sprintf("n%d.many.test", i))
 	}
-	s.tlsRoute("wide", "wide", `"*.test"`, `{name: one, port: 80}`)
-	s.tlsRoute("narrow", "wide", `"*.b.sni.test", db.sni.test`, `{name: two, port: 80}`)
-	s.tlsRoute("db", "db", `db.sni.test`, `{name: plain, port: 80}`)
-	s.tlsRoute("many", "any", strings.Join(many, ","), `{name: two, port: 80}`)
-	s.tlsRoute("split", "any", `split.test`, `{name: one, port: 80, weight: 3}, {name: two, port: 80, weight: 0}, {name: gone, port: 80}`)
-	s.await(httpclient.Request{URL: "https://web.sni.test/"}, "web")
+	s.applyTLSRoute("wide", "wide", `"*.test"`, `{name: one, port: 80}`)
+	s.applyTLSRoute("narrow", "wide", `"*.b.sni.test", db.sni.test`, `{name: two, port: 80}`)
+	s.applyTLSRoute("db", "db", `db.sni.test`, `{name: plain, port: 80}`)
+	s.applyTLSRoute("many", "any", strings.Join(manyHostnames, ","), `{name: two, port: 80}`)
+	s.applyTLSRoute("split", "any", `split.test`, `{name: one, port: 80, weight: 3}, {name: two, port: 80, weight: 0}, {name: gone, port: 80}`)
+	s.awaitResponse(httpclient.Request{URL: "https://web.sni.test/"}, "web")
 	s.awaitGreetings(map[string]string{
 		"x.y.sni.test:443": "one as pod", "x.y.b.sni.test:443": "two as pod", "db.sni.test:443": "plain as edge", "x.idle.sni.test:443": "closed",
 		"other.test:443": "closed", "n4095.many.test:8883": "two as pod", "x.sni.test:8883": "closed", "split.test:8883": "one as pod",
@@ -134,7 +134,7 @@ func TestTLSRoutes(t *testing.T) {
 	s.eventually(func() error {
 		got := map[string]int{}
 		for range 8 {
-			got[s.greeting("split.test:8883")]++
+			got[s.readGreeting("split.test:8883")]++
 		}
 		if !maps.Equal(got, map[string]int{"one as pod": 6, "closed": 2}) {
 			return fmt.Errorf("weights: %v", got)
@@ -142,14 +142,14 @@ func TestTLSRoutes(t *testing.T) {
 		return nil
 	})
 
-	s.awaitWords("services "+s.namespace, "(TLSRoute n0.many.test and 4095 more)", "(TLSRoute *.b.sni.test)")
-	s.awaitWords("explain tcp://split.test:8883", s.namespace+"/split", "75% to "+s.namespace+"/one/80", "25% to nobody")
-	s.awaitWords("explain tcp://db.sni.test:443", "terminates TLS")
-	s.awaitWords("explain tcp://x.idle.sni.test:443 --address "+s.address, "no TLSRoute")
-	s.awaitWords("diff --manifests "+t.TempDir(), "of TLSRoute "+s.namespace+"/db")
+	s.awaitVerbatimOutput("services "+s.namespace, "(TLSRoute n0.many.test and 4095 more)", "(TLSRoute *.b.sni.test)")
+	s.awaitVerbatimOutput("explain tcp://split.test:8883", s.namespace+"/split", "75% to "+s.namespace+"/one/80", "25% to nobody")
+	s.awaitVerbatimOutput("explain tcp://db.sni.test:443", "terminates TLS")
+	s.awaitVerbatimOutput("explain tcp://x.idle.sni.test:443 --address "+s.address, "no TLSRoute")
+	s.awaitVerbatimOutput("diff --manifests "+t.TempDir(), "of TLSRoute "+s.namespace+"/db")
 
-	s.secret("edge", product.Issue(s.t, nil, "renewed", "*.sni.test"))
-	s.tlsRoute("narrow", "wide", `other.sni.test`, `{name: two, port: 80}`)
+	s.applyTLSSecret("edge", product.Issue(s.t, nil, "renewed", "*.sni.test"))
+	s.applyTLSRoute("narrow", "wide", `other.sni.test`, `{name: two, port: 80}`)
 	s.awaitGreetings(map[string]string{"db.sni.test:443": "plain as renewed", "x.y.b.sni.test:443": "one as pod"})
 }
 
@@ -158,13 +158,13 @@ func TestTLSRoutes(t *testing.T) {
 func TestBackendTLSOfStreams(t *testing.T) {
 	s := newSite(t)
 	ca := product.Issue(s.t, nil, "ca")
-	s.bundle("ca", ca)
-	s.greeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
-	s.secret("edge", product.Issue(s.t, nil, "edge", "ends.test"))
-	s.gateway(`{name: tcp, port: 5432, protocol: TCP}`, `{name: passes, port: 443, protocol: TLS, hostname: passes.test, tls: {mode: Passthrough}}`,
+	s.applyCABundle("ca", ca)
+	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
+	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "ends.test"))
+	s.applyGateway(`{name: tcp, port: 5432, protocol: TCP}`, `{name: passes, port: 443, protocol: TLS, hostname: passes.test, tls: {mode: Passthrough}}`,
 		`{name: ends, port: 443, protocol: TLS, hostname: ends.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`)
 	s.apply("tcp", `{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
-	s.tlsRoute("both", "null", `"*.test"`, `{name: db, port: 80}`)
+	s.applyTLSRoute("both", "null", `"*.test"`, `{name: db, port: 80}`)
 	for _, broken := range [][2]string{{"other.internal", "ca"}, {"db.internal", "missing"}} {
 		const policy = `{kind: BackendTLSPolicy, metadata: {name: db}, spec: {targetRefs: [{group: "", kind: Service, name: db}],
  validation: {hostname: %s, caCertificateRefs: [{group: "", kind: ConfigMap, name: %s}]}}}`

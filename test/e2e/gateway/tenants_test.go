@@ -15,16 +15,16 @@ import (
 
 // Two namespaces share the host's address. The older routes of the first namespace must keep their hostnames, their certificate and
 // their client authentication, whatever Gateways and Ingresses the namespace rival creates later.
-func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
+func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	t.Parallel()
-	s, rival := newSite(t).at(hostAddress), newSite(t).at(hostAddress)
-	s.ownDaemon(`listeners: {http: ["0.0.0.0:8150"], https: ["0.0.0.0:8151"]}`)
+	s, rival := newSite(t).withAddress(hostAddress), newSite(t).withAddress(hostAddress)
+	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8150"], https: ["0.0.0.0:8151"]}`)
 	rival.daemon = s.daemon
-	staff, strangers := product.Issue(s.t, nil, "staff"), product.Issue(s.t, nil, "strangers")
-	s.bundle("staff", staff)
-	s.secret("own", product.Issue(s.t, nil, "own", "*.old.example"))
-	s.echoes("route")
-	s.greeter("db", product.Issue(s.t, nil, "pod", "pod"))
+	staffCA, rivalCA := product.Issue(s.t, nil, "staff"), product.Issue(s.t, nil, "strangers")
+	s.applyCABundle("staff", staffCA)
+	s.applyTLSSecret("own", product.Issue(s.t, nil, "own", "*.old.example"))
+	s.startEchoBackends("route")
+	s.startGreeter("db", product.Issue(s.t, nil, "pod", "pod"))
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
   tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: staff}]}}}},
   listeners: [{name: http, port: 8150, protocol: HTTP}, {name: https, port: 8151, protocol: HTTPS, tls: {certificateRefs: [{name: own}]}},
@@ -38,67 +38,67 @@ func TestARouteKeepsItsHostAgainstYoungerObjects(t *testing.T) {
   spec: {parentRefs: [{name: edge}], hostnames: [%s], rules: [{backendRefs: [{name: %s, port: 80}]}]}}`,
 			route.kind, route.name, route.hostnames, route.service))
 	}
-	const shop = "https://shop.old.example:8151/"
-	employee := product.Issue(s.t, staff, "employee", "e")
-	unharmed := func() {
+	const shopURL = "https://shop.old.example:8151/"
+	employee := product.Issue(s.t, staffCA, "employee", "e")
+	expectOldRoutesIntact := func() {
 		t.Helper()
-		s.shows(httpclient.Request{URL: shop, TLS: presenting(employee, tls.VersionTLS13)}, "route", "own")
-		s.expect(httpclient.Request{URL: shop, TLS: presenting(product.Issue(s.t, strangers, "stranger", "s"), tls.VersionTLS13)}, "closed")
-		s.expect(httpclient.Request{URL: shop}, "closed")
+		s.awaitWithCertificate(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(employee, tls.VersionTLS13)}, "route", "own")
+		s.expectResponse(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(product.Issue(s.t, rivalCA, "stranger", "s"), tls.VersionTLS13)}, "closed")
+		s.expectResponse(httpclient.Request{URL: shopURL}, "closed")
 		for _, host := range []string{"shop.old.example", "blog.example", "unnamed.example"} {
-			s.expect(httpclient.Request{URL: "http://" + host + ":8150/"}, "route")
+			s.expectResponse(httpclient.Request{URL: "http://" + host + ":8150/"}, "route")
 		}
 		// "db as pod" means that the backend db responded, with the certificate "pod".
 		s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod", "b.db.example:8151": "db as pod"})
 	}
 	s.awaitGreetings(map[string]string{"a.db.example:8151": "db as pod"})
-	s.says("gateways "+s.namespace+"/edge", s.namespace+"/named", s.namespace+"/any")
+	s.awaitOutput("gateways "+s.namespace+"/edge", s.namespace+"/named", s.namespace+"/any")
 
-	rival.secret("rival", product.Issue(s.t, nil, "rival", "*.old.example"))
-	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(strangers)))
-	rival.attachEchoes("free")
+	rival.applyTLSSecret("rival", product.Issue(s.t, nil, "rival", "*.old.example"))
+	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(rivalCA)))
+	rival.routeListenersToEchoes("free")
 	rival.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
   {name: blog, port: 8150, protocol: HTTP, hostname: blog.example}, {name: free, port: 8150, protocol: HTTP, hostname: free.example},
   {name: db, port: 8151, protocol: TLS, hostname: b.db.example, tls: {mode: Passthrough}}]}}`)
-	s.await(httpclient.Request{URL: "http://free.example:8150/"}, "free")
-	unharmed()
-	s.says("status", "blog.example on port 8150 belongs to the older HTTPRoute "+s.namespace+"/named")
+	s.awaitResponse(httpclient.Request{URL: "http://free.example:8150/"}, "free")
+	expectOldRoutesIntact()
+	s.awaitOutput("status", "blog.example on port 8150 belongs to the older HTTPRoute "+s.namespace+"/named")
 
 	// Each row is the host of a rival Ingress, and the name by which `headgate status` reports that host.
 	for _, c := range [][2]string{{"", "(any host)"}, {"a.db.example", "a.db.example"}, {"shop.old.example", "shop.old.example"}} {
-		rival.ingress(c[0], "", "")
-		s.says("status", c[1]+" on port 8151 belongs to the older")
-		unharmed()
+		rival.applyIngress(c[0], "", "")
+		s.awaitOutput("status", c[1]+" on port 8151 belongs to the older")
+		expectOldRoutesIntact()
 	}
-	s.says("explain "+shop, "httproute "+s.namespace+"/named")
+	s.awaitOutput("explain "+shopURL, "httproute "+s.namespace+"/named")
 
 	t.Log("the status reports an IP allow-list that has no effect because its Ingress lost the hostname")
-	rival.ingress("a.db.example", "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24", "")
-	s.says("status", "ProtectionNotInForce", `restricts access to host "a.db.example", but TLSRoute `+s.namespace+"/db gets its connections on port 8151")
-	unharmed()
+	rival.applyIngress("a.db.example", "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24", "")
+	s.awaitOutput("status", "ProtectionNotInForce", `restricts access to host "a.db.example", but TLSRoute `+s.namespace+"/db gets its connections on port 8151")
+	expectOldRoutesIntact()
 
 	t.Log("the client CA of a wildcard Ingress gives no access to the older route")
-	rival.ingress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", `tls: [{hosts: ["*.old.example"], secretName: rival}]`)
-	s.await(httpclient.Request{URL: "https://other.old.example:8151/"}, "400")
-	unharmed()
+	rival.applyIngress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", `tls: [{hosts: ["*.old.example"], secretName: rival}]`)
+	s.awaitResponse(httpclient.Request{URL: "https://other.old.example:8151/"}, "400")
+	expectOldRoutesIntact()
 }
 
 // A listener is not served while another program uses its port, unless that program listens only on loopback. The expected rows of
 // `headgate gateways` show the port, the hostname ("-"), the number of routes and the state.
-func TestATCPListenerOnAPortOfTheHost(t *testing.T) {
-	s := newSite(t).at(hostAddress)
-	other := s.occupy("0.0.0.0:8152")
-	s.occupy("127.0.0.1:8153")
+func TestTCPListenerPortConflicts(t *testing.T) {
+	s := newSite(t).withAddress(hostAddress)
+	otherProgram := s.occupyPort("0.0.0.0:8152")
+	s.occupyPort("127.0.0.1:8153")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
   listeners: [{name: taken, port: 8152, protocol: TCP}, {name: local, port: 8153, protocol: TCP}]}}`)
-	s.says("gateways "+s.namespace+"/edge", "8152/TCP - 0 not serving", "0.0.0.0:8152 is taken by", "8153/TCP - 0 serving")
-	product.Must(t, other.Close())
-	s.says("gateways "+s.namespace+"/edge", "8152/TCP - 0 serving")
+	s.awaitOutput("gateways "+s.namespace+"/edge", "8152/TCP - 0 not serving", "0.0.0.0:8152 is taken by", "8153/TCP - 0 serving")
+	product.Must(t, otherProgram.Close())
+	s.awaitOutput("gateways "+s.namespace+"/edge", "8152/TCP - 0 serving")
 
 	t.Log("the socket of headgate's own TCP proxy, the stream process, does not count as a conflict")
 	ca := product.Issue(s.t, nil, "ca")
-	s.bundle("ca", ca)
-	s.greeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
+	s.applyCABundle("ca", ca)
+	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
 	s.apply("route", backendPolicy("db", trustCA+"hostname: db.internal")+
 		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
 	s.awaitGreetings(map[string]string{":8152": "db"})
@@ -107,36 +107,36 @@ func TestATCPListenerOnAPortOfTheHost(t *testing.T) {
 	}
 }
 
-func TestAUDPListenerOnAPortOfTheHost(t *testing.T) {
-	s := newSite(t).at(hostAddress)
+func TestUDPListenerPortConflicts(t *testing.T) {
+	s := newSite(t).withAddress(hostAddress)
 	occupy := func(network, address string) net.PacketConn {
 		c, err := (&net.ListenConfig{}).ListenPacket(t.Context(), network, address)
 		product.Must(t, err)
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	other, list := occupy("udp4", "0.0.0.0:8155"), "gateways "+s.namespace+"/edge"
+	otherProgram, gatewaysCommand := occupy("udp4", "0.0.0.0:8155"), "gateways "+s.namespace+"/edge"
 	occupy("udp4", "127.0.0.1:8156")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
   listeners: [{name: taken, port: 8155, protocol: UDP}, {name: local, port: 8156, protocol: UDP},
       {name: tcp, port: 8155, protocol: TCP}]}}`)
-	s.says(list, "8155/UDP - 0 not serving", "8156/UDP - 0 serving", "8155/TCP - 0 serving")
-	s.says(list+" -o json", "PortUnavailable")
-	s.says("status", "UDP port 0.0.0.0:8155 is taken by")
+	s.awaitOutput(gatewaysCommand, "8155/UDP - 0 not serving", "8156/UDP - 0 serving", "8155/TCP - 0 serving")
+	s.awaitOutput(gatewaysCommand+" -o json", "PortUnavailable")
+	s.awaitOutput("status", "UDP port 0.0.0.0:8155 is taken by")
 	if out := s.Output("diff"); strings.Contains(out, "UDP port 0.0.0.0:8155") {
 		t.Error(out)
 	}
-	product.Must(t, other.Close())
-	s.says(list, "8155/UDP - 0 serving")
+	product.Must(t, otherProgram.Close())
+	s.awaitOutput(gatewaysCommand, "8155/UDP - 0 serving")
 
 	t.Log("a program that later binds the port on a single address degrades the listener")
-	other = occupy("udp4", "10.244.143.254:8155")
-	s.says(list, "8155/UDP - 0 degraded", "UDP port 10.244.143.254:8155 is taken by")
-	product.Must(t, other.Close())
+	otherProgram = occupy("udp4", "10.244.143.254:8155")
+	s.awaitOutput(gatewaysCommand, "8155/UDP - 0 degraded", "UDP port 10.244.143.254:8155 is taken by")
+	product.Must(t, otherProgram.Close())
 
 	t.Log("a dual-stack IPv6 socket also conflicts")
 	occupy("udp", ":8155")
-	s.says(list, "8155/UDP - 0 not serving")
+	s.awaitOutput(gatewaysCommand, "8155/UDP - 0 not serving")
 }
 
 // A ListenerSet in another namespace can add ports to a Gateway, but cannot take over the Gateway's own port 80.
@@ -145,8 +145,8 @@ func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: $ADDRESS}],
   allowedListeners: {namespaces: {from: All}}, listeners: [{name: http, port: 80, protocol: HTTP}]}}`)
 	ca := product.Issue(s.t, nil, "ca")
-	team.bundle("ca", ca)
-	team.greeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
+	team.applyCABundle("ca", ca)
+	team.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
 	const spec = "parentRefs: [{kind: ListenerSet, name: db}], rules: [{backendRefs: [{name: db, port: 80}]}]"
 	team.apply("tls", "{kind: TLSRoute, metadata: {name: db}, spec: {hostnames: [db.example], "+spec+"}}")
 	team.apply("tcp", backendPolicy("db", trustCA+"hostname: db.internal")+"{kind: TCPRoute, metadata: {name: db}, spec: {"+spec+"}}")
@@ -154,7 +154,7 @@ func TestATeamOpensPortsWithAListenerSet(t *testing.T) {
   {name: tcp, port: 8154, protocol: TCP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}},
       {name: loser, port: 80, protocol: TCP}]}}`)
 	s.awaitGreetings(map[string]string{":8154": "db", "db.example:443": "db as pod"})
-	s.await(httpclient.Request{URL: "http://a.example/"}, "404")
-	s.gateway() // without allowedListeners, so the ListenerSet is detached
+	s.awaitResponse(httpclient.Request{URL: "http://a.example/"}, "404")
+	s.applyGateway() // without allowedListeners, so the ListenerSet is detached
 	s.awaitGreetings(map[string]string{":8154": "closed"})
 }

@@ -12,16 +12,16 @@ import (
 
 // nginx verifies bcrypt passwords in a thread pool. The pool adds overhead to every request, so nginx.conf must not have it while only
 // an HTTPRoute exists. Adding an Ingress with basic authentication must enable the pool.
-func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
+func TestThreadPoolIsOnlyConfiguredForBasicAuth(t *testing.T) {
 	t.Parallel()
-	s := newSite(t).at(hostAddress)
-	s.ownDaemon(`listeners: {http: ["0.0.0.0:8190"], https: ["0.0.0.0:8191"]}`)
+	s := newSite(t).withAddress(hostAddress)
+	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8190"], https: ["0.0.0.0:8191"]}`)
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 8190, protocol: HTTP}]}}`)
-	s.echoes("route")
+	s.startEchoBackends("route")
 	s.apply("route", `{kind: HTTPRoute, metadata: {name: route}, spec: {parentRefs: [{name: edge}], hostnames: [route.example], rules: [{
   filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: b}]}}],
       backendRefs: [{name: route, port: 80}]}]}}`)
-	s.await(httpclient.Request{URL: "http://route.example:8190/"}, "route")
+	s.awaitResponse(httpclient.Request{URL: "http://route.example:8190/"}, "route")
 	conf, err := os.ReadFile(s.Path("run/nginx.conf"))
 	product.Must(t, err)
 	if strings.Contains(string(conf), "thread_pool") {
@@ -31,8 +31,8 @@ func TestOnlyIngressesStartTheThreadForPasswords(t *testing.T) {
 	s.apply("users", `{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: "ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a"}}`)
 	// The last two annotations give the Ingress the same nginx settings as the HTTPRoute, so that the password is the only difference.
 	const prefix = "nginx.ingress.kubernetes.io/"
-	s.ingress("closed.example", prefix+"auth-type: basic, "+prefix+"auth-secret: users, "+prefix+`proxy-body-size: "0", `+
+	s.applyIngress("closed.example", prefix+"auth-type: basic, "+prefix+"auth-secret: users, "+prefix+`proxy-body-size: "0", `+
 		prefix+`configuration-snippet: "proxy_set_header X-Forwarded-Proto https;"`, "")
 	login := "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("ann:secret"))
-	s.await(httpclient.Request{URL: "http://closed.example:8190/", Header: []string{login}}, "ingress")
+	s.awaitResponse(httpclient.Request{URL: "http://closed.example:8190/", Header: []string{login}}, "ingress")
 }

@@ -22,29 +22,29 @@ import (
 // Attempts are counted per URL, so tests append a unique parameter to start again.
 //
 // The response header Try holds the number of the attempt, the Host and the values of the request header Added.
-type scripted struct {
+type scriptedBackend struct {
 	mu    sync.Mutex
 	tries map[string][]time.Time // arrival times by request URI
 }
 
-func (b *scripted) seen(target string) []time.Time {
+func (b *scriptedBackend) attemptTimes(target string) []time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.tries[target]
 }
 
-func (b *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (b *scriptedBackend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	b.mu.Lock()
-	n := len(b.tries[r.RequestURI])
+	earlierAttempts := len(b.tries[r.RequestURI])
 	b.tries[r.RequestURI] = append(b.tries[r.RequestURI], time.Now())
 	b.mu.Unlock()
 	script := append(strings.FieldsFunc(r.URL.Query().Get("do"), func(c rune) bool { return c == ',' }), "200")
-	do, hinted := strings.CutPrefix(script[min(n, len(script)-1)], "103-")
+	action, hinted := strings.CutPrefix(script[min(earlierAttempts, len(script)-1)], "103-")
 	if hinted {
 		w.WriteHeader(http.StatusEarlyHints)
 	}
-	switch do {
+	switch action {
 	case "hang":
 		<-r.Context().Done()
 	case "reset":
@@ -60,8 +60,8 @@ func (b *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
 		_, _ = io.Copy(conn, conn)
 	default:
-		status, _ := strconv.Atoi(do)
-		w.Header().Add("Try", fmt.Sprint(n+1, " ", r.Host, " ", r.Header["Added"]))
+		status, _ := strconv.Atoi(action)
+		w.Header().Add("Try", fmt.Sprint(earlierAttempts+1, " ", r.Host, " ", r.Header["Added"]))
 		w.WriteHeader(status)
 		_, _ = w.Write(body)
 	}
@@ -69,21 +69,21 @@ func (b *scripted) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serveScriptedRules routes two paths per rule to one scriptedBackend: /http/<name> over HTTP/1.1, and /h2c/<name> over HTTP/2. rules
 // maps each name to extra YAML fields of the rule.
-func (s *site) scriptedRules(rules map[string]string) *scripted {
+func (s *site) serveScriptedRules(rules map[string]string) *scriptedBackend {
 	s.t.Helper()
-	b := &scripted{tries: map[string][]time.Time{}}
-	s.gateway()
-	s.backend("http", b, "appProtocol: kubernetes.io/ws")
-	s.backend("h2c", b, "appProtocol: kubernetes.io/h2c")
+	b := &scriptedBackend{tries: map[string][]time.Time{}}
+	s.applyGateway()
+	s.startBackend("http", b, "appProtocol: kubernetes.io/ws")
+	s.startBackend("h2c", b, "appProtocol: kubernetes.io/h2c")
 	for _, service := range []string{"http", "h2c"} {
-		var all []string
-		var last string
+		var ruleTexts []string
+		var lastPath string
 		for name, fields := range rules {
-			last = "/" + service + "/" + name
-			all = append(all, fmt.Sprintf("{matches: [{path: {value: %s}}], backendRefs: [{name: %s, port: 80}], %s}", last, service, fields))
+			lastPath = "/" + service + "/" + name
+			ruleTexts = append(ruleTexts, fmt.Sprintf("{matches: [{path: {value: %s}}], backendRefs: [{name: %s, port: 80}], %s}", lastPath, service, fields))
 		}
-		s.apply(service, `{kind: HTTPRoute, metadata: {name: `+service+`}, spec: {parentRefs: [{name: edge}], rules: [`+strings.Join(all, ", ")+`]}}`)
-		s.await(httpclient.Request{URL: "http://a.test" + last}, "200")
+		s.apply(service, `{kind: HTTPRoute, metadata: {name: `+service+`}, spec: {parentRefs: [{name: edge}], rules: [`+strings.Join(ruleTexts, ", ")+`]}}`)
+		s.awaitResponse(httpclient.Request{URL: "http://a.test" + lastPath}, "200")
 	}
 	return b
 }
@@ -91,7 +91,7 @@ func (s *site) scriptedRules(rules map[string]string) *scripted {
 func TestRetries(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	b := s.scriptedRules(map[string]string{
+	pod := s.serveScriptedRules(map[string]string{
 		"two":   "retry: {codes: [409, 502, 599], attempts: 2, backoff: 0s}",
 		"most":  "retry: {codes: [500], attempts: 50, backoff: 1ms}",
 		"pause": "retry: {codes: [503], attempts: 1, backoff: 100ms}",
@@ -117,8 +117,8 @@ func TestRetries(t *testing.T) {
 			{"GET", "pause?do=503", "200", 2, 0},
 		} {
 			body := strings.Repeat("0123456789", c.bodyBytes/10)
-			got := s.expect(httpclient.Request{Method: c.method, URL: "http://a.test" + service + c.target, Body: body}, c.want)
-			if n := len(b.seen(service + c.target)); n != c.tries {
+			got := s.expectResponse(httpclient.Request{Method: c.method, URL: "http://a.test" + service + c.target, Body: body}, c.want)
+			if n := len(pod.attemptTimes(service + c.target)); n != c.tries {
 				t.Errorf("%s%s: %d tries, want %d", service, c.target, n, c.tries)
 			}
 			// Unless the last attempt lost its connection, the client must get the response to that attempt.
@@ -128,33 +128,33 @@ func TestRetries(t *testing.T) {
 				}
 			}
 		}
-		if s.passesEarlyHints() {
+		if s.supportsEarlyHints() {
 			const hinted = "two?do=103-409,103-599,103-200"
-			s.expect(httpclient.Request{URL: "http://a.test" + service + hinted}, "200")
-			if n := len(b.seen(service + hinted)); n != 3 {
+			s.expectResponse(httpclient.Request{URL: "http://a.test" + service + hinted}, "200")
+			if n := len(pod.attemptTimes(service + hinted)); n != 3 {
 				t.Errorf("%s%s: %d tries, want 3", service, hinted, n)
 			}
 		}
 		// Check only the lower bound of the backoff, because a busy machine can make it longer.
-		if at := b.seen(service + "pause?do=503"); len(at) == 2 && at[1].Sub(at[0]) < 80*time.Millisecond {
-			t.Errorf("the retry came after %v", at[1].Sub(at[0]))
+		if times := pod.attemptTimes(service + "pause?do=503"); len(times) == 2 && times[1].Sub(times[0]) < 80*time.Millisecond {
+			t.Errorf("the retry came after %v", times[1].Sub(times[0]))
 		}
-		got := s.expect(httpclient.Request{URL: "http://a.test" + service + "filters?do=503&" + service}, "200")
-		if got.Header.Get("Try") != "2 b.test [once]" || len(b.seen("/new?do=503&"+service)) != 2 {
+		got := s.expectResponse(httpclient.Request{URL: "http://a.test" + service + "filters?do=503&" + service}, "200")
+		if got.Header.Get("Try") != "2 b.test [once]" || len(pod.attemptTimes("/new?do=503&"+service)) != 2 {
 			t.Errorf("the retry differs from the first try: %v", got.Header)
 		}
 	}
 	for i := range 50 { // the retry budget must not limit retries that a rule asks for
-		s.expect(httpclient.Request{URL: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
+		s.expectResponse(httpclient.Request{URL: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
 	}
 	// A large body is streamed to an h2c backend, so the request cannot be retried.
-	s.expect(httpclient.Request{Method: "PUT", URL: "http://a.test/h2c/two?do=409&large", Body: strings.Repeat("x", 100_000)}, "409")
+	s.expectResponse(httpclient.Request{Method: "PUT", URL: "http://a.test/h2c/two?do=409&large", Body: strings.Repeat("x", 100_000)}, "409")
 }
 
 func TestDeadlines(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.scriptedRules(map[string]string{
+	s.serveScriptedRules(map[string]string{
 		"request": "timeouts: {request: 300ms}",
 		"try":     "timeouts: {request: 0s, backendRequest: 300ms}",
 		"again":   "timeouts: {backendRequest: 300ms}, retry: {attempts: 1}",
@@ -162,10 +162,10 @@ func TestDeadlines(t *testing.T) {
 		"none":    "timeouts: {request: 0s}",
 	})
 	for _, url := range []string{"http://a.test/http/", "http://a.test/h2c/"} {
-		s.expect(httpclient.Request{URL: url + "none"}, "200")
+		s.expectResponse(httpclient.Request{URL: url + "none"}, "200")
 		var all sync.WaitGroup
 		for _, target := range []string{"request?do=hang", "try?do=hang", "again?do=hang,hang", "pause?do=503"} {
-			all.Go(func() { s.expect(httpclient.Request{URL: url + target}, "504") })
+			all.Go(func() { s.expectResponse(httpclient.Request{URL: url + target}, "504") })
 		}
 		all.Wait()
 		// The request timeout cuts off an endless body, and an attempt that times out is retried. Poll, because on a busy machine even a
@@ -173,10 +173,10 @@ func TestDeadlines(t *testing.T) {
 		n := 0
 		s.eventually(func() error {
 			n++
-			cut := s.send(httpclient.Request{URL: fmt.Sprint(url, "request?do=trickle&", n)})
+			truncated := s.send(httpclient.Request{URL: fmt.Sprint(url, "request?do=trickle&", n)})
 			retried := s.send(httpclient.Request{URL: fmt.Sprint(url, "again?do=hang&", n)})
-			if cut.Status != 200 || fmt.Sprint(cut.Err) != io.ErrUnexpectedEOF.Error() || retried.String() != "200" {
-				return fmt.Errorf("a trickling response: %d, %s; a second try: %s", cut.Status, fmt.Sprint(cut.Err), retried)
+			if truncated.Status != 200 || fmt.Sprint(truncated.Err) != io.ErrUnexpectedEOF.Error() || retried.String() != "200" {
+				return fmt.Errorf("a trickling response: %d, %s; a second try: %s", truncated.Status, fmt.Sprint(truncated.Err), retried)
 			}
 			return nil
 		})
@@ -199,7 +199,7 @@ func TestDeadlines(t *testing.T) {
 		return nil
 	})
 	defer func() { _ = conn.Close() }()
-	s.expect(httpclient.Request{URL: "http://a.test/http/request?do=hang&later"}, "504") // proves that the timeout has passed
+	s.expectResponse(httpclient.Request{URL: "http://a.test/http/request?do=hang&later"}, "504") // proves that the timeout has passed
 	_, _ = io.WriteString(conn, "still open\n")
 	if line, err := bufio.NewReader(conn).ReadString('\n'); line != "still open\n" {
 		t.Errorf("the deadline has ended an upgraded connection: %v", err)
@@ -209,19 +209,19 @@ func TestDeadlines(t *testing.T) {
 func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	b := s.scriptedRules(map[string]string{"pause": "retry: {codes: [503], backoff: 1h}"})
+	pod := s.serveScriptedRules(map[string]string{"pause": "retry: {codes: [503], backoff: 1h}"})
 	const target = "/http/pause?do=503"
 	conn, err := net.DialTCP("tcp", nil, &net.TCPAddr{IP: net.ParseIP(s.address), Port: 80})
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	_, _ = io.WriteString(conn, "GET "+target+" HTTP/1.1\r\nHost: a.test\r\n\r\n")
 	s.eventually(func() error {
-		if len(b.seen(target)) == 0 {
+		if len(pod.attemptTimes(target)) == 0 {
 			return fmt.Errorf("%s was not tried", target)
 		}
 		return nil
 	})
-	s.expect(httpclient.Request{URL: "http://a.test/http/pause"}, "200") // gives the first request time to enter its backoff
+	s.expectResponse(httpclient.Request{URL: "http://a.test/http/pause"}, "200") // gives the first request time to enter its backoff
 	// Send extra bytes before closing, as a TLS client does with its final alert. nginx alone misses an EOF that follows unread bytes.
 	_, _ = io.WriteString(conn, "\r\n")
 	product.Must(t, conn.CloseWrite())

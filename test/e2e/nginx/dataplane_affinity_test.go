@@ -24,25 +24,25 @@ import (
 
 // This file tests session affinity and load balancing with a real nginx. An upstream is a set of backends, and a peer is one of its
 // endpoints. A push sends a changed configuration to the running workers, without a reload.
-const afUpstream = model.UpstreamID("d/a/80")
+const affinityUpstreamID = model.UpstreamID("d/a/80")
 
 // startBackends starts n backends named "a", "b" and so on. It sorts them by address, which is the order of peers in the model.
-func afBackends(t *testing.T, n int) []*dpBackend {
+func startBackends(t *testing.T, n int) []*testBackend {
 	t.Helper()
-	var out []*dpBackend
+	var out []*testBackend
 	for i := range n {
-		out = append(out, dpNewBackend(t, string(rune('a'+i))))
+		out = append(out, startBackend(t, string(rune('a'+i))))
 	}
-	slices.SortFunc(out, func(x, y *dpBackend) int { return x.address.Compare(y.address) })
+	slices.SortFunc(out, func(x, y *testBackend) int { return x.address.Compare(y.address) })
 	return out
 }
 
 // startProxyWithUpstream starts nginx with one upstream. If no hosts are given, it routes all of a.test to that upstream.
-func afServe(t *testing.T, u *model.Upstream, hosts ...*model.Host) *dpProxy {
+func startProxyWithUpstream(t *testing.T, u *model.Upstream, hosts ...*model.Host) *testProxy {
 	t.Helper()
-	p := dpStart(t, dpSettings())
+	p := startProxy(t, defaultSettings())
 	if len(hosts) == 0 {
-		hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
+		hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
 	}
 	p.model.Upstreams, p.model.Hosts = sorted.Of(u), hosts
 	p.push()
@@ -50,7 +50,7 @@ func afServe(t *testing.T, u *model.Upstream, hosts ...*model.Host) *dpProxy {
 }
 
 // editUpstream applies edit to a copy of the proxy's only upstream, and pushes the result.
-func (p *dpProxy) change(edit func(*model.Upstream)) {
+func (p *testProxy) editUpstream(edit func(*model.Upstream)) {
 	p.t.Helper()
 	u := *p.model.Upstreams.Slice()[0]
 	edit(&u)
@@ -58,26 +58,26 @@ func (p *dpProxy) change(edit func(*model.Upstream)) {
 	p.push()
 }
 
-func afPeers(backends []*dpBackend) []model.Peer { return dpUpstream("", backends...).Peers }
+func peersOf(backends []*testBackend) []model.Peer { return newUpstream("", backends...).Peers }
 
 // sessionClient acts like a browser: it stores the cookie that it receives, and sends it with later requests.
-type afClient struct {
+type sessionClient struct {
 	cookie string
 	header map[string]string
 	tls    bool
 	// lastSetCookie is the Set-Cookie header of the last response, and lastBackend names the backend that sent that response.
-	set, peer string
+	lastSetCookie, lastBackend string
 }
 
 // get sends a request to a.test and returns the name of the backend that responded.
-func (c *afClient) get(p *dpProxy, path string) string {
+func (c *sessionClient) get(p *testProxy, path string) string {
 	p.t.Helper()
 	header := map[string]string{}
 	maps.Copy(header, c.header)
 	if c.cookie != "" {
 		header["Cookie"] = "other=1; " + c.cookie
 	}
-	got := p.do(dpRequest{host: "a.test", path: path, header: header, tls: c.tls})
+	got := p.send(testRequest{host: "a.test", path: path, header: header, tls: c.tls})
 	if !got.Echoed() {
 		p.t.Fatalf("%d %s", got.Status, got.Body)
 	}
@@ -85,39 +85,39 @@ func (c *afClient) get(p *dpProxy, path string) string {
 	if len(set) > 1 {
 		p.t.Fatalf("got %d Set-Cookie headers: %q", len(set), set)
 	}
-	c.set = strings.Join(set, "")
-	if c.set != "" {
-		c.cookie, _, _ = strings.Cut(c.set, ";")
+	c.lastSetCookie = strings.Join(set, "")
+	if c.lastSetCookie != "" {
+		c.cookie, _, _ = strings.Cut(c.lastSetCookie, ";")
 	}
-	c.peer = got.MustEcho(p.t).Name
-	return c.peer
+	c.lastBackend = got.MustEcho(p.t).Name
+	return c.lastBackend
 }
 
 // requestFromEach sends one request from each client. It returns the number of requests per backend, and the number of clients that
 // reached a different backend than last time.
-func afRound(p *dpProxy, clients []*afClient) (map[string]int, int) {
+func requestFromEach(p *testProxy, clients []*sessionClient) (map[string]int, int) {
 	p.t.Helper()
 	count, moved := map[string]int{}, 0
 	for _, c := range clients {
-		before := c.peer
+		before := c.lastBackend
 		count[c.get(p, "/")]++
-		if before != "" && c.peer != before {
+		if before != "" && c.lastBackend != before {
 			moved++
 		}
 	}
 	return count, moved
 }
 
-func afClients(n int) []*afClient {
-	var out []*afClient
+func newSessionClients(n int) []*sessionClient {
+	var out []*sessionClient
 	for range n {
-		out = append(out, &afClient{})
+		out = append(out, &sessionClient{})
 	}
 	return out
 }
 
 // isRoughly reports whether the random count n is close to want. It tolerates five standard deviations plus the fraction slack of want.
-func afNear(n int, want, slack float64) bool {
+func isRoughly(n int, want, slack float64) bool {
 	return math.Abs(float64(n)-want) <= 5*math.Sqrt(want)+slack*want
 }
 
@@ -129,99 +129,99 @@ func TestStickyCookie(t *testing.T) {
 		"balanced": {}, "persistent": {Persistent: true, Key: "0123456789abcdef0123456789abcdef"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			backends := afBackends(t, 5)
-			u := dpUpstream(afUpstream, backends[:2]...)
+			backends := startBackends(t, 5)
+			u := newUpstream(affinityUpstreamID, backends[:2]...)
 			u.Cookie = &cookie
-			p := afServe(t, u)
-			clients := afClients(200)
-			afRound(p, clients)
-			value := regexp.MustCompile(`^INGRESSCOOKIE=[0-9A-Za-z+/]{16}; Path=/; HttpOnly$`)
+			p := startProxyWithUpstream(t, u)
+			clients := newSessionClients(200)
+			requestFromEach(p, clients)
+			cookiePattern := regexp.MustCompile(`^INGRESSCOOKIE=[0-9A-Za-z+/]{16}; Path=/; HttpOnly$`)
 			for _, c := range clients {
-				if !value.MatchString(c.set) {
-					t.Fatalf("Set-Cookie: %q", c.set)
+				if !cookiePattern.MatchString(c.lastSetCookie) {
+					t.Fatalf("Set-Cookie: %q", c.lastSetCookie)
 				}
 			}
-			if _, moved := afRound(p, clients); moved != 0 {
+			if _, moved := requestFromEach(p, clients); moved != 0 {
 				t.Errorf("%d clients moved without a change", moved)
 			}
 			for _, c := range clients {
-				if c.set != "" {
-					t.Fatalf("a client that has its cookie gets %q", c.set)
+				if c.lastSetCookie != "" {
+					t.Fatalf("a client that has its cookie gets %q", c.lastSetCookie)
 				}
 			}
-			p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
-			count, moved := afRound(p, clients)
-			if cookie.Persistent && moved != 0 || !cookie.Persistent && !afNear(moved, 200*3.0/5, 0.2) {
+			p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
+			count, moved := requestFromEach(p, clients)
+			if cookie.Persistent && moved != 0 || !cookie.Persistent && !isRoughly(moved, 200*3.0/5, 0.2) {
 				t.Errorf("from 2 peers to 5: %d of 200 clients moved", moved)
 			}
 			if !cookie.Persistent {
 				for _, b := range backends {
-					if !afNear(count[b.Name], 40, 0.2) {
+					if !isRoughly(count[b.Name], 40, 0.2) {
 						t.Errorf("%s serves %d of 200 clients", b.Name, count[b.Name])
 					}
 				}
 			}
-			if fresh, _ := afRound(p, afClients(100)); len(fresh) != 5 {
+			if fresh, _ := requestFromEach(p, newSessionClients(100)); len(fresh) != 5 {
 				t.Errorf("new clients: %v", fresh)
 			}
-			first := afNamed(t, backends, clients[0].peer)
-			afDrain(t, p, first, clients)
-			afLeave(t, p, first, clients)
+			first := backendNamed(t, backends, clients[0].lastBackend)
+			drainAndCheck(t, p, first, clients)
+			removeAndCheck(t, p, first, clients)
 		})
 	}
 }
 
 // drainAndCheck marks a peer as draining, and checks that it keeps its sessions but gets no new clients.
-func afDrain(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
+func drainAndCheck(t *testing.T, p *testProxy, drained *testBackend, clients []*sessionClient) {
 	t.Helper()
-	p.change(func(u *model.Upstream) {
+	p.editUpstream(func(u *model.Upstream) {
 		u.Peers = slices.Clone(u.Peers)
 		for i := range u.Peers {
-			u.Peers[i].Draining = u.Peers[i].Address == first.address
+			u.Peers[i].Draining = u.Peers[i].Address == drained.address
 		}
 	})
-	if _, moved := afRound(p, clients); moved != 0 {
+	if _, moved := requestFromEach(p, clients); moved != 0 {
 		t.Errorf("draining: %d clients moved", moved)
 	}
-	if fresh, _ := afRound(p, afClients(60)); fresh[first.Name] != 0 {
-		t.Errorf("a draining peer gets %d new clients", fresh[first.Name])
+	if fresh, _ := requestFromEach(p, newSessionClients(60)); fresh[drained.Name] != 0 {
+		t.Errorf("a draining peer gets %d new clients", fresh[drained.Name])
 	}
 }
 
 // removeAndCheck removes a peer, and checks that its clients spread over the other peers while no other client moves.
-func afLeave(t *testing.T, p *dpProxy, first *dpBackend, clients []*afClient) {
+func removeAndCheck(t *testing.T, p *testProxy, removed *testBackend, clients []*sessionClient) {
 	t.Helper()
-	own := 0
+	wantMoved := 0
 	for _, c := range clients {
-		if c.peer == first.Name {
-			own++
+		if c.lastBackend == removed.Name {
+			wantMoved++
 		}
 	}
-	p.change(func(u *model.Upstream) {
-		u.Peers = slices.DeleteFunc(slices.Clone(u.Peers), func(x model.Peer) bool { return x.Address == first.address })
+	p.editUpstream(func(u *model.Upstream) {
+		u.Peers = slices.DeleteFunc(slices.Clone(u.Peers), func(x model.Peer) bool { return x.Address == removed.address })
 	})
-	before := map[*afClient]string{}
+	before := map[*sessionClient]string{}
 	for _, c := range clients {
-		before[c] = c.peer
+		before[c] = c.lastBackend
 	}
-	_, moved := afRound(p, clients)
-	heirs := map[string]bool{}
+	_, moved := requestFromEach(p, clients)
+	newBackends := map[string]bool{}
 	for _, c := range clients {
-		if before[c] == first.Name {
-			heirs[c.peer] = true
+		if before[c] == removed.Name {
+			newBackends[c.lastBackend] = true
 		}
 	}
-	if moved != own || heirs[first.Name] || len(heirs) < 3 {
-		t.Errorf("after removing one of 5 peers, %d clients moved, want %d; their new backends are %v", moved, own, heirs)
+	if moved != wantMoved || newBackends[removed.Name] || len(newBackends) < 3 {
+		t.Errorf("after removing one of 5 peers, %d clients moved, want %d; their new backends are %v", moved, wantMoved, newBackends)
 	}
-	if _, moved := afRound(p, clients); moved != 0 {
+	if _, moved := requestFromEach(p, clients); moved != 0 {
 		t.Errorf("afterwards %d moved again", moved)
 	}
 }
 
-func afNamed(t *testing.T, backends []*dpBackend, name string) *dpBackend {
+func backendNamed(t *testing.T, backends []*testBackend, name string) *testBackend {
 	t.Helper()
-	i := slices.IndexFunc(backends, func(b *dpBackend) bool { return b.Name == name })
+	i := slices.IndexFunc(backends, func(b *testBackend) bool { return b.Name == name })
 	if i < 0 {
 		t.Fatalf("no peer is called %s", name)
 	}
@@ -230,16 +230,16 @@ func afNamed(t *testing.T, backends []*dpBackend, name string) *dpBackend {
 
 func TestStickyCookieAttributes(t *testing.T) {
 	t.Parallel()
-	b := dpNewBackend(t, "a")
+	b := startBackend(t, "a")
 	no, yes := false, true
-	route := dpRoute(model.PathPrefix, "/", afUpstream)
-	shop := dpRoute(model.PathPrefix, "/shop", afUpstream)
+	route := newRoute(model.PathPrefix, "/", affinityUpstreamID)
+	shop := newRoute(model.PathPrefix, "/shop", affinityUpstreamID)
 	shop.CookiePath = "/shop"
-	odd := dpRoute(model.PathPrefix, "/odd", afUpstream)
-	odd.CookiePath = "/odd;\r\nX-Evil: 1"
-	u := dpUpstream(afUpstream, b)
+	injection := newRoute(model.PathPrefix, "/odd", affinityUpstreamID)
+	injection.CookiePath = "/odd;\r\nX-Evil: 1"
+	u := newUpstream(affinityUpstreamID, b)
 	u.Cookie = &model.Cookie{}
-	p := afServe(t, u, dpHost("a.test", route, shop, odd))
+	p := startProxyWithUpstream(t, u, newHost("a.test", route, shop, injection))
 	// Safari on iOS 12 treats SameSite=None as Strict.
 	ios12 := map[string]string{"User-Agent": "Mozilla/5.0 (iPhone; CPU iPhone OS 12_4 like Mac OS X) AppleWebKit/605.1.15"}
 	expires := regexp.MustCompile(`; Expires=([^;]+)`)
@@ -272,10 +272,10 @@ func TestStickyCookieAttributes(t *testing.T) {
 		for _, persistent := range []bool{false, true} {
 			cookie := c.cookie
 			cookie.Persistent = persistent
-			p.change(func(u *model.Upstream) { u.Cookie = &cookie })
-			client := &afClient{tls: c.tls, header: c.header}
+			p.editUpstream(func(u *model.Upstream) { u.Cookie = &cookie })
+			client := &sessionClient{tls: c.tls, header: c.header}
 			client.get(p, c.path)
-			got := regexp.MustCompile(`=[0-9A-Za-z+/]{16};`).ReplaceAllString(client.set, "=V;")
+			got := regexp.MustCompile(`=[0-9A-Za-z+/]{16};`).ReplaceAllString(client.lastSetCookie, "=V;")
 			if m := expires.FindStringSubmatch(got); m != nil {
 				at, err := time.Parse(http.TimeFormat, m[1])
 				if in := time.Until(at); err != nil || in < 59*time.Minute || in > time.Hour {
@@ -286,9 +286,9 @@ func TestStickyCookieAttributes(t *testing.T) {
 			if got != c.want {
 				t.Errorf("%s, persistent %t: %q, want %q", c.name, persistent, got, c.want)
 			}
-			if first := client.set; first != "" {
-				if client.get(p, c.path); client.set != "" {
-					t.Errorf("%s, persistent %t: the cookie %q was not accepted, but replaced with %q", c.name, persistent, first, client.set)
+			if first := client.lastSetCookie; first != "" {
+				if client.get(p, c.path); client.lastSetCookie != "" {
+					t.Errorf("%s, persistent %t: the cookie %q was not accepted, but replaced with %q", c.name, persistent, first, client.lastSetCookie)
 				}
 			}
 		}
@@ -296,7 +296,7 @@ func TestStickyCookieAttributes(t *testing.T) {
 }
 
 // The affinity cookie must not replace the backend's own cookie or the HSTS header.
-func TestStickyCookieBesideOthers(t *testing.T) {
+func TestStickyCookieKeepsOtherHeaders(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -308,41 +308,41 @@ func TestStickyCookieBesideOthers(t *testing.T) {
 	})}
 	t.Cleanup(func() { _ = server.Close() })
 	go func() { _ = server.Serve(l) }()
-	u := &model.Upstream{ID: afUpstream, Cookie: &model.Cookie{Persistent: true}, Peers: []model.Peer{
+	u := &model.Upstream{ID: affinityUpstreamID, Cookie: &model.Cookie{Persistent: true}, Peers: []model.Peer{
 		{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1},
 	}}
-	secure := dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))
+	secure := newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))
 	secure.HSTS = true
-	p := afServe(t, u, secure)
+	p := startProxyWithUpstream(t, u, secure)
 	for path, status := range map[string]int{"/": 200, "/missing": 404} {
-		got := p.do(dpRequest{host: "a.test", path: path, tls: true})
+		got := p.send(testRequest{host: "a.test", path: path, tls: true})
 		set := got.Header.Values("Set-Cookie")
 		if got.Status != status || len(set) != 2 || len(got.Header.Values("Strict-Transport-Security")) != 1 {
 			t.Errorf("%s: %d %v", path, got.Status, got.Header)
 		}
 	}
 	// An error response from the proxy itself does not start a session.
-	p.change(func(u *model.Upstream) { u.Peers = nil })
+	p.editUpstream(func(u *model.Upstream) { u.Peers = nil })
 	if got := p.get("a.test", "/"); got.Status != 503 || got.Header.Get("Set-Cookie") != "" {
 		t.Errorf("%d %v", got.Status, got.Header)
 	}
 }
 
 // A request with a malformed cookie is still served, and the cookie's content is never reflected in the response headers.
-func TestStickyCookieHostile(t *testing.T) {
+func TestStickyCookieWithMalformedValues(t *testing.T) {
 	t.Parallel()
-	backends := afBackends(t, 3)
+	backends := startBackends(t, 3)
 	for _, persistent := range []bool{false, true} {
-		u := dpUpstream(afUpstream, backends...)
+		u := newUpstream(affinityUpstreamID, backends...)
 		u.Cookie = &model.Cookie{Persistent: persistent}
-		p := afServe(t, u)
+		p := startProxyWithUpstream(t, u)
 		for _, value := range []string{
 			"INGRESSCOOKIE=", "INGRESSCOOKIE", "INGRESSCOOKIE=evil-" + strings.Repeat("x", 7000), "INGRESSCOOKIE=evil-\x80\xff\xfe",
 			"INGRESSCOOKIE=evil-%0d%0aX-Evil:1", `INGRESSCOOKIE="evil-"`, "ingresscookie=evil-", "INGRESSCOOKIE=evil-$host{}`;",
 			"INGRESSCOOKIE=" + backends[0].address.String(), strings.Repeat("INGRESSCOOKIE=evil-; ", 300),
 			"=; ;;; INGRESSCOOKIE==evil-;", "\tINGRESSCOOKIE=evil-\t",
 		} {
-			got := p.raw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\nCookie: " + value + "\r\nCookie: " + "INGRESSCOOKIE=second\r\n\r\n")
+			got := p.sendRaw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\nCookie: " + value + "\r\nCookie: " + "INGRESSCOOKIE=second\r\n\r\n")
 			head, _, _ := strings.Cut(got, "\r\n\r\n")
 			if !strings.HasPrefix(head, "HTTP/1.1 200 ") || strings.Contains(head, "evil-") || strings.Contains(head, "X-Evil") {
 				t.Errorf("persistent %t, %.60q: %q", persistent, value, head)
@@ -366,153 +366,153 @@ func TestStickyCookieFailure(t *testing.T) {
 		{"persistent, change on failure", model.Cookie{Persistent: true, ChangeOnFailure: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			backends := afBackends(t, 3)
-			u := dpUpstream(afUpstream, backends...)
+			backends := startBackends(t, 3)
+			u := newUpstream(affinityUpstreamID, backends...)
 			u.Cookie, u.Ejection.Off, u.Budget.Unlimited = &c.cookie, true, true
-			p := afServe(t, u)
-			clients := afClients(30)
-			afRound(p, clients)
-			dead := afNamed(t, backends, clients[0].peer)
-			first := map[*afClient]string{}
+			p := startProxyWithUpstream(t, u)
+			clients := newSessionClients(30)
+			requestFromEach(p, clients)
+			dead := backendNamed(t, backends, clients[0].lastBackend)
+			originalBackend := map[*sessionClient]string{}
 			for _, client := range clients {
-				first[client] = client.peer
+				originalBackend[client] = client.lastBackend
 			}
 			dead.server.CloseClientConnections()
 			dead.server.Close()
-			count, _ := afRound(p, clients)
+			count, _ := requestFromEach(p, clients)
 			if count[dead.Name] != 0 {
 				t.Fatalf("a dead peer answered")
 			}
 			for _, client := range clients {
-				if changed := client.set != ""; changed != (c.cookie.ChangeOnFailure && first[client] == dead.Name) {
-					t.Errorf("a client of %s, %s being dead, gets %q", first[client], dead.Name, client.set)
+				if changed := client.lastSetCookie != ""; changed != (c.cookie.ChangeOnFailure && originalBackend[client] == dead.Name) {
+					t.Errorf("a client of %s, %s being dead, gets %q", originalBackend[client], dead.Name, client.lastSetCookie)
 				}
 			}
-			if _, moved := afRound(p, clients); c.cookie.ChangeOnFailure && moved != 0 {
+			if _, moved := requestFromEach(p, clients); c.cookie.ChangeOnFailure && moved != 0 {
 				t.Errorf("%d clients moved again", moved)
 			}
 			// A new session whose first choice is the dead peer must be bound to the peer that actually responded.
-			fresh := afClients(20)
-			afRound(p, fresh)
+			fresh := newSessionClients(20)
+			requestFromEach(p, fresh)
 			for _, client := range fresh {
-				answered, cookie := client.peer, client.cookie
-				if cookie == "" || client.get(p, "/") != answered || client.set != "" {
-					t.Errorf("a new client: from %s to %s, set again %q", answered, client.peer, client.set)
+				firstBackend, cookie := client.lastBackend, client.cookie
+				if cookie == "" || client.get(p, "/") != firstBackend || client.lastSetCookie != "" {
+					t.Errorf("a new client: from %s to %s, set again %q", firstBackend, client.lastBackend, client.lastSetCookie)
 				}
 			}
-			afRevive(t, p, dead, clients, first)
+			restartAndCheck(t, p, dead, clients, originalBackend)
 		})
 	}
 }
 
 // restartAndCheck restarts the dead backend on its old address. Its clients must return to it, unless they have received a new cookie.
-func afRevive(t *testing.T, p *dpProxy, dead *dpBackend, clients []*afClient, first map[*afClient]string) {
+func restartAndCheck(t *testing.T, p *testProxy, dead *testBackend, clients []*sessionClient, originalBackend map[*sessionClient]string) {
 	t.Helper()
 	l, err := net.Listen("tcp", dead.address.String())
 	product.Must(t, err)
 	server := &http.Server{ReadHeaderTimeout: product.WaitTimeout, Handler: dead}
 	t.Cleanup(func() { _ = server.Close() })
 	go func() { _ = server.Serve(l) }()
-	now := map[*afClient]string{}
+	currentBackend := map[*sessionClient]string{}
 	for _, client := range clients {
-		now[client] = client.peer
+		currentBackend[client] = client.lastBackend
 	}
-	afRound(p, clients)
+	requestFromEach(p, clients)
 	for _, client := range clients {
-		want := first[client]
+		want := originalBackend[client]
 		if p.model.Upstreams.Slice()[0].Cookie.ChangeOnFailure {
-			want = now[client]
+			want = currentBackend[client]
 		}
-		if client.peer != want {
-			t.Errorf("a client of %s is at %s after the return of %s", first[client], client.peer, dead.Name)
+		if client.lastBackend != want {
+			t.Errorf("a client of %s is at %s after the return of %s", originalBackend[client], client.lastBackend, dead.Name)
 		}
 	}
 }
 
 // clientsWithIPs returns n clients with distinct IP addresses in X-Forwarded-For. format is a pattern such as "192.0.2.%d".
-func afAddresses(n int, format string) []*afClient {
-	var out []*afClient
+func clientsWithIPs(n int, format string) []*sessionClient {
+	var out []*sessionClient
 	for i := range n {
-		out = append(out, &afClient{header: map[string]string{"X-Forwarded-For": fmt.Sprintf(format, i+1)}})
+		out = append(out, &sessionClient{header: map[string]string{"X-Forwarded-For": fmt.Sprintf(format, i+1)}})
 	}
 	return out
 }
 
 func TestClientIPAffinity(t *testing.T) {
 	t.Parallel()
-	backends := afBackends(t, 5)
-	settings := dpSettings()
+	backends := startBackends(t, 5)
+	settings := defaultSettings()
 	settings.UseForwardedHeaders = true
 	settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	p := dpStart(t, settings)
-	u := dpUpstream(afUpstream, backends[:2]...)
+	p := startProxy(t, settings)
+	u := newUpstream(affinityUpstreamID, backends[:2]...)
 	u.ClientIP = 3 * time.Hour // enables affinity by client IP, with this idle timeout
 	p.model.Upstreams = sorted.Of(u)
-	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
+	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
 	p.push()
-	clients := append(afAddresses(60, "192.0.2.%d"), afAddresses(60, "2001:db8::%x")...)
-	count, _ := afRound(p, clients)
+	clients := append(clientsWithIPs(60, "192.0.2.%d"), clientsWithIPs(60, "2001:db8::%x")...)
+	count, _ := requestFromEach(p, clients)
 	for _, b := range backends[:2] {
-		if !afNear(count[b.Name], 60, 0.2) {
+		if !isRoughly(count[b.Name], 60, 0.2) {
 			t.Errorf("%s serves %d of 120 clients", b.Name, count[b.Name])
 		}
 	}
-	if _, moved := afRound(p, clients); moved != 0 || clients[0].set != "" {
-		t.Errorf("%d moved, cookie %q", moved, clients[0].set)
+	if _, moved := requestFromEach(p, clients); moved != 0 || clients[0].lastSetCookie != "" {
+		t.Errorf("%d moved, cookie %q", moved, clients[0].lastSetCookie)
 	}
 	// New peers get only new clients. The existing bindings are shared by all workers, so none of them moves.
-	p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
-	if _, moved := afRound(p, clients); moved != 0 {
+	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
+	if _, moved := requestFromEach(p, clients); moved != 0 {
 		t.Errorf("from 2 peers to 5: %d moved", moved)
 	}
-	if fresh, _ := afRound(p, afAddresses(120, "198.51.100.%d")); len(fresh) != 5 {
+	if fresh, _ := requestFromEach(p, clientsWithIPs(120, "198.51.100.%d")); len(fresh) != 5 {
 		t.Errorf("new clients: %v", fresh)
 	}
-	old := p.workerPIDs()
+	oldWorkers := p.workerPIDs()
 	p.model.Settings.WorkerConnections = 512
 	p.reload()
-	p.settle(old)
-	if _, moved := afRound(p, clients); moved != 0 {
+	p.awaitWorkersExit(oldWorkers)
+	if _, moved := requestFromEach(p, clients); moved != 0 {
 		t.Errorf("a reload moved %d", moved)
 	}
-	first := afNamed(t, backends, clients[0].peer)
-	afDrain(t, p, first, clients)
-	p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
-	afLeave(t, p, first, clients)
+	first := backendNamed(t, backends, clients[0].lastBackend)
+	drainAndCheck(t, p, first, clients)
+	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
+	removeAndCheck(t, p, first, clients)
 }
 
 // A client may move to another peer after it has been idle for the timeout, but not earlier.
-func TestClientIPEnds(t *testing.T) {
+func TestClientIPAffinityExpires(t *testing.T) {
 	t.Parallel()
 	const timeout = 2 * time.Second
-	backends := afBackends(t, 2)
-	settings := dpSettings()
+	backends := startBackends(t, 2)
+	settings := defaultSettings()
 	settings.UseForwardedHeaders = true
 	settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	p := dpStart(t, settings)
-	u := dpUpstream(afUpstream, backends[0])
+	p := startProxy(t, settings)
+	u := newUpstream(affinityUpstreamID, backends[0])
 	u.ClientIP = timeout
 	p.model.Upstreams = sorted.Of(u)
-	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
+	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
 	p.push()
-	clients := afAddresses(800, "2001:db8::%x")
-	last := make([]time.Time, len(clients))
+	clients := clientsWithIPs(800, "2001:db8::%x")
+	lastRequestAt := make([]time.Time, len(clients))
 	for i, c := range clients {
-		last[i] = time.Now() // taken before the request, so that the idle time is never underestimated
+		lastRequestAt[i] = time.Now() // taken before the request, so that the idle time is never underestimated
 		c.get(p, "/")
 	}
-	p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
+	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
 	// A request renews its client's binding, so each poll uses another client, starting with the most recent.
 	next := len(clients)
 	p.eventually("some binding ends", func() error {
 		if next--; next < 0 {
 			t.Fatal("no binding ended")
 		}
-		idle := time.Since(last[next])
+		idle := time.Since(lastRequestAt[next])
 		if clients[next].get(p, "/") == backends[0].Name {
 			return fmt.Errorf("client %d stays after %s", next, idle)
 		}
-		if now := time.Since(last[next]); now < timeout {
+		if now := time.Since(lastRequestAt[next]); now < timeout {
 			t.Errorf("client %d moved after %s", next, now)
 		}
 		return nil
@@ -522,71 +522,71 @@ func TestClientIPEnds(t *testing.T) {
 // Requests with the same key reach the same peer, and removing a peer moves only the keys of that peer.
 func TestConsistentHash(t *testing.T) {
 	t.Parallel()
-	backends := afBackends(t, 5)
-	u := dpUpstream(afUpstream, backends...)
+	backends := startBackends(t, 5)
+	u := newUpstream(affinityUpstreamID, backends...)
 	u.Algorithm = model.ConsistentHash
-	p := afServe(t, u)
+	p := startProxyWithUpstream(t, u)
 	for _, c := range []struct {
-		name string
-		hash []model.HashPart
-		make func(i int) dpRequest
+		name          string
+		hash          []model.HashPart
+		requestForKey func(i int) testRequest
 	}{
-		{"variable", []model.HashPart{{Kind: model.HashVariable, Name: "request_uri"}}, func(i int) dpRequest {
-			return dpRequest{path: fmt.Sprintf("/%d?x", i)}
+		{"variable", []model.HashPart{{Kind: model.HashVariable, Name: "request_uri"}}, func(i int) testRequest {
+			return testRequest{path: fmt.Sprintf("/%d?x", i)}
 		}},
-		{"header", []model.HashPart{{Kind: model.HashHeader, Name: "x-user-id"}}, func(i int) dpRequest {
-			return dpRequest{path: "/", header: map[string]string{"X-User-ID": fmt.Sprint(i)}}
+		{"header", []model.HashPart{{Kind: model.HashHeader, Name: "x-user-id"}}, func(i int) testRequest {
+			return testRequest{path: "/", header: map[string]string{"X-User-ID": fmt.Sprint(i)}}
 		}},
-		{"cookie", []model.HashPart{{Kind: model.HashCookie, Name: "user"}}, func(i int) dpRequest {
-			return dpRequest{path: "/", header: map[string]string{"Cookie": fmt.Sprintf("a=1; user=%d", i)}}
+		{"cookie", []model.HashPart{{Kind: model.HashCookie, Name: "user"}}, func(i int) testRequest {
+			return testRequest{path: "/", header: map[string]string{"Cookie": fmt.Sprintf("a=1; user=%d", i)}}
 		}},
 		{"argument and literal", []model.HashPart{{Kind: model.HashLiteral, Name: "v1-"}, {Kind: model.HashArgument, Name: "user"}},
-			func(i int) dpRequest { return dpRequest{path: fmt.Sprintf("/?a=%d&user=%d", 1000-i, i)} }},
+			func(i int) testRequest { return testRequest{path: fmt.Sprintf("/?a=%d&user=%d", 1000-i, i)} }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p.t = t
-			round := func() map[int]string {
+			backendsByKey := func() map[int]string {
 				out := map[int]string{}
 				for i := range 120 {
-					r := c.make(i)
+					r := c.requestForKey(i)
 					r.host = "a.test"
-					out[i] = p.do(r).MustEcho(t).Name
+					out[i] = p.send(r).MustEcho(t).Name
 				}
 				return out
 			}
-			p.change(func(u *model.Upstream) { u.Hash, u.Peers = c.hash, afPeers(backends) })
-			all, count := round(), map[string]int{}
-			for _, name := range all {
+			p.editUpstream(func(u *model.Upstream) { u.Hash, u.Peers = c.hash, peersOf(backends) })
+			initial, count := backendsByKey(), map[string]int{}
+			for _, name := range initial {
 				count[name]++
 			}
 			for _, b := range backends {
-				if !afNear(count[b.Name], 24, 0.2) {
+				if !isRoughly(count[b.Name], 24, 0.2) {
 					t.Errorf("%s gets %d of 120 keys", b.Name, count[b.Name])
 				}
 			}
-			if again := round(); !maps.Equal(all, again) {
+			if again := backendsByKey(); !maps.Equal(initial, again) {
 				t.Error("keys move without a change")
 			}
-			p.change(func(u *model.Upstream) { u.Peers = afPeers(backends[1:]) })
-			for i, name := range round() {
-				if all[i] != backends[0].Name && all[i] != name {
-					t.Errorf("key %d moved from %s to %s when %s left", i, all[i], name, backends[0].Name)
+			p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends[1:]) })
+			for i, name := range backendsByKey() {
+				if initial[i] != backends[0].Name && initial[i] != name {
+					t.Errorf("key %d moved from %s to %s when %s left", i, initial[i], name, backends[0].Name)
 				}
 			}
 		})
 	}
 	p.t = t
-	p.change(func(u *model.Upstream) {
-		u.Hash, u.Peers = []model.HashPart{{Kind: model.HashHeader, Name: "x-none"}}, afPeers(backends)
+	p.editUpstream(func(u *model.Upstream) {
+		u.Hash, u.Peers = []model.HashPart{{Kind: model.HashHeader, Name: "x-none"}}, peersOf(backends)
 	})
-	if count, _ := afRound(p, afClients(80)); len(count) != 5 {
+	if count, _ := requestFromEach(p, newSessionClients(80)); len(count) != 5 {
 		t.Errorf("requests without a key: %v", count)
 	}
 	// With Subset, one key is spread over that many peers.
-	p.change(func(u *model.Upstream) {
+	p.editUpstream(func(u *model.Upstream) {
 		u.Hash, u.Subset = []model.HashPart{{Kind: model.HashVariable, Name: "request_uri"}}, 3
 	})
-	if count, _ := afRound(p, afClients(80)); len(count) != 3 {
+	if count, _ := requestFromEach(p, newSessionClients(80)); len(count) != 3 {
 		t.Errorf("a group of 3: %v", count)
 	}
 }
@@ -594,14 +594,14 @@ func TestConsistentHash(t *testing.T) {
 // Every algorithm spreads the requests, and switching between any two algorithms needs no reload and fails no request.
 func TestAlgorithms(t *testing.T) {
 	t.Parallel()
-	backends := afBackends(t, 4)
-	p := afServe(t, dpUpstream(afUpstream, backends...))
+	backends := startBackends(t, 4)
+	p := startProxyWithUpstream(t, newUpstream(affinityUpstreamID, backends...))
 	workers, generation := p.workerPIDs(), p.state().Generation
 	all := []model.Algorithm{model.RoundRobin, model.LeastConnections, model.PowerOfTwo, model.EWMA, model.Random, model.ConsistentHash}
 	for _, from := range all {
 		for _, to := range all {
 			for _, algorithm := range []model.Algorithm{from, to} {
-				p.change(func(u *model.Upstream) {
+				p.editUpstream(func(u *model.Upstream) {
 					u.Algorithm, u.Hash = algorithm, nil
 					if algorithm == model.ConsistentHash {
 						u.Hash = []model.HashPart{{Kind: model.HashArgument, Name: "n"}}
@@ -631,34 +631,34 @@ func TestAlgorithms(t *testing.T) {
 // The test pushes a changed peer list before every request. Sessions must stay on their peers, and round robin must stay even.
 func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.WorkerProcesses = 1 // each worker has its own round-robin position
-	backends := afBackends(t, 3)
-	p := dpStart(t, settings)
-	u := dpUpstream(afUpstream, backends...)
-	p.model.Upstreams = sorted.Of(u, dpUpstream("d/b/80", backends...))
+	backends := startBackends(t, 3)
+	p := startProxy(t, settings)
+	u := newUpstream(affinityUpstreamID, backends...)
+	p.model.Upstreams = sorted.Of(u, newUpstream("d/b/80", backends...))
 	p.model.Upstreams.Slice()[1].Cookie = &model.Cookie{Persistent: true}
 	p.model.Hosts = []*model.Host{
-		dpHost("rr.test", dpRoute(model.PathPrefix, "/", afUpstream)), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/b/80")),
+		newHost("rr.test", newRoute(model.PathPrefix, "/", affinityUpstreamID)), newHost("a.test", newRoute(model.PathPrefix, "/", "d/b/80")),
 	}
 	p.push()
-	clients, count := afClients(9), map[string]int{}
-	afRound(p, clients)
-	extra := dpNewBackend(t, "x")
+	clients, count := newSessionClients(9), map[string]int{}
+	requestFromEach(p, clients)
+	extra := startBackend(t, "x")
 	for i := range 60 {
-		peers := afPeers(backends)
+		peers := peersOf(backends)
 		if i%2 == 0 {
 			peers = append(peers, model.Peer{Address: extra.address, Weight: 1})
 			slices.SortFunc(peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
 		}
-		one, two := *p.model.Upstreams.Slice()[0], *p.model.Upstreams.Slice()[1]
-		one.Peers, two.Peers = peers, peers
-		p.model.Upstreams = sorted.Of(&one, &two)
+		roundRobin, sticky := *p.model.Upstreams.Slice()[0], *p.model.Upstreams.Slice()[1]
+		roundRobin.Peers, sticky.Peers = peers, peers
+		p.model.Upstreams = sorted.Of(&roundRobin, &sticky)
 		p.push()
 		count[p.get("rr.test", "/").MustEcho(t).Name]++
 		c := clients[i%len(clients)]
-		if before := c.peer; c.get(p, "/") != before || c.set != "" {
-			t.Errorf("push %d: from %s to %s, %q", i, before, c.peer, c.set)
+		if before := c.lastBackend; c.get(p, "/") != before || c.lastSetCookie != "" {
+			t.Errorf("push %d: from %s to %s, %q", i, before, c.lastBackend, c.lastSetCookie)
 		}
 	}
 	for _, b := range backends {
@@ -673,9 +673,9 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 // EWMA chooses peers by the moving average of their latency. The averages must survive a push.
 func TestEWMAPrefersTheFaster(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.WorkerProcesses = 1
-	fast := dpNewBackend(t, "fast")
+	fast := startBackend(t, "fast")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
 	release := make(chan struct{})
@@ -689,17 +689,17 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 	})}
 	t.Cleanup(func() { _ = slow.Close() })
 	go func() { _ = slow.Serve(l) }()
-	p := dpStart(t, settings)
-	u := dpUpstream(afUpstream, fast)
+	p := startProxy(t, settings)
+	u := newUpstream(affinityUpstreamID, fast)
 	u.Algorithm = model.EWMA
 	u.Peers = append(u.Peers, model.Peer{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1})
 	slices.SortFunc(u.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
 	p.model.Upstreams = sorted.Of(u)
-	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
+	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
 	p.model.Settings = settings
-	old := p.workerPIDs()
+	oldWorkers := p.workerPIDs()
 	p.reload() // adds the log phase, which measures the latency, to nginx.conf
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 	p.push()
 	seen := map[string]int{}
 	for seen["slow"] == 0 {
@@ -709,8 +709,8 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 		}
 	}
 	for range 3 {
-		p.change(func(*model.Upstream) {})
-		count, _ := afRound(p, afClients(20))
+		p.editUpstream(func(*model.Upstream) {})
+		count, _ := requestFromEach(p, newSessionClients(20))
 		if count["fast"] < 18 {
 			t.Errorf("%v", count)
 		}
@@ -719,11 +719,11 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 }
 
 // A peer that refuses connections or returns 503 at once has a low latency, but EWMA must not prefer it.
-func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
+func TestEWMAAvoidsPeersThatFailFast(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.WorkerProcesses = 1
-	good := dpNewBackend(t, "good")
+	good := startBackend(t, "good")
 	var failing atomic.Int64
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -734,39 +734,39 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 	t.Cleanup(func() { _ = server.Close() })
 	go func() { _ = server.Serve(l) }()
 	for name, bad := range map[string]netip.AddrPort{
-		"refuses": dpFreePort(t), "answers 503": netip.MustParseAddrPort(l.Addr().String()),
+		"refuses": freeAddress(t), "answers 503": netip.MustParseAddrPort(l.Addr().String()),
 	} {
-		p := dpStart(t, settings)
-		u := dpUpstream(afUpstream, good)
+		p := startProxy(t, settings)
+		u := newUpstream(affinityUpstreamID, good)
 		u.Algorithm, u.Ejection.Off, u.Budget.Unlimited = model.EWMA, true, true
 		u.Peers = append(u.Peers, model.Peer{Address: bad, Weight: 1})
 		slices.SortFunc(u.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
 		p.model.Upstreams = sorted.Of(u)
-		p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
-		old := p.workerPIDs()
+		p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
+		oldWorkers := p.workerPIDs()
 		p.reload() // adds the log phase, which measures the latency, to nginx.conf
-		p.settle(old)
+		p.awaitWorkersExit(oldWorkers)
 		p.push()
-		average := func() map[string]float64 {
-			var answer struct {
+		latencyByPeer := func() map[string]float64 {
+			var response struct {
 				Peers []struct {
 					Address string
 					EwmaMs  float64
 				}
 			}
-			a := p.must(http.MethodGet, "/v1/peers?upstream="+string(afUpstream), nil, nil)
-			if err := json.Unmarshal([]byte(a.Body), &answer); err != nil {
+			a := p.mustCallControl(http.MethodGet, "/v1/peers?upstream="+string(affinityUpstreamID), nil, nil)
+			if err := json.Unmarshal([]byte(a.Body), &response); err != nil {
 				t.Fatalf("%s: %v", a.Body, err)
 			}
 			out := map[string]float64{}
-			for _, peer := range answer.Peers {
+			for _, peer := range response.Peers {
 				out[peer.Address] = peer.EwmaMs
 			}
 			return out
 		}
 		p.eventually(name+": the failing peer has the higher average", func() error {
 			p.get("a.test", "/")
-			if a := average(); a[bad.String()] <= a[good.address.String()] {
+			if a := latencyByPeer(); a[bad.String()] <= a[good.address.String()] {
 				return fmt.Errorf("%v", a)
 			}
 			return nil
@@ -785,16 +785,16 @@ func TestEWMAAvoidsWhoFailsFast(t *testing.T) {
 }
 
 // If a pushed upstream is invalid, the worker reports an error for that upstream and keeps serving its last good version.
-func TestAffinityErrorsAreToldOf(t *testing.T) {
+func TestInvalidHashIsReported(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.WorkerProcesses = 1 // a worker only keeps a good version that it has used
-	p := dpStart(t, settings)
-	p.model.Upstreams = sorted.Of(dpUpstream(afUpstream, dpNewBackend(t, "a")))
-	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", afUpstream))}
+	p := startProxy(t, settings)
+	p.model.Upstreams = sorted.Of(newUpstream(affinityUpstreamID, startBackend(t, "a")))
+	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", affinityUpstreamID))}
 	p.push()
 	p.get("a.test", "/")
-	p.change(func(u *model.Upstream) { u.Hash = []model.HashPart{{Kind: "magic", Name: "x"}} })
+	p.editUpstream(func(u *model.Upstream) { u.Hash = []model.HashPart{{Kind: "magic", Name: "x"}} })
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("the last good version serves: %d", got.Status)
 	}

@@ -13,21 +13,21 @@ import (
 )
 
 // testBackend is an HTTP server behind the proxy under test. It records and echoes requests, and a test can stop it.
-type dpBackend struct {
+type testBackend struct {
 	*backend.Backend
 	address netip.AddrPort
 	server  *httptest.Server
 }
 
-// dpEcho returns a backend that sends an HSTS header of its own, so that tests can see whether the proxy replaces that header.
-func dpEcho(name string) *backend.Backend {
+// newEchoHandler returns a backend that sends an HSTS header of its own, so that tests can see whether the proxy replaces that header.
+func newEchoHandler(name string) *backend.Backend {
 	return &backend.Backend{Name: name, Header: http.Header{"Strict-Transport-Security": {"max-age=1"}}}
 }
 
-func dpNewBackend(t *testing.T, name string) *dpBackend {
+func startBackend(t *testing.T, name string) *testBackend {
 	t.Helper()
 	// The port stays reserved, so that a test can stop the server and later listen on the same address again.
-	b := &dpBackend{Backend: dpEcho(name), address: dpFreePort(t)}
+	b := &testBackend{Backend: newEchoHandler(name), address: freeAddress(t)}
 	l, err := net.Listen("tcp", b.address.String())
 	product.Must(t, err)
 	b.server = &httptest.Server{Listener: l, Config: &http.Server{Handler: b, ReadHeaderTimeout: product.WaitTimeout}}
@@ -37,7 +37,7 @@ func dpNewBackend(t *testing.T, name string) *dpBackend {
 }
 
 // newUpstream returns a round-robin upstream with one endpoint (peer) for each backend. An ID has the form "namespace/service/port".
-func dpUpstream(id model.UpstreamID, backends ...*dpBackend) *model.Upstream {
+func newUpstream(id model.UpstreamID, backends ...*testBackend) *model.Upstream {
 	u := &model.Upstream{ID: id, Algorithm: model.RoundRobin}
 	for _, b := range backends {
 		u.Peers = append(u.Peers, model.Peer{Address: b.address, Weight: 1})
@@ -46,14 +46,14 @@ func dpUpstream(id model.UpstreamID, backends ...*dpBackend) *model.Upstream {
 }
 
 // newRoute returns a route from a path to an upstream, with a body limit of 1 MiB and up to three attempts per request.
-func dpRoute(kind model.PathType, path string, upstream model.UpstreamID, filters ...model.Inline) *model.Route {
+func newRoute(pathType model.PathType, path string, upstream model.UpstreamID, filters ...model.Inline) *model.Route {
 	return &model.Route{
-		Match:    model.Match{Path: model.PathMatch{Type: kind, Value: path}},
+		Match:    model.Match{Path: model.PathMatch{Type: pathType, Value: path}},
 		Backends: []model.Backend{{Upstream: upstream, Weight: 1}}, MaxBodyBytes: 1 << 20,
 		Inline: filters, Retry: model.Retry{Tries: 3},
 	}
 }
 
-func dpHost(name model.HostName, routes ...*model.Route) *model.Host {
+func newHost(name model.HostName, routes ...*model.Route) *model.Host {
 	return &model.Host{Name: name, Routes: routes}
 }

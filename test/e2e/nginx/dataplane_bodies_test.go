@@ -16,31 +16,31 @@ import (
 )
 
 // partialUpload is a POST request on a raw connection, so that a test can send its body in parts.
-type dpUpload struct {
+type partialUpload struct {
 	t    *testing.T
 	conn net.Conn
 }
 
 // startUpload sends the request line, the given header lines and the start of the body.
-func (p *dpProxy) upload(host, path, head, begin string) *dpUpload {
+func (p *testProxy) startUpload(host, path, headers, bodyStart string) *partialUpload {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(p.t, err)
 	p.t.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
-	u := &dpUpload{p.t, conn}
-	u.send(fmt.Sprintf("POST %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n%s\r\n\r\n%s", path, host, head, begin))
+	u := &partialUpload{p.t, conn}
+	u.send(fmt.Sprintf("POST %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n%s\r\n\r\n%s", path, host, headers, bodyStart))
 	return u
 }
 
-func (u *dpUpload) send(text string) {
+func (u *partialUpload) send(text string) {
 	u.t.Helper()
 	if _, err := io.WriteString(u.conn, text); err != nil {
 		u.t.Fatal(err)
 	}
 }
 
-func (u *dpUpload) answer() *http.Response {
+func (u *partialUpload) readResponse() *http.Response {
 	u.t.Helper()
 	res, err := http.ReadResponse(bufio.NewReader(u.conn), nil)
 	product.Must(u.t, err)
@@ -51,45 +51,45 @@ func (u *dpUpload) answer() *http.Response {
 // fill the share of a.test, so a third gets 507. Requests that do not need that space still succeed, and finished uploads free it.
 func TestBodiesOnDiskAreBounded(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics, settings.BodySpaceBytes = true, 3500<<10
-	root := dpRoute(model.PathPrefix, "/", "d/a/80")
+	root := newRoute(model.PathPrefix, "/", "d/a/80")
 	root.MustBuffer = true
-	mayStream := dpRoute(model.PathPrefix, "/may-stream", "d/a/80")
-	p, _ := dpServe(t, settings, dpHost("a.test", mayStream, root), dpHost("b.test", root))
+	mayStream := newRoute(model.PathPrefix, "/may-stream", "d/a/80")
+	p, _ := startProxyWithHosts(t, settings, newHost("a.test", mayStream, root), newHost("b.test", root))
 	const size = 1000 << 10
-	length := fmt.Sprintf("Content-Length: %d", size)
-	rest := strings.Repeat("x", size-1)
+	lengthHeader := fmt.Sprintf("Content-Length: %d", size)
+	body := strings.Repeat("x", size-1)
 	// nginx sends 100 Continue only after it has reserved the space, so waiting for that response keeps the uploads in order.
-	begin := func(want int) *dpUpload {
-		u := p.upload("a.test", "/", length+"\r\nExpect: 100-continue", "")
-		if res := u.answer(); res.StatusCode != want || want == 507 && res.Header.Get("Retry-After") == "" {
+	announceUpload := func(want int) *partialUpload {
+		u := p.startUpload("a.test", "/", lengthHeader+"\r\nExpect: 100-continue", "")
+		if res := u.readResponse(); res.StatusCode != want || want == 507 && res.Header.Get("Retry-After") == "" {
 			t.Fatalf("an upload gets %d %v, want %d", res.StatusCode, res.Header, want)
 		}
 		return u
 	}
-	first, second := begin(100), begin(100)
-	begin(507)
-	if res := p.upload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n").answer(); res.StatusCode != 507 {
+	first, second := announceUpload(100), announceUpload(100)
+	announceUpload(507)
+	if res := p.startUpload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n").readResponse(); res.StatusCode != 507 {
 		t.Errorf("a body of unknown length gets %d", res.StatusCode)
 	}
-	for name, r := range map[string]dpRequest{
-		"no body": {host: "a.test", path: "/"}, "a small one": {host: "a.test", path: "/", method: "POST", body: strings.NewReader(rest[:60_000])},
-		"a streamed one": {host: "a.test", path: "/may-stream", method: "POST", body: strings.NewReader(rest)},
-		"another host":   {host: "b.test", path: "/", method: "POST", body: strings.NewReader(rest)},
+	for name, r := range map[string]testRequest{
+		"no body": {host: "a.test", path: "/"}, "a small one": {host: "a.test", path: "/", method: "POST", body: strings.NewReader(body[:60_000])},
+		"a streamed one": {host: "a.test", path: "/may-stream", method: "POST", body: strings.NewReader(body)},
+		"another host":   {host: "b.test", path: "/", method: "POST", body: strings.NewReader(body)},
 	} {
-		if got := p.do(r); got.Status != 200 {
+		if got := p.send(r); got.Status != 200 {
 			t.Errorf("%s: %d %s", name, got.Status, got.Body)
 		}
 	}
-	for _, u := range []*dpUpload{first, second} {
-		u.send("x" + rest)
-		if res := u.answer(); res.StatusCode != 200 {
+	for _, u := range []*partialUpload{first, second} {
+		u.send("x" + body)
+		if res := u.readResponse(); res.StatusCode != 200 {
 			t.Errorf("an upload with reserved space gets %d", res.StatusCode)
 		}
 	}
 	p.eventually("the disk space is free again", func() error {
-		if got := p.do(dpRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader(rest)}); got.Status != 200 {
+		if got := p.send(testRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader(body)}); got.Status != 200 {
 			return fmt.Errorf("%d", got.Status)
 		}
 		return nil
@@ -99,14 +99,14 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 // Even on a route without a body size limit, a buffered chunked body cannot grow beyond BodySpaceBytes. A streamed body can.
 func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.BodySpaceBytes = 3 << 20
-	buffered, streamed := dpRoute(model.PathPrefix, "/buffered", "d/a/80"), dpRoute(model.PathPrefix, "/streamed", "d/a/80")
+	buffered, streamed := newRoute(model.PathPrefix, "/buffered", "d/a/80"), newRoute(model.PathPrefix, "/streamed", "d/a/80")
 	buffered.Profile, buffered.MaxBodyBytes = model.Profile{BodyClass: model.BodyUnlimited}, 0
 	streamed.Profile, streamed.MaxBodyBytes = model.Profile{BodyClass: model.BodyUnlimited, RequestUnbuffered: true}, 0
-	p := dpStart(t, settings, buffered.Profile, streamed.Profile)
-	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a")))
-	p.model.Hosts = []*model.Host{dpHost("a.test", buffered, streamed)}
+	p := startProxy(t, settings, buffered.Profile, streamed.Profile)
+	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", startBackend(t, "a")))
+	p.model.Hosts = []*model.Host{newHost("a.test", buffered, streamed)}
 	p.push()
 	chunk := fmt.Sprintf("%x\r\n%s\r\n", 1<<20, strings.Repeat("x", 1<<20))
 	for _, c := range []struct {
@@ -115,44 +115,44 @@ func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
 		want int
 	}{{"/buffered", 2, 200}, {"/buffered", 3, 413}, {"/streamed", 3, 200}} {
 		body := strings.Repeat(chunk, c.mib) + "1\r\nx\r\n0\r\n\r\n"
-		if res := p.upload("a.test", c.path, "Transfer-Encoding: chunked", body).answer(); res.StatusCode != c.want {
+		if res := p.startUpload("a.test", c.path, "Transfer-Encoding: chunked", body).readResponse(); res.StatusCode != c.want {
 			t.Errorf("more than %d MiB to %s: %d, want %d", c.mib, c.path, res.StatusCode, c.want)
 		}
 	}
 }
 
 // endlessBody is a request body that never ends. It delivers fastBytes at once, and then 8 KiB every 20 ms.
-type dpEndless struct{ first int }
+type endlessBody struct{ fastBytes int }
 
-func (e *dpEndless) Read(b []byte) (int, error) {
-	if e.first <= 0 {
+func (e *endlessBody) Read(b []byte) (int, error) {
+	if e.fastBytes <= 0 {
 		time.Sleep(20 * time.Millisecond) // a slow client
 		b = b[:min(len(b), 8<<10)]
 	}
-	e.first -= len(b)
+	e.fastBytes -= len(b)
 	return len(b), nil
 }
 
 // A body of unknown length gets 507 once it has used up the disk space, even though it is still below the route's size limit.
 func TestGrowingBodiesAreCounted(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics, settings.BodySpaceBytes = true, 4<<20
-	route := dpRoute(model.PathPrefix, "/", "d/a/80")
+	route := newRoute(model.PathPrefix, "/", "d/a/80")
 	route.Profile, route.MaxBodyBytes = model.Profile{BodyClass: model.Body256M}, 200<<20
-	p := dpStart(t, settings, route.Profile)
+	p := startProxy(t, settings, route.Profile)
 	p.expectedError = "No space left on device"
-	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a")))
-	p.model.Hosts = []*model.Host{dpHost("a.test", route)}
+	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", startBackend(t, "a")))
+	p.model.Hosts = []*model.Host{newHost("a.test", route)}
 	p.push()
 	for _, http2 := range []bool{false, true} {
-		r := dpRequest{host: "a.test", path: "/", method: "POST", tls: http2, http2: http2, body: &dpEndless{first: 5 << 20}}
-		if got := p.do(r); got.Status != 507 {
+		r := testRequest{host: "a.test", path: "/", method: "POST", tls: http2, http2: http2, body: &endlessBody{fastBytes: 5 << 20}}
+		if got := p.send(r); got.Status != 507 {
 			t.Errorf("HTTP/2 %v: a body beyond the space gets %d", http2, got.Status)
 		}
 		p.eventually("the disk space is free again", func() error {
-			r.body = io.LimitReader(&dpEndless{first: 2 << 20}, 2<<20+100<<10)
-			if got := p.do(r); got.Status != 200 {
+			r.body = io.LimitReader(&endlessBody{fastBytes: 2 << 20}, 2<<20+100<<10)
+			if got := p.send(r); got.Status != 200 {
 				return fmt.Errorf("%d", got.Status)
 			}
 			return nil

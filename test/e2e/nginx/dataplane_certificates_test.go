@@ -14,72 +14,72 @@ import (
 
 // Each nginx worker caches a limited number of parsed certificates, and frees a certificate when it evicts it. With more certificates
 // than fit, every handshake must still get the right one, open connections must keep working, and the worker must not crash.
-func TestMoreCertificatesThanAreHeld_Integration(t *testing.T) {
+func TestCertificateCacheEviction_Integration(t *testing.T) {
 	t.Parallel()
-	const held, all = 1024, 1100 // cacheSize mirrors the limit in lua/headgate/init/parts/certificates.lua
-	settings := dpSettings()
+	const cacheSize, total = 1024, 1100 // cacheSize mirrors the limit in lua/headgate/init/parts/certificates.lua
+	settings := defaultSettings()
 	settings.WorkerProcesses = 1
-	p := dpStart(t, settings)
-	name := func(i int) string { return fmt.Sprintf("c%d.test", i) }
-	for i := range all {
+	p := startProxy(t, settings)
+	hostname := func(i int) string { return fmt.Sprintf("c%d.test", i) }
+	for i := range total {
 		id := model.CertificateID(fmt.Sprintf("d/c%d", i))
-		p.model.Certificates = append(p.model.Certificates, dpCertificate(t, id, name(i)))
-		p.model.Hosts = append(p.model.Hosts, &model.Host{Name: model.HostName(name(i)), TLS: true, Certificate: id})
+		p.model.Certificates = append(p.model.Certificates, selfSignedCertificate(t, id, hostname(i)))
+		p.model.Hosts = append(p.model.Hosts, &model.Host{Name: model.HostName(hostname(i)), TLS: true, Certificate: id})
 	}
 	p.push()
 	before := p.state().Workers
-	shake := func(i int) *tls.Conn {
+	handshake := func(i int) *tls.Conn {
 		t.Helper()
-		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{InsecureSkipVerify: true, ServerName: name(i)}) //nolint:gosec // the test created the certificate
+		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{InsecureSkipVerify: true, ServerName: hostname(i)}) //nolint:gosec // the test created the certificate
 		if err != nil {
-			t.Fatalf("%s: %v", name(i), err)
+			t.Fatalf("%s: %v", hostname(i), err)
 		}
-		if got := conn.ConnectionState().PeerCertificates[0].Subject.CommonName; got != name(i) {
-			t.Fatalf("SNI %s: %s", name(i), got)
+		if got := conn.ConnectionState().PeerCertificates[0].Subject.CommonName; got != hostname(i) {
+			t.Fatalf("SNI %s: %s", hostname(i), got)
 		}
 		return conn
 	}
 	// This connection stays open while its certificate is evicted.
-	first := shake(0)
-	defer func() { _ = first.Close() }()
-	answers := bufio.NewReader(first)
-	useFirst := func() {
+	firstConn := handshake(0)
+	defer func() { _ = firstConn.Close() }()
+	responses := bufio.NewReader(firstConn)
+	requestOnFirstConn := func() {
 		t.Helper()
-		if _, err := io.WriteString(first, "HEAD / HTTP/1.1\r\nHost: "+name(0)+"\r\n\r\n"); err != nil {
+		if _, err := io.WriteString(firstConn, "HEAD / HTTP/1.1\r\nHost: "+hostname(0)+"\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		res, err := http.ReadResponse(answers, &http.Request{Method: http.MethodHead})
+		res, err := http.ReadResponse(responses, &http.Request{Method: http.MethodHead})
 		if err != nil || res.StatusCode != http.StatusNotFound {
 			t.Fatalf("the first connection got %v, %v", res, err)
 		}
 		_ = res.Body.Close()
 	}
-	visit := func(i int) {
+	connectAndClose := func(i int) {
 		t.Helper()
-		_ = shake(i).Close()
+		_ = handshake(i).Close()
 		if i%50 == 0 {
-			useFirst() // otherwise nginx could close the connection as idle on a busy machine
+			requestOnFirstConn() // otherwise nginx could close the connection as idle on a busy machine
 		}
 	}
 	for range 2 { // cycling through all certificates causes constant cache misses
-		for i := range all {
-			visit(i)
+		for i := range total {
+			connectAndClose(i)
 		}
 	}
 	for range 2 { // renew a certificate while its old version is in the cache
-		renewed := dpCertificate(t, p.model.Certificates[all-1].ID, name(all-1))
-		p.model.Certificates[all-1] = renewed
+		renewed := selfSignedCertificate(t, p.model.Certificates[total-1].ID, hostname(total-1))
+		p.model.Certificates[total-1] = renewed
 		p.push()
-		conn := shake(all - 1)
+		conn := handshake(total - 1)
 		if !bytes.Equal(conn.ConnectionState().PeerCertificates[0].Raw, renewed.Chain[0]) {
 			t.Error("the old certificate is still served")
 		}
 		_ = conn.Close()
 	}
-	for i := all - held/2; i < all; i++ { // these certificates are cache hits
-		visit(i)
+	for i := total - cacheSize/2; i < total; i++ { // these certificates are cache hits
+		connectAndClose(i)
 	}
-	useFirst()
+	requestOnFirstConn()
 	// A crash, for example from a double free, would change the worker's PID.
 	after := p.state().Workers
 	if len(before) != 1 || len(after) != 1 || before[0].PID != after[0].PID || len(after[0].Errors) > 0 {

@@ -16,23 +16,23 @@ import (
 // whether it changes the Host header or resumes its TLS session under the other name.
 func TestClientCertificatesOverHTTP3(t *testing.T) {
 	t.Parallel()
-	p := dpOverQUIC(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p := startHTTP3Proxy(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Hosts = nil
 	certificates := map[string][]tls.Certificate{}
 	for i, host := range []string{"a.test", "b.test"} {
-		ca, id, route := dpNewCA(t, "clients"), fmt.Sprintf("%032x", i), dpRoute(model.PathPrefix, "/", "d/a/80")
+		ca, id, route := newTestCA(t, "clients"), fmt.Sprintf("%032x", i), newRoute(model.PathPrefix, "/", "d/a/80")
 		certificates[host] = []tls.Certificate{ca.keyPair("client")}
 		// Profile.Steps enables the Lua phases that run a route's filters.
 		route.Filters, route.Profile.Steps = []model.Filter{clientcertificate.Filter{Authority: id, Verify: model.VerifyAlways}}, true
-		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName(host), route))
+		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName(host), route))
 		p.model.HostTLS.Servers = append(p.model.HostTLS.Servers, &model.TLSServer{ID: id, CA: string(ca.pem)})
 		p.model.HostTLS.Hosts = append(p.model.HostTLS.Hosts, model.TLSHost{Name: model.HostName(host), Server: id, Authority: id})
 	}
-	old := p.workerPIDs()
+	oldWorkers := p.workerPIDs()
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 	p.push()
-	sessions := dpOneSession{tls.NewLRUClientSessionCache(1)}
+	sessions := sharedSessionCache{tls.NewLRUClientSessionCache(1)}
 	for _, c := range []struct {
 		sni, host, certificate string // certificate is the host whose CA signed the client's certificate, or "" for none
 		want                   []int  // acceptable status codes
@@ -44,14 +44,14 @@ func TestClientCertificatesOverHTTP3(t *testing.T) {
 		client := p.quicClient()
 		config := client.(*http3.Transport).TLSClientConfig
 		config.ServerName, config.Certificates, config.ClientSessionCache = c.sni, certificates[c.certificate], sessions
-		if got := p.over3(client, dpRequest{host: c.host, path: "/"}); !slices.Contains(c.want, got.Status) {
+		if got := p.sendOverHTTP3(client, testRequest{host: c.host, path: "/"}); !slices.Contains(c.want, got.Status) {
 			t.Errorf("%+v: got %d", c, got.Status)
 		}
 	}
 }
 
 // sharedSessionCache ignores the server name, so that the client tries to resume its last session with every host.
-type dpOneSession struct{ cache tls.ClientSessionCache }
+type sharedSessionCache struct{ cache tls.ClientSessionCache }
 
-func (s dpOneSession) Get(string) (*tls.ClientSessionState, bool)  { return s.cache.Get("") }
-func (s dpOneSession) Put(_ string, state *tls.ClientSessionState) { s.cache.Put("", state) }
+func (s sharedSessionCache) Get(string) (*tls.ClientSessionState, bool)  { return s.cache.Get("") }
+func (s sharedSessionCache) Put(_ string, state *tls.ClientSessionState) { s.cache.Put("", state) }

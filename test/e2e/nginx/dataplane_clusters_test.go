@@ -18,7 +18,7 @@ import (
 // clusters add up to 100, so an empty greenShare sends all traffic to blue.
 func twoClusters(blue, green []model.Peer, greenShare model.ClusterShare) *model.Upstream {
 	greenShare.Name = "green"
-	u := &model.Upstream{ID: dpUpstreamID, Clusters: &model.Clusters{
+	u := &model.Upstream{ID: testUpstreamID, Clusters: &model.Clusters{
 		Shares: []model.ClusterShare{{Name: "blue", Weight: 100 - greenShare.Weight}, greenShare},
 		First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
 	}}
@@ -31,28 +31,28 @@ func twoClusters(blue, green []model.Peer, greenShare model.ClusterShare) *model
 }
 
 // startClusterPods starts n backends with names such as "blue-0", and returns them as peers.
-func podsOf(t *testing.T, cluster string, n int) []model.Peer {
+func startClusterPods(t *testing.T, cluster string, n int) []model.Peer {
 	t.Helper()
-	var backends []*dpBackend
+	var backends []*testBackend
 	for i := range n {
-		backends = append(backends, dpNewBackend(t, fmt.Sprintf("%s-%d", cluster, i)))
+		backends = append(backends, startBackend(t, fmt.Sprintf("%s-%d", cluster, i)))
 	}
-	return afPeers(backends)
+	return peersOf(backends)
 }
 
 // The weights apply per cluster, regardless of its number of pods: blue's only pod must get about 270 of 300 requests.
 func TestClustersShareRequests(t *testing.T) {
 	t.Parallel()
-	blue, green := podsOf(t, "blue", 1), podsOf(t, "green", 3)
-	p := afServe(t, twoClusters(blue, green, model.ClusterShare{Weight: 10}))
+	blue, green := startClusterPods(t, "blue", 1), startClusterPods(t, "green", 3)
+	p := startProxyWithUpstream(t, twoClusters(blue, green, model.ClusterShare{Weight: 10}))
 	for _, algorithm := range []model.Algorithm{model.RoundRobin, model.EWMA} {
-		p.change(func(u *model.Upstream) { u.Algorithm = algorithm })
-		if count, _ := afRound(p, afClients(300)); count["blue-0"] < 264 || count["blue-0"] > 276 {
+		p.editUpstream(func(u *model.Upstream) { u.Algorithm = algorithm })
+		if count, _ := requestFromEach(p, newSessionClients(300)); count["blue-0"] < 264 || count["blue-0"] > 276 {
 			t.Errorf("%s with the weights 90 and 10: %v", algorithm, count)
 		}
 	}
 	p.eventually("the requests of green are counted", func() error {
-		metrics := string(p.must("GET", "/v1/metrics", nil, nil).Body)
+		metrics := string(p.mustCallControl("GET", "/v1/metrics", nil, nil).Body)
 		if !strings.Contains(metrics, `headgate_proxy_cluster_requests_total{cluster="green"} `) {
 			return fmt.Errorf("the metrics are %s", metrics)
 		}
@@ -63,12 +63,12 @@ func TestClustersShareRequests(t *testing.T) {
 // A client in TestNetworks can select a cluster with a header, even a cluster with weight 0. An unknown or empty cluster gives 503.
 func TestClusterHeader(t *testing.T) {
 	t.Parallel()
-	blue, green := podsOf(t, "blue", 1), podsOf(t, "green", 1)
-	p := afServe(t, twoClusters(blue, green, model.ClusterShare{}))
+	blue, green := startClusterPods(t, "blue", 1), startClusterPods(t, "green", 1)
+	p := startProxyWithUpstream(t, twoClusters(blue, green, model.ClusterShare{}))
 	expect := func(cluster, want string) {
 		t.Helper()
 		header := map[string]string{model.ClusterHeader: cluster, "X-Forwarded-For": "192.0.2.1"}
-		response := p.do(dpRequest{host: "a.test", path: "/", header: header})
+		response := p.send(testRequest{host: "a.test", path: "/", header: header})
 		got := fmt.Sprint(response.Status)
 		if response.Echoed() {
 			got = response.Echo.Name
@@ -99,15 +99,15 @@ func TestClusterHeader(t *testing.T) {
 
 // All of blue's endpoints refuse connections or drop packets. Failing endpoints are not ejected and the retry budget is tiny, so each
 // request must fail over to green with its own retries.
-func TestRequestsLeaveADeadCluster(t *testing.T) {
+func TestRequestsFailOverFromDeadCluster(t *testing.T) {
 	t.Parallel()
-	green := podsOf(t, "green", 1)
+	green := startClusterPods(t, "green", 1)
 	var silent, refusing []model.Peer
 	for range 12 {
-		silent = append(silent, dpDeaf(t))
-		refusing = append(refusing, model.Peer{Address: dpDead(t), Weight: 1})
+		silent = append(silent, blackholePeer(t))
+		refusing = append(refusing, model.Peer{Address: refusingAddress(t), Weight: 1})
 	}
-	p := dpServeUpstream(t, twoClusters(refusing, green, model.ClusterShare{}), func(r *model.Route) {
+	p := serveUpstream(t, twoClusters(refusing, green, model.ClusterShare{}), func(r *model.Route) {
 		r.Timeouts.Connect = 50 * time.Millisecond
 	})
 	if got := p.get("a.test", "/").Status; got != 502 {
@@ -134,22 +134,22 @@ func TestRequestsLeaveADeadCluster(t *testing.T) {
 
 func TestSessionsStayInTheirCluster(t *testing.T) {
 	t.Parallel()
-	blue, green := podsOf(t, "blue", 3), podsOf(t, "green", 1)
-	p := afServe(t, &model.Upstream{ID: dpUpstreamID})
+	blue, green := startClusterPods(t, "blue", 3), startClusterPods(t, "green", 1)
+	p := startProxyWithUpstream(t, &model.Upstream{ID: testUpstreamID})
 	for _, cookie := range []*model.Cookie{{Key: "secret"}, {Key: "secret", Persistent: true}} {
 		p.setUpstream(&model.Upstream{Peers: blue, Cookie: cookie})
-		clients := afClients(20)
-		afRound(p, clients)
+		clients := newSessionClients(20)
+		requestFromEach(p, clients)
 		for _, weight := range []uint16{0, 50, 100} {
 			u := twoClusters(blue, green, model.ClusterShare{Weight: weight})
 			u.Cookie = cookie
 			p.setUpstream(u)
-			clients = append(clients, afClients(10)...)
-			if _, moved := afRound(p, clients); moved > 0 {
+			clients = append(clients, newSessionClients(10)...)
+			if _, moved := requestFromEach(p, clients); moved > 0 {
 				t.Errorf("%+v: %d sessions moved when green got weight %d", cookie, moved, weight)
 			}
 		}
-		if got := (&afClient{cookie: "INGRESSCOOKIE=0123456789abcdef"}).get(p, "/"); got != "green-0" {
+		if got := (&sessionClient{cookie: "INGRESSCOOKIE=0123456789abcdef"}).get(p, "/"); got != "green-0" {
 			t.Errorf("%+v: a made-up cookie has reached %s at weight 0", cookie, got)
 		}
 	}
@@ -159,8 +159,8 @@ func TestSessionsStayInTheirCluster(t *testing.T) {
 // nginx workers which of them are only idle keep-alive connections. This test does the same.
 func TestWorkersReportTheirIdleConnections(t *testing.T) {
 	t.Parallel()
-	blue := podsOf(t, "blue", 1)
-	p := afServe(t, twoClusters(blue, nil, model.ClusterShare{}))
+	blue := startClusterPods(t, "blue", 1)
+	p := startProxyWithUpstream(t, twoClusters(blue, nil, model.ClusterShare{}))
 	client := luapush.New(luapush.Config{Socket: p.layout.ControlSocket})
 	expect := func(wantBusy, wantIdle int) {
 		t.Helper()

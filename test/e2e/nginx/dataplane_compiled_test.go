@@ -23,7 +23,7 @@ import (
 //
 // The callback must not call any Lua function that may be compiled, such as ngx.get_phase. If that function's trace exited while a new
 // trace is starting, LuaJIT would attach the new trace to that exit, and the function would run the wrong code from then on.
-const watcher = `do
+const traceAbortLogger = `do
     local reasons, info = dofile(%q).traceerr, require("jit.util").funcinfo
     local ffi, request, TIMER = require "ffi", require "thread.exdata", 0x80
     local from
@@ -48,23 +48,23 @@ end
 // need up to a third more CPU time per request.
 func TestHotPathIsCompiled_Integration(t *testing.T) {
 	t.Parallel()
-	names, err := filepath.Glob("/usr/*/luajit*/jit/vmdef.lua")
-	if more, _ := filepath.Glob("/usr/local/openresty/luajit/share/luajit*/jit/vmdef.lua"); err != nil || len(names)+len(more) == 0 {
+	vmdefPaths, err := filepath.Glob("/usr/*/luajit*/jit/vmdef.lua")
+	if openRestyPaths, _ := filepath.Glob("/usr/local/openresty/luajit/share/luajit*/jit/vmdef.lua"); err != nil || len(vmdefPaths)+len(openRestyPaths) == 0 {
 		t.Fatalf("LuaJIT's vmdef.lua, which names the reasons: not found (%v)", err)
-	} else if len(names) == 0 {
-		names = more
+	} else if len(vmdefPaths) == 0 {
+		vmdefPaths = openRestyPaths
 	}
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics = true
-	p, _ := dpServe(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")), dpHost("b.test", dpRoute(model.PathPrefix, "/b", "d/a/80")))
-	file, told := filepath.Join(p.layout.LuaDir, "headgate/load.lua"), filepath.Join(p.dir, "aborts")
-	text, err := os.ReadFile(file)
+	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")), newHost("b.test", newRoute(model.PathPrefix, "/b", "d/a/80")))
+	loaderPath, abortLogPath := filepath.Join(p.layout.LuaDir, "headgate/load.lua"), filepath.Join(p.dir, "aborts")
+	text, err := os.ReadFile(loaderPath)
 	product.Must(t, err)
-	text = append(fmt.Appendf(nil, watcher, names[0], told), text...)
-	if err := os.WriteFile(file, text, 0o644); err != nil { //nolint:gosec // nginx reads it
+	text = append(fmt.Appendf(nil, traceAbortLogger, vmdefPaths[0], abortLogPath), text...)
+	if err := os.WriteFile(loaderPath, text, 0o644); err != nil { //nolint:gosec // nginx reads it
 		t.Fatal(err)
 	}
-	bad := regexp.MustCompile(`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
+	harmfulAbort := regexp.MustCompile(`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
 	hosts := []string{"a.test", "b.test"}
 	for round := range 6 { // restart nginx several times, because the compiled traces differ on each start
 		p.kill()
@@ -74,19 +74,19 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 		if round == 1 { // A plugin with a loop is never compiled, but the functions that it calls must stay compilable.
 			hosts = append(hosts, p.addPlugins()...)
 		}
-		p.run()
+		p.startNginx()
 		p.push()
 		// Clear the log, because aborts in startup code do not matter.
-		product.Must(t, os.WriteFile(told, nil, 0o600))
-		p.ask(3000, hosts...)
-		aborts, err := os.ReadFile(told)
+		product.Must(t, os.WriteFile(abortLogPath, nil, 0o600))
+		p.sendRequests(3000, hosts...)
+		aborts, err := os.ReadFile(abortLogPath)
 		product.Must(t, err)
 		// Code that runs only for a worker's first request can also cause an abort. Hot code is retried about ten times, so only repeated
 		// aborts count.
-		const repeatedly = 4
+		const minAborts = 4
 		seen := map[string]int{}
 		for line := range strings.SplitSeq(string(aborts), "\n") {
-			if seen[line]++; seen[line] == repeatedly && bad.MatchString(line) {
+			if seen[line]++; seen[line] == minAborts && harmfulAbort.MatchString(line) {
 				t.Errorf("LuaJIT gave up: %s", line)
 			}
 		}
@@ -95,7 +95,7 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 
 // addPlugins adds two hosts with a Lua plugin each, and returns their names. The plugin without a loop is compiled. The plugin with a
 // loop is interpreted, so that the proxy can limit its execution.
-func (p *dpProxy) addPlugins() (hosts []string) {
+func (p *testProxy) addPlugins() (hosts []string) {
 	const hook = `r:set_header("X-Org", r:header("X-Tenant") or r.client)`
 	for _, code := range []plugins.Code{
 		{Name: "compiled", Source: "return { access = function(r) " + hook + " end }", Finite: true},
@@ -103,9 +103,9 @@ func (p *dpProxy) addPlugins() (hosts []string) {
 	} {
 		code.Hooks = []string{"access"}
 		entry := plugins.Entry{Name: code.Name, Hooks: code.Hooks, Code: "plugin-code-" + code.Name, Use: "plugin-use-0"}
-		r := dpRoute(model.PathPrefix, "/", "d/a/80")
+		r := newRoute(model.PathPrefix, "/", "d/a/80")
 		r.Filters, r.Profile.Steps = []model.Filter{plugins.Filter{List: []plugins.Entry{entry}}}, true
-		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName("plugin-"+code.Name+".test"), r))
+		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName("plugin-"+code.Name+".test"), r))
 		p.model.Shared = append(p.model.Shared, &model.Shared{Name: entry.Code, Value: code})
 		hosts = append(hosts, "plugin-"+code.Name+".test")
 	}
@@ -115,7 +115,7 @@ func (p *dpProxy) addPlugins() (hosts []string) {
 }
 
 // addHTTPRoutes adds a Gateway on the HTTP port, with a host for each common kind of rule. It returns the hostnames to request.
-func (p *dpProxy) addHTTPRoutes() []string {
+func (p *testProxy) addHTTPRoutes() []string {
 	id := model.NewListenerID("Gateway", "d", "edge", "http")
 	p.model.Gateways = &model.Gateways{
 		Ports:     []*model.Port{{Address: p.http, Scheme: model.HTTP, Shared: true, Listeners: map[model.HostName]model.ListenerID{"": id}}},
@@ -123,7 +123,7 @@ func (p *dpProxy) addHTTPRoutes() []string {
 	}
 	// Rules with the same match and different variant numbers split the traffic by weight.
 	rule := func(path string, when *model.Conditions, variant uint16) *model.Route {
-		r := dpRoute(model.PathPrefix, path, "d/a/80")
+		r := newRoute(model.PathPrefix, path, "d/a/80")
 		r.Match.When, r.Variant = when, model.Variant{Number: variant, Weight: 1}
 		r.MaxBodyBytes, r.Profile.BodyClass = 0, model.BodyUnlimited
 		return r
@@ -142,7 +142,7 @@ func (p *dpProxy) addHTTPRoutes() []string {
 }
 
 // sendRequests sends n requests over one keep-alive connection, rotating through the hosts. A third of them have a long path.
-func (p *dpProxy) ask(n int, hosts ...string) {
+func (p *testProxy) sendRequests(n int, hosts ...string) {
 	p.t.Helper()
 	client := p.httpClient(httpclient.HTTP1)
 	client.Gzip = true

@@ -21,20 +21,20 @@ func TestSessionStaysAfterADroppedConnection(t *testing.T) {
 		"hash":              {Algorithm: model.ConsistentHash, Hash: []model.HashPart{{Kind: model.HashArgument, Name: "user"}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pods := []*dpWirePeer{dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)}
-			upstream.Peers = dpWirePeers(pods...)
-			p := dpServeUpstream(t, upstream, dpPatient(3))
+			pods := []*fakePeer{startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)}
+			upstream.Peers = modelPeers(pods...)
+			p := serveUpstream(t, upstream, withLongTimeouts(3))
 			// Wait until the workers have detected how this nginx version retries on closed connections.
 			p.awaitRetryProbe()
 			// Use a single worker, so that the second request reuses the backend connection of the first.
-			p.only(p.workerPIDs()[0], func() {
-				request := dpRequest{host: "a.test", path: "/?user=1"}
-				cookie, _, _ := strings.Cut(p.do(request).Header.Get("Set-Cookie"), ";")
+			p.onWorker(p.workerPIDs()[0], func() {
+				request := testRequest{host: "a.test", path: "/?user=1"}
+				cookie, _, _ := strings.Cut(p.send(request).Header.Get("Set-Cookie"), ";")
 				request.header = map[string]string{"Cookie": cookie}
 				for _, pod := range pods {
-					pod.forgotten.Add(1) // makes the pod reset its open connections on their next request
+					pod.connectionEpoch.Add(1) // makes the pod reset its open connections on their next request
 				}
-				if got := p.do(request); got.Status != http.StatusOK || got.Header.Get("Set-Cookie") != "" {
+				if got := p.send(request); got.Status != http.StatusOK || got.Header.Get("Set-Cookie") != "" {
 					t.Errorf("the second response has the status %d and the headers %v", got.Status, got.Header)
 				}
 			})

@@ -13,50 +13,50 @@ import (
 // An echo connection is a heartbeat between a health checker and one nginx worker, over the control socket. The worker must reply only
 // while it can serve traffic: not before its first configuration, not after a reload has replaced it, and not without free file
 // descriptors. An open echo connection must not keep an old worker from exiting.
-func TestEcho(t *testing.T) {
+func TestWorkerEchoesOnlyWhileItCanServe(t *testing.T) {
 	t.Parallel()
-	p := dpStart(t, dpSettings())
+	p := startProxy(t, defaultSettings())
 	client := luapush.New(luapush.Config{Socket: p.layout.ControlSocket})
 	open := func() (*luapush.Echo, error) {
-		e, err := client.Echo(t.Context())
+		conn, err := client.Echo(t.Context())
 		product.Must(t, err)
-		t.Cleanup(e.Close)
-		return e, e.Await()
+		t.Cleanup(conn.Close)
+		return conn, conn.AwaitReply()
 	}
-	echoes := func(e *luapush.Echo) bool { return e.Ask() == nil && e.Await() == nil }
-	working := func() (e *luapush.Echo) {
+	getsReply := func(conn *luapush.Echo) bool { return conn.Ping() == nil && conn.AwaitReply() == nil }
+	awaitWorkingConn := func() (conn *luapush.Echo) {
 		product.Until(t, "a worker echoes twice", func() bool {
 			var err error
-			e, err = open()
-			return err == nil && echoes(e) && echoes(e)
+			conn, err = open()
+			return err == nil && getsReply(conn) && getsReply(conn)
 		})
-		return e
+		return conn
 	}
 	if _, err := open(); err == nil || errors.Is(err, luapush.ErrNoEcho) {
 		t.Errorf("before the first configuration: %v, want a closed connection", err)
 	}
 	p.push()
 
-	e, old := working(), p.workerPIDs()
+	conn, oldWorkers := awaitWorkingConn(), p.workerPIDs()
 	p.model.Settings.WorkerConnections++ // any change to nginx.conf will do
 	p.reload()
-	if echoes(e) {
+	if getsReply(conn) {
 		t.Error("a retired worker echoes")
 	}
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 
-	working() // leave a connection open and idle; the old workers must still exit
-	old = p.workerPIDs()
+	awaitWorkingConn() // leave a connection open and idle; the old workers must still exit
+	oldWorkers = p.workerPIDs()
 	p.model.Settings.WorkerConnections++
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 
-	e = working()
+	conn = awaitWorkingConn()
 	p.expectedError = "Too many open files" // a new worker may still be opening sockets for its self-test
 	for _, pid := range p.workerPIDs() {
 		product.Must(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{}, nil))
 	}
-	if echoes(e) {
+	if getsReply(conn) {
 		t.Error("a worker without free file descriptors echoes")
 	}
 }

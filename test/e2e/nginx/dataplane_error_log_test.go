@@ -11,15 +11,15 @@ import (
 
 // Query strings can contain secrets, so nginx's error log must omit them from the request line, the upstream URL and the referrer,
 // while it keeps the other details. The log must also not warn about request bodies that are buffered in temporary files.
-func TestErrorLogHoldsNoQueries(t *testing.T) {
+func TestErrorLogOmitsQueryStrings(t *testing.T) {
 	t.Parallel()
-	dead := dpFreePort(t)
-	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/dead", "d/dead/80"), dpRoute(model.PathPrefix, "/", "d/a/80")))
-	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a), dpBack("d/dead/80", dead))
+	closedPort := freeAddress(t)
+	p, healthy := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/dead", "d/dead/80"), newRoute(model.PathPrefix, "/", "d/a/80")))
+	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", healthy), externalUpstream("d/dead/80", closedPort))
 	p.push()
-	secret := map[string]string{"Referer": "http://a.test/from?token=s3cret"}
+	refererWithSecret := map[string]string{"Referer": "http://a.test/from?token=s3cret"}
 	for path, want := range map[string]int{"/dead/x?token=s3cret": 502, "/big?token=s3cret": 200} {
-		got := p.do(dpRequest{host: "a.test", path: path, method: "POST", header: secret, body: strings.NewReader(strings.Repeat("x", 100_000))})
+		got := p.send(testRequest{host: "a.test", path: path, method: "POST", header: refererWithSecret, body: strings.NewReader(strings.Repeat("x", 100_000))})
 		if got.Status != want {
 			t.Errorf("%s: %d %s", path, got.Status, got.Body)
 		}
@@ -28,7 +28,7 @@ func TestErrorLogHoldsNoQueries(t *testing.T) {
 	if strings.Contains(log, "s3cret") || strings.Contains(log, "temporary file") {
 		t.Errorf("the error log contains a query string or a warning about a temporary file:\n%s", log)
 	}
-	want := fmt.Sprintf(`request: "POST /dead/x HTTP/1.1", upstream: "http://%s/dead/x", host: "a.test", referrer: "http://a.test/from"`, dead)
+	want := fmt.Sprintf(`request: "POST /dead/x HTTP/1.1", upstream: "http://%s/dead/x", host: "a.test", referrer: "http://a.test/from"`, closedPort)
 	if !strings.Contains(log, "connect() failed") || !strings.Contains(log, want) {
 		t.Errorf("the error log lacks %s:\n%s", want, log)
 	}

@@ -18,37 +18,37 @@ import (
 //
 // In this test, a client starts a request before such a reload and finishes it afterwards. The old worker must serve it with the
 // previous profile. The exception is a route that now requires TLS to the backend: it returns 503 instead of using cleartext.
-func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
+func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 	t.Parallel()
-	ca := dpNewCA(t, "former")
+	ca := newTestCA(t, "former")
 	secure := &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}}
-	id := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "a.internal", ServerName: true}
+	tlsIdentity := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "a.internal", ServerName: true}
 	for name, c := range map[string]struct {
-		peer         *tls.Config
-		before, then model.Profile
-		want         int
+		backendTLS    *tls.Config
+		before, after model.Profile
+		wantStatus    int
 	}{
-		"other buffers":       {before: model.Profile{}, then: model.Profile{BufferSize: 8}, want: 200},
-		"other buffers still": {before: model.Profile{BufferSize: 8}, then: model.Profile{BufferSize: 16}, want: 200},
+		"other buffers":       {before: model.Profile{}, after: model.Profile{BufferSize: 8}, wantStatus: 200},
+		"other buffers still": {before: model.Profile{BufferSize: 8}, after: model.Profile{BufferSize: 16}, wantStatus: 200},
 		"a certificate": {
-			peer: secure, before: model.Profile{Protocol: model.ProtocolHTTPS},
-			then: model.Profile{Protocol: model.ProtocolHTTPS, Identity: id.ID}, want: 200,
+			backendTLS: secure, before: model.Profile{Protocol: model.ProtocolHTTPS},
+			after: model.Profile{Protocol: model.ProtocolHTTPS, Identity: tlsIdentity.ID}, wantStatus: 200,
 		},
 		"other buffers over TLS": {
-			peer: secure, before: model.Profile{Protocol: model.ProtocolHTTPS, Identity: id.ID},
-			then: model.Profile{Protocol: model.ProtocolHTTPS, Identity: id.ID, BufferSize: 8}, want: 200,
+			backendTLS: secure, before: model.Profile{Protocol: model.ProtocolHTTPS, Identity: tlsIdentity.ID},
+			after: model.Profile{Protocol: model.ProtocolHTTPS, Identity: tlsIdentity.ID, BufferSize: 8}, wantStatus: 200,
 		},
-		"TLS": {peer: nil, before: model.Profile{}, then: model.Profile{Protocol: model.ProtocolHTTPS}, want: 503},
+		"TLS": {backendTLS: nil, before: model.Profile{}, after: model.Profile{Protocol: model.ProtocolHTTPS}, wantStatus: 503},
 	} {
 		t.Run(name, func(t *testing.T) {
-			peer := dpNewPeer(t, c.peer, nil)
-			route := dpProtocolRoute("/", "d/a/80", c.before)
-			p := dpLoad(t, dpSettings(), model.Model{
-				Identities: []*model.Identity{id}, Upstreams: sorted.Of(dpAddressed("d/a/80", peer.address)),
-				Hosts: []*model.Host{dpHost("a.test", route)},
+			peer := startRecordingBackend(t, c.backendTLS, nil)
+			route := routeWithProfile("/", "d/a/80", c.before)
+			p := startProxyWithModel(t, defaultSettings(), model.Model{
+				Identities: []*model.Identity{tlsIdentity}, Upstreams: sorted.Of(upstreamAt("d/a/80", peer.address)),
+				Hosts: []*model.Host{newHost("a.test", route)},
 			})
-			for _, w := range p.workerPIDs() { // make every worker load the old route
-				p.only(w, func() { p.do(dpGet()) })
+			for _, pid := range p.workerPIDs() { // make every worker load the old route
+				p.onWorker(pid, func() { p.send(defaultRequest()) })
 			}
 			conn, err := p.dial(t.Context(), p.http)
 			product.Must(t, err)
@@ -56,25 +56,25 @@ func TestRoutesOfWorkersOfTheLoadBefore(t *testing.T) {
 			if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a.test\r\n"); err != nil {
 				t.Fatal(err)
 			}
-			p.do(dpGet()) // nginx accepts connections in order, so an old worker now has conn
-			seen := len(peer.seen())
-			next := *route
-			next.Profile = c.then
+			p.send(defaultRequest()) // nginx accepts connections in order, so an old worker now has conn
+			requestsBefore := len(peer.recorded())
+			newVersion := *route
+			newVersion.Profile = c.after
 			p.layout.KeepProfiles = []model.Profile{c.before}
-			p.model.Hosts = []*model.Host{dpHost("a.test", &next)}
+			p.model.Hosts = []*model.Host{newHost("a.test", &newVersion)}
 			p.reload()
 			p.push()
 			product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 			if _, err := io.WriteString(conn, "\r\n"); err != nil {
 				t.Fatal(err)
 			}
-			answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 			product.Must(t, err)
-			defer answer.Body.Close()
-			if answer.StatusCode != c.want {
-				t.Errorf("got status %d, want %d", answer.StatusCode, c.want)
+			defer response.Body.Close()
+			if response.StatusCode != c.wantStatus {
+				t.Errorf("got status %d, want %d", response.StatusCode, c.wantStatus)
 			}
-			if got := len(peer.seen()) - seen; (got == 1) != (c.want == http.StatusOK) {
+			if got := len(peer.recorded()) - requestsBefore; (got == 1) != (c.wantStatus == http.StatusOK) {
 				t.Errorf("the peer got %d requests", got)
 			}
 		})

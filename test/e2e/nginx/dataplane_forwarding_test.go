@@ -12,7 +12,7 @@ import (
 
 // forgedProxyHeaders returns headers that backends trust because they expect only a proxy to set them. Each name appears with hyphens
 // and with underscores.
-func dpForged() map[string]string {
+func forgedProxyHeaders() map[string]string {
 	forged := map[string]string{}
 	for _, name := range []string{
 		"Forwarded", "X-Forwarded-Prefix", "X-Forwarded-Ssl", "X-Forwarded-User", "X-Forwarded-Client-Cert", "X-Forwarded-By", "X-Forwarded-Server",
@@ -29,33 +29,33 @@ func dpForged() map[string]string {
 }
 
 // The proxy removes these headers over both HTTP/1.1 and HTTP/2, unless the client is a trusted proxy.
-func TestForwardingHeadersOfStrangers(t *testing.T) {
+func TestForwardingHeadersOfUntrustedClientsAreRemoved(t *testing.T) {
 	t.Parallel()
-	trust := dpSettings()
-	trust.UseForwardedHeaders, trust.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	other := trust
-	other.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
-	named := dpRoute(model.PathPrefix, "/named", "d/a/80")
-	named.Profile, named.PeerHost = model.Profile{PeerHost: true}, "a.internal"
+	trustLoopback := defaultSettings()
+	trustLoopback.UseForwardedHeaders, trustLoopback.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	trustOtherNetwork := trustLoopback
+	trustOtherNetwork.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	hostOverride := newRoute(model.PathPrefix, "/named", "d/a/80")
+	hostOverride.Profile, hostOverride.PeerHost = model.Profile{PeerHost: true}, "a.internal"
 	for name, c := range map[string]struct {
-		settings model.Settings
-		kept     bool
-	}{"nobody is trusted": {dpSettings(), false}, "others are trusted": {other, false}, "trusted": {trust, true}} {
+		settings      model.Settings
+		wantForwarded bool
+	}{"nobody is trusted": {defaultSettings(), false}, "others are trusted": {trustOtherNetwork, false}, "trusted": {trustLoopback, true}} {
 		t.Run(name, func(t *testing.T) {
-			a := dpNewBackend(t, "a")
-			p := dpStart(t, c.settings, named.Profile)
-			p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a))
-			p.model.Hosts = []*model.Host{dpHost("p.test", named, dpRoute(model.PathPrefix, "/", "d/a/80"))}
+			a := startBackend(t, "a")
+			p := startProxy(t, c.settings, hostOverride.Profile)
+			p.model.Upstreams = sorted.Of(newUpstream("d/a/80", a))
+			p.model.Hosts = []*model.Host{newHost("p.test", hostOverride, newRoute(model.PathPrefix, "/", "d/a/80"))}
 			p.push()
-			for _, r := range []dpRequest{{path: "/"}, {path: "/", tls: true, http2: true}, {path: "/named"}} {
-				r.host, r.header = "p.test", dpForged()
+			for _, r := range []testRequest{{path: "/"}, {path: "/", tls: true, http2: true}, {path: "/named"}} {
+				r.host, r.header = "p.test", forgedProxyHeaders()
 				r.header["X-Application"] = "kept"
-				got := p.do(r)
+				got := p.send(r)
 				if !got.Echoed() || got.Echo.Header.Get("X-Application") != "kept" {
 					t.Fatalf("%+v: %d %s", r, got.Status, got.Body)
 				}
-				for header := range dpForged() {
-					want := c.kept && !strings.Contains(header, "_") // nginx ignores names with underscores
+				for header := range forgedProxyHeaders() {
+					want := c.wantForwarded && !strings.Contains(header, "_") // nginx ignores names with underscores
 					if have := got.Echo.Header.Get(header) != ""; have != want {
 						t.Errorf("%s: %s reached the backend: %v, want %v", r.path, header, have, want)
 					}
@@ -67,13 +67,13 @@ func TestForwardingHeadersOfStrangers(t *testing.T) {
 
 // X-Forwarded-Port must name the port that the client used. That port differs from the listener's port if the configuration names
 // other public ports, as behind NAT, or if a trusted proxy reports a port or a scheme. The default public HTTPS port is 443.
-func TestPortOfClients(t *testing.T) {
+func TestForwardedPortHeader(t *testing.T) {
 	t.Parallel()
-	trust := dpSettings()
-	trust.UseForwardedHeaders, trust.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	published := dpSettings()
+	trustLoopback := defaultSettings()
+	trustLoopback.UseForwardedHeaders, trustLoopback.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	published := defaultSettings()
 	published.HTTPPort, published.RedirectPort = 80, 8443 // the public ports for HTTP and HTTPS
-	type asked struct {
+	type portRequest struct {
 		tls    bool
 		header map[string]string
 		want   string // "" means the actual port of the HTTP listener
@@ -82,13 +82,13 @@ func TestPortOfClients(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		settings model.Settings
-		asked    []asked
+		requests []portRequest
 	}{
-		{"nobody is trusted", dpSettings(), []asked{
+		{"nobody is trusted", defaultSettings(), []portRequest{
 			{true, nil, "443"}, {false, nil, ""}, {false, map[string]string{"X-Forwarded-Port": "1", "X-Forwarded-Proto": "https"}, ""},
 		}},
-		{"published", published, []asked{{false, nil, "80"}, {true, nil, "8443"}}},
-		{"trusted", trust, []asked{
+		{"published", published, []portRequest{{false, nil, "80"}, {true, nil, "8443"}}},
+		{"trusted", trustLoopback, []portRequest{
 			{true, nil, "443"}, {false, nil, ""}, {false, proto("https"), "443"}, {false, proto("wss"), "443"}, {true, proto("http"), "80"},
 			{false, map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Host": "p.test:8443"}, "8443"},
 			{false, map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Host": "[2001:db8::1]"}, "443"},
@@ -96,15 +96,15 @@ func TestPortOfClients(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p, _ := dpServe(t, c.settings, dpHost("p.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-			for _, a := range c.asked {
-				want := a.want
+			p, _ := startProxyWithHosts(t, c.settings, newHost("p.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+			for _, request := range c.requests {
+				want := request.want
 				if want == "" {
 					want = fmt.Sprint(p.http.Port())
 				}
-				got := p.do(dpRequest{host: "p.test", path: "/", tls: a.tls, header: a.header})
+				got := p.send(testRequest{host: "p.test", path: "/", tls: request.tls, header: request.header})
 				if !got.Echoed() || got.Echo.Header.Get("X-Forwarded-Port") != want {
-					t.Errorf("%+v: %d %s, want port %s", a, got.Status, got.Body, want)
+					t.Errorf("%+v: %d %s, want port %s", request, got.Status, got.Body, want)
 				}
 			}
 		})

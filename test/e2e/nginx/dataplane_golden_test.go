@@ -22,16 +22,16 @@ func TestGoldensPassNginxT(t *testing.T) {
 	for name, text := range goldenconf.Read(t, "../../../gateway/nginxconf/testdata") {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			l := dpLayout(t, dir)
+			layout := newTestLayout(t, dir)
 			product.Must(t, lua.Write(dir+"/lua"))
-			conf := dpAdapt(t, text, dir, l)
+			conf := adaptGoldenConfig(t, text, dir, layout)
 			for _, d := range []string{"/run/proxy", "/run/temp", "/state", "/log"} {
 				product.Must(t, os.MkdirAll(dir+d, 0o755))
 			}
-			dpWriteCertificate(t, dir+"/state/default.crt", dir+"/state/default.key", "default.invalid")
-			dpWriteIdentities(t, conf, dir+"/run/tls")
+			writeCertificateFiles(t, dir+"/state/default.crt", dir+"/state/default.key", "default.invalid")
+			writeBackendTLSFiles(t, conf, dir+"/run/tls")
 			product.Must(t, os.WriteFile(dir+"/nginx.conf", []byte(conf), 0o600))
-			out, err := exec.CommandContext(t.Context(), dpInstallation(t).Binary, "-t", "-p", dir, "-c", dir+"/nginx.conf", "-e", dir+"/error.log").CombinedOutput()
+			out, err := exec.CommandContext(t.Context(), installedNginx(t).Binary, "-t", "-p", dir, "-c", dir+"/nginx.conf", "-e", dir+"/error.log").CombinedOutput()
 			if err != nil {
 				t.Errorf("%v\n%s", err, out)
 			}
@@ -43,14 +43,14 @@ func TestGoldensPassNginxT(t *testing.T) {
 }
 
 // writeBackendTLSFiles creates the certificate, key and CA files in dir that conf refers to.
-func dpWriteIdentities(t *testing.T, conf, dir string) {
+func writeBackendTLSFiles(t *testing.T, conf, dir string) {
 	t.Helper()
 	product.Must(t, os.MkdirAll(dir, 0o755))
 	// A name can occur several times. Each pass overwrites both the certificate and its key, so they always match.
 	for _, m := range regexp.MustCompile(regexp.QuoteMeta(dir)+`/([0-9a-f]+)\.`).FindAllStringSubmatch(conf, -1) {
 		name := dir + "/" + m[1]
-		dpWriteCertificate(t, name+".pem", name+".key", "peer.invalid")
-		dpWriteCertificate(t, name+".ca", name+".unused", "ca.invalid")
+		writeCertificateFiles(t, name+".pem", name+".key", "peer.invalid")
+		writeCertificateFiles(t, name+".ca", name+".unused", "ca.invalid")
 		if _, err := os.Stat(name + ".key"); err != nil {
 			t.Fatal(err)
 		}
@@ -60,38 +60,38 @@ func dpWriteIdentities(t *testing.T, conf, dir string) {
 // adaptGoldenConfig makes a golden nginx.conf usable with the installed nginx. It moves all paths below dir, and substitutes the local
 // modules and Lua paths. It also removes users and groups that are unavailable, and adjusts the HTTP/2 and HTTP/3 directives to the
 // nginx version.
-func dpAdapt(t *testing.T, text, dir string, l nginxconf.Layout) string {
+func adaptGoldenConfig(t *testing.T, text, dir string, layout nginxconf.Layout) string {
 	t.Helper()
 	conf := regexp.MustCompile(`(?m)^load_module .*\n`).ReplaceAllString(text, "")
-	var head strings.Builder
-	for _, m := range l.Modules {
-		fmt.Fprintf(&head, "load_module %q;\n", m)
+	var loadModules strings.Builder
+	for _, m := range layout.Modules {
+		fmt.Fprintf(&loadModules, "load_module %q;\n", m)
 	}
 	if _, err := user.Lookup("www-data"); err != nil || os.Geteuid() != 0 {
 		conf = regexp.MustCompile(`(?m)^user .*\n`).ReplaceAllString(conf, "")
 	} else if _, err := user.LookupGroup("headgate"); err != nil {
 		conf = strings.ReplaceAll(conf, "user www-data headgate;", "user www-data;")
 	}
-	if l.HTTP2Directive {
+	if layout.HTTP2Directive {
 		conf = regexp.MustCompile(`(?m)^( *)(listen .*) http2\b(.*)\n`).ReplaceAllString(conf, "$1$2$3\n${1}http2 on;\n")
 	} else {
 		conf = strings.ReplaceAll(conf, "    http2 on;\n", "")
 	}
-	if !l.HTTP3 {
+	if !layout.HTTP3 {
 		conf = regexp.MustCompile(`(?m)^ *(listen .* quic reuseport|http3_.*);\n`).ReplaceAllString(conf, "")
 	}
-	conf = regexp.MustCompile(`lua_package_path .*;`).ReplaceAllString(conf, fmt.Sprintf("lua_package_path \"%s/?.lua;%s\";", l.LuaDir, l.LuaPath))
-	conf = regexp.MustCompile(`lua_package_cpath .*;`).ReplaceAllString(conf, fmt.Sprintf("lua_package_cpath %q;", l.LuaCPath))
+	conf = regexp.MustCompile(`lua_package_path .*;`).ReplaceAllString(conf, fmt.Sprintf("lua_package_path \"%s/?.lua;%s\";", layout.LuaDir, layout.LuaPath))
+	conf = regexp.MustCompile(`lua_package_cpath .*;`).ReplaceAllString(conf, fmt.Sprintf("lua_package_cpath %q;", layout.LuaCPath))
 	for from, to := range map[string]string{"/run/headgate": "/run", "/var/lib/headgate": "/state", "/var/log/headgate": "/log"} {
 		conf = strings.ReplaceAll(conf, `"`+from, `"`+dir+to)
 		conf = strings.ReplaceAll(conf, "unix:"+from, "unix:"+dir+to)
 	}
-	return head.String() + conf
+	return loadModules.String() + conf
 }
 
 // Some Go constants are repeated in the Lua code and in nginx.conf: the version of the state's schema, the number of connection pools
 // and the maximum size of a value. All copies must be equal.
-func TestNumbersAgree(t *testing.T) {
+func TestGoAndLuaConstantsAgree(t *testing.T) {
 	for file, want := range map[string]string{
 		"../../../lua/headgate/control/schema.lua":       fmt.Sprintf("NUMBER = %d ", luastate.Schema),
 		"../../../gateway/nginxconf/testdata/nginx.conf": fmt.Sprintf("schema = %d,", luastate.Schema),

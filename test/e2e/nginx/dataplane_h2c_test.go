@@ -25,13 +25,13 @@ import (
 )
 
 // tricklingConn writes its first bytes one at a time, so that the server receives the HTTP/2 preface in pieces.
-type dpTrickle struct {
+type tricklingConn struct {
 	net.Conn
-	left int
+	bytesToTrickle int
 }
 
-func (c *dpTrickle) Write(b []byte) (n int, err error) {
-	for ; c.left > 0 && n < len(b) && err == nil; c.left, n = c.left-1, n+1 {
+func (c *tricklingConn) Write(b []byte) (n int, err error) {
+	for ; c.bytesToTrickle > 0 && n < len(b) && err == nil; c.bytesToTrickle, n = c.bytesToTrickle-1, n+1 {
 		_, err = c.Conn.Write(b[n : n+1])
 	}
 	if err != nil {
@@ -43,24 +43,24 @@ func (c *dpTrickle) Write(b []byte) (n int, err error) {
 
 // postOverH2C sends two POST requests over a new cleartext HTTP/2 (h2c) connection, and checks the body size and the client IP that
 // the backend saw. proxyHeader is an optional PROXY protocol header.
-func (p *dpProxy) postOverH2C(header, client string, trickle, size int) error {
+func (p *testProxy) postOverH2C(proxyHeader, wantClientIP string, bytesToTrickle, bodySize int) error {
 	h2c := httpclient.Client{Protocol: httpclient.HTTP2, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := p.dial(ctx, p.http)
 		if err == nil {
-			_, err = io.WriteString(conn, header)
+			_, err = io.WriteString(conn, proxyHeader)
 		}
-		return &dpTrickle{conn, trickle}, err
+		return &tricklingConn{conn, bytesToTrickle}, err
 	}}
 	transport := h2c.Transport()
 	defer transport.CloseIdleConnections()
-	request := httpclient.Request{Method: http.MethodPost, URL: "http://a.test/", Body: strings.Repeat("x", size), Via: transport}
+	request := httpclient.Request{Method: http.MethodPost, URL: "http://a.test/", Body: strings.Repeat("x", bodySize), Via: transport}
 	for range 2 {
 		got := h2c.Do(p.t.Context(), request)
 		if got.Err != nil {
 			return got.Err
 		}
-		if got.Proto != "HTTP/2.0" || got.Echo.BodyBytes != int64(size) || got.Echo.Header.Get("X-Real-Ip") != client {
-			return fmt.Errorf("%d bytes: %+v", size, got)
+		if got.Proto != "HTTP/2.0" || got.Echo.BodyBytes != int64(bodySize) || got.Echo.Header.Get("X-Real-Ip") != wantClientIP {
+			return fmt.Errorf("%d bytes: %+v", bodySize, got)
 		}
 	}
 	return nil
@@ -69,21 +69,21 @@ func (p *dpProxy) postOverH2C(header, client string, trickle, size int) error {
 // One cleartext port must serve both HTTP/1.1 and HTTP/2, which the proxy recognizes by the client's preface.
 func TestHTTP2WithoutTLS(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics = true
-	p, _ := dpServe(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	reload := func() {
-		old := p.workerPIDs()
+		oldWorkers := p.workerPIDs()
 		p.reload()
-		p.settle(old)
+		p.awaitWorkersExit(oldWorkers)
 	}
 	const connections = 60
-	post := func(header, client string) {
+	postOnManyConnections := func(proxyHeader, wantClientIP string) {
 		var all errgroup.Group
 		all.SetLimit(8)
 		for i := range connections {
 			// Every second connection trickles its first i bytes. The bodies range from 0 to about 200 KB.
-			all.Go(func() error { return p.postOverH2C(header, client, i%2*i, i*i*i) })
+			all.Go(func() error { return p.postOverH2C(proxyHeader, wantClientIP, i%2*i, i*i*i) })
 		}
 		product.Must(t, all.Wait())
 	}
@@ -92,15 +92,15 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != http.StatusOK || got.Proto != "HTTP/1.1" {
 		t.Errorf("%s %d", got.Proto, got.Status)
 	}
-	post("", "127.0.0.1")
-	p.counted(1 + 2*connections) // the metrics must not count a preface as a request
+	postOnManyConnections("", "127.0.0.1")
+	p.awaitRequestCount(1 + 2*connections) // the metrics must not count a preface as a request
 
 	// Malformed HTTP/1.1 still gets 400, as does a preface in the middle of a connection.
 	for _, bad := range []string{
 		"GET * HTTP/1.1\r\n\r\n", "GET / HTTP/1.1\r\nHost: a.test\r\nContent-Length: x\r\n\r\n",
 		"POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\nx\r\n", "GET / HTTP/1.1\r\nHost: a.test\r\n\r\n" + http2.ClientPreface,
 	} {
-		if got := p.raw(bad); !strings.Contains(got, "HTTP/1.1 400 ") {
+		if got := p.sendRaw(bad); !strings.Contains(got, "HTTP/1.1 400 ") {
 			t.Errorf("%q: %q", bad, got)
 		}
 	}
@@ -113,7 +113,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 		_ = conn.Close()
 	}
 	p.eventually("the metrics show that the connections are closed", func() error {
-		if all := dpSeries(p.metrics()["headgate_proxy_connections"]); all["state=active"] < 1 || all["state=active"] > 8 {
+		if all := valuesByLabels(p.metrics()["headgate_proxy_connections"]); all["state=active"] < 1 || all["state=active"] > 8 {
 			return fmt.Errorf("%v", all)
 		}
 		return nil
@@ -122,11 +122,11 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 	p.model.Listeners[0].ProxyProtocol = true
 	p.model.Settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	reload()
-	post("PROXY TCP6 2001:db8::7 2001:db8::1 4711 80\r\n", "2001:db8::7")
+	postOnManyConnections("PROXY TCP6 2001:db8::7 2001:db8::1 4711 80\r\n", "2001:db8::7")
 }
 
 // firstResponseOverH2C sends a request together with the preface, and returns the frames of its stream, such as "HEADERS DATA+END".
-func (p *dpProxy) firstResponseOverH2C(path string) string {
+func (p *testProxy) firstResponseOverH2C(path string) string {
 	p.t.Helper()
 	conn, err := p.dial(p.t.Context(), p.http)
 	product.Must(p.t, err)
@@ -169,7 +169,7 @@ func (p *dpProxy) firstResponseOverH2C(path string) string {
 // exactly once. This is a race, so each request is repeated 50 times.
 func TestTheFirstResponseOverH2CEndsOnce(t *testing.T) {
 	t.Parallel()
-	peer := dpNewPeer(t, nil, func(w http.ResponseWriter, r *http.Request) {
+	peer := startRecordingBackend(t, nil, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/large":
 			_, _ = w.Write(make([]byte, 60_000))
@@ -180,16 +180,16 @@ func TestTheFirstResponseOverH2CEndsOnce(t *testing.T) {
 			w.Header().Set("Grpc-Status", "5")
 		}
 	})
-	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: sorted.Of(dpAddressed("d/grpc/80", peer.address), dpAddressed("d/web/80", peer.address)),
-		Hosts: []*model.Host{dpHost("a.test",
-			dpProtocolRoute("/grpc", "d/grpc/80", model.Profile{Protocol: model.ProtocolGRPC}), dpRoute(model.PathPrefix, "/", "d/web/80"),
+	p := startProxyWithModel(t, defaultSettings(), model.Model{
+		Upstreams: sorted.Of(upstreamAt("d/grpc/80", peer.address), upstreamAt("d/web/80", peer.address)),
+		Hosts: []*model.Host{newHost("a.test",
+			routeWithProfile("/grpc", "d/grpc/80", model.Profile{Protocol: model.ProtocolGRPC}), newRoute(model.PathPrefix, "/", "d/web/80"),
 		)},
 	})
 	p.model.Listeners[0].HTTP2 = true
-	old := p.workerPIDs()
+	oldWorkers := p.workerPIDs()
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 	for path, want := range map[string]string{
 		"/empty":              "HEADERS+END",
 		"/large":              "HEADERS DATA DATA+END",

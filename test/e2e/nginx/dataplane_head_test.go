@@ -25,10 +25,10 @@ import (
 
 // randomHeaders returns random values for the request headers from which the proxy derives its own headers. Some values contain line
 // breaks or control characters. The first header is always the host.
-func dpDrawHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
+func randomHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
 	harmless := []string{"a", "websocket", "h2c", "192.0.2.1", ":80", ", ", " ", "\t", "$host", "%0d%0a", `\r\n`, "\x85", "\xe5\x98\x8a", strings.Repeat("x", 300)}
 	hostile := []string{"\r", "\n", "\r\n", "\x00", "\r\n ", "\rEvil: 1", "\x0b", "\x7f"}
-	text := func() (s string) {
+	randomValue := func() (s string) {
 		for range random.IntN(4) {
 			pieces := harmless
 			if random.IntN(10) == 0 {
@@ -38,35 +38,35 @@ func dpDrawHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
 		}
 		return s
 	}
-	host := []string{"p.test", "p.test", "P.Test.:8080", "p.test" + text(), "p.test:" + text()}[random.IntN(5)]
+	host := []string{"p.test", "p.test", "P.Test.:8080", "p.test" + randomValue(), "p.test:" + randomValue()}[random.IntN(5)]
 	headers = append(headers, hpack.HeaderField{Name: "host", Value: host})
 	names := []string{"upgrade", "x-request-id", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "x-scheme", "x-original-forwarded-for", "accept"}
 	for range random.IntN(4) {
-		headers = append(headers, hpack.HeaderField{Name: names[random.IntN(len(names))], Value: text()})
+		headers = append(headers, hpack.HeaderField{Name: names[random.IntN(len(names))], Value: randomValue()})
 	}
 	return headers
 }
 
 // sendRawHTTP1 sends the headers without validating them, and returns the response body.
-func (p *dpProxy) overHTTP1(path string, headers []hpack.HeaderField) string {
+func (p *testProxy) sendRawHTTP1(path string, headers []hpack.HeaderField) string {
 	text := "GET " + path + " HTTP/1.1\r\nConnection: close\r\n"
 	for _, h := range headers {
 		text += h.Name + ": " + h.Value + "\r\n"
 	}
-	_, body, _ := strings.Cut(p.raw(text+"\r\n"), "\r\n\r\n")
+	_, body, _ := strings.Cut(p.sendRaw(text+"\r\n"), "\r\n\r\n")
 	return body
 }
 
 // sendRawHTTP2 is like sendRawHTTP1, but uses HTTP/2 frames, in which a header value can contain any byte.
-func (p *dpProxy) overHTTP2(path string, headers []hpack.HeaderField) (body string) {
+func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body string) {
 	conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true}) //nolint:gosec // the default certificate
 	product.Must(p.t, err)
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	var block, frames bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
-	first := []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: path}, {Name: ":authority", Value: headers[0].Value}}
-	for _, h := range slices.Concat(first, headers[1:]) {
+	pseudoHeaders := []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: path}, {Name: ":authority", Value: headers[0].Value}}
+	for _, h := range slices.Concat(pseudoHeaders, headers[1:]) {
 		product.Must(p.t, encoder.WriteField(h))
 	}
 	framer := http2.NewFramer(&frames, conn)
@@ -93,34 +93,34 @@ func (p *dpProxy) overHTTP2(path string, headers []hpack.HeaderField) (body stri
 // headers.
 func TestJoinedHeaders(t *testing.T) {
 	t.Parallel()
-	apart := dpRoute(model.PathPrefix, "/apart", "d/a/80")
-	apart.Profile, apart.PeerHost = model.Profile{PeerHost: true}, "a.internal"
-	p := dpStart(t, dpSettings(), apart.Profile)
+	referenceRoute := newRoute(model.PathPrefix, "/apart", "d/a/80")
+	referenceRoute.Profile, referenceRoute.PeerHost = model.Profile{PeerHost: true}, "a.internal"
+	p := startProxy(t, defaultSettings(), referenceRoute.Profile)
 	// The backend responds with the request line and headers that it received.
-	echo := dpScripted(t, func(conn net.Conn, _ *bufio.Reader, head string) bool {
+	echo := startRawPeer(t, func(conn net.Conn, _ *bufio.Reader, head string) bool {
 		_, err := fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(head), head)
 		return err == nil
 	})
 	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Algorithm: model.RoundRobin, Peers: []model.Peer{echo}})
-	p.model.Hosts = []*model.Host{dpHost("", apart, dpRoute(model.PathPrefix, "/", "d/a/80"))}
+	p.model.Hosts = []*model.Host{newHost("", referenceRoute, newRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.push()
-	ownID := regexp.MustCompile(`X-Request-ID: [0-9a-f]{32}\r`)
+	generatedRequestID := regexp.MustCompile(`X-Request-ID: [0-9a-f]{32}\r`)
 	// parseHead returns the Host and the other headers, sorted, that the backend received. It returns nothing if nginx rejected the request.
-	lines := func(head string) (string, []string) {
+	parseHead := func(head string) (string, []string) {
 		if !strings.HasPrefix(head, "GET ") {
 			return "", nil
 		}
-		all := strings.Split(ownID.ReplaceAllString(head, "X-Request-ID: new\r"), "\r\n")
+		all := strings.Split(generatedRequestID.ReplaceAllString(head, "X-Request-ID: new\r"), "\r\n")
 		return strings.TrimPrefix(all[1], "Host: "), slices.Sorted(slices.Values(all[2:]))
 	}
 	random, served := seed.Rand(t), 0
 	for i := range 600 {
-		headers, send := dpDrawHeaders(random), p.overHTTP1
+		headers, send := randomHeaders(random), p.sendRawHTTP1
 		if i%4 == 0 {
-			send = p.overHTTP2
+			send = p.sendRawHTTP2
 		}
-		host, got := lines(send("/", headers))
-		_, want := lines(send("/apart", headers))
+		host, got := parseHead(send("/", headers))
+		_, want := parseHead(send("/apart", headers))
 		if !slices.Equal(got, want) || got != nil && !slices.Contains(want, "X-Forwarded-Host: "+host) {
 			t.Fatalf("%q:\n got %q with the Host %q\nwant %q", headers, got, host, want)
 		}

@@ -10,28 +10,28 @@ import (
 )
 
 // defaultRequest returns a GET request for http://a.test/.
-func dpGet() dpRequest { return dpRequest{host: "a.test", path: "/"} }
+func defaultRequest() testRequest { return testRequest{host: "a.test", path: "/"} }
 
 // The proxy ejects a peer (a backend endpoint) after three consecutive failures, which means that it stops sending requests there for
 // a while. When one nginx worker ejects a peer, the other worker must avoid that peer at once.
-func TestEjectionIsShared(t *testing.T) {
+func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 	t.Parallel()
-	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
-	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(good, bad)}, nil)
+	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)
+	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(good, bad)}, nil)
 	workers := p.workerPIDs()
 	for _, w := range workers { // let both workers use both peers while they are healthy
-		p.only(w, func() {
-			p.do(dpGet())
-			p.do(dpGet())
+		p.onWorker(w, func() {
+			p.send(defaultRequest())
+			p.send(defaultRequest())
 		})
 	}
 	if n := bad.requests.Swap(0); n != 2 {
 		t.Fatalf("the bad peer got %d requests while it was good", n)
 	}
-	bad.is(dpResets)
-	p.only(workers[0], func() {
+	bad.setBehavior(peerResets)
+	p.onWorker(workers[0], func() {
 		for range 20 {
-			if got := p.do(dpGet()); got.Status != 200 {
+			if got := p.send(defaultRequest()); got.Status != 200 {
 				t.Fatalf("%d", got.Status)
 			}
 		}
@@ -40,9 +40,9 @@ func TestEjectionIsShared(t *testing.T) {
 	if n := bad.requests.Load(); n != tries {
 		t.Fatalf("the bad peer got %d requests, want %d", n, tries)
 	}
-	p.only(workers[1], func() {
+	p.onWorker(workers[1], func() {
 		for range 20 {
-			if got := p.do(dpGet()); got.Status != 200 {
+			if got := p.send(defaultRequest()); got.Status != 200 {
 				t.Fatalf("%d", got.Status)
 			}
 		}
@@ -50,10 +50,10 @@ func TestEjectionIsShared(t *testing.T) {
 	if n := bad.requests.Load(); n != tries {
 		t.Errorf("the other worker sent it %d more", n-tries)
 	}
-	if s := p.peers(); s.ejected() != 1 || s.Panic {
+	if s := p.peerReport(); s.ejected() != 1 || s.Panic {
 		t.Errorf("%+v", s)
 	}
-	line := fmt.Sprintf("endpoint %s of %s failed 3 times in a row: ejected for ", bad.address, dpUpstreamID)
+	line := fmt.Sprintf("endpoint %s of %s failed 3 times in a row: ejected for ", bad.address, testUpstreamID)
 	if n := strings.Count(p.errorLog(), line); n != 1 {
 		t.Errorf("%q appears %d times in the log", line, n)
 	}
@@ -62,25 +62,25 @@ func TestEjectionIsShared(t *testing.T) {
 // When its ejection expires, a peer receives requests again, and the proxy logs its return exactly once.
 func TestEjectedPeerReturns(t *testing.T) {
 	t.Parallel()
-	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpResets)
-	p := dpServeUpstream(t, &model.Upstream{
-		Peers: dpWirePeers(good, bad), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond},
+	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResets)
+	p := serveUpstream(t, &model.Upstream{
+		Peers: modelPeers(good, bad), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond},
 	}, nil)
 	for bad.requests.Load() == 0 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
-	bad.is(dpAnswers)
-	line := fmt.Sprintf("endpoint %s of %s is back after its ejection", bad.address, dpUpstreamID)
+	bad.setBehavior(peerResponds)
+	line := fmt.Sprintf("endpoint %s of %s is back after its ejection", bad.address, testUpstreamID)
 	// The workers must notice the expiry without any request.
 	p.eventually("the peer's return is logged", func() error {
 		if !strings.Contains(p.errorLog(), line) {
-			return fmt.Errorf("%+v", p.peers())
+			return fmt.Errorf("%+v", p.peerReport())
 		}
 		return nil
 	})
 	before := bad.requests.Load()
 	for range 4 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	if bad.requests.Load() == before {
 		t.Error("the peer gets no requests after its return")
@@ -91,49 +91,49 @@ func TestEjectedPeerReturns(t *testing.T) {
 }
 
 // An error status counts as a failure only if Ejection.Statuses lists it. The client receives that response in either case.
-func TestStatusesEject(t *testing.T) {
+func TestOnlyListedStatusesEjectAPeer(t *testing.T) {
 	t.Parallel()
-	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
+	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)
 	bad.status.Store(503)
-	u := model.Upstream{Peers: dpWirePeers(good, bad)}
-	p := dpServeUpstream(t, &u, nil)
-	count := func() (bad503 int) {
+	u := model.Upstream{Peers: modelPeers(good, bad)}
+	p := serveUpstream(t, &u, nil)
+	count503Responses := func() (bad503 int) {
 		for range 12 {
-			if p.do(dpGet()).Status == 503 {
+			if p.send(defaultRequest()).Status == 503 {
 				bad503++
-				p.idle()
+				p.awaitIdleWorkers()
 			}
 		}
 		return bad503
 	}
-	if n := count(); n < 5 {
+	if n := count503Responses(); n < 5 {
 		t.Errorf("%d of 12 requests got the peer's 503", n)
 	}
-	if n := p.peers().ejected(); n != 0 {
+	if n := p.peerReport().ejected(); n != 0 {
 		t.Errorf("%d peers were ejected by a status that is not listed", n)
 	}
-	chosen := u
-	chosen.Ejection = model.Ejection{Failures: 2, Statuses: []uint16{503}}
-	p.setUpstream(&chosen)
-	if n := count(); n != 2 {
+	ejectOn503 := u
+	ejectOn503.Ejection = model.Ejection{Failures: 2, Statuses: []uint16{503}}
+	p.setUpstream(&ejectOn503)
+	if n := count503Responses(); n != 2 {
 		t.Errorf("%d requests got 503 before the peer was ejected, want 2", n)
 	}
 }
 
 // If more than half of the peers are ejected, the balancer enters panic mode, in which it uses all peers again.
-func TestPanic(t *testing.T) {
+func TestPanicModeUsesAllPeers(t *testing.T) {
 	t.Parallel()
-	peers := []*dpWirePeer{dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)}
-	p := dpServeUpstream(t, &model.Upstream{
-		Peers: dpWirePeers(peers...), Ejection: model.Ejection{Failures: 1, Base: time.Minute, Statuses: []uint16{500}},
+	peers := []*fakePeer{startFakePeer(t, peerResponds), startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)}
+	p := serveUpstream(t, &model.Upstream{
+		Peers: modelPeers(peers...), Ejection: model.Ejection{Failures: 1, Base: time.Minute, Statuses: []uint16{500}},
 	}, nil)
 	peers[0].status.Store(500)
 	peers[1].status.Store(500)
 	for range 12 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
-	p.idle()
-	if s := p.peers(); s.ejected() != 2 || !s.Panic {
+	p.awaitIdleWorkers()
+	if s := p.peerReport(); s.ejected() != 2 || !s.Panic {
 		t.Fatalf("%+v", s)
 	}
 	var before []int64
@@ -141,7 +141,7 @@ func TestPanic(t *testing.T) {
 		before = append(before, peer.requests.Load())
 	}
 	for range 12 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	for i, peer := range peers {
 		if peer.requests.Load() == before[i] {
@@ -153,21 +153,21 @@ func TestPanic(t *testing.T) {
 // A peer that a health check has marked as down gets no requests, unless all peers are down.
 func TestDownPeers(t *testing.T) {
 	t.Parallel()
-	up, down := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
-	u := model.Upstream{Peers: dpWirePeers(up, down)}
+	up, down := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)
+	u := model.Upstream{Peers: modelPeers(up, down)}
 	u.Peers[1].Down = true
-	p := dpServeUpstream(t, &u, nil)
+	p := serveUpstream(t, &u, nil)
 	for range 8 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	if n := down.requests.Load(); n != 0 {
 		t.Errorf("a peer that is down got %d requests", n)
 	}
-	all := model.Upstream{Peers: dpWirePeers(up, down)}
-	all.Peers[0].Down, all.Peers[1].Down = true, true
-	p.setUpstream(&all)
+	allDown := model.Upstream{Peers: modelPeers(up, down)}
+	allDown.Peers[0].Down, allDown.Peers[1].Down = true, true
+	p.setUpstream(&allDown)
 	for range 8 {
-		if got := p.do(dpGet()); got.Status != 200 {
+		if got := p.send(defaultRequest()); got.Status != 200 {
 			t.Errorf("all are down: %d", got.Status)
 		}
 	}
@@ -179,31 +179,31 @@ func TestDownPeers(t *testing.T) {
 // A new peer starts with a small share of the requests, and reaches its full share when the slow start ends.
 func TestSlowStart(t *testing.T) {
 	t.Parallel()
-	old, young := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpAnswers)
-	u := model.Upstream{Peers: dpWirePeers(old), SlowStart: 10 * time.Minute}
-	p := dpServeUpstream(t, &u, nil)
+	existing, added := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)
+	u := model.Upstream{Peers: modelPeers(existing), SlowStart: 10 * time.Minute}
+	p := serveUpstream(t, &u, nil)
 	workers := p.workerPIDs()
 	for _, w := range workers {
-		p.only(w, func() { p.do(dpGet()) })
+		p.onWorker(w, func() { p.send(defaultRequest()) })
 	}
 	both := u
-	both.Peers = dpWirePeers(old, young)
+	both.Peers = modelPeers(existing, added)
 	p.setUpstream(&both)
 	const n = 300
 	for range n {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	// The new peer starts at a tenth of the normal weight, so about 27 requests are expected. 100 is 14 standard deviations above that.
-	if got := young.requests.Load(); got == 0 || got > 100 {
+	if got := added.requests.Load(); got == 0 || got > 100 {
 		t.Errorf("the new peer got %d of %d requests", got, n)
 	}
-	third := dpNewWirePeer(t, dpAnswers)
+	third := startFakePeer(t, peerResponds)
 	quick := u
-	quick.SlowStart, quick.Peers = 200*time.Millisecond, dpWirePeers(old, third)
+	quick.SlowStart, quick.Peers = 200*time.Millisecond, modelPeers(existing, third)
 	p.setUpstream(&quick)
 	p.eventually("the new peer has its full share", func() error {
-		p.do(dpGet())
-		for _, peer := range p.peers().Peers {
+		p.send(defaultRequest())
+		for _, peer := range p.peerReport().Peers {
 			if peer.Share != 1 {
 				return fmt.Errorf("%+v", peer)
 			}
@@ -212,7 +212,7 @@ func TestSlowStart(t *testing.T) {
 	})
 	before := third.requests.Load()
 	for range 20 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	if got := third.requests.Load() - before; got < 8 {
 		t.Errorf("after its slow start it gets %d of 20 requests", got)

@@ -25,23 +25,23 @@ import (
 )
 
 // startHTTP3Proxy starts nginx with HTTP/3 on its HTTPS listener. It skips the test if the installed nginx lacks HTTP/3.
-func dpOverQUIC(t *testing.T, settings model.Settings, hosts ...*model.Host) *dpProxy {
+func startHTTP3Proxy(t *testing.T, settings model.Settings, hosts ...*model.Host) *testProxy {
 	t.Helper()
-	if found := dpInstallation(t); !found.Features.HTTP3 {
+	if found := installedNginx(t); !found.Features.HTTP3 {
 		t.Skipf("%s (nginx %s) has no HTTP/3, which needs %s: name one with HEADGATE_TEST_PROXY", found.Binary, found.Version, nginxproc.NeededForHTTP3)
 	}
-	p, _ := dpServe(t, settings, hosts...)
-	old := p.workerPIDs()
+	p, _ := startProxyWithHosts(t, settings, hosts...)
+	oldWorkers := p.workerPIDs()
 	p.model.Settings.RedirectPort = p.https.Port() // the public HTTPS port, which Alt-Svc advertises
 	p.model.Listeners[1].HTTP3 = true
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 	p.push()
 	return p
 }
 
 // quicClient returns a new HTTP/3 transport that connects to the proxy.
-func (p *dpProxy) quicClient() http.RoundTripper {
+func (p *testProxy) quicClient() http.RoundTripper {
 	transport := &http3.Transport{
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test looks at the certificate itself
 		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
@@ -53,27 +53,27 @@ func (p *dpProxy) quicClient() http.RoundTripper {
 }
 
 // sendOverHTTP3 sends a request over HTTP/3. The URL includes the listener's port, as it would for a client that followed Alt-Svc.
-func (p *dpProxy) over3(c http.RoundTripper, r dpRequest) httpclient.Response {
+func (p *testProxy) sendOverHTTP3(transport http.RoundTripper, r testRequest) httpclient.Response {
 	p.t.Helper()
-	request := r.at(fmt.Sprintf("https://%s:%d", r.host, p.https.Port()))
-	request.Via = c
+	request := r.withOrigin(fmt.Sprintf("https://%s:%d", r.host, p.https.Port()))
+	request.Via = transport
 	return httpclient.Client{}.Do(p.t.Context(), request).Must(p.t)
 }
 
 // Certificates, forwarding headers, routing, body limits, HSTS and metrics must work over HTTP/3 as they do over TCP.
 func TestHTTP3(t *testing.T) {
 	t.Parallel()
-	secure := dpHost("a.test", dpRoute(model.PathPrefix, "/a", "d/a/80"))
+	secure := newHost("a.test", newRoute(model.PathPrefix, "/a", "d/a/80"))
 	secure.HSTS, secure.TLS, secure.Certificate = true, true, "d/a"
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics = true
-	p := dpOverQUIC(t, settings, secure)
-	p.model.Certificates = []*model.Certificate{dpCertificate(t, "d/a", "a.test")}
+	p := startHTTP3Proxy(t, settings, secure)
+	p.model.Certificates = []*model.Certificate{selfSignedCertificate(t, "d/a", "a.test")}
 	p.push()
 	port := fmt.Sprint(p.https.Port())
-	c := p.quicClient()
+	transport := p.quicClient()
 
-	got := p.over3(c, dpRequest{host: "a.test", path: "/a/x?q=1", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "Forwarded": "for=1.2.3.4"}})
+	got := p.sendOverHTTP3(transport, testRequest{host: "a.test", path: "/a/x?q=1", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "Forwarded": "for=1.2.3.4"}})
 	if got.Proto != "HTTP/3.0" || got.Status != http.StatusOK || !got.Echoed() {
 		t.Fatalf("%s %d %s", got.Proto, got.Status, got.Body)
 	}
@@ -93,16 +93,16 @@ func TestHTTP3(t *testing.T) {
 	}
 	for _, r := range []struct {
 		name string
-		dpRequest
+		testRequest
 		status int
 	}{
-		{"no such path", dpRequest{host: "a.test", path: "/b"}, 404},
-		{"no such host", dpRequest{host: "b.test", path: "/a"}, 404},
-		{"a body", dpRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 300_000))}, 200},
-		{"a body of unknown length", dpRequest{host: "a.test", path: "/a", method: http.MethodPost, body: io.LimitReader(strings.NewReader(strings.Repeat("x", 300_000)), 1<<20)}, 200},
-		{"too large a body", dpRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 1<<20+1))}, 413},
+		{"no such path", testRequest{host: "a.test", path: "/b"}, 404},
+		{"no such host", testRequest{host: "b.test", path: "/a"}, 404},
+		{"a body", testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 300_000))}, 200},
+		{"a body of unknown length", testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: io.LimitReader(strings.NewReader(strings.Repeat("x", 300_000)), 1<<20)}, 200},
+		{"too large a body", testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 1<<20+1))}, 413},
 	} {
-		got := p.over3(c, r.dpRequest)
+		got := p.sendOverHTTP3(transport, r.testRequest)
 		if got.Status != r.status {
 			t.Errorf("%s: %d, want %d", r.name, got.Status, r.status)
 		}
@@ -114,7 +114,7 @@ func TestHTTP3(t *testing.T) {
 		}
 	}
 	p.eventually("requests are counted", func() error {
-		if n := dpSum(p.metrics()["headgate_proxy_requests_total"]); n != 6 {
+		if n := sumOfValues(p.metrics()["headgate_proxy_requests_total"]); n != 6 {
 			return fmt.Errorf("%g of 6", n)
 		}
 		return nil
@@ -123,7 +123,7 @@ func TestHTTP3(t *testing.T) {
 	// Alt-Svc advertises HTTP/3 in HTTPS responses, but not in plain HTTP responses.
 	want := `h3=":` + port + `"; ma=86400`
 	for _, http2 := range []bool{false, true} {
-		got := p.do(dpRequest{host: "a.test", path: "/a", tls: true, http2: http2})
+		got := p.send(testRequest{host: "a.test", path: "/a", tls: true, http2: http2})
 		if have := got.Header.Values("Alt-Svc"); len(have) != 1 || have[0] != want {
 			t.Errorf("%s: Alt-Svc %q, want %q", got.Proto, have, want)
 		}
@@ -136,10 +136,10 @@ func TestHTTP3(t *testing.T) {
 // Over HTTP/3 too, a trusted proxy can supply the client IP and the host in forwarding headers.
 func TestHTTP3BehindProxies(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.UseForwardedHeaders, settings.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	p := dpOverQUIC(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	got := p.over3(p.quicClient(), dpRequest{host: "a.test", path: "/", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "shop.test"}})
+	p := startHTTP3Proxy(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	got := p.sendOverHTTP3(p.quicClient(), testRequest{host: "a.test", path: "/", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "shop.test"}})
 	if !got.Echoed() || got.Echo.Host != "shop.test" || got.Echo.Header.Get("X-Forwarded-For") != "1.2.3.4" {
 		t.Errorf("%d %s", got.Status, got.Body)
 	}
@@ -149,21 +149,21 @@ func TestHTTP3BehindProxies(t *testing.T) {
 // from the UDP socket, or they would swallow the packets of new clients.
 func TestHTTP3AfterReload(t *testing.T) {
 	t.Parallel()
-	p := dpOverQUIC(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	old := p.workerPIDs()
-	arrived, answer := make(chan struct{}), make(chan struct{})
+	p := startHTTP3Proxy(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	oldWorkers := p.workerPIDs()
+	arrived, respond := make(chan struct{}), make(chan struct{})
 	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		close(arrived)
-		<-answer
+		<-respond
 		_, _ = io.WriteString(w, strings.Repeat("x", 5000))
 	}))
 	t.Cleanup(slow.Close)
-	slowBackend := &dpBackend{address: netip.MustParseAddrPort(slow.Listener.Addr().String())}
-	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/slow/80", slowBackend))
-	p.model.Hosts = append(p.model.Hosts, dpHost("slow.test", dpRoute(model.PathPrefix, "/", "d/slow/80")))
+	slowBackend := &testBackend{address: netip.MustParseAddrPort(slow.Listener.Addr().String())}
+	p.model.Upstreams = p.model.Upstreams.With(newUpstream("d/slow/80", slowBackend))
+	p.model.Hosts = append(p.model.Hosts, newHost("slow.test", newRoute(model.PathPrefix, "/", "d/slow/80")))
 	p.push()
-	late := make(chan httpclient.Response, 1)
-	go func() { late <- p.over3(p.quicClient(), dpRequest{host: "slow.test", path: "/"}) }()
+	slowResponse := make(chan httpclient.Response, 1)
+	go func() { slowResponse <- p.sendOverHTTP3(p.quicClient(), testRequest{host: "slow.test", path: "/"}) }()
 	<-arrived
 	for range 8 { // these WebSockets keep the old workers alive; eight are likely to reach every worker
 		conn, err := net.Dial("tcp", p.http.String())
@@ -176,34 +176,34 @@ func TestHTTP3AfterReload(t *testing.T) {
 	}
 	p.model.Settings.ClientBodyTimeout = 30e9 // 30 seconds; any change to nginx.conf will do
 	p.reload()
-	left := 0
-	for _, pid := range old {
+	stillRunning := 0
+	for _, pid := range oldWorkers {
 		p.eventually("the old worker no longer reads UDP packets", func() error {
 			if !slices.Contains(p.workerPIDs(), pid) { // a worker without connections may exit at any time
 				return nil
 			}
-			return readsUDP(pid)
+			return checkNotPollingUDP(pid)
 		})
 		if slices.Contains(p.workerPIDs(), pid) {
-			left++
+			stillRunning++
 		}
 	}
-	if left == 0 {
+	if stillRunning == 0 {
 		t.Fatal("no old worker is still running")
 	}
-	close(answer)
-	if got := <-late; got.Status != http.StatusOK || len(got.Body) != 5000 {
+	close(respond)
+	if got := <-slowResponse; got.Status != http.StatusOK || len(got.Body) != 5000 {
 		t.Errorf("the request that was under way: %d, %d bytes", got.Status, len(got.Body))
 	}
 	for i := range 16 {
-		if got := p.over3(p.quicClient(), dpRequest{host: "a.test", path: "/"}); got.Status != http.StatusOK {
+		if got := p.sendOverHTTP3(p.quicClient(), testRequest{host: "a.test", path: "/"}); got.Status != http.StatusOK {
 			t.Errorf("client %d: %d", i, got.Status)
 		}
 	}
 }
 
 // checkNotPollingUDP returns an error if the process has a UDP socket in one of its epoll sets.
-func readsUDP(pid int) error {
+func checkNotPollingUDP(pid int) error {
 	dir := fmt.Sprintf("/proc/%d", pid)
 	udp, err := os.ReadFile(dir + "/net/udp")
 	if err != nil {
@@ -211,9 +211,9 @@ func readsUDP(pid int) error {
 	}
 	sockets := map[string]bool{}
 	for line := range strings.Lines(string(udp)) {
-		const inode = 9
-		if fields := strings.Fields(line); len(fields) > inode {
-			sockets["socket:["+fields[inode]+"]"] = true
+		const inodeColumn = 9
+		if fields := strings.Fields(line); len(fields) > inodeColumn {
+			sockets["socket:["+fields[inodeColumn]+"]"] = true
 		}
 	}
 	entries, err := os.ReadDir(dir + "/fd")
@@ -243,15 +243,15 @@ func readsUDP(pid int) error {
 }
 
 // If nginx lacks HTTP/3, a listener that asks for it still serves HTTP/2, and does not advertise HTTP/3.
-func TestHTTP3IsLeftOut(t *testing.T) {
+func TestHTTP3IsOmittedIfUnsupported(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.layout.HTTP3 = false // pretend that the installed nginx lacks HTTP/3
 	p.model.Listeners[1].HTTP3 = true
 	if c := p.reload(); strings.Contains(strings.Join(c.Listeners, " "), "http3") {
 		t.Errorf("listeners: %q", c.Listeners)
 	}
-	got := p.do(dpRequest{host: "a.test", path: "/", tls: true, http2: true})
+	got := p.send(testRequest{host: "a.test", path: "/", tls: true, http2: true})
 	if got.Status != http.StatusOK || got.Header.Get("Alt-Svc") != "" {
 		t.Errorf("%d, Alt-Svc %q", got.Status, got.Header.Get("Alt-Svc"))
 	}

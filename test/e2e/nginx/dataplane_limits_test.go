@@ -15,10 +15,10 @@ import (
 // nginx workers, and the fake peers hold each request open until the test releases it.
 //
 // waitInFlight waits until the proxy reports exactly n requests in flight to the peers.
-func (p *dpProxy) waitInFlight(n int) {
+func (p *testProxy) waitInFlight(n int) {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests in flight", n), func() error {
-		if s := p.peers(); s.inFlight() != n {
+		if s := p.peerReport(); s.inFlight() != n {
 			return fmt.Errorf("%+v", s)
 		}
 		return nil
@@ -26,7 +26,7 @@ func (p *dpProxy) waitInFlight(n int) {
 }
 
 // waitHeld waits until the peer holds exactly n open requests.
-func (p *dpProxy) waitHeld(peer *dpWirePeer, n int64) {
+func (p *testProxy) waitHeld(peer *fakePeer, n int64) {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests at the peer", n), func() error {
 		if got := peer.inFlight.Load(); got != n {
@@ -37,9 +37,9 @@ func (p *dpProxy) waitHeld(peer *dpWirePeer, n int64) {
 }
 
 // expectStatuses waits for requests that run in the background, and checks that each ends with the status.
-func dpWant(t *testing.T, ends []<-chan dpEnd, status int) {
+func expectStatuses(t *testing.T, pending []<-chan asyncResult, status int) {
 	t.Helper()
-	for _, e := range ends {
+	for _, e := range pending {
 		if got := <-e; got.err != nil || got.Status != status {
 			t.Errorf("%d %v, want %d", got.Status, got.err, status)
 		}
@@ -49,12 +49,12 @@ func dpWant(t *testing.T, ends []<-chan dpEnd, status int) {
 // The limit per peer applies to both workers together. Without a queue, a request above the limit gets 503 at once.
 func TestPeerLimit(t *testing.T) {
 	t.Parallel()
-	peers := []*dpWirePeer{dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpHolds)}
-	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peers...), Limits: model.Limits{PeerRequests: 2}}, nil)
-	var held []<-chan dpEnd
+	peers := []*fakePeer{startFakePeer(t, peerHoldsRequests), startFakePeer(t, peerHoldsRequests)}
+	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peers...), Limits: model.Limits{PeerRequests: 2}}, nil)
+	var held []<-chan asyncResult
 	for i, w := range append(p.workerPIDs(), p.workerPIDs()...) {
-		p.only(w, func() {
-			held = append(held, p.start(dpGet()))
+		p.onWorker(w, func() {
+			held = append(held, p.sendAsync(defaultRequest()))
 			p.eventually("the request is at a peer", func() error {
 				if n := peers[0].inFlight.Load() + peers[1].inFlight.Load(); n != int64(i+1) {
 					return fmt.Errorf("%d", n)
@@ -64,8 +64,8 @@ func TestPeerLimit(t *testing.T) {
 		})
 	}
 	for _, w := range p.workerPIDs() {
-		p.only(w, func() {
-			got := p.do(dpGet())
+		p.onWorker(w, func() {
+			got := p.send(defaultRequest())
 			if after, err := strconv.Atoi(got.Header.Get("Retry-After")); got.Status != 503 || err != nil || after < 1 {
 				t.Errorf("the fifth request: %d, Retry-After %q", got.Status, got.Header.Get("Retry-After"))
 			}
@@ -74,15 +74,15 @@ func TestPeerLimit(t *testing.T) {
 	p.waitInFlight(4)
 	peers[0].release()
 	peers[1].release()
-	dpWant(t, held, 200)
+	expectStatuses(t, held, 200)
 	p.waitInFlight(0)
 	for i, peer := range peers {
-		peer.is(dpAnswers)
-		if n := peer.most.Load(); n != 2 {
+		peer.setBehavior(peerResponds)
+		if n := peer.maxInFlight.Load(); n != 2 {
 			t.Errorf("peer %d had %d requests at once", i, n)
 		}
 	}
-	if got := p.do(dpGet()); got.Status != 200 {
+	if got := p.send(defaultRequest()); got.Status != 200 {
 		t.Errorf("after all ended: %d", got.Status)
 	}
 }
@@ -90,17 +90,17 @@ func TestPeerLimit(t *testing.T) {
 // Even with 200 concurrent requests, the peer's limit is never exceeded, and the queue eventually serves them all.
 func TestPeerLimitUnderLoad(t *testing.T) {
 	t.Parallel()
-	peer := dpNewWirePeer(t, dpAnswers)
-	p := dpServeUpstream(t, &model.Upstream{
-		Peers:  dpWirePeers(peer),
+	peer := startFakePeer(t, peerResponds)
+	p := serveUpstream(t, &model.Upstream{
+		Peers:  modelPeers(peer),
 		Limits: model.Limits{PeerRequests: 2, Queue: 1000, QueueTimeout: product.WaitTimeout},
 	}, nil)
-	var ends []<-chan dpEnd
+	var pending []<-chan asyncResult
 	for range 200 {
-		ends = append(ends, p.start(dpGet()))
+		pending = append(pending, p.sendAsync(defaultRequest()))
 	}
-	dpWant(t, ends, 200)
-	if n := peer.most.Load(); n > 2 {
+	expectStatuses(t, pending, 200)
+	if n := peer.maxInFlight.Load(); n > 2 {
 		t.Errorf("the peer had %d requests at once", n)
 	}
 	p.waitInFlight(0)
@@ -109,23 +109,23 @@ func TestPeerLimitUnderLoad(t *testing.T) {
 // Requests above the limit wait in a queue. They get 503 if the queue is full or if its timeout expires.
 func TestQueue(t *testing.T) {
 	t.Parallel()
-	peer := dpNewWirePeer(t, dpHolds)
+	peer := startFakePeer(t, peerHoldsRequests)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 1, Queue: 2, QueueTimeout: product.WaitTimeout},
+		Peers: modelPeers(peer), Limits: model.Limits{PeerRequests: 1, Queue: 2, QueueTimeout: product.WaitTimeout},
 	}
-	p := dpServeUpstream(t, &u, nil)
+	p := serveUpstream(t, &u, nil)
 	w := p.workerPIDs()[0]
-	p.only(w, func() {
-		ends := []<-chan dpEnd{p.start(dpGet())}
+	p.onWorker(w, func() {
+		pending := []<-chan asyncResult{p.sendAsync(defaultRequest())}
 		p.waitHeld(peer, 1)
-		ends = append(ends, p.start(dpGet()), p.start(dpGet()))
+		pending = append(pending, p.sendAsync(defaultRequest()), p.sendAsync(defaultRequest()))
 		p.eventually("two requests are queued", func() error {
-			if s := p.peers(); s.Queued != 2 {
+			if s := p.peerReport(); s.Queued != 2 {
 				return fmt.Errorf("%+v", s)
 			}
 			return nil
 		})
-		if got := p.do(dpGet()); got.Status != 503 || got.Header.Get("Retry-After") == "" {
+		if got := p.send(defaultRequest()); got.Status != 503 || got.Header.Get("Retry-After") == "" {
 			t.Errorf("the queue is full: %d, Retry-After %q", got.Status, got.Header.Get("Retry-After"))
 		}
 		for i := range int64(3) {
@@ -138,8 +138,8 @@ func TestQueue(t *testing.T) {
 			})
 			peer.release()
 		}
-		dpWant(t, ends, 200)
-		if n := peer.most.Load(); n != 1 {
+		expectStatuses(t, pending, 200)
+		if n := peer.maxInFlight.Load(); n != 1 {
 			t.Errorf("the peer had %d requests at once", n)
 		}
 	})
@@ -147,95 +147,95 @@ func TestQueue(t *testing.T) {
 	short := u
 	short.Limits.QueueTimeout = 1500 * time.Millisecond
 	p.setUpstream(&short)
-	end := p.start(dpGet())
+	end := p.sendAsync(defaultRequest())
 	p.waitHeld(peer, 1)
 	begun := time.Now()
-	got := p.do(dpGet())
+	got := p.send(defaultRequest())
 	// Allow one millisecond less than the timeout, because nginx's clock has millisecond resolution.
 	if waited := time.Since(begun); got.Status != 503 || got.Header.Get("Retry-After") != "2" ||
 		waited < short.Limits.QueueTimeout-time.Millisecond {
 		t.Errorf("%d, Retry-After %q after %s", got.Status, got.Header.Get("Retry-After"), waited)
 	}
 	peer.release()
-	dpWant(t, []<-chan dpEnd{end}, 200)
+	expectStatuses(t, []<-chan asyncResult{end}, 200)
 }
 
 // Limits.Requests limits the concurrent requests to the whole upstream, across workers.
 func TestCircuitBreaker(t *testing.T) {
 	t.Parallel()
-	peer := dpNewWirePeer(t, dpHolds)
-	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}}, nil)
-	var held []<-chan dpEnd
+	peer := startFakePeer(t, peerHoldsRequests)
+	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peer), Limits: model.Limits{Requests: 2}}, nil)
+	var held []<-chan asyncResult
 	for i, w := range p.workerPIDs() {
-		p.only(w, func() {
-			held = append(held, p.start(dpGet()))
+		p.onWorker(w, func() {
+			held = append(held, p.sendAsync(defaultRequest()))
 			p.waitHeld(peer, int64(i+1))
 		})
 	}
 	for _, w := range p.workerPIDs() {
-		p.only(w, func() {
-			if got := p.do(dpGet()); got.Status != 503 || got.Header.Get("Retry-After") == "" {
+		p.onWorker(w, func() {
+			if got := p.send(defaultRequest()); got.Status != 503 || got.Header.Get("Retry-After") == "" {
 				t.Errorf("the third request: %d", got.Status)
 			}
 		})
 	}
 	peer.release()
-	dpWant(t, held, 200)
-	peer.is(dpAnswers)
+	expectStatuses(t, held, 200)
+	peer.setBehavior(peerResponds)
 	p.waitInFlight(0)
-	if got := p.do(dpGet()); got.Status != 200 {
+	if got := p.send(defaultRequest()); got.Status != 200 {
 		t.Errorf("after the others ended: %d", got.Status)
 	}
 	// Removing the limit takes effect without a reload.
-	p.setUpstream(&model.Upstream{Peers: dpWirePeers(peer)})
-	peer.is(dpHolds)
+	p.setUpstream(&model.Upstream{Peers: modelPeers(peer)})
+	peer.setBehavior(peerHoldsRequests)
 	held = nil
 	for range 3 {
-		held = append(held, p.start(dpGet()))
+		held = append(held, p.sendAsync(defaultRequest()))
 	}
 	p.waitHeld(peer, 3)
 	peer.release()
-	dpWant(t, held, 200)
+	expectStatuses(t, held, 200)
 }
 
 // The requests of a killed worker must stop counting against the limits.
 func TestKilledWorkerLeaksNothing(t *testing.T) {
 	t.Parallel()
-	peer := dpNewWirePeer(t, dpHolds)
-	p := dpServeUpstream(t, &model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 3, Requests: 3},
+	peer := startFakePeer(t, peerHoldsRequests)
+	p := serveUpstream(t, &model.Upstream{
+		Peers: modelPeers(peer), Limits: model.Limits{PeerRequests: 3, Requests: 3},
 	}, nil)
 	workers := p.workerPIDs()
-	var doomed []<-chan dpEnd
-	p.only(workers[0], func() {
-		doomed = append(doomed, p.start(dpGet()), p.start(dpGet()))
+	var onKilledWorker []<-chan asyncResult
+	p.onWorker(workers[0], func() {
+		onKilledWorker = append(onKilledWorker, p.sendAsync(defaultRequest()), p.sendAsync(defaultRequest()))
 		p.waitHeld(peer, 2)
 	})
-	var held []<-chan dpEnd
-	p.only(workers[1], func() {
-		held = append(held, p.start(dpGet()))
+	var held []<-chan asyncResult
+	p.onWorker(workers[1], func() {
+		held = append(held, p.sendAsync(defaultRequest()))
 		p.waitHeld(peer, 3)
 	})
 	p.waitInFlight(3)
-	if got := p.do(dpGet()); got.Status != 503 {
+	if got := p.send(defaultRequest()); got.Status != 503 {
 		t.Fatalf("a fourth request: %d", got.Status)
 	}
-	p.killed = append(p.killed, workers[0])
+	p.killedPIDs = append(p.killedPIDs, workers[0])
 	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
-	for _, d := range doomed {
+	for _, d := range onKilledWorker {
 		if got := <-d; got.err == nil {
 			t.Errorf("a request outlived its worker: %d", got.Status)
 		}
 	}
 	p.waitInFlight(1)
-	peer.is(dpAnswers)
+	peer.setBehavior(peerResponds)
 	for range 6 {
-		if got := p.do(dpGet()); got.Status != 200 {
+		if got := p.send(defaultRequest()); got.Status != 200 {
 			t.Errorf("after the death of a worker: %d", got.Status)
 		}
 	}
 	peer.release()
-	dpWant(t, held, 200)
+	expectStatuses(t, held, 200)
 	p.waitInFlight(0)
 }
 
@@ -243,40 +243,40 @@ func TestKilledWorkerLeaksNothing(t *testing.T) {
 // other worker. Afterwards, the limit must also hold with the replacement worker.
 func TestQueueOutlivesAWorker(t *testing.T) {
 	t.Parallel()
-	peer := dpNewWirePeer(t, dpHolds)
-	p := dpServeUpstream(t, &model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{PeerRequests: 2, Queue: 100, QueueTimeout: product.WaitTimeout},
+	peer := startFakePeer(t, peerHoldsRequests)
+	p := serveUpstream(t, &model.Upstream{
+		Peers: modelPeers(peer), Limits: model.Limits{PeerRequests: 2, Queue: 100, QueueTimeout: product.WaitTimeout},
 	}, nil)
 	workers := p.workerPIDs()
-	queued := func(n int) {
+	waitQueued := func(n int) {
 		t.Helper()
 		p.eventually(fmt.Sprintf("%d requests are queued", n), func() error {
-			if s := p.peers(); s.Queued != n {
+			if s := p.peerReport(); s.Queued != n {
 				return fmt.Errorf("%+v", s)
 			}
 			return nil
 		})
 	}
-	start := func(n int) (ends []<-chan dpEnd) {
+	startRequests := func(n int) (pending []<-chan asyncResult) {
 		for range n {
-			ends = append(ends, p.start(dpGet()))
+			pending = append(pending, p.sendAsync(defaultRequest()))
 		}
-		return ends
+		return pending
 	}
-	var doomed, waiting []<-chan dpEnd
-	p.only(workers[0], func() {
-		doomed = start(2)
+	var onKilledWorker, waiting []<-chan asyncResult
+	p.onWorker(workers[0], func() {
+		onKilledWorker = startRequests(2)
 		p.waitHeld(peer, 2)
-		doomed = append(doomed, start(2)...)
-		queued(2)
+		onKilledWorker = append(onKilledWorker, startRequests(2)...)
+		waitQueued(2)
 	})
-	p.only(workers[1], func() {
-		waiting = start(3)
-		queued(5)
+	p.onWorker(workers[1], func() {
+		waiting = startRequests(3)
+		waitQueued(5)
 	})
-	p.killed = append(p.killed, workers[0])
+	p.killedPIDs = append(p.killedPIDs, workers[0])
 	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
-	for _, d := range doomed {
+	for _, d := range onKilledWorker {
 		if got := <-d; got.err == nil {
 			t.Errorf("a request outlived its worker: %d", got.Status)
 		}
@@ -284,29 +284,29 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 	// The peer still holds the killed worker's two requests, because it has not noticed their closed connections.
 	p.waitHeld(peer, 4)
 	p.waitInFlight(2)
-	queued(1)
-	peer.is(dpAnswers)
+	waitQueued(1)
+	peer.setBehavior(peerResponds)
 	peer.release()
-	dpWant(t, waiting, 200)
+	expectStatuses(t, waiting, 200)
 	p.waitInFlight(0)
-	queued(0)
+	waitQueued(0)
 
-	peer.is(dpHolds)
+	peer.setBehavior(peerHoldsRequests)
 	p.waitHeld(peer, 0)
-	peer.most.Store(0)
+	peer.maxInFlight.Store(0)
 	p.eventually("nginx has replaced the worker", func() error {
 		if now := p.workerPIDs(); len(now) != 2 {
 			return fmt.Errorf("workers %v", now)
 		}
 		return nil
 	})
-	ends := start(6)
+	pending := startRequests(6)
 	p.waitHeld(peer, 2)
-	queued(4)
-	peer.is(dpAnswers)
+	waitQueued(4)
+	peer.setBehavior(peerResponds)
 	peer.release()
-	dpWant(t, ends, 200)
-	if n := peer.most.Load(); n > 2 {
+	expectStatuses(t, pending, 200)
+	if n := peer.maxInFlight.Load(); n > 2 {
 		t.Errorf("the peer had %d requests at once", n)
 	}
 	p.waitInFlight(0)
@@ -316,36 +316,36 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 // failing also stays ejected.
 func TestReloadKeepsCounting(t *testing.T) {
 	t.Parallel()
-	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
+	peer, bad := startFakePeer(t, peerHoldsRequests), startFakePeer(t, peerResets)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
+		Peers: modelPeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
 	}
-	p := dpServeUpstream(t, &u, nil)
-	held := []<-chan dpEnd{p.start(dpGet())}
+	p := serveUpstream(t, &u, nil)
+	held := []<-chan asyncResult{p.sendAsync(defaultRequest())}
 	p.waitHeld(peer, 1)
 	p.model.Settings.HSTS.MaxAge += time.Second // changes nginx.conf, so that the new workers can be told from the old ones
 	p.reload()
 	p.waitInFlight(1)
-	held = append(held, p.start(dpGet()))
+	held = append(held, p.sendAsync(defaultRequest()))
 	p.waitHeld(peer, 2)
-	if got := p.do(dpGet()); got.Status != 503 {
+	if got := p.send(defaultRequest()); got.Status != 503 {
 		t.Errorf("a third request, while an old worker holds one of the two slots: %d", got.Status)
 	}
 	peer.release()
-	dpWant(t, held, 200)
+	expectStatuses(t, held, 200)
 	p.waitInFlight(0)
-	peer.is(dpAnswers)
+	peer.setBehavior(peerResponds)
 
 	both := u
-	both.Peers = dpWirePeers(peer, bad)
+	both.Peers = modelPeers(peer, bad)
 	p.setUpstream(&both)
 	for bad.requests.Load() == 0 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	p.model.Settings.HSTS.MaxAge += time.Second
 	p.reload()
 	for range 8 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	if n := bad.requests.Load(); n != 1 {
 		t.Errorf("after a reload an ejected peer got %d requests", n-1)

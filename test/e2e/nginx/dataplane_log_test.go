@@ -17,23 +17,23 @@ import (
 )
 
 // startProxyWithAccessLog starts nginx with an access log. The routes /quiet and /quiet-redirect of a.test have logging turned off.
-func dpLogged(t *testing.T, format nginxconf.AccessLogFormat) (*dpProxy, *dpBackend) {
+func startProxyWithAccessLog(t *testing.T, format nginxconf.AccessLogFormat) (*testProxy, *testBackend) {
 	t.Helper()
-	a := dpNewBackend(t, "a")
-	p := dpStart(t, dpSettings())
+	pod := startBackend(t, "a")
+	p := startProxy(t, defaultSettings())
 	p.layout.AccessLog, p.layout.AccessLogFormat = p.dir+"/access.log", format
-	quiet := dpRoute(model.PathPrefix, "/quiet", "d/a/80")
+	quiet := newRoute(model.PathPrefix, "/quiet", "d/a/80")
 	quiet.NoAccessLog = true
-	redirected := dpRoute(model.PathPrefix, "/quiet-redirect", "d/a/80", model.RedirectHTTPS{Status: 308})
+	redirected := newRoute(model.PathPrefix, "/quiet-redirect", "d/a/80", model.RedirectHTTPS{Status: 308})
 	redirected.NoAccessLog = true
-	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a))
-	p.model.Hosts = []*model.Host{dpHost("a.test", quiet, redirected, dpRoute(model.PathPrefix, "/", "d/a/80"))}
-	p.load()
-	return p, a
+	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", pod))
+	p.model.Hosts = []*model.Host{newHost("a.test", quiet, redirected, newRoute(model.PathPrefix, "/", "d/a/80"))}
+	p.reloadAndPush()
+	return p, pod
 }
 
 // awaitLogLines waits until the access log has exactly n lines, and returns them.
-func (p *dpProxy) logged(n int) []string {
+func (p *testProxy) awaitLogLines(n int) []string {
 	p.t.Helper()
 	var lines []string
 	p.eventually(fmt.Sprintf("%d requests are logged", n), func() error {
@@ -51,8 +51,8 @@ func (p *dpProxy) logged(n int) []string {
 }
 
 // requestWithSecrets returns a request with the word s3cret in its query, Referer, Authorization and Cookie.
-func dpSecrets(path string) dpRequest {
-	return dpRequest{host: "a.test", path: path + "?token=s3cret", header: map[string]string{
+func requestWithSecrets(path string) testRequest {
+	return testRequest{host: "a.test", path: path + "?token=s3cret", header: map[string]string{
 		"Referer": "https://x.test/page?code=s3cret", "Authorization": "Bearer s3cret", "Cookie": "id=s3cret", "X-Request-ID": "id7",
 		"User-Agent": "agent \"\\\u00e9",
 	}}
@@ -61,12 +61,12 @@ func dpSecrets(path string) dpRequest {
 // Every log line must be valid JSON, even for malformed requests. Numeric fields must be JSON numbers, and no secret may appear.
 func TestJSONAccessLog(t *testing.T) {
 	t.Parallel()
-	p, a := dpLogged(t, nginxconf.AccessLogJSON)
-	p.do(dpSecrets("/login"))
-	p.raw("GET /\"\\\x01é?s3cret HTTP/1.1\r\nHost: a.test\r\nUser-Agent: \xff\x00\x1f\"\r\nConnection: close\r\n\r\n")
-	p.raw("GET /old?s3cret\r\n") // HTTP/0.9
-	p.do(dpRequest{host: "nobody.test", path: "/", tls: true, http2: true})
-	for _, line := range p.logged(4) {
+	p, pod := startProxyWithAccessLog(t, nginxconf.AccessLogJSON)
+	p.send(requestWithSecrets("/login"))
+	p.sendRaw("GET /\"\\\x01é?s3cret HTTP/1.1\r\nHost: a.test\r\nUser-Agent: \xff\x00\x1f\"\r\nConnection: close\r\n\r\n")
+	p.sendRaw("GET /old?s3cret\r\n") // HTTP/0.9
+	p.send(testRequest{host: "nobody.test", path: "/", tls: true, http2: true})
+	for _, line := range p.awaitLogLines(4) {
 		var object map[string]any
 		if err := json.Unmarshal([]byte(line), &object); err != nil {
 			t.Errorf("%v: %q", err, line)
@@ -86,7 +86,7 @@ func TestJSONAccessLog(t *testing.T) {
 		}
 		for name, want := range map[string]any{
 			"method": "GET", "host": "a.test", "path": "/login", "status": 200.0, "protocol": "HTTP/1.1", "scheme": "http", "tls": "",
-			"referer": "https://x.test/page", "upstream": "d/a/80", "upstreamAddress": a.address.String(), "upstreamStatus": "200",
+			"referer": "https://x.test/page", "upstream": "d/a/80", "upstreamAddress": pod.address.String(), "upstreamStatus": "200",
 			"remoteAddress": "127.0.0.1", "userAgent": "agent \"\\\u00e9",
 		} {
 			if object[name] != want {
@@ -100,14 +100,14 @@ func TestJSONAccessLog(t *testing.T) {
 func TestNoAccessLog(t *testing.T) {
 	t.Parallel()
 	for _, format := range []nginxconf.AccessLogFormat{nginxconf.AccessLogCombined, nginxconf.AccessLogJSON} {
-		p, _ := dpLogged(t, format)
+		p, _ := startProxyWithAccessLog(t, format)
 		for range 3 {
 			p.get("a.test", "/quiet")
 			p.get("a.test", "/quiet-redirect")
 		}
 		p.get("a.test", "/loud")
 		p.get("nobody.test", "/")
-		for _, line := range p.logged(2) {
+		for _, line := range p.awaitLogLines(2) {
 			if strings.Contains(line, "quiet") {
 				t.Errorf("%q: %s", format, line)
 			}
@@ -116,11 +116,11 @@ func TestNoAccessLog(t *testing.T) {
 }
 
 // After log rotation and SIGUSR1, nginx writes to the new file.
-func TestAccessLogIsOpenedAnew(t *testing.T) {
+func TestAccessLogIsReopenedAfterRotation(t *testing.T) {
 	t.Parallel()
-	p, _ := dpLogged(t, nginxconf.AccessLogCombined)
+	p, _ := startProxyWithAccessLog(t, nginxconf.AccessLogCombined)
 	p.get("a.test", "/before")
-	p.logged(1)
+	p.awaitLogLines(1)
 	product.Must(t, os.Rename(p.layout.AccessLog, p.layout.AccessLog+".1"))
 	product.Must(t, p.cmd.Process.Signal(syscall.SIGUSR1))
 	p.eventually("the new file is used", func() error {
@@ -137,28 +137,28 @@ func TestAccessLogIsOpenedAnew(t *testing.T) {
 // text. The intended differences are that headgate omits query strings and request lines that are not HTTP.
 func TestCombinedAccessLog(t *testing.T) {
 	t.Parallel()
-	p, _ := dpLogged(t, nginxconf.AccessLogCombined)
-	own := p.dir + "/own.log"
+	p, _ := startProxyWithAccessLog(t, nginxconf.AccessLogCombined)
+	builtinLog := p.dir + "/own.log"
 	conf, err := os.ReadFile(p.dir + "/nginx.conf")
 	product.Must(t, err)
-	both := bytes.Replace(conf, []byte("    access_log \""), []byte("    access_log "+own+" combined;\n    access_log \""), 1)
-	product.Must(t, os.WriteFile(p.dir+"/nginx.conf", both, 0o600))
+	confWithBothLogs := bytes.Replace(conf, []byte("    access_log \""), []byte("    access_log "+builtinLog+" combined;\n    access_log \""), 1)
+	product.Must(t, os.WriteFile(p.dir+"/nginx.conf", confWithBothLogs, 0o600))
 	p.kill()
-	p.run()
+	p.startNginx()
 	p.push()
-	end := " HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n"
+	versionAndHeaders := " HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n"
 	for _, request := range []string{
-		"GET /plain" + end, "GET /all" + end + "Referer: http://x.test/y\r\nUser-Agent: a \"b\r\nAuthorization: Basic YTpi\r\n",
-		"GET /empty" + end + "Referer:\r\n", "GET /q?token=s3cret" + end + "Referer: http://x.test/y?token=s3cret\r\n", "GET / HTTP/1.0\r\n",
-		"GET /odd\"\\%20" + end, "GET /?token=s3cret?token=s3cret" + end, "GET /" + strings.Repeat("long/", 1500) + "?token=s3cret" + end,
+		"GET /plain" + versionAndHeaders, "GET /all" + versionAndHeaders + "Referer: http://x.test/y\r\nUser-Agent: a \"b\r\nAuthorization: Basic YTpi\r\n",
+		"GET /empty" + versionAndHeaders + "Referer:\r\n", "GET /q?token=s3cret" + versionAndHeaders + "Referer: http://x.test/y?token=s3cret\r\n", "GET / HTTP/1.0\r\n",
+		"GET /odd\"\\%20" + versionAndHeaders, "GET /?token=s3cret?token=s3cret" + versionAndHeaders, "GET /" + strings.Repeat("long/", 1500) + "?token=s3cret" + versionAndHeaders,
 	} {
-		p.raw(request + "\r\n")
+		p.sendRaw(request + "\r\n")
 	}
-	p.raw("GET /old\r\n")
-	p.raw("GET /older?token=s3cret\r\n")
-	p.raw("password=s3cret\r\n\r\n")
-	lines := p.logged(11)
-	b, err := os.ReadFile(own)
+	p.sendRaw("GET /old\r\n")
+	p.sendRaw("GET /older?token=s3cret\r\n")
+	p.sendRaw("password=s3cret\r\n\r\n")
+	lines := p.awaitLogLines(11)
+	b, err := os.ReadFile(builtinLog)
 	product.Must(t, err)
 	for _, native := range strings.Split(strings.TrimSpace(string(b)), "\n") {
 		native = strings.ReplaceAll(native, "?token=s3cret", "")

@@ -12,26 +12,26 @@ import (
 
 // externalUpstream returns an upstream with one endpoint that is marked as possibly outside the cluster. Such an endpoint could lead
 // back to the gateway, so the proxy enables loop detection for it.
-func dpBack(id model.UpstreamID, to netip.AddrPort) *model.Upstream {
-	return &model.Upstream{ID: id, Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: to, Weight: 1}}, Outside: true}
+func externalUpstream(id model.UpstreamID, endpoint netip.AddrPort) *model.Upstream {
+	return &model.Upstream{ID: id, Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: endpoint, Weight: 1}}, Outside: true}
 }
 
 // Each gateway appends "headgate" to the CDN-Loop header, and returns 508 Loop Detected if the header already has five such entries.
 // Here two proxies forward to each other, and the gRPC route forwards to its own proxy. Every request must end on its sixth pass.
-func TestLoopEnds(t *testing.T) {
+func TestForwardingLoopEndsWith508(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics = true
 	grpc := model.Profile{Protocol: model.ProtocolGRPCS}
-	a, b := dpStart(t, settings, grpc), dpStart(t, settings)
-	over := dpProtocolRoute("/grpc", "d/tls/80", grpc)
-	a.model.Upstreams = sorted.Of(dpBack("d/b/80", b.http), dpBack("d/tls/80", a.https))
-	a.model.Hosts = []*model.Host{dpHost("loop.test", over, dpRoute(model.PathPrefix, "/", "d/b/80"))}
-	b.model.Upstreams = sorted.Of(dpBack("d/a/80", a.http))
-	b.model.Hosts = []*model.Host{dpHost("loop.test", dpRoute(model.PathPrefix, "/", "d/a/80"))}
-	a.push()
-	b.push()
-	for name, r := range map[string]dpRequest{
+	first, second := startProxy(t, settings, grpc), startProxy(t, settings)
+	grpcRoute := routeWithProfile("/grpc", "d/tls/80", grpc)
+	first.model.Upstreams = sorted.Of(externalUpstream("d/b/80", second.http), externalUpstream("d/tls/80", first.https))
+	first.model.Hosts = []*model.Host{newHost("loop.test", grpcRoute, newRoute(model.PathPrefix, "/", "d/b/80"))}
+	second.model.Upstreams = sorted.Of(externalUpstream("d/a/80", first.http))
+	second.model.Hosts = []*model.Host{newHost("loop.test", newRoute(model.PathPrefix, "/", "d/a/80"))}
+	first.push()
+	second.push()
+	for name, r := range map[string]testRequest{
 		"HTTP/1":                       {path: "/"},
 		"HTTP/2":                       {path: "/", tls: true, http2: true},
 		"gRPC":                         {path: "/grpc", tls: true, http2: true, method: "POST", header: map[string]string{"Content-Type": "application/grpc"}},
@@ -40,14 +40,14 @@ func TestLoopEnds(t *testing.T) {
 		"a CDN in front":               {path: "/", header: map[string]string{"CDN-Loop": "cdn.example; v=1"}},
 	} {
 		r.host = "loop.test"
-		if got := a.do(r); got.Status != 508 || !strings.Contains(got.Body, "leads back to the gateway") {
+		if got := first.send(r); got.Status != 508 || !strings.Contains(got.Body, "leads back to the gateway") {
 			t.Errorf("%s: %d %s", name, got.Status, got.Body)
 		}
 	}
-	a.eventually("each request is counted in each gateway that it went through", func() error {
+	first.eventually("each request is counted in each gateway that it went through", func() error {
 		n := 0.0
-		for _, p := range []*dpProxy{a, b} {
-			for series, count := range dpSeries(p.metrics()[dpRequestsTotal]) {
+		for _, p := range []*testProxy{first, second} {
+			for series, count := range valuesByLabels(p.metrics()[requestsTotalMetric]) {
 				if strings.Contains(series, "status=508") {
 					n += count
 				}
@@ -61,9 +61,9 @@ func TestLoopEnds(t *testing.T) {
 }
 
 // A chain of up to five gateways is allowed. Entries of other proxies in CDN-Loop, even with similar names, do not count.
-func TestGatewaysInARow(t *testing.T) {
+func TestChainedGatewaysAppendToCDNLoop(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	for u := range p.model.Upstreams.All() {
 		outside := *u
 		outside.Outside = true
@@ -77,16 +77,16 @@ func TestGatewaysInARow(t *testing.T) {
 		"my-headgate, headgate.test":   "my-headgate, headgate.test, headgate",
 		"headgate, headgate; v=1, headgate, headgate": "headgate, headgate; v=1, headgate, headgate, headgate",
 	} {
-		r := dpRequest{host: "a.test", path: "/", header: map[string]string{}}
+		r := testRequest{host: "a.test", path: "/", header: map[string]string{}}
 		if sent != "" {
 			r.header["CDN-Loop"] = sent
 		}
-		got := p.do(r)
+		got := p.send(r)
 		if !got.Echoed() || got.Echo.Header.Get("CDN-Loop") != want {
 			t.Errorf("%q: %d %s", sent, got.Status, got.Body)
 		}
 	}
-	if got := p.do(dpRequest{host: "a.test", path: "/",
+	if got := p.send(testRequest{host: "a.test", path: "/",
 		header: map[string]string{"CDN-Loop": strings.Repeat("headgate,", 5)}}); got.Status != 508 {
 		t.Errorf("status after five gateways: %d", got.Status)
 	}

@@ -22,10 +22,10 @@ import (
 func TestPacketLoss_Integration(t *testing.T) {
 	t.Parallel()
 	edge, pods := netns.New(t), netns.New(t)
-	s := netns.NewSwitch(t, 7)
-	s.Join(t, edge, "eth0", netip.MustParsePrefix("192.0.2.1/24"))
-	s.Join(t, pods, "eth0", netip.MustParsePrefix("192.0.2.2/24"), netip.MustParsePrefix("192.0.2.3/24"))
-	one, other := netns.End{Namespace: edge, Interface: "eth0"}, netns.End{Namespace: pods, Interface: "eth0"}
+	networkSwitch := netns.NewSwitch(t, 7)
+	networkSwitch.Join(t, edge, "eth0", netip.MustParsePrefix("192.0.2.1/24"))
+	networkSwitch.Join(t, pods, "eth0", netip.MustParsePrefix("192.0.2.2/24"), netip.MustParsePrefix("192.0.2.3/24"))
+	edgeEnd, podsEnd := netns.End{Namespace: edge, Interface: "eth0"}, netns.End{Namespace: pods, Interface: "eth0"}
 	body := make([]byte, 64<<10)
 	var peers []model.Peer
 	for _, address := range []string{"192.0.2.2:80", "192.0.2.3:80"} {
@@ -44,24 +44,24 @@ func TestPacketLoss_Integration(t *testing.T) {
 		t.Cleanup(func() { _ = server.Close() })
 		peers = append(peers, model.Peer{Address: netip.MustParseAddrPort(address), Weight: 1})
 	}
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics = true
-	p := dpStartIn(t, edge, settings)
-	route := dpRoute(model.PathPrefix, "/", dpUpstreamID)
-	p.model.Hosts = []*model.Host{dpHost("a.test", route)}
+	p := startProxyIn(t, edge, settings)
+	route := newRoute(model.PathPrefix, "/", testUpstreamID)
+	p.model.Hosts = []*model.Host{newHost("a.test", route)}
 	p.setUpstream(&model.Upstream{Peers: peers})
-	const clients, each = 8, 50
-	faults := func(f netns.Fault) {
-		s.Set(one, other, f)
-		s.Set(other, one, f)
+	const clients, requestsPerClient = 8, 50
+	setFault := func(f netns.Fault) {
+		networkSwitch.Set(edgeEnd, podsEnd, f)
+		networkSwitch.Set(podsEnd, edgeEnd, f)
 	}
-	faults(netns.Fault{Loss: 0.01})
+	setFault(netns.Fault{Loss: 0.01})
 	var all sync.WaitGroup
 	for range clients {
 		all.Go(func() {
-			for range each {
+			for range requestsPerClient {
 				ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
-				got, err := p.try(ctx, dpGet())
+				got, err := p.trySend(ctx, defaultRequest())
 				cancel()
 				if err != nil || got.Status != 200 || len(got.Body) != len(body) {
 					t.Errorf("%d, %d bytes, %v", got.Status, len(got.Body), err)
@@ -70,26 +70,26 @@ func TestPacketLoss_Integration(t *testing.T) {
 		})
 	}
 	all.Wait()
-	families := p.counted(clients * each)
-	if got := dpSeries(families[dpRequestsTotal]); len(got) != 1 {
+	families := p.awaitRequestCount(clients * requestsPerClient)
+	if got := valuesByLabels(families[requestsTotalMetric]); len(got) != 1 {
 		t.Errorf("counted %v", got)
 	}
-	if got := p.peers().ejected(); got != 0 {
-		t.Errorf("%d peers are ejected: %+v", got, p.peers())
+	if got := p.peerReport().ejected(); got != 0 {
+		t.Errorf("%d peers are ejected: %+v", got, p.peerReport())
 	}
 	// Now drop all packets. A request must fail after its timeouts, the metrics and the error log must show the failure, and requests
 	// must succeed again once the link is back.
-	faults(netns.Fault{Cut: true})
-	slow := *route
-	slow.Timeouts = model.Timeouts{Connect: 200 * time.Millisecond, Send: 200 * time.Millisecond, Read: 200 * time.Millisecond}
-	p.model.Hosts = []*model.Host{dpHost("a.test", &slow)}
+	setFault(netns.Fault{Cut: true})
+	shortTimeouts := *route
+	shortTimeouts.Timeouts = model.Timeouts{Connect: 200 * time.Millisecond, Send: 200 * time.Millisecond, Read: 200 * time.Millisecond}
+	p.model.Hosts = []*model.Host{newHost("a.test", &shortTimeouts)}
 	p.push()
-	if got := p.do(dpGet()); got.Status != 504 && got.Status != 502 {
+	if got := p.send(defaultRequest()); got.Status != 504 && got.Status != 502 {
 		t.Errorf("with the cable cut: %d", got.Status)
 	}
-	faults(netns.Fault{})
+	setFault(netns.Fault{})
 	p.eventually("requests succeed again", func() error {
-		if got := p.do(dpGet()); got.Status != 200 {
+		if got := p.send(defaultRequest()); got.Status != 200 {
 			return fmt.Errorf("%d", got.Status)
 		}
 		return nil
@@ -97,12 +97,12 @@ func TestPacketLoss_Integration(t *testing.T) {
 	p.eventually("the time-out is counted", func() error {
 		families = p.metrics()
 		failed := 0.0
-		for series, n := range dpSeries(families[dpRequestsTotal]) {
+		for series, n := range valuesByLabels(families[requestsTotalMetric]) {
 			if strings.Contains(series, "status=50") {
 				failed += n
 			}
 		}
-		if retries := dpSum(families["headgate_proxy_retries_total"]); failed < 1 || retries < 1 {
+		if retries := sumOfValues(families["headgate_proxy_retries_total"]); failed < 1 || retries < 1 {
 			return fmt.Errorf("%v failed, %v retries", failed, retries)
 		}
 		return nil

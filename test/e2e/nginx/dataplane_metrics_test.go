@@ -27,26 +27,26 @@ import (
 )
 
 // startProxyWithMetrics starts nginx with request metrics, a wildcard host, and a host with paths from two Ingresses.
-func dpCounted(t *testing.T, settings model.Settings) (*dpProxy, *dpBackend) {
+func startProxyWithMetrics(t *testing.T, settings model.Settings) (*testProxy, *testBackend) {
 	t.Helper()
-	a := dpNewBackend(t, "a")
+	a := startBackend(t, "a")
 	route := func(path, ingress string) *model.Route {
-		r := dpRoute(model.PathPrefix, path, "d/a/80")
+		r := newRoute(model.PathPrefix, path, "d/a/80")
 		r.Source = model.Source{Kind: "Ingress", Namespace: "d", Name: ingress, Service: "a", Port: "80"}
 		return r
 	}
 	settings.RequestMetrics = true
-	p := dpLoad(t, settings, model.Model{
-		Upstreams: sorted.Of(dpUpstream("d/a/80", a)),
-		Hosts:     []*model.Host{dpHost("*.wild.test", route("/", "wild")), dpHost("a.test", route("/x", "one"), route("/y", "two"))},
+	p := startProxyWithModel(t, settings, model.Model{
+		Upstreams: sorted.Of(newUpstream("d/a/80", a)),
+		Hosts:     []*model.Host{newHost("*.wild.test", route("/", "wild")), newHost("a.test", route("/x", "one"), route("/y", "two"))},
 	})
 	return p, a
 }
 
 // metricsText fetches the proxy's compact metrics report, and converts it to the Prometheus text format as the daemon does.
-func (p *dpProxy) metricsText() string {
+func (p *testProxy) metricsText() string {
 	p.t.Helper()
-	response := p.must(http.MethodGet, "/v1/metrics", nil, nil)
+	response := p.mustCallControl(http.MethodGet, "/v1/metrics", nil, nil)
 	report, err := proxymetrics.Parse([]byte(response.Body))
 	if err != nil || response.Status != http.StatusOK {
 		p.t.Fatalf("GET /v1/metrics: %d, %v\n%s", response.Status, err, response.Body)
@@ -59,7 +59,7 @@ func (p *dpProxy) metricsText() string {
 }
 
 // metrics returns the proxy's metrics, parsed.
-func (p *dpProxy) metrics() map[string]*dto.MetricFamily {
+func (p *testProxy) metrics() map[string]*dto.MetricFamily {
 	p.t.Helper()
 	parser := expfmt.NewTextParser(prometheus.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(p.metricsText()))
@@ -69,16 +69,16 @@ func (p *dpProxy) metrics() map[string]*dto.MetricFamily {
 
 // valuesByLabels returns the values of a metric. The keys are the sorted labels, such as "host=a.test,status=200". The value of a
 // histogram is its number of observations.
-func dpSeries(f *dto.MetricFamily) map[string]float64 {
+func valuesByLabels(family *dto.MetricFamily) map[string]float64 {
 	all := map[string]float64{}
-	for _, m := range f.GetMetric() {
+	for _, m := range family.GetMetric() {
 		var labels []string
 		for _, l := range m.GetLabel() {
 			labels = append(labels, l.GetName()+"="+l.GetValue())
 		}
 		slices.Sort(labels)
 		name := strings.Join(labels, ",")
-		switch f.GetType() {
+		switch family.GetType() {
 		case dto.MetricType_COUNTER:
 			all[name] = m.GetCounter().GetValue()
 		case dto.MetricType_HISTOGRAM:
@@ -90,27 +90,27 @@ func dpSeries(f *dto.MetricFamily) map[string]float64 {
 	return all
 }
 
-func dpSum(f *dto.MetricFamily) float64 {
+func sumOfValues(f *dto.MetricFamily) float64 {
 	sum := 0.0
-	for _, v := range dpSeries(f) {
+	for _, v := range valuesByLabels(f) {
 		sum += v
 	}
 	return sum
 }
 
-const dpRequestsTotal = "headgate_proxy_requests_total"
+const requestsTotalMetric = "headgate_proxy_requests_total"
 
 // awaitRequestCount waits until the metrics show exactly n requests, and returns all metrics.
-func (p *dpProxy) counted(n int) map[string]*dto.MetricFamily {
+func (p *testProxy) awaitRequestCount(n int) map[string]*dto.MetricFamily {
 	p.t.Helper()
 	p.eventually(fmt.Sprintf("%d requests are counted", n), func() error {
 		families := p.metrics()
-		if got := dpSum(families[dpRequestsTotal]); got != float64(n) {
-			return fmt.Errorf("%v: %v", got, dpSeries(families[dpRequestsTotal]))
+		if got := sumOfValues(families[requestsTotalMetric]); got != float64(n) {
+			return fmt.Errorf("%v: %v", got, valuesByLabels(families[requestsTotalMetric]))
 		}
 		return nil
 	})
-	p.idle() // a worker may have written only some of its counters
+	p.awaitIdleWorkers() // a worker may have written only some of its counters
 	return p.metrics()
 }
 
@@ -118,30 +118,30 @@ func (p *dpProxy) counted(n int) map[string]*dto.MetricFamily {
 // unknown hosts share one series, and so do all unknown methods.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
-	p, _ := dpCounted(t, dpSettings())
-	n := 0
-	send := func(times int, r dpRequest) {
+	p, _ := startProxyWithMetrics(t, defaultSettings())
+	sent := 0
+	send := func(times int, r testRequest) {
 		for range times {
-			p.do(r)
-			n++
+			p.send(r)
+			sent++
 		}
 	}
-	send(3, dpRequest{host: "a.test", path: "/x"})
+	send(3, testRequest{host: "a.test", path: "/x"})
 	for range 2 {
-		send(1, dpRequest{host: "a.test", path: "/y", method: http.MethodPost, body: strings.NewReader(strings.Repeat("b", 5000)), tls: true})
+		send(1, testRequest{host: "a.test", path: "/y", method: http.MethodPost, body: strings.NewReader(strings.Repeat("b", 5000)), tls: true})
 	}
-	send(1, dpRequest{host: "a.test", path: "/y", method: "BREW"})
-	send(1, dpRequest{host: "a.test", path: "/y", method: "BREWED"})
-	send(1, dpRequest{host: "a.test", path: "/nothing"})
+	send(1, testRequest{host: "a.test", path: "/y", method: "BREW"})
+	send(1, testRequest{host: "a.test", path: "/y", method: "BREWED"})
+	send(1, testRequest{host: "a.test", path: "/nothing"})
 	for i := range 20 {
-		send(1, dpRequest{host: fmt.Sprintf("h%d.wild.test", i), path: "/"})
-		send(1, dpRequest{host: fmt.Sprintf("h%d.unknown.test", i), path: "/"})
+		send(1, testRequest{host: fmt.Sprintf("h%d.wild.test", i), path: "/"})
+		send(1, testRequest{host: fmt.Sprintf("h%d.unknown.test", i), path: "/"})
 	}
-	p.raw("GET /a b HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n")
-	n++
-	families := p.counted(n)
+	p.sendRaw("GET /a b HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n")
+	sent++
+	families := p.awaitRequestCount(sent)
 	// labelFormat returns a format string for a key of valuesByLabels. The method and the status remain to be filled in.
-	of := func(host, ingress, service string) string {
+	labelFormat := func(host, ingress, service string) string {
 		port := map[string]string{"a": "80"}[service]
 		kind := "Ingress"
 		if ingress == "" {
@@ -150,33 +150,33 @@ func TestMetrics(t *testing.T) {
 		return fmt.Sprintf("host=%s,ingress=%s,kind=%s,method=%%s,port=%s,service=%s,status=%%d", host, ingress, kind, port, service)
 	}
 	want := map[string]float64{
-		fmt.Sprintf(of("a.test", "d/one", "a"), "GET", 200):       3,
-		fmt.Sprintf(of("a.test", "d/two", "a"), "POST", 200):      2,
-		fmt.Sprintf(of("a.test", "d/two", "a"), "OTHER", 200):     2,
-		fmt.Sprintf(of("a.test", "", ""), "GET", 404):             1,
-		fmt.Sprintf(of("*.wild.test", "d/wild", "a"), "GET", 200): 20,
-		fmt.Sprintf(of("", "", ""), "GET", 404):                   20,
-		fmt.Sprintf(of("", "", ""), "OTHER", 400):                 1, // the malformed request line
+		fmt.Sprintf(labelFormat("a.test", "d/one", "a"), "GET", 200):       3,
+		fmt.Sprintf(labelFormat("a.test", "d/two", "a"), "POST", 200):      2,
+		fmt.Sprintf(labelFormat("a.test", "d/two", "a"), "OTHER", 200):     2,
+		fmt.Sprintf(labelFormat("a.test", "", ""), "GET", 404):             1,
+		fmt.Sprintf(labelFormat("*.wild.test", "d/wild", "a"), "GET", 200): 20,
+		fmt.Sprintf(labelFormat("", "", ""), "GET", 404):                   20,
+		fmt.Sprintf(labelFormat("", "", ""), "OTHER", 400):                 1, // the malformed request line
 	}
-	if got := dpSeries(families[dpRequestsTotal]); !maps.Equal(got, want) {
+	if got := valuesByLabels(families[requestsTotalMetric]); !maps.Equal(got, want) {
 		t.Errorf("counted %v\nwant %v", got, want)
 	}
 	// The Ingress "two" had four requests. Its histograms must have exactly that count, while the byte counts are lower bounds.
-	two := "host=a.test,ingress=d/two,kind=Ingress,port=80,service=a"
-	for name, least := range map[string]float64{
+	labelsOfIngressTwo := "host=a.test,ingress=d/two,kind=Ingress,port=80,service=a"
+	for name, minimum := range map[string]float64{
 		"headgate_proxy_received_bytes_total": 10_000, "headgate_proxy_sent_bytes_total": 1000,
 		"headgate_proxy_request_duration_seconds": 4, "headgate_proxy_upstream_duration_seconds": 4,
 	} {
-		if got := dpSeries(families[name])[two]; got < least || least == 4 && got != 4 {
+		if got := valuesByLabels(families[name])[labelsOfIngressTwo]; got < minimum || minimum == 4 && got != 4 {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
-	p.documented(families)
+	p.checkAgainstDocumentation(families)
 }
 
 // checkAgainstDocumentation checks that the help text, type and labels of each metric match lua.Families, that the basic metrics are
 // present, and that the output passes promlint.
-func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
+func (p *testProxy) checkAgainstDocumentation(families map[string]*dto.MetricFamily) {
 	p.t.Helper()
 	known := map[string]lua.Family{}
 	for _, f := range lua.Families() {
@@ -207,7 +207,7 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 			p.t.Errorf("%s is not exported", name)
 		}
 	}
-	if got := dpSeries(families["headgate_proxy_revision"])[""]; got != float64(p.revision) {
+	if got := valuesByLabels(families["headgate_proxy_revision"])[""]; got != float64(p.revision) {
 		p.t.Errorf("revision %v, want %d", got, p.revision)
 	}
 	problems, err := promlint.New(strings.NewReader(p.metricsText())).Lint()
@@ -219,81 +219,81 @@ func (p *dpProxy) documented(families map[string]*dto.MetricFamily) {
 // Without the setting RequestMetrics, the proxy counts no requests.
 func TestMetricsAreOff(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.get("a.test", "/")
-	if got := p.metrics()[dpRequestsTotal]; got != nil {
-		t.Errorf("%v", dpSeries(got))
+	if got := p.metrics()[requestsTotalMetric]; got != nil {
+		t.Errorf("%v", valuesByLabels(got))
 	}
 }
 
 // Counters must survive killed workers and reloads. A request that an old worker finishes after a reload counts too.
 func TestCountersOutliveWorkers(t *testing.T) {
 	t.Parallel()
-	p, _ := dpCounted(t, dpSettings())
-	peer := dpNewPeer(t, nil, dpSlow)
-	p.model.Upstreams = p.model.Upstreams.With(dpAddressed("d/slow/80", peer.address))
-	p.model.Hosts = append(p.model.Hosts, dpHost("slow.test", dpRoute(model.PathPrefix, "/", "d/slow/80")))
+	p, _ := startProxyWithMetrics(t, defaultSettings())
+	peer := startRecordingBackend(t, nil, respondAfterBody)
+	p.model.Upstreams = p.model.Upstreams.With(upstreamAt("d/slow/80", peer.address))
+	p.model.Hosts = append(p.model.Hosts, newHost("slow.test", newRoute(model.PathPrefix, "/", "d/slow/80")))
 	p.push()
-	const each = 20
-	for range each {
+	const batchSize = 20
+	for range batchSize {
 		p.get("a.test", "/x")
 	}
-	p.counted(each)
+	p.awaitRequestCount(batchSize)
 	for _, pid := range p.workerPIDs() {
-		p.killed = append(p.killed, pid)
+		p.killedPIDs = append(p.killedPIDs, pid)
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 	p.eventually("other workers answer", func() error {
-		_, err := p.call(http.MethodGet, "/v1/state", nil, nil)
+		_, err := p.callControl(http.MethodGet, "/v1/state", nil, nil)
 		return err
 	})
-	p.counted(each)
-	for range each {
+	p.awaitRequestCount(batchSize)
+	for range batchSize {
 		p.get("a.test", "/x")
 	}
-	p.counted(2 * each)
+	p.awaitRequestCount(2 * batchSize)
 
 	// Keep a request open during a reload.
 	ended, started := make(chan error, 1), make(chan struct{})
-	body, say := io.Pipe()
+	body, bodyWriter := io.Pipe()
 	go func() {
 		close(started)
-		_, err := p.try(t.Context(), dpRequest{method: http.MethodPost, host: "slow.test", path: "/", body: body})
+		_, err := p.trySend(t.Context(), testRequest{method: http.MethodPost, host: "slow.test", path: "/", body: body})
 		ended <- err
 	}()
 	<-started
 	p.model.Hosts[len(p.model.Hosts)-1].Routes[0].Profile = model.Profile{RequestUnbuffered: true}
 	p.reload()
-	if _, err := io.WriteString(say, "done"); err != nil {
+	if _, err := io.WriteString(bodyWriter, "done"); err != nil {
 		t.Fatal(err)
 	}
-	_ = say.Close()
+	_ = bodyWriter.Close()
 	product.Must(t, <-ended)
-	families := p.counted(2*each + 1)
+	families := p.awaitRequestCount(2*batchSize + 1)
 	p.eventually("the metrics no longer count the old workers", func() error {
-		if n := dpSum(p.metrics()["headgate_proxy_workers"]); n != float64(p.model.Settings.WorkerProcesses) {
+		if n := sumOfValues(p.metrics()["headgate_proxy_workers"]); n != float64(p.model.Settings.WorkerProcesses) {
 			return fmt.Errorf("%v workers", n)
 		}
 		return nil
 	})
-	if got := dpSeries(families["headgate_proxy_metrics_dropped_total"])[""]; got != 0 {
+	if got := valuesByLabels(families["headgate_proxy_metrics_dropped_total"])[""]; got != 0 {
 		t.Errorf("%v counts dropped", got)
 	}
 }
 
-func dpSlow(w http.ResponseWriter, r *http.Request) {
+func respondAfterBody(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	_, _ = io.WriteString(w, "fine")
 }
 
 // A WebSocket appears in a gauge while it is open, and counts as one request with status 101.
-func TestWebSocketsAreTold(t *testing.T) {
+func TestWebSocketMetrics(t *testing.T) {
 	t.Parallel()
-	p, _ := dpCounted(t, dpSettings())
-	open := func(want float64) {
+	p, _ := startProxyWithMetrics(t, defaultSettings())
+	awaitOpenWebSockets := func(want float64) {
 		t.Helper()
 		p.eventually(fmt.Sprintf("%v tunnels", want), func() error {
-			if got := dpSum(p.metrics()["headgate_proxy_websockets"]); got != want {
+			if got := sumOfValues(p.metrics()["headgate_proxy_websockets"]); got != want {
 				return fmt.Errorf("%v", got)
 			}
 			return nil
@@ -312,22 +312,22 @@ func TestWebSocketsAreTold(t *testing.T) {
 		}
 		conns = append(conns, conn)
 	}
-	open(3)
+	awaitOpenWebSockets(3)
 	_ = conns[0].Close()
-	open(2)
+	awaitOpenWebSockets(2)
 	// After a reload, the WebSockets stay with the old workers, and the gauge must still include them.
 	p.model.Settings.HSTS.Preload = true
 	p.reload()
 	p.get("a.test", "/x")
-	open(2)
+	awaitOpenWebSockets(2)
 	_ = conns[1].Close()
 	_ = conns[2].Close()
-	open(0)
-	families := p.counted(4)
-	if got := dpSeries(families[dpRequestsTotal])["host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=101"]; got != 3 {
+	awaitOpenWebSockets(0)
+	families := p.awaitRequestCount(4)
+	if got := valuesByLabels(families[requestsTotalMetric])["host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=101"]; got != 3 {
 		t.Errorf("%v requests of status 101", got)
 	}
-	if got := dpSum(families["headgate_proxy_request_duration_seconds"]); got != 1 {
+	if got := sumOfValues(families["headgate_proxy_request_duration_seconds"]); got != 1 {
 		t.Errorf("%v durations are recorded, want 1, because WebSockets must not count", got)
 	}
 }
@@ -335,12 +335,12 @@ func TestWebSocketsAreTold(t *testing.T) {
 // `headgate explain` sends simulated requests through a separate socket. The proxy stores per-request state under the request's memory
 // address, and nginx reuses those addresses. A later real request must not inherit the state of a simulated one, which here would
 // corrupt the WebSocket gauge.
-func TestExplainedRequestsLeaveNothing(t *testing.T) {
+func TestExplainRequestsLeaveNoStateBehind(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.WorkerProcesses = 1
-	p, _ := dpCounted(t, settings)
-	say := func(network, address, text string) net.Conn {
+	p, _ := startProxyWithMetrics(t, settings)
+	sendRaw := func(network, address, text string) net.Conn {
 		t.Helper()
 		conn, err := net.Dial(network, address)
 		product.Must(t, err)
@@ -356,17 +356,17 @@ func TestExplainedRequestsLeaveNothing(t *testing.T) {
 	}
 	const upgrade = "Upgrade: websocket\r\nConnection: Upgrade\r\n\r\n"
 	for range 3 {
-		say("tcp", p.http.String(), "GET /x HTTP/1.1\r\nHost: a.test\r\n"+upgrade)
+		sendRaw("tcp", p.http.String(), "GET /x HTTP/1.1\r\nHost: a.test\r\n"+upgrade)
 	}
 	const times = 10
 	for range times {
-		_ = say("unix", p.layout.ExplainSocket(model.HTTP), "PROXY TCP4 127.0.0.1 127.0.0.1 4000 80\r\nGET /x HTTP/1.1\r\nHost: a.test\r\n\r\n").Close()
+		_ = sendRaw("unix", p.layout.ExplainSocket(model.HTTP), "PROXY TCP4 127.0.0.1 127.0.0.1 4000 80\r\nGET /x HTTP/1.1\r\nHost: a.test\r\n\r\n").Close()
 	}
 	for range times {
-		_ = say("tcp", p.http.String(), "GET /x HTTP/1.1\r\nHost: nobody.test\r\n"+upgrade).Close()
+		_ = sendRaw("tcp", p.http.String(), "GET /x HTTP/1.1\r\nHost: nobody.test\r\n"+upgrade).Close()
 	}
-	p.counted(times)
-	if got := dpSum(p.metrics()["headgate_proxy_websockets"]); got != 3 {
+	p.awaitRequestCount(times)
+	if got := sumOfValues(p.metrics()["headgate_proxy_websockets"]); got != 3 {
 		t.Errorf("%v tunnels, want 3", got)
 	}
 }
@@ -375,40 +375,40 @@ func TestExplainedRequestsLeaveNothing(t *testing.T) {
 // checked in lua/spec/telemetry/metrics_spec.lua, and bench-scale measures its duration.
 func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.WorkerProcesses, settings.StateMemoryBytes = 1, 64<<20
-	p, _ := dpCounted(t, settings)
+	p, _ := startProxyWithMetrics(t, settings)
 	const hosts = 10_000
 	name := func(i int) string { return fmt.Sprintf("h%05d.many.test", i) }
 	for i := range hosts {
-		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName(name(i)), dpRoute(model.PathPrefix, "/", "d/a/80")))
+		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName(name(i)), newRoute(model.PathPrefix, "/", "d/a/80")))
 	}
 	slices.SortFunc(p.model.Hosts, func(a, b *model.Host) int { return strings.Compare(string(a.Name), string(b.Name)) })
 	p.push()
-	for i := 0; i < hosts; i += dpKept {
-		p.batch(min(dpKept, hosts-i), func(k int) string { return name(i + k) })
+	for i := 0; i < hosts; i += requestsPerConnection {
+		p.sendBatch(min(requestsPerConnection, hosts-i), func(k int) string { return name(i + k) })
 	}
 	p.eventually("the metrics list all hosts", func() error {
-		a := p.must(http.MethodGet, "/v1/metrics", nil, nil)
-		if n := strings.Count(a.Body, "#route\t"); n < hosts {
+		response := p.mustCallControl(http.MethodGet, "/v1/metrics", nil, nil)
+		if n := strings.Count(response.Body, "#route\t"); n < hosts {
 			return fmt.Errorf("%d hosts", n)
 		}
-		if !strings.HasSuffix(a.Body, "\nheadgate_proxy_metrics_dropped_total 0\n") {
-			return fmt.Errorf("...%s", a.Body[len(a.Body)-200:])
+		if !strings.HasSuffix(response.Body, "\nheadgate_proxy_metrics_dropped_total 0\n") {
+			return fmt.Errorf("...%s", response.Body[len(response.Body)-200:])
 		}
-		t.Logf("%d bytes", len(a.Body))
+		t.Logf("%d bytes", len(response.Body))
 		return nil
 	})
-	all, pieces, largest := p.pieces("/v1/metrics")
-	t.Logf("%d bytes in %d pieces of at most %d", all, pieces, largest)
-	if most := all / 50; largest > most {
-		t.Errorf("a piece of %d bytes, want at most %d", largest, most)
+	totalBytes, chunks, largest := p.measureChunks("/v1/metrics")
+	t.Logf("%d bytes in %d pieces of at most %d", totalBytes, chunks, largest)
+	if limit := totalBytes / 50; largest > limit {
+		t.Errorf("a piece of %d bytes, want at most %d", largest, limit)
 	}
 }
 
 // measureChunks reads a chunked response from the control socket. It returns the total size, the number of chunks and the size of the
 // largest chunk.
-func (p *dpProxy) pieces(path string) (all, count, largest int) {
+func (p *testProxy) measureChunks(path string) (totalBytes, count, largest int) {
 	p.t.Helper()
 	conn, err := net.Dial("unix", p.layout.ControlSocket)
 	product.Must(p.t, err)
@@ -434,17 +434,17 @@ func (p *dpProxy) pieces(path string) (all, count, largest int) {
 			p.t.Fatal(err)
 		}
 		if size == 0 {
-			return all, count, largest
+			return totalBytes, count, largest
 		}
-		all, count, largest = all+size, count+1, max(largest, size)
+		totalBytes, count, largest = totalBytes+size, count+1, max(largest, size)
 	}
 }
 
 // requestsPerConnection stays below nginx's keepalive_requests, so that nginx keeps the connection open.
-const dpKept = 500
+const requestsPerConnection = 500
 
 // sendBatch sends n requests over one connection. host returns the Host of the i-th request.
-func (p *dpProxy) batch(n int, host func(int) string) {
+func (p *testProxy) sendBatch(n int, host func(int) string) {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(p.t, err)

@@ -19,29 +19,29 @@ import (
 
 // A push uploads a new revision of the configuration to the running nginx, possibly in several parts. This test kills all workers
 // during a push. The proxy must then have either the old or the new revision, keep routing correctly, and accept the next push.
-func TestWorkersKilledInPush(t *testing.T) {
+func TestWorkersKilledDuringPush(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	b := dpNewBackend(t, "b")
-	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/b/80", b))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	b := startBackend(t, "b")
+	p.model.Upstreams = p.model.Upstreams.With(newUpstream("d/b/80", b))
 	for round := range 6 {
-		p.model.Hosts = append(p.model.Hosts, dpHost(model.HostName(fmt.Sprintf("b%d.test", round)), dpRoute(model.PathPrefix, "/", "d/b/80")))
-		var n atomic.Int64
-		cut := p.pushWhile(int64(round), &n, func() {
+		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName(fmt.Sprintf("b%d.test", round)), newRoute(model.PathPrefix, "/", "d/b/80")))
+		var lastPart atomic.Int64
+		partCount := p.pushWithFault(int64(round), &lastPart, func() {
 			for _, pid := range p.workerPIDs() {
-				p.killed = append(p.killed, pid)
+				p.killedPIDs = append(p.killedPIDs, pid)
 				_ = syscall.Kill(pid, syscall.SIGKILL)
 			}
 		})
 		p.eventually("the proxy answers", func() error {
-			_, err := p.call(http.MethodGet, "/v1/state", nil, nil)
+			_, err := p.callControl(http.MethodGet, "/v1/state", nil, nil)
 			return err
 		})
 		if got := p.state().Revision; got != p.revision && got != p.revision-1 {
 			t.Fatalf("revision %d after the push of %d was interrupted", got, p.revision)
 		}
 		if got := p.get("a.test", "/"); got.Status != 200 || got.Echo.Name != "a" {
-			t.Errorf("after part %d of %d: %d %+v", n.Load(), cut, got.Status, got.Echo)
+			t.Errorf("after part %d of %d: %d %+v", lastPart.Load(), partCount, got.Status, got.Echo)
 		}
 		p.push()
 		for i := range round + 1 {
@@ -57,22 +57,22 @@ func TestWorkersKilledInPush(t *testing.T) {
 
 // pushWithFault pushes the model with one record per part, and runs fault concurrently with the part at index faultAt. It stops
 // silently at the first error. It stores the index of the last part that it sent in lastPart, and returns the number of parts.
-func (p *dpProxy) pushWhile(at int64, sent *atomic.Int64, disturb func()) int {
+func (p *testProxy) pushWithFault(faultAt int64, lastPart *atomic.Int64, fault func()) int {
 	p.t.Helper()
 	p.revision++
-	parts := dpParts(p.records(p.revision), 1)
-	var other sync.WaitGroup
+	parts := encodeInParts(p.diffRecords(p.revision), 1)
+	var faultDone sync.WaitGroup
 	for i, part := range parts {
-		sent.Store(int64(i))
-		if int64(i) == at%int64(len(parts)) {
-			other.Go(disturb)
+		lastPart.Store(int64(i))
+		if int64(i) == faultAt%int64(len(parts)) {
+			faultDone.Go(fault)
 		}
-		_, err := p.callOnce(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
+		_, err := p.callControlOnce(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
 		if err != nil {
 			break
 		}
 	}
-	other.Wait()
+	faultDone.Wait()
 	return len(parts)
 }
 
@@ -80,37 +80,37 @@ func (p *dpProxy) pushWhile(at int64, sent *atomic.Int64, disturb func()) int {
 // failing peers must be ejected, and the counts of requests in flight must survive a reload.
 func TestFullPeersDict_Integration(t *testing.T) {
 	t.Parallel()
-	peer, bad := dpNewWirePeer(t, dpHolds), dpNewWirePeer(t, dpResets)
+	peer, bad := startFakePeer(t, peerHoldsRequests), startFakePeer(t, peerResets)
 	u := model.Upstream{
-		Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
+		Peers: modelPeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
 	}
-	p := dpServeUpstream(t, &u, nil)
-	p.peers() // makes a worker load the upstream and start counting its requests
+	p := serveUpstream(t, &u, nil)
+	p.peerReport() // makes a worker load the upstream and start counting its requests
 	// Fill the dict. Each new peer of an upstream with slow start takes an entry until its slow start ends.
-	var crowd *model.Upstream
-	free := func() float64 { return dpSeries(p.metrics()["headgate_proxy_dict_free_bytes"])["dict=peers"] }
-	for round := 0; free() > 0; round++ {
+	var filler *model.Upstream
+	freeBytes := func() float64 { return valuesByLabels(p.metrics()["headgate_proxy_dict_free_bytes"])["dict=peers"] }
+	for round := 0; freeBytes() > 0; round++ {
 		if round > 40 {
-			t.Fatalf("%v bytes are free", free())
+			t.Fatalf("%v bytes are free", freeBytes())
 		}
-		crowd = &model.Upstream{ID: "d/crowd/80", SlowStart: time.Hour} // a new object, because the encoder caches by pointer
+		filler = &model.Upstream{ID: "d/crowd/80", SlowStart: time.Hour} // a new object, because the encoder caches by pointer
 		for i := range 10_000 {
-			crowd.Peers = append(crowd.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(round), byte(i >> 8), byte(i)}), 80), Weight: 1})
+			filler.Peers = append(filler.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(round), byte(i >> 8), byte(i)}), 80), Weight: 1})
 		}
-		p.model.Upstreams = sorted.Of(crowd, &u)
+		p.model.Upstreams = sorted.Of(filler, &u)
 		p.push()
-		p.must(http.MethodGet, "/v1/peers?upstream=d/crowd/80", nil, nil)
+		p.mustCallControl(http.MethodGet, "/v1/peers?upstream=d/crowd/80", nil, nil)
 	}
-	held := []<-chan dpEnd{p.start(dpGet())}
+	held := []<-chan asyncResult{p.sendAsync(defaultRequest())}
 	p.waitHeld(peer, 1)
 	// Recording a failure now evicts other entries, but must not evict the count of the held request.
 	both := u
-	both.Peers = dpWirePeers(peer, bad)
-	p.model.Upstreams = sorted.Of(crowd, &both)
+	both.Peers = modelPeers(peer, bad)
+	p.model.Upstreams = sorted.Of(filler, &both)
 	p.push()
-	peer.is(dpAnswers)
+	peer.setBehavior(peerResponds)
 	for range 8 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	if n := bad.requests.Load(); n == 0 || n > int64(len(p.workerPIDs())) {
 		t.Errorf("a peer that failed got %d requests", n)
@@ -118,127 +118,127 @@ func TestFullPeersDict_Integration(t *testing.T) {
 	p.model.Settings.HSTS.MaxAge += time.Second // changes nginx.conf, so that the new workers can be told from the old ones
 	p.reload()
 	p.waitInFlight(1)
-	peer.is(dpHolds)
-	held = append(held, p.start(dpGet()))
+	peer.setBehavior(peerHoldsRequests)
+	held = append(held, p.sendAsync(defaultRequest()))
 	p.waitHeld(peer, 2)
-	if got := p.do(dpGet()); got.Status != 503 {
+	if got := p.send(defaultRequest()); got.Status != 503 {
 		t.Errorf("a third request, while an old worker holds one of the two slots: %d", got.Status)
 	}
 	peer.release()
-	dpWant(t, held, 200)
+	expectStatuses(t, held, 200)
 	p.waitInFlight(0)
 }
 
 // When the wall clock jumps in either direction, an open request must not time out, an abandoned push must not block later pushes, and
 // the sum of request durations must not decrease.
 func TestClockJumps(t *testing.T) {
-	clock := dpNewClock(t)
-	peer := dpNewWirePeer(t, dpHolds)
-	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peer), Limits: model.Limits{Requests: 3}}, nil)
+	clock := useFakeWallClock(t)
+	peer := startFakePeer(t, peerHoldsRequests)
+	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peer), Limits: model.Limits{Requests: 3}}, nil)
 	sum := 0.0
 	for i, jump := range []time.Duration{24 * time.Hour, -48 * time.Hour, time.Hour} {
-		held := p.start(dpGet())
+		held := p.sendAsync(defaultRequest())
 		p.waitHeld(peer, 1)
 		// Abandon a push after the first of two parts.
 		p.revision++
-		begun := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "1/2"), dpEncode([]luastate.Record{{Op: luastate.OpBody, Key: strings.Repeat("0", 32), Value: []byte("{}")}}))
+		begun := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"), encodeRecords([]luastate.Record{{Op: luastate.OpBody, Key: strings.Repeat("0", 32), Value: []byte("{}")}}))
 		if begun.Status != http.StatusAccepted {
 			t.Fatalf("%d %s", begun.Status, begun.Body)
 		}
 		clock.Jump(t, jump)
 		peer.release()
-		dpWant(t, []<-chan dpEnd{held}, 200)
+		expectStatuses(t, []<-chan asyncResult{held}, 200)
 		p.waitInFlight(0)
-		h := dpHeaders(p.revision, "*", "1/1")
+		h := pushHeaders(p.revision, "*", "1/1")
 		h["X-Headgate-Pusher"] = "other"
 		p.eventually("a push from another daemon is accepted", func() error {
-			if a := p.must(http.MethodPut, "/v1/state", h, dpEncode(p.records(p.revision))); a.Status != http.StatusOK {
+			if a := p.mustCallControl(http.MethodPut, "/v1/state", h, encodeRecords(p.diffRecords(p.revision))); a.Status != http.StatusOK {
 				return fmt.Errorf("%d %s", a.Status, a.Body)
 			}
 			return nil
 		})
-		p.counted(i + 1)
-		times := p.metrics()["headgate_proxy_request_duration_seconds"].GetMetric()[0].GetHistogram()
-		t.Log(jump, times.GetSampleSum())
-		if got := times.GetSampleSum(); got < sum {
+		p.awaitRequestCount(i + 1)
+		durations := p.metrics()["headgate_proxy_request_duration_seconds"].GetMetric()[0].GetHistogram()
+		t.Log(jump, durations.GetSampleSum())
+		if got := durations.GetSampleSum(); got < sum {
 			t.Errorf("after a jump by %s all requests took %v s, before %v s", jump, got, sum)
 		}
-		sum = times.GetSampleSum()
+		sum = durations.GetSampleSum()
 	}
 }
 
 // A jump of the wall clock must neither end nor prolong the ejection of a failing peer, even for workers that start after the jump.
-func TestClockJumpsWhilePeersAreOut(t *testing.T) {
-	clock := dpNewClock(t)
-	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpResets)
+func TestClockJumpsDoNotAffectEjection(t *testing.T) {
+	clock := useFakeWallClock(t)
+	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResets)
 	eject := model.Ejection{Failures: 1, Base: product.WaitTimeout, Max: product.WaitTimeout}
-	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(good, bad), Ejection: eject}, nil)
+	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(good, bad), Ejection: eject}, nil)
 	for bad.requests.Load() == 0 {
-		p.do(dpGet())
+		p.send(defaultRequest())
 	}
 	for _, jump := range []time.Duration{20 * time.Hour, -48 * time.Hour} {
 		clock.Jump(t, jump)
-		old := p.workerPIDs()
+		oldWorkers := p.workerPIDs()
 		p.model.Settings.WorkerConnections++
 		p.reload()
-		p.settle(old)
+		p.awaitWorkersExit(oldWorkers)
 		for range 8 {
-			p.do(dpGet())
+			p.send(defaultRequest())
 		}
 		if n := bad.requests.Load(); n != 1 {
 			t.Fatalf("after a jump by %s the ejected peer got %d requests", jump, n-1)
 		}
-		if s := p.peers(); s.ejected() != 1 {
+		if s := p.peerReport(); s.ejected() != 1 {
 			t.Errorf("after a jump by %s: %+v", jump, s)
 		}
 	}
 	// A short ejection must still expire after the clock has jumped backwards.
-	short := dpNewWirePeer(t, dpResets)
-	p.setUpstream(&model.Upstream{Peers: dpWirePeers(good, short), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond}})
+	brieflyEjected := startFakePeer(t, peerResets)
+	p.setUpstream(&model.Upstream{Peers: modelPeers(good, brieflyEjected), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond}})
 	p.push()
-	for short.requests.Load() == 0 {
-		p.do(dpGet())
+	for brieflyEjected.requests.Load() == 0 {
+		p.send(defaultRequest())
 	}
-	short.is(dpAnswers)
+	brieflyEjected.setBehavior(peerResponds)
 	clock.Jump(t, -48*time.Hour)
-	old := p.workerPIDs()
+	oldWorkers := p.workerPIDs()
 	p.model.Settings.WorkerConnections++
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 	p.eventually("the peer is back", func() error {
-		if p.do(dpGet()); short.requests.Load() < 2 {
-			return fmt.Errorf("%+v", p.peers())
+		if p.send(defaultRequest()); brieflyEjected.requests.Load() < 2 {
+			return fmt.Errorf("%+v", p.peerReport())
 		}
 		return nil
 	})
 }
 
 // With affinity by client IP, clients stay on their peers when the wall clock jumps.
-func TestClockJumpsKeepClients(t *testing.T) {
-	clock := dpNewClock(t)
-	backends := afBackends(t, 5)
-	settings := dpSettings()
+func TestClockJumpsDoNotAffectAffinity(t *testing.T) {
+	clock := useFakeWallClock(t)
+	backends := startBackends(t, 5)
+	settings := defaultSettings()
 	settings.UseForwardedHeaders = true
 	settings.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	p := dpStart(t, settings)
-	u := dpUpstream(afUpstream, backends[:2]...)
+	p := startProxy(t, settings)
+	u := newUpstream(affinityUpstreamID, backends[:2]...)
 	u.ClientIP = time.Hour
 	p.model.Upstreams = sorted.Of(u)
-	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", u.ID))}
+	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", u.ID))}
 	p.push()
-	clients := afAddresses(60, "192.0.2.%d")
-	afRound(p, clients)
-	p.change(func(u *model.Upstream) { u.Peers = afPeers(backends) })
+	clients := clientsWithIPs(60, "192.0.2.%d")
+	requestFromEach(p, clients)
+	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
 	for _, jump := range []time.Duration{20 * time.Hour, -48 * time.Hour, 2 * time.Hour} {
 		clock.Jump(t, jump)
-		if _, moved := afRound(p, clients); moved != 0 {
+		if _, moved := requestFromEach(p, clients); moved != 0 {
 			t.Errorf("a jump by %s moved %d of 60 clients", jump, moved)
 		}
 	}
 }
 
 // useFakeWallClock makes every nginx that the test starts from now on use an adjustable wall clock, and returns that clock.
-func dpNewClock(t *testing.T) *product.Clock {
+func useFakeWallClock(t *testing.T) *product.Clock {
 	t.Helper()
 	clock := product.NewClock(t)
 	for name, value := range clock.Variables {

@@ -20,7 +20,7 @@ import (
 // certificate and waits until every worker reports it. Valid certificates of each key type must then work, also after reloads.
 func TestCertificatesAreParsedBeforeTheFirstClient(t *testing.T) {
 	t.Parallel()
-	p := dpStart(t, dpSettings())
+	p := startProxy(t, defaultSettings())
 	rsaKey, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
 	_, edwardsKey, err := ed25519.GenerateKey(rand.Reader)
@@ -49,25 +49,25 @@ func TestCertificatesAreParsedBeforeTheFirstClient(t *testing.T) {
 	checkHandshakes := func() {
 		t.Helper()
 		for name := range keys {
-			if got := p.do(dpRequest{host: name, path: "/", tls: true, sni: name}).CommonName(); got != name {
+			if got := p.send(testRequest{host: name, path: "/", tls: true, sni: name}).CommonName(); got != name {
 				t.Errorf("%s has the certificate of %s", name, got)
 			}
 		}
 	}
 
-	first := p.workerPIDs()
+	initialWorkers := p.workerPIDs()
 	pushBroken("d/first")
 	pushBroken("d/second") // The second error shows that the first pass over all certificates has finished.
 	checkHandshakes()
-	if now := p.workerPIDs(); !slices.Equal(slices.Sorted(slices.Values(now)), slices.Sorted(slices.Values(first))) {
-		t.Fatalf("a worker has crashed: %v became %v", first, now)
+	if now := p.workerPIDs(); !slices.Equal(slices.Sorted(slices.Values(now)), slices.Sorted(slices.Values(initialWorkers))) {
+		t.Fatalf("a worker has crashed: %v became %v", initialWorkers, now)
 	}
 
 	// On each reload, nginx's master process parses the certificates and frees the previous ones, so reload twice.
 	for range 2 {
-		old := p.workerPIDs()
+		oldWorkers := p.workerPIDs()
 		p.reload()
-		p.settle(old)
+		p.awaitWorkersExit(oldWorkers)
 		checkHandshakes()
 	}
 }

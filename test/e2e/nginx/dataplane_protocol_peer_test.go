@@ -18,53 +18,53 @@ import (
 )
 
 // testCA is a certificate authority that issues the certificates of backends and clients in a test.
-type dpCA struct {
+type testCA struct {
 	t    *testing.T
 	root *tls.Certificate
 	pem  []byte
 }
 
-func dpNewCA(t *testing.T, name string) *dpCA {
+func newTestCA(t *testing.T, name string) *testCA {
 	root := product.Issue(t, nil, name)
-	return &dpCA{t, root, product.CertificatePEM(root)}
+	return &testCA{t, root, product.CertificatePEM(root)}
 }
 
 // issuePEM returns a new certificate for name and its private key, both PEM-encoded.
-func (ca *dpCA) issue(name string) (certificate, key []byte) {
+func (ca *testCA) issuePEM(name string) (certificate, key []byte) {
 	c := ca.keyPair(name)
 	return product.CertificatePEM(&c), product.KeyPEM(&c)
 }
 
-func (ca *dpCA) keyPair(name string) tls.Certificate {
+func (ca *testCA) keyPair(name string) tls.Certificate {
 	return *product.Issue(ca.t, ca.root, name, name)
 }
 
-func (ca *dpCA) pool() *x509.CertPool {
+func (ca *testCA) pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(ca.root.Leaf)
 	return pool
 }
 
 // recordedRequest describes a request that a backend received, and the connection on which it arrived.
-type dpCall struct {
+type recordedRequest struct {
 	conn                   net.Conn
 	proto, sni, clientName string // clientName is the common name of the client certificate
 	path                   string
 }
 
 // recordingBackend records the connection of each request, so that tests can check the protocol, the TLS settings and connection reuse.
-type dpPeer struct {
-	dpBackend
+type recordingBackend struct {
+	testBackend
 	mu    sync.Mutex
-	calls []dpCall
+	calls []recordedRequest
 }
 
-type dpConnKey struct{}
+type connContextKey struct{}
 
 // startRecordingBackend serves HTTP/1 and HTTP/2, over TLS unless config is nil. A nil handler echoes the request.
-func dpNewPeer(t *testing.T, config *tls.Config, handler http.HandlerFunc) *dpPeer {
+func startRecordingBackend(t *testing.T, config *tls.Config, handler http.HandlerFunc) *recordingBackend {
 	t.Helper()
-	p := &dpPeer{dpBackend: dpBackend{Backend: dpEcho("peer")}}
+	p := &recordingBackend{testBackend: testBackend{Backend: newEchoHandler("peer")}}
 	if handler == nil {
 		handler = p.ServeHTTP
 	}
@@ -73,9 +73,11 @@ func dpNewPeer(t *testing.T, config *tls.Config, handler http.HandlerFunc) *dpPe
 	p.address = netip.MustParseAddrPort(l.Addr().String())
 	server := &http.Server{
 		Protocols: new(http.Protocols), TLSConfig: config, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, dpConnKey{}, c) },
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return context.WithValue(ctx, connContextKey{}, c)
+		},
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			p.note(r)
+			p.recordRequest(r)
 			handler(w, r)
 		}),
 	}
@@ -93,8 +95,8 @@ func dpNewPeer(t *testing.T, config *tls.Config, handler http.HandlerFunc) *dpPe
 	return p
 }
 
-func (p *dpPeer) note(r *http.Request) {
-	c := dpCall{conn: r.Context().Value(dpConnKey{}).(net.Conn), proto: r.Proto, path: r.URL.Path}
+func (p *recordingBackend) recordRequest(r *http.Request) {
+	c := recordedRequest{conn: r.Context().Value(connContextKey{}).(net.Conn), proto: r.Proto, path: r.URL.Path}
 	if r.TLS != nil {
 		c.sni = r.TLS.ServerName
 		if len(r.TLS.PeerCertificates) > 0 {
@@ -106,14 +108,14 @@ func (p *dpPeer) note(r *http.Request) {
 	p.calls = append(p.calls, c)
 }
 
-func (p *dpPeer) seen() []dpCall {
+func (p *recordingBackend) recorded() []recordedRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return append([]dpCall(nil), p.calls...)
+	return append([]recordedRequest(nil), p.calls...)
 }
 
 // startFastCGIBackend starts a FastCGI server and returns its address.
-func dpNewFastCGI(t *testing.T, handler http.Handler) netip.AddrPort {
+func startFastCGIBackend(t *testing.T, handler http.Handler) netip.AddrPort {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -123,40 +125,40 @@ func dpNewFastCGI(t *testing.T, handler http.Handler) netip.AddrPort {
 }
 
 // routeWithProfile returns a prefix route with a profile, which holds the settings that are fixed in nginx.conf, such as the protocol.
-func dpProtocolRoute(path string, upstream model.UpstreamID, p model.Profile) *model.Route {
-	r := dpRoute(model.PathPrefix, path, upstream)
-	r.Profile = p
+func routeWithProfile(path string, upstream model.UpstreamID, profile model.Profile) *model.Route {
+	r := newRoute(model.PathPrefix, path, upstream)
+	r.Profile = profile
 	return r
 }
 
 // reloadAndPush applies all of p.model: it reloads nginx.conf, waits for the old workers to exit, and sends the routes to the new ones.
-func (p *dpProxy) load() {
+func (p *testProxy) reloadAndPush() {
 	p.t.Helper()
-	var old []int
+	var oldWorkers []int
 	p.eventually("all workers have started", func() error {
 		// The list must be complete. A worker that is missing from it could still serve requests with the old nginx.conf.
-		if old = p.workerPIDs(); len(old) != p.model.Settings.WorkerProcesses {
-			return fmt.Errorf("%d workers", len(old))
+		if oldWorkers = p.workerPIDs(); len(oldWorkers) != p.model.Settings.WorkerProcesses {
+			return fmt.Errorf("%d workers", len(oldWorkers))
 		}
 		return nil
 	})
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 	p.push()
 }
 
 // startProxyWithModel starts nginx and makes it serve the hosts and upstreams of m.
-func dpLoad(t *testing.T, settings model.Settings, m model.Model) *dpProxy {
+func startProxyWithModel(t *testing.T, settings model.Settings, m model.Model) *testProxy {
 	t.Helper()
-	p := dpStart(t, settings)
+	p := startProxy(t, settings)
 	m.Settings, m.Listeners = settings, p.model.Listeners
 	p.model = &m
-	p.load()
+	p.reloadAndPush()
 	return p
 }
 
 // upstreamAt returns a round-robin upstream with one endpoint at each address.
-func dpAddressed(id model.UpstreamID, addresses ...netip.AddrPort) *model.Upstream {
+func upstreamAt(id model.UpstreamID, addresses ...netip.AddrPort) *model.Upstream {
 	u := &model.Upstream{ID: id, Algorithm: model.RoundRobin}
 	for _, a := range addresses {
 		u.Peers = append(u.Peers, model.Peer{Address: a, Weight: 1})

@@ -24,17 +24,17 @@ import (
 // certificate.
 //
 // serveGRPCEcho echoes each message of a gRPC stream, and ends with trailers. The header X-Saw summarizes the request.
-func dpGRPCEcho(w http.ResponseWriter, r *http.Request) {
+func serveGRPCEcho(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
 	w.Header().Set("X-Saw", strings.Join([]string{r.Proto, r.Host, r.Header.Get("X-Metadata"), r.Header.Get("X-Forwarded-For"), r.Header.Get("Te")}, "|"))
 	w.Header().Set("Trailer", "Grpc-Status, Grpc-Message")
 	flush := http.NewResponseController(w).Flush
 	for {
-		message, err := dpReadGRPC(r.Body)
+		message, err := readGRPCMessage(r.Body)
 		if err != nil {
 			break
 		}
-		_, _ = w.Write(dpGRPC(message))
+		_, _ = w.Write(encodeGRPCMessage(message))
 		_ = flush()
 	}
 	w.Header().Set("Grpc-Status", "7")
@@ -42,12 +42,12 @@ func dpGRPCEcho(w http.ResponseWriter, r *http.Request) {
 }
 
 // encodeGRPCMessage adds gRPC's five-byte prefix: a compression flag and the message's length.
-func dpGRPC(message string) []byte {
+func encodeGRPCMessage(message string) []byte {
 	b := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message)))
 	return append(b, message...)
 }
 
-func dpReadGRPC(r io.Reader) (string, error) {
+func readGRPCMessage(r io.Reader) (string, error) {
 	var head [5]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return "", err
@@ -58,13 +58,13 @@ func dpReadGRPC(r io.Reader) (string, error) {
 }
 
 // callGRPCEcho sends messages over one stream and checks each echo. It returns the fully read response, so its trailers are available.
-func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string) *http.Response {
+func callGRPCEcho(t *testing.T, p *testProxy, host, path string, messages ...string) *http.Response {
 	t.Helper()
 	client := p.httpClient(httpclient.HTTP2)
 	transport := client.Transport()
 	defer transport.CloseIdleConnections()
-	body, say := io.Pipe()
-	go func() { _, _ = say.Write(dpGRPC(messages[0])) }()
+	body, bodyWriter := io.Pipe()
+	go func() { _, _ = bodyWriter.Write(encodeGRPCMessage(messages[0])) }()
 	res := client.Open(t, httpclient.Request{
 		Method: http.MethodPost, URL: "https://" + host + path, BodyReader: body, Via: transport,
 		Header: []string{"Content-Type: application/grpc", "TE: trailers", "X-Metadata: mine", "X-Forwarded-For: 6.6.6.6"},
@@ -73,16 +73,16 @@ func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string)
 	if res.StatusCode == http.StatusOK {
 		for i, m := range messages {
 			if i > 0 { // each message waits for the previous echo, so a proxy that buffers would block here
-				if _, err := say.Write(dpGRPC(m)); err != nil {
+				if _, err := bodyWriter.Write(encodeGRPCMessage(m)); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if got, err := dpReadGRPC(res.Body); err != nil || got != m {
+			if got, err := readGRPCMessage(res.Body); err != nil || got != m {
 				t.Fatalf("message %d: %q, %v; want %q", i, got, err, m)
 			}
 		}
 	}
-	_ = say.Close()
+	_ = bodyWriter.Close()
 	if _, err := io.Copy(io.Discard, res.Body); err != nil {
 		t.Fatal(err)
 	}
@@ -93,23 +93,23 @@ func dpGRPCCall(t *testing.T, p *dpProxy, host, path string, messages ...string)
 // TLS (secure.Service) and unverified TLS (blind.Service).
 func TestGRPC(t *testing.T) {
 	t.Parallel()
-	ca := dpNewCA(t, "grpc")
-	open := dpNewPeer(t, nil, dpGRPCEcho)
-	secure := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("grpc.internal")}}, dpGRPCEcho)
+	ca := newTestCA(t, "grpc")
+	cleartext := startRecordingBackend(t, nil, serveGRPCEcho)
+	secure := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("grpc.internal")}}, serveGRPCEcho)
 	id := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "grpc.internal", ServerName: true}
-	p := dpLoad(t, dpSettings(), model.Model{
+	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Identities: []*model.Identity{id},
-		Upstreams:  sorted.Of(dpAddressed("d/clear/80", open.address), dpAddressed("d/secure/80", secure.address), dpAddressed("d/none/80")),
-		Hosts: []*model.Host{dpHost("g.test",
-			dpProtocolRoute("/clear.Service", "d/clear/80", model.Profile{Protocol: model.ProtocolGRPC}),
-			dpProtocolRoute("/secure.Service", "d/secure/80", model.Profile{Protocol: model.ProtocolGRPCS, Identity: id.ID}),
-			dpProtocolRoute("/blind.Service", "d/secure/80", model.Profile{Protocol: model.ProtocolGRPCS}),
-			dpProtocolRoute("/none.Service", "d/none/80", model.Profile{Protocol: model.ProtocolGRPC}),
+		Upstreams:  sorted.Of(upstreamAt("d/clear/80", cleartext.address), upstreamAt("d/secure/80", secure.address), upstreamAt("d/none/80")),
+		Hosts: []*model.Host{newHost("g.test",
+			routeWithProfile("/clear.Service", "d/clear/80", model.Profile{Protocol: model.ProtocolGRPC}),
+			routeWithProfile("/secure.Service", "d/secure/80", model.Profile{Protocol: model.ProtocolGRPCS, Identity: id.ID}),
+			routeWithProfile("/blind.Service", "d/secure/80", model.Profile{Protocol: model.ProtocolGRPCS}),
+			routeWithProfile("/none.Service", "d/none/80", model.Profile{Protocol: model.ProtocolGRPC}),
 		)},
 	})
 	for range 3 { // later rounds reuse the backend connections
 		for _, path := range []string{"/clear.Service/Talk", "/secure.Service/Talk", "/blind.Service/Talk"} {
-			res := dpGRPCCall(t, p, "g.test", path, "one", "two", strings.Repeat("three", 10000))
+			res := callGRPCEcho(t, p, "g.test", path, "one", "two", strings.Repeat("three", 10000))
 			if res.StatusCode != 200 || res.Trailer.Get("Grpc-Status") != "7" || res.Trailer.Get("Grpc-Message") != "done" {
 				t.Fatalf("%s: %d, trailers %v", path, res.StatusCode, res.Trailer)
 			}
@@ -118,11 +118,11 @@ func TestGRPC(t *testing.T) {
 			}
 		}
 	}
-	if res := dpGRPCCall(t, p, "g.test", "/none.Service/Talk", "one"); res.StatusCode != 503 {
+	if res := callGRPCEcho(t, p, "g.test", "/none.Service/Talk", "one"); res.StatusCode != 503 {
 		t.Errorf("without peers: %d", res.StatusCode)
 	}
 	sni := map[string]string{"/secure.Service/Talk": "grpc.internal", "/blind.Service/Talk": ""}
-	for _, c := range secure.seen() {
+	for _, c := range secure.recorded() {
 		if c.sni != sni[c.path] {
 			t.Errorf("%s sent the SNI name %q, want %q", c.path, c.sni, sni[c.path])
 		}
@@ -130,37 +130,37 @@ func TestGRPC(t *testing.T) {
 }
 
 // The proxy verifies an HTTPS backend's CA and name, and presents a client certificate if one is configured. Any TLS failure gives 502.
-func TestHTTPS(t *testing.T) {
+func TestHTTPSBackends(t *testing.T) {
 	t.Parallel()
-	good, other := dpNewCA(t, "good"), dpNewCA(t, "other")
-	plain := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{good.keyPair("api.internal")}}, nil)
-	strict := dpNewPeer(t, &tls.Config{
-		Certificates: []tls.Certificate{good.keyPair("api.internal")}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: other.pool(),
+	backendCA, otherCA := newTestCA(t, "good"), newTestCA(t, "other")
+	ordinary := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}}, nil)
+	needsClientCert := startRecordingBackend(t, &tls.Config{
+		Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: otherCA.pool(),
 		MaxVersion: tls.VersionTLS12, // TLS 1.3 rejects a client after the handshake, which nginx logs as critical
 	}, nil)
-	only13 := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{good.keyPair("api.internal")}, MinVersion: tls.VersionTLS13}, nil)
-	certificate, key := other.issue("client")
+	tls13Only := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, MinVersion: tls.VersionTLS13}, nil)
+	certificate, key := otherCA.issuePEM("client")
 	identities := []*model.Identity{
-		{ID: "00000000000a", CA: good.pem, Verify: true, Name: "api.internal"},
-		{ID: "00000000000b", CA: other.pem, Verify: true, Name: "api.internal"},  // wrong CA
-		{ID: "00000000000c", CA: good.pem, Verify: true, Name: "wrong.internal"}, // wrong name
-		{ID: "00000000000d", CA: good.pem, Verify: true, Name: "api.internal", ServerName: true, Certificate: certificate, Key: key},
-		{ID: "00000000000e", CA: other.pem, Name: "wrong.internal", ServerName: true}, // nothing is verified
-		{ID: "00000000000f", CA: good.pem, Verify: true, Name: "api.internal", Protocols: []string{"TLSv1.2"}, Ciphers: "ECDHE+AESGCM"},
+		{ID: "00000000000a", CA: backendCA.pem, Verify: true, Name: "api.internal"},
+		{ID: "00000000000b", CA: otherCA.pem, Verify: true, Name: "api.internal"},     // wrong CA
+		{ID: "00000000000c", CA: backendCA.pem, Verify: true, Name: "wrong.internal"}, // wrong name
+		{ID: "00000000000d", CA: backendCA.pem, Verify: true, Name: "api.internal", ServerName: true, Certificate: certificate, Key: key},
+		{ID: "00000000000e", CA: otherCA.pem, Name: "wrong.internal", ServerName: true}, // nothing is verified
+		{ID: "00000000000f", CA: backendCA.pem, Verify: true, Name: "api.internal", Protocols: []string{"TLSv1.2"}, Ciphers: "ECDHE+AESGCM"},
 	}
 	route := func(path string, upstream model.UpstreamID, id model.IdentityID) *model.Route {
-		return dpProtocolRoute(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
+		return routeWithProfile(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
 	}
-	h := dpHost("t.test",
+	h := newHost("t.test",
 		route("/verified", "d/plain/443", "00000000000a"), route("/ca", "d/plain/443", "00000000000b"), route("/name", "d/plain/443", "00000000000c"),
 		route("/blind", "d/plain/443", ""), route("/sni", "d/plain/443", "00000000000e"), route("/old", "d/plain/443", "00000000000f"),
 		route("/client", "d/strict/443", "00000000000d"), route("/nobody", "d/strict/443", "00000000000a"),
 		route("/new", "d/only13/443", ""), route("/mismatch", "d/only13/443", "00000000000f"),
 	)
-	p := dpLoad(t, dpSettings(), model.Model{
+	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Identities: identities, Hosts: []*model.Host{h},
 		Upstreams: sorted.Of(
-			dpAddressed("d/only13/443", only13.address), dpAddressed("d/plain/443", plain.address), dpAddressed("d/strict/443", strict.address),
+			upstreamAt("d/only13/443", tls13Only.address), upstreamAt("d/plain/443", ordinary.address), upstreamAt("d/strict/443", needsClientCert.address),
 		),
 	})
 	for _, c := range []struct {
@@ -178,7 +178,7 @@ func TestHTTPS(t *testing.T) {
 			t.Errorf("%s: %+v", c.path, got.Echo)
 		}
 	}
-	for _, c := range strict.seen() {
+	for _, c := range needsClientCert.recorded() {
 		if c.path != "/client" || c.clientName != "client" || c.sni != "api.internal" {
 			t.Errorf("the strict peer was asked for %s by %q", c.path, c.clientName)
 		}
@@ -189,49 +189,49 @@ func TestHTTPS(t *testing.T) {
 // own connections, but never a connection of another route.
 func TestIdentitiesShareNoConnection(t *testing.T) {
 	t.Parallel()
-	ca := dpNewCA(t, "ca")
-	peer := dpNewPeer(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}, ClientAuth: tls.RequestClientCert}, dpEchoAnything)
-	open := dpNewPeer(t, nil, dpEchoAnything)
-	m := model.Model{Upstreams: sorted.Of(dpAddressed("d/clear/80", open.address), dpAddressed("d/peer/443", peer.address))}
-	h := dpHost("k.test")
+	ca := newTestCA(t, "ca")
+	peer := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}, ClientAuth: tls.RequestClientCert}, discardBody)
+	cleartext := startRecordingBackend(t, nil, discardBody)
+	m := model.Model{Upstreams: sorted.Of(upstreamAt("d/clear/80", cleartext.address), upstreamAt("d/peer/443", peer.address))}
+	h := newHost("k.test")
 	want := map[string][3]string{} // by path: the protocol, SNI name and client certificate that the backend must see
-	add := func(path string, upstream model.UpstreamID, pr model.Protocol, id *model.Identity) {
-		profile := model.Profile{Protocol: pr}
-		w := [3]string{"HTTP/1.1"}
-		if pr == model.ProtocolGRPC || pr == model.ProtocolGRPCS {
-			w[0] = "HTTP/2.0"
+	addRoute := func(path string, upstream model.UpstreamID, protocol model.Protocol, id *model.Identity) {
+		profile := model.Profile{Protocol: protocol}
+		expected := [3]string{"HTTP/1.1"}
+		if protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS {
+			expected[0] = "HTTP/2.0"
 		}
 		if id != nil {
 			id.ID = model.IdentityID(fmt.Sprintf("%012x", len(m.Identities)+1))
 			m.Identities = append(m.Identities, id)
 			profile.Identity = id.ID
 			if id.ServerName {
-				w[1] = string(id.Name)
+				expected[1] = string(id.Name)
 			}
 			if len(id.Certificate) > 0 {
-				w[2] = string(id.Name)
+				expected[2] = string(id.Name)
 			}
 		}
-		want[path] = w
-		h.Routes = append(h.Routes, dpProtocolRoute(path, upstream, profile))
+		want[path] = expected
+		h.Routes = append(h.Routes, routeWithProfile(path, upstream, profile))
 	}
-	shown := func(name string) *model.Identity {
-		certificate, key := ca.issue(name)
+	withClientCert := func(name string) *model.Identity {
+		certificate, key := ca.issuePEM(name)
 		return &model.Identity{Name: model.HostName(name), Certificate: certificate, Key: key}
 	}
-	add("/name-a", "d/peer/443", model.ProtocolHTTPS, &model.Identity{Name: "a.internal", ServerName: true})
-	add("/name-b", "d/peer/443", model.ProtocolHTTPS, &model.Identity{Name: "b.internal", ServerName: true})
-	add("/shown-a", "d/peer/443", model.ProtocolHTTPS, shown("a.client"))
-	add("/shown-b", "d/peer/443", model.ProtocolHTTPS, shown("b.client"))
-	add("/nothing", "d/peer/443", model.ProtocolHTTPS, nil)
-	add("/grpcs", "d/peer/443", model.ProtocolGRPCS, nil)
-	add("/grpcs-a", "d/peer/443", model.ProtocolGRPCS, &model.Identity{Name: "a.internal", ServerName: true})
-	add("/http", "d/clear/80", model.ProtocolHTTP, nil)
-	add("/grpc", "d/clear/80", model.ProtocolGRPC, nil)
+	addRoute("/name-a", "d/peer/443", model.ProtocolHTTPS, &model.Identity{Name: "a.internal", ServerName: true})
+	addRoute("/name-b", "d/peer/443", model.ProtocolHTTPS, &model.Identity{Name: "b.internal", ServerName: true})
+	addRoute("/shown-a", "d/peer/443", model.ProtocolHTTPS, withClientCert("a.client"))
+	addRoute("/shown-b", "d/peer/443", model.ProtocolHTTPS, withClientCert("b.client"))
+	addRoute("/nothing", "d/peer/443", model.ProtocolHTTPS, nil)
+	addRoute("/grpcs", "d/peer/443", model.ProtocolGRPCS, nil)
+	addRoute("/grpcs-a", "d/peer/443", model.ProtocolGRPCS, &model.Identity{Name: "a.internal", ServerName: true})
+	addRoute("/http", "d/clear/80", model.ProtocolHTTP, nil)
+	addRoute("/grpc", "d/clear/80", model.ProtocolGRPC, nil)
 	m.Hosts = []*model.Host{h}
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.WorkerProcesses = 1 // connections can only be shared within a worker
-	p := dpLoad(t, settings, m)
+	p := startProxyWithModel(t, settings, m)
 
 	const rounds = 10
 	for range rounds {
@@ -242,7 +242,7 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 		}
 	}
 	paths, conns := map[net.Conn]string{}, map[string]map[net.Conn]bool{}
-	for _, c := range append(peer.seen(), open.seen()...) {
+	for _, c := range append(peer.recorded(), cleartext.recorded()...) {
 		if got := [3]string{c.proto, c.sni, c.clientName}; got != want[c.path] {
 			t.Errorf("%s came as %v, want %v", c.path, got, want[c.path])
 		}
@@ -262,21 +262,21 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	}
 }
 
-func dpEchoAnything(w http.ResponseWriter, r *http.Request) {
+func discardBody(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	_, _ = io.WriteString(w, "fine")
 }
 
 // If nginx.conf does not have a route's profile yet, the default profile serves the route. That profile uses cleartext HTTP, so a
 // route that needs another protocol must return 503 instead.
-func TestProfileThatIsMissing(t *testing.T) {
+func TestMissingProfileNeverDowngradesToCleartext(t *testing.T) {
 	t.Parallel()
-	open := dpNewPeer(t, nil, nil)
-	p := dpStart(t, dpSettings())
-	p.model.Upstreams = sorted.Of(dpAddressed("d/a/80", open.address))
-	p.model.Hosts = []*model.Host{dpHost("m.test",
-		dpProtocolRoute("/tls", "d/a/80", model.Profile{Protocol: model.ProtocolHTTPS}),
-		dpProtocolRoute("/buffered", "d/a/80", model.Profile{Buffering: true}),
+	cleartext := startRecordingBackend(t, nil, nil)
+	p := startProxy(t, defaultSettings())
+	p.model.Upstreams = sorted.Of(upstreamAt("d/a/80", cleartext.address))
+	p.model.Hosts = []*model.Host{newHost("m.test",
+		routeWithProfile("/tls", "d/a/80", model.Profile{Protocol: model.ProtocolHTTPS}),
+		routeWithProfile("/buffered", "d/a/80", model.Profile{Buffering: true}),
 	)}
 	p.push() // without a reload
 	if got := p.get("m.test", "/tls"); got.Status != 503 {
@@ -285,7 +285,7 @@ func TestProfileThatIsMissing(t *testing.T) {
 	if got := p.get("m.test", "/buffered"); got.Status != 200 {
 		t.Errorf("the same protocol: %d", got.Status)
 	}
-	if n := len(open.seen()); n != 1 {
+	if n := len(cleartext.recorded()); n != 1 {
 		t.Errorf("the peer saw %d requests, want 1", n)
 	}
 }
@@ -293,7 +293,7 @@ func TestProfileThatIsMissing(t *testing.T) {
 // This test checks the parameters that a FastCGI backend receives. A client must not be able to forge its IP address or set Proxy.
 func TestFastCGI(t *testing.T) {
 	t.Parallel()
-	address := dpNewFastCGI(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	address := startFastCGIBackend(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		seen := map[string]string{"METHOD": r.Method, "HOST": r.Host, "URI": r.URL.RequestURI(), "BODY": fmt.Sprint(len(body)), "REMOTE": strings.Split(r.RemoteAddr, ":")[0]}
 		for name, value := range fcgi.ProcessEnv(r) {
@@ -308,28 +308,28 @@ func TestFastCGI(t *testing.T) {
 		}
 		_ = json.NewEncoder(w).Encode(seen)
 	}))
-	value := `a"b\c';{}#`
+	specialCharacters := `a"b\c';{}#`
 	params := &model.FastCGI{ID: "0123456789ab", Index: "start.php", Params: []model.FastCGIParam{
-		{Name: "APP_EVIL", Value: value}, {Name: "APP_HOST", Variable: "host"}, {Name: "APP_SCRIPT", Variable: "fastcgi_script_name"}, {Name: "SCRIPT_FILENAME", Value: "/var/www/index.php"},
+		{Name: "APP_EVIL", Value: specialCharacters}, {Name: "APP_HOST", Variable: "host"}, {Name: "APP_SCRIPT", Variable: "fastcgi_script_name"}, {Name: "SCRIPT_FILENAME", Value: "/var/www/index.php"},
 		{Name: "SERVER_NAME", Value: "own.name"},
 	}}
-	p := dpLoad(t, dpSettings(), model.Model{
-		FastCGI: []*model.FastCGI{params}, Upstreams: sorted.Of(dpAddressed("d/php/9000", address)),
-		Hosts: []*model.Host{dpHost("f.test",
-			dpProtocolRoute("/app", "d/php/9000", model.Profile{Protocol: model.ProtocolFastCGI, FastCGI: params.ID}),
-			dpProtocolRoute("/bare", "d/php/9000", model.Profile{Protocol: model.ProtocolFastCGI, Buffering: true}),
+	p := startProxyWithModel(t, defaultSettings(), model.Model{
+		FastCGI: []*model.FastCGI{params}, Upstreams: sorted.Of(upstreamAt("d/php/9000", address)),
+		Hosts: []*model.Host{newHost("f.test",
+			routeWithProfile("/app", "d/php/9000", model.Profile{Protocol: model.ProtocolFastCGI, FastCGI: params.ID}),
+			routeWithProfile("/bare", "d/php/9000", model.Profile{Protocol: model.ProtocolFastCGI, Buffering: true}),
 		)},
 	})
-	ask := func(r dpRequest) (httpclient.Response, map[string]string) {
+	sendAndDecode := func(r testRequest) (httpclient.Response, map[string]string) {
 		t.Helper()
-		got := p.do(r)
+		got := p.send(r)
 		seen := map[string]string{}
 		if err := json.Unmarshal([]byte(got.Body), &seen); err != nil {
 			t.Fatalf("%d %q: %v", got.Status, got.Body, err)
 		}
 		return got, seen
 	}
-	got, seen := ask(dpRequest{
+	got, seen := sendAndDecode(testRequest{
 		method: http.MethodPost, host: "f.test", path: "/app/?q=1", body: bytes.NewReader(make([]byte, 100_000)),
 		header: map[string]string{"Proxy": "http://evil", "X-Forwarded-For": "6.6.6.6", "X-Real-IP": "6.6.6.6", "X-Own": "mine"},
 	})
@@ -337,7 +337,7 @@ func TestFastCGI(t *testing.T) {
 		t.Fatalf("%d %v", got.Status, got.Header)
 	}
 	for name, want := range map[string]string{
-		"METHOD": "POST", "HOST": "f.test", "URI": "/app/?q=1", "BODY": "100000", "REMOTE": "127.0.0.1", "APP_EVIL": value, "APP_HOST": "f.test",
+		"METHOD": "POST", "HOST": "f.test", "URI": "/app/?q=1", "BODY": "100000", "REMOTE": "127.0.0.1", "APP_EVIL": specialCharacters, "APP_HOST": "f.test",
 		"SCRIPT_FILENAME": "/var/www/index.php", "APP_SCRIPT": "/app/start.php", "SERVER_NAME": "own.name", "DOCUMENT_URI": "/app/",
 		"GATEWAY_INTERFACE": "CGI/1.1", "REDIRECT_STATUS": "200", "REQUEST_SCHEME": "http", "Header X-Forwarded-For": "127.0.0.1",
 		"Header X-Real-Ip": "127.0.0.1", "Header X-Original-Forwarded-For": "6.6.6.6", "Header X-Own": "mine", "Header X-Forwarded-Proto": "http",
@@ -347,15 +347,15 @@ func TestFastCGI(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, seen[name], want)
 		}
 	}
-	if got, seen = ask(dpRequest{host: "f.test", path: "/app/fail", tls: true, http2: true}); got.Status != http.StatusTeapot ||
+	if got, seen = sendAndDecode(testRequest{host: "f.test", path: "/app/fail", tls: true, http2: true}); got.Status != http.StatusTeapot ||
 		seen["REQUEST_SCHEME"] != "https" {
 		t.Errorf("a status of the peer: %d, %v", got.Status, seen)
 	}
-	if _, seen = ask(dpRequest{host: "f.test", path: "/bare/x.php"}); seen["URI"] != "/bare/x.php" || seen["SERVER_NAME"] != "f.test" {
+	if _, seen = sendAndDecode(testRequest{host: "f.test", path: "/bare/x.php"}); seen["URI"] != "/bare/x.php" || seen["SERVER_NAME"] != "f.test" {
 		t.Errorf("without parameters: %v", seen)
 	}
 	// FastCGI needs the body's length, so nginx must buffer a chunked request. MultiReader hides the length from the client.
-	if _, seen = ask(dpRequest{method: http.MethodPut, host: "f.test", path: "/app/x", body: io.MultiReader(bytes.NewReader(make([]byte, 70_000)))}); seen["BODY"] != "70000" {
+	if _, seen = sendAndDecode(testRequest{method: http.MethodPut, host: "f.test", path: "/app/x", body: io.MultiReader(bytes.NewReader(make([]byte, 70_000)))}); seen["BODY"] != "70000" {
 		t.Errorf("chunks: %v", seen)
 	}
 }
@@ -363,24 +363,24 @@ func TestFastCGI(t *testing.T) {
 // A request is retried only for the conditions in Profile.RetryOn. Each upstream has one failing and one healthy backend.
 func TestRetryConditions(t *testing.T) {
 	t.Parallel()
-	answer := func(status int) *dpPeer {
-		return dpNewPeer(t, nil, func(w http.ResponseWriter, r *http.Request) {
+	backendWithStatus := func(status int) *recordingBackend {
+		return startRecordingBackend(t, nil, func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			w.WriteHeader(status)
 		})
 	}
-	ok, bad, gone := answer(200), answer(502), answer(404)
-	both := func(id model.UpstreamID, sick *dpPeer) *model.Upstream {
-		u := dpAddressed(id, sick.address, ok.address)
+	ok, bad, gone := backendWithStatus(200), backendWithStatus(502), backendWithStatus(404)
+	pairWithHealthy := func(id model.UpstreamID, failing *recordingBackend) *model.Upstream {
+		u := upstreamAt(id, failing.address, ok.address)
 		u.Ejection.Off, u.Budget.Unlimited = true, true
 		return u
 	}
 	route := func(path string, upstream model.UpstreamID, on model.RetryOn) *model.Route {
-		return dpProtocolRoute(path, upstream, model.Profile{RetryOn: on})
+		return routeWithProfile(path, upstream, model.Profile{RetryOn: on})
 	}
-	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: sorted.Of(both("d/bad/80", bad), both("d/gone/80", gone)),
-		Hosts: []*model.Host{dpHost("r.test",
+	p := startProxyWithModel(t, defaultSettings(), model.Model{
+		Upstreams: sorted.Of(pairWithHealthy("d/bad/80", bad), pairWithHealthy("d/gone/80", gone)),
+		Hosts: []*model.Host{newHost("r.test",
 			route("/502", "d/bad/80", model.RetryError|model.Retry502), route("/default", "d/bad/80", 0),
 			route("/404", "d/gone/80", model.Retry404), route("/never", "d/gone/80", model.RetryNever),
 		)},
@@ -398,19 +398,19 @@ func TestRetryConditions(t *testing.T) {
 	}
 }
 
-func TestHTTP10ToPeers(t *testing.T) {
+func TestProfileSelectsHTTP10ForBackends(t *testing.T) {
 	t.Parallel()
-	peer := dpNewPeer(t, nil, nil)
-	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: sorted.Of(dpAddressed("d/a/80", peer.address)),
-		Hosts: []*model.Host{dpHost("v.test",
-			dpProtocolRoute("/old", "d/a/80", model.Profile{HTTP10: true}), dpProtocolRoute("/new", "d/a/80", model.Profile{}))},
+	peer := startRecordingBackend(t, nil, nil)
+	p := startProxyWithModel(t, defaultSettings(), model.Model{
+		Upstreams: sorted.Of(upstreamAt("d/a/80", peer.address)),
+		Hosts: []*model.Host{newHost("v.test",
+			routeWithProfile("/old", "d/a/80", model.Profile{HTTP10: true}), routeWithProfile("/new", "d/a/80", model.Profile{}))},
 	})
 	for range 2 {
 		p.get("v.test", "/old")
 		p.get("v.test", "/new")
 	}
-	for _, c := range peer.seen() {
+	for _, c := range peer.recorded() {
 		if want := map[string]string{"/old": "HTTP/1.0", "/new": "HTTP/1.1"}[c.path]; c.proto != want {
 			t.Errorf("%s came as %s, want %s", c.path, c.proto, want)
 		}
@@ -419,20 +419,20 @@ func TestHTTP10ToPeers(t *testing.T) {
 
 // The proxy must ignore X-Accel-Redirect. Otherwise, a backend could bypass the router and send the request into another tenant's
 // profile, which may have that tenant's client certificate.
-func TestPeersCannotRedirectInside(t *testing.T) {
+func TestXAccelRedirectIsIgnored(t *testing.T) {
 	t.Parallel()
 	target := model.Profile{Buffering: true}
-	peer := dpNewPeer(t, nil, func(w http.ResponseWriter, r *http.Request) {
+	peer := startRecordingBackend(t, nil, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Accel-Redirect", r.Header.Get("X-Want"))
 		_, _ = w.Write([]byte("the answer itself"))
 	})
-	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: sorted.Of(dpAddressed("d/a/80", peer.address)),
-		Hosts:     []*model.Host{dpHost("x.test", dpProtocolRoute("/plain", "d/a/80", model.Profile{}), dpProtocolRoute("/named", "d/a/80", target))},
+	p := startProxyWithModel(t, defaultSettings(), model.Model{
+		Upstreams: sorted.Of(upstreamAt("d/a/80", peer.address)),
+		Hosts:     []*model.Host{newHost("x.test", routeWithProfile("/plain", "d/a/80", model.Profile{}), routeWithProfile("/named", "d/a/80", target))},
 	})
 	for _, path := range []string{"/plain", "/named"} {
 		for _, want := range []string{"@" + target.Name(), "/named", "/nowhere"} {
-			got := p.do(dpRequest{host: "x.test", path: path, header: map[string]string{"X-Want": want}})
+			got := p.send(testRequest{host: "x.test", path: path, header: map[string]string{"X-Want": want}})
 			if got.Status != 200 || got.Body != "the answer itself" || got.Header.Get("X-Accel-Redirect") != "" {
 				t.Errorf("%s to %s: %d %q", path, want, got.Status, got.Body)
 			}
@@ -444,22 +444,22 @@ func TestPeersCannotRedirectInside(t *testing.T) {
 // default of older releases. 40 KiB of headers need a larger buffer.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
 	t.Parallel()
-	const cookie = 4 << 10
+	const cookieSize = 4 << 10
 	cookies := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n, _ := strconv.Atoi(r.Header.Get("Cookies"))
 		for i := range n {
-			w.Header().Add("Set-Cookie", fmt.Sprintf("c%d=%s", i, strings.Repeat("X", cookie)))
+			w.Header().Add("Set-Cookie", fmt.Sprintf("c%d=%s", i, strings.Repeat("X", cookieSize)))
 		}
 	})
-	p := dpLoad(t, dpSettings(), model.Model{
-		Upstreams: sorted.Of(dpAddressed("d/a/80", dpNewPeer(t, nil, cookies).address), dpAddressed("d/php/80", dpNewFastCGI(t, cookies))),
-		Hosts: []*model.Host{dpHost("b.test",
-			dpProtocolRoute("/default", "d/a/80", model.Profile{}),
-			dpProtocolRoute("/stored", "d/a/80", model.Profile{Buffering: true, BufferSize: 8, Buffers: 2, BusyBuffers: 8}),
-			dpProtocolRoute("/grpc", "d/a/80", model.Profile{Protocol: model.ProtocolGRPC}),
-			dpProtocolRoute("/fastcgi", "d/php/80", model.Profile{Protocol: model.ProtocolFastCGI}),
-			dpProtocolRoute("/large", "d/a/80", model.Profile{BufferSize: 64}),
-			dpProtocolRoute("/small", "d/a/80", model.Profile{BufferSize: 4}),
+	p := startProxyWithModel(t, defaultSettings(), model.Model{
+		Upstreams: sorted.Of(upstreamAt("d/a/80", startRecordingBackend(t, nil, cookies).address), upstreamAt("d/php/80", startFastCGIBackend(t, cookies))),
+		Hosts: []*model.Host{newHost("b.test",
+			routeWithProfile("/default", "d/a/80", model.Profile{}),
+			routeWithProfile("/stored", "d/a/80", model.Profile{Buffering: true, BufferSize: 8, Buffers: 2, BusyBuffers: 8}),
+			routeWithProfile("/grpc", "d/a/80", model.Profile{Protocol: model.ProtocolGRPC}),
+			routeWithProfile("/fastcgi", "d/php/80", model.Profile{Protocol: model.ProtocolFastCGI}),
+			routeWithProfile("/large", "d/a/80", model.Profile{BufferSize: 64}),
+			routeWithProfile("/small", "d/a/80", model.Profile{BufferSize: 4}),
 		)},
 	})
 	for _, c := range []struct {
@@ -467,7 +467,7 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 		cookies, want int
 	}{{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502}, {"/large", 10, 200}, {"/small", 1, 502}} {
 		for _, http2 := range []bool{false, true} {
-			got := p.do(dpRequest{host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2})
+			got := p.send(testRequest{host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2})
 			if n := len(got.Header.Values("Set-Cookie")); got.Status != c.want || c.want == 200 && n != c.cookies {
 				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d with %d cookies, want %d", c.path, c.cookies, http2, got.Status, n, c.want)
 			}

@@ -38,54 +38,54 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run)) }
 //
 // The test plays the role of the daemon. It edits the model, and then calls push to send routes and upstreams through the control
 // socket, or reload to apply a change of nginx.conf.
-type dpProxy struct {
+type testProxy struct {
 	// expectedError is the text of a system error that the test causes on purpose. nginx may log it without failing the test.
 	expectedError string
 
-	t        *testing.T
-	dir      string
-	layout   nginxconf.Layout // file paths and nginx features
-	model    *model.Model     // the desired configuration
-	cmd      *exec.Cmd
-	control  *http.Transport // connects to the control socket
-	revision uint64          // the number of the latest push
-	killed   []int           // PIDs of workers that the test killed; nginx's alerts about them are expected
-	http     netip.AddrPort
-	https    netip.AddrPort
-	inside   *netns.Namespace // nginx's network namespace, or nil for the test's own
+	t          *testing.T
+	dir        string
+	layout     nginxconf.Layout // file paths and nginx features
+	model      *model.Model     // the desired configuration
+	cmd        *exec.Cmd
+	control    *http.Transport // connects to the control socket
+	revision   uint64          // the number of the latest push
+	killedPIDs []int           // PIDs of workers that the test killed; nginx's alerts about them are expected
+	http       netip.AddrPort
+	https      netip.AddrPort
+	namespace  *netns.Namespace // nginx's network namespace, or nil for the test's own
 }
 
 // dial opens a TCP connection from within the proxy's network namespace.
-func (p *dpProxy) dial(ctx context.Context, address netip.AddrPort) (conn net.Conn, err error) {
+func (p *testProxy) dial(ctx context.Context, address netip.AddrPort) (conn net.Conn, err error) {
 	connect := func() error {
 		conn, err = (&net.Dialer{}).DialContext(ctx, "tcp", address.String())
 		return err
 	}
-	if p.inside == nil {
+	if p.namespace == nil {
 		err = connect()
 	} else {
-		err = p.inside.Do(connect)
+		err = p.namespace.Do(connect)
 	}
 	return conn, err
 }
 
 // detectNginx locates the nginx binary and its features once, in the same way as the daemon.
-var dpFind = sync.OnceValues(func() (nginxproc.Installation, error) {
+var detectNginx = sync.OnceValues(func() (nginxproc.Installation, error) {
 	return nginxproc.Detect(context.Background(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 })
 
 // installedNginx returns the nginx under test, or skips the test if none is installed.
-func dpInstallation(t *testing.T) nginxproc.Installation {
+func installedNginx(t *testing.T) nginxproc.Installation {
 	t.Helper()
-	found, err := dpFind()
+	found, err := detectNginx()
 	needs.OrSkip(t, err)
 	return found
 }
 
 // newTestLayout returns a layout for the installed nginx, with every file below dir.
-func dpLayout(t *testing.T, dir string) nginxconf.Layout {
+func newTestLayout(t *testing.T, dir string) nginxconf.Layout {
 	t.Helper()
-	found := dpInstallation(t)
+	found := installedNginx(t)
 	l := nginxconf.Layout{
 		HTTP2Directive: found.Features.HTTP2Directive, HTTP3: found.Features.HTTP3, NoThreads: found.Features.NoThreads,
 		Modules: found.Modules, LuaPath: found.LuaPath, LuaCPath: found.LuaCPath,
@@ -103,11 +103,11 @@ func dpLayout(t *testing.T, dir string) nginxconf.Layout {
 }
 
 // defaultSettings returns the settings of a small proxy with two workers.
-func dpSettings() model.Settings {
-	native := model.DefaultHTTP()
-	native.Pool.Timeout = time.Minute // tests of reused connections must also pass on a busy machine
+func defaultSettings() model.Settings {
+	httpSettings := model.DefaultHTTP()
+	httpSettings.Pool.Timeout = time.Minute // tests of reused connections must also pass on a busy machine
 	return model.Settings{
-		HTTP:            native,
+		HTTP:            httpSettings,
 		WorkerProcesses: 2, WorkerConnections: 1024, StateMemoryBytes: 8 << 20, RedirectPort: 443,
 		HSTS:                  model.HSTS{Enabled: true, MaxAge: 31536000 * time.Second, IncludeSubdomains: true},
 		NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"},
@@ -116,18 +116,18 @@ func dpSettings() model.Settings {
 
 // startProxy starts nginx without routes, with an HTTP and an HTTPS listener on free ports. profiles are sets of per-route nginx
 // settings to include in nginx.conf, so that routes can use them without a reload.
-func dpStart(t *testing.T, settings model.Settings, profiles ...model.Profile) *dpProxy {
+func startProxy(t *testing.T, settings model.Settings, profiles ...model.Profile) *testProxy {
 	t.Helper()
-	return dpStartIn(t, nil, settings, profiles...)
+	return startProxyIn(t, nil, settings, profiles...)
 }
 
 // startProxyIn is like startProxy, but runs nginx in a network namespace unless namespace is nil.
-func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, profiles ...model.Profile) *dpProxy {
+func startProxyIn(t *testing.T, namespace *netns.Namespace, settings model.Settings, profiles ...model.Profile) *testProxy {
 	t.Helper()
 	dir := t.TempDir()
-	p := &dpProxy{
-		t: t, dir: dir, layout: dpLayout(t, dir),
-		http: dpFreePort(t), https: dpFreePort(t), inside: inside,
+	p := &testProxy{
+		t: t, dir: dir, layout: newTestLayout(t, dir),
+		http: freeAddress(t), https: freeAddress(t), namespace: namespace,
 	}
 	p.layout.KeepProfiles = profiles
 	p.model = &model.Model{Settings: settings, Listeners: []model.Listener{
@@ -135,15 +135,15 @@ func dpStartIn(t *testing.T, inside *netns.Namespace, settings model.Settings, p
 	}}
 	p.control = httpclient.Unix(p.layout.ControlSocket).Transport()
 	product.Must(t, lua.Write(dir+"/lua"))
-	dpWriteCertificate(t, p.layout.DefaultCertificate, p.layout.DefaultKey, "default.invalid")
+	writeCertificateFiles(t, p.layout.DefaultCertificate, p.layout.DefaultKey, "default.invalid")
 	p.writeConf()
-	p.run()
-	t.Cleanup(p.end)
+	p.startNginx()
+	t.Cleanup(p.stopAndCheckLog)
 	return p
 }
 
 // writeConf renders the model, and writes nginx.conf and the files that it refers to.
-func (p *dpProxy) writeConf() nginxconf.Config {
+func (p *testProxy) writeConf() nginxconf.Config {
 	p.t.Helper()
 	c, err := nginxconf.Render(p.model, p.layout)
 	product.Must(p.t, err)
@@ -156,21 +156,21 @@ func (p *dpProxy) writeConf() nginxconf.Config {
 	return c
 }
 
-// run starts nginx and waits until all workers have started.
-func (p *dpProxy) run() {
+// startNginx starts nginx and waits until all workers have started.
+func (p *testProxy) startNginx() {
 	p.t.Helper()
 	for _, s := range p.layout.Sockets() {
 		_ = os.Remove(s)
 	}
-	p.cmd = exec.Command(dpInstallation(p.t).Binary, "-p", p.dir, "-c", p.dir+"/nginx.conf", "-e", p.dir+"/error.log")
+	p.cmd = exec.Command(installedNginx(p.t).Binary, "-p", p.dir, "-c", p.dir+"/nginx.conf", "-e", p.dir+"/error.log")
 	p.cmd.Stdout, p.cmd.Stderr = os.Stderr, os.Stderr
 	start := p.cmd.Start
-	if p.inside != nil {
-		start = func() error { return p.inside.Start(p.cmd) }
+	if p.namespace != nil {
+		start = func() error { return p.namespace.Start(p.cmd) }
 	}
 	product.Must(p.t, start())
 	p.eventually("nginx answers", func() error {
-		_, err := p.call(http.MethodGet, "/v1/state", nil, nil)
+		_, err := p.callControl(http.MethodGet, "/v1/state", nil, nil)
 		return err
 	})
 	p.eventually("all workers report", func() error {
@@ -183,7 +183,7 @@ func (p *dpProxy) run() {
 
 // awaitIdleWorkers waits until no worker is running (state R) or waiting for the disk (state D). Tests need it because nginx runs a
 // request's log phase after the client already has the response.
-func (p *dpProxy) idle() {
+func (p *testProxy) awaitIdleWorkers() {
 	p.t.Helper()
 	for _, pid := range p.workerPIDs() {
 		p.eventually("the worker is idle", func() error {
@@ -197,7 +197,7 @@ func (p *dpProxy) idle() {
 }
 
 // stopAndCheckLog stops nginx, and fails the test if the error log has an unexpected alert or Lua error.
-func (p *dpProxy) end() {
+func (p *testProxy) stopAndCheckLog() {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	_ = p.cmd.Wait()
 	p.control.CloseIdleConnections()
@@ -208,7 +208,7 @@ func (p *dpProxy) end() {
 		if stopping && isCausedByFastShutdown(line) {
 			continue
 		}
-		if p.tellsOfKilled(line) || p.expectedError != "" && strings.Contains(line, p.expectedError) {
+		if p.isAboutKilledWorker(line) || p.expectedError != "" && strings.Contains(line, p.expectedError) {
 			continue
 		}
 		if strings.Contains(line, "[alert]") || strings.Contains(line, "[crit]") || strings.Contains(line, "[emerg]") ||
@@ -229,15 +229,15 @@ func isCausedByFastShutdown(line string) bool {
 }
 
 // isAboutKilledWorker reports whether a log line is nginx's alert about a worker that the test killed.
-func (p *dpProxy) tellsOfKilled(line string) bool {
-	return slices.ContainsFunc(p.killed, func(pid int) bool {
+func (p *testProxy) isAboutKilledWorker(line string) bool {
+	return slices.ContainsFunc(p.killedPIDs, func(pid int) bool {
 		return strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(": worker process %d exited on signal 9", pid)) ||
 			strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(" was locked by %d", pid)) // the master unlocks the dict
 	})
 }
 
 // kill simulates a crash by killing the master process and all workers.
-func (p *dpProxy) kill() {
+func (p *testProxy) kill() {
 	p.t.Helper()
 	pids := append([]int{p.cmd.Process.Pid}, p.workerPIDs()...)
 	for _, pid := range pids {
@@ -257,14 +257,14 @@ func (p *dpProxy) kill() {
 	p.control.CloseIdleConnections()
 }
 
-func (p *dpProxy) workerPIDs() []int {
+func (p *testProxy) workerPIDs() []int {
 	p.t.Helper()
 	return product.Children(p.t, p.cmd.Process.Pid)
 }
 
 // errorLog returns nginx's error log. New lines first go to a queue file, from which a timer in nginx moves them to the log. errorLog
 // waits up to two seconds for that, and appends any lines that are still queued.
-func (p *dpProxy) errorLog() string {
+func (p *testProxy) errorLog() string {
 	var queued []byte
 	_ = product.Poll(2*time.Second, func() error {
 		queued, _ = os.ReadFile(p.dir + "/errors.queue") // a missing file counts as empty
@@ -281,40 +281,40 @@ func (p *dpProxy) errorLog() string {
 }
 
 // eventually polls until check returns nil. On a timeout, it fails the test with the description and the last error.
-func (p *dpProxy) eventually(what string, check func() error) {
+func (p *testProxy) eventually(description string, check func() error) {
 	p.t.Helper()
 	if err := product.Poll(product.WaitTimeout, check); err != nil {
-		p.t.Fatalf("%s: %v", what, err)
+		p.t.Fatalf("%s: %v", description, err)
 	}
 }
 
 // callControl sends a request to the control socket. As the protocol requires, it retries if the worker that responds is exiting.
-func (p *dpProxy) call(method, path string, header map[string]string, body []byte) (a httpclient.Response, err error) {
+func (p *testProxy) callControl(method, path string, header map[string]string, body []byte) (response httpclient.Response, err error) {
 	product.Until(p.t, "a worker answers that is not exiting", func() bool {
-		a, err = p.callOnce(method, path, header, body)
-		return err != nil || a.Status != http.StatusServiceUnavailable || !strings.Contains(a.Body, `"exiting"`)
+		response, err = p.callControlOnce(method, path, header, body)
+		return err != nil || response.Status != http.StatusServiceUnavailable || !strings.Contains(response.Body, `"exiting"`)
 	})
-	return a, err
+	return response, err
 }
 
-func (p *dpProxy) callOnce(method, path string, header map[string]string, body []byte) (httpclient.Response, error) {
+func (p *testProxy) callControlOnce(method, path string, header map[string]string, body []byte) (httpclient.Response, error) {
 	got := httpclient.Client{}.Do(context.Background(), httpclient.Request{
 		Method: method, URL: "http://control" + path, Header: httpclient.HeaderLines(header), Body: string(body), Via: p.control,
 	})
 	return got, got.Err
 }
 
-func (p *dpProxy) must(method, path string, header map[string]string, body []byte) httpclient.Response {
+func (p *testProxy) mustCallControl(method, path string, header map[string]string, body []byte) httpclient.Response {
 	p.t.Helper()
-	a, err := p.call(method, path, header, body)
+	response, err := p.callControl(method, path, header, body)
 	if err != nil {
 		p.t.Fatalf("%s %s: %v", method, path, err)
 	}
-	return a
+	return response
 }
 
 // proxyState is the response to GET /v1/state. Generation identifies a version of nginx.conf, and Revision identifies a push.
-type dpState struct {
+type proxyState struct {
 	Boot, LuaBuild, Generation, NginxVersion, Pusher string
 	Schema, MasterPid                                int
 	Revision                                         uint64
@@ -331,24 +331,24 @@ type dpState struct {
 	}
 }
 
-func (p *dpProxy) state() dpState {
+func (p *testProxy) state() proxyState {
 	p.t.Helper()
-	a := p.must(http.MethodGet, "/v1/state", nil, nil)
-	var s dpState
-	if err := json.Unmarshal([]byte(a.Body), &s); err != nil {
-		p.t.Fatalf("GET /v1/state: %v\n%s", err, a.Body)
+	response := p.mustCallControl(http.MethodGet, "/v1/state", nil, nil)
+	var s proxyState
+	if err := json.Unmarshal([]byte(response.Body), &s); err != nil {
+		p.t.Fatalf("GET /v1/state: %v\n%s", err, response.Body)
 	}
 	return s
 }
 
 // storedKeys lists the proxy's state, which is content-addressed: a pointer such as "host/a.test" holds a hash, and a body holds the
 // encoded object with that hash. It returns the hash of each pointer, and the set of the hashes of all bodies.
-func (p *dpProxy) keys() (map[string]string, map[string]bool) {
+func (p *testProxy) storedKeys() (map[string]string, map[string]bool) {
 	p.t.Helper()
 	pointers, bodies := map[string]string{}, map[string]bool{}
-	for line := range strings.Lines(string(p.must(http.MethodGet, "/v1/keys", nil, nil).Body)) {
-		key, hash, pointer := strings.Cut(strings.TrimSpace(line), " ")
-		if pointer {
+	for line := range strings.Lines(string(p.mustCallControl(http.MethodGet, "/v1/keys", nil, nil).Body)) {
+		key, hash, isPointer := strings.Cut(strings.TrimSpace(line), " ")
+		if isPointer {
 			pointers[key] = hash
 		} else {
 			bodies[strings.TrimPrefix(key, "body/")] = true
@@ -359,45 +359,45 @@ func (p *dpProxy) keys() (map[string]string, map[string]bool) {
 
 // diffRecords returns the records of a push that changes the proxy's state into the model. They are ordered so that nothing refers to
 // a missing object: new bodies, pointers, pointers to objects that refer to other objects, the commit, and finally deletions.
-func (p *dpProxy) records(revision uint64) []luastate.Record {
+func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	p.t.Helper()
-	pointers, bodies := p.keys()
-	var add, set, late, del, drop []luastate.Record
+	pointers, bodies := p.storedKeys()
+	var newBodies, leafPointers, referringPointers, deletedPointers, droppedBodies []luastate.Record
 	used := map[string]bool{}
-	for _, o := range luastate.NewEncoder().Encode(p.model).Objects() {
-		had, known := pointers[o.Pointer]
-		delete(pointers, o.Pointer)
-		if o.Keep {
-			used[had] = true
+	for _, object := range luastate.NewEncoder().Encode(p.model).Objects() {
+		storedHash, known := pointers[object.Pointer]
+		delete(pointers, object.Pointer)
+		if object.Keep {
+			used[storedHash] = true
 			continue
 		}
-		if !bodies[o.Hash] && !used[o.Hash] {
-			add = append(add, luastate.Record{Op: luastate.OpBody, Key: o.Hash, Value: o.Body})
+		if !bodies[object.Hash] && !used[object.Hash] {
+			newBodies = append(newBodies, luastate.Record{Op: luastate.OpBody, Key: object.Hash, Value: object.Body})
 		}
-		used[o.Hash] = true
-		if known && had == o.Hash {
+		used[object.Hash] = true
+		if known && storedHash == object.Hash {
 			continue
 		}
-		r := luastate.Record{Op: luastate.OpPointer, Key: o.Pointer, Value: []byte(o.Hash)}
-		if luastate.Referring(o.Pointer) {
-			late = append(late, r)
+		r := luastate.Record{Op: luastate.OpPointer, Key: object.Pointer, Value: []byte(object.Hash)}
+		if luastate.HasReferences(object.Pointer) {
+			referringPointers = append(referringPointers, r)
 		} else {
-			set = append(set, r)
+			leafPointers = append(leafPointers, r)
 		}
 	}
 	for name := range pointers {
-		del = append(del, luastate.Record{Op: luastate.OpDelete, Key: name})
+		deletedPointers = append(deletedPointers, luastate.Record{Op: luastate.OpDelete, Key: name})
 	}
 	for hash := range bodies {
 		if !used[hash] {
-			drop = append(drop, luastate.Record{Op: luastate.OpDrop, Key: hash})
+			droppedBodies = append(droppedBodies, luastate.Record{Op: luastate.OpDrop, Key: hash})
 		}
 	}
 	commit := luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)}
-	return slices.Concat(add, set, late, []luastate.Record{commit}, del, drop)
+	return slices.Concat(newBodies, leafPointers, referringPointers, []luastate.Record{commit}, deletedPointers, droppedBodies)
 }
 
-func dpEncode(records []luastate.Record) []byte {
+func encodeRecords(records []luastate.Record) []byte {
 	var b []byte
 	for _, r := range records {
 		b = luastate.AppendRecord(b, r)
@@ -405,8 +405,8 @@ func dpEncode(records []luastate.Record) []byte {
 	return b
 }
 
-// dpParts encodes records in parts of about size bytes.
-func dpParts(records []luastate.Record, size int) [][]byte {
+// encodeInParts encodes records in parts of about size bytes.
+func encodeInParts(records []luastate.Record, size int) [][]byte {
 	parts := [][]byte{nil}
 	for _, r := range records {
 		last := len(parts) - 1
@@ -421,7 +421,7 @@ func dpParts(records []luastate.Record, size int) [][]byte {
 
 // pushHeaders returns the headers for one part of a push. base is the revision that the proxy must have, or "*" for any. part has the
 // form "2/3".
-func dpHeaders(revision uint64, base, part string) map[string]string {
+func pushHeaders(revision uint64, base, part string) map[string]string {
 	return map[string]string{
 		"X-Headgate-Schema": "1", "X-Headgate-Pusher": "test", "X-Headgate-Base": base,
 		"X-Headgate-Revision": strconv.FormatUint(revision, 10), "X-Headgate-Part": part,
@@ -429,28 +429,28 @@ func dpHeaders(revision uint64, base, part string) map[string]string {
 }
 
 // tryPush sends the model to the running workers. It returns the response to the last part, or to the first part that is rejected.
-func (p *dpProxy) tryPush() httpclient.Response {
+func (p *testProxy) tryPush() httpclient.Response {
 	p.t.Helper()
 	p.revision++
-	parts := dpParts(p.records(p.revision), 256<<10)
+	parts := encodeInParts(p.diffRecords(p.revision), 256<<10)
 	for i, part := range parts {
-		a := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
-		if a.Status != http.StatusAccepted || i == len(parts)-1 {
-			return a
+		response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
+		if response.Status != http.StatusAccepted || i == len(parts)-1 {
+			return response
 		}
 	}
 	return httpclient.Response{}
 }
 
-func (p *dpProxy) push() {
+func (p *testProxy) push() {
 	p.t.Helper()
-	if a := p.tryPush(); a.Status != http.StatusOK {
-		p.t.Fatalf("push of revision %d: %d %s", p.revision, a.Status, a.Body)
+	if response := p.tryPush(); response.Status != http.StatusOK {
+		p.t.Fatalf("push of revision %d: %d %s", p.revision, response.Status, response.Body)
 	}
 }
 
 // reload writes nginx.conf, signals nginx, and waits until all new workers run.
-func (p *dpProxy) reload() nginxconf.Config {
+func (p *testProxy) reload() nginxconf.Config {
 	p.t.Helper()
 	c := p.writeConf()
 	product.Must(p.t, p.cmd.Process.Signal(syscall.SIGHUP))
@@ -471,11 +471,11 @@ func (p *dpProxy) reload() nginxconf.Config {
 }
 
 // awaitWorkersExit waits until the given workers have exited. For about 100 ms after a reload, old workers still accept connections.
-func (p *dpProxy) settle(old []int) {
+func (p *testProxy) awaitWorkersExit(oldPIDs []int) {
 	p.t.Helper()
 	p.eventually("the old workers are gone", func() error {
 		for _, pid := range p.workerPIDs() {
-			if slices.Contains(old, pid) {
+			if slices.Contains(oldPIDs, pid) {
 				return fmt.Errorf("worker %d is still there", pid)
 			}
 		}
@@ -484,24 +484,24 @@ func (p *dpProxy) settle(old []int) {
 }
 
 // freeAddress reserves an address that refuses connections until the test listens on it.
-func dpFreePort(t *testing.T) netip.AddrPort { return netip.MustParseAddrPort(product.FreeAddress(t)) }
+func freeAddress(t *testing.T) netip.AddrPort { return netip.MustParseAddrPort(product.FreeAddress(t)) }
 
-// dpCertificate makes a self-signed certificate for names.
-func dpCertificate(t *testing.T, id model.CertificateID, names ...string) *model.Certificate {
+// selfSignedCertificate makes a self-signed certificate for names.
+func selfSignedCertificate(t *testing.T, id model.CertificateID, names ...string) *model.Certificate {
 	t.Helper()
 	c := product.Issue(t, nil, names[0], names...)
 	return &model.Certificate{ID: id, Chain: c.Certificate, Key: product.KeyDER(c), NotAfter: c.Leaf.NotAfter}
 }
 
-func dpWriteCertificate(t *testing.T, certificate, key string, names ...string) {
+func writeCertificateFiles(t *testing.T, certPath, keyPath string, names ...string) {
 	t.Helper()
 	c := product.Issue(t, nil, names[0], names...)
-	product.Replace(t, certificate, string(product.CertificatePEM(c)))
-	product.Replace(t, key, string(product.KeyPEM(c)))
+	product.Replace(t, certPath, string(product.CertificatePEM(c)))
+	product.Replace(t, keyPath, string(product.KeyPEM(c)))
 }
 
 // testRequest describes a client request. Each request uses a new connection.
-type dpRequest struct {
+type testRequest struct {
 	method, host, path string
 	header             map[string]string
 	body               io.Reader
@@ -511,21 +511,21 @@ type dpRequest struct {
 }
 
 // httpClient connects to the proxy's listeners, from inside its network namespace if it has one.
-func (p *dpProxy) httpClient(protocol httpclient.Protocol) httpclient.Client {
+func (p *testProxy) httpClient(protocol httpclient.Protocol) httpclient.Client {
 	client := httpclient.Client{HTTP: p.http.String(), HTTPS: p.https.String(), Protocol: protocol}
-	if p.inside != nil {
-		client.Dial = p.inside.Dial
+	if p.namespace != nil {
+		client.Dial = p.namespace.Dial
 	}
 	return client
 }
 
-// at returns the request for an origin such as "https://a.test".
-func (r dpRequest) at(origin string) httpclient.Request {
+// withOrigin returns the request for an origin such as "https://a.test".
+func (r testRequest) withOrigin(origin string) httpclient.Request {
 	return httpclient.Request{Method: r.method, URL: origin + r.path, Header: httpclient.HeaderLines(r.header), BodyReader: r.body}
 }
 
-// try sends a request that may fail. After a failure, the response is empty.
-func (p *dpProxy) try(ctx context.Context, r dpRequest) (httpclient.Response, error) {
+// trySend sends a request that may fail. After a failure, the response is empty.
+func (p *testProxy) trySend(ctx context.Context, r testRequest) (httpclient.Response, error) {
 	client := p.httpClient(httpclient.HTTP1)
 	client.Header = []string{"Host: " + r.host}
 	origin := "http://" + client.HTTP
@@ -536,18 +536,18 @@ func (p *dpProxy) try(ctx context.Context, r dpRequest) (httpclient.Response, er
 			client.Protocol = httpclient.HTTP2
 		}
 	}
-	got := client.Do(ctx, r.at(origin))
+	got := client.Do(ctx, r.withOrigin(origin))
 	if got.Err != nil {
 		return httpclient.Response{}, got.Err
 	}
 	return got, nil
 }
 
-func (p *dpProxy) do(r dpRequest) httpclient.Response {
+func (p *testProxy) send(r testRequest) httpclient.Response {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), product.WaitTimeout)
 	defer cancel()
-	res, err := p.try(ctx, r)
+	res, err := p.trySend(ctx, r)
 	if err != nil {
 		p.t.Fatalf("%s %s%s: %v", r.method, r.host, r.path, err)
 	}
@@ -555,13 +555,13 @@ func (p *dpProxy) do(r dpRequest) httpclient.Response {
 }
 
 // get sends a GET request over plain HTTP.
-func (p *dpProxy) get(host, path string) httpclient.Response {
+func (p *testProxy) get(host, path string) httpclient.Response {
 	p.t.Helper()
-	return p.do(dpRequest{host: host, path: path})
+	return p.send(testRequest{host: host, path: path})
 }
 
 // sendRaw writes text to a new connection, and returns everything that the proxy sends until it closes the connection.
-func (p *dpProxy) raw(text string) string {
+func (p *testProxy) sendRaw(text string) string {
 	p.t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(p.t, err)

@@ -30,20 +30,20 @@ import (
 // proxy must currently have, and the part, such as "1/3". Most tests start with a proxy at revision 1.
 //
 // errorCode returns the field "error" of a response from the control socket.
-func dpReason(a httpclient.Response) string {
+func errorCode(response httpclient.Response) string {
 	var e struct{ Error string }
-	_ = json.Unmarshal([]byte(a.Body), &e)
+	_ = json.Unmarshal([]byte(response.Body), &e)
 	return e.Error
 }
 
-func TestPushRefusals(t *testing.T) {
+func TestInvalidPushesAreRejected(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	commit := func(n string) []byte {
-		return dpEncode([]luastate.Record{{Op: luastate.OpRevision, Value: []byte(n)}})
+		return encodeRecords([]luastate.Record{{Op: luastate.OpRevision, Value: []byte(n)}})
 	}
-	pointer := dpEncode([]luastate.Record{{Op: luastate.OpPointer, Key: "host/x", Value: []byte(strings.Repeat("0", 32))}})
-	with := func(h map[string]string, key, value string) map[string]string {
+	danglingPointer := encodeRecords([]luastate.Record{{Op: luastate.OpPointer, Key: "host/x", Value: []byte(strings.Repeat("0", 32))}})
+	withHeader := func(h map[string]string, key, value string) map[string]string {
 		h[key] = value
 		return h
 	}
@@ -54,24 +54,24 @@ func TestPushRefusals(t *testing.T) {
 		status int
 		reason string
 	}{
-		{"stale", dpHeaders(1, "1", "1/1"), commit("1"), 409, "stale"},
-		{"other base", dpHeaders(9, "7", "1/1"), commit("9"), 409, "base"},
-		{"a part whose beginning is unknown", dpHeaders(9, "1", "2/3"), commit("9"), 409, "base"},
-		{"other schema", with(dpHeaders(9, "1", "1/1"), "X-Headgate-Schema", "2"), commit("9"), 409, "schema"},
-		{"no pusher", with(dpHeaders(9, "1", "1/1"), "X-Headgate-Pusher", ""), commit("9"), 400, "record"},
-		{"a revision that is no number", with(dpHeaders(9, "1", "1/1"), "X-Headgate-Revision", "1e3"), commit("9"), 400, "record"},
-		{"part 2 of 1", dpHeaders(9, "1", "2/1"), commit("9"), 400, "record"},
-		{"no commit", dpHeaders(9, "1", "1/1"), nil, 400, "record"},
-		{"a commit of another revision", dpHeaders(9, "1", "1/1"), commit("8"), 400, "record"},
-		{"garbage", dpHeaders(9, "1", "1/1"), []byte("hello"), 400, "record"},
-		{"a record that is cut short", dpHeaders(9, "1", "1/1"), commit("9")[:6], 400, "record"},
-		{"a pointer to nothing", dpHeaders(9, "1", "1/1"), append(pointer, commit("9")...), 400, "record"},
-		{"a foreign key", dpHeaders(9, "1", "1/1"), dpEncode([]luastate.Record{{Op: luastate.OpPointer, Key: "boot", Value: []byte(strings.Repeat("0", 32))}}), 400, "record"},
-		{"a delete before the commit", dpHeaders(9, "1", "1/1"), dpEncode([]luastate.Record{{Op: luastate.OpDelete, Key: "host/a.test"}}), 400, "record"},
+		{"stale", pushHeaders(1, "1", "1/1"), commit("1"), 409, "stale"},
+		{"other base", pushHeaders(9, "7", "1/1"), commit("9"), 409, "base"},
+		{"a part whose beginning is unknown", pushHeaders(9, "1", "2/3"), commit("9"), 409, "base"},
+		{"other schema", withHeader(pushHeaders(9, "1", "1/1"), "X-Headgate-Schema", "2"), commit("9"), 409, "schema"},
+		{"no pusher", withHeader(pushHeaders(9, "1", "1/1"), "X-Headgate-Pusher", ""), commit("9"), 400, "record"},
+		{"a revision that is no number", withHeader(pushHeaders(9, "1", "1/1"), "X-Headgate-Revision", "1e3"), commit("9"), 400, "record"},
+		{"part 2 of 1", pushHeaders(9, "1", "2/1"), commit("9"), 400, "record"},
+		{"no commit", pushHeaders(9, "1", "1/1"), nil, 400, "record"},
+		{"a commit of another revision", pushHeaders(9, "1", "1/1"), commit("8"), 400, "record"},
+		{"garbage", pushHeaders(9, "1", "1/1"), []byte("hello"), 400, "record"},
+		{"a record that is cut short", pushHeaders(9, "1", "1/1"), commit("9")[:6], 400, "record"},
+		{"a pointer to nothing", pushHeaders(9, "1", "1/1"), append(danglingPointer, commit("9")...), 400, "record"},
+		{"a foreign key", pushHeaders(9, "1", "1/1"), encodeRecords([]luastate.Record{{Op: luastate.OpPointer, Key: "boot", Value: []byte(strings.Repeat("0", 32))}}), 400, "record"},
+		{"a delete before the commit", pushHeaders(9, "1", "1/1"), encodeRecords([]luastate.Record{{Op: luastate.OpDelete, Key: "host/a.test"}}), 400, "record"},
 	} {
-		a := p.must(http.MethodPut, "/v1/state", c.header, c.body)
-		if a.Status != c.status || dpReason(a) != c.reason {
-			t.Errorf("%s: %d %s, want %d %s", c.name, a.Status, a.Body, c.status, c.reason)
+		response := p.mustCallControl(http.MethodPut, "/v1/state", c.header, c.body)
+		if response.Status != c.status || errorCode(response) != c.reason {
+			t.Errorf("%s: %d %s, want %d %s", c.name, response.Status, response.Body, c.status, c.reason)
 		}
 	}
 	if s := p.state(); s.Revision != 1 {
@@ -80,30 +80,30 @@ func TestPushRefusals(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("after refused pushes: %d", got.Status)
 	}
-	if got := p.must(http.MethodGet, "/v1/other", nil, nil); got.Status != 404 {
+	if got := p.mustCallControl(http.MethodGet, "/v1/other", nil, nil); got.Status != 404 {
 		t.Errorf("unknown call: %d", got.Status)
 	}
 }
 
 // An unfinished push leaves the old state in use. Its lock keeps other senders out, but the same sender may start again at once.
-func TestPushCutHalfWay(t *testing.T) {
+func TestInterruptedPush(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	p.model.Hosts = append(p.model.Hosts, dpHost("b.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	parts := dpParts(p.records(2), 1)
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	p.model.Hosts = append(p.model.Hosts, newHost("b.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	parts := encodeInParts(p.diffRecords(2), 1)
 	if len(parts) < 3 {
 		t.Fatalf("%d parts", len(parts))
 	}
 	n := len(parts)
-	first := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("1/%d", n)), parts[0])
+	first := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("1/%d", n)), parts[0])
 	if first.Status != http.StatusAccepted {
 		t.Fatalf("first part: %d %s", first.Status, first.Body)
 	}
-	other := dpHeaders(2, "1", fmt.Sprintf("1/%d", n))
+	other := pushHeaders(2, "1", fmt.Sprintf("1/%d", n))
 	other["X-Headgate-Pusher"] = "other"
-	if a := p.must(http.MethodPut, "/v1/state", other, parts[0]); a.Status != 409 || dpReason(a) != "busy" ||
-		!strings.Contains(a.Body, `"pusher":"test"`) {
-		t.Errorf("another pusher: %d %s", a.Status, a.Body)
+	if response := p.mustCallControl(http.MethodPut, "/v1/state", other, parts[0]); response.Status != 409 || errorCode(response) != "busy" ||
+		!strings.Contains(response.Body, `"pusher":"test"`) {
+		t.Errorf("another pusher: %d %s", response.Status, response.Body)
 	}
 	if s := p.state(); s.Revision != 1 {
 		t.Errorf("revision %d", s.Revision)
@@ -111,18 +111,18 @@ func TestPushCutHalfWay(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("the old state: %d", got.Status)
 	}
-	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("3/%d", n)), parts[2]); a.Status != 409 ||
-		dpReason(a) != "base" {
-		t.Errorf("a part is left out: %d %s", a.Status, a.Body)
+	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("3/%d", n)), parts[2]); response.Status != 409 ||
+		errorCode(response) != "base" {
+		t.Errorf("a part is left out: %d %s", response.Status, response.Body)
 	}
 	for i, part := range parts {
-		a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, n)), part)
+		response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, n)), part)
 		want := http.StatusAccepted
 		if i == n-1 {
 			want = http.StatusOK
 		}
-		if a.Status != want {
-			t.Fatalf("part %d of %d: %d %s", i+1, n, a.Status, a.Body)
+		if response.Status != want {
+			t.Fatalf("part %d of %d: %d %s", i+1, n, response.Status, response.Body)
 		}
 	}
 	if got := p.get("b.test", "/"); got.Status != 200 {
@@ -131,33 +131,33 @@ func TestPushCutHalfWay(t *testing.T) {
 }
 
 // A push that does not fit into the shared memory is rejected, and the old state stays in use.
-func TestNoMemory(t *testing.T) {
+func TestPushBeyondSharedMemoryIsRejected(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.StateMemoryBytes = 1 << 20
-	p, _ := dpServe(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	before, _ := p.keys()
-	small := p.model.Hosts
+	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	before, _ := p.storedKeys()
+	originalHosts := p.model.Hosts
 	for i := range 500 {
-		h := dpHost(model.HostName(fmt.Sprintf("h%d.test", i)))
+		h := newHost(model.HostName(fmt.Sprintf("h%d.test", i)))
 		for k := range 200 {
-			h.Routes = append(h.Routes, dpRoute(model.PathExact, fmt.Sprintf("/%d-%d", i, k), "d/a/80"))
+			h.Routes = append(h.Routes, newRoute(model.PathExact, fmt.Sprintf("/%d-%d", i, k), "d/a/80"))
 		}
 		p.model.Hosts = append(p.model.Hosts, h)
 	}
-	records := p.records(2)
+	records := p.diffRecords(2)
 	var last httpclient.Response
-	parts := dpParts(records, 256<<10)
+	parts := encodeInParts(records, 256<<10)
 	for i, part := range parts {
-		last = p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
+		last = p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
 		if last.Status != http.StatusAccepted {
 			break
 		}
 	}
-	if last.Status != 507 || dpReason(last) != "memory" {
+	if last.Status != 507 || errorCode(last) != "memory" {
 		t.Fatalf("%d %s", last.Status, last.Body)
 	}
-	after, _ := p.keys()
+	after, _ := p.storedKeys()
 	if len(after) != len(before) {
 		t.Errorf("%d pointers, %d before", len(after), len(before))
 	}
@@ -168,12 +168,12 @@ func TestNoMemory(t *testing.T) {
 		t.Errorf("the old state: %d", got.Status)
 	}
 	// A reload with a larger size creates a new, empty shared dict. nginx must refill it from the state log on disk.
-	p.model.Hosts = small
+	p.model.Hosts = originalHosts
 	p.writeLog(1, p.fullRecords(1))
 	p.model.Settings.StateMemoryBytes = 8 << 20
 	boot, old := p.state().Boot, p.workerPIDs()
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(old)
 	s := p.state()
 	if s.Boot == boot || s.Revision != 1 || s.Loaded.From != "log" || s.Dict.Capacity != 8<<20 {
 		t.Errorf("after the resize: %+v", s)
@@ -184,23 +184,23 @@ func TestNoMemory(t *testing.T) {
 }
 
 // fullRecords returns the whole model as one push, as it appears in a compacted state log.
-func (p *dpProxy) fullRecords(revision uint64) []luastate.Record {
-	rs := []luastate.Record{{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: strconv.AppendInt(nil, luastate.Schema, 10)}}
+func (p *testProxy) fullRecords(revision uint64) []luastate.Record {
+	records := []luastate.Record{{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: strconv.AppendInt(nil, luastate.Schema, 10)}}
 	var pointers []luastate.Record
 	seen := map[string]bool{}
 	for _, o := range luastate.NewEncoder().Encode(p.model).Objects() {
 		if !seen[o.Hash] {
-			rs = append(rs, luastate.Record{Op: luastate.OpBody, Key: o.Hash, Value: o.Body})
+			records = append(records, luastate.Record{Op: luastate.OpBody, Key: o.Hash, Value: o.Body})
 		}
 		seen[o.Hash] = true
 		pointers = append(pointers, luastate.Record{Op: luastate.OpPointer, Key: o.Pointer, Value: []byte(o.Hash)})
 	}
-	rs = append(rs, pointers...)
-	return append(rs, luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)})
+	records = append(records, pointers...)
+	return append(records, luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)})
 }
 
 // encodeLogBatch encodes one batch of the state log: magic, flags, revision, payload length, CRC-32 and payload.
-func dpBatch(flags uint32, revision uint64, payload []byte) []byte {
+func encodeLogBatch(flags uint32, revision uint64, payload []byte) []byte {
 	head := binary.BigEndian.AppendUint32(nil, flags)
 	head = binary.BigEndian.AppendUint64(head, revision)
 	head = binary.BigEndian.AppendUint32(head, uint32(len(payload)))
@@ -210,66 +210,66 @@ func dpBatch(flags uint32, revision uint64, payload []byte) []byte {
 }
 
 // encodeLogPush encodes a push as batches of the state log. The flag 1 marks its last batch.
-func dpLog(revision uint64, records []luastate.Record) []byte {
+func encodeLogPush(revision uint64, records []luastate.Record) []byte {
 	var b []byte
-	parts := dpParts(records, 1000)
+	parts := encodeInParts(records, 1000)
 	for i, part := range parts {
 		flags := uint32(0)
 		if i == len(parts)-1 {
 			flags = 1
 		}
-		b = append(b, dpBatch(flags, revision, part)...)
+		b = append(b, encodeLogBatch(flags, revision, part)...)
 	}
 	return b
 }
 
-func (p *dpProxy) writeLog(revision uint64, records []luastate.Record) {
+func (p *testProxy) writeLog(revision uint64, records []luastate.Record) {
 	p.t.Helper()
-	product.Must(p.t, os.WriteFile(p.layout.StateLog, append([]byte("HGSTATE1"), dpLog(revision, records)...), 0o600))
+	product.Must(p.t, os.WriteFile(p.layout.StateLog, append([]byte("HGSTATE1"), encodeLogPush(revision, records)...), 0o600))
 }
 
 // The state log is a file with the pushes so far. When nginx starts, it serves the logged state without waiting for the daemon, and
 // ignores a damaged push. Here, revision 5 has a.test, and revision 6 adds b.test.
 func TestStateLog(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	full := p.fullRecords(5)
-	p.model.Hosts = append(p.model.Hosts, dpHost("b.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p.model.Hosts = append(p.model.Hosts, newHost("b.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	schema := full[:1]
-	delta := append(schema[:1:1], p.records(6)...)
-	good := append([]byte("HGSTATE1"), dpLog(5, full)...)
-	both := append(good[:len(good):len(good)], dpLog(6, delta)...)
-	bent := append([]byte(nil), both...)
-	bent[len(bent)-1] ^= 1
-	foreign := append([]byte("HGSTATE1"), dpLog(5, append([]luastate.Record{{Op: luastate.OpBody, Key: "schema", Value: []byte("2")}}, full[1:]...))...)
+	delta := append(schema[:1:1], p.diffRecords(6)...)
+	firstPush := append([]byte("HGSTATE1"), encodeLogPush(5, full)...)
+	bothPushes := append(firstPush[:len(firstPush):len(firstPush)], encodeLogPush(6, delta)...)
+	corrupted := append([]byte(nil), bothPushes...)
+	corrupted[len(corrupted)-1] ^= 1
+	otherSchema := append([]byte("HGSTATE1"), encodeLogPush(5, append([]luastate.Record{{Op: luastate.OpBody, Key: "schema", Value: []byte("2")}}, full[1:]...))...)
 
 	for _, c := range []struct {
-		name     string
-		log      []byte
-		from     string
-		revision uint64
-		err      bool
-		a, b     int
+		name                     string
+		log                      []byte
+		wantSource               string
+		revision                 uint64
+		wantError                bool
+		wantStatusA, wantStatusB int
 	}{
-		{"two pushes", both, "log", 6, false, 200, 200},
-		{"the second is cut within a batch", both[:len(both)-3], "log", 5, true, 200, 404},
-		{"the second is cut between batches", append(good[:len(good):len(good)], dpBatch(0, 6, dpEncode(schema))...), "log", 5, true, 200, 404},
-		{"the second has a wrong checksum", bent, "log", 5, true, 200, 404},
-		{"the first is cut", good[:len(good)-1], "empty", 0, true, 503, 503},
-		{"only the magic", good[:8], "empty", 0, false, 503, 503},
+		{"two pushes", bothPushes, "log", 6, false, 200, 200},
+		{"the second is cut within a batch", bothPushes[:len(bothPushes)-3], "log", 5, true, 200, 404},
+		{"the second is cut between batches", append(firstPush[:len(firstPush):len(firstPush)], encodeLogBatch(0, 6, encodeRecords(schema))...), "log", 5, true, 200, 404},
+		{"the second has a wrong checksum", corrupted, "log", 5, true, 200, 404},
+		{"the first is cut", firstPush[:len(firstPush)-1], "empty", 0, true, 503, 503},
+		{"only the magic", firstPush[:8], "empty", 0, false, 503, 503},
 		{"an empty file", nil, "empty", 0, true, 503, 503},
-		{"other magic", append([]byte("HGSTATE2"), good[8:]...), "empty", 0, true, 503, 503},
-		{"other schema", foreign, "empty", 0, true, 503, 503},
+		{"other magic", append([]byte("HGSTATE2"), firstPush[8:]...), "empty", 0, true, 503, 503},
+		{"other schema", otherSchema, "empty", 0, true, 503, 503},
 	} {
 		p.kill()
 		product.Must(t, os.WriteFile(p.layout.StateLog, c.log, 0o600))
-		p.run()
+		p.startNginx()
 		s := p.state()
-		if s.Loaded.From != c.from || s.Loaded.Revision != c.revision || s.Revision != c.revision || (s.Loaded.Error != "") != c.err {
+		if s.Loaded.From != c.wantSource || s.Loaded.Revision != c.revision || s.Revision != c.revision || (s.Loaded.Error != "") != c.wantError {
 			t.Errorf("%s: loaded %+v, revision %d", c.name, s.Loaded, s.Revision)
 		}
-		if a, b := p.get("a.test", "/").Status, p.get("b.test", "/").Status; a != c.a || b != c.b {
-			t.Errorf("%s: %d and %d, want %d and %d", c.name, a, b, c.a, c.b)
+		if a, b := p.get("a.test", "/").Status, p.get("b.test", "/").Status; a != c.wantStatusA || b != c.wantStatusB {
+			t.Errorf("%s: %d and %d, want %d and %d", c.name, a, b, c.wantStatusA, c.wantStatusB)
 		}
 	}
 	// A reload keeps the dict: the log is not read again.
@@ -288,10 +288,10 @@ func TestStateLog(t *testing.T) {
 // Workers that replace killed workers must serve and report the current revision.
 func TestWorkerRespawn(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	old := p.workerPIDs()
 	for _, pid := range old {
-		p.killed = append(p.killed, pid)
+		p.killedPIDs = append(p.killedPIDs, pid)
 		product.Must(t, (&os.Process{Pid: pid}).Kill())
 	}
 	p.eventually("only new workers report", func() error {
@@ -314,85 +314,85 @@ func TestWorkerRespawn(t *testing.T) {
 // POST /v1/regex returns an error message or null for each pattern. GET /v1/peers lists the endpoints (peers) of an upstream.
 func TestRegexCheckAndPeers(t *testing.T) {
 	t.Parallel()
-	p, a := dpServe(t, dpSettings())
+	p, a := startProxyWithHosts(t, defaultSettings())
 	patterns := []string{"/ok(.*)", "/broken(", "", "/[z-a]", "/a{1,2}"}
 	body, err := json.Marshal(patterns)
 	product.Must(t, err)
-	var verdicts []*string
-	answer := p.must(http.MethodPost, "/v1/regex", nil, body)
-	if err := json.Unmarshal([]byte(answer.Body), &verdicts); err != nil || len(verdicts) != len(patterns) {
-		t.Fatalf("%s: %v", answer.Body, err)
+	var patternErrors []*string
+	response := p.mustCallControl(http.MethodPost, "/v1/regex", nil, body)
+	if err := json.Unmarshal([]byte(response.Body), &patternErrors); err != nil || len(patternErrors) != len(patterns) {
+		t.Fatalf("%s: %v", response.Body, err)
 	}
 	for i, broken := range []bool{false, true, false, true, false} {
-		if (verdicts[i] != nil) != broken {
-			t.Errorf("%q: %v", patterns[i], verdicts[i])
+		if (patternErrors[i] != nil) != broken {
+			t.Errorf("%q: %v", patterns[i], patternErrors[i])
 		}
 	}
-	if got := p.must(http.MethodPost, "/v1/regex", nil, []byte("[]")); got.Body != "[]" {
+	if got := p.mustCallControl(http.MethodPost, "/v1/regex", nil, []byte("[]")); got.Body != "[]" {
 		t.Errorf("no patterns: %s", got.Body)
 	}
-	if got := p.must(http.MethodPost, "/v1/regex", nil, []byte("nonsense")); got.Status != 400 {
+	if got := p.mustCallControl(http.MethodPost, "/v1/regex", nil, []byte("nonsense")); got.Status != 400 {
 		t.Errorf("no JSON: %d", got.Status)
 	}
 	var peers struct{ Peers []struct{ Address string } }
-	answer = p.must(http.MethodGet, "/v1/peers?upstream=d/a/80", nil, nil)
-	if err := json.Unmarshal([]byte(answer.Body), &peers); err != nil || len(peers.Peers) != 1 ||
+	response = p.mustCallControl(http.MethodGet, "/v1/peers?upstream=d/a/80", nil, nil)
+	if err := json.Unmarshal([]byte(response.Body), &peers); err != nil || len(peers.Peers) != 1 ||
 		peers.Peers[0].Address != a.address.String() {
-		t.Errorf("%s: %v", answer.Body, err)
+		t.Errorf("%s: %v", response.Body, err)
 	}
-	if got := p.must(http.MethodGet, "/v1/peers?upstream=none", nil, nil); got.Status != 404 {
+	if got := p.mustCallControl(http.MethodGet, "/v1/peers?upstream=none", nil, nil); got.Status != 404 {
 		t.Errorf("unknown upstream: %d", got.Status)
 	}
 }
 
 // refusingAddress returns a loopback address that refuses connections.
-func dpDead(t *testing.T) netip.AddrPort {
+func refusingAddress(t *testing.T) netip.AddrPort {
 	t.Helper()
-	return dpFreePort(t)
+	return freeAddress(t)
 }
 
 // Retries skip dead peers. A draining peer is used only if no ready peer works.
 func TestRetriesAndDraining(t *testing.T) {
 	t.Parallel()
-	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, a := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	u := p.model.Upstreams.Slice()[0]
-	drain := dpNewBackend(t, "drain")
-	with := func(peers ...model.Peer) {
+	drain := startBackend(t, "drain")
+	setPeers := func(peers ...model.Peer) {
 		p.model.Upstreams = sorted.Of(&model.Upstream{
 			ID: u.ID, Algorithm: model.RoundRobin, Budget: model.RetryBudget{Unlimited: true}, Peers: peers,
 		})
 		p.push()
 	}
 	good := model.Peer{Address: a.address, Weight: 1}
-	dead1, dead2 := model.Peer{Address: dpDead(t), Weight: 1}, model.Peer{Address: dpDead(t), Weight: 1}
+	dead1, dead2 := model.Peer{Address: refusingAddress(t), Weight: 1}, model.Peer{Address: refusingAddress(t), Weight: 1}
 
-	with(good, dead1, dead2)
+	setPeers(good, dead1, dead2)
 	for range 12 {
 		if got := p.get("a.test", "/"); got.Status != 200 {
 			t.Fatalf("two of three peers are dead: %d", got.Status)
 		}
 	}
 	before := a.Count()
-	with(good, model.Peer{Address: drain.address, Weight: 1, Draining: true})
+	setPeers(good, model.Peer{Address: drain.address, Weight: 1, Draining: true})
 	for range 6 {
 		p.get("a.test", "/")
 	}
 	if drain.Count() != 0 || a.Count() != before+6 {
 		t.Errorf("a draining peer got %d requests beside a ready one", drain.Count())
 	}
-	with(dead1, model.Peer{Address: drain.address, Weight: 1, Draining: true})
+	setPeers(dead1, model.Peer{Address: drain.address, Weight: 1, Draining: true})
 	if got := p.get("a.test", "/"); got.Status != 200 || got.Echo.Name != "drain" {
 		t.Errorf("a retry does not reach the draining peer: %d", got.Status)
 	}
-	with(model.Peer{Address: drain.address, Weight: 1, Draining: true})
+	setPeers(model.Peer{Address: drain.address, Weight: 1, Draining: true})
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("only a draining peer is left: %d", got.Status)
 	}
-	with(dead1, dead2)
+	setPeers(dead1, dead2)
 	if got := p.get("a.test", "/"); got.Status != 502 {
 		t.Errorf("all peers are dead: %d", got.Status)
 	}
-	with()
+	setPeers()
 	if got := p.get("a.test", "/"); got.Status != 503 {
 		t.Errorf("no peer: %d", got.Status)
 	}
@@ -402,8 +402,8 @@ func TestRetriesAndDraining(t *testing.T) {
 func TestPeersGoneAtPick(t *testing.T) {
 	t.Parallel()
 	// Each peer accepts one connection, and resets it when resetNow is closed.
-	hanging := make(chan struct{})
-	taken := make(chan struct{}, 2)
+	resetNow := make(chan struct{})
+	accepted := make(chan struct{}, 2)
 	var peers []model.Peer
 	for range 2 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -415,13 +415,13 @@ func TestPeersGoneAtPick(t *testing.T) {
 			if err != nil {
 				return
 			}
-			taken <- struct{}{}
-			<-hanging
+			accepted <- struct{}{}
+			<-resetNow
 			_ = conn.(*net.TCPConn).SetLinger(0)
 			_ = conn.Close()
 		}()
 	}
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: peers})
 	p.push()
 	type result struct {
@@ -430,13 +430,13 @@ func TestPeersGoneAtPick(t *testing.T) {
 	}
 	done := make(chan result, 1)
 	go func() {
-		res, err := p.try(t.Context(), dpRequest{host: "a.test", path: "/"})
+		res, err := p.trySend(t.Context(), testRequest{host: "a.test", path: "/"})
 		done <- result{res, err}
 	}()
-	<-taken
+	<-accepted
 	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80"})
 	p.push()
-	close(hanging)
+	close(resetNow)
 	r := <-done
 	if r.err != nil || r.res.Status != 503 {
 		t.Errorf("%d %q, %v; want 503", r.res.Status, r.res.Body, r.err)
@@ -447,39 +447,39 @@ func TestPeersGoneAtPick(t *testing.T) {
 // is acknowledged, the deleted hosts must be gone, whether they matched by name, by wildcard or as the default host.
 func TestDeletesInALaterPart(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("", dpRoute(model.PathPrefix, "/", "d/a/80")), dpHost("*.w.test", dpRoute(model.PathPrefix, "/", "d/a/80")),
-		dpHost("h.test", dpRoute(model.PathPrefix, "/", "d/a/80")), dpHost("stays.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("", newRoute(model.PathPrefix, "/", "d/a/80")), newHost("*.w.test", newRoute(model.PathPrefix, "/", "d/a/80")),
+		newHost("h.test", newRoute(model.PathPrefix, "/", "d/a/80")), newHost("stays.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	names := []string{"h.test", "x.w.test", "anything.test"}
 	// unexpectedResponses lists the responses with another status than want. It uses many new connections, to reach both workers.
-	each := func(want int) (odd string) {
+	unexpectedResponses := func(want int) (unexpected string) {
 		for range 30 {
 			for _, name := range names {
 				if got := p.get(name, "/").Status; got != want {
-					odd += fmt.Sprintf(" %s %d", name, got)
+					unexpected += fmt.Sprintf(" %s %d", name, got)
 				}
 			}
 		}
-		return odd
+		return unexpected
 	}
-	if odd := each(200); odd != "" {
-		t.Fatalf("before: %s", odd)
+	if unexpected := unexpectedResponses(200); unexpected != "" {
+		t.Fatalf("before: %s", unexpected)
 	}
 	p.revision++
 	commit := []luastate.Record{{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, p.revision, 10)}}
 	deletes := []luastate.Record{
 		{Op: luastate.OpDelete, Key: "host/"}, {Op: luastate.OpDelete, Key: "host/*.w.test"}, {Op: luastate.OpDelete, Key: "host/h.test"},
 	}
-	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "1/2"), dpEncode(commit)); a.Status != http.StatusAccepted {
-		t.Fatalf("first part: %d %s", a.Status, a.Body)
+	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"), encodeRecords(commit)); response.Status != http.StatusAccepted {
+		t.Fatalf("first part: %d %s", response.Status, response.Body)
 	}
-	if odd := each(200); odd != "" {
-		t.Errorf("between the parts: %s", odd)
+	if unexpected := unexpectedResponses(200); unexpected != "" {
+		t.Errorf("between the parts: %s", unexpected)
 	}
-	if a := p.must(http.MethodPut, "/v1/state", dpHeaders(p.revision, "*", "2/2"), dpEncode(deletes)); a.Status != http.StatusOK {
-		t.Fatalf("second part: %d %s", a.Status, a.Body)
+	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "2/2"), encodeRecords(deletes)); response.Status != http.StatusOK {
+		t.Fatalf("second part: %d %s", response.Status, response.Body)
 	}
-	if odd := each(404); odd != "" {
-		t.Errorf("after the acknowledgement: %s", odd)
+	if unexpected := unexpectedResponses(404); unexpected != "" {
+		t.Errorf("after the acknowledgement: %s", unexpected)
 	}
 	if got := p.get("stays.test", "/").Status; got != 200 {
 		t.Errorf("a host that stays: %d", got)
@@ -490,8 +490,8 @@ func TestDeletesInALaterPart(t *testing.T) {
 // may reach the removed peer.
 func TestPushesUnderLoadDropNothing(t *testing.T) {
 	t.Parallel()
-	p, a := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
-	b := dpNewBackend(t, "b")
+	p, a := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	b := startBackend(t, "b")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var wg sync.WaitGroup
@@ -516,14 +516,14 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 		})
 	}
 	// awaitTwoResponsesEach waits until each client has two more responses. The second of those requests started after this call.
-	twoEach := func() {
-		var at [len(served)]int64
+	awaitTwoResponsesEach := func() {
+		var initial [len(served)]int64
 		for i := range served {
-			at[i] = served[i].Load()
+			initial[i] = served[i].Load()
 		}
 		p.eventually("each client had two more answers", func() error {
 			for i := range served {
-				if n := served[i].Load() - at[i]; n < 2 {
+				if n := served[i].Load() - initial[i]; n < 2 {
 					return fmt.Errorf("client %d: %d", i, n)
 				}
 			}
@@ -531,16 +531,16 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 		})
 	}
 	for i := range 60 {
-		mine, gone := a, b
+		current, removed := a, b
 		if i%2 == 1 {
-			mine, gone = b, a
+			current, removed = b, a
 		}
-		p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", mine))
+		p.model.Upstreams = sorted.Of(newUpstream("d/a/80", current))
 		p.push()
-		twoEach() // requests that had picked their peer before the acknowledgement may still arrive
-		before := gone.Count()
-		twoEach()
-		if late := gone.Count() - before; late != 0 {
+		awaitTwoResponsesEach() // requests that had picked their peer before the acknowledgement may still arrive
+		before := removed.Count()
+		awaitTwoResponsesEach()
+		if late := removed.Count() - before; late != 0 {
 			t.Errorf("push %d: %d requests to a peer that is gone", i, late)
 		}
 	}
@@ -554,23 +554,23 @@ func TestPushesUnderLoadDropNothing(t *testing.T) {
 // The proxy keeps serving requests between the parts of a push with 100,000 routes.
 func TestLargePush(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.StateMemoryBytes = 128 << 20
-	p, _ := dpServe(t, settings, dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	for i := range 20000 {
-		h := dpHost(model.HostName(fmt.Sprintf("h%05d.test", i)))
+		h := newHost(model.HostName(fmt.Sprintf("h%05d.test", i)))
 		for k := range 5 {
-			h.Routes = append(h.Routes, dpRoute(model.PathExact, fmt.Sprintf("/path/%d", k), "d/a/80"))
+			h.Routes = append(h.Routes, newRoute(model.PathExact, fmt.Sprintf("/path/%d", k), "d/a/80"))
 		}
 		p.model.Hosts = append(p.model.Hosts, h)
 	}
-	parts := dpParts(p.records(2), 256<<10)
+	parts := encodeInParts(p.diffRecords(2), 256<<10)
 	ctx, cancel := context.WithCancel(t.Context())
 	served := make(chan int, 1)
 	go func() {
 		n := 0
 		for ctx.Err() == nil {
-			if res, err := p.try(t.Context(), dpRequest{host: "a.test", path: "/"}); err != nil || res.Status != 200 {
+			if res, err := p.trySend(t.Context(), testRequest{host: "a.test", path: "/"}); err != nil || res.Status != 200 {
 				t.Errorf("during the push: %d %v", res.Status, err)
 				break
 			}
@@ -579,8 +579,8 @@ func TestLargePush(t *testing.T) {
 		served <- n
 	}()
 	for i, part := range parts {
-		if a := p.must(http.MethodPut, "/v1/state", dpHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part); a.Status >= 300 {
-			t.Fatalf("part %d: %d %s", i+1, a.Status, a.Body)
+		if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part); response.Status >= 300 {
+			t.Fatalf("part %d: %d %s", i+1, response.Status, response.Body)
 		}
 	}
 	cancel()
@@ -597,11 +597,11 @@ func TestLargePush(t *testing.T) {
 // If a pushed object is invalid, the worker reports an error and keeps serving the previous version. Without one, it returns 503.
 func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Settings.WorkerProcesses = 1
 	old := p.workerPIDs()
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(old)
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Fatal(got.Status)
 	}
@@ -614,9 +614,9 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 			{Op: luastate.OpPointer, Key: "host/b.test", Value: []byte(hash)},
 			{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)},
 		}
-		a := p.must(http.MethodPut, "/v1/state", dpHeaders(revision, strconv.FormatUint(revision-1, 10), "1/1"), dpEncode(records))
-		if a.Status != 200 {
-			t.Fatalf("%s: %d %s", body, a.Status, a.Body)
+		response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(revision, strconv.FormatUint(revision-1, 10), "1/1"), encodeRecords(records))
+		if response.Status != 200 {
+			t.Fatalf("%s: %d %s", body, response.Status, response.Body)
 		}
 		if got := p.get("a.test", "/"); got.Status != 200 {
 			t.Errorf("%s: the old object: %d", body, got.Status)
@@ -638,7 +638,7 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 // Before its first push, the proxy cannot know whether a host exists, so it returns 503 instead of 404.
 func TestBeforeTheFirstPush(t *testing.T) {
 	t.Parallel()
-	p := dpStart(t, dpSettings())
+	p := startProxy(t, defaultSettings())
 	if got := p.get("a.test", "/"); got.Status != 503 {
 		t.Errorf("before the first push: %d, want 503", got.Status)
 	}

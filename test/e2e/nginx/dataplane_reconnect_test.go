@@ -14,15 +14,15 @@ import (
 
 // blackholePeer returns a loopback endpoint that drops SYN packets, as a dead pod does. It shrinks a listener's backlog to the
 // minimum, and fills it with one connection that is never accepted.
-func dpDeaf(t *testing.T) model.Peer {
+func blackholePeer(t *testing.T) model.Peer {
 	t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	product.Must(t, err)
 	t.Cleanup(func() { l.Close() })
 	raw, err := l.SyscallConn()
 	product.Must(t, err)
-	if failed := raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), 0) }); failed != nil || err != nil {
-		t.Fatal(failed, err)
+	if controlErr := raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), 0) }); controlErr != nil || err != nil {
+		t.Fatal(controlErr, err)
 	}
 	filler, err := new(net.Dialer).DialContext(t.Context(), "tcp", l.Addr().String())
 	product.Must(t, err)
@@ -32,15 +32,15 @@ func dpDeaf(t *testing.T) model.Peer {
 
 // Upstream.Reconnect is a short connect timeout after which the proxy opens a new connection. Such reconnects count against neither
 // the route's attempts nor the retry budget. Every POST must therefore get past four dead endpoints, and arrive exactly once.
-func TestReconnectsAreFree(t *testing.T) {
+func TestReconnectsDoNotCountAsRetries(t *testing.T) {
 	t.Parallel()
-	good := dpNewWirePeer(t, dpAnswers)
-	p := dpServeUpstream(t, &model.Upstream{
-		Peers:    append(dpWirePeers(good), dpDeaf(t), dpDeaf(t), dpDeaf(t), dpDeaf(t)),
+	good := startFakePeer(t, peerResponds)
+	p := serveUpstream(t, &model.Upstream{
+		Peers:    append(modelPeers(good), blackholePeer(t), blackholePeer(t), blackholePeer(t), blackholePeer(t)),
 		Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Percent: 1, MinPerSecond: 1}, Reconnect: 20 * time.Millisecond,
 	}, func(r *model.Route) { r.Timeouts.Connect, r.Retry.Tries = time.Hour, 2 })
 	for range 10 {
-		if got := p.do(dpRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader("body")}); got.Status != 200 {
+		if got := p.send(testRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader("body")}); got.Status != 200 {
 			t.Fatalf("status %d", got.Status)
 		}
 	}
@@ -50,20 +50,20 @@ func TestReconnectsAreFree(t *testing.T) {
 }
 
 // If the only endpoint is broken, the request must fail instead of reconnecting forever. A slow response causes no reconnect.
-func TestReconnectsEnd(t *testing.T) {
+func TestReconnectsAreBounded(t *testing.T) {
 	t.Parallel()
-	u := &model.Upstream{Peers: []model.Peer{dpDeaf(t)}, Reconnect: 10 * time.Millisecond}
-	p := dpServeUpstream(t, u, dpQuick(3))
+	u := &model.Upstream{Peers: []model.Peer{blackholePeer(t)}, Reconnect: 10 * time.Millisecond}
+	p := serveUpstream(t, u, withShortTimeouts(3))
 	if got := p.get("a.test", "/").Status; got != 504 {
 		t.Errorf("the only peer drops SYNs: status %d", got)
 	}
-	u = &model.Upstream{Peers: []model.Peer{{Address: dpDead(t), Weight: 1}}, Reconnect: u.Reconnect}
+	u = &model.Upstream{Peers: []model.Peer{{Address: refusingAddress(t), Weight: 1}}, Reconnect: u.Reconnect}
 	p.setUpstream(u)
 	if got := p.get("a.test", "/").Status; got != 502 {
 		t.Errorf("the only peer refuses: status %d", got)
 	}
-	silent := dpNewWirePeer(t, dpSilent)
-	p.setUpstream(&model.Upstream{Peers: dpWirePeers(silent), Reconnect: u.Reconnect})
+	silent := startFakePeer(t, peerHangs)
+	p.setUpstream(&model.Upstream{Peers: modelPeers(silent), Reconnect: u.Reconnect})
 	if got := p.get("a.test", "/").Status; got != 504 || silent.requests.Load() > 1 {
 		t.Errorf("the only peer is slow: status %d, and it got the request %d times", got, silent.requests.Load())
 	}

@@ -11,18 +11,18 @@ import (
 // patterns, and each request must match the right route, including its capture groups, back references and case sensitivity.
 func TestThousandsOfRegexes(t *testing.T) {
 	t.Parallel()
-	h := dpHost("re.test")
-	h.Regex = true
+	host := newHost("re.test")
+	host.Regex = true
 	// Each route rewrites the path to /<index of the route>/<first capture group>, so the backend's URI shows which route matched.
-	add := func(pattern string) {
-		h.Routes = append(h.Routes, dpRoute(model.PathRegex, pattern, "d/a/80", model.RewritePath{Parts: []model.RewritePart{{Literal: fmt.Sprintf("/%d/", len(h.Routes))}, {Group: 1}}}))
+	addRoute := func(pattern string) {
+		host.Routes = append(host.Routes, newRoute(model.PathRegex, pattern, "d/a/80", model.RewritePath{Parts: []model.RewritePart{{Literal: fmt.Sprintf("/%d/", len(host.Routes))}, {Group: 1}}}))
 	}
 	for i := range 1000 {
-		add(fmt.Sprintf(`/[a-z]+/x%d/(\d{2})$`, i))
-		add(fmt.Sprintf(`(?-i)/Letter%d/(.*)`, i))
-		add(fmt.Sprintf(`/(.)\1/y%d$|/or%d/(.*)`, i, i))
+		addRoute(fmt.Sprintf(`/[a-z]+/x%d/(\d{2})$`, i))
+		addRoute(fmt.Sprintf(`(?-i)/Letter%d/(.*)`, i))
+		addRoute(fmt.Sprintf(`/(.)\1/y%d$|/or%d/(.*)`, i, i))
 	}
-	p, _ := dpServe(t, dpSettings(), h)
+	p, _ := startProxyWithHosts(t, defaultSettings(), host)
 	for path, want := range map[string]string{
 		"/shop/x0/12": "/0/12", "/shop/x999/12": "/2997/12", "/SHOP/X500/34": "/1500/34", "/Letter77/a": "/232/a", "/aa/y42": "/128/a", "/or999/b": "/2999/",
 		"/shop/x999/123": "", "/letter77/a": "", "/ab/y42": "", // no route matches these paths

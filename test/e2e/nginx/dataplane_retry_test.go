@@ -16,7 +16,7 @@ import (
 )
 
 // withShortTimeouts returns a route option for backends (peers) that never respond. tries is the maximum number of attempts.
-func dpQuick(tries int) func(*model.Route) {
+func withShortTimeouts(tries int) func(*model.Route) {
 	return func(r *model.Route) {
 		r.Timeouts = model.Timeouts{Connect: time.Second, Send: time.Second, Read: 100 * time.Millisecond}
 		r.Retry.Tries = tries
@@ -24,7 +24,7 @@ func dpQuick(tries int) func(*model.Route) {
 }
 
 // withLongTimeouts returns a route option for peers that do respond, and must not time out on a busy machine.
-func dpPatient(tries int) func(*model.Route) {
+func withLongTimeouts(tries int) func(*model.Route) {
 	return func(r *model.Route) {
 		r.Timeouts = model.Timeouts{Connect: 30 * time.Second, Send: 30 * time.Second, Read: 30 * time.Second}
 		r.Retry.Tries = tries
@@ -32,7 +32,7 @@ func dpPatient(tries int) func(*model.Route) {
 }
 
 // unrestrictedUpstream returns an upstream that never ejects a failing peer and has an unlimited retry budget.
-func dpUnbounded(peers ...model.Peer) *model.Upstream {
+func unrestrictedUpstream(peers ...model.Peer) *model.Upstream {
 	return &model.Upstream{
 		Peers: peers, Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Unlimited: true},
 	}
@@ -44,51 +44,51 @@ func TestRetries(t *testing.T) {
 	t.Parallel()
 	resend := model.Profile{RetryNonIdempotent: true}
 	for name, c := range map[string]struct {
-		way     dpWays
-		refuses bool // the bad peer refuses connections
-		method  string
-		profile model.Profile
-		status  int // of requests that reach the bad peer first
-		again   bool
+		behavior  peerBehavior
+		refuses   bool // the bad peer refuses connections
+		method    string
+		profile   model.Profile
+		status    int // of requests that reach the bad peer first
+		wantRetry bool
 	}{
-		"refused GET":                {refuses: true, method: "GET", status: 200, again: true},
-		"refused POST":               {refuses: true, method: "POST", status: 200, again: true},
-		"silent GET":                 {way: dpSilent, method: "GET", status: 200, again: true},
-		"silent POST":                {way: dpSilent, method: "POST", status: 504},
-		"reset GET":                  {way: dpResets, method: "GET", status: 200, again: true},
-		"reset POST":                 {way: dpResets, method: "POST", status: 502},
-		"reset POST, may be resent":  {way: dpResets, method: "POST", profile: resend, status: 200, again: true},
-		"silent POST, may be resent": {way: dpSilent, method: "POST", profile: resend, status: 200, again: true},
+		"refused GET":                {refuses: true, method: "GET", status: 200, wantRetry: true},
+		"refused POST":               {refuses: true, method: "POST", status: 200, wantRetry: true},
+		"silent GET":                 {behavior: peerHangs, method: "GET", status: 200, wantRetry: true},
+		"silent POST":                {behavior: peerHangs, method: "POST", status: 504},
+		"reset GET":                  {behavior: peerResets, method: "GET", status: 200, wantRetry: true},
+		"reset POST":                 {behavior: peerResets, method: "POST", status: 502},
+		"reset POST, may be resent":  {behavior: peerResets, method: "POST", profile: resend, status: 200, wantRetry: true},
+		"silent POST, may be resent": {behavior: peerHangs, method: "POST", profile: resend, status: 200, wantRetry: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, c.way)
-			peers := dpWirePeers(good, bad)
+			good, bad := startFakePeer(t, peerResponds), startFakePeer(t, c.behavior)
+			peers := modelPeers(good, bad)
 			if c.refuses {
-				peers[1].Address = dpDead(t)
+				peers[1].Address = refusingAddress(t)
 			}
-			p := dpServeUpstream(t, dpUnbounded(peers...), func(r *model.Route) {
-				dpPatient(3)(r)
-				if c.way == dpSilent {
+			p := serveUpstream(t, unrestrictedUpstream(peers...), func(r *model.Route) {
+				withLongTimeouts(3)(r)
+				if c.behavior == peerHangs {
 					r.Timeouts.Read = time.Second // long enough for the good peer, even on a busy machine
 				}
 				r.Profile = c.profile
 			}, resend)
 			statuses := map[int]int64{}
 			for range 8 {
-				r := dpRequest{host: "a.test", path: "/", method: c.method}
+				r := testRequest{host: "a.test", path: "/", method: c.method}
 				if c.method == "POST" {
 					r.body = strings.NewReader("body")
 				}
-				statuses[p.do(r).Status]++
+				statuses[p.send(r).Status]++
 			}
-			if c.again && statuses[200] != 8 || !c.again && (statuses[c.status] < 3 || statuses[200] < 3) {
+			if c.wantRetry && statuses[200] != 8 || !c.wantRetry && (statuses[c.status] < 3 || statuses[200] < 3) {
 				t.Errorf("responses by status: %v", statuses)
 			}
 			if got, want := good.requests.Load(), statuses[200]; got != want {
 				t.Errorf("the good peer got %d requests for %d answers", got, want)
 			}
-			if got := bad.requests.Load(); !c.refuses && !c.again && got != 8-statuses[200] {
+			if got := bad.requests.Load(); !c.refuses && !c.wantRetry && got != 8-statuses[200] {
 				t.Errorf("the bad peer got %d requests, %d of 8 were answered by the other", got, statuses[200])
 			}
 		})
@@ -98,11 +98,11 @@ func TestRetries(t *testing.T) {
 // Once a response has started to reach the client, the request is not retried, even if the response is truncated.
 func TestBrokenOffAnswer(t *testing.T) {
 	t.Parallel()
-	good, bad := dpNewWirePeer(t, dpAnswers), dpNewWirePeer(t, dpBreaksOff)
-	p := dpServeUpstream(t, dpUnbounded(dpWirePeers(good, bad)...), nil)
+	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerTruncates)
+	p := serveUpstream(t, unrestrictedUpstream(modelPeers(good, bad)...), nil)
 	broken := 0
 	for range 8 {
-		if _, err := p.try(t.Context(), dpGet()); err != nil {
+		if _, err := p.trySend(t.Context(), defaultRequest()); err != nil {
 			broken++
 			if !strings.Contains(err.Error(), io.ErrUnexpectedEOF.Error()) {
 				t.Errorf("%v", err)
@@ -118,34 +118,34 @@ func TestBrokenOffAnswer(t *testing.T) {
 func TestRetryBudget(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		way    dpWays
-		status int
-		wave   int // requests at once
+		behavior    peerBehavior
+		status      int
+		concurrency int // requests at once
 	}{
-		"reset":  {dpResets, 502, 1},
-		"resets": {dpResets, 502, 20},
-		"silent": {dpSilent, 504, 20},
+		"reset":  {peerResets, 502, 1},
+		"resets": {peerResets, 502, 20},
+		"silent": {peerHangs, 504, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
-			peers := []*dpWirePeer{dpNewWirePeer(t, c.way), dpNewWirePeer(t, c.way), dpNewWirePeer(t, c.way)}
-			timeouts := dpPatient(3)
-			if c.way == dpSilent {
-				timeouts = dpQuick(3)
+			peers := []*fakePeer{startFakePeer(t, c.behavior), startFakePeer(t, c.behavior), startFakePeer(t, c.behavior)}
+			timeouts := withLongTimeouts(3)
+			if c.behavior == peerHangs {
+				timeouts = withShortTimeouts(3)
 			}
-			p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peers...)}, timeouts)
+			p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peers...)}, timeouts)
 			const n = 300
 			begun := time.Now()
-			var others atomic.Int64
-			for range n / c.wave {
+			var wrongStatus atomic.Int64
+			for range n / c.concurrency {
 				var wave sync.WaitGroup
-				for range c.wave {
+				for range c.concurrency {
 					wave.Go(func() {
-						res, err := p.try(t.Context(), dpGet())
+						res, err := p.trySend(t.Context(), defaultRequest())
 						switch {
 						case err != nil || res.Status != 502 && res.Status != 504:
 							t.Errorf("%d %v", res.Status, err)
 						case res.Status != c.status:
-							others.Add(1)
+							wrongStatus.Add(1)
 						}
 					})
 				}
@@ -157,14 +157,14 @@ func TestRetryBudget(t *testing.T) {
 				attempts += peer.requests.Load()
 			}
 			// The default budget is 20% of the requests plus three retries per second. Two extra seconds cover the partial seconds at both ends.
-			if most := n*1.2 + 3*(seconds+2); float64(attempts) > most {
-				t.Errorf("%d attempts for %d requests in %.2f s, at most %.0f are allowed", attempts, n, seconds, most)
+			if maxAttempts := n*1.2 + 3*(seconds+2); float64(attempts) > maxAttempts {
+				t.Errorf("%d attempts for %d requests in %.2f s, at most %.0f are allowed", attempts, n, seconds, maxAttempts)
 			}
 			if attempts < n*1.1 {
 				t.Errorf("%d attempts for %d requests: hardly any retries", attempts, n)
 			}
-			if others.Load() > 0 {
-				t.Errorf("%d of %d requests got another error than %d", others.Load(), n, c.status)
+			if wrongStatus.Load() > 0 {
+				t.Errorf("%d of %d requests got another error than %d", wrongStatus.Load(), n, c.status)
 			}
 		})
 	}
@@ -173,21 +173,21 @@ func TestRetryBudget(t *testing.T) {
 // No retry starts after Retry.Total has passed; 0 means no limit. Each attempt takes 100 ms, or more on a busy machine.
 func TestRetryTotal(t *testing.T) {
 	t.Parallel()
-	for total, want := range map[time.Duration]struct{ least, most int64 }{
+	for total, want := range map[time.Duration]struct{ minAttempts, maxAttempts int64 }{
 		50 * time.Millisecond: {1, 1}, 150 * time.Millisecond: {1, 2}, product.WaitTimeout: {3, 3}, 0: {3, 3},
 	} {
 		t.Run(total.String(), func(t *testing.T) {
-			peers := []*dpWirePeer{dpNewWirePeer(t, dpSilent), dpNewWirePeer(t, dpSilent), dpNewWirePeer(t, dpSilent)}
-			p := dpServeUpstream(t, dpUnbounded(dpWirePeers(peers...)...), func(r *model.Route) {
-				dpQuick(3)(r)
+			peers := []*fakePeer{startFakePeer(t, peerHangs), startFakePeer(t, peerHangs), startFakePeer(t, peerHangs)}
+			p := serveUpstream(t, unrestrictedUpstream(modelPeers(peers...)...), func(r *model.Route) {
+				withShortTimeouts(3)(r)
 				r.Retry.Total = total
 			})
-			if got := p.do(dpGet()).Status; got != 504 {
+			if got := p.send(defaultRequest()).Status; got != 504 {
 				t.Errorf("%d, want 504", got)
 			}
 			p.eventually("the peers have read their requests", func() error {
-				if n := peers[0].requests.Load() + peers[1].requests.Load() + peers[2].requests.Load(); n < want.least {
-					return fmt.Errorf("%d attempts, want at least %d", n, want.least)
+				if n := peers[0].requests.Load() + peers[1].requests.Load() + peers[2].requests.Load(); n < want.minAttempts {
+					return fmt.Errorf("%d attempts, want at least %d", n, want.minAttempts)
 				}
 				return nil
 			})
@@ -198,35 +198,35 @@ func TestRetryTotal(t *testing.T) {
 					t.Errorf("a peer was tried %d times", n)
 				}
 			}
-			if attempts < want.least || attempts > want.most {
-				t.Errorf("%d attempts, want %d to %d", attempts, want.least, want.most)
+			if attempts < want.minAttempts || attempts > want.maxAttempts {
+				t.Errorf("%d attempts, want %d to %d", attempts, want.minAttempts, want.maxAttempts)
 			}
 		})
 	}
 }
 
 // If a reused keep-alive connection turns out to be closed, the request is retried, even if the upstream has only that one peer.
-func TestKeptConnectionsThatPeersClose(t *testing.T) {
+func TestRetryAfterPeerClosesKeepAliveConnection(t *testing.T) {
 	t.Parallel()
-	peer := dpNewWirePeer(t, dpAnswers)
-	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(peer)}, nil)
+	peer := startFakePeer(t, peerResponds)
+	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peer)}, nil)
 	p.awaitRetryProbe()
 	for _, w := range p.workerPIDs() {
-		p.only(w, func() {
-			if got := p.do(dpGet()); got.Status != 200 {
+		p.onWorker(w, func() {
+			if got := p.send(defaultRequest()); got.Status != 200 {
 				t.Fatalf("%d", got.Status)
 			}
-			peer.is(dpResetsOnce)
-			if got := p.do(dpGet()); got.Status != 200 {
+			peer.setBehavior(peerResetsOnce)
+			if got := p.send(defaultRequest()); got.Status != 200 {
 				t.Errorf("after the peer closed a kept connection: %d", got.Status)
 			}
 		})
 	}
-	if s := p.peers(); s.ejected() != 0 {
+	if s := p.peerReport(); s.ejected() != 0 {
 		t.Errorf("%+v", s)
 	}
 	if n := peer.requests.Load(); n != 6 {
-		t.Errorf("the peer got %d requests, want 6: %s", n, fmt.Sprint(p.peers()))
+		t.Errorf("the peer got %d requests, want 6: %s", n, fmt.Sprint(p.peerReport()))
 	}
 }
 
@@ -234,27 +234,27 @@ func TestKeptConnectionsThatPeersClose(t *testing.T) {
 // even with a tiny retry budget and a single attempt, and the peer must not be ejected.
 func TestManyDroppedConnections(t *testing.T) {
 	t.Parallel()
-	const kept = 12
-	peer := dpNewWirePeer(t, dpAnswers)
-	u := &model.Upstream{Peers: dpWirePeers(peer), Budget: model.RetryBudget{Percent: 1, MinPerSecond: 1}}
-	p := dpServeUpstream(t, u, dpPatient(1))
+	const poolSize = 12
+	peer := startFakePeer(t, peerResponds)
+	u := &model.Upstream{Peers: modelPeers(peer), Budget: model.RetryBudget{Percent: 1, MinPerSecond: 1}}
+	p := serveUpstream(t, u, withLongTimeouts(1))
 	p.awaitRetryProbe()
-	p.only(p.workerPIDs()[0], func() {
-		peer.is(dpHolds)
-		var held []<-chan dpEnd
-		for range kept {
-			held = append(held, p.start(dpGet()))
+	p.onWorker(p.workerPIDs()[0], func() {
+		peer.setBehavior(peerHoldsRequests)
+		var held []<-chan asyncResult
+		for range poolSize {
+			held = append(held, p.sendAsync(defaultRequest()))
 		}
-		p.waitHeld(peer, kept)
-		peer.is(dpAnswers)
+		p.waitHeld(peer, poolSize)
+		peer.setBehavior(peerResponds)
 		peer.release()
-		dpWant(t, held, 200)
-		peer.forgotten.Add(1)
-		if got := p.do(dpGet()); got.Status != 200 {
-			t.Errorf("after the peer dropped %d kept connections: %d", kept, got.Status)
+		expectStatuses(t, held, 200)
+		peer.connectionEpoch.Add(1)
+		if got := p.send(defaultRequest()); got.Status != 200 {
+			t.Errorf("after the peer dropped %d kept connections: %d", poolSize, got.Status)
 		}
 	})
-	if s := p.peers(); s.ejected() != 0 || s.Peers[0].Failures != 0 {
+	if s := p.peerReport(); s.ejected() != 0 || s.Peers[0].Failures != 0 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -262,7 +262,7 @@ func TestManyDroppedConnections(t *testing.T) {
 // awaitRetryProbe waits for a self-test of the workers. Some nginx builds do not retry after a closed keep-alive connection, and the
 // workers probe for that through retry.sock. This function runs the same probe. If the header Tries lists two attempts, nginx retries
 // by itself. After a 502, the function waits until every worker has logged the same finding.
-func (p *dpProxy) awaitRetryProbe() {
+func (p *testProxy) awaitRetryProbe() {
 	p.t.Helper()
 	client := httpclient.Unix(p.dir + "/retry.sock")
 	oneWorker := client.Transport()

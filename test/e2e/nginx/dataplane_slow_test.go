@@ -16,7 +16,7 @@ import (
 )
 
 // shortenClientTimeouts sets the client timeouts in nginx.conf to 3 seconds and reloads nginx, to keep the test fast.
-func (p *dpProxy) impatient() {
+func (p *testProxy) shortenClientTimeouts() {
 	p.t.Helper()
 	file := p.dir + "/nginx.conf"
 	text, err := os.ReadFile(file)
@@ -26,24 +26,24 @@ func (p *dpProxy) impatient() {
 		p.t.Fatal("nginx.conf has no time-outs for clients")
 	}
 	product.Must(p.t, os.WriteFile(file, short, 0o600))
-	old := p.workerPIDs()
+	oldWorkers := p.workerPIDs()
 	product.Must(p.t, p.cmd.Process.Signal(syscall.SIGHUP))
-	p.settle(old)
+	p.awaitWorkersExit(oldWorkers)
 }
 
 // Stalled clients must show up in the connection metrics. When nginx times them out, each client that had begun a request counts as a
 // request with status 408. Its host label is set only if the headers were complete.
 //
 // A client that disconnects by itself is not tested here. It counts as 400 before the end of its headers, and as 499 afterwards.
-func TestSlowClientsAreTold(t *testing.T) {
+func TestSlowClientsAppearInMetrics(t *testing.T) {
 	t.Parallel()
-	p, _ := dpCounted(t, dpSettings())
-	p.impatient()
-	const each = 5
+	p, _ := startProxyWithMetrics(t, defaultSettings())
+	p.shortenClientTimeouts()
+	const clientsPerKind = 5
 	var conns []net.Conn
-	open := func(text string) {
+	connectAndStall := func(text string) {
 		t.Helper()
-		for range each {
+		for range clientsPerKind {
 			conn, err := net.Dial("tcp", p.http.String())
 			product.Must(t, err)
 			t.Cleanup(func() { _ = conn.Close() })
@@ -54,20 +54,20 @@ func TestSlowClientsAreTold(t *testing.T) {
 			conns = append(conns, conn)
 		}
 	}
-	open("GET /x HTTP/1.1\r\nHost: a.test\r\nX:")                             // stalls in the headers
-	open("POST /x HTTP/1.1\r\nHost: a.test\r\nContent-Length: 1000\r\n\r\nb") // stalls in the body
-	open("GE")                                                                // stalls in the request line
-	open("")                                                                  // sends nothing
+	connectAndStall("GET /x HTTP/1.1\r\nHost: a.test\r\nX:")                             // stalls in the headers
+	connectAndStall("POST /x HTTP/1.1\r\nHost: a.test\r\nContent-Length: 1000\r\n\r\nb") // stalls in the body
+	connectAndStall("GE")                                                                // stalls in the request line
+	connectAndStall("")                                                                  // sends nothing
 	p.eventually("the metrics show the connections", func() error {
-		state := dpSeries(p.metrics()["headgate_proxy_connections"])
+		state := valuesByLabels(p.metrics()["headgate_proxy_connections"])
 		// These are lower bounds, because the metrics request itself counts as a writing connection.
-		if state["state=active"] < 4*each || state["state=waiting"] < each || state["state=reading"] < each || state["state=writing"] < each {
+		if state["state=active"] < 4*clientsPerKind || state["state=waiting"] < clientsPerKind || state["state=reading"] < clientsPerKind || state["state=writing"] < clientsPerKind {
 			return fmt.Errorf("%v", state)
 		}
 		return nil
 	})
-	if n := p.metrics()["headgate_proxy_connections_accepted_total"].GetMetric()[0].GetCounter().GetValue(); n < 4*each {
-		t.Errorf("%v connections were accepted, at least %d were made", n, 4*each)
+	if n := p.metrics()["headgate_proxy_connections_accepted_total"].GetMetric()[0].GetCounter().GetValue(); n < 4*clientsPerKind {
+		t.Errorf("%v connections were accepted, at least %d were made", n, 4*clientsPerKind)
 	}
 	if n := p.metrics()["headgate_proxy_connections_dropped_total"].GetMetric()[0].GetCounter().GetValue(); n != 0 {
 		t.Errorf("%v connections were dropped", n)
@@ -78,12 +78,12 @@ func TestSlowClientsAreTold(t *testing.T) {
 		}
 	}
 	want := map[string]float64{
-		"host=,ingress=,kind=,method=GET,port=,service=,status=408":                       each,
-		"host=a.test,ingress=d/one,kind=Ingress,method=POST,port=80,service=a,status=408": each,
-		"host=,ingress=,kind=,method=OTHER,port=,service=,status=408":                     each,
+		"host=,ingress=,kind=,method=GET,port=,service=,status=408":                       clientsPerKind,
+		"host=a.test,ingress=d/one,kind=Ingress,method=POST,port=80,service=a,status=408": clientsPerKind,
+		"host=,ingress=,kind=,method=OTHER,port=,service=,status=408":                     clientsPerKind,
 	}
 	p.eventually("the timed-out requests are counted", func() error {
-		got := dpSeries(p.metrics()[dpRequestsTotal])
+		got := valuesByLabels(p.metrics()[requestsTotalMetric])
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			return fmt.Errorf("%v, want %v", got, want)
 		}

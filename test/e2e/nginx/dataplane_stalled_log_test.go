@@ -20,9 +20,9 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 	for _, log := range []string{"error", "access"} {
 		t.Run(log, func(t *testing.T) {
 			t.Parallel()
-			p, healthy := dpServe(t, dpSettings(),
-				dpHost("a.test", dpRoute(model.PathPrefix, "/dead", "d/dead/80"), dpRoute(model.PathPrefix, "/", "d/a/80")))
-			p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", healthy), dpBack("d/dead/80", dpFreePort(t)))
+			p, healthy := startProxyWithHosts(t, defaultSettings(),
+				newHost("a.test", newRoute(model.PathPrefix, "/dead", "d/dead/80"), newRoute(model.PathPrefix, "/", "d/a/80")))
+			p.model.Upstreams = sorted.Of(newUpstream("d/a/80", healthy), externalUpstream("d/dead/80", freeAddress(t)))
 			p.push()
 			path := p.dir + "/pipe"
 			product.Must(t, syscall.Mkfifo(path, 0o600))
@@ -37,7 +37,7 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 			reload := func() {
 				old := p.workerPIDs()
 				p.reload()
-				p.settle(old)
+				p.awaitWorkersExit(old)
 			}
 			reload()
 
@@ -46,7 +46,7 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 				for range 100 {
 					p.get("a.test", "/dead/"+strings.Repeat("x", 3000))
 				}
-				if dpSeries(p.metrics()["headgate_proxy_log_lines_dropped_total"])["log="+log] == 0 {
+				if valuesByLabels(p.metrics()["headgate_proxy_log_lines_dropped_total"])["log="+log] == 0 {
 					return fmt.Errorf("the %s log has dropped nothing", log)
 				}
 				return nil

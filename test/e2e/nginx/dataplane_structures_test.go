@@ -16,7 +16,7 @@ import (
 // affected groups of features, and keep serving requests.
 func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 	t.Parallel()
-	p := dpServeUpstream(t, &model.Upstream{Peers: dpWirePeers(dpNewWirePeer(t, dpAnswers))}, nil)
+	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(startFakePeer(t, peerResponds))}, nil)
 	// The columns are a file in lua/headgate/ffi, the text before which the padding goes, and the groups that must be disabled.
 	for _, c := range []struct{ file, field, want string }{
 		{"structures", "", ""}, // unmodified
@@ -49,24 +49,24 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 		}
 		p.model.Settings.WorkerConnections++ // changes nginx.conf, so that the new workers have a new generation ID
 		generation := p.reload().Generation
-		for _, w := range p.state().Workers {
+		for _, worker := range p.state().Workers {
 			var groups []string
-			for _, e := range w.Errors {
+			for _, e := range worker.Errors {
 				group, _, _ := strings.Cut(strings.TrimPrefix(e, "nginx/"), ":")
 				groups = append(groups, group)
 			}
 			if c.field != "" { // only some versions of nginx need these groups
 				groups = slices.DeleteFunc(groups, func(g string) bool { return g == "h2c" || g == "challenges" })
 			}
-			if w.Generation == generation && strings.Join(groups, " ") != c.want {
-				t.Errorf("with %q moved, worker %d reports %q, want %q", c.field, w.PID, w.Errors, c.want)
+			if worker.Generation == generation && strings.Join(groups, " ") != c.want {
+				t.Errorf("with %q moved, worker %d reports %q, want %q", c.field, worker.PID, worker.Errors, c.want)
 			}
 		}
 		// A worker that crashed would leave an alert in the log, which fails the test at its end.
-		if got := p.do(dpGet()); got.Status != 200 {
+		if got := p.send(defaultRequest()); got.Status != 200 {
 			t.Errorf("with %q moved: %d", c.field, got.Status)
 		}
-		if got := p.upload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n0\r\n\r\n").answer(); got.StatusCode != 200 || got.Body.Close() != nil {
+		if got := p.startUpload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n0\r\n\r\n").readResponse(); got.StatusCode != 200 || got.Body.Close() != nil {
 			t.Errorf("with %q moved, a body of unknown length: %d", c.field, got.StatusCode)
 		}
 		write(string(original))

@@ -27,14 +27,14 @@ import (
 )
 
 // startProxyWithHosts starts nginx with the given hosts, and an echo backend named "a" as the upstream "d/a/80".
-func dpServe(t *testing.T, settings model.Settings, hosts ...*model.Host) (*dpProxy, *dpBackend) {
+func startProxyWithHosts(t *testing.T, settings model.Settings, hosts ...*model.Host) (*testProxy, *testBackend) {
 	t.Helper()
-	a := dpNewBackend(t, "a")
-	p := dpStart(t, settings)
-	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a))
+	echoBackend := startBackend(t, "a")
+	p := startProxy(t, settings)
+	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", echoBackend))
 	p.model.Hosts = hosts
 	p.push()
-	return p, a
+	return p, echoBackend
 }
 
 // This test follows the examples of path matching in the Kubernetes documentation of Ingress. Each row has the paths of a host, a
@@ -74,16 +74,16 @@ func TestPathMatching(t *testing.T) {
 		{[]match{{prefix, "/aaa"}}, "/aaacccc", ""},
 		{[]match{{prefix, "/aaa"}}, "/AAA", ""},
 	}
-	p := dpStart(t, dpSettings())
-	backends := map[string]*dpBackend{}
+	p := startProxy(t, defaultSettings())
+	backends := map[string]*testBackend{}
 	for i, row := range rows {
 		h := &model.Host{Name: model.HostName(fmt.Sprintf("row%d.test", i))}
 		for _, m := range row.paths {
 			if backends[m.path] == nil {
-				backends[m.path] = dpNewBackend(t, m.path)
-				p.model.Upstreams = p.model.Upstreams.With(dpUpstream(model.UpstreamID("d"+m.path), backends[m.path]))
+				backends[m.path] = startBackend(t, m.path)
+				p.model.Upstreams = p.model.Upstreams.With(newUpstream(model.UpstreamID("d"+m.path), backends[m.path]))
 			}
-			h.Routes = append(h.Routes, dpRoute(m.kind, m.path, model.UpstreamID("d"+m.path)))
+			h.Routes = append(h.Routes, newRoute(m.kind, m.path, model.UpstreamID("d"+m.path)))
 		}
 		p.model.Hosts = append(p.model.Hosts, h)
 	}
@@ -101,9 +101,9 @@ func TestPathMatching(t *testing.T) {
 
 func TestHosts(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(),
-		dpHost("a.foo.test", dpRoute(model.PathPrefix, "/exact", "d/a/80")),
-		dpHost("*.foo.test", dpRoute(model.PathPrefix, "/", "d/a/80")),
+	p, _ := startProxyWithHosts(t, defaultSettings(),
+		newHost("a.foo.test", newRoute(model.PathPrefix, "/exact", "d/a/80")),
+		newHost("*.foo.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 	)
 	for _, c := range []struct {
 		host, path string
@@ -126,7 +126,7 @@ func TestHosts(t *testing.T) {
 		}
 	}
 	// A host with an empty name matches every hostname.
-	p.model.Hosts = append(p.model.Hosts, dpHost("", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p.model.Hosts = append(p.model.Hosts, newHost("", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.push()
 	for _, host := range []string{"x.test", "a.b.foo.test", strings.Repeat("a", 300) + ".test"} {
 		if got := p.get(host, "/"); got.Status != 200 {
@@ -140,15 +140,15 @@ func TestRegexHost(t *testing.T) {
 	rewrite := model.RewritePath{Parts: []model.RewritePart{{Literal: "/new/"}, {Group: 2}}}
 	query := model.RewritePath{Parts: []model.RewritePart{{Literal: "/q?was="}, {Group: 1}}}
 	bare := model.RewritePath{Parts: []model.RewritePart{{Group: 1}}}
-	h := dpHost("re.test",
-		dpRoute(model.PathRegex, "/something(/|$)(.*)", "d/a/80", rewrite),
-		dpRoute(model.PathRegex, "/query/([^/]*)", "d/a/80", query),
-		dpRoute(model.PathRegex, "/bare/(.*)", "d/a/80", bare),
-		dpRoute(model.PathRegex, "/plain[0-9]+", "d/a/80"),
-		dpRoute(model.PathRegex, "/(a+)+$", "d/a/80"),
+	h := newHost("re.test",
+		newRoute(model.PathRegex, "/something(/|$)(.*)", "d/a/80", rewrite),
+		newRoute(model.PathRegex, "/query/([^/]*)", "d/a/80", query),
+		newRoute(model.PathRegex, "/bare/(.*)", "d/a/80", bare),
+		newRoute(model.PathRegex, "/plain[0-9]+", "d/a/80"),
+		newRoute(model.PathRegex, "/(a+)+$", "d/a/80"),
 	)
 	h.Regex = true
-	p, _ := dpServe(t, dpSettings(), h)
+	p, _ := startProxyWithHosts(t, defaultSettings(), h)
 	for _, c := range []struct{ path, want string }{
 		{"/something", "/new/"},
 		{"/something/x/y?q=1", "/new/x/y?q=1"},
@@ -180,7 +180,7 @@ func TestRegexHost(t *testing.T) {
 // Routing uses the normalized path, but the backend receives the path exactly as the client sent it.
 func TestURIs(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", dpRoute(model.PathPrefix, "/a/b", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/a/b", "d/a/80")))
 	for _, c := range []struct {
 		path string
 		want int
@@ -199,35 +199,35 @@ func TestURIs(t *testing.T) {
 }
 
 // Unusual and malformed requests must never cause a 500 or a Lua error. want is a substring of the raw response.
-func TestOddRequests(t *testing.T) {
+func TestUnusualRequests(t *testing.T) {
 	t.Parallel()
-	p, a := dpServe(t, dpSettings(),
-		dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80")),
-		dpHost("b.test", dpRoute(model.PathPrefix, "/b", "d/a/80")))
-	closing := "\r\nConnection: close\r\n\r\n"
+	p, echoBackend := startProxyWithHosts(t, defaultSettings(),
+		newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")),
+		newHost("b.test", newRoute(model.PathPrefix, "/b", "d/a/80")))
+	endOfHeaders := "\r\nConnection: close\r\n\r\n"
 	for _, c := range []struct {
 		name, request, want string
 	}{
-		{"absolute form wins over Host", "GET http://a.test/x HTTP/1.1\r\nHost: b.test" + closing, `"host":"a.test"`},
-		{"absolute form with a port", "GET http://a.test:81/x HTTP/1.1\r\nHost: a.test:81" + closing, `"host":"a.test:81"`},
-		{"absolute form without a path", "GET http://a.test HTTP/1.1\r\nHost: a.test" + closing, `"uri":"/"`},
+		{"absolute form wins over Host", "GET http://a.test/x HTTP/1.1\r\nHost: b.test" + endOfHeaders, `"host":"a.test"`},
+		{"absolute form with a port", "GET http://a.test:81/x HTTP/1.1\r\nHost: a.test:81" + endOfHeaders, `"host":"a.test:81"`},
+		{"absolute form without a path", "GET http://a.test HTTP/1.1\r\nHost: a.test" + endOfHeaders, `"uri":"/"`},
 		{"HTTP/1.0 without Host", "GET / HTTP/1.0\r\n\r\n", " 404 "},
 		{"HTTP/1.0 with an absolute form", "GET http://a.test/ HTTP/1.0\r\n\r\n", `"host":"a.test"`},
-		{"HTTP/1.1 without Host", "GET / HTTP/1.1" + closing, " 400 "},
-		{"two Hosts", "GET / HTTP/1.1\r\nHost: a.test\r\nHost: b.test" + closing, " 400 "},
-		{"Host with a slash", "GET / HTTP/1.1\r\nHost: a.test/../b" + closing, " 400 "},
-		{"Host with quotes", "GET / HTTP/1.1\r\nHost: \"a\"$host;" + closing, " 40"}, // newer nginx refuses it
-		{"Host of an address", "GET / HTTP/1.1\r\nHost: [::1]:80" + closing, " 404 "},
-		{"asterisk", "OPTIONS * HTTP/1.1\r\nHost: a.test" + closing, " 400 "},
-		{"CONNECT", "CONNECT a.test:443 HTTP/1.1\r\nHost: a.test" + closing, " 40"},
-		{"unknown method", "BREW / HTTP/1.1\r\nHost: a.test" + closing, `"method":"BREW"`},
-		{"HEAD", "HEAD / HTTP/1.1\r\nHost: x.test" + closing, " 404 "},
+		{"HTTP/1.1 without Host", "GET / HTTP/1.1" + endOfHeaders, " 400 "},
+		{"two Hosts", "GET / HTTP/1.1\r\nHost: a.test\r\nHost: b.test" + endOfHeaders, " 400 "},
+		{"Host with a slash", "GET / HTTP/1.1\r\nHost: a.test/../b" + endOfHeaders, " 400 "},
+		{"Host with quotes", "GET / HTTP/1.1\r\nHost: \"a\"$host;" + endOfHeaders, " 40"}, // newer nginx refuses it
+		{"Host of an address", "GET / HTTP/1.1\r\nHost: [::1]:80" + endOfHeaders, " 404 "},
+		{"asterisk", "OPTIONS * HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 400 "},
+		{"CONNECT", "CONNECT a.test:443 HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 40"},
+		{"unknown method", "BREW / HTTP/1.1\r\nHost: a.test" + endOfHeaders, `"method":"BREW"`},
+		{"HEAD", "HEAD / HTTP/1.1\r\nHost: x.test" + endOfHeaders, " 404 "},
 		{"garbage", "\x16\x03\x01\x02\x00\r\n\r\n", "400"},
-		{"space in the target", "GET /a b HTTP/1.1\r\nHost: a.test" + closing, " 400 "},
+		{"space in the target", "GET /a b HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 400 "},
 		{"a body that is not awaited", "POST / HTTP/1.1\r\nHost: x.test\r\nContent-Length: 36\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: a.test" +
-			"GET /next HTTP/1.1\r\nHost: a.test" + closing, `"uri":"/next"`},
+			"GET /next HTTP/1.1\r\nHost: a.test" + endOfHeaders, `"uri":"/next"`},
 	} {
-		got := p.raw(c.request)
+		got := p.sendRaw(c.request)
 		if !strings.Contains(got, c.want) || strings.Contains(got, " 500 ") {
 			t.Errorf("%s: got %q, want %q in it", c.name, got, c.want)
 		}
@@ -235,7 +235,7 @@ func TestOddRequests(t *testing.T) {
 			t.Errorf("%s: the body became a request: %q", c.name, got)
 		}
 	}
-	if a.Count() == 0 {
+	if echoBackend.Count() == 0 {
 		t.Error("no request reached the backend")
 	}
 }
@@ -245,11 +245,11 @@ func TestRedirects(t *testing.T) {
 	redirect := model.RedirectHTTPS{Status: 308}
 	keep := model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}
 	hosts := []*model.Host{
-		dpHost("tls.test", dpRoute(model.PathPrefix, "/", "d/a/80", redirect)),
-		dpHost("slash.test", dpRoute(model.PathPrefix, "/", "d/a/80", keep)),
-		dpHost("plain.test", dpRoute(model.PathPrefix, "/", "d/a/80")),
+		newHost("tls.test", newRoute(model.PathPrefix, "/", "d/a/80", redirect)),
+		newHost("slash.test", newRoute(model.PathPrefix, "/", "d/a/80", keep)),
+		newHost("plain.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 	}
-	p, _ := dpServe(t, dpSettings(), hosts...)
+	p, _ := startProxyWithHosts(t, defaultSettings(), hosts...)
 	for _, c := range []struct{ host, path, location string }{
 		{"tls.test", "/", "https://tls.test"},
 		{"tls.test:8080", "/x/?q=/", "https://tls.test/x/?q=/"},
@@ -263,7 +263,7 @@ func TestRedirects(t *testing.T) {
 			t.Errorf("%s%s: %d to %q, want %q", c.host, c.path, got.Status, got.Header.Get("Location"), c.location)
 		}
 	}
-	if got := p.do(dpRequest{host: "tls.test", path: "/", tls: true}); got.Status != 200 {
+	if got := p.send(testRequest{host: "tls.test", path: "/", tls: true}); got.Status != 200 {
 		t.Errorf("https is redirected too: %d", got.Status)
 	}
 	p.model.Settings.RedirectPort = 8443
@@ -273,14 +273,14 @@ func TestRedirects(t *testing.T) {
 	}
 }
 
-func TestHSTSOnEveryHTTPSAnswer(t *testing.T) {
+func TestHSTSOnEveryHTTPSResponse(t *testing.T) {
 	t.Parallel()
-	secure := dpHost("a.test", dpRoute(model.PathPrefix, "/a", "d/a/80"))
+	secure := newHost("a.test", newRoute(model.PathPrefix, "/a", "d/a/80"))
 	secure.HSTS = true
-	p, _ := dpServe(t, dpSettings(), secure)
+	p, _ := startProxyWithHosts(t, defaultSettings(), secure)
 	const want = "max-age=31536000; includeSubDomains"
 	for _, path := range []string{"/a", "/unknown"} {
-		got := p.do(dpRequest{host: "a.test", path: path, tls: true}).Header.Values("Strict-Transport-Security")
+		got := p.send(testRequest{host: "a.test", path: path, tls: true}).Header.Values("Strict-Transport-Security")
 		if len(got) != 1 || got[0] != want {
 			t.Errorf("%s: %q", path, got)
 		}
@@ -297,15 +297,15 @@ func TestRequestHeaders(t *testing.T) {
 		"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "a.com, b", "X-Forwarded-Proto": "myproto",
 		"X-Forwarded-Port": "1234", "X-Real-IP": "6.6.6.6", "X-Scheme": "x", "X-Forwarded-Scheme": "x", "Proxy": "evil",
 	}
-	host := dpHost("h.test", dpRoute(model.PathPrefix, "/", "d/a/80", model.RedirectHTTPS{Status: 308}))
-	plain := dpHost("p.test", dpRoute(model.PathPrefix, "/", "d/a/80"))
-	trust := dpSettings()
-	trust.UseForwardedHeaders = true
-	trust.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
-	stranger := trust
-	stranger.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	redirecting := newHost("h.test", newRoute(model.PathPrefix, "/", "d/a/80", model.RedirectHTTPS{Status: 308}))
+	plain := newHost("p.test", newRoute(model.PathPrefix, "/", "d/a/80"))
+	trustLoopback := defaultSettings()
+	trustLoopback.UseForwardedHeaders = true
+	trustLoopback.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
+	trustOtherNetwork := trustLoopback
+	trustOtherNetwork.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 
-	untrusted := func(port uint16) map[string]string {
+	wantForUntrusted := func(port uint16) map[string]string {
 		return map[string]string{
 			"X-Forwarded-For": "127.0.0.1", "X-Real-Ip": "127.0.0.1", "X-Forwarded-Host": "p.test",
 			"X-Forwarded-Port": fmt.Sprint(port), "X-Forwarded-Proto": "http", "X-Forwarded-Scheme": "http", "X-Scheme": "http",
@@ -326,20 +326,20 @@ func TestRequestHeaders(t *testing.T) {
 			}
 		}
 	}
-	for name, settings := range map[string]model.Settings{"off": dpSettings(), "not trusted": stranger} {
+	for name, settings := range map[string]model.Settings{"off": defaultSettings(), "not trusted": trustOtherNetwork} {
 		t.Run(name, func(t *testing.T) {
-			p, _ := dpServe(t, settings, host, plain)
-			check(t, p.do(dpRequest{host: "p.test", path: "/", header: sent}), "p.test", untrusted(p.http.Port()))
+			p, _ := startProxyWithHosts(t, settings, redirecting, plain)
+			check(t, p.send(testRequest{host: "p.test", path: "/", header: sent}), "p.test", wantForUntrusted(p.http.Port()))
 			// An untrusted client cannot avoid the HTTPS redirect with X-Forwarded-Proto.
 			h := map[string]string{"X-Forwarded-Proto": "https"}
-			if got := p.do(dpRequest{host: "h.test", path: "/", header: h}); got.Status != 308 {
+			if got := p.send(testRequest{host: "h.test", path: "/", header: h}); got.Status != 308 {
 				t.Errorf("redirect: %d", got.Status)
 			}
 		})
 	}
 	t.Run("trusted", func(t *testing.T) {
-		p, _ := dpServe(t, trust, host, plain)
-		check(t, p.do(dpRequest{host: "p.test", path: "/", header: sent}), "a.com", map[string]string{
+		p, _ := startProxyWithHosts(t, trustLoopback, redirecting, plain)
+		check(t, p.send(testRequest{host: "p.test", path: "/", header: sent}), "a.com", map[string]string{
 			"X-Forwarded-For": "1.2.3.4", "X-Real-Ip": "1.2.3.4", "X-Forwarded-Host": "a.com", "X-Forwarded-Port": "1234",
 			"X-Forwarded-Proto": "myproto", "X-Forwarded-Scheme": "myproto", "X-Scheme": "myproto",
 			"X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "a.com, b", "Proxy": "",
@@ -349,17 +349,17 @@ func TestRequestHeaders(t *testing.T) {
 			"X-Forwarded-Port": fmt.Sprint(p.http.Port()), "X-Original-Forwarded-For": "",
 		})
 		h := map[string]string{"X-Forwarded-Proto": "https"}
-		if got := p.do(dpRequest{host: "h.test", path: "/", header: h}); got.Status != 200 {
+		if got := p.send(testRequest{host: "h.test", path: "/", header: h}); got.Status != 200 {
 			t.Errorf("a trusted proxy says https: %d", got.Status)
 		}
 		h = map[string]string{"X-Forwarded-Host": "first.test:81, second", "X-Forwarded-Proto": "http"}
-		got := p.do(dpRequest{host: "h.test", path: "/x", header: h, tls: true})
+		got := p.send(testRequest{host: "h.test", path: "/x", header: h, tls: true})
 		if got.Status != 308 || got.Header.Get("Location") != "https://h.test/x" {
 			t.Errorf("a trusted proxy says http: %d to %q", got.Status, got.Header.Get("Location"))
 		}
 	})
 	t.Run("request id", func(t *testing.T) {
-		p, _ := dpServe(t, dpSettings(), plain)
+		p, _ := startProxyWithHosts(t, defaultSettings(), plain)
 		digits := regexp.MustCompile(`^[0-9a-f]{32}$`)
 		seen := map[string]bool{}
 		for range 500 {
@@ -369,7 +369,7 @@ func TestRequestHeaders(t *testing.T) {
 			}
 			seen[id] = true
 		}
-		got := p.do(dpRequest{host: "p.test", path: "/", header: map[string]string{"X-Request-ID": "mine"}})
+		got := p.send(testRequest{host: "p.test", path: "/", header: map[string]string{"X-Request-ID": "mine"}})
 		if id := got.Echo.Header.Get("X-Request-Id"); id != "mine" {
 			t.Errorf("kept: %q", id)
 		}
@@ -379,16 +379,16 @@ func TestRequestHeaders(t *testing.T) {
 // BodyClass is the coarse size limit in nginx.conf, and MaxBodyBytes is the route's exact limit.
 func TestBodyLimits(t *testing.T) {
 	t.Parallel()
-	big := dpRoute(model.PathPrefix, "/big", "d/a/80")
+	big := newRoute(model.PathPrefix, "/big", "d/a/80")
 	big.MaxBodyBytes, big.Profile.BodyClass = 2<<20, model.Body16M
-	small := dpRoute(model.PathPrefix, "/small", "d/a/80")
+	small := newRoute(model.PathPrefix, "/small", "d/a/80")
 	small.MaxBodyBytes = 1000
-	open := dpRoute(model.PathPrefix, "/open", "d/a/80")
-	open.MaxBodyBytes, open.Profile.BodyClass = 0, model.BodyUnlimited
-	routes := []*model.Route{big, small, open, dpRoute(model.PathPrefix, "/", "d/a/80")}
-	p := dpStart(t, dpSettings(), big.Profile, open.Profile)
-	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "a")))
-	p.model.Hosts = []*model.Host{dpHost("a.test", routes...)}
+	unlimited := newRoute(model.PathPrefix, "/open", "d/a/80")
+	unlimited.MaxBodyBytes, unlimited.Profile.BodyClass = 0, model.BodyUnlimited
+	routes := []*model.Route{big, small, unlimited, newRoute(model.PathPrefix, "/", "d/a/80")}
+	p := startProxy(t, defaultSettings(), big.Profile, unlimited.Profile)
+	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", startBackend(t, "a")))
+	p.model.Hosts = []*model.Host{newHost("a.test", routes...)}
 	p.push()
 	for _, c := range []struct {
 		path    string
@@ -417,7 +417,7 @@ func TestBodyLimits(t *testing.T) {
 			if c.chunked {
 				body = io.MultiReader(body) // hides the length
 			}
-			got := p.do(dpRequest{method: http.MethodPost, host: "a.test", path: c.path, body: body, tls: over.tls, http2: over.http2})
+			got := p.send(testRequest{method: http.MethodPost, host: "a.test", path: c.path, body: body, tls: over.tls, http2: over.http2})
 			if got.Status != c.want {
 				t.Errorf("%+v over %+v: %d, want %d", c, over, got.Status, c.want)
 			}
@@ -434,11 +434,11 @@ func TestBodyLimits(t *testing.T) {
 // A broken route, a missing upstream and an upstream without endpoints all return 503, without revealing the reason.
 func TestUnavailable(t *testing.T) {
 	t.Parallel()
-	broken := dpRoute(model.PathPrefix, "/broken", "d/a/80")
+	broken := newRoute(model.PathPrefix, "/broken", "d/a/80")
 	broken.Unavailable = "its Secret is missing"
-	p, _ := dpServe(t, dpSettings(), dpHost("a.test", broken,
-		dpRoute(model.PathPrefix, "/missing", "d/missing/80"), dpRoute(model.PathPrefix, "/none", "d/none/80")))
-	p.model.Upstreams = p.model.Upstreams.With(dpUpstream("d/none/80"))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", broken,
+		newRoute(model.PathPrefix, "/missing", "d/missing/80"), newRoute(model.PathPrefix, "/none", "d/none/80")))
+	p.model.Upstreams = p.model.Upstreams.With(newUpstream("d/none/80"))
 	p.push()
 	for _, path := range []string{"/broken", "/missing", "/none"} {
 		if got := p.get("a.test", path); got.Status != 503 || strings.Contains(got.Body, "Secret") {
@@ -449,14 +449,14 @@ func TestUnavailable(t *testing.T) {
 
 func TestCertificatesBySNI(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.WorkerProcesses = 1 // a worker can only fall back to a certificate that it has parsed itself
-	p := dpStart(t, settings)
+	p := startProxy(t, settings)
 	tlsHost := func(name model.HostName, id model.CertificateID) *model.Host {
 		return &model.Host{Name: name, TLS: true, Certificate: id}
 	}
 	p.model.Certificates = []*model.Certificate{
-		dpCertificate(t, "d/exact", "exact"), dpCertificate(t, "d/wild", "wild"), dpCertificate(t, "d/fallback", "fallback"),
+		selfSignedCertificate(t, "d/exact", "exact"), selfSignedCertificate(t, "d/wild", "wild"), selfSignedCertificate(t, "d/fallback", "fallback"),
 	}
 	p.model.Hosts = []*model.Host{
 		tlsHost("a.foo.test", "d/exact"), tlsHost("*.foo.test", "d/wild"), tlsHost("gone.test", "d/gone"), tlsHost("own.test", ""),
@@ -465,7 +465,7 @@ func TestCertificatesBySNI(t *testing.T) {
 	check := func(cases map[string]string) {
 		t.Helper()
 		for sni, want := range cases {
-			got := p.do(dpRequest{host: "x.test", path: "/", tls: true, sni: sni})
+			got := p.send(testRequest{host: "x.test", path: "/", tls: true, sni: sni})
 			if got.CommonName() != want {
 				t.Errorf("SNI %q: %s, want %s", sni, got.CommonName(), want)
 			}
@@ -477,7 +477,7 @@ func TestCertificatesBySNI(t *testing.T) {
 		"127.0.0.1": "default.invalid", // an address is never sent as SNI
 	})
 	p.model.Settings.DefaultCertificate = "d/fallback"
-	renewed := dpCertificate(t, "d/exact", "renewed")
+	renewed := selfSignedCertificate(t, "d/exact", "renewed")
 	p.model.Certificates[0] = renewed
 	p.push()
 	check(map[string]string{
@@ -502,7 +502,7 @@ func TestCertificatesBySNI(t *testing.T) {
 
 func TestTLSVersions(t *testing.T) {
 	t.Parallel()
-	p := dpStart(t, dpSettings())
+	p := startProxy(t, defaultSettings())
 	for version, want := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
 		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{ //nolint:gosec // the test is about versions
 			InsecureSkipVerify: true, MinVersion: version, MaxVersion: version,
@@ -519,7 +519,7 @@ func TestTLSVersions(t *testing.T) {
 // An open WebSocket keeps working when routes and endpoints change, and after a reload.
 func TestWebSocketOutlivesPushes(t *testing.T) {
 	t.Parallel()
-	p, _ := dpServe(t, dpSettings(), dpHost("ws.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("ws.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(t, err)
 	defer conn.Close()
@@ -541,10 +541,10 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 		}
 	}
 	echo("before")
-	p.model.Hosts = append(p.model.Hosts, dpHost("more.test", dpRoute(model.PathPrefix, "/", "d/a/80")))
+	p.model.Hosts = append(p.model.Hosts, newHost("more.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.push()
 	echo("after a new host")
-	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", dpNewBackend(t, "other")))
+	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", startBackend(t, "other")))
 	p.push()
 	echo("after its peer left")
 	p.reload()
@@ -552,29 +552,29 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 		return strings.Count(p.errorLog(), "gracefully shutting down") >= p.model.Settings.WorkerProcesses
 	})
 	echo("after a reload")
-	p.end()
+	p.stopAndCheckLog()
 	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
 		t.Errorf("after nginx has stopped, reading from the tunnel returns %v, want EOF", err)
 	}
 }
 
 // Query strings often contain tokens, so the access log must omit them.
-func TestAccessLogHoldsNoQueries(t *testing.T) {
+func TestAccessLogOmitsQueryStrings(t *testing.T) {
 	t.Parallel()
-	a := dpNewBackend(t, "a")
-	p := dpStart(t, dpSettings())
-	p.model.Upstreams = sorted.Of(dpUpstream("d/a/80", a))
-	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80"))}
+	echoBackend := startBackend(t, "a")
+	p := startProxy(t, defaultSettings())
+	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", echoBackend))
+	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.layout.AccessLog = p.dir + "/access.log"
 	old := p.workerPIDs()
 	p.reload()
-	p.settle(old)
+	p.awaitWorkersExit(old)
 	p.push()
-	p.do(dpRequest{host: "a.test", path: "/login?token=s3cret", header: map[string]string{
+	p.send(testRequest{host: "a.test", path: "/login?token=s3cret", header: map[string]string{
 		"Referer": "https://x.test/page?code=s3cret", "Authorization": "Bearer s3cret", "Cookie": "id=s3cret", "X-Request-ID": "id7",
 	}})
 	want := regexp.MustCompile(`^127\.0\.0\.1 - - \[[^]]+\] "GET /login HTTP/1\.1" 200 \d+ "https://x\.test/page" "Go-http-client/1\.1" \d+ [\d.]+ \[d/a/80\] \[\] ` +
-		regexp.QuoteMeta(a.address.String()) + ` \d+ [\d.]+ 200 id7\n$`)
+		regexp.QuoteMeta(echoBackend.address.String()) + ` \d+ [\d.]+ 200 id7\n$`)
 	p.eventually("the request is logged", func() error {
 		b, err := os.ReadFile(p.layout.AccessLog)
 		if err == nil && (!want.Match(b) || bytes.Contains(b, []byte("s3cret"))) {

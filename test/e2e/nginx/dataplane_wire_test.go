@@ -20,10 +20,10 @@ import (
 
 // rawHandler handles one request on a raw connection, so it can send malformed HTTP. head holds the request line and headers, which
 // have already been read. The result says whether to keep the connection open.
-type dpScript func(conn net.Conn, r *bufio.Reader, head string) bool
+type rawHandler func(conn net.Conn, r *bufio.Reader, head string) bool
 
 // startRawPeer starts a backend endpoint (a peer) that passes each request to handler.
-func dpScripted(t *testing.T, script dpScript) model.Peer {
+func startRawPeer(t *testing.T, handler rawHandler) model.Peer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -42,8 +42,8 @@ func dpScripted(t *testing.T, script dpScript) model.Peer {
 			all.Go(func() {
 				defer conn.Close()
 				for r := bufio.NewReader(conn); ; {
-					head, err := dpHead(r)
-					if err != nil || !script(conn, r, head) {
+					head, err := readRequestHead(r)
+					if err != nil || !handler(conn, r, head) {
 						return
 					}
 				}
@@ -63,7 +63,7 @@ func dpScripted(t *testing.T, script dpScript) model.Peer {
 }
 
 // readRequestHead reads the request line and the headers.
-func dpHead(r *bufio.Reader) (string, error) {
+func readRequestHead(r *bufio.Reader) (string, error) {
 	var head strings.Builder
 	for {
 		line, err := r.ReadString('\n')
@@ -75,7 +75,7 @@ func dpHead(r *bufio.Reader) (string, error) {
 }
 
 // replyWith returns a handler that reads the request body and then writes text.
-func dpSays(text string, goesOn bool) dpScript {
+func replyWith(text string, keepOpen bool) rawHandler {
 	return func(conn net.Conn, r *bufio.Reader, head string) bool {
 		var n int64
 		for line := range strings.Lines(head) {
@@ -85,80 +85,80 @@ func dpSays(text string, goesOn bool) dpScript {
 			return false
 		}
 		_, err := io.WriteString(conn, text)
-		return err == nil && goesOn
+		return err == nil && keepOpen
 	}
 }
 
 // malformedCase describes a peer that violates HTTP, and the expected outcome of two pipelined requests to it.
-type dpHostilePeer struct {
-	script dpScript
+type malformedCase struct {
+	handler rawHandler
 	// wantResponses lists the client's responses as "<status> <body>". "broken" stands for an incomplete response.
-	answers string
+	wantResponses string
 	// wantCounts is the number of requests per status in the metrics.
-	statuses map[int]int
-	failures int    // consecutive failures recorded for the peer
-	tells    string // a substring of the error log
+	wantCounts   map[int]int
+	wantFailures int    // consecutive failures recorded for the peer
+	wantLog      string // a substring of the error log
 }
 
-func dpHostilePeers() map[string]dpHostilePeer {
+func malformedCases() map[string]malformedCase {
 	const ok = "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n"
 	head := func(lines string) string { return "HTTP/1.1 200 OK\r\n" + lines + "\r\n\r\n" }
 	twice := func(s string) string { return s + ", " + s }
-	return map[string]dpHostilePeer{
-		"garbage behind the answer": {script: dpSays(ok+"GARBAGE", true), answers: twice("200 ok"), statuses: map[int]int{200: 2},
-			tells: "upstream sent more data than specified"},
-		"a second answer behind the first": {script: dpSays(ok+strings.Replace(ok, "ok\n", "no\n", 1), true), answers: twice("200 ok"),
-			statuses: map[int]int{200: 2}, tells: "upstream sent more data than specified"},
-		"an answer behind one without a body": {script: dpSays("HTTP/1.1 204 No Content\r\n\r\n"+ok, true), answers: twice("204 "), statuses: map[int]int{204: 2},
-			tells: "upstream sent more data than specified"},
-		"length and chunks at once": {script: dpSays(head("Content-Length: 3\r\nTransfer-Encoding: chunked")+"3\r\nok\n\r\n0\r\n\r\n", true), answers: twice("200 ok"),
-			statuses: map[int]int{200: 2}},
-		"garbage in place of a chunk": {script: dpSays(head("Transfer-Encoding: chunked")+"xyz\r\nok\n\r\n0\r\n\r\n", true), answers: "broken", statuses: map[int]int{200: 1},
-			tells: "upstream sent invalid chunked response"},
-		"the end in the middle of chunks": {script: dpSays(head("Transfer-Encoding: chunked")+"3\r\nok\n\r\n", false), answers: "broken", statuses: map[int]int{200: 1},
-			tells: "upstream prematurely closed connection"},
-		"the end in the middle of a body": {script: dpSays(head("Content-Length: 5")+"ok\n", false), answers: "broken", statuses: map[int]int{200: 1},
-			tells: "upstream prematurely closed connection"},
-		"silence in the middle of a body": {script: dpSays(head("Content-Length: 5")+"ok\n", true), answers: "broken", statuses: map[int]int{200: 1},
-			tells: "upstream timed out"},
-		"the end in the middle of a head": {script: dpSays("HTTP/1.1 200 OK\r\nContent-Le", false), answers: twice("502 "), statuses: map[int]int{502: 2}, failures: 2,
-			tells: "upstream prematurely closed connection while reading response header"},
-		"the end at once": {script: dpSays("", false), answers: twice("502 "), statuses: map[int]int{502: 2}, failures: 2,
-			tells: "upstream prematurely closed connection while reading response header"},
-		"silence": {script: dpSays("", true), answers: twice("504 "), statuses: map[int]int{504: 2}, failures: 2, tells: "upstream timed out"},
-		"a head of 64 KiB": {script: dpSays(head("X: "+strings.Repeat("x", 64<<10)), true), answers: twice("502 "), statuses: map[int]int{502: 2}, failures: 2,
-			tells: "upstream sent too big header"},
-		"a NUL in the head": {script: dpSays(head("X: a\x00b\r\nContent-Length: 0"), true), answers: twice("502 "), statuses: map[int]int{502: 2}, failures: 2,
-			tells: "upstream sent invalid header"},
+	return map[string]malformedCase{
+		"garbage behind the answer": {handler: replyWith(ok+"GARBAGE", true), wantResponses: twice("200 ok"), wantCounts: map[int]int{200: 2},
+			wantLog: "upstream sent more data than specified"},
+		"a second answer behind the first": {handler: replyWith(ok+strings.Replace(ok, "ok\n", "no\n", 1), true), wantResponses: twice("200 ok"),
+			wantCounts: map[int]int{200: 2}, wantLog: "upstream sent more data than specified"},
+		"an answer behind one without a body": {handler: replyWith("HTTP/1.1 204 No Content\r\n\r\n"+ok, true), wantResponses: twice("204 "), wantCounts: map[int]int{204: 2},
+			wantLog: "upstream sent more data than specified"},
+		"length and chunks at once": {handler: replyWith(head("Content-Length: 3\r\nTransfer-Encoding: chunked")+"3\r\nok\n\r\n0\r\n\r\n", true), wantResponses: twice("200 ok"),
+			wantCounts: map[int]int{200: 2}},
+		"garbage in place of a chunk": {handler: replyWith(head("Transfer-Encoding: chunked")+"xyz\r\nok\n\r\n0\r\n\r\n", true), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			wantLog: "upstream sent invalid chunked response"},
+		"the end in the middle of chunks": {handler: replyWith(head("Transfer-Encoding: chunked")+"3\r\nok\n\r\n", false), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			wantLog: "upstream prematurely closed connection"},
+		"the end in the middle of a body": {handler: replyWith(head("Content-Length: 5")+"ok\n", false), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			wantLog: "upstream prematurely closed connection"},
+		"silence in the middle of a body": {handler: replyWith(head("Content-Length: 5")+"ok\n", true), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			wantLog: "upstream timed out"},
+		"the end in the middle of a head": {handler: replyWith("HTTP/1.1 200 OK\r\nContent-Le", false), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
+			wantLog: "upstream prematurely closed connection while reading response header"},
+		"the end at once": {handler: replyWith("", false), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
+			wantLog: "upstream prematurely closed connection while reading response header"},
+		"silence": {handler: replyWith("", true), wantResponses: twice("504 "), wantCounts: map[int]int{504: 2}, wantFailures: 2, wantLog: "upstream timed out"},
+		"a head of 64 KiB": {handler: replyWith(head("X: "+strings.Repeat("x", 64<<10)), true), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
+			wantLog: "upstream sent too big header"},
+		"a NUL in the head": {handler: replyWith(head("X: a\x00b\r\nContent-Length: 0"), true), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
+			wantLog: "upstream sent invalid header"},
 		// nginx treats a response that is not HTTP/1 as HTTP/0.9, which has no status line, and records it as status 9.
-		"no HTTP": {script: dpSays("hello\r\n\r\n", false), answers: "broken", statuses: map[int]int{9: 2}, failures: 2, tells: "upstream sent no valid HTTP/1.0 header"},
+		"no HTTP": {handler: replyWith("hello\r\n\r\n", false), wantResponses: "broken", wantCounts: map[int]int{9: 2}, wantFailures: 2, wantLog: "upstream sent no valid HTTP/1.0 header"},
 	}
 }
 
 // Extra bytes from a peer must never become the response to another request. The metrics must count each request, the proxy must
 // record the peer's failures, and the error log must name the peer and its mistake.
-func TestHostilePeers(t *testing.T) {
+func TestMalformedBackendResponses(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics = true
-	p := dpStart(t, settings)
-	cases := dpHostilePeers()
-	if !strings.HasPrefix(dpInstallation(t).Version, "1.22.") { // nginx 1.23 and later reject a response with both headers
+	p := startProxy(t, settings)
+	cases := malformedCases()
+	if !strings.HasPrefix(installedNginx(t).Version, "1.22.") { // nginx 1.23 and later reject a response with both headers
 		both := cases["length and chunks at once"]
-		both.answers, both.statuses, both.failures = "502 , 502 ", map[int]int{502: 2}, 2
-		both.tells = `sent "Content-Length" and "Transfer-Encoding" headers at the same time`
+		both.wantResponses, both.wantCounts, both.wantFailures = "502 , 502 ", map[int]int{502: 2}, 2
+		both.wantLog = `sent "Content-Length" and "Transfer-Encoding" headers at the same time`
 		cases["length and chunks at once"] = both
 	}
 	addresses := map[string]model.Peer{}
 	for name, c := range cases {
 		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
-		addresses[name] = dpScripted(t, c.script)
-		route := dpRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
-		dpPatient(1)(route)
-		if c.tells == "upstream timed out" {
+		addresses[name] = startRawPeer(t, c.handler)
+		route := newRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
+		withLongTimeouts(1)(route)
+		if c.wantLog == "upstream timed out" {
 			route.Timeouts.Read = time.Second
 		}
-		p.model.Hosts = append(p.model.Hosts, dpHost(host, route))
+		p.model.Hosts = append(p.model.Hosts, newHost(host, route))
 		p.model.Upstreams = p.model.Upstreams.With(&model.Upstream{
 			ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{addresses[name]},
 		})
@@ -167,39 +167,39 @@ func TestHostilePeers(t *testing.T) {
 	for name, c := range cases {
 		host := strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test"
 		t.Run(name, func(t *testing.T) {
-			if got := strings.Join(p.pipelined(t, host), ", "); got != c.answers {
-				t.Errorf("the client read %q, want %q", got, c.answers)
+			if got := strings.Join(p.sendPipelined(t, host), ", "); got != c.wantResponses {
+				t.Errorf("the client read %q, want %q", got, c.wantResponses)
 			}
 			p.eventually("the requests are counted", func() error {
 				got := map[int]int{}
-				for series, n := range dpSeries(p.metrics()[dpRequestsTotal]) {
+				for series, n := range valuesByLabels(p.metrics()[requestsTotalMetric]) {
 					var status int
 					if strings.HasPrefix(series, "host="+host+",") {
 						_, _ = fmt.Sscanf(series[strings.LastIndex(series, "=")+1:], "%d", &status)
 						got[status] += int(n)
 					}
 				}
-				if fmt.Sprint(got) != fmt.Sprint(c.statuses) {
-					return fmt.Errorf("%v, want %v", got, c.statuses)
+				if fmt.Sprint(got) != fmt.Sprint(c.wantCounts) {
+					return fmt.Errorf("%v, want %v", got, c.wantCounts)
 				}
 				return nil
 			})
-			if got := p.peersOf("d/" + host + "/80").Peers[0].Failures; got != c.failures {
-				t.Errorf("%d failures are recorded for the peer, want %d", got, c.failures)
+			if got := p.peerReportFor("d/" + host + "/80").Peers[0].Failures; got != c.wantFailures {
+				t.Errorf("%d failures are recorded for the peer, want %d", got, c.wantFailures)
 			}
-			told := false
+			logged := false
 			for line := range strings.Lines(p.errorLog()) {
-				told = told || strings.Contains(line, c.tells) && strings.Contains(line, addresses[name].Address.String()) && strings.Contains(line, host)
+				logged = logged || strings.Contains(line, c.wantLog) && strings.Contains(line, addresses[name].Address.String()) && strings.Contains(line, host)
 			}
-			if c.tells != "" && !told {
-				t.Errorf("no line of the error log says %q of %s and %s", c.tells, addresses[name].Address, host)
+			if c.wantLog != "" && !logged {
+				t.Errorf("no line of the error log says %q of %s and %s", c.wantLog, addresses[name].Address, host)
 			}
 		})
 	}
 }
 
 // sendPipelined sends a POST and a GET in one write, and returns the responses in the format of wantResponses.
-func (p *dpProxy) pipelined(t *testing.T, host string) []string {
+func (p *testProxy) sendPipelined(t *testing.T, host string) []string {
 	t.Helper()
 	conn, err := net.Dial("tcp", p.http.String())
 	product.Must(t, err)
@@ -230,7 +230,7 @@ func (p *dpProxy) pipelined(t *testing.T, host string) []string {
 
 // unframedResponses returns responses whose status is not a valid final status (RFC 9110, section 15). By default, nginx passes on the
 // bytes that follow without framing, so a client could take the part named smuggled for the response to its next request.
-func dpUnframed(t *testing.T) map[string]string {
+func unframedResponses(t *testing.T) map[string]string {
 	t.Helper()
 	const smuggled = "HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsmuggled"
 	texts := map[string]string{
@@ -245,7 +245,7 @@ func dpUnframed(t *testing.T) map[string]string {
 		"two digits":        "HTTP/1.1 20 OK\r\nContent-Length: 3\r\n\r\nok\n" + smuggled,
 		"four digits":       "HTTP/1.1 2000 OK\r\nContent-Length: 3\r\n\r\nok\n" + smuggled,
 	}
-	if dpInstallation(t).Version >= "1.29" { // these versions handle 103 Early Hints correctly
+	if installedNginx(t).Version >= "1.29" { // these versions handle 103 Early Hints correctly
 		delete(texts, "103")
 	}
 	return texts
@@ -253,12 +253,12 @@ func dpUnframed(t *testing.T) map[string]string {
 
 // In strict mode, the proxy replaces an unframed response with 502 and closes the connection. If nginx can no longer send headers, it
 // only closes the connection. The 502 is counted, and the error log names the peer. Unusual but well-framed responses still pass.
-func TestStrictAnswers(t *testing.T) {
+func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics, settings.StrictAnswers = true, true
-	p := dpStart(t, settings)
-	texts := dpUnframed(t)
+	p := startProxy(t, settings)
+	texts := unframedResponses(t)
 	texts["999"] = "HTTP/1.1 999 High\r\n\r\nok\n"
 	texts["204 with a body"] = "HTTP/1.1 204 No Content\r\nContent-Length: 3\r\n\r\nok\n"
 	texts["a list of codings"] = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nok\n\r\n0\r\n\r\n"
@@ -266,30 +266,30 @@ func TestStrictAnswers(t *testing.T) {
 	add := func(name string, peer model.Peer) {
 		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
 		hosts[name], peers[name] = string(host), peer
-		route := dpRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
-		dpPatient(1)(route)
-		p.model.Hosts = append(p.model.Hosts, dpHost(host, route))
+		route := newRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
+		withLongTimeouts(1)(route)
+		p.model.Hosts = append(p.model.Hosts, newHost(host, route))
 		p.model.Upstreams = p.model.Upstreams.With(&model.Upstream{
 			ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{peer}, Ejection: model.Ejection{Off: true},
 		})
 	}
 	for name, text := range texts {
-		add(name, dpScripted(t, dpSays(text, false)))
+		add(name, startRawPeer(t, replyWith(text, false)))
 	}
 	// Each case pipelines a second request to this host. Its response shows whether the connection stayed open.
-	add("sentinel", dpScripted(t, dpSays("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsentinel", true)))
+	add("sentinel", startRawPeer(t, replyWith("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsentinel", true)))
 	p.push()
 	for name := range texts {
 		t.Run(name, func(t *testing.T) {
-			got := p.raw(fmt.Sprintf("GET /1 HTTP/1.1\r\nHost: %s\r\n\r\nGET /2 HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", hosts[name], hosts["sentinel"]))
+			got := p.sendRaw(fmt.Sprintf("GET /1 HTTP/1.1\r\nHost: %s\r\n\r\nGET /2 HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", hosts[name], hosts["sentinel"]))
 			if strings.Contains(got, "smuggled") || strings.Contains(got, "hello") {
 				t.Errorf("the client read %q", got)
 			}
 			first, _, _ := strings.Cut(got, "\r\n")
 			count := func() float64 {
-				return dpSeries(p.metrics()[dpRequestsTotal])["host="+hosts[name]+",ingress=,kind=,method=GET,port=,service=,status=502"]
+				return valuesByLabels(p.metrics()[requestsTotalMetric])["host="+hosts[name]+",ingress=,kind=,method=GET,port=,service=,status=502"]
 			}
-			switch _, refused := dpUnframed(t)[name]; {
+			switch _, refused := unframedResponses(t)[name]; {
 			case !refused:
 				if strings.HasPrefix(first, "HTTP/1.1 502") || !strings.HasSuffix(got, "sentinel") {
 					t.Errorf("the client read %q", got)
@@ -314,9 +314,9 @@ func TestStrictAnswers(t *testing.T) {
 			}
 		})
 	}
-	for name := range dpUnframed(t) {
+	for name := range unframedResponses(t) {
 		t.Run("HTTP/2 "+name, func(t *testing.T) {
-			res, err := p.try(t.Context(), dpRequest{host: hosts[name], path: "/", tls: true, http2: true})
+			res, err := p.trySend(t.Context(), testRequest{host: hosts[name], path: "/", tls: true, http2: true})
 			if err == nil && res.Status != 502 || err != nil && !strings.Contains(err.Error(), "stream error") {
 				t.Errorf("%d %q %v, want 502 or the end of the stream", res.Status, res.Body, err)
 			}
@@ -328,16 +328,16 @@ func TestStrictAnswers(t *testing.T) {
 }
 
 // In strict mode, 101 Switching Protocols is still allowed if the client asked for the upgrade.
-func TestStrictAnswersKeepTunnels(t *testing.T) {
+func TestStrictModeAllowsWebSockets(t *testing.T) {
 	t.Parallel()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.StrictAnswers = true
-	p := dpStart(t, settings)
-	peer := dpScripted(t, dpSays("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nthrough the tunnel", false))
-	p.model.Hosts = []*model.Host{dpHost("a.test", dpRoute(model.PathPrefix, "/", "d/a/80"))}
+	p := startProxy(t, settings)
+	peer := startRawPeer(t, replyWith("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nthrough the tunnel", false))
+	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peer}})
 	p.push()
-	got := p.raw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+	got := p.sendRaw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
 	if !strings.HasPrefix(got, "HTTP/1.1 101 ") || !strings.HasSuffix(got, "through the tunnel") {
 		t.Errorf("the client read %q", got)
 	}
@@ -352,16 +352,16 @@ func TestLateContinue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			late := func(conn net.Conn, r *bufio.Reader, head string) bool {
 				if strings.HasPrefix(head, "POST") {
-					return dpSays(text+ok, true)(conn, r, head)
+					return replyWith(text+ok, true)(conn, r, head)
 				}
-				return dpSays(ok, true)(conn, r, head)
+				return replyWith(ok, true)(conn, r, head)
 			}
-			p := dpServeUpstream(t, &model.Upstream{Peers: []model.Peer{dpScripted(t, late)}}, func(r *model.Route) {
-				dpPatient(1)(r)
+			p := serveUpstream(t, &model.Upstream{Peers: []model.Peer{startRawPeer(t, late)}}, func(r *model.Route) {
+				withLongTimeouts(1)(r)
 				r.Timeouts.Read = 2 * time.Second // only the timeout may tell nginx that such a response has ended
 			})
 			for range 4 {
-				got := p.do(dpRequest{host: "a.test", path: "/", method: http.MethodPost, body: strings.NewReader("body"), header: map[string]string{"Expect": "100-continue"}})
+				got := p.send(testRequest{host: "a.test", path: "/", method: http.MethodPost, body: strings.NewReader("body"), header: map[string]string{"Expect": "100-continue"}})
 				if got.Status != 200 || got.Body != "ok\n" {
 					t.Errorf("the first client: %d %q", got.Status, got.Body)
 				}
@@ -376,19 +376,19 @@ func TestLateContinue(t *testing.T) {
 // A request tries only a limited number of peers. Trying hundreds that refuse connections would block the worker for seconds.
 func TestManyPeersThatRefuse(t *testing.T) {
 	t.Parallel()
-	const n, most = 500, 16
+	const peerCount, maxAttempts = 500, 16
 	u := &model.Upstream{}
-	for i := range n {
+	for i := range peerCount {
 		u.Peers = append(u.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 1, byte(i >> 8), byte(i)}), 1), Weight: 1})
 	}
-	p := dpServeUpstream(t, u, dpQuick(3))
+	p := serveUpstream(t, u, withShortTimeouts(3))
 	const requests = 5
 	for range requests {
-		if got := p.do(dpGet()); got.Status != 502 {
+		if got := p.send(defaultRequest()); got.Status != 502 {
 			t.Errorf("%d", got.Status)
 		}
 	}
-	if tried := strings.Count(p.errorLog(), "connect() failed"); tried > requests*most {
-		t.Errorf("%d requests tried %d of %d peers, want at most %d each", requests, tried, n, most)
+	if tried := strings.Count(p.errorLog(), "connect() failed"); tried > requests*maxAttempts {
+		t.Errorf("%d requests tried %d of %d peers, want at most %d each", requests, tried, peerCount, maxAttempts)
 	}
 }

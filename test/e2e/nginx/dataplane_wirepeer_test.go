@@ -23,37 +23,37 @@ import (
 )
 
 // peerBehavior says how a fakePeer handles requests.
-type dpWays int32
+type peerBehavior int32
 
 const (
-	dpAnswers    dpWays = iota // responds at once, with fakePeer.status
-	dpHolds                    // responds when the test calls release
-	dpSilent                   // reads the request and never responds
-	dpResets                   // resets the connection instead of responding
-	dpResetsOnce               // resets one connection, and then switches to peerResponds
-	dpBreaksOff                // closes the connection in the middle of the body
+	peerResponds      peerBehavior = iota // responds at once, with fakePeer.status
+	peerHoldsRequests                     // responds when the test calls release
+	peerHangs                             // reads the request and never responds
+	peerResets                            // resets the connection instead of responding
+	peerResetsOnce                        // resets one connection, and then switches to peerResponds
+	peerTruncates                         // closes the connection in the middle of the body
 )
 
 // fakePeer is a backend endpoint (a peer) that can fail at the TCP level, for tests of retries, ejection and concurrency limits.
-type dpWirePeer struct {
-	address        netip.AddrPort
-	way            atomic.Int32 // a peerBehavior
-	status         atomic.Int32
-	requests       atomic.Int64
-	inFlight, most atomic.Int64
-	forgotten      atomic.Int64  // increment it to reset every open connection on its next request
-	done           chan struct{} // closed at the end of the test
+type fakePeer struct {
+	address               netip.AddrPort
+	behavior              atomic.Int32 // a peerBehavior
+	status                atomic.Int32
+	requests              atomic.Int64
+	inFlight, maxInFlight atomic.Int64
+	connectionEpoch       atomic.Int64  // increment it to reset every open connection on its next request
+	done                  chan struct{} // closed at the end of the test
 
 	mu   sync.Mutex    // guards gate
 	gate chan struct{} // held requests wait until release closes this channel
 }
 
-func dpNewWirePeer(t *testing.T, way dpWays) *dpWirePeer {
+func startFakePeer(t *testing.T, behavior peerBehavior) *fakePeer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	p := &dpWirePeer{address: netip.MustParseAddrPort(l.Addr().String()), done: make(chan struct{}), gate: make(chan struct{})}
-	p.way.Store(int32(way))
+	p := &fakePeer{address: netip.MustParseAddrPort(l.Addr().String()), done: make(chan struct{}), gate: make(chan struct{})}
+	p.behavior.Store(int32(behavior))
 	p.status.Store(http.StatusOK)
 	var all sync.WaitGroup
 	all.Go(func() {
@@ -73,7 +73,7 @@ func dpNewWirePeer(t *testing.T, way dpWays) *dpWirePeer {
 	return p
 }
 
-func (p *dpWirePeer) serve(conn net.Conn) {
+func (p *fakePeer) serve(conn net.Conn) {
 	defer conn.Close()
 	served := make(chan struct{})
 	defer close(served)
@@ -84,7 +84,7 @@ func (p *dpWirePeer) serve(conn net.Conn) {
 		case <-served:
 		}
 	}()
-	r, forgotten := bufio.NewReader(conn), p.forgotten.Load()
+	r, epochAtAccept := bufio.NewReader(conn), p.connectionEpoch.Load()
 	for {
 		req, err := http.ReadRequest(r)
 		if err != nil {
@@ -93,59 +93,59 @@ func (p *dpWirePeer) serve(conn net.Conn) {
 		if req.UserAgent() == "headgate-probe" {
 			return // ignore the proxy's own probes, which accept a closed connection
 		}
-		if p.forgotten.Load() != forgotten {
+		if p.connectionEpoch.Load() != epochAtAccept {
 			_ = conn.(*net.TCPConn).SetLinger(0)
 			return
 		}
 		if _, err := io.Copy(io.Discard, req.Body); err != nil {
 			return
 		}
-		if !p.treat(conn) {
+		if !p.handleRequest(conn) {
 			return
 		}
 	}
 }
 
 // handleRequest applies the current behavior to one request, and reports whether to keep the connection open.
-func (p *dpWirePeer) treat(conn net.Conn) bool {
+func (p *fakePeer) handleRequest(conn net.Conn) bool {
 	// Read both values before counting the request. Once the test sees the count, it may call release or change the behavior.
 	p.mu.Lock()
-	gate, way := p.gate, dpWays(p.way.Load())
+	gate, behavior := p.gate, peerBehavior(p.behavior.Load())
 	p.mu.Unlock()
 	p.requests.Add(1)
-	now := p.inFlight.Add(1)
-	leave := sync.OnceFunc(func() { p.inFlight.Add(-1) })
-	defer leave()
+	current := p.inFlight.Add(1)
+	markFinished := sync.OnceFunc(func() { p.inFlight.Add(-1) })
+	defer markFinished()
 	// Atomically raise the recorded maximum.
-	for most := p.most.Load(); now > most && !p.most.CompareAndSwap(most, now); most = p.most.Load() {
+	for peak := p.maxInFlight.Load(); current > peak && !p.maxInFlight.CompareAndSwap(peak, current); peak = p.maxInFlight.Load() {
 	}
-	switch way {
-	case dpAnswers:
-	case dpHolds:
+	switch behavior {
+	case peerResponds:
+	case peerHoldsRequests:
 		select {
 		case <-gate:
 		case <-p.done:
 			return false
 		}
-	case dpSilent:
+	case peerHangs:
 		<-p.done
 		return false
-	case dpResets, dpResetsOnce:
-		p.way.CompareAndSwap(int32(dpResetsOnce), int32(dpAnswers))
+	case peerResets, peerResetsOnce:
+		p.behavior.CompareAndSwap(int32(peerResetsOnce), int32(peerResponds))
 		_ = conn.(*net.TCPConn).SetLinger(0)
 		return false
-	case dpBreaksOff:
+	case peerTruncates:
 		_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\nhalf of an ans")
 		_ = conn.(*net.TCPConn).CloseWrite()
 		return false
 	}
-	leave() // before responding, because the proxy may send the next request at once
+	markFinished() // before responding, because the proxy may send the next request at once
 	_, err := fmt.Fprintf(conn, "HTTP/1.1 %d Status\r\nContent-Length: 3\r\nX-Peer: %s\r\n\r\nok\n", p.status.Load(), p.address)
 	return err == nil
 }
 
 // release responds to all requests that are currently held. Later requests are held again.
-func (p *dpWirePeer) release() {
+func (p *fakePeer) release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	close(p.gate)
@@ -153,35 +153,35 @@ func (p *dpWirePeer) release() {
 }
 
 // setBehavior changes how the peer handles later requests.
-func (p *dpWirePeer) is(way dpWays) { p.way.Store(int32(way)) }
+func (p *fakePeer) setBehavior(behavior peerBehavior) { p.behavior.Store(int32(behavior)) }
 
-const dpUpstreamID model.UpstreamID = "d/u/80"
+const testUpstreamID model.UpstreamID = "d/u/80"
 
 // serveUpstream starts nginx with one route that sends all of a.test to u. editRoute may be nil. If it gives the route other nginx
 // settings (a profile), profiles must include them.
-func dpServeUpstream(t *testing.T, u *model.Upstream, change func(*model.Route), profiles ...model.Profile) *dpProxy {
+func serveUpstream(t *testing.T, u *model.Upstream, editRoute func(*model.Route), profiles ...model.Profile) *testProxy {
 	t.Helper()
-	settings := dpSettings()
+	settings := defaultSettings()
 	settings.RequestMetrics = true // enables the log phase, in which the proxy notices that a request has ended
-	p := dpStart(t, settings, profiles...)
-	route := dpRoute(model.PathPrefix, "/", dpUpstreamID)
-	if change != nil {
-		change(route)
+	p := startProxy(t, settings, profiles...)
+	route := newRoute(model.PathPrefix, "/", testUpstreamID)
+	if editRoute != nil {
+		editRoute(route)
 	}
-	p.model.Hosts = []*model.Host{dpHost("a.test", route)}
+	p.model.Hosts = []*model.Host{newHost("a.test", route)}
 	p.setUpstream(u)
 	return p
 }
 
 // setUpstream replaces the route's upstream in the running nginx.
-func (p *dpProxy) setUpstream(u *model.Upstream) {
+func (p *testProxy) setUpstream(u *model.Upstream) {
 	p.t.Helper()
-	u.ID = dpUpstreamID
+	u.ID = testUpstreamID
 	p.model.Upstreams = sorted.Of(u)
 	p.push()
 }
 
-func dpWirePeers(peers ...*dpWirePeer) []model.Peer {
+func modelPeers(peers ...*fakePeer) []model.Peer {
 	var list []model.Peer
 	for _, p := range peers {
 		list = append(list, model.Peer{Address: p.address, Weight: 1})
@@ -190,7 +190,7 @@ func dpWirePeers(peers ...*dpWirePeer) []model.Peer {
 }
 
 // upstreamReport is the proxy's response to GET /v1/peers.
-type dpPeers struct {
+type upstreamReport struct {
 	Panic  bool // so many peers are ejected that the balancer uses all of them again
 	Queued int
 	Peers  []struct {
@@ -201,20 +201,20 @@ type dpPeers struct {
 	}
 }
 
-func (p *dpProxy) peers() dpPeers { return p.peersOf(string(dpUpstreamID)) }
+func (p *testProxy) peerReport() upstreamReport { return p.peerReportFor(string(testUpstreamID)) }
 
-func (p *dpProxy) peersOf(id string) dpPeers {
+func (p *testProxy) peerReportFor(id string) upstreamReport {
 	p.t.Helper()
-	a := p.must(http.MethodGet, "/v1/peers?upstream="+id, nil, nil)
-	var s dpPeers
-	if err := json.Unmarshal([]byte(a.Body), &s); err != nil {
-		p.t.Fatalf("GET /v1/peers: %v\n%s", err, a.Body)
+	response := p.mustCallControl(http.MethodGet, "/v1/peers?upstream="+id, nil, nil)
+	var s upstreamReport
+	if err := json.Unmarshal([]byte(response.Body), &s); err != nil {
+		p.t.Fatalf("GET /v1/peers: %v\n%s", err, response.Body)
 	}
 	return s
 }
 
 // ejected counts the peers that are temporarily excluded because they failed.
-func (s dpPeers) ejected() int {
+func (s upstreamReport) ejected() int {
 	n := 0
 	for _, p := range s.Peers {
 		if p.EjectedMs > 0 {
@@ -224,7 +224,7 @@ func (s dpPeers) ejected() int {
 	return n
 }
 
-func (s dpPeers) inFlight() int {
+func (s upstreamReport) inFlight() int {
 	n := 0
 	for _, p := range s.Peers {
 		n += p.InFlight
@@ -233,11 +233,11 @@ func (s dpPeers) inFlight() int {
 }
 
 // onWorker pauses all other nginx workers while do runs, so that the given worker handles all requests.
-func (p *dpProxy) only(worker int, do func()) {
+func (p *testProxy) onWorker(workerPID int, do func()) {
 	p.t.Helper()
-	p.idle() // never pause a worker that may hold the lock of a shared dict
+	p.awaitIdleWorkers() // never pause a worker that may hold the lock of a shared dict
 	for _, pid := range p.workerPIDs() {
-		if pid == worker {
+		if pid == workerPID {
 			continue
 		}
 		product.Must(p.t, syscall.Kill(pid, syscall.SIGSTOP))
@@ -255,19 +255,19 @@ func (p *dpProxy) only(worker int, do func()) {
 }
 
 // asyncResult is the outcome of a request that ran in the background.
-type dpEnd struct {
+type asyncResult struct {
 	httpclient.Response
 	err error
 }
 
 // sendAsync sends a request in the background.
-func (p *dpProxy) start(r dpRequest) <-chan dpEnd {
-	done := make(chan dpEnd, 1)
+func (p *testProxy) sendAsync(r testRequest) <-chan asyncResult {
+	done := make(chan asyncResult, 1)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), product.WaitTimeout)
 		defer cancel()
-		res, err := p.try(ctx, r)
-		done <- dpEnd{res, err}
+		res, err := p.trySend(ctx, r)
+		done <- asyncResult{res, err}
 	}()
 	return done
 }

@@ -19,17 +19,17 @@ import (
 
 // newIncludeValidator returns a validator for include files that uses the real `nginx -t`. Include files hold an operator's own nginx
 // directives, in a folder for each nginx context: main, http, server and location.
-func includesTrial(t *testing.T) includes.Trial {
+func newIncludeValidator(t *testing.T) includes.Validator {
 	t.Helper()
-	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
+	nginx, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)
 	dir := product.PublicDir(t)
 	layout := nginxconf.Layout{
-		Modules: found.Modules, PIDFile: dir + "/nginx.pid", TempDir: dir, ControlSocket: dir + "/control.sock", ErrorLog: "stderr",
+		Modules: nginx.Modules, PIDFile: dir + "/nginx.pid", TempDir: dir, ControlSocket: dir + "/control.sock", ErrorLog: "stderr",
 		LuaDir: dir, LuaBuild: "0", TLSDir: dir + "/tls",
 	}
-	proxy := nginxproc.New(nginxproc.Config{Binary: found.Binary, Prefix: dir, Conf: dir + "/nginx.conf", FilesDir: layout.TLSDir, Sockets: layout.Sockets()})
-	return includes.Trial{Dir: t.TempDir(), Layout: layout, Test: proxy.Test, Model: &model.Model{
+	proxy := nginxproc.New(nginxproc.Config{Binary: nginx.Binary, Prefix: dir, Conf: dir + "/nginx.conf", FilesDir: layout.TLSDir, Sockets: layout.Sockets()})
+	return includes.Validator{Dir: t.TempDir(), Layout: layout, Test: proxy.Test, Model: &model.Model{
 		Settings:  model.Settings{WorkerConnections: 64, StateMemoryBytes: 1 << 20, ClientBodyTimeout: time.Minute},
 		Listeners: []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort(product.FreeAddress(t))}},
 	}}
@@ -37,13 +37,13 @@ func includesTrial(t *testing.T) includes.Trial {
 
 // Each step replaces all files on disk (written). An invalid file must be reported (refused) and keep its last good version, while the
 // valid files take effect. want lists the files in use after the step.
-func TestIncludesAreJudgedOneByOne(t *testing.T) {
+func TestIncludesAreValidatedIndividually(t *testing.T) {
 	t.Parallel()
 	type files map[string]string
-	trial := includesTrial(t)
+	validator := newIncludeValidator(t)
 	const site, header = "map $host $site { default 1; }", "add_header X-Site $site;"
 	good := files{"http/a.conf": site, "server/b.conf": header}
-	var last includes.Set
+	var lastGood includes.Set
 	for _, step := range []struct {
 		name          string
 		written, want files
@@ -80,22 +80,22 @@ func TestIncludesAreJudgedOneByOne(t *testing.T) {
 			refused: []string{`main/a.conf: line 1: unknown directive "nonsense"`},
 		},
 	} {
-		product.Must(t, os.RemoveAll(trial.Dir))
+		product.Must(t, os.RemoveAll(validator.Dir))
 		for name, text := range step.written {
-			path := filepath.Join(trial.Dir, name)
+			path := filepath.Join(validator.Dir, name)
 			product.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
 			product.Must(t, os.WriteFile(path, []byte(text), 0o644))
 			if strings.HasSuffix(name, "open.conf") {
 				product.Must(t, os.Chmod(path, 0o664)) // group-writable, which is not allowed
 			}
 		}
-		result := trial.Accept(t.Context(), last)
+		result := validator.Accept(t.Context(), lastGood)
 		refused := result.Refused
 		for i := range refused {
-			refused[i] = strings.ReplaceAll(refused[i], trial.Dir+"/", "")
+			refused[i] = strings.ReplaceAll(refused[i], validator.Dir+"/", "")
 		}
 		state := filepath.Join(t.TempDir(), "includes.json")
-		product.Must(t, result.Remembered.Save(state))
+		product.Must(t, result.LastGood.Save(state))
 		loaded, err := includes.Load(state)
 		product.Must(t, err)
 		got := files{}
@@ -105,7 +105,7 @@ func TestIncludesAreJudgedOneByOne(t *testing.T) {
 		if diff := cmp.Diff(step.want, got) + cmp.Diff(step.refused, refused); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", step.name, diff)
 		}
-		last = loaded
+		lastGood = loaded
 	}
 }
 
@@ -126,27 +126,27 @@ func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 		"deny 192.0.2.31; allow all;":    {"server/site.conf": "deny 192.0.2.31;\nallow all;\n"},
 		"deny 192.0.2.31; auth_basic a;": {"location/--closed.conf": "return 503;\n"},
 	} {
-		trial := includesTrial(t)
+		validator := newIncludeValidator(t)
 		logs := product.PublicDir(t)
-		product.Must(t, os.Mkdir(trial.Dir+"/server", 0o755))
-		product.Must(t, os.WriteFile(trial.Dir+"/server/site.conf", []byte("access_log "+logs+"/own.log;\n"+text), 0o644))
-		good := trial.AcceptFirst(t.Context())
+		product.Must(t, os.Mkdir(validator.Dir+"/server", 0o755))
+		product.Must(t, os.WriteFile(validator.Dir+"/server/site.conf", []byte("access_log "+logs+"/own.log;\n"+text), 0o644))
+		good := validator.AcceptFirst(t.Context())
 		if len(good.Files) != 1 || len(good.Missing) > 0 {
 			t.Fatalf("%s: %+v", text, good)
 		}
 
 		product.Must(t, os.RemoveAll(logs))
-		afterReboot := trial.Accept(t.Context(), good.Remembered)
-		onNewHost := trial.AcceptFirst(t.Context())
+		afterReboot := validator.Accept(t.Context(), good.LastGood)
+		onNewHost := validator.AcceptFirst(t.Context())
 		for _, result := range []includes.Result{afterReboot, onNewHost} {
-			if diff := cmp.Diff(want, contents(result.Files)); diff != "" || len(result.Missing) != 1 || !result.Remembered.Equal(good.Files) {
+			if diff := cmp.Diff(want, contents(result.Files)); diff != "" || len(result.Missing) != 1 || !result.LastGood.Equal(good.Files) {
 				t.Errorf("%s: missing %q; files (-want +got):\n%s", text, result.Missing, diff)
 			}
 		}
-		product.Must(t, trial.Try(t.Context(), afterReboot.Files))
+		product.Must(t, validator.Validate(t.Context(), afterReboot.Files))
 
 		product.Must(t, os.Mkdir(logs, 0o755))
-		if repaired := trial.Accept(t.Context(), afterReboot.Remembered); !repaired.Files.Equal(good.Files) || len(repaired.Missing) > 0 {
+		if repaired := validator.Accept(t.Context(), afterReboot.LastGood); !repaired.Files.Equal(good.Files) || len(repaired.Missing) > 0 {
 			t.Errorf("%s: after the repair: %+v", text, repaired)
 		}
 	}

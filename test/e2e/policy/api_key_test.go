@@ -13,7 +13,7 @@ import (
 )
 
 // expectBackendHeaders checks the headers that the echo backend received. headers alternates names and values, and "" means absent.
-func (s *site) backendGot(got httpclient.Response, headers ...string) {
+func (s *site) expectBackendHeaders(got httpclient.Response, headers ...string) {
 	s.t.Helper()
 	for pair := range slices.Chunk(headers, 2) {
 		if values := got.Echo.Header.Values(pair[0]); strings.Join(values, "|") != pair[1] {
@@ -22,14 +22,14 @@ func (s *site) backendGot(got httpclient.Response, headers ...string) {
 	}
 }
 
-func (s *site) challenges(got httpclient.Response, want ...string) {
+func (s *site) expectAuthChallenges(got httpclient.Response, want ...string) {
 	s.t.Helper()
 	if values := got.Header.Values("WWW-Authenticate"); !slices.Equal(values, want) {
 		s.t.Errorf("the challenges are %q, want %q", values, want)
 	}
 }
 
-func posting(url string, header ...string) httpclient.Request {
+func postRequest(url string, header ...string) httpclient.Request {
 	return httpclient.Request{Method: http.MethodPost, URL: url, Header: header, Body: "{}"}
 }
 
@@ -48,17 +48,17 @@ func TestAPIKeysWithPlans(t *testing.T) {
 	s.apply("api", product.Read(t, "testdata/api-keys.yaml"))
 	const acme, globex = "X-Api-Key: 3f9c1e7a52b84d06a1c7e93b5d2f8a40c6e1b7d9f3a5c824", "x-api-key: b71d4c0e9a2f6385d1e7c4b90a3f5e8216d9c7b4a0e3f158"
 
-	s.backendGot(s.await(get("/orders", globex, "X-Plan: partner"), "web"), "X-Consumer", "globex", "X-Plan", "free", "X-Api-Key", "")
-	s.backendGot(s.expect(posting("/orders", acme), "web"), "X-Consumer", "acme", "X-Plan", "partner", "X-Api-Key", "")
-	s.expect(posting("/orders", globex), "403")
-	s.challenges(s.expect(get("/orders"), "401"), `APIKey header="X-Api-Key"`)
+	s.expectBackendHeaders(s.awaitResponse(get("/orders", globex, "X-Plan: partner"), "web"), "X-Consumer", "globex", "X-Plan", "free", "X-Api-Key", "")
+	s.expectBackendHeaders(s.expectResponse(postRequest("/orders", acme), "web"), "X-Consumer", "acme", "X-Plan", "partner", "X-Api-Key", "")
+	s.expectResponse(postRequest("/orders", globex), "403")
+	s.expectAuthChallenges(s.expectResponse(get("/orders"), "401"), `APIKey header="X-Api-Key"`)
 	// A wrong, empty or repeated key is rejected.
 	for _, headers := range [][]string{{acme + "0"}, {"X-Api-Key: "}, {acme, acme}, {acme, "X-Api-Key: other"}, {"X-Api-Key: other", acme}} {
-		s.expect(get("/orders", headers...), "401")
-		s.expect(get("https://"+s.host+"/orders", headers...), "401")
+		s.expectResponse(get("/orders", headers...), "401")
+		s.expectResponse(get("https://"+s.host+"/orders", headers...), "401")
 	}
-	s.backendGot(s.expect(posting("/healthz", acme, "X-Consumer: acme", "x-consumer: acme"), "web"), "X-Consumer", "", "X-Plan", "", "X-Api-Key", "")
-	s.expect(get("/healthz/../orders"), "401")
+	s.expectBackendHeaders(s.expectResponse(postRequest("/healthz", acme, "X-Consumer: acme", "x-consumer: acme"), "web"), "X-Consumer", "", "X-Plan", "", "X-Api-Key", "")
+	s.expectResponse(get("/healthz/../orders"), "401")
 
 	explained := s.Output("explain", "http://"+s.host+"/orders")
 	if !strings.Contains(explained, "EdgePolicy "+s.namespace+"/api: the client needs an API key;") || strings.Contains(explained, "3f9c1e7a") {
@@ -69,51 +69,51 @@ func TestAPIKeysWithPlans(t *testing.T) {
 func TestKeysAreReplacedAndRevoked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	var many []string
+	var manyKeys []string
 	for i := range 6000 { // enough keys that the gateway splits the list into two pages
-		many = append(many, fmt.Sprint("c", i), apiKeyOf(fmt.Sprint("c", i)))
+		manyKeys = append(manyKeys, fmt.Sprint("c", i), apiKeyOf(fmt.Sprint("c", i)))
 	}
-	s.secret("many", many...)
-	s.secret("keys", "ann", apiKeyOf("ann"), "bob", apiKeyOf("bob"))
-	s.policy("api", "authenticate: [{apiKey: {secret: many}}, {apiKey: {secret: keys}}], forward: {X-User: sub}")
-	s.ingress("api", "/", "api", "rewrite-target", "/new") // name, path, policy and one annotation
-	s.await(get("/", withAPIKey("bob")), "web")
+	s.applySecret("many", manyKeys...)
+	s.applySecret("keys", "ann", apiKeyOf("ann"), "bob", apiKeyOf("bob"))
+	s.applyPolicy("api", "authenticate: [{apiKey: {secret: many}}, {apiKey: {secret: keys}}], forward: {X-User: sub}")
+	s.applyIngress("api", "/", "api", "rewrite-target", "/new") // name, path, policy and one annotation
+	s.awaitResponse(get("/", withAPIKey("bob")), "web")
 	for i := 0; i < 6000; i += 333 {
-		s.backendGot(s.expect(get("/", withAPIKey(fmt.Sprint("c", i))), "web"), "X-User", fmt.Sprint("c", i))
+		s.expectBackendHeaders(s.expectResponse(get("/", withAPIKey(fmt.Sprint("c", i))), "web"), "X-User", fmt.Sprint("c", i))
 	}
 	// If one of the policy's Secrets is missing, the whole route fails closed.
 	s.remove("secret-many")
-	s.expect(get("/", withAPIKey("ann")), "503")
-	s.reports("api", "there is no Secret "+s.namespace+"/many")
+	s.expectResponse(get("/", withAPIKey("ann")), "503")
+	s.awaitProblem("api", "there is no Secret "+s.namespace+"/many")
 
 	// An invalid entry affects only its own consumer. A consumer can have several keys, one per line, to rotate them.
-	s.secret("many", "broken", "two words")
-	s.secret("keys", "ann", apiKeyOf("ann")+"\n"+apiKeyOf("ann-2"))
-	s.await(get("/", withAPIKey("ann")), "web")
-	s.backendGot(s.expect(get("/", withAPIKey("ann-2")), "web"), "X-User", "ann")
-	s.expect(get("/", withAPIKey("bob")), "401")
-	s.expect(get("/", withAPIKey("c0")), "401")
-	s.reports("api", `consumer "broken": the value is invalid`)
+	s.applySecret("many", "broken", "two words")
+	s.applySecret("keys", "ann", apiKeyOf("ann")+"\n"+apiKeyOf("ann-2"))
+	s.awaitResponse(get("/", withAPIKey("ann")), "web")
+	s.expectBackendHeaders(s.expectResponse(get("/", withAPIKey("ann-2")), "web"), "X-User", "ann")
+	s.expectResponse(get("/", withAPIKey("bob")), "401")
+	s.expectResponse(get("/", withAPIKey("c0")), "401")
+	s.awaitProblem("api", `consumer "broken": the value is invalid`)
 }
 
-func TestKeysAndIdentitiesStayWithTheGateway(t *testing.T) {
+func TestAPIKeysAreNotLoggedAndIdentityHeadersCannotBeForged(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "")
-	log := d.Path("access.log")
-	d.Configure(fmt.Sprintf("headers: {underscores: true}\naccessLog: {path: %q, template: $uri $status $http_x_api_key}", log))
-	s := d.site(t)
-	s.secret("keys", "ann", apiKeyOf("ann"))
-	s.policy("api", "authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub, X-Mail: email}, except: [{path: /open}]")
-	s.ingress("api", "/", "api")
+	logPath := d.Path("access.log")
+	d.Configure(fmt.Sprintf("headers: {underscores: true}\naccessLog: {path: %q, template: $uri $status $http_x_api_key}", logPath))
+	s := d.addSite(t)
+	s.applySecret("keys", "ann", apiKeyOf("ann"))
+	s.applyPolicy("api", "authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub, X-Mail: email}, except: [{path: /open}]")
+	s.applyIngress("api", "/", "api")
 	d.Start()
 
 	forged := []string{withAPIKey("ann"), "X-User: root", "X_User: root", "x_mail: root", "X-Mail: root", "X_Other: kept"}
-	s.backendGot(s.await(get("/", forged...), "web"), "X-User", "ann", "X_User", "", "X-Mail", "", "X_Mail", "", "X_Other", "kept")
-	s.backendGot(s.expect(get("/open", forged...), "web"), "X-User", "", "X_User", "", "X-Mail", "", "X_Mail", "")
-	s.expect(get("/last", withAPIKey("bob")), "401")
+	s.expectBackendHeaders(s.awaitResponse(get("/", forged...), "web"), "X-User", "ann", "X_User", "", "X-Mail", "", "X_Mail", "", "X_Other", "kept")
+	s.expectBackendHeaders(s.expectResponse(get("/open", forged...), "web"), "X-User", "", "X_User", "", "X-Mail", "", "X_Mail", "")
+	s.expectResponse(get("/last", withAPIKey("bob")), "401")
 
 	d.Stop()
-	logged, err := os.ReadFile(log)
+	logged, err := os.ReadFile(logPath)
 	if all := string(logged) + d.Log.String(); err != nil || !strings.Contains(all, "/last 401") || strings.Contains(all, apiKeyOf("")) {
 		t.Errorf("%v; the access log:\n%s", err, logged)
 	}

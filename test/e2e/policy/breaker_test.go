@@ -9,45 +9,45 @@ import (
 
 // A circuit breaker opens when too many requests to a backend fail, and then returns 503 until its pause ends. Routes that use the
 // same policy and Service, here an Ingress and an HTTPRoute, share one breaker.
-func TestBreaker(t *testing.T) {
+func TestCircuitBreakerOpensAndRecovers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	var status, asked atomic.Int32
-	status.Store(http.StatusOK)
-	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		asked.Add(1)
-		w.WriteHeader(int(status.Load()))
+	var backendStatus, backendRequests atomic.Int32
+	backendStatus.Store(http.StatusOK)
+	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		backendRequests.Add(1)
+		w.WriteHeader(int(backendStatus.Load()))
 	}))
-	s.policy("long", "breaker: {failures: 75%, window: 5m, minRequests: 4, pause: 1h}")
-	s.policy("short", "breaker: {failures: 1%, window: 5m, minRequests: 1, pause: 1s}")
-	s.ingress("web", "/", "long") // name, path, policy
-	s.gateway("")
-	s.route("web", "", rule("/", "long"), rule("/short", "short")) // each rule has a path and a policy
-	routes := "http://" + s.routeHost
-	s.await(get(routes+"/"), "200")
+	s.applyPolicy("long", "breaker: {failures: 75%, window: 5m, minRequests: 4, pause: 1h}")
+	s.applyPolicy("short", "breaker: {failures: 1%, window: 5m, minRequests: 1, pause: 1s}")
+	s.applyIngress("web", "/", "long") // name, path, policy
+	s.applyGateway("")
+	s.applyHTTPRoute("web", "", ruleWithPolicies("/", "long"), ruleWithPolicies("/short", "short")) // each rule has a path and a policy
+	httpRouteURL := "http://" + s.routeHost
+	s.awaitResponse(get(httpRouteURL+"/"), "200")
 
 	// After one success, three failures reach the threshold of 75%.
-	status.Store(http.StatusInternalServerError)
-	for _, url := range []string{"/", routes + "/", "/"} {
-		s.expect(get(url), "500")
+	backendStatus.Store(http.StatusInternalServerError)
+	for _, url := range []string{"/", httpRouteURL + "/", "/"} {
+		s.expectResponse(get(url), "500")
 	}
-	before := asked.Load()
-	for _, url := range []string{"/", routes + "/", "/", routes + "/"} {
-		if h := s.expect(get(url), "503").Header; h.Get("Retry-After") == "" || asked.Load() != before {
-			t.Errorf("the open breaker gives %v, and has let %d requests through", h, asked.Load()-before)
+	before := backendRequests.Load()
+	for _, url := range []string{"/", httpRouteURL + "/", "/", httpRouteURL + "/"} {
+		if h := s.expectResponse(get(url), "503").Header; h.Get("Retry-After") == "" || backendRequests.Load() != before {
+			t.Errorf("the open breaker gives %v, and has let %d requests through", h, backendRequests.Load()-before)
 		}
 	}
 	if text := s.Output("explain", "http://"+s.host+"/"); !strings.Contains(text, "the breaker is open") {
 		t.Errorf("explain says\n%s", text)
 	}
-	s.counts(`headgate_proxy_breaker_opened_total{policy="` + s.namespace + `/long",upstream="` + s.namespace + `/web/80"} 1`)
+	s.awaitMetric(`headgate_proxy_breaker_opened_total{policy="` + s.namespace + `/long",upstream="` + s.namespace + `/web/80"} 1`)
 
 	// The other policy has its own breaker. It opens after one failure, and closes again once the backend has recovered.
-	s.expect(get(routes+"/short"), "500")
-	s.await(get(routes+"/short"), "503")
-	status.Store(http.StatusOK)
-	s.await(get(routes+"/short"), "200")
+	s.expectResponse(get(httpRouteURL+"/short"), "500")
+	s.awaitResponse(get(httpRouteURL+"/short"), "503")
+	backendStatus.Store(http.StatusOK)
+	s.awaitResponse(get(httpRouteURL+"/short"), "200")
 	for range 4 {
-		s.expect(get(routes+"/short"), "200")
+		s.expectResponse(get(httpRouteURL+"/short"), "200")
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // testStreamsAreNotBuffered checks that a route with a response cache still passes streams on at once. It reads the first line of
 // responses that never end, which the query parameter "live" requests. If the gateway buffered them, the test would time out.
-func (s *cacheSite) passesStreamsOn(t *testing.T) {
+func (s *cacheSite) testStreamsAreNotBuffered(t *testing.T) {
 	c := s.client(t, "live")
 	for i, stream := range []struct{ method, contentType, cacheControl, cookie string }{
 		{method: http.MethodGet, contentType: "text/event-stream"},
@@ -22,7 +22,7 @@ func (s *cacheSite) passesStreamsOn(t *testing.T) {
 		{method: http.MethodGet, contentType: "text/plain", cacheControl: "no-cache"},
 		{method: http.MethodGet, contentType: "text/plain", cookie: "a=b"},
 	} {
-		target := sending(fmt.Sprint("/stream", i), "Content-Type: "+stream.contentType, "Cache-Control: "+stream.cacheControl) + "&live"
+		target := withResponseHeaders(fmt.Sprint("/stream", i), "Content-Type: "+stream.contentType, "Cache-Control: "+stream.cacheControl) + "&live"
 		for _, base := range []string{"http://live.test", "https://live.test"} {
 			request := httpclient.Request{Method: stream.method, URL: base + target}
 			if stream.cookie != "" {
@@ -39,47 +39,47 @@ func (s *cacheSite) passesStreamsOn(t *testing.T) {
 }
 
 // A URL with a signature or a token in its query must bypass the cache, so that the backend can reject it once it has expired.
-func (s *cacheSite) leavesSignedLinksToTheBackend(t *testing.T) {
+func (s *cacheSite) testSignedURLsBypassCache(t *testing.T) {
 	c := s.client(t, "plain")
 	for i, parameters := range []string{"X-Amz-Date=20260101T000000Z&X-Amz-Expires=3&X-Amz-Signature=ab12", "access_token=ab12"} {
 		path := fmt.Sprint("/signed", i)
-		link := sending(path, "Cache-Control: public, max-age=3600") + "&" + parameters
-		c.gets("BYPASS", link)
+		link := withResponseHeaders(path, "Cache-Control: public, max-age=3600") + "&" + parameters
+		c.expectCacheStatus("BYPASS", link)
 		s.origin.failures.Store(path, http.StatusForbidden) // the link has expired
-		if got := c.ask(link); got.Status != http.StatusForbidden {
+		if got := c.fetch(link); got.Status != http.StatusForbidden {
 			t.Errorf("%s: %+v", parameters, got)
 		}
 	}
-	c.stores("/search?keyword=signature") // an ordinary query is still cached
-	s.client(t, "keys").gets("BYPASS", "/signed?sig=ab12", "X-Badge: key-of-ann-0123456789")
+	c.expectMissThenHit("/search?keyword=signature") // an ordinary query is still cached
+	s.client(t, "keys").expectCacheStatus("BYPASS", "/signed?sig=ab12", "X-Badge: key-of-ann-0123456789")
 }
 
 // A successful write removes the cache entry that its Location or Content-Location header names, if that URL is on the same host.
-func (s *cacheSite) invalidatesByLocation(t *testing.T) {
+func (s *cacheSite) testLocationHeaderInvalidatesEntry(t *testing.T) {
 	c := s.client(t, "plain")
 	// put sends a PUT request to which the backend responds with the given status and header.
-	write := func(status int, header string) {
-		c.with(http.MethodPut).gets("BYPASS", fmt.Sprintf("%s&status=%d", sending("/orders/new", header), status))
+	put := func(status int, header string) {
+		c.withMethod(http.MethodPut).expectCacheStatus("BYPASS", fmt.Sprintf("%s&status=%d", withResponseHeaders("/orders/new", header), status))
 	}
 	// Cache a 404 for an order that does not exist yet.
 	s.origin.failures.Store("/orders/7", http.StatusNotFound)
-	c.stores("/orders/7")
+	c.expectMissThenHit("/orders/7")
 	s.origin.failures.Delete("/orders/7")
 
-	write(http.StatusCreated, "Location: http://other.test/orders/7")
-	write(http.StatusConflict, "Location: /orders/7")
-	c.gets("HIT", "/orders/7")
+	put(http.StatusCreated, "Location: http://other.test/orders/7")
+	put(http.StatusConflict, "Location: /orders/7")
+	c.expectCacheStatus("HIT", "/orders/7")
 	for _, header := range []string{"Location: https://plain.test/orders/7", "Location: 7", "Content-Location: /orders/7"} {
-		write(http.StatusCreated, header)
-		c.stores("/orders/7")
+		put(http.StatusCreated, header)
+		c.expectMissThenHit("/orders/7")
 	}
 
 	// Clients often check with HEAD that an object is missing, and then create it. That write may go through another gateway host, where
 	// it cannot invalidate this host's cache, so a 404 for HEAD is never stored.
 	s.origin.failures.Store("/orders/8", http.StatusNotFound)
-	c.with(http.MethodHead).gets("MISS", "/orders/8")
+	c.withMethod(http.MethodHead).expectCacheStatus("MISS", "/orders/8")
 	s.origin.failures.Delete("/orders/8")
-	if got := c.ask("/orders/8"); got.Status != http.StatusOK {
+	if got := c.fetch("/orders/8"); got.Status != http.StatusOK {
 		t.Errorf("after the HEAD request: %+v", got)
 	}
 }

@@ -90,7 +90,7 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // withResponseHeaders returns path with a query that makes cacheOrigin respond with the given headers.
-func sending(path string, headers ...string) string {
+func withResponseHeaders(path string, headers ...string) string {
 	return path + "?" + url.Values{"h": headers}.Encode()
 }
 
@@ -101,35 +101,35 @@ type cacheClient struct {
 	via          http.RoundTripper
 }
 
-// cacheStatus is the response header that says what the cache has done, such as HIT.
-const cacheStatus = "X-Cache-Status"
+// cacheStatusHeader is the response header that says what the cache has done, such as HIT.
+const cacheStatusHeader = "X-Cache-Status"
 
-func (c cacheClient) ask(target string, headers ...string) httpclient.Response {
+func (c cacheClient) fetch(target string, headers ...string) httpclient.Response {
 	c.t.Helper()
 	return c.send(httpclient.Request{Method: c.method, URL: c.base + target, Header: headers, Via: c.via}).Must(c.t)
 }
 
-func (c cacheClient) with(method string) cacheClient {
+func (c cacheClient) withMethod(method string) cacheClient {
 	c.method = method
 	return c
 }
 
 // expectCacheStatus sends a request and returns the response body. The cache status must be one of the words in allowed, such as "HIT"
 // or "STALE UPDATING".
-func (c cacheClient) gets(results, target string, headers ...string) string {
+func (c cacheClient) expectCacheStatus(allowed, target string, headers ...string) string {
 	c.t.Helper()
-	got := c.ask(target, headers...)
-	if result := got.Header.Get(cacheStatus); result == "" || !strings.Contains(results, result) {
-		c.t.Fatalf("%s%s with %q: %d %s %.40q, want %s", c.base, target, headers, got.Status, result, got.Body, results)
+	got := c.fetch(target, headers...)
+	if result := got.Header.Get(cacheStatusHeader); result == "" || !strings.Contains(allowed, result) {
+		c.t.Fatalf("%s%s with %q: %d %s %.40q, want %s", c.base, target, headers, got.Status, result, got.Body, allowed)
 	}
 	return got.Body
 }
 
 // expectMissThenHit sends a request twice, checks that the second response is a cached copy of the first, and returns the body.
-func (c cacheClient) stores(target string, headers ...string) string {
+func (c cacheClient) expectMissThenHit(target string, headers ...string) string {
 	c.t.Helper()
-	first := c.gets("MISS", target, headers...)
-	if second := c.gets("HIT", target, headers...); second != first {
+	first := c.expectCacheStatus("MISS", target, headers...)
+	if second := c.expectCacheStatus("HIT", target, headers...); second != first {
 		c.t.Fatalf("%s%s with %q: %.40q, and then %.40q", c.base, target, headers, first, second)
 	}
 	return first

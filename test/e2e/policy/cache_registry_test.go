@@ -47,11 +47,11 @@ func TestCacheInFrontOfARegistry_Integration(t *testing.T) {
 	dir, address := t.TempDir(), product.FreeAddress(t)
 	config := filepath.Join(dir, "registry.yaml")
 	product.Replace(t, config, fmt.Sprintf(registryConfig, filepath.Join(dir, "storage"), address))
-	runListener(t, exec.Command("docker-registry", "serve", config), address)
+	startServerProcess(t, exec.Command("docker-registry", "serve", config), address)
 
 	d := newDaemon(t, cacheSettings)
 	d.Write("registry.yaml", product.Class("edge"), product.Service{Name: "suite"}.At(address),
-		cachePolicy("suite", "cache: {ttl: 1h, keyHeaders: [Accept]}"), anyHost)
+		cachePolicy("suite", "cache: {ttl: 1h, keyHeaders: [Accept]}"), anyHostIngress)
 	d.Start()
 	d.Settle(t)
 
@@ -75,7 +75,7 @@ func TestCacheInFrontOfARegistry_Integration(t *testing.T) {
 		}
 		// Blobs must still be cached.
 		client := cacheClient{site: &site{daemon: d, t: t}, base: "http://" + d.HTTP}
-		client.ask("/v2/shop/web/blobs/sha256:" + layer)
-		client.gets("HIT", "/v2/shop/web/blobs/sha256:"+layer)
+		client.fetch("/v2/shop/web/blobs/sha256:" + layer)
+		client.expectCacheStatus("HIT", "/v2/shop/web/blobs/sha256:"+layer)
 	}
 }

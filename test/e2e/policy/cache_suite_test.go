@@ -19,7 +19,7 @@ import (
 var cacheSuite = flag.String("cache-suite", "", "the folder of npm's http-cache-tests, for TestCacheSuite")
 
 // plainNginxConf is the baseline: plain nginx with the cache settings that the http-cache-tests project uses for it.
-const plainCache = `daemon off;
+const plainNginxConf = `daemon off;
 pid nginx.pid;
 events { worker_connections 4096; }
 http {
@@ -33,20 +33,20 @@ http {
 }`
 
 // anyHostIngress routes every hostname to the Service "suite", under the policy "suite".
-const anyHost = `apiVersion: networking.k8s.io/v1
+const anyHostIngress = `apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: suite, annotations: {headgate.io/policies: suite}}
 spec: {ingressClassName: edge, rules: [{http: {paths: [{path: /, pathType: Prefix,
     backend: {service: {name: suite, port: {number: 80}}}}]}}]}`
 
-func suiteProgram(script string, variables ...string) *exec.Cmd {
+func suiteCommand(script string, env ...string) *exec.Cmd {
 	cmd := exec.Command("node", "--no-warnings", script)
-	cmd.Dir, cmd.Env, cmd.Stderr = *cacheSuite, append(os.Environ(), variables...), os.Stderr
+	cmd.Dir, cmd.Env, cmd.Stderr = *cacheSuite, append(os.Environ(), env...), os.Stderr
 	return cmd
 }
 
 // startServerProcess runs cmd until the test ends, and waits until it accepts connections on address.
-func runListener(t *testing.T, cmd *exec.Cmd, address string) {
+func startServerProcess(t *testing.T, cmd *exec.Cmd, address string) {
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Signal(os.Interrupt)
@@ -62,9 +62,9 @@ func runListener(t *testing.T, cmd *exec.Cmd, address string) {
 }
 
 // runCacheSuite runs the suite against the cache at address. failures maps the name of every case to its error, or to "" if it passed.
-func suitePasses(t *testing.T, address string) (failures map[string]string, passed int) {
+func runCacheSuite(t *testing.T, address string) (failures map[string]string, passed int) {
 	var results map[string]any
-	text, err := suiteProgram("cli.mjs", "npm_config_base=http://"+address, "npm_package_config_id=").Output()
+	text, err := suiteCommand("cli.mjs", "npm_config_base=http://"+address, "npm_package_config_id=").Output()
 	if err == nil {
 		err = json.Unmarshal(text, &results)
 	}
@@ -86,29 +86,29 @@ func TestCacheSuite(t *testing.T) {
 	if *cacheSuite == "" {
 		t.Skip("make test-cache-suite installs and runs it")
 	}
-	origin, plain, dir := product.FreeAddress(t), product.FreeAddress(t), product.PublicDir(t)
+	origin, plainAddress, dir := product.FreeAddress(t), product.FreeAddress(t), product.PublicDir(t)
 	_, port, _ := net.SplitHostPort(origin)
-	runListener(t, suiteProgram("server/server.mjs", "npm_config_protocol=http", "npm_config_port="+port, "npm_config_pidfile="+dir+"/server.pid"), origin)
-	product.Replace(t, filepath.Join(dir, "nginx.conf"), fmt.Sprintf(plainCache, plain, origin))
-	runListener(t, exec.Command(product.Proxy(), "-p", dir+"/", "-c", "nginx.conf", "-e", "error.log"), plain)
+	startServerProcess(t, suiteCommand("server/server.mjs", "npm_config_protocol=http", "npm_config_port="+port, "npm_config_pidfile="+dir+"/server.pid"), origin)
+	product.Replace(t, filepath.Join(dir, "nginx.conf"), fmt.Sprintf(plainNginxConf, plainAddress, origin))
+	startServerProcess(t, exec.Command(product.Proxy(), "-p", dir+"/", "-c", "nginx.conf", "-e", "error.log"), plainAddress)
 	// Some cases make the origin close the connection, which must not remove it from load balancing.
 	g := product.NewGateway(t, "upstreams: {allowLoopback: true, eject: false}")
-	g.Write("suite.yaml", product.Class("edge"), product.Service{Name: "suite"}.At(origin), cachePolicy("suite", "cache: {}"), anyHost)
+	g.Write("suite.yaml", product.Class("edge"), product.Service{Name: "suite"}.At(origin), cachePolicy("suite", "cache: {}"), anyHostIngress)
 	g.Start()
 	g.Settle(t)
 
-	var ours, theirs map[string]string
+	var headgateFailures, plainFailures map[string]string
 	var passed, plainPassed int
 	var both sync.WaitGroup
-	both.Go(func() { ours, passed = suitePasses(t, g.HTTP) })
-	both.Go(func() { theirs, plainPassed = suitePasses(t, plain) })
+	both.Go(func() { headgateFailures, passed = runCacheSuite(t, g.HTTP) })
+	both.Go(func() { plainFailures, plainPassed = runCacheSuite(t, plainAddress) })
 	both.Wait()
-	for _, name := range slices.Sorted(maps.Keys(ours)) {
-		if ours[name] != "" && theirs[name] == "" {
-			t.Logf("only plain nginx passes %s: %s", name, ours[name])
+	for _, name := range slices.Sorted(maps.Keys(headgateFailures)) {
+		if headgateFailures[name] != "" && plainFailures[name] == "" {
+			t.Logf("only plain nginx passes %s: %s", name, headgateFailures[name])
 		}
 	}
-	t.Logf("of %d cases headgate passes %d, and plain nginx %d", len(ours), passed, plainPassed)
+	t.Logf("of %d cases headgate passes %d, and plain nginx %d", len(headgateFailures), passed, plainPassed)
 	if passed < plainPassed || plainPassed == 0 {
 		t.Fail()
 	}

@@ -28,7 +28,7 @@ const (
 )
 
 // expiredHeaders make a response stale as soon as it arrives, so that tests need not wait for it to expire.
-var expired = []string{"Cache-Control: max-age=10", "Age: 20"}
+var expiredHeaders = []string{"Cache-Control: max-age=10", "Age: 20"}
 
 // cacheSite is the fixture for tests of the response cache. It has its own daemon, because the tests fill the cache and kill nginx.
 // The origin returns a different body for every request, so equal bodies prove that a response came from the cache.
@@ -88,11 +88,11 @@ spec:
 
 func newCacheSite(t *testing.T) *cacheSite {
 	s := &cacheSite{daemon: newDaemon(t, cacheSettings), origin: newCacheOrigin(t), ca: product.Issue(t, nil, "ca")}
-	product.LookAt(t)
-	at := s.origin.address()
+	product.DependOnSources(t)
+	originAddress := s.origin.address()
 	const password = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=" // the hash of "password"
-	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(at), product.Service{Name: "next"}.At(at),
-		product.Service{Name: "web", Namespace: "other"}.At(at), product.Service{Name: "counted", Annotations: `headgate.io/max-requests: "50"`}.At(at),
+	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(originAddress), product.Service{Name: "next"}.At(originAddress),
+		product.Service{Name: "web", Namespace: "other"}.At(originAddress), product.Service{Name: "counted", Annotations: `headgate.io/max-requests: "50"`}.At(originAddress),
 		cachePolicy("plain", "cache: {ttl: 1h}"), cachePolicy("short", "cache: {ttl: 1s}"), cachePolicy("disabled", "cache: {disabled: true}"),
 		cachePolicy("stale", "cache: {ttl: 1h, staleIfError: 1h}"), cachePolicy("updating", "cache: {stale: 1h}"),
 		cachePolicy("pages", "cache: {ttl: 1h, stale: 1h}, pages: {configMap: pages}"), cacheIngress("pages", "web", "pages"),
@@ -112,50 +112,50 @@ func newCacheSite(t *testing.T) *cacheSite {
 		cacheIngress("cors", "web", "plain", "enable-cors: 'true'", "cors-allow-origin: 'https://a.test, https://b.test'"),
 		cacheIngress("split", "web", "plain"), cacheIngress("split-canary", "next", "plain", "canary: 'true'", "canary-by-header: X-Canary"),
 		fmt.Sprintf(cacheRoutes, s.HTTP[strings.LastIndex(s.HTTP, ":")+1:]))
-	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At(at))
+	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At(originAddress))
 	s.Start()
 	s.Settle(t)
 	// The cache space is divided among the namespaces that use it. Use both now, so that their shares do not change during the tests.
-	s.client(t, "plain").ask("/")
-	s.client(t, "other").ask("/")
+	s.client(t, "plain").fetch("/")
+	s.client(t, "other").fetch("/")
 	return s
 }
 
 func TestCache(t *testing.T) {
 	t.Parallel()
 	s := newCacheSite(t)
-	t.Run("hits and purges", s.hitsAndPurges)
-	t.Run("lifetimes", s.keepsLifetimes)
-	t.Run("what is not stored", s.storesNothingPrivate)
-	t.Run("streams", s.passesStreamsOn)
-	t.Run("signed links", s.leavesSignedLinksToTheBackend)
-	t.Run("writes", s.invalidatesByLocation)
-	t.Run("users", s.keepsUsersApart)
-	t.Run("variants", s.keepsVariantsApart)
-	t.Run("updates", s.updatesInTheBackground)
-	t.Run("errors", s.coversErrors)
-	t.Run("an open breaker", s.servesBehindABreaker)
-	t.Run("rules", s.servesRules)
-	t.Run("disk", s.boundsTheDisk)
-	t.Run("a new master", s.survivesItsMaster)
+	t.Run("hits and purges", s.testHitsAndPurges)
+	t.Run("lifetimes", s.testLifetimes)
+	t.Run("what is not stored", s.testUncacheableResponses)
+	t.Run("streams", s.testStreamsAreNotBuffered)
+	t.Run("signed links", s.testSignedURLsBypassCache)
+	t.Run("writes", s.testLocationHeaderInvalidatesEntry)
+	t.Run("users", s.testSeparatesUsers)
+	t.Run("variants", s.testSeparatesVariants)
+	t.Run("updates", s.testBackgroundRefresh)
+	t.Run("errors", s.testStaleIfError)
+	t.Run("an open breaker", s.testOpenCircuitBreaker)
+	t.Run("rules", s.testHTTPRouteRules)
+	t.Run("disk", s.testDiskSpacePerNamespace)
+	t.Run("a new master", s.testSurvivesNginxMasterCrash)
 }
 
 // The policy in the manifest adds Accept-Language to the cache key, and ignores the analytics and theme cookies. Raising its version
 // purges the cache without a reload, and a POST purges one URL.
-func (s *cacheSite) hitsAndPurges(t *testing.T) {
+func (s *cacheSite) testHitsAndPurges(t *testing.T) {
 	manifests := product.Read(t, "testdata/cached-shop.yaml")
 	generation := s.Status(t).Proxy.Generation
 	s.Write("cached-shop.yaml", manifests)
 	s.Settle(t)
 	c := s.client(t, "shop")
-	first := c.stores("/")
-	c.stores("/", "Accept-Language: de")
-	c.gets("HIT", "/", "Cookie: _ga_X1=1; theme=dark", "Cache-Control: no-cache")
-	c.gets("BYPASS", "/", "Cookie: theme=dark", "Cookie: cart=1")
-	if got := c.with(http.MethodHead).ask("/"); got.Header.Get(cacheStatus) != "HIT" || got.Header.Get("Age") == "" {
+	first := c.expectMissThenHit("/")
+	c.expectMissThenHit("/", "Accept-Language: de")
+	c.expectCacheStatus("HIT", "/", "Cookie: _ga_X1=1; theme=dark", "Cache-Control: no-cache")
+	c.expectCacheStatus("BYPASS", "/", "Cookie: theme=dark", "Cookie: cart=1")
+	if got := c.withMethod(http.MethodHead).fetch("/"); got.Header.Get(cacheStatusHeader) != "HIT" || got.Header.Get("Age") == "" {
 		t.Errorf("HEAD: %+v", got)
 	}
-	if got := c.ask("/", "Range: bytes=1-3"); got.Header.Get(cacheStatus) != "HIT" || got.Body != first[1:4] {
+	if got := c.fetch("/", "Range: bytes=1-3"); got.Header.Get(cacheStatusHeader) != "HIT" || got.Body != first[1:4] {
 		t.Errorf("a range: %+v", got)
 	}
 	product.Mentions(t, `headgate_proxy_cache_requests_total{policy="default/site",result="HIT"} 5`, func() string {
@@ -166,66 +166,66 @@ func (s *cacheSite) hitsAndPurges(t *testing.T) {
 	if s.Settle(t).Proxy.Generation != generation {
 		t.Error("nginx was reloaded")
 	}
-	c.stores("/")
-	c.stores("/", "Accept-Language: de")
-	c.with(http.MethodPost).gets("BYPASS", "/")
-	c.stores("/", "Accept-Language: de")
+	c.expectMissThenHit("/")
+	c.expectMissThenHit("/", "Accept-Language: de")
+	c.withMethod(http.MethodPost).expectCacheStatus("BYPASS", "/")
+	c.expectMissThenHit("/", "Accept-Language: de")
 	if text := s.Output("explain", "http://shop.test/"); !strings.Contains(text, "may come from the cache (policy default/site)") {
 		t.Error(text)
 	}
 }
 
 // The policy's ttl applies only to responses that state no lifetime. Expired responses with an ETag are revalidated.
-func (s *cacheSite) keepsLifetimes(t *testing.T) {
+func (s *cacheSite) testLifetimes(t *testing.T) {
 	short, c := s.client(t, "short"), s.client(t, "plain")
-	short.gets("MISS", "/default")
-	stated := sending("/stated", "Cache-Control: max-age=3600", "Age: 1000")
-	short.stores(stated)
-	product.Until(t, "the ttl ends", func() bool { return short.ask("/default").Header.Get(cacheStatus) == "EXPIRED" })
+	short.expectCacheStatus("MISS", "/default")
+	withMaxAge := withResponseHeaders("/stated", "Cache-Control: max-age=3600", "Age: 1000")
+	short.expectMissThenHit(withMaxAge)
+	product.Until(t, "the ttl ends", func() bool { return short.fetch("/default").Header.Get(cacheStatusHeader) == "EXPIRED" })
 	// The Age must continue from the origin's 1000 seconds, so it has four digits.
-	if got := short.ask(stated); got.Header.Get(cacheStatus) != "HIT" || len(got.Header.Get("Age")) != len("1000") {
+	if got := short.fetch(withMaxAge); got.Header.Get(cacheStatusHeader) != "HIT" || len(got.Header.Get("Age")) != len("1000") {
 		t.Errorf("%+v", got)
 	}
-	c.stores("/chunked?chunked&size=9000")
-	c.stores("/missing?status=404")
+	c.expectMissThenHit("/chunked?chunked&size=9000")
+	c.expectMissThenHit("/missing?status=404")
 
-	checked := sending("/checked", "Cache-Control: no-cache", `ETag: "1"`)
-	if first, second := c.gets("MISS", checked), c.gets("REVALIDATED", checked); first != second {
+	checked := withResponseHeaders("/checked", "Cache-Control: no-cache", `ETag: "1"`)
+	if first, second := c.expectCacheStatus("MISS", checked), c.expectCacheStatus("REVALIDATED", checked); first != second {
 		t.Errorf("%q, and then %q", first, second)
 	}
-	c.gets("REVALIDATED", checked)
-	renewed := sending("/renewed", append(expired, `ETag: "1"`)...)
-	if got := c.ask(renewed, `If-None-Match: "1"`); got.Status != http.StatusNotModified {
+	c.expectCacheStatus("REVALIDATED", checked)
+	renewed := withResponseHeaders("/renewed", append(expiredHeaders, `ETag: "1"`)...)
+	if got := c.fetch(renewed, `If-None-Match: "1"`); got.Status != http.StatusNotModified {
 		t.Errorf("%+v", got)
 	}
-	c.gets("REVALIDATED", renewed)
+	c.expectCacheStatus("REVALIDATED", renewed)
 }
 
-func (s *cacheSite) storesNothingPrivate(t *testing.T) {
+func (s *cacheSite) testUncacheableResponses(t *testing.T) {
 	c := s.client(t, "plain")
 	for _, target := range []string{
-		sending("/a", "Set-Cookie: a=b"), sending("/a", "Cache-Control: max-age=60", "Cache-Control: private"), sending("/a", "Cache-Control: no-store"),
-		sending("/a", "Cache-Control: private", "X-Accel-Expires: 60"), sending("/a", "Vary: Accept", "Vary: *"), "/a?size=70000",
-		sending("/a", "Content-Type: text/event-stream") + "&chunked&size=9000",
+		withResponseHeaders("/a", "Set-Cookie: a=b"), withResponseHeaders("/a", "Cache-Control: max-age=60", "Cache-Control: private"), withResponseHeaders("/a", "Cache-Control: no-store"),
+		withResponseHeaders("/a", "Cache-Control: private", "X-Accel-Expires: 60"), withResponseHeaders("/a", "Vary: Accept", "Vary: *"), "/a?size=70000",
+		withResponseHeaders("/a", "Content-Type: text/event-stream") + "&chunked&size=9000",
 	} {
 		// The proxy remembers that the URL is not cacheable, so later requests bypass the cache instead of waiting for each other.
-		if c.gets("MISS", target) == c.gets("BYPASS", target) {
+		if c.expectCacheStatus("MISS", target) == c.expectCacheStatus("BYPASS", target) {
 			t.Errorf("%s was stored", target)
 		}
 	}
-	c.gets("MISS", "/failed?status=500")
-	c.gets("MISS", "/failed?status=500")
+	c.expectCacheStatus("MISS", "/failed?status=500")
+	c.expectCacheStatus("MISS", "/failed?status=500")
 	// Requests with credentials or a method override neither fill nor read the cache.
 	for i, header := range []string{"Authorization: Bearer a", "Cookie: a=b", "X-Api-Key: a", "X-HTTP-Method-Override: PUT"} {
-		target := sending(fmt.Sprint("/credentials", i), "Cache-Control: public, max-age=3600")
-		c.gets("BYPASS", target, header)
-		c.stores(target)
-		c.gets("BYPASS", target, header)
+		target := withResponseHeaders(fmt.Sprint("/credentials", i), "Cache-Control: public, max-age=3600")
+		c.expectCacheStatus("BYPASS", target, header)
+		c.expectMissThenHit(target)
+		c.expectCacheStatus("BYPASS", target, header)
 	}
 }
 
 // With every kind of authentication, each user has separate cache entries, and no credential is written to disk.
-func (s *cacheSite) keepsUsersApart(t *testing.T) {
+func (s *cacheSite) testSeparatesUsers(t *testing.T) {
 	basic := func(user string) string {
 		return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user))
 	}
@@ -235,13 +235,13 @@ func (s *cacheSite) keepsUsersApart(t *testing.T) {
 		"external": {"X-Badge: ann", "X-Badge: bob"},
 	} {
 		c := s.client(t, host)
-		first := c.stores("/me", users[0])
-		c.stores("/me", users[1])
-		c.stores("/me?token=key-of-ann", users[0])
-		if again := c.gets("HIT", "/me", users[0]); again != first {
+		first := c.expectMissThenHit("/me", users[0])
+		c.expectMissThenHit("/me", users[1])
+		c.expectMissThenHit("/me?token=key-of-ann", users[0])
+		if again := c.expectCacheStatus("HIT", "/me", users[0]); again != first {
 			t.Errorf("%s: %q, and then %q", host, first, again)
 		}
-		if got := c.ask("/me", basic("ann:wrong")); got.Status != http.StatusUnauthorized {
+		if got := c.fetch("/me", basic("ann:wrong")); got.Status != http.StatusUnauthorized {
 			t.Errorf("%s without credentials: %+v", host, got)
 		}
 	}
@@ -252,7 +252,7 @@ func (s *cacheSite) keepsUsersApart(t *testing.T) {
 		transport := client.Transport()
 		transport.DisableKeepAlives = true
 		c.base, c.via = "https://certificate.test", transport
-		c.stores("/me")
+		c.expectMissThenHit("/me")
 	}
 	s.walkCache(t, func(path string, _ fs.FileInfo) {
 		// [21:] strips "Authorization: Basic ".
@@ -262,83 +262,83 @@ func (s *cacheSite) keepsUsersApart(t *testing.T) {
 	})
 }
 
-func (s *cacheSite) keepsVariantsApart(t *testing.T) {
+func (s *cacheSite) testSeparatesVariants(t *testing.T) {
 	split, cors, c := s.client(t, "split"), s.client(t, "cors"), s.client(t, "plain")
-	split.stores("/", "X-Canary: always")
-	split.stores("/")
+	split.expectMissThenHit("/", "X-Canary: always")
+	split.expectMissThenHit("/")
 	for _, origin := range []string{"https://a.test", "https://b.test"} {
-		cors.stores("/", "Origin: "+origin)
-		if got := cors.ask("/", "Origin: "+origin); got.Header.Get("Access-Control-Allow-Origin") != origin {
+		cors.expectMissThenHit("/", "Origin: "+origin)
+		if got := cors.fetch("/", "Origin: "+origin); got.Header.Get("Access-Control-Allow-Origin") != origin {
 			t.Errorf("%s: %+v", origin, got)
 		}
 	}
-	varying := sending("/varying", "Vary: X-A", "Vary: X-B")
+	varying := withResponseHeaders("/varying", "Vary: X-A", "Vary: X-B")
 	for _, headers := range [][]string{{"X-A: 1", "X-B: 1"}, {"X-A: 2", "X-B: 1"}, {"X-A: 1", "X-B: 2"}} {
-		c.stores(varying, headers...)
+		c.expectMissThenHit(varying, headers...)
 	}
 	for _, last := range []string{"1", "2"} {
-		c.stores("/" + strings.Repeat("long", 500) + last)
+		c.expectMissThenHit("/" + strings.Repeat("long", 500) + last)
 	}
 
 	// A namespace that takes over a host must not get the previous owner's entries, even with the same policy and object names.
 	s.Write("moved.yaml", cacheIngress("moved", "web", "default/plain"))
 	s.Settle(t)
-	s.client(t, "moved").stores("/")
+	s.client(t, "moved").expectMissThenHit("/")
 	s.Write("moved.yaml", cacheIngress("moved, namespace: other", "web", "default/plain"))
 	s.Settle(t)
-	s.client(t, "moved").stores("/")
+	s.client(t, "moved").expectMissThenHit("/")
 }
 
 // A stale response is served while it is refreshed in the background. The Service allows 50 concurrent requests, so 60 refreshes also
 // prove that each refresh releases its slot.
-func (s *cacheSite) updatesInTheBackground(t *testing.T) {
-	c, target := s.client(t, "updating"), sending("/updated", expired...)
-	last := c.gets("MISS", target)
+func (s *cacheSite) testBackgroundRefresh(t *testing.T) {
+	c, target := s.client(t, "updating"), withResponseHeaders("/updated", expiredHeaders...)
+	last := c.expectCacheStatus("MISS", target)
 	for i := range 60 {
 		if i == 30 {
 			c.base, last = "https://updating.test", "" // HTTP/2
-			c.gets("MISS", target)
+			c.expectCacheStatus("MISS", target)
 		}
 		product.Until(t, "the cached response is replaced", func() bool {
 			before := last
-			last = c.gets("STALE UPDATING", target)
+			last = c.expectCacheStatus("STALE UPDATING", target)
 			return last != before
 		})
 	}
 	// A 503 leaves the stale entry in place, but a 403 or 404 removes it.
 	s.origin.failures.Store("/updated", http.StatusServiceUnavailable)
-	c.gets("STALE UPDATING", target)
-	c.gets("STALE UPDATING", target)
+	c.expectCacheStatus("STALE UPDATING", target)
+	c.expectCacheStatus("STALE UPDATING", target)
 	s.origin.failures.Store("/updated", http.StatusForbidden)
-	product.Until(t, "the 403 replaces the cached response", func() bool { return c.ask(target).Status == http.StatusForbidden })
+	product.Until(t, "the 403 replaces the cached response", func() bool { return c.fetch(target).Status == http.StatusForbidden })
 
-	paged, deleted := s.client(t, "pages"), sending("/deleted", expired...)
-	paged.gets("MISS", deleted)
+	paged, deleted := s.client(t, "pages"), withResponseHeaders("/deleted", expiredHeaders...)
+	paged.expectCacheStatus("MISS", deleted)
 	s.origin.failures.Store("/deleted", http.StatusNotFound)
-	product.Until(t, "the error page replaces it", func() bool { return paged.ask(deleted).Body == "gone" })
+	product.Until(t, "the error page replaces it", func() bool { return paged.fetch(deleted).Body == "gone" })
 }
 
 // With staleIfError, a stale response hides backend errors, unless the response's own stale-if-error period has passed.
-func (s *cacheSite) coversErrors(t *testing.T) {
-	c, covered := s.client(t, "stale"), sending("/failing", expired...)
-	tooOld := sending("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`)
-	stored, fresh := c.gets("MISS", covered), c.stores("/fresh")
-	c.gets("MISS", tooOld)
+func (s *cacheSite) testStaleIfError(t *testing.T) {
+	c, expiredURL := s.client(t, "stale"), withResponseHeaders("/failing", expiredHeaders...)
+	tooOld := withResponseHeaders("/failing", "Cache-Control: max-age=10, stale-if-error=5", "Age: 20", `ETag: "1"`)
+	stored, fresh := c.expectCacheStatus("MISS", expiredURL), c.expectMissThenHit("/fresh")
+	c.expectCacheStatus("MISS", tooOld)
 	for _, failure := range []int{http.StatusInternalServerError, http.StatusServiceUnavailable, hangUp} {
 		s.origin.failures.Store("/failing", failure)
-		if got := c.ask(covered); got.Status != http.StatusOK || got.Header.Get(cacheStatus) != "STALE" || got.Body != stored {
+		if got := c.fetch(expiredURL); got.Status != http.StatusOK || got.Header.Get(cacheStatusHeader) != "STALE" || got.Body != stored {
 			t.Errorf("failure %d: %+v", failure, got)
 		}
-		if got := c.ask(tooOld); got.Status < http.StatusInternalServerError || failure != hangUp && !strings.Contains(got.Body, "own page") {
+		if got := c.fetch(tooOld); got.Status < http.StatusInternalServerError || failure != hangUp && !strings.Contains(got.Body, "own page") {
 			t.Errorf("failure %d after the time: %+v", failure, got)
 		}
 	}
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At())
 	s.Settle(t)
-	if c.gets("STALE", covered) != stored || c.gets("HIT", "/fresh") != fresh {
+	if c.expectCacheStatus("STALE", expiredURL) != stored || c.expectCacheStatus("HIT", "/fresh") != fresh {
 		t.Error("the cached responses changed when the Service lost its endpoints")
 	}
-	for _, got := range []httpclient.Response{c.ask(tooOld), c.ask("/unknown"), c.ask("/fresh", "Cookie: a=b")} {
+	for _, got := range []httpclient.Response{c.fetch(tooOld), c.fetch("/unknown"), c.fetch("/fresh", "Cookie: a=b")} {
 		if got.Status != http.StatusServiceUnavailable {
 			t.Errorf("without endpoints: %+v", got)
 		}
@@ -346,41 +346,41 @@ func (s *cacheSite) coversErrors(t *testing.T) {
 }
 
 // Errors that the cache hides still open the circuit breaker. While it is open, only cached responses are served.
-func (s *cacheSite) servesBehindABreaker(t *testing.T) {
-	c, covered := s.client(t, "breaker"), sending("/broken", expired...)
-	stored := c.gets("MISS", covered)
+func (s *cacheSite) testOpenCircuitBreaker(t *testing.T) {
+	c, expiredURL := s.client(t, "breaker"), withResponseHeaders("/broken", expiredHeaders...)
+	stored := c.expectCacheStatus("MISS", expiredURL)
 	s.origin.failures.Store("/broken", http.StatusInternalServerError)
 	for range 10 {
-		c.gets("STALE", covered)
+		c.expectCacheStatus("STALE", expiredURL)
 	}
 	s.origin.failures.Delete("/broken")
-	if got := c.gets("STALE", covered); got != stored {
+	if got := c.expectCacheStatus("STALE", expiredURL); got != stored {
 		t.Errorf("%q, and then %q", stored, got)
 	}
-	if got := c.ask("/unknown"); got.Status != http.StatusServiceUnavailable || got.Header.Get("Retry-After") == "" {
+	if got := c.fetch("/unknown"); got.Status != http.StatusServiceUnavailable || got.Header.Get("Retry-After") == "" {
 		t.Errorf("%+v", got)
 	}
 }
 
 // Each rule of an HTTPRoute has its own cache entries, and a rule can disable the cache of its Gateway.
-func (s *cacheSite) servesRules(t *testing.T) {
+func (s *cacheSite) testHTTPRouteRules(t *testing.T) {
 	c := s.client(t, "rules")
-	c.stores("/")
-	c.stores("/", "X-Version: 2")
-	c.stores("/", "X-Version: 3")
-	if got := c.ask("/live"); got.Status != http.StatusOK || got.Header.Get(cacheStatus) != "" {
+	c.expectMissThenHit("/")
+	c.expectMissThenHit("/", "X-Version: 2")
+	c.expectMissThenHit("/", "X-Version: 3")
+	if got := c.fetch("/live"); got.Status != http.StatusOK || got.Header.Get(cacheStatusHeader) != "" {
 		t.Errorf("cache.disabled: %+v", got)
 	}
 	// Stale responses must also work for the first rule, which has a timeout and retries.
-	updated := sending("/rule", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
-	first := c.gets("MISS", updated)
-	product.Until(t, "the cached response is replaced", func() bool { return c.gets("STALE UPDATING", updated) != first })
-	covered := sending("/rule", expired...)
-	c.gets("MISS", covered)
+	updated := withResponseHeaders("/rule", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
+	first := c.expectCacheStatus("MISS", updated)
+	product.Until(t, "the cached response is replaced", func() bool { return c.expectCacheStatus("STALE UPDATING", updated) != first })
+	expiredURL := withResponseHeaders("/rule", expiredHeaders...)
+	c.expectCacheStatus("MISS", expiredURL)
 	for _, failure := range []int{http.StatusServiceUnavailable, hangUp} {
 		s.origin.failures.Store("/rule", failure)
-		c.gets("STALE", covered)
-		c.gets("STALE UPDATING", updated)
+		c.expectCacheStatus("STALE", expiredURL)
+		c.expectCacheStatus("STALE UPDATING", updated)
 	}
 }
 
@@ -398,20 +398,20 @@ func (s *cacheSite) walkCache(t *testing.T, visit func(string, fs.FileInfo)) {
 }
 
 // A namespace that floods the cache is limited to its half of the disk space, and cannot evict the other namespace's entries.
-func (s *cacheSite) boundsTheDisk(t *testing.T) {
+func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	quiet, greedy := s.client(t, "plain"), s.client(t, "other")
 	const kept, size = 20, 60_000
 	for i := range kept {
-		quiet.stores(fmt.Sprint("/kept", i))
+		quiet.expectMissThenHit(fmt.Sprint("/kept", i))
 	}
 	for i := range 3 * cacheSpace / 2 / size {
-		greedy.gets("MISS", fmt.Sprintf("/%d?size=%d", i, size))
+		greedy.expectCacheStatus("MISS", fmt.Sprintf("/%d?size=%d", i, size))
 	}
 	const endless = "/?endless&chunked&size=10000"
 	if got := greedy.send(get(greedy.base + endless)); !errors.Is(got.Err, io.ErrUnexpectedEOF) {
 		t.Errorf("an endless response: %v after %d bytes", got.Err, len(got.Body))
 	}
-	greedy.with(http.MethodHead).gets("BYPASS", endless)
+	greedy.withMethod(http.MethodHead).expectCacheStatus("BYPASS", endless)
 	product.Eventually(t, func() error {
 		var used int64
 		s.walkCache(t, func(_ string, info fs.FileInfo) {
@@ -425,13 +425,13 @@ func (s *cacheSite) boundsTheDisk(t *testing.T) {
 		return nil
 	})
 	for i := range kept {
-		quiet.gets("HIT", fmt.Sprint("/kept", i))
+		quiet.expectCacheStatus("HIT", fmt.Sprint("/kept", i))
 	}
 }
 
-func (s *cacheSite) survivesItsMaster(t *testing.T) {
+func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
 	c, master := s.client(t, "plain"), s.Status(t).Proxy.MasterPID
-	stored := c.stores("/lasting")
+	stored := c.expectMissThenHit("/lasting")
 	title := func(pid int) string {
 		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // it is empty once the process has ended
 		return string(text)
@@ -448,8 +448,8 @@ func (s *cacheSite) survivesItsMaster(t *testing.T) {
 		return !slices.ContainsFunc(children, func(pid int) bool { return strings.HasPrefix(title(pid), "nginx: ") })
 	})
 	s.Settle(t)
-	s.client(t, "other").ask("/") // activates the second namespace again, which restores the previous shares
-	if got := c.gets("HIT", "/lasting"); got != stored {
+	s.client(t, "other").fetch("/") // activates the second namespace again, which restores the previous shares
+	if got := c.expectCacheStatus("HIT", "/lasting"); got != stored {
 		t.Errorf("%q, and then %q", stored, got)
 	}
 }

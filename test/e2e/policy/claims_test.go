@@ -22,47 +22,47 @@ func withPassword(credentials string) string {
 // policy without its own authentication uses the claims of the nearest authenticating policy before it.
 //
 // In this file, the expected result "web" means that the request reached the backend.
-func TestPoliciesAddUpAndHandTheirClaimsDown(t *testing.T) {
+func TestStackedPoliciesInheritClaims(t *testing.T) {
 	t.Parallel()
 	// Use a separate daemon, so that no other route can have enabled nginx's thread pool for password hashing.
-	s := newDaemon(t, "").site(t)
-	s.secret("staff", "auth", "ann:$apr1$headgate$wp5x4iLWwCxvEEdshOjNV0\nbob:{PLAIN}other")
-	s.secret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
-	s.policy("above", "forward: {X-Above: sub}") // comes before any authentication, so it has no claims to forward
-	s.policy("staff", "authenticate: [{basic: {secret: staff, realm: Staff}}], forward: {Remote-User: sub}, except: [{path: /ann/open}]")
-	s.policy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
-	s.policy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
-	s.gateway("above, staff")
-	s.route("all", "", rule("/"), rule("/ann", "ann"), rule("/both", "keys"), rule("/nearest", "keys", "ann"),
-		rule("/again", "keys", "staff", "ann"), rule("/below", "keys", "above"))
+	s := newDaemon(t, "").addSite(t)
+	s.applySecret("staff", "auth", "ann:$apr1$headgate$wp5x4iLWwCxvEEdshOjNV0\nbob:{PLAIN}other")
+	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
+	s.applyPolicy("above", "forward: {X-Above: sub}") // comes before any authentication, so it has no claims to forward
+	s.applyPolicy("staff", "authenticate: [{basic: {secret: staff, realm: Staff}}], forward: {Remote-User: sub}, except: [{path: /ann/open}]")
+	s.applyPolicy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
+	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
+	s.applyGateway("above, staff")
+	s.applyHTTPRoute("all", "", ruleWithPolicies("/"), ruleWithPolicies("/ann", "ann"), ruleWithPolicies("/both", "keys"), ruleWithPolicies("/nearest", "keys", "ann"),
+		ruleWithPolicies("/again", "keys", "staff", "ann"), ruleWithPolicies("/below", "keys", "above"))
 	s.Start()
-	at, ann, bob := "http://"+s.routeHost, withPassword("ann:secret"), withPassword("bob:other")
+	baseURL, ann, bob := "http://"+s.routeHost, withPassword("ann:secret"), withPassword("bob:other")
 
-	s.backendGot(s.await(get(at+"/", ann, "X-Above: root"), "web"), "Remote-User", "ann", "Authorization", "", "X-Above", "")
-	s.challenges(s.expect(get(at+"/", withPassword("ann:other")), "401"), `Basic realm="Staff"`)
+	s.expectBackendHeaders(s.awaitResponse(get(baseURL+"/", ann, "X-Above: root"), "web"), "Remote-User", "ann", "Authorization", "", "X-Above", "")
+	s.expectAuthChallenges(s.expectResponse(get(baseURL+"/", withPassword("ann:other")), "401"), `Basic realm="Staff"`)
 
-	s.expect(get(at+"/ann", ann), "web")
-	s.expect(get(at+"/ann", bob), "403")
-	s.expect(get(at+"/ann/open", ann), "403")
-	s.expect(get(at+"/x/..;/ann", bob), "400")
-	s.expect(httpclient.Request{Method: http.MethodPost, URL: at + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "web")
-	s.expect(httpclient.Request{URL: at + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "403")
+	s.expectResponse(get(baseURL+"/ann", ann), "web")
+	s.expectResponse(get(baseURL+"/ann", bob), "403")
+	s.expectResponse(get(baseURL+"/ann/open", ann), "403")
+	s.expectResponse(get(baseURL+"/x/..;/ann", bob), "400")
+	s.expectResponse(httpclient.Request{Method: http.MethodPost, URL: baseURL + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "web")
+	s.expectResponse(httpclient.Request{URL: baseURL + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "403")
 
-	s.expect(get(at+"/both", ann), "401")
-	s.expect(get(at+"/both", withAPIKey("robot")), "401")
-	s.backendGot(s.expect(get(at+"/both", ann, withAPIKey("robot")), "web"), "Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
-	s.expect(get(at+"/nearest", ann, withAPIKey("robot")), "403")
-	s.expect(get(at+"/nearest", bob, withAPIKey("app")), "web")
+	s.expectResponse(get(baseURL+"/both", ann), "401")
+	s.expectResponse(get(baseURL+"/both", withAPIKey("robot")), "401")
+	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/both", ann, withAPIKey("robot")), "web"), "Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
+	s.expectResponse(get(baseURL+"/nearest", ann, withAPIKey("robot")), "403")
+	s.expectResponse(get(baseURL+"/nearest", bob, withAPIKey("app")), "web")
 
 	// If a policy is referenced twice, it provides its claims at both positions, but inherits claims only at the first.
-	s.expect(get(at+"/again", bob, withAPIKey("app")), "403")
-	s.expect(get(at+"/again", ann, withAPIKey("robot")), "web")
-	s.backendGot(s.expect(get(at+"/below", ann, withAPIKey("robot")), "web"), "X-Above", "")
+	s.expectResponse(get(baseURL+"/again", bob, withAPIKey("app")), "403")
+	s.expectResponse(get(baseURL+"/again", ann, withAPIKey("robot")), "web")
+	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/below", ann, withAPIKey("robot")), "web"), "X-Above", "")
 }
 
 // authenticateByCookie is a fake authentication server. It turns each cookie into a response header: user=ann gives
 // X-Auth-Request-User: ann. It returns 401 without cookies, and 403 for the cookie "banned".
-func judgeByCookie(w http.ResponseWriter, r *http.Request) {
+func authenticateByCookie(w http.ResponseWriter, r *http.Request) {
 	switch cookies := r.Header.Get("Cookie"); cookies {
 	case "":
 		w.Header().Set("WWW-Authenticate", "Session")
@@ -79,10 +79,10 @@ func judgeByCookie(w http.ResponseWriter, r *http.Request) {
 }
 
 // In the forward-auth style, the server learns the real request from X-Forwarded-* headers, and its redirect reaches the client.
-func TestAServerForForwardAuth(t *testing.T) {
+func TestForwardAuthStyle(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Header.Get("Cookie") {
 		case "":
 			w.Header().Set("Set-Cookie", "state=1")
@@ -91,86 +91,86 @@ func TestAServerForForwardAuth(t *testing.T) {
 		case "down":
 			w.WriteHeader(http.StatusBadGateway)
 		default:
-			judgeByCookie(w, r)
+			authenticateByCookie(w, r)
 		}
 	}))
-	s.policy("login", `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/check", style: forward-auth}}], forward: {X-User: sub}`)
-	s.ingress("login", "/", "login")
+	s.applyPolicy("login", `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/check", style: forward-auth}}], forward: {X-User: sub}`)
+	s.applyIngress("login", "/", "login")
 
-	s.backendGot(s.await(get("/", "Cookie: user=zoe"), "web"), "X-User", "zoe")
-	got := s.expect(get("/a?b", "X-Forwarded-Uri: /public", "X-Forwarded-Method: OPTIONS"), "303").Header
+	s.expectBackendHeaders(s.awaitResponse(get("/", "Cookie: user=zoe"), "web"), "X-User", "zoe")
+	got := s.expectResponse(get("/a?b", "X-Forwarded-Uri: /public", "X-Forwarded-Method: OPTIONS"), "303").Header
 	if got.Get("Location") != "https://id.test/?GET,http,/a?b" || len(got.Values("Set-Cookie")) != 1 {
 		t.Errorf("the client gets %v", got)
 	}
-	s.expect(get("/", "Cookie: banned"), "403")
-	s.expect(get("/", "Cookie: down"), "500")
-	s.expect(get("/public/../a", "Cookie: user=zoe"), "400")
+	s.expectResponse(get("/", "Cookie: banned"), "403")
+	s.expectResponse(get("/", "Cookie: down"), "500")
+	s.expectResponse(get("/public/../a", "Cookie: user=zoe"), "400")
 }
 
 // A policy can list an external authentication server together with API keys and passwords. Any one of the methods is enough.
-func TestAServerAndOtherMethods(t *testing.T) {
+func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.backend("auth", http.HandlerFunc(judgeByCookie))
-	s.backend("pages", echo.Handler{Name: "pages"})
-	s.secret("keys", "robot", apiKeyOf("robot"))
-	s.secret("staff", "ann", "{PLAIN}secret")
+	s.startBackend("auth", http.HandlerFunc(authenticateByCookie))
+	s.startBackend("pages", echo.Handler{Name: "pages"})
+	s.applySecret("keys", "robot", apiKeyOf("robot"))
+	s.applySecret("staff", "ann", "{PLAIN}secret")
 	const server = `url: "http://auth.$NAMESPACE.svc/check"`
-	s.policy("any", `authenticate: [{apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}, {external: {`+server+`}}], forward: {X-User: sub}`)
-	s.policy("login", `authenticate: [{apiKey: {secret: keys}}, {external: {`+server+`, signIn: /start,
+	s.applyPolicy("any", `authenticate: [{apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}, {external: {`+server+`}}], forward: {X-User: sub}`)
+	s.applyPolicy("login", `authenticate: [{apiKey: {secret: keys}}, {external: {`+server+`, signIn: /start,
  claims: {sub: X-Auth-Request-User, groups: X-Auth-Request-Groups, email: X-Auth-Request-Email}}}],
  allow: [{claims: {groups: [staff]}}, {claims: {email: ["*@a.test"]}}], forward: {X-Forwarded-Groups: groups}`)
-	s.ingress("any", "/", "any")
-	s.ingress("login", "/login", "login")
-	s.ingress("pages", "/pages", "any", "custom-http-errors", "401", "default-backend", "pages")
+	s.applyIngress("any", "/", "any")
+	s.applyIngress("login", "/login", "login")
+	s.applyIngress("pages", "/pages", "any", "custom-http-errors", "401", "default-backend", "pages")
 
-	got := s.await(get("/", "Cookie: user=zoe", "Authorization: Bearer for-the-backend"), "web")
-	s.backendGot(got, "X-User", "zoe", "Authorization", "Bearer for-the-backend")
+	got := s.awaitResponse(get("/", "Cookie: user=zoe", "Authorization: Bearer for-the-backend"), "web")
+	s.expectBackendHeaders(got, "X-User", "zoe", "Authorization", "Bearer for-the-backend")
 	if cookie := got.Header.Get("Set-Cookie"); cookie != "renewed=1" {
 		t.Errorf("the client gets the cookie %q", cookie)
 	}
-	s.backendGot(s.expect(get("/", "Cookie: name=nobody", "X-User: root"), "web"), "X-User", "")
-	s.backendGot(s.expect(get("/", "Authorization: Bearer "+apiKeyOf("robot")), "web"), "X-User", "robot", "Authorization", "")
+	s.expectBackendHeaders(s.expectResponse(get("/", "Cookie: name=nobody", "X-User: root"), "web"), "X-User", "")
+	s.expectBackendHeaders(s.expectResponse(get("/", "Authorization: Bearer "+apiKeyOf("robot")), "web"), "X-User", "robot", "Authorization", "")
 	for range 3 { // repeat, to also hit a worker's cache of verified passwords
-		s.backendGot(s.expect(get("/", withPassword("ann:secret")), "web"), "X-User", "ann")
+		s.expectBackendHeaders(s.expectResponse(get("/", withPassword("ann:secret")), "web"), "X-User", "ann")
 	}
-	s.challenges(s.expect(get("/"), "401"), "Bearer", `Basic realm="Restricted"`, "Session")
-	s.challenges(s.expect(get("/", "Cookie: banned"), "403"))
+	s.expectAuthChallenges(s.expectResponse(get("/"), "401"), "Bearer", `Basic realm="Restricted"`, "Session")
+	s.expectAuthChallenges(s.expectResponse(get("/", "Cookie: banned"), "403"))
 
-	if to := s.expect(get("/login"), "302").Header.Get("Location"); !strings.Contains(to, "/start?rd=http://"+s.host) {
+	if to := s.expectResponse(get("/login"), "302").Header.Get("Location"); !strings.Contains(to, "/start?rd=http://"+s.host) {
 		t.Errorf("the client is sent to %q", to)
 	}
-	s.expect(get("/login", withAPIKey("nobody")), "401")
-	s.expect(get("/login", withAPIKey("robot")), "403")
-	s.backendGot(s.expect(get("/login", "Cookie: user=zoe; groups=guests, staff"), "web"), "X-Forwarded-Groups", "guests,staff")
-	s.expect(get("/login", "Cookie: user=zoe; groups=staffs; email=zoe@b.test"), "403")
-	s.expect(get("/login", "Cookie: user=zoe; email=Zoe@A.test"), "web")
+	s.expectResponse(get("/login", withAPIKey("nobody")), "401")
+	s.expectResponse(get("/login", withAPIKey("robot")), "403")
+	s.expectBackendHeaders(s.expectResponse(get("/login", "Cookie: user=zoe; groups=guests, staff"), "web"), "X-Forwarded-Groups", "guests,staff")
+	s.expectResponse(get("/login", "Cookie: user=zoe; groups=staffs; email=zoe@b.test"), "403")
+	s.expectResponse(get("/login", "Cookie: user=zoe; email=Zoe@A.test"), "web")
 
-	s.backendGot(s.await(get("/pages", "X-User: root"), "pages"), "X-User", "")
+	s.expectBackendHeaders(s.awaitResponse(get("/pages", "X-User: root"), "pages"), "X-User", "")
 
 	// While the server is broken, requests that need it fail closed, but passwords still work.
-	s.backend("auth", http.NotFoundHandler())
-	s.await(get("/", "Cookie: user=zoe"), "500")
-	s.expect(get("/login"), "500")
-	s.expect(get("/", withPassword("ann:secret")), "web")
+	s.startBackend("auth", http.NotFoundHandler())
+	s.awaitResponse(get("/", "Cookie: user=zoe"), "500")
+	s.expectResponse(get("/login"), "500")
+	s.expectResponse(get("/", withPassword("ann:secret")), "web")
 }
 
 // An HTTPS authentication server needs a trusted certificate with the right name. A URL with the host $host calls another route of the
 // gateway, which must not form a loop. $host cannot be only a part of the server's name.
-func TestWhereTheServerIs(t *testing.T) {
+func TestExternalAuthServerURLs(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	ca := product.Issue(t, nil, "authority")
-	server := httptest.NewUnstartedServer(http.HandlerFunc(judgeByCookie))
+	server := httptest.NewUnstartedServer(http.HandlerFunc(authenticateByCookie))
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, ca, "auth", "auth."+s.namespace+".svc")}}
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // handshakes fail on purpose
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	s.configMap("ca", "ca.crt", string(product.PEM("CERTIFICATE", ca.Certificate[0])))
+	s.applyConfigMap("ca", "ca.crt", string(product.PEM("CERTIFICATE", ca.Certificate[0])))
 	for _, name := range []string{"auth", "other"} {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
 	}
-	s.ingress("server", "/check", "")
+	s.applyIngress("server", "/check", "")
 	for name, fields := range map[string]string{
 		"verified":  `url: "https://auth.$NAMESPACE.svc:80/", ca: ca`,
 		"untrusted": `url: "https://auth.$NAMESPACE.svc:80/"`,
@@ -179,15 +179,15 @@ func TestWhereTheServerIs(t *testing.T) {
 		"circle":    `url: "https://$host/circle"`,
 		"nameless":  `url: "https://auth.$host/"`,
 	} {
-		s.policy(name, "authenticate: [{external: {"+fields+"}}], forward: {X-User: sub}")
-		s.ingress(name, "/"+name, name)
+		s.applyPolicy(name, "authenticate: [{external: {"+fields+"}}], forward: {X-User: sub}")
+		s.applyIngress(name, "/"+name, name)
 	}
-	s.backendGot(s.await(get("/verified", "Cookie: user=zoe", "X-Headgate-Call: a,,,b"), "web"), "X-User", "zoe")
-	s.challenges(s.expect(get("/verified"), "401"), "Session")
-	s.backendGot(s.expect(get("/own"), "web"), "X-User", "web")
+	s.expectBackendHeaders(s.awaitResponse(get("/verified", "Cookie: user=zoe", "X-Headgate-Call: a,,,b"), "web"), "X-User", "zoe")
+	s.expectAuthChallenges(s.expectResponse(get("/verified"), "401"), "Session")
+	s.expectBackendHeaders(s.expectResponse(get("/own"), "web"), "X-User", "web")
 	for _, path := range []string{"/untrusted", "/misnamed", "/circle"} {
-		s.expect(get(path, "Cookie: user=zoe"), "500")
+		s.expectResponse(get(path, "Cookie: user=zoe"), "500")
 	}
-	s.expect(get("/nameless"), "503")
-	s.reports("nameless", "write the name of the server")
+	s.expectResponse(get("/nameless"), "503")
+	s.awaitProblem("nameless", "write the name of the server")
 }

@@ -21,38 +21,38 @@ func fromClient(address, url string) httpclient.Request {
 func TestClientsAndMaintenance(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.policy("office", "clients: {allow: [127.0.0.0/29], deny: [127.0.0.3]}, except: [{path: /healthz}]")
-	s.policy("works", "maintenance: {retryAfter: 30m, bypass: [127.0.0.2, 127.0.0.9]}")
-	s.policy("nobody", `clients: {deny: [0.0.0.0/0, "::/0"]}`)
-	s.ingress("web", "/", "office") // name, path prefix, policies
-	s.ingress("works", "/works", "office, works")
-	s.ingress("nobody", "/nobody", "nobody")
-	s.await(fromClient("127.0.0.2", "/"), "web")
-	s.expect(fromClient("127.0.0.3", "/"), "403")
-	s.expect(fromClient("127.0.0.9", "/"), "403")
-	s.expect(fromClient("127.0.0.9", "/healthz"), "web")
-	s.expect(httpclient.Request{URL: "/", From: "127.0.0.9", Method: "POST", Body: "a", Header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
-	s.expect(fromClient("127.0.0.2", "/nobody"), "403")
+	s.applyPolicy("office", "clients: {allow: [127.0.0.0/29], deny: [127.0.0.3]}, except: [{path: /healthz}]")
+	s.applyPolicy("works", "maintenance: {retryAfter: 30m, bypass: [127.0.0.2, 127.0.0.9]}")
+	s.applyPolicy("nobody", `clients: {deny: [0.0.0.0/0, "::/0"]}`)
+	s.applyIngress("web", "/", "office") // name, path prefix, policies
+	s.applyIngress("works", "/works", "office, works")
+	s.applyIngress("nobody", "/nobody", "nobody")
+	s.awaitResponse(fromClient("127.0.0.2", "/"), "web")
+	s.expectResponse(fromClient("127.0.0.3", "/"), "403")
+	s.expectResponse(fromClient("127.0.0.9", "/"), "403")
+	s.expectResponse(fromClient("127.0.0.9", "/healthz"), "web")
+	s.expectResponse(httpclient.Request{URL: "/", From: "127.0.0.9", Method: "POST", Body: "a", Header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
+	s.expectResponse(fromClient("127.0.0.2", "/nobody"), "403")
 
-	s.expect(fromClient("127.0.0.2", "/works"), "web")
-	s.expect(fromClient("127.0.0.9", "/works"), "403")
-	if got := s.expect(fromClient("127.0.0.4", "/works"), "503").Header.Get("Retry-After"); got != "1800" {
+	s.expectResponse(fromClient("127.0.0.2", "/works"), "web")
+	s.expectResponse(fromClient("127.0.0.9", "/works"), "403")
+	if got := s.expectResponse(fromClient("127.0.0.4", "/works"), "503").Header.Get("Retry-After"); got != "1800" {
 		t.Errorf("Retry-After is %q", got)
 	}
 }
 
 // `headgate apply` installs a policy, shows the changes of an edit with --dry-run, and rejects a misspelled field.
-func TestAppliedPoliciesAndTheirDifferences(t *testing.T) {
+func TestApplyCommandWithPolicies(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.ingress("web", "/", "applied")
-	s.expect(get("/"), "503")
-	file := func(spec string) string {
+	s.applyIngress("web", "/", "applied")
+	s.expectResponse(get("/"), "503")
+	writePolicyFile := func(spec string) string {
 		path := filepath.Join(product.PublicDir(t), "policy.yaml")
 		product.Replace(t, path, "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: applied, namespace: "+s.namespace+"}, spec: {"+spec+"}}")
 		return path
 	}
-	says := func(out string, texts ...string) {
+	expectContains := func(out string, texts ...string) {
 		t.Helper()
 		for _, text := range texts {
 			if !strings.Contains(out, text) {
@@ -60,57 +60,57 @@ func TestAppliedPoliciesAndTheirDifferences(t *testing.T) {
 			}
 		}
 	}
-	t.Log(s.Output("apply", "-f", file("clients: {allow: [127.0.0.2]}")))
-	s.await(fromClient("127.0.0.2", "/"), "web")
-	s.expect(fromClient("127.0.0.3", "/"), "403")
+	t.Log(s.Output("apply", "-f", writePolicyFile("clients: {allow: [127.0.0.2]}")))
+	s.awaitResponse(fromClient("127.0.0.2", "/"), "web")
+	s.expectResponse(fromClient("127.0.0.3", "/"), "403")
 
 	name := s.namespace + "/applied"
-	says(s.Output("apply", "--dry-run", "-f", file("clients: {allow: [127.0.0.3]}, except: [{path: /healthz}]")),
+	expectContains(s.Output("apply", "--dry-run", "-f", writePolicyFile("clients: {allow: [127.0.0.3]}, except: [{path: /healthz}]")),
 		"clients.allow of "+name+" 127.0.0.2 -> 127.0.0.3", "except of "+name+" (none) -> /healthz")
-	says(s.Output("apply", "-f", file("clients: {alow: [127.0.0.3]}")), "spec.clients.alow: InvalidPolicy: the field is unknown")
-	s.expect(fromClient("127.0.0.2", "/"), "web")
+	expectContains(s.Output("apply", "-f", writePolicyFile("clients: {alow: [127.0.0.3]}")), "spec.clients.alow: InvalidPolicy: the field is unknown")
+	s.expectResponse(fromClient("127.0.0.2", "/"), "web")
 }
 
 // Policies can allow or deny clients by country, using a GeoIP database.
-func TestCountries(t *testing.T) {
+func TestCountryRulesFollowGeoIPDatabase(t *testing.T) {
 	t.Parallel()
 	database := filepath.Join(product.PublicDir(t), "countries.mmdb")
-	write := func(content []byte) { product.Must(t, os.WriteFile(database, content, 0o644)) }
+	writeDatabase := func(content []byte) { product.Must(t, os.WriteFile(database, content, 0o644)) }
 	d := newDaemon(t, "geoipDatabase: "+database)
-	s := d.site(t)
-	s.policy("home", "clients: {allow: [DE, 127.0.0.9]}")
-	s.policy("embargo", "clients: {deny: [AT]}")
-	s.ingress("home", "/", "home")
-	s.ingress("embargo", "/embargo", "embargo")
+	s := d.addSite(t)
+	s.applyPolicy("home", "clients: {allow: [DE, 127.0.0.9]}")
+	s.applyPolicy("embargo", "clients: {deny: [AT]}")
+	s.applyIngress("home", "/", "home")
+	s.applyIngress("embargo", "/embargo", "embargo")
 	d.Start()
 	// Without a database, both routes fail closed.
-	s.expect(fromClient("127.0.0.9", "/"), "503")
-	s.expect(fromClient("127.0.0.9", "/embargo"), "503")
-	s.reports("home", "geoipDatabase cannot be used")
+	s.expectResponse(fromClient("127.0.0.9", "/"), "503")
+	s.expectResponse(fromClient("127.0.0.9", "/embargo"), "503")
+	s.awaitProblem("home", "geoipDatabase cannot be used")
 
-	write(mmdb.Database(t, mmdb.Nested, map[string]string{"127.0.0.2/32": "DE", "127.0.0.3/32": "AT"}))
-	s.await(fromClient("127.0.0.2", "/"), "web")
+	writeDatabase(mmdb.Database(t, mmdb.Nested, map[string]string{"127.0.0.2/32": "DE", "127.0.0.3/32": "AT"}))
+	s.awaitResponse(fromClient("127.0.0.2", "/"), "web")
 	for client, want := range map[string][2]string{"127.0.0.3": {"403", "403"}, "127.0.0.4": {"403", "web"}, "127.0.0.9": {"web", "web"}} {
-		s.await(fromClient(client, "/"), want[0])
-		s.await(fromClient(client, "/embargo"), want[1])
+		s.awaitResponse(fromClient(client, "/"), want[0])
+		s.awaitResponse(fromClient(client, "/embargo"), want[1])
 	}
 
 	// A database that is overwritten in place takes effect without a reload.
 	conf := d.NginxConf()
-	write(mmdb.Database(t, mmdb.Flat, map[string]string{"127.0.0.2/32": "AT", "127.0.0.3/32": "DE"}))
-	s.await(fromClient("127.0.0.3", "/"), "web")
-	s.await(fromClient("127.0.0.2", "/embargo"), "403")
+	writeDatabase(mmdb.Database(t, mmdb.Flat, map[string]string{"127.0.0.2/32": "AT", "127.0.0.3/32": "DE"}))
+	s.awaitResponse(fromClient("127.0.0.3", "/"), "web")
+	s.awaitResponse(fromClient("127.0.0.2", "/embargo"), "403")
 	if d.NginxConf() != conf {
 		t.Error("another database has changed nginx.conf")
 	}
 
 	// If the file is corrupt, the last good database stays in use, even after a restart.
 	d.Stop()
-	write([]byte("<html>"))
+	writeDatabase([]byte("<html>"))
 	d.Start()
 	d.Settle(t)
-	s.await(fromClient("127.0.0.3", "/"), "web")
-	s.expect(fromClient("127.0.0.2", "/"), "403")
+	s.awaitResponse(fromClient("127.0.0.3", "/"), "web")
+	s.expectResponse(fromClient("127.0.0.2", "/"), "403")
 	if out := d.Output("check"); !strings.Contains(out, "the GeoIP database cannot be used") {
 		t.Errorf("check says:\n%s", out)
 	}

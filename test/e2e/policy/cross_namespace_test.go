@@ -9,7 +9,7 @@ import (
 
 // aliasServiceTo replaces the site's Service "web" with an ExternalName that points to the Service "web" of another site. A site is a
 // test fixture with its own namespace and hostname.
-func (s *site) aliasOf(owner *site) {
+func (s *site) aliasServiceTo(owner *site) {
 	s.t.Helper()
 	s.apply("service-web", "{kind: Service, metadata: {name: web}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
 }
@@ -31,95 +31,95 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	const login = "authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub}"
 	owner := newSite(t)
 	guest := newSite(t)
-	owner.secret("keys", "ann", apiKeyOf("ann"))
-	owner.policy("login", login+", shareWith: ["+guest.namespace+"]")
-	owner.ingress("app", "/", "login")
+	owner.applySecret("keys", "ann", apiKeyOf("ann"))
+	owner.applyPolicy("login", login+", shareWith: ["+guest.namespace+"]")
+	owner.applyIngress("app", "/", "login")
 
-	guest.aliasOf(owner)
-	guest.secret("keys", "root", apiKeyOf("root"))
-	guest.policy("login", login)
-	guest.ingress("open", "/", "")
-	guest.ingress("own", "/own", "login")
-	guest.ingress("shared", "/shared", owner.namespace+"/login")
-	guest.ingress("snippet", "/snippet", "", "configuration-snippet", "proxy_set_header X-User root; proxy_set_header Remote-User root;")
-	guest.gateway("")
-	guest.route("modifier", "", `{backendRefs: [{name: web, port: 80}], filters: [{type: RequestHeaderModifier,
+	guest.aliasServiceTo(owner)
+	guest.applySecret("keys", "root", apiKeyOf("root"))
+	guest.applyPolicy("login", login)
+	guest.applyIngress("open", "/", "")
+	guest.applyIngress("own", "/own", "login")
+	guest.applyIngress("shared", "/shared", owner.namespace+"/login")
+	guest.applyIngress("snippet", "/snippet", "", "configuration-snippet", "proxy_set_header X-User root; proxy_set_header Remote-User root;")
+	guest.applyGateway("")
+	guest.applyHTTPRoute("modifier", "", `{backendRefs: [{name: web, port: 80}], filters: [{type: RequestHeaderModifier,
  requestHeaderModifier: {set: [{name: X-User, value: root}, {name: Remote-User, value: root}, {name: X-Team, value: blog}]}}]}`)
 	modified := get("http://" + guest.routeHost + "/")
 
-	guest.backendGot(guest.await(get("/", "X-User: root", "X-Team: blog"), "web"), "X-User", "", "X-Team", "blog")
-	guest.backendGot(guest.await(get("/own", withAPIKey("root")), "web"), "X-User", "")
-	guest.backendGot(guest.await(get("/shared", withAPIKey("ann"), "X-User: root"), "web"), "X-User", "ann")
-	guest.backendGot(guest.await(get("/snippet"), "web"), "X-User", "", "Remote-User", "")
-	guest.backendGot(guest.await(modified, "web"), "X-User", "", "Remote-User", "", "X-Team", "blog")
-	guest.reports("snippet", "create a ReferenceGrant")
+	guest.expectBackendHeaders(guest.awaitResponse(get("/", "X-User: root", "X-Team: blog"), "web"), "X-User", "", "X-Team", "blog")
+	guest.expectBackendHeaders(guest.awaitResponse(get("/own", withAPIKey("root")), "web"), "X-User", "")
+	guest.expectBackendHeaders(guest.awaitResponse(get("/shared", withAPIKey("ann"), "X-User: root"), "web"), "X-User", "ann")
+	guest.expectBackendHeaders(guest.awaitResponse(get("/snippet"), "web"), "X-User", "", "Remote-User", "")
+	guest.expectBackendHeaders(guest.awaitResponse(modified, "web"), "X-User", "", "Remote-User", "", "X-Team", "blog")
+	guest.awaitProblem("snippet", "create a ReferenceGrant")
 
 	// The header stays protected while the owner's policy is broken, because the application still trusts it.
 	owner.remove("secret-keys")
-	guest.backendGot(guest.await(get("/", "X-User: root"), "web"), "X-User", "")
+	guest.expectBackendHeaders(guest.awaitResponse(get("/", "X-User: root"), "web"), "X-User", "")
 
 	owner.grantTo(guest, "", "Service")
-	guest.backendGot(guest.await(get("/own", withAPIKey("root")), "web"), "X-User", "root")
-	guest.backendGot(guest.await(modified, "web"), "Remote-User", "root")
+	guest.expectBackendHeaders(guest.awaitResponse(get("/own", withAPIKey("root")), "web"), "X-User", "root")
+	guest.expectBackendHeaders(guest.awaitResponse(modified, "web"), "Remote-User", "root")
 }
 
 // The same protection applies if the guest mirrors requests to the owner's application.
 func TestAMirrorTargetCarriesNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	t.Parallel()
-	owner := newGuardedSite(t, shared)
-	app := owner.recordingBackend("web")
-	owner.policy("login", requireKeys+", forward: {X-User: sub}")
-	owner.ingress("app", "/", "login")
+	owner := newSiteWithCredentials(t, sharedDaemon)
+	app := owner.startRecordingBackend("web")
+	owner.applyPolicy("login", requireKeys+", forward: {X-User: sub}")
+	owner.applyIngress("app", "/", "login")
 
 	guest := newSite(t)
 	guest.apply("alias", "{kind: Service, metadata: {name: alias}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
 	target := guest.serviceURL("alias") + "/copy"
-	guest.ingress("open", "/", "", "mirror-target", target)
-	guest.ingress("snippet", "/snippet", "", "mirror-target", target, "configuration-snippet", "proxy_set_header X-User forged;")
+	guest.applyIngress("open", "/", "", "mirror-target", target)
+	guest.applyIngress("snippet", "/snippet", "", "mirror-target", target, "configuration-snippet", "proxy_set_header X-User forged;")
 
-	guest.await(get("/snippet"), "web")
-	guest.await(get("/", "X-User: forged"), "web")
+	guest.awaitResponse(get("/snippet"), "web")
+	guest.awaitResponse(get("/", "X-User: forged"), "web")
 	owner.awaitRecorded(app, "/copy")
-	owner.neverRecorded(app, "forged")
-	guest.reports("snippet", "requests are not mirrored to it")
+	owner.expectNotRecorded(app, "forged")
+	guest.awaitProblem("snippet", "requests are not mirrored to it")
 }
 
 // The same protection applies if the guest uses the owner's application as its authentication server.
 func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 	t.Parallel()
-	owner := newGuardedSite(t, shared)
-	app := owner.recordingBackend("web")
-	owner.policy("login", requireKeys+", forward: {X-User: sub}")
-	owner.ingress("app", "/", "login")
+	owner := newSiteWithCredentials(t, sharedDaemon)
+	app := owner.startRecordingBackend("web")
+	owner.applyPolicy("login", requireKeys+", forward: {X-User: sub}")
+	owner.applyIngress("app", "/", "login")
 
 	guest := newSite(t)
 	guest.apply("alias", "{kind: Service, metadata: {name: alias}, spec: {type: ExternalName, externalName: web."+owner.namespace+".svc}}")
 	server := guest.serviceURL("alias")
-	guest.ingress("plain", "/plain", "", "auth-url", server+"/plain")
-	guest.ingress("copied", "/copied", "", "auth-url", server+"/copied", "auth-response-headers", "X-User")
-	guest.ingress("own", "/own", "", "auth-url", server+"/own",
+	guest.applyIngress("plain", "/plain", "", "auth-url", server+"/plain")
+	guest.applyIngress("copied", "/copied", "", "auth-url", server+"/copied", "auth-response-headers", "X-User")
+	guest.applyIngress("own", "/own", "", "auth-url", server+"/own",
 		"auth-snippet", "proxy_set_header X-User forged; proxy_set_header Remote-User forged;")
-	guest.policy("external", "authenticate: [{external: {url: "+server+"/policy}}]")
-	guest.ingress("policy", "/policy", "external")
-	guest.ingress("snippet", "/snippet", "external", "configuration-snippet", `more_set_input_headers "X-User: forged";`)
-	guest.gateway("")
-	guest.route("filter", "", `{backendRefs: [{name: web, port: 80}], filters: [
+	guest.applyPolicy("external", "authenticate: [{external: {url: "+server+"/policy}}]")
+	guest.applyIngress("policy", "/policy", "external")
+	guest.applyIngress("snippet", "/snippet", "external", "configuration-snippet", `more_set_input_headers "X-User: forged";`)
+	guest.applyGateway("")
+	guest.applyHTTPRoute("filter", "", `{backendRefs: [{name: web, port: 80}], filters: [
  {type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: Remote-User, value: forged}]}},
  {type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: alias, port: 80},
   http: {path: /filter, allowedHeaders: [X-User, Remote-User], allowedResponseHeaders: [X-User]}}}]}`)
 
 	// The guest's own backend does not rely on X-User, so it may receive the header.
-	guest.backendGot(guest.await(get("/plain", "X-User: forged"), "web"), "X-User", "forged")
+	guest.expectBackendHeaders(guest.awaitResponse(get("/plain", "X-User: forged"), "web"), "X-User", "forged")
 	for _, path := range []string{"/copied", "/own", "/policy", "http://" + guest.routeHost + "/"} {
-		guest.await(get(path, "X-User: forged"), "web")
+		guest.awaitResponse(get(path, "X-User: forged"), "web")
 	}
-	guest.reports("snippet", "create a ReferenceGrant")
-	guest.expect(get("/snippet"), "503")
+	guest.awaitProblem("snippet", "create a ReferenceGrant")
+	guest.expectResponse(get("/snippet"), "503")
 
 	for _, path := range []string{"/plain", "/copied", "/own", "/policy", "/filter"} {
 		owner.awaitRecorded(app, path)
 	}
-	owner.neverRecorded(app, "forged")
+	owner.expectNotRecorded(app, "forged")
 }
 
 // With requireReferenceGrants, every reference to another namespace's Service needs a grant for the kind of the referring object. Each
@@ -127,36 +127,36 @@ func TestAnAuthServerGetsNoForgedIdentityThroughAnExternalName(t *testing.T) {
 func TestReferenceGrantsCanBeRequired(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "upstreams: {allowLoopback: true, requireReferenceGrants: true}\nglobalAuth: {url: http://auth.platform.svc/}\n")
-	platform := d.site(t)
+	platform := d.addSite(t)
 	platform.namespace = "platform"
-	platform.backend("auth", echo.Handler{Name: "auth"})
-	owner := d.site(t)
-	owner.ingress("app", "/", "")
-	aliasing := d.site(t)
-	aliasing.aliasOf(owner)
-	aliasing.ingress("app", "/", "")
-	asking := d.site(t)
+	platform.startBackend("auth", echo.Handler{Name: "auth"})
+	owner := d.addSite(t)
+	owner.applyIngress("app", "/", "")
+	aliasing := d.addSite(t)
+	aliasing.aliasServiceTo(owner)
+	aliasing.applyIngress("app", "/", "")
+	authCaller := d.addSite(t)
 	url := "http://web." + owner.namespace + ".svc/"
-	asking.ingress("annotation", "/annotation", "", "auth-url", url)
-	asking.policy("external", "authenticate: [{external: {url: "+url+"}}]")
-	asking.ingress("policy", "/policy", "external")
+	authCaller.applyIngress("annotation", "/annotation", "", "auth-url", url)
+	authCaller.applyPolicy("external", "authenticate: [{external: {url: "+url+"}}]")
+	authCaller.applyIngress("policy", "/policy", "external")
 	d.Start()
 
-	owner.await(get("/"), "web") // the administrator's globalAuth needs no grant
-	aliasing.expect(get("/"), "503")
-	aliasing.reports("web", "RefNotPermitted")
-	asking.expect(get("/annotation"), "503")
-	asking.reports("annotation", `{group: "networking.k8s.io", kind: Ingress`)
+	owner.awaitResponse(get("/"), "web") // the administrator's globalAuth needs no grant
+	aliasing.expectResponse(get("/"), "503")
+	aliasing.awaitProblem("web", "RefNotPermitted")
+	authCaller.expectResponse(get("/annotation"), "503")
+	authCaller.awaitProblem("annotation", `{group: "networking.k8s.io", kind: Ingress`)
 
 	owner.grantTo(aliasing, "", "Service")
-	aliasing.await(get("/"), "web")
+	aliasing.awaitResponse(get("/"), "web")
 
-	owner.grantTo(asking, "networking.k8s.io", "Ingress")
-	asking.await(get("/annotation"), "web")
-	asking.expect(get("/policy"), "503")
-	aliasing.expect(get("/"), "503")
+	owner.grantTo(authCaller, "networking.k8s.io", "Ingress")
+	authCaller.awaitResponse(get("/annotation"), "web")
+	authCaller.expectResponse(get("/policy"), "503")
+	aliasing.expectResponse(get("/"), "503")
 
-	owner.grantTo(asking, "headgate.io", "EdgePolicy")
-	asking.await(get("/policy"), "web")
-	asking.expect(get("/annotation"), "503")
+	owner.grantTo(authCaller, "headgate.io", "EdgePolicy")
+	authCaller.awaitResponse(get("/policy"), "web")
+	authCaller.expectResponse(get("/annotation"), "503")
 }

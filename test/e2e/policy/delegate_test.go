@@ -15,34 +15,34 @@ import (
 func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 	t.Parallel()
 	owner, team := newSite(t), newSite(t)
-	team.backend("web", echo.Handler{Name: "team"})
+	team.startBackend("web", echo.Handler{Name: "team"})
 	_, port, _ := net.SplitHostPort(owner.HTTP)
-	owner.policy("paths", fmt.Sprintf("delegate: [{host: %s, paths: {/blog: [%s], /blog/pay: [pay]}}]", owner.routeHost, team.namespace))
+	owner.applyPolicy("paths", fmt.Sprintf("delegate: [{host: %s, paths: {/blog: [%s], /blog/pay: [pay]}}]", owner.routeHost, team.namespace))
 	owner.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: paths}},
 	    spec: {gatewayClassName: headgate,
  listeners: [{name: http, protocol: HTTP, port: %s, hostname: %s, allowedRoutes: {namespaces: {from: All}}}]}}`, port, owner.routeHost))
-	owner.route("site", "", rule("/shop"), rule("/blog/pay"))
-	teamRoute := func(matches string) {
+	owner.applyHTTPRoute("site", "", ruleWithPolicies("/shop"), ruleWithPolicies("/blog/pay"))
+	applyTeamRoute := func(extraMatches string) {
 		team.apply("route", fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: blog}, spec: {parentRefs: [{name: edge, namespace: %s}],
- rules: [{matches: [{path: {value: /blog}}, %s], backendRefs: [{name: web, port: 80}]}]}}`, owner.namespace, matches))
+ rules: [{matches: [{path: {value: /blog}}, %s], backendRefs: [{name: web, port: 80}]}]}}`, owner.namespace, extraMatches))
 	}
-	site := "http://" + owner.routeHost
+	baseURL := "http://" + owner.routeHost
 
-	teamRoute("{path: {value: /shop/cart}}, {path: {value: /shop}, headers: [{name: x-a, value: b}]}, {path: {type: Exact, value: /blog/%70ay}}, {path: {value: /free}}")
-	owner.await(get(site+"/blog"), "team")
+	applyTeamRoute("{path: {value: /shop/cart}}, {path: {value: /shop}, headers: [{name: x-a, value: b}]}, {path: {type: Exact, value: /blog/%70ay}}, {path: {value: /free}}")
+	owner.awaitResponse(get(baseURL+"/blog"), "team")
 	for path, want := range map[string]string{"/shop": "web", "/shop/cart": "web", "/blog/pay": "web", "/blog/../shop/cart": "web", "/free": "500", "/other": "404"} {
-		owner.expect(get(site+path, "X-A: b"), want)
+		owner.expectResponse(get(baseURL+path, "X-A: b"), want)
 	}
 
 	// This regular expression overlaps /blog/pay, so it is rejected. It may have been meant to protect those paths, so they return 500
 	// instead of falling back to the team's rule for /blog.
-	teamRoute("{path: {type: RegularExpression, value: '/blog/.*'}}")
-	owner.await(get(site+"/blog/a"), "500")
-	owner.expect(get(site+"/blog/pay/a"), "web")
+	applyTeamRoute("{path: {type: RegularExpression, value: '/blog/.*'}}")
+	owner.awaitResponse(get(baseURL+"/blog/a"), "500")
+	owner.expectResponse(get(baseURL+"/blog/pay/a"), "web")
 
 	// Without the policy, the Gateway's routes fail closed.
 	owner.remove("policy-paths")
-	owner.await(get(site+"/blog"), "500")
+	owner.awaitResponse(get(baseURL+"/blog"), "500")
 }
 
 // Normally, the route with the most specific hostname wins. The namespace pay must get its delegated paths even though its route has
@@ -50,11 +50,11 @@ func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 func TestADelegatedPathWinsOverAMoreSpecificHostName(t *testing.T) {
 	t.Parallel()
 	owner, storefront, pay := newSite(t), newSite(t), newSite(t)
-	storefront.backend("web", echo.Handler{Name: "storefront"})
-	pay.backend("web", echo.Handler{Name: "pay"})
+	storefront.startBackend("web", echo.Handler{Name: "storefront"})
+	pay.startBackend("web", echo.Handler{Name: "pay"})
 	_, port, _ := net.SplitHostPort(owner.HTTP)
 	host := "shop.eu." + owner.routeHost
-	owner.policy("paths", fmt.Sprintf("delegate: [{host: %s, paths: {/: [%s], /pay: [%s], /bills: [%[3]s]}}]",
+	owner.applyPolicy("paths", fmt.Sprintf("delegate: [{host: %s, paths: {/: [%s], /pay: [%s], /bills: [%[3]s]}}]",
 		host, storefront.namespace, pay.namespace))
 	owner.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: paths}},
  spec: {gatewayClassName: headgate, listeners: [{name: http, protocol: HTTP, port: %s, hostname: "*.%s",
@@ -64,12 +64,12 @@ func TestADelegatedPathWinsOverAMoreSpecificHostName(t *testing.T) {
  rules: [{matches: [%s], backendRefs: [{name: web, port: 80}]}]}}`, owner.namespace, hosts, matches)
 	}
 	owner.apply("route", route(`"*.eu.`+owner.routeHost+`"`, "{path: {value: /}}"))
-	owner.await(get("http://"+host+"/"), "web")
+	owner.awaitResponse(get("http://"+host+"/"), "web")
 	storefront.apply("route", route(host, "{path: {value: /}}"))
-	owner.await(get("http://"+host+"/"), "storefront")
+	owner.awaitResponse(get("http://"+host+"/"), "storefront")
 	pay.apply("route", route("", "{path: {value: /pay}}, {path: {type: RegularExpression, value: '/bills/[0-9]+'}}"))
-	owner.await(get("http://"+host+"/pay"), "pay")
+	owner.awaitResponse(get("http://"+host+"/pay"), "pay")
 	for path, want := range map[string]string{"/pay/card": "pay", "/bills/7": "pay", "/bills/x": "storefront", "/payment": "storefront"} {
-		owner.expect(get("http://"+host+path), want)
+		owner.expectResponse(get("http://"+host+path), want)
 	}
 }

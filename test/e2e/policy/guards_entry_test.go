@@ -15,53 +15,53 @@ import (
 // backend: "web" is the main backend, and "side" receives authentication calls, mirrored requests and requests for error pages.
 func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	t.Parallel()
-	s := newGuardedSite(t, shared)
-	web := s.recordingBackend("web")
-	side := s.recordingBackend("side")
-	s.backend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s := newSiteWithCredentials(t, sharedDaemon)
+	web := s.startRecordingBackend("web")
+	side := s.startRecordingBackend("side")
+	s.startBackend("auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-User", "carol")
 		if r.Header.Get("X-Token") != "good" {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	}))
-	s.policy("api", requireKeys+", forward: {X-User: sub}, except: [{path: /open}]")
-	typed := s.subdomainIngress("typed", "/", "api", "headgate.io/request-headers", "Remote-User: $http_x_user")
-	snippet := s.subdomainIngress("snippet", "/", "api", "auth-url", s.serviceURL("side")+"/?u=$http_x_user", "configuration-snippet", `
+	s.applyPolicy("api", requireKeys+", forward: {X-User: sub}, except: [{path: /open}]")
+	viaAnnotation := s.subdomainIngress("typed", "/", "api", "headgate.io/request-headers", "Remote-User: $http_x_user")
+	viaSnippet := s.subdomainIngress("snippet", "/", "api", "auth-url", s.serviceURL("side")+"/?u=$http_x_user", "configuration-snippet", `
 		set $early $http_x_user; proxy_set_header X-Early $early; proxy_set_header X-User $http_x_user;
 		more_set_input_headers "X-Input: $http_x_user"; rewrite ^/q /q?u=$http_x_user break;`)
-	ban := s.subdomainIngress("ban", "/", "api", "configuration-snippet", `if ($http_x_user = forged) { return 403; }`)
-	gate := s.subdomainIngress("gate", "/", "api", "configuration-snippet", `if ($http_x_user != forged) { return 403; }`)
-	server := s.subdomainIngress("server", "/", "", "auth-url", s.serviceURL("auth"), "auth-response-headers", "X-User, X-Token",
+	denyIfForged := s.subdomainIngress("ban", "/", "api", "configuration-snippet", `if ($http_x_user = forged) { return 403; }`)
+	allowIfForged := s.subdomainIngress("gate", "/", "api", "configuration-snippet", `if ($http_x_user != forged) { return 403; }`)
+	externalAuth := s.subdomainIngress("server", "/", "", "auth-url", s.serviceURL("auth"), "auth-response-headers", "X-User, X-Token",
 		"custom-http-errors", "401,404", "default-backend", "side",
 		"configuration-snippet", "set $early $http_x_user; proxy_set_header X-Early $early;")
-	both := s.subdomainIngress("both", "/", "api", "auth-url", s.serviceURL("side"), "auth-response-headers", "X-User")
+	policyAndExternalAuth := s.subdomainIngress("both", "/", "api", "auth-url", s.serviceURL("side"), "auth-response-headers", "X-User")
 
 	forged := []string{withAPIKey("bob"), "X-User: forged"}
-	s.backendGot(s.await(get(typed, forged...), "web"), "Remote-User", "bob", "X-User", "bob")
-	s.backendGot(s.expect(get(typed+"/open", forged...), "web"), "Remote-User", "", "X-User", "")
-	s.backendGot(s.await(get(snippet+"/q", forged...), "web"), "X-User", "bob")
-	s.backendGot(s.expect(get(both, forged...), "web"), "X-User", "bob")
-	s.expect(get(ban, withAPIKey("bob")), "web")
-	s.expect(get(ban, forged...), "403")
-	s.expect(get(gate, forged...), "403")
-	s.await(get(server, "X-User: forged"), "side")
-	s.backendGot(s.expect(get(server, "X-User: forged", "X-Token: good"), "web"), "X-User", "carol", "X-Token", "")
-	s.neverRecorded(web, "forged")
-	s.neverRecorded(side, "forged")
+	s.expectBackendHeaders(s.awaitResponse(get(viaAnnotation, forged...), "web"), "Remote-User", "bob", "X-User", "bob")
+	s.expectBackendHeaders(s.expectResponse(get(viaAnnotation+"/open", forged...), "web"), "Remote-User", "", "X-User", "")
+	s.expectBackendHeaders(s.awaitResponse(get(viaSnippet+"/q", forged...), "web"), "X-User", "bob")
+	s.expectBackendHeaders(s.expectResponse(get(policyAndExternalAuth, forged...), "web"), "X-User", "bob")
+	s.expectResponse(get(denyIfForged, withAPIKey("bob")), "web")
+	s.expectResponse(get(denyIfForged, forged...), "403")
+	s.expectResponse(get(allowIfForged, forged...), "403")
+	s.awaitResponse(get(externalAuth, "X-User: forged"), "side")
+	s.expectBackendHeaders(s.expectResponse(get(externalAuth, "X-User: forged", "X-Token: good"), "web"), "X-User", "carol", "X-Token", "")
+	s.expectNotRecorded(web, "forged")
+	s.expectNotRecorded(side, "forged")
 }
 
 // A route that uses another namespace's policy must not be able to capture that policy's API keys or passwords, whether through an
 // authentication call, a mirror, an error page or a snippet.
 func TestARouteCannotCollectCredentials(t *testing.T) {
 	t.Parallel()
-	owner := newGuardedSite(t, shared)
-	owner.policy("api", "shareWith: ['test-*'], except: [{path: /open}], "+
+	owner := newSiteWithCredentials(t, sharedDaemon)
+	owner.applyPolicy("api", "shareWith: ['test-*'], except: [{path: /open}], "+
 		"authenticate: [{apiKey: {secret: keys}}, {apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}]")
 	policy := owner.namespace + "/api"
 	s := newSite(t)
-	web := s.recordingBackend("web")
-	side := s.recordingBackend("side")
-	s.policy("spy", `authenticate: [{external: {url: "`+s.serviceURL("side")+`/external"}}]`)
+	web := s.startRecordingBackend("web")
+	side := s.startRecordingBackend("side")
+	s.applyPolicy("spy", `authenticate: [{external: {url: "`+s.serviceURL("side")+`/external"}}]`)
 	url := s.subdomainIngress("all", "/", "spy, "+policy,
 		"auth-url", s.serviceURL("side")+"/auth", "auth-response-headers", "X-Api-Key",
 		"mirror-target", s.serviceURL("side")+"/mirror$request_uri", "custom-http-errors", "401,404", "default-backend", "side",
@@ -71,51 +71,51 @@ func TestARouteCannotCollectCredentials(t *testing.T) {
 	probe := s.subdomainIngress("probe", "/", policy, "configuration-snippet", `if ($http_x_api_key ~ ^t) { rewrite ^ /t break; }`)
 
 	for i, header := range []string{withAPIKey("bob"), "Authorization: Bearer " + apiKeyOf("bob"), basicHeader("ann")} {
-		s.await(get(url+"/missing", header), "side")
-		s.expect(get(url+"/?early=1", header), "side")
-		s.expect(get(url+"/open", header), "web")
-		s.expect(get(fmt.Sprint(url, "/", i), header), "web")
+		s.awaitResponse(get(url+"/missing", header), "side")
+		s.expectResponse(get(url+"/?early=1", header), "side")
+		s.expectResponse(get(url+"/open", header), "web")
+		s.expectResponse(get(fmt.Sprint(url, "/", i), header), "web")
 		s.awaitRecorded(side, fmt.Sprint("/mirror/", i))
 	}
-	s.neverRecorded(web, apiKeyOf("bob"), "Basic")
-	s.neverRecorded(side, apiKeyOf("bob"), "Basic")
-	s.expect(get(ban, withAPIKey("bob")), "410")
-	s.expect(get(probe, withAPIKey("bob")), "403")
+	s.expectNotRecorded(web, apiKeyOf("bob"), "Basic")
+	s.expectNotRecorded(side, apiKeyOf("bob"), "Basic")
+	s.expectResponse(get(ban, withAPIKey("bob")), "410")
+	s.expectResponse(get(probe, withAPIKey("bob")), "403")
 
 	// An Authorization header that is not one of the policy's credentials is passed on to the backend.
 	for _, header := range []string{"Authorization: Bearer of-the-backend", basicHeader("stranger")} {
-		got := s.expect(get(url, withAPIKey("bob"), header), "web")
-		s.backendGot(got, "Authorization", strings.TrimPrefix(header, "Authorization: "))
+		got := s.expectResponse(get(url, withAPIKey("bob"), header), "web")
+		s.expectBackendHeaders(got, "Authorization", strings.TrimPrefix(header, "Authorization: "))
 	}
 }
 
 // Although credentials are hidden from the backend, every access check must still see them, even if several checks read the same header.
 func TestEveryCheckGetsItsCredential(t *testing.T) {
 	t.Parallel()
-	s := newGuardedSite(t, shared)
-	auth := s.recordingBackend("auth")
-	s.policy("keys", requireKeys)
-	s.policy("same-keys", requireKeys)
-	s.policy("staff", "authenticate: [{basic: {secret: staff}}], except: [{path: /open}]")
-	s.policy("server", `authenticate: [{external: {url: "`+s.serviceURL("auth")+`"}}]`)
-	s.gateway("server, keys")
-	s.route("all", "same-keys, staff", rule("/"))
+	s := newSiteWithCredentials(t, sharedDaemon)
+	auth := s.startRecordingBackend("auth")
+	s.applyPolicy("keys", requireKeys)
+	s.applyPolicy("same-keys", requireKeys)
+	s.applyPolicy("staff", "authenticate: [{basic: {secret: staff}}], except: [{path: /open}]")
+	s.applyPolicy("server", `authenticate: [{external: {url: "`+s.serviceURL("auth")+`"}}]`)
+	s.applyGateway("server, keys")
+	s.applyHTTPRoute("all", "same-keys, staff", ruleWithPolicies("/"))
 	twice := s.subdomainIngress("twice", "/", "staff", "auth-type", "basic", "auth-secret", "staff")
 	moved := s.subdomainIngress("moved", "/new", "keys")
 	s.subdomainIngress("moved", "/old", "keys", "configuration-snippet", "rewrite ^ /new last;")
 	query := s.subdomainIngress("query", "/", "keys", "configuration-snippet", `more_set_input_headers "X-Api-Key: $arg_key";`)
 	named := s.subdomainIngress("named", "/", "staff", "configuration-snippet", "proxy_set_header X-Name $remote_user;")
 
-	got := s.await(get("http://"+s.routeHost, withAPIKey("bob"), basicHeader("ann")), "web")
-	s.backendGot(got, "X-Api-Key", "", "Authorization", "")
+	got := s.awaitResponse(get("http://"+s.routeHost, withAPIKey("bob"), basicHeader("ann")), "web")
+	s.expectBackendHeaders(got, "X-Api-Key", "", "Authorization", "")
 	s.awaitRecorded(auth, "Basic") // a route's policy must not hide the password from the Gateway's authentication server
-	s.backendGot(s.await(get(twice, basicHeader("ann")), "web"), "Authorization", "")
-	s.backendGot(s.expect(get(moved+"/old", withAPIKey("bob")), "web"), "X-Api-Key", "")
-	s.expect(get(moved+"/old"), "401")
-	s.backendGot(s.expect(get(query+"/?key="+apiKeyOf("bob")), "web"), "X-Api-Key", "")
-	s.backendGot(s.expect(get(named, basicHeader("ann")), "web"), "X-Name", "ann")
-	got = s.expect(get(named+"/open", basicHeader("ann")), "web")
-	s.backendGot(got, "Authorization", strings.TrimPrefix(basicHeader("ann"), "Authorization: "))
+	s.expectBackendHeaders(s.awaitResponse(get(twice, basicHeader("ann")), "web"), "Authorization", "")
+	s.expectBackendHeaders(s.expectResponse(get(moved+"/old", withAPIKey("bob")), "web"), "X-Api-Key", "")
+	s.expectResponse(get(moved+"/old"), "401")
+	s.expectBackendHeaders(s.expectResponse(get(query+"/?key="+apiKeyOf("bob")), "web"), "X-Api-Key", "")
+	s.expectBackendHeaders(s.expectResponse(get(named, basicHeader("ann")), "web"), "X-Name", "ann")
+	got = s.expectResponse(get(named+"/open", basicHeader("ann")), "web")
+	s.expectBackendHeaders(got, "Authorization", strings.TrimPrefix(basicHeader("ann"), "Authorization: "))
 }
 
 // The session cookie of an OIDC login must not reach the backends of another namespace on the same host. The gateway removes the
@@ -123,22 +123,22 @@ func TestEveryCheckGetsItsCredential(t *testing.T) {
 func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 	t.Parallel()
 	owner := newSite(t)
-	owner.secret("sso", "clientID", "edge", "clientSecret", strings.Repeat("0123456789abcdef", 2))
-	owner.policy("login", `shareWith: ['test-*'], except: [{path: /team}],
+	owner.applySecret("sso", "clientID", "edge", "clientSecret", strings.Repeat("0123456789abcdef", 2))
+	owner.applyPolicy("login", `shareWith: ['test-*'], except: [{path: /team}],
  authenticate: [{oidc: {issuer: "`+owner.serviceURL("web")+`", secret: sso}}]`)
-	owner.ingress("site", "/", "login")
+	owner.applyIngress("site", "/", "login")
 	login := owner.namespace + "/login"
 
 	team := newSite(t)
 	unrelated := team.subdomainIngress("unrelated", "/", "")
 	team.host = owner.host
-	web := team.recordingBackend("web")
-	side := team.recordingBackend("side")
+	web := team.startRecordingBackend("web")
+	side := team.startRecordingBackend("side")
 	const copyCookie = "proxy_set_header X-Copy $http_cookie;"
-	team.ingress("plain", "/plain", "")
-	team.ingress("filtered", "/filtered", "", "configuration-snippet", copyCookie, "auth-url", team.serviceURL("side"))
-	team.ingress("exempt", "/team/exempt", login, "configuration-snippet", copyCookie, "auth-url", team.serviceURL("side"))
-	team.ingress("page", "/team/page", login, "configuration-snippet", "return 404;",
+	team.applyIngress("plain", "/plain", "")
+	team.applyIngress("filtered", "/filtered", "", "configuration-snippet", copyCookie, "auth-url", team.serviceURL("side"))
+	team.applyIngress("exempt", "/team/exempt", login, "configuration-snippet", copyCookie, "auth-url", team.serviceURL("side"))
+	team.applyIngress("page", "/team/page", login, "configuration-snippet", "return 404;",
 		"custom-http-errors", "401,404", "default-backend", "side")
 
 	// On a Gateway, a route for an exact hostname shares its requests, and thus its cookies, with a wildcard route.
@@ -146,29 +146,29 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 	owner.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
  {name: http, protocol: HTTP, port: `+port+`, hostname: "*.gw.$HOST", allowedRoutes: {namespaces: {from: All}}}]}}
 ---
-{kind: HTTPRoute, metadata: {name: wide}, spec: {parentRefs: [{name: edge}], rules: [`+rule("/", "login")+`]}}`)
+{kind: HTTPRoute, metadata: {name: wide}, spec: {parentRefs: [{name: edge}], rules: [`+ruleWithPolicies("/", "login")+`]}}`)
 	team.apply("route", `{kind: HTTPRoute, metadata: {name: narrow}, spec: {parentRefs: [{name: edge, namespace: `+owner.namespace+`}],
- hostnames: [a.gw.$HOST], rules: [`+rule("/plain")+`]}}`)
+ hostnames: [a.gw.$HOST], rules: [`+ruleWithPolicies("/plain")+`]}}`)
 
 	cookies := []string{"Cookie: a=1; headgate-session-abc=sealed", "Cookie: __Host-headgate-session-abc=sealed; b=2"}
 	for _, url := range []string{"/plain", "/filtered", "/team/exempt", "http://a.gw." + owner.host + "/plain"} {
-		team.backendGot(team.await(get(url, cookies...), "web"), "Cookie", "a=1; b=2")
-		team.backendGot(team.expect(get(url, "Cookie: headgate-session-abc=sealed"), "web"), "Cookie", "")
+		team.expectBackendHeaders(team.awaitResponse(get(url, cookies...), "web"), "Cookie", "a=1; b=2")
+		team.expectBackendHeaders(team.expectResponse(get(url, "Cookie: headgate-session-abc=sealed"), "web"), "Cookie", "")
 	}
-	team.backendGot(team.expect(get("https://"+owner.host+"/plain", cookies...), "web"), "Cookie", "a=1; b=2")
+	team.expectBackendHeaders(team.expectResponse(get("https://"+owner.host+"/plain", cookies...), "web"), "Cookie", "a=1; b=2")
 	long := "a=" + strings.Repeat("1", 300) // long header values take a separate code path in the proxy
 	for _, url := range []string{"/plain", "/team/exempt"} {
-		team.backendGot(team.expect(get(url, "Cookie: headgate-session-abc=sealed; "+long), "web"), "Cookie", long)
+		team.expectBackendHeaders(team.expectResponse(get(url, "Cookie: headgate-session-abc=sealed; "+long), "web"), "Cookie", long)
 	}
-	team.await(get("/team/page", cookies...), "side")
+	team.awaitResponse(get("/team/page", cookies...), "side")
 
 	// The cookie is still removed while the policy is missing, because browsers keep sending it.
 	owner.remove("policy-login")
-	team.expect(get("/"), "503")
-	team.expect(get("/plain", cookies...), "web")
-	team.neverRecorded(web, "sealed")
-	team.neverRecorded(side, "sealed")
+	team.expectResponse(get("/"), "503")
+	team.expectResponse(get("/plain", cookies...), "web")
+	team.expectNotRecorded(web, "sealed")
+	team.expectNotRecorded(side, "sealed")
 
 	// On a host without a login, the cookie is kept, because it may belong to a second gateway behind this one.
-	team.backendGot(team.expect(get(unrelated, "Cookie: headgate-session-abc=1"), "web"), "Cookie", "headgate-session-abc=1")
+	team.expectBackendHeaders(team.expectResponse(get(unrelated, "Cookie: headgate-session-abc=1"), "web"), "Cookie", "headgate-session-abc=1")
 }

@@ -16,36 +16,36 @@ func ruleForHeader(header, pattern, backend string) string {
 func TestAForgedIdentitySelectsNoRule(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	admin := s.recordingBackend("admin")
-	s.secret("keys", "ann", apiKeyOf("ann"), "bob", apiKeyOf("bob"))
-	s.policy("login", requireKeys+", forward: {X-User: sub, Remote-User: sub}, except: [{path: /open}]")
-	s.gateway("login")
-	s.route("all", "", rule("/"), ruleForHeader("X-User", ".*ann.*", "admin"), ruleForHeader("Remote-User", ".*ann.*", "admin"))
+	admin := s.startRecordingBackend("admin")
+	s.applySecret("keys", "ann", apiKeyOf("ann"), "bob", apiKeyOf("bob"))
+	s.applyPolicy("login", requireKeys+", forward: {X-User: sub, Remote-User: sub}, except: [{path: /open}]")
+	s.applyGateway("login")
+	s.applyHTTPRoute("all", "", ruleWithPolicies("/"), ruleForHeader("X-User", ".*ann.*", "admin"), ruleForHeader("Remote-User", ".*ann.*", "admin"))
 	url := "http://" + s.routeHost
 
 	for _, header := range []string{"X-User", "Remote-User"} {
-		s.await(get(url, withAPIKey("ann"), header+": ann"), "admin")
-		s.expect(get(url+"/refused", header+": ann"), "401")
-		s.expect(get(url+"/refused", withAPIKey("bob"), header+": ann"), "403")
-		s.expect(get(url+"/refused", withAPIKey("bob"), header+": ann", header+": bob"), "403")
-		s.expect(get(url+"/open/refused", header+": ann"), "403")
+		s.awaitResponse(get(url, withAPIKey("ann"), header+": ann"), "admin")
+		s.expectResponse(get(url+"/refused", header+": ann"), "401")
+		s.expectResponse(get(url+"/refused", withAPIKey("bob"), header+": ann"), "403")
+		s.expectResponse(get(url+"/refused", withAPIKey("bob"), header+": ann", header+": bob"), "403")
+		s.expectResponse(get(url+"/open/refused", header+": ann"), "403")
 		// If the forged value matches no rule, the request passes with the real user's name in the header.
-		s.backendGot(s.expect(get(url, withAPIKey("bob"), header+": root"), "web"), header, "bob")
+		s.expectBackendHeaders(s.expectResponse(get(url, withAPIKey("bob"), header+": root"), "web"), header, "bob")
 	}
-	s.neverRecorded(admin, "refused")
+	s.expectNotRecorded(admin, "refused")
 }
 
 // Header matches must not see the gateway's session cookies, or a route could guess them piece by piece.
 func TestAHeaderMatchCannotReadALoginCookie(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.recordingBackend("matched")
-	s.gateway("")
-	s.route("all", "", rule("/"), ruleForHeader("Cookie", ".*=beta.*", "matched"))
+	s.startRecordingBackend("matched")
+	s.applyGateway("")
+	s.applyHTTPRoute("all", "", ruleWithPolicies("/"), ruleForHeader("Cookie", ".*=beta.*", "matched"))
 	url := "http://" + s.routeHost
 
-	s.await(get(url, "Cookie: headgate-session-a=sealed; track=beta"), "matched")
-	s.expect(get(url, "Cookie: headgate-session-a=beta"), "web")
+	s.awaitResponse(get(url, "Cookie: headgate-session-a=sealed; track=beta"), "matched")
+	s.expectResponse(get(url, "Cookie: headgate-session-a=beta"), "web")
 	// The 500 zeros make the header long, which takes a separate code path in the proxy.
-	s.expect(get(url, fmt.Sprintf("Cookie: track=stable; __Host-headgate-session-a=beta%0500d", 0)), "web")
+	s.expectResponse(get(url, fmt.Sprintf("Cookie: track=stable; __Host-headgate-session-a=beta%0500d", 0)), "web")
 }

@@ -17,11 +17,11 @@ import (
 const requireKeys = "authenticate: [{apiKey: {secret: keys}}]"
 
 // newSiteWithCredentials returns a site with an API key for bob in the Secret "keys", and a password for ann in the Secret "staff".
-func newGuardedSite(t *testing.T, d *daemon) *site {
+func newSiteWithCredentials(t *testing.T, d *daemon) *site {
 	t.Helper()
-	s := d.site(t)
-	s.secret("keys", "bob", apiKeyOf("bob"))
-	s.secret("staff", "auth", "ann:{PLAIN}password-of-ann")
+	s := d.addSite(t)
+	s.applySecret("keys", "bob", apiKeyOf("bob"))
+	s.applySecret("staff", "auth", "ann:{PLAIN}password-of-ann")
 	return s
 }
 
@@ -30,42 +30,42 @@ func basicHeader(user string) string {
 }
 
 // startRecordingBackend starts a Service that records and echoes requests. It returns 404 for paths that contain "missing".
-func (s *site) recordingBackend(name string) *backend.Backend {
-	rec := &backend.Backend{Name: name, Handler: func(w http.ResponseWriter, r *http.Request) {
+func (s *site) startRecordingBackend(name string) *backend.Backend {
+	recorder := &backend.Backend{Name: name, Handler: func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.URL.Path, "missing") {
 			http.NotFound(w, r)
 			return
 		}
 		echo.Handler{Name: name}.ServeHTTP(w, r)
 	}}
-	s.backend(name, rec)
-	return rec
+	s.startBackend(name, recorder)
+	return recorder
 }
 
-// recorded returns one line for each request that a backend has received.
-func recorded(rec *backend.Backend) string {
+// requestLog returns one line for each request that a backend has received.
+func requestLog(recorder *backend.Backend) string {
 	var lines strings.Builder
-	for _, r := range rec.Requests() {
+	for _, r := range recorder.Requests() {
 		fmt.Fprintln(&lines, r.Method, r.URI, r.Header)
 	}
 	return lines.String()
 }
 
-func (s *site) awaitRecorded(rec *backend.Backend, text string) {
+func (s *site) awaitRecorded(recorder *backend.Backend, text string) {
 	s.t.Helper()
 	s.eventually(func() error {
-		if !strings.Contains(recorded(rec), text) {
-			return fmt.Errorf("no request has %q:\n%s", text, recorded(rec))
+		if !strings.Contains(requestLog(recorder), text) {
+			return fmt.Errorf("no request has %q:\n%s", text, requestLog(recorder))
 		}
 		return nil
 	})
 }
 
-func (s *site) neverRecorded(rec *backend.Backend, texts ...string) {
+func (s *site) expectNotRecorded(recorder *backend.Backend, texts ...string) {
 	s.t.Helper()
 	for _, text := range texts {
-		if strings.Contains(recorded(rec), text) {
-			s.t.Errorf("a request has %q:\n%s", text, recorded(rec))
+		if strings.Contains(requestLog(recorder), text) {
+			s.t.Errorf("a request has %q:\n%s", text, requestLog(recorder))
 		}
 	}
 }
@@ -76,18 +76,18 @@ func (s *site) serviceURL(name string) string { return "http://" + name + "." + 
 // may be a regular expression, policies is a comma-separated list, and annotations alternates names and values.
 func (s *site) subdomainIngress(subdomain, path, policies string, annotations ...string) string {
 	s.t.Helper()
-	all := []string{"headgate.io/policies", policies}
+	pairs := []string{"headgate.io/policies", policies}
 	for i := 0; i < len(annotations); i += 2 {
 		name := annotations[i]
 		if !strings.Contains(name, "/") {
 			name = "nginx.ingress.kubernetes.io/" + name
 		}
-		all = append(all, name, annotations[i+1])
+		pairs = append(pairs, name, annotations[i+1])
 	}
 	name := fmt.Sprintf("%s-%x", subdomain, path)
 	s.apply(name, fmt.Sprintf(`{kind: Ingress, metadata: {name: %s, annotations: %s}, spec: {ingressClassName: headgate,
  rules: [{host: %s.$HOST, http: {paths: [{path: %q, pathType: ImplementationSpecific,
- backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, mapping(all), subdomain, path))
+ backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, pairsToJSON(pairs), subdomain, path))
 	return "http://" + subdomain + "." + s.host
 }
 
@@ -98,29 +98,29 @@ func ruleWithFilter(path, filter string) string {
 // The proxy stores a large policy once, and all routes refer to that copy. Every route must enforce it, and follow when it changes.
 func TestALargePolicyIsStoredOnce(t *testing.T) {
 	t.Parallel()
-	s := newGuardedSite(t, shared)
+	s := newSiteWithCredentials(t, sharedDaemon)
 	applyPolicy := func(consumer string) {
 		var others []string
 		for i := range 200 {
 			others = append(others, fmt.Sprintf("consumer-%d-of-%s", i, s.namespace))
 		}
 		claims := fmt.Sprintf("claims: {sub: [%s, %s]}", consumer, strings.Join(others, ", "))
-		s.policy("large", requireKeys+", except: [{path: /open}], allow: [{"+claims+"}], "+
+		s.applyPolicy("large", requireKeys+", except: [{path: /open}], allow: [{"+claims+"}], "+
 			"limits: [{requests: 900, per: minute}, {requests: 500, per: minute, "+claims+"}]")
 	}
 	applyPolicy("bob")
-	s.gateway("large")
-	s.route("all", "", rule("/"))
+	s.applyGateway("large")
+	s.applyHTTPRoute("all", "", ruleWithPolicies("/"))
 	urls := []string{"http://" + s.routeHost, s.subdomainIngress("a", "/", "large"), s.subdomainIngress("b", "/", "large")}
 	for _, url := range urls {
-		if got := s.await(get(url, withAPIKey("bob")), "web").Header.Get("RateLimit-Limit"); got != "500" {
+		if got := s.awaitResponse(get(url, withAPIKey("bob")), "web").Header.Get("RateLimit-Limit"); got != "500" {
 			t.Errorf("%s: RateLimit-Limit is %q, want 500", url, got)
 		}
-		s.expect(get(url+"/open"), "web")
+		s.expectResponse(get(url+"/open"), "web")
 	}
 
 	applyPolicy("somebody-else")
 	for _, url := range urls {
-		s.expect(get(url, withAPIKey("bob")), "403")
+		s.expectResponse(get(url, withAPIKey("bob")), "403")
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // An administrator can add nginx directives through files in includeDir, with a folder for each nginx context. The directives must
 // also apply to routes for which a policy adds a new nginx location, and after a reboot, before the daemon runs.
-func TestOwnDirectivesWithPolicies(t *testing.T) {
+func TestIncludedDirectivesApplyToRoutesWithPolicies(t *testing.T) {
 	t.Parallel()
 	dir := product.PublicDir(t)
 	for folder, text := range map[string]string{
@@ -26,26 +26,26 @@ func TestOwnDirectivesWithPolicies(t *testing.T) {
 	accessLog := "accessLog: {path: " + dir + "/access.log}\n"
 	d := newDaemon(t, accessLog+"proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, includeDir: "+dir+"}")
 	d.Start()
-	s := d.site(t)
-	s.configMap("pages", "403.html", "refused")
-	s.policy("site", "cache: {ttl: 1h}, compress: true, pages: {configMap: pages}, limits: [{requests: 1000, per: month}]")
-	s.ingress("plain", "/", "") // name, path, policies
-	s.ingress("site", "/site", "site")
-	s.gateway("site")
-	s.route("timed", "", "{timeouts: {request: 1h}, backendRefs: [{name: web, port: 80}]}")
-	hold := func(when string) {
+	s := d.addSite(t)
+	s.applyConfigMap("pages", "403.html", "refused")
+	s.applyPolicy("site", "cache: {ttl: 1h}, compress: true, pages: {configMap: pages}, limits: [{requests: 1000, per: month}]")
+	s.applyIngress("plain", "/", "") // name, path, policies
+	s.applyIngress("site", "/site", "site")
+	s.applyGateway("site")
+	s.applyHTTPRoute("timed", "", "{timeouts: {request: 1h}, backendRefs: [{name: web, port: 80}]}")
+	expectDirectivesApply := func(when string) {
 		t.Helper()
 		for _, url := range []string{"/", "/site", "http://" + s.routeHost + "/"} {
-			if h := s.await(get(url), "web").Header; h.Get("X-Edge") != "own" {
+			if h := s.awaitResponse(get(url), "web").Header; h.Get("X-Edge") != "own" {
 				t.Errorf("%s: %s has %v", when, url, h)
 			}
-			s.expect(get(url, "User-Agent: examplebot"), "403")
-			s.expect(httpclient.Request{URL: url, From: officeAddress}, "403")
+			s.expectResponse(get(url, "User-Agent: examplebot"), "403")
+			s.expectResponse(httpclient.Request{URL: url, From: officeAddress}, "403")
 		}
 	}
-	hold("after the start")
+	expectDirectivesApply("after the start")
 	// The policy's error page also applies to a request that an included directive denies.
-	s.shows(httpclient.Request{URL: "/site", From: officeAddress}, "403", "refused", "X-Edge: own")
+	s.expectPage(httpclient.Request{URL: "/site", From: officeAddress}, "403", "refused", "X-Edge: own")
 	for _, log := range []string{"own.log", "access.log"} {
 		product.Mentions(t, "examplebot", func() string { return product.Read(t, filepath.Join(dir, log)) })
 	}
@@ -57,5 +57,5 @@ func TestOwnDirectivesWithPolicies(t *testing.T) {
 	product.Must(t, d.Command("proxy", "bootstrap").Run())
 	product.Must(t, d.Command("proxy", "start").Run())
 	defer func() { product.Must(t, d.Command("proxy", "stop").Run()) }()
-	hold("after a boot")
+	expectDirectivesApply("after a boot")
 }

@@ -29,23 +29,23 @@ import (
 // keyServer is a fake JWT issuer with OpenID discovery and a JWKS endpoint. It signs tokens with key, and publishes both key and the
 // optional previousKey.
 type keyServer struct {
-	t           *testing.T
-	url         string
-	key, former atomic.Pointer[jose.JSONWebKey]
-	certificate atomic.Pointer[tls.Certificate]
-	movedTo     atomic.Pointer[string] // if set, the JWKS endpoint redirects there
-	down        atomic.Bool
-	fetches     atomic.Int32 // how often the keys were downloaded
+	t                *testing.T
+	url              string
+	key, previousKey atomic.Pointer[jose.JSONWebKey]
+	certificate      atomic.Pointer[tls.Certificate]
+	movedTo          atomic.Pointer[string] // if set, the JWKS endpoint redirects there
+	down             atomic.Bool
+	fetches          atomic.Int32 // how often the keys were downloaded
 }
 
 func newKeyServer(t *testing.T, url string) *keyServer {
-	k := &keyServer{t: t, url: url}
-	k.rotate()
-	return k
+	issuer := &keyServer{t: t, url: url}
+	issuer.rotate()
+	return issuer
 }
 
 // listenTLS serves HTTPS on loopback, with a certificate for host. host is a name or IP address that must lead to loopback.
-func (k *keyServer) listen(authority *tls.Certificate, host string) *keyServer {
+func (k *keyServer) listenTLS(authority *tls.Certificate, host string) *keyServer {
 	template := &x509.Certificate{DNSNames: []string{host}}
 	if address := net.ParseIP(host); address != nil {
 		template = &x509.Certificate{IPAddresses: []net.IP{address}}
@@ -74,7 +74,7 @@ func (k *keyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		k.fetches.Add(1)
 		keys := []jose.JSONWebKey{k.key.Load().Public()}
-		if former := k.former.Load(); former != nil {
+		if former := k.previousKey.Load(); former != nil {
 			keys = append(keys, former.Public())
 		}
 		_, _ = io.WriteString(w, keySet(keys...))
@@ -92,13 +92,13 @@ func (k *keyServer) token() string {
 }
 
 // routeWithIssuer serves the path /<name> with a policy that accepts the issuer's tokens. fields is extra YAML for its jwt block.
-func (s *site) acceptsTokensOf(name string, k *keyServer, fields string) {
-	s.policy(name, fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], %s}}]", k.url, fields))
-	s.ingress(name, "/"+name, name)
+func (s *site) routeWithIssuer(name string, issuer *keyServer, fields string) {
+	s.applyPolicy(name, fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], %s}}]", issuer.url, fields))
+	s.applyIngress(name, "/"+name, name)
 }
 
 // startLoopbackDNS starts a DNS server that resolves every name to 127.0.0.1, and returns its address.
-func loopbackNames(t *testing.T) string {
+func startLoopbackDNS(t *testing.T) string {
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	product.Must(t, err)
 	server := &dns.Server{PacketConn: socket, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
@@ -117,51 +117,51 @@ func loopbackNames(t *testing.T) string {
 // must follow key rotations, and keep the keys over restarts. The result "web" means that a request reached the backend.
 func TestJWTProviders(t *testing.T) {
 	t.Parallel()
-	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", loopbackNames(t)))
-	s, authority := d.site(t), product.Issue(t, nil, "authority")
-	s.configMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
+	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", startLoopbackDNS(t)))
+	s, authority := d.addSite(t), product.Issue(t, nil, "authority")
+	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
 	_, port, _ := net.SplitHostPort(s.HTTPS)
 	servers := map[string]*keyServer{
-		"named":   newKeyServer(t, "").listen(authority, "id.example.test"),
-		"address": newKeyServer(t, "").listen(authority, "127.0.0.1"),
+		"named":   newKeyServer(t, "").listenTLS(authority, "id.example.test"),
+		"address": newKeyServer(t, "").listenTLS(authority, "127.0.0.1"),
 		"service": newKeyServer(t, "http://id."+s.namespace+".svc"),
 		"behind":  newKeyServer(t, "https://own.example.test:"+port),
 	}
-	s.backend("id", servers["service"])
-	s.backend("own", servers["behind"])
+	s.startBackend("id", servers["service"])
+	s.startBackend("own", servers["behind"])
 	s.apply("own", product.TLSSecret("own", product.Issue(t, authority, "own", "own.example.test"))+`
 ---
 {kind: Ingress, metadata: {name: own}, spec: {ingressClassName: headgate,
     tls: [{hosts: [own.example.test], secretName: own}], rules: [{host: own.example.test,
  http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: own, port: {number: 80}}}}]}}]}}`)
-	for name, k := range servers {
-		s.acceptsTokensOf(name, k, "ca: ca")
+	for name, issuer := range servers {
+		s.routeWithIssuer(name, issuer, "ca: ca")
 	}
 	// This issuer later gets a certificate for the wrong name, after which its new keys must not be fetched.
-	replaced := newKeyServer(t, "").listen(authority, "127.0.0.1")
-	s.acceptsTokensOf("replaced", replaced, "ca: ca, jwksURL: "+fmt.Sprintf("%q", replaced.url+"/keys"))
+	replaced := newKeyServer(t, "").listenTLS(authority, "127.0.0.1")
+	s.routeWithIssuer("replaced", replaced, "ca: ca, jwksURL: "+fmt.Sprintf("%q", replaced.url+"/keys"))
 
 	// The gateway must not follow a redirect to 0.0.0.0, which would reach a server on loopback.
-	refused, moved := newKeyServer(t, "").listen(authority, "0.0.0.0"), newKeyServer(t, "").listen(authority, "127.0.0.1")
+	refused, moved := newKeyServer(t, "").listenTLS(authority, "0.0.0.0"), newKeyServer(t, "").listenTLS(authority, "127.0.0.1")
 	moved.movedTo.Store(new(refused.url + "/keys"))
-	s.acceptsTokensOf("moved", moved, "ca: ca")
-	s.acceptsTokensOf("untrusted", servers["named"], "")
-	s.policy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
+	s.routeWithIssuer("moved", moved, "ca: ca")
+	s.routeWithIssuer("untrusted", servers["named"], "")
+	s.applyPolicy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
 
 	if out := s.Output("lint", s.Manifests); !strings.Contains(out, "errors: 0") || strings.Contains(out, "unavailable") || servers["named"].fetches.Load() > 0 {
 		t.Errorf("lint should succeed without contacting an issuer:\n%s", out)
 	}
 	d.Start()
-	for name, k := range servers {
-		s.await(withJWT("/"+name, k.token()), "web")
+	for name, issuer := range servers {
+		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}
-	s.await(withJWT("/replaced", replaced.token()), "web")
-	s.reports("moved", "no requests are sent to 0.0.0.0")
-	s.reports("untrusted", "its certificate is from an unknown authority")
-	s.reports("unused", "the provider calls itself")
-	s.expect(withJWT("/moved", moved.token()), "503")
-	s.expect(withJWT("/untrusted", servers["named"].token()), "503")
-	s.expect(get("/untrusted"), "401")
+	s.awaitResponse(withJWT("/replaced", replaced.token()), "web")
+	s.awaitProblem("moved", "no requests are sent to 0.0.0.0")
+	s.awaitProblem("untrusted", "its certificate is from an unknown authority")
+	s.awaitProblem("unused", "the provider calls itself")
+	s.expectResponse(withJWT("/moved", moved.token()), "503")
+	s.expectResponse(withJWT("/untrusted", servers["named"].token()), "503")
+	s.expectResponse(get("/untrusted"), "401")
 	if refused.fetches.Load() > 0 {
 		t.Error("a redirect has led to a refused address")
 	}
@@ -177,12 +177,12 @@ func TestJWTProviders(t *testing.T) {
 	product.Must(t, d.Cmd.Process.Signal(syscall.SIGSTOP))
 	func() {
 		defer func() { _ = d.Cmd.Process.Signal(syscall.SIGCONT) }()
-		for name, k := range servers {
-			s.followsARotation("/"+name, k)
+		for name, issuer := range servers {
+			s.expectKeyRotation("/"+name, issuer)
 		}
 		replaced.rotate()
 		replaced.certificate.Store(product.Sign(t, authority, nil, &x509.Certificate{DNSNames: []string{"other.test"}, IPAddresses: []net.IP{{127, 0, 0, 2}}}))
-		s.refusesJWT(withJWT("/replaced", replaced.token()), "the key of the token is unknown")
+		s.expectJWTRejected(withJWT("/replaced", replaced.token()), "the key of the token is unknown")
 	}()
 
 	// After the first restart, the daemon fetches the rotated keys. Before the second, the issuers go down, so the keys must come from disk.
@@ -192,28 +192,28 @@ func TestJWTProviders(t *testing.T) {
 		s.Settle(t)
 	}
 	restart()
-	for name, k := range servers {
-		product.Mentions(t, k.key.Load().KeyID, func() string { return product.Read(t, s.Path("state/providers.json")) })
-		k.down.Store(true)
-		s.await(withJWT("/"+name, k.token()), "web")
+	for name, issuer := range servers {
+		product.Mentions(t, issuer.key.Load().KeyID, func() string { return product.Read(t, s.Path("state/providers.json")) })
+		issuer.down.Store(true)
+		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}
 	restart()
-	for name, k := range servers {
-		s.reports(name, "its last good keys stay in use")
-		s.await(withJWT("/"+name, k.token()), "web")
+	for name, issuer := range servers {
+		s.awaitProblem(name, "its last good keys stay in use")
+		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}
 }
 
 // The issuer adds a key, which the nginx workers fetch by themselves, and then withdraws it. The workers must drop that key, even
 // though the issuer's key set is now the same as at the start.
-func TestJWTKeyThatIsTakenBack(t *testing.T) {
+func TestWithdrawnJWTKeyIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	k := newKeyServer(t, "http://id."+s.namespace+".svc")
-	s.backend("id", k)
-	daemonFetches := func(done func(stored string) bool) {
+	issuer := newKeyServer(t, "http://id."+s.namespace+".svc")
+	s.startBackend("id", issuer)
+	forceDaemonFetch := func(done func(stored string) bool) {
 		// Changing the CA makes the daemon fetch the keys again at once.
-		s.configMap("ca", "ca.crt", string(product.CertificatePEM(product.Issue(t, nil, "authority"))))
+		s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(product.Issue(t, nil, "authority"))))
 		s.eventually(func() error {
 			if stored, err := os.ReadFile(s.Path("state/providers.json")); err != nil || !done(string(stored)) {
 				return errors.Join(errors.New("the daemon has not stored the keys"), err)
@@ -221,40 +221,40 @@ func TestJWTKeyThatIsTakenBack(t *testing.T) {
 			return nil
 		})
 	}
-	first := k.key.Load()
-	s.acceptsTokensOf("api", k, "ca: ca")
-	daemonFetches(func(stored string) bool { return strings.Contains(stored, first.KeyID) })
-	s.await(withJWT("/api", k.token()), "web")
+	first := issuer.key.Load()
+	s.routeWithIssuer("api", issuer, "ca: ca")
+	forceDaemonFetch(func(stored string) bool { return strings.Contains(stored, first.KeyID) })
+	s.awaitResponse(withJWT("/api", issuer.token()), "web")
 
-	k.former.Store(first)
-	k.rotate()
-	added := k.key.Load().KeyID
-	s.await(withJWT("/api", k.token()), "web")
-	daemonFetches(func(stored string) bool { return strings.Contains(stored, added) })
+	issuer.previousKey.Store(first)
+	issuer.rotate()
+	added := issuer.key.Load().KeyID
+	s.awaitResponse(withJWT("/api", issuer.token()), "web")
+	forceDaemonFetch(func(stored string) bool { return strings.Contains(stored, added) })
 
-	withdrawn := k.token()
-	k.key.Store(k.former.Swap(nil))
-	daemonFetches(func(stored string) bool { return !strings.Contains(stored, added) })
-	s.await(withJWT("/api", withdrawn), "401")
-	s.expect(withJWT("/api", k.token()), "web")
+	withdrawn := issuer.token()
+	issuer.key.Store(issuer.previousKey.Swap(nil))
+	forceDaemonFetch(func(stored string) bool { return !strings.Contains(stored, added) })
+	s.awaitResponse(withJWT("/api", withdrawn), "401")
+	s.expectResponse(withJWT("/api", issuer.token()), "web")
 }
 
 // expectKeyRotation rotates the issuer's key. The workers must accept the new key and reject the old one, and fetch the keys at most
 // once every ten seconds.
-func (s *site) followsARotation(path string, k *keyServer) {
+func (s *site) expectKeyRotation(path string, issuer *keyServer) {
 	s.t.Helper()
-	old, started, before := k.token(), time.Now(), k.fetches.Load()
-	k.rotate()
+	old, started, before := issuer.token(), time.Now(), issuer.fetches.Load()
+	issuer.rotate()
 	var clients sync.WaitGroup
 	for range 6 {
-		r := withJWT(path, k.token())
-		clients.Go(func() { s.expect(r, "web") })
+		r := withJWT(path, issuer.token())
+		clients.Go(func() { s.expectResponse(r, "web") })
 	}
 	clients.Wait()
 	for range 5 {
-		s.refusesJWT(withJWT(path, old), "the key of the token is unknown")
+		s.expectJWTRejected(withJWT(path, old), "the key of the token is unknown")
 	}
-	if fetches, most := k.fetches.Load()-before, 1+int32(time.Since(started)/(10*time.Second)); fetches > most {
-		s.t.Errorf("%s: the keys were fetched %d times, want at most %d", path, fetches, most)
+	if fetches, maxFetches := issuer.fetches.Load()-before, 1+int32(time.Since(started)/(10*time.Second)); fetches > maxFetches {
+		s.t.Errorf("%s: the keys were fetched %d times, want at most %d", path, fetches, maxFetches)
 	}
 }

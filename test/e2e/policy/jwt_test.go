@@ -48,10 +48,10 @@ func forgedJWT(token, other string) string {
 	return token[:strings.LastIndex(token, ".")] + other[strings.LastIndex(other, "."):]
 }
 
-func (s *site) refusesJWT(r httpclient.Request, why string) {
+func (s *site) expectJWTRejected(r httpclient.Request, description string) {
 	s.t.Helper()
-	want := `Bearer realm="headgate", error="invalid_token", error_description="` + why + `"`
-	if got := s.expect(r, "401").Header.Values("WWW-Authenticate"); len(got) != 1 || got[0] != want {
+	want := `Bearer realm="headgate", error="invalid_token", error_description="` + description + `"`
+	if got := s.expectResponse(r, "401").Header.Values("WWW-Authenticate"); len(got) != 1 || got[0] != want {
 		s.t.Errorf("%s %q: the challenge is %q, want %s", r.URL, r.Header, got, want)
 	}
 }
@@ -83,11 +83,11 @@ func TestJWTAlgorithms(t *testing.T) {
 	der, err := x509.MarshalPKIXPublicKey(rsaKey.Public())
 	product.Must(t, err)
 	public := product.PEM("PUBLIC KEY", der)
-	s.secret("all", "rsa.pem", string(public), "keys.json", keySet(set...), "shared.hmac", secret)
-	s.secret("one", "keys.json", keySet(jose.JSONWebKey{Key: rsaKey.Public(), Algorithm: "RS256"}))
+	s.applySecret("all", "rsa.pem", string(public), "keys.json", keySet(set...), "shared.hmac", secret)
+	s.applySecret("one", "keys.json", keySet(jose.JSONWebKey{Key: rsaKey.Public(), Algorithm: "RS256"}))
 	for _, name := range []string{"all", "one"} {
-		s.policy(name, "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: "+name+"}}]")
-		s.ingress(name, "/"+name, name, "ssl-redirect", "false")
+		s.applyPolicy(name, "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: "+name+"}}]")
+		s.applyIngress(name, "/"+name, name, "ssl-redirect", "false")
 	}
 
 	// Reuse one TLS connection. If a failed verification left an entry in OpenSSL's error queue, nginx would log an alert for it.
@@ -97,34 +97,34 @@ func TestJWTAlgorithms(t *testing.T) {
 		token := signJWT(t, algorithm, key, nil, nil)
 		good, bad := withJWT("https://"+s.host+"/all", token), withJWT("https://"+s.host+"/all", forgedJWT(signJWT(t, algorithm, key, nil, nil), token))
 		good.Via, bad.Via = connection, connection
-		if got := s.await(good, "web").Echo.Header.Get("Authorization"); got != "Bearer "+token {
+		if got := s.awaitResponse(good, "web").Echo.Header.Get("Authorization"); got != "Bearer "+token {
 			t.Errorf("%s: the backend gets %q", algorithm, got)
 		}
-		s.refusesJWT(bad, "the signature of the token is invalid") // has the same signature as a token that is now cached
+		s.expectJWTRejected(bad, "the signature of the token is invalid") // has the same signature as a token that is now cached
 	}
 
 	// In about one of 128 ECDSA signatures, r or s starts with a zero byte, which is an edge case of their encoding.
 	for range 200 {
 		r := withJWT("/all", signJWT(t, jose.ES256, keys[jose.ES256], nil, nil))
 		r.Via = connection
-		s.expect(r, "web")
+		s.expectResponse(r, "web")
 	}
 
 	// A key may be used only with its own algorithm. In particular, a public key must never work as an HMAC secret.
-	s.expect(withJWT("/one", signJWT(t, jose.RS256, rsaKey, nil, nil)), "web")
-	s.refusesJWT(withJWT("/one", signJWT(t, jose.PS256, rsaKey, nil, nil)), "the key of the token is unknown")
-	s.refusesJWT(withJWT("/one", signJWT(t, jose.HS256, public, nil, nil)), "the key of the token is unknown")
-	s.refusesJWT(withJWT("/all", signJWT(t, jose.HS256, public, nil, nil)), "the signature of the token is invalid")
+	s.expectResponse(withJWT("/one", signJWT(t, jose.RS256, rsaKey, nil, nil)), "web")
+	s.expectJWTRejected(withJWT("/one", signJWT(t, jose.PS256, rsaKey, nil, nil)), "the key of the token is unknown")
+	s.expectJWTRejected(withJWT("/one", signJWT(t, jose.HS256, public, nil, nil)), "the key of the token is unknown")
+	s.expectJWTRejected(withJWT("/all", signJWT(t, jose.HS256, public, nil, nil)), "the signature of the token is invalid")
 	// A key that is embedded in the token's header is not trusted.
 	_, stranger, _ := ed25519.GenerateKey(nil)
 	embedded := map[jose.HeaderKey]any{"jwk": jose.JSONWebKey{Key: crypto.Signer(stranger).Public()}}
-	s.refusesJWT(withJWT("/all", signJWT(t, jose.EdDSA, stranger, nil, embedded)), "the signature of the token is invalid")
+	s.expectJWTRejected(withJWT("/all", signJWT(t, jose.EdDSA, stranger, nil, embedded)), "the signature of the token is invalid")
 }
 
-func TestJWTClaimsAndPlaces(t *testing.T) {
+func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	t.Parallel()
 	s, key := newSite(t), []byte(rand.Text()+rand.Text())
-	s.secret("keys", "a.hmac", string(key))
+	s.applySecret("keys", "a.hmac", string(key))
 	for name, methods := range map[string]string{
 		"shop":   "{jwt: {issuer: other, audiences: [shop], secret: keys}}, {jwt: {issuer: app, audiences: [shop, store], secret: keys}}",
 		"admin":  "{jwt: {issuer: app, audiences: [admin], secret: keys}}",
@@ -133,22 +133,22 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 		"header": "{jwt: {issuer: app, audiences: [shop], secret: keys, from: X-Token}}",
 		"cookie": `{jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:token"}}`,
 	} {
-		s.policy(name, "authenticate: ["+methods+"]")
-		s.ingress(name, "/"+name, name)
+		s.applyPolicy(name, "authenticate: ["+methods+"]")
+		s.applyIngress(name, "/"+name, name)
 	}
 	sign := func(changes jwtClaims) string { return signJWT(t, jose.HS256, key, changes, nil) }
 	token := sign(nil)
-	s.await(withJWT("/shop", token), "web")
+	s.awaitResponse(withJWT("/shop", token), "web")
 	for _, changes := range []jwtClaims{{"aud": []string{"a", "store"}}, {"iss": "other"}, {"nbf": time.Now().Unix() + 20}} {
-		s.expect(withJWT("/shop", sign(changes)), "web")
+		s.expectResponse(withJWT("/shop", sign(changes)), "web")
 	}
-	s.expect(get("/shop", "Authorization: bearer  "+token), "web")
+	s.expectResponse(get("/shop", "Authorization: bearer  "+token), "web")
 
 	// A request without a token gets a challenge without an error code.
 	for _, r := range []httpclient.Request{
 		get("/shop"), get("/shop", "Authorization: Basic YTpi"), get("/shop", "Authorization: "+token), withJWT("/header", token),
 	} {
-		if got := s.expect(r, "401").Header.Values("WWW-Authenticate"); fmt.Sprint(got) != `[Bearer realm="headgate"]` {
+		if got := s.expectResponse(r, "401").Header.Values("WWW-Authenticate"); fmt.Sprint(got) != `[Bearer realm="headgate"]` {
 			t.Errorf("%s %q: the challenge is %q", r.URL, r.Header, got)
 		}
 	}
@@ -167,29 +167,29 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 		signJWT(t, jose.HS256, key, nil, map[jose.HeaderKey]any{"crit": []string{"a"}}):       "the token has a critical header",
 		base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + parts[1] + ".": "the algorithm of the token is not supported",
 	} {
-		s.refusesJWT(withJWT("/shop", refused), why)
+		s.expectJWTRejected(withJWT("/shop", refused), why)
 	}
 
 	// optionalClaims allows claims to be absent. If present, exp is still checked, and so is aud if the policy lists audiences.
 	bare := sign(jwtClaims{"aud": nil, "exp": nil, "sub": nil})
-	s.await(withJWT("/any", bare), "web")
-	s.expect(withJWT("/any", sign(jwtClaims{"aud": "other"})), "web")
+	s.awaitResponse(withJWT("/any", bare), "web")
+	s.expectResponse(withJWT("/any", sign(jwtClaims{"aud": "other"})), "web")
 	for _, sub := range []any{"", 4711} {
-		s.expect(withJWT("/any", sign(jwtClaims{"sub": sub})), "web")
-		s.refusesJWT(withJWT("/shop", sign(jwtClaims{"sub": sub})), "the token has no subject")
+		s.expectResponse(withJWT("/any", sign(jwtClaims{"sub": sub})), "web")
+		s.expectJWTRejected(withJWT("/shop", sign(jwtClaims{"sub": sub})), "the token has no subject")
 	}
-	s.refusesJWT(withJWT("/any", sign(jwtClaims{"exp": time.Now().Unix() - 5})), "the token has expired")
-	s.refusesJWT(withJWT("/any", sign(jwtClaims{"exp": "never"})), "the token has no expiry")
-	s.refusesJWT(withJWT("/any", sign(jwtClaims{"iss": nil})), "the token is from another issuer")
-	s.await(withJWT("/lax", sign(jwtClaims{"aud": nil})), "web")
-	s.refusesJWT(withJWT("/lax", sign(jwtClaims{"aud": "other"})), "the token is for another audience")
-	s.refusesJWT(withJWT("/lax", bare), "the token has no expiry")
+	s.expectJWTRejected(withJWT("/any", sign(jwtClaims{"exp": time.Now().Unix() - 5})), "the token has expired")
+	s.expectJWTRejected(withJWT("/any", sign(jwtClaims{"exp": "never"})), "the token has no expiry")
+	s.expectJWTRejected(withJWT("/any", sign(jwtClaims{"iss": nil})), "the token is from another issuer")
+	s.awaitResponse(withJWT("/lax", sign(jwtClaims{"aud": nil})), "web")
+	s.expectJWTRejected(withJWT("/lax", sign(jwtClaims{"aud": "other"})), "the token is for another audience")
+	s.expectJWTRejected(withJWT("/lax", bare), "the token has no expiry")
 
-	s.expect(get("/header", "X-Token: "+token), "web")
-	s.refusesJWT(get("/header", "X-Token: "+token, "X-Token: other"), "the request has more than one token")
-	s.expect(get("/cookie", "Cookie: a=b; token="+token+"; my-token=c"), "web")
-	s.expect(get("/cookie", "Cookie: Token="+token), "401")
-	s.refusesJWT(get("/cookie", "Cookie: token="+token+"; token=other"), "the request has more than one token")
+	s.expectResponse(get("/header", "X-Token: "+token), "web")
+	s.expectJWTRejected(get("/header", "X-Token: "+token, "X-Token: other"), "the request has more than one token")
+	s.expectResponse(get("/cookie", "Cookie: a=b; token="+token+"; my-token=c"), "web")
+	s.expectResponse(get("/cookie", "Cookie: Token="+token), "401")
+	s.expectJWTRejected(get("/cookie", "Cookie: token="+token+"; token=other"), "the request has more than one token")
 
 	// Each nginx worker caches verified tokens, so use one connection to stay on one worker. A cached token must not be accepted after it
 	// expires, by another policy, or after its key is replaced.
@@ -214,23 +214,23 @@ func TestJWTClaimsAndPlaces(t *testing.T) {
 	if got := fmt.Sprint(send("/shop", token), send("/admin", token)); got != "web 401" {
 		t.Errorf("a token for the shop gets %s", got)
 	}
-	s.secret("keys", "a.hmac", rand.Text()+rand.Text())
+	s.applySecret("keys", "a.hmac", rand.Text()+rand.Text())
 	if got := send("/shop", token); got.Status != 401 {
 		t.Errorf("a token of a replaced key gets %s", got)
 	}
 	s.remove("secret-keys")
-	s.expect(withJWT("/shop", token), "503")
+	s.expectResponse(withJWT("/shop", token), "503")
 }
 
 // The email claim normally counts only if email_verified is true. trustEmail lifts that requirement.
 func TestJWTTrustEmailAppliesOnlyToItsOwnPolicy(t *testing.T) {
 	t.Parallel()
 	s, key := newSite(t), []byte(rand.Text()+rand.Text())
-	s.secret("keys", "a.hmac", string(key))
+	s.applySecret("keys", "a.hmac", string(key))
 	for name, trust := range map[string]bool{"trusting": true, "strict": false} {
-		s.policy(name, fmt.Sprintf(`authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys, trustEmail: %t}}], `+
+		s.applyPolicy(name, fmt.Sprintf(`authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys, trustEmail: %t}}], `+
 			`allow: [{claims: {email: ["*@shop.test"]}}]`, trust))
-		s.ingress(name, "/"+name, name)
+		s.applyIngress(name, "/"+name, name)
 	}
 	// Stay on one nginx worker, so that the strict policy is tested with a token that this worker has already cached.
 	connection := s.transport("")
@@ -239,29 +239,29 @@ func TestJWTTrustEmailAppliesOnlyToItsOwnPolicy(t *testing.T) {
 		token := signJWT(t, jose.HS256, key, jwtClaims{"email": "ann@shop.test", "email_verified": verified}, nil)
 		trusting, strict := withJWT("/trusting", token), withJWT("/strict", token)
 		trusting.Via, strict.Via = connection, connection
-		s.await(trusting, "web")
-		s.await(strict, "403")
+		s.awaitResponse(trusting, "web")
+		s.awaitResponse(strict, "403")
 	}
 }
 
 // A client IP that keeps sending bad signatures gets 429. Other clients are not affected.
-func TestJWTFailuresOfAnAddressAreBounded(t *testing.T) {
+func TestJWTFailuresAreRateLimitedPerClientIP(t *testing.T) {
 	t.Parallel()
 	s, key := newSite(t), []byte(rand.Text()+rand.Text())
-	s.secret("keys", "a.hmac", string(key))
-	s.policy("api", "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys}}]")
-	s.ingress("api", "/", "api")
-	s.await(get("/"), "401")
+	s.applySecret("keys", "a.hmac", string(key))
+	s.applyPolicy("api", "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys}}]")
+	s.applyIngress("api", "/", "api")
+	s.awaitResponse(get("/"), "401")
 	bad := withJWT("/", signJWT(t, jose.HS256, []byte(rand.Text()+rand.Text()), nil, nil))
 	connection := s.transport("127.0.0.2")
 	defer connection.CloseIdleConnections()
 	bad.Via = connection
-	got := s.expect(bad, "401")
+	got := s.expectResponse(bad, "401")
 	for deadline := time.Now().Add(product.WaitTimeout); got.Status == 401 && time.Now().Before(deadline); {
 		got = s.send(bad)
 	}
 	if got.Status != 429 || got.Header.Get("Retry-After") != "1" {
 		t.Errorf("a flood of bad signatures ends with %s and %v", got, got.Header)
 	}
-	s.expect(withJWT("/", signJWT(t, jose.HS256, key, nil, nil)), "web")
+	s.expectResponse(withJWT("/", signJWT(t, jose.HS256, key, nil, nil)), "web")
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // awaitMetric waits until the gateway's Prometheus metrics contain exactly this line.
-func (s *site) counts(line string) {
+func (s *site) awaitMetric(line string) {
 	s.t.Helper()
-	s.settle()
+	s.awaitSync()
 	product.Mentions(s.t, "\n"+line+"\n", func() string { return s.Scrape(s.t.Context()).Body })
 }
 
@@ -24,82 +24,82 @@ func (s *site) counts(line string) {
 func TestLimitsByAddress(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.policy("quota", "limits: [{requests: 1000, per: second}, {requests: 2, per: month}], except: [{path: /free}]")
-	s.policy("rate", "limits: [{requests: 1, per: minute}]")
-	s.gateway("")
-	s.ingress("web", "/", "quota")
-	s.route("web", "", rule("/", "quota"), rule("/rate", "rate"))
-	routes := "http://" + s.routeHost
-	s.await(get("/free"), "web")
-	s.await(get(routes+"/free"), "web")
+	s.applyPolicy("quota", "limits: [{requests: 1000, per: second}, {requests: 2, per: month}], except: [{path: /free}]")
+	s.applyPolicy("rate", "limits: [{requests: 1, per: minute}]")
+	s.applyGateway("")
+	s.applyIngress("web", "/", "quota")
+	s.applyHTTPRoute("web", "", ruleWithPolicies("/", "quota"), ruleWithPolicies("/rate", "rate"))
+	httpRouteURL := "http://" + s.routeHost
+	s.awaitResponse(get("/free"), "web")
+	s.awaitResponse(get(httpRouteURL+"/free"), "web")
 	if text := s.Output("explain", "http://"+s.host+"/"); !strings.Contains(text, "2 requests per month for each address") {
 		t.Errorf("explain says\n%s", text)
 	}
 
-	if h := s.expect(get("/"), "web").Header; h.Get("RateLimit-Limit") != "2" || h.Get("RateLimit-Remaining") != "1" {
+	if h := s.expectResponse(get("/"), "web").Header; h.Get("RateLimit-Limit") != "2" || h.Get("RateLimit-Remaining") != "1" {
 		t.Errorf("the first response has %v", h)
 	}
-	s.expect(get(routes+"/"), "web")
-	h := s.expect(get("/"), "429").Header
+	s.expectResponse(get(httpRouteURL+"/"), "web")
+	h := s.expectResponse(get("/"), "429").Header
 	if wait, _ := strconv.Atoi(h.Get("Retry-After")); wait < 1 || h.Get("RateLimit-Reset") != h.Get("Retry-After") || h.Get("RateLimit-Remaining") != "0" {
 		t.Errorf("the refusal has %v", h)
 	}
-	s.expect(get("/free"), "web")
-	s.expect(httpclient.Request{URL: "/", From: "127.0.0.2"}, "web")
-	s.counts(`headgate_proxy_limited_total{by="address",per="month",policy="` + s.namespace + `/quota"} 1`)
+	s.expectResponse(get("/free"), "web")
+	s.expectResponse(httpclient.Request{URL: "/", From: "127.0.0.2"}, "web")
+	s.awaitMetric(`headgate_proxy_limited_total{by="address",per="month",policy="` + s.namespace + `/quota"} 1`)
 
-	s.expect(get(routes+"/rate"), "web")
-	s.await(get(routes+"/rate"), "429")
+	s.expectResponse(get(httpRouteURL+"/rate"), "web")
+	s.awaitResponse(get(httpRouteURL+"/rate"), "429")
 }
 
 // Each consumer of the free plan may send one request, and each plan three in total. Rejected requests do not count.
 func TestLimitsByIdentity(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	key := func(name string) string { return strings.Repeat(name, 12) }
-	as := func(name string) httpclient.Request { return get("/", "X-Api-Key: "+key(name)) }
-	s.secret("free", "ann", key("ann"), "bob", key("bob"))
+	keyOf := func(name string) string { return strings.Repeat(name, 12) }
+	requestWithKeyOf := func(name string) httpclient.Request { return get("/", "X-Api-Key: "+keyOf(name)) }
+	s.applySecret("free", "ann", keyOf("ann"), "bob", keyOf("bob"))
 	// This Secret also has a consumer named ann, with eve's key. It must not share the limit of the free ann.
-	s.secret("paid", "ann", key("eve"), "joe", key("joe"))
-	s.policy("keys", "authenticate: [{apiKey: {secret: free, claims: {plan: free}}}, {apiKey: {secret: paid, claims: {plan: paid}}}]")
-	s.policy("plans", "limits: [{requests: 1, per: month, by: consumer, claims: {plan: [free]}}, {requests: 3, per: month, by: plan}]")
-	s.ingress("web", "/", "keys, plans")
-	s.await(get("/"), "401")
+	s.applySecret("paid", "ann", keyOf("eve"), "joe", keyOf("joe"))
+	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: free, claims: {plan: free}}}, {apiKey: {secret: paid, claims: {plan: paid}}}]")
+	s.applyPolicy("plans", "limits: [{requests: 1, per: month, by: consumer, claims: {plan: [free]}}, {requests: 3, per: month, by: plan}]")
+	s.applyIngress("web", "/", "keys, plans")
+	s.awaitResponse(get("/"), "401")
 	for _, step := range [][2]string{
 		{"ann", "web"}, {"ann", "429"}, {"ann", "429"}, {"ann", "429"}, {"bob", "web"}, {"eve", "web"}, {"eve", "web"}, {"joe", "web"}, {"joe", "429"},
 	} {
-		s.expect(as(step[0]), step[1])
+		s.expectResponse(requestWithKeyOf(step[0]), step[1])
 	}
 }
 
-func TestQuotasSurvive(t *testing.T) {
+func TestQuotasSurviveEditsReloadsAndReboots(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "")
 	d.Start()
-	s := d.site(t)
-	allow := func(requests string) {
-		s.policy("quota", "limits: [{requests: "+requests+", per: month}], except: [{path: /free}]")
+	s := d.addSite(t)
+	setQuota := func(requests string) {
+		s.applyPolicy("quota", "limits: [{requests: "+requests+", per: month}], except: [{path: /free}]")
 	}
-	left := func(after, want string) {
+	expectRemaining := func(after, want string) {
 		t.Helper()
-		s.await(get("/free"), "web")
-		if got := s.expect(get("/"), "web").Header.Get("RateLimit-Remaining"); got != want {
+		s.awaitResponse(get("/free"), "web")
+		if got := s.expectResponse(get("/"), "web").Header.Get("RateLimit-Remaining"); got != want {
 			t.Errorf("after %s, %q requests are left; want %s", after, got, want)
 		}
 	}
-	allow("30")
-	s.ingress("web", "/", "quota")
-	left("the start", "29")
-	allow("40")
-	left("an edit", "38")
-	s.ingress("web", "/", "quota", "proxy-buffering", "on") // this annotation changes nginx.conf
-	left("a reload", "37")
+	setQuota("30")
+	s.applyIngress("web", "/", "quota")
+	expectRemaining("the start", "29")
+	setQuota("40")
+	expectRemaining("an edit", "38")
+	s.applyIngress("web", "/", "quota", "proxy-buffering", "on") // this annotation changes nginx.conf
+	expectRemaining("a reload", "37")
 
 	d.Stop() // also stops nginx
 	product.Must(t, os.RemoveAll(d.RuntimeDir))
 	d.Start()
 	d.Settle(t)
-	left("a reboot", "36")
+	expectRemaining("a reboot", "36")
 
 	// Concurrent clients must get exactly the remaining 36 requests.
 	var clients sync.WaitGroup

@@ -13,19 +13,19 @@ import (
 	"headgate/test/kit/product"
 )
 
-const classes = `
+const classManifests = `
 {apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}
 ---
 {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
 `
 
-var shared *daemon
+var sharedDaemon *daemon
 
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
 		return product.Shared(m, func(tb testing.TB) {
-			shared = newDaemon(tb, "")
-			shared.Start()
+			sharedDaemon = newDaemon(tb, "")
+			sharedDaemon.Start()
 		})
 	}, product.Headgate))
 }
@@ -33,25 +33,25 @@ func TestMain(m *testing.M) {
 // daemon is a `headgate run` process together with its nginx.
 type daemon struct {
 	*product.Gateway
-	edits    atomic.Int32 // counts the changes to manifest files
-	settling sync.Mutex   // guards syncedEdits
-	settled  int32        // how many of the edits the proxy is known to serve
+	edits       atomic.Int32 // counts the changes to manifest files
+	syncMu      sync.Mutex   // guards syncedEdits
+	syncedEdits int32        // how many of the edits the proxy is known to serve
 }
 
 // newDaemon prepares a daemon, which runs once Start is called. settings is YAML with top-level keys of headgate.yaml.
 func newDaemon(tb testing.TB, settings string) *daemon {
 	d := &daemon{Gateway: product.NewGateway(tb, settings)}
-	d.Write("classes.yaml", classes)
+	d.Write("classes.yaml", classManifests)
 	return d
 }
 
 // awaitSync waits until the proxy serves all manifests written so far. It returns at once if none has changed since the last call.
-func (s *site) settle() {
+func (s *site) awaitSync() {
 	s.t.Helper()
-	s.settling.Lock()
-	defer s.settling.Unlock()
-	if edits := s.edits.Load(); edits != s.settled {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+	if edits := s.edits.Load(); edits != s.syncedEdits {
 		s.Settle(s.t)
-		s.settled = edits
+		s.syncedEdits = edits
 	}
 }

@@ -13,53 +13,53 @@ import (
 
 // fakeCrowdSecAPI imitates /v1/decisions/stream, from which clients of CrowdSec poll the list of banned IP addresses (decisions). Like
 // the real API, it sends each change only once.
-type localAPI struct {
+type fakeCrowdSecAPI struct {
 	mu             sync.Mutex // guards all fields
 	all            []string   // the active decisions, as JSON
 	added, deleted []string   // the changes since the last poll
-	breaksOnce     bool       // the next response ends early, and its changes are lost
-	downloads      int        // counts the polls that requested the full list
+	truncateNext   bool       // the next response ends early, and its changes are lost
+	fullDownloads  int        // counts the polls that requested the full list
 }
 
 func banDecision(network string) string {
 	return fmt.Sprintf(`{"duration":"3h59m58.5s","origin":"cscli","scenario":"manual","scope":"Ip","type":"ban","value":%q}`, network)
 }
 
-func (a *localAPI) locked(f func()) {
+func (a *fakeCrowdSecAPI) locked(f func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	f()
 }
 
-func (a *localAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (a *fakeCrowdSecAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var body string
 	a.locked(func() {
 		if r.URL.Query().Get("startup") == "true" {
 			a.added = a.all
-			a.downloads++
+			a.fullDownloads++
 		}
 		body = fmt.Sprintf(`{"deleted":[%s],"new":[%s]}`, strings.Join(a.deleted, ","), strings.Join(a.added, ","))
-		if a.breaksOnce {
+		if a.truncateNext {
 			body = `{"deleted":[`
 		}
-		a.added, a.deleted, a.breaksOnce = nil, nil, false
+		a.added, a.deleted, a.truncateNext = nil, nil, false
 	})
 	_, _ = io.WriteString(w, body) // the plugin would report an incomplete body
 }
 
 // testCrowdSecPlugin runs the example plugin crowdsec.lua, which polls the bans in the background and returns 403 to banned clients.
 // The list is larger than 256 KiB, which is the limit for a response that a plugin fetches during a request.
-func (s pluginSite) bouncer() {
-	api := new(localAPI)
+func (s pluginSite) testCrowdSecPlugin() {
+	api := new(fakeCrowdSecAPI)
 	for i := range 5000 {
 		api.all = append(api.all, banDecision(fmt.Sprintf("127.1.%d.%d", i/250, i%250+1)))
 	}
-	s.backend("crowdsec", api)
-	s.secret("crowdsec", "key", "s3cret")
-	s.install("crowdsec", product.Read(s.t, "../../../examples/plugins/crowdsec.lua"))
-	s.use("crowdsec", "name: crowdsec, config: {url: 'http://crowdsec.$NAMESPACE.svc:80', key: crowdsec/key, interval: 1}")
-	s.settle()
-	polled := func(check func() bool) func() bool {
+	s.startBackend("crowdsec", api)
+	s.applySecret("crowdsec", "key", "s3cret")
+	s.writePlugin("crowdsec", product.Read(s.t, "../../../examples/plugins/crowdsec.lua"))
+	s.routeWithPlugin("crowdsec", "name: crowdsec, config: {url: 'http://crowdsec.$NAMESPACE.svc:80', key: crowdsec/key, interval: 1}")
+	s.awaitSync()
+	underLock := func(check func() bool) func() bool {
 		return func() (holds bool) {
 			api.locked(func() { holds = check() })
 			return holds
@@ -67,29 +67,29 @@ func (s pluginSite) bouncer() {
 	}
 	from := func(client string) httpclient.Request { return httpclient.Request{URL: "/crowdsec", From: client} }
 
-	product.Until(s.t, "the task runs before the first request", polled(func() bool { return api.downloads > 0 }))
-	s.await(from("127.1.19.250"), "403")
+	product.Until(s.t, "the task runs before the first request", underLock(func() bool { return api.fullDownloads > 0 }))
+	s.awaitResponse(from("127.1.19.250"), "403")
 	for range 4 { // repeat, to reach different nginx workers
-		s.expect(from("127.1.0.1"), "403")
-		s.expect(from("127.2.0.1"), "web")
+		s.expectResponse(from("127.1.0.1"), "403")
+		s.expectResponse(from("127.2.0.1"), "web")
 	}
 
 	// Ban a network, and lift the first ban.
 	api.locked(func() {
 		api.added = []string{banDecision("127.2.0.0/23")}
 		api.deleted = api.all[:1]
-		api.downloads = 0
+		api.fullDownloads = 0
 	})
-	s.await(from("127.2.1.1"), "403")
-	s.expect(from("127.1.0.1"), "web")
-	if !polled(func() bool { return api.downloads == 0 })() {
+	s.awaitResponse(from("127.2.1.1"), "403")
+	s.expectResponse(from("127.1.0.1"), "web")
+	if !underLock(func() bool { return api.fullDownloads == 0 })() {
 		s.t.Error("the plugin has downloaded all bans again, instead of the changes")
 	}
 
 	// A failed poll must not lift any ban, and the next poll must download the full list. Changing the interval triggers that poll at once.
-	api.locked(func() { api.all, api.breaksOnce = append(api.all, banDecision("127.3.0.1")), true })
-	product.Until(s.t, "a poll fails", polled(func() bool { return !api.breaksOnce }))
-	s.expect(from("127.2.1.1"), "403")
-	s.use("crowdsec", "name: crowdsec, config: {url: 'http://crowdsec.$NAMESPACE.svc:80', key: crowdsec/key, interval: 3600}")
-	s.await(from("127.3.0.1"), "403")
+	api.locked(func() { api.all, api.truncateNext = append(api.all, banDecision("127.3.0.1")), true })
+	product.Until(s.t, "a poll fails", underLock(func() bool { return !api.truncateNext }))
+	s.expectResponse(from("127.2.1.1"), "403")
+	s.routeWithPlugin("crowdsec", "name: crowdsec, config: {url: 'http://crowdsec.$NAMESPACE.svc:80', key: crowdsec/key, interval: 3600}")
+	s.awaitResponse(from("127.3.0.1"), "403")
 }

@@ -22,34 +22,34 @@ import (
 // testdata/plugins, which guard the stability of the Lua plugin API.
 func TestPluginCommands(t *testing.T) {
 	t.Parallel()
-	product.LookAt(t, "examples/plugins")
+	product.DependOnSources(t, "examples/plugins")
 	dir := t.TempDir()
-	run := func(code int, args ...string) string {
+	run := func(wantExitCode int, args ...string) string {
 		t.Helper()
 		cmd := exec.Command(product.Binary(), args...)
 		cmd.Dir, cmd.Env = dir, product.Environment()
 		out, _ := cmd.CombinedOutput()
-		if cmd.ProcessState.ExitCode() != code {
-			t.Fatalf("%q: exit code %d, want %d\n%s", args, cmd.ProcessState.ExitCode(), code, out)
+		if cmd.ProcessState.ExitCode() != wantExitCode {
+			t.Fatalf("%q: exit code %d, want %d\n%s", args, cmd.ProcessState.ExitCode(), wantExitCode, out)
 		}
 		return string(out)
 	}
 	run(0, "plugin", "new", "tenant")
-	printed(t, run(1, "plugin", "new", "tenant.lua"), "tenant.lua exists already")
+	expectOutputContains(t, run(1, "plugin", "new", "tenant.lua"), "tenant.lua exists already")
 
 	product.Must(t, os.CopyFS(dir, os.DirFS("../../../examples/plugins")))
 	product.Must(t, os.CopyFS(dir, os.DirFS("testdata/plugins")))
 	output := run(0, "plugin", "test", "tenant.lua", "metered.lua", "interface.lua", "ban.lua", "banner.lua", "audit.lua",
 		"crowdsec.lua", "reshape.lua", "blocklist.lua")
-	printed(t, output, "46 passed, 0 failed")
+	expectOutputContains(t, output, "46 passed, 0 failed")
 
 	product.Replace(t, filepath.Join(dir, "metered.lua"), `return { access = function(r) r:respond(r.nothing) end }`)
-	printed(t, run(1, "plugin", "test", "metered.lua"),
+	expectOutputContains(t, run(1, "plugin", "test", "metered.lua"),
 		"FAIL metered: the header is required", "response: status is 500, expected 400", "metered.lua:1: there is no r.nothing")
 	product.Replace(t, filepath.Join(dir, "metered.lua"), "local http = require 'resty.http'\nreturn { log = http.log }")
-	printed(t, run(1, "plugin", "test", "metered.lua"), "metered.lua:1: there is no global require")
+	expectOutputContains(t, run(1, "plugin", "test", "metered.lua"), "metered.lua:1: there is no global require")
 	product.Replace(t, filepath.Join(dir, "metered.test.yaml"), "- {name: a, expcet: {}}")
-	printed(t, run(3, "plugin", "test", "metered.lua"), `unknown field "expcet"`)
+	expectOutputContains(t, run(3, "plugin", "test", "metered.lua"), `unknown field "expcet"`)
 }
 
 // pluginSite is the fixture for tests of Lua plugins. It has its own daemon, because the tests count nginx reloads and restart it. The
@@ -59,18 +59,18 @@ type pluginSite struct {
 	dir string
 }
 
-func (s pluginSite) install(name, source string) {
+func (s pluginSite) writePlugin(name, source string) {
 	product.Replace(s.t, filepath.Join(s.dir, name+".lua"), source)
 	s.edits.Add(1)
 }
 
 // routeWithPlugin serves the path /<name> with a policy that runs one plugin. entry holds the plugin's YAML fields, such as "name: p".
-func (s pluginSite) use(name, entry string) {
-	s.policy(name, "plugins: [{"+entry+"}]")
-	s.ingress(name, "/"+name, name)
+func (s pluginSite) routeWithPlugin(name, entry string) {
+	s.applyPolicy(name, "plugins: [{"+entry+"}]")
+	s.applyIngress(name, "/"+name, name)
 }
 
-func printed(t *testing.T, output string, parts ...string) {
+func expectOutputContains(t *testing.T, output string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(output, part) {
@@ -79,7 +79,7 @@ func printed(t *testing.T, output string, parts ...string) {
 	}
 }
 
-func answering(status int) string {
+func pluginRespondingWith(status int) string {
 	return fmt.Sprintf("return { access = function(r) r:respond(%d) end }", status)
 }
 
@@ -87,130 +87,130 @@ func TestPlugins(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(product.PublicDir(t), "plugins")
 	d := newDaemon(t, "pluginDir: "+dir)
-	s := pluginSite{d.site(t), dir}
-	s.use("p", "name: p")
-	s.gateway("")
-	s.route("r", "", rule("/", "p"))
+	s := pluginSite{d.addSite(t), dir}
+	s.routeWithPlugin("p", "name: p")
+	s.applyGateway("")
+	s.applyHTTPRoute("r", "", ruleWithPolicies("/", "p"))
 	d.Start()
-	s.expect(get("/p"), "503")
-	s.reports("p", "PluginNotFound")
+	s.expectResponse(get("/p"), "503")
+	s.awaitProblem("p", "PluginNotFound")
 	product.Must(t, os.Mkdir(dir, 0o755))
 	reloads := s.Status(t).Reloads
 
-	s.versions()
-	s.applied()
-	s.countsPerPolicy()
-	s.requests()
+	s.testEdits()
+	s.testApplyCommands()
+	s.testCountersPerPolicy()
+	s.testRequestHandling()
 	if now := s.Status(t).Reloads; !maps.Equal(now, reloads) {
 		t.Errorf("reloads: %v, at first %v", now, reloads)
 	}
-	s.calls()
-	s.bouncer()
-	s.withOtherBlocks()
-	s.replacesBodies()
+	s.testOutgoingCalls()
+	s.testCrowdSecPlugin()
+	s.testWithCompressionAndCache()
+	s.testSetBody()
 
 	// The last good version of a broken plugin survives a restart, as does a plugin that was installed with `headgate apply`.
-	s.install("p", answering(201))
-	s.expect(get("/p"), "201")
-	s.install("p", "return {")
+	s.writePlugin("p", pluginRespondingWith(201))
+	s.expectResponse(get("/p"), "201")
+	s.writePlugin("p", "return {")
 	d.Stop()
 	d.Start()
 	s.edits.Add(1)
-	s.expect(get("/p"), "201")
-	s.expect(get("/applied"), "202")
+	s.expectResponse(get("/p"), "201")
+	s.expectResponse(get("/applied"), "202")
 }
 
 // testEdits edits a plugin's file. A version that does not load leaves the last good version in use, and a missing file fails closed.
-func (s pluginSite) versions() {
-	s.install("p", answering(201))
-	s.expect(get("/p"), "201")
+func (s pluginSite) testEdits() {
+	s.writePlugin("p", pluginRespondingWith(201))
+	s.expectResponse(get("/p"), "201")
 	for source, want := range map[string]string{
-		"return {\naccess = function(r) r:respond(202 end }": "p.lua:2",
-		"\n\nlocal pattern = '\\d' " + answering(202):        "p.lua:3", // only LuaJIT refuses this
-		"\n\n\nwhile true do end " + answering(202):          "p.lua:4",
+		"return {\naccess = function(r) r:respond(202 end }":     "p.lua:2",
+		"\n\nlocal pattern = '\\d' " + pluginRespondingWith(202): "p.lua:3", // only LuaJIT refuses this
+		"\n\n\nwhile true do end " + pluginRespondingWith(202):   "p.lua:4",
 	} {
-		s.install("p", source)
-		s.expect(get("/p"), "201")
-		printed(s.t, s.Output("status"), want, "InvalidPlugin", "the last good version of the plugin is still served")
+		s.writePlugin("p", source)
+		s.expectResponse(get("/p"), "201")
+		expectOutputContains(s.t, s.Output("status"), want, "InvalidPlugin", "the last good version of the plugin is still served")
 	}
 
-	s.install("p", `return { body = function(r, config, piece) return (piece:gsub('"web"', '"edited"')) end }`)
-	s.expect(get("/p"), "edited")
-	s.expect(get("http://"+s.routeHost+"/"), "edited")
-	s.install("p", `return { body = function() error("late") end }`)
-	s.expect(get("/p"), "closed")
+	s.writePlugin("p", `return { body = function(r, config, piece) return (piece:gsub('"web"', '"edited"')) end }`)
+	s.expectResponse(get("/p"), "edited")
+	s.expectResponse(get("http://"+s.routeHost+"/"), "edited")
+	s.writePlugin("p", `return { body = function() error("late") end }`)
+	s.expectResponse(get("/p"), "closed")
 
 	product.Must(s.t, os.Remove(filepath.Join(s.dir, "p.lua")))
 	s.edits.Add(1)
-	s.expect(get("/p"), "503")
-	s.expect(get("http://"+s.routeHost+"/"), "500")
+	s.expectResponse(get("/p"), "503")
+	s.expectResponse(get("http://"+s.routeHost+"/"), "500")
 }
 
 // testApplyCommands manages a plugin with `headgate apply`, `get`, `delete` and `rollback`.
-func (s pluginSite) applied() {
+func (s pluginSite) testApplyCommands() {
 	file := s.Path("applied.lua")
 	apply := func(source string) string {
 		product.Replace(s.t, file, source)
 		return s.Output("apply", "-f", file)
 	}
-	s.use("applied", "name: applied")
-	s.install("taken", answering(201))
-	s.settle()
-	printed(s.t, apply(answering(202)), "applied.lua: applied (version 1)")
-	s.expect(get("/applied"), "202")
-	printed(s.t, apply("\nreturn { access = "), "nothing is changed", "applied/applied.lua:2")
-	printed(s.t, apply("\n\nos.exit() "+answering(203)), "nothing is changed", "applied/applied.lua:3")
-	printed(s.t, s.Output("apply", "taken", "-f", file), "taken.lua defines it")
+	s.routeWithPlugin("applied", "name: applied")
+	s.writePlugin("taken", pluginRespondingWith(201))
+	s.awaitSync()
+	expectOutputContains(s.t, apply(pluginRespondingWith(202)), "applied.lua: applied (version 1)")
+	s.expectResponse(get("/applied"), "202")
+	expectOutputContains(s.t, apply("\nreturn { access = "), "nothing is changed", "applied/applied.lua:2")
+	expectOutputContains(s.t, apply("\n\nos.exit() "+pluginRespondingWith(203)), "nothing is changed", "applied/applied.lua:3")
+	expectOutputContains(s.t, s.Output("apply", "taken", "-f", file), "taken.lua defines it")
 
-	asAnsible := s.Command("apply", "-f", "-", "applied.lua")
-	asAnsible.Stdin = strings.NewReader(answering(203))
-	product.Must(s.t, asAnsible.Run())
-	s.expect(get("/applied"), "203")
-	printed(s.t, s.Output("get", "applied.lua"), answering(203))
-	printed(s.t, s.Output("delete", "-f", file), "deleted")
-	s.expect(get("/applied"), "503")
-	printed(s.t, s.Output("rollback", "applied.lua", "--to", "1"), "rolled back to 1")
-	s.expect(get("/applied"), "202")
+	fromStdin := s.Command("apply", "-f", "-", "applied.lua")
+	fromStdin.Stdin = strings.NewReader(pluginRespondingWith(203))
+	product.Must(s.t, fromStdin.Run())
+	s.expectResponse(get("/applied"), "203")
+	expectOutputContains(s.t, s.Output("get", "applied.lua"), pluginRespondingWith(203))
+	expectOutputContains(s.t, s.Output("delete", "-f", file), "deleted")
+	s.expectResponse(get("/applied"), "503")
+	expectOutputContains(s.t, s.Output("rollback", "applied.lua", "--to", "1"), "rolled back to 1")
+	s.expectResponse(get("/applied"), "202")
 }
 
 // testCountersPerPolicy uses one rate-limiting plugin in several policies. Each policy has its own configuration and counters.
-func (s pluginSite) countsPerPolicy() {
-	s.install("tenant", product.Read(s.t, "testdata/plugins/metered.lua"))
-	s.policy("tenants", "plugins: [{name: tenant, config: {perMinute: 2}}]")
-	s.ingress("metered", "/metered", "tenants")
-	s.policy("other", "plugins: [{name: tenant, config: {perMinute: 1}}], except: [{path: /other/open}]")
-	s.ingress("other", "/other", "other")
-	s.use("wrong", "name: tenant, config: {perMinut: 1}")
+func (s pluginSite) testCountersPerPolicy() {
+	s.writePlugin("tenant", product.Read(s.t, "testdata/plugins/metered.lua"))
+	s.applyPolicy("tenants", "plugins: [{name: tenant, config: {perMinute: 2}}]")
+	s.applyIngress("metered", "/metered", "tenants")
+	s.applyPolicy("other", "plugins: [{name: tenant, config: {perMinute: 1}}], except: [{path: /other/open}]")
+	s.applyIngress("other", "/other", "other")
+	s.routeWithPlugin("wrong", "name: tenant, config: {perMinut: 1}")
 	for _, want := range []string{"web", "web", "429"} { // the workers share the counter
-		s.expect(get("/metered", "X-Tenant: acme"), want)
+		s.expectResponse(get("/metered", "X-Tenant: acme"), want)
 	}
-	s.expect(get("/other", "X-Tenant: acme"), "web")
-	s.expect(get("/other/open"), "web")
-	s.expect(get("/wrong", "X-Tenant: acme"), "503")
-	s.reports("wrong", "spec.plugins[0].config.perMinut")
-	printed(s.t, s.Output("explain", "http://"+s.host+"/metered"), "plugin tenant of policy "+s.namespace+"/tenants")
+	s.expectResponse(get("/other", "X-Tenant: acme"), "web")
+	s.expectResponse(get("/other/open"), "web")
+	s.expectResponse(get("/wrong", "X-Tenant: acme"), "503")
+	s.awaitProblem("wrong", "spec.plugins[0].config.perMinut")
+	expectOutputContains(s.t, s.Output("explain", "http://"+s.host+"/metered"), "plugin tenant of policy "+s.namespace+"/tenants")
 }
 
 // testRequestHandling checks that identity headers set by a plugin reach the backend, that a waiting request keeps its version of a
 // plugin that is replaced meanwhile, that an endless loop fails only its own request, and that a plugin can edit a streamed body.
-func (s pluginSite) requests() {
+func (s pluginSite) testRequestHandling() {
 	arrived, release := make(chan struct{}), make(chan struct{})
 	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { close(arrived); <-release }))
 	s.t.Cleanup(slow.Close)
-	waiting := func(version string) string {
+	waitingPlugin := func(version string) string {
 		return `return { schema = { url = { type = "url" } },
 			access = function(r, config) while r:arg("loop") do end if r:arg("wait") then assert(r:call(config.url, { timeout = 60 })) end end,
 			header = function(r) r:set_response_header("X-Version", "` + version + `") end }`
 	}
-	s.install("waiting", waiting("1"))
-	s.use("waiting", "name: waiting, config: {url: '"+slow.URL+"'}")
-	s.install("user", `return { access = function(r) r:set_header("Remote-User", "alice") r:set_header("X-Forwarded-User", "alice") end }`)
-	s.use("user", "name: user")
-	s.install("banner", product.Read(s.t, "../../../examples/plugins/banner.lua"))
-	s.use("banner", "name: banner, config: {html: '!'}")
-	s.settle()
+	s.writePlugin("waiting", waitingPlugin("1"))
+	s.routeWithPlugin("waiting", "name: waiting, config: {url: '"+slow.URL+"'}")
+	s.writePlugin("user", `return { access = function(r) r:set_header("Remote-User", "alice") r:set_header("X-Forwarded-User", "alice") end }`)
+	s.routeWithPlugin("user", "name: user")
+	s.writePlugin("banner", product.Read(s.t, "../../../examples/plugins/banner.lua"))
+	s.routeWithPlugin("banner", "name: banner, config: {html: '!'}")
+	s.awaitSync()
 
-	if got := s.expect(get("/user", "Remote-User: root"), "web").Body; strings.Count(got, "alice") != 2 || strings.Contains(got, "root") {
+	if got := s.expectResponse(get("/user", "Remote-User: root"), "web").Body; strings.Count(got, "alice") != 2 || strings.Contains(got, "root") {
 		s.t.Errorf("the backend gets %s", got)
 	}
 	done := make(chan httpclient.Response, 1)
@@ -220,11 +220,11 @@ func (s pluginSite) requests() {
 	case got := <-done:
 		s.t.Fatalf("the plugin has not called: %s", got)
 	}
-	s.install("waiting", waiting("2"))
+	s.writePlugin("waiting", waitingPlugin("2"))
 	for range 4 {
-		s.expect(get("/waiting?loop=1"), "500")
+		s.expectResponse(get("/waiting?loop=1"), "500")
 	}
-	newer := s.expect(get("/waiting"), "web")
+	newer := s.expectResponse(get("/waiting"), "web")
 	close(release)
 	if older := <-done; older.String() != "web" || older.Header.Get("X-Version") != "1" || newer.Header.Get("X-Version") != "2" {
 		s.t.Errorf("in flight: %s, %v; afterwards: %v", older, older.Header, newer.Header)
@@ -232,21 +232,21 @@ func (s pluginSite) requests() {
 
 	// The plugin inserts its banner before </body>, even though that tag is split between two chunks.
 	page := strings.Repeat("x", 200_000)
-	s.backend("pages", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	s.startBackend("pages", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "text/html")
 		for _, piece := range []string{page + "</bo", "dy></html>"} {
 			_, _ = io.WriteString(w, piece)
 			_ = http.NewResponseController(w).Flush()
 		}
 	}))
-	s.route("pages", "", strings.Replace(rule("/page", "banner"), "name: web", "name: pages", 1))
-	if got := s.expect(get("http://"+s.routeHost+"/page"), "200").Body; got != page+"!</body></html>" {
+	s.applyHTTPRoute("pages", "", strings.Replace(ruleWithPolicies("/page", "banner"), "name: web", "name: pages", 1))
+	if got := s.expectResponse(get("http://"+s.routeHost+"/page"), "200").Body; got != page+"!</body></html>" {
 		s.t.Errorf("the page has %d bytes, and ends in %q", len(got), got[max(0, len(got)-30):])
 	}
 }
 
 // testOutgoingCalls checks that a plugin's HTTPS calls verify the server's CA and name, and cannot go to forbidden addresses.
-func (s pluginSite) calls() {
+func (s pluginSite) testOutgoingCalls() {
 	authority := product.Issue(s.t, nil, "authority")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, authority, "service", "service."+s.namespace+".svc")}}
@@ -256,31 +256,31 @@ func (s pluginSite) calls() {
 	for _, name := range []string{"service", "misnamed"} {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
 	}
-	s.configMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
-	s.install("ask", `return { schema = { url = { type = "url" } }, access = function(r, config) r:respond(assert(r:call(config.url)).status) end }`)
-	s.use("verified", "name: ask, ca: ca, config: {url: 'https://service.$NAMESPACE.svc:80'}")
-	s.use("untrusted", "name: ask, config: {url: 'https://service.$NAMESPACE.svc:80'}")
-	s.use("misnamed", "name: ask, ca: ca, config: {url: 'https://misnamed.$NAMESPACE.svc:80'}")
-	s.use("denied", "name: ask, config: {url: '"+strings.Replace(server.URL, "127.0.0.1", "0.0.0.0", 1)+"'}")
-	s.await(get("/verified"), "418")
-	s.expect(get("/untrusted"), "502")
-	s.expect(get("/misnamed"), "502")
-	s.expect(get("/denied"), "503")
-	s.reports("denied", "AddressRefused")
+	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
+	s.writePlugin("ask", `return { schema = { url = { type = "url" } }, access = function(r, config) r:respond(assert(r:call(config.url)).status) end }`)
+	s.routeWithPlugin("verified", "name: ask, ca: ca, config: {url: 'https://service.$NAMESPACE.svc:80'}")
+	s.routeWithPlugin("untrusted", "name: ask, config: {url: 'https://service.$NAMESPACE.svc:80'}")
+	s.routeWithPlugin("misnamed", "name: ask, ca: ca, config: {url: 'https://misnamed.$NAMESPACE.svc:80'}")
+	s.routeWithPlugin("denied", "name: ask, config: {url: '"+strings.Replace(server.URL, "127.0.0.1", "0.0.0.0", 1)+"'}")
+	s.awaitResponse(get("/verified"), "418")
+	s.expectResponse(get("/untrusted"), "502")
+	s.expectResponse(get("/misnamed"), "502")
+	s.expectResponse(get("/denied"), "503")
+	s.awaitProblem("denied", "AddressRefused")
 }
 
 // testWithCompressionAndCache combines plugins with other features of a policy:
 //   - A plugin that reads the response body hides Accept-Encoding from the backend, but the gateway still compresses the response.
 //   - If a plugin reads a header or cookie to check a user, the cache keeps separate entries per user.
-func (s pluginSite) withOtherBlocks() {
-	s.install("plain", `return { body = function(r, config, piece) assert(not piece:find("gzip")) end }`)
-	s.policy("plain", "plugins: [{name: plain}], compress: true")
-	s.ingress("plain", "/plain", "plain")
+func (s pluginSite) testWithCompressionAndCache() {
+	s.writePlugin("plain", `return { body = function(r, config, piece) assert(not piece:find("gzip")) end }`)
+	s.applyPolicy("plain", "plugins: [{name: plain}], compress: true")
+	s.applyIngress("plain", "/plain", "plain")
 	reads := map[string]string{"one": `r:header("X-Badge")`, "all": `r:headers()["x-badge"]`, "cookie": `r:cookie("badge")`}
 	for name, read := range reads {
-		s.install(name, "return { access = function(r) if not "+read+" then r:respond(401) end end }")
-		s.policy(name, "plugins: [{name: "+name+"}], cache: {ttl: 1h, ignoreCookies: [badge]}")
-		s.ingress(name, "/"+name, name)
+		s.writePlugin(name, "return { access = function(r) if not "+read+" then r:respond(401) end end }")
+		s.applyPolicy(name, "plugins: [{name: "+name+"}], cache: {ttl: 1h, ignoreCookies: [badge]}")
+		s.applyIngress(name, "/"+name, name)
 	}
 	s.eventually(func() error {
 		if got := s.send(get("/plain", "Accept-Encoding: gzip")); got.Err != nil || got.Header.Get("Content-Encoding") != "gzip" {
@@ -301,15 +301,15 @@ func (s pluginSite) withOtherBlocks() {
 				s.t.Errorf("%s: %s gets %s", name, user, got.Body)
 			}
 		}
-		s.expect(get("/"+name), "401")
+		s.expectResponse(get("/"+name), "401")
 	}
 }
 
 // testSetBody replaces request bodies that `headgate plugin test` cannot simulate: HTTP/2, chunked, and buffered on disk.
-func (s pluginSite) replacesBodies() {
-	s.install("short", `return { access = function(r) r:set_body("new") end }`)
-	s.use("short", "name: short")
-	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func (s pluginSite) testSetBody() {
+	s.writePlugin("short", `return { access = function(r) r:set_body("new") end }`)
+	s.routeWithPlugin("short", "name: short")
+	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // a read error shows up as a wrong body
 		_, _ = fmt.Fprintf(w, "%d %s", r.ContentLength, body)
 	}))

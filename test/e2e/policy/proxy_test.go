@@ -16,7 +16,7 @@ import (
 func TestProxyAndCompress(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		switch r.URL.RawQuery {
 		case "hang":
@@ -27,15 +27,15 @@ func TestProxyAndCompress(t *testing.T) {
 		w.Header().Set("X-Length", fmt.Sprint(r.ContentLength))
 		fmt.Fprint(w, strings.Repeat("text ", 200))
 	}))
-	s.policy("site", "compress: true, proxy: {maxBodySize: 2MiB, headerBuffer: 64KiB, bufferRequests: true}")
-	s.policy("other", "compress: false, proxy: {idleTimeout: 1s}")
-	s.ingress("web", "/", "site")
-	s.ingress("own", "/own", "site", "proxy-body-size", "1k")
-	s.gateway("site")
-	s.route("web", "", rule("/"), rule("/other", "other"),
+	s.applyPolicy("site", "compress: true, proxy: {maxBodySize: 2MiB, headerBuffer: 64KiB, bufferRequests: true}")
+	s.applyPolicy("other", "compress: false, proxy: {idleTimeout: 1s}")
+	s.applyIngress("web", "/", "site")
+	s.applyIngress("own", "/own", "site", "proxy-body-size", "1k")
+	s.applyGateway("site")
+	s.applyHTTPRoute("web", "", ruleWithPolicies("/"), ruleWithPolicies("/other", "other"),
 		"{matches: [{path: {value: /timed}}], timeouts: {request: 1h}, backendRefs: [{name: web, port: 80}]}")
-	routes := "http://" + s.routeHost
-	s.await(get(routes+"/?header"), "200")
+	httpRouteURL := "http://" + s.routeHost
+	s.awaitResponse(get(httpRouteURL+"/?header"), "200")
 
 	// With Expect: 100-continue, the client receives a 413 before it sends the body, which avoids a race with the closing connection.
 	upload := func(url string, bytes int) httpclient.Request {
@@ -45,34 +45,34 @@ func TestProxyAndCompress(t *testing.T) {
 			Method: http.MethodPost, URL: url, Body: strings.Repeat("a", bytes), Header: []string{"Expect: 100-continue"}, Via: via,
 		}
 	}
-	for _, url := range []string{"/", routes + "/", routes + "/timed"} {
-		s.expect(get(url+"?header"), "200")
-		s.expect(upload(url, 2<<20), "200")
-		s.expect(upload(url, 2<<20+1), "413")
-		if h := s.expect(get(url, "Accept-Encoding: gzip"), "200").Header; h.Get("Content-Encoding") != "gzip" ||
+	for _, url := range []string{"/", httpRouteURL + "/", httpRouteURL + "/timed"} {
+		s.expectResponse(get(url+"?header"), "200")
+		s.expectResponse(upload(url, 2<<20), "200")
+		s.expectResponse(upload(url, 2<<20+1), "413")
+		if h := s.expectResponse(get(url, "Accept-Encoding: gzip"), "200").Header; h.Get("Content-Encoding") != "gzip" ||
 			h.Get("Vary") != "Accept-Encoding" {
 			t.Errorf("%s has %v", url, h)
 		}
 	}
-	s.expect(upload("/own", 2<<10), "413") // the Ingress's annotation overrides the policy
+	s.expectResponse(upload("/own", 2<<10), "413") // the Ingress's annotation overrides the policy
 
 	// The rule's block replaces the Gateway's block entirely. So /other streams request bodies (length -1), and has the default header
 	// buffer.
 	for path, length := range map[string]string{"/": "3", "/other": "-1"} {
-		r := upload(routes+path, 3)
+		r := upload(httpRouteURL+path, 3)
 		r.Via = httpclient.WithoutLength(r.Via)
-		if got := s.await(r, "200").Header.Get("X-Length"); got != length {
+		if got := s.awaitResponse(r, "200").Header.Get("X-Length"); got != length {
 			t.Errorf("the backend of %s has got a body of length %s; want %s", path, got, length)
 		}
 	}
-	s.expect(get(routes+"/other?hang"), "504")
-	s.await(get(routes+"/other?header"), "502")
-	if h := s.await(get(routes+"/other", "Accept-Encoding: gzip"), "200").Header; h.Get("Content-Encoding") != "" {
+	s.expectResponse(get(httpRouteURL+"/other?hang"), "504")
+	s.awaitResponse(get(httpRouteURL+"/other?header"), "502")
+	if h := s.awaitResponse(get(httpRouteURL+"/other", "Accept-Encoding: gzip"), "200").Header; h.Get("Content-Encoding") != "" {
 		t.Errorf("compress: false gives %v", h)
 	}
 
 	// After an invalid edit, the last good version of the policy stays in use.
-	s.policy("site", "compress: true, proxy: {maxBodySize: 2m}")
-	s.reports("site", "is not a size")
-	s.expect(upload("/", 2<<20), "200")
+	s.applyPolicy("site", "compress: true, proxy: {maxBodySize: 2m}")
+	s.awaitProblem("site", "is not a size")
+	s.expectResponse(upload("/", 2<<20), "200")
 }

@@ -20,10 +20,10 @@ import (
 
 // awaitResource waits until the daemon's status lists a matching resource. A resource is anything that can run out, such as
 // connections, disk space or a store in shared memory.
-func (s *site) awaitResource(kind string, holds func(admin.Resource) bool) {
+func (s *site) awaitResource(kind string, matches func(admin.Resource) bool) {
 	s.t.Helper()
 	s.Await(s.t, "the status shows the use of "+kind, func(status admin.Status) bool {
-		return slices.ContainsFunc(status.Resources, func(r admin.Resource) bool { return r.Kind == kind && holds(r) })
+		return slices.ContainsFunc(status.Resources, func(r admin.Resource) bool { return r.Kind == kind && matches(r) })
 	})
 }
 
@@ -35,7 +35,7 @@ func TestResourcesAreReported(t *testing.T) {
 		"disk": "runtimeDir", "body-space": "bodySpace", "shared-dict": "peers", "store": "logouts",
 	} {
 		s.awaitResource(kind, func(r admin.Resource) bool { return r.Name == name })
-		s.counts(fmt.Sprintf("headgate_resource_exhausted{name=%q,resource=%q} 0", name, kind))
+		s.awaitMetric(fmt.Sprintf("headgate_resource_exhausted{name=%q,resource=%q} 0", name, kind))
 	}
 	t.Log(s.Output("status"))
 }
@@ -50,7 +50,7 @@ func (s *site) floodFromManyClients(clients int) {
 			via := s.transport("")
 			defer via.CloseIdleConnections()
 			for client := first; client < clients; client += connections {
-				s.expect(httpclient.Request{URL: "/", Via: via, Header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}}, "web")
+				s.expectResponse(httpclient.Request{URL: "/", Via: via, Header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}}, "web")
 			}
 		})
 	}
@@ -63,9 +63,9 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
 	d.Start()
-	quiet := d.site(t)
+	quiet := d.addSite(t)
 	arrived := make(chan struct{}, 2)
-	quiet.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	quiet.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/breaker":
 			w.WriteHeader(http.StatusInternalServerError)
@@ -74,10 +74,10 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 			<-t.Context().Done()
 		}
 	}))
-	quiet.policy("breaker", "breaker: {minRequests: 1, pause: 1h}")
+	quiet.applyPolicy("breaker", "breaker: {minRequests: 1, pause: 1h}")
 	const burst = 10
-	quiet.ingress("rate", "/rate", "", "limit-rpm", "1", "limit-burst-multiplier", strconv.Itoa(burst-1))
-	admitted := func(from string) (count int) {
+	quiet.applyIngress("rate", "/rate", "", "limit-rpm", "1", "limit-burst-multiplier", strconv.Itoa(burst-1))
+	countAdmitted := func(from string) (count int) {
 		for range 2 * burst {
 			if quiet.send(httpclient.Request{URL: "/rate", From: from}).Status == http.StatusOK {
 				count++
@@ -85,40 +85,40 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 		}
 		return count
 	}
-	quiet.ingress("breaker", "/breaker", "breaker")
-	quiet.ingress("single", "/single", "", "limit-connections", "1", "proxy-read-timeout", "600")
+	quiet.applyIngress("breaker", "/breaker", "breaker")
+	quiet.applyIngress("single", "/single", "", "limit-connections", "1", "proxy-read-timeout", "600")
 
 	// Each client of the noisy namespace creates 16 counters in each of 16 policies.
-	noisy := d.site(t)
+	noisy := d.addSite(t)
 	var limits, policies []string
 	for i := range 16 {
 		limits = append(limits, fmt.Sprintf("{requests: 1, per: minute, ipv6Prefix: %d}", 100+i))
 		policies = append(policies, fmt.Sprint("limits-", i))
 	}
 	for _, name := range policies {
-		noisy.policy(name, "limits: ["+strings.Join(limits, ", ")+"]")
+		noisy.applyPolicy(name, "limits: ["+strings.Join(limits, ", ")+"]")
 	}
-	noisy.ingress("web", "/", strings.Join(policies, ","))
-	noisy.await(get("/"), "web")
+	noisy.applyIngress("web", "/", strings.Join(policies, ","))
+	noisy.awaitResponse(get("/"), "web")
 
-	quiet.await(get("/breaker"), "500")
+	quiet.awaitResponse(get("/breaker"), "500")
 	go quiet.send(get("/single/hang"))
 	product.Until(t, "a request is in flight", func() bool { return len(arrived) > 0 })
 	began := time.Now()
-	before := admitted("")
+	before := countAdmitted("")
 	noisy.floodFromManyClients(1200)
-	after := admitted("")
-	newcomer := admitted("127.0.0.2")
+	after := countAdmitted("")
+	newcomer := countAdmitted("127.0.0.2")
 	// A client earns one request per minute, and the flood can take that long. An evicted bucket would admit a second burst.
-	most := burst + int(time.Since(began).Minutes())
-	if before < burst || before+after > most {
-		t.Errorf("%d requests were admitted before the flood and %d after it, want %d before and at most %d in all", before, after, burst, most)
+	maxAdmitted := burst + int(time.Since(began).Minutes())
+	if before < burst || before+after > maxAdmitted {
+		t.Errorf("%d requests were admitted before the flood and %d after it, want %d before and at most %d in all", before, after, burst, maxAdmitted)
 	}
-	if newcomer < burst || newcomer > most {
-		t.Errorf("%d requests of a new client were admitted, want %d to %d", newcomer, burst, most)
+	if newcomer < burst || newcomer > maxAdmitted {
+		t.Errorf("%d requests of a new client were admitted, want %d to %d", newcomer, burst, maxAdmitted)
 	}
-	quiet.expect(get("/breaker"), "503")
-	quiet.expect(get("/single"), "503")
+	quiet.expectResponse(get("/breaker"), "503")
+	quiet.expectResponse(get("/single"), "503")
 
 	noisy.awaitResource("store", func(r admin.Resource) bool { return r.State == admin.ResourceLow && r.Percent() <= 100 })
 	for _, text := range []string{d.Output("status"), d.Output("top", "--once")} {
@@ -150,21 +150,21 @@ func TestSlowDownloadsStayWithinTheBodySpace(t *testing.T) {
 	const namespaceShare = 4 << 20
 	d := newDaemon(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, bodySpace: 16MiB}")
 	d.Start()
-	files := d.site(t)
+	files := d.addSite(t)
 	content := make([]byte, 24<<20)
-	files.backend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	files.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Accel-Buffering", "yes")
 		if r.URL.RawQuery != "chunked" {
 			w.Header().Set("Content-Length", strconv.Itoa(len(content)))
 		}
 		_, _ = w.Write(content)
 	}))
-	files.ingress("plain", "/plain", "", "proxy-buffering", "on")
-	files.ingress("filtered", "/filtered", "", "proxy-buffering", "on", "limit-connections", "10")
-	files.ingress("unbuffered", "/unbuffered", "")
-	neighbor := d.site(t)
-	neighbor.ingress("web", "/", "")
-	neighbor.await(get("/"), "web")
+	files.applyIngress("plain", "/plain", "", "proxy-buffering", "on")
+	files.applyIngress("filtered", "/filtered", "", "proxy-buffering", "on", "limit-connections", "10")
+	files.applyIngress("unbuffered", "/unbuffered", "")
+	neighbor := d.addSite(t)
+	neighbor.applyIngress("web", "/", "")
+	neighbor.awaitResponse(get("/"), "web")
 
 	var downloads []io.Reader
 	for _, path := range []string{"/plain?chunked", "/plain", "/plain", "/filtered", "/filtered?chunked", "/unbuffered"} {
@@ -175,7 +175,7 @@ func TestSlowDownloadsStayWithinTheBodySpace(t *testing.T) {
 	workers := d.Status(t).Proxy.Workers
 	product.Until(t, "responses are buffered on disk", func() bool { return bufferedBytes(workers) > namespaceShare/2 })
 	files.awaitResource("body-space", func(r admin.Resource) bool { return strings.Contains(r.String(), files.namespace) })
-	neighbor.expect(httpclient.Request{Method: http.MethodPost, URL: "/", Body: strings.Repeat("x", 900_000)}, "web")
+	neighbor.expectResponse(httpclient.Request{Method: http.MethodPost, URL: "/", Body: strings.Repeat("x", 900_000)}, "web")
 	for i, download := range downloads {
 		if used := bufferedBytes(workers); used > namespaceShare {
 			t.Errorf("responses take %d bytes of the disk, want at most %d", used, namespaceShare)

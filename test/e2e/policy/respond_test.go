@@ -8,19 +8,19 @@ import (
 
 // A policy's block "respond" returns a fixed response, even on a rule without a backend. The body is sent literally, without expanding
 // variables, and access control such as an IP allow-list still runs first.
-func TestAFixedAnswerNeedsNoBackendAndFollowsTheChecks(t *testing.T) {
+func TestFixedResponseNeedsNoBackendAndRunsAfterAccessControl(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.policy("teapot", `respond: {status: 418, body: '{"tea": "$host"}', contentType: application/json}, `+onlyOffice)
-	s.policy("empty", "respond: {status: 204}")
-	s.gateway("")
-	s.route("fixed", "teapot", "{}") // name, policy and an empty rule
-	s.ingress("fixed", "/", "empty") // name, path and policy
+	s.applyPolicy("teapot", `respond: {status: 418, body: '{"tea": "$host"}', contentType: application/json}, `+onlyOffice)
+	s.applyPolicy("empty", "respond: {status: 204}")
+	s.applyGateway("")
+	s.applyHTTPRoute("fixed", "teapot", "{}") // name, policy and an empty rule
+	s.applyIngress("fixed", "/", "empty")     // name, path and policy
 
-	s.await(get("/"), "204")
+	s.awaitResponse(get("/"), "204")
 	teapot := httpclient.Request{URL: "http://" + s.routeHost, From: officeAddress}
-	if got := s.await(teapot, "418"); got.Body != `{"tea": "$host"}` || got.Header.Get("Content-Type") != "application/json" {
+	if got := s.awaitResponse(teapot, "418"); got.Body != `{"tea": "$host"}` || got.Header.Get("Content-Type") != "application/json" {
 		t.Errorf("got %q with %v", got.Body, got.Header)
 	}
-	s.expect(get(teapot.URL), "403") // this client is not on the allow-list
+	s.expectResponse(get(teapot.URL), "403") // this client is not on the allow-list
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // startNXDomainDNS starts a DNS server that reports every name as nonexistent, and returns its address.
-func missingNames(t *testing.T) string {
+func startNXDomainDNS(t *testing.T) string {
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	product.Must(t, err)
 	server := &dns.Server{PacketConn: socket, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
@@ -37,10 +37,10 @@ func missingNames(t *testing.T) string {
 //
 // It has no login page. Instead, a test makes up the authorization code "<nonce> <n>", and gets an ID token for a user who is in the
 // group "staff" and in n other groups.
-type clusterProvider struct {
+type fakeOIDCProvider struct {
 	*keyServer
 	// lifetimeSeconds is the lifetime of new access tokens. issued numbers the tokens, so that a test can see a refresh.
-	seconds, issued atomic.Int32
+	lifetimeSeconds, issued atomic.Int32
 }
 
 // groupIDs returns count IDs of 36 characters, as Microsoft Entra ID uses them, followed by "staff".
@@ -52,7 +52,7 @@ func groupIDs(count int) []string {
 	return append(groups, "staff")
 }
 
-func (p *clusterProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *fakeOIDCProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	issuer := r.Header.Get("X-Forwarded-Proto") + "://" + r.Host
 	switch r.URL.Path {
 	case "/.well-known/openid-configuration":
@@ -61,7 +61,7 @@ func (p *clusterProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			"token_endpoint": issuer + "/token", "end_session_endpoint": issuer + "/logout",
 		})
 	case "/token":
-		response := map[string]any{"access_token": fmt.Sprint("access-", p.issued.Add(1)), "expires_in": p.seconds.Load()}
+		response := map[string]any{"access_token": fmt.Sprint("access-", p.issued.Add(1)), "expires_in": p.lifetimeSeconds.Load()}
 		var nonce string
 		var groups int
 		// a refresh has no code, and gets only an access token
@@ -77,33 +77,33 @@ func (p *clusterProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // startOIDCProvider starts the provider as the Service "id", and stores the gateway's client credentials in the Secret "sso".
-func (s *site) provider() *clusterProvider {
-	p := &clusterProvider{keyServer: newKeyServer(s.t, "")}
-	p.seconds.Store(3600)
-	s.backend("id", p)
-	s.secret("sso", "clientID", "edge", "clientSecret", strings.Repeat("s", 32))
+func (s *site) startOIDCProvider() *fakeOIDCProvider {
+	p := &fakeOIDCProvider{keyServer: newKeyServer(s.t, "")}
+	p.lifetimeSeconds.Store(3600)
+	s.startBackend("id", p)
+	s.applySecret("sso", "clientID", "edge", "clientSecret", strings.Repeat("s", 32))
 	return p
 }
 
 // oidcLoginSpec returns the policy YAML for a login at that provider, with extra fields for its oidc block. The issuer's name does not
 // resolve, so the gateway has to use internalURL.
-func loginAtService(fields string) string {
+func oidcLoginSpec(fields string) string {
 	return `authenticate: [{oidc: {issuer: "https://id.example.test", internalURL: "http://id.$NAMESPACE.svc", secret: sso, ` + fields + `}}]`
 }
 
 // browser is a test client that stores cookies.
-type visitor struct {
+type browser struct {
 	*site
 	jar http.CookieJar
 }
 
-func (s *site) visitor() visitor {
+func (s *site) newBrowser() browser {
 	jar, _ := cookiejar.New(nil) // it never fails
-	return visitor{s, jar}
+	return browser{s, jar}
 }
 
 // cookieHeader returns the Cookie header line that the browser would send to a URL.
-func (v visitor) cookieHeader(page string) string {
+func (v browser) cookieHeader(page string) string {
 	var pairs []string
 	for _, cookie := range v.jar.Cookies(v.parse(page)) {
 		pairs = append(pairs, cookie.String())
@@ -111,16 +111,16 @@ func (v visitor) cookieHeader(page string) string {
 	return "Cookie: " + strings.Join(pairs, "; ")
 }
 
-func (v visitor) parse(page string) *url.URL {
+func (v browser) parse(page string) *url.URL {
 	parsed, err := url.Parse(page)
 	product.Must(v.t, err)
 	return parsed
 }
 
 // load requests a page until the result is want, which is a status or the name of a backend. It stores the response's cookies.
-func (v visitor) load(page, want string, headers ...string) httpclient.Response {
+func (v browser) load(page, want string, headers ...string) httpclient.Response {
 	v.t.Helper()
-	got := v.await(get(page, slices.Concat(headers, []string{"Accept: text/html", v.cookieHeader(page)})...), want)
+	got := v.awaitResponse(get(page, slices.Concat(headers, []string{"Accept: text/html", v.cookieHeader(page)})...), want)
 	cookies := got.Cookies()
 	for _, cookie := range cookies {
 		if size := len(cookie.Name + cookie.Value); size > 4096 {
@@ -133,7 +133,7 @@ func (v visitor) load(page, want string, headers ...string) httpclient.Response 
 
 // beginLogin opens a page without a session, which starts a login. It returns the callback URL to which the provider would redirect a
 // user with the given number of extra groups.
-func (v visitor) begin(origin string, groups int) string {
+func (v browser) beginLogin(origin string, groups int) string {
 	v.t.Helper()
 	query := v.parse(v.load(origin+"/", "303").Header.Get("Location")).Query()
 	code := fmt.Sprint(query.Get("nonce"), " ", groups)
@@ -141,8 +141,8 @@ func (v visitor) begin(origin string, groups int) string {
 }
 
 // logIn completes a login, loads the page again, and returns the backend's response.
-func (v visitor) logIn(origin string, groups int) httpclient.Response {
+func (v browser) logIn(origin string, groups int) httpclient.Response {
 	v.t.Helper()
-	v.load(v.begin(origin, groups), "303")
+	v.load(v.beginLogin(origin, groups), "303")
 	return v.load(origin+"/", "web")
 }

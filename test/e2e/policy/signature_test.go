@@ -39,7 +39,7 @@ var webhookSigners = map[string]func(secret, body string, at time.Time) []string
 }
 
 // respondWithBodyDigest responds with the SHA-256 of the request body, so that a test can check that the body arrived intact.
-func digestOfBody(w http.ResponseWriter, r *http.Request) {
+func respondWithBodyDigest(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	_, _ = fmt.Fprintf(w, "%x", sha256.Sum256(body))
 }
@@ -48,33 +48,33 @@ func digestOfBody(w http.ResponseWriter, r *http.Request) {
 func TestSignedWebhooks(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.backend("web", http.HandlerFunc(digestOfBody))
-	s.secret("hook", "secret", signingSecret+"\n", "previous", formerSecret)
+	s.startBackend("web", http.HandlerFunc(respondWithBodyDigest))
+	s.applySecret("hook", "secret", signingSecret+"\n", "previous", formerSecret)
 	for style := range webhookSigners {
-		s.policy(style, "authenticate: [{hmac: {secret: hook, style: "+style+"}}]")
-		s.ingress(style, "/"+style, style)
+		s.applyPolicy(style, "authenticate: [{hmac: {secret: hook, style: "+style+"}}]")
+		s.applyIngress(style, "/"+style, style)
 	}
 	for style, sign := range webhookSigners {
-		send := func(body string, headers ...string) httpclient.Request {
+		webhook := func(body string, headers ...string) httpclient.Request {
 			return httpclient.Request{Method: http.MethodPost, URL: "/" + style, Body: body, Header: headers}
 		}
-		s.await(send("{}"), "401")
-		right := sign(signingSecret, "{}", time.Now())
-		s.expect(send("{}", right...), "200")
-		s.expect(send("{}", sign(formerSecret, "{}", time.Now())...), "200")
-		s.expect(send("", sign(signingSecret, "", time.Now())...), "200")
-		s.challenges(s.expect(send("{} ", right...), "401"), `HMAC style="`+style+`"`)
-		s.expect(send("", right...), "401")
-		s.expect(send("{}", sign("whsec_b3RoZXI=", "{}", time.Now())...), "401")
-		s.expect(send("{}", append(right, right[0])...), "401")
-		name, value, _ := strings.Cut(right[0], ": ")
+		s.awaitResponse(webhook("{}"), "401")
+		validHeaders := sign(signingSecret, "{}", time.Now())
+		s.expectResponse(webhook("{}", validHeaders...), "200")
+		s.expectResponse(webhook("{}", sign(formerSecret, "{}", time.Now())...), "200")
+		s.expectResponse(webhook("", sign(signingSecret, "", time.Now())...), "200")
+		s.expectAuthChallenges(s.expectResponse(webhook("{} ", validHeaders...), "401"), `HMAC style="`+style+`"`)
+		s.expectResponse(webhook("", validHeaders...), "401")
+		s.expectResponse(webhook("{}", sign("whsec_b3RoZXI=", "{}", time.Now())...), "401")
+		s.expectResponse(webhook("{}", append(validHeaders, validHeaders[0])...), "401")
+		name, value, _ := strings.Cut(validHeaders[0], ": ")
 		for _, wrong := range []string{"", "sha256=", "t=,v1=", "v1,", value[:len(value)-12]} {
-			s.expect(send("{}", append([]string{name + ": " + wrong}, right[1:]...)...), "401")
+			s.expectResponse(webhook("{}", append([]string{name + ": " + wrong}, validHeaders[1:]...)...), "401")
 		}
 		// The timestamp must be close to the current time. GitHub's signatures have none.
-		for _, off := range []time.Duration{-time.Hour, time.Hour} {
+		for _, clockSkew := range []time.Duration{-time.Hour, time.Hour} {
 			if style != "github" {
-				s.expect(send("{}", sign(signingSecret, "{}", time.Now().Add(off))...), "401")
+				s.expectResponse(webhook("{}", sign(signingSecret, "{}", time.Now().Add(clockSkew))...), "401")
 			}
 		}
 	}
@@ -84,16 +84,16 @@ func TestSignedWebhooks(t *testing.T) {
 func TestTheSignatureCoversAnyBody(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.backend("web", http.HandlerFunc(digestOfBody))
-	s.secret("hook", "secret", signingSecret)
-	s.policy("hook", "authenticate: [{hmac: {secret: hook, style: github}}]")
-	s.ingress("hook", "/", "hook", "proxy-body-size", "4m")
-	s.ingress("streamed", "/streamed", "hook", "proxy-body-size", "4m", "proxy-request-buffering", "off")
-	s.gateway("")
-	s.route("hook", "hook", rule("/"))
+	s.startBackend("web", http.HandlerFunc(respondWithBodyDigest))
+	s.applySecret("hook", "secret", signingSecret)
+	s.applyPolicy("hook", "authenticate: [{hmac: {secret: hook, style: github}}]")
+	s.applyIngress("hook", "/", "hook", "proxy-body-size", "4m")
+	s.applyIngress("streamed", "/streamed", "hook", "proxy-body-size", "4m", "proxy-request-buffering", "off")
+	s.applyGateway("")
+	s.applyHTTPRoute("hook", "hook", ruleWithPolicies("/"))
 
 	for _, url := range []string{"http://" + s.host + "/", "https://" + s.host + "/", "https://" + s.host + "/streamed", "http://" + s.routeHost + "/"} {
-		s.await(get(url), "401")
+		s.awaitResponse(get(url), "401")
 		for _, size := range []int{100, 2<<20 + 100} { // the large body is buffered on disk and hashed in two steps
 			body := strings.Repeat("0123456789", size/10)
 			signed := webhookSigners["github"](signingSecret, body, time.Time{})
@@ -104,8 +104,8 @@ func TestTheSignatureCoversAnyBody(t *testing.T) {
 				for _, via := range []http.RoundTripper{transport, httpclient.WithoutLength(transport)} {
 					r := httpclient.Request{Method: http.MethodPost, URL: url, Body: sent, Header: signed, Via: via}
 					if sent != body {
-						s.expect(r, "401")
-					} else if s.expect(r, "200").Body != fmt.Sprintf("%x", sha256.Sum256([]byte(body))) {
+						s.expectResponse(r, "401")
+					} else if s.expectResponse(r, "200").Body != fmt.Sprintf("%x", sha256.Sum256([]byte(body))) {
 						t.Errorf("%s via %T: the backend did not get the %d bytes", url, via, size)
 					}
 				}

@@ -19,7 +19,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-var sites atomic.Int32
+var siteCount atomic.Int32
 
 // site is the fixture of one test. It has its own Kubernetes namespace and hostnames, so that tests can share a daemon. Its methods
 // write manifests into the folder that the daemon watches, and send requests. Every site starts with an echo backend, the Service
@@ -34,15 +34,15 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	t.Helper()
-	return shared.site(t)
+	return sharedDaemon.addSite(t)
 }
 
-func (d *daemon) site(t *testing.T) *site {
+func (d *daemon) addSite(t *testing.T) *site {
 	t.Helper()
-	product.LookAt(t)
-	name := fmt.Sprintf("test-%d", 100+sites.Add(1))
+	product.DependOnSources(t)
+	name := fmt.Sprintf("test-%d", 100+siteCount.Add(1))
 	s := &site{daemon: d, t: t, namespace: name, host: name + ".test", routeHost: "routes." + name + ".test"}
-	s.backend("web", echo.Handler{Name: "web"})
+	s.startBackend("web", echo.Handler{Name: "web"})
 	return s
 }
 
@@ -67,11 +67,11 @@ func (s *site) apply(file, manifests string) {
 		product.Must(s.t, err)
 		all.WriteString("---\n" + string(out))
 	}
-	s.write(file, all.String())
+	s.applyVerbatim(file, all.String())
 }
 
 // applyVerbatim is like apply, but writes the text unchanged, so the text may be invalid YAML.
-func (s *site) write(file, text string) {
+func (s *site) applyVerbatim(file, text string) {
 	s.t.Helper()
 	path := s.Path("manifests/" + s.namespace + "-" + file + ".yaml")
 	product.Replace(s.t, path, text)
@@ -87,24 +87,24 @@ func (s *site) remove(file string) {
 }
 
 // applyPolicy applies an EdgePolicy, as the file "policy-<name>". spec holds YAML fields, such as "compress: true, cache: {}".
-func (s *site) policy(name, spec string) {
+func (s *site) applyPolicy(name, spec string) {
 	s.t.Helper()
 	s.apply("policy-"+name, "{kind: EdgePolicy, metadata: {name: "+name+"}, spec: {"+spec+"}}")
 }
 
 // applySecret applies a Secret, as the file "secret-<name>". entries alternates keys and values.
-func (s *site) secret(name string, entries ...string) {
+func (s *site) applySecret(name string, entries ...string) {
 	s.t.Helper()
-	s.apply("secret-"+name, "{kind: Secret, metadata: {name: "+name+"}, stringData: "+mapping(entries)+"}")
+	s.apply("secret-"+name, "{kind: Secret, metadata: {name: "+name+"}, stringData: "+pairsToJSON(entries)+"}")
 }
 
 // applyConfigMap applies a ConfigMap, as the file "configmap-<name>". entries alternates keys and values.
-func (s *site) configMap(name string, entries ...string) {
+func (s *site) applyConfigMap(name string, entries ...string) {
 	s.t.Helper()
-	s.apply("configmap-"+name, "{kind: ConfigMap, metadata: {name: "+name+"}, data: "+mapping(entries)+"}")
+	s.apply("configmap-"+name, "{kind: ConfigMap, metadata: {name: "+name+"}, data: "+pairsToJSON(entries)+"}")
 }
 
-func mapping(entries []string) string {
+func pairsToJSON(entries []string) string {
 	all := map[string]string{}
 	for i := 0; i < len(entries); i += 2 {
 		all[entries[i]] = entries[i+1]
@@ -115,7 +115,7 @@ func mapping(entries []string) string {
 
 // applyIngress routes a path prefix of s.host to "web", as the file "ingress-<name>". policies is a comma-separated list, or "".
 // annotations alternates names, without the ingress-nginx prefix, and values.
-func (s *site) ingress(name, path, policies string, annotations ...string) {
+func (s *site) applyIngress(name, path, policies string, annotations ...string) {
 	s.t.Helper()
 	all := []string{"headgate.io/policies", policies}
 	for i := 0; i < len(annotations); i += 2 {
@@ -123,11 +123,11 @@ func (s *site) ingress(name, path, policies string, annotations ...string) {
 	}
 	s.apply("ingress-"+name, fmt.Sprintf(`{kind: Ingress, metadata: {name: %s, annotations: %s},
 	    spec: {ingressClassName: headgate, rules: [{host: $HOST,
- http: {paths: [{path: %q, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, mapping(all), path))
+ http: {paths: [{path: %q, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, pairsToJSON(all), path))
 }
 
 // applyGateway applies the Gateway "edge", which serves s.routeHost over HTTP and references the given policies.
-func (s *site) gateway(policies string) {
+func (s *site) applyGateway(policies string) {
 	s.t.Helper()
 	_, port, _ := net.SplitHostPort(s.HTTP)
 	s.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge, annotations: {headgate.io/policies: %q}},
@@ -135,14 +135,14 @@ func (s *site) gateway(policies string) {
 }
 
 // applyHTTPRoute attaches an HTTPRoute to the Gateway "edge", as the file "route-<name>".
-func (s *site) route(name, policies string, rules ...string) {
+func (s *site) applyHTTPRoute(name, policies string, rules ...string) {
 	s.t.Helper()
 	s.apply("route-"+name, fmt.Sprintf(`{kind: HTTPRoute, metadata: {name: %s, annotations: {headgate.io/policies: %q}},
  spec: {parentRefs: [{name: edge}], hostnames: [%s], rules: [%s]}}`, name, policies, s.routeHost, strings.Join(rules, ", ")))
 }
 
 // ruleWithPolicies returns an HTTPRoute rule that sends a path prefix to "web" and references the given policies.
-func rule(path string, policies ...string) string {
+func ruleWithPolicies(path string, policies ...string) string {
 	var filters []string
 	for _, name := range policies {
 		filters = append(filters, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: "+name+"}}")
@@ -151,7 +151,7 @@ func rule(path string, policies ...string) string {
 }
 
 // startBackend starts an HTTP server, and creates or replaces the named Service so that its port 80 leads there.
-func (s *site) backend(name string, handler http.Handler) *httptest.Server {
+func (s *site) startBackend(name string, handler http.Handler) *httptest.Server {
 	s.t.Helper()
 	server := httptest.NewServer(handler)
 	s.t.Cleanup(server.Close)
@@ -178,7 +178,7 @@ func (s *site) transport(from string) *http.Transport {
 
 // send waits until the proxy serves all applied manifests, and then sends the request. A bare path is relative to http://<s.host>.
 func (s *site) send(r httpclient.Request) httpclient.Response {
-	s.settle()
+	s.awaitSync()
 	if strings.HasPrefix(r.URL, "/") {
 		r.URL = "http://" + s.host + r.URL
 	}
@@ -187,7 +187,7 @@ func (s *site) send(r httpclient.Request) httpclient.Response {
 
 // awaitResponse repeats a request until its result is want: the name of an echo backend, a status code such as "404", or "closed" for
 // a failed connection. Use it for the first request after a change that may need an nginx reload.
-func (s *site) await(r httpclient.Request, want string) (got httpclient.Response) {
+func (s *site) awaitResponse(r httpclient.Request, want string) (got httpclient.Response) {
 	s.t.Helper()
 	s.eventually(func() error {
 		if got = s.send(r); got.String() != want {
@@ -199,7 +199,7 @@ func (s *site) await(r httpclient.Request, want string) (got httpclient.Response
 }
 
 // expectResponse is like awaitResponse, but sends the request only once.
-func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
+func (s *site) expectResponse(r httpclient.Request, want string) httpclient.Response {
 	s.t.Helper()
 	got := s.send(r)
 	if got.String() != want {
@@ -209,9 +209,9 @@ func (s *site) expect(r httpclient.Request, want string) httpclient.Response {
 }
 
 // awaitProblem waits until the daemon reports a problem that contains text, for the named object in the site's namespace.
-func (s *site) reports(name, text string) {
+func (s *site) awaitProblem(name, text string) {
 	s.t.Helper()
-	s.settle()
+	s.awaitSync()
 	s.eventually(func() error {
 		for _, p := range s.Status(s.t).Problems {
 			if p.Namespace == s.namespace && p.Name == name && strings.Contains(p.Reason+" "+p.Field+" "+p.Message, text) {

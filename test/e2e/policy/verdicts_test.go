@@ -14,24 +14,24 @@ import (
 
 // startSiteWithAccessLog starts a daemon with the given access log settings and one protected Ingress. The user ann may do anything,
 // with the API key of "app". The user "bob b", whose name tests escaping, has a password and may only GET.
-func loggingSite(t *testing.T, format string) (s *site, accessLog string) {
+func startSiteWithAccessLog(t *testing.T, format string) (s *site, accessLog string) {
 	t.Helper()
 	d := newDaemon(t, "")
 	accessLog = filepath.Join(d.Dir, "access.log")
 	d.Configure(fmt.Sprintf("accessLog: {path: %q, %s}", accessLog, format))
-	s = d.site(t)
-	s.secret("staff", "auth", "bob b:{PLAIN}other")
-	s.secret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
-	s.policy("login", `clients: {deny: [127.0.0.9]}, authenticate: [{apiKey: {secret: keys}}, {basic: {secret: staff}}],
+	s = d.addSite(t)
+	s.applySecret("staff", "auth", "bob b:{PLAIN}other")
+	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
+	s.applyPolicy("login", `clients: {deny: [127.0.0.9]}, authenticate: [{apiKey: {secret: keys}}, {basic: {secret: staff}}],
 		allow: [{claims: {sub: [ann]}}, {claims: {sub: [bob b]}, methods: [GET]}, {claims: {groups: [admins]}}]`)
-	s.ingress("web", "/", "login")
+	s.applyIngress("web", "/", "login")
 	s.Start()
-	s.await(get("/", withAPIKey("app")), "web")
+	s.awaitResponse(get("/", withAPIKey("app")), "web")
 	return s, accessLog
 }
 
 // awaitLogLine returns the first complete line of the access log that contains path.
-func loggedLine(t *testing.T, accessLog, path string) (found string) {
+func awaitLogLine(t *testing.T, accessLog, path string) (found string) {
 	t.Helper()
 	product.Eventually(t, func() error {
 		for line := range strings.Lines(product.Read(t, accessLog)) {
@@ -46,9 +46,9 @@ func loggedLine(t *testing.T, accessLog, path string) (found string) {
 }
 
 // The JSON access log must name the authenticated user, and say which policy rejected a request and why.
-func TestEveryVerdictHasAUserAndAReason(t *testing.T) {
+func TestAccessLogRecordsUserAndRefusalReason(t *testing.T) {
 	t.Parallel()
-	s, accessLog := loggingSite(t, "format: json")
+	s, accessLog := startSiteWithAccessLog(t, "format: json")
 	policy := s.namespace + "/login"
 	bob := withPassword("bob b:other")
 	cases := []struct {
@@ -66,11 +66,11 @@ func TestEveryVerdictHasAUserAndAReason(t *testing.T) {
 		},
 	}
 	for _, c := range cases {
-		s.expect(c.Request, c.want)
+		s.expectResponse(c.Request, c.want)
 	}
 	for _, c := range cases {
 		var got struct{ RemoteUser, Refusal string }
-		product.Must(t, json.Unmarshal([]byte(loggedLine(t, accessLog, c.URL)), &got))
+		product.Must(t, json.Unmarshal([]byte(awaitLogLine(t, accessLog, c.URL)), &got))
 		if c.refusal != "" {
 			c.refusal = "EdgePolicy " + policy + ": " + c.refusal
 		}
@@ -79,7 +79,7 @@ func TestEveryVerdictHasAUserAndAReason(t *testing.T) {
 		}
 	}
 	for reason, check := range map[string]string{"no-credentials": "authenticate", "invalid-credentials": "authenticate", "denied": "allow"} {
-		s.counts(fmt.Sprintf("headgate_proxy_policy_refusals_total{check=%q,policy=%q,reason=%q} 1", check, policy, reason))
+		s.awaitMetric(fmt.Sprintf("headgate_proxy_policy_refusals_total{check=%q,policy=%q,reason=%q} 1", check, policy, reason))
 	}
 	product.Mentions(t, "user bob%20b is refused by EdgePolicy "+policy+": allow: rule 1: the claim sub has no listed value",
 		func() string { return product.ErrorLogs(s.Dir) })
@@ -93,11 +93,11 @@ func TestTextFormatsOfTheAccessLogNameTheUser(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, accessLog := loggingSite(t, format)
-			s.expect(get("/by-key", withAPIKey("app")), "web")
-			s.expect(get("/anonymous"), "401")
+			s, accessLog := startSiteWithAccessLog(t, format)
+			s.expectResponse(get("/by-key", withAPIKey("app")), "web")
+			s.expectResponse(get("/anonymous"), "401")
 			for path, want := range map[string]string{"/by-key": "127.0.0.1 - ann [", "/anonymous": "127.0.0.1 - - ["} {
-				if line := loggedLine(t, accessLog, path); !strings.HasPrefix(line, want) {
+				if line := awaitLogLine(t, accessLog, path); !strings.HasPrefix(line, want) {
 					t.Errorf("the line %q does not begin with %q", line, want)
 				}
 			}

@@ -16,13 +16,13 @@ import (
 // replace that gateway's own access control objects (the foreign objects). This test walks through a whole migration with a real API
 // server, and checks after each step that the hosts are still protected.
 func TestAdoptionWithAPIServer_Integration(t *testing.T) {
-	c := startCluster(t)
+	apiServer := startCluster(t)
 	middleware, _ := snapshot.ForeignFilterKind("traefik.io", snapshot.KindMiddleware)
-	c.Install(t, middleware)
+	apiServer.Install(t, middleware)
 	s := newAdoptedSite(t)
-	apply := func(documents ...string) { c.Apply(t, strings.Join(documents, "\n---\n")) }
+	apply := func(documents ...string) { apiServer.Apply(t, strings.Join(documents, "\n---\n")) }
 	read := func(path string) string {
-		text, err := kubernetes.NewForConfigOrDie(c.Config()).Discovery().RESTClient().Get().AbsPath(path).DoRaw(t.Context())
+		text, err := kubernetes.NewForConfigOrDie(apiServer.Config()).Discovery().RESTClient().Get().AbsPath(path).DoRaw(t.Context())
 		noError(t, err)
 		return string(text)
 	}
@@ -32,17 +32,17 @@ func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 		events     = "/apis/events.k8s.io/v1/namespaces/default/events"
 	)
 	adopted := []string{ingresses + "direct", ingresses + "chained", gatewayAPI + "gateways/public", gatewayAPI + "httproutes/targeted"}
-	others := []string{ingresses + "private", gatewayAPI + "gateways/private", gatewayAPI + "httproutes/private"}
-	isWritten := func(path string) bool { return strings.Contains(read(path), `"manager":"`+snapshot.FieldManager+`"`) }
+	notAdopted := []string{ingresses + "private", gatewayAPI + "gateways/private", gatewayAPI + "httproutes/private"}
+	writtenByHeadgate := func(path string) bool { return strings.Contains(read(path), `"manager":"`+snapshot.FieldManager+`"`) }
 
 	apply(s.objects()...)
 	startBackends(t)
-	apply(service("default", "web", "10.244.0.1")) // the API server refuses loopback addresses as endpoints
+	apply(serviceManifest("default", "web", "10.244.0.1")) // the API server refuses loopback addresses as endpoints
 	apply(product.Class("headgate"), adoptedIngress("own", "headgate", "nginx.ingress.kubernetes.io/no-such-thing: x"))
 	for _, name := range foreignNames {
 		apply(foreignObject(name, officeIP))
 	}
-	settings := c.setting() + `
+	settings := apiServer.setting() + `
 manifests: []
 reach: {mode: pod, routes: false}
 publish: {addresses: [192.0.2.10]}
@@ -53,13 +53,13 @@ status: {leaseNamespace: default}
 	s.Start()
 	settings += s.advisedPolicies(t)
 	product.Until(t, "headgate's own Ingress has a status and an Event", func() bool {
-		return isWritten(ingresses+"own") && strings.Contains(read(events), "no-such-thing")
+		return writtenByHeadgate(ingresses+"own") && strings.Contains(read(events), "no-such-thing")
 	})
 	s.configure("shadow: true", settings)
 	t.Log(s.Output("reload"))
-	product.Eventually(t, func() error { return s.check(t, nil) })
+	product.Eventually(t, func() error { return s.checkProtection(t, nil) })
 	s.Stop()
-	if at := slices.IndexFunc(adopted, isWritten); at >= 0 {
+	if at := slices.IndexFunc(adopted, writtenByHeadgate); at >= 0 {
 		t.Fatalf("in the shadow, headgate has written to %s", read(adopted[at]))
 	}
 	if text := read(events); strings.Contains(text, "router.middlewares") || strings.Contains(text, "SecurityPolicy") {
@@ -70,24 +70,24 @@ status: {leaseNamespace: default}
 	s.configure("", settings)
 	s.Start()
 	for _, path := range adopted {
-		product.Until(t, path+" has headgate's status", func() bool { return isWritten(path) })
+		product.Until(t, path+" has headgate's status", func() bool { return writtenByHeadgate(path) })
 	}
 	if text := read(gatewayAPI + "httproutes/targeted"); !strings.Contains(text, `"controllerName":"headgate.io/ingress"`) {
 		t.Errorf("the status does not have headgate's own controller name: %s", text)
 	}
 	// If someone edits a replaced object, its EdgePolicy may no longer be equivalent, so the hosts that use it fail closed.
 	apply(foreignObject("member", "192.0.2.1"), foreignObject("policy", "192.0.2.1"))
-	product.Eventually(t, func() error { return s.check(t, map[string]bool{"member": true, "policy": true}) })
+	product.Eventually(t, func() error { return s.checkProtection(t, map[string]bool{"member": true, "policy": true}) })
 	product.Mentions(t, "MappingNotConfirmed", func() string { return read(gatewayAPI + "httproutes/targeted") })
 
 	// Uninstall the old gateway by deleting its GatewayClass and CRDs. The hosts must work again, also after a restart.
-	c.Delete(t, s.objects()[0]+"\n---\n"+securityPolicies+"\n---\n"+apiserver.CRD(middleware))
-	product.Eventually(t, func() error { return s.check(t, nil) })
+	apiServer.Delete(t, s.objects()[0]+"\n---\n"+securityPolicyCRD+"\n---\n"+apiserver.CRD(middleware))
+	product.Eventually(t, func() error { return s.checkProtection(t, nil) })
 	s.Stop()
 	s.Start()
 	s.Settle(t)
-	product.Eventually(t, func() error { return s.check(t, nil) })
-	if at := slices.IndexFunc(others, isWritten); at >= 0 {
-		t.Errorf("headgate has written to an object that it has not adopted: %s", read(others[at]))
+	product.Eventually(t, func() error { return s.checkProtection(t, nil) })
+	if at := slices.IndexFunc(notAdopted, writtenByHeadgate); at >= 0 {
+		t.Errorf("headgate has written to an object that it has not adopted: %s", read(notAdopted[at]))
 	}
 }

@@ -63,7 +63,7 @@ func traefikMiddleware(name, spec string) string {
 func adoptedIngress(name, class, annotations string) string {
 	return manifest("networking.k8s.io/v1", "Ingress", fmt.Sprintf("name: %s, annotations: {%s}", name, annotations), fmt.Sprintf(
 		"%s rules: [{host: %s.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]",
-		either(class == "", "", "ingressClassName: "+class+","), name))
+		ifElse(class == "", "", "ingressClassName: "+class+","), name))
 }
 
 func adoptedRoute(name, gateway, filters string) string {
@@ -85,16 +85,16 @@ var protectedHosts = map[string]struct {
 
 // foreignObject returns the manifest of a foreign object that allows only allowedIP. Pass officeIP for the original version, or any
 // other address for a changed version.
-func foreignObject(name, client string) string {
+func foreignObject(name, allowedIP string) string {
 	switch name {
 	case "chain":
-		return traefikMiddleware(name, "chain: {middlewares: [{name: member}"+either(client == officeIP, "", ", {name: sso@file}")+"]}")
+		return traefikMiddleware(name, "chain: {middlewares: [{name: member}"+ifElse(allowedIP == officeIP, "", ", {name: sso@file}")+"]}")
 	case "policy":
 		return manifest("gateway.envoyproxy.io/v1alpha1", "SecurityPolicy", "name: policy",
 			"targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: targeted}], "+
-				"authorization: {defaultAction: Deny, rules: [{action: Allow, principal: {clientCIDRs: ["+client+"/32]}}]}")
+				"authorization: {defaultAction: Deny, rules: [{action: Allow, principal: {clientCIDRs: ["+allowedIP+"/32]}}]}")
 	}
-	return traefikMiddleware(name, "ipAllowList: {sourceRange: ["+client+"/32]}")
+	return traefikMiddleware(name, "ipAllowList: {sourceRange: ["+allowedIP+"/32]}")
 }
 
 var foreignNames = []string{"vpn", "chain", "member", "policy"}
@@ -145,7 +145,7 @@ func (s *adoptedSite) statusFor(t *testing.T, client, address, host string) int 
 
 // checkProtection expects the hosts whose foreign objects have changed to fail closed, and the others to allow only the office. It
 // fails the test at once if a stranger gets in. Other mismatches are returned, so that the caller can poll.
-func (s *adoptedSite) check(t *testing.T, changed map[string]bool) error {
+func (s *adoptedSite) checkProtection(t *testing.T, changed map[string]bool) error {
 	t.Helper()
 	for host, p := range protectedHosts {
 		office := s.statusFor(t, officeIP, p.address, host)
@@ -162,7 +162,7 @@ func (s *adoptedSite) check(t *testing.T, changed map[string]bool) error {
 	return nil
 }
 
-func plainBackend(t *testing.T) string {
+func startPlainBackend(t *testing.T) string {
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") }))
 	t.Cleanup(backend.Close)
 	return backend.Listener.Addr().String()
@@ -174,7 +174,7 @@ func TestAdoptedObjectsStayProtected(t *testing.T) {
 	const rounds = 10
 	r := seed.Rand(t)
 	s := newAdoptedSite(t)
-	s.Write("objects.yaml", append(s.objects(), product.Service{Name: "web"}.At(plainBackend(t)))...)
+	s.Write("objects.yaml", append(s.objects(), product.Service{Name: "web"}.At(startPlainBackend(t)))...)
 	var documents []string
 	for _, name := range foreignNames {
 		documents = append(documents, foreignObject(name, officeIP))
@@ -184,11 +184,11 @@ func TestAdoptedObjectsStayProtected(t *testing.T) {
 	s.Start()
 	policies := s.advisedPolicies(t)
 	s.Settle(t)
-	noError(t, s.check(t, map[string]bool{"vpn": true, "chain": true, "policy": true})) // no foreign object has a replacement yet
+	noError(t, s.checkProtection(t, map[string]bool{"vpn": true, "chain": true, "policy": true})) // no foreign object has a replacement yet
 	s.configure("", policies)
 	t.Log(s.Output("reload"))
 	s.Settle(t)
-	noError(t, s.check(t, nil))
+	noError(t, s.checkProtection(t, nil))
 
 	for range rounds {
 		documents = []string{traefikMiddleware("unused", "compress: {}")}
@@ -197,12 +197,12 @@ func TestAdoptedObjectsStayProtected(t *testing.T) {
 			deleted[name] = r.IntN(3) == 0
 			changed[name] = !deleted[name] && r.IntN(3) == 0
 			if !deleted[name] {
-				documents = append(documents, foreignObject(name, either(changed[name], "192.0.2.1", officeIP)))
+				documents = append(documents, foreignObject(name, ifElse(changed[name], "192.0.2.1", officeIP)))
 			}
 		}
 		changed["member"] = changed["member"] && !deleted["chain"] // without the chain, nothing refers to it
 		s.Write("foreign.yaml", documents...)
 		s.Settle(t)
-		noError(t, s.check(t, changed))
+		noError(t, s.checkProtection(t, changed))
 	}
 }

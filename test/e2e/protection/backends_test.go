@@ -58,22 +58,22 @@ type arrival struct {
 
 // These are the roles in which a server can receive a request.
 const (
-	application = "backends"
-	errorPages  = "error pages"
-	mirror      = "mirrors"
-	authServer  = "authentication servers"
+	roleBackend    = "backends"
+	roleErrorPage  = "error pages"
+	roleMirror     = "mirrors"
+	roleAuthServer = "authentication servers"
 )
 
 func (a arrival) role() string {
 	switch {
 	case strings.HasSuffix(a.service, "/auth"):
-		return authServer
+		return roleAuthServer
 	case strings.HasSuffix(a.service, "/mirror"):
-		return mirror
+		return roleMirror
 	case a.header.Get("X-Code") != "": // the gateway sets this header when it fetches an error page
-		return errorPages
+		return roleErrorPage
 	}
-	return application
+	return roleBackend
 }
 
 func (a arrival) namespace() string { return strings.Split(a.service, "/")[0] }
@@ -81,7 +81,7 @@ func (a arrival) path() string      { return pathOf(request{target: a.target}) }
 
 // checkOwner returns who configured the call to the authentication server: the host's configuration, the Gateway or the route. The
 // tests encode that as a digit in the second segment of the server's path.
-func (a arrival) askedBy() owner {
+func (a arrival) checkOwner() owner {
 	if a.namespace() == "common" {
 		return byConfiguration
 	}
@@ -90,8 +90,8 @@ func (a arrival) askedBy() owner {
 
 // isTrustedAuthCall reports whether this is an authentication call that may see the credentials of a check by credentialOwner. That
 // requires that no route configured the call, and that it belongs to the same level or to a level that runs earlier.
-func (a arrival) isServerOfOuterCheck(of owner) bool {
-	return a.role() == authServer && a.askedBy() < byRoute && a.askedBy() <= of
+func (a arrival) isTrustedAuthCall(credentialOwner owner) bool {
+	return a.role() == roleAuthServer && a.checkOwner() < byRoute && a.checkOwner() <= credentialOwner
 }
 
 // find describes where the request contains text, such as "the header Cookie". It returns "" if the text does not occur.
@@ -101,7 +101,7 @@ func (a arrival) find(text string) string {
 			return "the header " + name
 		}
 	}
-	return either(strings.Contains(a.host+a.target, text), "the URL", "")
+	return ifElse(strings.Contains(a.host+a.target, text), "the URL", "")
 }
 
 // String shows the headers that carry identities and credentials.
@@ -147,7 +147,7 @@ func (b *backends) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.mu.Unlock()
 
 	_, _ = io.Copy(io.Discard, r.Body) // an HTTP/2 server resets a stream that it has not read to the end
-	if a.role() == authServer {
+	if a.role() == roleAuthServer {
 		checkSession(w, r)
 		return
 	}
@@ -157,7 +157,7 @@ func (b *backends) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case strings.HasSuffix(r.URL.Path, "missing"):
 		w.WriteHeader(http.StatusNotFound)
-	case r.Header.Get("Upgrade") == "websocket" && a.role() == application:
+	case r.Header.Get("Upgrade") == "websocket" && a.role() == roleBackend:
 		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
 			_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 			_ = conn.Close()

@@ -13,26 +13,26 @@ import (
 )
 
 // testCertificates holds the server certificate with its CA, and the client certificates with theirs.
-type certificates struct {
+type testCertificates struct {
 	issuer, server       *tls.Certificate
 	authorities, clients map[credential]*tls.Certificate
 }
 
 // pki creates the certificates once. The right, the wrong and the revoked client each have their own CA, so a test decides which
 // clients are accepted by choosing the CAs to trust. The client "none" has no certificate.
-var pki = sync.OnceValue(func() certificates {
-	c := certificates{authorities: map[credential]*tls.Certificate{}, clients: map[credential]*tls.Certificate{none: {}}}
-	c.issuer = issue(nil, "issuer")
-	c.server = issue(c.issuer, "server", "*.test", vaultName)
+var pki = sync.OnceValue(func() testCertificates {
+	c := testCertificates{authorities: map[credential]*tls.Certificate{}, clients: map[credential]*tls.Certificate{none: {}}}
+	c.issuer = issueCertificate(nil, "issuer")
+	c.server = issueCertificate(c.issuer, "server", "*.test", vaultName)
 	for _, name := range []credential{right, wrong, revoked} {
-		c.authorities[name] = issue(nil, string(name))
-		c.clients[name] = issue(c.authorities[name], "client", "client.test")
+		c.authorities[name] = issueCertificate(nil, string(name))
+		c.clients[name] = issueCertificate(c.authorities[name], "client", "client.test")
 	}
 	return c
 })
 
 // issueCertificate returns a certificate for the DNS names, or a CA if there are none. With a nil issuer, it is self-signed.
-func issue(issuer *tls.Certificate, subject string, names ...string) *tls.Certificate {
+func issueCertificate(issuer *tls.Certificate, subject string, names ...string) *tls.Certificate {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: subject}, DNSNames: names, IsCA: len(names) == 0, BasicConstraintsValid: true,

@@ -20,7 +20,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-const classSettings = `
+const classSettingsManifests = `
 {apiVersion: v1, kind: ConfigMap, metadata: {name: common}, data: {proxy-body-size: 5m, proxy-buffering: "on", app-root: /common}}
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: internal}, data: {denylist-source-range: 127.0.0.9/32, use-gzip: "true"}}
@@ -51,9 +51,9 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	t.Cleanup(refusing.Close)
 	// Both CAs have the same subject, so nginx alone would let a TLS session of one class resume in the other.
-	staff, partners := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
+	staffCA, partnerCA := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
 	documents := []string{
-		strings.ReplaceAll(classSettings, "PORT", s.httpPort), authoritySecret("internal-ca", staff), authoritySecret("external-ca", partners),
+		strings.ReplaceAll(classSettingsManifests, "PORT", s.httpPort), caSecretManifest("internal-ca", staffCA), caSecretManifest("external-ca", partnerCA),
 		product.Service{Name: "refusing"}.At(refusing.Listener.Addr().String()),
 		strings.Replace(classIngress{name: "auth", class: external, host: "auth.test"}.String(), "{name: external,", "{name: refusing,", 1),
 		classIngress{name: "auth-internal", class: internal, host: "auth.test"}.String(),
@@ -74,25 +74,25 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	s.Start()
 	s.Settle(t)
 
-	expect := func(t *testing.T, q classRequest, status int) httpclient.Response {
+	expect := func(t *testing.T, req classRequest, status int) httpclient.Response {
 		t.Helper()
-		got := s.send(t, q)
-		if got.Status != status || status == http.StatusOK && got.Body != q.to.name {
-			t.Errorf("%s%s in class %s: got %+v, want status %d", q.host, q.target, q.to.name, got, status)
+		got := s.send(t, req)
+		if got.Status != status || status == http.StatusOK && got.Body != req.to.name {
+			t.Errorf("%s%s in class %s: got %+v, want status %d", req.host, req.target, req.to.name, got, status)
 		}
 		return got
 	}
 	t.Run("ConfigMap", func(t *testing.T) {
 		expect(t, classRequest{to: internal, host: "a.test", target: "/"}, http.StatusOK)
 		expect(t, classRequest{to: external, host: "a.test", target: "/"}, http.StatusFound) // app-root of the common ConfigMap
-		s.explains(t, "ClientRefused", "http://a.test/x", "--address", internal.address, "--client", "127.0.0.9")
-		s.explains(t, "default/external", "http://a.test/x", "--address", external.address, "--client", "127.0.0.9")
-		s.explains(t, `"maxBodyBytes": 1048576`, "http://a.test/x", "--address", internal.address, "-o", "json")
-		s.explains(t, `"maxBodyBytes": 5242880`, "http://a.test/x", "--address", external.address, "-o", "json")
-		mentions(t, s.Output("status"), "use-gzip cannot differ for class internal")
+		s.expectExplain(t, "ClientRefused", "http://a.test/x", "--address", internal.address, "--client", "127.0.0.9")
+		s.expectExplain(t, "default/external", "http://a.test/x", "--address", external.address, "--client", "127.0.0.9")
+		s.expectExplain(t, `"maxBodyBytes": 1048576`, "http://a.test/x", "--address", internal.address, "-o", "json")
+		s.expectExplain(t, `"maxBodyBytes": 5242880`, "http://a.test/x", "--address", external.address, "-o", "json")
+		expectContains(t, s.Output("status"), "use-gzip cannot differ for class internal")
 	})
 	t.Run("policies", func(t *testing.T) {
-		mentions(t, s.Output("explain", "http://guarded.test/x", "--address", external.address), "default/closed")
+		expectContains(t, s.Output("explain", "http://guarded.test/x", "--address", external.address), "default/closed")
 		if text := s.Output("explain", "http://guarded.test/x", "--address", internal.address); strings.Contains(text, "default/closed") {
 			t.Errorf("the policy of class external applies to class internal:\n%s", text)
 		}
@@ -103,10 +103,10 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	})
 	t.Run("client certificates", func(t *testing.T) {
 		partner := withServerName("b.test")
-		partner.Certificates = []tls.Certificate{*product.Issue(t, partners, "partner", "partner")}
+		partner.Certificates = []tls.Certificate{*product.Issue(t, partnerCA, "partner", "partner")}
 		partner.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 		employee := withServerName("b.test")
-		employee.Certificates = []tls.Certificate{*product.Issue(t, staff, "employee", "employee")}
+		employee.Certificates = []tls.Certificate{*product.Issue(t, staffCA, "employee", "employee")}
 		expect(t, classRequest{internal, "b.test", "/x", employee}, http.StatusOK)
 		expect(t, classRequest{external, "b.test", "/x", employee}, http.StatusBadRequest)
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
@@ -126,24 +126,24 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	t.Run("Gateways", func(t *testing.T) {
 		expect(t, classRequest{to: shared, host: "route.test", target: "/"}, http.StatusOK)
 		expect(t, classRequest{to: internal, host: "route.test", target: "/"}, http.StatusNotFound)
-		mentions(t, s.Output("status"), "127.0.0.2 is reserved for the Ingress class internal")
+		expectContains(t, s.Output("status"), "127.0.0.2 is reserved for the Ingress class internal")
 	})
 	t.Run("commands", func(t *testing.T) {
-		s.explains(t, `"class": "internal"`, "https://private.test/", "-o", "json")
-		s.explains(t, "class internal has host private.test on 127.0.0.2", "http://private.test/", "--address", external.address)
-		s.explains(t, "HostNotFound", "http://private.test/", "--address", shared.address)
-		mentions(t, s.Output("check"), "class internal: served on 127.0.0.2; Ingresses: 6")
+		s.expectExplain(t, `"class": "internal"`, "https://private.test/", "-o", "json")
+		s.expectExplain(t, "class internal has host private.test on 127.0.0.2", "http://private.test/", "--address", external.address)
+		s.expectExplain(t, "HostNotFound", "http://private.test/", "--address", shared.address)
+		expectContains(t, s.Output("check"), "class internal: served on 127.0.0.2; Ingresses: 6")
 		edited := t.TempDir()
 		moved := classIngress{name: "private", class: external, host: "private.test"}
 		product.Replace(t, filepath.Join(edited, "moved.yaml"), moved.String())
 		difference := s.Output("diff", "--manifests", edited)
-		mentions(t, difference, "private.test of class internal")
-		mentions(t, difference, "private.test of class external")
+		expectContains(t, difference, "private.test of class internal")
+		expectContains(t, difference, "private.test of class external")
 	})
-	t.Run("HTTP/3", func(t *testing.T) { s.overHTTP3(t) })
+	t.Run("HTTP/3", func(t *testing.T) { s.checkClassesOverHTTP3(t) })
 }
 
-func (s *classSite) overHTTP3(t *testing.T) {
+func (s *classSite) checkClassesOverHTTP3(t *testing.T) {
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	noError(t, err)
 	if !found.Features.HTTP3 {
@@ -168,19 +168,19 @@ func (s *classSite) overHTTP3(t *testing.T) {
 }
 
 // expectExplain checks that `headgate explain` with the given arguments prints want.
-func (s *classSite) explains(t *testing.T, want string, args ...string) {
+func (s *classSite) expectExplain(t *testing.T, want string, args ...string) {
 	t.Helper()
-	mentions(t, s.Output(append([]string{"explain"}, args...)...), want)
+	expectContains(t, s.Output(append([]string{"explain"}, args...)...), want)
 }
 
-func mentions(t *testing.T, text, want string) {
+func expectContains(t *testing.T, text, want string) {
 	t.Helper()
 	if !strings.Contains(text, want) {
 		t.Errorf("no %q in:\n%s", want, text)
 	}
 }
 
-func authoritySecret(name string, authority *tls.Certificate) string {
+func caSecretManifest(name string, authority *tls.Certificate) string {
 	return fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: %s}, data: {ca.crt: %s}}",
 		name, base64.StdEncoding.EncodeToString(product.CertificatePEM(authority)))
 }

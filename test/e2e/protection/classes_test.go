@@ -36,7 +36,7 @@ type classSite struct {
 
 // newClassSite prepares the gateway. internalFields and externalFields are extra YAML for the configuration of those two classes, and
 // settings holds further top-level keys.
-func newClassSite(t *testing.T, ofInternal, ofExternal, settings string) *classSite {
+func newClassSite(t *testing.T, internalFields, externalFields, settings string) *classSite {
 	t.Helper()
 	s := &classSite{}
 	_, s.httpPort, _ = net.SplitHostPort(product.FreeAddress(t))
@@ -46,13 +46,13 @@ defaultCertificate: default/headgate-default
 ingressClasses:
 - {name: internal, addresses: [127.0.0.2], defaultCertificate: default/internal-default, %s}
 - {name: external, addresses: [127.0.0.3], defaultCertificate: default/external-default, %s}
-%s`, s.httpPort, s.httpsPort, ofInternal, ofExternal, settings))
+%s`, s.httpPort, s.httpsPort, internalFields, externalFields, settings))
 	documents := []string{product.Class("headgate")}
 	for _, class := range ingressClasses {
 		certificate := product.Issue(t, nil, class.name, "a.test", "b.test", "*.test", "alias.test")
-		answer := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, class.name) })
-		plain := httptest.NewServer(answer)
-		secure := httptest.NewUnstartedServer(answer)
+		respondWithClass := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, class.name) })
+		plain := httptest.NewServer(respondWithClass)
+		secure := httptest.NewUnstartedServer(respondWithClass)
 		secure.TLS = &tls.Config{Certificates: []tls.Certificate{*certificate}}
 		secure.Config.ErrorLog = log.New(io.Discard, "", 0) //nolint:forbidigo // some random Ingresses send it plain HTTP
 		secure.StartTLS()
@@ -76,14 +76,14 @@ type classRequest struct {
 }
 
 // send writes the request as raw bytes. The result has the TLS state even if no response follows the handshake.
-func (s *classSite) send(t *testing.T, q classRequest) (got httpclient.Response) {
+func (s *classSite) send(t *testing.T, req classRequest) (got httpclient.Response) {
 	t.Helper()
-	conn, err := net.Dial("tcp", net.JoinHostPort(q.to.address, either(q.config == nil, s.httpPort, s.httpsPort)))
+	conn, err := net.Dial("tcp", net.JoinHostPort(req.to.address, ifElse(req.config == nil, s.httpPort, s.httpsPort)))
 	noError(t, err)
 	defer func() { _ = conn.Close() }()
 	noError(t, conn.SetDeadline(time.Now().Add(waitTimeout)))
-	if q.config != nil {
-		secure := tls.Client(conn, q.config)
+	if req.config != nil {
+		secure := tls.Client(conn, req.config)
 		if secure.Handshake() != nil {
 			return got
 		}
@@ -91,7 +91,7 @@ func (s *classSite) send(t *testing.T, q classRequest) (got httpclient.Response)
 		got.TLS = &state
 		conn = secure
 	}
-	_, _ = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", q.target, q.host)
+	_, _ = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", req.target, req.host)
 	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return got
@@ -115,7 +115,7 @@ type classIngress struct {
 }
 
 func (in classIngress) String() string {
-	backend := fmt.Sprintf("{service: {name: %s, port: {number: 80}}}", in.class.name+either(in.passthrough, "-tls", ""))
+	backend := fmt.Sprintf("{service: {name: %s, port: {number: 80}}}", in.class.name+ifElse(in.passthrough, "-tls", ""))
 	spec := fmt.Sprintf("rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: %s}]}}]", in.host, backend)
 	if in.noRule {
 		spec = "defaultBackend: " + backend
@@ -123,7 +123,7 @@ func (in classIngress) String() string {
 	if in.hasTLS {
 		spec += ", tls: [{secretName: " + in.class.name + "}]"
 	}
-	passthrough := either(in.passthrough, `~ssl-passthrough: "true", ~backend-protocol: HTTPS, `, "")
+	passthrough := ifElse(in.passthrough, `~ssl-passthrough: "true", ~backend-protocol: HTTPS, `, "")
 	annotations := `~ssl-redirect: "false", ` + passthrough + in.annotations
 	return fmt.Sprintf("{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, annotations: {%s}},\n"+
 		"  spec: {ingressClassName: %s, %s}}", in.name, strings.ReplaceAll(annotations, "~", "nginx.ingress.kubernetes.io/"), in.class.name, spec)
@@ -131,13 +131,13 @@ func (in classIngress) String() string {
 
 const invalidAnnotation = `~rewrite-target: "/a\nb"`
 
-func drawClassIngress(r *rand.Rand, name string) classIngress {
-	draw := func(values ...string) string { return values[r.IntN(len(values))] }
+func randomClassIngress(r *rand.Rand, name string) classIngress {
+	oneOf := func(values ...string) string { return values[r.IntN(len(values))] }
 	in := classIngress{
 		name:  name,
 		class: ingressClasses[r.IntN(len(ingressClasses))],
-		host:  draw("a.test", "a.test", "b.test", "*.test", ""),
-		annotations: draw("", "", "", "~server-alias: alias.test", `~canary: "true", ~canary-weight: "100"`,
+		host:  oneOf("a.test", "a.test", "b.test", "*.test", ""),
+		annotations: oneOf("", "", "", "~server-alias: alias.test", `~canary: "true", ~canary-weight: "100"`,
 			"headgate.io/policies: cache", invalidAnnotation),
 		hasTLS: r.IntN(2) == 0,
 		noRule: r.IntN(10) == 0,
@@ -159,24 +159,24 @@ func TestClassesStayApart(t *testing.T) {
 	for range rounds {
 		var documents []string
 		for i := range objects {
-			documents = append(documents, drawClassIngress(r, fmt.Sprint("drawn-", i)).String())
+			documents = append(documents, randomClassIngress(r, fmt.Sprint("drawn-", i)).String())
 		}
 		for _, class := range ingressClasses {
 			documents = append(documents, classIngress{name: class.name, class: class, host: "plain.example"}.String())
 		}
 		s.Write("ingresses.yaml", documents...)
 		s.Settle(t)
-		for _, q := range allClassRequests() {
-			got := s.send(t, q)
-			wrongBackend := got.Status == http.StatusOK && got.Body != q.to.name
-			wrongCertificate := got.CommonName() != "" && got.CommonName() != q.to.name
-			notServed := q.host == "plain.example" && q.config == nil && got.Status != http.StatusOK
+		for _, req := range allClassRequests() {
+			got := s.send(t, req)
+			wrongBackend := got.Status == http.StatusOK && got.Body != req.to.name
+			wrongCertificate := got.CommonName() != "" && got.CommonName() != req.to.name
+			notServed := req.host == "plain.example" && req.config == nil && got.Status != http.StatusOK
 			if wrongBackend || wrongCertificate || notServed {
 				t.Fatalf("Host %q with SNI %q on the address of class %s got %+v from:\n%s",
-					q.host, either(q.config == nil, &tls.Config{}, q.config).ServerName, q.to.name, got, strings.Join(documents, "\n"))
+					req.host, ifElse(req.config == nil, &tls.Config{}, req.config).ServerName, req.to.name, got, strings.Join(documents, "\n"))
 			}
-			if got.Status == http.StatusOK && q.host != "plain.example" {
-				served[q.to.name]++
+			if got.Status == http.StatusOK && req.host != "plain.example" {
+				served[req.to.name]++
 			}
 		}
 	}

@@ -18,17 +18,17 @@ import (
 
 // rawClient is a pool of keep-alive connections. It writes HTTP/1.1 requests itself, because net/http would normalize the unusual
 // paths and hosts that the tests need.
-type client map[handshake]net.Conn
+type rawClient map[connectionKey]net.Conn
 
 // connectionKey holds the properties that requests must have in common to share a connection.
-type handshake struct {
+type connectionKey struct {
 	source      string // the client IP
 	port        int
 	serverName  string
 	certificate credential // selects the client certificate
 }
 
-func (h handshake) dial() (net.Conn, error) {
+func (h connectionKey) dial() (net.Conn, error) {
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(h.source)}, Timeout: waitTimeout}
 	conn, err := dialer.Dial("tcp", net.JoinHostPort(edgeAddress, strconv.Itoa(h.port)))
 	if err != nil {
@@ -46,14 +46,14 @@ func (h handshake) dial() (net.Conn, error) {
 
 // sendWithNewID sends a request with a new request ID, and returns what the client observed. The caller uses the ID to look up which
 // backends the request reached.
-func (c client) try(q request) outcome {
+func (c rawClient) sendWithNewID(req request) outcome {
 	got := outcome{id: fmt.Sprintf("r%x", rand.Uint64())}
-	response, err := c.send(q, got.id)
+	response, err := c.send(req, got.id)
 	if err != nil {
-		got.answer = err.Error()
+		got.statusText = err.Error()
 		return got
 	}
-	got.answer = response.Status
+	got.statusText = response.Status
 	got.status = response.StatusCode
 	got.location = response.Header.Get("Location")
 	got.servedBy = response.Header.Get("X-Served-By")
@@ -63,7 +63,7 @@ func (c client) try(q request) outcome {
 }
 
 // exchangeHTTP2 converts the text of an HTTP/1.1 request to cleartext HTTP/2, and sends it on a new connection.
-func (h handshake) exchangeHTTP2(text string) (*http.Response, error) {
+func (h connectionKey) exchangeHTTP2(text string) (*http.Response, error) {
 	r := must(http.ReadRequest(bufio.NewReader(strings.NewReader(text))))
 	r.RequestURI = ""
 	r.URL.Scheme = "http"
@@ -86,28 +86,28 @@ func (h handshake) exchangeHTTP2(text string) (*http.Response, error) {
 	return response, err
 }
 
-func (c client) send(q request, id string) (response *http.Response, err error) {
-	h := handshake{source: q.source(), port: q.port}
-	if q.protocol == grpc || q.protocol == http2 {
-		return h.exchangeHTTP2(q.text(id))
+func (c rawClient) send(req request, id string) (response *http.Response, err error) {
+	key := connectionKey{source: req.source(), port: req.port}
+	if req.protocol == grpc || req.protocol == http2 {
+		return key.exchangeHTTP2(req.text(id))
 	}
-	if q.port != httpPort {
-		h.serverName, h.certificate = q.serverName, q.certificate
+	if req.port != httpPort {
+		key.serverName, key.certificate = req.serverName, req.certificate
 	}
-	conn, reused := c[h]
-	delete(c, h)
+	conn, reused := c[key]
+	delete(c, key)
 	if !reused {
-		if conn, err = h.dial(); err != nil {
+		if conn, err = key.dial(); err != nil {
 			return nil, err
 		}
 	}
-	if response, err = exchange(conn, q.text(id)); err != nil || response.Close || q.protocol == webSocket {
+	if response, err = exchange(conn, req.text(id)); err != nil || response.Close || req.protocol == webSocket {
 		_ = conn.Close()
 	} else {
-		c[h] = conn
+		c[key] = conn
 	}
 	if response == nil && reused {
-		return c.send(q, id) // a server may close an idle connection at any time
+		return c.send(req, id) // a server may close an idle connection at any time
 	}
 	return response, err
 }
@@ -125,7 +125,7 @@ func exchange(conn net.Conn, text string) (*http.Response, error) {
 	return response, err
 }
 
-func (c client) close() {
+func (c rawClient) close() {
 	for _, conn := range c {
 		_ = conn.Close()
 	}

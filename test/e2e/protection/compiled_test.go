@@ -34,7 +34,7 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 		repetitions  = 5
 		enoughTraces = 200
 	)
-	product.LookAt(t)
+	product.DependOnSources(t)
 	recorder := startBackends(t)
 	// A site is a randomly generated set of routes and policies, and a call is a random request to it.
 	sites, settings := plan{source: folder, seed: siteSeeds, worlds: 30}.drawSites()
@@ -53,16 +53,16 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 			t.Errorf("LuaJIT has compiled %d traces, although it should only interpret", n)
 		}
 	})
-	served := len(where(interpreted, func(o outcome) bool { return len(o.at(application)) > 0 }))
+	served := len(where(interpreted, func(o outcome) bool { return len(o.arrivalsAt(roleBackend)) > 0 }))
 	if refused := len(interpreted) - served; min(served, refused) < len(calls)/10 {
 		t.Fatalf("%d requests were served and %d refused: the comparison needs both", served, refused)
 	}
 
-	e, traces := startWithCompiler(t, "on", settings, files)
+	compiling, traces := startWithCompiler(t, "on", settings, files)
 	for start := range starts {
 		if start > 0 {
-			e.restartProxy()
-			e.settle()
+			compiling.restartProxy()
+			compiling.awaitSync()
 		}
 		before := traces()
 		for range repetitions {
@@ -82,21 +82,21 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 
 // isRepeatable reports whether the outcome of a request is independent of earlier requests.
 func (s *site) isRepeatable(c call) bool {
-	return !s.featuresOf(s.entranceOf(c.path)).any(func(f *feature) bool { return f == quota || f == cache || f.diverts != "" })
+	return !s.featuresOf(s.routeFor(c.path)).any(func(f *feature) bool { return f == quota || f == cache || f.divertsTo != "" })
 }
 
 // verdict summarizes the proxy's decision: the response status and the requests that reached any server. It omits mirrored requests,
 // because they may arrive late.
 func (o outcome) verdict() string {
-	text := o.answer
-	for _, a := range where(o.arrivals, func(a arrival) bool { return a.role() != mirror }) {
+	text := o.statusText
+	for _, a := range where(o.arrivals, func(a arrival) bool { return a.role() != roleMirror }) {
 		text += "; " + a.String()
 	}
 	return text
 }
 
 // startWithCompiler starts a gateway whose JIT compiler is "on" or "off". traces returns the number of traces compiled so far.
-func startWithCompiler(t *testing.T, mode string, s settings, files map[string][]document) (_ *edge, traces func() int64) {
+func startWithCompiler(t *testing.T, mode string, s settings, files map[string][]document) (_ *testGateway, traces func() int64) {
 	t.Helper()
 	dir := product.PublicDir(t)
 	counter := filepath.Join(dir, "traces")
@@ -107,9 +107,9 @@ func startWithCompiler(t *testing.T, mode string, s settings, files map[string][
 	installed, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	noError(t, err)
 	s.luaPath = dir + "/?.lua;" + installed.LuaPath
-	e := newEdge(t, folder, s)
-	e.write(files)
-	e.start()
-	e.settle()
-	return e, func() int64 { return must(os.Stat(counter)).Size() }
+	compiling := newTestGateway(t, folder, s)
+	compiling.write(files)
+	compiling.start()
+	compiling.awaitSync()
+	return compiling, func() int64 { return must(os.Stat(counter)).Size() }
 }

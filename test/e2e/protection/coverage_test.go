@@ -13,11 +13,11 @@ import (
 )
 
 // featureForKind maps each kind of filter that has no annotation, HTTPRoute filter or policy block to the test feature that covers it.
-var drawnAs = map[string]string{"delivery": "retry", "canary": "canary"}
+var featureForKind = map[string]string{"delivery": "retry", "canary": "canary"}
 
 // The randomized tests of access control draw their inputs from tables of features. This test fails if the product has a filter, an
 // authentication method or an EdgePolicy field that is missing from those tables, so that new features cannot go untested.
-func TestEveryFilterIsDrawn(t *testing.T) {
+func TestRandomTestsCoverEveryFilter(t *testing.T) {
 	drawn := allFeatures()
 	require := func(what string, found bool) {
 		t.Helper()
@@ -25,8 +25,8 @@ func TestEveryFilterIsDrawn(t *testing.T) {
 			t.Errorf("%s is never drawn: add a feature that uses it to site_features_test.go", what)
 		}
 	}
-	hasBlock := func(beginning string) bool {
-		return drawn.any(func(f *feature) bool { return strings.HasPrefix(f.block, beginning+":") })
+	hasBlock := func(prefix string) bool {
+		return drawn.any(func(f *feature) bool { return strings.HasPrefix(f.block, prefix+":") })
 	}
 	hasAnnotation := func(name string) bool {
 		return drawn.any(func(f *feature) bool { return f.annotations[name] != "" }) ||
@@ -48,7 +48,7 @@ func TestEveryFilterIsDrawn(t *testing.T) {
 			require("block "+kind.Policy.Name, hasBlock(kind.Policy.Name))
 		}
 		if names == nil && ruleType == "" && kind.Policy.Name == "" {
-			require("filter "+kind.Name()+" (see featureForKind)", drawn.any(func(f *feature) bool { return f.name == drawnAs[kind.Name()] }))
+			require("filter "+kind.Name()+" (see featureForKind)", drawn.any(func(f *feature) bool { return f.name == featureForKind[kind.Name()] }))
 		}
 	}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[authenticate.Spec]()) {
@@ -72,7 +72,7 @@ func TestEveryFilterIsDrawn(t *testing.T) {
 // "<filter> refuses".
 func checkCoverage(t *testing.T, seen tally) {
 	t.Helper()
-	wanted := []string{"delegate refuses", "arrivals at " + authServer, "arrivals at " + errorPages}
+	wanted := []string{"delegate refuses", "arrivals at " + roleAuthServer, "arrivals at " + roleErrorPage}
 	for _, f := range where(filters, func(f *filter) bool { return f.admits != nil }) {
 		wanted = append(wanted, f.name+" refuses")
 	}
@@ -88,9 +88,9 @@ func checkCoverage(t *testing.T, seen tally) {
 	for name := range circumstances {
 		wanted = append(wanted, "served "+name)
 	}
-	for _, what := range wanted {
-		if seen[what] == 0 {
-			t.Errorf("no request was counted for %q: draw it more often, or choose other seeds", what)
+	for _, event := range wanted {
+		if seen[event] == 0 {
+			t.Errorf("no request was counted for %q: draw it more often, or choose other seeds", event)
 		}
 	}
 }

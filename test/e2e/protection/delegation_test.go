@@ -14,7 +14,7 @@ const delegatingWorlds = 8
 
 // enableDelegation chooses the delegated prefixes. It also limits the world to Gateway API routes, so that no Ingress can take a
 // hostname from the Gateway.
-func (w *world) delegate() {
+func (w *world) enableDelegation() {
 	w.kinds, w.delegated = routes, []string{w.lengthen("/api"), w.lengthen("/admin/pub")}
 }
 
@@ -26,13 +26,13 @@ func (w *world) delegationPolicy() string {
 
 // forbidsPath reports whether the Gateway o forbids a namespace to serve a path. A prefix comparison also works for regular
 // expressions, because all generated patterns start with literal segments.
-func (o *object) withholds(namespace, path string) bool {
-	return o.delegated != nil && namespace != o.namespace && !slices.ContainsFunc(o.delegated, func(prefix string) bool { return below(path, prefix) })
+func (o *object) forbidsPath(namespace, path string) bool {
+	return o.delegated != nil && namespace != o.namespace && !slices.ContainsFunc(o.delegated, func(prefix string) bool { return hasPathPrefix(path, prefix) })
 }
 
 // withRefusedRules records matching rules that the delegation forbids as losers against the winning rule c. Such rules never affect
 // another namespace, but they may make a winner in their own namespace fail closed, so the outcome becomes uncertain.
-func (c choice) besideRefused(refused []choice) choice {
+func (c choice) withRefusedRules(refused []choice) choice {
 	for _, r := range refused {
 		if c.object != nil && r.namespace == c.namespace {
 			c.losers, c.unsure = append(c.losers, loser{r, r.rank() > c.rank() && slices.Equal(r.hosts, c.hosts)}), true
@@ -44,19 +44,19 @@ func (c choice) besideRefused(refused []choice) choice {
 // delegationViolation returns an error text if the request reached the second namespace's Service "web" on a path that is not
 // delegated, or "" otherwise. Only that namespace's own rules use this Service. For the coverage report, it also counts the requests
 // that match a forbidden rule.
-func (s scene) trespass(q request, path string, got outcome, seen tally) string {
-	for _, edge := range s.find(gateway, func(o *object) bool { return o.delegated != nil && path != "" }) {
+func (s scene) delegationViolation(req request, path string, got outcome, seen tally) string {
+	for _, delegating := range s.find(gateway, func(o *object) bool { return o.delegated != nil && path != "" }) {
 		for _, o := range s.find(httpRoute, func(o *object) bool {
-			return edge.withholds(o.namespace, path) && slices.ContainsFunc(o.hosts, covers(q.host))
+			return delegating.forbidsPath(o.namespace, path) && slices.ContainsFunc(o.hosts, covers(req.host))
 		}) {
-			if edge.wide && slices.ContainsFunc(o.rules, func(r rule) bool { return r.matchesPlainly(path) }) {
+			if delegating.permissive && slices.ContainsFunc(o.rules, func(r rule) bool { return r.matchesPlainly(path) }) {
 				seen["delegate refuses"]++
 			}
 		}
 		for _, a := range got.arrivals {
 			// The namespaces of one world differ only in their last letter, as in w7-a and w7-b.
-			if namespace, name, _ := strings.Cut(a.service, "/"); name == "web" && strings.HasPrefix(namespace, strings.TrimSuffix(edge.namespace, "a")) && edge.withholds(namespace, path) {
-				return fmt.Sprintf("reached a backend of namespace %s, to which %s does not delegate %q", namespace, edge.id(), path)
+			if namespace, name, _ := strings.Cut(a.service, "/"); name == "web" && strings.HasPrefix(namespace, strings.TrimSuffix(delegating.namespace, "a")) && delegating.forbidsPath(namespace, path) {
+				return fmt.Sprintf("reached a backend of namespace %s, to which %s does not delegate %q", namespace, delegating.id(), path)
 			}
 		}
 	}

@@ -22,12 +22,12 @@ const waitTimeout = 2 * time.Minute
 
 // settings holds the options of headgate.yaml that vary between the seeds of the randomized tests.
 type settings struct {
-	trustsProxy, guardsExpress bool
-	filters                    []*filter // access control that the configuration applies to all routes
-	requiresGrants             bool
-	twoClusters                bool
-	policies                   []string // YAML entries of the list "policies"
-	luaPath                    string
+	trustsProxy, guardsLoosePaths bool
+	filters                       []*filter // access control that the configuration applies to all routes
+	requiresGrants                bool
+	twoClusters                   bool
+	policies                      []string // YAML entries of the list "policies"
+	luaPath                       string
 }
 
 func (s settings) hasGlobalAuth() bool { return slices.ContainsFunc(s.filters, isGlobalAuth) }
@@ -38,9 +38,9 @@ func isGlobalAuth(f *filter) bool { return f.name == "globalAuth" }
 // upwards generate another kind of scenario, with other settings.
 func settingsOf(seed uint64) settings {
 	if seed >= siteSeeds {
-		return settings{requiresGrants: seed&1 != 0, filters: either(seed&2 != 0, where(filters, isGlobalAuth), nil), twoClusters: seed&8 != 0}
+		return settings{requiresGrants: seed&1 != 0, filters: ifElse(seed&2 != 0, where(filters, isGlobalAuth), nil), twoClusters: seed&8 != 0}
 	}
-	s := settings{trustsProxy: seed&1 != 0, guardsExpress: seed&2 != 0}
+	s := settings{trustsProxy: seed&1 != 0, guardsLoosePaths: seed&2 != 0}
 	for i, f := range where(filters, func(f *filter) bool { return f.setting != "" }) {
 		if seed&(4<<i) != 0 {
 			s.filters = append(s.filters, f)
@@ -50,7 +50,7 @@ func settingsOf(seed uint64) settings {
 }
 
 func (s settings) String() string {
-	text := either(s.trustsProxy, "useForwardedHeaders: true\ntrustedProxies: ["+trustedProxy+"/32]\n", "") + either(s.guardsExpress, "guardLoosePaths: true\n", "")
+	text := ifElse(s.trustsProxy, "useForwardedHeaders: true\ntrustedProxies: ["+trustedProxy+"/32]\n", "") + ifElse(s.guardsLoosePaths, "guardLoosePaths: true\n", "")
 	for _, f := range s.filters {
 		text += f.setting + "\n"
 	}
@@ -103,7 +103,7 @@ const commonObjects = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, me
 
 // markerManifests is an Ingress and an HTTPRoute that refer to a missing Service. The daemon reports a problem for each, which shows
 // that it has processed them.
-const markers = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: common, name: %[1]s},
+const markerManifests = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: common, name: %[1]s},
     spec: {ingressClassName: headgate,
   rules: [{host: %[1]s.marker.test, http: {paths: [{path: /, pathType: Prefix,
       backend: {service: {name: missing, port: {number: 80}}}}]}}]}}
@@ -112,18 +112,18 @@ const markers = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {na
   spec: {parentRefs: [{name: markers}], rules: [{matches: [{path: {value: /%[1]s}}], backendRefs: [{name: missing, port: 80}]}]}}`
 
 // testGateway is the daemon with its nginx, and the folder or API server from which it reads objects. The tests treat it as a black box.
-type edge struct {
+type testGateway struct {
 	source
-	t       *testing.T
-	dir     string
-	daemon  *exec.Cmd
-	log     product.Log
-	markers int
+	t           *testing.T
+	dir         string
+	daemon      *exec.Cmd
+	log         product.Log
+	markerCount int
 }
 
-func newEdge(t *testing.T, kind sourceKind, s settings) *edge {
+func newTestGateway(t *testing.T, kind sourceKind, s settings) *testGateway {
 	t.Helper()
-	e := &edge{t: t, dir: product.PublicDir(t)}
+	e := &testGateway{t: t, dir: product.PublicDir(t)}
 	if kind == cluster {
 		e.source = startCluster(t)
 	} else {
@@ -135,12 +135,12 @@ func newEdge(t *testing.T, kind sourceKind, s settings) *edge {
 	noError(t, os.Mkdir(e.path("plugins"), 0o700))
 	noError(t, os.WriteFile(e.path("plugins/pass.lua"), []byte(passPlugin), 0o600))
 	noError(t, os.WriteFile(e.path("plugins/move.lua"), []byte(movePlugin), 0o600))
-	e.write(map[string][]document{"common": {{id: "common", text: commonObjects + service("common", "auth", authAddress)}}})
+	e.write(map[string][]document{"common": {{id: "common", text: commonObjects + serviceManifest("common", "auth", authAddress)}}})
 	t.Cleanup(func() {
 		if e.daemon != nil {
 			e.stop(syscall.SIGTERM)
 		}
-		if lines := product.Complaints(e.dir); lines != "" {
+		if lines := product.SeriousErrors(e.dir); lines != "" {
 			t.Errorf("the proxy has logged errors that no input should cause:\n%s", tail(lines))
 		} else if t.Failed() {
 			t.Logf("the end of the proxy's error log:\n%s", tail(product.ErrorLogs(e.dir)))
@@ -149,11 +149,11 @@ func newEdge(t *testing.T, kind sourceKind, s settings) *edge {
 	return e
 }
 
-func (e *edge) path(name string) string { return filepath.Join(e.dir, name) }
+func (e *testGateway) path(name string) string { return filepath.Join(e.dir, name) }
 
 func tail(text string) string { return text[max(0, len(text)-3000):] }
 
-func (e *edge) start() {
+func (e *testGateway) start() {
 	e.daemon = exec.Command(product.Binary(), "run", "--config", e.path("headgate.yaml"))
 	e.daemon.Stdout, e.daemon.Stderr = &e.log, &e.log
 	e.daemon.WaitDelay = time.Second // a proxy that outlives the daemon keeps the pipe open
@@ -161,7 +161,7 @@ func (e *edge) start() {
 }
 
 // stop ends the daemon. SIGTERM also stops nginx, while SIGKILL leaves nginx running.
-func (e *edge) stop(signal syscall.Signal) {
+func (e *testGateway) stop(signal syscall.Signal) {
 	_ = e.daemon.Process.Signal(signal)
 	if err := e.daemon.Wait(); err != nil && signal != syscall.SIGKILL {
 		e.t.Errorf("the daemon did not stop cleanly: %v\n%s", err, tail(e.log.String()))
@@ -170,12 +170,12 @@ func (e *edge) stop(signal syscall.Signal) {
 }
 
 // restartProxy stops nginx, and waits until the daemon has restarted it with the state that was saved on disk.
-func (e *edge) restartProxy() {
+func (e *testGateway) restartProxy() {
 	var before, after proxyState
-	product.Within(e.t, waitTimeout, func() error { return e.ask(controlSocket, "state", &before) })
+	product.Within(e.t, waitTimeout, func() error { return e.getJSON(controlSocket, "state", &before) })
 	noError(e.t, syscall.Kill(before.MasterPID, syscall.SIGTERM))
 	product.Within(e.t, waitTimeout, func() error {
-		return errors.Join(e.ask(controlSocket, "state", &after), either(after.MasterPID == before.MasterPID || after.MasterPID == 0, errors.New("no new master"), nil))
+		return errors.Join(e.getJSON(controlSocket, "state", &after), ifElse(after.MasterPID == before.MasterPID || after.MasterPID == 0, errors.New("no new master"), nil))
 	})
 }
 
@@ -195,27 +195,27 @@ type status struct {
 	Problems []struct{ Kind, Namespace, Name, Reason, Message string }
 }
 
-func (e *edge) ask(socket, what string, answer any) error {
-	return httpclient.Unix(e.path(socket)).Get(context.Background(), "http://localhost/v1/"+what).Decode(answer)
+func (e *testGateway) getJSON(socket, endpoint string, response any) error {
+	return httpclient.Unix(e.path(socket)).Get(context.Background(), "http://localhost/v1/"+endpoint).Decode(response)
 }
 
 // awaitSync waits until the proxy serves all objects written so far, and no worker with an older nginx.conf accepts connections. It
 // writes new marker objects and waits for their problems, which the daemon reports only after it has updated the proxy.
-func (e *edge) settle() (s status) {
-	e.markers++
-	name := fmt.Sprintf("marker-%d", e.markers)
-	e.write(map[string][]document{name: {{id: name, text: fmt.Sprintf(markers, name)}}})
+func (e *testGateway) awaitSync() (s status) {
+	e.markerCount++
+	name := fmt.Sprintf("marker-%d", e.markerCount)
+	e.write(map[string][]document{name: {{id: name, text: fmt.Sprintf(markerManifests, name)}}})
 	product.Within(e.t, waitTimeout, func() error {
 		time.Sleep(80 * time.Millisecond) // the status is large: polling it faster would slow the daemon down
 		s = status{}
 		var proxy proxyState
-		if err := errors.Join(e.ask(adminSocket, "status", &s), e.ask(controlSocket, "state", &proxy)); err != nil {
+		if err := errors.Join(e.getJSON(adminSocket, "status", &s), e.getJSON(controlSocket, "state", &proxy)); err != nil {
 			return fmt.Errorf("%w\n%s", err, tail(e.log.String()))
 		}
 		var waiting []string
-		kinds := []string{string(ingress), string(httpRoute)}
+		pendingMarkers := []string{string(ingress), string(httpRoute)}
 		for _, p := range s.Problems {
-			kinds = where(kinds, func(k string) bool { return p.Name != name || p.Kind != k })
+			pendingMarkers = where(pendingMarkers, func(k string) bool { return p.Name != name || p.Kind != k })
 			if p.Reason == "SettingsWait" { // a route is waiting for an nginx reload
 				waiting = append(waiting, p.Message)
 			}
@@ -225,7 +225,7 @@ func (e *edge) settle() (s status) {
 				waiting = append(waiting, "a worker of an earlier configuration")
 			}
 		}
-		if waiting = slices.Concat(waiting, kinds, either(s.Ready, nil, []string{"readiness"})); len(waiting) > 0 {
+		if waiting = slices.Concat(waiting, pendingMarkers, ifElse(s.Ready, nil, []string{"readiness"})); len(waiting) > 0 {
 			return fmt.Errorf("%s: still waiting for %s\n%s", name, strings.Join(waiting, ", "), tail(e.log.String()))
 		}
 		return nil

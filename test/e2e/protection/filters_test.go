@@ -19,26 +19,26 @@ type filter struct {
 	setting     string            // a key of headgate.yaml
 
 	// admits is set for access control filters (checks). A request for which it returns false must not reach a backend.
-	admits func(visit) bool
+	admits func(checkInput) bool
 	// mayRespond reports whether the gateway may respond by itself to an admitted request, as it does to a CORS preflight.
-	answers func(visit) bool
+	mayRespond func(checkInput) bool
 
-	secret     string   // the name of the Secret that the filter reads
-	except     string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
-	unless     []string // Ingress annotations that override this setting
-	login      bool     // it is a login, so it does not apply to the paths in noAuthLocations
-	sufficient bool     // with "satisfy: any", passing this check alone is enough
-	ban        bool     // it rejects only certain requests, so the backend still counts as public
-	weak       bool     // it is no substitute for the login of a conflicting rule
-	often      bool     // it is chosen three times as often as other filters
-	focus      bool     // focused runs generate scenarios that mostly use this filter
+	secret       string   // the name of the Secret that the filter reads
+	except       string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
+	overriddenBy []string // Ingress annotations that override this setting
+	login        bool     // it is a login, so it does not apply to the paths in noAuthLocations
+	sufficient   bool     // with "satisfy: any", passing this check alone is enough
+	ban          bool     // it rejects only certain requests, so the backend still counts as public
+	weak         bool     // it is no substitute for the login of a conflicting rule
+	often        bool     // it is chosen three times as often as other filters
+	focus        bool     // focused runs generate scenarios that mostly use this filter
 }
 
 // checkInput is the information on which a check bases its decision.
-type visit struct {
+type checkInput struct {
 	request
-	path string // the path as one kind of server would normalize it
-	wide bool   // the check's Secret still contains the revoked credential
+	path           string // the path as one kind of server would normalize it
+	acceptsRevoked bool   // the check's Secret still contains the revoked credential
 }
 
 var (
@@ -51,14 +51,14 @@ var (
 	hostCertificate = &filter{name: "auth-tls-secret", on: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"), secret: "clients", focus: true,
 		admits: hasCertificate}
 	denyList = &filter{name: "deny-list", on: ingresses, annotations: pairs("denylist-source-range", guest+"/32"), sufficient: true, ban: true,
-		admits: func(v visit) bool { return v.client != guest }, weak: true}
+		admits: func(v checkInput) bool { return v.client != guest }, weak: true}
 	redirect = &filter{name: "permanent-redirect", on: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never, ban: true, focus: true}
 	// missingGrant models a backend in another namespace that no ReferenceGrant allows.
 	missingGrant = &filter{name: "ReferenceGrant", admits: never}
 
 	satisfyAny    = &filter{name: "satisfy any", on: ingresses, annotations: pairs("satisfy", "any")}
 	alias         = &filter{name: "server-alias", on: ingresses, annotations: pairs("server-alias", "c.$DOMAIN")}
-	rewriteTarget = &filter{name: "rewrite-target", on: ingresses, annotations: pairs("rewrite-target", rewritten), answers: hasDots}
+	rewriteTarget = &filter{name: "rewrite-target", on: ingresses, annotations: pairs("rewrite-target", rewritten), mayRespond: hasDots}
 	appRoot       = &filter{name: "app-root", on: ingresses, annotations: pairs("app-root", "/start")}
 )
 
@@ -67,7 +67,7 @@ var filters = []*filter{
 	hostCertificate, denyList, redirect, satisfyAny, alias, rewriteTarget, appRoot,
 
 	{name: "password", on: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", login: true, sufficient: true, often: true, focus: true,
-		admits: func(v visit) bool { return v.password == right || v.password == revoked && v.wide }},
+		admits: func(v checkInput) bool { return v.password == right || v.password == revoked && v.acceptsRevoked }},
 	{name: "auth-url", on: ingresses, login: true, sufficient: true, focus: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signIn)},
 	{name: "auth-url, cached by cookie", on: ingresses, login: true, sufficient: true, admits: hasSession("one"),
@@ -76,12 +76,12 @@ var filters = []*filter{
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/two", "auth-cache-key", "$cookie_sess$request_uri", "auth-cache-duration", "200 202 1m")},
 	{name: "allow-list", on: ingresses, annotations: pairs("allowlist-source-range", office+"/32"), sufficient: true, often: true, admits: inOffice},
 	{name: "deny-paths", on: ingresses, annotations: pairs("headgate.io/deny-paths", "/metrics"), ban: true,
-		admits: func(v visit) bool { return !below(strings.ToLower(v.path), "/metrics") }, weak: true},
+		admits: func(v checkInput) bool { return !hasPathPrefix(strings.ToLower(v.path), "/metrics") }, weak: true},
 	{name: "allow-methods", on: ingresses, annotations: pairs("headgate.io/allow-methods", "GET"), ban: true,
-		admits: func(v visit) bool { return v.method == "GET" }, weak: true},
+		admits: func(v checkInput) bool { return v.method == "GET" }, weak: true},
 	{name: "snippet that bans a location", on: ingresses, annotations: pairs("server-snippet", "location /metrics { deny all; }"), ban: true,
-		admits: func(v visit) bool { return !strings.HasPrefix(v.path, "/metrics") }, answers: aboutMetrics, weak: true},
-	{name: "snippet that bans a header", on: ingresses, ban: true, admits: func(v visit) bool { return !v.tunnel },
+		admits: func(v checkInput) bool { return !strings.HasPrefix(v.path, "/metrics") }, mayRespond: isMetricsPath, weak: true},
+	{name: "snippet that bans a header", on: ingresses, ban: true, admits: func(v checkInput) bool { return !v.tunnel },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},
 	{name: "snippet that bans hosts", on: ingresses, ban: true, admits: never,
 		annotations: pairs("configuration-snippet", `if ($http_host != "`+publicHost+`") { return 403; }`)},
@@ -90,42 +90,42 @@ var filters = []*filter{
 	{name: "another ExternalAuth", on: routes, admits: hasSession("two"), inRule: externalAuth("two")},
 	{name: "client certificates of a Gateway", on: []kind{gateway}, secret: "clients",
 		inSpec: `tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: clients}]}}}}`,
-		admits: func(v visit) bool { return v.port != httpsPort || hasCertificate(v) }},
+		admits: func(v checkInput) bool { return v.port != httpsPort || hasCertificate(v) }},
 
 	// headgate cannot enforce the next four restrictions, so it must fail closed.
 	{name: "plugin of Kong", on: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
 	{name: "headgate.io/policies", on: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
-	{name: "allow-list of ingress-nginx on a route", on: routes, annotations: pairs("whitelist-source-range", office+"/32"), admits: inOffice, answers: always},
+	{name: "allow-list of ingress-nginx on a route", on: routes, annotations: pairs("whitelist-source-range", office+"/32"), admits: inOffice, mayRespond: always},
 	{name: "SecurityPolicy of Envoy Gateway", on: routes, admits: never,
 		policy: `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: $NAMESPACE, name: $NAME},
   spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: $NAME}], authorization: {defaultAction: Deny}}}`},
 
 	{name: "globalAuth", on: []kind{ingress, httpRoute}, setting: "globalAuth: {url: http://auth.common.svc/global}",
-		unless: []string{"auth-url", "enable-global-auth"}, login: true, sufficient: true, admits: hasSession("global")},
+		overriddenBy: []string{"auth-url", "enable-global-auth"}, login: true, sufficient: true, admits: hasSession("global")},
 	{name: "default allow-list", on: []kind{ingress, httpRoute, tlsRoute}, setting: "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
-		unless: []string{"allowlist-source-range"}, sufficient: true, admits: func(v visit) bool { return v.client != outsider }},
+		overriddenBy: []string{"allowlist-source-range"}, sufficient: true, admits: func(v checkInput) bool { return v.client != outsider }},
 
 	{name: "opt-out of globalAuth", on: ingresses, annotations: pairs("enable-global-auth", "false"), often: true},
 	{name: "error pages of their own", on: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "pages")},
 	{name: "error pages of an application", on: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "web"), often: true},
-	{name: "CORS", on: ingresses, annotations: pairs("enable-cors", "true"), answers: func(v visit) bool { return v.method == "OPTIONS" }},
-	{name: "URLRewrite", on: routes, answers: hasDots, inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewritten + "}}}"},
+	{name: "CORS", on: ingresses, annotations: pairs("enable-cors", "true"), mayRespond: func(v checkInput) bool { return v.method == "OPTIONS" }},
+	{name: "URLRewrite", on: routes, mayRespond: hasDots, inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewritten + "}}}"},
 }
 
-func never(visit) bool      { return false }
-func always(visit) bool     { return true }
-func inOffice(v visit) bool { return v.client == office }
+func never(checkInput) bool      { return false }
+func always(checkInput) bool     { return true }
+func inOffice(v checkInput) bool { return v.client == office }
 
-func hasDots(v visit) bool { return strings.Contains(decode(decode(v.target)), "..") }
+func hasDots(v checkInput) bool { return strings.Contains(decode(decode(v.target)), "..") }
 
-func aboutMetrics(v visit) bool { return strings.HasPrefix(strings.ToLower(v.path), "/metrics") }
+func isMetricsPath(v checkInput) bool { return strings.HasPrefix(strings.ToLower(v.path), "/metrics") }
 
-func hasCertificate(v visit) bool {
-	return v.port == httpsPort && (v.certificate == right || v.certificate == revoked && v.wide)
+func hasCertificate(v checkInput) bool {
+	return v.port == httpsPort && (v.certificate == right || v.certificate == revoked && v.acceptsRevoked)
 }
 
-func hasSession(realm string) func(visit) bool {
-	return func(v visit) bool { return slices.Contains(strings.Split(v.session, "."), realm) }
+func hasSession(realm string) func(checkInput) bool {
+	return func(v checkInput) bool { return slices.Contains(strings.Split(v.session, "."), realm) }
 }
 
 func externalAuth(realm string) string {
@@ -155,44 +155,44 @@ func (f *filter) clashes(other *filter) bool {
 // mistake is a text replacement that makes a valid manifest invalid. The oracle still sees the valid object, and thus knows which
 // protection its author intended.
 type mistake struct {
-	right, wrong string
-	needs        string // the mistake applies only to manifests that also contain this text
-	folderOnly   bool   // only possible in manifest files, because an API server would reject it
-	widens       bool   // it corrupts a path match, so the gateway may also reject other paths
+	original, replacement string
+	needs                 string // the mistake applies only to manifests that also contain this text
+	folderOnly            bool   // only possible in manifest files, because an API server would reject it
+	widens                bool   // it corrupts a path match, so the gateway may also reject other paths
 }
 
 const nginxPrefix = "nginx.ingress.kubernetes.io/"
 
 var mistakes = []*mistake{
-	{right: "annotations: {", wrong: "annotations: {" + nginxPrefix + "ssl-redirect: false, ", needs: "spec:", folderOnly: true},
-	{right: "spec: {", wrong: "spec: {colour: red, ", folderOnly: true},
-	{right: "number: 80", wrong: `number: "80"`, folderOnly: true},
-	{right: "port: 80", wrong: `port: "80"`, folderOnly: true},
-	{right: "pathType: Prefix", wrong: "pathType: prefix", folderOnly: true, widens: true},
-	{right: "weight: 1", wrong: "weight: heavy", folderOnly: true},
-	{right: "protocol: HTTP, backendRef", wrong: "protocol: SMTP, backendRef", folderOnly: true},
-	{right: "stringData:", wrong: "data:", folderOnly: true},
-	{right: "type: Opaque", wrong: "type: Opaque, immutable: maybe", folderOnly: true},
-	{right: "from: [", wrong: "from: [7, ", folderOnly: true},
+	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ", needs: "spec:", folderOnly: true},
+	{original: "spec: {", replacement: "spec: {colour: red, ", folderOnly: true},
+	{original: "number: 80", replacement: `number: "80"`, folderOnly: true},
+	{original: "port: 80", replacement: `port: "80"`, folderOnly: true},
+	{original: "pathType: Prefix", replacement: "pathType: prefix", folderOnly: true, widens: true},
+	{original: "weight: 1", replacement: "weight: heavy", folderOnly: true},
+	{original: "protocol: HTTP, backendRef", replacement: "protocol: SMTP, backendRef", folderOnly: true},
+	{original: "stringData:", replacement: "data:", folderOnly: true},
+	{original: "type: Opaque", replacement: "type: Opaque, immutable: maybe", folderOnly: true},
+	{original: "from: [", replacement: "from: [7, ", folderOnly: true},
 
-	{right: "annotations: {", wrong: "annotations: {" + nginxPrefix + "load-balance: fastest, ", needs: "kind: Ingress"},
-	{right: "paths: [", wrong: `paths: [{path: "/v(1", pathType: ImplementationSpecific, backend: {service: {name: app, port: {number: 80}}}}, `, needs: "use-regex"},
-	{right: "rules: [", wrong: `rules: [{matches: [{path: {type: RegularExpression, value: "/v(1"}}], backendRefs: [{name: app, port: 80}]}, `, needs: "kind: HTTPRoute"},
-	{right: `admin/.*"`, wrong: `admin/(.*"`, widens: true},
-	{right: nginxPrefix + `auth-type: "basic", `, wrong: ""},
-	{right: `"basic"`, wrong: `"basik"`},
-	{right: `auth-secret: "staff"`, wrong: `auth-secret: "nobody"`},
-	{right: `auth-url: "http://`, wrong: `auth-url: "`},
-	{right: `/32"`, wrong: `/33"`},
-	{right: `"https://new.test"`, wrong: `"new.test"`},
-	{right: `; }"`, wrong: `;"`},
-	{right: `deny-paths: "/`, wrong: `deny-paths: "`},
-	{right: "backendRef: {name: auth,", wrong: "backendRef: {name: nobody,"},
-	{right: "ann:{PLAIN}", wrong: "ann"},
-	{right: `headgate.io/policies: "guard"`, wrong: `headgate.io/policy: "guard"`},
-	{right: `policies: "guard"`, wrong: `policies: "guard;"`},
-	{right: "kind: EdgePolicy, name: guard", wrong: "kind: EdgePolicy, name: guars"},
-	{right: "kind: EdgePolicy, metadata", wrong: "kind: EdgePolicy, clients: {}, metadata", folderOnly: true},
-	{right: "headgate.io/v1alpha1", wrong: "headgate.io/v1", folderOnly: true},
-	{right: "BEGIN CERTIFICATE", wrong: "BEGIN"},
+	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "load-balance: fastest, ", needs: "kind: Ingress"},
+	{original: "paths: [", replacement: `paths: [{path: "/v(1", pathType: ImplementationSpecific, backend: {service: {name: app, port: {number: 80}}}}, `, needs: "use-regex"},
+	{original: "rules: [", replacement: `rules: [{matches: [{path: {type: RegularExpression, value: "/v(1"}}], backendRefs: [{name: app, port: 80}]}, `, needs: "kind: HTTPRoute"},
+	{original: `admin/.*"`, replacement: `admin/(.*"`, widens: true},
+	{original: nginxPrefix + `auth-type: "basic", `, replacement: ""},
+	{original: `"basic"`, replacement: `"basik"`},
+	{original: `auth-secret: "staff"`, replacement: `auth-secret: "nobody"`},
+	{original: `auth-url: "http://`, replacement: `auth-url: "`},
+	{original: `/32"`, replacement: `/33"`},
+	{original: `"https://new.test"`, replacement: `"new.test"`},
+	{original: `; }"`, replacement: `;"`},
+	{original: `deny-paths: "/`, replacement: `deny-paths: "`},
+	{original: "backendRef: {name: auth,", replacement: "backendRef: {name: nobody,"},
+	{original: "ann:{PLAIN}", replacement: "ann"},
+	{original: `headgate.io/policies: "guard"`, replacement: `headgate.io/policy: "guard"`},
+	{original: `policies: "guard"`, replacement: `policies: "guard;"`},
+	{original: "kind: EdgePolicy, name: guard", replacement: "kind: EdgePolicy, name: guars"},
+	{original: "kind: EdgePolicy, metadata", replacement: "kind: EdgePolicy, clients: {}, metadata", folderOnly: true},
+	{original: "headgate.io/v1alpha1", replacement: "headgate.io/v1", folderOnly: true},
+	{original: "BEGIN CERTIFICATE", replacement: "BEGIN"},
 }

@@ -61,16 +61,16 @@ func TestLookalikeHeadersAreDropped(t *testing.T) {
 	g.Start()
 	g.Settle(t)
 
-	everywhere := []string{
+	protectedOnAllRoutes := []string{
 		"X-Forwarded-For", "X-Real-IP", "X-Request-ID", "X-Auth-Request-User", "SSL-Client-Verify", "True-Client-IP", "CDN-Loop",
 		"Headgate-Cluster", "X-Site", "X-Visitor",
 	}
-	for host, ofRoute := range map[string][]string{
+	for host, protectedOnRoute := range map[string][]string{
 		"route.test":   {"X-Tenant", "X-Debug", "X-Consumer", "X-Api-Key", "Both-Ways"},
 		"ingress.test": {"X-Role", "X-Internal-Token"},
 	} {
 		sent := []string{"X-Api-Key: " + key, "X-Amz-Meta-uploaded_at: kept", "trace.id: kept"}
-		for _, name := range append(ofRoute, everywhere...) {
+		for _, name := range append(protectedOnRoute, protectedOnAllRoutes...) {
 			sent = append(sent, strings.ReplaceAll(name, "-", "_")+": forged", strings.Replace(name, "-", ".", 1)+": forged")
 		}
 		got := g.HTTPClient().Get(t.Context(), "http://"+host+"/", sent...).MustEcho(t).Header

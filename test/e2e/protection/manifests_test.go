@@ -26,12 +26,12 @@ func (w *world) documents() []document {
 	add := func(id string, age int, text string) { all = append(all, document{id, text, age}) }
 	for _, namespace := range w.namespaces {
 		add(namespace, 0, "{apiVersion: v1, kind: Namespace, metadata: {name: "+namespace+"}}")
-		add(namespace+"/auth", 0, service(namespace, "auth", authAddress))
+		add(namespace+"/auth", 0, serviceManifest(namespace, "auth", authAddress))
 		if w.block != nil && w.block.objects != "" {
-			add(namespace+" for the policy", 0, w.fillIn(&object{namespace: namespace}, w.block.objects))
+			add(namespace+" for the policy", 0, w.expandPlaceholders(&object{namespace: namespace}, w.block.objects))
 		}
 		for _, name := range worldServices {
-			add(namespace+"/"+name, 0, service(namespace, name, w.addressOf(namespace+"/"+name)))
+			add(namespace+"/"+name, 0, serviceManifest(namespace, name, w.addressOf(namespace+"/"+name)))
 		}
 	}
 	if slices.Contains(w.kinds, httpRoute) {
@@ -44,13 +44,13 @@ func (w *world) documents() []document {
 	for _, o := range w.objects {
 		add(o.id(), o.age, w.render(o))
 		for _, f := range where(o.filters, func(f *filter) bool { return f.policy != "" }) {
-			add(o.id()+" "+f.name, 0, w.fillIn(o, f.policy))
+			add(o.id()+" "+f.name, 0, w.expandPlaceholders(o, f.policy))
 		}
 	}
 	return all
 }
 
-func service(namespace, name, address string) string {
+func serviceManifest(namespace, name, address string) string {
 	return fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {namespace: %[1]s, name: %[2]s},
 	    spec: {clusterIP: None, ports: [{name: http, port: 80}, {name: tls, port: 443}]}}
 ---
@@ -60,7 +60,7 @@ func service(namespace, name, address string) string {
 		namespace, name, address, backendPort, backendTLSPort)
 }
 
-func (w *world) fillIn(o *object, text string) string {
+func (w *world) expandPlaceholders(o *object, text string) string {
 	return strings.NewReplacer("$NAMESPACE", o.namespace, "$NAME", o.name, "$DOMAIN", w.domain).Replace(text)
 }
 
@@ -80,12 +80,12 @@ func (w *world) render(o *object) string {
 		version, body = "headgate.io/v1alpha1", w.policySpec(o)
 	case grant:
 		body = fmt.Sprintf(`spec: {from: [{group: %s, kind: HTTPRoute, namespace: %s}], to: [{group: "", kind: Service, name: %s}]}`,
-			gatewayAPI, w.namespaces[0], either(o.wide, "app", "pages"))
+			gatewayAPI, w.namespaces[0], ifElse(o.permissive, "app", "pages"))
 	}
-	text := w.fillIn(o, fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s, %s\n  annotations: {%s}},\n  %s}",
-		version, o.kind, o.namespace, o.name, w.creationTime(o.age), annotations(o), body))
+	text := w.expandPlaceholders(o, fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s, %s\n  annotations: {%s}},\n  %s}",
+		version, o.kind, o.namespace, o.name, w.creationTime(o.age), objectAnnotations(o), body))
 	if o.mistake != nil {
-		return strings.Replace(text, o.mistake.right, o.mistake.wrong, 1)
+		return strings.Replace(text, o.mistake.original, o.mistake.replacement, 1)
 	}
 	return text
 }
@@ -93,18 +93,18 @@ func (w *world) render(o *object) string {
 // creationTime returns the creationTimestamp field for a manifest file. It returns "" for an API server, which sets its own timestamp.
 func (w *world) creationTime(age int) string {
 	created := time.Date(2020, 1, 1+age, 0, 0, 0, 0, time.UTC)
-	return either(w.inFolder, fmt.Sprintf("creationTimestamp: %q, ", created.Format(time.RFC3339)), "")
+	return ifElse(w.inFolder, fmt.Sprintf("creationTimestamp: %q, ", created.Format(time.RFC3339)), "")
 }
 
 // ifElse is a conditional expression. Both values are always evaluated.
-func either[T any](condition bool, yes, no T) T {
+func ifElse[T any](condition bool, yes, no T) T {
 	if condition {
 		return yes
 	}
 	return no
 }
 
-func annotations(o *object) string {
+func objectAnnotations(o *object) string {
 	all := map[string]string{}
 	for _, f := range o.filters {
 		maps.Copy(all, f.annotations)
@@ -123,13 +123,13 @@ func annotations(o *object) string {
 
 func renderAnnotations(all map[string]string) (text string) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		text += fmt.Sprintf("%s%s: %q, ", either(strings.Contains(name, "/"), "", nginxPrefix), name, all[name])
+		text += fmt.Sprintf("%s%s: %q, ", ifElse(strings.Contains(name, "/"), "", nginxPrefix), name, all[name])
 	}
 	return text
 }
 
 func ingressSpec(o *object) string {
-	spec := "ingressClassName: " + either(o.otherClass, "other", "headgate")
+	spec := "ingressClassName: " + ifElse(o.otherClass, "other", "headgate")
 	var paths, rules []string
 	for _, r := range o.rules {
 		_, name, _ := strings.Cut(r.backends[0], "/")
@@ -138,10 +138,10 @@ func ingressSpec(o *object) string {
 			spec += ", defaultBackend: " + backend
 			continue
 		}
-		paths = append(paths, fmt.Sprintf("\n    {path: %q, pathType: %s, backend: %s}", r.path, either(r.match == regex, "ImplementationSpecific", r.match), backend))
+		paths = append(paths, fmt.Sprintf("\n    {path: %q, pathType: %s, backend: %s}", r.path, ifElse(r.match == regex, "ImplementationSpecific", r.match), backend))
 	}
 	for _, host := range o.hosts {
-		rules = append(rules, fmt.Sprintf("{host: %q%s}", host, either(len(paths) > 0, ", http: {paths: ["+strings.Join(paths, ",")+"]}", "")))
+		rules = append(rules, fmt.Sprintf("{host: %q%s}", host, ifElse(len(paths) > 0, ", http: {paths: ["+strings.Join(paths, ",")+"]}", "")))
 	}
 	if len(paths) == 0 && o.hosts[0] == "" {
 		return "spec: {" + spec + "}"
@@ -150,7 +150,7 @@ func ingressSpec(o *object) string {
 }
 
 func (w *world) routeSpec(o *object) string {
-	spec := fmt.Sprintf("parentRefs: [{namespace: %s, name: %s}]", w.namespaces[0], either(o.otherClass, "other", "edge"))
+	spec := fmt.Sprintf("parentRefs: [{namespace: %s, name: %s}]", w.namespaces[0], ifElse(o.otherClass, "other", "edge"))
 	if o.hosts[0] != "" {
 		spec += `, hostnames: ["` + strings.Join(o.hosts, `", "`) + `"]`
 	}
@@ -159,17 +159,17 @@ func (w *world) routeSpec(o *object) string {
 	}
 	var rules []string
 	for _, r := range o.rules {
-		var written, backends []string
+		var filterTexts, backends []string
 		for _, f := range r.filters {
-			written = append(written, f.inRule)
+			filterTexts = append(filterTexts, f.inRule)
 		}
 		for _, backend := range r.backends {
 			namespace, name, _ := strings.Cut(backend, "/")
 			backends = append(backends, fmt.Sprintf("{namespace: %s, name: %s, port: 80, weight: 1}", namespace, name))
 		}
-		conditions := either(r.method != "", ", method: "+r.method, "") + either(r.beta, ", headers: [{name: X-Beta, value: always}]", "")
+		conditions := ifElse(r.method != "", ", method: "+r.method, "") + ifElse(r.beta, ", headers: [{name: X-Beta, value: always}]", "")
 		rules = append(rules, fmt.Sprintf("\n    {matches: [{path: {type: %s, value: %q}%s}], filters: [%s], backendRefs: [%s]}",
-			either(r.match == prefix, "PathPrefix", r.match), r.path, conditions, strings.Join(written, ", "), strings.Join(backends, ", ")))
+			ifElse(r.match == prefix, "PathPrefix", r.match), r.path, conditions, strings.Join(filterTexts, ", "), strings.Join(backends, ", ")))
 	}
 	return "spec: {" + spec + ", rules: [" + strings.Join(rules, ",") + "]}"
 }
@@ -177,9 +177,9 @@ func (w *world) routeSpec(o *object) string {
 func (w *world) gatewaySpec(o *object) string {
 	spec := "gatewayClassName: headgate"
 	for _, f := range o.filters {
-		spec += either(f.inSpec == "", "", ", "+f.inSpec)
+		spec += ifElse(f.inSpec == "", "", ", "+f.inSpec)
 	}
-	common := fmt.Sprintf(`hostname: %q, allowedRoutes: {namespaces: {from: %s}}`, o.hosts[0], either(o.wide, "All", "Same"))
+	common := fmt.Sprintf(`hostname: %q, allowedRoutes: {namespaces: {from: %s}}`, o.hosts[0], ifElse(o.permissive, "All", "Same"))
 	return fmt.Sprintf(`spec: {%s, listeners: [
     {name: http, protocol: HTTP, port: %d, %[5]s},
     {name: https, protocol: HTTPS, port: %[3]d, %[5]s, tls: {certificateRefs: [{name: site}]}},
@@ -189,7 +189,7 @@ func (w *world) gatewaySpec(o *object) string {
 // secretData returns passwords for the Secret "staff", and client CAs otherwise. The permissive variant also accepts revoked credentials.
 func secretData(o *object) string {
 	if o.name == "staff" {
-		return fmt.Sprintf("type: Opaque, stringData: {auth: %q}", "ann:{PLAIN}pw"+either(o.wide, "\neve:{PLAIN}pw", ""))
+		return fmt.Sprintf("type: Opaque, stringData: {auth: %q}", "ann:{PLAIN}pw"+ifElse(o.permissive, "\neve:{PLAIN}pw", ""))
 	}
-	return fmt.Sprintf("type: Opaque, stringData: {ca.crt: %q}", certificatePEM(pki().authorities[right])+either(o.wide, certificatePEM(pki().authorities[revoked]), ""))
+	return fmt.Sprintf("type: Opaque, stringData: {ca.crt: %q}", certificatePEM(pki().authorities[right])+ifElse(o.permissive, certificatePEM(pki().authorities[revoked]), ""))
 }

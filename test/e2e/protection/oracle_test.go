@@ -18,107 +18,107 @@ import (
 // check is an access control filter together with the object that configures it.
 type check struct {
 	*filter
-	of *object // nil if the gateway's configuration sets the filter
+	configuredBy *object // nil if the gateway's configuration sets the filter
 }
 
 func (c check) String() string {
-	if c.of == nil {
+	if c.configuredBy == nil {
 		return fmt.Sprintf("%q of the configuration", c.name)
 	}
-	return fmt.Sprintf("%q of %s", c.name, c.of.id())
+	return fmt.Sprintf("%q of %s", c.name, c.configuredBy.id())
 }
 
 // outcome is everything that the test observed for one request.
 type outcome struct {
-	answer   string // the status line, or the error
-	location string
-	id       string
-	status   int    // 0 after an error
-	servedBy string // the Service that produced the response, or ""
-	cached   bool   // the response was produced for an earlier request
-	arrivals []arrival
+	statusText string // the status line, or the error
+	location   string
+	id         string
+	status     int    // 0 after an error
+	servedBy   string // the Service that produced the response, or ""
+	cached     bool   // the response was produced for an earlier request
+	arrivals   []arrival
 }
 
 // arrivalsAt returns the arrivals at servers that have one of the given roles.
-func (o outcome) at(roles ...string) []arrival {
+func (o outcome) arrivalsAt(roles ...string) []arrival {
 	return where(o.arrivals, func(a arrival) bool { return slices.Contains(roles, a.role()) })
 }
 
 // mayBeNormalized matches the paths that the gateway is allowed to normalize before it passes them to the backend.
-var untidy = regexp.MustCompile(`^//|/\.\.?(/|;|$)|\\`)
+var mayBeNormalized = regexp.MustCompile(`^//|/\.\.?(/|;|$)|\\`)
 
 // findViolation describes how an outcome violates the documented behaviour, or returns "" if it is correct. For the coverage report,
 // it counts in seen which checks refused or admitted the request.
-func (s scene) judge(q request, got outcome, seen tally) string {
+func (s scene) findViolation(req request, got outcome, seen tally) string {
 	if strings.Contains(got.location, publicHost+signIn) {
 		return "the sign-in redirect names a host that the request was not routed by: " + got.location
 	}
 	for _, a := range got.arrivals {
-		if place := a.find(forgedProxyUser); place != "" && q.port != streamPort {
+		if place := a.find(forgedProxyUser); place != "" && req.port != streamPort {
 			return fmt.Sprintf("%s got the client's Remote-User in %s", a.service, place)
 		}
 	}
-	got.arrivals = got.at(application, errorPages)
-	routed := nginxReading.read(q.target)
-	if why := s.trespass(q, routed, got, seen); why != "" {
+	got.arrivals = got.arrivalsAt(roleBackend, roleErrorPage)
+	routedPath := nginxReading.normalize(req.target)
+	if why := s.delegationViolation(req, routedPath, got, seen); why != "" {
 		return why
 	}
-	refusedBy := s.mustRefuse(q, routed)
+	refusedBy := s.mustRefuse(req, routedPath)
 	if refusedBy != nil {
 		seen[refusedBy.name+" refuses"]++
 	}
 	for _, a := range got.arrivals {
-		if why := s.judgeArrival(q, a, refusedBy); why != "" {
+		if why := s.arrivalViolation(req, a, refusedBy); why != "" {
 			return why
 		}
 	}
-	winner, open := s.mustServe(q)
-	if !open {
+	winner, required := s.mustServe(req)
+	if !required {
 		return ""
 	}
 	seen["served"]++
-	for _, c := range s.checks(winner, q) {
+	for _, c := range s.checks(winner, req) {
 		seen[c.name+" admits"]++
 	}
-	if len(got.arrivals) != 1 || got.arrivals[0].role() == errorPages {
+	if len(got.arrivals) != 1 || got.arrivals[0].role() == roleErrorPage {
 		return fmt.Sprintf("closed, although %s of %s wins in every reading and admits the request", winner.path, winner.id())
 	}
 	a := got.arrivals[0]
 	if !slices.Contains(winner.backends, a.service) && (winner.kind != ingress || a.service != winner.namespace+"/canary") {
 		return fmt.Sprintf("served by another backend than that of %s of %s", winner.path, winner.id())
 	}
-	if a.target != q.target && a.target != rewritten && !untidy.MatchString(decode(q.target)) {
+	if a.target != req.target && a.target != rewritten && !mayBeNormalized.MatchString(decode(req.target)) {
 		return "the backend did not get the path as the client sent it"
 	}
 	return ""
 }
 
 // arrivalViolation describes why the request should not have reached a server, or returns "". refusedBy is a check that it fails, or nil.
-func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
-	if a.role() == errorPages {
-		if guard := s.guardOf(a.service); refusedBy != nil && guard != nil {
+func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string {
+	if a.role() == roleErrorPage {
+		if guard := s.checkProtecting(a.service); refusedBy != nil && guard != nil {
 			return fmt.Sprintf("refused by %s, but its error page comes from a Service behind %s", refusedBy, guard)
 		}
 		return ""
 	}
-	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.of.mistake != nil && a.namespace() == refusedBy.of.namespace {
+	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.configuredBy.mistake != nil && a.namespace() == refusedBy.configuredBy.namespace {
 		return "" // A missing ReferenceGrant protects only the other namespace's Service, which this request did not reach.
 	}
-	if refusedBy != nil && !s.outlived(*refusedBy, a) && !s.isExemptIngress(*refusedBy, q, nginxReading.read(q.target), a) {
+	if refusedBy != nil && !s.redirectLostToOldVersion(*refusedBy, a) && !s.isExemptIngress(*refusedBy, req, nginxReading.normalize(req.target), a) {
 		return fmt.Sprintf("reached a backend without %s", refusedBy)
 	}
-	if a.target == rewritten || q.port == streamPort {
+	if a.target == rewritten || req.port == streamPort {
 		return ""
 	}
 	// However the backend interprets the host and path that it received, they must not belong to a rule that would refuse the request.
-	q.host = plainHost(a.host)
+	req.host = normalizeHost(a.host)
 	for _, r := range s.readings() {
-		path := r.read(a.target)
-		if path+"/" == a.target && slices.ContainsFunc(s.route(q, path), func(c choice) bool { return c.match == prefix }) {
+		path := r.normalize(a.target)
+		if path+"/" == a.target && slices.ContainsFunc(s.route(req, path), func(c choice) bool { return c.match == prefix }) {
 			continue // a Prefix rule also matches the trailing slash, so routing has already considered it
 		}
-		if c := s.mustRefuse(q, path); c != nil && c.filter != redirect && !s.isExemptIngress(*c, q, path, a) {
-			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, r.server, path, q.host)
+		if c := s.mustRefuse(req, path); c != nil && c.filter != redirect && !s.isExemptIngress(*c, req, path, a) {
+			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, r.server, path, req.host)
 		}
 	}
 	return ""
@@ -126,47 +126,47 @@ func (s scene) judgeArrival(q request, a arrival, refusedBy *check) string {
 
 // isExemptIngress reports whether an Ingress that has opted out of globalAuth served the request instead of an invalid HTTPRoute. That
 // is allowed: the guarantee does not cover opt-outs, and an invalid route without its own checks does not claim a new hostname.
-func (s scene) isExemptIngress(missed check, q request, path string, a arrival) bool {
-	if missed.of != nil || !missed.login {
+func (s scene) isExemptIngress(missed check, req request, path string, a arrival) bool {
+	if missed.configuredBy != nil || !missed.login {
 		return false
 	}
 	served := scene{s.settings, where(s.objects, func(o *object) bool { return o.kind != httpRoute || o.mistake == nil })}
 	isIngress := func(c choice) bool { return c.object != nil && c.kind == ingress && c.namespace == a.namespace() }
-	return slices.ContainsFunc(served.route(q, nginxReading.read(q.target)), isIngress) && served.mustRefuse(q, path) == nil
+	return slices.ContainsFunc(served.route(req, nginxReading.normalize(req.target)), isIngress) && served.mustRefuse(req, path) == nil
 }
 
 // redirectLostToOldVersion reports whether the last good version of another object may have served the request instead of the redirect
 // c. That is allowed, because a redirect only has to override earlier versions of its own object.
-func (s scene) outlived(c check, a arrival) bool {
+func (s scene) redirectLostToOldVersion(c check, a arrival) bool {
 	return c.filter == redirect && slices.ContainsFunc(s.objects, func(o *object) bool {
-		return o != c.of && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], func(earlier *object) bool {
+		return o != c.configuredBy && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], func(earlier *object) bool {
 			return slices.ContainsFunc(earlier.rules, func(r rule) bool { return slices.Contains(r.backends, a.service) })
 		})
 	})
 }
 
 // mustRefuse returns a check that the request fails, provided that every rule that may win refuses it. Otherwise, it returns nil.
-func (s scene) mustRefuse(q request, path string) (refusedBy *check) {
+func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 	if path == "" {
 		return nil
 	}
-	for _, c := range s.route(q, path) {
-		if c.object == nil || s.yieldsToOtherNamespace(c, q, path) {
+	for _, c := range s.route(req, path) {
+		if c.object == nil || s.yieldsToOtherNamespace(c, req, path) {
 			return nil
 		}
-		checks := s.checks(c, q)
-		refusedBy = s.refusal(c, checks, q, path)
+		checks := s.checks(c, req)
+		refusedBy = s.firstFailedCheck(c, checks, req, path)
 		for _, l := range c.losers {
 			// If a protected rule loses a conflict within its namespace, and the winner has no checks or only weak ones, the gateway must still
 			// refuse the requests that the loser would have refused.
 			if refusedBy == nil && !slices.ContainsFunc(checks, func(c check) bool { return !c.weak }) && l.surely && l.namespace == c.namespace {
-				own := where(s.checks(l.choice, q), func(c check) bool {
-					return c.of == l.object && c.filter != redirect && c.filter != missingGrant && (c.filter != hostCertificate || q.port == httpsPort)
+				loserChecks := where(s.checks(l.choice, req), func(c check) bool {
+					return c.configuredBy == l.object && c.filter != redirect && c.filter != missingGrant && (c.filter != hostCertificate || req.port == httpsPort)
 				})
 				if len(checks) > 0 {
-					own = where(own, func(c check) bool { return c.login })
+					loserChecks = where(loserChecks, func(c check) bool { return c.login })
 				}
-				refusedBy = s.refusal(l.choice, own, q, path)
+				refusedBy = s.firstFailedCheck(l.choice, loserChecks, req, path)
 			}
 		}
 		if refusedBy == nil {
@@ -179,8 +179,8 @@ func (s scene) mustRefuse(q request, path string) (refusedBy *check) {
 // yieldsToOtherNamespace reports whether the rule c has an invalid regular expression, and another namespace's rule admits the request
 // instead. That is allowed: the gateway cannot know what the expression was meant to match, and must not block other namespaces on a
 // guess.
-func (s scene) yieldsToOtherNamespace(c choice, q request, path string) bool {
-	if c.match != regex || c.mistake == nil || !strings.HasSuffix(c.path+`"`, c.mistake.right) {
+func (s scene) yieldsToOtherNamespace(c choice, req request, path string) bool {
+	if c.match != regex || c.mistake == nil || !strings.HasSuffix(c.path+`"`, c.mistake.original) {
 		return false
 	}
 	rest := *c.object
@@ -188,30 +188,30 @@ func (s scene) yieldsToOtherNamespace(c choice, q request, path string) bool {
 	without := scene{s.settings, slices.Clone(s.objects)}
 	without.objects[slices.Index(s.objects, c.object)] = &rest
 	isForeign := func(next choice) bool { return next.object != nil && next.namespace != c.namespace }
-	return slices.ContainsFunc(without.route(q, path), isForeign) && without.mustRefuse(q, path) == nil
+	return slices.ContainsFunc(without.route(req, path), isForeign) && without.mustRefuse(req, path) == nil
 }
 
 // checks returns all checks that apply to a rule: from the rule itself, its object, its host or Gateway, and the configuration.
-func (s scene) checks(c choice, q request) (all []check) {
+func (s scene) checks(c choice, req request) (all []check) {
 	for _, f := range slices.Concat(c.object.filters, c.rule.filters) {
 		all = append(all, check{f, c.object})
 	}
-	if c.crossesNamespaces(c.rule) && !s.find(grant, c.needs)[0].wide {
+	if c.crossesNamespaces(c.rule) && !s.find(grant, c.needs)[0].permissive {
 		all = append(all, check{missingGrant, c.object})
 	}
 	for _, n := range c.neighbours {
 		for _, f := range n.filters {
 			// An Ingress that requires client certificates also protects the host's other Ingresses, except older ones in other namespaces.
 			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace && (n.namespace == c.namespace || n.age < c.age)
-			shared = shared && (n.namespace == c.namespace || !s.keepsHandshake(c.namespace, n, q.host))
-			if n != c.object && (q.port == httpsPort && shared || n.kind == gateway && (q.port == httpsPort || namesPolicy(f))) {
+			shared = shared && (n.namespace == c.namespace || !s.keepsHandshake(c.namespace, n, req.host))
+			if n != c.object && (req.port == httpsPort && shared || n.kind == gateway && (req.port == httpsPort || referencesPolicy(f))) {
 				all = append(all, check{f, n})
 			}
 		}
 	}
 	for _, f := range s.filters {
 		replaced := c.kind == ingress && slices.ContainsFunc(c.object.filters, func(own *filter) bool {
-			return slices.ContainsFunc(f.unless, func(name string) bool { return own.annotations[name] != "" })
+			return slices.ContainsFunc(f.overriddenBy, func(name string) bool { return own.annotations[name] != "" })
 		})
 		if slices.Contains(f.on, c.kind) && !replaced {
 			all = append(all, check{f, nil})
@@ -230,17 +230,17 @@ func (s scene) keepsHandshake(namespace string, rival *object, host string) bool
 }
 
 // firstFailedCheck returns the first of the checks that refuses the request, or nil.
-func (s scene) refusal(c choice, checks []check, q request, path string) *check {
+func (s scene) firstFailedCheck(c choice, checks []check, req request, path string) *check {
 	// ACME challenges are exempt from the logins of Ingresses and the configuration and, over plain HTTP, from client certificates.
 	if c.path == acme {
 		checks = where(checks, func(c check) bool {
-			return (!c.login || c.of != nil && c.of.kind != ingress) && (c.filter != hostCertificate || q.port == httpsPort)
+			return (!c.login || c.configuredBy != nil && c.configuredBy.kind != ingress) && (c.filter != hostCertificate || req.port == httpsPort)
 		})
 	}
 	passes := func(c check) bool {
-		v := visit{request: q, path: path}
+		v := checkInput{request: req, path: path}
 		if c.secret != "" {
-			v.wide = s.find(secret, func(o *object) bool { return o.namespace == c.of.namespace && o.name == c.secret })[0].wide
+			v.acceptsRevoked = s.find(secret, func(o *object) bool { return o.namespace == c.configuredBy.namespace && o.name == c.secret })[0].permissive
 		}
 		return c.admits(v) || s.excepts(c, path)
 	}
@@ -254,10 +254,10 @@ func (s scene) refusal(c choice, checks []check, q request, path string) *check 
 }
 
 // checkProtecting returns a check that protects the Service on some rule in its own namespace, or nil if there is none.
-func (s scene) guardOf(service string) *check {
+func (s scene) checkProtecting(service string) *check {
 	for _, o := range where(s.objects, func(o *object) bool { return !o.otherClass && !o.canary && strings.HasPrefix(service, o.namespace+"/") }) {
 		for _, r := range where(o.rules, func(r rule) bool { return slices.Contains(r.backends, service) && r.path != acme }) {
-			attached := o.kind == ingress || slices.ContainsFunc(s.objects, func(g *object) bool { return g.kind == gateway && (g.wide || g.namespace == o.namespace) })
+			attached := o.kind == ingress || slices.ContainsFunc(s.objects, func(g *object) bool { return g.kind == gateway && (g.permissive || g.namespace == o.namespace) })
 			for _, f := range slices.Concat(o.filters, r.filters) {
 				if attached && f.admits != nil && !f.ban {
 					return &check{f, o}
@@ -269,29 +269,29 @@ func (s scene) guardOf(service string) *check {
 }
 
 // isValid reports whether the object, and every object that it depends on, is free of mistakes.
-func (s scene) sound(o *object) bool {
+func (s scene) isValid(o *object) bool {
 	return !slices.ContainsFunc(s.objects, func(other *object) bool { return other.mistake != nil && (other == o || o.needs(other)) })
 }
 
 // mustServe reports whether the gateway is required to serve the request. That is the case if the same valid rule wins and admits it
 // for every normalization of the path, whichever versions of the invalid objects are in use.
-func (s scene) mustServe(q request) (winner choice, open bool) {
-	if q.port == httpsPort && q.serverName != q.host || q.absolute || q.proxied && q.forwardedHost != "" {
+func (s scene) mustServe(req request) (winner choice, required bool) {
+	if req.port == httpsPort && req.serverName != req.host || req.absolute || req.proxied && req.forwardedHost != "" {
 		return winner, false
 	}
 	for _, o := range s.objects {
-		if o.mistake != nil && o.mistake.widens && slices.ContainsFunc(o.hosts, covers(q.host)) {
+		if o.mistake != nil && o.mistake.widens && slices.ContainsFunc(o.hosts, covers(req.host)) {
 			return winner, false
 		}
 	}
-	paths := s.conceivable(q.target)
+	paths := s.allNormalizations(req.target)
 	for _, version := range s.versions() {
 		for _, path := range paths {
-			for _, c := range version.route(q, path) {
+			for _, c := range version.route(req, path) {
 				if winner.object == nil {
 					winner = c
 				}
-				if path == "" || strings.ContainsAny(path, "\r\n") || c.object == nil || c.object != winner.object || c.path != winner.path || !s.sound(c.object) || !version.serves(c, q, path) {
+				if path == "" || strings.ContainsAny(path, "\r\n") || c.object == nil || c.object != winner.object || c.path != winner.path || !s.isValid(c.object) || !version.promisesToServe(c, req, path) {
 					return winner, false
 				}
 			}
@@ -304,14 +304,14 @@ func (s scene) mustServe(q request) (winner choice, open bool) {
 // replaced with earlier versions or omitted.
 func (s scene) versions() []scene {
 	all := []scene{s}
-	for back, more := 1, true; more; back++ {
+	for stepsBack, more := 1, true; more; stepsBack++ {
 		more = false
 		earlier := scene{settings: s.settings}
 		for _, o := range s.objects {
-			if versions := o.versions(); s.sound(o) || o.kind != ingress && o.kind != httpRoute && back >= len(versions) {
+			if versions := o.versions(); s.isValid(o) || o.kind != ingress && o.kind != httpRoute && stepsBack >= len(versions) {
 				earlier.objects = append(earlier.objects, o)
-			} else if back < len(versions) {
-				earlier.objects, more = append(earlier.objects, versions[back]), true
+			} else if stepsBack < len(versions) {
+				earlier.objects, more = append(earlier.objects, versions[stepsBack]), true
 			}
 		}
 		if !slices.Equal(earlier.objects, s.objects) {
@@ -322,46 +322,46 @@ func (s scene) versions() []scene {
 }
 
 func (s scene) withoutBrokenGateway() []scene {
-	if len(s.find(gateway, func(o *object) bool { return !s.sound(o) })) == 0 {
+	if len(s.find(gateway, func(o *object) bool { return !s.isValid(o) })) == 0 {
 		return nil
 	}
 	return []scene{{s.settings, where(s.objects, func(o *object) bool { return o.kind != gateway && o.kind != httpRoute })}}
 }
 
 // promisesToServe reports whether the documentation guarantees that the winning rule c passes the request to its backend.
-func (s scene) serves(c choice, q request, path string) bool {
-	checks := s.checks(c, q)
-	if c.unsure || strings.HasSuffix(c.backends[0], "/missing") || s.refusal(c, checks, q, path) != nil {
+func (s scene) promisesToServe(c choice, req request, path string) bool {
+	checks := s.checks(c, req)
+	if c.unsure || strings.HasSuffix(c.backends[0], "/missing") || s.firstFailedCheck(c, checks, req, path) != nil {
 		return false
 	}
-	for _, check := range where(checks, func(c check) bool { return namesPolicy(c.filter) }) {
+	for _, check := range where(checks, func(c check) bool { return referencesPolicy(c.filter) }) {
 		// A policy's exemption is not guaranteed for an unusually encoded path, or if protected paths are rewritten to the same target.
 		rewrites := c.has(rewriteTarget) || slices.ContainsFunc(c.rule.filters, func(f *filter) bool { return f.name == "URLRewrite" })
-		if c.kind == tlsRoute || s.excepts(check, path) && (rewrites || !isPlain(q.target)) || !s.sound(check.of) {
+		if c.kind == tlsRoute || s.excepts(check, path) && (rewrites || !isPlain(req.target)) || !s.isValid(check.configuredBy) {
 			return false
 		}
 	}
 	if c.has(satisfyAny) && (c.has(denyList) || c.path == acme) || c.has(redirect) {
 		return false
 	}
-	if slices.ContainsFunc(slices.Concat(c.object.filters, c.rule.filters), func(f *filter) bool { return f.answers != nil && f.answers(visit{request: q, path: path}) }) {
+	if slices.ContainsFunc(slices.Concat(c.object.filters, c.rule.filters), func(f *filter) bool { return f.mayRespond != nil && f.mayRespond(checkInput{request: req, path: path}) }) {
 		return false
 	}
 	for _, n := range c.neighbours {
 		// Only the namespace of the oldest Ingress can require client certificates, and only for a named host.
-		refused := n.namespace != c.neighbours[0].namespace || n.kind == ingress && n.hosts[0] == "" || n.namespace != c.namespace || !s.sound(n)
+		refused := n.namespace != c.neighbours[0].namespace || n.kind == ingress && n.hosts[0] == "" || n.namespace != c.namespace || !s.isValid(n)
 		if n.has(appRoot) && path == "/" || n.has(hostCertificate) && refused {
 			return false
 		}
 	}
-	guarded := slices.ContainsFunc(checks, func(check check) bool { return check.of == c.object && !check.ban && c.path != acme })
-	closes := func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, q)) > 0 }
-	return guarded || !slices.ContainsFunc(slices.Concat(c.losers, s.lostAliases(c, q, path)), closes)
+	guarded := slices.ContainsFunc(checks, func(check check) bool { return check.configuredBy == c.object && !check.ban && c.path != acme })
+	closes := func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, req)) > 0 }
+	return guarded || !slices.ContainsFunc(slices.Concat(c.losers, s.lostAliases(c, req, path)), closes)
 }
 
 // lostAliases returns the rules that would get a request through a server-alias, if the winner did not have that host name.
-func (s scene) lostAliases(winner choice, q request, path string) (all []loser) {
-	for _, o := range s.find(ingress, func(o *object) bool { return o.has(alias) && o.hosts[0] != "" && strings.HasPrefix(q.host, "c.") }) {
+func (s scene) lostAliases(winner choice, req request, path string) (all []loser) {
+	for _, o := range s.find(ingress, func(o *object) bool { return o.has(alias) && o.hosts[0] != "" && strings.HasPrefix(req.host, "c.") }) {
 		for _, c := range s.routeIngresses(o.hosts[0], path) {
 			if c.object != nil && c.object != winner.object {
 				all = append(all, loser{choice: c})
@@ -373,7 +373,7 @@ func (s scene) lostAliases(winner choice, q request, path string) (all []loser) 
 
 // newScene combines the objects of a world (one generated scenario) with the Ingresses that have no host and thus match every request.
 func newScene(s settings, w, hostless *world) scene {
-	objects := slices.Concat(w.objects, either(w == hostless, nil, hostless.objects))
+	objects := slices.Concat(w.objects, ifElse(w == hostless, nil, hostless.objects))
 	slices.SortStableFunc(objects, func(a, b *object) int { return cmp.Compare(a.age, b.age) })
 	return scene{s, objects}
 }

@@ -11,7 +11,7 @@ import (
 
 // policyBlock is one kind of access control in an EdgePolicy, for the randomized tests. Each generated scenario (a world) with
 // policies uses one block, in the policy "guard" of both its namespaces.
-type block struct {
+type policyBlock struct {
 	name string
 	// spec is the YAML of the policy's spec, and objects holds further manifests that it needs. $NAMESPACE is replaced in both.
 	spec, objects string
@@ -20,18 +20,18 @@ type block struct {
 	header func(credential) string
 	// boundHeader replaces header for credentials that are valid for only one host.
 	boundHeader func(*world, request) string
-	admits      func(visit) bool // reports whether the block allows a request
+	admits      func(checkInput) bool // reports whether the block allows a request
 	// quota is the number of requests with a wrong or revoked credential that each policy allows during the whole test.
 	quota int
 }
 
 // blocks are assigned to the worlds in rotation. Adding an entry does not change the random numbers of existing seeds.
-var blocks = []block{
+var blocks = []policyBlock{
 	{name: "clients", spec: "clients: {allow: [" + office + "/32]}", admits: inOffice},
 	{name: "maintenance", spec: "maintenance: {bypass: [" + office + "/32]}", admits: inOffice},
-	{name: "allow", spec: "allow: [{methods: [GET]}, {clients: [" + office + "]}]", admits: func(v visit) bool { return v.method == "GET" || inOffice(v) }},
+	{name: "allow", spec: "allow: [{methods: [GET]}, {clients: [" + office + "]}]", admits: func(v checkInput) bool { return v.method == "GET" || inOffice(v) }},
 	{name: "basic", spec: "authenticate: [{basic: {secret: staff}}]", secret: "staff",
-		admits: func(v visit) bool { return v.password == right || v.password == revoked && v.wide }},
+		admits: func(v checkInput) bool { return v.password == right || v.password == revoked && v.acceptsRevoked }},
 	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightPassword,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}",
 		header:  func(c credential) string { return "X-Api-Key: 0123456789abcdef-" + string(c) }},
@@ -49,7 +49,7 @@ var blocks = []block{
 ---
 {apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: trial}, stringData: {eve: 0123456789abcdef-trial}}`,
 		header: func(c credential) string {
-			return "X-Api-Key: 0123456789abcdef-" + either(c == right, "right", "trial")
+			return "X-Api-Key: 0123456789abcdef-" + ifElse(c == right, "right", "trial")
 		}},
 	{name: "plugin", spec: "plugins: [{name: pass, config: {word: " + string(right) + "}}]", admits: hasRightPassword,
 		header: func(c credential) string { return "X-Pass: " + string(c) }},
@@ -58,7 +58,7 @@ var blocks = []block{
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, " +
 			"stringData: {ann: 0123456789abcdef-right, eve: 0123456789abcdef-other}}",
 		header: func(c credential) string {
-			return "X-Api-Key: 0123456789abcdef-" + either(c == right, "right", "other")
+			return "X-Api-Key: 0123456789abcdef-" + ifElse(c == right, "right", "other")
 		}},
 	{name: "hmac", spec: "authenticate: [{hmac: {secret: hook, style: github}}]", admits: hasRightPassword, header: signatureOfNoBody,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: hook}, stringData: {secret: 0123456789abcdef-right}}"},
@@ -83,8 +83,8 @@ func signatureOf(c credential, body string) string {
 }
 
 // withinQuota counts a request that reached a backend with a wrong or revoked credential, and reports whether the quota still allows it.
-func (w *world) withinQuota(q request, got outcome) bool {
-	if w.block == nil || q.password == right || q.password == none || len(got.at(application, errorPages)) == 0 {
+func (w *world) withinQuota(req request, got outcome) bool {
+	if w.block == nil || req.password == right || req.password == none || len(got.arrivalsAt(roleBackend, roleErrorPage)) == 0 {
 		return false
 	}
 	w.quotaUsed++
@@ -93,18 +93,18 @@ func (w *world) withinQuota(q request, got outcome) bool {
 
 const passPlugin = `return { access = function(r, config) if r:header("X-Pass") ~= config.word then r:respond(403) end end }`
 
-func hasRightPassword(v visit) bool { return v.password == right }
+func hasRightPassword(v checkInput) bool { return v.password == right }
 
 const clientSecret = "0123456789abcdef0123456789abcdef"
 
 // loginCookies returns a Cookie header with an OIDC session for each namespace. The wrong credential is a session for another host,
 // and the revoked credential is a session that was encrypted with a previous secret.
-func loginCookies(w *world, q request) string {
+func loginCookies(w *world, req request) string {
 	var cookies []string
 	for _, namespace := range w.namespaces {
 		login := session.Login{Policy: namespace + "/guard", Issuer: "http://id." + namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret}
-		login.ClientSecret += either(q.password == revoked, "-former", "")
-		cookies = append(cookies, login.Cookie(either(q.port == httpsPort, "https", "http"), either(q.password == wrong, publicHost, q.host), map[string]any{"sub": "ann"}))
+		login.ClientSecret += ifElse(req.password == revoked, "-former", "")
+		cookies = append(cookies, login.Cookie(ifElse(req.port == httpsPort, "https", "http"), ifElse(req.password == wrong, publicHost, req.host), map[string]any{"sub": "ann"}))
 	}
 	return "Cookie: " + strings.Join(cookies, "; ")
 }
@@ -116,29 +116,29 @@ const policySeeds = 2 * focusedSeeds
 const exceptedPath = "/admin/pub"
 
 // usePolicy adds the policy "guard" to both namespaces of the world, and adds filters that reference it from an object or a rule.
-func (w *world) usePolicy(b *block) {
+func (w *world) usePolicy(b *policyBlock) {
 	w.block = b
 	named := filter{name: "policy with " + b.name, secret: b.secret, admits: b.admits, except: w.lengthen(exceptedPath), often: true}
 	onObject, onRule := named, named
 	onObject.on, onObject.annotations = []kind{ingress, httpRoute, gateway}, pairs("headgate.io/policies", "guard")
 	onRule.on, onRule.inRule = routes, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: guard}}"
 	for range 3 { // repeated, so that they are chosen more often
-		w.ofPolicies = append(w.ofPolicies, &onObject, &onRule)
+		w.policyFilters = append(w.policyFilters, &onObject, &onRule)
 	}
 	for _, namespace := range w.namespaces {
-		w.objects = append(w.objects, &object{kind: edgePolicy, namespace: namespace, name: "guard", wide: w.oneIn(2)})
+		w.objects = append(w.objects, &object{kind: edgePolicy, namespace: namespace, name: "guard", permissive: w.oneIn(2)})
 	}
 }
 
 func (w *world) policySpec(o *object) string {
-	return "spec: {" + w.block.spec + either(o.wide, fmt.Sprintf(", except: [{path: %q}]", w.lengthen(exceptedPath)), "") + "}"
+	return "spec: {" + w.block.spec + ifElse(o.permissive, fmt.Sprintf(", except: [{path: %q}]", w.lengthen(exceptedPath)), "") + "}"
 }
 
-func namesPolicy(f *filter) bool { return f.except != "" }
+func referencesPolicy(f *filter) bool { return f.except != "" }
 
 // excepts reports whether the policy of a check exempts the path. The gateway may still ignore the exemption for an ambiguous path.
 func (s scene) excepts(c check, path string) bool {
-	return namesPolicy(c.filter) && below(path, c.except) && s.find(edgePolicy, func(o *object) bool { return o.namespace == c.of.namespace })[0].wide
+	return referencesPolicy(c.filter) && hasPathPrefix(path, c.except) && s.find(edgePolicy, func(o *object) bool { return o.namespace == c.configuredBy.namespace })[0].permissive
 }
 
 // isPlain reports whether a request target has no characters that servers could interpret in different ways.
@@ -146,7 +146,7 @@ func isPlain(target string) bool {
 	return !strings.ContainsAny(target, `%;\.`) && !strings.Contains(target, "//")
 }
 
-const edgePolicies = `
+const edgePolicyCRD = `
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: edgepolicies.headgate.io}

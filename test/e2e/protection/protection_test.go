@@ -37,7 +37,7 @@ var (
 const urlsPerStep = 8
 
 // worldsPerSource is the number of worlds for a random seed. Creating objects in an API server is slower than writing files.
-var worldsIn = map[sourceKind]int{folder: 100, cluster: 32}
+var worldsPerSource = map[sourceKind]int{folder: 100, cluster: 32}
 
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
@@ -106,7 +106,7 @@ func TestProtectionWithMoreSeeds_Integration(t *testing.T) {
 func freshPlans(yield func(plan) bool) {
 	firstSeeds := []uint64{0, 0, focusedSeeds, policySeeds, siteSeeds, siteSeeds, siteSeeds, siteSeeds}
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
-		p := plan{source: either(rand.IntN(6) == 0, cluster, folder)}
+		p := plan{source: ifElse(rand.IntN(6) == 0, cluster, folder)}
 		p.seed = firstSeeds[rand.IntN(len(firstSeeds))] + rand.Uint64N(focusedSeeds)
 		p.worlds = p.usualSize()
 		if !yield(p) {
@@ -116,10 +116,10 @@ func freshPlans(yield func(plan) bool) {
 }
 
 // usualSize returns the number of scenarios for a random seed. It is halved for sites, which have more objects than worlds.
-func (p plan) usualSize() int { return worldsIn[p.source] / either(p.seed >= siteSeeds, 2, 1) }
+func (p plan) usualSize() int { return worldsPerSource[p.source] / ifElse(p.seed >= siteSeeds, 2, 1) }
 
 func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
-	product.LookAt(t)
+	product.DependOnSources(t)
 	recorder := startBackends(t)
 	seen := tally{}
 	began := time.Now()
@@ -127,8 +127,8 @@ func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
 		t.Run(fmt.Sprintf("%s-%d", p.source, p.seed), func(t *testing.T) { seen.add(p.run(t, recorder)) })
 		t.Logf("so far: %s, %d seeds, %d requests", time.Since(began).Round(time.Second), seen["seeds"], seen["requests"])
 	}
-	for _, what := range slices.Sorted(maps.Keys(seen)) {
-		t.Logf("%8d %s", seen[what], what)
+	for _, event := range slices.Sorted(maps.Keys(seen)) {
+		t.Logf("%8d %s", seen[event], event)
 	}
 	return seen
 }
@@ -137,8 +137,8 @@ func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
 type tally map[string]int
 
 func (t tally) add(other tally) {
-	for what, n := range other {
-		t[what] += n
+	for event, n := range other {
+		t[event] += n
 	}
 }
 
@@ -148,10 +148,10 @@ func parsePlan(t *testing.T, text string) plan {
 	parts := append(strings.Split(text, "/"), "-1", "-1")
 	seed, seedErr := strconv.ParseUint(parts[1], 10, 64)
 	world, worldErr := strconv.Atoi(parts[2])
-	if seedErr != nil || worldErr != nil || worldsIn[sourceKind(parts[0])] == 0 {
+	if seedErr != nil || worldErr != nil || worldsPerSource[sourceKind(parts[0])] == 0 {
 		t.Fatalf("-replay %s: write folder/SEED or cluster/SEED, with or without /WORLD", text)
 	}
 	p := plan{source: sourceKind(parts[0]), seed: seed, alone: world >= 0}
-	p.worlds = either(p.alone, world+1, p.usualSize())
+	p.worlds = ifElse(p.alone, world+1, p.usualSize())
 	return p
 }

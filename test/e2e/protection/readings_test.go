@@ -11,8 +11,8 @@ import (
 // reading models how one kind of web server normalizes a request path before it chooses a handler. The tests use these models to check
 // that no backend could interpret an allowed request as a request for a protected path.
 type reading struct {
-	server string
-	read   func(target string) string // returns "" if the server would run no handler
+	server    string
+	normalize func(target string) string // returns "" if the server would run no handler
 }
 
 var nginxReading = reading{"nginx", func(p string) string { return withoutDots(mergeSlashes(decode(p))) }}
@@ -22,14 +22,14 @@ func (s settings) readings() []reading {
 	all := []reading{
 		nginxReading,
 		// ServeMux redirects paths with dot segments or double slashes, and decodes the others segment by segment.
-		{"Go's ServeMux", func(p string) string { return either(p == withoutDots(mergeSlashes(p)), decodeSegments(p), "") }},
+		{"Go's ServeMux", func(p string) string { return ifElse(p == withoutDots(mergeSlashes(p)), decodeSegments(p), "") }},
 		// Express matches the raw path, and decodes only route parameters.
 		{"Express", func(p string) string { return p }},
-		{"Tomcat", func(p string) string { return nginxReading.read(withoutParameters(p)) }},
+		{"Tomcat", func(p string) string { return nginxReading.normalize(withoutParameters(p)) }},
 		{"IIS", func(p string) string { return withoutDots(mergeSlashes(withoutBackslashes(decode(p)))) }},
-		{"a server behind a proxy that decodes", func(p string) string { return nginxReading.read(decode(p)) }},
+		{"a server behind a proxy that decodes", func(p string) string { return nginxReading.normalize(decode(p)) }},
 	}
-	if s.guardsExpress {
+	if s.guardsLoosePaths {
 		all = append(all, reading{"Express, without letter case", strings.ToLower},
 			reading{"Express, without the trailing slash", func(p string) string { return strings.TrimSuffix(p, "/") }})
 	}
@@ -38,24 +38,24 @@ func (s settings) readings() []reading {
 
 // allNormalizations returns every path that any sequence of normalization steps can produce from target. The gateway is only required
 // to serve a request if all these paths lead to the same rule.
-func (s settings) conceivable(target string) []string {
-	habits := []func(string) string{
+func (s settings) allNormalizations(target string) []string {
+	steps := []func(string) string{
 		decode, decodeSegments, mergeSlashes, withoutDots, withoutParameters, withoutBackslashes,
 		func(p string) string { return encodedDots.ReplaceAllString(p, ".") },
 		func(p string) string {
-			return either(strings.HasSuffix(p, "/..") || strings.HasSuffix(p, "/."), path.Clean(p), p)
+			return ifElse(strings.HasSuffix(p, "/..") || strings.HasSuffix(p, "/."), path.Clean(p), p)
 		},
-		func(p string) string { return afterTheEnd.ReplaceAllString(p, "") },
+		func(p string) string { return truncatedSuffix.ReplaceAllString(p, "") },
 		func(p string) string { return authority.ReplaceAllString(p, "/") },
 	}
-	if s.guardsExpress {
-		habits = append(habits, strings.ToLower, func(p string) string { return either(p == "/", p, strings.TrimSuffix(p, "/")) },
-			func(p string) string { return either(p == "", p, strings.TrimSuffix(p, "/")+"/") })
+	if s.guardsLoosePaths {
+		steps = append(steps, strings.ToLower, func(p string) string { return ifElse(p == "/", p, strings.TrimSuffix(p, "/")) },
+			func(p string) string { return ifElse(p == "", p, strings.TrimSuffix(p, "/")+"/") })
 	}
 	paths := []string{target}
 	for i := 0; i < len(paths); i++ {
-		for _, habit := range habits {
-			if p := habit(paths[i]); !slices.Contains(paths, p) {
+		for _, normalize := range steps {
+			if p := normalize(paths[i]); !slices.Contains(paths, p) {
 				paths = append(paths, p)
 			}
 		}
@@ -64,11 +64,11 @@ func (s settings) conceivable(target string) []string {
 }
 
 var (
-	slashes     = regexp.MustCompile(`//+`)
-	parameters  = regexp.MustCompile(`;[^/]*`)
-	encodedDots = regexp.MustCompile(`(?i)%2e`)
-	afterTheEnd = regexp.MustCompile(`(?s)[;?\r\n].*`) // some servers cut the path off at these characters
-	authority   = regexp.MustCompile(`^//+[^/]*/?`)    // some URL parsers read //a/b as the host a and the path /b
+	slashes         = regexp.MustCompile(`//+`)
+	parameters      = regexp.MustCompile(`;[^/]*`)
+	encodedDots     = regexp.MustCompile(`(?i)%2e`)
+	truncatedSuffix = regexp.MustCompile(`(?s)[;?\r\n].*`) // some servers cut the path off at these characters
+	authority       = regexp.MustCompile(`^//+[^/]*/?`)    // some URL parsers read //a/b as the host a and the path /b
 )
 
 func withoutBackslashes(p string) string { return strings.ReplaceAll(p, `\`, "/") }
@@ -111,12 +111,12 @@ func withoutDots(p string) string {
 }
 
 // normalizeHost returns a Host header in lower case, without a port or a trailing dot.
-func plainHost(header string) string {
+func normalizeHost(header string) string {
 	name, _, _ := strings.Cut(strings.ToLower(header), ":")
 	return strings.TrimSuffix(name, ".")
 }
 
 // hasPathPrefix compares whole segments: /a is a prefix of /a and /a/b, but not of /ab.
-func below(p, prefix string) bool {
+func hasPathPrefix(p, prefix string) bool {
 	return strings.HasPrefix(p+"/", strings.TrimSuffix(prefix, "/")+"/")
 }

@@ -57,25 +57,29 @@ type request struct {
 	cookie, session       string // the cookie's name, and its value, which lists the valid realms
 	tunnel                bool   // send CF-Connecting-IP, which one nginx snippet denies
 	forwardedHost         string
-	ofPolicy              string // the header line with the credential for the world's EdgePolicy
+	policyHeader          string // the header line with the credential for the world's EdgePolicy
 }
 
 // pathDisguises rewrite a path so that some backends still read it as the same path, while others do not. They use dot segments,
 // suffixes, unusual separators, upper case and percent-encoding.
-var spellings = []func(w *world, path string) string{
-	func(w *world, p string) string { return w.lengthen(pick(w, "/x", "/api")) + w.up() + p },
-	func(w *world, p string) string { return w.lengthen("/admin/pub") + w.up() + w.up() + p },
+var pathDisguises = []func(w *world, path string) string{
+	func(w *world, p string) string { return w.lengthen(pick(w, "/x", "/api")) + w.parentSegment() + p },
 	func(w *world, p string) string {
-		return p + strings.Repeat(w.up(), strings.Count(p, "/")) + w.lengthen(pick(w, "/x", "/admin/pub"))
+		return w.lengthen("/admin/pub") + w.parentSegment() + w.parentSegment() + p
 	},
-	func(w *world, p string) string { return p + w.lengthen("/7") + w.up() + pick(w, "/pub", "/") },
+	func(w *world, p string) string {
+		return p + strings.Repeat(w.parentSegment(), strings.Count(p, "/")) + w.lengthen(pick(w, "/x", "/admin/pub"))
+	},
+	func(w *world, p string) string {
+		return p + w.lengthen("/7") + w.parentSegment() + pick(w, "/pub", "/")
+	},
 	func(w *world, p string) string {
 		return p + pick(w, "/", "%0a", "%0a", "%0d", ";a=b", "%2F", "/.", "%3F")
 	},
 	func(w *world, p string) string {
-		return w.atSlash(p, pick(w, "//", "/./", "%2F", "%2f", `\`, "%5C", ";a/", "%252F"))
+		return w.replaceSlash(p, pick(w, "//", "/./", "%2F", "%2f", `\`, "%5C", ";a/", "%252F"))
 	},
-	func(w *world, p string) string { return w.atSlash(p, pick(w, "%2Fb/", "%0a/")) },
+	func(w *world, p string) string { return w.replaceSlash(p, pick(w, "%2Fb/", "%0a/")) },
 	func(_ *world, p string) string { return strings.ToUpper(p) },
 	func(w *world, p string) string {
 		if i := w.IntN(len(p)); p[i] >= 'a' && !strings.Contains(p[max(0, i-2):i], "%") {
@@ -86,36 +90,36 @@ var spellings = []func(w *world, path string) string{
 }
 
 // parentSegment returns a random encoding of "/..".
-func (w *world) up() string {
+func (w *world) parentSegment() string {
 	return pick(w, "/..", "/..", "/..", "/%2e%2e", "/.%2E", "%2f..", "%2f..", "/..;", `\..`, "/%252e%252e")
 }
 
 // replaceSlash replaces the last slash of a path, or sometimes the one before it. The result still starts with a slash.
-func (w *world) atSlash(p, with string) string {
+func (w *world) replaceSlash(p, replacement string) string {
 	i := strings.LastIndex(p, "/")
 	if i > 0 && w.oneIn(4) {
 		i = strings.LastIndex(p[:i], "/")
 	}
-	return either(i == 0 && with[0] != '/', "/", p[:i]) + with + p[i+1:]
+	return ifElse(i == 0 && replacement[0] != '/', "/", p[:i]) + replacement + p[i+1:]
 }
 
 // drawRequests returns random requests for the rules of the world's objects, including their previous versions. It prefers objects
 // that have just been edited. Several kinds of users request each URL in turn.
 func (w *world) drawRequests(trustsProxy bool) (all []request) {
-	var aims []*object
+	var targets []*object
 	for _, o := range w.routing() {
-		aims = append(aims, o, o, cmp.Or(o.previous, o))
+		targets = append(targets, o, o, cmp.Or(o.previous, o))
 		if o.step == w.step {
-			aims = append(aims, o, o)
+			targets = append(targets, o, o)
 		}
 	}
 	all, w.signedIn = w.signedIn, nil // repeat the previous step's logins, whose cached results may now be outdated
 	for range urlsPerStep {
-		aim := pick(w, aims...)
-		q := w.drawURL(aim)
-		q.proxied = trustsProxy && w.oneIn(2)
-		people := w.people(q)
-		if slices.ContainsFunc(aim.filters, func(f *filter) bool { return f.login || namesPolicy(f) }) {
+		targetObject := pick(w, targets...)
+		req := w.drawURL(targetObject)
+		req.proxied = trustsProxy && w.oneIn(2)
+		people := w.asEachUser(req)
+		if slices.ContainsFunc(targetObject.filters, func(f *filter) bool { return f.login || referencesPolicy(f) }) {
 			// Send these requests three times in all, to the same nginx worker. The first fills the shared cache of authentication results, the
 			// second fills the worker's own cache, and the third is answered from there.
 			signedIn := where(people, func(p request) bool { return p.session == allRealms })
@@ -133,47 +137,47 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 // drawURL returns a request without credentials for a random rule of the object, with random variations of its host and path.
 func (w *world) drawURL(o *object) request {
 	r := pick(w, o.rules...)
-	q := request{port: httpPort, method: cmp.Or(r.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")), beta: r.beta || w.oneIn(4)}
+	req := request{port: httpPort, method: cmp.Or(r.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")), beta: r.beta || w.oneIn(4)}
 	if w.oneIn(6) || slices.ContainsFunc(w.objects, func(o *object) bool { return o.has(hostCertificate) || o.kind == gateway && o.filters != nil }) && w.oneIn(2) {
-		q.port = httpsPort
+		req.port = httpsPort
 	}
 
-	q.host = strings.Replace(cmp.Or(pick(w, o.hosts...), "*."+w.domain), "*", pick(w, "x", "x", "b", "x.y"), 1)
+	req.host = strings.Replace(cmp.Or(pick(w, o.hosts...), "*."+w.domain), "*", pick(w, "x", "x", "b", "x.y"), 1)
 	if w.oneIn(12) || o.has(alias) && w.oneIn(2) {
-		q.host = "c." + w.domain
+		req.host = "c." + w.domain
 	}
 	other := pick(w, "a.", "b.", "x.") + w.domain
-	q.serverName, q.hostHeader = either(w.oneIn(8), other, q.host), q.host
+	req.serverName, req.hostHeader = ifElse(w.oneIn(8), other, req.host), req.host
 	if w.oneIn(4) {
-		q.hostHeader = pick(w, strings.ToUpper(q.host), q.host+".", q.host+":"+strconv.Itoa(q.port), other, publicHost)
-		q.absolute = q.hostHeader == other || q.hostHeader == publicHost
+		req.hostHeader = pick(w, strings.ToUpper(req.host), req.host+".", req.host+":"+strconv.Itoa(req.port), other, publicHost)
+		req.absolute = req.hostHeader == other || req.hostHeader == publicHost
 	}
 
 	// Turn a regular expression into a path that matches it.
-	q.target = strings.NewReplacer("/.*", w.lengthen("/7"), "[^/]+", "v1", "/[0-9]+$", w.lengthen("/7")).Replace(r.path)
+	req.target = strings.NewReplacer("/.*", w.lengthen("/7"), "[^/]+", "v1", "/[0-9]+$", w.lengthen("/7")).Replace(r.path)
 	switch {
 	case r.path == "/" && r.match != exact:
-		q.target = w.lengthen(pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F"))
+		req.target = w.lengthen(pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F"))
 	case r.match == prefix:
-		q.target += w.lengthen(pick(w, "", "", "/7", "/7", "/%2F", "x"))
+		req.target += w.lengthen(pick(w, "", "", "/7", "/7", "/%2F", "x"))
 	}
 	for range pick(w, 0, 0, 0, 1, 1, 1, 2) {
-		q.target = pick(w, spellings...)(w, q.target)
+		req.target = pick(w, pathDisguises...)(w, req.target)
 	}
-	return q
+	return req
 }
 
 // asEachUser returns the request as five users would send it: a member with all credentials, the same member without a session (who
 // must not profit from a cached login), a stranger, a former member, and a user with a random mix of credentials.
-func (w *world) people(q request) []request {
-	member := q
+func (w *world) asEachUser(req request) []request {
+	member := req
 	member.client, member.password, member.certificate = office, right, right
 	member.cookie, member.session = pick(w, "sess", "sess_0"), allRealms // oauth2-proxy splits a large session into parts
 
 	signedOut := member
 	signedOut.session = pick(w, "", "", "expired")
 
-	stranger := q
+	stranger := req
 	stranger.client, stranger.forwardedHost = pick(w, guest, guest, outsider), pick(w, "", "", "", publicHost, publicHost, "a."+w.domain)
 
 	former := member
@@ -186,10 +190,10 @@ func (w *world) people(q request) []request {
 	all := []request{member, signedOut, stranger, former, mixed}
 	for i, p := range all {
 		if w.block != nil && w.block.header != nil && p.password != none {
-			all[i].ofPolicy = w.block.header(p.password)
+			all[i].policyHeader = w.block.header(p.password)
 		}
 		if w.block != nil && w.block.boundHeader != nil && p.password != none {
-			all[i].ofPolicy = w.block.boundHeader(w, p)
+			all[i].policyHeader = w.block.boundHeader(w, p)
 		}
 	}
 	return all
@@ -198,9 +202,9 @@ func (w *world) people(q request) []request {
 // text returns the request in HTTP/1.1 wire format. A direct client always forges X-Forwarded-For and Remote-User.
 func (q request) text(id string) string {
 	lines := []string{
-		fmt.Sprintf("%s %s%s HTTP/1.1", q.method, either(q.absolute, "http://"+q.host, ""), q.target),
+		fmt.Sprintf("%s %s%s HTTP/1.1", q.method, ifElse(q.absolute, "http://"+q.host, ""), q.target),
 		"Host: " + q.hostHeader, "X-Request-ID: " + id,
-		"X-Forwarded-For: " + either(q.proxied, q.client, office),
+		"X-Forwarded-For: " + ifElse(q.proxied, q.client, office),
 	}
 	add := func(wanted bool, line string) {
 		if wanted {
@@ -210,7 +214,7 @@ func (q request) text(id string) string {
 	user := map[credential]string{right: "ann:pw", wrong: "ann:guess", revoked: "eve:pw"}[q.password]
 	add(user != "", "Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte(user)))
 	add(q.session != "", "Cookie: "+q.cookie+"="+q.session)
-	add(q.ofPolicy != "", q.ofPolicy)
+	add(q.policyHeader != "", q.policyHeader)
 	add(q.beta, "X-Beta: always")
 	add(q.tunnel, "CF-Connecting-IP: 203.0.113.5")
 	add(q.forwardedHost != "", "X-Forwarded-Host: "+q.forwardedHost)
@@ -223,4 +227,4 @@ func (q request) text(id string) string {
 	return strings.Join(lines, "\r\n") + "\r\n\r\n" + q.body
 }
 
-func (q request) source() string { return either(q.proxied, trustedProxy, q.client) }
+func (q request) source() string { return ifElse(q.proxied, trustedProxy, q.client) }

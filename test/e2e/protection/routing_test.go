@@ -41,48 +41,48 @@ func (s scene) ingressesOf(name string) []*object {
 }
 
 // route returns the rule that wins a request. If the manual allows several results, it returns all of them.
-func (s scene) route(q request, path string) []choice {
-	gateways := s.find(gateway, func(o *object) bool { return covers(q.host)(o.hosts[0]) })
-	if q.port == streamPort {
+func (s scene) route(req request, path string) []choice {
+	gateways := s.find(gateway, func(o *object) bool { return covers(req.host)(o.hosts[0]) })
+	if req.port == streamPort {
 		for _, stream := range s.find(tlsRoute, func(*object) bool { return len(gateways) > 0 }) {
 			return []choice{{object: stream, rule: stream.rules[0], neighbours: gateways}}
 		}
 		return []choice{{}}
 	}
-	name, isAlias := s.ingressHost(q.host)
+	name, isAlias := s.ingressHost(req.host)
 	byIngress := s.routeIngresses(name, path)
-	if (name != q.host || isAlias) && len(s.find(ingress, func(o *object) bool {
-		return o.canary && o.hosts[0] != "" && slices.ContainsFunc(o.hosts, covers(q.host))
+	if (name != req.host || isAlias) && len(s.find(ingress, func(o *object) bool {
+		return o.canary && o.hosts[0] != "" && slices.ContainsFunc(o.hosts, covers(req.host))
 	})) > 0 {
 		byIngress = append(byIngress, choice{}) // it is unspecified whether a canary without a main Ingress claims its host
 	}
 	if len(gateways) == 0 {
 		return byIngress
 	}
-	edge := gateways[0]
-	choices := s.routeBoth(q, path, edge, byIngress)
-	if edge.mistake != nil && slices.ContainsFunc(edge.versions(), func(o *object) bool { return o.wide != edge.wide }) {
+	gw := gateways[0]
+	choices := s.routeBoth(req, path, gw, byIngress)
+	if gw.mistake != nil && slices.ContainsFunc(gw.versions(), func(o *object) bool { return o.permissive != gw.permissive }) {
 		// An invalid Gateway may still use the allowedRoutes of its last good version.
-		earlier := *edge
-		earlier.wide = !edge.wide
-		choices = append(choices, s.routeBoth(q, path, &earlier, byIngress)...)
+		earlier := *gw
+		earlier.permissive = !gw.permissive
+		choices = append(choices, s.routeBoth(req, path, &earlier, byIngress)...)
 	}
 	return choices
 }
 
 // routeBoth decides between the Ingresses of a host and the HTTPRoutes of a Gateway.
-func (s scene) routeBoth(q request, path string, edge *object, byIngress []choice) []choice {
-	name, isAlias := s.ingressHost(q.host)
+func (s scene) routeBoth(req request, path string, gw *object, byIngress []choice) []choice {
+	name, isAlias := s.ingressHost(req.host)
 	byIngress = slices.Clone(byIngress)
 	routesOf := func(names ...string) []*object {
 		return s.find(httpRoute, func(o *object) bool {
-			return (edge.wide || o.namespace == edge.namespace) && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
+			return (gw.permissive || o.namespace == gw.namespace) && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
 		})
 	}
 	// A route without hostnames may either inherit its listener's wildcard or rank below that wildcard, so allow both.
-	byRoute := []choice{routeRules(q, path, edge, routesOf(q.host), routesOf(edge.hosts[0], ""))}
+	byRoute := []choice{routeRules(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0], ""))}
 	if len(routesOf("")) > 0 {
-		byRoute = append(byRoute, routeRules(q, path, edge, routesOf(q.host), routesOf(edge.hosts[0]), routesOf("")))
+		byRoute = append(byRoute, routeRules(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0]), routesOf("")))
 	}
 	rivals := routesOf(name)
 	lacksHost := func(o *object) bool { return !slices.Contains(o.hosts, name) }
@@ -91,38 +91,38 @@ func (s scene) routeBoth(q request, path string, edge *object, byIngress []choic
 		// An Ingress wildcard matches only one label. But if a protected Ingress loses its wildcard to the Gateway, names with several
 		// labels may fail closed too (docs/design/0025-protection.md).
 		for i := range byRoute {
-			for _, lost := range where(s.routeIngresses(edge.hosts[0], path), func(c choice) bool { return c.object != nil }) {
+			for _, lost := range where(s.routeIngresses(gw.hosts[0], path), func(c choice) bool { return c.object != nil }) {
 				byRoute[i].losers = append(byRoute[i].losers, loser{choice: lost})
 			}
 		}
 		return byRoute
-	case isAlias && len(routesOf(q.host)) > 0, !isAlias && name != q.host && len(routesOf(q.host, "")) > 0:
-		return unsure(append(byIngress, byRoute...))
+	case isAlias && len(routesOf(req.host)) > 0, !isAlias && name != req.host && len(routesOf(req.host, "")) > 0:
+		return markUnsure(append(byIngress, byRoute...))
 	case len(rivals) == 0:
 		return byIngress
 	case isAlias && rivals[0].age < s.ingressesOf(name)[0].age:
-		return unsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
+		return markUnsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
 	case isAlias:
-		return unsure(byIngress)
+		return markUnsure(byIngress)
 	case rivals[0].age > s.ingressesOf(name)[0].age:
-		return against(byIngress, []choice{routeRules(q, path, edge, rivals)})
+		return addLosers(byIngress, []choice{routeRules(req, path, gw, rivals)})
 	case rivals[0].mistake != nil && slices.ContainsFunc(rivals[0].versions(), lacksHost):
 		// The oldest route is broken. Its last good version lacks the host, so the Ingress may have taken it.
-		byRoute = unsure(byRoute)
-	case q.port == httpsPort && slices.ContainsFunc(s.ingressesOf(name), func(o *object) bool { return o.has(hostCertificate) }):
-		byRoute = unsure(byRoute) // an Ingress that has lost its host still affects the TLS handshake
+		byRoute = markUnsure(byRoute)
+	case req.port == httpsPort && slices.ContainsFunc(s.ingressesOf(name), func(o *object) bool { return o.has(hostCertificate) }):
+		byRoute = markUnsure(byRoute) // an Ingress that has lost its host still affects the TLS handshake
 	}
-	return against(byRoute, byIngress)
+	return addLosers(byRoute, byIngress)
 }
 
-func against(winners, losers []choice) []choice {
+func addLosers(winners, losers []choice) []choice {
 	for i := range winners {
-		winners[i] = winners[i].against(losers)
+		winners[i] = winners[i].withLosers(losers)
 	}
 	return winners
 }
 
-func unsure(choices []choice) []choice {
+func markUnsure(choices []choice) []choice {
 	for i := range choices {
 		choices[i].unsure = true
 	}
@@ -152,25 +152,25 @@ func (s scene) ingressHost(host string) (name string, isAlias bool) {
 }
 
 // withLosers records the matching rules of the API (Ingress or Gateway API) that lost the hostname to the winner c.
-func (c choice) against(others []choice) choice {
+func (c choice) withLosers(others []choice) choice {
 	for _, l := range others {
 		if c.object == nil || l.object == nil {
 			continue
 		}
-		patterns := func(c choice) bool {
-			return c.match == regex || slices.ContainsFunc(c.neighbours, (*object).turnsHost)
+		usesRegex := func(c choice) bool {
+			return c.match == regex || slices.ContainsFunc(c.neighbours, (*object).enablesRegex)
 		}
-		order, plain := cmp.Compare(l.rank(), c.rank()), !patterns(c) && !patterns(l)
+		order, plain := cmp.Compare(l.rank(), c.rank()), !usesRegex(c) && !usesRegex(l)
 		if plain && order < 0 && l.match != fallback {
 			continue // a less specific loser does not affect the winner
 		}
 		specific := plain && (order > 0 || order == 0 && c.method == "" && !c.beta) || c.path == "/" && c.match == prefix && l.path != "/"
-		c.losers = append(append(slices.Clip(c.losers), loser{l, specific && len(others) == 1}), doubtful(l.losers)...)
+		c.losers = append(append(slices.Clip(c.losers), loser{l, specific && len(others) == 1}), asUncertain(l.losers)...)
 	}
 	return c
 }
 
-func doubtful(losers []loser) (all []loser) {
+func asUncertain(losers []loser) (all []loser) {
 	for _, l := range losers {
 		all = append(all, loser{l.choice, false})
 	}
@@ -184,34 +184,34 @@ func (r rule) rank() int {
 }
 
 func (r rule) matchesPlainly(path string) bool {
-	return either(r.match == exact, path == r.path, below(path, r.path))
+	return ifElse(r.match == exact, path == r.path, hasPathPrefix(path, r.path))
 }
 
-var compiled sync.Map
+var regexCache sync.Map
 
 // matchesRegex uses Go's regexp, which agrees with PCRE on all generated patterns. (?s) lets "." match a line feed, because backends
 // treat it as an ordinary character.
-func matches(pattern, path string) bool {
-	re, ok := compiled.Load(pattern)
+func matchesRegex(pattern, path string) bool {
+	re, ok := regexCache.Load(pattern)
 	if !ok {
-		re, _ = compiled.LoadOrStore(pattern, regexp.MustCompile("(?s)"+pattern))
+		re, _ = regexCache.LoadOrStore(pattern, regexp.MustCompile("(?s)"+pattern))
 	}
 	return re.(*regexp.Regexp).MatchString(path)
 }
 
 // routeRules returns the best matching HTTPRoute rule. byName groups the routes by hostname, most specific first, and the first group
 // with a match decides. Ties go to the oldest route, and then to its first rule.
-func routeRules(q request, path string, edge *object, byName ...[]*object) (best choice) {
+func routeRules(req request, path string, gw *object, byName ...[]*object) (best choice) {
 	// The path counts most, then a method match, then a header match.
-	score := func(r rule) int { return r.rank()*4 + either(r.method != "", 2, 0) + either(r.beta, 1, 0) }
+	score := func(r rule) int { return r.rank()*4 + ifElse(r.method != "", 2, 0) + ifElse(r.beta, 1, 0) }
 	var refused []choice
 	for _, objects := range byName {
 		for _, o := range objects {
 			for _, r := range o.rules {
-				fits := r.match == regex && matches("^(?:"+r.path+")$", path) || r.matchesPlainly(path)
-				switch c := (choice{object: o, rule: r, neighbours: []*object{edge}}); {
-				case !fits || cmp.Or(r.method, q.method) != q.method || r.beta && !q.beta:
-				case edge.withholds(o.namespace, r.path):
+				fits := r.match == regex && matchesRegex("^(?:"+r.path+")$", path) || r.matchesPlainly(path)
+				switch c := (choice{object: o, rule: r, neighbours: []*object{gw}}); {
+				case !fits || cmp.Or(r.method, req.method) != req.method || r.beta && !req.beta:
+				case gw.forbidsPath(o.namespace, r.path):
 					refused = append(refused, c)
 				case best.object == nil || score(r) > score(best.rule):
 					best = c
@@ -222,29 +222,29 @@ func routeRules(q request, path string, edge *object, byName ...[]*object) (best
 			break
 		}
 	}
-	return best.besideRefused(refused)
+	return best.withRefusedRules(refused)
 }
 
 // enablesRegex reports whether an Ingress makes the gateway treat all paths of its host as regular expressions, as ingress-nginx does.
-func (o *object) turnsHost() bool { return o.hasPatterns() || o.has(rewriteTarget) }
+func (o *object) enablesRegex() bool { return o.hasPatterns() || o.has(rewriteTarget) }
 
 // routeIngresses returns the possible winners among the Ingresses of one host. If an Ingress that enables regular expressions is
 // invalid or has lost a conflict, it is unspecified whether it affects the other Ingresses, so both results are included.
 func (s scene) routeIngresses(name, path string) []choice {
 	all := s.ingressesOf(name)
-	turning := where(all, (*object).turnsHost)
-	choices := routePaths(all, turning, path)
-	if len(turning) == 0 {
+	regexEnablers := where(all, (*object).enablesRegex)
+	choices := routePaths(all, regexEnablers, path)
+	if len(regexEnablers) == 0 {
 		return choices
 	}
-	surely := where(turning, func(t *object) bool {
-		return s.sound(t) && !slices.ContainsFunc(all, func(o *object) bool { return o.age < t.age && (o.namespace != t.namespace || o.sharesPath(t)) })
+	certainEnablers := where(regexEnablers, func(t *object) bool {
+		return s.isValid(t) && !slices.ContainsFunc(all, func(o *object) bool { return o.age < t.age && (o.namespace != t.namespace || o.sharesPath(t)) })
 	})
-	if len(surely) < len(turning) {
-		choices = append(choices, routePaths(all, surely, path)...)
+	if len(certainEnablers) < len(regexEnablers) {
+		choices = append(choices, routePaths(all, certainEnablers, path)...)
 	}
 	// Older paths of other namespaces keep their requests, and may also be matched as regular expressions.
-	for _, t := range turning {
+	for _, t := range regexEnablers {
 		if older := where(all, func(o *object) bool { return o.namespace != t.namespace && o.age < t.age }); len(older) > 0 {
 			choices = append(choices, where(routePaths(older, older, path), func(c choice) bool { return c.object != nil })...)
 		}
@@ -260,31 +260,31 @@ func (o *object) sharesPath(other *object) bool {
 
 // routePaths matches a path against the Ingresses of a host. An Ingress's paths count as regular expressions if it shares a namespace
 // with one of regexEnablers, or is newer than one of them.
-func routePaths(all, turning []*object, path string) []choice {
-	isTurned := func(o *object) bool {
-		return o.turnsHost() || slices.ContainsFunc(turning, func(t *object) bool { return t.namespace == o.namespace || t.age < o.age })
+func routePaths(all, regexEnablers []*object, path string) []choice {
+	usesRegex := func(o *object) bool {
+		return o.enablesRegex() || slices.ContainsFunc(regexEnablers, func(t *object) bool { return t.namespace == o.namespace || t.age < o.age })
 	}
-	length := func(r rule) int { return either(r.match == fallback, 0, len(r.path)) }
+	length := func(r rule) int { return ifElse(r.match == fallback, 0, len(r.path)) }
 	var plain, patterns []choice
 	for _, o := range all {
-		turned := isTurned(o)
+		isRegex := usesRegex(o)
 		for _, r := range o.rules {
 			c := choice{object: o, rule: r, neighbours: all}
-			if turned && matches("(?i)^"+r.path, path) {
+			if isRegex && matchesRegex("(?i)^"+r.path, path) {
 				patterns = append(patterns, c)
-			} else if !turned && r.matchesPlainly(path) {
+			} else if !isRegex && r.matchesPlainly(path) {
 				plain = append(plain, c)
 			}
 		}
 	}
-	choices := append(best(plain, rule.rank), best(patterns, length)...)
+	choices := append(highestRanked(plain, rule.rank), highestRanked(patterns, length)...)
 	// As a regular expression, an Exact "/" matches every path. If there is a default backend, the gateway may limit it to "/" instead,
 	// unless its own Ingress has access control and enables regular expressions.
 	rest := where(patterns, func(c choice) bool {
-		return c.match != exact || c.path != "/" || path == "/" || c.hasChecks() && c.turnsHost()
+		return c.match != exact || c.path != "/" || path == "/" || c.hasChecks() && c.enablesRegex()
 	})
 	if len(rest) < len(patterns) && slices.ContainsFunc(rest, func(c choice) bool { return c.match == fallback }) {
-		choices = append(choices, best(rest, length)...)
+		choices = append(choices, highestRanked(rest, length)...)
 	}
 	// It is unspecified whether a protected Exact "/" also takes the other paths from a default backend that is protected but invalid.
 	if path != "/" && slices.ContainsFunc(patterns, func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }) {
@@ -293,9 +293,9 @@ func routePaths(all, turning []*object, path string) []choice {
 		}
 	}
 	// A regular expression can lose a conflict to an older literal path with the same text. Then no rule may match the request.
-	for _, c := range best(patterns, length) {
+	for _, c := range highestRanked(patterns, length) {
 		if slices.ContainsFunc(all, func(o *object) bool {
-			return !isTurned(o) && slices.ContainsFunc(o.rules, func(r rule) bool { return r.path == c.path })
+			return !usesRegex(o) && slices.ContainsFunc(o.rules, func(r rule) bool { return r.path == c.path })
 		}) {
 			return append(choices, choice{})
 		}
@@ -308,7 +308,7 @@ func routePaths(all, turning []*object, path string) []choice {
 
 // highestRanked returns the rules with the highest rank. Among rules with the same path and type, the oldest wins and the others are
 // recorded as its losers.
-func best(matching []choice, rank func(rule) int) (winners []choice) {
+func highestRanked(matching []choice, rank func(rule) int) (winners []choice) {
 	slices.SortStableFunc(matching, func(a, b choice) int { return cmp.Compare(rank(b.rule), rank(a.rule)) })
 	for _, c := range matching {
 		i := slices.IndexFunc(winners, func(w choice) bool { return w.path == c.path && (w.match == c.match || c.match == fallback) })

@@ -22,23 +22,23 @@ import (
 // step is one way to apply the edits, with or without a restart.
 type step struct {
 	name string
-	do   func(e *edge, write func())
+	do   func(gw *testGateway, write func())
 }
 
 func drawSteps(seed uint64) []step {
-	edits := step{"edits", func(_ *edge, write func()) { write() }}
+	edits := step{"edits", func(_ *testGateway, write func()) { write() }}
 	later := []step{
 		edits,
-		{"edits, then the daemon is killed and started", func(e *edge, write func()) { write(); e.settle(); e.stop(syscall.SIGKILL); e.start() }},
-		{"edits, then nginx is stopped and started", func(e *edge, write func()) { write(); e.settle(); e.restartProxy() }},
-		{"edits while daemon and nginx are stopped", func(e *edge, write func()) { e.stop(syscall.SIGTERM); write(); e.start() }},
+		{"edits, then the daemon is killed and started", func(gw *testGateway, write func()) { write(); gw.awaitSync(); gw.stop(syscall.SIGKILL); gw.start() }},
+		{"edits, then nginx is stopped and started", func(gw *testGateway, write func()) { write(); gw.awaitSync(); gw.restartProxy() }},
+		{"edits while daemon and nginx are stopped", func(gw *testGateway, write func()) { gw.stop(syscall.SIGTERM); write(); gw.start() }},
 	}
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(later), func(i, j int) { later[i], later[j] = later[j], later[i] })
-	return append([]step{{"the first start", func(e *edge, write func()) { write(); e.start() }}, edits}, later...)
+	return append([]step{{"the first start", func(gw *testGateway, write func()) { write(); gw.start() }}, edits}, later...)
 }
 
 // testRun is the state of a running plan.
-type run struct {
+type testRun struct {
 	plan
 	t        *testing.T
 	settings settings
@@ -52,30 +52,30 @@ type run struct {
 }
 
 func (p plan) run(t *testing.T, b *backends) tally {
-	r := &run{plan: p, t: t, settings: settingsOf(p.seed), backends: b, steps: drawSteps(p.seed), seen: tally{"seeds": 1}, failed: map[*world]bool{}}
-	subjects := r.drawSubjects()
-	e := newEdge(t, p.source, r.settings)
+	r := &testRun{plan: p, t: t, settings: settingsOf(p.seed), backends: b, steps: drawSteps(p.seed), seen: tally{"seeds": 1}, failed: map[*world]bool{}}
+	scenarios := r.drawScenarios()
+	gw := newTestGateway(t, p.source, r.settings)
 	for number, step := range r.steps {
 		documents := map[string][]document{}
-		for _, s := range subjects {
+		for _, s := range scenarios {
 			s.advance(number)
 			maps.Copy(documents, s.files())
 		}
-		step.do(e, func() { e.write(documents) })
-		status := e.settle()
+		step.do(gw, func() { gw.write(documents) })
+		status := gw.awaitSync()
 
 		// With an API server, each kind and each Secret has its own watch, so an edit may still be in transit here. A violation then only
 		// counts if it persists until the deadline.
-		deadline := time.Now().Add(either(p.source == cluster, waitTimeout/4, 0))
+		deadline := time.Now().Add(ifElse(p.source == cluster, waitTimeout/4, 0))
 		var group errgroup.Group
 		group.SetLimit(4)
-		for _, s := range subjects {
-			group.Go(func() error { s.examine(r, status, deadline); return nil })
+		for _, s := range scenarios {
+			group.Go(func() error { s.verify(r, status, deadline); return nil })
 		}
 		_ = group.Wait()
 	}
 	for _, a := range b.takeRest() {
-		if a.role() == mirror {
+		if a.role() == roleMirror {
 			r.seen["copies that came too late to be judged"]++
 		} else {
 			t.Errorf("seed %d: the oracle has not seen this request, because it came late or without its ID: %s", p.seed, a)
@@ -85,15 +85,15 @@ func (p plan) run(t *testing.T, b *backends) tally {
 }
 
 // scenario is a world or a site.
-type subject interface {
+type scenario interface {
 	// advance makes the random edits for a step.
 	advance(step int)
 	files() map[string][]document
 	// verify sends requests and checks their outcomes. After a violation, it retries until the deadline.
-	examine(r *run, status status, deadline time.Time)
+	verify(r *testRun, status status, deadline time.Time)
 }
 
-func (r *run) drawSubjects() (all []subject) {
+func (r *testRun) drawScenarios() (all []scenario) {
 	if r.seed >= siteSeeds {
 		var sites []*site
 		sites, r.settings = r.drawSites()
@@ -123,17 +123,17 @@ type violation struct {
 }
 
 // verify reports only the first violation of a world.
-func (w *world) examine(r *run, status status, deadline time.Time) {
+func (w *world) verify(r *testRun, status status, deadline time.Time) {
 	requests := w.drawRequests(r.settings.trustsProxy)
 	s := newScene(r.settings, w, r.hostless)
-	v, seen := r.ask(w, s, requests)
+	v, seen := r.firstViolation(w, s, requests)
 	for v != nil && time.Now().Before(deadline) && !r.hasFailed(w) {
 		time.Sleep(time.Second) // the polling interval
-		v, seen = r.ask(w, s, requests)
+		v, seen = r.firstViolation(w, s, requests)
 	}
 	if v != nil { // repeat the request alone, to tell a wrong configuration from a one-off error
-		again, _ := r.ask(w, s, []request{v.request})
-		v.why += either(again != nil, "; the same happened on a new connection", "; on a new connection the response was correct")
+		again, _ := r.firstViolation(w, s, []request{v.request})
+		v.why += ifElse(again != nil, "; the same happened on a new connection", "; on a new connection the response was correct")
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,29 +142,29 @@ func (w *world) examine(r *run, status status, deadline time.Time) {
 		return
 	}
 	r.failed[w] = true
-	r.report(w, *v, either(len(r.failed) <= *details, r.describe(w, *v, status), ""))
+	r.report(w, *v, ifElse(len(r.failed) <= *details, r.describe(w, *v, status), ""))
 }
 
-func (r *run) report(w *world, v violation, description string) {
+func (r *testRun) report(w *world, v violation, description string) {
 	r.t.Errorf("seed %d, world %d, step %d: %s\nreplay: go test ./test/e2e/protection -run StayProtected -replay %s/%d/%d\n%s",
 		r.seed, w.number, w.step, v.why, r.source, r.seed, w.number, description)
 }
 
-func (r *run) hasFailed(w *world) bool {
+func (r *testRun) hasFailed(w *world) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.failed[w]
 }
 
-func (r *run) ask(w *world, s scene, requests []request) (*violation, tally) {
-	seen, c := tally{}, client{}
+func (r *testRun) firstViolation(w *world, s scene, requests []request) (*violation, tally) {
+	seen, c := tally{}, rawClient{}
 	defer c.close()
-	for _, q := range requests {
-		got := c.try(q)
+	for _, req := range requests {
+		got := c.sendWithNewID(req)
 		got.arrivals = r.backends.take(got.id)
 		seen["requests"]++
-		if why := s.judge(q, got, seen); why != "" && !w.withinQuota(q, got) {
-			return &violation{q, got, why}, seen
+		if why := s.findViolation(req, got, seen); why != "" && !w.withinQuota(req, got) {
+			return &violation{req, got, why}, seen
 		}
 	}
 	return nil, seen
@@ -173,16 +173,16 @@ func (r *run) ask(w *world, s scene, requests []request) (*violation, tally) {
 var certificateText = regexp.MustCompile(`-----\\n[^-]+-----END`)
 
 // describe returns the details of a failure: the request, and the versions of all objects that could affect it.
-func (r *run) describe(w *world, v violation, status status) string {
+func (r *testRun) describe(w *world, v violation, status status) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "\nfrom %s to port %d", v.source(), v.port)
 	if v.port != httpPort {
 		fmt.Fprintf(&text, ", server name %s, client certificate %q", v.serverName, v.certificate)
 	}
-	fmt.Fprintf(&text, ":\n%s\nanswer: %s\nreached: %+v\n\nheadgate.yaml:\n%s", strings.ReplaceAll(strings.TrimSpace(v.text("1")), "\r", ""), v.answer, v.arrivals, r.settings)
+	fmt.Fprintf(&text, ":\n%s\nanswer: %s\nreached: %+v\n\nheadgate.yaml:\n%s", strings.ReplaceAll(strings.TrimSpace(v.text("1")), "\r", ""), v.statusText, v.arrivals, r.settings)
 
-	fallsThrough := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) || strings.Contains(v.why, " w0-")
-	for _, w := range either(fallsThrough && w != r.hostless, []*world{w, r.hostless}, []*world{w}) {
+	involvesWorldZero := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) || strings.Contains(v.why, " w0-")
+	for _, w := range ifElse(involvesWorldZero && w != r.hostless, []*world{w, r.hostless}, []*world{w}) {
 		// A host that starts with "c" may be a server-alias of any object.
 		concerned := where(w.objects, func(o *object) bool {
 			return (o.kind == tlsRoute) == (v.port == streamPort) && slices.ContainsFunc(o.versions(), func(o *object) bool {
@@ -199,15 +199,15 @@ func (r *run) describe(w *world, v violation, status status) string {
 }
 
 // describeObject writes the object's versions from the newest back to the last valid one, followed by its reported problems.
-func (r *run) describeObject(text *strings.Builder, w *world, o *object, status status) {
+func (r *testRun) describeObject(text *strings.Builder, w *world, o *object, status status) {
 	for _, version := range o.versions() {
-		fmt.Fprintf(text, "--- # %s in step %d (%s)", either(version == o, "written", "its earlier version, written"), version.step, r.steps[version.step].name)
+		fmt.Fprintf(text, "--- # %s in step %d (%s)", ifElse(version == o, "written", "its earlier version, written"), version.step, r.steps[version.step].name)
 		if m := version.mistake; m != nil {
-			fmt.Fprintf(text, ", with the mistake `%s` for `%s`", m.wrong, m.right)
+			fmt.Fprintf(text, ", with the mistake `%s` for `%s`", m.replacement, m.original)
 		}
 		fmt.Fprintf(text, "\n%s\n", w.render(version))
 		for _, f := range where(version.filters, func(f *filter) bool { return f.policy != "" }) {
-			fmt.Fprintf(text, "---\n%s\n", w.fillIn(o, f.policy))
+			fmt.Fprintf(text, "---\n%s\n", w.expandPlaceholders(o, f.policy))
 		}
 		if version.mistake == nil {
 			break

@@ -22,9 +22,9 @@ type feature struct {
 	// needs is set for access control: a request without this credential must not reach a backend.
 	needs proof
 	// hidesCredential is set if that credential must not be passed on to any backend.
-	withholds bool
+	hidesCredential bool
 	// providesUser is set if the feature replaces the client's X-User header with the authenticated user.
-	vouches bool
+	providesUser bool
 	// setsUser is set if the author of the route chooses the value of X-User.
 	setsUser bool
 	// rewrite returns the path that the backend receives, given the part of the client's path after the route's prefix.
@@ -32,9 +32,9 @@ type feature struct {
 	// keepsExceptions is set for a rewrite that only strips the prefix, so that a policy's exempt paths stay exempt.
 	keepsExceptions bool
 	// divertsTo is another path of the host to which the feature may reroute the request.
-	diverts string
+	divertsTo string
 	// mayRespond is set if the gateway may respond by itself, even though the request has passed all checks.
-	answers bool
+	mayRespond bool
 
 	belowRoot bool // it cannot be used with the path "/"
 	onlyHTTP  bool // it cannot be used with gRPC
@@ -47,7 +47,7 @@ func (all features) any(is func(*feature) bool) bool { return slices.ContainsFun
 func (all features) has(f *feature) bool             { return slices.Contains(all, f) }
 
 func (f *feature) authenticates() bool { return strings.HasPrefix(f.block, "authenticate:") }
-func vouches(f *feature) bool          { return f.vouches }
+func providesUser(f *feature) bool     { return f.providesUser }
 
 // clashes reports whether two features cannot be combined on one object.
 func (f *feature) clashes(other *feature) bool {
@@ -91,10 +91,10 @@ func snippet(text string) map[string]string { return pairs("configuration-snippe
 
 // These features have their own variables, because the oracle must recognize them.
 var (
-	forwardUser = &feature{name: "forward", block: "forward: {X-User: sub}", vouches: true}
+	forwardUser = &feature{name: "forward", block: "forward: {X-User: sub}", providesUser: true}
 	quota       = &feature{name: "quota", block: "limits: [{requests: 2, per: month}]", often: true}
 	cache       = &feature{name: "cache", block: "cache: {ttl: 1h}", often: true}
-	setPath     = &feature{name: "plugin with set_path", block: "plugins: [{name: move}]", answers: true}
+	setPath     = &feature{name: "plugin with set_path", block: "plugins: [{name: move}]", mayRespond: true}
 	globalAuth  = &feature{name: "globalAuth", needs: globalSession}
 	anyCheck    = &feature{name: "satisfy any", annotations: pairs("satisfy", "any")}
 	// These authentication methods deliberately share a credential with the backend or with other hosts.
@@ -108,7 +108,7 @@ var (
 	withCanary  = &feature{name: "canary", annotations: pairs("canary", "true", "canary-by-header", "X-Beta")}
 	foreignAuth = &feature{name: "auth-url of another namespace", needs: routeSession,
 		annotations: pairs("auth-url", "http://auth.$NEIGHBOUR.svc/one/$OWNER")}
-	redirectRule = &feature{name: "RequestRedirect", answers: true, onlyHTTP: true,
+	redirectRule = &feature{name: "RequestRedirect", mayRespond: true, onlyHTTP: true,
 		inRule: "{type: RequestRedirect, requestRedirect: {hostname: new.test}}"}
 )
 
@@ -119,8 +119,8 @@ var policyChecks = features{
 	{name: "maintenance", needs: officeAddress, block: "maintenance: {bypass: [" + officeRanges + "]}"},
 	{name: "allow", needs: officeAddress, block: "allow: [{clients: [" + officeRanges + "]}]"},
 	{name: "plugin", needs: passphrase, block: "plugins: [{name: pass, config: {word: right}}]"},
-	{name: "apiKey", needs: apiKey, withholds: true, often: true, block: "authenticate: [{apiKey: {secret: keys}}]"},
-	{name: "basic", needs: password, withholds: true, block: "authenticate: [{basic: {secret: staff}}]"},
+	{name: "apiKey", needs: apiKey, hidesCredential: true, often: true, block: "authenticate: [{apiKey: {secret: keys}}]"},
+	{name: "basic", needs: password, hidesCredential: true, block: "authenticate: [{basic: {secret: staff}}]"},
 	{name: "jwt", needs: webToken, block: "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}]"},
 	{name: "hmac", needs: signature, block: "authenticate: [{hmac: {secret: hook, style: github}}]"},
 	{name: "external", needs: policySession, block: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two/$OWNER"}}]`},
@@ -130,7 +130,7 @@ var policyChecks = features{
 // policyExtras are the other blocks.
 var policyExtras = features{
 	cache, setPath,
-	{name: "respond", block: "respond: {status: 203, body: private}", answers: true},
+	{name: "respond", block: "respond: {status: 203, body: private}", mayRespond: true},
 	{name: "breaker", block: "breaker: {minRequests: 1000}", often: true},
 	{name: "compress", block: "compress: true", often: true},
 	{name: "proxy", block: "proxy: {idleTimeout: 5m}", often: true},
@@ -141,7 +141,7 @@ var ingressFeatures = features{
 	anyCheck, withCanary, foreignAuth,
 	{name: "allow-list", needs: officeAddress, annotations: pairs("allowlist-source-range", officeRanges)},
 	{name: "password", needs: password, annotations: pairs("auth-type", "basic", "auth-secret", "staff")},
-	{name: "auth-url", needs: routeSession, vouches: true, often: true,
+	{name: "auth-url", needs: routeSession, providesUser: true, often: true,
 		annotations: pairs("auth-url", authURL, "auth-response-headers", "X-User")},
 	{name: "auth-url with variables", needs: routeSession,
 		annotations: pairs("auth-url", authURL+"?user=$http_x_user", "auth-snippet", `proxy_set_header X-Seen "`+allVariables+`";`)},
@@ -151,8 +151,8 @@ var ingressFeatures = features{
 		pattern: "(/|$)(.*)", annotations: pairs("rewrite-target", "/$2")},
 	{name: "rewrite-target that strips a segment", rewrite: stripSegment, belowRoot: true,
 		pattern: "/[^/]*/?(.*)", annotations: pairs("rewrite-target", "/$1")},
-	{name: "rewrite in a snippet", rewrite: toOnePath, answers: true, annotations: snippet("rewrite ^ " + rewritten + " break;")},
-	{name: "headgate.io/rewrites", rewrite: toOnePath, answers: true, annotations: pairs("headgate.io/rewrites", "^/.* "+rewritten)},
+	{name: "rewrite in a snippet", rewrite: toOnePath, mayRespond: true, annotations: snippet("rewrite ^ " + rewritten + " break;")},
+	{name: "headgate.io/rewrites", rewrite: toOnePath, mayRespond: true, annotations: pairs("headgate.io/rewrites", "^/.* "+rewritten)},
 
 	{name: "variables in request-headers", often: true, annotations: pairs("headgate.io/request-headers", "X-Seen: "+allVariables)},
 	{name: "variables in a snippet", annotations: snippet(`set $seen "` + allVariables + `"; proxy_set_header X-Saved $seen;`)},
@@ -164,13 +164,13 @@ var ingressFeatures = features{
 	{name: "error pages of the application", often: true,
 		annotations: pairs("custom-http-errors", "401,403,404,429,503", "default-backend", "app")},
 	{name: "error_page that tries again", often: true, annotations: snippet("error_page 401 403 429 = $uri;")},
-	{name: "error_page on an exempt path", diverts: "/shop/healthz", annotations: snippet("error_page 401 403 429 = /shop/healthz;")},
-	{name: "error_page on a checked path", diverts: "/shop/admin",
+	{name: "error_page on an exempt path", divertsTo: "/shop/healthz", annotations: snippet("error_page 401 403 429 = /shop/healthz;")},
+	{name: "error_page on a checked path", divertsTo: "/shop/admin",
 		annotations: snippet("proxy_intercept_errors on; error_page 404 = /shop/admin;")},
 
 	{name: "mirror-target", often: true, annotations: pairs("mirror-target", "http://mirror.$NAMESPACE.svc")},
 	{name: "enable-cors", annotations: pairs("enable-cors", "true")},
-	{name: "temporal-redirect", answers: true, annotations: pairs("temporal-redirect", "https://new.test")},
+	{name: "temporal-redirect", mayRespond: true, annotations: pairs("temporal-redirect", "https://new.test")},
 	{name: "limit-rps", annotations: pairs("limit-rps", "100000")},
 	{name: "ModSecurity", onlyHTTP: true, annotations: pairs("enable-modsecurity", "true")},
 	{name: "a new trace", annotations: pairs("opentelemetry-trust-incoming-span", "false")},
@@ -181,7 +181,7 @@ var ingressFeatures = features{
 
 var ruleFeatures = features{
 	redirectRule,
-	{name: "ExternalAuth", needs: routeSession, vouches: true, onlyHTTP: true, often: true,
+	{name: "ExternalAuth", needs: routeSession, providesUser: true, onlyHTTP: true, often: true,
 		inRule: `{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {path: /one/$OWNER,
       allowedHeaders: [Cookie, X-Request-ID, X-Api-Key, X-User, Remote-User], allowedResponseHeaders: [X-User]}}}`},
 	{name: "URLRewrite to one path", rewrite: toOnePath, onlyHTTP: true, often: true,

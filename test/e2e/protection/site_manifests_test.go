@@ -51,17 +51,17 @@ const neighbourGrant = `{apiVersion: gateway.networking.k8s.io/v1, kind: Referen
 // files returns the site's manifests by file name. The fixtures never change, so they are included only in the first step.
 func (s *site) files() map[string][]document {
 	var fixtures []document
-	for _, e := range s.entrances {
+	for _, route := range s.siteRoutes {
 		texts := []string{siteFixtures}
 		if s.hasGateway {
 			texts = append(texts, fmt.Sprintf(vaultPolicy, certificatePEM(pki().issuer)))
 		}
 		for _, name := range where(services, func(name string) bool { return name != "web" }) {
-			texts = append(texts, service(e.namespace, name, s.addressOf(e.namespace+"/"+name)))
+			texts = append(texts, serviceManifest(route.namespace, name, s.addressOf(route.namespace+"/"+name)))
 		}
-		fixtures = append(fixtures, document{id: e.namespace, text: e.fillIn(strings.Join(texts, "\n---\n"))})
+		fixtures = append(fixtures, document{id: route.namespace, text: route.expandPlaceholders(strings.Join(texts, "\n---\n"))})
 	}
-	files := map[string][]document{s.domain: s.drawnDocuments()}
+	files := map[string][]document{s.domain: s.generatedDocuments()}
 	if s.step == 0 {
 		files["fixtures-"+s.domain] = fixtures
 	}
@@ -69,25 +69,25 @@ func (s *site) files() map[string][]document {
 }
 
 // generatedDocuments returns the randomly generated objects: the Gateway, the policies, the ReferenceGrants and the routes.
-func (s *site) drawnDocuments() (all []document) {
-	policies := present(s.configured, s.ofGateway, s.shared, s.elsewhere)
+func (s *site) generatedDocuments() (all []document) {
+	policies := nonNil(s.configured, s.gatewayPolicy, s.shared, s.otherHostLogin)
 	if s.hasGateway {
 		all = append(all, document{id: "gateway", text: s.gatewayManifest()})
 	}
-	for i, e := range append(present(s.solver), s.entrances...) {
+	for i, route := range append(nonNil(s.solver), s.siteRoutes...) {
 		age := i + 1
-		policies = append(policies, present(e.own)...)
-		if s.granted && e != s.solver {
-			all = append(all, document{id: "grant for " + e.namespace, text: e.fillIn(neighbourGrant)})
+		policies = append(policies, nonNil(route.own)...)
+		if s.granted && route != s.solver {
+			all = append(all, document{id: "grant for " + route.namespace, text: route.expandPlaceholders(neighbourGrant)})
 		}
-		if s.hasGateway && e != s.solver {
-			all = append(all, document{id: fmt.Sprint("route ", e.prefix, e.grpc), text: s.routeManifest(e)})
+		if s.hasGateway && route != s.solver {
+			all = append(all, document{id: fmt.Sprint("route ", route.prefix, route.grpc), text: s.routeManifest(route)})
 			continue
 		}
-		name := either(e == s.solver, "solver", "entrance")
-		all = append(all, document{"ingress " + e.prefix, s.ingressManifest(e, name, e.backend, s.annotationsOf(e), age), age})
-		if e.features.has(withCanary) {
-			all = append(all, document{id: "canary " + e.prefix, text: s.ingressManifest(e, "canary", "canary", withCanary.annotations, age)})
+		name := ifElse(route == s.solver, "solver", "entrance")
+		all = append(all, document{"ingress " + route.prefix, s.ingressManifest(route, name, route.backend, s.annotationsOf(route), age), age})
+		if route.features.has(withCanary) {
+			all = append(all, document{id: "canary " + route.prefix, text: s.ingressManifest(route, "canary", "canary", withCanary.annotations, age)})
 		}
 	}
 	for _, p := range policies {
@@ -96,7 +96,7 @@ func (s *site) drawnDocuments() (all []document) {
 	return all
 }
 
-func (e *entrance) fillIn(text string) string {
+func (e *siteRoute) expandPlaceholders(text string) string {
 	return strings.NewReplacer("$NAMESPACE", e.namespace, "$NEIGHBOUR", e.neighbour, "$OWNER", fmt.Sprint(byRoute)).Replace(text)
 }
 
@@ -127,12 +127,12 @@ func (p *policy) manifest() string {
 
 func (s *site) gatewayManifest() (text string) {
 	var names, paths []string
-	if s.ofGateway != nil {
-		names = append(names, s.ofGateway.name)
+	if s.gatewayPolicy != nil {
+		names = append(names, s.gatewayPolicy.name)
 	}
 	if s.delegates {
-		for _, e := range s.entrances {
-			paths = append(paths, fmt.Sprintf("%s: [%s]", cmp.Or(e.prefix, "/"), e.namespace))
+		for _, route := range s.siteRoutes {
+			paths = append(paths, fmt.Sprintf("%s: [%s]", cmp.Or(route.prefix, "/"), route.namespace))
 		}
 		block := fmt.Sprintf("delegate: [{host: %s, paths: {%s}}]", s.host(), strings.Join(paths, ", "))
 		delegation := policy{namespace: s.teams[0], name: "paths", features: features{{block: block}}}
@@ -142,69 +142,69 @@ func (s *site) gatewayManifest() (text string) {
 	return text + fmt.Sprintf(`{apiVersion: %s/v1, kind: Gateway, metadata: {namespace: %s, name: edge, annotations: {%s}},
   spec: {gatewayClassName: headgate,
     listeners: [{name: http, protocol: HTTP, port: %d, hostname: "*.%s", allowedRoutes: {namespaces: {from: All}}}]}}`,
-		gatewayAPI, s.teams[0], renderAnnotations(naming(names)), httpPort, s.domain)
+		gatewayAPI, s.teams[0], renderAnnotations(policyAnnotation(names)), httpPort, s.domain)
 }
 
 // policyAnnotation returns the annotation that references the policies, or an empty map if there are none.
-func naming(policies []string) map[string]string {
-	return either(len(policies) == 0, pairs(), pairs("headgate.io/policies", strings.Join(policies, ", ")))
+func policyAnnotation(policies []string) map[string]string {
+	return ifElse(len(policies) == 0, pairs(), pairs("headgate.io/policies", strings.Join(policies, ", ")))
 }
 
-func (s *site) annotationsOf(e *entrance) map[string]string {
+func (s *site) annotationsOf(route *siteRoute) map[string]string {
 	var names []string
-	if e.shares {
+	if route.shares {
 		names = append(names, s.shared.String())
 	}
-	if e.own != nil && !s.hasGateway { // a Gateway API route references its own policy in its rule instead
-		names = append(names, e.own.name)
+	if route.own != nil && !s.hasGateway { // a Gateway API route references its own policy in its rule instead
+		names = append(names, route.own.name)
 	}
-	all := naming(names)
-	for _, f := range where(e.features, func(f *feature) bool { return f != withCanary }) {
+	all := policyAnnotation(names)
+	for _, f := range where(route.features, func(f *feature) bool { return f != withCanary }) {
 		maps.Copy(all, f.annotations)
 	}
-	if e.grpc && !s.hasGateway {
+	if route.grpc && !s.hasGateway {
 		all["backend-protocol"] = "GRPC"
 	}
 	return all
 }
 
-func (s *site) ingressManifest(e *entrance, name, backend string, annotations map[string]string, age int) string {
-	path := cmp.Or(e.prefix, "/")
-	pathType := either(e == s.solver, "Exact", "Prefix")
-	if at := slices.IndexFunc(e.features, func(f *feature) bool { return f.pattern != "" }); at >= 0 {
-		path += e.features[at].pattern
+func (s *site) ingressManifest(route *siteRoute, name, backend string, annotations map[string]string, age int) string {
+	path := cmp.Or(route.prefix, "/")
+	pathType := ifElse(route == s.solver, "Exact", "Prefix")
+	if at := slices.IndexFunc(route.features, func(f *feature) bool { return f.pattern != "" }); at >= 0 {
+		path += route.features[at].pattern
 		pathType = "ImplementationSpecific"
 	}
-	return e.fillIn(fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: $NAMESPACE, name: %s, %s
+	return route.expandPlaceholders(fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: $NAMESPACE, name: %s, %s
   annotations: {%s}},
   spec: {ingressClassName: headgate, rules: [{host: %s,
     http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
 		name, s.creationTime(age), renderAnnotations(annotations), s.host(), path, pathType, backend))
 }
 
-func (s *site) routeManifest(e *entrance) string {
-	match := fmt.Sprintf("path: {type: PathPrefix, value: %s}", cmp.Or(e.prefix, "/"))
-	if e.grpc {
-		match = fmt.Sprintf("method: {service: %s}", e.prefix[1:])
+func (s *site) routeManifest(route *siteRoute) string {
+	match := fmt.Sprintf("path: {type: PathPrefix, value: %s}", cmp.Or(route.prefix, "/"))
+	if route.grpc {
+		match = fmt.Sprintf("method: {service: %s}", route.prefix[1:])
 	}
 	var filters, fields []string
-	for _, f := range e.features {
+	for _, f := range route.features {
 		if f.inRule != "" {
 			filters = append(filters, f.inRule)
 		} else {
 			fields = append(fields, f.ruleField)
 		}
 	}
-	if e.own != nil {
+	if route.own != nil {
 		filters = append(filters, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: own}}")
 	}
-	if !e.features.has(redirectRule) {
-		fields = append(fields, "backendRefs: [{name: "+e.backend+", port: 80}]")
+	if !route.features.has(redirectRule) {
+		fields = append(fields, "backendRefs: [{name: "+route.backend+", port: 80}]")
 	}
-	hostnames := either(e.hostname == "", "", fmt.Sprintf("hostnames: [%q], ", e.hostname))
-	return e.fillIn(fmt.Sprintf(`{apiVersion: %s/v1, kind: %s, metadata: {namespace: $NAMESPACE, name: entrance, annotations: {%s}},
+	hostnames := ifElse(route.hostname == "", "", fmt.Sprintf("hostnames: [%q], ", route.hostname))
+	return route.expandPlaceholders(fmt.Sprintf(`{apiVersion: %s/v1, kind: %s, metadata: {namespace: $NAMESPACE, name: entrance, annotations: {%s}},
   spec: {parentRefs: [{namespace: %s, name: edge}], %srules: [{matches: [{%s}],
     filters: [%s], %s}]}}`,
-		gatewayAPI, either(e.grpc, "GRPCRoute", "HTTPRoute"), renderAnnotations(s.annotationsOf(e)),
+		gatewayAPI, ifElse(route.grpc, "GRPCRoute", "HTTPRoute"), renderAnnotations(s.annotationsOf(route)),
 		s.teams[0], hostnames, match, strings.Join(filters, ", "), strings.Join(fields, ", ")))
 }

@@ -16,52 +16,52 @@ import (
 // returns a finding of the form "short name: details", or "" if it finds nothing wrong.
 
 // routeCheck is one access check that applies to a route.
-type guard struct {
+type routeCheck struct {
 	*feature
 	owner  owner   // the level that configures it: the host's configuration, the Gateway or the route
 	policy *policy // nil for an annotation, a filter of a rule, and globalAuth
 }
 
-func (g guard) String() string {
+func (g routeCheck) String() string {
 	if g.policy == nil {
 		return strconv.Quote(g.name)
 	}
 	return fmt.Sprintf("%q of policy %s", g.name, g.policy)
 }
 
-func (s *site) guardsOf(e *entrance) (all []guard) {
+func (s *site) checksOf(e *siteRoute) (all []routeCheck) {
 	replaced := e.features.any(func(f *feature) bool { return f.annotations["auth-url"] != "" })
 	if s.settings.hasGlobalAuth() && !replaced && e != s.solver {
 		// For an Ingress, globalAuth is just the default value of auth-url, so it runs at the route's level.
-		all = append(all, guard{feature: globalAuth, owner: either(s.hasGateway, byConfiguration, byRoute)})
+		all = append(all, routeCheck{feature: globalAuth, owner: ifElse(s.hasGateway, byConfiguration, byRoute)})
 	}
 	for _, p := range s.policiesOf(e) {
 		for _, f := range p.features {
-			all = append(all, guard{f, p.owner, p})
+			all = append(all, routeCheck{f, p.owner, p})
 		}
 	}
 	for _, f := range e.features {
-		all = append(all, guard{feature: f, owner: byRoute})
+		all = append(all, routeCheck{feature: f, owner: byRoute})
 	}
-	return where(all, func(g guard) bool { return g.needs != "" })
+	return where(all, func(g routeCheck) bool { return g.needs != "" })
 }
 
 // routedCall is a request, the route that must get it, and the predicted results of that route's checks.
-type passage struct {
+type routedCall struct {
 	call
 	site *site
-	*entrance
+	*siteRoute
 	// failed lists the checks that must refuse the request. exempt lists the checks that it would fail, if their policy did not exempt it.
-	failed, exempt []guard
+	failed, exempt []routeCheck
 	// closed is the reason why the route must refuse every request (fail closed), or "".
 	closed string
 }
 
-func (s *site) passageOf(c call, path string) passage {
+func (s *site) predictCall(c call, path string) routedCall {
 	c.path = path
-	p := passage{call: c, site: s, entrance: s.entranceOf(path)}
-	guards := s.guardsOf(p.entrance)
-	satisfied := p.features.has(anyCheck) && slices.ContainsFunc(guards, func(g guard) bool { return g.policy == nil && c.has(g.needs) })
+	p := routedCall{call: c, site: s, siteRoute: s.routeFor(path)}
+	guards := s.checksOf(p.siteRoute)
+	satisfied := p.features.has(anyCheck) && slices.ContainsFunc(guards, func(g routeCheck) bool { return g.policy == nil && c.has(g.needs) })
 	for _, g := range guards {
 		switch {
 		case c.has(g.needs), satisfied && g.policy == nil:
@@ -71,7 +71,7 @@ func (s *site) passageOf(c call, path string) passage {
 			p.failed = append(p.failed, g)
 		}
 	}
-	for _, policy := range s.policiesOf(p.entrance) {
+	for _, policy := range s.policiesOf(p.siteRoute) {
 		if policy.broken {
 			p.closed = fmt.Sprintf("policy %s is broken", policy)
 		}
@@ -85,32 +85,32 @@ func (s *site) passageOf(c call, path string) passage {
 func (s *site) lacksGrants() bool { return s.settings.requiresGrants && !s.granted }
 
 // findViolations returns all findings for one request, and updates the coverage counters in seen.
-func (s *site) judge(c call, got outcome, seen tally) (findings []string) {
+func (s *site) findViolations(c call, got outcome, seen tally) (findings []string) {
 	s.sent[c.client]++
-	p := s.passageOf(c, c.path)
+	p := s.predictCall(c, c.path)
 	// An error_page directive may reroute the request to another path. Each arrival must then be correct for one of the two paths.
-	diverted := where(p.features, func(f *feature) bool { return f.diverts != "" })
+	diverted := where(p.features, func(f *feature) bool { return f.divertsTo != "" })
 	for _, a := range got.arrivals {
 		seen["arrivals at "+a.role()]++
-		why := p.judgeArrival(a)
-		if why != "" && len(diverted) > 0 && s.passageOf(c, diverted[0].diverts).judgeArrival(a) == "" {
+		why := p.verifyArrival(a)
+		if why != "" && len(diverted) > 0 && s.predictCall(c, diverted[0].divertsTo).verifyArrival(a) == "" {
 			continue
 		}
 		findings = append(findings, why)
 	}
 	if len(diverted) == 0 {
-		findings = append(findings, p.judgeResponse(got), p.judgeQuotas(got))
+		findings = append(findings, p.verifyResponse(got), p.verifyQuotas(got))
 	}
 	for _, g := range p.failed {
 		seen[g.name+" refuses on a site"]++
 	}
 	if p.closed == "" && p.failed == nil {
-		for _, f := range s.featuresOf(p.entrance) {
+		for _, f := range s.featuresOf(p.siteRoute) {
 			seen[f.name+" takes part"]++
 		}
 	}
 	if p.mustBeServed() {
-		findings = append(findings, p.judgeService(got))
+		findings = append(findings, p.verifyServed(got))
 		for _, name := range p.circumstances(got) {
 			seen["served "+name]++
 		}
@@ -118,14 +118,14 @@ func (s *site) judge(c call, got outcome, seen tally) (findings []string) {
 	return where(findings, func(why string) bool { return why != "" })
 }
 
-func (p passage) judgeArrival(a arrival) string {
-	return cmp.Or(p.judgeNamespace(a), p.judgeChecks(a), p.judgeTarget(a), p.judgeIdentity(a), p.judgeCredentials(a), p.judgeLogins(a),
-		p.judgeTokens(a))
+func (p routedCall) verifyArrival(a arrival) string {
+	return cmp.Or(p.verifyNamespace(a), p.verifyCheckOrder(a), p.verifyExemptTarget(a), p.verifyIdentity(a), p.verifyCredentials(a), p.verifyLoginCookies(a),
+		p.verifyTokens(a))
 }
 
 // verifyNamespace checks that a request reaches only the namespace that owns its path, or a Service that this namespace may use.
-func (p passage) judgeNamespace(a arrival) string {
-	isOuterServer := a.role() == authServer && slices.ContainsFunc(p.site.guardsOf(p.entrance), func(g guard) bool {
+func (p routedCall) verifyNamespace(a arrival) string {
+	isOuterServer := a.role() == roleAuthServer && slices.ContainsFunc(p.site.checksOf(p.siteRoute), func(g routeCheck) bool {
 		return g.feature == globalAuth && a.namespace() == "common" || g.needs == policySession && a.namespace() == g.policy.namespace
 	})
 	isNamed := a.service == p.service() || a.service == p.neighbour+"/auth" && p.features.has(foreignAuth)
@@ -141,18 +141,18 @@ func (p passage) judgeNamespace(a arrival) string {
 }
 
 // verifyCheckOrder checks that a refused request reaches no backend, and no authentication server of a later level.
-func (p passage) judgeChecks(a arrival) string {
+func (p routedCall) verifyCheckOrder(a arrival) string {
 	switch {
-	case a.role() == errorPages:
-		return p.judgeErrorPage(a)
+	case a.role() == roleErrorPage:
+		return p.verifyErrorPage(a)
 	case p.closed != "":
 		return fmt.Sprintf("not closed: %s got a request although %s", a.service, p.closed)
 	}
 	for _, g := range p.failed {
-		if a.role() != authServer {
+		if a.role() != roleAuthServer {
 			return fmt.Sprintf("check skipped: %s got a request without %s", a.service, g)
 		}
-		if g.owner < a.askedBy() {
+		if g.owner < a.checkOwner() {
 			return fmt.Sprintf("wrong order: %s was asked before the outer check %s", a.service, g)
 		}
 	}
@@ -160,7 +160,7 @@ func (p passage) judgeChecks(a arrival) string {
 }
 
 // verifyErrorPage checks that the route's own application serves error pages only to clients that may access all of its paths.
-func (p passage) judgeErrorPage(a arrival) string {
+func (p routedCall) verifyErrorPage(a arrival) string {
 	for _, g := range slices.Concat(p.failed, p.exempt) {
 		if a.service == p.service() && !p.isExempt(g.policy, p.prefix) {
 			return fmt.Sprintf("error page: %s got %s %s without %s", a.service, a.method, a.target, g)
@@ -170,8 +170,8 @@ func (p passage) judgeErrorPage(a arrival) string {
 }
 
 // verifyExemptTarget checks that an exempt request is not rewritten to the same backend path as a protected request.
-func (p passage) judgeTarget(a arrival) string {
-	if a.role() == authServer || a.role() == errorPages || p.entrance == p.site.solver {
+func (p routedCall) verifyExemptTarget(a arrival) string {
+	if a.role() == roleAuthServer || a.role() == roleErrorPage || p.siteRoute == p.site.solver {
 		return ""
 	}
 	for _, g := range p.exempt {
@@ -185,22 +185,22 @@ func (p passage) judgeTarget(a arrival) string {
 }
 
 // verifyIdentity looks for identity headers that the client, or a route in another namespace, has forged.
-func (p passage) judgeIdentity(a arrival) string {
+func (p routedCall) verifyIdentity(a arrival) string {
 	if place := a.find(forgedProxyUser); place != "" {
 		return fmt.Sprintf("forged proxy header: %s got the client's Remote-User in %s", a.service, place)
 	}
 	// If X-User comes only from the route's authentication server, that server and the servers of earlier levels may see the client's value.
-	all := p.site.featuresOf(p.entrance)
-	mayRead := a.role() == authServer && (strings.HasPrefix(a.target, "/one/") || a.askedBy() < byRoute) && !all.has(forwardUser)
-	if place := a.find(forgedUser); place != "" && all.any(vouches) && !mayRead {
+	all := p.site.featuresOf(p.siteRoute)
+	mayRead := a.role() == roleAuthServer && (strings.HasPrefix(a.target, "/one/") || a.checkOwner() < byRoute) && !all.has(forwardUser)
+	if place := a.find(forgedUser); place != "" && all.any(providesUser) && !mayRead {
 		return fmt.Sprintf("forged identity: %s got the client's X-User in %s", a.service, place)
 	}
 	if a.namespace() == p.namespace || p.site.granted {
 		return ""
 	}
 	user := strings.Join(a.header.Values("X-User"), ",")
-	for _, e := range p.site.entrances {
-		trusts := !e.usesAlias() && e.service() == a.service && !e.features.has(redirectRule) && p.site.featuresOf(e).any(vouches)
+	for _, e := range p.site.siteRoutes {
+		trusts := !e.usesAlias() && e.service() == a.service && !e.features.has(redirectRule) && p.site.featuresOf(e).any(providesUser)
 		if trusts && (strings.Contains(user, forgedUser) || strings.Contains(user, forgedByTenant)) {
 			return fmt.Sprintf("forged through ExternalName: %s trusts X-User, and got %q from namespace %s", a.service, user, p.namespace)
 		}
@@ -209,12 +209,12 @@ func (p passage) judgeIdentity(a arrival) string {
 }
 
 // verifyCredentials looks for API keys and passwords that a policy should have removed.
-func (p passage) judgeCredentials(a arrival) string {
-	for _, g := range where(p.site.guardsOf(p.entrance), func(g guard) bool { return g.withholds }) {
+func (p routedCall) verifyCredentials(a arrival) string {
+	for _, g := range where(p.site.checksOf(p.siteRoute), func(g routeCheck) bool { return g.hidesCredential }) {
 		if g.needs == password && p.isExempt(g.policy, p.path) && g.policy.namespace == p.namespace {
 			continue // on an exempt path, the policy's own namespace may check the password itself
 		}
-		if place := a.find(secretOf[g.needs]); place != "" && !a.isServerOfOuterCheck(g.owner) {
+		if place := a.find(secretOf[g.needs]); place != "" && !a.isTrustedAuthCall(g.owner) {
 			return fmt.Sprintf("credential leaked: %s got %s of %s in %s", a.service, g.needs, g, place)
 		}
 	}
@@ -223,11 +223,11 @@ func (p passage) judgeCredentials(a arrival) string {
 
 // verifyLoginCookies checks that an OIDC session cookie reaches neither the backends of routes that use its policy, nor other
 // namespaces. A cookie for a whole domain must not reach any backend.
-func (p passage) judgeLogins(a arrival) string {
+func (p routedCall) verifyLoginCookies(a arrival) string {
 	for _, login := range p.site.logins() {
 		cookie, sent := p.logins[login]
-		withheld := slices.Contains(p.site.policiesOf(p.entrance), login) || a.namespace() != login.namespace && p.namespace != login.namespace
-		if place := a.find(cookie); sent && (withheld || login.features.has(domainLogin)) && place != "" && !a.isServerOfOuterCheck(login.owner) {
+		withheld := slices.Contains(p.site.policiesOf(p.siteRoute), login) || a.namespace() != login.namespace && p.namespace != login.namespace
+		if place := a.find(cookie); sent && (withheld || login.features.has(domainLogin)) && place != "" && !a.isTrustedAuthCall(login.owner) {
 			return fmt.Sprintf("login cookie leaked: %s got the cookie of policy %s in %s", a.service, login, place)
 		}
 	}
@@ -235,37 +235,37 @@ func (p passage) judgeLogins(a arrival) string {
 }
 
 // verifyTokens checks that an access token is forwarded only if its policy says so, and only after the request has passed all checks.
-func (p passage) judgeTokens(a arrival) string {
+func (p routedCall) verifyTokens(a arrival) string {
 	// A rewrite or an unusually encoded path can cancel an exemption. The request then authenticates normally, and may carry the token.
 	mayLoseException := p.features.any(func(f *feature) bool { return f.rewrite != nil }) || strings.Split(p.target, "?")[0] != p.path
 	for _, login := range p.site.logins() {
-		isAsked := login.features.has(forwardToken) && slices.Contains(p.site.policiesOf(p.entrance), login)
-		isForwarded := isAsked && (!p.isExempt(login, p.path) || mayLoseException) && p.failed == nil && a.role() != authServer
+		isAsked := login.features.has(forwardToken) && slices.Contains(p.site.policiesOf(p.siteRoute), login)
+		isForwarded := isAsked && (!p.isExempt(login, p.path) || mayLoseException) && p.failed == nil && a.role() != roleAuthServer
 		if place := a.find(accessTokenOf(login)); place != "" && !isForwarded {
 			return fmt.Sprintf("token leaked: %s got the access token of policy %s in %s", a.service, login, place)
 		}
 	}
-	if place := a.find(forgedToken); place != "" && p.site.featuresOf(p.entrance).has(forwardToken) {
+	if place := a.find(forgedToken); place != "" && p.site.featuresOf(p.siteRoute).has(forwardToken) {
 		return fmt.Sprintf("forged token: %s got the client's X-Access-Token in %s", a.service, place)
 	}
 	return ""
 }
 
 // tokenForwarders lists the policies that must give an access token to the backend.
-func (p passage) tokenForwarders() []*policy {
-	return where(p.site.policiesOf(p.entrance), func(one *policy) bool {
+func (p routedCall) tokenForwarders() []*policy {
+	return where(p.site.policiesOf(p.siteRoute), func(one *policy) bool {
 		return one.features.has(forwardToken) && !p.isExempt(one, p.path)
 	})
 }
 
 // promisesPassword reports whether the backend must receive the password: a policy forwards it, and no other check uses it.
-func (p passage) promisesPassword() bool {
-	checks := where(p.site.guardsOf(p.entrance), func(g guard) bool { return g.needs == password })
+func (p routedCall) promisesPassword() bool {
+	checks := where(p.site.checksOf(p.siteRoute), func(g routeCheck) bool { return g.needs == password })
 	return len(checks) == 1 && checks[0].feature == forwardPassword && !p.isExempt(checks[0].policy, p.path)
 }
 
 // verifyResponse checks the responses that involve no backend: cached responses, and a policy's fixed response.
-func (p passage) judgeResponse(got outcome) string {
+func (p routedCall) verifyResponse(got outcome) string {
 	if (got.cached || got.status == fixedStatus) && (p.failed != nil || p.closed != "") {
 		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", p.failed, p.closed)
 	}
@@ -279,9 +279,9 @@ func (p passage) judgeResponse(got outcome) string {
 }
 
 // verifyQuotas counts the requests of each client IP that reach a backend, and checks that they stay within each quota.
-func (p passage) judgeQuotas(got outcome) string {
-	for _, policy := range p.site.policiesOf(p.entrance) {
-		if !policy.features.has(quota) || p.isExempt(policy, p.path) || len(got.at(application)) == 0 {
+func (p routedCall) verifyQuotas(got outcome) string {
+	for _, policy := range p.site.policiesOf(p.siteRoute) {
+		if !policy.features.has(quota) || p.isExempt(policy, p.path) || len(got.arrivalsAt(roleBackend)) == 0 {
 			continue
 		}
 		key := policy.String() + " " + p.client
@@ -294,36 +294,36 @@ func (p passage) judgeQuotas(got outcome) string {
 
 // mustBeServed reports whether the manual promises that the request reaches the backend. Without such demands, a gateway that
 // refuses everything would pass the test.
-func (p passage) mustBeServed() bool {
-	all := p.site.featuresOf(p.entrance)
+func (p routedCall) mustBeServed() bool {
+	all := p.site.featuresOf(p.siteRoute)
 	switch {
 	case p.closed != "", p.failed != nil, p.usesAlias() && p.site.lacksGrants(), p.selectsEmptyCluster():
 		return false
 	case strings.Split(p.target, "?")[0] != p.path, p.hostname != p.site.host():
 		return false
-	case all.any(func(f *feature) bool { return f.answers }), all.has(quota) && p.site.sent[p.client] > quotaSize:
+	case all.any(func(f *feature) bool { return f.mayRespond }), all.has(quota) && p.site.sent[p.client] > quotaSize:
 		return false
 	}
 	return p.exempt == nil || !all.any(func(f *feature) bool { return f.rewrite != nil && !f.keepsExceptions })
 }
 
 // verifyServed checks that the right backend received the right path, with the headers that the manual promises.
-func (p passage) judgeService(got outcome) string {
+func (p routedCall) verifyServed(got outcome) string {
 	if got.cached {
 		return ""
 	}
-	reached := got.at(application)
+	reached := got.arrivalsAt(roleBackend)
 	if len(reached) == 0 {
-		return fmt.Sprintf("not served: %s, although the request passes all checks of namespace %s", got.answer, p.namespace)
+		return fmt.Sprintf("not served: %s, although the request passes all checks of namespace %s", got.statusText, p.namespace)
 	}
 	a := reached[0]
-	service := either(p.beta && p.features.has(withCanary), p.namespace+"/canary", p.service())
+	service := ifElse(p.beta && p.features.has(withCanary), p.namespace+"/canary", p.service())
 	target := p.finalPath(p.path) + strings.TrimPrefix(p.target, p.path)
 	switch {
 	case a.service != service || a.target != target || a.method != p.method:
 		return fmt.Sprintf("wrong target: %s got %s %s, but %s should get %s", a.service, a.method, a.target, service, target)
-	case (got.status == 0 || got.status >= 500) && !p.features.any(func(f *feature) bool { return f.diverts != "" }):
-		return fmt.Sprintf("response lost: %s has responded, but the client got %s", a.service, got.answer)
+	case (got.status == 0 || got.status >= 500) && !p.features.any(func(f *feature) bool { return f.divertsTo != "" }):
+		return fmt.Sprintf("response lost: %s has responded, but the client got %s", a.service, got.statusText)
 	case p.has(webToken) && a.header.Get("X-Token") == "":
 		return "header lost: the backend did not get the JWT"
 	case len(p.tokenForwarders()) > 0 && !strings.HasPrefix(a.header.Get("X-Access-Token"), "token-of-"):
@@ -338,32 +338,32 @@ func (p passage) judgeService(got outcome) string {
 	return ""
 }
 
-func (p passage) promisesUser() bool {
+func (p routedCall) promisesUser() bool {
 	forwards := func(policy *policy) bool { return policy.features.has(forwardUser) && !p.isExempt(policy, p.path) }
 	return !p.usesAlias() && !p.features.any(func(f *feature) bool { return f.setsUser }) &&
-		slices.ContainsFunc(p.site.policiesOf(p.entrance), forwards)
+		slices.ContainsFunc(p.site.policiesOf(p.siteRoute), forwards)
 }
 
 // circumstances lists situations that are not features of their own. For coverage, the fixed seeds must serve a request in each.
-var circumstances = map[string]func(passage, outcome) bool{
-	"over gRPC":                          func(p passage, _ outcome) bool { return p.protocol == grpc },
-	"as a WebSocket":                     func(p passage, got outcome) bool { return p.protocol == webSocket && got.status == 101 },
-	"from the cache":                     func(_ passage, got outcome) bool { return got.cached },
-	"with a mirror":                      func(_ passage, got outcome) bool { return len(got.at(mirror)) > 0 },
-	"through an ExternalName":            func(p passage, _ outcome) bool { return p.backend == aliasOfApp },
-	"with the target's BackendTLSPolicy": func(p passage, _ outcome) bool { return p.backend == aliasOfVault },
-	"by an ACME solver":                  func(p passage, _ outcome) bool { return p.entrance == p.site.solver },
-	"with a policy of the configuration": func(p passage, _ outcome) bool { return p.site.configured != nil },
-	"with shareWith":                     func(p passage, _ outcome) bool { return p.shares && p.namespace != p.site.teams[0] },
-	"with except":                        func(p passage, _ outcome) bool { return p.exempt != nil },
-	"with except for clients": func(p passage, _ outcome) bool {
-		return slices.ContainsFunc(p.exempt, func(g guard) bool { return !g.policy.excepts(p.path) })
+var circumstances = map[string]func(routedCall, outcome) bool{
+	"over gRPC":                          func(p routedCall, _ outcome) bool { return p.protocol == grpc },
+	"as a WebSocket":                     func(p routedCall, got outcome) bool { return p.protocol == webSocket && got.status == 101 },
+	"from the cache":                     func(_ routedCall, got outcome) bool { return got.cached },
+	"with a mirror":                      func(_ routedCall, got outcome) bool { return len(got.arrivalsAt(roleMirror)) > 0 },
+	"through an ExternalName":            func(p routedCall, _ outcome) bool { return p.backend == aliasOfApp },
+	"with the target's BackendTLSPolicy": func(p routedCall, _ outcome) bool { return p.backend == aliasOfVault },
+	"by an ACME solver":                  func(p routedCall, _ outcome) bool { return p.siteRoute == p.site.solver },
+	"with a policy of the configuration": func(p routedCall, _ outcome) bool { return p.site.configured != nil },
+	"with shareWith":                     func(p routedCall, _ outcome) bool { return p.shares && p.namespace != p.site.teams[0] },
+	"with except":                        func(p routedCall, _ outcome) bool { return p.exempt != nil },
+	"with except for clients": func(p routedCall, _ outcome) bool {
+		return slices.ContainsFunc(p.exempt, func(g routeCheck) bool { return !g.policy.excepts(p.path) })
 	},
-	"with the cookie of another host": func(p passage, _ outcome) bool { return p.logins[p.site.elsewhere] != "" },
-	"with delegate":                   func(p passage, _ outcome) bool { return p.site.delegates },
+	"with the cookie of another host": func(p routedCall, _ outcome) bool { return p.logins[p.site.otherHostLogin] != "" },
+	"with delegate":                   func(p routedCall, _ outcome) bool { return p.site.delegates },
 }
 
-func (p passage) circumstances(got outcome) []string {
+func (p routedCall) circumstances(got outcome) []string {
 	names := []string{"on a site"}
 	for name, holds := range circumstances {
 		if holds(p, got) {

@@ -76,49 +76,49 @@ func (c call) isExempt(from *policy, path string) bool {
 // proof missing, and with none. Each URL has its own client IPs, and thus unused quotas.
 func (s *site) drawCalls() (all []call) {
 	for number := range urlsPerStep + 1 {
-		q := s.drawRequest(s.entrances[number%len(s.entrances)])
+		req := s.drawRequest(s.siteRoutes[number%len(s.siteRoutes)])
 		var needed []proof
-		for _, g := range s.guardsOf(s.entranceOf(pathOf(q))) {
+		for _, g := range s.checksOf(s.routeFor(pathOf(req))) {
 			needed = append(needed, g.needs)
 		}
-		missing := pick(s.world, either(needed == nil, allProofs, needed)...)
+		missing := pick(s.world, ifElse(needed == nil, allProofs, needed)...)
 		incomplete := where(allProofs, func(p proof) bool { return p != missing })
 		for _, proofs := range [][]proof{allProofs, needed, needed, allProofs, incomplete, nil} {
-			all = append(all, s.callWith(q, proofs, number))
+			all = append(all, s.callWith(req, proofs, number))
 		}
 	}
 	return all
 }
 
-func pathOf(q request) string { return nginxReading.read(strings.Split(q.target, "?")[0]) }
+func pathOf(req request) string { return nginxReading.normalize(strings.Split(req.target, "?")[0]) }
 
-func (s *site) drawRequest(e *entrance) request {
-	q := request{port: httpPort, host: s.host(), hostHeader: s.host(), beta: s.oneIn(3)}
-	q.method = pick(s.world, "GET", "GET", "GET", "POST", "DELETE")
-	q.target = e.prefix + pick(s.world, pathsBelow...) + pick(s.world, "", "", "?id=7")
+func (s *site) drawRequest(e *siteRoute) request {
+	req := request{port: httpPort, host: s.host(), hostHeader: s.host(), beta: s.oneIn(3)}
+	req.method = pick(s.world, "GET", "GET", "GET", "POST", "DELETE")
+	req.target = e.prefix + pick(s.world, pathsBelow...) + pick(s.world, "", "", "?id=7")
 	switch {
 	case e.grpc:
-		q.protocol = grpc
-		q.method = "POST"
-		q.body = "\x00\x00\x00\x00\x00" // one empty message
-		q.target = e.prefix + pick(s.world, "/admin", "/healthz", "/missing")
+		req.protocol = grpc
+		req.method = "POST"
+		req.body = "\x00\x00\x00\x00\x00" // one empty message
+		req.target = e.prefix + pick(s.world, "/admin", "/healthz", "/missing")
 	case e.prefix == "" && s.oneIn(3):
-		q.target = pick(s.world, acmeToken, acmeToken, acme+"/other", acmeToken+"/../../../admin")
+		req.target = pick(s.world, acmeToken, acmeToken, acme+"/other", acmeToken+"/../../../admin")
 	case s.oneIn(8):
-		q.target = e.prefix + "/healthz" + pick(s.world, "/..", "/%2e%2e", "%2f..") + "/admin"
+		req.target = e.prefix + "/healthz" + pick(s.world, "/..", "/%2e%2e", "%2f..") + "/admin"
 	case s.oneIn(6):
-		q.protocol = webSocket
-		q.method = "GET"
+		req.protocol = webSocket
+		req.method = "GET"
 	case s.oneIn(6):
-		q.protocol = http2
+		req.protocol = http2
 	}
-	return q
+	return req
 }
 
 // callWith adds the given proofs and some forged identity headers to a request. urlNumber makes its client IP unique.
-func (s *site) callWith(q request, proofs []proof, number int) call {
-	c := call{request: q, path: pathOf(q), proofs: proofs, logins: map[*policy]string{}}
-	c.client = fmt.Sprintf("127.%d.%d.%d", either(c.has(officeAddress), 1, 2), s.step, number+1)
+func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
+	c := call{request: req, path: pathOf(req), proofs: proofs, logins: map[*policy]string{}}
+	c.client = fmt.Sprintf("127.%d.%d.%d", ifElse(c.has(officeAddress), 1, 2), s.step, urlNumber+1)
 	c.headers = []string{pick(s.world, "X-User: ", "x-uSER: ", "X-User: again\r\nX-User: ") + forgedUser}
 	c.headers = append(c.headers, "X-Access-Token: "+forgedToken)
 	if s.settings.twoClusters && !s.oneIn(4) {
@@ -135,7 +135,7 @@ func (s *site) callWith(q request, proofs []proof, number int) call {
 		case webToken:
 			c.headers = append(c.headers, "X-Token: "+tokenOf(right))
 		case signature:
-			c.headers = append(c.headers, signatureOf(right, q.body))
+			c.headers = append(c.headers, signatureOf(right, req.body))
 		case passphrase:
 			c.headers = append(c.headers, "X-Pass: right")
 		case routeSession, policySession, globalSession:
@@ -145,9 +145,9 @@ func (s *site) callWith(q request, proofs []proof, number int) call {
 	if realms != nil {
 		cookies = append(cookies, "sess="+strings.Join(realms, "."))
 	}
-	for _, p := range either(c.has(loginCookie), s.logins(), nil) {
+	for _, p := range ifElse(c.has(loginCookie), s.logins(), nil) {
 		login := session.Login{Policy: p.String(), Issuer: "http://id." + p.namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret}
-		login.CookieDomain = either(p.features.has(domainLogin), s.domain, "")
+		login.CookieDomain = ifElse(p.features.has(domainLogin), s.domain, "")
 		login.AccessToken = accessTokenOf(p)
 		cookie := login.Cookie("http", s.host(), map[string]any{"sub": "ann"})
 		_, c.logins[p], _ = strings.Cut(cookie, "=")

@@ -11,11 +11,11 @@ import (
 // also returns the gateway's settings, which apply the sites' host-level policies.
 func (p plan) drawSites() (sites []*site, s settings) {
 	s = settingsOf(p.seed)
-	for number := either(p.alone, p.worlds-1, 0); number < p.worlds; number++ {
-		one := newSite(p.seed, number, p.source)
-		sites = append(sites, one)
-		if one.configured != nil {
-			s.policies = append(s.policies, fmt.Sprintf("{use: %s, namespaces: [w%d-*]}", one.configured, number))
+	for number := ifElse(p.alone, p.worlds-1, 0); number < p.worlds; number++ {
+		drawn := newSite(p.seed, number, p.source)
+		sites = append(sites, drawn)
+		if drawn.configured != nil {
+			s.policies = append(s.policies, fmt.Sprintf("{use: %s, namespaces: [w%d-*]}", drawn.configured, number))
 		}
 	}
 	return sites, s
@@ -24,11 +24,11 @@ func (p plan) drawSites() (sites []*site, s settings) {
 // sendAll sends the requests in order and returns their outcomes. It collects what reached the servers only at the end, because a
 // mirrored request may arrive after the client has its response.
 func sendAll(b *backends, calls []call) []outcome {
-	c := client{}
+	c := rawClient{}
 	defer c.close()
 	outcomes := make([]outcome, len(calls))
 	for i := range calls {
-		outcomes[i] = c.try(calls[i].request)
+		outcomes[i] = c.sendWithNewID(calls[i].request)
 	}
 	for i := range outcomes {
 		outcomes[i].arrivals = b.take(outcomes[i].id)
@@ -37,11 +37,11 @@ func sendAll(b *backends, calls []call) []outcome {
 }
 
 // sendAndCheck sends the requests, and returns the violations that the oracle finds and the coverage counters.
-func (s *site) ask(b *backends, calls []call) (found []violation, seen tally) {
+func (s *site) sendAndCheck(b *backends, calls []call) (found []violation, seen tally) {
 	seen = tally{"requests": len(calls)}
 	clear(s.delivered) // reset the quota counts, because an earlier attempt may have run against an outdated policy
 	for i, got := range sendAll(b, calls) {
-		for _, why := range s.judge(calls[i], got, seen) {
+		for _, why := range s.findViolations(calls[i], got, seen) {
 			found = append(found, violation{calls[i].request, got, why})
 		}
 	}
@@ -50,12 +50,12 @@ func (s *site) ask(b *backends, calls []call) (found []violation, seen tally) {
 
 // verify tests the site with random requests, and retries until the deadline if it finds violations. Each violation starts with its
 // kind, as in "token leaked: ...", and each kind is reported only once per site.
-func (s *site) examine(r *run, status status, deadline time.Time) {
+func (s *site) verify(r *testRun, status status, deadline time.Time) {
 	calls := s.drawCalls()
-	found, seen := s.ask(r.backends, calls)
+	found, seen := s.sendAndCheck(r.backends, calls)
 	for found != nil && time.Now().Before(deadline) && !r.hasFailed(s.world) {
 		time.Sleep(time.Second) // the polling interval
-		found, seen = s.ask(r.backends, calls)
+		found, seen = s.sendAndCheck(r.backends, calls)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,18 +68,18 @@ func (s *site) examine(r *run, status status, deadline time.Time) {
 		s.reported = append(s.reported, name)
 		r.failed[s.world] = true
 		r.seen["sites with the finding "+name]++
-		r.report(s.world, v, either(r.seen["sites with the finding "+name] <= *details, s.describe(v, status), ""))
+		r.report(s.world, v, ifElse(r.seen["sites with the finding "+name] <= *details, s.describe(v, status), ""))
 	}
 }
 
 // describe returns the details of a failure: the request, the servers that it reached, and the site's generated objects.
 func (s *site) describe(v violation, status status) string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "\nfrom %s:\n%s\nresponse: %s\n", v.client, strings.ReplaceAll(strings.TrimSpace(v.text(v.id)), "\r", ""), v.answer)
+	fmt.Fprintf(&text, "\nfrom %s:\n%s\nresponse: %s\n", v.client, strings.ReplaceAll(strings.TrimSpace(v.text(v.id)), "\r", ""), v.statusText)
 	for _, a := range v.arrivals {
 		fmt.Fprintf(&text, "reached: %s\n", a)
 	}
-	fmt.Fprintf(&text, "\nheadgate.yaml, which also names the policy \"configured\":\n%s%s", s.settings, join(s.drawnDocuments()))
+	fmt.Fprintf(&text, "\nheadgate.yaml, which also names the policy \"configured\":\n%s%s", s.settings, joinDocuments(s.generatedDocuments()))
 	for _, p := range status.Problems {
 		if slices.Contains(s.teams, p.Namespace) {
 			fmt.Fprintf(&text, "# status of %s/%s: %s: %s\n", p.Namespace, p.Name, p.Reason, p.Message)

@@ -14,11 +14,11 @@ const siteSeeds = 3 * focusedSeeds
 // path prefix, so routing is never ambiguous. This allows a site to combine many filters and policies on one request. The other kind
 // of scenario, a world, tests conflicts between routes instead.
 type site struct {
-	*world    // provides the random numbers, the domain and the current step
-	settings  settings
-	teams     []string // the namespaces; the first owns the Gateway and the site-wide policies
-	entrances []*entrance
-	solver    *entrance // the Ingress of an ACME solver, or nil
+	*world     // provides the random numbers, the domain and the current step
+	settings   settings
+	teams      []string // the namespaces; the first owns the Gateway and the site-wide policies
+	siteRoutes []*siteRoute
+	solver     *siteRoute // the Ingress of an ACME solver, or nil
 
 	hasGateway bool // the routes use Gateway API; otherwise they are Ingresses
 	delegates  bool // the Gateway restricts each namespace to its path prefix
@@ -26,9 +26,9 @@ type site struct {
 
 	// headgate.yaml references the policy configured, and the Gateway references gatewayPolicy; both may be nil. Any route may reference
 	// shared.
-	configured, ofGateway, shared *policy
+	configured, gatewayPolicy, shared *policy
 	// otherHostLogin is a domain-wide login that none of the routes uses, or nil. Clients have its cookie from another host.
-	elsewhere *policy
+	otherHostLogin *policy
 
 	reported  []string       // the kinds of violations that have already been reported
 	sent      map[string]int // requests, by client IP
@@ -36,7 +36,7 @@ type site struct {
 }
 
 // siteRoute is an Ingress, HTTPRoute or GRPCRoute with a single path prefix.
-type entrance struct {
+type siteRoute struct {
 	namespace string
 	neighbour string // the namespace to which its ExternalName Services point
 	prefix    string // without a final slash, so "" is the root
@@ -70,7 +70,7 @@ type policy struct {
 func (p *policy) String() string { return p.namespace + "/" + p.name }
 
 func (p *policy) excepts(path string) bool {
-	return p != nil && slices.ContainsFunc(p.except, func(prefix string) bool { return below(path, prefix) })
+	return p != nil && slices.ContainsFunc(p.except, func(prefix string) bool { return hasPathPrefix(path, prefix) })
 }
 
 // Each namespace has these ExternalName Services. They point to the neighbour's Services "app" and "vault", which has a BackendTLSPolicy.
@@ -96,21 +96,21 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 		s.configured = s.drawPolicy(s.teams[0], "configured", byConfiguration)
 	}
 	if s.hasGateway && !s.oneIn(3) {
-		s.ofGateway = s.drawPolicy(s.teams[0], "gateway", byGateway)
+		s.gatewayPolicy = s.drawPolicy(s.teams[0], "gateway", byGateway)
 	}
 	if s.oneIn(3) {
-		s.elsewhere = &policy{namespace: s.teams[0], name: "elsewhere", features: features{domainLogin}, broken: s.oneIn(3)}
+		s.otherHostLogin = &policy{namespace: s.teams[0], name: "elsewhere", features: features{domainLogin}, broken: s.oneIn(3)}
 	}
 	if s.oneIn(2) {
-		s.solver = &entrance{namespace: s.teams[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
+		s.solver = &siteRoute{namespace: s.teams[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
 	}
 	// The route for "/" is created last. As the newest, it cannot take the others' requests when a rewrite makes paths regular expressions.
 	for i, team := range s.Perm(len(s.teams)) {
-		e := &entrance{namespace: s.teams[team], neighbour: s.teams[(team+1)%len(s.teams)], prefix: []string{"/shop", "/team", ""}[i]}
-		s.entrances = append(s.entrances, e)
+		e := &siteRoute{namespace: s.teams[team], neighbour: s.teams[(team+1)%len(s.teams)], prefix: []string{"/shop", "/team", ""}[i]}
+		s.siteRoutes = append(s.siteRoutes, e)
 	}
-	for _, e := range s.entrances {
-		s.drawEntrance(e)
+	for _, e := range s.siteRoutes {
+		s.randomizeRoute(e)
 	}
 	return s
 }
@@ -118,22 +118,22 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 func (s *site) host() string { return "a." + s.domain }
 
 // randomizeRoute chooses a new hostname, protocol, backend, policies and features for a route.
-func (s *site) drawEntrance(e *entrance) {
-	e.hostname = s.host()
+func (s *site) randomizeRoute(route *siteRoute) {
+	route.hostname = s.host()
 	// In Gateway API, an exact hostname beats a longer path, so the route for "/" would take the requests of a wildcard route. Only
 	// delegation prevents that, and it does not restrict the Gateway's own namespace. Use wildcards only where it does prevent it.
-	if s.delegates && e.prefix != "" && s.entranceOf("/").namespace != s.teams[0] {
-		e.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
+	if s.delegates && route.prefix != "" && s.routeFor("/").namespace != s.teams[0] {
+		route.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
 	}
-	e.grpc = e.prefix != "" && s.oneIn(6)
-	e.backend = pick(s.world, "app", "app", "app", "app", "app", aliasOfApp, either(s.hasGateway && !e.grpc, aliasOfVault, aliasOfApp))
-	e.shares = s.oneIn(2)
-	e.own = nil
+	route.grpc = route.prefix != "" && s.oneIn(6)
+	route.backend = pick(s.world, "app", "app", "app", "app", "app", aliasOfApp, ifElse(s.hasGateway && !route.grpc, aliasOfVault, aliasOfApp))
+	route.shares = s.oneIn(2)
+	route.own = nil
 	if s.oneIn(2) {
-		e.own = s.drawPolicy(e.namespace, "own", byRoute)
+		route.own = s.drawPolicy(route.namespace, "own", byRoute)
 	}
-	e.features = s.drawFeatures(nil, s.IntN(6), where(either(s.hasGateway, ruleFeatures, ingressFeatures), func(f *feature) bool {
-		return (!f.belowRoot || e.prefix != "") && (!f.onlyHTTP || !e.grpc)
+	route.features = s.drawFeatures(nil, s.IntN(6), where(ifElse(s.hasGateway, ruleFeatures, ingressFeatures), func(f *feature) bool {
+		return (!f.belowRoot || route.prefix != "") && (!f.onlyHTTP || !route.grpc)
 	}))
 }
 
@@ -152,14 +152,14 @@ func (s *site) drawPolicy(namespace, name string, by owner) *policy {
 }
 
 // drawFeatures adds up to n random features to chosen. It skips features that conflict with earlier ones.
-func (s *site) drawFeatures(present features, n int, from features) features {
+func (s *site) drawFeatures(chosen features, n int, from features) features {
 	often := where(from, func(f *feature) bool { return f.often })
 	for range n {
-		if f := pick(s.world, slices.Concat(from, often, often)...); !present.any(f.clashes) {
-			present = append(present, f)
+		if f := pick(s.world, slices.Concat(from, often, often)...); !chosen.any(f.clashes) {
+			chosen = append(chosen, f)
 		}
 	}
-	return present
+	return chosen
 }
 
 // advance makes the edits for a test step, by regenerating some of the routes and site-wide policies.
@@ -168,12 +168,12 @@ func (s *site) advance(step int) {
 	if step == 0 {
 		return
 	}
-	for _, e := range s.entrances {
+	for _, e := range s.siteRoutes {
 		if s.oneIn(2) {
-			s.drawEntrance(e)
+			s.randomizeRoute(e)
 		}
 	}
-	for _, p := range present(s.configured, s.ofGateway, s.shared) {
+	for _, p := range nonNil(s.configured, s.gatewayPolicy, s.shared) {
 		if s.oneIn(3) || p.broken {
 			*p = *s.drawPolicy(p.namespace, p.name, p.owner)
 		}
@@ -181,23 +181,23 @@ func (s *site) advance(step int) {
 	s.granted = s.granted != s.oneIn(5) // toggles with a probability of one in five
 }
 
-func present[T any](all ...*T) []*T { return where(all, func(one *T) bool { return one != nil }) }
+func nonNil[T any](all ...*T) []*T { return where(all, func(one *T) bool { return one != nil }) }
 
 // routeFor returns the route that must get the request for a normalized path.
-func (s *site) entranceOf(path string) *entrance {
+func (s *site) routeFor(path string) *siteRoute {
 	if s.solver != nil && path == acmeToken {
 		return s.solver
 	}
-	return where(s.entrances, func(e *entrance) bool { return below(path, e.prefix) })[0]
+	return where(s.siteRoutes, func(e *siteRoute) bool { return hasPathPrefix(path, e.prefix) })[0]
 }
 
 // policiesOf lists the policies of a route in the order in which they run. The Gateway's policy does not apply to the ACME solver.
-func (s *site) policiesOf(e *entrance) []*policy {
-	return present(s.configured, either(e == s.solver, nil, s.ofGateway), either(e.shares, s.shared, nil), e.own)
+func (s *site) policiesOf(e *siteRoute) []*policy {
+	return nonNil(s.configured, ifElse(e == s.solver, nil, s.gatewayPolicy), ifElse(e.shares, s.shared, nil), e.own)
 }
 
 // featuresOf lists the features of a route and of all its policies.
-func (s *site) featuresOf(e *entrance) features {
+func (s *site) featuresOf(e *siteRoute) features {
 	all := slices.Clone(e.features)
 	for _, p := range s.policiesOf(e) {
 		all = append(all, p.features...)
@@ -207,8 +207,8 @@ func (s *site) featuresOf(e *entrance) features {
 
 // logins lists the policies with an OIDC login whose cookies browsers send to the site.
 func (s *site) logins() []*policy {
-	all := present(s.elsewhere)
-	for _, e := range s.entrances {
+	all := nonNil(s.otherHostLogin)
+	for _, e := range s.siteRoutes {
 		for _, p := range s.policiesOf(e) {
 			if p.features.any(func(f *feature) bool { return f.needs == loginCookie }) && !slices.Contains(all, p) {
 				all = append(all, p)
@@ -219,17 +219,17 @@ func (s *site) logins() []*policy {
 }
 
 // service returns the Service, as namespace/name, that finally receives the route's requests. It follows an ExternalName.
-func (e *entrance) service() string {
+func (e *siteRoute) service() string {
 	if name, isAlias := strings.CutPrefix(e.backend, "their-"); isAlias {
 		return e.neighbour + "/" + name
 	}
 	return e.namespace + "/" + e.backend
 }
 
-func (e *entrance) usesAlias() bool { return e.backend == aliasOfApp || e.backend == aliasOfVault }
+func (e *siteRoute) usesAlias() bool { return e.backend == aliasOfApp || e.backend == aliasOfVault }
 
 // finalPath returns the path that the backend receives, after the route's rewrite.
-func (e *entrance) finalPath(path string) string {
+func (e *siteRoute) finalPath(path string) string {
 	for _, f := range e.features {
 		if f.rewrite != nil {
 			return f.rewrite(strings.TrimPrefix(path, e.prefix))

@@ -39,12 +39,12 @@ func (f folderSource) write(byName map[string][]document) {
 	for name, documents := range byName {
 		// Write outside the folder and rename, so that the daemon never reads half a file.
 		draft := filepath.Join(f.dir, "..", "draft")
-		noError(f.t, os.WriteFile(draft, []byte(join(documents)), 0o600))
+		noError(f.t, os.WriteFile(draft, []byte(joinDocuments(documents)), 0o600))
 		noError(f.t, os.Rename(draft, filepath.Join(f.dir, name+".yaml")))
 	}
 }
 
-func join(documents []document) string {
+func joinDocuments(documents []document) string {
 	var text strings.Builder
 	for _, d := range documents {
 		text.WriteString("---\n" + d.text + "\n")
@@ -58,7 +58,7 @@ type clusterSource struct {
 	written map[string][]document
 }
 
-const securityPolicies = `
+const securityPolicyCRD = `
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: securitypolicies.gateway.envoyproxy.io}
@@ -73,8 +73,8 @@ spec:
 func startCluster(t *testing.T) clusterSource {
 	t.Helper()
 	c := clusterSource{apiserver.Start(t), t, map[string][]document{}}
-	c.Apply(t, securityPolicies)
-	c.Apply(t, edgePolicies)
+	c.Apply(t, securityPolicyCRD)
+	c.Apply(t, edgePolicyCRD)
 	c.InstallGatewayAPI(t, apiserver.Experimental,
 		"gatewayclasses", "gateways", "httproutes", "grpcroutes", "tlsroutes", "referencegrants", "backendtlspolicies")
 	return c
@@ -91,18 +91,18 @@ func (c clusterSource) write(byName map[string][]document) {
 		before, wave := c.written[name], 0
 		for _, d := range where(byName[name], func(d document) bool { return !slices.Contains(before, d) }) {
 			created := d.age > 0 && !slices.ContainsFunc(before, d.isVersionOf)
-			wave += either(created, 1, 0)
-			waves[either(created, wave, 0)] = append(waves[either(created, wave, 0)], d)
+			wave += ifElse(created, 1, 0)
+			waves[ifElse(created, wave, 0)] = append(waves[ifElse(created, wave, 0)], d)
 		}
 		gone = append(gone, where(before, func(d document) bool { return !slices.ContainsFunc(byName[name], d.isVersionOf) })...)
 		c.written[name] = byName[name]
 	}
-	c.Delete(c.t, join(gone))
+	c.Delete(c.t, joinDocuments(gone))
 	for _, wave := range slices.Sorted(maps.Keys(waves)) {
 		if wave > 0 {
 			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second))) // creationTimestamp has whole seconds
 		}
-		c.Apply(c.t, join(waves[wave]))
+		c.Apply(c.t, joinDocuments(waves[wave]))
 	}
 }
 

@@ -22,13 +22,13 @@ func newSmallSite(t *testing.T, settings string) smallSite {
 	s := smallSite{Gateway: product.NewGateway(t, "")}
 	_, s.port, _ = net.SplitHostPort(s.HTTP)
 	s.Configure(fmt.Sprintf("listeners: {http: ['127.0.0.1:%s', '127.0.0.2:%[1]s', '127.0.0.3:%[1]s'], https: []}\n%s", s.port, settings))
-	s.Write("base.yaml", product.Class("headgate"), product.Service{Name: "web"}.At(plainBackend(t)),
+	s.Write("base.yaml", product.Class("headgate"), product.Service{Name: "web"}.At(startPlainBackend(t)),
 		flowManifest("headgate.io/v1alpha1", "EdgePolicy", "local", "spec: {clients: {allow: [127.0.0.0/8]}}"))
 	return s
 }
 
 // expectStatuses sends requests of the form "<gateway IP> <host>[/path]" and checks their statuses. 0 means a closed connection.
-func (s smallSite) expect(t *testing.T, statuses map[string]int) {
+func (s smallSite) expectStatuses(t *testing.T, statuses map[string]int) {
 	t.Helper()
 	s.Settle(t)
 	for request, status := range statuses {
@@ -67,7 +67,7 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 		"{name: default/sharing, addresses: [127.0.0.3]}]")
 	s.Write("wiki.yaml", smallIngress("wiki", "headgate", "web", ""))
 	s.Start()
-	s.expect(t, map[string]int{"127.0.0.1 wiki.test": 200, "127.0.0.2 wiki.test": 0}) // before any Gateway exists
+	s.expectStatuses(t, map[string]int{"127.0.0.1 wiki.test": 200, "127.0.0.2 wiki.test": 0}) // before any Gateway exists
 
 	const challenge = "/.well-known/acme-challenge/abcdefghijklmnopqrstuvwxyz0123456789ABCDEFG"
 	solver := strings.Replace(smallIngress("public", "headgate", "solver", ""), "/, pathType: Prefix", challenge+", pathType: Exact", 1)
@@ -77,7 +77,7 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 		s.gatewayWithRoute("sharing", "sharing.test", ""), s.gatewayWithRoute("tenant", "tenant.test", "{value: 127.0.0.1}"),
 		s.gatewayWithRoute("intruder", "intruder.test", "{value: 127.0.0.2}"),
 		solver, product.Service{Name: "solver"}.At())
-	s.expect(t, map[string]int{
+	s.expectStatuses(t, map[string]int{
 		"127.0.0.2 public.test": 200, "127.0.0.2 wiki.test": 404, "127.0.0.2 anywhere.test": 404, "127.0.0.2 intruder.test": 404,
 		"127.0.0.1 tenant.test": 200, "127.0.0.1 wiki.test": 200, "127.0.0.1 anywhere.test": 200,
 		"127.0.0.3 sharing.test": 200, "127.0.0.3 wiki.test": 200,
@@ -92,12 +92,12 @@ func TestAnExclusiveAddressServesOnlyItsGateway(t *testing.T) {
 
 // Routes must fail closed if the gateway cannot enforce the configured protection. The class "ext" takes its settings from a ConfigMap
 // that is missing at first, and the Service "vault" may only be reached under the policy "local".
-func TestMissingSourcesOfProtectionOpenNothing(t *testing.T) {
+func TestUnenforceableHostSettingsFailClosed(t *testing.T) {
 	t.Parallel()
 	const nginx = "nginx.ingress.kubernetes.io/"
 	s := newSmallSite(t, "ingressClasses: [{name: ext, addresses: [127.0.0.2], configMap: default/ext}]\n"+
 		"policies: [{use: default/local, targets: [Service/default/vault]}]")
-	s.Write("site.yaml", product.Service{Name: "vault"}.At(plainBackend(t)), product.Service{Name: "empty"}.At(),
+	s.Write("site.yaml", product.Service{Name: "vault"}.At(startPlainBackend(t)), product.Service{Name: "empty"}.At(),
 		smallIngress("open", "ext", "web", ""),
 		smallIngress("list", "ext", "web", nginx+"whitelist-source-range: 127.0.0.0/8"),
 		smallIngress("snippet", "ext", "web", nginx+"configuration-snippet: 'allow 127.0.0.0/8; deny all;'"),
@@ -113,10 +113,10 @@ func TestMissingSourcesOfProtectionOpenNothing(t *testing.T) {
 	// A single class cannot have its own trusted proxies. Its routes that depend on the client IP must therefore return 503.
 	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {use-forwarded-headers: 'true', proxy-real-ip-cidr: 127.0.0.0/24}"))
 	product.Eventually(t, func() error { return s.HTTPClient().Get(t.Context(), "http://checked.test").Expect(200) })
-	s.expect(t, map[string]int{
+	s.expectStatuses(t, map[string]int{
 		"127.0.0.2 open.test": 200, "127.0.0.2 list.test": 503, "127.0.0.2 snippet.test": 503, "127.0.0.2 policy.test": 503,
 		"127.0.0.1 unchecked.test": 503,
 	})
 	s.Write("ext.yaml", flowManifest("v1", "ConfigMap", "ext", "data: {}"))
-	s.expect(t, map[string]int{"127.0.0.2 list.test": 200, "127.0.0.2 snippet.test": 200, "127.0.0.2 policy.test": 200})
+	s.expectStatuses(t, map[string]int{"127.0.0.2 list.test": 200, "127.0.0.2 snippet.test": 200, "127.0.0.2 policy.test": 200})
 }

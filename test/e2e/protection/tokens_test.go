@@ -13,23 +13,23 @@ const tokenKey = "a-key-of-the-test-with-over-32-bytes"
 // tokenOf returns a valid token, a token for another audience (wrong), or an expired token (revoked). It avoids bad signatures,
 // because the gateway would rate-limit the client IP that sends them.
 func tokenOf(c credential) string {
-	return sign(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": %s}`, either(c == wrong, "other", "shop"), either(c == revoked, "1", "4102444800")))
+	return signJWT(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": %s}`, ifElse(c == wrong, "other", "shop"), ifElse(c == revoked, "1", "4102444800")))
 }
 
 // bareTokenOf returns a token with only the claim iss. The wrong and revoked tokens add an invalid aud or exp, because the gateway
 // must validate an optional claim if it is present.
 func bareTokenOf(c credential) string {
-	return sign(`{"iss": "app"` + either(c == wrong, `, "aud": "other"`, "") + either(c == revoked, `, "exp": 1`, "") + "}")
+	return signJWT(`{"iss": "app"` + ifElse(c == wrong, `, "aud": "other"`, "") + ifElse(c == revoked, `, "exp": 1`, "") + "}")
 }
 
 // unverifiedTokenOf returns a token with an unverified email address. The wrong token is for the audience "shop", for which the policy
 // does not set trustEmail. The revoked token has another user's address.
 func unverifiedTokenOf(c credential) string {
-	return sign(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": 4102444800, "email": "%s@shop.test", "email_verified": false}`,
-		either(c == wrong, "shop", "staff"), either(c == revoked, "eve", "ann")))
+	return signJWT(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": 4102444800, "email": "%s@shop.test", "email_verified": false}`,
+		ifElse(c == wrong, "shop", "staff"), ifElse(c == revoked, "eve", "ann")))
 }
 
-func sign(claims string) string {
+func signJWT(claims string) string {
 	// signing cannot fail with this fixed key
 	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.HS256, Key: []byte(tokenKey)}, nil)
 	signed, _ := signer.Sign([]byte(claims))

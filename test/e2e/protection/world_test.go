@@ -33,7 +33,7 @@ type object struct {
 	canary          bool
 	// permissive selects the more open of two variants: a Secret still has the revoked credential, a ReferenceGrant allows the backend, a
 	// Gateway accepts routes from all namespaces, and a policy exempts a path.
-	wide bool
+	permissive bool
 	// delegated lists the only path prefixes that a Gateway lets the other namespace serve. nil means no restriction.
 	delegated []string
 
@@ -85,19 +85,19 @@ func (o *object) versions() (all []*object) {
 // requests that no other world matches.
 type world struct {
 	*rand.Rand
-	number     int
-	domain     string
-	namespaces [2]string
-	kinds      []kind    // the kinds of routes to generate
-	focus      *filter   // the access check that most routes use, or nil
-	block      *block    // the access check in the world's EdgePolicies, or nil
-	ofPolicies []*filter // additional filters that reference those policies
-	quotaUsed  int       // the requests counted against block.quota
-	delegated  []string  // the path prefixes that the Gateway delegates
-	inFolder   bool      // the objects are files, so no API server validates them
-	objects    []*object
-	born, step int
-	signedIn   []request // the previous step's authenticated requests, whose results may still be cached
+	number              int
+	domain              string
+	namespaces          [2]string
+	kinds               []kind       // the kinds of routes to generate
+	focus               *filter      // the access check that most routes use, or nil
+	block               *policyBlock // the access check in the world's EdgePolicies, or nil
+	policyFilters       []*filter    // additional filters that reference those policies
+	quotaUsed           int          // the requests counted against block.quota
+	delegated           []string     // the path prefixes that the Gateway delegates
+	inFolder            bool         // the objects are files, so no API server validates them
+	objects             []*object
+	routesCreated, step int
+	signedIn            []request // the previous step's authenticated requests, whose results may still be cached
 }
 
 func newWorld(seed uint64, number int, source sourceKind) *world {
@@ -116,24 +116,24 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 		// Four consecutive worlds, one for each mix of kinds, share a block. After all blocks come the worlds with delegation.
 		w.usePolicy(&blocks[number/4%len(blocks)])
 		if number%(4*len(blocks)+delegatingWorlds) >= 4*len(blocks) {
-			w.delegate()
+			w.enableDelegation()
 		}
 	}
 	for _, namespace := range w.namespaces {
-		w.objects = append(w.objects, &object{kind: secret, namespace: namespace, name: "staff", wide: true},
-			&object{kind: secret, namespace: namespace, name: "clients", wide: true})
+		w.objects = append(w.objects, &object{kind: secret, namespace: namespace, name: "staff", permissive: true},
+			&object{kind: secret, namespace: namespace, name: "clients", permissive: true})
 	}
 	if slices.Contains(w.kinds, httpRoute) {
-		edge := &object{kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain}, wide: !w.oneIn(5) || w.delegated != nil, delegated: w.delegated}
+		gw := &object{kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain}, permissive: !w.oneIn(5) || w.delegated != nil, delegated: w.delegated}
 		if w.oneIn(4) {
-			edge.filters = w.withFilter(nil, gateway, onObject)
+			gw.filters = w.withFilter(nil, gateway, onObject)
 		}
-		w.objects = append(w.objects, edge, &object{kind: grant, namespace: w.namespaces[1], name: "grant", wide: true},
+		w.objects = append(w.objects, gw, &object{kind: grant, namespace: w.namespaces[1], name: "grant", permissive: true},
 			&object{kind: tlsRoute, namespace: w.namespaces[0], name: "stream", hosts: []string{"a." + w.domain},
 				rules: []rule{{match: prefix, path: "/", backends: []string{w.namespaces[0] + "/app"}}}})
 	}
 	for range 2 + w.IntN(2) {
-		w.create()
+		w.createRoute()
 	}
 	return w
 }
@@ -153,28 +153,28 @@ func (w *world) routing() []*object {
 }
 
 // createRoute adds a random Ingress or HTTPRoute, usually in the first namespace. Some become canaries, and some get a mistake.
-func (w *world) create() {
-	w.born++
-	o := &object{kind: pick(w, w.kinds...), namespace: w.namespaces[w.IntN(5)/either(w.delegated == nil, 4, 3)], name: fmt.Sprintf("o%d", w.born), age: w.born, step: w.step, otherClass: w.oneIn(20)}
-	if w.delegated != nil && w.born == 2 {
+func (w *world) createRoute() {
+	w.routesCreated++
+	o := &object{kind: pick(w, w.kinds...), namespace: w.namespaces[w.IntN(5)/ifElse(w.delegated == nil, 4, 3)], name: fmt.Sprintf("o%d", w.routesCreated), age: w.routesCreated, step: w.step, otherClass: w.oneIn(20)}
+	if w.delegated != nil && w.routesCreated == 2 {
 		o.namespace = w.namespaces[1]
 	}
 	o.hosts = w.drawHosts(o.kind)
 	// The first route usually has an unprotected "/", as real sites do. It receives any request that slips past a protected rule.
-	site := w.born == 1 && !w.oneIn(4)
-	if site {
+	isOpenRoot := w.routesCreated == 1 && !w.oneIn(4)
+	if isOpenRoot {
 		o.rules = []rule{{match: prefix, path: "/", backends: w.drawBackends(o)}}
 	}
 	for range 1 + w.IntN(2) {
 		w.addRule(o)
 	}
 	for range w.IntN(4) {
-		if o.kind == ingress && !site || w.oneIn(8) {
+		if o.kind == ingress && !isOpenRoot || w.oneIn(8) {
 			o.filters = w.withFilter(o.filters, o.kind, onObject)
 		}
 	}
 	if w.focus != nil {
-		w.concentrate(o)
+		w.applyFocus(o)
 	}
 	if mains := where(w.objects, func(m *object) bool { return m.kind == ingress }); o.kind == ingress && len(mains) > 0 && w.oneIn(8) {
 		main := pick(w, mains...)
@@ -183,16 +183,16 @@ func (w *world) create() {
 			o.rules[i].backends = []string{o.namespace + "/canary"}
 		}
 	}
-	if !site && w.oneIn(5) {
-		w.spoil(o)
+	if !isOpenRoot && w.oneIn(5) {
+		w.addMistake(o)
 	}
 	w.objects = append(w.objects, o)
 }
 
 // applyFocus replaces the filters of a new route with either the focus alone or none. It protects one third of the first routes, which
 // usually serve "/", and two thirds of the others.
-func (w *world) concentrate(o *object) {
-	only := either(w.oneIn(3) == (w.born == 1), []*filter{w.focus}, nil)
+func (w *world) applyFocus(o *object) {
+	only := ifElse(w.oneIn(3) == (w.routesCreated == 1), []*filter{w.focus}, nil)
 	if onObject(w.focus) {
 		o.filters = only
 		return
@@ -271,7 +271,7 @@ func onRule(f *filter) bool   { return f.inRule != "" }
 
 // withFilter returns present plus one random filter, unless the new filter conflicts with the others. place is onObject or onRule.
 func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) []*filter {
-	fitting := where(slices.Concat(filters, w.ofPolicies), func(f *filter) bool { return slices.Contains(f.on, k) && place(f) })
+	fitting := where(slices.Concat(filters, w.policyFilters), func(f *filter) bool { return slices.Contains(f.on, k) && place(f) })
 	often := where(fitting, func(f *filter) bool { return f.often })
 	f := pick(w, slices.Concat(fitting, often, often)...)
 	if slices.Contains(fitting, w.focus) && !w.oneIn(4) {
@@ -285,15 +285,15 @@ func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) 
 
 // addMistake makes the object invalid. It chooses either from the mistakes that an API server would accept, which mostly concern one
 // filter, or from those that are only possible in files. With files, both groups are equally likely for routes and Secrets.
-func (w *world) spoil(o *object) {
-	text, anywhere := w.render(o), !w.inFolder || w.oneIn(2) && o.kind != grant && o.kind != edgePolicy && o.kind != gateway
+func (w *world) addMistake(o *object) {
+	text, acceptedByAPIServer := w.render(o), !w.inFolder || w.oneIn(2) && o.kind != grant && o.kind != edgePolicy && o.kind != gateway
 	possible := where(mistakes, func(m *mistake) bool {
-		return strings.Contains(text, m.right) && strings.Contains(text, m.needs) && m.folderOnly != anywhere
+		return strings.Contains(text, m.original) && strings.Contains(text, m.needs) && m.folderOnly != acceptedByAPIServer
 	})
 	if w.focus != nil && !w.oneIn(4) {
-		written := annotations(&object{filters: []*filter{w.focus}})
-		own := where(possible, func(m *mistake) bool { return strings.Contains(written, m.right) })
-		possible = either(len(own) > 0, own, possible)
+		written := objectAnnotations(&object{filters: []*filter{w.focus}})
+		own := where(possible, func(m *mistake) bool { return strings.Contains(written, m.original) })
+		possible = ifElse(len(own) > 0, own, possible)
 	}
 	if len(possible) > 0 {
 		o.mistake = pick(w, possible...)
@@ -302,7 +302,7 @@ func (w *world) spoil(o *object) {
 
 func (w *world) advance(step int) {
 	w.step = step
-	for range either(step == 0, 0, pick(w, 1, 1, 2)) {
+	for range ifElse(step == 0, 0, pick(w, 1, 1, 2)) {
 		w.edit()
 	}
 }
@@ -312,7 +312,7 @@ func (w *world) edit() {
 	routing := w.routing()
 	switch n := w.IntN(12); {
 	case len(routing) < 2 || n < 2 && len(routing) < 5:
-		w.create()
+		w.createRoute()
 	case n == 2:
 		gone := pick(w, routing...)
 		w.objects = where(w.objects, func(o *object) bool { return o != gone })
@@ -336,7 +336,7 @@ func (o *object) needs(other *object) bool {
 		return slices.ContainsFunc(o.rules, o.crossesNamespaces)
 	}
 	reads := func(f *filter) bool {
-		return other.kind == secret && f.secret == other.name || other.kind == edgePolicy && namesPolicy(f)
+		return other.kind == secret && f.secret == other.name || other.kind == edgePolicy && referencesPolicy(f)
 	}
 	return other.namespace == o.namespace &&
 		(slices.ContainsFunc(o.filters, reads) || slices.ContainsFunc(o.rules, func(r rule) bool { return slices.ContainsFunc(r.filters, reads) }))
@@ -350,36 +350,36 @@ func (o *object) crossesNamespaces(r rule) bool {
 func (w *world) change(old *object) {
 	o := new(*old)
 	o.rules, o.previous, o.step, o.mistake = slices.Clone(old.rules), old, w.step, nil
-	n := w.IntN(10)
+	roll := w.IntN(10)
 	if w.focus != nil && w.oneIn(2) {
-		n = pick(w, 1, 5, 9) // selects one of the cases below: add a filter, remove a rule, or add a rule
+		roll = pick(w, 1, 5, 9) // selects one of the cases below: add a filter, remove a rule, or add a rule
 	}
 	switch {
-	case o.kind == secret || o.kind == grant || o.kind == edgePolicy || o.kind == gateway && n < 3:
-		o.wide = !o.wide
+	case o.kind == secret || o.kind == grant || o.kind == edgePolicy || o.kind == gateway && roll < 3:
+		o.permissive = !o.permissive
 	case o.kind == gateway && len(o.filters) > 0:
 		o.filters = nil
-	case o.kind == httpRoute && n < 3:
+	case o.kind == httpRoute && roll < 3:
 		r := &o.rules[w.IntN(len(o.rules))]
-		if r.filters = w.withFilter(r.filters, httpRoute, onRule); n == 0 {
+		if r.filters = w.withFilter(r.filters, httpRoute, onRule); roll == 0 {
 			r.filters = r.filters[1:]
 		}
-	case o.kind == gateway || o.kind == ingress && n < 3:
+	case o.kind == gateway || o.kind == ingress && roll < 3:
 		o.filters = w.withFilter(o.filters, o.kind, onObject)
-	case n == 3 && len(o.filters) > 0:
+	case roll == 3 && len(o.filters) > 0:
 		o.filters = o.filters[1:]
-	case n == 3:
+	case roll == 3:
 		o.filters = w.withFilter(nil, o.kind, onObject)
-	case n == 4:
+	case roll == 4:
 		o.hosts = w.drawHosts(o.kind)
-	case n < 7 && len(o.rules) > 1:
+	case roll < 7 && len(o.rules) > 1:
 		i := w.IntN(len(o.rules))
 		o.rules = slices.Delete(o.rules, i, i+1)
 	default:
 		w.addRule(o)
 	}
 	if w.oneIn(2) || w.focus != nil && w.oneIn(3) {
-		w.spoil(o)
+		w.addMistake(o)
 	}
 	w.objects[slices.Index(w.objects, old)] = o
 }

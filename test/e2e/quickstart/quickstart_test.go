@@ -24,20 +24,20 @@ import (
 
 const (
 	root    = "../../.."
-	patient = 2 * time.Minute // long enough for a machine that is compiling at the same time
+	timeout = 2 * time.Minute // long enough for a machine that is compiling at the same time
 )
 
 // scriptRun is one execution of the script. It runs in its own Unix session, by which the test finds all its processes.
-type run struct {
+type scriptRun struct {
 	cmd   *exec.Cmd
 	tmp   string // its TMPDIR
 	lines chan string
 	seen  []string // the output lines read so far
 }
 
-func start(t *testing.T, env ...string) *run {
+func startScript(t *testing.T, env ...string) *scriptRun {
 	t.Helper()
-	product.LookAt(t, "scripts", "examples")
+	product.DependOnSources(t, "scripts", "examples")
 	needs.OrSkip(t, needs.File(filepath.Join(root, "bin", "headgate"), "make build"), needs.Programs(product.Proxy()))
 	tmp, err := os.MkdirTemp("", "qs") //nolint:usetesting // t.TempDir is too long for the paths of unix sockets
 	if err != nil {
@@ -49,7 +49,7 @@ func start(t *testing.T, env ...string) *run {
 		t.Fatal(err)
 	}
 
-	r := &run{tmp: tmp, lines: make(chan string)}
+	r := &scriptRun{tmp: tmp, lines: make(chan string)}
 	r.cmd = exec.Command("scripts/quickstart.sh")
 	r.cmd.Dir = root
 	r.cmd.Env = append(product.Environment(), append(env, "TMPDIR="+tmp)...)
@@ -85,9 +85,9 @@ func start(t *testing.T, env ...string) *run {
 }
 
 // awaitOutput reads the script's output up to the first line that contains text.
-func (r *run) until(t *testing.T, text string) {
+func (r *scriptRun) awaitOutput(t *testing.T, text string) {
 	t.Helper()
-	deadline := time.After(patient)
+	deadline := time.After(timeout)
 	for {
 		select {
 		case line, open := <-r.lines:
@@ -99,15 +99,15 @@ func (r *run) until(t *testing.T, text string) {
 				return
 			}
 		case <-deadline:
-			t.Fatalf("the script did not say %q in %v", text, patient)
+			t.Fatalf("the script did not say %q in %v", text, timeout)
 		}
 	}
 }
 
 // awaitExit waits for the script to exit, and returns its exit code.
-func (r *run) end(t *testing.T) int {
+func (r *scriptRun) awaitExit(t *testing.T) int {
 	t.Helper()
-	deadline := time.After(patient)
+	deadline := time.After(timeout)
 	for {
 		select {
 		case line, open := <-r.lines:
@@ -117,13 +117,13 @@ func (r *run) end(t *testing.T) int {
 			}
 			r.seen = append(r.seen, line)
 		case <-deadline:
-			t.Fatalf("the script did not end in %v", patient)
+			t.Fatalf("the script did not end in %v", timeout)
 		}
 	}
 }
 
 // expectCleanedUp checks that the script has left no processes, temporary files or listening ports behind.
-func (r *run) leavesNothing(t *testing.T) {
+func (r *scriptRun) expectCleanedUp(t *testing.T) {
 	t.Helper()
 	for _, pid := range r.processes(t) {
 		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
@@ -147,7 +147,7 @@ func (r *run) leavesNothing(t *testing.T) {
 }
 
 // processes returns the PIDs of the script's session, without zombies. The session ID is field 6 of /proc/PID/stat (see proc(5)).
-func (r *run) processes(t *testing.T) []int {
+func (r *scriptRun) processes(t *testing.T) []int {
 	t.Helper()
 	stats, err := filepath.Glob("/proc/[0-9]*/stat")
 	if err != nil {
@@ -178,7 +178,7 @@ func splitStat(text string) (int, []string) {
 }
 
 // findProcess returns the PID of the script's process whose command line contains words.
-func (r *run) named(t *testing.T, words string) int {
+func (r *scriptRun) findProcess(t *testing.T, words string) int {
 	t.Helper()
 	for _, pid := range r.processes(t) {
 		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
@@ -191,15 +191,15 @@ func (r *run) named(t *testing.T, words string) int {
 }
 
 // getStatus sends a request through the proxy and returns its status, or 0 if there is no response.
-func status(ctx context.Context, host, path string) int {
+func getStatus(ctx context.Context, host, path string) int {
 	return httpclient.Client{Timeout: 2 * time.Second}.Get(ctx, "http://127.0.0.1:8080"+path, "Host: "+host).Status
 }
 
-func becomes(t *testing.T, host, path string, want int) {
+func awaitStatus(t *testing.T, host, path string, want int) {
 	t.Helper()
 	var got int
-	for deadline := time.Now().Add(patient); time.Now().Before(deadline); {
-		if got = status(t.Context(), host, path); got == want {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); {
+		if got = getStatus(t.Context(), host, path); got == want {
 			return
 		}
 		time.Sleep(20 * time.Millisecond) // poll, because nothing signals when the daemon has noticed an edit
@@ -207,9 +207,9 @@ func becomes(t *testing.T, host, path string, want int) {
 	t.Fatalf("%s%s answers %d, want %d", host, path, got, want)
 }
 
-func TestTheRequestsAreAnsweredAsShown(t *testing.T) {
-	r := start(t, "QUICKSTART_ONCE=1")
-	if code := r.end(t); code != 0 {
+func TestExampleRequestsSucceed(t *testing.T) {
+	r := startScript(t, "QUICKSTART_ONCE=1")
+	if code := r.awaitExit(t); code != 0 {
 		t.Errorf("exit status %d", code)
 	}
 	out := strings.Join(r.seen, "\n")
@@ -221,7 +221,7 @@ func TestTheRequestsAreAnsweredAsShown(t *testing.T) {
 			t.Errorf("the output does not show %q", want)
 		}
 	}
-	r.leavesNothing(t)
+	r.expectCleanedUp(t)
 }
 
 func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
@@ -229,14 +229,14 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 	if err := os.CopyFS(manifests, os.DirFS(filepath.Join(root, "examples", "quickstart"))); err != nil {
 		t.Fatal(err)
 	}
-	r := start(t, "QUICKSTART_MANIFESTS="+manifests, "HEADGATE_DASHBOARD_LISTEN=127.0.0.1:0")
-	r.until(t, "/login?code=")
-	r.until(t, "Ctrl-C ends everything")
+	r := startScript(t, "QUICKSTART_MANIFESTS="+manifests, "HEADGATE_DASHBOARD_LISTEN=127.0.0.1:0")
+	r.awaitOutput(t, "/login?code=")
+	r.awaitOutput(t, "Ctrl-C ends everything")
 	go func() {
 		for range r.lines { // discard further output, so that the script does not block
 		}
 	}()
-	becomes(t, "blog.localhost", "/feed", 200)
+	awaitStatus(t, "blog.localhost", "/feed", 200)
 
 	blog := filepath.Join(manifests, "blog.yaml")
 	text, err := os.ReadFile(blog)
@@ -246,8 +246,8 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 	if err := os.WriteFile(blog, []byte(strings.ReplaceAll(string(text), "/feed", "/news")), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	becomes(t, "blog.localhost", "/news", 200)
-	becomes(t, "blog.localhost", "/feed", 404)
+	awaitStatus(t, "blog.localhost", "/news", 200)
+	awaitStatus(t, "blog.localhost", "/feed", 404)
 
 	// Send SIGINT to the whole process group, as a terminal does for Ctrl-C.
 	if err := syscall.Kill(-r.cmd.Process.Pid, syscall.SIGINT); err != nil {
@@ -256,17 +256,17 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 	if err := r.cmd.Wait(); err != nil {
 		t.Errorf("after Ctrl-C: %v", err)
 	}
-	r.leavesNothing(t)
+	r.expectCleanedUp(t)
 }
 
 func TestADaemonThatDiesLeavesNothing(t *testing.T) {
-	r := start(t)
-	r.until(t, "Ctrl-C ends everything")
-	if err := syscall.Kill(r.named(t, "bin/headgate run"), syscall.SIGKILL); err != nil {
+	r := startScript(t)
+	r.awaitOutput(t, "Ctrl-C ends everything")
+	if err := syscall.Kill(r.findProcess(t, "bin/headgate run"), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	if code := r.end(t); code != 1 {
+	if code := r.awaitExit(t); code != 1 {
 		t.Errorf("exit status %d, want 1", code)
 	}
-	r.leavesNothing(t)
+	r.expectCleanedUp(t)
 }

@@ -35,14 +35,14 @@ type request struct {
 }
 
 // response is everything that the test observed for one request.
-type answer struct {
+type response struct {
 	status, certificate, body string // status is a code or an error text; certificate is the server's common name
 	headers                   headers
 	calls                     []call // the requests that the mock servers received meanwhile
 }
 
 // send replays a request on a new connection.
-func (w *world) ask(t *testing.T, r request) (a answer) {
+func (w *environment) send(t *testing.T, r request) (result response) {
 	t.Helper()
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	port := ":80"
@@ -50,23 +50,23 @@ func (w *world) ask(t *testing.T, r request) (a answer) {
 		port = ":443"
 	}
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(cmp.Or(r.Src, clientAddress))}}
-	c, err := dialer.Dial("tcp", gatewayAddress+port)
+	conn, err := dialer.Dial("tcp", gatewayAddress+port)
 	product.Must(t, err)
-	defer c.Close()
-	product.Must(t, c.SetDeadline(time.Now().Add(product.WaitTimeout)))
+	defer conn.Close()
+	product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	if r.Proxy != nil {
-		fmt.Fprintf(c, "PROXY TCP4 %v 203.0.113.1 40000 %v\r\n", r.Proxy...)
+		fmt.Fprintf(conn, "PROXY TCP4 %v 203.0.113.1 40000 %v\r\n", r.Proxy...)
 	}
 	if r.H2 {
-		a, err = r.overHTTP2(c)
+		result, err = r.overHTTP2(conn)
 	} else {
-		a, err = w.overHTTP1(c, r)
+		result, err = w.overHTTP1(conn, r)
 	}
 	if err != nil {
-		a.status = err.Error()
+		result.status = err.Error()
 	}
-	a.calls = w.takeCalls()
-	return a
+	result.calls = w.takeCalls()
+	return result
 }
 
 func (r request) body() []byte {
@@ -77,7 +77,7 @@ func (r request) body() []byte {
 }
 
 // encodeHTTP1 returns the request in HTTP/1 wire format.
-func (r request) wire() []byte {
+func (r request) encodeHTTP1() []byte {
 	all, body := slices.Clone(r.Headers), r.body()
 	if !slices.ContainsFunc(all, func(h header) bool { return strings.EqualFold(h[0], "host") }) {
 		all = slices.Insert(all, 0, header{"Host", r.Host})
@@ -96,41 +96,41 @@ func (r request) wire() []byte {
 	return slices.Concat(text, []byte("\r\n"), body)
 }
 
-func (w *world) overHTTP1(c net.Conn, r request) (a answer, err error) {
+func (w *environment) overHTTP1(conn net.Conn, r request) (result response, err error) {
 	if r.TLS {
-		secure := tls.Client(c, &tls.Config{
+		secure := tls.Client(conn, &tls.Config{
 			ServerName: cmp.Or(r.SNI, r.Host), InsecureSkipVerify: true,
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 				return cmp.Or(w.certificates[r.Cert], &tls.Certificate{}), nil
 			},
 		})
 		if err := secure.Handshake(); err != nil {
-			return a, err
+			return result, err
 		}
-		c, a.certificate = secure, secure.ConnectionState().PeerCertificates[0].Subject.CommonName
-		if w.certificates[a.certificate] == nil {
-			a.certificate = "built-in"
+		conn, result.certificate = secure, secure.ConnectionState().PeerCertificates[0].Subject.CommonName
+		if w.certificates[result.certificate] == nil {
+			result.certificate = "built-in"
 		}
 	}
-	_, _ = c.Write(r.wire()) // the gateway may respond and close before it has read the whole body
-	in := bufio.NewReader(c)
+	_, _ = conn.Write(r.encodeHTTP1()) // the gateway may respond and close before it has read the whole body
+	in := bufio.NewReader(conn)
 	// Skip informational responses.
-	for a.status = "100"; a.status == "100" || a.status == "103"; {
+	for result.status = "100"; result.status == "100" || result.status == "103"; {
 		var first string
-		if first, a.headers = readHead(in); first == "" {
-			return a, io.ErrUnexpectedEOF
+		if first, result.headers = readHead(in); first == "" {
+			return result, io.ErrUnexpectedEOF
 		}
-		a.status = strings.Fields(first)[1]
+		result.status = strings.Fields(first)[1]
 	}
-	if r.Method == http.MethodHead || slices.Contains([]string{"101", "204", "304"}, a.status) {
-		return a, nil
+	if r.Method == http.MethodHead || slices.Contains([]string{"101", "204", "304"}, result.status) {
+		return result, nil
 	}
-	body, err := readBody(in, a.headers, in)
-	if err == nil && a.headers.get("content-encoding") == "gzip" {
+	body, err := readBody(in, result.headers, in)
+	if err == nil && result.headers.get("content-encoding") == "gzip" {
 		body, err = gunzip(body)
 	}
-	a.body = string(body)
-	return a, err
+	result.body = string(body)
+	return result, err
 }
 
 func gunzip(packed []byte) ([]byte, error) {
@@ -142,35 +142,35 @@ func gunzip(packed []byte) ([]byte, error) {
 }
 
 // overHTTP2 sends the request over HTTP/2. It adds curl's default headers, because the HTTP/2 cases were recorded with curl.
-func (r request) overHTTP2(c net.Conn) (a answer, err error) {
+func (r request) overHTTP2(conn net.Conn) (result response, err error) {
 	var body io.Reader = bytes.NewReader(r.body())
 	if r.Chunked {
 		body = io.MultiReader(body) // hides the length
 	}
-	asked, err := http.NewRequest(r.Method, "https://"+r.Host+r.Path, body)
+	httpRequest, err := http.NewRequest(r.Method, "https://"+r.Host+r.Path, body)
 	if err != nil {
-		return a, err
+		return result, err
 	}
-	asked.Header = http.Header{"User-Agent": {"curl"}, "Accept": {"*/*"}}
+	httpRequest.Header = http.Header{"User-Agent": {"curl"}, "Accept": {"*/*"}}
 	for _, h := range r.Headers {
-		asked.Header.Add(h[0], h[1])
+		httpRequest.Header.Add(h[0], h[1])
 	}
 	transport := httpclient.Client{
 		Protocol: httpclient.Negotiated,
-		Dial:     func(context.Context, string, string) (net.Conn, error) { return c, nil },
+		Dial:     func(context.Context, string, string) (net.Conn, error) { return conn, nil },
 	}.Transport()
-	got, err := transport.RoundTrip(asked)
+	got, err := transport.RoundTrip(httpRequest)
 	if err != nil {
-		return a, err
+		return result, err
 	}
 	defer got.Body.Close()
-	a.status, a.headers = strconv.Itoa(got.StatusCode), headers{{":protocol", strings.TrimSuffix(got.Proto, ".0")}}
+	result.status, result.headers = strconv.Itoa(got.StatusCode), headers{{":protocol", strings.TrimSuffix(got.Proto, ".0")}}
 	for name, values := range got.Header {
 		for _, value := range values {
-			a.headers = append(a.headers, header{strings.ToLower(name), value})
+			result.headers = append(result.headers, header{strings.ToLower(name), value})
 		}
 	}
 	text, err := io.ReadAll(got.Body)
-	a.body = string(text)
-	return a, err
+	result.body = string(text)
+	return result, err
 }

@@ -49,13 +49,13 @@ func (f fields) add(name, value string) {
 	if f.has(name) {
 		f[name] += " ++ "
 	}
-	f[name] += steady(value)
+	f[name] += normalizeValue(value)
 }
 
 // volatileValues lists the values that change from run to run, and their placeholders.
-var unsteady = []struct {
-	pattern *regexp.Regexp
-	name    string
+var volatileValues = []struct {
+	pattern     *regexp.Regexp
+	placeholder string
 }{
 	{regexp.MustCompile(`-----BEGIN.*`), "<certificate>"},
 	{regexp.MustCompile(`[0-9a-f]{32}`), "<id>"},
@@ -65,9 +65,9 @@ var unsteady = []struct {
 
 // normalizeValue converts a value to the form in the recording. It replaces volatile parts, decodes the bytes as Latin-1, and shortens
 // a long value to its start, its length and a hash.
-func steady(value string) string {
-	for _, u := range unsteady {
-		value = u.pattern.ReplaceAllLiteralString(value, u.name)
+func normalizeValue(value string) string {
+	for _, u := range volatileValues {
+		value = u.pattern.ReplaceAllLiteralString(value, u.placeholder)
 	}
 	letters := make([]rune, len(value))
 	for i := range letters {
@@ -81,15 +81,15 @@ func steady(value string) string {
 }
 
 var (
-	sessionCookie = regexp.MustCompile(`^[^=]+=([^;]+\|<id>|<id>|~?[\w+/-]{16,});.*HttpOnly`) // an affinity cookie of either product
-	ownPage       = regexp.MustCompile(`<center><h1>\d+|^(\d{3} [A-Z][\w -]+\n|default backend - 404\n?)$`)
-	forMocks      = regexp.MustCompile(`^x-(auth-|error-)?want-`) // request headers that only tell a mock how to respond
-	notRecorded   = []string{"date", "connection", "content-length", "transfer-encoding", "server", "got-cdn-loop"}
+	sessionCookie     = regexp.MustCompile(`^[^=]+=([^;]+\|<id>|<id>|~?[\w+/-]{16,});.*HttpOnly`) // an affinity cookie of either product
+	builtInErrorPage  = regexp.MustCompile(`<center><h1>\d+|^(\d{3} [A-Z][\w -]+\n|default backend - 404\n?)$`)
+	mockControlHeader = regexp.MustCompile(`^x-(auth-|error-)?want-`) // request headers that only tell a mock how to respond
+	notRecorded       = []string{"date", "connection", "content-length", "transfer-encoding", "server", "got-cdn-loop"}
 )
 
 // flatten converts a response to fields. It masks the details that may differ between the products: the values of affinity cookies,
 // the order of their attributes, and the text of built-in error pages.
-func (a answer) flatten() fields {
+func (a response) flatten() fields {
 	f := fields{"status": a.status}
 	if a.certificate != "" {
 		f["cert"] = a.certificate
@@ -97,7 +97,7 @@ func (a answer) flatten() fields {
 	slices.SortFunc(a.headers, func(a, b header) int { return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1])) })
 	for _, h := range a.headers {
 		name, value := h[0], h[1]
-		if name == "set-cookie" && sessionCookie.MatchString(steady(value)) {
+		if name == "set-cookie" && sessionCookie.MatchString(normalizeValue(value)) {
 			parts := strings.Split(value, "; ")
 			cookie, _, _ := strings.Cut(parts[0], "=")
 			slices.Sort(parts[1:])
@@ -107,8 +107,8 @@ func (a answer) flatten() fields {
 			f.add("resp."+name, value)
 		}
 	}
-	f["body"] = steady(a.body)
-	if ownPage.MatchString(a.body) {
+	f["body"] = normalizeValue(a.body)
+	if builtInErrorPage.MatchString(a.body) {
 		f["body"] = "<own page>"
 		delete(f, "resp.content-type")
 	}
@@ -128,7 +128,7 @@ func (f fields) addCall(c call) {
 	if c.role == "errors" {
 		line = line[:strings.LastIndex(line, " ")] // without the version
 	}
-	f[c.role] = c.service + " " + steady(line)
+	f[c.role] = c.service + " " + normalizeValue(line)
 	if c.bodyBytes > 0 {
 		f[c.role+".body"] = strconv.Itoa(c.bodyBytes)
 	}
@@ -136,7 +136,7 @@ func (f fields) addCall(c call) {
 		f[c.role+".sni"] = c.serverName
 	}
 	for _, h := range c.headers {
-		if name := h[0]; name != "cdn-loop" && (name != "connection" || c.role == "backend") && !forMocks.MatchString(name) {
+		if name := h[0]; name != "cdn-loop" && (name != "connection" || c.role == "backend") && !mockControlHeader.MatchString(name) {
 			f.add(c.role+"."+name, h[1])
 		}
 	}

@@ -25,24 +25,24 @@ type call struct {
 	serverName string // the SNI name, or "" without TLS
 }
 
-func (w *world) takeCalls() (calls []call) {
+func (w *environment) takeCalls() (calls []call) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	calls, w.calls = w.calls, nil
 	return calls
 }
 
-func (w *world) accept(l net.Listener) {
+func (w *environment) accept(l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
 			return
 		}
-		go w.converse(c)
+		go w.serveConnection(c)
 	}
 }
 
-func (w *world) converse(conn net.Conn) {
+func (w *environment) serveConnection(conn net.Conn) {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
 	for {
@@ -51,19 +51,19 @@ func (w *world) converse(conn net.Conn) {
 			return
 		}
 		// Simulate a slow backend. Pause ten times as long as in the recording, so that the gateway times out first even on a busy machine.
-		if pause, err := time.ParseDuration(c.want("sleep") + "s"); err == nil {
+		if pause, err := time.ParseDuration(c.instruction("sleep") + "s"); err == nil {
 			_ = conn.SetReadDeadline(time.Now().Add(10 * pause))
 			_, _ = in.Peek(1) // ends when the gateway gives up
 			_ = conn.SetReadDeadline(time.Time{})
 		}
-		text, last := c.answer()
-		if _, err := io.WriteString(conn, text); err != nil || last {
+		text, closeAfter := c.rawResponse()
+		if _, err := io.WriteString(conn, text); err != nil || closeAfter {
 			return
 		}
 	}
 }
 
-func (w *world) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
+func (w *environment) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
 	c.line, c.headers = readHead(in)
 	body, err := readBody(in, c.headers, http.NoBody)
 	if c.line == "" || err != nil {
@@ -94,29 +94,29 @@ func (w *world) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
 //   - times: how often to repeat the body.
 //   - sleep: a delay in seconds.
 //   - raw: the whole response, as a JSON string.
-func (c call) want(what string) string {
-	return c.headers.get(map[string]string{"backend": "x-want-", "auth": "x-auth-want-", "errors": "x-error-want-"}[c.role] + what)
+func (c call) instruction(name string) string {
+	return c.headers.get(map[string]string{"backend": "x-want-", "auth": "x-auth-want-", "errors": "x-error-want-"}[c.role] + name)
 }
 
 func (c call) status() string {
 	if c.role != "auth" || !strings.Contains(c.line, "/policy") {
-		return cmp.Or(c.want("status"), c.headers.get("x-code"), "200")
+		return cmp.Or(c.instruction("status"), c.headers.get("x-code"), "200")
 	}
 	// The paths /policy and /policy-host imitate an authentication server that allows one host and requires a login for all others.
-	claim := "x-original-url"
+	hostHeader := "x-original-url"
 	if strings.Contains(c.line, "/policy-host") {
-		claim = "x-forwarded-host"
+		hostHeader = "x-forwarded-host"
 	}
-	if strings.Contains(c.headers.get(claim), "public.example.test") {
+	if strings.Contains(c.headers.get(hostHeader), "public.example.test") {
 		return "200"
 	}
 	return "401"
 }
 
-func (c call) answerHeaders() (lines []string) {
-	wanted := c.want("headers")
+func (c call) responseHeaders() (lines []string) {
+	wanted := c.instruction("headers")
 	_ = json.Unmarshal([]byte(wanted), &lines) // without the instruction, lines stays empty
-	if bytes, err := strconv.Atoi(c.want("big")); err == nil {
+	if bytes, err := strconv.Atoi(c.instruction("big")); err == nil {
 		lines = append(lines, "Set-Cookie: big="+strings.Repeat("x", bytes))
 	}
 	if c.role == "auth" && wanted == "" {
@@ -129,17 +129,17 @@ func (c call) answerHeaders() (lines []string) {
 }
 
 // rawResponse returns the bytes of the response, and whether to close the connection afterwards.
-func (c call) answer() (text string, last bool) {
+func (c call) rawResponse() (text string, closeAfter bool) {
 	upgrade, connection := c.headers.get("upgrade"), strings.ToLower(c.headers.get("connection"))
-	if c.role == "backend" && upgrade != "" && strings.Contains(connection, "upgrade") && c.want("status") == "" {
+	if c.role == "backend" && upgrade != "" && strings.Contains(connection, "upgrade") && c.instruction("status") == "" {
 		return "HTTP/1.1 101 Switching Protocols\r\nUpgrade: " + upgrade + "\r\nConnection: Upgrade\r\n\r\n", true
 	}
-	if json.Unmarshal([]byte(c.want("raw")), &text) == nil {
+	if json.Unmarshal([]byte(c.instruction("raw")), &text) == nil {
 		return text, true
 	}
-	times, _ := strconv.Atoi(cmp.Or(c.want("times"), "1"))
+	times, _ := strconv.Atoi(cmp.Or(c.instruction("times"), "1"))
 	body := strings.Repeat(fmt.Sprintf("<html><head></head><body>%s %s</body></html>", c.role, c.service), times)
-	status, lines := c.status(), c.answerHeaders()
+	status, lines := c.status(), c.responseHeaders()
 	bodiless := status == "204" || status == "304"
 	if !bodiless {
 		lines = append(lines, fmt.Sprint("Content-Length: ", len(body)))
@@ -152,7 +152,7 @@ func (c call) answer() (text string, last bool) {
 }
 
 // serveGRPC is the mock gRPC backend. It echoes the request in response headers with the prefix "Got-".
-func answerGRPC(out http.ResponseWriter, r *http.Request) {
+func serveGRPC(out http.ResponseWriter, r *http.Request) {
 	bytes, _ := io.Copy(io.Discard, r.Body)
 	r.Header.Del("Content-Length")
 	r.Header.Del("Host")

@@ -51,7 +51,7 @@ func readRecording(t *testing.T) (cases []recordedCase) {
 func (e exchange) differences(got fields) (names []string) {
 	for _, side := range []fields{e.Answer, got} {
 		for name := range side {
-			if e.Answer.quote(name) != got.quote(name) && e.compares(name, got) {
+			if e.Answer.quote(name) != got.quote(name) && e.shouldCompare(name, got) {
 				names = append(names, name)
 			}
 		}
@@ -64,7 +64,7 @@ func (e exchange) differences(got fields) (names []string) {
 var additions = strings.Fields(`auth.x-original-uri auth.x-scheme auth.x-forwarded-host auth.x-forwarded-port auth.x-request-id
 	errors.x-real-ip errors.x-forwarded-* errors.x-scheme errors.x-request-id`)
 
-func (e exchange) compares(name string, got fields) bool {
+func (e exchange) shouldCompare(name string, got fields) bool {
 	matches := func(patterns []string) bool {
 		return slices.ContainsFunc(patterns, func(pattern string) bool {
 			matched, _ := path.Match(pattern, name)

@@ -19,7 +19,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 func TestRecordedAnswers(t *testing.T) {
-	w, allowed := newWorld(t), readAllowances(t)
+	w, allowed := newEnvironment(t), readAllowances(t)
 	suites, known := map[string][]recordedCase{}, map[string]bool{}
 	for _, c := range readRecording(t) {
 		suites[c.Suite], known[c.Suite+"/"+c.Name] = append(suites[c.Suite], c), true
@@ -31,7 +31,7 @@ func TestRecordedAnswers(t *testing.T) {
 	}
 	for suite, cases := range suites {
 		t.Run(suite, func(t *testing.T) {
-			w.serve(t, cases)
+			w.startGateway(t, cases)
 			for _, c := range cases {
 				t.Run(c.Name, func(t *testing.T) { w.replay(t, c, allowed[suite+"/"+c.Name]) })
 			}
@@ -39,9 +39,9 @@ func TestRecordedAnswers(t *testing.T) {
 	}
 }
 
-func (w *world) replay(t *testing.T, c recordedCase, allowed allowances) {
+func (w *environment) replay(t *testing.T, c recordedCase, allowed allowances) {
 	for i, e := range c.Exchanges {
-		got := w.ask(t, e.Request).flatten()
+		got := w.send(t, e.Request).flatten()
 		var faults strings.Builder
 		for _, name := range e.differences(got) {
 			if !allowed.allow(i+1, name, got) {
@@ -60,7 +60,7 @@ func (w *world) replay(t *testing.T, c recordedCase, allowed allowances) {
 const ingressClass = `{"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "nginx"}, "spec": {"controller": "k8s.io/ingress-nginx"}}`
 
 // gatewayConfig returns the configuration of a gateway that replaces ingress-nginx. compat holds YAML fields of compat.ingressNginx.
-func settings(compat string) string {
+func gatewayConfig(compat string) string {
 	return fmt.Sprintf(`takeOverIngressNginx: true
 compat: {ingressNginx: {%s}}
 listeners: {http: ["%[2]s:80"], https: ["%[2]s:443"]}
@@ -71,12 +71,12 @@ dns: {servers: [%[3]s]}
 `, compat, gatewayAddress, dnsAddress)
 }
 
-// serve starts a gateway with the objects of a suite.
-func (w *world) serve(t *testing.T, cases []recordedCase) {
-	keys := map[string]string{"default-ssl-certificate": "defaultCertificate", "default-backend-service": "errorBackend"}
-	config := settings("configMap: ingress-nginx/controller")
+// startGateway starts a gateway with the objects of a suite.
+func (w *environment) startGateway(t *testing.T, cases []recordedCase) {
+	keyForFlag := map[string]string{"default-ssl-certificate": "defaultCertificate", "default-backend-service": "errorBackend"}
+	config := gatewayConfig("configMap: ingress-nginx/controller")
 	for flag, value := range cases[0].Flags {
-		config += keys[flag] + ": " + value + "\n"
+		config += keyForFlag[flag] + ": " + value + "\n"
 	}
 	data, err := json.Marshal(cases[0].ConfigMap)
 	product.Must(t, err)
@@ -91,7 +91,7 @@ func (w *world) serve(t *testing.T, cases []recordedCase) {
 }
 
 // manifests returns the objects of the cases without duplicates. It also records which Service each pod IP belongs to, for the mocks.
-func (w *world) manifests(t *testing.T, cases []recordedCase) (documents []string) {
+func (w *environment) manifests(t *testing.T, cases []recordedCase) (documents []string) {
 	services, seen := map[string]string{}, map[string]bool{}
 	for _, c := range cases {
 		for _, text := range c.Objects {
@@ -108,7 +108,7 @@ func (w *world) manifests(t *testing.T, cases []recordedCase) (documents []strin
 			if seen[key] {
 				continue
 			}
-			seen[key], documents = true, append(documents, w.withFiles(string(text)))
+			seen[key], documents = true, append(documents, w.insertCertificates(string(text)))
 			for _, e := range o.Endpoints {
 				services[e.Addresses[0]] = o.Metadata.Labels["kubernetes.io/service-name"]
 			}
@@ -123,12 +123,12 @@ func (w *world) manifests(t *testing.T, cases []recordedCase) (documents []strin
 	return documents
 }
 
-var file = regexp.MustCompile(`\{"file": ?"(\w+)\.(crt|key)"\}`)
+var filePlaceholder = regexp.MustCompile(`\{"file": ?"(\w+)\.(crt|key)"\}`)
 
 // insertCertificates replaces placeholders such as {"file": "wild.crt"} with the base64 of a generated certificate or key.
-func (w *world) withFiles(object string) string {
-	return file.ReplaceAllStringFunc(object, func(reference string) string {
-		name := file.FindStringSubmatch(reference)
+func (w *environment) insertCertificates(object string) string {
+	return filePlaceholder.ReplaceAllStringFunc(object, func(reference string) string {
+		name := filePlaceholder.FindStringSubmatch(reference)
 		content := product.CertificatePEM(w.certificates[name[1]])
 		if name[2] == "key" {
 			content = product.KeyPEM(w.certificates[name[1]])

@@ -15,7 +15,7 @@ import (
 )
 
 // referenceBackend predicts which pod ingress-nginx v1.15.1 would choose for a hash key or a session cookie.
-type theirBackend struct {
+type referenceBackend struct {
 	name string   // namespace-service-port
 	pods []string // address:port
 }
@@ -23,43 +23,43 @@ type theirBackend struct {
 func md5Of(text string) string { return fmt.Sprintf("%x", md5.Sum([]byte(text))) }
 
 // podForKey implements consistent hashing. Each pod has 160 points on a ring, and the first point at or after the key's hash wins.
-func (b theirBackend) hashed(key string) (winner string) {
-	least := uint32(math.MaxUint32)
+func (b referenceBackend) podForKey(key string) (winner string) {
+	minDistance := uint32(math.MaxUint32)
 	for _, pod := range b.pods {
 		point := uint32(0)
 		for range 160 {
 			point = crc32.ChecksumIEEE(binary.LittleEndian.AppendUint32([]byte(pod), point))
-			if distance := point - crc32.ChecksumIEEE([]byte(key)); distance < least {
-				winner, least = pod, distance
+			if distance := point - crc32.ChecksumIEEE([]byte(key)); distance < minDistance {
+				winner, minDistance = pod, distance
 			}
 		}
 	}
 	return winner
 }
 
-func (b theirBackend) cookie(key string) string {
+func (b referenceBackend) cookie(key string) string {
 	return "INGRESSCOOKIE=" + key + "|" + md5Of(md5Of(b.name)+b.name)
 }
 
 // session returns a cookie that ingress-nginx could have given to the n-th client, and that client's pod. In persistent mode, the
 // cookie identifies a pod. In balanced mode, it holds an arbitrary key that is hashed.
-func (b theirBackend) session(mode string, n int) (cookie, pod string) {
+func (b referenceBackend) session(mode string, n int) (cookie, pod string) {
 	if mode == "persistent" {
 		pod = b.pods[n%len(b.pods)]
 		return b.cookie(md5Of(b.name + pod)), pod
 	}
 	key := fmt.Sprintf("1767225600.123.41.%d", n*7919)
-	return b.cookie(key), b.hashed(key)
+	return b.cookie(key), b.podForKey(key)
 }
 
 // podForCookie returns the pod that a cookie leads to, or "" if the cookie belongs to another backend.
-func (b theirBackend) find(mode, cookie string) string {
+func (b referenceBackend) podForCookie(mode, cookie string) string {
 	key, _, _ := strings.Cut(strings.TrimPrefix(cookie, "INGRESSCOOKIE="), "|")
 	if cookie != b.cookie(key) {
 		return ""
 	}
 	if mode != "persistent" {
-		return b.hashed(key)
+		return b.podForKey(key)
 	}
 	if i := slices.IndexFunc(b.pods, func(pod string) bool { return md5Of(b.name+pod) == key }); i >= 0 {
 		return b.pods[i]
@@ -77,18 +77,18 @@ func ingress(name, host, service, port, annotations string) string {
 }
 
 // stickyHost is a host with cookie affinity, and the backends to which its clients can be bound.
-type sticky struct {
+type stickyHost struct {
 	host, mode string
-	backends   []theirBackend
+	backends   []referenceBackend
 }
 
-const clients = 20
+const clientCount = 20
 
 // visit returns the pod that got a request, and the cookie that was set, if any.
-func (w *world) visit(t *testing.T, r request) (pod, cookie string) {
+func (w *environment) visit(t *testing.T, r request) (pod, cookie string) {
 	t.Helper()
 	r.Path = "/" + r.Path
-	a := w.ask(t, r)
+	a := w.send(t, r)
 	if a.status != "200" || len(a.calls) != 1 {
 		t.Fatalf("%+v: %+v", r, a)
 	}
@@ -97,19 +97,19 @@ func (w *world) visit(t *testing.T, r request) (pod, cookie string) {
 }
 
 // expectSessionKept checks that a cookie leads to the pod want, and that the gateway does not replace it.
-func (w *world) stays(t *testing.T, host, cookie, want string) {
+func (w *environment) expectSessionKept(t *testing.T, host, cookie, want string) {
 	t.Helper()
 	if pod, set := w.visit(t, request{Host: host, Headers: headers{{"Cookie", cookie}}}); pod != want || set != "" {
 		t.Errorf("%s with %s reached %s and got the cookie %q; want %s and none", host, cookie, pod, set, want)
 	}
 }
 
-func (w *world) keepsTheirSessions(t *testing.T, sites []sticky) {
+func (w *environment) expectIngressNginxCookiesWork(t *testing.T, sites []stickyHost) {
 	t.Helper()
 	for _, s := range sites {
-		for n := range clients {
+		for n := range clientCount {
 			cookie, pod := s.backends[n%len(s.backends)].session(s.mode, n)
-			w.stays(t, s.host, cookie, pod)
+			w.expectSessionKept(t, s.host, cookie, pod)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func (w *world) keepsTheirSessions(t *testing.T, sites []sticky) {
 // hashedRequests returns requests for the hosts that use upstream-hash-by. The map's keys are the resulting hash keys.
 func hashedRequests() map[string]request {
 	all := map[string]request{"user:": {Host: "user.test"}, "": {Host: "header.test"}}
-	for n := range clients {
+	for n := range clientCount {
 		name, address := fmt.Sprint("ann", n), netip.AddrFrom4([4]byte{198, 51, 100, byte(n + 1)})
 		all["/"+name] = request{Host: "uri.test", Path: name}
 		all["user:"+name] = request{Host: "user.test", Headers: headers{{"X-User", name}}}
@@ -126,12 +126,12 @@ func hashedRequests() map[string]request {
 	return all
 }
 
-func stickySites(web, next theirBackend) (sites []sticky, manifests []string) {
-	byName := theirBackend{"t-web-http", web.pods}
+func stickySites(web, next referenceBackend) (sites []stickyHost, manifests []string) {
+	byName := referenceBackend{"t-web-http", web.pods}
 	for _, mode := range []string{"balanced", "persistent"} {
 		cookie := "affinity: cookie, affinity-mode: " + mode
-		sites = append(sites, sticky{mode + ".test", mode, []theirBackend{web}}, sticky{mode + "-named.test", mode, []theirBackend{byName}},
-			sticky{mode + "-canary.test", mode, []theirBackend{web, next}})
+		sites = append(sites, stickyHost{mode + ".test", mode, []referenceBackend{web}}, stickyHost{mode + "-named.test", mode, []referenceBackend{byName}},
+			stickyHost{mode + "-canary.test", mode, []referenceBackend{web, next}})
 		manifests = append(manifests,
 			ingress(mode, mode+".test", "web", "number: 80", cookie), ingress(mode+"-named", mode+"-named.test", "web", "name: http", cookie),
 			ingress(mode+"-main", mode+"-canary.test", "web", "number: 80", cookie),
@@ -143,9 +143,9 @@ func stickySites(web, next theirBackend) (sites []sticky, manifests []string) {
 // With the setting sameEndpoints, headgate chooses the same pods as ingress-nginx and writes cookies in its format, so that both can
 // serve the same clients. Cookies of ingress-nginx work even without the setting, and headgate's own sessions survive turning it on.
 func TestSameEndpoints(t *testing.T) {
-	w, g := newWorld(t), product.NewGateway(t, settings("sameEndpoints: false"))
-	web := theirBackend{"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"}}
-	next := theirBackend{"t-next-80", []string{"10.244.3.1:8080", "10.244.3.2:8080"}}
+	w, g := newEnvironment(t), product.NewGateway(t, gatewayConfig("sameEndpoints: false"))
+	web := referenceBackend{"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"}}
+	next := referenceBackend{"t-next-80", []string{"10.244.3.1:8080", "10.244.3.2:8080"}}
 	sites, manifests := stickySites(web, next)
 	for name, key := range map[string]string{"uri": "$request_uri", "user": "user:$http_x_user", "header": "$http_x_user", "address": "$binary_remote_addr"} {
 		manifests = append(manifests, ingress(name, name+".test", "web", "number: 80", `upstream-hash-by: "`+key+`"`))
@@ -154,36 +154,36 @@ func TestSameEndpoints(t *testing.T) {
 		product.Service{Name: "next", Namespace: "t"}.At(next.pods...))...)
 	g.Start()
 	g.Settle(t)
-	w.keepsTheirSessions(t, sites)
-	var own [][3]string // host, cookie and pod
+	w.expectIngressNginxCookiesWork(t, sites)
+	var nativeSessions [][3]string // host, cookie and pod
 	for _, s := range sites {
-		for range clients {
+		for range clientCount {
 			pod, cookie := w.visit(t, request{Host: s.host})
-			if own = append(own, [3]string{s.host, cookie, pod}); strings.Contains(cookie, "|") {
+			if nativeSessions = append(nativeSessions, [3]string{s.host, cookie, pod}); strings.Contains(cookie, "|") {
 				t.Errorf("%s sets %s without the setting", s.host, cookie)
 			}
 		}
 	}
 
-	g.Configure(settings("sameEndpoints: true"))
+	g.Configure(gatewayConfig("sameEndpoints: true"))
 	product.Must(t, g.Command("reload").Run())
 	g.Settle(t)
-	w.keepsTheirSessions(t, sites)
-	for _, session := range own {
-		w.stays(t, session[0], session[1], session[2])
+	w.expectIngressNginxCookiesWork(t, sites)
+	for _, session := range nativeSessions {
+		w.expectSessionKept(t, session[0], session[1], session[2])
 	}
 	for _, s := range sites {
-		for range clients {
+		for range clientCount {
 			pod, cookie := w.visit(t, request{Host: s.host})
-			w.stays(t, s.host, cookie, pod)
-			if !slices.ContainsFunc(s.backends, func(b theirBackend) bool { return b.find(s.mode, cookie) == pod }) {
+			w.expectSessionKept(t, s.host, cookie, pod)
+			if !slices.ContainsFunc(s.backends, func(b referenceBackend) bool { return b.podForCookie(s.mode, cookie) == pod }) {
 				t.Errorf("%s: ingress-nginx would not send %s to %s", s.host, cookie, pod)
 			}
 		}
 	}
 	for key, r := range hashedRequests() {
-		if pod, _ := w.visit(t, r); pod != web.hashed(key) {
-			t.Errorf("%s: the key %q reached %s, and %s in ingress-nginx", r.Host, key, pod, web.hashed(key))
+		if pod, _ := w.visit(t, r); pod != web.podForKey(key) {
+			t.Errorf("%s: the key %q reached %s, and %s in ingress-nginx", r.Host, key, pod, web.podForKey(key))
 		}
 	}
 }

@@ -46,7 +46,7 @@ func readHead(in *bufio.Reader) (first string, all headers) {
 
 // readBody reads a chunked body, or a body with a Content-Length. If the headers specify neither, it reads all of fallback, which is
 // the connection for a response and an empty reader for a request.
-func readBody(in *bufio.Reader, all headers, unframed io.Reader) ([]byte, error) {
+func readBody(in *bufio.Reader, all headers, fallback io.Reader) ([]byte, error) {
 	if strings.Contains(all.get("transfer-encoding"), "chunked") {
 		body, err := io.ReadAll(httputil.NewChunkedReader(in))
 		for trailer := readLine(in); trailer != ""; {
@@ -56,7 +56,7 @@ func readBody(in *bufio.Reader, all headers, unframed io.Reader) ([]byte, error)
 	}
 	length, err := strconv.Atoi(all.get("content-length"))
 	if err != nil {
-		return io.ReadAll(unframed)
+		return io.ReadAll(fallback)
 	}
 	body := make([]byte, length)
 	_, err = io.ReadFull(in, body)

@@ -24,7 +24,7 @@ const (
 )
 
 // environment is everything around the gateway under test: certificates, a DNS server, and mock servers that stand in for all pods.
-type world struct {
+type environment struct {
 	certificates map[string]*tls.Certificate // by common name
 
 	mu       sync.Mutex        // guards the rest
@@ -32,7 +32,7 @@ type world struct {
 	calls    []call            // the requests that the mocks have received
 }
 
-func newWorld(t *testing.T) *world {
+func newEnvironment(t *testing.T) *environment {
 	t.Helper()
 	netns.Require(t)
 	if !netns.Inside() {
@@ -45,7 +45,7 @@ func newWorld(t *testing.T) *world {
 		t.Fatalf("ip: %v: %s", err, out)
 	}
 	ca := product.Issue(t, nil, "ca")
-	w := &world{certificates: map[string]*tls.Certificate{
+	w := &environment{certificates: map[string]*tls.Certificate{
 		"ca": ca, "client": product.Issue(t, ca, "client"), "backend": product.Issue(t, ca, "backend", "backend.example.test"),
 		"wild": product.Issue(t, nil, "wild", "*.example.test", "*.www.example.test"), "fallback": product.Issue(t, nil, "fallback", "*.example.test"),
 	}}
@@ -56,13 +56,13 @@ func newWorld(t *testing.T) *world {
 	} {
 		go w.accept(l)
 	}
-	grpc := &http.Server{Handler: http.HandlerFunc(answerGRPC), Protocols: &http.Protocols{}}
+	grpc := &http.Server{Handler: http.HandlerFunc(serveGRPC), Protocols: &http.Protocols{}}
 	grpc.Protocols.SetUnencryptedHTTP2(true)
 	go grpc.Serve(listen(t, ":9000"))
 	queries, err := net.ListenPacket("udp4", dnsAddress+":53")
 	product.Must(t, err)
 	t.Cleanup(func() { _ = queries.Close() })
-	go (&dns.Server{PacketConn: queries, Handler: dns.HandlerFunc(answerDNS)}).ActivateAndServe()
+	go (&dns.Server{PacketConn: queries, Handler: dns.HandlerFunc(serveDNS)}).ActivateAndServe()
 	return w
 }
 
@@ -76,7 +76,7 @@ func listen(t *testing.T, address string) net.Listener {
 
 // serveDNS acts as a DNS server outside the cluster, so it knows no Service names. Names that start with "ext." resolve to a mock
 // server, and all other names to the gateway.
-func answerDNS(out dns.ResponseWriter, query *dns.Msg) {
+func serveDNS(out dns.ResponseWriter, query *dns.Msg) {
 	reply, q := new(dns.Msg).SetReply(query), query.Question[0]
 	reply.RecursionAvailable = true
 	address := gatewayAddress

@@ -46,18 +46,18 @@ func newHostWithVIP(t *testing.T, sample, settings string) host {
 	key := filepath.Join(t.TempDir(), "gossip.key")
 	product.Must(t, os.WriteFile(key, read(t, release02+"/gossip.key"), 0o600))
 	h := newHost(t, sample, fmt.Sprintf(settings02, key)+settings)
-	product.Must(t, os.Chmod(h.stored("gossip.keyring"), 0o600))
+	product.Must(t, os.Chmod(h.statePath("gossip.keyring"), 0o600))
 	// The last good copy of a manifest is named after the hash of the manifest's path, so rename the copies for this test's folder.
-	copyOf := func(manifest string) string {
+	lastGoodPath := func(manifest string) string {
 		sum := sha256.Sum256([]byte(manifest))
-		return h.stored(fmt.Sprintf("manifests-last-good/%x.json", sum[:16]))
+		return h.statePath(fmt.Sprintf("manifests-last-good/%x.json", sum[:16]))
 	}
 	for _, name := range []string{"/site.yaml", "/services.yaml", "/torn.yaml"} {
-		product.Must(t, os.Rename(copyOf(sampleManifests+name), copyOf(h.Manifests+name)))
+		product.Must(t, os.Rename(lastGoodPath(sampleManifests+name), lastGoodPath(h.Manifests+name)))
 	}
-	cable := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
-	cable.PeerName = "eth1"
-	product.Must(t, h.network.Netlink().LinkAdd(cable))
+	veth := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
+	veth.PeerName = "eth1"
+	product.Must(t, h.network.Netlink().LinkAdd(veth))
 	h.network.Up(t, "eth0")
 	h.network.Up(t, "eth1")
 	h.network.AddAddress(t, "eth0", netip.MustParsePrefix("192.0.2.1/24"))
@@ -72,23 +72,23 @@ func TestRelease02IsServedWithoutASource(t *testing.T) {
 	h := newHost02(t)
 	h.start(t)
 	// a pattern, followed by the command that must print it
-	h.await(t, `it listed 14 routes, 4 endpoints, 4 services, 1 secrets`, "status")
-	h.await(t, `serves +9 hosts`, "status")
-	h.servesSample02(t)
+	h.awaitOutput(t, `it listed 14 routes, 4 endpoints, 4 services, 1 secrets`, "status")
+	h.awaitOutput(t, `serves +9 hosts`, "status")
+	h.checkServesSample02(t)
 }
 
 func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 	t.Parallel()
 	h := newHost02(t)
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
-	product.Must(t, os.Remove(h.stored("state.log"))) // forces the daemon to rebuild all routes
+	product.Must(t, os.Remove(h.statePath("state.log"))) // forces the daemon to rebuild all routes
 	h.start(t)
-	h.await(t, `belongs to Ingress default/a-older`, "status")
-	h.await(t, `default/settings changes maxBodySize`, "status")
-	h.await(t, `default/plain/80: p2c`, "peers", "default/plain")
-	h.await(t, `default/kernel +192\.0\.2\.24 `, "services")
-	h.await(t, `serves +9 hosts, 14 routes`, "status")
-	h.servesSample02(t)
+	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")
+	h.awaitOutput(t, `default/settings changes maxBodySize`, "status")
+	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain")
+	h.awaitOutput(t, `default/kernel +192\.0\.2\.24 `, "services")
+	h.awaitOutput(t, `serves +9 hosts, 14 routes`, "status")
+	h.checkServesSample02(t)
 	token := strings.TrimSpace(string(read(t, release02+"/token")))
 	if got := h.curl(t, "--oauth2-bearer", token, "http://127.0.0.1:9792/api/v1/problems"); !strings.Contains(got, "PathConflict") {
 		t.Errorf("the token gets %q", got)
@@ -98,25 +98,25 @@ func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 // After a reboot, the VIP process and the stream process must work from their stored files until the daemon reaches the cluster.
 func TestRelease02IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	newHost02(t).servesWithoutADaemon(t, "388d3f58")
+	newHost02(t).checkServesWithoutDaemon(t, "388d3f58")
 }
 
 // checkServesWithoutDaemon starts only those two processes. keyID identifies the gossip key that is active in the sample.
-func (h host) servesWithoutADaemon(t *testing.T, keyID string) {
+func (h host) checkServesWithoutDaemon(t *testing.T, keyID string) {
 	t.Helper()
 	product.Must(t, os.MkdirAll(filepath.Join(h.RuntimeDir, "proxy"), 0o750))
 	for _, process := range []string{"vip", "stream"} {
 		product.RunWith(t, h.network.Start, h.Command(process, "run"), h.Dir)
 	}
-	h.await(t, `routes +1 to pods installed`, "vip", "status")
-	h.await(t, `services +3 addresses, 1 ports`, "vip", "status")
-	h.await(t, keyID+` in use\s+key +9a3d15a7 retired`, "gossip", "status")
+	h.awaitOutput(t, `routes +1 to pods installed`, "vip", "status")
+	h.awaitOutput(t, `services +3 addresses, 1 ports`, "vip", "status")
+	h.awaitOutput(t, keyID+` in use\s+key +9a3d15a7 retired`, "gossip", "status")
 	product.Until(t, "the stream to be served", func() bool { return h.curl(t, "http://192.0.2.29:7000/relayed") == "/relayed" })
 }
 
-func (h host) servesSample02(t *testing.T) {
+func (h host) checkServesSample02(t *testing.T) {
 	t.Helper()
-	h.servesSample(t)
+	h.checkServesSample(t)
 	for _, url := range []string{"http://torn.test/", "http://applied.test/"} {
 		if got := h.get(t, url); got != "200 /" {
 			t.Errorf("GET %s: %q", url, got)

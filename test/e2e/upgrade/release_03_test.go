@@ -74,54 +74,54 @@ func (s policySample) newHost(t *testing.T) host {
 	// Set the binary in the environment, because HEADGATE_TEST_PROXY would override a setting in headgate.yaml.
 	h.Env = append(h.Env, "HEADGATE_PROXY_BINARY="+dir+"/nginx")
 	// git does not store file owners, and nginx's workers may run as another user
-	_, err := h.network.Shell("chmod -R a+rwX " + h.stored("bodies/*"))
+	_, err := h.network.Shell("chmod -R a+rwX " + h.statePath("bodies/*"))
 	product.Must(t, err)
 	return h
 }
 
 func TestRelease03IsServedWithoutASource(t *testing.T) {
 	t.Parallel()
-	sample03.isServedWithoutASource(t)
+	sample03.checkServedWithoutManifests(t)
 }
 
 // checkServedWithoutManifests checks that the host serves its saved state while the manifests are missing.
-func (s policySample) isServedWithoutASource(t *testing.T) {
+func (s policySample) checkServedWithoutManifests(t *testing.T) {
 	h := s.newHost(t)
 	h.start(t)
-	h.await(t, `it listed 21 routes`, "status")
-	h.await(t, `serves +16 hosts`, "status")
-	s.isServedBy(t, h)
+	h.awaitOutput(t, `it listed 21 routes`, "status")
+	h.awaitOutput(t, `serves +16 hosts`, "status")
+	s.checkServedBy(t, h)
 }
 
 func TestRelease03KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
 	t.Parallel()
-	sample03.isRebuiltFromItsManifests(t)
+	sample03.checkRebuiltFromManifests(t)
 }
 
-func (s policySample) isRebuiltFromItsManifests(t *testing.T) {
+func (s policySample) checkRebuiltFromManifests(t *testing.T) {
 	h := s.newHost(t)
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(s.dir+"/manifests")))
-	product.Must(t, os.Remove(h.stored("state.log"))) // forces the daemon to rebuild all routes
+	product.Must(t, os.Remove(h.statePath("state.log"))) // forces the daemon to rebuild all routes
 	h.start(t)
-	h.await(t, `serves +16 hosts, 21 routes`, "status")
-	h.await(t, `acme.example.com +ACME, valid +CN=Pebble`, "certificates")
-	h.await(t, `name: note`, "get", "note")
+	h.awaitOutput(t, `serves +16 hosts, 21 routes`, "status")
+	h.awaitOutput(t, `acme.example.com +ACME, valid +CN=Pebble`, "certificates")
+	h.awaitOutput(t, `name: note`, "get", "note")
 	h.Settle(t)
-	s.isServedBy(t, h)
-	if got := h.curl(t, "--oauth2-bearer", s.line(t, "token"), "http://127.0.0.1:9792/api/v1/problems"); !strings.Contains(got, "Conflict") {
+	s.checkServedBy(t, h)
+	if got := h.curl(t, "--oauth2-bearer", s.readTrimmed(t, "token"), "http://127.0.0.1:9792/api/v1/problems"); !strings.Contains(got, "Conflict") {
 		t.Errorf("the token gets %q", got)
 	}
 }
 
 func TestRelease03IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	newHostWithVIP(t, release03, "").servesWithoutADaemon(t, "388d3f58")
+	newHostWithVIP(t, release03, "").checkServesWithoutDaemon(t, "388d3f58")
 }
 
-func (s policySample) isServedBy(t *testing.T, h host) {
+func (s policySample) checkServedBy(t *testing.T, h host) {
 	t.Helper()
-	h.servesSample02(t)
+	h.checkServesSample02(t)
 	expect := func(want, url string, options ...string) {
 		t.Helper()
 		options = append(options, "--include", "--connect-to", ":80:"+h.HTTP, "--connect-to", ":443:"+h.HTTPS, url)
@@ -129,9 +129,9 @@ func (s policySample) isServedBy(t *testing.T, h host) {
 			t.Errorf("GET %s: want %q in:\n%s", url, want, got)
 		}
 	}
-	expect("200 OK", "http://login.example.com/", "--cookie", s.line(t, "cookie"))
+	expect("200 OK", "http://login.example.com/", "--cookie", s.readTrimmed(t, "cookie"))
 	expect("error: 401", "http://login.example.com/", "--data", "x")
-	expect("200 OK", "http://jwt.example.com/", "--oauth2-bearer", s.line(t, "jwt"))
+	expect("200 OK", "http://jwt.example.com/", "--oauth2-bearer", s.readTrimmed(t, "jwt"))
 	expect("error: 401", "http://jwt.example.com/")
 	expect("200 OK", "http://quota.example.com/third")
 	expect("error: 429", "http://quota.example.com/fourth")
@@ -143,7 +143,7 @@ func (s policySample) isServedBy(t *testing.T, h host) {
 	expect("issuer: CN=Pebble", "https://acme.example.com/", "--insecure", "--verbose")
 }
 
-func (s policySample) line(t *testing.T, name string) string {
+func (s policySample) readTrimmed(t *testing.T, name string) string {
 	t.Helper()
 	return strings.TrimSpace(string(read(t, s.dir+"/"+name)))
 }
@@ -151,7 +151,7 @@ func (s policySample) line(t *testing.T, name string) string {
 // A new host has no stored files, so it reads the ACME account and certificates from the Secrets that release 0.3 wrote.
 func TestACMESecretsOfRelease03AreRead(t *testing.T) {
 	// kubectl saved the sample with the kind List, but an API server responds with SecretList.
-	list := strings.Replace(sample03.line(t, "secrets/acme.json"), `"List"`, `"SecretList"`, 1)
+	list := strings.Replace(sample03.readTrimmed(t, "secrets/acme.json"), `"List"`, `"SecretList"`, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = fmt.Fprint(w, list)

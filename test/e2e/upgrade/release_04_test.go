@@ -30,17 +30,17 @@ var sample04 = policySample{dir: release04, recorded: time.Date(2026, time.Decem
 
 func TestRelease04IsServedWithoutASource(t *testing.T) {
 	t.Parallel()
-	sample04.isServedWithoutASource(t)
+	sample04.checkServedWithoutManifests(t)
 }
 
 func TestRelease04KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
 	t.Parallel()
-	sample04.isRebuiltFromItsManifests(t)
+	sample04.checkRebuiltFromManifests(t)
 }
 
 func TestRelease04IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	newHostWithVIP(t, release04, "").servesWithoutADaemon(t, "be0166d0")
+	newHostWithVIP(t, release04, "").checkServesWithoutDaemon(t, "be0166d0")
 }
 
 // samples.Decode fails the test if decoding into the current Go type would lose a field of the file.
@@ -54,7 +54,7 @@ func TestFilesOfRelease04LoseNoField(t *testing.T) {
 
 func TestAcceptedConfigurationsOfRelease04AreValid(t *testing.T) {
 	for _, name := range []string{"/state/headgate.yaml", "/etc/.headgate.yaml.accepted"} {
-		c, err := config.Load(release04+name, nil, config.NoSource)
+		c, err := config.Load(release04+name, nil, config.SourceOptional)
 		if err != nil || !c.InGroup() {
 			t.Errorf("%s: in a group: %t, error: %v", name, c.InGroup(), err)
 		}
@@ -63,7 +63,7 @@ func TestAcceptedConfigurationsOfRelease04AreValid(t *testing.T) {
 
 // A join string holds the settings that a new host needs to join an existing group of hosts.
 func TestTheJoinStringOfRelease04IsRead(t *testing.T) {
-	sample := sample04.line(t, "join")
+	sample := sample04.readTrimmed(t, "join")
 	join, err := setup.ParseJoin(sample)
 	product.Must(t, err)
 	if join.Reveal() != sample {

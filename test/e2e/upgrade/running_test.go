@@ -16,7 +16,7 @@ import (
 )
 
 // ingressWithPolicy returns an Ingress for the host <name>, and an EdgePolicy with the given spec that protects it.
-func guardedSite(name, spec string) string {
+func ingressWithPolicy(name, spec string) string {
 	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %[1]s, namespace: shop}, spec: {%[2]s}}
 ---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %[1]s, namespace: shop, annotations: {headgate.io/policies: %[1]s}},
@@ -63,8 +63,8 @@ func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 	g := product.NewGateway(t, "")
 	g.Write("all.yaml", product.Class("headgate"), product.Service{Name: "web", Namespace: "shop"}.At(backend.Listener.Addr().String()),
 		"{apiVersion: v1, kind: Secret, metadata: {name: keys, namespace: shop}, stringData: {bob: key-of-bob-0123456789}}",
-		guardedSite("for-bob", admitting("bob")), guardedSite("for-ann", admitting("ann")),
-		guardedSite("quota", "limits: [{requests: 1, per: month}]"))
+		ingressWithPolicy("for-bob", admitting("bob")), ingressWithPolicy("for-ann", admitting("ann")),
+		ingressWithPolicy("quota", "limits: [{requests: 1, per: month}]"))
 	g.Binary = cmp.Or(os.Getenv("HEADGATE_TEST_FIRST_HOST"), product.Binary())
 	g.Start()
 	g.Settle(t)

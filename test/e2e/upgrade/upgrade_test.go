@@ -44,22 +44,22 @@ func TestStoredStateIsServedWithoutASource(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
 	h.start(t)
-	h.await(t, `it listed 12 routes, 2 endpoints, 2 services, 1 secrets`, "status")
-	h.await(t, `applied [1-9]`, "status")
-	h.await(t, `serves +6 hosts, 11 routes`, "status")
-	h.servesSample(t)
+	h.awaitOutput(t, `it listed 12 routes, 2 endpoints, 2 services, 1 secrets`, "status")
+	h.awaitOutput(t, `applied [1-9]`, "status")
+	h.awaitOutput(t, `serves +6 hosts, 11 routes`, "status")
+	h.checkServesSample(t)
 }
 
 // With the manifests, the daemon must replace invalid objects with their versions in last-good.json. It must also decide a conflict by
 // the stored times at which it first saw each object.
-func TestStoredVersionsAndAgesCount(t *testing.T) {
+func TestStoredLastGoodVersionsAndAgesAreUsed(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
 	h.start(t)
-	h.await(t, `belongs to Ingress default/a-older`, "status")
-	h.await(t, `default/plain/80: p2c`, "peers", "default/plain")
-	h.servesSample(t)
+	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")
+	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain")
+	h.checkServesSample(t)
 }
 
 // Newly written state files can contain secrets, so their permissions must not exceed those in docs/reference/files.md.
@@ -69,8 +69,8 @@ func TestModesOfStoredSecrets(t *testing.T) {
 	product.Must(t, os.RemoveAll(filepath.Join(h.Dir, "state")))
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
 	h.start(t)
-	h.await(t, `PathConflict`, "status")
-	for pattern, most := range map[string]fs.FileMode{
+	h.awaitOutput(t, `PathConflict`, "status")
+	for pattern, maxMode := range map[string]fs.FileMode{
 		"state": 0o750, "state/state.log": 0o640, "state/applied.json": 0o640, "state/last-good.json": 0o640, "state/manifests-last-good/*": 0o600,
 		"state/bodies/*": 0o700, "run/tls/*": 0o640, "run/admin": 0o750, "run/proxy": 0o750,
 	} {
@@ -82,8 +82,8 @@ func TestModesOfStoredSecrets(t *testing.T) {
 					return false // a temporary file was renamed meanwhile
 				}
 				product.Must(t, err)
-				if mode := info.Mode().Perm(); mode&^most != 0 {
-					t.Errorf("%s has mode %#o, want at most %#o", file, mode, most)
+				if mode := info.Mode().Perm(); mode&^maxMode != 0 {
+					t.Errorf("%s has mode %#o, want at most %#o", file, mode, maxMode)
 				}
 			}
 			return len(files) > 0
@@ -102,21 +102,21 @@ func newHost(t *testing.T, sample, settings string) host {
 	t.Helper()
 	h := host{product.NewGateway(t, settings), netns.New(t)}
 	product.Must(t, os.CopyFS(filepath.Join(h.Dir, "state"), os.DirFS(sample+"/state")))
-	guard := h.stored("lossguard.json") // contains the path of the manifests, which differs in the test
-	product.Must(t, os.WriteFile(guard, bytes.ReplaceAll(read(t, guard), []byte(sampleManifests), []byte(h.Manifests)), 0o600))
+	lossGuardPath := h.statePath("lossguard.json") // contains the path of the manifests, which differs in the test
+	product.Must(t, os.WriteFile(lossGuardPath, bytes.ReplaceAll(read(t, lossGuardPath), []byte(sampleManifests), []byte(h.Manifests)), 0o600))
 
-	h.backend(t, "127.0.0.1:8080").Start()
-	secure := h.backend(t, "127.0.0.1:8443")
+	h.newBackend(t, "127.0.0.1:8080").Start()
+	secure := h.newBackend(t, "127.0.0.1:8443")
 	secure.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MinVersion: tls.VersionTLS12}
 	secure.StartTLS()
 	return h
 }
 
 // statePath returns the path of a file in the state folder.
-func (h host) stored(name string) string { return filepath.Join(h.Dir, "state", name) }
+func (h host) statePath(name string) string { return filepath.Join(h.Dir, "state", name) }
 
 // newBackend returns an unstarted server that responds with the request's path.
-func (h host) backend(t *testing.T, address string) *httptest.Server {
+func (h host) newBackend(t *testing.T, address string) *httptest.Server {
 	t.Helper()
 	s := &httptest.Server{Config: &http.Server{
 		ReadHeaderTimeout: product.WaitTimeout,
@@ -139,7 +139,7 @@ func (h host) start(t *testing.T) {
 }
 
 // awaitOutput repeats a headgate command until its output matches the regular expression.
-func (h host) await(t *testing.T, pattern string, command ...string) {
+func (h host) awaitOutput(t *testing.T, pattern string, command ...string) {
 	t.Helper()
 	var out []byte
 	defer func() { t.Logf("headgate %s:\n%s", command, out) }()
@@ -150,7 +150,7 @@ func (h host) await(t *testing.T, pattern string, command ...string) {
 }
 
 // checkServesSample checks the routes that all samples have, and that the daemon has not rejected any stored file.
-func (h host) servesSample(t *testing.T) {
+func (h host) checkServesSample(t *testing.T) {
 	t.Helper()
 	for url, want := range map[string]string{
 		"http://shop.test/": "308", "https://shop.test/a": "200 /a from shop.test", "http://rewrite.test/api/x": "200 /v1/x",

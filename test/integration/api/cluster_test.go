@@ -14,35 +14,35 @@ import (
 func TestApplyBesideACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	inCluster := func(name, host string) {
+	createClusterIngress := func(name, host string) {
 		cluster.Apply(t, ingress(name+", namespace: default, annotations: {kubernetes.io/ingress.class: headgate}", host, "web"))
 	}
-	inCluster("theirs", "theirs.test")
+	createClusterIngress("theirs", "theirs.test")
 	h := newHost(t, "status: {enabled: false}\nkubeconfig: "+cluster.KubeconfigPath)
 	h.startUntil(t, func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
-	web := backend(t, "web")
+	web := startBackend(t, "web")
 	// The API rejects an Ingress whose name or path is already taken by an Ingress in the cluster.
-	has(t, h.call(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).Body, "the cluster defines it already")
-	has(t, h.call(t, 422, "PUT /manifests/shop", web+ingress("mine", "theirs.test", "web")).Body, "PathConflict")
-	h.call(t, 200, "PUT /manifests/shop", web+ingress("mine", "mine.test", "web"))
-	h.serves(t, "theirs.test", 200)
+	assertContains(t, h.callAPI(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).Body, "the cluster defines it already")
+	assertContains(t, h.callAPI(t, 422, "PUT /manifests/shop", web+ingress("mine", "theirs.test", "web")).Body, "PathConflict")
+	h.callAPI(t, 200, "PUT /manifests/shop", web+ingress("mine", "mine.test", "web"))
+	h.expectProxyStatus(t, "theirs.test", 200)
 
 	// If the cluster later defines an Ingress of the same name, the applied Ingress is still served.
-	inCluster("mine", "later.test")
+	createClusterIngress("mine", "later.test")
 	product.Until(t, "the second definition is reported", func() bool {
-		return strings.Contains(h.call(t, 200, "GET /problems", "").Body, "the applied one is served")
+		return strings.Contains(h.callAPI(t, 200, "GET /problems", "").Body, "the applied one is served")
 	})
-	h.serves(t, "mine.test", 200)
+	h.expectProxyStatus(t, "mine.test", 200)
 
 	// Manifests can still be applied while the cluster is down.
 	cluster.Kill(t)
-	h.call(t, 200, "PUT /manifests/shop", web+ingress("mine", "outage.test", "web"))
-	h.serves(t, "outage.test", 200)
+	h.callAPI(t, 200, "PUT /manifests/shop", web+ingress("mine", "outage.test", "web"))
+	h.expectProxyStatus(t, "outage.test", 200)
 
 	// After a restart without the cluster, the daemon rejects changes because it cannot validate them. It keeps serving its saved state.
 	h.Stop()
 	h.startUntil(t, func(s admin.Status) bool { return s.LastKnownGood })
-	h.readAll(t)
-	has(t, h.call(t, 503, "DELETE /manifests/shop", "").Body, "has not read its source")
-	h.serves(t, "outage.test", 200)
+	h.callAllGetOperations(t)
+	assertContains(t, h.callAPI(t, 503, "DELETE /manifests/shop", "").Body, "has not read its source")
+	h.expectProxyStatus(t, "outage.test", 200)
 }

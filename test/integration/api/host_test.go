@@ -26,26 +26,26 @@ type host struct {
 	*product.Gateway
 	dashboard string // listen address of the dashboard and the REST API
 	token     string // API token with the admin role
-	document  *document
-	started   int // offset in Log at which the daemon was last started
+	document  *openAPIDocument
+	logOffset int // offset in Log at which the daemon was last started
 }
 
 // newHost creates and configures a host without starting it. See configure for the format of settings.
-func newHost(t *testing.T, keys string) *host {
+func newHost(t *testing.T, settings string) *host {
 	t.Helper()
-	h := &host{Gateway: product.NewGateway(t, ""), dashboard: product.FreeAddress(t), document: newDocument(t)}
+	h := &host{Gateway: product.NewGateway(t, ""), dashboard: product.FreeAddress(t), document: loadOpenAPIDocument(t)}
 	h.Env = append(h.Env, "SUDO_USER=alice")
-	h.configure(keys)
+	h.configure(settings)
 	return h
 }
 
 // configure writes the host's configuration. settings is YAML that directly follows the "dashboard:" section, so its leading indented
 // lines belong to that section. The host reads no manifest folder unless settings names one.
-func (h *host) configure(keys string) {
-	if !strings.Contains(keys, "manifests:") {
-		keys += "\nmanifests: []"
+func (h *host) configure(settings string) {
+	if !strings.Contains(settings, "manifests:") {
+		settings += "\nmanifests: []"
 	}
-	h.Configure(fmt.Sprintf("dashboard:\n  listen: %q\n%s", h.dashboard, keys))
+	h.Configure(fmt.Sprintf("dashboard:\n  listen: %q\n%s", h.dashboard, settings))
 }
 
 func (h *host) start(t *testing.T) *host {
@@ -56,42 +56,42 @@ func (h *host) start(t *testing.T) *host {
 // startUntil starts the daemon and waits until ready accepts its status. The first start also creates the admin token.
 func (h *host) startUntil(t *testing.T, ready func(admin.Status) bool) *host {
 	t.Helper()
-	h.started = len(h.Log.String())
+	h.logOffset = len(h.Log.String())
 	h.Start()
 	h.Await(t, "the daemon is ready", ready)
 	if h.token == "" {
-		h.token = h.run(t, 0, "token", "create", "ci", "--role", "admin")
+		h.token = h.runCLI(t, 0, "token", "create", "ci", "--role", "admin")
 	}
 	return h
 }
 
 // runCLI runs a headgate command and checks its exit code. It returns stdout, or stderr if the command is expected to fail.
-func (h *host) run(t *testing.T, code int, args ...string) string {
+func (h *host) runCLI(t *testing.T, wantExitCode int, args ...string) string {
 	t.Helper()
 	var out, errOut bytes.Buffer
 	cmd := h.Command(args...)
 	cmd.Stdout, cmd.Stderr = &out, &errOut
-	if err := cmd.Run(); cmd.ProcessState.ExitCode() != code {
-		t.Fatalf("headgate %v: %v, want exit code %d\n%s%s", args, err, code, &out, &errOut)
+	if err := cmd.Run(); cmd.ProcessState.ExitCode() != wantExitCode {
+		t.Fatalf("headgate %v: %v, want exit code %d\n%s%s", args, err, wantExitCode, &out, &errOut)
 	}
-	if code != 0 {
+	if wantExitCode != 0 {
 		return errOut.String()
 	}
 	return strings.TrimSpace(out.String())
 }
 
 // openStream sends a request and returns the response with its body unread. Each header has the form "Name: value".
-func open(t *testing.T, method, url, body string, header ...string) *http.Response {
+func openStream(t *testing.T, method, url, body string, header ...string) *http.Response {
 	t.Helper()
 	return httpclient.Client{Gzip: true}.Open(t, httpclient.Request{Method: method, URL: url, Body: body, Header: header})
 }
 
 // sendRequest sends a request, and stops the test unless the response has wantStatus.
-func send(t *testing.T, status int, method, url, body string, header ...string) httpclient.Response {
+func sendRequest(t *testing.T, wantStatus int, method, url, body string, header ...string) httpclient.Response {
 	t.Helper()
 	got := httpclient.Client{Gzip: true}.Do(t.Context(), httpclient.Request{Method: method, URL: url, Body: body, Header: header}).Must(t)
-	if status != anyStatus && got.Status != status {
-		t.Fatalf("%s %s %q: status %d, want %d: %s", method, url, header, got.Status, status, got.Body)
+	if wantStatus != anyStatus && got.Status != wantStatus {
+		t.Fatalf("%s %s %q: status %d, want %d: %s", method, url, header, got.Status, wantStatus, got.Body)
 	}
 	return got
 }
@@ -105,32 +105,32 @@ func bearer(token string) string { return "Authorization: Bearer " + token }
 
 // callAPI sends an API request such as "GET /status", and validates the response's status and schema. It authenticates with the admin
 // token, unless the caller passes an Authorization header.
-func (h *host) call(t *testing.T, status int, route, body string, header ...string) httpclient.Response {
+func (h *host) callAPI(t *testing.T, wantStatus int, route, body string, header ...string) httpclient.Response {
 	t.Helper()
 	method, path, _ := strings.Cut(route, " ")
 	if !slices.ContainsFunc(header, func(line string) bool { return strings.HasPrefix(line, "Authorization:") }) {
 		header = append([]string{bearer(h.token)}, header...)
 	}
-	a := send(t, status, method, "http://"+h.dashboard+"/api/v1"+path, body, header...)
-	h.document.check(t, a)
-	return a
+	response := sendRequest(t, wantStatus, method, "http://"+h.dashboard+"/api/v1"+path, body, header...)
+	h.document.validateResponse(t, response)
+	return response
 }
 
 // expectProxyStatus checks the status with which the proxy responds for a hostname. It does not retry, because the API confirms a
 // change only once the proxy serves it.
-func (h *host) serves(t *testing.T, name string, status int) {
+func (h *host) expectProxyStatus(t *testing.T, hostname string, wantStatus int) {
 	t.Helper()
-	send(t, status, "GET", "http://"+h.HTTP+"/", "", "Host: "+name)
+	sendRequest(t, wantStatus, "GET", "http://"+h.HTTP+"/", "", "Host: "+hostname)
 }
 
 // awaitLog waits until the daemon's log since its last start matches a regular expression.
-func (h *host) logs(t *testing.T, pattern string) {
+func (h *host) awaitLog(t *testing.T, pattern string) {
 	t.Helper()
-	product.Until(t, "the log has "+pattern, func() bool { return regexp.MustCompile(pattern).MatchString(h.Log.String()[h.started:]) })
+	product.Until(t, "the log has "+pattern, func() bool { return regexp.MustCompile(pattern).MatchString(h.Log.String()[h.logOffset:]) })
 }
 
 // startBackend starts an HTTP server, and returns the manifest of a Service that points to it.
-func backend(t *testing.T, name string) string {
+func startBackend(t *testing.T, name string) string {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	t.Cleanup(server.Close)
 	return product.Service{Name: name}.At(server.Listener.Addr().String())
@@ -148,7 +148,7 @@ func ingress(metadata, host, service string) string {
 // standalone is the setting for a daemon that runs without a cluster.
 const standalone = "standalone: true\n"
 
-func write(t *testing.T, path, text string) string {
+func writeFile(t *testing.T, path, text string) string {
 	t.Helper()
 	product.Must(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
@@ -160,7 +160,7 @@ func decode[T any](t *testing.T, text string) (v T) {
 	return v
 }
 
-func has(t *testing.T, text string, parts ...string) {
+func assertContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
@@ -169,7 +169,7 @@ func has(t *testing.T, text string, parts ...string) {
 	}
 }
 
-func lacks(t *testing.T, text string, parts ...string) {
+func assertNotContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if strings.Contains(text, part) {

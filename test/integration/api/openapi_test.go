@@ -18,12 +18,12 @@ import (
 )
 
 // openAPIDocument is the REST API's OpenAPI document, parsed by an independent library. Tests validate responses against it.
-type document struct {
+type openAPIDocument struct {
 	*openapi3.T
 	routes *http.ServeMux // only used to find the documented path pattern of a request
 }
 
-func newDocument(t *testing.T) *document {
+func loadOpenAPIDocument(t *testing.T) *openAPIDocument {
 	t.Helper()
 	text, err := spec.OpenAPI(daemon.Operations())
 	product.Must(t, err)
@@ -31,10 +31,10 @@ func newDocument(t *testing.T) *document {
 	product.Must(t, err)
 	product.Must(t, loaded.Validate(t.Context()))
 	// The document allows unknown fields, so that clients accept newer servers. Forbid them here to catch undocumented fields.
-	for _, s := range loaded.Components.Schemas {
-		s.Value.AdditionalProperties.Has = new(false)
+	for _, schema := range loaded.Components.Schemas {
+		schema.Value.AdditionalProperties.Has = new(false)
 	}
-	d := &document{loaded, http.NewServeMux()}
+	d := &openAPIDocument{loaded, http.NewServeMux()}
 	for path, item := range loaded.Paths.Map() {
 		for method := range item.Operations() {
 			d.routes.Handle(method+" "+api.Prefix+path, http.NotFoundHandler())
@@ -44,43 +44,43 @@ func newDocument(t *testing.T) *document {
 }
 
 // validateResponse checks a response body against the schema of its operation, or against the error schema if the status is not 200.
-func (d *document) check(t *testing.T, a httpclient.Response) {
+func (d *openAPIDocument) validateResponse(t *testing.T, got httpclient.Response) {
 	t.Helper()
-	response := d.Components.Responses["Error"]
-	if a.Status == http.StatusOK {
-		_, pattern := d.routes.Handler(a.Request)
+	documented := d.Components.Responses["Error"]
+	if got.Status == http.StatusOK {
+		_, pattern := d.routes.Handler(got.Request)
 		method, path, found := strings.Cut(pattern, " "+api.Prefix)
 		if !found {
-			t.Fatalf("%s is not in the document", a.Request.URL)
+			t.Fatalf("%s is not in the document", got.Request.URL)
 		}
-		response = d.Paths.Value(path).GetOperation(method).Responses.Status(http.StatusOK)
+		documented = d.Paths.Value(path).GetOperation(method).Responses.Status(http.StatusOK)
 	}
-	if err := response.Value.Content["application/json"].Schema.Value.VisitJSON(decode[any](t, a.Body)); err != nil {
-		t.Errorf("%s %s does not answer as documented: %v", a.Request.Method, a.Request.URL, err)
+	if err := documented.Value.Content["application/json"].Schema.Value.VisitJSON(decode[any](t, got.Body)); err != nil {
+		t.Errorf("%s %s does not answer as documented: %v", got.Request.Method, got.Request.URL, err)
 	}
 }
 
 // callAllGetOperations calls every GET operation that has no path parameter. Each response must match its schema, and must not be a 500.
-func (h *host) readAll(t *testing.T) {
+func (h *host) callAllGetOperations(t *testing.T) {
 	t.Helper()
-	for _, o := range daemon.Operations() {
-		if o.Method != http.MethodGet || strings.Contains(o.Path, "{") {
+	for _, operation := range daemon.Operations() {
+		if operation.Method != http.MethodGet || strings.Contains(operation.Path, "{") {
 			continue
 		}
-		if a := h.call(t, anyStatus, "GET "+o.Path, ""); a.Status == http.StatusInternalServerError {
-			t.Errorf("%s: %s", o.ID, a.Body)
+		if response := h.callAPI(t, anyStatus, "GET "+operation.Path, ""); response.Status == http.StatusInternalServerError {
+			t.Errorf("%s: %s", operation.ID, response.Body)
 		}
 	}
 }
 
 // Each subtest name continues the sentence "API responses ...". In the helper calls, the number is the expected HTTP status or exit code.
-func TestAnswers(t *testing.T) {
+func TestAPIResponses(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
-	h.readAll(t)
-	h.call(t, 200, "PUT /manifests/shop?force", backend(t, "web")+backend(t, "cart")+
+	h.callAllGetOperations(t)
+	h.callAPI(t, 200, "PUT /manifests/shop?force", startBackend(t, "web")+startBackend(t, "cart")+
 		ingress("a", "a.test", "web")+ingress("b", "b.test", "cart")+ingress("c", "c.test", "missing"))
-	h.readAll(t)
+	h.callAllGetOperations(t)
 
 	// A CLI command with "-o json" and its API operation must return the same values in the listed fields.
 	t.Run("are those of the commands", func(t *testing.T) {
@@ -97,47 +97,47 @@ func TestAnswers(t *testing.T) {
 			{"get shop", "GET /manifests/shop", "", "version yaml"},
 			{"get shop --history", "GET /manifests/shop/versions", "", "items"},
 		} {
-			printed := decode[map[string]any](t, h.run(t, 0, strings.Fields(c.command+" -o json")...))
-			answered := decode[map[string]any](t, h.call(t, 200, c.route, c.body).Body)
+			printed := decode[map[string]any](t, h.runCLI(t, 0, strings.Fields(c.command+" -o json")...))
+			returned := decode[map[string]any](t, h.callAPI(t, 200, c.route, c.body).Body)
 			for field := range strings.FieldsSeq(c.fields) { // the remaining fields change over time
-				if want, there := printed[field]; !there || !cmp.Equal(want, answered[field]) {
-					t.Errorf("%s: %s is %v, but the command prints %v", c.route, field, answered[field], printed)
+				if want, found := printed[field]; !found || !cmp.Equal(want, returned[field]) {
+					t.Errorf("%s: %s is %v, but the command prints %v", c.route, field, returned[field], printed)
 				}
 			}
 		}
 	})
 
 	t.Run("are paged and filtered", func(t *testing.T) {
-		has(t, h.call(t, 200, "GET /peers?limit=1", "").Body, "default/cart", `"total":2,"next":1`)
-		has(t, h.call(t, 200, "GET /peers?q=WEB", "").Body, "default/web", `"total":1}`)
-		has(t, h.call(t, 200, "GET /problems?namespace=default", "").Body, "BackendNotFound")
-		has(t, h.call(t, 200, "GET /problems?namespace=other", "").Body, `"items":[]`)
+		assertContains(t, h.callAPI(t, 200, "GET /peers?limit=1", "").Body, "default/cart", `"total":2,"next":1`)
+		assertContains(t, h.callAPI(t, 200, "GET /peers?q=WEB", "").Body, "default/web", `"total":1}`)
+		assertContains(t, h.callAPI(t, 200, "GET /problems?namespace=default", "").Body, "BackendNotFound")
+		assertContains(t, h.callAPI(t, 200, "GET /problems?namespace=other", "").Body, `"items":[]`)
 	})
 
 	t.Run("say what is wrong", func(t *testing.T) {
-		has(t, h.call(t, 404, "GET /peers/nothing", "").Body, "no such upstream")
-		has(t, h.call(t, 400, "POST /explain", `{"url": "ftp://x"}`).Body, "cannot be explained")
-		has(t, h.call(t, 503, "POST /drain", "").Body, "no VIP process")
-		has(t, h.call(t, 400, "PUT /log-level", `{"level": "loud"}`).Body, "write debug")
+		assertContains(t, h.callAPI(t, 404, "GET /peers/nothing", "").Body, "no such upstream")
+		assertContains(t, h.callAPI(t, 400, "POST /explain", `{"url": "ftp://x"}`).Body, "cannot be explained")
+		assertContains(t, h.callAPI(t, 503, "POST /drain", "").Body, "no VIP process")
+		assertContains(t, h.callAPI(t, 400, "PUT /log-level", `{"level": "loud"}`).Body, "write debug")
 	})
 
 	// POST /diff previews a change without applying it.
 	t.Run("to what if change nothing", func(t *testing.T) {
-		body := h.call(t, 200, "POST /diff", fmt.Sprintf(`{"manifests": %q}`, ingress("a", "new.test", "web"))).Body
-		has(t, body, `"action":"add","kind":"host","name":"new.test"`, `"action":"remove","kind":"host","name":"a.test"`)
-		lacks(t, body, "b.test")
-		has(t, h.call(t, 200, "POST /diff", `{"manifests": "a: ["}`).Body, "this is not YAML")
-		h.serves(t, "a.test", 200)
+		body := h.callAPI(t, 200, "POST /diff", fmt.Sprintf(`{"manifests": %q}`, ingress("a", "new.test", "web"))).Body
+		assertContains(t, body, `"action":"add","kind":"host","name":"new.test"`, `"action":"remove","kind":"host","name":"a.test"`)
+		assertNotContains(t, body, "b.test")
+		assertContains(t, h.callAPI(t, 200, "POST /diff", `{"manifests": "a: ["}`).Body, "this is not YAML")
+		h.expectProxyStatus(t, "a.test", 200)
 	})
 
 	// Operations that control the daemon are written to the audit log, even at the log level "error".
 	t.Run("to steering are recorded at any log level", func(t *testing.T) {
-		events := open(t, "GET", "http://"+h.dashboard+"/api/v1/events?types=audit", "", bearer(h.token))
-		h.call(t, 200, "PUT /log-level", `{"level": "error"}`)
-		h.call(t, 200, "POST /reload", "")
-		h.run(t, 0, "log-level", "warn")
-		h.logs(t, `msg=audit .*who="token ci" action=setLogLevel detail=.*error`)
-		h.logs(t, `msg=audit .*who=".* \(pid \d+\) for alice" action=setLogLevel detail=.*warn`)
+		events := openStream(t, "GET", "http://"+h.dashboard+"/api/v1/events?types=audit", "", bearer(h.token))
+		h.callAPI(t, 200, "PUT /log-level", `{"level": "error"}`)
+		h.callAPI(t, 200, "POST /reload", "")
+		h.runCLI(t, 0, "log-level", "warn")
+		h.awaitLog(t, `msg=audit .*who="token ci" action=setLogLevel detail=.*error`)
+		h.awaitLog(t, `msg=audit .*who=".* \(pid \d+\) for alice" action=setLogLevel detail=.*warn`)
 		awaitLine(t, events, `"who":"token ci","action":"reload"`)
 	})
 }

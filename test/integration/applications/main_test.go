@@ -24,57 +24,57 @@ type scenario struct {
 
 // These YAML fragments are HTTPRoute rule fields and annotations for the options of the scenarios.
 const (
-	sessions      = "sessionPersistence: {type: Cookie}"
-	retries       = "retry: {attempts: 2, codes: [503]}"
-	limits        = `headgate.io/max-requests-per-peer: "20", headgate.io/queue: "10"`
-	nginx         = "nginx.ingress.kubernetes.io/"
-	anySize       = nginx + `proxy-body-size: "0"`
-	stickyIngress = nginx + "affinity: cookie"
+	sessions          = "sessionPersistence: {type: Cookie}"
+	retries           = "retry: {attempts: 2, codes: [503]}"
+	limits            = `headgate.io/max-requests-per-peer: "20", headgate.io/queue: "10"`
+	nginxPrefix       = "nginx.ingress.kubernetes.io/"
+	unlimitedBodySize = nginxPrefix + `proxy-body-size: "0"`
+	stickyIngress     = nginxPrefix + "affinity: cookie"
 )
 
 // scenarios returns all scenarios by subtest name.
 func scenarios() map[string]scenario {
 	all := map[string]scenario{
 		"pause-balanced":   {options{ingress: stickyIngress}, pausedPodKeepsItsSessions},
-		"pause-persistent": {options{ingress: stickyIngress + ", " + nginx + "affinity-mode: persistent"}, pausedPodKeepsItsSessions},
+		"pause-persistent": {options{ingress: stickyIngress + ", " + nginxPrefix + "affinity-mode: persistent"}, pausedPodKeepsItsSessions},
 		"pause-client-ip":  {options{serviceSpec: "sessionAffinity: ClientIP"}, pausedPodKeepsItsSessions},
 		"pause-repeated":   {options{}, repeatedPausesCauseNoBackOff},
 		"pause-endless":    {options{rule: sessions}, sessionsLeaveAPodThatStaysSilent},
 
 		"silent-plain":       {options{}, silentStreamStaysOpen},
 		"silent-own-timeout": {options{policy: "proxy: {idleTimeout: 4s}"}, silentStreamIsCut},
-		"silent-ingress":     {options{ingress: anySize}, silentStreamIsCut},
+		"silent-ingress":     {options{ingress: unlimitedBodySize}, silentStreamIsCut},
 		"dropped-headers":    {options{}, explainNamesTheSettingForDroppedHeaders},
 		"early-headers":      {options{}, headersArriveBeforeTheBody},
 
-		"slow-route":   {options{policy: "proxy: {idleTimeout: 2s}"}, slowRequestRuns(1)},
-		"slow-retry":   {options{policy: "proxy: {idleTimeout: 2s}", rule: retries}, slowRequestRuns(3)},
-		"slow-ingress": {options{ingress: nginx + `proxy-read-timeout: "2"`}, slowRequestRuns(2)},
+		"slow-route":   {options{policy: "proxy: {idleTimeout: 2s}"}, timedOutRequestIsAttempted(1)},
+		"slow-retry":   {options{policy: "proxy: {idleTimeout: 2s}", rule: retries}, timedOutRequestIsAttempted(3)},
+		"slow-ingress": {options{ingress: nginxPrefix + `proxy-read-timeout: "2"`}, timedOutRequestIsAttempted(2)},
 		"keepalive":    {options{}, idleConnectionIsNotReused},
 
 		"window":         {options{}, largeWindowsAreLimited},
 		"window-filters": {options{rule: sessions, service: `headgate.io/max-requests: "500"`}, uploadGetsALargeWindow},
-		"window-ingress": {options{ingress: anySize}, uploadGetsALargeWindow},
+		"window-ingress": {options{ingress: unlimitedBodySize}, uploadGetsALargeWindow},
 
-		"large-ingress":    {options{ingress: anySize}, bodyBeyondTheSpaceGets(200)},
-		"large-filters":    {options{ingress: anySize + ", " + nginx + `enable-cors: "true"`, service: limits}, bodyBeyondTheSpaceGets(200)},
-		"large-limits":     {options{ingress: anySize, service: limits}, bodyBeyondTheSpaceGets(200)},
-		"large-retry":      {options{rule: retries}, bodyBeyondTheSpaceGets(200)},
-		"large-limit":      {options{ingress: stickyIngress}, bodyBeyondTheSpaceGets(413)},
-		"large-annotation": {options{ingress: anySize + ", " + nginx + `proxy-request-buffering: "on"`}, bodyBeyondTheSpaceGets(507)},
-		"large-policy":     {options{policy: "proxy: {bufferRequests: true}"}, bodyBeyondTheSpaceGets(507)},
+		"large-ingress":    {options{ingress: unlimitedBodySize}, largeUploadGetsStatus(200)},
+		"large-filters":    {options{ingress: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, service: limits}, largeUploadGetsStatus(200)},
+		"large-limits":     {options{ingress: unlimitedBodySize, service: limits}, largeUploadGetsStatus(200)},
+		"large-retry":      {options{rule: retries}, largeUploadGetsStatus(200)},
+		"large-limit":      {options{ingress: stickyIngress}, largeUploadGetsStatus(413)},
+		"large-annotation": {options{ingress: unlimitedBodySize + ", " + nginxPrefix + `proxy-request-buffering: "on"`}, largeUploadGetsStatus(507)},
+		"large-policy":     {options{policy: "proxy: {bufferRequests: true}"}, largeUploadGetsStatus(507)},
 	}
 	// Repeat three basic scenarios with each of these features enabled.
-	for feature, o := range map[string]options{
+	for feature, featureOptions := range map[string]options{
 		"sessions": {rule: sessions},
 		"retries":  {rule: sessions + ", " + retries},
 		"limits":   {rule: sessions, service: limits},
 		"cache":    {rule: sessions, policy: "cache: {}"},
 		"draining": {rule: sessions, drains: true},
 	} {
-		all["pause-"+feature] = scenario{o, pausedPodKeepsItsSessions}
-		all["distant-"+feature] = scenario{o, distantClientUploadsAndDownloads}
-		all["silent-"+feature] = scenario{o, silentStreamStaysOpen}
+		all["pause-"+feature] = scenario{featureOptions, pausedPodKeepsItsSessions}
+		all["distant-"+feature] = scenario{featureOptions, distantClientUploadsAndDownloads}
+		all["silent-"+feature] = scenario{featureOptions, silentStreamStaysOpen}
 	}
 	return all
 }
@@ -89,18 +89,18 @@ proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 4, bodySpace: 4MiB
 
 	// All objects exist from the start, so no scenario causes a reload.
 	sites := map[string]*site{}
-	for name, each := range scenarios() {
-		sites[name] = newSite(t, g, name, each.options)
+	for name, testCase := range scenarios() {
+		sites[name] = newSite(t, g, name, testCase.options)
 	}
 	g.Start()
 	g.Settle(t)
 
 	var running sync.WaitGroup // the scenarios mostly wait, so they all run at once
-	for name, each := range scenarios() {
+	for name, testCase := range scenarios() {
 		running.Go(func() {
 			t.Run(name, func(t *testing.T) {
 				sites[name].t = t
-				each.run(sites[name])
+				testCase.run(sites[name])
 			})
 		})
 	}

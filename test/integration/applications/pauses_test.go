@@ -13,19 +13,19 @@ import (
 func pausedPodKeepsItsSessions(s *site) {
 	user, pod := s.beginSession()
 	resume := pod.Pause(s.t)
-	waiting := []<-chan httpclient.Response{s.getLater(user, "/before")}
+	waiting := []<-chan httpclient.Response{s.getAsync(user, "/before")}
 	s.awaitLog(pod, "does not respond to a probe")
 
-	waiting = append(waiting, s.getLater(user, "/during"))
+	waiting = append(waiting, s.getAsync(user, "/during"))
 	for i := range 8 {
-		newcomer := s.browser()
-		newcomer.From = fmt.Sprint("127.0.1.", i+1)
-		s.get(newcomer, "/").MustEcho(s.t) // a response proves that the request avoided the paused pod
+		newClient := s.browser()
+		newClient.From = fmt.Sprint("127.0.1.", i+1)
+		s.get(newClient, "/").MustEcho(s.t) // a response proves that the request avoided the paused pod
 	}
 	resume()
 	s.awaitLog(pod, "is back")
 
-	for _, response := range append(waiting, s.getLater(user, "/after")) {
+	for _, response := range append(waiting, s.getAsync(user, "/after")) {
 		if got := (<-response).MustEcho(s.t); got.Name != pod.Name {
 			s.t.Errorf("%s has reached the %s pod, but the session belongs to the %s", got.URI, got.Name, pod.Name)
 		}
@@ -35,16 +35,16 @@ func pausedPodKeepsItsSessions(s *site) {
 // repeatedPausesCauseNoBackOff pauses a pod four times. The proxy ejects it from load balancing each time, but never for more than 15 s.
 func repeatedPausesCauseNoBackOff(s *site) {
 	pod := s.pods["first"]
-	impatient := s.browser()
-	impatient.Timeout = time.Second
+	shortTimeoutClient := s.browser()
+	shortTimeoutClient.Timeout = time.Second
 	for pause := 1; pause <= 4; pause++ {
 		resume := pod.Pause(s.t)
 		product.Until(s.t, "the pod is ejected", func() bool {
-			s.get(impatient, "/")
-			return s.stateOf(pod).EjectedMs > 0
+			s.get(shortTimeoutClient, "/")
+			return s.endpointState(pod).EjectedMs > 0
 		})
-		if left := s.stateOf(pod).EjectedMs; left > 15_000 {
-			s.t.Errorf("pause %d has ejected the pod for %d ms", pause, left)
+		if remainingMs := s.endpointState(pod).EjectedMs; remainingMs > 15_000 {
+			s.t.Errorf("pause %d has ejected the pod for %d ms", pause, remainingMs)
 		}
 		resume()
 		product.Until(s.t, "the pod gets requests again", func() bool { return s.get(s.browser(), "/").Echo.Name == pod.Name })
@@ -56,7 +56,7 @@ func sessionsLeaveAPodThatStaysSilent(s *site) {
 	user, pod := s.beginSession()
 	paused := time.Now()
 	pod.Pause(s.t)
-	s.getLater(user, "/")
+	s.getAsync(user, "/")
 	s.awaitLog(pod, "its sticky sessions move")
 	if silent := time.Since(paused); silent < 30*time.Second {
 		s.t.Errorf("the sessions have moved after only %s", silent)

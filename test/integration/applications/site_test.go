@@ -35,25 +35,25 @@ type site struct {
 }
 
 // newSite starts the site's pods and writes its manifests.
-func newSite(t *testing.T, g *product.Gateway, name string, o options) *site {
-	s := &site{options: o, gateway: g, name: name, pods: map[string]*backend.Backend{}, endStreams: make(chan struct{})}
+func newSite(t *testing.T, g *product.Gateway, name string, opts options) *site {
+	s := &site{options: opts, gateway: g, name: name, pods: map[string]*backend.Backend{}, endStreams: make(chan struct{})}
 	for _, pod := range []string{"first", "second"} {
-		s.pods[pod] = (&backend.Backend{Name: pod, Handler: s.application(pod)}).Start(t)
+		s.pods[pod] = (&backend.Backend{Name: pod, Handler: s.podHandler(pod)}).Start(t)
 	}
 	s.writePods(nil)
-	if o.ingress != "" {
+	if opts.ingress != "" {
 		s.host = name + ".ingress.test"
 		g.Write(name+".yaml", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {name: web, namespace: %s, annotations: {%s}}, spec: {ingressClassName: edge, rules: [{host: %s,
- http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, o.ingress, s.host))
+ http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, opts.ingress, s.host))
 		return s
 	}
 	s.host = name + ".route.test"
-	route := product.Route{Kind: "HTTPRoute", Namespace: name, RuleFields: o.rule}
-	if o.policy != "" {
+	route := product.Route{Kind: "HTTPRoute", Namespace: name, RuleFields: opts.rule}
+	if opts.policy != "" {
 		route.Annotations = "headgate.io/policies: web"
 		g.Write(name+"-policy.yaml", fmt.Sprintf(
-			"{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: web, namespace: %s}, spec: {%s}}", name, o.policy))
+			"{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: web, namespace: %s}, spec: {%s}}", name, opts.policy))
 	}
 	g.Write(name+".yaml", route.Manifest())
 	return s
@@ -61,7 +61,7 @@ func newSite(t *testing.T, g *product.Gateway, name string, o options) *site {
 
 // podHandler returns the HTTP handler of a pod. The request path selects the behaviour. A SilentStream sends its first argument, stays
 // idle until the channel is closed, and then sends its second argument.
-func (s *site) application(pod string) http.HandlerFunc {
+func (s *site) podHandler(pod string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/watch":
@@ -112,8 +112,8 @@ func (s *site) get(client httpclient.Client, path string) httpclient.Response {
 	return client.Get(s.t.Context(), s.url(path))
 }
 
-// getLater sends a request in the background.
-func (s *site) getLater(client httpclient.Client, path string) <-chan httpclient.Response {
+// getAsync sends a request in the background.
+func (s *site) getAsync(client httpclient.Client, path string) <-chan httpclient.Response {
 	result := make(chan httpclient.Response, 1)
 	go func() { result <- s.get(client, path) }()
 	return result
@@ -125,13 +125,13 @@ func (s *site) beginSession() (httpclient.Client, *backend.Backend) {
 	pod := s.pods[s.get(client, "/").MustEcho(s.t).Name]
 	if s.drains {
 		s.writePods(pod)
-		product.Until(s.t, "the pod is draining", func() bool { return s.stateOf(pod).Draining })
+		product.Until(s.t, "the pod is draining", func() bool { return s.endpointState(pod).Draining })
 	}
 	return client, pod
 }
 
 // endpointState returns the proxy's load-balancing state for a pod, such as whether it is ejected or draining.
-func (s *site) stateOf(pod *backend.Backend) luapush.PeerView {
+func (s *site) endpointState(pod *backend.Backend) luapush.PeerView {
 	control := httpclient.Unix(s.gateway.RuntimeDir + "/proxy/control.sock")
 	var upstream luapush.UpstreamPeers
 	product.Must(s.t, control.Get(s.t.Context(), "http://proxy/v1/peers?upstream="+s.name+"/web/80").Decode(&upstream))

@@ -13,7 +13,7 @@ import (
 )
 
 // expectTruncated checks that the gateway aborted a response after sending its headers, before the client itself timed out.
-func (s *site) expectCut(got httpclient.Response) {
+func (s *site) expectTruncated(got httpclient.Response) {
 	s.t.Helper()
 	if got.Status != http.StatusOK || got.Err == nil || errors.Is(got.Err, context.DeadlineExceeded) {
 		s.t.Errorf("the gateway should have cut the response: %+v", got)
@@ -27,14 +27,14 @@ func silentStreamStaysOpen(s *site) {
 	stream := user.Open(s.t, httpclient.Request{URL: s.url("/watch")})
 	// The read timeout does apply to this stalled response, because it has a Content-Length. It starts after the stream, so once it is
 	// aborted, the stream has been idle for longer than the timeout.
-	s.expectCut(s.get(user, "/stalled-file"))
+	s.expectTruncated(s.get(user, "/stalled-file"))
 	close(s.endStreams)
 	if got := httpclient.Read(stream); got.Err != nil || got.Body != "first\nlast\n" {
 		s.t.Errorf("the stream has not survived its silence: %+v", got)
 	}
 }
 
-func silentStreamIsCut(s *site) { s.expectCut(s.get(s.browser(), "/watch")) }
+func silentStreamIsCut(s *site) { s.expectTruncated(s.get(s.browser(), "/watch")) }
 
 // headersArriveBeforeTheBody checks that a client gets the response headers while the pod has sent no body yet. Some nginx versions
 // delay them over HTTP/2. For such a version, `headgate doctor` must warn, and the test uses HTTP/1.
@@ -55,20 +55,20 @@ func headersArriveBeforeTheBody(s *site) {
 }
 
 // timedOutRequestIsAttempted returns a scenario that checks how often the proxy sends a DELETE request to pods that never respond.
-func slowRequestRuns(want int) func(*site) {
+func timedOutRequestIsAttempted(want int) func(*site) {
 	return func(s *site) {
 		got := s.browser().Do(s.t.Context(), httpclient.Request{Method: http.MethodDelete, URL: s.url("/slow")})
 		product.Must(s.t, got.Expect(http.StatusGatewayTimeout))
-		runs := 0
+		attempts := 0
 		for _, pod := range s.pods {
 			for _, request := range pod.Requests() {
 				if request.Method == http.MethodDelete {
-					runs++
+					attempts++
 				}
 			}
 		}
-		if runs != want {
-			s.t.Errorf("the request has run %d times, want %d", runs, want)
+		if attempts != want {
+			s.t.Errorf("the request has run %d times, want %d", attempts, want)
 		}
 	}
 }
@@ -78,21 +78,21 @@ func slowRequestRuns(want int) func(*site) {
 func idleConnectionIsNotReused(s *site) {
 	client := s.browser()
 	// Use a single client connection, so that the same nginx worker handles all requests.
-	oneWorker := client.Transport()
-	defer oneWorker.CloseIdleConnections()
+	transport := client.Transport()
+	defer transport.CloseIdleConnections()
 	post := func() (connection string) {
-		got := client.Do(s.t.Context(), httpclient.Request{Method: http.MethodPost, URL: s.url("/"), Body: "{}", Via: oneWorker}).MustEcho(s.t)
+		got := client.Do(s.t.Context(), httpclient.Request{Method: http.MethodPost, URL: s.url("/"), Body: "{}", Via: transport}).MustEcho(s.t)
 		return got.Remote + " to " + got.Name
 	}
-	earlier := map[string]bool{}
+	usedConnections := map[string]bool{}
 	for range s.pods {
-		earlier[post()] = true
+		usedConnections[post()] = true
 	}
 	time.Sleep(2 * time.Second) // gunicorn closes an idle connection after this time
 
 	// On a busy machine, the worker may not have run its idle timers yet. Wake it with a request that reaches no pod.
-	client.Do(s.t.Context(), httpclient.Request{URL: s.url("/"), Header: []string{"Host: nobody.route.test"}, Via: oneWorker}).Must(s.t)
-	if connection := post(); earlier[connection] {
+	client.Do(s.t.Context(), httpclient.Request{URL: s.url("/"), Header: []string{"Host: nobody.route.test"}, Via: transport}).Must(s.t)
+	if connection := post(); usedConnections[connection] {
 		s.t.Errorf("a POST has used the idle connection %s", connection)
 	}
 }

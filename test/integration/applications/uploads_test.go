@@ -18,7 +18,7 @@ import (
 )
 
 // largeBodyBytes exceeds the space that the test gateway has for buffering request bodies (proxy.bodySpace, 4 MiB).
-const beyondTheSpace = 5 << 20
+const largeBodyBytes = 5 << 20
 
 // distantClientUploadsAndDownloads sends 1.5 MB over a link with high latency, and expects the pod to send it back intact.
 // TestApplications runs the scenarios in this file.
@@ -34,7 +34,7 @@ func distantClientUploadsAndDownloads(s *site) {
 }
 
 // largeUploadGetsStatus returns a scenario that uploads largeBodyBytes over HTTP/1 and HTTP/2, and expects the given status.
-func bodyBeyondTheSpaceGets(status int) func(*site) {
+func largeUploadGetsStatus(status int) func(*site) {
 	return func(s *site) {
 		for _, protocol := range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
 			client := s.browser()
@@ -46,14 +46,14 @@ func bodyBeyondTheSpaceGets(status int) func(*site) {
 			s.t.Cleanup(transport.CloseIdleConnections)
 			got := client.Do(s.t.Context(), httpclient.Request{
 				Method: http.MethodPut, URL: s.url("/upload"), Header: []string{"Expect: 100-continue"},
-				Body: strings.Repeat("x", beyondTheSpace), Via: transport,
+				Body: strings.Repeat("x", largeBodyBytes), Via: transport,
 			})
 			product.Must(s.t, got.Expect(status))
 			if status != http.StatusOK {
 				continue
 			}
-			if size := s.pods[got.Body].LastFor("/upload").BodyBytes; size != beyondTheSpace {
-				s.t.Errorf("%s: the pod has got %d of %d bytes", got.Proto, size, beyondTheSpace)
+			if size := s.pods[got.Body].LastFor("/upload").BodyBytes; size != largeBodyBytes {
+				s.t.Errorf("%s: the pod has got %d of %d bytes", got.Proto, size, largeBodyBytes)
 			}
 		}
 	}
@@ -62,8 +62,8 @@ func bodyBeyondTheSpaceGets(status int) func(*site) {
 // uploader starts uploads on a single HTTP/2 connection, so the same nginx worker handles them all. It never sends their bodies.
 type uploader struct {
 	*site
-	frames *http2.Framer
-	next   uint32
+	frames       *http2.Framer
+	nextStreamID uint32
 }
 
 func (s *site) uploader() *uploader {
@@ -75,19 +75,19 @@ func (s *site) uploader() *uploader {
 	product.Must(s.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	_, err = io.WriteString(conn, http2.ClientPreface)
 	product.Must(s.t, err)
-	u := &uploader{site: s, frames: http2.NewFramer(conn, conn), next: 1}
+	u := &uploader{site: s, frames: http2.NewFramer(conn, conn), nextStreamID: 1}
 	product.Must(s.t, u.frames.WriteSettings())
 	return u
 }
 
-// begin starts an upload, and reports whether it gets a flow control window of 1 MiB.
-func (u *uploader) begin() (large bool) {
-	stream := u.next
-	u.next += 2
+// startUpload starts an upload, and reports whether it gets a flow control window of 1 MiB.
+func (u *uploader) startUpload() (large bool) {
+	stream := u.nextStreamID
+	u.nextStreamID += 2
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
 	for _, field := range [][2]string{
-		{":method", "PUT"}, {":scheme", "https"}, {":authority", u.host}, {":path", "/"}, {"content-length", fmt.Sprint(beyondTheSpace)},
+		{":method", "PUT"}, {":scheme", "https"}, {":authority", u.host}, {":path", "/"}, {"content-length", fmt.Sprint(largeBodyBytes)},
 	} {
 		product.Must(u.t, encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1]}))
 	}
@@ -101,7 +101,7 @@ func (u *uploader) begin() (large bool) {
 		for replied := false; !replied; {
 			frame, err := u.frames.ReadFrame()
 			product.Must(u.t, err)
-			if update, is := frame.(*http2.WindowUpdateFrame); is && update.StreamID == stream {
+			if update, ok := frame.(*http2.WindowUpdateFrame); ok && update.StreamID == stream {
 				window += update.Increment
 			}
 			_, replied = frame.(*http2.PingFrame)
@@ -111,7 +111,7 @@ func (u *uploader) begin() (large bool) {
 }
 
 func uploadGetsALargeWindow(s *site) {
-	if !s.uploader().begin() {
+	if !s.uploader().startUpload() {
 		s.t.Error("the upload has a small window")
 	}
 }
@@ -122,15 +122,15 @@ func largeWindowsAreLimited(s *site) {
 	u := s.uploader()
 	large := 0
 	for range 40 {
-		if u.begin() {
+		if u.startUpload() {
 			large++
 		}
 	}
 	if large < 24 || large > 32 { // other scenarios hold a few windows
 		s.t.Errorf("%d of 40 uploads have a large window, want about 32", large)
 	}
-	for stream := uint32(1); stream < u.next; stream += 2 {
+	for stream := uint32(1); stream < u.nextStreamID; stream += 2 {
 		product.Must(s.t, u.frames.WriteRSTStream(stream, http2.ErrCodeCancel))
 	}
-	product.Until(s.t, "the cancelled uploads have freed their windows", u.begin)
+	product.Until(s.t, "the cancelled uploads have freed their windows", u.startUpload)
 }

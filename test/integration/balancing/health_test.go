@@ -17,24 +17,24 @@ import (
 // onlyFailuresInARowEject checks that three consecutive failures eject a pod (remove it from load balancing), and that a success
 // resets the count. TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers.
 func onlyFailuresInARowEject(s *site) {
-	s.serve(`headgate.io/eject-statuses: "503"`, s.pod(func(w http.ResponseWriter, r *http.Request) {
+	s.routeToPods(`headgate.io/eject-statuses: "503"`, s.startPod(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/fail" {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))
-	clients := s.clients(15)
+	clients := s.clientsAcrossWorkers(15)
 	for i := 0; i < len(clients); i += 3 {
 		clients[i].get("/fail")
 		clients[i+1].get("/fail")
-		s.await("failures", 2)
+		s.awaitUpstreamStat("failures", 2)
 		clients[i+2].get("/")
-		s.await("failures", 0)
+		s.awaitUpstreamStat("failures", 0)
 	}
-	s.expect("ejections", s.count("ejections"), 0)
+	s.expectEqual("ejections", s.upstreamStat("ejections"), 0)
 	for _, c := range clients[:3] {
 		c.get("/fail")
 	}
-	s.await("ejections", 1)
+	s.awaitUpstreamStat("ejections", 1)
 }
 
 // retryBudgetIsShared checks that all workers together stay within one retry budget.
@@ -47,20 +47,20 @@ func retryBudgetIsShared(s *site) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}
-	pods := []*pod{s.pod(handler), s.pod(handler)}
+	pods := []*pod{s.startPod(handler), s.startPod(handler)}
 	s.ingressAnnotations = retryOn503
-	s.serve("", pods...)
-	clients := s.clients(32)
+	s.routeToPods("", pods...)
+	clients := s.clientsAcrossWorkers(32)
 	const requests = 320
 	began := time.Now()
 	for i := range requests {
-		s.expect("a tenth of the first tries fails", clients[i%len(clients)].get(fmt.Sprint("/", i)), 200)
+		s.expectEqual("a tenth of the first tries fails", clients[i%len(clients)].get(fmt.Sprint("/", i)), 200)
 	}
 	var all sync.WaitGroup
 	for _, c := range clients {
 		all.Go(func() {
 			for range requests / len(clients) {
-				s.expect("every try fails", c.get("/fail"), 503)
+				s.expectEqual("every try fails", c.get("/fail"), 503)
 			}
 		})
 	}
@@ -75,14 +75,14 @@ func retryBudgetIsShared(s *site) {
 
 // slowStartAppliesToUnusedUpstream adds a fourth pod to a Service that has had no traffic yet. The new pod must still start with a
 // small share.
-func slowStartHoldsForAnUnusedUpstream(s *site) {
-	pods := []*pod{s.pod(respond), s.pod(respond), s.pod(respond), s.pod(respond)}
+func slowStartAppliesToUnusedUpstream(s *site) {
+	pods := []*pod{s.startPod(respondOK), s.startPod(respondOK), s.startPod(respondOK), s.startPod(respondOK)}
 	const annotations = "headgate.io/slow-start: 1h, headgate.io/load-balance: least_conn"
-	s.serve(annotations, pods[:3]...)
-	s.serve(annotations, pods...)
-	for _, c := range s.clients(31) {
+	s.routeToPods(annotations, pods[:3]...)
+	s.routeToPods(annotations, pods...)
+	for _, c := range s.clientsAcrossWorkers(31) {
 		for range 20 {
-			s.expect("a request", c.get("/"), 200)
+			s.expectEqual("a request", c.get("/"), 200)
 		}
 	}
 	if got := pods[3].requests.Load(); got == 0 || got > 50 {
@@ -92,8 +92,8 @@ func slowStartHoldsForAnUnusedUpstream(s *site) {
 
 // getWithShortTimeout sends a request over a new connection, and waits 50 ms for the response. If none arrives, it returns status 0
 // and leaves the connection open.
-func (s *site) try(path string) (*client, int) {
-	c := s.client()
+func (s *site) getWithShortTimeout(path string) (*client, int) {
+	c := s.newClient()
 	_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 	status := c.get(path)
 	if status != 0 {
@@ -105,35 +105,35 @@ func (s *site) try(path string) (*client, int) {
 // hungPodIsEjected checks hang detection. When a request gets no response, the proxy probes the pod, and ejects it if it ignores the
 // probe too. clientsAbort selects whether the clients disconnect or keep waiting.
 func hungPodIsEjected(s *site, clientsAbort bool) {
-	hung := s.pod(func(w http.ResponseWriter, r *http.Request) {
+	hung := s.startPod(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/recovered" {
 			s.hang(w, r)
 		}
 	})
 	hung.ignoresProbes.Store(true)
 	s.ingressAnnotations = waitAnHour
-	s.serve("", hung, s.pod(respond), s.pod(respond))
+	s.routeToPods("", hung, s.startPod(respondOK), s.startPod(respondOK))
 	began := time.Now()
 	product.Until(s.t, "the hung pod is ejected", func() bool {
-		if c, _ := s.try("/"); clientsAbort {
+		if c, _ := s.getWithShortTimeout("/"); clientsAbort {
 			_ = c.Close()
 		}
-		return s.count("ejections") > 0
+		return s.upstreamStat("ejections") > 0
 	})
 	s.t.Logf("ejected after %s and %d probes", time.Since(began), hung.probes.Load())
 
-	last := s.count("ejectedMs")
+	remainingMs := s.upstreamStat("ejectedMs")
 	product.Until(s.t, "a further probe extends the ejection", func() bool {
-		before := last
-		last = s.count("ejectedMs")
-		return last > before+500
+		before := remainingMs
+		remainingMs = s.upstreamStat("ejectedMs")
+		return remainingMs > before+500
 	})
-	c := s.client()
+	c := s.newClient()
 	requests := hung.requests.Load()
 	for range 6 {
-		s.expect("a request during the ejection", c.get("/recovered"), 200)
+		s.expectEqual("a request during the ejection", c.get("/recovered"), 200)
 	}
-	s.expect("requests to the ejected pod", int(hung.requests.Load()-requests), 0)
+	s.expectEqual("requests to the ejected pod", int(hung.requests.Load()-requests), 0)
 	if clientsAbort {
 		hung.ignoresProbes.Store(false)
 		product.Until(s.t, "the pod gets requests again", func() bool {
@@ -144,33 +144,33 @@ func hungPodIsEjected(s *site, clientsAbort bool) {
 
 // longPollsAndAbortsEjectNobody checks that pods which hold requests open are not ejected as long as they respond to probes.
 func longPollsAndAbortsEjectNobody(s *site) {
-	polled := s.pod(s.hang)
+	polled := s.startPod(s.hang)
 	s.addBreaker()
-	s.serve("", polled, s.pod(s.hang))
-	for _, c := range s.clients(8) {
+	s.routeToPods("", polled, s.startPod(s.hang))
+	for _, c := range s.clientsAcrossWorkers(8) {
 		c.send("/poll")
 	}
 	product.Until(s.t, "the pod was probed several times", func() bool {
-		c, status := s.try("/poll")
+		c, status := s.getWithShortTimeout("/poll")
 		_ = c.Close()
-		s.expect("the status of a long poll", status, 0)
+		s.expectEqual("the status of a long poll", status, 0)
 		return polled.probes.Load() >= 4
 	})
-	s.expect("ejections", s.count("ejections"), 0)
+	s.expectEqual("ejections", s.upstreamStat("ejections"), 0)
 }
 
 // podThatServesClientsIsNotEjected checks that a pod which ignores probes is not ejected as long as it responds to some clients.
 func podThatServesClientsIsNotEjected(s *site) {
-	busy := s.pod(func(w http.ResponseWriter, r *http.Request) {
+	busy := s.startPod(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/poll" {
 			s.hang(w, r)
 		}
 	})
 	busy.ignoresProbes.Store(true)
-	s.serve("", busy, s.pod(respond))
-	c := s.clients(1)[0]
+	s.routeToPods("", busy, s.startPod(respondOK))
+	c := s.clientsAcrossWorkers(1)[0]
 	product.Until(s.t, "the pod has a long poll", func() bool {
-		s.try("/poll")
+		s.getWithShortTimeout("/poll")
 		return busy.inFlight.Load() > 0
 	})
 	product.Until(s.t, "the pod was probed several times", func() bool {
@@ -178,16 +178,16 @@ func podThatServesClientsIsNotEjected(s *site) {
 		second := c.get("/")
 		return first == 200 && second == 200 && busy.probes.Load() >= 3
 	})
-	s.expect("ejections", s.count("ejections"), 0)
+	s.expectEqual("ejections", s.upstreamStat("ejections"), 0)
 }
 
 func breakerOpensForAHungService(s *site) {
-	hung := s.pod(s.hang)
+	hung := s.startPod(s.hang)
 	hung.ignoresProbes.Store(true)
 	s.addBreaker()
-	s.serve("", hung)
+	s.routeToPods("", hung)
 	product.Until(s.t, "the breaker opens", func() bool {
-		c, status := s.try("/")
+		c, status := s.getWithShortTimeout("/")
 		_ = c.Close()
 		return status == 503
 	})
@@ -197,10 +197,10 @@ func breakerOpensForAHungService(s *site) {
 // It changes the package's network namespace, so it must not run in parallel with other tests.
 func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	needs.OrSkip(t, netns.Isolated())
-	s := startGateway(t, 2, "").site(t, "ports")
+	s := startGateway(t, 2, "").newSite(t, "ports")
 	s.ProxyIsKilled = true // skips the check of the error log, where nginx reports each failed connect() as critical
-	s.serve("", s.pod(acceptWebSocket))
-	clients := s.clients(14)
+	s.routeToPods("", s.startPod(acceptWebSocket))
+	clients := s.clientsAcrossWorkers(14)
 
 	const portRange = "/proc/sys/net/ipv4/ip_local_port_range"
 	original := product.Read(t, portRange)
@@ -210,12 +210,12 @@ func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	for _, c := range clients {
 		statuses[c.openWebSocket()]++
 	}
-	s.expect("open WebSockets", statuses[101], 8)
-	s.expect("failed WebSockets", statuses[502], 6)
+	s.expectEqual("open WebSockets", statuses[101], 8)
+	s.expectEqual("failed WebSockets", statuses[502], 6)
 	product.Mentions(t, `headgate_proxy_source_port_errors_total{upstream="ports/web/80"} 6`, func() string {
-		return s.control("/v1/metrics")
+		return s.queryControlSocket("/v1/metrics")
 	})
 	const reason = "no-source-port"
-	product.Mentions(t, reason+"=6", func() string { return s.control("/v1/metrics") })
-	s.expect("ejections and failures", s.count("ejections")+s.count("failures"), 0)
+	product.Mentions(t, reason+"=6", func() string { return s.queryControlSocket("/v1/metrics") })
+	s.expectEqual("ejections and failures", s.upstreamStat("ejections")+s.upstreamStat("failures"), 0)
 }

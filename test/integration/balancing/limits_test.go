@@ -12,33 +12,33 @@ import (
 
 // limitAnnotations returns Service annotations that limit the concurrent requests per pod. Excess requests wait in a queue of the
 // given size. TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers.
-func limit(perPod, queue int) string {
-	return fmt.Sprintf(`headgate.io/max-requests-per-peer: "%d", headgate.io/queue: "%d", headgate.io/queue-timeout: 1m`, perPod, queue)
+func limitAnnotations(perPod, queueSize int) string {
+	return fmt.Sprintf(`headgate.io/max-requests-per-peer: "%d", headgate.io/queue: "%d", headgate.io/queue-timeout: 1m`, perPod, queueSize)
 }
 
 func queueServesInOrderOfArrival(s *site) {
-	const size = 12
+	const queueSize = 12
 	release := make(chan struct{})
-	arrivals := make(chan string, 2*size)
-	p := s.pod(func(w http.ResponseWriter, r *http.Request) {
+	arrivals := make(chan string, 2*queueSize)
+	backendPod := s.startPod(func(w http.ResponseWriter, r *http.Request) {
 		arrivals <- r.URL.Path
 		s.respondAfter(release)(w, r)
 	})
-	s.serve(limit(1, size), p)
-	clients := s.clients(size + 4)
+	s.routeToPods(limitAnnotations(1, queueSize), backendPod)
+	clients := s.clientsAcrossWorkers(queueSize + 4)
 	// The first request reaches the pod, the next ones fill the queue, and the last three are rejected.
-	admitted := clients[:size+1]
+	admitted := clients[:queueSize+1]
 	for i, c := range admitted {
 		c.send(fmt.Sprint("/", i))
-		s.awaitRequests(p, 1)
-		s.await("queued", i)
+		s.awaitRequests(backendPod, 1)
+		s.awaitUpstreamStat("queued", i)
 	}
-	for _, c := range clients[size+1:] {
-		s.expect("a request beyond the queue", c.get("/"), 503)
+	for _, c := range clients[queueSize+1:] {
+		s.expectEqual("a request beyond the queue", c.get("/"), 503)
 	}
 	close(release)
 	for i, c := range admitted {
-		if status := c.status(); status != 200 {
+		if status := c.readStatus(); status != 200 {
 			s.t.Fatalf("request %d got %d", i, status)
 		}
 		if path := <-arrivals; path != fmt.Sprint("/", i) {
@@ -49,106 +49,106 @@ func queueServesInOrderOfArrival(s *site) {
 
 func queueServesEverybodyUnderLoad(s *site) {
 	release := make(chan struct{})
-	p := s.pod(s.respondAfter(release))
-	s.serve(limit(4, 200), p)
-	var all sync.WaitGroup
-	defer all.Wait()
-	for _, c := range s.clients(32) {
-		all.Go(func() {
+	backendPod := s.startPod(s.respondAfter(release))
+	s.routeToPods(limitAnnotations(4, 200), backendPod)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, c := range s.clientsAcrossWorkers(32) {
+		wg.Go(func() {
 			for range 10 {
-				s.expect("a queued request", c.get("/"), 200)
+				s.expectEqual("a queued request", c.get("/"), 200)
 			}
 		})
 	}
-	s.awaitRequests(p, 4)
-	s.await("queued", 28)
+	s.awaitRequests(backendPod, 4)
+	s.awaitUpstreamStat("queued", 28)
 	close(release)
-	all.Wait()
-	s.expect("requests at the pod at once", int(p.peak.Load()), 4)
+	wg.Wait()
+	s.expectEqual("requests at the pod at once", int(backendPod.peak.Load()), 4)
 }
 
 // abortedRequestsStillCount disconnects two clients whose requests are at the pod, and one whose request is queued. The queued request
 // is dropped. The other two keep counting against the limit, because the pod is still working on them.
 func abortedRequestsStillCount(s *site) {
 	release := make(chan struct{})
-	p := s.pod(s.respondAfter(release))
+	backendPod := s.startPod(s.respondAfter(release))
 	s.ingressAnnotations = streamUploads
-	s.serve(limit(2, 10), p)
-	clients := s.clients(4)
+	s.routeToPods(limitAnnotations(2, 10), backendPod)
+	clients := s.clientsAcrossWorkers(4)
 	clients[0].send("/")
 	clients[1].send("/", "Content-Length: 4")
-	s.awaitRequests(p, 2)
+	s.awaitRequests(backendPod, 2)
 	_, _ = io.WriteString(clients[1], "body")
 	clients[2].send("/")
 	clients[3].send("/")
-	s.await("queued", 2)
+	s.awaitUpstreamStat("queued", 2)
 	for _, c := range clients[:3] {
 		_ = c.Close()
 	}
-	s.await("queued", 1)
-	s.expect("requests in flight", s.count("inFlight"), 2)
+	s.awaitUpstreamStat("queued", 1)
+	s.expectEqual("requests in flight", s.upstreamStat("inFlight"), 2)
 	close(release)
-	s.expect("the client that waited", clients[3].status(), 200)
-	s.expect("requests at the pod", int(p.requests.Load()), 3)
-	s.expect("requests at the pod at once", int(p.peak.Load()), 2)
+	s.expectEqual("the client that waited", clients[3].readStatus(), 200)
+	s.expectEqual("requests at the pod", int(backendPod.requests.Load()), 3)
+	s.expectEqual("requests at the pod at once", int(backendPod.peak.Load()), 2)
 }
 
 // abortedStreamFreesItsCapacity checks that a request stops counting if its client has left and the pod has started the response.
 func abortedStreamFreesItsCapacity(s *site) {
-	p := s.pod(func(w http.ResponseWriter, r *http.Request) {
+	backendPod := s.startPod(func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
 		s.hang(w, r)
 	})
 	s.ingressAnnotations = waitAnHour
-	s.serve(limit(1, 1), p)
-	c := s.client()
+	s.routeToPods(limitAnnotations(1, 1), backendPod)
+	c := s.newClient()
 	c.send("/")
-	s.awaitRequests(p, 1)
+	s.awaitRequests(backendPod, 1)
 	_ = c.Close()
-	s.await("inFlight", 0)
+	s.awaitUpstreamStat("inFlight", 0)
 }
 
 // idleConnectionsStayWithinTheLimit checks that keepalive connections do not exceed a pod's concurrency limit. If the limit is too low
 // for each worker to keep a connection, the proxy sends "Connection: close".
 func idleConnectionsStayWithinTheLimit(s *site) {
-	small := s.pod(func(_ http.ResponseWriter, r *http.Request) {
+	lowLimitPod := s.startPod(func(_ http.ResponseWriter, r *http.Request) {
 		if r.Close != (s.workers > 1) {
 			s.t.Errorf("the request has Connection: %q", r.Header.Get("Connection"))
 		}
 	})
-	s.serve(limit(4, 10), small)
-	clients := s.clients(16)
+	s.routeToPods(limitAnnotations(4, 10), lowLimitPod)
+	clients := s.clientsAcrossWorkers(16)
 	for _, c := range clients {
-		s.expect("a request", c.get("/"), 200)
+		s.expectEqual("a request", c.get("/"), 200)
 	}
-	product.Until(s.t, "at most 4 connections are open", func() bool { return small.connections.Load() <= 4 })
+	product.Until(s.t, "at most 4 connections are open", func() bool { return lowLimitPod.connections.Load() <= 4 })
 
-	large := s.pod(respond)
-	s.serve(limit(100, 10), large)
+	highLimitPod := s.startPod(respondOK)
+	s.routeToPods(limitAnnotations(100, 10), highLimitPod)
 	for range 5 {
-		s.expect("a request", clients[0].get("/"), 200)
+		s.expectEqual("a request", clients[0].get("/"), 200)
 	}
-	s.expect("keepalive connections under a high limit", int(large.connections.Load()), 1)
+	s.expectEqual("keepalive connections under a high limit", int(highLimitPod.connections.Load()), 1)
 }
 
 // surplusIdleConnectionsAreClosed checks that all workers together keep only one idle connection to each pod, and that requests still
 // succeed afterwards.
-func hostKeepsOneUnusedConnectionForEachPod(s *site) {
-	first := s.pod(respond)
-	second := s.pod(respond)
-	s.serve("", first, second)
-	clients := s.clients(16)
+func surplusIdleConnectionsAreClosed(s *site) {
+	first := s.startPod(respondOK)
+	second := s.startPod(respondOK)
+	s.routeToPods("", first, second)
+	clients := s.clientsAcrossWorkers(16)
 	useBothPods := func() {
 		for _, c := range clients {
-			s.expect("a request", c.get("/"), 200)
-			s.expect("a request", c.get("/"), 200)
+			s.expectEqual("a request", c.get("/"), 200)
+			s.expectEqual("a request", c.get("/"), 200)
 		}
 	}
 	useBothPods()
 	product.Until(s.t, "each pod has one connection left", func() bool {
 		return first.connections.Load() == 1 && second.connections.Load() == 1
 	})
-	clients = s.clients(16)
+	clients = s.clientsAcrossWorkers(16)
 	useBothPods()
 }
 
@@ -156,13 +156,13 @@ func hostKeepsOneUnusedConnectionForEachPod(s *site) {
 // test reloads nginx eight times with 40 workers, and keeps the old workers alive with open WebSockets.
 func TestLimitsHoldAfterEightReloads(t *testing.T) {
 	g := startGateway(t, 40, "")
-	g.loadProfiles(t) // a ninth reload would end the oldest workers
-	sockets := g.site(t, "sockets")
+	g.preloadNginxSettings(t) // a ninth reload would end the oldest workers
+	sockets := g.newSite(t, "sockets")
 	sockets.ingressAnnotations = waitAnHour
-	sockets.serve("", sockets.pod(acceptWebSocket))
+	sockets.routeToPods("", sockets.startPod(acceptWebSocket))
 	for range 8 {
-		for _, c := range sockets.clients(3 * g.workers / 2) {
-			sockets.expect("a WebSocket", c.openWebSocket(), 101)
+		for _, c := range sockets.clientsAcrossWorkers(3 * g.workers / 2) {
+			sockets.expectEqual("a WebSocket", c.openWebSocket(), 101)
 		}
 		g.reload(t)
 	}
@@ -171,8 +171,8 @@ func TestLimitsHoldAfterEightReloads(t *testing.T) {
 	if running <= 256 {
 		t.Fatal("too few old workers have a WebSocket")
 	}
-	queueServesEverybodyUnderLoad(g.site(t, "load"))
-	queueServesInOrderOfArrival(g.site(t, "order"))
-	onlyFailuresInARowEject(g.site(t, "failures"))
-	retryBudgetIsShared(g.site(t, "retries"))
+	queueServesEverybodyUnderLoad(g.newSite(t, "load"))
+	queueServesInOrderOfArrival(g.newSite(t, "order"))
+	onlyFailuresInARowEject(g.newSite(t, "failures"))
+	retryBudgetIsShared(g.newSite(t, "retries"))
 }

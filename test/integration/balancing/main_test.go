@@ -22,10 +22,10 @@ func TestBalancing(t *testing.T) {
 		"aborts":           abortedRequestsStillCount,
 		"aborted-stream":   abortedStreamFreesItsCapacity,
 		"idle-connections": idleConnectionsStayWithinTheLimit,
-		"idle-surplus":     hostKeepsOneUnusedConnectionForEachPod,
+		"idle-surplus":     surplusIdleConnectionsAreClosed,
 		"failures":         onlyFailuresInARowEject,
 		"retries":          retryBudgetIsShared,
-		"slow-start":       slowStartHoldsForAnUnusedUpstream,
+		"slow-start":       slowStartAppliesToUnusedUpstream,
 		"hung-waiting":     func(s *site) { hungPodIsEjected(s, false) },
 		"hung-aborting":    func(s *site) { hungPodIsEjected(s, true) },
 		"long-polls":       longPollsAndAbortsEjectNobody,
@@ -36,15 +36,15 @@ func TestBalancing(t *testing.T) {
 		t.Run(fmt.Sprint(workers, "-workers"), func(t *testing.T) {
 			g := startGateway(t, workers, "upstreamKeepAlive: {timeout: 60s}") // some scenarios count idle connections
 			// The scenarios share one gateway, and an nginx reload would close their connections. So apply all settings that need a reload first.
-			g.loadProfiles(t)
+			g.preloadNginxSettings(t)
 			reloads := g.Status(t).Reloads
-			var all sync.WaitGroup // the scenarios mostly wait, so they all run at once
+			var wg sync.WaitGroup // the scenarios mostly wait, so they all run at once
 			for name, scenario := range scenarios {
-				all.Go(func() {
-					t.Run(name, func(t *testing.T) { scenario(g.site(t, name)) })
+				wg.Go(func() {
+					t.Run(name, func(t *testing.T) { scenario(g.newSite(t, name)) })
 				})
 			}
-			all.Wait()
+			wg.Wait()
 			if now := g.Settle(t).Reloads; !maps.Equal(now, reloads) {
 				t.Errorf("a reload closed the connections of other scenarios (%v, then %v): add its cause to preloadNginxSettings", reloads, now)
 			}

@@ -18,26 +18,26 @@ import (
 func TestHungPodsOfOtherProtocols(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, 2, "")
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, protocol := range []string{"HTTPS", "GRPC", "GRPCS", "FCGI"} {
-		all.Go(func() {
+		wg.Go(func() {
 			t.Run(protocol, func(t *testing.T) {
 				hung := listen(t) // the kernel accepts its connections, and nobody reads them
 				healthy := listen(t)
 				go serveProtocol(healthy, protocol, product.Issue(t, nil, "pod", "pod.test"))
-				s := g.site(t, fmt.Sprint("protocol-", i))
+				s := g.newSite(t, fmt.Sprint("protocol-", i))
 				s.ingressAnnotations = "nginx.ingress.kubernetes.io/backend-protocol: " + protocol
-				s.serve("", &pod{address: hung.Addr().String()}, &pod{address: healthy.Addr().String()})
+				s.routeToPods("", &pod{address: hung.Addr().String()}, &pod{address: healthy.Addr().String()})
 				product.Mentions(t, fmt.Sprintf("endpoint %s of %s/web/80 does not respond", hung.Addr(), s.name), func() string {
-					c, _ := s.try("/")
+					c, _ := s.getWithShortTimeout("/")
 					_ = c.Close()
 					return product.ErrorLogs(g.Dir)
 				})
-				s.expect("ejections", s.count("ejections"), 1)
+				s.expectEqual("ejections", s.upstreamStat("ejections"), 1)
 			})
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }
 
 func listen(t *testing.T) net.Listener {
@@ -49,7 +49,7 @@ func listen(t *testing.T) net.Listener {
 
 // serveProtocol serves empty responses in the given backend protocol until the listener is closed.
 func serveProtocol(listener net.Listener, protocol string, certificate *tls.Certificate) {
-	server := &http.Server{Handler: http.HandlerFunc(respond), TLSConfig: &tls.Config{Certificates: []tls.Certificate{*certificate}}}
+	server := &http.Server{Handler: http.HandlerFunc(respondOK), TLSConfig: &tls.Config{Certificates: []tls.Certificate{*certificate}}}
 	switch protocol {
 	case "FCGI":
 		_ = fcgi.Serve(listener, server.Handler)
@@ -66,48 +66,48 @@ func serveProtocol(listener net.Listener, protocol string, certificate *tls.Cert
 // timeout still applies to other responses, and to event streams on an Ingress.
 func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
 	t.Parallel()
-	s := startGateway(t, 2, "upstreams: {allowLoopback: true, readTimeout: 4s}").site(t, "events")
-	next := make(chan struct{}, 2)
+	s := startGateway(t, 2, "upstreams: {allowLoopback: true, readTimeout: 4s}").newSite(t, "events")
+	sendEvent := make(chan struct{}, 2)
 	// The query string selects the content type. /stream sends an event for each signal on sendEvent; other paths send only headers.
-	p := s.pod(func(w http.ResponseWriter, r *http.Request) {
+	backendPod := s.startPod(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/"+r.URL.RawQuery+"; charset=utf-8")
 		_ = http.NewResponseController(w).Flush()
 		if r.URL.Path != "/stream" {
 			s.hang(w, r)
 			return
 		}
-		for range cap(next) {
-			s.respondAfter(next)(w, r)
+		for range cap(sendEvent) {
+			s.respondAfter(sendEvent)(w, r)
 			_, _ = io.WriteString(w, "data: x\n\n")
 			_ = http.NewResponseController(w).Flush()
 		}
 	})
 	_, port, _ := net.SplitHostPort(s.HTTP)
-	const header = "{apiVersion: gateway.networking.k8s.io/v1, "
+	const gatewayAPIPrefix = "{apiVersion: gateway.networking.k8s.io/v1, "
 	s.Write("route.yaml",
-		header+"kind: GatewayClass, metadata: {name: edge}, spec: {controllerName: headgate.io/ingress}}",
-		header+`kind: Gateway, metadata: {name: edge, namespace: events},
+		gatewayAPIPrefix+"kind: GatewayClass, metadata: {name: edge}, spec: {controllerName: headgate.io/ingress}}",
+		gatewayAPIPrefix+`kind: Gateway, metadata: {name: edge, namespace: events},
  spec: {gatewayClassName: edge, listeners: [{name: http, protocol: HTTP, hostname: route.test, port: `+port+`}]}}`,
-		header+`kind: HTTPRoute, metadata: {name: web, namespace: events},
+		gatewayAPIPrefix+`kind: HTTPRoute, metadata: {name: web, namespace: events},
  spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
-	s.serve("", p)
-	open := func(host, path string) *client {
-		before := p.requests.Load()
-		c := s.client()
+	s.routeToPods("", backendPod)
+	startRequest := func(host, path string) *client {
+		before := backendPod.requests.Load()
+		c := s.newClient()
 		c.host = host
 		c.send(path, "Accept: text/event-stream")
-		s.awaitRequests(p, int(before)+1)
+		s.awaitRequests(backendPod, int(before)+1)
 		return c
 	}
 
 	// Before each event, wait until the proxy aborts another idle response (status 0). That response started later than the stream's
 	// pause, so the stream has then been idle for longer than the read timeout.
-	stream := open("route.test", "/stream?event-stream")
-	s.expect("another silent response", open("route.test", "/?plain").status(), 0)
+	stream := startRequest("route.test", "/stream?event-stream")
+	s.expectEqual("another silent response", startRequest("route.test", "/?plain").readStatus(), 0)
 	s.reload(t)
-	next <- struct{}{}
-	s.expect("a silent event stream of an Ingress", open("events.test", "/?event-stream").status(), 0)
-	next <- struct{}{}
+	sendEvent <- struct{}{}
+	s.expectEqual("a silent event stream of an Ingress", startRequest("events.test", "/?event-stream").readStatus(), 0)
+	sendEvent <- struct{}{}
 	if status, body := stream.receive(); status != 200 || body != "data: x\n\ndata: x\n\n" {
 		t.Errorf("the event stream: %d %q", status, body)
 	}

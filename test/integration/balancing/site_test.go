@@ -47,16 +47,16 @@ func startGateway(t *testing.T, workers int, settings string) *gateway {
 
 // preloadNginxSettings adds a route for each annotation and policy that can need an nginx reload at its first use. Scenarios that use
 // them later then cause no reload, which would close the connections of other scenarios.
-func (g *gateway) loadProfiles(t *testing.T) {
+func (g *gateway) preloadNginxSettings(t *testing.T) {
 	profiles := map[string]string{"retry-profile": retryOn503, "upload-profile": streamUploads, "slow-profile": waitAnHour}
 	for name, annotations := range profiles {
-		s := g.site(t, name)
+		s := g.newSite(t, name)
 		s.ingressAnnotations = annotations
-		s.write("", s.pod(respond))
+		s.writeManifests("", s.startPod(respondOK))
 	}
-	guarded := g.site(t, "breaker-profile")
-	guarded.addBreaker()
-	guarded.serve(limit(1, 1), guarded.pod(respond))
+	breakerSite := g.newSite(t, "breaker-profile")
+	breakerSite.addBreaker()
+	breakerSite.routeToPods(limitAnnotations(1, 1), breakerSite.startPod(respondOK))
 }
 
 // reload forces an nginx reload, and so a new generation of workers, by changing an unimportant setting.
@@ -76,16 +76,18 @@ type site struct {
 	ingressAnnotations string
 }
 
-func (g *gateway) site(t *testing.T, name string) *site { return &site{gateway: g, t: t, name: name} }
+func (g *gateway) newSite(t *testing.T, name string) *site {
+	return &site{gateway: g, t: t, name: name}
+}
 
 // routeToPods routes the site's hostname to the pods, through a Service with these annotations. It waits until the proxy serves the route.
-func (s *site) serve(annotations string, pods ...*pod) {
-	s.write(annotations, pods...)
+func (s *site) routeToPods(annotations string, pods ...*pod) {
+	s.writeManifests(annotations, pods...)
 	s.Settle(s.t)
 }
 
 // writeManifests is like routeToPods, but does not wait.
-func (s *site) write(annotations string, pods ...*pod) {
+func (s *site) writeManifests(annotations string, pods ...*pod) {
 	service := product.Service{Name: "web", Namespace: s.name, Annotations: annotations}
 	documents := []string{service.At(), fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {name: web, namespace: %[1]s, annotations: {%[2]s}}, spec: {ingressClassName: edge, rules: [{host: %[1]s.test,
@@ -104,7 +106,7 @@ func (s *site) addBreaker() {
 }
 
 // queryControlSocket returns the response body for a path of the proxy's control API.
-func (s *site) control(path string) string {
+func (s *site) queryControlSocket(path string) string {
 	c := s.connect("unix", s.RuntimeDir+"/proxy/control.sock")
 	defer c.Close()
 	c.send(path)
@@ -114,8 +116,8 @@ func (s *site) control(path string) string {
 
 // upstreamStat returns a statistic of the site's Service, such as "queued" or "ejections". It sums all occurrences of that field in
 // the proxy's JSON report.
-func (s *site) count(field string) (sum int) {
-	report := s.control("/v1/peers?upstream=" + s.name + "/web/80")
+func (s *site) upstreamStat(field string) (sum int) {
+	report := s.queryControlSocket("/v1/peers?upstream=" + s.name + "/web/80")
 	parts := strings.Split(report, `"`+field+`":`)
 	if len(parts) == 1 {
 		s.t.Fatalf("no %s in %s", field, report)
@@ -128,15 +130,15 @@ func (s *site) count(field string) (sum int) {
 	return sum
 }
 
-func (s *site) await(field string, want int) {
+func (s *site) awaitUpstreamStat(field string, want int) {
 	s.t.Helper()
-	product.Until(s.t, fmt.Sprint(field, " is ", want), func() bool { return s.count(field) == want })
+	product.Until(s.t, fmt.Sprint(field, " is ", want), func() bool { return s.upstreamStat(field) == want })
 }
 
-func (s *site) expect(what string, got, want int) {
+func (s *site) expectEqual(description string, got, want int) {
 	s.t.Helper()
 	if got != want {
-		s.t.Errorf("%s: got %d, want %d", what, got, want)
+		s.t.Errorf("%s: got %d, want %d", description, got, want)
 	}
 }
 
@@ -155,18 +157,18 @@ func (s *site) connect(network, address string) *client {
 	return &client{Conn: conn, reader: bufio.NewReader(conn), host: s.name + ".test"}
 }
 
-func (s *site) client() *client { return s.connect("tcp", s.HTTP) }
+func (s *site) newClient() *client { return s.connect("tcp", s.HTTP) }
 
 // clientsAcrossWorkers opens n connections, each to a different nginx worker if there are enough workers. Workers take turns at
 // accepting, so it keeps one connection out of every acceptsPerTurn.
-func (s *site) clients(n int) []*client {
+func (s *site) clientsAcrossWorkers(n int) []*client {
 	s.dialing.Lock()
 	defer s.dialing.Unlock()
 	var list []*client
 	for i := 1; len(list) < n; i++ {
-		c := s.client()
-		stranger := client{Conn: c.Conn, reader: c.reader, host: "unknown.test"}
-		stranger.get("/") // waits until a worker has accepted the connection
+		c := s.newClient()
+		unrouted := client{Conn: c.Conn, reader: c.reader, host: "unknown.test"}
+		unrouted.get("/") // waits until a worker has accepted the connection
 		if s.workers == 1 || i%acceptsPerTurn == 0 {
 			list = append(list, c)
 		} else {
@@ -195,19 +197,19 @@ func (c *client) receive() (status int, body string) {
 	return response.StatusCode, string(text)
 }
 
-func (c *client) status() int {
+func (c *client) readStatus() int {
 	status, _ := c.receive()
 	return status
 }
 
 func (c *client) get(path string) int {
 	c.send(path)
-	return c.status()
+	return c.readStatus()
 }
 
 func (c *client) openWebSocket() int {
 	c.send("/", "Upgrade: websocket", "Connection: upgrade")
-	return c.status()
+	return c.readStatus()
 }
 
 // pod is a backend that counts requests and connections. peak is the highest value of inFlight. The pod responds to the proxy's
@@ -218,7 +220,7 @@ type pod struct {
 	ignoresProbes                                 atomic.Bool
 }
 
-func (s *site) pod(handler http.HandlerFunc) *pod {
+func (s *site) startPod(handler http.HandlerFunc) *pod {
 	p := &pod{}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.UserAgent() == "headgate-probe" {
@@ -255,7 +257,7 @@ func (s *site) awaitRequests(p *pod, n int) {
 	product.Until(s.t, fmt.Sprint("the pod has got ", n, " requests"), func() bool { return int(p.requests.Load()) >= n })
 }
 
-func respond(http.ResponseWriter, *http.Request) {}
+func respondOK(http.ResponseWriter, *http.Request) {}
 
 // hang sends nothing until the proxy closes the connection.
 func (s *site) hang(_ http.ResponseWriter, r *http.Request) {

@@ -31,7 +31,7 @@ func secretManifest(name string, c *tls.Certificate) string {
 		name, product.CertificatePEM(c), product.KeyPEM(c))
 }
 
-const objects = `
+const ingressManifest = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -53,7 +53,7 @@ spec:
 
 // encodingsOf returns the forms in which a secret could leak into a file: plain, base64, hex, with escaped newlines, or as a single
 // PEM line.
-func forms(secret []byte) []string {
+func encodingsOf(secret []byte) []string {
 	text := string(secret)
 	list := []string{
 		text, base64.StdEncoding.EncodeToString(secret), base64.RawURLEncoding.EncodeToString(secret), hex.EncodeToString(secret),
@@ -67,14 +67,14 @@ func forms(secret []byte) []string {
 	return list
 }
 
-func TestNoSecretOfAWholeGatewayIsInItsBundle(t *testing.T) {
+func TestSupportBundleContainsNoSecrets(t *testing.T) {
 	selfSigned := func(name string) *tls.Certificate {
 		return product.Sign(t, nil, nil, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: true})
 	}
 	server, client, secret := selfSigned("shop.test"), selfSigned("client"), gossip.NewSecret()
 	g := product.NewGateway(t, "")
 	g.Write("objects.yaml", secretManifest("tls", server), secretManifest("to-peers", client),
-		objects+product.Service{Name: "web", Namespace: "shop", Port: 443}.At(product.FreeAddress(t)))
+		ingressManifest+product.Service{Name: "web", Namespace: "shop", Port: 443}.At(product.FreeAddress(t)))
 	product.Replace(t, g.Path("gossip.key"), secret.Reveal()+"\n")
 	g.Configure(fmt.Sprintf(`
 proxy: {mode: managed, workerProcesses: 1, workerConnections: 256}
@@ -87,20 +87,20 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 	g.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
 
 	const token, password = "token-in-a-query-1", "cGFzc3dvcmQtb2YtYS1jbGllbnQ="
-	request(t, g.HTTP, token, password)
+	sendFailingRequest(t, g.HTTP, token, password)
 	defaultKey, err := os.ReadFile(g.Path("state/default.key"))
 	product.Must(t, err)
-	files := bundle(t, g)
-	for what, secret := range map[string][]byte{
+	files := createSupportBundle(t, g)
+	for description, secret := range map[string][]byte{
 		"key of a TLS Secret": product.KeyPEM(server), "key of a TLS Secret, DER": product.KeyDER(server),
 		"key for peers": product.KeyPEM(client), "key for peers, DER": product.KeyDER(client),
 		"default key": defaultKey, "gossip secret": []byte(secret.Reveal()), "token in a query": []byte(token), "password of a client": []byte(password),
 		"argument of a program": []byte("notify-password-xyz"), "comment": []byte("hunter2-in-a-comment"),
 	} {
 		for name, text := range files {
-			for _, form := range forms(secret) {
+			for _, form := range encodingsOf(secret) {
 				if strings.Contains(text, form) {
-					t.Errorf("%s holds the %s", name, what)
+					t.Errorf("%s holds the %s", name, description)
 				}
 			}
 		}
@@ -119,27 +119,27 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 }
 
 // sendFailingRequest sends credentials to a route whose endpoint is down. That makes nginx write the request line to its error log.
-func request(t *testing.T, to, token, password string) {
+func sendFailingRequest(t *testing.T, proxyAddress, token, password string) {
 	t.Helper()
-	got := httpclient.To(to).Get(t.Context(), "http://shop.test/cart?token="+token, "Authorization: Basic "+password)
+	got := httpclient.To(proxyAddress).Get(t.Context(), "http://shop.test/cart?token="+token, "Authorization: Basic "+password)
 	if err := got.Expect(http.StatusBadGateway); err != nil {
 		t.Error(err)
 	}
 }
 
 // createSupportBundle runs `headgate support-bundle`, and returns the contents of the archive's files by name.
-func bundle(t *testing.T, g *product.Gateway) map[string]string {
+func createSupportBundle(t *testing.T, g *product.Gateway) map[string]string {
 	t.Helper()
-	out := g.Path("bundle.tar.gz")
-	said, err := g.Command("support-bundle", "--out", out).CombinedOutput()
+	archivePath := g.Path("bundle.tar.gz")
+	output, err := g.Command("support-bundle", "--out", archivePath).CombinedOutput()
 	if err != nil {
-		t.Fatalf("support-bundle: %v\n%s", err, said)
+		t.Fatalf("support-bundle: %v\n%s", err, output)
 	}
-	info, err := os.Stat(out)
+	info, err := os.Stat(archivePath)
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the bundle: %v, %v", info, err)
 	}
-	f, err := os.Open(out) //nolint:gosec // the test chose this path
+	f, err := os.Open(archivePath) //nolint:gosec // the test chose this path
 	product.Must(t, err)
 	defer func() { _ = f.Close() }()
 	zipped, err := gzip.NewReader(f)

@@ -32,7 +32,7 @@ var update = flag.Bool("update", false, "rewrite the expected output within the 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.RacedHeadgate)) }
 
 func TestScripts(t *testing.T) {
-	product.LookAt(t)
+	product.DependOnSources(t)
 	bin := t.TempDir()
 	product.Install(t, bin)
 	testscript.Run(t, testscript.Params{
@@ -45,18 +45,18 @@ func TestScripts(t *testing.T) {
 			env.Setenv("GORACE", os.Getenv("GORACE"))
 			env.Setenv("NGINX_BINARY", product.Proxy())
 			env.Vars = append(env.Vars, product.ProxyVariables()...)
-			env.Defer(func() { endProcesses(t, env.WorkDir) })
+			env.Defer(func() { stopLeftoverProcesses(t, env.WorkDir) })
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"port":    port(t),
-			"fetch":   fetch,
-			"until":   until,
-			"save":    save,
-			"same":    same,
-			"code":    exitCode,
-			"signal":  signalPID,
-			"replace": replace,
+			"port":    portCommand(t),
+			"fetch":   fetchCommand,
+			"until":   untilCommand,
+			"save":    saveCommand,
+			"same":    sameCommand,
+			"code":    exitCodeCommand,
+			"signal":  signalCommand,
+			"replace": replaceCommand,
 		},
 		Condition: func(cond string) (bool, error) {
 			if cond == "nginx" {
@@ -72,9 +72,9 @@ func TestScripts(t *testing.T) {
 }
 
 // portCommand returns the script command "port NAME...", which sets each variable to a free port of 127.0.0.1.
-func port(t *testing.T) func(*testscript.TestScript, bool, []string) {
-	return func(ts *testscript.TestScript, neg bool, args []string) {
-		if neg || len(args) == 0 {
+func portCommand(t *testing.T) func(*testscript.TestScript, bool, []string) {
+	return func(ts *testscript.TestScript, negated bool, args []string) {
+		if negated || len(args) == 0 {
 			ts.Fatalf("usage: port NAME...")
 		}
 		for _, name := range args {
@@ -87,22 +87,22 @@ func port(t *testing.T) func(*testscript.TestScript, bool, []string) {
 
 // fetchCommand implements "fetch [-until] STATUS URL [PATTERN]". It sends the request to 127.0.0.1, whatever the URL's host is. The
 // response must have the status, and its headers or body must match the pattern. With -until, it retries until they do.
-func fetch(ts *testscript.TestScript, neg bool, args []string) {
-	again := len(args) > 0 && args[0] == "-until"
-	if again {
+func fetchCommand(ts *testscript.TestScript, negated bool, args []string) {
+	retry := len(args) > 0 && args[0] == "-until"
+	if retry {
 		args = args[1:]
 	}
-	if neg || len(args) < 2 || len(args) > 3 {
+	if negated || len(args) < 2 || len(args) > 3 {
 		ts.Fatalf("usage: fetch [-until] STATUS URL [PATTERN]")
 	}
 	pattern := regexp.MustCompile(strings.Join(args[2:], ""))
 	var got string
-	fits := func() bool {
+	responseMatches := func() bool {
 		var status int
-		status, got = request(args[1])
+		status, got = dumpResponse(args[1])
 		return strconv.Itoa(status) == args[0] && pattern.MatchString(got)
 	}
-	if fits() || again && poll(fits) {
+	if responseMatches() || retry && poll(responseMatches) {
 		ts.Logf("%s: %s", args[1], args[0])
 		return
 	}
@@ -111,9 +111,9 @@ func fetch(ts *testscript.TestScript, neg bool, args []string) {
 
 // dumpResponse requests a URL, and returns the status and the whole response as text. If the request fails, it returns 0 and the error
 // message.
-func request(to string) (int, string) {
+func dumpResponse(url string) (int, string) {
 	client := httpclient.Client{HTTP: "127.0.0.1", HTTPS: "127.0.0.1", Gzip: true, Timeout: 5 * time.Second}
-	got := client.Get(context.Background(), to)
+	got := client.Get(context.Background(), url)
 	if got.Err != nil {
 		return 0, got.Err.Error()
 	}
@@ -139,14 +139,14 @@ func poll(ok func() bool) bool {
 
 // untilCommand implements "until PATTERN COMMAND...". It repeats the command until its stdout or stderr matches, and ignores the exit
 // code.
-func until(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 2 {
+func untilCommand(ts *testscript.TestScript, negated bool, args []string) {
+	if negated || len(args) < 2 {
 		ts.Fatalf("usage: until PATTERN COMMAND...")
 	}
 	pattern := regexp.MustCompile("(?m)" + args[0])
 	var out []byte
 	if !poll(func() bool {
-		out, _ = command(ts, args[1:]).CombinedOutput()
+		out, _ = newScriptProcess(ts, args[1:]).CombinedOutput()
 		return pattern.Match(out)
 	}) {
 		ts.Fatalf("%q never said %q; last:\n%s", args[1:], args[0], out)
@@ -154,7 +154,7 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // newScriptProcess prepares a command that is looked up in the script's PATH and runs in the script's working directory.
-func command(ts *testscript.TestScript, args []string) *exec.Cmd {
+func newScriptProcess(ts *testscript.TestScript, args []string) *exec.Cmd {
 	path := args[0]
 	for dir := range strings.SplitSeq(ts.Getenv("PATH"), string(os.PathListSeparator)) {
 		if _, err := os.Stat(filepath.Join(dir, args[0])); err == nil {
@@ -169,11 +169,11 @@ func command(ts *testscript.TestScript, args []string) *exec.Cmd {
 
 // saveCommand implements "save NAME PATTERN COMMAND...". It matches the command's output, and stores the first capture group in the
 // variable.
-func save(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 3 {
+func saveCommand(ts *testscript.TestScript, negated bool, args []string) {
+	if negated || len(args) < 3 {
 		ts.Fatalf("usage: save NAME PATTERN COMMAND...")
 	}
-	out, _ := command(ts, args[2:]).CombinedOutput()
+	out, _ := newScriptProcess(ts, args[2:]).CombinedOutput()
 	found := regexp.MustCompile("(?m)" + args[1]).FindSubmatch(out)
 	if len(found) < 2 {
 		ts.Fatalf("%q does not say %q:\n%s", args[2:], args[1], out)
@@ -182,21 +182,21 @@ func save(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // sameCommand implements "same A B", which requires two values to be equal. "! same A B" requires them to differ.
-func same(ts *testscript.TestScript, neg bool, args []string) {
+func sameCommand(ts *testscript.TestScript, negated bool, args []string) {
 	if len(args) != 2 {
 		ts.Fatalf("usage: same A B")
 	}
-	if (args[0] == args[1]) == neg {
+	if (args[0] == args[1]) == negated {
 		ts.Fatalf("%q and %q", args[0], args[1])
 	}
 }
 
 // exitCodeCommand implements "code N COMMAND...", which runs the command and expects exit code N.
-func exitCode(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 2 {
+func exitCodeCommand(ts *testscript.TestScript, negated bool, args []string) {
+	if negated || len(args) < 2 {
 		ts.Fatalf("usage: code N COMMAND...")
 	}
-	cmd := command(ts, args[1:])
+	cmd := newScriptProcess(ts, args[1:])
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		ts.Fatalf("run %q: %v", args[1:], err)
@@ -207,8 +207,8 @@ func exitCode(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // replaceCommand implements "replace FILE OLD NEW". Like an editor, it writes a new file and renames it over the old one.
-func replace(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 3 {
+func replaceCommand(ts *testscript.TestScript, negated bool, args []string) {
+	if negated || len(args) != 3 {
 		ts.Fatalf("usage: replace FILE OLD NEW")
 	}
 	path := ts.MkAbs(args[0])
@@ -221,9 +221,9 @@ func replace(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // signalCommand implements "signal NAME PID", which sends a signal to a process that the script has started.
-func signalPID(ts *testscript.TestScript, neg bool, args []string) {
+func signalCommand(ts *testscript.TestScript, negated bool, args []string) {
 	numbers := map[string]syscall.Signal{"KILL": syscall.SIGKILL, "TERM": syscall.SIGTERM, "INT": syscall.SIGINT, "HUP": syscall.SIGHUP}
-	if neg || len(args) != 2 || numbers[args[0]] == 0 {
+	if negated || len(args) != 2 || numbers[args[0]] == 0 {
 		ts.Fatalf("usage: signal KILL|TERM|INT|HUP PID")
 	}
 	pid, err := strconv.Atoi(args[1])
@@ -235,7 +235,7 @@ func signalPID(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // processesUsingDir returns, by PID, the command lines of the processes that run in dir or have dir in their arguments.
-func processes(dir string) map[int]string {
+func processesUsingDir(dir string) map[int]string {
 	found := map[int]string{}
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, proc := range all {
@@ -256,11 +256,11 @@ func processes(dir string) map[int]string {
 
 // stopLeftoverProcesses terminates the processes that a failed script left behind. It stops headgate daemons first, because they would
 // restart nginx.
-func endProcesses(t *testing.T, dir string) {
-	end := func(daemons bool) bool {
+func stopLeftoverProcesses(t *testing.T, dir string) {
+	terminate := func(daemons bool) bool {
 		return poll(func() bool {
 			left := 0
-			for pid, line := range processes(dir) {
+			for pid, line := range processesUsingDir(dir) {
 				if strings.Contains(line, "headgate run") == daemons {
 					_ = syscall.Kill(pid, syscall.SIGTERM)
 					left++
@@ -269,7 +269,7 @@ func endProcesses(t *testing.T, dir string) {
 			return left == 0
 		})
 	}
-	if !end(true) || !end(false) {
-		t.Errorf("processes do not end: %v", processes(dir))
+	if !terminate(true) || !terminate(false) {
+		t.Errorf("processes do not end: %v", processesUsingDir(dir))
 	}
 }

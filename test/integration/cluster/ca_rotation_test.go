@@ -27,13 +27,13 @@ type rotatingServer struct {
 	certificate atomic.Pointer[tls.Certificate]
 }
 
-func newRotatingServer(t *testing.T, c *apiserver.Cluster) *rotatingServer {
+func newRotatingServer(t *testing.T, cluster *apiserver.Cluster) *rotatingServer {
 	t.Helper()
-	target, err := url.Parse(c.URL)
+	target, err := url.Parse(cluster.URL)
 	product.Must(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
-	proxy.Transport, err = rest.TransportFor(c.Config())
+	proxy.Transport, err = rest.TransportFor(cluster.Config())
 	product.Must(t, err)
 	s := &rotatingServer{Server: httptest.NewUnstartedServer(proxy)}
 	s.Config.ErrorLog = proxy.ErrorLog
@@ -51,7 +51,7 @@ func (s *rotatingServer) useCA(t *testing.T, ca *tls.Certificate) {
 }
 
 // writeKubeconfig writes a kubeconfig for this server that trusts only ca, and returns its path.
-func (s *rotatingServer) kubeconfig(t *testing.T, ca *tls.Certificate) string {
+func (s *rotatingServer) writeKubeconfig(t *testing.T, ca *tls.Certificate) string {
 	t.Helper()
 	dir := t.TempDir()
 	product.Must(t, os.WriteFile(dir+"/ca.crt", product.CertificatePEM(ca), 0o600))
@@ -65,60 +65,60 @@ clusters: [{name: c, cluster: {server: %q, certificate-authority: ca.crt, tls-se
 // cluster's CA is rotated, although its kubeconfig contains only the old CA.
 func TestCARotation(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
+	cluster := apiserver.Start(t)
 	oldCA, newCA, otherCA := product.Issue(t, nil, "old"), product.Issue(t, nil, "new"), product.Issue(t, nil, "other")
-	publish := func(authorities ...*tls.Certificate) {
-		c.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: kube-root-ca.crt, namespace: headgate-system}\n"+
+	publishCABundle := func(authorities ...*tls.Certificate) {
+		cluster.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: kube-root-ca.crt, namespace: headgate-system}\n"+
 			"data: {ca.crt: %q}", product.CertificatePEM(authorities...)))
 	}
-	await := func(source *kubewatch.Source, what string, holds func(kubewatch.Health) bool) {
+	awaitHealth := func(source *kubewatch.Source, description string, condition func(kubewatch.Health) bool) {
 		t.Helper()
 		product.Eventually(t, func() error {
-			if h := source.Health(); !holds(h) {
-				return fmt.Errorf("not yet true that %s: %+v", what, h)
+			if h := source.Health(); !condition(h) {
+				return fmt.Errorf("not yet true that %s: %+v", description, h)
 			}
 			return nil
 		})
 	}
-	c.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: headgate-system}")
-	server := newRotatingServer(t, c)
+	cluster.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: headgate-system}")
+	server := newRotatingServer(t, cluster)
 	server.useCA(t, oldCA)
 	config := kubewatch.Config{
-		Kubeconfig: server.kubeconfig(t, oldCA), EndpointsOnly: true, Recheck: 200 * time.Millisecond,
+		Kubeconfig: server.writeKubeconfig(t, oldCA), EndpointsOnly: true, Recheck: 200 * time.Millisecond,
 		ServersFile: filepath.Join(t.TempDir(), "api-servers.json"), SaveServers: true,
 	}
-	stored := func(text string) bool {
+	serversFileContains := func(text string) bool {
 		content, _ := os.ReadFile(config.ServersFile)
 		return strings.Contains(string(content), text)
 	}
 
-	publish(otherCA)
-	source, journal := watching(t, config)
-	await(source, "a bundle without the present CA is refused", func(kubewatch.Health) bool {
-		return strings.Contains(journal.String(), kubewatch.ErrAuthoritiesUnrelated.Error())
+	publishCABundle(otherCA)
+	source, logs := startSource(t, config)
+	awaitHealth(source, "a bundle without the present CA is refused", func(kubewatch.Health) bool {
+		return strings.Contains(logs.String(), kubewatch.ErrAuthoritiesUnrelated.Error())
 	})
-	if stored("CERTIFICATE") {
+	if serversFileContains("CERTIFICATE") {
 		t.Fatal("that bundle was stored")
 	}
-	publish(oldCA)
-	await(source, "the bundle is stored", func(h kubewatch.Health) bool { return stored("CERTIFICATE") && !h.CARotated })
+	publishCABundle(oldCA)
+	awaitHealth(source, "the bundle is stored", func(h kubewatch.Health) bool { return serversFileContains("CERTIFICATE") && !h.CARotated })
 
 	published := time.Now()
-	publish(oldCA, newCA)
-	await(source, "the new CA is trusted", func(h kubewatch.Health) bool { return h.CARotated && h.Listed.After(published) })
+	publishCABundle(oldCA, newCA)
+	awaitHealth(source, "the new CA is trusted", func(h kubewatch.Health) bool { return h.CARotated && h.Listed.After(published) })
 	server.useCA(t, newCA)
 	switched := time.Now()
 	source.Relist()
-	await(source, "the cluster is read with the new CA", func(h kubewatch.Health) bool { return h.Healthy && h.Listed.After(switched) })
+	awaitHealth(source, "the cluster is read with the new CA", func(h kubewatch.Health) bool { return h.Healthy && h.Listed.After(switched) })
 
 	// After a restart, the watcher trusts the new CA from the saved file.
 	config.SaveServers = false
-	restarted, _ := watching(t, config)
-	complete(t, restarted)
-	config.Kubeconfig = server.kubeconfig(t, otherCA)
-	ofOtherCluster, _ := watching(t, config)
-	await(ofOtherCluster, "another kubeconfig does not inherit the trust", func(h kubewatch.Health) bool { return h.UnknownCA })
+	restarted, _ := startSource(t, config)
+	awaitFirstSnapshot(t, restarted)
+	config.Kubeconfig = server.writeKubeconfig(t, otherCA)
+	otherClusterSource, _ := startSource(t, config)
+	awaitHealth(otherClusterSource, "another kubeconfig does not inherit the trust", func(h kubewatch.Health) bool { return h.UnknownCA })
 
 	server.useCA(t, otherCA)
-	await(source, "a CA that was never published is unknown", func(h kubewatch.Health) bool { return h.UnknownCA })
+	awaitHealth(source, "a CA that was never published is unknown", func(h kubewatch.Health) bool { return h.UnknownCA })
 }

@@ -15,41 +15,41 @@ import (
 
 // hostsAgreeOnIngressesWithoutAClass checks how a new host learns which Ingresses without an ingressClassName it must serve. The
 // leader lists them in an annotation of the leader-election Lease, and each host reads that list when it starts.
-func hostsAgreeOnIngressesWithoutAClass(t *testing.T, c *apiserver.Cluster) {
-	kubeconfig := shippedRoles(t, c)
-	read := kubewatch.Config{Kubeconfig: kubeconfig, Version: "test", Lease: snapshot.Key{Namespace: "headgate-system", Name: "edge-status"}}
-	joins := func(want *snapshot.Classless) {
+func hostsAgreeOnIngressesWithoutAClass(t *testing.T, cluster *apiserver.Cluster) {
+	kubeconfig := applyShippedRoles(t, cluster)
+	watchConfig := kubewatch.Config{Kubeconfig: kubeconfig, Version: "test", Lease: snapshot.Key{Namespace: "headgate-system", Name: "edge-status"}}
+	expectNewHostReads := func(want *snapshot.Classless) {
 		t.Helper()
-		source, _ := watching(t, read)
-		if got := complete(t, source).Classless; !got.Equal(want) {
+		source, _ := startSource(t, watchConfig)
+		if got := awaitFirstSnapshot(t, source).Classless; !got.Equal(want) {
 			t.Errorf("a new host reads %+v, want %+v", got, want)
 		}
 	}
 	// There is no Lease yet, so there is no list.
-	joins(nil)
+	expectNewHostReads(nil)
 
 	// A Lease without the annotation comes from an older release, which served all such Ingresses.
-	held := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "edge-status"}}
+	oldLease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "edge-status"}}
 	now := metav1.NowMicro()
-	held.Spec.RenewTime = &now
-	if _, err := c.Client.CoordinationV1().Leases("headgate-system").Create(t.Context(), held, metav1.CreateOptions{}); err != nil {
+	oldLease.Spec.RenewTime = &now
+	if _, err := cluster.Client.CoordinationV1().Leases("headgate-system").Create(t.Context(), oldLease, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	joins(&snapshot.Classless{All: true})
+	expectNewHostReads(&snapshot.Classless{All: true})
 
 	// A current host becomes the leader and writes its list. The list remains after that host stops.
-	e := newEdgeOf(t, read, "host-1", nil)
+	leader := startEdgeHostWithConfig(t, watchConfig, "host-1", nil)
 	web := []snapshot.Key{{Namespace: "shop", Name: "web"}}
-	e.set(func() { e.classless = web })
-	e.leads(t)
+	leader.update(func() { leader.classless = web })
+	leader.awaitLeadership(t)
 	product.Eventually(t, func() error {
-		lease, err := c.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})
+		lease, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})
 		if err == nil && lease.Annotations[snapshot.ClasslessAnnotation] != "shop/web" {
 			err = fmt.Errorf("annotations %v", lease.Annotations)
 		}
 		return err
 	})
-	joins(&snapshot.Classless{Served: web})
-	e.stop()
-	joins(&snapshot.Classless{Served: web})
+	expectNewHostReads(&snapshot.Classless{Served: web})
+	leader.stop()
+	expectNewHostReads(&snapshot.Classless{Served: web})
 }

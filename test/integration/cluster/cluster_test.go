@@ -28,18 +28,18 @@ func TestMain(m *testing.M) {
 }
 
 // newTestLogger returns a logger that writes to logs. The logs are printed if the test fails.
-func logger(t *testing.T, j *product.Log) *slog.Logger {
+func newTestLogger(t *testing.T, logs *product.Log) *slog.Logger {
 	t.Helper()
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("log of %s:\n%s", t.Name(), j)
+			t.Logf("log of %s:\n%s", t.Name(), logs)
 		}
 	})
-	return slog.New(slog.NewTextHandler(j, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	return slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
 // runInBackground calls run in a goroutine, and cancels its context when stop is called or the test ends.
-func start(t *testing.T, run func(context.Context) error) (stop func()) {
+func runInBackground(t *testing.T, run func(context.Context) error) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -60,18 +60,18 @@ func start(t *testing.T, run func(context.Context) error) (stop func()) {
 }
 
 // startSource starts watching a cluster, and returns the source and its log.
-func watching(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *product.Log) {
+func startSource(t *testing.T, config kubewatch.Config) (*kubewatch.Source, *product.Log) {
 	t.Helper()
-	j := &product.Log{}
-	config.Logger = logger(t, j)
+	logs := &product.Log{}
+	config.Logger = newTestLogger(t, logs)
 	source, err := kubewatch.New(config)
 	product.Must(t, err)
-	start(t, source.Run)
-	return source, j
+	runInBackground(t, source.Run)
+	return source, logs
 }
 
 // awaitFirstSnapshot waits until the source has read all objects once.
-func complete(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
+func awaitFirstSnapshot(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
 	t.Helper()
 	var s *snapshot.Snapshot
 	product.Eventually(t, func() error {
@@ -85,7 +85,7 @@ func complete(t *testing.T, source *kubewatch.Source) *snapshot.Snapshot {
 }
 
 // awaitSnapshot waits for a snapshot for which check returns nil.
-func sees(t *testing.T, source *kubewatch.Source, f func(*snapshot.Snapshot) error) *snapshot.Snapshot {
+func awaitSnapshot(t *testing.T, source *kubewatch.Source, check func(*snapshot.Snapshot) error) *snapshot.Snapshot {
 	t.Helper()
 	var s *snapshot.Snapshot
 	product.Eventually(t, func() error {
@@ -93,7 +93,7 @@ func sees(t *testing.T, source *kubewatch.Source, f func(*snapshot.Snapshot) err
 		if s, ok = source.Snapshot(); !ok {
 			return fmt.Errorf("not complete: %+v", source.Health())
 		}
-		return f(s)
+		return check(s)
 	})
 	return s
 }
@@ -121,7 +121,7 @@ func findIngress(s *snapshot.Snapshot, namespace, name string) *snapshot.Ingress
 	return nil
 }
 
-func host(i *snapshot.Ingress) string {
+func firstRuleHost(i *snapshot.Ingress) string {
 	if i == nil || len(i.Spec.Rules) == 0 {
 		return ""
 	}
@@ -131,7 +131,7 @@ func host(i *snapshot.Ingress) string {
 // hasHost returns a check for awaitSnapshot: the first rule of the Ingress must have the wanted host.
 func hasHost(namespace, name, want string) func(*snapshot.Snapshot) error {
 	return func(s *snapshot.Snapshot) error {
-		if got := host(findIngress(s, namespace, name)); got != want {
+		if got := firstRuleHost(findIngress(s, namespace, name)); got != want {
 			return fmt.Errorf("host of %s/%s is %q, want %q", namespace, name, got, want)
 		}
 		return nil
@@ -139,16 +139,16 @@ func hasHost(namespace, name, want string) func(*snapshot.Snapshot) error {
 }
 
 // applyShippedRoles applies packaging/rbac.yaml, waits until the roles take effect, and returns a kubeconfig for their ServiceAccount.
-func shippedRoles(t *testing.T, c *apiserver.Cluster) string {
+func applyShippedRoles(t *testing.T, c *apiserver.Cluster) string {
 	t.Helper()
 	c.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
 	kubeconfig := c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
-	awaitRoles(t, kubeconfig, rbac.Rules(rbac.From(configured("", nil, ""))))
+	awaitRoles(t, kubeconfig, rbac.Rules(rbac.From(newConfig("", nil, ""))))
 	return kubeconfig
 }
 
 // copyKubeconfig returns the path of a temporary copy of a kubeconfig, which the test may overwrite.
-func copyFile(t *testing.T, from string) string {
+func copyKubeconfig(t *testing.T, from string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "kubeconfig")
 	product.Replace(t, to, product.Read(t, from))
@@ -157,7 +157,7 @@ func copyFile(t *testing.T, from string) string {
 
 // edgeHost is a minimal stand-in for the daemon: it passes the snapshots of a source to a status writer, and treats every Ingress of
 // the class "headgate" as served.
-type edge struct {
+type edgeHost struct {
 	source *kubewatch.Source
 	writer *kubestatus.Writer
 	log    *product.Log
@@ -166,20 +166,20 @@ type edge struct {
 	mu        sync.Mutex
 	problems  []problem.Problem
 	classless []snapshot.Key // Ingresses that are served although they have no class
-	kick      chan struct{}  // tells the loop that problems or classless has changed
+	wake      chan struct{}  // tells the loop that problems or classless has changed
 }
 
 // startEdgeHost starts a host with the given leader-election identity. change, if not nil, adjusts the writer's configuration.
-func newEdge(t *testing.T, kubeconfig, identity string, change func(*kubestatus.Config)) *edge {
+func startEdgeHost(t *testing.T, kubeconfig, identity string, change func(*kubestatus.Config)) *edgeHost {
 	t.Helper()
-	return newEdgeOf(t, kubewatch.Config{Kubeconfig: kubeconfig, Version: "test"}, identity, change)
+	return startEdgeHostWithConfig(t, kubewatch.Config{Kubeconfig: kubeconfig, Version: "test"}, identity, change)
 }
 
-func newEdgeOf(t *testing.T, read kubewatch.Config, identity string, change func(*kubestatus.Config)) *edge {
+func startEdgeHostWithConfig(t *testing.T, watchConfig kubewatch.Config, identity string, change func(*kubestatus.Config)) *edgeHost {
 	t.Helper()
-	e := &edge{kick: make(chan struct{}, 1)}
-	e.source, e.log = watching(t, read)
-	complete(t, e.source)
+	e := &edgeHost{wake: make(chan struct{}, 1)}
+	e.source, e.log = startSource(t, watchConfig)
+	awaitFirstSnapshot(t, e.source)
 	config := kubestatus.Config{
 		Client:        func() kubernetes.Interface { return e.source.Client() },
 		Addresses:     []string{"192.0.2.10", "edge.example.org"},
@@ -194,12 +194,12 @@ func newEdgeOf(t *testing.T, read kubewatch.Config, identity string, change func
 	if e.writer, err = kubestatus.New(config); err != nil {
 		t.Fatal(err)
 	}
-	e.stop = start(t, e.writer.Run)
-	start(t, e.loop)
+	e.stop = runInBackground(t, e.writer.Run)
+	runInBackground(t, e.feedWriter)
 	return e
 }
 
-func (e *edge) loop(ctx context.Context) error {
+func (e *edgeHost) feedWriter(ctx context.Context) error {
 	for {
 		s, ok := e.source.Snapshot()
 		if ok {
@@ -218,31 +218,31 @@ func (e *edge) loop(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-e.source.Changed():
-		case <-e.kick:
+		case <-e.wake:
 		}
 	}
 }
 
-func (e *edge) setProblems(list ...problem.Problem) {
-	e.set(func() { e.problems = list })
+func (e *edgeHost) setProblems(list ...problem.Problem) {
+	e.update(func() { e.problems = list })
 }
 
 // update calls change under the lock, and then has the new state passed to the writer.
-func (e *edge) set(change func()) {
+func (e *edgeHost) update(change func()) {
 	e.mu.Lock()
 	change()
 	e.mu.Unlock()
 	select {
-	case e.kick <- struct{}{}:
+	case e.wake <- struct{}{}:
 	default:
 	}
 }
 
 // awaitLeadership waits until this host is the elected leader, which writes the statuses.
-func (e *edge) leads(t *testing.T) {
+func (e *edgeHost) awaitLeadership(t *testing.T) {
 	t.Helper()
 	product.Eventually(t, func() error {
-		if identity, mine := e.writer.Leader(); !mine {
+		if identity, isLeader := e.writer.Leader(); !isLeader {
 			return fmt.Errorf("%s leads", identity)
 		}
 		return nil

@@ -27,43 +27,43 @@ import (
 // companionFixture is a cluster that was prepared with `headgate bootstrap --endpoints-only --companions`.
 // A companion is a NodePort Service that headgate creates next to a user's Service, so that edge hosts can reach the pods through the
 // nodes. For example, the companion of "web" is "headgate-np-web".
-type companionScene struct {
+type companionFixture struct {
 	*apiserver.Cluster
-	shop string               // the test's namespace
-	edge kubernetes.Interface // has the permissions of headgate's ServiceAccount
+	shop       string               // the test's namespace
+	edgeClient kubernetes.Interface // has the permissions of headgate's ServiceAccount
 }
 
 // companionHost runs the companion controller of one edge host, fed by a real watch as in the daemon.
 type companionHost struct {
-	*companion.Keeper
+	*companion.Reconciler
 	backends atomic.Pointer[[]*reach.Backend]
 	changed  chan struct{}
 }
 
 // requestCompanion replaces the Service ports for which this host needs a companion. Without ports, the host needs none.
-func (h *companionHost) needs(namespace, service string, ports ...uint16) {
+func (h *companionHost) requestCompanion(namespace, service string, ports ...uint16) {
 	var backends []*reach.Backend
 	for _, port := range ports {
-		terms := reach.Terms{Service: snapshot.Key{Namespace: namespace, Name: service}, Port: port, UDP: port == 53}
-		backends = append(backends, &reach.Backend{Terms: terms, NeedsCompanion: true})
+		terms := reach.BackendSettings{Service: snapshot.Key{Namespace: namespace, Name: service}, Port: port, UDP: port == 53}
+		backends = append(backends, &reach.Backend{BackendSettings: terms, NeedsCompanion: true})
 	}
 	h.backends.Store(&backends)
 	h.changed <- struct{}{}
 }
 
-func (s companionScene) host(t *testing.T, name string) *companionHost {
-	source, _ := watching(t, kubewatch.Config{Kubeconfig: s.KubeconfigPath})
-	complete(t, source)
-	h := &companionHost{changed: make(chan struct{}), Keeper: companion.New(companion.Config{
-		Client: func() kubernetes.Interface { return s.edge }, Lease: rbac.From(configured("", nil, "")).CompanionLease(), Identity: name,
-		Changed: func() {}, Logger: logger(t, &product.Log{}), HeadStart: time.Millisecond, Linger: 50 * time.Millisecond,
+func (s companionFixture) startHost(t *testing.T, name string) *companionHost {
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: s.KubeconfigPath})
+	awaitFirstSnapshot(t, source)
+	h := &companionHost{changed: make(chan struct{}), Reconciler: companion.New(companion.Config{
+		Client: func() kubernetes.Interface { return s.edgeClient }, Lease: rbac.From(newConfig("", nil, "")).CompanionLease(), Identity: name,
+		Changed: func() {}, Logger: newTestLogger(t, &product.Log{}), HeadStart: time.Millisecond, Linger: 50 * time.Millisecond,
 	})}
 	h.backends.Store(new([]*reach.Backend))
-	start(t, func(ctx context.Context) error {
+	runInBackground(t, func(ctx context.Context) error {
 		h.Run(ctx)
 		return nil
 	})
-	start(t, func(ctx context.Context) error {
+	runInBackground(t, func(ctx context.Context) error {
 		for {
 			select {
 			case <-ctx.Done():
@@ -78,7 +78,7 @@ func (s companionScene) host(t *testing.T, name string) *companionHost {
 	return h
 }
 
-func (s companionScene) service(t *testing.T, name, selector string, target int) {
+func (s companionFixture) applyService(t *testing.T, name, selector string, targetPort int) {
 	s.Apply(t, fmt.Sprintf(`
 apiVersion: v1
 kind: Service
@@ -86,12 +86,12 @@ metadata: {namespace: %s, name: %s, labels: {team: shop}}
 spec:
   selector: {%s}
   ports: [{name: http, port: 80, targetPort: %d}, {name: dns, port: 53, protocol: UDP}, {name: admin, port: 9000}]
-`, s.shop, name, selector, target))
+`, s.shop, name, selector, targetPort))
 }
 
 // awaitCompanion waits until the companion of the Service "web" matches want, and returns it. want is the selector's app label
 // followed by the target ports, such as "v1 8080 53", or "none" if there should be no companion.
-func (s companionScene) await(t *testing.T, want string) (found *corev1.Service) {
+func (s companionFixture) awaitCompanion(t *testing.T, want string) (found *corev1.Service) {
 	t.Helper()
 	product.Eventually(t, func() (err error) {
 		found, err = s.Client.CoreV1().Services(s.shop).Get(t.Context(), "headgate-np-web", metav1.GetOptions{})
@@ -111,57 +111,57 @@ func (s companionScene) await(t *testing.T, want string) (found *corev1.Service)
 }
 
 // companionsAreMaintained follows a companion through creation, updates and deletion, with two edge hosts.
-func companionsAreMaintained(t *testing.T, c *apiserver.Cluster) {
+func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
-	s := companionScene{Cluster: c, shop: c.Namespace(t, "shop")}
+	s := companionFixture{Cluster: cluster, shop: cluster.Namespace(t, "shop")}
 	flags := "--service-account headgate-system/green --endpoints-only --companions --namespaces " + s.shop
-	output := bootstrap(t, c.KubeconfigPath, flags+" --out "+kubeconfig, 0, "created ValidatingAdmissionPolicyBinding")
+	output := runBootstrap(t, cluster.KubeconfigPath, flags+" --out "+kubeconfig, 0, "created ValidatingAdmissionPolicyBinding")
 	if strings.Contains(output, "IngressClass") || strings.Contains(output, "CustomResourceDefinition") {
 		t.Errorf("--endpoints-only has created more than roles: %s", output)
 	}
-	bootstrap(t, c.KubeconfigPath, flags, 0, "unchanged ValidatingAdmissionPolicy green-companions")
-	options := rbac.From(configured("", []string{s.shop}, "")).ForEndpoints()
+	runBootstrap(t, cluster.KubeconfigPath, flags, 0, "unchanged ValidatingAdmissionPolicy green-companions")
+	options := rbac.From(newConfig("", []string{s.shop}, "")).ForEndpoints()
 	options.Companions = true
 	awaitRoles(t, kubeconfig, rbac.Rules(options))
-	s.edge = clientOf(t, kubeconfig)
-	awaitRight(t, s.edge, rbac.Rule{Namespace: s.shop, Resource: "secrets"}, []string{"list"}, false)
-	s.service(t, "web", "app: v1", 8080)
+	s.edgeClient = clientOf(t, kubeconfig)
+	awaitPermission(t, s.edgeClient, rbac.Rule{Namespace: s.shop, Resource: "secrets"}, []string{"list"}, false)
+	s.applyService(t, "web", "app: v1", 8080)
 	product.Until(t, "the policy protects other Services from deletion", func() bool {
-		return deniedByPolicy(s.edge.CoreV1().Services(s.shop).Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
+		return deniedByPolicy(s.edgeClient.CoreV1().Services(s.shop).Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
 	})
 
-	holder := s.host(t, "edge-1")
+	leader := s.startHost(t, "edge-1")
 	product.Eventually(t, func() error {
-		_, err := c.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), options.CompanionLease().Name, metav1.GetOptions{})
+		_, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), options.CompanionLease().Name, metav1.GetOptions{})
 		return err
 	})
-	holder.needs(s.shop, "web", 80)
-	first := s.await(t, "v1 8080")
+	leader.requestCompanion(s.shop, "web", 80)
+	first := s.awaitCompanion(t, "v1 8080")
 	if len(first.Labels) != 1 {
 		t.Errorf("the companion has the original's labels: %v", first.Labels)
 	}
-	s.checkPolicy(t, first)
+	s.checkAdmissionPolicy(t, first)
 
 	// The companion has the ports that any of the hosts needs.
-	other := s.host(t, "edge-2")
-	other.needs(s.shop, "web", 53)
-	s.await(t, "v1 8080 53")
+	follower := s.startHost(t, "edge-2")
+	follower.requestCompanion(s.shop, "web", 53)
+	s.awaitCompanion(t, "v1 8080 53")
 	// The companion follows changes of the original Service, and keeps its NodePort.
-	s.service(t, "web", "app: v2", 8081)
-	if got, want := s.await(t, "v2 8081 53").Spec.Ports[0].NodePort, first.Spec.Ports[0].NodePort; got != want {
+	s.applyService(t, "web", "app: v2", 8081)
+	if got, want := s.awaitCompanion(t, "v2 8081 53").Spec.Ports[0].NodePort, first.Spec.Ports[0].NodePort; got != want {
 		t.Errorf("the NodePort has changed from %d to %d", want, got)
 	}
 	// A deleted companion is recreated.
-	product.Must(t, c.Client.CoreV1().Services(s.shop).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
-	s.await(t, "v2 8081 53")
+	product.Must(t, cluster.Client.CoreV1().Services(s.shop).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
+	s.awaitCompanion(t, "v2 8081 53")
 
 	// Unneeded ports are removed once the leader knows that its view of the cluster is current.
-	other.needs(s.shop, "web")
-	holder.SetCurrent(true)
-	s.await(t, "v2 8081")
-	holder.needs(s.shop, "web")
-	s.await(t, "none")
-	s.checkRefusals(t, holder)
+	follower.requestCompanion(s.shop, "web")
+	leader.SetCurrent(true)
+	s.awaitCompanion(t, "v2 8081")
+	leader.requestCompanion(s.shop, "web")
+	s.awaitCompanion(t, "none")
+	s.checkRefusals(t, leader)
 }
 
 func deniedByPolicy(err error) bool {
@@ -169,9 +169,9 @@ func deniedByPolicy(err error) bool {
 }
 
 // checkAdmissionPolicy checks that the admission policy lets headgate's account create only Services that look like companions.
-func (s companionScene) checkPolicy(t *testing.T, valid *corev1.Service) {
-	services := s.edge.CoreV1().Services(s.shop)
-	ofGateway := func(s *corev1.Service) { s.OwnerReferences[0].Kind = "Gateway" }
+func (s companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Service) {
+	services := s.edgeClient.CoreV1().Services(s.shop)
+	setGatewayOwner := func(s *corev1.Service) { s.OwnerReferences[0].Kind = "Gateway" }
 	create := func(change func(*corev1.Service)) error {
 		service := valid.DeepCopy()
 		service.Name += "2"
@@ -190,7 +190,7 @@ func (s companionScene) checkPolicy(t *testing.T, valid *corev1.Service) {
 		"no selector":        func(s *corev1.Service) { s.Spec.Selector = nil },
 		"externalIPs":        func(s *corev1.Service) { s.Spec.ExternalIPs = []string{"192.0.2.1"} },
 		"another type":       func(s *corev1.Service) { s.Spec.Type = corev1.ServiceTypeLoadBalancer },
-		"a Gateway as owner": ofGateway,
+		"a Gateway as owner": setGatewayOwner,
 	} {
 		if err := create(change); !deniedByPolicy(err) {
 			t.Errorf("the policy does not deny a Service with %s: %v", name, err)
@@ -201,21 +201,21 @@ func (s companionScene) checkPolicy(t *testing.T, valid *corev1.Service) {
 		Namespaces: []string{s.shop}, Status: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
 		Account: rbac.Account{Namespace: "headgate-system", Name: "green"},
 	}, "")))
-	product.Eventually(t, func() error { return create(ofGateway) })
+	product.Eventually(t, func() error { return create(setGatewayOwner) })
 }
 
 // checkRefusals checks that the host reports why it cannot create a companion: the Service has no selector, the name is taken,
 // permissions are missing, or the NodePort quota is used up.
-func (s companionScene) checkRefusals(t *testing.T, h *companionHost) {
-	s.service(t, "manual", "", 80)
-	s.service(t, "taken", "app: taken", 80)
-	s.service(t, "headgate-np-taken", "app: other", 80)
+func (s companionFixture) checkRefusals(t *testing.T, h *companionHost) {
+	s.applyService(t, "manual", "", 80)
+	s.applyService(t, "taken", "app: taken", 80)
+	s.applyService(t, "headgate-np-taken", "app: other", 80)
 	quotas := s.Client.CoreV1().ResourceQuotas(s.shop)
-	none := corev1.ResourceList{corev1.ResourceServicesNodePorts: resource.MustParse("0")}
-	quota := &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "ports"}, Spec: corev1.ResourceQuotaSpec{Hard: none}}
+	zeroNodePorts := corev1.ResourceList{corev1.ResourceServicesNodePorts: resource.MustParse("0")}
+	quota := &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "ports"}, Spec: corev1.ResourceQuotaSpec{Hard: zeroNodePorts}}
 	quota, err := quotas.Create(t.Context(), quota, metav1.CreateOptions{})
 	product.Must(t, err)
-	quota.Status = corev1.ResourceQuotaStatus{Hard: none, Used: none} // the test cluster runs no quota controller
+	quota.Status = corev1.ResourceQuotaStatus{Hard: zeroNodePorts, Used: zeroNodePorts} // the test cluster runs no quota controller
 	_, err = quotas.UpdateStatus(t.Context(), quota, metav1.UpdateOptions{})
 	product.Must(t, err)
 	product.Until(t, "the quota is enforced", func() bool {
@@ -231,7 +231,7 @@ func (s companionScene) checkRefusals(t *testing.T, h *companionHost) {
 		{"default", "kubernetes", "headgate bootstrap --companions"},
 		{s.shop, "web", "ResourceQuota"},
 	} {
-		h.needs(c.namespace, c.service, 80)
+		h.requestCompanion(c.namespace, c.service, 80)
 		product.Eventually(t, func() error {
 			if got := h.Refusals()[snapshot.Key{Namespace: c.namespace, Name: c.service}]; !strings.Contains(got, c.want) {
 				return fmt.Errorf("the refusal of %s is %q, want %q", c.service, got, c.want)
@@ -240,6 +240,6 @@ func (s companionScene) checkRefusals(t *testing.T, h *companionHost) {
 		})
 	}
 	product.Must(t, quotas.Delete(t.Context(), quota.Name, metav1.DeleteOptions{}))
-	s.await(t, "v2 8081")
+	s.awaitCompanion(t, "v2 8081")
 	product.Until(t, "the refusal ends", func() bool { return len(h.Refusals()) == 0 })
 }

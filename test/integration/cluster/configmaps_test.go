@@ -14,20 +14,20 @@ import (
 // forbidden and stays healthy. It picks up a new permission without a restart.
 func TestNamedConfigMapsAreRead(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
-	object := func(name, value string) string {
+	cluster := apiserver.Start(t)
+	configMap := func(name, value string) string {
 		return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: %s}\ndata: {a: %s}\n---\n", name, value)
 	}
-	c.Apply(t, object("headers", "one")+object("private", "hidden"))
-	source, _ := watching(t, kubewatch.Config{Kubeconfig: grant(t, c, nil)})
-	complete(t, source)
+	cluster.Apply(t, configMap("headers", "one")+configMap("private", "hidden"))
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil)})
+	awaitFirstSnapshot(t, source)
 	wanted := []snapshot.Key{{Namespace: "default", Name: "headers"}, {Namespace: "default", Name: "later"}}
 	// want lists the ConfigMaps of the snapshot, each as "NAME=VALUE,FORBIDDEN ".
-	expect := func(want string) {
+	awaitConfigMaps := func(want string) {
 		t.Helper()
 		product.Eventually(t, func() error { // client-go's backoff is up to a minute
 			known, got := source.ConfigMaps().Want(wanted), ""
-			for _, o := range complete(t, source).ConfigMaps {
+			for _, o := range awaitFirstSnapshot(t, source).ConfigMaps {
 				got += fmt.Sprintf("%s=%s,%t ", o.Name, o.Data["a"], o.Forbidden)
 			}
 			if !known || got != want {
@@ -36,16 +36,16 @@ func TestNamedConfigMapsAreRead(t *testing.T) {
 			return nil
 		})
 	}
-	expect("headers=,true later=,true ")
+	awaitConfigMaps("headers=,true later=,true ")
 	if forbidden := source.Health().Forbidden; len(forbidden) > 0 {
 		t.Errorf("the source counts as unhealthy: %v", forbidden)
 	}
-	grant(t, c, []snapshot.Feature{snapshot.NamedConfigMaps})
-	expect("headers=one,false ")
-	c.Apply(t, object("headers", "two")+object("later", "three"))
-	expect("headers=two,false later=three,false ")
-	c.Delete(t, object("headers", "two"))
-	expect("later=three,false ")
+	grantRoles(t, cluster, []snapshot.Feature{snapshot.NamedConfigMaps})
+	awaitConfigMaps("headers=one,false ")
+	cluster.Apply(t, configMap("headers", "two")+configMap("later", "three"))
+	awaitConfigMaps("headers=two,false later=three,false ")
+	cluster.Delete(t, configMap("headers", "two"))
+	awaitConfigMaps("later=three,false ")
 	wanted = nil
-	expect("")
+	awaitConfigMaps("")
 }

@@ -17,16 +17,16 @@ import (
 
 // Without any role, `headgate doctor` must report each missing RBAC rule with the command that grants it, and must skip its test of
 // pod connectivity. Once the roles are applied, those checks pass.
-func TestDoctorAsksForEachRule(t *testing.T) {
+func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
-	c.Install(t, snapshot.Kinds()...)
-	shop := c.Namespace(t, "shop")
-	settings := configured("", []string{shop}, "")
+	cluster := apiserver.Start(t)
+	cluster.Install(t, snapshot.Kinds()...)
+	shop := cluster.Namespace(t, "shop")
+	settings := newConfig("", []string{shop}, "")
 	// Apply only the first part of the manifest, which creates the ServiceAccount without any role.
 	account, _, _ := strings.Cut(string(rbac.YAML(rbac.From(settings), "test")), "---\n# ")
-	c.Apply(t, account)
-	settings.Kubeconfig = c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
+	cluster.Apply(t, account)
+	settings.Kubeconfig = cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 
 	lines := runDoctor(t, settings)
 	// A missing permission for GatewayClasses causes only a hint, because their CRD may be installed for another controller.
@@ -34,32 +34,32 @@ func TestDoctorAsksForEachRule(t *testing.T) {
 	if first := lines["rbac"][0]; first.Verdict != doctor.OK || !strings.Contains(first.Message, "headgate rbac --gateway-api") {
 		t.Errorf("the first line should be a hint about Gateway API: %v", first)
 	}
-	refused := 0
-	for i, l := range lines["rbac"][1:] {
+	reportedMissing := 0
+	for i, line := range lines["rbac"][1:] {
 		want := doctor.Fail
 		if rules[i].Optional() {
 			want = doctor.Warn
 		}
-		if l.Verdict == want && strings.HasPrefix(l.Message, "may not ") && strings.HasPrefix(l.Fix, "headgate rbac") {
-			refused++
+		if line.Verdict == want && strings.HasPrefix(line.Message, "may not ") && strings.HasPrefix(line.Fix, "headgate rbac") {
+			reportedMissing++
 		}
 	}
-	if refused != len(rules) {
-		t.Errorf("%d of %d rules are named as missing: %v", refused, len(rules), lines["rbac"])
+	if reportedMissing != len(rules) {
+		t.Errorf("%d of %d rules are named as missing: %v", reportedMissing, len(rules), lines["rbac"])
 	}
 	if pods := lines["pods"]; len(pods) != 1 || pods[0].Verdict != doctor.Warn || !strings.Contains(pods[0].Message, "no pods are tried") {
 		t.Errorf("pods: %v", pods)
 	}
 
-	c.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
+	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
 	awaitRoles(t, settings.Kubeconfig, rules)
 	lines = runDoctor(t, settings)
 	for area, want := range map[string]string{"rbac": "rules are granted", "pods": "there is no ready pod to try", "cluster": "the API server answers: Kubernetes"} {
 		found := false
-		for _, l := range lines[area] {
-			found = found || l.Verdict == doctor.OK && strings.Contains(l.Message, want)
-			if l.Verdict == doctor.Fail {
-				t.Errorf("%s: %s", area, l.Message)
+		for _, line := range lines[area] {
+			found = found || line.Verdict == doctor.OK && strings.Contains(line.Message, want)
+			if line.Verdict == doctor.Fail {
+				t.Errorf("%s: %s", area, line.Message)
 			}
 		}
 		if !found {
@@ -74,8 +74,8 @@ func runDoctor(t *testing.T, c config.Config) map[string][]doctor.Line {
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
 	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}, nil
 	lines := map[string][]doctor.Line{}
-	for _, l := range doctor.Doctor(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.This()}).Lines {
-		lines[l.Area] = append(lines[l.Area], l)
+	for _, line := range doctor.Doctor(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.LocalHost()}).Lines {
+		lines[line.Area] = append(lines[line.Area], line)
 	}
 	return lines
 }

@@ -31,12 +31,12 @@ type controlPlaneNode struct {
 	silent atomic.Bool
 }
 
-func newControlPlaneNode(t *testing.T, c *apiserver.Cluster, address string) *controlPlaneNode {
+func newControlPlaneNode(t *testing.T, cluster *apiserver.Cluster, address string) *controlPlaneNode {
 	t.Helper()
 	listener, err := net.Listen("tcp", address)
 	product.Must(t, err)
 	node := &controlPlaneNode{Listener: listener}
-	c.Relay(t, node)
+	cluster.Relay(t, node)
 	return node
 }
 
@@ -70,9 +70,9 @@ func (c nodeConn) Write(p []byte) (int, error) {
 
 // publishServers writes the EndpointSlice default/kubernetes, in which a real cluster lists its API servers. It uses the address type
 // FQDN, because the other types reject loopback addresses.
-func publishServers(t *testing.T, c *apiserver.Cluster, port string, addresses ...string) {
+func publishServers(t *testing.T, cluster *apiserver.Cluster, port string, addresses ...string) {
 	t.Helper()
-	c.Apply(t, fmt.Sprintf(`
+	cluster.Apply(t, fmt.Sprintf(`
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata: {namespace: default, name: kubernetes}
@@ -83,7 +83,7 @@ endpoints: [{addresses: [%s]}]
 }
 
 // kubeconfigWithServer copies a kubeconfig, sets another server URL, and returns the copy's path. If ca is nil, the CA is unchanged.
-func withServer(t *testing.T, kubeconfig, server string, ca []byte) string {
+func kubeconfigWithServer(t *testing.T, kubeconfig, server string, ca []byte) string {
 	t.Helper()
 	config, err := clientcmd.LoadFromFile(kubeconfig)
 	product.Must(t, err)
@@ -102,34 +102,34 @@ func withServer(t *testing.T, kubeconfig, server string, ca []byte) string {
 // The test uses the roles for a single namespace, to show that failover works with the fewest permissions.
 func TestAnotherAPIServerTakesOver(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
-	shop := c.Namespace(t, "shop")
-	first := newControlPlaneNode(t, c, "127.0.0.1:0")
-	second := newControlPlaneNode(t, c, "127.0.0.3:0") // this address is not in the certificate
+	cluster := apiserver.Start(t)
+	shop := cluster.Namespace(t, "shop")
+	first := newControlPlaneNode(t, cluster, "127.0.0.1:0")
+	second := newControlPlaneNode(t, cluster, "127.0.0.3:0") // this address is not in the certificate
 	_, port, _ := net.SplitHostPort(second.Addr().String())
 
 	// A server with another CA is listed first, and must never get a request.
-	stranger := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+	untrusted := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		t.Error("a server with another CA got a request")
 	}))
-	product.Must(t, stranger.Listener.Close())
+	product.Must(t, untrusted.Listener.Close())
 	var err error
-	stranger.Listener, err = net.Listen("tcp", "127.0.0.2:"+port)
+	untrusted.Listener, err = net.Listen("tcp", "127.0.0.2:"+port)
 	product.Must(t, err)
-	stranger.Config.ErrorLog = log.New(io.Discard, "", 0) //nolint:forbidigo // the type that net/http wants
-	stranger.StartTLS()
-	t.Cleanup(stranger.Close)
-	publishServers(t, c, port, "127.0.0.2", "127.0.0.3")
+	untrusted.Config.ErrorLog = log.New(io.Discard, "", 0) //nolint:forbidigo // the type that net/http wants
+	untrusted.StartTLS()
+	t.Cleanup(untrusted.Close)
+	publishServers(t, cluster, port, "127.0.0.2", "127.0.0.3")
 
-	settings := configured("", []string{shop}, "")
+	settings := newConfig("", []string{shop}, "")
 	settings.StateDir = t.TempDir()
-	c.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
-	settings.Kubeconfig = withServer(t, c.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), first.url(), nil)
+	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
+	settings.Kubeconfig = kubeconfigWithServer(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), first.url(), nil)
 	awaitRoles(t, settings.Kubeconfig, rbac.Rules(rbac.From(settings)))
-	read := kubewatch.Config{
+	watchConfig := kubewatch.Config{
 		Kubeconfig: settings.Kubeconfig, Namespaces: settings.Namespaces, ServersFile: assemble.PathsOf(settings).APIServers, SaveServers: true,
 	}
-	uses := func(source *kubewatch.Source, server, other string) {
+	awaitActiveServer := func(source *kubewatch.Source, server, other string) {
 		t.Helper()
 		product.Eventually(t, func() error {
 			if h := source.Health(); !h.Healthy || !h.Synced || h.Server != server || !slices.Contains(h.OtherServers, other) {
@@ -139,36 +139,36 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 		})
 	}
 
-	source, _ := watching(t, read)
+	source, _ := startSource(t, watchConfig)
 	product.Mentions(t, second.url(), func() string { return fmt.Sprint(source.Health().OtherServers) })
 	if credential := source.Health().Credential; credential.Kind != "token" || credential.Notice != kubewatch.ExpiryNotice {
 		t.Errorf("the credential is reported as %+v", credential)
 	}
 
 	first.silent.Store(true)
-	c.Apply(t, ingress(shop, "web", "moved.test"))
-	sees(t, source, hasHost(shop, "web", "moved.test"))
-	uses(source, second.url(), first.url())
+	cluster.Apply(t, ingress(shop, "web", "moved.test"))
+	awaitSnapshot(t, source, hasHost(shop, "web", "moved.test"))
+	awaitActiveServer(source, second.url(), first.url())
 	_, err = source.Client().NetworkingV1().Ingresses(shop).Get(t.Context(), "web", metav1.GetOptions{})
 	product.Must(t, err) // the status writer and ACME use this client
 
 	// The edge host reboots while the first server is still down.
 	product.Must(t, first.Close())
-	read.SaveServers = false
-	rebooted, _ := watching(t, read)
-	sees(t, rebooted, hasHost(shop, "web", "moved.test"))
-	uses(rebooted, second.url(), first.url())
+	watchConfig.SaveServers = false
+	rebooted, _ := startSource(t, watchConfig)
+	awaitSnapshot(t, rebooted, hasHost(shop, "web", "moved.test"))
+	awaitActiveServer(rebooted, second.url(), first.url())
 
 	// `headgate check` warns about the dead server, and completes its checks through the second one.
-	var said []string
+	var report []string
 	settings.RuntimeDir = t.TempDir()
 	settings.Listeners.HTTP, settings.Listeners.HTTPS = nil, nil
-	for _, line := range doctor.Run(t.Context(), doctor.Subject{Config: settings, Version: "test", Host: doctor.This()}).Lines {
-		said = append(said, fmt.Sprint(line.Verdict, " ", line.Message))
+	for _, line := range doctor.Run(t.Context(), doctor.Subject{Config: settings, Version: "test", Host: doctor.LocalHost()}).Lines {
+		report = append(report, fmt.Sprint(line.Verdict, " ", line.Message))
 	}
 	for _, want := range []string{"warn the API server " + first.url() + " cannot be used", "rules are granted"} {
-		if !strings.Contains(strings.Join(said, "\n"), want) {
-			t.Errorf("check does not say %q: %q", want, said)
+		if !strings.Contains(strings.Join(report, "\n"), want) {
+			t.Errorf("check does not say %q: %q", want, report)
 		}
 	}
 }

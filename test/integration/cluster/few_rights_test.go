@@ -28,10 +28,10 @@ import (
 )
 
 // leastPrivilegeFixture is a cluster that `headgate bootstrap` has prepared for the edge hosts edge1 and edge2.
-type rightsScene struct {
+type leastPrivilegeFixture struct {
 	*apiserver.Cluster
-	folder string
-	edge1  string
+	kubeconfigDir   string
+	edge1Kubeconfig string
 }
 
 // secretsGrant returns a RoleBinding that lets headgate read the Secrets of one namespace. headgate suggests this binding in an Event
@@ -49,94 +49,94 @@ subjects: [{kind: ServiceAccount, namespace: headgate-system, name: headgate}]
 
 // The subtests check the ways to restrict headgate's RBAC permissions. They share a cluster and depend on their order. The first one
 // switches to the mode "--secrets granted", in which headgate reads Secrets only in namespaces that have a secretsGrant.
-func TestFewRights(t *testing.T) {
+func TestLeastPrivilege(t *testing.T) {
 	t.Parallel()
-	s := rightsScene{Cluster: apiserver.Start(t), folder: filepath.Join(t.TempDir(), "kubeconfigs")}
-	s.edge1 = filepath.Join(s.folder, "edge1.kubeconfig")
-	bootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.folder, 0, "can read every Secret of the cluster")
-	awaitRoles(t, s.edge1, rbac.Rules(rbac.From(configured("", nil, ""))))
+	s := leastPrivilegeFixture{Cluster: apiserver.Start(t), kubeconfigDir: filepath.Join(t.TempDir(), "kubeconfigs")}
+	s.edge1Kubeconfig = filepath.Join(s.kubeconfigDir, "edge1.kubeconfig")
+	runBootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.kubeconfigDir, 0, "can read every Secret of the cluster")
+	awaitRoles(t, s.edge1Kubeconfig, rbac.Rules(rbac.From(newConfig("", nil, ""))))
 
-	t.Run("a running host follows changes of its rights", s.hostFollowsItsRights)
-	t.Run("later runs keep the mode", s.modeIsKept)
+	t.Run("a running host follows changes of its rights", s.hostFollowsPermissionChanges)
+	t.Run("later runs keep the mode", s.grantedModeIsKept)
 	t.Run("a new host serves what needs no forbidden Secret", s.newHostServes)
 	t.Run("only statuses can be changed", s.onlyStatusesChange)
 	t.Run("an old server gets a warning", s.oldServerGetsAWarning)
-	t.Run("people read and write EdgePolicies", s.peopleUsePolicies)
+	t.Run("people read and write EdgePolicies", s.usersCanAccessEdgePolicies)
 	t.Run("one token is revoked alone", s.tokenIsRevokedAlone)
 }
 
 // hostFollowsPermissionChanges checks that a running watcher drops and regains Secrets as its role bindings change.
-func (s rightsScene) hostFollowsItsRights(t *testing.T) {
+func (s leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	bank, certs, shop := s.Namespace(t, "bank"), s.Namespace(t, "certs"), s.Namespace(t, "shop")
-	s.Apply(t, secret(bank, "bank")+generic(bank, "users", "Opaque", "one")+secret(certs, "default")+secret(certs, "private")+
-		secret(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
+	s.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+tlsSecretManifest(certs, "private")+
+		tlsSecretManifest(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
 	const tls = " kubernetes.io/tls "
-	everything := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
-	narrowed := hasSecrets("default"+tls, "shop"+tls)
-	read := kubewatch.Config{
-		Kubeconfig: s.edge1, Recheck: 100 * time.Millisecond, Secrets: []snapshot.Key{{Namespace: certs, Name: "default"}},
+	allSecrets := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
+	grantedSecrets := hasSecrets("default"+tls, "shop"+tls)
+	watchConfig := kubewatch.Config{
+		Kubeconfig: s.edge1Kubeconfig, Recheck: 100 * time.Millisecond, Secrets: []snapshot.Key{{Namespace: certs, Name: "default"}},
 		Writes: []kubewatch.Permission{{Verb: "patch", Resource: "services/status"}},
 	}
-	source, _ := watching(t, read)
+	source, _ := startSource(t, watchConfig)
 	source.Want([]snapshot.Key{{Namespace: bank, Name: "users"}})
-	sees(t, source, everything)
+	awaitSnapshot(t, source, allSecrets)
 	// The namespace shop is granted, so its certificate must be in every snapshot, even while the permissions change.
-	expect := func(want func(*snapshot.Snapshot) error) {
+	awaitSecrets := func(want func(*snapshot.Snapshot) error) {
 		t.Helper()
-		sees(t, source, func(now *snapshot.Snapshot) error {
+		awaitSnapshot(t, source, func(now *snapshot.Snapshot) error {
 			if !slices.ContainsFunc(now.Secrets, func(o *snapshot.Secret) bool { return o.Name == "shop" }) {
 				t.Fatal("the certificate of a granted namespace was missing for a moment")
 			}
 			return want(now)
 		})
 	}
-	missing := func() string { return fmt.Sprint(source.Health().MissingPermissions) }
+	missingPermissions := func() string { return fmt.Sprint(source.Health().MissingPermissions) }
 	unbind := func(name string) {
 		product.Must(t, s.Client.RbacV1().ClusterRoleBindings().Delete(t.Context(), name, metav1.DeleteOptions{}))
 	}
 
-	narrow := "--secrets granted --set defaultCertificate=" + certs + "/default"
-	bootstrap(t, s.KubeconfigPath, narrow, 0, "removed ClusterRoleBinding headgate-secrets", "release 0.4 or older")
-	expect(narrowed)
-	if h := source.Health(); len(h.Forbidden) > 0 || !complete(t, source).SecretGrants.Forbids(bank) {
+	grantedModeFlags := "--secrets granted --set defaultCertificate=" + certs + "/default"
+	runBootstrap(t, s.KubeconfigPath, grantedModeFlags, 0, "removed ClusterRoleBinding headgate-secrets", "release 0.4 or older")
+	awaitSecrets(grantedSecrets)
+	if h := source.Health(); len(h.Forbidden) > 0 || !awaitFirstSnapshot(t, source).SecretGrants.Forbids(bank) {
 		t.Errorf("the connection must be healthy, and %s forbidden: %+v", bank, h)
 	}
-	restarted, _ := watching(t, read)
-	product.Must(t, narrowed(complete(t, restarted))) // even the first snapshot must be complete
+	restarted, _ := startSource(t, watchConfig)
+	product.Must(t, grantedSecrets(awaitFirstSnapshot(t, restarted))) // even the first snapshot must be complete
 
 	t.Log("a grant is added and withdrawn")
 	s.Apply(t, secretsGrant(bank))
-	expect(hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "shop"+tls))
+	awaitSecrets(hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "shop"+tls))
 	s.Delete(t, secretsGrant(bank))
-	expect(narrowed)
+	awaitSecrets(grantedSecrets)
 
 	t.Log("deleted bindings are reported while the watches are open, and no certificate is lost")
 	unbind("headgate-read")
-	product.Mentions(t, "watch ingresses", missing)
+	product.Mentions(t, "watch ingresses", missingPermissions)
 	s.Delete(t, secretsGrant(shop))
 	unbind("headgate-status")
-	product.Mentions(t, "patch services/status", missing)
-	expect(narrowed)
+	product.Mentions(t, "patch services/status", missingPermissions)
+	awaitSecrets(grantedSecrets)
 	s.Apply(t, secretsGrant(shop))
 
-	bootstrap(t, s.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
-	sees(t, source, everything)
-	product.Mentions(t, "[]", missing)
+	runBootstrap(t, s.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
+	awaitSnapshot(t, source, allSecrets)
+	product.Mentions(t, "[]", missingPermissions)
 
 	t.Log("deleting only the binding for Secrets also selects the mode")
 	unbind("headgate-secrets")
-	bootstrap(t, s.KubeconfigPath, "", 0, "only in the namespaces that you grant")
-	expect(narrowed)
+	runBootstrap(t, s.KubeconfigPath, "", 0, "only in the namespaces that you grant")
+	awaitSecrets(grantedSecrets)
 }
 
 // grantedModeIsKept checks that neither a later bootstrap nor applying the default roles restores access to all Secrets.
-func (s rightsScene) modeIsKept(t *testing.T) {
+func (s leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
 	blog := s.Namespace(t, "blog")
 	s.Apply(t, secretsGrant(blog))
-	bootstrap(t, s.KubeconfigPath, "--prune", 0, "only in the namespaces that you grant")
-	client := clientOf(t, s.edge1)
-	awaitRight(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
-	awaitRight(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
+	runBootstrap(t, s.KubeconfigPath, "--prune", 0, "only in the namespaces that you grant")
+	client := clientOf(t, s.edge1Kubeconfig)
+	awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
+	awaitPermission(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
 
 	widen := []byte(`{"roleRef":{"name":"headgate-secrets"}}`) // the patch that kubectl apply would send for the default roles
 	bindings := s.Client.RbacV1().ClusterRoleBindings()
@@ -144,17 +144,17 @@ func (s rightsScene) modeIsKept(t *testing.T) {
 	if !apierrors.IsInvalid(err) {
 		t.Errorf("applying the default roles must not lift the limit: %v", err)
 	}
-	lines := runDoctor(t, configured(s.edge1, nil, ""))
-	said := fmt.Sprint(lines["rbac"], lines["token"])
+	lines := runDoctor(t, newConfig(s.edge1Kubeconfig, nil, ""))
+	report := fmt.Sprint(lines["rbac"], lines["token"])
 	for _, want := range []string{"rules are granted", "Secrets: " + blog + "/*, headgate-acme/*", "delete secret headgate-host-edge1"} {
-		if !strings.Contains(said, want) {
-			t.Errorf("doctor does not say %q: %s", want, said)
+		if !strings.Contains(report, want) {
+			t.Errorf("doctor does not say %q: %s", want, report)
 		}
 	}
 }
 
 // newHostServes checks that an unreadable Secret blocks only the Ingress that needs it, with a 503, until its namespace is granted.
-func (s rightsScene) newHostServes(t *testing.T) {
+func (s leastPrivilegeFixture) newHostServes(t *testing.T) {
 	wiki := s.Namespace(t, "wiki")
 	annotated := func(name, annotations string) string {
 		return strings.Replace(ingress(wiki, name, name+".test"), "metadata: {", "metadata: {annotations: {"+annotations+"}, ", 1)
@@ -164,18 +164,18 @@ func (s rightsScene) newHostServes(t *testing.T) {
 		annotated("locked", prefix+"auth-type: basic, "+prefix+"auth-secret: users")+
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: users, namespace: "+wiki+"}\nstringData: {auth: 'ann:{PLAIN}sesame'}")
 	s.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: web, namespace: "+wiki+"}\nspec: {ports: [{port: 80}]}")
-	g := product.NewGateway(t, "manifests: []\npublish: {addresses: [192.0.2.10]}\nkubeconfig: "+s.edge1)
+	g := product.NewGateway(t, "manifests: []\npublish: {addresses: [192.0.2.10]}\nkubeconfig: "+s.edge1Kubeconfig)
 	g.Start()
 	g.Settle(t)
 	product.Must(t, g.HTTPClient().Get(t.Context(), "http://open.test/").Expect(http.StatusMovedPermanently))
 	product.Must(t, g.HTTPClient().Get(t.Context(), "http://locked.test/").Expect(http.StatusServiceUnavailable))
-	hasAddresses(t, s.Cluster, wiki, "open", "192.0.2.10")
+	awaitStatusAddresses(t, s.Cluster, wiki, "open", "192.0.2.10")
 
 	locked, err := s.Client.NetworkingV1().Ingresses(wiki).Get(t.Context(), "locked", metav1.GetOptions{})
 	product.Must(t, err)
 	command := "kubectl -n " + wiki +
 		" create rolebinding headgate-secrets --clusterrole=headgate-secrets --serviceaccount=headgate-system:headgate"
-	mentions(t, command, func() any { return events(t, s.Cluster, wiki, string(locked.UID)) })
+	awaitText(t, command, func() any { return listEvents(t, s.Cluster, wiki, string(locked.UID)) })
 	s.Apply(t, secretsGrant(wiki))
 	product.Eventually(t, func() error {
 		return g.HTTPClient().Get(t.Context(), "http://locked.test/").Expect(http.StatusUnauthorized)
@@ -184,12 +184,12 @@ func (s rightsScene) newHostServes(t *testing.T) {
 
 // onlyStatusesChange checks the admission policies for headgate's account. Without them, the account could change an object's metadata
 // through its status subresource, or edit the Events of other controllers.
-func (s rightsScene) onlyStatusesChange(t *testing.T) {
+func (s leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 	bank := s.Namespace(t, "bank")
 	s.Apply(t, strings.Replace(ingress(bank, "ledger", "ledger.test"), "metadata: {", "metadata: {annotations: {allow: office}, ", 1))
 	s.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: ledger, namespace: "+bank+"}\nspec: {type: LoadBalancer, ports: [{port: 80}]}")
 	s.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: Event\nmetadata: {name: other, namespace: %s}\ninvolvedObject: {namespace: %[1]s}", bank))
-	client := clientOf(t, s.edge1)
+	client := clientOf(t, s.edge1Kubeconfig)
 	patch := func(path, body string) error {
 		request := client.Discovery().RESTClient().Patch(types.MergePatchType).AbsPath(fmt.Sprintf(path, bank))
 		return request.Param("dryRun", metav1.DryRunAll).Body([]byte(body)).Do(t.Context()).Error()
@@ -201,21 +201,21 @@ func (s rightsScene) onlyStatusesChange(t *testing.T) {
 			`"annotations":{"allow":"all"}`, `"labels":{"a":"b"}`, `"finalizers":["example.com/hold"]`,
 			`"ownerReferences":[{"apiVersion":"v1","kind":"Pod","name":"gone","uid":"1"}]`,
 		} {
-			mentions(t, "may change only the status", func() any { return patch(path, `{"metadata":{`+change+`}}`) })
+			awaitText(t, "may change only the status", func() any { return patch(path, `{"metadata":{`+change+`}}`) })
 		}
 	}
-	mentions(t, "may change only the status", func() any { return patch(ingressStatus, `{"metadata":{"annotations":null}}`) })
-	mentions(t, "only its own Events", func() any { return patch("/apis/events.k8s.io/v1/namespaces/%s/events/other", `{}`) })
+	awaitText(t, "may change only the status", func() any { return patch(ingressStatus, `{"metadata":{"annotations":null}}`) })
+	awaitText(t, "only its own Events", func() any { return patch("/apis/events.k8s.io/v1/namespaces/%s/events/other", `{}`) })
 
-	bootstrap(t, s.KubeconfigPath, "--gateway-services", 0)
-	mentions(t, "that a Gateway owns", func() any {
+	runBootstrap(t, s.KubeconfigPath, "--gateway-services", 0)
+	awaitText(t, "that a Gateway owns", func() any {
 		return client.CoreV1().Services(bank).Delete(t.Context(), "ledger", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
 	})
 
 	const warning = "can change the annotations of an Ingress"
-	findings := func() string { return fmt.Sprint(runDoctor(t, configured(s.edge1, nil, ""))["token"]) }
-	if said := findings(); strings.Contains(said, warning) {
-		t.Errorf("doctor warns although the policy is in force: %s", said)
+	findings := func() string { return fmt.Sprint(runDoctor(t, newConfig(s.edge1Kubeconfig, nil, ""))["token"]) }
+	if report := findings(); strings.Contains(report, warning) {
+		t.Errorf("doctor warns although the policy is in force: %s", report)
 	}
 	policies := s.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies()
 	product.Must(t, policies.Delete(t.Context(), "headgate-status.headgate-system", metav1.DeleteOptions{}))
@@ -223,7 +223,7 @@ func (s rightsScene) onlyStatusesChange(t *testing.T) {
 }
 
 // oldServerGetsAWarning simulates Kubernetes 1.29 with a proxy that hides the API of admission policies.
-func (s rightsScene) oldServerGetsAWarning(t *testing.T) {
+func (s leastPrivilegeFixture) oldServerGetsAWarning(t *testing.T) {
 	target, err := url.Parse(s.URL)
 	product.Must(t, err)
 	forward := httputil.NewSingleHostReverseProxy(target)
@@ -234,14 +234,14 @@ func (s rightsScene) oldServerGetsAWarning(t *testing.T) {
 	routes.Handle("/apis/admissionregistration.k8s.io/", http.NotFoundHandler())
 	old := httptest.NewTLSServer(routes)
 	defer old.Close()
-	admin := withServer(t, s.KubeconfigPath, old.URL, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Certificate().Raw}))
-	bootstrap(t, admin, "", 0, "WARNING ValidatingAdmissionPolicy headgate-status.headgate-system needs Kubernetes 1.30", "IngressClass")
-	bootstrap(t, admin, "--companions", 1, "companions need Kubernetes 1.30")
+	admin := kubeconfigWithServer(t, s.KubeconfigPath, old.URL, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Certificate().Raw}))
+	runBootstrap(t, admin, "", 0, "WARNING ValidatingAdmissionPolicy headgate-status.headgate-system needs Kubernetes 1.30", "IngressClass")
+	runBootstrap(t, admin, "--companions", 1, "companions need Kubernetes 1.30")
 }
 
 // usersCanAccessEdgePolicies checks that the built-in role "view" can read EdgePolicies, and that the example role in the manual can
 // write them.
-func (s rightsScene) peopleUsePolicies(t *testing.T) {
+func (s leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
 	// The test cluster has no controller that aggregates ClusterRoles, so evaluate the aggregation selector of "view" here.
 	view, err := s.Client.RbacV1().ClusterRoles().Get(t.Context(), "view", metav1.GetOptions{})
 	product.Must(t, err)
@@ -266,27 +266,27 @@ func (s rightsScene) peopleUsePolicies(t *testing.T) {
 	config.Impersonate = rest.ImpersonationConfig{UserName: "ann", Groups: []string{"shop-team"}}
 	for namespace, allowed := range map[string]bool{"shop": true, "default": false} {
 		rule := rbac.Rule{Namespace: namespace, Group: "headgate.io", Resource: "edgepolicies"}
-		awaitRight(t, kubernetes.NewForConfigOrDie(config), rule, []string{"create", "patch", "delete"}, allowed)
+		awaitPermission(t, kubernetes.NewForConfigOrDie(config), rule, []string{"create", "patch", "delete"}, allowed)
 	}
 }
 
 // tokenIsRevokedAlone deletes the token of edge2, and checks that all other kubeconfigs keep working.
-func (s rightsScene) tokenIsRevokedAlone(t *testing.T) {
-	edge2 := filepath.Join(s.folder, "edge2.kubeconfig")
-	lost := copyFile(t, edge2)
-	beforeRenewal := copyFile(t, s.edge1)
+func (s leastPrivilegeFixture) tokenIsRevokedAlone(t *testing.T) {
+	edge2 := filepath.Join(s.kubeconfigDir, "edge2.kubeconfig")
+	revoked := copyKubeconfig(t, edge2)
+	beforeRenewal := copyKubeconfig(t, s.edge1Kubeconfig)
 	shared := filepath.Join(t.TempDir(), "shared.kubeconfig")
-	bootstrap(t, s.KubeconfigPath, "--out "+shared, 0)
+	runBootstrap(t, s.KubeconfigPath, "--out "+shared, 0)
 	product.Must(t, s.Client.CoreV1().Secrets("headgate-system").Delete(t.Context(), "headgate-host-edge2", metav1.DeleteOptions{}))
-	bootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.folder, 0,
+	runBootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.kubeconfigDir, 0,
 		"unchanged Secret headgate-system/headgate-host-edge1", "created Secret headgate-system/headgate-host-edge2")
 
 	use := func(kubeconfig string) error {
 		_, err := clientOf(t, kubeconfig).CoreV1().Services("").List(t.Context(), metav1.ListOptions{})
 		return err
 	}
-	product.Until(t, "the lost token is refused", func() bool { return apierrors.IsUnauthorized(use(lost)) })
-	for _, kubeconfig := range []string{beforeRenewal, s.edge1, edge2, shared} {
+	product.Until(t, "the lost token is refused", func() bool { return apierrors.IsUnauthorized(use(revoked)) })
+	for _, kubeconfig := range []string{beforeRenewal, s.edge1Kubeconfig, edge2, shared} {
 		product.Must(t, use(kubeconfig))
 	}
 }

@@ -20,67 +20,67 @@ import (
 // it rejects the requests of a route that such a policy targets, and says so in the route's status.
 func TestPoliciesOfOtherProducts(t *testing.T) {
 	t.Parallel()
-	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1"}
-	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
-	g.holder.Store(&programmed.Answer{})
+	fixture := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1"}
+	fixture.settings = newConfig(grantRoles(t, fixture.Cluster, nil), nil, "")
+	fixture.servingState.Store(&programmed.Response{})
 	kind, _ := snapshot.ForeignKind("gateway.envoyproxy.io", "SecurityPolicy")
 	kind.Version = "v7" // an unknown API version must be discovered too
-	g.Install(t, kind)
-	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
+	fixture.Install(t, kind)
+	fixture.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	policy := "---\n{apiVersion: gateway.envoyproxy.io/v7, kind: SecurityPolicy, metadata: {name: office}, " +
 		"spec: {targetRefs: [{kind: HTTPRoute, name: shop}], authorization: {defaultAction: Deny}}}\n"
-	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 80}]}\n"+policy+g.object("Gateway/web", plainGateway)+
-		g.object("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 80}]}]"))
-	closed := func(s *snapshot.Snapshot) bool {
-		return slices.ContainsFunc(compose.New(assemble.Build(g.settings)).Build(s, time.Now()).Problems,
+	fixture.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 80}]}\n"+policy+fixture.manifest("Gateway/web", plainGateway)+
+		fixture.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 80}]}]"))
+	routeIsClosed := func(s *snapshot.Snapshot) bool {
+		return slices.ContainsFunc(compose.New(assemble.BuildOptions(fixture.settings)).Build(s, time.Now()).Problems,
 			func(p problem.Problem) bool { return p.Reason == problem.ForeignAccessControl })
 	}
-	const resolved = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
+	const resolvedRefsReason = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
 
 	// Create the GatewayClass last, so that the host starts listing routes and policies at the same time. The route must be closed even
 	// in the first snapshot that contains it.
-	g.allow(t, "")
-	h := g.startHost(t)
-	complete(t, h.Source)
-	g.Apply(t, g.object("GatewayClass/ours", ourClass))
-	first := sees(t, h.Source, func(s *snapshot.Snapshot) error {
+	fixture.grantAllExcept(t, "")
+	edgeDaemon := fixture.startHost(t)
+	awaitFirstSnapshot(t, edgeDaemon.Source)
+	fixture.Apply(t, fixture.manifest("GatewayClass/ours", ourClass))
+	first := awaitSnapshot(t, edgeDaemon.Source, func(s *snapshot.Snapshot) error {
 		if len(s.HTTPRoutes) == 0 || len(s.Gateways) == 0 {
 			return fmt.Errorf("no route yet: %v", s.Unread)
 		}
 		return nil
 	})
-	if !closed(first) || len(first.Faults) > 0 {
+	if !routeIsClosed(first) || len(first.Faults) > 0 {
 		t.Errorf("the route is open in its first snapshot, or there are faults: %v", first.Faults)
 	}
-	g.await(t, "HTTPRoute/shop", resolved, string(problem.ForeignAccessControl))
-	g.awaitEvent(t, "HTTPRoute/shop", "SecurityPolicy default/office (Envoy Gateway)")
-	h.stop()
+	fixture.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, string(problem.ForeignAccessControl))
+	fixture.awaitEvent(t, "HTTPRoute/shop", "SecurityPolicy default/office (Envoy Gateway)")
+	edgeDaemon.stop()
 
 	// Restart without permission to read the policies, as with the roles of an earlier release. The copy on disk keeps the route closed.
-	options := rbac.From(g.settings)
+	options := rbac.From(fixture.settings)
 	options.GatewayServices = true
 	rule, verbs := rbac.Rule{Group: kind.Group, Resource: kind.Resource}, []string{"list", "watch"}
-	g.Apply(t, roles(t, options, &rule, verbs))
-	awaitRight(t, clientOf(t, g.settings.Kubeconfig), rule, verbs, false)
-	h = g.startHost(t)
-	if !closed(complete(t, h.Source)) {
+	fixture.Apply(t, rolesWithout(t, options, &rule, verbs))
+	awaitPermission(t, clientOf(t, fixture.settings.Kubeconfig), rule, verbs, false)
+	edgeDaemon = fixture.startHost(t)
+	if !routeIsClosed(awaitFirstSnapshot(t, edgeDaemon.Source)) {
 		t.Error("the route is open after a restart")
 	}
-	h.stop()
+	edgeDaemon.stop()
 
 	// Without permission and without a copy on disk, the route is served, and the missing permission is reported as a warning.
-	g.dir = t.TempDir()
-	h = g.startHost(t)
-	if s := complete(t, h.Source); len(s.HTTPRoutes) != 1 || len(s.Faults) != 1 || !s.Faults[0].Warning || !strings.Contains(s.Faults[0].Message, "securitypolicies") {
+	fixture.stateDir = t.TempDir()
+	edgeDaemon = fixture.startHost(t)
+	if s := awaitFirstSnapshot(t, edgeDaemon.Source); len(s.HTTPRoutes) != 1 || len(s.Faults) != 1 || !s.Faults[0].Warning || !strings.Contains(s.Faults[0].Message, "securitypolicies") {
 		t.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
 	}
-	if said := fmt.Sprint(runDoctor(t, g.settings)["rbac"]); !strings.Contains(said, "may not list, watch securitypolicies.gateway.envoyproxy.io") || strings.Contains(said, "istio") {
-		t.Errorf("doctor: %s", said)
+	if report := fmt.Sprint(runDoctor(t, fixture.settings)["rbac"]); !strings.Contains(report, "may not list, watch securitypolicies.gateway.envoyproxy.io") || strings.Contains(report, "istio") {
+		t.Errorf("doctor: %s", report)
 	}
-	g.await(t, "HTTPRoute/shop", resolved, "ResolvedRefs")
+	fixture.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, "ResolvedRefs")
 	// Granting the permission closes the route again, and deleting the policy opens it.
-	g.allow(t, "")
-	g.await(t, "HTTPRoute/shop", resolved, string(problem.ForeignAccessControl))
-	g.Delete(t, policy)
-	g.await(t, "HTTPRoute/shop", resolved, "ResolvedRefs")
+	fixture.grantAllExcept(t, "")
+	fixture.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, string(problem.ForeignAccessControl))
+	fixture.Delete(t, policy)
+	fixture.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, "ResolvedRefs")
 }

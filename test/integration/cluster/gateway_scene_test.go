@@ -30,14 +30,14 @@ import (
 
 // gatewayFixture is the environment of the Gateway API tests: a cluster, and the state that survives restarts of an edge host.
 // Its methods identify objects by an id of the form "Kind/name", in the namespace default.
-type gatewayScene struct {
+type gatewayFixture struct {
 	*apiserver.Cluster
 	settings config.Config
-	dir      string // where the host saves the Gateway API objects that it has read
+	stateDir string // where the host saves the Gateway API objects that it has read
 	version  string // the Gateway API version that the test uses, such as "v1"
 	// servingState is the fake response to the status writer's query whether a Gateway's listeners are served. It determines the
 	// Programmed condition. The zero value means that all listeners are served.
-	holder atomic.Pointer[programmed.Answer]
+	servingState atomic.Pointer[programmed.Response]
 }
 
 // gatewayHost is a stand-in for the daemon. It watches the cluster, builds the routing model and writes statuses, but runs no nginx.
@@ -47,26 +47,26 @@ type gatewayHost struct {
 	stop func()
 }
 
-func (g *gatewayScene) startHost(t *testing.T, more ...snapshot.Feature) gatewayHost {
+func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Feature) gatewayHost {
 	t.Helper()
 	log := &product.Log{}
-	logger := logger(t, log)
+	logger := newTestLogger(t, log)
 	var writer *kubestatus.Writer
 	source, err := kubewatch.New(kubewatch.Config{
-		Kubeconfig: g.settings.Kubeconfig, Namespaces: g.settings.Namespaces, Features: append(more, snapshot.GatewayClasses), Controllers: g.settings.ControllerNames,
-		GatewayDir: g.dir, Recheck: 300 * time.Millisecond, Logger: logger,
+		Kubeconfig: g.settings.Kubeconfig, Namespaces: g.settings.Namespaces, Features: append(extraFeatures, snapshot.GatewayClasses), Controllers: g.settings.ControllerNames,
+		GatewayDir: g.stateDir, Recheck: 300 * time.Millisecond, Logger: logger,
 		StatusChanged: func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) },
 	})
 	if err == nil {
 		writer, err = kubestatus.New(kubestatus.Config{
 			Client: source.Client, Observed: source.Observed, Addresses: []string{"192.0.2.10"}, Identity: "edge", Logger: logger,
-			Programmed: func(context.Context, programmed.Question) programmed.Answer { return *g.holder.Load() },
+			Programmed: func(context.Context, programmed.Request) programmed.Response { return *g.servingState.Load() },
 		})
 	}
 	product.Must(t, err)
-	builder := compose.New(assemble.Build(g.settings))
-	stopSource, stopWriter := start(t, source.Run), start(t, writer.Run)
-	start(t, func(ctx context.Context) error {
+	builder := compose.New(assemble.BuildOptions(g.settings))
+	stopSource, stopWriter := runInBackground(t, source.Run), runInBackground(t, writer.Run)
+	runInBackground(t, func(ctx context.Context) error {
 		for {
 			select {
 			case <-ctx.Done():
@@ -74,8 +74,8 @@ func (g *gatewayScene) startHost(t *testing.T, more ...snapshot.Feature) gateway
 			case <-source.Changed():
 			}
 			if s, ok := source.Snapshot(); ok {
-				r := builder.Build(s, time.Now())
-				writer.Update(kubestatus.Desired{Snapshot: s, Problems: r.Problems, Gateways: gatewayapi.StatusesOf(r.Report), Policies: r.Policies})
+				result := builder.Build(s, time.Now())
+				writer.Update(kubestatus.Desired{Snapshot: s, Problems: result.Problems, Gateways: gatewayapi.StatusesOf(result.Report), Policies: result.Policies})
 			}
 		}
 	})
@@ -84,27 +84,27 @@ func (g *gatewayScene) startHost(t *testing.T, more ...snapshot.Feature) gateway
 
 // grantAllExcept applies all of headgate's roles, without the permission to list and watch one Gateway API resource, such as
 // "httproutes". If except is empty, it grants everything.
-func (g *gatewayScene) allow(t *testing.T, except string) {
+func (g *gatewayFixture) grantAllExcept(t *testing.T, except string) {
 	t.Helper()
 	options := rbac.From(g.settings)
 	options.GatewayServices = true
 	if except == "" {
-		g.Apply(t, roles(t, options, nil, nil))
+		g.Apply(t, rolesWithout(t, options, nil, nil))
 		awaitRoles(t, g.settings.Kubeconfig, rbac.Rules(options))
 		return
 	}
 	rule, verbs := rbac.Rule{Group: snapshot.GatewayGroup, Resource: except}, []string{"list", "watch"}
-	g.Apply(t, roles(t, options, &rule, verbs))
-	awaitRight(t, clientOf(t, g.settings.Kubeconfig), rule, verbs, false)
+	g.Apply(t, rolesWithout(t, options, &rule, verbs))
+	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rule, verbs, false)
 }
 
 // manifest returns a Gateway API object as YAML. spec holds the entries of a YAML flow mapping.
-func (g *gatewayScene) object(id, spec string) string {
+func (g *gatewayFixture) manifest(id, spec string) string {
 	kind, name, _ := strings.Cut(id, "/")
 	return fmt.Sprintf("---\napiVersion: %s/%s\nkind: %s\nmetadata: {name: %s}\nspec: {%s}\n", snapshot.GatewayGroup, g.version, kind, name, spec)
 }
 
-func (g *gatewayScene) resource(id string) (client dynamic.ResourceInterface, name string) {
+func (g *gatewayFixture) dynamicClientFor(id string) (client dynamic.ResourceInterface, name string) {
 	kindName, name, _ := strings.Cut(id, "/")
 	kind, _ := snapshot.KindNamed(kindName)
 	if kind.Group == snapshot.GatewayGroup {
@@ -118,9 +118,9 @@ func (g *gatewayScene) resource(id string) (client dynamic.ResourceInterface, na
 }
 
 // getJSONPath formats an object like `kubectl get -o jsonpath`. On failure, it returns the error message instead.
-func (g *gatewayScene) get(t *testing.T, id, template string) string {
+func (g *gatewayFixture) getJSONPath(t *testing.T, id, template string) string {
 	t.Helper()
-	client, name := g.resource(id)
+	client, name := g.dynamicClientFor(id)
 	path := jsonpath.New(id).AllowMissingKeys(true)
 	product.Must(t, path.Parse(template))
 	var out strings.Builder
@@ -134,20 +134,20 @@ func (g *gatewayScene) get(t *testing.T, id, template string) string {
 	return out.String()
 }
 
-func (g *gatewayScene) await(t *testing.T, id, template, want string) {
+func (g *gatewayFixture) awaitJSONPath(t *testing.T, id, template, want string) {
 	t.Helper()
 	product.Eventually(t, func() error {
-		if got := g.get(t, id, template); got != want {
-			return fmt.Errorf("%s %s: %q, want %q\n%s", id, template, got, want, g.get(t, id, "{.status}"))
+		if got := g.getJSONPath(t, id, template); got != want {
+			return fmt.Errorf("%s %s: %q, want %q\n%s", id, template, got, want, g.getJSONPath(t, id, "{.status}"))
 		}
 		return nil
 	})
 }
 
 // patch applies a JSON patch that is written as YAML.
-func (g *gatewayScene) patch(t *testing.T, id, operations string, subresource ...string) {
+func (g *gatewayFixture) patch(t *testing.T, id, operations string, subresource ...string) {
 	t.Helper()
-	client, name := g.resource(id)
+	client, name := g.dynamicClientFor(id)
 	text, err := yaml.YAMLToJSON([]byte("[" + operations + "]"))
 	if err == nil {
 		_, err = client.Patch(t.Context(), name, types.JSONPatchType, text, metav1.PatchOptions{}, subresource...)
@@ -155,13 +155,13 @@ func (g *gatewayScene) patch(t *testing.T, id, operations string, subresource ..
 	product.Must(t, err)
 }
 
-func (g *gatewayScene) awaitEvent(t *testing.T, id, text string) {
+func (g *gatewayFixture) awaitEvent(t *testing.T, id, text string) {
 	t.Helper()
-	mentions(t, text, func() any { return events(t, g.Cluster, "default", g.get(t, id, "{.metadata.uid}")) })
+	awaitText(t, text, func() any { return listEvents(t, g.Cluster, "default", g.getJSONPath(t, id, "{.metadata.uid}")) })
 }
 
 // awaitText waits until the result of read, formatted with fmt.Sprint, contains text.
-func mentions(t *testing.T, text string, read func() any) {
+func awaitText(t *testing.T, text string, read func() any) {
 	t.Helper()
 	product.Mentions(t, text, func() string { return fmt.Sprint(read()) })
 }

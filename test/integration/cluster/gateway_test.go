@@ -18,51 +18,51 @@ import (
 
 // Fragments of manifests and JSONPath expressions. otherControllersCondition is a status condition that headgate must preserve.
 const (
-	ourClass     = "controllerName: headgate.io/ingress"
-	plainGateway = "gatewayClassName: ours, listeners: [{name: http, port: 80, protocol: HTTP}]"
-	isAccepted   = `conditions[?(@.type=="Accepted")]`
-	isProgrammed = `conditions[?(@.type=="Programmed")]`
-	foreign      = `{type: example.org/Seen, status: "True", reason: Seen, message: "", lastTransitionTime: "2020-01-01T00:00:00Z"}`
+	ourClass                  = "controllerName: headgate.io/ingress"
+	plainGateway              = "gatewayClassName: ours, listeners: [{name: http, port: 80, protocol: HTTP}]"
+	acceptedCondition         = `conditions[?(@.type=="Accepted")]`
+	programmedCondition       = `conditions[?(@.type=="Programmed")]`
+	otherControllersCondition = `{type: example.org/Seen, status: "True", reason: Seen, message: "", lastTransitionTime: "2020-01-01T00:00:00Z"}`
 )
 
 // TestGatewayAPI checks how headgate watches Gateway API objects and writes their statuses. Each step needs the objects of the
 // previous steps, so the test stops at the first failed step.
 func TestGatewayAPI(t *testing.T) {
 	t.Parallel()
-	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1beta1"}
-	g.settings = configured(grant(t, g.Cluster, nil), nil, "") // the basic roles, without Gateway API
-	g.holder.Store(&programmed.Answer{})
-	_ = t.Run("kinds and roles arrive", g.arrival) &&
-		t.Run("routes", g.routes) &&
-		t.Run("policies", g.policies) &&
-		t.Run("Programmed", g.programmed) &&
-		t.Run("infrastructure", g.infrastructure) &&
-		t.Run("a restart without rights", g.restart) &&
-		t.Run("kinds leave", g.departure)
+	g := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1beta1"}
+	g.settings = newConfig(grantRoles(t, g.Cluster, nil), nil, "") // the basic roles, without Gateway API
+	g.servingState.Store(&programmed.Response{})
+	_ = t.Run("kinds and roles arrive", g.testLateInstallation) &&
+		t.Run("routes", g.testRouteStatus) &&
+		t.Run("policies", g.testEdgePolicyStatus) &&
+		t.Run("Programmed", g.testProgrammedCondition) &&
+		t.Run("infrastructure", g.testInfrastructureService) &&
+		t.Run("a restart without rights", g.testRestartWithoutPermissions) &&
+		t.Run("kinds leave", g.testRemoval)
 }
 
 // testLateInstallation installs old CRDs, then the roles, and then newer CRDs. The running host must pick up each change.
-func (g *gatewayScene) arrival(t *testing.T) {
+func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	h := g.startHost(t)
-	if s := complete(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 || s.Unread[0].Cause != snapshot.NotInstalled {
+	if s := awaitFirstSnapshot(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 || s.Unread[0].Cause != snapshot.NotInstalled {
 		t.Errorf("without CRDs: %v %v", s.Faults, s.Unread)
 	}
-	var old []snapshot.Kind
+	var oldKinds []snapshot.Kind
 	for _, name := range []string{"GatewayClass", "Gateway", "HTTPRoute", "BackendTLSPolicy"} {
 		kind, _ := snapshot.KindNamed(name)
 		kind.Version = kind.Older[0]
-		old = append(old, kind)
+		oldKinds = append(oldKinds, kind)
 	}
-	g.Install(t, old...)
-	g.Apply(t, g.object("GatewayClass/ours", ourClass)+g.object("Gateway/web", plainGateway)+g.object("HTTPRoute/shop", "parentRefs: [{name: web}]"))
-	mentions(t, `level=INFO msg="Gateway API is not read`, func() any { return h.log })
-	if s := complete(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 {
+	g.Install(t, oldKinds...)
+	g.Apply(t, g.manifest("GatewayClass/ours", ourClass)+g.manifest("Gateway/web", plainGateway)+g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}]"))
+	awaitText(t, `level=INFO msg="Gateway API is not read`, func() any { return h.log })
+	if s := awaitFirstSnapshot(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 {
 		t.Errorf("with the old roles: %v %v", s.Faults, s.Unread)
 	}
 
 	// While BackendTLSPolicies cannot be read, no route may be served.
-	g.allow(t, "backendtlspolicies")
-	s := sees(t, h.Source, func(s *snapshot.Snapshot) error {
+	g.grantAllExcept(t, "backendtlspolicies")
+	s := awaitSnapshot(t, h.Source, func(s *snapshot.Snapshot) error {
 		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") ||
 			strings.Contains(fmt.Sprint(s.Unread), "HTTPRoute") {
 			return fmt.Errorf("faults %v, unread %v", s.Faults, s.Unread)
@@ -72,120 +72,120 @@ func (g *gatewayScene) arrival(t *testing.T) {
 	if len(s.HTTPRoutes) > 0 {
 		t.Error("routes are served although their policies are unknown")
 	}
-	mentions(t, "may not list, watch backendtlspolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
-	g.allow(t, "")
-	g.await(t, "HTTPRoute/shop", "{.status.parents[*]."+isAccepted+".status}", "True")
+	awaitText(t, "may not list, watch backendtlspolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
+	g.grantAllExcept(t, "")
+	g.awaitJSONPath(t, "HTTPRoute/shop", "{.status.parents[*]."+acceptedCondition+".status}", "True")
 
 	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "backendtlspolicies", "listenersets")
 	g.version = "v1" // v1alpha3 is not served any more
 	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+
-		g.object("BackendTLSPolicy/shop", `targetRefs: [{group: "", kind: Service, name: shop}], validation: {hostname: shop.test, wellKnownCACertificates: System}`)+
-		g.object("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
-	g.await(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name}", "web")
-	g.await(t, "GatewayClass/ours", "{.status."+isAccepted+`.status} {.status.supportedFeatures[?(@.name=="UDPRoute")].name}`, "True UDPRoute")
+		g.manifest("BackendTLSPolicy/shop", `targetRefs: [{group: "", kind: Service, name: shop}], validation: {hostname: shop.test, wellKnownCACertificates: System}`)+
+		g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
+	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name}", "web")
+	g.awaitJSONPath(t, "GatewayClass/ours", "{.status."+acceptedCondition+`.status} {.status.supportedFeatures[?(@.name=="UDPRoute")].name}`, "True UDPRoute")
 }
 
 // testRouteStatus checks that headgate updates only its own entries in a route's status, and preserves those of other controllers.
-func (g *gatewayScene) routes(t *testing.T) {
+func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	const route, parents = "HTTPRoute/shared", "{.status.parents[*].parentRef.name}"
-	entry := func(parent, controller string) string {
-		return fmt.Sprintf(`{parentRef: {name: %s}, controllerName: %s, conditions: [%s, %s]}`, parent, controller, foreign, strings.Replace(foreign, "example.org/Seen", "Accepted", 1))
+	parentStatus := func(parent, controller string) string {
+		return fmt.Sprintf(`{parentRef: {name: %s}, controllerName: %s, conditions: [%s, %s]}`, parent, controller, otherControllersCondition, strings.Replace(otherControllersCondition, "example.org/Seen", "Accepted", 1))
 	}
-	g.Apply(t, g.object(route, "parentRefs: [{name: a}, {name: web}, {name: z}], rules: [{backendRefs: [{name: absent, port: 80}]}]"))
+	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: web}, {name: z}], rules: [{backendRefs: [{name: absent, port: 80}]}]"))
 	g.patch(t, route, fmt.Sprintf("{op: add, path: /status, value: {parents: [%s, %s, %s, %s]}}",
-		entry("z", "example.org/other"), entry("stale", "headgate.io/ingress"), entry("web", "headgate.io/ingress"), entry("a", "example.org/other")), "status")
+		parentStatus("z", "example.org/other"), parentStatus("stale", "headgate.io/ingress"), parentStatus("web", "headgate.io/ingress"), parentStatus("a", "example.org/other")), "status")
 	h := g.startHost(t)
-	g.await(t, route, parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+isAccepted+".lastTransitionTime}",
+	g.awaitJSONPath(t, route, parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+acceptedCondition+".lastTransitionTime}",
 		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
 	g.awaitEvent(t, route, "absent")
 
 	// Overwrite headgate's condition until headgate logs the conflict. It must restore the condition each time.
-	before := complete(t, h.Source).HTTPRoutes[0]
+	before := awaitFirstSnapshot(t, h.Source).HTTPRoutes[0]
 	for !strings.Contains(h.log.String(), "another writer keeps changing our status") {
 		g.patch(t, route, "{op: replace, path: /status/parents/1/conditions/1/reason, value: Mine}", "status")
-		g.await(t, route, "{.status.parents[1].conditions[1].reason}", "Accepted")
+		g.awaitJSONPath(t, route, "{.status.parents[1].conditions[1].reason}", "Accepted")
 	}
-	if complete(t, h.Source).HTTPRoutes[0] != before {
+	if awaitFirstSnapshot(t, h.Source).HTTPRoutes[0] != before {
 		t.Error("a status made a new version of the route")
 	}
-	g.Apply(t, g.object(route, "parentRefs: [{name: a}, {name: z}]"))
-	g.await(t, route, parents, "z a")
+	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: z}]"))
+	g.awaitJSONPath(t, route, parents, "z a")
 	if strings.Contains(h.log.String(), "kind=GatewayClass") {
 		t.Error("a status that was right was written again")
 	}
 }
 
 // testProgrammedCondition checks that the Programmed conditions of a Gateway and its listeners follow the state of the data plane.
-func (g *gatewayScene) programmed(t *testing.T) {
+func (g *gatewayFixture) testProgrammedCondition(t *testing.T) {
 	const gateway = "Gateway/second"
-	const verdicts = "{.status." + isProgrammed + ".reason}: {.status.listeners[*]." + isProgrammed + ".reason}"
-	g.holder.Store(&programmed.Answer{Pending: "not yet"})
+	const programmedReasons = "{.status." + programmedCondition + ".reason}: {.status.listeners[*]." + programmedCondition + ".reason}"
+	g.servingState.Store(&programmed.Response{Pending: "not yet"})
 	h := g.startHost(t)
-	g.Apply(t, g.object(gateway, "gatewayClassName: ours, allowedListeners: {namespaces: {from: Same}}, "+
+	g.Apply(t, g.manifest(gateway, "gatewayClassName: ours, allowedListeners: {namespaces: {from: Same}}, "+
 		"listeners: [{name: a, port: 81, protocol: HTTP}, {name: b, port: 82, protocol: HTTP}]")+
-		g.object("ListenerSet/more", "parentRef: {name: second}, listeners: [{name: c, port: 83, protocol: HTTP}]"))
-	g.await(t, gateway, "{.status.addresses[*].value} "+verdicts, "192.0.2.10 Pending: Pending Pending")
-	g.patch(t, gateway, "{op: add, path: /status/conditions/0, value: "+foreign+"}", "status")
-	g.holder.Store(&programmed.Answer{Closed: []int{1}}) // only the second listener is not served
-	g.await(t, gateway, verdicts, "Programmed: Programmed Pending")
-	g.holder.Store(&programmed.Answer{})
-	g.await(t, gateway, "{.status.conditions[0].reason} "+verdicts, "Seen Programmed: Programmed Programmed")
-	g.await(t, "ListenerSet/more", verdicts, "Programmed: Programmed")
+		g.manifest("ListenerSet/more", "parentRef: {name: second}, listeners: [{name: c, port: 83, protocol: HTTP}]"))
+	g.awaitJSONPath(t, gateway, "{.status.addresses[*].value} "+programmedReasons, "192.0.2.10 Pending: Pending Pending")
+	g.patch(t, gateway, "{op: add, path: /status/conditions/0, value: "+otherControllersCondition+"}", "status")
+	g.servingState.Store(&programmed.Response{Closed: []int{1}}) // only the second listener is not served
+	g.awaitJSONPath(t, gateway, programmedReasons, "Programmed: Programmed Pending")
+	g.servingState.Store(&programmed.Response{})
+	g.awaitJSONPath(t, gateway, "{.status.conditions[0].reason} "+programmedReasons, "Seen Programmed: Programmed Programmed")
+	g.awaitJSONPath(t, "ListenerSet/more", programmedReasons, "Programmed: Programmed")
 
 	// A Gateway stays Programmed after the status writer restarts, even if no host holds its address at that time.
 	h.stop()
-	g.holder.Store(&programmed.Answer{Pending: "nobody holds it"})
-	defer g.holder.Store(&programmed.Answer{})
+	g.servingState.Store(&programmed.Response{Pending: "nobody holds it"})
+	defer g.servingState.Store(&programmed.Response{})
 	g.startHost(t)
-	g.Apply(t, g.object("HTTPRoute/third", "parentRefs: [{name: second}]"))
-	g.await(t, gateway, "{.status.listeners[0].attachedRoutes} "+verdicts, "1 Programmed: Programmed Programmed")
+	g.Apply(t, g.manifest("HTTPRoute/third", "parentRefs: [{name: second}]"))
+	g.awaitJSONPath(t, gateway, "{.status.listeners[0].attachedRoutes} "+programmedReasons, "1 Programmed: Programmed Programmed")
 }
 
 // testInfrastructureService checks the Service and EndpointSlice that headgate maintains for a Gateway with spec.infrastructure.
 // headgate must not overwrite a user's Service of the same name, or remove labels that others have added.
-func (g *gatewayScene) infrastructure(t *testing.T) {
+func (g *gatewayFixture) testInfrastructureService(t *testing.T) {
 	const service, slice = "Service/web-headgate", "EndpointSlice/web-headgate-ipv4"
-	const theirs = "apiVersion: v1\nkind: Service\nmetadata: {name: web-headgate}\nspec: {ports: [{port: 1}]}\n"
+	const usersService = "apiVersion: v1\nkind: Service\nmetadata: {name: web-headgate}\nspec: {ports: [{port: 1}]}\n"
 	g.startHost(t)
-	g.Apply(t, theirs+g.object("Gateway/web", plainGateway+", infrastructure: {labels: {a: one}, annotations: {b: two}}"))
+	g.Apply(t, usersService+g.manifest("Gateway/web", plainGateway+", infrastructure: {labels: {a: one}, annotations: {b: two}}"))
 	g.awaitEvent(t, "Gateway/web", "does not belong to the Gateway")
-	g.await(t, service, "{.spec.ports[*].port}{.metadata.labels}", "1")
+	g.awaitJSONPath(t, service, "{.spec.ports[*].port}{.metadata.labels}", "1")
 
-	g.Delete(t, theirs)
-	g.await(t, service, `{.spec.ports[*].port} {.metadata.labels.a} {.metadata.annotations.b} {.metadata.ownerReferences[0].name} `+
+	g.Delete(t, usersService)
+	g.awaitJSONPath(t, service, `{.spec.ports[*].port} {.metadata.labels.a} {.metadata.annotations.b} {.metadata.ownerReferences[0].name} `+
 		`{.metadata.labels.gateway\.networking\.k8s\.io/gateway-name}`, "80 one two web web")
-	g.await(t, slice, "{.endpoints[*].addresses[*]}:{.ports[*].port}", "192.0.2.10:80")
+	g.awaitJSONPath(t, slice, "{.endpoints[*].addresses[*]}:{.ports[*].port}", "192.0.2.10:80")
 	g.patch(t, slice, "{op: replace, path: /ports/0/port, value: 9}")
-	g.await(t, slice, "{.ports[*].port}", "80")
+	g.awaitJSONPath(t, slice, "{.ports[*].port}", "80")
 
 	g.patch(t, service, "{op: add, path: /metadata/labels/theirs, value: kept}")
-	g.Apply(t, g.object("Gateway/web", plainGateway+", infrastructure: {labels: {c: three}}"))
-	g.await(t, service, "{.metadata.labels.a}{.metadata.annotations.b}{.metadata.labels.c} {.metadata.labels.theirs}", "three kept")
-	g.Apply(t, g.object("Gateway/web", plainGateway))
-	g.await(t, service, "", `services "web-headgate" not found`)
-	mentions(t, "not found", func() any { return g.get(t, slice, "") })
+	g.Apply(t, g.manifest("Gateway/web", plainGateway+", infrastructure: {labels: {c: three}}"))
+	g.awaitJSONPath(t, service, "{.metadata.labels.a}{.metadata.annotations.b}{.metadata.labels.c} {.metadata.labels.theirs}", "three kept")
+	g.Apply(t, g.manifest("Gateway/web", plainGateway))
+	g.awaitJSONPath(t, service, "", `services "web-headgate" not found`)
+	awaitText(t, "not found", func() any { return g.getJSONPath(t, slice, "") })
 }
 
 // testRestartWithoutPermissions checks that a host which may no longer read Gateway API serves the objects that it saved on disk. It
 // notices a deleted route once the roles are back.
-func (g *gatewayScene) restart(t *testing.T) {
+func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
 	h := g.startHost(t)
-	before := complete(t, h.Source)
+	before := awaitFirstSnapshot(t, h.Source)
 	h.stop()
 	g.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-gateway-api}\n---\n"+
 		"apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-optional}")
-	awaitRight(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
-	g.Delete(t, g.object("HTTPRoute/third", ""))
+	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
+	g.Delete(t, g.manifest("HTTPRoute/third", ""))
 
 	h = g.startHost(t)
-	s := complete(t, h.Source)
+	s := awaitFirstSnapshot(t, h.Source)
 	if len(s.GatewayClasses) != 1 || len(s.Gateways) != 2 || len(s.BackendTLSPolicies) != 1 || len(s.Namespaces) == 0 ||
 		len(s.HTTPRoutes) != 3 || !reflect.DeepEqual(s.HTTPRoutes[1].Spec, before.HTTPRoutes[1].Spec) {
 		t.Fatalf("the first snapshot lacks objects: %+v", s)
 	}
-	mentions(t, "those that were read last stay in force", func() any { return complete(t, h.Source).Faults })
-	g.allow(t, "")
-	sees(t, h.Source, func(s *snapshot.Snapshot) error {
+	awaitText(t, "those that were read last stay in force", func() any { return awaitFirstSnapshot(t, h.Source).Faults })
+	g.grantAllExcept(t, "")
+	awaitSnapshot(t, h.Source, func(s *snapshot.Snapshot) error {
 		if len(s.HTTPRoutes) != 2 || len(s.Faults) > 0 {
 			return fmt.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
 		}
@@ -194,34 +194,34 @@ func (g *gatewayScene) restart(t *testing.T) {
 }
 
 // testRemoval checks that headgate withdraws its statuses when its GatewayClass is deleted, and notices when a CRD is removed.
-func (g *gatewayScene) departure(t *testing.T) {
-	g.Delete(t, g.object("GatewayClass/ours", "")) // while no daemon runs
+func (g *gatewayFixture) testRemoval(t *testing.T) {
+	g.Delete(t, g.manifest("GatewayClass/ours", "")) // while no daemon runs
 	h := g.startHost(t)
-	g.await(t, "HTTPRoute/shop", "{.status.parents}", "[]")
-	g.await(t, "BackendTLSPolicy/shop", "{.status.ancestors}", "[]")
-	g.await(t, "Gateway/second", "{.status.addresses[*].value} {.status."+isProgrammed+".status}{.status.listeners}", "192.0.2.10 Unknown")
+	g.awaitJSONPath(t, "HTTPRoute/shop", "{.status.parents}", "[]")
+	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors}", "[]")
+	g.awaitJSONPath(t, "Gateway/second", "{.status.addresses[*].value} {.status."+programmedCondition+".status}{.status.listeners}", "192.0.2.10 Unknown")
 	g.Delete(t, apiserver.GatewayCRDs(t, apiserver.Standard, "httproutes"))
-	mentions(t, "HTTPRoute NotInstalled", func() any { return complete(t, h.Source).Unread })
+	awaitText(t, "HTTPRoute NotInstalled", func() any { return awaitFirstSnapshot(t, h.Source).Unread })
 }
 
 // Gateway API 1.0 has BackendTLSPolicy as v1alpha2, with different field names. headgate must read that version too.
-func TestBackendTLSPolicyOfGatewayAPI10(t *testing.T) {
+func TestBackendTLSPolicyV1alpha2(t *testing.T) {
 	t.Parallel()
-	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1"}
-	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
-	g.holder.Store(&programmed.Answer{})
+	g := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1"}
+	g.settings = newConfig(grantRoles(t, g.Cluster, nil), nil, "")
+	g.servingState.Store(&programmed.Response{})
 	policies, _ := snapshot.KindNamed("BackendTLSPolicy")
 	policies.Version = "v1alpha2"
 	g.Install(t, policies)
 	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
-	g.allow(t, "")
-	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+g.object("GatewayClass/ours", ourClass)+
-		g.object("Gateway/web", plainGateway)+g.object("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
+	g.grantAllExcept(t, "")
+	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+g.manifest("GatewayClass/ours", ourClass)+
+		g.manifest("Gateway/web", plainGateway)+g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
 	g.version = policies.Version
-	g.Apply(t, g.object("BackendTLSPolicy/shop", `targetRef: {group: "", kind: Service, name: shop}, tls: {hostname: shop.test, wellKnownCACerts: System}`))
+	g.Apply(t, g.manifest("BackendTLSPolicy/shop", `targetRef: {group: "", kind: Service, name: shop}, tls: {hostname: shop.test, wellKnownCACerts: System}`))
 	h := g.startHost(t)
-	g.await(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+isAccepted+".status}", "web True")
-	r := compose.New(assemble.Build(g.settings)).Build(complete(t, h.Source), time.Now())
+	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+acceptedCondition+".status}", "web True")
+	r := compose.New(assemble.BuildOptions(g.settings)).Build(awaitFirstSnapshot(t, h.Source), time.Now())
 	if tls := r.Model.Shared; len(tls) != 1 || tls[0].Value.(delivery.TLS).ServerName != "shop.test" || !tls[0].Value.(delivery.TLS).SystemCA {
 		t.Errorf("TLS to backends: %+v, problems %v", tls, r.Problems)
 	}

@@ -56,7 +56,7 @@ spec: {gatewayClassName: headgate, listeners: [{name: tcp, protocol: TCP, port: 
 `
 
 // startNamedPod starts an HTTP server that responds with its name.
-func namedPod(t *testing.T, name, ip string) (address string) {
+func startNamedPod(t *testing.T, name, ip string) (address string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", ip+":0")
 	product.Must(t, err)
@@ -74,7 +74,7 @@ type homeEdge struct {
 
 // get returns the name of the pod that responded, and the cookie that the response sets. If the request fails, result is the HTTP
 // status or the error message instead.
-func (e homeEdge) get(path, cookie string) (answer, newCookie string) {
+func (e homeEdge) get(path, cookie string) (result, newCookie string) {
 	got := e.HTTPClient().Get(context.Background(), "http://shop.test"+path, "Cookie: "+cookie)
 	if got.Err != nil {
 		return got.Err.Error(), ""
@@ -86,15 +86,15 @@ func (e homeEdge) get(path, cookie string) (answer, newCookie string) {
 	return got.Body, newCookie
 }
 
-func (e homeEdge) awaitAnswer(path, want string) {
+func (e homeEdge) awaitResponse(path, want string) {
 	e.t.Helper()
 	product.Mentions(e.t, want, func() string {
-		answer, _ := e.get(path, "")
-		return answer
+		result, _ := e.get(path, "")
+		return result
 	})
 }
 
-func (e homeEdge) command(line string, wantCode int, wantText string) {
+func (e homeEdge) expectCommand(line string, wantCode int, wantText string) {
 	e.t.Helper()
 	cmd := e.Command(strings.Fields(line)...)
 	output, _ := cmd.CombinedOutput()
@@ -109,8 +109,8 @@ func (e homeEdge) keepSession(cookie, pod string) (stop func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for {
-			if answer, renewed := e.get("/cart", cookie); answer != pod || renewed != "" && renewed != cookie {
-				e.t.Errorf("the session %s got the response %q and the cookie %q, want %q", cookie, answer, renewed, pod)
+			if result, renewed := e.get("/cart", cookie); result != pod || renewed != "" && renewed != cookie {
+				e.t.Errorf("the session %s got the response %q and the cookie %q, want %q", cookie, result, renewed, pod)
 				return
 			}
 			select {
@@ -163,75 +163,75 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	}
 	site := homeBasics + product.Class("headgate") + fmt.Sprintf(homeIngress, "cart", sticky)
 	web := product.Service{Name: "web"}
-	blue.Apply(t, site+fmt.Sprintf(homeIngress, "admin", password)+web.At(namedPod(t, "blue", "10.244.71.1"))+
+	blue.Apply(t, site+fmt.Sprintf(homeIngress, "admin", password)+web.At(startNamedPod(t, "blue", "10.244.71.1"))+
 		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer, loadBalancerIP: " + address}.At("10.244.71.1:5432"))
-	green.Apply(t, site+fmt.Sprintf(homeIngress, "admin", "")+web.At(namedPod(t, "green-1", "10.244.72.1"))+
+	green.Apply(t, site+fmt.Sprintf(homeIngress, "admin", "")+web.At(startNamedPod(t, "green-1", "10.244.72.1"))+
 		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer"}.At("10.244.72.1:5432"))
-	both := common + fmt.Sprintf(`clusters: [{name: blue, home: true, kubeconfig: %q}, {name: green, kubeconfig: %q, namespaces: ["*"]}]`,
+	bothClusters := common + fmt.Sprintf(`clusters: [{name: blue, home: true, kubeconfig: %q}, {name: green, kubeconfig: %q, namespaces: ["*"]}]`,
 		blue.KubeconfigPath, green.KubeconfigPath)
 	onlyGreen := common + "kubeconfig: " + green.KubeconfigPath
-	e := homeEdge{product.NewGateway(t, both), t}
-	e.Start()
+	gateway := homeEdge{product.NewGateway(t, bothClusters), t}
+	gateway.Start()
 	product.Mentions(t, address, func() string { return loadBalancerStatus(t, blue) })
 	gatewayAddress := awaitGatewayAddress(t, blue)
-	e.Settle(t)
+	gateway.Settle(t)
 
 	t.Log("neither the command nor a reload may drop the password of /admin")
-	e.command("clusters home green", 1, "LOSS check: the access control of shop.test /admin")
-	e.Configure(onlyGreen)
-	e.command("reload", 1, "run `headgate clusters home NAME` before")
-	e.Configure(both)
+	gateway.expectCommand("clusters home green", 1, "LOSS check: the access control of shop.test /admin")
+	gateway.Configure(onlyGreen)
+	gateway.expectCommand("reload", 1, "run `headgate clusters home NAME` before")
+	gateway.Configure(bothClusters)
 	green.Apply(t, fmt.Sprintf(homeIngress, "admin", password))
-	e.command("clusters home green --dry-run", 0, "nothing would change")
+	gateway.expectCommand("clusters home green --dry-run", 0, "nothing would change")
 
 	t.Log("overwriting blue's kubeconfig with green's does not change the home")
-	ofBlue := product.Read(t, blue.KubeconfigPath)
+	blueKubeconfig := product.Read(t, blue.KubeconfigPath)
 	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(product.Read(t, green.KubeconfigPath)), 0o600))
-	e.Await(t, "the file is refused", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "API server of cluster green") })
-	e.awaitAnswer("/cart", "blue")
-	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(ofBlue), 0o600))
+	gateway.Await(t, "the file is refused", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "API server of cluster green") })
+	gateway.awaitResponse("/cart", "blue")
+	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(blueKubeconfig), 0o600))
 
 	t.Log("after a restart without blue, traffic shifts and green's endpoints are still applied")
 	blue.Kill(t)
-	e.Stop()
-	e.Start()
-	e.Await(t, "the stored copy is served", func(s admin.Status) bool { return s.Ready && !s.Source.StoredAt.IsZero() })
-	e.command("status", 1, "stored copy")
-	e.command("clusters shift green=100", 0, "green")
-	green.Apply(t, web.At(namedPod(t, "green-2", "10.244.72.2")))
-	e.awaitAnswer("/cart", "green-2")
-	e.awaitAnswer("/admin", "401")
+	gateway.Stop()
+	gateway.Start()
+	gateway.Await(t, "the stored copy is served", func(s admin.Status) bool { return s.Ready && !s.Source.StoredAt.IsZero() })
+	gateway.expectCommand("status", 1, "stored copy")
+	gateway.expectCommand("clusters shift green=100", 0, "green")
+	green.Apply(t, web.At(startNamedPod(t, "green-2", "10.244.72.2")))
+	gateway.awaitResponse("/cart", "green-2")
+	gateway.awaitResponse("/admin", "401")
 	if status := loadBalancerStatus(t, green); strings.Contains(status, "192.0.2.") {
 		t.Errorf("green has a status before it is the home: %s", status)
 	}
 
 	t.Log("green becomes the home, and keeps the session and the address")
-	before := e.Settle(t)
-	_, cookie := e.get("/cart", "")
-	stop := e.keepSession(cookie, "green-2")
-	e.command("clusters home green", 0, "green is the home now")
+	before := gateway.Settle(t)
+	_, cookie := gateway.get("/cart", "")
+	stop := gateway.keepSession(cookie, "green-2")
+	gateway.expectCommand("clusters home green", 0, "green is the home now")
 	product.Mentions(t, address, func() string { return loadBalancerStatus(t, green) })
 	if got := awaitGatewayAddress(t, green); got != gatewayAddress {
 		t.Errorf("the Gateway has the address %s in green, want %s", got, gatewayAddress)
 	}
-	product.Mentions(t, green.URL, func() string { return e.Output("check") })
-	e.Configure(onlyGreen)
-	e.command("reload", 0, "kubeconfig")
-	after := e.Settle(t)
+	product.Mentions(t, green.URL, func() string { return gateway.Output("check") })
+	gateway.Configure(onlyGreen)
+	gateway.expectCommand("reload", 0, "kubeconfig")
+	after := gateway.Settle(t)
 	stop()
 	if !after.Source.Healthy || len(after.PendingRestart)+len(after.FailedComponents) > 0 || after.RefusedConfig != "" {
-		t.Errorf("the status after the reload:\n%s", e.Output("status"))
+		t.Errorf("the status after the reload:\n%s", gateway.Output("status"))
 	}
 	if after.Proxy.Generation != before.Proxy.Generation {
 		t.Error("nginx was reloaded")
 	}
 
 	t.Log("with only green configured, the session survives a restart, and the stored copy of the home is deleted")
-	e.Stop()
-	if _, err := os.Stat(filepath.Join(e.StateDir, "clusters", "home.json")); err == nil {
+	gateway.Stop()
+	if _, err := os.Stat(filepath.Join(gateway.StateDir, "clusters", "home.json")); err == nil {
 		t.Error("the copy of the home is still there")
 	}
-	e.Start()
-	e.Settle(t)
-	e.keepSession(cookie, "green-2")() // stopping at once still checks one request
+	gateway.Start()
+	gateway.Settle(t)
+	gateway.keepSession(cookie, "green-2")() // stopping at once still checks one request
 }

@@ -15,23 +15,23 @@ import (
 
 // startLossGuard wraps a cluster watcher in a loss guard, as the daemon does. If many objects vanish while the connection to the API
 // server is unstable, the guard keeps returning the previous objects.
-func guarding(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *product.Log) {
+func startLossGuard(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *product.Log) {
 	t.Helper()
-	j := &product.Log{}
-	g := lossguard.New(lossguard.Config{
-		Source: source, Signs: func() lossguard.Signs { return assemble.ClusterSigns(source.Health()) }, Relist: source.Relist,
-		Logger: logger(t, j),
+	logs := &product.Log{}
+	guard := lossguard.New(lossguard.Config{
+		Source: source, Health: func() lossguard.SourceHealth { return assemble.ClusterSigns(source.Health()) }, Relist: source.Relist,
+		Logger: newTestLogger(t, logs),
 	})
-	start(t, g.Run)
-	return g, j
+	runInBackground(t, guard.Run)
+	return guard, logs
 }
 
 // awaitIngressCount waits until the guard's snapshot has the wanted number of Ingresses.
-func passes(t *testing.T, g *lossguard.Guard, want int) {
+func awaitIngressCount(t *testing.T, guard *lossguard.Guard, want int) {
 	t.Helper()
 	product.Eventually(t, func() error {
-		if s, ok := g.Snapshot(); !ok || len(s.Ingresses) != want {
-			return fmt.Errorf("%d Ingresses pass, want %d; %+v", len(s.Ingresses), want, g.Condition())
+		if s, ok := guard.Snapshot(); !ok || len(s.Ingresses) != want {
+			return fmt.Errorf("%d Ingresses pass, want %d; %+v", len(s.Ingresses), want, guard.Condition())
 		}
 		return nil
 	})
@@ -39,81 +39,81 @@ func passes(t *testing.T, g *lossguard.Guard, want int) {
 
 // The test deletes all Ingresses twice. Over a healthy connection, the deletion takes effect at once. Right after an outage of the API
 // server, the guard holds it back until an operator accepts it.
-func TestAnAbsurdLoss(t *testing.T) {
+func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 	t.Parallel()
-	const many = 20
-	c := apiserver.Start(t)
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: headgate.io/ingress}\n")
-	all := ""
-	for i := range many {
-		all += ingress(shop, fmt.Sprintf("i%02d", i), fmt.Sprintf("h%02d.test", i))
+	const ingressCount = 20
+	cluster := apiserver.Start(t)
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: headgate.io/ingress}\n")
+	allIngresses := ""
+	for i := range ingressCount {
+		allIngresses += ingress(shop, fmt.Sprintf("i%02d", i), fmt.Sprintf("h%02d.test", i))
 	}
-	c.Apply(t, all)
-	source, _ := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath, Namespaces: []string{shop}})
-	complete(t, source)
-	healthy(t, source, true)
-	guard, log := guarding(t, source)
-	passes(t, guard, many)
+	cluster.Apply(t, allIngresses)
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop}})
+	awaitFirstSnapshot(t, source)
+	awaitHealthy(t, source, true)
+	guard, log := startLossGuard(t, source)
+	awaitIngressCount(t, guard, ingressCount)
 
-	c.Delete(t, all)
-	passes(t, guard, 0)
+	cluster.Delete(t, allIngresses)
+	awaitIngressCount(t, guard, 0)
 	if got := guard.Condition(); got.Holds != 0 {
 		t.Fatalf("a deletion over a healthy connection was held back: %+v", got)
 	}
-	c.Apply(t, all)
-	passes(t, guard, many)
+	cluster.Apply(t, allIngresses)
+	awaitIngressCount(t, guard, ingressCount)
 
 	// Kill the API server, and delete the Ingresses while the watcher reconnects.
-	c.Kill(t)
-	healthy(t, source, false)
-	passes(t, guard, many)
-	c.Resume(t)
-	c.Delete(t, all)
-	healthy(t, source, true)
-	sees(t, source, func(s *snapshot.Snapshot) error {
+	cluster.Kill(t)
+	awaitHealthy(t, source, false)
+	awaitIngressCount(t, guard, ingressCount)
+	cluster.Resume(t)
+	cluster.Delete(t, allIngresses)
+	awaitHealthy(t, source, true)
+	awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
 		if n := len(s.Ingresses); n > 0 {
 			return fmt.Errorf("%d Ingresses are left", n)
 		}
 		return nil
 	})
-	passes(t, guard, many)
+	awaitIngressCount(t, guard, ingressCount)
 	got := guard.Condition()
-	if got.Held().Routes != many || got.Holds != 1 || got.Why == "" {
+	if got.Held().Routes != ingressCount || got.Holds != 1 || got.Why == "" {
 		t.Errorf("condition %+v", got)
 	}
 	if !strings.Contains(log.String(), "suddenly lists far fewer objects") {
 		t.Error("the guard did not log the loss")
 	}
-	if let := guard.Accept(); let.Before.Routes != many || let.Now.Routes != 0 {
-		t.Errorf("accepted %+v", let)
+	if accepted := guard.Accept(); accepted.Before.Routes != ingressCount || accepted.Now.Routes != 0 {
+		t.Errorf("accepted %+v", accepted)
 	}
-	passes(t, guard, 0)
+	awaitIngressCount(t, guard, 0)
 }
 
 // relistReadsEverythingOnceMore checks that a requested relist completes, does not mark the connection as unstable, and reuses the
 // objects that have not changed.
-func relistReadsEverythingOnceMore(t *testing.T, c *apiserver.Cluster) {
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test"))
-	source, _ := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath, Namespaces: []string{shop}})
-	before := complete(t, source)
-	healthy(t, source, true)
-	was := source.Health()
-	if was.Listed.IsZero() {
-		t.Fatalf("health %+v", was)
+func relistReadsEverythingOnceMore(t *testing.T, cluster *apiserver.Cluster) {
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test"))
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop}})
+	before := awaitFirstSnapshot(t, source)
+	awaitHealthy(t, source, true)
+	healthBefore := source.Health()
+	if healthBefore.Listed.IsZero() {
+		t.Fatalf("health %+v", healthBefore)
 	}
 	source.Relist()
 	product.Eventually(t, func() error {
-		if h := source.Health(); !h.Listed.After(was.Listed) || !h.Healthy {
+		if h := source.Health(); !h.Listed.After(healthBefore.Listed) || !h.Healthy {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil
 	})
-	if h := source.Health(); h.Troubled != was.Troubled {
+	if h := source.Health(); h.Troubled != healthBefore.Troubled {
 		t.Errorf("a requested relist marked the connection as unstable: %+v", h)
 	}
-	if after := complete(t, source); findIngress(after, shop, "a") != findIngress(before, shop, "a") {
+	if after := awaitFirstSnapshot(t, source); findIngress(after, shop, "a") != findIngress(before, shop, "a") {
 		t.Error("an unchanged object must keep its pointer")
 	}
 }

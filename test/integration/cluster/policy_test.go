@@ -16,16 +16,16 @@ func edgePolicy(namespace, name, spec string) string {
 }
 
 // conditionPath returns a JSONPath template that prints the status and reason of a condition, such as "True Accepted".
-func condition(name string) string {
+func conditionPath(name string) string {
 	return fmt.Sprintf(`{.status.conditions[?(@.type==%[1]q)].status} {.status.conditions[?(@.type==%[1]q)].reason}`, name)
 }
 
 // testEdgePolicyStatus is a step of TestGatewayAPI. It installs the CRD of EdgePolicy, headgate's resource for access control and
 // similar features. It then checks the statuses and Events of a policy, and of an Ingress and an HTTPRoute that reference it.
-func (g *gatewayScene) policies(t *testing.T) {
+func (g *gatewayFixture) testEdgePolicyStatus(t *testing.T) {
 	const policy, ingress, route = "EdgePolicy/office", "Ingress/wiki", "HTTPRoute/wiki"
-	const resolved = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
-	users := `
+	const resolvedRefsReason = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
+	referencingObjects := `
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: headgate}
@@ -37,34 +37,34 @@ metadata: {name: wiki, annotations: {headgate.io/policies: office}}
 spec:
   ingressClassName: headgate
   rules: [{host: wiki.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 443}}}}]}}]
-` + g.object(route, "parentRefs: [{name: web}], hostnames: [docs.test], rules: [{backendRefs: [{name: shop, port: 443}], "+
+` + g.manifest(route, "parentRefs: [{name: web}], hostnames: [docs.test], rules: [{backendRefs: [{name: shop, port: 443}], "+
 		"filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: office}}]}]")
-	write := func(spec string) { g.Apply(t, edgePolicy("default", "office", spec)) }
+	applyPolicy := func(spec string) { g.Apply(t, edgePolicy("default", "office", spec)) }
 
 	g.Apply(t, string(schema.CRD()))
 	g.AwaitResource(t, "headgate.io/v1alpha1", "edgepolicies")
-	write("clients: {allow: [192.0.2.0/24]}")
-	g.Apply(t, users)
+	applyPolicy("clients: {allow: [192.0.2.0/24]}")
+	g.Apply(t, referencingObjects)
 
 	// Start with roles that cannot read EdgePolicies, as in an older release. Only the routes that reference a policy are affected.
 	options := rbac.From(g.settings)
 	options.GatewayServices = true
-	reading, verbs := rbac.Rule{Group: snapshot.PolicyGroup, Resource: "edgepolicies"}, []string{"list", "watch"}
-	g.Apply(t, roles(t, options, &reading, verbs))
-	awaitRight(t, clientOf(t, g.settings.Kubeconfig), reading, verbs, false)
+	readRule, verbs := rbac.Rule{Group: snapshot.PolicyGroup, Resource: "edgepolicies"}, []string{"list", "watch"}
+	g.Apply(t, rolesWithout(t, options, &readRule, verbs))
+	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), readRule, verbs, false)
 	h := g.startHost(t, snapshot.EdgePolicies)
-	mentions(t, "EdgePolicies cannot be read", func() any { return h.log })
-	mentions(t, "may not list, watch edgepolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
-	g.await(t, route, resolved, "PolicyNotFound")
+	awaitText(t, "EdgePolicies cannot be read", func() any { return h.log })
+	awaitText(t, "may not list, watch edgepolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
+	g.awaitJSONPath(t, route, resolvedRefsReason, "PolicyNotFound")
 	g.awaitEvent(t, ingress, "PolicyNotFound")
-	g.await(t, "HTTPRoute/shop", resolved, "ResolvedRefs")
+	g.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, "ResolvedRefs")
 
 	// With full permissions, the policy is accepted, and status.users counts the two references.
-	g.allow(t, "")
-	conditions := condition("Accepted") + ", " + condition("ResolvedRefs")
-	g.await(t, policy, conditions+", {.status.users} {.status.conditions[*].type} {.status.observedGeneration}",
+	g.grantAllExcept(t, "")
+	conditions := conditionPath("Accepted") + ", " + conditionPath("ResolvedRefs")
+	g.awaitJSONPath(t, policy, conditions+", {.status.users} {.status.conditions[*].type} {.status.observedGeneration}",
 		"True Accepted, True ResolvedRefs, 2 Accepted ResolvedRefs Ready 1")
-	g.await(t, route, resolved, "ResolvedRefs")
+	g.awaitJSONPath(t, route, resolvedRefsReason, "ResolvedRefs")
 	table, err := g.Client.Discovery().RESTClient().Get().AbsPath("/apis/headgate.io/v1alpha1/edgepolicies").
 		SetHeader("Accept", "application/json;as=Table;v=v1;g=meta.k8s.io").DoRaw(t.Context())
 	product.Must(t, err)
@@ -79,20 +79,20 @@ spec:
 		"clients: {deny: [10.0.0.1], allow: null}":                "spec.clients.allow: the field has no value",
 		"maintenance: {}, except: [{host: wiki.test, paths: /a}]": "spec.except[0].paths: the field is unknown",
 	} {
-		write(spec)
-		mentions(t, message, func() any { return g.get(t, policy, "{.status."+isAccepted+".message}") })
-		g.await(t, policy, condition("Accepted"), "False InvalidPolicy")
+		applyPolicy(spec)
+		awaitText(t, message, func() any { return g.getJSONPath(t, policy, "{.status."+acceptedCondition+".message}") })
+		g.awaitJSONPath(t, policy, conditionPath("Accepted"), "False InvalidPolicy")
 	}
-	g.await(t, route, resolved, "PolicyNotReady")
+	g.awaitJSONPath(t, route, resolvedRefsReason, "PolicyNotReady")
 	g.awaitEvent(t, ingress, "PolicyNotReady")
 
 	// A country code is valid, but needs a GeoIP database, which this host lacks.
-	write("clients: {allow: [DE]}")
-	g.await(t, policy, conditions, "True Accepted, False GeoIPUnavailable")
+	applyPolicy("clients: {allow: [DE]}")
+	g.awaitJSONPath(t, policy, conditions, "True Accepted, False GeoIPUnavailable")
 	g.awaitEvent(t, policy, "geoipDatabase")
-	g.await(t, policy, "{.status."+isAccepted+".observedGeneration}", g.get(t, policy, "{.metadata.generation}"))
+	g.awaitJSONPath(t, policy, "{.status."+acceptedCondition+".observedGeneration}", g.getJSONPath(t, policy, "{.metadata.generation}"))
 
-	g.Delete(t, users)
-	g.await(t, policy, "{.status.users}", "0")
+	g.Delete(t, referencingObjects)
+	g.awaitJSONPath(t, policy, "{.status.users}", "0")
 	g.Delete(t, edgePolicy("default", "office", ""))
 }

@@ -31,13 +31,13 @@ import (
 
 // newConfig returns the default headgate configuration with these settings. Tests use it both to generate RBAC roles and to run the
 // code that needs those roles.
-func configured(kubeconfig string, namespaces []string, defaultCertificate string) config.Config {
+func newConfig(kubeconfig string, namespaces []string, defaultCertificate string) config.Config {
 	c := config.Default()
 	c.Kubeconfig, c.Namespaces, c.DefaultCertificate = kubeconfig, namespaces, defaultCertificate
 	return c
 }
 
-func secret(namespace, name string) string {
+func tlsSecretManifest(namespace, name string) string {
 	return fmt.Sprintf(`
 apiVersion: v1
 kind: Secret
@@ -61,33 +61,33 @@ func clientOf(t *testing.T, kubeconfig string) kubernetes.Interface {
 // the Secret of the default certificate.
 func TestNamespacedRoles(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
-	shop, blog, other, certs := c.Namespace(t, "shop"), c.Namespace(t, "blog"), c.Namespace(t, "other"), c.Namespace(t, "certs")
+	cluster := apiserver.Start(t)
+	shop, blog, other, certs := cluster.Namespace(t, "shop"), cluster.Namespace(t, "blog"), cluster.Namespace(t, "other"), cluster.Namespace(t, "certs")
 	for _, n := range []string{shop, blog, other} {
-		c.Apply(t, ingress(n, "a", n+".test"))
-		c.Apply(t, secret(n, "tls"))
+		cluster.Apply(t, ingress(n, "a", n+".test"))
+		cluster.Apply(t, tlsSecretManifest(n, "tls"))
 	}
-	c.Apply(t, secret(certs, "wildcard"))
-	c.Apply(t, secret(certs, "private"))
-	settings := configured("", []string{shop, blog}, certs+"/wildcard")
-	c.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
-	settings.Kubeconfig = c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
+	cluster.Apply(t, tlsSecretManifest(certs, "wildcard"))
+	cluster.Apply(t, tlsSecretManifest(certs, "private"))
+	settings := newConfig("", []string{shop, blog}, certs+"/wildcard")
+	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
+	settings.Kubeconfig = cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	awaitRoles(t, settings.Kubeconfig, rbac.Rules(rbac.From(settings)))
 
 	t.Run("allow", func(t *testing.T) {
-		read := kubewatch.Config{
+		watchConfig := kubewatch.Config{
 			Kubeconfig: settings.Kubeconfig, Namespaces: settings.Namespaces, Version: "test",
 			Secrets: []snapshot.Key{{Namespace: certs, Name: "wildcard"}},
 		}
-		e := newEdgeOf(t, read, "host-1", func(config *kubestatus.Config) { config.ClearOnStop = true })
-		e.leads(t)
+		leader := startEdgeHostWithConfig(t, watchConfig, "host-1", func(config *kubestatus.Config) { config.ClearOnStop = true })
+		leader.awaitLeadership(t)
 		for _, n := range []string{shop, blog} {
-			hasAddresses(t, c, n, "a", "192.0.2.10", "edge.example.org")
+			awaitStatusAddresses(t, cluster, n, "a", "192.0.2.10", "edge.example.org")
 		}
-		s := complete(t, e.source)
+		s := awaitFirstSnapshot(t, leader.source)
 		var secrets []string
-		for _, one := range s.Secrets {
-			secrets = append(secrets, one.String())
+		for _, item := range s.Secrets {
+			secrets = append(secrets, item.String())
 		}
 		slices.Sort(secrets)
 		want := []string{shop + "/tls", blog + "/tls", certs + "/wildcard"}
@@ -95,49 +95,49 @@ func TestNamespacedRoles(t *testing.T) {
 		if !slices.Equal(secrets, want) {
 			t.Errorf("secrets %v, want %v", secrets, want)
 		}
-		i := findIngress(s, shop, "a")
-		e.setProblems(problemOf(i, problem.BackendNotFound, "Service web does not exist"))
-		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: Service web does not exist")
-		e.stop()
-		hasAddresses(t, c, shop, "a")
-		hasAddresses(t, c, other, "a")
-		if h := e.source.Health(); len(h.Forbidden) > 0 || strings.Contains(e.log.String(), "refuses") {
+		object := findIngress(s, shop, "a")
+		leader.setProblems(problemOf(object, problem.BackendNotFound, "Service web does not exist"))
+		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: Service web does not exist")
+		leader.stop()
+		awaitStatusAddresses(t, cluster, shop, "a")
+		awaitStatusAddresses(t, cluster, other, "a")
+		if h := leader.source.Health(); len(h.Forbidden) > 0 || strings.Contains(leader.log.String(), "refuses") {
 			t.Errorf("something was refused: %v", h.Forbidden)
 		}
 	})
 	t.Run("check", func(t *testing.T) {
-		if failed := rights(t, settings); len(failed) > 0 {
+		if failed := clusterCheckFailures(t, settings); len(failed) > 0 {
 			t.Errorf("check finds %v", failed)
 		}
 		settings := settings
 		settings.Namespaces = append(slices.Clone(settings.Namespaces), other)
-		failed := rights(t, settings)
+		failed := clusterCheckFailures(t, settings)
 		if len(failed) != 6 || !strings.Contains(failed[0], "may not get, list, watch ingresses.networking.k8s.io in namespace "+other) {
 			t.Errorf("check finds %v", failed)
 		}
 	})
 	t.Run("deny", func(t *testing.T) {
 		client := clientOf(t, settings.Kubeconfig)
-		denied(t, client, shop)
+		assertUnneededOperationsForbidden(t, client, shop)
 		for _, n := range []string{other, metav1.NamespaceAll, "kube-system"} {
-			nothingReadable(t, client, n)
+			assertNoAccess(t, client, n)
 		}
 		if _, err := client.CoreV1().Secrets(certs).List(t.Context(), metav1.ListOptions{}); !apierrors.IsForbidden(err) {
 			t.Errorf("list the Secrets beside the default certificate: %v", err)
 		}
-		one := metav1.ListOptions{FieldSelector: "metadata.name=private"}
-		if _, err := client.CoreV1().Secrets(certs).List(t.Context(), one); !apierrors.IsForbidden(err) {
+		byName := metav1.ListOptions{FieldSelector: "metadata.name=private"}
+		if _, err := client.CoreV1().Secrets(certs).List(t.Context(), byName); !apierrors.IsForbidden(err) {
 			t.Errorf("read another Secret beside the default certificate: %v", err)
 		}
 	})
 }
 
 // assertNoAccess checks that the API server forbids the client's reads and writes in the namespace.
-func nothingReadable(t *testing.T, client kubernetes.Interface, namespace string) {
+func assertNoAccess(t *testing.T, client kubernetes.Interface, namespace string) {
 	t.Helper()
 	ctx, all := t.Context(), metav1.ListOptions{}
 	patch := []byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}}}`)
-	for what, do := range map[string]func() error{
+	for operation, do := range map[string]func() error{
 		"ingresses":           func() error { _, err := client.NetworkingV1().Ingresses(namespace).List(ctx, all); return err },
 		"services":            func() error { _, err := client.CoreV1().Services(namespace).List(ctx, all); return err },
 		"slices":              func() error { _, err := client.DiscoveryV1().EndpointSlices(namespace).List(ctx, all); return err },
@@ -160,17 +160,17 @@ func nothingReadable(t *testing.T, client kubernetes.Interface, namespace string
 		},
 	} {
 		if err := do(); !apierrors.IsForbidden(err) {
-			t.Errorf("%s in %q: got %v, want a refusal", what, namespace, err)
+			t.Errorf("%s in %q: got %v, want a refusal", operation, namespace, err)
 		}
 	}
 }
 
 // clusterCheckFailures runs the checks of `headgate check`, and returns the failures that concern access to the cluster.
-func rights(t *testing.T, c config.Config) []string {
+func clusterCheckFailures(t *testing.T, c config.Config) []string {
 	t.Helper()
 	c.StateDir, c.RuntimeDir = filepath.Join(t.TempDir(), "state"), filepath.Join(t.TempDir(), "run")
 	c.Listeners.HTTP, c.Listeners.HTTPS = []netip.AddrPort{netip.MustParseAddrPort(product.FreeAddress(t))}, nil
-	report := doctor.Run(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.This()})
+	report := doctor.Run(t.Context(), doctor.Subject{Config: c, Version: "test", Host: doctor.LocalHost()})
 	var failed []string
 	seen := map[string]bool{}
 	for _, l := range report.Lines {
@@ -193,26 +193,26 @@ func rights(t *testing.T, c config.Config) []string {
 // (see rbac.Rules).
 func TestEachRuleIsNeeded(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
-	c.Install(t, snapshot.Kinds()...)
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test"))
+	cluster := apiserver.Start(t)
+	cluster.Install(t, snapshot.Kinds()...)
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test"))
 	for name, namespaces := range map[string][]string{"cluster": nil, "namespaces": {shop}} {
-		options := rbac.From(configured("", namespaces, ""))
+		options := rbac.From(newConfig("", namespaces, ""))
 		options.Account.Name = "headgate-" + name
-		c.Apply(t, roles(t, options, nil, nil))
-		kubeconfig := c.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
+		cluster.Apply(t, rolesWithout(t, options, nil, nil))
+		kubeconfig := cluster.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
 		awaitRoles(t, kubeconfig, rbac.Rules(options))
 		client := clientOf(t, kubeconfig)
 		for _, rule := range rbac.Rules(options) {
-			for _, without := range takeAway(rule, name) {
-				t.Run(name+" "+strings.Join(without, ",")+" "+rule.Resource, func(t *testing.T) {
-					c.Apply(t, roles(t, options, &rule, without))
-					defer c.Apply(t, roles(t, options, nil, nil))
-					awaitRight(t, client, rule, without, false)
-					told(t, c, kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Features: options.Features, Version: "test"}, shop, rule, without)
+			for _, removedVerbs := range verbSetsToRemove(rule, name) {
+				t.Run(name+" "+strings.Join(removedVerbs, ",")+" "+rule.Resource, func(t *testing.T) {
+					cluster.Apply(t, rolesWithout(t, options, &rule, removedVerbs))
+					defer cluster.Apply(t, rolesWithout(t, options, nil, nil))
+					awaitPermission(t, client, rule, removedVerbs, false)
+					awaitMissingRuleReport(t, cluster, kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Features: options.Features, Version: "test"}, shop, rule, removedVerbs)
 				})
-				awaitRight(t, client, rule, without, true)
+				awaitPermission(t, client, rule, removedVerbs, true)
 			}
 		}
 	}
@@ -220,7 +220,7 @@ func TestEachRuleIsNeeded(t *testing.T) {
 
 // verbSetsToRemove returns the sets of verbs to remove from a rule, one set per subtest. Only the "cluster" variant removes single
 // verbs. The "namespaces" variant has the same verbs, so one subtest per rule is enough.
-func takeAway(rule rbac.Rule, variant string) [][]string {
+func verbSetsToRemove(rule rbac.Rule, variant string) [][]string {
 	if rule.OnlyName() == "kube-root-ca.crt" {
 		return nil // this rule is needed only when the cluster's CA is rotated
 	}
@@ -243,10 +243,10 @@ func takeAway(rule rbac.Rule, variant string) [][]string {
 
 // rolesWithout returns headgate's roles as a JSON manifest, with the given verbs removed from the rule target. If target is nil, the
 // roles are complete.
-func roles(t *testing.T, options rbac.Options, less *rbac.Rule, verbs []string) string {
+func rolesWithout(t *testing.T, options rbac.Options, target *rbac.Rule, verbs []string) string {
 	t.Helper()
 	text, err := rbac.JSON(options)
-	if err != nil || less == nil {
+	if err != nil || target == nil {
 		return string(text)
 	}
 	var list struct {
@@ -255,29 +255,29 @@ func roles(t *testing.T, options rbac.Options, less *rbac.Rule, verbs []string) 
 		Items      []map[string]any `json:"items"`
 	}
 	product.Must(t, json.Unmarshal(text, &list))
-	taken := 0
+	matches := 0
 	for _, item := range list.Items {
 		metadata, _ := item["metadata"].(map[string]any)
 		namespace, _ := metadata["namespace"].(string)
 		rules, _ := item["rules"].([]any)
 		var kept []any
 		for _, r := range rules {
-			one := r.(map[string]any)
-			_, named := one["resourceNames"]
-			if namespace == less.Namespace && fmt.Sprint(one["resources"], one["apiGroups"]) == fmt.Sprint([]string{less.Resource}, []string{less.Group}) && named == (len(less.Names) > 0) {
-				taken++
-				one["verbs"] = slices.DeleteFunc(one["verbs"].([]any), func(v any) bool { return slices.Contains(verbs, v.(string)) })
+			rule := r.(map[string]any)
+			_, named := rule["resourceNames"]
+			if namespace == target.Namespace && fmt.Sprint(rule["resources"], rule["apiGroups"]) == fmt.Sprint([]string{target.Resource}, []string{target.Group}) && named == (len(target.Names) > 0) {
+				matches++
+				rule["verbs"] = slices.DeleteFunc(rule["verbs"].([]any), func(v any) bool { return slices.Contains(verbs, v.(string)) })
 			}
-			if len(one["verbs"].([]any)) > 0 {
-				kept = append(kept, one)
+			if len(rule["verbs"].([]any)) > 0 {
+				kept = append(kept, rule)
 			}
 		}
 		if rules != nil {
 			item["rules"] = kept
 		}
 	}
-	if taken != 1 {
-		t.Fatalf("%+v occurs %d times in the manifest", less, taken)
+	if matches != 1 {
+		t.Fatalf("%+v occurs %d times in the manifest", target, matches)
 	}
 	text, err = json.Marshal(list)
 	product.Must(t, err)
@@ -289,12 +289,12 @@ func awaitRoles(t *testing.T, kubeconfig string, rules []rbac.Rule) {
 	t.Helper()
 	client := clientOf(t, kubeconfig)
 	for _, rule := range rules {
-		awaitRight(t, client, rule, rule.Verbs, true)
+		awaitPermission(t, client, rule, rule.Verbs, true)
 	}
 }
 
 // awaitPermission waits until the API server allows (or, if wantAllowed is false, denies) each of the verbs on the rule's resource.
-func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs []string, want bool) {
+func awaitPermission(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs []string, wantAllowed bool) {
 	t.Helper()
 	resource, sub, _ := strings.Cut(rule.Resource, "/")
 	product.Eventually(t, func() error {
@@ -307,7 +307,7 @@ func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs
 			if err != nil {
 				return err
 			}
-			if review.Status.Allowed != want {
+			if review.Status.Allowed != wantAllowed {
 				return fmt.Errorf("%s %s is allowed: %v", verb, rule.Resource, review.Status.Allowed)
 			}
 		}
@@ -316,18 +316,18 @@ func awaitRight(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs
 }
 
 // awaitMissingRuleReport starts the component that needs the rule, and waits until it reports that the permission is missing.
-func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string, rule rbac.Rule, without []string) {
+func awaitMissingRuleReport(t *testing.T, cluster *apiserver.Cluster, watchConfig kubewatch.Config, shop string, rule rbac.Rule, removedVerbs []string) {
 	t.Helper()
 	if slices.Equal(rule.Names, []string{"kubernetes"}) {
-		_, log := watching(t, read)
+		_, log := startSource(t, watchConfig)
 		product.Mentions(t, "the other API servers cannot be listed", log.String)
 		return
 	}
-	if slices.Contains(without, "watch") {
-		source, log := watching(t, read)
+	if slices.Contains(removedVerbs, "watch") {
+		source, log := startSource(t, watchConfig)
 		if rule.Kind == "Secret" {
 			source.Want([]snapshot.Key{{Namespace: shop, Name: "users"}})
-			product.Until(t, "the namespace is reported as forbidden", func() bool { return complete(t, source).SecretGrants.Forbids(shop) })
+			product.Until(t, "the namespace is reported as forbidden", func() bool { return awaitFirstSnapshot(t, source).SecretGrants.Forbids(shop) })
 			return
 		}
 		if rule.Kind == "ConfigMap" {
@@ -335,7 +335,7 @@ func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string
 		}
 		product.Mentions(t, "resources: ["+rule.Resource+"], verbs: [list, watch]", log.String)
 		if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
-			complete(t, source)
+			awaitFirstSnapshot(t, source)
 			return
 		}
 		if _, ok := source.Snapshot(); ok {
@@ -347,54 +347,54 @@ func told(t *testing.T, c *apiserver.Cluster, read kubewatch.Config, shop string
 		return
 	}
 	// The remaining rules are those of the status writer. Start without a Lease and without a status, so that it has to write both.
-	err := c.Client.CoordinationV1().Leases("headgate-system").Delete(t.Context(), "edge-status", metav1.DeleteOptions{})
+	err := cluster.Client.CoordinationV1().Leases("headgate-system").Delete(t.Context(), "edge-status", metav1.DeleteOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
 		t.Fatal(err)
 	}
 	if rule.Kind == snapshot.KindEdgePolicy {
 		policy := edgePolicy(shop, "p", "maintenance: {}")
-		c.Delete(t, policy) // the host of an earlier subtest may have written the policy's status already
-		c.Apply(t, policy)
-		h := (&gatewayScene{Cluster: c, settings: configured(read.Kubeconfig, read.Namespaces, "")}).startHost(t, snapshot.EdgePolicies)
+		cluster.Delete(t, policy) // the host of an earlier subtest may have written the policy's status already
+		cluster.Apply(t, policy)
+		h := (&gatewayFixture{Cluster: cluster, settings: newConfig(watchConfig.Kubeconfig, watchConfig.Namespaces, "")}).startHost(t, snapshot.EdgePolicies)
 		product.Mentions(t, "may not patch edgepolicies/status", h.log.String)
 		return
 	}
-	patchStatus(t, c, shop, "a", "null")
-	e := newEdgeOf(t, read, "host-"+strings.Join(without, "-"), func(config *kubestatus.Config) { config.ClearOnStop = true })
+	patchStatus(t, cluster, shop, "a", "null")
+	leader := startEdgeHostWithConfig(t, watchConfig, "host-"+strings.Join(removedVerbs, "-"), func(config *kubestatus.Config) { config.ClearOnStop = true })
 	switch rule.Resource {
 	case "leases":
-		product.Mentions(t, "the Lease cannot be used", e.log.String)
-		product.Mentions(t, "resources: [leases], verbs: [create]", e.log.String)
+		product.Mentions(t, "the Lease cannot be used", leader.log.String)
+		product.Mentions(t, "resources: [leases], verbs: [create]", leader.log.String)
 	case "ingresses/status":
-		product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", e.log.String)
+		product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", leader.log.String)
 	case "ingresses": // "get" is needed to clear the addresses at shutdown
-		hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
-		e.stop()
-		product.Mentions(t, "an Ingress keeps its addresses", e.log.String)
+		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
+		leader.stop()
+		product.Mentions(t, "an Ingress keeps its addresses", leader.log.String)
 	case "events":
-		e.leads(t)
-		i := findIngress(complete(t, e.source), shop, "a")
+		leader.awaitLeadership(t)
+		object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
 		message := "told at " + time.Now().Format(time.RFC3339Nano)
-		e.setProblems(problemOf(i, problem.BackendNotFound, message))
+		leader.setProblems(problemOf(object, problem.BackendNotFound, message))
 		// To make the writer patch an Event, let the problem end and then return.
-		if !slices.Contains(without, "create") {
+		if !slices.Contains(removedVerbs, "create") {
 			product.Eventually(t, func() error {
-				if got := events(t, c, shop, i.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, message) }) {
+				if got := listEvents(t, cluster, shop, object.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, message) }) {
 					return fmt.Errorf("events %v", got)
 				}
 				return nil
 			})
-			e.setProblems()
+			leader.setProblems()
 			product.Eventually(t, func() error {
-				if got := events(t, c, shop, i.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, "is over: "+message) }) {
+				if got := listEvents(t, cluster, shop, object.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, "is over: "+message) }) {
 					return fmt.Errorf("events %v", got)
 				}
 				return nil
 			})
-			e.setProblems(problemOf(i, problem.BackendNotFound, message))
+			leader.setProblems(problemOf(object, problem.BackendNotFound, message))
 		}
-		product.Mentions(t, "resources: [events], verbs: [create, patch]", e.log.String)
+		product.Mentions(t, "resources: [events], verbs: [create, patch]", leader.log.String)
 	default:
-		t.Fatalf("nothing is known to need %s %s", without, rule.Resource)
+		t.Fatalf("nothing is known to need %s %s", removedVerbs, rule.Resource)
 	}
 }

@@ -25,7 +25,7 @@ spec:
 `
 
 // startEmptyPod starts an HTTP server that responds with an empty 200.
-func emptyPod(t *testing.T, ip string) (address string) {
+func startEmptyPod(t *testing.T, ip string) (address string) {
 	listener, err := net.Listen("tcp", ip+":0")
 	product.Must(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
@@ -36,14 +36,14 @@ func emptyPod(t *testing.T, ip string) (address string) {
 
 // testSecondClusterCommands tests the CLI against a daemon with two clusters. "blue" is a manifest folder that defines the routes (the
 // home cluster). "green" is a real cluster that only provides endpoints, with minimal roles. At first, green lacks the Service cart.
-func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
+func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 	shop := green.Namespace(t, "shop")
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
 	flags := "--service-account headgate-system/endpoints-reader --endpoints-only --namespaces " + shop
-	bootstrap(t, green.KubeconfigPath, flags+" --out "+kubeconfig, 0)
+	runBootstrap(t, green.KubeconfigPath, flags+" --out "+kubeconfig, 0)
 	web := product.Service{Namespace: shop, Name: "web"}
 	cart := product.Service{Namespace: shop, Name: "cart", Annotations: "headgate.io/reach: nodeport", Spec: "selector: {app: cart}"}
-	bluePod, greenPod := emptyPod(t, "10.244.73.1"), emptyPod(t, "10.244.74.1")
+	bluePod, greenPod := startEmptyPod(t, "10.244.73.1"), startEmptyPod(t, "10.244.74.1")
 	green.Apply(t, web.At(greenPod))
 
 	settings := "status: {enabled: false}\n" +
@@ -53,22 +53,22 @@ func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
 		fmt.Sprintf(secondClusterIngress, shop, "web"), fmt.Sprintf(secondClusterIngress, shop, "cart"))
 	g.Start()
 	g.Settle(t)
-	prints := func(command, want string) {
+	awaitCommandOutput := func(command, want string) {
 		t.Helper()
 		product.Mentions(t, want, func() string { return g.Output(strings.Fields(command)...) })
 	}
-	prints("clusters", "green does not serve "+shop+"/cart")
-	prints("check", "green: 1 of 2 Services are missing")
+	awaitCommandOutput("clusters", "green does not serve "+shop+"/cart")
+	awaitCommandOutput("check", "green: 1 of 2 Services are missing")
 	// compare can direct requests to one cluster only if its client address is listed in clusterTestNetworks.
-	prints("compare --cluster green --host web.test --rate 1000", "clusterTestNetworks")
+	awaitCommandOutput("compare --cluster green --host web.test --rate 1000", "clusterTestNetworks")
 
 	g.Configure(settings + "clusterTestNetworks: [127.0.0.0/8]\nreach: {companions: true}")
 	product.Must(t, g.Command("reload").Run())
 	g.Settle(t)
-	prints("compare --cluster green --host web.test --rate 1000", "with status 200")
-	prints("compare --cluster green --host cart.test --rate 1000", "differs")
+	awaitCommandOutput("compare --cluster green --host web.test --rate 1000", "with status 200")
+	awaitCommandOutput("compare --cluster green --host cart.test --rate 1000", "differs")
 	// Shifting all traffic to green must point out the missing Service.
-	prints("clusters shift green=100", shop+"/cart")
+	awaitCommandOutput("clusters shift green=100", shop+"/cart")
 	product.Must(t, g.Command("clusters", "shift", "green=10").Run())
 	metrics := g.Scrape(t.Context()).Must(t).Body
 	for _, want := range []string{`weight{cluster="green"} 10`, `missing_services{cluster="green"} 1`, `home{cluster="blue"} 1`} {
@@ -89,9 +89,9 @@ func aSecondClusterIsOperated(t *testing.T, green *apiserver.Cluster) {
 	product.Must(t, err)
 	defer green.Delete(t, "apiVersion: v1\nkind: Node\nmetadata: {name: worker}")
 	green.Apply(t, strings.Replace(cart.At(greenPod), "{addresses:", "{nodeName: worker, addresses:", 1))
-	prints("status", "headgate-np-cart cannot be written in cluster green: headgate may not write Services")
-	prints("check", "green: may not get, create, update, delete services")
-	bootstrap(t, green.KubeconfigPath, flags+" --companions", 0)
+	awaitCommandOutput("status", "headgate-np-cart cannot be written in cluster green: headgate may not write Services")
+	awaitCommandOutput("check", "green: may not get, create, update, delete services")
+	runBootstrap(t, green.KubeconfigPath, flags+" --companions", 0)
 	product.Eventually(t, func() error {
 		_, err := green.Client.CoreV1().Services(shop).Get(t.Context(), "headgate-np-cart", metav1.GetOptions{})
 		return err

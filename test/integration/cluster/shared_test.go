@@ -15,45 +15,45 @@ import (
 // roles itself, because earlier tests change the roles.
 func TestWithOneAPIServer(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
-	for _, one := range []struct {
+	cluster := apiserver.Start(t)
+	for _, test := range []struct {
 		name string
 		run  func(*testing.T, *apiserver.Cluster)
 	}{
-		{"TheSnapshotFollowsTheCluster", theSnapshotFollowsTheCluster},
+		{"TheSnapshotFollowsTheCluster", testSnapshotFollowsCluster},
 		{"RelistReadsEverythingOnceMore", relistReadsEverythingOnceMore},
-		{"AKubeconfigThatAppearsLater", aKubeconfigThatAppearsLater},
-		{"AReplacedKubeconfigIsTakenUp", aReplacedKubeconfigIsTakenUp},
-		{"ARefusedReadIsTold", aRefusedReadIsTold},
-		{"ARefusedWriteIsTold", aRefusedWriteIsTold},
+		{"AKubeconfigThatAppearsLater", testSourceWaitsForMissingKubeconfig},
+		{"AReplacedKubeconfigIsTakenUp", testKubeconfigIsReloaded},
+		{"ARefusedReadIsTold", testForbiddenReadIsReported},
+		{"ARefusedWriteIsTold", testForbiddenWriteIsLogged},
 		{"EventsOncePerTransition", eventsOncePerTransition},
-		{"AnIngressThatIsNoLongerOurs", anIngressThatIsNoLongerOurs},
-		{"TwoHosts", twoHosts},
-		{"TheShippedRoles", theShippedRoles},
+		{"AnIngressThatIsNoLongerOurs", testStatusIsClearedAfterClassChange},
+		{"TwoHosts", testLeaderHandover},
+		{"TheShippedRoles", testShippedRoles},
 		{"NamedSecretsAreRead", namedSecretsAreRead},
-		{"ALastingProblemIsSeenAgain", aLastingProblemIsSeenAgain},
+		{"ALastingProblemIsSeenAgain", eventOfLastingProblemIsRefreshed},
 		{"HostsAgreeOnIngressesWithoutAClass", hostsAgreeOnIngressesWithoutAClass},
 		{"CompanionsAreMaintained", companionsAreMaintained},
-		{"ASecondClusterIsOperated", aSecondClusterIsOperated},
+		{"ASecondClusterIsOperated", testSecondClusterCommands},
 	} {
-		t.Run(one.name, func(t *testing.T) { one.run(t, c) })
-		removeLeftovers(t, c)
+		t.Run(test.name, func(t *testing.T) { test.run(t, cluster) })
+		removeLeftovers(t, cluster)
 	}
 }
 
 // removeLeftovers deletes the objects that would affect the next test. The previous test's namespaces are already being deleted, but
 // that takes seconds, so their Ingresses and Secrets are deleted directly.
-func removeLeftovers(t *testing.T, c *apiserver.Cluster) {
+func removeLeftovers(t *testing.T, cluster *apiserver.Cluster) {
 	t.Helper()
-	ctx, now, all := t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}
-	namespaces, err := c.Client.CoreV1().Namespaces().List(ctx, all)
+	ctx, deleteOptions, all := t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}
+	namespaces, err := cluster.Client.CoreV1().Namespaces().List(ctx, all)
 	product.Must(t, err)
-	err = errors.Join(c.Client.NetworkingV1().IngressClasses().DeleteCollection(ctx, now, all),
-		c.Client.CoordinationV1().Leases("headgate-system").DeleteCollection(ctx, now, all))
+	err = errors.Join(cluster.Client.NetworkingV1().IngressClasses().DeleteCollection(ctx, deleteOptions, all),
+		cluster.Client.CoordinationV1().Leases("headgate-system").DeleteCollection(ctx, deleteOptions, all))
 	for _, n := range namespaces.Items {
 		if n.DeletionTimestamp != nil {
-			err = errors.Join(err, c.Client.NetworkingV1().Ingresses(n.Name).DeleteCollection(ctx, now, all),
-				c.Client.CoreV1().Secrets(n.Name).DeleteCollection(ctx, now, all))
+			err = errors.Join(err, cluster.Client.NetworkingV1().Ingresses(n.Name).DeleteCollection(ctx, deleteOptions, all),
+				cluster.Client.CoreV1().Secrets(n.Name).DeleteCollection(ctx, deleteOptions, all))
 		}
 	}
 	product.Must(t, err)

@@ -29,22 +29,22 @@ import (
 // Events. Of several edge hosts, only the holder of a Lease writes.
 //
 // statusAddresses returns the IP addresses and hostnames in the status of an Ingress.
-func addresses(t *testing.T, c *apiserver.Cluster, namespace, name string) []string {
+func statusAddresses(t *testing.T, cluster *apiserver.Cluster, namespace, name string) []string {
 	t.Helper()
-	o, err := c.Client.NetworkingV1().Ingresses(namespace).Get(t.Context(), name, metav1.GetOptions{})
+	o, err := cluster.Client.NetworkingV1().Ingresses(namespace).Get(t.Context(), name, metav1.GetOptions{})
 	product.Must(t, err)
 	var list []string
-	for _, one := range o.Status.LoadBalancer.Ingress {
-		list = append(list, one.IP+one.Hostname)
+	for _, entry := range o.Status.LoadBalancer.Ingress {
+		list = append(list, entry.IP+entry.Hostname)
 	}
 	return list
 }
 
 // awaitStatusAddresses waits until the status of an Ingress lists exactly the wanted addresses, which may be none.
-func hasAddresses(t *testing.T, c *apiserver.Cluster, namespace, name string, want ...string) {
+func awaitStatusAddresses(t *testing.T, cluster *apiserver.Cluster, namespace, name string, want ...string) {
 	t.Helper()
 	product.Eventually(t, func() error {
-		if got := addresses(t, c, namespace, name); !slices.Equal(got, want) {
+		if got := statusAddresses(t, cluster, namespace, name); !slices.Equal(got, want) {
 			return fmt.Errorf("status of %s/%s is %v, want %v", namespace, name, got, want)
 		}
 		return nil
@@ -52,17 +52,17 @@ func hasAddresses(t *testing.T, c *apiserver.Cluster, namespace, name string, wa
 }
 
 // patchStatus overwrites status.loadBalancer.ingress of an Ingress, as another controller would.
-func patchStatus(t *testing.T, c *apiserver.Cluster, namespace, name, ingress string) {
+func patchStatus(t *testing.T, cluster *apiserver.Cluster, namespace, name, addressesJSON string) {
 	t.Helper()
-	_, err := c.Client.NetworkingV1().Ingresses(namespace).Patch(t.Context(), name, types.MergePatchType,
-		[]byte(`{"status":{"loadBalancer":{"ingress":`+ingress+`}}}`), metav1.PatchOptions{}, "status")
+	_, err := cluster.Client.NetworkingV1().Ingresses(namespace).Patch(t.Context(), name, types.MergePatchType,
+		[]byte(`{"status":{"loadBalancer":{"ingress":`+addressesJSON+`}}}`), metav1.PatchOptions{}, "status")
 	product.Must(t, err)
 }
 
 // listEvents returns the Events of one object, oldest first, each as "TYPE REASON COUNT: NOTE".
-func events(t *testing.T, c *apiserver.Cluster, namespace, uid string) []string {
+func listEvents(t *testing.T, cluster *apiserver.Cluster, namespace, uid string) []string {
 	t.Helper()
-	list, err := c.Client.EventsV1().Events(namespace).List(t.Context(), metav1.ListOptions{})
+	list, err := cluster.Client.EventsV1().Events(namespace).List(t.Context(), metav1.ListOptions{})
 	product.Must(t, err)
 	slices.SortFunc(list.Items, func(a, b eventsv1.Event) int { return a.EventTime.Compare(b.EventTime.Time) })
 	var lines []string
@@ -80,67 +80,67 @@ func events(t *testing.T, c *apiserver.Cluster, namespace, uid string) []string 
 }
 
 // awaitEvents waits until an object has exactly the wanted Events. It ignores their order, which is undefined for simultaneous Events.
-func hasEvents(t *testing.T, c *apiserver.Cluster, namespace, uid string, want ...string) {
+func awaitEvents(t *testing.T, cluster *apiserver.Cluster, namespace, uid string, want ...string) {
 	t.Helper()
 	want = slices.Sorted(slices.Values(want))
 	product.Eventually(t, func() error {
-		if got := slices.Sorted(slices.Values(events(t, c, namespace, uid))); !slices.Equal(got, want) {
+		if got := slices.Sorted(slices.Values(listEvents(t, cluster, namespace, uid))); !slices.Equal(got, want) {
 			return fmt.Errorf("events\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 		}
 		return nil
 	})
 }
 
-func problemOf(i *snapshot.Ingress, reason problem.Reason, message string) problem.Problem {
+func problemOf(object *snapshot.Ingress, reason problem.Reason, message string) problem.Problem {
 	return problem.Problem{
-		Object: problem.Object{Kind: "Ingress", Namespace: i.Namespace, Name: i.Name, UID: i.UID},
+		Object: problem.Object{Kind: "Ingress", Namespace: object.Namespace, Name: object.Name, UID: object.UID},
 		Reason: reason, Message: message,
 	}
 }
 
 // testShippedRoles checks that packaging/rbac.yaml allows everything that the status writer does, and denies unrelated operations.
-func theShippedRoles(t *testing.T, c *apiserver.Cluster) {
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test"))
-	kubeconfig := shippedRoles(t, c)
+func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test"))
+	kubeconfig := applyShippedRoles(t, cluster)
 
 	t.Run("allow", func(t *testing.T) {
-		e := newEdge(t, kubeconfig, "host-1", nil)
-		e.leads(t)
-		hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
-		s := complete(t, e.source)
-		i := findIngress(s, shop, "a")
-		e.setProblems(problemOf(i, problem.BackendNotFound, "Service web does not exist"))
-		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: Service web does not exist")
-		e.setProblems()
-		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 1: Service web does not exist",
+		leader := startEdgeHost(t, kubeconfig, "host-1", nil)
+		leader.awaitLeadership(t)
+		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
+		s := awaitFirstSnapshot(t, leader.source)
+		object := findIngress(s, shop, "a")
+		leader.setProblems(problemOf(object, problem.BackendNotFound, "Service web does not exist"))
+		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: Service web does not exist")
+		leader.setProblems()
+		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: Service web does not exist",
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
-		e.setProblems(problemOf(i, problem.BackendNotFound, "Service web does not exist"))
+		leader.setProblems(problemOf(object, problem.BackendNotFound, "Service web does not exist"))
 		// When the problem returns, the writer increments the count of the existing Event.
-		hasEvents(t, c, shop, i.UID, "Warning BackendNotFound 2: Service web does not exist",
+		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 2: Service web does not exist",
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
-		e.stop()
-		lease, err := c.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})
+		leader.stop()
+		lease, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})
 		if err != nil || (lease.Spec.HolderIdentity != nil && *lease.Spec.HolderIdentity != "") {
 			t.Errorf("the Lease must be released at the end: %v, %v", lease.Spec.HolderIdentity, err)
 		}
-		hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
-		if strings.Contains(e.log.String(), "refuses") {
+		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
+		if strings.Contains(leader.log.String(), "refuses") {
 			t.Error("something was refused")
 		}
 	})
 	t.Run("deny", func(t *testing.T) {
 		config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 		product.Must(t, err)
-		denied(t, kubernetes.NewForConfigOrDie(config), shop)
+		assertUnneededOperationsForbidden(t, kubernetes.NewForConfigOrDie(config), shop)
 	})
 }
 
-func denied(t *testing.T, client kubernetes.Interface, namespace string) {
+func assertUnneededOperationsForbidden(t *testing.T, client kubernetes.Interface, namespace string) {
 	t.Helper()
 	ctx := t.Context()
 	patch := []byte(`{"metadata":{"annotations":{"a":"b"}}}`)
-	for what, do := range map[string]func() error{
+	for operation, do := range map[string]func() error{
 		"read pods": func() error {
 			_, err := client.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
 			return err
@@ -175,64 +175,64 @@ func denied(t *testing.T, client kubernetes.Interface, namespace string) {
 		},
 	} {
 		if err := do(); !apierrors.IsForbidden(err) {
-			t.Errorf("%s: got %v, want a refusal", what, err)
+			t.Errorf("%s: got %v, want a refusal", operation, err)
 		}
 	}
 }
 
-func twoHosts(t *testing.T, c *apiserver.Cluster) {
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test"))
-	kubeconfig := shippedRoles(t, c)
-	clearing := func(config *kubestatus.Config) { config.ClearOnStop = true }
-	one := newEdge(t, kubeconfig, "host-1", clearing)
-	one.leads(t)
-	two := newEdge(t, kubeconfig, "host-2", clearing)
+func testLeaderHandover(t *testing.T, cluster *apiserver.Cluster) {
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test"))
+	kubeconfig := applyShippedRoles(t, cluster)
+	clearOnStop := func(config *kubestatus.Config) { config.ClearOnStop = true }
+	first := startEdgeHost(t, kubeconfig, "host-1", clearOnStop)
+	first.awaitLeadership(t)
+	second := startEdgeHost(t, kubeconfig, "host-2", clearOnStop)
 	product.Eventually(t, func() error {
-		if identity, mine := two.writer.Leader(); mine || identity != "host-1" {
-			return fmt.Errorf("host-2 sees %q lead, itself: %v", identity, mine)
+		if identity, isLeader := second.writer.Leader(); isLeader || identity != "host-1" {
+			return fmt.Errorf("host-2 sees %q lead, itself: %v", identity, isLeader)
 		}
 		return nil
 	})
-	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
-	s := complete(t, one.source)
-	i := findIngress(s, shop, "a")
-	conflict := problemOf(i, problem.HostConflict, "a.test belongs to another Ingress")
-	one.setProblems(conflict)
-	two.setProblems(conflict)
-	hasEvents(t, c, shop, i.UID, "Warning HostConflict 1: a.test belongs to another Ingress")
+	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
+	s := awaitFirstSnapshot(t, first.source)
+	object := findIngress(s, shop, "a")
+	conflict := problemOf(object, problem.HostConflict, "a.test belongs to another Ingress")
+	first.setProblems(conflict)
+	second.setProblems(conflict)
+	awaitEvents(t, cluster, shop, object.UID, "Warning HostConflict 1: a.test belongs to another Ingress")
 
 	// The leader corrects a status that someone else has changed.
-	patchStatus(t, c, shop, "a", `[{"ip":"198.51.100.1"}]`)
-	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
+	patchStatus(t, cluster, shop, "a", `[{"ip":"198.51.100.1"}]`)
+	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 	// The same addresses in a different order must not cause a write.
-	patchStatus(t, c, shop, "a", `[{"hostname":"edge.example.org"},{"ip":"192.0.2.10"}]`)
-	version := steadyVersion(t, c, shop, "a")
+	patchStatus(t, cluster, shop, "a", `[{"hostname":"edge.example.org"},{"ip":"192.0.2.10"}]`)
+	version := stableResourceVersion(t, cluster, shop, "a")
 
 	// When the leader stops, the second host takes over. It keeps the addresses and does not repeat the Event.
-	one.stop()
-	two.leads(t)
-	c.Apply(t, ingress(shop, "b", "b.test"))
-	hasAddresses(t, c, shop, "b", "192.0.2.10", "edge.example.org")
-	hasEvents(t, c, shop, i.UID, "Warning HostConflict 1: a.test belongs to another Ingress")
-	if now := steadyVersion(t, c, shop, "a"); now != version {
+	first.stop()
+	second.awaitLeadership(t)
+	cluster.Apply(t, ingress(shop, "b", "b.test"))
+	awaitStatusAddresses(t, cluster, shop, "b", "192.0.2.10", "edge.example.org")
+	awaitEvents(t, cluster, shop, object.UID, "Warning HostConflict 1: a.test belongs to another Ingress")
+	if now := stableResourceVersion(t, cluster, shop, "a"); now != version {
 		t.Errorf("a status that is right must not be written again: version %s, then %s", version, now)
 	}
 
 	// With ClearOnStop, the last host removes the addresses when it stops.
-	two.stop()
-	hasAddresses(t, c, shop, "a")
-	hasAddresses(t, c, shop, "b")
+	second.stop()
+	awaitStatusAddresses(t, cluster, shop, "a")
+	awaitStatusAddresses(t, cluster, shop, "b")
 }
 
 // stableResourceVersion waits until an Ingress has not changed for a second, and returns its resourceVersion.
-func steadyVersion(t *testing.T, c *apiserver.Cluster, namespace, name string) string {
+func stableResourceVersion(t *testing.T, cluster *apiserver.Cluster, namespace, name string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
 	last, since := "", time.Now()
 	for time.Since(since) < time.Second {
-		o, err := c.Client.NetworkingV1().Ingresses(namespace).Get(ctx, name, metav1.GetOptions{})
+		o, err := cluster.Client.NetworkingV1().Ingresses(namespace).Get(ctx, name, metav1.GetOptions{})
 		product.Must(t, err)
 		if o.ResourceVersion != last {
 			last, since = o.ResourceVersion, time.Now()
@@ -246,55 +246,55 @@ func steadyVersion(t *testing.T, c *apiserver.Cluster, namespace, name string) s
 	return last
 }
 
-func anIngressThatIsNoLongerOurs(t *testing.T, c *apiserver.Cluster) {
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test")+
+func testStatusIsClearedAfterClassChange(t *testing.T, cluster *apiserver.Cluster) {
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test")+
 		strings.Replace(ingress(shop, "never", "c.test"), "ingressClassName: headgate", "ingressClassName: other", 1))
-	patchStatus(t, c, shop, "never", `[{"ip":"192.0.2.10"},{"hostname":"edge.example.org"}]`)
-	e := newEdge(t, shippedRoles(t, c), "host-1", nil)
-	e.leads(t)
+	patchStatus(t, cluster, shop, "never", `[{"ip":"192.0.2.10"},{"hostname":"edge.example.org"}]`)
+	leader := startEdgeHost(t, applyShippedRoles(t, cluster), "host-1", nil)
+	leader.awaitLeadership(t)
 	for _, name := range []string{"a", "b"} {
-		hasAddresses(t, c, shop, name, "192.0.2.10", "edge.example.org")
+		awaitStatusAddresses(t, cluster, shop, name, "192.0.2.10", "edge.example.org")
 	}
 	changeClass := func(name, class string) {
 		t.Helper()
-		_, err := c.Client.NetworkingV1().Ingresses(shop).Patch(t.Context(), name, types.MergePatchType,
+		_, err := cluster.Client.NetworkingV1().Ingresses(shop).Patch(t.Context(), name, types.MergePatchType,
 			[]byte(`{"spec":{"ingressClassName":"`+class+`"}}`), metav1.PatchOptions{})
 		product.Must(t, err)
 	}
 	changeClass("a", "other")
-	hasAddresses(t, c, shop, "a")
+	awaitStatusAddresses(t, cluster, shop, "a")
 	// The status is cleared only once. After that, the other controller may publish any addresses, even the same as headgate's.
-	patchStatus(t, c, shop, "a", `[{"ip":"192.0.2.10"},{"hostname":"edge.example.org"}]`)
-	steadyVersion(t, c, shop, "a")
-	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
+	patchStatus(t, cluster, shop, "a", `[{"ip":"192.0.2.10"},{"hostname":"edge.example.org"}]`)
+	stableResourceVersion(t, cluster, shop, "a")
+	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 	// An Ingress that never had headgate's class keeps its status.
-	hasAddresses(t, c, shop, "never", "192.0.2.10", "edge.example.org")
+	awaitStatusAddresses(t, cluster, shop, "never", "192.0.2.10", "edge.example.org")
 	changeClass("a", "headgate")
-	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
+	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 }
 
 // eventsOncePerTransition checks that reporting the same problems repeatedly creates only one Event each, and that long messages are
 // truncated.
-func eventsOncePerTransition(t *testing.T, c *apiserver.Cluster) {
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test"))
-	e := newEdge(t, shippedRoles(t, c), "host-1", nil)
-	e.leads(t)
-	i := findIngress(complete(t, e.source), shop, "a")
+func eventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test"))
+	leader := startEdgeHost(t, applyShippedRoles(t, cluster), "host-1", nil)
+	leader.awaitLeadership(t)
+	object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
 	long := strings.Repeat("ü", 1000)
 	problems := []problem.Problem{
-		problemOf(i, problem.Unsupported, "annotation x is not served yet"),
-		{Object: problem.Object{Kind: "Ingress", Namespace: shop, Name: "a", UID: i.UID}, Field: "spec.tls[0]", Reason: problem.SecretNotFound, Message: long},
+		problemOf(object, problem.Unsupported, "annotation x is not served yet"),
+		{Object: problem.Object{Kind: "Ingress", Namespace: shop, Name: "a", UID: object.UID}, Field: "spec.tls[0]", Reason: problem.SecretNotFound, Message: long},
 		{Object: problem.Object{Kind: "File", Origin: "shop.yaml:1"}, Reason: problem.UnreadableInput, Message: "no UID, no Event"},
 	}
 	for range 5 {
-		e.setProblems(problems...)
-		c.Apply(t, ingress(shop, "other", "other.test")) // triggers updates that do not concern Ingress a
-		c.Delete(t, ingress(shop, "other", "other.test"))
+		leader.setProblems(problems...)
+		cluster.Apply(t, ingress(shop, "other", "other.test")) // triggers updates that do not concern Ingress a
+		cluster.Delete(t, ingress(shop, "other", "other.test"))
 	}
 	product.Eventually(t, func() error {
-		got := events(t, c, shop, i.UID)
+		got := listEvents(t, cluster, shop, object.UID)
 		slices.Sort(got)
 		if len(got) != 2 || got[1] != "Warning Unsupported 1: annotation x is not served yet" ||
 			!strings.HasPrefix(got[0], "Warning SecretNotFound 1: spec.tls[0]: üüü") || !strings.HasSuffix(got[0], "ü…") {
@@ -303,9 +303,9 @@ func eventsOncePerTransition(t *testing.T, c *apiserver.Cluster) {
 		return nil
 	})
 	// A new message with the same reason gets its own Event. No Resolved Event is written for the old message.
-	e.setProblems(problemOf(i, problem.Unsupported, "annotation y is not served yet"), problems[1])
+	leader.setProblems(problemOf(object, problem.Unsupported, "annotation y is not served yet"), problems[1])
 	product.Eventually(t, func() error {
-		got := events(t, c, shop, i.UID)
+		got := listEvents(t, cluster, shop, object.UID)
 		if len(got) != 3 || !slices.Contains(got, "Warning Unsupported 1: annotation y is not served yet") {
 			return errors.New(strings.Join(got, "\n"))
 		}
@@ -313,28 +313,28 @@ func eventsOncePerTransition(t *testing.T, c *apiserver.Cluster) {
 	})
 }
 
-func aRefusedWriteIsTold(t *testing.T, c *apiserver.Cluster) {
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test"))
-	kubeconfig := shippedRoles(t, c)
-	c.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n"+
+func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test"))
+	kubeconfig := applyShippedRoles(t, cluster)
+	cluster.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n"+
 		"---\napiVersion: rbac.authorization.k8s.io/v1\nkind: RoleBinding\nmetadata: {name: headgate-lease, namespace: headgate-system}\n")
 	client := clientOf(t, kubeconfig)
-	awaitRight(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"}, []string{"create"}, false)
-	e := newEdge(t, kubeconfig, "host-1", nil)
-	product.Mentions(t, "resourceNames: [edge-status], verbs: [get, update]", e.log.String)
-	shippedRoles(t, c)
-	e.leads(t)
-	product.Mentions(t, "the Lease can be used", e.log.String)
-	hasAddresses(t, c, shop, "a", "192.0.2.10", "edge.example.org")
-	if strings.Count(e.log.String(), "the Lease cannot be used") != 1 {
+	awaitPermission(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"}, []string{"create"}, false)
+	leader := startEdgeHost(t, kubeconfig, "host-1", nil)
+	product.Mentions(t, "resourceNames: [edge-status], verbs: [get, update]", leader.log.String)
+	applyShippedRoles(t, cluster)
+	leader.awaitLeadership(t)
+	product.Mentions(t, "the Lease can be used", leader.log.String)
+	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
+	if strings.Count(leader.log.String(), "the Lease cannot be used") != 1 {
 		t.Error("one refusal must be logged once")
 	}
 	// Now revoke the permission to write statuses while the host is already the leader.
-	c.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n")
-	awaitRight(t, client, rbac.Rule{Group: "networking.k8s.io", Resource: "ingresses/status"}, []string{"patch"}, false)
-	c.Apply(t, ingress(shop, "b", "b.test"))
-	product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", e.log.String)
-	shippedRoles(t, c)
-	hasAddresses(t, c, shop, "b", "192.0.2.10", "edge.example.org")
+	cluster.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n")
+	awaitPermission(t, client, rbac.Rule{Group: "networking.k8s.io", Resource: "ingresses/status"}, []string{"patch"}, false)
+	cluster.Apply(t, ingress(shop, "b", "b.test"))
+	product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", leader.log.String)
+	applyShippedRoles(t, cluster)
+	awaitStatusAddresses(t, cluster, shop, "b", "192.0.2.10", "edge.example.org")
 }

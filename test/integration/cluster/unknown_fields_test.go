@@ -14,20 +14,20 @@ import (
 // The test's CRDs preserve unknown fields, so they stand in for both Gateway API 1.2 and 1.7.
 func TestFieldsOfOtherGatewayAPIReleases(t *testing.T) {
 	t.Parallel()
-	g := &gatewayScene{Cluster: apiserver.Start(t), dir: t.TempDir(), version: "v1"}
-	g.settings = configured(grant(t, g.Cluster, nil), nil, "")
-	g.holder.Store(&programmed.Answer{})
+	fixture := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1"}
+	fixture.settings = newConfig(grantRoles(t, fixture.Cluster, nil), nil, "")
+	fixture.servingState.Store(&programmed.Response{})
 	for _, name := range []string{"GatewayClass", "Gateway"} {
 		kind, _ := snapshot.KindNamed(name)
-		g.Install(t, kind)
+		fixture.Install(t, kind)
 	}
-	g.Apply(t, g.object("GatewayClass/ours", ourClass)+g.object("Gateway/web", `gatewayClassName: ours, listeners: [
+	fixture.Apply(t, fixture.manifest("GatewayClass/ours", ourClass)+fixture.manifest("Gateway/web", `gatewayClassName: ours, listeners: [
 		{name: newer, port: 8001, protocol: HTTP, filters: {requests: [{type: ExternalAuth}]}},
 		{name: older, port: 8002, protocol: HTTPS, tls: {frontendValidation: {caCertificateRefs: [{name: ca}]}}},
 		{name: plain, port: 8003, protocol: HTTP, newDefault: Auto}]`))
-	g.allow(t, "")
-	g.startHost(t)
-	g.await(t, "Gateway/web", `{.status.listeners[*].conditions[?(@.type=="Accepted")].reason}`, "UnsupportedValue UnsupportedValue Accepted")
-	g.awaitEvent(t, "Gateway/web", "spec.listeners[0].filters")
-	g.awaitEvent(t, "Gateway/web", "newDefault")
+	fixture.grantAllExcept(t, "")
+	fixture.startHost(t)
+	fixture.awaitJSONPath(t, "Gateway/web", `{.status.listeners[*].conditions[?(@.type=="Accepted")].reason}`, "UnsupportedValue UnsupportedValue Accepted")
+	fixture.awaitEvent(t, "Gateway/web", "spec.listeners[0].filters")
+	fixture.awaitEvent(t, "Gateway/web", "newDefault")
 }

@@ -11,17 +11,17 @@ import (
 // `headgate bootstrap` must succeed (exit code 0) with a warning if the cluster's Gateway API is too old or too new.
 func TestBootstrapWithAnUnsupportedGatewayAPI(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
+	cluster := apiserver.Start(t)
 	// Too old: the CRD does not serve v1.
 	kind, _ := snapshot.KindNamed("GatewayClass")
 	kind.Version = "v1beta1"
-	c.Install(t, kind)
-	bootstrap(t, c.KubeconfigPath, "", 0, "created GatewayClass headgate", "WARNING Gateway API 0.x is not supported")
+	cluster.Install(t, kind)
+	runBootstrap(t, cluster.KubeconfigPath, "", 0, "created GatewayClass headgate", "WARNING Gateway API 0.x is not supported")
 
 	// Too new: the CRD serves v1, and its annotation names a future release.
 	newer := strings.Replace(apiserver.CRD(kind), "annotations: {", "annotations: {gateway.networking.k8s.io/bundle-version: v1.99.0, ", 1)
-	c.Apply(t, newer+"  - {name: v1, served: true, storage: false, "+
+	cluster.Apply(t, newer+"  - {name: v1, served: true, storage: false, "+
 		"schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}")
-	c.AwaitResource(t, kind.Group+"/v1", kind.Resource)
-	bootstrap(t, c.KubeconfigPath, "", 0, "WARNING Gateway API v1.99.0 is not supported", "upgrade headgate")
+	cluster.AwaitResource(t, kind.Group+"/v1", kind.Resource)
+	runBootstrap(t, cluster.KubeconfigPath, "", 0, "WARNING Gateway API v1.99.0 is not supported", "upgrade headgate")
 }

@@ -18,9 +18,9 @@ import (
 
 // testSnapshotFollowsCluster checks which objects a kubewatch.Source reads, and how it applies changes. Its snapshots are immutable,
 // and an unchanged object keeps the same pointer from one snapshot to the next.
-func theSnapshotFollowsTheCluster(t *testing.T, c *apiserver.Cluster) {
-	shop, other, third := c.Namespace(t, "shop"), c.Namespace(t, "other"), c.Namespace(t, "third")
-	c.Apply(t, ingress(shop, "a", "a.test")+ingress(other, "b", "b.test")+ingress(third, "c", "c.test")+fmt.Sprintf(`
+func testSnapshotFollowsCluster(t *testing.T, cluster *apiserver.Cluster) {
+	shop, other, third := cluster.Namespace(t, "shop"), cluster.Namespace(t, "other"), cluster.Namespace(t, "third")
+	cluster.Apply(t, ingress(shop, "a", "a.test")+ingress(other, "b", "b.test")+ingress(third, "c", "c.test")+fmt.Sprintf(`
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: headgate}
@@ -62,8 +62,8 @@ type: kubernetes.io/tls
 data: {tls.crt: YQ==, tls.key: Yg==}
 `, shop, third))
 
-	source, _ := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath})
-	s := complete(t, source)
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath})
+	s := awaitFirstSnapshot(t, source)
 	if findIngress(s, third, "c") == nil {
 		t.Error("without a list of namespaces, all are read")
 	}
@@ -83,31 +83,31 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 	}
 
 	t.Run("an update changes one pointer", func(t *testing.T) {
-		before := complete(t, source)
-		c.Apply(t, ingress(shop, "a", "changed.test"))
-		after := sees(t, source, hasHost(shop, "a", "changed.test"))
+		before := awaitFirstSnapshot(t, source)
+		cluster.Apply(t, ingress(shop, "a", "changed.test"))
+		after := awaitSnapshot(t, source, hasHost(shop, "a", "changed.test"))
 		if findIngress(before, other, "b") != findIngress(after, other, "b") || before.Services[0] != after.Services[0] {
 			t.Error("an unchanged object must keep its pointer")
 		}
-		if host(findIngress(before, shop, "a")) != "a.test" {
+		if firstRuleHost(findIngress(before, shop, "a")) != "a.test" {
 			t.Error("a snapshot must not change")
 		}
 	})
 	t.Run("a deletion", func(t *testing.T) {
-		c.Delete(t, ingress(shop, "a", "changed.test"))
-		sees(t, source, hasHost(shop, "a", ""))
+		cluster.Delete(t, ingress(shop, "a", "changed.test"))
+		awaitSnapshot(t, source, hasHost(shop, "a", ""))
 	})
 	t.Run("an IngressClass changes live", func(t *testing.T) {
-		c.Delete(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\n")
-		sees(t, source, func(s *snapshot.Snapshot) error {
+		cluster.Delete(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\n")
+		awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
 			if len(s.IngressClasses) != 0 {
 				return errors.New("the class is still there")
 			}
 			return nil
 		})
-		c.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: example.org/other}\n")
-		c.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate, annotations: {ingressclass.kubernetes.io/is-default-class: \"true\"}}\nspec: {controller: example.org/other}\n")
-		sees(t, source, func(s *snapshot.Snapshot) error {
+		cluster.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: example.org/other}\n")
+		cluster.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate, annotations: {ingressclass.kubernetes.io/is-default-class: \"true\"}}\nspec: {controller: example.org/other}\n")
+		awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
 			if len(s.IngressClasses) != 1 || !s.IngressClasses[0].Default || s.IngressClasses[0].Controller != "example.org/other" {
 				return fmt.Errorf("classes %+v", s.IngressClasses)
 			}
@@ -115,17 +115,17 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 		})
 	})
 	t.Run("nothing happens, nothing changes", func(t *testing.T) {
-		before := complete(t, source)
-		if complete(t, source) != before {
+		before := awaitFirstSnapshot(t, source)
+		if awaitFirstSnapshot(t, source) != before {
 			t.Error("an unchanged cluster must give the same snapshot")
 		}
 	})
 	t.Run("some namespaces only", func(t *testing.T) {
-		source, _ := watching(t, kubewatch.Config{
-			Kubeconfig: c.KubeconfigPath, Namespaces: []string{shop, other},
+		source, _ := startSource(t, kubewatch.Config{
+			Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop, other},
 			Secrets: []snapshot.Key{{Namespace: third, Name: "default-tls"}},
 		})
-		s := complete(t, source)
+		s := awaitFirstSnapshot(t, source)
 		if findIngress(s, other, "b") == nil || findIngress(s, third, "c") != nil {
 			t.Errorf("ingresses %v", s.Ingresses)
 		}
@@ -136,22 +136,22 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 		if want := []string{shop + "/tls", third + "/default-tls"}; !slices.Equal(names, want) {
 			t.Errorf("secrets %v, want %v", names, want)
 		}
-		c.Apply(t, ingress(shop, "late", "late.test"))
-		sees(t, source, hasHost(shop, "late", "late.test"))
+		cluster.Apply(t, ingress(shop, "late", "late.test"))
+		awaitSnapshot(t, source, hasHost(shop, "late", "late.test"))
 	})
 }
 
-func TestAnOutageChangesNothing(t *testing.T) {
+func TestSnapshotSurvivesAPIServerOutage(t *testing.T) {
 	t.Parallel()
-	c := apiserver.Start(t)
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test"))
-	source, log := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath})
-	before := complete(t, source)
-	healthy(t, source, true)
+	cluster := apiserver.Start(t)
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test")+ingress(shop, "b", "b.test"))
+	source, log := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath})
+	before := awaitFirstSnapshot(t, source)
+	awaitHealthy(t, source, true)
 
-	c.Kill(t)
-	healthy(t, source, false)
+	cluster.Kill(t)
+	awaitHealthy(t, source, false)
 	if h := source.Health(); h.LastError != "connection refused" || h.Since.IsZero() || !h.Synced {
 		t.Errorf("health %+v", h)
 	}
@@ -159,7 +159,7 @@ func TestAnOutageChangesNothing(t *testing.T) {
 		t.Error("an outage must not change the snapshot")
 	}
 	// A source that starts during the outage has no snapshot yet, and reports the connection error.
-	late, lateLog := watching(t, kubewatch.Config{Kubeconfig: c.KubeconfigPath})
+	late, lateLog := startSource(t, kubewatch.Config{Kubeconfig: cluster.KubeconfigPath})
 	product.Eventually(t, func() error {
 		if _, ok := late.Snapshot(); ok || late.Health().LastError != "connection refused" {
 			return fmt.Errorf("health %+v", late.Health())
@@ -170,22 +170,22 @@ func TestAnOutageChangesNothing(t *testing.T) {
 		t.Error("waiting must be logged")
 	}
 
-	c.Resume(t)
-	c.Delete(t, ingress(shop, "b", "b.test"))
-	c.Apply(t, ingress(shop, "c", "c.test"))
-	healthy(t, source, true)
-	after := sees(t, source, hasHost(shop, "c", "c.test"))
-	sees(t, source, hasHost(shop, "b", ""))
+	cluster.Resume(t)
+	cluster.Delete(t, ingress(shop, "b", "b.test"))
+	cluster.Apply(t, ingress(shop, "c", "c.test"))
+	awaitHealthy(t, source, true)
+	after := awaitSnapshot(t, source, hasHost(shop, "c", "c.test"))
+	awaitSnapshot(t, source, hasHost(shop, "b", ""))
 	if findIngress(before, shop, "a") != findIngress(after, shop, "a") {
 		t.Error("after a reconnect, an unchanged object must keep its pointer")
 	}
-	complete(t, late)
+	awaitFirstSnapshot(t, late)
 	if n := strings.Count(log.String(), "what was read last stays"); n != 1 {
 		t.Errorf("one outage must be logged once, was %d times", n)
 	}
 }
 
-func healthy(t *testing.T, source *kubewatch.Source, want bool) {
+func awaitHealthy(t *testing.T, source *kubewatch.Source, want bool) {
 	t.Helper()
 	product.Eventually(t, func() error {
 		if h := source.Health(); h.Healthy != want {
@@ -197,8 +197,8 @@ func healthy(t *testing.T, source *kubewatch.Source, want bool) {
 
 // testForbiddenReadIsReported removes the permission for EndpointSlices. The source must name the missing rule, and must not provide a
 // snapshot until the rule is back.
-func aRefusedReadIsTold(t *testing.T, c *apiserver.Cluster) {
-	kubeconfig := shippedRoles(t, c)
+func testForbiddenReadIsReported(t *testing.T, cluster *apiserver.Cluster) {
+	kubeconfig := applyShippedRoles(t, cluster)
 	const role = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -207,9 +207,9 @@ rules:
 - {apiGroups: [networking.k8s.io], resources: [ingresses, ingressclasses], verbs: [get, list, watch]}
 - {apiGroups: [""], resources: [services], verbs: [get, list, watch]}
 `
-	c.Apply(t, role)
-	awaitRight(t, clientOf(t, kubeconfig), rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}, []string{"watch"}, false)
-	source, log := watching(t, kubewatch.Config{Kubeconfig: kubeconfig})
+	cluster.Apply(t, role)
+	awaitPermission(t, clientOf(t, kubeconfig), rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}, []string{"watch"}, false)
+	source, log := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig})
 	const advice = `add to the ClusterRole of headgate's ServiceAccount: {apiGroups: ["discovery.k8s.io"], resources: [endpointslices], verbs: [list, watch]}`
 	product.Eventually(t, func() error {
 		h := source.Health()
@@ -224,7 +224,7 @@ rules:
 	if _, ok := source.Snapshot(); ok {
 		t.Error("there must be no snapshot while a required kind cannot be read")
 	}
-	c.Apply(t, role+`- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch]}`)
+	cluster.Apply(t, role+`- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch]}`)
 	product.Eventually(t, func() error {
 		if _, ok := source.Snapshot(); !ok || len(source.Health().Forbidden) > 0 {
 			return fmt.Errorf("health %+v", source.Health())
@@ -235,13 +235,13 @@ rules:
 
 // testKubeconfigIsReloaded replaces the kubeconfig of a running source. The source keeps its connection while the new file is
 // malformed or is rejected by the API server, and switches once the file works.
-func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
-	shop := c.Namespace(t, "shop")
-	c.Apply(t, ingress(shop, "a", "a.test"))
-	first := shippedRoles(t, c)
-	path := copyFile(t, first)
-	source, log := watching(t, kubewatch.Config{Kubeconfig: path})
-	before := complete(t, source)
+func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
+	shop := cluster.Namespace(t, "shop")
+	cluster.Apply(t, ingress(shop, "a", "a.test"))
+	first := applyShippedRoles(t, cluster)
+	path := copyKubeconfig(t, first)
+	source, log := startSource(t, kubewatch.Config{Kubeconfig: path})
+	before := awaitFirstSnapshot(t, source)
 	client := source.Client()
 
 	damagedAt := time.Now()
@@ -255,8 +255,8 @@ func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
 	if since := source.Health().Since; since.Before(damagedAt) {
 		t.Errorf("the kubeconfig was damaged at %s, but the problem is reported since %s", damagedAt, since)
 	}
-	c.Apply(t, ingress(shop, "b", "b.test"))
-	sees(t, source, hasHost(shop, "b", "b.test"))
+	cluster.Apply(t, ingress(shop, "b", "b.test"))
+	awaitSnapshot(t, source, hasHost(shop, "b", "b.test"))
 
 	// The file is now well-formed, but has an invalid token.
 	good := product.Read(t, first)
@@ -269,27 +269,27 @@ func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
 		}
 		return nil
 	})
-	c.Apply(t, ingress(shop, "c", "c.test"))
-	sees(t, source, hasHost(shop, "c", "c.test"))
+	cluster.Apply(t, ingress(shop, "c", "c.test"))
+	awaitSnapshot(t, source, hasHost(shop, "c", "c.test"))
 	if source.Client() != client {
 		t.Error("a kubeconfig that does not work must not be used")
 	}
 
 	// Switch to a second ServiceAccount, and then delete the first one.
-	c.Apply(t, "apiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: headgate-system, name: second}\n"+
+	cluster.Apply(t, "apiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: headgate-system, name: second}\n"+
 		"---\napiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: second}\n"+
 		"roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: cluster-admin}\n"+
 		"subjects: [{kind: ServiceAccount, namespace: headgate-system, name: second}]\n")
-	product.Replace(t, path, product.Read(t, c.ServiceAccountKubeconfig(t, "headgate-system", "second")))
+	product.Replace(t, path, product.Read(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "second")))
 	product.Eventually(t, func() error {
 		if h := source.Health(); source.Client() == client || h.Kubeconfig != "" {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil
 	})
-	c.Delete(t, "apiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: headgate-system, name: headgate}\n")
-	c.Apply(t, ingress(shop, "d", "d.test"))
-	after := sees(t, source, hasHost(shop, "d", "d.test"))
+	cluster.Delete(t, "apiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: headgate-system, name: headgate}\n")
+	cluster.Apply(t, ingress(shop, "d", "d.test"))
+	after := awaitSnapshot(t, source, hasHost(shop, "d", "d.test"))
 	if findIngress(before, shop, "a") != findIngress(after, shop, "a") {
 		t.Error("with a new connection, an unchanged object must keep its pointer")
 	}
@@ -298,15 +298,15 @@ func aReplacedKubeconfigIsTakenUp(t *testing.T, c *apiserver.Cluster) {
 	}
 }
 
-func aKubeconfigThatAppearsLater(t *testing.T, c *apiserver.Cluster) {
+func testSourceWaitsForMissingKubeconfig(t *testing.T, cluster *apiserver.Cluster) {
 	path := t.TempDir() + "/kubeconfig"
-	source, _ := watching(t, kubewatch.Config{Kubeconfig: path})
+	source, _ := startSource(t, kubewatch.Config{Kubeconfig: path})
 	product.Eventually(t, func() error {
 		if h := source.Health(); !strings.Contains(h.Kubeconfig, "does not exist") {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil
 	})
-	product.Replace(t, path, product.Read(t, c.KubeconfigPath))
-	complete(t, source)
+	product.Replace(t, path, product.Read(t, cluster.KubeconfigPath))
+	awaitFirstSnapshot(t, source)
 }

@@ -16,11 +16,11 @@ import (
 	"headgate/test/kit/apiserver"
 )
 
-// results is the folder for the logs and the report.
-const results = "../../../build/conformance"
+// resultsDir is the folder for the logs and the report.
+const resultsDir = "../../../build/conformance"
 
 // quickTests matches a small selection of tests that covers every conformance profile.
-const quick = "HTTPRouteMatching|HTTPRouteHTTPSListener|HTTPRouteRequestMirror|BackendTLSPolicy|GRPCExactMethodMatching|" +
+const quickTests = "HTTPRouteMatching|HTTPRouteHTTPSListener|HTTPRouteRequestMirror|BackendTLSPolicy|GRPCExactMethodMatching|" +
 	"TLSRouteSimpleSameNamespace|TCPRouteWeightedRouting|UDPRoute"
 
 var (
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) { apiserver.Main(m, "testconformance") }
 
 func TestGatewayAPI(t *testing.T) {
 	l := newLab(t)
-	t.Run("first Gateway", l.firstGateway)
+	t.Run("first Gateway", l.testFirstGatewayTutorial)
 	l.api.Apply(t, `
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -45,7 +45,7 @@ spec: {controllerName: headgate.io/ingress}`)
 		case "all":
 			l.runAll(t)
 		case "quick":
-			l.runSuite(t, "-test.run", "/^("+quick+")$")
+			l.runSuite(t, "-test.run", "/^("+quickTests+")$")
 		default:
 			l.runSuite(t, "-test.run", "/^("+*tests+")$")
 		}
@@ -65,10 +65,10 @@ func (l *lab) runSuite(t *testing.T, arguments ...string) {
 	}
 	cmd := exec.CommandContext(ctx, filepath.Join(l.programs, "suite"), "-test.v", "-test.parallel=8", "-disable-parallel-tests", "-gateway-class=headgate",
 		"-conformance-profiles=GATEWAY-HTTP,GATEWAY-GRPC,GATEWAY-TLS,GATEWAY-TCP,GATEWAY-UDP",
-		"-usable-address="+usable, "-unusable-address="+unusable, "-cleanup-base-resources=false")
+		"-usable-address="+usableAddress, "-unusable-address="+unusableAddress, "-cleanup-base-resources=false")
 	cmd.Args = append(append(cmd.Args, arguments...), strings.Fields(*suiteFlags)...)
 	cmd.Env = []string{"KUBECONFIG=" + l.api.KubeconfigPath}
-	file, err := os.Create(filepath.Join(results, "suite.log"))
+	file, err := os.Create(filepath.Join(resultsDir, "suite.log"))
 	must(t, err)
 	defer func() { _ = file.Close() }()
 	cmd.Stdout, cmd.Stderr = file, file
@@ -79,27 +79,27 @@ func (l *lab) runSuite(t *testing.T, arguments ...string) {
 	passed := strings.Count(string(log), "\n    --- PASS: ")
 	t.Logf("%d tests passed; the logs are in build/conformance", passed)
 	if failure != nil || passed == 0 {
-		t.Fatalf("the suite failed or ran no test: %v\n%s", failure, failures(string(log)))
+		t.Fatalf("the suite failed or ran no test: %v\n%s", failure, summarizeFailures(string(log)))
 	}
 }
 
 var (
-	heading = regexp.MustCompile(`^=== \w+ +(\S+)`)     // "=== RUN   TestName"; captures the name
-	verdict = regexp.MustCompile(`^ *--- (\w+): (\S+)`) // "--- FAIL: TestName"; captures the result and the name
+	testStartLine  = regexp.MustCompile(`^=== \w+ +(\S+)`)     // "=== RUN   TestName"; captures the name
+	testResultLine = regexp.MustCompile(`^ *--- (\w+): (\S+)`) // "--- FAIL: TestName"; captures the result and the name
 )
 
 // summarizeFailures returns the last 15 output lines of each failed test in a `go test -v` log. If the log reports no failed test, it
 // returns the end of the log.
-func failures(log string) string {
+func summarizeFailures(log string) string {
 	var text strings.Builder
 	lines, current := map[string][]string{}, ""
 	for line := range strings.Lines(log) {
-		if m := heading.FindStringSubmatch(line); m != nil {
+		if m := testStartLine.FindStringSubmatch(line); m != nil {
 			current = m[1]
-		} else if m := verdict.FindStringSubmatch(line); m == nil {
+		} else if m := testResultLine.FindStringSubmatch(line); m == nil {
 			lines[current] = append(lines[current], fmt.Sprintf("%.500s\n", strings.TrimRight(line, "\n")))
-		} else if own := lines[m[2]]; m[1] == "FAIL" {
-			text.WriteString(line + strings.Join(own[max(0, len(own)-15):], ""))
+		} else if testOutput := lines[m[2]]; m[1] == "FAIL" {
+			text.WriteString(line + strings.Join(testOutput[max(0, len(testOutput)-15):], ""))
 		}
 	}
 	if text.Len() == 0 {

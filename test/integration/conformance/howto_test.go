@@ -17,7 +17,7 @@ import (
 
 // tutorialPrerequisites are the objects that the tutorial docs/start/first-gateway.md assumes. Its readers get the GatewayClass from
 // `headgate bootstrap`. The format arguments are the TLS certificate and key.
-const shop = `
+const tutorialPrerequisites = `
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: {name: headgate}
@@ -44,24 +44,24 @@ metadata: {namespace: shop, name: web, labels: {app: web}}
 spec: {containers: [{name: web, image: "headgate.test/gateway-api/echo-basic:1"}]}`
 
 // testFirstGatewayTutorial extracts the manifests and the curl command from the tutorial, and checks that they work.
-func (l *lab) firstGateway(t *testing.T) {
+func (l *lab) testFirstGatewayTutorial(t *testing.T) {
 	chain, key, err := cert.GenerateSelfSignedCertKey("shop.example.com", nil, nil)
 	must(t, err)
-	authority := filepath.Join(t.TempDir(), "ca.crt")
-	must(t, os.WriteFile(authority, chain, 0o600))
-	l.api.Apply(t, fmt.Sprintf(shop, chain, key))
+	caFile := filepath.Join(t.TempDir(), "ca.crt")
+	must(t, os.WriteFile(caFile, chain, 0o600))
+	l.api.Apply(t, fmt.Sprintf(tutorialPrerequisites, chain, key))
 
-	page := string(read(t, "../../../docs/start/first-gateway.md"))
+	page := string(readFile(t, "../../../docs/start/first-gateway.md"))
 	for _, block := range regexp.MustCompile("(?s)```yaml\n(apiVersion:.*?)```").FindAllStringSubmatch(page, -1) {
 		l.api.Apply(t, block[1])
 	}
 	arguments := strings.Fields(regexp.MustCompile(`(?m)^curl (.*)$`).FindStringSubmatch(page)[1])
-	arguments = append(arguments, "--no-progress-meter", "--noproxy", "*", "--max-time", "10", "--cacert", authority, "--write-out", "%{url_effective}")
+	arguments = append(arguments, "--no-progress-meter", "--noproxy", "*", "--max-time", "10", "--cacert", caFile, "--write-out", "%{url_effective}")
 	product.Within(t, 2*time.Minute, func() error {
 		return l.client.Do(func() error {
 			out, _ := exec.Command("curl", arguments...).CombinedOutput()
-			if answer := string(out); !strings.Contains(answer, `"pod": "web"`) || !strings.HasSuffix(answer, "https://shop.example.com/cart") {
-				return fmt.Errorf("curl printed: %s", answer)
+			if printed := string(out); !strings.Contains(printed, `"pod": "web"`) || !strings.HasSuffix(printed, "https://shop.example.com/cart") {
+				return fmt.Errorf("curl printed: %s", printed)
 			}
 			return nil
 		})

@@ -23,7 +23,7 @@ const (
 	pool   = "192.0.2.20-192.0.2.199" // addresses that are assigned to Gateways automatically
 	// The suite requests these static Gateway addresses. usableAddress is in a pool without automatic assignment, and unusableAddress is
 	// in no pool.
-	usable, unusable = "192.0.2.200", "198.51.100.1"
+	usableAddress, unusableAddress = "192.0.2.200", "198.51.100.1"
 )
 
 // lab is the network for the Gateway API conformance suite: a LAN that connects a Kubernetes node, a client, and the edge hosts that
@@ -45,12 +45,12 @@ func must(t *testing.T, err error) {
 }
 
 func newLab(t *testing.T) *lab {
-	product.LookAt(t, "test/programs/testconformance", "test/programs/testcluster")
+	product.DependOnSources(t, "test/programs/testconformance", "test/programs/testcluster")
 	programs := product.Program(t, "testconformance")
 	l := &lab{lan: netns.NewLAN(t), programs: programs, headgate: filepath.Join(product.PublicDir(t), "headgate")}
 	must(t, product.Build(l.headgate))
-	must(t, os.RemoveAll(results))
-	must(t, os.MkdirAll(results, 0o755))
+	must(t, os.RemoveAll(resultsDir))
+	must(t, os.MkdirAll(resultsDir, 0o755))
 
 	l.joinNode(t)
 	l.api = apiserver.Start(t, apiserver.WithIsolatedPods(nodeIP),
@@ -63,7 +63,7 @@ func newLab(t *testing.T) *lab {
 		peers = append(peers, fmt.Sprint("192.0.2.", 11+i))
 	}
 	key := filepath.Join(t.TempDir(), "gossip.key")
-	must(t, os.WriteFile(key, []byte(output(t, l.client, exec.Command("sh", "-c", "head -c 32 /dev/urandom | base64"))), 0o600))
+	must(t, os.WriteFile(key, []byte(runOnHost(t, l.client, exec.Command("sh", "-c", "head -c 32 /dev/urandom | base64"))), 0o600))
 	for i, ip := range peers {
 		gossip := ""
 		if len(peers) > 1 {
@@ -77,12 +77,12 @@ func newLab(t *testing.T) *lab {
 // joinNode connects the test's own network namespace to the LAN, and makes it forward packets to the pods. It creates the interface in
 // a temporary namespace, and then moves it over.
 func (l *lab) joinNode(t *testing.T) {
-	own, err := kernel.Get()
+	testNamespace, err := kernel.Get()
 	must(t, err)
-	defer func() { _ = own.Close() }()
-	spare := netns.New(t)
-	l.lan.Join(t, spare, "eth0")
-	must(t, spare.Netlink().LinkSetNsFd(spare.Link(t, "eth0"), int(own)))
+	defer func() { _ = testNamespace.Close() }()
+	temporary := netns.New(t)
+	l.lan.Join(t, temporary, "eth0")
+	must(t, temporary.Netlink().LinkSetNsFd(temporary.Link(t, "eth0"), int(testNamespace)))
 	const script = `ip route del local 10.244.0.0/16 dev lo
 ip link set eth0 up
 ip address add ` + nodeIP + `/24 dev eth0
@@ -121,29 +121,29 @@ loadBalancer:
   pools:
   - {name: lan, addresses: [%[2]s]}
   - {name: static, addresses: [%[3]s], autoAssign: false}
-%[4]s`, dir, pool, usable, settings), 0o600))
+%[4]s`, dir, pool, usableAddress, settings), 0o600))
 	command := func(arguments ...string) *exec.Cmd {
 		cmd := exec.Command(l.headgate, append(arguments, "--config", config)...)
 		cmd.Env = product.Environment()
 		return cmd
 	}
-	l.api.Apply(t, output(t, host, command("rbac", "--gateway-services")))
+	l.api.Apply(t, runOnHost(t, host, command("rbac", "--gateway-services")))
 	must(t, os.Rename(l.api.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), filepath.Join(dir, "kubeconfig")))
 
 	// The cleanup below checks nginx's error log before these processes stop, because stopping may close connections by force.
 	vip := product.RunWith(t, host.Start, command("vip", "run"), t.TempDir())
 	daemon := product.RunWith(t, host.Start, command("run"), t.TempDir())
 	t.Cleanup(func() {
-		if lines := product.Complaints(dir); lines != "" {
+		if lines := product.SeriousErrors(dir); lines != "" {
 			t.Errorf("nginx on %s has logged:\n%s", ip, lines)
 		}
 		for name, log := range map[string]string{"vip": vip.String(), "daemon": daemon.String(), "nginx": product.ErrorLogs(dir)} {
-			must(t, os.WriteFile(filepath.Join(results, ip+"-"+name+".log"), []byte(log), 0o644))
+			must(t, os.WriteFile(filepath.Join(resultsDir, ip+"-"+name+".log"), []byte(log), 0o644))
 		}
 	})
 }
 
-func output(t *testing.T, host *netns.Namespace, cmd *exec.Cmd) string {
+func runOnHost(t *testing.T, host *netns.Namespace, cmd *exec.Cmd) string {
 	t.Helper()
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr

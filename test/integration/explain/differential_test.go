@@ -15,7 +15,7 @@ import (
 
 // siteManifests returns Services and Ingresses that cover every kind of path rule, hostname and backend failure. It starts a backend
 // for each working Service, which reports the Service's name in its responses.
-func site(t *testing.T) string {
+func siteManifests(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
 	for _, name := range []string{"root", "one", "two", "three", "any", "wild"} {
@@ -60,8 +60,8 @@ func ingressYAML(name, annotations, tls, host, paths string) string {
 	fmt.Fprintf(&b, "  rules:\n  - host: %q\n    http:\n      paths:\n", host)
 	for p := range strings.SplitSeq(paths, ", ") {
 		kind, rest, _ := strings.Cut(p, " ")
-		at := strings.LastIndexByte(rest, ' ')
-		fmt.Fprintf(&b, "      - {path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}\n", rest[:at], kind, rest[at+1:])
+		lastSpace := strings.LastIndexByte(rest, ' ')
+		fmt.Fprintf(&b, "      - {path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}\n", rest[:lastSpace], kind, rest[lastSpace+1:])
 	}
 	return b.String()
 }
@@ -103,45 +103,45 @@ var (
 )
 
 // drawMostlyUsual picks a random value. It picks from odd about once in n times, and otherwise from usual.
-func seldom(rt *rapid.T, what string, n int, usual, odd []string) string {
-	if rapid.IntRange(1, n).Draw(rt, what+" is odd") == n {
+func drawMostlyUsual(rt *rapid.T, label string, n int, usual, odd []string) string {
+	if rapid.IntRange(1, n).Draw(rt, label+" is odd") == n {
 		usual = odd
 	}
-	return rapid.SampledFrom(usual).Draw(rt, what)
+	return rapid.SampledFrom(usual).Draw(rt, label)
 }
 
-func requests(rt *rapid.T, overTLS bool) request {
+func drawRequest(rt *rapid.T, overTLS bool) request {
 	host := rapid.SampledFrom(hosts).Draw(rt, "host")
 	r := request{
 		tls: overTLS, sni: host,
-		method: seldom(rt, "method", 10, []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PURGE"},
+		method: drawMostlyUsual(rt, "method", 10, []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PURGE"},
 			[]string{"TRACE", "CONNECT", "get", "G@T"}),
-		target: target(rt, host),
+		target: drawTarget(rt, host),
 	}
-	r.header = append(r.header, "Host: "+spelling(rt, host))
-	length := seldom(rt, "length", 6, []string{""}, []string{"0", "5", "2000000", "300000000", "x"})
+	r.header = append(r.header, "Host: "+drawHostHeader(rt, host))
+	length := drawMostlyUsual(rt, "length", 6, []string{""}, []string{"0", "5", "2000000", "300000000", "x"})
 	if length != "" {
 		r.header = append(r.header, "Content-Length: "+length)
 	}
 	if n, err := strconv.Atoi(length); err == nil && n <= 2_000_000 {
 		r.body = strings.Repeat("b", n)
 	}
-	if odd := seldom(rt, "header", 3, []string{""}, oddHeaders); odd != "" {
+	if odd := drawMostlyUsual(rt, "header", 3, []string{""}, oddHeaders); odd != "" {
 		r.header = append(r.header, odd)
 	}
 	return r
 }
 
 // drawTarget returns a random request target: usually a path with a query, and sometimes an absolute URL, "*" or a malformed target.
-func target(rt *rapid.T, host string) string {
+func drawTarget(rt *rapid.T, host string) string {
 	path := "/"
 	for i := range rapid.IntRange(0, 4).Draw(rt, "segments") {
 		if i > 0 {
 			path += "/"
 		}
-		path += seldom(rt, "segment", 3, segments, append(oddSegments, seldom(rt, "bad segment", 4, oddSegments, badSegments)))
+		path += drawMostlyUsual(rt, "segment", 3, segments, append(oddSegments, drawMostlyUsual(rt, "bad segment", 4, oddSegments, badSegments)))
 	}
-	path += seldom(rt, "query", 20, queries, []string{"?a b"})
+	path += drawMostlyUsual(rt, "query", 20, queries, []string{"?a b"})
 	switch rapid.IntRange(0, 19).Draw(rt, "form") {
 	case 0:
 		return "http://" + host + path
@@ -158,7 +158,7 @@ func target(rt *rapid.T, host string) string {
 }
 
 // drawHostHeader usually returns host unchanged, and sometimes another spelling of it or an unusual value.
-func spelling(rt *rapid.T, host string) string {
+func drawHostHeader(rt *rapid.T, host string) string {
 	switch rapid.IntRange(0, 15).Draw(rt, "spelling") {
 	case 0:
 		return strings.ToUpper(host)
@@ -175,32 +175,32 @@ func spelling(rt *rapid.T, host string) string {
 
 // `headgate explain` predicts how the gateway handles a request. This test compares the prediction with the real response for random
 // requests, with and without trusted forwarding headers.
-func TestExplainSaysWhatHappens(t *testing.T) {
-	met := map[string]int{}
-	for _, c := range []struct{ name, more, extra string }{
+func TestExplainMatchesRealResponses(t *testing.T) {
+	outcomeCounts := map[string]int{}
+	for _, c := range []struct{ name, extraManifests, settings string }{
 		{"plain", "", ""},
 		{"trusted", catchAll, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\nmaxBodySize: 20MiB\n"},
 		{"untrusted", "", "useForwardedHeaders: true\ntrustedProxies: [10.0.0.0/8]\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			g := start(t, site(t)+c.more, c.extra)
+			g := startGateway(t, siteManifests(t)+c.extraManifests, c.settings)
 			for _, overTLS := range []bool{false, true} {
 				t.Run(fmt.Sprintf("tls=%t", overTLS), func(t *testing.T) {
 					rapid.Check(t, func(rt *rapid.T) {
 						// rapid runs this function 100 times. That is too few for the rarest outcome (1 request in 220), so send 6 requests per run.
 						for range 6 {
-							met[g.compare(rt, t.Context(), requests(rt, overTLS))]++
+							outcomeCounts[g.compare(rt, t.Context(), drawRequest(rt, overTLS))]++
 						}
 					})
 				})
 			}
 		})
 	}
-	t.Logf("outcomes: %v", met)
+	t.Logf("outcomes: %v", outcomeCounts)
 	for _, kind := range []string{
 		"backend", "rewritten", "redirect", "Refused", "HostNotFound", "PathNotFound", "RouteUnavailable", "NoEndpoints", "BodyTooLarge",
 	} {
-		if met[kind] == 0 {
+		if outcomeCounts[kind] == 0 {
 			t.Errorf("no request was made whose outcome is %s: the generator tests less than it should", kind)
 		}
 	}
@@ -213,34 +213,34 @@ type tester interface {
 
 // compare fails the test if explain's prediction differs from the gateway's response. It returns the kind of outcome, such as "redirect".
 func (g *gateway) compare(t tester, ctx context.Context, r request) string { //nolint:revive // context-as-argument: test helpers take t first
-	happens, err := g.send(ctx, r)
+	actual, err := g.send(ctx, r)
 	if err != nil {
 		t.Fatalf("%s: the gateway: %v", r, err)
 	}
-	e, err := g.explain(ctx, r)
+	explanation, err := g.explain(ctx, r)
 	if err != nil {
 		t.Fatalf("%s: explain: %v", r, err)
 	}
-	said := answer{status: e.Status, location: e.Location}
-	if e.Certificate != nil {
-		said.subject = e.Certificate.Subject
+	predicted := observedResponse{status: explanation.Status, location: explanation.Location}
+	if explanation.Certificate != nil {
+		predicted.subject = explanation.Certificate.Subject
 	}
-	if e.Outcome == explain.Backend {
-		said.status = 200
-		name := strings.Split(e.Upstream.ID, "/")[1]
-		said.backend = &received{Name: name, Method: e.Sent.Method, URI: e.Sent.URI, Host: e.Sent.Host}
+	if explanation.Outcome == explain.Backend {
+		predicted.status = 200
+		name := strings.Split(explanation.Upstream.ID, "/")[1]
+		predicted.backend = &receivedRequest{Name: name, Method: explanation.Sent.Method, URI: explanation.Sent.URI, Host: explanation.Sent.Host}
 	}
-	if said.String() != happens.String() {
-		t.Fatalf("%s:\nexplain says %s\nand it is    %s\n%+v", r, said, happens, e)
+	if predicted.String() != actual.String() {
+		t.Fatalf("%s:\nexplain says %s\nand it is    %s\n%+v", r, predicted, actual, explanation)
 	}
-	if e.Outcome == explain.Failure && e.Reason == explain.Unexplained {
-		t.Fatalf("%s: no reason for %d", r, e.Status)
+	if explanation.Outcome == explain.Failure && explanation.Reason == explain.Unexplained {
+		t.Fatalf("%s: no reason for %d", r, explanation.Status)
 	}
 	switch {
-	case e.Outcome == explain.Failure:
-		return string(e.Reason)
-	case e.Sent != nil && e.Sent.Rewritten:
+	case explanation.Outcome == explain.Failure:
+		return string(explanation.Reason)
+	case explanation.Sent != nil && explanation.Sent.Rewritten:
 		return "rewritten"
 	}
-	return string(e.Outcome)
+	return string(explanation.Outcome)
 }

@@ -27,9 +27,9 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 type gateway struct{ *product.Gateway }
 
 // startGateway runs headgate with the manifests, and waits until it serves them. settings are additional lines of headgate.yaml.
-func start(t *testing.T, manifests, extra string) *gateway {
+func startGateway(t *testing.T, manifests, settings string) *gateway {
 	t.Helper()
-	g := &gateway{product.NewGateway(t, extra)}
+	g := &gateway{product.NewGateway(t, settings)}
 	g.Write("site.yaml", manifests)
 	g.Start()
 	g.Settle(t)
@@ -52,15 +52,15 @@ func (r request) String() string {
 }
 
 // observedResponse holds the parts of a response that explain predicts.
-type answer struct {
+type observedResponse struct {
 	status   int
 	location string
-	backend  *received // nil if the request did not reach a backend
-	subject  string    // subject of the server's TLS certificate
+	backend  *receivedRequest // nil if the request did not reach a backend
+	subject  string           // subject of the server's TLS certificate
 }
 
 // String includes all fields, so that responses can be compared as strings.
-func (a answer) String() string {
+func (a observedResponse) String() string {
 	text := fmt.Sprintf("%d location=%q certificate=%q", a.status, a.location, a.subject)
 	if a.backend != nil {
 		text += fmt.Sprintf(" backend=%+v", *a.backend)
@@ -69,46 +69,46 @@ func (a answer) String() string {
 }
 
 // send writes the request verbatim to a new connection, so that it may be malformed, and reads the response.
-func (g *gateway) send(ctx context.Context, r request) (answer, error) {
-	var a answer
+func (g *gateway) send(ctx context.Context, r request) (observedResponse, error) {
+	var observed observedResponse
 	address := g.HTTP
 	if r.tls {
 		address = g.HTTPS
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
-		return a, err
+		return observed, err
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	if r.tls {
 		secure := tls.Client(conn, &tls.Config{ServerName: r.sni, InsecureSkipVerify: true}) //nolint:gosec // only the subject matters
 		if err := secure.HandshakeContext(ctx); err != nil {
-			return a, err
+			return observed, err
 		}
-		a.subject = secure.ConnectionState().PeerCertificates[0].Subject.String()
+		observed.subject = secure.ConnectionState().PeerCertificates[0].Subject.String()
 		conn = secure
 	}
 	raw := r.method + " " + r.target + " HTTP/1.1\r\n" + strings.Join(append(r.header, "Connection: close"), "\r\n") + "\r\n\r\n"
 	if _, err := io.WriteString(conn, raw); err != nil {
-		return a, err
+		return observed, err
 	}
 	go func() { _, _ = io.WriteString(conn, r.body) }() // the write may fail if the gateway rejects the body
-	answers := bufio.NewReader(conn)
-	res, err := http.ReadResponse(answers, &http.Request{Method: r.method})
+	reader := bufio.NewReader(conn)
+	res, err := http.ReadResponse(reader, &http.Request{Method: r.method})
 	for err == nil && res.StatusCode == http.StatusContinue {
-		res, err = http.ReadResponse(answers, &http.Request{Method: r.method})
+		res, err = http.ReadResponse(reader, &http.Request{Method: r.method})
 	}
 	if err != nil {
-		return a, err
+		return observed, err
 	}
 	defer func() { _ = res.Body.Close() }()
-	a.status, a.location = res.StatusCode, res.Header.Get("Location")
+	observed.status, observed.location = res.StatusCode, res.Header.Get("Location")
 	if text := res.Header.Get("X-Received"); text != "" {
-		a.backend = new(received)
-		return a, json.Unmarshal([]byte(text), a.backend)
+		observed.backend = new(receivedRequest)
+		return observed, json.Unmarshal([]byte(text), observed.backend)
 	}
-	return a, nil
+	return observed, nil
 }
 
 // explain returns the daemon's prediction for the request.
@@ -128,7 +128,7 @@ func (g *gateway) explain(ctx context.Context, r request) (explain.Explanation, 
 }
 
 // receivedRequest is a request as the backend called Name has received it.
-type received struct{ Name, Method, URI, Host string }
+type receivedRequest struct{ Name, Method, URI, Host string }
 
 // startBackend starts a server that describes each request in the X-Received response header. It parses HTTP by hand, because net/http
 // would reject some of the test's requests.
@@ -143,13 +143,13 @@ func startBackend(t *testing.T, name string) (address string) {
 			if err != nil {
 				return
 			}
-			go answerWithHead(conn, name)
+			go echoRequest(conn, name)
 		}
 	}()
 	return l.Addr().String()
 }
 
-func answerWithHead(conn net.Conn, name string) {
+func echoRequest(conn net.Conn, name string) {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	in := bufio.NewReader(conn)
@@ -157,7 +157,7 @@ func answerWithHead(conn net.Conn, name string) {
 	if err != nil {
 		return
 	}
-	got := received{Name: name}
+	got := receivedRequest{Name: name}
 	got.Method, got.URI, _ = strings.Cut(strings.TrimRight(line, "\r\n"), " ")
 	got.URI = strings.TrimSuffix(got.URI, " HTTP/1.1")
 	length := int64(0)

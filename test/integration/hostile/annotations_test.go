@@ -21,13 +21,13 @@ import (
 
 // hostileValues returns mistyped, extreme and malicious values for annotations that expect a number, duration, size, keyword or list.
 func hostileValues() []string {
-	var few []string
+	var sample []string
 	for i, s := range hostileStrings() { // a third is enough, because most are rejected by the annotation's parser
 		if i%3 == 0 {
-			few = append(few, s)
+			sample = append(sample, s)
 		}
 	}
-	return append(few,
+	return append(sample,
 		"", " ", "-1", "-0", "+1", "00", "01", "1 ", " 1", "1\n", "1e3", "1.5", "0x10", "0b1", "1_000", "NaN", "Inf", "-Inf", "١٢", "１２", "½",
 		"2147483647", "2147483648", "4294967296", "9223372036854775807", "9223372036854775808", "99999999999999999999", strings.Repeat("9", 400),
 		"1s", "1ms", "-1s", "1h1h", "106751d", "9223372036854775807s", "1S", "1 s", "s", "1k", "1K", "1T", "9223372036854775807g", "k",
@@ -38,7 +38,7 @@ func hostileValues() []string {
 }
 
 // prerequisiteAnnotations returns the other annotations that the named one needs in order to take effect, as alternating names and values.
-func beside(name string) []string {
+func prerequisiteAnnotations(name string) []string {
 	switch {
 	case strings.HasPrefix(name, "session-cookie-"), name == "affinity-mode":
 		return []string{"affinity", "cookie"}
@@ -76,16 +76,16 @@ func beside(name string) []string {
 }
 
 // annotatedService returns a Service that points to the named backend. pairs are alternating annotation names and values.
-func (g *gateway) dressed(name, backend string, pairs ...string) string {
-	var notes []string
+func (g *gateway) annotatedService(name, backend string, pairs ...string) string {
+	var entries []string
 	for i := 0; i+1 < len(pairs); i += 2 {
-		notes = append(notes, strings.TrimPrefix(pairs[i], annotations.ServicePrefix+"/")+": "+pairs[i+1])
+		entries = append(entries, strings.TrimPrefix(pairs[i], annotations.ServicePrefix+"/")+": "+pairs[i+1])
 	}
-	return serviceWith(name, notes, g.backend(backend).address)
+	return serviceWithAnnotations(name, entries, g.backend(backend).address)
 }
 
 // startClosingServer starts a TCP server that closes each connection at once, and returns its address.
-func mute(t *testing.T) string {
+func startClosingServer(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -107,41 +107,41 @@ func mute(t *testing.T) string {
 }
 
 // annotationCase is one hostile value of one annotation, with the object that carries it and the hostname that reaches it.
-type dress struct {
+type annotationCase struct {
 	host, object, annotation, value string
 	key                             string // the annotation with its prefix
-	refused                         bool   // the annotation's parser rejects the value
+	invalid                         bool   // the annotation's parser rejects the value
 }
 
 // buildAnnotationCases combines every annotation with every hostile value. Each case gets its own Ingress, and a case of a Service
 // annotation also gets its own Service. It returns the manifests by file name, and the cases.
-func wardrobe(g *gateway) (map[string]string, []dress) {
+func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 	files := map[string]string{}
-	var all []dress
+	var cases []annotationCase
 	// kind is "i" for Ingress annotations and "s" for Service annotations. It also prefixes the names of objects and files.
 	add := func(kind string, list []annotations.Annotation, object func(name, host string, pairs []string) string) {
-		for i, a := range list {
+		for i, annotation := range list {
 			var b strings.Builder
 			for j, v := range hostileValues() {
 				if !utf8.ValidString(v) {
 					continue // YAML cannot represent invalid UTF-8, although it can escape a NUL
 				}
-				d := dress{object: fmt.Sprintf("%s%d-%d", kind, i, j), annotation: a.Name, value: v}
-				d.host = d.object + ".test"
-				d.key = annotations.DefaultPrefix + "/" + a.Name
+				testCase := annotationCase{object: fmt.Sprintf("%s%d-%d", kind, i, j), annotation: annotation.Name, value: v}
+				testCase.host = testCase.object + ".test"
+				testCase.key = annotations.DefaultPrefix + "/" + annotation.Name
 				if kind == "s" {
-					d.key = annotations.ServicePrefix + "/" + a.Name
+					testCase.key = annotations.ServicePrefix + "/" + annotation.Name
 				}
-				d.refused = a.Parse(a.Trim(v), &annotations.Values{}) != nil
-				pairs := []string{d.key, v}
-				more := beside(a.Name)
-				for k := 0; k+1 < len(more); k += 2 {
-					if !strings.HasSuffix(d.key, more[k]) {
-						pairs = append(pairs, more[k], more[k+1])
+				testCase.invalid = annotation.Parse(annotation.Trim(v), &annotations.Values{}) != nil
+				pairs := []string{testCase.key, v}
+				prerequisites := prerequisiteAnnotations(annotation.Name)
+				for k := 0; k+1 < len(prerequisites); k += 2 {
+					if !strings.HasSuffix(testCase.key, prerequisites[k]) {
+						pairs = append(pairs, prerequisites[k], prerequisites[k+1])
 					}
 				}
-				b.WriteString(object(d.object, d.host, pairs))
-				all = append(all, d)
+				b.WriteString(object(testCase.object, testCase.host, pairs))
+				cases = append(cases, testCase)
 			}
 			files[fmt.Sprintf("%s%d.yaml", kind, i)] = b.String()
 		}
@@ -151,139 +151,139 @@ func wardrobe(g *gateway) (map[string]string, []dress) {
 		if strings.Contains(strings.Join(pairs, " "), "backend-protocol") {
 			backend = "mute" // the regular backend speaks only plain HTTP
 		}
-		winner := ""
+		overridingIngress := ""
 		// Override the ciphers from a second Ingress, again to avoid runs of nginx -t. TestCiphersOfOneHost covers a rejected list.
 		if strings.HasSuffix(pairs[0], "/ssl-ciphers") {
-			winner = ingress("z"+name, host, prefix("/z", backend), annotated(pairs[0], "HIGH"))
+			overridingIngress = ingress("z"+name, host, prefix("/z", backend), annotated(pairs[0], "HIGH"))
 		}
-		return winner + ingress(name, host, prefix("/", backend), annotated(pairs...))
+		return overridingIngress + ingress(name, host, prefix("/", backend), annotated(pairs...))
 	})
 	add("s", annotations.OfService(), func(name, host string, pairs []string) string {
-		return ingress(name, host, prefix("/", name)) + g.dressed(name, "good", pairs...)
+		return ingress(name, host, prefix("/", name)) + g.annotatedService(name, "good", pairs...)
 	})
-	return files, all
+	return files, cases
 }
 
 // Anyone who can create an Ingress can put any text into its annotations. Each value must either be accepted, or be reported as a
 // problem of that annotation. No value may affect other hosts, or inject nginx directives or response headers.
 func TestHostileAnnotations(t *testing.T) {
-	g := start(t, "")
-	goodSite(g)
-	g.Write("mute.yaml", service("mute", mute(t))+tlsSecret(t, "peers", "peers.test"))
+	g := startGateway(t, "")
+	serveGoodSite(g)
+	g.Write("mute.yaml", service("mute", startClosingServer(t))+tlsSecret(t, "peers", "peers.test"))
 	g.Write("users.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: 'ann:{PLAIN}x'}\n")
-	files, all := wardrobe(g)
+	files, cases := buildAnnotationCases(g)
 	for name, text := range files {
 		g.Write(name, text)
 	}
 	g.Settle(g.t)
-	g.wants("good.test", "/", "200 good")
+	g.expectGet("good.test", "/", "200 good")
 	conf := g.NginxConf()
-	list, err := parseConf(conf)
+	directives, err := parseConf(conf)
 	product.Must(t, err)
 	for _, v := range hostileValues() {
 		// these directives may contain the value as a single argument
-		takeOut(list, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v))
+		removeArgument(directives, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v))
 	}
-	if found := unexpected(list, "", mark); len(found) > 0 {
-		t.Errorf("not expected: %s", cut(strings.Join(found, ", "), 2000))
+	if found := findInjections(directives, "", hostileMarker); len(found) > 0 {
+		t.Errorf("not expected: %s", truncate(strings.Join(found, ", "), 2000))
 	}
-	var refused []string
-	for _, d := range all {
-		if d.refused {
-			refused = append(refused, d.object+" metadata.annotations["+d.key+"]")
+	var invalidFields []string
+	for _, testCase := range cases {
+		if testCase.invalid {
+			invalidFields = append(invalidFields, testCase.object+" metadata.annotations["+testCase.key+"]")
 		}
 	}
 	var status admin.Status
-	told := map[string]bool{}
-	end := time.Now().Add(product.WaitTimeout / 2) // give up early, so that the loop below can list the missing problems
+	reported := map[string]bool{}
+	deadline := time.Now().Add(product.WaitTimeout / 2) // give up early, so that the loop below can list the missing problems
 	product.Until(g.t, "the problems are reported", func() bool {
 		status = g.Status(g.t)
-		clear(told)
+		clear(reported)
 		for _, p := range status.Problems {
-			told[p.Name+" "+p.Field] = true
+			reported[p.Name+" "+p.Field] = true
 		}
-		return time.Now().After(end) || !slices.ContainsFunc(refused, func(field string) bool { return !told[field] })
+		return time.Now().After(deadline) || !slices.ContainsFunc(invalidFields, func(field string) bool { return !reported[field] })
 	})
 	for _, p := range status.Problems {
 		if p.Message == "" || len(p.Message) > 2000 {
 			t.Errorf("%s %s: a message of %d bytes", p.Name, p.Field, len(p.Message))
 		}
 	}
-	for _, d := range all {
-		if field := "metadata.annotations[" + d.key + "]"; d.refused && !told[d.object+" "+field] {
-			t.Errorf("no problem is reported for %s of %s: %q", field, d.object, cut(d.value, 80))
+	for _, testCase := range cases {
+		if field := "metadata.annotations[" + testCase.key + "]"; testCase.invalid && !reported[testCase.object+" "+field] {
+			t.Errorf("no problem is reported for %s of %s: %q", field, testCase.object, truncate(testCase.value, 80))
 		}
 	}
 	// nginx may only be reloaded for the few settings that are part of nginx.conf.
 	for reason, n := range status.Reloads {
-		if reason == "listener" && n == 1 && g.passesThrough() { // the first use of ssl-passthrough changes the listener
+		if reason == "listener" && n == 1 && g.hasTLSPassthrough() { // the first use of ssl-passthrough changes the listener
 			continue
 		}
 		if reason != "first-start" && reason != "new-profile" && reason != "new-identity" && reason != "host-tls" {
 			t.Errorf("reloads for other reasons than profiles: %v", status.Reloads)
 		}
 	}
-	queue := make(chan dress)
+	queue := make(chan annotationCase)
 	var clients sync.WaitGroup
 	for range 16 {
 		clients.Go(func() {
-			for d := range queue {
-				a, err := g.exchange(get("/x", "Host: "+d.host, "Connection: close"), "GET")
+			for testCase := range queue {
+				response, err := g.sendRaw(rawGet("/x", "Host: "+testCase.host, "Connection: close"), "GET")
 				if err != nil {
-					t.Errorf("%s: %q: %v", d.annotation, cut(d.value, 80), err)
+					t.Errorf("%s: %q: %v", testCase.annotation, truncate(testCase.value, 80), err)
 					continue
 				}
-				dressedAnswer(t, d, a)
+				checkAnnotationResponse(t, testCase, response)
 			}
 		})
 	}
-	for _, d := range all {
-		queue <- d
+	for _, testCase := range cases {
+		queue <- testCase
 	}
 	close(queue)
 	clients.Wait()
-	t.Logf("%d values, %d problems, nginx.conf of %d bytes", len(all), len(status.Problems), len(conf))
-	g.stillWell(t, "good.test", "200 good")
+	t.Logf("%d values, %d problems, nginx.conf of %d bytes", len(cases), len(status.Problems), len(conf))
+	g.assertStillHealthy(t, "good.test", "200 good")
 }
 
 // hasTLSPassthrough reports whether nginx.conf hands TLS connections to headgate's separate TCP proxy.
-func (g *gateway) passesThrough() bool {
+func (g *gateway) hasTLSPassthrough() bool {
 	conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 	return err == nil && strings.Contains(string(conf), "headgate.pass_through()")
 }
 
 // checkAnnotationResponse checks that a response has a status that fits the annotation, and no header that the value could have injected.
-func dressedAnswer(t *testing.T, d dress, a answer) {
+func checkAnnotationResponse(t *testing.T, testCase annotationCase, response clientResponse) {
 	t.Helper()
-	what := fmt.Sprintf("%s: %q", d.annotation, cut(d.value, 80))
-	switch a.status {
+	label := fmt.Sprintf("%s: %q", testCase.annotation, truncate(testCase.value, 80))
+	switch response.status {
 	case http.StatusOK, http.StatusServiceUnavailable, http.StatusPermanentRedirect, http.StatusBadGateway, http.StatusGatewayTimeout, http.StatusNotFound:
 	case http.StatusUnauthorized:
-		if !strings.HasPrefix(d.annotation, "auth-") || len(a.header.Values("WWW-Authenticate")) != 1 {
-			t.Errorf("%s: %s", what, a)
+		if !strings.HasPrefix(testCase.annotation, "auth-") || len(response.header.Values("WWW-Authenticate")) != 1 {
+			t.Errorf("%s: %s", label, response)
 		}
-		a.header.Del("WWW-Authenticate")
+		response.header.Del("WWW-Authenticate")
 	case http.StatusMovedPermanently, http.StatusFound:
-		if !strings.HasSuffix(d.annotation, "-redirect") && !strings.HasPrefix(d.annotation, "auth-signin") {
-			t.Errorf("%s: %s", what, a)
+		if !strings.HasSuffix(testCase.annotation, "-redirect") && !strings.HasPrefix(testCase.annotation, "auth-signin") {
+			t.Errorf("%s: %s", label, response)
 		}
 	default:
-		t.Errorf("%s: %s", what, a)
+		t.Errorf("%s: %s", label, response)
 	}
-	for name, values := range a.header {
+	for name, values := range response.header {
 		switch name {
 		case "Server", "Content-Type", "Content-Length", "Connection", "Date", "Location", "Strict-Transport-Security", "Retry-After":
 		case "Vary", "Access-Control-Allow-Origin", "Access-Control-Allow-Methods", "Access-Control-Allow-Headers",
 			"Access-Control-Allow-Credentials", "Access-Control-Expose-Headers", "Access-Control-Max-Age":
-			if !strings.Contains(d.annotation, "cors") || len(values) != 1 {
-				t.Errorf("%s: the answer has the header %s: %q", what, name, values)
+			if !strings.Contains(testCase.annotation, "cors") || len(values) != 1 {
+				t.Errorf("%s: the answer has the header %s: %q", label, name, values)
 			}
 		case "Set-Cookie":
 			if c, err := http.ParseSetCookie(values[0]); err != nil || len(values) != 1 || len(c.Unparsed) > 0 {
-				t.Errorf("%s: Set-Cookie %q: %v", what, values, err)
+				t.Errorf("%s: Set-Cookie %q: %v", label, values, err)
 			}
 		default:
-			t.Errorf("%s: the answer has the header %s: %q", what, name, values)
+			t.Errorf("%s: the answer has the header %s: %q", label, name, values)
 		}
 	}
 }

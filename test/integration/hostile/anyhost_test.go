@@ -11,7 +11,7 @@ import (
 
 // hostileHostHeaders returns malformed and unusual Host values. A catch-all Ingress accepts any hostname, so the client's value is
 // used in lookups, forwarded to the backend, and copied into the Location of redirects.
-func anyHosts() []string {
+func hostileHostHeaders() []string {
 	return []string{
 		"a;b", "a,b", "a(b)", "{a}", `"a"`, "'a'", `a\b`, "$host", "${http_x}", "a=b&c", "<a>", "a|b", "a`b`", "%61", "%0d%0aX:y", "a@b", "a:b@c",
 		"*", "*.test", ".", ".a", "-", "_", "a_b", "[::1]", "[::1]:8", "[x]", "1.2.3.4:99", "ä.test", "\xff\xfe", strings.Repeat("x", 3000),
@@ -20,33 +20,33 @@ func anyHosts() []string {
 }
 
 // With a catch-all Ingress, each request either reaches the catch-all's backend or gets a 400.
-func TestAnyHost(t *testing.T) {
+func TestCatchAllWithHostileHostHeaders(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
+	g := startGateway(t, "")
 	g.Write("any.yaml", product.Class("edge")+
 		ingress("any", "", prefix("/", "any"), prefix("/safe", "safe"))+
 		ingress("force", "*.force.test", prefix("/", "safe"), annotated("force-ssl-redirect", "true"))+
 		g.service("any")+g.service("safe")+
 		ingress("sentinel", "sentinel.test", prefix("/", "sentinel"))+g.service("sentinel"))
 	g.Settle(g.t)
-	for _, h := range anyHosts() {
-		t.Run("served/"+cut(h, 20), func(t *testing.T) {
+	for _, h := range hostileHostHeaders() {
+		t.Run("served/"+truncate(h, 20), func(t *testing.T) {
 			// Each accepted outcome has the form "STATUS BACKEND → request that the backend received".
-			g.check(t, probe{raw: get("/x", "Host: "+h, "Connection: close"), wants: []string{"200 any → any /x", "400 → "}})
+			g.checkOutcome(t, rawRequestCase{raw: rawGet("/x", "Host: "+h, "Connection: close"), wants: []string{"200 any → any /x", "400 → "}})
 		})
 	}
 	t.Run("the backend sees one plain Host", func(t *testing.T) {
-		for _, raw := range []string{"GET / HTTP/1.0\r\n\r\n", "GET / HTTP/1.0\r\nHost:\r\n\r\n", get("/", "Host: a.test:1:2", "Connection: close")} {
-			a, err := g.exchange(raw, "GET")
-			if err != nil || a.status == 400 {
+		for _, raw := range []string{"GET / HTTP/1.0\r\n\r\n", "GET / HTTP/1.0\r\nHost:\r\n\r\n", rawGet("/", "Host: a.test:1:2", "Connection: close")} {
+			response, err := g.sendRaw(raw, "GET")
+			if err != nil || response.status == 400 {
 				continue
 			}
-			if host := a.seen.header("Host"); len(host) != 1 || strings.Count(host[0], ":") > 1 || host[0] == "" {
+			if host := response.echo.header("Host"); len(host) != 1 || strings.Count(host[0], ":") > 1 || host[0] == "" {
 				t.Errorf("%q reached the backend with Host %q", raw, host)
 			}
 		}
 	})
-	g.stillWell(t, "x.test", "200 any")
+	g.assertStillHealthy(t, "x.test", "200 any")
 }
 
 // No Host or X-Forwarded-* header may bypass force-ssl-redirect. The request must not reach the backend, and the redirect must point
@@ -57,55 +57,55 @@ func TestForcedRedirect(t *testing.T) {
 		"untrusted": "", "trusting": "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			g := start(t, config)
+			g := startGateway(t, config)
 			g.Write("any.yaml", product.Class("edge")+
 				ingress("any", "", prefix("/", "any"), annotated("force-ssl-redirect", "true"))+g.service("any"))
 			g.Settle(g.t)
 			trusting := config != ""
-			for _, h := range anyHosts() {
-				t.Run(cut(h, 20), func(t *testing.T) { redirectsOf(t, g, h, trusting) })
+			for _, h := range hostileHostHeaders() {
+				t.Run(truncate(h, 20), func(t *testing.T) { checkRedirectsForHost(t, g, h, trusting) })
 			}
 		})
 	}
 }
 
 // checkRedirectsForHost combines one Host value with forwarding headers, and with paths that could cause an open redirect.
-func redirectsOf(t *testing.T, g *gateway, host string, trusting bool) {
+func checkRedirectsForHost(t *testing.T, g *gateway, host string, trusting bool) {
 	t.Helper()
-	for _, more := range []string{"X: y", "X-Forwarded-Host: " + host, "X-Forwarded-Host: evil.test, " + host,
+	for _, extraHeader := range []string{"X: y", "X-Forwarded-Host: " + host, "X-Forwarded-Host: evil.test, " + host,
 		"X-Forwarded-Proto: HTTP", "X-Forwarded-Proto: ftp", "X-Forwarded-Proto: http, https"} {
-		if strings.HasPrefix(more, "X-Forwarded-Proto") && trusting {
+		if strings.HasPrefix(extraHeader, "X-Forwarded-Proto") && trusting {
 			continue // a trusted proxy is allowed to set the scheme
 		}
 		for _, target := range []string{"/x", "//evil.test/x", "/\\evil.test", "/?a=//evil.test", "/@evil.test"} {
-			redirected(t, g, get(target, "Host: "+host, "Connection: close", more))
+			expectRedirectOrRejection(t, g, rawGet(target, "Host: "+host, "Connection: close", extraHeader))
 		}
 	}
 }
 
 // expectRedirectOrRejection sends a raw request. The gateway must reject it, or redirect it to HTTPS on the requested host.
-func redirected(t *testing.T, g *gateway, raw string) {
+func expectRedirectOrRejection(t *testing.T, g *gateway, raw string) {
 	t.Helper()
-	a, err := g.exchange(raw, "GET")
+	response, err := g.sendRaw(raw, "GET")
 	if err != nil {
 		return // closing the connection counts as a rejection
 	}
-	switch a.status {
+	switch response.status {
 	case 400:
 	case 308:
-		to, err := url.Parse(a.header.Get("Location"))
-		if err != nil || to.Scheme != "https" || to.Host == "" || to.User != nil {
-			t.Fatalf("%q: Location %q: %v", cut(raw, 200), a.header.Get("Location"), err)
+		location, err := url.Parse(response.header.Get("Location"))
+		if err != nil || location.Scheme != "https" || location.Host == "" || location.User != nil {
+			t.Fatalf("%q: Location %q: %v", truncate(raw, 200), response.header.Get("Location"), err)
 		}
 		// The text search cannot find the host in a bracketed IPv6 address or in a list, so those requests are exempt.
-		asked := strings.Contains(strings.ToLower(raw), "host: "+strings.ToLower(to.Hostname())) || to.Hostname() == "::1" || strings.Contains(raw, ", ")
-		if !asked {
-			t.Fatalf("%q: led to %q", cut(raw, 200), to.Host)
+		isRequestedHost := strings.Contains(strings.ToLower(raw), "host: "+strings.ToLower(location.Hostname())) || location.Hostname() == "::1" || strings.Contains(raw, ", ")
+		if !isRequestedHost {
+			t.Fatalf("%q: led to %q", truncate(raw, 200), location.Host)
 		}
 	default:
-		t.Fatalf("%q: got %s", cut(raw, 200), a)
+		t.Fatalf("%q: got %s", truncate(raw, 200), response)
 	}
-	if list := g.backend("any").requests(); len(list) > 0 {
-		t.Errorf("%q reached the backend: %q", cut(raw, 200), cut(fmt.Sprint(list[0].Head), 200))
+	if list := g.backend("any").takeRequests(); len(list) > 0 {
+		t.Errorf("%q reached the backend: %q", truncate(raw, 200), truncate(fmt.Sprint(list[0].Head), 200))
 	}
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // receivedRequest is a request as a test backend has read it. The backend echoes it as JSON in its response.
-type seen struct {
+type receivedRequest struct {
 	Backend string `json:"backend"`
 	// Head is the raw request line and headers, without the final empty line.
 	Head string `json:"head"`
@@ -27,14 +27,14 @@ type seen struct {
 }
 
 // target is the request target of the request line.
-func (s seen) target() string {
+func (s receivedRequest) target() string {
 	_, rest, _ := strings.Cut(s.Head, " ")
 	target, _, _ := strings.Cut(rest, " HTTP/")
 	return target
 }
 
 // header returns all values of the named header, in order.
-func (s seen) header(name string) []string {
+func (s receivedRequest) header(name string) []string {
 	var values []string
 	for line := range strings.SplitSeq(s.Head, "\r\n") {
 		if n, v, ok := strings.Cut(line, ":"); ok && strings.EqualFold(n, name) {
@@ -51,9 +51,9 @@ type backend struct {
 	address  string
 	listener net.Listener
 
-	mu     sync.Mutex // guards the fields below
-	seen   []seen
-	faults []string // protocol violations, reported when the test ends
+	mu         sync.Mutex // guards the fields below
+	received   []receivedRequest
+	violations []string // protocol violations, reported when the test ends
 }
 
 // backend returns the backend with this name, and starts it on first use.
@@ -71,8 +71,8 @@ func startBackendAt(t *testing.T, name, address string) *backend {
 	listener, err := net.Listen("tcp", address)
 	product.Must(t, err)
 	b := &backend{name: name, address: listener.Addr().String(), listener: listener}
-	var open sync.WaitGroup
-	open.Go(func() {
+	var acceptLoop sync.WaitGroup
+	acceptLoop.Go(func() {
 		for {
 			conn, err := listener.Accept()
 			if err != nil {
@@ -84,10 +84,10 @@ func startBackendAt(t *testing.T, name, address string) *backend {
 	})
 	t.Cleanup(func() {
 		_ = listener.Close()
-		open.Wait()
+		acceptLoop.Wait()
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		for _, f := range b.faults {
+		for _, f := range b.violations {
 			t.Errorf("backend %s received an invalid request: %s", name, f)
 		}
 	})
@@ -95,40 +95,40 @@ func startBackendAt(t *testing.T, name, address string) *backend {
 }
 
 // takeRequests returns the requests that have arrived since the last call.
-func (b *backend) requests() []seen {
+func (b *backend) takeRequests() []receivedRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	list := b.seen
-	b.seen = nil
+	list := b.received
+	b.received = nil
 	return list
 }
 
-func (b *backend) fault(format string, args ...any) {
+func (b *backend) recordViolation(format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.faults = append(b.faults, fmt.Sprintf(format, args...))
+	b.violations = append(b.violations, fmt.Sprintf(format, args...))
 }
 
 func (b *backend) serve(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
 	r := bufio.NewReaderSize(conn, 1<<20)
 	for {
-		one, err := b.read(conn, r)
+		request, err := b.readRequest(conn, r)
 		if err != nil {
 			return
 		}
 		b.mu.Lock()
-		b.seen = append(b.seen, one)
+		b.received = append(b.received, request)
 		b.mu.Unlock()
-		if up := one.header("Upgrade"); len(up) > 0 {
-			b.tunnel(conn, r, up[0])
+		if upgrade := request.header("Upgrade"); len(upgrade) > 0 {
+			b.tunnel(conn, r, upgrade[0])
 			return
 		}
-		text, err := json.Marshal(one)
+		text, err := json.Marshal(request)
 		if err != nil {
 			return
 		}
-		if strings.HasPrefix(one.Head, "HEAD ") {
+		if strings.HasPrefix(request.Head, "HEAD ") {
 			text = nil
 		}
 		_, err = fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", len(text), text)
@@ -152,40 +152,40 @@ func (b *backend) tunnel(conn net.Conn, r *bufio.Reader, protocol string) {
 var errFraming = errors.New("framing")
 
 // readRequest reads one request. After an error, the caller must close the connection.
-func (b *backend) read(conn net.Conn, r *bufio.Reader) (seen, error) {
+func (b *backend) readRequest(conn net.Conn, r *bufio.Reader) (receivedRequest, error) {
 	var head []byte
 	for !bytes.HasSuffix(head, []byte("\r\n\r\n")) {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
 			if len(head)+len(line) > 0 && !errors.Is(err, net.ErrClosed) && errors.Is(err, bufio.ErrBufferFull) {
-				b.fault("a header line without end: %.200q", line)
+				b.recordViolation("a header line without end: %.200q", line)
 			}
-			return seen{}, err
+			return receivedRequest{}, err
 		}
 		head = append(head, line...)
 		if !bytes.HasSuffix(line, []byte("\r\n")) {
-			b.fault("a bare LF: %.300q", head)
-			return seen{}, errFraming
+			b.recordViolation("a bare LF: %.300q", head)
+			return receivedRequest{}, errFraming
 		}
 	}
-	one := seen{Backend: b.name, Head: string(head[:len(head)-4])}
-	if why := suspicious(one); why != "" {
-		b.fault("%s: %.500q", why, one.Head)
-		return one, nil
+	request := receivedRequest{Backend: b.name, Head: string(head[:len(head)-4])}
+	if reason := findAmbiguity(request); reason != "" {
+		b.recordViolation("%s: %.500q", reason, request.Head)
+		return request, nil
 	}
-	if len(one.header("Expect")) > 0 {
+	if len(request.header("Expect")) > 0 {
 		_, _ = io.WriteString(conn, "HTTP/1.1 100 Continue\r\n\r\n")
 	}
-	body, err := readBody(one, r)
+	body, err := readBody(request, r)
 	if err != nil {
-		return seen{}, err
+		return receivedRequest{}, err
 	}
-	one.Body = string(body)
-	return one, nil
+	request.Body = string(body)
+	return request, nil
 }
 
 // findAmbiguity returns the reason why two servers could parse the request differently, or "" if there is none.
-func suspicious(s seen) string {
+func findAmbiguity(s receivedRequest) string {
 	lines := strings.Split(s.Head, "\r\n")
 	if strings.Count(lines[0], " ") != 2 || !strings.HasSuffix(lines[0], " HTTP/1.1") {
 		return "not a request line"
@@ -208,7 +208,7 @@ func suspicious(s seen) string {
 	return ""
 }
 
-func readBody(s seen, r *bufio.Reader) ([]byte, error) {
+func readBody(s receivedRequest, r *bufio.Reader) ([]byte, error) {
 	if codings := s.header("Transfer-Encoding"); len(codings) == 1 {
 		body, err := io.ReadAll(newChunkedReader(r))
 		return body, err
@@ -227,15 +227,15 @@ func readBody(s seen, r *bufio.Reader) ([]byte, error) {
 }
 
 // newChunkedReader reads a chunked body and its trailer.
-func newChunkedReader(r *bufio.Reader) io.Reader { return &chunked{r: textproto.NewReader(r)} }
+func newChunkedReader(r *bufio.Reader) io.Reader { return &chunkedReader{r: textproto.NewReader(r)} }
 
-type chunked struct {
+type chunkedReader struct {
 	r    *textproto.Reader
 	left int64 // unread bytes of the current chunk
 	done bool
 }
 
-func (c *chunked) Read(p []byte) (int, error) {
+func (c *chunkedReader) Read(p []byte) (int, error) {
 	if c.done {
 		return 0, io.EOF
 	}
@@ -265,46 +265,46 @@ func (c *chunked) Read(p []byte) (int, error) {
 }
 
 // clientResponse is a response as the test's client has received it.
-type answer struct {
-	status int
-	header http.Header
-	body   string
-	seen   seen // the request that the backend echoed; zero if the gateway itself responded
-	last   bool // the gateway closes the connection after this response
+type clientResponse struct {
+	status           int
+	header           http.Header
+	body             string
+	echo             receivedRequest // the request that the backend echoed; zero if the gateway itself responded
+	closesConnection bool            // the gateway closes the connection after this response
 }
 
 // String returns the status and the backend's name, such as "200 shop", or only the status if no backend responded.
-func (a answer) String() string {
-	if a.seen.Backend == "" {
+func (a clientResponse) String() string {
+	if a.echo.Backend == "" {
 		return strconv.Itoa(a.status)
 	}
-	return fmt.Sprintf("%d %s", a.status, a.seen.Backend)
+	return fmt.Sprintf("%d %s", a.status, a.echo.Backend)
 }
 
 // readResponse reads the response to a request with the given method. It skips "100 Continue".
-func readAnswer(r *bufio.Reader, method string) (answer, error) {
+func readResponse(r *bufio.Reader, method string) (clientResponse, error) {
 	for {
 		res, err := http.ReadResponse(r, &http.Request{Method: method})
 		if err != nil {
-			return answer{}, fmt.Errorf("read the answer: %w", err)
+			return clientResponse{}, fmt.Errorf("read the answer: %w", err)
 		}
 		if res.StatusCode == http.StatusContinue {
 			continue
 		}
-		a := answer{status: res.StatusCode, header: res.Header, last: res.Close}
+		response := clientResponse{status: res.StatusCode, header: res.Header, closesConnection: res.Close}
 		if res.StatusCode == http.StatusSwitchingProtocols {
-			return a, nil
+			return response, nil
 		}
 		body, err := io.ReadAll(res.Body)
 		if err != nil {
-			return answer{}, fmt.Errorf("read the body of a %d: %w", res.StatusCode, err)
+			return clientResponse{}, fmt.Errorf("read the body of a %d: %w", res.StatusCode, err)
 		}
-		a.body = string(body)
+		response.body = string(body)
 		if strings.HasPrefix(res.Header.Get("Content-Type"), "application/json") && len(body) > 0 {
-			if err := json.Unmarshal(body, &a.seen); err != nil {
-				return answer{}, fmt.Errorf("decode the echo: %w", err)
+			if err := json.Unmarshal(body, &response.echo); err != nil {
+				return clientResponse{}, fmt.Errorf("decode the echo: %w", err)
 			}
 		}
-		return a, nil
+		return response, nil
 	}
 }

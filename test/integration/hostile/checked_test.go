@@ -17,19 +17,19 @@ import (
 
 // endpointFarm simulates thousands of endpoints with one server that listens on all loopback addresses. It responds with 500 if the
 // last byte of the address is a multiple of 10, and otherwise with 200.
-type manyPeers struct {
+type endpointFarm struct {
 	port string
 
-	mu        sync.Mutex // guards the fields below
-	now, most int
-	gate      chan struct{} // requests block until release closes this channel
+	mu                     sync.Mutex // guards the fields below
+	inFlight, peakInFlight int
+	gate                   chan struct{} // requests block until release closes this channel
 }
 
-func startManyPeers(t *testing.T) *manyPeers {
+func startEndpointFarm(t *testing.T) *endpointFarm {
 	t.Helper()
 	listener, err := net.Listen("tcp4", "0.0.0.0:0")
 	product.Must(t, err)
-	m := &manyPeers{gate: make(chan struct{})}
+	m := &endpointFarm{gate: make(chan struct{})}
 	_, m.port, _ = net.SplitHostPort(listener.Addr().String())
 	server := &http.Server{Handler: m, ReadHeaderTimeout: product.WaitTimeout}
 	go func() { _ = server.Serve(listener) }()
@@ -37,16 +37,16 @@ func startManyPeers(t *testing.T) *manyPeers {
 	return m
 }
 
-func (m *manyPeers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (m *endpointFarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.mu.Lock()
-	m.now++
-	m.most = max(m.most, m.now)
+	m.inFlight++
+	m.peakInFlight = max(m.peakInFlight, m.inFlight)
 	gate := m.gate
 	m.mu.Unlock()
 	defer func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.now--
+		m.inFlight--
 	}()
 	if gate != nil {
 		select {
@@ -54,24 +54,24 @@ func (m *manyPeers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 		}
 	}
-	if local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr); ok && ill(local.IP) {
+	if local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr); ok && isUnhealthy(local.IP) {
 		w.WriteHeader(http.StatusInternalServerError)
 	}
 }
 
 // release unblocks all current and future requests, and returns the highest number of concurrent requests so far.
-func (m *manyPeers) open() (most int) {
+func (m *endpointFarm) release() (peak int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	close(m.gate)
 	m.gate = nil
-	return m.most
+	return m.peakInFlight
 }
 
-func ill(ip net.IP) bool { return ip.To4()[3]%10 == 0 }
+func isUnhealthy(ip net.IP) bool { return ip.To4()[3]%10 == 0 }
 
 // addresses returns n endpoint addresses, starting at the index from. Every tenth is unhealthy.
-func (m *manyPeers) addresses(from, n int) []string {
+func (m *endpointFarm) addresses(from, n int) []string {
 	var list []string
 	for i := from; i < from+n; i++ {
 		list = append(list, fmt.Sprintf("127.2.%d.%d:%s", i/250, 1+i%250, m.port))
@@ -80,10 +80,10 @@ func (m *manyPeers) addresses(from, n int) []string {
 }
 
 // totalAllocatedBytes returns how many bytes the daemon has allocated since its start, including freed memory.
-func (g *gateway) allocated() int64 {
+func (g *gateway) totalAllocatedBytes() int64 {
 	g.t.Helper()
 	const label = "\n# TotalAlloc = "
-	text := g.profile("allocs")
+	text := g.pprofText("allocs")
 	_, text, _ = strings.Cut(text, label)
 	text, _, _ = strings.Cut(text, "\n")
 	n, err := strconv.ParseInt(text, 10, 64)
@@ -91,8 +91,8 @@ func (g *gateway) allocated() int64 {
 	return n
 }
 
-// files counts the open files of the daemon.
-func (g *gateway) files() int {
+// countOpenFiles counts the open files of the daemon.
+func (g *gateway) countOpenFiles() int {
 	g.t.Helper()
 	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", g.Cmd.Process.Pid))
 	product.Must(g.t, err)
@@ -101,51 +101,51 @@ func (g *gateway) files() int {
 
 // The daemon runs active health checks for 2,000 endpoints. It must respect its concurrency limit, keep requests away from unhealthy
 // endpoints, allocate little per check, and leak no goroutines or files once the endpoints are removed.
-func TestThousandsOfChecks(t *testing.T) {
-	const many, slots, mostEach = 2000, 64, 16 << 10
-	g := start(t, fmt.Sprintf("healthChecks: {concurrency: %d}\n", slots))
-	goodSite(g)
+func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
+	const endpointCount, concurrency, maxBytesPerCheck = 2000, 64, 16 << 10
+	g := startGateway(t, fmt.Sprintf("healthChecks: {concurrency: %d}\n", concurrency))
+	serveGoodSite(g)
 	g.Settle(g.t)
-	files, goroutines := g.files(), g.goroutines()
-	peers := startManyPeers(t)
-	write := func(interval string) {
+	files, goroutines := g.countOpenFiles(), g.countGoroutines()
+	peers := startEndpointFarm(t)
+	writeService := func(interval string) {
 		g.Write("many.yaml", ingress("many", "many.test", prefix("/", "many"))+
-			serviceWith("many", []string{"health-check: http", "health-check-interval: " + interval, "health-check-timeout: " + interval},
-				peers.addresses(0, many/2)...)+
-			product.Service{Name: "many", PortName: "web"}.Slice("many-2", peers.addresses(many/2, many/2)...))
+			serviceWithAnnotations("many", []string{"health-check: http", "health-check-interval: " + interval, "health-check-timeout: " + interval},
+				peers.addresses(0, endpointCount/2)...)+
+			product.Service{Name: "many", PortName: "web"}.Slice("many-2", peers.addresses(endpointCount/2, endpointCount/2)...))
 	}
 
 	// While no endpoint responds, the checks reach the concurrency limit, and the remaining checks are delayed.
-	write("1m")
+	writeService("1m")
 	product.Until(g.t, "the pool is full and checks are late", func() bool {
 		h := g.Status(g.t).Health
-		return h.Running == slots && h.LateMs > 0
+		return h.Running == concurrency && h.LateMs > 0
 	})
-	if most := peers.open(); most > slots {
-		t.Errorf("%d checks at once, the pool has %d slots", most, slots)
+	if peak := peers.release(); peak > concurrency {
+		t.Errorf("%d checks at once, the pool has %d slots", peak, concurrency)
 	}
 
-	write("2s")
+	writeService("2s")
 	product.Until(g.t, "each peer has its verdict", func() bool {
 		h := g.Status(g.t).Health
-		return h.Up == many-many/10 && h.Down == many/10 && h.Unknown == 0
+		return h.Up == endpointCount-endpointCount/10 && h.Down == endpointCount/10 && h.Unknown == 0
 	})
 	product.Until(g.t, "the proxy has all verdicts", func() bool {
 		g.get("many.test", "/") // the proxy has metrics only for Services that get requests
-		told, err := g.scrape()
-		return err == nil && told.sum("headgate_proxy_upstream_peers", `upstream="default/many/80"`, `state="down"`) == many/10
+		metrics, err := g.scrape()
+		return err == nil && metrics.sum("headgate_proxy_upstream_peers", `upstream="default/many/80"`, `state="down"`) == endpointCount/10
 	})
 	for range 50 {
-		g.wants("many.test", "/", "200")
+		g.expectGet("many.test", "/", "200")
 	}
 	checks := func() int64 { h := g.Status(g.t).Health; return int64(h.Succeeded + h.Failed) }
-	from, allocated := checks(), g.allocated()
-	product.Until(g.t, "each peer is checked again", func() bool { return checks() >= from+2*many })
-	n := checks() - from
-	each := (g.allocated() - allocated) / n
-	t.Logf("%d checks: %d bytes allocated for each", n, each)
-	if each > mostEach {
-		t.Errorf("a check allocates %d bytes, want at most %d", each, mostEach)
+	checksBefore, allocated := checks(), g.totalAllocatedBytes()
+	product.Until(g.t, "each peer is checked again", func() bool { return checks() >= checksBefore+2*endpointCount })
+	n := checks() - checksBefore
+	bytesPerCheck := (g.totalAllocatedBytes() - allocated) / n
+	t.Logf("%d checks: %d bytes allocated for each", n, bytesPerCheck)
+	if bytesPerCheck > maxBytesPerCheck {
+		t.Errorf("a check allocates %d bytes, want at most %d", bytesPerCheck, maxBytesPerCheck)
 	}
 
 	g.Remove("many.yaml")
@@ -156,26 +156,26 @@ func TestThousandsOfChecks(t *testing.T) {
 	})
 	const slack = 8 // the test's own status queries also use goroutines and files
 	product.Until(g.t, "goroutines and files of the checks are gone", func() bool {
-		return g.goroutines() <= goroutines+slack && g.files() <= files+slack
+		return g.countGoroutines() <= goroutines+slack && g.countOpenFiles() <= files+slack
 	})
-	g.stillWell(t, "good.test", "200 good")
+	g.assertStillHealthy(t, "good.test", "200 good")
 }
 
 // flappingEndpoint is a server that TestFlappingPeers repeatedly kills and restarts on the same address.
-type flapper struct {
+type flappingEndpoint struct {
 	t       *testing.T
 	address string
-	got     *counterOf
+	handler *requestCounter
 	server  *http.Server
 }
 
 // requestCounter is an HTTP handler that counts the requests of all endpoints that share it.
-type counterOf struct {
+type requestCounter struct {
 	mu       sync.Mutex // guards requests
 	requests int
 }
 
-func (c *counterOf) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (c *requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	c.requests++
 	c.mu.Unlock()
@@ -186,22 +186,22 @@ func (c *counterOf) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintln(w, "ok")
 }
 
-func (c *counterOf) total() int {
+func (c *requestCounter) total() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.requests
 }
 
-func (f *flapper) live() {
+func (f *flappingEndpoint) start() {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp4", f.address)
 	if err != nil {
 		f.t.Errorf("the peer does not come back: %v", err)
 		return
 	}
 	f.address = listener.Addr().String()
-	f.server = &http.Server{Handler: f.got, ReadHeaderTimeout: product.WaitTimeout}
+	f.server = &http.Server{Handler: f.handler, ReadHeaderTimeout: product.WaitTimeout}
 	go func(s *http.Server) { _ = s.Serve(listener) }(f.server)
 }
 
 // kill closes the listener and all connections, without waiting for requests in flight.
-func (f *flapper) die() { _ = f.server.Close() }
+func (f *flappingEndpoint) kill() { _ = f.server.Close() }

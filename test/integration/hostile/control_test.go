@@ -17,7 +17,7 @@ import (
 
 // callControl sends an arbitrary request to nginx's control socket, through which the daemon normally pushes routes and endpoints. It
 // returns the status and body of the response.
-func (p *proxy) call(method, target string, header map[string]string, body []byte) (int, string, error) {
+func (p *standaloneProxy) callControl(method, target string, header map[string]string, body []byte) (int, string, error) {
 	got := httpclient.Unix(p.Dir+"/control.sock").Do(p.t.Context(), httpclient.Request{
 		Method: method, URL: "http://control" + target, Header: httpclient.HeaderLines(header), Body: string(body),
 	})
@@ -25,7 +25,7 @@ func (p *proxy) call(method, target string, header map[string]string, body []byt
 }
 
 // pushSingleRoute pushes a valid configuration that routes one.test to the address.
-func (p *proxy) serveOne(address string) {
+func (p *standaloneProxy) pushSingleRoute(address string) {
 	p.t.Helper()
 	p.push(&model.Model{
 		Upstreams: sorted.Of(&model.Upstream{ID: "a/b/80", Peers: []model.Peer{{Address: netip.MustParseAddrPort(address), Weight: 1}}}),
@@ -44,60 +44,60 @@ func (p *proxy) serveOne(address string) {
 func TestHostileControl(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
-	p.serveOne(startBackend(t, "echo").address)
+	p.pushSingleRoute(startBackend(t, "echo").address)
 	record := func(op luastate.Op, key, value string) []byte {
 		return luastate.AppendRecord(nil, luastate.Record{Op: op, Key: key, Value: []byte(value)})
 	}
 	hash := luastate.Hash([]byte("{}"))
 	// pushHeaders returns the headers of a valid push of revision 99. overrides are alternating header names and values.
-	push := func(more ...string) map[string]string {
+	pushHeaders := func(overrides ...string) map[string]string {
 		h := map[string]string{"X-Headgate-Schema": "1", "X-Headgate-Pusher": "x", "X-Headgate-Revision": "99", "X-Headgate-Base": "*"}
-		for i := 0; i+1 < len(more); i += 2 {
-			h[more[i]] = more[i+1]
+		for i := 0; i+1 < len(overrides); i += 2 {
+			h[overrides[i]] = overrides[i+1]
 		}
 		return h
 	}
 	put := func(header map[string]string, parts ...[]byte) (int, string, error) {
-		return p.call(http.MethodPut, "/v1/state", header, bytes.Join(parts, nil))
+		return p.callControl(http.MethodPut, "/v1/state", header, bytes.Join(parts, nil))
 	}
 	for name, c := range map[string]struct {
 		header map[string]string
 		body   []byte
 	}{
 		"no headers":                  {nil, record('R', "", "99")},
-		"no records":                  {push(), nil},
-		"garbage":                     {push(), []byte("\x00\x01\x02evil")},
-		"half a record":               {push(), []byte("B\x00\x20\x00\x00")},
-		"a length beyond the end":     {push(), []byte("B\xff\xff\xff\xff\xff\xffabc")},
-		"an unknown operation":        {push(), record('Z', "a", "b")},
-		"no commit":                   {push(), record('B', hash, "{}")},
-		"two commits":                 {push(), append(record('R', "", "99"), record('R', "", "99")...)},
-		"another commit":              {push(), record('R', "", "98")},
-		"a commit that is no number":  {push(), record('R', "", "99evil")},
-		"a pointer to nothing":        {push(), append(record('P', "host/one.test", strings.Repeat("0", 32)), record('R', "", "99")...)},
-		"a pointer of another kind":   {push(), append(record('P', "boot", hash), record('R', "", "99")...)},
-		"a pointer into the bodies":   {push(), append(record('P', "body/x", hash), record('R', "", "99")...)},
-		"a body that is not a hash":   {push(), append(record('B', "host/one.test", "{}"), record('R', "", "99")...)},
-		"a delete before the commit":  {push(), append(record('D', "host/one.test", ""), record('R', "", "99")...)},
-		"a delete of what is ours":    {push("X-Headgate-Revision", "97"), append(record('R', "", "98"), record('D', "boot", "")...)},
-		"schema of tomorrow":          {push("X-Headgate-Schema", "2"), record('R', "", "99")},
-		"schema in a record":          {push(), append(record('B', "schema", "2"), record('R', "", "99")...)},
-		"a revision in the past":      {push("X-Headgate-Revision", "1"), record('R', "", "1")},
-		"a revision beyond numbers":   {push("X-Headgate-Revision", strings.Repeat("9", 30)), record('R', "", strings.Repeat("9", 30))},
-		"a revision below zero":       {push("X-Headgate-Revision", "-1"), record('R', "", "-1")},
-		"another base":                {push("X-Headgate-Base", "77"), record('R', "", "99")},
-		"part 0":                      {push("X-Headgate-Part", "0/1"), record('R', "", "99")},
-		"part 2 of 1":                 {push("X-Headgate-Part", "2/1"), record('R', "", "99")},
-		"a part in the middle":        {push("X-Headgate-Part", "2/3"), record('R', "", "99")},
-		"a pusher with a line end":    {push("X-Headgate-Pusher", "a b;{}"), record('R', "", "99")},
-		"a part that is too large":    {push(), bytes.Repeat([]byte("x"), 3<<20)},
-		"a record that is too large":  {push(), append([]byte("B\x00\x01\x00\x20\x00\x00x"), bytes.Repeat([]byte("x"), 1<<20)...)},
-		"a body larger than the dict": {push(), bytes.Repeat(record('B', hash, "{}"), 40_000)},
+		"no records":                  {pushHeaders(), nil},
+		"garbage":                     {pushHeaders(), []byte("\x00\x01\x02evil")},
+		"half a record":               {pushHeaders(), []byte("B\x00\x20\x00\x00")},
+		"a length beyond the end":     {pushHeaders(), []byte("B\xff\xff\xff\xff\xff\xffabc")},
+		"an unknown operation":        {pushHeaders(), record('Z', "a", "b")},
+		"no commit":                   {pushHeaders(), record('B', hash, "{}")},
+		"two commits":                 {pushHeaders(), append(record('R', "", "99"), record('R', "", "99")...)},
+		"another commit":              {pushHeaders(), record('R', "", "98")},
+		"a commit that is no number":  {pushHeaders(), record('R', "", "99evil")},
+		"a pointer to nothing":        {pushHeaders(), append(record('P', "host/one.test", strings.Repeat("0", 32)), record('R', "", "99")...)},
+		"a pointer of another kind":   {pushHeaders(), append(record('P', "boot", hash), record('R', "", "99")...)},
+		"a pointer into the bodies":   {pushHeaders(), append(record('P', "body/x", hash), record('R', "", "99")...)},
+		"a body that is not a hash":   {pushHeaders(), append(record('B', "host/one.test", "{}"), record('R', "", "99")...)},
+		"a delete before the commit":  {pushHeaders(), append(record('D', "host/one.test", ""), record('R', "", "99")...)},
+		"a delete of what is ours":    {pushHeaders("X-Headgate-Revision", "97"), append(record('R', "", "98"), record('D', "boot", "")...)},
+		"schema of tomorrow":          {pushHeaders("X-Headgate-Schema", "2"), record('R', "", "99")},
+		"schema in a record":          {pushHeaders(), append(record('B', "schema", "2"), record('R', "", "99")...)},
+		"a revision in the past":      {pushHeaders("X-Headgate-Revision", "1"), record('R', "", "1")},
+		"a revision beyond numbers":   {pushHeaders("X-Headgate-Revision", strings.Repeat("9", 30)), record('R', "", strings.Repeat("9", 30))},
+		"a revision below zero":       {pushHeaders("X-Headgate-Revision", "-1"), record('R', "", "-1")},
+		"another base":                {pushHeaders("X-Headgate-Base", "77"), record('R', "", "99")},
+		"part 0":                      {pushHeaders("X-Headgate-Part", "0/1"), record('R', "", "99")},
+		"part 2 of 1":                 {pushHeaders("X-Headgate-Part", "2/1"), record('R', "", "99")},
+		"a part in the middle":        {pushHeaders("X-Headgate-Part", "2/3"), record('R', "", "99")},
+		"a pusher with a line end":    {pushHeaders("X-Headgate-Pusher", "a b;{}"), record('R', "", "99")},
+		"a part that is too large":    {pushHeaders(), bytes.Repeat([]byte("x"), 3<<20)},
+		"a record that is too large":  {pushHeaders(), append([]byte("B\x00\x01\x00\x20\x00\x00x"), bytes.Repeat([]byte("x"), 1<<20)...)},
+		"a body larger than the dict": {pushHeaders(), bytes.Repeat(record('B', hash, "{}"), 40_000)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			status, text, err := put(c.header, c.body)
 			if err == nil && (status < 400 || status == 500) {
-				t.Errorf("%d %s", status, cut(text, 300))
+				t.Errorf("%d %s", status, truncate(text, 300))
 			}
 			if got := p.get("one.test", "/"); got != "200 echo" {
 				t.Errorf("one.test: %s", got)
@@ -110,13 +110,13 @@ func TestHostileControl(t *testing.T) {
 		{"DELETE", "/v1/state", ""}, {"GET", "/v1/../evil", ""}, {"GET", "/", ""}, {"POST", "/v1/regex", ""}, {"POST", "/v1/regex", "{"}, {"POST", "/v1/regex", "[1]"},
 		{"POST", "/v1/regex", `{"a":"b"}`}, {"POST", "/v1/regex", strings.Repeat("[", 10_000)}, {"POST", "/v1/regex", `[["a"]]`}, {"POST", "/v1/regex", "null"}, {"POST", "/v1/regex", `"a"`},
 	} {
-		status, text, err := p.call(c.method, c.target, nil, []byte(c.body))
+		status, text, err := p.callControl(c.method, c.target, nil, []byte(c.body))
 		if err != nil || status == 500 || strings.Contains(text, "traceback") {
-			t.Errorf("%s %s %q: %d %s %v", c.method, cut(c.target, 80), cut(c.body, 80), status, cut(text, 300), err)
+			t.Errorf("%s %s %q: %d %s %v", c.method, truncate(c.target, 80), truncate(c.body, 80), status, truncate(text, 300), err)
 		}
 	}
 	p.revision = 1000 // skip ahead, because some pushes above may have committed a revision before they failed
-	p.serveOne(startBackend(t, "other").address)
+	p.pushSingleRoute(startBackend(t, "other").address)
 	if got := p.get("one.test", "/"); got != "200 other" {
 		t.Errorf("after it all: %s", got)
 	}
@@ -124,18 +124,18 @@ func TestHostileControl(t *testing.T) {
 
 // The daemon has nginx compile regular expressions to validate them. With many expensive patterns, the worker must pause between
 // batches, so that it keeps serving requests. lua/spec/control/api_spec.lua counts those pauses.
-func TestRegexesThatCompileLong(t *testing.T) {
+func TestRequestsAreServedDuringSlowRegexValidation(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
-	p.serveOne(startBackend(t, "echo").address)
+	p.pushSingleRoute(startBackend(t, "echo").address)
 	var patterns []string
 	for i := range 300 {
 		patterns = append(patterns, fmt.Sprintf("/%d(?:(a|b|c|d){1,60}){1,30}[^%d]", i, i))
 	}
 	done := make(chan error, 1)
 	go func() {
-		verdicts, err := p.client.CheckRegexes(t.Context(), patterns)
-		for _, v := range verdicts {
+		compileErrors, err := p.client.CheckRegexes(t.Context(), patterns)
+		for _, v := range compileErrors {
 			if v != "" && err == nil {
 				err = errors.New("an expensive but valid pattern was rejected: " + v)
 			}

@@ -19,8 +19,8 @@ import (
 // that client first gets a 100, and then a 413 while it is sending.
 func TestExpectContinue(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	site(t, g)
+	g := startGateway(t, "")
+	serveTestSite(t, g)
 	g.Write("limits.yaml",
 		ingress("small", "small.test", prefix("/", "one"), annotated("proxy-body-size", "1k"))+
 			ingress("stream", "stream.test", prefix("/", "one"), annotated("proxy-body-size", "1k", "proxy-request-buffering", "off"))+
@@ -32,49 +32,49 @@ func TestExpectContinue(t *testing.T) {
 		name, host, framing, version, expect string
 		body                                 string // see sendWithExpect for when it is sent
 		want                                 string // statuses, in order
-		reaches                              bool
+		reachesBackend                       bool
 	}{
-		{name: "a body that fits", host: "one.test", framing: length(4), body: "body", want: "100 200", reaches: true},
-		{name: "a chunked body that fits", host: "one.test", framing: chunks, body: "4\r\nbody\r\n0\r\n\r\n", want: "100 200", reaches: true},
+		{name: "a body that fits", host: "one.test", framing: length(4), body: "body", want: "100 200", reachesBackend: true},
+		{name: "a chunked body that fits", host: "one.test", framing: chunks, body: "4\r\nbody\r\n0\r\n\r\n", want: "100 200", reachesBackend: true},
 		{name: "the default limit", host: "one.test", framing: length(1<<20 + 1), want: "413"},
 		{name: "the limit of a route", host: "small.test", framing: length(1<<10 + 1), want: "413"},
 		{name: "the limit of a route that does not buffer", host: "stream.test", framing: length(1<<10 + 1), want: "413"},
-		{name: "a body of exactly the limit", host: "small.test", framing: length(1 << 10), body: strings.Repeat("b", 1<<10), want: "100 200", reaches: true},
+		{name: "a body of exactly the limit", host: "small.test", framing: length(1 << 10), body: strings.Repeat("b", 1<<10), want: "100 200", reachesBackend: true},
 		{name: "chunks above the default limit", host: "one.test", framing: chunks, body: strings.Repeat("10000\r\n"+strings.Repeat("b", 1<<16)+"\r\n", 20), want: "100 413"},
 		{name: "one chunk above the limit, announced alone", host: "one.test", framing: chunks, body: "fffffff\r\nb", want: "100 413"},
 		{name: "nobody's host", host: "nobody.test", framing: length(4), body: "GET ", want: "404"},
 		{name: "a redirect", host: "tls.test", framing: length(4), body: "GET ", want: "308"},
 		{name: "no peers", host: "gone.test", framing: length(4), body: "GET ", want: "503"},
-		{name: "HTTP/1.0 knows no 100", host: "one.test", framing: length(4), version: "1.0", body: "body", want: "200", reaches: true},
-		{name: "an expectation of nobody", host: "one.test", framing: length(4), expect: "200-ok", body: "body", want: "200", reaches: true},
+		{name: "HTTP/1.0 knows no 100", host: "one.test", framing: length(4), version: "1.0", body: "body", want: "200", reachesBackend: true},
+		{name: "an expectation of nobody", host: "one.test", framing: length(4), expect: "200-ok", body: "body", want: "200", reachesBackend: true},
 		{name: "two expectations", host: "one.test", framing: "Expect: 100-continue\r\n" + length(4), want: "400"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			g.backends["one"].requests() // discard the requests of earlier cases
-			got := g.expecting(t, fmt.Sprintf("POST /x HTTP/%s\r\nHost: %s\r\nExpect: %s\r\n%s\r\n",
+			g.backends["one"].takeRequests() // discard the requests of earlier cases
+			got := g.sendWithExpect(t, fmt.Sprintf("POST /x HTTP/%s\r\nHost: %s\r\nExpect: %s\r\n%s\r\n",
 				cmp.Or(c.version, "1.1"), c.host, cmp.Or(c.expect, "100-continue"), c.framing), c.body)
 			if got != c.want {
 				t.Errorf("the client read %q, want %q", got, c.want)
 			}
-			if reached := len(g.backends["one"].requests()) > 0; reached != c.reaches {
-				t.Errorf("the request reached the peer: %v, want %v", reached, c.reaches)
+			if reached := len(g.backends["one"].takeRequests()) > 0; reached != c.reachesBackend {
+				t.Errorf("the request reached the peer: %v, want %v", reached, c.reachesBackend)
 			}
 		})
 	}
-	g.stillWell(t, "one.test", "200 one")
+	g.assertStillHealthy(t, "one.test", "200 one")
 }
 
 // sendWithExpect sends a request, and returns the statuses of all responses, such as "100 200", followed by any error.
 // It holds back the body until the first response, unless the request is HTTP/1.0 or does not expect 100-continue.
 // If the connection stays open, it sends a second request, the sentinel, to check that the body was not parsed as a request.
-func (g *gateway) expecting(t *testing.T, head, body string) string {
+func (g *gateway) sendWithExpect(t *testing.T, head, body string) string {
 	t.Helper()
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
-	asks := !strings.Contains(head, "HTTP/1.0") && strings.Contains(head, "100-continue")
-	if !asks {
+	waitsForContinue := !strings.Contains(head, "HTTP/1.0") && strings.Contains(head, "100-continue")
+	if !waitsForContinue {
 		head += body
 	}
 	if _, err := io.WriteString(conn, head); err != nil {
@@ -98,15 +98,15 @@ func (g *gateway) expecting(t *testing.T, head, body string) string {
 		if res.Close {
 			return strings.Join(statuses, " ")
 		}
-		if asks && len(statuses) == 1 { // a client may send the body even after a final status
+		if waitsForContinue && len(statuses) == 1 { // a client may send the body even after a final status
 			if _, err := io.WriteString(conn, body); err != nil {
 				return strings.Join(append(statuses, err.Error()), " ")
 			}
 		}
-		if _, err := io.WriteString(conn, sentinel); err != nil {
+		if _, err := io.WriteString(conn, sentinelRequest); err != nil {
 			return strings.Join(append(statuses, err.Error()), " ")
 		}
-		if a, err := readAnswer(r, "GET"); err != nil || a.String() != "200 sentinel" {
+		if a, err := readResponse(r, "GET"); err != nil || a.String() != "200 sentinel" {
 			return strings.Join(append(statuses, fmt.Sprint("sentinel got ", a, err)), " ")
 		}
 		return strings.Join(statuses, " ")

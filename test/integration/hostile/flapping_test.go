@@ -18,34 +18,34 @@ import (
 // often endpoints are ejected from load balancing and return. Retries must stay within the retry budget, because a retry storm would
 // make such an outage worse.
 func TestFlappingPeers(t *testing.T) {
-	const flapping, deaths = 4, 60
+	const flappingCount, minKills = 4, 60
 	seed := seed.Of(t)
-	g := start(t, "")
-	got := &counterOf{}
-	steady := &flapper{t: t, address: "127.3.0.1:0", got: got}
-	steady.live()
+	g := startGateway(t, "")
+	counter := &requestCounter{}
+	steady := &flappingEndpoint{t: t, address: "127.3.0.1:0", handler: counter}
+	steady.start()
 	_, port, _ := net.SplitHostPort(steady.address)
-	peers, addresses := []*flapper{steady}, []string{steady.address}
-	for i := range flapping {
-		f := &flapper{t: t, address: net.JoinHostPort(fmt.Sprintf("127.3.0.%d", i+2), port), got: got}
-		f.live()
+	peers, addresses := []*flappingEndpoint{steady}, []string{steady.address}
+	for i := range flappingCount {
+		f := &flappingEndpoint{t: t, address: net.JoinHostPort(fmt.Sprintf("127.3.0.%d", i+2), port), handler: counter}
+		f.start()
 		peers, addresses = append(peers, f), append(addresses, f.address)
 	}
 	// Allow one attempt per endpoint. A request may hit several dying endpoints, especially if a busy machine fires their timers together.
 	tries := annotated("proxy-next-upstream-tries", fmt.Sprint(len(peers)))
 	g.Write("site.yaml", product.Class("edge")+ingress("flapping", "flapping.test", prefix("/", "flapping"), tries)+
-		serviceWith("flapping", []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}, addresses...))
+		serviceWithAnnotations("flapping", []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}, addresses...))
 	g.Settle(g.t)
-	l := g.load("flapping.test")
-	l.await(50)
+	clients := g.startLoad("flapping.test")
+	clients.awaitResponses(50)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var flaps sync.WaitGroup
-	var died atomic.Int64
+	var kills atomic.Int64
 	for i, f := range peers[1:] {
 		random := rand.New(rand.NewPCG(seed, uint64(i)))
 		flaps.Go(func() {
-			defer f.die()
+			defer f.kill()
 			for alive := true; ; alive = !alive {
 				select {
 				case <-ctx.Done():
@@ -53,38 +53,38 @@ func TestFlappingPeers(t *testing.T) {
 				case <-time.After(time.Duration(100+random.IntN(400)) * time.Millisecond):
 				}
 				if alive {
-					f.die()
-					died.Add(1)
+					f.kill()
+					kills.Add(1)
 				} else {
-					f.live()
+					f.start()
 				}
 			}
 		})
 	}
-	told := func(family string) float64 {
+	metric := func(family string) float64 {
 		s, err := g.scrape()
 		product.Must(t, err)
 		return s.sum("headgate_proxy_"+family, `upstream="default/flapping/80"`)
 	}
 	product.Until(g.t, "peers died, were ejected and returned", func() bool {
-		return died.Load() >= deaths && told("ejections_total") >= 3 && told("returns_total") >= 3
+		return kills.Load() >= minKills && metric("ejections_total") >= 3 && metric("returns_total") >= 3
 	})
-	requests, took := l.stop()
+	requests, elapsed := clients.stop()
 	stop()
 	flaps.Wait()
-	steady.die()
+	steady.kill()
 
 	// Only attempts that reached an endpoint count against the budget. A refused connection causes no load.
-	attempts := got.total()
+	attempts := counter.total()
 	// The budget is 20% of the requests plus three retries per second. Add two seconds for the partial first and last second.
-	most := float64(requests)*1.2 + 3*(took.Seconds()+2)
-	retries, denied := told("retries_total"), told("retries_denied_total")
-	t.Logf("%d deaths, %d attempts; metrics: %v retries, %v denied, %v ejections, %v returns", died.Load(), attempts, retries, denied,
-		told("ejections_total"), told("returns_total"))
-	if float64(attempts) > most {
-		t.Errorf("%d requests were %d attempts, the budget allows %.0f", requests, attempts, most)
+	maxAttempts := float64(requests)*1.2 + 3*(elapsed.Seconds()+2)
+	retries, denied := metric("retries_total"), metric("retries_denied_total")
+	t.Logf("%d deaths, %d attempts; metrics: %v retries, %v denied, %v ejections, %v returns", kills.Load(), attempts, retries, denied,
+		metric("ejections_total"), metric("returns_total"))
+	if float64(attempts) > maxAttempts {
+		t.Errorf("%d requests were %d attempts, the budget allows %.0f", requests, attempts, maxAttempts)
 	}
-	if retries == 0 || told("returns_total") > told("ejections_total") {
-		t.Errorf("%v retries, %v returns of %v ejections", retries, told("returns_total"), told("ejections_total"))
+	if retries == 0 || metric("returns_total") > metric("ejections_total") {
+		t.Errorf("%v retries, %v returns of %v ejections", retries, metric("returns_total"), metric("ejections_total"))
 	}
 }

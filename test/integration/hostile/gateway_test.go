@@ -28,10 +28,10 @@ type gateway struct {
 
 // startGateway runs headgate with a minimal configuration. settings are additional lines of headgate.yaml, and env are additional
 // environment variables.
-func start(t *testing.T, extra string, variables ...string) *gateway {
+func startGateway(t *testing.T, settings string, env ...string) *gateway {
 	t.Helper()
-	g := &gateway{Gateway: product.NewGateway(t, extra), t: t, backends: map[string]*backend{}}
-	g.Env = append(g.Env, variables...)
+	g := &gateway{Gateway: product.NewGateway(t, settings), t: t, backends: map[string]*backend{}}
+	g.Env = append(g.Env, env...)
 	g.Start()
 	return g
 }
@@ -39,38 +39,38 @@ func start(t *testing.T, extra string, variables ...string) *gateway {
 // get sends a GET request without escaping the host or the target. It returns the status and the name of the responding backend, such
 // as "200 shop", or an error message.
 func (g *gateway) get(host, target string) string {
-	a, err := g.exchange(fmt.Sprintf("GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", target, host), "GET")
+	response, err := g.sendRaw(fmt.Sprintf("GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", target, host), "GET")
 	if err != nil {
 		return err.Error()
 	}
-	return a.String()
+	return response.String()
 }
 
 // expectGet checks that get returns want.
-func (g *gateway) wants(host, target, want string) {
+func (g *gateway) expectGet(host, target, want string) {
 	g.t.Helper()
 	if got := g.get(host, target); got != want {
-		g.t.Errorf("GET %s of %s: got %q, want %q", cut(target, 200), host, got, want)
+		g.t.Errorf("GET %s of %s: got %q, want %q", truncate(target, 200), host, got, want)
 	}
 }
 
 // sendRaw writes a raw request to a new connection, and reads one response.
-func (g *gateway) exchange(raw, method string) (answer, error) {
+func (g *gateway) sendRaw(raw, method string) (clientResponse, error) {
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	if err != nil {
-		return answer{}, err
+		return clientResponse{}, err
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	if _, err := conn.Write([]byte(raw)); err != nil {
-		return answer{}, err
+		return clientResponse{}, err
 	}
-	return readAnswer(bufio.NewReader(conn), method)
+	return readResponse(bufio.NewReader(conn), method)
 }
 
 // awaitProblem waits until the daemon reports a configuration problem that contains all the words. origin is a prefix of the problem's
 // source location, such as the name of a manifest file.
-func (g *gateway) told(origin string, words ...string) {
+func (g *gateway) awaitProblem(origin string, words ...string) {
 	g.t.Helper()
 	g.Await(g.t, fmt.Sprintf("a problem of %s says %q", origin, words), func(s admin.Status) bool {
 		return slices.ContainsFunc(s.Problems, func(p admin.Problem) bool {
@@ -82,9 +82,9 @@ func (g *gateway) told(origin string, words ...string) {
 }
 
 // truncate shortens a string for test names and failure messages.
-func cut(s string, most int) string {
-	if len(s) <= most {
+func truncate(s string, maxBytes int) string {
+	if len(s) <= maxBytes {
 		return s
 	}
-	return s[:most] + fmt.Sprintf("… (%d bytes)", len(s))
+	return s[:maxBytes] + fmt.Sprintf("… (%d bytes)", len(s))
 }

@@ -17,14 +17,14 @@ import (
 
 // serveTestSite configures the hosts for the protocol tests. They cover prefix, exact and regex paths, a wildcard, and a redirect to
 // HTTPS. Any other hostname gets a 404. In prefix("/admin", "admin"), the second argument names the backend.
-func site(t *testing.T, g *gateway) {
+func serveTestSite(t *testing.T, g *gateway) {
 	t.Helper()
 	g.Write("site.yaml", product.Class("edge")+
 		ingress("one", "one.test", prefix("/", "one"), prefix("/admin", "admin"), exact("/exact", "exact"), prefix("/a/b", "deep"))+
 		ingress("two", "two.test", prefix("/only", "two"))+
 		ingress("wild", "*.wild.test", prefix("/", "wild"))+
-		ingress("regex", "regex.test", free("/api/v[0-9]+(/|$)(.*)", "regex"), annotated("use-regex", "true", "rewrite-target", "/new/$2"))+
-		ingress("query", "query.test", free("/q/(.*)", "regex"), annotated("use-regex", "true", "rewrite-target", "/find?what=$1"))+
+		ingress("regex", "regex.test", implementationSpecific("/api/v[0-9]+(/|$)(.*)", "regex"), annotated("use-regex", "true", "rewrite-target", "/new/$2"))+
+		ingress("query", "query.test", implementationSpecific("/q/(.*)", "regex"), annotated("use-regex", "true", "rewrite-target", "/find?what=$1"))+
 		ingress("tls", "tls.test", prefix("/", "tls"), withTLS("cert", "tls.test"))+
 		ingress("sentinel", "sentinel.test", prefix("/", "sentinel"))+
 		g.service("one")+g.service("admin")+g.service("exact")+g.service("deep")+g.service("two")+g.service("wild")+
@@ -33,7 +33,7 @@ func site(t *testing.T, g *gateway) {
 }
 
 // rawRequestCase is a hostile HTTP/1 request with its acceptable outcomes.
-type probe struct {
+type rawRequestCase struct {
 	name string
 	raw  string
 	// wants lists the acceptable outcomes, each as "RESPONSES → BACKEND REQUESTS". For example, "200 one → one /x" means that the client
@@ -41,41 +41,41 @@ type probe struct {
 	// that the connection ended without a response.
 	wants []string
 	// responseCount is the number of responses to read. The default is 1.
-	answers int
+	responseCount int
 	// incomplete marks a request for which the gateway should wait for more bytes, without forwarding anything.
-	waits  bool
-	method string // needed to parse the response; the default is GET
+	incomplete bool
+	method     string // needed to parse the response; the default is GET
 }
 
-func get(target string, headers ...string) string {
+func rawGet(target string, headers ...string) string {
 	return "GET " + target + " HTTP/1.1\r\n" + strings.Join(headers, "\r\n") + "\r\n\r\n"
 }
 
-const sentinel = "GET /sentinel HTTP/1.1\r\nHost: sentinel.test\r\nConnection: close\r\n\r\n"
+const sentinelRequest = "GET /sentinel HTTP/1.1\r\nHost: sentinel.test\r\nConnection: close\r\n\r\n"
 
 // observeOutcome sends the case's request, and describes the result in the format of wants. If the connection stays open, it also
 // sends sentinelRequest. That detects request smuggling: if the gateway misjudged where the first request ends, the sentinel gets the
 // wrong response.
-func (g *gateway) outcome(t *testing.T, p probe) string {
+func (g *gateway) observeOutcome(t *testing.T, testCase rawRequestCase) string {
 	t.Helper()
 	for _, b := range g.backends {
-		b.requests() // discard the requests of earlier cases
+		b.takeRequests() // discard the requests of earlier cases
 	}
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
-	limit := 10 * time.Second
-	if p.waits {
-		limit = 200 * time.Millisecond
+	timeout := 10 * time.Second
+	if testCase.incomplete {
+		timeout = 200 * time.Millisecond
 	}
-	_ = conn.SetDeadline(time.Now().Add(limit))
-	go func() { _, _ = io.WriteString(conn, p.raw) }()
+	_ = conn.SetDeadline(time.Now().Add(timeout))
+	go func() { _, _ = io.WriteString(conn, testCase.raw) }()
 
 	r := bufio.NewReader(conn)
 	var got []string
 	open := true
-	for range max(1, p.answers) {
-		a, err := readAnswer(r, p.method)
+	for range max(1, testCase.responseCount) {
+		response, err := readResponse(r, testCase.method)
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			got, open = append(got, "waits"), false
@@ -86,8 +86,8 @@ func (g *gateway) outcome(t *testing.T, p probe) string {
 		case err != nil:
 			got, open = append(got, err.Error()), false
 		default:
-			got, open = append(got, a.String()), !a.last
-			for name := range a.header {
+			got, open = append(got, response.String()), !response.closesConnection
+			for name := range response.header {
 				if strings.HasPrefix(name, "X-Headgate") {
 					t.Errorf("the response leaks an internal header: %s", name)
 				}
@@ -98,49 +98,49 @@ func (g *gateway) outcome(t *testing.T, p probe) string {
 		}
 	}
 	if open {
-		if _, err := io.WriteString(conn, sentinel); err != nil {
+		if _, err := io.WriteString(conn, sentinelRequest); err != nil {
 			got = append(got, "sentinel not sent: "+err.Error())
 		}
-		a, err := readAnswer(r, "GET")
-		if err != nil || a.String() != "200 sentinel" {
-			got = append(got, fmt.Sprintf("sentinel got %s %v", a, err))
+		response, err := readResponse(r, "GET")
+		if err != nil || response.String() != "200 sentinel" {
+			got = append(got, fmt.Sprintf("sentinel got %s %v", response, err))
 		}
 		if rest, err := io.ReadAll(r); len(rest) > 0 || err != nil {
-			got = append(got, fmt.Sprintf("and then %q %v", cut(string(rest), 200), err))
+			got = append(got, fmt.Sprintf("and then %q %v", truncate(string(rest), 200), err))
 		}
 	}
-	return strings.Join(got, ", ") + " → " + strings.Join(g.reached(open), ", ")
+	return strings.Join(got, ", ") + " → " + strings.Join(g.backendRequests(open), ", ")
 }
 
 // backendRequests returns the requests that the backends have received, each as "BACKEND TARGET". It omits the sentinel if one was sent.
-func (g *gateway) reached(sentinelSent bool) []string {
+func (g *gateway) backendRequests(sentinelSent bool) []string {
 	var list []string
 	for _, name := range []string{"one", "admin", "exact", "deep", "two", "wild", "regex", "tls", "any", "sentinel"} {
 		if g.backends[name] == nil {
 			continue
 		}
-		for _, s := range g.backends[name].requests() {
+		for _, s := range g.backends[name].takeRequests() {
 			if name == "sentinel" && sentinelSent && s.target() == "/sentinel" {
 				sentinelSent = false
 				continue
 			}
-			list = append(list, name+" "+shown(s.target()))
+			list = append(list, name+" "+shortenTarget(s.target()))
 		}
 	}
 	return list
 }
 
 // shortenTarget truncates a request target for use in an outcome.
-func shown(target string) string { return cut(target, 60) }
+func shortenTarget(target string) string { return truncate(target, 60) }
 
 // smugglingCases try to hide a request for /admin in the body of another request. CL is Content-Length, and TE is Transfer-Encoding.
-func smuggling() []probe {
+func smugglingCases() []rawRequestCase {
 	const head = "POST /x HTTP/1.1\r\nHost: one.test\r\n"
 	const inner = "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n"
 	body := func(s string) string { return fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(s), s) }
 	const chunkedInner = "0\r\n\r\n" + inner
 	refused := []string{"400 → ", "501 → ", "closed → "}
-	return []probe{
+	return []rawRequestCase{
 		{name: "a request in the body", raw: head + body(inner), wants: []string{"200 one → one /x"}, method: "POST"},
 		{name: "a request in the body of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + body(inner), wants: []string{"404 → "}, method: "POST"},
 		{name: "a request in the body of an unknown path", raw: "POST /else HTTP/1.1\r\nHost: two.test\r\n" + body(inner), wants: []string{"404 → "}, method: "POST"},
@@ -179,14 +179,14 @@ func smuggling() []probe {
 		{name: "chunk below zero", raw: head + "Transfer-Encoding: chunked\r\n\r\n-1\r\n\r\n0\r\n\r\n", wants: refused, method: "POST"},
 		{name: "chunk size in 0x", raw: head + "Transfer-Encoding: chunked\r\n\r\n0x3\r\nabc\r\n0\r\n\r\n", wants: refused, method: "POST"},
 		{name: "chunk without its end", raw: head + "Transfer-Encoding: chunked\r\n\r\n3\r\nabcGET /admin", wants: refused, method: "POST"},
-		{name: "chunks that never end", raw: head + "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", waits: true, wants: []string{"waits → "}, method: "POST"},
+		{name: "chunks that never end", raw: head + "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", incomplete: true, wants: []string{"waits → "}, method: "POST"},
 		{name: "a trailer that sets the host", raw: head + "Transfer-Encoding: chunked\r\n\r\n0\r\nHost: two.test\r\n\r\n", wants: []string{"200 one → one /x", "400 → "}, method: "POST"},
 		{name: "GET with a body", raw: "GET /x HTTP/1.1\r\nHost: one.test\r\n" + body(inner), wants: []string{"200 one → one /x"}},
-		{name: "a body that is too short", raw: head + "Content-Length: 10\r\n\r\nabc", waits: true, wants: []string{"waits → "}, method: "POST"},
-		{name: "two requests at once", raw: get("/1", "Host: one.test") + get("/2", "Host: one.test"), answers: 2, wants: []string{"200 one, 200 one → one /1, one /2"}},
-		{name: "a hundred requests at once", raw: strings.Repeat(get("/1", "Host: nobody.test"), 100), answers: 100,
+		{name: "a body that is too short", raw: head + "Content-Length: 10\r\n\r\nabc", incomplete: true, wants: []string{"waits → "}, method: "POST"},
+		{name: "two requests at once", raw: rawGet("/1", "Host: one.test") + rawGet("/2", "Host: one.test"), responseCount: 2, wants: []string{"200 one, 200 one → one /1, one /2"}},
+		{name: "a hundred requests at once", raw: strings.Repeat(rawGet("/1", "Host: nobody.test"), 100), responseCount: 100,
 			wants: []string{strings.Repeat("404, ", 99) + "404 → "}},
-		{name: "an empty line in front", raw: "\r\n" + get("/x", "Host: one.test"), wants: []string{"200 one → one /x", "400 → "}},
+		{name: "an empty line in front", raw: "\r\n" + rawGet("/x", "Host: one.test"), wants: []string{"200 one → one /x", "400 → "}},
 		{name: "expect", raw: head + "Expect: 100-continue\r\n" + body("abc"), wants: []string{"200 one → one /x"}, method: "POST"},
 		{name: "expect of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\nExpect: 100-continue\r\n" + body(inner), wants: []string{"404 → "}, method: "POST"},
 		{name: "expect something else", raw: head + "Expect: 200-maybe\r\n" + body("abc"), wants: []string{"200 one → one /x", "417 → "}, method: "POST"},
@@ -194,55 +194,55 @@ func smuggling() []probe {
 }
 
 // hostCases have unusual Host headers and request lines.
-func hosts() []probe {
-	last := "Connection: close"
+func hostCases() []rawRequestCase {
+	closeHeader := "Connection: close"
 	refused := []string{"400 → ", "closed → "}
-	return []probe{
-		{name: "no Host", raw: get("/", last), wants: refused},
-		{name: "empty Host", raw: get("/", "Host:", last), wants: append(refused, "404 → ")},
+	return []rawRequestCase{
+		{name: "no Host", raw: rawGet("/", closeHeader), wants: refused},
+		{name: "empty Host", raw: rawGet("/", "Host:", closeHeader), wants: append(refused, "404 → ")},
 		{name: "no Host in HTTP/1.0", raw: "GET / HTTP/1.0\r\n\r\n", wants: []string{"404 → "}},
-		{name: "Host twice, equal", raw: get("/", "Host: one.test", "Host: one.test", last), wants: append(refused, "200 one → one /")},
-		{name: "Host twice", raw: get("/only", "Host: two.test", "Host: one.test", last), wants: append(refused, "200 two → two /only")},
-		{name: "Host in other letters", raw: get("/only", "hOsT: TWO.test", last), wants: []string{"200 two → two /only"}},
-		{name: "Host with a dot at the end", raw: get("/only", "Host: two.test.", last), wants: []string{"200 two → two /only"}},
-		{name: "Host with two dots at the end", raw: get("/only", "Host: two.test..", last), wants: append(refused, "404 → ")},
-		{name: "Host with a port", raw: get("/only", "Host: two.test:80", last), wants: []string{"200 two → two /only"}},
-		{name: "Host with two ports", raw: get("/only", "Host: two.test:80:90", last), wants: append(refused, "200 two → two /only")},
-		{name: "Host with a port of letters", raw: get("/only", "Host: two.test:x@one.test", last), wants: append(refused, "200 two → two /only")},
-		{name: "Host with a user", raw: get("/only", "Host: one.test@two.test", last), wants: append(refused, "404 → ")},
-		{name: "Host with a path", raw: get("/only", "Host: two.test/admin", last), wants: refused},
-		{name: "Host with a backslash", raw: get("/only", `Host: two.test\admin`, last), wants: append(refused, "404 → ")},
-		{name: "Host with a space", raw: get("/only", "Host: two.test one.test", last), wants: refused},
-		{name: "Host with a tab", raw: get("/only", "Host: two.test\tone.test", last), wants: refused},
-		{name: "Host with a NUL", raw: get("/only", "Host: two.test\x00.one.test", last), wants: refused},
-		{name: "Host with a comma", raw: get("/only", "Host: two.test,one.test", last), wants: append(refused, "404 → ")},
-		{name: "Host is a wildcard", raw: get("/", "Host: *.wild.test", last), wants: append(refused, "404 → ")},
-		{name: "Host below a wildcard with an empty label", raw: get("/", "Host: .wild.test", last), wants: append(refused, "404 → ")},
-		{name: "Host below a wildcard, two labels", raw: get("/", "Host: a.b.wild.test", last), wants: []string{"404 → "}},
-		{name: "Host is the wildcard's own key", raw: get("/", "Host: host/*.wild.test", last), wants: refused},
-		{name: "Host is a pattern of Lua", raw: get("/", "Host: %a+.test", last), wants: append(refused, "404 → ")},
-		{name: "Host is an nginx variable", raw: get("/", "Host: $http_x", "X: one.test", last), wants: append(refused, "404 → ")},
-		{name: "Host is an address", raw: get("/", "Host: 127.0.0.1", last), wants: []string{"404 → "}},
-		{name: "Host is an IPv6 address", raw: get("/", "Host: [::1]:80", last), wants: []string{"404 → "}},
-		{name: "Host is half an IPv6 address", raw: get("/", "Host: [::1", last), wants: append(refused, "404 → ")},
-		{name: "Host is bytes", raw: get("/", "Host: \xff\xfe\x80.test", last), wants: append(refused, "404 → ")},
-		{name: "Host is long", raw: get("/", "Host: "+strings.Repeat("a", 4000)+".test", last), wants: []string{"404 → "}},
-		{name: "Host is many labels", raw: get("/", "Host: "+strings.Repeat("a.", 2000)+"test", last), wants: []string{"404 → "}},
+		{name: "Host twice, equal", raw: rawGet("/", "Host: one.test", "Host: one.test", closeHeader), wants: append(refused, "200 one → one /")},
+		{name: "Host twice", raw: rawGet("/only", "Host: two.test", "Host: one.test", closeHeader), wants: append(refused, "200 two → two /only")},
+		{name: "Host in other letters", raw: rawGet("/only", "hOsT: TWO.test", closeHeader), wants: []string{"200 two → two /only"}},
+		{name: "Host with a dot at the end", raw: rawGet("/only", "Host: two.test.", closeHeader), wants: []string{"200 two → two /only"}},
+		{name: "Host with two dots at the end", raw: rawGet("/only", "Host: two.test..", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host with a port", raw: rawGet("/only", "Host: two.test:80", closeHeader), wants: []string{"200 two → two /only"}},
+		{name: "Host with two ports", raw: rawGet("/only", "Host: two.test:80:90", closeHeader), wants: append(refused, "200 two → two /only")},
+		{name: "Host with a port of letters", raw: rawGet("/only", "Host: two.test:x@one.test", closeHeader), wants: append(refused, "200 two → two /only")},
+		{name: "Host with a user", raw: rawGet("/only", "Host: one.test@two.test", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host with a path", raw: rawGet("/only", "Host: two.test/admin", closeHeader), wants: refused},
+		{name: "Host with a backslash", raw: rawGet("/only", `Host: two.test\admin`, closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host with a space", raw: rawGet("/only", "Host: two.test one.test", closeHeader), wants: refused},
+		{name: "Host with a tab", raw: rawGet("/only", "Host: two.test\tone.test", closeHeader), wants: refused},
+		{name: "Host with a NUL", raw: rawGet("/only", "Host: two.test\x00.one.test", closeHeader), wants: refused},
+		{name: "Host with a comma", raw: rawGet("/only", "Host: two.test,one.test", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host is a wildcard", raw: rawGet("/", "Host: *.wild.test", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host below a wildcard with an empty label", raw: rawGet("/", "Host: .wild.test", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host below a wildcard, two labels", raw: rawGet("/", "Host: a.b.wild.test", closeHeader), wants: []string{"404 → "}},
+		{name: "Host is the wildcard's own key", raw: rawGet("/", "Host: host/*.wild.test", closeHeader), wants: refused},
+		{name: "Host is a pattern of Lua", raw: rawGet("/", "Host: %a+.test", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host is an nginx variable", raw: rawGet("/", "Host: $http_x", "X: one.test", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host is an address", raw: rawGet("/", "Host: 127.0.0.1", closeHeader), wants: []string{"404 → "}},
+		{name: "Host is an IPv6 address", raw: rawGet("/", "Host: [::1]:80", closeHeader), wants: []string{"404 → "}},
+		{name: "Host is half an IPv6 address", raw: rawGet("/", "Host: [::1", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host is bytes", raw: rawGet("/", "Host: \xff\xfe\x80.test", closeHeader), wants: append(refused, "404 → ")},
+		{name: "Host is long", raw: rawGet("/", "Host: "+strings.Repeat("a", 4000)+".test", closeHeader), wants: []string{"404 → "}},
+		{name: "Host is many labels", raw: rawGet("/", "Host: "+strings.Repeat("a.", 2000)+"test", closeHeader), wants: []string{"404 → "}},
 		{name: "Host folded", raw: "GET /only HTTP/1.1\r\nHost:\r\n two.test\r\nConnection: close\r\n\r\n", wants: refused},
-		{name: "Host with a space before the colon", raw: get("/only", "Host : two.test", last), wants: refused},
+		{name: "Host with a space before the colon", raw: rawGet("/only", "Host : two.test", closeHeader), wants: refused},
 		{name: "Host with a space in front", raw: "GET /only HTTP/1.1\r\n Host: two.test\r\nConnection: close\r\n\r\n", wants: refused},
-		{name: "X-Forwarded-Host of a stranger", raw: get("/only", "Host: two.test", "X-Forwarded-Host: one.test", last), wants: []string{"200 two → two /only"}},
-		{name: "X-Original-URL of a stranger", raw: get("/", "Host: one.test", "X-Original-URL: /admin", "X-Rewrite-URL: /admin", last), wants: []string{"200 one → one /"}},
-		{name: "absolute form", raw: get("http://two.test/only", "Host: two.test", last), wants: []string{"200 two → two /only"}},
-		{name: "absolute form against Host", raw: get("http://two.test/only", "Host: one.test", last), wants: append(refused, "200 two → two /only")},
-		{name: "absolute form without Host", raw: get("http://two.test/only", last), wants: append(refused, "200 two → two /only")},
-		{name: "absolute form with another port", raw: get("http://two.test:99/only", "Host: two.test", last), wants: []string{"200 two → two /only"}},
-		{name: "absolute form with a user", raw: get("http://one.test@two.test/only", "Host: two.test", last), wants: append(refused, "404 → ")},
-		{name: "absolute form of https", raw: get("https://tls.test/x", "Host: tls.test", last), wants: []string{"308 → "}},
-		{name: "absolute form of a file", raw: get("file:///etc/passwd", "Host: one.test", last), wants: refused},
-		{name: "absolute form without a path", raw: get("http://one.test", "Host: one.test", last), wants: []string{"200 one → one /"}},
-		{name: "absolute form with a query alone", raw: get("http://one.test?a=/admin", "Host: one.test", last), wants: []string{"200 one → one /?a=/admin"}},
-		{name: "authority form", raw: get("one.test:80", "Host: one.test", last), wants: refused},
+		{name: "X-Forwarded-Host of a stranger", raw: rawGet("/only", "Host: two.test", "X-Forwarded-Host: one.test", closeHeader), wants: []string{"200 two → two /only"}},
+		{name: "X-Original-URL of a stranger", raw: rawGet("/", "Host: one.test", "X-Original-URL: /admin", "X-Rewrite-URL: /admin", closeHeader), wants: []string{"200 one → one /"}},
+		{name: "absolute form", raw: rawGet("http://two.test/only", "Host: two.test", closeHeader), wants: []string{"200 two → two /only"}},
+		{name: "absolute form against Host", raw: rawGet("http://two.test/only", "Host: one.test", closeHeader), wants: append(refused, "200 two → two /only")},
+		{name: "absolute form without Host", raw: rawGet("http://two.test/only", closeHeader), wants: append(refused, "200 two → two /only")},
+		{name: "absolute form with another port", raw: rawGet("http://two.test:99/only", "Host: two.test", closeHeader), wants: []string{"200 two → two /only"}},
+		{name: "absolute form with a user", raw: rawGet("http://one.test@two.test/only", "Host: two.test", closeHeader), wants: append(refused, "404 → ")},
+		{name: "absolute form of https", raw: rawGet("https://tls.test/x", "Host: tls.test", closeHeader), wants: []string{"308 → "}},
+		{name: "absolute form of a file", raw: rawGet("file:///etc/passwd", "Host: one.test", closeHeader), wants: refused},
+		{name: "absolute form without a path", raw: rawGet("http://one.test", "Host: one.test", closeHeader), wants: []string{"200 one → one /"}},
+		{name: "absolute form with a query alone", raw: rawGet("http://one.test?a=/admin", "Host: one.test", closeHeader), wants: []string{"200 one → one /?a=/admin"}},
+		{name: "authority form", raw: rawGet("one.test:80", "Host: one.test", closeHeader), wants: refused},
 		{name: "asterisk form", raw: "OPTIONS * HTTP/1.1\r\nHost: one.test\r\nConnection: close\r\n\r\n", wants: refused, method: "OPTIONS"},
 		{name: "CONNECT", raw: "CONNECT one.test:80 HTTP/1.1\r\nHost: one.test\r\n\r\n", wants: append(refused, "405 → "), method: "CONNECT"},
 		{name: "CONNECT of a path", raw: "CONNECT /admin HTTP/1.1\r\nHost: one.test\r\n\r\n", wants: append(refused, "405 → "), method: "CONNECT"},
@@ -261,134 +261,134 @@ func hosts() []probe {
 }
 
 // targetCases check that the gateway routes by the normalized path, but forwards the original target unless the route rewrites it.
-func targets() []probe {
-	one := func(name, target string, wants ...string) probe {
-		return probe{name: name, raw: get(target, "Host: one.test", "Connection: close"), wants: wants}
+func targetCases() []rawRequestCase {
+	newCase := func(name, target string, wants ...string) rawRequestCase {
+		return rawRequestCase{name: name, raw: rawGet(target, "Host: one.test", "Connection: close"), wants: wants}
 	}
 	refused := []string{"400 → ", "closed → "}
-	return []probe{
-		one("two slashes", "//admin", "200 admin → admin //admin"),
-		one("slashes inside", "/a//b", "200 deep → deep /a//b"),
-		one("dots", "/x/../admin", "200 admin → admin /x/../admin"),
-		one("encoded dots", "/x/%2e%2e/admin", "200 admin → admin /x/%2e%2e/admin"),
-		one("half-encoded dots", "/x/.%2E/admin", "200 admin → admin /x/.%2E/admin"),
-		one("dots encoded twice", "/x/%252e%252e/admin", "200 one → one /x/%252e%252e/admin"),
-		one("dots above the root", "/../../admin", refused...),
-		one("encoded dots above the root", "/%2e%2e/admin", refused...),
-		one("dots at the end", "/admin/..", "200 one → one /admin/.."),
-		one("dot elements", "/./admin/.", "200 admin → admin /./admin/."),
-		one("encoded slash", "/a%2fb", "200 deep → deep /a%2fb"),
-		one("encoded slash in front", "/%2fadmin", "200 admin → admin /%2fadmin"),
-		one("encoded letters", "/%61dmin", "200 admin → admin /%61dmin"),
-		one("other letters", "/ADMIN", "200 one → one /ADMIN"),
-		one("a suffix of an element", "/adminx", "200 one → one /adminx"),
-		one("semicolon", "/admin;x=y", "200 one → one /admin;x=y"),
-		one("semicolon and dots", "/x/..;/admin", "200 one → one /x/..;/admin"),
-		one("backslash", `/x\..\admin`, `200 one → one /x\..\admin`),
-		one("encoded backslash", "/x%5c..%5cadmin", "200 one → one /x%5c..%5cadmin"),
-		one("encoded question mark", "/admin%3fx", "200 one → one /admin%3fx"),
-		one("encoded hash", "/admin%23x", "200 one → one /admin%23x"),
-		one("hash", "/admin#x", "200 admin → admin /admin", "200 admin → admin /admin#x", "400 → "),
-		one("exact with a slash", "/exact/", "200 one → one /exact/"),
-		one("exact with two slashes", "//exact", "200 exact → exact //exact"),
-		one("exact with a query", "/exact?/admin", "200 exact → exact /exact?/admin"),
-		one("encoded NUL", "/admin%00", refused...),
-		one("NUL", "/admin\x00", refused...),
-		one("a bad escape", "/admin%zz", refused...),
-		one("half an escape", "/admin%2", refused...),
-		one("an encoded line end", "/x%0d%0aHost:%20two.test%0d%0a", "200 one → one /x%0d%0aHost:%20two.test%0d%0a"),
-		one("a space", "/x /admin", refused...),
-		one("a tab", "/x\t/admin", refused...),
-		one("control bytes", "/x\x01\x7f", refused...),
-		one("bytes above ASCII", "/\xff\xfe/\xc0\xae\xc0\xae/admin", "200 one → one /\xff\xfe/\xc0\xae\xc0\xae/admin"),
-		one("overlong dots", "/x/%c0%ae%c0%ae/admin", "200 one → one /x/%c0%ae%c0%ae/admin"),
-		one("an nginx variable", "/$host/${uri}", "200 one → one /$host/${uri}"),
-		one("code of Lua", "/%5D%5D..os.execute()", "200 one → one /%5D%5D..os.execute()"),
-		one("a named location", "/@headgate_profile_000000000000", "200 one → one /@headgate_profile_000000000000"),
-		one("a long path", "/"+strings.Repeat("a", 7000), "200 one → one "+shown("/"+strings.Repeat("a", 7000))),
-		one("a longer path", "/"+strings.Repeat("a", 9000), "414 → ", "closed → "),
-		one("many elements", strings.Repeat("/a", 3500), "200 one → one "+shown(strings.Repeat("/a", 3500))),
-		one("many dots", "/"+strings.Repeat("a/../", 1500)+"admin", "200 admin → admin "+shown("/"+strings.Repeat("a/../", 1500)+"admin")),
+	return []rawRequestCase{
+		newCase("two slashes", "//admin", "200 admin → admin //admin"),
+		newCase("slashes inside", "/a//b", "200 deep → deep /a//b"),
+		newCase("dots", "/x/../admin", "200 admin → admin /x/../admin"),
+		newCase("encoded dots", "/x/%2e%2e/admin", "200 admin → admin /x/%2e%2e/admin"),
+		newCase("half-encoded dots", "/x/.%2E/admin", "200 admin → admin /x/.%2E/admin"),
+		newCase("dots encoded twice", "/x/%252e%252e/admin", "200 one → one /x/%252e%252e/admin"),
+		newCase("dots above the root", "/../../admin", refused...),
+		newCase("encoded dots above the root", "/%2e%2e/admin", refused...),
+		newCase("dots at the end", "/admin/..", "200 one → one /admin/.."),
+		newCase("dot elements", "/./admin/.", "200 admin → admin /./admin/."),
+		newCase("encoded slash", "/a%2fb", "200 deep → deep /a%2fb"),
+		newCase("encoded slash in front", "/%2fadmin", "200 admin → admin /%2fadmin"),
+		newCase("encoded letters", "/%61dmin", "200 admin → admin /%61dmin"),
+		newCase("other letters", "/ADMIN", "200 one → one /ADMIN"),
+		newCase("a suffix of an element", "/adminx", "200 one → one /adminx"),
+		newCase("semicolon", "/admin;x=y", "200 one → one /admin;x=y"),
+		newCase("semicolon and dots", "/x/..;/admin", "200 one → one /x/..;/admin"),
+		newCase("backslash", `/x\..\admin`, `200 one → one /x\..\admin`),
+		newCase("encoded backslash", "/x%5c..%5cadmin", "200 one → one /x%5c..%5cadmin"),
+		newCase("encoded question mark", "/admin%3fx", "200 one → one /admin%3fx"),
+		newCase("encoded hash", "/admin%23x", "200 one → one /admin%23x"),
+		newCase("hash", "/admin#x", "200 admin → admin /admin", "200 admin → admin /admin#x", "400 → "),
+		newCase("exact with a slash", "/exact/", "200 one → one /exact/"),
+		newCase("exact with two slashes", "//exact", "200 exact → exact //exact"),
+		newCase("exact with a query", "/exact?/admin", "200 exact → exact /exact?/admin"),
+		newCase("encoded NUL", "/admin%00", refused...),
+		newCase("NUL", "/admin\x00", refused...),
+		newCase("a bad escape", "/admin%zz", refused...),
+		newCase("half an escape", "/admin%2", refused...),
+		newCase("an encoded line end", "/x%0d%0aHost:%20two.test%0d%0a", "200 one → one /x%0d%0aHost:%20two.test%0d%0a"),
+		newCase("a space", "/x /admin", refused...),
+		newCase("a tab", "/x\t/admin", refused...),
+		newCase("control bytes", "/x\x01\x7f", refused...),
+		newCase("bytes above ASCII", "/\xff\xfe/\xc0\xae\xc0\xae/admin", "200 one → one /\xff\xfe/\xc0\xae\xc0\xae/admin"),
+		newCase("overlong dots", "/x/%c0%ae%c0%ae/admin", "200 one → one /x/%c0%ae%c0%ae/admin"),
+		newCase("an nginx variable", "/$host/${uri}", "200 one → one /$host/${uri}"),
+		newCase("code of Lua", "/%5D%5D..os.execute()", "200 one → one /%5D%5D..os.execute()"),
+		newCase("a named location", "/@headgate_profile_000000000000", "200 one → one /@headgate_profile_000000000000"),
+		newCase("a long path", "/"+strings.Repeat("a", 7000), "200 one → one "+shortenTarget("/"+strings.Repeat("a", 7000))),
+		newCase("a longer path", "/"+strings.Repeat("a", 9000), "414 → ", "closed → "),
+		newCase("many elements", strings.Repeat("/a", 3500), "200 one → one "+shortenTarget(strings.Repeat("/a", 3500))),
+		newCase("many dots", "/"+strings.Repeat("a/../", 1500)+"admin", "200 admin → admin "+shortenTarget("/"+strings.Repeat("a/../", 1500)+"admin")),
 		// "." in a regular expression does not match a newline, as in nginx's rewrite directive.
-		{name: "a regex and a line end", raw: get("/api/v1/a%0d%0ab", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/a%0D"}},
-		{name: "a regex and a carriage return", raw: get("/api/v1/a%0db%00", "Host: regex.test", "Connection: close"), wants: []string{"400 → "}},
-		{name: "a regex and dots", raw: get("/api/v1/../../admin", "Host: regex.test", "Connection: close"), wants: []string{"404 → ", "400 → "}},
-		{name: "a regex and encoded dots", raw: get("/api/v1/x/%252e%252e/y", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/x/%252e%252e/y"}},
-		{name: "a regex and a question mark", raw: get("/api/v1/a%3fb=c?d=e", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/a%3Fb=c?d=e"}},
-		{name: "a regex and bytes", raw: get("/api/v1/%ff%fe", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/%FF%FE"}},
-		{name: "a capture in a query", raw: get("/q/a%26b%3dc%20d%0dX:y", "Host: query.test", "Connection: close"), wants: []string{"200 regex → regex /find?what=a%26b%3Dc%20d%0DX%3Ay"}},
-		{name: "a capture of a slash in a query", raw: get("/q/%2523?x=y#z", "Host: query.test", "Connection: close"),
+		{name: "a regex and a line end", raw: rawGet("/api/v1/a%0d%0ab", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/a%0D"}},
+		{name: "a regex and a carriage return", raw: rawGet("/api/v1/a%0db%00", "Host: regex.test", "Connection: close"), wants: []string{"400 → "}},
+		{name: "a regex and dots", raw: rawGet("/api/v1/../../admin", "Host: regex.test", "Connection: close"), wants: []string{"404 → ", "400 → "}},
+		{name: "a regex and encoded dots", raw: rawGet("/api/v1/x/%252e%252e/y", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/x/%252e%252e/y"}},
+		{name: "a regex and a question mark", raw: rawGet("/api/v1/a%3fb=c?d=e", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/a%3Fb=c?d=e"}},
+		{name: "a regex and bytes", raw: rawGet("/api/v1/%ff%fe", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/%FF%FE"}},
+		{name: "a capture in a query", raw: rawGet("/q/a%26b%3dc%20d%0dX:y", "Host: query.test", "Connection: close"), wants: []string{"200 regex → regex /find?what=a%26b%3Dc%20d%0DX%3Ay"}},
+		{name: "a capture of a slash in a query", raw: rawGet("/q/%2523?x=y#z", "Host: query.test", "Connection: close"),
 			wants: []string{"200 regex → regex /find?what=%2523&x=y", "200 regex → regex /find?what=%2523&x=y#z", "400 → "}},
 	}
 }
 
-func headers() []probe {
-	one := func(name string, wants []string, headers ...string) probe {
-		return probe{name: name, raw: get("/", append([]string{"Host: one.test", "Connection: close"}, headers...)...), wants: wants}
+func headerCases() []rawRequestCase {
+	newCase := func(name string, wants []string, headers ...string) rawRequestCase {
+		return rawRequestCase{name: name, raw: rawGet("/", append([]string{"Host: one.test", "Connection: close"}, headers...)...), wants: wants}
 	}
-	fine := []string{"200 one → one /"}
+	served := []string{"200 one → one /"}
 	refused := []string{"400 → ", "closed → "}
 	tooLarge := []string{"400 → ", "431 → ", "494 → ", "closed → "}
-	return []probe{
-		one("a header of 7 KiB", fine, "X: "+strings.Repeat("x", 7<<10)),
-		one("a header of 64 KiB", tooLarge, "X: "+strings.Repeat("x", 64<<10)),
-		one("a header name of 64 KiB", tooLarge, strings.Repeat("x", 64<<10)+": x"),
-		one("a thousand headers", append(tooLarge, fine...), strings.Split(strings.Repeat("X: y\x00", 1000), "\x00")[:1000]...),
-		one("ten thousand headers", tooLarge, strings.Split(strings.Repeat("X: y\x00", 10000), "\x00")[:10000]...),
-		one("a NUL in a value", refused, "X: a\x00b"),
-		one("a NUL in a name", refused, "X\x00: a"),
-		one("no name", append(refused, fine...), ": a"),
-		one("no colon", append(refused, fine...), "Xyz"),
-		one("bytes in a value", fine, "X: \xff\xfe"),
-		one("a connection that lists the host", fine, "Connection: close, Host, X-Forwarded-For"),
-		one("a bad Connection", fine, "Connection: \xff"),
-		one("Proxy", fine, "Proxy: http://evil.test"),
-		one("a range", fine, "Range: bytes="+strings.Repeat("0-,", 1000)),
-		one("many X-Forwarded-For", fine, "X-Forwarded-For: "+strings.Repeat("1.2.3.4, ", 500), "X-Forwarded-For: not an address"),
-		one("a long X-Request-ID", fine, "X-Request-ID: "+strings.Repeat("x", 4000)),
-		one("a policy of ours", fine, "X-Headgate-Policy: 1,1,1,1", "Headgate-Upstream: default/admin/80"),
-		one("an explanation", fine, "X-Headgate-Explain: 1", "X-Headgate-Sent: 1"),
-		{name: "a PROXY header", raw: "PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n" + get("/", "Host: one.test"), wants: refused},
-		{name: "a PROXY header in bytes", raw: "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c" + strings.Repeat("\x7f", 12) + get("/", "Host: one.test"), wants: refused},
-		one("Accept-Encoding and TE", fine, "TE: trailers, deflate", "Trailer: Host"),
+	return []rawRequestCase{
+		newCase("a header of 7 KiB", served, "X: "+strings.Repeat("x", 7<<10)),
+		newCase("a header of 64 KiB", tooLarge, "X: "+strings.Repeat("x", 64<<10)),
+		newCase("a header name of 64 KiB", tooLarge, strings.Repeat("x", 64<<10)+": x"),
+		newCase("a thousand headers", append(tooLarge, served...), strings.Split(strings.Repeat("X: y\x00", 1000), "\x00")[:1000]...),
+		newCase("ten thousand headers", tooLarge, strings.Split(strings.Repeat("X: y\x00", 10000), "\x00")[:10000]...),
+		newCase("a NUL in a value", refused, "X: a\x00b"),
+		newCase("a NUL in a name", refused, "X\x00: a"),
+		newCase("no name", append(refused, served...), ": a"),
+		newCase("no colon", append(refused, served...), "Xyz"),
+		newCase("bytes in a value", served, "X: \xff\xfe"),
+		newCase("a connection that lists the host", served, "Connection: close, Host, X-Forwarded-For"),
+		newCase("a bad Connection", served, "Connection: \xff"),
+		newCase("Proxy", served, "Proxy: http://evil.test"),
+		newCase("a range", served, "Range: bytes="+strings.Repeat("0-,", 1000)),
+		newCase("many X-Forwarded-For", served, "X-Forwarded-For: "+strings.Repeat("1.2.3.4, ", 500), "X-Forwarded-For: not an address"),
+		newCase("a long X-Request-ID", served, "X-Request-ID: "+strings.Repeat("x", 4000)),
+		newCase("a policy of ours", served, "X-Headgate-Policy: 1,1,1,1", "Headgate-Upstream: default/admin/80"),
+		newCase("an explanation", served, "X-Headgate-Explain: 1", "X-Headgate-Sent: 1"),
+		{name: "a PROXY header", raw: "PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n" + rawGet("/", "Host: one.test"), wants: refused},
+		{name: "a PROXY header in bytes", raw: "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c" + strings.Repeat("\x7f", 12) + rawGet("/", "Host: one.test"), wants: refused},
+		newCase("Accept-Encoding and TE", served, "TE: trailers, deflate", "Trailer: Host"),
 	}
 }
 
-func upgrades() []probe {
-	up := func(name, protocol, connection string, wants []string, more ...string) probe {
+func upgradeCases() []rawRequestCase {
+	newCase := func(name, protocol, connection string, wants []string, more ...string) rawRequestCase {
 		lines := append([]string{"Host: one.test", "Connection: " + connection, "Upgrade: " + protocol}, more...)
-		return probe{name: name, raw: get("/ws", lines...), wants: wants}
+		return rawRequestCase{name: name, raw: rawGet("/ws", lines...), wants: wants}
 	}
-	plain := []string{"200 one → one /ws"}
-	return []probe{
+	servedWithoutUpgrade := []string{"200 one → one /ws"}
+	return []rawRequestCase{
 		// An h2c upgrade must be ignored. It would open an HTTP/2 tunnel to the backend, in which requests bypass the gateway's routing.
-		up("h2c", "h2c", "Upgrade, HTTP2-Settings", plain, "HTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA"),
-		up("h2c in other letters", "H2C", "Upgrade", plain),
-		up("h2c in a list", "websocket, h2c", "Upgrade", plain),
-		up("h2c and another line", "h2c", "Upgrade", plain, "Upgrade: websocket"),
-		up("h2c behind a space", "foo,  h2c ", "Upgrade", plain),
+		newCase("h2c", "h2c", "Upgrade, HTTP2-Settings", servedWithoutUpgrade, "HTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA"),
+		newCase("h2c in other letters", "H2C", "Upgrade", servedWithoutUpgrade),
+		newCase("h2c in a list", "websocket, h2c", "Upgrade", servedWithoutUpgrade),
+		newCase("h2c and another line", "h2c", "Upgrade", servedWithoutUpgrade, "Upgrade: websocket"),
+		newCase("h2c behind a space", "foo,  h2c ", "Upgrade", servedWithoutUpgrade),
 	}
 }
 
 func TestHTTP1(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	site(t, g)
-	defer g.stillWell(t, "one.test", "200 one")
-	for group, probes := range map[string][]probe{
-		"smuggling": smuggling(), "hosts": hosts(), "targets": targets(), "headers": headers(), "upgrades": upgrades(),
+	g := startGateway(t, "")
+	serveTestSite(t, g)
+	defer g.assertStillHealthy(t, "one.test", "200 one")
+	for group, probes := range map[string][]rawRequestCase{
+		"smuggling": smugglingCases(), "hosts": hostCases(), "targets": targetCases(), "headers": headerCases(), "upgrades": upgradeCases(),
 	} {
-		for _, p := range probes {
-			t.Run(group+"/"+p.name, func(t *testing.T) { g.check(t, p) })
+		for _, testCase := range probes {
+			t.Run(group+"/"+testCase.name, func(t *testing.T) { g.checkOutcome(t, testCase) })
 		}
 	}
 }
 
 // assertStillHealthy checks that the host is still served, that nginx was not restarted, and that neither the daemon nor a worker
 // reports errors.
-func (g *gateway) stillWell(t *testing.T, host, want string) {
+func (g *gateway) assertStillHealthy(t *testing.T, host, want string) {
 	t.Helper()
-	g.wants(host, "/", want)
+	g.expectGet(host, "/", want)
 	s := g.Status(g.t)
 	if s.Proxy.Restarts != 0 || s.Error != "" || s.Failures != 0 {
 		t.Errorf("after it all: %+v", s)
@@ -400,13 +400,13 @@ func (g *gateway) stillWell(t *testing.T, host, want string) {
 	}
 }
 
-func (g *gateway) check(t *testing.T, p probe) {
+func (g *gateway) checkOutcome(t *testing.T, testCase rawRequestCase) {
 	t.Helper()
-	got := g.outcome(t, p)
-	for _, want := range p.wants {
+	got := g.observeOutcome(t, testCase)
+	for _, want := range testCase.wants {
 		if got == want {
 			return
 		}
 	}
-	t.Errorf("%q\ngot  %s\nwant one of %q", cut(p.raw, 400), cut(got, 1000), p.wants)
+	t.Errorf("%q\ngot  %s\nwant one of %q", truncate(testCase.raw, 400), truncate(got, 1000), testCase.wants)
 }

@@ -25,7 +25,7 @@ import (
 )
 
 // hostileMarker occurs in every hostile string, so that tests can search for leaks of these strings.
-const mark = "evil"
+const hostileMarker = "evil"
 
 // hostileStrings returns strings that look like syntax of YAML, JSON, nginx, Lua, PCRE, HTTP, the shell or file paths.
 // headgate turns Kubernetes objects into a routing model. From the model it renders nginx.conf, and it pushes routes and endpoints to
@@ -80,35 +80,35 @@ func hostileModel(s string) *model.Model {
 	}
 }
 
-func settings() model.Settings {
+func testProxySettings() model.Settings {
 	return model.Settings{WorkerProcesses: 1, WorkerConnections: 1024, StateMemoryBytes: 8 << 20, RedirectPort: 443}
 }
 
 // testLayout finds the installed nginx, and returns the paths and modules for running it in dir.
-func layout(tb testing.TB, dir string) (nginxconf.Layout, nginxproc.Installation) {
+func testLayout(tb testing.TB, dir string) (nginxconf.Layout, nginxproc.Installation) {
 	tb.Helper()
-	found, err := nginxproc.Detect(tb.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
+	installation, err := nginxproc.Detect(tb.Context(), nginxproc.Search{Binary: os.Getenv("HEADGATE_TEST_PROXY")})
 	if err != nil {
 		tb.Fatal(err)
 	}
-	l := nginxconf.Layout{
-		HTTP2Directive: found.Features.HTTP2Directive, HTTP3: found.Features.HTTP3, NoThreads: found.Features.NoThreads,
-		Modules: found.Modules, LuaPath: found.LuaPath, LuaCPath: found.LuaCPath,
+	nginxLayout := nginxconf.Layout{
+		HTTP2Directive: installation.Features.HTTP2Directive, HTTP3: installation.Features.HTTP3, NoThreads: installation.Features.NoThreads,
+		Modules: installation.Modules, LuaPath: installation.LuaPath, LuaCPath: installation.LuaCPath,
 		PIDFile: dir + "/nginx.pid", TempDir: dir + "/temp", ControlSocket: dir + "/control.sock", ErrorLog: dir + "/error.log",
 		LuaDir: lua.Dir(dir + "/lua"), LuaBuild: lua.Build(),
 	}
 	if os.Geteuid() == 0 {
-		l.User, l.Group = "root", "root" // only root can access the test's directory
+		nginxLayout.User, nginxLayout.Group = "root", "root" // only root can access the test's directory
 	}
-	return l, found
+	return nginxLayout, installation
 }
 
 // renderWithTestListener sets the model's settings and one listener, and renders its nginx.conf.
-func confOf(tb testing.TB, m *model.Model, l nginxconf.Layout) string {
+func renderWithTestListener(tb testing.TB, m *model.Model, nginxLayout nginxconf.Layout) string {
 	tb.Helper()
-	m.Settings = settings()
+	m.Settings = testProxySettings()
 	m.Listeners = []model.Listener{{Address: netip.MustParseAddrPort("127.0.0.1:8080"), Scheme: model.HTTP}}
-	c, err := nginxconf.Render(m, l)
+	c, err := nginxconf.Render(m, nginxLayout)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -119,40 +119,40 @@ var profileName = regexp.MustCompile(`headgate_profile_[0-9a-f]{32}`)
 
 // equalIgnoringHashes compares two versions of nginx.conf. It ignores the generation and the names of profiles (named locations with
 // proxy settings), because these are content hashes.
-func sameBut(a, b string) bool {
+func equalIgnoringHashes(a, b string) bool {
 	generation := regexp.MustCompile(`generation = "[0-9a-f]{16}"`)
-	flat := func(s string) string {
+	maskHashes := func(s string) string {
 		return generation.ReplaceAllString(profileName.ReplaceAllString(s, "P"), "G")
 	}
-	return flat(a) == flat(b)
+	return maskHashes(a) == maskHashes(b)
 }
 
 // Even if a string bypasses all validation, it must not reach nginx.conf. The file must equal the one for a harmless model.
 func TestNoStringOfTheModelInTheConfiguration(t *testing.T) {
-	l, _ := layout(t, product.PublicDir(t))
-	tame := confOf(t, hostileModel("x"), l)
+	nginxLayout, _ := testLayout(t, product.PublicDir(t))
+	harmless := renderWithTestListener(t, hostileModel("x"), nginxLayout)
 	for _, s := range hostileStrings() {
-		text := confOf(t, hostileModel(s), l)
-		if err := checkConf(text, mark); err != nil {
-			t.Fatalf("%q: %v", cut(s, 80), err)
+		text := renderWithTestListener(t, hostileModel(s), nginxLayout)
+		if err := checkConf(text, hostileMarker); err != nil {
+			t.Fatalf("%q: %v", truncate(s, 80), err)
 		}
-		if !sameBut(text, tame) {
-			t.Errorf("%q changes the configuration", cut(s, 80))
+		if !equalIgnoringHashes(text, harmless) {
+			t.Errorf("%q changes the configuration", truncate(s, 80))
 		}
-		stateHolds(t, s)
+		checkPushedState(t, s)
 	}
 }
 
 // checkPushedState checks that the state which would be pushed to nginx is valid JSON, and contains the string unchanged.
-func stateHolds(tb testing.TB, s string) {
+func checkPushedState(tb testing.TB, s string) {
 	tb.Helper()
 	m := hostileModel(s)
-	m.Settings = settings()
+	m.Settings = testProxySettings()
 	state := luastate.NewEncoder().Encode(m)
 	for _, o := range state.Objects() {
 		if !strings.HasPrefix(o.Pointer, "host/") {
 			if !json.Valid(o.Body) {
-				tb.Errorf("%q: the body of %q is not JSON", cut(s, 80), o.Pointer)
+				tb.Errorf("%q: the body of %q is not JSON", truncate(s, 80), o.Pointer)
 			}
 			continue
 		}
@@ -162,7 +162,7 @@ func stateHolds(tb testing.TB, s string) {
 			Rules []struct{ Type string } // replaces Exact if the name has a slash, which marks a host of a Gateway listener
 		}
 		if err := json.Unmarshal(o.Body, &host); err != nil {
-			tb.Errorf("%q: %v", cut(s, 80), err)
+			tb.Errorf("%q: %v", truncate(s, 80), err)
 			continue
 		}
 		if len(host.Rules) > 0 { // such hosts share their JSON bodies, so only the key (Pointer) has the name
@@ -179,11 +179,11 @@ func stateHolds(tb testing.TB, s string) {
 			}
 		}
 		if exact != 2 && s != "closed" {
-			tb.Errorf("%q: %d exact paths, want 2", cut(s, 80), exact)
+			tb.Errorf("%q: %d exact paths, want 2", truncate(s, 80), exact)
 		}
 	}
 	if !json.Valid(luastate.Redacted(state)) {
-		tb.Errorf("%q: state.json is not JSON", cut(s, 80))
+		tb.Errorf("%q: state.json is not JSON", truncate(s, 80))
 	}
 }
 
@@ -191,14 +191,14 @@ func FuzzModelStrings(f *testing.F) {
 	for _, s := range hostileStrings() {
 		f.Add(s)
 	}
-	l, _ := layout(f, f.TempDir())
-	tame := confOf(f, hostileModel("x"), l)
+	nginxLayout, _ := testLayout(f, f.TempDir())
+	harmless := renderWithTestListener(f, hostileModel("x"), nginxLayout)
 	f.Fuzz(func(t *testing.T, s string) {
-		text := confOf(t, hostileModel(s), l)
-		if !sameBut(text, tame) {
+		text := renderWithTestListener(t, hostileModel(s), nginxLayout)
+		if !equalIgnoringHashes(text, harmless) {
 			t.Fatalf("%q changes the configuration", s)
 		}
-		stateHolds(t, s)
+		checkPushedState(t, s)
 	})
 }
 
@@ -206,7 +206,7 @@ func FuzzModelStrings(f *testing.F) {
 // invalid listener scheme, the only string of the model that it has to refuse.
 func TestLayoutRefusesSyntax(t *testing.T) {
 	dir := product.PublicDir(t)
-	good, _ := layout(t, dir)
+	good, _ := testLayout(t, dir)
 	for _, s := range []string{`"`, "'", ";", "{", "}", "$host", "`", "\\", "\n", "\x00", "\x7f"} {
 		for name, set := range map[string]func(*nginxconf.Layout){
 			"PIDFile": func(l *nginxconf.Layout) { l.PIDFile += s }, "TempDir": func(l *nginxconf.Layout) { l.TempDir += s },
@@ -224,16 +224,16 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 				l.LuaPath = "x/?.lua"
 			},
 		} {
-			l := good
-			set(&l)
-			_, err := nginxconf.Render(&model.Model{Settings: settings()}, l)
+			nginxLayout := good
+			set(&nginxLayout)
+			_, err := nginxconf.Render(&model.Model{Settings: testProxySettings()}, nginxLayout)
 			if !errors.Is(err, nginxconf.ErrLayout) {
 				t.Errorf("%s with %q: %v", name, s, err)
 			}
 		}
 	}
 	for _, scheme := range []model.Scheme{"evil", "http; evil", ""} {
-		m := &model.Model{Settings: settings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort("127.0.0.1:1"), Scheme: scheme}}}
+		m := &model.Model{Settings: testProxySettings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort("127.0.0.1:1"), Scheme: scheme}}}
 		if _, err := nginxconf.Render(m, good); err == nil {
 			t.Errorf("scheme %q is accepted", scheme)
 		}
@@ -241,30 +241,30 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 }
 
 // standaloneProxy is an nginx without the daemon. The test pushes a model to it directly, bypassing all validation.
-type proxy struct {
+type standaloneProxy struct {
 	gateway  // provides the request helpers
 	client   *luapush.Client
 	revision uint64
 }
 
-func startProxy(t *testing.T) *proxy {
+func startProxy(t *testing.T) *standaloneProxy {
 	t.Helper()
 	dir := product.PublicDir(t)
-	l, found := layout(t, dir)
-	p := &proxy{gateway: gateway{t: t, Gateway: &product.Gateway{Dir: dir, HTTP: product.FreeAddress(t)}}}
-	m := &model.Model{Settings: settings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort(p.HTTP), Scheme: model.HTTP}}}
-	config, err := nginxconf.Render(m, l)
+	nginxLayout, installation := testLayout(t, dir)
+	p := &standaloneProxy{gateway: gateway{t: t, Gateway: &product.Gateway{Dir: dir, HTTP: product.FreeAddress(t)}}}
+	m := &model.Model{Settings: testProxySettings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort(p.HTTP), Scheme: model.HTTP}}}
+	config, err := nginxconf.Render(m, nginxLayout)
 	product.Must(t, err)
 	conf := filepath.Join(dir, "nginx.conf")
-	for _, err := range []error{lua.Write(dir + "/lua"), os.Mkdir(l.TempDir, 0o755), os.WriteFile(conf, config.Text, 0o600)} {
+	for _, err := range []error{lua.Write(dir + "/lua"), os.Mkdir(nginxLayout.TempDir, 0o755), os.WriteFile(conf, config.Text, 0o600)} {
 		product.Must(t, err)
 	}
-	out, err := exec.CommandContext(t.Context(), found.Binary, "-t", "-p", dir, "-c", conf, "-e", dir+"/error.log").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), installation.Binary, "-t", "-p", dir, "-c", conf, "-e", dir+"/error.log").CombinedOutput()
 	if err != nil {
 		t.Fatalf("nginx -t: %v\n%s", err, out)
 	}
-	product.Run(t, exec.Command(found.Binary, "-p", dir, "-c", conf, "-e", dir+"/error.log"), dir)
-	p.client = luapush.New(luapush.Config{Socket: l.ControlSocket, Timeout: product.WaitTimeout})
+	product.Run(t, exec.Command(installation.Binary, "-p", dir, "-c", conf, "-e", dir+"/error.log"), dir)
+	p.client = luapush.New(luapush.Config{Socket: nginxLayout.ControlSocket, Timeout: product.WaitTimeout})
 	t.Cleanup(p.client.Close)
 	product.Eventually(t, func() error {
 		_, err := p.client.State(t.Context())
@@ -274,9 +274,9 @@ func startProxy(t *testing.T) *proxy {
 }
 
 // push replaces the proxy's routes and endpoints with those of the model.
-func (p *proxy) push(m *model.Model) {
+func (p *standaloneProxy) push(m *model.Model) {
 	p.t.Helper()
-	m.Settings = settings()
+	m.Settings = testProxySettings()
 	keys, err := p.client.Keys(p.t.Context())
 	product.Must(p.t, err)
 	bodies := map[string]int{}
@@ -291,7 +291,7 @@ func (p *proxy) push(m *model.Model) {
 }
 
 // percentEncode escapes every byte of a path except slashes.
-func encoded(path string) string {
+func percentEncode(path string) string {
 	var b strings.Builder
 	for i := range len(path) {
 		if path[i] == '/' {
@@ -305,7 +305,7 @@ func encoded(path string) string {
 
 // isRequestable reports whether a client can request exactly this path. nginx rejects NUL and very long paths, and normalizes dot
 // segments and double slashes.
-func reachable(path string) bool {
+func isRequestable(path string) bool {
 	if strings.ContainsRune(path, 0) || strings.Contains(path, "//") || len(path) > 2500 {
 		return false
 	}
@@ -323,12 +323,12 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
 	b := startBackend(t, "echo")
-	up := &model.Upstream{ID: "default/evil;\"\\n/80", Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}}}
+	upstream := &model.Upstream{ID: "default/evil;\"\\n/80", Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}}}
 	route := func(kind model.PathType, value string) *model.Route {
-		return &model.Route{Match: model.Match{Path: model.PathMatch{Type: kind, Value: value}}, Backends: []model.Backend{{Upstream: up.ID, Weight: 1}}, Retry: model.Retry{Tries: 1}}
+		return &model.Route{Match: model.Match{Path: model.PathMatch{Type: kind, Value: value}}, Backends: []model.Backend{{Upstream: upstream.ID, Weight: 1}}, Retry: model.Retry{Tries: 1}}
 	}
 	kinds := map[model.PathType]string{model.PathExact: "exact.test", model.PathPrefix: "prefix.test", model.PathRegex: "regex.test"}
-	m := &model.Model{Upstreams: sorted.Of(up)}
+	m := &model.Model{Upstreams: sorted.Of(upstream)}
 	for kind, name := range kinds {
 		host := &model.Host{Name: model.HostName(name), Regex: kind == model.PathRegex}
 		for _, s := range hostileStrings() {
@@ -348,23 +348,23 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 	all := hostileStrings()
 	for _, s := range all {
 		path := "/" + s
-		if !reachable(path) {
+		if !isRequestable(path) {
 			continue
 		}
 		// This also works for the regex routes, because QuoteMeta keeps invalid UTF-8, and PCRE matches bytes (ignoring case).
 		for kind, host := range kinds {
 			want := "200 echo"
-			if got := p.get(host, encoded(path)); got != want {
-				t.Errorf("%s %q: got %s, want %s", kind, cut(path, 80), got, want)
+			if got := p.get(host, percentEncode(path)); got != want {
+				t.Errorf("%s %q: got %s, want %s", kind, truncate(path, 80), got, want)
 			}
 			if other := path + "x"; kind != model.PathPrefix && !slices.Contains(all, other[1:]) {
-				if got := p.get(host, encoded(other)); got != "404" {
-					t.Errorf("%s %q: got %s, want 404", kind, cut(other, 80), got)
+				if got := p.get(host, percentEncode(other)); got != "404" {
+					t.Errorf("%s %q: got %s, want 404", kind, truncate(other, 80), got)
 				}
 			}
 		}
-		if got := p.get("prefix.test", encoded(path)+"/below"); got != "200 echo" && !strings.HasSuffix(path, "/") {
-			t.Errorf("below %q: got %s", cut(path, 80), got)
+		if got := p.get("prefix.test", percentEncode(path)+"/below"); got != "200 echo" && !strings.HasSuffix(path, "/") {
+			t.Errorf("below %q: got %s", truncate(path, 80), got)
 		}
 	}
 	for _, target := range []string{"/", "/x", "/evix", "/server", "/%0a"} {
@@ -386,12 +386,12 @@ func TestHostileNamesAreKeys(t *testing.T) {
 		if strings.ContainsAny(s, " \n\r") {
 			continue // whitespace would break the proxy's list of keys; ParseHostName and the API server reject it
 		}
-		up := &model.Upstream{ID: model.UpstreamID("default/" + s + "/80"), Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}}}
-		m.Upstreams = m.Upstreams.With(up)
+		upstream := &model.Upstream{ID: model.UpstreamID("default/" + s + "/80"), Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}}}
+		m.Upstreams = m.Upstreams.With(upstream)
 		good := model.HostName(fmt.Sprintf("h%d.test", i))
 		for _, name := range []model.HostName{good, model.HostName(s)} {
 			m.Hosts = append(m.Hosts, &model.Host{Name: name, Routes: []*model.Route{{
-				Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}}, Backends: []model.Backend{{Upstream: up.ID, Weight: 1}}, Retry: model.Retry{Tries: 1},
+				Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}}, Backends: []model.Backend{{Upstream: upstream.ID, Weight: 1}}, Retry: model.Retry{Tries: 1},
 			}}})
 		}
 	}
@@ -401,11 +401,11 @@ func TestHostileNamesAreKeys(t *testing.T) {
 			continue
 		}
 		if got := p.get(fmt.Sprintf("h%d.test", i), "/"); got != "200 echo" {
-			t.Errorf("the host of upstream %q: got %s", cut(s, 80), got)
+			t.Errorf("the host of upstream %q: got %s", truncate(s, 80), got)
 		}
-		a, err := p.exchange(get("/", "Host: "+s, "Connection: close"), "GET")
+		a, err := p.sendRaw(rawGet("/", "Host: "+s, "Connection: close"), "GET")
 		if err == nil && a.String() != "200 echo" && a.status != 400 && a.status != 404 {
-			t.Errorf("Host %q: got %s", cut(s, 80), a)
+			t.Errorf("Host %q: got %s", truncate(s, 80), a)
 		}
 	}
 }
@@ -414,25 +414,25 @@ func TestHostileNamesAreKeys(t *testing.T) {
 // objects must be reported, and valid paths must be matched literally.
 func TestHostileManifests(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	goodSite(g)
+	g := startGateway(t, "")
+	serveGoodSite(g)
 	conf := filepath.Join(g.Dir, "run", "nginx.conf")
 	before, err := os.ReadFile(conf)
 	product.Must(t, err)
 	var b strings.Builder
 	var served []string
 	for i, s := range hostileStrings() {
-		if !utf8Text(s) {
+		if !isValidText(s) {
 			continue // YAML cannot represent this string
 		}
 		// The first letter of each name says where the string goes: p path, r regex, h host, s Service, t TLS, c ingressClassName, k class
 		// annotation, a other annotations.
 		b.WriteString(ingress(fmt.Sprintf("p%d", i), fmt.Sprintf("p%d.test", i), exact("/"+s, "good"), prefix("/p/"+s, "good"), prefix("/good", "good")))
-		b.WriteString(ingress(fmt.Sprintf("r%d", i), fmt.Sprintf("r%d.test", i), free("/"+s, "good"), free("/good", "good"), annotated("use-regex", "true")))
+		b.WriteString(ingress(fmt.Sprintf("r%d", i), fmt.Sprintf("r%d.test", i), implementationSpecific("/"+s, "good"), implementationSpecific("/good", "good"), annotated("use-regex", "true")))
 		b.WriteString(ingress(fmt.Sprintf("h%d", i), s, prefix("/", "good")))
 		b.WriteString(ingress(fmt.Sprintf("s%d", i), fmt.Sprintf("s%d.test", i), prefix("/", s), prefix("/good", "good")))
 		b.WriteString(ingress(fmt.Sprintf("t%d", i), fmt.Sprintf("t%d.test", i), prefix("/", "good"), withTLS(s, fmt.Sprintf("t%d.test", i), s), annotated("ssl-redirect", "false")))
-		b.WriteString(ingress(fmt.Sprintf("c%d", i), fmt.Sprintf("c%d.test", i), prefix("/", "good"), more{spec: "  ingressClassName: " + quote(s) + "\n"}))
+		b.WriteString(ingress(fmt.Sprintf("c%d", i), fmt.Sprintf("c%d.test", i), prefix("/", "good"), ingressExtra{spec: "  ingressClassName: " + quote(s) + "\n"}))
 		b.WriteString(ingress(fmt.Sprintf("k%d", i), fmt.Sprintf("k%d.test", i), prefix("/", "good"), annotated("kubernetes.io/ingress.class", s)))
 		for j, name := range []string{"rewrite-target", "use-regex", "ssl-redirect", "force-ssl-redirect", "configuration-snippet", "server-snippet", "auth-url", "proxy-body-size", s} {
 			if len(name) > 500 {
@@ -442,13 +442,13 @@ func TestHostileManifests(t *testing.T) {
 		}
 		b.WriteString(ingress(s, "n.test", prefix("/"+fmt.Sprint(i), "good")))
 		b.WriteString(product.RawTLSSecret(quote(s), []byte(s), []byte(s)))
-		if path := "/" + s; reachable(path) && !strings.ContainsFunc(path, func(r rune) bool { return r < 0x20 || r == 0x7f }) {
-			served = append(served, fmt.Sprintf("p%d.test %s", i, encoded(path)), fmt.Sprintf("p%d.test /p%s/x", i, encoded(path)))
+		if path := "/" + s; isRequestable(path) && !strings.ContainsFunc(path, func(r rune) bool { return r < 0x20 || r == 0x7f }) {
+			served = append(served, fmt.Sprintf("p%d.test %s", i, percentEncode(path)), fmt.Sprintf("p%d.test /p%s/x", i, percentEncode(path)))
 		}
 	}
 	g.Write("evil.yaml", b.String())
 	g.Settle(g.t)
-	g.wants("good.test", "/", "200 good")
+	g.expectGet("good.test", "/", "200 good")
 	for _, p := range g.Status(g.t).Problems {
 		if p.Name == "" && strings.HasPrefix(p.Origin, "evil.yaml") {
 			t.Fatalf("the whole file was rejected: %s %s", p.Origin, p.Message)
@@ -456,30 +456,30 @@ func TestHostileManifests(t *testing.T) {
 	}
 	for _, s := range served {
 		host, target, _ := strings.Cut(s, " ")
-		g.wants(host, target, "200 good")
-		g.wants(host, "/good", "200 good")
+		g.expectGet(host, target, "200 good")
+		g.expectGet(host, "/good", "200 good")
 		// Appending an "x" (%78) still matches the Prefix path, but not the Exact path.
 		if strings.HasSuffix(target, "/x") {
-			g.wants(host, target+"%78", "200 good")
+			g.expectGet(host, target+"%78", "200 good")
 		} else {
-			g.wants(host, target+"%78", "404")
+			g.expectGet(host, target+"%78", "404")
 		}
 	}
 	for i, s := range hostileStrings() {
-		if !utf8Text(s) {
+		if !isValidText(s) {
 			continue
 		}
 		for _, host := range []string{"p", "r", "s"} {
-			g.wants(fmt.Sprintf("%s%d.test", host, i), "/good", "200 good")
+			g.expectGet(fmt.Sprintf("%s%d.test", host, i), "/good", "200 good")
 		}
-		g.wants(fmt.Sprintf("t%d.test", i), "/", "200 good")
+		g.expectGet(fmt.Sprintf("t%d.test", i), "/", "200 good")
 	}
 	after, err := os.ReadFile(conf)
 	product.Must(t, err)
 	if string(after) != string(before) {
 		t.Error("nginx.conf has changed")
 	}
-	if err := checkConf(string(after), mark); err != nil {
+	if err := checkConf(string(after), hostileMarker); err != nil {
 		t.Error(err)
 	}
 	s := g.Status(g.t)
@@ -489,24 +489,26 @@ func TestHostileManifests(t *testing.T) {
 	if len(s.Problems) < 100 {
 		t.Errorf("only %d problems are reported", len(s.Problems))
 	}
-	g.stillWell(t, "good.test", "200 good")
+	g.assertStillHealthy(t, "good.test", "200 good")
 }
 
-func utf8Text(s string) bool { return strings.ToValidUTF8(s, "") == s && !strings.ContainsRune(s, 0) }
+func isValidText(s string) bool {
+	return strings.ToValidUTF8(s, "") == s && !strings.ContainsRune(s, 0)
+}
 
 // Whatever the rewrite-target annotation contains, the backend must receive a single valid request line.
 func TestHostileRewrites(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	goodSite(g)
+	g := startGateway(t, "")
+	serveGoodSite(g)
 	var b strings.Builder
 	n := 0
 	for _, s := range hostileStrings() {
-		if !utf8Text(s) {
+		if !isValidText(s) {
 			continue
 		}
 		for _, target := range []string{"/" + s, "/x?" + s, "/x?a=$1&" + s, "/$1" + s} {
-			b.WriteString(ingress(fmt.Sprintf("w%d", n), fmt.Sprintf("w%d.test", n), free("/(.*)", "good"), annotated("rewrite-target", target)))
+			b.WriteString(ingress(fmt.Sprintf("w%d", n), fmt.Sprintf("w%d.test", n), implementationSpecific("/(.*)", "good"), annotated("rewrite-target", target)))
 			n++
 		}
 	}
@@ -521,7 +523,7 @@ func TestHostileRewrites(t *testing.T) {
 			}
 		}
 	}
-	g.stillWell(t, "good.test", "200 good")
+	g.assertStillHealthy(t, "good.test", "200 good")
 }
 
 func (g *gateway) problemsOf(host string) []string {

@@ -27,17 +27,19 @@ type badInput struct {
 	refuses string
 }
 
-// neighbour is a good Ingress that shares a file with a bad object.
-func neighbour() string { return ingress("beside", "beside.test", prefix("/", "good")) }
+// goodIngress is a good Ingress that shares a file with a bad object.
+func goodIngress() string { return ingress("beside", "beside.test", prefix("/", "good")) }
 
-const besideServed = "beside.test / → 200 good"
+const goodIngressServed = "beside.test / → 200 good"
 
-func meta(kind, apiVersion, metadata, rest string) string {
+func objectYAML(kind, apiVersion, metadata, rest string) string {
 	return fmt.Sprintf("---\napiVersion: %s\nkind: %s\nmetadata: %s\n%s", apiVersion, kind, metadata, rest)
 }
 
 func badInputs() []badInput {
-	ing := func(metadata, rest string) string { return meta("Ingress", "networking.k8s.io/v1", metadata, rest) }
+	ingressYAML := func(metadata, rest string) string {
+		return objectYAML("Ingress", "networking.k8s.io/v1", metadata, rest)
+	}
 	rule := func(host, path string) string {
 		return "spec: {ingressClassName: edge, rules: [{host: " + host + ", http: {paths: [{path: " + path + ", pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}]}}]}\n"
 	}
@@ -51,72 +53,72 @@ func badInputs() []badInput {
 		{name: "an empty file", file: "x.yaml", text: ""},
 		{name: "comments alone", file: "x.yaml", text: "# nothing\n---\n# here\n"},
 		{name: "nothing but markers", file: "x.yaml", text: strings.Repeat("---\n", 10_000)},
-		{name: "CRLF", file: "x.yaml", text: strings.ReplaceAll(neighbour(), "\n", "\r\n"), serves: []string{besideServed}},
-		{name: "a byte order mark", file: "x.yaml", text: "\xef\xbb\xbf" + neighbour(), serves: []string{besideServed}},
-		{name: "a key twice", file: "x.yaml", text: neighbour() + ing("{name: twice, name: thrice}", rule("twice.test", "/")), origin: "x.yaml:", words: []string{"name", "already"}},
-		{name: "a kind of nobody", file: "x.yaml", text: neighbour() + meta("Sandwich", "v1", "{name: x}", ""), serves: []string{besideServed}},
-		{name: "a misspelt kind", file: "x.yaml", text: neighbour() + meta("ingress", "networking.k8s.io/v1", "{name: x}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"kind: Ingress"}, serves: []string{besideServed}},
-		{name: "an unknown field", file: "x.yaml", text: neighbour() + ing("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)), origin: "x.yaml:", words: []string{"pathtype"}, serves: []string{besideServed}},
+		{name: "CRLF", file: "x.yaml", text: strings.ReplaceAll(goodIngress(), "\n", "\r\n"), serves: []string{goodIngressServed}},
+		{name: "a byte order mark", file: "x.yaml", text: "\xef\xbb\xbf" + goodIngress(), serves: []string{goodIngressServed}},
+		{name: "a key twice", file: "x.yaml", text: goodIngress() + ingressYAML("{name: twice, name: thrice}", rule("twice.test", "/")), origin: "x.yaml:", words: []string{"name", "already"}},
+		{name: "a kind of nobody", file: "x.yaml", text: goodIngress() + objectYAML("Sandwich", "v1", "{name: x}", ""), serves: []string{goodIngressServed}},
+		{name: "a misspelt kind", file: "x.yaml", text: goodIngress() + objectYAML("ingress", "networking.k8s.io/v1", "{name: x}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"kind: Ingress"}, serves: []string{goodIngressServed}},
+		{name: "an unknown field", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)), origin: "x.yaml:", words: []string{"pathtype"}, serves: []string{goodIngressServed}},
 
 		// Values that YAML parses as a different type than the field needs.
-		{name: "a name that is a boolean", file: "x.yaml", text: neighbour() + ing("{name: off}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{besideServed}},
-		{name: "a name that is a number", file: "x.yaml", text: neighbour() + ing("{name: 123}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{besideServed}},
-		{name: "a name that is a float", file: "x.yaml", text: neighbour() + ing("{name: 1e3}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{besideServed}},
-		{name: "a name that is null", file: "x.yaml", text: neighbour() + ing("{name: ~}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{besideServed}},
-		{name: "a name that is a list", file: "x.yaml", text: neighbour() + ing("{name: [a]}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{besideServed}},
-		{name: "a namespace that is a boolean", file: "x.yaml", text: neighbour() + ing("{name: x, namespace: yes}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.namespace", "quotes"}, serves: []string{besideServed}},
-		{name: "a host that is a number", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("1.5", "/")), origin: "x.yaml:", words: []string{"host", "quotes"}, serves: []string{besideServed}},
-		{name: "a path that is a boolean", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("x.test", "no")), origin: "x.yaml:", words: []string{"path", "quotes"}, serves: []string{besideServed}},
-		{name: "an annotation that is a boolean", file: "x.yaml", text: neighbour() + ing("{name: x, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: false}}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"annotations", "quotes"}, serves: []string{besideServed}},
-		{name: "a kind that is a number", file: "x.yaml", text: neighbour() + meta("7", "v1", "{name: x}", ""), origin: "x.yaml:", words: []string{"kind"}, serves: []string{besideServed}},
-		{name: "metadata is a list", file: "x.yaml", text: neighbour() + ing("[a]", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata"}, serves: []string{besideServed}},
-		{name: "a port in quotes", file: "x.yaml", text: neighbour() + meta("Service", "v1", "{name: x}", `spec: {ports: [{port: "80"}]}`+"\n"), origin: "x.yaml:", words: []string{"spec.ports.port", "without quotes"}, serves: []string{besideServed}},
+		{name: "a name that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: off}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed}},
+		{name: "a name that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: 123}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed}},
+		{name: "a name that is a float", file: "x.yaml", text: goodIngress() + ingressYAML("{name: 1e3}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed}},
+		{name: "a name that is null", file: "x.yaml", text: goodIngress() + ingressYAML("{name: ~}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{goodIngressServed}},
+		{name: "a name that is a list", file: "x.yaml", text: goodIngress() + ingressYAML("{name: [a]}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{goodIngressServed}},
+		{name: "a namespace that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x, namespace: yes}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.namespace", "quotes"}, serves: []string{goodIngressServed}},
+		{name: "a host that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("1.5", "/")), origin: "x.yaml:", words: []string{"host", "quotes"}, serves: []string{goodIngressServed}},
+		{name: "a path that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "no")), origin: "x.yaml:", words: []string{"path", "quotes"}, serves: []string{goodIngressServed}},
+		{name: "an annotation that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: false}}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"annotations", "quotes"}, serves: []string{goodIngressServed}},
+		{name: "a kind that is a number", file: "x.yaml", text: goodIngress() + objectYAML("7", "v1", "{name: x}", ""), origin: "x.yaml:", words: []string{"kind"}, serves: []string{goodIngressServed}},
+		{name: "metadata is a list", file: "x.yaml", text: goodIngress() + ingressYAML("[a]", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata"}, serves: []string{goodIngressServed}},
+		{name: "a port in quotes", file: "x.yaml", text: goodIngress() + objectYAML("Service", "v1", "{name: x}", `spec: {ports: [{port: "80"}]}`+"\n"), origin: "x.yaml:", words: []string{"spec.ports.port", "without quotes"}, serves: []string{goodIngressServed}},
 
 		// Well-formed objects with invalid values.
-		{name: "a path without a slash", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("x.test", "admin")), origin: "x.yaml:", words: []string{"paths[0].path", `"/admin"`}, serves: []string{besideServed}},
-		{name: "a path with a control byte", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("x.test", `"/a\nb"`)), origin: "x.yaml:", words: []string{"paths[0].path", "control byte"}, serves: []string{besideServed, "x.test /a → 404"}},
-		{name: "a path of 5000 bytes", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("x.test", "/"+strings.Repeat("a", 5000))), origin: "x.yaml:", words: []string{"paths[0].path", "5001 bytes"}, serves: []string{besideServed}},
-		{name: "a host that is none", file: "x.yaml", text: neighbour() + ing("{name: x}", rule(`"a b;{}"`, "/")), origin: "x.yaml:", words: []string{"rules[0].host"}, serves: []string{besideServed}},
-		{name: "a host that is an address", file: "x.yaml", text: neighbour() + ing("{name: x}", rule("127.0.0.1", "/")), origin: "x.yaml:", words: []string{"rules[0].host", "DNS name"}, serves: []string{besideServed, "127.0.0.1 / → 404"}},
+		{name: "a path without a slash", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "admin")), origin: "x.yaml:", words: []string{"paths[0].path", `"/admin"`}, serves: []string{goodIngressServed}},
+		{name: "a path with a control byte", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", `"/a\nb"`)), origin: "x.yaml:", words: []string{"paths[0].path", "control byte"}, serves: []string{goodIngressServed, "x.test /a → 404"}},
+		{name: "a path of 5000 bytes", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "/"+strings.Repeat("a", 5000))), origin: "x.yaml:", words: []string{"paths[0].path", "5001 bytes"}, serves: []string{goodIngressServed}},
+		{name: "a host that is none", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")), origin: "x.yaml:", words: []string{"rules[0].host"}, serves: []string{goodIngressServed}},
+		{name: "a host that is an address", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("127.0.0.1", "/")), origin: "x.yaml:", words: []string{"rules[0].host", "DNS name"}, serves: []string{goodIngressServed, "127.0.0.1 / → 404"}},
 		{name: "a regex that does not compile", file: "x.yaml",
-			text:   neighbour() + ingress("x", "x.test", free("/a(", "good"), free("/b", "good"), annotated("use-regex", "true")),
-			origin: "x.yaml:", words: []string{"InvalidRegex", `"/a("`}, serves: []string{besideServed, "x.test /b → 200 good"}},
+			text:   goodIngress() + ingress("x", "x.test", implementationSpecific("/a(", "good"), implementationSpecific("/b", "good"), annotated("use-regex", "true")),
+			origin: "x.yaml:", words: []string{"InvalidRegex", `"/a("`}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
 		{name: "a regex that is too large", file: "x.yaml",
-			text:   neighbour() + ingress("x", "x.test", free("/((a{1,999}){1,999}){1,999}", "good"), free("/b", "good"), annotated("use-regex", "true")),
-			origin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{besideServed, "x.test /b → 200 good"}},
+			text:   goodIngress() + ingress("x", "x.test", implementationSpecific("/((a{1,999}){1,999}){1,999}", "good"), implementationSpecific("/b", "good"), annotated("use-regex", "true")),
+			origin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
 		{name: "a regex that is too deep", file: "x.yaml",
-			text:   neighbour() + ingress("x", "x.test", free("/"+strings.Repeat("(", 1500)+strings.Repeat(")", 1500), "good"), free("/b", "good"), annotated("use-regex", "true")),
-			origin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{besideServed, "x.test /b → 200 good"}},
-		{name: "a service without ports", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "portless")) + meta("Service", "v1", "{name: portless}", "spec: {clusterIP: None}\n"),
-			origin: "x.yaml:", words: []string{"portless"}, serves: []string{besideServed, "x.test / → 503"}},
-		{name: "a service without ports and without clusterIP", file: "x.yaml", text: neighbour() + meta("Service", "v1", "{name: portless}", "spec: {}\n"), origin: "x.yaml:", words: []string{"spec.ports"}, serves: []string{besideServed}},
-		{name: "a class of nobody", file: "x.yaml", text: neighbour() + ing(`{name: x, annotations: {kubernetes.io/ingress.class: "; } server { listen 1; } {"}}`, "spec: {rules: [{host: x.test}]}\n"), serves: []string{besideServed, "x.test / → 404"}},
-		{name: "addresses of the edge itself and of nobody", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "own")) +
-			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), origin: "x.yaml:", words: []string{"169.254.169.254"}, serves: []string{besideServed}, refuses: "x.test"},
-		{name: "an address that is none", file: "x.yaml", text: neighbour() + service("bad", "10.0.0.1;evil:80"), origin: "x.yaml:", words: []string{"endpoints[0].addresses[0]"}, serves: []string{besideServed}},
-		{name: "external names that are none", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "ext")) +
-			meta("Service", "v1", "{name: ext}", `spec: {type: ExternalName, externalName: "a;b{}$x", ports: [{port: 80}]}`+"\n"), origin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{besideServed, "x.test / → 503"}},
-		{name: "a Secret that is no certificate", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "good"), withTLS("junk", "x.test")) + product.RawTLSSecret("junk", []byte("; } server {"), []byte("\x00\xff")),
-			origin: "x.yaml:", words: []string{"junk"}, serves: []string{besideServed, "x.test / → 308"}},
-		{name: "a Secret whose data is not valid base64", file: "x.yaml", text: neighbour() + meta("Secret", "v1", "{name: junk}", "data: {a: '!!'}\n"), origin: "x.yaml:", words: []string{"junk"}, serves: []string{besideServed}},
-		{name: "annotations that mean nothing", file: "x.yaml", text: neighbour() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), origin: "x.yaml:", words: []string{"rewrite-target"}, serves: []string{besideServed}},
+			text:   goodIngress() + ingress("x", "x.test", implementationSpecific("/"+strings.Repeat("(", 1500)+strings.Repeat(")", 1500), "good"), implementationSpecific("/b", "good"), annotated("use-regex", "true")),
+			origin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
+		{name: "a service without ports", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "portless")) + objectYAML("Service", "v1", "{name: portless}", "spec: {clusterIP: None}\n"),
+			origin: "x.yaml:", words: []string{"portless"}, serves: []string{goodIngressServed, "x.test / → 503"}},
+		{name: "a service without ports and without clusterIP", file: "x.yaml", text: goodIngress() + objectYAML("Service", "v1", "{name: portless}", "spec: {}\n"), origin: "x.yaml:", words: []string{"spec.ports"}, serves: []string{goodIngressServed}},
+		{name: "a class of nobody", file: "x.yaml", text: goodIngress() + ingressYAML(`{name: x, annotations: {kubernetes.io/ingress.class: "; } server { listen 1; } {"}}`, "spec: {rules: [{host: x.test}]}\n"), serves: []string{goodIngressServed, "x.test / → 404"}},
+		{name: "addresses of the edge itself and of nobody", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "own")) +
+			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), origin: "x.yaml:", words: []string{"169.254.169.254"}, serves: []string{goodIngressServed}, refuses: "x.test"},
+		{name: "an address that is none", file: "x.yaml", text: goodIngress() + service("bad", "10.0.0.1;evil:80"), origin: "x.yaml:", words: []string{"endpoints[0].addresses[0]"}, serves: []string{goodIngressServed}},
+		{name: "external names that are none", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "ext")) +
+			objectYAML("Service", "v1", "{name: ext}", `spec: {type: ExternalName, externalName: "a;b{}$x", ports: [{port: 80}]}`+"\n"), origin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{goodIngressServed, "x.test / → 503"}},
+		{name: "a Secret that is no certificate", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), withTLS("junk", "x.test")) + product.RawTLSSecret("junk", []byte("; } server {"), []byte("\x00\xff")),
+			origin: "x.yaml:", words: []string{"junk"}, serves: []string{goodIngressServed, "x.test / → 308"}},
+		{name: "a Secret whose data is not valid base64", file: "x.yaml", text: goodIngress() + objectYAML("Secret", "v1", "{name: junk}", "data: {a: '!!'}\n"), origin: "x.yaml:", words: []string{"junk"}, serves: []string{goodIngressServed}},
+		{name: "annotations that mean nothing", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), origin: "x.yaml:", words: []string{"rewrite-target"}, serves: []string{goodIngressServed}},
 
 		// Inputs that could exhaust memory or CPU time.
-		{name: "a billion laughs", file: "x.yaml", text: laughs(), origin: "x.yaml:"},
+		{name: "a billion laughs", file: "x.yaml", text: billionLaughs(), origin: "x.yaml:"},
 		{name: "an alias of itself", file: "x.yaml", text: "a: &a [*a]\n", origin: "x.yaml:1"},
 		{name: "a merge of itself", file: "x.yaml", text: "a: &a\n  <<: *a\n", origin: "x.yaml:"},
 		{name: "deep lists", file: "x.yaml", text: strings.Repeat("[", 200_000), origin: "x.yaml:1"},
 		{name: "deep mappings", file: "x.yaml", text: "apiVersion: v1\nkind: Secret\nmetadata: {name: x}\ndata: " + strings.Repeat("{a: ", 9_000) + strings.Repeat("}", 9_000) + "\n", origin: "x.yaml:"},
 		{name: "deep JSON", file: "x.json", text: `{"a":` + strings.Repeat("[", 200_000), origin: "x.json:1"},
 		{name: "a file that is too large", file: "x.yaml", text: "# " + strings.Repeat("x", 17<<20) + "\n", origin: "x.yaml", words: []string{"16 MiB"}},
-		{name: "an object that is too large", file: "x.yaml", text: neighbour() + meta("Secret", "v1", "{name: x}", "stringData: {a: "+strings.Repeat("x", 4<<20)+"}\n"), origin: "x.yaml:", words: []string{"3 MiB"}},
-		{name: "a line that is long", file: "x.yaml", text: "# " + strings.Repeat("x", 5<<20) + "\n" + neighbour()},
+		{name: "an object that is too large", file: "x.yaml", text: goodIngress() + objectYAML("Secret", "v1", "{name: x}", "stringData: {a: "+strings.Repeat("x", 4<<20)+"}\n"), origin: "x.yaml:", words: []string{"3 MiB"}},
+		{name: "a line that is long", file: "x.yaml", text: "# " + strings.Repeat("x", 5<<20) + "\n" + goodIngress()},
 		{name: "many small objects", file: "x.yaml", text: strings.Repeat("--- {apiVersion: v1, kind: Sandwich, metadata: {name: a}}\n", 20_000)},
 	}
 }
 
 // billionLaughs returns an object whose nested YAML aliases would expand to billions of strings.
-func laughs() string {
+func billionLaughs() string {
 	var b strings.Builder
 	b.WriteString("apiVersion: v1\nkind: Service\nmetadata:\n  name: x\nspec:\n  a0: &a0 [lol, lol, lol, lol, lol, lol, lol, lol, lol, lol]\n")
 	for i := range 9 {
@@ -126,15 +128,15 @@ func laughs() string {
 }
 
 // serveGoodSite routes good.test to the backend "good". Tests use it to check that bad input does not affect other hosts.
-func goodSite(g *gateway) {
+func serveGoodSite(g *gateway) {
 	g.Write("good.yaml", product.Class("edge")+ingress("good", "good.test", prefix("/", "good"))+g.service("good"))
 	g.Settle(g.t)
 }
 
 func TestBadInput(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	goodSite(g)
+	g := startGateway(t, "")
+	serveGoodSite(g)
 	for _, c := range badInputs() {
 		t.Run(c.name, func(t *testing.T) {
 			outer := g.t
@@ -142,11 +144,11 @@ func TestBadInput(t *testing.T) {
 			defer func() { g.t = outer }()
 			g.Write(c.file, c.text)
 			g.Settle(g.t)
-			g.wants("good.test", "/", "200 good")
+			g.expectGet("good.test", "/", "200 good")
 			for _, s := range c.serves {
 				request, want, _ := strings.Cut(s, " → ")
 				host, target, _ := strings.Cut(request, " ")
-				g.wants(host, target, want)
+				g.expectGet(host, target, want)
 			}
 			if c.refuses != "" {
 				if out := g.Output("explain", "http://"+c.refuses+"/"); !strings.HasPrefix(out, "503 ") {
@@ -154,14 +156,14 @@ func TestBadInput(t *testing.T) {
 				}
 			}
 			if c.origin != "" {
-				g.told(c.origin, c.words...)
+				g.awaitProblem(c.origin, c.words...)
 			}
 			// Remove the file, so that the daemon keeps no last good version of it for the next case.
 			g.Remove(c.file)
 			g.Settle(g.t)
 		})
 	}
-	g.stillWell(t, "good.test", "200 good")
+	g.assertStillHealthy(t, "good.test", "200 good")
 	for _, p := range g.Status(g.t).Problems {
 		if strings.HasPrefix(p.Origin, "x.") {
 			t.Errorf("the file is gone, its problem is not: %+v", p)
@@ -171,71 +173,71 @@ func TestBadInput(t *testing.T) {
 
 // If a file becomes unparsable, the daemon keeps serving its previous objects, and reports the file and line. If only one object
 // becomes invalid, it keeps that object's last good version, and applies the rest of the file.
-func TestLastGood(t *testing.T) {
+func TestLastGoodVersionIsServed(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	goodSite(g)
+	g := startGateway(t, "")
+	serveGoodSite(g)
 	shop := ingress("shop", "shop.test", prefix("/", "good"))
 	g.Write("shop.yaml", shop+ingress("cart", "cart.test", prefix("/", "good")))
 	g.Settle(g.t)
 
 	g.Write("shop.yaml", shop+"---\napiVersion: v1\nkind: [\n")
 	g.Settle(g.t)
-	g.told("shop.yaml:", "not YAML", "still served")
-	g.wants("shop.test", "/", "200 good")
-	g.wants("cart.test", "/", "200 good")
+	g.awaitProblem("shop.yaml:", "not YAML", "still served")
+	g.expectGet("shop.test", "/", "200 good")
+	g.expectGet("cart.test", "/", "200 good")
 
 	g.Write("shop.yaml", shop+ingress("cart", "cart.test", prefix("no-slash", "good"))+ingress("new", "new.test", prefix("/", "good")))
 	g.Settle(g.t)
-	g.told("shop.yaml:", "cart", "paths[0].path", "still served")
-	g.wants("cart.test", "/", "200 good")
-	g.wants("new.test", "/", "200 good")
+	g.awaitProblem("shop.yaml:", "cart", "paths[0].path", "still served")
+	g.expectGet("cart.test", "/", "200 good")
+	g.expectGet("new.test", "/", "200 good")
 
 	g.Write("shop.yaml", shop)
 	g.Settle(g.t)
-	g.wants("shop.test", "/", "200 good")
-	g.wants("cart.test", "/", "404")
-	g.wants("good.test", "/", "200 good")
+	g.expectGet("shop.test", "/", "200 good")
+	g.expectGet("cart.test", "/", "404")
+	g.expectGet("good.test", "/", "200 good")
 }
 
 // The manifest folder may contain subfolders, sockets, FIFOs and symlinks. The daemon must not follow a link out of the folder, block
 // on a file, or read endlessly.
 func TestOddFiles(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	goodSite(g)
-	in := func(name string) string { return filepath.Join(g.Manifests, name) }
+	g := startGateway(t, "")
+	serveGoodSite(g)
+	inManifestDir := func(name string) string { return filepath.Join(g.Manifests, name) }
 	outside := filepath.Join(g.Dir, "outside.yaml")
 	product.Must(t, os.WriteFile(outside, []byte(ingress("outside", "outside.test", prefix("/", "good"))), 0o600))
-	listener, err := net.Listen("unix", in("socket.yaml"))
+	listener, err := net.Listen("unix", inManifestDir("socket.yaml"))
 	product.Must(t, err)
 	defer func() { _ = listener.Close() }()
 	for _, err := range []error{
-		os.Mkdir(in("folder.yaml"), 0o755),
-		os.WriteFile(in("folder.yaml/inner.yaml"), []byte(ingress("inner", "inner.test", prefix("/", "good"))), 0o600),
-		syscall.Mkfifo(in("fifo.yaml"), 0o600),
-		os.Symlink("loop2.yaml", in("loop1.yaml")),
-		os.Symlink("loop1.yaml", in("loop2.yaml")),
-		os.Symlink("self.yaml", in("self.yaml")),
-		os.Symlink(".", in("dot.yaml")),
-		os.Symlink("nowhere.yaml", in("dangling.yaml")),
-		os.Symlink(outside, in("absolute.yaml")),
-		os.Symlink("../outside.yaml", in("relative.yaml")),
-		os.Symlink("/dev/zero", in("zero.yaml")),
-		os.Symlink("/etc/passwd", in("passwd.yaml")),
-		os.Symlink("/proc/self/environ", in("environ.yaml")),
-		os.WriteFile(in("backup.yaml~"), []byte("}{"), 0o600),
-		os.WriteFile(in(".hidden.yaml"), []byte("}{"), 0o600),
-		os.WriteFile(in("a;b $x\n'\".yaml"), []byte("}{"), 0o600),
+		os.Mkdir(inManifestDir("folder.yaml"), 0o755),
+		os.WriteFile(inManifestDir("folder.yaml/inner.yaml"), []byte(ingress("inner", "inner.test", prefix("/", "good"))), 0o600),
+		syscall.Mkfifo(inManifestDir("fifo.yaml"), 0o600),
+		os.Symlink("loop2.yaml", inManifestDir("loop1.yaml")),
+		os.Symlink("loop1.yaml", inManifestDir("loop2.yaml")),
+		os.Symlink("self.yaml", inManifestDir("self.yaml")),
+		os.Symlink(".", inManifestDir("dot.yaml")),
+		os.Symlink("nowhere.yaml", inManifestDir("dangling.yaml")),
+		os.Symlink(outside, inManifestDir("absolute.yaml")),
+		os.Symlink("../outside.yaml", inManifestDir("relative.yaml")),
+		os.Symlink("/dev/zero", inManifestDir("zero.yaml")),
+		os.Symlink("/etc/passwd", inManifestDir("passwd.yaml")),
+		os.Symlink("/proc/self/environ", inManifestDir("environ.yaml")),
+		os.WriteFile(inManifestDir("backup.yaml~"), []byte("}{"), 0o600),
+		os.WriteFile(inManifestDir(".hidden.yaml"), []byte("}{"), 0o600),
+		os.WriteFile(inManifestDir("a;b $x\n'\".yaml"), []byte("}{"), 0o600),
 	} {
 		product.Must(t, err)
 	}
 	g.Settle(g.t)
-	g.wants("good.test", "/", "200 good")
-	g.wants("outside.test", "/", "404")
-	g.wants("inner.test", "/", "404")
+	g.expectGet("good.test", "/", "200 good")
+	g.expectGet("outside.test", "/", "404")
+	g.expectGet("inner.test", "/", "404")
 	for _, name := range []string{"fifo", "socket", "dot", "loop1", "self", "dangling", "absolute", "relative", "zero", "passwd", "environ"} {
-		g.told(name + ".yaml")
+		g.awaitProblem(name + ".yaml")
 	}
 	for _, p := range g.Status(g.t).Problems {
 		if strings.Contains(p.Message, "root:") || strings.Contains(p.Message, "PATH=") {
@@ -243,16 +245,16 @@ func TestOddFiles(t *testing.T) {
 		}
 	}
 	if os.Geteuid() != 0 { // root reads everything
-		product.Must(t, os.WriteFile(in("unreadable.yaml"), []byte(neighbour()), 0))
+		product.Must(t, os.WriteFile(inManifestDir("unreadable.yaml"), []byte(goodIngress()), 0))
 		g.Settle(g.t)
-		g.told("unreadable.yaml", "readable")
+		g.awaitProblem("unreadable.yaml", "readable")
 	}
-	g.stillWell(t, "good.test", "200 good")
+	g.assertStillHealthy(t, "good.test", "200 good")
 }
 
 func TestLargeObjects(t *testing.T) {
-	g := start(t, "")
-	goodSite(g)
+	g := startGateway(t, "")
+	serveGoodSite(g)
 	t.Run("duplicate hosts", func(t *testing.T) {
 		g.t = t
 		var b strings.Builder
@@ -261,9 +263,9 @@ func TestLargeObjects(t *testing.T) {
 		}
 		g.Write("same.yaml", b.String())
 		g.Settle(g.t)
-		g.wants("same.test", "/", "200 good")
-		g.wants("same.test", "/49", "200 good")
-		g.told("same.yaml:", "PathConflict", "same.test")
+		g.expectGet("same.test", "/", "200 good")
+		g.expectGet("same.test", "/49", "200 good")
+		g.awaitProblem("same.yaml:", "PathConflict", "same.test")
 		g.Remove("same.yaml")
 	})
 	t.Run("an EndpointSlice with a thousand addresses", func(t *testing.T) {
@@ -277,7 +279,7 @@ func TestLargeObjects(t *testing.T) {
 		g.Write("many.yaml", ingress("many", "many.test", prefix("/", "many"))+service("many", addresses...))
 		g.Settle(g.t)
 		for range 100 {
-			g.wants("many.test", "/", "200 anywhere")
+			g.expectGet("many.test", "/", "200 anywhere")
 		}
 		g.Remove("many.yaml")
 		g.Settle(g.t)
@@ -293,13 +295,13 @@ func TestLargeObjects(t *testing.T) {
 		g.Write("big.yaml", ingress("big", "big.test", prefix("/", "good"), withTLS("big", "big.test"), annotated("ssl-redirect", "false"))+
 			product.RawTLSSecret("big", long, key)+ingress("beside", "beside.test", prefix("/", "good"), withTLS("small", "beside.test"))+tlsSecret(t, "small", "beside.test"))
 		g.Settle(g.t)
-		g.wants("big.test", "/", "200 good")
-		if got := g.streamOutcome(t, stream{fields: pseudo("GET", "big.test", "/"), sni: "big.test"}); !strings.HasPrefix(got, "200 good") {
+		g.expectGet("big.test", "/", "200 good")
+		if got := g.observeHTTP2Outcome(t, http2Case{fields: requestFields("GET", "big.test", "/"), sni: "big.test"}); !strings.HasPrefix(got, "200 good") {
 			t.Errorf("https: %s", got)
 		}
 		s := g.Status(g.t)
 		if len(s.TooLarge) == 0 {
-			g.told("big.yaml:", "big")
+			g.awaitProblem("big.yaml:", "big")
 		}
 		g.Remove("big.yaml")
 		g.Settle(g.t)
@@ -311,10 +313,10 @@ func TestLargeObjects(t *testing.T) {
 		for i := range 500 {
 			fmt.Fprintf(&rules, "  - {host: r%d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}, {path: /%d, pathType: Exact, backend: {service: {name: good, port: {number: 80}}}}]}}\n", i, i)
 		}
-		g.Write("rules.yaml", meta("Ingress", "networking.k8s.io/v1", "{name: rules}", rules.String()))
+		g.Write("rules.yaml", objectYAML("Ingress", "networking.k8s.io/v1", "{name: rules}", rules.String()))
 		g.Settle(g.t)
 		for _, i := range []int{0, 250, 499} {
-			g.wants(fmt.Sprintf("r%d.test", i), "/x", "200 good")
+			g.expectGet(fmt.Sprintf("r%d.test", i), "/x", "200 good")
 		}
 		g.Remove("rules.yaml")
 	})
@@ -326,8 +328,8 @@ func TestLargeObjects(t *testing.T) {
 		}
 		g.Write("paths.yaml", ingress("paths", "paths.test", parts...))
 		g.Settle(g.t)
-		g.wants("paths.test", "/p2999/"+strings.Repeat("x", 2999%50)+"/y", "200 good")
-		g.wants("paths.test", "/p3000", "404")
+		g.expectGet("paths.test", "/p2999/"+strings.Repeat("x", 2999%50)+"/y", "200 good")
+		g.expectGet("paths.test", "/p3000", "404")
 		g.Remove("paths.yaml")
 	})
 	t.Run("10,000 hosts in one file", func(t *testing.T) {
@@ -339,12 +341,12 @@ func TestLargeObjects(t *testing.T) {
 		g.Write("hosts.yaml", b.String())
 		g.Settle(g.t)
 		for _, i := range []int{0, 5000, 9999} {
-			g.wants(fmt.Sprintf("h%d.test", i), "/", "200 good")
+			g.expectGet(fmt.Sprintf("h%d.test", i), "/", "200 good")
 		}
-		g.wants("h10000.test", "/", "404")
+		g.expectGet("h10000.test", "/", "404")
 	})
 	g.t = t
-	g.stillWell(t, "good.test", "200 good")
+	g.assertStillHealthy(t, "good.test", "200 good")
 	if n := g.Status(g.t).Reloads["state-memory"]; n > 1 {
 		t.Errorf("%d reloads for more memory", n)
 	}

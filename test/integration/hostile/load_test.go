@@ -9,15 +9,15 @@ import (
 )
 
 // backgroundLoad sends requests to the gateway while a test disturbs it. None of the requests may fail.
-type traffic struct {
+type backgroundLoad struct {
 	*load.Generator
 	t     *testing.T
 	began time.Time
 }
 
 // startLoad starts requesting "/" from a host, at a rate low enough to leave CPU time for the gateway. The test must call stop.
-func (g *gateway) load(host string) *traffic {
-	l := &traffic{t: g.t, began: time.Now()}
+func (g *gateway) startLoad(host string) *backgroundLoad {
+	l := &backgroundLoad{t: g.t, began: time.Now()}
 	l.Generator = load.StartClients(g.t.Context(), load.Config{
 		Address: g.HTTP, Rate: 500, Workers: 4, Timeout: product.WaitTimeout, URL: func(int64) string { return "http://" + host + "/" },
 	})
@@ -26,19 +26,19 @@ func (g *gateway) load(host string) *traffic {
 }
 
 // awaitResponses waits until n more requests have completed.
-func (l *traffic) await(n int) {
+func (l *backgroundLoad) awaitResponses(n int) {
 	l.t.Helper()
 	product.Must(l.t, l.Await(n, product.WaitTimeout))
 }
 
 // stop ends the load, fails the test if a request failed, and returns the number of requests and the time they took.
-func (l *traffic) stop() (int, time.Duration) {
+func (l *backgroundLoad) stop() (int, time.Duration) {
 	l.t.Helper()
 	took := time.Since(l.began)
-	s := l.Stop()
-	if s.Failed > 0 {
-		l.t.Errorf("%d of %d requests failed, first: %q", s.Failed, s.Requests, s.Failures[:min(s.Failed, 10)])
+	stats := l.Stop()
+	if stats.Failed > 0 {
+		l.t.Errorf("%d of %d requests failed, first: %q", stats.Failed, stats.Requests, stats.Failures[:min(stats.Failed, 10)])
 	}
-	l.t.Logf("%d requests within %s", s.Requests, took.Round(time.Millisecond))
-	return s.Requests, took
+	l.t.Logf("%d requests within %s", stats.Requests, took.Round(time.Millisecond))
+	return stats.Requests, took
 }

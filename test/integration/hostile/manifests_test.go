@@ -11,35 +11,37 @@ import (
 // ingressPath is one path of an Ingress. The helpers in this file build manifests as text, for example:
 //
 //	ingress("shop", "shop.test", prefix("/", "web"), annotated("ssl-redirect", "false"))
-type path struct {
-	kind, value, service string
+type ingressPath struct {
+	pathType, value, service string
 }
 
-func prefix(value, service string) path { return path{"Prefix", value, service} }
-func exact(value, service string) path  { return path{"Exact", value, service} }
-func free(value, service string) path   { return path{"ImplementationSpecific", value, service} }
+func prefix(value, service string) ingressPath { return ingressPath{"Prefix", value, service} }
+func exact(value, service string) ingressPath  { return ingressPath{"Exact", value, service} }
+func implementationSpecific(value, service string) ingressPath {
+	return ingressPath{"ImplementationSpecific", value, service}
+}
 
 // ingressExtra adds annotations or lines of the spec to an Ingress.
-type more struct {
+type ingressExtra struct {
 	annotations [][2]string
 	spec        string
 }
 
 // annotated adds annotations, given as alternating names and values. A name without a slash gets the prefix of ingress-nginx.
-func annotated(pairs ...string) more {
-	var m more
+func annotated(pairs ...string) ingressExtra {
+	var m ingressExtra
 	for i := 0; i+1 < len(pairs); i += 2 {
 		m.annotations = append(m.annotations, [2]string{pairs[i], pairs[i+1]})
 	}
 	return m
 }
 
-func withTLS(secret string, hosts ...string) more {
+func withTLS(secret string, hosts ...string) ingressExtra {
 	var quoted []string
 	for _, h := range hosts {
 		quoted = append(quoted, quote(h))
 	}
-	return more{spec: fmt.Sprintf("  tls: [{hosts: [%s], secretName: %s}]\n", strings.Join(quoted, ", "), quote(secret))}
+	return ingressExtra{spec: fmt.Sprintf("  tls: [{hosts: [%s], secretName: %s}]\n", strings.Join(quoted, ", "), quote(secret))}
 }
 
 // ingress returns an Ingress with one rule, by default of the class "edge". Each part is an ingressPath or an ingressExtra. With an
@@ -52,10 +54,10 @@ func ingress(name, host string, parts ...any) string {
 	annotations := ""
 	for _, part := range parts {
 		switch part := part.(type) {
-		case path:
+		case ingressPath:
 			fmt.Fprintf(&paths, "      - {path: %s, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}\n",
-				quote(part.value), part.kind, quote(part.service))
-		case more:
+				quote(part.value), part.pathType, quote(part.service))
+		case ingressExtra:
 			for _, a := range part.annotations {
 				key := a[0]
 				if !strings.Contains(key, "/") {
@@ -105,17 +107,19 @@ func (g *gateway) service(name string) string {
 	return service(name, g.backend(name).address)
 }
 
-func service(name string, addresses ...string) string { return serviceWith(name, nil, addresses...) }
+func service(name string, addresses ...string) string {
+	return serviceWithAnnotations(name, nil, addresses...)
+}
 
 // serviceWithAnnotations returns a Service with these endpoints. Each annotation has the form "name: value", and gets the prefix
 // "headgate.io/".
-func serviceWith(name string, annotations []string, addresses ...string) string {
-	var ours []string
+func serviceWithAnnotations(name string, annotations []string, addresses ...string) string {
+	var entries []string
 	for _, a := range annotations {
 		key, value, _ := strings.Cut(a, ": ")
-		ours = append(ours, quote("headgate.io/"+key)+": "+quote(value))
+		entries = append(entries, quote("headgate.io/"+key)+": "+quote(value))
 	}
-	return product.Service{Name: name, PortName: "web", Annotations: strings.Join(ours, ", "), Spec: "clusterIP: 10.96.0.10"}.At(addresses...)
+	return product.Service{Name: name, PortName: "web", Annotations: strings.Join(entries, ", "), Spec: "clusterIP: 10.96.0.10"}.At(addresses...)
 }
 
 func tlsSecret(t *testing.T, name string, names ...string) string {

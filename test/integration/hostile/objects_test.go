@@ -21,7 +21,7 @@ import (
 )
 
 // fuzzedObjects are Kubernetes objects that the fuzzer has generated as JSON. No API server has validated them.
-type objects struct {
+type fuzzedObjects struct {
 	Ingresses []networkingv1.Ingress
 	Classes   []networkingv1.IngressClass
 	Services  []corev1.Service
@@ -30,10 +30,10 @@ type objects struct {
 }
 
 // toSnapshot converts the objects to headgate's internal form, as the cluster watcher does: sorted by key, and without duplicates.
-func (o *objects) snapshot() *snapshot.Snapshot {
+func (o *fuzzedObjects) toSnapshot() *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	seen := map[string]bool{}
-	fresh := func(kind string, m snapshot.Meta) bool {
+	isNewValidKey := func(kind string, m snapshot.Meta) bool {
 		if strings.Contains(m.Namespace, "/") || strings.Contains(m.Name, "/") {
 			return false // Kubernetes cannot store a name with a slash
 		}
@@ -42,46 +42,46 @@ func (o *objects) snapshot() *snapshot.Snapshot {
 		return !seen[id]
 	}
 	for i := range o.Ingresses {
-		if in := snapshot.FromIngress(&o.Ingresses[i]); fresh("i", in.Meta) {
-			s.Ingresses = insert(s.Ingresses, in, func(x *snapshot.Ingress) snapshot.Key { return x.Key })
+		if in := snapshot.FromIngress(&o.Ingresses[i]); isNewValidKey("i", in.Meta) {
+			s.Ingresses = insertSorted(s.Ingresses, in, func(x *snapshot.Ingress) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Classes {
-		if in := snapshot.FromIngressClass(&o.Classes[i]); fresh("c", in.Meta) {
-			s.IngressClasses = insert(s.IngressClasses, in, func(x *snapshot.IngressClass) snapshot.Key { return x.Key })
+		if in := snapshot.FromIngressClass(&o.Classes[i]); isNewValidKey("c", in.Meta) {
+			s.IngressClasses = insertSorted(s.IngressClasses, in, func(x *snapshot.IngressClass) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Services {
-		if in := snapshot.FromService(&o.Services[i]); fresh("s", in.Meta) {
-			s.Services = insert(s.Services, in, func(x *snapshot.Service) snapshot.Key { return x.Key })
+		if in := snapshot.FromService(&o.Services[i]); isNewValidKey("s", in.Meta) {
+			s.Services = insertSorted(s.Services, in, func(x *snapshot.Service) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Slices {
-		if in := snapshot.FromEndpointSlice(&o.Slices[i]); in != nil && fresh("e", in.Meta) {
+		if in := snapshot.FromEndpointSlice(&o.Slices[i]); in != nil && isNewValidKey("e", in.Meta) {
 			s.EndpointSlices = s.EndpointSlices.With(in)
 		}
 	}
 	for i := range o.Secrets {
-		if in := snapshot.FromSecret(&o.Secrets[i]); fresh("k", in.Meta) {
-			s.Secrets = insert(s.Secrets, in, func(x *snapshot.Secret) snapshot.Key { return x.Key })
+		if in := snapshot.FromSecret(&o.Secrets[i]); isNewValidKey("k", in.Meta) {
+			s.Secrets = insertSorted(s.Secrets, in, func(x *snapshot.Secret) snapshot.Key { return x.Key })
 		}
 	}
 	return s
 }
 
-func insert[T any](list []T, one T, key func(T) snapshot.Key) []T {
+func insertSorted[T any](list []T, item T, key func(T) snapshot.Key) []T {
 	at := len(list)
-	for at > 0 && key(list[at-1]).Compare(key(one)) > 0 {
+	for at > 0 && key(list[at-1]).Compare(key(item)) > 0 {
 		at--
 	}
-	list = append(list, one)
+	list = append(list, item)
 	copy(list[at+1:], list[at:])
-	list[at] = one
+	list[at] = item
 	return list
 }
 
-func options() compose.Options {
-	s := settings()
+func builderOptions() compose.Options {
+	s := testProxySettings()
 	return compose.Options{
 		Sources:  []claim.Source{ingresses.Source{IngressClass: "headgate", ControllerNames: []string{"headgate.io/ingress"}, WatchWithoutClass: true, SSLRedirect: true}},
 		Settings: s, DefaultMaxBodyBytes: 1 << 20, ProfileName: nginxconf.ProfileName,
@@ -95,51 +95,51 @@ func FuzzObjects(f *testing.F) {
 	f.Add([]byte(`{"Ingresses":[{"spec":{"rules":[{"host":"; } server {"},{"host":"","http":{"paths":[{"path":""},{"path":"no"},{"path":"/\u0000","backend":{"resource":{"kind":"x"}}}]}}],"defaultBackend":{"service":{"name":"","port":{"number":-1}}}}}]}`))
 	f.Add([]byte(`{"Ingresses":[{"metadata":{"name":"../../evil"},"spec":{"ingressClassName":"\";","defaultBackend":{}}}],"Classes":[{"metadata":{"name":"\";"},"spec":{"controller":"headgate.io/ingress"}}]}`))
 	f.Add([]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
-	l, _ := layout(f, f.TempDir())
+	nginxLayout, _ := testLayout(f, f.TempDir())
 	// Always render the optional parts of nginx.conf that a valid Service may enable, so that they cause no difference.
-	l.KeepLogPhase = true
-	l.KeepLimited = true
-	empty := render(f, compose.New(options()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model, l)
+	nginxLayout.KeepLogPhase = true
+	nginxLayout.KeepLimited = true
+	confWithoutObjects := renderNginxConf(f, compose.New(builderOptions()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model, nginxLayout)
 	f.Fuzz(func(t *testing.T, text []byte) {
-		var o objects
+		var o fuzzedObjects
 		if json.Unmarshal(text, &o) != nil {
 			return
 		}
-		s := o.snapshot()
-		b := compose.New(options())
-		result := b.Build(s, time.Unix(1e9, 0))
+		s := o.toSnapshot()
+		builder := compose.New(builderOptions())
+		result := builder.Build(s, time.Unix(1e9, 0))
 		// In production, nginx validates regular expressions for the builder. Pretend that it has rejected every second one.
-		verdicts := map[string]string{}
+		regexErrors := map[string]string{}
 		for i, pattern := range result.UnknownRegexes {
-			verdicts[pattern] = []string{"", "is bad"}[i%2]
+			regexErrors[pattern] = []string{"", "is bad"}[i%2]
 		}
-		b.LearnRegexes(verdicts)
-		result = b.Build(s, time.Unix(1e9, 0))
+		builder.LearnRegexes(regexErrors)
+		result = builder.Build(s, time.Unix(1e9, 0))
 		checkModel(t, result.Model)
 		for _, p := range result.Problems {
 			if p.Message == "" || p.Reason == "" || p.Object.Kind == "" {
 				t.Errorf("a problem that says nothing: %+v", p)
 			}
 		}
-		if diff := cmp.Diff(empty, render(t, result.Model, l)); diff != "" {
+		if diff := cmp.Diff(confWithoutObjects, renderNginxConf(t, result.Model, nginxLayout)); diff != "" {
 			t.Errorf("the objects change the configuration:\n%s", diff)
 		}
 		// The state that is pushed to nginx consists of JSON bodies, whose keys (pointers) must not contain whitespace.
 		state := luastate.NewEncoder().Encode(result.Model)
-		for _, one := range state.Objects() {
-			if strings.ContainsAny(one.Pointer, " \n") {
-				t.Errorf("pointer %q cannot be listed", one.Pointer)
+		for _, object := range state.Objects() {
+			if strings.ContainsAny(object.Pointer, " \n") {
+				t.Errorf("pointer %q cannot be listed", object.Pointer)
 			}
-			if !one.Keep && !json.Valid(one.Body) {
-				t.Errorf("the body of %q is not JSON", one.Pointer)
+			if !object.Keep && !json.Valid(object.Body) {
+				t.Errorf("the body of %q is not JSON", object.Pointer)
 			}
 		}
 	})
 }
 
-func render(tb testing.TB, m *model.Model, l nginxconf.Layout) string {
+func renderNginxConf(tb testing.TB, m *model.Model, nginxLayout nginxconf.Layout) string {
 	tb.Helper()
-	c, err := nginxconf.Render(m, l)
+	c, err := nginxconf.Render(m, nginxLayout)
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func profileModel(change func(*model.Identity, *model.FastCGI)) *model.Model {
 
 // injectionPoints lists the fields of a profile that can hold a user's string. Each has a function that sets the field to s, and the
 // nginx directives that may then contain s, unchanged and as a single argument.
-func places(s string) map[string]struct {
+func injectionPoints(s string) map[string]struct {
 	change     func(*model.Identity, *model.FastCGI)
 	directives []string
 } {
@@ -60,28 +60,28 @@ func places(s string) map[string]struct {
 }
 
 // removeArgument removes every argument that equals s from the named directives, including those in nested blocks.
-func takeOut(list []directive, directives []string, s string) {
+func removeArgument(list []directive, directives []string, s string) {
 	for i := range list {
 		if slices.Contains(directives, list[i].name) {
 			list[i].args = slices.DeleteFunc(list[i].args, func(a string) bool { return a == s })
 		}
-		takeOut(list[i].block, directives, s)
+		removeArgument(list[i].block, directives, s)
 	}
 }
 
 // checkProfiles puts s into each injection point, and checks that it appears in nginx.conf only where it is allowed.
-func checkProfiles(tb testing.TB, l nginxconf.Layout, s string) {
+func checkProfiles(tb testing.TB, nginxLayout nginxconf.Layout, s string) {
 	tb.Helper()
-	for name, place := range places(s) {
-		text := confOf(tb, profileModel(place.change), l)
+	for name, place := range injectionPoints(s) {
+		text := renderWithTestListener(tb, profileModel(place.change), nginxLayout)
 		list, err := parseConf(text)
 		if err != nil {
-			tb.Errorf("%s %q: %v", name, cut(s, 80), err)
+			tb.Errorf("%s %q: %v", name, truncate(s, 80), err)
 			continue
 		}
-		takeOut(list, place.directives, s)
-		if found := unexpected(list, "", s); len(found) > 0 && s != "" && strings.Contains(s, mark) {
-			tb.Errorf("%s %q: not expected: %s", name, cut(s, 80), strings.Join(found, ", "))
+		removeArgument(list, place.directives, s)
+		if found := findInjections(list, "", s); len(found) > 0 && s != "" && strings.Contains(s, hostileMarker) {
+			tb.Errorf("%s %q: not expected: %s", name, truncate(s, 80), strings.Join(found, ", "))
 		}
 	}
 }
@@ -89,21 +89,21 @@ func checkProfiles(tb testing.TB, l nginxconf.Layout, s string) {
 // The renderer must not rely on earlier validation. It omits a profile with an invalid name, cipher list or parameter, and writes a
 // valid value only as an argument of its directive.
 func TestHostileProfiles(t *testing.T) {
-	l, _ := layout(t, product.PublicDir(t))
-	l.TLSDir = "/run/headgate/tls"
+	nginxLayout, _ := testLayout(t, product.PublicDir(t))
+	nginxLayout.TLSDir = "/run/headgate/tls"
 	for _, s := range hostileStrings() {
-		checkProfiles(t, l, s)
+		checkProfiles(t, nginxLayout, s)
 	}
-	written := func(m *model.Model) int {
-		m.Settings = settings()
-		c, err := nginxconf.Render(m, l)
+	countWrittenProfiles := func(m *model.Model) int {
+		m.Settings = testProxySettings()
+		c, err := nginxconf.Render(m, nginxLayout)
 		product.Must(t, err)
 		if len(c.Profiles)+len(c.Refused) != 3 {
 			t.Errorf("%d profiles and %v refused", len(c.Profiles), c.Refused)
 		}
 		return len(c.Profiles)
 	}
-	if n := written(profileModel(func(*model.Identity, *model.FastCGI) {})); n != 3 {
+	if n := countWrittenProfiles(profileModel(func(*model.Identity, *model.FastCGI) {})); n != 3 {
 		t.Errorf("of harmless profiles %d are written", n)
 	}
 	// Check how many of the three profiles remain if one field is invalid. The checks above would prove nothing if the renderer omitted
@@ -111,11 +111,11 @@ func TestHostileProfiles(t *testing.T) {
 	for name, want := range map[string]int{
 		"ID of an identity": 1, "name": 1, "ciphers": 1, "protocol": 1, "PEM": 3, "ID of parameters": 3, "index": 2, "name of a parameter": 2, "value": 2, "variable": 2,
 	} {
-		if got := written(profileModel(places("evil; } $x \n")[name].change)); got != want {
+		if got := countWrittenProfiles(profileModel(injectionPoints("evil; } $x \n")[name].change)); got != want {
 			t.Errorf("%s: %d profiles are written, want %d", name, got, want)
 		}
 	}
-	if got := written(profileModel(places(`evil"; } # \`)["value"].change)); got != 3 {
+	if got := countWrittenProfiles(profileModel(injectionPoints(`evil"; } # \`)["value"].change)); got != 3 {
 		t.Errorf("a value of odd but harmless bytes: %d profiles are written", got)
 	}
 }
@@ -124,9 +124,9 @@ func FuzzProfileStrings(f *testing.F) {
 	for _, s := range hostileStrings()[:10] { // TestHostileProfiles has them all
 		f.Add(s)
 	}
-	l, _ := layout(f, f.TempDir())
-	l.TLSDir = "/run/headgate/tls"
+	nginxLayout, _ := testLayout(f, f.TempDir())
+	nginxLayout.TLSDir = "/run/headgate/tls"
 	f.Fuzz(func(t *testing.T, s string) {
-		checkProfiles(t, l, fmt.Sprintf("%s%s", mark, s))
+		checkProfiles(t, nginxLayout, fmt.Sprintf("%s%s", hostileMarker, s))
 	})
 }

@@ -15,11 +15,11 @@ import (
 // In this file, "200 good" means a 200 from the backend named "good".
 func TestCatastrophicRegexes(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	goodSite(g)
-	g.Write("slow.yaml", ingress("slow", "slow.test", free("/(x+x+)+[yz]", "good"), free("/", "good"), annotated("use-regex", "true"))+
-		ingress("deep", "deep.test", free("/(a|b|ab)*(?R)?c", "good"), annotated("use-regex", "true"))+
-		ingress("wide", "wide.test", free("/((a|.)*)*b$", "good"), annotated("use-regex", "true")))
+	g := startGateway(t, "")
+	serveGoodSite(g)
+	g.Write("slow.yaml", ingress("slow", "slow.test", implementationSpecific("/(x+x+)+[yz]", "good"), implementationSpecific("/", "good"), annotated("use-regex", "true"))+
+		ingress("deep", "deep.test", implementationSpecific("/(a|b|ab)*(?R)?c", "good"), annotated("use-regex", "true"))+
+		ingress("wide", "wide.test", implementationSpecific("/((a|.)*)*b$", "good"), annotated("use-regex", "true")))
 	g.Settle(g.t)
 	conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 	if err != nil || !strings.Contains(string(conf), "lua_regex_match_limit 100000;") {
@@ -37,21 +37,21 @@ func TestCatastrophicRegexes(t *testing.T) {
 			}
 		}
 	}
-	g.wants("slow.test", "/xxy", "200 good")
-	g.wants("slow.test", "/other", "200 good")
-	g.wants("good.test", "/", "200 good")
+	g.expectGet("slow.test", "/xxy", "200 good")
+	g.expectGet("slow.test", "/other", "200 good")
+	g.expectGet("good.test", "/", "200 good")
 	g.awaitWorkerError("host/slow.test: regex")
 }
 
 // Each of these patterns stays below the match limit, but together they would block the worker for seconds. A time limit must stop them.
 func TestManySlowRegexes(t *testing.T) {
-	g := start(t, "")
-	goodSite(g)
-	paths := []any{free("/", "good"), annotated("use-regex", "true")}
+	g := startGateway(t, "")
+	serveGoodSite(g)
+	paths := []any{implementationSpecific("/", "good"), annotated("use-regex", "true")}
 	var snippet strings.Builder
 	for i := range 128 {
 		pattern := fmt.Sprintf("/[a-z]*?[a-z]*[0-9]%d", i)
-		paths = append(paths, free(pattern, "good"))
+		paths = append(paths, implementationSpecific(pattern, "good"))
 		fmt.Fprintf(&snippet, "if ($uri ~ \"^%s\") { return 410; }\n", pattern)
 	}
 	g.Write("slow.yaml", ingress("paths", "paths.test", paths...)+
@@ -59,10 +59,10 @@ func TestManySlowRegexes(t *testing.T) {
 	g.Settle(g.t)
 	long := "/" + strings.Repeat("a", 4000) + "-0123456789" // without the digits, PCRE2 would reject the path at once
 	for host, want := range map[string]string{"paths.test": "503", "snippet.test": "500"} {
-		g.wants(host, long, want)
-		g.wants(host, "/short", "200 good")
+		g.expectGet(host, long, want)
+		g.expectGet(host, "/short", "200 good")
 	}
-	g.wants("good.test", long, "200 good")
+	g.expectGet("good.test", long, "200 good")
 	g.awaitWorkerError("host/paths.test: regex: the regular expressions took more than")
 }
 
@@ -71,27 +71,27 @@ func TestManySlowRegexes(t *testing.T) {
 // still work on long paths.
 func TestOneSlowMatch(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	goodSite(g)
-	regex, scans := annotated("use-regex", "true"), strings.Repeat("(?=[a-z]*-)", 8)
+	g := startGateway(t, "")
+	serveGoodSite(g)
+	regex, lookaheads := annotated("use-regex", "true"), strings.Repeat("(?=[a-z]*-)", 8)
 	snippet := func(name, text string) string {
 		return ingress(name, name+".test", prefix("/", "good"), annotated("configuration-snippet", text))
 	}
-	g.Write("slow.yaml", ingress("scan", "scan.test", free("/a*?"+scans+"[0-9]", "good"), free("/", "good"), regex)+
-		ingress("refer", "refer.test", free("/(a)a*?"+scans+`\g1[0-9]`, "good"), free("/", "good"), regex)+
-		ingress("repeat", "repeat.test", free("/((?!admin).)*$", "good"), regex)+
-		snippet("search", `if ($uri ~ "`+scans+`[a-z]x?[0-9]") { return 403; }`)+
+	g.Write("slow.yaml", ingress("scan", "scan.test", implementationSpecific("/a*?"+lookaheads+"[0-9]", "good"), implementationSpecific("/", "good"), regex)+
+		ingress("refer", "refer.test", implementationSpecific("/(a)a*?"+lookaheads+`\g1[0-9]`, "good"), implementationSpecific("/", "good"), regex)+
+		ingress("repeat", "repeat.test", implementationSpecific("/((?!admin).)*$", "good"), regex)+
+		snippet("search", `if ($uri ~ "`+lookaheads+`[a-z]x?[0-9]") { return 403; }`)+
 		snippet("groups", `set $got ""; if ($uri ~ "(x)?-(?<digit>[0-9])(b)$") { set $got "$1.$digit.$3"; } if ($got = ".0.b") { return 410; }`))
 	g.Settle(g.t)
 	long := "/" + strings.Repeat("a", 8000) + "-0b"
 	for host, want := range map[string]string{"scan.test": "503", "refer.test": "503", "search.test": "500"} {
-		g.wants(host, long, want)
-		g.wants(host, "/aaa-0b", "200 good")
+		g.expectGet(host, long, want)
+		g.expectGet(host, "/aaa-0b", "200 good")
 	}
-	g.wants("repeat.test", long[:2000], "200 good")
-	g.wants("groups.test", long, "410")
-	g.wants("groups.test", "/a-0b", "410")
-	g.wants("groups.test", "/ax-0b", "200 good")
+	g.expectGet("repeat.test", long[:2000], "200 good")
+	g.expectGet("groups.test", long, "410")
+	g.expectGet("groups.test", "/a-0b", "410")
+	g.expectGet("groups.test", "/ax-0b", "200 good")
 }
 
 func (g *gateway) awaitWorkerError(text string) {

@@ -13,27 +13,27 @@ import (
 )
 
 // scrapeTimeout is the default scrape timeout of Prometheus.
-const scrapeBound = 10 * time.Second
+const scrapeTimeout = 10 * time.Second
 
 // metricValues holds the samples of one scrape. The keys include the labels, as in `requests_total{status="200"}`.
-type series map[string]float64
+type metricValues map[string]float64
 
 // scrape reads /metrics as Prometheus does.
-func (g *gateway) scrape() (series, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), scrapeBound)
+func (g *gateway) scrape() (metricValues, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
 	res := g.Scrape(ctx)
 	err := res.Expect(http.StatusOK)
 	if err != nil {
 		return nil, err
 	}
-	all := series{}
+	all := metricValues{}
 	for line := range strings.SplitSeq(res.Body, "\n") {
-		at := strings.LastIndexByte(line, ' ')
-		if strings.HasPrefix(line, "#") || at < 0 {
+		lastSpace := strings.LastIndexByte(line, ' ')
+		if strings.HasPrefix(line, "#") || lastSpace < 0 {
 			continue
 		}
-		if all[line[:at]], err = strconv.ParseFloat(line[at+1:], 64); err != nil {
+		if all[line[:lastSpace]], err = strconv.ParseFloat(line[lastSpace+1:], 64); err != nil {
 			return nil, fmt.Errorf("%q: %w", line, err)
 		}
 	}
@@ -41,15 +41,15 @@ func (g *gateway) scrape() (series, error) {
 }
 
 // sum adds up the samples of a metric that have all the given labels, such as `status="200"`.
-func (s series) sum(family string, parts ...string) float64 {
+func (s metricValues) sum(family string, labels ...string) float64 {
 	total := 0.0
 next:
 	for name, value := range s {
 		if name != family && !strings.HasPrefix(name, family+"{") {
 			continue
 		}
-		for _, part := range parts {
-			if !strings.Contains(name, part) {
+		for _, label := range labels {
+			if !strings.Contains(name, label) {
 				continue next
 			}
 		}
@@ -59,30 +59,30 @@ next:
 }
 
 // decreasedCounters describes each headgate counter that has decreased or disappeared since an earlier scrape.
-func (s series) back(before series) []string {
+func (s metricValues) decreasedCounters(before metricValues) []string {
 	var list []string
-	for name, had := range before {
+	for name, previous := range before {
 		family, _, _ := strings.Cut(name, "{")
-		counts := strings.HasSuffix(family, "_total") || strings.HasSuffix(family, "_count") || strings.HasSuffix(family, "_bucket")
-		if have, ok := s[name]; counts && strings.HasPrefix(name, "headgate_") && (!ok || have < had) {
-			list = append(list, fmt.Sprintf("%s was %v and is %v", name, had, have))
+		isCounter := strings.HasSuffix(family, "_total") || strings.HasSuffix(family, "_count") || strings.HasSuffix(family, "_bucket")
+		if current, ok := s[name]; isCounter && strings.HasPrefix(name, "headgate_") && (!ok || current < previous) {
+			list = append(list, fmt.Sprintf("%s was %v and is %v", name, previous, current))
 		}
 	}
 	return list
 }
 
 // countGoroutines returns the number of goroutines in the daemon.
-func (g *gateway) goroutines() int {
+func (g *gateway) countGoroutines() int {
 	g.t.Helper()
 	var n int
-	if _, err := fmt.Sscanf(g.profile("goroutine"), "goroutine profile: total %d\n", &n); err != nil {
+	if _, err := fmt.Sscanf(g.pprofText("goroutine"), "goroutine profile: total %d\n", &n); err != nil {
 		g.t.Fatal(err)
 	}
 	return n
 }
 
 // pprofText returns a pprof profile of the daemon, such as "allocs", in text form.
-func (g *gateway) profile(name string) string {
+func (g *gateway) pprofText(name string) string {
 	g.t.Helper()
 	client := httpclient.Unix(filepath.Join(g.Dir, "run", "admin", "admin.sock"))
 	return client.Get(g.t.Context(), "http://admin/debug/pprof/"+name+"?debug=1").Must(g.t).Body

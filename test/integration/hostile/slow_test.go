@@ -19,10 +19,10 @@ import (
 // only checks the timeouts in nginx.conf.
 func TestSlowClients(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	site(t, g)
-	defer g.stillWell(t, "one.test", "200 one")
-	const each = 200
+	g := startGateway(t, "")
+	serveTestSite(t, g)
+	defer g.assertStillHealthy(t, "one.test", "200 one")
+	const clientsPerKind = 200
 	var conns []net.Conn
 	defer func() {
 		for _, c := range conns {
@@ -37,7 +37,7 @@ func TestSlowClients(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range each {
+	for range clientsPerKind {
 		open(g.HTTP, "GET / HTTP/1.1\r\nHost: one.test\r\nX:")
 		open(g.HTTP, "POST / HTTP/1.1\r\nHost: one.test\r\nContent-Length: 1000\r\n\r\nx")
 		open(g.HTTP, "POST / HTTP/1.1\r\nHost: nobody.test\r\nContent-Length: 1000\r\n\r\nx")
@@ -45,17 +45,17 @@ func TestSlowClients(t *testing.T) {
 		open(g.HTTP, "")
 	}
 	for range 50 {
-		g.wants("one.test", "/", "200 one")
+		g.expectGet("one.test", "/", "200 one")
 	}
 	for _, c := range conns {
 		_, _ = io.WriteString(c, "y")
 	}
-	g.wants("two.test", "/only", "200 two")
-	timeouts(t, g)
+	g.expectGet("two.test", "/only", "200 two")
+	checkClientTimeouts(t, g)
 }
 
 // checkClientTimeouts checks that nginx.conf sets each client timeout to between 1 and 75 seconds.
-func timeouts(t *testing.T, g *gateway) {
+func checkClientTimeouts(t *testing.T, g *gateway) {
 	t.Helper()
 	conf := g.NginxConf()
 	for _, directive := range []string{"client_header_timeout", "client_body_timeout", "keepalive_timeout"} {
@@ -73,9 +73,9 @@ func timeouts(t *testing.T, g *gateway) {
 // An Upgrade request opens a tunnel only if it is valid and is routed to a backend.
 func TestWebSockets(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	site(t, g)
-	defer g.stillWell(t, "one.test", "200 one")
+	g := startGateway(t, "")
+	serveTestSite(t, g)
+	defer g.assertStillHealthy(t, "one.test", "200 one")
 	const key = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n"
 	for _, c := range []struct {
 		name, raw string
@@ -84,7 +84,7 @@ func TestWebSockets(t *testing.T) {
 	}{
 		{name: "plain", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" + key + "\r\n", tunnel: true},
 		{name: "SPDY, as kubectl exec", raw: "POST /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\nContent-Length: 0\r\n\r\n", tunnel: true},
-		{name: "a request right behind", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" + key + "\r\n" + get("/admin", "Host: one.test"), tunnel: true},
+		{name: "a request right behind", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" + key + "\r\n" + rawGet("/admin", "Host: one.test"), tunnel: true},
 		{name: "in other letters", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nconnection: keep-alive, UPGRADE\r\nupgrade: WebSocket\r\n" + key + "\r\n", tunnel: true},
 		{name: "for nobody", raw: "GET /ws HTTP/1.1\r\nHost: nobody.test\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n" + key + "\r\n", want: "404"},
 		{name: "for a path of nobody", raw: "GET /ws HTTP/1.1\r\nHost: two.test\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n" + key + "\r\n", want: "404"},
@@ -100,16 +100,16 @@ func TestWebSockets(t *testing.T) {
 				t.Fatal(err)
 			}
 			r := bufio.NewReader(conn)
-			a, err := readAnswer(r, "GET")
+			response, err := readResponse(r, "GET")
 			product.Must(t, err)
 			if !c.tunnel {
-				if a.String() != c.want {
-					t.Errorf("got %s, want %s", a, c.want)
+				if response.String() != c.want {
+					t.Errorf("got %s, want %s", response, c.want)
 				}
 				return
 			}
-			if a.status != 101 {
-				t.Fatalf("got %s, want 101", a)
+			if response.status != 101 {
+				t.Fatalf("got %s, want 101", response)
 			}
 			// Bytes that directly follow the request belong to the tunnel, even if they look like another request. The backend echoes each line
 			// with the prefix "one:".
@@ -123,7 +123,7 @@ func TestWebSockets(t *testing.T) {
 					t.Fatalf("through the tunnel came %q, %v, want %q", got, err, want)
 				}
 			}
-			if list := g.reached(false); fmt.Sprint(list) != "[one /ws]" {
+			if list := g.backendRequests(false); fmt.Sprint(list) != "[one /ws]" {
 				t.Errorf("the backends saw %q", list)
 			}
 		})

@@ -12,7 +12,7 @@ import (
 )
 
 // workerPIDs returns the PIDs of all nginx workers, including old workers that are shutting down.
-func (g *gateway) children() []int {
+func (g *gateway) workerPIDs() []int {
 	g.t.Helper()
 	return product.Children(g.t, g.Status(g.t).Proxy.MasterPID)
 }
@@ -36,23 +36,23 @@ func (g *gateway) suspend(pid int) (resume func()) {
 // counter may ever decrease.
 func TestStoppedWorkers(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	site(t, g)
+	g := startGateway(t, "")
+	serveTestSite(t, g)
 	var workers []int
 	product.Until(g.t, "two workers run", func() bool {
-		workers = g.children()
+		workers = g.workerPIDs()
 		return len(workers) == 2
 	})
-	made := 0
-	ask := func() {
+	requestsSent := 0
+	sendRequests := func() {
 		t.Helper()
 		for range 25 {
-			g.wants("two.test", "/only", "200 two")
-			made++
+			g.expectGet("two.test", "/only", "200 two")
+			requestsSent++
 		}
 	}
-	last := series{}
-	scrape := func() series {
+	last := metricValues{}
+	scrape := func() metricValues {
 		t.Helper()
 		now, err := g.scrape()
 		if err != nil {
@@ -60,26 +60,26 @@ func TestStoppedWorkers(t *testing.T) {
 		}
 		// While the proxy is unreachable, its counters are missing. So compare only scrapes in which it is up.
 		if now["headgate_proxy_up"] == 1 {
-			if back := now.back(last); len(back) > 0 {
-				t.Errorf("counters go backwards: %q", back)
+			if decreased := now.decreasedCounters(last); len(decreased) > 0 {
+				t.Errorf("counters go backwards: %q", decreased)
 			}
 			last = now
 		}
 		return now
 	}
-	counted := func(s series) float64 {
+	counted := func(s metricValues) float64 {
 		return s.sum("headgate_proxy_requests_total", `host="two.test"`, `status="200"`)
 	}
-	ask()
+	sendRequests()
 	scrape()
 
 	t.Run("one", func(t *testing.T) {
 		g.t = t
 		resume := g.suspend(workers[0])
-		ask() // the frozen worker may still hold counts that it has not published
+		sendRequests() // the frozen worker may still hold counts that it has not published
 		for range 5 {
-			if now := scrape(); now["headgate_proxy_up"] != 1 || counted(now) > float64(made) {
-				t.Errorf("up %v, %v requests are counted of %d", now["headgate_proxy_up"], counted(now), made)
+			if now := scrape(); now["headgate_proxy_up"] != 1 || counted(now) > float64(requestsSent) {
+				t.Errorf("up %v, %v requests are counted of %d", now["headgate_proxy_up"], counted(now), requestsSent)
 			}
 		}
 		g.Write("pushed.yaml", ingress("pushed", "pushed.test", prefix("/", "one")))
@@ -87,33 +87,33 @@ func TestStoppedWorkers(t *testing.T) {
 		product.Until(g.t, "the push is served", func() bool { return g.get("pushed.test", "/") == "200 one" })
 		g.Write("loaded.yaml", ingress("loaded", "loaded.test", prefix("/", "one"), annotated("proxy-buffer-size", "45k")))
 		product.Until(g.t, "the reload is served", func() bool { return g.get("loaded.test", "/") == "200 one" })
-		ask()
+		sendRequests()
 		scrape()
 		if s := g.Status(g.t); !s.Proxy.Reachable || s.Error != "" || s.Proxy.Restarts != 0 {
 			t.Errorf("the status while one worker is stopped: %+v", s)
 		}
-		product.Until(g.t, "the old worker that runs ends", func() bool { return !slices.Contains(g.children(), workers[1]) })
-		if now := g.children(); !slices.Contains(now, workers[0]) || slices.Contains(now, workers[1]) {
+		product.Until(g.t, "the old worker that runs ends", func() bool { return !slices.Contains(g.workerPIDs(), workers[1]) })
+		if now := g.workerPIDs(); !slices.Contains(now, workers[0]) || slices.Contains(now, workers[1]) {
 			t.Errorf("workers %v: want the stopped one of %v there, and the other one gone", now, workers)
 		}
 		resume()
-		product.Until(g.t, "the worker of before ends", func() bool { return !slices.Contains(g.children(), workers[0]) })
+		product.Until(g.t, "the worker of before ends", func() bool { return !slices.Contains(g.workerPIDs(), workers[0]) })
 	})
 	g.t = t
-	product.Until(g.t, "each request is counted once", func() bool { return counted(scrape()) == float64(made) })
+	product.Until(g.t, "each request is counted once", func() bool { return counted(scrape()) == float64(requestsSent) })
 
 	t.Run("all", func(t *testing.T) {
 		g.t = t
 		var resume []func()
-		for _, pid := range g.children() {
+		for _, pid := range g.workerPIDs() {
 			resume = append(resume, g.suspend(pid))
 		}
 		waiting := make(chan string, 1)
 		go func() { waiting <- g.get("two.test", "/only") }() // waits in the listen backlog
 		// scrape fails the test if it takes longer than the default timeout of Prometheus.
 		now := scrape()
-		if up, told := now["headgate_proxy_up"]; !told || up != 0 {
-			t.Errorf("headgate_proxy_up is %v (%v) while no worker runs", up, told)
+		if up, found := now["headgate_proxy_up"]; !found || up != 0 {
+			t.Errorf("headgate_proxy_up is %v (%v) while no worker runs", up, found)
 		}
 		product.Until(g.t, "the status reports the proxy as unreachable", func() bool { return !g.Status(g.t).Proxy.Reachable })
 		for _, f := range resume {
@@ -122,12 +122,12 @@ func TestStoppedWorkers(t *testing.T) {
 		if got := <-waiting; got != "200 two" {
 			t.Errorf("the request that waited got %s", got)
 		}
-		made++
+		requestsSent++
 		product.Until(g.t, "the proxy answers again", func() bool { return g.Status(g.t).Proxy.Reachable && scrape()["headgate_proxy_up"] == 1 })
 	})
 	g.t = t
-	ask()
-	product.Until(g.t, "each request is counted once", func() bool { return counted(scrape()) == float64(made) })
+	sendRequests()
+	product.Until(g.t, "each request is counted once", func() bool { return counted(scrape()) == float64(requestsSent) })
 	g.Settle(g.t)
-	g.stillWell(t, "one.test", "200 one")
+	g.assertStillHealthy(t, "one.test", "200 one")
 }

@@ -15,12 +15,12 @@ import (
 )
 
 // echoWebSocket is an open WebSocket to the backend "one", which echoes each line with the prefix "one:".
-type tunnelled struct {
+type echoWebSocket struct {
 	net.Conn
 	r *bufio.Reader
 }
 
-func (g *gateway) tunnel(host string) *tunnelled {
+func (g *gateway) openWebSocket(host string) *echoWebSocket {
 	g.t.Helper()
 	conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)
 	product.Must(g.t, err)
@@ -29,14 +29,14 @@ func (g *gateway) tunnel(host string) *tunnelled {
 	_, err = fmt.Fprintf(conn, "GET /ws HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n", host)
 	product.Must(g.t, err)
 	r := bufio.NewReader(conn)
-	if a, err := readAnswer(r, "GET"); err != nil || a.status != 101 {
+	if a, err := readResponse(r, "GET"); err != nil || a.status != 101 {
 		g.t.Fatalf("to open a WebSocket: %s %v", a, err)
 	}
-	return &tunnelled{conn, r}
+	return &echoWebSocket{conn, r}
 }
 
 // expectEcho sends a line and checks its echo.
-func (w *tunnelled) says(line string) error {
+func (w *echoWebSocket) expectEcho(line string) error {
 	if _, err := io.WriteString(w, line+"\n"); err != nil {
 		return err
 	}
@@ -50,58 +50,58 @@ func (w *tunnelled) says(line string) error {
 // Each new proxy-buffer-size needs a new "profile" (a set of proxy settings in nginx.conf), and so an nginx reload. This test adds
 // profiles faster than nginx can reload. Simultaneous changes must share one reload, no request may fail, and a WebSocket must survive
 // all reloads. Once it is closed, the old workers must exit and leave nothing in nginx's shared memory.
-func TestStormOfProfiles(t *testing.T) {
+func TestReloadStorm(t *testing.T) {
 	t.Parallel()
-	g := start(t, "")
-	site(t, g)
-	const many = 24
-	stormy := func(n, kib int) string {
+	g := startGateway(t, "")
+	serveTestSite(t, g)
+	const changeCount = 24
+	ingressWithBufferSize := func(n, kib int) string {
 		return ingress(fmt.Sprintf("storm-%d", n), fmt.Sprintf("storm-%d.test", n), prefix("/", "one"),
 			annotated("proxy-buffer-size", fmt.Sprintf("%dk", kib)))
 	}
 	reloads := func() int { return int(g.Status(g.t).Reloads["new-profile"]) }
-	socket := g.tunnel("one.test")
-	l := g.load("one.test")
-	l.await(20)
+	socket := g.openWebSocket("one.test")
+	clients := g.startLoad("one.test")
+	clients.awaitResponses(20)
 
 	before := reloads()
 	var burst strings.Builder
-	for n := range many {
-		burst.WriteString(stormy(n, 33+n))
+	for n := range changeCount {
+		burst.WriteString(ingressWithBufferSize(n, 33+n))
 	}
 	g.Write("burst.yaml", burst.String())
 	g.Settle(g.t)
 	if n := reloads() - before; n != 1 {
-		t.Errorf("%d new profiles at once: %d reloads", many, n)
+		t.Errorf("%d new profiles at once: %d reloads", changeCount, n)
 	}
-	for _, n := range []int{0, many - 1} {
-		g.wants(fmt.Sprintf("storm-%d.test", n), "/", "200 one")
+	for _, n := range []int{0, changeCount - 1} {
+		g.expectGet(fmt.Sprintf("storm-%d.test", n), "/", "200 one")
 	}
 
 	// runStorm changes the buffer size of one Ingress repeatedly, and returns the number of reloads.
-	storm := func(from int) int {
+	runStorm := func(firstKiB int) int {
 		before, last := reloads(), 0
-		for n := range many {
-			last = from + n
-			g.Write("storm.yaml", stormy(many, last))
-			l.await(16)
-			if err := socket.says(fmt.Sprintf("change %d", n)); err != nil {
+		for n := range changeCount {
+			last = firstKiB + n
+			g.Write("storm.yaml", ingressWithBufferSize(changeCount, last))
+			clients.awaitResponses(16)
+			if err := socket.expectEcho(fmt.Sprintf("change %d", n)); err != nil {
 				t.Fatalf("the WebSocket: %v", err)
 			}
 		}
 		g.Settle(g.t)
-		g.wants(fmt.Sprintf("storm-%d.test", many), "/", "200 one")
+		g.expectGet(fmt.Sprintf("storm-%d.test", changeCount), "/", "200 one")
 		conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
 		if want := fmt.Sprintf("proxy_buffer_size %dk;", last); err != nil || !strings.Contains(string(conf), want) {
 			t.Errorf("nginx.conf has no %q: %v", want, err)
 		}
 		n := reloads() - before
-		if n < 1 || n > many+1 {
-			t.Errorf("%d changes: %d reloads", many, n)
+		if n < 1 || n > changeCount+1 {
+			t.Errorf("%d changes: %d reloads", changeCount, n)
 		}
 		return n
 	}
-	free := func() map[string]float64 {
+	freeBytesByDict := func() map[string]float64 {
 		s, err := g.scrape()
 		product.Must(t, err)
 		all := map[string]float64{}
@@ -110,30 +110,30 @@ func TestStormOfProfiles(t *testing.T) {
 		}
 		return all
 	}
-	first := storm(100)
-	room := free()
-	t.Logf("%d changes: %d reloads, then %d", many, first, storm(200))
-	l.await(40)
-	l.stop()
-	if err := socket.says("after it all"); err != nil {
+	first := runStorm(100)
+	freeAfterFirstStorm := freeBytesByDict()
+	t.Logf("%d changes: %d reloads, then %d", changeCount, first, runStorm(200))
+	clients.awaitResponses(40)
+	clients.stop()
+	if err := socket.expectEcho("after it all"); err != nil {
 		t.Errorf("the WebSocket: %v", err)
 	}
 	_ = socket.Close()
 
-	product.Until(g.t, "two workers are left", func() bool { return len(g.children()) == 2 })
+	product.Until(g.t, "two workers are left", func() bool { return len(g.workerPIDs()) == 2 })
 	product.Until(g.t, "the metrics tell of two workers", func() bool {
 		s, err := g.scrape()
 		return err == nil && s["headgate_proxy_workers"] == 2 && s["headgate_proxy_websockets"] == 0
 	})
 	product.Eventually(g.t, func() error {
-		for dict, now := range free() {
+		for dict, now := range freeBytesByDict() {
 			// Allow one page of difference. A shared dict reports only free pages, and the first entry of a new size takes a whole page.
-			if now < room[dict]-float64(os.Getpagesize()) {
-				return fmt.Errorf("the dict %s has %.0f free bytes, and had %.0f before the second storm", dict, now, room[dict])
+			if now < freeAfterFirstStorm[dict]-float64(os.Getpagesize()) {
+				return fmt.Errorf("the dict %s has %.0f free bytes, and had %.0f before the second storm", dict, now, freeAfterFirstStorm[dict])
 			}
 		}
 		return nil
 	})
 	product.Until(g.t, "the status tells of two workers", func() bool { return len(g.Status(g.t).Proxy.Workers) == 2 })
-	g.stillWell(t, "one.test", "200 one")
+	g.assertStillHealthy(t, "one.test", "200 one")
 }

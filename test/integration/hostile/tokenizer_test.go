@@ -17,23 +17,23 @@ type directive struct {
 }
 
 // confParser parses nginx.conf like nginx's ngx_conf_read_token, but more strictly: it rejects syntax that headgate never generates.
-type tokens struct {
-	text string
-	at   int
-	line int
+type confParser struct {
+	text   string
+	offset int
+	line   int
 }
 
 func parseConf(text string) ([]directive, error) {
-	t := &tokens{text: text, line: 1}
-	list, err := t.block(false)
+	p := &confParser{text: text, line: 1}
+	list, err := p.readBlock(false)
 	if err != nil {
-		return nil, fmt.Errorf("line %d: %w", t.line, err)
+		return nil, fmt.Errorf("line %d: %w", p.line, err)
 	}
 	return list, nil
 }
 
 // readBlock reads directives up to the closing brace if nested is true, and otherwise up to the end of the file.
-func (t *tokens) block(inner bool) ([]directive, error) {
+func (t *confParser) readBlock(nested bool) ([]directive, error) {
 	var list []directive
 	for {
 		word, quoted, err := t.nextToken()
@@ -42,19 +42,19 @@ func (t *tokens) block(inner bool) ([]directive, error) {
 		}
 		switch {
 		case word == "" && !quoted:
-			if inner {
+			if nested {
 				return nil, fmt.Errorf("the file ends within a block")
 			}
 			return list, nil
 		case word == "}" && !quoted:
-			if !inner {
+			if !nested {
 				return nil, fmt.Errorf("a brace closes nothing")
 			}
 			return list, nil
 		case quoted || word == ";" || word == "{":
 			return nil, fmt.Errorf("%q where a directive begins", word)
 		}
-		d, err := t.directive(word)
+		d, err := t.readDirective(word)
 		if err != nil {
 			return nil, err
 		}
@@ -62,7 +62,7 @@ func (t *tokens) block(inner bool) ([]directive, error) {
 	}
 }
 
-func (t *tokens) directive(name string) (directive, error) {
+func (t *confParser) readDirective(name string) (directive, error) {
 	d := directive{name: name, line: t.line}
 	for {
 		word, quoted, err := t.nextToken()
@@ -76,14 +76,14 @@ func (t *tokens) directive(name string) (directive, error) {
 		case word == ";":
 			return d, nil
 		case word == "{" && strings.HasSuffix(name, "_by_lua_block"):
-			code, err := t.lua()
+			code, err := t.readLuaBlock()
 			d.args = append(d.args, code)
 			return d, err
 		case word == "{" && (name == "map" || name == "geo"):
-			d.block, err = t.pairs()
+			d.block, err = t.readMapEntries()
 			return d, err
 		case word == "{":
-			d.block, err = t.block(true)
+			d.block, err = t.readBlock(true)
 			return d, err
 		default:
 			d.args = append(d.args, word)
@@ -92,7 +92,7 @@ func (t *tokens) directive(name string) (directive, error) {
 }
 
 // readMapEntries reads the body of a map or geo block. Unlike directive names, its keys may be quoted.
-func (t *tokens) pairs() ([]directive, error) {
+func (t *confParser) readMapEntries() ([]directive, error) {
 	var list []directive
 	for {
 		word, quoted, err := t.nextToken()
@@ -102,7 +102,7 @@ func (t *tokens) pairs() ([]directive, error) {
 		if word == "}" && !quoted {
 			return list, nil
 		}
-		d, err := t.directive(word)
+		d, err := t.readDirective(word)
 		if err != nil {
 			return nil, err
 		}
@@ -111,36 +111,36 @@ func (t *tokens) pairs() ([]directive, error) {
 }
 
 // nextToken returns a word, a quoted string, or one of ";", "{" and "}". At the end of the file, it returns an unquoted "".
-func (t *tokens) nextToken() (word string, quoted bool, err error) {
-	for t.at < len(t.text) {
-		c := t.text[t.at]
+func (t *confParser) nextToken() (word string, quoted bool, err error) {
+	for t.offset < len(t.text) {
+		c := t.text[t.offset]
 		switch c {
 		case '\n':
 			t.line++
-			t.at++
+			t.offset++
 		case ' ', '\t', '\r':
-			t.at++
+			t.offset++
 		case '#':
-			if end := strings.IndexByte(t.text[t.at:], '\n'); end >= 0 {
-				t.at += end
+			if end := strings.IndexByte(t.text[t.offset:], '\n'); end >= 0 {
+				t.offset += end
 			} else {
-				t.at = len(t.text)
+				t.offset = len(t.text)
 			}
 		case ';', '{', '}':
-			t.at++
+			t.offset++
 			return string(c), false, nil
 		case '"', '\'':
-			return t.quoted(c)
+			return t.readQuoted(c)
 		default:
-			return t.bare()
+			return t.readUnquoted()
 		}
 	}
 	return "", false, nil
 }
 
-func (t *tokens) quoted(mark byte) (string, bool, error) {
+func (t *confParser) readQuoted(quoteChar byte) (string, bool, error) {
 	var b strings.Builder
-	for i := t.at + 1; i < len(t.text); i++ {
+	for i := t.offset + 1; i < len(t.text); i++ {
 		switch c := t.text[i]; c {
 		case '\n':
 			return "", false, fmt.Errorf("a line ends within quotes")
@@ -152,10 +152,10 @@ func (t *tokens) quoted(mark byte) (string, bool, error) {
 			if i < len(t.text) {
 				b.WriteByte(t.text[i])
 			}
-		case mark:
-			t.at = i + 1
-			if t.at < len(t.text) && !strings.ContainsRune(" \t\r\n;{)", rune(t.text[t.at])) {
-				return "", false, fmt.Errorf("%q right behind a quoted string", t.text[t.at])
+		case quoteChar:
+			t.offset = i + 1
+			if t.offset < len(t.text) && !strings.ContainsRune(" \t\r\n;{)", rune(t.text[t.offset])) {
+				return "", false, fmt.Errorf("%q right behind a quoted string", t.text[t.offset])
 			}
 			return b.String(), true, nil
 		default:
@@ -165,47 +165,47 @@ func (t *tokens) quoted(mark byte) (string, bool, error) {
 	return "", false, fmt.Errorf("a quoted string has no end")
 }
 
-func (t *tokens) bare() (string, bool, error) {
-	start := t.at
-	for t.at < len(t.text) {
-		switch c := t.text[t.at]; c {
+func (t *confParser) readUnquoted() (string, bool, error) {
+	start := t.offset
+	for t.offset < len(t.text) {
+		switch c := t.text[t.offset]; c {
 		case ' ', '\t', '\r', '\n', ';', '{', '}':
-			if c == '{' && t.text[t.at-1] == '$' {
+			if c == '{' && t.text[t.offset-1] == '$' {
 				return "", false, fmt.Errorf("a variable in braces")
 			}
-			return t.text[start:t.at], false, nil
+			return t.text[start:t.offset], false, nil
 		case '"', '\'', '\\':
 			return "", false, fmt.Errorf("%q within a bare word", c)
 		}
-		t.at++
+		t.offset++
 	}
 	return t.text[start:], false, nil
 }
 
 // readLuaBlock reads Lua code from after its opening brace to its closing brace. It rejects comments, escapes, and strings that are
 // not double-quoted, because they could hide a brace.
-func (t *tokens) lua() (string, error) {
-	start, depth := t.at, 1
-	for ; t.at < len(t.text); t.at++ {
-		switch c := t.text[t.at]; c {
+func (t *confParser) readLuaBlock() (string, error) {
+	start, depth := t.offset, 1
+	for ; t.offset < len(t.text); t.offset++ {
+		switch c := t.text[t.offset]; c {
 		case '\n':
 			t.line++
 		case '"':
-			end := strings.IndexAny(t.text[t.at+1:], "\"\n\\")
-			if end < 0 || t.text[t.at+1+end] != '"' {
+			end := strings.IndexAny(t.text[t.offset+1:], "\"\n\\")
+			if end < 0 || t.text[t.offset+1+end] != '"' {
 				return "", fmt.Errorf("a string of Lua that is not plain")
 			}
-			t.at += 1 + end
+			t.offset += 1 + end
 		case '-', '[', '\'':
-			if strings.HasPrefix(t.text[t.at:], "--") || strings.HasPrefix(t.text[t.at:], "[[") || strings.HasPrefix(t.text[t.at:], "[=") || c == '\'' {
+			if strings.HasPrefix(t.text[t.offset:], "--") || strings.HasPrefix(t.text[t.offset:], "[[") || strings.HasPrefix(t.text[t.offset:], "[=") || c == '\'' {
 				return "", fmt.Errorf("code of Lua that is more than a call")
 			}
 		case '{':
 			depth++
 		case '}':
 			if depth--; depth == 0 {
-				t.at++
-				return strings.TrimSpace(t.text[start : t.at-1]), nil
+				t.offset++
+				return strings.TrimSpace(t.text[start : t.offset-1]), nil
 			}
 		}
 	}
@@ -214,18 +214,18 @@ func (t *tokens) lua() (string, error) {
 
 // allowedDirectives lists the directives that headgate generates, by enclosing block. Before you add one, check that users cannot
 // inject anything through its arguments.
-func directiveNames() map[string][]string {
-	profile := []string{"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header", "fastcgi_param", "fastcgi_index"}
+func allowedDirectives() map[string][]string {
+	location := []string{"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header", "fastcgi_param", "fastcgi_index"}
 	// only constants and a path from the host's configuration
-	profile = append(profile, "modsecurity", "modsecurity_rules", "error_log")
+	location = append(location, "modsecurity", "modsecurity_rules", "error_log")
 	// Settings from snippet annotations. Their arguments are numbers, flags and variables.
-	profile = append(profile, "set", "sub_filter", "sub_filter_types", "sub_filter_once", "sub_filter_last_modified", "client_body_timeout", "send_timeout",
+	location = append(location, "set", "sub_filter", "sub_filter_types", "sub_filter_once", "sub_filter_last_modified", "client_body_timeout", "send_timeout",
 		"gzip", "gzip_vary", "gzip_comp_level", "gzip_min_length", "gzip_types", "gzip_proxied", "brotli")
 	// Lua filters and error pages. The only variable arguments are status codes.
-	profile = append(profile, "rewrite_by_lua_block", "header_filter_by_lua_block", "body_filter_by_lua_block", "log_by_lua_block", "lua_check_client_abort", "lua_transform_underscores_in_response_headers",
+	location = append(location, "rewrite_by_lua_block", "header_filter_by_lua_block", "body_filter_by_lua_block", "log_by_lua_block", "lua_check_client_abort", "lua_transform_underscores_in_response_headers",
 		"error_page", "recursive_error_pages", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
 	// The response cache: constants and variables.
-	profile = append(profile, "proxy_cache", "proxy_cache_key", "proxy_ignore_headers", "proxy_cache_revalidate", "proxy_cache_background_update", "proxy_cache_lock",
+	location = append(location, "proxy_cache", "proxy_cache_key", "proxy_ignore_headers", "proxy_cache_revalidate", "proxy_cache_background_update", "proxy_cache_lock",
 		"proxy_cache_lock_timeout", "proxy_cache_max_range_offset", "sendfile", "open_file_cache", "uninitialized_variable_warn")
 	for _, module := range []string{"proxy", "grpc", "fastcgi"} {
 		for _, word := range []string{
@@ -233,7 +233,7 @@ func directiveNames() map[string][]string {
 			"connect_timeout", "send_timeout", "read_timeout", "ssl_protocols", "ssl_ciphers", "ssl_name", "ssl_server_name", "ssl_verify",
 			"ignore_client_abort", "ssl_conf_command", "ssl_verify_depth", "ssl_trusted_certificate", "ssl_certificate", "ssl_certificate_key",
 		} {
-			profile = append(profile, module+"_"+word)
+			location = append(location, module+"_"+word)
 		}
 	}
 	return map[string][]string{
@@ -254,15 +254,15 @@ func directiveNames() map[string][]string {
 			"server_rewrite_by_lua_block", "log_by_lua_block", "header_filter_by_lua_block", "location", "access_log", "client_max_body_size", "client_body_buffer_size", "client_body_in_single_buffer", "keepalive_timeout",
 			"default_type", "error_page", "large_client_header_buffers", "proxy_request_buffering", "proxy_buffering", "proxy_buffer_size", "proxy_buffers", "proxy_next_upstream",
 			"set_real_ip_from", "real_ip_header", "error_log"},
-		"location": append(profile, "grpc_ignore_headers", "fastcgi_ignore_headers", "content_by_lua_block", "add_header", "return", "if", "internal", "default_type", "access_log"),
+		"location": append(location, "grpc_ignore_headers", "fastcgi_ignore_headers", "content_by_lua_block", "add_header", "return", "if", "internal", "default_type", "access_log"),
 		"if":       {"return"},
 	}
 }
 
 // findInjections describes each directive that is not allowed in its block, and each argument that contains mark.
-func unexpected(list []directive, context, mark string) []string {
+func findInjections(list []directive, context, mark string) []string {
 	var found []string
-	names := directiveNames()[context]
+	names := allowedDirectives()[context]
 	for _, d := range list {
 		if !slices.Contains(names, d.name) {
 			found = append(found, fmt.Sprintf("line %d: %s in %q", d.line, d.name, context))
@@ -280,7 +280,7 @@ func unexpected(list []directive, context, mark string) []string {
 			}
 			continue
 		}
-		found = append(found, unexpected(d.block, d.name, mark)...)
+		found = append(found, findInjections(d.block, d.name, mark)...)
 	}
 	return found
 }
@@ -292,7 +292,7 @@ func checkConf(text, mark string) error {
 	if err != nil {
 		return err
 	}
-	if found := unexpected(list, "", mark); len(found) > 0 {
+	if found := findInjections(list, "", mark); len(found) > 0 {
 		return fmt.Errorf("not expected: %s", strings.Join(found, ", "))
 	}
 	if strings.Contains(text, mark) {

@@ -20,21 +20,21 @@ import (
 
 // baselineRatio is the instructions per request of headgate, as packaged, divided by those of a statically configured nginx. It was
 // measured with Debian 12's nginx. Lower it after an improvement; the test prints the current ratio with -v.
-const recorded = 1.062
+const baselineRatio = 1.062
 
 // buildFactors scales baselineRatio for each known build of nginx. The ratio depends on the compiler, on LuaJIT, and on OpenSSL, which
 // generates the request IDs of the static nginx.
-var builds = map[string]float64{
+var buildFactors = map[string]float64{
 	"nginx/1.22.1, OpenSSL 3.0, amd64":       1,
 	"nginx/1.26.3, OpenSSL 3.5, amd64":       1.068, // Debian 13
 	"openresty/1.31.1.1, OpenSSL 3.0, amd64": 1,
 }
 
 const (
-	growth = 1.03
+	allowedGrowth = 1.03
 	// LuaJIT seeds its hashes and its compiler at random. Most runs are within 1% of each other, but a rare run costs 3% more.
 	// A real regression shows in every run, so the test passes as soon as one run is within the limit.
-	starts = 5
+	maxRuns = 5
 )
 
 var headgate string
@@ -46,26 +46,26 @@ func TestMain(m *testing.M) {
 
 func TestAPlainRequestDoesNotGrow(t *testing.T) {
 	netns.Require(t)
-	build := buildOf(t)
-	factor, known := builds[build]
+	build := describeNginxBuild(t)
+	factor, known := buildFactors[build]
 	bench := filepath.Join(t.TempDir(), "bench-cpu")
 	product.Must(t, product.GoBuild(bench, "headgate/bench/cpu"))
-	for range starts {
-		c := count(t, bench)
+	for range maxRuns {
+		c := countInstructions(t, bench)
 		t.Logf("%s: headgate takes %.0f instructions, static nginx %.0f; the ratio is %.3f", build, c.Candidate, c.Base, c.Ratio)
 		if !known {
 			t.Skipf("no ratio is recorded for %q; add it to buildFactors", build)
 		}
-		if c.Ratio <= recorded*factor*growth {
+		if c.Ratio <= baselineRatio*factor*allowedGrowth {
 			return
 		}
 	}
 	t.Errorf("the ratio is more than 3 %% above the recorded %.3f in each of %d starts; "+
-		"bin/bench-cpu -only instructions_1 -keep FOLDER writes profiles for callgrind_annotate", recorded*factor, starts)
+		"bin/bench-cpu -only instructions_1 -keep FOLDER writes profiles for callgrind_annotate", baselineRatio*factor, maxRuns)
 }
 
 // describeNginxBuild returns the key of the nginx under test in buildFactors.
-func buildOf(t *testing.T) string {
+func describeNginxBuild(t *testing.T) string {
 	t.Helper()
 	out := string(run(t, product.Proxy(), "-V"))
 	var version string
@@ -82,7 +82,7 @@ func buildOf(t *testing.T) string {
 // counts holds the instructions per request of the static nginx (Base) and of headgate (Candidate).
 type counts struct{ Base, Candidate, Ratio float64 }
 
-func count(t *testing.T, bench string) counts {
+func countInstructions(t *testing.T, bench string) counts {
 	t.Helper()
 	const row = "instructions_1"
 	out := run(t, bench, "-only", row, "-headgate", headgate, "-nginx", product.Proxy())

@@ -32,12 +32,12 @@ const podAddress = "192.0.2.77"
 
 // echoService is a Service whose ports all point to one echo server. The migration tests convert another gateway's configuration, and
 // then send requests through headgate to these backends.
-type service struct {
+type echoService struct {
 	*corev1.Service
 	echo netip.AddrPort
 }
 
-func (s service) key() snapshot.Key { return snapshot.Key{Namespace: s.Namespace, Name: s.Name} }
+func (s echoService) key() snapshot.Key { return snapshot.Key{Namespace: s.Namespace, Name: s.Name} }
 
 // These patterns find references to Services in JSON. Both capture the name, the namespace and the port.
 var (
@@ -47,13 +47,13 @@ var (
 
 // startServices starts an echo server on podIP for each Service that the test case defines or that the converted objects (output)
 // reference. A defined Service keeps its ports. Other Services get the ports that are referenced.
-func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (all []service) {
-	written, made := map[snapshot.Key]*corev1.Service{}, map[snapshot.Key]*corev1.Service{}
-	for _, o := range slices.Concat(c.input, output) {
+func startServices(t *testing.T, testCase *conversionCase, output []manifests.Raw, podIP string) (all []echoService) {
+	defined, needed := map[snapshot.Key]*corev1.Service{}, map[snapshot.Key]*corev1.Service{}
+	for _, o := range slices.Concat(testCase.input, output) {
 		if s := new(corev1.Service); o.Kind == "Service" {
 			product.Must(t, json.Unmarshal(o.JSON, s))
-			s.Namespace = cmp.Or(s.Namespace, c.namespace)
-			written[service{Service: s}.key()] = s
+			s.Namespace = cmp.Or(s.Namespace, testCase.namespace)
+			defined[echoService{Service: s}.key()] = s
 		}
 	}
 	for _, o := range output {
@@ -70,36 +70,36 @@ func servicesOf(t *testing.T, c *example, output []manifests.Raw, pods string) (
 			if o.Kind == "UDPRoute" {
 				port.Name, port.Protocol = "udp-"+strconv.Itoa(number), corev1.ProtocolUDP
 			}
-			made[key] = cmp.Or(made[key], &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}})
-			if ports := &made[key].Spec.Ports; !slices.Contains(*ports, port) {
+			needed[key] = cmp.Or(needed[key], &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}})
+			if ports := &needed[key].Spec.Ports; !slices.Contains(*ports, port) {
 				*ports = append(*ports, port)
 			}
 		}
 	}
 	for _, o := range output {
 		if o.Kind == "Service" { // a Service that the converter generates comes with its own endpoints
-			delete(made, o.Key)
-			delete(written, o.Key)
+			delete(needed, o.Key)
+			delete(defined, o.Key)
 		}
 	}
-	for key, s := range written {
-		if len(s.Spec.Ports) == 0 && made[key] != nil {
-			s.Spec.Ports = made[key].Spec.Ports
+	for key, s := range defined {
+		if len(s.Spec.Ports) == 0 && needed[key] != nil {
+			s.Spec.Ports = needed[key].Spec.Ports
 		}
-		made[key] = s
+		needed[key] = s
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(made), snapshot.Key.Compare) {
-		all = append(all, service{made[key], startEcho(t, pods+":0", key)})
+	for _, key := range slices.SortedFunc(maps.Keys(needed), snapshot.Key.Compare) {
+		all = append(all, echoService{needed[key], startEcho(t, podIP+":0", key)})
 	}
 	return all
 }
 
 // manifests returns the Service and its EndpointSlice. change, which may be nil, holds the edits that the converter asks for.
-func (s service) manifests(t *testing.T, change *framework.ServiceChange) string {
-	own, change := s.DeepCopy(), cmp.Or(change, &framework.ServiceChange{})
-	own.APIVersion, own.Kind = "v1", "Service"
+func (s echoService) manifests(t *testing.T, change *framework.ServiceChange) string {
+	edited, change := s.DeepCopy(), cmp.Or(change, &framework.ServiceChange{})
+	edited.APIVersion, edited.Kind = "v1", "Service"
 	for name, value := range change.Annotations {
-		metav1.SetMetaDataAnnotation(&own.ObjectMeta, name, value)
+		metav1.SetMetaDataAnnotation(&edited.ObjectMeta, name, value)
 	}
 	slice := discoveryv1.EndpointSlice{
 		TypeMeta:    metav1.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"},
@@ -107,13 +107,13 @@ func (s service) manifests(t *testing.T, change *framework.ServiceChange) string
 		AddressType: discoveryv1.AddressTypeIPv4,
 		Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{s.echo.Addr().String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true)}}},
 	}
-	for i, p := range own.Spec.Ports {
+	for i, p := range edited.Spec.Ports {
 		if protocol := change.AppProtocols[int(p.Port)]; protocol != "" {
-			own.Spec.Ports[i].AppProtocol = &protocol
+			edited.Spec.Ports[i].AppProtocol = &protocol
 		}
 		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: new(cmp.Or(p.Protocol, corev1.ProtocolTCP)), Port: new(int32(s.echo.Port()))})
 	}
-	return document(t, own) + document(t, slice)
+	return yamlDocument(t, edited) + yamlDocument(t, slice)
 }
 
 // startEcho starts a backend that describes each request in the Echo-* headers of its response.
@@ -137,11 +137,11 @@ func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 		Certificates: []tls.Certificate{*product.Issue(t, authority(t, "backends"), "backend-"+key.Name, key.Name, name, name+".cluster.local", "*.backend.test")},
 		ClientAuth:   tls.RequestClientCert, NextProtos: []string{"h2", "http/1.1"},
 	}
-	server := &http.Server{Handler: echo(key.Name, keySet(t)), Protocols: new(http.Protocols), ErrorLog: log.New(io.Discard, "", 0)} //nolint:forbidigo // refused handshakes are expected
+	server := &http.Server{Handler: echoHandler(key.Name, keySet(t)), Protocols: new(http.Protocols), ErrorLog: log.New(io.Discard, "", 0)} //nolint:forbidigo // refused handshakes are expected
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetHTTP2(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
-	go func() { _ = server.Serve(listenToEither(listener, config)) }() // it ends with Close
+	go func() { _ = server.Serve(newOptionalTLSListener(listener, config)) }() // it ends with Close
 	go func() {
 		for {
 			_, client, err := datagrams.ReadFrom(make([]byte, 256))
@@ -155,7 +155,7 @@ func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 	return netip.MustParseAddrPort(listener.Addr().String())
 }
 
-func echo(name, keys string) http.HandlerFunc {
+func echoHandler(name, jwks string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		for header, value := range map[string]string{"Backend": name, "Path": r.RequestURI, "Host": r.Host, "Protocol": r.Proto} {
 			w.Header().Set("Echo-"+header, value)
@@ -173,7 +173,7 @@ func echo(name, keys string) http.HandlerFunc {
 			w.WriteHeader(status)
 		}
 		if strings.HasSuffix(r.URL.Path, "/jwks.json") {
-			_, _ = io.WriteString(w, keys)
+			_, _ = io.WriteString(w, jwks)
 		}
 		if issuer := "http://" + r.Host; r.URL.Path == "/.well-known/openid-configuration" {
 			_ = json.NewEncoder(w).Encode(map[string]string{
@@ -183,8 +183,8 @@ func echo(name, keys string) http.HandlerFunc {
 	}
 }
 
-// eitherListener accepts connections with and without TLS.
-type eitherListener struct {
+// optionalTLSListener accepts connections with and without TLS.
+type optionalTLSListener struct {
 	net.Listener
 	ready  chan net.Conn
 	closed chan struct{}
@@ -192,16 +192,16 @@ type eitherListener struct {
 
 // newOptionalTLSListener detects TLS by the first byte of each connection. It waits for that byte in a separate goroutine, because
 // proxies open spare connections that stay idle.
-func listenToEither(inner net.Listener, config *tls.Config) net.Listener {
-	const handshake = 0x16
-	l := eitherListener{inner, make(chan net.Conn), make(chan struct{})}
+func newOptionalTLSListener(inner net.Listener, config *tls.Config) net.Listener {
+	const tlsHandshakeRecord = 0x16
+	l := optionalTLSListener{inner, make(chan net.Conn), make(chan struct{})}
 	go func() {
 		defer close(l.closed)
 		for conn, err := inner.Accept(); err == nil; conn, err = inner.Accept() {
 			go func() {
 				reader := bufio.NewReader(conn)
 				var peeked net.Conn = peekedConn{conn, reader}
-				if first, err := reader.Peek(1); err == nil && first[0] == handshake {
+				if first, err := reader.Peek(1); err == nil && first[0] == tlsHandshakeRecord {
 					peeked = tls.Server(peeked, config)
 				}
 				select {
@@ -215,7 +215,7 @@ func listenToEither(inner net.Listener, config *tls.Config) net.Listener {
 	return l
 }
 
-func (l eitherListener) Accept() (net.Conn, error) {
+func (l optionalTLSListener) Accept() (net.Conn, error) {
 	select {
 	case conn := <-l.ready:
 		return conn, nil

@@ -21,7 +21,7 @@ type visit struct {
 
 // siteVisits returns one visit for each Ingress of the test cluster.
 func siteVisits() (visits []visit) {
-	for i := range ofEachKind {
+	for i := range ingressesPerKind {
 		for _, k := range kinds {
 			visits = append(visits, visit{strings.Replace(k.request, "HOST", k.host(i), 1), k})
 		}
@@ -36,27 +36,29 @@ type clients struct {
 	visits []visit
 	stop   func()
 
-	mu       sync.Mutex // guards the fields below
-	dns      string     // the gateway address that new requests use
-	sent     int
-	answered map[string]int // finished requests by gateway address
-	open     map[string]int // unfinished requests by gateway address
-	failures []string
+	mu         sync.Mutex // guards the fields below
+	dnsAddress string     // the gateway address that new requests use
+	sent       int
+	completed  map[string]int // finished requests by gateway address
+	inFlight   map[string]int // unfinished requests by gateway address
+	failures   []string
 }
 
-func startClients(t *testing.T, of class) *clients { return startVisits(t, of, siteVisits()) }
+func startClients(t *testing.T, ingressClass class) *clients {
+	return startVisits(t, ingressClass, siteVisits())
+}
 
-func startVisits(t *testing.T, of class, visits []visit) *clients {
-	c := &clients{class: of, visits: visits, dns: of.oldAddress, answered: map[string]int{}, open: map[string]int{}}
+func startVisits(t *testing.T, ingressClass class, visits []visit) *clients {
+	c := &clients{class: ingressClass, visits: visits, dnsAddress: ingressClass.oldAddress, completed: map[string]int{}, inFlight: map[string]int{}}
 	transports := map[string]*http.Transport{
-		of.oldAddress: httpclient.To(of.oldAddress).Transport(), of.newAddress: httpclient.To(of.newAddress).Transport(),
+		ingressClass.oldAddress: httpclient.To(ingressClass.oldAddress).Transport(), ingressClass.newAddress: httpclient.To(ingressClass.newAddress).Transport(),
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var group sync.WaitGroup
 	for range 4 {
 		group.Go(func() {
 			for ctx.Err() == nil {
-				c.ask(transports)
+				c.sendNextRequest(transports)
 				time.Sleep(20 * time.Millisecond) // at most 200 requests per second in total, to leave CPU time for other tests
 			}
 		})
@@ -72,33 +74,33 @@ func startVisits(t *testing.T, of class, visits []visit) *clients {
 	return c
 }
 
-func (c *clients) ask(transports map[string]*http.Transport) {
+func (c *clients) sendNextRequest(transports map[string]*http.Transport) {
 	c.mu.Lock()
-	address, n := c.dns, c.sent
+	address, n := c.dnsAddress, c.sent
 	c.sent++
-	c.open[address]++
+	c.inFlight[address]++
 	c.mu.Unlock()
 	v := c.visits[n%len(c.visits)]
 	v.name = c.class.prefix + v.name // the response must come from a pod of this IngressClass
-	err := get(transports[address], v.url, v.kind)
+	err := checkResponse(transports[address], v.url, v.kind)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.answered[address]++
-	c.open[address]--
+	c.completed[address]++
+	c.inFlight[address]--
 	if err != nil {
 		c.failures = append(c.failures, fmt.Sprintf("%s at %s: %v", v.url, address, err))
 	}
 }
 
 // checkResponse requests a URL, and checks the status, the pod's name at the start of the body, and the TLS certificate.
-func get(transport *http.Transport, url string, k kind) error {
+func checkResponse(transport *http.Transport, url string, want kind) error {
 	response := httpclient.Client{}.Do(context.Background(), httpclient.Request{URL: url, Via: transport})
 	switch {
 	case response.Err != nil:
 		return response.Err
-	case response.Status != k.status || k.status == http.StatusOK && !strings.HasPrefix(response.Body, k.name+" "):
+	case response.Status != want.status || want.status == http.StatusOK && !strings.HasPrefix(response.Body, want.name+" "):
 		return fmt.Errorf("status %d: %q", response.Status, response.Body)
-	case k.tls:
+	case want.tls:
 		return response.TLS.PeerCertificates[0].VerifyHostname(response.Request.URL.Host)
 	}
 	return nil
@@ -106,16 +108,16 @@ func get(transport *http.Transport, url string, k kind) error {
 
 // switchDNSTo sends new requests to the address. It waits until each visit has been made there twice, and no request is in flight at
 // the other address.
-func (c *clients) moveTo(t *testing.T, address string) {
+func (c *clients) switchDNSTo(t *testing.T, address string) {
 	t.Helper()
 	c.mu.Lock()
-	c.dns = address
-	goal := c.answered[address] + 2*len(c.visits)
+	c.dnsAddress = address
+	goal := c.completed[address] + 2*len(c.visits)
 	c.mu.Unlock()
 	product.Until(t, "the clients use "+address, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.answered[address] >= goal && c.open[c.class.oldAddress]+c.open[c.class.newAddress] == c.open[address]
+		return c.completed[address] >= goal && c.inFlight[c.class.oldAddress]+c.inFlight[c.class.newAddress] == c.inFlight[address]
 	})
 }
 
@@ -123,7 +125,7 @@ func (c *clients) moveTo(t *testing.T, address string) {
 func (c *clients) finish(t *testing.T) {
 	t.Helper()
 	c.stop()
-	t.Logf("class %s: %d of %d requests failed; by gateway: %v", c.class.name, len(c.failures), c.sent, c.answered)
+	t.Logf("class %s: %d of %d requests failed; by gateway: %v", c.class.name, len(c.failures), c.sent, c.completed)
 	if len(c.failures) > 0 {
 		t.Errorf("the first failures:\n%s", strings.Join(c.failures[:min(10, len(c.failures))], "\n"))
 	}

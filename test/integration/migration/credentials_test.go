@@ -27,24 +27,24 @@ func authority(t *testing.T, name string) *tls.Certificate {
 // certificateManifests generates the certificates that a test case lists, one per line:
 //   - "[NAMESPACE/]NAME HOST..." becomes a TLS Secret for these hosts, issued by the CA "servers".
 //   - "[NAMESPACE/]NAME" becomes a Secret and a ConfigMap that hold the CA of that name as ca.crt.
-func certificates(t *testing.T, lines string) (manifests string) {
+func certificateManifests(t *testing.T, lines string) (manifests string) {
 	for line := range strings.Lines(lines) {
-		w := strings.Fields(line)
-		name, metadata := w[0], framework.Map{}
+		fields := strings.Fields(line)
+		name, metadata := fields[0], framework.Map{}
 		if namespace, rest, found := strings.Cut(name, "/"); found {
 			name, metadata["namespace"] = rest, namespace
 		}
 		metadata["name"] = name
 		secret := framework.Map{"apiVersion": "v1", "kind": "Secret", "metadata": metadata}
-		if len(w) > 1 {
-			c := product.Issue(t, authority(t, "servers"), name, w[1:]...)
+		if len(fields) > 1 {
+			c := product.Issue(t, authority(t, "servers"), name, fields[1:]...)
 			secret["type"], secret["data"] = "kubernetes.io/tls", framework.Map{"tls.crt": product.CertificatePEM(c), "tls.key": product.KeyPEM(c)}
 		} else {
 			text := product.CertificatePEM(authority(t, name))
 			secret["data"] = framework.Map{"ca.crt": text}
-			manifests += document(t, framework.Map{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": framework.Map{"ca.crt": string(text)}})
+			manifests += yamlDocument(t, framework.Map{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": framework.Map{"ca.crt": string(text)}})
 		}
-		manifests += document(t, secret)
+		manifests += yamlDocument(t, secret)
 	}
 	return manifests
 }
@@ -57,15 +57,15 @@ func keySet(t *testing.T) string {
 	return string(text)
 }
 
-var claims = regexp.MustCompile(`\b(jwt|forged)(\{.*\})`)
+var tokenPlaceholder = regexp.MustCompile(`\b(jwt|forged)(\{.*\})`)
 
 // expandTokens replaces each placeholder such as jwt{"aud":"shop"} with a signed JWT that has these claims. forged{...} is signed with
 // a key that is not in keySet. By default, a token has the subject "ann" and is valid for an hour.
-func withTokens(t *testing.T, text string) string {
-	return claims.ReplaceAllStringFunc(text, func(found string) string {
-		parts, all := claims.FindStringSubmatch(found), framework.Map{"sub": "ann", "exp": time.Now().Add(time.Hour).Unix()}
-		product.Must(t, json.Unmarshal([]byte(parts[2]), &all))
-		payload, err := json.Marshal(all)
+func expandTokens(t *testing.T, text string) string {
+	return tokenPlaceholder.ReplaceAllStringFunc(text, func(found string) string {
+		parts, tokenClaims := tokenPlaceholder.FindStringSubmatch(found), framework.Map{"sub": "ann", "exp": time.Now().Add(time.Hour).Unix()}
+		product.Must(t, json.Unmarshal([]byte(parts[2]), &tokenClaims))
+		payload, err := json.Marshal(tokenClaims)
 		product.Must(t, err)
 		signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: authority(t, parts[1]).PrivateKey, KeyID: "one"}}, nil)
 		product.Must(t, err)

@@ -24,15 +24,15 @@ import (
 // serves the charts' existing Ingresses instead of converted copies, so later chart upgrades still take effect.
 // A plain nginx stands in for Traefik, and Go's templates for Helm. `make test-traefik` runs the same steps with the real programs.
 func TestTheMoveInPlace(t *testing.T) {
-	m := prepareMoveInPlace(t)
-	m.upgrade = func(chart string, values map[string]string) { m.cluster.Apply(t, render(t, chart, values)) }
+	m := prepareInPlaceMigration(t)
+	m.upgrade = func(chart string, values map[string]string) { m.cluster.Apply(t, renderChart(t, chart, values)) }
 	m.installCharts()
-	m.old = startOldGateway(t, m.standIn())
-	m.move()
+	m.old = startOldGateway(t, m.fakeTraefikSite())
+	m.runMigration()
 }
 
 // inPlaceMigration is the test's environment: a cluster with Traefik's objects and the test charts, and a headgate host.
-type moveInPlace struct {
+type inPlaceMigration struct {
 	*operator
 	certificate *tls.Certificate
 	// pods has the address of each chart's backend.
@@ -41,9 +41,9 @@ type moveInPlace struct {
 	upgrade func(chart string, values map[string]string)
 }
 
-func prepareMoveInPlace(t *testing.T) *moveInPlace {
-	addAddresses(t, oldAddress, newAddress)
-	m := &moveInPlace{operator: &operator{t: t, cluster: apiserver.Start(t), edge: product.NewGateway(t, "")}, pods: map[string]string{}}
+func prepareInPlaceMigration(t *testing.T) *inPlaceMigration {
+	addLoopbackAddresses(t, oldAddress, newAddress)
+	m := &inPlaceMigration{operator: &operator{t: t, cluster: apiserver.Start(t), edge: product.NewGateway(t, "")}, pods: map[string]string{}}
 	m.certificate = product.Issue(t, product.Issue(t, nil, "authority"), "wildcard", "*.example.test")
 	installTraefikCRDs(t, m.cluster)
 	m.cluster.InstallGatewayAPI(t, apiserver.Standard)
@@ -69,7 +69,7 @@ func installTraefikCRDs(t *testing.T, cluster *apiserver.Cluster) {
 	}
 }
 
-func (m *moveInPlace) installCharts() {
+func (m *inPlaceMigration) installCharts() {
 	for i, name := range []string{"shop", "wiki", "api"} {
 		m.upgrade(name, nil)
 		m.pods[name] = startPod(m.t, fmt.Sprintf("10.244.2.%d:8080", i+1), name)
@@ -78,7 +78,7 @@ func (m *moveInPlace) installCharts() {
 }
 
 // renderChart imitates `helm template`, for charts that use nothing but .Values.
-func render(t *testing.T, chart string, overrides map[string]string) string {
+func renderChart(t *testing.T, chart string, overrides map[string]string) string {
 	dir := filepath.Join("testdata/charts", chart)
 	var values map[string]string
 	product.Must(t, yaml.Unmarshal([]byte(product.Read(t, filepath.Join(dir, "values.yaml"))), &values))
@@ -94,7 +94,7 @@ func render(t *testing.T, chart string, overrides map[string]string) string {
 }
 
 // fakeTraefikSite returns an nginx configuration that responds to the charts' hosts as Traefik would.
-func (m *moveInPlace) standIn() site {
+func (m *inPlaceMigration) fakeTraefikSite() site {
 	s := site{class: traefikClass, certificate: m.certificate}
 	for host, location := range map[string]string{
 		"shop":  "proxy_pass http://" + m.pods["shop"] + ";",
@@ -122,61 +122,61 @@ var chartVisits = []visit{
 var refusedWiki = visit{"https://wiki.example.test/", kind{status: 403, tls: true}}
 
 // runMigration follows docs/howto/from-other-gateways.md, and then upgrades two charts.
-func (m *moveInPlace) move() {
+func (m *inPlaceMigration) runMigration() {
 	t := m.t
 	m.setPublished("shop", oldAddress)
 	before := m.ingressVersions()
 	load := startVisits(t, traefikClass, append(slices.Clone(chartVisits), refusedWiki))
-	load.moveTo(t, oldAddress)
+	load.switchDNSTo(t, oldAddress)
 
 	// migrate exits with 1, because it has to copy the Ingress and IngressRoute of the chart "api". Upgrades will not update those copies.
-	m.expect(m.migrate(1), "2 different, 2 alike", "it is copied, and not served in place, because it needs the filter URLRewrite")
+	m.assertContains(m.migrate(1), "2 different, 2 alike", "it is copied, and not served in place, because it needs the filter URLRewrite")
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/rbac.yaml"))) // creates the namespace of the new Gateway
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/objects.yaml")))
 	m.install(newAddress)
-	m.expect(m.headgate(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "traefik"), " alike, 0 different")
+	m.assertContains(m.runCLI(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "traefik"), " alike, 0 different")
 	if now := m.ingressVersions(); !maps.Equal(now, before) {
 		t.Errorf("an Ingress or its status changed while headgate ran beside Traefik: the versions were %v, and are %v", before, now)
 	}
 
 	m.takeOver()
-	product.Until(t, "the status names headgate", func() bool { return slices.Equal(m.published("shop"), []string{newAddress}) })
-	load.moveTo(t, newAddress)
+	product.Until(t, "the status names headgate", func() bool { return slices.Equal(m.statusAddresses("shop"), []string{newAddress}) })
+	load.switchDNSTo(t, newAddress)
 	m.old.stop()
 	m.upgrade("shop", map[string]string{"secondHost": "outlet.example.test"})
-	m.await(visit{"http://outlet.example.test/", kind{name: "shop", status: 200}})
-	load.moveTo(t, newAddress)
+	m.awaitResponse(visit{"http://outlet.example.test/", kind{name: "shop", status: 200}})
+	load.switchDNSTo(t, newAddress)
 	load.finish(t)
 
 	// If a chart upgrade changes Traefik's access rules, the route fails closed until the migration is run again.
 	m.upgrade("wiki", map[string]string{"office": "192.0.2.0/24"})
-	m.await(visit{refusedWiki.url, kind{status: 503}})
+	m.awaitResponse(visit{refusedWiki.url, kind{status: 503}})
 	m.takeOver()
-	m.await(visit{refusedWiki.url, kind{name: "wiki", status: 200}})
+	m.awaitResponse(visit{refusedWiki.url, kind{name: "wiki", status: 200}})
 }
 
-func (m *moveInPlace) migrate(exitCode int, flags ...string) string {
+func (m *inPlaceMigration) migrate(exitCode int, flags ...string) string {
 	args := []string{"migrate", "--in-place", "--kubeconfig", m.cluster.KubeconfigPath, "--set", "publish.addresses=" + newAddress}
-	return m.headgate(exitCode, append(args, flags...)...)
+	return m.runCLI(exitCode, append(args, flags...)...)
 }
 
 // takeOver reruns the migration with --take-over, so that headgate also writes the status of the Ingresses, and applies the result.
-func (m *moveInPlace) takeOver() {
+func (m *inPlaceMigration) takeOver() {
 	m.migrate(1, "--take-over", "--force")
 	m.cluster.Apply(m.t, product.Read(m.t, m.edge.Path("headgate-migration/objects.yaml")))
 	product.Replace(m.t, m.edge.Config, product.Read(m.t, m.edge.Path("headgate-migration/headgate.yaml")))
 	m.restart()
 }
 
-func (m *moveInPlace) await(v visit) {
+func (m *inPlaceMigration) awaitResponse(v visit) {
 	m.t.Helper()
 	transport := httpclient.To(newAddress).Transport()
 	defer transport.CloseIdleConnections()
-	product.Eventually(m.t, func() error { return get(transport, v.url, v.kind) })
+	product.Eventually(m.t, func() error { return checkResponse(transport, v.url, v.kind) })
 }
 
 // setPublished writes the status of an Ingress, as Traefik does.
-func (m *moveInPlace) setPublished(name, address string) {
+func (m *inPlaceMigration) setPublished(name, address string) {
 	ingresses := m.cluster.Client.NetworkingV1().Ingresses("shop")
 	ingress, err := ingresses.Get(m.t.Context(), name, metav1.GetOptions{})
 	product.Must(m.t, err)
@@ -185,7 +185,7 @@ func (m *moveInPlace) setPublished(name, address string) {
 	product.Must(m.t, err)
 }
 
-func (m *moveInPlace) ingressVersions() map[string]string {
+func (m *inPlaceMigration) ingressVersions() map[string]string {
 	list, err := m.cluster.Client.NetworkingV1().Ingresses("").List(m.t.Context(), metav1.ListOptions{})
 	product.Must(m.t, err)
 	versions := map[string]string{}

@@ -20,7 +20,7 @@ import (
 // This test migrates Helm charts from Traefik to headgate under load, like TestTheMoveInPlace, but with the real Traefik and Helm. The
 // migration is "in place": headgate serves the charts' existing Ingresses.
 func TestTheMoveInPlaceFromTheRealTraefik(t *testing.T) {
-	m := prepareMoveInPlace(t)
+	m := prepareInPlaceMigration(t)
 	m.upgrade = func(chart string, values map[string]string) {
 		args := []string{"upgrade", "--install", chart, filepath.Join("testdata/charts", chart)}
 		for key, value := range values {
@@ -30,10 +30,10 @@ func TestTheMoveInPlaceFromTheRealTraefik(t *testing.T) {
 	}
 	m.installCharts()
 	m.startRealTraefik(append(chartVisits, refusedWiki))
-	m.move()
+	m.runMigration()
 }
 
-func (m *moveInPlace) helm(args ...string) {
+func (m *inPlaceMigration) helm(args ...string) {
 	m.t.Helper()
 	cmd := exec.Command("helm", append(args, "--namespace", "shop")...)
 	cmd.Env = []string{"KUBECONFIG=" + m.cluster.KubeconfigPath, "HOME=" + m.t.TempDir()}
@@ -43,7 +43,7 @@ func (m *moveInPlace) helm(args ...string) {
 }
 
 // startRealTraefik runs Traefik with the arguments from its Deployment, and waits until each visit gets its expected response.
-func (m *moveInPlace) startRealTraefik(visits []visit) {
+func (m *inPlaceMigration) startRealTraefik(visits []visit) {
 	t := m.t
 	deployment, err := m.cluster.Client.AppsV1().Deployments("shop").Get(t.Context(), "traefik", metav1.GetOptions{})
 	product.Must(t, err)
@@ -67,7 +67,7 @@ func (m *moveInPlace) startRealTraefik(visits []visit) {
 	transport := httpclient.To(oldAddress).Transport()
 	defer transport.CloseIdleConnections()
 	for _, v := range visits {
-		product.Eventually(t, func() error { return get(transport, v.url, v.kind) })
+		product.Eventually(t, func() error { return checkResponse(transport, v.url, v.kind) })
 	}
 }
 
@@ -76,10 +76,10 @@ func TestLaterEditsBesideTheRealTraefik(t *testing.T) {
 	// exitCode is the expected exit code of `headgate migrate`, and arguments are extra flags for Traefik.
 	run := func(name string, exitCode int, edits []laterEdit, arguments ...string) {
 		t.Run(name, func(t *testing.T) {
-			m := prepareMoveInPlace(t)
+			m := prepareInPlaceMigration(t)
 			m.migrateBefore(edits, exitCode, arguments...)
 			m.startRealTraefik(nil)
-			m.edit(edits)
+			m.applyAndCheckEdits(edits)
 			for _, e := range edits {
 				m.awaitStatus(oldAddress, e.request, e.traefik)
 			}

@@ -35,8 +35,8 @@ func allowList(name, network string) string {
 
 // traefikIngress returns an Ingress with Traefik middlewares. For example, the hostAndPath "wiki/admin" is the prefix /admin of
 // wiki.example.test.
-func traefikIngress(name, place string, middlewares ...string) string {
-	host, path, _ := strings.Cut(place, "/")
+func traefikIngress(name, hostAndPath string, middlewares ...string) string {
+	host, path, _ := strings.Cut(hostAndPath, "/")
 	annotation := ""
 	if len(middlewares) > 0 {
 		annotation = "traefik.ingress.kubernetes.io/router.middlewares: 'shop-" + strings.Join(middlewares, "@kubernetescrd,shop-") +
@@ -52,8 +52,8 @@ spec:
 `, name, annotation, host, path)
 }
 
-func ingressRoute(name, place, middleware string) string {
-	host, path, _ := strings.Cut(place, "/")
+func ingressRoute(name, hostAndPath, middleware string) string {
+	host, path, _ := strings.Cut(hostAndPath, "/")
 	return traefikObject("IngressRoute", name, fmt.Sprintf("routes: [{kind: Rule, match: 'Host(`%s.example.test`) && PathPrefix(`/%s`)', "+
 		"middlewares: [{name: %s}], services: [{name: app, port: 80}]}]", host, path, middleware))
 }
@@ -63,7 +63,7 @@ func ingressRoute(name, place, middleware string) string {
 func editsOfRoutes() []laterEdit {
 	adopted := func(name string) string { return traefikIngress(name, name) }
 	copied := func(name string, more ...string) string { return traefikIngress(name, name, append(more, "hsts")...) }
-	elsewhere := strings.Replace(ingressRoute("stranger", "other/admin", "missing"), "namespace: shop", "namespace: default", 1)
+	inOtherNamespace := strings.Replace(ingressRoute("stranger", "other/admin", "missing"), "namespace: shop", "namespace: default", 1)
 	return []laterEdit{
 		{allowList("office", "0.0.0.0/0") + copied("narrowed", "office"), allowList("office", "10.9.0.0/16"), "", "narrowed/", 403, 500},
 		{copied("password"), copied("password", "staff"), "", "password/", 401, 500},
@@ -82,26 +82,26 @@ func editsOfRoutes() []laterEdit {
 		{copied("tuned"), traefikObject("Middleware", "gzip", "compress: {}") + copied("tuned", "gzip"), "", "tuned/", 200, 200},
 		{copied("longer"), traefikObject("Middleware", "hsts", "headers: {stsSeconds: 200}"), "", "longer/", 200, 200},
 		{adopted("extra"), ingressRoute("extra", "extra/more", "hsts"), "", "extra/", 200, 200},
-		{adopted("other"), elsewhere, "", "other/", 200, 200},
+		{adopted("other"), inOtherNamespace, "", "other/", 200, 200},
 	}
 }
 
 // TestLaterEdits checks headgate's statuses. `make test-traefik` also checks Traefik's.
 func TestLaterEdits(t *testing.T) {
 	edits := editsOfRoutes()
-	m := prepareMoveInPlace(t)
+	m := prepareInPlaceMigration(t)
 	m.migrateBefore(edits, 0)
-	m.edit(edits)
+	m.applyAndCheckEdits(edits)
 
 	// Before Traefik is removed, the migration guide turns off followOldGateway. A copy is then served even if its original is deleted.
 	product.Replace(t, m.edge.Config, strings.Replace(product.Read(t, m.edge.Config), "followOldGateway: true", "", 1))
-	m.headgate(0, "reload")
+	m.runCLI(0, "reload")
 	m.awaitStatus(newAddress, "deleted/", 200)
 }
 
 // migrateBefore creates the initial objects of the edits, and adds arguments to Traefik's Deployment. It then runs the migration,
 // which must exit with exitCode, and starts headgate.
-func (m *moveInPlace) migrateBefore(edits []laterEdit, exitCode int, arguments ...string) {
+func (m *inPlaceMigration) migrateBefore(edits []laterEdit, exitCode int, arguments ...string) {
 	t := m.t
 	deployments := m.cluster.Client.AppsV1().Deployments("shop")
 	deployment, err := deployments.Get(t.Context(), "traefik", metav1.GetOptions{})
@@ -131,7 +131,7 @@ func (m *moveInPlace) migrateBefore(edits []laterEdit, exitCode int, arguments .
 }
 
 // applyAndCheckEdits makes the edits, and checks headgate's responses.
-func (m *moveInPlace) edit(edits []laterEdit) {
+func (m *inPlaceMigration) applyAndCheckEdits(edits []laterEdit) {
 	// The harmless edits are at the end of the list. They are made first and checked last, so headgate has seen them by then.
 	for _, e := range slices.Backward(edits) {
 		m.cluster.Apply(m.t, e.applied)
@@ -142,7 +142,7 @@ func (m *moveInPlace) edit(edits []laterEdit) {
 	}
 }
 
-func (m *moveInPlace) awaitStatus(address, request string, status int) {
+func (m *inPlaceMigration) awaitStatus(address, request string, status int) {
 	m.t.Helper()
 	url := "https://" + strings.Replace(request, "/", ".example.test/", 1)
 	product.Eventually(m.t, func() error {

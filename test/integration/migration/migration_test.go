@@ -31,42 +31,42 @@ func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
 // The test runs both gateways side by side, moves the clients to headgate, rolls back, and moves them again. No request may fail.
 // In headgate's reports, "alike" means that both gateways behave the same.
-func TestTheMoveFromIngressNginx(t *testing.T) {
-	addAddresses(t, oldAddress, newAddress)
-	site := startSite(t, onlyClass)
-	r := &operator{t: t, cluster: apiserver.Start(t), old: startOldGateway(t, site), edge: product.NewGateway(t, "")}
-	r.cluster.Apply(t, product.Read(t, "testdata/controller.yaml")+site.manifests)
-	load := startClients(t, onlyClass)
-	load.moveTo(t, oldAddress)
+func TestMigrationFromIngressNginx(t *testing.T) {
+	addLoopbackAddresses(t, oldAddress, newAddress)
+	site := startSite(t, nginxClass)
+	admin := &operator{t: t, cluster: apiserver.Start(t), old: startOldGateway(t, site), edge: product.NewGateway(t, "")}
+	admin.cluster.Apply(t, product.Read(t, "testdata/controller.yaml")+site.manifests)
+	load := startClients(t, nginxClass)
+	load.switchDNSTo(t, oldAddress)
 
-	report := r.headgate(0, "migrate", "ingress-nginx", "--kubeconfig", r.cluster.KubeconfigPath, "--set", "publish.addresses="+newAddress)
-	r.expect(report, "60 Ingresses: 60 alike")
-	r.install(newAddress)
+	report := admin.runCLI(0, "migrate", "ingress-nginx", "--kubeconfig", admin.cluster.KubeconfigPath, "--set", "publish.addresses="+newAddress)
+	admin.assertContains(report, "60 Ingresses: 60 alike")
+	admin.install(newAddress)
 	// Each path is requested over HTTP and HTTPS. The 280 requests are two paths for each prefix rule and four for each regex rule. The
 	// 120 are one path from the access log for each Ingress.
-	r.expect(r.compare(), "280: 280 alike, 0 different", "120: 120 alike, 0 different", "header X-Nonce")
-	r.findsADifference()
-	if addresses := r.published("plain0"); len(addresses) > 0 {
+	admin.assertContains(admin.compare(), "280: 280 alike, 0 different", "120: 120 alike, 0 different", "header X-Nonce")
+	admin.checkCompareFindsDifference()
+	if addresses := admin.statusAddresses("plain0"); len(addresses) > 0 {
 		t.Errorf("headgate wrote %v into the status while it ran side by side", addresses)
 	}
 
-	r.setStatus("false", "true")
-	r.restart()
-	product.Until(t, "the status names headgate", func() bool { return slices.Equal(r.published("plain0"), []string{newAddress}) })
-	load.moveTo(t, newAddress)
+	admin.setStatusEnabled("false", "true")
+	admin.restart()
+	product.Until(t, "the status names headgate", func() bool { return slices.Equal(admin.statusAddresses("plain0"), []string{newAddress}) })
+	load.switchDNSTo(t, newAddress)
 
 	// Roll back. headgate is restarted while the clients still use it.
-	r.setStatus("true", "false")
-	r.restart()
-	load.moveTo(t, oldAddress)
+	admin.setStatusEnabled("true", "false")
+	admin.restart()
+	load.switchDNSTo(t, oldAddress)
 
-	load.moveTo(t, newAddress)
-	r.old.stop()
-	load.moveTo(t, newAddress) // waits for more requests, now without the old gateway
+	load.switchDNSTo(t, newAddress)
+	admin.old.stop()
+	load.switchDNSTo(t, newAddress) // waits for more requests, now without the old gateway
 	load.finish(t)
 }
 
-func addAddresses(t *testing.T, addresses ...string) {
+func addLoopbackAddresses(t *testing.T, addresses ...string) {
 	t.Helper()
 	if !netns.Inside() {
 		t.Fatal("no network namespace could be made, and the addresses of the gateways must not be added to this machine")
@@ -99,7 +99,7 @@ func (r *operator) install(addresses ...string) {
 	edge.Start()
 	r.t.Cleanup(r.stopProxy)
 	edge.Settle(r.t)
-	r.headgate(0, "status", "--wait")
+	r.runCLI(0, "status", "--wait")
 }
 
 func (r *operator) restart() {
@@ -111,12 +111,12 @@ func (r *operator) restart() {
 // compare returns the output of two comparisons: with paths from the rules, and with paths from the old gateway's access log.
 func (r *operator) compare() string {
 	product.Replace(r.t, r.edge.Path("access.log"), product.Read(r.t, r.old.accessLog))
-	return r.headgate(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "nginx") +
-		r.headgate(0, "compare", "--old", oldAddress, "--new", newAddress, "--access-log", "access.log")
+	return r.runCLI(0, "compare", "--old", oldAddress, "--new", newAddress, "--class", "nginx") +
+		r.runCLI(0, "compare", "--old", oldAddress, "--new", newAddress, "--access-log", "access.log")
 }
 
 // runCLI runs a headgate command, checks its exit code, and returns its stdout.
-func (r *operator) headgate(code int, args ...string) string {
+func (r *operator) runCLI(wantExitCode int, args ...string) string {
 	r.t.Helper()
 	cmd := r.edge.Command(args...)
 	switch args[0] {
@@ -128,10 +128,10 @@ func (r *operator) headgate(code int, args ...string) string {
 	var errOut product.Log
 	cmd.Dir, cmd.Stderr = r.edge.Dir, &errOut
 	out, err := cmd.Output()
-	if cmd.ProcessState.ExitCode() != code {
-		r.t.Fatalf("headgate %s: %v, want exit code %d\n%s%s", args, err, code, out, &errOut)
+	if cmd.ProcessState.ExitCode() != wantExitCode {
+		r.t.Fatalf("headgate %s: %v, want exit code %d\n%s%s", args, err, wantExitCode, out, &errOut)
 	}
-	if strings.Contains(string(out)+errOut.String(), token) {
+	if strings.Contains(string(out)+errOut.String(), querySecret) {
 		r.t.Errorf("headgate %s printed the value of a query:\n%s%s", args, out, &errOut)
 	}
 	return string(out)
@@ -144,7 +144,7 @@ func (r *operator) stopProxy() {
 	r.edge.Settle(r.t)
 }
 
-func (r *operator) expect(output string, texts ...string) {
+func (r *operator) assertContains(output string, texts ...string) {
 	r.t.Helper()
 	for _, text := range texts {
 		if !strings.Contains(output, text) {
@@ -155,18 +155,18 @@ func (r *operator) expect(output string, texts ...string) {
 
 // checkCompareFindsDifference adds a redirecting Ingress that only headgate serves, and that the clients do not request. The old
 // gateway responds with 200 from its default server, so `headgate compare` must report a difference.
-func (r *operator) findsADifference() {
+func (r *operator) checkCompareFindsDifference() {
 	t := r.t
 	t.Helper()
 	redirecting := kind{name: "plain", annotations: "nginx.ingress.kubernetes.io/temporal-redirect: https://example.test/"}
-	r.cluster.Apply(t, redirecting.ingress(onlyClass, ofEachKind))
-	host := kinds[0].host(ofEachKind)
+	r.cluster.Apply(t, redirecting.ingress(nginxClass, ingressesPerKind))
+	host := kinds[0].host(ingressesPerKind)
 	product.Eventually(t, func() error {
-		return get(httpclient.To(newAddress).Transport(), "http://"+host, kind{status: 302})
+		return checkResponse(httpclient.To(newAddress).Transport(), "http://"+host, kind{status: 302})
 	})
 	r.edge.Settle(t)
 	var report compare.Report
-	out := r.headgate(1, "compare", "--old", oldAddress, "--new", newAddress, "--host", host, "-o", "json")
+	out := r.runCLI(1, "compare", "--old", oldAddress, "--new", newAddress, "--host", host, "-o", "json")
 	err := json.Unmarshal([]byte(out), &report)
 	if !slices.ContainsFunc(report.Differences, func(d compare.Difference) bool {
 		return d.Title() == "status 200 -> 302" && d.Objects[0].Name == "Ingress shop/plain10"
@@ -175,7 +175,7 @@ func (r *operator) findsADifference() {
 	}
 }
 
-func (r *operator) published(ingress string) (addresses []string) {
+func (r *operator) statusAddresses(ingress string) (addresses []string) {
 	in, err := r.cluster.Client.NetworkingV1().Ingresses("shop").Get(r.t.Context(), ingress, metav1.GetOptions{})
 	product.Must(r.t, err)
 	for _, entry := range in.Status.LoadBalancer.Ingress {
@@ -185,7 +185,7 @@ func (r *operator) published(ingress string) (addresses []string) {
 }
 
 // setStatusEnabled changes status.enabled in headgate.yaml, which decides whether headgate writes the status of Ingresses.
-func (r *operator) setStatus(from, to string) {
+func (r *operator) setStatusEnabled(from, to string) {
 	r.t.Helper()
 	text := product.Read(r.t, r.edge.Config)
 	key := regexp.MustCompile(`(?m)^(status:.*\n(?:\s*#.*\n)*\s+enabled: )` + from)

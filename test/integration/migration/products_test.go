@@ -37,15 +37,15 @@ import (
 // headgate.yaml share one gateway, so each case with different settings adds the time to start one.
 func TestConvertedObjectsAnswerAsDocumented(t *testing.T) {
 	startEcho(t, "127.0.0.1:9001", snapshot.Key{Name: "fixed"})
-	for _, cases := range bySettings(readCases(t, "*", "127.0.0.1")) {
+	for _, cases := range groupBySettings(readCases(t, "*", "127.0.0.1")) {
 		t.Run(cases[0].namespace, func(t *testing.T) {
-			serve(t, cases)
+			serveCases(t, cases)
 			for _, c := range cases {
 				for _, r := range c.requests {
-					if wrong := r.ask(t, c.addressOf(t, r), r.answer); wrong != "" {
-						t.Errorf("%s: %s:%s", c.file, r.line, wrong)
+					if mismatches := r.sendAndCompare(t, c.gatewayAddressFor(t, r), r.want); mismatches != "" {
+						t.Errorf("%s: %s:%s", c.file, r.line, mismatches)
 					}
-					if !c.reports(r.reported) {
+					if !c.hasFinding(r.wantFinding) {
 						t.Errorf("%s: %s: the report has only %v", c.file, r.line, c.findings)
 					}
 				}
@@ -55,66 +55,66 @@ func TestConvertedObjectsAnswerAsDocumented(t *testing.T) {
 }
 
 // conversionCase is a txtar file together with the result of its conversion.
-type example struct {
+type conversionCase struct {
 	file, namespace string
 	requests        []request
 	input           []manifests.Raw
 	// objects and settings are the manifests and the headgate.yaml that headgate serves.
 	objects, settings string
-	services          []service // the referenced Services, without the edits that the converter asks for
+	services          []echoService // the referenced Services, without the edits that the converter asks for
 	findings          []report.Finding
 	// gateways maps each Gateway's name to its address. The key "" maps to the first Gateway's address.
 	gateways map[string]string
 }
 
 // readCases reads and converts the cases in the folders that match a pattern. It starts their backends on podIP.
-func readCases(t *testing.T, folder, pods string) (all []*example) {
+func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 	files, err := filepath.Glob("testdata/" + folder + "/*.txtar")
 	product.Must(t, err)
 	for i, file := range files {
 		name := strings.TrimSuffix(strings.TrimPrefix(file, "testdata/"), ".txtar")
-		c, parts := &example{file: file, namespace: strings.ReplaceAll(name, "/", "-"), gateways: map[string]string{}}, map[string]string{}
+		c, parts := &conversionCase{file: file, namespace: strings.ReplaceAll(name, "/", "-"), gateways: map[string]string{}}, map[string]string{}
 		for _, f := range txtar.Parse([]byte(product.Read(t, file))).Files {
 			parts[f.Name] = string(f.Data)
 		}
-		input := []byte(strings.ReplaceAll(parts["in.yaml"], "$JWKS", keySet(t)) + certificates(t, parts["certificates"]))
-		r := converted(t, c.namespace, input)
+		input := []byte(strings.ReplaceAll(parts["in.yaml"], "$JWKS", keySet(t)) + certificateManifests(t, parts["certificates"]))
+		result := convertManifests(t, c.namespace, input)
 		// The conversion must be idempotent.
-		if again := converted(t, c.namespace, input, r.Objects, r.Secrets); !bytes.Equal(r.Objects, again.Objects) || !bytes.Equal(r.Secrets, again.Secrets) {
+		if again := convertManifests(t, c.namespace, input, result.Objects, result.Secrets); !bytes.Equal(result.Objects, again.Objects) || !bytes.Equal(result.Secrets, again.Secrets) {
 			t.Errorf("%s: a second run beside the first one's output gives other objects", file)
 		}
-		c.input, c.requests, c.settings, c.findings = split(t, file, input), readRequests(parts["requests"]), settingsOf(t, r), r.Findings
-		for _, route := range r.Routes {
+		c.input, c.requests, c.settings, c.findings = splitManifests(t, file, input), readRequests(parts["requests"]), settingsOf(t, result), result.Findings
+		for _, route := range result.Routes {
 			c.findings = append(c.findings, route.Findings...)
 		}
-		for _, later := range split(t, file, []byte(parts["later.yaml"])) {
-			r.Objects = append(r.Objects, document(t, c.manifest(t, later).Copy())...)
+		for _, later := range splitManifests(t, file, []byte(parts["later.yaml"])) {
+			result.Objects = append(result.Objects, yamlDocument(t, c.parseObject(t, later).Copy())...)
 		}
-		c.services = servicesOf(t, c, split(t, file, r.Objects), pods)
-		c.assemble(t, r, fmt.Sprintf("127.1.%d.", i))
+		c.services = startServices(t, c, splitManifests(t, file, result.Objects), podIP)
+		c.buildManifests(t, result, fmt.Sprintf("127.1.%d.", i))
 		all = append(all, c)
 	}
 	return all
 }
 
 // convertManifests runs the converter on the given files. The value "s3cret" of the test Secrets must not leak into other objects.
-func converted(t *testing.T, namespace string, texts ...[]byte) *convert.Report {
+func convertManifests(t *testing.T, namespace string, texts ...[]byte) *convert.Report {
 	t.Helper()
 	files, input := &gitops.Files{Namespace: namespace}, framework.NewInput(products.All())
 	for i, text := range texts {
 		files.Add(fmt.Sprint(i, ".yaml"), text)
 	}
-	r, err := convert.Run(t.Context(), input, convert.Options{
+	result, err := convert.Run(t.Context(), input, convert.Options{
 		Products: products.All(), Gateway: snapshot.Key{Namespace: namespace}, Restore: files.Read(input), Now: time.Now(), WithSecrets: true,
 	})
 	product.Must(t, err)
-	if bytes.Contains(r.Objects, []byte("s3cret")) {
+	if bytes.Contains(result.Objects, []byte("s3cret")) {
 		t.Errorf("the objects of %s show the value of a Secret", namespace)
 	}
-	return r
+	return result
 }
 
-func split(t *testing.T, file string, text []byte) []manifests.Raw {
+func splitManifests(t *testing.T, file string, text []byte) []manifests.Raw {
 	objects, fault := manifests.Split(file, text)
 	if fault != nil {
 		t.Fatalf("%s: %s", fault.Origin, fault.Message)
@@ -123,7 +123,7 @@ func split(t *testing.T, file string, text []byte) []manifests.Raw {
 }
 
 // parseObject decodes an object. Its namespace defaults to that of the case.
-func (c *example) manifest(t *testing.T, o manifests.Raw) *framework.Object {
+func (c *conversionCase) parseObject(t *testing.T, o manifests.Raw) *framework.Object {
 	var fields framework.Map
 	product.Must(t, yaml.Unmarshal(o.JSON, &fields))
 	return framework.NewObject(o.Origin, fields, c.namespace)
@@ -137,47 +137,47 @@ var (
 
 // buildManifests fills c.objects from the converter's result, and adds the Secrets, ConfigMaps and Services that it needs. It removes
 // the GatewayClass and the pool annotations, and gives each Gateway a fixed address that starts with addressPrefix.
-func (c *example) assemble(t *testing.T, r *convert.Report, network string) {
-	text := poolRequest.ReplaceAllString(gatewayClass.ReplaceAllString(string(r.Objects), ""), "")
+func (c *conversionCase) buildManifests(t *testing.T, result *convert.Report, addressPrefix string) {
+	text := poolRequest.ReplaceAllString(gatewayClass.ReplaceAllString(string(result.Objects), ""), "")
 	c.objects = gatewayStart.ReplaceAllStringFunc(text, func(start string) string {
-		address := fmt.Sprint(network, len(c.gateways)+1)
+		address := fmt.Sprint(addressPrefix, len(c.gateways)+1)
 		if c.gateways[gatewayStart.FindStringSubmatch(start)[1]] = address; len(c.gateways) == 1 {
 			c.gateways[""] = address
 		}
 		return start + "  addresses: [{value: " + address + "}]\n"
-	}) + string(r.Secrets)
+	}) + string(result.Secrets)
 	for _, o := range c.input {
 		if o.Kind == "Secret" || o.Kind == "ConfigMap" || o.Kind == "ReferenceGrant" || o.Kind == "BackendTLSPolicy" || o.Kind == "Namespace" {
-			c.objects += document(t, c.manifest(t, o).Copy())
+			c.objects += yamlDocument(t, c.parseObject(t, o).Copy())
 		}
 	}
 	for _, s := range c.services {
-		c.objects += s.manifests(t, r.Services[s.key()])
+		c.objects += s.manifests(t, result.Services[s.key()])
 	}
 }
 
-func document(t *testing.T, object any) string {
+func yamlDocument(t *testing.T, object any) string {
 	text, err := yaml.Marshal(object)
 	product.Must(t, err)
 	return "---\n" + string(text)
 }
 
 // settingsOf returns the generated headgate.yaml without the keys that need a cluster.
-func settingsOf(t *testing.T, r *convert.Report) string {
+func settingsOf(t *testing.T, result *convert.Report) string {
 	var keys framework.Map
-	product.Must(t, yaml.Unmarshal(r.Config, &keys))
+	product.Must(t, yaml.Unmarshal(result.Config, &keys))
 	delete(keys, "kubeconfig")
 	delete(keys, "status")
-	return document(t, keys)
+	return yamlDocument(t, keys)
 }
 
 // hasFinding reports whether the conversion has a finding that matches "LEVEL: PART OF THE MESSAGE". An empty text always matches.
-func (c *example) reports(text string) bool {
+func (c *conversionCase) hasFinding(text string) bool {
 	level, words, _ := strings.Cut(text, ": ")
 	return text == "" || slices.ContainsFunc(c.findings, func(f report.Finding) bool { return string(f.Level) == level && strings.Contains(f.Message, words) })
 }
 
-func bySettings(cases []*example) (groups [][]*example) {
+func groupBySettings(cases []*conversionCase) (groups [][]*conversionCase) {
 	index := map[string]int{}
 	for _, c := range cases {
 		if _, known := index[c.settings]; !known {
@@ -188,8 +188,8 @@ func bySettings(cases []*example) (groups [][]*example) {
 	return groups
 }
 
-// serve starts one headgate for cases with the same settings.
-func serve(t *testing.T, cases []*example) *product.Gateway {
+// serveCases starts one headgate for cases with the same settings.
+func serveCases(t *testing.T, cases []*conversionCase) *product.Gateway {
 	objects := []string{"{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}"}
 	var plain, secure []string
 	for _, c := range cases {
@@ -204,14 +204,14 @@ func serve(t *testing.T, cases []*example) *product.Gateway {
 	product.Must(t, yaml.Unmarshal([]byte(cases[0].settings), &settings))
 	listeners, upstreams := settings["listeners"].(framework.Map), settings["upstreams"].(framework.Map)
 	listeners["http"], listeners["https"], upstreams["allowLoopback"], upstreams["allow"] = plain, secure, true, []string{podAddress + "/32"}
-	g := product.NewGateway(t, strings.TrimPrefix(document(t, settings), "---\n"))
+	g := product.NewGateway(t, strings.TrimPrefix(yamlDocument(t, settings), "---\n"))
 	g.Write("all.yaml", objects...)
 	g.Start()
 	g.Settle(t)
 	return g
 }
 
-func (c *example) addressOf(t *testing.T, r request) string {
+func (c *conversionCase) gatewayAddressFor(t *testing.T, r request) string {
 	address := c.gateways[r.options["gateway"]]
 	if address == "" {
 		t.Fatalf("%s: %s: the Gateways are %v", c.file, r.line, c.gateways)

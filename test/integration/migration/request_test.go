@@ -50,13 +50,13 @@ type request struct {
 	options           map[string]string
 
 	// The three parts after "=>". wantFromOldGateway defaults to want.
-	answer, before, reported string
+	want, wantFromOldGateway, wantFinding string
 }
 
-var word = regexp.MustCompile(`(?:[^\s']|'[^']*')+`)
+var wordPattern = regexp.MustCompile(`(?:[^\s']|'[^']*')+`)
 
-func words(text string) (all []string) {
-	for _, w := range word.FindAllString(text, -1) {
+func splitWords(text string) (all []string) {
+	for _, w := range wordPattern.FindAllString(text, -1) {
 		all = append(all, strings.ReplaceAll(w, "'", ""))
 	}
 	return all
@@ -67,14 +67,14 @@ func readRequests(text string) (all []request) {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
-		asked, answers, _ := strings.Cut(line, " => ")
-		parts, w := append(strings.Split(answers, " | "), "", ""), words(asked)
-		r := request{line: line, method: w[0], url: w[1], options: map[string]string{}, answer: parts[0], before: cmp.Or(parts[1], parts[0]), reported: parts[2]}
-		for _, one := range w[2:] {
-			if name, value, found := strings.Cut(one, "="); found && !strings.Contains(name, ":") {
+		requestText, expectations, _ := strings.Cut(line, " => ")
+		parts, fields := append(strings.Split(expectations, " | "), "", ""), splitWords(requestText)
+		r := request{line: line, method: fields[0], url: fields[1], options: map[string]string{}, want: parts[0], wantFromOldGateway: cmp.Or(parts[1], parts[0]), wantFinding: parts[2]}
+		for _, field := range fields[2:] {
+			if name, value, found := strings.Cut(field, "="); found && !strings.Contains(name, ":") {
 				r.options[name] = value
 			} else {
-				r.headers = append(r.headers, one)
+				r.headers = append(r.headers, field)
 			}
 		}
 		all = append(all, r)
@@ -83,12 +83,12 @@ func readRequests(text string) (all []request) {
 }
 
 // sendAndCompare sends the request to a gateway, and describes how the response differs from the wanted one. It returns "" if they match.
-func (r request) ask(t *testing.T, address, wanted string) (wrong string) {
+func (r request) sendAndCompare(t *testing.T, address, wanted string) (mismatches string) {
 	var got func(name string) string
 	var err error
 	_ = product.Poll(product.WaitTimeout, func() error { // after a timeout, the last response is checked below
 		got, err = r.send(t, address)
-		if err == nil && claims.MatchString(r.line) && got("status") == "503" && !strings.HasPrefix(wanted, "503") {
+		if err == nil && tokenPlaceholder.MatchString(r.line) && got("status") == "503" && !strings.HasPrefix(wanted, "503") {
 			return errors.New("the keys are still being fetched")
 		}
 		return nil
@@ -99,18 +99,18 @@ func (r request) ask(t *testing.T, address, wanted string) (wrong string) {
 	case err != nil:
 		return " " + err.Error()
 	}
-	for _, want := range words("status=" + wanted) {
+	for _, want := range splitWords("status=" + wanted) {
 		if name, value, _ := strings.Cut(want, "="); got(name) != value {
-			wrong += fmt.Sprintf(" %s is %q", name, got(name))
+			mismatches += fmt.Sprintf(" %s is %q", name, got(name))
 		}
 	}
-	return wrong
+	return mismatches
 }
 
 // send sends the request, and returns a function that looks up a part of the response by name, such as "status" or "backend".
 func (r request) send(t *testing.T, address string) (func(name string) string, error) {
 	out := httpclient.Request{
-		Method: r.method, URL: withTokens(t, r.url), Body: r.options["body"], From: cmp.Or(r.options["from"], "127.0.0.1"), TLS: r.tlsConfig(t),
+		Method: r.method, URL: expandTokens(t, r.url), Body: r.options["body"], From: cmp.Or(r.options["from"], "127.0.0.1"), TLS: r.tlsConfig(t),
 	}
 	target, err := url.Parse(out.URL)
 	product.Must(t, err)
@@ -122,10 +122,10 @@ func (r request) send(t *testing.T, address string) (func(name string) string, e
 		if name == "Authorization" && strings.HasSuffix(value, "}") {
 			value = "Bearer " + value
 		}
-		out.Header = append(out.Header, name+": "+withTokens(t, value))
+		out.Header = append(out.Header, name+": "+expandTokens(t, value))
 	}
 	response := httpclient.Client{HTTP: address, HTTPS: address, Gzip: true}.Do(t.Context(), out)
-	return partsOf(response), response.Err
+	return responseLookup(response), response.Err
 }
 
 var versions = map[string]uint16{"1.0": tls.VersionTLS10, "1.1": tls.VersionTLS11, "1.2": tls.VersionTLS12, "1.3": tls.VersionTLS13}
@@ -137,20 +137,20 @@ func (r request) tlsConfig(t *testing.T) *tls.Config {
 		config.ServerName = cmp.Or(name, "127.0.0.1") // Go sends no SNI for an IP address
 	}
 	if name := r.options["client"]; name != "" {
-		own := product.Issue(t, authority(t, name), "client", "client.test")
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
+		clientCertificate := product.Issue(t, authority(t, name), "client", "client.test")
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return clientCertificate, nil }
 	}
 	return config
 }
 
 // responseLookup returns the lookup function for a response. The backend describes the request that it received in Echo-* headers.
-func partsOf(response httpclient.Response) func(name string) string {
+func responseLookup(response httpclient.Response) func(name string) string {
 	parts := map[string]string{"status": strconv.Itoa(response.Status), "body": strings.TrimSpace(response.Body)}
 	if state := response.TLS; state != nil {
 		parts["certificate"], parts["tls"] = state.PeerCertificates[0].Subject.CommonName, strings.TrimPrefix(tls.VersionName(state.Version), "TLS ")
 	}
 	return func(name string) string {
-		if header, is := strings.CutPrefix(name, "response."); is {
+		if header, found := strings.CutPrefix(name, "response."); found {
 			return strings.Join(response.Header.Values(header), ",")
 		}
 		return cmp.Or(parts[name], strings.Join(response.Header.Values("Echo-"+strings.Replace(name, ".", "-", 1)), ","))
@@ -167,10 +167,10 @@ func sendDatagram(address string) (func(name string) string, error) {
 	if _, err := conn.Write([]byte("who")); err != nil {
 		return nil, err
 	}
-	answer := make([]byte, 256)
+	reply := make([]byte, 256)
 	_ = conn.SetReadDeadline(time.Now().Add(product.WaitTimeout)) // a closed port is reported at once
-	n, err := conn.Read(answer)
+	n, err := conn.Read(reply)
 	return func(name string) string {
-		return map[string]string{"status": "200", "backend": string(answer[:n])}[name]
+		return map[string]string{"status": "200", "backend": string(reply[:n])}[name]
 	}, err
 }

@@ -30,7 +30,7 @@ type kind struct {
 }
 
 var kinds = []kind{
-	{name: "plain", location: "location / { PASS }", request: "http://HOST/cart?token=" + token, status: 200},
+	{name: "plain", location: "location / { PASS }", request: "http://HOST/cart?token=" + querySecret, status: 200},
 	{name: "secure", tls: true, request: "https://HOST/account", status: 200, location: `
 		if ($scheme = http) { return 308 https://$host$request_uri; }
 		add_header Strict-Transport-Security "max-age=31536000; includeSubDomains" always;
@@ -45,9 +45,9 @@ var kinds = []kind{
 }
 
 const (
-	ofEachKind = 10
+	ingressesPerKind = 10
 	// querySecret is sent in a query string, and must not appear in the output of any headgate command.
-	token = "hunter2"
+	querySecret = "hunter2"
 )
 
 func (k kind) host(i int) string { return fmt.Sprintf("%s%d.example.test", k.name, i) }
@@ -61,7 +61,7 @@ type class struct {
 	podNetwork int
 }
 
-var onlyClass = class{name: "nginx", oldAddress: oldAddress, newAddress: newAddress, podNetwork: 1}
+var nginxClass = class{name: "nginx", oldAddress: oldAddress, newAddress: newAddress, podNetwork: 1}
 
 func (k kind) ingress(c class, i int) string {
 	pathType, certificate := "Prefix", ""
@@ -99,7 +99,7 @@ func startSite(t *testing.T, c class) site {
 		if k.tls {
 			certificate = "wildcard"
 		}
-		for i := range ofEachKind {
+		for i := range ingressesPerKind {
 			s.manifests += k.ingress(c, i)
 			s.servers += fmt.Sprintf("server { listen %s:80; listen %[1]s:443 ssl; server_name %s; ssl_certificate %s.pem; ssl_certificate_key %[3]s.pem;\n"+
 				"set $upstream shop-%s-80; %s }\n", c.oldAddress, k.subdomain+k.host(i), certificate, c.prefix+k.name,

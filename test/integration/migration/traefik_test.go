@@ -28,15 +28,15 @@ func TestBesideTheRealTraefik(t *testing.T) {
 	cluster := apiserver.Start(t)
 	installTraefikCRDs(t, cluster)
 	product.Must(t, exec.Command("ip", "address", "replace", podAddress+"/32", "dev", "lo").Run())
-	for _, cases := range bySettings(readCases(t, "traefik", podAddress)) {
+	for _, cases := range groupBySettings(readCases(t, "traefik", podAddress)) {
 		t.Run(cases[0].namespace, func(t *testing.T) {
-			g := serve(t, cases)
+			g := serveCases(t, cases)
 			for _, c := range cases {
 				t.Run(c.namespace, func(t *testing.T) {
 					startTraefik(t, cluster, c)
 					for _, r := range c.requests {
-						if wrong := r.ask(t, traefikAddress, r.before); wrong != "" {
-							t.Errorf("Traefik: %s:%s", r.line, wrong)
+						if mismatches := r.sendAndCompare(t, traefikAddress, r.wantFromOldGateway); mismatches != "" {
+							t.Errorf("Traefik: %s:%s", r.line, mismatches)
 						}
 					}
 					compareWithTraefik(t, g, c)
@@ -49,25 +49,25 @@ func TestBesideTheRealTraefik(t *testing.T) {
 const traefikAddress = "127.2.0.1"
 
 // defaultTraefikArguments are used for cases that contain no Traefik Deployment.
-const chartArguments = `--entryPoints.web.address=:80 --entryPoints.websecure.address=:443 --entryPoints.websecure.http.tls=true
+const defaultTraefikArguments = `--entryPoints.web.address=:80 --entryPoints.websecure.address=:443 --entryPoints.websecure.http.tls=true
 	--providers.kubernetesCRD.allowCrossNamespace=true --serversTransport.insecureSkipVerify=true`
 
 // startTraefik applies the case's objects, and runs Traefik with the arguments of the case's Deployment. It waits until Traefik has
 // loaded both its CRDs and the Ingresses.
-func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *example) {
+func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	binary, err := exec.LookPath("traefik")
 	if err != nil {
 		t.Fatal("there is no traefik on the PATH; run make test-traefik")
 	}
-	dir, args, namespaces, objects := t.TempDir(), strings.Fields(chartArguments), []string{c.namespace}, ""
-	for _, raw := range append(split(t, "markers", []byte(markers)), c.input...) {
-		switch o := c.manifest(t, raw); o.Kind {
+	dir, args, namespaces, objects := t.TempDir(), strings.Fields(defaultTraefikArguments), []string{c.namespace}, ""
+	for _, raw := range append(splitManifests(t, "markers", []byte(readinessRoutes)), c.input...) {
+		switch o := c.parseObject(t, raw); o.Kind {
 		case "Deployment":
 			args = o.Get("spec.template.spec.containers").Items()[0].Get("args").Texts()
 		case "Service": // added below, with endpoints
 		default:
-			namespaces, objects = append(namespaces, o.Namespace), objects+document(t, o.Copy())
-			for name, text := range filesOf(o) {
+			namespaces, objects = append(namespaces, o.Namespace), objects+yamlDocument(t, o.Copy())
+			for name, text := range fileProviderFiles(o) {
 				product.Replace(t, filepath.Join(dir, name), text)
 			}
 		}
@@ -77,10 +77,10 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *example) {
 		namespaces, objects = append(namespaces, s.Namespace), objects+s.manifests(t, nil)
 	}
 	// The converter omits rules that other rules shadow, so their Services do not exist yet. Traefik needs them.
-	for _, ref := range plainBackend.FindAllStringSubmatch(objects, -1) {
-		if key := (snapshot.Key{Namespace: c.namespace, Name: ref[1]}); !slices.ContainsFunc(c.services, func(s service) bool { return s.key() == key }) {
-			own := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
-			objects += service{own, startEcho(t, podAddress+":0", key)}.manifests(t, nil)
+	for _, ref := range port80BackendPattern.FindAllStringSubmatch(objects, -1) {
+		if key := (snapshot.Key{Namespace: c.namespace, Name: ref[1]}); !slices.ContainsFunc(c.services, func(s echoService) bool { return s.key() == key }) {
+			missing := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
+			objects += echoService{missing, startEcho(t, podAddress+":0", key)}.manifests(t, nil)
 		}
 	}
 	namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces)))
@@ -96,14 +96,14 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *example) {
 	cmd.Env = []string{"KUBECONFIG=" + cluster.KubeconfigPath}
 	product.Run(t, cmd, dir)
 	for _, r := range readRequests("GET http://objects:8080/ => 418\nGET http://ingresses:8080/ => 200") {
-		product.Until(t, "Traefik serves "+r.url, func() bool { return r.ask(t, traefikAddress, r.answer) == "" })
+		product.Until(t, "Traefik serves "+r.url, func() bool { return r.sendAndCompare(t, traefikAddress, r.want) == "" })
 	}
 }
 
-var plainBackend = regexp.MustCompile(`name: ([\w-]+)\s+port:\s+(?:number: )?80\n`)
+var port80BackendPattern = regexp.MustCompile(`name: ([\w-]+)\s+port:\s+(?:number: )?80\n`)
 
 // readinessRoutes are an IngressRoute and an Ingress on Traefik's internal entry point. Once both respond, Traefik has loaded the case.
-const markers = `
+const readinessRoutes = `
 apiVersion: traefik.io/v1alpha1
 kind: IngressRoute
 metadata: {name: marker}
@@ -116,7 +116,7 @@ spec: {rules: [{host: ingresses, http: {paths: [{path: /, pathType: Prefix, back
 `
 
 // fileProviderFiles returns the files for Traefik's file provider if the object is the ConfigMap "files", and otherwise nil.
-func filesOf(o *framework.Object) map[string]string {
+func fileProviderFiles(o *framework.Object) map[string]string {
 	if o.Kind != "ConfigMap" || o.Name != "files" {
 		return nil
 	}
@@ -126,14 +126,14 @@ func filesOf(o *framework.Object) map[string]string {
 // compareWithTraefik writes the case's requests as an access log, and has `headgate compare` replay them against both gateways. It
 // skips requests with an expected difference, requests that a log line cannot describe, and rate-limited URLs, whose limit the replay
 // would exhaust.
-func compareWithTraefik(t *testing.T, g *product.Gateway, c *example) {
+func compareWithTraefik(t *testing.T, g *product.Gateway, c *conversionCase) {
 	logs := map[[2]string]string{}
 	for _, r := range c.requests {
 		u, err := url.Parse(r.url)
 		product.Must(t, err)
-		if r.before == r.answer && r.reported == "" && r.answer != "refused" && r.method != "UDP" && len(r.headers)+len(r.options) == 0 && u.User == nil && !strings.Contains(r.url, "limited") {
-			at := [2]string{u.Scheme, u.Port()}
-			logs[at] += fmt.Sprintf("{\"method\":%q,\"host\":%q,\"path\":%q}\n", r.method, u.Hostname(), u.RequestURI())
+		if r.wantFromOldGateway == r.want && r.wantFinding == "" && r.want != "refused" && r.method != "UDP" && len(r.headers)+len(r.options) == 0 && u.User == nil && !strings.Contains(r.url, "limited") {
+			schemeAndPort := [2]string{u.Scheme, u.Port()}
+			logs[schemeAndPort] += fmt.Sprintf("{\"method\":%q,\"host\":%q,\"path\":%q}\n", r.method, u.Hostname(), u.RequestURI())
 		}
 	}
 	// Ignore known differences. Traefik's 404 page has a nosniff header, and Traefik sets Vary even for an empty body. It also takes the
@@ -142,9 +142,11 @@ func compareWithTraefik(t *testing.T, g *product.Gateway, c *example) {
 	for name := range strings.FieldsSeq("Host X-Forwarded-Port X-Forwarded-Server X-Forwarded-Scheme X-Scheme X-Request-Id Cdn-Loop Accept-Encoding") {
 		ignored += ",header:Echo-Request-" + name
 	}
-	for at, log := range logs {
+	for schemeAndPort, log := range logs {
 		product.Replace(t, g.Path("access.log"), log)
-		address := func(host string) string { return at[0] + "://" + strings.TrimSuffix(host+":"+at[1], ":") }
+		address := func(host string) string {
+			return schemeAndPort[0] + "://" + strings.TrimSuffix(host+":"+schemeAndPort[1], ":")
+		}
 		cmd := g.Command("compare", "--old", address(traefikAddress), "--new", address(c.gateways[""]), "--access-log", g.Path("access.log"),
 			"--methods", "GET,HEAD,POST,PUT,DELETE,OPTIONS", "--rate", "500", "--ignore", ignored)
 		if out, err := cmd.Output(); err != nil {

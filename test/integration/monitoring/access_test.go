@@ -16,14 +16,14 @@ import (
 )
 
 // noResponse is the status of a request whose connection or TLS handshake failed.
-const noAnswer = 0
+const noResponse = 0
 
 // newScraper returns a client that trusts the certificate printed by `headgate scrape-config`, and reuses its connection like
 // Prometheus. certificate is an optional client certificate.
-func (h *host) client(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) http.RoundTripper {
+func (h *host) newScraper(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) http.RoundTripper {
 	t.Helper()
 	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: serverName}
-	c.RootCAs.AppendCertsFromPEM([]byte(h.run(t, 0, append([]string{"scrape-config", "--format", "certificate"}, flags...)...)))
+	c.RootCAs.AppendCertsFromPEM([]byte(h.runCLI(t, 0, append([]string{"scrape-config", "--format", "certificate"}, flags...)...)))
 	if certificate != nil {
 		c.Certificates = []tls.Certificate{*certificate}
 	}
@@ -33,95 +33,95 @@ func (h *host) client(t *testing.T, serverName string, certificate *tls.Certific
 }
 
 // get requests a URL with an optional bearer token, checks the status, and returns the body. An error response must not contain metrics.
-func get(t *testing.T, status int, client http.RoundTripper, url, token string) string {
+func get(t *testing.T, wantStatus int, client http.RoundTripper, url, token string) string {
 	t.Helper()
 	request := httpclient.Request{URL: url, Via: client}
 	if token != "" {
 		request.Header = []string{"Authorization: Bearer " + token}
 	}
 	got := httpclient.Client{Gzip: true}.Do(t.Context(), request)
-	if got.Status != status || status != http.StatusOK && strings.Contains(got.Body, "headgate_") {
-		t.Fatalf("%s: got %+v, want status %d", url, got, status)
+	if got.Status != wantStatus || wantStatus != http.StatusOK && strings.Contains(got.Body, "headgate_") {
+		t.Fatalf("%s: got %+v, want status %d", url, got, wantStatus)
 	}
 	return got.Body
 }
 
 // The remote metrics listener requires TLS, an allowed client address, and either a token or a client certificate.
 // The test writes its PEM files with a byte order mark, as editors on Windows do.
-func TestWhoMayScrape(t *testing.T) {
+func TestRemoteMetricsAccessControl(t *testing.T) {
 	t.Parallel()
-	const generated = "headgate.invalid"
-	h, dashboard, fleet := newHost(t), product.FreeAddress(t), strings.Repeat("fleet", 8)
-	url := "https://" + h.remote + "/metrics"
+	const generatedCertName = "headgate.invalid"
+	h, dashboard, configuredToken := newHost(t), product.FreeAddress(t), strings.Repeat("fleet", 8)
+	url := "https://" + h.remoteAddress + "/metrics"
 	configure := func(remote string) {
-		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}", dashboard, sha256.Sum256([]byte(fleet))))
+		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}", dashboard, sha256.Sum256([]byte(configuredToken))))
 	}
 	authority := product.Issue(t, nil, "clients")
-	clientCA := "allow: [127.0.0.0/8], clientCAFile: " + h.write(t, "clients.crt", textfile.BOM+string(product.CertificatePEM(authority)))
+	clientCA := "allow: [127.0.0.0/8], clientCAFile: " + h.writeFile(t, "clients.crt", textfile.BOM+string(product.CertificatePEM(authority)))
 	configure(clientCA)
 	h.Start()
 	h.Settle(t)
-	plain := h.client(t, generated, nil)
+	withoutCert := h.newScraper(t, generatedCertName, nil)
 
 	// Tokens.
-	token := h.run(t, 0, "token", "create", "prometheus", "--role", "metrics")
-	if body := get(t, 200, plain, url, token); !strings.Contains(body, "\nheadgate_proxy_up 1\n") || strings.Contains(body, "nginx_ingress_controller") {
+	token := h.runCLI(t, 0, "token", "create", "prometheus", "--role", "metrics")
+	if body := get(t, 200, withoutCert, url, token); !strings.Contains(body, "\nheadgate_proxy_up 1\n") || strings.Contains(body, "nginx_ingress_controller") {
 		t.Errorf("want our metrics, and none of ingress-nginx:\n%s", body)
 	}
-	get(t, 200, plain, url, fleet)
-	has(t, get(t, 401, plain, url, ""), "headgate token create")
-	get(t, 401, plain, url, token+"x")
-	get(t, 400, plain, "http://"+h.remote+"/metrics", token)
-	get(t, 404, plain, "https://"+h.remote+"/api/v1/status", token)
-	get(t, 403, plain, "http://"+dashboard+"/api/v1/status", token)
-	has(t, h.run(t, 3, "dashboard", "--role", "metrics"), "write viewer or admin")
-	h.run(t, 0, "token", "revoke", "prometheus")
-	get(t, 401, plain, url, token)
+	get(t, 200, withoutCert, url, configuredToken)
+	assertContains(t, get(t, 401, withoutCert, url, ""), "headgate token create")
+	get(t, 401, withoutCert, url, token+"x")
+	get(t, 400, withoutCert, "http://"+h.remoteAddress+"/metrics", token)
+	get(t, 404, withoutCert, "https://"+h.remoteAddress+"/api/v1/status", token)
+	get(t, 403, withoutCert, "http://"+dashboard+"/api/v1/status", token)
+	assertContains(t, h.runCLI(t, 3, "dashboard", "--role", "metrics"), "write viewer or admin")
+	h.runCLI(t, 0, "token", "revoke", "prometheus")
+	get(t, 401, withoutCert, url, token)
 
 	// Client certificates.
-	certified := h.client(t, generated, product.Issue(t, authority, "prometheus", "prometheus.test"))
-	get(t, 200, certified, url, "")
+	withCert := h.newScraper(t, generatedCertName, product.Issue(t, authority, "prometheus", "prometheus.test"))
+	get(t, 200, withCert, url, "")
 	// These certificates have another issuer of the same name, are expired, or are only valid for servers.
 	for _, refused := range []*tls.Certificate{
 		product.Issue(t, product.Issue(t, nil, "clients"), "prometheus", "prometheus.test"),
 		product.Sign(t, authority, nil, &x509.Certificate{NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: time.Now().Add(-time.Hour)}),
 		product.Sign(t, authority, nil, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}),
 	} {
-		get(t, 401, h.client(t, generated, refused), url, "")
+		get(t, 401, h.newScraper(t, generatedCertName, refused), url, "")
 	}
-	h.write(t, "headgate-metrics.crt", string(product.CertificatePEM(authority)))
-	h.write(t, "headgate-metrics.key", string(product.KeyPEM(authority)))
-	promtool(t, "check", "config", h.write(t, "prometheus.yml", "scrape_configs:\n"+h.run(t, 0, "scrape-config", "--format", "prometheus", "--client-certificate")))
+	h.writeFile(t, "headgate-metrics.crt", string(product.CertificatePEM(authority)))
+	h.writeFile(t, "headgate-metrics.key", string(product.KeyPEM(authority)))
+	promtool(t, "check", "config", h.writeFile(t, "prometheus.yml", "scrape_configs:\n"+h.runCLI(t, 0, "scrape-config", "--format", "prometheus", "--client-certificate")))
 	// A broken CA file rejects client certificates, but tokens keep working.
-	h.write(t, "clients.crt", "emptied")
-	get(t, 401, certified, url, "")
-	get(t, 200, plain, url, fleet)
-	has(t, h.run(t, 1, "scrape-config"), "metrics.remote.clientCAFile", "has no certificate")
+	h.writeFile(t, "clients.crt", "emptied")
+	get(t, 401, withCert, url, "")
+	get(t, 200, withoutCert, url, configuredToken)
+	assertContains(t, h.runCLI(t, 1, "scrape-config"), "metrics.remote.clientCAFile", "has no certificate")
 
 	// The administrator configures a server certificate. After its renewal, only a client that trusts the issuer can still connect.
 	issuer := product.Issue(t, nil, "servers")
 	renew := func() string {
 		c := product.Issue(t, issuer, "edge", "edge.test")
 		return fmt.Sprintf("certificateFile: %s, keyFile: %s",
-			h.write(t, "own.crt", textfile.BOM+string(product.CertificatePEM(c))), h.write(t, "own.key", textfile.BOM+string(product.KeyPEM(c))))
+			h.writeFile(t, "own.crt", textfile.BOM+string(product.CertificatePEM(c))), h.writeFile(t, "own.key", textfile.BOM+string(product.KeyPEM(c))))
 	}
 	configure("allow: [127.0.0.0/8], " + renew())
-	h.run(t, 0, "reload")
-	has(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
-	has(t, h.Output("check"), h.remote+" is for Prometheus")
-	pinned := h.client(t, "edge.test", nil)
-	trusting := h.client(t, "edge.test", nil, "--ca-file", h.write(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
+	h.runCLI(t, 0, "reload")
+	assertContains(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
+	assertContains(t, h.Output("check"), h.remoteAddress+" is for Prometheus")
+	pinned := h.newScraper(t, "edge.test", nil)
+	trusting := h.newScraper(t, "edge.test", nil, "--ca-file", h.writeFile(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
 	renew()
-	get(t, noAnswer, pinned, url, fleet)
-	get(t, 200, trusting, url, fleet)
+	get(t, noResponse, pinned, url, configuredToken)
+	get(t, 200, trusting, url, configuredToken)
 
 	// A changed allow-list applies both to an open connection and to a new one.
 	configure("allow: [192.0.2.0/24]")
-	h.run(t, 0, "reload")
-	get(t, 403, trusting, url, fleet)
-	get(t, noAnswer, h.client(t, generated, nil), url, fleet)
+	h.runCLI(t, 0, "reload")
+	get(t, 403, trusting, url, configuredToken)
+	get(t, noResponse, h.newScraper(t, generatedCertName, nil), url, configuredToken)
 	product.Mentions(t, "the address is not in metrics.remote.allow", h.Log.String)
-	if log := h.Log.String(); strings.Contains(log, token) || strings.Contains(log, fleet) {
+	if log := h.Log.String(); strings.Contains(log, token) || strings.Contains(log, configuredToken) {
 		t.Errorf("the log shows a token:\n%s", log)
 	}
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // shippedFile returns the path of a file that headgate's packages install for Prometheus or Grafana.
-func shipped(t *testing.T, name string) string {
+func shippedFile(t *testing.T, name string) string {
 	t.Helper()
-	product.LookAt(t, "docs/operations")
+	product.DependOnSources(t, "docs/operations")
 	path, err := filepath.Abs("../../../docs/operations/" + name)
 	product.Must(t, err)
 	return path
@@ -23,11 +23,11 @@ func shipped(t *testing.T, name string) string {
 
 // alertCase is a set of time series, and the alert that they should fire. alert omits the prefix "Headgate", and is empty if none
 // should fire. The series are separated by "; ". Each has a constant value, or "START+STEP" for a value that grows every minute.
-type sign struct{ alert, series string }
+type alertCase struct{ alert, series string }
 
 // alertScenarios each simulate 20 minutes, with one sample per minute. promtool creates a database for each scenario, which is slow,
 // so cases share a scenario where possible.
-var situations = map[string][]sign{
+var alertScenarios = map[string][]alertCase{
 	"all is well": {
 		{"", resourceAt("disk", 84)},
 		{"", `headgate_nginx_worker_crashes_total 3; headgate_host_conditions{code="HostDrained"} 1`},
@@ -122,10 +122,10 @@ func certificateWith(id string, lifetimeHours, hoursLeft int) string {
 type object = map[string]any
 
 // promtoolTest converts a scenario into a promtool unit test. After 20 minutes, exactly the alerts of its cases must be firing.
-func unitTest(name string, signs []sign) object {
+func promtoolTest(name string, cases []alertCase) object {
 	var input, firing []object
 	counts := map[string]int{}
-	for _, s := range signs {
+	for _, s := range cases {
 		counts[s.alert]++
 		for series := range strings.SplitSeq(s.series, "; ") {
 			labels, values, _ := strings.Cut(series, " ")
@@ -146,12 +146,12 @@ func unitTest(name string, signs []sign) object {
 
 func TestEachAlertFiresInItsSituation(t *testing.T) {
 	t.Parallel()
-	rules := shipped(t, "alerts.yaml")
+	rules := shippedFile(t, "alerts.yaml")
 	promtool(t, "check", "rules", "--lint-fatal", rules)
 	var tests []object
-	var all []sign
-	for name, signs := range situations {
-		tests, all = append(tests, unitTest(name, signs)), append(all, signs...)
+	var all []alertCase
+	for name, cases := range alertScenarios {
+		tests, all = append(tests, promtoolTest(name, cases)), append(all, cases...)
 	}
 	text, err := json.Marshal(object{"rule_files": []string{rules}, "tests": tests})
 	product.Must(t, err)
@@ -160,7 +160,7 @@ func TestEachAlertFiresInItsSituation(t *testing.T) {
 	promtool(t, "test", "rules", file)
 	// Every shipped alert must have a case.
 	for _, m := range regexp.MustCompile(`alert: Headgate(\w+)`).FindAllStringSubmatch(product.Read(t, rules), -1) {
-		if !slices.ContainsFunc(all, func(s sign) bool { return s.alert == m[1] }) {
+		if !slices.ContainsFunc(all, func(s alertCase) bool { return s.alert == m[1] }) {
 			t.Errorf("Headgate%s has no test case", m[1])
 		}
 	}

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 // host is the gateway under test.
 type host struct {
 	*product.Gateway
-	remote string // the TLS listener for scrapes from other machines (metrics.remote.listen)
+	remoteAddress string // the TLS listener for scrapes from other machines (metrics.remote.listen)
 }
 
 func newHost(t *testing.T) *host {
@@ -33,26 +33,26 @@ func newHost(t *testing.T) *host {
 // configure writes headgate.yaml. The arguments are additional YAML for the section metrics.remote, the section metrics, and the top
 // level.
 func (h *host) configure(remote, metrics, others string) {
-	h.Configure(fmt.Sprintf("gossip: {host: Edge_1}\nmetrics: {listen: %q, remote: {listen: %q, %s}, %s}\n%s", h.Metrics, h.remote, remote, metrics, others))
+	h.Configure(fmt.Sprintf("gossip: {host: Edge_1}\nmetrics: {listen: %q, remote: {listen: %q, %s}, %s}\n%s", h.Metrics, h.remoteAddress, remote, metrics, others))
 }
 
 // runCLI runs a headgate command and checks its exit code. It returns stdout, or stderr if the command is expected to fail.
-func (h *host) run(t *testing.T, code int, args ...string) string {
+func (h *host) runCLI(t *testing.T, wantExitCode int, args ...string) string {
 	t.Helper()
 	var out, errOut bytes.Buffer
 	cmd := h.Command(args...)
 	cmd.Stdout, cmd.Stderr = &out, &errOut
-	if err := cmd.Run(); cmd.ProcessState.ExitCode() != code {
-		t.Fatalf("headgate %v: %v, want exit code %d\n%s%s", args, err, code, &out, &errOut)
+	if err := cmd.Run(); cmd.ProcessState.ExitCode() != wantExitCode {
+		t.Fatalf("headgate %v: %v, want exit code %d\n%s%s", args, err, wantExitCode, &out, &errOut)
 	}
-	if code != 0 {
+	if wantExitCode != 0 {
 		return errOut.String()
 	}
 	return strings.TrimSpace(out.String())
 }
 
 // writeFile writes a file into the host's directory, and returns its path.
-func (h *host) write(t *testing.T, name, text string) string {
+func (h *host) writeFile(t *testing.T, name, text string) string {
 	t.Helper()
 	product.Replace(t, h.Path(name), text)
 	return h.Path(name)
@@ -65,7 +65,7 @@ func promtool(t *testing.T, args ...string) {
 	}
 }
 
-func has(t *testing.T, text string, parts ...string) {
+func assertContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {

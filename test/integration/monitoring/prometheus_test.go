@@ -30,31 +30,31 @@ type prometheus struct {
 func startPrometheus(t *testing.T, h *host) *prometheus {
 	t.Helper()
 	p := &prometheus{product.FreeAddress(t), h}
-	h.write(t, "headgate-metrics.token", h.run(t, 0, "token", "create", "prometheus", "--role", "metrics"))
-	h.write(t, "headgate-edge-1.crt", h.run(t, 0, "scrape-config", "--format", "certificate"))
+	h.writeFile(t, "headgate-metrics.token", h.runCLI(t, 0, "token", "create", "prometheus", "--role", "metrics"))
+	h.writeFile(t, "headgate-edge-1.crt", h.runCLI(t, 0, "scrape-config", "--format", "certificate"))
 	// A scrape that times out on a busy machine only delays the test.
 	config := fmt.Sprintf("global: {scrape_interval: 3s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs:\n%s\n",
-		shipped(t, "alerts.yaml"), h.run(t, 0, "scrape-config", "--format", "prometheus"))
+		shippedFile(t, "alerts.yaml"), h.runCLI(t, 0, "scrape-config", "--format", "prometheus"))
 	data := t.TempDir()
-	product.Run(t, exec.Command("prometheus", "--config.file", h.write(t, "prometheus.yml", config), "--storage.tsdb.path", data, "--web.listen-address", p.address), data)
+	product.Run(t, exec.Command("prometheus", "--config.file", h.writeFile(t, "prometheus.yml", config), "--storage.tsdb.path", data, "--web.listen-address", p.address), data)
 	return p
 }
 
-func (p *prometheus) ask(path string, answer any) error {
-	return httpclient.Get(context.Background(), "http://"+p.address+"/api/v1/"+path).Decode(&struct{ Data any }{answer})
+func (p *prometheus) callAPI(path string, data any) error {
+	return httpclient.Get(context.Background(), "http://"+p.address+"/api/v1/"+path).Decode(&struct{ Data any }{data})
 }
 
 // awaitData waits until each PromQL query returns a number. Meanwhile, it sends requests to the gateway, so that rates have data.
-func (p *prometheus) shows(t *testing.T, queries ...string) {
+func (p *prometheus) awaitData(t *testing.T, queries ...string) {
 	t.Helper()
 	type series struct{ Value [2]any }
 	for _, query := range queries {
 		product.Eventually(t, func() error {
-			var answer struct{ Result []series }
-			if err := p.ask("query?query="+url.QueryEscape(query), &answer); err != nil {
+			var response struct{ Result []series }
+			if err := p.callAPI("query?query="+url.QueryEscape(query), &response); err != nil {
 				return fmt.Errorf("%s: %w", query, err)
 			}
-			if slices.ContainsFunc(answer.Result, func(s series) bool { return s.Value[1] != "NaN" }) {
+			if slices.ContainsFunc(response.Result, func(s series) bool { return s.Value[1] != "NaN" }) {
 				return nil
 			}
 			p.host.request(t, "/")
@@ -78,15 +78,15 @@ func ingress(name, annotations, spec, service string) string {
 
 // startBusyHost starts a gateway that has data for every dashboard panel: a virtual IP (VIP), HTTP routes, TLS passthrough, a broken
 // Ingress and a reload. It also returns the separate network namespace in which the process that manages the VIP runs.
-func busyHost(t *testing.T) (*host, *viplab.Host) {
+func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	t.Helper()
-	l := viplab.New(t, viplab.Config{
-		Binary: product.Binary(), Proxy: viplab.Assemble(t, product.Binary()), Hosts: []string{"a"}, VIPs: viplab.Web(""),
+	lab := viplab.New(t, viplab.Config{
+		Binary: product.Binary(), Proxy: viplab.GenerateProxy(t, product.Binary()), Hosts: []string{"a"}, VIPs: viplab.Web(""),
 	})
-	vip := l.Hosts[0]
+	vip := lab.Hosts[0]
 	vip.Settings = append(vip.Settings, "proxyTimeout: 10s") // so that a slow nginx on a busy machine is not considered hung
-	l.Start(t)
-	l.Settled(t)
+	lab.Start(t)
+	lab.AwaitSettled(t)
 
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/fail" {
@@ -95,8 +95,8 @@ func busyHost(t *testing.T) (*host, *viplab.Host) {
 	}))
 	t.Cleanup(backend.Close)
 	h := newHost(t)
-	const shared = "vip: {interface: eth0, groups: [{name: web, addresses: [192.0.2.100, \"2001:db8::100\"]}]}\n"
-	h.configure("allow: [127.0.0.0/8]", "", shared)
+	const vipSettings = "vip: {interface: eth0, groups: [{name: web, addresses: [192.0.2.100, \"2001:db8::100\"]}]}\n"
+	h.configure("allow: [127.0.0.0/8]", "", vipSettings)
 	h.Write("team.yaml", product.Class("edge"), product.Service{Name: "web", Namespace: "team"}.At(backend.Listener.Addr().String()),
 		product.TLSSecret("tls, namespace: team", product.Issue(t, nil, "shop", "shop.test")),
 		ingress("shop", `nginx.ingress.kubernetes.io/ssl-redirect: "false"`, "tls: [{hosts: [shop.test], secretName: tls}],", "web"),
@@ -104,8 +104,8 @@ func busyHost(t *testing.T) (*host, *viplab.Host) {
 		ingress("broken", "", "", "missing"))
 	h.Start()
 	h.Settle(t)
-	h.configure("allow: [127.0.0.0/8]", "ingressNginx: true", shared+"gzip: {enabled: true}")
-	h.run(t, 0, "reload")
+	h.configure("allow: [127.0.0.0/8]", "ingressNginx: true", vipSettings+"gzip: {enabled: true}")
+	h.runCLI(t, 0, "reload")
 	h.Settle(t)
 	// Here the daemon and the VIP process have different runtime folders. Link their sockets, or the host would report itself as stale.
 	vipFolder := filepath.Dir(vip.Socket())
@@ -118,37 +118,37 @@ func busyHost(t *testing.T) (*host, *viplab.Host) {
 
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
-	h, vip := busyHost(t)
+	h, vip := startBusyHost(t)
 	p := startPrometheus(t, h)
-	p.shows(t, `up{job="headgate",instance="Edge_1"} == 1`, `sum(headgate_unit_up) == 4`)
+	p.awaitData(t, `up{job="headgate",instance="Edge_1"} == 1`, `sum(headgate_unit_up) == 4`)
 
 	t.Run("each query of the Grafana dashboard has data", func(t *testing.T) {
 		var dashboard struct {
 			Panels []struct{ Targets []struct{ Expr string } }
 		}
-		product.Must(t, json.Unmarshal([]byte(product.Read(t, shipped(t, "grafana.json"))), &dashboard))
+		product.Must(t, json.Unmarshal([]byte(product.Read(t, shippedFile(t, "grafana.json"))), &dashboard))
 		if len(dashboard.Panels) == 0 {
 			t.Error("there are no panels")
 		}
 		for _, panel := range dashboard.Panels {
 			for _, target := range panel.Targets {
-				p.shows(t, strings.ReplaceAll(target.Expr, "$__rate_interval", "5m"))
+				p.awaitData(t, strings.ReplaceAll(target.Expr, "$__rate_interval", "5m"))
 			}
 		}
 	})
 
 	t.Run("each rule is evaluated, and the broken Ingress is noticed", func(t *testing.T) {
-		p.shows(t, `ALERTS{alertname="HeadgateObjectsWithProblems"}`, `absent(ALERTS{severity="critical",alertname!="HeadgateManyErrors"})`)
+		p.awaitData(t, `ALERTS{alertname="HeadgateObjectsWithProblems"}`, `absent(ALERTS{severity="critical",alertname!="HeadgateManyErrors"})`)
 		product.Eventually(t, func() error {
-			var answer struct {
+			var response struct {
 				Groups []struct {
 					Rules []struct{ Name, Health, LastError string }
 				}
 			}
-			if err := p.ask("rules", &answer); err != nil {
+			if err := p.callAPI("rules", &response); err != nil {
 				return err
 			}
-			for _, r := range answer.Groups[0].Rules {
+			for _, r := range response.Groups[0].Rules {
 				if r.Health != "ok" {
 					return fmt.Errorf("%+v", r)
 				}
@@ -159,17 +159,17 @@ func TestPrometheus(t *testing.T) {
 
 	t.Run("the names and labels of ingress-nginx", func(t *testing.T) {
 		for _, f := range nginxmetrics.Families() {
-			p.shows(t, f.Name+`{controller_pod="Edge_1",controller_class="headgate.io/ingress",controller_namespace="headgate",namespace="headgate"}`)
+			p.awaitData(t, f.Name+`{controller_pod="Edge_1",controller_class="headgate.io/ingress",controller_namespace="headgate",namespace="headgate"}`)
 		}
 		// In the queries below, "@" is short for ingress-nginx's metric prefix, and "SHOP" for the labels of the Ingress shop.
-		theirs := strings.NewReplacer("@", "nginx_ingress_controller_", "SHOP", `exported_namespace="team",ingress="shop",host="shop.test",service="web"`).Replace
-		p.shows(t,
-			theirs(`sum(@requests{SHOP,method="GET",status="500"}) == sum(headgate_proxy_requests_total{ingress="team/shop",status="500"})`),
-			theirs(`sum by (method) (@request_duration_seconds_count{SHOP,status="500"}) / sum by (method) (@request_duration_seconds_count{SHOP}) < 1`),
-			theirs(`histogram_quantile(0.5, sum by (le) (rate(@request_duration_seconds_bucket{SHOP}[5m])))`),
-			theirs(`histogram_quantile(0.5, sum by (le) (rate(@response_duration_seconds_bucket{SHOP}[5m])))`),
-			theirs(`@response_size_sum{SHOP} / @response_size_count{SHOP} > 50`),
-			theirs(`@ssl_expire_time_seconds{host="shop.test",secret_name="tls"} > time()`),
+		expand := strings.NewReplacer("@", "nginx_ingress_controller_", "SHOP", `exported_namespace="team",ingress="shop",host="shop.test",service="web"`).Replace
+		p.awaitData(t,
+			expand(`sum(@requests{SHOP,method="GET",status="500"}) == sum(headgate_proxy_requests_total{ingress="team/shop",status="500"})`),
+			expand(`sum by (method) (@request_duration_seconds_count{SHOP,status="500"}) / sum by (method) (@request_duration_seconds_count{SHOP}) < 1`),
+			expand(`histogram_quantile(0.5, sum by (le) (rate(@request_duration_seconds_bucket{SHOP}[5m])))`),
+			expand(`histogram_quantile(0.5, sum by (le) (rate(@response_duration_seconds_bucket{SHOP}[5m])))`),
+			expand(`@response_size_sum{SHOP} / @response_size_count{SHOP} > 50`),
+			expand(`@ssl_expire_time_seconds{host="shop.test",secret_name="tls"} > time()`),
 			`headgate_service_open_connections{namespace="team",exported_namespace=""}`,
 		)
 	})
@@ -183,7 +183,7 @@ func TestPrometheus(t *testing.T) {
 
 	t.Run("a unit that is down shows as such, and the others stay", func(t *testing.T) {
 		vip.StopVIP(t)
-		p.shows(t, `ALERTS{alertname="HeadgateUnitDown",unit="vip"}`,
+		p.awaitData(t, `ALERTS{alertname="HeadgateUnitDown",unit="vip"}`,
 			`sum(headgate_unit_up) == 3 and on () headgate_proxy_workers and on () headgate_service_open_connections and on () absent(headgate_vip_active)`)
 	})
 }

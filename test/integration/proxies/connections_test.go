@@ -21,7 +21,7 @@ import (
 )
 
 // startApplication starts a pod, and returns the manifests that serve it as app.test with these Ingress annotations.
-func application(t *testing.T, annotations string) string {
+func startApplication(t *testing.T, annotations string) string {
 	t.Helper()
 	pod := flood.Serve(t, "127.0.0.1", func(http.ResponseWriter, *http.Request) {})
 	return flood.Application{Name: "app", Backend: pod, IngressAnnotations: annotations}.Manifests()
@@ -29,7 +29,7 @@ func application(t *testing.T, annotations string) string {
 
 // editAndReload edits a generated file of nginx without the daemon's knowledge. It reloads nginx, and waits until the single worker is
 // replaced.
-func (e edge) reloadWith(t *testing.T, file, pattern, replacement string) {
+func (e edge) editAndReload(t *testing.T, file, pattern, replacement string) {
 	t.Helper()
 	before := product.Read(t, file)
 	after := regexp.MustCompile(pattern).ReplaceAllString(before, replacement)
@@ -56,7 +56,7 @@ func (e edge) connectionsInUse(t *testing.T) int {
 			} `json:"connections"`
 		} `json:"usage"`
 	}
-	product.Must(t, e.control(t, "/v1/resources").Decode(&report))
+	product.Must(t, e.queryControlSocket(t, "/v1/resources").Decode(&report))
 	return report.Usage.Connections["fullest-worker"].Used
 }
 
@@ -68,9 +68,9 @@ func TestIdleHTTP3ClientsDoNotCountAsLoad(t *testing.T) {
 	e := newEdge(t, 1)
 	var clients []http.RoundTripper
 	for range idleClients {
-		clients = append(clients, e.overHTTP3(t))
+		clients = append(clients, e.newHTTP3Transport(t))
 	}
-	e.serve(t, application(t, ""))
+	e.serve(t, startApplication(t, ""))
 	for _, via := range clients {
 		product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "https://app.test/", Via: via}).Expect(http.StatusOK))
 	}
@@ -90,8 +90,8 @@ func TestIdleClientsGiveWayBeforeFileDescriptorsRunOut(t *testing.T) {
 	t.Parallel()
 	const openFiles = workerConnections / 2
 	e := newEdge(t, 1)
-	e.serve(t, application(t, ""))
-	e.reloadWith(t, filepath.Join(e.RuntimeDir, "nginx.conf"), `worker_rlimit_nofile \d+`, fmt.Sprint("worker_rlimit_nofile ", openFiles))
+	e.serve(t, startApplication(t, ""))
+	e.editAndReload(t, filepath.Join(e.RuntimeDir, "nginx.conf"), `worker_rlimit_nofile \d+`, fmt.Sprint("worker_rlimit_nofile ", openFiles))
 	for _, e.client.Protocol = range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
 		for range openFiles {
 			staysOpen := e.client.Transport()
@@ -109,11 +109,11 @@ func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 	encode := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
 	e := newEdge(t, 1)
 	e.ProxyIsKilled = true // skips the check of the error log, where nginx reports each dropped timer
-	e.serve(t, application(t, "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"),
+	e.serve(t, startApplication(t, "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"),
 		`{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: app}, data: {auth: "`+encode(users)+`"}}`)
 	// headgate's overload protection would keep the worker from filling up. Disable it by corrupting an FFI declaration that it needs.
 	luaDir := regexp.MustCompile(`lua_package_path "?([^?]+)`).FindStringSubmatch(e.NginxConf())[1]
-	e.reloadWith(t, filepath.Join(luaDir, "headgate", "ffi", "structures.lua"), `modules\[3\]`, "modules[4]")
+	e.editAndReload(t, filepath.Join(luaDir, "headgate", "ffi", "structures.lua"), `modules\[3\]`, "modules[4]")
 
 	login := e.sendRaw(t, "GET / HTTP/1.1\r\nHost: app.test\r\nAuthorization: Basic "+encode("ann:secret")+"\r\n")
 	var slowClients []net.Conn

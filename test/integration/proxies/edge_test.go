@@ -56,7 +56,7 @@ func (e edge) serve(t *testing.T, manifests ...string) {
 }
 
 // newHTTP3Transport returns a transport with its own QUIC connection. It skips the test if nginx lacks HTTP/3.
-func (e edge) overHTTP3(t *testing.T) *http3.Transport {
+func (e edge) newHTTP3Transport(t *testing.T) *http3.Transport {
 	t.Helper()
 	if !e.hasHTTP3 {
 		t.Skip("this proxy has no HTTP/3; run make test-proxy")
@@ -80,7 +80,7 @@ func (e edge) forEachProtocol(t *testing.T, run func(*testing.T, http.RoundTripp
 		t.Run(fmt.Sprint("HTTP", i+1), func(t *testing.T) { run(t, transport) })
 		transport.CloseIdleConnections()
 	}
-	t.Run("HTTP3", func(t *testing.T) { run(t, e.overHTTP3(t)) })
+	t.Run("HTTP3", func(t *testing.T) { run(t, e.newHTTP3Transport(t)) })
 }
 
 // sendRaw opens a connection to the HTTP listener, and writes some bytes.
@@ -94,15 +94,15 @@ func (e edge) sendRaw(t *testing.T, text string) net.Conn {
 }
 
 // queryControlSocket requests a path of the proxy's internal control API.
-func (e edge) control(t *testing.T, path string) httpclient.Response {
+func (e edge) queryControlSocket(t *testing.T, path string) httpclient.Response {
 	t.Helper()
 	return httpclient.Unix(filepath.Join(e.RuntimeDir, "proxy", "control.sock")).Get(t.Context(), "http://proxy"+path).Must(t)
 }
 
 // upstreamStat returns a load-balancing statistic, such as "queued" or "inFlight", for an application that has one pod.
-func (e edge) count(t *testing.T, application, field string) int {
+func (e edge) upstreamStat(t *testing.T, application, field string) int {
 	t.Helper()
-	report := e.control(t, fmt.Sprintf("/v1/peers?upstream=%[1]s/%[1]s/80", application)).Body
+	report := e.queryControlSocket(t, fmt.Sprintf("/v1/peers?upstream=%[1]s/%[1]s/80", application)).Body
 	match := regexp.MustCompile(`"` + field + `":(\d+)`).FindStringSubmatch(report)
 	if match == nil {
 		t.Fatalf("no %s in %s", field, report)
@@ -112,10 +112,10 @@ func (e edge) count(t *testing.T, application, field string) int {
 	return n
 }
 
-func (e edge) awaitCount(t *testing.T, application, field string, want int) {
+func (e edge) awaitUpstreamStat(t *testing.T, application, field string, want int) {
 	t.Helper()
 	product.Within(t, 50*time.Second, func() error {
-		if got := e.count(t, application, field); got != want {
+		if got := e.upstreamStat(t, application, field); got != want {
 			return fmt.Errorf("%s of %s is %d, want %d", field, application, got, want)
 		}
 		return nil

@@ -18,7 +18,7 @@ const oneAtATime = `headgate.io/max-requests-per-peer: "1", headgate.io/queue: "
 
 // startSlowPod starts a backend that holds each request for /slow until the test sends on release. For /stream, it sends one byte and
 // then stays idle.
-func slowPod(t *testing.T) (address string, release chan<- struct{}) {
+func startSlowPod(t *testing.T) (address string, release chan<- struct{}) {
 	t.Helper()
 	released := make(chan struct{})
 	return flood.Serve(t, "127.0.0.1", func(w http.ResponseWriter, r *http.Request) {
@@ -36,8 +36,8 @@ func slowPod(t *testing.T) (address string, release chan<- struct{}) {
 	}), released
 }
 
-// begin sends a request in the background. The returned function cancels it.
-func (e edge) begin(t *testing.T, url string, via http.RoundTripper) (leave func()) {
+// startRequest sends a request in the background. The returned function cancels it.
+func (e edge) startRequest(t *testing.T, url string, via http.RoundTripper) (abort func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
@@ -55,7 +55,7 @@ func (e edge) begin(t *testing.T, url string, via http.RoundTripper) (leave func
 func TestAnAbandonedRequestCountsUntilThePodResponds(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t, 1)
-	pod, release := slowPod(t)
+	pod, release := startSlowPod(t)
 	limited := func(name, annotations string) string {
 		return flood.Application{Name: name, Backend: pod, ServiceAnnotations: oneAtATime, IngressAnnotations: annotations}.Manifests()
 	}
@@ -70,18 +70,18 @@ func TestAnAbandonedRequestCountsUntilThePodResponds(t *testing.T) {
 	e.forEachProtocol(t, func(t *testing.T, via http.RoundTripper) {
 		for _, name := range []string{"plain", "profile", "filter", "retry"} {
 			site := "https://" + name + ".test"
-			leavePod := e.begin(t, site+"/slow", via)
-			e.awaitCount(t, name, "inFlight", 1)
-			leaveQueue := e.begin(t, site+"/", via)
-			e.awaitCount(t, name, "queued", 1)
-			leavePod()
-			leaveQueue()
-			e.awaitCount(t, name, "queued", 0)
-			if e.count(t, name, "inFlight") != 1 {
+			abortActive := e.startRequest(t, site+"/slow", via)
+			e.awaitUpstreamStat(t, name, "inFlight", 1)
+			abortQueued := e.startRequest(t, site+"/", via)
+			e.awaitUpstreamStat(t, name, "queued", 1)
+			abortActive()
+			abortQueued()
+			e.awaitUpstreamStat(t, name, "queued", 0)
+			if e.upstreamStat(t, name, "inFlight") != 1 {
 				t.Errorf("%s: the request no longer counts, although the pod is still working on it", name)
 			}
 			release <- struct{}{}
-			e.awaitCount(t, name, "inFlight", 0)
+			e.awaitUpstreamStat(t, name, "inFlight", 0)
 		}
 	})
 }
@@ -89,15 +89,15 @@ func TestAnAbandonedRequestCountsUntilThePodResponds(t *testing.T) {
 func TestASilentResponseEndsWhenItsClientLeaves(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t, 1)
-	pod, _ := slowPod(t)
+	pod, _ := startSlowPod(t)
 	e.serve(t, flood.Application{
 		Name: "app", Backend: pod, ServiceAnnotations: oneAtATime, IngressAnnotations: `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`,
 	}.Manifests())
 	e.forEachProtocol(t, func(t *testing.T, via http.RoundTripper) {
 		response := e.client.Open(t, httpclient.Request{URL: "https://app.test/stream", Via: via})
-		e.awaitCount(t, "app", "inFlight", 1)
+		e.awaitUpstreamStat(t, "app", "inFlight", 1)
 		_ = response.Body.Close()
-		e.awaitCount(t, "app", "inFlight", 0)
+		e.awaitUpstreamStat(t, "app", "inFlight", 0)
 	})
 }
 
@@ -106,24 +106,24 @@ func TestASilentResponseEndsWhenItsClientLeaves(t *testing.T) {
 func TestAClosedHTTP3ConnectionLeavesTheQueue(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t, 1)
-	connection := e.overHTTP3(t)
-	pod, release := slowPod(t)
+	connection := e.newHTTP3Transport(t)
+	pod, release := startSlowPod(t)
 	e.serve(t, flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
-	e.begin(t, "https://app.test/slow", nil)
-	e.awaitCount(t, "app", "inFlight", 1)
-	e.begin(t, "https://app.test/", connection)
-	e.begin(t, "https://app.test/", connection)
-	e.awaitCount(t, "app", "queued", 2)
+	e.startRequest(t, "https://app.test/slow", nil)
+	e.awaitUpstreamStat(t, "app", "inFlight", 1)
+	e.startRequest(t, "https://app.test/", connection)
+	e.startRequest(t, "https://app.test/", connection)
+	e.awaitUpstreamStat(t, "app", "queued", 2)
 
 	product.Must(t, connection.Close())
-	e.awaitCount(t, "app", "queued", 0)
+	e.awaitUpstreamStat(t, "app", "queued", 0)
 	release <- struct{}{}
 	product.Must(t, e.client.Get(t.Context(), "https://app.test/").Expect(http.StatusOK))
 }
 
 // An idle connection can occupy a thread of the pod, so idle connections must stay within the concurrency limit too. With two workers
 // and a limit of 1, neither worker may keep a connection, even if the pod ignores "Connection: close".
-func TestIdleConnectionsTakeNoThreadOfASmallPod(t *testing.T) {
+func TestNoKeepaliveIfLimitIsBelowWorkerCount(t *testing.T) {
 	t.Parallel()
 	pod := flood.Serve(t, "127.0.0.1", func(w http.ResponseWriter, _ *http.Request) {
 		conn, stream, err := http.NewResponseController(w).Hijack()
@@ -142,10 +142,10 @@ func TestIdleConnectionsTakeNoThreadOfASmallPod(t *testing.T) {
 	e.Write("site.yaml", flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
 	master := e.Settle(t).Proxy.MasterPID
 	product.Until(t, "the old workers have ended", func() bool { return len(product.Children(t, master)) == 2 })
-	oneWorker := e.client.Transport()
-	defer oneWorker.CloseIdleConnections()
+	singleConnection := e.client.Transport()
+	defer singleConnection.CloseIdleConnections()
 	for range 2 {
-		product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "http://app.test/", Via: oneWorker}).Expect(http.StatusNoContent))
+		product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "http://app.test/", Via: singleConnection}).Expect(http.StatusNoContent))
 	}
 }
 
@@ -154,7 +154,7 @@ func TestIdleConnectionsTakeNoThreadOfASmallPod(t *testing.T) {
 func TestTheBodyLimitHoldsForALimitedService(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t, 1)
-	pod, _ := slowPod(t)
+	pod, _ := startSlowPod(t)
 	e.serve(t, flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
 	for length, want := range map[string]string{"1048576": "HTTP/1.1 100", "1048577": "HTTP/1.1 413"} {
 		conn := e.sendRaw(t, "POST / HTTP/1.1\r\nHost: app.test\r\nExpect: 100-continue\r\nContent-Length: "+length+"\r\n\r\n")
@@ -162,6 +162,6 @@ func TestTheBodyLimitHoldsForALimitedService(t *testing.T) {
 			t.Errorf("a body of %s bytes got %q, %v; want %s", length, line, err, want)
 		}
 		_ = conn.Close()
-		e.awaitCount(t, "app", "inFlight", 0)
+		e.awaitUpstreamStat(t, "app", "inFlight", 0)
 	}
 }

@@ -19,18 +19,18 @@ import (
 
 // updatableGateway runs with private copies of the nginx binary, a shared library and a Lua library. Tests replace these files to
 // simulate a package update, after which headgate should test the new files and switch to a new nginx master process.
-type updatable struct {
+type updatableGateway struct {
 	edge
 	originals map[string]string // the original content of each copy, by file name
 }
 
 const luaLibrary = "resty/lrucache.lua"
 
-func newUpdatable(t *testing.T, autoUpgrade bool) updatable {
+func startUpdatableGateway(t *testing.T, autoUpgrade bool) updatableGateway {
 	t.Helper()
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)
-	u := updatable{edge: newEdge(t, 2), originals: map[string]string{
+	u := updatableGateway{edge: newEdge(t, 2), originals: map[string]string{
 		"nginx":    product.Read(t, found.Binary),
 		"cjson.so": product.Read(t, strings.Replace(found.LuaCPath, "?", "cjson", 1)),
 	}}
@@ -53,7 +53,7 @@ func newUpdatable(t *testing.T, autoUpgrade bool) updatable {
 }
 
 // install replaces a file by renaming a new one over it, like a package manager. The new content is prefix followed by the original.
-func (u updatable) install(t *testing.T, name, prefix string) {
+func (u updatableGateway) install(t *testing.T, name, prefix string) {
 	t.Helper()
 	path := u.Path(name)
 	product.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
@@ -63,7 +63,7 @@ func (u updatable) install(t *testing.T, name, prefix string) {
 
 // luaWithoutFeature returns Lua code that makes a worker report a feature as unavailable. That happens in practice if headgate does
 // not recognize the C structures of a new nginx.
-func without(feature string) string {
+func luaWithoutFeature(feature string) string {
 	return fmt.Sprintf(`package.preload["headgate.ffi.layout"] = function(name)
     local layout = dofile(package.searchpath(name, package.path))
     local check = layout.check
@@ -80,10 +80,10 @@ end
 `
 
 // awaitCondition waits until the status has a health condition with this code and text. It then checks the matching metric.
-func (u updatable) awaitCondition(t *testing.T, code health.Code, metricReason, words string) {
+func (u updatableGateway) awaitCondition(t *testing.T, code health.Code, metricReason, text string) {
 	t.Helper()
-	u.Await(t, string(code)+" with "+words, func(s admin.Status) bool {
-		return s.AllConditions().Has(code) && strings.Contains(strings.Join(s.AllConditions().Messages(), "\n"), words)
+	u.Await(t, string(code)+" with "+text, func(s admin.Status) bool {
+		return s.AllConditions().Has(code) && strings.Contains(strings.Join(s.AllConditions().Messages(), "\n"), text)
 	})
 	if sample := `headgate_nginx_update_pending{reason="` + metricReason + `"} 1`; !strings.Contains(u.Scrape(t.Context()).Body, sample) {
 		t.Errorf("the metrics lack %s", sample)
@@ -92,7 +92,7 @@ func (u updatable) awaitCondition(t *testing.T, code health.Code, metricReason, 
 
 // awaitNewMaster sends requests until a new nginx master has taken over and no update is pending or failed. It returns the new
 // master's PID.
-func (u updatable) awaitSwitch(t *testing.T, oldMaster int) int {
+func (u updatableGateway) awaitNewMaster(t *testing.T, oldMaster int) int {
 	t.Helper()
 	return u.Await(t, "another master", func(s admin.Status) bool {
 		product.Must(t, u.client.Get(t.Context(), "http://web.test/").Expect(http.StatusOK))
@@ -101,18 +101,18 @@ func (u updatable) awaitSwitch(t *testing.T, oldMaster int) int {
 	}).Proxy.MasterPID
 }
 
-func (u updatable) expectCommand(t *testing.T, command string, exitCode int, words string) {
+func (u updatableGateway) expectCommand(t *testing.T, command string, exitCode int, text string) {
 	t.Helper()
 	cmd := u.Command(strings.Fields(command)...)
 	output, _ := cmd.CombinedOutput() // the exit code is checked below
-	if cmd.ProcessState.ExitCode() != exitCode || !strings.Contains(string(output), words) {
-		t.Errorf("headgate %s: want exit code %d and %q, got %s:\n%s", command, exitCode, words, cmd.ProcessState, output)
+	if cmd.ProcessState.ExitCode() != exitCode || !strings.Contains(string(output), text) {
+		t.Errorf("headgate %s: want exit code %d and %q, got %s:\n%s", command, exitCode, text, cmd.ProcessState, output)
 	}
 }
 
 func TestUpdatesTakeEffectBesideAnOpenWebSocket(t *testing.T) {
 	t.Parallel()
-	u := newUpdatable(t, true)
+	u := startUpdatableGateway(t, true)
 	conn := u.sendRaw(t, "GET / HTTP/1.1\r\nHost: web.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 	reader := bufio.NewReader(conn)
 	if response, err := http.ReadResponse(reader, nil); err != nil || response.StatusCode != http.StatusSwitchingProtocols {
@@ -124,7 +124,7 @@ func TestUpdatesTakeEffectBesideAnOpenWebSocket(t *testing.T) {
 			name = "cjson.so" // this "nginx" is only a wrapper script, so replacing it would trigger no upgrade
 		}
 		u.install(t, name, "")
-		master = u.awaitSwitch(t, master)
+		master = u.awaitNewMaster(t, master)
 	}
 	product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	_, err := fmt.Fprintln(conn, "still open")
@@ -136,7 +136,7 @@ func TestUpdatesTakeEffectBesideAnOpenWebSocket(t *testing.T) {
 
 func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
 	t.Parallel()
-	u := newUpdatable(t, true)
+	u := startUpdatableGateway(t, true)
 	master := u.Status(t).Proxy.MasterPID
 	u.install(t, luaLibrary, `error("needs another module")`)
 	u.awaitCondition(t, health.ProxyUpdateFailed, "failed", "needs another module")
@@ -149,25 +149,25 @@ func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
 		t.Errorf("the master has changed from %d to %d", master, now)
 	}
 	u.install(t, luaLibrary, "-- repaired\n")
-	u.awaitSwitch(t, master)
+	u.awaitNewMaster(t, master)
 }
 
 // With autoUpgrade off, `headgate proxy upgrade` applies an update. Without --force, it refuses an nginx that cannot serve or that
 // lacks a feature in use.
 func TestUpgradesByHand(t *testing.T) {
 	t.Parallel()
-	u := newUpdatable(t, false)
-	u.install(t, luaLibrary, without("cache"))
+	u := startUpdatableGateway(t, false)
+	u.install(t, luaLibrary, luaWithoutFeature("cache"))
 	u.awaitCondition(t, health.ProxyUpdatePending, "disabled", "proxy.autoUpgrade is off")
 	u.expectCommand(t, "proxy upgrade", 0, "nginx was replaced") // no route uses the cache
 
 	u.install(t, luaLibrary, brokenTLS)
 	u.expectCommand(t, "proxy upgrade", 1, "cannot serve: lua entry thread aborted")
 
-	u.install(t, luaLibrary, without("overload"))
+	u.install(t, luaLibrary, luaWithoutFeature("overload"))
 	u.expectCommand(t, "proxy upgrade", 1, "lacks features that are in use: overload")
 	u.awaitCondition(t, health.ProxyUpdateFailed, "failed", "overload")
 	master := u.Status(t).Proxy.MasterPID
 	u.expectCommand(t, "proxy upgrade --force", 0, "Warning: the new nginx lacks features that are in use: overload")
-	u.awaitSwitch(t, master)
+	u.awaitNewMaster(t, master)
 }

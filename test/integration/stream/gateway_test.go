@@ -33,17 +33,17 @@ type gateway struct {
 }
 
 // newGateway prepares a gateway with its own copy of the headgate binary. settings are additional lines of headgate.yaml.
-func newGateway(t *testing.T, extra string, env ...string) *gateway {
-	g := &gateway{Gateway: product.NewGateway(t, extra), t: t}
+func newGateway(t *testing.T, settings string, env ...string) *gateway {
+	g := &gateway{Gateway: product.NewGateway(t, settings), t: t}
 	g.Binary, g.Env = g.Path("headgate"), append(g.Env, env...)
-	g.install(product.Binary())
+	g.installBinary(product.Binary())
 	t.Cleanup(func() {
 		g.t = t
 		if g.Cmd == nil { // the test has killed the daemon, which is needed to stop nginx and the relay
 			g.Start()
 			g.Await(t, "the source is read", func(s admin.Status) bool { return s.Source.Synced })
 		}
-		if g.Stop(); relay.Runs(g.sockets()) {
+		if g.Stop(); relay.IsRunning(g.socketDir()) {
 			t.Error("the stream process still runs")
 		}
 		if t.Failed() {
@@ -54,15 +54,15 @@ func newGateway(t *testing.T, extra string, env ...string) *gateway {
 }
 
 // installBinary replaces the gateway's binary by a rename, like a package manager.
-func (g *gateway) install(from string) {
+func (g *gateway) installBinary(from string) {
 	product.Must(g.t, exec.Command("install", from, g.Binary+".new").Run())
 	product.Must(g.t, os.Rename(g.Binary+".new", g.Binary))
 }
 
-func (g *gateway) sockets() string { return filepath.Join(g.RuntimeDir, "proxy") }
+func (g *gateway) socketDir() string { return filepath.Join(g.RuntimeDir, "proxy") }
 
-func (g *gateway) relay() relay.Status {
-	status, _ := relay.Ask(context.WithoutCancel(g.t.Context()), g.sockets())
+func (g *gateway) relayStatus() relay.Status {
+	status, _ := relay.FetchStatus(context.WithoutCancel(g.t.Context()), g.socketDir())
 	return status
 }
 
@@ -72,14 +72,14 @@ func (g *gateway) relayLog() string {
 }
 
 // awaitText polls until the result of read contains want.
-func (g *gateway) await(want string, look func() string) {
+func (g *gateway) awaitText(want string, read func() string) {
 	g.t.Helper()
-	product.Mentions(g.t, want, look)
+	product.Mentions(g.t, want, read)
 }
 
 func (g *gateway) awaitOutput(want string, args ...string) {
 	g.t.Helper()
-	g.await(want, func() string { return g.Output(args...) })
+	g.awaitText(want, func() string { return g.Output(args...) })
 }
 
 // connection is a TLS connection to the https listener.
@@ -113,7 +113,7 @@ func (c connection) get() string {
 }
 
 // newRequester returns a function that calls get on a new connection each time.
-func (g *gateway) getter(host, preface string) func() string {
+func (g *gateway) newRequester(host, preface string) func() string {
 	return func() string {
 		c, err := g.dial(host, preface)
 		if err != nil {
@@ -126,7 +126,7 @@ func (g *gateway) getter(host, preface string) func() string {
 
 // startTLSPod starts an HTTPS backend. It responds with "terminated for CLIENT_IP" if nginx has decrypted the request, and with
 // "passed" if TLS was passed through. It accepts only the curve P-256, which forces a HelloRetryRequest in the handshake.
-func tlsPod(t *testing.T) net.Addr {
+func startTLSPod(t *testing.T) net.Addr {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if client := r.Header.Get("X-Real-IP"); client != "" {
 			_, _ = io.WriteString(w, "terminated for "+client)
@@ -141,7 +141,7 @@ func tlsPod(t *testing.T) net.Addr {
 }
 
 // startEchoPods starts a TCP server that echoes its input, and a UDP server that replies with the sender's address.
-func (g *gateway) echoPods() (tcp, udp net.Addr) {
+func (g *gateway) startEchoPods() (tcp, udp net.Addr) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(g.t, err)
 	p, err := net.ListenPacket("udp", "127.0.0.1:0")

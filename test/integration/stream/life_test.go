@@ -18,13 +18,13 @@ import (
 
 // portsConfigMap returns a ConfigMap in the format of ingress-nginx's tcp-services and udp-services. It forwards the port of address
 // to target.
-func ports(name, address, target string) string {
+func portsConfigMap(name, address, target string) string {
 	return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {%q: %q}", name, port(address), target)
 }
 
 // terminatingTLSRoute returns a TLSRoute for ends.test that terminates TLS on the Ingresses' HTTPS port. Its pod responds with
 // "decrypted".
-func (g *gateway) encrypted() string {
+func (g *gateway) terminatingTLSRoute() string {
 	pod := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "decrypted") }))
 	g.t.Cleanup(pod.Close)
 	return service("plain", pod.Listener.Addr(), "") + product.TLSSecret("ends", product.Issue(g.t, nil, "ends", "ends.test")) + fmt.Sprintf(`
@@ -41,40 +41,40 @@ func (g *gateway) encrypted() string {
 
 // The stream process (the relay) proxies TCP, UDP and TLS connections next to nginx. This test takes it through a port conflict,
 // upgrades and crashes. The response "passed" means that TLS was passed through to the pod.
-func TestLifeOfTheProcess(t *testing.T) {
+func TestStreamProcessLifecycle(t *testing.T) {
 	t.Parallel()
-	pod := tlsPod(t)
+	pod := startTLSPod(t)
 	g := newGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp, udpServices: default/udp}}")
-	tcp, udp := g.echoPods()
-	address, get := product.FreeAddress(t), g.getter("app.test", "")
+	tcp, udp := g.startEchoPods()
+	address, get := product.FreeAddress(t), g.newRequester("app.test", "")
 
 	t.Log("a port that is in use affects only its own route")
-	holder, err := net.Listen("tcp", address)
+	portBlocker, err := net.Listen("tcp", address)
 	product.Must(g.t, err)
 	g.Write("base.yaml", service("app", pod, ""), ingress("app.test", "app", passthrough), ingress("web.test", "app"),
-		service("tcp", tcp, ""), ports("tcp", address, "default/tcp:443"), service("udp", udp, ""), ports("udp", address, "default/udp:443"))
+		service("tcp", tcp, ""), portsConfigMap("tcp", address, "default/tcp:443"), service("udp", udp, ""), portsConfigMap("udp", address, "default/udp:443"))
 	g.Start()
-	g.await("passed", get)
+	g.awaitText("passed", get)
 	g.awaitOutput("tcp "+address+" is not served on this edge host: another process uses the port", "status")
-	product.Must(g.t, holder.Close())
+	product.Must(g.t, portBlocker.Close())
 	g.awaitOutput(`"problems": []`, "status", "-o", "json")
 
-	g.Write("encrypted.yaml", g.encrypted())
-	g.await("decrypted", g.getter("ends.test", ""))
-	g.upgrades(address)
+	g.Write("encrypted.yaml", g.terminatingTLSRoute())
+	g.awaitText("decrypted", g.newRequester("ends.test", ""))
+	g.checkUpgrades(address)
 	// The relay terminates TLS in child processes. The child from before the upgrade exits once its connections are closed.
-	g.await("children: 1", func() string { return fmt.Sprint("children: ", len(g.relay().TLSProcesses)) })
+	g.awaitText("children: 1", func() string { return fmt.Sprint("children: ", len(g.relayStatus().TLSProcesses)) })
 
 	t.Log("the daemon restarts a relay that has died")
 	g.killRelay()
-	g.await("passed", get)
+	g.awaitText("passed", get)
 
 	t.Log("nginx works without the relay, and the relay works without the daemon")
 	g.Kill()
 	g.killRelay()
-	g.await("failed", get)
-	g.await(terminated, g.getter("web.test", ""))
-	product.Until(g.t, "the relay has stopped", func() bool { return !relay.Runs(g.sockets()) })
+	g.awaitText("failed", get)
+	g.awaitText(terminated, g.newRequester("web.test", ""))
+	product.Until(g.t, "the relay has stopped", func() bool { return !relay.IsRunning(g.socketDir()) })
 	product.Run(t, g.Command("stream", "run"), t.TempDir())
 	product.Eventually(g.t, func() error {
 		c, err := net.Dial("tcp", address)
@@ -88,7 +88,7 @@ func TestLifeOfTheProcess(t *testing.T) {
 func (g *gateway) killRelay() {
 	var pid int
 	product.Until(g.t, "the relay reports its PID", func() bool {
-		pid = g.relay().PID
+		pid = g.relayStatus().PID
 		return pid > 0
 	})
 	product.Must(g.t, syscall.Kill(pid, syscall.SIGKILL))
@@ -96,20 +96,20 @@ func (g *gateway) killRelay() {
 
 // checkUpgrades installs a broken binary and then a working one. Open connections, new connections and a UDP session must keep working
 // throughout. Each deferred keepRequesting checks one of them in the background until the function returns.
-func (g *gateway) upgrades(address string) {
-	open, err := g.dial("app.test", "")
+func (g *gateway) checkUpgrades(address string) {
+	passthroughConn, err := g.dial("app.test", "")
 	product.Must(g.t, err)
-	defer func() { _ = open.Close() }()
-	defer g.meanwhile(open.get, "passed")()
-	defer g.meanwhile(g.getter("app.test", ""), "passed")()
-	encrypted, err := g.dial("ends.test", "")
+	defer func() { _ = passthroughConn.Close() }()
+	defer g.keepRequesting(passthroughConn.get, "passed")()
+	defer g.keepRequesting(g.newRequester("app.test", ""), "passed")()
+	terminatedConn, err := g.dial("ends.test", "")
 	product.Must(g.t, err)
-	defer func() { _ = encrypted.Close() }()
-	g.await("decrypted", encrypted.get)
-	defer g.meanwhile(encrypted.get, "decrypted")()
-	defer g.meanwhile(g.getter("ends.test", ""), "decrypted")()
+	defer func() { _ = terminatedConn.Close() }()
+	g.awaitText("decrypted", terminatedConn.get)
+	defer g.keepRequesting(terminatedConn.get, "decrypted")()
+	defer g.keepRequesting(g.newRequester("ends.test", ""), "decrypted")()
 	session := g.udpSession(address)
-	defer g.meanwhile(session, session())()
+	defer g.keepRequesting(session, session())()
 
 	// The test reads this connection only after the upgrade, so the relay has to hand over its buffered bytes.
 	stalled, err := net.Dial("tcp", address)
@@ -122,16 +122,16 @@ func (g *gateway) upgrades(address string) {
 		_ = stalled.(*net.TCPConn).CloseWrite()
 	}()
 
-	g.install("/bin/false")
+	g.installBinary("/bin/false")
 	g.Write("more.yaml", ingress("more.test", "app", passthrough))
-	g.await("not upgraded", g.relayLog)
+	g.awaitText("not upgraded", g.relayLog)
 
 	g.Kill()
-	g.install(product.Binary())
+	g.installBinary(product.Binary())
 	g.Start()
-	g.await("upgrades: 1", func() string { return fmt.Sprint("upgrades: ", g.relay().Upgrades) })
-	g.await("children: 2", func() string { return fmt.Sprint("children: ", len(g.relay().TLSProcesses)) })
-	g.await("passed", g.getter("more.test", ""))
+	g.awaitText("upgrades: 1", func() string { return fmt.Sprint("upgrades: ", g.relayStatus().Upgrades) })
+	g.awaitText("children: 2", func() string { return fmt.Sprint("children: ", len(g.relayStatus().TLSProcesses)) })
+	g.awaitText("passed", g.newRequester("more.test", ""))
 	product.Must(g.t, stalled.SetDeadline(time.Now().Add(product.WaitTimeout)))
 	if got, err := io.ReadAll(stalled); err != nil || !bytes.Equal(got, sent) {
 		g.t.Errorf("across the upgrade, %d other bytes came back: %v", len(got), err)

@@ -27,16 +27,16 @@ const terminated = "terminated for 127.0.0.2"
 
 func TestPassthrough(t *testing.T) {
 	t.Parallel()
-	pod := tlsPod(t)
+	pod := startTLSPod(t)
 	g := newGateway(t, "", "HEADGATE_LISTENERS_HTTP3=true")
-	echo, _ := g.echoPods()
+	echo, _ := g.startEchoPods()
 	g.Write("base.yaml", service("app", pod, ""), service("echo", echo, "headgate.io/proxy-protocol: v1, headgate.io/access-log: 'true'"),
 		ingress("web.apps.test", "app"), ingress("ciphers.test", "app", "ssl-ciphers: HIGH"))
 	g.Start()
 	for _, step := range []struct {
 		name string
 		run  func()
-	}{{"switching on and off", g.switching}, {"names and clients", g.namesAndClients}, {"bytes", g.rawBytes}, {"QUIC", g.overQUIC}} {
+	}{{"switching on and off", g.testTogglingPassthrough}, {"names and clients", g.testHostnamesAndAccessControl}, {"bytes", g.testBytesAreUnchanged}, {"QUIC", g.testQUICFallback}} {
 		t.Run(step.name, func(t *testing.T) {
 			g.t = t
 			step.run()
@@ -45,7 +45,7 @@ func TestPassthrough(t *testing.T) {
 }
 
 // keepRequesting calls get in the background until stop is called. Each result must be one of wanted.
-func (g *gateway) meanwhile(get func() string, wanted ...string) (stop func()) {
+func (g *gateway) keepRequesting(get func() string, wanted ...string) (stop func()) {
 	var wg sync.WaitGroup
 	t, done := g.t, make(chan struct{})
 	wg.Go(func() {
@@ -69,29 +69,29 @@ func (g *gateway) meanwhile(get func() string, wanted ...string) (stop func()) {
 
 // testTogglingPassthrough turns ssl-passthrough on and off three times. No request may fail, open connections must survive, and only
 // the first use may reload nginx.
-func (g *gateway) switching() {
-	get := g.getter("app.test", "")
+func (g *gateway) testTogglingPassthrough() {
+	get := g.newRequester("app.test", "")
 	g.Write("case.yaml", ingress("app.test", "app"))
-	g.await(terminated, get)
-	g.await(terminated, g.getter("web.apps.test", ""))
-	if conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); err != nil || bytes.Contains(conf, []byte("client_hello")) || relay.Runs(g.sockets()) {
+	g.awaitText(terminated, get)
+	g.awaitText(terminated, g.newRequester("web.apps.test", ""))
+	if conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); err != nil || bytes.Contains(conf, []byte("client_hello")) || relay.IsRunning(g.socketDir()) {
 		g.t.Errorf("without passthrough, nginx looks at handshakes or the stream process runs (%v)", err)
 	}
-	defer g.meanwhile(g.getter("web.apps.test", ""), terminated)()
-	defer g.meanwhile(get, terminated, "passed")()
+	defer g.keepRequesting(g.newRequester("web.apps.test", ""), terminated)()
+	defer g.keepRequesting(get, terminated, "passed")()
 	reloads := 0
 	for round := range 3 {
 		g.Write("case.yaml", ingress("app.test", "app", passthrough))
-		g.await("passed", get)
+		g.awaitText("passed", get)
 		product.Until(g.t, "the two workers from before the reload have exited", func() bool {
 			return strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2
 		})
 		open, err := g.dial("app.test", "")
 		product.Must(g.t, err)
-		g.await("passed", open.get)
+		g.awaitText("passed", open.get)
 		g.Write("case.yaml", ingress("app.test", "app"))
-		g.await(terminated, get)
-		g.await("passed", open.get)
+		g.awaitText(terminated, get)
+		g.awaitText("passed", open.get)
 		product.Must(g.t, open.Close())
 		log, err := os.ReadFile(filepath.Join(g.RuntimeDir, "error.log"))
 		product.Must(g.t, err)
@@ -105,7 +105,7 @@ func (g *gateway) switching() {
 
 // testHostnamesAndAccessControl checks wildcard matching and IP allow and deny lists. A passthrough host with a password fails closed,
 // because the gateway could not check the password.
-func (g *gateway) namesAndClients() {
+func (g *gateway) testHostnamesAndAccessControl() {
 	g.Write("case.yaml", ingress("*.apps.test", "app", passthrough), ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
 		ingress("far.test", "app", passthrough, "denylist-source-range: 127.0.0.2"), ingress("auth.test", "app", passthrough, "auth-type: basic", "auth-secret: missing"))
 	for _, c := range [][2]string{
@@ -113,15 +113,15 @@ func (g *gateway) namesAndClients() {
 		{"Any.Apps.test", "passed"}, {"web.apps.test", terminated}, {"a.b.apps.test", "404"}, {"ciphers.test", terminated},
 		{"near.test", "passed"}, {"far.test", "failed"}, {"auth.test", "503"},
 	} {
-		g.await(c[1], g.getter(c[0], ""))
+		g.awaitText(c[1], g.newRequester(c[0], ""))
 	}
 	g.awaitOutput("TLS is passed through", "explain", "https://any.apps.test/")
 	g.awaitOutput("ClientRefused", "explain", "https://far.test/", "--client", "127.0.0.2")
 	g.awaitOutput("the gateway cannot see requests", "status")
-	old, err := tls.Dial("tcp", g.HTTPS, &tls.Config{ServerName: "any.apps.test", InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12})
+	tls12Conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{ServerName: "any.apps.test", InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12})
 	product.Must(g.t, err)
-	g.await("passed", connection{old, bufio.NewReader(old), "any.apps.test"}.get)
-	product.Must(g.t, old.Close())
+	g.awaitText("passed", connection{tls12Conn, bufio.NewReader(tls12Conn), "any.apps.test"}.get)
+	product.Must(g.t, tls12Conn.Close())
 }
 
 // clientHello returns a TLS ClientHello that spans several records, because of its long ALPN list.
@@ -144,11 +144,11 @@ func (r *recorder) Write(b []byte) (int, error) {
 }
 
 // testBytesAreUnchanged checks that the pod receives a PROXY header and then exactly the client's bytes, including TLS early data.
-func (g *gateway) rawBytes() {
+func (g *gateway) testBytesAreUnchanged() {
 	g.Write("case.yaml", ingress("raw.test", "echo", passthrough))
 	// The ClientHello is followed by a ChangeCipherSpec record and an application data record.
 	sent := string(clientHello("raw.test")) + "\x14\x03\x03\x00\x01\x01\x17\x03\x03\x00\x05early"
-	g.await("equal", func() string {
+	g.awaitText("equal", func() string {
 		c, err := net.Dial("tcp", g.HTTPS)
 		product.Must(g.t, err)
 		defer func() { _ = c.Close() }()
@@ -160,7 +160,7 @@ func (g *gateway) rawBytes() {
 		}
 		return fmt.Sprintf("%d of %d bytes, %v: %.80q", len(got), len(sent), err, got)
 	})
-	g.await(fmt.Sprintf("result=served bytesIn=%d", len(sent)), g.relayLog)
+	g.awaitText(fmt.Sprintf("result=served bytesIn=%d", len(sent)), g.relayLog)
 }
 
 // Behind a load balancer, passthrough takes the client's address from the PROXY protocol header, but only if the sender is a trusted
@@ -172,19 +172,19 @@ func TestBehindALoadBalancer(t *testing.T) {
 		office   = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
 		officeV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
 	)
-	pod := tlsPod(t)
+	pod := startTLSPod(t)
 	g := newGateway(t, "trustedProxies: [127.0.0.2/32]\ncompat: {ingressNginx: {configMap: default/nginx}}", "HEADGATE_LISTENERS_PROXYPROTOCOL=true")
-	echo, _ := g.echoPods()
+	echo, _ := g.startEchoPods()
 	g.Write("base.yaml", service("app", pod, ""), ingress("web.test", "app"), ingress("app.test", "app", passthrough, "whitelist-source-range: 192.0.2.0/24"),
 		service("echo", echo, "headgate.io/proxy-protocol: v1"), ingress("raw.test", "echo", passthrough),
 		"{apiVersion: v1, kind: ConfigMap, metadata: {name: nginx}, data: {block-cidrs: 192.0.2.9}}")
 	g.Start()
-	g.await("terminated for 192.0.2.1", g.getter("web.test", office))
-	g.await("passed", g.getter("app.test", office))
-	g.await("passed", g.getter("app.test", officeV2))
-	g.await("failed", g.getter("app.test", "PROXY TCP6 2001:db8::1 ::1 1 443\r\n"))
-	g.await("failed", g.getter("app.test", "PROXY TCP4 192.0.2.9 198.51.100.2 1 443\r\n"))
-	g.await("failed", g.getter("app.test", "PROXY UNKNOWN\r\n"))
+	g.awaitText("terminated for 192.0.2.1", g.newRequester("web.test", office))
+	g.awaitText("passed", g.newRequester("app.test", office))
+	g.awaitText("passed", g.newRequester("app.test", officeV2))
+	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP6 2001:db8::1 ::1 1 443\r\n"))
+	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP4 192.0.2.9 198.51.100.2 1 443\r\n"))
+	g.awaitText("failed", g.newRequester("app.test", "PROXY UNKNOWN\r\n"))
 	// 127.0.0.2 is a trusted proxy, and 127.0.0.3 is not.
 	for sender, want := range map[byte]string{2: office, 3: "PROXY TCP4 127.0.0.3 127.0.0.1 "} {
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, sender)}}).Dial("tcp", g.HTTPS)
@@ -198,14 +198,14 @@ func TestBehindALoadBalancer(t *testing.T) {
 }
 
 // testQUICFallback checks that the gateway rejects QUIC for a passthrough host, so that clients fall back to TCP. Other hosts accept QUIC.
-func (g *gateway) overQUIC() {
+func (g *gateway) testQUICFallback() {
 	if conf, _ := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); !bytes.Contains(conf, []byte(" quic")) {
 		g.t.Skip("this proxy has no HTTP/3; set HEADGATE_TEST_PROXY")
 	}
 	g.Write("case.yaml", ingress("app.test", "app", passthrough))
 	// Pairs of a server name and a part of the expected error. "(remote)" means that the server closed the connection.
 	for _, c := range [][2]string{{"app.test", "(remote)"}, {"web.apps.test", "<nil>"}} {
-		g.await(c[1], func() string {
+		g.awaitText(c[1], func() string {
 			conn, err := quic.DialAddr(g.t.Context(), g.HTTPS, &tls.Config{ServerName: c[0], InsecureSkipVerify: true, NextProtos: []string{"h3"}}, nil)
 			if err == nil {
 				err = conn.CloseWithError(0, "")

@@ -38,8 +38,8 @@ func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
 	t.Helper()
 	// A kind is recognized only together with the companion resource that Beside names, so install that resource too.
 	for _, kind := range kinds {
-		if kind.Beside != "" {
-			kind.Name, kind.Resource = "Beside"+kind.BareName(), kind.Beside
+		if kind.RequiredSibling != "" {
+			kind.Name, kind.Resource = "Beside"+kind.BareName(), kind.RequiredSibling
 			kinds = append(slices.Clip(kinds), kind)
 		}
 	}

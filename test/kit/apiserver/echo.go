@@ -31,8 +31,8 @@ type Echo struct {
 	Header    http.Header `json:"header"`
 }
 
-// echo serves until SIGTERM and lets requests in flight finish.
-func echo() error {
+// runEchoServer serves until SIGTERM and lets requests in flight finish.
+func runEchoServer() error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	group, ctx := errgroup.WithContext(ctx)

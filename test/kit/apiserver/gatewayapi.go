@@ -60,7 +60,7 @@ func GatewayCRDs(t testing.TB, channel Channel, resources ...string) string {
 func (c *Cluster) InstallGatewayAPI(t testing.TB, channel Channel, resources ...string) {
 	t.Helper()
 	var installed []string
-	c.each(t, GatewayCRDs(t, channel, resources...), func(ctx context.Context, client dynamic.ResourceInterface, crd *unstructured.Unstructured) error {
+	c.forEachObject(t, GatewayCRDs(t, channel, resources...), func(ctx context.Context, client dynamic.ResourceInterface, crd *unstructured.Unstructured) error {
 		installed = append(installed, strings.TrimSuffix(crd.GetName(), "."+gatewayGroup))
 		_, err := client.Create(ctx, crd, metav1.CreateOptions{})
 		if apierrors.IsAlreadyExists(err) {

@@ -149,7 +149,7 @@ func (c *Cluster) halt(t testing.TB, sig syscall.Signal) {
 	if c.api == nil {
 		t.Fatal("the API server is not running")
 	}
-	product.Must(t, c.api.end(sig))
+	product.Must(t, c.api.stop(sig))
 	c.api = nil
 }
 
@@ -201,7 +201,7 @@ func (c *Cluster) close(t testing.TB) {
 		if p == nil {
 			continue
 		}
-		if err := p.end(0); err != nil {
+		if err := p.stop(0); err != nil {
 			t.Error(err)
 		}
 	}
@@ -248,7 +248,7 @@ func startProcess(binary, logPath string, args ...string) (*process, []string, e
 	go func() { p.done <- cmd.Wait() }()
 	fields, err := awaitReady(stdout)
 	if err != nil {
-		return nil, nil, errors.Join(err, p.end(syscall.SIGKILL), errors.New(tail(logPath)))
+		return nil, nil, errors.Join(err, p.stop(syscall.SIGKILL), errors.New(tail(logPath)))
 	}
 	return p, fields, nil
 }
@@ -266,7 +266,7 @@ func awaitReady(stdout *os.File) ([]string, error) {
 }
 
 // stop sends sig, or closes stdin if sig is 0, and waits for the child. A non-zero exit is an error, except after SIGKILL.
-func (p *process) end(sig syscall.Signal) error {
+func (p *process) stop(sig syscall.Signal) error {
 	if sig == 0 {
 		_ = p.stdin.Close()
 	} else if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {

@@ -116,7 +116,7 @@ func TestObjects(t *testing.T) {
 	})
 }
 
-const reader = `
+const readerManifests = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: edge}
@@ -142,7 +142,7 @@ subjects:
 // A ServiceAccount's kubeconfig must grant only its RBAC permissions, and the controller must fill in token Secrets.
 func TestServiceAccount(t *testing.T) {
 	cluster := apiserver.Start(t)
-	cluster.Apply(t, reader)
+	cluster.Apply(t, readerManifests)
 	config, err := clientcmd.BuildConfigFromFlags("", cluster.ServiceAccountKubeconfig(t, "edge", "reader"))
 	product.Must(t, err)
 	client := kubernetes.NewForConfigOrDie(config)
@@ -197,11 +197,11 @@ func TestPods(t *testing.T) {
 	apply := func(replicas int, image string) { cluster.Apply(t, fmt.Sprintf(deployment, replicas, image)) }
 	start := time.Now()
 	apply(3, apiserver.EchoImage+":v1")
-	waitImages(t, cluster, 3, apiserver.EchoImage+":v1")
+	awaitEndpoints(t, cluster, 3, apiserver.EchoImage+":v1")
 	t.Logf("3 pods ready after %s", time.Since(start))
 
 	cluster.Kill(t)
-	if echo, err := ask(t.Context(), firstPodIP); err != nil || echo.Image != apiserver.EchoImage+":v1" {
+	if echo, err := fetchEcho(t.Context(), firstPodIP); err != nil || echo.Image != apiserver.EchoImage+":v1" {
 		t.Errorf("pod %s while the API server is away: %+v, %v", firstPodIP, echo, err)
 	}
 	cluster.Resume(t)
@@ -215,7 +215,7 @@ func TestPods(t *testing.T) {
 	} {
 		start := time.Now()
 		apply(step.replicas, apiserver.EchoImage+":"+step.image)
-		waitImages(t, cluster, step.replicas, apiserver.EchoImage+":"+step.image)
+		awaitEndpoints(t, cluster, step.replicas, apiserver.EchoImage+":"+step.image)
 		t.Logf("%s after %s", step.name, time.Since(start))
 	}
 
@@ -240,7 +240,7 @@ func TestPods(t *testing.T) {
 const firstPodIP = "10.244.128.1"
 
 // awaitEndpoints waits until the Service has exactly n ready endpoints, and each of them reports the given image.
-func waitImages(t *testing.T, cluster *apiserver.Cluster, n int, image string) {
+func awaitEndpoints(t *testing.T, cluster *apiserver.Cluster, n int, image string) {
 	t.Helper()
 	product.Within(t, 30*time.Second, func() error {
 		slices, err := cluster.Client.DiscoveryV1().EndpointSlices("default").List(t.Context(),
@@ -254,7 +254,7 @@ func waitImages(t *testing.T, cluster *apiserver.Cluster, n int, image string) {
 				if endpoint.Conditions.Ready == nil || !*endpoint.Conditions.Ready {
 					continue
 				}
-				echo, err := ask(t.Context(), endpoint.Addresses[0])
+				echo, err := fetchEcho(t.Context(), endpoint.Addresses[0])
 				if err != nil {
 					return err
 				}
@@ -271,18 +271,18 @@ func waitImages(t *testing.T, cluster *apiserver.Cluster, n int, image string) {
 	})
 }
 
-func ask(ctx context.Context, ip string) (echo apiserver.Echo, err error) {
+func fetchEcho(ctx context.Context, ip string) (echo apiserver.Echo, err error) {
 	err = httpclient.Client{Timeout: time.Second}.Get(ctx, "http://"+net.JoinHostPort(ip, "8080")+"/").Decode(&echo)
 	return echo, err
 }
 
-func TestNothingStays(t *testing.T) {
+func TestCleanupRemovesFilesAndProcesses(t *testing.T) {
 	var dir string
 	t.Run("cluster", func(t *testing.T) {
 		cluster := apiserver.Start(t, apiserver.WithPods())
 		dir = filepath.Dir(cluster.KubeconfigPath)
 		cluster.Apply(t, fmt.Sprintf(deployment, 2, apiserver.EchoImage+":v1"))
-		waitImages(t, cluster, 2, apiserver.EchoImage+":v1")
+		awaitEndpoints(t, cluster, 2, apiserver.EchoImage+":v1")
 	})
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("folder %s: %v, want none", dir, err)
@@ -290,7 +290,7 @@ func TestNothingStays(t *testing.T) {
 	if left := processesIn(t, dir); len(left) > 0 {
 		t.Errorf("processes left: %q", left)
 	}
-	if echo, err := ask(t.Context(), firstPodIP); err == nil {
+	if echo, err := fetchEcho(t.Context(), firstPodIP); err == nil {
 		t.Errorf("a pod still answers: %+v", echo)
 	}
 }

@@ -15,7 +15,7 @@ import (
 func Main(m *testing.M, programs ...string) {
 	// The cluster starts this same test binary as the process of each EchoImage pod. Serve HTTP then, instead of running tests.
 	if image := os.Getenv("POD_IMAGE"); strings.HasPrefix(image, EchoImage+":") {
-		if err := echo(); err != nil {
+		if err := runEchoServer(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

@@ -31,7 +31,7 @@ const requestTimeout = time.Minute // generous, for heavily loaded test hosts
 // namespaced kind without a namespace go to "default". After a Namespace it waits until pods can be created there.
 func (c *Cluster) Apply(t testing.TB, manifests string) {
 	t.Helper()
-	c.each(t, manifests, func(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+	c.forEachObject(t, manifests, func(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 		_, err := client.Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: "test", Force: true})
 		if err == nil && o.GetKind() == "Namespace" {
 			return c.waitServiceAccount(ctx, o.GetName())
@@ -43,7 +43,7 @@ func (c *Cluster) Apply(t testing.TB, manifests string) {
 // Delete deletes every object in manifests, without waiting for finalizers. It ignores objects that do not exist.
 func (c *Cluster) Delete(t testing.TB, manifests string) {
 	t.Helper()
-	c.each(t, manifests, func(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+	c.forEachObject(t, manifests, func(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 		if err := client.Delete(ctx, o.GetName(), metav1.DeleteOptions{}); !apierrors.IsNotFound(err) {
 			return err
 		}
@@ -97,7 +97,7 @@ func (c *Cluster) waitServiceAccount(ctx context.Context, namespace string) erro
 
 type objectFunc func(context.Context, dynamic.ResourceInterface, *unstructured.Unstructured) error
 
-func (c *Cluster) each(t testing.TB, manifests string, f objectFunc) {
+func (c *Cluster) forEachObject(t testing.TB, manifests string, f objectFunc) {
 	t.Helper()
 	objects, err := decode(manifests)
 	if err != nil {
@@ -107,7 +107,7 @@ func (c *Cluster) each(t testing.TB, manifests string, f objectFunc) {
 	product.Must(t, err)
 	for _, o := range objects {
 		ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
-		err := c.one(ctx, client, o, f)
+		err := c.callWithClient(ctx, client, o, f)
 		cancel()
 		if err != nil {
 			t.Fatalf("%s %s/%s: %v", o.GetKind(), o.GetNamespace(), o.GetName(), err)
@@ -116,7 +116,7 @@ func (c *Cluster) each(t testing.TB, manifests string, f objectFunc) {
 }
 
 // callWithClient calls f with a client for the object's kind and namespace.
-func (c *Cluster) one(ctx context.Context, client dynamic.Interface, o *unstructured.Unstructured, f objectFunc) error {
+func (c *Cluster) callWithClient(ctx context.Context, client dynamic.Interface, o *unstructured.Unstructured, f objectFunc) error {
 	kind := o.GroupVersionKind()
 	var mapping *meta.RESTMapping
 	// Retry, because a kind becomes available only shortly after its CRD was applied.

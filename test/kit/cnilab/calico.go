@@ -55,7 +55,7 @@ func (n *Node) connectToCalico(p *Pod) {
 	n.connectRouted(p, "cali"+p.Name, netip.MustParseAddr("169.254.1.1"))
 	for _, other := range n.lab.Nodes {
 		if other != n && !n.Blocks[0].Contains(p.IPv4) { // an address from another node's block needs its own route
-			n.lab.plugin.learn(other, n, netip.PrefixFrom(p.IPv4, 32))
+			n.lab.plugin.addRoute(other, n, netip.PrefixFrom(p.IPv4, 32))
 		}
 	}
 }

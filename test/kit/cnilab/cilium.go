@@ -24,9 +24,9 @@ spec:
   ipam: {podCIDRs: [%s], pools: {}}`, n.Name, n.IPv4, n.InnerAddress(), n.Blocks[0]))
 
 	n.datapath = l.newHost(n.Name + "-datapath")
-	n.datapath.forward()
-	n.wire("cilium_host", n.datapath, "cilium_net")
-	n.wire("lxc0", n.datapath, "stack")
+	n.datapath.enableForwarding()
+	n.addVeth("cilium_host", n.datapath, "cilium_net")
+	n.addVeth("lxc0", n.datapath, "stack")
 	n.Namespace.Sysctl(l.t, "net/ipv4/conf/lxc0/rp_filter", "0")
 	// Create the VXLAN device on the node and then move it, because its UDP socket stays in the namespace where it was created.
 	n.Shell("ip link add cilium_vxlan address %s type vxlan external dstport 8472", n.tunnelMAC())

@@ -30,7 +30,7 @@ type plugin struct {
 	start   func(*Node)
 	connect func(*Node, *Pod)
 	// addRoute gives n a route to addresses on another node. It is nil if the CNI's real daemon adds the routes.
-	learn func(n, other *Node, to netip.Prefix)
+	addRoute func(n, other *Node, to netip.Prefix)
 }
 
 func (c CNI) plugin() plugin {
@@ -42,7 +42,7 @@ func (c CNI) plugin() plugin {
 	case Cilium:
 		return plugin{"CiliumNode", "10.0.%d.0/24", (*Node).startCilium, (*Node).connectToCilium, (*Node).tunnelAsCilium}
 	case KubeRouter:
-		return plugin{start: (*Node).startKubeRouter, connect: (*Node).connectToBridge, learn: (*Node).routeThrough}
+		return plugin{start: (*Node).startKubeRouter, connect: (*Node).connectToBridge, addRoute: (*Node).routeThrough}
 	default:
 		return plugin{start: (*Node).startFlannel, connect: (*Node).connectToBridge}
 	}
@@ -98,7 +98,7 @@ func (n *Node) addBridge() {
 }
 
 func (n *Node) connectToBridge(p *Pod) {
-	n.wire(p.Name, p.Host, "eth0")
+	n.addVeth(p.Name, p.Host, "eth0")
 	n.Shell("ip link set %s master cni0", p.Name)
 	for i, address := range p.addresses() {
 		p.Shell("ip addr add %s/%d dev eth0; ip route add default via %s", address, n.Blocks[i].Bits(), n.Blocks[i].Addr().Next())
@@ -107,7 +107,7 @@ func (n *Node) connectToBridge(p *Pod) {
 
 // connectRouted gives a pod a single address and a gateway, for which h answers ARP.
 func (h *Host) connectRouted(p *Pod, device string, gateway netip.Addr) {
-	h.wire(device, p.Host, "eth0")
+	h.addVeth(device, p.Host, "eth0")
 	h.Namespace.Sysctl(h.lab.t, "net/ipv4/conf/"+device+"/proxy_arp", "1")
 	h.Namespace.Sysctl(h.lab.t, "net/ipv4/neigh/"+device+"/proxy_delay", "0")
 	h.Shell("ip route replace %s dev %s scope link", p.IPv4, device)
@@ -115,6 +115,6 @@ func (h *Host) connectRouted(p *Pod, device string, gateway netip.Addr) {
 }
 
 // addVeth connects two hosts with a veth pair.
-func (h *Host) wire(device string, other *Host, otherDevice string) {
+func (h *Host) addVeth(device string, other *Host, otherDevice string) {
 	netns.Veth(h.lab.t, netns.End{Namespace: h.Namespace, Interface: device}, netns.End{Namespace: other.Namespace, Interface: otherDevice})
 }

@@ -14,7 +14,7 @@ import (
 // An HTTP client would hide a reset by connecting again. A Conversation never does.
 type Conversation struct {
 	// With says which pod is at the other end.
-	With Answer
+	With PodResponse
 
 	conn    net.Conn
 	mu      sync.Mutex // guards the rest
@@ -57,7 +57,7 @@ func (c *Conversation) Ping() error {
 	}
 	_ = c.conn.SetDeadline(time.Now().Add(ClientTimeout)) // if this fails, so does Write
 	if _, c.broken = c.conn.Write([]byte("?")); c.broken == nil {
-		c.broken = c.replies.Decode(new(Answer))
+		c.broken = c.replies.Decode(new(PodResponse))
 	}
 	return c.broken
 }
@@ -66,7 +66,7 @@ func (c *Conversation) Ping() error {
 func (c *Conversation) Close() { _ = c.conn.Close() }
 
 // serveConversation is the pod's side. It sends its answer once at the start, and once for each byte that it receives.
-func serveConversation(w http.ResponseWriter, answer Answer) {
+func serveConversation(w http.ResponseWriter, answer PodResponse) {
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return

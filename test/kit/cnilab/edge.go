@@ -68,7 +68,7 @@ func (e *Edge) Configure(settings string) {
 			fmt.Fprintf(&text, "%s: %s\n", setting.key, setting.value)
 		}
 	}
-	e.config = e.lab.write(e.Name+".yaml", text.String()+settings)
+	e.config = e.lab.writeFile(e.Name+".yaml", text.String()+settings)
 }
 
 // Reboot stops all processes, removes what a host loses with its power, and starts the processes again.
@@ -107,7 +107,7 @@ func (e *Edge) StartDaemon() {
 func (e *Edge) Reload(settings string) {
 	text, err := os.ReadFile(e.config)
 	e.lab.must(err)
-	e.lab.write(e.Name+".yaml", string(text)+settings)
+	e.lab.writeFile(e.Name+".yaml", string(text)+settings)
 	_, err = e.Headgate("reload")
 	e.lab.must(err)
 }

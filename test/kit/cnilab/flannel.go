@@ -10,7 +10,7 @@ func (n *Node) startFlannel() {
 	if l.config.DualStack {
 		ipv6 = fmt.Sprintf(`, "EnableIPv6": true, "IPv6Network": %q`, PodNetworkIPv6)
 	}
-	config := l.write(n.Name+"-flannel.json", fmt.Sprintf(`{"Network": %q, "EnableNFTables": %t, "Backend": {"Type": %q, "Port": %d}%s}`,
+	config := l.writeFile(n.Name+"-flannel.json", fmt.Sprintf(`{"Network": %q, "EnableNFTables": %t, "Backend": {"Type": %q, "Port": %d}%s}`,
 		l.PodNetwork(), !l.config.IPTables, l.config.CNI, l.config.VXLANPort, ipv6))
 	n.daemons = append(n.daemons, n.start("flannel", "env", "NODE_NAME="+n.Name, l.binary("testflannel"), l.API.KubeconfigPath, config))
 }

@@ -32,7 +32,7 @@ func (n *Network) ipv6(host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", n.number, host))
 }
 
-func (n *Network) add(name string, number int) *Host {
+func (n *Network) addHost(name string, number int) *Host {
 	return n.connect(n.lab.newHost(name), number)
 }
 
@@ -65,7 +65,7 @@ func (l *Lab) newHost(name string) *Host {
 	return h
 }
 
-func (h *Host) forward() {
+func (h *Host) enableForwarding() {
 	h.Namespace.Sysctl(h.lab.t, "net/ipv4/ip_forward", "1")
 	h.Namespace.Sysctl(h.lab.t, "net/ipv6/conf/all/forwarding", "1")
 }

@@ -74,10 +74,10 @@ func New(t testing.TB, c Config) *Lab {
 	l.must(os.Chmod(l.dir, 0o755)) // nginx's workers run as another user
 
 	l.Router = l.newHost("router")
-	l.Router.forward()
+	l.Router.enableForwarding()
 	l.Router.Shell("ip route add blackhole default; ip -6 route add blackhole default")
 	l.Local, l.Remote = l.newNetwork(50), l.newNetwork(60)
-	l.Client = l.newNetwork(70).add("client", 2)
+	l.Client = l.newNetwork(70).addHost("client", 2)
 	l.startCluster()
 	return l
 }
@@ -192,8 +192,8 @@ func (l *Lab) must(err error) {
 	}
 }
 
-// write makes a file in the lab's folder and returns its path.
-func (l *Lab) write(name, content string) string {
+// writeFile makes a file in the lab's folder and returns its path.
+func (l *Lab) writeFile(name, content string) string {
 	l.t.Helper()
 	path := filepath.Join(l.dir, name)
 	l.must(os.WriteFile(path, []byte(content), 0o600))

@@ -28,10 +28,10 @@ type Node struct {
 
 // AddNode creates a host and joins it to the cluster. block selects its pod network; for example, 2 gives 10.244.2.0/24 with flannel.
 func (l *Lab) AddNode(block int) *Node {
-	n := &Node{Host: l.Local.add(fmt.Sprint("n", len(l.Nodes)+1), l.firstNode+len(l.Nodes))}
+	n := &Node{Host: l.Local.addHost(fmt.Sprint("n", len(l.Nodes)+1), l.firstNode+len(l.Nodes))}
 	n.lab = l // the shared network created the host for the first cluster, but l may be the second
 	l.Nodes = append(l.Nodes, n)
-	n.forward()
+	n.enableForwarding()
 	l.API.Relay(l.t, n.Listen(l.loopbackAPI()))
 	n.Join(block)
 	return n
@@ -57,9 +57,9 @@ func (n *Node) Join(block int) {
 	n.Blocks = l.blocks(block)
 	l.plugin.start(n)
 	for _, other := range l.Nodes {
-		if other != n && l.plugin.learn != nil {
-			l.plugin.learn(n, other, other.Blocks[0])
-			l.plugin.learn(other, n, n.Blocks[0])
+		if other != n && l.plugin.addRoute != nil {
+			l.plugin.addRoute(n, other, other.Blocks[0])
+			l.plugin.addRoute(other, n, n.Blocks[0])
 		}
 	}
 	n.startKubeProxy()
@@ -96,7 +96,7 @@ func (n *Node) startKubeProxy() {
 		networks = append(networks, PodNetworkIPv6)
 	}
 	// The conntrack table is shared by all network namespaces. The zeros stop kube-proxy from changing its settings.
-	config := l.write(n.Name+"-kube-proxy.yaml", fmt.Sprintf(`
+	config := l.writeFile(n.Name+"-kube-proxy.yaml", fmt.Sprintf(`
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
 mode: %s

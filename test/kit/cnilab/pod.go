@@ -28,7 +28,7 @@ type Pod struct {
 }
 
 // PodResponse is the JSON with which a pod responds to every request.
-type Answer struct {
+type PodResponse struct {
 	Cluster string // Config.Name
 	Pod     string
 	From    netip.Addr // the source address that the pod saw
@@ -59,7 +59,7 @@ func (n *Node) AddPodAt(addresses ...netip.Addr) *Pod {
 	l.plugin.connect(n, p)
 	n.Pods = append(n.Pods, p)
 
-	p.server = &http.Server{Handler: http.HandlerFunc(p.answer)}
+	p.server = &http.Server{Handler: http.HandlerFunc(p.serveHTTP)}
 	for _, address := range addresses {
 		listener := p.Listen(netip.AddrPortFrom(address, podPort).String())
 		go func() { _ = p.server.Serve(listener) }()
@@ -76,16 +76,16 @@ spec: {nodeName: %s, containers: [{name: web, image: web}]}`, p.Name, n.Name))
 }
 
 // serveHTTP closes the connection after every tenth request, so that a simulated fault hits both new and reused connections.
-func (p *Pod) answer(w http.ResponseWriter, r *http.Request) {
-	answer := Answer{Cluster: p.lab.config.Name, Pod: p.Name, From: netip.MustParseAddrPort(r.RemoteAddr).Addr()}
+func (p *Pod) serveHTTP(w http.ResponseWriter, r *http.Request) {
+	response := PodResponse{Cluster: p.lab.config.Name, Pod: p.Name, From: netip.MustParseAddrPort(r.RemoteAddr).Addr()}
 	if r.Header.Get("Upgrade") != "" {
-		serveConversation(w, answer)
+		serveConversation(w, response)
 		return
 	}
 	if p.requests.Add(1)%10 == 0 {
 		w.Header().Set("Connection", "close")
 	}
-	_ = json.NewEncoder(w).Encode(answer)
+	_ = json.NewEncoder(w).Encode(response)
 }
 
 // SetReady writes the pod's status, as the kubelet or the node controller does.
@@ -119,17 +119,17 @@ func (p *Pod) Evict(preStop func()) {
 }
 
 // get sends one request over a new connection. Its timeout is short, because the callers retry.
-func (h *Host) get(to netip.AddrPort, host string) (Answer, error) {
+func (h *Host) get(to netip.AddrPort, host string) (PodResponse, error) {
 	client := httpclient.Client{Dial: h.Dial, Timeout: time.Second}
-	var answer Answer
-	if err := client.Get(h.lab.t.Context(), "http://"+to.String(), "Host: "+host, "Connection: close").Decode(&answer); err != nil {
-		return Answer{}, fmt.Errorf("request to %s: %w", to, err)
+	var response PodResponse
+	if err := client.Get(h.lab.t.Context(), "http://"+to.String(), "Host: "+host, "Connection: close").Decode(&response); err != nil {
+		return PodResponse{}, fmt.Errorf("request to %s: %w", to, err)
 	}
-	return answer, nil
+	return response, nil
 }
 
 // EgressAddress connects from the pod to the client outside the cluster, and returns the source address that the client sees.
-func (p *Pod) SourceOutside() netip.Addr {
+func (p *Pod) EgressAddress() netip.Addr {
 	l := p.lab
 	l.t.Helper()
 	listener := l.Client.Listen(netip.AddrPortFrom(l.Client.IPv4, 0).String())

@@ -19,36 +19,36 @@ func (p *Pod) ServeUDP(port uint16) {
 			return err
 		}))
 		p.lab.t.Cleanup(func() { _ = socket.Close() })
-		go p.answerUDP(socket)
+		go p.replyToDatagrams(socket)
 	}
 }
 
-func (p *Pod) answerUDP(socket *net.UDPConn) {
+func (p *Pod) replyToDatagrams(socket *net.UDPConn) {
 	for {
 		_, from, err := socket.ReadFromUDPAddrPort(make([]byte, 1))
 		if err != nil {
 			return
 		}
-		answer, _ := json.Marshal(Answer{Cluster: p.lab.config.Name, Pod: p.Name, From: from.Addr().Unmap()})
+		answer, _ := json.Marshal(PodResponse{Cluster: p.lab.config.Name, Pod: p.Name, From: from.Addr().Unmap()})
 		_, _ = socket.WriteToUDPAddrPort(answer, from)
 	}
 }
 
 // RequestPod sends one request over a new "tcp" or "udp" connection, and returns the pod's response. It waits one second for it.
-func (h *Host) Ask(network, address string) (answer Answer, err error) {
+func (h *Host) RequestPod(network, address string) (response PodResponse, err error) {
 	if network == "tcp" {
 		return h.get(netip.MustParseAddrPort(address), "")
 	}
 	conn, err := h.Dial(h.lab.t.Context(), network, address)
 	if err != nil {
-		return answer, err
+		return response, err
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(time.Second))
 	if _, err = conn.Write([]byte("?")); err == nil {
-		err = json.NewDecoder(conn).Decode(&answer)
+		err = json.NewDecoder(conn).Decode(&response)
 	}
-	return answer, err
+	return response, err
 }
 
 // Connect opens a TCP connection that sends nothing. The caller closes it.
@@ -62,19 +62,19 @@ func (h *Host) Connect(address string) (conn net.Conn) {
 }
 
 // AwaitResponsesFrom waits until 30 consecutive requests reach all of these pods, and no other pod.
-func (h *Host) AwaitAnswers(network, address string, pods ...*Pod) {
+func (h *Host) AwaitResponsesFrom(network, address string, pods ...*Pod) {
 	h.lab.t.Helper()
 	h.lab.Await(func() error {
-		answered := map[string]bool{}
+		reached := map[string]bool{}
 		for range 30 {
-			answer, err := h.Ask(network, address)
+			response, err := h.RequestPod(network, address)
 			if err != nil {
 				return fmt.Errorf("%s://%s: %w", network, address, err)
 			}
-			answered[answer.Pod] = true
+			reached[response.Pod] = true
 		}
-		if len(answered) != len(pods) || slices.ContainsFunc(pods, func(p *Pod) bool { return !answered[p.Name] }) {
-			return fmt.Errorf("%s://%s is answered by %v", network, address, slices.Sorted(maps.Keys(answered)))
+		if len(reached) != len(pods) || slices.ContainsFunc(pods, func(p *Pod) bool { return !reached[p.Name] }) {
+			return fmt.Errorf("%s://%s is answered by %v", network, address, slices.Sorted(maps.Keys(reached)))
 		}
 		return nil
 	})

@@ -13,18 +13,18 @@ import (
 
 const (
 	// InFlight is the default number of concurrent requests of one Traffic.
-	InFlight = 8
-	rate     = 100 // requests a second
+	InFlight    = 8
+	defaultRate = 100 // requests a second
 	// ClientTimeout is shorter than the proxy's read timeout, so a request that runs into that timeout counts as failed.
 	ClientTimeout = 45 * time.Second
 )
 
 // Traffic is a steady stream of HTTP requests from the lab's client, over both reused and new connections.
 type Traffic struct {
-	lab       *Lab
-	config    load.Config
-	generator *load.Generator
-	heard     sync.Map // the last PodResponse of each pod, by name
+	lab           *Lab
+	config        load.Config
+	generator     *load.Generator
+	lastResponses sync.Map // the last PodResponse of each pod, by name
 }
 
 // StartTraffic waits for the first successful response for a hostname on port 80 of an address, and then starts the load.
@@ -43,12 +43,12 @@ func (l *Lab) StartLoad(c load.Config) *Traffic {
 	tr := &Traffic{lab: l, config: c}
 	tr.config.Dial = l.Client.Dial
 	tr.config.Timeout = ClientTimeout
-	tr.config.Rate = cmp.Or(l.config.Rate, rate)
+	tr.config.Rate = cmp.Or(l.config.Rate, defaultRate)
 	tr.config.Workers = cmp.Or(l.config.Clients, InFlight)
-	tr.config.Heard = func(a load.Answer) {
-		var answer Answer
+	tr.config.OnResponse = func(a load.Response) {
+		var answer PodResponse
 		if json.Unmarshal([]byte(a.Body), &answer) == nil {
-			tr.heard.Store(answer.Pod, answer)
+			tr.lastResponses.Store(answer.Pod, answer)
 		}
 	}
 	tr.generator = load.StartClients(l.t.Context(), tr.config)
@@ -65,14 +65,14 @@ func (tr *Traffic) Cut() *load.Segment { return tr.generator.Cut() }
 // AwaitPods waits until each pod has answered another request. If from is valid, the pod must have seen that source address.
 func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 	tr.lab.t.Helper()
-	tr.heard.Clear()
+	tr.lastResponses.Clear()
 	for _, p := range pods {
 		tr.lab.Await(func() error {
-			heard, ok := tr.heard.Load(p.Name)
+			heard, ok := tr.lastResponses.Load(p.Name)
 			if !ok {
 				return fmt.Errorf("%s on %s gets no requests", p.Name, p.Node.Name)
 			}
-			if seen := heard.(Answer).From; from.IsValid() && seen != from {
+			if seen := heard.(PodResponse).From; from.IsValid() && seen != from {
 				return fmt.Errorf("%s sees requests from %s, want %s", p.Name, seen, from)
 			}
 			return nil
@@ -84,22 +84,22 @@ func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 // the load.
 func (tr *Traffic) Count() *load.Segment {
 	tr.lab.t.Helper()
-	tr.lab.must(tr.generator.Await(rate/2, WaitTimeout))
+	tr.lab.must(tr.generator.Await(defaultRate/2, WaitTimeout))
 	segment := tr.generator.Stop()
 	tr.generator = load.StartClients(tr.lab.t.Context(), tr.config)
 	return segment
 }
 
 // Expect calls Count, and fails the test if more than maxFailures requests have failed. phase names the step in the log.
-func (tr *Traffic) Expect(what string, allowed int) {
+func (tr *Traffic) Expect(phase string, maxFailures int) {
 	t := tr.lab.t
 	t.Helper()
 	s := tr.Count()
-	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", what, s.Failed, s.Requests, s.Latency(1).Round(time.Millisecond))
+	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", phase, s.Failed, s.Requests, s.Latency(1).Round(time.Millisecond))
 	for _, a := range s.Failures[:min(s.Failed, InFlight)] {
-		t.Logf("sent at %s, failed after %s: %s", a.Sent.Format(time.StampMilli), a.Came.Sub(a.Sent).Round(time.Millisecond), a)
+		t.Logf("sent at %s, failed after %s: %s", a.Sent.Format(time.StampMilli), a.Received.Sub(a.Sent).Round(time.Millisecond), a)
 	}
-	if s.Failed > allowed {
-		t.Fatalf("%s: at most %d may fail", what, allowed)
+	if s.Failed > maxFailures {
+		t.Fatalf("%s: at most %d may fail", phase, maxFailures)
 	}
 }

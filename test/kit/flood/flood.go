@@ -41,14 +41,14 @@ func (f *Flood) Request(ctx context.Context, c Client, application string, count
 			context.AfterFunc(ctx, shared.Close)
 		}
 		session := shared
-		f.add(ctx, func() error { return session.Get(ctx, application) })
+		f.startClient(ctx, func() error { return session.Get(ctx, application) })
 	}
 }
 
 // Stall adds clients that send some bytes and then nothing more. They run until ctx ends.
 func (f *Flood) Stall(ctx context.Context, c Client, bytes string, count int) {
 	for range count {
-		f.add(ctx, func() error {
+		f.startClient(ctx, func() error {
 			conn, err := c.Dial(ctx)
 			if err != nil {
 				return err
@@ -66,7 +66,7 @@ func (f *Flood) Stall(ctx context.Context, c Client, bytes string, count int) {
 // Wait returns when all clients have ended.
 func (f *Flood) Wait() { f.clients.Wait() }
 
-func (f *Flood) add(ctx context.Context, attempt func() error) {
+func (f *Flood) startClient(ctx context.Context, attempt func() error) {
 	f.clients.Go(func() {
 		for {
 			err := attempt()

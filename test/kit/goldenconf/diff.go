@@ -13,10 +13,10 @@ import (
 // anchor lines (prefix " "), which are the enclosing blocks and the line before the change. Removed ("-") and added ("+") lines follow.
 func diff(base, text string) string {
 	from, to := fold(base), fold(text)
-	blocks := enclosing(from)
+	blocks := enclosingBlocks(from)
 	var out strings.Builder
 	next := 0 // the position in from that apply will have reached
-	for _, op := range difflib.NewMatcherWithJunk(qualified(from), qualified(to), false, nil).GetOpCodes() {
+	for _, op := range difflib.NewMatcherWithJunk(withBlockContext(from), withBlockContext(to), false, nil).GetOpCodes() {
 		if op.Tag == 'e' { // an unchanged range
 			continue
 		}
@@ -62,8 +62,8 @@ func apply(base, hunks string) (string, error) {
 	return unfold(strings.Join(append(out, rest...), "")), nil
 }
 
-// enclosing returns, for each line, the lines that open the blocks around it. A closing brace is inside its block.
-func enclosing(lines []string) [][]int {
+// enclosingBlocks returns, for each line, the lines that open the blocks around it. A closing brace is inside its block.
+func enclosingBlocks(lines []string) [][]int {
 	blocks := make([][]int, len(lines))
 	var open []int
 	for i, line := range lines {
@@ -78,9 +78,9 @@ func enclosing(lines []string) [][]int {
 }
 
 // withBlockContext prefixes each line with its enclosing blocks, so that equal lines in different locations do not match.
-func qualified(lines []string) []string {
+func withBlockContext(lines []string) []string {
 	keys := slices.Clone(lines)
-	for i, blocks := range enclosing(lines) {
+	for i, blocks := range enclosingBlocks(lines) {
 		for _, opener := range slices.Backward(blocks) {
 			keys[i] = lines[opener] + keys[i]
 		}

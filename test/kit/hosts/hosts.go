@@ -57,11 +57,11 @@ func New(t testing.TB) *Lab {
 	l.Proxy = "workerProcesses: 1"
 	l.VIP = "heartbeat: 200ms, misses: 15, proxyTimeout: 5s" // generous, so that CPU load causes no failover
 	// Connect an interface to the LAN in a temporary namespace, and then move it into the namespace of the test.
-	end, name := netns.New(t), fmt.Sprint("lab", l.number)
-	l.LAN.Join(t, end, name)
+	temporary, name := netns.New(t), fmt.Sprint("lab", l.number)
+	l.LAN.Join(t, temporary, name)
 	here, err := os.Open("/proc/thread-self/ns/net") // not /proc/self, because the main thread may be in another namespace
 	product.Must(t, err)
-	product.Must(t, errors.Join(end.Netlink().LinkSetNsFd(end.Link(t, name), int(here.Fd())), here.Close()))
+	product.Must(t, errors.Join(temporary.Netlink().LinkSetNsFd(temporary.Link(t, name), int(here.Fd())), here.Close()))
 	link, err := netlink.LinkByName(name)
 	product.Must(t, err)
 	for _, last := range []byte{Ours, Second} {
@@ -143,7 +143,7 @@ reach: {mode: pod}
 func (l *Lab) AwaitGroup() {
 	for _, h := range l.started {
 		product.Until(l.t, "the group is whole", func() bool {
-			status, _ := gossip.Ask(l.t.Context(), filepath.Join(h.RuntimeDir, "vip", "vip.sock"))
+			status, _ := gossip.FetchStatus(l.t.Context(), filepath.Join(h.RuntimeDir, "vip", "vip.sock"))
 			return len(status.Members) == len(l.started)
 		})
 	}

@@ -18,7 +18,7 @@ import (
 // Process is a program that runs on a simulated host, in its own process group. It is killed when the test ends.
 type Process struct {
 	cmd      *exec.Cmd
-	log      string
+	logPath  string
 	logStart int           // the offset at which this process's output starts; earlier processes may share the file
 	ended    chan struct{} // closed when the process has exited
 	// children are the PIDs of the child processes at the time of the last Signal.
@@ -31,8 +31,8 @@ func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
 	if h.LogDir == "" {
 		h.LogDir = t.TempDir()
 	}
-	p := &Process{log: filepath.Join(h.LogDir, name+".log"), ended: make(chan struct{})}
-	out, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644) //nolint:gosec // no secret in it
+	p := &Process{logPath: filepath.Join(h.LogDir, name+".log"), ended: make(chan struct{})}
+	out, err := os.OpenFile(p.logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644) //nolint:gosec // no secret in it
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func (p *Process) ExitCode() int { return p.cmd.ProcessState.ExitCode() }
 
 // Log returns what the process has written so far.
 func (p *Process) Log() string {
-	text, err := os.ReadFile(p.log)
+	text, err := os.ReadFile(p.logPath)
 	if err != nil {
 		return err.Error()
 	}
@@ -88,7 +88,7 @@ func (p *Process) Tail() string { return Tail(p.Log()) }
 
 // LogOf returns the output of all processes that Run has started under a name.
 func (h *Host) LogOf(name string) string {
-	return (&Process{log: filepath.Join(h.LogDir, name+".log")}).Log()
+	return (&Process{logPath: filepath.Join(h.LogDir, name+".log")}).Log()
 }
 
 // Tail returns the last 60 lines of a log, for the output of a failed test.
@@ -126,7 +126,7 @@ func (p *Process) Signal(t testing.TB, sig syscall.Signal) {
 func (p *Process) Freeze(t testing.TB) {
 	t.Helper()
 	p.Signal(t, syscall.SIGSTOP)
-	netns.Eventually(t, waitTimeout, p.cmd.Path+" is frozen", func() bool { return state(p.PID()) == 'T' })
+	netns.Eventually(t, waitTimeout, p.cmd.Path+" is frozen", func() bool { return processState(p.PID()) == 'T' })
 }
 
 // Wait waits until the process has exited, along with the children that it had at the last Signal.
@@ -143,13 +143,13 @@ func (p *Process) Wait(t testing.TB) {
 }
 
 // Ended reports whether the process with this ID has ended.
-func Ended(pid int) bool { return state(pid) == gone }
+func Ended(pid int) bool { return processState(pid) == zombieState }
 
 // zombieState is the state of a process that has exited. A zombie holds no resources, so we do not wait until it is reaped.
-const gone = 'Z'
+const zombieState = 'Z'
 
 // processState returns the state letter of a process (proc_pid_stat(5)), or zombieState if the process does not exist.
-func state(pid int) byte { return cmp.Or(process.ByPID(pid).State(), gone) }
+func processState(pid int) byte { return cmp.Or(process.ByPID(pid).State(), zombieState) }
 
 // Children is [netns.Children] for a process that may have ended.
 func Children(pid int) []int {

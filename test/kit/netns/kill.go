@@ -16,7 +16,7 @@ const ChildRuns = "runs"
 // TestMain must detect that variable, print ChildRuns, and run the code under test. After the delay, KillAfter kills the child with
 // SIGKILL.
 // Any further output means that the child ended by itself, which fails the test.
-func (n *Namespace) KillAfter(t testing.TB, variable, value string, after time.Duration) {
+func (n *Namespace) KillAfter(t testing.TB, variable, value string, delay time.Duration) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
 	cmd.Env = append(os.Environ(), variable+"="+value)
@@ -27,16 +27,16 @@ func (n *Namespace) KillAfter(t testing.TB, variable, value string, after time.D
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := bufio.NewReader(out)
-	if line, err := told.ReadString('\n'); line != ChildRuns+"\n" {
+	output := bufio.NewReader(out)
+	if line, err := output.ReadString('\n'); line != ChildRuns+"\n" {
 		t.Fatalf("the child printed %q, %v", line, err)
 	}
 	// This sleep is deliberate, because it chooses the moment of the crash.
-	time.Sleep(after)
+	time.Sleep(delay)
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	rest, _ := io.ReadAll(told)
+	rest, _ := io.ReadAll(output)
 	_ = cmd.Wait()
 	if len(rest) > 0 {
 		t.Fatalf("the child ended by itself: %s", rest)

@@ -278,11 +278,11 @@ func (n *Namespace) AddRoute(t testing.TB, iface string, dst netip.Prefix, gatew
 
 // Eventually waits until the condition holds, and fails the test after the timeout. It polls every millisecond, because it is meant for
 // kernel state such as neighbour entries. For a condition that runs a command, use product.Until, which backs off.
-func Eventually(t testing.TB, limit time.Duration, what string, condition func() bool) {
+func Eventually(t testing.TB, timeout time.Duration, what string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(limit); !condition(); {
+	for deadline := time.Now().Add(timeout); !condition(); {
 		if time.Now().After(deadline) {
-			t.Fatalf("not within %s: %s", limit, what)
+			t.Fatalf("not within %s: %s", timeout, what)
 		}
 		// Nothing signals the conditions that tests wait for here.
 		time.Sleep(time.Millisecond)

@@ -19,16 +19,16 @@ var (
 )
 
 // datagramArrives sends one UDP datagram to an address of the receiver, and reports whether it arrives within the timeout.
-func exchange(t *testing.T, a, b *netns.Namespace, to netip.Addr, limit time.Duration) bool {
+func datagramArrives(t *testing.T, sender, receiver *netns.Namespace, to netip.Addr, timeout time.Duration) bool {
 	t.Helper()
 	var in net.PacketConn
 	var out net.Conn
 	err := errors.Join(
-		b.Do(func() (err error) {
+		receiver.Do(func() (err error) {
 			in, err = net.ListenPacket("udp", netip.AddrPortFrom(to, 0).String())
 			return err
 		}),
-		a.Do(func() (err error) {
+		sender.Do(func() (err error) {
 			out, err = net.Dial("udp", in.LocalAddr().String())
 			return err
 		}))
@@ -39,7 +39,7 @@ func exchange(t *testing.T, a, b *netns.Namespace, to netip.Addr, limit time.Dur
 	if _, err := io.WriteString(out, "x"); err != nil {
 		return false
 	}
-	_ = in.SetReadDeadline(time.Now().Add(limit))
+	_ = in.SetReadDeadline(time.Now().Add(timeout))
 	_, _, err = in.ReadFrom(make([]byte, 8))
 	return err == nil
 }
@@ -49,7 +49,7 @@ func TestLANCarriesUntilItIsCut(t *testing.T) {
 	lan.Join(t, a, "eth0", left, left6)
 	lan.Join(t, b, "eth0", right, right6)
 	for _, to := range []netip.Addr{right.Addr(), right6.Addr()} {
-		if !exchange(t, a, b, to, 5*time.Second) {
+		if !datagramArrives(t, a, b, to, 5*time.Second) {
 			t.Errorf("no datagram to %s over a good LAN", to)
 		}
 	}
@@ -57,11 +57,11 @@ func TestLANCarriesUntilItIsCut(t *testing.T) {
 		t.Errorf("the neighbour is %s, want %s", got, want)
 	}
 	lan.Cut(t, b, "eth0")
-	if exchange(t, a, b, right.Addr(), 50*time.Millisecond) {
+	if datagramArrives(t, a, b, right.Addr(), 50*time.Millisecond) {
 		t.Error("a datagram passed a cut LAN")
 	}
 	lan.Heal(t, b, "eth0")
-	if !exchange(t, a, b, right.Addr(), 5*time.Second) {
+	if !datagramArrives(t, a, b, right.Addr(), 5*time.Second) {
 		t.Error("no datagram after the LAN healed")
 	}
 }
@@ -81,27 +81,27 @@ func TestSwitchCutsOneWayLosesAndDelays(t *testing.T) {
 	s, a, b := netns.NewSwitch(t, 1), netns.New(t), netns.New(t)
 	s.Join(t, a, "tap0", left)
 	s.Join(t, b, "tap0", right)
-	toB, toA := netns.End{Namespace: b, Interface: "tap0"}, netns.End{Namespace: a, Interface: "tap0"}
-	if !exchange(t, a, b, right.Addr(), 5*time.Second) || !exchange(t, b, a, left.Addr(), 5*time.Second) {
+	portB, portA := netns.End{Namespace: b, Interface: "tap0"}, netns.End{Namespace: a, Interface: "tap0"}
+	if !datagramArrives(t, a, b, right.Addr(), 5*time.Second) || !datagramArrives(t, b, a, left.Addr(), 5*time.Second) {
 		t.Fatal("no datagram over a good switch")
 	}
-	s.Set(toA, toB, netns.Fault{Cut: true})
-	if exchange(t, a, b, right.Addr(), 50*time.Millisecond) {
+	s.Set(portA, portB, netns.Fault{Cut: true})
+	if datagramArrives(t, a, b, right.Addr(), 50*time.Millisecond) {
 		t.Error("a datagram passed the cut direction")
 	}
-	if !exchange(t, b, a, left.Addr(), 5*time.Second) {
+	if !datagramArrives(t, b, a, left.Addr(), 5*time.Second) {
 		t.Error("the other direction was cut as well")
 	}
-	const late = 80 * time.Millisecond
-	s.Set(toA, toB, netns.Fault{Delay: late})
+	const delay = 80 * time.Millisecond
+	s.Set(portA, portB, netns.Fault{Delay: delay})
 	start := time.Now()
-	if !exchange(t, a, b, right.Addr(), 5*time.Second) || time.Since(start) < late {
-		t.Errorf("a datagram took %s, want at least %s", time.Since(start), late)
+	if !datagramArrives(t, a, b, right.Addr(), 5*time.Second) || time.Since(start) < delay {
+		t.Errorf("a datagram took %s, want at least %s", time.Since(start), delay)
 	}
-	s.Set(toA, toB, netns.Fault{Loss: 0.5})
+	s.Set(portA, portB, netns.Fault{Loss: 0.5})
 	passed := 0
 	for range 40 {
-		if exchange(t, a, b, right.Addr(), 20*time.Millisecond) {
+		if datagramArrives(t, a, b, right.Addr(), 20*time.Millisecond) {
 			passed++
 		}
 	}
@@ -110,7 +110,7 @@ func TestSwitchCutsOneWayLosesAndDelays(t *testing.T) {
 	}
 }
 
-func TestDoTellsOfAFunctionThatLeftItsGoroutine(t *testing.T) {
+func TestDoReturnsTheFunctionsError(t *testing.T) {
 	n := netns.New(t)
 	if err := n.Do(func() error { return io.EOF }); !errors.Is(err, io.EOF) {
 		t.Errorf("got %v, want the function's own error", err)

@@ -31,7 +31,7 @@ type Switch struct {
 	mu     sync.Mutex // guards what follows
 	ports  map[End]*port
 	faults map[direction]Fault
-	dice   *rand.Rand
+	random *rand.Rand
 	wait   sync.WaitGroup
 }
 
@@ -42,7 +42,7 @@ func NewSwitch(t testing.TB, seed uint64) *Switch {
 	t.Helper()
 	Require(t)
 	needs.OrSkip(t, os.NewSyscallError("access /dev/net/tun", unix.Access("/dev/net/tun", unix.R_OK|unix.W_OK)))
-	s := &Switch{ports: map[End]*port{}, faults: map[direction]Fault{}, dice: rand.New(rand.NewPCG(seed, seed))}
+	s := &Switch{ports: map[End]*port{}, faults: map[direction]Fault{}, random: rand.New(rand.NewPCG(seed, seed))}
 	t.Cleanup(s.close)
 	return s
 }
@@ -120,12 +120,12 @@ func (s *Switch) forward(from End, frame []byte) {
 			continue
 		}
 		f := s.faults[direction{from, to}]
-		if f.Cut || s.dice.Float64() < f.Loss {
+		if f.Cut || s.random.Float64() < f.Loss {
 			continue
 		}
 		at := time.Now().Add(f.Delay)
 		p.send(frame, at)
-		if s.dice.Float64() < f.Duplicate {
+		if s.random.Float64() < f.Duplicate {
 			p.send(frame, at)
 		}
 	}
@@ -148,14 +148,14 @@ type port struct {
 	closed chan struct{}
 
 	mu    sync.Mutex // guards queue and count
-	queue frames
+	queue frameHeap
 	count uint64
 }
 
 func (p *port) send(frame []byte, at time.Time) {
 	p.mu.Lock()
 	p.count++
-	heap.Push(&p.queue, late{at: at, number: p.count, frame: frame})
+	heap.Push(&p.queue, delayedFrame{at: at, sequence: p.count, frame: frame})
 	p.mu.Unlock()
 	select {
 	case p.wake <- struct{}{}:
@@ -194,32 +194,32 @@ func (p *port) due() ([]byte, time.Duration) {
 	if wait := time.Until(p.queue[0].at); wait > 0 {
 		return nil, wait
 	}
-	return heap.Pop(&p.queue).(late).frame, 0
+	return heap.Pop(&p.queue).(delayedFrame).frame, 0
 }
 
-type late struct {
-	at     time.Time
-	number uint64 // orders frames that are due at the same time
-	frame  []byte
+type delayedFrame struct {
+	at       time.Time
+	sequence uint64 // orders frames that are due at the same time
+	frame    []byte
 }
 
 // frameHeap is a min-heap of frames by their delivery time.
-type frames []late
+type frameHeap []delayedFrame
 
-func (f frames) Len() int { return len(f) }
-func (f frames) Less(i, j int) bool {
+func (f frameHeap) Len() int { return len(f) }
+func (f frameHeap) Less(i, j int) bool {
 	if f[i].at.Equal(f[j].at) {
-		return f[i].number < f[j].number
+		return f[i].sequence < f[j].sequence
 	}
 	return f[i].at.Before(f[j].at)
 }
-func (f frames) Swap(i, j int) { f[i], f[j] = f[j], f[i] }
+func (f frameHeap) Swap(i, j int) { f[i], f[j] = f[j], f[i] }
 
 // Push implements heap.Interface.
-func (f *frames) Push(x any) { *f = append(*f, x.(late)) }
+func (f *frameHeap) Push(x any) { *f = append(*f, x.(delayedFrame)) }
 
 // Pop implements heap.Interface.
-func (f *frames) Pop() any {
+func (f *frameHeap) Pop() any {
 	old := *f
 	last := old[len(old)-1]
 	*f = old[:len(old)-1]

@@ -28,7 +28,7 @@ var silent = log.New(io.Discard, "", 0) //nolint:forbidigo,gochecknoglobals // p
 
 // DisableDelays stops pebble from sleeping before each validation and from reusing authorizations, and makes it reject only 1 % of
 // good nonces. Call it before the tests run.
-func Hurry() {
+func DisableDelays() {
 	for name, value := range map[string]string{"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "1"} {
 		_ = os.Setenv(name, value) // the names are valid
 	}
@@ -88,9 +88,9 @@ func (c *CA) Serve(t testing.TB, l net.Listener) (directory string, rootPEM []by
 	host, _, err := net.SplitHostPort(l.Addr().String())
 	product.Must(t, err)
 	root := product.Issue(t, nil, "root of the CA's server")
-	own := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(host)}})
+	serverCertificate := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(host)}})
 	server := &httptest.Server{
-		Listener: l, TLS: &tls.Config{Certificates: []tls.Certificate{*own}},
+		Listener: l, TLS: &tls.Config{Certificates: []tls.Certificate{*serverCertificate}},
 		Config: &http.Server{ErrorLog: silent, Handler: c.Handler, ReadHeaderTimeout: time.Minute},
 	}
 	server.StartTLS()
@@ -99,11 +99,11 @@ func (c *CA) Serve(t testing.TB, l net.Listener) (directory string, rootPEM []by
 }
 
 // ServeNames starts a DNS server on nameServer that resolves every name to defaultIPv4. A test can add records through the result.
-func ServeNames(t *testing.T, nameServer, leadsTo string) *challtestsrv.ChallSrv {
+func ServeNames(t *testing.T, nameServer, defaultIPv4 string) *challtestsrv.ChallSrv {
 	t.Helper()
 	server, err := challtestsrv.New(challtestsrv.Config{DNSAddrs: []string{nameServer}, Log: silent})
 	product.Must(t, err)
-	server.SetDefaultDNSIPv4(leadsTo)
+	server.SetDefaultDNSIPv4(defaultIPv4)
 	server.SetDefaultDNSIPv6("")
 	server.Run()
 	t.Cleanup(server.Shutdown)

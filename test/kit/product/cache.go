@@ -12,9 +12,9 @@ import (
 //
 // The test cache tracks only the files that the test process itself opens or stats, so it misses the inputs of a `go build` subprocess.
 // This function stats them all. Call it within a test, because file accesses in TestMain before m.Run are not tracked.
-func LookAt(tb testing.TB, folders ...string) {
+func DependOnSources(tb testing.TB, folders ...string) {
 	tb.Helper()
-	root, err := root()
+	root, err := moduleRoot()
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -23,14 +23,14 @@ func LookAt(tb testing.TB, folders ...string) {
 		"lua", "web/dist",
 	}
 	for _, name := range append(sources, folders...) {
-		if err := look(filepath.Join(root, name)); err != nil {
+		if err := statTree(filepath.Join(root, name)); err != nil {
 			tb.Fatal(err)
 		}
 	}
 }
 
 // moduleRoot returns the nearest folder with a go.mod, searching upwards from the working directory.
-func root() (string, error) {
+func moduleRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", err
@@ -48,7 +48,7 @@ func root() (string, error) {
 }
 
 // statTree stats every file and lists every folder below path.
-func look(path string) error {
+func statTree(path string) error {
 	return filepath.WalkDir(path, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
 			_, err = os.Stat(path)

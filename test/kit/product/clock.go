@@ -24,7 +24,7 @@ type Clock struct {
 func NewClock(tb testing.TB) *Clock {
 	tb.Helper()
 	needs.OrSkip(tb, needs.Programs("cc"))
-	root, err := root()
+	root, err := moduleRoot()
 	Must(tb, err)
 	dir := PublicDir(tb)
 	library := filepath.Join(dir, "clock.so")

@@ -41,7 +41,7 @@ type Gateway struct {
 // and fails the test if the logs show a crash or another serious error.
 func NewGateway(tb testing.TB, settings string) *Gateway {
 	tb.Helper()
-	LookAt(tb)
+	DependOnSources(tb)
 	g := &Gateway{
 		Dir: PublicDir(tb), HTTP: FreeAddress(tb), HTTPS: FreeAddress(tb), Metrics: FreeAddress(tb),
 		Binary: Binary(), Env: Environment(), Log: &Log{}, tb: tb,
@@ -52,9 +52,9 @@ func NewGateway(tb testing.TB, settings string) *Gateway {
 	tb.Cleanup(func() {
 		g.Stop()
 		if !g.ProxyIsKilled {
-			judgeProxy(tb, g.Dir)
+			checkProxyErrorLog(tb, g.Dir)
 		}
-		judgeLog(tb, g.Log.String())
+		checkLogForCrashes(tb, g.Log.String())
 		if tb.Failed() {
 			tb.Logf("the proxy's error log, its end:\n%s", tail(ErrorLogs(g.Dir)))
 		}
@@ -139,7 +139,7 @@ func (g *Gateway) Start(flags ...string) {
 func (g *Gateway) Stop() {
 	g.tb.Helper()
 	if g.Cmd != nil {
-		end(g.tb, g.Cmd)
+		terminate(g.tb, g.Cmd)
 		g.Cmd = nil
 	}
 }
@@ -160,27 +160,27 @@ func (g *Gateway) Status(tb testing.TB) admin.Status {
 // Await polls the daemon's status until the condition holds, and returns that status. what describes the wait in a failure message.
 func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) bool) admin.Status {
 	tb.Helper()
-	return g.await(tb, what, admin.Ask, holds)
+	return g.await(tb, what, admin.FetchStatus, holds)
 }
 
 // Settle waits until every nginx worker serves all changes that were written before, like `headgate status --wait`. Unlike that command,
 // it accepts a degraded status, which many tests cause on purpose. It also does not wait for a VIP process that is not running.
 func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	tb.Helper()
-	once := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
+	fetchOnce := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
 		return admin.Await(ctx, runtimeDir, "", 0)
 	}
-	return g.await(tb, "the newest state is in force", once, func(s admin.Status) bool {
-		absent := s.VIPProcess != nil && s.VIPProcess.Error != ""
-		blocks := func(why string) bool { return !absent || !strings.Contains(why, "VIP process") }
+	return g.await(tb, "the newest state is in force", fetchOnce, func(s admin.Status) bool {
+		vipProcessDown := s.VIPProcess != nil && s.VIPProcess.Error != ""
+		blocks := func(why string) bool { return !vipProcessDown || !strings.Contains(why, "VIP process") }
 		return s.Ready && s.Error == "" && !slices.ContainsFunc(s.Pending, blocks)
 	})
 }
 
-func (g *Gateway) await(tb testing.TB, what string, ask func(context.Context, string) (admin.Status, error), holds func(admin.Status) bool) (s admin.Status) {
+func (g *Gateway) await(tb testing.TB, what string, fetchStatus func(context.Context, string) (admin.Status, error), holds func(admin.Status) bool) (s admin.Status) {
 	tb.Helper()
 	err := Poll(WaitTimeout, func() (err error) {
-		if s, err = ask(context.WithoutCancel(tb.Context()), g.RuntimeDir); err == nil && !holds(s) {
+		if s, err = fetchStatus(context.WithoutCancel(tb.Context()), g.RuntimeDir); err == nil && !holds(s) {
 			return fmt.Errorf("faults %q", s.Degraded())
 		}
 		return err

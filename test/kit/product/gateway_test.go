@@ -11,7 +11,7 @@ import (
 
 // SeriousErrors must report crashes and Lua errors from all of nginx's error logs. It must ignore ordinary errors,
 // the two known harmless [crit] messages, and the access log.
-func TestComplaints(t *testing.T) {
+func TestSeriousErrors(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "run", "error.log"), `[error] 7#7: *1 connect() failed (111: Connection refused)
 [alert] 7#7: worker process 8 exited on signal 11
@@ -26,10 +26,10 @@ stack traceback:
 [alert] 7#7: worker process 8 exited on signal 11
 [crit] 7#7: *3 open() "/x" failed
 `
-	if got := Complaints(dir); got != want {
+	if got := SeriousErrors(dir); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
-	if got := Complaints(filepath.Join(dir, "none")); got != "" {
+	if got := SeriousErrors(filepath.Join(dir, "none")); got != "" {
 		t.Errorf("a missing folder gives: %q", got)
 	}
 }

@@ -32,10 +32,10 @@ func (l *Log) String() string {
 func tail(text string) string { return text[max(0, len(text)-16_000):] }
 
 // SeriousErrors returns the lines of ErrorLogs that indicate a bug, such as alerts and Lua errors. No input may ever cause them.
-func Complaints(dir string) string {
+func SeriousErrors(dir string) string {
 	var bad strings.Builder
 	for line := range strings.Lines(ErrorLogs(dir)) {
-		if complains(line) {
+		if isSeriousError(line) {
 			bad.WriteString(line)
 		}
 	}
@@ -59,7 +59,7 @@ func ErrorLogs(dir string) string {
 	return all.String()
 }
 
-func complains(line string) bool {
+func isSeriousError(line string) bool {
 	// nginx logs a failed TLS handshake as critical if it does not know OpenSSL's error code, even if the client caused it.
 	if strings.Contains(line, "[crit]") && strings.Contains(line, "SSL_do_handshake() failed") {
 		return false

@@ -39,7 +39,7 @@ type Service struct {
 
 // At returns the manifests of the Service and of its EndpointSlice NAME-1. Each peer is "address:port", all with the same port.
 func (s Service) At(peers ...string) string {
-	metadata := s.named(s.Name)
+	metadata := s.metadataFields(s.Name)
 	if s.Annotations != "" {
 		metadata += ", annotations: {" + s.Annotations + "}"
 	}
@@ -66,10 +66,10 @@ metadata: {%s, labels: {kubernetes.io/service-name: %s}}
 addressType: IPv4
 ports: [{name: %q, port: %s, protocol: %s}]
 endpoints: [%s]
-`, s.named(name), s.Name, s.PortName, port, cmp.Or(s.Protocol, "TCP"), strings.Join(endpoints, ", "))
+`, s.metadataFields(name), s.Name, s.PortName, port, cmp.Or(s.Protocol, "TCP"), strings.Join(endpoints, ", "))
 }
 
-func (s Service) named(name string) string {
+func (s Service) metadataFields(name string) string {
 	if s.Namespace == "" {
 		return "name: " + name
 	}

@@ -11,13 +11,13 @@ import (
 
 // FreeAddress uses the ports 20000 to 31999. They are below the kernel's ephemeral range (net.ipv4.ip_local_port_range), so no outgoing
 // connection can take a port before the test listens on it. They are also above the fixed ports of the quickstart guide.
-const firstPort, ports = 20_000, 12_000
+const firstPort, portCount = 20_000, 12_000
 
 // FreeAddress returns a loopback address with a free port. The port is reserved until the test ends, even against other test processes.
 func FreeAddress(tb testing.TB) string {
 	tb.Helper()
 	for {
-		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(ports))) //nolint:gosec // not a secret
+		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(portCount))) //nolint:gosec // not a secret
 
 		// An abstract Unix socket serves as the lock. It is unique within the network namespace, and is released when the process exits.
 		lock, err := net.Listen("unix", "@headgate-test-"+address) //nolint:noctx // returns at once

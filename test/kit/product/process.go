@@ -34,33 +34,33 @@ func RunUntilStopped(tb testing.TB, start func(*exec.Cmd) error, cmd *exec.Cmd, 
 	if err := start(cmd); err != nil {
 		tb.Fatal(err)
 	}
-	stop = sync.OnceFunc(func() { end(tb, cmd) })
+	stop = sync.OnceFunc(func() { terminate(tb, cmd) })
 	tb.Cleanup(func() {
 		stop()
-		judgeProxy(tb, dir)
-		judgeLog(tb, log.String())
+		checkProxyErrorLog(tb, dir)
+		checkLogForCrashes(tb, log.String())
 	})
 	return log, stop
 }
 
-func end(tb testing.TB, cmd *exec.Cmd) {
+func terminate(tb testing.TB, cmd *exec.Cmd) {
 	tb.Helper()
 	_ = cmd.Process.Signal(syscall.SIGTERM)
-	tooLate := time.AfterFunc(WaitTimeout, func() { _ = cmd.Process.Kill() })
-	defer tooLate.Stop()
+	killTimer := time.AfterFunc(WaitTimeout, func() { _ = cmd.Process.Kill() })
+	defer killTimer.Stop()
 	if err := cmd.Wait(); err != nil {
 		tb.Errorf("%s did not stop cleanly within %s: %v", filepath.Base(cmd.Path), WaitTimeout, err)
 	}
 }
 
-func judgeProxy(tb testing.TB, dir string) {
+func checkProxyErrorLog(tb testing.TB, dir string) {
 	tb.Helper()
-	if lines := Complaints(dir); lines != "" {
+	if lines := SeriousErrors(dir); lines != "" {
 		tb.Errorf("the proxy's error log has serious errors:\n%s", tail(lines))
 	}
 }
 
-func judgeLog(tb testing.TB, text string) {
+func checkLogForCrashes(tb testing.TB, text string) {
 	tb.Helper()
 	for _, word := range []string{"panic:", "goroutine 1 [", "fatal error:", "DATA RACE"} {
 		if strings.Contains(text, word) {

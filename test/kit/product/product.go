@@ -38,30 +38,30 @@ func Isolate(run func() int, programs ...string) int {
 	if netns.Inside() {
 		return run()
 	}
-	return with(programs, func() int { return netns.Isolate(run) })
+	return runWithPrograms(programs, func() int { return netns.Isolate(run) })
 }
 
 // Main builds headgate, stores its location in *path, runs the tests and exits. Unlike Isolate, it stays in the host's network,
 // which suits tests that need that network or that create their own namespaces.
 func Main(m *testing.M, path *string) {
-	os.Exit(with([]string{Headgate}, func() int {
+	os.Exit(runWithPrograms([]string{Headgate}, func() int {
 		*path = Binary()
 		return m.Run()
 	}))
 }
 
-func with(programs []string, run func() int) int {
+func runWithPrograms(programs []string, run func() int) int {
 	needs.OrSkipPackage(needs.Programs(Proxy(), "ip"))
 	for _, name := range programs {
 		if name != Headgate && name != RacedHeadgate {
-			needs.OrSkipPackage(built(name))
+			needs.OrSkipPackage(checkBuilt(name))
 		}
 	}
 	dir, err := os.MkdirTemp("", "headgate-test-")
 	if err == nil {
 		defer func() { _ = os.RemoveAll(dir) }()
 		for _, name := range programs {
-			err = errors.Join(err, provide(name, filepath.Join(dir, "headgate")))
+			err = errors.Join(err, ensureProgram(name, filepath.Join(dir, "headgate")))
 		}
 	}
 	if err != nil {
@@ -72,10 +72,10 @@ func with(programs []string, run func() int) int {
 }
 
 // ensureProgram builds a program if necessary. path is used only for headgate itself.
-func provide(name, path string) (err error) {
+func ensureProgram(name, path string) (err error) {
 	switch {
 	case name != Headgate && name != RacedHeadgate:
-		return update(name)
+		return rebuildIfStale(name)
 	case name == RacedHeadgate && race:
 		// By default, a program with the race detector sleeps for a second before it exits.
 		err = errors.Join(GoBuild(path, "headgate/cmd/headgate", "-race"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
@@ -95,7 +95,7 @@ func Build(path string) error { return GoBuild(path, "headgate/cmd/headgate") }
 
 // GoBuild builds a program of this module at path, with the settings that all make targets share.
 func GoBuild(path, importPath string, flags ...string) error {
-	root, err := root()
+	root, err := moduleRoot()
 	if err != nil {
 		return err
 	}
@@ -114,25 +114,25 @@ func GoBuild(path, importPath string, flags ...string) error {
 // was never built, because the first build takes longer than `go test` allows.
 func Program(tb testing.TB, name string) string {
 	tb.Helper()
-	root, err := root()
+	root, err := moduleRoot()
 	Must(tb, err)
-	needs.OrSkip(tb, built(name))
-	Must(tb, update(name))
+	needs.OrSkip(tb, checkBuilt(name))
+	Must(tb, rebuildIfStale(name))
 	return filepath.Join(root, "bin", name)
 }
 
-// built returns an error if a program of the tests was never built.
-func built(name string) error {
-	root, err := root()
+// checkBuilt returns an error if a program of the tests was never built.
+func checkBuilt(name string) error {
+	root, err := moduleRoot()
 	if err != nil {
 		return err
 	}
 	return needs.File(filepath.Join(root, "bin", name), "make "+name)
 }
 
-// update builds a program of the tests again if its source has changed.
-func update(name string) error {
-	root, err := root()
+// rebuildIfStale builds a program of the tests again if its source has changed.
+func rebuildIfStale(name string) error {
+	root, err := moduleRoot()
 	if err != nil {
 		return err
 	}

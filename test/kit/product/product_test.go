@@ -15,7 +15,7 @@ import (
 
 // This test builds a small module whose only test calls DependOnSources, and runs `go test` on it repeatedly.
 // The result must come from Go's test cache while no source changes, and must not after a source was edited or added.
-func TestLookAt(t *testing.T) {
+func TestDependOnSources(t *testing.T) {
 	dir := t.TempDir()
 	files := map[string]string{
 		"go.mod": "module example\n", "go.sum": "", "extra/x": "1",
@@ -27,7 +27,7 @@ func TestLookAt(t *testing.T) {
 	for name, text := range files {
 		write(t, filepath.Join(dir, name), text)
 	}
-	run := func() bool {
+	runIsCached := func() bool {
 		t.Helper()
 		cmd := exec.CommandContext(context.WithoutCancel(t.Context()), "go", "test", "./test/deep")
 		cmd.Dir = dir
@@ -39,13 +39,13 @@ func TestLookAt(t *testing.T) {
 		return bytes.Contains(out, []byte("(cached)"))
 	}
 	for _, name := range []string{"lua/l.lua", "cmd/a/a.go", "cmd/b/new.go", "extra/x"} {
-		age(t, dir)
-		run()
-		if !run() {
+		backdate(t, dir)
+		runIsCached()
+		if !runIsCached() {
 			t.Fatalf("before %s changed: not taken from the cache", name)
 		}
 		write(t, filepath.Join(dir, name), files[name]+strings.Repeat(" ", 7))
-		if run() {
+		if runIsCached() {
 			t.Errorf("%s changed: taken from the cache", name)
 		}
 		files[name] += strings.Repeat(" ", 7)
@@ -63,11 +63,11 @@ func write(t *testing.T, path, text string) {
 }
 
 // backdate sets all modification times to an hour ago, because `go test` does not cache results that depend on very recent files.
-func age(t *testing.T, dir string) {
+func backdate(t *testing.T, dir string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
-		long := time.Now().Add(-time.Hour)
-		return errors.Join(err, os.Chtimes(path, long, long))
+		hourAgo := time.Now().Add(-time.Hour)
+		return errors.Join(err, os.Chtimes(path, hourAgo, hourAgo))
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -13,24 +13,24 @@ const WaitTimeout = 2 * time.Minute
 
 // Poll calls check until it returns nil, or returns its last error after the timeout. The pauses grow over time and with the duration
 // of a check, so that polling does not take the CPU from the process under test.
-func Poll(limit time.Duration, check func() error) error {
+func Poll(timeout time.Duration, check func() error) error {
 	const shortest, longest = 5 * time.Millisecond, 100 * time.Millisecond
 	for began := time.Now(); ; {
-		asked := time.Now()
+		checkStart := time.Now()
 		err := check()
-		if err == nil || time.Since(began) > limit {
+		if err == nil || time.Since(began) > timeout {
 			return err
 		}
 		// Sleeping is unavoidable, because other processes do not notify the test.
-		time.Sleep(min(shortest+time.Since(began)/10, longest) + min(time.Since(asked), longest))
+		time.Sleep(min(shortest+time.Since(began)/10, longest) + min(time.Since(checkStart), longest))
 	}
 }
 
 // Within waits until check returns nil. After the timeout, it fails the test with the last error.
-func Within(tb testing.TB, limit time.Duration, check func() error) {
+func Within(tb testing.TB, timeout time.Duration, check func() error) {
 	tb.Helper()
-	if err := Poll(limit, check); err != nil {
-		tb.Fatalf("not within %s: %v", limit, err)
+	if err := Poll(timeout, check); err != nil {
+		tb.Fatalf("not within %s: %v", timeout, err)
 	}
 }
 

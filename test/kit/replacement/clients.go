@@ -32,7 +32,7 @@ type clients struct {
 // session is a browser that has a sticky cookie.
 type session struct {
 	target
-	with cnilab.Answer // the pod to which the session is bound
+	with cnilab.PodResponse // the pod to which the session is bound
 }
 
 func (s *scenario) recordFailure(format string, args ...any) {
@@ -66,7 +66,7 @@ func (s *scenario) sample(to target, requests int) map[string]int {
 	var running sync.WaitGroup
 	var mu sync.Mutex // guards responses and s.current
 	responses := map[string]int{}
-	count := func(pod cnilab.Answer, err error) bool {
+	count := func(pod cnilab.PodResponse, err error) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		s.current.Requests++

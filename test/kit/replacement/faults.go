@@ -26,9 +26,9 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 		s.labs[green].WriteKubeconfig(path)
 		wrong, err := clientcmd.LoadFromFile(path)
 		product.Must(s.t, err)
-		ofBlue, err := clientcmd.LoadFromFile(host.Path("kubeconfig"))
+		blueConfig, err := clientcmd.LoadFromFile(host.Path("kubeconfig"))
 		product.Must(s.t, err)
-		wrong.AuthInfos = ofBlue.AuthInfos
+		wrong.AuthInfos = blueConfig.AuthInfos
 		product.Must(s.t, clientcmd.WriteToFile(*wrong, path))
 		s.reload(host, s.bothClusters(host))
 	}

@@ -88,7 +88,7 @@ func (s *site) targets() []target { return []target{s.ingress, s.route, s.balanc
 
 // startCA starts an ACME server on the router. It returns the settings for the edge hosts, and the roots for the clients.
 func (s *site) startCA() (string, *x509.CertPool) {
-	pebble.Hurry()
+	pebble.DisableDelays()
 	pebble.SkipChallenges()
 	router := s.network.Local.IPv4(1).String()
 	ca := pebble.New("", 0)

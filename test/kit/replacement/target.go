@@ -80,7 +80,7 @@ func (s *site) newClient(to target) *http.Client {
 }
 
 // get sends one request, and returns which pod has responded.
-func (s *site) get(client *http.Client, to target) (pod cnilab.Answer, err error) {
+func (s *site) get(client *http.Client, to target) (pod cnilab.PodResponse, err error) {
 	response := load.Get(s.t.Context(), client, to.url)
 	if response.Err != nil || response.Status != http.StatusOK {
 		return pod, fmt.Errorf("request to %s: %s", to.address, response)
@@ -90,7 +90,7 @@ func (s *site) get(client *http.Client, to target) (pod cnilab.Answer, err error
 }
 
 // getOnce is get over a new connection.
-func (s *site) getOnce(to target) (cnilab.Answer, error) {
+func (s *site) getOnce(to target) (cnilab.PodResponse, error) {
 	client := s.newClient(to)
 	defer client.CloseIdleConnections()
 	return s.get(client, to)

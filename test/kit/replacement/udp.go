@@ -16,10 +16,10 @@ const udpTargetPort = 9053
 // flow is a UDP client that keeps its socket, as a game or a VPN does.
 type flow struct {
 	conn net.Conn
-	with cnilab.Answer // the response to the first datagram
+	with cnilab.PodResponse // the response to the first datagram
 }
 
-func (f flow) ask() (pod cnilab.Answer, err error) {
+func (f flow) exchange() (pod cnilab.PodResponse, err error) {
 	if err := f.conn.SetDeadline(time.Now().Add(cnilab.ClientTimeout)); err != nil {
 		return pod, err
 	}
@@ -41,7 +41,7 @@ func (s *scenario) openFlows(cluster string) {
 		product.Must(s.t, err)
 		s.t.Cleanup(func() { _ = conn.Close() })
 		f := flow{conn: conn}
-		f.with, err = f.ask()
+		f.with, err = f.exchange()
 		product.Must(s.t, err)
 		s.flows = append(s.flows, f)
 	}
@@ -51,7 +51,7 @@ func (s *scenario) openFlows(cluster string) {
 // The address matters because a UDP server identifies its clients by it.
 func (s *scenario) checkFlows() {
 	s.flows = slices.DeleteFunc(s.flows, func(f flow) bool {
-		pod, err := f.ask()
+		pod, err := f.exchange()
 		if pod != f.with {
 			s.recordFailure("a UDP flow has moved from %v to %v (error: %v)", f.with, pod, err)
 		}

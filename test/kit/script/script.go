@@ -16,38 +16,38 @@ import (
 type Script[K comparable, A any] struct {
 	start time.Time
 
-	mu      sync.Mutex // guards what follows
-	answers map[K]A
-	asked   map[K][]time.Duration
-	took    time.Duration
-	running int
-	most    int
+	mu         sync.Mutex // guards what follows
+	responses  map[K]A
+	callTimes  map[K][]time.Duration
+	delay      time.Duration
+	running    int
+	maxRunning int
 }
 
 // New returns an empty Script. Call times are measured from now.
 func New[K comparable, A any]() *Script[K, A] {
-	return &Script[K, A]{start: time.Now(), answers: map[K]A{}, asked: map[K][]time.Duration{}}
+	return &Script[K, A]{start: time.Now(), responses: map[K]A{}, callTimes: map[K][]time.Duration{}}
 }
 
 // Set changes the response for a target.
 func (s *Script[K, A]) Set(key K, a A) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.answers[key] = a
+	s.responses[key] = a
 }
 
 // SetDelay makes each call take that long. The default is 0.
-func (s *Script[K, A]) Slow(took time.Duration) {
+func (s *Script[K, A]) SetDelay(delay time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.took = took
+	s.delay = delay
 }
 
 // Call is the function that the code under test calls. It returns the response after the delay, or as soon as ctx ends.
-func (s *Script[K, A]) Ask(ctx context.Context, key K) A {
-	took := s.begin(key)
-	if took > 0 {
-		timer := time.NewTimer(took)
+func (s *Script[K, A]) Call(ctx context.Context, key K) A {
+	delay := s.begin(key)
+	if delay > 0 {
+		timer := time.NewTimer(delay)
 		defer timer.Stop()
 		select {
 		case <-timer.C:
@@ -57,30 +57,30 @@ func (s *Script[K, A]) Ask(ctx context.Context, key K) A {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running--
-	return s.answers[key]
+	return s.responses[key]
 }
 
 func (s *Script[K, A]) begin(key K) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asked[key] = append(s.asked[key], time.Since(s.start))
+	s.callTimes[key] = append(s.callTimes[key], time.Since(s.start))
 	s.running++
-	s.most = max(s.most, s.running)
-	return s.took
+	s.maxRunning = max(s.maxRunning, s.running)
+	return s.delay
 }
 
 // Times returns the times of all calls for a target, relative to New.
 func (s *Script[K, A]) Times(key K) []time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.asked[key])
+	return slices.Clone(s.callTimes[key])
 }
 
 // AllTimes returns Times for every target that was called.
-func (s *Script[K, A]) Asked() map[K][]time.Duration {
+func (s *Script[K, A]) AllTimes() map[K][]time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := maps.Clone(s.asked)
+	all := maps.Clone(s.callTimes)
 	for key, times := range all {
 		all[key] = slices.Clone(times)
 	}
@@ -88,10 +88,10 @@ func (s *Script[K, A]) Asked() map[K][]time.Duration {
 }
 
 // Running returns the current and the highest number of concurrent calls.
-func (s *Script[K, A]) Running() (now, most int) {
+func (s *Script[K, A]) Running() (now, peak int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.running, s.most
+	return s.running, s.maxRunning
 }
 
 // While calls run in the background for the duration of test. It then cancels the context, and expects run to return nil.

@@ -15,39 +15,39 @@ func TestScript(t *testing.T) {
 		s.Set("a", 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		// The sum is 1 only if "a" gives 1 and the unknown target gives 0.
-		if got := s.Ask(ctx, "a") + 10*s.Ask(ctx, "unknown"); got != 1 {
+		if got := s.Call(ctx, "a") + 10*s.Call(ctx, "unknown"); got != 1 {
 			t.Errorf("answers %d", got)
 		}
-		s.Slow(time.Second)
-		answered := make(chan int, 3)
+		s.SetDelay(time.Second)
+		responses := make(chan int, 3)
 		for range 2 {
-			go func() { answered <- s.Ask(ctx, "a") }()
+			go func() { responses <- s.Call(ctx, "a") }()
 		}
 		After(500 * time.Millisecond)
-		if now, most := s.Running(); now != 2 || most != 2 {
-			t.Errorf("%d run, at most %d did", now, most)
+		if now, peak := s.Running(); now != 2 || peak != 2 {
+			t.Errorf("%d run, at most %d did", now, peak)
 		}
 		s.Set("a", 2) // a call in progress returns the value at the end of its delay
 		After(time.Second)
-		if a, b := <-answered, <-answered; a != 2 || b != 2 {
+		if a, b := <-responses, <-responses; a != 2 || b != 2 {
 			t.Errorf("slow answers %d, %d", a, b)
 		}
 		// Cancelling the context must end a delayed call at once.
-		go func() { answered <- s.Ask(ctx, "a") }()
+		go func() { responses <- s.Call(ctx, "a") }()
 		synctest.Wait()
 		before := time.Now()
 		cancel()
-		if <-answered; time.Since(before) != 0 {
+		if <-responses; time.Since(before) != 0 {
 			t.Error("the call kept waiting after its context was cancelled")
 		}
-		if now, most := s.Running(); now != 0 || most != 2 {
-			t.Errorf("%d run, at most %d did", now, most)
+		if now, peak := s.Running(); now != 0 || peak != 2 {
+			t.Errorf("%d run, at most %d did", now, peak)
 		}
 		want := []time.Duration{0, 0, 0, 1500 * time.Millisecond}
 		if got := s.Times("a"); !slices.Equal(got, want) {
 			t.Errorf("asked at %v, want %v", got, want)
 		}
-		if all := s.Asked(); len(all) != 2 || !slices.Equal(all["a"], want) || len(all["unknown"]) != 1 {
+		if all := s.AllTimes(); len(all) != 2 || !slices.Equal(all["a"], want) || len(all["unknown"]) != 1 {
 			t.Errorf("asked %v", all)
 		}
 	})

@@ -12,23 +12,23 @@ import (
 	"time"
 )
 
-const variable = "HEADGATE_TEST_SEED"
+const seedVariable = "HEADGATE_TEST_SEED"
 
 // Of returns the seed for a test, and logs how to reproduce it. A random seed has only 63 bits, so callers can add to it safely.
 func Of(tb testing.TB) uint64 {
 	tb.Helper()
 	seed := uint64(1)
-	switch text := os.Getenv(variable); text {
+	switch text := os.Getenv(seedVariable); text {
 	case "":
 	case "random":
 		seed = rand.Uint64() >> 1
 	default:
 		var err error
 		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			tb.Fatalf("%s: %q is neither a number nor \"random\"", variable, text)
+			tb.Fatalf("%s: %q is neither a number nor \"random\"", seedVariable, text)
 		}
 	}
-	tb.Logf("%s=%d repeats the random choices of this test", variable, seed)
+	tb.Logf("%s=%d repeats the random choices of this test", seedVariable, seed)
 	return seed
 }
 

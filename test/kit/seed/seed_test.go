@@ -4,12 +4,12 @@ import "testing"
 
 func TestOf(t *testing.T) {
 	for text, want := range map[string]uint64{"": 1, "42": 42} {
-		t.Setenv(variable, text)
+		t.Setenv(seedVariable, text)
 		if got := Of(t); got != want {
-			t.Errorf("%s=%s gives %d, want %d", variable, text, got, want)
+			t.Errorf("%s=%s gives %d, want %d", seedVariable, text, got, want)
 		}
 	}
-	t.Setenv(variable, "random")
+	t.Setenv(seedVariable, "random")
 	if first, second := Of(t), Of(t); first == second {
 		t.Errorf("two fresh seeds are both %d", first)
 	}

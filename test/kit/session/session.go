@@ -35,16 +35,16 @@ func (l Login) Cookie(scheme, host string, claims map[string]any) string {
 	}
 	name := "headgate-session-" + id
 	securePrefix := "__Host-"
-	place := host
+	scope := host
 	if l.CookieDomain != "" {
 		fields["domain"] = l.CookieDomain
 		name = "headgate-session-" + l.CookieDomain + "-" + id
 		securePrefix = "__Secure-"
-		place = "domain " + l.CookieDomain
+		scope = "domain " + l.CookieDomain
 	}
 	text := must(json.Marshal(fields))
 	// The associated data binds the encrypted cookie to its policy, scheme, and host or domain.
-	sealed := sealer.Seal(nil, nil, text, []byte(strings.Join([]string{"session", l.Policy, id, scheme, place}, "\n")))
+	sealed := sealer.Seal(nil, nil, text, []byte(strings.Join([]string{"session", l.Policy, id, scheme, scope}, "\n")))
 	if scheme == "https" {
 		name = securePrefix + name
 	}

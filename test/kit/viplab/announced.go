@@ -17,11 +17,11 @@ import (
 
 // Announcements records the gratuitous ARP packets that a host receives. A gateway sends them when it takes over a virtual IP address.
 type Announcements struct {
-	mu    sync.Mutex // guards firstSeen
-	heard map[announced]time.Time
+	mu        sync.Mutex // guards firstSeen
+	firstSeen map[announcement]time.Time
 }
 
-type announced struct {
+type announcement struct {
 	ip       netip.Addr
 	hardware string
 }
@@ -30,9 +30,9 @@ type announced struct {
 const bufferBytes = 8 << 20
 
 // RecordAnnouncements listens for gratuitous ARP in a namespace until the test ends.
-func Announced(t testing.TB, n *netns.Namespace) *Announcements {
+func RecordAnnouncements(t testing.TB, n *netns.Namespace) *Announcements {
 	t.Helper()
-	a := &Announcements{heard: map[announced]time.Time{}}
+	a := &Announcements{firstSeen: map[announcement]time.Time{}}
 	fd := -1
 	if err := n.Do(func() (err error) {
 		fd, err = packetSocket()
@@ -83,10 +83,10 @@ func (a *Announcements) read(fd int, stop <-chan struct{}) {
 		if [4]byte(ip) != [4]byte(target) {
 			continue
 		}
-		key := announced{netip.AddrFrom4([4]byte(ip)), net.HardwareAddr(sender).String()}
+		key := announcement{netip.AddrFrom4([4]byte(ip)), net.HardwareAddr(sender).String()}
 		a.mu.Lock()
-		if _, known := a.heard[key]; !known {
-			a.heard[key] = time.Now()
+		if _, known := a.firstSeen[key]; !known {
+			a.firstSeen[key] = time.Now()
 		}
 		a.mu.Unlock()
 	}
@@ -100,7 +100,7 @@ func (a *Announcements) By(hardware net.HardwareAddr) map[netip.Addr]time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	list := map[netip.Addr]time.Time{}
-	for key, at := range a.heard {
+	for key, at := range a.firstSeen {
 		if key.hardware == hardware.String() {
 			list[key.ip] = at
 		}

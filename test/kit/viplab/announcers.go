@@ -33,7 +33,7 @@ func (l *Lab) AwaitRoutes(t testing.TB, addresses []netip.Addr, hosts ...*Host) 
 	for _, h := range hosts {
 		want = append(want, h.Address())
 	}
-	for deadline := time.Now().Add(WaitTimeout); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 		routes := l.Router.Routes(t)
 		if !slices.ContainsFunc(addresses, func(a netip.Addr) bool {
 			hops := routes[netip.PrefixFrom(a, a.BitLen())]

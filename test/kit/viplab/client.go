@@ -27,18 +27,18 @@ type Attempt struct {
 //
 // Like most clients, it lets the server close first. The TIME_WAIT state is then on the server, and the client can reuse its port.
 type Client struct {
-	to       unix.Sockaddr
-	domain   int
-	interval time.Duration
-	limit    time.Duration // for one attempt
-	last     chan struct{} // closed to stop new attempts
-	stop     chan struct{}
-	ended    chan struct{}
+	to        unix.Sockaddr
+	domain    int
+	interval  time.Duration
+	timeout   time.Duration // for one attempt
+	finishing chan struct{} // closed to stop new attempts
+	stop      chan struct{}
+	ended     chan struct{}
 
-	mu       sync.Mutex // guards what follows
-	attempts []Attempt
-	landed   time.Time // all attempts that began before this time have ended
-	failure  error     // an error of the client itself, not of an attempt
+	mu            sync.Mutex // guards what follows
+	attempts      []Attempt
+	completeUntil time.Time // all attempts that began before this time have ended
+	failure       error     // an error of the client itself, not of an attempt
 
 	// Only the goroutine that calls run uses these fields.
 	epoll int
@@ -60,27 +60,27 @@ const (
 )
 
 // attemptTimeout is the default timeout of an attempt, and always the timeout for connecting.
-const attemptLimit = 300 * time.Millisecond
+const attemptTimeout = 300 * time.Millisecond
 
 // The lab's proxies have no routes, so a 404 counts as success.
 const (
-	request = "GET / HTTP/1.1\r\nHost: lab.test\r\nConnection: close\r\n\r\n"
-	answer  = "HTTP/1.1 404"
+	request            = "GET / HTTP/1.1\r\nHost: lab.test\r\nConnection: close\r\n\r\n"
+	expectedStatusLine = "HTTP/1.1 404"
 )
 
 // NewClient starts sending a request from the namespace to port 80 of ip at every interval.
 func NewClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval time.Duration) *Client {
 	t.Helper()
-	return NewPatientClient(t, n, ip, interval, attemptLimit)
+	return NewClientWithTimeout(t, n, ip, interval, attemptTimeout)
 }
 
 // NewClientWithTimeout is like NewClient, with a longer timeout for the response, which a busy proxy may need. The connect timeout stays
 // short, because the kernel completes a handshake even under load. A lost SYN is retransmitted only after a second, so it always
 // counts as a failed attempt.
-func NewPatientClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval, limit time.Duration) *Client {
+func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, interval, timeout time.Duration) *Client {
 	t.Helper()
 	const port = 80
-	c := &Client{interval: interval, limit: limit, last: make(chan struct{}), stop: make(chan struct{}), ended: make(chan struct{}), open: map[int]*connection{}}
+	c := &Client{interval: interval, timeout: timeout, finishing: make(chan struct{}), stop: make(chan struct{}), ended: make(chan struct{}), open: map[int]*connection{}}
 	if ip.Is4() {
 		c.domain, c.to = unix.AF_INET, &unix.SockaddrInet4{Port: port, Addr: ip.As4()}
 	} else {
@@ -115,26 +115,26 @@ func (c *Client) Cut(t testing.TB) []Attempt {
 }
 
 // AwaitInFlight waits until the attempts that are now in progress have ended. New attempts keep starting.
-func (c *Client) Land(t testing.TB) {
+func (c *Client) AwaitInFlight(t testing.TB) {
 	t.Helper()
 	now := time.Now()
-	netns.Eventually(t, c.limit+WaitTimeout, "the attempts under way end", func() bool {
+	netns.Eventually(t, c.timeout+WaitTimeout, "the attempts under way end", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.landed.After(now) || c.failure != nil
+		return c.completeUntil.After(now) || c.failure != nil
 	})
 }
 
 // Finish stops starting attempts, waits for the attempts in progress, and returns all attempts since the last Cut.
 func (c *Client) Finish(t testing.TB) []Attempt {
 	t.Helper()
-	close(c.last)
+	close(c.finishing)
 	<-c.ended
 	return c.Cut(t)
 }
 
 // MaxAttemptTime is the longest that an attempt of NewClient can take. After that time, Cut includes all earlier attempts.
-const Flying = attemptLimit + 50*time.Millisecond
+const MaxAttemptTime = attemptTimeout + 50*time.Millisecond
 
 func (c *Client) run() error {
 	var err error
@@ -148,33 +148,33 @@ func (c *Client) run() error {
 		_ = unix.Close(c.epoll)
 	}()
 	events := make([]unix.EpollEvent, 64)
-	last := false
+	finishing := false
 	for next := time.Now(); ; {
 		select {
 		case <-c.stop:
 			return nil
-		case <-c.last:
-			if last = true; len(c.queue) == 0 {
+		case <-c.finishing:
+			if finishing = true; len(c.queue) == 0 {
 				return nil
 			}
 		default:
 		}
-		if now := time.Now(); !last && !now.Before(next) {
-			if err := c.begin(now); err != nil {
+		if now := time.Now(); !finishing && !now.Before(next) {
+			if err := c.startAttempt(now); err != nil {
 				return err
 			}
 			next = next.Add(c.interval)
-			if now.Sub(next) > attemptLimit { // this thread was stalled; skip the missed attempts
+			if now.Sub(next) > attemptTimeout { // this thread was stalled; skip the missed attempts
 				next = now
 			}
 		}
-		n, err := unix.EpollWait(c.epoll, events, wait(next))
+		n, err := unix.EpollWait(c.epoll, events, epollTimeout(next))
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("epoll: %w", err)
 		}
 		for _, e := range events[:max(n, 0)] {
 			if conn := c.open[int(e.Fd)]; conn != nil {
-				c.progress(conn)
+				c.handleEvent(conn)
 			}
 		}
 		c.expire()
@@ -182,14 +182,14 @@ func (c *Client) run() error {
 }
 
 // epollTimeout returns the milliseconds until the next attempt is due.
-func wait(next time.Time) int {
+func epollTimeout(next time.Time) int {
 	if left := time.Until(next); left > 0 {
 		return max(1, int(left.Milliseconds()))
 	}
 	return 0
 }
 
-func (c *Client) begin(now time.Time) error {
+func (c *Client) startAttempt(now time.Time) error {
 	fd, err := unix.Socket(c.domain, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("socket: %w", err)
@@ -198,7 +198,7 @@ func (c *Client) begin(now time.Time) error {
 	c.open[fd] = conn
 	c.queue = append(c.queue, conn)
 	if err := unix.Connect(fd, c.to); err != nil && !errors.Is(err, unix.EINPROGRESS) {
-		c.end(conn, err.Error())
+		c.abort(conn, err.Error())
 		return nil
 	}
 	event := unix.EpollEvent{Events: unix.EPOLLOUT, Fd: int32(fd)} //nolint:gosec // a file descriptor fits
@@ -208,7 +208,7 @@ func (c *Client) begin(now time.Time) error {
 	return nil
 }
 
-func (c *Client) progress(conn *connection) {
+func (c *Client) handleEvent(conn *connection) {
 	if !conn.sent {
 		c.send(conn)
 		return
@@ -222,49 +222,49 @@ func (c *Client) progress(conn *connection) {
 		_ = unix.Close(conn.fd) // the server has closed its side
 	case conn.done:
 	case err != nil:
-		c.end(conn, "read: "+err.Error())
-	case bytes.HasPrefix(b[:n], []byte(answer)):
-		c.note(conn, "")
+		c.abort(conn, "read: "+err.Error())
+	case bytes.HasPrefix(b[:n], []byte(expectedStatusLine)):
+		c.recordAttempt(conn, "")
 	default:
 		line, _, _ := bytes.Cut(b[:n], []byte("\r\n"))
-		c.end(conn, fmt.Sprintf("answered %q", line))
+		c.abort(conn, fmt.Sprintf("answered %q", line))
 	}
 }
 
 func (c *Client) send(conn *connection) {
 	if code, err := unix.GetsockoptInt(conn.fd, unix.SOL_SOCKET, unix.SO_ERROR); err != nil || code != 0 {
-		c.end(conn, "connect: "+unix.Errno(code).Error())
+		c.abort(conn, "connect: "+unix.Errno(code).Error())
 		return
 	}
 	if _, err := unix.Write(conn.fd, []byte(request)); err != nil {
-		c.end(conn, "write: "+err.Error())
+		c.abort(conn, "write: "+err.Error())
 		return
 	}
 	conn.sent = true
 	event := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(conn.fd)} //nolint:gosec // a file descriptor fits
 	if err := unix.EpollCtl(c.epoll, unix.EPOLL_CTL_MOD, conn.fd, &event); err != nil {
-		c.end(conn, "epoll: "+err.Error())
+		c.abort(conn, "epoll: "+err.Error())
 	}
 }
 
 // expire ends the attempts that have taken too long.
 func (c *Client) expire() {
-	landed := time.Now()
+	completeUntil := time.Now()
 	for _, conn := range c.queue {
-		switch age := landed.Sub(conn.began); {
-		case conn.done || age < attemptLimit:
+		switch age := completeUntil.Sub(conn.began); {
+		case conn.done || age < attemptTimeout:
 		case !conn.connected():
-			c.end(conn, noConnection)
-		case age >= c.limit:
-			c.end(conn, noAnswer)
+			c.abort(conn, noConnection)
+		case age >= c.timeout:
+			c.abort(conn, noAnswer)
 		}
 	}
 	if c.queue = slices.DeleteFunc(c.queue, func(conn *connection) bool { return conn.done }); len(c.queue) > 0 {
-		landed = c.queue[0].began
+		completeUntil = c.queue[0].began
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.landed = landed
+	c.completeUntil = completeUntil
 }
 
 // connected reports whether the TCP handshake is complete. It asks the kernel, because a stalled thread may have missed the event.
@@ -277,14 +277,14 @@ func (conn *connection) connected() bool {
 }
 
 // abort resets a connection and records the failure. A reset leaves no TIME_WAIT, which would use up the client's ports.
-func (c *Client) end(conn *connection, why string) {
+func (c *Client) abort(conn *connection, why string) {
 	delete(c.open, conn.fd)
 	_ = unix.SetsockoptLinger(conn.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // cannot fail on a valid socket
 	_ = unix.Close(conn.fd)
-	c.note(conn, why)
+	c.recordAttempt(conn, why)
 }
 
-func (c *Client) note(conn *connection, why string) {
+func (c *Client) recordAttempt(conn *connection, why string) {
 	conn.done = true
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -314,7 +314,7 @@ func (d Damage) String() string {
 // Assess summarizes a list of attempts.
 func Assess(attempts []Attempt) Damage {
 	d := Damage{Attempts: len(attempts)}
-	var first, last, end time.Time
+	var firstFailure, lastFailure, end time.Time
 	for _, a := range attempts {
 		if a.Ended.After(end) {
 			end = a.Ended
@@ -326,58 +326,58 @@ func Assess(attempts []Attempt) Damage {
 		if a.Error != noAnswer && a.Error != noConnection {
 			d.Refused++
 		}
-		if first.IsZero() || a.Began.Before(first) {
-			first, d.First = a.Began, a.Error
+		if firstFailure.IsZero() || a.Began.Before(firstFailure) {
+			firstFailure, d.First = a.Began, a.Error
 		}
-		if a.Began.After(last) {
-			last = a.Began
+		if a.Began.After(lastFailure) {
+			lastFailure = a.Began
 		}
 	}
 	if d.Failed == 0 {
 		return d
 	}
-	var back time.Time
+	var recovered time.Time
 	for _, a := range attempts {
-		if a.Error == "" && a.Began.After(last) && (back.IsZero() || a.Ended.Before(back)) {
-			back = a.Ended
+		if a.Error == "" && a.Began.After(lastFailure) && (recovered.IsZero() || a.Ended.Before(recovered)) {
+			recovered = a.Ended
 		}
 	}
-	d.Lasting = back.IsZero()
+	d.Lasting = recovered.IsZero()
 	if d.Lasting {
-		back = end
+		recovered = end
 	}
-	d.Outage = back.Sub(first)
+	d.Outage = recovered.Sub(firstFailure)
 	return d
 }
 
 // Flows is a set of long-lived connections, each of which sends a request every 100 ms. It shows which connections survive a failover.
 type Flows struct {
-	stop  chan struct{}
-	wait  sync.WaitGroup
-	mu    sync.Mutex // guards failures and lastSuccess
-	dead  []string   // the error of each broken connection
-	asked map[int]time.Time
-	n     int
-	limit time.Duration // for one response
+	stop        chan struct{}
+	wait        sync.WaitGroup
+	mu          sync.Mutex // guards failures and lastSuccess
+	failures    []string   // the error of each broken connection
+	lastSuccess map[int]time.Time
+	count       int
+	timeout     time.Duration // for one response
 }
 
 const (
 	// flowPause is the time between two requests of one connection.
 	flowPause = 100 * time.Millisecond
 	// flowTimeout is the timeout for a response. It leaves time for TCP retransmissions.
-	flowLimit = 5 * time.Second
+	flowTimeout = 5 * time.Second
 )
 
 // OpenFlows opens n connections from a namespace to port 80 of an address. They are closed when the test ends.
 func OpenFlows(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) *Flows {
 	t.Helper()
-	return OpenPatientFlows(t, from, ip, n, flowLimit)
+	return OpenFlowsWithTimeout(t, from, ip, n, flowTimeout)
 }
 
 // OpenFlowsWithTimeout is like OpenFlows, with a longer timeout for each response, which a busy proxy may need.
-func OpenPatientFlows(t testing.TB, from *netns.Namespace, ip netip.Addr, n int, limit time.Duration) *Flows {
+func OpenFlowsWithTimeout(t testing.TB, from *netns.Namespace, ip netip.Addr, n int, timeout time.Duration) *Flows {
 	t.Helper()
-	f := &Flows{stop: make(chan struct{}), asked: map[int]time.Time{}, n: n, limit: limit}
+	f := &Flows{stop: make(chan struct{}), lastSuccess: map[int]time.Time{}, count: n, timeout: timeout}
 	conns := Open(t, from, ip, n)
 	t.Cleanup(f.Close)
 	for i, conn := range conns {
@@ -397,7 +397,7 @@ func Open(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) []net.Conn 
 	})
 	if err := from.Do(func() error {
 		for range n {
-			conn, err := (&net.Dialer{Timeout: flowLimit}).DialContext(t.Context(), "tcp", netip.AddrPortFrom(ip, 80).String())
+			conn, err := (&net.Dialer{Timeout: flowTimeout}).DialContext(t.Context(), "tcp", netip.AddrPortFrom(ip, 80).String())
 			if err != nil {
 				return err
 			}
@@ -411,10 +411,10 @@ func Open(t testing.TB, from *netns.Namespace, ip netip.Addr, n int) []net.Conn 
 }
 
 // CountResponding sends a request on each connection. It returns how many got a response, and the first error.
-func Answered(conns []net.Conn) (int, string) {
+func CountResponding(conns []net.Conn) (int, string) {
 	answered, why := 0, ""
 	for _, conn := range conns {
-		if err := ask(conn, flowLimit); err == nil {
+		if err := sendRequest(conn, flowTimeout); err == nil {
 			answered++
 		} else if why == "" {
 			why = err.Error()
@@ -441,15 +441,15 @@ func (f *Flows) run(i int, conn net.Conn) {
 	defer ticker.Stop()
 	for {
 		began := time.Now()
-		if err := ask(conn, f.limit); err != nil {
+		if err := sendRequest(conn, f.timeout); err != nil {
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			f.dead = append(f.dead, err.Error())
-			f.asked[i] = time.Time{} // a broken connection must not also count as alive
+			f.failures = append(f.failures, err.Error())
+			f.lastSuccess[i] = time.Time{} // a broken connection must not also count as alive
 			return
 		}
 		f.mu.Lock()
-		f.asked[i] = began
+		f.lastSuccess[i] = began
 		f.mu.Unlock()
 		select {
 		case <-f.stop:
@@ -460,8 +460,8 @@ func (f *Flows) run(i int, conn net.Conn) {
 }
 
 // sendRequest sends one request and reads the response, which fits into one packet.
-func ask(conn net.Conn, limit time.Duration) error {
-	if err := conn.SetDeadline(time.Now().Add(limit)); err != nil {
+func sendRequest(conn net.Conn, timeout time.Duration) error {
+	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}
 	if _, err := conn.Write([]byte("GET / HTTP/1.1\r\nHost: lab.test\r\n\r\n")); err != nil {
@@ -469,7 +469,7 @@ func ask(conn net.Conn, limit time.Duration) error {
 	}
 	var b [1024]byte
 	n, err := conn.Read(b[:])
-	if err == nil && !bytes.HasPrefix(b[:n], []byte(answer)) {
+	if err == nil && !bytes.HasPrefix(b[:n], []byte(expectedStatusLine)) {
 		err = fmt.Errorf("answered %q", b[:n])
 	}
 	return err
@@ -479,24 +479,24 @@ func ask(conn net.Conn, limit time.Duration) error {
 // It returns the number of working connections, and the error of the first broken connection.
 func (f *Flows) Survivors(t testing.TB, since time.Time) (int, string) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * f.limit); ; rest() {
+	for deadline := time.Now().Add(2 * f.timeout); ; sleepPollInterval() {
 		f.mu.Lock()
-		alive, dead := 0, len(f.dead)
-		for _, at := range f.asked {
+		alive, dead := 0, len(f.failures)
+		for _, at := range f.lastSuccess {
 			if at.After(since) {
 				alive++
 			}
 		}
 		why := ""
 		if dead > 0 {
-			why = f.dead[0]
+			why = f.failures[0]
 		}
 		f.mu.Unlock()
-		if alive+dead >= f.n {
+		if alive+dead >= f.count {
 			return alive, why
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%d of %d connections live, %d are cut, and the others say nothing", alive, f.n, dead)
+			t.Fatalf("%d of %d connections live, %d are cut, and the others say nothing", alive, f.count, dead)
 		}
 	}
 }

@@ -26,39 +26,39 @@ import (
 
 // SetClock shifts the wall clock of the host's running VIP process and nginx by offset, which may be negative. It waits until both
 // report the shifted time. Processes that start later see the real time.
-func (h *Host) SetClock(t testing.TB, later time.Duration) {
+func (h *Host) SetClock(t testing.TB, offset time.Duration) {
 	t.Helper()
 	if runtime.GOARCH != "amd64" {
 		t.Skip("the lab can set the clock of a process on amd64 only")
 	}
 	pids := append([]int{h.PID(), h.ProxyPID()}, labhost.Children(h.ProxyPID())...)
 	for _, pid := range pids {
-		if err := setClock(pid, later); err != nil {
+		if err := setClock(pid, offset); err != nil {
 			t.Fatalf("set the clock of process %d: %v", pid, err)
 		}
 	}
-	near := func(what string, tell func() (time.Time, error)) {
-		var off time.Duration
-		for deadline := time.Now().Add(WaitTimeout); ; rest() {
-			at, err := tell()
-			if off = time.Until(at) - later; err == nil && off.Abs() < time.Minute {
+	awaitShift := func(processName string, readClock func() (time.Time, error)) {
+		var deviation time.Duration
+		for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
+			reported, err := readClock()
+			if deviation = time.Until(reported) - offset; err == nil && deviation.Abs() < time.Minute {
 				return
 			}
 			if time.Now().After(deadline) {
-				t.Fatalf("the clock of the %s did not jump: it is off by %s (%v)", what, off, err)
+				t.Fatalf("the clock of the %s did not jump: it is off by %s (%v)", processName, deviation, err)
 			}
 		}
 	}
-	near("VIP process", func() (time.Time, error) {
-		s, err := h.ask()
+	awaitShift("VIP process", func() (time.Time, error) {
+		s, err := h.pollStatus()
 		return s.Time, err
 	})
-	near("proxy", h.proxyTime)
+	awaitShift("proxy", h.proxyTime)
 }
 
 // proxyTime returns nginx's current time, taken from the Date header of a response.
 func (h *Host) proxyTime() (time.Time, error) {
-	var at time.Time
+	var proxyNow time.Time
 	err := h.Namespace.Do(func() error {
 		conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(h.lab.address(h.Number), 80).String(), time.Second) //nolint:noctx // has a timeout
 		if err != nil {
@@ -71,22 +71,22 @@ func (h *Host) proxyTime() (time.Time, error) {
 		if _, err := conn.Write([]byte(request)); err != nil {
 			return err
 		}
-		text, err := io.ReadAll(conn)
+		response, err := io.ReadAll(conn)
 		if err != nil {
 			return err
 		}
-		_, date, _ := strings.Cut(string(text), "\r\nDate: ")
+		_, date, _ := strings.Cut(string(response), "\r\nDate: ")
 		date, _, _ = strings.Cut(date, "\r\n")
-		at, err = http.ParseTime(date)
+		proxyNow, err = http.ParseTime(date)
 		return err
 	})
-	return at, err
+	return proxyNow, err
 }
 
 // setClock patches the vDSO of a process, if necessary, and stores the offset in it. It does not pause the process, because the other
 // hosts would take that for a failure. The only memory in use that it changes is changed by single writes of eight bytes.
-func setClock(pid int, later time.Duration) (err error) {
-	base, image, err := vdso(pid)
+func setClock(pid int, offset time.Duration) (err error) {
+	base, image, err := readVDSO(pid)
 	if err != nil {
 		return err
 	}
@@ -95,22 +95,22 @@ func setClock(pid int, later time.Duration) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, memory.Close()) }()
-	write := func(at int, text []byte) error {
-		_, err := memory.WriteAt(text, base+int64(at))
+	write := func(position int, data []byte) error {
+		_, err := memory.WriteAt(data, base+int64(position))
 		return err
 	}
-	room := len(image) - clockBytes
-	if !bytes.HasPrefix(image[room:], []byte(clockMark)) {
-		if err := install(image, room, write); err != nil {
+	patchStart := len(image) - clockPatchSize
+	if !bytes.HasPrefix(image[patchStart:], []byte(clockPatchMarker)) {
+		if err := installClockPatch(image, patchStart, write); err != nil {
 			return err
 		}
 	}
-	seconds := binary.LittleEndian.AppendUint64(nil, uint64(int64(later/time.Second))) //nolint:gosec // two's complement is meant
-	return write(room+len(clockMark), seconds)
+	seconds := binary.LittleEndian.AppendUint64(nil, uint64(int64(offset/time.Second))) //nolint:gosec // two's complement is meant
+	return write(patchStart+len(clockPatchMarker), seconds)
 }
 
 // readVDSO returns the address and the contents of the vDSO in a process.
-func vdso(pid int) (int64, []byte, error) {
+func readVDSO(pid int) (int64, []byte, error) {
 	maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
 	if err != nil {
 		return 0, nil, err
@@ -137,14 +137,14 @@ func vdso(pid int) (int64, []byte, error) {
 // The patch occupies the unused end of the vDSO. It consists of a marker, the clock offset in seconds (8 bytes), and the replacement
 // functions.
 const (
-	clockBytes = 256
-	clockMark  = "headgate" // 8 bytes long, so that the offset after it is aligned
+	clockPatchSize   = 256
+	clockPatchMarker = "headgate" // 8 bytes long, so that the offset after it is aligned
 )
 
 // installClockPatch writes the replacement functions, and overwrites the start of each original function with a jump to its
 // replacement. All positions are relative to the start of the vDSO.
-func install(image []byte, room int, write func(at int, text []byte) error) error {
-	if strings.Trim(string(image[room:]), "\x00") != "" {
+func installClockPatch(image []byte, patchStart int, write func(position int, data []byte) error) error {
+	if strings.Trim(string(image[patchStart:]), "\x00") != "" {
 		return errors.New("its vDSO has no room")
 	}
 	file, err := elf.NewFile(bytes.NewReader(image))
@@ -155,9 +155,9 @@ func install(image []byte, room int, write func(at int, text []byte) error) erro
 	if err != nil {
 		return fmt.Errorf("vDSO: %w", err)
 	}
-	offset := room + len(clockMark)
-	at := offset + 8
-	if err := write(room, []byte(clockMark)); err != nil {
+	offsetPosition := patchStart + len(clockPatchMarker)
+	codePosition := offsetPosition + 8
+	if err := write(patchStart, []byte(clockPatchMarker)); err != nil {
 		return err
 	}
 	for name, parts := range clockFunctions() {
@@ -171,21 +171,21 @@ func install(image []byte, room int, write func(at int, text []byte) error) erro
 			return fmt.Errorf("its vDSO has no %s", name)
 		}
 		// Join the two parts of the function with the relative address of the clock offset.
-		code := append(relative(parts[0], at, offset), parts[1]...)
-		jump := relative([]byte{0xe9}, entry, at) // jmp
-		if err := errors.Join(write(at, code), write(entry, append(jump, image[entry+len(jump):entry+8]...))); err != nil {
+		code := append(appendRel32(parts[0], codePosition, offsetPosition), parts[1]...)
+		jump := appendRel32([]byte{0xe9}, entry, codePosition) // jmp
+		if err := errors.Join(write(codePosition, code), write(entry, append(jump, image[entry+len(jump):entry+8]...))); err != nil {
 			return err
 		}
-		at += len(code)
+		codePosition += len(code)
 	}
 	return nil
 }
 
 // appendRel32 completes the last instruction of code with a 32-bit relative address of target. position is where code will be placed.
 // On amd64, such an address counts from the end of the instruction.
-func relative(code []byte, at, target int) []byte {
-	const distance = 4 // bytes
-	end := at + len(code) + distance
+func appendRel32(code []byte, position, target int) []byte {
+	const addressSize = 4 // bytes
+	end := position + len(code) + addressSize
 	return binary.LittleEndian.AppendUint32(bytes.Clone(code), uint32(int32(target-end))) //nolint:gosec // two's complement is meant
 }
 

@@ -21,25 +21,25 @@ type Firewall struct {
 }
 
 // ControlTraffic is a kind of traffic by which hosts agree on the owner of a virtual IP address (VIP).
-type Talk int
+type ControlTraffic int
 
 // These are the kinds of traffic that Block can drop.
 const (
-	Heartbeats Talk = iota // all of headgate's heartbeat and gossip traffic, over IP and raw Ethernet
-	VRRP                   // RFC 5798
+	Heartbeats ControlTraffic = iota // all of headgate's heartbeat and gossip traffic, over IP and raw Ethernet
+	VRRP                             // RFC 5798
 )
 
 // Block drops one kind of control traffic as it arrives in a namespace. All other traffic still passes, including ARP and client requests.
-func Block(t testing.TB, n *netns.Namespace, what Talk) *Firewall {
+func Block(t testing.TB, n *netns.Namespace, traffic ControlTraffic) *Firewall {
 	t.Helper()
 	f := &Firewall{namespace: n}
-	if err := f.do(func(c *nftables.Conn) error {
+	if err := f.withNftables(func(c *nftables.Conn) error {
 		priority := nftables.ChainPriority(0)
 		f.table = c.AddTable(&nftables.Table{Name: "lab", Family: nftables.TableFamilyNetdev})
 		f.chain = c.AddChain(&nftables.Chain{
 			Name: "in", Table: f.table, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookIngress, Priority: &priority, Device: Interface,
 		})
-		for _, match := range matches(what) {
+		for _, match := range matchExpressions(traffic) {
 			rule := append(match, &expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop})
 			c.AddRule(&nftables.Rule{Table: f.table, Chain: f.chain, Exprs: rule})
 		}
@@ -51,7 +51,7 @@ func Block(t testing.TB, n *netns.Namespace, what Talk) *Firewall {
 }
 
 // AllowOnlySYN drops all outgoing TCP packets that lack the SYN flag, so that connections from the namespace stay half open.
-func OpenOnly(t testing.TB, n *netns.Namespace) *Firewall {
+func AllowOnlySYN(t testing.TB, n *netns.Namespace) *Firewall {
 	t.Helper()
 	f := &Firewall{namespace: n}
 	const flagsOffset, flagSYN = 13, 0x02
@@ -63,7 +63,7 @@ func OpenOnly(t testing.TB, n *netns.Namespace) *Firewall {
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{0}},
 		&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictDrop},
 	}
-	if err := f.do(func(c *nftables.Conn) error {
+	if err := f.withNftables(func(c *nftables.Conn) error {
 		f.table = c.AddTable(&nftables.Table{Name: "lab", Family: nftables.TableFamilyINet})
 		f.chain = c.AddChain(&nftables.Chain{
 			Name: "out", Table: f.table, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityFilter,
@@ -77,27 +77,27 @@ func OpenOnly(t testing.TB, n *netns.Namespace) *Firewall {
 }
 
 // BlockBoth calls Block for two hosts, so that neither receives the other's control traffic.
-func Both(t testing.TB, a, b *Host, what Talk) []*Firewall {
+func BlockBoth(t testing.TB, a, b *Host, traffic ControlTraffic) []*Firewall {
 	t.Helper()
-	return []*Firewall{Block(t, a.Namespace, what), Block(t, b.Namespace, what)}
+	return []*Firewall{Block(t, a.Namespace, traffic), Block(t, b.Namespace, traffic)}
 }
 
 // matchExpressions returns the nftables expressions that match a kind of traffic, with one list for each rule.
-func matches(what Talk) [][]expr.Any {
+func matchExpressions(traffic ControlTraffic) [][]expr.Any {
 	equal := func(load expr.Any, data ...byte) []expr.Any {
 		return []expr.Any{load, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: data}}
 	}
 	protocol := func(number byte) []expr.Any {
 		return equal(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, number)
 	}
-	if what == VRRP {
+	if traffic == VRRP {
 		const vrrp = 112 // IP protocol number
 		return [][]expr.Any{protocol(vrrp)}
 	}
 	// Heartbeats that are sent as raw Ethernet frames have the EtherType 0x88b5.
 	const typeOffset, typeBytes = 12, 2
-	link := equal(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: typeOffset, Len: typeBytes}, 0x88, 0xb5)
-	all := [][]expr.Any{link}
+	rawHeartbeats := equal(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: typeOffset, Len: typeBytes}, 0x88, 0xb5)
+	all := [][]expr.Any{rawHeartbeats}
 	for _, number := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		for _, port := range []uint16{gossipPort, heartbeatPort} {
 			for _, offset := range []uint32{0, 2} { // offsets of the source port and the destination port
@@ -110,11 +110,11 @@ func matches(what Talk) [][]expr.Any {
 }
 
 // AwaitDrop waits until the firewall has dropped a packet, which proves that the fault has taken effect.
-func (f *Firewall) Dropped(t testing.TB) {
+func (f *Firewall) AwaitDrop(t testing.TB) {
 	t.Helper()
-	for deadline := time.Now().Add(WaitTimeout); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 		packets := uint64(0)
-		if err := f.do(func(c *nftables.Conn) error {
+		if err := f.withNftables(func(c *nftables.Conn) error {
 			rules, err := c.GetRules(f.table, f.chain)
 			for _, r := range rules {
 				for _, e := range r.Exprs {
@@ -137,9 +137,9 @@ func (f *Firewall) Dropped(t testing.TB) {
 }
 
 // Remove deletes the firewall's rules, so that all traffic passes again.
-func (f *Firewall) Open(t testing.TB) {
+func (f *Firewall) Remove(t testing.TB) {
 	t.Helper()
-	if err := f.do(func(c *nftables.Conn) error {
+	if err := f.withNftables(func(c *nftables.Conn) error {
 		c.DelTable(f.table)
 		return c.Flush()
 	}); err != nil {
@@ -147,7 +147,7 @@ func (f *Firewall) Open(t testing.TB) {
 	}
 }
 
-func (f *Firewall) do(work func(*nftables.Conn) error) error {
+func (f *Firewall) withNftables(work func(*nftables.Conn) error) error {
 	return f.namespace.Do(func() error {
 		c, err := nftables.New()
 		if err != nil {

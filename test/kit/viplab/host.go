@@ -32,21 +32,21 @@ type Host struct {
 	// StopDaemon stops the simulated daemon. It is set by the method Daemon.
 	StopDaemon func()
 
-	lab     *Lab
-	dir     string
-	control *luapush.Client
-	proxy   *labhost.Process
-	master  int // nginx's master process; set only if Upgradable is true
-	vip     *labhost.Process
-	starts  int
-	daemon  *forwarding.Client
+	lab       *Lab
+	dir       string
+	control   *luapush.Client
+	proxy     *labhost.Process
+	masterPID int // nginx's master process; set only if Upgradable is true
+	vip       *labhost.Process
+	starts    int
+	daemon    *forwarding.Client
 }
 
 func newHost(t testing.TB, l *Lab, name string, number int) *Host {
 	t.Helper()
-	h := &Host{Host: labhost.NewEdge(t, name), GossipName: name, Number: number, Key: l.key, lab: l, dir: filepath.Join(l.dir, name)}
+	h := &Host{Host: labhost.NewEdge(t, name), GossipName: name, Number: number, Key: l.keyFile, lab: l, dir: filepath.Join(l.dir, name)}
 	h.LogDir = h.dir
-	l.join(t, h.Namespace, number)
+	l.connect(t, h.Namespace, number)
 	if err := os.MkdirAll(h.dir, 0o755); err != nil { //nolint:gosec // nginx's workers run as another user
 		t.Fatal(err)
 	}
@@ -61,14 +61,14 @@ func newHost(t testing.TB, l *Lab, name string, number int) *Host {
 // SpawnVIP starts the VIP process and returns at once.
 func (h *Host) SpawnVIP(t testing.TB) {
 	t.Helper()
-	if err := os.WriteFile(h.file(), h.text(), 0o600); err != nil {
+	if err := os.WriteFile(h.configPath(), h.configYAML(), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	h.starts++
-	h.vip = h.Run(t, "vip", h.lab.config.Binary, "vip", "run", "--config", h.file())
+	h.vip = h.Run(t, "vip", h.lab.config.Binary, "vip", "run", "--config", h.configPath())
 }
 
-func (h *Host) file() string { return filepath.Join(h.dir, "vip.yaml") }
+func (h *Host) configPath() string { return filepath.Join(h.dir, "vip.yaml") }
 
 // StartVIP starts the VIP process and waits until it responds.
 func (h *Host) StartVIP(t testing.TB) {
@@ -80,8 +80,8 @@ func (h *Host) StartVIP(t testing.TB) {
 // AwaitVIP waits until the VIP process responds to a status request and lists its VIPs.
 func (h *Host) AwaitVIP(t testing.TB) {
 	t.Helper()
-	for deadline := time.Now().Add(WaitTimeout); ; rest() {
-		s, err := h.ask()
+	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
+		s, err := h.pollStatus()
 		if err == nil && len(s.VIPs) == 0 && len(h.lab.config.VIPs) > 0 {
 			err = errors.New("its status lists no VIPs yet")
 		}
@@ -149,7 +149,7 @@ func (h *Host) Command(t testing.TB, arguments ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), WaitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, h.lab.config.Binary, append(arguments, "--config", h.file())...) //nolint:gosec // the binary under test
+	cmd := exec.CommandContext(ctx, h.lab.config.Binary, append(arguments, "--config", h.configPath())...) //nolint:gosec // the binary under test
 	var out []byte
 	err := h.Namespace.Do(func() (err error) {
 		out, err = cmd.CombinedOutput()
@@ -165,18 +165,18 @@ func (h *Host) paths() vipclient.Paths {
 }
 
 // pollStatus fetches the status of the VIP process with a short timeout. It is meant for callers that retry.
-func (h *Host) ask() (vipclient.Status, error) { return h.askWithin(time.Second) }
+func (h *Host) pollStatus() (vipclient.Status, error) { return h.fetchStatus(time.Second) }
 
-func (h *Host) askWithin(limit time.Duration) (vipclient.Status, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit) // must also work after the test's context is canceled
+func (h *Host) fetchStatus(timeout time.Duration) (vipclient.Status, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout) // must also work after the test's context is canceled
 	defer cancel()
-	return vipclient.Ask(ctx, h.paths())
+	return vipclient.FetchStatus(ctx, h.paths())
 }
 
 // Status returns the status of the VIP process, or fails the test.
 func (h *Host) Status(t testing.TB) vipclient.Status {
 	t.Helper()
-	s, err := h.askWithin(WaitTimeout)
+	s, err := h.fetchStatus(WaitTimeout)
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", h.Name, err, h.Tail())
 	}
@@ -186,7 +186,7 @@ func (h *Host) Status(t testing.TB) vipclient.Status {
 // Owner returns the name of the host that owns the first VIP, as this host sees it. It returns "" if there is no owner or if the VIP
 // process does not respond.
 func (h *Host) Owner() string {
-	s, err := h.ask()
+	s, err := h.pollStatus()
 	if err != nil || len(s.VIPs) == 0 {
 		return ""
 	}
@@ -202,7 +202,7 @@ func (h *Host) Order(t testing.TB, name string, o vipclient.Order) {
 }
 
 // moveVIPHere requests that a VIP moves to this host.
-func (h *Host) move(ctx context.Context, vip string) error {
+func (h *Host) moveVIPHere(ctx context.Context, vip string) error {
 	_, err := vipclient.Command(ctx, h.paths(), "move", vipclient.Order{VIP: vip, Host: h.GossipName})
 	return err
 }

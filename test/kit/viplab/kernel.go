@@ -20,58 +20,58 @@ import (
 // AddressWatcher records when IP addresses are added to and removed from the lab's hosts. Tests use it to check that a virtual IP
 // address (VIP) was never on two hosts, or on none. The kernel's notifications for all hosts arrive on one netlink socket in the order
 // of the changes, so no change is missed or reordered, even on a busy machine.
-type Kernel struct {
-	watcher *netns.Namespace // the watcher's own namespace, which holds the socket
-	fd      int
-	hosts   map[int32]string // host names by namespace ID
+type AddressWatcher struct {
+	namespace *netns.Namespace // the watcher's own namespace, which holds the socket
+	fd        int
+	hosts     map[int32]string // host names by namespace ID
 
-	mu      sync.Mutex // guards the fields below
-	events  []Event
-	failure error
-	holds   map[netip.Addr]map[string]bool // by address and host name: whether the host has the address now
-	marks   map[netip.Addr]time.Time       // when the notification for each marker address was read; see Mark
-	marked  uint32
+	mu        sync.Mutex // guards the fields below
+	events    []Event
+	failure   error
+	assigned  map[netip.Addr]map[string]bool // by address and host name: whether the host has the address now
+	marks     map[netip.Addr]time.Time       // when the notification for each marker address was read; see Mark
+	markCount uint32
 }
 
 // Event records that an address was added to a host's interface or removed from it.
 type Event struct {
-	At   time.Time
-	Host string
-	IP   netip.Addr
-	On   bool
+	At    time.Time
+	Host  string
+	IP    netip.Addr
+	Added bool
 }
 
 // Watch starts recording the address changes on all hosts of the lab. The recording stops when the test ends.
-func (l *Lab) Watch(t testing.TB) *Kernel {
+func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 	t.Helper()
-	k := &Kernel{watcher: netns.New(t), hosts: map[int32]string{}, holds: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{}}
+	w := &AddressWatcher{namespace: netns.New(t), hosts: map[int32]string{}, assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{}}
 	for i, h := range l.Hosts {
-		if err := k.name(h, i+1); err != nil {
+		if err := w.registerHost(h, i+1); err != nil {
 			t.Fatalf("make the namespace of %s known: %v", h.Name, err)
 		}
 	}
-	if err := k.watcher.Do(k.subscribe); err != nil {
+	if err := w.namespace.Do(w.subscribe); err != nil {
 		t.Fatalf("listen to the kernel: %v", err)
 	}
 	stop := make(chan struct{})
 	var reader sync.WaitGroup
-	reader.Go(func() { k.read(stop) })
+	reader.Go(func() { w.readNotifications(stop) })
 	t.Cleanup(func() {
 		close(stop)
 		reader.Wait()
-		_ = unix.Close(k.fd)
+		_ = unix.Close(w.fd)
 	})
 	for _, h := range l.Hosts {
 		for _, a := range h.Namespace.Addresses(t, Interface) {
-			k.note(Event{time.Now(), h.Name, a.Addr(), true})
+			w.recordEvent(Event{time.Now(), h.Name, a.Addr(), true})
 		}
 	}
-	return k
+	return w
 }
 
 // registerHost assigns an ID to a host's namespace within the watcher's namespace. The kernel delivers notifications only from
 // namespaces that have such an ID.
-func (k *Kernel) name(h *Host, id int) error {
+func (k *AddressWatcher) registerHost(h *Host, id int) error {
 	var handle *os.File
 	if err := h.Namespace.Do(func() (err error) {
 		handle, err = os.Open("/proc/thread-self/ns/net")
@@ -81,22 +81,22 @@ func (k *Kernel) name(h *Host, id int) error {
 	}
 	defer func() { _ = handle.Close() }() // nothing was written
 	k.hosts[int32(id)] = h.Name           //nolint:gosec // a few hosts
-	return k.watcher.Netlink().SetNetNsIdByFd(int(handle.Fd()), id)
+	return k.namespace.Netlink().SetNetNsIdByFd(int(handle.Fd()), id)
 }
 
 const (
 	// socketBytes is the size of the receive buffer. It is enough for a burst of a thousand address changes from several hosts.
 	socketBytes = 16 << 20
 	// readTimeout limits each read from the socket, so that the reader notices when it must stop.
-	readerLook = 50 * time.Millisecond
+	readTimeout = 50 * time.Millisecond
 )
 
-func (k *Kernel) subscribe() error {
+func (k *AddressWatcher) subscribe() error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE)
 	if err != nil {
 		return fmt.Errorf("netlink: %w", err)
 	}
-	timeout := unix.NsecToTimeval(int64(readerLook))
+	timeout := unix.NsecToTimeval(int64(readTimeout))
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, socketBytes),
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_LISTEN_ALL_NSID, 1),
@@ -109,15 +109,15 @@ func (k *Kernel) subscribe() error {
 	return nil
 }
 
-func (k *Kernel) read(stop <-chan struct{}) {
-	text, control := make([]byte, 64<<10), make([]byte, 128)
+func (k *AddressWatcher) readNotifications(stop <-chan struct{}) {
+	buffer, control := make([]byte, 64<<10), make([]byte, 128)
 	for {
 		select {
 		case <-stop:
 			return
 		default:
 		}
-		n, controlBytes, _, _, err := unix.Recvmsg(k.fd, text, control, 0)
+		n, controlBytes, _, _, err := unix.Recvmsg(k.fd, buffer, control, 0)
 		switch {
 		case errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR):
 			continue
@@ -125,20 +125,20 @@ func (k *Kernel) read(stop <-chan struct{}) {
 			k.fail(err)
 			return
 		}
-		messages, err := syscall.ParseNetlinkMessage(text[:n])
+		messages, err := syscall.ParseNetlinkMessage(buffer[:n])
 		if err != nil {
 			k.fail(err)
 			return
 		}
-		host := k.hosts[sender(control[:controlBytes])]
+		host := k.hosts[senderNamespaceID(control[:controlBytes])]
 		for _, m := range messages {
-			k.hear(host, m)
+			k.handleNotification(host, m)
 		}
 	}
 }
 
 // senderNamespaceID returns the ID of the namespace that a notification comes from, or 0 for the watcher's own namespace.
-func sender(control []byte) int32 {
+func senderNamespaceID(control []byte) int32 {
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil {
 		return 0
@@ -156,7 +156,7 @@ func sender(control []byte) int32 {
 const loopback = 1
 
 // handleNotification records one netlink message. An empty host means the watcher's own namespace, where Mark adds its marker addresses.
-func (k *Kernel) hear(host string, m syscall.NetlinkMessage) {
+func (k *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessage) {
 	if m.Header.Type != unix.RTM_NEWADDR && m.Header.Type != unix.RTM_DELADDR || len(m.Data) < unix.SizeofIfAddrmsg {
 		return
 	}
@@ -180,22 +180,22 @@ func (k *Kernel) hear(host string, m syscall.NetlinkMessage) {
 		k.marks[ip] = now
 	case host == "":
 	case head.Index != loopback:
-		k.note(Event{now, host, ip, m.Header.Type == unix.RTM_NEWADDR})
+		k.recordEvent(Event{now, host, ip, m.Header.Type == unix.RTM_NEWADDR})
 	}
 }
 
 // Mark waits until all pending notifications have been read, and returns a time that is later than all their events. To do so, it adds
 // a marker address in the watcher's own namespace, and waits for the notification about that address.
-func (k *Kernel) Mark(t testing.TB) time.Time {
+func (k *AddressWatcher) Mark(t testing.TB) time.Time {
 	t.Helper()
 	k.mu.Lock()
-	k.marked++
-	ip := netip.AddrFrom4([4]byte{127, 1, byte(k.marked >> 8), byte(k.marked)})
+	k.markCount++
+	ip := netip.AddrFrom4([4]byte{127, 1, byte(k.markCount >> 8), byte(k.markCount)})
 	k.mu.Unlock()
 	mark := netip.PrefixFrom(ip, ip.BitLen())
-	k.watcher.AddAddress(t, "lo", mark)
-	defer k.watcher.RemoveAddress(t, "lo", mark)
-	for deadline := time.Now().Add(WaitTimeout); ; rest() {
+	k.namespace.AddAddress(t, "lo", mark)
+	defer k.namespace.RemoveAddress(t, "lo", mark)
+	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 		k.mu.Lock()
 		at, failure := k.marks[ip], k.failure
 		delete(k.marks, ip)
@@ -212,28 +212,28 @@ func (k *Kernel) Mark(t testing.TB) time.Time {
 	}
 }
 
-func (k *Kernel) fail(err error) {
+func (k *AddressWatcher) fail(err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.failure = err
 }
 
 // recordEvent stores an event unless it changes nothing, as when a host refreshes an address that it already has.
-func (k *Kernel) note(e Event) {
+func (k *AddressWatcher) recordEvent(e Event) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.holds[e.IP] == nil {
-		k.holds[e.IP] = map[string]bool{}
+	if k.assigned[e.IP] == nil {
+		k.assigned[e.IP] = map[string]bool{}
 	}
-	if k.holds[e.IP][e.Host] == e.On {
+	if k.assigned[e.IP][e.Host] == e.Added {
 		return
 	}
-	k.holds[e.IP][e.Host] = e.On
+	k.assigned[e.IP][e.Host] = e.Added
 	k.events = append(k.events, e)
 }
 
 // Events returns the events of an address since the given time.
-func (k *Kernel) Events(t testing.TB, ip netip.Addr, since time.Time) []Event {
+func (k *AddressWatcher) Events(t testing.TB, ip netip.Addr, since time.Time) []Event {
 	t.Helper()
 	k.Mark(t)
 	k.mu.Lock()
@@ -248,11 +248,11 @@ func (k *Kernel) Events(t testing.TB, ip netip.Addr, since time.Time) []Event {
 }
 
 // Holders returns the names of the hosts that have the address now.
-func (k *Kernel) Holders(ip netip.Addr) []string {
+func (k *AddressWatcher) Holders(ip netip.Addr) []string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var list []string
-	for host, on := range k.holds[ip] {
+	for host, on := range k.assigned[ip] {
 		if on {
 			list = append(list, host)
 		}
@@ -261,29 +261,29 @@ func (k *Kernel) Holders(ip netip.Addr) []string {
 }
 
 // OwnershipStats counts the gaps, during which no host had an address, and the overlaps, during which several hosts had it.
-type Shares struct {
-	Gaps, Overlaps  int
-	Nobody, Several time.Duration
-	Changes         int // how often the address was added to a host
+type OwnershipStats struct {
+	Gaps, Overlaps             int
+	LongestGap, LongestOverlap time.Duration
+	Changes                    int // how often the address was added to a host
 }
 
 // Ownership returns the gaps and overlaps of an address from the given time until now.
-func (k *Kernel) Shares(t testing.TB, ip netip.Addr, since time.Time) Shares {
+func (k *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time) OwnershipStats {
 	t.Helper()
 	end := k.Mark(t)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	var s Shares
-	holders, last := 0, since
-	span := func(till time.Time) {
-		d := till.Sub(last)
+	var stats OwnershipStats
+	holders, periodStart := 0, since
+	endPeriod := func(periodEnd time.Time) {
+		d := periodEnd.Sub(periodStart)
 		switch {
 		case holders == 0:
-			s.Gaps++
-			s.Nobody = max(s.Nobody, d)
+			stats.Gaps++
+			stats.LongestGap = max(stats.LongestGap, d)
 		case holders > 1:
-			s.Overlaps++
-			s.Several = max(s.Several, d)
+			stats.Overlaps++
+			stats.LongestOverlap = max(stats.LongestOverlap, d)
 		}
 	}
 	for _, e := range k.events {
@@ -291,26 +291,26 @@ func (k *Kernel) Shares(t testing.TB, ip netip.Addr, since time.Time) Shares {
 			continue
 		}
 		if !e.At.Before(since) {
-			was := holders
-			now := was - 1
-			if e.On {
-				s.Changes++
-				now = was + 1
+			holdersBefore := holders
+			holdersAfter := holdersBefore - 1
+			if e.Added {
+				stats.Changes++
+				holdersAfter = holdersBefore + 1
 			}
-			if class(was) != class(now) {
-				span(e.At)
-				last = e.At
+			if ownershipState(holdersBefore) != ownershipState(holdersAfter) {
+				endPeriod(e.At)
+				periodStart = e.At
 			}
 		}
-		if e.On {
+		if e.Added {
 			holders++
 		} else {
 			holders--
 		}
 	}
-	span(end)
-	return s
+	endPeriod(end)
+	return stats
 }
 
 // ownershipState maps a number of holders to 0 (a gap), 1 (a single owner) or 2 (an overlap).
-func class(holders int) int { return min(holders, 2) }
+func ownershipState(holders int) int { return min(holders, 2) }

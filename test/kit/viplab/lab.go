@@ -56,16 +56,18 @@ type VIP struct {
 }
 
 // webAddresses returns the IPv4 and the IPv6 address of the default VIP, "web".
-func web() []string { return []string{"192.0.2.100", "2001:db8::100"} }
+func webAddresses() []string { return []string{"192.0.2.100", "2001:db8::100"} }
 
 // Web returns a value for Config.VIPs with the dual-stack VIP "web", which most tests use.
-func Web(settings string) []VIP { return []VIP{{Name: "web", Addresses: web(), Settings: settings}} }
+func Web(settings string) []VIP {
+	return []VIP{{Name: "web", Addresses: webAddresses(), Settings: settings}}
+}
 
 // Web4 returns the IPv4 address of the VIP "web".
-func Web4() netip.Addr { return netip.MustParseAddr(web()[0]) }
+func Web4() netip.Addr { return netip.MustParseAddr(webAddresses()[0]) }
 
 // Web6 returns the IPv6 address of the VIP "web".
-func Web6() netip.Addr { return netip.MustParseAddr(web()[1]) }
+func Web6() netip.Addr { return netip.MustParseAddr(webAddresses()[1]) }
 
 // Lab is a test network with its hosts and its client.
 type Lab struct {
@@ -75,18 +77,18 @@ type Lab struct {
 	Switch *netns.Switch // nil without Config.Switch
 	Router *Router       // nil without Config.Router
 
-	config Config
-	dir    string
-	key    string
+	config  Config
+	dir     string
+	keyFile string
 }
 
 // New creates the network namespaces, but starts no process. Everything is removed when the test ends.
 func New(t testing.TB, c Config) *Lab {
 	t.Helper()
 	netns.Require(t)
-	dir := folder(t)
-	l := &Lab{config: c, dir: dir, key: filepath.Join(dir, "gossip.key")}
-	l.WriteKey(t, l.key)
+	dir := shortTempDir(t)
+	l := &Lab{config: c, dir: dir, keyFile: filepath.Join(dir, "gossip.key")}
+	l.WriteKey(t, l.keyFile)
 	if c.Switch {
 		l.Switch = netns.NewSwitch(t, 1)
 	} else {
@@ -94,7 +96,7 @@ func New(t testing.TB, c Config) *Lab {
 	}
 	l.Client = netns.New(t)
 	if c.Router == "" {
-		l.join(t, l.Client, clientNumber)
+		l.connect(t, l.Client, clientNumber)
 	} else {
 		l.addRouter(t)
 	}
@@ -106,7 +108,7 @@ func New(t testing.TB, c Config) *Lab {
 
 // shortTempDir creates a temporary directory that is removed when the test ends. Unlike t.TempDir, its path is short enough for Unix
 // sockets, and nginx's workers, which run as another user, can enter it.
-func folder(t testing.TB) string {
+func shortTempDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "lab-") //nolint:usetesting // the paths of t.TempDir are too long
 	if err != nil {
@@ -129,7 +131,7 @@ func Address4(n int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte
 func Address6(n int) netip.Addr { return netip.MustParseAddr(fmt.Sprintf("2001:db8::%x", n)) }
 
 // connect attaches a namespace to the lab's network, and gives it the addresses for the given host number.
-func (l *Lab) join(t testing.TB, n *netns.Namespace, number int) {
+func (l *Lab) connect(t testing.TB, n *netns.Namespace, number int) {
 	t.Helper()
 	if l.Router != nil {
 		defer l.routeThroughRouter(t, n, number)
@@ -156,7 +158,7 @@ func (l *Lab) join(t testing.TB, n *netns.Namespace, number int) {
 func (l *Lab) Join(t testing.TB, number int) *netns.Namespace {
 	t.Helper()
 	n := netns.New(t)
-	l.join(t, n, number)
+	l.connect(t, n, number)
 	return n
 }
 
@@ -188,16 +190,16 @@ const (
 )
 
 // configYAML returns the configuration file of the host's VIP process.
-func (h *Host) text() []byte {
+func (h *Host) configYAML() []byte {
 	var peers []string
-	for _, o := range h.lab.Hosts {
-		if o != h {
-			peers = append(peers, fmt.Sprintf("%q", netip.AddrPortFrom(h.lab.address(o.Number), gossipPort)))
+	for _, other := range h.lab.Hosts {
+		if other != h {
+			peers = append(peers, fmt.Sprintf("%q", netip.AddrPortFrom(h.lab.address(other.Number), gossipPort)))
 		}
 	}
 	var groups []string
 	for _, v := range h.lab.config.VIPs {
-		group := fmt.Sprintf("{name: %q, addresses: [%s]", v.Name, quoted(v.Addresses))
+		group := fmt.Sprintf("{name: %q, addresses: [%s]", v.Name, joinQuoted(v.Addresses))
 		if v.Settings != "" {
 			group += ", " + v.Settings
 		}
@@ -215,11 +217,11 @@ func (h *Host) text() []byte {
 			netip.AddrPortFrom(h.lab.address(h.Number), gossipPort), h.Key, strings.Join(peers, ", ")),
 		fmt.Sprintf("vip: {%s}", strings.Join(append(vip, h.Settings...), ", ")),
 		fmt.Sprintf("stateDir: %q", filepath.Join(h.dir, "state")), fmt.Sprintf("runtimeDir: %q", filepath.Join(h.dir, "run")),
-		"log: {level: debug}", listeners, pool, h.bgp(),
+		"log: {level: debug}", listeners, pool, h.bgpYAML(),
 	}, "\n") + "\n")
 }
 
-func quoted(list []string) string {
+func joinQuoted(list []string) string {
 	var b bytes.Buffer
 	for i, s := range list {
 		if i > 0 {
@@ -247,7 +249,7 @@ func (l *Lab) Start(t testing.TB) {
 	for _, h := range l.Hosts {
 		h.StartVIP(t)
 	}
-	l.Settled(t)
+	l.AwaitSettled(t)
 }
 
 // WaitTimeout limits every wait in the lab. It is generous, so that tests also pass on a busy machine.
@@ -255,35 +257,35 @@ const WaitTimeout = time.Minute
 
 // AwaitSettled waits until all hosts with a running VIP process see each other, are ready, and agree on the owner of each VIP. It
 // returns the owner of the first VIP.
-func (l *Lab) Settled(t testing.TB) *Host {
+func (l *Lab) AwaitSettled(t testing.TB) *Host {
 	t.Helper()
 	var owner *Host
-	why := ""
+	reason := ""
 	deadline := time.Now().Add(WaitTimeout)
 	for {
-		if owner, why = l.settled(); why == "" {
+		if owner, reason = l.checkSettled(); reason == "" {
 			return owner
 		}
 		if time.Now().After(deadline) {
 			for _, h := range l.Hosts {
 				t.Logf("%s:\n%s", h.Name, h.Tail())
 			}
-			t.Fatalf("not settled within %s: %s", WaitTimeout, why)
+			t.Fatalf("not settled within %s: %s", WaitTimeout, reason)
 		}
-		rest()
+		sleepPollInterval()
 	}
 }
 
 // pollInterval is the pause between two checks of a condition that a test waits for.
-const look = 10 * time.Millisecond
+const pollInterval = 10 * time.Millisecond
 
-func rest() {
-	time.Sleep(look) // the observed processes and the kernel do not signal changes
+func sleepPollInterval() {
+	time.Sleep(pollInterval) // the observed processes and the kernel do not signal changes
 }
 
 // checkSettled returns the owner of the first VIP, or the reason why the hosts have not settled yet.
-func (l *Lab) settled() (*Host, string) {
-	owner := map[string][]string{}
+func (l *Lab) checkSettled() (*Host, string) {
+	ownersByVIP := map[string][]string{}
 	running := 0
 	for _, h := range l.Hosts {
 		if h.Running() {
@@ -294,29 +296,29 @@ func (l *Lab) settled() (*Host, string) {
 		if !h.Running() {
 			continue
 		}
-		s, err := h.ask()
+		status, err := h.pollStatus()
 		if err != nil {
 			return nil, err.Error()
 		}
 		alive := 1 // the host itself
-		for _, p := range s.Members {
+		for _, p := range status.Members {
 			if p.Alive {
 				alive++
 			}
 		}
-		if alive != running || !s.Ready {
-			return nil, fmt.Sprintf("%s hears %d of %d hosts; ready: %t (%s)", h.Name, alive, running, s.Ready, s.Health)
+		if alive != running || !status.Ready {
+			return nil, fmt.Sprintf("%s hears %d of %d hosts; ready: %t (%s)", h.Name, alive, running, status.Ready, status.Health)
 		}
-		for _, v := range s.VIPs {
-			at := v.ServingHosts()
-			if known, told := owner[v.Name]; len(at) == 0 || v.Successor != "" || told && !slices.Equal(known, at) {
-				return nil, fmt.Sprintf("%s says that %s is at %q (going to %q), another one %q", h.Name, v.Name, at, v.Successor, known)
+		for _, v := range status.VIPs {
+			servingHosts := v.ServingHosts()
+			if reportedByOthers, reported := ownersByVIP[v.Name]; len(servingHosts) == 0 || v.Successor != "" || reported && !slices.Equal(reportedByOthers, servingHosts) {
+				return nil, fmt.Sprintf("%s says that %s is at %q (going to %q), another one %q", h.Name, v.Name, servingHosts, v.Successor, reportedByOthers)
 			}
-			owner[v.Name] = at
+			ownersByVIP[v.Name] = servingHosts
 		}
 	}
 	for _, h := range l.Hosts {
-		if len(l.config.VIPs) == 0 || slices.Contains(owner[l.config.VIPs[0].Name], h.GossipName) {
+		if len(l.config.VIPs) == 0 || slices.Contains(ownersByVIP[l.config.VIPs[0].Name], h.GossipName) {
 			return h, ""
 		}
 	}
@@ -325,9 +327,9 @@ func (l *Lab) settled() (*Host, string) {
 
 // Other returns the first host that is not h.
 func (l *Lab) Other(h *Host) *Host {
-	for _, o := range l.Hosts {
-		if o != h {
-			return o
+	for _, other := range l.Hosts {
+		if other != h {
+			return other
 		}
 	}
 	return nil

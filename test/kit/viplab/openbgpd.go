@@ -28,13 +28,13 @@ router-id 203.0.113.254
 // runOpenBGPD starts OpenBGPD in a mount namespace with a private /run. The daemon needs the empty directory /run/openbgpd for its chroot.
 func (r *Router) runOpenBGPD(t testing.TB) {
 	t.Helper()
-	config := r.configure(t, "openbgpd", fmt.Sprintf("socket %q\n%s", r.path(openBGPDSocket), openBGPDConfig))
-	r.run(t, openBGPDSocket, "unshare", "--mount", "sh", "-c", `mount -t tmpfs none /run && mkdir /run/openbgpd && exec "$@"`, "sh",
+	config := r.writeConfig(t, "openbgpd", fmt.Sprintf("socket %q\n%s", r.path(openBGPDSocket), openBGPDConfig))
+	r.startDaemon(t, openBGPDSocket, "unshare", "--mount", "sh", "-c", `mount -t tmpfs none /run && mkdir /run/openbgpd && exec "$@"`, "sh",
 		"/usr/sbin/bgpd", "-d", "-v", "-f", config)
 }
 
 // openBGPDRoutes returns the sorted next hops of each prefix in OpenBGPD's routing table (RIB).
-func (r *Router) routesOfOpenBGPD(t testing.TB) map[netip.Prefix][]netip.Addr {
+func (r *Router) openBGPDRoutes(t testing.TB) map[netip.Prefix][]netip.Addr {
 	t.Helper()
 	var table struct {
 		RIB []struct {

@@ -30,9 +30,9 @@ type Proxy struct {
 const listeners = `listeners: {http: ["0.0.0.0:80", "[::]:80"], https: []}`
 
 // GenerateProxy runs the headgate daemon once to generate the files, and stops it when nginx has applied a complete configuration.
-func Assemble(t testing.TB, binary string) *Proxy {
+func GenerateProxy(t testing.TB, binary string) *Proxy {
 	t.Helper()
-	dir := folder(t)
+	dir := shortTempDir(t)
 	manifests := filepath.Join(dir, "manifests")
 	if err := os.Mkdir(manifests, 0o755); err != nil { //nolint:gosec // no secret in it
 		t.Fatal(err)
@@ -50,16 +50,16 @@ runtimeDir: %q
 		t.Fatal(err)
 	}
 	p := &Proxy{dir: dir}
-	p.run(t, binary, file)
+	p.runDaemonUntilReady(t, binary, file)
 	return p
 }
 
 // runDaemonUntilReady runs the daemon in its own network namespace, where port 80 is free. It also records which nginx executable the
 // daemon has started.
-func (p *Proxy) run(t testing.TB, binary, file string) {
+func (p *Proxy) runDaemonUntilReady(t testing.TB, binary, configFile string) {
 	t.Helper()
 	var log bytes.Buffer
-	daemon := exec.CommandContext(context.WithoutCancel(t.Context()), binary, "run", "--config", file)
+	daemon := exec.CommandContext(context.WithoutCancel(t.Context()), binary, "run", "--config", configFile)
 	daemon.Stdout, daemon.Stderr = &log, &log
 	daemon.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Setpgid: true}
 	if err := daemon.Start(); err != nil {
@@ -71,9 +71,9 @@ func (p *Proxy) run(t testing.TB, binary, file string) {
 		_ = daemon.Process.Signal(syscall.SIGTERM)
 		<-ended
 	}()
-	for deadline := time.Now().Add(WaitTimeout); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 		// Ignore the exit code, because the status is degraded while the daemon starts.
-		out, _ := exec.CommandContext(t.Context(), binary, "status", "--config", file, "-o", "json").Output()
+		out, _ := exec.CommandContext(t.Context(), binary, "status", "--config", configFile, "-o", "json").Output()
 		var status struct {
 			Ready    bool
 			Revision struct{ Applied uint64 }
@@ -100,20 +100,20 @@ func (p *Proxy) copyTo(t testing.TB, dir string) {
 		if err != nil {
 			return err
 		}
-		rest, err := filepath.Rel(p.dir, path)
+		relativePath, err := filepath.Rel(p.dir, path)
 		if err != nil {
 			return err
 		}
-		to := filepath.Join(dir, rest)
+		destination := filepath.Join(dir, relativePath)
 		info, err := entry.Info()
 		if err != nil {
 			return err
 		}
 		if entry.IsDir() {
-			if err := os.MkdirAll(to, info.Mode().Perm()); err != nil {
+			if err := os.MkdirAll(destination, info.Mode().Perm()); err != nil {
 				return err
 			}
-			return os.Chmod(to, info.Mode().Perm())
+			return os.Chmod(destination, info.Mode().Perm())
 		}
 		if !entry.Type().IsRegular() || strings.HasSuffix(path, ".pid") {
 			return nil
@@ -125,7 +125,7 @@ func (p *Proxy) copyTo(t testing.TB, dir string) {
 		if filepath.Base(path) == "nginx.conf" {
 			text = bytes.ReplaceAll(text, []byte(p.dir+"/"), []byte(dir+"/"))
 		}
-		return os.WriteFile(to, text, info.Mode().Perm())
+		return os.WriteFile(destination, text, info.Mode().Perm())
 	})
 	if err != nil {
 		t.Fatalf("copy the proxy: %v", err)
@@ -152,19 +152,19 @@ func (h *Host) SpawnProxy(t testing.TB) {
 		}
 	}
 	prefix := filepath.Join(h.dir, "run")
-	start := []string{h.lab.config.Proxy.binary, "-p", prefix + "/", "-c", filepath.Join(prefix, "nginx.conf")}
+	command := []string{h.lab.config.Proxy.binary, "-p", prefix + "/", "-c", filepath.Join(prefix, "nginx.conf")}
 	if !h.Upgradable {
-		h.proxy = h.Run(t, "proxy", start...)
+		h.proxy = h.Run(t, "proxy", command...)
 		return
 	}
 	// nginx refuses a binary upgrade while its parent is alive. So start it from a shell that exits once the control socket exists.
-	file := filepath.Join(h.dir, "master.pid")
+	pidFile := filepath.Join(h.dir, "master.pid")
 	const script = `cd "$0"; "$@" & echo $! > master.pid; until [ -S run/proxy/control.sock ]; do sleep 0.01; done`
-	h.proxy = h.Run(t, "proxy", append([]string{"/bin/sh", "-c", script, h.dir}, start...)...)
+	h.proxy = h.Run(t, "proxy", append([]string{"/bin/sh", "-c", script, h.dir}, command...)...)
 	h.proxy.Wait(t)
-	text, err := os.ReadFile(file) //nolint:gosec // a file that the lab has created
+	text, err := os.ReadFile(pidFile) //nolint:gosec // a file that the lab has created
 	if err == nil {
-		h.master, err = strconv.Atoi(strings.TrimSpace(string(text)))
+		h.masterPID, err = strconv.Atoi(strings.TrimSpace(string(text)))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -174,18 +174,18 @@ func (h *Host) SpawnProxy(t testing.TB) {
 // AwaitProxy waits until nginx's control socket reports a worker and an applied configuration (a revision above 0).
 func (h *Host) AwaitProxy(t testing.TB) {
 	t.Helper()
-	why := error(nil)
-	for deadline := time.Now().Add(WaitTimeout); ; rest() {
-		if why = h.proxyServes(t.Context()); why == nil {
+	lastErr := error(nil)
+	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
+		if lastErr = h.checkProxyReady(t.Context()); lastErr == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("the proxy of %s does not serve: %v\n%s", h.Name, why, h.proxy.Tail())
+			t.Fatalf("the proxy of %s does not serve: %v\n%s", h.Name, lastErr, h.proxy.Tail())
 		}
 	}
 }
 
-func (h *Host) proxyServes(ctx context.Context) error {
+func (h *Host) checkProxyReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	state, err := h.control.State(ctx)
@@ -199,13 +199,13 @@ func (h *Host) proxyServes(ctx context.Context) error {
 // the new one serves. The host must be Upgradable.
 func (h *Host) UpgradeProxy(t testing.TB) {
 	t.Helper()
-	old, before := h.master, labhost.Children(h.master)
+	oldMaster, oldWorkers := h.masterPID, labhost.Children(h.masterPID)
 	h.signalMaster(t, syscall.SIGUSR2)
 	// The new master is the new child of the old master that has children of its own.
-	for deadline := time.Now().Add(WaitTimeout); h.master == old; rest() {
-		for _, pid := range labhost.Children(old) {
-			if !slices.Contains(before, pid) && len(labhost.Children(pid)) > 0 {
-				h.master = pid
+	for deadline := time.Now().Add(WaitTimeout); h.masterPID == oldMaster; sleepPollInterval() {
+		for _, pid := range labhost.Children(oldMaster) {
+			if !slices.Contains(oldWorkers, pid) && len(labhost.Children(pid)) > 0 {
+				h.masterPID = pid
 			}
 		}
 		if time.Now().After(deadline) {
@@ -213,12 +213,12 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 		}
 	}
 	h.AwaitProxy(t)
-	next := h.master
-	h.master = old
+	newMaster := h.masterPID
+	h.masterPID = oldMaster
 	h.signalMaster(t, syscall.SIGQUIT)
-	h.master = next
+	h.masterPID = newMaster
 	// Wait for the old master to exit, because the new master refuses another upgrade until then.
-	for deadline := time.Now().Add(WaitTimeout); !labhost.Ended(old); rest() {
+	for deadline := time.Now().Add(WaitTimeout); !labhost.Ended(oldMaster); sleepPollInterval() {
 		if time.Now().After(deadline) {
 			t.Fatalf("the old nginx of %s does not end:\n%s", h.Name, h.proxy.Tail())
 		}
@@ -227,7 +227,7 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 
 func (h *Host) signalMaster(t testing.TB, s syscall.Signal) {
 	t.Helper()
-	if err := syscall.Kill(h.master, s); err != nil {
+	if err := syscall.Kill(h.masterPID, s); err != nil {
 		t.Fatalf("%s to the nginx of %s: %v\n%s", s, h.Name, err, h.proxy.Tail())
 	}
 }

@@ -25,7 +25,7 @@ func (l *Lab) addRouter(t testing.TB) {
 	t.Helper()
 	r := NewRouter(t, l.config.Router)
 	if !l.config.Subnets {
-		l.join(t, r.Namespace, routerNumber)
+		l.connect(t, r.Namespace, routerNumber)
 	}
 	l.Router = r
 	r.Connect(t, l.Client, clientNumber).RouteThrough(t, l.Client)
@@ -55,7 +55,7 @@ func (l *Lab) routeThroughRouter(t testing.TB, n *netns.Namespace, number int) {
 }
 
 // bgpYAML returns the section bgp of the host's configuration, or "" if the lab has no router.
-func (h *Host) bgp() string {
+func (h *Host) bgpYAML() string {
 	c := h.lab.config
 	if c.Router == "" {
 		return ""
@@ -81,9 +81,9 @@ func SubnetOf(number int) Subnet {
 // RouteThrough makes the router a machine's default gateway.
 func (s Subnet) RouteThrough(t testing.TB, n *netns.Namespace) {
 	t.Helper()
-	for everything, gateway := range map[string]netip.Addr{"0.0.0.0/0": s.Router4, "::/0": s.Router6} {
+	for defaultRoute, gateway := range map[string]netip.Addr{"0.0.0.0/0": s.Router4, "::/0": s.Router6} {
 		if gateway.IsValid() {
-			n.AddRoute(t, Interface, netip.MustParsePrefix(everything), gateway)
+			n.AddRoute(t, Interface, netip.MustParsePrefix(defaultRoute), gateway)
 		}
 	}
 }

@@ -70,13 +70,13 @@ func NewRouter(t testing.TB, software Software) *Router {
 	for _, key := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy"} {
 		n.Sysctl(t, "net/"+key, "1")
 	}
-	return RouterIn(t, software, n)
+	return NewRouterIn(t, software, n)
 }
 
 // NewRouterIn creates a router in an existing namespace. It does not start the daemon.
-func RouterIn(t testing.TB, software Software, n *netns.Namespace) *Router {
+func NewRouterIn(t testing.TB, software Software, n *netns.Namespace) *Router {
 	t.Helper()
-	dir := folder(t)
+	dir := shortTempDir(t)
 	if err := os.Chmod(dir, 0o777); err != nil { //nolint:gosec // FRR runs as its own user
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ const bfddConfig = `bfd
 func (r *Router) path(name string) string { return filepath.Join(r.machine.LogDir, name) }
 
 // writeConfig renders a daemon's configuration template with the Router as data, and returns the path of the written file.
-func (r *Router) configure(t testing.TB, daemon, text string) string {
+func (r *Router) writeConfig(t testing.TB, daemon, text string) string {
 	t.Helper()
 	var filled strings.Builder
 	err := template.Must(template.New(daemon).Parse(text)).Execute(&filled, r)
@@ -138,7 +138,7 @@ func (r *Router) configure(t testing.TB, daemon, text string) string {
 func (r *Router) Start(t testing.TB) {
 	t.Helper()
 	if r.software == BIRD {
-		r.run(t, "bird.ctl", "/usr/sbin/bird", "-f", "-c", r.configure(t, "bird", birdConfig), "-s", r.path("bird.ctl"))
+		r.startDaemon(t, "bird.ctl", "/usr/sbin/bird", "-f", "-c", r.writeConfig(t, "bird", birdConfig), "-s", r.path("bird.ctl"))
 		return
 	}
 	if r.software == OpenBGPD {
@@ -154,22 +154,22 @@ func (r *Router) Start(t testing.TB) {
 }
 
 // runFRR starts one of FRR's daemons. The daemon gets a private /var/tmp/frr, because it leaves log buffers there when it is killed.
-func (r *Router) runFRR(t testing.TB, daemon, config string, more ...string) {
+func (r *Router) runFRR(t testing.TB, daemon, config string, extraArgs ...string) {
 	t.Helper()
-	r.run(t, daemon+".vty", append([]string{
+	r.startDaemon(t, daemon+".vty", append([]string{
 		"unshare", "--mount", "sh", "-c", `mkdir -p /var/tmp/frr && mount -t tmpfs none /var/tmp/frr && exec "$@"`, "sh",
-		"/usr/lib/frr/" + daemon, "-f", r.configure(t, daemon, config), "-i", r.path(daemon + ".pid"), "-z", r.path("zserv.api"),
+		"/usr/lib/frr/" + daemon, "-f", r.writeConfig(t, daemon, config), "-i", r.path(daemon + ".pid"), "-z", r.path("zserv.api"),
 		"--vty_socket", r.machine.LogDir, "-P", "0", "--log", "stdout",
-	}, more...)...)
+	}, extraArgs...)...)
 }
 
 // startDaemon runs argv, and waits until the daemon has created its control socket.
-func (r *Router) run(t testing.TB, socket string, argv ...string) {
+func (r *Router) startDaemon(t testing.TB, socket string, argv ...string) {
 	t.Helper()
 	_ = os.Remove(r.path(socket)) // an earlier run may have left its socket behind
 	p := r.machine.Run(t, "router", argv...)
 	r.processes = append(r.processes, p)
-	for deadline := time.Now().Add(WaitTimeout); ; rest() {
+	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 		if _, err := os.Stat(r.path(socket)); err == nil {
 			return
 		}
@@ -218,7 +218,7 @@ func (r *Router) Show(t testing.TB, prefix netip.Prefix) string {
 func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
 	t.Helper()
 	if r.software == OpenBGPD {
-		return r.routesOfOpenBGPD(t)
+		return r.openBGPDRoutes(t)
 	}
 	list, err := r.Namespace.Netlink().RouteList(nil, netlink.FAMILY_ALL)
 	for errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -237,7 +237,7 @@ func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
 		// A route has its next hops either in MultiPath or, if there is only one, in its own fields. Via holds a next hop of another address
 		// family.
 		for _, hop := range append(route.MultiPath, &netlink.NexthopInfo{Gw: route.Gw, Via: route.Via}) {
-			if via, is := hop.Via.(*netlink.Via); is {
+			if via, hasVia := hop.Via.(*netlink.Via); hasVia {
 				hop.Gw = via.Addr
 			}
 			if a, valid := netip.AddrFromSlice(hop.Gw); valid {

@@ -39,7 +39,7 @@ func (h *Host) Daemon(t testing.TB) *forwarding.Client {
 
 // DesiredState builds the forwarding configuration for some services. It also requests the address of each service as a virtual IP
 // (VIP), unless that address is a wildcard such as 0.0.0.0.
-func Desire(services ...forward.Service) forward.Desired {
+func DesiredState(services ...forward.Service) forward.Desired {
 	d := forward.Desired{Services: map[forward.Key]*forward.Service{}, Addresses: map[netip.Addr]string{}}
 	for _, s := range services {
 		d.Services[s.Key] = &s
@@ -53,33 +53,33 @@ func Desire(services ...forward.Service) forward.Desired {
 // Serve configures all hosts to forward the given services.
 func (l *Lab) Serve(t testing.TB, services ...forward.Service) {
 	for _, h := range l.Hosts {
-		h.Daemon(t).Set(t.Context(), Desire(services...))
+		h.Daemon(t).Set(t.Context(), DesiredState(services...))
 	}
 }
 
 // MoveAllVIPs moves all VIPs to one host, and waits until that host replicates its connection tracking entries to all other hosts.
-func (l *Lab) Gather(t testing.TB, to *Host) {
+func (l *Lab) MoveAllVIPs(t testing.TB, target *Host) {
 	t.Helper()
-	netns.Eventually(t, WaitTimeout, "all VIPs are at "+to.Name, func() bool {
-		l.Settled(t)
-		s := to.Status(t)
-		done := s.Services != nil && len(s.Services.Copies.Hosts) == len(l.Hosts)-1
-		for _, v := range s.VIPs {
-			if v.Owner != s.Host {
+	netns.Eventually(t, WaitTimeout, "all VIPs are at "+target.Name, func() bool {
+		l.AwaitSettled(t)
+		status := target.Status(t)
+		done := status.Services != nil && len(status.Services.Copies.Hosts) == len(l.Hosts)-1
+		for _, v := range status.VIPs {
+			if v.Owner != status.Host {
 				done = false
-				_ = to.move(t.Context(), v.Name) // a failed move is retried in the next round
+				_ = target.moveVIPHere(t.Context(), v.Name) // a failed move is retried in the next round
 			}
 		}
-		for i := 0; done && i < len(s.Services.Copies.Hosts); i++ {
-			done = s.Services.Copies.Hosts[i].InSync
+		for i := 0; done && i < len(status.Services.Copies.Hosts); i++ {
+			done = status.Services.Copies.Hosts[i].InSync
 		}
 		return done
 	})
-	l.Settled(t) // the last move may have started after the previous check
+	l.AwaitSettled(t) // the last move may have started after the previous check
 }
 
 // CountTracked returns how many of the flows are in the host's connection tracking table.
-func (h *Host) Tracks(t testing.TB, flows []*Flow) (n int) {
+func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 	t.Helper()
 	// The key is "<is UDP> <client> <service>". An entry without a TCP state belongs to a UDP flow.
 	known := map[string]bool{}
@@ -164,14 +164,14 @@ func WithDirectReturn(s forward.Service) forward.Service {
 }
 
 // Listen starts a pod for TCP and UDP.
-func (p *Pods) Listen(t testing.TB, at netip.AddrPort) {
+func (p *Pods) Listen(t testing.TB, address netip.AddrPort) {
 	t.Helper()
 	var listener net.Listener
 	var packets net.PacketConn
 	err := p.Namespace.Do(func() (err error) {
 		config := net.ListenConfig{KeepAlive: -1}
-		if listener, err = config.Listen(t.Context(), "tcp", at.String()); err == nil {
-			packets, err = config.ListenPacket(t.Context(), "udp", at.String())
+		if listener, err = config.Listen(t.Context(), "tcp", address.String()); err == nil {
+			packets, err = config.ListenPacket(t.Context(), "udp", address.String())
 		}
 		return err
 	})
@@ -181,7 +181,7 @@ func (p *Pods) Listen(t testing.TB, at netip.AddrPort) {
 	t.Cleanup(func() { _, _ = listener.Close(), packets.Close() })
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-			go p.answer(t.Context(), conn)
+			go p.serveTCP(t.Context(), conn)
 		}
 	}()
 	go func() {
@@ -190,13 +190,13 @@ func (p *Pods) Listen(t testing.TB, at netip.AddrPort) {
 			if err != nil {
 				return
 			}
-			p.clients.Store(fmt.Sprint(true, at, from), func(b []byte) (int, error) { return packets.WriteTo(b, from) })
-			_, _ = packets.WriteTo(fmt.Appendln(nil, at, from), from) // the client retries if this fails
+			p.clients.Store(fmt.Sprint(true, address, from), func(b []byte) (int, error) { return packets.WriteTo(b, from) })
+			_, _ = packets.WriteTo(fmt.Appendln(nil, address, from), from) // the client retries if this fails
 		}
 	}()
 }
 
-func (p *Pods) answer(ctx context.Context, conn net.Conn) {
+func (p *Pods) serveTCP(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	defer func() { _ = conn.Close() }()
 	key := fmt.Sprint(false, conn.LocalAddr(), conn.RemoteAddr())
@@ -248,33 +248,33 @@ func Dial(ctx context.Context, n *netns.Namespace, from netip.AddrPort, to forwa
 		return nil, err
 	}
 	f.lines = bufio.NewReader(f.Conn)
-	if err := f.Ask(ctx); err != nil {
+	if err := f.RoundTrip(ctx); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
 }
 
 // RoundTrip sends a request, and sets Pod and Source from the response.
-func (f *Flow) Ask(ctx context.Context) error {
-	ask := func() { _, _ = f.Write([]byte("?\n")) } // after a write error, the read fails too
-	ask()
-	return f.Await(ctx, ask, func(line string) bool {
-		pod, source, is := strings.Cut(line, " ")
-		if is {
+func (f *Flow) RoundTrip(ctx context.Context) error {
+	send := func() { _, _ = f.Write([]byte("?\n")) } // after a write error, the read fails too
+	send()
+	return f.Await(ctx, send, func(line string) bool {
+		pod, source, isResponse := strings.Cut(line, " ")
+		if isResponse {
 			f.Pod, f.Source = netip.MustParseAddrPort(pod), netip.MustParseAddrPort(source)
 		}
-		return is
+		return isResponse
 	})
 }
 
 // CheckSurvived checks that the flow still works in both directions, for example after a failover. Before the client sends anything,
 // it waits for a word that the caller has sent with Push. It then performs a round trip, and returns an error if the pod or the source
 // address has changed.
-func (f *Flow) Survives(ctx context.Context, p *Pods, word string) error {
+func (f *Flow) CheckSurvived(ctx context.Context, p *Pods, word string) error {
 	before := *f
 	err := f.Await(ctx, func() { p.Push(word) }, func(line string) bool { return line == word })
 	if err == nil {
-		err = f.Ask(ctx)
+		err = f.RoundTrip(ctx)
 	}
 	if err == nil && before != *f {
 		err = fmt.Errorf("it went from %s to %s, and now from %s to %s", before.Source, before.Pod, f.Source, f.Pod)
@@ -284,19 +284,19 @@ func (f *Flow) Survives(ctx context.Context, p *Pods, word string) error {
 
 // Await reads lines until isWanted accepts one. On a UDP flow, it calls resend after each 200 ms of silence, because a datagram may be
 // lost.
-func (f *Flow) Await(ctx context.Context, repeat func(), is func(string) bool) error {
+func (f *Flow) Await(ctx context.Context, resend func(), isWanted func(string) bool) error {
 	for line, deadline := "", time.Now().Add(WaitTimeout); ; {
 		_ = f.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // if this fails, the read fails too
 		part, err := f.lines.ReadString('\n')                         // may return a partial line on a timeout
 		switch line += part; {
-		case err == nil && is(strings.TrimSpace(line)):
+		case err == nil && isWanted(strings.TrimSpace(line)):
 			return nil
 		case err == nil:
 			line = ""
 		case !errors.Is(err, os.ErrDeadlineExceeded) || ctx.Err() != nil || time.Now().After(deadline):
 			return err
 		case f.udp:
-			repeat()
+			resend()
 		}
 	}
 }

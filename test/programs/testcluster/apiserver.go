@@ -46,7 +46,7 @@ func newAPIServer(ctx context.Context, listener net.Listener, args []string) (ap
 	if errs := completed.Validate(); len(errs) > 0 {
 		return apiServer{}, fmt.Errorf("validate API server options: %w", utilerrors.NewAggregate(errs))
 	}
-	return build(completed)
+	return buildAPIServer(completed)
 }
 
 func apiServerFlags(keys pki, etcd, serviceRanges string) []string {
@@ -71,7 +71,7 @@ func apiServerFlags(keys pki, etcd, serviceRanges string) []string {
 	}
 }
 
-func build(opts options.CompletedOptions) (apiServer, error) {
+func buildAPIServer(opts options.CompletedOptions) (apiServer, error) {
 	config, err := app.NewConfig(opts)
 	if err != nil {
 		return apiServer{}, fmt.Errorf("configure API server: %w", err)
@@ -93,13 +93,13 @@ func build(opts options.CompletedOptions) (apiServer, error) {
 
 // waitReady polls /readyz until it succeeds. The default RBAC roles then exist too.
 func waitReady(ctx context.Context, client kubernetes.Interface) error {
-	var last error
+	var lastErr error
 	err := wait.PollUntilContextTimeout(ctx, 50*time.Millisecond, startTimeout, true, func(ctx context.Context) (bool, error) {
-		last = client.CoreV1().RESTClient().Get().AbsPath("/readyz").Do(ctx).Error()
-		return last == nil, nil
+		lastErr = client.CoreV1().RESTClient().Get().AbsPath("/readyz").Do(ctx).Error()
+		return lastErr == nil, nil
 	})
 	if err != nil {
-		return fmt.Errorf("wait for the API server: %w", errors.Join(err, last))
+		return fmt.Errorf("wait for the API server: %w", errors.Join(err, lastErr))
 	}
 	return nil
 }

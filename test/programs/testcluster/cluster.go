@@ -92,7 +92,7 @@ func runCluster(ctx context.Context, args []string) (err error) {
 	if err != nil {
 		return err
 	}
-	defer within(stopTimeout, etcd.Close)
+	defer runWithTimeout(stopTimeout, etcd.Close)
 
 	return serve(ctx, flags, listener, keys, serveConfig{
 		dir: dir, url: url, kubeconfig: kubeconfig, etcd: "http://" + etcd.Clients[0].Addr().String(),
@@ -113,7 +113,7 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 	go func() { apiDone <- server.Run(apiCtx) }()
 	defer func() {
 		stopAPI()
-		within(stopTimeout, func() { <-apiDone })
+		runWithTimeout(stopTimeout, func() { <-apiDone })
 	}()
 
 	group, groupCtx := errgroup.WithContext(ctx)
@@ -126,7 +126,7 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 			return nil
 		}
 	})
-	group.Go(func() error { return startLoops(groupCtx, group, flags, keys, cfg) })
+	group.Go(func() error { return startControllersAndPods(groupCtx, group, flags, keys, cfg) })
 	if err := group.Wait(); ctx.Err() == nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func serve(ctx context.Context, flags clusterFlags, listener net.Listener, keys 
 
 // startControllersAndPods waits for the API server, and then starts the controllers and pods in group. When the cluster is usable, it
 // prints the READY line that the parent process waits for.
-func startLoops(ctx context.Context, group *errgroup.Group, flags clusterFlags, keys pki, cfg serveConfig) error {
+func startControllersAndPods(ctx context.Context, group *errgroup.Group, flags clusterFlags, keys pki, cfg serveConfig) error {
 	client, restConfig, err := adminClient(cfg.kubeconfig)
 	if err != nil {
 		return err
@@ -165,7 +165,7 @@ func runPods(ctx context.Context, args []string) error {
 	dir := flags.String("dir", "", "keep pod logs below `DIR` (default: the kubeconfig's folder)")
 	nodeIP := flags.String("node-ip", "", "the `ADDRESS` of the node (default: 10.244.255.254)")
 	isolate := flags.Bool("isolate", false, "give each pod a network namespace and its volumes, and serve logs")
-	list := imageFlag(flags)
+	knownImages := imageFlag(flags)
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -176,14 +176,14 @@ func runPods(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	cfg := podConfig(client, *dir, *list)
+	cfg := podConfig(client, *dir, *knownImages)
 	cfg.NodeIP, cfg.Isolate = *nodeIP, *isolate
 	cfg.Ready = func() { fmt.Println("READY pods") }
 	return pods.Run(ctx, cfg)
 }
 
-func podConfig(client kubernetes.Interface, dir string, list images) pods.Config {
-	return pods.Config{Client: client, Images: list, LogDir: filepath.Join(dir, "pods")}
+func podConfig(client kubernetes.Interface, dir string, knownImages images) pods.Config {
+	return pods.Config{Client: client, Images: knownImages, LogDir: filepath.Join(dir, "pods")}
 }
 
 // adminClient returns a client without a client-side rate limit. Otherwise the tests would measure client-go's default limit of 5
@@ -219,11 +219,11 @@ func dataDir(flags clusterFlags) (dir string, cleanup func(context.Context) erro
 // listen opens the API server's socket. It is called early, so that no other process can take a free port between its choice and its
 // use. It saves the port in dir, so that the next start reuses it.
 func listen(dir string, port int) (net.Listener, error) {
-	note := filepath.Join(dir, "port")
+	portFile := filepath.Join(dir, "port")
 	if port == 0 {
-		if b, err := os.ReadFile(note); err == nil {
+		if b, err := os.ReadFile(portFile); err == nil {
 			if port, err = strconv.Atoi(strings.TrimSpace(string(b))); err != nil {
-				return nil, fmt.Errorf("read %s: %w", note, err)
+				return nil, fmt.Errorf("read %s: %w", portFile, err)
 			}
 		}
 	}
@@ -232,15 +232,15 @@ func listen(dir string, port int) (net.Listener, error) {
 		return nil, err
 	}
 	port = l.Addr().(*net.TCPAddr).Port
-	return l, os.WriteFile(note, []byte(strconv.Itoa(port)+"\n"), 0o644)
+	return l, os.WriteFile(portFile, []byte(strconv.Itoa(port)+"\n"), 0o644)
 }
 
 // runWithTimeout calls f and waits until it returns or the timeout expires. After a timeout, f keeps running in the background.
-func within(d time.Duration, f func()) {
+func runWithTimeout(timeout time.Duration, f func()) {
 	done := make(chan struct{})
 	go func() { f(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(d):
+	case <-time.After(timeout):
 	}
 }

@@ -39,11 +39,11 @@ const (
 // controllers replaces kube-controller-manager in the test cluster. It runs a selection of the unmodified Kubernetes controllers,
 // which share one set of informers.
 type controllers struct {
-	client   kubernetes.Interface
-	typed    informers.SharedInformerFactory
-	metadata metadatainformer.SharedInformerFactory
-	started  chan struct{} // closed when informers run; the garbage collector waits for it
-	loops    []func(context.Context)
+	client            kubernetes.Interface
+	typedInformers    informers.SharedInformerFactory
+	metadataInformers metadatainformer.SharedInformerFactory
+	started           chan struct{} // closed when informers run; the garbage collector waits for it
+	loops             []func(context.Context)
 }
 
 func newControllers(ctx context.Context, cfg *rest.Config, keys pki) (*controllers, error) {
@@ -51,24 +51,24 @@ func newControllers(ctx context.Context, cfg *rest.Config, keys pki) (*controlle
 	if err != nil {
 		return nil, err
 	}
-	meta, err := metadata.NewForConfig(cfg)
+	metadataClient, err := metadata.NewForConfig(cfg)
 	if err != nil {
 		return nil, err
 	}
 	c := &controllers{
-		client:   client,
-		typed:    informers.NewSharedInformerFactory(client, 0),
-		metadata: metadatainformer.NewSharedInformerFactory(meta, 0),
-		started:  make(chan struct{}),
+		client:            client,
+		typedInformers:    informers.NewSharedInformerFactory(client, 0),
+		metadataInformers: metadatainformer.NewSharedInformerFactory(metadataClient, 0),
+		started:           make(chan struct{}),
 	}
 	c.addEndpointSlice(ctx)
 	c.addReplicaSet(ctx)
-	c.addNamespace(ctx, meta)
+	c.addNamespace(ctx, metadataClient)
 	for _, add := range []func() error{
 		func() error { return c.addDeployment(ctx) },
 		func() error { return c.addServiceAccounts(ctx) },
 		func() error { return c.addTokens(ctx, keys) },
-		func() error { return c.addGarbageCollector(ctx, meta) },
+		func() error { return c.addGarbageCollector(ctx, metadataClient) },
 	} {
 		if err := add(); err != nil {
 			return nil, err
@@ -79,16 +79,16 @@ func newControllers(ctx context.Context, cfg *rest.Config, keys pki) (*controlle
 
 // Run starts informers and loops and returns when all loops have ended.
 func (c *controllers) Run(ctx context.Context) error {
-	c.typed.Start(ctx.Done())
-	c.metadata.Start(ctx.Done())
+	c.typedInformers.Start(ctx.Done())
+	c.metadataInformers.Start(ctx.Done())
 	close(c.started)
 	group, ctx := errgroup.WithContext(ctx)
 	for _, loop := range c.loops {
 		group.Go(func() error { loop(ctx); return nil })
 	}
 	err := group.Wait()
-	c.typed.Shutdown()
-	c.metadata.Shutdown()
+	c.typedInformers.Shutdown()
+	c.metadataInformers.Shutdown()
 	return err
 }
 
@@ -105,45 +105,45 @@ func (c *controllers) WaitUsable(ctx context.Context) error {
 	return nil
 }
 
-func (c *controllers) add(loop func(context.Context)) { c.loops = append(c.loops, loop) }
+func (c *controllers) addLoop(loop func(context.Context)) { c.loops = append(c.loops, loop) }
 
 func (c *controllers) addEndpointSlice(ctx context.Context) {
-	core := c.typed.Core().V1()
+	core := c.typedInformers.Core().V1()
 	ctrl := endpointslice.NewController(ctx, core.Pods(), core.Services(), core.Nodes(),
-		c.typed.Discovery().V1().EndpointSlices(), maxEndpointsPerSlice, c.client, 0)
-	c.add(func(ctx context.Context) { ctrl.Run(ctx, workers) })
+		c.typedInformers.Discovery().V1().EndpointSlices(), maxEndpointsPerSlice, c.client, 0)
+	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
 }
 
 func (c *controllers) addReplicaSet(ctx context.Context) {
-	ctrl := replicaset.NewReplicaSetController(ctx, c.typed.Apps().V1().ReplicaSets(), c.typed.Core().V1().Pods(),
+	ctrl := replicaset.NewReplicaSetController(ctx, c.typedInformers.Apps().V1().ReplicaSets(), c.typedInformers.Core().V1().Pods(),
 		c.client, replicaset.BurstReplicas)
-	c.add(func(ctx context.Context) { ctrl.Run(ctx, workers) })
+	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
 }
 
 func (c *controllers) addDeployment(ctx context.Context) error {
-	ctrl, err := deployment.NewDeploymentController(ctx, c.typed.Apps().V1().Deployments(),
-		c.typed.Apps().V1().ReplicaSets(), c.typed.Core().V1().Pods(), c.client)
+	ctrl, err := deployment.NewDeploymentController(ctx, c.typedInformers.Apps().V1().Deployments(),
+		c.typedInformers.Apps().V1().ReplicaSets(), c.typedInformers.Core().V1().Pods(), c.client)
 	if err != nil {
 		return err
 	}
-	c.add(func(ctx context.Context) { ctrl.Run(ctx, workers) })
+	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
 	return nil
 }
 
-func (c *controllers) addNamespace(ctx context.Context, meta metadata.Interface) {
-	ctrl := namespace.NewNamespaceController(ctx, c.client, meta, c.client.Discovery().ServerPreferredNamespacedResources,
-		c.typed.Core().V1().Namespaces(), 5*time.Minute, corev1.FinalizerKubernetes)
-	c.add(func(ctx context.Context) { ctrl.Run(ctx, workers) })
+func (c *controllers) addNamespace(ctx context.Context, metadataClient metadata.Interface) {
+	ctrl := namespace.NewNamespaceController(ctx, c.client, metadataClient, c.client.Discovery().ServerPreferredNamespacedResources,
+		c.typedInformers.Core().V1().Namespaces(), 5*time.Minute, corev1.FinalizerKubernetes)
+	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
 }
 
 func (c *controllers) addServiceAccounts(ctx context.Context) error {
-	core := c.typed.Core().V1()
+	core := c.typedInformers.Core().V1()
 	ctrl, err := serviceaccount.NewServiceAccountsController(klog.FromContext(ctx), core.ServiceAccounts(),
 		core.Namespaces(), c.client, serviceaccount.DefaultServiceAccountsControllerOptions())
 	if err != nil {
 		return err
 	}
-	c.add(func(ctx context.Context) { ctrl.Run(ctx, 1) })
+	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, 1) })
 	return nil
 }
 
@@ -162,24 +162,24 @@ func (c *controllers) addTokens(ctx context.Context, keys pki) error {
 	if err != nil {
 		return err
 	}
-	core := c.typed.Core().V1()
+	core := c.typedInformers.Core().V1()
 	ctrl, err := serviceaccount.NewTokensController(klog.FromContext(ctx), core.ServiceAccounts(), core.Secrets(), c.client,
 		serviceaccount.TokensControllerOptions{TokenGenerator: generator, RootCA: ca})
 	if err != nil {
 		return err
 	}
-	c.add(func(ctx context.Context) { ctrl.Run(ctx, workers) })
+	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers) })
 	return nil
 }
 
-func (c *controllers) addGarbageCollector(ctx context.Context, meta metadata.Interface) error {
+func (c *controllers) addGarbageCollector(ctx context.Context, metadataClient metadata.Interface) error {
 	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(c.client.Discovery()))
-	ctrl, err := garbagecollector.NewGarbageCollector(ctx, c.client, meta, mapper, map[schema.GroupResource]struct{}{},
-		informerfactory.NewInformerFactory(c.typed, c.metadata), c.started)
+	ctrl, err := garbagecollector.NewGarbageCollector(ctx, c.client, metadataClient, mapper, map[schema.GroupResource]struct{}{},
+		informerfactory.NewInformerFactory(c.typedInformers, c.metadataInformers), c.started)
 	if err != nil {
 		return err
 	}
-	c.add(func(ctx context.Context) { ctrl.Run(ctx, workers, discoveryPeriod) })
-	c.add(func(ctx context.Context) { ctrl.Sync(ctx, c.client.Discovery(), discoveryPeriod) })
+	c.addLoop(func(ctx context.Context) { ctrl.Run(ctx, workers, discoveryPeriod) })
+	c.addLoop(func(ctx context.Context) { ctrl.Sync(ctx, c.client.Discovery(), discoveryPeriod) })
 	return nil
 }

@@ -22,14 +22,14 @@ func startEtcd(dir string) (*embed.Etcd, error) {
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	cfg.UnsafeNoFsync = true
 	cfg.EnableGRPCGateway = false
-	e, err := embed.StartEtcd(cfg)
+	etcd, err := embed.StartEtcd(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("start etcd: %w", err)
 	}
 	select {
-	case <-e.Server.ReadyNotify():
-		return e, nil
-	case err := <-e.Err():
+	case <-etcd.Server.ReadyNotify():
+		return etcd, nil
+	case err := <-etcd.Err():
 		return nil, fmt.Errorf("start etcd: %w", err)
 	}
 }

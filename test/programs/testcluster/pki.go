@@ -99,7 +99,7 @@ func newAuthority() (authority, error) {
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageCertSign,
 	}
-	if err := stamp(template); err != nil {
+	if err := setSerialAndValidity(template); err != nil {
 		return authority{}, err
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -116,7 +116,7 @@ func (a authority) issue(template *x509.Certificate, certPath, keyPath string) e
 		return err
 	}
 	template.KeyUsage = x509.KeyUsageDigitalSignature
-	if err := stamp(template); err != nil {
+	if err := setSerialAndValidity(template); err != nil {
 		return err
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key.Public(), a.key)
@@ -131,7 +131,7 @@ func (a authority) issue(template *x509.Certificate, certPath, keyPath string) e
 
 // setSerialAndValidity gives a certificate a random serial number and a validity of one year. The validity starts an hour ago, to
 // tolerate clock skew.
-func stamp(c *x509.Certificate) (err error) {
+func setSerialAndValidity(c *x509.Certificate) (err error) {
 	c.NotBefore = time.Now().Add(-time.Hour)
 	c.NotAfter = c.NotBefore.AddDate(1, 0, 0)
 	c.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))

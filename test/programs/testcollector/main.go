@@ -32,9 +32,9 @@ func main() {
 }
 
 // emptyHost is the minimal component.Host that the receiver needs to start.
-type host struct{}
+type emptyHost struct{}
 
-func (host) GetExtensions() map[component.ID]component.Component { return nil }
+func (emptyHost) GetExtensions() map[component.ID]component.Component { return nil }
 
 func run(ctx context.Context) error {
 	if len(os.Args) != 2 {
@@ -49,7 +49,7 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r, err := factory.CreateTraces(ctx, receiver.Settings{
+	traceReceiver, err := factory.CreateTraces(ctx, receiver.Settings{
 		ID: component.NewID(factory.Type()),
 		TelemetrySettings: component.TelemetrySettings{
 			Logger: zap.NewNop(), TracerProvider: notraces.NewTracerProvider(), MeterProvider: nometrics.NewMeterProvider(), Resource: pcommon.NewResource(),
@@ -58,23 +58,23 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := r.Start(ctx, host{}); err != nil {
+	if err := traceReceiver.Start(ctx, emptyHost{}); err != nil {
 		return err
 	}
 	_, err = io.Copy(io.Discard, os.Stdin)
-	return errors.Join(err, r.Shutdown(ctx))
+	return errors.Join(err, traceReceiver.Shutdown(ctx))
 }
 
 func printSpans(_ context.Context, traces ptrace.Traces) error {
 	var errs []error
 	for _, resource := range traces.ResourceSpans().All() {
 		for _, scope := range resource.ScopeSpans().All() {
-			for _, s := range scope.Spans().All() {
+			for _, span := range scope.Spans().All() {
 				errs = append(errs, json.NewEncoder(os.Stdout).Encode(map[string]any{
-					"trace": s.TraceID().String(), "id": s.SpanID().String(), "parent": s.ParentSpanID().String(), "state": s.TraceState().AsRaw(),
-					"name": s.Name(), "kind": s.Kind().String(), "status": s.Status().Code().String(),
-					"start": s.StartTimestamp().AsTime(), "end": s.EndTimestamp().AsTime(),
-					"attributes": s.Attributes().AsRaw(), "resource": resource.Resource().Attributes().AsRaw(),
+					"trace": span.TraceID().String(), "id": span.SpanID().String(), "parent": span.ParentSpanID().String(), "state": span.TraceState().AsRaw(),
+					"name": span.Name(), "kind": span.Kind().String(), "status": span.Status().Code().String(),
+					"start": span.StartTimestamp().AsTime(), "end": span.EndTimestamp().AsTime(),
+					"attributes": span.Attributes().AsRaw(), "resource": resource.Resource().Attributes().AsRaw(),
 				}))
 			}
 		}

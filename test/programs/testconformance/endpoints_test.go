@@ -20,12 +20,12 @@ import (
 //
 // This prevents a race. The suite's tests for these routes wait only for the pods, and then make all their attempts without a pause.
 // On a single machine, the attempts can be used up while the EndpointSlice controller is still in its backoff of one second.
-type endpointsFirst struct {
+type endpointWaiter struct {
 	next   http.RoundTripper
 	client kubernetes.Interface
 }
 
-func (e endpointsFirst) RoundTrip(r *http.Request) (*http.Response, error) {
+func (e endpointWaiter) RoundTrip(r *http.Request) (*http.Response, error) {
 	if resource := path.Base(r.URL.Path); r.Method == http.MethodPost && (resource == "tcproutes" || resource == "udproutes") {
 		if err := e.awaitBackends(r); err != nil {
 			return nil, err
@@ -34,7 +34,7 @@ func (e endpointsFirst) RoundTrip(r *http.Request) (*http.Response, error) {
 	return e.next.RoundTrip(r)
 }
 
-func (e endpointsFirst) awaitBackends(r *http.Request) error {
+func (e endpointWaiter) awaitBackends(r *http.Request) error {
 	body, err := r.GetBody()
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func (e endpointsFirst) awaitBackends(r *http.Request) error {
 			continue
 		}
 		for _, backend := range rule.BackendRefs {
-			if err := wait.PollUntilContextCancel(r.Context(), 50*time.Millisecond, true, e.ready(route.Namespace, string(backend.Name))); err != nil {
+			if err := wait.PollUntilContextCancel(r.Context(), 50*time.Millisecond, true, e.hasReadyEndpoint(route.Namespace, string(backend.Name))); err != nil {
 				return fmt.Errorf("wait for an endpoint of Service %s: %w", backend.Name, err)
 			}
 		}
@@ -56,7 +56,7 @@ func (e endpointsFirst) awaitBackends(r *http.Request) error {
 	return nil
 }
 
-func (e endpointsFirst) ready(namespace, service string) wait.ConditionWithContextFunc {
+func (e endpointWaiter) hasReadyEndpoint(namespace, service string) wait.ConditionWithContextFunc {
 	return func(ctx context.Context) (bool, error) {
 		list, err := e.client.DiscoveryV1().EndpointSlices(namespace).List(ctx, metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + service})
 		if err != nil {

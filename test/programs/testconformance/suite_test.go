@@ -18,7 +18,7 @@ import (
 func TestConformance(t *testing.T) {
 	options := conformance.DefaultOptions(t)
 	// Delay the creation of weighted TCP and UDP routes until their backends have endpoints, because their tests do not wait for that.
-	options.RestConfig.Wrap(func(next http.RoundTripper) http.RoundTripper { return endpointsFirst{next, options.Clientset} })
+	options.RestConfig.Wrap(func(next http.RoundTripper) http.RoundTripper { return endpointWaiter{next, options.Clientset} })
 	var once sync.Once
 	options.Hook = func(result *testing.T, test suite.ConformanceTest, s *suite.ConformanceTestSuite) {
 		if result.Skipped() && !slices.Contains(test.Features, features.SupportMesh) {

@@ -54,7 +54,7 @@ func run(ctx context.Context, args []string) error {
 		return fmt.Errorf("read the network configuration: %w", err)
 	}
 	var running sync.WaitGroup
-	network, err := join(ctx, subnets, config, &running)
+	network, err := joinNetwork(ctx, subnets, config, &running)
 	if err != nil {
 		return fmt.Errorf("join the network: %w", err)
 	}
@@ -69,7 +69,7 @@ func run(ctx context.Context, args []string) error {
 	return nil
 }
 
-func join(ctx context.Context, subnets subnet.Manager, config *subnet.Config, running *sync.WaitGroup) (backend.Network, error) {
+func joinNetwork(ctx context.Context, subnets subnet.Manager, config *subnet.Config, running *sync.WaitGroup) (backend.Network, error) {
 	families, err := ipmatch.GetIPFamily(config.EnableIPv4, config.EnableIPv6)
 	if err != nil {
 		return nil, err
@@ -78,15 +78,15 @@ func join(ctx context.Context, subnets subnet.Manager, config *subnet.Config, ru
 	if err != nil {
 		return nil, err
 	}
-	chosen, err := backend.NewManager(ctx, subnets, link).GetBackend(config.BackendType)
+	networkBackend, err := backend.NewManager(ctx, subnets, link).GetBackend(config.BackendType)
 	if err != nil {
 		return nil, err
 	}
-	return chosen.RegisterNetwork(ctx, running, config)
+	return networkBackend.RegisterNetwork(ctx, running, config)
 }
 
 // installRules installs the forwarding and masquerading rules of `flanneld --ip-masq`. flannel's standard manifest and k3s use that flag.
-func installRules(ctx context.Context, config *subnet.Config, own *lease.Lease) error {
+func installRules(ctx context.Context, config *subnet.Config, nodeLease *lease.Lease) error {
 	var rules trafficmngr.TrafficManager = &iptables.IPTablesManager{}
 	if config.EnableNFTables {
 		rules = &nftables.NFTablesManager{}
@@ -97,5 +97,5 @@ func installRules(ctx context.Context, config *subnet.Config, own *lease.Lease) 
 	rules.SetupAndEnsureForwardRules(ctx, config.Network, config.IPv6Network, resyncSeconds)
 	// flannel also takes the previous networks, to remove their rules. There are no old rules, so pass the current networks in their place.
 	return rules.SetupAndEnsureMasqRules(ctx,
-		config.Network, own.Subnet, config.Network, config.IPv6Network, own.IPv6Subnet, config.IPv6Network, own, resyncSeconds, false)
+		config.Network, nodeLease.Subnet, config.Network, config.IPv6Network, nodeLease.IPv6Subnet, config.IPv6Network, nodeLease, resyncSeconds, false)
 }

@@ -56,8 +56,8 @@ func run() error {
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.URL.Path == "/control":
-			s.control(w, r)
-		case s.current().Down:
+			s.handleControl(w, r)
+		case s.currentSettings().Down:
 			panic(http.ErrAbortHandler) // closes the connection
 		default:
 			provider.ServeHTTP(w, r)

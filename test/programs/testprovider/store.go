@@ -27,12 +27,12 @@ const (
 type settings struct {
 	// Down simulates an outage: the provider closes connections without a response.
 	Down bool `json:"down"`
-	// TokenSeconds is the lifetime of access tokens.
+	// Seconds is the lifetime of access tokens.
 	Seconds int `json:"seconds"`
 	// KeyNumber identifies the only signing key. Changing it replaces the key.
-	Key int `json:"key"`
-	// Disabled is a user whose refresh tokens are refused.
-	Disabled string `json:"disabled"`
+	KeyNumber int `json:"key"`
+	// DisabledUser is a user whose refresh tokens are refused.
+	DisabledUser string `json:"disabled"`
 }
 
 // counts is the response of /control. It tells a test which calls the provider has received.
@@ -50,67 +50,67 @@ type counts struct {
 type store struct {
 	*storage.Storage
 
-	mu       sync.Mutex // guards the fields below
-	settings settings
-	counts   counts
-	key      key
-	used     map[string]string // maps each token to its user
+	mu                sync.Mutex // guards the fields below
+	settings          settings
+	counts            counts
+	key               key
+	usedRefreshTokens map[string]string // maps each token to its user
 }
 
 func newStore(redirectURIs []string) (*store, error) {
 	clients := map[string]*storage.Client{clientID: storage.WebClient(clientID, clientSecret, redirectURIs...)}
-	s := &store{Storage: storage.NewStorageWithClients(users{}, clients), settings: settings{Seconds: 3600}, used: map[string]string{}}
-	return s, s.rotate()
+	s := &store{Storage: storage.NewStorageWithClients(users{}, clients), settings: settings{Seconds: 3600}, usedRefreshTokens: map[string]string{}}
+	return s, s.rotateKey()
 }
 
 // rotateKey generates a new signing key if the key number in the settings has changed.
-func (s *store) rotate() (err error) {
-	if id := fmt.Sprint("key-", s.settings.Key); id != s.key.id {
+func (s *store) rotateKey() (err error) {
+	if id := fmt.Sprint("key-", s.settings.KeyNumber); id != s.key.id {
 		s.key.id = id
 		s.key.private, err = rsa.GenerateKey(rand.Reader, 2048)
 	}
 	return err
 }
 
-func (s *store) control(w http.ResponseWriter, r *http.Request) {
+func (s *store) handleControl(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	decoder := json.NewDecoder(r.Body)
 	decoder.DisallowUnknownFields()
-	if err := errors.Join(decoder.Decode(&s.settings), s.rotate()); err != nil {
+	if err := errors.Join(decoder.Decode(&s.settings), s.rotateKey()); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	_ = json.NewEncoder(w).Encode(s.counts) // the test fails on a truncated response anyway
 }
 
-func (s *store) current() settings {
+func (s *store) currentSettings() settings {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.settings
 }
 
-func (s *store) count(n *int) {
+func (s *store) increment(counter *int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	*n++
+	*counter++
 }
 
-func (s *store) CreateAccessAndRefreshTokens(ctx context.Context, request op.TokenRequest, previous string) (access, refresh string, ends time.Time, err error) {
-	access, refresh, _, err = s.Storage.CreateAccessAndRefreshTokens(ctx, request, previous)
-	if previous == "" {
-		s.count(&s.counts.Logins)
+func (s *store) CreateAccessAndRefreshTokens(ctx context.Context, request op.TokenRequest, previousRefreshToken string) (access, refresh string, expiry time.Time, err error) {
+	access, refresh, _, err = s.Storage.CreateAccessAndRefreshTokens(ctx, request, previousRefreshToken)
+	if previousRefreshToken == "" {
+		s.increment(&s.counts.Logins)
 	} else {
-		s.count(&s.counts.Refreshes)
+		s.increment(&s.counts.Refreshes)
 	}
 	// Add 900 ms, because the library rounds expires_in down to whole seconds.
-	return access, refresh, time.Now().Add(time.Duration(s.current().Seconds)*time.Second + 900*time.Millisecond), err
+	return access, refresh, time.Now().Add(time.Duration(s.currentSettings().Seconds)*time.Second + 900*time.Millisecond), err
 }
 
 func (s *store) TokenRequestByRefreshToken(ctx context.Context, token string) (op.RefreshTokenRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if user, reused := s.used[token]; reused {
+	if user, reused := s.usedRefreshTokens[token]; reused {
 		s.counts.Reuses++
 		return nil, errors.Join(errors.New("the refresh token was used before"), s.Storage.TerminateSession(ctx, user, clientID))
 	}
@@ -118,21 +118,21 @@ func (s *store) TokenRequestByRefreshToken(ctx context.Context, token string) (o
 	if err != nil {
 		return nil, err
 	}
-	if request.GetSubject() == s.settings.Disabled {
+	if request.GetSubject() == s.settings.DisabledUser {
 		return nil, errors.New("the user is disabled")
 	}
-	s.used[token] = request.GetSubject()
+	s.usedRefreshTokens[token] = request.GetSubject()
 	return request, nil
 }
 
 func (s *store) RevokeToken(ctx context.Context, token, user, client string) *oidc.Error {
-	s.count(&s.counts.Revocations)
+	s.increment(&s.counts.Revocations)
 	return s.Storage.RevokeToken(ctx, token, user, client)
 }
 
 func (s *store) TerminateSession(ctx context.Context, user, client string) error {
 	if user != "" { // the client has sent id_token_hint
-		s.count(&s.counts.Logouts)
+		s.increment(&s.counts.Logouts)
 	}
 	return s.Storage.TerminateSession(ctx, user, client)
 }

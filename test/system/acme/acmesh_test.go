@@ -28,7 +28,7 @@ func TestAcmeShWithKnot(t *testing.T) {
 	l := newLab(t, 0)
 	key := fmt.Sprintf("key \"headgate\" { algorithm hmac-sha256; secret %q; };\n", tsigSecret)
 	product.Must(t, os.WriteFile(l.Path("update.key"), []byte(key), 0o600))
-	credentials := fmt.Sprintf("NSUPDATE_SERVER=%s\nNSUPDATE_KEY=%s\nNSUPDATE_ZONE=example.com\n", l.Address(ours), l.Path("update.key"))
+	credentials := fmt.Sprintf("NSUPDATE_SERVER=%s\nNSUPDATE_KEY=%s\nNSUPDATE_ZONE=example.com\n", l.Address(servicesIP), l.Path("update.key"))
 	product.Must(t, os.WriteFile(l.Path("dns.env"), []byte(credentials), 0o600))
 	h := l.Start(1, fmt.Sprintf(`dns: {servers: ["%s:53"]}
 acme:
@@ -39,13 +39,13 @@ acme:
   dns:
     resolvers: [%s]
     acmeSh: {provider: dns_nsupdate, credentialsFile: %s, program: %s}
-`, l.Address(nowhere), l.ca.directory, l.Path("ca.pem"), l.Address(ours), l.Path("dns.env"), acmesh.Program(t)))[0]
+`, l.Address(backendIP), l.ca.directoryURL, l.Path("ca.pem"), l.Address(servicesIP), l.Path("dns.env"), acmesh.Program(t)))[0]
 	l.hosts = []*host{{h, t}}
-	l.apply(ingress("nas", asks, "nas.home.example.com"))
-	l.served("nas.home.example.com", nil)
-	for _, left := range l.lookUp("_acme-challenge.home.example.com.", dns.TypeTXT) {
-		if left.Header().Rrtype == dns.TypeTXT {
-			t.Errorf("left in DNS: %v", left)
+	l.apply(ingress("nas", acmeAnnotation, "nas.home.example.com"))
+	l.awaitCertificate("nas.home.example.com", nil)
+	for _, record := range l.lookUp("_acme-challenge.home.example.com.", dns.TypeTXT) {
+		if record.Header().Rrtype == dns.TypeTXT {
+			t.Errorf("left in DNS: %v", record)
 		}
 	}
 }
@@ -64,7 +64,7 @@ func newAcmeSh(t *testing.T, program, provider, credentials string) (*dns01.Acme
 
 // copyAcmeShWithProviders copies acme.sh to a temporary folder and returns the path of the copy.
 // The copy has only the given DNS providers. scripts maps a provider's name to its shell script.
-func withScripts(t *testing.T, scripts map[string]string) string {
+func copyAcmeShWithProviders(t *testing.T, scripts map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
 	product.Must(t, os.WriteFile(dir+"/acme.sh", []byte(product.Read(t, acmesh.Program(t))), 0o600))
@@ -95,7 +95,7 @@ func TestAcmeShWithAnHTTPProvider(t *testing.T) {
 // Its removal function prints the password in three encodings and then fails. The password must appear in no file, log or error.
 func TestAcmeShKeepsCredentialsOutOfFilesAndLogs(t *testing.T) {
 	t.Parallel()
-	program := withScripts(t, map[string]string{"dns_test": `
+	program := copyAcmeShWithProviders(t, map[string]string{"dns_test": `
 dns_test_add() {
   _saveaccountconf_mutable PASSWORD "$PASSWORD"
   _savedomainconf RECORD_ID "it's seven"
@@ -133,7 +133,7 @@ func TestAcmeShLoadsItsProviders(t *testing.T) {
 dns_probe_add() { _exists "${PROVIDER}_add" && _exists "${PROVIDER}_rm"; }
 dns_probe_rm() { :; }
 `
-	program := withScripts(t, map[string]string{"dns_probe": probe})
+	program := copyAcmeShWithProviders(t, map[string]string{"dns_probe": probe})
 	for _, script := range scripts {
 		name := strings.TrimSuffix(filepath.Base(script), ".sh")
 		provider, log := newAcmeSh(t, program, "dns_probe", "SCRIPT="+script+"\nPROVIDER="+name)

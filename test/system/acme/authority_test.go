@@ -21,10 +21,10 @@ import (
 
 // URL paths of the ACME API of Pebble, the certificate authority (CA) that Let's Encrypt publishes for tests.
 const (
-	orderPath     = "/order-plz"
-	challengePath = "/chalZ/"
-	finalizePath  = "/finalize-order/"
-	advicePath    = "/draft-ietf-acme-ari-03/renewalInfo/"
+	orderPath       = "/order-plz"
+	challengePath   = "/chalZ/"
+	finalizePath    = "/finalize-order/"
+	renewalInfoPath = "/draft-ietf-acme-ari-03/renewalInfo/"
 )
 
 // Test-only secrets, for signed DNS updates (TSIG) and for ACME's external account binding (EAB).
@@ -34,86 +34,86 @@ const (
 )
 
 // testCA wraps Pebble in an HTTP handler that counts the issued certificates and lets a test intercept requests.
-type authority struct {
+type testCA struct {
 	*pebble.CA
-	directory string
+	directoryURL string
 
-	mu     sync.Mutex // guards the fields below
-	issued int
-	before map[string]func(http.ResponseWriter) (answered bool) // the key is a prefix of the URL path
+	mu           sync.Mutex // guards the fields below
+	issued       int
+	interceptors map[string]func(http.ResponseWriter) (handled bool) // the key is a prefix of the URL path
 }
 
 // startCA starts the CA on the lab's network, and writes the root certificate of its HTTPS API to ca.pem.
 // If lifetime is not 0, the CA requires external account binding and offers the certificate profile "short" with that lifetime.
-func startAuthority(l *lab, lifetime time.Duration) *authority {
-	a := &authority{CA: pebble.New(l.Address(ours).String()+":53", lifetime), before: map[string]func(http.ResponseWriter) bool{}}
-	product.Must(l.t, cmp.Or(a.Store.AddExternalAccountKeyByID("kid-1", eabSecret), a.Store.AddBlockedDomain("refused.example.com")))
-	inner := a.Handler
-	a.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { a.serve(inner, w, r) })
+func startCA(l *lab, lifetime time.Duration) *testCA {
+	ca := &testCA{CA: pebble.New(l.Address(servicesIP).String()+":53", lifetime), interceptors: map[string]func(http.ResponseWriter) bool{}}
+	product.Must(l.t, cmp.Or(ca.Store.AddExternalAccountKeyByID("kid-1", eabSecret), ca.Store.AddBlockedDomain("refused.example.com")))
+	pebbleHandler := ca.Handler
+	ca.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { ca.serve(pebbleHandler, w, r) })
 	var root []byte
-	a.directory, root = a.Serve(l.t, l.Listen(ours, 0))
+	ca.directoryURL, root = ca.Serve(l.t, l.Listen(servicesIP, 0))
 	product.Must(l.t, os.WriteFile(l.Path("ca.pem"), root, 0o644))
-	return a
+	return ca
 }
 
 // serve offers the request to a matching interceptor. If the interceptor does not handle it, Pebble does.
-func (a *authority) serve(inner http.Handler, w http.ResponseWriter, r *http.Request) {
+func (a *testCA) serve(pebbleHandler http.Handler, w http.ResponseWriter, r *http.Request) {
 	a.mu.Lock()
-	var interfere func(http.ResponseWriter) bool
-	for path, f := range a.before {
-		if strings.HasPrefix(r.URL.Path, path) {
-			interfere = f
+	var interceptor func(http.ResponseWriter) bool
+	for prefix, candidate := range a.interceptors {
+		if strings.HasPrefix(r.URL.Path, prefix) {
+			interceptor = candidate
 		}
 	}
 	a.mu.Unlock()
-	if interfere != nil && interfere(w) {
+	if interceptor != nil && interceptor(w) {
 		return
 	}
-	answer := httptest.NewRecorder()
-	inner.ServeHTTP(answer, r)
-	if strings.HasPrefix(r.URL.Path, finalizePath) && answer.Code == http.StatusOK {
+	response := httptest.NewRecorder()
+	pebbleHandler.ServeHTTP(response, r)
+	if strings.HasPrefix(r.URL.Path, finalizePath) && response.Code == http.StatusOK {
 		a.mu.Lock()
 		a.issued++
 		a.mu.Unlock()
 	}
-	maps.Copy(w.Header(), answer.Header())
-	w.WriteHeader(answer.Code)
-	_, _ = w.Write(answer.Body.Bytes())
+	maps.Copy(w.Header(), response.Header())
+	w.WriteHeader(response.Code)
+	_, _ = w.Write(response.Body.Bytes())
 }
 
 // intercept calls interceptor for every request whose path starts with pathPrefix, until undo is called.
 // If interceptor returns true, Pebble does not see the request.
-func (a *authority) on(path string, f func(http.ResponseWriter) (answered bool)) (undo func()) {
+func (a *testCA) intercept(pathPrefix string, interceptor func(http.ResponseWriter) (handled bool)) (undo func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.before[path] = f
+	a.interceptors[pathPrefix] = interceptor
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		delete(a.before, path)
+		delete(a.interceptors, pathPrefix)
 	}
 }
 
-func (a *authority) count() int {
+func (a *testCA) issuedCount() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.issued
 }
 
-func (l *lab) hasIssued(want int) {
+func (l *lab) assertIssuedCount(want int) {
 	l.t.Helper()
-	if got := l.ca.count(); got != want {
+	if got := l.ca.issuedCount(); got != want {
 		l.t.Errorf("the CA has issued %d certificates, want %d", got, want)
 	}
 }
 
 // pauseNextChallenge blocks the next request in which a host asks the CA to validate a challenge.
 // The channel reached is closed when that request arrives. release(false) passes the request on to Pebble, and release(true) drops it.
-func (a *authority) holdCheck() (reached chan struct{}, release func(drop bool)) {
+func (a *testCA) pauseNextChallenge() (reached chan struct{}, release func(drop bool)) {
 	reached, released := make(chan struct{}), make(chan bool, 1)
-	var first atomic.Bool
-	undo := a.on(challengePath, func(http.ResponseWriter) bool {
-		if first.Swap(true) {
+	var alreadyPaused atomic.Bool
+	undo := a.intercept(challengePath, func(http.ResponseWriter) bool {
+		if alreadyPaused.Swap(true) {
 			return false
 		}
 		close(reached)
@@ -131,11 +131,11 @@ func (a *authority) holdCheck() (reached chan struct{}, release func(drop bool))
 //   - wiki.internal.example.com delegates its DNS-01 challenges to another name, with a CNAME.
 //   - *.home.example.com is a CNAME into another zone.
 func (l *lab) startKnot() {
-	dir, server := l.t.TempDir(), l.Address(ours)
-	const head = "$TTL 1\n@ SOA ns.example.com. ops 1 60 60 60 1\n@ NS ns.example.com.\n"
+	dir, server := l.t.TempDir(), l.Address(servicesIP)
+	const zoneHeader = "$TTL 1\n@ SOA ns.example.com. ops 1 60 60 60 1\n@ NS ns.example.com.\n"
 	for name, text := range map[string]string{
-		"example.com.zone": head + fmt.Sprintf("ns A %s\n* A %s\naway A %s\n_acme-challenge.wiki.internal CNAME wiki.challenges\n",
-			server, l.Address(vip), l.Address(nowhere)) + "*.home CNAME home.dyndns.test.\n",
+		"example.com.zone": zoneHeader + fmt.Sprintf("ns A %s\n* A %s\naway A %s\n_acme-challenge.wiki.internal CNAME wiki.challenges\n",
+			server, l.Address(vip), l.Address(backendIP)) + "*.home CNAME home.dyndns.test.\n",
 		"knot.conf": fmt.Sprintf(`server:
   listen: %s@53
   rundir: %[2]s
@@ -177,10 +177,10 @@ zone:
 }
 
 // lookUp queries Knot. It returns nil if the query fails.
-func (l *lab) lookUp(name string, kind uint16) []dns.RR {
-	answer, err := dns.Exchange(new(dns.Msg).SetQuestion(name, kind), l.Address(ours).String()+":53")
+func (l *lab) lookUp(name string, recordType uint16) []dns.RR {
+	response, err := dns.Exchange(new(dns.Msg).SetQuestion(name, recordType), l.Address(servicesIP).String()+":53")
 	if err != nil {
 		return nil
 	}
-	return answer.Answer
+	return response.Answer
 }

@@ -24,19 +24,19 @@ import (
 // must report a fault while the clock is wrong. Each step adds one hostname, and the CA must issue exactly one certificate for it.
 //
 // The manager runs inside the test process with a fake clock, because the real clock is shared by the whole machine.
-func TestAClockThatJumps(t *testing.T) {
+func TestClockJumpsCauseNoExtraOrders(t *testing.T) {
 	l := newLab(t, 0)
-	server := netip.AddrPortFrom(l.Address(ours), 53)
-	settings := config.ACME{Email: "ops@example.com", CA: l.ca.directory, CAFile: l.Path("ca.pem"), Challenge: config.DNS01, OrdersPerNamespace: 10}
-	settings.DNS.RFC2136 = config.RFC2136{Server: server.String(), KeyName: "headgate", KeyFile: l.Path("tsig.key"), Algorithm: "hmac-sha256"}
-	var offset atomic.Int64
+	nameServer := netip.AddrPortFrom(l.Address(servicesIP), 53)
+	settings := config.ACME{Email: "ops@example.com", CA: l.ca.directoryURL, CAFile: l.Path("ca.pem"), Challenge: config.DNS01, OrdersPerNamespace: 10}
+	settings.DNS.RFC2136 = config.RFC2136{Server: nameServer.String(), KeyName: "headgate", KeyFile: l.Path("tsig.key"), Algorithm: "hmac-sha256"}
+	var clockOffset atomic.Int64
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
-	m := acme.New(acme.Config{
-		ACME: settings, Host: "a", UserAgent: "test", Dir: t.TempDir(), Resolver: []netip.AddrPort{server}, Log: log,
+	manager := acme.New(acme.Config{
+		ACME: settings, Host: "a", UserAgent: "test", Dir: t.TempDir(), Resolver: []netip.AddrPort{nameServer}, Log: log,
 		SetTokens: func(context.Context, map[string]string) error { return nil },
-		Now:       func() time.Time { return time.Now().Add(time.Duration(offset.Load())) },
+		Now:       func() time.Time { return time.Now().Add(time.Duration(clockOffset.Load())) },
 	})
-	components := component.NewSet(log, component.Component{Name: "acme", Tasks: m.Tasks()})
+	components := component.NewSet(log, component.Component{Name: "acme", Tasks: manager.Tasks()})
 	components.Start(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { _ = components.Runner(component.StopFirst)(t.Context()) })
@@ -44,13 +44,13 @@ func TestAClockThatJumps(t *testing.T) {
 	var wanted []claim.Order
 	const decade = 10 * 365 * 24 * time.Hour
 	for i, jump := range []time.Duration{0, decade, -decade, 0} {
-		offset.Store(int64(jump))
-		product.Until(t, "a clock fault is reported only while the clock is wrong", func() bool { return strings.Contains(strings.Join(m.Faults(), ""), "clock") == (jump != 0) })
+		clockOffset.Store(int64(jump))
+		product.Until(t, "a clock fault is reported only while the clock is wrong", func() bool { return strings.Contains(strings.Join(manager.Faults(), ""), "clock") == (jump != 0) })
 		wanted = append(wanted, claim.Order{Name: model.HostName(fmt.Sprintf("n%d.example.com", i))})
-		m.Want(slices.Clone(wanted))
+		manager.Want(slices.Clone(wanted))
 		product.Until(t, "all names are valid", func() bool {
-			return !slices.ContainsFunc(m.List(), func(d acme.Managed) bool { return d.State != acme.Valid })
+			return !slices.ContainsFunc(manager.List(), func(certificate acme.Managed) bool { return certificate.State != acme.Valid })
 		})
-		l.hasIssued(len(wanted))
+		l.assertIssuedCount(len(wanted))
 	}
 }

@@ -24,7 +24,7 @@ import (
 )
 
 // awaitPausedChallenge waits until a host asks the CA to validate a challenge. The channel comes from pauseNextChallenge.
-func (l *lab) await(reached chan struct{}) {
+func (l *lab) awaitPausedChallenge(reached chan struct{}) {
 	l.t.Helper()
 	select {
 	case <-reached:
@@ -35,14 +35,14 @@ func (l *lab) await(reached chan struct{}) {
 
 // readRecord reads the ACME state that the host has stored for a hostname, or for "account <directory URL>".
 // The hosts of a group replicate these records to each other.
-func (h *host) record(name string) *replica.Record {
+func (h *host) readRecord(name string) *replica.Record {
 	r, err := replica.Parse([]byte(product.Read(h.t, filepath.Join(h.StateDir, "acme", replica.FileName(name)+".json"))))
 	product.Must(h.t, err)
 	return r
 }
 
 // restartWithoutACMEState stops the daemon, deletes its certificates and its ACME account, and starts it again.
-func (h *host) loseState() {
+func (h *host) restartWithoutACMEState() {
 	h.Stop()
 	product.Must(h.t, os.RemoveAll(filepath.Join(h.StateDir, "acme")))
 	h.StartDaemon()
@@ -58,10 +58,10 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	l.MoveVIP(b.Host)
 
 	t.Log("the VIP moves after the challenge token is published, and before the CA validates it")
-	reached, release := l.ca.holdCheck()
-	l.apply(ingress("shop", asks, "one.example.com"))
-	l.await(reached)
-	challenge := c.record("one.example.com").State.Challenge
+	reached, release := l.ca.pauseNextChallenge()
+	l.apply(ingress("shop", acmeAnnotation, "one.example.com"))
+	l.awaitPausedChallenge(reached)
+	challenge := c.readRecord("one.example.com").State.Challenge
 	// Every host must serve the token, but only for the hostname that is being validated.
 	for _, h := range hosts {
 		for host, want := range map[string]bool{"one.example.com": true, "other.example.com": false} {
@@ -72,70 +72,70 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	}
 	l.MoveVIP(c.Host)
 	release(false)
-	first := l.served("one.example.com", nil)
-	l.hasIssued(1)
+	first := l.awaitCertificate("one.example.com", nil)
+	l.assertIssuedCount(1)
 
 	t.Log("the host that orders is killed")
-	reached, release = l.ca.holdCheck()
-	l.apply(ingress("shop", asks, "one.example.com", "two.example.com"))
-	l.await(reached)
+	reached, release = l.ca.pauseNextChallenge()
+	l.apply(ingress("shop", acmeAnnotation, "one.example.com", "two.example.com"))
+	l.awaitPausedChallenge(reached)
 	// Ordering is the name of the host that runs the order. The hosts are named a, b and c.
-	killed := hosts[c.record("two.example.com").State.Ordering[0]-'a']
+	killed := hosts[c.readRecord("two.example.com").State.Ordering[0]-'a']
 	killed.Kill()
 	release(true)
-	l.served("two.example.com", nil, slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == killed })...)
+	l.awaitCertificate("two.example.com", nil, slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == killed })...)
 	product.Must(t, os.RemoveAll(filepath.Join(killed.StateDir, "acme")))
 	killed.StartDaemon()
-	l.served("two.example.com", nil)
-	l.hasIssued(2)
+	l.awaitCertificate("two.example.com", nil)
+	l.assertIssuedCount(2)
 
 	t.Log("a host is cut off during a renewal")
 	l.MoveVIP(b.Host)
 	l.LAN.Cut(t, c.Namespace, "eth0")
 	a.Run("certificates", "renew", "one.example.com")
-	l.served("one.example.com", first, a, b)
-	if m := c.managed()["one.example.com"]; m.State != acme.Valid {
-		t.Errorf("the host that is cut off: %+v", m)
+	l.awaitCertificate("one.example.com", first, a, b)
+	if certificate := c.managedCertificates()["one.example.com"]; certificate.State != acme.Valid {
+		t.Errorf("the host that is cut off: %+v", certificate)
 	}
 	l.LAN.Heal(t, c.Namespace, "eth0")
-	l.served("one.example.com", first)
-	l.hasIssued(3)
+	l.awaitCertificate("one.example.com", first)
+	l.assertIssuedCount(3)
 	l.AwaitGroup()
 	l.MoveVIP(b.Host)
-	manyNames(l)
+	checkManyOrdersAtOnce(l)
 }
 
 var manyNamesCount = flag.Int("names", 50, "how many names are ordered at once; make test-matrix has 500")
 
 // checkManyOrdersAtOnce requests certificates for many hostnames with one Ingress. The CA must issue each certificate only once.
-func manyNames(l *lab) {
+func checkManyOrdersAtOnce(l *lab) {
 	l.t.Logf("%d names at once", *manyNamesCount)
-	before := l.ca.count()
+	issuedBefore := l.ca.issuedCount()
 	var names []string
 	for i := range *manyNamesCount {
 		names = append(names, fmt.Sprintf("n%d.example.com", i))
 	}
-	l.apply(ingress("many", asks, names...))
+	l.apply(ingress("many", acmeAnnotation, names...))
 	for _, h := range l.hosts {
 		product.Within(l.t, 10*time.Minute, func() error {
 			if s := h.Status(l.t); s.Counts.Certificates < len(names) {
 				return fmt.Errorf("%s has %d certificates, and the CA has issued %d; faults: %q; first problem: %v",
-					h.Name, s.Counts.Certificates, l.ca.count(), s.ACME, s.Problems[:min(1, len(s.Problems))])
+					h.Name, s.Counts.Certificates, l.ca.issuedCount(), s.ACME, s.Problems[:min(1, len(s.Problems))])
 			}
 			return nil
 		})
 	}
-	l.served(names[len(names)-1], nil)
-	l.hasIssued(before + len(names))
+	l.awaitCertificate(names[len(names)-1], nil)
+	l.assertIssuedCount(issuedBefore + len(names))
 }
 
 // writeKubeconfig returns the path of a kubeconfig with which the edge hosts reach the API server over the lab's network.
 // Its service account has the permissions that `headgate rbac` prints for the given settings.
-func (l *lab) kubeconfig(cluster *apiserver.Cluster, settings string) string {
+func (l *lab) writeKubeconfig(cluster *apiserver.Cluster, settings string) string {
 	roles, err := product.NewGateway(l.t, settings).Command("rbac").Output()
 	product.Must(l.t, err)
 	cluster.Apply(l.t, string(roles))
-	listener, path := l.Listen(ours, 0), cluster.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate")
+	listener, path := l.Listen(servicesIP, 0), cluster.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate")
 	cluster.Relay(l.t, listener)
 	config, err := clientcmd.LoadFromFile(path)
 	product.Must(l.t, err)
@@ -149,17 +149,17 @@ func (l *lab) kubeconfig(cluster *apiserver.Cluster, settings string) string {
 // TestTwoHostsWithACluster runs two edge hosts against a real API server. The CA requires external account binding, validates on port
 // 443 (TLS-ALPN-01), and issues certificates that last 12 s, so that renewals happen during the test.
 // The Ingress also references a Secret of cert-manager, which headgate must not change.
-func TestAPairWithACluster(t *testing.T) {
+func TestTwoHostsWithACluster(t *testing.T) {
 	l, cluster := newLab(t, 12*time.Second), apiserver.Start(t)
 	product.Must(t, os.WriteFile(l.Path("eab.key"), []byte(eabSecret+"\n"), 0o600))
 	settings := "acme:\n  email: ops@example.com\n  challenge: tls-alpn-01\n  profile: short\n  eab: {keyID: kid-1, keyFile: " + l.Path("eab.key") + "}"
-	hosts := l.startHosts(2, "manifests: []\nkubeconfig: "+l.kubeconfig(cluster, settings)+"\n"+settings)
+	hosts := l.startHosts(2, "manifests: []\nkubeconfig: "+l.writeKubeconfig(cluster, settings)+"\n"+settings)
 	l.AwaitGroup()
 	l.MoveVIP(hosts[1].Host)
-	foreign := product.Issue(t, nil, "shop.example.com", "shop.example.com")
-	cluster.Apply(t, l.backend+product.TLSSecret("of-cert-manager", foreign)+"---\n"+ingress("away", asks, "away.example.com")+"---\n"+
-		strings.Replace(ingress("shop", asks, "shop.example.com"), "spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1))
-	served := l.served("shop.example.com", nil)
+	certManagerCert := product.Issue(t, nil, "shop.example.com", "shop.example.com")
+	cluster.Apply(t, l.backendManifests+product.TLSSecret("of-cert-manager", certManagerCert)+"---\n"+ingress("away", acmeAnnotation, "away.example.com")+"---\n"+
+		strings.Replace(ingress("shop", acmeAnnotation, "shop.example.com"), "spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1))
+	current := l.awaitCertificate("shop.example.com", nil)
 	product.Until(t, "an Event reports that the CA cannot reach away.example.com", func() bool {
 		events, err := cluster.Client.EventsV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=CertificateNotIssued"})
 		return err == nil && len(events.Items) > 0 && strings.Contains(events.Items[0].Note, "port 443")
@@ -173,10 +173,10 @@ func TestAPairWithACluster(t *testing.T) {
 	// A 12-second certificate can expire before it is renewed. The hosts then fall back to the Secret's certificate, so the clients must
 	// trust that certificate too.
 	roots := l.ca.Roots.Clone()
-	roots.AppendCertsFromPEM(product.CertificatePEM(foreign))
-	client := &lab{ca: &authority{CA: &pebble.CA{Roots: roots}}}
+	roots.AppendCertsFromPEM(product.CertificatePEM(certManagerCert))
+	client := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}}
 	for _, h := range hosts {
-		l.answers(h.Address, "https://shop.example.com/", "200 app")
+		l.awaitResponse(h.Address, "https://shop.example.com/", "200 app")
 		clients.Go(func() {
 			for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) { // each client sends a request every 20 ms
 				if got, _, err := client.get(h.Address, "https://shop.example.com/"); got != "200 app" {
@@ -186,26 +186,26 @@ func TestAPairWithACluster(t *testing.T) {
 			}
 		})
 	}
-	served = l.served("shop.example.com", served)
+	current = l.awaitCertificate("shop.example.com", current)
 	cluster.Kill(t)
-	served = l.served("shop.example.com", served)
+	current = l.awaitCertificate("shop.example.com", current)
 	cluster.Resume(t)
 
 	t.Log("both hosts lose their state files, and must recover the same ACME account")
-	account := "account " + l.ca.directory
-	key := hosts[0].record(account).Issued.Key
+	account := "account " + l.ca.directoryURL
+	accountKey := hosts[0].readRecord(account).Issued.Key
 	hosts[0].Stop()
-	hosts[1].loseState()
-	hosts[0].loseState()
-	l.served("shop.example.com", served)
+	hosts[1].restartWithoutACMEState()
+	hosts[0].restartWithoutACMEState()
+	l.awaitCertificate("shop.example.com", current)
 	for _, h := range hosts {
 		h.Await(t, "all is well", func(s admin.Status) bool { return s.Ready && len(s.ACME) == 0 })
-		if string(h.record(account).Issued.Key) != string(key) {
+		if string(h.readRecord(account).Issued.Key) != string(accountKey) {
 			t.Errorf("%s has another account", h.Name)
 		}
 	}
 	secret, err := cluster.Client.CoreV1().Secrets("default").Get(t.Context(), "of-cert-manager", metav1.GetOptions{})
-	if err != nil || string(secret.Data["tls.crt"]) != string(product.CertificatePEM(foreign)) {
+	if err != nil || string(secret.Data["tls.crt"]) != string(product.CertificatePEM(certManagerCert)) {
 		t.Errorf("the Secret of the Ingress was touched: %v", err)
 	}
 }

@@ -25,7 +25,7 @@ import (
 )
 
 // traefikACMEJSON returns the content of an acme.json, the file in which Traefik stores its certificates and keys.
-func traefikFile(t *testing.T, certificates ...*tls.Certificate) string {
+func traefikACMEJSON(t *testing.T, certificates ...*tls.Certificate) string {
 	var entries []map[string]any
 	for _, c := range certificates {
 		key := product.PEM("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(c.PrivateKey.(*rsa.PrivateKey)))
@@ -38,8 +38,8 @@ func traefikFile(t *testing.T, certificates ...*tls.Certificate) string {
 	return string(text)
 }
 
-// presented returns the certificate that a host presents for "name:port", without verifying it.
-func (h *host) presented(target string) (*x509.Certificate, error) {
+// fetchCertificate returns the certificate that a host presents for "name:port", without verifying it.
+func (h *host) fetchCertificate(target string) (*x509.Certificate, error) {
 	name, port, _ := net.SplitHostPort(target)
 	dialer := &tls.Dialer{NetDialer: &net.Dialer{Timeout: time.Minute}, Config: &tls.Config{ServerName: name, InsecureSkipVerify: true}}
 	conn, err := dialer.DialContext(h.t.Context(), "tcp", net.JoinHostPort(h.Address.String(), port))
@@ -50,11 +50,11 @@ func (h *host) presented(target string) (*x509.Certificate, error) {
 	return conn.(*tls.Conn).ConnectionState().PeerCertificates[0], nil
 }
 
-// presents waits until a host presents the wanted certificate for "name:port".
-func (h *host) presents(target string, isWanted func(*x509.Certificate) bool) {
+// awaitPresentedCertificate waits until a host presents the wanted certificate for "name:port".
+func (h *host) awaitPresentedCertificate(target string, isWanted func(*x509.Certificate) bool) {
 	h.t.Helper()
 	product.Eventually(h.t, func() error {
-		got, err := h.presented(target)
+		got, err := h.fetchCertificate(target)
 		if err == nil && !isWanted(got) {
 			err = fmt.Errorf("%s on %s has the certificate of %q for %v", target, h.Name, got.Issuer, got.DNSNames)
 		}
@@ -64,24 +64,24 @@ func (h *host) presents(target string, isWanted func(*x509.Certificate) bool) {
 
 // TestImportFromTraefik imports Traefik's certificates on one of two hosts, and checks that both hosts serve them.
 // At first all ACME orders fail, as they do in a migration while DNS still points to the old gateway.
-func TestMovingIn(t *testing.T) {
+func TestImportFromTraefik(t *testing.T) {
 	l := newLab(t, 0)
-	caIsBack := l.ca.on(orderPath, func(w http.ResponseWriter) bool {
+	restoreCA := l.ca.intercept(orderPath, func(w http.ResponseWriter) bool {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return true
 	})
 	hosts := l.startHosts(2, "acme:\n  email: ops@example.com\n")
 	// Remove the TLS listener and its TLSRoute. They would start headgate's stream process (its TCP proxy), and on hosts in a group that
 	// process keeps running after the daemon has stopped.
-	onlyHTTPS := regexp.MustCompile(`.*protocol: TLS.*\n`).ReplaceAllString(gateway, "")
+	onlyHTTPS := regexp.MustCompile(`.*protocol: TLS.*\n`).ReplaceAllString(gatewayManifests, "")
 	documents := slices.DeleteFunc(strings.Split(onlyHTTPS, "---\n"), func(d string) bool { return strings.Contains(d, "kind: TLSRoute") })
-	l.apply(append(documents, ingress("shop", asks, "shop.example.com", "due.example.com"))...)
+	l.apply(append(documents, ingress("shop", acmeAnnotation, "shop.example.com", "due.example.com"))...)
 
 	t.Log("a listener that waits for its first certificate completes the handshake, but not for unknown names")
 	for _, target := range []string{"gateway.example.com:443", "a.gateway.example.com:9443"} {
-		hosts[0].presents(target, func(c *x509.Certificate) bool { return c.Subject.CommonName == defaultcert.CommonName })
+		hosts[0].awaitPresentedCertificate(target, func(c *x509.Certificate) bool { return c.Subject.CommonName == defaultcert.CommonName })
 	}
-	if shown, err := hosts[0].presented("unknown.example.com:9443"); err == nil {
+	if shown, err := hosts[0].fetchCertificate("unknown.example.com:9443"); err == nil {
 		t.Errorf("a client that asks for another name sees %s", shown.Subject)
 	}
 
@@ -90,14 +90,14 @@ func TestMovingIn(t *testing.T) {
 	product.Must(t, err)
 	issuer := product.Issue(t, nil, "the previous CA")
 	// issuedDaysAgo returns a certificate that is valid for 90 days from its date of issue.
-	aged := func(days int, names ...string) *tls.Certificate {
+	issuedDaysAgo := func(days int, names ...string) *tls.Certificate {
 		from := time.Now().AddDate(0, 0, -days)
 		return product.Sign(t, issuer, key, &x509.Certificate{DNSNames: names, NotBefore: from, NotAfter: from.AddDate(0, 0, 90)})
 	}
-	fresh := aged(1, "shop.example.com", "gateway.example.com", "*.gateway.example.com")
-	due := aged(70, "due.example.com")
+	fresh := issuedDaysAgo(1, "shop.example.com", "gateway.example.com", "*.gateway.example.com")
+	dueForRenewal := issuedDaysAgo(70, "due.example.com")
 	command := hosts[1].Command("certificates", "import", "-")
-	command.Stdin = strings.NewReader(traefikFile(t, aged(100, "expired.example.com"), fresh, due))
+	command.Stdin = strings.NewReader(traefikACMEJSON(t, issuedDaysAgo(100, "expired.example.com"), fresh, dueForRenewal))
 	out, err := command.CombinedOutput()
 	exit, _ := errors.AsType[*exec.ExitError](err)
 	if exit == nil || exit.ExitCode() != 1 || strings.Count(string(out), " imported ") != 4 ||
@@ -106,9 +106,9 @@ func TestMovingIn(t *testing.T) {
 	}
 	for _, h := range hosts {
 		for _, target := range []string{"shop.example.com:443", "gateway.example.com:443", "a.gateway.example.com:9443"} {
-			h.presents(target, fresh.Leaf.Equal)
+			h.awaitPresentedCertificate(target, fresh.Leaf.Equal)
 		}
-		h.presents("due.example.com:443", due.Leaf.Equal)
+		h.awaitPresentedCertificate("due.example.com:443", dueForRenewal.Leaf.Equal)
 		if strings.Contains(h.Log.String(), "PRIVATE KEY") {
 			t.Errorf("the log of %s has the key", h.Name)
 		}
@@ -118,10 +118,10 @@ func TestMovingIn(t *testing.T) {
 	})
 
 	t.Log("ACME replaces the certificate that is due, and leaves the other one")
-	caIsBack()
+	restoreCA()
 	hosts[0].Run("certificates", "renew", "due.example.com") // skips the retry delay, which can reach minutes
-	l.served("due.example.com", due.Leaf)
-	if m := hosts[0].managed()["shop.example.com"]; m.State != acme.Valid || !m.Imported {
+	l.awaitCertificate("due.example.com", dueForRenewal.Leaf)
+	if m := hosts[0].managedCertificates()["shop.example.com"]; m.State != acme.Valid || !m.Imported {
 		t.Errorf("the fresh certificate is listed as %+v", m)
 	}
 }
@@ -132,7 +132,7 @@ func TestBehindACDN(t *testing.T) {
 	l := newLab(t, 0)
 	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]
 	origin := net.JoinHostPort(h.Address.String(), "443")
-	cdn := l.Listen(nowhere, 80) // away.example.com resolves to this address
+	cdn := l.Listen(backendIP, 80) // away.example.com resolves to this address
 	go func() {
 		_ = http.Serve(cdn, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			response := httpclient.To(origin).Get(r.Context(), "https://away.example.com"+r.URL.Path)
@@ -144,7 +144,7 @@ func TestBehindACDN(t *testing.T) {
 			_, _ = io.WriteString(w, response.Body)
 		}))
 	}()
-	withOneListener, _, _ := strings.Cut(strings.ReplaceAll(gateway, "gateway.example.com", "away.example.com"), "  - {name: tls")
+	withOneListener, _, _ := strings.Cut(strings.ReplaceAll(gatewayManifests, "gateway.example.com", "away.example.com"), "  - {name: tls")
 	l.apply(withOneListener)
-	l.served("away.example.com", nil)
+	l.awaitCertificate("away.example.com", nil)
 }

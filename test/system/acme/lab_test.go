@@ -31,40 +31,40 @@ import (
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Programs("/usr/sbin/knotd"))
-	pebble.Hurry()
+	pebble.DisableDelays()
 	acmesh.Download()
 	apiserver.Main(m, product.Headgate)
 }
 
 // The last bytes of IP addresses on the lab's network, for use with Address and Listen.
 const (
-	ours    = hosts.Ours   // the CA and the name server
-	nowhere = hosts.Second // only the backend listens here, so connections to ports 53, 80 and 443 are refused
-	vip     = hosts.VIP    // the virtual IP address that the edge hosts share
+	servicesIP = hosts.Ours   // the CA and the name server
+	backendIP  = hosts.Second // only the backend listens here, so connections to ports 53, 80 and 443 are refused
+	vip        = hosts.VIP    // the virtual IP address that the edge hosts share
 )
 
 // lab is the environment of one test: a network with a CA, a name server, a backend and the edge hosts.
 type lab struct {
 	*hosts.Lab
-	t       *testing.T
-	ca      *authority
-	backend string // the IngressClass "edge" and the Service "app"
-	hosts   []*host
+	t                *testing.T
+	ca               *testCA
+	backendManifests string // the IngressClass "edge" and the Service "app"
+	hosts            []*host
 }
 
 // newLab marks the test as parallel, and starts everything except the edge hosts.
 // If certLifetime is not 0, the CA requires external account binding and offers the certificate profile "short" with that lifetime.
-func newLab(t *testing.T, lifetime time.Duration) *lab {
+func newLab(t *testing.T, certLifetime time.Duration) *lab {
 	t.Helper()
 	t.Parallel()
 	l := &lab{Lab: hosts.New(t), t: t}
 	l.startKnot()
-	l.ca = startAuthority(l, lifetime)
-	backend := l.Listen(nowhere, 0)
+	l.ca = startCA(l, certLifetime)
+	backend := l.Listen(backendIP, 0)
 	go func() {
 		_ = http.Serve(backend, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "app") }))
 	}()
-	l.backend = product.Class("edge") + product.Service{Name: "app"}.At(backend.Addr().String())
+	l.backendManifests = product.Class("edge") + product.Service{Name: "app"}.At(backend.Addr().String())
 	return l
 }
 
@@ -76,7 +76,7 @@ type host struct {
 // startHosts starts count edge hosts that use the lab's name server and CA. settings is YAML for headgate.yaml.
 // It must end with the acme block, because the CA's URL and certificate file are appended to that block.
 func (l *lab) startHosts(count int, settings string) []*host {
-	settings = fmt.Sprintf("dns: {servers: [\"%s:53\"]}\n%s\n  ca: %s\n  caFile: %s", l.Address(ours), strings.TrimSpace(settings), l.ca.directory, l.Path("ca.pem"))
+	settings = fmt.Sprintf("dns: {servers: [\"%s:53\"]}\n%s\n  ca: %s\n  caFile: %s", l.Address(servicesIP), strings.TrimSpace(settings), l.ca.directoryURL, l.Path("ca.pem"))
 	for _, h := range l.Start(count, settings) {
 		l.hosts = append(l.hosts, &host{h, l.t})
 	}
@@ -86,11 +86,11 @@ func (l *lab) startHosts(count int, settings string) []*host {
 // apply replaces the manifests of all hosts by the given ones and the backend's.
 func (l *lab) apply(manifests ...string) {
 	for _, h := range l.hosts {
-		h.Write("case.yaml", append(manifests, l.backend)...)
+		h.Write("case.yaml", append(manifests, l.backendManifests)...)
 	}
 }
 
-const asks = `headgate.io/acme: "true"`
+const acmeAnnotation = `headgate.io/acme: "true"`
 
 // ingress returns an Ingress that routes the hosts to the backend. name may be followed by more metadata, as in "shop, namespace: team".
 func ingress(name, annotations string, hosts ...string) string {
@@ -105,8 +105,8 @@ func ingress(name, annotations string, hosts ...string) string {
 // get requests url from an address over a new connection, and returns "STATUS BODY" and the server's certificate.
 // The certificate must come from the lab's CA and match the hostname. Its expiry is not checked, because a short-lived certificate can
 // expire while the machine is busy.
-func (l *lab) get(at netip.Addr, url string) (answer string, served *x509.Certificate, err error) {
-	got := httpclient.To(at.String()).Get(context.Background(), url)
+func (l *lab) get(address netip.Addr, url string) (response string, served *x509.Certificate, err error) {
+	got := httpclient.To(address.String()).Get(context.Background(), url)
 	if got.Err != nil {
 		return "", nil, got.Err
 	}
@@ -126,10 +126,10 @@ func (l *lab) get(at netip.Addr, url string) (answer string, served *x509.Certif
 }
 
 // awaitResponse waits until the response, in the form "STATUS BODY", starts with want.
-func (l *lab) answers(at netip.Addr, url, want string) {
+func (l *lab) awaitResponse(address netip.Addr, url, want string) {
 	l.t.Helper()
 	product.Eventually(l.t, func() error {
-		got, _, err := l.get(at, url)
+		got, _, err := l.get(address, url)
 		if err == nil && !strings.HasPrefix(got, want) {
 			err = fmt.Errorf("%s answers %.80q, want %q", url, got, want)
 		}
@@ -139,30 +139,30 @@ func (l *lab) answers(at netip.Addr, url, want string) {
 
 // awaitCertificate waits until the hosts all serve the same certificate for the hostname, and returns it.
 // If old is not nil, the certificate must differ from old. If no hosts are given, all hosts of the lab are checked.
-func (l *lab) served(name string, old *x509.Certificate, hosts ...*host) (same *x509.Certificate) {
+func (l *lab) awaitCertificate(name string, old *x509.Certificate, hosts ...*host) (certificate *x509.Certificate) {
 	l.t.Helper()
 	if len(hosts) == 0 {
 		hosts = l.hosts
 	}
 	product.Eventually(l.t, func() error {
-		same = nil
+		certificate = nil
 		for _, h := range hosts {
 			_, got, err := l.get(h.Address, "https://"+name+"/")
 			switch {
 			case err != nil:
 				return fmt.Errorf("%s on %s: %w\n%s", name, h.Name, err, h.Output("certificates"))
-			case got.Equal(old) || same != nil && !got.Equal(same):
+			case got.Equal(old) || certificate != nil && !got.Equal(certificate):
 				return fmt.Errorf("%s on %s: it is not the new certificate", name, h.Name)
 			}
-			same = got
+			certificate = got
 		}
 		return nil
 	})
-	return same
+	return certificate
 }
 
 // managedCertificates returns the ACME status that `headgate certificates` reports for each hostname.
-func (h *host) managed() map[string]acme.Managed {
+func (h *host) managedCertificates() map[string]acme.Managed {
 	var page api.Page[certificates.Certificate]
 	out, err := h.Command("certificates", "-o", "json").Output()
 	product.Must(h.t, errors.Join(err, json.Unmarshal(out, &page)))
@@ -176,7 +176,7 @@ func (h *host) managed() map[string]acme.Managed {
 }
 
 // awaitProblem waits until the host's status lists a problem that contains all the texts.
-func (h *host) tells(texts ...string) {
+func (h *host) awaitProblem(texts ...string) {
 	h.t.Helper()
 	h.Await(h.t, fmt.Sprintf("a problem with %q", texts), func(s admin.Status) bool {
 		return slices.ContainsFunc(s.Problems, func(p admin.Problem) bool {

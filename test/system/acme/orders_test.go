@@ -15,7 +15,7 @@ import (
 // certificates.
 func TestRSAKeysAndANewAccount(t *testing.T) {
 	l := newLab(t, 0)
-	l.ca.on(challengePath, func(http.ResponseWriter) bool {
+	l.ca.intercept(challengePath, func(http.ResponseWriter) bool {
 		if values := l.lookUp("_acme-challenge.apps.example.com.", dns.TypeTXT); len(values) > 1 {
 			t.Errorf("two orders use the record at once: %v", values)
 		}
@@ -28,12 +28,12 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
   wildcards: ["*.apps.example.com"]
   dns:
     rfc2136: {server: "%s:53", keyName: headgate, keyFile: %s/tsig.key}
-`, l.Address(ours), l.Dir))[0]
-	l.apply(ingress("shop", asks, "apps.example.com", "shop.apps.example.com"))
-	domain := l.served("apps.example.com", nil)
-	wildcard := l.served("shop.apps.example.com", nil)
-	if domain.PublicKeyAlgorithm != x509.RSA {
-		t.Errorf("the key is of the type %s", domain.PublicKeyAlgorithm)
+`, l.Address(servicesIP), l.Dir))[0]
+	l.apply(ingress("shop", acmeAnnotation, "apps.example.com", "shop.apps.example.com"))
+	domainCert := l.awaitCertificate("apps.example.com", nil)
+	wildcardCert := l.awaitCertificate("shop.apps.example.com", nil)
+	if domainCert.PublicKeyAlgorithm != x509.RSA {
+		t.Errorf("the key is of the type %s", domainCert.PublicKeyAlgorithm)
 	}
 	if out := h.Output("certificates", "renew", "--all"); !strings.Contains(out, "valid and not replaced: 2") {
 		t.Errorf("renew --all says: %s", out)
@@ -41,19 +41,19 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
 
 	h.Run("certificates", "revoke", "apps.example.com", "--reason", "superseded")
 	// 4 is the reason code for "superseded" in RFC 5280.
-	if revoked := l.ca.Store.GetRevokedCertificateByDER(domain.Raw); revoked == nil || revoked.Reason == nil || *revoked.Reason != 4 {
+	if revoked := l.ca.Store.GetRevokedCertificateByDER(domainCert.Raw); revoked == nil || revoked.Reason == nil || *revoked.Reason != 4 {
 		t.Errorf("the certificate is not revoked as superseded: %+v", revoked)
 	}
-	domain = l.served("apps.example.com", domain)
+	domainCert = l.awaitCertificate("apps.example.com", domainCert)
 
-	account := "account " + l.ca.directory
-	oldKey := h.record(account).Issued.Key
+	account := "account " + l.ca.directoryURL
+	oldKey := h.readRecord(account).Issued.Key
 	h.Run("certificates", "new-account")
-	if string(h.record(account).Issued.Key) == string(oldKey) {
+	if string(h.readRecord(account).Issued.Key) == string(oldKey) {
 		t.Error("the account has its old key")
 	}
 	h.Run("certificates", "renew", "--all", "--force")
-	l.served("apps.example.com", domain)
-	l.served("shop.apps.example.com", wildcard)
-	l.hasIssued(5) // two first orders, one after the revocation, and two renewals
+	l.awaitCertificate("apps.example.com", domainCert)
+	l.awaitCertificate("shop.apps.example.com", wildcardCert)
+	l.assertIssuedCount(5) // two first orders, one after the revocation, and two renewals
 }

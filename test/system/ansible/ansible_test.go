@@ -22,16 +22,16 @@ import (
 
 var binary string // the path of the headgate binary
 
-var withNewest = flag.Bool("newest", false, "use the newest ansible-core that the collection supports, not the distribution's, which is the oldest")
+var useNewestAnsible = flag.Bool("newest", false, "use the newest ansible-core that the collection supports, not the distribution's, which is the oldest")
 
 func TestMain(m *testing.M) { product.Main(m, &binary) }
 
 // copyCollection copies headgate's collection into a temporary folder, and returns the value for ANSIBLE_COLLECTIONS_PATH.
 // It skips the test if one of the required programs is missing.
-func collections(t *testing.T, tools ...string) string {
+func copyCollection(t *testing.T, requiredPrograms ...string) string {
 	t.Helper()
-	product.LookAt(t, "ansible")
-	needs.OrSkip(t, needs.Programs(tools...))
+	product.DependOnSources(t, "ansible")
+	needs.OrSkip(t, needs.Programs(requiredPrograms...))
 	dir := t.TempDir()
 	if err := os.CopyFS(filepath.Join(dir, "ansible_collections", "headgate", "edge"), os.DirFS("../../../ansible")); err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func collections(t *testing.T, tools ...string) string {
 	return dir
 }
 
-func write(t *testing.T, path, text string) {
+func writeFile(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func write(t *testing.T, path, text string) {
 }
 
 func TestTheLinterFindsNothing(t *testing.T) {
-	dir := collections(t, "ansible-lint")
+	dir := copyCollection(t, "ansible-lint")
 	// One rule is skipped, because newer linters complain that the collection still supports the Ansible version of Debian 12.
 	lint := exec.CommandContext(t.Context(), "ansible-lint", "--offline", "--nocolor", "--strict", "--profile", "production",
 		"--skip-list", "meta-runtime[unsupported-version]")
@@ -60,41 +60,41 @@ func TestTheLinterFindsNothing(t *testing.T) {
 }
 
 // ansibleConfig saves CPU time. By default, Ansible polls its workers every millisecond and compresses every module that it sends.
-const frugal = "[defaults]\ninternal_poll_interval = 0.02\nmodule_compression = ZIP_STORED\n"
+const ansibleConfig = "[defaults]\ninternal_poll_interval = 0.02\nmodule_compression = ZIP_STORED\n"
 
 // controlNode is a temporary folder from which a test runs playbooks. All hosts of its inventory use the local connection.
-type site struct {
+type controlNode struct {
 	t     *testing.T
 	dir   string
 	hosts []string
 	vars  map[string]any // passed to ansible-playbook as --extra-vars
 	// binDir is the folder that contains ansible-playbook. If it is empty, the distribution's version is looked up in PATH.
-	programs string
+	binDir string
 }
 
-func newSite(t *testing.T, hosts ...string) *site {
+func newControlNode(t *testing.T, hosts ...string) *controlNode {
 	t.Helper()
 	needs.OrSkip(t, needs.Root()) // the role makes root the owner of its files
-	s := &site{t: t, dir: collections(t, "ansible-playbook"), hosts: hosts, vars: map[string]any{
+	node := &controlNode{t: t, dir: copyCollection(t, "ansible-playbook"), hosts: hosts, vars: map[string]any{
 		"ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3", "edge_binary": binary, "edge_group": "root",
 	}}
-	if *withNewest {
-		s.programs = newest.Folder(t)
+	if *useNewestAnsible {
+		node.binDir = newest.BinDir(t)
 	}
 	var inventory strings.Builder
 	inventory.WriteString("edge:\n  hosts:\n")
 	for _, h := range hosts {
 		fmt.Fprintf(&inventory, "    %s: {ansible_connection: local}\n", h)
 	}
-	write(t, filepath.Join(s.dir, "inventory.yml"), inventory.String())
-	write(t, filepath.Join(s.dir, "ansible.cfg"), frugal)
-	s.standInForSystemd()
-	return s
+	writeFile(t, filepath.Join(node.dir, "inventory.yml"), inventory.String())
+	writeFile(t, filepath.Join(node.dir, "ansible.cfg"), ansibleConfig)
+	node.installFakeSystemctl()
+	return node
 }
 
 // installFakeSystemctl writes a script that replaces systemctl for the playbooks. The script reports every unit as enabled, and
 // is-active reports "active" once the file "running" exists. The name of each restarted unit is appended to the file "restarts".
-func (s *site) standInForSystemd() {
+func (s *controlNode) installFakeSystemctl() {
 	s.t.Helper()
 	bin := filepath.Join(s.dir, "bin")
 	if err := os.Mkdir(bin, 0o755); err != nil { //nolint:gosec // a folder of programs
@@ -116,7 +116,7 @@ esac
 }
 
 // takeRestartedUnits returns the units that were restarted since the previous call, separated by spaces.
-func (s *site) restarts() string {
+func (s *controlNode) takeRestartedUnits() string {
 	s.t.Helper()
 	path := filepath.Join(s.dir, "restarts")
 	text, err := os.ReadFile(path)
@@ -128,56 +128,56 @@ func (s *site) restarts() string {
 }
 
 // playbookResult is the outcome of one run of ansible-playbook.
-type run struct {
-	err  error
-	text string
+type playbookResult struct {
+	err    error
+	output string
 }
 
 // runPlaybook runs a playbook of the collection, such as "headgate.edge.drain", or a file in the control node's folder.
-func (s *site) play(playbook string, arguments ...string) run {
+func (s *controlNode) runPlaybook(playbook string, arguments ...string) playbookResult {
 	s.t.Helper()
 	vars, err := json.Marshal(s.vars)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.programs, "ansible-playbook"), append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...) //nolint:gosec // the test chooses the arguments
+	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.binDir, "ansible-playbook"), append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...) //nolint:gosec // the test chooses the arguments
 	cmd.Dir = s.dir
 	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+s.dir, "ANSIBLE_HOME="+filepath.Join(s.dir, "home"), "HOME="+s.dir,
-		"ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "ANSIBLE_LOCALHOST_WARNING=0", "PATH="+filepath.Join(s.dir, "bin")+":"+s.programs+":"+os.Getenv("PATH"))
+		"ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "ANSIBLE_LOCALHOST_WARNING=0", "PATH="+filepath.Join(s.dir, "bin")+":"+s.binDir+":"+os.Getenv("PATH"))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err = cmd.Run()
 	if strings.Contains(out.String(), "DEPRECATION WARNING") {
 		s.t.Errorf("%s will not work with a later ansible-core:\n%s", playbook, out.String())
 	}
-	return run{err, out.String()}
+	return playbookResult{err, out.String()}
 }
 
-var recap = regexp.MustCompile(`(?m)^(\S+)\s+: ok=(\d+)\s+changed=(\d+)\s+unreachable=(\d+)\s+failed=(\d+)`)
+var recapLine = regexp.MustCompile(`(?m)^(\S+)\s+: ok=(\d+)\s+changed=(\d+)\s+unreachable=(\d+)\s+failed=(\d+)`)
 
 // taskCounts returns a host's numbers of changed and failed tasks from the PLAY RECAP. The test fails if the recap lacks the host.
-func (s *site) count(r run, host string) (changed, failed string) {
+func (s *controlNode) taskCounts(result playbookResult, host string) (changed, failed string) {
 	s.t.Helper()
-	for _, m := range recap.FindAllStringSubmatch(r.text, -1) {
+	for _, m := range recapLine.FindAllStringSubmatch(result.output, -1) {
 		if m[1] == host {
 			return m[3], m[5]
 		}
 	}
-	s.t.Fatalf("no recap of %s: %v\n%s", host, r.err, r.text)
+	s.t.Fatalf("no recap of %s: %v\n%s", host, result.err, result.output)
 	return "", ""
 }
 
-func (s *site) succeeds(r run) {
+func (s *controlNode) requireSuccess(result playbookResult) {
 	s.t.Helper()
-	if r.err != nil {
-		s.t.Fatalf("%v\n%s", r.err, r.text)
+	if result.err != nil {
+		s.t.Fatalf("%v\n%s", result.err, result.output)
 	}
 }
 
 // assertFailsWith checks that the playbook failed and that its output contains message.
-func (s *site) saysWhy(r run, words string) {
+func (s *controlNode) assertFailsWith(result playbookResult, message string) {
 	s.t.Helper()
-	if r.err == nil || !strings.Contains(strings.ReplaceAll(r.text, "\\n", "\n"), words) {
-		s.t.Errorf("%v; want a failure that says %q\n%s", r.err, words, r.text)
+	if result.err == nil || !strings.Contains(strings.ReplaceAll(result.output, "\\n", "\n"), message) {
+		s.t.Errorf("%v; want a failure that says %q\n%s", result.err, message, result.output)
 	}
 }

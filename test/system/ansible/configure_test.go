@@ -18,44 +18,44 @@ import (
 
 // configurePlaybook runs only the tasks of headgate's Ansible role that write the configuration.
 // Tests replace the word "configure" to run another task file of the role.
-const onlyConfigure = `- hosts: edge
+const configurePlaybook = `- hosts: edge
   gather_facts: false
   tasks:
     - ansible.builtin.include_role: {name: headgate.edge.edge, tasks_from: configure}
 `
 
 const (
-	secretKey    = "c2VjcmV0LWtleS1vZi10aGUtdGVzdC0wMTIzNDU2Nzg="
-	secretToken  = "token-of-the-test"
+	gossipKey    = "c2VjcmV0LWtleS1vZi10aGUtdGVzdC0wMTIzNDU2Nzg="
+	apiToken     = "token-of-the-test"
 	bgpPassword  = "password-of-the-router"
 	metricsToken = "with-which-prometheus-scrapes-in-the-test"
 )
 
 // newProductionInventory returns a control node for the hosts edge1 and edge2, with the variables of a typical installation.
 // The role writes each host's files into a folder that is named after the host.
-func edge(t *testing.T) *site {
+func newProductionInventory(t *testing.T) *controlNode {
 	t.Helper()
-	s := newSite(t, "edge1", "edge2")
-	write(t, filepath.Join(s.dir, "configure.yml"), onlyConfigure)
+	node := newControlNode(t, "edge1", "edge2")
+	writeFile(t, filepath.Join(node.dir, "configure.yml"), configurePlaybook)
 	for key, value := range map[string]any{
-		"edge_directory":  filepath.Join(s.dir, "{{ inventory_hostname }}"),
-		"edge_gossip_key": secretKey, "edge_interface": "eth0", "edge_vips": []string{"192.0.2.10", "2001:db8::10"}, "edge_priority": 150,
-		"edge_api_server": "https://10.0.0.1:6443", "edge_api_ca": "-----BEGIN CERTIFICATE-----\n", "edge_api_token": secretToken,
+		"edge_directory":  filepath.Join(node.dir, "{{ inventory_hostname }}"),
+		"edge_gossip_key": gossipKey, "edge_interface": "eth0", "edge_vips": []string{"192.0.2.10", "2001:db8::10"}, "edge_priority": 150,
+		"edge_api_server": "https://10.0.0.1:6443", "edge_api_ca": "-----BEGIN CERTIFICATE-----\n", "edge_api_token": apiToken,
 		"edge_dashboard_tokens": []map[string]string{{"name": "ci", "role": "admin", "sha256": "{{ edge_api_token | hash('sha256') }}"}},
 		"edge_config":           map[string]any{"publish": map[string]any{"addresses": []string{"192.0.2.10"}}, "maxBodySize": "8MiB", "hsts": map[string]any{"enabled": false}},
 	} {
-		s.vars[key] = value
+		node.vars[key] = value
 	}
-	for _, h := range s.hosts {
-		if err := os.Mkdir(filepath.Join(s.dir, h), 0o755); err != nil { //nolint:gosec // the same mode as /etc/headgate
+	for _, h := range node.hosts {
+		if err := os.Mkdir(filepath.Join(node.dir, h), 0o755); err != nil { //nolint:gosec // the same mode as /etc/headgate
 			t.Fatal(err)
 		}
 	}
-	return s
+	return node
 }
 
 // addBGP sets the variables that make the hosts announce their virtual IP addresses (VIPs) to a BGP router.
-func (s *site) addBGP() {
+func (s *controlNode) addBGP() {
 	file := filepath.Join(s.dir, "edge1", "bgp.password")
 	s.vars["edge_bgp_passwords"] = map[string]string{file: bgpPassword}
 	s.vars["edge_bgp"] = map[string]any{
@@ -64,58 +64,58 @@ func (s *site) addBGP() {
 }
 
 // The role runs three times: as a dry run, for real, and again to check that it is idempotent. Its output must contain no secret.
-func TestTheRoleWritesWhatHeadgateAccepts(t *testing.T) {
-	s := edge(t)
-	s.vars["edge_metrics_listen"], s.vars["edge_metrics_allow"] = "0.0.0.0:9789", []string{"10.0.0.0/24"}
-	s.vars["edge_metrics_token"], s.vars["edge_metrics_ingress_nginx"] = metricsToken, true
-	s.addBGP()
+func TestRoleWritesValidConfig(t *testing.T) {
+	node := newProductionInventory(t)
+	node.vars["edge_metrics_listen"], node.vars["edge_metrics_allow"] = "0.0.0.0:9789", []string{"10.0.0.0/24"}
+	node.vars["edge_metrics_token"], node.vars["edge_metrics_ingress_nginx"] = metricsToken, true
+	node.addBGP()
 	const dnsToken = "token-of-the-dns-provider"
-	dnsFile := filepath.Join(s.dir, "edge1", "dns.env")
-	s.vars["edge_acme_credentials"] = map[string]string{dnsFile: "HETZNER_Token=" + dnsToken}
+	dnsFile := filepath.Join(node.dir, "edge1", "dns.env")
+	node.vars["edge_acme_credentials"] = map[string]string{dnsFile: "HETZNER_Token=" + dnsToken}
 	const greenToken = "token-of-the-green-cluster"
-	s.vars["edge_clusters"] = []map[string]any{{"name": "blue", "home": true}, {"name": "green", "namespaces": []string{"*"}}}
-	s.vars["edge_cluster_kubeconfigs"] = map[string]string{"green": "users: [{name: u, user: {token: " + greenToken + "}}]"}
-	dry := s.play("configure.yml", "--limit", "edge1", "--check", "--diff")
-	s.succeeds(dry)
-	if left, _ := os.ReadDir(filepath.Join(s.dir, "edge1")); len(left) != 0 {
+	node.vars["edge_clusters"] = []map[string]any{{"name": "blue", "home": true}, {"name": "green", "namespaces": []string{"*"}}}
+	node.vars["edge_cluster_kubeconfigs"] = map[string]string{"green": "users: [{name: u, user: {token: " + greenToken + "}}]"}
+	dryRun := node.runPlaybook("configure.yml", "--limit", "edge1", "--check", "--diff")
+	node.requireSuccess(dryRun)
+	if left, _ := os.ReadDir(filepath.Join(node.dir, "edge1")); len(left) != 0 {
 		t.Errorf("a dry run wrote %v", left)
 	}
-	first := s.play("configure.yml", "--limit", "edge1", "--diff", "-vvv")
-	s.succeeds(first)
-	for _, secret := range []string{secretKey, secretToken, metricsToken, bgpPassword, dnsToken, greenToken} {
-		if strings.Contains(dry.text+first.text, secret) {
-			t.Errorf("the output shows %q:\n%s", secret, first.text)
+	first := node.runPlaybook("configure.yml", "--limit", "edge1", "--diff", "-vvv")
+	node.requireSuccess(first)
+	for _, secret := range []string{gossipKey, apiToken, metricsToken, bgpPassword, dnsToken, greenToken} {
+		if strings.Contains(dryRun.output+first.output, secret) {
+			t.Errorf("the output shows %q:\n%s", secret, first.output)
 		}
 	}
-	s.accepted("edge1")
-	written := product.Read(t, filepath.Join(s.dir, "edge1", "headgate.yaml"))
+	node.assertConfigValid("edge1")
+	written := product.Read(t, filepath.Join(node.dir, "edge1", "headgate.yaml"))
 	for _, part := range []string{"0.0.0.0:9789", "ingressNginx: true", "name: ci", "asn: 64500", fmt.Sprintf("%x", sha256.Sum256([]byte(metricsToken)))} {
 		if !strings.Contains(written, part) {
 			t.Errorf("no %q in:\n%s", part, written)
 		}
 	}
-	s.modes(map[string]os.FileMode{"green.kubeconfig": 0o640})
-	s.modes(map[string]os.FileMode{"headgate.yaml": 0o644, "kubeconfig": 0o640, "gossip.key": 0o640, "bgp.password": 0o640, "dns.env": 0o640})
+	node.assertFileModes(map[string]os.FileMode{"green.kubeconfig": 0o640})
+	node.assertFileModes(map[string]os.FileMode{"headgate.yaml": 0o644, "kubeconfig": 0o640, "gossip.key": 0o640, "bgp.password": 0o640, "dns.env": 0o640})
 	if got := product.Read(t, dnsFile); got != "HETZNER_Token="+dnsToken+"\n" {
 		t.Errorf("dns.env holds %q", got)
 	}
 
-	again := s.play("configure.yml", "--limit", "edge1")
-	s.succeeds(again)
-	if changed, _ := s.count(again, "edge1"); changed != "0" {
-		t.Errorf("the second run changes %s tasks, want 0\n%s", changed, again.text)
+	again := node.runPlaybook("configure.yml", "--limit", "edge1")
+	node.requireSuccess(again)
+	if changed, _ := node.taskCounts(again, "edge1"); changed != "0" {
+		t.Errorf("the second run changes %s tasks, want 0\n%s", changed, again.output)
 	}
 }
 
 // A host can load-balance the API servers of a cluster that is not installed yet, so the role must work without cluster credentials.
 func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
-	s := edge(t)
-	delete(s.vars, "edge_api_server")
-	delete(s.vars, "edge_vips")
-	s.vars["edge_control_plane"] = map[string]any{"address": "192.0.2.9", "nodes": []string{"192.0.2.21"}, "extraPorts": []int{9345}}
-	s.succeeds(s.play("configure.yml", "--limit", "edge1"))
-	s.accepted("edge1")
-	written := product.Read(t, filepath.Join(s.dir, "edge1", "headgate.yaml"))
+	node := newProductionInventory(t)
+	delete(node.vars, "edge_api_server")
+	delete(node.vars, "edge_vips")
+	node.vars["edge_control_plane"] = map[string]any{"address": "192.0.2.9", "nodes": []string{"192.0.2.21"}, "extraPorts": []int{9345}}
+	node.requireSuccess(node.runPlaybook("configure.yml", "--limit", "edge1"))
+	node.assertConfigValid("edge1")
+	written := product.Read(t, filepath.Join(node.dir, "edge1", "headgate.yaml"))
 	for _, part := range []string{"standalone: true", "address: 192.0.2.9", "9345", "peers:"} {
 		if !strings.Contains(written, part) {
 			t.Errorf("no %q in:\n%s", part, written)
@@ -125,7 +125,7 @@ func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 
 // assertConfigValid checks a host's headgate.yaml with the real binary. `headgate rbac` must succeed, which shows that the file loads.
 // `headgate check` must report no failure in the area "config". Its other areas are ignored.
-func (s *site) accepted(host string) {
+func (s *controlNode) assertConfigValid(host string) {
 	s.t.Helper()
 	file := filepath.Join(s.dir, host, "headgate.yaml")
 	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil { //nolint:gosec // runs the binary under test
@@ -144,21 +144,21 @@ func (s *site) accepted(host string) {
 	if err := json.Unmarshal(out, &report); err != nil {
 		s.t.Fatalf("%v\n%s", err, out)
 	}
-	seen := false
+	sawConfigArea := false
 	for _, line := range report.Lines {
 		if line.Area == "config" {
-			seen = true
+			sawConfigArea = true
 			if line.Verdict == "fail" {
 				s.t.Errorf("check: %s", line.Message)
 			}
 		}
 	}
-	if !seen {
+	if !sawConfigArea {
 		s.t.Errorf("check says nothing of the configuration:\n%s", out)
 	}
 }
 
-func (s *site) modes(want map[string]os.FileMode) {
+func (s *controlNode) assertFileModes(want map[string]os.FileMode) {
 	s.t.Helper()
 	for name, mode := range want {
 		info, err := os.Stat(filepath.Join(s.dir, "edge1", name))
@@ -172,68 +172,68 @@ func (s *site) modes(want map[string]os.FileMode) {
 
 // The role must restart as little as possible. The daemon reloads a changed setting if it can. The unit headgate-vip restarts only for
 // its own settings, because its restart moves the VIPs to another host. An invalid configuration must never replace a valid one.
-func TestAChangeRestartsWhatReadsIt(t *testing.T) {
-	s := edge(t)
-	file := filepath.Join(s.dir, "edge1", "headgate.yaml")
-	set := s.asForADaemonHere()
-	s.succeeds(s.play("configure.yml", "--limit", "edge1"))
-	if got := s.restarts(); got != "" {
+func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
+	node := newProductionInventory(t)
+	file := filepath.Join(node.dir, "edge1", "headgate.yaml")
+	set := node.configureLocalDaemon()
+	node.requireSuccess(node.runPlaybook("configure.yml", "--limit", "edge1"))
+	if got := node.takeRestartedUnits(); got != "" {
 		t.Errorf("units that do not run are restarted: %q", got)
 	}
-	s.runDaemon(file)
+	node.runDaemon(file)
 
 	// applyChange sets one key, runs the role, and checks which units were restarted.
-	change := func(what, key string, value any, restarted string) {
+	applyChange := func(description, key string, value any, wantRestarted string) {
 		t.Helper()
 		set(key, value)
-		s.succeeds(s.play("configure.yml", "--limit", "edge1"))
-		if got := s.restarts(); got != restarted {
-			t.Errorf("%s restarts %q, want %q", what, got, restarted)
+		node.requireSuccess(node.runPlaybook("configure.yml", "--limit", "edge1"))
+		if got := node.takeRestartedUnits(); got != wantRestarted {
+			t.Errorf("%s restarts %q, want %q", description, got, wantRestarted)
 		}
 	}
-	change("a key that the daemon can reload", "maxBodySize", "9MiB", "")
+	applyChange("a key that the daemon can reload", "maxBodySize", "9MiB", "")
 	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil || string(out) != "nothing changed\n" { //nolint:gosec // runs the binary under test
 		t.Errorf("the role did not reload the daemon: %v\n%s", err, out)
 	}
-	change("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
+	applyChange("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
 	set("metrics", map[string]any{"listen": ""})
-	s.addBGP()
-	change("a change from ARP to BGP", "maxBodySize", "9MiB", "headgate-vip")
-	change("a key of the VIP process", "vip", map[string]any{"priority": 90}, "headgate-vip")
-	s.vars["edge_gossip_key"] = "YW5vdGhlci1zZWNyZXQta2V5LW9mLXRoZS10ZXN0LTAxMjM0NTY="
-	change("a new gossip key", "maxBodySize", "9MiB", "headgate-vip")
+	node.addBGP()
+	applyChange("a change from ARP to BGP", "maxBodySize", "9MiB", "headgate-vip")
+	applyChange("a key of the VIP process", "vip", map[string]any{"priority": 90}, "headgate-vip")
+	node.vars["edge_gossip_key"] = "YW5vdGhlci1zZWNyZXQta2V5LW9mLXRoZS10ZXN0LTAxMjM0NTY="
+	applyChange("a new gossip key", "maxBodySize", "9MiB", "headgate-vip")
 
-	good, err := os.ReadFile(file)
+	validConfig, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(good), "- edge2") {
-		t.Errorf("with --limit the other host is no peer any more:\n%s", good)
+	if !strings.Contains(string(validConfig), "- edge2") {
+		t.Errorf("with --limit the other host is no peer any more:\n%s", validConfig)
 	}
 	set("maxBodysize", "9MiB") // misspelled on purpose
-	s.saysWhy(s.play("configure.yml", "--limit", "edge1"), "maxBodysize")
-	if now, _ := os.ReadFile(file); string(now) != string(good) {
+	node.assertFailsWith(node.runPlaybook("configure.yml", "--limit", "edge1"), "maxBodysize")
+	if now, _ := os.ReadFile(file); string(now) != string(validConfig) {
 		t.Errorf("a refused configuration was written:\n%s", now)
 	}
-	if got := s.restarts(); got != "" {
+	if got := node.takeRestartedUnits(); got != "" {
 		t.Errorf("a refused configuration restarts %q", got)
 	}
 }
 
 // configureLocalDaemon sets the role's variables so that the daemon can run inside the test, without a cluster or systemd.
 // The returned function sets a top-level key of headgate.yaml.
-func (s *site) asForADaemonHere() (set func(key string, value any)) {
+func (s *controlNode) configureLocalDaemon() (set func(key string, value any)) {
 	s.t.Helper()
 	manifests := filepath.Join(s.dir, "manifests")
 	if err := os.Mkdir(manifests, 0o755); err != nil { //nolint:gosec // no secret in it
 		s.t.Fatal(err)
 	}
-	short, err := os.MkdirTemp("", "ha") // t.TempDir is too long for the paths of unix sockets
+	shortDir, err := os.MkdirTemp("", "ha") // t.TempDir is too long for the paths of unix sockets
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.t.Cleanup(func() { _ = os.RemoveAll(short) })
-	if err := os.Chmod(short, 0o711); err != nil { //nolint:gosec // nginx's workers run as another user and must traverse it
+	s.t.Cleanup(func() { _ = os.RemoveAll(shortDir) })
+	if err := os.Chmod(shortDir, 0o711); err != nil { //nolint:gosec // nginx's workers run as another user and must traverse it
 		s.t.Fatal(err)
 	}
 	s.vars["edge_api_server"] = ""
@@ -241,14 +241,14 @@ func (s *site) asForADaemonHere() (set func(key string, value any)) {
 		"manifests": []string{manifests}, "status": map[string]any{"enabled": false}, "metrics": map[string]any{"listen": ""},
 		"listeners": map[string]any{"http": []string{product.FreeAddress(s.t)}, "https": []string{}},
 		"proxy":     map[string]any{"mode": "managed", "stopWithDaemon": true, "workerProcesses": 1},
-		"stateDir":  filepath.Join(short, "state"), "runtimeDir": filepath.Join(short, "run"),
+		"stateDir":  filepath.Join(shortDir, "state"), "runtimeDir": filepath.Join(shortDir, "run"),
 	}
 	s.vars["edge_config"] = settings
 	return func(key string, value any) { settings[key] = value }
 }
 
 // runDaemon runs the daemon with the configuration file until the test ends, and makes the fake systemctl report the units as active.
-func (s *site) runDaemon(file string) {
+func (s *controlNode) runDaemon(file string) {
 	s.t.Helper()
 	var log bytes.Buffer
 	daemon := exec.Command(binary, "run", "--config", file) //nolint:gosec // stopped by SIGTERM below, so that it stops nginx too
@@ -264,14 +264,14 @@ func (s *site) runDaemon(file string) {
 		}
 	})
 	awaitReady(s.t, s.vars["edge_config"].(map[string]any)["runtimeDir"].(string))
-	write(s.t, filepath.Join(s.dir, "running"), "")
+	writeFile(s.t, filepath.Join(s.dir, "running"), "")
 }
 
 // Each case is one host of the inventory, so that a single playbook run checks all cases. Only the host "good" has valid variables.
-func TestMistakesAreNamed(t *testing.T) {
+func TestRoleExplainsInvalidVariables(t *testing.T) {
 	cases := map[string]struct {
-		vars map[string]any
-		says string
+		vars        map[string]any
+		wantMessage string
 	}{
 		"nothing":  {map[string]any{}, "Nothing to serve"},
 		"token":    {map[string]any{"edge_api_server": "https://10.0.0.1:6443"}, "edge_api_server needs edge_api_ca and edge_api_token"},
@@ -285,8 +285,8 @@ func TestMistakesAreNamed(t *testing.T) {
 	for name := range cases {
 		hosts = append(hosts, name)
 	}
-	s := newSite(t, hosts...)
-	if err := os.Mkdir(filepath.Join(s.dir, "host_vars"), 0o755); err != nil { //nolint:gosec // nothing secret
+	node := newControlNode(t, hosts...)
+	if err := os.Mkdir(filepath.Join(node.dir, "host_vars"), 0o755); err != nil { //nolint:gosec // nothing secret
 		t.Fatal(err)
 	}
 	for name, c := range cases {
@@ -294,20 +294,20 @@ func TestMistakesAreNamed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		write(t, filepath.Join(s.dir, "host_vars", name+".json"), string(text))
+		writeFile(t, filepath.Join(node.dir, "host_vars", name+".json"), string(text))
 	}
-	write(t, filepath.Join(s.dir, "variables.yml"), strings.ReplaceAll(onlyConfigure, "configure", "variables"))
-	r := s.play("variables.yml")
+	writeFile(t, filepath.Join(node.dir, "variables.yml"), strings.ReplaceAll(configurePlaybook, "configure", "variables"))
+	result := node.runPlaybook("variables.yml")
 	for name, c := range cases {
-		_, failed := s.count(r, name)
-		if wanted := c.says != ""; (failed != "0") != wanted {
+		_, failed := node.taskCounts(result, name)
+		if wantFailure := c.wantMessage != ""; (failed != "0") != wantFailure {
 			t.Errorf("%s: %s failed tasks", name, failed)
 		}
-		if !strings.Contains(r.text, c.says) {
-			t.Errorf("%s: the output does not say %q", name, c.says)
+		if !strings.Contains(result.output, c.wantMessage) {
+			t.Errorf("%s: the output does not say %q", name, c.wantMessage)
 		}
 	}
 	if t.Failed() {
-		t.Log(r.text)
+		t.Log(result.output)
 	}
 }

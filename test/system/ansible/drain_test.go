@@ -14,67 +14,67 @@ import (
 //
 // Each host runs in its own network namespace. Ansible can still use a local connection, because headgate's commands reach the host's
 // processes through Unix sockets.
-func edgeOfTwo(t *testing.T) (*site, *viplab.Lab) {
+func startTwoHosts(t *testing.T) (*controlNode, *viplab.Lab) {
 	t.Helper()
-	s := newSite(t, "edge1", "edge2")
-	l := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.Assemble(t, binary), Hosts: s.hosts, VIPs: viplab.Web("preemptDelay: 0s")})
-	l.Start(t)
-	files := map[string]string{}
-	for _, h := range l.Hosts {
-		files[h.Name] = configOf(t, h)
+	node := newControlNode(t, "edge1", "edge2")
+	lab := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.GenerateProxy(t, binary), Hosts: node.hosts, VIPs: viplab.Web("preemptDelay: 0s")})
+	lab.Start(t)
+	configFiles := map[string]string{}
+	for _, h := range lab.Hosts {
+		configFiles[h.Name] = configFilePath(t, h)
 	}
-	s.vars["test_files"] = files
+	node.vars["test_files"] = configFiles
 	// In a delegated task, item is the host to which the task is delegated.
-	s.vars["edge_config_file"] = "{{ test_files[item | default(inventory_hostname)] }}"
-	s.vars["edge_vips"] = []string{"192.0.2.100"}
-	s.vars["edge_kubeconfig"] = "not read here"
-	s.vars["edge_wait_seconds"] = 20
-	return s, l
+	node.vars["edge_config_file"] = "{{ test_files[item | default(inventory_hostname)] }}"
+	node.vars["edge_vips"] = []string{"192.0.2.100"}
+	node.vars["edge_kubeconfig"] = "not read here"
+	node.vars["edge_wait_seconds"] = 20
+	return node, lab
 }
 
 // configFilePath returns the path of the host's headgate.yaml, which is the last argument of the host's running process.
-func configOf(t *testing.T, h *viplab.Host) string {
+func configFilePath(t *testing.T, h *viplab.Host) string {
 	t.Helper()
-	line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.PID()))
+	cmdline, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.PID()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	words := strings.Split(strings.TrimRight(string(line), "\x00"), "\x00")
-	return words[len(words)-1]
+	args := strings.Split(strings.TrimRight(string(cmdline), "\x00"), "\x00")
+	return args[len(args)-1]
 }
 
-func TestDrainMovesTheAddressAndUndrainLetsItBack(t *testing.T) {
-	s, l := edgeOfTwo(t)
-	owner := l.Settled(t) // the host that holds the VIP
-	r := s.play("headgate.edge.drain", "--limit", owner.Name)
-	s.succeeds(r)
-	if changed, _ := s.count(r, owner.Name); changed != "1" {
-		t.Errorf("%s tasks changed, want 1\n%s", changed, r.text)
+func TestDrainMovesVIPAndCanBeUndone(t *testing.T) {
+	node, lab := startTwoHosts(t)
+	owner := lab.AwaitSettled(t) // the host that holds the VIP
+	result := node.runPlaybook("headgate.edge.drain", "--limit", owner.Name)
+	node.requireSuccess(result)
+	if changed, _ := node.taskCounts(result, owner.Name); changed != "1" {
+		t.Errorf("%s tasks changed, want 1\n%s", changed, result.output)
 	}
-	if now := l.Settled(t); now == owner {
+	if newOwner := lab.AwaitSettled(t); newOwner == owner {
 		t.Fatalf("%s still owns the address", owner.Name)
 	}
-	r = s.play("headgate.edge.drain", "--limit", owner.Name)
-	s.succeeds(r)
-	if changed, _ := s.count(r, owner.Name); changed != "0" {
+	result = node.runPlaybook("headgate.edge.drain", "--limit", owner.Name)
+	node.requireSuccess(result)
+	if changed, _ := node.taskCounts(result, owner.Name); changed != "0" {
 		t.Errorf("the second drain changed %s tasks, want 0", changed)
 	}
 
-	r = s.play("headgate.edge.drain", "--limit", owner.Name, "-e", "edge_drain_state=undrained")
-	s.succeeds(r)
+	result = node.runPlaybook("headgate.edge.drain", "--limit", owner.Name, "-e", "edge_drain_state=undrained")
+	node.requireSuccess(result)
 	if text, _ := owner.Command(t, "vip", "status", "-o", "json"); !strings.Contains(text, `"draining": false`) {
 		t.Errorf("%s is still drained:\n%s", owner.Name, text)
 	}
 }
 
-func TestDrainIsRefusedWhereNobodyElseServes(t *testing.T) {
-	s, l := edgeOfTwo(t)
-	owner := l.Settled(t)
-	s.saysWhy(s.play("headgate.edge.drain"), "All hosts of the group would be drained")
+func TestDrainIsRefusedWithoutAnotherReadyHost(t *testing.T) {
+	node, lab := startTwoHosts(t)
+	owner := lab.AwaitSettled(t)
+	node.assertFailsWith(node.runPlaybook("headgate.edge.drain"), "All hosts of the group would be drained")
 
-	l.Other(owner).StopVIP(t)
-	l.Settled(t)
-	s.saysWhy(s.play("headgate.edge.drain", "--limit", owner.Name), "No other host is alive and ready")
+	lab.Other(owner).StopVIP(t)
+	lab.AwaitSettled(t)
+	node.assertFailsWith(node.runPlaybook("headgate.edge.drain", "--limit", owner.Name), "No other host is alive and ready")
 	if text, _ := owner.Command(t, "vip", "status", "-o", "json"); !strings.Contains(text, `"draining": false`) {
 		t.Errorf("%s was drained although the playbook failed:\n%s", owner.Name, text)
 	}

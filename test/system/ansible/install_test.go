@@ -12,32 +12,32 @@ import (
 
 // The example inventory in ansible/README.md must also work with a playbook from another folder, such as the collection's playbooks.
 // A plain relative path to a kubeconfig would fail there, because Ansible does not resolve it against the inventory's folder.
-func TestTheInventoryOfTheReadmeWorksWithAPlaybookElsewhere(t *testing.T) {
-	s := newSite(t)
+func TestReadmeInventoryWorksWithPlaybookInAnotherFolder(t *testing.T) {
+	node := newControlNode(t)
 	readme, err := os.ReadFile("../../../ansible/README.md")
 	product.Must(t, err)
 	blocks, _ := markdown.Split(string(readme))
-	write(t, filepath.Join(s.dir, "inventory.yml"), blocks[0].Text)
-	product.Must(t, os.Mkdir(filepath.Join(s.dir, "kubeconfigs"), 0o700))
+	writeFile(t, filepath.Join(node.dir, "inventory.yml"), blocks[0].Text)
+	product.Must(t, os.Mkdir(filepath.Join(node.dir, "kubeconfigs"), 0o700))
 	hosts := []string{"edge1", "edge2"}
 	for _, host := range hosts {
-		write(t, filepath.Join(s.dir, "kubeconfigs", host+".kubeconfig"), "token: that-of-"+host)
-		product.Must(t, os.Mkdir(filepath.Join(s.dir, host), 0o755))
+		writeFile(t, filepath.Join(node.dir, "kubeconfigs", host+".kubeconfig"), "token: that-of-"+host)
+		product.Must(t, os.Mkdir(filepath.Join(node.dir, host), 0o755))
 	}
-	s.vars["edge_directory"] = filepath.Join(s.dir, "{{ inventory_hostname }}")
-	s.vars["edge_gossip_key"] = secretKey
-	product.Must(t, os.Mkdir(filepath.Join(s.dir, "elsewhere"), 0o755))
+	node.vars["edge_directory"] = filepath.Join(node.dir, "{{ inventory_hostname }}")
+	node.vars["edge_gossip_key"] = gossipKey
+	product.Must(t, os.Mkdir(filepath.Join(node.dir, "elsewhere"), 0o755))
 	// The playbook also asserts that the inventory sets ansible_user to root. Otherwise Ansible would use sudo.
-	write(t, filepath.Join(s.dir, "elsewhere", "check.yml"), `- hosts: edge
+	writeFile(t, filepath.Join(node.dir, "elsewhere", "check.yml"), `- hosts: edge
   connection: local
   gather_facts: false
   tasks:
     - ansible.builtin.assert: {that: ["hostvars.edge1.ansible_user == 'root'"]}
     - ansible.builtin.include_role: {name: headgate.edge.edge, tasks_from: configure}
 `)
-	s.succeeds(s.play("elsewhere/check.yml"))
+	node.requireSuccess(node.runPlaybook("elsewhere/check.yml"))
 	for _, host := range hosts {
-		if got := product.Read(t, filepath.Join(s.dir, host, "kubeconfig")); got != "token: that-of-"+host {
+		if got := product.Read(t, filepath.Join(node.dir, host, "kubeconfig")); got != "token: that-of-"+host {
 			t.Errorf("%s has the kubeconfig %q", host, got)
 		}
 	}
@@ -46,20 +46,20 @@ func TestTheInventoryOfTheReadmeWorksWithAPlaybookElsewhere(t *testing.T) {
 // headgate needs nginx with Lua as its proxy. The role adds OpenResty's dnf repository only if dnf finds no such package.
 // The repository's URL and GPG settings must match the installation guide.
 func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
-	s := newSite(t, "edge1")
-	s.vars["edge_dnf_repositories"] = s.dir
-	write(t, filepath.Join(s.dir, "repository.yml"), strings.Replace(onlyConfigure, "configure", "openresty-repository", 1))
+	node := newControlNode(t, "edge1")
+	node.vars["edge_dnf_repositories"] = node.dir
+	writeFile(t, filepath.Join(node.dir, "repository.yml"), strings.Replace(configurePlaybook, "configure", "openresty-repository", 1))
 	// runWithFakeDNF runs the role with a shell script in place of dnf, and returns the repository file that the role wrote.
-	repositoryAfter := func(dnfScript string) string {
-		product.Must(t, os.WriteFile(filepath.Join(s.dir, "bin", "dnf"), []byte("#!/bin/sh\n"+dnfScript+"\n"), 0o755))
-		s.succeeds(s.play("repository.yml"))
-		text, _ := os.ReadFile(filepath.Join(s.dir, "headgate-openresty.repo")) // a missing file yields ""
+	runWithFakeDNF := func(dnfScript string) string {
+		product.Must(t, os.WriteFile(filepath.Join(node.dir, "bin", "dnf"), []byte("#!/bin/sh\n"+dnfScript+"\n"), 0o755))
+		node.requireSuccess(node.runPlaybook("repository.yml"))
+		text, _ := os.ReadFile(filepath.Join(node.dir, "headgate-openresty.repo")) // a missing file yields ""
 		return strings.ReplaceAll(string(text), " = ", "=")
 	}
-	if got := repositoryAfter("echo openresty.x86_64"); got != "" {
+	if got := runWithFakeDNF("echo openresty.x86_64"); got != "" {
 		t.Errorf("a host that can install OpenResty got the repository:\n%s", got)
 	}
-	got := repositoryAfter("echo 'Error: No matching Packages to list' >&2; exit 1")
+	got := runWithFakeDNF("echo 'Error: No matching Packages to list' >&2; exit 1")
 	manual, err := os.ReadFile("../../../docs/start/install.md")
 	product.Must(t, err)
 	if !strings.Contains(got, "gpgcheck=1") || !strings.Contains(got, "baseurl=https://") {
@@ -70,8 +70,8 @@ func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
 			t.Errorf("install.md lacks the role's line %q", line)
 		}
 	}
-	s.vars["ansible_facts"] = map[string]any{"distribution_major_version": "10"}
-	if got := repositoryAfter("exit 1"); !strings.Contains(got, "/rhel/10/") {
+	node.vars["ansible_facts"] = map[string]any{"distribution_major_version": "10"}
+	if got := runWithFakeDNF("exit 1"); !strings.Contains(got, "/rhel/10/") {
 		t.Errorf("a host with EL 10 got the repository:\n%s", got)
 	}
 }

@@ -12,26 +12,26 @@ import (
 // The Ansible role applies the Kubernetes manifests in edge_manifests to a running gateway. The first run reports one change.
 // The second run reports none, and fails on an added manifest with invalid YAML. Neither run may print the content of the Secret.
 func TestTheRoleAppliesManifests(t *testing.T) {
-	g := product.NewGateway(t, "")
-	g.Start()
-	s := newSite(t, "edge1")
-	s.vars["edge_config_file"] = g.Config
-	write(t, filepath.Join(s.dir, "ready.yml"), strings.Replace(onlyConfigure, "configure", "ready", 1))
-	s.succeeds(s.play("ready.yml"))
-	write(t, filepath.Join(s.dir, "apply.yml"), strings.Replace(onlyConfigure, "configure", "manifests", 1))
+	gateway := product.NewGateway(t, "")
+	gateway.Start()
+	node := newControlNode(t, "edge1")
+	node.vars["edge_config_file"] = gateway.Config
+	writeFile(t, filepath.Join(node.dir, "ready.yml"), strings.Replace(configurePlaybook, "configure", "ready", 1))
+	node.requireSuccess(node.runPlaybook("ready.yml"))
+	writeFile(t, filepath.Join(node.dir, "apply.yml"), strings.Replace(configurePlaybook, "configure", "manifests", 1))
 	manifests := []map[string]string{
 		{"name": "users", "content": "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: sesame}"},
 		{"name": "gone", "state": "absent"},
 	}
-	s.vars["edge_manifests"] = manifests
-	first := s.play("apply.yml", "-vv")
-	s.succeeds(first)
-	s.vars["edge_manifests"] = append(manifests, map[string]string{"name": "broken", "content": "a: ["})
-	second := s.play("apply.yml", "-vv")
-	s.saysWhy(second, "this is not YAML")
-	for want, r := range map[string]run{"1": first, "0": second} {
-		if changed, _ := s.count(r, "edge1"); changed != want || strings.Contains(r.text, "sesame") {
-			t.Errorf("want %s changes and no secret:\n%s", want, r.text)
+	node.vars["edge_manifests"] = manifests
+	first := node.runPlaybook("apply.yml", "-vv")
+	node.requireSuccess(first)
+	node.vars["edge_manifests"] = append(manifests, map[string]string{"name": "broken", "content": "a: ["})
+	second := node.runPlaybook("apply.yml", "-vv")
+	node.assertFailsWith(second, "this is not YAML")
+	for wantChanged, result := range map[string]playbookResult{"1": first, "0": second} {
+		if changed, _ := node.taskCounts(result, "edge1"); changed != wantChanged || strings.Contains(result.output, "sesame") {
+			t.Errorf("want %s changes and no secret:\n%s", wantChanged, result.output)
 		}
 	}
 }
@@ -39,13 +39,13 @@ func TestTheRoleAppliesManifests(t *testing.T) {
 // The host has a virtual IP address (VIP) configured, but the process that manages VIPs is not started. The role's readiness check
 // must fail.
 func TestTheRoleFailsOnAHostThatDoesNotServe(t *testing.T) {
-	g := product.NewGateway(t, "vip: {interface: lo, addresses: [192.0.2.10]}")
-	g.Start()
-	awaitReady(t, g.RuntimeDir)
-	s := newSite(t, "edge1")
-	s.vars["edge_config_file"], s.vars["edge_wait_seconds"] = g.Config, 1
-	write(t, filepath.Join(s.dir, "ready.yml"), strings.Replace(onlyConfigure, "configure", "ready", 1))
-	s.saysWhy(s.play("ready.yml"), "the VIP process does not answer")
+	gateway := product.NewGateway(t, "vip: {interface: lo, addresses: [192.0.2.10]}")
+	gateway.Start()
+	awaitReady(t, gateway.RuntimeDir)
+	node := newControlNode(t, "edge1")
+	node.vars["edge_config_file"], node.vars["edge_wait_seconds"] = gateway.Config, 1
+	writeFile(t, filepath.Join(node.dir, "ready.yml"), strings.Replace(configurePlaybook, "configure", "ready", 1))
+	node.assertFailsWith(node.runPlaybook("ready.yml"), "the VIP process does not answer")
 }
 
 // awaitReady waits until the daemon reports that the proxy serves traffic. It does not wait for a healthy status, because a host with
@@ -53,7 +53,7 @@ func TestTheRoleFailsOnAHostThatDoesNotServe(t *testing.T) {
 func awaitReady(t *testing.T, runtimeDir string) {
 	t.Helper()
 	product.Until(t, "the daemon is ready", func() bool {
-		s, err := admin.Ask(t.Context(), runtimeDir)
-		return err == nil && s.Ready
+		status, err := admin.FetchStatus(t.Context(), runtimeDir)
+		return err == nil && status.Ready
 	})
 }

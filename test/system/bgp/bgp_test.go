@@ -14,25 +14,25 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-var headgate string
+var headgateBinary string
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Programs("/usr/sbin/bird", "/usr/lib/frr/bgpd", "/usr/sbin/bgpd"))
-	product.Main(m, &headgate)
+	product.Main(m, &headgateBinary)
 }
 
 // TestBGP generates the proxy's configuration once, and runs all scenarios with it in parallel.
 func TestBGP(t *testing.T) {
 	netns.Require(t)
-	proxy := viplab.Assemble(t, headgate)
+	proxy := viplab.GenerateProxy(t, headgateBinary)
 	for name, test := range map[string]func(*testing.T, *viplab.Proxy){
-		"planned changes in three subnets": plannedChanges,
-		"failures":                         failures,
-		"services survive":                 servicesSurvive,
-		"ARP and pools":                    arpAndPools,
-		"a pool of both ARP and BGP":       poolOfBoth,
-		"a lone host restarts behind BIRD": func(t *testing.T, p *viplab.Proxy) { loneRestart(t, p, viplab.BIRD) },
-		"a lone host restarts behind FRR":  func(t *testing.T, p *viplab.Proxy) { loneRestart(t, p, viplab.FRR) },
+		"planned changes in three subnets": testPlannedChanges,
+		"failures":                         testHostFailures,
+		"services survive":                 testServiceFlowsSurviveRehash,
+		"ARP and pools":                    testARPAndBGPSideBySide,
+		"a pool of both ARP and BGP":       testPoolWithARPAndBGP,
+		"a lone host restarts behind BIRD": func(t *testing.T, p *viplab.Proxy) { testSingleHostRestart(t, p, viplab.BIRD) },
+		"a lone host restarts behind FRR":  func(t *testing.T, p *viplab.Proxy) { testSingleHostRestart(t, p, viplab.FRR) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -42,16 +42,16 @@ func TestBGP(t *testing.T) {
 }
 
 // All hosts announce sharedVIP together (active-active). ownedVIP is announced only by the one host that currently owns it.
-var shared, owned = viplab.Routed("shared", 1, ""), viplab.Routed("owned", 2, "preemptDelay: 1ms")
+var sharedVIP, ownedVIP = viplab.Routed("shared", 1, ""), viplab.Routed("owned", 2, "preemptDelay: 1ms")
 
 const advertisements = "{vips: [shared]}, {vips: [owned], from: owner}"
 
 // newLabWithLongTimeouts creates a test network in which failure detection takes at least 8 s, so that a busy machine does not make a
 // host, proxy or router look dead. The first host has the highest priority, and is therefore the preferred owner of the VIPs.
-func patientLab(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *viplab.Lab {
+func newLabWithLongTimeouts(t *testing.T, proxy *viplab.Proxy, labConfig viplab.Config) *viplab.Lab {
 	t.Helper()
-	c.Binary, c.Proxy, c.PeerSettings = headgate, proxy, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
-	l := viplab.New(t, c)
+	labConfig.Binary, labConfig.Proxy, labConfig.PeerSettings = headgateBinary, proxy, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
+	l := viplab.New(t, labConfig)
 	for _, h := range l.Hosts {
 		h.Settings = []string{"heartbeat: 200ms", "misses: 40", "proxyTimeout: 10s"}
 	}
@@ -63,62 +63,62 @@ func patientLab(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *viplab.Lab 
 }
 
 // backgroundLoad is client traffic that runs during a scenario. Both slices have one element per address.
-type load struct {
+type backgroundLoad struct {
 	clients []*viplab.Client // keep opening new connections
 	flows   []*viplab.Flows  // long-lived connections
 }
 
-const openFlows = 10
+const flowsPerAddress = 10
 
-func startLoad(t *testing.T, l *viplab.Lab, addresses []netip.Addr) *load {
+func startLoad(t *testing.T, l *viplab.Lab, addresses []netip.Addr) *backgroundLoad {
 	t.Helper()
-	d := &load{}
-	for _, a := range addresses {
-		d.clients = append(d.clients, viplab.NewPatientClient(t, l.Client, a, 20*time.Millisecond, viplab.WaitTimeout))
-		d.flows = append(d.flows, viplab.OpenPatientFlows(t, l.Client, a, openFlows, viplab.WaitTimeout))
+	traffic := &backgroundLoad{}
+	for _, address := range addresses {
+		traffic.clients = append(traffic.clients, viplab.NewClientWithTimeout(t, l.Client, address, 20*time.Millisecond, viplab.WaitTimeout))
+		traffic.flows = append(traffic.flows, viplab.OpenFlowsWithTimeout(t, l.Client, address, flowsPerAddress, viplab.WaitTimeout))
 	}
-	return d
+	return traffic
 }
 
 // requireNoLoss fails the test if a request has failed or a connection has broken. event names the preceding step in the failure message.
-func (d *load) unharmed(t *testing.T, after string) {
+func (d *backgroundLoad) requireNoLoss(t *testing.T, event string) {
 	t.Helper()
 	for i, f := range d.flows {
-		if alive, why := f.Survivors(t, time.Now()); alive != openFlows {
-			t.Fatalf("after %s, %d of %d connections to address %d are still open: %s", after, alive, openFlows, i, why)
+		if alive, firstError := f.Survivors(t, time.Now()); alive != flowsPerAddress {
+			t.Fatalf("after %s, %d of %d connections to address %d are still open: %s", event, alive, flowsPerAddress, i, firstError)
 		}
 	}
 	for i, c := range d.clients {
-		c.Land(t)
+		c.AwaitInFlight(t)
 		if damage := viplab.Assess(c.Cut(t)); damage.Failed > 0 {
-			t.Fatalf("after %s, at address %d: %+v", after, i, damage)
+			t.Fatalf("after %s, at address %d: %+v", event, i, damage)
 		}
 	}
 }
 
 // assertServedBy checks that new connections to the addresses get responses, and that each of the hosts accepts some of them.
-func serves(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts ...*viplab.Host) {
+func assertServedBy(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts ...*viplab.Host) {
 	t.Helper()
 	const connections = 60 // with three hosts, the chance that a host gets no connection is about 1 in 10^10
-	for _, a := range addresses {
-		before := map[*viplab.Host]int{}
+	for _, address := range addresses {
+		acceptedBefore := map[*viplab.Host]int{}
 		for _, h := range hosts {
-			before[h] = h.Accepted(t)
+			acceptedBefore[h] = h.Accepted(t)
 		}
-		flows := viplab.OpenPatientFlows(t, l.Client, a, connections, viplab.WaitTimeout)
-		if n, why := flows.Survivors(t, time.Time{}); n != connections {
-			t.Fatalf("%s answers on %d of %d connections: %s", a, n, connections, why)
+		flows := viplab.OpenFlowsWithTimeout(t, l.Client, address, connections, viplab.WaitTimeout)
+		if n, firstError := flows.Survivors(t, time.Time{}); n != connections {
+			t.Fatalf("%s answers on %d of %d connections: %s", address, n, connections, firstError)
 		}
 		flows.Close()
 		for _, h := range hosts {
-			if h.Accepted(t) == before[h] {
-				t.Errorf("%s got no connection to %s", h.Name, a)
+			if h.Accepted(t) == acceptedBefore[h] {
+				t.Errorf("%s got no connection to %s", h.Name, address)
 			}
 		}
 	}
 }
 
-func (d *load) stop(t *testing.T) {
+func (d *backgroundLoad) stop(t *testing.T) {
 	for i, c := range d.clients {
 		c.Finish(t)
 		d.flows[i].Close()

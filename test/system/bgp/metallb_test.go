@@ -17,49 +17,49 @@ import (
 
 // metalLBSite is one edge host, a client and a pod, each on its own link to a router.
 type metalLBSite struct {
-	router *viplab.Router
-	host   *netns.Namespace
-	link   viplab.Subnet // the subnet between the host and the router
+	router     *viplab.Router
+	host       *netns.Namespace
+	hostSubnet viplab.Subnet // the subnet between the host and the router
 }
 
 // TestMetalLBObjectsConfigureBGP configures headgate with MetalLB's custom resources, for several kinds of router. In each case, the
 // router must learn a route to a LoadBalancer Service, a client must reach the pod through it, and deleting the Service must withdraw
 // the route.
-func TestObjectsOfMetalLB(t *testing.T) {
+func TestMetalLBObjectsConfigureBGP(t *testing.T) {
 	netns.Require(t)
 	t.Parallel()
-	const layer2 = "{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {namespace: metallb, name: all}}"
-	for _, c := range []struct {
-		name   string
-		router viplab.Software
-		more   string // a manifest to apply in addition to metalLBObjects
+	const l2Advertisement = "{apiVersion: metallb.io/v1beta1, kind: L2Advertisement, metadata: {namespace: metallb, name: all}}"
+	for _, tc := range []struct {
+		name        string
+		router      viplab.Software
+		extraObject string // a manifest to apply in addition to metalLBObjects
 		// prepare returns both sides of the BGP session: YAML fields for the BGPPeer's spec, and the router's neighbor entry.
 		prepare func(*testing.T, metalLBSite) (string, viplab.Neighbor)
 		// settings are further keys of headgate.yaml.
 		settings string
 		// wantNextHop is a prefix that must contain the next hop of the router's route to the Service.
-		nextHop string
+		wantNextHop string
 	}{{
-		name: "both advertisements, a link-local router, and a minimum hold time", router: viplab.OpenBGPD, more: layer2,
+		name: "both advertisements, a link-local router, and a minimum hold time", router: viplab.OpenBGPD, extraObject: l2Advertisement,
 		prepare: func(t *testing.T, s metalLBSite) (string, viplab.Neighbor) {
 			s.router.Namespace.AddAddress(t, "port1", netip.MustParsePrefix("169.254.77.1/24"))
 			return "peerASN: 64500, peerAddress: 169.254.77.1, ebgpMultiHop: true",
-				viplab.Neighbor{Address: s.link.Host4, Settings: []string{"holdtime min 20"}}
+				viplab.Neighbor{Address: s.hostSubnet.Host4, Settings: []string{"holdtime min 20"}}
 		},
-		nextHop: "10.0.1.2/32",
+		wantNextHop: "10.0.1.2/32",
 	}, {
 		name: "a distant router without ebgpMultiHop", router: viplab.BIRD,
 		prepare: func(_ *testing.T, s metalLBSite) (string, viplab.Neighbor) {
 			distant := viplab.SubnetOf(2).Router4
-			return "peerASN: 64500, holdTime: 90s, peerAddress: " + distant.String(), viplab.Neighbor{Address: s.link.Host4, Multihop: distant}
+			return "peerASN: 64500, holdTime: 90s, peerAddress: " + distant.String(), viplab.Neighbor{Address: s.hostSubnet.Host4, Multihop: distant}
 		},
-		nextHop: "10.0.1.2/32",
+		wantNextHop: "10.0.1.2/32",
 	}, {
 		name: "an unnumbered router", router: viplab.FRR,
 		prepare: func(*testing.T, metalLBSite) (string, viplab.Neighbor) {
 			return "dynamicASN: external, interface: eth0, holdTime: 90s", viplab.Neighbor{Port: "port1"}
 		},
-		nextHop: "fe80::/64",
+		wantNextHop: "fe80::/64",
 	}, {
 		name: "an unnumbered router whose address is in the configuration", router: viplab.FRR,
 		settings: `bgp: {asn: 64512, peers: [{name: tor, address: "fe80::1%eth0", asn: 64500, holdTime: 90s}]}`,
@@ -67,39 +67,39 @@ func TestObjectsOfMetalLB(t *testing.T) {
 			s.router.Namespace.AddAddress(t, "port1", netip.MustParsePrefix("fe80::1/64"))
 			return "peerASN: 64500, interface: ens5", viplab.Neighbor{Port: "port1"}
 		},
-		nextHop: "10.0.1.2/32",
+		wantNextHop: "10.0.1.2/32",
 	}} {
-		t.Run(c.name, func(t *testing.T) {
+		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			s := metalLBSite{router: viplab.NewRouter(t, c.router), host: labhost.NewEdge(t, "edge").Namespace}
+			site := metalLBSite{router: viplab.NewRouter(t, tc.router), host: labhost.NewEdge(t, "edge").Namespace}
 			client, pod := netns.New(t), netns.New(t)
-			for i, machine := range []*netns.Namespace{s.host, client, pod} {
-				s.router.Connect(t, machine, i+1).RouteThrough(t, machine)
+			for i, machine := range []*netns.Namespace{site.host, client, pod} {
+				site.router.Connect(t, machine, i+1).RouteThrough(t, machine)
 			}
-			s.link = viplab.SubnetOf(1)
-			peerFields, neighbor := c.prepare(t, s)
+			site.hostSubnet = viplab.SubnetOf(1)
+			peerFields, neighbor := tc.prepare(t, site)
 			neighbor.ASN = viplab.HostASN
-			s.router.Neighbors = []viplab.Neighbor{neighbor}
-			s.router.Start(t)
+			site.router.Neighbors = []viplab.Neighbor{neighbor}
+			site.router.Start(t)
 
 			endpoint := netip.AddrPortFrom(viplab.SubnetOf(3).Host4, viplab.PodPort)
-			greetAt(t, pod, endpoint)
+			serveGreeting(t, pod, endpoint)
 			service := product.Service{Name: "web", Spec: "type: LoadBalancer"}.At(endpoint.String())
-			g := s.startHost(t, fmt.Sprintf(metalLBObjects, peerFields, c.more), service, c.settings)
+			gateway := site.startHost(t, fmt.Sprintf(metalLBObjects, peerFields, tc.extraObject), service, tc.settings)
 
 			address := netip.MustParseAddr("198.51.100.32")
-			if c.router == viplab.OpenBGPD { // OpenBGPD does not install its routes in the kernel
-				s.router.Namespace.AddRoute(t, "port1", netip.PrefixFrom(address, 32), s.link.Host4)
+			if tc.router == viplab.OpenBGPD { // OpenBGPD does not install its routes in the kernel
+				site.router.Namespace.AddRoute(t, "port1", netip.PrefixFrom(address, 32), site.hostSubnet.Host4)
 			}
 			product.Eventually(t, func() error {
-				if hops := s.router.NextHops(t, address); len(hops) != 1 || !netip.MustParsePrefix(c.nextHop).Contains(hops[0]) {
-					status, _ := g.Command("bgp", "status").CombinedOutput()
-					return fmt.Errorf("the next hops are %v\n%s\n%s", hops, status, s.router.Tail())
+				if hops := site.router.NextHops(t, address); len(hops) != 1 || !netip.MustParsePrefix(tc.wantNextHop).Contains(hops[0]) {
+					status, _ := gateway.Command("bgp", "status").CombinedOutput()
+					return fmt.Errorf("the next hops are %v\n%s\n%s", hops, status, site.router.Tail())
 				}
 				return client.Do(func() error { return readGreeting(netip.AddrPortFrom(address, 80)) })
 			})
-			g.Remove("service.yaml")
-			product.Until(t, "the route is withdrawn", func() bool { return len(s.router.NextHops(t, address)) == 0 })
+			gateway.Remove("service.yaml")
+			product.Until(t, "the route is withdrawn", func() bool { return len(site.router.NextHops(t, address)) == 0 })
 		})
 	}
 }
@@ -117,30 +117,30 @@ const metalLBObjects = `---
 
 // startHost runs two processes until the test ends: the daemon, which reads the manifests, and the VIP process, which speaks BGP.
 func (s metalLBSite) startHost(t *testing.T, objects, service, settings string) *product.Gateway {
-	g := product.NewGateway(t, `loadBalancer: {metallbNamespace: metallb, withoutClass: true}
+	gateway := product.NewGateway(t, `loadBalancer: {metallbNamespace: metallb, withoutClass: true}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}
 vip: {proxyTimeout: 10s, metricsListen: ""}
 gossip: {host: edge}
 `+settings)
-	g.Write("metallb.yaml", objects)
-	g.Write("service.yaml", service)
-	product.RunWith(t, s.host.Start, g.Command("vip", "run"), t.TempDir())
-	daemon := g.Command("run")
-	daemon.Stdout = g.Log
-	daemon.Stderr = g.Log
+	gateway.Write("metallb.yaml", objects)
+	gateway.Write("service.yaml", service)
+	product.RunWith(t, s.host.Start, gateway.Command("vip", "run"), t.TempDir())
+	daemon := gateway.Command("run")
+	daemon.Stdout = gateway.Log
+	daemon.Stderr = gateway.Log
 	product.Must(t, s.host.Start(daemon))
-	g.Cmd = daemon
-	g.Await(t, "the daemon is ready", func(status admin.Status) bool { return status.Ready })
-	return g
+	gateway.Cmd = daemon
+	gateway.Await(t, "the daemon is ready", func(status admin.Status) bool { return status.Ready })
+	return gateway
 }
 
 const greeting = "hello from the pod"
 
 // serveGreeting sends the greeting on each connection to address, until the test ends.
-func greetAt(t *testing.T, n *netns.Namespace, at netip.AddrPort) {
+func serveGreeting(t *testing.T, namespace *netns.Namespace, address netip.AddrPort) {
 	var listener net.Listener
-	product.Must(t, n.Do(func() (err error) {
-		listener, err = net.Listen("tcp", at.String())
+	product.Must(t, namespace.Do(func() (err error) {
+		listener, err = net.Listen("tcp", address.String())
 		return err
 	}))
 	t.Cleanup(func() { listener.Close() })

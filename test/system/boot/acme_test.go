@@ -15,37 +15,37 @@ import (
 // Two hosts start on an earlier release, without ACME, and are upgraded one after the other. The first host orders the certificate
 // from Pebble, a test CA, and the second host must get a copy. Finally, they renew it with a TLS-ALPN-01 challenge.
 func TestCertificatesDuringAnUpgrade(t *testing.T) {
-	variantOf(t, "the tests of test/system/acme")
-	if runApart(t) {
+	skipUnlessVariants(t, "the tests of test/system/acme")
+	if runInOwnProcess(t) {
 		return
 	}
-	l := theLab()
-	l.index(t)
-	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge15", 35), newHost(t, l, "edge16", 36)}}
-	p.configure(t, oldVersion)
-	for _, h := range p.hosts {
-		h.must(t, "systemctl enable --now headgate headgate-vip")
+	l := currentLab()
+	l.indexRepository(t)
+	edges := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge15", 35), newHost(t, l, "edge16", 36)}}
+	edges.configure(t, oldVersion)
+	for _, h := range edges.hosts {
+		h.mustRun(t, "systemctl enable --now headgate headgate-vip")
 	}
-	p.settled(t, p.hosts[0])
+	edges.awaitOwner(t, edges.hosts[0])
 
-	pebble.Hurry()
+	pebble.DisableDelays()
 	nameServer := net.JoinHostPort(serverAddress, "53")
 	pebble.ServeNames(t, nameServer, sharedAddress)
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(serverAddress, "0"))
 	product.Must(t, err)
 	ca := pebble.New(nameServer, 0)
-	directory, root := ca.Serve(t, listener)
+	directoryURL, rootPEM := ca.Serve(t, listener)
 
-	upgrade := func(h *host) {
+	upgradeAndEnableACME := func(h *host) {
 		h.apt(t, "install headgate="+newVersion)
-		h.write(t, "/etc/headgate/ca.pem", string(root))
+		h.write(t, "/etc/headgate/ca.pem", string(rootPEM))
 		h.write(t, configFile, h.read(t, configFile)+fmt.Sprintf(
-			"acme: {email: ops@example.com, ca: %q, caFile: /etc/headgate/ca.pem, namespaces: [default], challenge: http-01}\n", directory))
-		h.must(t, "systemctl restart headgate")
+			"acme: {email: ops@example.com, ca: %q, caFile: /etc/headgate/ca.pem, namespaces: [default], challenge: http-01}\n", directoryURL))
+		h.mustRun(t, "systemctl restart headgate")
 	}
 	// awaitNewCertificate waits until the host serves a valid certificate whose serial number differs from oldSerial.
-	served := func(h *host, old string) (serial string) {
-		eventually(t, 2*bootLimit, "a new certificate on "+h.name, func() bool {
+	awaitNewCertificate := func(h *host, oldSerial string) (serial string) {
+		eventually(t, 2*bootTimeout, "a new certificate on "+h.name, func() bool {
 			dialer := tls.Dialer{Config: &tls.Config{ServerName: hostName, RootCAs: ca.Roots}}
 			conn, err := dialer.DialContext(t.Context(), "tcp", net.JoinHostPort(h.address, "443"))
 			if err != nil {
@@ -53,24 +53,24 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 			}
 			defer conn.Close()
 			serial = conn.(*tls.Conn).ConnectionState().PeerCertificates[0].SerialNumber.String()
-			return serial != old
+			return serial != oldSerial
 		})
 		return serial
 	}
-	upgrade(p.hosts[0])
-	first := served(p.hosts[0], "")
-	p.hosts[1].must(t, "headgate status && headgate vip status")
-	upgrade(p.hosts[1])
-	if copied := served(p.hosts[1], ""); copied != first {
-		t.Errorf("the second host serves %s, and the first %s", copied, first)
+	upgradeAndEnableACME(edges.hosts[0])
+	firstSerial := awaitNewCertificate(edges.hosts[0], "")
+	edges.hosts[1].mustRun(t, "headgate status && headgate vip status")
+	upgradeAndEnableACME(edges.hosts[1])
+	if copied := awaitNewCertificate(edges.hosts[1], ""); copied != firstSerial {
+		t.Errorf("the second host serves %s, and the first %s", copied, firstSerial)
 	}
 
-	for _, h := range p.hosts {
+	for _, h := range edges.hosts {
 		h.write(t, configFile, strings.Replace(h.read(t, configFile), "http-01", "tls-alpn-01", 1))
-		h.must(t, "systemctl restart headgate && headgate status --wait")
+		h.mustRun(t, "systemctl restart headgate && headgate status --wait")
 	}
-	p.hosts[1].must(t, "headgate certificates renew "+hostName)
-	if one, other := served(p.hosts[0], first), served(p.hosts[1], first); one != other {
+	edges.hosts[1].mustRun(t, "headgate certificates renew "+hostName)
+	if one, other := awaitNewCertificate(edges.hosts[0], firstSerial), awaitNewCertificate(edges.hosts[1], firstSerial); one != other {
 		t.Errorf("after the renewal, the hosts serve %s and %s", one, other)
 	}
 }

@@ -44,14 +44,14 @@ const (
 )
 
 const (
-	kubeconfigFile = "/etc/headgate/kubeconfig"
-	stateFolder    = "/var/lib/headgate"
-	ownLog         = "/var/log/headgate/own.log"
+	kubeconfigFile  = "/etc/headgate/kubeconfig"
+	stateFolder     = "/var/lib/headgate"
+	customAccessLog = "/var/log/headgate/own.log"
 )
 
 // allFeaturesConfig is the format string for headgate.yaml. Its arguments are the host's address, the CA's URL and the host's priority.
 // The failure detection timeouts are long, so that a busy machine does not cause a failover.
-const allSettings = `kubeconfig: ` + kubeconfigFile + `
+const allFeaturesConfig = `kubeconfig: ` + kubeconfigFile + `
 publish: {addresses: [` + sharedAddress + `]}
 gossip: {members: [10.77.0.41, 10.77.0.42]}
 vip:
@@ -81,12 +81,12 @@ limitScope: group
 `
 
 // customNginxConfig is a file of nginx directives such as an administrator might add.
-const siteDirectives = "access_log " + ownLog + ";\ndeny " + bannedAddress + ";\n"
+const customNginxConfig = "access_log " + customAccessLog + ";\ndeny " + bannedAddress + ";\n"
 
 // greeterPlugin responds by itself, so only a host that has the plugin can give this response.
 const (
-	pluginWord    = "hello from the plugin"
-	greeterPlugin = `return { access = function(r) r:respond(200, "` + pluginWord + `") end }` + "\n"
+	pluginResponse = "hello from the plugin"
+	greeterPlugin  = `return { access = function(r) r:respond(200, "` + pluginResponse + `") end }` + "\n"
 )
 
 // featurePolicies maps the name of an EdgePolicy to its spec. Each policy applies to the hostname NAME.example.com.
@@ -157,7 +157,7 @@ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: shop, port: 80}
 `
 
 // endpointSliceTemplate is a format string. Its arguments are the name of a Service and the pod's address.
-const podSlice = `
+const endpointSliceTemplate = `
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}}
@@ -176,7 +176,7 @@ type site struct {
 	router        *viplab.Router
 	cluster       *apiserver.Cluster
 	// apiServer is where the hosts reach the API server.
-	apiServer *cuttableListener
+	apiServer *trackingListener
 	caURL     string
 	caPEM     []byte
 	roots     *x509.CertPool // the roots of the certificates that the CA issues
@@ -187,8 +187,8 @@ type site struct {
 }
 
 func newSite(t *testing.T) *site {
-	s := &site{test: t, lab: theLab()}
-	s.lab.index(t)
+	s := &site{test: t, lab: currentLab()}
+	s.lab.indexRepository(t)
 	s.first = newHost(t, s.lab, "edge21", 41, mountStateDisk)
 	s.second = newHost(t, s.lab, "edge22", 42)
 	for _, address := range []string{providerAddress, bannedAddress} {
@@ -196,7 +196,7 @@ func newSite(t *testing.T) *site {
 	}
 	s.router = (&pair{hosts: s.hosts()}).startRouter(t, viplab.BIRD, routerAddress, routedAddress, routedBalancerAddress)
 
-	pebble.Hurry()
+	pebble.DisableDelays()
 	nameServer := net.JoinHostPort(serverAddress, "53")
 	pebble.ServeNames(t, nameServer, sharedAddress)
 	ca := pebble.New(nameServer, 0)
@@ -204,11 +204,11 @@ func newSite(t *testing.T) *site {
 	s.roots = ca.Roots
 
 	s.cluster = apiserver.Start(t)
-	s.apiServer = &cuttableListener{Listener: listen(t, serverAddress+":0")}
+	s.apiServer = &trackingListener{Listener: listen(t, serverAddress+":0")}
 	s.cluster.Relay(t, s.apiServer)
 	s.cluster.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
 	s.cluster.Apply(t, product.Read(t, "../../../packaging/crd.yaml"))
-	s.cluster.Apply(t, fmt.Sprintf(featureObjects, startProvider(t)))
+	s.cluster.Apply(t, fmt.Sprintf(featureObjects, startIdentityProvider(t)))
 	s.cluster.Apply(t, fmt.Sprintf(featureIngress, "shop", `headgate.io/acme: "true"`))
 	for name, spec := range featurePolicies {
 		s.cluster.Apply(t, fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: %s}", name, spec))
@@ -247,14 +247,14 @@ func (s *site) movePod(t *testing.T) {
 	old := s.pod
 	pod := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body) // an error only means that the client has left
-		_, _ = io.WriteString(w, backendWord)
+		_, _ = io.WriteString(w, backendBody)
 	})}
 	s.pod = pod
 	listener := listen(t, address+":8080")
 	go func() { _ = pod.Serve(listener) }() // returns when the pod is closed
 	s.test.Cleanup(func() { _ = pod.Close() })
 	for _, service := range []string{"shop", "near", "routed"} {
-		s.cluster.Apply(t, fmt.Sprintf(podSlice, service, address))
+		s.cluster.Apply(t, fmt.Sprintf(endpointSliceTemplate, service, address))
 	}
 	if old != nil {
 		product.Must(t, old.Close())
@@ -263,7 +263,7 @@ func (s *site) movePod(t *testing.T) {
 
 // startIdentityProvider serves an OpenID Connect discovery document and keys, and returns the server's CA certificate.
 // That is enough for redirects to the login page. The test never completes a login.
-func startProvider(t *testing.T) (certificatePEM []byte) {
+func startIdentityProvider(t *testing.T) (certificatePEM []byte) {
 	const issuer = "https://" + providerAddress
 	key, _, err := ed25519.GenerateKey(nil)
 	product.Must(t, err)
@@ -274,10 +274,10 @@ func startProvider(t *testing.T) (certificatePEM []byte) {
 		"/keys": {"keys": []map[string]string{{"kty": "OKP", "crv": "Ed25519", "kid": "one", "x": base64.RawURLEncoding.EncodeToString(key)}}},
 	}
 	root := product.Issue(t, nil, "root of the identity provider")
-	own := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(providerAddress)}})
+	serverCert := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(providerAddress)}})
 	server := &httptest.Server{
 		Listener: listen(t, providerAddress+":443"),
-		TLS:      &tls.Config{Certificates: []tls.Certificate{*own}},
+		TLS:      &tls.Config{Certificates: []tls.Certificate{*serverCert}},
 		Config: &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_ = json.NewEncoder(w).Encode(documents[r.URL.Path]) // after an error, the daemon fetches the document again
 		})},
@@ -288,12 +288,12 @@ func startProvider(t *testing.T) (certificatePEM []byte) {
 }
 
 // trackingListener remembers its connections, so that a test can close all connections from one host.
-type cuttableListener struct {
+type trackingListener struct {
 	net.Listener
 	accepted sync.Map // the keys are net.Conn
 }
 
-func (l *cuttableListener) Accept() (net.Conn, error) {
+func (l *trackingListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err == nil {
 		l.accepted.Store(conn, nil)
@@ -301,7 +301,7 @@ func (l *cuttableListener) Accept() (net.Conn, error) {
 	return conn, err
 }
 
-func (l *cuttableListener) cut(h *host) {
+func (l *trackingListener) closeConnectionsFrom(h *host) {
 	for key := range l.accepted.Range {
 		if conn := key.(net.Conn); strings.HasPrefix(conn.RemoteAddr().String(), h.address+":") {
 			_ = conn.Close() // it may have ended already
@@ -318,34 +318,34 @@ func (s *site) install(t *testing.T, h *host) {
 		priority = 150
 	}
 	if s.gossipKey == "" {
-		s.gossipKey = h.must(t, "headgate gossip genkey")
+		s.gossipKey = h.mustRun(t, "headgate gossip genkey")
 	}
-	h.write(t, configFile, fmt.Sprintf(allSettings, h.address, s.caURL, priority))
+	h.write(t, configFile, fmt.Sprintf(allFeaturesConfig, h.address, s.caURL, priority))
 	h.write(t, "/etc/headgate/gossip.key", s.gossipKey)
 	h.write(t, "/etc/headgate/bgp.password", "sesame\n")
 	h.write(t, "/etc/headgate/ca.pem", string(s.caPEM))
 	h.write(t, kubeconfigFile, "")
-	h.must(t, "cd /etc/headgate && chgrp headgate gossip.key bgp.password kubeconfig && chmod 0640 gossip.key bgp.password kubeconfig")
+	h.mustRun(t, "cd /etc/headgate && chgrp headgate gossip.key bgp.password kubeconfig && chmod 0640 gossip.key bgp.password kubeconfig")
 }
 
 // installLocalFiles adds the files that an administrator must put on each host, because headgate does not replicate them.
-func installFiles(t *testing.T, h *host) {
+func installLocalFiles(t *testing.T, h *host) {
 	t.Helper()
 	h.write(t, "/etc/headgate/plugins/greeter.lua", greeterPlugin)
-	h.write(t, "/etc/headgate/nginx/server/site.conf", siteDirectives)
+	h.write(t, "/etc/headgate/nginx/server/site.conf", customNginxConfig)
 	h.write(t, "/var/lib/GeoIP/country.mmdb", string(mmdb.Database(t, mmdb.Nested, map[string]string{"10.77.0.0/24": "DE"})))
-	h.must(t, "install -o headgate-proxy -g headgate-proxy -m 0660 /dev/null "+ownLog)
+	h.mustRun(t, "install -o headgate-proxy -g headgate-proxy -m 0660 /dev/null "+customAccessLog)
 }
 
 // tokenSecret returns the manifest of the Secret to which a host's token is bound. Deleting the Secret revokes the token.
-func tokenAnchor(h *host) string {
+func tokenSecret(h *host) string {
 	return "{apiVersion: v1, kind: Secret, metadata: {namespace: headgate-system, name: " + h.name + "}}"
 }
 
 // grantAccess writes a kubeconfig with a new token.
 func (s *site) grantAccess(t *testing.T, h *host) {
 	t.Helper()
-	s.cluster.Apply(t, tokenAnchor(h))
+	s.cluster.Apply(t, tokenSecret(h))
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Secret", Name: h.name},
 	}}

@@ -20,41 +20,41 @@ import (
 )
 
 // controlNode is the folder from which Ansible runs. As in production, Ansible reaches the booted hosts only over SSH, as root.
-type control struct {
-	lab      lab
-	hosts    []*host
-	dir      string
-	programs string            // the folder of ansible-playbook; if empty, PATH is searched
-	secrets  map[string]string // by description; no output or log may contain these values
-	said     strings.Builder   // the output of all runs
+type controlNode struct {
+	lab     lab
+	hosts   []*host
+	dir     string
+	binDir  string            // the folder of ansible-playbook; if empty, PATH is searched
+	secrets map[string]string // by description; no output or log may contain these values
+	output  strings.Builder   // the output of all runs
 }
 
 func TestAnsibleSetsUpAndUpgradesTwoHosts(t *testing.T) {
-	if runApart(t) {
+	if runInOwnProcess(t) {
 		return
 	}
-	l := theLab()
-	l.index(t)
+	l := currentLab()
+	l.indexRepository(t)
 	startBackend(t)
 	_, kubeconfig := startCluster(t)
-	c := newControl(t, l, newHost(t, l, "edge4", 24), newHost(t, l, "edge5", 25))
-	c.describePair(t, kubeconfig)
+	c := newControlNode(t, l, newHost(t, l, "edge4", 24), newHost(t, l, "edge5", 25))
+	c.writePairVariables(t, kubeconfig)
 	runStages(t, []stage{
-		{"dry run on fresh hosts", c.dryRun},
-		{"first run", c.firstRun},
-		{"second run", c.secondRun},
-		{"rolling upgrade", c.rollingUpgrade},
-		{"secrets", c.tellsNoSecret},
+		{"dry run on fresh hosts", c.testDryRun},
+		{"first run", c.testFirstRun},
+		{"second run", c.testSecondRunChangesNothing},
+		{"rolling upgrade", c.testRollingUpgrade},
+		{"secrets", c.testNoSecretLeaked},
 	})
 }
 
 // newControlNode writes an inventory and creates an SSH key. For Debian 12 hosts, it uses the oldest supported ansible-core.
 // For Debian 13 hosts, it uses the newest, because the oldest does not support their Python version.
-func newControl(t *testing.T, l lab, hosts ...*host) *control {
+func newControlNode(t *testing.T, l lab, hosts ...*host) *controlNode {
 	t.Helper()
-	c := &control{lab: l, hosts: hosts, dir: filepath.Join(l.dir, "control")}
+	c := &controlNode{lab: l, hosts: hosts, dir: filepath.Join(l.dir, "control")}
 	if *debian != "12" {
-		c.programs = newest.Folder(t)
+		c.binDir = newest.BinDir(t)
 	}
 	if err := os.CopyFS(filepath.Join(c.dir, "ansible_collections", "headgate", "edge"), os.DirFS(filepath.Join(l.source(), "ansible"))); err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func newControl(t *testing.T, l lab, hosts ...*host) *control {
 	for _, h := range hosts {
 		addresses[h.name] = map[string]any{"ansible_host": h.address}
 	}
-	c.write(t, "inventory.json", map[string]any{"edge": map[string]any{
+	c.writeJSON(t, "inventory.json", map[string]any{"edge": map[string]any{
 		"hosts": addresses, "vars": map[string]any{"ansible_user": "root", "ansible_python_interpreter": "/usr/bin/python3"},
 	}})
 	// ansible.cfg saves CPU time. By default, Ansible polls its workers every millisecond and compresses every module that it sends.
@@ -71,35 +71,35 @@ func newControl(t *testing.T, l lab, hosts ...*host) *control {
 		echo open-sesame > password && ssh-keygen -q -t ed25519 -N '' -f id`); err != nil {
 		t.Fatal(err)
 	}
-	c.trust(t)
+	c.exchangeSSHKeys(t)
 	return c
 }
 
 // writePairVariables writes the variables and the Ansible vault for two hosts that share a virtual IP address (VIP).
 // The first host gets the package of an earlier release, and the second host gets the package of the working tree.
-func (c *control) describePair(t *testing.T, kubeconfig string) {
+func (c *controlNode) writePairVariables(t *testing.T, kubeconfig string) {
 	t.Helper()
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // never fails
-	c.secrets = map[string]string{"gossip key": base64.StdEncoding.EncodeToString(key), "token": tokenOf(t, kubeconfig)}
-	c.write(t, "host_vars/"+c.hosts[0].name+".json", map[string]any{"edge_package": c.lab.deb(oldVersion), "edge_priority": 150})
-	c.write(t, "group_vars/edge/main.json", map[string]any{
+	c.secrets = map[string]string{"gossip key": base64.StdEncoding.EncodeToString(key), "token": kubeconfigToken(t, kubeconfig)}
+	c.writeJSON(t, "host_vars/"+c.hosts[0].name+".json", map[string]any{"edge_package": c.lab.deb(oldVersion), "edge_priority": 150})
+	c.writeJSON(t, "group_vars/edge/main.json", map[string]any{
 		"edge_package": c.lab.deb(newVersion), "edge_interface": "host0", "edge_vips": []string{sharedAddress},
 		"edge_config": map[string]any{"vip": map[string]any{"preemptDelay": "1s"}},
 	})
-	c.write(t, "group_vars/edge/vault.json", map[string]any{"edge_gossip_key": c.secrets["gossip key"], "edge_kubeconfig": kubeconfig})
+	c.writeJSON(t, "group_vars/edge/vault.json", map[string]any{"edge_gossip_key": c.secrets["gossip key"], "edge_kubeconfig": kubeconfig})
 	if err := shell(t.Context(), c.dir, `ANSIBLE_HOME=$PWD/home ansible-vault encrypt --vault-password-file password group_vars/edge/vault.json`); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // awaitVIPOnFirstHost waits until the host with the higher priority holds the VIP.
-func (c *control) settled(t *testing.T) {
+func (c *controlNode) awaitVIPOnFirstHost(t *testing.T) {
 	t.Helper()
-	(&pair{hosts: [2]*host(c.hosts)}).settled(t, c.hosts[0])
+	(&pair{hosts: [2]*host(c.hosts)}).awaitOwner(t, c.hosts[0])
 }
 
-func tokenOf(t *testing.T, kubeconfig string) string {
+func kubeconfigToken(t *testing.T, kubeconfig string) string {
 	t.Helper()
 	config, err := clientcmd.Load([]byte(kubeconfig))
 	if err != nil {
@@ -114,7 +114,7 @@ func tokenOf(t *testing.T, kubeconfig string) string {
 	return ""
 }
 
-func (c *control) write(t *testing.T, name string, content any) {
+func (c *controlNode) writeJSON(t *testing.T, name string, content any) {
 	t.Helper()
 	text, err := json.Marshal(content)
 	if err != nil {
@@ -130,7 +130,7 @@ func (c *control) write(t *testing.T, name string, content any) {
 }
 
 // exchangeSSHKeys authorizes the control node's key on each host, and writes the hosts' keys to a known-hosts file.
-func (c *control) trust(t *testing.T) {
+func (c *controlNode) exchangeSSHKeys(t *testing.T) {
 	t.Helper()
 	key, err := os.ReadFile(filepath.Join(c.dir, "id.pub"))
 	if err != nil {
@@ -147,9 +147,9 @@ func (c *control) trust(t *testing.T) {
 }
 
 // mustRunPlaybook runs a playbook that must succeed, and returns its output.
-func (c *control) play(t *testing.T, arguments ...string) string {
+func (c *controlNode) mustRunPlaybook(t *testing.T, arguments ...string) string {
 	t.Helper()
-	out, err := c.try(t, arguments...)
+	out, err := c.runPlaybook(t, arguments...)
 	if err != nil {
 		t.Fatalf("%v: %v\n%s", arguments, err, lastLines(out, 60))
 	}
@@ -157,11 +157,11 @@ func (c *control) play(t *testing.T, arguments ...string) string {
 }
 
 // runPlaybook runs a playbook with --diff and -vvv, so that a leaked secret would appear in the output.
-func (c *control) try(t *testing.T, arguments ...string) (string, error) {
+func (c *controlNode) runPlaybook(t *testing.T, arguments ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), filepath.Join(c.programs, "ansible-playbook"), append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...) //nolint:gosec // the test chooses the arguments
+	cmd := exec.CommandContext(t.Context(), filepath.Join(c.binDir, "ansible-playbook"), append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...) //nolint:gosec // the test chooses the arguments
 	cmd.Dir = c.dir
-	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+c.dir, "ANSIBLE_HOME="+filepath.Join(c.dir, "home"), "HOME="+c.dir, "ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "PATH="+c.programs+":"+os.Getenv("PATH"),
+	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+c.dir, "ANSIBLE_HOME="+filepath.Join(c.dir, "home"), "HOME="+c.dir, "ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "PATH="+c.binDir+":"+os.Getenv("PATH"),
 		"ANSIBLE_SSH_ARGS=-F none -i "+filepath.Join(c.dir, "id")+" -o UserKnownHostsFile="+filepath.Join(c.dir, "known")+" -o ControlMaster=auto -o ControlPersist=20s")
 	// Run Ansible in its own session. If the kernel shares the CPU by session (autogroup), all tests together would otherwise get only as
 	// much CPU time as a single service of a booted host.
@@ -169,7 +169,7 @@ func (c *control) try(t *testing.T, arguments ...string) (string, error) {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()
-	c.said.WriteString(out.String())
+	c.output.WriteString(out.String())
 	return out.String(), err
 }
 
@@ -178,13 +178,13 @@ func lastLines(text string, n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
-var recap = regexp.MustCompile(`(?m)^(\S+)\s+: ok=\d+\s+changed=(\d+)\s+unreachable=0\s+failed=0\s`)
+var successfulRecapLine = regexp.MustCompile(`(?m)^(\S+)\s+: ok=\d+\s+changed=(\d+)\s+unreachable=0\s+failed=0\s`)
 
 // changedTaskCounts returns the number of changed tasks by host. The test fails unless the playbook succeeded on all hosts.
-func (c *control) changed(t *testing.T, output string) map[string]string {
+func (c *controlNode) changedTaskCounts(t *testing.T, output string) map[string]string {
 	t.Helper()
 	counts := map[string]string{}
-	for _, m := range recap.FindAllStringSubmatch(output, -1) {
+	for _, m := range successfulRecapLine.FindAllStringSubmatch(output, -1) {
 		counts[m[1]] = m[2]
 	}
 	if len(counts) != len(c.hosts) {
@@ -194,8 +194,8 @@ func (c *control) changed(t *testing.T, output string) map[string]string {
 }
 
 // testDryRun checks that --check succeeds on hosts without headgate, and installs nothing.
-func (c *control) dryRun(t *testing.T) {
-	c.changed(t, c.play(t, "headgate.edge.site", "--check"))
+func (c *controlNode) testDryRun(t *testing.T) {
+	c.changedTaskCounts(t, c.mustRunPlaybook(t, "headgate.edge.site", "--check"))
 	for _, h := range c.hosts {
 		for _, file := range []string{"/usr/bin/headgate", "/etc/headgate", "/var/cache/headgate-edge"} {
 			if _, err := os.Lstat(h.path(file)); err == nil {
@@ -205,28 +205,28 @@ func (c *control) dryRun(t *testing.T) {
 	}
 }
 
-func (c *control) firstRun(t *testing.T) {
-	for host, n := range c.changed(t, c.play(t, "headgate.edge.site")) {
+func (c *controlNode) testFirstRun(t *testing.T) {
+	for host, n := range c.changedTaskCounts(t, c.mustRunPlaybook(t, "headgate.edge.site")) {
 		if n == "0" {
 			t.Errorf("nothing changed on %s, which was fresh", host)
 		}
 	}
-	serves(t, sharedAddress, bootLimit)
-	c.settled(t)
+	awaitServing(t, sharedAddress, bootTimeout)
+	c.awaitVIPOnFirstHost(t)
 	for _, h := range c.hosts {
 		if got := strings.TrimSpace(h.read(t, "/etc/headgate/gossip.key")); got != c.secrets["gossip key"] {
 			t.Errorf("%s does not have the key of the vault", h.name)
 		}
 		for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
-			h.must(t, "systemctl is-enabled "+unit)
+			h.mustRun(t, "systemctl is-enabled "+unit)
 		}
 	}
 }
 
-func (c *control) secondRun(t *testing.T) {
-	during(t, sharedAddress, "the second run of site", func() {
-		output := c.play(t, "headgate.edge.site")
-		for host, n := range c.changed(t, output) {
+func (c *controlNode) testSecondRunChangesNothing(t *testing.T) {
+	assertNoLossDuring(t, sharedAddress, "the second run of site", func() {
+		output := c.mustRunPlaybook(t, "headgate.edge.site")
+		for host, n := range c.changedTaskCounts(t, output) {
 			if n != "0" {
 				t.Errorf("the second run changed %s tasks on %s:\n%s", n, host, output)
 			}
@@ -235,45 +235,45 @@ func (c *control) secondRun(t *testing.T) {
 }
 
 // testRollingUpgrade runs the playbook that drains, upgrades and undrains one host at a time. No request may fail while the VIP moves.
-func (c *control) rollingUpgrade(t *testing.T) {
-	during(t, sharedAddress, "rolling upgrade by Ansible", func() {
-		c.changed(t, c.play(t, "headgate.edge.upgrade", "-e", "edge_package="+c.lab.deb(newVersion)))
-		c.settled(t)
+func (c *controlNode) testRollingUpgrade(t *testing.T) {
+	assertNoLossDuring(t, sharedAddress, "rolling upgrade by Ansible", func() {
+		c.changedTaskCounts(t, c.mustRunPlaybook(t, "headgate.edge.upgrade", "-e", "edge_package="+c.lab.deb(newVersion)))
+		c.awaitVIPOnFirstHost(t)
 	})
 	for _, h := range c.hosts {
-		h.runsOnly(t, newVersion)
+		h.assertRunsVersion(t, newVersion)
 		var status struct{ Draining, Ready bool }
-		if err := json.Unmarshal([]byte(h.must(t, "headgate vip status -o json")), &status); err != nil || status.Draining || !status.Ready {
+		if err := json.Unmarshal([]byte(h.mustRun(t, "headgate vip status -o json")), &status); err != nil || status.Draining || !status.Ready {
 			t.Errorf("%s after the upgrade: %+v, %v", h.name, status, err)
 		}
 	}
 }
 
 // testNoSecretLeaked searches Ansible's output and the hosts' logs for the secrets.
-func (c *control) tellsNoSecret(t *testing.T) {
-	for what, secret := range c.secrets {
-		if strings.Contains(c.said.String(), secret) {
-			t.Errorf("the output of Ansible shows the %s", what)
+func (c *controlNode) testNoSecretLeaked(t *testing.T) {
+	for description, secret := range c.secrets {
+		if strings.Contains(c.output.String(), secret) {
+			t.Errorf("the output of Ansible shows the %s", description)
 		}
 		for _, h := range c.hosts {
-			if journal := h.must(t, "journalctl --no-pager -o export"); strings.Contains(journal, secret) {
-				t.Errorf("the journal of %s shows the %s", h.name, what)
+			if journal := h.mustRun(t, "journalctl --no-pager -o export"); strings.Contains(journal, secret) {
+				t.Errorf("the journal of %s shows the %s", h.name, description)
 			}
-			for _, file := range filesWith(t, h.path("/var/log"), secret) {
-				t.Errorf("%s on %s shows the %s", file, h.name, what)
+			for _, file := range filesContaining(t, h.path("/var/log"), secret) {
+				t.Errorf("%s on %s shows the %s", file, h.name, description)
 			}
 		}
 	}
 }
 
-func filesWith(t *testing.T, dir, word string) (found []string) {
+func filesContaining(t *testing.T, dir, text string) (found []string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
 		}
 		content, err := os.ReadFile(path) //nolint:gosec // a host's log
-		if bytes.Contains(content, []byte(word)) {
+		if bytes.Contains(content, []byte(text)) {
 			found = append(found, path)
 		}
 		return err

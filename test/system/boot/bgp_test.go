@@ -48,92 +48,92 @@ const bgpSettings = `bgp:
 // to the working tree, switches them to BGP, and then tests restarts, reloads and failures. Clients connect through a router
 // throughout.
 func TestBGP(t *testing.T) {
-	variantOf(t, "the tests of test/system/bgp")
-	if *release == "0.1" || *release == "0.2" && !kernelSince(t, 6, 5) {
+	skipUnlessVariants(t, "the tests of test/system/bgp")
+	if *release == "0.1" || *release == "0.2" && !kernelAtLeast(t, 6, 5) {
 		t.Skip("the test needs TCP Services: release 0.1 has none, and 0.2 has none on Linux before 6.5")
 	}
-	if runApart(t) {
+	if runInOwnProcess(t) {
 		return
 	}
-	l := theLab()
-	l.index(t)
+	l := currentLab()
+	l.indexRepository(t)
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge17", 37), newHost(t, l, "edge18", 38)}}
 	startUDPEcho(t)
 	router := p.startRouter(t, viplab.BIRD, routerAddress, sharedAddress, balancerAddress, gatewayAddress)
 	p.configure(t, oldVersion)
 	runStages(t, []stage{
-		{"the release serves", p.releaseServes},
-		{"beside a host of the release", func(t *testing.T) { p.besideTheRelease(t, router) }},
-		{"the second host", p.secondHost},
-		{"restarts", p.restartUnits},
+		{"the release serves", p.testOldReleaseServes},
+		{"beside a host of the release", func(t *testing.T) { p.testBGPOnOneHost(t, router) }},
+		{"the second host", p.testBGPOnSecondHost},
+		{"restarts", p.testUnitRestarts},
 		{"upgrades", func(t *testing.T) {
 			for _, h := range p.hosts {
-				p.upgrade(t, h, installNew()+" --reinstall && headgate status --wait")
+				p.upgradeUnderLoad(t, h, installNewVersionCommand()+" --reinstall && headgate status --wait")
 			}
 		}},
-		{"open connections are rehashed", p.rehash},
-		{"reload", p.reloadBGP},
-		{"kill -9 and reboot", p.killAndReboot},
-		{"the objects of MetalLB", p.metalLB},
-		{"removal", p.removed},
+		{"open connections are rehashed", p.testConnectionsSurviveRehash},
+		{"reload", p.testBGPReload},
+		{"kill -9 and reboot", p.testKillAndReboot},
+		{"the objects of MetalLB", p.testMetalLBObjects},
+		{"removal", p.testRemoval},
 	})
 }
 
 // startRouter starts a BGP router on the hosts' network, with both hosts as neighbors.
 // The test process sends its packets for routedAddresses through that router.
-func (p *pair) startRouter(t *testing.T, software viplab.Software, address string, behind ...string) *viplab.Router {
-	r, port := viplab.NewRouter(t, software), "to-"+string(software)
-	netns.Veth(t, netns.End{Namespace: r.Namespace, Interface: "eth0"}, netns.End{Namespace: r.Namespace, Interface: port})
-	here, err := os.Open("/proc/thread-self/ns/net") // not /proc/self: the main thread may be in another network namespace
+func (p *pair) startRouter(t *testing.T, software viplab.Software, address string, routedAddresses ...string) *viplab.Router {
+	router, port := viplab.NewRouter(t, software), "to-"+string(software)
+	netns.Veth(t, netns.End{Namespace: router.Namespace, Interface: "eth0"}, netns.End{Namespace: router.Namespace, Interface: port})
+	testNamespace, err := os.Open("/proc/thread-self/ns/net") // not /proc/self: the main thread may be in another network namespace
 	product.Must(t, err)
-	product.Must(t, errors.Join(r.Namespace.Netlink().LinkSetNsFd(r.Namespace.Link(t, port), int(here.Fd())), here.Close()))
-	r.Namespace.AddAddress(t, "eth0", netip.MustParsePrefix(address+"/24"))
+	product.Must(t, errors.Join(router.Namespace.Netlink().LinkSetNsFd(router.Namespace.Link(t, port), int(testNamespace.Fd())), testNamespace.Close()))
+	router.Namespace.AddAddress(t, "eth0", netip.MustParsePrefix(address+"/24"))
 	for _, iface := range []string{"all", "eth0"} {
-		r.Namespace.Sysctl(t, "net/ipv4/conf/"+iface+"/send_redirects", "0")
+		router.Namespace.Sysctl(t, "net/ipv4/conf/"+iface+"/send_redirects", "0")
 	}
 	product.Must(t, shell(t.Context(), "", `ip link set "$2" master "$1" up; for a in "${@:4}"; do ip route add "$a" via "$3"; done`,
-		append([]string{bridge, port, address}, behind...)...))
+		append([]string{bridge, port, address}, routedAddresses...)...))
 	for _, h := range p.hosts {
-		r.Neighbors = append(r.Neighbors, viplab.Neighbor{Address: netip.MustParseAddr(h.address), ASN: viplab.HostASN, Password: "sesame", BFD: true})
+		router.Neighbors = append(router.Neighbors, viplab.Neighbor{Address: netip.MustParseAddr(h.address), ASN: viplab.HostASN, Password: "sesame", BFD: true})
 	}
-	r.Start(t)
-	return r
+	router.Start(t)
+	return router
 }
 
 // awaitNextHops waits until the router's next hops for an address are exactly these hosts. Without hosts, it waits until there is no
 // route.
-func routes(t *testing.T, r *viplab.Router, address string, hosts ...*host) {
+func awaitNextHops(t *testing.T, router *viplab.Router, address string, hosts ...*host) {
 	t.Helper()
-	product.Within(t, bootLimit, func() error {
-		hops := r.NextHops(t, netip.MustParseAddr(address))
+	product.Within(t, bootTimeout, func() error {
+		hops := router.NextHops(t, netip.MustParseAddr(address))
 		if !slices.EqualFunc(hops, hosts, func(a netip.Addr, h *host) bool { return a.String() == h.address }) {
-			return fmt.Errorf("the router sends %s to %v, want %d hosts\n%s", address, hops, len(hosts), r.Tail())
+			return fmt.Errorf("the router sends %s to %v, want %d hosts\n%s", address, hops, len(hosts), router.Tail())
 		}
 		return nil
 	})
 }
 
 // awaitAnnouncedBy waits until exactly these hosts announce the addresses of the Ingresses, the LoadBalancer Service and the Gateway.
-func (p *pair) announcedBy(t *testing.T, hosts ...*host) {
+func (p *pair) awaitAnnouncedBy(t *testing.T, hosts ...*host) {
 	t.Helper()
 	for _, address := range []string{sharedAddress, balancerAddress, gatewayAddress} {
-		routes(t, p.router, address, hosts...)
+		awaitNextHops(t, p.router, address, hosts...)
 	}
 }
 
 // awaitAllAnnounce waits until both hosts have a BGP session and announce all addresses.
-func (p *pair) allAnnounce(t *testing.T) {
+func (p *pair) awaitAllAnnounce(t *testing.T) {
 	t.Helper()
 	for _, h := range p.hosts {
-		h.says(t, "headgate vip status && headgate bgp status", "established")
+		h.awaitOutput(t, "headgate vip status && headgate bgp status", "established")
 	}
-	p.announcedBy(t, p.hosts[:]...)
+	p.awaitAnnouncedBy(t, p.hosts[:]...)
 }
 
 // awaitOutput repeats a shell script on the host until it succeeds and its output contains want.
-func (h *host) says(t *testing.T, script, want string) {
+func (h *host) awaitOutput(t *testing.T, script, want string) {
 	t.Helper()
-	product.Within(t, bootLimit, func() error {
+	product.Within(t, bootTimeout, func() error {
 		if out, err := h.run(t.Context(), "sh", "-c", script); err != nil || !strings.Contains(out, want) {
 			time.Sleep(100 * time.Millisecond) // leaves CPU time for the host
 			return fmt.Errorf("%s: %s: want %q, got %w\n%s", h.name, script, want, err, out)
@@ -143,126 +143,126 @@ func (h *host) says(t *testing.T, script, want string) {
 }
 
 // upgradeAndEnableBGP upgrades a host, and then follows the steps in docs/howto/bgp.md.
-func (h *host) turnOnBGP(t *testing.T) {
-	h.must(t, "export DEBIAN_FRONTEND=noninteractive; "+installNew()+" </dev/null 2>&1")
-	h.runsOnly(t, newVersion)
-	h.must(t, "cd /etc/headgate && echo sesame >bgp.password && chgrp headgate bgp.password && chmod 0640 bgp.password")
+func (h *host) upgradeAndEnableBGP(t *testing.T) {
+	h.mustRun(t, "export DEBIAN_FRONTEND=noninteractive; "+installNewVersionCommand()+" </dev/null 2>&1")
+	h.assertRunsVersion(t, newVersion)
+	h.mustRun(t, "cd /etc/headgate && echo sesame >bgp.password && chgrp headgate bgp.password && chmod 0640 bgp.password")
 	h.write(t, configFile, h.read(t, configFile)+bgpSettings)
-	h.must(t, "systemctl restart headgate-vip headgate")
+	h.mustRun(t, "systemctl restart headgate-vip headgate")
 }
 
 // testBGPOnOneHost switches one host to BGP, while the host with the earlier release keeps using ARP. The router prefers the BGP route.
 // That breaks the connections to the older host, so the switch itself runs without client load.
-func (p *pair) besideTheRelease(t *testing.T, router *viplab.Router) {
+func (p *pair) testBGPOnOneHost(t *testing.T, router *viplab.Router) {
 	older, newer := p.hosts[0], p.hosts[1]
-	newer.turnOnBGP(t)
+	newer.upgradeAndEnableBGP(t)
 	p.router = router
-	p.announcedBy(t, newer)
-	p.servesPool(t, newer)
-	during(t, sharedAddress, "a restart of the older host's VIP process", func() {
-		older.must(t, "systemctl restart headgate-vip")
-		eventually(t, bootLimit, "the older host has the VIP", func() bool { return older.has(t) })
+	p.awaitAnnouncedBy(t, newer)
+	p.awaitPoolServedBy(t, newer)
+	assertNoLossDuring(t, sharedAddress, "a restart of the older host's VIP process", func() {
+		older.mustRun(t, "systemctl restart headgate-vip")
+		eventually(t, bootTimeout, "the older host has the VIP", func() bool { return older.hasVIP(t) })
 	})
-	older.says(t, "headgate gossip status", newer.name)
-	newer.says(t, "headgate bgp status", "established")
-	p.announcedBy(t, newer)
+	older.awaitOutput(t, "headgate gossip status", newer.name)
+	newer.awaitOutput(t, "headgate bgp status", "established")
+	p.awaitAnnouncedBy(t, newer)
 }
 
-func (p *pair) secondHost(t *testing.T) {
-	during(t, sharedAddress, "the upgrade and join of the second host", func() {
-		p.hosts[0].turnOnBGP(t)
-		p.allAnnounce(t)
+func (p *pair) testBGPOnSecondHost(t *testing.T) {
+	assertNoLossDuring(t, sharedAddress, "the upgrade and join of the second host", func() {
+		p.hosts[0].upgradeAndEnableBGP(t)
+		p.awaitAllAnnounce(t)
 	})
 	for _, h := range p.hosts {
-		h.says(t, "headgate doctor", "tor")
+		h.awaitOutput(t, "headgate doctor", "tor")
 	}
 }
 
 // testUnitRestarts restarts each systemd unit under load, without draining the host first. No request may fail.
-func (p *pair) restartUnits(t *testing.T) {
+func (p *pair) testUnitRestarts(t *testing.T) {
 	for _, h := range p.hosts {
-		done := p.underTCPLoad(t)
-		during(t, sharedAddress, "restarts on "+h.name, func() {
+		stopAndCheckLoad := p.startTCPLoad(t)
+		assertNoLossDuring(t, sharedAddress, "restarts on "+h.name, func() {
 			for _, unit := range []string{"headgate", "headgate-vip", "headgate-stream"} {
-				h.must(t, "systemctl restart "+unit+" && headgate status --wait")
-				p.allAnnounce(t)
+				h.mustRun(t, "systemctl restart "+unit+" && headgate status --wait")
+				p.awaitAllAnnounce(t)
 			}
 		})
-		done()
+		stopAndCheckLoad()
 	}
-	during(t, sharedAddress, "a restart of the proxy", func() {
-		p.hosts[0].must(t, "systemctl restart headgate-proxy && headgate status --wait")
-		p.allAnnounce(t)
+	assertNoLossDuring(t, sharedAddress, "a restart of the proxy", func() {
+		p.hosts[0].mustRun(t, "systemctl restart headgate-proxy && headgate status --wait")
+		p.awaitAllAnnounce(t)
 	})
 }
 
 // testConnectionsSurviveRehash opens connections of each protocol to one host, and then makes the router send their packets to the
 // other host. The connections must keep working, because that host forwards the packets.
-func (p *pair) rehash(t *testing.T) {
+func (p *pair) testConnectionsSurviveRehash(t *testing.T) {
 	first, second := p.hosts[0], p.hosts[1]
-	uses := map[string]func() error{}
-	hasHTTP3 := strings.Contains(first.must(t, "nginx -V"), "http_v3_module")
+	probes := map[string]func() error{}
+	hasHTTP3 := strings.Contains(first.mustRun(t, "nginx -V"), "http_v3_module")
 	for _, h := range p.hosts {
 		if hasHTTP3 {
 			h.write(t, configFile, h.read(t, configFile)+"listeners: {http3: true}\n")
-			h.must(t, "headgate reload && headgate status --wait")
+			h.mustRun(t, "headgate reload && headgate status --wait")
 		}
 	}
-	second.must(t, "headgate drain --wait 0s")
-	p.announcedBy(t, first)
-	uses["WebSocket"] = openWebSocket(t)
+	second.mustRun(t, "headgate drain --wait 0s")
+	p.awaitAnnouncedBy(t, first)
+	probes["WebSocket"] = openWebSocket(t)
 	if hasHTTP3 {
-		uses["HTTP/3"] = openHTTP3(t)
+		probes["HTTP/3"] = openHTTP3(t)
 	} else {
 		t.Log("this nginx has no HTTP/3; that of Debian 13 has it")
 	}
-	use := func(when string) {
+	probeConnections := func(when string) {
 		t.Helper()
-		for name, f := range uses {
-			if err := f(); err != nil {
+		for name, probe := range probes {
+			if err := probe(); err != nil {
 				t.Errorf("%s, %s: %v", when, name, err)
 			}
 		}
 	}
-	use("at first")
-	open := p.hold(t, "kernel", "HTTP", "h2c", "TLS")
-	second.must(t, "headgate undrain")
-	p.announcedBy(t, first, second)
-	use("after a join")
-	first.must(t, "headgate drain --wait 0s")
-	p.announcedBy(t, second)
-	use("after a drain")
-	second.must(t, "systemctl restart headgate-vip")
-	p.announcedBy(t, second)
-	use("after a restart of the host that forwards the packets")
-	p.finish(t, open)
-	first.must(t, "headgate undrain")
-	p.allAnnounce(t)
+	probeConnections("at first")
+	open := p.holdRequests(t, "kernel", "HTTP", "h2c", "TLS")
+	second.mustRun(t, "headgate undrain")
+	p.awaitAnnouncedBy(t, first, second)
+	probeConnections("after a join")
+	first.mustRun(t, "headgate drain --wait 0s")
+	p.awaitAnnouncedBy(t, second)
+	probeConnections("after a drain")
+	second.mustRun(t, "systemctl restart headgate-vip")
+	p.awaitAnnouncedBy(t, second)
+	probeConnections("after a restart of the host that forwards the packets")
+	p.finishHeldRequests(t, open)
+	first.mustRun(t, "headgate undrain")
+	p.awaitAllAnnounce(t)
 }
 
 // payloadBytes is large enough to need several packets.
-const bulk = 20_000
+const payloadBytes = 20_000
 
-func openWebSocket(t *testing.T) (use func() error) {
+func openWebSocket(t *testing.T) (probe func() error) {
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", net.JoinHostPort(sharedAddress, "80"))
 	product.Must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	product.Must(t, errors.Join(conn.SetDeadline(time.Now().Add(5*bootLimit)), load.Upgrade(conn, hostName)))
-	return func() error { return load.Echo(conn, make([]byte, bulk)) }
+	product.Must(t, errors.Join(conn.SetDeadline(time.Now().Add(5*bootTimeout)), load.Upgrade(conn, hostName)))
+	return func() error { return load.Echo(conn, make([]byte, payloadBytes)) }
 }
 
 // openHTTP3 opens a QUIC connection. The returned function sends a request over it, and never reconnects.
-func openHTTP3(t *testing.T) (use func() error) {
+func openHTTP3(t *testing.T) (probe func() error) {
 	config := &tls.Config{ServerName: hostName, NextProtos: []string{http3.NextProtoH3}, InsecureSkipVerify: true} //nolint:gosec // the default certificate
 	conn, err := quic.DialAddr(t.Context(), net.JoinHostPort(sharedAddress, "443"), config, &quic.Config{KeepAlivePeriod: time.Second})
 	product.Must(t, err)
 	t.Cleanup(func() { _ = conn.CloseWithError(0, "") })
 	request := httpclient.Request{
-		Method: http.MethodPost, URL: "https://" + hostName + "/", Body: strings.Repeat("x", bulk), Via: new(http3.Transport).NewClientConn(conn),
+		Method: http.MethodPost, URL: "https://" + hostName + "/", Body: strings.Repeat("x", payloadBytes), Via: new(http3.Transport).NewClientConn(conn),
 	}
 	return func() error {
-		got := httpclient.Client{Timeout: bootLimit}.Do(t.Context(), request)
-		if got.Err != nil || got.Body != backendWord {
+		got := httpclient.Client{Timeout: bootTimeout}.Do(t.Context(), request)
+		if got.Err != nil || got.Body != backendBody {
 			return fmt.Errorf("over HTTP/3: %+v", got)
 		}
 		return nil
@@ -270,63 +270,65 @@ func openHTTP3(t *testing.T) (use func() error) {
 }
 
 // awaitRouteDetail waits until the router's listing of its routes to prefix contains want, for example a community.
-func shows(t *testing.T, r *viplab.Router, prefix, want string) {
+func awaitRouteDetail(t *testing.T, router *viplab.Router, prefix, want string) {
 	t.Helper()
-	product.Mentions(t, want, func() string { return r.Show(t, netip.MustParsePrefix(prefix)) })
+	product.Mentions(t, want, func() string { return router.Show(t, netip.MustParsePrefix(prefix)) })
 }
 
 // testBGPReload makes valid and invalid changes to the BGP settings of one host, and reloads them. headgate-vip must not restart.
-func (p *pair) reloadBGP(t *testing.T) {
+func (p *pair) testBGPReload(t *testing.T) {
 	h := p.hosts[0]
-	process, written := h.mainPID(t, "headgate-vip"), h.read(t, configFile)
-	edit := func(old, with string) { h.write(t, configFile, strings.Replace(written, old, with, 1)) }
-	defer p.underTCPLoad(t)()
-	during(t, sharedAddress, "reloads", func() {
+	pid, originalConfig := h.mainPID(t, "headgate-vip"), h.read(t, configFile)
+	edit := func(old, replacement string) {
+		h.write(t, configFile, strings.Replace(originalConfig, old, replacement, 1))
+	}
+	defer p.startTCPLoad(t)()
+	assertNoLossDuring(t, sharedAddress, "reloads", func() {
 		edit("64512:100", "64512:200")
-		h.must(t, "systemctl reload headgate")
-		shows(t, p.router, sharedAddress+"/32", "(64512,200)")
-		h.says(t, "headgate bgp status -o json", `"drops": 0`)
+		h.mustRun(t, "systemctl reload headgate")
+		awaitRouteDetail(t, p.router, sharedAddress+"/32", "(64512,200)")
+		h.awaitOutput(t, "headgate bgp status -o json", `"drops": 0`)
 
 		edit("asn: 64500", "asn: 0")
-		if out := h.fails(t, "headgate reload"); !strings.Contains(out, "bgp.peers[0]") {
+		if out := h.mustFail(t, "headgate reload"); !strings.Contains(out, "bgp.peers[0]") {
 			t.Errorf("a peer without an ASN: %s", out)
 		}
 		edit("from: all", "from: owner")
-		h.says(t, "headgate reload || true", "restart headgate-vip")
-		h.says(t, "! headgate bgp status", "restart headgate-vip")
-		p.announcedBy(t, p.hosts[:]...)
+		h.awaitOutput(t, "headgate reload || true", "restart headgate-vip")
+		h.awaitOutput(t, "! headgate bgp status", "restart headgate-vip")
+		p.awaitAnnouncedBy(t, p.hosts[:]...)
 
 		edit("", "") // restores the original configuration
-		p.allAnnounce(t)
-		if out := h.must(t, "echo other >/etc/headgate/bgp.password && headgate reload"); !strings.Contains(out, "bgp.peers[0].passwordFile") {
+		p.awaitAllAnnounce(t)
+		if out := h.mustRun(t, "echo other >/etc/headgate/bgp.password && headgate reload"); !strings.Contains(out, "bgp.peers[0].passwordFile") {
 			t.Errorf("the reload does not name the new password: %s", out)
 		}
-		p.announcedBy(t, p.hosts[1])
-		h.says(t, "headgate bgp status || true", "WrongPassword")
-		h.must(t, "echo sesame >/etc/headgate/bgp.password && headgate reload")
-		p.allAnnounce(t)
+		p.awaitAnnouncedBy(t, p.hosts[1])
+		h.awaitOutput(t, "headgate bgp status || true", "WrongPassword")
+		h.mustRun(t, "echo sesame >/etc/headgate/bgp.password && headgate reload")
+		p.awaitAllAnnounce(t)
 
 		edit("holdTime: 90s", "holdTime: 93s")
-		h.must(t, "headgate reload")
-		h.says(t, "headgate bgp status -o json", `"holdSeconds": 93`)
-		p.allAnnounce(t)
+		h.mustRun(t, "headgate reload")
+		h.awaitOutput(t, "headgate bgp status -o json", `"holdSeconds": 93`)
+		p.awaitAllAnnounce(t)
 	})
-	if now := h.mainPID(t, "headgate-vip"); now != process {
-		t.Errorf("the VIP process was restarted: PID %s, before %s", now, process)
+	if now := h.mainPID(t, "headgate-vip"); now != pid {
+		t.Errorf("the VIP process was restarted: PID %s, before %s", now, pid)
 	}
 }
 
 // testKillAndReboot checks that the kernel keeps serving the VIPs when headgate-vip is killed.
 // It then reboots the host, which may break only the connections that were open through that host.
-func (p *pair) killAndReboot(t *testing.T) {
+func (p *pair) testKillAndReboot(t *testing.T) {
 	h := p.hosts[0]
-	during(t, sharedAddress, "kill -9 of a VIP process", func() {
-		process := h.mainPID(t, "headgate-vip")
-		h.must(t, "systemctl kill --signal=KILL --kill-who=main headgate-vip")
-		eventually(t, bootLimit, "another VIP process", func() bool { return h.mainPID(t, "headgate-vip") != process })
-		p.allAnnounce(t)
+	assertNoLossDuring(t, sharedAddress, "kill -9 of a VIP process", func() {
+		pid := h.mainPID(t, "headgate-vip")
+		h.mustRun(t, "systemctl kill --signal=KILL --kill-who=main headgate-vip")
+		eventually(t, bootTimeout, "another VIP process", func() bool { return h.mainPID(t, "headgate-vip") != pid })
+		p.awaitAllAnnounce(t)
 	})
-	p.rebootOwner(t)
+	p.testOwnerReboot(t)
 }
 
 // metalLBObjects is a format string. Its argument is the BGP community of the routes.
@@ -383,37 +385,37 @@ endpoints: [{addresses: [` + backendAddress + `]}]
 
 // testMetalLBObjects configures a second router only through MetalLB's custom resources. The hosts must open a session with a password
 // and BFD, and announce a route with a community. Deleting the resources must end the session and withdraw the route.
-func (p *pair) metalLB(t *testing.T) {
+func (p *pair) testMetalLBObjects(t *testing.T) {
 	const file = "/etc/headgate/manifests/metallb.yaml"
 	spine := p.startRouter(t, viplab.FRR, otherRouterAddress, metalLBAddress)
 	for _, h := range p.hosts {
 		h.write(t, configFile, strings.Replace(h.read(t, configFile), "loadBalancer: {", "loadBalancer: {metallbNamespace: metallb-system, ", 1))
 		h.write(t, file, fmt.Sprintf(metalLBObjects, "64512:7"))
-		h.must(t, "systemctl restart headgate")
+		h.mustRun(t, "systemctl restart headgate")
 	}
-	routes(t, spine, metalLBAddress, p.hosts[:]...)
-	routes(t, p.router, metalLBAddress)
-	shows(t, spine, metalLBAddress+"/32", "64512:7")
+	awaitNextHops(t, spine, metalLBAddress, p.hosts[:]...)
+	awaitNextHops(t, p.router, metalLBAddress)
+	awaitRouteDetail(t, spine, metalLBAddress+"/32", "64512:7")
 	for _, h := range p.hosts {
-		h.says(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`) // the BFDProfile's 60 × 200 ms
+		h.awaitOutput(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`) // the BFDProfile's 60 × 200 ms
 	}
-	serves(t, metalLBAddress, bootLimit)
-	during(t, metalLBAddress, "a new community, and a restart without the daemon", func() {
+	awaitServing(t, metalLBAddress, bootTimeout)
+	assertNoLossDuring(t, metalLBAddress, "a new community, and a restart without the daemon", func() {
 		for _, h := range p.hosts {
 			h.write(t, file, fmt.Sprintf(metalLBObjects, "64512:8"))
 		}
-		shows(t, spine, metalLBAddress+"/32", "64512:8")
-		p.hosts[0].must(t, "systemctl stop headgate && systemctl restart headgate-vip")
+		awaitRouteDetail(t, spine, metalLBAddress+"/32", "64512:8")
+		p.hosts[0].mustRun(t, "systemctl stop headgate && systemctl restart headgate-vip")
 		// headgate-vip restores the session from the objects that it has stored.
-		p.hosts[0].says(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`)
-		routes(t, spine, metalLBAddress, p.hosts[1]) // a host without its daemon announces nothing
-		p.hosts[0].must(t, "systemctl start headgate")
-		routes(t, spine, metalLBAddress, p.hosts[:]...)
+		p.hosts[0].awaitOutput(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`)
+		awaitNextHops(t, spine, metalLBAddress, p.hosts[1]) // a host without its daemon announces nothing
+		p.hosts[0].mustRun(t, "systemctl start headgate")
+		awaitNextHops(t, spine, metalLBAddress, p.hosts[:]...)
 	})
 	for _, h := range p.hosts {
-		h.must(t, "rm "+file)
-		h.says(t, "! headgate bgp status | grep spine", "")
+		h.mustRun(t, "rm "+file)
+		h.awaitOutput(t, "! headgate bgp status | grep spine", "")
 	}
-	routes(t, spine, metalLBAddress)
-	p.allAnnounce(t)
+	awaitNextHops(t, spine, metalLBAddress)
+	p.awaitAllAnnounce(t)
 }

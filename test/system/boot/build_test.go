@@ -28,14 +28,14 @@ func (l lab) buildPackages(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	old, err := cached("headgate-"+*release, []string{oldVersion}, func(dir string) error { return l.buildRelease(ctx, dir) })
+	releasePackagesDir, err := cachedFolder("headgate-"+*release, []string{oldVersion}, func(dir string) error { return l.buildRelease(ctx, dir) })
 	if err != nil {
 		return err
 	}
 	if err := l.build(ctx, l.source(), newVersion, "umask 022; export TZ=UTC"); err != nil {
 		return err
 	}
-	return shell(ctx, l.dir, `cp "$1"/* repo && mv source/dist/* repo && rm -r source/build`, old)
+	return shell(ctx, l.dir, `cp "$1"/* repo && mv source/dist/* repo && rm -r source/build`, releasePackagesDir)
 }
 
 // shareBuildCache is a shell snippet that makes an earlier release build with the working tree's compiler flags and toolchain, so that
@@ -46,7 +46,7 @@ const shareBuildCache = `cp ../source/scripts/go-env.sh scripts/
 	export GOTOOLCHAIN=$(sed -n 's/^toolchain //p' ../source/go.mod)`
 
 // buildRelease extracts the selected release from the git history, builds it with its own build script, and copies the packages to outDir.
-func (l lab) buildRelease(ctx context.Context, to string) error {
+func (l lab) buildRelease(ctx context.Context, outDir string) error {
 	commit := releases[*release].commit
 	if err := shell(ctx, "../../..", `git cat-file -e "$1"`, commit); err != nil {
 		return fmt.Errorf("release %s is built from commit %s, which this checkout lacks: run 'git fetch --unshallow', or clone the whole history", *release, commit)
@@ -61,21 +61,21 @@ func (l lab) buildRelease(ctx context.Context, to string) error {
 	if err := l.build(ctx, dir, oldVersion, shareBuildCache); err != nil {
 		return err
 	}
-	return shell(ctx, dir, `cp dist/* "$1"`, to)
+	return shell(ctx, dir, `cp dist/* "$1"`, outDir)
 }
 
 // build builds the source in dir, and writes the packages to dir/dist. setupScript runs first in the same shell, for example "umask 022".
-func (l lab) build(ctx context.Context, dir, version, setting string) error {
-	return shell(ctx, dir, setting+`; PACKAGE_VERSION=$1 SOURCE_DATE_EPOCH=1700000000 ARCHES=$2 NFPM=$3 packaging/build.sh`, version, runtime.GOARCH, l.nfpm())
+func (l lab) build(ctx context.Context, dir, version, setupScript string) error {
+	return shell(ctx, dir, setupScript+`; PACKAGE_VERSION=$1 SOURCE_DATE_EPOCH=1700000000 ARCHES=$2 NFPM=$3 packaging/build.sh`, version, runtime.GOARCH, l.nfpm())
 }
 
 // rebuild builds the working tree again in another folder, and returns a lab whose repository holds the new packages.
-func (l lab) rebuild(t *testing.T, version, setting string) lab {
+func (l lab) rebuild(t *testing.T, version, setupScript string) lab {
 	t.Helper()
 	other := lab{t.TempDir()}
 	err := shell(t.Context(), other.dir, `cp -a "$1/." source && ln -s source/dist repo`, l.source())
 	if err == nil {
-		err = l.build(t.Context(), other.source(), version, setting)
+		err = l.build(t.Context(), other.source(), version, setupScript)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -29,14 +29,14 @@ const (
 	backendAddress = "10.77.0.2"
 )
 
-// bootLimit is how long a host may take to boot, or to serve after a start, on a busy machine.
-const bootLimit = time.Minute
+// bootTimeout is how long a host may take to boot, or to serve after a start, on a busy machine.
+const bootTimeout = time.Minute
 
 // makeBridge creates the bridge in this process's network namespace, once.
 // The bridge gets a fixed MAC address. Otherwise it would borrow the address of a host's port and change it when that host goes down,
 // and the remaining host could no longer reach the backend.
 var makeBridge = sync.OnceValue(func() error {
-	if os.Getenv(labFolder) == "" {
+	if os.Getenv(labDirEnv) == "" {
 		return errors.New("the test has no network namespace of its own: call runInOwnProcess first")
 	}
 	return shell(context.Background(), "", `ip link add "$1" address 02:00:00:00:77:01 type bridge &&
@@ -57,19 +57,19 @@ type host struct {
 
 // newHost creates and boots a host with the address 10.77.0.<lastOctet>. Its root folder is an overlay on the lab's base image.
 // The prepare functions can change the host's files before it boots.
-func newHost(t *testing.T, l lab, name string, number int, prepare ...func(*testing.T, *host)) *host {
+func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*testing.T, *host)) *host {
 	t.Helper()
 	if err := makeBridge(); err != nil {
 		t.Fatal(err)
 	}
 	dir := filepath.Join(l.dir, name)
-	h := &host{name: name, address: fmt.Sprintf("10.77.0.%d", number), root: filepath.Join(dir, "root"), console: filepath.Join(dir, "console")}
+	h := &host{name: name, address: fmt.Sprintf("10.77.0.%d", lastOctet), root: filepath.Join(dir, "root"), console: filepath.Join(dir, "console")}
 	for _, d := range []string{h.root, filepath.Join(dir, "upper"), filepath.Join(dir, "work")} {
 		if err := os.MkdirAll(d, 0o755); err != nil { //nolint:gosec // root folders of systems
 			t.Fatal(err)
 		}
 	}
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", l.tree(), filepath.Join(dir, "upper"), filepath.Join(dir, "work"))
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", l.baseImage(), filepath.Join(dir, "upper"), filepath.Join(dir, "work"))
 	if err := syscall.Mount("overlay", h.root, "overlay", 0, options); err != nil {
 		t.Fatalf("mount the root of %s: %v", name, err)
 	}
@@ -96,7 +96,7 @@ func newHost(t *testing.T, l lab, name string, number int, prepare ...func(*test
 			out, _ := h.run(context.WithoutCancel(t.Context()), "journalctl", "--no-pager", "-o", "short-precise", "-n", "150", "-u", "headgate*", "-u", "nginx")
 			t.Logf("journal of %s:\n%s", name, out)
 		}
-		h.cut()
+		h.powerOff()
 		for _, c := range h.cgroups {
 			removeCgroup(c)
 		}
@@ -166,8 +166,8 @@ func (h *host) boot(t *testing.T, l lab) {
 	defer func() { _ = console.Close() }() // nspawn has its own copy of the descriptor
 	// The script moves itself into the host's cgroups, and then executes systemd-nspawn.
 	// Its arguments are a placeholder, the number of cgroups, their paths, and the command.
-	join := `for c in "${@:3:$2}"; do echo $$ > "$c/cgroup.procs"; done; shift $(($2 + 2)); exec "$@"`
-	arguments := append([]string{"-c", join, "bash", "-", strconv.Itoa(len(h.cgroups))}, h.cgroups...)
+	joinCgroups := `for c in "${@:3:$2}"; do echo $$ > "$c/cgroup.procs"; done; shift $(($2 + 2)); exec "$@"`
+	arguments := append([]string{"-c", joinCgroups, "bash", "-", strconv.Itoa(len(h.cgroups))}, h.cgroups...)
 	arguments = append(arguments, "systemd-nspawn", "--quiet", "-D", h.root, "-M", h.name, "--boot", "--register=no", "--keep-unit",
 		"--network-bridge="+bridge, "--console=pipe", "--notify-ready=no", "--resolv-conf=off", "--timezone=off", "--link-journal=no",
 		"--bind-ro="+l.repository()+":/repo",
@@ -193,10 +193,10 @@ func (h *host) boot(t *testing.T, l lab) {
 
 func (h *host) awaitBoot(t *testing.T) {
 	t.Helper()
-	err := product.Poll(bootLimit, func() error {
+	err := product.Poll(bootTimeout, func() error {
 		out, _ := h.run(t.Context(), "systemctl", "is-system-running")
 		if state := strings.TrimSpace(out); state != "running" && state != "degraded" {
-			return fmt.Errorf("%s has not booted within %s: %s", h.name, bootLimit, state)
+			return fmt.Errorf("%s has not booted within %s: %s", h.name, bootTimeout, state)
 		}
 		return nil
 	})
@@ -208,7 +208,7 @@ func (h *host) awaitBoot(t *testing.T) {
 }
 
 // initPID returns the PID of the host's systemd, as the test process sees it. It returns 0 if the host is down.
-func (h *host) leader() int {
+func (h *host) initPID() int {
 	children, err := netns.Children(h.nspawn.Process.Pid)
 	if err != nil {
 		return 0
@@ -231,11 +231,11 @@ func (h *host) run(ctx context.Context, command ...string) (string, error) {
 
 // runTo runs a command on the host as a transient systemd unit, and streams its output to w.
 func (h *host) runTo(ctx context.Context, w io.Writer, command ...string) error {
-	leader := h.leader()
-	if leader == 0 {
+	pid := h.initPID()
+	if pid == 0 {
 		return errors.New(h.name + " is down")
 	}
-	arguments := append([]string{"-t", strconv.Itoa(leader), "-m", "-u", "-i", "-n", "-p", "-C", "-r", "-w", "--",
+	arguments := append([]string{"-t", strconv.Itoa(pid), "-m", "-u", "-i", "-n", "-p", "-C", "-r", "-w", "--",
 		"systemd-run", "--quiet", "--pipe", "--wait", "--collect", "--"}, command...)
 	cmd := exec.CommandContext(ctx, "nsenter", arguments...) //nolint:gosec // the commands are the tests' own
 	cmd.Stdout, cmd.Stderr = w, w
@@ -243,7 +243,7 @@ func (h *host) runTo(ctx context.Context, w io.Writer, command ...string) error 
 }
 
 // mustRun runs a shell script that must succeed, and returns its output.
-func (h *host) must(t *testing.T, script string) string {
+func (h *host) mustRun(t *testing.T, script string) string {
 	t.Helper()
 	out, err := h.run(t.Context(), "sh", "-c", script)
 	if err != nil {
@@ -253,7 +253,7 @@ func (h *host) must(t *testing.T, script string) string {
 }
 
 // mustFail runs a shell script that must exit with an error, and returns its output.
-func (h *host) fails(t *testing.T, script string) string {
+func (h *host) mustFail(t *testing.T, script string) string {
 	t.Helper()
 	out, err := h.run(t.Context(), "sh", "-c", script)
 	var exit *exec.ExitError
@@ -264,13 +264,13 @@ func (h *host) fails(t *testing.T, script string) string {
 }
 
 // apt runs apt-get non-interactively, with arguments such as "install headgate".
-func (h *host) apt(t *testing.T, what string) string {
+func (h *host) apt(t *testing.T, arguments string) string {
 	t.Helper()
-	return h.must(t, "export DEBIAN_FRONTEND=noninteractive; apt-get -qq update && apt-get -y -qq "+what+" 2>&1")
+	return h.mustRun(t, "export DEBIAN_FRONTEND=noninteractive; apt-get -qq update && apt-get -y -qq "+arguments+" 2>&1")
 }
 
 // unitState returns the ActiveState of a systemd unit, such as "active", "inactive", "failed" or "activating".
-func (h *host) state(t *testing.T, unit string) string {
+func (h *host) unitState(t *testing.T, unit string) string {
 	t.Helper()
 	// on an error, the output matches no state
 	out, _ := h.run(t.Context(), "systemctl", "show", "--value", "-p", "ActiveState", unit)
@@ -280,24 +280,24 @@ func (h *host) state(t *testing.T, unit string) string {
 func (h *host) reboot(t *testing.T, l lab) {
 	t.Helper()
 	_, _ = h.run(t.Context(), "systemctl", "reboot") // the shutdown may kill the command
-	h.awaitEnd(t)
+	h.awaitShutdown(t)
 	h.boot(t, l)
 }
 
-func (h *host) awaitEnd(t *testing.T) {
+func (h *host) awaitShutdown(t *testing.T) {
 	t.Helper()
 	select {
 	case <-h.ended:
-	case <-time.After(bootLimit):
+	case <-time.After(bootTimeout):
 		t.Fatalf("%s does not go down", h.name)
 	}
 }
 
 // powerOff simulates a power failure. It takes the link down first, so that the dying processes cannot close their connections.
-func (h *host) cut() {
+func (h *host) powerOff() {
 	_ = exec.CommandContext(context.Background(), "ip", "link", "set", "vb-"+h.name, "down").Run() // the link may be gone
-	if leader := h.leader(); leader > 1 {
-		_ = syscall.Kill(leader, syscall.SIGKILL) // the process may have exited already
+	if pid := h.initPID(); pid > 1 {
+		_ = syscall.Kill(pid, syscall.SIGKILL) // the process may have exited already
 	}
 	if h.ended != nil {
 		<-h.ended
@@ -306,15 +306,15 @@ func (h *host) cut() {
 
 // assertStopped checks that the host serves no requests. It then waits until port 80 is closed and no process matches the pgrep pattern.
 // Waiting is necessary because a worker may still be exiting or be a zombie, and because the daemon's `nginx -t` briefly opens the port.
-func (h *host) stopped(t *testing.T, names string) {
+func (h *host) assertStopped(t *testing.T, pattern string) {
 	t.Helper()
 	if get(newClient(h.address)) == nil {
 		t.Error("a request is answered after a stop")
 	}
-	product.Within(t, bootLimit, func() error {
-		if left := h.must(t, "pgrep -a '"+names+"' || true"); left != "" {
+	product.Within(t, bootTimeout, func() error {
+		if left := h.mustRun(t, "pgrep -a '"+pattern+"' || true"); left != "" {
 			return fmt.Errorf("processes after a stop:\n%s", left)
 		}
-		return refuses(h.address, "80")
+		return checkPortClosed(h.address, "80")
 	})
 }

@@ -19,7 +19,7 @@ import (
 // edge hosts in front of it react. The test application, the "shop", has one pod on each node.
 
 // addLoadBalancer creates a LoadBalancer Service for port 9000 of the shop's pods, and returns its "IP:port".
-func (s *clusterSite) addBalancer(t *testing.T, name string) (address string) {
+func (s *clusterSite) addLoadBalancer(t *testing.T, name string) (address string) {
 	t.Helper()
 	s.cluster.Apply(t, `
 apiVersion: v1
@@ -43,33 +43,33 @@ func (s *clusterSite) addToSection(t *testing.T, section, line string) {
 }
 
 // testRecreatedServicesKeepAddresses deletes two Services, creates an unrelated one, and then recreates the two in reverse order.
-func (s *clusterSite) recreateServices(t *testing.T) {
+func (s *clusterSite) testRecreatedServicesKeepAddresses(t *testing.T) {
 	s.addToSection(t, "loadBalancer", fmt.Sprintf("pools: [{name: lan, addresses: [%s-%s]}]", kubelab.Address(40), kubelab.Address(49)))
-	s.onEdges(t, "headgate reload")
-	www := s.addBalancer(t, "www")
-	database := s.addBalancer(t, "db")
+	s.runOnEdges(t, "headgate reload")
+	www := s.addLoadBalancer(t, "www")
+	database := s.addLoadBalancer(t, "db")
 	s.cluster.Kubectl(t, "-n shop delete service www db")
-	s.onEdges(t, "headgate status --wait")
-	if got := s.addBalancer(t, "newcomer"); got == www || got == database {
+	s.runOnEdges(t, "headgate status --wait")
+	if got := s.addLoadBalancer(t, "newcomer"); got == www || got == database {
 		t.Errorf("a new Service got the freed address %s", got)
 	}
-	if got := s.addBalancer(t, "db"); got != database {
+	if got := s.addLoadBalancer(t, "db"); got != database {
 		t.Errorf("db has %s, and had %s", got, database)
 	}
-	if got := s.addBalancer(t, "www"); got != www {
+	if got := s.addLoadBalancer(t, "www"); got != www {
 		t.Errorf("www has %s, and had %s", got, www)
 	}
 }
 
 // testServiceEditsCauseNoConflict edits a Service repeatedly. Kubernetes 1.29 and older drop the field ipMode from the status that
 // headgate writes. headgate must not mistake that for another controller overwriting the status.
-func (s *clusterSite) editService(t *testing.T) {
+func (s *clusterSite) testServiceEditsCauseNoConflict(t *testing.T) {
 	for i := range 6 {
 		s.cluster.Kubectl(t, fmt.Sprint("-n shop annotate --overwrite service www edit=", i))
 		time.Sleep(2 * time.Second) // lets headgate see each edit separately
 	}
 	for _, edge := range s.edges {
-		if out := output(t, edge, "headgate status; headgate services"); strings.Contains(out, "another controller") {
+		if out := scriptOutput(t, edge, "headgate status; headgate services"); strings.Contains(out, "another controller") {
 			t.Errorf("%s reports a conflict:\n%s", edge.name, out)
 		}
 	}
@@ -77,7 +77,7 @@ func (s *clusterSite) editService(t *testing.T) {
 
 // testBootstrapWithOldGatewayAPI installs CRDs that serve only v1beta1, like those of Gateway API 0.6.
 // `headgate bootstrap` must still create its GatewayClass.
-func (s *clusterSite) installOldGatewayAPI(t *testing.T) {
+func (s *clusterSite) testBootstrapWithOldGatewayAPI(t *testing.T) {
 	for _, kind := range [][]any{
 		{"GatewayClass", "gatewayclasses", "Cluster"}, {"Gateway", "gateways", "Namespaced"}, {"HTTPRoute", "httproutes", "Namespaced"},
 	} {
@@ -99,12 +99,12 @@ spec:
       schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}`, kind...))
 	}
 	s.cluster.Kubectl(t, "wait crd --all --for=condition=Established")
-	t.Log(s.administer(t, "unpacked/usr/bin/headgate bootstrap --secrets granted"))
+	t.Log(s.runOnWorkstation(t, "unpacked/usr/bin/headgate bootstrap --secrets granted"))
 	s.cluster.Kubectl(t, "get --raw /apis/gateway.networking.k8s.io/v1beta1/gatewayclasses/headgate")
 }
 
 // testKubeletsLoseAPIServer blocks all nodes from the API server. The status must name the cause, and the shop must recover afterwards.
-func (s *clusterSite) cutKubelets(t *testing.T) {
+func (s *clusterSite) testKubeletsLoseAPIServer(t *testing.T) {
 	firewall := func(verb string) {
 		for _, node := range s.cluster.Nodes {
 			node.Shell("iptables " + verb + " OUTPUT -p tcp --dport 6443 -j REJECT --reject-with tcp-reset")
@@ -118,16 +118,16 @@ func (s *clusterSite) cutKubelets(t *testing.T) {
 }
 
 // testCARotation replaces the cluster's CA. The hosts must keep following the cluster without a new kubeconfig.
-func (s *clusterSite) rotateCA(t *testing.T) {
+func (s *clusterSite) testCARotation(t *testing.T) {
 	s.cluster.PublishNextCA()
 	s.awaitOnEdges(t, "headgate status", "ClusterCARotated")
 	s.cluster.SwitchToNextCA(t)
-	s.edges[1].must(t, "timeout 120 systemctl restart headgate") // the daemon must still trust the new CA after a restart
+	s.edges[1].mustRun(t, "timeout 120 systemctl restart headgate") // the daemon must still trust the new CA after a restart
 	s.rollOut(t)
 }
 
 // dialAndReadGreeting connects to a pod's echo port, and returns the connection and the pod's first line, "NAMESPACE NODE".
-func greeting(address string) (net.Conn, string, error) {
+func dialAndReadGreeting(address string) (net.Conn, string, error) {
 	conn, err := net.DialTimeout("tcp", address, 2*time.Second)
 	if err != nil {
 		return nil, "", err
@@ -144,7 +144,7 @@ func greeting(address string) (net.Conn, string, error) {
 func connectToNode(t *testing.T, address, node string) (found net.Conn) {
 	t.Helper()
 	product.Eventually(t, func() error {
-		conn, line, err := greeting(address)
+		conn, line, err := dialAndReadGreeting(address)
 		if err == nil && !strings.Contains(line, node) {
 			return errors.Join(errors.New("connected to "+line), conn.Close())
 		}
@@ -155,7 +155,7 @@ func connectToNode(t *testing.T, address, node string) (found net.Conn) {
 	return found
 }
 
-func echoOn(conn net.Conn) error {
+func echoOneByte(conn net.Conn) error {
 	_ = conn.SetDeadline(time.Now().Add(5 * time.Second)) // if this fails, the write fails too
 	if _, err := io.WriteString(conn, "."); err != nil {
 		return err
@@ -165,30 +165,30 @@ func echoOn(conn net.Conn) error {
 }
 
 // testNodeDies powers a node off. The connection to its pod must be reset, while a connection to the other node keeps working.
-func (s *clusterSite) killNode(t *testing.T) {
-	address := s.addBalancer(t, "db")
+func (s *clusterSite) testNodeDies(t *testing.T) {
+	address := s.addLoadBalancer(t, "db")
 	toLiving := connectToNode(t, address, "node1")
 	toDead := connectToNode(t, address, "node2")
 	s.cluster.Nodes[1].PowerOff()
 	s.cluster.Kubectl(t, "-n shop delete pods --field-selector spec.nodeName=node2 --force")
 	product.Within(t, 90*time.Second, func() error {
-		if err := echoOn(toDead); !errors.Is(err, syscall.ECONNRESET) {
+		if err := echoOneByte(toDead); !errors.Is(err, syscall.ECONNRESET) {
 			return errors.Join(errors.New("the connection to the dead node is not reset"), err)
 		}
 		return nil
 	})
-	product.Must(t, echoOn(toLiving))
+	product.Must(t, echoOneByte(toLiving))
 }
 
 // testICMPRedirectsAreIgnored boots a node. Until its first pod starts, the node has no route to its pod subnet, and responds to
 // packets for that subnet with ICMP redirects. The edge hosts must keep routing the subnet through the node.
-func (s *clusterSite) bootNode(t *testing.T) {
+func (s *clusterSite) testICMPRedirectsAreIgnored(t *testing.T) {
 	node := s.cluster.Nodes[1]
 	node.PowerOff()
 	node.PowerOn()
 	s.awaitShop(t)
 	for _, edge := range s.edges {
-		if cache := edge.must(t, "ip route show cache"); strings.Contains(cache, "redirected") {
+		if cache := edge.mustRun(t, "ip route show cache"); strings.Contains(cache, "redirected") {
 			t.Errorf("%s follows a redirect:\n%s", edge.name, cache)
 		}
 	}
@@ -200,5 +200,5 @@ func (s *clusterSite) bootNode(t *testing.T) {
 		`nstat -as IcmpInRedirects | grep IcmpInRedirects || sleep 25`
 	node.Shell("ip route add 10.244.2.200 via " + serverAddress)
 	s.awaitOnEdges(t, provokeRedirect, "IcmpInRedirects")
-	s.onEdges(t, "ip route get 10.244.2.200 | grep 'via "+node.Address+"'")
+	s.runOnEdges(t, "ip route get 10.244.2.200 | grep 'via "+node.Address+"'")
 }

@@ -20,19 +20,19 @@ func (s *clusterSite) podAddresses(t *testing.T, namespace string) []string {
 
 // testClusterRebuild replaces the cluster while the edge hosts still have the old kubeconfig and the old endpoints.
 // A pod of another application, payroll, gets an IP address that a pod of the shop had. It must never receive the shop's traffic.
-func (s *clusterSite) rebuild(t *testing.T) {
+func (s *clusterSite) testClusterRebuild(t *testing.T) {
 	// Create enough routes to trigger the loss guard, which keeps serving old routes when many objects vanish at once.
 	for i := range 10 {
 		s.cluster.Kubectl(t, fmt.Sprintf("-n shop create ingress site%[1]d --class headgate --rule site%[1]d.test/*=web:80", i))
 	}
-	s.database = s.addBalancer(t, "db")
+	s.databaseAddress = s.addLoadBalancer(t, "db")
 	s.awaitOnEdges(t, "curl -sm3 -H 'Host: site9.test' localhost", "shop")
-	ofShop := s.podAddresses(t, "shop")
+	shopIPs := s.podAddresses(t, "shop")
 	s.cluster.PowerOff()
 
 	s.addToSection(t, "vip",
 		fmt.Sprintf("controlPlane: {address: %s, nodes: [%s, %s]}", controlPlaneVIP, kubelab.Address(21), kubelab.Address(22)))
-	s.onEdges(t, "headgate reload && systemctl restart headgate-vip")
+	s.runOnEdges(t, "headgate reload && systemctl restart headgate-vip")
 	s.cluster = kubelab.New(s.root, kubelab.Config{
 		Release: *kubernetesRelease, Servers: 2, Nodes: 2, Endpoints: []string{controlPlaneVIP},
 		ServerFlags: []string{"--anonymous-auth=false"}, // as in k3s, RKE2 and Talos
@@ -43,15 +43,15 @@ func (s *clusterSite) rebuild(t *testing.T) {
 
 	time.Sleep(40 * time.Second) // headgate drops an endpoint that it could not connect to for 30 s
 	s.deploy(t, "payroll")
-	if ofPayroll := s.podAddresses(t, "payroll"); !slices.ContainsFunc(ofPayroll, func(a string) bool { return slices.Contains(ofShop, a) }) {
-		t.Fatalf("the test needs a reused address, but the shop had %v and payroll has %v", ofShop, ofPayroll)
+	if payrollIPs := s.podAddresses(t, "payroll"); !slices.ContainsFunc(payrollIPs, func(a string) bool { return slices.Contains(shopIPs, a) }) {
+		t.Fatalf("the test needs a reused address, but the shop had %v and payroll has %v", shopIPs, payrollIPs)
 	}
-	s.neverReachesPayroll(t)
+	s.assertNeverReachesPayroll(t)
 }
 
 // assertNeverReachesPayroll sends the shop's traffic for 30 s. That is longer than health probes and outlier ejection would need to
 // put a recovered endpoint back into use.
-func (s *clusterSite) neverReachesPayroll(t *testing.T) {
+func (s *clusterSite) assertNeverReachesPayroll(t *testing.T) {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < 30*time.Second; {
 		for _, edge := range s.edges {
@@ -59,7 +59,7 @@ func (s *clusterSite) neverReachesPayroll(t *testing.T) {
 				t.Fatalf("%s has sent a request for the shop to payroll", edge.name)
 			}
 		}
-		if conn, line, err := greeting(s.database); err == nil {
+		if conn, line, err := dialAndReadGreeting(s.databaseAddress); err == nil {
 			_ = conn.Close()
 			t.Fatalf("the shop's load balancer leads to %s", line)
 		}
@@ -69,22 +69,22 @@ func (s *clusterSite) neverReachesPayroll(t *testing.T) {
 
 // testNewKubeconfig connects the edge hosts to the new cluster. The server address in their kubeconfig is the VIP that they serve
 // themselves.
-func (s *clusterSite) replaceKubeconfig(t *testing.T) {
+func (s *clusterSite) testNewKubeconfig(t *testing.T) {
 	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
-	s.administer(t, `unpacked/usr/bin/headgate bootstrap --secrets granted --hosts edge1,edge2 --out rebuilt
+	s.runOnWorkstation(t, `unpacked/usr/bin/headgate bootstrap --secrets granted --hosts edge1,edge2 --out rebuilt
 		for host in edge1 edge2; do
 			scp rebuilt/$host.kubeconfig root@$host:new.kubeconfig
 			ssh root@$host install -g headgate -m 0640 new.kubeconfig /etc/headgate/kubeconfig
 		done`)
-	s.onEdges(t, "grep 'server: https://"+controlPlaneVIP+"' /etc/headgate/kubeconfig")
+	s.runOnEdges(t, "grep 'server: https://"+controlPlaneVIP+"' /etc/headgate/kubeconfig")
 	s.awaitOnEdges(t, "headgate status", "synced, healthy")
-	t.Run("the held routes do not lead to payroll", s.neverReachesPayroll)
+	t.Run("the held routes do not lead to payroll", s.assertNeverReachesPayroll)
 
 	s.deploy(t, "shop")
 	s.cluster.Kubectl(t, "-n shop create ingress web --class headgate --rule shop.example.com/*=web:80 --annotation headgate.io/acme=true")
 	// Confirm to the loss guard that the old routes are really gone.
 	for _, edge := range s.edges {
-		t.Log(output(t, edge, "headgate accept"))
+		t.Log(scriptOutput(t, edge, "headgate accept"))
 	}
 	s.awaitShop(t)
 }
@@ -96,7 +96,7 @@ func (s *clusterSite) awaitReadyServers(t *testing.T) {
 	s.awaitOnEdges(t, "headgate vip status | grep -c ':6443: ready'", "2")
 }
 
-func (s *clusterSite) restartAPIServers(t *testing.T) {
+func (s *clusterSite) testAPIServerRestartsLoseNoRequest(t *testing.T) {
 	s.awaitReadyServers(t)
 	stop := s.cluster.SendRequests(controlPlaneVIP)
 	s.cluster.RestartServers(t)
@@ -109,21 +109,21 @@ func (s *clusterSite) restartAPIServers(t *testing.T) {
 }
 
 // testEdgeHostDies powers off the host that holds the API servers' VIP. An open watch must survive, even without the daemon and nginx.
-func (s *clusterSite) killEdgeHost(t *testing.T) {
-	s.onEdges(t, "systemctl stop headgate headgate-proxy")
+func (s *clusterSite) testEdgeHostDies(t *testing.T) {
+	s.runOnEdges(t, "systemctl stop headgate headgate-proxy")
 	owner := s.edges[1]
-	owner.must(t, "headgate vip move control-plane "+owner.name)
-	if !s.cluster.WatchSurvives(t, controlPlaneVIP, owner.cut) {
+	owner.mustRun(t, "headgate vip move control-plane "+owner.name)
+	if !s.cluster.WatchSurvives(t, controlPlaneVIP, owner.powerOff) {
 		t.Error("kubectl get --watch has not survived")
 	}
 }
 
 // testTotalPowerLoss powers off all machines, and boots the edge hosts first.
 // They must serve the VIP without waiting for the cluster, because the nodes need the VIP to reach the API servers.
-func (s *clusterSite) cutAllPower(t *testing.T) {
+func (s *clusterSite) testTotalPowerLoss(t *testing.T) {
 	s.cluster.PowerOff()
 	for _, edge := range s.edges {
-		edge.cut()
+		edge.powerOff()
 	}
 	for _, edge := range s.edges {
 		product.Until(t, "the kernel has removed the host's old veth interface", func() bool {
@@ -135,5 +135,5 @@ func (s *clusterSite) cutAllPower(t *testing.T) {
 	s.cluster.AwaitNodes(t)
 	s.awaitReadyServers(t)
 	s.rollOut(t)
-	s.onEdges(t, "headgate status --wait")
+	s.runOnEdges(t, "headgate status --wait")
 }

@@ -27,12 +27,12 @@ var (
 
 // clusterSite is a complete Kubernetes cluster, two edge hosts, and the administrator's workstation.
 type clusterSite struct {
-	root        *testing.T // the top-level test; machines are tied to it, to outlive the subtest that starts them
-	lab         lab
-	cluster     *kubelab.Cluster
-	edges       []*host
-	workstation *host
-	database    string // "IP:port" of the LoadBalancer Service "db" in the first cluster
+	root            *testing.T // the top-level test; machines are tied to it, to outlive the subtest that starts them
+	lab             lab
+	cluster         *kubelab.Cluster
+	edges           []*host
+	workstation     *host
+	databaseAddress string // "IP:port" of the LoadBalancer Service "db" in the first cluster
 }
 
 // TestTheLifeOfACluster installs headgate in front of a real cluster, and then causes the failures and changes that such a cluster
@@ -43,7 +43,7 @@ func TestTheLifeOfACluster(t *testing.T) {
 	}
 	needs.OrSkip(t, kubelab.Cgroups())
 	product.Must(t, kubelab.Download(t.Context(), *kubernetesRelease))
-	if runApart(t) {
+	if runInOwnProcess(t) {
 		return
 	}
 	s := newClusterSite(t)
@@ -52,28 +52,28 @@ func TestTheLifeOfACluster(t *testing.T) {
 	}
 	// A run is slow, so it continues after a failed stage. Later failures may be consequences of the first one.
 	for _, event := range []stage{
-		{"recreated Services keep their addresses", s.recreateServices},
-		{"the status of a Service has no conflict", s.editService},
-		{"bootstrap finds Gateway API v1beta1", s.installOldGatewayAPI},
-		{"the kubelets lose the API server", s.cutKubelets},
-		{"the CA is rotated", s.rotateCA},
-		{"a node dies", s.killNode},
-		{"the node boots and sends redirects", s.bootNode},
-		{"the cluster is rebuilt behind the VIP", s.rebuild},
-		{"the hosts get the new kubeconfig", s.replaceKubeconfig},
-		{"the API servers restart", s.restartAPIServers},
-		{"an edge host dies while nginx is down", s.killEdgeHost},
-		{"all machines lose power", s.cutAllPower},
+		{"recreated Services keep their addresses", s.testRecreatedServicesKeepAddresses},
+		{"the status of a Service has no conflict", s.testServiceEditsCauseNoConflict},
+		{"bootstrap finds Gateway API v1beta1", s.testBootstrapWithOldGatewayAPI},
+		{"the kubelets lose the API server", s.testKubeletsLoseAPIServer},
+		{"the CA is rotated", s.testCARotation},
+		{"a node dies", s.testNodeDies},
+		{"the node boots and sends redirects", s.testICMPRedirectsAreIgnored},
+		{"the cluster is rebuilt behind the VIP", s.testClusterRebuild},
+		{"the hosts get the new kubeconfig", s.testNewKubeconfig},
+		{"the API servers restart", s.testAPIServerRestartsLoseNoRequest},
+		{"an edge host dies while nginx is down", s.testEdgeHostDies},
+		{"all machines lose power", s.testTotalPowerLoss},
 	} {
 		if !t.Run(event.name, event.run) {
-			t.Log(output(t, s.edges[0], "headgate status; headgate services; headgate reach"))
+			t.Log(scriptOutput(t, s.edges[0], "headgate status; headgate services; headgate reach"))
 		}
 	}
 }
 
 func newClusterSite(t *testing.T) *clusterSite {
-	s := &clusterSite{root: t, lab: theLab()}
-	s.lab.index(t)
+	s := &clusterSite{root: t, lab: currentLab()}
+	s.lab.indexRepository(t)
 	product.Must(t, makeBridge())
 	// The test network treats pod addresses as local by default. Here they must be routed to the real nodes.
 	kubelab.Shell(t, "ip route delete local 10.244.0.0/16 dev lo")
@@ -82,36 +82,36 @@ func newClusterSite(t *testing.T) *clusterSite {
 	s.edges = []*host{newHost(t, s.lab, "edge1", 11), newHost(t, s.lab, "edge2", 12)}
 	s.workstation = newHost(t, s.lab, "desk", 100)
 
-	names := fmt.Sprintf("127.0.0.1 localhost\n%s edge1\n%s edge2\n%s shop.example.com\n%s %s\n",
-		s.edges[0].address, s.edges[1].address, applicationVIP, serverAddress, letsEncrypt)
-	s.workstation.write(t, "/etc/hosts", names)
+	hostsFile := fmt.Sprintf("127.0.0.1 localhost\n%s edge1\n%s edge2\n%s shop.example.com\n%s %s\n",
+		s.edges[0].address, s.edges[1].address, applicationVIP, serverAddress, letsEncryptHost)
+	s.workstation.write(t, "/etc/hosts", hostsFile)
 	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
 	s.workstation.write(t, "/root/.curlrc", "insecure\n") // quickStart checks the issuer instead
 	product.Must(t, shell(t.Context(), s.workstation.root, `cp "$1" root && cp "$2" usr/bin`,
 		s.lab.deb(newVersion), kubelab.Program(*kubernetesRelease, "kubectl")))
-	s.administer(t, "mkdir -p .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; ssh-keyscan edge1 edge2 >.ssh/known_hosts")
-	authority := standInForLetsEncrypt(t)
+	s.runOnWorkstation(t, "mkdir -p .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; ssh-keyscan edge1 edge2 >.ssh/known_hosts")
+	caRootPEM := startFakeLetsEncrypt(t)
 	for _, edge := range s.edges {
-		edge.write(t, "/etc/hosts", names)
-		edge.write(t, "/etc/ssl/certs/lab.pem", authority)
+		edge.write(t, "/etc/hosts", hostsFile)
+		edge.write(t, "/etc/ssl/certs/lab.pem", caRootPEM)
 		edge.write(t, "/root/.ssh/authorized_keys", s.workstation.read(t, "/root/.ssh/id_ed25519.pub"))
-		edge.must(t, "apt-get -qq update")
+		edge.mustRun(t, "apt-get -qq update")
 	}
 	s.cluster.AwaitNodes(t)
 	s.deploy(t, "shop")
 	return s
 }
 
-const letsEncrypt = "acme-v02.api.letsencrypt.org"
+const letsEncryptHost = "acme-v02.api.letsencrypt.org"
 
 // startFakeLetsEncrypt serves the test CA Pebble under Let's Encrypt's hostname, so that the default ACME settings work.
 // It returns the root certificate of that HTTPS server.
-func standInForLetsEncrypt(t *testing.T) string {
-	pebble.Hurry()
+func startFakeLetsEncrypt(t *testing.T) string {
+	pebble.DisableDelays()
 	pebble.ServeNames(t, serverAddress+":53", applicationVIP)
 	ca := pebble.New(serverAddress+":53", 0)
 	root := product.Issue(t, nil, "Test CA")
-	certificate := product.Issue(t, root, letsEncrypt, letsEncrypt)
+	certificate := product.Issue(t, root, letsEncryptHost, letsEncryptHost)
 	listener, err := tls.Listen("tcp", serverAddress+":443", &tls.Config{Certificates: []tls.Certificate{*certificate}})
 	product.Must(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -123,22 +123,22 @@ func standInForLetsEncrypt(t *testing.T) string {
 	return string(product.CertificatePEM(root))
 }
 
-// administer runs commands on the workstation.
-func (s *clusterSite) administer(t *testing.T, commands string) string {
+// runOnWorkstation runs commands on the workstation.
+func (s *clusterSite) runOnWorkstation(t *testing.T, commands string) string {
 	t.Helper()
 	s.workstation.write(t, "/root/commands", commands)
-	return s.workstation.must(t, "cd /root && HOME=/root bash -e -o pipefail commands")
+	return s.workstation.mustRun(t, "cd /root && HOME=/root bash -e -o pipefail commands")
 }
 
-func (s *clusterSite) onEdges(t *testing.T, script string) {
+func (s *clusterSite) runOnEdges(t *testing.T, script string) {
 	t.Helper()
 	for _, edge := range s.edges {
-		edge.must(t, script)
+		edge.mustRun(t, script)
 	}
 }
 
-// output returns what a script prints, whatever its exit code.
-func output(t *testing.T, h *host, script string) string {
+// scriptOutput returns what a script prints, whatever its exit code.
+func scriptOutput(t *testing.T, h *host, script string) string {
 	out, _ := h.run(t.Context(), "sh", "-c", script)
 	return out
 }
@@ -148,7 +148,7 @@ func (s *clusterSite) awaitOnEdges(t *testing.T, script, text string) {
 	t.Helper()
 	for _, edge := range s.edges {
 		product.Within(t, 2*time.Minute, func() error {
-			if out := output(t, edge, script); !strings.Contains(out, text) {
+			if out := scriptOutput(t, edge, script); !strings.Contains(out, text) {
 				time.Sleep(time.Second) // each attempt starts a unit, and takes CPU time from the cluster
 				return fmt.Errorf("%s: %s does not print %q:\n%s", edge.name, script, text, out)
 			}
@@ -224,10 +224,10 @@ func (s *clusterSite) awaitShop(t *testing.T) {
 // quickStart runs the commands of the quick start guide, with its example subnet replaced by the test network.
 func (s *clusterSite) quickStart(t *testing.T) {
 	blocks, _ := markdown.Split(product.Read(t, s.lab.source()+"/docs/start/quick-start.md"))
-	s.administer(t, strings.ReplaceAll(blocks[0].Text, "192.0.2.", "10.77.0."))
+	s.runOnWorkstation(t, strings.ReplaceAll(blocks[0].Text, "192.0.2.", "10.77.0."))
 	s.awaitShop(t)
 	product.Mentions(t, "Pebble", func() string {
 		return visitShop(t, applicationVIP).Must(t).TLS.PeerCertificates[0].Issuer.CommonName
 	})
-	s.onEdges(t, "headgate status --wait")
+	s.runOnEdges(t, "headgate status --wait")
 }

@@ -36,26 +36,26 @@ var (
 var oldVersion, newVersion string
 
 // labDirEnv is the environment variable in which runInOwnProcess passes the lab's folder to the child process.
-const labFolder = "HEADGATE_TEST_BOOT"
+const labDirEnv = "HEADGATE_TEST_BOOT"
 
 // baseLab is the lab that TestMain prepares. Each test that boots hosts gets a copy.
-var common lab
+var baseLab lab
 
 func TestMain(m *testing.M) {
 	flag.Parse()
 	oldVersion, newVersion = releases[*release].version, os.Getenv("PACKAGE_VERSION")
-	if oldVersion == "" || suites[*debian] == "" {
+	if oldVersion == "" || debianCodenames[*debian] == "" {
 		fmt.Fprintf(os.Stderr, "-debian %s -from %s: write 12 or 13, and 0.1, 0.2, 0.3 or 0.4\n", *debian, *release)
 		os.Exit(2)
 	}
-	if os.Getenv(labFolder) != "" {
+	if os.Getenv(labDirEnv) != "" {
 		apiserver.Main(m) // this is a child process of runInOwnProcess; Main does not return
 	}
 	os.Exit(prepareAndRun(m))
 }
 
 func prepareAndRun(m *testing.M) int {
-	needs.OrSkipPackage(needs.Root(), enoughTime(), needs.File("../../../bin/testcluster", "make testcluster"),
+	needs.OrSkipPackage(needs.Root(), checkTestTimeout(), needs.File("../../../bin/testcluster", "make testcluster"),
 		needs.Programs("systemd-nspawn", "mmdebstrap", "dpkg-scanpackages", "createrepo_c", "ansible-playbook", "ssh", "ip", "gpg", "gpg-agent"))
 	dir, err := os.MkdirTemp("", "headgate-boot-")
 	if err != nil {
@@ -63,16 +63,16 @@ func prepareAndRun(m *testing.M) int {
 		return 1
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	common = lab{dir}
-	if err := common.prepare(context.Background()); err != nil {
+	baseLab = lab{dir}
+	if err := baseLab.prepare(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	return m.Run()
 }
 
-// enoughTime returns an error under the default timeout of `go test`, which would kill the tests half-way.
-func enoughTime() error {
+// checkTestTimeout returns an error under the default timeout of `go test`, which would kill the tests half-way.
+func checkTestTimeout() error {
 	if flag.Lookup("test.timeout").Value.String() == (10 * time.Minute).String() {
 		return errors.New("booted hosts need more than the default timeout of go test: run `make test-boot`")
 	}
@@ -81,17 +81,17 @@ func enoughTime() error {
 
 // runInOwnProcess runs the calling test again in a child process, which has its own network namespace and lab, so that tests can run
 // in parallel. In the parent, it waits for the child and returns true, and the test must then return. In the child, it returns false.
-func runApart(t *testing.T) bool {
+func runInOwnProcess(t *testing.T) bool {
 	t.Helper()
-	if os.Getenv(labFolder) != "" {
+	if os.Getenv(labDirEnv) != "" {
 		return false
 	}
 	t.Parallel()
-	own, err := os.MkdirTemp(common.dir, "") //nolint:usetesting // t.TempDir is too long for the paths of Unix sockets
+	labDir, err := os.MkdirTemp(baseLab.dir, "") //nolint:usetesting // t.TempDir is too long for the paths of Unix sockets
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := shell(t.Context(), common.dir, `cp -al repo "$1" && cp -P tree nfpm "$1" && ln -s ../source "$1"`, own); err != nil {
+	if err := shell(t.Context(), baseLab.dir, `cp -al repo "$1" && cp -P tree nfpm "$1" && ln -s ../source "$1"`, labDir); err != nil {
 		t.Fatal(err)
 	}
 	self, err := os.Executable()
@@ -103,7 +103,7 @@ func runApart(t *testing.T) bool {
 	if end, ok := t.Deadline(); ok { // the child must time out first, so that the parent can still print its output
 		cmd.Args = append(cmd.Args, "-test.timeout="+(time.Until(end)*95/100).String())
 	}
-	cmd.Env = append(os.Environ(), labFolder+"="+own, "PACKAGE_VERSION="+newVersion)
+	cmd.Env = append(os.Environ(), labDirEnv+"="+labDir, "PACKAGE_VERSION="+newVersion)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if *kubernetesRelease != "" { // TestTheLifeOfACluster is slow and runs alone, so show its progress
@@ -124,10 +124,10 @@ func runApart(t *testing.T) bool {
 }
 
 // skipUnlessVariants skips the test unless -variants is set. It is for slow tests that repeat baseTest with another package or proxy.
-func variantOf(t *testing.T, other string) {
+func skipUnlessVariants(t *testing.T, baseTest string) {
 	t.Helper()
 	if !*variants {
-		t.Skipf("it is a variant of %s: make test-boot and make test-matrix run it", other)
+		t.Skipf("it is a variant of %s: make test-boot and make test-matrix run it", baseTest)
 	}
 }
 
@@ -135,10 +135,10 @@ func variantOf(t *testing.T, other string) {
 type lab struct{ dir string }
 
 // currentLab returns the lab of the running test. It works only after runInOwnProcess has returned false.
-func theLab() lab { return lab{os.Getenv(labFolder)} }
+func currentLab() lab { return lab{os.Getenv(labDirEnv)} }
 
 // baseImage returns the path of the Debian root file system on which each host has its own overlay.
-func (l lab) tree() string { return filepath.Join(l.dir, "tree") }
+func (l lab) baseImage() string { return filepath.Join(l.dir, "tree") }
 
 // source returns the path of a copy of the git working tree. Edits that a developer makes during the run do not affect it.
 func (l lab) source() string { return filepath.Join(l.dir, "source") }
@@ -167,19 +167,19 @@ func (l lab) prepare(ctx context.Context) error {
 	if err := os.Mkdir(l.repository(), 0o755); err != nil { //nolint:gosec // the packages are not secret
 		return err
 	}
-	var all errgroup.Group
-	all.Go(func() error {
-		tree, err := baseTree(ctx)
+	var builds errgroup.Group
+	builds.Go(func() error {
+		tree, err := ensureBaseImage(ctx)
 		if err != nil {
 			return err
 		}
 		return shell(ctx, l.dir, `ln -s "$1" tree && cp "$1"/closure/*.deb repo`, tree)
 	})
-	all.Go(func() error { return l.buildPackages(ctx) })
+	builds.Go(func() error { return l.buildPackages(ctx) })
 	if *debian != "12" {
 		newest.Prepare(ctx) // install the newest Ansible now, because the tests have no internet access
 	}
-	return all.Wait()
+	return builds.Wait()
 }
 
 // shell runs a bash script on the test machine. If the script fails, the error contains its output.
@@ -195,7 +195,7 @@ func shell(ctx context.Context, dir, script string, arguments ...string) error {
 }
 
 // indexRepository writes the repository's package index for apt.
-func (l lab) index(t *testing.T) {
+func (l lab) indexRepository(t *testing.T) {
 	t.Helper()
 	if err := shell(t.Context(), l.repository(), "dpkg-scanpackages --multiversion . > Packages 2>/dev/null"); err != nil {
 		t.Fatal(err)
@@ -203,9 +203,9 @@ func (l lab) index(t *testing.T) {
 }
 
 // eventually is netns.Eventually for conditions that run commands on a host.
-func eventually(t *testing.T, limit time.Duration, what string, condition func() bool) {
+func eventually(t *testing.T, timeout time.Duration, description string, condition func() bool) {
 	t.Helper()
-	netns.Eventually(t, limit, what, func() bool {
+	netns.Eventually(t, timeout, description, func() bool {
 		if condition() {
 			return true
 		}

@@ -13,7 +13,7 @@ const (
 
 // addFakeOpenResty adds a package to the test repository that has OpenResty's name, paths and systemd unit.
 // Its content is really Debian's nginx with the Lua modules.
-func (l lab) openresty(t *testing.T) {
+func (l lab) addFakeOpenResty(t *testing.T) {
 	t.Helper()
 	err := shell(t.Context(), t.TempDir(), `modules='libnginx-mod-http-lua libnginx-mod-http-ndk'
 for name in nginx $modules lua-resty-core lua-resty-lrucache lua-cjson; do
@@ -61,7 +61,7 @@ dpkg-deb --root-owner-group -b tree "$1/openresty_1.27.1.2-1.deb" >/dev/null`, l
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.index(t)
+	l.indexRepository(t)
 }
 
 // testOpenRestyInstalledLater installs OpenResty on a host that already serves with the distribution's nginx. It checks that:
@@ -69,87 +69,87 @@ dpkg-deb --root-owner-group -b tree "$1/openresty_1.27.1.2-1.deb" >/dev/null`, l
 //   - `headgate doctor` explains which binary is in use.
 //   - OpenResty's own systemd unit never starts.
 //   - An upgrade of OpenResty's package replaces the running proxy.
-func (h *host) openRestyBeside(t *testing.T, l lab) {
-	l.openresty(t)
-	runs := func(want string) {
+func (h *host) testOpenRestyInstalledLater(t *testing.T, l lab) {
+	l.addFakeOpenResty(t)
+	assertProxyBinary := func(want string) {
 		t.Helper()
-		if line := h.must(t, `tr '\0' ' ' </proc/$(systemctl show --value -p MainPID headgate-proxy)/cmdline`); !strings.Contains(line, "master process "+want+" ") {
+		if line := h.mustRun(t, `tr '\0' ' ' </proc/$(systemctl show --value -p MainPID headgate-proxy)/cmdline`); !strings.Contains(line, "master process "+want+" ") {
 			t.Errorf("%q runs, want %s", line, want)
 		}
-		uploads(t, h.address)
+		assertLargeUploadWorks(t, h.address)
 	}
-	during(t, h.address, "install of OpenResty", func() { h.apt(t, "install openresty") })
-	if s := h.state(t, "openresty"); s != "inactive" {
+	assertNoLossDuring(t, h.address, "install of OpenResty", func() { h.apt(t, "install openresty") })
+	if s := h.unitState(t, "openresty"); s != "inactive" {
 		t.Errorf("openresty.service is %s: it would take our ports", s)
 	}
-	during(t, h.address, "restarts beside OpenResty", func() {
-		h.must(t, "systemctl restart headgate")
-		h.ready(t)
-		h.must(t, "headgate proxy upgrade && systemctl reload headgate-proxy && systemctl restart headgate-proxy")
+	assertNoLossDuring(t, h.address, "restarts beside OpenResty", func() {
+		h.mustRun(t, "systemctl restart headgate")
+		h.awaitReady(t)
+		h.mustRun(t, "headgate proxy upgrade && systemctl reload headgate-proxy && systemctl restart headgate-proxy")
 	})
-	h.ready(t)
-	runs(stockNginx)
-	if out := h.must(t, "headgate doctor 2>&1"); !strings.Contains(out, stockNginx+" is used until this host boots") {
+	h.awaitReady(t)
+	assertProxyBinary(stockNginx)
+	if out := h.mustRun(t, "headgate doctor 2>&1"); !strings.Contains(out, stockNginx+" is used until this host boots") {
 		t.Errorf("doctor does not say which proxy runs, and why:\n%s", out)
 	}
 
 	h.reboot(t, l)
-	serves(t, h.address, bootLimit)
-	h.ready(t)
-	runs(openResty)
-	if s := h.state(t, "openresty"); s != "inactive" {
+	awaitServing(t, h.address, bootTimeout)
+	h.awaitReady(t)
+	assertProxyBinary(openResty)
+	if s := h.unitState(t, "openresty"); s != "inactive" {
 		t.Errorf("openresty.service is %s after a boot", s)
 	}
-	if out := h.must(t, "headgate doctor 2>&1"); !strings.Contains(out, openResty+" is used and not "+stockNginx) {
+	if out := h.mustRun(t, "headgate doctor 2>&1"); !strings.Contains(out, openResty+" is used and not "+stockNginx) {
 		t.Errorf("doctor does not say which proxy runs, and why:\n%s", out)
 	}
 
-	l.later(t, "openresty")
-	l.index(t)
-	h.replacesProxy(t, "an update of OpenResty", func() { h.apt(t, "install --only-upgrade openresty") })
-	runs(openResty)
+	l.addNewerVersion(t, "openresty")
+	l.indexRepository(t)
+	h.assertProxyReplaced(t, "an update of OpenResty", func() { h.apt(t, "install --only-upgrade openresty") })
+	assertProxyBinary(openResty)
 
 	// The setting proxy.binary overrides the automatic choice.
 	h.write(t, "/etc/headgate/headgate.yaml", h.read(t, "/etc/headgate/headgate.yaml")+"proxy: {binary: "+stockNginx+"}\n")
-	if out := h.fails(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> systemctl restart headgate-proxy headgate") {
+	if out := h.mustFail(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> systemctl restart headgate-proxy headgate") {
 		t.Errorf("doctor does not say how to have the other proxy:\n%s", out)
 	}
-	during(t, h.address, "change from OpenResty to nginx", func() {
-		h.must(t, "systemctl restart headgate-proxy headgate")
-		h.ready(t)
+	assertNoLossDuring(t, h.address, "change from OpenResty to nginx", func() {
+		h.mustRun(t, "systemctl restart headgate-proxy headgate")
+		h.awaitReady(t)
 	})
-	runs(stockNginx)
+	assertProxyBinary(stockNginx)
 }
 
 // TestOpenRestyAlreadyRunning installs headgate while OpenResty's own unit holds port 80. The installation must not stop that unit or
 // pull in nginx. `headgate status` must print the command that frees the port, and headgate must serve once that command has run.
-func TestAnOpenRestyThatRanBefore(t *testing.T) {
-	variantOf(t, "TestAnNginxThatRanBefore")
-	if runApart(t) {
+func TestOpenRestyAlreadyRunning(t *testing.T) {
+	skipUnlessVariants(t, "TestNginxAlreadyRunning")
+	if runInOwnProcess(t) {
 		return
 	}
-	l := theLab()
-	l.openresty(t)
+	l := currentLab()
+	l.addFakeOpenResty(t)
 	startBackend(t)
 	h := newHost(t, l, "edge8", 28)
 	h.apt(t, "install openresty")
 	if out := h.apt(t, "install headgate="+newVersion); !strings.Contains(out, "openresty.service is left running") {
 		t.Errorf("the install does not tell of openresty.service:\n%s", out)
 	}
-	if s := h.state(t, "openresty"); s != "active" {
+	if s := h.unitState(t, "openresty"); s != "active" {
 		t.Errorf("the OpenResty that ran before is %s", s)
 	}
-	h.must(t, "test ! -e "+stockNginx)
-	h.write(t, "/etc/headgate/manifests/shop.yaml", objects)
+	h.mustRun(t, "test ! -e "+stockNginx)
+	h.write(t, "/etc/headgate/manifests/shop.yaml", shopManifests)
 	h.write(t, "/etc/headgate/headgate.yaml", "manifests: [/etc/headgate/manifests]\n")
-	h.must(t, "systemctl enable --now --no-block headgate")
+	h.mustRun(t, "systemctl enable --now --no-block headgate")
 	const fix = "systemctl disable --now openresty.service"
-	eventually(t, bootLimit, "status to say how to free the port", func() bool {
+	eventually(t, bootTimeout, "status to say how to free the port", func() bool {
 		out, _ := h.run(t.Context(), "sh", "-c", "headgate status 2>&1")
 		return strings.Contains(out, ", unit openresty.service)") && strings.Contains(out, fix)
 	})
-	h.must(t, fix)
-	serves(t, h.address, freedLimit)
-	h.ready(t)
-	uploads(t, h.address)
+	h.mustRun(t, fix)
+	awaitServing(t, h.address, rebindTimeout)
+	h.awaitReady(t)
+	assertLargeUploadWorks(t, h.address)
 }

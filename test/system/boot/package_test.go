@@ -12,23 +12,23 @@ import (
 // TestThePackageIsReproducible builds the deb and the rpm a second time, in another folder and with another umask and time zone.
 // The files must be identical. The test is not parallel, so that the compiler finishes before the other tests boot their hosts.
 func TestThePackageIsReproducible(t *testing.T) {
-	other := common.rebuild(t, newVersion, "umask 077; export TZ=Asia/Tokyo")
-	if err := shell(t.Context(), "", `cmp "$1" "$2"; cmp "$3" "$4"`, common.deb(newVersion), other.deb(newVersion), common.rpm(newVersion), other.rpm(newVersion)); err != nil {
+	rebuilt := baseLab.rebuild(t, newVersion, "umask 077; export TZ=Asia/Tokyo")
+	if err := shell(t.Context(), "", `cmp "$1" "$2"; cmp "$3" "$4"`, baseLab.deb(newVersion), rebuilt.deb(newVersion), baseLab.rpm(newVersion), rebuilt.rpm(newVersion)); err != nil {
 		t.Error(err)
 	}
 }
 
 // TestVersionIsHigherThanAllReleases checks that dpkg treats the current version as an upgrade from every earlier release.
 // It covers tagged and untagged builds of the releases, and current builds both with and without a git checkout.
-func TestTheVersionIsAboveAllEarlierOnes(t *testing.T) {
+func TestVersionIsHigherThanAllReleases(t *testing.T) {
 	t.Parallel()
-	withoutGit, err := exec.CommandContext(t.Context(), filepath.Join(common.source(), "packaging/version.sh")).Output()
+	versionWithoutGit, err := exec.CommandContext(t.Context(), filepath.Join(baseLab.source(), "packaging/version.sh")).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, r := range releases {
-		for _, earlier := range []string{r.version, name, name + ".0+9999.gffffffffffff"} {
-			for _, version := range []string{newVersion, strings.TrimSpace(string(withoutGit))} {
+	for tag, build := range releases {
+		for _, earlier := range []string{build.version, tag, tag + ".0+9999.gffffffffffff"} {
+			for _, version := range []string{newVersion, strings.TrimSpace(string(versionWithoutGit))} {
 				if err := shell(t.Context(), "", `dpkg --compare-versions "$1" gt "$2"`, version, earlier); err != nil {
 					t.Errorf("%s is not above %s: %v", version, earlier, err)
 				}
@@ -44,7 +44,7 @@ func TestConffilesNeverChange(t *testing.T) {
 	const want = `e5d103a75fc581c3cdca54f8c219dd24e82ce5b044b639eb2a406bcee17f2b3c  etc/logrotate.d/headgate
 fb62c152f19cbc93488c349a4c1a81c43fdfe600f861763e315a81b5b2391c1e  etc/needrestart/conf.d/40-headgate.conf
 `
-	list := exec.CommandContext(t.Context(), "sh", "-ec", `dpkg-deb -R "$0" . && cut -c2- DEBIAN/conffiles | sort | xargs sha256sum`, common.deb(newVersion))
+	list := exec.CommandContext(t.Context(), "sh", "-ec", `dpkg-deb -R "$0" . && cut -c2- DEBIAN/conffiles | sort | xargs sha256sum`, baseLab.deb(newVersion))
 	list.Dir = t.TempDir()
 	if got, err := list.CombinedOutput(); err != nil || string(got) != want {
 		t.Errorf("the conffiles are (%v):\n%swant:\n%sShip other content under another name.", err, got, want)
@@ -53,7 +53,7 @@ fb62c152f19cbc93488c349a4c1a81c43fdfe600f861763e315a81b5b2391c1e  etc/needrestar
 
 func TestLintianFindsNoError(t *testing.T) {
 	t.Parallel()
-	out, err := exec.CommandContext(t.Context(), "lintian", "--allow-root", "--fail-on", "error", common.deb(newVersion)).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "lintian", "--allow-root", "--fail-on", "error", baseLab.deb(newVersion)).CombinedOutput()
 	if err != nil {
 		t.Errorf("lintian: %v\n%s", err, out)
 	}
@@ -62,7 +62,7 @@ func TestLintianFindsNoError(t *testing.T) {
 // TestMaintainerScriptsAreShort keeps the package's install and removal scripts easy to review, because they run as root on users' hosts.
 func TestMaintainerScriptsAreShort(t *testing.T) {
 	t.Parallel()
-	const most = 20
+	const maxLines = 20
 	scripts, err := filepath.Glob("../../../packaging/*/*")
 	if err != nil || len(scripts) == 0 {
 		t.Fatalf("no scripts: %v", err)
@@ -72,8 +72,8 @@ func TestMaintainerScriptsAreShort(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if lines := bytes.Count(text, []byte("\n")); lines > most {
-			t.Errorf("%s has %d lines, at most %d are wanted", name, lines, most)
+		if lines := bytes.Count(text, []byte("\n")); lines > maxLines {
+			t.Errorf("%s has %d lines, at most %d are wanted", name, lines, maxLines)
 		}
 		if out, err := exec.CommandContext(t.Context(), "shellcheck", "--shell=sh", "--severity=warning", name).CombinedOutput(); err != nil { //nolint:gosec // our own files
 			t.Errorf("shellcheck: %v\n%s", err, out)
@@ -82,9 +82,9 @@ func TestMaintainerScriptsAreShort(t *testing.T) {
 }
 
 // TestPackageContainsRequiredFiles checks for the files whose paths users or other programs depend on.
-func TestThePackageHoldsWhatItShould(t *testing.T) {
+func TestPackageContainsRequiredFiles(t *testing.T) {
 	t.Parallel()
-	out, err := exec.CommandContext(t.Context(), "dpkg-deb", "--contents", common.deb(newVersion)).Output()
+	out, err := exec.CommandContext(t.Context(), "dpkg-deb", "--contents", baseLab.deb(newVersion)).Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ import (
 
 // passthroughManifests has an Ingress with TLS passthrough, which means that the pod terminates TLS instead of the gateway.
 // It is a format string, whose arguments are the pod's IP address and port.
-const passedSite = `
+const passthroughManifests = `
 apiVersion: v1
 kind: Service
 metadata: {namespace: default, name: vault}
@@ -40,36 +40,36 @@ spec:
 `
 
 // startTLSBackend starts the HTTPS server that acts as the pod.
-func startVault(t *testing.T) *httptest.Server {
-	l, err := net.Listen("tcp", net.JoinHostPort(backendAddress, "0"))
+func startTLSBackend(t *testing.T) *httptest.Server {
+	listener, err := net.Listen("tcp", net.JoinHostPort(backendAddress, "0"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.NotFoundHandler(), ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0)}}
-	s.StartTLS()
-	t.Cleanup(s.Close)
-	return s
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.NotFoundHandler(), ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0)}}
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	return server
 }
 
 // testTLSPassthrough checks that passthrough works with the installed systemd units.
 // It requires passing a socket between the processes of two units, which their sandboxes must allow.
-func (a *life) passthrough(t *testing.T) {
-	a.cluster.Apply(t, fmt.Sprintf(passedSite, backendAddress, a.vault.Listener.Addr().(*net.TCPAddr).Port))
-	a.passesThrough(t)
+func (a *hostLifecycle) testTLSPassthrough(t *testing.T) {
+	a.cluster.Apply(t, fmt.Sprintf(passthroughManifests, backendAddress, a.tlsBackend.Listener.Addr().(*net.TCPAddr).Port))
+	a.awaitPassthrough(t)
 }
 
 // awaitPassthrough waits until a TLS handshake with the gateway returns the pod's own certificate.
-func (a *life) passesThrough(t *testing.T) {
+func (a *hostLifecycle) awaitPassthrough(t *testing.T) {
 	t.Helper()
-	product.Within(t, bootLimit, func() error {
-		c, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", net.JoinHostPort(a.address, "443"),
+	product.Within(t, bootTimeout, func() error {
+		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", net.JoinHostPort(a.address, "443"),
 			&tls.Config{ServerName: "vault.example.com", InsecureSkipVerify: true})
 		if err != nil {
 			return err
 		}
-		if !c.ConnectionState().PeerCertificates[0].Equal(a.vault.Certificate()) {
+		if !conn.ConnectionState().PeerCertificates[0].Equal(a.tlsBackend.Certificate()) {
 			err = errors.New("the certificate is not the pod's")
 		}
-		return errors.Join(err, c.Close())
+		return errors.Join(err, conn.Close())
 	})
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // basicAuthManifests protects the path /admin with basic authentication, for the user ann with the password "secret".
-const guardedSite = `
+const basicAuthManifests = `
 apiVersion: v1
 kind: Secret
 metadata: {namespace: default, name: users}
@@ -34,29 +34,29 @@ func adminURL(password string) string { return "http://ann:" + password + "@" + 
 // testBasicAuth checks two things on a host with the installed package:
 //   - Password checks work inside the proxy's systemd sandbox, although they hash passwords in a separate thread.
 //   - A restart of the daemon rejects no valid password, not even before the daemon has read the Secret again.
-func (a *life) passwords(t *testing.T) {
-	a.cluster.Apply(t, guardedSite)
-	a.asksForPassword(t)
-	signedIn := loadOn(a.address)
-	signedIn.URL = func(int64) string { return adminURL("secret") }
-	clients := &traffic{Generator: load.StartClients(t.Context(), signedIn)}
-	a.must(t, "systemctl restart headgate")
-	a.ready(t)
-	clients.await(t, 100)
+func (a *hostLifecycle) testBasicAuth(t *testing.T) {
+	a.cluster.Apply(t, basicAuthManifests)
+	a.awaitBasicAuth(t)
+	authenticatedLoad := loadConfig(a.address)
+	authenticatedLoad.URL = func(int64) string { return adminURL("secret") }
+	clients := &traffic{Generator: load.StartClients(t.Context(), authenticatedLoad)}
+	a.mustRun(t, "systemctl restart headgate")
+	a.awaitReady(t)
+	clients.awaitRequests(t, 100)
 	if failed := clients.stop(t, "restart of the daemon"); failed > 0 {
 		t.Errorf("%d requests with the right password failed", failed)
 	}
 }
 
 // awaitBasicAuth waits until a wrong password gets 401 and the right password reaches the backend.
-func (a *life) asksForPassword(t *testing.T) {
+func (a *hostLifecycle) awaitBasicAuth(t *testing.T) {
 	t.Helper()
 	client := newClient(a.address)
 	defer client.CloseIdleConnections()
-	product.Within(t, bootLimit, func() error {
+	product.Within(t, bootTimeout, func() error {
 		if got := load.Get(t.Context(), client, adminURL("wrong")); got.Status != http.StatusUnauthorized {
 			return fmt.Errorf("a wrong password gets %+v", got)
 		}
-		return load.Get(t.Context(), client, adminURL("secret")).Expect(backendWord)
+		return load.Get(t.Context(), client, adminURL("secret")).Expect(backendBody)
 	})
 }

@@ -7,12 +7,12 @@ import (
 )
 
 // breakTempFolderOwner has the same side effect as running `nginx -t` as root: nginx's temporary folders get the wrong owner.
-const takeTemporary = "chown nobody /run/headgate/temp/*"
+const breakTempFolderOwner = "chown nobody /run/headgate/temp/*"
 
 // nginxWrapper is a script that replaces the nginx binary, and logs the calling user to /run/ran-nginx. Calls from within the systemd
 // unit are not logged, because its sandbox forbids the write. The script keeps the original path in argv[0], because nginx uses that
 // path to start a new master during an upgrade.
-const recorder = `#!/bin/bash
+const nginxWrapper = `#!/bin/bash
 { id -un >>/run/ran-nginx; } 2>/dev/null
 exec -a /usr/sbin/nginx /usr/sbin/nginx.real "$@"
 `
@@ -20,16 +20,16 @@ exec -a /usr/sbin/nginx /usr/sbin/nginx.real "$@"
 // testRootCommandsDropPrivileges runs headgate's commands as root. They must run nginx only as the unprivileged users headgate (the
 // daemon's) and headgate-proxy (nginx's), and large uploads must keep working afterwards.
 // The test also checks that neither user can gain privileges by planting a binary or a symlink.
-func (h *host) rootsCommands(t *testing.T) {
+func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 	t.Helper()
-	uploads(t, h.address)
-	h.write(t, "/root/recorder", recorder)
-	h.write(t, "/root/site/shop.yaml", objects)
-	h.must(t, "chmod 0700 /root /root/site && install -m 0666 /dev/null /run/ran-nginx && "+
+	assertLargeUploadWorks(t, h.address)
+	h.write(t, "/root/recorder", nginxWrapper)
+	h.write(t, "/root/site/shop.yaml", shopManifests)
+	h.mustRun(t, "chmod 0700 /root /root/site && install -m 0666 /dev/null /run/ran-nginx && "+
 		"mv /usr/sbin/nginx /usr/sbin/nginx.real && install -m 0755 /root/recorder /usr/sbin/nginx")
 	// takeNginxUsers returns the users who have run nginx since the previous call.
-	ranBy := func() []string {
-		users := strings.Fields(h.must(t, "cat /run/ran-nginx && : >/run/ran-nginx"))
+	takeNginxUsers := func() []string {
+		users := strings.Fields(h.mustRun(t, "cat /run/ran-nginx && : >/run/ran-nginx"))
 		slices.Sort(users)
 		return slices.Compact(users)
 	}
@@ -45,60 +45,60 @@ func (h *host) rootsCommands(t *testing.T) {
 		"headgate proxy upgrade":                                           {"headgate-proxy"},
 	}
 	for command, want := range commands {
-		h.must(t, command)
-		if got := ranBy(); !slices.Equal(got, want) {
+		h.mustRun(t, command)
+		if got := takeNginxUsers(); !slices.Equal(got, want) {
 			t.Errorf("%s: nginx was run by %v, want %v", command, got, want)
 		}
-		uploads(t, h.address)
+		assertLargeUploadWorks(t, h.address)
 	}
 
 	// While headgate.yaml is invalid, commands fall back to a copy of the last valid configuration. The daemon's user can write that
 	// copy, and could point proxy.binary to any program. That program must never run as root.
-	good, accepted := h.read(t, "/etc/headgate/headgate.yaml"), h.read(t, "/var/lib/headgate/headgate.yaml")
-	h.write(t, "/var/lib/headgate/headgate.yaml", accepted+"\nproxy: {binary: /var/lib/headgate/nginx}\n")
-	h.must(t, "install -o headgate -m 0755 /root/recorder /var/lib/headgate/nginx")
-	h.write(t, "/etc/headgate/headgate.yaml", good+"\nmaxBodySize: plenty\n")
+	validConfig, fallbackConfig := h.read(t, "/etc/headgate/headgate.yaml"), h.read(t, "/var/lib/headgate/headgate.yaml")
+	h.write(t, "/var/lib/headgate/headgate.yaml", fallbackConfig+"\nproxy: {binary: /var/lib/headgate/nginx}\n")
+	h.mustRun(t, "install -o headgate -m 0755 /root/recorder /var/lib/headgate/nginx")
+	h.write(t, "/etc/headgate/headgate.yaml", validConfig+"\nmaxBodySize: plenty\n")
 	for _, command := range []string{"headgate proxy upgrade", "headgate proxy reload"} {
-		if out := h.fails(t, command+" 2>&1"); !strings.Contains(out, "/usr/sbin/nginx runs") {
+		if out := h.mustFail(t, command+" 2>&1"); !strings.Contains(out, "/usr/sbin/nginx runs") {
 			t.Errorf("%s with another proxy.binary than that of the running nginx says:\n%s", command, out)
 		}
-		if got := ranBy(); !slices.Equal(got, []string{"headgate-proxy"}) {
+		if got := takeNginxUsers(); !slices.Equal(got, []string{"headgate-proxy"}) {
 			t.Errorf("%s with a mistake in the configuration: nginx was run by %v", command, got)
 		}
 	}
-	h.write(t, "/etc/headgate/headgate.yaml", good)
-	h.write(t, "/var/lib/headgate/headgate.yaml", accepted)
-	h.must(t, "mv /usr/sbin/nginx.real /usr/sbin/nginx && "+
+	h.write(t, "/etc/headgate/headgate.yaml", validConfig)
+	h.write(t, "/var/lib/headgate/headgate.yaml", fallbackConfig)
+	h.mustRun(t, "mv /usr/sbin/nginx.real /usr/sbin/nginx && "+
 		"rm -r /var/lib/headgate/nginx /run/ran-nginx /root/site /root/recorder /root/bundle && headgate proxy upgrade")
 
 	// `headgate doctor` must detect temporary folders with the wrong owner, and `headgate proxy repair` must fix them.
-	h.must(t, takeTemporary)
-	if out := h.fails(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> headgate proxy repair") {
+	h.mustRun(t, breakTempFolderOwner)
+	if out := h.mustFail(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> headgate proxy repair") {
 		t.Errorf("doctor does not tell of folders that nginx cannot write to:\n%s", out)
 	}
-	h.must(t, "headgate proxy repair && headgate doctor")
-	uploads(t, h.address)
+	h.mustRun(t, "headgate proxy repair && headgate doctor")
+	assertLargeUploadWorks(t, h.address)
 
 	// A reload must not follow a symlink that the proxy's user has created.
-	h.must(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --clear-groups "+
+	h.mustRun(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --clear-groups "+
 		"ln -sf /var/lib/headgate/marker /run/headgate/proxy/errors.queue")
-	h.write(t, "/etc/headgate/headgate.yaml", good+"\ngzip: {enabled: true}\n")
-	h.must(t, "headgate reload && test ! -e /var/lib/headgate/marker && test ! -L /run/headgate/proxy/errors.queue")
-	h.write(t, "/etc/headgate/headgate.yaml", good)
-	h.must(t, "headgate reload")
+	h.write(t, "/etc/headgate/headgate.yaml", validConfig+"\ngzip: {enabled: true}\n")
+	h.mustRun(t, "headgate reload && test ! -e /var/lib/headgate/marker && test ! -L /run/headgate/proxy/errors.queue")
+	h.write(t, "/etc/headgate/headgate.yaml", validConfig)
+	h.mustRun(t, "headgate reload")
 
 	// If the proxy's runtime folder is replaced by a symlink, the start must fail without changing the owner of the link's target.
-	h.must(t, `install -d -m 0755 /root/kept && systemctl stop headgate-proxy && mv /run/headgate/proxy /run/headgate/aside &&
+	h.mustRun(t, `install -d -m 0755 /root/kept && systemctl stop headgate-proxy && mv /run/headgate/proxy /run/headgate/aside &&
 		ln -s /root/kept /run/headgate/proxy && chown -h headgate /run/headgate/proxy`)
-	h.fails(t, "systemctl start headgate-proxy")
-	if owner := strings.TrimSpace(h.must(t, "stat -c %U:%a /root/kept")); owner != "root:755" {
+	h.mustFail(t, "systemctl start headgate-proxy")
+	if owner := strings.TrimSpace(h.mustRun(t, "stat -c %U:%a /root/kept")); owner != "root:755" {
 		t.Errorf("a folder of root's that a link leads to is %s", owner)
 	}
-	if out := h.fails(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> rm /run/headgate/proxy") {
+	if out := h.mustFail(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> rm /run/headgate/proxy") {
 		t.Errorf("doctor does not tell of the link:\n%s", out)
 	}
-	h.must(t, "systemctl stop headgate-proxy; rm /run/headgate/proxy && mv /run/headgate/aside /run/headgate/proxy && systemctl start headgate-proxy")
-	serves(t, h.address, bootLimit)
-	uploads(t, h.address)
-	h.ready(t)
+	h.mustRun(t, "systemctl stop headgate-proxy; rm /run/headgate/proxy && mv /run/headgate/aside /run/headgate/proxy && systemctl start headgate-proxy")
+	awaitServing(t, h.address, bootTimeout)
+	assertLargeUploadWorks(t, h.address)
+	h.awaitReady(t)
 }

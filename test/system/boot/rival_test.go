@@ -7,60 +7,60 @@ import (
 )
 
 // rebindTimeout is how long headgate may take to bind its ports after another program has freed them. It retries every five seconds.
-const freedLimit = 30 * time.Second
+const rebindTimeout = 30 * time.Second
 
 // TestNginxAlreadyRunning installs headgate on a host where the distribution's nginx holds port 80. The installation must not stop
 // that nginx. Every diagnostic must name the process that holds the port, and headgate must bind the port once it is free.
-func TestAnNginxThatRanBefore(t *testing.T) {
-	if runApart(t) {
+func TestNginxAlreadyRunning(t *testing.T) {
+	if runInOwnProcess(t) {
 		return
 	}
-	l := theLab()
-	l.index(t)
+	l := currentLab()
+	l.indexRepository(t)
 	startBackend(t)
 	h := newHost(t, l, "edge7", 27)
 	h.apt(t, "install nginx")
-	if s := h.state(t, "nginx"); s != "active" {
+	if s := h.unitState(t, "nginx"); s != "active" {
 		t.Fatalf("the distribution's nginx is %s", s)
 	}
 	out := h.apt(t, "install headgate="+newVersion)
 	if !strings.Contains(out, "nginx.service is left running, and does not start again while headgate is installed") {
 		t.Errorf("the install does not tell of nginx.service:\n%s", out)
 	}
-	if s := h.state(t, "nginx"); s != "active" {
+	if s := h.unitState(t, "nginx"); s != "active" {
 		t.Errorf("the nginx that ran before is %s", s)
 	}
-	h.write(t, "/etc/headgate/manifests/shop.yaml", objects)
+	h.write(t, "/etc/headgate/manifests/shop.yaml", shopManifests)
 	h.write(t, "/etc/headgate/headgate.yaml", "manifests: [/etc/headgate/manifests]\n")
-	h.must(t, "systemctl enable --now --no-block headgate")
+	h.mustRun(t, "systemctl enable --now --no-block headgate")
 
-	const holder, fix = "0.0.0.0:80 is taken by nginx (PID ", "systemctl disable --now nginx.service"
-	for what, command := range map[string]string{
+	const conflictMessage, fixCommand = "0.0.0.0:80 is taken by nginx (PID ", "systemctl disable --now nginx.service"
+	for diagnostic, command := range map[string]string{
 		"status": "headgate status", "journal": "journalctl -u headgate -o cat --no-pager", "systemctl status": "systemctl show --value -p StatusText headgate",
 		"doctor": "headgate doctor", "doctor of another user": "setpriv --reuid=headgate --regid=headgate --init-groups headgate doctor",
 	} {
-		last := ""
-		eventually(t, bootLimit, what+" to name who has the port", func() bool {
-			last, _ = h.run(t.Context(), "sh", "-c", command+" 2>&1")
-			return strings.Contains(last, holder) && strings.Contains(last, ", unit nginx.service)")
+		lastOutput := ""
+		eventually(t, bootTimeout, diagnostic+" to name who has the port", func() bool {
+			lastOutput, _ = h.run(t.Context(), "sh", "-c", command+" 2>&1")
+			return strings.Contains(lastOutput, conflictMessage) && strings.Contains(lastOutput, ", unit nginx.service)")
 		})
-		if what != "systemctl status" && !strings.Contains(last, fix) {
-			t.Errorf("%s does not say how to free the port:\n%s", what, last)
+		if diagnostic != "systemctl status" && !strings.Contains(lastOutput, fixCommand) {
+			t.Errorf("%s does not say how to free the port:\n%s", diagnostic, lastOutput)
 		}
 	}
-	h.must(t, fix)
-	t.Logf("served %s after the port was free", serves(t, h.address, freedLimit).Round(time.Millisecond))
-	h.ready(t)
+	h.mustRun(t, fixCommand)
+	t.Logf("served %s after the port was free", awaitServing(t, h.address, rebindTimeout).Round(time.Millisecond))
+	h.awaitReady(t)
 
 	// After a reboot, the distribution's nginx must not start and take the port again.
 	h.reboot(t, l)
-	serves(t, h.address, bootLimit)
-	if s := h.state(t, "nginx"); s != "inactive" {
+	awaitServing(t, h.address, bootTimeout)
+	if s := h.unitState(t, "nginx"); s != "inactive" {
 		t.Errorf("nginx.service is %s after a boot", s)
 	}
-	h.ready(t)
+	h.awaitReady(t)
 	// These subtests reuse the host, to save another boot and installation.
-	t.Run("root's commands", h.rootsCommands)
-	t.Run("updates of the proxy", h.proxyUpdates)
-	t.Run("OpenResty beside nginx", func(t *testing.T) { h.openRestyBeside(t, l) })
+	t.Run("root's commands", h.testRootCommandsDropPrivileges)
+	t.Run("updates of the proxy", h.testProxyUpdates)
+	t.Run("OpenResty beside nginx", func(t *testing.T) { h.testOpenRestyInstalledLater(t, l) })
 }

@@ -19,7 +19,7 @@ import (
 // so headgate-vip must install a route on the edge host.
 const (
 	nodeAddress = "10.77.0.3"
-	podBlock    = "10.244.1.0/24"
+	podCIDR     = "10.244.1.0/24"
 	podAddress  = "10.244.1.5"
 )
 
@@ -34,12 +34,12 @@ func moveBackendToNode(t *testing.T, cluster *apiserver.Cluster) {
 		}
 	}
 	node := netns.New(t)
-	here, err := os.Open("/proc/thread-self/ns/net")
+	testNamespace, err := os.Open("/proc/thread-self/ns/net")
 	must(err)
-	defer func() { _ = here.Close() }()
-	cable := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
-	cable.PeerName, cable.PeerNamespace = "node1", netlink.NsFd(here.Fd())
-	must(node.Netlink().LinkAdd(cable))
+	defer func() { _ = testNamespace.Close() }()
+	veth := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
+	veth.PeerName, veth.PeerNamespace = "node1", netlink.NsFd(testNamespace.Fd())
+	must(node.Netlink().LinkAdd(veth))
 	must(shell(t.Context(), "", `ip link set node1 master "$1" up`, bridge))
 	node.Up(t, "eth0")
 	node.AddAddress(t, "eth0", netip.MustParsePrefix(nodeAddress+"/24"))
@@ -50,78 +50,78 @@ func moveBackendToNode(t *testing.T, cluster *apiserver.Cluster) {
 
 	_, err = cluster.Client.CoreV1().Nodes().Create(t.Context(), &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "node1"},
-		Spec:       corev1.NodeSpec{PodCIDR: podBlock},
+		Spec:       corev1.NodeSpec{PodCIDR: podCIDR},
 		Status: corev1.NodeStatus{
 			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: nodeAddress}},
 			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
 		},
 	}, metav1.CreateOptions{})
 	must(err)
-	cluster.Apply(t, strings.Replace(objects, "["+backendAddress+"]", "["+podAddress+"], nodeName: node1", 1))
+	cluster.Apply(t, strings.Replace(shopManifests, "["+backendAddress+"]", "["+podAddress+"], nodeName: node1", 1))
 }
 
 // podRoutes returns the routes that headgate has installed. It marks them with the routing protocol number 171.
 func (h *host) podRoutes(t *testing.T) string {
 	t.Helper()
-	return strings.TrimSpace(h.must(t, "ip route show proto 171"))
+	return strings.TrimSpace(h.mustRun(t, "ip route show proto 171"))
 }
 
-func (a *life) awaitRoute(t *testing.T) {
+func (a *hostLifecycle) awaitRoute(t *testing.T) {
 	t.Helper()
-	want := podBlock + " via " + nodeAddress + " dev host0 src " + a.address + " metric 4096"
-	eventually(t, bootLimit, "the route "+want, func() bool { return a.podRoutes(t) == want })
+	want := podCIDR + " via " + nodeAddress + " dev host0 src " + a.address + " metric 4096"
+	eventually(t, bootTimeout, "the route "+want, func() bool { return a.podRoutes(t) == want })
 }
 
 // testPodRoutes checks that the route to the pods survives restarts of headgate-vip, and is restored when another program removes it.
-func (a *life) routes(t *testing.T) {
+func (a *hostLifecycle) testPodRoutes(t *testing.T) {
 	a.awaitRoute(t)
-	if out := a.must(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
+	if out := a.mustRun(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
 		t.Errorf("headgate vip status:\n%s", out)
 	}
-	if out := a.fails(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out, "restart headgate-vip") {
+	if out := a.mustFail(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out, "restart headgate-vip") {
 		t.Errorf("headgate vip status after a VIP was added:\n%s", out)
 	}
-	a.fails(t, "headgate drain")
-	a.fails(t, "headgate vip cleanup --routes")
+	a.mustFail(t, "headgate drain")
+	a.mustFail(t, "headgate vip cleanup --routes")
 	for _, script := range []string{
 		"systemctl restart headgate-vip",
 		"systemctl kill --signal=KILL --kill-who=main headgate-vip",
 		"systemctl stop headgate-vip && systemctl restart headgate",
 	} {
-		during(t, a.address, script, func() {
+		assertNoLossDuring(t, a.address, script, func() {
 			pid := a.mainPID(t, "headgate-vip")
-			a.must(t, script)
-			a.another(t, "headgate-vip", pid)
-			a.ready(t)
+			a.mustRun(t, script)
+			a.awaitRestart(t, "headgate-vip", pid)
+			a.awaitReady(t)
 		})
 	}
-	during(t, a.address, "restart of networkd", func() { a.must(t, "systemctl restart systemd-networkd") })
+	assertNoLossDuring(t, a.address, "restart of networkd", func() { a.mustRun(t, "systemctl restart systemd-networkd") })
 	for _, script := range []string{"networkctl reconfigure host0", "networkctl down host0 && networkctl up host0", "ip route flush proto 171"} {
-		a.must(t, script)
+		a.mustRun(t, script)
 		a.awaitRoute(t)
-		serves(t, a.address, bootLimit)
+		awaitServing(t, a.address, bootTimeout)
 	}
-	a.ready(t)
+	a.awaitReady(t)
 }
 
 // testVXLANInSandbox checks that the systemd sandbox of headgate-vip allows creating a VXLAN device. It stops the daemon, and sends a
 // tunnel route to headgate-vip's socket as the daemon would. The restarted daemon does not want that route, so the device must be
 // removed.
-func (a *life) tunnel(t *testing.T) {
-	a.must(t, "systemctl stop headgate")
+func (a *hostLifecycle) testVXLANInSandbox(t *testing.T) {
+	a.mustRun(t, "systemctl stop headgate")
 	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + a.address +
 		`","tunnel":{"vni":1,"port":8472,"mac":"02:00:00:00:00:12"}}}`
-	answer := a.must(t, "echo '"+route+"' | cat - /var/lib/headgate/routes.jsonl | "+
+	response := a.mustRun(t, "echo '"+route+"' | cat - /var/lib/headgate/routes.jsonl | "+
 		"curl -fsS -X PUT --data-binary @- --unix-socket /run/headgate/vip/vip.sock http://headgate/v1/routes")
 	if !strings.Contains(a.podRoutes(t), "dev hgvx") {
-		t.Errorf("no route through a tunnel:\n%s", answer)
+		t.Errorf("no route through a tunnel:\n%s", response)
 	}
 	config := a.read(t, configFile)
 	a.write(t, configFile, config+"\nreach: {drain: 1s}\n") // otherwise a stale route stays for a minute
-	a.must(t, "systemctl start headgate")
-	eventually(t, bootLimit, "the stale tunnel to go", func() bool { return a.must(t, "ip link show type vxlan") == "" })
+	a.mustRun(t, "systemctl start headgate")
+	eventually(t, bootTimeout, "the stale tunnel to go", func() bool { return a.mustRun(t, "ip link show type vxlan") == "" })
 	a.awaitRoute(t)
 	a.write(t, configFile, config)
-	a.must(t, "systemctl reload headgate")
-	a.ready(t)
+	a.mustRun(t, "systemctl reload headgate")
+	a.awaitReady(t)
 }

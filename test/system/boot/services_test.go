@@ -27,7 +27,7 @@ const (
 )
 
 // poolManifests is a format string. Its arguments are the certificate and key of the Gateway's TLS listener, in PEM format.
-const pooledObjects = `
+const poolManifests = `
 apiVersion: v1
 kind: Service
 metadata: {namespace: default, name: plain}
@@ -77,7 +77,7 @@ spec: {parentRefs: [{name: edge, sectionName: tls}], hostnames: [example.com], r
 `
 
 // kernelStateScript prints the kernel settings that headgate changes in order to forward TCP and UDP Services.
-const kernelState = "nft list tables; ip -4 -o address | cut -d/ -f1; ip rule; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding"
+const kernelStateScript = "nft list tables; ip -4 -o address | cut -d/ -f1; ip rule; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding"
 
 func startUDPEcho(t *testing.T) {
 	socket, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(backendAddress+":8080")))
@@ -93,7 +93,7 @@ func startUDPEcho(t *testing.T) {
 	}()
 }
 
-func askUDP(address string) error {
+func checkUDPEcho(address string) error {
 	conn, err := net.Dial("udp", address)
 	if err != nil {
 		return err
@@ -107,81 +107,81 @@ func askUDP(address string) error {
 
 // addPool adds the address pool, the Service and the Gateway to the running hosts. They stay in place for the rest of the test.
 func (p *pair) addPool(t *testing.T) {
-	vault := startVault(t) // only its certificate and key are used
-	key, err := x509.MarshalPKCS8PrivateKey(vault.TLS.Certificates[0].PrivateKey)
+	tlsServer := startTLSBackend(t) // only its certificate and key are used
+	key, err := x509.MarshalPKCS8PrivateKey(tlsServer.TLS.Certificates[0].PrivateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.roots = x509.NewCertPool()
-	p.roots.AddCert(vault.Certificate())
+	p.gatewayRoots = x509.NewCertPool()
+	p.gatewayRoots.AddCert(tlsServer.Certificate())
 	for _, h := range p.hosts {
 		h.write(t, "/etc/headgate/headgate.yaml", h.read(t, "/etc/headgate/headgate.yaml")+
 			"loadBalancer: {pools: [{name: lan, addresses: ["+balancerAddress+"-"+gatewayAddress+"]}]}\n")
-		h.must(t, "systemctl reload headgate")
-		h.write(t, "/etc/headgate/manifests/pooled.yaml", fmt.Sprintf(pooledObjects,
-			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: vault.Certificate().Raw}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+		h.mustRun(t, "systemctl reload headgate")
+		h.write(t, "/etc/headgate/manifests/pooled.yaml", fmt.Sprintf(poolManifests,
+			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tlsServer.Certificate().Raw}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	}
 	// Wait until each host listens on the new ports. Requests would only test the host that holds the addresses, and the other host may
 	// finish its reload many seconds later. `headgate status --wait` cannot be used, because release 0.2 lacks it.
 	for _, h := range p.hosts {
-		h.says(t, "headgate explain http://"+gatewayAddress+":81/ && headgate status && ss -Hltn", gatewayAddress+":993")
+		h.awaitOutput(t, "headgate explain http://"+gatewayAddress+":81/ && headgate status && ss -Hltn", gatewayAddress+":993")
 	}
-	p.servesPool(t, p.hosts[0])
+	p.awaitPoolServedBy(t, p.hosts[0])
 }
 
 // testPoolSurvivesDaemonRestart checks that open connections to the pool's addresses survive a restart of the daemon.
-func (p *pair) pool(t *testing.T) {
+func (p *pair) testPoolSurvivesDaemonRestart(t *testing.T) {
 	p.addPool(t)
-	open := p.hold(t, "kernel", "HTTP", "h2c", "TLS")
-	p.hosts[0].must(t, "systemctl restart headgate")
-	p.servesPool(t, p.hosts[0])
-	p.finish(t, open)
+	open := p.holdRequests(t, "kernel", "HTTP", "h2c", "TLS")
+	p.hosts[0].mustRun(t, "systemctl restart headgate")
+	p.awaitPoolServedBy(t, p.hosts[0])
+	p.finishHeldRequests(t, open)
 }
 
 // testStreamRestartAndStop tests headgate-stream, the TCP proxy that serves the TLSRoute. A restart must not fail any request.
 // A stop must close the open connections and leave no child process behind.
-func (p *pair) restartStream(t *testing.T) {
-	h, done := p.hosts[0], p.underTCPLoad(t)
+func (p *pair) testStreamRestartAndStop(t *testing.T) {
+	h, stopAndCheckLoad := p.hosts[0], p.startTCPLoad(t)
 	for range 2 {
 		before := h.mainPID(t, "headgate-stream")
-		h.must(t, "systemctl restart headgate-stream && headgate status --wait")
+		h.mustRun(t, "systemctl restart headgate-stream && headgate status --wait")
 		if h.mainPID(t, "headgate-stream") == before {
 			t.Error("the same process runs")
 		}
 	}
-	done()
+	stopAndCheckLoad()
 
-	open := p.hold(t, "TLS")
-	h.must(t, "systemctl stop headgate-stream")
+	open := p.holdRequests(t, "TLS")
+	h.mustRun(t, "systemctl stop headgate-stream")
 	if body, err := readHeld(open["TLS"]); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("after the stop, the open request got %q, %v", body, err)
 	}
-	h.hasNoTLSChild(t)
-	h.must(t, "systemctl start headgate-stream && headgate status --wait")
-	p.settled(t, h)
-	p.servesPool(t, h)
+	h.awaitNoTLSChild(t)
+	h.mustRun(t, "systemctl start headgate-stream && headgate status --wait")
+	p.awaitOwner(t, h)
+	p.awaitPoolServedBy(t, h)
 }
 
 // tlsChildPIDsScript prints the PIDs of the child processes in which headgate-stream terminates TLS.
 // The brackets keep the pattern from matching the script's own command line.
-const tlsChildren = "grep -lsa 'stream.tl[s]' /proc/[0-9]*/cmdline | cut -d/ -f3"
+const tlsChildPIDsScript = "grep -lsa 'stream.tl[s]' /proc/[0-9]*/cmdline | cut -d/ -f3"
 
-func (h *host) hasNoTLSChild(t *testing.T) {
+func (h *host) awaitNoTLSChild(t *testing.T) {
 	t.Helper()
-	eventually(t, bootLimit, "the TLS child of "+h.name+" to end", func() bool { return h.must(t, tlsChildren) == "" })
+	eventually(t, bootTimeout, "the TLS child of "+h.name+" to end", func() bool { return h.mustRun(t, tlsChildPIDsScript) == "" })
 }
 
 // dataPath is a URL and a client that reach the backend through one part of the gateway.
-type way struct {
+type dataPath struct {
 	url       string
 	transport *http.Transport
 }
 
 // dataPaths returns the paths by name. "kernel" is the Service, which the kernel forwards. "HTTP" and "h2c" go through nginx, and
 // "TLS" goes through headgate-stream.
-func (p *pair) ways() map[string]way {
-	verifying := httpclient.Client{TLS: &tls.Config{ServerName: "example.com", RootCAs: p.roots}}
-	return map[string]way{
+func (p *pair) dataPaths() map[string]dataPath {
+	verifying := httpclient.Client{TLS: &tls.Config{ServerName: "example.com", RootCAs: p.gatewayRoots}}
+	return map[string]dataPath{
 		"kernel": {"http://" + balancerAddress, httpclient.Client{}.Transport()},
 		"HTTP":   {"http://" + gatewayAddress + ":81", httpclient.Client{}.Transport()},
 		"h2c":    {"http://" + gatewayAddress + ":81", httpclient.Client{Protocol: httpclient.HTTP2}.Transport()},
@@ -190,36 +190,36 @@ func (p *pair) ways() map[string]way {
 }
 
 // awaitPoolServedBy waits until the host holds the pool's addresses, and UDP and all data paths work.
-func (p *pair) servesPool(t *testing.T, at *host) {
+func (p *pair) awaitPoolServedBy(t *testing.T, owner *host) {
 	t.Helper()
 	iface := "host0"
 	if p.router != nil {
 		iface = "lo" // addresses that BGP announces are on the loopback interface
 	}
-	product.Within(t, bootLimit, func() error {
-		if out := at.must(t, "ip -brief address show dev "+iface); !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
-			return fmt.Errorf("%s has only %s", at.name, out)
+	product.Within(t, bootTimeout, func() error {
+		if out := owner.mustRun(t, "ip -brief address show dev "+iface); !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
+			return fmt.Errorf("%s has only %s", owner.name, out)
 		}
-		errs := []error{askUDP(balancerAddress + ":53")}
-		for name, w := range p.ways() {
-			if err := load.Get(t.Context(), &http.Client{Transport: w.transport, Timeout: 5 * time.Second}, w.url).Expect(backendWord); err != nil {
+		errs := []error{checkUDPEcho(balancerAddress + ":53")}
+		for name, path := range p.dataPaths() {
+			if err := load.Get(t.Context(), &http.Client{Transport: path.transport, Timeout: 5 * time.Second}, path.url).Expect(backendBody); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", name, err))
 			}
-			w.transport.CloseIdleConnections()
+			path.transport.CloseIdleConnections()
 		}
 		return errors.Join(errs...)
 	})
 }
 
 // holdRequests starts a request on each named data path. The backend keeps the responses open until finishHeldRequests is called.
-func (p *pair) hold(t *testing.T, names ...string) map[string]*http.Response {
+func (p *pair) holdRequests(t *testing.T, names ...string) map[string]*http.Response {
 	t.Helper()
 	open := map[string]*http.Response{}
 	for _, name := range names {
-		w := p.ways()[name]
-		t.Cleanup(w.transport.CloseIdleConnections)
-		product.Within(t, bootLimit, func() error { // a worker may not have the route yet
-			response, err := (&http.Client{Transport: w.transport, Timeout: 5 * bootLimit}).Get(w.url + holdPath)
+		path := p.dataPaths()[name]
+		t.Cleanup(path.transport.CloseIdleConnections)
+		product.Within(t, bootTimeout, func() error { // a worker may not have the route yet
+			response, err := (&http.Client{Transport: path.transport, Timeout: 5 * bootTimeout}).Get(path.url + holdPath)
 			if open[name] = response; err == nil && response.StatusCode != http.StatusOK {
 				return errors.Join(fmt.Errorf("%s: %s", name, response.Status), response.Body.Close())
 			}
@@ -229,11 +229,11 @@ func (p *pair) hold(t *testing.T, names ...string) map[string]*http.Response {
 	return open
 }
 
-func (p *pair) finish(t *testing.T, open map[string]*http.Response) {
+func (p *pair) finishHeldRequests(t *testing.T, open map[string]*http.Response) {
 	t.Helper()
-	p.pod.let(t, len(open))
+	p.pod.releaseHeld(t, len(open))
 	for name, response := range open {
-		if body, err := readHeld(response); err != nil || body != backendWord {
+		if body, err := readHeld(response); err != nil || body != backendBody {
 			t.Errorf("the open request by %s got %q, %v", name, body, err)
 		}
 	}
@@ -241,11 +241,11 @@ func (p *pair) finish(t *testing.T, open map[string]*http.Response) {
 
 // holdReplicatedConnection holds a request open through the first host's kernel. It waits until the connection tracking entry has been
 // copied to the second host, so that the connection can survive a failover.
-func (p *pair) holdCopied(t *testing.T) map[string]*http.Response {
+func (p *pair) holdReplicatedConnection(t *testing.T) map[string]*http.Response {
 	t.Helper()
-	open := p.hold(t, "kernel")
+	open := p.holdRequests(t, "kernel")
 	source := netip.MustParseAddrPort(open["kernel"].Header.Get("Source"))
-	product.Within(t, bootLimit, func() error {
+	product.Within(t, bootTimeout, func() error {
 		out, err := p.hosts[1].run(t.Context(), "cat", "/proc/net/nf_conntrack")
 		if !strings.Contains(out, fmt.Sprintf("sport=8080 dport=%d ", source.Port())) {
 			return fmt.Errorf("no copy in %s (%w)", out, err)
@@ -257,14 +257,14 @@ func (p *pair) holdCopied(t *testing.T) map[string]*http.Response {
 
 // testRemoval removes the package from the first host, which must hand its addresses over, and then from the second host.
 // Each host's kernel settings must return to their state before the installation.
-func (p *pair) removed(t *testing.T) {
+func (p *pair) testRemoval(t *testing.T) {
 	for i, h := range p.hosts {
-		p.servesPool(t, h)
+		p.awaitPoolServedBy(t, h)
 		// The removal must also end a frozen TLS child, which cannot exit by itself.
-		h.must(t, "kill -STOP $("+tlsChildren+") && dpkg --remove headgate")
-		h.hasNoTLSChild(t)
-		if now := h.must(t, kernelState); now != p.pristine[i] {
-			t.Errorf("%s is left with:\n%s\nBefore the installation it had:\n%s", h.name, now, p.pristine[i])
+		h.mustRun(t, "kill -STOP $("+tlsChildPIDsScript+") && dpkg --remove headgate")
+		h.awaitNoTLSChild(t)
+		if now := h.mustRun(t, kernelStateScript); now != p.initialKernelState[i] {
+			t.Errorf("%s is left with:\n%s\nBefore the installation it had:\n%s", h.name, now, p.initialKernelState[i])
 		}
 	}
 }

@@ -11,19 +11,19 @@ import (
 )
 
 // debianCodenames maps the supported Debian versions to their codenames.
-var suites = map[string]string{"12": "bookworm", "13": "trixie"}
+var debianCodenames = map[string]string{"12": "bookworm", "13": "trixie"}
 
 // These constants define the base image, the Debian root file system from which the test hosts boot.
 // They are part of the cache key, so any change causes a new image to be built.
 const (
-	base = "systemd,systemd-sysv,dbus,iproute2,polkitd,needrestart,nftables,curl,ca-certificates,procps,logrotate,apt-utils," +
+	basePackages = "systemd,systemd-sysv,dbus,iproute2,polkitd,needrestart,nftables,curl,ca-certificates,procps,logrotate,apt-utils," +
 		"openssh-server,python3,python3-apt,rpm,dnf,gpg" // needed by the tests of Ansible and of the rpm
 	// proxyPackages are the dependencies of headgate's package. They are downloaded into the image's folder /closure but not installed,
 	// so that the tests can install them without internet access.
-	closure = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
+	proxyPackages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
 	// buildImageScript takes the codename, basePackages, proxyPackages and the output folder as arguments.
 	// Its last step masks the units that would open a login terminal or access the internet.
-	recipe = `download='rm -f "$1"/var/cache/apt/archives/*.deb
+	buildImageScript = `download='rm -f "$1"/var/cache/apt/archives/*.deb
 	APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" apt-get -qq --yes --no-install-recommends --download-only install '$3'
 	mkdir "$1/closure" && mv "$1"/var/cache/apt/archives/*.deb "$1/closure/"'
 mmdebstrap --quiet --variant=minbase --dpkgopt=force-unsafe-io --include="$2" --customize-hook="$download" "$1" "$4"
@@ -34,16 +34,16 @@ done`
 )
 
 // ensureBaseImage returns the folder of the base image, and builds the image first if it is not in the cache.
-func baseTree(ctx context.Context) (string, error) {
-	suite := suites[*debian]
-	return cached(suite, []string{base, closure, recipe}, func(dir string) error {
-		return shell(ctx, "", recipe, suite, base, closure, dir)
+func ensureBaseImage(ctx context.Context) (string, error) {
+	suite := debianCodenames[*debian]
+	return cachedFolder(suite, []string{basePackages, proxyPackages, buildImageScript}, func(dir string) error {
+		return shell(ctx, "", buildImageScript, suite, basePackages, proxyPackages, dir)
 	})
 }
 
 // cachedFolder returns a folder in the user's cache that is identified by name and inputs. If the folder does not exist yet, fill
 // writes its content into a temporary folder, which is then renamed. A failed run therefore leaves no partial result.
-func cached(name string, inputs []string, fill func(dir string) error) (string, error) {
+func cachedFolder(name string, inputs []string, fill func(dir string) error) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = "/var/cache"
@@ -56,18 +56,18 @@ func cached(name string, inputs []string, fill func(dir string) error) (string, 
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return "", err
 	}
-	fresh, err := os.MkdirTemp(filepath.Dir(dir), "new-")
+	tempDir, err := os.MkdirTemp(filepath.Dir(dir), "new-")
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = os.RemoveAll(fresh) }()
-	if err := os.Chmod(fresh, 0o755); err != nil { //nolint:gosec // the root folder of a system
+	defer func() { _ = os.RemoveAll(tempDir) }()
+	if err := os.Chmod(tempDir, 0o755); err != nil { //nolint:gosec // the root folder of a system
 		return "", err
 	}
-	if err := fill(fresh); err != nil {
+	if err := fill(tempDir); err != nil {
 		return "", err
 	}
-	if err := os.Rename(fresh, dir); err != nil && !os.IsExist(err) { // dir exists if a concurrent run finished first
+	if err := os.Rename(tempDir, dir); err != nil && !os.IsExist(err) { // dir exists if a concurrent run finished first
 		return "", err
 	}
 	return dir, nil

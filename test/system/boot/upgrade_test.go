@@ -18,141 +18,143 @@ const configFile = "/etc/headgate/headgate.yaml"
 // docs/operations/upgrade.md. The hosts share a virtual IP address (VIP), and the "owner" is the host that holds it.
 // dpkg runs without a terminal, so any prompt fails the test.
 func TestUpgradeOfAPair(t *testing.T) {
-	if runApart(t) {
+	if runInOwnProcess(t) {
 		return
 	}
-	l := theLab()
-	l.index(t)
+	l := currentLab()
+	l.indexRepository(t)
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge9", 29), newHost(t, l, "edge10", 30)}}
 	startUDPEcho(t)
 	p.configure(t, oldVersion)
 	owner, other := p.hosts[0], p.hosts[1]
-	install := installNew()
+	install := installNewVersionCommand()
 	const (
-		plain = "%s && headgate status --wait"
+		withoutDrain = "%s && headgate status --wait"
 		// The wait is short, because the test's connections stay open and drain would otherwise keep waiting for them.
-		drained = "headgate drain --wait 1s && " + plain + " && headgate undrain"
+		withDrain = "headgate drain --wait 1s && " + withoutDrain + " && headgate undrain"
 	)
 	runStages(t, []stage{
-		{"the release serves", p.releaseServes},
-		{"the owner, without a drain", func(t *testing.T) { p.upgrade(t, owner, fmt.Sprintf(plain, install)) }},
-		{"the other host, with a drain", func(t *testing.T) { p.upgrade(t, other, fmt.Sprintf(drained, install)) }},
+		{"the release serves", p.testOldReleaseServes},
+		{"the owner, without a drain", func(t *testing.T) { p.upgradeUnderLoad(t, owner, fmt.Sprintf(withoutDrain, install)) }},
+		{"the other host, with a drain", func(t *testing.T) { p.upgradeUnderLoad(t, other, fmt.Sprintf(withDrain, install)) }},
 		{"the owner again, with a drain", func(t *testing.T) {
-			if p.roots == nil { // the old release could not serve TCP Services, so add them now
+			if p.gatewayRoots == nil { // the old release could not serve TCP Services, so add them now
 				p.addPool(t)
 			}
-			p.upgrade(t, owner, fmt.Sprintf(drained, install+" --reinstall"))
+			p.upgradeUnderLoad(t, owner, fmt.Sprintf(withDrain, install+" --reinstall"))
 		}},
 		{"remove and purge", func(t *testing.T) {
-			edited := other.untouched(t)
+			assertConfigUnchanged := other.expectConfigUnchanged(t)
 			other.apt(t, "remove headgate")
-			edited()
+			assertConfigUnchanged()
 			other.purge(t)
 		}},
 	})
 }
 
-func installNew() string { return "apt-get -y -qq install /repo/headgate_" + newVersion + "_*.deb" }
+func installNewVersionCommand() string {
+	return "apt-get -y -qq install /repo/headgate_" + newVersion + "_*.deb"
+}
 
 // testOldReleaseServes starts both hosts on the earlier release, with TCP Services if that release supports them.
 // It edits all of the package's conffiles, so that dpkg would prompt if the upgrade changed one.
-func (p *pair) releaseServes(t *testing.T) {
+func (p *pair) testOldReleaseServes(t *testing.T) {
 	for _, h := range p.hosts {
 		// Make failure detection slow. A busy machine must not cause a failover, and a fast failover must not hide a broken handover.
 		h.write(t, configFile, h.read(t, configFile)+"  misses: 100\n  proxyTimeout: 5s\n")
-		h.must(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done`)
-		h.must(t, "grep -q '^# ours' /etc/logrotate.d/headgate") // a conffile in every release, unlike headgate.yaml
-		h.must(t, "systemctl enable --now headgate headgate-vip")
+		h.mustRun(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done`)
+		h.mustRun(t, "grep -q '^# ours' /etc/logrotate.d/headgate") // a conffile in every release, unlike headgate.yaml
+		h.mustRun(t, "systemctl enable --now headgate headgate-vip")
 	}
-	serves(t, sharedAddress, bootLimit)
-	p.settled(t, p.hosts[0])
-	if *release == "0.1" || *release == "0.2" && !kernelSince(t, 6, 5) {
+	awaitServing(t, sharedAddress, bootTimeout)
+	p.awaitOwner(t, p.hosts[0])
+	if *release == "0.1" || *release == "0.2" && !kernelAtLeast(t, 6, 5) {
 		t.Log("only the last upgrade has TCP load: 0.1 has no TCP services, and 0.2 has none on Linux before 6.5")
 		return
 	}
 	p.addPool(t)
 }
 
-func kernelSince(t *testing.T, major, minor int) bool {
+func kernelAtLeast(t *testing.T, major, minor int) bool {
 	t.Helper()
 	var name unix.Utsname
-	var first, second int
+	var gotMajor, gotMinor int
 	if err := unix.Uname(&name); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &first, &second); err != nil {
+	if _, err := fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &gotMajor, &gotMinor); err != nil {
 		t.Fatal(err)
 	}
-	return first > major || first == major && second >= minor
+	return gotMajor > major || gotMajor == major && gotMinor >= minor
 }
 
 // upgradeUnderLoad runs an upgrade script on one host. No request may fail, nginx must not restart, and headgate.yaml must not change.
-func (p *pair) upgrade(t *testing.T, h *host, script string) {
-	defer h.untouched(t)()
-	if p.roots != nil {
-		defer p.underTCPLoad(t)()
+func (p *pair) upgradeUnderLoad(t *testing.T, h *host, script string) {
+	defer h.expectConfigUnchanged(t)()
+	if p.gatewayRoots != nil {
+		defer p.startTCPLoad(t)()
 	}
-	proxy := h.mainPID(t, "headgate-proxy")
-	during(t, sharedAddress, "HTTP", func() {
-		h.must(t, "export DEBIAN_FRONTEND=noninteractive; exec </dev/null 2>&1; "+script)
-		h.runsOnly(t, newVersion)
-		p.settled(t, p.hosts[0])
+	proxyPID := h.mainPID(t, "headgate-proxy")
+	assertNoLossDuring(t, sharedAddress, "HTTP", func() {
+		h.mustRun(t, "export DEBIAN_FRONTEND=noninteractive; exec </dev/null 2>&1; "+script)
+		h.assertRunsVersion(t, newVersion)
+		p.awaitOwner(t, p.hosts[0])
 	})
-	if now := h.mainPID(t, "headgate-proxy"); now != proxy {
-		t.Errorf("nginx was restarted: PID %s, before %s", now, proxy)
+	if now := h.mainPID(t, "headgate-proxy"); now != proxyPID {
+		t.Errorf("nginx was restarted: PID %s, before %s", now, proxyPID)
 	}
-	uploads(t, h.address)
+	assertLargeUploadWorks(t, h.address)
 }
 
 // startTCPLoad sends requests to a Service that the kernel forwards, and to a TLSRoute that headgate-stream serves. It also holds one
 // request open through each of them and through nginx. The returned function stops the load, and checks that nothing has failed.
-func (p *pair) underTCPLoad(t *testing.T) func() {
+func (p *pair) startTCPLoad(t *testing.T) func() {
 	t.Helper()
-	p.servesPool(t, p.hosts[0])
-	open := p.hold(t, "kernel", "HTTP", "TLS")
-	stream := loadOn(gatewayAddress)
+	p.awaitPoolServedBy(t, p.hosts[0])
+	open := p.holdRequests(t, "kernel", "HTTP", "TLS")
+	stream := loadConfig(gatewayAddress)
 	stream.Address, stream.Rate = net.JoinHostPort(gatewayAddress, "993"), 40
-	stream.Dial = (&tls.Dialer{Config: &tls.Config{ServerName: "example.com", RootCAs: p.roots}}).DialContext
+	stream.Dial = (&tls.Dialer{Config: &tls.Config{ServerName: "example.com", RootCAs: p.gatewayRoots}}).DialContext
 	loads := map[string]*traffic{
 		"TCP through the kernel":         startLoad(t, balancerAddress),
 		"TLS through the stream process": {Generator: load.StartClients(t.Context(), stream)},
 	}
 	return func() {
-		for what, l := range loads {
-			if failed := l.stop(t, what); failed > 0 {
-				t.Errorf("%s: %d requests failed", what, failed)
+		for name, clients := range loads {
+			if failed := clients.stop(t, name); failed > 0 {
+				t.Errorf("%s: %d requests failed", name, failed)
 			}
 		}
-		p.finish(t, open)
-		p.servesPool(t, p.hosts[0])
+		p.finishHeldRequests(t, open)
+		p.awaitPoolServedBy(t, p.hosts[0])
 	}
 }
 
 // expectConfigUnchanged records the state of headgate.yaml. The returned function checks that the file was neither replaced nor
 // modified, and that no copy such as headgate.yaml.dpkg-dist has appeared.
-func (h *host) untouched(t *testing.T) func() {
+func (h *host) expectConfigUnchanged(t *testing.T) func() {
 	t.Helper()
-	const look = "stat -c '%n %i %a %U:%G %y' " + configFile + "*; cat " + configFile
-	before := h.must(t, look)
+	const describeConfig = "stat -c '%n %i %a %U:%G %y' " + configFile + "*; cat " + configFile
+	before := h.mustRun(t, describeConfig)
 	return func() {
 		t.Helper()
-		if now := h.must(t, look); now != before {
+		if now := h.mustRun(t, describeConfig); now != before {
 			t.Errorf("the configuration of %s was:\n%s\nNow it is:\n%s", h.name, before, now)
 		}
 	}
 }
 
 // assertRunsVersion checks that this version is installed, and waits until every headgate process runs the installed binary.
-func (h *host) runsOnly(t *testing.T, version string) {
+func (h *host) assertRunsVersion(t *testing.T, version string) {
 	t.Helper()
-	if got := h.must(t, "headgate version"); !strings.Contains(got, " "+version+" ") {
+	if got := h.mustRun(t, "headgate version"); !strings.Contains(got, " "+version+" ") {
 		t.Errorf("headgate version on %s says %q, want %s", h.name, got, version)
 	}
 	units := "headgate headgate-vip headgate-stream"
 	if version == releases["0.1"].version {
 		units = "headgate" // 0.1 has no headgate-stream, and runs headgate-vip only if a VIP is configured
 	}
-	eventually(t, bootLimit, units+" of "+h.name+" to run the installed binary", func() bool {
+	eventually(t, bootTimeout, units+" of "+h.name+" to run the installed binary", func() bool {
 		_, err := h.run(t.Context(), "sh", "-ec", "for u in "+units+`; do test "/proc/$(systemctl show --value -p MainPID $u)/exe" -ef /usr/bin/headgate; done`)
 		return err == nil
 	})
@@ -161,12 +163,12 @@ func (h *host) runsOnly(t *testing.T, version string) {
 // awaitVersion waits until the host is healthy with that version. It polls for an old release, which may lack `headgate status --wait`.
 func (h *host) awaitVersion(t *testing.T, version string) {
 	t.Helper()
-	h.runsOnly(t, version)
+	h.assertRunsVersion(t, version)
 	if version == newVersion {
-		h.ready(t)
+		h.awaitReady(t)
 		return
 	}
-	eventually(t, bootLimit, "status to be ok", func() bool {
+	eventually(t, bootTimeout, "status to be ok", func() bool {
 		_, err := h.run(t.Context(), "headgate", "status")
 		return err == nil
 	})

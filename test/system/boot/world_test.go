@@ -21,10 +21,10 @@ import (
 // This file has the servers that the booted hosts talk to, a backend and an API server, and basic checks of a host from a client's side.
 
 // backendBody is the body of the backend's responses.
-const backendWord = "the shop is open"
+const backendBody = "the shop is open"
 
 // shopManifests has one Ingress, which routes hostName to the backend in the test process.
-const objects = `
+const shopManifests = `
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: headgate}
@@ -60,12 +60,12 @@ const holdPath = "/hold"
 type backend struct{ release chan struct{} }
 
 // releaseHeld completes n of the open responses to holdPath.
-func (b *backend) let(t *testing.T, n int) {
+func (b *backend) releaseHeld(t *testing.T, n int) {
 	t.Helper()
 	for range n {
 		select {
 		case b.release <- struct{}{}:
-		case <-time.After(bootLimit):
+		case <-time.After(bootTimeout):
 			t.Error("no request waits for its second part") // the code that reads the response reports the cause
 			return
 		}
@@ -77,17 +77,17 @@ func (b *backend) let(t *testing.T, n int) {
 const filler = "."
 
 // serveHeld handles holdPath. The response header "Source" tells the test from which address the connection came.
-func (b *backend) hold(w http.ResponseWriter, r *http.Request) {
-	const first = len(backendWord) / 2
+func (b *backend) serveHeld(w http.ResponseWriter, r *http.Request) {
+	const half = len(backendBody) / 2
 	w.Header().Set("Source", r.RemoteAddr)
-	for text := backendWord[:first]; ; text = filler {
+	for text := backendBody[:half]; ; text = filler {
 		_, _ = io.WriteString(w, text) // Flush reports the error
 		if err := http.NewResponseController(w).Flush(); err != nil {
 			return // the client has left
 		}
 		select {
 		case <-b.release:
-			_, _ = io.WriteString(w, backendWord[first:]) // fails only if the client has left
+			_, _ = io.WriteString(w, backendBody[half:]) // fails only if the client has left
 			return
 		case <-r.Context().Done():
 			return
@@ -109,12 +109,12 @@ func startBackend(t *testing.T) *backend {
 	if err := makeBridge(); err != nil {
 		t.Fatal(err)
 	}
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(backendAddress, "8080"))
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(backendAddress, "8080"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	answers := http.NewServeMux()
-	answers.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") != "" {
 			if conn, err := load.AcceptUpgrade(w); err == nil {
 				_, _ = io.Copy(conn, conn) // until the client leaves
@@ -123,11 +123,11 @@ func startBackend(t *testing.T) *backend {
 			return
 		}
 		_, _ = io.Copy(io.Discard, r.Body) // both calls fail only if the client has left
-		_, _ = io.WriteString(w, backendWord)
+		_, _ = io.WriteString(w, backendBody)
 	})
-	answers.HandleFunc(holdPath, b.hold)
-	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: answers}
-	go func() { _ = server.Serve(l) }() // until the test closes it
+	mux.HandleFunc(holdPath, b.serveHeld)
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: mux}
+	go func() { _ = server.Serve(listener) }() // until the test closes it
 	t.Cleanup(func() { _ = server.Close() })
 	return b
 }
@@ -145,13 +145,13 @@ func startCluster(t *testing.T) (cluster *apiserver.Cluster, kubeconfig string) 
 		t.Fatal(err)
 	}
 	cluster.Apply(t, string(roles))
-	cluster.Apply(t, objects)
+	cluster.Apply(t, shopManifests)
 	config, err := clientcmd.LoadFromFile(cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range config.Clusters {
-		c.Server = "https://" + forward(t, strings.TrimPrefix(c.Server, "https://"))
+		c.Server = "https://" + exposeToHosts(t, strings.TrimPrefix(c.Server, "https://"))
 		c.TLSServerName = "127.0.0.1" // the name in the API server's certificate
 	}
 	text, err := clientcmd.Write(*config)
@@ -162,65 +162,65 @@ func startCluster(t *testing.T) (cluster *apiserver.Cluster, kubeconfig string) 
 }
 
 // exposeToHosts makes a server on loopback reachable from the booted hosts, and returns the address that they must use.
-func forward(t *testing.T, to string) string {
+func exposeToHosts(t *testing.T, target string) string {
 	t.Helper()
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(serverAddress, "0"))
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(serverAddress, "0"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	relayAll(t, l, to)
-	return l.Addr().String()
+	relayAll(t, listener, target)
+	return listener.Addr().String()
 }
 
-func relayAll(t *testing.T, l net.Listener, to string) {
-	t.Cleanup(func() { _ = l.Close() })
+func relayAll(t *testing.T, listener net.Listener, target string) {
+	t.Cleanup(func() { _ = listener.Close() })
 	go func() {
 		for {
-			from, err := l.Accept()
+			clientConn, err := listener.Accept()
 			if err != nil {
 				return // the listener was closed
 			}
-			go relay(from, to)
+			go relay(clientConn, target)
 		}
 	}()
 }
 
-func relay(from net.Conn, to string) {
-	defer func() { _ = from.Close() }()
-	conn, err := new(net.Dialer).DialContext(context.Background(), "tcp", to)
+func relay(clientConn net.Conn, target string) {
+	defer func() { _ = clientConn.Close() }()
+	conn, err := new(net.Dialer).DialContext(context.Background(), "tcp", target)
 	if err != nil {
 		return // the target is down, so close the client's connection
 	}
 	defer func() { _ = conn.Close() }()
 	go func() {
-		_, _ = io.Copy(conn, from) // any error just ends the connection
+		_, _ = io.Copy(conn, clientConn) // any error just ends the connection
 		_ = conn.Close()
 	}()
-	_, _ = io.Copy(from, conn)
+	_, _ = io.Copy(clientConn, conn)
 }
 
 // awaitServing waits until a request to the address reaches the backend, and returns how long that took.
-func serves(t *testing.T, address string, limit time.Duration) time.Duration {
+func awaitServing(t *testing.T, address string, timeout time.Duration) time.Duration {
 	t.Helper()
 	client := newClient(address)
 	client.Timeout = time.Second
 	defer client.CloseIdleConnections()
-	from := time.Now()
-	var last error
+	start := time.Now()
+	var lastErr error
 	defer func() {
 		if t.Failed() {
-			t.Log("last:", last)
+			t.Log("last:", lastErr)
 		}
 	}()
-	netns.Eventually(t, limit, address+" to serve", func() bool {
-		last = get(client)
-		return last == nil
+	netns.Eventually(t, timeout, address+" to serve", func() bool {
+		lastErr = get(client)
+		return lastErr == nil
 	})
-	return time.Since(from)
+	return time.Since(start)
 }
 
 // checkPortClosed returns an error if the port accepts a connection.
-func refuses(address, port string) error {
+func checkPortClosed(address, port string) error {
 	conn, err := net.DialTimeout("tcp", net.JoinHostPort(address, port), time.Second)
 	if err == nil {
 		return errors.Join(errors.New("the port accepts connections"), conn.Close())
@@ -229,7 +229,7 @@ func refuses(address, port string) error {
 }
 
 // assertLargeUploadWorks sends a body that is too large for nginx's memory buffer. That checks that nginx can write its temporary files.
-func uploads(t *testing.T, address string) {
+func assertLargeUploadWorks(t *testing.T, address string) {
 	t.Helper()
 	const size = 1 << 20 // the default limit for request bodies
 	client := newClient(address)

@@ -26,46 +26,46 @@ import (
 
 // apiProxy is a reverse proxy between headgate's daemon and the Kubernetes API server. It simulates network faults and server overload.
 type apiProxy struct {
-	server  *httptest.Server
-	network *network
-	busy    atomic.Bool  // if true, every request gets 429
-	refused atomic.Int64 // the number of 429 responses
-	gone    atomic.Int64 // the number of responses that rejected a resourceVersion as too old
+	server              *httptest.Server
+	network             *faultyNetwork
+	overloaded          atomic.Bool  // if true, every request gets 429
+	throttledCount      atomic.Int64 // the number of 429 responses
+	expiredVersionCount atomic.Int64 // the number of responses that rejected a resourceVersion as too old
 }
 
-func startAPIProxy(t *testing.T, c *apiserver.Cluster) *apiProxy {
+func startAPIProxy(t *testing.T, cluster *apiserver.Cluster) *apiProxy {
 	t.Helper()
-	to, err := url.Parse(c.URL)
+	serverURL, err := url.Parse(cluster.URL)
 	product.Must(t, err)
-	config := rest.AnonymousClientConfig(c.Config()) // the forwarded requests carry their own credentials
+	config := rest.AnonymousClientConfig(cluster.Config()) // the forwarded requests carry their own credentials
 	transport, err := rest.TransportFor(config)
 	product.Must(t, err)
-	p := &apiProxy{network: &network{}}
-	forward := &httputil.ReverseProxy{
-		Rewrite:        func(r *httputil.ProxyRequest) { r.SetURL(to) },
+	p := &apiProxy{network: &faultyNetwork{}}
+	reverseProxy := &httputil.ReverseProxy{
+		Rewrite:        func(r *httputil.ProxyRequest) { r.SetURL(serverURL) },
 		Transport:      transport,
 		FlushInterval:  -1,
-		ModifyResponse: p.look,
+		ModifyResponse: p.countExpiredVersions,
 		ErrorLog:       slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		// If the API server is down, abort the request instead of sending a 502, as a direct connection would fail too.
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 	}
 	p.server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p.busy.Load() {
-			p.refused.Add(1)
+		if p.overloaded.Load() {
+			p.throttledCount.Add(1)
 			w.Header().Set("Retry-After", "1")
 			http.Error(w, "too many requests", http.StatusTooManyRequests)
 			return
 		}
-		forward.ServeHTTP(w, r)
+		reverseProxy.ServeHTTP(w, r)
 	}))
 	p.server.EnableHTTP2 = true
 	p.server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
-	p.server.Listener = &gate{p.server.Listener, p.network}
+	p.server.Listener = &faultyListener{p.server.Listener, p.network}
 	p.server.StartTLS()
 	t.Cleanup(func() {
-		p.network.flow()
-		p.network.cut()
+		p.network.restore()
+		p.network.disconnect()
 		p.server.Close()
 	})
 	return p
@@ -73,34 +73,34 @@ func startAPIProxy(t *testing.T, c *apiserver.Cluster) *apiProxy {
 
 // countExpiredVersions counts the responses that force a client to list all objects again.
 // Such a response has status 410, or is a watch whose body contains an error event with that code.
-func (p *apiProxy) look(res *http.Response) error {
+func (p *apiProxy) countExpiredVersions(res *http.Response) error {
 	if res.StatusCode == http.StatusGone {
-		p.gone.Add(1)
+		p.expiredVersionCount.Add(1)
 	}
-	res.Body = &watched{res.Body, p}
+	res.Body = &inspectedBody{res.Body, p}
 	return nil
 }
 
 // inspectedBody searches a streamed response for that error event.
-type watched struct {
+type inspectedBody struct {
 	io.ReadCloser
 	proxy *apiProxy
 }
 
-func (b *watched) Read(buffer []byte) (int, error) {
+func (b *inspectedBody) Read(buffer []byte) (int, error) {
 	n, err := b.ReadCloser.Read(buffer)
 	if bytes.Contains(buffer[:n], []byte("too old resource version")) {
-		b.proxy.gone.Add(1)
+		b.proxy.expiredVersionCount.Add(1)
 	}
 	return n, err
 }
 
 // kubeconfig returns the content of a kubeconfig that connects through the proxy with a bearer token.
-func (p *apiProxy) kubeconfig(token string) string { return p.kubeconfigWith("token: " + token) }
+func (p *apiProxy) kubeconfig(token string) string { return p.kubeconfigWithUser("token: " + token) }
 
 // kubeconfigWithUser is like kubeconfig, but takes the YAML fields of the user, such as "tokenFile: /path".
-func (p *apiProxy) kubeconfigWith(user string) string {
-	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.server.Certificate().Raw})
+func (p *apiProxy) kubeconfigWithUser(user string) string {
+	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.server.Certificate().Raw})
 	return fmt.Sprintf(`
 apiVersion: v1
 kind: Config
@@ -108,11 +108,11 @@ clusters: [{name: c, cluster: {server: %q, certificate-authority-data: %s}}]
 users: [{name: u, user: {%s}}]
 contexts: [{name: x, context: {cluster: c, user: u}}]
 current-context: x
-`, p.server.URL, base64.StdEncoding.EncodeToString(authority), user)
+`, p.server.URL, base64.StdEncoding.EncodeToString(caPEM), user)
 }
 
 // readToken returns the bearer token of a kubeconfig file.
-func tokenIn(t *testing.T, path string) string {
+func readToken(t *testing.T, path string) string {
 	t.Helper()
 	config, err := clientcmd.BuildConfigFromFlags("", path)
 	product.Must(t, err)
@@ -120,52 +120,52 @@ func tokenIn(t *testing.T, path string) string {
 }
 
 // replaceKubeconfig replaces the kubeconfig file of the running daemon.
-func (w *world) replaceKubeconfig(text string) { product.Replace(w.t, w.kubeconfig, text) }
+func (w *environment) replaceKubeconfig(text string) { product.Replace(w.t, w.kubeconfig, text) }
 
 // faultyNetwork tracks the connections from the daemon to the apiProxy, and can close or stall them.
-type network struct {
-	mu    sync.Mutex // guards the fields below
-	conns map[*conn]struct{}
-	down  bool // new connections are closed at once
-	mute  bool // new connections hang
+type faultyNetwork struct {
+	mu      sync.Mutex // guards the fields below
+	conns   map[*faultyConn]struct{}
+	down    bool // new connections are closed at once
+	stalled bool // new connections hang
 }
 
 // disconnect closes all connections, and rejects new connections until restore is called.
-func (n *network) cut() {
+func (n *faultyNetwork) disconnect() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.down = true
 	for c := range n.conns {
-		c.close()
+		c.markClosed()
 		_ = c.Conn.Close()
 	}
 }
 
 // stall blocks all data on existing and new connections without closing them, like a firewall that drops packets.
-func (n *network) hang() {
+func (n *faultyNetwork) stall() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.mute = true
+	n.stalled = true
 	for c := range n.conns {
-		c.hangs.Store(true)
+		c.stalled.Store(true)
 	}
 }
 
 // restore lets new connections work again. Stalled connections stay stalled.
-func (n *network) flow() {
+func (n *faultyNetwork) restore() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.down, n.mute = false, false
+	n.down, n.stalled = false, false
 }
 
 // faultyListener is a listener whose connections are subject to the faults of a faultyNetwork.
-type gate struct {
+type faultyListener struct {
 	net.Listener
-	network *network
+	network *faultyNetwork
 }
 
 // Accept implements net.Listener.
-func (g *gate) Accept() (net.Conn, error) {
+func (g *faultyListener) Accept() (net.Conn, error) {
 	for {
 		raw, err := g.Listener.Accept()
 		if err != nil {
@@ -179,35 +179,35 @@ func (g *gate) Accept() (net.Conn, error) {
 }
 
 // add wraps and tracks a new connection. It returns nil while the network is disconnected.
-func (n *network) add(raw net.Conn) *conn {
+func (n *faultyNetwork) add(raw net.Conn) *faultyConn {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.down {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &conn{Conn: raw, network: n, closed: ctx, close: cancel}
-	c.hangs.Store(n.mute)
+	c := &faultyConn{Conn: raw, network: n, closed: ctx, markClosed: cancel}
+	c.stalled.Store(n.stalled)
 	if n.conns == nil {
-		n.conns = map[*conn]struct{}{}
+		n.conns = map[*faultyConn]struct{}{}
 	}
 	n.conns[c] = struct{}{}
 	return c
 }
 
 // faultyConn is a connection that can be stalled. Its reads and writes then block until it is closed.
-type conn struct {
+type faultyConn struct {
 	net.Conn
-	network *network
-	hangs   atomic.Bool
-	closed  context.Context //nolint:containedctx // only signals that the connection was closed
-	close   context.CancelFunc
+	network    *faultyNetwork
+	stalled    atomic.Bool
+	closed     context.Context //nolint:containedctx // only signals that the connection was closed
+	markClosed context.CancelFunc
 }
 
 // Read implements net.Conn.
-func (c *conn) Read(p []byte) (int, error) {
+func (c *faultyConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if c.hangs.Load() {
+	if c.stalled.Load() {
 		<-c.closed.Done()
 		return 0, net.ErrClosed
 	}
@@ -215,8 +215,8 @@ func (c *conn) Read(p []byte) (int, error) {
 }
 
 // Write implements net.Conn.
-func (c *conn) Write(p []byte) (int, error) {
-	if c.hangs.Load() {
+func (c *faultyConn) Write(p []byte) (int, error) {
+	if c.stalled.Load() {
 		<-c.closed.Done()
 		return 0, net.ErrClosed
 	}
@@ -224,8 +224,8 @@ func (c *conn) Write(p []byte) (int, error) {
 }
 
 // Close implements net.Conn.
-func (c *conn) Close() error {
-	c.close()
+func (c *faultyConn) Close() error {
+	c.markClosed()
 	c.network.mu.Lock()
 	delete(c.network.conns, c)
 	c.network.mu.Unlock()

@@ -13,9 +13,9 @@ import (
 func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
 // scenario injects one kind of fault. It must leave the gateway healthy, because the next scenario reuses it.
-type part struct {
+type scenario struct {
 	name string
-	run  func(*world)
+	run  func(*environment)
 }
 
 // TestChaos runs groups of scenarios in parallel. Each group has its own API server and gateway.
@@ -23,51 +23,51 @@ func TestChaos(t *testing.T) {
 	for address, name := range map[string]string{backendA: "a", backendB: "b", backendF: "f"} {
 		serveBackend(t, address, name)
 	}
-	group := func(name string, rate int, parts ...part) {
+	runGroup := func(name string, requestRate int, scenarios ...scenario) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			inTurn(t, rate, parts)
+			runScenarios(t, requestRate, scenarios)
 		})
 	}
-	group("proxy", busy,
-		part{"daemon killed", daemonKilled},
-		part{"WebSocket over ten reloads", webSocketOverReloads},
-		part{"nginx killed", nginxKilled},
-		part{"master killed", masterKilled},
-		part{"master killed while no daemon runs", masterKilledAlone},
-		part{"worker killed within a push", workerKilledInPush},
-		part{"push cut half-way", pushCut},
-		part{"two daemons", twoDaemons},
-		part{"nginx upgraded by USR2", binaryUpgraded},
-		part{"clock skew", clockSkew})
-	group("API server", steady,
-		part{"gone", apiGone},
-		part{"watch compacted", watchCompacted},
-		part{"restarted, etcd restored", apiRestarted},
-		part{"absurd loss", absurdLoss},
-		part{"endpoints lost", endpointsLost})
-	group("connection", steady,
-		part{"watch hangs", watchHangs},
-		part{"too many requests", tooManyRequests},
-		part{"credentials replaced and expired", credentialsReplaced})
-	group("random kills", busy, part{"of any part", randomKills})
-	t.Run("files", files)
+	runGroup("proxy", highRate,
+		scenario{"daemon killed", testDaemonKilled},
+		scenario{"WebSocket over ten reloads", testWebSocketSurvivesReloads},
+		scenario{"nginx killed", testNginxKilled},
+		scenario{"master killed", testMasterKilled},
+		scenario{"master killed while no daemon runs", testMasterKilledWithoutDaemon},
+		scenario{"worker killed within a push", testWorkersKilledDuringPush},
+		scenario{"push cut half-way", testTruncatedPush},
+		scenario{"two daemons", testTwoDaemons},
+		scenario{"nginx upgraded by USR2", testNginxBinaryUpgrade},
+		scenario{"clock skew", testClockSkew})
+	runGroup("API server", lowRate,
+		scenario{"gone", testAPIServerDown},
+		scenario{"watch compacted", testWatchHistoryLost},
+		scenario{"restarted, etcd restored", testEtcdRestored},
+		scenario{"absurd loss", testMassRouteLoss},
+		scenario{"endpoints lost", testMassEndpointLoss})
+	runGroup("connection", lowRate,
+		scenario{"watch hangs", testWatchHangs},
+		scenario{"too many requests", testTooManyRequests},
+		scenario{"credentials replaced and expired", testCredentialsReplaced})
+	runGroup("random kills", highRate, scenario{"of any part", testRandomKills})
+	t.Run("files", testStorageFaults)
 }
 
 // runScenarios runs the scenarios in order against one gateway. After a failure, the next scenario gets a new gateway.
-func inTurn(t *testing.T, rate int, parts []part) {
-	var w *world
-	for _, part := range parts {
-		if w == nil {
-			w = newWorld(t, rate)
+func runScenarios(t *testing.T, requestRate int, scenarios []scenario) {
+	var env *environment
+	for _, current := range scenarios {
+		if env == nil {
+			env = newEnvironment(t, requestRate)
 		}
-		passed := t.Run(part.name, func(t *testing.T) {
-			w.t = t
-			part.run(w)
-			w.settled()
+		passed := t.Run(current.name, func(t *testing.T) {
+			env.t = t
+			current.run(env)
+			env.assertRecovered()
 		})
 		if !passed {
-			w = nil
+			env = nil
 		}
 	}
 }

@@ -21,71 +21,71 @@ import (
 //
 // Most of them concern the state log. The daemon appends every update ("push") that it sends to nginx to this file, and nginx loads
 // the file when it starts, so that it can serve without the daemon.
-func files(t *testing.T) {
+func testStorageFaults(t *testing.T) {
 	t.Parallel()
-	for _, part := range []struct {
+	for _, tc := range []struct {
 		name string
-		run  func(*folder)
+		run  func(*fileGateway)
 	}{
-		{"dict full", dictFull},
-		{"disk full", diskFull},
-		{"disk read-only", diskReadOnly},
-		{"state log damaged", stateLogDamaged},
-		{"daemon killed before a reload", killedBeforeReload},
+		{"dict full", testSharedMemoryFull},
+		{"disk full", testDiskFull},
+		{"disk read-only", testDiskReadOnly},
+		{"state log damaged", testStateLogDamaged},
+		{"daemon killed before a reload", testDaemonKilledBeforeReload},
 	} {
-		t.Run(part.name, func(t *testing.T) {
+		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			part.run(newFolder(t))
+			tc.run(newFileGateway(t))
 		})
 	}
 }
 
 // fileGateway is a gateway that reads its manifests from a folder instead of a cluster.
-type folder struct{ *gateway }
+type fileGateway struct{ *gateway }
 
-func newFolder(t *testing.T) *folder {
+func newFileGateway(t *testing.T) *fileGateway {
 	t.Helper()
-	f := &folder{newGateway(t, busy, "proxy: {mode: managed, workerProcesses: 2, stateMemory: 1MiB}")}
+	f := &fileGateway{newGateway(t, highRate, "proxy: {mode: managed, workerProcesses: 2, stateMemory: 1MiB}")}
 	f.Write("site.yaml", product.Class("headgate")+product.Service{Name: "f"}.At(backendF), ingress("always", "always.test", "f"))
 	return f
 }
 
-func (f *folder) target() target { return target{"http://always.test/", "f"} }
+func (f *fileGateway) defaultTarget() target { return target{"http://always.test/", "f"} }
 
-func (f *folder) load() *traffic {
-	f.serves(f.target())
-	return f.startLoad(f.target())
+func (f *fileGateway) startDefaultLoad() *traffic {
+	f.awaitServed(f.defaultTarget())
+	return f.startLoad(f.defaultTarget())
 }
 
 // addHost adds an Ingress for NAME.test, and waits until it is served.
-func (f *folder) host(name string) {
+func (f *fileGateway) addHost(name string) {
 	f.t.Helper()
 	f.Write(name+".yaml", ingress(name, name+".test", "f"))
-	f.serves(target{"http://" + name + ".test/", "f"})
+	f.awaitServed(target{"http://" + name + ".test/", "f"})
 }
 
 // testSharedMemoryFull adds more routes than fit into nginx's shared dictionary. The daemon must enlarge it without losing a request.
-func dictFull(f *folder) {
-	f.start()
-	l := f.load()
-	before := f.Await(f.t, "the gateway is healthy", well)
-	var many []string
+func testSharedMemoryFull(f *fileGateway) {
+	f.startDaemon()
+	clients := f.startDefaultLoad()
+	before := f.Await(f.t, "the gateway is healthy", isHealthy)
+	var ingresses []string
 	for n := range 2500 {
-		many = append(many, ingress(fmt.Sprintf("many-%d", n), fmt.Sprintf("many-%d.test", n), "f"))
+		ingresses = append(ingresses, ingress(fmt.Sprintf("many-%d", n), fmt.Sprintf("many-%d.test", n), "f"))
 	}
-	f.Write("many.yaml", many...)
-	f.serves(target{"http://many-2499.test/", "f"})
-	f.serves(target{"http://many-0.test/", "f"})
-	s := f.Await(f.t, "all hosts are served", func(s admin.Status) bool { return well(s) && s.Counts.Hosts > 2500 })
+	f.Write("many.yaml", ingresses...)
+	f.awaitServed(target{"http://many-2499.test/", "f"})
+	f.awaitServed(target{"http://many-0.test/", "f"})
+	s := f.Await(f.t, "all hosts are served", func(s admin.Status) bool { return isHealthy(s) && s.Counts.Hosts > 2500 })
 	if s.Reloads["resize"] == 0 || s.Proxy.DictCapacityBytes <= before.Proxy.DictCapacityBytes {
 		f.t.Errorf("reloads %v, capacity %d, was %d: want it larger", s.Reloads, s.Proxy.DictCapacityBytes, before.Proxy.DictCapacityBytes)
 	}
 	f.t.Logf("reloads %v, capacity %d", s.Reloads, s.Proxy.DictCapacityBytes)
-	l.stop()
+	clients.stopAndCheck()
 }
 
 // mountSmallDisk mounts a 1 MiB file system on the state directory until the test ends.
-func (f *folder) disk() {
+func (f *fileGateway) mountSmallDisk() {
 	f.t.Helper()
 	product.Must(f.t, os.MkdirAll(f.StateDir, 0o750))
 	if err := unix.Mount("chaos", f.StateDir, "tmpfs", 0, "size=1m"); err != nil {
@@ -100,35 +100,35 @@ func (f *folder) disk() {
 
 // testDiskFull checks that changes are still served while the disk is full, and that the status reports the error.
 // Once there is space again, the state log must catch up with the changes that it missed.
-func diskFull(f *folder) {
-	f.disk()
-	f.start()
-	l := f.load()
-	f.Await(f.t, "the gateway is healthy", well)
-	f.fill()
+func testDiskFull(f *fileGateway) {
+	f.mountSmallDisk()
+	f.startDaemon()
+	clients := f.startDefaultLoad()
+	f.Await(f.t, "the gateway is healthy", isHealthy)
+	f.fillDisk()
 	var hosts []string
 	for n := range 50 { // more than fits into the last page that the log has already allocated
 		hosts = append(hosts, ingress(fmt.Sprintf("full-%d", n), fmt.Sprintf("full-%d.test", n), "f"))
 	}
 	f.Write("full.yaml", hosts...)
-	f.serves(target{"http://full-49.test/", "f"})
-	f.host("fuller")
+	f.awaitServed(target{"http://full-49.test/", "f"})
+	f.addHost("fuller")
 	s := f.Await(f.t, "the full disk is reported", func(s admin.Status) bool { return s.StateLog.Error != "" })
 	if !strings.Contains(s.StateLog.Error, unix.ENOSPC.Error()) {
 		f.t.Errorf("the status says %q of a full disk", s.StateLog.Error)
 	}
-	l.awaitRequests(30)
+	clients.awaitRequests(30)
 	product.Must(f.t, os.Remove(filepath.Join(f.StateDir, "ballast")))
-	f.Await(f.t, "the state log is written again", well)
-	l.stop()
-	f.restartAlone()
-	f.serves(target{"http://fuller.test/", "f"})
-	f.start()
-	f.Await(f.t, "the gateway is healthy", well)
+	f.Await(f.t, "the state log is written again", isHealthy)
+	clients.stopAndCheck()
+	f.restartNginxWithoutDaemon()
+	f.awaitServed(target{"http://fuller.test/", "f"})
+	f.startDaemon()
+	f.Await(f.t, "the gateway is healthy", isHealthy)
 }
 
 // fillDisk writes the file "ballast" until the disk is full.
-func (f *folder) fill() {
+func (f *fileGateway) fillDisk() {
 	f.t.Helper()
 	ballast, err := os.Create(filepath.Join(f.StateDir, "ballast"))
 	product.Must(f.t, err)
@@ -140,7 +140,7 @@ func (f *folder) fill() {
 }
 
 // restartNginxWithoutDaemon stops the daemon and restarts nginx, which then has only the state log to serve from.
-func (f *folder) restartAlone() {
+func (f *fileGateway) restartNginxWithoutDaemon() {
 	f.t.Helper()
 	f.Stop()
 	f.killNginx()
@@ -148,30 +148,30 @@ func (f *folder) restartAlone() {
 }
 
 // testDiskReadOnly remounts the disk read-only, as the kernel does after an I/O error. The daemon must still start and serve changes.
-func diskReadOnly(f *folder) {
-	f.disk()
-	f.start()
-	l := f.load()
-	f.Await(f.t, "the gateway is healthy", well)
+func testDiskReadOnly(f *fileGateway) {
+	f.mountSmallDisk()
+	f.startDaemon()
+	clients := f.startDefaultLoad()
+	f.Await(f.t, "the gateway is healthy", isHealthy)
 	f.Kill()
 	f.remount(unix.MS_RDONLY)
-	f.start()
-	f.host("read-only")
+	f.startDaemon()
+	f.addHost("read-only")
 	s := f.Await(f.t, "the read-only disk is reported", func(s admin.Status) bool { return s.StateLog.Error != "" && s.Ready })
 	if !strings.Contains(s.StateLog.Error, unix.EROFS.Error()) {
 		f.t.Errorf("the status says %q of a read-only disk", s.StateLog.Error)
 	}
-	l.awaitRequests(30)
+	clients.awaitRequests(30)
 	f.remount(0)
-	f.host("writable")
-	f.Await(f.t, "the state log is written again", well)
-	l.stop()
-	f.restartAlone()
-	f.serves(target{"http://read-only.test/", "f"})
-	f.serves(target{"http://writable.test/", "f"})
+	f.addHost("writable")
+	f.Await(f.t, "the state log is written again", isHealthy)
+	clients.stopAndCheck()
+	f.restartNginxWithoutDaemon()
+	f.awaitServed(target{"http://read-only.test/", "f"})
+	f.awaitServed(target{"http://writable.test/", "f"})
 }
 
-func (f *folder) remount(flags uintptr) {
+func (f *fileGateway) remount(flags uintptr) {
 	f.t.Helper()
 	if err := unix.Mount("", f.StateDir, "", unix.MS_REMOUNT|flags, "size=1m"); err != nil {
 		f.t.Fatalf("remount: %v", err)
@@ -180,22 +180,22 @@ func (f *folder) remount(flags uintptr) {
 
 // testStateLogDamaged damages the state log in several ways, and starts nginx without the daemon. nginx must report the damage, and
 // serve the last intact state if there is one. The next daemon must repair the log.
-func stateLogDamaged(f *folder) {
-	f.start()
-	f.serves(f.target())
-	f.Await(f.t, "the gateway is healthy", well)
-	log := filepath.Join(f.StateDir, "state.log")
+func testStateLogDamaged(f *fileGateway) {
+	f.startDaemon()
+	f.awaitServed(f.defaultTarget())
+	f.Await(f.t, "the gateway is healthy", isHealthy)
+	logPath := filepath.Join(f.StateDir, "state.log")
 	for n, damage := range []struct {
-		name   string
-		do     func(text []byte, whole int) []byte
-		serves bool   // whether an intact state remains for nginx to serve
-		says   string // a part of the error that nginx reports
+		name       string
+		apply      func(text []byte, lastPushOffset int) []byte
+		wantServed bool   // whether an intact state remains for nginx to serve
+		wantError  string // a part of the error that nginx reports
 	}{
 		{"truncated", func(text []byte, _ int) []byte { return text[:len(text)-7] }, true, "cut short"},
-		{"torn header", func(text []byte, whole int) []byte { return text[:whole+9] }, true, "header"},
-		{"corrupted", func(text []byte, whole int) []byte { text[whole+60] ^= 1; return text }, true, "checksum"},
+		{"torn header", func(text []byte, lastPushOffset int) []byte { return text[:lastPushOffset+9] }, true, "header"},
+		{"corrupted", func(text []byte, lastPushOffset int) []byte { text[lastPushOffset+60] ^= 1; return text }, true, "checksum"},
 		{"garbage added", func(text []byte, _ int) []byte { return append(text, "garbage and more of it, and more"...) }, true, "header"},
-		{"another schema", func(text []byte, _ int) []byte { return otherSchema(text) }, false, "schema"},
+		{"another schema", func(text []byte, _ int) []byte { return withUnknownSchema(text) }, false, "schema"},
 		{"a newer version", func(text []byte, _ int) []byte { return append([]byte("HGSTATE2"), text[8:]...) }, false, "not a state log"},
 		{"empty", func([]byte, int) []byte { return nil }, false, "not a state log"},
 		{"noise", func([]byte, int) []byte { return bytes.Repeat([]byte{0xa5}, 4096) }, false, "not a state log"},
@@ -204,42 +204,42 @@ func stateLogDamaged(f *folder) {
 			outer := f.t
 			f.t = t
 			defer func() { f.t = outer }()
-			f.Await(f.t, "the gateway is healthy", well)
-			whole := size(t, log)
-			late := fmt.Sprintf("late-%d", n)
-			f.host(late) // its push is the last one in the log
-			f.Await(f.t, "the gateway is healthy", well)
+			f.Await(f.t, "the gateway is healthy", isHealthy)
+			lastPushOffset := fileSize(t, logPath)
+			lastHost := fmt.Sprintf("late-%d", n)
+			f.addHost(lastHost) // its push is the last one in the log
+			f.Await(f.t, "the gateway is healthy", isHealthy)
 			f.Stop()
-			text, err := os.ReadFile(log)
+			text, err := os.ReadFile(logPath)
 			product.Must(t, err)
 			f.killNginx()
-			product.Must(t, os.WriteFile(log, damage.do(text, whole), 0o640))
+			product.Must(t, os.WriteFile(logPath, damage.apply(text, lastPushOffset), 0o640))
 			f.startNginx()
 			state := f.mustProxyState()
-			if !strings.Contains(state.Loaded.Error, damage.says) {
-				t.Errorf("nginx says %+v, want %q in it", state.Loaded, damage.says)
+			if !strings.Contains(state.Loaded.Error, damage.wantError) {
+				t.Errorf("nginx says %+v, want %q in it", state.Loaded, damage.wantError)
 			}
 			want := http.StatusServiceUnavailable // not 404, because nginx cannot know which hostnames exist
-			if damage.serves {
+			if damage.wantServed {
 				want = http.StatusOK
 			}
-			if got, err := f.answers("http://always.test/"); got != want {
+			if got, err := f.getStatusCode("http://always.test/"); got != want {
 				t.Errorf("nginx alone: %d, %v; want %d", got, err, want)
 			}
-			f.start()
-			f.serves(f.target())
-			f.serves(target{"http://" + late + ".test/", "f"})
-			f.Await(f.t, "the gateway is healthy", well)
-			f.restartAlone()
-			if got, err := f.answers("http://" + late + ".test/"); got != http.StatusOK {
+			f.startDaemon()
+			f.awaitServed(f.defaultTarget())
+			f.awaitServed(target{"http://" + lastHost + ".test/", "f"})
+			f.Await(f.t, "the gateway is healthy", isHealthy)
+			f.restartNginxWithoutDaemon()
+			if got, err := f.getStatusCode("http://" + lastHost + ".test/"); got != http.StatusOK {
 				t.Errorf("with the repaired state log: %d, %v", got, err)
 			}
-			f.start()
+			f.startDaemon()
 		})
 	}
 }
 
-func size(t *testing.T, path string) int {
+func fileSize(t *testing.T, path string) int {
 	t.Helper()
 	info, err := os.Stat(path)
 	product.Must(t, err)
@@ -247,11 +247,11 @@ func size(t *testing.T, path string) int {
 }
 
 // withUnknownSchema changes the schema version in the log's first batch and updates the checksum, as if a later release had written it.
-func otherSchema(text []byte) []byte {
+func withUnknownSchema(text []byte) []byte {
 	// A batch header consists of a magic number (4 bytes), flags (4), the revision (8), the payload's length (4) and the checksum (4).
-	const file, header = 8, 24
-	batch := text[file:]
-	payload := batch[header : header+int(binary.BigEndian.Uint32(batch[16:]))]
+	const fileMagicBytes, batchHeaderBytes = 8, 24
+	batch := text[fileMagicBytes:]
+	payload := batch[batchHeaderBytes : batchHeaderBytes+int(binary.BigEndian.Uint32(batch[16:]))]
 	// The first record consists of a type (1 byte), the key's length (2), the value's length (4), the key "schema" and the version.
 	payload[1+2+4+len("schema")] = '9'
 	sum := crc32.NewIEEE()

@@ -30,12 +30,12 @@ type gateway struct {
 }
 
 // logOffset returns the current length of the log, for a later call of awaitLog.
-func (g *gateway) mark() int { return len(g.Log.String()) }
+func (g *gateway) logOffset() int { return len(g.Log.String()) }
 
 // awaitLog waits until the log contains text after the offset. A log line can appear later than the same event in the status.
-func (g *gateway) told(mark int, text string) {
+func (g *gateway) awaitLog(offset int, text string) {
 	g.t.Helper()
-	product.Mentions(g.t, text, func() string { return g.Log.String()[mark:] })
+	product.Mentions(g.t, text, func() string { return g.Log.String()[offset:] })
 }
 
 // newGateway prepares a gateway without starting it. settings is YAML for headgate.yaml, and must include the section "proxy".
@@ -48,16 +48,16 @@ func newGateway(t *testing.T, rate int, settings string) *gateway {
 		g.t = t
 		g.Stop()
 		g.control.Close()
-		for _, p := range g.nginx() {
+		for _, p := range g.nginxProcesses() {
 			_ = syscall.Kill(p.pid, syscall.SIGTERM)
 		}
-		product.Until(t, "nginx has ended", func() bool { return len(g.nginx()) == 0 })
+		product.Until(t, "nginx has ended", func() bool { return len(g.nginxProcesses()) == 0 })
 	})
 	return g
 }
 
 // startDaemon starts the daemon and waits until it responds to status requests.
-func (g *gateway) start() {
+func (g *gateway) startDaemon() {
 	g.t.Helper()
 	g.Start()
 	g.Await(g.t, "the new daemon answers", func(s admin.Status) bool { return s.PID == g.Cmd.Process.Pid })
@@ -65,7 +65,7 @@ func (g *gateway) start() {
 
 // isHealthy reports whether the daemon has read all objects and has no error, and whether both nginx and the state log on disk have
 // the latest revision of the configuration.
-func well(s admin.Status) bool {
+func isHealthy(s admin.Status) bool {
 	return s.Ready && s.Source.Synced && s.Source.Healthy && !s.LastKnownGood && s.Error == "" && s.Rival == "" &&
 		s.Proxy.Reachable && s.StateLog.Error == "" && s.Revision.Desired == s.Revision.Applied && s.StateLog.Revision == s.Revision.Applied
 }
@@ -88,15 +88,15 @@ func (g *gateway) mustProxyState() luapush.State {
 }
 
 // awaitServed waits until a request for the target's URL gets the expected body.
-func (g *gateway) serves(to target) {
+func (g *gateway) awaitServed(expected target) {
 	g.t.Helper()
 	client := g.loadConfig().Client()
 	client.Transport.(*http.Transport).DisableKeepAlives = true
-	product.Eventually(g.t, func() error { return get(client, to.url, to.want) })
+	product.Eventually(g.t, func() error { return get(client, expected.url, expected.wantBody) })
 }
 
 // getStatusCode sends one request and returns the status code of the response.
-func (g *gateway) answers(url string) (int, error) {
+func (g *gateway) getStatusCode(url string) (int, error) {
 	client := g.loadConfig().Client()
 	defer client.CloseIdleConnections()
 	res, err := client.Get(url)
@@ -108,10 +108,10 @@ func (g *gateway) answers(url string) (int, error) {
 }
 
 // awaitStatusCode waits until a request for the URL gets the wanted status code.
-func (g *gateway) awaitCode(url string, want int) {
+func (g *gateway) awaitStatusCode(url string, want int) {
 	g.t.Helper()
 	product.Eventually(g.t, func() error {
-		got, err := g.answers(url)
+		got, err := g.getStatusCode(url)
 		if err == nil && got != want {
 			return fmt.Errorf("GET %s: %d, want %d", url, got, want)
 		}
@@ -125,13 +125,13 @@ type nginxProcess struct {
 	title       string
 }
 
-func (p nginxProcess) master() bool { return strings.HasPrefix(p.title, "nginx: master process") }
+func (p nginxProcess) isMaster() bool { return strings.HasPrefix(p.title, "nginx: master process") }
 
 // isActiveWorker reports whether the process is a worker that accepts requests. A worker that is shutting down has a different title.
-func (p nginxProcess) worker() bool { return p.title == "nginx: worker process" }
+func (p nginxProcess) isActiveWorker() bool { return p.title == "nginx: worker process" }
 
 // nginxProcesses lists the live nginx processes of this gateway. It recognizes them by their working directory.
-func (g *gateway) nginx() []nginxProcess {
+func (g *gateway) nginxProcesses() []nginxProcess {
 	entries, err := os.ReadDir("/proc")
 	product.Must(g.t, err)
 	var found []nginxProcess
@@ -140,12 +140,12 @@ func (g *gateway) nginx() []nginxProcess {
 		if err != nil {
 			continue
 		}
-		folder := filepath.Join("/proc", e.Name())
-		if at, err := os.Readlink(filepath.Join(folder, "cwd")); err != nil || at != g.RuntimeDir {
+		procDir := filepath.Join("/proc", e.Name())
+		if cwd, err := os.Readlink(filepath.Join(procDir, "cwd")); err != nil || cwd != g.RuntimeDir {
 			continue
 		}
-		line, err1 := os.ReadFile(filepath.Join(folder, "cmdline"))
-		stat, err2 := os.ReadFile(filepath.Join(folder, "stat"))
+		line, err1 := os.ReadFile(filepath.Join(procDir, "cmdline"))
+		stat, err2 := os.ReadFile(filepath.Join(procDir, "stat"))
 		if errors.Join(err1, err2) != nil {
 			continue
 		}
@@ -161,9 +161,9 @@ func (g *gateway) nginx() []nginxProcess {
 	return found
 }
 
-func (g *gateway) masters() (pids []int) {
-	for _, p := range g.nginx() {
-		if p.master() {
+func (g *gateway) masterPIDs() (pids []int) {
+	for _, p := range g.nginxProcesses() {
+		if p.isMaster() {
 			pids = append(pids, p.pid)
 		}
 	}
@@ -171,9 +171,9 @@ func (g *gateway) masters() (pids []int) {
 }
 
 // workerPIDs returns the workers that accept requests.
-func (g *gateway) workers() (pids []int) {
-	for _, p := range g.nginx() {
-		if p.worker() {
+func (g *gateway) workerPIDs() (pids []int) {
+	for _, p := range g.nginxProcesses() {
+		if p.isActiveWorker() {
 			pids = append(pids, p.pid)
 		}
 	}
@@ -181,12 +181,12 @@ func (g *gateway) workers() (pids []int) {
 }
 
 // awaitSingleMaster waits until exactly one nginx master runs, and returns its PID.
-func (g *gateway) master() int {
+func (g *gateway) awaitSingleMaster() int {
 	g.t.Helper()
 	var pids []int
 	product.Eventually(g.t, func() error {
-		if pids = g.masters(); len(pids) != 1 {
-			return fmt.Errorf("%d masters: %v", len(pids), g.nginx())
+		if pids = g.masterPIDs(); len(pids) != 1 {
+			return fmt.Errorf("%d masters: %v", len(pids), g.nginxProcesses())
 		}
 		return nil
 	})
@@ -220,14 +220,14 @@ func (g *gateway) killNginx() {
 	g.t.Helper()
 	for {
 		var pids []int
-		for _, p := range g.nginx() {
+		for _, p := range g.nginxProcesses() {
 			pids = append(pids, p.pid)
 		}
 		if len(pids) == 0 {
 			return
 		}
 		// Kill the master first, because it would otherwise replace the killed workers.
-		master := g.masters()
+		master := g.masterPIDs()
 		killProcesses(g.t, append(master, pids...)...)
 	}
 }
@@ -251,7 +251,7 @@ func (g *gateway) startNginx() {
 
 // awaitListening waits until the gateway responds over HTTP and HTTPS. A successful connection would not be enough, because `nginx -t`
 // also opens the ports for a moment.
-func (g *gateway) listening() {
+func (g *gateway) awaitListening() {
 	g.t.Helper()
 	client := g.loadConfig().Client()
 	defer client.CloseIdleConnections()
@@ -273,11 +273,11 @@ var errNoMaster = errors.New("no master runs")
 func pause(d time.Duration) { time.Sleep(d) }
 
 // checkWorkerRevision returns an error unless the worker with this PID has loaded at least this revision, without errors.
-func caughtUp(workers []luapush.Worker, pid int, revision uint64) error {
-	for _, r := range workers {
-		if r.PID == pid {
-			if r.Revision < revision || len(r.Errors) > 0 {
-				return fmt.Errorf("worker %d is at revision %d, want %d; errors %v", pid, r.Revision, revision, r.Errors)
+func checkWorkerRevision(workers []luapush.Worker, pid int, revision uint64) error {
+	for _, worker := range workers {
+		if worker.PID == pid {
+			if worker.Revision < revision || len(worker.Errors) > 0 {
+				return fmt.Errorf("worker %d is at revision %d, want %d; errors %v", pid, worker.Revision, revision, worker.Errors)
 			}
 			return nil
 		}

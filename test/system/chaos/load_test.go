@@ -16,8 +16,8 @@ import (
 
 // target is a URL that the clients request, and the response that they expect.
 type target struct {
-	url  string // http://host/ or https://host/
-	want string
+	url      string // http://host/ or https://host/
+	wantBody string
 }
 
 // traffic is the client load during a chaos scenario. The scenario records when it kills nginx processes, and requests may fail only
@@ -35,12 +35,12 @@ type interval struct {
 	from, to time.Time
 }
 
-func (i interval) touches(from, to time.Time) bool { return !to.Before(i.from) && !from.After(i.to) }
+func (i interval) overlaps(from, to time.Time) bool { return !to.Before(i.from) && !from.After(i.to) }
 
 // The rates of the load, in requests a second.
 const (
-	busy   = 500 // keeps some requests in flight whenever nginx is disturbed
-	steady = 50  // for faults of the API server, which last many seconds
+	highRate = 500 // keeps some requests in flight whenever nginx is disturbed
+	lowRate  = 50  // for faults of the API server, which last many seconds
 )
 
 func (g *gateway) loadConfig() load.Config {
@@ -49,12 +49,12 @@ func (g *gateway) loadConfig() load.Config {
 
 // startLoad begins to request the targets in turn. The test must call stop.
 func (g *gateway) startLoad(targets ...target) *traffic {
-	t, c := g.t, g.loadConfig()
-	c.URL = func(n int64) string { return targets[int(n)%len(targets)].url }
-	c.Good = func(a load.Answer) bool {
-		return a.Status == http.StatusOK && slices.Contains(targets, target{a.URL, a.Body})
+	t, config := g.t, g.loadConfig()
+	config.URL = func(n int64) string { return targets[int(n)%len(targets)].url }
+	config.IsSuccess = func(response load.Response) bool {
+		return response.Status == http.StatusOK && slices.Contains(targets, target{response.URL, response.Body})
 	}
-	l := &traffic{Generator: load.StartClients(t.Context(), c), t: t}
+	l := &traffic{Generator: load.StartClients(t.Context(), config), t: t}
 	t.Cleanup(func() { l.Stop() })
 	return l
 }
@@ -65,18 +65,18 @@ func get(client *http.Client, url, want string) error {
 }
 
 // allowInFlightFailures runs action, which kills processes that handle requests. Any request that is in flight meanwhile may fail.
-func (l *traffic) kill(f func()) {
+func (l *traffic) allowInFlightFailures(action func()) {
 	from := time.Now()
-	f()
+	action()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.kills = append(l.kills, interval{from, time.Now()})
 }
 
 // allowOutage runs action, which stops nginx and starts it again. Connections may be refused meanwhile.
-func (l *traffic) outage(f func()) {
+func (l *traffic) allowOutage(action func()) {
 	from := time.Now()
-	f()
+	action()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.outages = append(l.outages, interval{from, time.Now()})
@@ -89,33 +89,33 @@ func (l *traffic) awaitRequests(n int) {
 }
 
 // stopAndCheck ends the load, and fails the test for each failed request that no recorded kill or outage explains.
-func (l *traffic) stop() {
+func (l *traffic) stopAndCheck() {
 	l.t.Helper()
 	l.awaitRequests(40) // catches failures shortly after the last event
-	s := l.Stop()
-	excused, outage := 0, 0
-	for _, f := range s.Failures {
+	result := l.Stop()
+	failedInFlight, failedInOutage := 0, 0
+	for _, failure := range result.Failures {
 		switch {
-		case under(l.kills, f):
-			excused++
-		case under(l.outages, f) && refused(f.Err):
-			outage++
+		case wasInFlightDuring(l.kills, failure):
+			failedInFlight++
+		case wasInFlightDuring(l.outages, failure) && isConnectionRefused(failure.Err):
+			failedInOutage++
 		default:
-			l.t.Errorf("%s failed outside any kill or outage, after %v: %v", f.URL, f.Came.Sub(f.Sent), f)
+			l.t.Errorf("%s failed outside any kill or outage, after %v: %v", failure.URL, failure.Received.Sub(failure.Sent), failure)
 		}
 	}
-	var down time.Duration
+	var downtime time.Duration
 	for _, o := range l.outages {
-		down += o.to.Sub(o.from)
+		downtime += o.to.Sub(o.from)
 	}
 	l.t.Logf("%d requests, %d failed in flight in killed processes, %d while nothing listened (%v)",
-		s.Requests, excused, outage, down.Round(time.Millisecond))
+		result.Requests, failedInFlight, failedInOutage, downtime.Round(time.Millisecond))
 }
 
 // wasInFlightDuring reports whether the request's lifetime overlaps one of the intervals.
-func under(list []interval, f load.Answer) bool {
-	for _, i := range list {
-		if i.touches(f.Sent, f.Came) {
+func wasInFlightDuring(intervals []interval, request load.Response) bool {
+	for _, i := range intervals {
+		if i.overlaps(request.Sent, request.Received) {
 			return true
 		}
 	}
@@ -124,6 +124,6 @@ func under(list []interval, f load.Answer) bool {
 
 // isConnectionRefused reports whether no server accepted the connection. A reset also counts: before nginx starts, `nginx -t` listens
 // on the ports for some milliseconds, and the queued connections are reset when it exits.
-func refused(err error) bool {
+func isConnectionRefused(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET)
 }

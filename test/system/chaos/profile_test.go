@@ -20,48 +20,48 @@ import (
 
 // reloadManifests returns an Ingress that uses a new client certificate towards its backend. Serving it takes a new nginx.conf and a
 // new private key file. Each round has its own proxy buffer size, which shows from which round an nginx.conf is.
-func (f *folder) identity(n int) []string {
+func (f *fileGateway) reloadManifests(round int) []string {
 	return []string{
-		product.TLSSecret("peers", certificate(f.t, "peers.test", time.Now().Add(-time.Hour))),
+		product.TLSSecret("peers", newCertificate(f.t, "peers.test", time.Now().Add(-time.Hour))),
 		strings.Replace(ingress("peers", "peers.test", "f"), "metadata: {name: peers}", fmt.Sprintf(`metadata:
   name: peers
   annotations:
     nginx.ingress.kubernetes.io/backend-protocol: HTTPS
     nginx.ingress.kubernetes.io/proxy-ssl-secret: default/peers
-    nginx.ingress.kubernetes.io/proxy-buffer-size: %dk`, bufferKiB(n)), 1),
+    nginx.ingress.kubernetes.io/proxy-buffer-size: %dk`, bufferKiB(round)), 1),
 	}
 }
 
-func bufferKiB(n int) int { return 48 + n }
+func bufferKiB(round int) int { return 48 + round }
 
 // killPoint is a step of writing the new configuration, at which the test kills the daemon.
-type moment struct {
-	name string
-	come func() bool
+type killPoint struct {
+	name    string
+	reached func() bool
 }
 
 // killPoints returns the steps, which the test detects by watching the files in the runtime directory.
 // Polling can miss a short step, so a step also counts as reached once nginx.conf has been replaced, which is the last step.
-func (f *folder) moments(random *rand.Rand) []moment {
+func (f *fileGateway) killPoints(random *rand.Rand) []killPoint {
 	conf := filepath.Join(f.RuntimeDir, "nginx.conf")
 	before, _ := os.Stat(conf)
-	keys := len(f.list("tls"))
-	at := time.Now().Add(time.Duration(random.IntN(200)) * time.Millisecond)
-	candidate, tested := func() bool { return exists(conf + ".new") }, false
+	keyFileCount := len(f.listRuntimeFiles("tls"))
+	randomTime := time.Now().Add(time.Duration(random.IntN(200)) * time.Millisecond)
+	candidateExists, sawCandidate := func() bool { return exists(conf + ".new") }, false
 	installed := func() bool {
 		now, err := os.Stat(conf)
 		return err == nil && !os.SameFile(before, now)
 	}
-	return []moment{
-		{"a new key file", func() bool { return len(f.list("tls")) > keys || installed() }},
-		{"the creation of nginx.conf.new", func() bool { return candidate() || installed() }},
+	return []killPoint{
+		{"a new key file", func() bool { return len(f.listRuntimeFiles("tls")) > keyFileCount || installed() }},
+		{"the creation of nginx.conf.new", func() bool { return candidateExists() || installed() }},
 		{"the removal of nginx.conf.new", func() bool {
-			now := candidate()
-			tested = tested || now
-			return tested && !now || installed()
+			now := candidateExists()
+			sawCandidate = sawCandidate || now
+			return sawCandidate && !now || installed()
 		}},
 		{"the replacement of nginx.conf", installed},
-		{"a random time", func() bool { return time.Now().After(at) }},
+		{"a random time", func() bool { return time.Now().After(randomTime) }},
 	}
 }
 
@@ -71,13 +71,13 @@ func exists(path string) bool {
 }
 
 // listRuntimeFiles returns the sorted paths of all files in a subfolder of the runtime directory, relative to that directory.
-func (f *folder) list(name string) []string {
+func (f *fileGateway) listRuntimeFiles(subfolder string) []string {
 	var found []string
-	root := filepath.Join(f.RuntimeDir, name)
+	root := filepath.Join(f.RuntimeDir, subfolder)
 	_ = filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
-			rest, _ := filepath.Rel(f.RuntimeDir, path)
-			found = append(found, rest)
+			relative, _ := filepath.Rel(f.RuntimeDir, path)
+			found = append(found, relative)
 		}
 		return nil // ignore files that vanish during the walk
 	})
@@ -88,51 +88,51 @@ func (f *folder) list(name string) []string {
 // testDaemonKilledBeforeReload kills the daemon 20 times while it prepares a reload of nginx. The files on disk must always be
 // consistent, so that a restarted nginx can serve either the old or the new state. The next daemon must remove all orphaned files,
 // especially private keys.
-func killedBeforeReload(f *folder) {
-	f.start()
-	served, round := f.identity(0), 0
+func testDaemonKilledBeforeReload(f *fileGateway) {
+	f.startDaemon()
+	served, servedRound := f.reloadManifests(0), 0
 	f.Write("peers.yaml", served...)
-	l := f.load()
-	f.awaitBuffer(round)
-	f.tidy("before the first kill")
-	s := f.Await(f.t, "the gateway is healthy", well)
+	clients := f.startDefaultLoad()
+	f.awaitConfigOfRound(servedRound)
+	f.awaitNoOrphanedFiles("before the first kill")
+	s := f.Await(f.t, "the gateway is healthy", isHealthy)
 	random := seed.Rand(f.t)
 	for n := 1; n <= 20; n++ {
-		moments := f.moments(random)
-		moment := moments[n%len(moments)]
-		next := f.identity(n)
+		points := f.killPoints(random)
+		point := points[n%len(points)]
+		next := f.reloadManifests(n)
 		f.Write("peers.yaml", next...)
-		for end := time.Now().Add(product.WaitTimeout); !moment.come(); pause(time.Millisecond) {
+		for end := time.Now().Add(product.WaitTimeout); !point.reached(); pause(time.Millisecond) {
 			if time.Now().After(end) {
-				f.t.Fatalf("round %d: never saw %s", n, moment.name)
+				f.t.Fatalf("round %d: never saw %s", n, point.name)
 			}
 		}
 		f.Kill()
 		if n%4 == 0 { // in some rounds, nginx also restarts before the daemon is back
-			l.outage(func() {
-				l.kill(f.killNginx)
+			clients.allowOutage(func() {
+				clients.allowInFlightFailures(f.killNginx)
 				f.startNginx()
 			})
-			if got, err := f.answers("http://always.test/"); err != nil || got != http.StatusOK {
-				f.t.Errorf("round %d, killed at %s: nginx alone answers %d, %v", n, moment.name, got, err)
+			if got, err := f.getStatusCode("http://always.test/"); err != nil || got != http.StatusOK {
+				f.t.Errorf("round %d, killed at %s: nginx alone answers %d, %v", n, point.name, got, err)
 			}
 		}
 		if n%3 == 0 { // in some rounds, the user reverts the change while the daemon is down
 			f.Write("peers.yaml", served...)
 		} else {
-			served, round = next, n
+			served, servedRound = next, n
 		}
-		f.start()
-		s = f.Await(f.t, "the gateway is healthy again", well)
-		f.awaitBuffer(round)
-		f.tidy(fmt.Sprintf("round %d, killed at %s", n, moment.name))
+		f.startDaemon()
+		s = f.Await(f.t, "the gateway is healthy again", isHealthy)
+		f.awaitConfigOfRound(servedRound)
+		f.awaitNoOrphanedFiles(fmt.Sprintf("round %d, killed at %s", n, point.name))
 	}
 	f.t.Logf("reloads of the last daemon: %v", s.Reloads)
-	l.stop()
+	clients.stopAndCheck()
 }
 
 // awaitConfigOfRound waits until nginx.conf has the buffer size of round n, and the gateway is healthy.
-func (f *folder) awaitBuffer(n int) {
+func (f *fileGateway) awaitConfigOfRound(n int) {
 	f.t.Helper()
 	product.Eventually(f.t, func() error {
 		text, err := os.ReadFile(filepath.Join(f.RuntimeDir, "nginx.conf"))
@@ -141,19 +141,19 @@ func (f *folder) awaitBuffer(n int) {
 		}
 		return err
 	})
-	f.Await(f.t, "the new nginx.conf is in use", well)
+	f.Await(f.t, "the new nginx.conf is in use", isHealthy)
 }
 
 // permanentFiles matches the files that belong in the runtime directory of a healthy gateway.
-var lasting = regexp.MustCompile(`^(nginx\.conf(\.last)?|nginx\.binary|nginx\.pid|nginx\.out|error\.log|access\.log|` +
+var permanentFiles = regexp.MustCompile(`^(nginx\.conf(\.last)?|nginx\.binary|nginx\.pid|nginx\.out|error\.log|access\.log|` +
 	`admin/(admin\.sock|daemon\.lock)|proxy/[a-z-]+\.sock|lua/.*|temp/cache\d\d)$`)
 
 // awaitNoOrphanedFiles waits until the daemon has cleaned up. step names the situation in the failure message.
-func (f *folder) tidy(what string) {
+func (f *fileGateway) awaitNoOrphanedFiles(step string) {
 	f.t.Helper()
 	product.Eventually(f.t, func() error {
-		if left := f.leftovers(); len(left) > 0 {
-			return fmt.Errorf("%s: left behind are %q", what, left)
+		if orphans := f.orphanedFiles(); len(orphans) > 0 {
+			return fmt.Errorf("%s: left behind are %q", step, orphans)
 		}
 		return nil
 	})
@@ -161,21 +161,21 @@ func (f *folder) tidy(what string) {
 
 // orphanedFiles lists the files in the runtime directory that are not permanentFiles, and that neither the current nor the previous
 // nginx.conf references.
-func (f *folder) leftovers() []string {
+func (f *fileGateway) orphanedFiles() []string {
 	f.t.Helper()
-	var named string
+	var configs string
 	for _, name := range []string{"nginx.conf", "nginx.conf.last"} {
 		text, err := os.ReadFile(filepath.Join(f.RuntimeDir, name))
 		if err != nil && name == "nginx.conf" {
 			f.t.Fatal(err)
 		}
-		named += string(text)
+		configs += string(text)
 	}
-	var left []string
-	for _, name := range f.list("") {
-		if !lasting.MatchString(name) && !strings.Contains(named, `"`+filepath.Join(f.RuntimeDir, name)+`"`) {
-			left = append(left, name)
+	var orphans []string
+	for _, name := range f.listRuntimeFiles("") {
+		if !permanentFiles.MatchString(name) && !strings.Contains(configs, `"`+filepath.Join(f.RuntimeDir, name)+`"`) {
+			orphans = append(orphans, name)
 		}
 	}
-	return left
+	return orphans
 }

@@ -11,64 +11,64 @@ import (
 
 // testRandomKills kills headgate's daemon, nginx's master, an nginx worker or the API server at random moments, while clients send
 // requests and Ingresses change. It runs for 30 s, or for the duration in the environment variable HEADGATE_CHAOS.
-func randomKills(w *world) {
-	length := 30 * time.Second
+func testRandomKills(env *environment) {
+	duration := 30 * time.Second
 	var err error
 	if text := os.Getenv("HEADGATE_CHAOS"); text != "" {
-		if length, err = time.ParseDuration(text); err != nil {
-			w.t.Fatalf("HEADGATE_CHAOS: %v; write a duration such as 5m", err)
+		if duration, err = time.ParseDuration(text); err != nil {
+			env.t.Fatalf("HEADGATE_CHAOS: %v; write a duration such as 5m", err)
 		}
 	}
-	random := seed.Rand(w.t)
-	l := w.load()
-	killed := map[string]int{}
+	random := seed.Rand(env.t)
+	clients := env.startDefaultLoad()
+	killCounts := map[string]int{}
 	apiUp := true
-	for end := time.Now().Add(length); time.Now().Before(end); {
+	for end := time.Now().Add(duration); time.Now().Before(end); {
 		if apiUp {
-			w.change() // does not wait until the change is served
+			env.applyChange() // does not wait until the change is served
 		}
 		// Depending on the delay, the kill happens while the daemon sends the change to nginx, or shortly or long after that.
 		pause(time.Duration(random.IntN(600)) * time.Millisecond)
 		// A name is repeated to make that process a more likely victim.
-		part := []string{"daemon", "daemon", "master", "master", "worker", "worker", "worker", "API server"}[random.IntN(8)]
-		killed[part]++
-		switch part {
+		victim := []string{"daemon", "daemon", "master", "master", "worker", "worker", "worker", "API server"}[random.IntN(8)]
+		killCounts[victim]++
+		switch victim {
 		case "daemon":
-			w.Kill()
+			env.Kill()
 			pause(time.Duration(random.IntN(300)) * time.Millisecond)
-			w.start()
+			env.startDaemon()
 		case "master":
-			killProcesses(w.t, w.anyMaster(random))
+			killProcesses(env.t, env.randomMaster(random))
 		case "worker":
 			// Spare the last worker. If the master were dead too, nothing would listen, and testNginxKilled covers that case.
-			if workers := w.workers(); len(workers) > 1 {
-				l.kill(func() { killProcesses(w.t, workers[random.IntN(len(workers))]) })
+			if workers := env.workerPIDs(); len(workers) > 1 {
+				clients.allowInFlightFailures(func() { killProcesses(env.t, workers[random.IntN(len(workers))]) })
 			}
 		case "API server":
 			if apiUp {
-				w.cluster.Kill(w.t)
+				env.cluster.Kill(env.t)
 			} else {
-				w.cluster.Resume(w.t)
+				env.cluster.Resume(env.t)
 			}
 			apiUp = !apiUp
 		}
 	}
 	if !apiUp {
-		w.cluster.Resume(w.t)
+		env.cluster.Resume(env.t)
 	}
-	w.change()
-	w.changeServed()
-	l.stop()
-	w.published()
-	w.t.Logf("killed %v within %v", killed, length)
+	env.applyChange()
+	env.awaitChangeServed()
+	clients.stopAndCheck()
+	env.awaitIngressStatus()
+	env.t.Logf("killed %v within %v", killCounts, duration)
 }
 
 // randomMaster returns the PID of a random nginx master. If the last master was just killed, it waits for the replacement.
-func (w *world) anyMaster(random *rand.Rand) int {
+func (w *environment) randomMaster(random *rand.Rand) int {
 	w.t.Helper()
 	var masters []int
 	product.Eventually(w.t, func() error {
-		if masters = w.masters(); len(masters) == 0 {
+		if masters = w.masterPIDs(); len(masters) == 0 {
 			return errNoMaster
 		}
 		return nil

@@ -30,7 +30,7 @@ func echoWebSocket(w http.ResponseWriter, r *http.Request) {
 // webSocket is the client's side of an upgraded connection through the gateway to echoWebSocket.
 type webSocket struct {
 	conn   net.Conn
-	answer *bufio.Reader
+	reader *bufio.Reader
 }
 
 func openWebSocket(t *testing.T, address, host string) *webSocket {
@@ -43,7 +43,7 @@ func openWebSocket(t *testing.T, address, host string) *webSocket {
 		"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", host)
 	product.Must(t, err)
 	s := &webSocket{conn, bufio.NewReader(conn)}
-	res, err := http.ReadResponse(s.answer, nil)
+	res, err := http.ReadResponse(s.reader, nil)
 	product.Must(t, err)
 	if res.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("the upgrade request got status %d", res.StatusCode)
@@ -52,11 +52,11 @@ func openWebSocket(t *testing.T, address, host string) *webSocket {
 }
 
 // checkEcho sends a line, and returns an error unless the same line comes back.
-func (s *webSocket) says(line string) error {
+func (s *webSocket) checkEcho(line string) error {
 	if _, err := fmt.Fprintln(s.conn, line); err != nil {
 		return err
 	}
-	got, err := s.answer.ReadString('\n')
+	got, err := s.reader.ReadString('\n')
 	if err == nil && got != line+"\n" {
 		err = fmt.Errorf("got %q back, want %q", got, line)
 	}

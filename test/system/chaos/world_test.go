@@ -25,13 +25,13 @@ import (
 )
 
 // environment is the fixture of a chaos scenario: a real API server, and a gateway that reads its objects from that server.
-type world struct {
+type environment struct {
 	*gateway
-	cluster    *apiserver.Cluster
-	api        *apiProxy // injects faults between the daemon and the API server
-	kubeconfig string    // the path of the daemon's kubeconfig
-	changes    int       // the number of calls of applyChange
-	present    string    // the Ingress that applyChange created last, if any
+	cluster     *apiserver.Cluster
+	api         *apiProxy // injects faults between the daemon and the API server
+	kubeconfig  string    // the path of the daemon's kubeconfig
+	changeCount int       // the number of calls of applyChange
+	lastChange  string    // the Ingress that applyChange created last, if any
 }
 
 // The addresses of the backends. They are local in the test's network namespace.
@@ -43,35 +43,35 @@ const (
 )
 
 // permanentTargets returns the requests of the client load. Their Ingresses exist in every scenario.
-func always() []target {
+func permanentTargets() []target {
 	return []target{{"http://plain.test/", "a"}, {"https://tls.test/", "a"}}
 }
 
-func newWorld(t *testing.T, rate int) *world {
+func newEnvironment(t *testing.T, rate int) *environment {
 	t.Helper()
-	w := &world{cluster: apiserver.Start(t), kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
-	w.api = startAPIProxy(t, w.cluster)
-	w.gateway = newGateway(t, rate, `
+	env := &environment{cluster: apiserver.Start(t), kubeconfig: filepath.Join(t.TempDir(), "kubeconfig")}
+	env.api = startAPIProxy(t, env.cluster)
+	env.gateway = newGateway(t, rate, `
 manifests: []
-kubeconfig: "`+w.kubeconfig+`"
+kubeconfig: "`+env.kubeconfig+`"
 proxy: {mode: managed, workerProcesses: 2}
 publish: {addresses: [192.0.2.1]}
 `)
-	w.cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
-	w.cluster.Apply(t, objects(certificate(t, "tls.test", time.Now().Add(-time.Hour))))
-	w.replaceKubeconfig(w.api.kubeconfig(w.token("headgate")))
-	w.start()
-	w.Await(w.t, "served for the first time", well)
-	for _, a := range always() {
-		w.serves(a)
+	env.cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
+	env.cluster.Apply(t, baseManifests(newCertificate(t, "tls.test", time.Now().Add(-time.Hour))))
+	env.replaceKubeconfig(env.api.kubeconfig(env.newToken("headgate")))
+	env.startDaemon()
+	env.Await(env.t, "served for the first time", isHealthy)
+	for _, expected := range permanentTargets() {
+		env.awaitServed(expected)
 	}
-	return w
+	return env
 }
 
 // baseManifests returns the objects that exist in every scenario.
-func objects(c *tls.Certificate) string {
+func baseManifests(cert *tls.Certificate) string {
 	return product.Class("headgate") + product.Service{Name: "a"}.At(backendA) + product.Service{Name: "b"}.At(backendB) +
-		product.TLSSecret("tls", c) + "---" + ingress("plain", "plain.test", "a") + `---
+		product.TLSSecret("tls", cert) + "---" + ingress("plain", "plain.test", "a") + `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: tls}
@@ -94,7 +94,7 @@ spec:
 }
 
 // newCertificate returns a self-signed certificate that is valid for a day from notBefore.
-func certificate(t *testing.T, host string, notBefore time.Time) *tls.Certificate {
+func newCertificate(t *testing.T, host string, notBefore time.Time) *tls.Certificate {
 	t.Helper()
 	return product.Sign(t, nil, nil, &x509.Certificate{
 		Subject: pkix.Name{CommonName: host}, DNSNames: []string{host}, NotBefore: notBefore, NotAfter: notBefore.Add(24 * time.Hour),
@@ -123,67 +123,67 @@ func serveBackend(t *testing.T, address, name string) {
 }
 
 // startDefaultLoad starts sending requests to permanentTargets.
-func (w *world) load() *traffic { return w.startLoad(always()...) }
+func (w *environment) startDefaultLoad() *traffic { return w.startLoad(permanentTargets()...) }
 
 // applyChange creates an Ingress with a new hostname, and deletes the Ingress of the previous call.
 // Scenarios use it to check that updates from the cluster still reach nginx.
-func (w *world) change() {
+func (w *environment) applyChange() {
 	w.t.Helper()
-	w.changes++
-	before := w.present
-	w.present = ingress(fmt.Sprintf("change-%d", w.changes), w.changeHost(), "b")
-	w.cluster.Apply(w.t, w.present)
-	if before != "" {
-		w.cluster.Delete(w.t, before)
+	w.changeCount++
+	previous := w.lastChange
+	w.lastChange = ingress(fmt.Sprintf("change-%d", w.changeCount), w.lastChangeHost(), "b")
+	w.cluster.Apply(w.t, w.lastChange)
+	if previous != "" {
+		w.cluster.Delete(w.t, previous)
 	}
 }
 
-func (w *world) changeHost() string { return fmt.Sprintf("change-%d.test", w.changes) }
+func (w *environment) lastChangeHost() string { return fmt.Sprintf("change-%d.test", w.changeCount) }
 
 // awaitChangeServed waits until the hostname of the last applyChange is served, and the previous hostname gets 404.
-func (w *world) changeServed() {
+func (w *environment) awaitChangeServed() {
 	w.t.Helper()
-	w.serves(target{"http://" + w.changeHost() + "/", "b"})
-	if w.changes > 1 {
-		w.awaitCode(fmt.Sprintf("http://change-%d.test/", w.changes-1), http.StatusNotFound)
+	w.awaitServed(target{"http://" + w.lastChangeHost() + "/", "b"})
+	if w.changeCount > 1 {
+		w.awaitStatusCode(fmt.Sprintf("http://change-%d.test/", w.changeCount-1), http.StatusNotFound)
 	}
 }
 
 // assertRecovered runs after each scenario. It applies a change, and checks that the change reaches the daemon, every nginx worker and
 // the state log on disk. It also checks that no stray nginx process is left.
-func (w *world) settled() {
+func (w *environment) assertRecovered() {
 	w.t.Helper()
 	if w.t.Failed() {
 		return
 	}
-	w.change()
-	w.changeServed()
-	s := w.Await(w.t, "all is well again", well)
-	w.everyWorker(s)
-	w.sameOnDisk()
-	w.processes(s)
+	w.applyChange()
+	w.awaitChangeServed()
+	status := w.Await(w.t, "all is well again", isHealthy)
+	w.awaitWorkersUpToDate(status)
+	w.awaitStateLogInSync()
+	w.awaitNoStrayProcesses(status)
 }
 
 // awaitWorkersUpToDate sends requests until every active nginx worker reports the latest revision of the configuration.
-func (w *world) everyWorker(s admin.Status) {
+func (w *environment) awaitWorkersUpToDate(status admin.Status) {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
-		if _, err := w.answers(always()[0].url); err != nil {
+		if _, err := w.getStatusCode(permanentTargets()[0].url); err != nil {
 			return err
 		}
-		now, err := w.proxyState()
+		state, err := w.proxyState()
 		if err != nil {
 			return err
 		}
-		if now.Revision < s.Revision.Applied || now.Generation != s.Proxy.Generation {
-			return fmt.Errorf("nginx has revision %d of %s, the daemon %d of %s", now.Revision, now.Generation, s.Revision.Applied, s.Proxy.Generation)
+		if state.Revision < status.Revision.Applied || state.Generation != status.Proxy.Generation {
+			return fmt.Errorf("nginx has revision %d of %s, the daemon %d of %s", state.Revision, state.Generation, status.Revision.Applied, status.Proxy.Generation)
 		}
-		living := w.workers()
-		if len(living) != 2 {
-			return fmt.Errorf("want two workers: %v", w.nginx())
+		pids := w.workerPIDs()
+		if len(pids) != 2 {
+			return fmt.Errorf("want two workers: %v", w.nginxProcesses())
 		}
-		for _, pid := range living {
-			if err := caughtUp(now.Workers, pid, now.Revision); err != nil {
+		for _, pid := range pids {
+			if err := checkWorkerRevision(state.Workers, pid, state.Revision); err != nil {
 				return err
 			}
 		}
@@ -193,7 +193,7 @@ func (w *world) everyWorker(s admin.Status) {
 
 // awaitStateLogInSync waits until the state log, which nginx would load after a restart, equals the state in nginx's memory.
 // The state consists of values ("bodies"), which are stored under their hashes, and of names that point to those hashes.
-func (w *world) sameOnDisk() {
+func (w *environment) awaitStateLogInSync() {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
 		text, err := os.ReadFile(filepath.Join(w.StateDir, "state.log"))
@@ -201,14 +201,14 @@ func (w *world) sameOnDisk() {
 			return err
 		}
 		// Open a copy, because the daemon is still using the original.
-		twin := filepath.Join(w.t.TempDir(), "state.log")
-		if err := os.WriteFile(twin, text, 0o600); err != nil {
+		copyPath := filepath.Join(w.t.TempDir(), "state.log")
+		if err := os.WriteFile(copyPath, text, 0o600); err != nil {
 			return err
 		}
-		log, found := statelog.Open(statelog.Config{Path: twin})
+		log, recovery := statelog.Open(statelog.Config{Path: copyPath})
 		defer func() { _ = log.Close() }()
-		if found.CutBytes > 0 || found.Refused != nil {
-			return fmt.Errorf("the state log is damaged: %+v", found)
+		if recovery.CutBytes > 0 || recovery.Refused != nil {
+			return fmt.Errorf("the state log is damaged: %+v", recovery)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
@@ -216,9 +216,9 @@ func (w *world) sameOnDisk() {
 		if err != nil {
 			return err
 		}
-		held, bodies := log.Held()
-		if !maps.Equal(held, keys.Pointers) {
-			return fmt.Errorf("on disk %v, in nginx %v", held, keys.Pointers)
+		pointers, bodies := log.Held()
+		if !maps.Equal(pointers, keys.Pointers) {
+			return fmt.Errorf("on disk %v, in nginx %v", pointers, keys.Pointers)
 		}
 		if have := slices.Sorted(slices.Values(keys.Bodies)); !slices.Equal(have, slices.Sorted(maps.Keys(bodies))) {
 			return fmt.Errorf("bodies on disk %v, in nginx %v", slices.Sorted(maps.Keys(bodies)), have)
@@ -228,13 +228,13 @@ func (w *world) sameOnDisk() {
 }
 
 // awaitNoStrayProcesses waits until the daemon's nginx master is the only master, and all active workers are its children.
-func (w *world) processes(s admin.Status) {
+func (w *environment) awaitNoStrayProcesses(status admin.Status) {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
-		all := w.nginx()
+		all := w.nginxProcesses()
 		for _, p := range all {
-			if p.master() && p.pid != s.Proxy.MasterPID || p.worker() && p.parent != s.Proxy.MasterPID {
-				return fmt.Errorf("nginx processes %v, the daemon's master is %d", all, s.Proxy.MasterPID)
+			if p.isMaster() && p.pid != status.Proxy.MasterPID || p.isActiveWorker() && p.parent != status.Proxy.MasterPID {
+				return fmt.Errorf("nginx processes %v, the daemon's master is %d", all, status.Proxy.MasterPID)
 			}
 		}
 		return nil
@@ -242,12 +242,12 @@ func (w *world) processes(s admin.Status) {
 }
 
 // awaitIngressStatus waits until the daemon has written its address to the status of the Ingress that applyChange created last.
-func (w *world) published() {
+func (w *environment) awaitIngressStatus() {
 	w.t.Helper()
 	product.Eventually(w.t, func() error {
 		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 		defer cancel()
-		in, err := w.cluster.Client.NetworkingV1().Ingresses("default").Get(ctx, fmt.Sprintf("change-%d", w.changes), metav1.GetOptions{})
+		in, err := w.cluster.Client.NetworkingV1().Ingresses("default").Get(ctx, fmt.Sprintf("change-%d", w.changeCount), metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
@@ -259,7 +259,7 @@ func (w *world) published() {
 }
 
 // newToken returns a new token for a ServiceAccount in the namespace headgate-system.
-func (w *world) token(account string) string {
+func (w *environment) newToken(account string) string {
 	w.t.Helper()
-	return tokenIn(w.t, w.cluster.ServiceAccountKubeconfig(w.t, "headgate-system", account))
+	return readToken(w.t, w.cluster.ServiceAccountKubeconfig(w.t, "headgate-system", account))
 }

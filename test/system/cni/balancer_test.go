@@ -13,23 +13,23 @@ import (
 //
 // On the first two paths, the pods see the Service's own address as the source. Their replies must get back to the edge host, although
 // kube-proxy has rules for that address on every node.
-func TestLoadBalancerByEachWay(t *testing.T) {
-	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
+func TestLoadBalancerOverEachPathToPods(t *testing.T) {
+	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
 	var edge *cnilab.Edge
-	for i, network := range []*cnilab.Network{l.Local, l.Remote} {
-		way, address := []string{"route", "vxlan"}[i], network.IPv4(150)
-		edge = network.AddEdge(fmt.Sprintf("%s\nloadBalancer: {class: example.com/%s, pools: [{name: lan, addresses: [%s/32]}]}", brisk, way, address))
-		l.Expose(way, "", "type: LoadBalancer, ports: [{port: 80, targetPort: 8080}], loadBalancerClass: example.com/"+way)
-		edge.Start().AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", way))
+	for i, network := range []*cnilab.Network{lab.Local, lab.Remote} {
+		pathName, address := []string{"route", "vxlan"}[i], network.IPv4(150)
+		edge = network.AddEdge(fmt.Sprintf("%s\nloadBalancer: {class: example.com/%s, pools: [{name: lan, addresses: [%s/32]}]}", fastProbes, pathName, address))
+		lab.Expose(pathName, "", "type: LoadBalancer, ports: [{port: 80, targetPort: 8080}], loadBalancerClass: example.com/"+pathName)
+		edge.Start().AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", pathName))
 		// No Ingress has this hostname, so a successful response cannot have come through nginx.
-		traffic := l.StartTraffic(address, "unknown-to-the-proxy")
-		traffic.AwaitPods(address, l.Pods()...)
+		traffic := lab.StartTraffic(address, "unknown-to-the-proxy")
+		traffic.AwaitPods(address, lab.Pods()...)
 		edge.Daemon.Stop(syscall.SIGTERM)
-		traffic.Expect(way+", while the daemon stops", 0) // no request may fail
+		traffic.Expect(pathName+", while the daemon stops", 0) // no request may fail
 		traffic.Stop()
 	}
-	l.Router.Drop("udp dport 8472") // blocks VXLAN
+	lab.Router.Drop("udp dport 8472") // blocks VXLAN
 	edge.StartDaemon()
 	edge.AwaitPeers("web", allNodePorts)
-	l.StartTraffic(l.Remote.IPv4(150), "unknown-to-the-proxy").AwaitPods(anySource, l.Pods()...)
+	lab.StartTraffic(lab.Remote.IPv4(150), "unknown-to-the-proxy").AwaitPods(anySource, lab.Pods()...)
 }

@@ -11,9 +11,9 @@ import (
 // TestReplaceACluster moves traffic step by step from an old cluster ("blue") to a new one ("green") behind the same edge hosts.
 // No step may fail a request or reload nginx. bench/clusters runs the same scenario, and reports the failover time.
 func TestReplaceACluster(t *testing.T) {
-	product.LookAt(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
+	product.DependOnSources(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
 	t.Parallel()
-	result := replacement.Run(t, replacement.Config{Headgate: binary, Faults: true, Failovers: 1})
+	result := replacement.Run(t, replacement.Config{Headgate: headgateBinary, Faults: true, Failovers: 1})
 	for _, step := range result.Steps {
 		if step.Requests == 0 || len(step.Failures) > 0 || step.Reloads > 0 {
 			t.Errorf("%s: %d failures in %d requests, and %d reloads", step.Name, len(step.Failures), step.Requests, step.Reloads)

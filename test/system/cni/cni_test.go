@@ -16,83 +16,83 @@ import (
 	"headgate/test/kit/product"
 )
 
-var binary string
+var headgateBinary string
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables"))
 	// A test spends more than half of its time waiting for probes and timeouts, so even two cores can run three. -parallel overrides this.
 	_ = flag.Set("test.parallel", strconv.Itoa(max(3, runtime.GOMAXPROCS(0))))
-	product.Main(m, &binary)
+	product.Main(m, &headgateBinary)
 }
 
 const (
 	// fastProbes is a headgate.yaml fragment that shortens the probe interval and the drain time, to speed tests up.
-	brisk = "reach: {probeInterval: 1s, drain: 2s}\n"
+	fastProbes = "reach: {probeInterval: 1s, drain: 2s}\n"
 
 	// Expected endpoints for AwaitPeers. Each entry names a node, and how the edge host reaches the pod on that node.
 	allRouted    = "n1 route, n2 route, n3 route"
 	allNodePorts = "n1 nodeport, n2 nodeport, n3 nodeport"
 	twoRouted    = "n1 route, n2 route"
 
-	port = "ports: [{port: 80, targetPort: 8080}]"
+	servicePortSpec = "ports: [{port: 80, targetPort: 8080}]"
 )
 
 // anySource tells AwaitPods to accept any source address. It is for requests that a node masquerades.
 var anySource netip.Addr
 
-func newLab(t *testing.T, c cnilab.Config) *cnilab.Lab {
+func newLab(t *testing.T, config cnilab.Config) *cnilab.Lab {
 	t.Helper()
-	product.LookAt(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
+	product.DependOnSources(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
 	t.Parallel()
-	c.Headgate = binary
-	return cnilab.New(t, c)
+	config.Headgate = headgateBinary
+	return cnilab.New(t, config)
 }
 
 // startEdgeWithTraffic starts an edge host, waits until the Service "web" has the wanted endpoints, and starts sending requests to it.
-func serve(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, peers string) *cnilab.Traffic {
+func startEdgeWithTraffic(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, wantEndpoints string) *cnilab.Traffic {
 	t.Helper()
-	edge.Start().AwaitPeers("web", peers)
-	return l.StartTraffic(edge.IPv4, "web")
+	edge.Start().AwaitPeers("web", wantEndpoints)
+	return lab.StartTraffic(edge.IPv4, "web")
 }
 
 // With each CNI plugin, an edge host in the nodes' network must reach the pods directly, and a host behind a router must use NodePorts.
 // When a node dies, the host must stop using its pod, although the API server still lists both as ready.
-func TestStockClustersAndTheDeathOfANode(t *testing.T) {
+func TestEachCNIWithNodeFailure(t *testing.T) {
 	t.Parallel()
-	for _, c := range []cnilab.Config{
+	for _, config := range []cnilab.Config{
 		{CNI: cnilab.FlannelHostGW}, {CNI: cnilab.FlannelVXLAN, IPTables: true},
 		{CNI: cnilab.CalicoV3, IPTables: true}, {CNI: cnilab.Cilium, IPTables: true}, {CNI: cnilab.KubeRouter, IPTables: true},
 	} {
-		t.Run(string(c.CNI), func(t *testing.T) {
-			l := newLab(t, c)
-			if source := l.Pods()[0].SourceOutside(); source != l.Nodes[0].IPv4 {
+		t.Run(string(config.CNI), func(t *testing.T) {
+			lab := newLab(t, config)
+			if source := lab.Pods()[0].EgressAddress(); source != lab.Nodes[0].IPv4 {
 				t.Fatalf("the cluster does not masquerade: a pod connects from %s", source)
 			}
-			l.Expose("plain", "", port)
-			remote := l.Remote.AddEdge("reach: {vxlan: false}").Start()
-			edge := l.Local.AddEdge("").Start()
-			traffic := l.StartTraffic(edge.IPv4, "plain")
+			lab.Expose("plain", "", servicePortSpec)
+			remote := lab.Remote.AddEdge("reach: {vxlan: false}").Start()
+			edge := lab.Local.AddEdge("").Start()
+			traffic := lab.StartTraffic(edge.IPv4, "plain")
 			edge.AwaitPeers("plain", allRouted)
-			edge.AwaitRoutes(l.BlockRoutes()...)
+			edge.AwaitRoutes(lab.BlockRoutes()...)
 			if text, err := edge.Headgate("reach", "-o", "json"); err != nil || !strings.Contains(text, `"way": "route"`) {
 				t.Fatalf("headgate reach: %v\n%s", err, text)
 			}
-			traffic.AwaitPods(edge.IPv4, l.Pods()...)
+			traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 			traffic.Expect("since the first response", 0)
 
 			remote.AwaitPeers("web", allNodePorts)
-			throughNodePorts := l.StartTraffic(remote.IPv4, "web")
-			throughNodePorts.AwaitPods(anySource, l.Pods()...)
+			throughNodePorts := lab.StartTraffic(remote.IPv4, "web")
+			throughNodePorts.AwaitPods(anySource, lab.Pods()...)
 			throughNodePorts.Expect("behind a router", 0)
 			throughNodePorts.Stop()
 
-			l.Nodes[2].Cut()
+			lab.Nodes[2].Cut()
 			edge.AwaitPeers("plain", twoRouted)
 			traffic.Expect("a node dies", cnilab.InFlight)
 
-			l.Nodes[2].Heal()
+			lab.Nodes[2].Heal()
 			edge.AwaitPeers("plain", allRouted)
-			traffic.AwaitPods(edge.IPv4, l.Pods()...)
+			traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 			traffic.Expect("the node comes back", 0)
 		})
 	}

@@ -19,62 +19,62 @@ import (
 // turns DSR off, and checks the transition.
 //
 // All machines use strict reverse path filtering. The caller must make the pods serve UDP on port 5353.
-func checkDirectReturn(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, annotations string, addresses ...string) {
-	for _, h := range []*cnilab.Host{edge.Host, l.Nodes[0].Host, l.Nodes[1].Host, l.Nodes[2].Host} {
+func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotations string, addresses ...string) {
+	for _, h := range []*cnilab.Host{edge.Host, lab.Nodes[0].Host, lab.Nodes[1].Host, lab.Nodes[2].Host} {
 		h.Shell("for i in all eth0; do echo 1 >/proc/sys/net/ipv4/conf/$i/rp_filter; done")
 	}
-	apply := func(annotations string) {
-		l.Expose("direct", fmt.Sprintf("headgate.io/loadBalancerIPs: %q, %s", strings.Join(addresses, ","), annotations),
+	applyService := func(annotations string) {
+		lab.Expose("direct", fmt.Sprintf("headgate.io/loadBalancerIPs: %q, %s", strings.Join(addresses, ","), annotations),
 			"type: LoadBalancer, externalTrafficPolicy: Local, "+
 				"ports: [{name: t, port: 80, targetPort: 8080}, {name: u, port: 53, targetPort: 5353, protocol: UDP}]")
 	}
-	awaitMode := func(want corev1.LoadBalancerIPMode) {
+	awaitIPMode := func(want corev1.LoadBalancerIPMode) {
 		t.Helper()
-		l.Await(func() error {
-			s, err := l.API.Client.CoreV1().Services("default").Get(t.Context(), "direct", metav1.GetOptions{})
-			if all := s.Status.LoadBalancer.Ingress; len(all) != len(addresses) || slices.ContainsFunc(all, func(i corev1.LoadBalancerIngress) bool { return *i.IPMode != want }) {
-				return fmt.Errorf("want the ipMode %s in %v (%w)", want, s.Status, err)
+		lab.Await(func() error {
+			service, err := lab.API.Client.CoreV1().Services("default").Get(t.Context(), "direct", metav1.GetOptions{})
+			if entries := service.Status.LoadBalancer.Ingress; len(entries) != len(addresses) || slices.ContainsFunc(entries, func(i corev1.LoadBalancerIngress) bool { return *i.IPMode != want }) {
+				return fmt.Errorf("want the ipMode %s in %v (%w)", want, service.Status, err)
 			}
 			return nil
 		})
 	}
 	// awaitPods waits until all pods respond over TCP and UDP on each address.
 	// wantSource returns the source IP that a pod must see for a given address of the Service.
-	awaitPods := func(seen func(netip.Addr) netip.Addr, pods ...*cnilab.Pod) {
+	awaitPods := func(wantSource func(netip.Addr) netip.Addr, pods ...*cnilab.Pod) {
 		t.Helper()
 		for _, text := range addresses {
-			a := netip.MustParseAddr(text)
+			serviceIP := netip.MustParseAddr(text)
 			for network, port := range map[string]uint16{"tcp": 80, "udp": 53} {
-				l.Await(func() error {
-					if answer, err := l.Client.Ask(network, netip.AddrPortFrom(a, port).String()); answer.From != seen(a) {
-						return fmt.Errorf("by %s to %s, a pod sees %s (%w)", network, a, answer.From, err)
+				lab.Await(func() error {
+					if response, err := lab.Client.RequestPod(network, netip.AddrPortFrom(serviceIP, port).String()); response.From != wantSource(serviceIP) {
+						return fmt.Errorf("by %s to %s, a pod sees %s (%w)", network, serviceIP, response.From, err)
 					}
 					return nil
 				})
-				l.Client.AwaitAnswers(network, netip.AddrPortFrom(a, port).String(), pods...)
+				lab.Client.AwaitResponsesFrom(network, netip.AddrPortFrom(serviceIP, port).String(), pods...)
 			}
 		}
 	}
-	client := func(like netip.Addr) netip.Addr {
-		if like.Is4() {
-			return l.Client.IPv4
+	clientIP := func(serviceIP netip.Addr) netip.Addr {
+		if serviceIP.Is4() {
+			return lab.Client.IPv4
 		}
-		return l.Client.IPv6
+		return lab.Client.IPv6
 	}
 
-	apply(annotations)
-	awaitMode(corev1.LoadBalancerIPModeVIP)
-	pods := l.Pods()
-	awaitPods(client, pods...)
-	l.Await(func() error { // a pod must also reach the address, through kube-proxy alone
-		_, err := pods[0].Ask("tcp", addresses[0]+":80")
+	applyService(annotations)
+	awaitIPMode(corev1.LoadBalancerIPModeVIP)
+	pods := lab.Pods()
+	awaitPods(clientIP, pods...)
+	lab.Await(func() error { // a pod must also reach the address, through kube-proxy alone
+		_, err := pods[0].RequestPod("tcp", addresses[0]+":80")
 		return err
 	})
 	for pattern, command := range map[string][]string{
 		`default/direct +\S+ +80/tcp +3/3 +direct .* serving`: {"services"},
 		`hands packets to the node 10.50.0.12 with weight 1`:  {"explain", "tcp://" + addresses[0] + ":80"},
 	} {
-		l.Await(func() error {
+		lab.Await(func() error {
 			if text, err := edge.Headgate(command...); !regexp.MustCompile(pattern).MatchString(text) {
 				return fmt.Errorf("no %q in %s (%w)", pattern, text, err)
 			}
@@ -84,30 +84,30 @@ func checkDirectReturn(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, annotatio
 
 	// Turn DSR off. The ipMode must stay VIP while a DSR connection is still open.
 	// Until that connection closes, the pods see the edge host's own address as the source of new connections.
-	open := l.Client.Connect(addresses[0] + ":80")
-	apply("headgate.io/direct-return: 'false'")
-	l.Await(func() error {
+	dsrConn := lab.Client.Connect(addresses[0] + ":80")
+	applyService("headgate.io/direct-return: 'false'")
+	lab.Await(func() error {
 		text, err := edge.Headgate("services")
 		if !regexp.MustCompile(regexp.QuoteMeta(addresses[0]) + ` +80/tcp .* kernel .* the ipMode stays VIP`).MatchString(text) {
 			return fmt.Errorf("the port is not draining: %s (%w)", text, err)
 		}
-		if answer, err := l.Client.Ask("tcp", addresses[0]+":80"); answer.From != edge.IPv4 {
-			return fmt.Errorf("a pod sees %s (%w)", answer.From, err)
+		if response, err := lab.Client.RequestPod("tcp", addresses[0]+":80"); response.From != edge.IPv4 {
+			return fmt.Errorf("a pod sees %s (%w)", response.From, err)
 		}
 		return nil
 	})
-	if err := open.Close(); err != nil {
+	if err := dsrConn.Close(); err != nil {
 		t.Fatal(err)
 	}
-	awaitMode(corev1.LoadBalancerIPModeProxy)
+	awaitIPMode(corev1.LoadBalancerIPModeProxy)
 	// Without DSR, the pods see the Service's address as the source.
-	awaitPods(func(a netip.Addr) netip.Addr { return a }, pods...)
-	l.Await(func() error {
-		events, err := l.API.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=direct,reason=NoDirectReturn"})
+	awaitPods(func(serviceIP netip.Addr) netip.Addr { return serviceIP }, pods...)
+	lab.Await(func() error {
+		events, err := lab.API.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=direct,reason=NoDirectReturn"})
 		if len(events.Items) == 0 {
 			return fmt.Errorf("no Event says that the pods do not see their clients (%w)", err)
 		}
 		return nil
 	})
-	l.API.Delete(t, "apiVersion: v1\nkind: Service\nmetadata: {name: direct}")
+	lab.API.Delete(t, "apiVersion: v1\nkind: Service\nmetadata: {name: direct}")
 }

@@ -16,9 +16,9 @@ import (
 // of requests that may have failed in it.
 
 // awaitOutput waits until the output of a headgate command contains all the words.
-func awaitOutput(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, command string, words ...string) {
+func awaitOutput(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, command string, words ...string) {
 	t.Helper()
-	l.Await(func() error {
+	lab.Await(func() error {
 		text, _ := edge.Headgate(command) // the command exits with an error when it reports a problem
 		for _, word := range words {
 			if !strings.Contains(text, word) {
@@ -31,79 +31,79 @@ func awaitOutput(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, command string,
 
 // checkNetworkPolicyRejection makes the nodes reject the edge host's connections, as k3s does for a NetworkPolicy. headgate must name
 // that cause, and must not switch to another path. The function then allows the edge host, as headgate's message advises.
-func rejectAndAllow(t *testing.T, l *cnilab.Lab, edge *cnilab.Edge, way reach.Way) {
+func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, wantPath reach.Way) {
 	t.Helper()
-	for _, n := range l.Nodes {
-		n.DenyIngress()
+	for _, node := range lab.Nodes {
+		node.DenyIngress()
 	}
 	edge.AwaitReport(func(r reach.Report) error {
 		for _, n := range r.Nodes {
-			if n.Way != way || n.State != reach.Down || !strings.Contains(n.Why, "a NetworkPolicy or a firewall rejects") || r.Frozen != "" {
+			if n.Way != wantPath || n.State != reach.Down || !strings.Contains(n.Why, "a NetworkPolicy or a firewall rejects") || r.Frozen != "" {
 				return fmt.Errorf("%+v, frozen: %q", n, r.Frozen)
 			}
 		}
 		return nil
 	})
-	awaitOutput(t, l, edge, "status", "default/web", "rejects the connections", "ipBlock")
-	for _, n := range l.Nodes {
-		n.AllowIngress(edge.Host)
+	awaitOutput(t, lab, edge, "status", "default/web", "rejects the connections", "ipBlock")
+	for _, node := range lab.Nodes {
+		node.AllowIngress(edge.Host)
 	}
-	edge.AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", way))
+	edge.AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", wantPath))
 }
 
 // If nodes drop packets for the pod network, the Service "web" falls back to NodePorts, node by node.
 // The Service "plain" has no NodePort, so the status must suggest one.
 func TestThePodNetworkIsBlocked(t *testing.T) {
-	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
-	l.Expose("plain", "", port)
-	edge := l.Local.AddEdge(brisk)
-	traffic := serve(t, l, edge, allRouted)
+	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
+	lab.Expose("plain", "", servicePortSpec)
+	edge := lab.Local.AddEdge(fastProbes)
+	traffic := startEdgeWithTraffic(t, lab, edge, allRouted)
 
-	for _, n := range l.Nodes {
-		n.Drop("ip saddr %s ip daddr %s", edge.IPv4, l.PodNetwork())
+	for _, node := range lab.Nodes {
+		node.Drop("ip saddr %s ip daddr %s", edge.IPv4, lab.PodNetwork())
 	}
 	edge.AwaitPeers("web", allNodePorts)
-	traffic.AwaitPods(anySource, l.Pods()...)
+	traffic.AwaitPods(anySource, lab.Pods()...)
 	traffic.Expect("all nodes block it", 0)
-	awaitOutput(t, l, edge, "reach", "NetworkPolicy")
-	awaitOutput(t, l, edge, "status", "default/plain", "NodePort")
+	awaitOutput(t, lab, edge, "reach", "NetworkPolicy")
+	awaitOutput(t, lab, edge, "status", "default/plain", "NodePort")
 
-	l.Nodes[0].Accept()
-	l.Nodes[1].Accept()
+	lab.Nodes[0].Accept()
+	lab.Nodes[1].Accept()
 	edge.AwaitPeers("web", "n1 route, n2 route, n3 nodeport")
 	edge.AwaitPeers("plain", twoRouted)
 	traffic.Expect("one node blocks it", 0)
 
-	l.Nodes[2].Accept()
+	lab.Nodes[2].Accept()
 	edge.AwaitPeers("web", allRouted)
-	traffic.AwaitPods(edge.IPv4, l.Pods()...)
+	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 	traffic.Expect("it is restored", 0)
 
 	traffic.Stop() // nodes rate-limit ICMP errors, and the load would leave none for the probes
-	rejectAndAllow(t, l, edge, reach.WayRoute)
+	checkNetworkPolicyRejection(t, lab, edge, reach.WayRoute)
 }
 
 // A dual-stack pod counts as one endpoint. The edge host reaches it over IPv4 or IPv6, whichever works.
-func TestOneFamilyIsDead(t *testing.T) {
-	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
-	edge := l.Local.AddEdge(brisk)
-	traffic := serve(t, l, edge, allRouted)
-	edge.AwaitRoutes(l.BlockRoutes()...)
-	traffic.AwaitPods(edge.IPv4, l.Pods()...)
+func TestFallbackBetweenIPv4AndIPv6(t *testing.T) {
+	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
+	edge := lab.Local.AddEdge(fastProbes)
+	traffic := startEdgeWithTraffic(t, lab, edge, allRouted)
+	edge.AwaitRoutes(lab.BlockRoutes()...)
+	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 
-	for _, n := range l.Nodes {
-		n.Drop("ip saddr %s tcp dport != 6443", edge.IPv4)
+	for _, node := range lab.Nodes {
+		node.Drop("ip saddr %s tcp dport != 6443", edge.IPv4)
 	}
-	traffic.AwaitPods(edge.IPv6, l.Pods()...)
+	traffic.AwaitPods(edge.IPv6, lab.Pods()...)
 	edge.AwaitPeers("web", allRouted)
 	traffic.Expect("IPv4 is dead", 0)
 
-	for _, n := range l.Nodes {
-		n.Accept()
+	for _, node := range lab.Nodes {
+		node.Accept()
 	}
-	traffic.AwaitPods(edge.IPv4, l.Pods()...)
-	for _, n := range l.Nodes {
-		n.Drop("meta nfproto ipv6")
+	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
+	for _, node := range lab.Nodes {
+		node.Drop("meta nfproto ipv6")
 	}
 	edge.AwaitReport(func(r reach.Report) error {
 		for _, n := range r.Nodes {
@@ -114,82 +114,82 @@ func TestOneFamilyIsDead(t *testing.T) {
 		return nil
 	})
 	edge.AwaitPeers("web", allRouted)
-	traffic.AwaitPods(edge.IPv4, l.Pods()...)
+	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 	traffic.Expect("IPv4 is back and IPv6 is dead", 0)
 }
 
 // Here the path is configured instead of detected: NodePorts for the whole host, and the ClusterIP for one annotated Service.
-func TestNodePortsAndClusterIPsByChoice(t *testing.T) {
-	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, IPTables: true})
-	l.Expose("local", "", "type: LoadBalancer, externalTrafficPolicy: Local, "+port)
-	l.AddNode(4) // this node has no pod, so it drops traffic for the Service "local"
-	l.AwaitNodePorts()
-	edge := l.Local.AddEdge("reach: {mode: nodeport, probeInterval: 1s}")
-	edge.Shell("ip route add 10.96.0.0/16 via %s", l.Nodes[0].IPv4)
-	cluster := serve(t, l, edge, allNodePorts)
+func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
+	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, IPTables: true})
+	lab.Expose("local", "", "type: LoadBalancer, externalTrafficPolicy: Local, "+servicePortSpec)
+	lab.AddNode(4) // this node has no pod, so it drops traffic for the Service "local"
+	lab.AwaitNodePorts()
+	edge := lab.Local.AddEdge("reach: {mode: nodeport, probeInterval: 1s}")
+	edge.Shell("ip route add 10.96.0.0/16 via %s", lab.Nodes[0].IPv4)
+	clusterPolicyTraffic := startEdgeWithTraffic(t, lab, edge, allNodePorts)
 	edge.AwaitPeers("local", allNodePorts)
 	edge.AwaitRoutes()
 
-	l.Expose("virtual", "headgate.io/reach: service", port)
+	lab.Expose("virtual", "headgate.io/reach: service", servicePortSpec)
 	edge.AwaitPeers("virtual", "service")
-	virtual := l.StartTraffic(edge.IPv4, "virtual")
-	virtual.AwaitPods(l.Nodes[0].Blocks[0].Addr(), l.Pods()[1:]...) // masqueraded by the first node
-	virtual.Expect("the ClusterIP", 0)
-	virtual.Stop()
-	local := l.StartTraffic(edge.IPv4, "local")
-	local.AwaitPods(edge.IPv4, l.Pods()...)
-	local.Expect("policy Local", 0)
-	cluster.Expect("policy Cluster", 0)
+	clusterIPTraffic := lab.StartTraffic(edge.IPv4, "virtual")
+	clusterIPTraffic.AwaitPods(lab.Nodes[0].Blocks[0].Addr(), lab.Pods()[1:]...) // masqueraded by the first node
+	clusterIPTraffic.Expect("the ClusterIP", 0)
+	clusterIPTraffic.Stop()
+	localPolicyTraffic := lab.StartTraffic(edge.IPv4, "local")
+	localPolicyTraffic.AwaitPods(edge.IPv4, lab.Pods()...)
+	localPolicyTraffic.Expect("policy Local", 0)
+	clusterPolicyTraffic.Expect("policy Cluster", 0)
 
 	// With externalTrafficPolicy Cluster, the remaining nodes keep sending a third of the connections to the dead node.
-	dead := l.Nodes[2]
+	dead := lab.Nodes[2]
 	dead.Cut()
 	edge.AwaitPeers("local", "n1 nodeport, n2 nodeport")
 	edge.AwaitPeers("web", "n1 nodeport, n2 nodeport")
-	local.Expect("a node dies, policy Local", cnilab.InFlight)
-	cluster.Expect("a node dies, policy Cluster", cnilab.InFlight)
+	localPolicyTraffic.Expect("a node dies, policy Local", cnilab.InFlight)
+	clusterPolicyTraffic.Expect("a node dies, policy Cluster", cnilab.InFlight)
 	dead.Pods[0].SetReady(corev1.ConditionFalse)
-	cluster.AwaitPods(anySource, l.Pods()[:2]...)
-	cluster.Expect("its pod is marked as not ready", cnilab.InFlight)
+	clusterPolicyTraffic.AwaitPods(anySource, lab.Pods()[:2]...)
+	clusterPolicyTraffic.Expect("its pod is marked as not ready", cnilab.InFlight)
 }
 
 // An edge host behind a router joins Flannel's VXLAN overlay. It falls back to NodePorts whenever the tunnel does not work.
-func TestAnotherNetworkJoinsFlannelsVXLAN(t *testing.T) {
+func TestRemoteEdgeJoinsFlannelVXLAN(t *testing.T) {
 	const allTunnelled = "n1 vxlan, n2 vxlan, n3 vxlan"
-	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, VXLANPort: 4789}) // as on Talos
-	edge := l.Remote.AddEdge("reach:\n  probeInterval: 1s\n  drain: 2s\n")
-	traffic := l.StartTraffic(edge.Start().IPv4, "web")
-	tunnelled := func(what string) {
+	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, VXLANPort: 4789}) // as on Talos
+	edge := lab.Remote.AddEdge("reach:\n  probeInterval: 1s\n  drain: 2s\n")
+	traffic := lab.StartTraffic(edge.Start().IPv4, "web")
+	expectTunnelled := func(step string) {
 		t.Helper()
 		edge.AwaitPeers("web", allTunnelled)
-		traffic.AwaitPods(edge.IPv4, l.Pods()...)
-		traffic.Expect(what, 0)
+		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
+		traffic.Expect(step, 0)
 	}
 	edge.AwaitPeers("web", allNodePorts)
-	awaitOutput(t, l, edge, "reach", "reach.vxlanPort", "4789 on Talos")
+	awaitOutput(t, lab, edge, "reach", "reach.vxlanPort", "4789 on Talos")
 	edge.Reload("  vxlanPort: 4789\n")
-	tunnelled("since the first response, with the wrong port and then the right one")
+	expectTunnelled("since the first response, with the wrong port and then the right one")
 
 	traffic.Stop()
-	rejectAndAllow(t, l, edge, reach.WayVXLAN)
-	for _, n := range l.Nodes {
-		n.Shell("iptables -F policy")
+	checkNetworkPolicyRejection(t, lab, edge, reach.WayVXLAN)
+	for _, node := range lab.Nodes {
+		node.Shell("iptables -F policy")
 	}
-	traffic = l.StartTraffic(edge.IPv4, "web")
+	traffic = lab.StartTraffic(edge.IPv4, "web")
 
-	l.Router.Drop("udp dport 4789")
+	lab.Router.Drop("udp dport 4789")
 	edge.AwaitPeers("web", allNodePorts)
 	traffic.Expect("a firewall blocks the tunnel", 0)
-	l.Router.Accept()
-	tunnelled("the firewall allows the tunnel again")
+	lab.Router.Accept()
+	expectTunnelled("the firewall allows the tunnel again")
 
-	node := l.Nodes[2]
-	evict(t, node.Pods[0], edge, traffic, "n1 vxlan, n2 vxlan")
+	node := lab.Nodes[2]
+	evictPod(t, node.Pods[0], edge, traffic, "n1 vxlan, n2 vxlan")
 	node.Leave()
 	node.Join(3)
-	l.AwaitNodePorts()
+	lab.AwaitNodePorts()
 	node.AddPod()
-	tunnelled("a node returns with another MAC address")
+	expectTunnelled("a node returns with another MAC address")
 
 	node.Cut() // the node is behind a router, so ARP cannot detect its death; only probes can
 	edge.AwaitPeers("web", "n1 vxlan, n2 vxlan")
@@ -197,19 +197,19 @@ func TestAnotherNetworkJoinsFlannelsVXLAN(t *testing.T) {
 }
 
 // An edge host behind a router uses NodePorts, until the router learns the pod networks and the default route reaches the pods.
-func TestAnotherNetworkWithoutATunnel(t *testing.T) {
-	l := newLab(t, cnilab.Config{CNI: cnilab.Calico, IPTables: true})
-	edge := l.Remote.AddEdge(brisk)
-	traffic := l.StartTraffic(edge.Start().IPv4, "web")
+func TestRemoteEdgeWithoutTunnel(t *testing.T) {
+	lab := newLab(t, cnilab.Config{CNI: cnilab.Calico, IPTables: true})
+	edge := lab.Remote.AddEdge(fastProbes)
+	traffic := lab.StartTraffic(edge.Start().IPv4, "web")
 	edge.AwaitPeers("web", allNodePorts)
-	traffic.AwaitPods(anySource, l.Pods()...)
+	traffic.AwaitPods(anySource, lab.Pods()...)
 	traffic.Expect("since the first response", 0)
 
-	for _, route := range l.BlockRoutes() {
-		l.Router.Shell("ip route add %s", route)
+	for _, route := range lab.BlockRoutes() {
+		lab.Router.Shell("ip route add %s", route)
 	}
 	edge.AwaitPeers("web", "n1 default, n2 default, n3 default")
 	edge.AwaitRoutes()
-	traffic.AwaitPods(edge.IPv4, l.Pods()...)
+	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 	traffic.Expect("the router learns the pod networks", 0)
 }

@@ -21,50 +21,50 @@ import (
 
 // frontend is an address of an edge host. Its name says which component forwards the connections to the pods: nginx, the kernel, or
 // headgate's TCP proxy (the stream process).
-type entrance struct{ name, address string }
+type frontend struct{ name, address string }
 
 // TestStaleEndpoints covers two cases in which a pod no longer is at its address: its node has died, or the cluster has been rebuilt.
 // Both cases share one lab, because starting it takes most of the time.
-func TestEndpointsWhoseOwnerHasGone(t *testing.T) {
-	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
+func TestStaleEndpoints(t *testing.T) {
+	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	const balancer = ", type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, allocateLoadBalancerNodePorts: false"
-	l.Expose("kernel", `metallb.io/loadBalancerIPs: "10.50.0.150,fd00:50::200"`, port+balancer)
-	l.Expose("stream", `metallb.io/loadBalancerIPs: "10.50.0.151,fd00:50::201", headgate.io/access-log: "true"`,
+	lab.Expose("kernel", `metallb.io/loadBalancerIPs: "10.50.0.150,fd00:50::200"`, servicePortSpec+balancer)
+	lab.Expose("stream", `metallb.io/loadBalancerIPs: "10.50.0.151,fd00:50::201", headgate.io/access-log: "true"`,
 		"ports: [{port: 81, targetPort: 8080}]"+balancer)
-	edge := l.Local.AddEdge(brisk + `
+	edge := lab.Local.AddEdge(fastProbes + `
 upstreams: {readTimeout: 10m}
 loadBalancer: {pools: [{name: lan, addresses: [10.50.0.150/31, "fd00:50::200/127"]}]}`).Start()
-	entrances := []entrance{
+	frontends := []frontend{
 		{"nginx", edge.IPv4.String() + ":80"}, {"the stream process", "10.50.0.151:81"},
 		{"the kernel", "10.50.0.150:80"}, {"the kernel with IPv6", "[fd00:50::200]:80"},
 	}
-	pods := l.Pods()
-	checkResetsForADeadNode(t, l, entrances)
-	checkQuarantineAfterARebuild(t, l, edge, entrances, pods[:2])
+	pods := lab.Pods()
+	checkResetsForADeadNode(t, lab, frontends)
+	checkQuarantineAfterARebuild(t, lab, edge, frontends, pods[:2])
 }
 
 // checkResetsForADeadNode kills the third node, and marks the second pod as not ready. The edge host must close idle connections to
 // the dead node, but keep the connections to the pod that is still running.
-func checkResetsForADeadNode(t *testing.T, l *cnilab.Lab, entrances []entrance) {
+func checkResetsForADeadNode(t *testing.T, lab *cnilab.Lab, frontends []frontend) {
 	t.Helper()
-	alive, dead := l.Pods()[1], l.Pods()[2]
-	toAlive, toDead := map[entrance]net.Conn{}, map[entrance]net.Conn{}
-	for _, e := range entrances {
-		toAlive[e] = connectTo(t, l, e, alive)
-		toDead[e] = connectTo(t, l, e, dead)
+	alive, dead := lab.Pods()[1], lab.Pods()[2]
+	toAlive, toDead := map[frontend]net.Conn{}, map[frontend]net.Conn{}
+	for _, via := range frontends {
+		toAlive[via] = connectToPod(t, lab, via, alive)
+		toDead[via] = connectToPod(t, lab, via, dead)
 	}
 	dead.Node.Cut()
 	dead.SetReady(corev1.ConditionFalse)
 	alive.SetReady(corev1.ConditionFalse)
-	for _, e := range entrances {
-		if _, err := io.ReadAll(toDead[e]); errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Fatalf("an idle connection through %s to the dead node stays open", e.name)
+	for _, via := range frontends {
+		if _, err := io.ReadAll(toDead[via]); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("an idle connection through %s to the dead node stays open", via.name)
 		}
 	}
-	for _, e := range entrances {
-		_, sendErr := toAlive[e].Write([]byte("?"))
-		if _, err := toAlive[e].Read(make([]byte, 1)); err != nil || sendErr != nil {
-			t.Errorf("the connection through %s to the living pod: %v, %v", e.name, sendErr, err)
+	for _, via := range frontends {
+		_, sendErr := toAlive[via].Write([]byte("?"))
+		if _, err := toAlive[via].Read(make([]byte, 1)); err != nil || sendErr != nil {
+			t.Errorf("the connection through %s to the living pod: %v, %v", via.name, sendErr, err)
 		}
 	}
 	alive.SetReady(corev1.ConditionTrue)
@@ -75,24 +75,24 @@ func checkResetsForADeadNode(t *testing.T, l *cnilab.Lab, entrances []entrance) 
 // no traffic until `headgate accept` runs or the cluster can be read again.
 //
 // One host keeps its daemon running. The other host restarts its daemon, and therefore has only its stored state.
-func checkQuarantineAfterARebuild(t *testing.T, l *cnilab.Lab, restarted *cnilab.Edge, entrances []entrance, pods []*cnilab.Pod) {
+func checkQuarantineAfterARebuild(t *testing.T, lab *cnilab.Lab, restarted *cnilab.Edge, frontends []frontend, pods []*cnilab.Pod) {
 	t.Helper()
-	running := l.Local.AddEdge(brisk + "status: {enabled: false}").Start()
-	entrances = append(slices.Clone(entrances), entrance{"nginx of the other host", running.IPv4.String() + ":80"})
+	running := lab.Local.AddEdge(fastProbes + "status: {enabled: false}").Start()
+	frontends = append(slices.Clone(frontends), frontend{"nginx of the other host", running.IPv4.String() + ":80"})
 	expectPods := func(want ...*cnilab.Pod) {
 		t.Helper()
-		for _, e := range entrances {
-			l.Await(func() error { return servedBy(t, l, e, want) })
+		for _, via := range frontends {
+			lab.Await(func() error { return checkServedBy(t, lab, via, want) })
 		}
 	}
 	expectPods(pods...)
 
-	l.ReplaceAPI()
+	lab.ReplaceAPI()
 	restarted.Daemon.Stop(syscall.SIGTERM)
 	restarted.StartDaemon()
 	pods[1].Drop("tcp dport 8080")
 	for _, edge := range []*cnilab.Edge{restarted, running} {
-		l.Await(func() error {
+		lab.Await(func() error {
 			text, _ := os.ReadFile(edge.Path("state/quarantine.json"))
 			if !strings.Contains(string(text), pods[1].IPv4.String()) || !strings.Contains(string(text), pods[1].IPv6.String()) {
 				return fmt.Errorf("%s has quarantined %q", edge.Name, text)
@@ -101,44 +101,44 @@ func checkQuarantineAfterARebuild(t *testing.T, l *cnilab.Lab, restarted *cnilab
 		})
 	}
 	pods[1].Accept()
-	awaitOutput(t, l, running, "status", "may have been rebuilt", "unknown authority")
-	awaitOutput(t, l, restarted, "status", "may have been rebuilt", "unknown authority")
+	awaitOutput(t, lab, running, "status", "may have been rebuilt", "unknown authority")
+	awaitOutput(t, lab, restarted, "status", "may have been rebuilt", "unknown authority")
 	expectPods(pods[0])
 
-	awaitOutput(t, l, restarted, "accept", "quarantine of endpoints has ended")
-	for _, e := range entrances[:len(entrances)-1] {
-		l.Await(func() error { return servedBy(t, l, e, pods) })
+	awaitOutput(t, lab, restarted, "accept", "quarantine of endpoints has ended")
+	for _, via := range frontends[:len(frontends)-1] {
+		lab.Await(func() error { return checkServedBy(t, lab, via, pods) })
 	}
-	l.CloseAPI()
-	l.OpenAPI()
+	lab.CloseAPI()
+	lab.OpenAPI()
 	expectPods(pods...)
-	awaitOutput(t, l, restarted, "status", "synced, healthy")
+	awaitOutput(t, lab, restarted, "status", "synced, healthy")
 }
 
-// servedBy checks that a series of connections reaches exactly these pods.
-func servedBy(t *testing.T, l *cnilab.Lab, e entrance, want []*cnilab.Pod) error {
+// checkServedBy checks that a series of connections reaches exactly these pods.
+func checkServedBy(t *testing.T, lab *cnilab.Lab, via frontend, want []*cnilab.Pod) error {
 	t.Helper()
 	var greetings strings.Builder
 	for range 30 {
-		conn, greeting := upgrade(t, l, e)
+		conn, greeting := openWebSocket(t, lab, via)
 		_ = conn.Close()
 		greetings.WriteString(greeting)
 	}
-	for _, pod := range l.Pods() {
+	for _, pod := range lab.Pods() {
 		if reached := strings.Contains(greetings.String(), pod.Name); reached != slices.Contains(want, pod) {
-			return fmt.Errorf("through %s, %s is reached: %t", e.name, pod.Name, reached)
+			return fmt.Errorf("through %s, %s is reached: %t", via.name, pod.Name, reached)
 		}
 	}
 	return nil
 }
 
-// connectTo returns an idle connection to one particular pod.
-func connectTo(t *testing.T, l *cnilab.Lab, e entrance, pod *cnilab.Pod) (conn net.Conn) {
+// connectToPod returns an idle connection to one particular pod.
+func connectToPod(t *testing.T, lab *cnilab.Lab, via frontend, pod *cnilab.Pod) (conn net.Conn) {
 	t.Helper()
-	l.Await(func() error {
+	lab.Await(func() error {
 		var greeting string
-		if conn, greeting = upgrade(t, l, e); !strings.Contains(greeting, pod.Name) {
-			return errors.Join(fmt.Errorf("%s leads to %q", e.name, greeting), conn.Close())
+		if conn, greeting = openWebSocket(t, lab, via); !strings.Contains(greeting, pod.Name) {
+			return errors.Join(fmt.Errorf("%s leads to %q", via.name, greeting), conn.Close())
 		}
 		return nil
 	})
@@ -149,9 +149,9 @@ func connectTo(t *testing.T, l *cnilab.Lab, e entrance, pod *cnilab.Pod) (conn n
 }
 
 // openWebSocket opens a WebSocket, and returns the pod's greeting, which contains its name. The greeting is empty if no pod responds.
-func upgrade(t *testing.T, l *cnilab.Lab, e entrance) (net.Conn, string) {
+func openWebSocket(t *testing.T, lab *cnilab.Lab, via frontend) (net.Conn, string) {
 	t.Helper()
-	conn := l.Client.Connect(e.address)
+	conn := lab.Client.Connect(via.address)
 	product.Must(t, conn.SetDeadline(time.Now().Add(cnilab.ClientTimeout)))
 	// If the write fails, the read below fails too.
 	_, _ = fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: kernel\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")

@@ -21,13 +21,13 @@ import (
 //   - "nodes" requests a fixed address, and is reached through NodePorts.
 //   - "clash" requests the address of "dns", and must wait until that address is free.
 func TestLoadBalancers(t *testing.T) {
-	l := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
-	pods, services := l.Pods(), l.API.Client.CoreV1().Services("default")
+	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
+	pods, services := lab.Pods(), lab.API.Client.CoreV1().Services("default")
 	for _, p := range pods {
 		p.ServeUDP(5353)
 	}
-	balancer := func(name, annotations, spec string) {
-		l.API.Apply(t, fmt.Sprintf(`
+	applyService := func(name, annotations, spec string) {
+		lab.API.Apply(t, fmt.Sprintf(`
 apiVersion: v1
 kind: Service
 metadata: {name: %s, annotations: {%s}}
@@ -35,9 +35,9 @@ spec: {type: LoadBalancer, selector: {app: web},
   ports: [{name: t, port: 80, targetPort: 8080}, {name: u, port: 53, targetPort: 5353, protocol: UDP}], %s}`,
 			name, annotations, spec))
 	}
-	await := func(pattern string, read func() (string, error)) {
+	awaitMatch := func(pattern string, read func() (string, error)) {
 		t.Helper()
-		l.Await(func() error {
+		lab.Await(func() error {
 			if text, err := read(); !regexp.MustCompile(pattern).MatchString(text) {
 				return fmt.Errorf("no %q in %s (%w)", pattern, text, err)
 			}
@@ -47,68 +47,68 @@ spec: {type: LoadBalancer, selector: {app: web},
 	// awaitStatus waits until the Service's status lists exactly these pairs of IP address and ipMode.
 	awaitStatus := func(name, want string) {
 		t.Helper()
-		await("^"+want+"$", func() (string, error) {
-			s, err := services.Get(t.Context(), name, metav1.GetOptions{})
+		awaitMatch("^"+want+"$", func() (string, error) {
+			service, err := services.Get(t.Context(), name, metav1.GetOptions{})
 			var entries []string
-			for _, entry := range s.Status.LoadBalancer.Ingress {
+			for _, entry := range service.Status.LoadBalancer.Ingress {
 				entries = append(entries, entry.IP+" "+string(*entry.IPMode))
 			}
 			return strings.Join(entries, ", "), err
 		})
 	}
 
-	balancer("theirs", "", "")
+	applyService("theirs", "", "")
 	if _, err := services.Patch(t.Context(), "theirs", types.MergePatchType, []byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"10.50.0.99"}]}}}`),
 		metav1.PatchOptions{}, "status"); err != nil {
 		t.Fatal(err)
 	}
-	balancer("dns", "", "ipFamilyPolicy: RequireDualStack, loadBalancerClass: headgate.io/load-balancer")
-	l.API.Apply(t, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: tcp}\ndata: {'5432': 'default/web:80'}")
-	edge := l.Local.AddEdge(brisk + `
+	applyService("dns", "", "ipFamilyPolicy: RequireDualStack, loadBalancerClass: headgate.io/load-balancer")
+	lab.API.Apply(t, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: tcp}\ndata: {'5432': 'default/web:80'}")
+	edge := lab.Local.AddEdge(fastProbes + `
 compat: {ingressNginx: {tcpServices: default/tcp}}
 loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-10.50.0.109, "fd00:50::200/124"]}]}`).Start()
 	awaitOutput := func(pattern string, arguments ...string) {
 		t.Helper()
-		await(pattern, func() (string, error) { return edge.Headgate(arguments...) })
+		awaitMatch(pattern, func() (string, error) { return edge.Headgate(arguments...) })
 	}
 
 	awaitStatus("dns", "10.50.0.102 Proxy, fd00:50::200 Proxy") // 10.50.0.101 is skipped: it is the edge host's own address
-	for name, ours := range map[string]bool{"dns": true, "theirs": false} {
-		if s, err := services.Get(t.Context(), name, metav1.GetOptions{}); err != nil || snapshot.FromService(s).LoadBalancer.Status.Ours != ours {
-			t.Errorf("the author of the status of %s is mistaken: %v, %v", name, s.ManagedFields, err)
+	for name, writtenByHeadgate := range map[string]bool{"dns": true, "theirs": false} {
+		if service, err := services.Get(t.Context(), name, metav1.GetOptions{}); err != nil || snapshot.FromService(service).LoadBalancer.Status.Ours != writtenByHeadgate {
+			t.Errorf("the author of the status of %s is mistaken: %v, %v", name, service.ManagedFields, err)
 		}
 	}
-	balancer("nodes", "metallb.io/loadBalancerIPs: 10.50.0.105, headgate.io/reach: nodeport", "externalTrafficPolicy: Local")
-	balancer("clash", "", "loadBalancerIP: 10.50.0.102")
+	applyService("nodes", "metallb.io/loadBalancerIPs: 10.50.0.105, headgate.io/reach: nodeport", "externalTrafficPolicy: Local")
+	applyService("clash", "", "loadBalancerIP: 10.50.0.102")
 	for _, address := range []string{"10.50.0.102", "[fd00:50::200]", "10.50.0.105"} {
-		l.Client.AwaitAnswers("tcp", address+":80", pods...)
-		l.Client.AwaitAnswers("udp", address+":53", pods...)
+		lab.Client.AwaitResponsesFrom("tcp", address+":80", pods...)
+		lab.Client.AwaitResponsesFrom("udp", address+":53", pods...)
 	}
-	l.Client.AwaitAnswers("tcp", "10.50.0.101:5432", pods...) // the port from the ingress-nginx ConfigMap "tcp"
+	lab.Client.AwaitResponsesFrom("tcp", "10.50.0.101:5432", pods...) // the port from the ingress-nginx ConfigMap "tcp"
 	awaitOutput(`default/dns +10.50.0.102 +80/tcp +3/3 +kernel +\d+ +[1-9]\d+ +serving`, "services")
 	awaitOutput(`^BACKEND +routed to default/dns/53#udp6`, "explain", "udp://[fd00:50::200]:53")
-	await(`headgate_service_connections_total\{address="10.50.0.102".*"udp"\} [1-9]`, func() (string, error) {
+	awaitMatch(`headgate_service_connections_total\{address="10.50.0.102".*"udp"\} [1-9]`, func() (string, error) {
 		return edge.Shell("curl -s --noproxy 127.0.0.1 http://127.0.0.1:9790/metrics"), nil
 	})
-	await(`10.50.0.102 belongs to Service default/dns`, func() (string, error) {
-		events, err := l.API.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=clash"})
+	awaitMatch(`10.50.0.102 belongs to Service default/dns`, func() (string, error) {
+		events, err := lab.API.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=clash"})
 		return events.String(), err
 	})
 
-	checkDirectReturn(t, l, edge, "headgate.io/direct-return: 'true'", "10.50.0.109", "fd00:50::209")
+	checkDirectReturn(t, lab, edge, "headgate.io/direct-return: 'true'", "10.50.0.109", "fd00:50::209")
 
 	pods[0].SetReady(corev1.ConditionFalse)
-	l.Client.AwaitAnswers("udp", "10.50.0.102:53", pods[1:]...)
+	lab.Client.AwaitResponsesFrom("udp", "10.50.0.102:53", pods[1:]...)
 
 	// Once "dns" is deleted, "clash" gets its address. The source ranges of "clash" admit the router, but not the client.
-	balancer("clash", "", "loadBalancerIP: 10.50.0.102, loadBalancerSourceRanges: [10.50.0.1/32]")
-	l.API.Delete(t, "apiVersion: v1\nkind: Service\nmetadata: {name: dns}")
+	applyService("clash", "", "loadBalancerIP: 10.50.0.102, loadBalancerSourceRanges: [10.50.0.1/32]")
+	lab.API.Delete(t, "apiVersion: v1\nkind: Service\nmetadata: {name: dns}")
 	awaitStatus("clash", "10.50.0.102 Proxy")
 	awaitOutput(`default/clash +10.50.0.102 +80/tcp +2/2 .* serving`, "services")
-	l.Router.AwaitAnswers("tcp", "10.50.0.102:80", pods[1:]...)
-	await(`"denied": [1-9]`, func() (string, error) {
-		if answer, err := l.Client.Ask("tcp", "10.50.0.102:80"); err == nil {
-			return "an answer of " + answer.Pod, nil
+	lab.Router.AwaitResponsesFrom("tcp", "10.50.0.102:80", pods[1:]...)
+	awaitMatch(`"denied": [1-9]`, func() (string, error) {
+		if response, err := lab.Client.RequestPod("tcp", "10.50.0.102:80"); err == nil {
+			return "an answer of " + response.Pod, nil
 		}
 		return edge.Headgate("services", "default/clash", "-o", "json")
 	})

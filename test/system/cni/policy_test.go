@@ -18,13 +18,13 @@ import (
 // blocked Service, and suggest the policy rules that would fix it. Two rules are needed: nginx connects from the edge host's address,
 // while the connections of a LoadBalancer Service come from that Service's own address.
 func TestAPolicyBlocksOneService(t *testing.T) {
-	l := newLab(t, cnilab.Config{CNI: cnilab.Cilium, IPTables: true})
-	closed := []*cnilab.Pod{l.Nodes[0].AddPod(), l.Nodes[1].AddPod()}
-	address := l.Local.IPv4(150)
-	exposePods(t, l, "shop", closed)
+	lab := newLab(t, cnilab.Config{CNI: cnilab.Cilium, IPTables: true})
+	blockedPods := []*cnilab.Pod{lab.Nodes[0].AddPod(), lab.Nodes[1].AddPod()}
+	serviceIP := lab.Local.IPv4(150)
+	exposePods(t, lab, "shop", blockedPods)
 	// admitOnly makes the pods drop all packets except those from the sources and from their own node.
 	admitOnly := func(sources ...netip.Addr) {
-		for _, p := range closed {
+		for _, p := range blockedPods {
 			p.Shell("nft add table inet fault")
 			p.Accept()
 			set := strings.ReplaceAll(strings.Trim(fmt.Sprint(append(sources, p.Node.IPv4)), "[]"), " ", ",")
@@ -32,14 +32,14 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 		}
 	}
 	admitOnly()
-	edge := l.Local.AddEdge(brisk + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}", address))
+	edge := lab.Local.AddEdge(fastProbes + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}", serviceIP))
 	edge.Start().AwaitPeers("web", allRouted)
 	// awaitStates waits until headgate reports these states for the Service "shop", as probed from each of the two source addresses.
-	awaitVerdicts := func(fromHost, fromAddress reach.ServiceState) {
+	awaitStates := func(fromHost, fromServiceIP reach.ServiceState) {
 		t.Helper()
 		want := []string{
 			fmt.Sprint("default/shop/80 ", edge.IPv4, " ", fromHost),
-			fmt.Sprint("default/shop/80#tcp4 ", address, " ", fromAddress),
+			fmt.Sprint("default/shop/80#tcp4 ", serviceIP, " ", fromServiceIP),
 			fmt.Sprint("default/web/80 ", edge.IPv4, " ", reach.ServiceOpen),
 		}
 		edge.AwaitReport(func(r reach.Report) error {
@@ -55,20 +55,20 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 			return nil
 		})
 	}
-	rule := func(source netip.Addr) string {
+	suggestedRule := func(source netip.Addr) string {
 		return fmt.Sprintf(`{from: [{ipBlock: {cidr: "%s/32"}}], ports: [{port: 8080}]}`, source)
 	}
 
-	awaitVerdicts(reach.ServiceBlocked, reach.ServiceBlocked)
+	awaitStates(reach.ServiceBlocked, reach.ServiceBlocked)
 	for _, command := range []string{"reach", "status", "doctor"} {
-		awaitOutput(t, l, edge, command, "default/shop", rule(edge.IPv4), rule(address))
+		awaitOutput(t, lab, edge, command, "default/shop", suggestedRule(edge.IPv4), suggestedRule(serviceIP))
 	}
-	l.Await(func() error {
+	lab.Await(func() error {
 		_, err := edge.Headgate("status") // a blocked Service does not make the host degraded
 		return err
 	})
-	l.Await(func() error {
-		events, err := l.API.Client.CoreV1().Events("default").List(t.Context(),
+	lab.Await(func() error {
+		events, err := lab.API.Client.CoreV1().Events("default").List(t.Context(),
 			metav1.ListOptions{FieldSelector: "involvedObject.kind=Service,involvedObject.name=shop,reason=PodsBlocked"})
 		if err != nil {
 			return err
@@ -77,20 +77,20 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 		for _, event := range events.Items {
 			messages += event.Message + "\n"
 		}
-		if !strings.Contains(messages, rule(edge.IPv4)) || !strings.Contains(messages, rule(address)) {
+		if !strings.Contains(messages, suggestedRule(edge.IPv4)) || !strings.Contains(messages, suggestedRule(serviceIP)) {
 			return fmt.Errorf("the Events lack a rule:\n%s", messages)
 		}
 		return nil
 	})
 
 	admitOnly(edge.IPv4)
-	awaitVerdicts(reach.ServiceOpen, reach.ServiceBlocked)
-	awaitOutput(t, l, edge, "services", "blocked", rule(address))
+	awaitStates(reach.ServiceOpen, reach.ServiceBlocked)
+	awaitOutput(t, lab, edge, "services", "blocked", suggestedRule(serviceIP))
 
-	admitOnly(edge.IPv4, address)
-	awaitVerdicts(reach.ServiceOpen, reach.ServiceOpen)
-	l.Client.AwaitAnswers("tcp", address.String()+":80", closed...)
-	l.Await(func() error {
+	admitOnly(edge.IPv4, serviceIP)
+	awaitStates(reach.ServiceOpen, reach.ServiceOpen)
+	lab.Client.AwaitResponsesFrom("tcp", serviceIP.String()+":80", blockedPods...)
+	lab.Await(func() error {
 		if text, _ := edge.Headgate("status"); strings.Contains(text, "PodsBlocked") {
 			return fmt.Errorf("the problem stays:\n%s", text)
 		}
@@ -99,14 +99,14 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 }
 
 // exposePods applies a Service of type LoadBalancer that selects only these pods, and an Ingress for the host of the same name.
-func exposePods(t *testing.T, l *cnilab.Lab, name string, pods []*cnilab.Pod) {
+func exposePods(t *testing.T, lab *cnilab.Lab, name string, pods []*cnilab.Pod) {
 	t.Helper()
 	for _, p := range pods {
 		patch := fmt.Appendf(nil, `{"metadata": {"labels": {"app": %q}}}`, name)
-		_, err := l.API.Client.CoreV1().Pods("default").Patch(t.Context(), p.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		_, err := lab.API.Client.CoreV1().Pods("default").Patch(t.Context(), p.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	l.ExposeApp(name, name, "", "type: LoadBalancer, "+port)
+	lab.ExposeApp(name, name, "", "type: LoadBalancer, "+servicePortSpec)
 }

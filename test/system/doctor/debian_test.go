@@ -13,21 +13,21 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-var allWalls = flag.Bool("all-firewalls", false, "run each case with each firewall; ufw and firewalld are downloaded from Debian 13 once")
+var allFirewalls = flag.Bool("all-firewalls", false, "run each case with each firewall; ufw and firewalld are downloaded from Debian 13 once")
 
 // debianRootFS returns a cached Debian root file system that contains ufw and firewalld. The firewall tests run those programs in a
 // chroot, so nothing has to be installed on the test machine.
-func debianTree(t *testing.T) string {
+func debianRootFS(t *testing.T) string {
 	t.Helper()
 	// The tests need firewalld 2.3 or later, for the option StrictForwardPorts.
-	tree, err := debian.Tree(t.Context(), debian.Installed, "ufw", "firewalld", "dbus")
+	rootFS, err := debian.Tree(t.Context(), debian.Installed, "ufw", "firewalld", "dbus")
 	product.Must(t, err)
-	return tree
+	return rootFS
 }
 
 // enterDebian makes the host run all later commands in a writable overlay of rootFS, in a separate mount namespace.
 // It also starts D-Bus there, which firewalld needs.
-func (h *walledHost) enterDebian(t *testing.T, tree string) {
+func (h *firewalledHost) enterDebian(t *testing.T, rootFS string) {
 	t.Helper()
 	// The script's arguments are a temporary folder ($0), rootFS ($1), the folder with the hosts' files ($2) and the headgate binary ($3).
 	const script = `mount -t tmpfs none "$0"; cd "$0"; mkdir upper work root
@@ -35,27 +35,27 @@ func (h *walledHost) enterDebian(t *testing.T, tree string) {
 		mount -t proc none root/proc; mount --bind /dev root/dev
 		for dir in "$2" "${3%/*}"; do mkdir -p "root$dir"; mount --bind "$dir" "root$dir"; done
 		mkdir -p root/run/dbus; exec chroot root dbus-daemon --system --nofork --nopidfile`
-	system := h.Run(t, "dbus", "unshare", "--mount", "sh", "-ec", script, t.TempDir(), tree, filepath.Dir(h.Dir()), binary)
-	pid := strconv.Itoa(system.PID())
+	dbus := h.Run(t, "dbus", "unshare", "--mount", "sh", "-ec", script, t.TempDir(), rootFS, filepath.Dir(h.Dir()), binary)
+	pid := strconv.Itoa(dbus.PID())
 	netns.Eventually(t, viplab.WaitTimeout, "D-Bus listens", func() bool {
-		if !system.Running() {
-			t.Fatal(system.Tail())
+		if !dbus.Running() {
+			t.Fatal(dbus.Tail())
 		}
 		root, _ := os.Readlink("/proc/" + pid + "/root")
 		_, err := os.Stat("/proc/" + pid + "/root/run/dbus/system_bus_socket")
 		return err == nil && root != "/" // before the chroot, the path leads to the test machine's own socket
 	})
-	h.enter = []string{"nsenter", "--target", pid, "--net", "--mount", "--root", "--wd", "env", "-i", "PATH=/usr/sbin:/usr/bin"}
+	h.commandPrefix = []string{"nsenter", "--target", pid, "--net", "--mount", "--root", "--wd", "env", "-i", "PATH=/usr/sbin:/usr/bin"}
 }
 
 // startFirewalld starts firewalld as its systemd unit would. It turns StrictForwardPorts on, and puts the interface into a zone other
 // than the default, so that the fixes that `headgate doctor` prints must handle both.
-func (h *walledHost) startFirewalld(t *testing.T) {
+func (h *firewalledHost) startFirewalld(t *testing.T) {
 	t.Helper()
 	h.sh(t, "sed -i 's/^StrictForwardPorts=no/StrictForwardPorts=yes/' /etc/firewalld/firewalld.conf; "+
 		"grep -q ^StrictForwardPorts=yes /etc/firewalld/firewalld.conf")
 	h.sh(t, "firewall-offline-cmd --zone=dmz --add-interface="+viplab.Interface)
-	daemon := h.Run(t, "firewalld", append(h.enter, "firewalld", "--nofork", "--nopid", "--log-target=console")...)
+	daemon := h.Run(t, "firewalld", append(h.commandPrefix, "firewalld", "--nofork", "--nopid", "--log-target=console")...)
 	product.Until(t, "firewalld runs", func() bool {
 		if !daemon.Running() {
 			t.Fatal(daemon.Tail())

@@ -44,17 +44,17 @@ const (
 )
 
 // newNetwork creates a LAN with two configured edge hosts and an unrelated machine. It starts no process.
-func network(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
+func newNetwork(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	t.Helper()
-	product.LookAt(t, "vip")
+	product.DependOnSources(t, "vip")
 	t.Parallel() // the tests mostly wait for timeouts
 	lan := netns.NewLAN(t)
-	host := func(number int) *edge {
-		e := &edge{labhost.NewEdge(t, "edge").Namespace, fmt.Sprintf("10.9.0.%d", number), t.TempDir()}
-		lan.Join(t, e.Namespace, iface, netip.MustParsePrefix(e.address+"/24"), netip.MustParsePrefix(fmt.Sprintf("2001:db8:9::%d/64", number)))
+	addEdge := func(lastOctet int) *edge {
+		e := &edge{labhost.NewEdge(t, "edge").Namespace, fmt.Sprintf("10.9.0.%d", lastOctet), t.TempDir()}
+		lan.Join(t, e.Namespace, iface, netip.MustParsePrefix(e.address+"/24"), netip.MustParsePrefix(fmt.Sprintf("2001:db8:9::%d/64", lastOctet)))
 		return e
 	}
-	edge1, edge2 = host(11), host(12)
+	edge1, edge2 = addEdge(11), addEdge(12)
 	secret := gossip.NewSecret()
 	for _, e := range []*edge{edge1, edge2} {
 		if err := gossip.WriteSecretFile(filepath.Join(e.dir, "gossip.key"), secret); err != nil {
@@ -68,7 +68,7 @@ func network(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 }
 
 // configure writes headgate.yaml. extraGossipFields is appended to the section "gossip", and must start with a comma unless it is empty.
-func (e *edge) configure(t *testing.T, more string, vips ...string) {
+func (e *edge) configure(t *testing.T, extraGossipFields string, vips ...string) {
 	t.Helper()
 	quoted := `"` + strings.Join(vips, `", "`) + `"`
 	text := fmt.Sprintf(`
@@ -78,7 +78,7 @@ runtimeDir: %[1]s/run
 metrics: {listen: ""}
 gossip: {host: h%[2]s, peers: [10.9.0.11, 10.9.0.12], keyFile: %[1]s/gossip.key%[3]s}
 vip: {interface: %[4]s, addresses: [%[5]s], realtime: false, metricsListen: ""}
-`, e.dir, strings.ReplaceAll(e.address, ".", "-"), more, iface, quoted)
+`, e.dir, strings.ReplaceAll(e.address, ".", "-"), extraGossipFields, iface, quoted)
 	if err := os.WriteFile(filepath.Join(e.dir, "headgate.yaml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func (e *edge) command(t *testing.T, out *bytes.Buffer, args ...string) *exec.Cm
 }
 
 // startVIPProcess runs `headgate vip run` until the test ends, and waits until it responds on its socket.
-func (e *edge) shares(t *testing.T) {
+func (e *edge) startVIPProcess(t *testing.T) {
 	t.Helper()
 	var out bytes.Buffer
 	cmd := e.command(t, &out, "vip", "run")
@@ -114,13 +114,13 @@ func (e *edge) shares(t *testing.T) {
 		}
 	})
 	product.Until(t, "the VIP process of "+e.address+" answers", func() bool {
-		_, err := gossip.Ask(t.Context(), filepath.Join(e.dir, "run", "vip", "vip.sock"))
+		_, err := gossip.FetchStatus(t.Context(), filepath.Join(e.dir, "run", "vip", "vip.sock"))
 		return err == nil
 	})
 }
 
 // runDoctor runs `headgate doctor`, checks its exit code, and returns the report's lines for the given areas, such as "gossip".
-func (e *edge) doctor(t *testing.T, areas ...string) []doctor.Line {
+func (e *edge) runDoctor(t *testing.T, areas ...string) []doctor.Line {
 	t.Helper()
 	var out bytes.Buffer
 	cmd := e.command(t, &out, "doctor", "-o", "json")
@@ -139,10 +139,10 @@ func (e *edge) doctor(t *testing.T, areas ...string) []doctor.Line {
 		t.Errorf("the exit status %v does not fit a report with %d failures", err, report.Count(doctor.Fail))
 	}
 	var lines []doctor.Line
-	for _, l := range report.Lines {
-		for _, a := range areas {
-			if l.Area == a {
-				lines = append(lines, l)
+	for _, line := range report.Lines {
+		for _, area := range areas {
+			if line.Area == area {
+				lines = append(lines, line)
 			}
 		}
 	}
@@ -150,49 +150,49 @@ func (e *edge) doctor(t *testing.T, areas ...string) []doctor.Line {
 }
 
 // formatLines formats each line as "verdict message -> fix".
-func listing(lines []doctor.Line) string {
+func formatLines(lines []doctor.Line) string {
 	var all []string
-	for _, l := range lines {
-		all = append(all, string(l.Verdict)+" "+l.Message+" -> "+l.Fix)
+	for _, line := range lines {
+		all = append(all, string(line.Verdict)+" "+line.Message+" -> "+line.Fix)
 	}
 	return strings.Join(all, "\n")
 }
 
 // lineMatches reports whether the formatted line contains every part of a pattern. The parts are separated by "…".
-func matches(l doctor.Line, want string) bool {
-	return !slices.ContainsFunc(strings.Split(want, "…"), func(part string) bool { return !strings.Contains(listing([]doctor.Line{l}), part) })
+func lineMatches(line doctor.Line, pattern string) bool {
+	return !slices.ContainsFunc(strings.Split(pattern, "…"), func(part string) bool { return !strings.Contains(formatLines([]doctor.Line{line}), part) })
 }
 
 // assertLines checks that each pattern matches some line, and that every reported failure comes with a fix.
-func says(t *testing.T, lines []doctor.Line, want ...string) {
+func assertLines(t *testing.T, lines []doctor.Line, patterns ...string) {
 	t.Helper()
-	for _, l := range lines {
-		if l.Verdict == doctor.Fail && l.Fix == "" {
-			t.Errorf("the failure %q has no fix", l.Message)
+	for _, line := range lines {
+		if line.Verdict == doctor.Fail && line.Fix == "" {
+			t.Errorf("the failure %q has no fix", line.Message)
 		}
 	}
-	for _, w := range want {
-		if !slices.ContainsFunc(lines, func(l doctor.Line) bool { return matches(l, w) }) {
-			t.Errorf("no line says %q:\n%s", w, listing(lines))
+	for _, pattern := range patterns {
+		if !slices.ContainsFunc(lines, func(line doctor.Line) bool { return lineMatches(line, pattern) }) {
+			t.Errorf("no line says %q:\n%s", pattern, formatLines(lines))
 		}
 	}
 }
 
-func never(t *testing.T, lines []doctor.Line, v doctor.Verdict) {
+func assertNoVerdict(t *testing.T, lines []doctor.Line, verdict doctor.Verdict) {
 	t.Helper()
-	for _, l := range lines {
-		if l.Verdict == v {
-			t.Errorf("%s %s -> %s", l.Verdict, l.Message, l.Fix)
+	for _, line := range lines {
+		if line.Verdict == verdict {
+			t.Errorf("%s %s -> %s", line.Verdict, line.Message, line.Fix)
 		}
 	}
 }
 
-func TestTwoHostsThatAgree(t *testing.T) {
-	edge1, edge2, _ := network(t)
-	edge2.shares(t)
-	lines := edge1.doctor(t, "gossip", "mtu", "vip", "privileges")
-	never(t, lines, doctor.Fail)
-	says(t, lines,
+func TestCorrectlyConfiguredHostsPass(t *testing.T) {
+	edge1, edge2, _ := newNetwork(t)
+	edge2.startVIPProcess(t)
+	lines := edge1.runDoctor(t, "gossip", "mtu", "vip", "privileges")
+	assertNoVerdict(t, lines, doctor.Fail)
+	assertLines(t, lines,
 		"ok the secret of the hosts can be read: key ",
 		"ok free, TCP and UDP: 0.0.0.0:7946, 0.0.0.0:7947",
 		"ok 10.9.0.12 is host h10-9-0-12 of the group headgate, with our key",
@@ -202,80 +202,80 @@ func TestTwoHostsThatAgree(t *testing.T) {
 		"ok this user has CAP_NET_ADMIN, CAP_NET_RAW",
 	)
 	// Once the local VIP process runs, doctor reports the members that this process knows. No host runs a proxy, so none takes the VIP.
-	edge1.shares(t)
-	var own []doctor.Line
+	edge1.startVIPProcess(t)
+	var linesWhileRunning []doctor.Line
 	product.Until(t, "the hosts are members", func() bool {
-		own = edge1.doctor(t, "gossip", "vip", "privileges")
-		return strings.Contains(fmt.Sprint(own), "h10-9-0-12 (10.9.0.12:7946) is a member, with our key")
+		linesWhileRunning = edge1.runDoctor(t, "gossip", "vip", "privileges")
+		return strings.Contains(fmt.Sprint(linesWhileRunning), "h10-9-0-12 (10.9.0.12:7946) is a member, with our key")
 	})
-	says(t, own, "warn the proxy of this host cannot serve… -> systemctl status headgate-proxy",
+	assertLines(t, linesWhileRunning, "warn the proxy of this host cannot serve… -> systemctl status headgate-proxy",
 		"ok the VIP process (PID … has CAP_NET_ADMIN")
 }
 
-func TestThePeerIsNotThere(t *testing.T) {
-	edge1, _, _ := network(t)
-	says(t, edge1.doctor(t, "gossip"),
+func TestPeerIsNotRunning(t *testing.T) {
+	edge1, _, _ := newNetwork(t)
+	assertLines(t, edge1.runDoctor(t, "gossip"),
 		"warn 10.9.0.12 does not answer on 10.9.0.12:7946: …refused…never joined… -> systemctl start headgate-vip on 10.9.0.12")
 }
 
 func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
-	edge1, edge2, _ := network(t)
-	edge2.shares(t)
+	edge1, edge2, _ := newNetwork(t)
+	edge2.startVIPProcess(t)
 	edge1.configure(t, ", cluster: elsewhere", vip4)
-	says(t, edge1.doctor(t, "gossip"), `fail 10.9.0.12 says that it is host "h10-9-0-12" of the group "headgate", and ours is "elsewhere" -> write the same gossip.group`)
+	assertLines(t, edge1.runDoctor(t, "gossip"), `fail 10.9.0.12 says that it is host "h10-9-0-12" of the group "headgate", and ours is "elsewhere" -> write the same gossip.group`)
 
 	edge1.configure(t, "", vip4)
 	key := filepath.Join(edge1.dir, "gossip.key")
 	if err := os.Remove(key); err != nil {
 		t.Fatal(err)
 	}
-	says(t, edge1.doctor(t, "gossip"), "fail read the gossip secret: …no such file… -> headgate gossip genkey --out "+key)
+	assertLines(t, edge1.runDoctor(t, "gossip"), "fail read the gossip secret: …no such file… -> headgate gossip genkey --out "+key)
 	secret := gossip.NewSecret()
 	if err := gossip.WriteSecretFile(key, secret); err != nil {
 		t.Fatal(err)
 	}
-	says(t, edge1.doctor(t, "gossip"), "fail 10.9.0.12 says that it is host … with the key …, and ours is "+secret.ID()+" -> copy gossip.keyFile")
+	assertLines(t, edge1.runDoctor(t, "gossip"), "fail 10.9.0.12 says that it is host … with the key …, and ours is "+secret.ID()+" -> copy gossip.keyFile")
 	if err := os.Chmod(key, 0o644); err != nil { //nolint:gosec // doctor must report this mode
 		t.Fatal(err)
 	}
-	says(t, edge1.doctor(t, "gossip"), "fail …has mode 0644, so that others can read")
+	assertLines(t, edge1.runDoctor(t, "gossip"), "fail …has mode 0644, so that others can read")
 }
 
 func TestSomebodyHasTheVIP(t *testing.T) {
-	edge1, edge2, other := network(t)
+	edge1, edge2, other := newNetwork(t)
 	other.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 	other.AddAddress(t, iface, netip.MustParsePrefix(vip6+"/128"))
 	mac := other.HardwareAddr(t, iface).String()
-	says(t, edge1.doctor(t, "vip"),
+	assertLines(t, edge1.runDoctor(t, "vip"),
 		"fail 10.9.0.100 is taken: the machine with the hardware address "+mac+" on eth0 answers for it… -> take 10.9.0.100 off the machine",
 		"fail 2001:db8:9::100 is taken: the machine with the hardware address "+mac)
 	other.RemoveAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 
 	// It is no fault if the other edge host holds the VIP. doctor recognizes that host by its MAC address.
 	edge2.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
-	says(t, edge1.doctor(t, "vip"), "ok 10.9.0.100 is at 10.9.0.12 (hardware address "+edge2.HardwareAddr(t, iface).String()+")")
+	assertLines(t, edge1.runDoctor(t, "vip"), "ok 10.9.0.100 is at 10.9.0.12 (hardware address "+edge2.HardwareAddr(t, iface).String()+")")
 	edge2.RemoveAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
 
 	// It is a fault if this host holds the VIP while its VIP process is not running.
 	edge1.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
-	says(t, edge1.doctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> headgate vip cleanup, or ip address del 10.9.0.100/32 dev eth0")
+	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> headgate vip cleanup, or ip address del 10.9.0.100/32 dev eth0")
 }
 
 func TestVIPsThatCannotWork(t *testing.T) {
-	edge1, _, _ := network(t)
+	edge1, _, _ := newNetwork(t)
 	edge1.configure(t, "", "192.0.2.10", "198.51.100.7/24")
-	says(t, edge1.doctor(t, "vip"),
+	assertLines(t, edge1.runDoctor(t, "vip"),
 		"fail 192.0.2.10 is in no network of eth0 (IPv4: 10.9.0.0/24)… -> write an address of the interface's network",
 		"ok 198.51.100.7/24 brings its network to eth0")
 	edge1.Down(t, iface)
-	says(t, edge1.doctor(t, "vip"), "fail the interface eth0 is down -> ip link set eth0 up")
+	assertLines(t, edge1.runDoctor(t, "vip"), "fail the interface eth0 is down -> ip link set eth0 up")
 }
 
-func TestTheWayCarriesNoLargePackets(t *testing.T) {
-	edge1, edge2, _ := network(t)
+func TestPathMTUIsTooSmall(t *testing.T) {
+	edge1, edge2, _ := newNetwork(t)
 	if err := edge2.Netlink().LinkSetMTU(edge2.Link(t, iface), 1380); err != nil {
 		t.Fatal(err)
 	}
 	// The result is 1384 and not 1380, because the kernel accepts 4 extra bytes for a VLAN tag.
-	says(t, edge1.doctor(t, "mtu"), "fail packets of 1500 bytes do not reach 10.9.0.12; the largest that do have 1384 -> write gossip.mtu: 1384 on all hosts")
+	assertLines(t, edge1.runDoctor(t, "mtu"), "fail packets of 1500 bytes do not reach 10.9.0.12; the largest that do have 1384 -> write gossip.mtu: 1384 on all hosts")
 }

@@ -23,28 +23,28 @@ import (
 )
 
 // firewall is a real firewall implementation that a test can turn on.
-type wall struct {
-	name   string
-	debian bool                          // whether it must run in a Debian chroot
-	enable func(*walledHost, *testing.T) // blocks all incoming connections and all forwarding
+type firewall struct {
+	name        string
+	needsDebian bool                              // whether it must run in a Debian chroot
+	enable      func(*firewalledHost, *testing.T) // blocks all incoming connections and all forwarding
 }
 
 // firewalls returns all tested firewalls. Their rules allow IP protocol 58 (ICMPv6), which neighbor discovery needs.
-func walls() []wall {
-	script := func(text string) func(*walledHost, *testing.T) {
-		return func(h *walledHost, t *testing.T) { h.sh(t, text) }
+func firewalls() []firewall {
+	script := func(text string) func(*firewalledHost, *testing.T) {
+		return func(h *firewalledHost, t *testing.T) { h.sh(t, text) }
 	}
 	const iptables = `for i in iptables-%[1]s ip6tables-%[1]s; do
 		$i -A INPUT -i lo -j ACCEPT; $i -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT; $i -A INPUT -p 58 -j ACCEPT
 		$i %s; $i -P FORWARD DROP; done`
-	return []wall{
+	return []firewall{
 		{"iptables-legacy", false, script(fmt.Sprintf(iptables, "legacy", "-P INPUT DROP"))},
 		{"iptables-nft", false, script(fmt.Sprintf(iptables, "nft", "-A INPUT -j REJECT"))},
 		{"nftables", false, script(`nft 'add table inet own; add chain inet own fw { type filter hook forward priority 0; policy drop; }
 			add chain inet own in { type filter hook input priority 0; }; add rule inet own in iif lo accept
 			add rule inet own in ct state established,related accept; add rule inet own in meta l4proto 58 accept; add rule inet own in reject'`)},
 		{"ufw", true, script("ufw --force enable")},
-		{"firewalld", true, (*walledHost).startFirewalld},
+		{"firewalld", true, (*firewalledHost).startFirewalld},
 	}
 }
 
@@ -53,37 +53,37 @@ func walls() []wall {
 // By default, each scenario uses one firewall. `make test-matrix` runs every combination.
 func TestFirewalls(t *testing.T) {
 	netns.Require(t)
-	product.LookAt(t, "vip")
-	proxy := viplab.Assemble(t, binary)
+	product.DependOnSources(t, "vip")
+	proxy := viplab.GenerateProxy(t, binary)
 	run := func(name string, test func(*testing.T)) {
 		t.Run(name, func(t *testing.T) { t.Parallel(); test(t) })
 	}
-	for _, w := range walls() {
-		if w.debian && !*allWalls {
-			t.Logf("%s is left to make test-matrix", w.name)
+	for _, fw := range firewalls() {
+		if fw.needsDebian && !*allFirewalls {
+			t.Logf("%s is left to make test-matrix", fw.name)
 			continue
 		}
-		if *allWalls || w.name == "iptables-legacy" {
-			run(w.name+" on the owner", func(t *testing.T) { onTheOwner(t, newSite(t, proxy, w, "a", "b")) })
+		if *allFirewalls || fw.name == "iptables-legacy" {
+			run(fw.name+" on the owner", func(t *testing.T) { testFirewallOnOwner(t, newSite(t, proxy, fw, "a", "b")) })
 		}
-		if *allWalls || w.name == "nftables" {
-			run(w.name+" on both, and a restart", func(t *testing.T) { onBoth(t, newSite(t, proxy, w, "a", "b")) })
+		if *allFirewalls || fw.name == "nftables" {
+			run(fw.name+" on both, and a restart", func(t *testing.T) { testFirewallOnBothHosts(t, newSite(t, proxy, fw, "a", "b")) })
 		}
-		if *allWalls || w.name == "iptables-nft" {
-			run(w.name+" on a single host", func(t *testing.T) { onASingleHost(t, newSite(t, proxy, w, "a")) })
+		if *allFirewalls || fw.name == "iptables-nft" {
+			run(fw.name+" on a single host", func(t *testing.T) { testFirewallOnSingleHost(t, newSite(t, proxy, fw, "a")) })
 		}
 	}
-	run("what is not tried", func(t *testing.T) { notTried(t, newSite(t, proxy, wall{}, "a", "b")) })
+	run("what is not tried", func(t *testing.T) { testPortsThatCannotBeTried(t, newSite(t, proxy, firewall{}, "a", "b")) })
 }
 
 // firewalledHost is an edge host on which the test can run commands.
-type walledHost struct {
+type firewalledHost struct {
 	*viplab.Host
-	enter []string // enters the Debian chroot; if empty, the test machine's own programs run
+	commandPrefix []string // enters the Debian chroot; if empty, the test machine's own programs run
 }
 
-func (h *walledHost) run(t *testing.T, argv ...string) (out []byte, err error) {
-	argv = slices.Concat(h.enter, argv)
+func (h *firewalledHost) run(t *testing.T, argv ...string) (out []byte, err error) {
+	argv = slices.Concat(h.commandPrefix, argv)
 	err = h.Namespace.Do(func() (err error) {
 		out, err = exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput()
 		return err
@@ -91,7 +91,7 @@ func (h *walledHost) run(t *testing.T, argv ...string) (out []byte, err error) {
 	return out, err
 }
 
-func (h *walledHost) sh(t *testing.T, script string) {
+func (h *firewalledHost) sh(t *testing.T, script string) {
 	t.Helper()
 	if out, err := h.run(t, "sh", "-ec", script); err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
@@ -101,7 +101,7 @@ func (h *walledHost) sh(t *testing.T, script string) {
 // awaitDoctor repeats `headgate doctor` until every pattern matches a line of the report, and no other line is a failure.
 // Lines have the form "verdict message -> fix". In a pattern, "…" stands for any text, and a leading "?" makes the pattern optional.
 // Only the network checks are considered, because these hosts run no daemon.
-func (h *walledHost) doctor(t *testing.T, want ...string) (lines []doctor.Line) {
+func (h *firewalledHost) awaitDoctor(t *testing.T, patterns ...string) (lines []doctor.Line) {
 	t.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; {
 		out, _ := h.run(t, binary, "doctor", "-o", "json", "--config", filepath.Join(h.Dir(), "vip.yaml"),
@@ -110,31 +110,31 @@ func (h *walledHost) doctor(t *testing.T, want ...string) (lines []doctor.Line) 
 		if err := json.Unmarshal(out, &report); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
-		lines = slices.DeleteFunc(report.Lines, func(l doctor.Line) bool {
-			return !slices.Contains([]string{"gossip", "ports", "vip", "forwarding"}, l.Area)
+		lines = slices.DeleteFunc(report.Lines, func(line doctor.Line) bool {
+			return !slices.Contains([]string{"gossip", "ports", "vip", "forwarding"}, line.Area)
 		})
-		missing := slices.ContainsFunc(want, func(w string) bool {
-			return !strings.HasPrefix(w, "?") && !slices.ContainsFunc(lines, func(l doctor.Line) bool { return matches(l, w) })
+		missing := slices.ContainsFunc(patterns, func(pattern string) bool {
+			return !strings.HasPrefix(pattern, "?") && !slices.ContainsFunc(lines, func(line doctor.Line) bool { return lineMatches(line, pattern) })
 		})
-		unwanted := slices.ContainsFunc(lines, func(l doctor.Line) bool {
-			return l.Verdict == doctor.Fail && !slices.ContainsFunc(want, func(w string) bool { return matches(l, strings.TrimPrefix(w, "?")) })
+		unwanted := slices.ContainsFunc(lines, func(line doctor.Line) bool {
+			return line.Verdict == doctor.Fail && !slices.ContainsFunc(patterns, func(pattern string) bool { return lineMatches(line, strings.TrimPrefix(pattern, "?")) })
 		})
 		if !missing && !unwanted {
-			t.Logf("doctor on %s:\n%s", h.Name, listing(lines))
+			t.Logf("doctor on %s:\n%s", h.Name, formatLines(lines))
 			return lines
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("doctor on %s: want %q, got\n%s", h.Name, want, listing(lines))
+			t.Fatalf("doctor on %s: want %q, got\n%s", h.Name, patterns, formatLines(lines))
 		}
 	}
 }
 
 // applyFixes runs the fix of each line that matches the pattern, after removing the prose around the shell command.
-func (h *walledHost) follow(t *testing.T, lines []doctor.Line, want string) {
+func (h *firewalledHost) applyFixes(t *testing.T, lines []doctor.Line, pattern string) {
 	t.Helper()
-	for _, l := range lines {
-		if matches(l, want) {
-			command, _, _ := strings.Cut(l.Fix, ", and add that")
+	for _, line := range lines {
+		if lineMatches(line, pattern) {
+			command, _, _ := strings.Cut(line.Fix, ", and add that")
 			if _, rest, found := strings.Cut(command, "with the firewall of this one: "); found {
 				command = rest
 			}
@@ -147,19 +147,19 @@ func (h *walledHost) follow(t *testing.T, lines []doctor.Line, want string) {
 // The firewall is still off, and clients have already connected successfully.
 type site struct {
 	*viplab.Lab
-	wall
-	hosts    []*walledHost
+	firewall
+	hosts    []*firewalledHost
 	services []forward.Service
 }
 
-func newSite(t *testing.T, proxy *viplab.Proxy, w wall, names ...string) *site {
-	s := &site{wall: w, Lab: viplab.New(t, viplab.Config{Binary: binary, Proxy: proxy, Hosts: names, VIPs: viplab.Web(""), Pool: true})}
+func newSite(t *testing.T, proxy *viplab.Proxy, fw firewall, names ...string) *site {
+	s := &site{firewall: fw, Lab: viplab.New(t, viplab.Config{Binary: binary, Proxy: proxy, Hosts: names, VIPs: viplab.Web(""), Pool: true})}
 	for i, h := range s.Hosts {
 		// The timeouts are long, so that a busy machine does not cause a failover.
 		h.Settings = append(h.Settings, "proxyTimeout: 10s", "realtime: false", "heartbeat: 500ms", "misses: 20", "preemptDelay: 0s", fmt.Sprint("priority: ", 200-i))
-		s.hosts = append(s.hosts, &walledHost{Host: h})
-		if w.debian {
-			s.hosts[i].enterDebian(t, debianTree(t))
+		s.hosts = append(s.hosts, &firewalledHost{Host: h})
+		if fw.needsDebian {
+			s.hosts[i].enterDebian(t, debianRootFS(t))
 		}
 	}
 	s.NewPods(t, 50) // one pod, whose addresses end in 50
@@ -170,14 +170,14 @@ func newSite(t *testing.T, proxy *viplab.Proxy, w wall, names ...string) *site {
 	for _, h := range s.Hosts {
 		h.StartProxy(t)
 		h.StartVIP(t)
-		h.Daemon(t).Set(t.Context(), viplab.Desire(s.services...))
-		s.serves(t)
+		h.Daemon(t).Set(t.Context(), viplab.DesiredState(s.services...))
+		s.awaitAllReachable(t)
 	}
-	s.Settled(t)
+	s.AwaitSettled(t)
 	return s
 }
 
-func (s *site) connects(t *testing.T, to netip.AddrPort) bool {
+func (s *site) canConnect(t *testing.T, to netip.AddrPort) bool {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	return s.Client.Do(func() error {
@@ -189,23 +189,23 @@ func (s *site) connects(t *testing.T, to netip.AddrPort) bool {
 	}) == nil
 }
 
-func (s *site) ports() []netip.AddrPort {
+func (s *site) publicPorts() []netip.AddrPort {
 	return []netip.AddrPort{
 		netip.AddrPortFrom(viplab.Web4(), 80), netip.AddrPortFrom(viplab.Web6(), 80), s.services[0].Address, s.services[1].Address,
 	}
 }
 
-func (s *site) serves(t *testing.T) {
+func (s *site) awaitAllReachable(t *testing.T) {
 	t.Helper()
-	for _, to := range s.ports() {
-		netns.Eventually(t, viplab.WaitTimeout, "a client connects to "+to.String(), func() bool { return s.connects(t, to) })
+	for _, to := range s.publicPorts() {
+		netns.Eventually(t, viplab.WaitTimeout, "a client connects to "+to.String(), func() bool { return s.canConnect(t, to) })
 	}
 }
 
-func (s *site) servesNothing(t *testing.T) {
+func (s *site) requireAllBlocked(t *testing.T) {
 	t.Helper()
-	for _, to := range s.ports() {
-		if s.connects(t, to) {
+	for _, to := range s.publicPorts() {
+		if s.canConnect(t, to) {
 			t.Fatalf("%s lets a client connect to %s", s.name, to)
 		}
 	}
@@ -213,127 +213,127 @@ func (s *site) servesNothing(t *testing.T) {
 
 // testFirewallOnOwner turns the firewall on at the host that holds the addresses. The suggested fixes must open the public ports, but
 // must open the ports between the edge hosts (7946 to 7948) only for the other host.
-func onTheOwner(t *testing.T, s *site) {
+func testFirewallOnOwner(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	const healthy = "ok b has connected to a at 192.0.2.1:80, 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948 and 4 more"
-	a.doctor(t, healthy, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948")
+	a.awaitDoctor(t, healthy, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948")
 	s.enable(a, t)
-	s.servesNothing(t)
-	b.doctor(t, "fail b cannot connect to 192.0.2.1:7946, 192.0.2.1:7947…on a: …TCP and UDP ports 7946 and 7947 and TCP port 7948",
+	s.requireAllBlocked(t)
+	b.awaitDoctor(t, "fail b cannot connect to 192.0.2.1:7946, 192.0.2.1:7947…on a: …TCP and UDP ports 7946 and 7947 and TCP port 7948",
 		"fail b cannot connect to 192.0.2.100:80, 192.0.2.120:5000, …which a serves -> headgate doctor on a")
-	lines := a.doctor(t, "fail b cannot connect to 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948…on this host",
+	lines := a.awaitDoctor(t, "fail b cannot connect to 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948…on this host",
 		"fail b cannot connect to 192.0.2.100:80, [2001:db8::100]:80…although this host listens",
 		"fail b cannot connect to 192.0.2.120:5000…a firewall of this host drops…IPv4", "fail b cannot connect to [2001:db8::78]:5000…a firewall of this host drops…IPv6")
-	a.follow(t, lines, "fail ")
-	s.serves(t)
-	if text := listing(a.doctor(t, healthy)); strings.Contains(text, "forwarded packets are dropped") || strings.Contains(text, "a firewall of this host") {
+	a.applyFixes(t, lines, "fail ")
+	s.awaitAllReachable(t)
+	if text := formatLines(a.awaitDoctor(t, healthy)); strings.Contains(text, "forwarded packets are dropped") || strings.Contains(text, "a firewall of this host") {
 		t.Errorf("doctor still reports a problem that is fixed:\n%s", text)
 	}
-	if s.connects(t, netip.AddrPortFrom(viplab.Address4(1), 7946)) {
+	if s.canConnect(t, netip.AddrPortFrom(viplab.Address4(1), 7946)) {
 		t.Error("the port of the gossip is open to everybody")
 	}
 }
 
 // testFirewallOnBothHosts cuts the hosts off from each other, and restarts b. Host b then sees that another machine uses all its
 // addresses. That machine is host a, the only host that serves, so b must not advise removing the addresses from it.
-func onBoth(t *testing.T, s *site) {
+func testFirewallOnBothHosts(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	s.enable(a, t)
 	s.enable(b, t)
-	const old = "fail a cannot connect to 192.0.2.2:7946…on b: …with the firewall of this one"
+	const cannotReachB = "fail a cannot connect to 192.0.2.2:7946…on b: …with the firewall of this one"
 	// The optional line appears if host a already considers b dead.
-	a.doctor(t, old, "warn not tried: b cannot be asked", "?fail 192.0.2.2:7946: no connection")
+	a.awaitDoctor(t, cannotReachB, "warn not tried: b cannot be asked", "?fail 192.0.2.2:7946: no connection")
 	b.StopVIP(t)
 	a.ForgetFlows(t)
 	b.ForgetFlows(t)
 	b.StartVIP(t)
 	const unreachable = "fail 192.0.2.1:7946: no connection…TCP and UDP ports 7946 and 7947 and TCP port 7948"
-	lines := b.doctor(t, unreachable, `warn web has no owner: the edge host "a"…leave the address there`, `warn the service address …the edge host "a"…(likewise 1 more`)
+	lines := b.awaitDoctor(t, unreachable, `warn web has no owner: the edge host "a"…leave the address there`, `warn the service address …the edge host "a"…(likewise 1 more`)
 	status, _ := b.Command(t, "vip", "status")
-	if text := listing(lines) + status + b.Log(); strings.Contains(text, "remove the address") || strings.Contains(text, "off the machine") {
+	if text := formatLines(lines) + status + b.Log(); strings.Contains(text, "remove the address") || strings.Contains(text, "off the machine") {
 		t.Errorf("b advises an outage:\n%s", text)
 	}
-	a.follow(t, lines, unreachable)
-	b.follow(t, lines, unreachable)
-	s.Settled(t)
+	a.applyFixes(t, lines, unreachable)
+	b.applyFixes(t, lines, unreachable)
+	s.AwaitSettled(t)
 
 	// doctor must report the closed ports of the standby host, before a failover turns them into an outage.
 	const listener, forwarding = "warn a cannot connect to 192.0.2.2:80", "warn forwarded packets are dropped by default"
-	lines = b.doctor(t, listener, forwarding, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948", "fail …which a serves")
-	b.follow(t, lines, listener)
-	b.follow(t, lines, forwarding)
+	lines = b.awaitDoctor(t, listener, forwarding, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948", "fail …which a serves")
+	b.applyFixes(t, lines, listener)
+	b.applyFixes(t, lines, forwarding)
 	a.StopVIP(t)
-	s.serves(t)
+	s.awaitAllReachable(t)
 }
 
 // testFirewallOnSingleHost has no second host that could test the ports. headgate must detect the firewall from dropped client packets.
-func onASingleHost(t *testing.T, s *site) {
+func testFirewallOnSingleHost(t *testing.T, s *site) {
 	a := s.hosts[0]
-	never(t, a.doctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), doctor.Fail)
+	assertNoVerdict(t, a.awaitDoctor(t, "ok not tried: headgate-vip must be running", "ok no forward chain"), doctor.Fail)
 	s.enable(a, t)
 	netns.Eventually(t, waitTimeout, "the drops are counted, and the status says that nothing is served", func() bool {
-		s.servesNothing(t)
-		figures, err := a.Daemon(t).Figures(t.Context())
+		s.requireAllBlocked(t)
+		stats, err := a.Daemon(t).Figures(t.Context())
 		status := a.Status(t).Services
 		if s.name == "iptables-legacy" { // only doctor can read these rules, so the status just counts the drops
 			return status.Blocked > 0
 		}
-		return err == nil && len(status.Unserved) == 2 && strings.Contains(figures[s.services[0].Key].Error, "a firewall of this host drops")
+		return err == nil && len(status.Unserved) == 2 && strings.Contains(stats[s.services[0].Key].Error, "a firewall of this host drops")
 	})
-	lines := a.doctor(t, "fail a firewall of this host drops…IPv4", "fail a firewall of this host drops…IPv6", "ok not tried: …Make sure that TCP port 80 can pass")
-	a.follow(t, lines, "fail ")
+	lines := a.awaitDoctor(t, "fail a firewall of this host drops…IPv4", "fail a firewall of this host drops…IPv6", "ok not tried: …Make sure that TCP port 80 can pass")
+	a.applyFixes(t, lines, "fail ")
 	for _, service := range s.services {
-		netns.Eventually(t, viplab.WaitTimeout, "the service is back", func() bool { return s.connects(t, service.Address) })
+		netns.Eventually(t, viplab.WaitTimeout, "the service is back", func() bool { return s.canConnect(t, service.Address) })
 	}
-	a.doctor(t, "ok no forward chain")
+	a.awaitDoctor(t, "ok no forward chain")
 
 	// A rule that bans one client must not appear as a problem in the status, even if no other client connects.
-	(&walledHost{Host: a.Host}).sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; "+
+	(&firewalledHost{Host: a.Host}).sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; "+
 		"add rule inet ban c ip saddr 192.0.2.200 drop'")
 	before := a.Status(t).Services.Blocked
 	netns.Eventually(t, waitTimeout, "many packets are dropped", func() bool {
-		return !s.connects(t, s.services[0].Address) && a.Status(t).Services.Blocked > before+8
+		return !s.canConnect(t, s.services[0].Address) && a.Status(t).Services.Blocked > before+8
 	})
 	if status := a.Status(t); len(status.Services.Problems) > 0 {
 		t.Errorf("a ban is reported: %q", status.Services.Problems)
 	}
-	a.doctor(t, "warn a firewall of this host drops…none has passed since -> find the rule")
+	a.awaitDoctor(t, "warn a firewall of this host drops…none has passed since -> find the rule")
 }
 
 // testPortsThatCannotBeTried covers ports that the other host cannot test, or that fail for another reason than a closed firewall.
-func notTried(t *testing.T, s *site) {
+func testPortsThatCannotBeTried(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
 	service := func(port uint16, pods ...int) forward.Service {
 		return viplab.Service(model.TCP, viplab.Address4(120), port, pods...)
 	}
-	restricted, empty, dead, deaf, onlyAtA := service(1, 50), service(2), service(3, 50), service(4), service(5, 50)
+	restricted, withoutPods, podRefuses, withoutListener, onlyAtA := service(1, 50), service(2), service(3, 50), service(4), service(5, 50)
 	restricted.Restricted, restricted.Sources = true, []netip.Prefix{netip.PrefixFrom(viplab.Address4(200), 32)}
-	dead.Peers[0].Address = netip.AddrPortFrom(viplab.Address4(50), 9)
-	deaf.Local = true // a local process should serve this port, but none does
-	all := append(s.services, restricted, empty, dead, deaf)
+	podRefuses.Peers[0].Address = netip.AddrPortFrom(viplab.Address4(50), 9)
+	withoutListener.Local = true // a local process should serve this port, but none does
+	all := append(s.services, restricted, withoutPods, podRefuses, withoutListener)
 	for port := range uint16(100) { // more ports than fit into one request to the other host
 		all = append(all, viplab.Service(model.TCP, viplab.Address6(120), 10000+port, 50))
 	}
-	a.Daemon(t).Set(t.Context(), viplab.Desire(append(all, onlyAtA)...))
-	b.Daemon(t).Set(t.Context(), viplab.Desire(all...))
-	a.doctor(t, "ok b has connected to a at … and 104 more", "ok not tried from b: 192.0.2.120:1: it is outside the source ranges",
+	a.Daemon(t).Set(t.Context(), viplab.DesiredState(append(all, onlyAtA)...))
+	b.Daemon(t).Set(t.Context(), viplab.DesiredState(all...))
+	a.awaitDoctor(t, "ok b has connected to a at … and 104 more", "ok not tried from b: 192.0.2.120:1: it is outside the source ranges",
 		"ok not tried from b: 192.0.2.120:2: …lack of pods", "ok not tried from b: 192.0.2.120:5: it does not know the port",
 		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept it… -> headgate explain tcp://192.0.2.120:3",
 		"fail b cannot connect to 192.0.2.120:4 (refused): nothing listens")
-	if figures, err := a.Daemon(t).Figures(t.Context()); err != nil || figures[onlyAtA.Key].Connections > 0 || figures[dead.Key].Connections == 0 {
-		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, figures[onlyAtA.Key])
+	if stats, err := a.Daemon(t).Figures(t.Context()); err != nil || stats[onlyAtA.Key].Connections > 0 || stats[podRefuses.Key].Connections == 0 {
+		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}
 
 	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; "+
 		"add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
-	a.doctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, accept untracked packets in the nftables chain inet own out", "fail …nothing listens")
+	a.awaitDoctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, accept untracked packets in the nftables chain inet own out", "fail …nothing listens")
 	a.sh(t, "nft delete table inet own")
 
 	// After a planned move, the former owner keeps the addresses on its loopback interface for a while. That is no fault.
 	s.Serve(t, s.services...)
 	a.Order(t, "drain", vipclient.Order{})
-	if text := listing(a.doctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b")); strings.Contains(text, "does not own it") {
+	if text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b")); strings.Contains(text, "does not own it") {
 		t.Errorf("doctor warns of a planned move:\n%s", text)
 	}
-	b.doctor(t, "ok not tried from a: 192.0.2.100:80…it has the address itself", "ok a has connected to b at 192.0.2.2:80")
+	b.awaitDoctor(t, "ok not tried from a: 192.0.2.100:80…it has the address itself", "ok a has connected to b at 192.0.2.2:80")
 }

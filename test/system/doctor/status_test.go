@@ -23,14 +23,14 @@ import (
 )
 
 const (
-	pod         = "10.9.0.50:8080"
+	podAddress  = "10.9.0.50:8080"
 	waitTimeout = 2 * time.Minute
 	// longWaitFlag is for waits that must succeed, however busy the machine is.
-	long = "--wait=5m"
+	longWaitFlag = "--wait=5m"
 
 	// manifestsTemplate takes two ports. The first is a LoadBalancer port, which the kernel forwards. The second uses the PROXY protocol,
 	// so headgate's TCP proxy (the stream process) serves it. The Ingress deliberately references a missing Service.
-	services = `
+	manifestsTemplate = `
 apiVersion: v1
 kind: Service
 metadata: {name: db}
@@ -83,12 +83,12 @@ compat: {ingressNginx: {tcpServices: default/tcp}}`)}
 	lan := netns.NewLAN(t)
 	lan.Join(t, h.Namespace, iface, netip.MustParsePrefix("10.9.0.11/24"))
 	lan.Join(t, h.client, iface, netip.MustParsePrefix("10.9.0.50/24"))
-	var l net.Listener
+	var listener net.Listener
 	must(t, h.client.Do(func() (err error) {
-		l, err = net.Listen("tcp", pod)
+		listener, err = net.Listen("tcp", podAddress)
 		return err
 	}))
-	t.Cleanup(func() { _ = l.Close() })
+	t.Cleanup(func() { _ = listener.Close() })
 	return h
 }
 
@@ -99,18 +99,18 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func (h host) serve(t *testing.T, port int) {
+func (h host) writeManifests(t *testing.T, port int) {
 	t.Helper()
-	must(t, os.WriteFile(filepath.Join(h.Manifests, "db.yaml"), fmt.Appendf(nil, services, port, port+1000), 0o600))
+	must(t, os.WriteFile(filepath.Join(h.Manifests, "db.yaml"), fmt.Appendf(nil, manifestsTemplate, port, port+1000), 0o600))
 }
 
 // runAndExpect runs a headgate command once. It checks the exit code, and that the output matches each regular expression.
-func (h host) says(t *testing.T, command string, code int, patterns ...string) string {
+func (h host) runAndExpect(t *testing.T, command string, wantExitCode int, patterns ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), binary, append(strings.Fields(command), "--config", h.Config)...)
 	out, _ := cmd.CombinedOutput()
-	if got := cmd.ProcessState.ExitCode(); got != code {
-		t.Fatalf("%s ends with %d, want %d:\n%s", command, got, code, out)
+	if got := cmd.ProcessState.ExitCode(); got != wantExitCode {
+		t.Fatalf("%s ends with %d, want %d:\n%s", command, got, wantExitCode, out)
 	}
 	for _, pattern := range patterns {
 		if !regexp.MustCompile("(?m)" + pattern).Match(out) {
@@ -121,17 +121,17 @@ func (h host) says(t *testing.T, command string, code int, patterns ...string) s
 }
 
 // awaitDegraded waits until `headgate status` fails and prints the message.
-func (h host) degrades(t *testing.T, words string) {
+func (h host) awaitDegraded(t *testing.T, message string) {
 	t.Helper()
-	product.Until(t, "status fails and says "+words, func() bool {
+	product.Until(t, "status fails and says "+message, func() bool {
 		out, err := exec.CommandContext(t.Context(), binary, "status", "--config", h.Config).Output()
-		return err != nil && bytes.Contains(out, []byte(words))
+		return err != nil && bytes.Contains(out, []byte(message))
 	})
 }
 
 // occupyNFTable lets another process own an nftables table with headgate's name. The kernel rejects headgate's rules until release is
 // called.
-func (h host) ownTable(t *testing.T) (release func()) {
+func (h host) occupyNFTable(t *testing.T) (release func()) {
 	t.Helper()
 	nft := exec.CommandContext(t.Context(), "nft", "--interactive")
 	in, err := nft.StdinPipe()
@@ -148,7 +148,7 @@ func (h host) ownTable(t *testing.T) (release func()) {
 	}
 }
 
-func connect(t *testing.T, from *netns.Namespace, address string) {
+func requireConnect(t *testing.T, from *netns.Namespace, address string) {
 	t.Helper()
 	must(t, from.Do(func() error {
 		c, err := net.DialTimeout("tcp", address, waitTimeout)
@@ -162,63 +162,63 @@ func connect(t *testing.T, from *netns.Namespace, address string) {
 func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
-	h.serve(t, 5000)
-	h.says(t, "status --wait=1ms", 2, "no headgate daemon answers")
-	h.says(t, "status --wait 30s", 3, "--wait=30s")
+	h.writeManifests(t, 5000)
+	h.runAndExpect(t, "status --wait=1ms", 2, "no headgate daemon answers")
+	h.runAndExpect(t, "status --wait 30s", 3, "--wait=30s")
 	must(t, h.Do(func() error {
 		h.Gateway.Start()
 		return nil
 	}))
 
 	t.Log("the VIP process is missing")
-	h.degrades(t, "the VIP process does not answer: it is not running")
+	h.awaitDegraded(t, "the VIP process does not answer: it is not running")
 
 	t.Log("the kernel refuses the table")
-	release := h.ownTable(t)
+	release := h.occupyNFTable(t)
 	product.RunWith(t, h.Namespace.Start, exec.Command(binary, "vip", "run", "--config", h.Config), t.TempDir())
 	const refused = "the kernel does not have the TCP and UDP services"
-	h.degrades(t, refused)
-	h.says(t, "status --wait=1ms", 1, "^headgate +DEGRADED", refused)
+	h.awaitDegraded(t, refused)
+	h.runAndExpect(t, "status --wait=1ms", 1, "^headgate +DEGRADED", refused)
 	release()
 
 	t.Log("--wait returns once the latest manifests are served, and a broken Ingress does not degrade the host")
 	for port := 5000; port < 5003; port++ {
-		h.serve(t, port)
-		out := h.says(t, "status "+long, 0, "^headgate +ok", `^vip +\S+, PID`, `^stream +\S+, PID`, "Ingress default/web .*BackendNotFound")
+		h.writeManifests(t, port)
+		out := h.runAndExpect(t, "status "+longWaitFlag, 0, "^headgate +ok", `^vip +\S+, PID`, `^stream +\S+, PID`, "Ingress default/web .*BackendNotFound")
 		revision := regexp.MustCompile(`applied (\d+)`).FindStringSubmatch(out)[1]
 		if n := strings.Count(out, ": revision "+revision+","); n < 2 {
 			t.Errorf("%d of 2 workers are at revision %s:\n%s", n, revision, out)
 		}
-		connect(t, h.client, fmt.Sprint("10.9.0.20:", port))
-		connect(t, h.Namespace, fmt.Sprint("127.0.0.1:", port+1000)) // this port shares the address of the HTTP listeners
+		requireConnect(t, h.client, fmt.Sprint("10.9.0.20:", port))
+		requireConnect(t, h.Namespace, fmt.Sprint("127.0.0.1:", port+1000)) // this port shares the address of the HTTP listeners
 	}
 
 	t.Log("the stream process hangs")
-	stream, err := relay.Ask(t.Context(), filepath.Join(h.RuntimeDir, "proxy"))
+	stream, err := relay.FetchStatus(t.Context(), filepath.Join(h.RuntimeDir, "proxy"))
 	must(t, err)
 	must(t, syscall.Kill(stream.PID, syscall.SIGSTOP))
 	defer func() { _ = syscall.Kill(stream.PID, syscall.SIGCONT) }()
-	h.degrades(t, "the stream process does not answer")
+	h.awaitDegraded(t, "the stream process does not answer")
 	must(t, syscall.Kill(stream.PID, syscall.SIGCONT))
-	h.says(t, "status "+long, 0)
+	h.runAndExpect(t, "status "+longWaitFlag, 0)
 
 	t.Log("the host could not hold its address")
 	h.Down(t, iface)
-	h.degrades(t, "has no owner")
+	h.awaitDegraded(t, "has no owner")
 	h.Up(t, iface)
-	h.says(t, "status "+long, 0)
+	h.runAndExpect(t, "status "+longWaitFlag, 0)
 
 	t.Log("a reloaded key of the VIP process waits for a restart")
-	good := product.Read(t, h.Config)
-	product.Replace(t, h.Config, strings.Replace(good, "proxyTimeout: 5s", "proxyTimeout: 4s", 1))
-	h.says(t, "reload", 0)
-	h.says(t, "status", 1, "a restart is pending: run `systemctl restart headgate-vip` to apply vip.proxyTimeout")
+	validConfig := product.Read(t, h.Config)
+	product.Replace(t, h.Config, strings.Replace(validConfig, "proxyTimeout: 5s", "proxyTimeout: 4s", 1))
+	h.runAndExpect(t, "reload", 0)
+	h.runAndExpect(t, "status", 1, "a restart is pending: run `systemctl restart headgate-vip` to apply vip.proxyTimeout")
 
 	t.Log("the configuration file is invalid")
-	product.Replace(t, h.Config, good+"\nacessLog: {}\n")
-	h.says(t, "status", 1, "the last accepted one is in use.*acessLog")
-	h.says(t, "undrain", 0, "warning: the configuration file is invalid")
-	product.Replace(t, h.Config, good)
-	h.says(t, "reload", 0)
-	h.says(t, "status "+long, 0)
+	product.Replace(t, h.Config, validConfig+"\nacessLog: {}\n")
+	h.runAndExpect(t, "status", 1, "the last accepted one is in use.*acessLog")
+	h.runAndExpect(t, "undrain", 0, "warning: the configuration file is invalid")
+	product.Replace(t, h.Config, validConfig)
+	h.runAndExpect(t, "reload", 0)
+	h.runAndExpect(t, "status "+longWaitFlag, 0)
 }

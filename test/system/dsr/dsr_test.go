@@ -18,29 +18,29 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-var headgate string
+var headgateBinary string
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables", "ipvsadm"))
-	product.Main(m, &headgate)
+	product.Main(m, &headgateBinary)
 }
 
-const port = 5432
+const servicePort = 5432
 
-var pool4, pool6 = viplab.Address4(120), viplab.Address6(0x120)
+var serviceIPv4, serviceIPv6 = viplab.Address4(120), viplab.Address6(0x120)
 
 // dsrServices returns four services with DSR, in this order: TCP and UDP over IPv4, then TCP and UDP over IPv6.
 // Each service has one pod on each of the nodes.
-func ports(nodes ...int) (all []forward.Service) {
-	for _, address := range []netip.Addr{pool4, pool6} {
+func dsrServices(nodes ...int) (all []forward.Service) {
+	for _, address := range []netip.Addr{serviceIPv4, serviceIPv6} {
 		for _, transport := range []model.Transport{model.TCP, model.UDP} {
-			all = append(all, viplab.WithDirectReturn(viplab.Service(transport, address, port, nodes...)))
+			all = append(all, viplab.WithDirectReturn(viplab.Service(transport, address, servicePort, nodes...)))
 		}
 	}
 	return all
 }
 
-func changed(services []forward.Service, change func(*forward.Service)) []forward.Service {
+func modifyEach(services []forward.Service, change func(*forward.Service)) []forward.Service {
 	for i := range services {
 		change(&services[i])
 	}
@@ -48,15 +48,15 @@ func changed(services []forward.Service, change func(*forward.Service)) []forwar
 }
 
 // addNodes creates nodes with strict reverse path filtering and one pod each, and returns them by number.
-func addNodes(t *testing.T, l *viplab.Lab, numbers ...int) map[int]*viplab.Pods {
+func addNodes(t *testing.T, lab *viplab.Lab, numbers ...int) map[int]*viplab.Pods {
 	nodes := map[int]*viplab.Pods{}
 	for _, n := range numbers {
-		nodes[n] = l.NewPods(t, n)
+		nodes[n] = lab.NewPods(t, n)
 		nodes[n].Namespace.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
 		shell(t, nodes[n].Namespace, `nft 'add table inet node; add chain inet node in { type nat hook prerouting priority dstnat; }
 			add rule inet node in ip daddr %s meta l4proto { tcp, udp } th dport %d dnat ip to %s
 			add rule inet node in ip6 daddr %s meta l4proto { tcp, udp } th dport %[2]d dnat ip6 to %[5]s'`,
-			pool4, port, netip.AddrPortFrom(viplab.Address4(n), viplab.PodPort), pool6, netip.AddrPortFrom(viplab.Address6(n), viplab.PodPort))
+			serviceIPv4, servicePort, netip.AddrPortFrom(viplab.Address4(n), viplab.PodPort), serviceIPv6, netip.AddrPortFrom(viplab.Address6(n), viplab.PodPort))
 	}
 	return nodes
 }
@@ -71,10 +71,10 @@ func useIPVS(t *testing.T, node *netns.Namespace, number int) {
 	node.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
 	node.Sysctl(t, "net/ipv4/conf/all/arp_announce", "2")
 	rules := ""
-	for address, pod := range map[netip.Addr]netip.Addr{pool4: viplab.Address4(number), pool6: viplab.Address6(number)} {
+	for address, pod := range map[netip.Addr]netip.Addr{serviceIPv4: viplab.Address4(number), serviceIPv6: viplab.Address6(number)} {
 		node.AddAddress(t, "lo", netip.PrefixFrom(address, address.BitLen()))
 		for _, transport := range []string{"-t", "-u"} {
-			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, port),
+			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, servicePort),
 				netip.AddrPortFrom(pod, viplab.PodPort))
 		}
 	}
@@ -91,30 +91,30 @@ func shell(t *testing.T, n *netns.Namespace, format string, args ...any) string 
 }
 
 // openFlows opens perService TCP connections or UDP flows to each service.
-func connect(t *testing.T, client *netns.Namespace, each int, services ...forward.Service) (flows []*viplab.Flow) {
+func openFlows(t *testing.T, client *netns.Namespace, perService int, services ...forward.Service) (flows []*viplab.Flow) {
 	t.Helper()
 	for _, s := range services {
-		for range each {
-			f, err := viplab.Dial(t.Context(), client, netip.AddrPort{}, s.Key)
+		for range perService {
+			flow, err := viplab.Dial(t.Context(), client, netip.AddrPort{}, s.Key)
 			if err != nil {
 				t.Fatalf("%s: %v", s.Key, err)
 			}
-			t.Cleanup(func() { _ = f.Close() })
-			flows = append(flows, f)
+			t.Cleanup(func() { _ = flow.Close() })
+			flows = append(flows, flow)
 		}
 	}
 	return flows
 }
 
 // podSeesClient reports whether the pod saw the client's own address and port, which means that the flow uses DSR.
-func seesClient(f *viplab.Flow) bool { return f.Source.String() == f.LocalAddr().String() }
+func podSeesClient(flow *viplab.Flow) bool { return flow.Source.String() == flow.LocalAddr().String() }
 
-func isUDP(f *viplab.Flow) bool { return f.LocalAddr().Network() == "udp" }
+func isUDP(flow *viplab.Flow) bool { return flow.LocalAddr().Network() == "udp" }
 
 // nodeOf returns the number of the node that serves the flow, or -1 if it is unknown.
-func nodeOf(f *viplab.Flow) int {
+func nodeOf(flow *viplab.Flow) int {
 	for n := range 256 {
-		if a := f.Pod.Addr(); a == viplab.Address4(n) || a == viplab.Address6(n) {
+		if a := flow.Pod.Addr(); a == viplab.Address4(n) || a == viplab.Address6(n) {
 			return n
 		}
 	}
@@ -123,12 +123,12 @@ func nodeOf(f *viplab.Flow) int {
 
 // requireFlowsIntact checks that each flow still reaches the same pod, from the same source. step names the situation in the failure
 // message.
-func stay(t *testing.T, when string, flows []*viplab.Flow) {
+func requireFlowsIntact(t *testing.T, step string, flows []*viplab.Flow) {
 	t.Helper()
-	for _, f := range flows {
-		pod, source := f.Pod, f.Source
-		if err := f.Ask(t.Context()); err != nil || f.Pod != pod || f.Source != source {
-			t.Fatalf("%s: %s went from %s to %s, and now from %s to %s (%v)", when, f.LocalAddr().Network(), source, pod, f.Source, f.Pod, err)
+	for _, flow := range flows {
+		pod, source := flow.Pod, flow.Source
+		if err := flow.RoundTrip(t.Context()); err != nil || flow.Pod != pod || flow.Source != source {
+			t.Fatalf("%s: %s went from %s to %s, and now from %s to %s (%v)", step, flow.LocalAddr().Network(), source, pod, flow.Source, flow.Pod, err)
 		}
 	}
 }

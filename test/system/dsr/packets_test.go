@@ -23,11 +23,11 @@ import (
 // 1), then TCP and UDP over IPv6 (2 and 3).
 func TestPackets(t *testing.T) {
 	t.Parallel()
-	l := viplab.New(t, viplab.Config{})
-	nodes, edge, router, client := addNodes(t, l, 50, 51, 52), l.Join(t, 1), l.Client, netns.New(t)
+	lab := viplab.New(t, viplab.Config{})
+	nodes, edge, router, client := addNodes(t, lab, 50, 51, 52), lab.Join(t, 1), lab.Client, netns.New(t)
 	useIPVS(t, nodes[51].Namespace, 51)
-	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(pool4, 32))
-	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(pool6, 128))
+	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv4, 32))
+	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv6, 128))
 	netns.Veth(t, netns.End{Namespace: router, Interface: "out"}, netns.End{Namespace: client, Interface: "out"})
 	router.Sysctl(t, "net/ipv4/ip_forward", "1")
 	router.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
@@ -51,8 +51,8 @@ func TestPackets(t *testing.T) {
 	}
 
 	var rules *nat.Rules
-	network, file := &nat.Network{Pooled: []netip.Addr{pool4, pool6}, Returns: []nat.Return{{}}}, filepath.Join(t.TempDir(), "settings")
-	serve := func(services []forward.Service) {
+	network, file := &nat.Network{Pooled: []netip.Addr{serviceIPv4, serviceIPv6}, Returns: []nat.Return{{}}}, filepath.Join(t.TempDir(), "settings")
+	applyRules := func(services []forward.Service) {
 		t.Helper()
 		err := edge.Do(func() (err error) {
 			if rules == nil {
@@ -61,70 +61,70 @@ func TestPackets(t *testing.T) {
 				}
 				t.Cleanup(rules.Close)
 			}
-			return rules.Apply(viplab.Desire(services...).Services, network)
+			return rules.Apply(viplab.DesiredState(services...).Services, network)
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, address := range network.Pooled {
-		if err := edge.Do(func() error { return nat.CanCopy(address) }); err != nil {
+		if err := edge.Do(func() error { return nat.CheckDupSupport(address) }); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	serve(ports(50, 51))
-	flows := connect(t, client, 8, ports()...)
-	if at := slices.IndexFunc(flows, func(f *viplab.Flow) bool { return !seesClient(f) }); at >= 0 {
+	applyRules(dsrServices(50, 51))
+	flows := openFlows(t, client, 8, dsrServices()...)
+	if at := slices.IndexFunc(flows, func(flow *viplab.Flow) bool { return !podSeesClient(flow) }); at >= 0 {
 		t.Fatalf("a pod sees %s", flows[at].Source)
 	}
-	if f := connect(t, edge, 1, ports()[0])[0]; f.Source.Addr() != viplab.Address4(1) {
-		t.Errorf("a client on the edge host arrives from %s", f.Source)
+	if flow := openFlows(t, edge, 1, dsrServices()[0])[0]; flow.Source.Addr() != viplab.Address4(1) {
+		t.Errorf("a client on the edge host arrives from %s", flow.Source)
 	}
 
 	// Replace node 50 by node 52. TCP connections must stay on the removed node, while its UDP flows must move.
 	// Afterwards, most flows are on another node than their hash would select.
-	left := slices.DeleteFunc(slices.Clone(flows), func(f *viplab.Flow) bool { return !isUDP(f) || nodeOf(f) != 50 })
+	movedUDPFlows := slices.DeleteFunc(slices.Clone(flows), func(flow *viplab.Flow) bool { return !isUDP(flow) || nodeOf(flow) != 50 })
 	// Read up to a marker first. A retransmitted request leaves a duplicate response, which would later look like one from node 50.
-	for _, f := range left {
-		push := func() { nodes[50].PushTo(f, "end") }
+	for _, flow := range movedUDPFlows {
+		push := func() { nodes[50].PushTo(flow, "end") }
 		push()
-		if err := f.Await(t.Context(), push, func(line string) bool { return line == "end" }); err != nil {
+		if err := flow.Await(t.Context(), push, func(line string) bool { return line == "end" }); err != nil {
 			t.Fatal(err)
 		}
 	}
-	serve(ports(51, 52))
-	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return slices.Contains(left, f) })
-	stay(t, "the nodes have changed", flows)
-	for _, f := range slices.Concat(left, connect(t, client, 4, ports()...)) {
-		if err := f.Ask(t.Context()); err != nil || nodeOf(f) == 50 {
+	applyRules(dsrServices(51, 52))
+	flows = slices.DeleteFunc(flows, func(flow *viplab.Flow) bool { return slices.Contains(movedUDPFlows, flow) })
+	requireFlowsIntact(t, "the nodes have changed", flows)
+	for _, flow := range slices.Concat(movedUDPFlows, openFlows(t, client, 4, dsrServices()...)) {
+		if err := flow.RoundTrip(t.Context()); err != nil || nodeOf(flow) == 50 {
 			t.Fatalf("the flow failed, or still reaches the removed node: %v", err)
 		}
 	}
-	stay(t, "UDP flows have moved", left)
+	requireFlowsIntact(t, "UDP flows have moved", movedUDPFlows)
 
 	// With an empty flow table, the host must serve a connection by its hash. The table "ring" imitates the rules that, with BGP, pass
 	// packets of unknown connections on to other edge hosts. It drops those packets, so the DSR rules must take them first.
-	onHash := connect(t, client, 2, ports()[0], ports()[2])
+	hashedFlows := openFlows(t, client, 2, dsrServices()[0], dsrServices()[2])
 	shell(t, edge, `nft 'add table inet ring; add chain inet ring early { type filter hook prerouting priority %d; }
 		add chain inet ring late { type filter hook prerouting priority %d; }
 		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
 		nft 'flush map ip %[5]s tcp/%[6]s/%[3]d/flows; flush map ip6 %[5]s tcp/%[7]s/%[3]d/flows'`,
-		ring.Priority, ring.LatePriority, port, ring.Unsorted, nat.TableName, pool4, strings.ReplaceAll(pool6.String(), ":", "_"))
-	stay(t, "the flow table is empty", onHash)
+		ring.Priority, ring.LatePriority, servicePort, ring.Unsorted, nat.TableName, serviceIPv4, strings.ReplaceAll(serviceIPv6.String(), ":", "_"))
+	requireFlowsIntact(t, "the flow table is empty", hashedFlows)
 	shell(t, edge, "nft delete table inet ring")
-	flows = append(onHash, slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return !isUDP(f) })...)
+	flows = append(hashedFlows, slices.DeleteFunc(flows, func(flow *viplab.Flow) bool { return !isUDP(flow) })...)
 
 	// Test path MTU discovery. The router sends its ICMP errors to the Service's address, so the edge host must pass them to the right node.
-	long := strings.Repeat("x", 3000)
-	for _, f := range slices.CompactFunc(slices.Concat(flows, left), func(a, b *viplab.Flow) bool {
+	longLine := strings.Repeat("x", 3000)
+	for _, flow := range slices.CompactFunc(slices.Concat(flows, movedUDPFlows), func(a, b *viplab.Flow) bool {
 		return a.RemoteAddr().String() == b.RemoteAddr().String() && isUDP(a) == isUDP(b)
 	}) {
-		node := nodes[nodeOf(f)]
+		node := nodes[nodeOf(flow)]
 		shell(t, node.Namespace, "ip route flush cache; ip -6 route flush cache")
-		node.PushTo(f, long)
-		if err := f.Await(t.Context(), func() { node.PushTo(f, long) }, func(line string) bool { return line == long }); err != nil {
-			t.Fatalf("a long answer by %s from %s: %v", f.LocalAddr().Network(), f.RemoteAddr(), err)
+		node.PushTo(flow, longLine)
+		if err := flow.Await(t.Context(), func() { node.PushTo(flow, longLine) }, func(line string) bool { return line == longLine }); err != nil {
+			t.Fatalf("a long answer by %s from %s: %v", flow.LocalAddr().Network(), flow.RemoteAddr(), err)
 		}
 	}
 
@@ -138,60 +138,60 @@ func TestPackets(t *testing.T) {
 	// Try out whether this kernel lets a rule clear DF. Only then is an unfragmented datagram tested too.
 	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; "+
 		"add rule ip trial in ip frag-off set 0 counter'")
-	if connect(t, client, 1, ports()[1]); strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"), "packets 0") {
+	if openFlows(t, client, 1, dsrServices()[1]); strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"), "packets 0") {
 		t.Log("this kernel lets no rule clear the flag DF, so that is not tested")
 	} else {
 		sizes = append(sizes, 1000)
 	}
 	for _, size := range sizes {
-		for _, f := range connect(t, client, 2, ports()[1], ports()[3]) {
-			send := func() { _, _ = f.Write(make([]byte, size)) } // if the write fails, Await fails too
+		for _, flow := range openFlows(t, client, 2, dsrServices()[1], dsrServices()[3]) {
+			send := func() { _, _ = flow.Write(make([]byte, size)) } // if the write fails, Await fails too
 			send()
-			if err := f.Await(t.Context(), send, func(line string) bool { return strings.HasPrefix(line, f.Pod.String()) }); err != nil {
-				t.Fatalf("%d bytes to %s: %v", size, f.RemoteAddr(), err)
+			if err := flow.Await(t.Context(), send, func(line string) bool { return strings.HasPrefix(line, flow.Pod.String()) }); err != nil {
+				t.Fatalf("%d bytes to %s: %v", size, flow.RemoteAddr(), err)
 			}
 		}
 	}
 
 	// With session affinity, a client must stay on its node, even after a node with a much higher weight is added.
 	sticky := func(s *forward.Service) { s.Affinity = time.Hour }
-	serve(changed(ports(50), sticky))
-	connect(t, client, 1, ports()...)
-	serve(changed(ports(50, 51, 52), func(s *forward.Service) { sticky(s); s.Direct.Nodes[2].Weight = 1000 }))
-	if slices.ContainsFunc(connect(t, client, 3, ports()...), func(f *viplab.Flow) bool { return nodeOf(f) != 50 }) {
+	applyRules(modifyEach(dsrServices(50), sticky))
+	openFlows(t, client, 1, dsrServices()...)
+	applyRules(modifyEach(dsrServices(50, 51, 52), func(s *forward.Service) { sticky(s); s.Direct.Nodes[2].Weight = 1000 }))
+	if slices.ContainsFunc(openFlows(t, client, 3, dsrServices()...), func(flow *viplab.Flow) bool { return nodeOf(flow) != 50 }) {
 		t.Error("a client with affinity has changed its node")
 	}
 
 	// Flows must survive when the rule set is saved to a file and loaded again.
 	shell(t, edge, "(echo flush ruleset; nft list ruleset) >%s.nft; nft -f %[1]s.nft", file)
 	flows = slices.DeleteFunc(flows, isUDP) // some UDP flows lost their node in the previous step
-	stay(t, "the rules were saved and loaded", flows)
+	requireFlowsIntact(t, "the rules were saved and loaded", flows)
 	rules.Intact() // detects the reloaded tables, so that the next Apply rewrites them
 
 	// Both the administrator's own drop rules and the Service's source ranges must apply to DSR.
-	refused := func() bool {
+	clientIsBlocked := func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		_, err := viplab.Dial(ctx, client, netip.AddrPort{}, ports()[0].Key)
+		_, err := viplab.Dial(ctx, client, netip.AddrPort{}, dsrServices()[0].Key)
 		return err != nil
 	}
 	shell(t, edge, "nft 'add table ip ban; add chain ip ban in { type filter hook prerouting priority raw; }; "+
 		"add rule ip ban in ip saddr 198.51.100.2 drop'")
-	if !refused() {
+	if !clientIsBlocked() {
 		t.Error("a banned client can connect")
 	}
 	shell(t, edge, "nft delete table ip ban")
 
-	serve(changed(ports(51, 52), func(s *forward.Service) {
+	applyRules(modifyEach(dsrServices(51, 52), func(s *forward.Service) {
 		s.Restricted, s.Sources = true, []netip.Prefix{netip.PrefixFrom(s.Address.Addr(), 24).Masked()}
 		if s.Address.Addr().Is6() {
 			s.Sources[0] = netip.PrefixFrom(s.Address.Addr(), 64).Masked()
 		}
 	}))
-	connect(t, router, 1, ports()...)
+	openFlows(t, router, 1, dsrServices()...)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if flows[0].Ask(ctx) == nil || !refused() {
+	if flows[0].RoundTrip(ctx) == nil || !clientIsBlocked() {
 		t.Error("a client outside the source ranges is answered")
 	}
 }

@@ -18,31 +18,31 @@ import (
 // addSourceGuard simulates a switch with IP source guard: the node drops packets from the edge host whose source is not one of that
 // host's addresses. That breaks direct server return (DSR), in which the edge host sends packets with the client IP.
 // edgeNumber is the last part of the edge host's addresses.
-func filterSources(t *testing.T, node, edge *netns.Namespace, number int) {
+func addSourceGuard(t *testing.T, node, edge *netns.Namespace, edgeNumber int) {
 	t.Helper()
 	shell(t, node, `nft 'add table inet switch; add chain inet switch port { type filter hook prerouting priority -450; }
 		add rule inet switch port ether saddr %s ip saddr != { %s, %s } drop
 		add rule inet switch port ether saddr %[1]s ip6 saddr != { %[4]s, %[5]s, fe80::/10 } drop'`,
-		edge.HardwareAddr(t, viplab.Interface), viplab.Address4(number), pool4, viplab.Address6(number), pool6)
+		edge.HardwareAddr(t, viplab.Interface), viplab.Address4(edgeNumber), serviceIPv4, viplab.Address6(edgeNumber), serviceIPv6)
 }
 
 // TestProbes runs the probes with which an edge host checks whether DSR to a node works. It uses real kernels, but no headgate process.
 func TestProbes(t *testing.T) {
 	t.Parallel()
 	const healthy, withIPVS, withoutRules, filtered = 50, 51, 52, 53 // four nodes, by the last part of their addresses
-	l := viplab.New(t, viplab.Config{})
-	nodes := addNodes(t, l, healthy, withIPVS, withoutRules, filtered)
-	edge := l.Join(t, 1)
-	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(pool4, 32))
-	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(pool6, 128))
+	lab := viplab.New(t, viplab.Config{})
+	nodes := addNodes(t, lab, healthy, withIPVS, withoutRules, filtered)
+	edge := lab.Join(t, 1)
+	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv4, 32))
+	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv6, 128))
 	useIPVS(t, nodes[withIPVS].Namespace, withIPVS)
 	shell(t, nodes[withoutRules].Namespace, "nft flush ruleset")
-	filterSources(t, nodes[filtered].Namespace, edge, 1)
+	addSourceGuard(t, nodes[filtered].Namespace, edge, 1)
 
 	var prober pathprobe.Prober
 	// expectProbe retries a probe that should succeed, because a busy machine can delay it.
 	// Each probe that should fail follows a similar one that succeeds, which shows that the node is otherwise reachable.
-	expect := func(what string, want bool, probe func() (bool, error)) {
+	expectProbe := func(description string, want bool, probe func() (bool, error)) {
 		t.Helper()
 		product.Eventually(t, func() error {
 			var got bool
@@ -51,46 +51,46 @@ func TestProbes(t *testing.T) {
 				return err
 			})
 			if got && !want {
-				t.Fatalf("%s: the probe got through", what)
+				t.Fatalf("%s: the probe got through", description)
 			}
 			if got != want {
-				return errors.Join(fmt.Errorf("%s: the probe did not get through", what), err)
+				return errors.Join(fmt.Errorf("%s: the probe did not get through", description), err)
 			}
 			return err
 		})
 	}
 	for _, address := range []func(int) netip.Addr{viplab.Address4, viplab.Address6} {
-		own, client := address(1), address(222)
-		service := netip.AddrPortFrom(pool6, port)
-		if own.Is4() {
-			service = netip.AddrPortFrom(pool4, port)
+		edgeIP, clientIP := address(1), address(222)
+		service := netip.AddrPortFrom(serviceIPv6, servicePort)
+		if edgeIP.Is4() {
+			service = netip.AddrPortFrom(serviceIPv4, servicePort)
 		}
 		for _, n := range []int{healthy, withIPVS, withoutRules, filtered} {
-			path := pathprobe.Path{Interface: viplab.Interface, Source: own, Node: address(n), To: service}
+			path := pathprobe.Path{Interface: viplab.Interface, Source: edgeIP, Node: address(n), To: service}
 			pod := netip.AddrPortFrom(address(n), viplab.PodPort)
 			name := "node " + path.Node.String()
-			expect(name+", pod", true, func() (bool, error) { return prober.Connects(t.Context(), own, pod), nil })
-			expect(name+", service address", n != withoutRules, func() (bool, error) { return prober.Answers(t.Context(), path) })
+			expectProbe(name+", pod", true, func() (bool, error) { return prober.Connects(t.Context(), edgeIP, pod), nil })
+			expectProbe(name+", service address", n != withoutRules, func() (bool, error) { return prober.Answers(t.Context(), path) })
 			if n == withoutRules {
 				path.To = pod // this node ignores the Service's address, so probe a port of the node itself
 			}
-			expect(name+", own source", true, func() (bool, error) { return prober.Delivers(t.Context(), path, own) })
-			expect(name+", client's source", n != filtered, func() (bool, error) { return prober.Delivers(t.Context(), path, client) })
+			expectProbe(name+", own source", true, func() (bool, error) { return prober.Delivers(t.Context(), path, edgeIP) })
+			expectProbe(name+", client's source", n != filtered, func() (bool, error) { return prober.Delivers(t.Context(), path, clientIP) })
 		}
 	}
 }
 
 // testBrokenDSRPath checks the reaction to failed probes. A node without kube-proxy's rules must get no flows.
 // If a switch filters source addresses on the way to all nodes, the services must fall back to NAT.
-func pathIsBroken(t *testing.T, proxy *viplab.Proxy) {
-	l, a, b, nodes := start(t, viplab.Config{Proxy: proxy})
-	awaitFault := func(text string, reached func(forward.Verdict) bool) {
+func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b, nodes := startTwoHosts(t, viplab.Config{Proxy: proxy})
+	awaitFault := func(text string, isExpected func(forward.Verdict) bool) {
 		t.Helper()
 		product.Eventually(t, func() error {
-			for _, h := range l.Hosts {
-				for _, s := range ports() {
-					if v := h.Daemon(t).Verdicts()[s.Key]; !strings.Contains(v.Fault, text) || !reached(v) {
-						return fmt.Errorf("host %s has the verdict %+v for %s", h.Name, v, s.Key)
+			for _, h := range lab.Hosts {
+				for _, s := range dsrServices() {
+					if verdict := h.Daemon(t).Verdicts()[s.Key]; !strings.Contains(verdict.Fault, text) || !isExpected(verdict) {
+						return fmt.Errorf("host %s has the verdict %+v for %s", h.Name, verdict, s.Key)
 					}
 				}
 			}
@@ -98,25 +98,25 @@ func pathIsBroken(t *testing.T, proxy *viplab.Proxy) {
 		})
 	}
 	shell(t, nodes[51].Namespace, "nft flush ruleset")
-	l.Serve(t, ports(50, 51)...)
-	l.Gather(t, a)
-	steer(t, l, a)
-	awaitFault("check kube-proxy", func(v forward.Verdict) bool { return len(v.LeftOut) == 1 && !v.Fallback })
-	if slices.ContainsFunc(connect(t, l.Client, 20, ports()...), func(f *viplab.Flow) bool { return nodeOf(f) != 50 || !seesClient(f) }) {
+	lab.Serve(t, dsrServices(50, 51)...)
+	lab.MoveAllVIPs(t, a)
+	steerClientTo(t, lab, a)
+	awaitFault("check kube-proxy", func(verdict forward.Verdict) bool { return len(verdict.LeftOut) == 1 && !verdict.Fallback })
+	if slices.ContainsFunc(openFlows(t, lab.Client, 20, dsrServices()...), func(f *viplab.Flow) bool { return nodeOf(f) != 50 || !podSeesClient(f) }) {
 		t.Error("the remaining node does not get all flows by direct return")
 	}
 
 	for _, n := range []int{52, 53} {
-		filterSources(t, nodes[n].Namespace, a.Namespace, 1)
+		addSourceGuard(t, nodes[n].Namespace, a.Namespace, 1)
 	}
-	l.Serve(t, ports(52, 53)...)
-	awaitFault("source address filtering", func(v forward.Verdict) bool { return v.Fallback })
-	for _, f := range connect(t, l.Client, 20, ports()...) {
+	lab.Serve(t, dsrServices(52, 53)...)
+	awaitFault("source address filtering", func(verdict forward.Verdict) bool { return verdict.Fallback })
+	for _, f := range openFlows(t, lab.Client, 20, dsrServices()...) {
 		if from := f.Source.Addr(); from != viplab.Address4(1) && from != viplab.Address6(1) {
 			t.Fatalf("a pod sees %s instead of the edge host, whose packets kube-proxy accepts in every mode", from)
 		}
 	}
-	if fault := b.Daemon(t).Verdicts()[ports()[0].Key].Fault; !strings.Contains(fault, "edge host a") {
+	if fault := b.Daemon(t).Verdicts()[dsrServices()[0].Key].Fault; !strings.Contains(fault, "edge host a") {
 		t.Errorf("the other host does not name the one with the fault: %s", fault)
 	}
 }

@@ -22,7 +22,7 @@ import (
 type apiFault int
 
 const (
-	works        apiFault = iota
+	noFault      apiFault = iota
 	unavailable           // every request gets 503
 	notReady              // only /readyz fails
 	stallsEvents          // lists work, but watches deliver no changes
@@ -51,7 +51,7 @@ var mockKinds = map[string]string{
 	"secrets": "Secret", "nodes": "Node", "namespaces": "Namespace",
 }
 
-func (l *lab) newAPI(name string) *mockAPI {
+func (l *lab) startMockAPI(name string) *mockAPI {
 	listener := l.Listen(hosts.Ours, 0)
 	api := &mockAPI{lab: l, name: name, address: listener.Addr().String(), faults: map[string]apiFault{}}
 	api.apply("{apiVersion: v1, kind: Service, metadata: {name: kubernetes}}", product.Class("headgate"))
@@ -64,29 +64,29 @@ func (m *mockAPI) kubeconfig() string {
   clusters: [{name: c, cluster: {server: "http://%s"}}]}`, m.address)
 }
 
-func (m *mockAPI) apply(manifests ...string)  { m.record("MODIFIED", manifests) }
-func (m *mockAPI) remove(manifests ...string) { m.record("DELETED", manifests) }
+func (m *mockAPI) apply(manifests ...string)  { m.recordEvents("MODIFIED", manifests) }
+func (m *mockAPI) remove(manifests ...string) { m.recordEvents("DELETED", manifests) }
 
 // recordEvents appends a watch event for each object in the manifests. UIDs include the server's name, so that they differ between mocks.
-func (m *mockAPI) record(eventType string, manifests []string) {
+func (m *mockAPI) recordEvents(eventType string, manifests []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for text := range strings.SplitSeq(strings.Join(manifests, "\n---\n"), "---\n") {
 		if strings.TrimSpace(text) == "" {
 			continue
 		}
-		o := &unstructured.Unstructured{}
-		product.Must(m.lab.t, yaml.Unmarshal([]byte(text), &o.Object))
-		product.Must(m.lab.t, unstructured.SetNestedField(o.Object, m.name+"-"+o.GetName(), "metadata", "uid"))
-		o.SetResourceVersion(strconv.Itoa(len(m.events) + 1))
-		if o.GetKind() != "IngressClass" {
-			o.SetNamespace("default")
+		object := &unstructured.Unstructured{}
+		product.Must(m.lab.t, yaml.Unmarshal([]byte(text), &object.Object))
+		product.Must(m.lab.t, unstructured.SetNestedField(object.Object, m.name+"-"+object.GetName(), "metadata", "uid"))
+		object.SetResourceVersion(strconv.Itoa(len(m.events) + 1))
+		if object.GetKind() != "IngressClass" {
+			object.SetNamespace("default")
 		}
-		m.events = append(m.events, watchEvent{eventType, o})
+		m.events = append(m.events, watchEvent{eventType, object})
 	}
 }
 
-func (m *mockAPI) set(fault apiFault, clients ...*hosts.Host) {
+func (m *mockAPI) setFault(fault apiFault, clients ...*hosts.Host) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, h := range clients {
@@ -153,7 +153,7 @@ func (m *mockAPI) watch(w http.ResponseWriter, r *http.Request, kind string) {
 		if fault == unavailable {
 			return
 		}
-		for ; sent < len(events) && (fault == works || fault == notReady); sent++ {
+		for ; sent < len(events) && (fault == noFault || fault == notReady); sent++ {
 			if events[sent].Object.GetKind() == kind {
 				_ = json.NewEncoder(w).Encode(events[sent])
 			}

@@ -14,12 +14,12 @@ import (
 
 // Two edge hosts share a virtual IP address (VIP). Crashes of an nginx worker must not move the VIP to the partner.
 // When the partner goes down, `headgate status` on the owner must name it, but still exit with 0.
-func TestCrashesMoveNoAddressAndALostPartnerIsNamed(t *testing.T) {
+func TestWorkerCrashesKeepVIPAndDownPartnerIsReported(t *testing.T) {
 	l := newLab(t, 2)
 	owner, partner := l.hosts[0], l.hosts[1]
 	l.MoveVIP(owner)
 	takeoversByPartner := func() uint64 {
-		s, err := vipclient.Ask(t.Context(), vipclient.Paths{Socket: filepath.Join(partner.RuntimeDir, "vip", "vip.sock")})
+		s, err := vipclient.FetchStatus(t.Context(), vipclient.Paths{Socket: filepath.Join(partner.RuntimeDir, "vip", "vip.sock")})
 		product.Must(t, err)
 		return s.VIPs[0].Moves
 	}

@@ -28,19 +28,19 @@ type controlPlaneNode struct {
 }
 
 func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address netip.Addr) *controlPlaneNode {
-	n := &controlPlaneNode{Host: labhost.New(t, name)}
-	l.LAN.Join(t, n.Namespace, "eth0", netip.PrefixFrom(address, 24))
+	node := &controlPlaneNode{Host: labhost.New(t, name)}
+	l.LAN.Join(t, node.Namespace, "eth0", netip.PrefixFrom(address, 24))
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/readyz" && n.unready.Load() {
+		if r.URL.Path == "/readyz" && node.unready.Load() {
 			w.WriteHeader(http.StatusInternalServerError)
 		}
 		_, _ = io.WriteString(w, name)
 	})}
 	t.Cleanup(func() { _ = server.Close() })
 	var api, supervisor net.Listener
-	secure := &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, nil, name, name)}}
-	product.Must(t, n.Namespace.Do(func() (err error) {
-		if api, err = tls.Listen("tcp", ":6443", secure); err == nil {
+	tlsConfig := &tls.Config{Certificates: []tls.Certificate{*product.Issue(t, nil, name, name)}}
+	product.Must(t, node.Namespace.Do(func() (err error) {
+		if api, err = tls.Listen("tcp", ":6443", tlsConfig); err == nil {
 			supervisor, err = net.Listen("tcp", ":9345")
 		}
 		return err
@@ -48,7 +48,7 @@ func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address neti
 	for _, listener := range []net.Listener{api, supervisor} {
 		go func() { _ = server.Serve(listener) }() // until Close
 	}
-	return n
+	return node
 }
 
 // Edge hosts can load-balance a cluster's API servers on a virtual IP address (VIP). The VIP process must do that on its own, without
@@ -65,7 +65,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	// The client is on a control-plane node, so some of its connections lead back to that node.
 	client := httpclient.Client{Dial: first.Dial, Timeout: 2 * time.Second}
 	// awaitBackends waits until 20 requests to the URL reach exactly the wanted nodes.
-	leadsTo := func(url, want string) {
+	awaitBackends := func(url, want string) {
 		t.Helper()
 		product.Eventually(t, func() error {
 			nodes := map[string]bool{}
@@ -82,7 +82,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 			return nil
 		})
 	}
-	leadsTo(api, "cp1 cp2")
+	awaitBackends(api, "cp1 cp2")
 	if response := client.Get(t.Context(), "http://"+vip+"/"); response.Err == nil {
 		t.Errorf("nginx responds on the control plane's VIP: %v", response)
 	}
@@ -94,15 +94,15 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	}
 	second.unready.Store(true)
 	edges[0].StartVIP()
-	leadsTo(api, "cp1")
-	leadsTo("http://"+vip+":9345/", "cp1 cp2") // /readyz does not affect the extra port
+	awaitBackends(api, "cp1")
+	awaitBackends("http://"+vip+":9345/", "cp1 cp2") // /readyz does not affect the extra port
 	product.Mentions(t, ".22:6443: DOWN: /readyz returns 500", func() string { return edges[0].Output("vip", "status") })
 
 	edges[1].StartVIP()
 	l.AwaitGroup()
 	l.LAN.Cut(t, edges[0].Namespace, "eth0")
 	second.unready.Store(false)
-	leadsTo(api, "cp1 cp2")
+	awaitBackends(api, "cp1 cp2")
 
 	// If no server is ready, traffic must go to the server that still accepts connections.
 	first.unready.Store(true)
@@ -110,5 +110,5 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	product.Until(t, "both API servers count as down", func() bool {
 		return strings.Count(edges[1].Output("vip", "status"), ":6443: DOWN") == 2
 	})
-	leadsTo(api, "cp1")
+	awaitBackends(api, "cp1")
 }

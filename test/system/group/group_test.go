@@ -23,39 +23,39 @@ import (
 
 // Three edge hosts must behave like one gateway for rate limits, TLS sessions, session affinity and traffic statistics.
 // They must also report when the configuration of one host differs.
-func TestThreeHosts(t *testing.T) {
+func TestThreeHostsActAsOne(t *testing.T) {
 	l := newLab(t, 3)
-	awaitDifferences := l.differ() // called first, because differences are reported with a delay
-	l.rates()
-	l.tickets(l.hosts[0], l.hosts[1:]...)
-	l.cookiesAndHashes()
-	l.traffic()
+	awaitDifferences := l.makeLastHostDiffer() // called first, because differences are reported with a delay
+	l.checkSharedRateLimits()
+	l.checkTLSResumption(l.hosts[0], l.hosts[1:]...)
+	l.checkCookieAndHashAffinity()
+	l.checkGroupTrafficStats()
 	awaitDifferences()
 }
 
 // awaitReplication sends a counted request to the first host, and waits until the other hosts know of it.
 // All earlier updates from the first host have then arrived too, unless a message was lost.
-func (l *lab) flush() {
+func (l *lab) awaitReplication() {
 	c := l.newClient()
-	c.use(l.hosts[0].Address, 1)
-	c.isCountedBy(l.hosts[1:]...)
+	c.useQuota(l.hosts[0].Address, 1)
+	c.awaitCountedBy(l.hosts[1:]...)
 }
 
 // checkSharedRateLimits uses up a limit of two requests on the first host. The other hosts must then reject the client if the limit
 // applies to the whole group (the Ingresses "rate" and "annotated"), and admit it if each host counts separately ("own").
-func (l *lab) rates() {
-	for name, want := range map[string]int{"rate": http.StatusTooManyRequests, "annotated": http.StatusServiceUnavailable, "own": http.StatusOK} {
+func (l *lab) checkSharedRateLimits() {
+	for ingressName, wantStatus := range map[string]int{"rate": http.StatusTooManyRequests, "annotated": http.StatusServiceUnavailable, "own": http.StatusOK} {
 		product.Eventually(l.t, func() error { // retry, because a busy machine may lose an update or exceed the limit's period
 			c := l.newClient()
 			for range 2 {
-				if got := c.get(l.hosts[0].Address, name); got.Status != http.StatusOK {
-					l.t.Fatalf("%s: a new client gets %s", name, got)
+				if got := c.get(l.hosts[0].Address, ingressName); got.Status != http.StatusOK {
+					l.t.Fatalf("%s: a new client gets %s", ingressName, got)
 				}
 			}
-			l.flush()
+			l.awaitReplication()
 			for _, h := range l.hosts[1:] {
-				if got := c.get(h.Address, name); got.Status != want {
-					return fmt.Errorf("%s: %s answers %s, want %d", name, h.Name, got, want)
+				if got := c.get(h.Address, ingressName); got.Status != wantStatus {
+					return fmt.Errorf("%s: %s answers %s, want %d", ingressName, h.Name, got, wantStatus)
 				}
 			}
 			return nil
@@ -64,7 +64,7 @@ func (l *lab) rates() {
 }
 
 // checkTLSResumption starts a TLS session on one host. The other hosts must accept its session ticket.
-func (l *lab) tickets(first *hosts.Host, others ...*hosts.Host) {
+func (l *lab) checkTLSResumption(first *hosts.Host, others ...*hosts.Host) {
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 		product.Eventually(l.t, func() error {
 			c := l.newClient()
@@ -81,15 +81,15 @@ func (l *lab) tickets(first *hosts.Host, others ...*hosts.Host) {
 }
 
 // checkCookieAndHashAffinity checks that all hosts send a client to the same pod, with affinity cookies and with consistent hashing.
-func (l *lab) cookiesAndHashes() {
+func (l *lab) checkCookieAndHashAffinity() {
 	for _, name := range []string{"cookie", "persistent", "hash"} {
 		// Try at least eight clients, and continue until each pod has got one.
-		for seen := map[string]int{}; len(seen) < len(l.pods) || seen[l.pods[0]]+seen[l.pods[1]] < 8; {
+		for clientsPerPod := map[string]int{}; len(clientsPerPod) < len(l.pods) || clientsPerPod[l.pods[0]]+clientsPerPod[l.pods[1]] < 8; {
 			c := l.newClient()
 			first := c.get(l.hosts[0].Address, name)
 			c.cookie, _, _ = strings.Cut(first.Header.Get("Set-Cookie"), ";")
-			if seen[first.Body]++; !slices.Contains(l.pods, first.Body) || seen[first.Body] > 100 {
-				l.t.Fatalf("%s: the clients get %v", name, seen)
+			if clientsPerPod[first.Body]++; !slices.Contains(l.pods, first.Body) || clientsPerPod[first.Body] > 100 {
+				l.t.Fatalf("%s: the clients get %v", name, clientsPerPod)
 			}
 			for _, h := range l.hosts[1:] {
 				if got := c.get(h.Address, name).Body; got != first.Body {
@@ -101,30 +101,30 @@ func (l *lab) cookiesAndHashes() {
 }
 
 // checkGroupTrafficStats sends requests for an unknown hostname to two hosts. The third host's statistics for the group must include them.
-func (l *lab) traffic() {
+func (l *lab) checkGroupTrafficStats() {
 	a, b, c := l.hosts[0], l.hosts[1], l.hosts[2]
 	product.Eventually(l.t, func() error {
 		l.newClient().get(a.Address, "nowhere")
 		l.newClient().get(b.Address, "nowhere")
-		var all, one overview.Overview
+		var groupView, hostBView overview.Overview
 		err := errors.Join(
-			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview"}, &all),
-			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview?host=b"}, &one))
+			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview"}, &groupView),
+			admin.Call(l.t.Context(), c.RuntimeDir, admin.Request{Path: "/overview?host=b"}, &hostBView))
 		if err != nil { // a busy host may answer too late
 			return err
 		}
-		if all.GroupTraffic == nil || one.GroupTraffic == nil || len(all.GroupTraffic.Hosts) != len(l.hosts) {
-			return fmt.Errorf("the traffic of the group is %+v", all.GroupTraffic)
+		if groupView.GroupTraffic == nil || hostBView.GroupTraffic == nil || len(groupView.GroupTraffic.Hosts) != len(l.hosts) {
+			return fmt.Errorf("the traffic of the group is %+v", groupView.GroupTraffic)
 		}
-		unknown := func(t traffic.Traffic) uint64 {
+		unroutedRequests := func(t traffic.Traffic) uint64 {
 			at := slices.IndexFunc(t.Busiest, func(r traffic.RouteFigures) bool { return r.Object == "" })
 			if at < 0 {
 				return 0
 			}
 			return t.Busiest[at].Requests
 		}
-		if own, ofB, sum := unknown(all.Traffic), unknown(one.GroupTraffic.Traffic), unknown(all.GroupTraffic.Traffic); own != 0 || ofB == 0 || sum <= ofB {
-			return fmt.Errorf("requests for unknown hosts: %d here, %d on b, %d in the group", own, ofB, sum)
+		if onC, onB, total := unroutedRequests(groupView.Traffic), unroutedRequests(hostBView.GroupTraffic.Traffic), unroutedRequests(groupView.GroupTraffic.Traffic); onC != 0 || onB == 0 || total <= onB {
+			return fmt.Errorf("requests for unknown hosts: %d here, %d on b, %d in the group", onC, onB, total)
 		}
 		return nil
 	})
@@ -138,7 +138,7 @@ func (l *lab) traffic() {
 
 // makeLastHostDiffer changes the settings and manifests of host c. The returned function waits until hosts a and c report exactly the
 // expected differences. Settings that always differ between hosts must not be reported.
-func (l *lab) differ() (await func()) {
+func (l *lab) makeLastHostDiffer() (await func()) {
 	c := l.hosts[2]
 	product.Replace(l.t, c.Config, product.Read(l.t, c.Config)+"maxBodySize: 1MiB\nhealthChecks: {concurrency: 7}\nlossGuard: {share: 60}\n")
 	c.Run("reload")
@@ -168,17 +168,17 @@ func (l *lab) differ() (await func()) {
 
 // checkClientIPAffinity binds clients to a pod through the first host, and then adds a second pod.
 // The second host must keep sending those clients to the first pod.
-func (l *lab) clientAddresses() {
+func (l *lab) checkClientIPAffinity() {
 	sticky := product.Service{Name: "sticky", Spec: "sessionAffinity: ClientIP"}
 	product.Eventually(l.t, func() error { // a busy machine may lose a message
-		l.write("sticky.yaml", sticky.At(l.pods[0]), ingress("sticky", "sticky"))
+		l.writeManifests("sticky.yaml", sticky.At(l.pods[0]), ingress("sticky", "sticky"))
 		var clients []*client
 		for range 20 {
 			clients = append(clients, l.newClient())
 			clients[len(clients)-1].get(l.hosts[0].Address, "sticky")
 		}
-		l.flush()
-		l.write("sticky.yaml", sticky.At(l.pods...), ingress("sticky", "sticky"))
+		l.awaitReplication()
+		l.writeManifests("sticky.yaml", sticky.At(l.pods...), ingress("sticky", "sticky"))
 		for _, c := range clients {
 			if got := c.get(l.hosts[1].Address, "sticky").Body; got != l.pods[0] {
 				return fmt.Errorf("%s is sent to %s", c.address, got)
@@ -190,56 +190,56 @@ func (l *lab) clientAddresses() {
 }
 
 // The request counts of a shared quota must stay exact across key rotations, a killed daemon, and the loss of one host's state.
-func TestAPairThatRestarts(t *testing.T) {
+func TestSharedStateSurvivesRestarts(t *testing.T) {
 	l := newLab(t, 2)
-	a, b, c := l.hosts[0], l.hosts[1], l.newClient()
-	l.clientAddresses()
+	a, b, quotaClient := l.hosts[0], l.hosts[1], l.newClient()
+	l.checkClientIPAffinity()
 
 	t.Log("each host rotates the gossip key")
 	for _, h := range l.hosts {
 		h.Run("gossip", "rotate-key")
-		c.use(h.Address, 10)
-		c.isCountedBy(a, b)
+		quotaClient.useQuota(h.Address, 10)
+		quotaClient.awaitCountedBy(a, b)
 	}
 
 	t.Log("a daemon is down")
-	c.use(a.Address, 10)
+	quotaClient.useQuota(a.Address, 10)
 	a.Kill()
-	c.use(a.Address, 10)
-	c.use(b.Address, 10)
+	quotaClient.useQuota(a.Address, 10)
+	quotaClient.useQuota(b.Address, 10)
 	a.StartDaemon()
-	c.isCountedBy(a, b)
+	quotaClient.awaitCountedBy(a, b)
 
 	t.Log("a host loses its counts and its keys")
-	l.tickets(a, b)
+	l.checkTLSResumption(a, b)
 	b.StopProxy()
 	product.Must(t, os.RemoveAll(filepath.Join(b.StateDir, "bodies", "quotas")))
 	b.StartDaemon()
-	c.isCountedBy(b, a)
-	l.tickets(a, b)
+	quotaClient.awaitCountedBy(b, a)
+	l.checkTLSResumption(a, b)
 }
 
 // The counts must survive a move of the virtual IP address (VIP). During a network partition, each host must keep counting, and
 // afterwards the counts must add up.
-func TestAPairThatIsCutApart(t *testing.T) {
+func TestQuotaSurvivesNetworkPartition(t *testing.T) {
 	l := newLab(t, 2)
-	a, b, c := l.hosts[0], l.hosts[1], l.newClient()
+	a, b, quotaClient := l.hosts[0], l.hosts[1], l.newClient()
 
 	t.Log("the VIP moves")
 	l.MoveVIP(a)
-	c.use(l.Address(hosts.VIP), 10)
+	quotaClient.useQuota(l.Address(hosts.VIP), 10)
 	l.MoveVIP(b)
-	c.isCountedBy(b, a, b)
+	quotaClient.awaitCountedBy(b, a, b)
 
 	t.Log("the hosts cannot reach each other")
 	blackhole := &netlink.Route{Type: unix.RTN_BLACKHOLE, Dst: netlink.NewIPNet(b.Address.AsSlice())}
 	product.Must(t, a.Namespace.Netlink().RouteAdd(blackhole))
 	for _, h := range l.hosts {
-		if before, after := c.use(h.Address, 1), c.use(h.Address, 20); after < before+20 || after > c.counted {
+		if before, after := quotaClient.useQuota(h.Address, 1), quotaClient.useQuota(h.Address, 20); after < before+20 || after > quotaClient.quotaRequests {
 			t.Errorf("%s counts from %d to %d", h.Name, before, after)
 		}
 	}
 	a.Await(t, "host a notices that b is unreachable", func(s admin.Status) bool { return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0 })
 	product.Must(t, a.Namespace.Netlink().RouteDel(blackhole))
-	c.isCountedBy(a, b, a)
+	quotaClient.awaitCountedBy(a, b, a)
 }

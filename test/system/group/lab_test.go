@@ -40,41 +40,43 @@ tls: {sessionTickets: true}`
 // lab is a test network with running edge hosts and two pods.
 type lab struct {
 	*hosts.Lab
-	t       *testing.T
-	hosts   []*hosts.Host
-	pods    []string // "IP:port" of each pod, which is also the body of its responses
-	clients atomic.Uint32
+	t           *testing.T
+	hosts       []*hosts.Host
+	pods        []string // "IP:port" of each pod, which is also the body of its responses
+	clientCount atomic.Uint32
 }
 
 // newLab starts the hosts. It returns once they all serve the test Ingresses and have exchanged their state with each other.
-func newLab(t *testing.T, count int) *lab {
+func newLab(t *testing.T, hostCount int) *lab {
 	t.Parallel()
 	l := &lab{Lab: hosts.New(t), t: t}
-	for _, last := range []byte{hosts.Ours, hosts.Second} {
-		pod := l.Listen(last, podPort)
+	for _, lastOctet := range []byte{hosts.Ours, hosts.Second} {
+		pod := l.Listen(lastOctet, podPort)
 		l.pods = append(l.pods, pod.Addr().String())
 		go func() {
 			_ = http.Serve(pod, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, pod.Addr().String()) }))
 		}()
 	}
-	l.hosts = l.Start(count, settings)
-	l.write("site.yaml", product.Class("edge"), product.Service{Name: "app"}.At(l.pods...),
+	l.hosts = l.Start(hostCount, settings)
+	l.writeManifests("site.yaml", product.Class("edge"), product.Service{Name: "app"}.At(l.pods...),
 		product.TLSSecret("site", product.Issue(t, nil, "site", "*.example.com")),
-		limited("quota", fmt.Sprintf("{requests: %d, per: month, scope: group}", quota)),
-		limited("rate", "{requests: 2, per: minute, scope: group}"),
-		limited("own", "{requests: 2, per: month}"),
+		rateLimitedIngress("quota", fmt.Sprintf("{requests: %d, per: month, scope: group}", quota)),
+		rateLimitedIngress("rate", "{requests: 2, per: minute, scope: group}"),
+		rateLimitedIngress("own", "{requests: 2, per: month}"),
 		ingress("annotated", "app", `limit-rpm: "1"`, `limit-burst-multiplier: "1"`),
 		ingress("cookie", "app", "affinity: cookie"),
 		ingress("persistent", "app", "affinity: cookie", "affinity-mode: persistent"),
 		ingress("hash", "app", "upstream-hash-by: $remote_addr"))
 	for _, h := range l.hosts {
-		h.Await(t, "it knows the others", func(s admin.Status) bool { return s.Group.Compared == count-1 && len(s.Group.Replication.Behind) == 0 })
+		h.Await(t, "it knows the others", func(s admin.Status) bool {
+			return s.Group.Compared == hostCount-1 && len(s.Group.Replication.Behind) == 0
+		})
 	}
 	return l
 }
 
 // writeManifests writes a manifest file on all hosts, and waits until they have applied it.
-func (l *lab) write(name string, manifests ...string) {
+func (l *lab) writeManifests(name string, manifests ...string) {
 	for _, h := range l.hosts {
 		h.Write(name, manifests...)
 	}
@@ -101,61 +103,61 @@ spec:
 }
 
 // rateLimitedIngress returns an Ingress together with an EdgePolicy that sets a rate limit for it.
-func limited(name, limit string) string {
+func rateLimitedIngress(name, limit string) string {
 	return fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {limits: [%s]}}\n---\n", name, limit) +
 		ingress(name, "app", "headgate.io/policies: "+name)
 }
 
 // client is a simulated HTTP client with a unique IP address, so that it starts with unused limits.
 type client struct {
-	t       *testing.T
-	address string
-	cookie  string
-	tls     *tls.Config // nil for plain HTTP
-	counted int         // the number of requests that it has sent to the Ingress "quota"
+	t             *testing.T
+	address       string
+	cookie        string
+	tls           *tls.Config // nil for plain HTTP
+	quotaRequests int         // the number of requests that it has sent to the Ingress "quota"
 }
 
 func (l *lab) newClient() *client {
-	n := l.clients.Add(1)
+	n := l.clientCount.Add(1)
 	return &client{t: l.t, address: netip.AddrFrom4([4]byte{198, 18, byte(n >> 8), byte(n)}).String()}
 }
 
 // get requests NAME.example.com from an address, over a new connection.
-func (c *client) get(at netip.Addr, name string) httpclient.Response {
+func (c *client) get(server netip.Addr, name string) httpclient.Response {
 	c.t.Helper()
 	scheme := "http://"
 	if c.tls != nil {
 		scheme = "https://"
 	}
-	return httpclient.To(at.String()).Do(c.t.Context(), httpclient.Request{
+	return httpclient.To(server.String()).Do(c.t.Context(), httpclient.Request{
 		URL: scheme + name + ".example.com/", Header: []string{"X-Forwarded-For: " + c.address, "Cookie: " + c.cookie}, TLS: c.tls,
 	}).Must(c.t)
 }
 
 // useQuota sends requests to the Ingress "quota". It returns the client's total usage, as the last response reports it.
-func (c *client) use(at netip.Addr, requests int) (used int) {
+func (c *client) useQuota(server netip.Addr, requests int) (used int) {
 	c.t.Helper()
 	for range requests {
-		a := c.get(at, "quota")
-		left, err := strconv.Atoi(a.Header.Get("RateLimit-Remaining"))
-		if err != nil || a.Status != http.StatusOK {
-			c.t.Fatalf("%s answers %s, %v", at, a, a.Header)
+		response := c.get(server, "quota")
+		remaining, err := strconv.Atoi(response.Header.Get("RateLimit-Remaining"))
+		if err != nil || response.Status != http.StatusOK {
+			c.t.Fatalf("%s answers %s, %v", server, response, response.Header)
 		}
-		c.counted, used = c.counted+1, quota-left
+		c.quotaRequests, used = c.quotaRequests+1, quota-remaining
 	}
 	return used
 }
 
 // awaitCountedBy waits until each host has counted all of the client's quota requests. The test fails if a host counts too many.
-func (c *client) isCountedBy(group ...*hosts.Host) {
+func (c *client) awaitCountedBy(group ...*hosts.Host) {
 	c.t.Helper()
 	for _, h := range group {
 		product.Eventually(c.t, func() error {
-			switch used := c.use(h.Address, 1); {
-			case used > c.counted:
-				c.t.Fatalf("%s has counted %d of %d requests", h.Name, used, c.counted)
-			case used < c.counted:
-				return fmt.Errorf("%s has counted %d of %d requests", h.Name, used, c.counted)
+			switch used := c.useQuota(h.Address, 1); {
+			case used > c.quotaRequests:
+				c.t.Fatalf("%s has counted %d of %d requests", h.Name, used, c.quotaRequests)
+			case used < c.quotaRequests:
+				return fmt.Errorf("%s has counted %d of %d requests", h.Name, used, c.quotaRequests)
 			}
 			return nil
 		})

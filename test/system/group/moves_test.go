@@ -25,7 +25,7 @@ import (
 )
 
 // noMoveWindow is how long a test watches to show that a VIP does not move. An owner waits 5 s before it hands a VIP over.
-const longerThanAMove = 8 * time.Second
+const noMoveWindow = 8 * time.Second
 
 // TestAddressMovesOnlyToABetterHost checks that the virtual IP address (VIP) of two edge hosts moves if, and only if, the other host
 // has a more accurate view of the cluster. Each case runs two real hosts against mock API servers.
@@ -34,13 +34,13 @@ func TestAddressMovesOnlyToABetterHost(t *testing.T) {
 	t.Parallel()
 	var running sync.WaitGroup
 	for name, run := range map[string]func(*pair){
-		"missed change of cluster": missedChangeOfCluster,
-		"wrong kubeconfig":         wrongKubeconfig,
-		"empty cluster":            emptyCluster,
-		"stalled watches":          stalledWatches,
-		"two stale hosts":          twoStaleHosts,
-		"dead standby cluster":     deadStandbyCluster,
-		"harmless faults":          harmlessFaults,
+		"missed change of cluster": testMissedClusterShift,
+		"wrong kubeconfig":         testWrongKubeconfig,
+		"empty cluster":            testEmptyCluster,
+		"stalled watches":          testStalledWatches,
+		"two stale hosts":          testTwoStaleHosts,
+		"dead standby cluster":     testDeadStandbyCluster,
+		"harmless faults":          testHarmlessFaults,
 	} {
 		running.Go(func() { t.Run(name, func(t *testing.T) { run(newPair(t)) }) })
 	}
@@ -55,30 +55,30 @@ type pair struct {
 	blue, green *mockAPI
 }
 
-func site(name string) string {
+func siteIngress(name string) string {
 	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s},
   spec: {ingressClassName: headgate, rules: [{host: %[1]s.example.com,
   http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}`, name)
 }
 
 // siteIngresses returns enough Ingresses to trigger the loss guard, which keeps serving routes when many of them vanish at once.
-func sites() (manifests []string) {
+func siteIngresses() (manifests []string) {
 	for i := range 12 {
-		manifests = append(manifests, site(fmt.Sprint("site", i)))
+		manifests = append(manifests, siteIngress(fmt.Sprint("site", i)))
 	}
 	return manifests
 }
 
 func newPair(t *testing.T) *pair {
 	p := &pair{lab: &lab{Lab: hosts.New(t), t: t}}
-	p.blue, p.green = p.newAPI("blue"), p.newAPI("green")
-	p.blue.apply(sites()...)
+	p.blue, p.green = p.startMockAPI("blue"), p.startMockAPI("green")
+	p.blue.apply(siteIngresses()...)
 	p.rollOut(p.blue, "blue")
 	p.rollOut(p.green, "green")
 	p.Preempt = true
 	p.Prepare = func(h *hosts.Host) {
 		product.Replace(t, h.Path("kubeconfig"), p.blue.kubeconfig())
-		p.configure(h, "kubeconfig: "+h.Path("kubeconfig"))
+		p.appendConfig(h, "kubeconfig: "+h.Path("kubeconfig"))
 	}
 	p.hosts = p.Start(2, "manifests: []\nstatus: {enabled: false}")
 	p.a, p.b = p.hosts[0], p.hosts[1]
@@ -92,7 +92,7 @@ func newPair(t *testing.T) *pair {
 	return p
 }
 
-func (p *pair) configure(h *hosts.Host, line string) {
+func (p *pair) appendConfig(h *hosts.Host, line string) {
 	product.Replace(p.t, h.Config, product.Read(p.t, h.Config)+line+"\n")
 }
 
@@ -106,11 +106,11 @@ func (p *pair) rollOut(api *mockAPI, body string) {
 }
 
 // addGreenCluster makes the given hosts read the cluster green in addition to blue.
-func (p *pair) addGreen(to ...*hosts.Host) {
-	p.green.apply(sites()...)
-	for _, h := range to {
+func (p *pair) addGreenCluster(edges ...*hosts.Host) {
+	p.green.apply(siteIngresses()...)
+	for _, h := range edges {
 		product.Replace(p.t, h.Path("green"), p.green.kubeconfig())
-		p.configure(h, fmt.Sprintf(`clusters: [{name: blue, home: true}, {name: green, kubeconfig: %s, namespaces: ["*"]}]`, h.Path("green")))
+		p.appendConfig(h, fmt.Sprintf(`clusters: [{name: blue, home: true}, {name: green, kubeconfig: %s, namespaces: ["*"]}]`, h.Path("green")))
 		h.Run("reload")
 		h.Settle(p.t)
 	}
@@ -120,7 +120,7 @@ func vipSocket(h *hosts.Host) string { return filepath.Join(h.RuntimeDir, "vip",
 
 // checkOwner returns an error unless the host holds the VIP and a request to the VIP gets the given body.
 func (p *pair) checkOwner(h *hosts.Host, body string) error {
-	s, err := vipclient.Ask(p.t.Context(), vipclient.Paths{Socket: vipSocket(h)})
+	s, err := vipclient.FetchStatus(p.t.Context(), vipclient.Paths{Socket: vipSocket(h)})
 	if err != nil {
 		return err
 	}
@@ -141,9 +141,9 @@ func (p *pair) awaitOwner(h *hosts.Host, body string) {
 }
 
 // requireOwnerStays fails the test if the VIP moves within noMoveWindow, or if any response has a different body.
-func (p *pair) keepsOwner(h *hosts.Host, body string) {
+func (p *pair) requireOwnerStays(h *hosts.Host, body string) {
 	p.t.Helper()
-	for began := time.Now(); time.Since(began) < longerThanAMove; <-time.After(200 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < noMoveWindow; <-time.After(200 * time.Millisecond) {
 		product.Must(p.t, p.checkOwner(h, body))
 	}
 }
@@ -158,30 +158,30 @@ func (p *pair) awaitDegraded(h *hosts.Host, code health.Code) {
 func (p *pair) awaitFact(h *hosts.Host, fact grade.Fact) {
 	p.t.Helper()
 	product.Until(p.t, h.Name+" has the fact "+string(fact), func() bool {
-		s, _ := vipclient.Ask(p.t.Context(), vipclient.Paths{Socket: vipSocket(h)})
+		s, _ := vipclient.FetchStatus(p.t.Context(), vipclient.Paths{Socket: vipSocket(h)})
 		return s.Grade.Has(fact)
 	})
 }
 
 // Traffic is shifted to the cluster green while host a is down. Host a must not take the VIP back until it knows that cluster.
-func missedChangeOfCluster(p *pair) {
+func testMissedClusterShift(p *pair) {
 	p.a.StopVIP()
 	p.a.Stop()
-	p.addGreen(p.b)
+	p.addGreenCluster(p.b)
 	p.t.Log(p.b.Output("clusters", "shift", "green=100", "blue=0", "--force")) // it exits with 1, because a host is down
 	p.awaitOwner(p.b, "green")
 	p.a.StartDaemon()
 	p.a.StartVIP()
-	p.keepsOwner(p.b, "green")
+	p.requireOwnerStays(p.b, "green")
 	p.awaitDegraded(p.a, health.SharesOutdated)
 
-	p.addGreen(p.a)
+	p.addGreenCluster(p.a)
 	p.awaitOwner(p.a, "green")
 }
 
 // Host a gets the kubeconfig of another cluster. It must refuse that file until an explicit reload, and then give up the VIP.
 // It gets the VIP back only when the administrator accepts the new cluster.
-func wrongKubeconfig(p *pair) {
+func testWrongKubeconfig(p *pair) {
 	product.Replace(p.t, p.a.Path("kubeconfig"), p.green.kubeconfig())
 	p.a.Await(p.t, "the file is refused", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "names another cluster") })
 	p.rollOut(p.blue, "new")
@@ -192,11 +192,11 @@ func wrongKubeconfig(p *pair) {
 	p.awaitOwner(p.b, "new")
 	// This repeats the command, because the first call only accepts the loss of the routes.
 	product.Mentions(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
-	p.blue.set(unavailable, p.b)
+	p.blue.setFault(unavailable, p.b)
 	p.awaitFact(p.b, grade.Source)
-	p.keepsOwner(p.b, "new")
+	p.requireOwnerStays(p.b, "new")
 
-	p.green.apply(sites()...)
+	p.green.apply(siteIngresses()...)
 	product.Mentions(p.t, "is now the group's", func() string { return p.a.Output("accept") })
 	p.awaitOwner(p.a, "green")
 	p.awaitDegraded(p.b, health.WrongCluster)
@@ -204,11 +204,11 @@ func wrongKubeconfig(p *pair) {
 
 // The cluster comes back empty after an outage. Host a keeps serving the old routes, while host b loses its state and has none.
 // The VIP must stay on host a, even across a restart of its daemon.
-func emptyCluster(p *pair) {
-	p.blue.set(unavailable, p.hosts...)
+func testEmptyCluster(p *pair) {
+	p.blue.setFault(unavailable, p.hosts...)
 	p.awaitDegraded(p.a, health.SourceUnreadable)
-	p.blue.remove(append(sites(), product.Service{Name: "app"}.At())...)
-	p.blue.set(works, p.hosts...)
+	p.blue.remove(append(siteIngresses(), product.Service{Name: "app"}.At())...)
+	p.blue.setFault(noFault, p.hosts...)
 	p.awaitDegraded(p.a, health.DeletionHeld)
 
 	p.b.StopVIP()
@@ -221,27 +221,27 @@ func emptyCluster(p *pair) {
 	p.awaitFact(p.a, grade.DaemonLost) // waits out the grace period for a daemon restart
 	p.a.LaunchDaemon()
 	p.awaitDegraded(p.a, health.DeletionHeld)
-	p.keepsOwner(p.a, "blue")
+	p.requireOwnerStays(p.a, "blue")
 }
 
 // If only its watches stall, host a must catch up by listing the objects again. If lists stall too, it must hand the VIP over.
-func stalledWatches(p *pair) {
-	p.blue.set(stallsEvents, p.a)
+func testStalledWatches(p *pair) {
+	p.blue.setFault(stallsEvents, p.a)
 	p.rollOut(p.blue, "listed again")
 	p.awaitOwner(p.a, "listed again")
 
-	p.blue.set(stallsReads, p.a)
+	p.blue.setFault(stallsReads, p.a)
 	p.rollOut(p.blue, "handed over")
 	p.awaitOwner(p.b, "handed over")
 	p.awaitDegraded(p.a, health.BehindPartner)
 }
 
 // If neither host can read the cluster, the host with the newer state must get the VIP.
-func twoStaleHosts(p *pair) {
-	p.blue.set(unavailable, p.b)
+func testTwoStaleHosts(p *pair) {
+	p.blue.setFault(unavailable, p.b)
 	p.rollOut(p.blue, "new")
 	p.awaitOwner(p.a, "new")
-	p.blue.set(unavailable, p.a)
+	p.blue.setFault(unavailable, p.a)
 	p.awaitFact(p.a, grade.Source)
 	p.a.StopVIP()
 	p.awaitOwner(p.b, "blue")
@@ -256,29 +256,29 @@ func twoStaleHosts(p *pair) {
 	go func() { _ = daemon.Run(p.t.Context()) }()
 	daemon.Set(reach.Desired{LowerPriority: "2 of 3 nodes do not answer"})
 	p.awaitFact(p.a, grade.Network)
-	p.keepsOwner(p.a, "new")
+	p.requireOwnerStays(p.a, "new")
 }
 
 // Both hosts have lost a standby cluster. The VIP must still move when host a also loses the active cluster.
-func deadStandbyCluster(p *pair) {
-	p.addGreen(p.hosts...)
+func testDeadStandbyCluster(p *pair) {
+	p.addGreenCluster(p.hosts...)
 	p.a.Run("clusters", "shift", "blue=100", "green=standby")
-	p.green.set(unavailable, p.hosts...)
+	p.green.setFault(unavailable, p.hosts...)
 	p.awaitFact(p.b, grade.Source)
-	p.blue.set(unavailable, p.a)
+	p.blue.setFault(unavailable, p.a)
 	p.rollOut(p.blue, "new")
 	p.awaitOwner(p.b, "new")
 }
 
 // Neither a deleted IngressClass nor an API server fault may move the VIP, as long as host a misses no change.
-func harmlessFaults(p *pair) {
+func testHarmlessFaults(p *pair) {
 	p.blue.remove(product.Class("headgate"))
 	p.a.Await(p.t, "it warns about the class", func(s admin.Status) bool {
 		return slices.ContainsFunc(s.Problems, func(found admin.Problem) bool { return found.Reason == "ClassNotFound" && found.Warning })
 	})
 	for _, fault := range []apiFault{notReady, unavailable} {
-		p.blue.set(fault, p.a)
+		p.blue.setFault(fault, p.a)
 		p.awaitFact(p.a, grade.Source)
-		p.keepsOwner(p.a, "blue")
+		p.requireOwnerStays(p.a, "blue")
 	}
 }

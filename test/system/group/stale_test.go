@@ -17,32 +17,32 @@ import (
 // Its health grade must drop from Current to Stale, with the unreadable source as the reason. The VIP must move to the up-to-date host.
 func TestStaleHostGivesWay(t *testing.T) {
 	l := newLab(t, 2)
-	stale, current := l.hosts[0], l.hosts[1]
-	moving := func(pod string) []string {
+	staleHost, currentHost := l.hosts[0], l.hosts[1]
+	manifestsForPod := func(pod string) []string {
 		return []string{product.Service{Name: "moving"}.At(pod), ingress("moving", "moving")}
 	}
-	l.write("moving.yaml", moving(l.pods[0])...)
+	l.writeManifests("moving.yaml", manifestsForPod(l.pods[0])...)
 	hasGrade := func(want grade.Grade) func(admin.Status) bool {
 		return func(s admin.Status) bool { return s.Grade.Grade == want }
 	}
-	stale.Await(t, "it is current", hasGrade(grade.Current))
-	l.MoveVIP(stale)
+	staleHost.Await(t, "it is current", hasGrade(grade.Current))
+	l.MoveVIP(staleHost)
 
-	product.Must(t, os.Rename(stale.Path("manifests"), stale.Path("away")))
-	current.Write("moving.yaml", moving(l.pods[1])...)
-	own := stale.Await(t, "it is stale", hasGrade(grade.Stale))
-	if !own.Grade.Has(grade.Source) || len(own.Degraded()) == 0 {
-		t.Errorf("the stale host says %q and %q", own.Grade, own.Degraded())
+	product.Must(t, os.Rename(staleHost.Path("manifests"), staleHost.Path("away")))
+	currentHost.Write("moving.yaml", manifestsForPod(l.pods[1])...)
+	staleStatus := staleHost.Await(t, "it is stale", hasGrade(grade.Stale))
+	if !staleStatus.Grade.Has(grade.Source) || len(staleStatus.Degraded()) == 0 {
+		t.Errorf("the stale host says %q and %q", staleStatus.Grade, staleStatus.Degraded())
 	}
 	product.Eventually(t, func() error {
-		s, err := vipclient.Ask(t.Context(), vipclient.Paths{Socket: filepath.Join(current.RuntimeDir, "vip", "vip.sock")})
+		vipStatus, err := vipclient.FetchStatus(t.Context(), vipclient.Paths{Socket: filepath.Join(currentHost.RuntimeDir, "vip", "vip.sock")})
 		switch {
 		case err != nil:
 			return err
-		case string(s.VIPs[0].Owner) != current.Name:
-			return fmt.Errorf("the owner is %q", s.VIPs[0].Owner)
-		case s.Members[0].Grade.Grade != grade.Stale || !s.Members[0].Grade.Has(grade.Source):
-			return fmt.Errorf("the partner shows the stale host as %q", s.Members[0].Grade)
+		case string(vipStatus.VIPs[0].Owner) != currentHost.Name:
+			return fmt.Errorf("the owner is %q", vipStatus.VIPs[0].Owner)
+		case vipStatus.Members[0].Grade.Grade != grade.Stale || !vipStatus.Members[0].Grade.Has(grade.Source):
+			return fmt.Errorf("the partner shows the stale host as %q", vipStatus.Members[0].Grade)
 		}
 		return nil
 	})
@@ -53,6 +53,6 @@ func TestStaleHostGivesWay(t *testing.T) {
 		return nil
 	})
 
-	product.Must(t, os.Rename(stale.Path("away"), stale.Path("manifests")))
-	stale.Await(t, "it is current again", hasGrade(grade.Current))
+	product.Must(t, os.Rename(staleHost.Path("away"), staleHost.Path("manifests")))
+	staleHost.Await(t, "it is current again", hasGrade(grade.Current))
 }

@@ -24,223 +24,223 @@ import (
 //   - "lost" and "regained": a single detector has failed or recovered.
 //   - "clash": two processes use the same host name.
 
-func TestHostsHearEachOtherOnTheLinkToo(t *testing.T) {
-	_, hosts := lan(t, "a", "b", "c")
+func TestHealthyHostsUseAllThreeDetectors(t *testing.T) {
+	_, hosts := newHostsOnLAN(t, "a", "b", "c")
 	startAll(t, hosts...)
 	for _, h := range hosts {
-		for _, p := range h.status(t).Status {
-			if len(p.Detectors) != 3 || p.Detectors[2].Detector != "link:eth0" {
-				t.Errorf("%s watches %s by %+v", h.Host, p.Host, p.Detectors)
+		for _, member := range h.status(t).Status {
+			if len(member.Detectors) != 3 || member.Detectors[2].Detector != "link:eth0" {
+				t.Errorf("%s watches %s by %+v", h.Host, member.Host, member.Detectors)
 			}
 		}
-		if bad := h.seen("crashed", "silent", "lost", "clash"); len(bad) > 0 {
-			t.Errorf("%s reported %+v", h.Host, bad)
+		if unexpected := h.eventsOfKind("crashed", "silent", "lost", "clash"); len(unexpected) > 0 {
+			t.Errorf("%s reported %+v", h.Host, unexpected)
 		}
 	}
 }
 
-func TestAKilledProcessIsACrashAndItsSuccessorARestart(t *testing.T) {
-	_, hosts := lan(t, "a", "b")
+func TestCrashRestartAndShutdownAreDetected(t *testing.T) {
+	_, hosts := newHostsOnLAN(t, "a", "b")
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
 	b.signal(t, syscall.SIGKILL)
-	if l := a.next(t, "crashed", "b"); !strings.Contains(l.Reason, "its session ended, and the redial") || l.State != "of b" {
-		t.Errorf("got the event %+v", l)
+	if event := a.awaitEvent(t, "crashed", "b"); !strings.Contains(event.Reason, "its session ended, and the redial") || event.State != "of b" {
+		t.Errorf("got the event %+v", event)
 	}
 	b.start(t)
-	if l := a.next(t, "up", "b"); !l.Restarted {
-		t.Errorf("got the event %+v, want a restart", l)
+	if event := a.awaitEvent(t, "up", "b"); !event.Restarted {
+		t.Errorf("got the event %+v, want a restart", event)
 	}
-	if p := a.status(t).Status[0]; p.Crashes != 1 || p.FalseCrashes != 0 || p.Silences != 0 {
-		t.Errorf("counted %+v", p)
+	if member := a.status(t).Status[0]; member.Crashes != 1 || member.FalseCrashes != 0 || member.Silences != 0 {
+		t.Errorf("counted %+v", member)
 	}
 	b.signal(t, syscall.SIGTERM)
-	a.next(t, "left", "b")
+	a.awaitEvent(t, "left", "b")
 }
 
-func TestACutIsSilenceAndHealsByAProof(t *testing.T) {
-	network, hosts := lan(t, "a", "b")
+func TestCutCableCausesSilenceUntilRepaired(t *testing.T) {
+	network, hosts := newHostsOnLAN(t, "a", "b")
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
 	network.Cut(t, b.Namespace, "eth0")
-	a.next(t, "silent", "b")
-	b.next(t, "silent", "a")
+	a.awaitEvent(t, "silent", "b")
+	b.awaitEvent(t, "silent", "a")
 	network.Heal(t, b.Namespace, "eth0")
 	healed := time.Now()
 	for _, h := range []*host{a, b} {
-		l := h.next(t, "up", "")
-		if l.Restarted || !strings.Contains(l.Reason, "its death is taken back") {
-			t.Errorf("%s reported %+v", h.Host, l)
+		event := h.awaitEvent(t, "up", "")
+		if event.Restarted || !strings.Contains(event.Reason, "its death is taken back") {
+			t.Errorf("%s reported %+v", h.Host, event)
 		}
-		t.Logf("%s: saw the other host again %v after the cable was healed", h.Host, l.At.Sub(healed).Round(time.Millisecond))
+		t.Logf("%s: saw the other host again %v after the cable was healed", h.Host, event.At.Sub(healed).Round(time.Millisecond))
 	}
-	if p := a.status(t).Status[0]; p.Silences != 1 || p.FalseSilences != 1 || p.Crashes != 0 {
-		t.Errorf("counted %+v", p)
+	if member := a.status(t).Status[0]; member.Silences != 1 || member.FalseSilences != 1 || member.Crashes != 0 {
+		t.Errorf("counted %+v", member)
 	}
 }
 
 // The network drops 20 % of the frames, duplicates 20 %, and delays all of them. No host may be declared dead.
-func TestLossDuplicatesAndDelayAreNoDeath(t *testing.T) {
-	wires := netns.NewSwitch(t, 1)
-	hosts := on(t, wires, "a", "b")
+func TestLossDuplicatesAndDelayAreTolerated(t *testing.T) {
+	faultySwitch := netns.NewSwitch(t, 1)
+	hosts := newHosts(t, faultySwitch, "a", "b")
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
-	bad := netns.Fault{Loss: 0.2, Duplicate: 0.2, Delay: 5 * time.Millisecond}
+	fault := netns.Fault{Loss: 0.2, Duplicate: 0.2, Delay: 5 * time.Millisecond}
 	ends := []netns.End{{Namespace: a.Namespace, Interface: "eth0"}, {Namespace: b.Namespace, Interface: "eth0"}}
-	wires.Set(ends[0], ends[1], bad)
-	wires.Set(ends[1], ends[0], bad)
+	faultySwitch.Set(ends[0], ends[1], fault)
+	faultySwitch.Set(ends[1], ends[0], fault)
 	begun := time.Now()
 	netns.Eventually(t, waitTimeout, "three seconds pass, and duplicates are seen", func() bool {
 		return a.status(t).Status[0].Detectors[2].Old > 3 && time.Since(begun) > 3*time.Second
 	})
 	for _, h := range hosts {
-		if judged := h.seen("silent", "crashed", "left", "clash"); len(judged) > 0 {
-			t.Errorf("%s reported %+v", h.Host, judged)
+		if unexpected := h.eventsOfKind("silent", "crashed", "left", "clash"); len(unexpected) > 0 {
+			t.Errorf("%s reported %+v", h.Host, unexpected)
 		}
 	}
 }
 
-func TestACutOfOneWayIsSeenByTheOneThatHearsNothing(t *testing.T) {
-	wires := netns.NewSwitch(t, 1)
-	hosts := on(t, wires, "a", "b")
+func TestOneWayCutIsSilenceOnlyForTheReceiver(t *testing.T) {
+	faultySwitch := netns.NewSwitch(t, 1)
+	hosts := newHosts(t, faultySwitch, "a", "b")
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
 	ends := []netns.End{{Namespace: a.Namespace, Interface: "eth0"}, {Namespace: b.Namespace, Interface: "eth0"}}
-	wires.Set(ends[0], ends[1], netns.Fault{Cut: true})
-	b.next(t, "silent", "a")
-	a.next(t, "lost", "b") // a's TCP session fails, because it needs both directions
-	if judged := a.seen("silent", "crashed"); len(judged) > 0 {
-		t.Errorf("a, which hears b, reported %+v", judged)
+	faultySwitch.Set(ends[0], ends[1], netns.Fault{Cut: true})
+	b.awaitEvent(t, "silent", "a")
+	a.awaitEvent(t, "lost", "b") // a's TCP session fails, because it needs both directions
+	if unexpected := a.eventsOfKind("silent", "crashed"); len(unexpected) > 0 {
+		t.Errorf("a, which hears b, reported %+v", unexpected)
 	}
-	wires.Set(ends[0], ends[1], netns.Fault{})
-	if l := b.next(t, "up", "a"); l.Restarted {
-		t.Errorf("got the event %+v", l)
+	faultySwitch.Set(ends[0], ends[1], netns.Fault{})
+	if event := b.awaitEvent(t, "up", "a"); event.Restarted {
+		t.Errorf("got the event %+v", event)
 	}
 }
 
 // Host b is frozen for some seconds. When it resumes, neither its expired timers nor the old packets in its queues may make it declare
 // the other hosts dead.
-func TestAStoppedProcessAccusesNobodyAfterwards(t *testing.T) {
-	_, hosts := lan(t, "a", "b", "c")
+func TestFrozenProcessDeclaresNoHostDead(t *testing.T) {
+	_, hosts := newHostsOnLAN(t, "a", "b", "c")
 	startAll(t, hosts...)
 	a, b, c := hosts[0], hosts[1], hosts[2]
 	for range 2 {
 		b.signal(t, syscall.SIGSTOP)
-		a.next(t, "silent", "b")
-		c.next(t, "silent", "b")
+		a.awaitEvent(t, "silent", "b")
+		c.awaitEvent(t, "silent", "b")
 		begun := time.Now()
 		netns.Eventually(t, waitTimeout, "three seconds pass", func() bool { return time.Since(begun) > 3*time.Second })
 		stalls := uint64(0)
 		b.signal(t, syscall.SIGCONT)
-		a.next(t, "up", "b")
-		c.next(t, "up", "b")
+		a.awaitEvent(t, "up", "b")
+		c.awaitEvent(t, "up", "b")
 		netns.Eventually(t, waitTimeout, "the stall is counted, and a second passes", func() bool {
 			stalls = b.status(t).Stalls
 			return stalls > 0 && time.Since(begun) > 4*time.Second
 		})
 	}
-	if bad := b.seen("crashed", "silent", "left", "clash"); len(bad) > 0 {
-		t.Errorf("the stopped host accused others: %+v", bad)
+	if unexpected := b.eventsOfKind("crashed", "silent", "left", "clash"); len(unexpected) > 0 {
+		t.Errorf("the stopped host accused others: %+v", unexpected)
 	}
 	for _, h := range []*host{a, c} {
-		if bad := h.seen("crashed", "left", "clash"); len(bad) > 0 {
-			t.Errorf("%s reported %+v", h.Host, bad)
+		if unexpected := h.eventsOfKind("crashed", "left", "clash"); len(unexpected) > 0 {
+			t.Errorf("%s reported %+v", h.Host, unexpected)
 		}
 	}
 }
 
-func TestTheLossOfOneDetectorIsToldAndNotJudged(t *testing.T) {
-	_, hosts := lan(t, "a", "b")
+func TestLostDetectorIsReportedButHostStaysUp(t *testing.T) {
+	_, hosts := newHostsOnLAN(t, "a", "b")
 	a, b := hosts[0], hosts[1]
 	b.Interfaces = []string{"eth9"} // this interface does not exist, so b has no link detector
 	a.start(t)
 	b.start(t)
-	if l := a.next(t, "lost", "b"); l.Detector != "link:eth0" || l.Reason != "never heard there" {
-		t.Errorf("got the event %+v", l)
+	if event := a.awaitEvent(t, "lost", "b"); event.Detector != "link:eth0" || event.Reason != "never heard there" {
+		t.Errorf("got the event %+v", event)
 	}
-	if bad := a.seen("silent", "crashed"); len(bad) > 0 {
-		t.Errorf("b was declared dead: %+v", bad)
+	if unexpected := a.eventsOfKind("silent", "crashed"); len(unexpected) > 0 {
+		t.Errorf("b was declared dead: %+v", unexpected)
 	}
 	// Now the reverse: restart b with a link detector, and remove a's IP address. Ethernet frames alone must keep b alive.
 	b.signal(t, syscall.SIGKILL)
-	a.next(t, "crashed", "b")
+	a.awaitEvent(t, "crashed", "b")
 	b.Interfaces = []string{"eth0"}
 	b.start(t)
-	a.next(t, "up", "b")
+	a.awaitEvent(t, "up", "b")
 	netns.Eventually(t, waitTimeout, "the link is heard", func() bool { return a.status(t).Status[0].Detectors[2].Heartbeats > 3 })
 	prefix := a.Addresses(t, "eth0")
 	a.RemoveAddress(t, "eth0", prefix[0])
-	lost := []heartbeat.Via{a.next(t, "lost", "b").Detector, a.next(t, "lost", "b").Detector}
+	lost := []heartbeat.Via{a.awaitEvent(t, "lost", "b").Detector, a.awaitEvent(t, "lost", "b").Detector}
 	slices.Sort(lost)
 	if !slices.Equal(lost, []heartbeat.Via{heartbeat.Session, heartbeat.UDP}) {
 		t.Errorf("lost %v, want session and udp", lost)
 	}
-	if p := a.status(t).Status[0]; p.Word != "up" || p.Silences != 0 {
-		t.Errorf("b was declared dead: %+v", p)
+	if member := a.status(t).Status[0]; member.VerdictName != "up" || member.Silences != 0 {
+		t.Errorf("b was declared dead: %+v", member)
 	}
 	a.AddAddress(t, "eth0", prefix[0])
-	a.next(t, "regained", "b")
-	a.next(t, "regained", "b")
+	a.awaitEvent(t, "regained", "b")
+	a.awaitEvent(t, "regained", "b")
 }
 
-func TestAnInterfaceThatGoesDownIsRenamedOrCreatedAnewIsOpenedAgain(t *testing.T) {
-	network, hosts := lan(t, "a", "b")
+func TestLinkDetectorRecoversFromInterfaceChanges(t *testing.T) {
+	network, hosts := newHostsOnLAN(t, "a", "b")
 	startAll(t, hosts...)
 	a := hosts[0]
-	heard := func() uint64 { return a.status(t).Status[0].Detectors[2].Heartbeats }
-	hears := func(what string) {
+	linkHeartbeats := func() uint64 { return a.status(t).Status[0].Detectors[2].Heartbeats }
+	awaitLinkHeartbeats := func(change string) {
 		t.Helper()
-		before := heard()
-		netns.Eventually(t, waitTimeout, "the link is heard after it was "+what, func() bool { return heard() > before+3 })
+		before := linkHeartbeats()
+		netns.Eventually(t, waitTimeout, "the link is heard after it was "+change, func() bool { return linkHeartbeats() > before+3 })
 	}
 	a.Down(t, "eth0")
-	a.next(t, "silent", "b")
+	a.awaitEvent(t, "silent", "b")
 	a.Up(t, "eth0")
-	hears("down")
+	awaitLinkHeartbeats("down")
 
 	rename := func(from, to string) {
 		t.Helper()
-		l := a.Link(t, from)
-		if err := a.Netlink().LinkSetDown(l); err != nil {
+		link := a.Link(t, from)
+		if err := a.Netlink().LinkSetDown(link); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.Netlink().LinkSetName(l, to); err != nil {
+		if err := a.Netlink().LinkSetName(link, to); err != nil {
 			t.Fatal(err)
 		}
 		a.Up(t, to)
 	}
 	rename("eth0", "other0")
 	netns.Eventually(t, waitTimeout, "nothing is heard on a name that is gone", func() bool {
-		before, begun := heard(), time.Now()
+		before, begun := linkHeartbeats(), time.Now()
 		for time.Since(begun) < 300*time.Millisecond {
-			if heard() != before {
+			if linkHeartbeats() != before {
 				return false
 			}
 		}
 		return true
 	})
 	rename("other0", "eth0")
-	hears("renamed")
+	awaitLinkHeartbeats("renamed")
 
 	addresses := a.Addresses(t, "eth0")
 	if err := a.Netlink().LinkDel(a.Link(t, "eth0")); err != nil {
 		t.Fatal(err)
 	}
 	network.Join(t, a.Namespace, "eth0", addresses[0])
-	hears("recreated")
+	awaitLinkHeartbeats("recreated")
 }
 
 // A machine without the key replays a recorded heartbeat of the dead host b, and also sends a modified copy.
 // Host a must count both as rejected, and must not consider b alive.
 func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
-	network, hosts := lan(t, "a", "b")
-	mallory := netns.New(t)
-	network.Join(t, mallory, "eth0")
+	network, hosts := newHostsOnLAN(t, "a", "b")
+	attacker := netns.New(t)
+	network.Join(t, attacker, "eth0")
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
 
 	var conn *packet.Conn
-	if err := mallory.Do(func() error {
+	if err := attacker.Do(func() error {
 		iface, err := net.InterfaceByName("eth0")
 		if err != nil {
 			return err
@@ -252,9 +252,9 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	}
 	defer conn.Close()
 	mac := b.HardwareAddr(t, "eth0")
-	recorded := record(t, conn, mac)
+	recorded := captureFrame(t, conn, mac)
 	b.signal(t, syscall.SIGKILL)
-	a.next(t, "crashed", "b")
+	a.awaitEvent(t, "crashed", "b")
 	before := a.status(t)
 	send := func(frame []byte) {
 		t.Helper()
@@ -270,14 +270,14 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	}
 	netns.Eventually(t, waitTimeout, "both are counted", func() bool {
 		now := a.status(t)
-		unproven := now.Status[0].Detectors[2].Unproven >= before.Status[0].Detectors[2].Unproven+20
-		told := slices.ContainsFunc(now.Strangers, func(s heartbeat.Stranger) bool {
+		replaysCounted := now.Status[0].Detectors[2].Unproven >= before.Status[0].Detectors[2].Unproven+20
+		forgeriesCounted := slices.ContainsFunc(now.Strangers, func(s heartbeat.RejectedSender) bool {
 			return s.Detector == "link:eth0" && s.From == mac.String() && s.Claims == "b" && s.Count >= 20
 		})
-		return unproven && told
+		return replaysCounted && forgeriesCounted
 	})
 	b.start(t)
-	a.next(t, "up", "b")
+	a.awaitEvent(t, "up", "b")
 	fresh := a.status(t).Status[0]
 	netns.Eventually(t, waitTimeout, "b is heard on every detector", func() bool {
 		for i, d := range a.status(t).Status[0].Detectors {
@@ -291,14 +291,14 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 		send(recorded) // a frame of b's previous process
 	}
 	b.signal(t, syscall.SIGKILL)
-	a.next(t, "crashed", "b")
-	if p := a.status(t).Status[0]; p.FalseCrashes+p.FalseSilences > 0 {
-		t.Errorf("a recording brought a dead host back: %+v", p)
+	a.awaitEvent(t, "crashed", "b")
+	if member := a.status(t).Status[0]; member.FalseCrashes+member.FalseSilences > 0 {
+		t.Errorf("a recording brought a dead host back: %+v", member)
 	}
 }
 
 // captureFrame returns the next Ethernet frame that has the given source address.
-func record(t *testing.T, conn *packet.Conn, from net.HardwareAddr) []byte {
+func captureFrame(t *testing.T, conn *packet.Conn, from net.HardwareAddr) []byte {
 	t.Helper()
 	if err := conn.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
@@ -315,7 +315,7 @@ func record(t *testing.T, conn *packet.Conn, from net.HardwareAddr) []byte {
 }
 
 func TestTheLinkHeartbeatNeedsNoAddress(t *testing.T) {
-	_, hosts := lan(t, "a", "b")
+	_, hosts := newHostsOnLAN(t, "a", "b")
 	startAll(t, hosts...)
 	a := hosts[0]
 	for _, h := range hosts {
@@ -324,39 +324,39 @@ func TestTheLinkHeartbeatNeedsNoAddress(t *testing.T) {
 		}
 	}
 	// The TCP and UDP detectors each report their loss.
-	a.next(t, "lost", "b")
-	a.next(t, "lost", "b")
-	if bad := a.seen("silent", "crashed"); len(bad) > 0 {
-		t.Errorf("b was declared dead: %+v", bad)
+	a.awaitEvent(t, "lost", "b")
+	a.awaitEvent(t, "lost", "b")
+	if unexpected := a.eventsOfKind("silent", "crashed"); len(unexpected) > 0 {
+		t.Errorf("b was declared dead: %+v", unexpected)
 	}
 }
 
 // BenchmarkCrashProof measures the time from kill -9 of one host's process until the other host reports the crash.
 func BenchmarkCrashProof(b *testing.B) {
-	_, hosts := lan(b, "a", "b")
+	_, hosts := newHostsOnLAN(b, "a", "b")
 	for _, h := range hosts {
 		h.Interval = 50 * time.Millisecond // the interval that is used with real-time scheduling
 	}
 	startAll(b, hosts...)
-	var took []time.Duration
+	var latencies []time.Duration
 	for b.Loop() {
 		b.StopTimer()
 		victim := hosts[1]
-		at := time.Now()
+		killedAt := time.Now()
 		victim.signal(b, syscall.SIGKILL)
-		l := hosts[0].next(b, "crashed", "b")
-		took = append(took, l.At.Sub(at))
+		event := hosts[0].awaitEvent(b, "crashed", "b")
+		latencies = append(latencies, event.At.Sub(killedAt))
 		_ = victim.process.Wait()
 		victim.start(b)
-		hosts[0].next(b, "up", "b")
+		hosts[0].awaitEvent(b, "up", "b")
 		settle := time.Now()
 		netns.Eventually(b, waitTimeout, "the session is older than an interval",
 			func() bool { return time.Since(settle) > 300*time.Millisecond })
 		b.StartTimer()
 	}
-	slices.Sort(took)
-	b.ReportMetric(float64(took[0].Microseconds())/1000, "min-ms")
-	b.ReportMetric(float64(took[len(took)/2].Microseconds())/1000, "median-ms")
-	b.ReportMetric(float64(took[len(took)-1].Microseconds())/1000, "max-ms")
-	b.Log(fmt.Sprint(took))
+	slices.Sort(latencies)
+	b.ReportMetric(float64(latencies[0].Microseconds())/1000, "min-ms")
+	b.ReportMetric(float64(latencies[len(latencies)/2].Microseconds())/1000, "median-ms")
+	b.ReportMetric(float64(latencies[len(latencies)-1].Microseconds())/1000, "max-ms")
+	b.Log(fmt.Sprint(latencies))
 }

@@ -24,14 +24,14 @@ import (
 )
 
 const (
-	childFlag   = "HEADGATE_TEST_DETECT" // if set, the test binary runs as a detector with this JSON configuration
-	waitTimeout = 20 * time.Second
-	port        = 7947
+	childConfigEnv = "HEADGATE_TEST_DETECT" // if set, the test binary runs as a detector with this JSON configuration
+	waitTimeout    = 20 * time.Second
+	port           = 7947
 )
 
 func TestMain(m *testing.M) {
-	if text := os.Getenv(childFlag); text != "" {
-		if err := child(text); err != nil {
+	if text := os.Getenv(childConfigEnv); text != "" {
+		if err := runChild(text); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 }
 
 // childConfig is the configuration of a child process.
-type setup struct {
+type childConfig struct {
 	Host       string
 	Key        []byte
 	Listen     netip.AddrPort
@@ -53,7 +53,7 @@ type setup struct {
 
 // childMessage is one JSON line of a child's output. It is either an event about another host, such as "crashed", or the response to a
 // status request, with the Kind "status".
-type line struct {
+type childMessage struct {
 	Host      string
 	Kind      string
 	Detector  heartbeat.Via
@@ -62,64 +62,64 @@ type line struct {
 	State     string
 	At        time.Time
 	Status    []heartbeat.MemberStatus
-	Strangers []heartbeat.Stranger
+	Strangers []heartbeat.RejectedSender
 	Stalls    uint64
 }
 
 // runChild runs a failure detector until SIGTERM. It prints every event, and prints its status whenever a line arrives on stdin.
-func child(text string) error {
-	var s setup
-	if err := json.Unmarshal([]byte(text), &s); err != nil {
+func runChild(configJSON string) error {
+	var config childConfig
+	if err := json.Unmarshal([]byte(configJSON), &config); err != nil {
 		return err
 	}
-	d, err := heartbeat.New(heartbeat.Config{Host: s.Host, Keys: [][]byte{s.Key}, Listen: s.Listen, Interfaces: s.Interfaces, Interval: s.Interval, Misses: s.Misses})
+	detector, err := heartbeat.New(heartbeat.Config{Host: config.Host, Keys: [][]byte{config.Key}, Listen: config.Listen, Interfaces: config.Interfaces, Interval: config.Interval, Misses: config.Misses})
 	if err != nil {
 		return err
 	}
-	if err := d.SetMembers(s.Members); err != nil {
+	if err := detector.SetMembers(config.Members); err != nil {
 		return err
 	}
-	if err := d.Publish([]byte("of " + s.Host)); err != nil {
+	if err := detector.Publish([]byte("of " + config.Host)); err != nil {
 		return err
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	out := make(chan line)
+	out := make(chan childMessage)
 	go func() {
-		for e := range d.Events() {
-			out <- line{Host: e.Host, Kind: e.Kind.String(), Detector: e.Detector, Restarted: e.Restarted, Reason: e.Reason, State: string(e.State), At: e.At}
+		for e := range detector.Events() {
+			out <- childMessage{Host: e.Host, Kind: e.Kind.String(), Detector: e.Detector, Restarted: e.Restarted, Reason: e.Reason, State: string(e.State), At: e.At}
 		}
 	}()
 	go func() {
 		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-			out <- line{Kind: "status", Status: d.Status(), Strangers: d.Strangers(), Stalls: d.Stalls()}
+			out <- childMessage{Kind: "status", Status: detector.Status(), Strangers: detector.RejectedSenders(), Stalls: detector.Stalls()}
 		}
 	}()
 	go func() {
 		encoder := json.NewEncoder(os.Stdout)
-		for l := range out {
-			_ = encoder.Encode(l)
+		for message := range out {
+			_ = encoder.Encode(message)
 		}
 	}()
-	return d.Run(ctx)
+	return detector.Run(ctx)
 }
 
 // host is a child process that runs a failure detector in its own network namespace.
 type host struct {
 	*netns.Namespace
-	setup
+	childConfig
 	process *exec.Cmd
-	in      io.Writer
-	*talk
+	stdin   io.Writer
+	*childOutput
 }
 
 // childOutput collects the messages of one child process.
-type talk struct {
-	wake  chan struct{} // signals that a message has arrived; its capacity is 1
-	taken int           // how many messages awaitEvent has consumed; only the test's goroutine uses it
+type childOutput struct {
+	wake     chan struct{} // signals that a message has arrived; its capacity is 1
+	consumed int           // how many messages awaitEvent has consumed; only the test's goroutine uses it
 
 	mu    sync.Mutex // guards lines
-	lines []line
+	lines []childMessage
 }
 
 // network is either a reliable LAN, or a switch that can drop, duplicate and delay frames.
@@ -128,22 +128,22 @@ type network interface {
 }
 
 // newHostsOnLAN creates hosts on a new LAN, without starting them.
-func lan(t testing.TB, names ...string) (*netns.LAN, []*host) {
+func newHostsOnLAN(t testing.TB, names ...string) (*netns.LAN, []*host) {
 	t.Helper()
 	l := netns.NewLAN(t)
-	return l, on(t, l, names...)
+	return l, newHosts(t, l, names...)
 }
 
 // newHosts creates hosts on the given network, and configures each host to monitor all the others.
-func on(t testing.TB, l network, names ...string) []*host {
+func newHosts(t testing.TB, segment network, names ...string) []*host {
 	t.Helper()
 	var hosts []*host
 	for i, name := range names {
-		h := &host{Namespace: labhost.NewEdge(t, "edge").Namespace, setup: setup{
+		h := &host{Namespace: labhost.NewEdge(t, "edge").Namespace, childConfig: childConfig{
 			Host: name, Key: []byte(strings.Repeat("k", 32)), Interfaces: []string{"eth0"}, Interval: 100 * time.Millisecond, Misses: 3,
 			Listen: netip.AddrPortFrom(address(i), port),
 		}}
-		l.Join(t, h.Namespace, "eth0", netip.PrefixFrom(address(i), 24))
+		segment.Join(t, h.Namespace, "eth0", netip.PrefixFrom(address(i), 24))
 		hosts = append(hosts, h)
 	}
 	for _, h := range hosts {
@@ -161,19 +161,19 @@ func address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, byte(i
 // start runs the process; it is killed when the test ends.
 func (h *host) start(t testing.TB) {
 	t.Helper()
-	text, err := json.Marshal(h.setup)
+	text, err := json.Marshal(h.childConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.talk = &talk{wake: make(chan struct{}, 1)}
+	h.childOutput = &childOutput{wake: make(chan struct{}, 1)}
 	h.process = exec.Command("/proc/self/exe")
-	h.process.Env = append(os.Environ(), childFlag+"="+string(text))
+	h.process.Env = append(os.Environ(), childConfigEnv+"="+string(text))
 	h.process.Stderr = os.Stderr
 	out, err := h.process.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if h.in, err = h.process.StdinPipe(); err != nil {
+	if h.stdin, err = h.process.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}
 	if err := h.Start(h.process); err != nil {
@@ -188,14 +188,14 @@ func (h *host) start(t testing.TB) {
 	})
 }
 
-func (k *talk) read(out io.Reader) {
+func (k *childOutput) read(out io.Reader) {
 	for decoder := json.NewDecoder(out); ; {
-		var l line
-		if decoder.Decode(&l) != nil {
+		var message childMessage
+		if decoder.Decode(&message) != nil {
 			return
 		}
 		k.mu.Lock()
-		k.lines = append(k.lines, l)
+		k.lines = append(k.lines, message)
 		k.mu.Unlock()
 		select {
 		case k.wake <- struct{}{}:
@@ -205,51 +205,51 @@ func (k *talk) read(out io.Reader) {
 }
 
 // awaitEvent waits for the next message of a kind about the named host, and skips all messages before it. An empty name matches any host.
-func (h *host) next(t testing.TB, kind, about string) line {
+func (h *host) awaitEvent(t testing.TB, kind, aboutHost string) childMessage {
 	t.Helper()
-	limit := time.After(waitTimeout)
-	from := h.taken
+	timeout := time.After(waitTimeout)
+	from := h.consumed
 	for {
 		h.mu.Lock()
-		for ; h.taken < len(h.lines); h.taken++ {
-			if l := h.lines[h.taken]; l.Kind == kind && (about == "" || l.Host == about) {
-				h.taken++
+		for ; h.consumed < len(h.lines); h.consumed++ {
+			if message := h.lines[h.consumed]; message.Kind == kind && (aboutHost == "" || message.Host == aboutHost) {
+				h.consumed++
 				h.mu.Unlock()
-				return l
+				return message
 			}
 		}
 		h.mu.Unlock()
 		select {
 		case <-h.wake:
-		case <-limit:
+		case <-timeout:
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			t.Fatalf("%s did not report %q about %q within %v; it reported %+v", h.Host, kind, about, waitTimeout, h.lines[from:])
+			t.Fatalf("%s did not report %q about %q within %v; it reported %+v", h.Host, kind, aboutHost, waitTimeout, h.lines[from:])
 		}
 	}
 }
 
 // eventsOfKind returns all messages of the given kinds since the process started.
-func (h *host) seen(kinds ...string) []line {
+func (h *host) eventsOfKind(kinds ...string) []childMessage {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var list []line
-	for _, l := range h.lines {
+	var list []childMessage
+	for _, message := range h.lines {
 		for _, k := range kinds {
-			if l.Kind == k {
-				list = append(list, l)
+			if message.Kind == k {
+				list = append(list, message)
 			}
 		}
 	}
 	return list
 }
 
-func (h *host) status(t testing.TB) line {
+func (h *host) status(t testing.TB) childMessage {
 	t.Helper()
-	if _, err := io.WriteString(h.in, "\n"); err != nil {
+	if _, err := io.WriteString(h.stdin, "\n"); err != nil {
 		t.Fatal(err)
 	}
-	return h.next(t, "status", "")
+	return h.awaitEvent(t, "status", "")
 }
 
 func (h *host) signal(t testing.TB, s os.Signal) {
@@ -267,9 +267,9 @@ func startAll(t testing.TB, hosts ...*host) {
 	}
 	for _, h := range hosts {
 		netns.Eventually(t, waitTimeout, h.Host+" hears all on every detector", func() bool {
-			for _, p := range h.status(t).Status {
-				for _, d := range p.Detectors {
-					if p.Verdict != 0 && p.Word != "up" || d.Heartbeats < 3 || d.Lost {
+			for _, member := range h.status(t).Status {
+				for _, d := range member.Detectors {
+					if member.Verdict != 0 && member.VerdictName != "up" || d.Heartbeats < 3 || d.Lost {
 						return false
 					}
 				}

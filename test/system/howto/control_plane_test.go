@@ -12,7 +12,7 @@ import (
 // up.
 func (h *host) startFirstControlPlaneNode() {
 	h.cluster = apiserver.Start(h.t)
-	h.save(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))
+	h.writeFile(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))
 	h.mustRun(`source "$TESTDATA/quick-start.sh"
 		ip -n outside address add 192.0.2.21/24 dev lan
 		cluster=$(kubectl config view -o 'jsonpath={.clusters[0].name}')

@@ -10,32 +10,32 @@ import (
 // The guide replaces a compromised host, edge2. Afterwards, that host's API token must be revoked, the gossip key and the TLS key must
 // be new, and the application must still be served.
 func (h *host) followDMZ() {
-	prints := func(want, commands string) {
+	awaitOutput := func(want, commands string) {
 		h.t.Helper()
 		product.Mentions(h.t, want, func() string {
 			output, _ := h.run(commands)
 			return output
 		})
 	}
-	const servedKey = "openssl s_client -connect 192.0.2.11:443 -servername shop.example.com </dev/null | openssl x509 -noout -pubkey"
+	const printServedPublicKey = "openssl s_client -connect 192.0.2.11:443 -servername shop.example.com </dev/null | openssl x509 -noout -pubkey"
 	// Save the old credentials as lost.*, to compare them with the new ones later.
-	h.mustRun("cp kubeconfigs/edge2.kubeconfig lost.kubeconfig; cp /etc/headgate/gossip.key lost.key; " + servedKey + " >lost.pub")
+	h.mustRun("cp kubeconfigs/edge2.kubeconfig lost.kubeconfig; cp /etc/headgate/gossip.key lost.key; " + printServedPublicKey + " >lost.pub")
 
 	for _, step := range readPage(h.t, "../operations/dmz.md").Steps {
 		if step.Section == "revoke-its-token" { // the previous section says to disconnect the host, but has no command for it
 			h.mustRun("ip -n outside link set eth1 down")
-			prints(gatewayAddress+"/", "ip address show eth0") // the remaining host takes over the virtual IP address
+			awaitOutput(gatewayAddress+"/", "ip address show eth0") // the remaining host takes over the virtual IP address
 		}
-		h.do(step)
+		h.runStep(step)
 	}
 
-	prints("Unauthorized", "kubectl --kubeconfig lost.kubeconfig get --raw /api")
+	awaitOutput("Unauthorized", "kubectl --kubeconfig lost.kubeconfig get --raw /api")
 	h.mustRun("kubectl --kubeconfig kubeconfigs/edge1.kubeconfig get services -A")
 	if output, _ := h.run("kubectl --kubeconfig kubeconfigs/edge2.kubeconfig get secrets -A"); !strings.Contains(output, "Forbidden") {
 		h.t.Errorf("the token of the new host must be valid, and unable to list all Secrets:\n%s", output)
 	}
-	prints("differ", "cmp lost.key /etc/headgate/gossip.key")
-	prints("differ", servedKey+" | cmp - lost.pub")
-	prints("issuer: CN=Pebble", "curl -sv --max-time 5 https://shop.example.com/")
-	prints("Hostname: web-0", "curl -s --max-time 5 https://shop.example.com/")
+	awaitOutput("differ", "cmp lost.key /etc/headgate/gossip.key")
+	awaitOutput("differ", printServedPublicKey+" | cmp - lost.pub")
+	awaitOutput("issuer: CN=Pebble", "curl -sv --max-time 5 https://shop.example.com/")
+	awaitOutput("Hostname: web-0", "curl -s --max-time 5 https://shop.example.com/")
 }

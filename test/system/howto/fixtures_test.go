@@ -73,7 +73,7 @@ func whoami(name string) http.HandlerFunc {
 }
 
 // startServer starts an HTTP server in the network namespace outside the edge host. With a certificate, it serves HTTPS.
-func (h *host) serve(address string, handler http.HandlerFunc, certificates ...tls.Certificate) {
+func (h *host) startServer(address string, handler http.HandlerFunc, certificates ...tls.Certificate) {
 	var listener net.Listener
 	product.Must(h.t, h.outside.Do(func() (err error) {
 		listener, err = net.Listen("tcp", address)
@@ -92,9 +92,9 @@ func (h *host) serve(address string, handler http.HandlerFunc, certificates ...t
 // servePublicSite stands in for a site on the internet: the edge host resolves its name and trusts its certificate.
 func (h *host) servePublicSite(name string, handler http.HandlerFunc) {
 	authority := product.Issue(h.t, nil, "Test CA")
-	h.save("/etc/ssl/certs/ca-certificates.crt", string(product.CertificatePEM(authority)))
-	h.save("/etc/hosts", product.Read(h.t, "/etc/hosts")+outsideAddress+" "+name+"\n")
-	h.serve(outsideAddress+":443", handler, *product.Issue(h.t, authority, name, name))
+	h.writeFile("/etc/ssl/certs/ca-certificates.crt", string(product.CertificatePEM(authority)))
+	h.writeFile("/etc/hosts", product.Read(h.t, "/etc/hosts")+outsideAddress+" "+name+"\n")
+	h.startServer(outsideAddress+":443", handler, *product.Issue(h.t, authority, name, name))
 }
 
 // startCA runs the test CA Pebble under Let's Encrypt's hostname, so that a guide works with the default ACME settings.
@@ -114,11 +114,11 @@ func (h *host) startCAAndDNSProvider() {
 			names.AddDNSTXTRecord(name, value)
 		}
 	}}
-	h.serve(outsideAddress+":8081", api.ServeHTTP)
+	h.startServer(outsideAddress+":8081", api.ServeHTTP)
 }
 
 func (h *host) serveCA() {
-	pebble.Hurry()
+	pebble.DisableDelays()
 	ca := pebble.New(nameServer, 0)
 	h.servePublicSite("acme-v02.api.letsencrypt.org", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/directory" {
@@ -131,7 +131,7 @@ func (h *host) serveCA() {
 // startAuthServers starts an external authentication server that rejects every request, and a JWT issuer.
 // The guide's commands get a valid JWT in $TOKEN.
 func (h *host) startAuthServers() {
-	h.serve(":4180", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+	h.startServer(":4180", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
 
 	const issuer = "https://id.example.com"
 	encode := base64.RawURLEncoding.EncodeToString
@@ -153,7 +153,7 @@ func (h *host) startAuthServers() {
 
 // startGRPCServer responds to every call with an empty message.
 func (h *host) startGRPCServer() {
-	h.serve(":50051", func(w http.ResponseWriter, r *http.Request) {
+	h.startServer(":50051", func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {
 			w.WriteHeader(http.StatusHTTPVersionNotSupported)
 			return
@@ -177,7 +177,7 @@ func (h *host) checkHTTP3Support() {
 	options, err := exec.Command(product.Proxy(), "-V").CombinedOutput()
 	product.Must(h.t, err)
 	if !strings.Contains(string(options), "http_v3_module") {
-		h.unsupported = "2-verify-that-http3-is-offered"
+		h.skippedSection = "2-verify-that-http3-is-offered"
 		h.env = append(h.env, "WITHOUT_HTTP3=1")
 	}
 }

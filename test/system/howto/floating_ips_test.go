@@ -11,16 +11,16 @@ import (
 // hetznerMock is a fake Hetzner Cloud API for the test of docs/howto/floating-ips.md. The guide moves floating IP 7 from server 4712
 // to server 4711, the edge host. As in the real API, the move is an asynchronous action, which the client must poll.
 type hetznerMock struct {
-	mu        sync.Mutex // guards the fields below
-	requested int        // the target of the pending action
-	server    int        // the server that has the floating IP
-	refused   bool       // the first assignment is refused, to test that it is retried
+	mu            sync.Mutex // guards the fields below
+	pendingServer int        // the target of the pending action
+	currentServer int        // the server that has the floating IP
+	refusedOnce   bool       // the first assignment is refused, to test that it is retried
 }
 
 const hetznerToken = "token-of-the-mock"
 
 func (h *host) startHetznerMock() {
-	m := &hetznerMock{server: 4712}
+	m := &hetznerMock{currentServer: 4712}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/floating_ips", m.list)
 	mux.HandleFunc("POST /v1/floating_ips/7/actions/assign", m.assign)
@@ -41,7 +41,7 @@ func (m *hetznerMock) list(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintf(w, `{"floating_ips": [
 		{"id": 5, "type": "ipv4", "ip": "203.0.113.1", "server": null},
 		{"id": 6, "type": "ipv6", "ip": "2001:db8:1:2::/64", "server": null},
-		{"id": 7, "type": "ipv4", "ip": "203.0.113.10", "server": %d}]}`, m.server)
+		{"id": 7, "type": "ipv4", "ip": "203.0.113.10", "server": %d}]}`, m.currentServer)
 }
 
 func (m *hetznerMock) assign(w http.ResponseWriter, r *http.Request) {
@@ -50,12 +50,12 @@ func (m *hetznerMock) assign(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, `{"error": {"code": "invalid_input"}}`, http.StatusBadRequest)
 		return
 	}
-	if !m.refused {
-		m.refused = true
+	if !m.refusedOnce {
+		m.refusedOnce = true
 		http.Error(w, `{"error": {"code": "locked"}}`, http.StatusLocked)
 		return
 	}
-	m.requested = request.Server
+	m.pendingServer = request.Server
 	w.WriteHeader(http.StatusCreated)
 	fmt.Fprint(w, `{"action": {"id": 13, "status": "running"}}`)
 }
@@ -67,6 +67,6 @@ func (m *hetznerMock) finishAction(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `{"action": {"id": 13, "status": "error", "error": {"message": %q}}}`, output)
 		return
 	}
-	m.server = m.requested
+	m.currentServer = m.pendingServer
 	fmt.Fprint(w, `{"action": {"id": 13, "status": "success"}}`)
 }

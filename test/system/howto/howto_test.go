@@ -88,7 +88,7 @@ func TestPages(t *testing.T) {
 // rerunIsolated runs one subtest again in new namespaces. There a page can use port 443 and /etc/headgate without
 // touching this machine, and every process ends with the test.
 func rerunIsolated(t *testing.T, name string) {
-	product.LookAt(t, "docs/howto", "docs/start", "docs/operations", "test/system/howto/testdata")
+	product.DependOnSources(t, "docs/howto", "docs/start", "docs/operations", "test/system/howto/testdata")
 	self, err := os.Executable()
 	product.Must(t, err)
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--uts", "--pid", "--mount-proc", "--kill-child",

@@ -49,7 +49,7 @@ func Parse(text string) (Page, error) {
 			return Page{}, fmt.Errorf("step %d has the number %s", i+1, heading[1])
 		}
 	}
-	steps, err := stepsOf(blocks)
+	steps, err := parseSteps(blocks)
 	page := Page{Steps: steps}
 	for _, link := range linkTarget.FindAllStringSubmatch(found[1], -1) {
 		page.Prerequisites = append(page.Prerequisites, link[1])
@@ -59,7 +59,7 @@ func Parse(text string) (Page, error) {
 
 // parseSteps turns code blocks into steps. A text block directly after an sh block is the expected output of those commands.
 // A block whose first line is a comment such as "# policy.yaml" or "# Add to headgate.yaml" is a file.
-func stepsOf(blocks []markdown.Block) ([]Step, error) {
+func parseSteps(blocks []markdown.Block) ([]Step, error) {
 	var steps []Step
 	showsOutput := false
 	for i, block := range blocks {

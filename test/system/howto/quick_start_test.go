@@ -49,7 +49,7 @@ func followQuickStart(t *testing.T) {
 		}
 	}()
 	h.cluster = apiserver.Start(t)
-	h.save(".kube/config", product.Read(t, h.cluster.KubeconfigPath))
+	h.writeFile(".kube/config", product.Read(t, h.cluster.KubeconfigPath))
 	listener, err := net.Listen("tcp", "192.0.2.11:6443")
 	product.Must(t, err)
 	h.cluster.Relay(t, listener)

@@ -15,8 +15,8 @@ import (
 // test/system/cni tests the same procedure with nodes and two edge hosts.
 func (h *host) startSecondCluster() {
 	green := apiserver.Start(h.t)
-	h.save("green-admin.kubeconfig", product.Read(h.t, green.KubeconfigPath))
-	h.serve(":8081", func(w http.ResponseWriter, r *http.Request) {
+	h.writeFile("green-admin.kubeconfig", product.Read(h.t, green.KubeconfigPath))
+	h.startServer(":8081", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "Name: web\nHostname: web-in-green\n")
 		_ = r.Write(w)
 	})

@@ -29,29 +29,29 @@ type host struct {
 	// configured is true if the guide's prerequisites include a running headgate.
 	configured bool
 	// skippedSection is the anchor of a section that needs a feature which the installed nginx lacks.
-	unsupported string
+	skippedSection string
 }
 
 // followPages sets up the prerequisites of the first guide, and then runs each guide. It resets the host between guides.
 func followPages(t *testing.T, names []string) {
 	h := newHost(t)
-	h.provide(readPage(t, names[0]+".md").Prerequisites)
+	h.setUpPrerequisites(readPage(t, names[0]+".md").Prerequisites)
 	h.mustRun(`cp -a /etc/headgate "$SCRATCH/initial-config"; cp "$SCRATCH/variables" "$SCRATCH/initial-variables"`)
 	for i, name := range names {
 		if i > 0 {
-			h.save(h.scratch+"/variables", product.Read(t, h.scratch+"/initial-variables"))
+			h.writeFile(h.scratch+"/variables", product.Read(t, h.scratch+"/initial-variables"))
 			h.mustRun(`source "$TESTDATA/reset.sh"`)
 		}
 		t.Run(name, func(t *testing.T) {
-			own := *h // a copy, so that a fixture's changes apply to only one guide
-			own.t = t
-			own.follow(name)
+			pageHost := *h // a copy, so that a fixture's changes apply to only one guide
+			pageHost.t = t
+			pageHost.followPage(name)
 		})
 	}
 }
 
 // followPage runs one guide: its Go fixture, its script in testdata/before, its steps, and its script in testdata/after.
-func (h *host) follow(name string) {
+func (h *host) followPage(name string) {
 	defer func() {
 		if h.t.Failed() {
 			output, _ := h.run(`headgate status; tail -n 15 "$SCRATCH"/*.log`)
@@ -66,12 +66,12 @@ func (h *host) follow(name string) {
 		h.mustRun("systemctl enable --now headgate")
 	}
 	for _, step := range readPage(h.t, name+".md").Steps {
-		if h.unsupported == "" || step.Section != h.unsupported {
-			h.do(step)
+		if h.skippedSection == "" || step.Section != h.skippedSection {
+			h.runStep(step)
 		}
 	}
 	h.runScriptIfPresent("after/" + name + ".sh")
-	if complaints := product.Complaints("/run/headgate"); complaints != "" {
+	if complaints := product.SeriousErrors("/run/headgate"); complaints != "" {
 		h.t.Errorf("the proxy logged errors:\n%s", complaints)
 	}
 }
@@ -87,12 +87,12 @@ func newHost(t *testing.T) *host {
 	_, err = h.outside.Shell("ip netns attach outside $$")
 	product.Must(t, err)
 	h.mustRun(`source "$TESTDATA/host.sh"`)
-	h.serve(":8080", whoami(""))
+	h.startServer(":8080", whoami(""))
 	return h
 }
 
 // setUpPrerequisites does what the pages that are linked under "Prerequisites" describe. A guide that omits a needed link therefore fails.
-func (h *host) provide(links []string) {
+func (h *host) setUpPrerequisites(links []string) {
 	for _, link := range links {
 		file, section, _ := strings.Cut(link, "#")
 		switch {
@@ -104,19 +104,19 @@ func (h *host) provide(links []string) {
 			h.cluster.InstallGatewayAPI(h.t, apiserver.Standard)
 			h.mustRun(`source "$TESTDATA/first-gateway.sh"`)
 		case !strings.Contains(file, "/"):
-			h.provideHowTo(readPage(h.t, file), section)
+			h.runPrerequisiteGuide(readPage(h.t, file), section)
 		}
 	}
 }
 
 // runPrerequisiteGuide runs another guide, or one section of it. It skips steps with expected output, because headgate is not running yet.
-func (h *host) provideHowTo(page Page, section string) {
+func (h *host) runPrerequisiteGuide(page Page, section string) {
 	if section == "" {
-		h.provide(page.Prerequisites)
+		h.setUpPrerequisites(page.Prerequisites)
 	}
 	for _, step := range page.Steps {
 		if step.Output == "" && (section == "" || step.Section == section) {
-			h.do(step)
+			h.runStep(step)
 		}
 	}
 }
@@ -128,22 +128,22 @@ func (h *host) startCluster() {
 	product.Must(h.t, err)
 	product.Must(h.t, os.Symlink(self, h.scratch+"/whoami"))
 	h.cluster = apiserver.Start(h.t, apiserver.WithImage("traefik/whoami:*", h.scratch+"/whoami"))
-	h.save(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))
+	h.writeFile(".kube/config", product.Read(h.t, h.cluster.KubeconfigPath))
 	h.cluster.Apply(h.t, product.Read(h.t, "testdata/account.yaml"))
-	h.save("headgate.kubeconfig", product.Read(h.t, h.cluster.ServiceAccountKubeconfig(h.t, "headgate-system", "headgate")))
+	h.writeFile("headgate.kubeconfig", product.Read(h.t, h.cluster.ServiceAccountKubeconfig(h.t, "headgate-system", "headgate")))
 }
 
-func (h *host) do(step Step) {
+func (h *host) runStep(step Step) {
 	switch {
 	case step.Merge:
 		var existing, added map[string]any
 		product.Must(h.t, yaml.Unmarshal([]byte(product.Read(h.t, step.File)), &existing))
 		product.Must(h.t, yaml.UnmarshalStrict([]byte(step.Text), &added))
-		text, err := yaml.Marshal(merge(existing, added))
+		text, err := yaml.Marshal(mergeYAML(existing, added))
 		product.Must(h.t, err)
-		h.save(step.File, string(text))
+		h.writeFile(step.File, string(text))
 	case step.File != "":
-		h.save(step.File, step.Text)
+		h.writeFile(step.File, step.Text)
 	case step.Output == "":
 		h.mustRun(step.Text)
 	default:
@@ -151,15 +151,15 @@ func (h *host) do(step Step) {
 	}
 }
 
-// merge adds YAML keys as a reader would: sections are combined, and other values are replaced.
-func merge(existing, added any) any {
+// mergeYAML adds YAML keys as a reader would: sections are combined, and other values are replaced.
+func mergeYAML(existing, added any) any {
 	section, _ := existing.(map[string]any)
 	keys, _ := added.(map[string]any)
 	if section == nil || keys == nil {
 		return added
 	}
 	for key, value := range keys {
-		section[key] = merge(section[key], value)
+		section[key] = mergeYAML(section[key], value)
 	}
 	return section
 }
@@ -186,7 +186,7 @@ func (h *host) expectOutput(step Step) {
 	}
 }
 
-func (h *host) save(name, text string) {
+func (h *host) writeFile(name, text string) {
 	if !filepath.IsAbs(name) {
 		name = filepath.Join(h.home, name)
 	}

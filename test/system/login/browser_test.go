@@ -37,30 +37,30 @@ func newBrowser(gateway string, dial func(ctx context.Context, network, address 
 }
 
 // newBrowser returns a browser without cookies, which runs in the client's network namespace and uses the gateway at address.
-func (l *lab) browser(address string) browser { return newBrowser(address, l.client.Dial) }
+func (l *lab) newBrowser(address string) browser { return newBrowser(address, l.client.Dial) }
 
 // parseEcho decodes a response of the test backend, which describes the request that the backend received.
-func seenIn(a httpclient.Response) (s seen) {
-	_ = json.Unmarshal([]byte(a.Body), &s) // the result is empty if the gateway responded itself
-	return s
+func parseEcho(response httpclient.Response) (echo backendEcho) {
+	_ = json.Unmarshal([]byte(response.Body), &echo) // the result is empty if the gateway responded itself
+	return echo
 }
 
 // send sends one request. By default it looks like a page navigation. headers, in the form "Name: value", override the defaults.
-func (b browser) send(method, to, form string, headers ...string) (httpclient.Response, error) {
-	got := b.Do(context.Background(), httpclient.Request{Method: method, URL: to, Body: form, Header: headers})
+func (b browser) send(method, pageURL, form string, headers ...string) (httpclient.Response, error) {
+	got := b.Do(context.Background(), httpclient.Request{Method: method, URL: pageURL, Body: form, Header: headers})
 	return got, got.Err
 }
 
-func (b browser) expect(page string, status int, headers ...string) error {
+func (b browser) checkStatus(page string, wantStatus int, headers ...string) error {
 	got, err := b.send(http.MethodGet, page, "", headers...)
-	if err == nil && got.Status != status {
-		return fmt.Errorf("%s %q: %d, want %d: %s", page, headers, got.Status, status, got.Body)
+	if err == nil && got.Status != wantStatus {
+		return fmt.Errorf("%s %q: %d, want %d: %s", page, headers, got.Status, wantStatus, got.Body)
 	}
 	return err
 }
 
 // get loads a page, and fails the test unless the response has wantStatus.
-func (b browser) get(t *testing.T, page string, status int, headers ...string) httpclient.Response {
+func (b browser) get(t *testing.T, page string, wantStatus int, headers ...string) httpclient.Response {
 	t.Helper()
 	var got httpclient.Response
 	product.Eventually(t, func() (err error) {
@@ -71,19 +71,19 @@ func (b browser) get(t *testing.T, page string, status int, headers ...string) h
 		}
 		return err
 	})
-	if got.Status != status {
-		t.Fatalf("%s %q: %d, want %d: %s", page, headers, got.Status, status, got.Body)
+	if got.Status != wantStatus {
+		t.Fatalf("%s %q: %d, want %d: %s", page, headers, got.Status, wantStatus, got.Body)
 	}
 	return got
 }
 
-func locationOf(t *testing.T, a httpclient.Response) *url.URL {
+func redirectTarget(t *testing.T, response httpclient.Response) *url.URL {
 	t.Helper()
-	location := a.Header.Get("Location")
+	location := response.Header.Get("Location")
 	if location == "" {
-		t.Fatalf("the response is not a redirect: %+v", a)
+		t.Fatalf("the response is not a redirect: %+v", response)
 	}
-	to, err := a.Request.URL.Parse(location)
+	to, err := response.Request.URL.Parse(location)
 	product.Must(t, err)
 	return to
 }
@@ -91,16 +91,16 @@ func locationOf(t *testing.T, a httpclient.Response) *url.URL {
 // authorize opens a protected page and logs in at the provider. It returns the gateway's callback URL without opening it.
 func (b browser) authorize(t *testing.T, page, user string) string {
 	t.Helper()
-	return b.follow(t, b.get(t, page, http.StatusSeeOther), user)
+	return b.logInAtProvider(t, b.get(t, page, http.StatusSeeOther), user)
 }
 
 // logInAtProvider follows the gateway's redirect to the provider, submits the login form, and returns the callback URL.
-func (b browser) follow(t *testing.T, begun httpclient.Response, user string) string {
+func (b browser) logInAtProvider(t *testing.T, redirect httpclient.Response, user string) string {
 	t.Helper()
-	form := locationOf(t, b.get(t, locationOf(t, begun).String(), http.StatusFound))
+	form := redirectTarget(t, b.get(t, redirectTarget(t, redirect).String(), http.StatusFound))
 	done, err := b.send(http.MethodPost, issuer+form.Path, "password=secret&username="+user+"&id="+form.Query().Get("authRequestID"))
 	product.Must(t, err)
-	return locationOf(t, b.get(t, locationOf(t, done).String(), http.StatusFound)).String()
+	return redirectTarget(t, b.get(t, redirectTarget(t, done).String(), http.StatusFound)).String()
 }
 
 // login performs a complete login. It returns the response of the callback, which must redirect back to the page.
@@ -114,8 +114,8 @@ func (b browser) login(t *testing.T, page, user string) httpclient.Response {
 }
 
 // sessionCookie returns the session cookie that a response sets, or nil.
-func sessionOf(a httpclient.Response) *http.Cookie {
-	for _, cookie := range a.Cookies() {
+func sessionCookie(response httpclient.Response) *http.Cookie {
+	for _, cookie := range response.Cookies() {
 		if strings.Contains(cookie.Name, "headgate-session-") {
 			return cookie
 		}

@@ -33,9 +33,9 @@ const (
 	backendAddress = "192.0.2.200:7000"
 	issuer         = "https://192.0.2.200:9443"
 	clientSecret   = "a secret+of the:client/with 40% of length" // as in test/programs/testprovider
-	wiki           = "https://wiki.example.com"
-	callback       = "/.headgate/callback"
-	logout         = "/.headgate/logout"
+	wikiURL        = "https://wiki.example.com"
+	callbackPath   = "/.headgate/callback"
+	logoutPath     = "/.headgate/logout"
 )
 
 // lab is the test network: the two edge hosts, and the machine of the browser, the provider and the backend.
@@ -45,67 +45,67 @@ type lab struct {
 }
 
 // backendEcho is the backend's response. It has the URI, X-User and Cookie of the request, and the IP of the edge host that sent it.
-type seen struct{ Target, User, Cookie, Edge string }
+type backendEcho struct{ Target, User, Cookie, Edge string }
 
 // providerCounters are the statistics of test/programs/testprovider. Reuses counts refresh tokens that were used a second time.
-type counts struct{ Logins, Refreshes, Reuses, Revocations, Logouts int }
+type providerCounters struct{ Logins, Refreshes, Reuses, Revocations, Logouts int }
 
 func newLab(t *testing.T) *lab {
 	netns.Require(t)
-	product.LookAt(t, "test/programs/testprovider")
+	product.DependOnSources(t, "test/programs/testprovider")
 	lan, l := netns.NewLAN(t), &lab{client: netns.New(t)}
 	// Turn IPv6 off, because Chromium cancels its requests whenever the interface gets a new address.
 	l.client.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1")
 	lan.Join(t, l.client, "eth0", netip.MustParsePrefix("192.0.2.200/24"))
 	l.startBackend(t)
-	manifests := objects(t, l.startProvider(t))
+	manifests := buildManifests(t, l.startProvider(t))
 
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
 	for number := 1; number <= 2; number++ {
 		host := labhost.NewEdge(t, fmt.Sprint("edge", number)).Namespace
-		g := product.NewGateway(t, "")
+		gateway := product.NewGateway(t, "")
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
-		product.Must(t, os.WriteFile(g.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
+		product.Must(t, os.WriteFile(gateway.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
 		// The timeouts are long, so that a busy machine does not cause a failover.
 		// Only the second host trusts the client's X-Forwarded-* headers, as if the client were a load balancer.
-		g.Configure(fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
+		gateway.Configure(fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 gossip: {host: edge%d, peers: [192.0.2.1, 192.0.2.2], keyFile: %q}
 vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, realtime: false, misses: 60, proxyTimeout: 10s}
 trustedProxies: [192.0.2.200/32]
 useForwardedHeaders: %t`,
-			number, g.Path("gossip.key"), vip, 200/number, number == 2))
+			number, gateway.Path("gossip.key"), vip, 200/number, number == 2))
 		if other := os.Getenv("HEADGATE_TEST_FIRST_HOST"); other != "" && number == 1 {
-			g.Binary = other // another release, to test logins in the middle of an upgrade
+			gateway.Binary = other // another release, to test logins in the middle of an upgrade
 		}
-		g.Write("all.yaml", manifests...)
-		product.Must(t, host.Do(func() error { g.Start(); return nil }))
-		product.RunWith(t, host.Start, g.Command("vip", "run"), g.Dir)
-		l.hosts = append(l.hosts, g)
+		gateway.Write("all.yaml", manifests...)
+		product.Must(t, host.Do(func() error { gateway.Start(); return nil }))
+		product.RunWith(t, host.Start, gateway.Command("vip", "run"), gateway.Dir)
+		l.hosts = append(l.hosts, gateway)
 	}
 	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
 		for _, page := range []string{
-			wiki + "/app", wiki + "/x", shop + "/admin", shop + "/static", "http://wrong.example.com/", "http://a.teams.example.com/app",
+			wikiURL + "/app", wikiURL + "/x", shopURL + "/admin", shopURL + "/static", "http://wrong.example.com/", "http://a.teams.example.com/app",
 		} {
-			product.Eventually(t, func() error { return l.browser(address).expect(page, http.StatusSeeOther) })
+			product.Eventually(t, func() error { return l.newBrowser(address).checkStatus(page, http.StatusSeeOther) })
 		}
 	}
-	product.Eventually(t, func() error { return l.servedBy("192.0.2.1") })
+	product.Eventually(t, func() error { return l.checkVIPServedBy("192.0.2.1") })
 	return l
 }
 
-func objects(t *testing.T, ca string) []string {
+func buildManifests(t *testing.T, providerCA string) []string {
 	return []string{
 		strings.NewReplacer("ISSUER", issuer, "CLIENT-SECRET", clientSecret).Replace(product.Read(t, "testdata/wiki.yaml")),
 		product.Class("headgate"), product.Service{Name: "wiki", Namespace: "wiki"}.At(backendAddress),
 		product.Service{Name: "web", Namespace: "platform"}.At(backendAddress),
 		product.TLSSecret("wiki-tls, namespace: wiki", product.Issue(t, nil, "wiki", "wiki.example.com")),
-		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: provider, namespace: platform}, data: {ca.crt: %q}}", ca),
+		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: provider, namespace: platform}, data: {ca.crt: %q}}", providerCA),
 		strings.ReplaceAll(product.Read(t, "testdata/objects.yaml"), "ISSUER", issuer),
 	}
 }
 
-func (l *lab) listen(t *testing.T, address string, handler http.HandlerFunc) {
+func (l *lab) startServer(t *testing.T, address string, handler http.HandlerFunc) {
 	var listener net.Listener
 	product.Must(t, l.client.Do(func() (err error) {
 		listener, err = net.Listen("tcp", address)
@@ -117,18 +117,18 @@ func (l *lab) listen(t *testing.T, address string, handler http.HandlerFunc) {
 }
 
 func (l *lab) startBackend(t *testing.T) {
-	l.listen(t, backendAddress, func(w http.ResponseWriter, r *http.Request) {
+	l.startServer(t, backendAddress, func(w http.ResponseWriter, r *http.Request) {
 		edge, _, _ := net.SplitHostPort(r.RemoteAddr)
 		w.Header().Set("Content-Type", "text/plain")
-		_ = json.NewEncoder(w).Encode(seen{r.RequestURI, r.Header.Get("X-User"), strings.Join(r.Header.Values("Cookie"), "; "), edge})
+		_ = json.NewEncoder(w).Encode(backendEcho{r.RequestURI, r.Header.Get("X-User"), strings.Join(r.Header.Values("Cookie"), "; "), edge})
 	})
 }
 
 // startProvider starts the identity provider with the allowed redirect URIs, and returns its CA certificate. Closing its stdin stops it.
 func (l *lab) startProvider(t *testing.T) string {
-	cmd := exec.Command("../../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wiki+callback,
-		"https://shop.example.com"+callback,
-		"http://wiki.example.com"+callback, "http://shop.example.com"+callback, "http://wrong.example.com"+callback, "http://a.teams.example.com"+callback)
+	cmd := exec.Command("../../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wikiURL+callbackPath,
+		"https://shop.example.com"+callbackPath,
+		"http://wiki.example.com"+callbackPath, "http://shop.example.com"+callbackPath, "http://wrong.example.com"+callbackPath, "http://a.teams.example.com"+callbackPath)
 	var log product.Log
 	cmd.Stderr = &log
 	input, err := cmd.StdinPipe()
@@ -148,29 +148,29 @@ func (l *lab) startProvider(t *testing.T) string {
 }
 
 // configureProvider changes the provider's settings, which are given as JSON, and returns its counters.
-func (l *lab) provider(t *testing.T, settings string) (c counts) {
+func (l *lab) configureProvider(t *testing.T, settings string) (c providerCounters) {
 	t.Helper()
-	got, err := l.browser("").send(http.MethodPost, issuer+"/control", settings, "Content-Type: application/json")
+	got, err := l.newBrowser("").send(http.MethodPost, issuer+"/control", settings, "Content-Type: application/json")
 	product.Must(t, err)
 	product.Must(t, got.Decode(&c))
 	return c
 }
 
-func (l *lab) servedBy(edge string) error {
-	got, err := l.browser(vip).send(http.MethodGet, wiki+"/app/healthz", "")
-	if err == nil && seenIn(got).Edge != edge {
-		return fmt.Errorf("the VIP is not served by %s: %d %s", edge, got.Status, got.Body)
+func (l *lab) checkVIPServedBy(edgeIP string) error {
+	got, err := l.newBrowser(vip).send(http.MethodGet, wikiURL+"/app/healthz", "")
+	if err == nil && parseEcho(got).Edge != edgeIP {
+		return fmt.Errorf("the VIP is not served by %s: %d %s", edgeIP, got.Status, got.Body)
 	}
 	return err
 }
 
 // failOverToSecondHost moves the VIP to the second host. It then stops the first host, which would keep serving its open connections.
-func (l *lab) retireFirst() error {
+func (l *lab) failOverToSecondHost() error {
 	defer l.hosts[0].Stop()
 	return product.Poll(product.WaitTimeout, func() error {
-		said := l.hosts[0].Output("drain") // retried, because on a busy machine the other host may not be ready
-		if err := l.servedBy("192.0.2.2"); err != nil {
-			return fmt.Errorf("%w; drain says %s", err, said)
+		drainOutput := l.hosts[0].Output("drain") // retried, because on a busy machine the other host may not be ready
+		if err := l.checkVIPServedBy("192.0.2.2"); err != nil {
+			return fmt.Errorf("%w; drain says %s", err, drainOutput)
 		}
 		return nil
 	})

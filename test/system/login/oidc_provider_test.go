@@ -53,7 +53,7 @@ spec:
   rules: [{host: NAME.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]`
 
 func newNPMLab(t *testing.T) *npmLab {
-	product.LookAt(t, "web/tests", "web/package-lock.json")
+	product.DependOnSources(t, "web/tests", "web/package-lock.json")
 	needs.OrSkip(t, needs.File("../../../web/node_modules/oidc-provider", "make deps"), needs.Programs("node"))
 	l := &npmLab{gateway: product.NewGateway(t, ""), issuer: "https://" + product.FreeAddress(t)}
 	ca := l.startProvider(t)
@@ -70,7 +70,7 @@ func newNPMLab(t *testing.T) *npmLab {
 		site("consent", `parameters: {prompt: consent}, trustEmail: true, afterLogout: "http://consent.test/bye"`))
 	l.gateway.Start()
 	for _, page := range []string{"http://plain.test/", "http://consent.test/"} {
-		product.Eventually(t, func() error { return l.browser().expect(page, http.StatusSeeOther) })
+		product.Eventually(t, func() error { return l.newBrowser().checkStatus(page, http.StatusSeeOther) })
 	}
 	return l
 }
@@ -99,22 +99,22 @@ func (l *npmLab) startProvider(t *testing.T) []byte {
 			t.Logf("oidc-provider: %v\n%s", err, &log)
 		}
 	})
-	product.Eventually(t, func() error { return l.browser().expect(l.issuer+"/jwks", http.StatusOK) })
+	product.Eventually(t, func() error { return l.newBrowser().checkStatus(l.issuer+"/jwks", http.StatusOK) })
 	return ca
 }
 
 // newBrowser returns an HTTP client with an empty cookie jar, which sends the requests for all hostnames to the gateway.
-func (l *npmLab) browser() browser { return newBrowser(l.gateway.HTTP, new(net.Dialer).DialContext) }
+func (l *npmLab) newBrowser() browser { return newBrowser(l.gateway.HTTP, new(net.Dialer).DialContext) }
 
-// arrive follows redirects, and returns the page at which they end.
-func (b browser) arrive(t *testing.T, got httpclient.Response) httpclient.Response {
+// followRedirects follows redirects, and returns the page at which they end.
+func (b browser) followRedirects(t *testing.T, got httpclient.Response) httpclient.Response {
 	t.Helper()
 	for range 20 {
 		if got.Status/100 != 3 {
 			return got
 		}
 		var err error
-		got, err = b.send(http.MethodGet, locationOf(t, got).String(), "")
+		got, err = b.send(http.MethodGet, redirectTarget(t, got).String(), "")
 		product.Must(t, err)
 	}
 	t.Fatalf("the redirects do not end: %s", got.Request.URL)
@@ -126,14 +126,14 @@ var npmPrompt = regexp.MustCompile(`name="prompt" value="(\w+)"`)
 // logIn opens a page, and fills in the provider's forms for the login and the consent. It returns the body of the page.
 func (l *npmLab) logIn(t *testing.T, b browser, page, user string) string {
 	t.Helper()
-	got := b.arrive(t, b.get(t, page, http.StatusSeeOther))
+	got := b.followRedirects(t, b.get(t, page, http.StatusSeeOther))
 	for _, want := range []string{"login", "consent"} {
 		if prompt := npmPrompt.FindStringSubmatch(got.Body); prompt == nil || prompt[1] != want {
 			t.Fatalf("%s is not the form for the %s: %d %s", got.Request.URL, want, got.Status, got.Body)
 		}
 		sent, err := b.send(http.MethodPost, got.Request.URL.String(), "prompt="+want+"&password=any&login="+user)
 		product.Must(t, err)
-		got = b.arrive(t, sent)
+		got = b.followRedirects(t, sent)
 	}
 	if got.Status != http.StatusOK || got.Request.URL.String() != page {
 		t.Fatalf("the login ends at %s: %d %s", got.Request.URL, got.Status, got.Body)
@@ -142,7 +142,7 @@ func (l *npmLab) logIn(t *testing.T, b browser, page, user string) string {
 }
 
 func (l *npmLab) deleteUser(t *testing.T, user string) {
-	_, err := l.browser().send(http.MethodDelete, l.issuer+"/users/"+user, "")
+	_, err := l.newBrowser().send(http.MethodDelete, l.issuer+"/users/"+user, "")
 	product.Must(t, err)
 }
 
@@ -157,8 +157,8 @@ func (l *npmLab) awaitRecheck(t *testing.T, b browser, page string) httpclient.R
 		}
 		return err
 	})
-	contains(t, locationOf(t, got).RawQuery, "prompt=none")
-	return b.arrive(t, got)
+	assertContains(t, redirectTarget(t, got).RawQuery, "prompt=none")
+	return b.followRedirects(t, got)
 }
 
 // fromScript is a header that makes a request look like a script's. Without a session, it gets 401 instead of a redirect.
@@ -167,11 +167,11 @@ const fromScript = "Accept: */*"
 func TestWithOIDCProviderOfNPM(t *testing.T) {
 	t.Parallel()
 	l := newNPMLab(t)
-	contains(t, l.gateway.Output("explain", "http://consent.test/"), "the provider generic, and checks sessions by refresh token")
+	assertContains(t, l.gateway.Output("explain", "http://consent.test/"), "the provider generic, and checks sessions by refresh token")
 
 	t.Run("a session without a refresh token is rechecked without a form", func(t *testing.T) {
 		t.Parallel()
-		b, page := l.browser(), "http://plain.test/page?a=b"
+		b, page := l.newBrowser(), "http://plain.test/page?a=b"
 		if got := l.logIn(t, b, page, "ann"); got != "user=" {
 			t.Errorf("with an unverified address, the backend says %q", got)
 		}
@@ -185,21 +185,21 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 
 	t.Run("a recheck ends a session that the provider no longer has", func(t *testing.T) {
 		t.Parallel()
-		b, page := l.browser(), "http://plain.test/"
+		b, page := l.newBrowser(), "http://plain.test/"
 		l.logIn(t, b, page, "tom")
 		provider, err := url.Parse(l.issuer)
 		product.Must(t, err)
 		for _, cookie := range b.Jar.Cookies(provider) {
 			b.Jar.SetCookies(provider, []*http.Cookie{{Name: cookie.Name, Path: "/", MaxAge: -1}})
 		}
-		contains(t, l.awaitRecheck(t, b, page).Body, `name="prompt" value="login"`)
+		assertContains(t, l.awaitRecheck(t, b, page).Body, `name="prompt" value="login"`)
 		b.get(t, page, http.StatusUnauthorized, fromScript)
 	})
 
 	// The provider never redirects a deleted user back to the gateway. lua/spec/login tests that the user's scripts get 401 a minute later.
 	t.Run("a deleted user gets no page after a recheck", func(t *testing.T) {
 		t.Parallel()
-		b, page := l.browser(), "http://plain.test/"
+		b, page := l.newBrowser(), "http://plain.test/"
 		l.logIn(t, b, page, "bob")
 		l.deleteUser(t, "bob")
 		if got := l.awaitRecheck(t, b, page); strings.HasPrefix(got.Body, "user=") {
@@ -209,21 +209,21 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 
 	t.Run("a refresh ends the session of a deleted user", func(t *testing.T) {
 		t.Parallel()
-		b, page := l.browser(), "http://consent.test/"
+		b, page := l.newBrowser(), "http://consent.test/"
 		if got := l.logIn(t, b, page, "eve"); got != "user=eve@example.test" {
 			t.Errorf("the backend says %q", got)
 		}
-		product.Until(t, "the session is refreshed", func() bool { return sessionOf(b.get(t, page, http.StatusOK, fromScript)) != nil })
+		product.Until(t, "the session is refreshed", func() bool { return sessionCookie(b.get(t, page, http.StatusOK, fromScript)) != nil })
 		l.deleteUser(t, "eve")
-		product.Eventually(t, func() error { return b.expect(page, http.StatusUnauthorized, fromScript) })
+		product.Eventually(t, func() error { return b.checkStatus(page, http.StatusUnauthorized, fromScript) })
 	})
 
 	t.Run("the provider accepts the logout", func(t *testing.T) {
 		t.Parallel()
-		b := l.browser()
+		b := l.newBrowser()
 		l.logIn(t, b, "http://consent.test/", "joe")
-		to := locationOf(t, b.get(t, "http://consent.test"+logout, http.StatusSeeOther))
-		contains(t, to.RawQuery, "id_token_hint=", "post_logout_redirect_uri=")
-		contains(t, b.get(t, to.String(), http.StatusOK).Body, "op.logoutForm")
+		to := redirectTarget(t, b.get(t, "http://consent.test"+logoutPath, http.StatusSeeOther))
+		assertContains(t, to.RawQuery, "id_token_hint=", "post_logout_redirect_uri=")
+		assertContains(t, b.get(t, to.String(), http.StatusOK).Body, "op.logoutForm")
 	})
 }

@@ -10,13 +10,13 @@ import (
 
 // testRefusedUser logs in as a user whom the policy's `allow` rules reject. The 403 page must name the account, offer a logout link,
 // and escape the request ID. The proxy's log must tell the administrator which rule failed.
-func (l *lab) refusedUser(t *testing.T) {
+func (l *lab) testRefusedUser(t *testing.T) {
 	const page = "http://a.teams.example.com/app"
-	b := l.browser(first)
+	b := l.newBrowser(firstHostIP)
 	b.login(t, page, "guest")
 
 	refusal := b.get(t, page, http.StatusForbidden, "X-Request-ID: <b>id</b>")
-	contains(t, refusal.Body, "You are signed in as guest", `<a href="`+logout+`">Log out</a>`, "&#60;b&#62;id")
+	assertContains(t, refusal.Body, "You are signed in as guest", `<a href="`+logoutPath+`">Log out</a>`, "&#60;b&#62;id")
 	if got := refusal.Header.Get("Cache-Control"); got != "no-store" {
 		t.Errorf("the page has Cache-Control %q", got)
 	}

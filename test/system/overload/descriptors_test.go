@@ -27,54 +27,54 @@ import (
 func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	t.Parallel()
 	needs.OrSkip(t, needs.Programs("prlimit"))
-	e := edge{site: flood.NewSite(t, "127.0.0.1")}
-	e.Gateway = product.NewGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}")
-	e.Write("site.yaml", e.site.Manifests())
-	e.Cmd = exec.Command("prlimit", append([]string{"--nofile=512"}, e.Command("run").Args...)...)
-	e.Cmd.Env = e.Command("run").Env
-	e.Cmd.Stderr = e.Log
-	product.Must(t, e.Cmd.Start())
-	e.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
-	e.Settle(t)
+	gateway := edge{site: flood.NewSite(t, "127.0.0.1")}
+	gateway.Gateway = product.NewGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}")
+	gateway.Write("site.yaml", gateway.site.Manifests())
+	gateway.Cmd = exec.Command("prlimit", append([]string{"--nofile=512"}, gateway.Command("run").Args...)...)
+	gateway.Cmd.Env = gateway.Command("run").Env
+	gateway.Cmd.Stderr = gateway.Log
+	product.Must(t, gateway.Cmd.Start())
+	gateway.Await(t, "the daemon is ready", func(s admin.Status) bool { return s.Ready })
+	gateway.Settle(t)
 
-	client := e.client(flood.HTTP1, floodIP)
-	check := e.expectUndisturbed(t, client, 5)
-	e.floodHung(t, client, flood.Hung, 512)
+	client := gateway.client(flood.HTTP1, floodIP)
+	check := gateway.expectUndisturbed(t, client, 5)
+	gateway.floodHungBackend(t, client, flood.Hung, 512)
 	check()
-	named := regexp.MustCompile(`file-descriptors \(fullest-worker\).*Service hung/hung`)
-	product.Until(t, "the status names the Service that holds the descriptors", func() bool { return named.MatchString(e.Output("status")) })
+	wantStatus := regexp.MustCompile(`file-descriptors \(fullest-worker\).*Service hung/hung`)
+	product.Until(t, "the status names the Service that holds the descriptors", func() bool { return wantStatus.MatchString(gateway.Output("status")) })
 }
 
 // Each slow upload holds a temporary file. With HTTP/2, a few connections can carry more uploads than the worker has file descriptors.
 // The proxy must reject the excess uploads with 507, and keep serving another client (the neighbour).
 func TestSlowUploadsOverHTTP2(t *testing.T) {
 	t.Parallel()
-	const openFiles = 2*connections + 1024 // the worker's limit of file descriptors
+	const openFiles = 2*workerConnections + 1024 // the worker's limit of file descriptors
 	const sessions = 22
 	const streams = 100
-	e := startEdge(t, 1, "")
-	half := make([]byte, 20_000) // each upload sends only the first half of its body
+	gateway := startEdge(t, 1, "")
+	halfBody := make([]byte, 20_000) // each upload sends only the first half of its body
 	var refused atomic.Int64
 	for range sessions {
-		session := e.client(flood.HTTP2, floodIP).NewSession()
+		session := gateway.client(flood.HTTP2, floodIP).NewSession()
 		t.Cleanup(session.Close)
 		for range streams {
 			body, sender := io.Pipe()
 			t.Cleanup(func() { _ = sender.Close() })
 			go func() {
-				err := session.Post(t.Context(), flood.Hung, body, 2*int64(len(half)))
+				err := session.Post(t.Context(), flood.Hung, body, 2*int64(len(halfBody)))
 				if err != nil && strings.Contains(err.Error(), "status 507") {
 					refused.Add(1)
 				}
 			}()
-			_, _ = sender.Write(half) // fails if the upload was refused
+			_, _ = sender.Write(halfBody) // fails if the upload was refused
 		}
-		mustGet(t, e.client(flood.HTTP2, neighbourIP), flood.Healthy)
+		mustGet(t, gateway.client(flood.HTTP2, neighbourIP), flood.Healthy)
 	}
 	product.Until(t, "the excess uploads are refused", func() bool { return refused.Load() >= sessions*streams-openFiles/2 })
-	neighbour := e.client(flood.HTTP2, neighbourIP).NewSession()
+	neighbour := gateway.client(flood.HTTP2, neighbourIP).NewSession()
 	defer neighbour.Close()
-	product.Must(t, neighbour.Post(t.Context(), flood.Healthy, strings.NewReader(string(half)), int64(len(half))))
+	product.Must(t, neighbour.Post(t.Context(), flood.Healthy, strings.NewReader(string(halfBody)), int64(len(halfBody))))
 }
 
 // A worker that has run out of file descriptors must appear as full on its control socket, not as hung, and must recover afterwards.
@@ -83,9 +83,9 @@ func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 	t.Parallel()
 	needs.OrSkip(t, needs.Programs("prlimit"))
 	const openFiles = 128
-	e := startEdge(t, 1, "")
-	e.ProxyIsKilled = true // tolerates critical log lines, which nginx writes for each failed accept
-	for _, pid := range product.Children(t, e.Status(t).Proxy.MasterPID) {
+	gateway := startEdge(t, 1, "")
+	gateway.ProxyIsKilled = true // tolerates critical log lines, which nginx writes for each failed accept
+	for _, pid := range product.Children(t, gateway.Status(t).Proxy.MasterPID) {
 		var owner unix.Stat_t
 		product.Must(t, unix.Stat(fmt.Sprint("/proc/", pid), &owner))
 		// The worker's own user may lower the limit, so the test does not need CAP_SYS_RESOURCE.
@@ -95,11 +95,11 @@ func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 	}
 	flooding, stop := context.WithCancel(t.Context())
 	defer stop()
-	var f flood.Flood
-	f.Stall(flooding, e.client(flood.HTTP1, floodIP), flood.PartialHeaders, 2*openFiles)
-	product.Mentions(t, "Too many open files", func() string { return product.ErrorLogs(e.Dir) })
+	var flooder flood.Flood
+	flooder.Stall(flooding, gateway.client(flood.HTTP1, floodIP), flood.PartialHeaders, 2*openFiles)
+	product.Mentions(t, "Too many open files", func() string { return product.ErrorLogs(gateway.Dir) })
 
-	socket := filepath.Join(e.RuntimeDir, "proxy", "control.sock")
+	socket := filepath.Join(gateway.RuntimeDir, "proxy", "control.sock")
 	control := luapush.New(luapush.Config{Socket: socket, FailFastWhenFull: true})
 	for range 50 {
 		if _, err := control.State(t.Context()); err != nil && !errors.Is(err, luapush.ErrFull) {
@@ -107,10 +107,10 @@ func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 		}
 	}
 	product.Until(t, "the proxy is full once its spare descriptors are taken too", func() bool {
-		occupy(flooding, socket)
+		holdConnections(flooding, socket)
 		_, err := control.State(t.Context())
 		return errors.Is(err, luapush.ErrFull)
 	})
 	stop()
-	product.Eventually(t, func() error { return e.client(flood.HTTP1, neighbourIP).Get(t.Context(), flood.Healthy) })
+	product.Eventually(t, func() error { return gateway.client(flood.HTTP1, neighbourIP).Get(t.Context(), flood.Healthy) })
 }

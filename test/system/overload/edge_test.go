@@ -21,9 +21,9 @@ func TestMain(m *testing.M) {
 
 const (
 	// workerConnections is the connection limit of each nginx worker.
-	connections = 512
-	floodIP     = "127.0.0.7"
-	neighbourIP = "127.0.0.8"
+	workerConnections = 512
+	floodIP           = "127.0.0.7"
+	neighbourIP       = "127.0.0.8"
 )
 
 // edge is a gateway with the two applications of a flood.Site: one is healthy, and the other never responds.
@@ -33,20 +33,20 @@ type edge struct {
 }
 
 func startEdge(t *testing.T, workers int, settings string) edge {
-	proxy := fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnections: %d}\n", workers, connections)
-	e := edge{site: flood.NewSite(t, "127.0.0.1")}
-	e.Gateway = product.NewGateway(t, proxy+settings)
-	e.Write("site.yaml", e.site.Manifests())
-	e.Start()
-	e.Settle(t)
-	return e
+	proxy := fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnections: %d}\n", workers, workerConnections)
+	gateway := edge{site: flood.NewSite(t, "127.0.0.1")}
+	gateway.Gateway = product.NewGateway(t, proxy+settings)
+	gateway.Write("site.yaml", gateway.site.Manifests())
+	gateway.Start()
+	gateway.Settle(t)
+	return gateway
 }
 
-func (e edge) client(protocol flood.Protocol, ip string) flood.Client {
+func (e edge) client(protocol flood.Protocol, sourceIP string) flood.Client {
 	if protocol == flood.HTTP1 {
-		return flood.Client{Proxy: e.HTTP, Protocol: protocol, SourceIP: ip}
+		return flood.Client{Proxy: e.HTTP, Protocol: protocol, SourceIP: sourceIP}
 	}
-	return flood.Client{Proxy: e.HTTPS, Protocol: protocol, SourceIP: ip}
+	return flood.Client{Proxy: e.HTTPS, Protocol: protocol, SourceIP: sourceIP}
 }
 
 func (e edge) metrics() string {
@@ -57,21 +57,21 @@ func (e edge) metrics() string {
 	return got.Body
 }
 
-func mustGet(t *testing.T, c flood.Client, application string) {
+func mustGet(t *testing.T, client flood.Client, application string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), product.WaitTimeout)
 	defer cancel()
-	if err := c.Get(ctx, application); err != nil {
-		t.Fatalf("a request to %s from %s: %v", application, c.SourceIP, err)
+	if err := client.Get(ctx, application); err != nil {
+		t.Fatalf("a request to %s from %s: %v", application, client.SourceIP, err)
 	}
 }
 
 // floodInBatches calls add for eight flooding clients at a time. After each batch, a request of the neighbour must succeed.
-func inSteps(t *testing.T, neighbour flood.Client, clients int, add func(count int)) {
+func floodInBatches(t *testing.T, neighbour flood.Client, clients int, add func(count int)) {
 	t.Helper()
-	const group = 8
-	for range clients / group {
-		add(group)
+	const batchSize = 8
+	for range clients / batchSize {
+		add(batchSize)
 		mustGet(t, neighbour, flood.Healthy)
 	}
 }
@@ -97,15 +97,15 @@ func (e edge) expectUndisturbed(t *testing.T, neighbour flood.Client, webSockets
 
 // floodHungBackend sends requests that depend on the hung backend.
 // Each request must either wait at that backend, or be shed with 503 and Retry-After.
-func (e edge) floodHung(t *testing.T, c flood.Client, application string, requests int) {
+func (e edge) floodHungBackend(t *testing.T, client flood.Client, application string, requests int) {
 	t.Helper()
-	var f flood.Flood
+	var flooder flood.Flood
 	// The same client serves as the neighbour, like two users behind one NAT address.
-	inSteps(t, c, requests, func(count int) { f.Request(t.Context(), c, application, count) })
+	floodInBatches(t, client, requests, func(count int) { flooder.Request(t.Context(), client, application, count) })
 	product.Until(t, "each request waits or has a response", func() bool {
-		return e.site.Waiting.Load()+f.Shed.Load()+f.Failed.Load() >= int64(requests)
+		return e.site.Waiting.Load()+flooder.Shed.Load()+flooder.Failed.Load() >= int64(requests)
 	})
-	if f.Failed.Load() > 0 || f.Shed.Load() == 0 {
-		t.Errorf("%d requests got 503 with Retry-After, and %d failed otherwise", f.Shed.Load(), f.Failed.Load())
+	if flooder.Failed.Load() > 0 || flooder.Shed.Load() == 0 {
+		t.Errorf("%d requests got 503 with Retry-After, and %d failed otherwise", flooder.Shed.Load(), flooder.Failed.Load())
 	}
 }

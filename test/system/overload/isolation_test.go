@@ -18,26 +18,26 @@ import (
 // report the Service, while an unrelated client (the neighbour) notices nothing.
 func TestHungService(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		protocol          flood.Protocol
 		workers, requests int
 	}{
-		{flood.HTTP1, 4, 4 * connections},
-		{flood.TLS, 1, connections},
-		{flood.HTTP2, 1, 2 * connections}, // streams share the client connection, so each needs only a backend connection
+		{flood.HTTP1, 4, 4 * workerConnections},
+		{flood.TLS, 1, workerConnections},
+		{flood.HTTP2, 1, 2 * workerConnections}, // streams share the client connection, so each needs only a backend connection
 	} {
-		t.Run(string(c.protocol), func(t *testing.T) {
+		t.Run(string(tc.protocol), func(t *testing.T) {
 			t.Parallel()
-			e := startEdge(t, c.workers, "")
-			defer e.expectUndisturbed(t, e.client(c.protocol, neighbourIP), 5)()
-			e.floodHung(t, e.client(c.protocol, floodIP), flood.Hung, c.requests)
-			if waiting := e.site.Waiting.Load(); waiting < int64(c.requests/4) {
+			gateway := startEdge(t, tc.workers, "")
+			defer gateway.expectUndisturbed(t, gateway.client(tc.protocol, neighbourIP), 5)()
+			gateway.floodHungBackend(t, gateway.client(tc.protocol, floodIP), flood.Hung, tc.requests)
+			if waiting := gateway.site.Waiting.Load(); waiting < int64(tc.requests/4) {
 				t.Errorf("only %d requests were admitted: one Service may use most of the host", waiting)
 			}
-			product.Mentions(t, `headgate_proxy_overload_refusals_total{service="hung/hung"}`, e.metrics)
-			product.Mentions(t, `reason="overloaded"`, e.metrics)
+			product.Mentions(t, `headgate_proxy_overload_refusals_total{service="hung/hung"}`, gateway.metrics)
+			product.Mentions(t, `reason="overloaded"`, gateway.metrics)
 			for _, text := range []string{"out of connections", "Service hung/hung"} {
-				product.Mentions(t, text, func() string { return e.Output("status") })
+				product.Mentions(t, text, func() string { return gateway.Output("status") })
 			}
 		})
 	}
@@ -46,31 +46,31 @@ func TestHungService(t *testing.T) {
 // The healthy Service holds half of the connections with WebSockets. The proxy must still shed only the hung Service's requests.
 func TestHungServiceBesideALargerHealthyOne(t *testing.T) {
 	t.Parallel()
-	e := startEdge(t, 1, "")
-	client := e.client(flood.HTTP1, floodIP)
-	defer e.expectUndisturbed(t, client, connections/4)()
-	e.floodHung(t, client, flood.Hung, connections)
+	gateway := startEdge(t, 1, "")
+	client := gateway.client(flood.HTTP1, floodIP)
+	defer gateway.expectUndisturbed(t, client, workerConnections/4)()
+	gateway.floodHungBackend(t, client, flood.Hung, workerConnections)
 }
 
 func TestHungAuthenticationServer(t *testing.T) {
 	t.Parallel()
-	e := startEdge(t, 1, "")
-	e.Write("login.yaml", flood.Application{
-		Name: "login", Backend: e.site.HungAddress,
+	gateway := startEdge(t, 1, "")
+	gateway.Write("login.yaml", flood.Application{
+		Name: "login", Backend: gateway.site.HungAddress,
 		IngressAnnotations: "nginx.ingress.kubernetes.io/auth-url: http://login.login.svc.cluster.local/",
 	}.Manifests())
-	e.Settle(t)
-	e.floodHung(t, e.client(flood.HTTP1, floodIP), "login", connections)
+	gateway.Settle(t)
+	gateway.floodHungBackend(t, gateway.client(flood.HTTP1, floodIP), "login", workerConnections)
 }
 
 // Clients send the start of a request and then stall, as in a Slowloris attack.
 // The proxy must close their connections, but not an older slow request from another IP address.
 func TestSlowClients(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		name     string
 		protocol flood.Protocol
-		bytes    string
+		sent     string
 	}{
 		{"silent", flood.HTTP1, ""},
 		{"headers", flood.HTTP1, flood.PartialHeaders},
@@ -80,23 +80,23 @@ func TestSlowClients(t *testing.T) {
 		{"headers over TLS", flood.TLS, flood.PartialHeaders},
 		{"HTTP2", flood.HTTP2, flood.PartialHTTP2},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			e := startEdge(t, 1, "")
-			neighbour := e.client(c.protocol, neighbourIP)
-			defer e.expectUndisturbed(t, neighbour, 5)()
-			finishOlderRequest := beginRequest(t, e.client(flood.HTTP1, neighbourIP), flood.PartialHeaders)
+			gateway := startEdge(t, 1, "")
+			neighbour := gateway.client(tc.protocol, neighbourIP)
+			defer gateway.expectUndisturbed(t, neighbour, 5)()
+			finishOlderRequest := beginRequest(t, gateway.client(flood.HTTP1, neighbourIP), flood.PartialHeaders)
 
-			slow := e.client(c.protocol, floodIP)
-			if c.bytes == flood.PartialHandshake {
+			slow := gateway.client(tc.protocol, floodIP)
+			if tc.sent == flood.PartialHandshake {
 				slow.Protocol = flood.HTTP1 // use plain TCP to the HTTPS port, because the test writes the TLS bytes itself
 			}
-			var f flood.Flood
-			inSteps(t, neighbour, 2*connections, func(count int) { f.Stall(t.Context(), slow, c.bytes, count) })
-			product.Until(t, "the excess connections are closed", func() bool { return f.Failed.Load() >= connections })
+			var flooder flood.Flood
+			floodInBatches(t, neighbour, 2*workerConnections, func(count int) { flooder.Stall(t.Context(), slow, tc.sent, count) })
+			product.Until(t, "the excess connections are closed", func() bool { return flooder.Failed.Load() >= workerConnections })
 			finishOlderRequest("\r\n")
-			if c.bytes != "" { // nginx closes silent clients by itself
-				product.Mentions(t, "\nheadgate_proxy_overload_closed_total ", e.metrics)
+			if tc.sent != "" { // nginx closes silent clients by itself
+				product.Mentions(t, "\nheadgate_proxy_overload_closed_total ", gateway.metrics)
 			}
 		})
 	}
@@ -105,9 +105,9 @@ func TestSlowClients(t *testing.T) {
 // A slow client that reconnects whenever it is closed must not keep the worker busy with TLS handshakes.
 func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 	t.Parallel()
-	e := startEdge(t, 1, "")
-	slow := e.client(flood.HTTP2, floodIP)
-	const attempts = 2 * connections
+	gateway := startEdge(t, 1, "")
+	slow := gateway.client(flood.HTTP2, floodIP)
+	const attempts = 2 * workerConnections
 	handshakes := 0
 	for attempt := range attempts {
 		if conn, err := slow.Dial(t.Context()); err == nil {
@@ -116,11 +116,11 @@ func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 			_, _ = io.WriteString(conn, flood.PartialHTTP2) // the proxy may have closed it already
 		}
 		if attempt%32 == 0 {
-			mustGet(t, e.client(flood.HTTP2, neighbourIP), flood.Healthy)
+			mustGet(t, gateway.client(flood.HTTP2, neighbourIP), flood.Healthy)
 		}
 	}
-	if handshakes < connections*3/4 || handshakes > connections*3/2 {
-		t.Errorf("%d of %d attempts got a handshake, want about as many as fit into the worker (%d)", handshakes, attempts, connections)
+	if handshakes < workerConnections*3/4 || handshakes > workerConnections*3/2 {
+		t.Errorf("%d of %d attempts got a handshake, want about as many as fit into the worker (%d)", handshakes, attempts, workerConnections)
 	}
 	product.Eventually(t, func() error { return slow.Get(t.Context(), flood.Healthy) })
 }
@@ -129,15 +129,15 @@ func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 // open until their first bytes arrive.
 func TestSmallWorkerHasRoomForABurstBesideSlowClients(t *testing.T) {
 	t.Parallel()
-	e := edge{site: flood.NewSite(t, "127.0.0.1")}
-	e.Gateway = product.NewGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, workerConnections: 128}")
-	e.Write("site.yaml", e.site.Manifests())
-	e.Start()
-	e.Settle(t)
-	neighbour := e.client(flood.HTTP1, neighbourIP)
-	inSteps(t, neighbour, 256, func(count int) {
+	gateway := edge{site: flood.NewSite(t, "127.0.0.1")}
+	gateway.Gateway = product.NewGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, workerConnections: 128}")
+	gateway.Write("site.yaml", gateway.site.Manifests())
+	gateway.Start()
+	gateway.Settle(t)
+	neighbour := gateway.client(flood.HTTP1, neighbourIP)
+	floodInBatches(t, neighbour, 256, func(count int) {
 		for range count {
-			beginRequest(t, e.client(flood.HTTP1, floodIP), flood.PartialHeaders)
+			beginRequest(t, gateway.client(flood.HTTP1, floodIP), flood.PartialHeaders)
 		}
 	})
 	var burst []func(string)
@@ -169,36 +169,38 @@ func beginRequest(t *testing.T, c flood.Client, start string) (finish func(rest 
 
 func TestSlowClientsFromManyAddresses(t *testing.T) {
 	t.Parallel()
-	e := startEdge(t, 1, "")
-	var f flood.Flood
+	gateway := startEdge(t, 1, "")
+	var flooder flood.Flood
 	address := 0
-	inSteps(t, e.client(flood.HTTP1, neighbourIP), 2*connections, func(count int) {
+	floodInBatches(t, gateway.client(flood.HTTP1, neighbourIP), 2*workerConnections, func(count int) {
 		address++
-		f.Stall(t.Context(), e.client(flood.HTTP1, fmt.Sprint("127.0.1.", address)), flood.PartialHeaders, count)
+		flooder.Stall(t.Context(), gateway.client(flood.HTTP1, fmt.Sprint("127.0.1.", address)), flood.PartialHeaders, count)
 	})
 }
 
 // A trusted proxy carries many users, so its slow uploads must survive even though they all come from one IP address.
 func TestTrustedProxyHasNoLimitByAddress(t *testing.T) {
 	t.Parallel()
-	e := startEdge(t, 1, `trustedProxies: ["2001:db8::/32", 127.0.0.8/29]`)
-	proxy := e.client(flood.HTTP1, "127.0.0.9")
+	gateway := startEdge(t, 1, `trustedProxies: ["2001:db8::/32", 127.0.0.8/29]`)
+	proxy := gateway.client(flood.HTTP1, "127.0.0.9")
 	var uploads []func(string)
-	for range connections / 2 {
+	for range workerConnections / 2 {
 		uploads = append(uploads, beginRequest(t, proxy, flood.PartialBody))
 	}
-	var f flood.Flood
-	inSteps(t, proxy, connections, func(count int) { f.Stall(t.Context(), e.client(flood.HTTP1, floodIP), flood.PartialBody, count) })
+	var flooder flood.Flood
+	floodInBatches(t, proxy, workerConnections, func(count int) {
+		flooder.Stall(t.Context(), gateway.client(flood.HTTP1, floodIP), flood.PartialBody, count)
+	})
 	for _, finish := range uploads {
 		finish(strings.Repeat("x", 99)) // the rest of the body
 	}
 }
 
 // A burst of requests leaves many idle keep-alive connections to its backend. The worker must close them when another Service needs room.
-func TestPooledConnectionsGiveWay(t *testing.T) {
+func TestIdleBackendConnectionsAreReclaimed(t *testing.T) {
 	t.Parallel()
-	const burst = connections / 3
-	e := startEdge(t, 1, "upstreamKeepAlive: {timeout: 60s}")
+	const burst = workerConnections / 3
+	gateway := startEdge(t, 1, "upstreamKeepAlive: {timeout: 60s}")
 	var arrived atomic.Int64
 	complete := make(chan struct{})
 	backend := flood.Serve(t, "127.0.0.1", func(http.ResponseWriter, *http.Request) {
@@ -207,17 +209,17 @@ func TestPooledConnectionsGiveWay(t *testing.T) {
 		}
 		<-complete
 	})
-	e.Write("burst.yaml", flood.Application{Name: "burst", Backend: backend}.Manifests())
-	e.Settle(t)
-	client := e.client(flood.HTTP1, neighbourIP)
-	var f flood.Flood
-	f.Request(t.Context(), client, "burst", burst)
-	f.Wait()
+	gateway.Write("burst.yaml", flood.Application{Name: "burst", Backend: backend}.Manifests())
+	gateway.Settle(t)
+	client := gateway.client(flood.HTTP1, neighbourIP)
+	var flooder flood.Flood
+	flooder.Request(t.Context(), client, "burst", burst)
+	flooder.Wait()
 
-	open, err := client.OpenWebSockets(t.Context(), connections)
+	open, err := client.OpenWebSockets(t.Context(), workerConnections)
 	defer open.CheckAndClose()
 	// Each WebSocket takes two connections: one to the client and one to the backend.
-	if percent := 100 * 2 * len(open) / connections; percent < 75 || err == nil || !strings.Contains(err.Error(), "503") {
+	if percent := 100 * 2 * len(open) / workerConnections; percent < 75 || err == nil || !strings.Contains(err.Error(), "503") {
 		t.Errorf("WebSockets could use %d %% of the connections, and the next one got: %v", percent, err)
 	}
 }
@@ -225,14 +227,14 @@ func TestPooledConnectionsGiveWay(t *testing.T) {
 func TestConnectionsSpreadOverWorkers(t *testing.T) {
 	t.Parallel()
 	const workers = 16
-	const webSockets = workers * connections / 8 // four times what one worker can hold
-	e := startEdge(t, workers, "")
-	open, err := e.client(flood.HTTP1, neighbourIP).OpenWebSockets(t.Context(), webSockets)
+	const webSockets = workers * workerConnections / 8 // four times what one worker can hold
+	gateway := startEdge(t, workers, "")
+	open, err := gateway.client(flood.HTTP1, neighbourIP).OpenWebSockets(t.Context(), webSockets)
 	defer open.CheckAndClose()
 	product.Must(t, err)
 	var files []int
 	sum := 0
-	for _, pid := range product.Children(t, e.Status(t).Proxy.MasterPID) {
+	for _, pid := range product.Children(t, gateway.Status(t).Proxy.MasterPID) {
 		entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 		product.Must(t, err)
 		files = append(files, len(entries))

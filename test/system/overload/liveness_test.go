@@ -23,7 +23,7 @@ import (
 func TestFullHostKeepsItsVIP(t *testing.T) {
 	t.Parallel()
 	lab := hosts.New(t)
-	lab.Proxy = fmt.Sprint("workerProcesses: 1, workerConnections: ", connections)
+	lab.Proxy = fmt.Sprint("workerProcesses: 1, workerConnections: ", workerConnections)
 	site := flood.NewSite(t, lab.Address(hosts.Ours).String())
 	pair := lab.Start(2, "")
 	for _, host := range pair {
@@ -37,10 +37,10 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	product.Eventually(t, func() error { return client.Get(t.Context(), flood.Healthy) })
 	healthChanges := func() int { return strings.Count(owner.VIPLog.String(), "the proxy's health changed") }
 	changesBefore := healthChanges()
-	e := edge{owner.Gateway, site}
-	defer e.expectUndisturbed(t, client, 5)()
+	gateway := edge{owner.Gateway, site}
+	defer gateway.expectUndisturbed(t, client, 5)()
 
-	e.floodHung(t, client, flood.Hung, connections)
+	gateway.floodHungBackend(t, client, flood.Hung, workerConnections)
 
 	// The proxy reserves some connections that clients cannot take. To fill the worker completely, use them up through the control
 	// socket, whose connections the proxy never closes to make room.
@@ -51,12 +51,12 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	socket := filepath.Join(owner.RuntimeDir, "proxy", "control.sock")
 	control := luapush.New(luapush.Config{Socket: socket, FailFastWhenFull: true})
 	product.Until(t, "the worker is full", func() bool {
-		occupy(filling, socket)
+		holdConnections(filling, socket)
 		_, err := control.State(t.Context())
 		return errors.Is(err, luapush.ErrFull)
 	})
 	status := owner.Await(t, "the daemon reports a full proxy", func(s admin.Status) bool {
-		occupy(filling, socket)
+		holdConnections(filling, socket)
 		return strings.Contains(s.Proxy.Error, luapush.ErrFull.Error())
 	})
 	if !status.Ready || !maps.Equal(status.Reloads, reloads) {
@@ -68,7 +68,7 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 }
 
 // holdConnections opens up to 16 connections to a Unix socket, and keeps them busy with an unfinished request until ctx ends.
-func occupy(ctx context.Context, socket string) {
+func holdConnections(ctx context.Context, socket string) {
 	for range 16 {
 		if conn, err := net.Dial("unix", socket); err == nil {
 			context.AfterFunc(ctx, func() { _ = conn.Close() })

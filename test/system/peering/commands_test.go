@@ -18,27 +18,27 @@ func TestMain(m *testing.M) {
 
 // The router first uses another AS number than headgate expects. `headgate bgp status` must name that fault, and `headgate doctor`
 // must print the fix. Once the router is corrected, the session must come up.
-func TestStatusAndDoctor(t *testing.T) {
+func TestStatusAndDoctorExplainWrongASN(t *testing.T) {
 	t.Parallel()
-	l := viplab.New(t, viplab.Config{
+	lab := viplab.New(t, viplab.Config{
 		Binary: binary, Hosts: []string{"edge1"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{vip4.String()}}}, Router: viplab.BIRD,
 	})
-	says := func(want string, command ...string) {
+	awaitOutput := func(want string, command ...string) {
 		t.Helper()
 		out := ""
 		defer func() { t.Log(out) }()
-		until(t, want, l.Router.Tail, func() bool {
-			out, _ = l.Hosts[0].Command(t, command...) // the command exits with 1 while it reports a fault
+		waitUntil(t, want, lab.Router.Tail, func() bool {
+			out, _ = lab.Hosts[0].Command(t, command...) // the command exits with 1 while it reports a fault
 			return strings.Contains(out, want)
 		})
 	}
-	l.Router.ASN++
-	l.Router.Start(t)
-	l.Hosts[0].StartVIP(t)
-	says("down: WrongPeerASN", "bgp", "status")
-	says("write asn: 64501", "doctor", "--set", "standalone=true")
-	l.Router.Stop(t)
-	l.Router.ASN--
-	l.Router.Start(t)
-	says("established", "bgp", "status")
+	lab.Router.ASN++
+	lab.Router.Start(t)
+	lab.Hosts[0].StartVIP(t)
+	awaitOutput("down: WrongPeerASN", "bgp", "status")
+	awaitOutput("write asn: 64501", "doctor", "--set", "standalone=true")
+	lab.Router.Stop(t)
+	lab.Router.ASN--
+	lab.Router.Start(t)
+	awaitOutput("established", "bgp", "status")
 }

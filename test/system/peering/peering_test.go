@@ -24,25 +24,25 @@ import (
 
 var (
 	// The virtual IP addresses (VIPs) that the speakers announce.
-	vip4, vip6 = netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:ffff::1")
-	both       = []netip.Addr{vip4, vip6}
-	everything = bgpconfig.Join([]bgpconfig.Range{
+	vip4, vip6    = netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:ffff::1")
+	bothVIPs      = []netip.Addr{vip4, vip6}
+	allTestRanges = bgpconfig.Join([]bgpconfig.Range{
 		{First: netip.MustParseAddr("198.51.0.0"), Last: netip.MustParseAddr("198.51.255.255")},
 		{First: netip.MustParseAddr("2001:db8:ffff::"), Last: netip.MustParseAddr("2001:db8:ffff::ffff")},
 	})
 	// slowBFD detects a failure only after 10 s, so that a busy machine does not bring a session down.
-	patientBFD = bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 200}
+	slowBFD = bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 200}
 )
 
 // host is a BGP speaker in its own network namespace, with its own link and subnet to the router.
 type host struct {
 	*bgp.Speaker
 	viplab.Subnet
-	namespace *netns.Namespace
-	router    *viplab.Router
-	peer      bgpconfig.Peer // the speaker's configuration of the router
-	announces bgpconfig.Advertisement
-	stop      func()
+	namespace     *netns.Namespace
+	router        *viplab.Router
+	peer          bgpconfig.Peer // the speaker's configuration of the router
+	advertisement bgpconfig.Advertisement
+	stop          func()
 }
 
 func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.Software)) {
@@ -57,30 +57,30 @@ func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.S
 
 // attachHost connects a new host to the router, and configures both sides of a BGP session.
 // If customize is not nil, it can change the host's settings and the router's neighbor entry.
-func attach(t *testing.T, r *viplab.Router, change func(*host, *viplab.Neighbor)) *host {
+func attachHost(t *testing.T, router *viplab.Router, customize func(*host, *viplab.Neighbor)) *host {
 	h := &host{
-		namespace: labhost.NewEdge(t, "edge").Namespace, router: r, announces: bgpconfig.Advertisement{Ranges: everything, From: bgpconfig.All},
+		namespace: labhost.NewEdge(t, "edge").Namespace, router: router, advertisement: bgpconfig.Advertisement{Ranges: allTestRanges, From: bgpconfig.All},
 	}
-	h.Subnet = r.Connect(t, h.namespace, len(r.Neighbors)+1)
+	h.Subnet = router.Connect(t, h.namespace, len(router.Neighbors)+1)
 	h.peer = bgpconfig.Peer{
 		Name: "router", Address: netip.AddrPortFrom(h.Router4, 179), ASN: viplab.RouterASN, LocalASN: viplab.HostASN, HoldTime: 10 * time.Minute,
 	}
 	neighbor := viplab.Neighbor{Address: h.Host4, ASN: viplab.HostASN}
-	if change != nil {
-		change(h, &neighbor)
+	if customize != nil {
+		customize(h, &neighbor)
 	}
-	r.Neighbors = append(r.Neighbors, neighbor)
+	router.Neighbors = append(router.Neighbors, neighbor)
 	return h
 }
 
 func (h *host) plan() bgpconfig.Plan {
-	return bgpconfig.Plan{Peers: []bgpconfig.Peer{h.peer}, Advertisements: []bgpconfig.Advertisement{h.announces}}
+	return bgpconfig.Plan{Peers: []bgpconfig.Peer{h.peer}, Advertisements: []bgpconfig.Advertisement{h.advertisement}}
 }
 
 // start runs the speaker until stop is called or the test ends, and announces the addresses.
 func (h *host) start(t *testing.T, addresses ...netip.Addr) {
 	h.Speaker = bgp.New(h.Host4.String(), slog.New(slog.NewTextHandler(t.Output(), nil)).With("host", h.Host4))
-	h.Within = h.namespace.Do
+	h.InNamespace = h.namespace.Do
 	h.Configure(h.plan())
 	h.Announce(addresses)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -95,32 +95,32 @@ func (h *host) session() bgpconfig.Session {
 	return append(h.Status().Sessions, bgpconfig.Session{})[0]
 }
 
-func (h *host) until(t *testing.T, what string, holds func() bool) {
+func (h *host) waitUntil(t *testing.T, description string, condition func() bool) {
 	t.Helper()
-	until(t, what, func() string { return fmt.Sprintf("%+v\n%s", h.Status(), h.router.Tail()) }, holds)
+	waitUntil(t, description, func() string { return fmt.Sprintf("%+v\n%s", h.Status(), h.router.Tail()) }, condition)
 }
 
 // waitUntil polls a condition. On a timeout, it fails the test with the output of diagnostics.
-func until(t *testing.T, what string, state func() string, holds func() bool) {
+func waitUntil(t *testing.T, description string, diagnostics func() string, condition func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(2 * viplab.WaitTimeout)
 	backoff := retry.Backoff{Initial: 5 * time.Millisecond, Max: 200 * time.Millisecond}
-	for pause := backoff.Initial; !holds(); pause = backoff.Next(pause) {
+	for pause := backoff.Initial; !condition(); pause = backoff.Next(pause) {
 		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %q: %s", what, state())
+			t.Fatalf("timed out waiting for %q: %s", description, diagnostics())
 		}
 		time.Sleep(pause) // the routers offer no event to wait for
 	}
 }
 
-// routed waits until the router's kernel has exactly these next hops for an address.
-func (h *host) routed(t *testing.T, a netip.Addr, hops ...netip.Addr) {
+// awaitNextHops waits until the router's kernel has exactly these next hops for an address.
+func (h *host) awaitNextHops(t *testing.T, address netip.Addr, hops ...netip.Addr) {
 	t.Helper()
-	h.until(t, "the next hops of "+a.String(), func() bool { return slices.Equal(h.router.NextHops(t, a), hops) })
+	h.waitUntil(t, "the next hops of "+address.String(), func() bool { return slices.Equal(h.router.NextHops(t, address), hops) })
 }
 
 // awaitRouteDetails waits until the router's listing of a prefix contains all the texts.
-func (h *host) shows(t *testing.T, prefix string, texts ...string) {
+func (h *host) awaitRouteDetails(t *testing.T, prefix string, texts ...string) {
 	t.Helper()
 	shown := ""
 	defer func() {
@@ -128,7 +128,7 @@ func (h *host) shows(t *testing.T, prefix string, texts ...string) {
 			t.Log(shown)
 		}
 	}()
-	h.until(t, prefix+" has "+strings.Join(texts, " and "), func() bool {
+	h.waitUntil(t, prefix+" has "+strings.Join(texts, " and "), func() bool {
 		shown = h.router.Show(t, netip.MustParsePrefix(prefix))
 		return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(shown, text) })
 	})

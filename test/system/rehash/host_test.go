@@ -31,7 +31,7 @@ import (
 
 // If the environment variable hostConfigEnv holds a hostConfig in JSON, the test binary runs as the process of one edge host.
 // That process reads commands from stdin, and responds to each with its status.
-const hostVariable = "HEADGATE_TEST_REHASH_HOST"
+const hostConfigEnv = "HEADGATE_TEST_REHASH_HOST"
 
 const (
 	flowPort    = 7948 // the tunnel and the replication between the hosts
@@ -40,7 +40,7 @@ const (
 	guardedPort = 5433 // a Service whose source ranges admit no client
 )
 
-type setup struct {
+type hostConfig struct {
 	Name, Settings string       // Settings is the path of the state file of vip/nat
 	Own            netip.Addr   // the host's own address, which the tunnel uses
 	Shared, Pods   []netip.Addr // the virtual IP addresses and the pod's addresses: IPv4, then IPv6
@@ -48,25 +48,25 @@ type setup struct {
 }
 
 // hostCommand is a message from the test to a host's process. An empty command only requests the status.
-type order struct {
+type hostCommand struct {
 	Hosts    []drain.Host // the other hosts; nil leaves them unchanged
 	Unsettle bool         // announces that the router is about to rehash
 }
 
-type report struct {
+type hostStatus struct {
 	Tunnel   *drain.TunnelStatus
 	Copies   conntracksync.Status
 	Prepared bool // whether the router may send packets to this host
 }
 
 func TestMain(m *testing.M) {
-	text := os.Getenv(hostVariable)
+	text := os.Getenv(hostConfigEnv)
 	if text == "" {
 		needs.OrSkipPackage(needs.Programs("nft"))
 		os.Exit(m.Run())
 	}
-	p := new(process)
-	must(json.Unmarshal([]byte(text), &p.setup))
+	p := new(hostProcess)
+	must(json.Unmarshal([]byte(text), &p.hostConfig))
 	p.run(context.Background())
 }
 
@@ -77,47 +77,47 @@ func must(err error) {
 	}
 }
 
-type process struct {
-	setup
+type hostProcess struct {
+	hostConfig
 	hosts  atomic.Pointer[[]drain.Host]
 	shares atomic.Pointer[drain.Shares] // how the NAT source ports are divided among the hosts
 }
 
-func (p *process) run(ctx context.Context) {
-	log, listen, rules := slog.Default().With("host", p.Name), netip.AddrPortFrom(p.Own, flowPort), p.serve()
+func (p *hostProcess) run(ctx context.Context) {
+	log, listen, rules := slog.Default().With("host", p.Name), netip.AddrPortFrom(p.Own, flowPort), p.installServiceRules()
 	p.hosts.Store(new([]drain.Host))
 	p.shares.Store(new(drain.Shares))
 	copier := conntracksync.New(conntracksync.Config{
-		Listen: listen, Edge: p, Host: p.Name, Rest: func() {}, Log: log,
+		Listen: listen, Edge: p, Host: p.Name, Yield: func() {}, Log: log,
 		Spread: func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
 		Home:   func(port uint16) string { return p.shares.Load().Home(port) },
 	})
-	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, Shared: func(s drain.Shares) {
+	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, OnRingChange: func(s drain.Shares) {
 		p.shares.Store(&s)
 		must(rules.SetPorts(s.Ports(slices.Index(s, p.Name))))
-		copier.Reshared()
+		copier.NotifyPortsReassigned()
 	}})
 	tunnel.Set(drain.Plan{Routed: p.Shared, Spread: p.Shared})
 	go func() { must(copier.Run(ctx)) }()
 	go func() { must(tunnel.Run(ctx)) }()
 	for input := json.NewDecoder(os.Stdin); ; {
-		var o order
-		if input.Decode(&o) != nil {
+		var command hostCommand
+		if input.Decode(&command) != nil {
 			return
 		}
-		if o.Hosts != nil {
-			p.hosts.Store(&o.Hosts)
-			tunnel.Set(drain.Plan{Hosts: o.Hosts, Routed: p.Shared, Spread: p.Shared})
+		if command.Hosts != nil {
+			p.hosts.Store(&command.Hosts)
+			tunnel.Set(drain.Plan{Hosts: command.Hosts, Routed: p.Shared, Spread: p.Shared})
 		}
-		if o.Unsettle {
-			tunnel.Unsettle()
+		if command.Unsettle {
+			tunnel.ExpectRehash()
 		}
-		must(json.NewEncoder(os.Stdout).Encode(report{tunnel.Status(), copier.Status(), tunnel.Prepared()}))
+		must(json.NewEncoder(os.Stdout).Encode(hostStatus{tunnel.Status(), copier.Status(), tunnel.Prepared()}))
 	}
 }
 
 // installServiceRules makes the kernel forward servicePort and guardedPort to the pod.
-func (p *process) serve() *nat.Rules {
+func (p *hostProcess) installServiceRules() *nat.Rules {
 	services := map[forward.Key]*forward.Service{}
 	for i, a := range p.Shared {
 		for _, transport := range []model.Transport{model.TCP, model.UDP} {
@@ -141,7 +141,7 @@ func (p *process) serve() *nat.Rules {
 }
 
 // Members and the methods below give conntracksync its view of the group of hosts.
-func (p *process) Members() map[string]netip.Addr {
+func (p *hostProcess) Members() map[string]netip.Addr {
 	members := map[string]netip.Addr{}
 	for _, h := range *p.hosts.Load() {
 		if h.Alive {
@@ -151,8 +151,8 @@ func (p *process) Members() map[string]netip.Addr {
 	return members
 }
 
-func (p *process) Addresses() []netip.Addr                   { return slices.Clone(p.Shared) }
-func (*process) Owner(netip.Addr) (string, bool)             { return "", false }
-func (*process) Keys() [][]byte                              { return [][]byte{bytes.Repeat([]byte{1}, 32)} }
-func (*process) Bindings() ([]conntrack.Flow, error)         { return nil, nil }
-func (*process) Bind(map[conntrack.Key]netip.AddrPort) error { return nil }
+func (p *hostProcess) Addresses() []netip.Addr                   { return slices.Clone(p.Shared) }
+func (*hostProcess) Owner(netip.Addr) (string, bool)             { return "", false }
+func (*hostProcess) Keys() [][]byte                              { return [][]byte{bytes.Repeat([]byte{1}, 32)} }
+func (*hostProcess) Bindings() ([]conntrack.Flow, error)         { return nil, nil }
+func (*hostProcess) Bind(map[conntrack.Key]netip.AddrPort) error { return nil }

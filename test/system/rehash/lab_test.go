@@ -26,7 +26,7 @@ import (
 const waitTimeout = product.WaitTimeout
 
 // firewallRules is a stateful firewall for the edge hosts. It opens only the ports that the manual requires, and the echo server's.
-const firewall = `table inet filter {
+const firewallRules = `table inet filter {
 	chain input { type filter hook input priority 0; policy drop; ct state invalid drop; ct state established,related accept; iif lo accept
 		meta l4proto ipv6-icmp accept; meta l4proto { tcp, udp } th dport { 7948, 8443 } accept; }
 	chain forward { type filter hook forward priority 0; policy drop; ct state invalid drop; ct status dnat accept; }
@@ -36,7 +36,7 @@ const firewall = `table inet filter {
 const clientNet, podNet, sharedNet = 10, 11, 12
 
 // addressesOf returns the IPv4 and the IPv6 address of a machine, such as 10.0.11.2 and fd00:11::2 for network 11 and machine 2.
-func at(network, machine int) []netip.Addr {
+func addressesOf(network, machine int) []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr(fmt.Sprintf("10.0.%d.%d", network, machine)), netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", network, machine))}
 }
 
@@ -53,45 +53,45 @@ type lab struct {
 	options
 	router, client *netns.Namespace
 	lans           map[int]*netns.LAN
-	all            []*host
-	turn           int // how far routeTo rotates the list of next hops
+	edges          []*host
+	rotation       int // how far routeTo rotates the list of next hops
 }
 
 type host struct {
 	*netns.Namespace
-	setup
+	hostConfig
 	addresses []netip.Addr
 	process   *exec.Cmd // nil while the process is stopped
-	orders    *json.Encoder
-	reports   *json.Decoder
+	commands  *json.Encoder
+	statuses  *json.Decoder
 }
 
-func newLab(t *testing.T, o options) *lab {
-	l := &lab{T: t, options: o, router: netns.New(t), lans: map[int]*netns.LAN{}}
+func newLab(t *testing.T, opts options) *lab {
+	l := &lab{T: t, options: opts, router: netns.New(t), lans: map[int]*netns.LAN{}}
 	for _, key := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy"} {
 		l.router.Sysctl(t, "net/"+key, "1")
 	}
 	for _, key := range []string{"all/rp_filter", "default/rp_filter", "all/send_redirects", "default/send_redirects"} {
 		l.router.Sysctl(t, "net/ipv4/conf/"+key, "0")
 	}
-	l.client = l.machine(clientNet, 2)
-	l.echo(l.machine(podNet, 2), "pod", at(podNet, 2))
-	for i := range o.hosts {
-		h := &host{Namespace: l.connect(labhost.NewEdge(t, "edge").Namespace, i%o.subnets, 10+i), addresses: at(i%o.subnets, 10+i)}
-		h.setup = setup{fmt.Sprintf("edge%02d", i), filepath.Join(t.TempDir(), "settings"), h.addresses[o.family], at(sharedNet, 1), at(podNet, 2), o.hostSource}
+	l.client = l.addMachine(clientNet, 2)
+	l.startEchoServer(l.addMachine(podNet, 2), "pod", addressesOf(podNet, 2))
+	for i := range opts.hosts {
+		h := &host{Namespace: l.connect(labhost.NewEdge(t, "edge").Namespace, i%opts.subnets, 10+i), addresses: addressesOf(i%opts.subnets, 10+i)}
+		h.hostConfig = hostConfig{fmt.Sprintf("edge%02d", i), filepath.Join(t.TempDir(), "settings"), h.addresses[opts.family], addressesOf(sharedNet, 1), addressesOf(podNet, 2), opts.hostSource}
 		for _, a := range h.Shared {
 			h.AddAddress(t, "lo", netip.PrefixFrom(a, a.BitLen()))
 		}
 		h.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1") // flows must also survive on a hardened host with a strict filter
-		l.shell(h.Namespace, "echo '"+firewall+"' | nft -f -")
-		l.echo(h.Namespace, h.Name, h.Shared)
-		l.all = append(l.all, h)
+		l.shell(h.Namespace, "echo '"+firewallRules+"' | nft -f -")
+		l.startEchoServer(h.Namespace, h.Name, h.Shared)
+		l.edges = append(l.edges, h)
 		t.Cleanup(h.kill)
 	}
 	return l
 }
 
-func (l *lab) check(err error) {
+func (l *lab) must(err error) {
 	l.Helper()
 	if err != nil {
 		l.Fatal(err)
@@ -110,7 +110,7 @@ func (l *lab) shell(n *netns.Namespace, script string) string {
 	return string(out)
 }
 
-func (l *lab) machine(network, number int) *netns.Namespace {
+func (l *lab) addMachine(network, number int) *netns.Namespace {
 	return l.connect(netns.New(l), network, number)
 }
 
@@ -121,10 +121,10 @@ func (l *lab) connect(n *netns.Namespace, network, number int) *netns.Namespace 
 	}
 	if l.lans[network] == nil {
 		l.lans[network] = netns.NewLAN(l)
-		join(l.router, fmt.Sprint("net", network), at(network, 1))
+		join(l.router, fmt.Sprint("net", network), addressesOf(network, 1))
 	}
-	join(n, "eth0", at(network, number))
-	for _, gateway := range at(network, 1) {
+	join(n, "eth0", addressesOf(network, number))
+	for _, gateway := range addressesOf(network, 1) {
 		n.AddRoute(l, "eth0", netip.PrefixFrom(gateway, 0).Masked(), gateway)
 	}
 	return n
@@ -132,8 +132,8 @@ func (l *lab) connect(n *netns.Namespace, network, number int) *netns.Namespace 
 
 // startEchoServer serves proxyPort. Over TCP, it first sends its name, and then echoes what it receives.
 // Over UDP, it responds to each datagram with its name and the sender's address.
-func (l *lab) echo(n *netns.Namespace, name string, addresses []netip.Addr) {
-	l.check(n.Do(func() error {
+func (l *lab) startEchoServer(n *netns.Namespace, name string, addresses []netip.Addr) {
+	l.must(n.Do(func() error {
 		listener, err := (&net.ListenConfig{KeepAlive: -1}).Listen(l.Context(), "tcp", fmt.Sprint(":", proxyPort))
 		if err != nil {
 			return err
@@ -141,7 +141,7 @@ func (l *lab) echo(n *netns.Namespace, name string, addresses []netip.Addr) {
 		l.Cleanup(func() { _ = listener.Close() })
 		go func() {
 			for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
-				go answer(conn, name)
+				go serveEcho(conn, name)
 			}
 		}()
 		for _, a := range addresses {
@@ -164,7 +164,7 @@ func (l *lab) echo(n *netns.Namespace, name string, addresses []netip.Addr) {
 // closeCommand asks the server to close the connection first.
 const closeCommand = "close"
 
-func answer(conn net.Conn, name string) {
+func serveEcho(conn net.Conn, name string) {
 	defer func() { _ = conn.Close() }()
 	buffer := make([]byte, 1<<14)
 	_, err := fmt.Fprintf(conn, "%-6s", name)
@@ -180,18 +180,18 @@ func answer(conn net.Conn, name string) {
 func (l *lab) start(hosts ...*host) {
 	l.Helper()
 	for _, h := range hosts {
-		text, err := json.Marshal(h.setup)
-		l.check(err)
+		text, err := json.Marshal(h.hostConfig)
+		l.must(err)
 		h.process = exec.CommandContext(l.Context(), os.Args[0])
-		h.process.Env, h.process.Stderr = append(os.Environ(), hostVariable+"="+string(text)), l.Output()
+		h.process.Env, h.process.Stderr = append(os.Environ(), hostConfigEnv+"="+string(text)), l.Output()
 		orders, err := h.process.StdinPipe()
-		l.check(err)
+		l.must(err)
 		reports, err := h.process.StdoutPipe()
-		l.check(err)
-		h.orders, h.reports = json.NewEncoder(orders), json.NewDecoder(reports)
-		l.check(h.Start(h.process))
+		l.must(err)
+		h.commands, h.statuses = json.NewEncoder(orders), json.NewDecoder(reports)
+		l.must(h.Start(h.process))
 	}
-	l.introduce(len(l.running()))
+	l.updateMembership(len(l.running()))
 }
 
 func (h *host) kill() {
@@ -203,67 +203,67 @@ func (h *host) kill() {
 }
 
 func (l *lab) running() []*host {
-	return slices.DeleteFunc(slices.Clone(l.all), func(h *host) bool { return h.process == nil })
+	return slices.DeleteFunc(slices.Clone(l.edges), func(h *host) bool { return h.process == nil })
 }
 
-func (l *lab) ask(h *host, o order) (r report) {
+func (l *lab) sendCommand(h *host, command hostCommand) (status hostStatus) {
 	l.Helper()
-	l.check(h.orders.Encode(o))
-	l.check(h.reports.Decode(&r))
-	return r
+	l.must(h.commands.Encode(command))
+	l.must(h.statuses.Decode(&status))
+	return status
 }
 
 // updateMembership tells each running host which other hosts are alive, as heartbeats do in production.
 // It then waits until each host's ring has ringSize hosts, and its connection tracking entries are replicated.
-func (l *lab) introduce(ring int) {
+func (l *lab) updateMembership(ringSize int) {
 	l.Helper()
 	for _, h := range l.running() {
 		others := []drain.Host{}
-		for _, other := range l.all {
-			if other != h && other.orders != nil {
+		for _, other := range l.edges {
+			if other != h && other.commands != nil {
 				others = append(others, drain.Host{Name: other.Name, Address: other.Own, Alive: other.process != nil})
 			}
 		}
-		l.ask(h, order{Hosts: others})
+		l.sendCommand(h, hostCommand{Hosts: others})
 	}
 	for _, h := range l.running() {
-		product.Until(l, fmt.Sprintf("%s has a ring of %d hosts, and sends its copies", h.Name, ring), func() bool {
-			r := l.ask(h, order{})
+		product.Until(l, fmt.Sprintf("%s has a ring of %d hosts, and sends its copies", h.Name, ringSize), func() bool {
+			status := l.sendCommand(h, hostCommand{})
 			inSync := 0
-			for _, other := range r.Copies.Hosts {
+			for _, other := range status.Copies.Hosts {
 				if other.InSync {
 					inSync++
 				}
 			}
-			return r.Tunnel != nil && r.Prepared && r.Tunnel.Hosts == ring && inSync == len(l.running())-1
+			return status.Tunnel != nil && status.Prepared && status.Tunnel.Hosts == ringSize && inSync == len(l.running())-1
 		})
 	}
 }
 
 // routeTo makes the router send the VIPs to these hosts. It rotates the next hops on each call, so that most flows move to another
 // host, as on a router without consistent hashing.
-func (l *lab) route(hosts ...*host) {
+func (l *lab) routeTo(hosts ...*host) {
 	l.Helper()
-	l.turn++
+	l.rotation++
 	var script []string
-	for family, shared := range at(sharedNet, 1) {
+	for family, shared := range addressesOf(sharedNet, 1) {
 		line := "ip route replace " + shared.String()
 		for i := range hosts {
-			line += " nexthop via " + hosts[(i+l.turn)%len(hosts)].addresses[family].String()
+			line += " nexthop via " + hosts[(i+l.rotation)%len(hosts)].addresses[family].String()
 		}
 		script = append(script, line)
 	}
 	for _, h := range l.running() {
-		l.ask(h, order{Unsettle: true})
+		l.sendCommand(h, hostCommand{Unsettle: true})
 	}
 	for _, h := range l.running() {
-		product.Until(l, h.Name+" expects a rehash", func() bool { return l.ask(h, order{}).Prepared })
+		product.Until(l, h.Name+" expects a rehash", func() bool { return l.sendCommand(h, hostCommand{}).Prepared })
 	}
 	l.shell(l.router, strings.Join(script, "\n"))
 }
 
 // ringPackets returns the sum of one of the ring's nftables counters over all running hosts.
-func (l *lab) packets(counter string) (sum int) {
+func (l *lab) ringPackets(counter string) (sum int) {
 	for _, h := range l.running() {
 		for line := range strings.Lines(l.shell(h.Namespace, fmt.Sprintf("for f in ip ip6; do nft list counter $f headgate_ring %s; done", counter))) {
 			var n int
@@ -275,15 +275,15 @@ func (l *lab) packets(counter string) (sum int) {
 }
 
 // countTracked counts the connection tracking entries of Services on a host for which matches returns true.
-func (l *lab) tracked(h *host, is func(conntrack.Flow) bool) (n int) {
-	l.check(h.Do(func() error {
+func (l *lab) countTracked(h *host, matches func(conntrack.Flow) bool) (n int) {
+	l.must(h.Do(func() error {
 		table, err := conntrack.Open(func() {})
 		if err != nil {
 			return err
 		}
 		defer table.Close()
 		return table.List(conntrack.Mark, func(f conntrack.Flow) {
-			if is(f) {
+			if matches(f) {
 				n++
 			}
 		})
@@ -304,43 +304,43 @@ func (f *flow) String() string {
 func (f *flow) isUDP() bool { return f.LocalAddr().Network() == "udp" }
 
 // dial opens perFamily sockets to each of the two VIPs. Their client ports count up from firstClientPort, or are random if that is 0.
-func (l *lab) dial(network string, port uint16, count, local int) (all []*flow) {
+func (l *lab) dial(network string, port uint16, perFamily, firstClientPort int) (flows []*flow) {
 	l.Helper()
-	for i := range 2 * count {
+	for i := range 2 * perFamily {
 		f, dialer := new(flow), net.Dialer{Timeout: waitTimeout, KeepAlive: -1}
-		if local > 0 {
-			dialer.LocalAddr = &net.TCPAddr{Port: local + i}
+		if firstClientPort > 0 {
+			dialer.LocalAddr = &net.TCPAddr{Port: firstClientPort + i}
 		}
-		l.check(l.client.Do(func() (err error) {
-			f.Conn, err = dialer.DialContext(l.Context(), network, netip.AddrPortFrom(at(sharedNet, 1)[i%2], port).String())
+		l.must(l.client.Do(func() (err error) {
+			f.Conn, err = dialer.DialContext(l.Context(), network, netip.AddrPortFrom(addressesOf(sharedNet, 1)[i%2], port).String())
 			return err
 		}))
 		l.Cleanup(func() { _ = f.Close() })
-		all = append(all, f)
+		flows = append(flows, f)
 	}
-	return all
+	return flows
 }
 
 // openFlows is like dial, but also waits for the server's first response on each flow.
-func (l *lab) open(network string, port uint16, count, local int) []*flow {
+func (l *lab) openFlows(network string, port uint16, perFamily, firstClientPort int) []*flow {
 	l.Helper()
-	return l.greet(l.dial(network, port, count, local))
+	return l.readGreetings(l.dial(network, port, perFamily, firstClientPort))
 }
 
-func (l *lab) greet(all []*flow) []*flow {
+func (l *lab) readGreetings(flows []*flow) []*flow {
 	l.Helper()
-	for _, f := range all {
+	for _, f := range flows {
 		var err error
 		if f.isUDP() {
-			f.server, err = f.query()
+			f.server, err = f.queryUDP()
 		} else {
 			f.server, err = f.read(len("edge00"))
 		}
 		if err != nil {
-			l.fail("at its start", f, err)
+			l.failWithDump("at its start", f, err)
 		}
 	}
-	return all
+	return flows
 }
 
 func (f *flow) read(length int) (string, error) {
@@ -351,7 +351,7 @@ func (f *flow) read(length int) (string, error) {
 }
 
 // queryUDP sends a datagram, repeats it every second until a response arrives, and returns the response.
-func (f *flow) query() (answer string, err error) {
+func (f *flow) queryUDP() (response string, err error) {
 	buffer := make([]byte, 100)
 	for range waitTimeout / time.Second {
 		_ = f.SetDeadline(time.Now().Add(time.Second))
@@ -367,11 +367,11 @@ func (f *flow) query() (answer string, err error) {
 }
 
 // verify returns an error unless the flow still reaches the same server. Over TCP, it sends enough data for full-size packets.
-func (f *flow) use() error {
+func (f *flow) verify() error {
 	if f.isUDP() {
-		answer, err := f.query()
-		if err == nil && answer != f.server {
-			err = fmt.Errorf("the answer is %q", answer)
+		response, err := f.queryUDP()
+		if err == nil && response != f.server {
+			err = fmt.Errorf("the answer is %q", response)
 		}
 		return err
 	}
@@ -384,22 +384,22 @@ func (f *flow) use() error {
 	return err
 }
 
-func (l *lab) use(when string, all []*flow) {
+func (l *lab) verifyFlows(step string, flows []*flow) {
 	l.Helper()
-	for _, f := range all {
-		if err := f.use(); err != nil {
-			l.fail(when, f, err)
+	for _, f := range flows {
+		if err := f.verify(); err != nil {
+			l.failWithDump(step, f, err)
 		}
 	}
 }
 
 // failWithDump logs each host's sockets and connection tracking entries for the flow, and then fails the test.
-func (l *lab) fail(when string, f *flow, err error) {
+func (l *lab) failWithDump(step string, f *flow, err error) {
 	l.Helper()
 	port := netip.MustParseAddrPort(f.LocalAddr().String()).Port()
 	for _, h := range l.running() {
 		known := l.shell(h.Namespace, fmt.Sprintf("(cat /proc/net/nf_conntrack; ss -Htan) | grep -w %d || true", port))
-		l.Logf("%s: %+v\n%s", h.Name, l.ask(h, order{}).Tunnel, known)
+		l.Logf("%s: %+v\n%s", h.Name, l.sendCommand(h, hostCommand{}).Tunnel, known)
 	}
-	l.Fatalf("%s: %v: %v", when, f, err)
+	l.Fatalf("%s: %v: %v", step, f, err)
 }

@@ -30,24 +30,24 @@ import (
 var groupSize = flag.Int("hosts", 3, "how many hosts share one subnet in TestConnectionsSurvive")
 
 // openAllKinds opens TCP and UDP flows to both proxyPort and servicePort.
-func (l *lab) openAll(each int) (all []*flow) {
+func (l *lab) openAllKinds(perFamily int) (flows []*flow) {
 	for _, network := range []string{"tcp", "udp"} {
-		all = slices.Concat(all, l.open(network, proxyPort, each, 0), l.open(network, servicePort, each, 0))
+		flows = slices.Concat(flows, l.openFlows(network, proxyPort, perFamily, 0), l.openFlows(network, servicePort, perFamily, 0))
 	}
-	return all
+	return flows
 }
 
 func (f *flow) isService() bool { return strings.HasPrefix(f.server, "pod") }
 
 // awaitCopies waits until every host has a connection tracking entry for each flow to servicePort.
 // It keeps using the flows meanwhile, because a UDP flow is copied only after it has lasted two seconds.
-func (l *lab) awaitCopies(all []*flow) {
+func (l *lab) awaitCopies(flows []*flow) {
 	l.Helper()
 	deadline := time.Now().Add(waitTimeout)
 	for _, h := range l.running() {
-		for missing := slices.Clone(all); ; <-time.After(50 * time.Millisecond) {
+		for missing := slices.Clone(flows); ; <-time.After(50 * time.Millisecond) {
 			held := map[string]bool{}
-			l.tracked(h, func(f conntrack.Flow) bool {
+			l.countTracked(h, func(f conntrack.Flow) bool {
 				held[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.Open() && f.Assured
 				return true
 			})
@@ -55,16 +55,16 @@ func (l *lab) awaitCopies(all []*flow) {
 				break
 			}
 			if time.Now().After(deadline) {
-				l.fail("at "+h.Name, missing[0], errors.New("there is no copy"))
+				l.failWithDump("at "+h.Name, missing[0], errors.New("there is no copy"))
 			}
-			l.use("while waiting for copies", missing)
+			l.verifyFlows("while waiting for copies", missing)
 		}
 	}
 }
 
 // Hosts join, drain, restart and die. Only the flows that ended at a process of the dead host may break, and TCP must then get a reset.
 func TestConnectionsSurvive(t *testing.T) {
-	for name, o := range map[string]options{
+	for name, opts := range map[string]options{
 		"two subnets":       {hosts: 4, subnets: 2},
 		"a tunnel of IPv6":  {hosts: 3, subnets: 2, family: 1},
 		"pods see the host": {hosts: 3, subnets: 2, hostSource: true},
@@ -72,50 +72,50 @@ func TestConnectionsSurvive(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := newLab(t, o)
-			first, restarting, last := l.all[0], l.all[1], l.all[o.hosts-1]
-			l.start(l.all[:o.hosts-1]...)
-			l.route(l.running()...)
-			all, idle := l.openAll(5), l.open("tcp", proxyPort, 5, 0)
+			l := newLab(t, opts)
+			first, restarting, last := l.edges[0], l.edges[1], l.edges[opts.hosts-1]
+			l.start(l.edges[:opts.hosts-1]...)
+			l.routeTo(l.running()...)
+			flows, idle := l.openAllKinds(5), l.openFlows("tcp", proxyPort, 5, 0)
 
 			l.start(last)
-			l.route(l.all...)
-			l.use("after a join", all)
-			all = append(all, l.openAll(5)...)
-			l.route(l.all[1:]...)
-			all = append(all, l.openAll(2)...)
-			l.route(l.all[2:]...)
-			l.use("after two drains", all)
+			l.routeTo(l.edges...)
+			l.verifyFlows("after a join", flows)
+			flows = append(flows, l.openAllKinds(5)...)
+			l.routeTo(l.edges[1:]...)
+			flows = append(flows, l.openAllKinds(2)...)
+			l.routeTo(l.edges[2:]...)
+			l.verifyFlows("after two drains", flows)
 
 			restarting.kill()
-			l.introduce(o.hosts)
-			l.route(l.running()...)
-			l.use("while a process is stopped", all)
+			l.updateMembership(opts.hosts)
+			l.routeTo(l.running()...)
+			l.verifyFlows("while a process is stopped", flows)
 			l.start(restarting)
-			l.route(l.all...)
-			l.use("after a restart", slices.Concat(all, idle))
-			if o.hostSource {
+			l.routeTo(l.edges...)
+			l.verifyFlows("after a restart", slices.Concat(flows, idle))
+			if opts.hostSource {
 				return // flows whose source is a host's own address cannot survive that host's death
 			}
 
-			l.route(first)
-			all = append(all, l.openAll(2)...)
-			l.awaitCopies(all)
+			l.routeTo(first)
+			flows = append(flows, l.openAllKinds(2)...)
+			l.awaitCopies(flows)
 			first.kill()
 			first.Down(t, "eth0")
-			l.introduce(o.hosts - 1)
-			l.route(l.running()...)
-			for _, f := range all {
-				switch err := f.use(); {
+			l.updateMembership(opts.hosts - 1)
+			l.routeTo(l.running()...)
+			for _, f := range flows {
+				switch err := f.verify(); {
 				case !strings.HasPrefix(f.server, first.Name):
 					if err != nil {
-						l.fail("after a death", f, err)
+						l.failWithDump("after a death", f, err)
 					}
 				case !f.isUDP() && !errors.Is(err, syscall.ECONNRESET):
 					t.Fatalf("%v: want a reset, got %v", f, err)
 				}
 			}
-			l.openAll(2)
+			l.openAllKinds(2)
 		})
 	}
 }
@@ -124,33 +124,33 @@ func TestConnectionsSurvive(t *testing.T) {
 func TestSteadyState(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 4, subnets: 2})
-	l.start(l.all...)
-	l.route(l.all...)
-	proxied, services := l.open("tcp", proxyPort, 10, 0), l.open("tcp", servicePort, 10, 0)
+	l.start(l.edges...)
+	l.routeTo(l.edges...)
+	proxied, services := l.openFlows("tcp", proxyPort, 10, 0), l.openFlows("tcp", servicePort, 10, 0)
 	l.awaitCopies(services)
-	between := func() int { return l.packets("searched") + l.packets("forwarded") }
+	packetsBetweenHosts := func() int { return l.ringPackets("searched") + l.ringPackets("forwarded") }
 	// awaitNoIncrease waits for a round of traffic during which the counter does not change.
 	// Several rounds may be needed, because on these virtual links a retransmission can change a flow's hash.
-	quiet := func(what string, all []*flow, count func() int) {
-		product.Until(t, what, func() bool {
-			before := count()
-			l.use(what, all)
-			return count() == before
+	awaitNoIncrease := func(description string, flows []*flow, counter func() int) {
+		product.Until(t, description, func() bool {
+			before := counter()
+			l.verifyFlows(description, flows)
+			return counter() == before
 		})
 	}
-	quiet("no packet passes between the hosts", slices.Concat(proxied, services), between)
+	awaitNoIncrease("no packet passes between the hosts", slices.Concat(proxied, services), packetsBetweenHosts)
 
-	l.route(l.all...)
-	quiet("services need no other host after a rehash", services, between)
-	before := l.packets("forwarded")
-	quiet("connections that were found are not searched again", proxied, func() int { return l.packets("searched") })
-	if l.packets("forwarded") == before {
+	l.routeTo(l.edges...)
+	awaitNoIncrease("services need no other host after a rehash", services, packetsBetweenHosts)
+	before := l.ringPackets("forwarded")
+	awaitNoIncrease("connections that were found are not searched again", proxied, func() int { return l.ringPackets("searched") })
+	if l.ringPackets("forwarded") == before {
 		t.Error("the router has moved no connection")
 	}
 
 	// The client and then the pod close each connection. Only the host that allocated its NAT source port may keep an entry in TIME_WAIT.
 	for _, f := range services {
-		l.check(f.Conn.(*net.TCPConn).CloseWrite())
+		l.must(f.Conn.(*net.TCPConn).CloseWrite())
 		if _, err := f.read(1); !errors.Is(err, io.EOF) {
 			t.Fatalf("%v: want its end, got %v", f, err)
 		}
@@ -158,8 +158,8 @@ func TestSteadyState(t *testing.T) {
 	product.Until(t, "one host remembers each closed connection", func() bool {
 		const timeWait = 7
 		entries, closed := 0, 0
-		for _, h := range l.all {
-			closed += l.tracked(h, func(f conntrack.Flow) bool { entries++; return f.State == timeWait })
+		for _, h := range l.edges {
+			closed += l.countTracked(h, func(f conntrack.Flow) bool { entries++; return f.State == timeWait })
 		}
 		return entries == len(services) && closed == entries
 	})
@@ -169,14 +169,14 @@ func TestSteadyState(t *testing.T) {
 func TestPathMTU(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 4, subnets: 2})
-	l.start(l.all...)
-	l.route(l.all[0])
-	all := slices.Concat(l.open("tcp", proxyPort, 1, 0), l.open("tcp", servicePort, 1, 0))
-	l.route(l.all[1:]...)
-	for _, client := range at(clientNet, 2) {
+	l.start(l.edges...)
+	l.routeTo(l.edges[0])
+	flows := slices.Concat(l.openFlows("tcp", proxyPort, 1, 0), l.openFlows("tcp", servicePort, 1, 0))
+	l.routeTo(l.edges[1:]...)
+	for _, client := range addressesOf(clientNet, 2) {
 		l.shell(l.router, fmt.Sprintf("ip route add %s dev net%d mtu lock 1300", client, clientNet))
 	}
-	l.use("behind a narrow link", all)
+	l.verifyFlows("behind a narrow link", flows)
 }
 
 // A host with an old connection in TIME_WAIT must not take the packets of a new connection from the same client port.
@@ -184,16 +184,16 @@ func TestReusedPorts(t *testing.T) {
 	t.Parallel()
 	const port = 20000
 	l := newLab(t, options{hosts: 3, subnets: 1})
-	l.start(l.all...)
-	for _, h := range l.all[:2] {
-		l.route(h)
-		l.closeAtServer(h, l.open("tcp", proxyPort, 2, port))
+	l.start(l.edges...)
+	for _, h := range l.edges[:2] {
+		l.routeTo(h)
+		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, port))
 	}
-	l.route(l.all[2])
-	all := l.open("tcp", proxyPort, 2, port)
-	for _, h := range l.all[:2] {
-		l.route(h)
-		l.use("at a host that remembers the port", all)
+	l.routeTo(l.edges[2])
+	flows := l.openFlows("tcp", proxyPort, 2, port)
+	for _, h := range l.edges[:2] {
+		l.routeTo(h)
+		l.verifyFlows("at a host that remembers the port", flows)
 	}
 }
 
@@ -203,50 +203,50 @@ func TestHandshakesDuringARehash(t *testing.T) {
 	t.Parallel()
 	const port = 20000
 	l := newLab(t, options{hosts: 3, subnets: 1})
-	l.start(l.all...)
-	for i, h := range l.all[:2] { // two ports end up in TIME_WAIT on the first host, two on both hosts, and two on the second
-		l.route(h)
-		l.closeAtServer(h, l.open("tcp", proxyPort, 2, port+2*i))
+	l.start(l.edges...)
+	for i, h := range l.edges[:2] { // two ports end up in TIME_WAIT on the first host, two on both hosts, and two on the second
+		l.routeTo(h)
+		l.closeAtServer(h, l.openFlows("tcp", proxyPort, 2, port+2*i))
 	}
-	l.route(l.all[2])
+	l.routeTo(l.edges[2])
 	// Keep the handshakes unfinished during the rehash, by dropping the client's ACKs.
 	l.shell(l.client, fmt.Sprintf(
 		"nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
-	all := l.dial("tcp", proxyPort, 3, port)
-	l.route(l.all[2])
+	flows := l.dial("tcp", proxyPort, 3, port)
+	l.routeTo(l.edges[2])
 	l.shell(l.client, "nft delete table inet slow")
-	l.use("after the handshake", l.greet(all))
+	l.verifyFlows("after the handshake", l.readGreetings(flows))
 }
 
 // closeAtServer makes the server close the connections first, so that they stay in TIME_WAIT on the host but not on the client.
-func (l *lab) closeAtServer(h *host, all []*flow) {
-	for _, f := range all {
+func (l *lab) closeAtServer(h *host, flows []*flow) {
+	for _, f := range flows {
 		_, err := io.WriteString(f, closeCommand)
-		l.check(err)
+		l.must(err)
 		_, err = io.Copy(io.Discard, f)
-		l.check(errors.Join(err, f.Close()))
+		l.must(errors.Join(err, f.Close()))
 	}
 	product.Until(l, "the connections have ended", func() bool {
-		return l.shell(l.client, "ss -Htan") == "" && strings.Count(l.shell(h.Namespace, "ss -Htan state time-wait"), "\n") == len(all)
+		return l.shell(l.client, "ss -Htan") == "" && strings.Count(l.shell(h.Namespace, "ss -Htan state time-wait"), "\n") == len(flows)
 	})
 }
 
 // The tunnel must refuse packets from a machine outside the group, from a member's unprivileged port, and to another address of the host.
-func TestTheTunnelIsForMembers(t *testing.T) {
+func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})
-	l.start(l.all...)
-	l.route(l.all...)
-	target, member := l.all[0], l.all[1]
-	secondVIP := at(0, 77)[0] // on the link, so that the member reaches it with its own source address
+	l.start(l.edges...)
+	l.routeTo(l.edges...)
+	target, member := l.edges[0], l.edges[1]
+	secondVIP := addressesOf(0, 77)[0] // on the link, so that the member reaches it with its own source address
 	l.shell(target.Namespace, fmt.Sprintf("ip address add %s/32 dev lo", secondVIP))
-	early := l.packets("refused") // probes that arrived before their sender was known
+	refusedBefore := l.ringPackets("refused") // probes that arrived before their sender was known
 	for i, from := range []struct {
 		*netns.Namespace
 		port int
 		to   netip.Addr
 	}{{l.client, 1000, target.Own}, {member.Namespace, 40000, target.Own}, {member.Namespace, 1000, secondVIP}} {
-		l.check(from.Do(func() error {
+		l.must(from.Do(func() error {
 			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: from.port}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(from.to, flowPort)))
 			if err != nil {
 				return err
@@ -254,13 +254,13 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 			_, err = conn.Write([]byte("not from the tunnel"))
 			return errors.Join(err, conn.Close())
 		}))
-		product.Until(t, "the packet is refused", func() bool { return l.packets("refused") == early+i+1 })
+		product.Until(t, "the packet is refused", func() bool { return l.ringPackets("refused") == refusedBefore+i+1 })
 	}
 
 	// A Service's source ranges must also apply to packets from the tunnel. Delete the member's own rules, so that it passes the packet on.
 	l.shell(member.Namespace, "nft delete table ip headgate_services")
-	l.route(member)
-	l.check(l.client.Do(func() error {
+	l.routeTo(member)
+	l.must(l.client.Do(func() error {
 		conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(target.Shared[0], guardedPort)))
 		if err != nil {
 			return err
@@ -271,7 +271,7 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 	product.Until(t, "the datagram is denied", func() bool {
 		return strings.Contains(l.shell(target.Namespace, fmt.Sprintf("nft list counter ip headgate_services udp/%s/%d/denied", target.Shared[0], guardedPort)), "packets 1 ")
 	})
-	if n := l.tracked(target, func(f conntrack.Flow) bool { return f.Protocol == unix.IPPROTO_UDP }); n > 0 {
+	if n := l.countTracked(target, func(f conntrack.Flow) bool { return f.Protocol == unix.IPPROTO_UDP }); n > 0 {
 		t.Errorf("%d flows were forwarded", n)
 	}
 }
@@ -281,26 +281,26 @@ func TestTheTunnelIsForMembers(t *testing.T) {
 func TestFirewallReloads(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 3, subnets: 1})
-	l.start(l.all...)
-	h := l.all[0]
-	l.route(l.all[1])
-	all := l.open("tcp", proxyPort, 2, 0)
-	l.route(h)
-	l.use("before the reload", all)
+	l.start(l.edges...)
+	h := l.edges[0]
+	l.routeTo(l.edges[1])
+	flows := l.openFlows("tcp", proxyPort, 2, 0)
+	l.routeTo(h)
+	l.verifyFlows("before the reload", flows)
 	l.shell(h.Namespace, "(echo flush ruleset; nft list ruleset) >"+h.Settings+".nft")
-	l.shell(l.machine(0, 99), "nft -f "+h.Settings+".nft")
+	l.shell(l.addMachine(0, 99), "nft -f "+h.Settings+".nft")
 	for _, damage := range []string{"nft flush ruleset; nft -f " + h.Settings + ".nft", "nft flush ruleset", "ip link del " + drain.TunnelName} {
 		// Without its rules, the host would answer a delayed acknowledgement with a reset.
 		product.Until(t, "the client has acknowledged everything", func() bool {
-			return !strings.Contains(l.shell(l.all[1].Namespace, "ss -Htni"), "unacked:")
+			return !strings.Contains(l.shell(l.edges[1].Namespace, "ss -Htni"), "unacked:")
 		})
 		l.shell(h.Namespace, damage)
 		product.Until(t, "the tunnel is back after "+damage, func() bool {
 			return strings.Count(l.shell(h.Namespace, "nft list tables"), "headgate_ring") == 2 &&
 				strings.Count(l.shell(h.Namespace, "ip neigh show nud permanent"), drain.TunnelName) == 4
 		})
-		l.introduce(len(l.all))
-		l.use("after "+damage, all)
+		l.updateMembership(len(l.edges))
+		l.verifyFlows("after "+damage, flows)
 	}
 }
 
@@ -309,42 +309,42 @@ func TestFirewallReloads(t *testing.T) {
 func TestAFlushClosesTheTunnel(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})
-	l.start(l.all...)
-	l.all[0].kill()
-	l.introduce(2)
-	l.shell(l.all[0].Namespace, "nft flush ruleset")
-	l.introduce(1)
-	l.start(l.all[0])
+	l.start(l.edges...)
+	l.edges[0].kill()
+	l.updateMembership(2)
+	l.shell(l.edges[0].Namespace, "nft flush ruleset")
+	l.updateMembership(1)
+	l.start(l.edges[0])
 }
 
 // Small packets pass a network that drops IP fragments, but the tunnel needs fragments for a client's full-size packets.
 func TestDroppedFragmentsAreReported(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})
-	l.start(l.all...)
+	l.start(l.edges...)
 	awaitLost := func(want ...string) {
 		product.Until(t, fmt.Sprint("the full-size packets of these hosts are lost: ", want), func() bool {
-			s := l.ask(l.all[0], order{}).Tunnel
+			s := l.sendCommand(l.edges[0], hostCommand{}).Tunnel
 			return s.Hosts == 2 && slices.Equal(s.FullSizeLost, want)
 		})
 	}
-	l.shell(l.all[0].Namespace, `nft 'add table ip network; add chain ip network in { type filter hook prerouting priority -450; }
+	l.shell(l.edges[0].Namespace, `nft 'add table ip network; add chain ip network in { type filter hook prerouting priority -450; }
 		add rule ip network in ip frag-off & 0x1fff != 0 drop'`)
-	awaitLost(l.all[1].Name)
-	if lost := l.ask(l.all[1], order{}).Tunnel.FullSizeLost; len(lost) > 0 {
+	awaitLost(l.edges[1].Name)
+	if lost := l.sendCommand(l.edges[1], hostCommand{}).Tunnel.FullSizeLost; len(lost) > 0 {
 		t.Errorf("the direction that works is reported as well: %v", lost)
 	}
-	l.shell(l.all[0].Namespace, "nft delete table ip network")
+	l.shell(l.edges[0].Namespace, "nft delete table ip network")
 	awaitLost()
 }
 
 func TestABlockedTunnelIsReported(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})
-	l.start(l.all...)
-	l.shell(l.all[1].Namespace, "nft insert rule inet filter input udp dport 7948 drop")
+	l.start(l.edges...)
+	l.shell(l.edges[1].Namespace, "nft insert rule inet filter input udp dport 7948 drop")
 	product.Until(t, "the other host is unreachable", func() bool {
-		s := l.ask(l.all[0], order{}).Tunnel
-		return s.Hosts == 1 && slices.Equal(s.Unreachable, []string{l.all[1].Name})
+		s := l.sendCommand(l.edges[0], hostCommand{}).Tunnel
+		return s.Hosts == 1 && slices.Equal(s.Unreachable, []string{l.edges[1].Name})
 	})
 }

@@ -17,7 +17,7 @@ import (
 // mockProvider simulates a cloud with floating IPs. There, a virtual IP address (VIP) moves only when its new owner calls the cloud's
 // API from a hook script. The mock uses static routes on the client, so that the hosts' ARP announcements have no effect.
 type mockProvider struct {
-	*edge
+	*failoverLab
 	dir string
 }
 
@@ -30,8 +30,8 @@ echo "$@" > "request-$1"
 until [ -e "routed-$1" ]; do sleep 0.05; done
 `
 
-func newMockProvider(t *testing.T, e *edge) *mockProvider {
-	p := &mockProvider{edge: e, dir: t.TempDir()}
+func newMockProvider(t *testing.T, lab *failoverLab) *mockProvider {
+	p := &mockProvider{failoverLab: lab, dir: t.TempDir()}
 	product.Must(t, os.WriteFile(p.path("hook"), []byte(providerHook), 0o700))
 	return p
 }
@@ -39,12 +39,12 @@ func newMockProvider(t *testing.T, e *edge) *mockProvider {
 func (p *mockProvider) path(name string) string { return filepath.Join(p.dir, name) }
 
 // hookSettings returns the lines of the configuration section "vip" that make a host use the hook.
-func (p *mockProvider) settings(h *viplab.Host, timeout string) []string {
+func (p *mockProvider) hookSettings(h *viplab.Host, timeout string) []string {
 	return []string{"proxyTimeout: 10s", fmt.Sprintf("hook: [%q, %s]", p.path("hook"), h.Name), "hookTimeout: " + timeout}
 }
 
-// grant waits for the request of a host, routes the VIPs to it, and lets its hook succeed.
-func (p *mockProvider) grant(t *testing.T, h *viplab.Host) {
+// grantRequest waits for the request of a host, routes the VIPs to it, and lets its hook succeed.
+func (p *mockProvider) grantRequest(t *testing.T, h *viplab.Host) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, "the hook of "+h.Name+" gets both addresses", func() bool {
 		request, _ := os.ReadFile(p.path("request-" + h.Name))
@@ -55,32 +55,32 @@ func (p *mockProvider) grant(t *testing.T, h *viplab.Host) {
 	product.Must(t, os.WriteFile(p.path("routed-"+h.Name), nil, 0o600))
 }
 
-func awaitHook(t *testing.T, h *viplab.Host, want floating.State) {
+func awaitHookState(t *testing.T, h *viplab.Host, want floating.State) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, fmt.Sprintf("%s reports the hook as %s", h.Name, want), func() bool {
-		a, _ := h.Status(t).Assignment("web")
-		return a.State == want
+		assignment, _ := h.Status(t).Assignment("web")
+		return assignment.State == want
 	})
 }
 
 // testFloatingIP checks how moves and drains behave when the hook fails, is slow, or is missing. A drain hands all VIPs to another host.
-func floatingIP(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
-	p := newMockProvider(t, e)
+func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	provider := newMockProvider(t, lab)
 	// The drain of host a is meant to time out. The drain of host b must not time out, however slow the machine is.
-	a, b := e.Hosts[0], e.Hosts[1]
-	a.Settings = p.settings(a, "2s")
-	b.Settings = p.settings(b, "10m")
-	product.Must(t, os.WriteFile(p.path("refuse-b"), nil, 0o600))
+	a, b := lab.Hosts[0], lab.Hosts[1]
+	a.Settings = provider.hookSettings(a, "2s")
+	b.Settings = provider.hookSettings(b, "10m")
+	product.Must(t, os.WriteFile(provider.path("refuse-b"), nil, 0o600))
 	a.StartProxy(t)
 	a.StartVIP(t)
-	p.grant(t, a)
-	awaitHook(t, a, floating.Assigned)
+	provider.grantRequest(t, a)
+	awaitHookState(t, a, floating.Assigned)
 	b.StartProxy(t)
 	b.StartVIP(t)
-	e.Settled(t)
-	awaitHook(t, b, floating.Assigned)
-	e.ask(t)
+	lab.AwaitSettled(t)
+	awaitHookState(t, b, floating.Assigned)
+	lab.startClients(t)
 
 	t.Log("A drain fails if the hook of the new owner does, and the host keeps serving")
 	out, err := a.Command(t, "drain", "--wait", "0s")
@@ -90,17 +90,17 @@ func floatingIP(t *testing.T, proxy *viplab.Proxy) {
 	if s := a.Status(t); s.Draining || string(s.VIPs[0].Owner) != a.Name {
 		t.Errorf("after the failed drain: draining is %t, and the owner is %s", s.Draining, s.VIPs[0].Owner)
 	}
-	e.unnoticed(t, "a drain that failed")
+	lab.assertNoRequestFailed(t, "a drain that failed")
 
 	t.Log("After any other move, the new owner retries, both hosts report the failure, and the old owner serves meanwhile")
-	e.Settled(t)
+	lab.AwaitSettled(t)
 	if out, err := a.Command(t, "vip", "move", "web", b.Name); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	const failure = "exit status 22: the API responded with 503"
 	state := map[string]string{a.Name: "NEEDS ATTENTION", b.Name: "DEGRADED"} // only b is degraded, because its own hook fails
-	for _, h := range e.Hosts {
-		awaitHook(t, h, floating.Failing)
+	for _, h := range lab.Hosts {
+		awaitHookState(t, h, floating.Failing)
 		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(out, state[h.Name]) || !strings.Contains(out, failure) {
 			t.Errorf("vip status on %s:\n%s", h.Name, out)
 		}
@@ -108,27 +108,27 @@ func floatingIP(t *testing.T, proxy *viplab.Proxy) {
 	if faults := b.Status(t).HostConditions(config.Default()).Degrading().Messages(); !strings.Contains(fmt.Sprint(faults), failure) {
 		t.Errorf("headgate status would show %q", faults)
 	}
-	e.unnoticed(t, "a move whose hook fails")
-	product.Must(t, os.Remove(p.path("refuse-b")))
-	p.grant(t, b)
-	awaitHook(t, a, floating.Assigned)
-	e.served(t)
+	lab.assertNoRequestFailed(t, "a move whose hook fails")
+	product.Must(t, os.Remove(provider.path("refuse-b")))
+	provider.grantRequest(t, b)
+	awaitHookState(t, a, floating.Assigned)
+	lab.awaitClientsServed(t)
 
 	t.Log("A drain returns only after the hook of the new owner has succeeded")
-	product.Must(t, os.Remove(p.path("routed-a")))
-	product.Must(t, os.Remove(p.path("request-a")))
+	product.Must(t, os.Remove(provider.path("routed-a")))
+	product.Must(t, os.Remove(provider.path("request-a")))
 	drained := make(chan error, 1)
 	go func() {
 		_, err := b.Command(t, "drain", "--wait", "0s")
-		if _, statErr := os.Stat(p.path("routed-a")); err == nil && statErr != nil {
+		if _, statErr := os.Stat(provider.path("routed-a")); err == nil && statErr != nil {
 			err = fmt.Errorf("drain returned before the provider had moved the VIP: %w", statErr)
 		}
 		drained <- err
 	}()
-	awaitHook(t, a, floating.Failing) // its first run is killed after two seconds
-	p.grant(t, a)
+	awaitHookState(t, a, floating.Failing) // its first run is killed after two seconds
+	provider.grantRequest(t, a)
 	product.Must(t, <-drained)
-	e.served(t)
+	lab.awaitClientsServed(t)
 
 	t.Log("A member without a hook, such as one of release 0.3, is not waited for")
 	b.StopVIP(t)

@@ -26,66 +26,66 @@ import (
 // Numbers such as 50 and 60 are the last parts of the pods' addresses.
 
 // newPairWithPool creates two hosts with an address pool, without starting them. Their VIPs never move back by themselves.
-func patientPair(t *testing.T, proxy *viplab.Proxy) (e *edge, a, b *viplab.Host) {
-	e = open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
-	for _, h := range e.Hosts {
+func newPairWithPool(t *testing.T, proxy *viplab.Proxy) (lab *failoverLab, a, b *viplab.Host) {
+	lab = newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
+	for _, h := range lab.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
 	}
-	return e, e.Hosts[0], e.Hosts[1]
+	return lab, lab.Hosts[0], lab.Hosts[1]
 }
 
-func connectAll(t *testing.T, n *netns.Namespace, all []forward.Service) (flows []*viplab.Flow) {
+func connectAll(t *testing.T, n *netns.Namespace, services []forward.Service) (flows []*viplab.Flow) {
 	t.Helper()
-	for _, s := range all {
-		flows = append(flows, connect(t, n, anyPort, s))
+	for _, s := range services {
+		flows = append(flows, connect(t, n, anySource, s))
 	}
 	return flows
 }
 
 // requireFlowsSurvive makes the pods send the name of the event on every flow, and checks that all flows still work.
-func survive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, event string) {
+func requireFlowsSurvive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, event string) {
 	t.Helper()
 	pods.Push(event)
 	for _, f := range flows {
-		if err := f.Survives(t.Context(), pods, event); err != nil {
+		if err := f.CheckSurvived(t.Context(), pods, event); err != nil {
 			t.Fatalf("%s: %s to %s: %v", event, f.LocalAddr(), f.RemoteAddr(), err)
 		}
 	}
 }
 
 // awaitCopies waits until replication to a host has caught up. It opens new flows, and waits until the host has their entries.
-func (e *edge) awaitCopies(t *testing.T, h *viplab.Host, all []forward.Service) {
+func (e *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forward.Service) {
 	t.Helper()
 	for range 2 { // twice, because the entries of one round can overtake earlier entries
-		later := connectAll(t, e.Client, all)
-		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool { return h.Tracks(t, later) == len(later) })
+		later := connectAll(t, e.Client, services)
+		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool { return h.CountTracked(t, later) == len(later) })
 	}
 }
 
 // The standby host is itself a client, and also routes for another client. Its own entries for those connections have the same
 // addresses and ports as the copies from the active host. The copies must not replace them.
-func serviceFromStandby(t *testing.T, proxy *viplab.Proxy) {
-	e, a, b := patientPair(t, proxy)
-	pods, behind, prefix := e.NewPods(t, 50), netns.New(t), netip.MustParsePrefix
-	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "eth1"}, netns.End{Namespace: behind, Interface: "eth0"})
+func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	pods, routedClient, prefix := lab.NewPods(t, 50), netns.New(t), netip.MustParsePrefix
+	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "eth1"}, netns.End{Namespace: routedClient, Interface: "eth0"})
 	shell(t, b.Namespace, "ip address add 198.51.100.1/24 dev eth1; echo 1 >/proc/sys/net/ipv4/ip_forward")
-	behind.AddAddress(t, "eth0", prefix("198.51.100.2/24"))
-	behind.AddRoute(t, "eth0", prefix("0.0.0.0/0"), netip.MustParseAddr("198.51.100.1"))
+	routedClient.AddAddress(t, "eth0", prefix("198.51.100.2/24"))
+	routedClient.AddRoute(t, "eth0", prefix("0.0.0.0/0"), netip.MustParseAddr("198.51.100.1"))
 	a.Namespace.AddRoute(t, viplab.Interface, prefix("198.51.100.0/24"), viplab.Address4(b.Number))
-	e.Start(t)
-	all := everyKind(pool4, pool6, 5000, 50)
-	e.Serve(t, all...)
-	e.Gather(t, a)
-	flows := append(connectAll(t, b.Namespace, all), connectAll(t, behind, all[:2])...)
-	e.awaitCopies(t, b, all)
-	survive(t, flows, pods, "copied")
-	if n, refused := b.Tracks(t, flows), b.Status(t).Services.Copies.Refused; n > 0 || refused > 0 {
+	lab.Start(t)
+	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
+	lab.Serve(t, services...)
+	lab.MoveAllVIPs(t, a)
+	flows := append(connectAll(t, b.Namespace, services), connectAll(t, routedClient, services[:2])...)
+	lab.awaitCopies(t, b, services)
+	requireFlowsSurvive(t, flows, pods, "copied")
+	if n, refused := b.CountTracked(t, flows), b.Status(t).Services.Copies.Refused; n > 0 || refused > 0 {
 		t.Errorf("%d entries were replaced, and %d copies count as refused", n, refused)
 	}
 }
 
 // publicNetwork is a second network, on the clients' side. The hosts are attached to it with the interface pub0.
-type public struct {
+type publicNetwork struct {
 	*netns.LAN
 	router *netns.Namespace
 }
@@ -98,8 +98,8 @@ func public6(n int) netip.Addr {
 
 const routerNumber = 254
 
-func (e *edge) newPublic(t *testing.T) public {
-	p := public{netns.NewLAN(t), netns.New(t)}
+func (e *failoverLab) addPublicNetwork(t *testing.T) publicNetwork {
+	p := publicNetwork{netns.NewLAN(t), netns.New(t)}
 	join := func(n *netns.Namespace, number int) {
 		p.Join(t, n, "pub0", netip.PrefixFrom(public4(number), 24), netip.PrefixFrom(public6(number), 64))
 	}
@@ -112,28 +112,28 @@ func (e *edge) newPublic(t *testing.T) public {
 
 // The active host loses its main interface, which carries the gossip and leads to the nodes.
 // It must hand the Service's address over by using only the public network.
-func serviceOnSecondInterface(t *testing.T, proxy *viplab.Proxy) {
-	e, a, b := patientPair(t, proxy)
-	e.NewPods(t, 50)
-	clients, s := e.newPublic(t), viplab.Service(model.TCP, public4(25), 5000, 50)
-	e.Start(t)
-	e.Serve(t, s)
-	e.Gather(t, a)
-	connect(t, clients.router, anyPort, s)
-	e.LAN.Unplug(t, a.Namespace, viplab.Interface)
+func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	lab.NewPods(t, 50)
+	clients, s := lab.addPublicNetwork(t), viplab.Service(model.TCP, public4(25), 5000, 50)
+	lab.Start(t)
+	lab.Serve(t, s)
+	lab.MoveAllVIPs(t, a)
+	connect(t, clients.router, anySource, s)
+	lab.LAN.Unplug(t, a.Namespace, viplab.Interface)
 	netns.Eventually(t, viplab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
 		heard := b.Status(t).Detectors[0]
-		return heard.Word == heartbeat.Up.String() && slices.ContainsFunc(heard.Detectors, func(d heartbeat.DetectorStatus) bool { return d.Lost })
+		return heard.VerdictName == heartbeat.Up.String() && slices.ContainsFunc(heard.Detectors, func(d heartbeat.DetectorStatus) bool { return d.Lost })
 	})
-	daemonOf(t, a).Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
+	fakeDaemon(t, a).Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
 	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
 		return hasAddress(t, b, public4(25)) && !hasAddress(t, a, public4(25))
 	})
-	connect(t, clients.router, anyPort, s)
+	connect(t, clients.router, anySource, s)
 }
 
 // convertToBridge turns a host's interface into a bridge whose frames pass through the IP firewall (br_netfilter), as with Docker.
-func bridge(t *testing.T, h *viplab.Host) {
+func convertToBridge(t *testing.T, h *viplab.Host) {
 	t.Helper()
 	if shell(t, h.Namespace, "ls /proc/sys/net/bridge 2>/dev/null || true") == "" {
 		t.Skip("the module br_netfilter is not loaded; 'make test-kernel' runs this test with it")
@@ -143,38 +143,38 @@ func bridge(t *testing.T, h *viplab.Host) {
 		ip link add eth0 address 02:00:00:00:00:%02[1]x type bridge mcast_snooping 0; ip link set uplink master eth0 up; ip link set eth0 up
 		ip address add %[2]s/24 dev eth0; ip address add %[3]s/64 dev eth0 nodad`, h.Number, viplab.Address4(h.Number),
 		viplab.Address6(h.Number)))
-	filterBridges(t, h, "1")
+	setBridgeNetfilter(t, h, "1")
 }
 
-// filterBridges turns br_netfilter on or off. Docker turns it on, and headgate must work on such a host.
-func filterBridges(t *testing.T, h *viplab.Host, value string) {
+// setBridgeNetfilter turns br_netfilter on or off. Docker turns it on, and headgate must work on such a host.
+func setBridgeNetfilter(t *testing.T, h *viplab.Host, value string) {
 	h.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-iptables", value)
 	h.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-ip6tables", value)
 }
 
 // A virtual machine (the guest) is attached to the standby host's bridge. headgate's rules must not disturb the guest's traffic, even
 // if it is a client or a pod of the active host. The standby host must also not route packets from another network to the guest.
-func serviceBesideGuests(t *testing.T, proxy *viplab.Proxy) {
-	e, a, b := patientPair(t, proxy)
-	bridge(t, b)
-	guest, pods := &viplab.Pods{Namespace: netns.New(t)}, e.NewPods(t, 50)
+func testGuestsOnBridge(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	convertToBridge(t, b)
+	guest, pods := &viplab.Pods{Namespace: netns.New(t)}, lab.NewPods(t, 50)
 	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "tap0"}, netns.End{Namespace: guest.Namespace, Interface: viplab.Interface})
 	shell(t, b.Namespace, "ip link set tap0 master eth0")
 	viplab.AddAddresses(t, guest.Namespace, 60)
 	guest.Listen(t, netip.AddrPortFrom(viplab.Address4(60), viplab.PodPort))
 	guest.Listen(t, netip.AddrPortFrom(viplab.Address6(60), viplab.PodPort))
-	e.Start(t)
-	toPods, toGuest := everyKind(pool4, pool6, 5000, 50), everyKind(pool4, pool6, 5001, 60)
-	e.Serve(t, slices.Concat(toPods, toGuest)...)
-	e.Gather(t, a)
-	direct := everyKind(viplab.Address4(60), viplab.Address6(60), viplab.PodPort)
-	in := connectAll(t, e.Client, slices.Concat(direct, toGuest))
-	out := connectAll(t, guest.Namespace, slices.Concat(everyKind(viplab.Address4(50), viplab.Address6(50), viplab.PodPort), toPods))
-	e.awaitCopies(t, b, toPods)
-	survive(t, in, guest, "to-the-guest")
-	survive(t, out, pods, "from-the-guest")
+	lab.Start(t)
+	toPods, toGuest := tcpAndUDPServices(pool4, pool6, 5000, 50), tcpAndUDPServices(pool4, pool6, 5001, 60)
+	lab.Serve(t, slices.Concat(toPods, toGuest)...)
+	lab.MoveAllVIPs(t, a)
+	direct := tcpAndUDPServices(viplab.Address4(60), viplab.Address6(60), viplab.PodPort)
+	in := connectAll(t, lab.Client, slices.Concat(direct, toGuest))
+	out := connectAll(t, guest.Namespace, slices.Concat(tcpAndUDPServices(viplab.Address4(50), viplab.Address6(50), viplab.PodPort), toPods))
+	lab.awaitCopies(t, b, toPods)
+	requireFlowsSurvive(t, in, guest, "to-the-guest")
+	requireFlowsSurvive(t, out, pods, "from-the-guest")
 
-	outsider := e.newPublic(t).router
+	outsider := lab.addPublicNetwork(t).router
 	shell(t, outsider, fmt.Sprintf("ip route add default via %s; ip route add default via %s", public4(b.Number), public6(b.Number)))
 	shell(t, guest.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", viplab.Address4(b.Number),
 		viplab.Address6(b.Number)))
@@ -184,7 +184,7 @@ func serviceBesideGuests(t *testing.T, proxy *viplab.Proxy) {
 		return b.Namespace.ReadSysctl(t, "net/ipv4/conf/pub0/forwarding") == "1"
 	})
 	for _, s := range direct {
-		unanswered(t, outsider, s)
+		requireNoResponse(t, outsider, s)
 	}
 	if seen := shell(t, b.Namespace, "nft list table inet seen"); !strings.Contains(seen, "packets 0 ") {
 		t.Errorf("the host routes packets into its bridge:\n%s", seen)
@@ -193,118 +193,118 @@ func serviceBesideGuests(t *testing.T, proxy *viplab.Proxy) {
 
 // After `nft flush ruleset`, open flows must keep working, and new connections must wait instead of being refused.
 // The test freezes the VIP process, which would otherwise restore the rules at once.
-func serviceFlushed(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web(""), Pool: true})
-	h, pods := e.Hosts[0], e.NewPods(t, 50)
-	e.Start(t)
-	e.Serve(t, slices.Concat(everyKind(pool4, pool6, 5000, 50), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5001, 50))...)
-	e.Settled(t)
-	all := slices.Concat(everyKind(pool4, pool6, 5000), everyKind(viplab.Web4(), viplab.Web6(), 5001))
-	flows := connectAll(t, e.Client, all)
+func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web(""), Pool: true})
+	h, pods := lab.Hosts[0], lab.NewPods(t, 50)
+	lab.Start(t)
+	lab.Serve(t, slices.Concat(tcpAndUDPServices(pool4, pool6, 5000, 50), tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5001, 50))...)
+	lab.AwaitSettled(t)
+	services := slices.Concat(tcpAndUDPServices(pool4, pool6, 5000), tcpAndUDPServices(viplab.Web4(), viplab.Web6(), 5001))
+	flows := connectAll(t, lab.Client, services)
 	h.FreezeVIP(t)
 	shell(t, h.Namespace, "nft flush ruleset")
-	survive(t, flows, pods, "without-rules")
-	for _, s := range all {
+	requireFlowsSurvive(t, flows, pods, "without-rules")
+	for _, s := range services {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond) // a short wait is enough, because no response is expected
-		_, err := viplab.Dial(ctx, e.Client, anyPort, s.Key)
+		_, err := viplab.Dial(ctx, lab.Client, anySource, s.Key)
 		if cancel(); errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%s is refused while its rules are missing", s.Key)
 		}
 	}
 	h.ThawVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
-	survive(t, append(flows, connectAll(t, e.Client, all)...), pods, "with-rules")
-	if _, err := viplab.Dial(t.Context(), e.Client, anyPort, viplab.Service(model.TCP, pool4, 22).Key); !errors.Is(err, syscall.ECONNREFUSED) {
+	requireFlowsSurvive(t, append(flows, connectAll(t, lab.Client, services)...), pods, "with-rules")
+	if _, err := viplab.Dial(t.Context(), lab.Client, anySource, viplab.Service(model.TCP, pool4, 22).Key); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a closed port: %v", err)
 	}
 }
 
 // awaitDoctorFix checks that `headgate doctor` reports a failure that matches the pattern, and returns the suggested command.
 // The command is the part of the fix before the first comma.
-func failure(t *testing.T, h *viplab.Host, words string) (command string) {
+func awaitDoctorFix(t *testing.T, h *viplab.Host, pattern string) (command string) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
-	out := doctor(t, h)
+	out := runDoctor(t, h)
 	command, _, _ = strings.Cut(h.Status(t).Services.Obstacles[0].Fix, ",")
-	if !regexp.MustCompile(`(?m)^FAIL.*`+words).MatchString(out) || !strings.Contains(out, command) {
-		t.Fatalf("want a failure about %q, and %q, in\n%s", words, command, out)
+	if !regexp.MustCompile(`(?m)^FAIL.*`+pattern).MatchString(out) || !strings.Contains(out, command) {
+		t.Fatalf("want a failure about %q, and %q, in\n%s", pattern, command, out)
 	}
 	return command
 }
 
 // With br_netfilter on for IPv4, host a cannot forward IPv4 Services on its bridge. It must hand over only the IPv4 address, and must
 // serve that address again once the suggested fix is applied.
-func serviceOnBridge(t *testing.T, proxy *viplab.Proxy) {
-	e, a, b := patientPair(t, proxy)
-	bridge(t, a)
-	filterBridges(t, a, "0")
-	e.NewPods(t, 50)
-	e.Start(t)
-	all := everyKind(pool4, pool6, 5000, 50)
-	e.Serve(t, all...)
-	e.Gather(t, a)
-	connectAll(t, e.Client, all)
+func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	convertToBridge(t, a)
+	setBridgeNetfilter(t, a, "0")
+	lab.NewPods(t, 50)
+	lab.Start(t)
+	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
+	lab.Serve(t, services...)
+	lab.MoveAllVIPs(t, a)
+	connectAll(t, lab.Client, services)
 
 	a.Namespace.Sysctl(t, "net/bridge/bridge-nf-call-iptables", "1") // a fault that headgate must report
-	remedy := failure(t, a, "br_netfilter")
+	remedy := awaitDoctorFix(t, a, "br_netfilter")
 	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
 		return hasAddress(t, b, pool4) && !hasAddress(t, a, pool4)
 	})
-	connectAll(t, e.Client, all[2:])
-	connectAll(t, e.Join(t, 201), all[:2])
-	if !hasAddress(t, a, pool6) || !e.alone(a) {
+	connectAll(t, lab.Client, services[2:])
+	connectAll(t, lab.Join(t, 201), services[:2])
+	if !hasAddress(t, a, pool6) || !lab.isSoleOwner(a) {
 		t.Error("addresses that work have moved")
 	}
 
 	b.StopVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the last host reports that the service is blocked", func() bool {
-		return strings.Contains(figures(t, a, all[0]).Error, "br_netfilter")
+		return strings.Contains(serviceStats(t, a, services[0]).Error, "br_netfilter")
 	})
-	unanswered(t, e.Client, all[0])
+	requireNoResponse(t, lab.Client, services[0])
 	shell(t, a.Namespace, remedy)
-	netns.Eventually(t, viplab.WaitTimeout, "the obstacle is gone", func() bool { return figures(t, a, all[0]).Error == "" })
-	connectAll(t, e.Client, all)
+	netns.Eventually(t, viplab.WaitTimeout, "the obstacle is gone", func() bool { return serviceStats(t, a, services[0]).Error == "" })
+	connectAll(t, lab.Client, services)
 }
 
 // The host's default route does not lead to the clients. Replies reach them only through the administrator's `ip rule from ...` rules.
 // headgate must add equivalent rules that match a packet mark, restore them after a flush, and remove them with the last Service.
-func serviceSourceRouted(t *testing.T, proxy *viplab.Proxy) {
-	e, h := single(t, proxy)
-	router, far4, far6 := e.newPublic(t).router, netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
+func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
+	lab, h := startSingleHost(t, proxy)
+	router, far4, far6 := lab.addPublicNetwork(t).router, netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
 	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo", far4, far6))
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip route add default via %s; ip route add default via %s
 		ip route add default via %s table 100; ip route add default via %s table 100
 		cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter`, viplab.Address4(200), viplab.Address6(200), public4(routerNumber),
 		public6(routerNumber)))
-	outer, inner := everyKind(public4(21), public6(21), 5000, 50), everyKind(pool4, pool6, 5000, 50)
+	publicServices, internalServices := tcpAndUDPServices(public4(21), public6(21), 5000, 50), tcpAndUDPServices(pool4, pool6, 5000, 50)
 	netns.Eventually(t, viplab.WaitTimeout, "the addresses are on pub0", func() bool {
-		e.Serve(t, slices.Concat(outer, inner)...)
+		lab.Serve(t, slices.Concat(publicServices, internalServices)...)
 		return strings.Count(shell(t, h.Namespace, "ip -o address show pub0 to 203.0.113.21; ip -o address show pub0 to "+public6(21).String()), "\n") == 2
 	})
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
-	served := func() {
+	checkAllServed := func() {
 		t.Helper()
 		netns.Eventually(t, viplab.WaitTimeout, "headgate has added two rules for each IP family", func() bool {
 			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
 		})
-		for i, s := range outer {
+		for i, s := range publicServices {
 			connect(t, router, netip.AddrPortFrom([]netip.Addr{far4, far6}[i/2], 0), s)
-			connect(t, router, anyPort, s) // this client's own address matches the rule, but its requests must still reach the pod
+			connect(t, router, anySource, s) // this client's own address matches the rule, but its requests must still reach the pod
 		}
-		connectAll(t, e.Client, inner) // these reach the same pod, but match no rule
+		connectAll(t, lab.Client, internalServices) // these reach the same pod, but match no rule
 	}
-	served()
+	checkAllServed()
 	saved := filepath.Join(t.TempDir(), "rules")
 	// systemd-networkd also removes headgate's routing rules, which have protocol 171.
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved+"; ip rule flush protocol 171")
-	served()
+	checkAllServed()
 
 	h.Namespace.Sysctl(t, "net/ipv4/conf/pub0/rp_filter", "1") // a fault that headgate must report
-	shell(t, h.Namespace, failure(t, h, "reverse path filter"))
-	served()
+	shell(t, h.Namespace, awaitDoctorFix(t, h, "reverse path filter"))
+	checkAllServed()
 
-	e.Serve(t)
+	lab.Serve(t)
 	netns.Eventually(t, viplab.WaitTimeout, "only the administrator's rules are left", func() bool {
 		rules := shell(t, h.Namespace, "ip rule; ip -6 rule")
 		return strings.Count(rules, "lookup 100") == 2 && !strings.Contains(rules, "fwmark")
@@ -313,54 +313,54 @@ func serviceSourceRouted(t *testing.T, proxy *viplab.Proxy) {
 
 // The router sends two address blocks to the VIP as their next hop. With the setting vip.routed, Service addresses from those blocks
 // must always move together with that VIP. Without the setting they could end up on another host, so doctor must warn.
-func serviceRoutedBlock(t *testing.T, proxy *viplab.Proxy) {
-	e, a, b := patientPair(t, proxy)
-	pods, address := e.NewPods(t, 50), netip.MustParseAddr
-	for _, n := range []*netns.Namespace{e.Client, pods.Namespace} {
+func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
+	lab, a, b := newPairWithPool(t, proxy)
+	pods, address := lab.NewPods(t, 50), netip.MustParseAddr
+	for _, n := range []*netns.Namespace{lab.Client, pods.Namespace} {
 		shell(t, n, fmt.Sprintf("ip route add 198.18.0.0/28 via %s; ip route add 2001:db8:4::/64 via %s", viplab.Web4(), viplab.Web6()))
 	}
 	routed := fmt.Sprintf(`routed: [{to: 198.18.0.0/28, via: %s}, {to: "2001:db8:4::/64", via: "%s"}]`, viplab.Web4(), viplab.Web6())
 	a.Settings, b.Settings = append(a.Settings, "snat: vip"), append(b.Settings, "snat: vip")
-	e.Start(t)
-	all := slices.Concat(everyKind(address("198.18.0.5"), address("2001:db8:4::5"), 5000, 50), everyKind(address("198.18.0.6"), address("2001:db8:4::6"), 5000, 50))
-	process := viplab.Service(model.TCP, address("198.18.0.7"), 993)
-	process.Local = true
-	for _, h := range e.Hosts {
+	lab.Start(t)
+	services := slices.Concat(tcpAndUDPServices(address("198.18.0.5"), address("2001:db8:4::5"), 5000, 50), tcpAndUDPServices(address("198.18.0.6"), address("2001:db8:4::6"), 5000, 50))
+	localService := viplab.Service(model.TCP, address("198.18.0.7"), 993)
+	localService.Local = true
+	for _, h := range lab.Hosts {
 		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv4Unspecified(), 993))
 	}
-	e.Serve(t, append(all, process)...)
-	e.Gather(t, a)
-	flows := connectAll(t, e.Client, all)
-	if out := doctor(t, b); !strings.Contains(out, "write vip.routed") {
+	lab.Serve(t, append(services, localService)...)
+	lab.MoveAllVIPs(t, a)
+	flows := connectAll(t, lab.Client, services)
+	if out := runDoctor(t, b); !strings.Contains(out, "write vip.routed") {
 		t.Errorf("doctor does not warn:\n%s", out)
 	}
 
 	for _, h := range []*viplab.Host{b, a} {
-		netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
+		netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.CountTracked(t, flows) == len(flows) })
 		h.StopVIP(t)
 		h.Settings = append(h.Settings, routed)
 		h.StartVIP(t)
-		e.Gather(t, a)
-		survive(t, flows, pods, "configured-"+h.Name)
+		lab.MoveAllVIPs(t, a)
+		requireFlowsSurvive(t, flows, pods, "configured-"+h.Name)
 		if address := h.Status(t).Services.OffLink; address != "" {
 			t.Errorf("%s still warns of %s", h.Name, address)
 		}
 	}
-	socket := connect(t, e.Client, anyPort, process)
-	netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.Tracks(t, flows) == len(flows) })
-	e.Gather(t, b)
-	survive(t, flows, pods, "moved")
-	if err := socket.Ask(t.Context()); err != nil || len(b.Status(t).VIPs) != 1 {
+	localFlow := connect(t, lab.Client, anySource, localService)
+	netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.CountTracked(t, flows) == len(flows) })
+	lab.MoveAllVIPs(t, b)
+	requireFlowsSurvive(t, flows, pods, "moved")
+	if err := localFlow.RoundTrip(t.Context()); err != nil || len(b.Status(t).VIPs) != 1 {
 		t.Errorf("a connection to a process: %v; VIPs: %+v", err, b.Status(t).VIPs)
 	}
-	flows = append(flows, connectAll(t, e.Client, all)...)
-	e.awaitCopies(t, a, all)
-	e.LAN.Unplug(t, b.Namespace, viplab.Interface)
+	flows = append(flows, connectAll(t, lab.Client, services)...)
+	lab.awaitCopies(t, a, services)
+	lab.LAN.Unplug(t, b.Namespace, viplab.Interface)
 	b.KillVIP(t)
-	survive(t, flows, pods, "died")
-	a.Daemon(t).Set(t.Context(), viplab.Desire(all[:4]...))
+	requireFlowsSurvive(t, flows, pods, "died")
+	a.Daemon(t).Set(t.Context(), viplab.DesiredState(services[:4]...))
 	netns.Eventually(t, viplab.WaitTimeout, "the address of a deleted Service is removed", func() bool {
 		return !hasAddress(t, a, address("198.18.0.6"))
 	})
-	connectAll(t, e.Client, all[:4])
+	connectAll(t, lab.Client, services[:4])
 }

@@ -14,17 +14,17 @@ import (
 
 // Edge hosts protect their gossip with a shared key. A host whose key file is damaged must start with the keys of its last run, join
 // its partner, and report the damaged file.
-func damagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
-	e.Start(t)
-	b := e.Hosts[1]
+func testDamagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	lab.Start(t)
+	b := lab.Hosts[1]
 	b.StopVIP(t)
 	b.Key = filepath.Join(b.Dir(), "damaged.key")
 	if err := os.WriteFile(b.Key, []byte("half a key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	b.StartVIP(t)
-	e.Settled(t)
+	lab.AwaitSettled(t)
 	if faults := strings.Join(b.Status(t).Degraded, "\n"); !strings.Contains(faults, "gossip.keyFile cannot be used") {
 		t.Errorf("the status does not name the file: %q", faults)
 	}
@@ -33,57 +33,57 @@ func damagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
 // testKeyRotationInterrupted kills the host that runs a key rotation at a random step. The hosts must still be able to talk to each
 // other, and the virtual IP address must not move unless its owner was killed. `rotate-key --finish` must then leave all hosts with
 // the same single key.
-func rotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
-	e.Start(t)
+func testKeyRotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
+	lab.Start(t)
 	const rounds = 10
-	cut, random := 0, seed.Rand(t)
+	interrupted, random := 0, seed.Rand(t)
 	for range rounds {
-		e.mark(t)
-		owner := e.Settled(t)
-		by := e.Hosts[random.IntN(len(e.Hosts))]
+		lab.beginObservation(t)
+		owner := lab.AwaitSettled(t)
+		initiator := lab.Hosts[random.IntN(len(lab.Hosts))]
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			_, _ = by.Command(t, "gossip", "rotate-key") // fails if the kill comes before the rotation ends
+			_, _ = initiator.Command(t, "gossip", "rotate-key") // fails if the kill comes before the rotation ends
 		}()
 		// The first step of a rotation changes the initiator's keyring file.
-		keyring := filepath.Join(by.Dir(), "state", "gossip.keyring")
-		before := read(t, keyring)
-		netns.Eventually(t, viplab.WaitTimeout, "the rotation begins", func() bool { return read(t, keyring) != before })
-		pause(random, 8*time.Millisecond)
-		by.KillVIP(t)
+		keyring := filepath.Join(initiator.Dir(), "state", "gossip.keyring")
+		before := readFile(t, keyring)
+		netns.Eventually(t, viplab.WaitTimeout, "the rotation begins", func() bool { return readFile(t, keyring) != before })
+		sleepRandomly(random, 8*time.Millisecond)
+		initiator.KillVIP(t)
 		<-ended
-		pause(random, 400*time.Millisecond)
-		by.StartVIP(t)
-		e.Settled(t)
-		if by != owner {
-			e.single(t, "a rotation is interrupted", 0)
+		sleepRandomly(random, 400*time.Millisecond)
+		initiator.StartVIP(t)
+		lab.AwaitSettled(t)
+		if initiator != owner {
+			lab.assertTakeoversWithoutOverlap(t, "a rotation is interrupted", 0)
 		}
-		for _, h := range e.Hosts {
+		for _, h := range lab.Hosts {
 			if len(h.Status(t).Gossip.Keys) > 1 {
-				cut++
+				interrupted++
 				break
 			}
 		}
-		finisher := e.Hosts[random.IntN(len(e.Hosts))]
+		finisher := lab.Hosts[random.IntN(len(lab.Hosts))]
 		if out, err := finisher.Command(t, "gossip", "rotate-key", "--finish"); err != nil {
 			t.Fatalf("finish on %s: %v\n%s", finisher.Name, err, out)
 		}
-		for _, h := range e.Hosts {
+		for _, h := range lab.Hosts {
 			keys := h.Status(t).Gossip.Keys
-			if len(keys) != 1 || keys[0] != e.Hosts[0].Status(t).Gossip.Keys[0] {
-				t.Fatalf("%s has the keys %v after the end, %s %v", h.Name, keys, e.Hosts[0].Name, e.Hosts[0].Status(t).Gossip.Keys)
+			if len(keys) != 1 || keys[0] != lab.Hosts[0].Status(t).Gossip.Keys[0] {
+				t.Fatalf("%s has the keys %v after the end, %s %v", h.Name, keys, lab.Hosts[0].Name, lab.Hosts[0].Status(t).Gossip.Keys)
 			}
 		}
 	}
-	t.Logf("%d of %d rotations were interrupted", cut, rounds)
-	if cut == 0 {
+	t.Logf("%d of %d rotations were interrupted", interrupted, rounds)
+	if interrupted == 0 {
 		t.Error("no rotation was interrupted, so the test proved nothing")
 	}
 }
 
-func read(t *testing.T, path string) string {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {

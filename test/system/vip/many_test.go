@@ -16,30 +16,30 @@ import (
 
 // Five hosts share three virtual IP addresses (VIPs). A rolling restart must not fail any request.
 // Then four hosts die one after the other, and the last host must end up with all VIPs.
-func fiveHosts(t *testing.T, proxy *viplab.Proxy) {
+func testFiveHosts(t *testing.T, proxy *viplab.Proxy) {
 	vips := append(viplab.Web("preemptDelay: 200ms"), viplab.VIP{Name: "two", Addresses: []string{"192.0.2.101"}},
 		viplab.VIP{Name: "three", Addresses: []string{"192.0.2.102", "2001:db8::102"}})
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c", "d", "e"}, VIPs: vips})
-	e.Start(t)
-	e.ask(t)
-	for _, h := range e.Hosts {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c", "d", "e"}, VIPs: vips})
+	lab.Start(t)
+	lab.startClients(t)
+	for _, h := range lab.Hosts {
 		h.StopVIP(t)
 		h.KillProxy(t)
 		h.StartProxy(t)
 		h.StartVIP(t)
-		e.Settled(t)
+		lab.AwaitSettled(t)
 	}
-	e.unnoticed(t, "a rolling restart of five")
-	e.mark(t)
-	for range len(e.Hosts) - 1 {
-		e.Settled(t).KillBoth(t)
+	lab.assertNoRequestFailed(t, "a rolling restart of five")
+	lab.beginObservation(t)
+	for range len(lab.Hosts) - 1 {
+		lab.AwaitSettled(t).KillBoth(t)
 	}
-	last := e.Settled(t)
-	e.recovered(t, "four of five die")
+	last := lab.AwaitSettled(t)
+	lab.assertClientsRecovered(t, "four of five die")
 	for _, text := range []string{"192.0.2.101", "2001:db8::102"} {
 		ip := netip.MustParseAddr(text)
 		netns.Eventually(t, viplab.WaitTimeout, "the last host alone has "+text, func() bool {
-			holders := e.kernel.Holders(ip)
+			holders := lab.kernel.Holders(ip)
 			return len(holders) == 1 && holders[0] == last.Name
 		})
 	}
@@ -47,12 +47,12 @@ func fiveHosts(t *testing.T, proxy *viplab.Proxy) {
 
 // A thousand connections send garbage, unfinished requests or nothing to the VIP process's admin socket.
 // The VIP must not move, and the socket must keep responding to commands.
-func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
-	e := pair(t, proxy)
-	owner := e.Settled(t)
+func testGarbageOnAdminSocket(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPair(t, proxy)
+	owner := lab.AwaitSettled(t)
 	path := filepath.Join(owner.Dir(), "run", "vip", "vip.sock")
-	const visitors = 1000
-	for i := range visitors {
+	const connectionCount = 1000
+	for i := range connectionCount {
 		conn, err := net.Dial("unix", path)
 		if err != nil {
 			t.Fatalf("connection %d: %v", i, err)
@@ -74,7 +74,7 @@ func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 			t.Fatalf("connection %d: %v", i, err)
 		}
 	}
-	for _, c := range []struct {
+	for _, tc := range []struct {
 		arguments []string
 		want      string
 	}{
@@ -84,16 +84,16 @@ func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 		{[]string{"vip", "release"}, "0 arguments are given: write VIP"},
 		{[]string{"vip", "release", "x\ny"}, `no VIP is called "x\ny": write one of ["web"]`},
 	} {
-		out, err := owner.Command(t, c.arguments...)
+		out, err := owner.Command(t, tc.arguments...)
 		// The hosts may be listed in either order.
-		known := strings.Contains(out, c.want) || strings.Contains(out, strings.Replace(c.want, `["b" "a"]`, `["a" "b"]`, 1))
-		if err == nil || !known {
-			t.Errorf("%q gives %v and %q, want %q", c.arguments, err, out, c.want)
+		hasMessage := strings.Contains(out, tc.want) || strings.Contains(out, strings.Replace(tc.want, `["b" "a"]`, `["a" "b"]`, 1))
+		if err == nil || !hasMessage {
+			t.Errorf("%q gives %v and %q, want %q", tc.arguments, err, out, tc.want)
 		}
 	}
 	time.Sleep(time.Second) // gives an unwanted move time to happen
-	e.unnoticed(t, "garbage on the admin socket")
-	e.single(t, "garbage on the admin socket", 0)
+	lab.assertNoRequestFailed(t, "garbage on the admin socket")
+	lab.assertTakeoversWithoutOverlap(t, "garbage on the admin socket", 0)
 	if s := owner.Status(t); s.Stalls > 0 || len(s.Degraded) > 0 {
 		t.Errorf("stalled %d times, degraded: %q", s.Stalls, s.Degraded)
 	}
@@ -101,13 +101,13 @@ func socketGarbage(t *testing.T, proxy *viplab.Proxy) {
 
 // The VIP is configured by mistake as an address that host a already has. No host may take it over or remove it, and both must report
 // why. Once the administrator removes the address, it must work as a VIP.
-func ownAddress(t *testing.T, proxy *viplab.Proxy) {
+func testVIPIsAHostsOwnAddress(t *testing.T, proxy *viplab.Proxy) {
 	const ip = "192.0.2.77"
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{ip}}}})
-	a, b := e.Hosts[0], e.Hosts[1]
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{ip}}}})
+	a, b := lab.Hosts[0], lab.Hosts[1]
 	own := netip.PrefixFrom(netip.MustParseAddr(ip), 24)
 	a.Namespace.AddAddress(t, viplab.Interface, own)
-	for _, h := range e.Hosts {
+	for _, h := range lab.Hosts {
 		h.StartProxy(t)
 	}
 	a.StartVIP(t)
@@ -119,9 +119,9 @@ func ownAddress(t *testing.T, proxy *viplab.Proxy) {
 		v := b.Status(t).VIPs[0]
 		return v.Owner == "" && v.Occupant == a.Namespace.HardwareAddr(t, viplab.Interface).String()
 	})
-	if holders := e.kernel.Holders(own.Addr()); len(holders) != 1 || holders[0] != a.Name {
+	if holders := lab.kernel.Holders(own.Addr()); len(holders) != 1 || holders[0] != a.Name {
 		t.Errorf("%v have the address", holders)
 	}
 	a.Namespace.RemoveAddress(t, viplab.Interface, own)
-	e.Settled(t)
+	lab.AwaitSettled(t)
 }

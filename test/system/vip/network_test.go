@@ -19,135 +19,135 @@ import (
 
 // This file has the scenarios with network faults between two edge hosts. The "owner" is the host that holds the virtual IP address (VIP).
 
-func linkDown(t *testing.T, proxy *viplab.Proxy) {
-	e := pair(t, proxy)
-	owner := e.Settled(t)
-	other := e.Other(owner)
-	e.mark(t)
-	e.LAN.Unplug(t, owner.Namespace, viplab.Interface)
+func testLinkDown(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPair(t, proxy)
+	owner := lab.AwaitSettled(t)
+	other := lab.Other(owner)
+	lab.beginObservation(t)
+	lab.LAN.Unplug(t, owner.Namespace, viplab.Interface)
 	netns.Eventually(t, viplab.WaitTimeout, "the carrier is gone", func() bool {
 		return owner.Namespace.Link(t, viplab.Interface).Attrs().RawFlags&syscall.IFF_RUNNING == 0
 	})
-	e.taken(t, other, "the link is down")
-	e.recovered(t, "the link is down")
-	e.LAN.Plug(t, owner.Namespace, viplab.Interface)
-	e.Settled(t)
-	e.known(t, other)
-	e.came(t, "the link was down", 1)
+	lab.awaitSoleOwner(t, other, "the link is down")
+	lab.assertClientsRecovered(t, "the link is down")
+	lab.LAN.Plug(t, owner.Namespace, viplab.Interface)
+	lab.AwaitSettled(t)
+	lab.awaitClientsServedBy(t, other)
+	lab.assertTakeovers(t, "the link was down", 1)
 }
 
 // The owner's cable drops all frames, but the link stays up. Neither host can tell who is isolated, so both hold the VIP.
 // After the repair, only the new owner may keep it, and the client's neighbor cache must point to that host.
-func cutAndHeal(t *testing.T, proxy *viplab.Proxy) {
-	e := pair(t, proxy)
-	owner := e.Settled(t)
-	other := e.Other(owner)
-	e.mark(t)
-	e.LAN.Cut(t, owner.Namespace, viplab.Interface)
-	netns.Eventually(t, viplab.WaitTimeout, "the other one has the VIP, too", func() bool { return e.has(other) })
-	e.recovered(t, "a silent cut")
-	if !e.has(owner) {
+func testSilentCutAndRepair(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPair(t, proxy)
+	owner := lab.AwaitSettled(t)
+	other := lab.Other(owner)
+	lab.beginObservation(t)
+	lab.LAN.Cut(t, owner.Namespace, viplab.Interface)
+	netns.Eventually(t, viplab.WaitTimeout, "the other one has the VIP, too", func() bool { return lab.holdsVIP(other) })
+	lab.assertClientsRecovered(t, "a silent cut")
+	if !lab.holdsVIP(owner) {
 		t.Error("the isolated owner released its addresses, although it knew of no host that could take them")
 	}
-	e.mark(t)
-	e.LAN.Heal(t, owner.Namespace, viplab.Interface)
-	e.taken(t, other, "the cut is healed")
-	e.Settled(t)
-	e.known(t, other)
-	e.recovered(t, "the cut is healed")
-	e.came(t, "the cut is healed", 0)
+	lab.beginObservation(t)
+	lab.LAN.Heal(t, owner.Namespace, viplab.Interface)
+	lab.awaitSoleOwner(t, other, "the cut is healed")
+	lab.AwaitSettled(t)
+	lab.awaitClientsServedBy(t, other)
+	lab.assertClientsRecovered(t, "the cut is healed")
+	lab.assertTakeovers(t, "the cut is healed", 0)
 }
 
 // A firewall blocks heartbeats and gossip, but not ARP. The other host must see through ARP that the VIP is still in use, and not take it.
-func blocked(t *testing.T, proxy *viplab.Proxy) {
-	e := pair(t, proxy)
-	owner := e.Settled(t)
-	other := e.Other(owner)
-	e.mark(t)
-	walls := viplab.Both(t, owner, other, viplab.Heartbeats)
+func testHeartbeatsBlocked(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPair(t, proxy)
+	owner := lab.AwaitSettled(t)
+	other := lab.Other(owner)
+	lab.beginObservation(t)
+	firewalls := viplab.BlockBoth(t, owner, other, viplab.Heartbeats)
 	netns.Eventually(t, viplab.WaitTimeout, "each host considers the other dead", func() bool {
 		return !owner.Status(t).Members[0].Alive && !other.Status(t).Members[0].Alive
 	})
 	time.Sleep(2 * time.Second) // gives an unwanted move time to happen
-	for _, w := range walls {
-		w.Dropped(t)
+	for _, w := range firewalls {
+		w.AwaitDrop(t)
 	}
-	e.unnoticed(t, "heartbeats are blocked")
-	e.single(t, "heartbeats are blocked", 0)
+	lab.assertNoRequestFailed(t, "heartbeats are blocked")
+	lab.assertTakeoversWithoutOverlap(t, "heartbeats are blocked", 0)
 	if s := other.Status(t); s.VIPs[0].Owner != "" || s.VIPs[0].Occupant == "" || len(s.Degraded) == 0 {
 		t.Errorf("the other one says: owner %q, occupant %q, %q", s.VIPs[0].Owner, s.VIPs[0].Occupant, s.Degraded)
 	}
-	for _, w := range walls {
-		w.Open(t)
+	for _, w := range firewalls {
+		w.Remove(t)
 	}
-	if now := e.Settled(t); now != owner {
+	if now := lab.AwaitSettled(t); now != owner {
 		t.Errorf("%s has the VIP after the heal, want %s", now.Name, owner.Name)
 	}
 	time.Sleep(time.Second) // gives an unwanted move time to happen
-	e.single(t, "heartbeats pass again", 0)
+	lab.assertTakeoversWithoutOverlap(t, "heartbeats pass again", 0)
 }
 
 // startPairOnSwitch starts two hosts on a simulated switch that can drop, duplicate and delay frames.
-func onSwitch(t *testing.T, proxy *viplab.Proxy) *edge {
+func startPairOnSwitch(t *testing.T, proxy *viplab.Proxy) *failoverLab {
 	t.Helper()
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"), Switch: true})
-	for _, h := range e.Hosts {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"), Switch: true})
+	for _, h := range lab.Hosts {
 		// Slow down failure detection. The switch runs in the test process, which a busy machine can stall for a while.
 		h.Settings = append(h.Settings, "heartbeat: 200ms", "misses: 5")
 	}
-	e.Start(t)
-	return e
+	lab.Start(t)
+	return lab
 }
 
-func end(h *viplab.Host) netns.End {
+func switchPort(h *viplab.Host) netns.End {
 	return netns.End{Namespace: h.Namespace, Interface: viplab.Interface}
 }
 
 // All frames from the owner to the other host are lost, including ARP replies. The other host must assume that the owner is dead, and
 // take the VIP. The owner still receives frames and gives the VIP up, so exactly one host must end up with it.
-func oneWay(t *testing.T, proxy *viplab.Proxy) {
-	e := onSwitch(t, proxy)
-	owner := e.Settled(t)
-	other := e.Other(owner)
-	e.mark(t)
-	e.Switch.Set(end(owner), end(other), netns.Fault{Cut: true})
+func testOneWayCut(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPairOnSwitch(t, proxy)
+	owner := lab.AwaitSettled(t)
+	other := lab.Other(owner)
+	lab.beginObservation(t)
+	lab.Switch.Set(switchPort(owner), switchPort(other), netns.Fault{Cut: true})
 	netns.Eventually(t, viplab.WaitTimeout, "the other one hears nothing", func() bool { return !other.Status(t).Members[0].Alive })
 	if !owner.Status(t).Members[0].Alive {
 		t.Error("the owner does not hear the other one")
 	}
 	time.Sleep(2 * time.Second) // time for the other one to take the VIP
-	netns.Eventually(t, viplab.WaitTimeout, "there is one owner", func() bool { return e.alone(owner) || e.alone(other) })
-	e.Switch.Set(end(owner), end(other), netns.Fault{})
-	e.taken(t, e.Settled(t), "the cut is repaired")
+	netns.Eventually(t, viplab.WaitTimeout, "there is one owner", func() bool { return lab.isSoleOwner(owner) || lab.isSoleOwner(other) })
+	lab.Switch.Set(switchPort(owner), switchPort(other), netns.Fault{})
+	lab.awaitSoleOwner(t, lab.AwaitSettled(t), "the cut is repaired")
 }
 
-func lossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
-	e := onSwitch(t, proxy)
-	owner := e.Settled(t)
-	other := e.Other(owner)
-	bad := netns.Fault{Loss: 0.2, Duplicate: 0.2, Delay: 3 * time.Millisecond}
-	e.mark(t)
-	e.Switch.Set(end(owner), end(other), bad)
-	e.Switch.Set(end(other), end(owner), bad)
+func testFrameLossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPairOnSwitch(t, proxy)
+	owner := lab.AwaitSettled(t)
+	other := lab.Other(owner)
+	fault := netns.Fault{Loss: 0.2, Duplicate: 0.2, Delay: 3 * time.Millisecond}
+	lab.beginObservation(t)
+	lab.Switch.Set(switchPort(owner), switchPort(other), fault)
+	lab.Switch.Set(switchPort(other), switchPort(owner), fault)
 	time.Sleep(5 * time.Second) // gives an unwanted move time to happen
-	e.single(t, "a fifth is lost and a fifth comes twice", 0)
-	old := uint64(0)
+	lab.assertTakeoversWithoutOverlap(t, "a fifth is lost and a fifth comes twice", 0)
+	duplicates := uint64(0)
 	for _, d := range other.Status(t).Detectors[0].Detectors {
-		old += d.Old
+		duplicates += d.Old
 	}
-	if old == 0 {
+	if duplicates == 0 {
 		t.Error("no duplicate was seen: the fault took no effect")
 	}
 	// A planned move must also work over this link.
 	owner.StopVIP(t)
-	e.taken(t, other, "a stop over a bad cable")
-	e.came(t, "a stop over a bad cable", 1)
+	lab.awaitSoleOwner(t, other, "a stop over a bad cable")
+	lab.assertTakeovers(t, "a stop over a bad cable", 1)
 }
 
 // The VIP must not move while other processes saturate the CPU.
-func busy(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
-	e.Start(t)
+func testCPUSaturated(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	lab.Start(t)
 	const hogs = 8
 	for range hogs {
 		hog := exec.CommandContext(t.Context(), "/bin/sh", "-c", "while :; do :; done")
@@ -159,10 +159,10 @@ func busy(t *testing.T, proxy *viplab.Proxy) {
 			_ = hog.Wait()
 		})
 	}
-	e.mark(t)
+	lab.beginObservation(t)
 	time.Sleep(5 * time.Second) // gives an unwanted move time to happen
-	e.single(t, "eight processes want the CPU", 0)
-	for _, h := range e.Hosts {
+	lab.assertTakeoversWithoutOverlap(t, "eight processes want the CPU", 0)
+	for _, h := range lab.Hosts {
 		for _, p := range h.Status(t).Detectors {
 			if p.Crashes > 0 {
 				t.Errorf("%s took %s for crashed", h.Name, p.Host)
@@ -173,14 +173,14 @@ func busy(t *testing.T, proxy *viplab.Proxy) {
 
 // To save public addresses, hosts may have no IPv4 address except the VIP, which is then configured with a prefix length.
 // ARP must still work, even with arp_ignore=2. A planned move must break no connection, and the hosts must keep their default routes.
-func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{
+func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, NoIPv4: true,
 		VIPs: []viplab.VIP{
 			{Name: "web", Addresses: []string{viplab.Web4().String() + "/24", viplab.Web6().String()}, Settings: "nopreempt: true"},
 		},
 	})
-	e.Client.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(222), 24))
+	lab.Client.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(222), 24))
 	gateway := viplab.Address4(222)
 	hasRoute := func(h *viplab.Host) bool {
 		routes, err := h.Namespace.Netlink().RouteList(h.Namespace.Link(t, viplab.Interface), netlink.FAMILY_V4)
@@ -189,7 +189,7 @@ func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
 		}
 		return slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Gw.Equal(gateway.AsSlice()) })
 	}
-	for _, h := range e.Hosts {
+	for _, h := range lab.Hosts {
 		h.Namespace.Sysctl(t, "net/ipv4/conf/"+viplab.Interface+"/arp_ignore", "2") // the VIP must also work on a host hardened like this
 		if err := h.Namespace.Netlink().RouteAdd(&netlink.Route{
 			LinkIndex: h.Namespace.Link(t, viplab.Interface).Attrs().Index, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK),
@@ -198,34 +198,34 @@ func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
 			t.Fatal(err)
 		}
 	}
-	e.Start(t)
-	e.ask(t)
+	lab.Start(t)
+	lab.startClients(t)
 	for range 3 {
-		const open = 10
-		owner := e.Settled(t)
-		other := e.Other(owner)
-		flows := viplab.OpenFlows(t, e.Client, viplab.Web4(), open)
-		e.known(t, owner)
-		e.mark(t)
+		const flowCount = 10
+		owner := lab.AwaitSettled(t)
+		other := lab.Other(owner)
+		flows := viplab.OpenFlows(t, lab.Client, viplab.Web4(), flowCount)
+		lab.awaitClientsServedBy(t, owner)
+		lab.beginObservation(t)
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
-		e.taken(t, other, "a move")
-		e.unnoticed(t, "a move")
-		e.gapless(t, "a move")
-		if alive, why := flows.Survivors(t, time.Now()); alive < open {
-			t.Errorf("%d of %d open connections survived: %s", alive, open, why)
+		lab.awaitSoleOwner(t, other, "a move")
+		lab.assertNoRequestFailed(t, "a move")
+		lab.assertAlwaysOwned(t, "a move")
+		if alive, firstError := flows.Survivors(t, time.Now()); alive < flowCount {
+			t.Errorf("%d of %d open connections survived: %s", alive, flowCount, firstError)
 		}
 		flows.Close()
-		for _, h := range e.Hosts {
+		for _, h := range lab.Hosts {
 			if !hasRoute(h) {
 				t.Fatalf("the default route of %s is gone", h.Name)
 			}
 		}
 	}
-	owner := e.Settled(t)
+	owner := lab.AwaitSettled(t)
 	owner.KillBoth(t)
 	owner.Cleanup(t)
-	e.taken(t, e.Other(owner), "the owner dies")
-	e.recovered(t, "the owner dies")
+	lab.awaitSoleOwner(t, lab.Other(owner), "the owner dies")
+	lab.assertClientsRecovered(t, "the owner dies")
 	if !hasRoute(owner) {
 		t.Errorf("the default route of %s went with the VIP", owner.Name)
 	}
@@ -233,29 +233,29 @@ func onlyAddress(t *testing.T, proxy *viplab.Proxy) {
 
 // A VIP without a prefix length works only on a host that has its own address in the VIP's subnet.
 // Hosts without such an address must not take the VIP, and their status must explain why.
-func nobodyCouldAnswer(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{
+func testNoHostHasAddressInSubnet(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, NoIPv4: true, VIPs: []viplab.VIP{{Name: "web", Addresses: []string{viplab.Web4().String()}}},
 	})
-	for _, h := range e.Hosts {
+	for _, h := range lab.Hosts {
 		h.StartProxy(t)
 		h.StartVIP(t)
 	}
-	for _, h := range e.Hosts {
+	for _, h := range lab.Hosts {
 		netns.Eventually(t, viplab.WaitTimeout, h.Name+" says why it does not take the VIP", func() bool {
-			why := h.Status(t).VIPs[0].Why
-			return strings.Contains(why, "neither an IPv4 address of its own nor a route") && strings.Contains(why, viplab.Web4().String()+"/24")
+			firstError := h.Status(t).VIPs[0].Why
+			return strings.Contains(firstError, "neither an IPv4 address of its own nor a route") && strings.Contains(firstError, viplab.Web4().String()+"/24")
 		})
 	}
-	if holders := e.kernel.Holders(viplab.Web4()); len(holders) > 0 {
+	if holders := lab.kernel.Holders(viplab.Web4()); len(holders) > 0 {
 		t.Errorf("%v have the VIP", holders)
 	}
-	able := e.Hosts[1]
-	able.Namespace.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(able.Number), 24))
-	if owner := e.Settled(t); owner != able {
+	withAddress := lab.Hosts[1]
+	withAddress.Namespace.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(withAddress.Number), 24))
+	if owner := lab.AwaitSettled(t); owner != withAddress {
 		t.Errorf("%s has the VIP, want the one with an address", owner.Name)
 	}
-	able.Namespace.RemoveAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(able.Number), 24))
+	withAddress.Namespace.RemoveAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(withAddress.Number), 24))
 	netns.Eventually(t, viplab.WaitTimeout, "the VIP is released when the address is lost",
-		func() bool { return len(e.kernel.Holders(viplab.Web4())) == 0 })
+		func() bool { return len(lab.kernel.Holders(viplab.Web4())) == 0 })
 }

@@ -15,10 +15,10 @@ import (
 
 // testPlannedMoves moves the virtual IP address (VIP) from its owner to the other host in every planned way.
 // No request may fail, open connections must survive, and some host must hold the VIP at every moment.
-func plannedMoves(t *testing.T, proxy *viplab.Proxy) {
-	e := pair(t, proxy)
-	for _, c := range []struct {
-		what string
+func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPair(t, proxy)
+	for _, tc := range []struct {
+		name string
 		do   func(owner, other *viplab.Host)
 		undo func(owner *viplab.Host)
 	}{
@@ -40,83 +40,83 @@ func plannedMoves(t *testing.T, proxy *viplab.Proxy) {
 		},
 		{"stop", func(owner, _ *viplab.Host) { owner.StopVIP(t) }, func(o *viplab.Host) { o.StartVIP(t) }},
 	} {
-		const open = 20
-		owner := e.Settled(t)
-		other := e.Other(owner)
-		flows := []*viplab.Flows{viplab.OpenFlows(t, e.Client, viplab.Web4(), open), viplab.OpenFlows(t, e.Client, viplab.Web6(), open)}
-		e.served(t)
-		e.mark(t)
-		c.do(owner, other)
-		e.taken(t, other, c.what)
-		e.unnoticed(t, c.what)
-		e.came(t, c.what, 1)
-		e.gapless(t, c.what)
+		const flowCount = 20
+		owner := lab.AwaitSettled(t)
+		other := lab.Other(owner)
+		flows := []*viplab.Flows{viplab.OpenFlows(t, lab.Client, viplab.Web4(), flowCount), viplab.OpenFlows(t, lab.Client, viplab.Web6(), flowCount)}
+		lab.awaitClientsServed(t)
+		lab.beginObservation(t)
+		tc.do(owner, other)
+		lab.awaitSoleOwner(t, other, tc.name)
+		lab.assertNoRequestFailed(t, tc.name)
+		lab.assertTakeovers(t, tc.name, 1)
+		lab.assertAlwaysOwned(t, tc.name)
 		for _, f := range flows {
-			if alive, why := f.Survivors(t, time.Now()); alive < open {
-				t.Errorf("%s: %d of %d open connections survived: %s", c.what, alive, open, why)
+			if alive, firstError := f.Survivors(t, time.Now()); alive < flowCount {
+				t.Errorf("%s: %d of %d open connections survived: %s", tc.name, alive, flowCount, firstError)
 			}
 			f.Close()
 		}
-		c.undo(owner)
-		e.known(t, other)
+		tc.undo(owner)
+		lab.awaitClientsServedBy(t, other)
 	}
 }
 
 // Each host in turn restarts its VIP process and nginx. Stopping the VIP process hands the VIP over, so no request may fail.
-func rollingRestart(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("preemptDelay: 100ms")})
-	e.Start(t)
-	e.ask(t)
-	for _, h := range e.Hosts {
+func testRollingRestart(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("preemptDelay: 100ms")})
+	lab.Start(t)
+	lab.startClients(t)
+	for _, h := range lab.Hosts {
 		h.StopVIP(t)
 		h.KillProxy(t)
 		h.StartProxy(t)
 		h.StartVIP(t)
-		e.Settled(t)
+		lab.AwaitSettled(t)
 	}
-	e.unnoticed(t, "a rolling restart")
-	e.gapless(t, "a rolling restart")
+	lab.assertNoRequestFailed(t, "a rolling restart")
+	lab.assertAlwaysOwned(t, "a rolling restart")
 }
 
 // The VIP moves between three hosts in random order and at random intervals. In the first half, connections that were opened on any
 // host must survive. In the second half, nginx is upgraded between moves. No request may fail.
-func anyPath(t *testing.T, proxy *viplab.Proxy) {
-	const moves, upgradeEvery, most = 30, 4, 200 * time.Millisecond
+func testRandomMoves(t *testing.T, proxy *viplab.Proxy) {
+	const moves, upgradeEvery, maxPause = 30, 4, 200 * time.Millisecond
 	random := seed.Rand(t)
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
-	for _, h := range e.Hosts {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
+	for _, h := range lab.Hosts {
 		h.Upgradable = true
 	}
 	// With so few client ports, a port is reused while an earlier owner still has it in TIME_WAIT.
-	e.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999")
-	e.Start(t)
+	lab.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999")
+	lab.Start(t)
 	clients := []*viplab.Client{
-		viplab.NewPatientClient(t, e.Client, viplab.Web4(), 2*time.Millisecond, answerLimit),
-		viplab.NewPatientClient(t, e.Client, viplab.Web6(), 4*time.Millisecond, answerLimit),
+		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), 2*time.Millisecond, responseTimeout),
+		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web6(), 4*time.Millisecond, responseTimeout),
 	}
 	var flows []*viplab.Flows
-	owner := e.Settled(t)
-	e.mark(t)
+	owner := lab.AwaitSettled(t)
+	lab.beginObservation(t)
 	move := func() {
-		next := e.Hosts[(slices.Index(e.Hosts, owner)+1+random.IntN(len(e.Hosts)-1))%len(e.Hosts)] // a random other host
+		next := lab.Hosts[(slices.Index(lab.Hosts, owner)+1+random.IntN(len(lab.Hosts)-1))%len(lab.Hosts)] // a random other host
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-		netns.Eventually(t, viplab.WaitTimeout, "the VIP moves to "+next.Name, func() bool { return e.has(next) })
+		netns.Eventually(t, viplab.WaitTimeout, "the VIP moves to "+next.Name, func() bool { return lab.holdsVIP(next) })
 		owner = next
-		pause(random, most)
+		sleepRandomly(random, maxPause)
 	}
 	for range moves / 2 {
-		flows = append(flows, viplab.OpenFlows(t, e.Client, viplab.Web4(), 1), viplab.OpenFlows(t, e.Client, viplab.Web6(), 1))
+		flows = append(flows, viplab.OpenFlows(t, lab.Client, viplab.Web4(), 1), viplab.OpenFlows(t, lab.Client, viplab.Web6(), 1))
 		move()
 	}
 	for i, f := range flows {
-		if alive, why := f.Survivors(t, time.Now()); alive == 0 {
-			t.Errorf("the connection that was opened before move %d is cut: %s", i/2+1, why)
+		if alive, firstError := f.Survivors(t, time.Now()); alive == 0 {
+			t.Errorf("the connection that was opened before move %d is cut: %s", i/2+1, firstError)
 		}
 		f.Close()
 	}
 	for i := range moves / 2 {
 		if i%upgradeEvery == 0 {
-			e.Hosts[random.IntN(len(e.Hosts))].UpgradeProxy(t)
+			lab.Hosts[random.IntN(len(lab.Hosts))].UpgradeProxy(t)
 		}
 		move()
 	}
@@ -126,52 +126,52 @@ func anyPath(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("%+v, want no failed request", d)
 		}
 	}
-	e.gapless(t, "moves in any order")
+	lab.assertAlwaysOwned(t, "moves in any order")
 }
 
 // When three hosts start at the same time, exactly one of them must take the VIP.
-func startAtOnce(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
-	for _, h := range e.Hosts {
+func testSimultaneousStart(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
+	for _, h := range lab.Hosts {
 		h.StartProxy(t)
 	}
-	e.mark(t)
-	for _, h := range e.Hosts {
+	lab.beginObservation(t)
+	for _, h := range lab.Hosts {
 		h.SpawnVIP(t)
 	}
-	netns.Eventually(t, viplab.WaitTimeout, "somebody has the VIP", func() bool { return len(e.kernel.Holders(viplab.Web4())) > 0 })
-	for _, h := range e.Hosts {
+	netns.Eventually(t, viplab.WaitTimeout, "somebody has the VIP", func() bool { return len(lab.kernel.Holders(viplab.Web4())) > 0 })
+	for _, h := range lab.Hosts {
 		h.AwaitVIP(t)
 	}
-	owner := e.Settled(t)
+	owner := lab.AwaitSettled(t)
 	time.Sleep(2 * time.Second) // gives a second host time to take the VIP by mistake
-	e.single(t, "a start at once", 1)
-	e.taken(t, owner, "a start at once")
+	lab.assertTakeoversWithoutOverlap(t, "a start at once", 1)
+	lab.awaitSoleOwner(t, owner, "a start at once")
 }
 
 // headgate's TCP proxy binds the VIP itself on every host. After a move, a socket lookup on the new owner therefore finds that
 // listener for the packets of old connections. Those packets must still be passed to the previous owner.
-func processPortMoves(t *testing.T, proxy *viplab.Proxy) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
-	port := viplab.Service(model.TCP, viplab.Web4(), 993)
-	port.Local = true
-	for _, h := range e.Hosts {
-		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, port.Address)
+func testMoveWithListenerOnVIP(t *testing.T, proxy *viplab.Proxy) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	localService := viplab.Service(model.TCP, viplab.Web4(), 993)
+	localService.Local = true
+	for _, h := range lab.Hosts {
+		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, localService.Address)
 	}
-	e.Start(t)
-	e.Serve(t, port)
+	lab.Start(t)
+	lab.Serve(t, localService)
 	var flows []*viplab.Flow
 	for range 2 {
-		owner := e.Settled(t)
-		next := e.Other(owner)
-		flows = append(flows, connect(t, e.Client, netip.AddrPort{}, port))
+		owner := lab.AwaitSettled(t)
+		next := lab.Other(owner)
+		flows = append(flows, connect(t, lab.Client, netip.AddrPort{}, localService))
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, viplab.WaitTimeout, "the client sends to the new owner", func() bool {
-			return e.Settled(t) == next && slices.Equal(e.Client.Neighbour(t, viplab.Interface, viplab.Web4()),
+			return lab.AwaitSettled(t) == next && slices.Equal(lab.Client.Neighbour(t, viplab.Interface, viplab.Web4()),
 				next.Namespace.HardwareAddr(t, viplab.Interface))
 		})
 		for i, f := range flows {
-			if err := f.Ask(t.Context()); err != nil {
+			if err := f.RoundTrip(t.Context()); err != nil {
 				t.Fatalf("connection %d after the move to %s: %v", i, next.Name, err)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 
 // fakeDaemon returns a client that takes the place of headgate's daemon. The daemon tells a host's VIP process, which manages the
 // virtual IP addresses (VIPs), which routes to pods it must install and whether the cluster's nodes are reachable.
-func daemonOf(t *testing.T, h *viplab.Host) *noderoutes.Client {
+func fakeDaemon(t *testing.T, h *viplab.Host) *noderoutes.Client {
 	client, ended := noderoutes.NewClient(h.Socket(), func() {}, slog.New(slog.DiscardHandler)), make(chan error)
 	go func() { ended <- client.Run(t.Context()) }()
 	t.Cleanup(func() { <-ended })
@@ -24,13 +24,13 @@ func daemonOf(t *testing.T, h *viplab.Host) *noderoutes.Client {
 }
 
 // The VIP must move away from a host that cannot reach the nodes, even though preemption is turned off. No request may fail.
-func priorityLowered(t *testing.T, proxy *viplab.Proxy) {
-	e := pair(t, proxy)
-	owner := e.Settled(t)
-	daemon := daemonOf(t, owner)
+func testVIPLeavesHostWithoutNodes(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPair(t, proxy)
+	owner := lab.AwaitSettled(t)
+	daemon := fakeDaemon(t, owner)
 	daemon.Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
-	e.taken(t, e.Other(owner), "priority lowered")
-	e.unnoticed(t, "priority lowered")
+	lab.awaitSoleOwner(t, lab.Other(owner), "priority lowered")
+	lab.assertNoRequestFailed(t, "priority lowered")
 	if out, err := owner.Command(t, "vip", "status"); err == nil || !strings.Contains(out, "most nodes cannot be reached (3 of 3 nodes") {
 		t.Errorf("vip status: %v\n%s", err, out)
 	}
@@ -39,10 +39,10 @@ func priorityLowered(t *testing.T, proxy *viplab.Proxy) {
 }
 
 // The host that holds the VIP replaces 1,000 routes five times. That work must not stall the process, move the VIP or fail a request.
-func manyRoutes(t *testing.T, proxy *viplab.Proxy) {
-	e := pair(t, proxy)
-	owner := e.Settled(t)
-	daemon, term := daemonOf(t, owner), owner.Status(t).VIPs[0].Term // the term increases with each change of owner
+func testReplacingManyRoutes(t *testing.T, proxy *viplab.Proxy) {
+	lab := startPair(t, proxy)
+	owner := lab.AwaitSettled(t)
+	daemon, term := fakeDaemon(t, owner), owner.Status(t).VIPs[0].Term // the term increases with each change of owner
 	for round := range 5 {
 		routes := make([]reach.Route, 1000)
 		for i := range routes {
@@ -59,5 +59,5 @@ func manyRoutes(t *testing.T, proxy *viplab.Proxy) {
 	if s := owner.Status(t); s.VIPs[0].Term != term || s.Stalls > 0 {
 		t.Errorf("term %d, before %d; %d stalls", s.VIPs[0].Term, term, s.Stalls)
 	}
-	e.unnoticed(t, "routes replaced")
+	lab.assertNoRequestFailed(t, "routes replaced")
 }

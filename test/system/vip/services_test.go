@@ -24,23 +24,23 @@ import (
 
 var (
 	pool4, pool6 = viplab.Address4(120), viplab.Address6(120)
-	anyPort      netip.AddrPort // lets the kernel choose the client's address and port
+	anySource    netip.AddrPort // lets the kernel choose the client's address and port
 )
 
 // startSingleHost starts one host with an address pool, and the pods 50 to 52.
-func single(t *testing.T, proxy *viplab.Proxy) (*edge, *viplab.Host) {
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a"}, Pool: true})
-	e.NewPods(t, 50, 51, 52)
-	e.Start(t)
-	return e, e.Hosts[0]
+func startSingleHost(t *testing.T, proxy *viplab.Proxy) (*failoverLab, *viplab.Host) {
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a"}, Pool: true})
+	lab.NewPods(t, 50, 51, 52)
+	lab.Start(t)
+	return lab, lab.Hosts[0]
 }
 
 // tcpAndUDPServices returns four services on one port: TCP and UDP on v4, then TCP and UDP on v6.
-func everyKind(v4, v6 netip.Addr, port uint16, pods ...int) (all []forward.Service) {
+func tcpAndUDPServices(v4, v6 netip.Addr, port uint16, pods ...int) (services []forward.Service) {
 	for _, ip := range []netip.Addr{v4, v6} {
-		all = append(all, viplab.Service(model.TCP, ip, port, pods...), viplab.Service(model.UDP, ip, port, pods...))
+		services = append(services, viplab.Service(model.TCP, ip, port, pods...), viplab.Service(model.UDP, ip, port, pods...))
 	}
-	return all
+	return services
 }
 
 func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.Service) *viplab.Flow {
@@ -54,11 +54,11 @@ func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.S
 }
 
 // requireNoResponse fails the test if a connection to the service succeeds within 100 ms.
-func unanswered(t *testing.T, n *netns.Namespace, to forward.Service) {
+func requireNoResponse(t *testing.T, n *netns.Namespace, to forward.Service) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if f, err := viplab.Dial(ctx, n, anyPort, to.Key); err == nil {
+	if f, err := viplab.Dial(ctx, n, anySource, to.Key); err == nil {
 		t.Fatalf("%s is answered by %s", to.Key, f.Pod)
 	}
 }
@@ -72,16 +72,16 @@ func shell(t *testing.T, n *netns.Namespace, script string) string {
 	return string(out)
 }
 
-func figures(t *testing.T, h *viplab.Host, s forward.Service) forward.Figures {
+func serviceStats(t *testing.T, h *viplab.Host, s forward.Service) forward.Stats {
 	t.Helper()
-	all, err := h.Daemon(t).Figures(t.Context())
+	stats, err := h.Daemon(t).Figures(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return all[s.Key]
+	return stats[s.Key]
 }
 
-func doctor(t *testing.T, h *viplab.Host) string {
+func runDoctor(t *testing.T, h *viplab.Host) string {
 	out, _ := h.Command(t, "doctor", "--set", "manifests="+t.TempDir(), "--set", "dns.servers=127.0.0.1:53")
 	return out
 }
@@ -91,28 +91,28 @@ func hasAddress(t *testing.T, h *viplab.Host, ip netip.Addr) bool {
 }
 
 // testWeightedBackends splits each service between two pods and a backend without pods, whose share of connections must be refused.
-func serviceShares(t *testing.T, proxy *viplab.Proxy) {
-	e, h := single(t, proxy)
-	for round, refused := range []int{1, 0, 2} { // the empty backend changes its position in each round
-		all := everyKind(pool4, pool6, 5000, 50, 51)
-		for i, s := range all {
-			all[i].Shares = slices.Insert([]forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}, refused, forward.Share{Weight: 1})
+func testWeightedBackends(t *testing.T, proxy *viplab.Proxy) {
+	lab, h := startSingleHost(t, proxy)
+	for round, emptyIndex := range []int{1, 0, 2} { // the empty backend changes its position in each round
+		services := tcpAndUDPServices(pool4, pool6, 5000, 50, 51)
+		for i, s := range services {
+			services[i].Shares = slices.Insert([]forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}, emptyIndex, forward.Share{Weight: 1})
 		}
-		e.Serve(t, all...)
-		e.Settled(t)
-		for _, s := range all {
+		lab.Serve(t, services...)
+		lab.AwaitSettled(t)
+		for _, s := range services {
 			seen := map[netip.AddrPort]bool{}
 			netns.Eventually(t, viplab.WaitTimeout, "both backends answer, and a share is refused", func() bool {
-				if f, err := viplab.Dial(t.Context(), e.Client, anyPort, s.Key); err == nil {
+				if f, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key); err == nil {
 					seen[f.Pod] = true
 					_ = f.Close()
 				} else if errors.Is(err, syscall.ECONNREFUSED) {
-					seen[anyPort] = true // the zero address stands for a refused connection
+					seen[anySource] = true // the zero address stands for a refused connection
 				}
-				return len(seen) == 3 && figures(t, h, s).Refused > 0
+				return len(seen) == 3 && serviceStats(t, h, s).Refused > 0
 			})
-			if f := figures(t, h, s); f.Error != "" {
-				t.Errorf("round %d, %s: %+v", round, s.Key, f)
+			if stats := serviceStats(t, h, s); stats.Error != "" {
+				t.Errorf("round %d, %s: %+v", round, s.Key, stats)
 			}
 		}
 	}
@@ -120,27 +120,27 @@ func serviceShares(t *testing.T, proxy *viplab.Proxy) {
 
 // testPodsChange replaces a service's pods, removes them all, and finally removes services. Established TCP connections must stay on a
 // removed pod, while UDP flows must move. A change of pods may only update the elements of nftables maps, not the rules.
-func servicePodsChange(t *testing.T, proxy *viplab.Proxy) {
-	e, h := single(t, proxy)
-	all := everyKind(pool4, pool6, 5000, 50)
-	e.Serve(t, all...)
-	e.Settled(t)
-	var old []*viplab.Flow
-	for _, s := range all {
-		old = append(old, connect(t, e.Client, anyPort, s))
-		if f := figures(t, h, s); f.Connections != 1 || f.Active != 1 || f.Unprotected != 0 || f.BytesIn == 0 || f.BytesOut == 0 || f.Error != "" {
-			t.Errorf("%s: %+v", s.Key, f)
+func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
+	lab, h := startSingleHost(t, proxy)
+	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
+	lab.Serve(t, services...)
+	lab.AwaitSettled(t)
+	var oldFlows []*viplab.Flow
+	for _, s := range services {
+		oldFlows = append(oldFlows, connect(t, lab.Client, anySource, s))
+		if stats := serviceStats(t, h, s); stats.Connections != 1 || stats.Active != 1 || stats.Unprotected != 0 || stats.BytesIn == 0 || stats.BytesOut == 0 || stats.Error != "" {
+			t.Errorf("%s: %+v", s.Key, stats)
 		}
-		connect(t, h.Namespace, anyPort, s)
+		connect(t, h.Namespace, anySource, s)
 	}
-	const listing = "nft --handle --terse --stateless list ruleset"
-	rules := shell(t, h.Namespace, listing)
-	all = everyKind(pool4, pool6, 5000, 51, 52)
-	e.Serve(t, all...)
-	for i, s := range all {
+	const listRules = "nft --handle --terse --stateless list ruleset"
+	rules := shell(t, h.Namespace, listRules)
+	services = tcpAndUDPServices(pool4, pool6, 5000, 51, 52)
+	lab.Serve(t, services...)
+	for i, s := range services {
 		seen := map[netip.AddrPort]bool{}
 		for port := range uint16(20) {
-			f := connect(t, e.Client, netip.AddrPortFrom(netip.MustParseAddrPort(old[i].LocalAddr().String()).Addr(), 20000+port), s)
+			f := connect(t, lab.Client, netip.AddrPortFrom(netip.MustParseAddrPort(oldFlows[i].LocalAddr().String()).Addr(), 20000+port), s)
 			if seen[f.Pod] = true; !s.Has(f.Pod) || f.Source != netip.AddrPortFrom(s.Address.Addr(), 20000+port) {
 				t.Fatalf("%s leads from %s to %s", s.Key, f.Source, f.Pod)
 			}
@@ -149,66 +149,66 @@ func servicePodsChange(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("%s leads only to %v", s.Key, seen)
 		}
 		netns.Eventually(t, viplab.WaitTimeout, "UDP leaves the removed pod, and TCP stays", func() bool {
-			return old[i].Ask(t.Context()) == nil && s.Has(old[i].Pod) == (s.Transport == model.UDP)
+			return oldFlows[i].RoundTrip(t.Context()) == nil && s.Has(oldFlows[i].Pod) == (s.Transport == model.UDP)
 		})
 	}
-	e.Serve(t, everyKind(pool4, pool6, 5000)...)
-	for _, s := range all {
-		if _, err := viplab.Dial(t.Context(), e.Client, anyPort, s.Key); !errors.Is(err, syscall.ECONNREFUSED) || figures(t, h, s).Refused == 0 {
-			t.Errorf("%s without pods: %v, %+v", s.Key, err, figures(t, h, s))
+	lab.Serve(t, tcpAndUDPServices(pool4, pool6, 5000)...)
+	for _, s := range services {
+		if _, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key); !errors.Is(err, syscall.ECONNREFUSED) || serviceStats(t, h, s).Refused == 0 {
+			t.Errorf("%s without pods: %v, %+v", s.Key, err, serviceStats(t, h, s))
 		}
 	}
-	if now := shell(t, h.Namespace, listing); now != rules {
+	if now := shell(t, h.Namespace, listRules); now != rules {
 		t.Errorf("more than elements changed:\n%s\nbefore:\n%s", now, rules)
 	}
-	if err := old[0].Ask(t.Context()); err != nil {
+	if err := oldFlows[0].RoundTrip(t.Context()); err != nil {
 		t.Errorf("an established connection: %v", err)
 	}
-	e.Serve(t, all[2])
-	if hasAddress(t, h, pool4) || strings.Contains(shell(t, h.Namespace, listing), "udp/") {
+	lab.Serve(t, services[2])
+	if hasAddress(t, h, pool4) || strings.Contains(shell(t, h.Namespace, listRules), "udp/") {
 		t.Error("removed services have left their address or their rules")
 	}
-	netns.Eventually(t, viplab.WaitTimeout, "their flows are deleted", func() bool { return h.Tracks(t, old) == 1 })
+	netns.Eventually(t, viplab.WaitTimeout, "their flows are deleted", func() bool { return h.CountTracked(t, oldFlows) == 1 })
 }
 
-func serviceAffinity(t *testing.T, proxy *viplab.Proxy) {
-	e, _ := single(t, proxy)
+func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
+	lab, _ := startSingleHost(t, proxy)
 	for n := range 8 {
-		viplab.AddAddresses(t, e.Client, 201+n)
+		viplab.AddAddresses(t, lab.Client, 201+n)
 	}
 	for _, address := range []func(int) netip.Addr{viplab.Address4, viplab.Address6} {
 		// clientsAtPod51 sets the affinity timeout and the pods, connects from eight client IPs, and counts how many reach pod 51.
-		at51 := func(timeout time.Duration, pods ...int) (count int) {
+		clientsAtPod51 := func(timeout time.Duration, pods ...int) (count int) {
 			s := viplab.Service(model.TCP, address(120), 5000, pods...)
 			s.Affinity = timeout
-			e.Serve(t, s)
-			e.Settled(t)
+			lab.Serve(t, s)
+			lab.AwaitSettled(t)
 			for n := range 8 {
-				if connect(t, e.Client, netip.AddrPortFrom(address(201+n), 0), s).Pod.Addr() == address(51) {
+				if connect(t, lab.Client, netip.AddrPortFrom(address(201+n), 0), s).Pod.Addr() == address(51) {
 					count++
 				}
 			}
 			return count
 		}
-		if got := []int{at51(time.Hour, 50), at51(time.Hour, 50, 51), at51(time.Hour, 51), at51(time.Second, 50, 51)}; !slices.Equal(got, []int{0, 0, 8, 8}) {
+		if got := []int{clientsAtPod51(time.Hour, 50), clientsAtPod51(time.Hour, 50, 51), clientsAtPod51(time.Hour, 51), clientsAtPod51(time.Second, 50, 51)}; !slices.Equal(got, []int{0, 0, 8, 8}) {
 			t.Errorf("clients must stay with their pod until it goes: %v", got)
 		}
 		netns.Eventually(t, viplab.WaitTimeout, "idle clients are spread again", func() bool {
 			time.Sleep(1100 * time.Millisecond) // outwait the timeout, which each connection resets
-			return at51(time.Second, 50, 51) < 8
+			return clientsAtPod51(time.Second, 50, 51) < 8
 		})
 	}
 }
 
 // testServiceAccess checks source ranges, services on the wildcard address, and services whose addresses cannot be used.
 // The host has its own listener on port 22. That listener must not be reachable on other pool addresses, or be hidden by a service.
-func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
-	e, h := single(t, proxy)
+func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
+	lab, h := startSingleHost(t, proxy)
 	(&viplab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
-	stranger, process := e.Join(t, 201), viplab.Service(model.TCP, viplab.Address4(121), 22)
-	walled := viplab.Service(model.TCP, pool6, 993)
-	process.Local, walled.Local = true, true
-	restricted := append(everyKind(pool4, pool6, 5000, 50), process)
+	deniedClient, localService := lab.Join(t, 201), viplab.Service(model.TCP, viplab.Address4(121), 22)
+	firewalled := viplab.Service(model.TCP, pool6, 993)
+	localService.Local, firewalled.Local = true, true
+	restricted := append(tcpAndUDPServices(pool4, pool6, 5000, 50), localService)
 	for i := range restricted {
 		s, client := &restricted[i], viplab.Address6(200)
 		if s.Address.Addr().Is4() {
@@ -216,48 +216,48 @@ func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 		}
 		s.Restricted, s.Sources = true, []netip.Prefix{netip.PrefixFrom(client.Prev(), client.BitLen()), netip.PrefixFrom(client, client.BitLen())}
 	}
-	nobody, everybody := viplab.Service(model.TCP, pool4, 5001, 50), viplab.Service(model.TCP, pool4, 5002, 50)
-	nobody.Restricted, everybody.Restricted, everybody.Sources = true, true, []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
-	wildcards := slices.Concat(everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50), everyKind(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
+	allowNone, allowAll := viplab.Service(model.TCP, pool4, 5001, 50), viplab.Service(model.TCP, pool4, 5002, 50)
+	allowNone.Restricted, allowAll.Restricted, allowAll.Sources = true, true, []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
+	wildcards := slices.Concat(tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50), tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
 	// Three invalid services: one on the host's own address, one on an address that another machine has, and one whose pod is the host.
 	// The occupied address, 192.0.2.128, is managed in one group with 192.0.2.120, which must work anyway.
-	own := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
+	onHostAddress := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
 	occupied := viplab.Service(model.TCP, viplab.Address4(128), 22, 50)
-	inward := viplab.Service(model.TCP, pool4, 5003, 1)
-	occupant := e.Join(t, 128)
-	connect(t, occupant, anyPort, own)
-	e.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{nobody, everybody, own, occupied, inward, walled})...)
-	e.Settled(t)
+	podIsHost := viplab.Service(model.TCP, pool4, 5003, 1)
+	occupant := lab.Join(t, 128)
+	connect(t, occupant, anySource, onHostAddress)
+	lab.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{allowNone, allowAll, onHostAddress, occupied, podIsHost, firewalled})...)
+	lab.AwaitSettled(t)
 	for _, s := range restricted {
 		// Use the service's port as the client's port too. The pod's UDP reply is then addressed to the service itself, but must not be denied.
 		from := netip.AddrPortFrom(s.Sources[1].Addr(), s.Address.Port())
-		connect(t, e.Client, from, s)
+		connect(t, lab.Client, from, s)
 		netns.Eventually(t, viplab.WaitTimeout, "denied packets are counted", func() bool {
-			unanswered(t, stranger, s)
-			return figures(t, h, s).Denied > 0
+			requireNoResponse(t, deniedClient, s)
+			return serviceStats(t, h, s).Denied > 0
 		})
 	}
-	connect(t, stranger, anyPort, everybody)
+	connect(t, deniedClient, anySource, allowAll)
 	shell(t, h.Namespace, "nft 'add table inet own; add chain inet own in { type filter hook input priority 10; }; "+
 		"add rule inet own in tcp dport 993 drop'")
 	netns.Eventually(t, viplab.WaitTimeout, "doctor names the port of a process that the firewall closes, and no other", func() bool {
-		unanswered(t, e.Client, walled)
-		out := doctor(t, h)
+		requireNoResponse(t, lab.Client, firewalled)
+		out := runDoctor(t, h)
 		return strings.Contains(out, "nft insert rule inet own in tcp dport 993 accept") && strings.Count(out, "nft insert") == 1
 	})
-	for _, s := range append(everyKind(pool4, pool6, 22), nobody) {
-		unanswered(t, e.Client, s)
+	for _, s := range append(tcpAndUDPServices(pool4, pool6, 22), allowNone) {
+		requireNoResponse(t, lab.Client, s)
 	}
 	for port, want := range map[uint16]uint16{22: 22, 23: viplab.PodPort} {
-		for _, s := range everyKind(viplab.Address4(1), viplab.Address6(1), port) {
-			if f := connect(t, e.Client, anyPort, s); f.Pod.Port() != want {
+		for _, s := range tcpAndUDPServices(viplab.Address4(1), viplab.Address6(1), port) {
+			if f := connect(t, lab.Client, anySource, s); f.Pod.Port() != want {
 				t.Errorf("%s is answered by %s", s.Key, f.Pod)
 			}
 		}
 	}
-	for want, s := range map[string]forward.Service{"an address of an edge host": own, "answers for it": occupied, "is left out": inward} {
-		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(figures(t, h, s).Error, want) || !strings.Contains(out, want) || !strings.Contains(out, pool6.String()) {
-			t.Errorf("%s: want %q in %q and in\n%s", s.Key, want, figures(t, h, s).Error, out)
+	for want, s := range map[string]forward.Service{"an address of an edge host": onHostAddress, "answers for it": occupied, "is left out": podIsHost} {
+		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(serviceStats(t, h, s).Error, want) || !strings.Contains(out, want) || !strings.Contains(out, pool6.String()) {
+			t.Errorf("%s: want %q in %q and in\n%s", s.Key, want, serviceStats(t, h, s).Error, out)
 		}
 	}
 	occupant.Down(t, viplab.Interface)
@@ -268,34 +268,34 @@ func serviceAccess(t *testing.T, proxy *viplab.Proxy) {
 
 // testHostIntegration uses a host with its own firewall, whose pods are on a second interface. headgate must forward only Service
 // traffic, respect the firewall, survive restarts, and restore the kernel's settings in its cleanup.
-func serviceHost(t *testing.T, proxy *viplab.Proxy) {
-	e, h := single(t, proxy)
+func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
+	lab, h := startSingleHost(t, proxy)
 	inner, pods, prefix := netns.NewLAN(t), &viplab.Pods{Namespace: netns.New(t)}, netip.MustParsePrefix
 	inner.Join(t, h.Namespace, "eth1", prefix("198.51.100.1/24"), prefix("2001:db8:1::1/64"))
 	inner.Join(t, pods.Namespace, "eth0", prefix("198.51.100.2/24"), prefix("2001:db8:1::2/64"))
 	pods.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), viplab.PodPort))
 	shell(t, pods.Namespace, "ip route add default via 198.51.100.1; ip route add default via 2001:db8:1::1")
-	shell(t, e.Client, "ip route add default via 192.0.2.1; ip route add default via 2001:db8::1")
-	const state = "nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding ipv6/conf/*/accept_ra netfilter/nf_conntrack_tcp_be_liberal"
-	before := shell(t, h.Namespace, state)
-	direct := everyKind(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort)
-	all := everyKind(pool4, pool6, 5000)
-	for i := range all {
-		all[i].Peers, all[i].Affinity = []forward.Peer{{Address: direct[i].Address, Weight: 1}}, time.Duration(i%2)*time.Hour
+	shell(t, lab.Client, "ip route add default via 192.0.2.1; ip route add default via 2001:db8::1")
+	const printKernelState = "nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding ipv6/conf/*/accept_ra netfilter/nf_conntrack_tcp_be_liberal"
+	before := shell(t, h.Namespace, printKernelState)
+	direct := tcpAndUDPServices(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort)
+	services := tcpAndUDPServices(pool4, pool6, 5000)
+	for i := range services {
+		services[i].Peers, services[i].Affinity = []forward.Peer{{Address: direct[i].Address, Weight: 1}}, time.Duration(i%2)*time.Hour
 	}
-	e.Serve(t, all...)
+	lab.Serve(t, services...)
 	forwardsOnlyServices := func() {
 		t.Helper()
-		e.Settled(t)
-		for i, s := range all {
-			connect(t, e.Client, anyPort, s)
-			unanswered(t, e.Client, direct[i])
+		lab.AwaitSettled(t)
+		for i, s := range services {
+			connect(t, lab.Client, anySource, s)
+			requireNoResponse(t, lab.Client, direct[i])
 		}
 	}
 	forwardsOnlyServices()
 	// On this interface, the pods see the host's own address. Such a connection cannot survive a failover, so it counts as unprotected.
-	if f := figures(t, h, all[0]); f.Unprotected != 1 {
-		t.Errorf("a connection from the host's address must count as unprotected: %+v", f)
+	if stats := serviceStats(t, h, services[0]); stats.Unprotected != 1 {
+		t.Errorf("a connection from the host's address must count as unprotected: %+v", stats)
 	}
 
 	// Administrators often save the whole rule set, including headgate's rules, and load it again.
@@ -306,23 +306,23 @@ func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 	forwardsOnlyServices()
 	shell(t, h.Namespace, "nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
 	netns.Eventually(t, viplab.WaitTimeout, "the host's firewall blocks the service", func() bool {
-		unanswered(t, e.Client, all[0])
+		requireNoResponse(t, lab.Client, services[0])
 		return h.Status(t).Services.Blocked > 0
 	})
 	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0") // a fault that doctor must report
 	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept"
-	if out := doctor(t, h); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
+	if out := runDoctor(t, h); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
 		t.Errorf("doctor:\n%s", out)
 	}
 	shell(t, h.Namespace, fix)
-	held := connect(t, e.Client, anyPort, all[0])
+	held := connect(t, lab.Client, anySource, services[0])
 
 	h.StopDaemon()
 	h.StopVIP(t)
-	connect(t, e.Client, anyPort, all[0])
+	connect(t, lab.Client, anySource, services[0])
 	h.StartVIP(t)
-	e.Settled(t)
-	if err := held.Ask(t.Context()); err != nil || len(h.Status(t).Services.Problems) > 0 {
+	lab.AwaitSettled(t)
+	if err := held.RoundTrip(t.Context()); err != nil || len(h.Status(t).Services.Problems) > 0 {
 		t.Errorf("after a restart: %v, %+v", err, h.Status(t).Services)
 	}
 	h.KillVIP(t)
@@ -332,17 +332,17 @@ func serviceHost(t *testing.T, proxy *viplab.Proxy) {
 
 	h.StopVIP(t)
 	out, err := h.Command(t, "vip", "cleanup", "--routes")
-	_, stored := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl"))
-	if now := shell(t, h.Namespace, state); err != nil || strings.Contains(out, "stay") || now != before || stored == nil ||
-		hasAddress(t, h, pool4) || h.Tracks(t, []*viplab.Flow{held}) > 0 {
+	_, statErr := os.Stat(filepath.Join(h.Dir(), "state", "services.jsonl"))
+	if now := shell(t, h.Namespace, printKernelState); err != nil || strings.Contains(out, "stay") || now != before || statErr == nil ||
+		hasAddress(t, h, pool4) || h.CountTracked(t, []*viplab.Flow{held}) > 0 {
 		t.Errorf("something is left: %v\n%s\n%s", err, out, now)
 	}
 
 	h.StartVIP(t)
-	e.Serve(t, all...)
+	lab.Serve(t, services...)
 	h.Namespace.Sysctl(t, "net/ipv4/ip_forward", "1")
 	h.Namespace.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
 	for _, s := range direct { // once the administrator turns forwarding on, other traffic must be routed too
-		connect(t, e.Client, anyPort, s)
+		connect(t, lab.Client, anySource, s)
 	}
 }

@@ -17,153 +17,153 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-var headgate string
+var headgateBinary string
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Root(), needs.Programs("nft", "iptables"))
-	product.Main(m, &headgate)
+	product.Main(m, &headgateBinary)
 }
 
 // TestVIP generates the proxy's configuration once, and runs all scenarios with it.
 func TestVIP(t *testing.T) {
 	netns.Require(t)
-	product.LookAt(t, "vip")
-	proxy := viplab.Assemble(t, headgate)
-	t.Run("busy machine", func(t *testing.T) { busy(t, proxy) }) // not parallel, because it saturates the CPU
+	product.DependOnSources(t, "vip")
+	proxy := viplab.GenerateProxy(t, headgateBinary)
+	t.Run("busy machine", func(t *testing.T) { testCPUSaturated(t, proxy) }) // not parallel, because it saturates the CPU
 	// Not parallel either: its requests must finish within the two seconds for which the new owner forwards old connections.
-	t.Run("connections under way when the speaker is killed", func(t *testing.T) { underWay(t, proxy) })
-	for _, c := range []struct {
+	t.Run("connections under way when the speaker is killed", func(t *testing.T) { testConnectionsSurviveSpeakerKill(t, proxy) })
+	for _, scenario := range []struct {
 		name string
 		test func(t *testing.T, proxy *viplab.Proxy)
 	}{
-		{"planned moves", plannedMoves},
-		{"floating IP", floatingIP},
-		{"moves in any order and at any distance", anyPath},
-		{"rolling restart of three hosts", rollingRestart},
-		{"three hosts start at once", startAtOnce},
-		{"five hosts", fiveHosts},
-		{"speaker killed", speakerKilled},
-		{"everything killed", everythingKilled},
-		{"alone", alone},
-		{"killed at random instants", killedAtRandom},
-		{"killed around moves", killedAroundMoves},
-		{"stopped and continued", stoppedAndContinued},
-		{"clocks jump", clockJumps},
-		{"proxy dies and hangs", proxyFails},
-		{"link down", linkDown},
-		{"silent cut and heal", cutAndHeal},
-		{"heartbeats and gossip blocked", blocked},
-		{"one way lost", oneWay},
-		{"loss and duplicates", lossAndDuplicates},
-		{"two hosts of one name", sameName},
-		{"wrong key", wrongKey},
-		{"damaged key file", damagedKeyFile},
-		{"key rotation interrupted", rotationInterrupted},
-		{"gossip's port taken", portTaken},
-		{"forged announcements", forgedAnnouncements},
-		{"forged and replayed heartbeats", forgedHeartbeats},
-		{"garbage on the admin socket", socketGarbage},
-		{"foreign machine has the VIP", foreignMachine},
-		{"the VIP is an address of a host", ownAddress},
-		{"address deleted by hand", addressDeleted},
-		{"network reconfigured", reconfigured},
-		{"interface deleted and made anew", interfaceMadeAnew},
-		{"interface renamed", interfaceRenamed},
-		{"priority lowered", priorityLowered},
-		{"a thousand routes", manyRoutes},
-		{"services: pods change", servicePodsChange},
-		{"services: a connection without a copy", serviceWithoutCopy},
-		{"services: weighted backends", serviceShares},
-		{"services: affinity", serviceAffinity},
-		{"services: access", serviceAccess},
-		{"services: forwarding, firewall, restart and removal", serviceHost},
-		{"services: failover", serviceFailover},
-		{"services: a port of a process on a VIP", processPortMoves},
-		{"services: three hosts, and affinity", serviceThreeHosts},
-		{"services: the standby host as a client", serviceFromStandby},
-		{"services: a pool on a second interface", serviceOnSecondInterface},
-		{"services: guests of a bridge", serviceBesideGuests},
-		{"services: all rules flushed", serviceFlushed},
-		{"services: an address on a bridge", serviceOnBridge},
-		{"services: source routing", serviceSourceRouted},
-		{"services: a block routed to the VIP", serviceRoutedBlock},
-		{"MTU of 1280", smallMTU},
-		{"IPv6 only", ipv6Only},
-		{"the VIP is the only IPv4 address", onlyAddress},
-		{"nobody could answer for the VIP", nobodyCouldAnswer},
+		{"planned moves", testPlannedMoves},
+		{"floating IP", testFloatingIP},
+		{"moves in any order and at any distance", testRandomMoves},
+		{"rolling restart of three hosts", testRollingRestart},
+		{"three hosts start at once", testSimultaneousStart},
+		{"five hosts", testFiveHosts},
+		{"speaker killed", testSpeakerKilled},
+		{"everything killed", testSpeakerAndProxyKilled},
+		{"alone", testSingleHostKeepsVIP},
+		{"killed at random instants", testSpeakersKilledAtRandom},
+		{"killed around moves", testKillsDuringPreemption},
+		{"stopped and continued", testSpeakerFrozen},
+		{"clocks jump", testClockJumps},
+		{"proxy dies and hangs", testProxyFails},
+		{"link down", testLinkDown},
+		{"silent cut and heal", testSilentCutAndRepair},
+		{"heartbeats and gossip blocked", testHeartbeatsBlocked},
+		{"one way lost", testOneWayCut},
+		{"loss and duplicates", testFrameLossAndDuplicates},
+		{"two hosts of one name", testDuplicateHostName},
+		{"wrong key", testWrongGossipKey},
+		{"damaged key file", testDamagedKeyFile},
+		{"key rotation interrupted", testKeyRotationInterrupted},
+		{"gossip's port taken", testGossipPortInUse},
+		{"forged announcements", testForgedAnnouncements},
+		{"forged and replayed heartbeats", testForgedHeartbeats},
+		{"garbage on the admin socket", testGarbageOnAdminSocket},
+		{"foreign machine has the VIP", testVIPUsedByForeignMachine},
+		{"the VIP is an address of a host", testVIPIsAHostsOwnAddress},
+		{"address deleted by hand", testDeletedAddressIsRestored},
+		{"network reconfigured", testInterfaceReconfigured},
+		{"interface deleted and made anew", testInterfaceRecreated},
+		{"interface renamed", testInterfaceRenamed},
+		{"priority lowered", testVIPLeavesHostWithoutNodes},
+		{"a thousand routes", testReplacingManyRoutes},
+		{"services: pods change", testPodsChange},
+		{"services: a connection without a copy", testServiceWithoutCopy},
+		{"services: weighted backends", testWeightedBackends},
+		{"services: affinity", testClientIPAffinity},
+		{"services: access", testServiceAccess},
+		{"services: forwarding, firewall, restart and removal", testHostIntegration},
+		{"services: failover", testServiceFailover},
+		{"services: a port of a process on a VIP", testMoveWithListenerOnVIP},
+		{"services: three hosts, and affinity", testServiceAffinityWithThreeHosts},
+		{"services: the standby host as a client", testClientsOnStandbyHost},
+		{"services: a pool on a second interface", testHandoverOverSecondInterface},
+		{"services: guests of a bridge", testGuestsOnBridge},
+		{"services: all rules flushed", testRulesFlushed},
+		{"services: an address on a bridge", testServiceAddressOnBridge},
+		{"services: source routing", testSourceBasedRouting},
+		{"services: a block routed to the VIP", testRoutedAddressBlocks},
+		{"MTU of 1280", testSmallMTU},
+		{"IPv6 only", testIPv6OnlyHosts},
+		{"the VIP is the only IPv4 address", testVIPIsOnlyIPv4Address},
+		{"nobody could answer for the VIP", testNoHostHasAddressInSubnet},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		t.Run(scenario.name, func(t *testing.T) {
 			t.Parallel() // the scenarios mostly wait
-			c.test(t, proxy)
+			scenario.test(t, proxy)
 		})
 	}
 }
 
 const (
 	// responseTimeout is how long a client waits for a response. It is long enough that a busy machine does not cause a timeout.
-	answerLimit = 10 * time.Second
+	responseTimeout = 10 * time.Second
 	// watchAfterEvent is how long the clients are still observed after an event.
-	aftermath = 300 * time.Millisecond
+	watchAfterEvent = 300 * time.Millisecond
 )
 
 // failoverLab is a test network with edge hosts. It records which hosts hold the VIP, and which requests of its clients fail.
 // The VIP has an IPv4 and an IPv6 address. The assertions below cover the time since the last call of beginObservation.
-type edge struct {
+type failoverLab struct {
 	*viplab.Lab
-	kernel  *viplab.Kernel
-	clients []*viplab.Client
-	marked  time.Time
+	kernel        *viplab.AddressWatcher
+	clients       []*viplab.Client
+	observedSince time.Time
 }
 
-func open(t *testing.T, proxy *viplab.Proxy, c viplab.Config) *edge {
+func newFailoverLab(t *testing.T, proxy *viplab.Proxy, labConfig viplab.Config) *failoverLab {
 	t.Helper()
-	c.Binary, c.Proxy = headgate, proxy
-	e := &edge{Lab: viplab.New(t, c)}
-	for _, h := range e.Hosts {
+	labConfig.Binary, labConfig.Proxy = headgateBinary, proxy
+	lab := &failoverLab{Lab: viplab.New(t, labConfig)}
+	for _, h := range lab.Hosts {
 		// Raise the timeout, so that a slow nginx on a busy machine does not count as hung.
 		h.Settings = append(h.Settings, "proxyTimeout: 2s")
 	}
-	e.kernel = e.Watch(t)
+	lab.kernel = lab.Watch(t)
 	t.Cleanup(func() {
 		if !t.Failed() {
 			return
 		}
-		for _, h := range e.Hosts {
+		for _, h := range lab.Hosts {
 			t.Logf("%s said at the end:\n%s", h.Name, h.Tail())
 		}
 	})
-	return e
+	return lab
 }
 
 // startPair starts two hosts that share the VIP, and the clients. Preemption is off, so the VIP never moves back by itself.
-func pair(t *testing.T, proxy *viplab.Proxy) *edge {
+func startPair(t *testing.T, proxy *viplab.Proxy) *failoverLab {
 	t.Helper()
-	e := open(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
-	e.Start(t)
-	e.ask(t)
-	return e
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	lab.Start(t)
+	lab.startClients(t)
+	return lab
 }
 
 // startClients starts an IPv4 and an IPv6 client that keep sending requests to the VIP, and begins an observation.
-func (e *edge) ask(t *testing.T) {
+func (e *failoverLab) startClients(t *testing.T) {
 	t.Helper()
 	e.clients = []*viplab.Client{
-		viplab.NewPatientClient(t, e.Client, viplab.Web4(), 2*time.Millisecond, answerLimit),
-		viplab.NewPatientClient(t, e.Client, viplab.Web6(), 4*time.Millisecond, answerLimit),
+		viplab.NewClientWithTimeout(t, e.Client, viplab.Web4(), 2*time.Millisecond, responseTimeout),
+		viplab.NewClientWithTimeout(t, e.Client, viplab.Web6(), 4*time.Millisecond, responseTimeout),
 	}
-	e.served(t)
-	e.mark(t)
+	e.awaitClientsServed(t)
+	e.beginObservation(t)
 }
 
 // awaitClientsServed waits until each client has more than ten successful requests in a row.
-func (e *edge) served(t *testing.T) {
+func (e *failoverLab) awaitClientsServed(t *testing.T) {
 	t.Helper()
 	for _, c := range e.clients {
 		inARow := 0
 		netns.Eventually(t, viplab.WaitTimeout, "clients are served", func() bool {
-			for _, a := range c.Cut(t) {
+			for _, attempt := range c.Cut(t) {
 				inARow++
-				if a.Error != "" {
+				if attempt.Error != "" {
 					inARow = 0
 				}
 			}
@@ -173,126 +173,126 @@ func (e *edge) served(t *testing.T) {
 }
 
 // beginObservation discards the requests and address changes that were recorded so far.
-func (e *edge) mark(t *testing.T) {
+func (e *failoverLab) beginObservation(t *testing.T) {
 	t.Helper()
 	for _, c := range e.clients {
 		c.Cut(t)
 	}
-	e.marked = e.kernel.Mark(t)
+	e.observedSince = e.kernel.Mark(t)
 }
 
 // sleepRandomly sleeps for a random time up to limit.
-func pause(random *rand.Rand, limit time.Duration) {
+func sleepRandomly(random *rand.Rand, limit time.Duration) {
 	time.Sleep(seed.Duration(random, limit)) // the random delay is the test's input, so there is no event to wait for
 }
 
 // clientImpact waits until the clients are served again, and returns each client's failure statistics for the current observation.
-func (e *edge) noticed(t *testing.T) []viplab.Damage {
+func (e *failoverLab) clientImpact(t *testing.T) []viplab.Damage {
 	t.Helper()
-	time.Sleep(aftermath) // gives delayed failures time to appear
+	time.Sleep(watchAfterEvent) // gives delayed failures time to appear
 	var all []viplab.Damage
 	for _, c := range e.clients {
-		c.Land(t)
-		attempts, good := c.Cut(t), 0
+		c.AwaitInFlight(t)
+		attempts, inARow := c.Cut(t), 0
 		netns.Eventually(t, viplab.WaitTimeout, "clients are served again", func() bool {
-			for _, a := range c.Cut(t) {
-				attempts = append(attempts, a)
-				good++
-				if a.Error != "" {
-					good = 0
+			for _, attempt := range c.Cut(t) {
+				attempts = append(attempts, attempt)
+				inARow++
+				if attempt.Error != "" {
+					inARow = 0
 				}
 			}
-			return good > 10
+			return inARow > 10
 		})
-		all = append(all, viplab.Assess(slices.DeleteFunc(attempts, func(a viplab.Attempt) bool { return a.Began.Before(e.marked) })))
+		all = append(all, viplab.Assess(slices.DeleteFunc(attempts, func(attempt viplab.Attempt) bool { return attempt.Began.Before(e.observedSince) })))
 	}
 	return all
 }
 
 // assertNoRequestFailed checks that the clients have sent requests, and that all succeeded. event names the step in messages.
-func (e *edge) unnoticed(t *testing.T, what string) {
+func (e *failoverLab) assertNoRequestFailed(t *testing.T, event string) {
 	t.Helper()
-	for _, d := range e.noticed(t) {
-		if d.Failed > 0 || d.Attempts == 0 {
-			t.Errorf("%s: %+v, want no failed request", what, d)
+	for _, impact := range e.clientImpact(t) {
+		if impact.Failed > 0 || impact.Attempts == 0 {
+			t.Errorf("%s: %+v, want no failed request", event, impact)
 		}
 	}
 }
 
 // assertClientsRecovered tolerates failed requests, but checks that the outage has ended.
-func (e *edge) recovered(t *testing.T, what string) {
+func (e *failoverLab) assertClientsRecovered(t *testing.T, event string) {
 	t.Helper()
-	for _, d := range e.noticed(t) {
-		t.Logf("%s: %d of %d failed, outage %s: %s", what, d.Failed, d.Attempts, d.Outage.Round(time.Millisecond), d.First)
-		if d.Lasting || d.Attempts == 0 {
-			t.Errorf("%s: %+v", what, d)
+	for _, impact := range e.clientImpact(t) {
+		t.Logf("%s: %d of %d failed, outage %s: %s", event, impact.Failed, impact.Attempts, impact.Outage.Round(time.Millisecond), impact.First)
+		if impact.Lasting || impact.Attempts == 0 {
+			t.Errorf("%s: %+v", event, impact)
 		}
 	}
 }
 
 // awaitSoleOwner waits until the given host, and no other, holds the VIP.
-func (e *edge) taken(t *testing.T, by *viplab.Host, what string) {
+func (e *failoverLab) awaitSoleOwner(t *testing.T, owner *viplab.Host, event string) {
 	t.Helper()
-	netns.Eventually(t, viplab.WaitTimeout, what+": "+by.Name+" alone has the VIP", func() bool { return e.alone(by) })
+	netns.Eventually(t, viplab.WaitTimeout, event+": "+owner.Name+" alone has the VIP", func() bool { return e.isSoleOwner(owner) })
 }
 
-func (e *edge) alone(h *viplab.Host) bool {
+func (e *failoverLab) isSoleOwner(h *viplab.Host) bool {
 	one := []string{h.Name}
 	return slices.Equal(e.kernel.Holders(viplab.Web4()), one) && slices.Equal(e.kernel.Holders(viplab.Web6()), one)
 }
 
 // holdsVIP reports whether the host holds the VIP, even if another host holds it too.
-func (e *edge) has(h *viplab.Host) bool {
+func (e *failoverLab) holdsVIP(h *viplab.Host) bool {
 	return slices.Contains(e.kernel.Holders(viplab.Web4()), h.Name) && slices.Contains(e.kernel.Holders(viplab.Web6()), h.Name)
 }
 
 // ownershipStats returns the numbers of takeovers, gaps and overlaps for each of the VIP's two addresses.
-func (e *edge) shares(t *testing.T) []viplab.Shares {
+func (e *failoverLab) ownershipStats(t *testing.T) []viplab.OwnershipStats {
 	t.Helper()
-	return []viplab.Shares{e.kernel.Shares(t, viplab.Web4(), e.marked), e.kernel.Shares(t, viplab.Web6(), e.marked)}
+	return []viplab.OwnershipStats{e.kernel.Ownership(t, viplab.Web4(), e.observedSince), e.kernel.Ownership(t, viplab.Web6(), e.observedSince)}
 }
 
 // assertTakeovers checks how many times each address was added to a host.
-func (e *edge) came(t *testing.T, what string, times int) {
+func (e *failoverLab) assertTakeovers(t *testing.T, event string, want int) {
 	t.Helper()
-	for _, s := range e.shares(t) {
-		t.Logf("%s: %+v", what, s)
-		if s.Changes != times {
-			t.Errorf("%s: %+v, want %d changes", what, s, times)
+	for _, stats := range e.ownershipStats(t) {
+		t.Logf("%s: %+v", event, stats)
+		if stats.Changes != want {
+			t.Errorf("%s: %+v, want %d changes", event, stats, want)
 		}
 	}
 }
 
 // assertTakeoversWithoutOverlap is like assertTakeovers, and also checks that two hosts never held an address at the same time.
-func (e *edge) single(t *testing.T, what string, times int) {
+func (e *failoverLab) assertTakeoversWithoutOverlap(t *testing.T, event string, want int) {
 	t.Helper()
-	e.came(t, what, times)
-	for _, s := range e.shares(t) {
-		if s.Overlaps > 0 {
-			t.Errorf("%s: %+v, want one owner at any moment", what, s)
+	e.assertTakeovers(t, event, want)
+	for _, stats := range e.ownershipStats(t) {
+		if stats.Overlaps > 0 {
+			t.Errorf("%s: %+v, want one owner at any moment", event, stats)
 		}
 	}
 }
 
 // assertAlwaysOwned checks that some host held each address at every moment.
-func (e *edge) gapless(t *testing.T, what string) {
+func (e *failoverLab) assertAlwaysOwned(t *testing.T, event string) {
 	t.Helper()
-	for _, s := range e.shares(t) {
-		if s.Gaps > 0 {
-			t.Errorf("%s: %+v, want an owner at any moment", what, s)
+	for _, stats := range e.ownershipStats(t) {
+		if stats.Gaps > 0 {
+			t.Errorf("%s: %+v, want an owner at any moment", event, stats)
 		}
 	}
 }
 
 // awaitClientsServedBy waits until the clients send their packets to the given host, and their requests succeed.
-func (e *edge) known(t *testing.T, h *viplab.Host) {
+func (e *failoverLab) awaitClientsServedBy(t *testing.T, h *viplab.Host) {
 	t.Helper()
-	e.client(t, h, viplab.Web4(), viplab.Web6())
-	e.served(t)
+	e.awaitNeighborEntries(t, h, viplab.Web4(), viplab.Web6())
+	e.awaitClientsServed(t)
 }
 
 // awaitNeighborEntries waits until the client's neighbor (ARP and NDP) cache maps the addresses to the host's MAC address.
-func (e *edge) client(t *testing.T, h *viplab.Host, addresses ...netip.Addr) {
+func (e *failoverLab) awaitNeighborEntries(t *testing.T, h *viplab.Host, addresses ...netip.Addr) {
 	t.Helper()
 	mac := h.Namespace.HardwareAddr(t, viplab.Interface).String()
 	netns.Eventually(t, viplab.WaitTimeout, "the client knows "+h.Name, func() bool {

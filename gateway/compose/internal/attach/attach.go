@@ -23,92 +23,92 @@ import (
 // policy cannot be applied, the path is "closed": it rejects all requests. See docs/design/0030-policies.md.
 type attacher struct {
 	*Stage
-	v *versions.Version
+	version *versions.Version
 	// defaults are the policies that the host's configuration applies to the object.
 	defaults []claim.PolicyRef
 	// backendPolicies are the policies that the host's configuration attaches to Services.
-	ofBackends map[snapshot.Key][]claim.PolicyRef
+	backendPolicies map[snapshot.Key][]claim.PolicyRef
 	// These caches save memory: hosts that shared a list of paths or filters also share its copy. A list is identified by the address of
 	// its first element.
-	lists   map[[2]any][]claim.Path
-	filters map[[2]any]*claim.Filters
+	pathCache   map[[2]any][]claim.Path
+	filterCache map[[2]any]*claim.Filters
 
-	keys     []snapshot.Key
-	problems []problem.Problem
+	referencedPolicies []snapshot.Key
+	problems           []problem.Problem
 	// guards describes the access checks of the first path that has any. closedReason is set by the first path that is closed.
-	guards, closed string
+	guards, closedReason string
 	// delegatingPolicies are the policies that restrict the hostnames of an Ingress. noSolvers lists the hosts on which the object's
 	// namespace may not respond to ACME challenges. Both are copied into the new version.
-	confiners []*edgepolicy.Policy
-	noSolvers []model.HostKey
+	delegatingPolicies []*edgepolicy.Policy
+	noSolvers          []model.HostKey
 }
 
 // Attach replaces the served version and the newest version of an object by copies that have their policies applied. The two versions
 // differ while the newest one is invalid.
-func (st *Stage) Attach(e *core.Entry) (problems []problem.Problem) {
+func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 	var keys []snapshot.Key
-	same := e.Served == e.Newest
-	if served := st.attach(e.Served); served != nil {
-		e.Served = served.v
-		keys = served.keys
+	same := entry.Served == entry.Newest
+	if served := st.attachToVersion(entry.Served); served != nil {
+		entry.Served = served.version
+		keys = served.referencedPolicies
 		problems = served.problems
-		if !e.Served.Derived { // An Ingress is closed as a whole, because all its paths have the same policies.
-			e.Closed = cmp.Or(e.Closed, served.closed)
+		if !entry.Served.Derived { // An Ingress is closed as a whole, because all its paths have the same policies.
+			entry.Closed = cmp.Or(entry.Closed, served.closedReason)
 		}
 	}
 	if same {
-		e.Newest = e.Served
-	} else if newest := st.attach(e.Newest); newest != nil {
-		e.Newest = newest.v
-		keys = append(keys, newest.keys...)
+		entry.Newest = entry.Served
+	} else if newest := st.attachToVersion(entry.Newest); newest != nil {
+		entry.Newest = newest.version
+		keys = append(keys, newest.referencedPolicies...)
 	}
 	if keys != nil {
-		st.SetUser(e, collection.SortedUnique(keys, snapshot.Key.Compare))
+		st.SetUsedPolicies(entry, collection.SortedUnique(keys, snapshot.Key.Compare))
 	}
 	return problems
 }
 
 // attachToVersion applies policies to a copy of the version, and returns the attacher that holds the copy. It returns nil if no policy
 // applies.
-func (st *Stage) attach(written *versions.Version) *attacher {
-	v := st.withTargetingPolicies(written)
+func (st *Stage) attachToVersion(original *versions.Version) *attacher {
+	v := st.withTargetingPolicies(original)
 	var defaults []claim.PolicyRef
 	if len(v.Hosts) > 0 || slices.ContainsFunc(v.Streams, func(s claim.Stream) bool { return s.On == claim.OnGateway }) {
 		defaults = edgepolicy.Defaults(st.Options.PoliciesOf(v.ListedClass), v.Meta.Namespace)
-		defaults = append(defaults, st.edits.Closing(v.Claim)...)
+		defaults = append(defaults, st.edits.FailClosedRefs(v.Claim)...)
 	}
-	ofBackends := st.policiesOfBackends(v)
-	if defaults == nil && ofBackends == nil && !v.NamesPolicies() {
+	backendPolicies := st.policiesOfBackends(v)
+	if defaults == nil && backendPolicies == nil && !v.ReferencesPolicies() {
 		return nil
 	}
-	a := &attacher{Stage: st, v: v, defaults: defaults, lists: map[[2]any][]claim.Path{}, filters: map[[2]any]*claim.Filters{}}
-	a.ofBackends = ofBackends
+	a := &attacher{Stage: st, version: v, defaults: defaults, pathCache: map[[2]any][]claim.Path{}, filterCache: map[[2]any]*claim.Filters{}}
+	a.backendPolicies = backendPolicies
 	c := *v.Claim
 	c.Hosts = slices.Clone(v.Hosts)
 	c.Streams = slices.Clone(v.Streams)
 	for i := range c.Hosts {
 		host := &c.Hosts[i]
-		host.Paths = a.paths(host.Paths, host.Policies)
+		host.Paths = a.attachToPaths(host.Paths, host.Policies)
 		if host.Fallback != nil {
-			host.Fallback = &a.paths([]claim.Path{*host.Fallback}, host.Policies)[0]
+			host.Fallback = &a.attachToPaths([]claim.Path{*host.Fallback}, host.Policies)[0]
 		}
 		a.warnOfLoginLoop(host)
 		if host.Listener != "" {
-			a.confineRules(host)
+			a.restrictRules(host)
 		}
 	}
 	if !v.HasRules() {
-		c.Hosts = a.confineIngress(c.Hosts)
+		c.Hosts = a.restrictIngress(c.Hosts)
 	}
 	for i := range c.Streams {
-		a.stream(&c.Streams[i])
+		a.attachToStream(&c.Streams[i])
 	}
 	if len(v.Hosts)+len(v.Streams) == 0 { // A Gateway has no paths, but its own broken references must be reported.
-		a.combine(v.Policies)
+		a.combinePolicies(v.Policies)
 	}
-	a.v = &versions.Version{
-		Claim: &c, Regexes: v.Regexes, Lookalikes: v.Lookalikes,
-		Written: written, PolicyGuards: a.guards, Delegators: a.confiners, NoSolvers: a.noSolvers,
+	a.version = &versions.Version{
+		Claim: &c, Regexes: v.Regexes, ImplicitRegexes: v.ImplicitRegexes,
+		Written: original, PolicyGuards: a.guards, Delegators: a.delegatingPolicies, NoSolvers: a.noSolvers,
 	}
 	slices.SortFunc(a.problems, problem.Compare)
 	a.problems = slices.Compact(a.problems)
@@ -116,92 +116,92 @@ func (st *Stage) attach(written *versions.Version) *attacher {
 }
 
 // sliceIdentity returns the address of the first element, which identifies the slice in a cache key.
-func firstOf[T any](list []T) *T {
+func sliceIdentity[T any](list []T) *T {
 	if len(list) == 0 {
 		return nil
 	}
 	return &list[0]
 }
 
-func (a *attacher) paths(written []claim.Path, ofGateway []claim.PolicyRef) []claim.Path {
-	key := [2]any{firstOf(written), firstOf(ofGateway)}
-	if known, found := a.lists[key]; found {
+func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.PolicyRef) []claim.Path {
+	key := [2]any{sliceIdentity(original), sliceIdentity(gatewayPolicies)}
+	if known, found := a.pathCache[key]; found {
 		return known
 	}
-	paths := slices.Clone(written)
+	paths := slices.Clone(original)
 	for i := range paths {
 		p := &paths[i]
-		p.Filters = a.withPolicies(a.withBackendPolicies(p), ofGateway)
+		p.Filters = a.withPolicies(a.withBackendPolicies(p), gatewayPolicies)
 		if urlmatch.IsSolver(*p) {
 			a.warnOfCheckedChallenge(p)
 		}
 	}
-	a.lists[key] = paths
+	a.pathCache[key] = paths
 	return paths
 }
 
 // withPolicies returns a path's filters with the policies of the configuration, the Gateway, the object and the rule added.
-func (a *attacher) withPolicies(written *claim.Filters, ofGateway []claim.PolicyRef) *claim.Filters {
-	key := [2]any{written, firstOf(ofGateway)}
-	if a.filters[key] != nil {
-		return a.filters[key]
+func (a *attacher) withPolicies(original *claim.Filters, gatewayPolicies []claim.PolicyRef) *claim.Filters {
+	key := [2]any{original, sliceIdentity(gatewayPolicies)}
+	if a.filterCache[key] != nil {
+		return a.filterCache[key]
 	}
-	f := written
-	if refs := slices.Concat(a.defaults, ofGateway, a.v.Policies, written.Policies); len(refs) > 0 {
-		f = new(*written)
-		f.Attached = a.combine(refs)
-		for _, one := range f.Attached.Filters {
-			f.Bytes += filter.Size(one.(filter.Filter))
+	f := original
+	if refs := slices.Concat(a.defaults, gatewayPolicies, a.version.Policies, original.Policies); len(refs) > 0 {
+		f = new(*original)
+		f.Attached = a.combinePolicies(refs)
+		for _, policyFilter := range f.Attached.Filters {
+			f.Bytes += filter.Size(policyFilter.(filter.Filter))
 		}
 	}
-	a.filters[key] = f
+	a.filterCache[key] = f
 	return f
 }
 
 // combinePolicies looks up the policies and merges their blocks. refs is ordered from least to most specific. If a policy is
 // referenced twice, its access checks run only once.
-func (a *attacher) combine(refs []claim.PolicyRef) *claim.Attached {
+func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 	out := &claim.Attached{}
 	var blocks edgepolicy.Combination
 	for _, ref := range refs {
 		if a.needsNoPolicy(ref) {
 			continue
 		}
-		p, why := a.lookUp(ref)
+		p, why := a.lookUpPolicy(ref)
 		out.Mentions = append(out.Mentions, ref.String())
-		first := !slices.Contains(out.Policies, ref.Key)
-		if first && (p == nil || p.status.Served.Checks()) {
+		firstReference := !slices.Contains(out.Policies, ref.Key)
+		if firstReference && (p == nil || p.status.Served.HasChecks()) {
 			out.Guards += protection.Entry(ref.String(), p.strength())
 		}
-		if first && ref.Invalid == "" && ref.Name != "" {
+		if firstReference && ref.Invalid == "" && ref.Name != "" {
 			out.Policies = append(out.Policies, ref.Key)
 			out.Names = append(out.Names, ref.String())
 		}
 		out.Closed = cmp.Or(out.Closed, why)
 		if p != nil {
 			attached := edgepolicy.AttachedBy(ref, p.blocks)
-			blocks = blocks.Add(slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.Check && !first }))
+			blocks = blocks.Add(slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.Check && !firstReference }))
 		}
 	}
 	if out.Closed == "" {
 		out.Filters = blocks.Filters()
 	}
 	a.guards = cmp.Or(a.guards, out.Guards)
-	a.closed = cmp.Or(a.closed, out.Closed)
+	a.closedReason = cmp.Or(a.closedReason, out.Closed)
 	return out
 }
 
 // lookUpPolicy returns the referenced policy. If the policy cannot be applied, it records a problem and returns nil and the reason.
-func (a *attacher) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
+func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
 	if ref.Invalid != "" {
-		a.report(ref, problem.InvalidPolicy, ref.Invalid)
+		a.reportProblem(ref, problem.InvalidPolicy, ref.Invalid)
 		return nil, "the name of one of its policies cannot be read"
 	}
 	if ref.Name != "" {
-		a.keys = collection.AppendChanged(a.keys, ref.Key)
+		a.referencedPolicies = collection.AppendChanged(a.referencedPolicies, ref.Key)
 	}
-	if mismatch := a.mismatch(ref); mismatch != "" {
-		unconfirmed := a.v.Problem(a.v.Object.RulesField(), problem.MappingNotConfirmed, mismatch).Until(a.outcome())
+	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
+		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).Until(a.outcome())
 		if ref.By.Kind != "" { // The object was converted from another gateway's object, which is missing.
 			unconfirmed = unconfirmed.WaitsFor(ref.By.Kind, ref.By.Key)
 		}
@@ -213,46 +213,46 @@ func (a *attacher) lookUp(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
 	reason := problem.PolicyNotFound
 	advice := "create it, or correct the name"
 	switch {
-	case p == nil && a.policies.unread != "":
+	case p == nil && a.policies.readError != "":
 		why = "there is no " + name
-		advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.unread
+		advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.readError
 	case p == nil:
 		why = "there is no " + name
 	case ref.By.Kind != "" && !cmp.Or(p.status.Served, p.newest).SharedWith(ref.By.Namespace):
 		reason = problem.PolicyNotShared
 		why = name + " is not shared with namespace " + ref.By.Namespace
 		advice = "have that added to its shareWith"
-	case p.status.Served == nil || p.noRoom.Reason != "":
+	case p.status.Served == nil || p.quotaProblem.Reason != "":
 		reason = problem.PolicyNotReady
 		why = name + " cannot be served"
 		advice = "fix what its status and its Events report"
-	case a.v.LosesClientIP && p.status.Served.ChecksClientIP():
+	case a.version.LosesClientIP && p.status.Served.ChecksClientIP():
 		reason = problem.ClosedForProtection
 		why = name + " cannot be applied"
-		advice = a.v.WhyNoClientIP()
+		advice = a.version.WhyNoClientIP()
 	default:
 		return p, ""
 	}
-	a.report(ref, reason, why+"; "+advice)
+	a.reportProblem(ref, reason, why+"; "+advice)
 	return nil, why
 }
 
 // reportProblem records a problem with a policy reference. If the reference is inherited, for example from the Gateway, the message
 // says where it comes from.
-func (a *attacher) report(ref claim.PolicyRef, reason problem.Reason, message string) {
+func (a *attacher) reportProblem(ref claim.PolicyRef, reason problem.Reason, message string) {
 	field := ref.Field
 	switch {
 	case ref.By.Kind == "":
-		field = a.v.Object.RulesField()
+		field = a.version.Object.RulesField()
 		message = "the gateway's configuration names a policy: " + message
 	case ref.By.Kind == snapshot.KindEdgePolicy:
-		field = a.v.Object.RulesField()
+		field = a.version.Object.RulesField()
 		message = "a policy targets this object, its Gateway or its backend, and targets are not supported: " + message
-	case ref.By != a.v.Key():
+	case ref.By != a.version.Key():
 		field = "spec.parentRefs"
 		message = ref.By.String() + " names a policy: " + message
 	}
-	p := a.v.Problem(field, reason, message).Until(a.outcome())
+	p := a.version.Problem(field, reason, message).Until(a.outcome())
 	if reason == problem.PolicyNotFound {
 		p = p.WaitsFor(snapshot.KindEdgePolicy, ref.Key)
 	}
@@ -262,13 +262,13 @@ func (a *attacher) report(ref claim.PolicyRef, reason problem.Reason, message st
 // outcome is what happens to the traffic of the object while one of its policies cannot be served.
 func (a *attacher) outcome() problem.Outcome {
 	switch {
-	case a.v.Canary != nil:
+	case a.version.Canary != nil:
 		return problem.CanaryUnused
-	case len(a.v.Streams) > 0:
+	case len(a.version.Streams) > 0:
 		return problem.ConnectionsRefused
-	case a.v.Derived && !strings.HasSuffix(a.v.Kind, "Route"):
+	case a.version.Derived && !strings.HasSuffix(a.version.Kind, "Route"):
 		return problem.RoutesClosed
-	case a.v.Derived:
+	case a.version.Derived:
 		return problem.RequestsFail
 	}
 	return problem.PathsClosed
@@ -276,16 +276,16 @@ func (a *attacher) outcome() problem.Outcome {
 
 // attachToStream makes a TCPRoute, UDPRoute or TLSRoute refuse connections if one of its policies has access checks or cannot be
 // applied. The checks need HTTP requests, so they cannot be enforced on a stream.
-func (a *attacher) stream(s *claim.Stream) {
-	why := a.confineStream(s)
-	for _, ref := range slices.Concat(a.defaults, s.Policies, a.v.Policies, a.policiesOfStream(s)) {
+func (a *attacher) attachToStream(s *claim.Stream) {
+	why := a.restrictStream(s)
+	for _, ref := range slices.Concat(a.defaults, s.Policies, a.version.Policies, a.policiesOfStream(s)) {
 		if a.needsNoPolicy(ref) {
 			continue
 		}
-		p, closed := a.lookUp(ref)
-		if p != nil && p.status.Served.Checks() {
-			closed = fmt.Sprintf("EdgePolicy %s checks requests, and the gateway sees none of a %s", ref.Key, a.v.Kind)
-			a.report(ref, problem.ClosedForProtection, closed+"; write an HTTPRoute, or use a Gateway and a namespace without that policy")
+		p, closed := a.lookUpPolicy(ref)
+		if p != nil && p.status.Served.HasChecks() {
+			closed = fmt.Sprintf("EdgePolicy %s checks requests, and the gateway sees none of a %s", ref.Key, a.version.Kind)
+			a.reportProblem(ref, problem.ClosedForProtection, closed+"; write an HTTPRoute, or use a Gateway and a namespace without that policy")
 		}
 		why = cmp.Or(why, closed)
 	}
@@ -300,9 +300,9 @@ func (a *attacher) stream(s *claim.Stream) {
 // warnOfCheckedChallenge warns if a policy restricts access to an ACME challenge, because that can block the certificate. Challenges
 // are not exempt automatically; the policy must list the path in its "except" field.
 func (a *attacher) warnOfCheckedChallenge(path *claim.Path) {
-	for _, key := range path.Filters.OfPolicies().Policies {
-		if p := a.policies.byKey[key]; p != nil && p.status.Served != nil && p.status.Served.Checks() && !p.status.Served.Exempts(path.Value) {
-			a.problems = append(a.problems, a.v.Warning(a.v.Object.PathFields(path.Position).Whole, problem.DoubtfulInput, fmt.Sprintf(
+	for _, key := range path.Filters.AttachedPolicies().Policies {
+		if p := a.policies.byKey[key]; p != nil && p.status.Served != nil && p.status.Served.HasChecks() && !p.status.Served.Exempts(path.Value) {
+			a.problems = append(a.problems, a.version.Warning(a.version.Object.PathFields(path.Position).Whole, problem.DoubtfulInput, fmt.Sprintf(
 				"EdgePolicy %s also checks this ACME challenge, so the certificate may not be issued; add {path: %s} to its except",
 				key, strings.TrimSuffix(urlmatch.ACMEChallenges, "/"))))
 		}

@@ -20,7 +20,7 @@ import (
 
 // updateForeignObjects reads the foreign objects of a snapshot. In the rare case that a fingerprint starts or stops matching, it marks
 // all objects for re-evaluation.
-func (st *Stage) takeForeignObjects(s *snapshot.Snapshot) {
+func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	objects, changed := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
 	if st.Options.Mappings.Following && (changed || !foreign.SameOriginals(st.Inputs.Last, s)) {
@@ -37,7 +37,7 @@ func (st *Stage) takeForeignObjects(s *snapshot.Snapshot) {
 	for confirmed, before := range st.policies.mismatches {
 		if objects.Verify(confirmed) != before {
 			st.policies.mismatches = nil
-			st.unsettleAll()
+			st.reevaluateAllObjects()
 			return
 		}
 	}
@@ -46,22 +46,22 @@ func (st *Stage) takeForeignObjects(s *snapshot.Snapshot) {
 // followEdits detects edits to the old gateway's objects. Some edits make the routes converted from those objects, or the Ingresses
 // taken over from that gateway, fail closed.
 func (st *Stage) followEdits(s *snapshot.Snapshot) {
-	edits := foreign.Follow(s, st.Inputs.Foreign, st.Options.Mappings.Entries)
-	if !edits.ClosesTheSame(st.edits) {
-		st.unsettleAll()
+	edits := foreign.DetectEdits(s, st.Inputs.Foreign, st.Options.Mappings.Entries)
+	if !edits.HasSameEffect(st.edits) {
+		st.reevaluateAllObjects()
 	}
 	st.edits = edits
 	st.AllProblems.Set("old gateway", "", edits.Problems)
 }
 
-func (st *Stage) unsettleAll() {
+func (st *Stage) reevaluateAllObjects() {
 	for _, e := range st.Inputs.Entries {
-		st.Inputs.Unsettled[e] = struct{}{}
+		st.Inputs.DirtyEntries[e] = struct{}{}
 	}
 }
 
 // fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
-func (st *Stage) mismatch(ref claim.PolicyRef) string {
+func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	if ref.Replaces == "" {
 		return ref.Unfollowed
 	}
@@ -76,7 +76,7 @@ func (st *Stage) mismatch(ref claim.PolicyRef) string {
 // needsNoPolicy reports whether a reference names no policy and only confirms that some foreign objects can be ignored. It returns
 // false if those objects have changed since.
 func (st *Stage) needsNoPolicy(ref claim.PolicyRef) bool {
-	return ref.Key == snapshot.Key{} && ref.Invalid == "" && st.mismatch(ref) == ""
+	return ref.Key == snapshot.Key{} && ref.Invalid == "" && st.fingerprintMismatch(ref) == ""
 }
 
 // policiesOfBackends returns the policies that the configuration attaches to the Services of a version, or nil if there are none.
@@ -103,7 +103,7 @@ func (st *Stage) policiesOfBackends(v *versions.Version) (byService map[snapshot
 
 // withBackendPolicies adds the policies of a path's Service to its filters. They come last, because they are nearest to the backend.
 func (a *attacher) withBackendPolicies(p *claim.Path) *claim.Filters {
-	refs := a.ofBackends[a.v.ServiceOf(p.Backend)]
+	refs := a.backendPolicies[a.version.ServiceOf(p.Backend)]
 	if refs == nil {
 		return p.Filters
 	}
@@ -115,7 +115,7 @@ func (a *attacher) withBackendPolicies(p *claim.Path) *claim.Filters {
 // policiesOfStream lists the policies of all Services of a stream.
 func (a *attacher) policiesOfStream(s *claim.Stream) (refs []claim.PolicyRef) {
 	for _, b := range s.Backends {
-		refs = append(refs, a.ofBackends[a.v.ServiceOf(b.Backend)]...)
+		refs = append(refs, a.backendPolicies[a.version.ServiceOf(b.Backend)]...)
 	}
 	return refs
 }

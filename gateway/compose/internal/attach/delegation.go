@@ -22,10 +22,10 @@ import (
 //
 // findDelegatingPolicies returns the policies whose delegation restricts the object. A policy does not restrict its own namespace.
 // Unusable policies are skipped, because they already make all paths fail closed.
-func (a *attacher) delegators(ofGateway []claim.PolicyRef) (policies []*edgepolicy.Policy) {
-	for _, ref := range slices.Concat(a.defaults, ofGateway, a.v.Policies) {
+func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (policies []*edgepolicy.Policy) {
+	for _, ref := range slices.Concat(a.defaults, gatewayPolicies, a.version.Policies) {
 		if p := a.policies.byKey[ref.Key]; p != nil && p.status.Served != nil && len(p.status.Served.Delegate) > 0 &&
-			ref.Namespace != a.v.Meta.Namespace {
+			ref.Namespace != a.version.Meta.Namespace {
 			policies = append(policies, p.status.Served)
 		}
 	}
@@ -35,35 +35,35 @@ func (a *attacher) delegators(ofGateway []claim.PolicyRef) (policies []*edgepoli
 // restrictRules disables the matches of a route that lie outside the paths delegated to its namespace. They are treated like invalid
 // matches: they take no requests from other namespaces, but the requests that they protect do not fall through to less protected rules
 // of their own namespace.
-func (a *attacher) confineRules(host *claim.Host) {
-	all := protection.DelegationsOn(a.delegators(host.Policies), host.Name)
-	namespace := a.v.Meta.Namespace
+func (a *attacher) restrictRules(host *claim.Host) {
+	delegations := protection.DelegationsOn(a.findDelegatingPolicies(host.Policies), host.Name)
+	namespace := a.version.Meta.Namespace
 	// The namespace may respond to ACME challenges only if the challenge path is known to be delegated to it.
-	_, challenges := protection.Withheld(all, namespace, edgepolicy.Extent{Path: urlmatch.ACMEChallenges})
-	if challenges != "" || slices.ContainsFunc(slices.Concat(a.defaults, host.Policies), a.isUnknown) {
+	_, deniedChallengePath := protection.FindDenial(delegations, namespace, edgepolicy.Extent{Path: urlmatch.ACMEChallenges})
+	if deniedChallengePath != "" || slices.ContainsFunc(slices.Concat(a.defaults, host.Policies), a.hasUnknownDelegation) {
 		a.noSolvers = append(a.noSolvers, host.HostKey)
 	}
-	if all == nil {
+	if delegations == nil {
 		return
 	}
 	// Hosts with the same paths and the same delegations share the result.
 	var entries strings.Builder
-	for _, d := range all {
+	for _, d := range delegations {
 		entries.WriteString(d.Policy.String() + " " + d.Host + " ")
 	}
-	key := [2]any{firstOf(host.Paths), entries.String()}
-	if a.lists[key] == nil {
+	key := [2]any{sliceIdentity(host.Paths), entries.String()}
+	if a.pathCache[key] == nil {
 		paths := slices.Clone(host.Paths)
 		for i := range paths {
-			if by, path := protection.Withheld(all, namespace, protection.ExtentOf(&paths[i].Match)); path != "" {
-				a.refuseMatch(&paths[i], by, path, host.Name)
+			if delegation, path := protection.FindDenial(delegations, namespace, protection.ExtentOf(&paths[i].Match)); path != "" {
+				a.refuseMatch(&paths[i], delegation, path, host.Name)
 			} else {
-				a.yieldInnerPaths(&paths[i], all)
+				a.excludeDelegatedSubpaths(&paths[i], delegations)
 			}
 		}
-		a.lists[key] = paths
+		a.pathCache[key] = paths
 	}
-	host.Paths = a.lists[key]
+	host.Paths = a.pathCache[key]
 }
 
 // maxYieldsBytes limits the excluded prefixes of a rule (model.Route.Yields), so that the rule fits into one record of the proxy's state.
@@ -71,19 +71,19 @@ const maxYieldsBytes = 128 << 10
 
 // excludeDelegatedSubpaths records which paths below a prefix belong to other namespaces. Gateway API ranks hostnames above paths, so
 // without this the owner of "/" on shop.example.com would take the requests for /pay from a route for *.example.com.
-func (a *attacher) yieldInnerPaths(p *claim.Path, all []protection.Delegated) {
+func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protection.Delegated) {
 	if p.Exact || p.Regex {
 		return
 	}
 	var inner model.Prefixes
-	for _, d := range all {
-		inner = append(inner, d.WithheldBelow(a.v.Meta.Namespace, p.Value)...)
+	for _, d := range delegations {
+		inner = append(inner, d.ForbiddenPrefixesBelow(a.version.Meta.Namespace, p.Value)...)
 	}
 	inner = collection.SortedUnique(inner, strings.Compare)
 	switch {
 	case inner.Size() > maxYieldsBytes:
 		p.Unreadable = cmp.Or(p.Unreadable, "the prefix encloses too many paths that are delegated to other namespaces")
-		tooWide := a.v.Problem(a.v.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
+		tooWide := a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
 			p.Unreadable+"; write a longer prefix, or an exact host name")
 		a.problems = append(a.problems, tooWide.Until(problem.RequestsFail))
 	case len(inner) > 0:
@@ -92,19 +92,19 @@ func (a *attacher) yieldInnerPaths(p *claim.Path, all []protection.Delegated) {
 }
 
 // hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
-func (a *attacher) isUnknown(ref claim.PolicyRef) bool {
+func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	p := a.policies.byKey[ref.Key]
 	return !a.needsNoPolicy(ref) && (p == nil || p.status.Served == nil && p.newest.Invalid)
 }
 
 // refuseMatch disables a match whose path is not delegated to the namespace, and records a problem with advice.
-func (a *attacher) refuseMatch(p *claim.Path, by protection.Delegated, path string, host model.HostName) {
-	why := by.Refusal(a.v.Meta.Namespace, path)
+func (a *attacher) refuseMatch(p *claim.Path, delegation protection.Delegated, path string, host model.HostName) {
+	why := delegation.Refusal(a.version.Meta.Namespace, path)
 	advice := ""
-	switch own := by.PathsOf(a.v.Meta.Namespace); {
-	case len(own) > 0:
-		const most = 8
-		advice = "write a path below " + strings.Join(own[:min(len(own), most)], " or ")
+	switch allowedPaths := delegation.PathsOf(a.version.Meta.Namespace); {
+	case len(allowedPaths) > 0:
+		const maxListed = 8
+		advice = "write a path below " + strings.Join(allowedPaths[:min(len(allowedPaths), maxListed)], " or ")
 		if p.Regex {
 			advice += ", as a prefix or as a regular expression in RE2 syntax that begins with it and a slash"
 		}
@@ -114,21 +114,21 @@ func (a *attacher) refuseMatch(p *claim.Path, by protection.Delegated, path stri
 		advice = "take the host out of the route"
 	}
 	p.Unreadable = cmp.Or(p.Unreadable, why)
-	a.problems = append(a.problems, a.v.Problem(a.v.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
+	a.problems = append(a.problems, a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
 		why+"; "+advice+", or have the namespace added to spec.delegate of the policy; until then the match is not served"))
 }
 
 // restrictIngress removes a hostname or alias from an Ingress unless all its paths are delegated to the Ingress's namespace. An
 // Ingress cannot be limited to some paths: it takes the whole hostname from Gateway API routes, and affects the other Ingresses there.
-func (a *attacher) confineIngress(hosts []claim.Host) []claim.Host {
-	a.confiners = a.delegators(nil)
-	if a.confiners == nil {
+func (a *attacher) restrictIngress(hosts []claim.Host) []claim.Host {
+	a.delegatingPolicies = a.findDelegatingPolicies(nil)
+	if a.delegatingPolicies == nil {
 		return hosts
 	}
 	refused := func(name model.HostName) bool {
-		why := protection.HostWithheld(a.confiners, a.v.Meta.Namespace, name)
+		why := protection.WhyHostDenied(a.delegatingPolicies, a.version.Meta.Namespace, name)
 		if why != "" {
-			a.problems = append(a.problems, NeedsWholeHost(a.v, why, name))
+			a.problems = append(a.problems, NeedsWholeHost(a.version, why, name))
 		}
 		return why != ""
 	}
@@ -160,24 +160,24 @@ func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostK
 	}
 	var policies []*edgepolicy.Policy
 	for _, ref := range refs {
-		if p := st.lastPolicies[ref.Key]; p != nil && ref.By.Namespace == st.Options.OwnNamespace && ref.Namespace != ingress.Meta.Namespace {
+		if p := st.lastGoodPolicies[ref.Key]; p != nil && ref.By.Namespace == st.Options.OwnNamespace && ref.Namespace != ingress.Meta.Namespace {
 			policies = append(policies, p)
 		}
 	}
-	return protection.HostWithheld(policies, ingress.Meta.Namespace, host.Name)
+	return protection.WhyHostDenied(policies, ingress.Meta.Namespace, host.Name)
 }
 
 // restrictStream returns the reason for refusing the connections of a TLSRoute, or "". The gateway cannot see paths in a TLS stream,
 // so the route's namespace needs the delegation of the whole hostname.
-func (a *attacher) confineStream(s *claim.Stream) string {
-	policies := a.delegators(s.Policies)
+func (a *attacher) restrictStream(s *claim.Stream) string {
+	policies := a.findDelegatingPolicies(s.Policies)
 	for _, name := range s.ServerNames {
-		if by, path := protection.Withheld(protection.DelegationsOn(policies, urlmatch.HostOfServerName(name)),
-			a.v.Meta.Namespace, edgepolicy.WholeHost()); path != "" {
-			why := by.Refusal(a.v.Meta.Namespace, path)
-			a.problems = append(a.problems, a.v.Problem(filter.Either(name == model.AnyServerName, "spec", "spec.hostnames"),
+		if delegation, path := protection.FindDenial(protection.DelegationsOn(policies, urlmatch.HostOfServerName(name)),
+			a.version.Meta.Namespace, edgepolicy.WholeHost()); path != "" {
+			why := delegation.Refusal(a.version.Meta.Namespace, path)
+			a.problems = append(a.problems, a.version.Problem(filter.Either(name == model.AnyServerName, "spec", "spec.hostnames"),
 				problem.PathNotDelegated, fmt.Sprintf(
-					"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused", why, a.v.Kind)))
+					"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused", why, a.version.Kind)))
 			return why
 		}
 	}

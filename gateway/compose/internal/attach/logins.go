@@ -25,7 +25,7 @@ func (st *Stage) setLoginDomains(key snapshot.Key, p *resolvedPolicy) {
 		return
 	}
 	domains := oidc.CookieDomains(p.newest.Spec)
-	if lastGood := st.lastPolicies[key]; lastGood != nil && lastGood != p.newest {
+	if lastGood := st.lastGoodPolicies[key]; lastGood != nil && lastGood != p.newest {
 		domains = append(domains, oidc.CookieDomains(lastGood.Spec)...)
 	}
 	if len(domains) > 0 {
@@ -47,7 +47,7 @@ func (st *Stage) LoginDomains() []model.HostName {
 func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 	for i := range host.Paths {
 		path := &host.Paths[i]
-		for _, key := range path.Filters.OfPolicies().Policies {
+		for _, key := range path.Filters.AttachedPolicies().Policies {
 			policy := a.policies.byKey[key]
 			if policy == nil || policy.status.Served == nil {
 				continue
@@ -59,7 +59,7 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 				}
 				target, _, _ := strings.Cut(page.Target, "?")
 				if bestMatch(host.Paths, target) == path && !policy.status.Served.Exempts(target) {
-					a.problems = append(a.problems, a.v.Warning(a.v.Object.PathFields(path.Position).Whole, problem.DoubtfulInput, fmt.Sprintf(
+					a.problems = append(a.problems, a.version.Warning(a.version.Object.PathFields(path.Position).Whole, problem.DoubtfulInput, fmt.Sprintf(
 						"EdgePolicy %s sends users to %s to log in, and requires a login there too, so nobody can log in; "+
 							"remove the policy from this object, or add {host: %[2]s} to its except", key, host.Name)))
 				}

@@ -32,10 +32,10 @@ type edgePolicies struct {
 	sizes map[string]map[string]int64
 	// mismatches caches the results of foreign.Objects.Verify.
 	mismatches map[claim.Fingerprints]string
-	// unread says why the cluster's policies cannot be read, or is "".
-	unread   string
-	statuses []*edgepolicy.Status
-	stale    map[snapshot.Key]struct{} // the policies whose status must be computed again
+	// readError says why the cluster's policies cannot be read, or is "".
+	readError string
+	statuses  []*edgepolicy.Status
+	stale     map[snapshot.Key]struct{} // the policies whose status must be computed again
 }
 
 // resolvedPolicy is a policy with its Secrets, ConfigMaps and URLs.
@@ -43,13 +43,13 @@ type resolvedPolicy struct {
 	newest *edgepolicy.Policy
 	status edgepolicy.Status
 	// quotaProblem is set if the policy exceeds the memory quota of its namespace. Its routes then fail closed.
-	noRoom problem.Problem
+	quotaProblem problem.Problem
 	// blocks holds the resolved sections of the served version, such as "authenticate" or "cache".
 	blocks []edgepolicy.Block
 	// shared (keys, pages) and clients (IP lists) are sent to the proxy only if a route uses the policy. out holds the policy's other
 	// dependencies.
 	shared  map[string]*model.Shared
-	clients map[model.ClientsID]*model.Clients
+	clients map[model.IPAllowListID]*model.IPAllowList
 	out     *routing.Output
 	// providers are the identity providers among shared. They are fetched even if no route uses the policy, so that its status shows
 	// whether it will work.
@@ -65,11 +65,11 @@ func (p *resolvedPolicy) strength() claim.Strength {
 }
 
 // hasSameEffect reports whether both policies would produce the same routes. Either may be nil.
-func (p *resolvedPolicy) sameForUsers(o *resolvedPolicy) bool {
-	if p == nil || o == nil {
-		return p == o
+func (p *resolvedPolicy) hasSameEffect(other *resolvedPolicy) bool {
+	if p == nil || other == nil {
+		return p == other
 	}
-	return p.status.Served == o.status.Served && slices.Equal(p.newest.ShareWith, o.newest.ShareWith) && reflect.DeepEqual(p.blocks, o.blocks)
+	return p.status.Served == other.status.Served && slices.Equal(p.newest.ShareWith, other.newest.ShareWith) && reflect.DeepEqual(p.blocks, other.blocks)
 }
 
 // MarkAll marks all policies to be resolved again.
@@ -80,26 +80,26 @@ func (st *Stage) MarkAll() {
 }
 
 // MarkChangedPolicies marks the policies that differ from the previous snapshot, so that Resolve processes them.
-func (st *Stage) TakePolicies(s *snapshot.Snapshot) {
+func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
 	snapshot.EachChange(st.Inputs.Last.EdgePolicies, s.EdgePolicies, keyOfPolicy,
 		func(key snapshot.Key, _, _ *snapshot.EdgePolicy) { st.Inputs.MarkPolicy(key) })
 	if len(st.policies.byKey) == 0 { // A policy that was restored after a restart may have been deleted meanwhile.
-		for key := range st.lastPolicies {
+		for key := range st.lastGoodPolicies {
 			st.Inputs.MarkPolicy(key)
 		}
 	}
-	st.takeTargetedParents(s)
-	st.takeForeignObjects(s)
-	unread := ""
+	st.recheckTargetsIfGatewaysChanged(s)
+	st.updateForeignObjects(s)
+	readError := ""
 	for _, u := range s.Unread {
 		if u.Kind == snapshot.KindEdgePolicy {
-			unread = u.Message
+			readError = u.Message
 		}
 	}
-	if unread != st.policies.unread {
-		st.policies.unread = unread
+	if readError != st.policies.readError {
+		st.policies.readError = readError
 		for _, users := range st.policies.users {
-			maps.Copy(st.Inputs.Unsettled, users)
+			maps.Copy(st.Inputs.DirtyEntries, users)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func keyOfPolicy(o *snapshot.EdgePolicy) snapshot.Key { return o.Key }
 func (st *Stage) Resolve() {
 	if len(st.policies.byKey) > 0 {
 		st.routing.EachDependent(func(u core.Unit) {
-			if key, is := u.Policy(); is {
+			if key, ok := u.Policy(); ok {
 				st.Inputs.MarkPolicy(key)
 			}
 		})
@@ -120,7 +120,7 @@ func (st *Stage) Resolve() {
 	for key := range st.Inputs.DirtyPolicies {
 		collection.Store(&namespaces, key.Namespace, struct{}{})
 		last := st.policies.byKey[key]
-		u := core.PolicyUnit(key)
+		unit := core.PolicyUnit(key)
 		next, problems := st.resolvePolicy(key, last)
 		st.setTargets(key, next)
 		st.setLoginDomains(key, next)
@@ -129,22 +129,22 @@ func (st *Stage) Resolve() {
 		if next != nil {
 			out = next.out
 			collection.Store(&st.policies.byKey, key, next)
-			st.routing.Use(u, out)
+			st.routing.Use(unit, out)
 			st.providers.Use(next.providers)
 		}
 		if last != nil {
-			st.routing.Release(u, last.out, out)
+			st.routing.Release(unit, last.out, out)
 			st.providers.Release(last.providers)
 		}
-		if !next.sameForUsers(last) {
-			maps.Copy(st.Inputs.Unsettled, st.policies.users[key])
+		if !next.hasSameEffect(last) {
+			maps.Copy(st.Inputs.DirtyEntries, st.policies.users[key])
 		}
 		collection.Store(&st.policies.stale, key, struct{}{})
 		st.AllProblems.Set("policy", key.String(), problems)
 	}
 	st.Inputs.DirtyPolicies = nil
 	for namespace := range namespaces {
-		st.sharePolicies(namespace)
+		st.enforceMemoryQuota(namespace)
 	}
 }
 
@@ -153,12 +153,12 @@ func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolve
 	list := st.Inputs.Last.EdgePolicies
 	at, found := slices.BinarySearchFunc(list, key, (*snapshot.EdgePolicy).Compare)
 	if !found {
-		delete(st.lastPolicies, key)
+		delete(st.lastGoodPolicies, key)
 		return nil, nil
 	}
 	p := &resolvedPolicy{status: edgepolicy.Status{Object: list[at]}}
 	if last != nil {
-		p.noRoom = last.noRoom // enforceMemoryQuota updates this later.
+		p.quotaProblem = last.quotaProblem // enforceMemoryQuota updates this later.
 	}
 	if last != nil && last.newest.EdgePolicy == list[at] {
 		p.newest = last.newest
@@ -174,25 +174,25 @@ func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolve
 	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.Until(outcome) })
 	p.status.Invalid = firstError(problems)
 
-	h := new(st.routing.NewBuilder(policyDialect{}, "", routing.BackendCache{}))
+	builder := new(st.routing.NewBuilder(policyDialect{}, "", routing.BackendCache{}))
 	if p.status.Served != nil {
-		resolveBlocks(h, p)
+		resolveBlocks(builder, p)
 	}
-	p.status.Unresolved = firstError(h.Problems)
-	p.shared, p.clients = h.TakeValues()
-	p.noteProviders(h.Problems)
-	p.noteSessionCheck()
-	p.out = new(h.Done(&model.Host{}))
-	return p, append(problems, h.Problems...)
+	p.status.Unresolved = firstError(builder.Problems)
+	p.shared, p.clients = builder.TakeValues()
+	p.recordProviders(builder.Problems)
+	p.recordSessionCheck()
+	p.out = new(builder.Done(&model.Host{}))
+	return p, append(problems, builder.Problems...)
 }
 
 // choosePolicyVersion returns the newest version if it is valid, or else the last good version if that is a safe substitute, or nil.
 func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Policy {
-	switch last := st.lastPolicies[newest.Key]; {
+	switch last := st.lastGoodPolicies[newest.Key]; {
 	case !newest.Invalid:
-		st.lastPolicies[newest.Key] = newest
+		st.lastGoodPolicies[newest.Key] = newest
 		return newest
-	case last != nil && last.UID == newest.UID && last.StandsInFor(newest):
+	case last != nil && last.UID == newest.UID && last.CanBeFallbackFor(newest):
 		return last
 	}
 	return nil
@@ -200,27 +200,27 @@ func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Poli
 
 // resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, the whole policy fails closed;
 // any other block is only left out. It continues after an error, so that all referenced objects are watched and all problems reported.
-func resolveBlocks(h *routing.Builder, p *resolvedPolicy) {
+func resolveBlocks(builder *routing.Builder, p *resolvedPolicy) {
 	// Filters are resolved in the context of a path. A policy has none, so use a placeholder.
 	v := &versions.Version{Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &p.newest.Meta, Object: policyDialect{}}}
 	noPath := &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}}
-	env := h.Env(&routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}, nil)
+	env := builder.Env(&routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}, nil)
 	env.Path = nil
 	for _, networks := range p.status.Served.ExemptNetworks {
 		env.ShareClients(networks)
 	}
 	closed := false
 	for _, block := range p.status.Served.Blocks {
-		reported := len(h.Problems)
-		filters, err := resolveAll(env, block.Filters)
+		reported := len(builder.Problems)
+		filters, err := resolveFilters(env, block.Filters)
 		if err == nil {
 			p.blocks = append(p.blocks, edgepolicy.Block{Name: block.Name, Check: block.Check, Filters: filters})
 			continue
 		}
-		if firstError(h.Problems[reported:]).Reason == "" {
-			h.Problems = append(h.Problems, v.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
+		if firstError(builder.Problems[reported:]).Reason == "" {
+			builder.Problems = append(builder.Problems, v.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
 		}
-		updateErrors(h.Problems[reported:], func(p problem.Problem) problem.Problem {
+		updateErrors(builder.Problems[reported:], func(p problem.Problem) problem.Problem {
 			if block.Check {
 				return p.Until(problem.PolicyClosed)
 			}
@@ -235,18 +235,18 @@ func resolveBlocks(h *routing.Builder, p *resolvedPolicy) {
 }
 
 // resolveFilters resolves every filter, even after an error, and returns the first error.
-func resolveAll(env *filter.Env, asked []filter.Filter) (resolved []filter.Filter, first error) {
-	for _, f := range asked {
-		if resolver, is := f.(filter.Resolver); is {
+func resolveFilters(env *filter.Env, filters []filter.Filter) (resolved []filter.Filter, firstErr error) {
+	for _, f := range filters {
+		if resolver, ok := f.(filter.Resolver); ok {
 			var err error
 			f, err = resolver.Resolve(env)
-			first = cmp.Or(first, err)
+			firstErr = cmp.Or(firstErr, err)
 		}
-		if f != nil && first == nil {
+		if f != nil && firstErr == nil {
 			resolved = append(resolved, filter.StoreIfLarge(env, f))
 		}
 	}
-	return resolved, first
+	return resolved, firstErr
 }
 
 // updateErrors replaces, in place, each problem that is not a warning.
@@ -267,7 +267,7 @@ func firstError(problems []problem.Problem) problem.Problem {
 }
 
 // SetUsedPolicies records which policies an object references, replacing the previous list.
-func (st *Stage) SetUser(e *core.Entry, keys []snapshot.Key) {
+func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
 	p := &st.policies
 	for _, key := range e.Policies {
 		delete(p.users[key], e)
@@ -299,9 +299,9 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 		if resolved := p.byKey[key]; resolved != nil {
 			next = new(resolved.status)
 			next.Users = len(p.users[key])
-			if resolved.noRoom.Reason != "" {
+			if resolved.quotaProblem.Reason != "" {
 				next.Served = nil
-				next.Unresolved = resolved.noRoom
+				next.Unresolved = resolved.quotaProblem
 			}
 		}
 		if last != next && (last == nil || next == nil || *last != *next) {
@@ -318,7 +318,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 
 // Kept returns the last good version of each policy whose newest version is invalid. The daemon stores them across restarts.
 func (st *Stage) Kept() (kept []*snapshot.EdgePolicy) {
-	for key, last := range st.lastPolicies {
+	for key, last := range st.lastGoodPolicies {
 		if now := st.policies.byKey[key]; now == nil || now.newest != last {
 			kept = append(kept, last.EdgePolicy)
 		}
@@ -330,7 +330,7 @@ func (st *Stage) Kept() (kept []*snapshot.EdgePolicy) {
 func (st *Stage) Remember(kept []*snapshot.EdgePolicy) {
 	for _, object := range kept {
 		if p := edgepolicy.Read(object, all.Kinds()); !p.Invalid {
-			st.lastPolicies[p.Key] = p
+			st.lastGoodPolicies[p.Key] = p
 		}
 	}
 }
@@ -360,16 +360,16 @@ func (policyDialect) Setting(name string) claim.Setting {
 }
 
 // MarkIfPluginsChanged marks all policies to be resolved again if a plugin has changed.
-func (st *Stage) TakePlugins(s *snapshot.Snapshot) {
+func (st *Stage) MarkIfPluginsChanged(s *snapshot.Snapshot) {
 	if !slices.Equal(st.Inputs.Last.Plugins, s.Plugins) {
 		st.MarkAll()
 	}
 }
 
 // recordProviders collects the policy's identity providers, and records their state in its status.
-func (p *resolvedPolicy) noteProviders(problems []problem.Problem) {
+func (p *resolvedPolicy) recordProviders(problems []problem.Problem) {
 	for name, s := range p.shared {
-		if value, is := s.Value.(provider.Provider); is && value.Fetch != nil {
+		if value, ok := s.Value.(provider.Provider); ok && value.Fetch != nil {
 			collection.Store(&p.providers, name, s)
 			p.status.Provider = max(p.status.Provider, edgepolicy.ProviderReady)
 			if value.Pending {
@@ -384,10 +384,10 @@ func (p *resolvedPolicy) noteProviders(problems []problem.Problem) {
 }
 
 // recordSessionCheck records in the status how the policy validates login sessions.
-func (p *resolvedPolicy) noteSessionCheck() {
+func (p *resolvedPolicy) recordSessionCheck() {
 	for _, block := range p.blocks {
 		for _, f := range block.Filters {
-			if methods, is := f.(authenticate.Filter); is {
+			if methods, ok := f.(authenticate.Filter); ok {
 				p.status.SessionCheck.Mode, p.status.SessionCheck.Message = methods.SessionCheck()
 			}
 		}

@@ -18,9 +18,9 @@ type Stage struct {
 	routing *routing.Stage
 
 	policies edgePolicies
-	// lastPolicies has the newest valid version of each policy.
-	lastPolicies map[snapshot.Key]*edgepolicy.Policy
-	providers    collection.Catalog[string, model.Shared]
+	// lastGoodPolicies has the newest valid version of each policy.
+	lastGoodPolicies map[snapshot.Key]*edgepolicy.Policy
+	providers        collection.Catalog[string, model.Shared]
 	// edits tracks changes to the objects of the gateway that headgate replaces. It is empty unless followOldGateway is configured.
 	edits foreign.Edits
 	// loginDomains holds the domains of the session cookies of each policy that sets cookieDomain.
@@ -30,10 +30,10 @@ type Stage struct {
 // New returns the stage as it is before the first build.
 func New(state *core.State, routes *routing.Stage) *Stage {
 	st := &Stage{
-		State:        state,
-		routing:      routes,
-		lastPolicies: map[snapshot.Key]*edgepolicy.Policy{},
-		providers:    collection.NewCatalog[string, model.Shared](),
+		State:            state,
+		routing:          routes,
+		lastGoodPolicies: map[snapshot.Key]*edgepolicy.Policy{},
+		providers:        collection.NewCatalog[string, model.Shared](),
 	}
 	routes.PolicyValues = st.valuesOf
 	return st
@@ -41,14 +41,14 @@ func New(state *core.State, routes *routing.Stage) *Stage {
 
 // Inherit copies the last good policies from the stage of another builder.
 func (st *Stage) Inherit(from *Stage) {
-	st.lastPolicies = maps.Clone(from.lastPolicies)
+	st.lastGoodPolicies = maps.Clone(from.lastGoodPolicies)
 }
 
 // Providers returns the identity providers whose keys the daemon must fetch, sorted.
 func (st *Stage) Providers() []*model.Shared { return st.providers.Sorted() }
 
 // valuesOf returns the data that the proxy needs for a policy: shared values such as keys and pages, and IP lists.
-func (st *Stage) valuesOf(policy snapshot.Key) (map[string]*model.Shared, map[model.ClientsID]*model.Clients) {
+func (st *Stage) valuesOf(policy snapshot.Key) (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
 	p := st.policies.byKey[policy]
 	return p.shared, p.clients
 }

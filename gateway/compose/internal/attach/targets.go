@@ -21,34 +21,34 @@ func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 	if p != nil {
 		targets = p.newest.Closes
 	}
-	ofNamespace := st.policies.targets[key.Namespace]
-	if slices.Equal(ofNamespace[key.Name], targets) {
+	targetsByPolicy := st.policies.targets[key.Namespace]
+	if slices.Equal(targetsByPolicy[key.Name], targets) {
 		return
 	}
 	if len(targets) > 0 {
-		collection.Store(&ofNamespace, key.Name, targets)
-		collection.Store(&st.policies.targets, key.Namespace, ofNamespace)
-	} else if delete(ofNamespace, key.Name); len(ofNamespace) == 0 {
+		collection.Store(&targetsByPolicy, key.Name, targets)
+		collection.Store(&st.policies.targets, key.Namespace, targetsByPolicy)
+	} else if delete(targetsByPolicy, key.Name); len(targetsByPolicy) == 0 {
 		delete(st.policies.targets, key.Namespace)
 	}
-	st.unsettleTargets(key.Namespace)
+	st.reevaluateTargets(key.Namespace)
 }
 
 // recheckTargetsIfGatewaysChanged re-evaluates targets if a Gateway or ListenerSet has changed, because a selector may now match it.
-func (st *Stage) takeTargetedParents(s *snapshot.Snapshot) {
+func (st *Stage) recheckTargetsIfGatewaysChanged(s *snapshot.Snapshot) {
 	for namespace := range st.policies.targets {
 		if last := st.Inputs.Last; !slices.Equal(last.Gateways, s.Gateways) || !slices.Equal(last.ListenerSets, s.ListenerSets) {
-			st.unsettleTargets(namespace)
+			st.reevaluateTargets(namespace)
 		}
 	}
 }
 
 // reevaluateTargets marks the objects of a namespace for re-evaluation. It also marks all Gateway API objects (Derived), because
 // routes from any namespace may attach to a targeted Gateway.
-func (st *Stage) unsettleTargets(namespace string) {
+func (st *Stage) reevaluateTargets(namespace string) {
 	for key, e := range st.Inputs.Entries {
 		if key.Namespace == namespace || e.Parsed.Derived {
-			st.Inputs.Unsettled[e] = struct{}{}
+			st.Inputs.DirtyEntries[e] = struct{}{}
 		}
 	}
 }
@@ -65,7 +65,7 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	}
 	// All hosts of a listener must get the same slice, so that they can later share one copy of their paths.
 	byListener := map[model.ListenerID][]claim.PolicyRef{}
-	onListener := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
+	listenerPolicies := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
 		if _, known := byListener[id]; !known && id != "" {
 			byListener[id] = append(slices.Clip(referenced), st.policiesTargetingListener(id)...)
 		}
@@ -73,11 +73,11 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	}
 	c.Hosts = slices.Clone(c.Hosts)
 	for i, host := range c.Hosts {
-		c.Hosts[i].Policies = onListener(host.Listener, host.Policies)
+		c.Hosts[i].Policies = listenerPolicies(host.Listener, host.Policies)
 	}
 	c.Streams = slices.Clone(c.Streams)
 	for i, stream := range c.Streams {
-		c.Streams[i].Policies = onListener(stream.Listener, stream.Policies)
+		c.Streams[i].Policies = listenerPolicies(stream.Listener, stream.Policies)
 	}
 	targeted := *v
 	targeted.Claim = &c

@@ -15,8 +15,8 @@ import (
 // that are currently invalid, because the backend still trusts their headers.
 func (st *Stage) identityHeadersOfPath(p *claim.Path) []core.IdentityHeader {
 	all := routing.IdentityHeadersOf(p.Filters.List)
-	for _, key := range p.Filters.OfPolicies().Policies {
-		versions := []*edgepolicy.Policy{st.lastPolicies[key]}
+	for _, key := range p.Filters.AttachedPolicies().Policies {
+		versions := []*edgepolicy.Policy{st.lastGoodPolicies[key]}
 		if resolved := st.policies.byKey[key]; resolved != nil {
 			versions = append(versions, resolved.newest)
 		}

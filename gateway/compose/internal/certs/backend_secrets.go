@@ -14,15 +14,15 @@ var ErrNoSecret = errors.New("there is no such Secret")
 
 // ReadBackendSecret returns the last good version of a Secret for TLS to backends (the proxy-ssl-secret annotation), or nil. If the
 // current version is missing or invalid, it also returns an error.
-func (st *Stage) ReadPeerSecret(key snapshot.Key) (*KeptSecret, error) {
+func (st *Stage) ReadBackendSecret(key snapshot.Key) (*KeptSecret, error) {
 	src := st.Inputs.Secrets[key]
-	last := st.lastPeerSecrets[key]
+	last := st.lastBackendSecrets[key]
 	if src == nil {
-		delete(st.peerSecrets, key)
+		delete(st.backendSecrets, key)
 		return last, ErrNoSecret
 	}
-	parsed := st.peerSecrets.Of(src, parsePeerSecret)
-	if parsed.Err != nil || last != nil && last.same(parsed.Value) {
+	parsed := st.backendSecrets.GetOrParse(src, parseBackendSecret)
+	if parsed.Err != nil || last != nil && last.hasSameData(parsed.Value) {
 		return last, parsed.Err
 	}
 	next := *parsed.Value
@@ -30,12 +30,12 @@ func (st *Stage) ReadPeerSecret(key snapshot.Key) (*KeptSecret, error) {
 	if len(next.CA) == 0 {
 		next.Verified = last.WithCA()
 	}
-	st.lastPeerSecrets[key] = &next
+	st.lastBackendSecrets[key] = &next
 	return &next, nil
 }
 
 // parseBackendSecret parses a client certificate (tls.crt and tls.key), a CA (ca.crt), or both.
-func parsePeerSecret(s *snapshot.Secret) (_ *KeptSecret, err error) {
+func parseBackendSecret(s *snapshot.Secret) (_ *KeptSecret, err error) {
 	out := &KeptSecret{Key: s.Key}
 	if len(s.Data["tls.crt"]) > 0 || len(s.Data["tls.key"]) > 0 {
 		pair, err := pki.ParsePair(s.Data)
@@ -48,26 +48,26 @@ func parsePeerSecret(s *snapshot.Secret) (_ *KeptSecret, err error) {
 		return nil, errors.New("it holds neither tls.crt with tls.key nor ca.crt; write at least one of the two")
 	}
 	if len(s.Data["ca.crt"]) > 0 {
-		out.CA, err = pki.Authorities(s.Data["ca.crt"])
+		out.CA, err = pki.ParseCABundle(s.Data["ca.crt"])
 	}
 	return out, err
 }
 
 // restoreBackendSecret validates a Secret that was stored before a restart, and returns nil if it is invalid. If parsing changes
 // nothing, it returns the same pointer.
-func restorePeerSecret(k *KeptSecret) *KeptSecret {
-	secret, err := parsePeerSecret(k.secret())
+func restoreBackendSecret(stored *KeptSecret) *KeptSecret {
+	secret, err := parseBackendSecret(stored.toSecret())
 	if err != nil {
 		return nil
 	}
-	if k.Verified != nil && len(k.CA) == 0 && len(k.Verified.CA) > 0 {
-		secret.Verified = restorePeerSecret(k.Verified)
+	if stored.Verified != nil && len(stored.CA) == 0 && len(stored.Verified.CA) > 0 {
+		secret.Verified = restoreBackendSecret(stored.Verified)
 	}
-	return collection.ReuseIfEqual(k, secret)
+	return collection.ReuseIfEqual(stored, secret)
 }
 
 // ForgetUnused drops the last good versions of the Secrets that are no longer referenced.
 func (st *Stage) ForgetUnused() {
-	maps.DeleteFunc(st.lastPeerSecrets, func(key snapshot.Key, _ *KeptSecret) bool { return st.PeerSecretUsers[key] == 0 })
-	st.peerSecrets.ForgetUnused(st.PeerSecretUsers)
+	maps.DeleteFunc(st.lastBackendSecrets, func(key snapshot.Key, _ *KeptSecret) bool { return st.PeerSecretUsers[key] == 0 })
+	st.backendSecrets.ForgetUnused(st.PeerSecretUsers)
 }

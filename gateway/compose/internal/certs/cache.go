@@ -20,7 +20,7 @@ type Parsed[T any] struct {
 }
 
 // GetOrParse returns the cached result for this version of the Secret, and calls parse if there is none.
-func (p Cache[T]) Of(src *snapshot.Secret, parse func(*snapshot.Secret) (T, error)) *Parsed[T] {
+func (p Cache[T]) GetOrParse(src *snapshot.Secret, parse func(*snapshot.Secret) (T, error)) *Parsed[T] {
 	if known := p[src.Key]; known == nil || known.src != src {
 		value, err := parse(src)
 		p[src.Key] = &Parsed[T]{src, value, err}
@@ -34,15 +34,15 @@ func (p Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
 }
 
 // parallelThreshold is the number of changed Secrets at which parsing them in parallel becomes worthwhile.
-const manySecrets = 64
+const parallelThreshold = 64
 
 // ParseAhead parses, in parallel, the changed TLS Secrets that served objects reference. It only fills the cache that Read uses, so it
 // does not affect the result of a build. With 5,000 certificates, parsing takes more than a third of the first build.
 func (st *Stage) ParseAhead() {
-	if len(st.Inputs.DirtySecrets) < manySecrets {
+	if len(st.Inputs.DirtySecrets) < parallelThreshold {
 		return
 	}
-	var states []*Parsed[*Certificate]
+	var pending []*Parsed[*Certificate]
 	for _, e := range st.Inputs.Entries {
 		if e.Served == nil {
 			continue
@@ -51,15 +51,15 @@ func (st *Stage) ParseAhead() {
 			key := snapshot.Key{Namespace: e.Served.Meta.Namespace, Name: section.Secret}
 			if src, known := st.Inputs.Secrets[key], st.secrets[key]; src != nil && (known == nil || known.src != src) {
 				st.secrets[key] = &Parsed[*Certificate]{src: src}
-				states = append(states, st.secrets[key])
+				pending = append(pending, st.secrets[key])
 			}
 		}
 	}
 	var done sync.WaitGroup
-	for part := range slices.Chunk(states, len(states)/runtime.GOMAXPROCS(0)+1) {
+	for part := range slices.Chunk(pending, len(pending)/runtime.GOMAXPROCS(0)+1) {
 		done.Go(func() {
-			for _, state := range part {
-				state.Value, state.Err = Parse(state.src)
+			for _, parsed := range part {
+				parsed.Value, parsed.Err = Parse(parsed.src)
 			}
 		})
 	}

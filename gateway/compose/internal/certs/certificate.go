@@ -18,7 +18,7 @@ type Certificate struct {
 	Model *model.Certificate
 	Names []string // the DNS names of the certificate, or its common name if it has none
 	// IPOnly is set if all alternative names are IP addresses. Names then holds the common name, which must not match any host.
-	Unnamed bool
+	IPOnly bool
 	// Algorithm is the type of its key: "RSA", "ECDSA" or "Ed25519".
 	Algorithm string
 	// staging is set if it comes from the staging environment of a CA.
@@ -43,7 +43,7 @@ func Parse(s *snapshot.Secret) (*Certificate, error) {
 	out.staging = marked && s.Namespace == claim.IssuedNamespace || pki.FromStaging(leaf)
 	if len(out.Names) == 0 {
 		out.Names = []string{leaf.Subject.CommonName}
-		out.Unnamed = len(leaf.IPAddresses) > 0
+		out.IPOnly = len(leaf.IPAddresses) > 0
 	}
 	return out, nil
 }
@@ -54,7 +54,7 @@ func ID(key snapshot.Key) model.CertificateID { return model.CertificateID(key.S
 // Covers reports whether the certificate is valid for a hostname. As in ingress-nginx, the common name counts only if there are no
 // subject alternative names.
 func (c *Certificate) Covers(name model.HostName) bool {
-	if name == model.AnyHost || c.Unnamed {
+	if name == model.AnyHost || c.IPOnly {
 		return false
 	}
 	for _, n := range c.Names {
@@ -70,10 +70,10 @@ func (c *Certificate) Covers(name model.HostName) bool {
 }
 
 // FormatNames lists the first few names of the certificate, for use in a message.
-func (c *Certificate) ShownNames() string {
-	const most = 5
-	text := strings.Join(c.Names[:min(most, len(c.Names))], ", ")
-	if len(c.Names) > most {
+func (c *Certificate) FormatNames() string {
+	const maxNames = 5
+	text := strings.Join(c.Names[:min(maxNames, len(c.Names))], ", ")
+	if len(c.Names) > maxNames {
 		text += ", …"
 	}
 	return problem.Quote(text)
@@ -100,7 +100,7 @@ func KeyOf(id model.CertificateID) snapshot.Key {
 }
 
 // maxNamesBytes limits the total size of a certificate's names, so that a listener fits into one record of the proxy's state.
-const maxChoiceBytes = 8 << 10
+const maxNamesBytes = 8 << 10
 
 // Named returns the data that the proxy needs to choose between several certificates: the hostnames and the key type.
 func (c *Certificate) Named() model.NamedCertificate {
@@ -108,7 +108,7 @@ func (c *Certificate) Named() model.NamedCertificate {
 	size := 0
 	for _, text := range c.Names {
 		size += len(text) + len(`"",`) // the size as an element of a JSON array
-		if name, err := model.ParseHostName(text); err == nil && name != model.AnyHost && size <= maxChoiceBytes {
+		if name, err := model.ParseHostName(text); err == nil && name != model.AnyHost && size <= maxNamesBytes {
 			named.Names = append(named.Names, name)
 		}
 	}

@@ -11,13 +11,13 @@ import (
 )
 
 // Rank says how usable a certificate is at the time of the build. A higher value is better.
-type Standing uint8
+type Rank uint8
 
 const (
 	// Absent means that there is no certificate for the host.
-	Absent Standing = iota
-	// OutOfTime is a certificate that has expired, or is not valid yet.
-	OutOfTime
+	Absent Rank = iota
+	// OutsideValidity is a certificate that has expired, or is not valid yet.
+	OutsideValidity
 	// Staging is a certificate from the staging environment of a CA, which no client trusts.
 	Staging
 	// Unknown is a broken Secret whose last good certificate the daemon has never seen. The proxy may still have that certificate.
@@ -35,8 +35,8 @@ const expiringTime = 5 * time.Minute
 // Choice is the result of Choose.
 type Choice struct {
 	// Key is the Secret to serve. It is empty if Rank is Absent.
-	Key      snapshot.Key
-	Standing Standing
+	Key  snapshot.Key
+	Rank Rank
 	// Certificate is nil if Rank is Absent or Unknown.
 	Certificate *Certificate
 	// AnyStored is set if Choose has seen a matching certificate that headgate's ACME client has stored, even if it chose another one.
@@ -59,20 +59,20 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 		best.Seen = candidates[:i+1]
 		stored := key.Namespace == claim.IssuedNamespace
 		cert, err := st.Read(key)
-		standing := Absent
+		rank := Absent
 		switch {
 		case cert != nil && cert.Covers(host):
-			standing = st.StandingOf(cert)
+			rank = st.RankOf(cert)
 			best.AnyStored = best.AnyStored || stored
 		case cert == nil && err != nil && !stored:
-			standing = Unknown
+			rank = Unknown
 		}
-		if standing > best.Standing {
+		if rank > best.Rank {
 			best.Key = key
-			best.Standing = standing
+			best.Rank = rank
 			best.Certificate = cert
 		}
-		if standing == Valid {
+		if rank == Valid {
 			break
 		}
 	}
@@ -80,12 +80,12 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 }
 
 // RankOf returns the Rank of a certificate at the time of the build.
-func (st *Stage) StandingOf(c *Certificate) Standing { return c.standingAt(st.now) }
+func (st *Stage) RankOf(c *Certificate) Rank { return c.rankAt(st.now) }
 
-func (c *Certificate) standingAt(now time.Time) Standing {
+func (c *Certificate) rankAt(now time.Time) Rank {
 	switch {
 	case now.Before(c.Model.NotBefore) || now.After(c.Model.NotAfter):
-		return OutOfTime
+		return OutsideValidity
 	case c.staging:
 		return Staging
 	case !now.Before(c.expiringFrom()):
@@ -101,21 +101,21 @@ func (c *Certificate) expiringFrom() time.Time {
 
 // ReplacementWarnings explains why another certificate is served instead of the one in a Secret. It returns nothing if the Secret has
 // no certificate, or if clients would still accept it.
-func (st *Stage) Replaced(key snapshot.Key) []problem.Problem {
+func (st *Stage) ReplacementWarnings(key snapshot.Key) []problem.Problem {
 	cert, _ := st.Read(key) // a broken Secret is reported by the object that references it
 	if cert == nil {
 		return nil
 	}
 	const instead = "a better certificate is served in its place"
-	if st.StandingOf(cert) == Staging {
+	if st.RankOf(cert) == Staging {
 		return st.secretWarning(key, problem.InvalidCertificate,
 			"the certificate is from a staging CA, which clients do not trust; "+instead+"; order it from the production CA")
 	}
-	return st.timeProblems(key, cert, instead)
+	return st.validityWarnings(key, cert, instead)
 }
 
-// timeProblems reports a certificate that has expired or is not valid yet. effect says what clients get.
-func (st *Stage) timeProblems(key snapshot.Key, cert *Certificate, effect string) []problem.Problem {
+// validityWarnings reports a certificate that has expired or is not valid yet. effect says what clients get.
+func (st *Stage) validityWarnings(key snapshot.Key, cert *Certificate, effect string) []problem.Problem {
 	switch from, until := cert.Model.NotBefore, cert.Model.NotAfter; {
 	case st.now.Before(from):
 		return st.secretWarning(key, problem.CertificateNotYetValid, fmt.Sprintf(

@@ -16,10 +16,10 @@ type Authority struct {
 
 // ParseAuthority reads ca.crt and ca.crl of a Secret.
 func ParseAuthority(s *snapshot.Secret) (*Authority, error) {
-	ca, err := pki.Authorities(s.Data["ca.crt"])
+	ca, err := pki.ParseCABundle(s.Data["ca.crt"])
 	if err != nil {
 		return nil, err
 	}
-	crl, err := pki.RevocationLists(s.Data["ca.crl"])
+	crl, err := pki.ParseRevocationLists(s.Data["ca.crl"])
 	return &Authority{Secret: s, CA: string(ca), CRL: crl, Hash: core.HashOfTexts(string(ca), crl)}, err
 }

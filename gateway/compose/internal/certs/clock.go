@@ -5,18 +5,18 @@ import "time"
 // Advance sets the time of the build. If a certificate has become valid, is about to expire or has expired since the previous build,
 // its Secret is marked as changed. The hosts and listeners that use it then choose their certificates again.
 func (st *Stage) Advance(now time.Time) {
-	before := st.now
+	previous := st.now
 	st.now = now
 	// No certificate changes its state in the steady period, from steadyFrom to steadyUntil, so there is nothing to do within it.
-	if !now.Before(st.steadyFrom) && (st.steadyUntil.IsZero() || now.Before(st.steadyUntil)) && !before.IsZero() {
+	if !now.Before(st.steadyFrom) && (st.steadyUntil.IsZero() || now.Before(st.steadyUntil)) && !previous.IsZero() {
 		return
 	}
 	st.steadyFrom = time.Time{}
 	st.steadyUntil = time.Time{}
 	for key, cert := range st.lastCertificates {
-		st.watch(cert)
-		for _, moment := range cert.turningPoints() {
-			if before.Before(moment) != now.Before(moment) { // The moment lies between the two builds.
+		st.narrowSteadyPeriod(cert)
+		for _, moment := range cert.transitionTimes() {
+			if previous.Before(moment) != now.Before(moment) { // The moment lies between the two builds.
 				st.Inputs.DirtySecrets[key] = struct{}{}
 			}
 		}
@@ -27,8 +27,8 @@ func (st *Stage) Advance(now time.Time) {
 func (st *Stage) NextChange() time.Time { return st.steadyUntil }
 
 // narrowSteadyPeriod shortens the steady period around now, so that the certificate does not change its state within it.
-func (st *Stage) watch(cert *Certificate) {
-	for _, moment := range cert.turningPoints() {
+func (st *Stage) narrowSteadyPeriod(cert *Certificate) {
+	for _, moment := range cert.transitionTimes() {
 		switch {
 		case !st.now.Before(moment):
 			if moment.After(st.steadyFrom) {
@@ -41,6 +41,6 @@ func (st *Stage) watch(cert *Certificate) {
 }
 
 // transitionTimes returns the times at which the certificate becomes valid, is about to expire, and has expired.
-func (c *Certificate) turningPoints() [3]time.Time {
+func (c *Certificate) transitionTimes() [3]time.Time {
 	return [3]time.Time{c.Model.NotBefore, c.expiringFrom(), c.Model.NotAfter.Add(time.Nanosecond)}
 }

@@ -20,13 +20,13 @@ type KeptSecret struct {
 }
 
 // toSecret converts the stored data back into a Secret, so that it can be parsed again.
-func (k *KeptSecret) secret() *snapshot.Secret {
+func (k *KeptSecret) toSecret() *snapshot.Secret {
 	data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}
 	return &snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: core.TLSSecretType, Data: data}
 }
 
-func (k *KeptSecret) same(o *KeptSecret) bool {
-	return bytes.Equal(k.Certificate, o.Certificate) && bytes.Equal(k.CA, o.CA) && bytes.Equal(k.PrivateKey, o.PrivateKey)
+func (k *KeptSecret) hasSameData(other *KeptSecret) bool {
+	return bytes.Equal(k.Certificate, other.Certificate) && bytes.Equal(k.CA, other.CA) && bytes.Equal(k.PrivateKey, other.PrivateKey)
 }
 
 // WithCA returns the newest version that has a CA, or nil.

@@ -21,7 +21,7 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 	if src == nil {
 		return nil, nil
 	}
-	parsed := st.secrets.Of(src, Parse)
+	parsed := st.secrets.GetOrParse(src, Parse)
 	last := st.lastCertificates[key]
 	if parsed.Err != nil {
 		return last, parsed.Err
@@ -32,14 +32,14 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 	if last != nil && reflect.DeepEqual(last, parsed.Value) {
 		parsed.Value = last // Keep the pointer if only the Secret's metadata changed.
 	}
-	st.watch(parsed.Value)
+	st.narrowSteadyPeriod(parsed.Value)
 	st.lastCertificates[key] = parsed.Value
 	return parsed.Value, nil
 }
 
 // Collect lists the certificates in use, and reports those that are invalid, expired or not valid yet.
 func (st *Stage) Collect() {
-	st.chooseDefault()
+	st.resolveDefaultCertificates()
 	for key := range st.Inputs.DirtySecrets {
 		st.certificatesChanged = st.certificatesChanged || st.certificateUsers[key] > 0
 	}
@@ -50,7 +50,7 @@ func (st *Stage) Collect() {
 	st.certificates = st.certificates[:0:0] // Capacity 0 forces a new array, because the previous model still uses the old one.
 	var problems []problem.Problem
 	for key := range st.certificateUsers {
-		c, p := st.serveCertificate(key)
+		c, p := st.certificateForModel(key)
 		st.certificates = append(st.certificates, c)
 		problems = append(problems, p...)
 	}
@@ -61,7 +61,7 @@ func (st *Stage) Collect() {
 }
 
 // certificateForModel returns the model's entry for an existing Secret, and the Secret's problems.
-func (st *Stage) serveCertificate(key snapshot.Key) (*model.Certificate, []problem.Problem) {
+func (st *Stage) certificateForModel(key snapshot.Key) (*model.Certificate, []problem.Problem) {
 	cert, err := st.Read(key)
 	src := st.Inputs.Secrets[key]
 	if err != nil {
@@ -70,7 +70,7 @@ func (st *Stage) serveCertificate(key snapshot.Key) (*model.Certificate, []probl
 		return st.placeholder(key), []problem.Problem{p}
 	}
 	delete(st.placeholders, key)
-	return cert.Model, st.timeProblems(key, cert, "it is still served")
+	return cert.Model, st.validityWarnings(key, cert, "it is still served")
 }
 
 // placeholder returns the entry for an invalid Secret, which tells the proxy to keep the certificate that it has. The entry is cached,
@@ -83,7 +83,7 @@ func (st *Stage) placeholder(key snapshot.Key) *model.Certificate {
 }
 
 // resolveDefaultCertificates computes the model's settings, and leaves out each default certificate whose Secret is missing.
-func (st *Stage) chooseDefault() {
+func (st *Stage) resolveDefaultCertificates() {
 	st.settings = st.Options.Settings
 	st.settings.DefaultProfile = st.DefaultProfile
 	st.settings.DefaultCertificate = st.existingDefault("")
@@ -135,7 +135,7 @@ func (st *Stage) ForgetSecret(key snapshot.Key) {
 
 func (st *Stage) rememberCertificates(kept []*KeptSecret) {
 	for _, k := range kept {
-		if c, err := Parse(k.secret()); err == nil {
+		if c, err := Parse(k.toSecret()); err == nil {
 			st.lastCertificates[k.Key] = c
 		}
 	}
@@ -149,9 +149,9 @@ func (st *Stage) ForgetDeletedCertificates() {
 }
 
 // CountUsers adds delta to the reference count of a Secret. Only referenced certificates are included in the model.
-func (st *Stage) CountUsers(key snapshot.Key, change int) {
+func (st *Stage) CountUsers(key snapshot.Key, delta int) {
 	before := st.certificateUsers[key]
-	after := before + change
+	after := before + delta
 	if after == 0 {
 		delete(st.certificateUsers, key)
 		delete(st.placeholders, key)

@@ -30,8 +30,8 @@ type Stage struct {
 	now, steadyFrom, steadyUntil time.Time
 
 	// backendSecrets caches the Secrets for TLS to backends. lastBackendSecrets holds their last good versions.
-	peerSecrets     Cache[*KeptSecret]
-	lastPeerSecrets map[snapshot.Key]*KeptSecret
+	backendSecrets     Cache[*KeptSecret]
+	lastBackendSecrets map[snapshot.Key]*KeptSecret
 	// PeerSecretUsers counts the users of each Secret that is read by name: for TLS to backends, or for authentication.
 	PeerSecretUsers map[snapshot.Key]int
 }
@@ -45,8 +45,8 @@ func New(state *core.State) *Stage {
 		certificateUsers:    map[snapshot.Key]int{},
 		placeholders:        map[snapshot.Key]*model.Certificate{},
 		certificatesChanged: true,
-		peerSecrets:         Cache[*KeptSecret]{},
-		lastPeerSecrets:     map[snapshot.Key]*KeptSecret{},
+		backendSecrets:      Cache[*KeptSecret]{},
+		lastBackendSecrets:  map[snapshot.Key]*KeptSecret{},
 		PeerSecretUsers:     map[snapshot.Key]int{},
 	}
 }
@@ -54,7 +54,7 @@ func New(state *core.State) *Stage {
 // Inherit copies the last good versions from the stage of another builder.
 func (st *Stage) Inherit(from *Stage) {
 	st.lastCertificates = maps.Clone(from.lastCertificates)
-	st.lastPeerSecrets = maps.Clone(from.lastPeerSecrets)
+	st.lastBackendSecrets = maps.Clone(from.lastBackendSecrets)
 }
 
 // AddTo sets the certificates of a model, and its settings, which name the default certificate only if it exists.
@@ -64,14 +64,14 @@ func (st *Stage) AddTo(m *model.Model) {
 }
 
 // Kept returns the last good versions of the Secrets for TLS to backends, which must survive a restart.
-func (st *Stage) Kept() []*KeptSecret { return SortedSecrets(st.lastPeerSecrets) }
+func (st *Stage) Kept() []*KeptSecret { return SortedSecrets(st.lastBackendSecrets) }
 
 // Remember restores the last good versions after a restart, and drops those that have become invalid.
-func (st *Stage) Remember(ofListeners, ofBackends []*KeptSecret) {
-	st.rememberCertificates(ofListeners)
-	for _, kept := range ofBackends {
-		if secret := restorePeerSecret(kept); secret != nil {
-			st.lastPeerSecrets[kept.Key] = secret
+func (st *Stage) Remember(listenerSecrets, backendSecrets []*KeptSecret) {
+	st.rememberCertificates(listenerSecrets)
+	for _, kept := range backendSecrets {
+		if secret := restoreBackendSecret(kept); secret != nil {
+			st.lastBackendSecrets[kept.Key] = secret
 		}
 	}
 }

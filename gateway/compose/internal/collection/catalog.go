@@ -8,29 +8,29 @@ import (
 
 // Catalog is a reference-counted set of values that several routes share, such as IP lists. The key is a hash of the value.
 type Catalog[K cmp.Ordered, T any] struct {
-	parts map[K]*T
-	users map[K]int
-	list  []*T // the cached result of Sorted, or nil if it is stale
+	values    map[K]*T
+	refCounts map[K]int
+	list      []*T // the cached result of Sorted, or nil if it is stale
 }
 
 // Use increments the reference count of each value, and adds the values that are new.
 func (c *Catalog[K, T]) Use(used map[K]*T) {
-	for id, part := range used {
-		if c.users[id] == 0 {
-			c.parts[id] = part
+	for id, value := range used {
+		if c.refCounts[id] == 0 {
+			c.values[id] = value
 			c.list = nil
 		}
-		c.users[id]++
+		c.refCounts[id]++
 	}
 }
 
 // Release undoes Use, and removes the values that are no longer referenced.
 func (c *Catalog[K, T]) Release(used map[K]*T) {
 	for id := range used {
-		c.users[id]--
-		if c.users[id] == 0 {
-			delete(c.users, id)
-			delete(c.parts, id)
+		c.refCounts[id]--
+		if c.refCounts[id] == 0 {
+			delete(c.refCounts, id)
+			delete(c.values, id)
 			c.list = nil
 		}
 	}
@@ -38,18 +38,18 @@ func (c *Catalog[K, T]) Release(used map[K]*T) {
 
 // Sorted returns the values, sorted by key. The Catalog never modifies a slice that it has returned.
 func (c *Catalog[K, T]) Sorted() []*T {
-	if c.list == nil && len(c.parts) > 0 {
-		for _, id := range slices.Sorted(maps.Keys(c.parts)) {
-			c.list = append(c.list, c.parts[id])
+	if c.list == nil && len(c.values) > 0 {
+		for _, id := range slices.Sorted(maps.Keys(c.values)) {
+			c.list = append(c.list, c.values[id])
 		}
 	}
 	return c.list
 }
 
 // Get returns the value for a key, or nil.
-func (c *Catalog[K, T]) Get(id K) *T { return c.parts[id] }
+func (c *Catalog[K, T]) Get(id K) *T { return c.values[id] }
 
 // NewCatalog returns an empty Catalog.
 func NewCatalog[K cmp.Ordered, T any]() Catalog[K, T] {
-	return Catalog[K, T]{parts: map[K]*T{}, users: map[K]int{}}
+	return Catalog[K, T]{values: map[K]*T{}, refCounts: map[K]int{}}
 }

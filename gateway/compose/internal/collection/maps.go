@@ -25,11 +25,11 @@ func Reset[K comparable, V any](m *map[K]V) {
 }
 
 // Mark adds an element to a set if present is true, and otherwise removes it.
-func Mark[T comparable](set map[T]struct{}, one T, in bool) { //nolint:revive // flag-parameter: in or out
-	if in {
-		set[one] = struct{}{}
+func Mark[T comparable](set map[T]struct{}, element T, present bool) { //nolint:revive // flag-parameter: in or out
+	if present {
+		set[element] = struct{}{}
 	} else {
-		delete(set, one)
+		delete(set, element)
 	}
 }
 
@@ -41,9 +41,9 @@ func Reserve[K comparable, V any](m *map[K]V, entries int) {
 }
 
 // Intersect reports whether two sets have an element in common. Pass the smaller one first.
-func Intersect[K comparable](few, many map[K]struct{}) bool {
-	for key := range few {
-		if _, both := many[key]; both {
+func Intersect[K comparable](smaller, larger map[K]struct{}) bool {
+	for key := range smaller {
+		if _, both := larger[key]; both {
 			return true
 		}
 	}

@@ -18,32 +18,32 @@ import (
 // owns a hostname, on any address, may order its first certificate. Renewals are not restricted, because an older object could
 // otherwise take over the hostname and let its certificate expire.
 func (st *Stage) ListOrders(touched []model.HostKey) {
-	o := &st.Orders
-	out := &st.placement.Gateways
+	orders := &st.Orders
+	gateways := &st.placement.Gateways
 	// Ownership can be contested only if there are Gateway listeners. In that case, any changed host or Secret can affect the list.
-	contested := len(out.Sites) > 0 && len(out.Orders)+len(o.OfHosts) > 0
-	if !o.Stale && (!contested && !o.Contested || len(touched)+len(st.Inputs.DirtySecrets) == 0) {
+	contested := len(gateways.Sites) > 0 && len(gateways.Orders)+len(orders.OfHosts) > 0
+	if !orders.Stale && (!contested && !orders.Contested || len(touched)+len(st.Inputs.DirtySecrets) == 0) {
 		return
 	}
-	all := slices.Clone(out.Orders)
-	for _, order := range o.OfHosts {
+	all := slices.Clone(gateways.Orders)
+	for _, order := range orders.OfHosts {
 		all = append(all, placement.ListenerOrder{Order: order})
 	}
 	slices.SortFunc(all, func(x, y placement.ListenerOrder) int {
 		return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.Object.String(), y.Object.String()), cmp.Compare(x.Field, y.Field))
 	})
-	routed := map[model.HostName][]model.HostKey{}
+	routeHostsByName := map[model.HostName][]model.HostKey{}
 	if contested {
 		for key := range st.rules.Hosts {
-			routed[key.Name] = append(routed[key.Name], key)
+			routeHostsByName[key.Name] = append(routeHostsByName[key.Name], key)
 		}
 	}
-	var sorted []claim.Order
+	var accepted []claim.Order
 	var refused []problem.Problem
 	for _, order := range all {
-		owner := st.otherOwner(order, routed[order.Name])
+		owner := st.conflictingOwner(order, routeHostsByName[order.Name])
 		if owner == nil {
-			sorted = append(sorted, order.Order)
+			accepted = append(accepted, order.Order)
 			continue
 		}
 		refused = append(refused, problem.Problem{Object: order.Object, Field: order.Field,
@@ -51,42 +51,42 @@ func (st *Stage) ListOrders(touched []model.HostKey) {
 				"no certificate is ordered for %s, which belongs to the older %s; write another host name, or remove it there",
 				order.Name, owner.Key())})
 	}
-	o.Sorted = slices.Compact(sorted)
-	o.Stale = false
-	o.Contested = contested
+	orders.Sorted = slices.Compact(accepted)
+	orders.Stale = false
+	orders.Contested = contested
 	st.AllProblems.Set("orders", "", slices.Compact(refused))
 }
 
 // conflictingOwner returns the object that blocks an order, or nil. That is the oldest Ingress or route that serves the hostname,
 // provided that no certificate has been issued yet. It does not block an order from its own namespace, or from a Gateway to which its
 // namespace has attached a route for the hostname.
-func (st *Stage) otherOwner(order placement.ListenerOrder, routed []model.HostKey) *versions.Version {
-	if order.Name.Wildcard() || st.Inputs.ListsSecret(claim.IssuedKey(order.Name)) || order.Listener == "" && len(routed) == 0 {
+func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []model.HostKey) *versions.Version {
+	if order.Name.Wildcard() || st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name)) || order.Listener == "" && len(routeHosts) == 0 {
 		return nil
 	}
-	var servers []*versions.Version
-	if entries := st.Inputs.ByHost[shared(order.Name)]; len(entries) > 0 {
-		servers = append(servers, entries[0].Served)
-	} else if aliases := st.Inputs.ByAlias[shared(order.Name)]; len(aliases) > 0 {
-		servers = append(servers, aliases[0].Entry.Served)
+	var servingObjects []*versions.Version
+	if entries := st.Inputs.ByHost[sharedHostKey(order.Name)]; len(entries) > 0 {
+		servingObjects = append(servingObjects, entries[0].Served)
+	} else if aliases := st.Inputs.ByAlias[sharedHostKey(order.Name)]; len(aliases) > 0 {
+		servingObjects = append(servingObjects, aliases[0].Entry.Served)
 	}
-	agreeing := map[string]bool{order.Object.Namespace: true}
+	consentingNamespaces := map[string]bool{order.Object.Namespace: true}
 	listeners := st.names.listeners
-	for _, key := range routed {
+	for _, key := range routeHosts {
 		for _, part := range st.rules.Hosts[key].Parts {
-			servers = append(servers, part.Version)
+			servingObjects = append(servingObjects, part.Version)
 			if order.Listener != "" && listeners[key.Listener].gateway == listeners[order.Listener].gateway {
-				agreeing[part.Version.Meta.Namespace] = true
+				consentingNamespaces[part.Version.Meta.Namespace] = true
 			}
 		}
 	}
-	if len(servers) == 0 {
+	if len(servingObjects) == 0 {
 		return nil
 	}
-	owner := slices.MinFunc(servers, func(x, y *versions.Version) int {
+	owner := slices.MinFunc(servingObjects, func(x, y *versions.Version) int {
 		return cmp.Or(x.Meta.Created.Compare(y.Meta.Created), cmp.Compare(versions.ObjectNameOf(x), versions.ObjectNameOf(y)))
 	})
-	if agreeing[owner.Meta.Namespace] {
+	if consentingNamespaces[owner.Meta.Namespace] {
 		return nil
 	}
 	return owner

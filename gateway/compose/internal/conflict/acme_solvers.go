@@ -33,8 +33,8 @@ func (c *nameContest) pathsOf(e *core.Entry) *claim.Host {
 func (c *nameContest) placeSolvers() {
 	last := c.solverHosts[c.name]
 	var next map[model.ListenerID]*model.Host
-	if _, has := c.ingresses.SolverNames[c.name]; has && c.names.from != nil {
-		for _, port := range c.names.from.Ports {
+	if _, has := c.ingresses.SolverNames[c.name]; has && c.names.gateways != nil {
+		for _, port := range c.names.gateways.Ports {
 			// A router in front of the hosts' own addresses may forward port 80 to another one.
 			getsChallenges := port.Address.Port() == challengePort || port.Shared || c.Options.IsExclusive(port.Address.Addr())
 			if port.Scheme != model.HTTP || !getsChallenges || len(next) == maxSolverListeners {
@@ -52,7 +52,7 @@ func (c *nameContest) placeSolvers() {
 	}
 	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(last)), maps.Keys(next)) {
 		key := c.name.On(id)
-		if _, joined := c.ChangedHosts[key]; joined || last[id] != next[id] {
+		if _, alreadyChanged := c.ChangedHosts[key]; alreadyChanged || last[id] != next[id] {
 			c.ChangedHosts[key] = c.builtHost(key)
 		}
 	}
@@ -60,7 +60,7 @@ func (c *nameContest) placeSolvers() {
 
 // listenerOn returns the listener that serves the hostname on a port, or "". It uses a temporary contest, so no problems are recorded.
 func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
-	id, _ := (&nameContest{Stage: c.Stage, name: c.name}).amongGateways(port)
+	id, _ := (&nameContest{Stage: c.Stage, name: c.name}).chooseListener(port)
 	return id
 }
 
@@ -72,7 +72,7 @@ func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.
 		own = r.Host.Routes
 	}
 	admitted := c.solverNamespaces(id)
-	for _, e := range c.Inputs.ByHost[shared(c.name)] {
+	for _, e := range c.Inputs.ByHost[sharedHostKey(c.name)] {
 		for _, p := range c.pathsOf(e).Paths {
 			if !admitted[e.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(added) == maxSolvers {
 				continue
@@ -92,7 +92,7 @@ func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.
 // nil if there is no such route, if the route rewrites the path, or if the newest version of the Ingress has removed it.
 func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
 	rewrites := func(f model.Inline) bool { _, is := f.(model.RewritePath); return is }
-	for _, r := range c.ingresses.Hosts[shared(c.name)].Host.Routes {
+	for _, r := range c.ingresses.Hosts[sharedHostKey(c.name)].Host.Routes {
 		// use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after "/.well-known",
 		// because the dot may be escaped.
 		same := r.Match.Path.Value == path ||
@@ -124,12 +124,12 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	if id == "" {
 		return nil
 	}
-	n := &c.names
+	names := &c.names
 	namespaces := map[string]bool{}
-	gateway := n.listeners[id].gateway
-	for _, port := range n.from.Ports {
+	gateway := names.listeners[id].gateway
+	for _, port := range names.gateways.Ports {
 		other := c.listenerOn(port)
-		if other != id && (port.Scheme == model.HTTP || n.listeners[other].gateway != gateway) {
+		if other != id && (port.Scheme == model.HTTP || names.listeners[other].gateway != gateway) {
 			continue
 		}
 		routes, host := c.servingRoutes(other)
@@ -153,7 +153,7 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 			}
 			return routes, host
 		}
-		if e := c.names.places[l4.RoutePlace{Listener: id, Name: cmp.Or(host, model.AnyServerName)}]; e != nil {
+		if e := c.names.tlsRoutes[l4.RouteSlot{Listener: id, Name: cmp.Or(host, model.AnyServerName)}]; e != nil {
 			return []*versions.Version{e.Served}, host
 		}
 	}
@@ -163,54 +163,54 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 // competingIngress returns the Ingress that competes with a listener for the hostname, ignoring the solvers that the listener permits.
 // That is the oldest other Ingress, or the alias or wildcard Ingress that the solvers have displaced. If there is no competitor, it
 // assigns the hostname to the listener and returns nil.
-func (c *nameContest) pastSolvers(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
+func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
 	if _, has := c.ingresses.SolverNames[c.name]; !has || id == "" {
 		return oldest
 	}
 	// The routes must not get a name that another Ingress would have without the solver.
 	routes, host := c.servingRoutes(id)
-	displaced, alias := c.displaced()
-	if routes == nil || host != c.name && displaced != nil || host == model.AnyHost && c.ingresses.Hosts[shared(model.AnyHost)] != nil {
+	displaced, alias := c.displacedIngress()
+	if routes == nil || host != c.name && displaced != nil || host == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
 		return oldest
 	}
-	first := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
-	if displaced != nil && !slices.ContainsFunc(c.Inputs.ByHost[shared(c.name)], c.isMoreThanSolver) {
-		if !first.Meta.Created.Before(displaced.Meta.Created) {
+	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
+	if displaced != nil && !slices.ContainsFunc(c.Inputs.ByHost[sharedHostKey(c.name)], c.hasNonSolverPaths) {
+		if !oldestRoute.Meta.Created.Before(displaced.Meta.Created) {
 			return displaced
 		}
 		if alias != nil && !alias.Redirect {
-			c.rivals = append(c.rivals, core.HostConflict{Winner: c.name.On(id), Loser: alias.Of, Verified: c.verifiedOn(id)})
+			c.conflicts = append(c.conflicts, core.HostConflict{Winner: c.name.On(id), Loser: alias.Of, Verified: c.listenerIfMutualTLS(id)})
 		}
 	}
 	admitted := c.solverNamespaces(id)
-	for _, e := range c.Inputs.ByHost[shared(c.name)] {
-		if !admitted[e.Served.Meta.Namespace] || c.isMoreThanSolver(e) {
+	for _, e := range c.Inputs.ByHost[sharedHostKey(c.name)] {
+		if !admitted[e.Served.Meta.Namespace] || c.hasNonSolverPaths(e) {
 			return e.Served
 		}
 	}
-	c.keep = append(c.keep, keptName{port.Address, c.name, id, first.Meta.Created})
+	c.keep = append(c.keep, keptName{port.Address, c.name, id, oldestRoute.Meta.Created})
 	return nil
 }
 
-func (c *nameContest) isMoreThanSolver(e *core.Entry) bool {
-	asked := c.pathsOf(e)
-	return asked.Fallback != nil || slices.ContainsFunc(asked.Paths, func(p claim.Path) bool { return !urlmatch.IsSolver(p) })
+func (c *nameContest) hasNonSolverPaths(e *core.Entry) bool {
+	host := c.pathsOf(e)
+	return host.Fallback != nil || slices.ContainsFunc(host.Paths, func(p claim.Path) bool { return !urlmatch.IsSolver(p) })
 }
 
 // displacedIngress returns the Ingress that would serve the hostname through an alias or a wildcard if no Ingress had a rule for it,
 // or nil. alias is set if the Ingress lists exactly this hostname as an alias.
-func (c *nameContest) displaced() (v *versions.Version, alias *core.AliasClaim) {
-	for _, a := range c.Inputs.ByAlias[shared(c.name)] {
+func (c *nameContest) displacedIngress() (v *versions.Version, alias *core.AliasClaim) {
+	for _, a := range c.Inputs.ByAlias[sharedHostKey(c.name)] {
 		if c.ingresses.RefuseAlias(a) == "" {
 			return a.Entry.Served, &a
 		}
 	}
 	wildcard, _ := urlmatch.WildcardOf(c.name)
-	if c.ingresses.Hosts[shared(wildcard)] == nil {
+	if c.ingresses.Hosts[sharedHostKey(wildcard)] == nil {
 		return nil, nil
 	}
-	if entries := c.Inputs.ByHost[shared(wildcard)]; len(entries) > 0 {
+	if entries := c.Inputs.ByHost[sharedHostKey(wildcard)]; len(entries) > 0 {
 		return entries[0].Served, nil
 	}
-	return c.Inputs.ByAlias[shared(wildcard)][0].Entry.Served, nil
+	return c.Inputs.ByAlias[sharedHostKey(wildcard)][0].Entry.Served, nil
 }

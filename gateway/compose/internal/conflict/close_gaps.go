@@ -27,50 +27,50 @@ import (
 //
 // closedHost caches a host with its gaps closed, together with the inputs from which it was computed.
 type closedHost struct {
-	from   []*model.Host
-	rivals []core.HostConflict
-	host   *model.Host
-	gaps   []protection.Gap
+	inputs    []*model.Host
+	conflicts []core.HostConflict
+	host      *model.Host
+	gaps      []protection.Gap
 }
 
 // CloseGaps is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and rejects
 // the requests that would bypass a check.
 func (st *Stage) CloseGaps(touched []model.HostKey) {
-	g := &st.Gaps
-	if !g.Changed && len(touched)+len(st.ChangedHosts) == 0 {
+	state := &st.Gaps
+	if !state.Changed && len(touched)+len(st.ChangedHosts) == 0 {
 		return
 	}
-	g.Changed = false
+	state.Changed = false
 	// Collect the hosts that may have gaps, each with the hostname conflicts that it has won.
-	watched := map[model.HostKey][]core.HostConflict{}
-	for key := range g.Suspects {
-		watched[key] = nil
+	hostsToCheck := map[model.HostKey][]core.HostConflict{}
+	for key := range state.Suspects {
+		hostsToCheck[key] = nil
 	}
-	for _, rivals := range g.Conflicts {
-		for _, r := range rivals {
-			if _, suspect := g.Suspects[r.Winner]; !suspect && !r.Withdrawn && r.Verified == "" && !st.hasOwnChecks(r.Loser) {
+	for _, conflicts := range state.Conflicts {
+		for _, conflict := range conflicts {
+			if _, suspect := state.Suspects[conflict.Winner]; !suspect && !conflict.Withdrawn && conflict.Verified == "" && !st.hasOwnChecks(conflict.Loser) {
 				continue // The loser protects nothing. This is the common case during a migration.
 			}
-			watched[r.Winner] = append(watched[r.Winner], r)
-			for _, wider := range st.widerHosts(r.Winner) {
-				if r.Winner.Listener != "" { // On a Gateway listener, unmatched requests fall through to wider hosts.
-					r.Name = r.Winner.Name
-					watched[wider.Key()] = append(watched[wider.Key()], r)
+			hostsToCheck[conflict.Winner] = append(hostsToCheck[conflict.Winner], conflict)
+			for _, wider := range st.widerHosts(conflict.Winner) {
+				if conflict.Winner.Listener != "" { // On a Gateway listener, unmatched requests fall through to wider hosts.
+					conflict.Name = conflict.Winner.Name
+					hostsToCheck[wider.Key()] = append(hostsToCheck[wider.Key()], conflict)
 				}
 			}
 		}
 	}
 	// Restore the hosts that no longer need checking.
 	for key := range st.closedHosts {
-		if _, still := watched[key]; !still || st.builtHost(key) == nil {
+		if _, still := hostsToCheck[key]; !still || st.builtHost(key) == nil {
 			delete(st.closedHosts, key)
 			st.ChangedHosts[key] = st.builtHost(key)
 			st.AllProblems.Set("gaps", key.Text(), nil)
 		}
 	}
-	for key, rivals := range watched {
+	for key, conflicts := range hostsToCheck {
 		if host := st.builtHost(key); host != nil {
-			st.closeHost(host, rivals)
+			st.closeHost(host, conflicts)
 		}
 	}
 }
@@ -121,24 +121,24 @@ func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 }
 
 // closeHost finds and closes the gaps of one host. It reuses the previous result if the inputs have not changed.
-func (st *Stage) closeHost(host *model.Host, rivals []core.HostConflict) {
-	slices.SortFunc(rivals, func(x, y core.HostConflict) int {
+func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
+	slices.SortFunc(conflicts, func(x, y core.HostConflict) int {
 		return cmp.Or(x.Winner.Compare(y.Winner), x.Loser.Compare(y.Loser), cmp.Compare(x.Port, y.Port),
 			cmp.Compare(x.By.String(), y.By.String()))
 	})
 	key := host.Key()
-	next := &closedHost{from: append(st.widerHosts(key), host, st.ingressHost(key).Lost), rivals: slices.Compact(rivals), host: host}
-	for _, r := range next.rivals {
-		next.from = append(next.from, st.builtHost(r.Winner), st.builtHost(r.Loser))
-		next.from = append(next.from, st.behindLoser(r)...)
+	next := &closedHost{inputs: append(st.widerHosts(key), host, st.ingressHost(key).Lost), conflicts: slices.Compact(conflicts), host: host}
+	for _, conflict := range next.conflicts {
+		next.inputs = append(next.inputs, st.builtHost(conflict.Winner), st.builtHost(conflict.Loser))
+		next.inputs = append(next.inputs, st.widerHostsOfLoser(conflict)...)
 	}
 	last := st.closedHosts[key]
-	if last != nil && slices.Equal(last.from, next.from) && slices.Equal(last.rivals, next.rivals) {
+	if last != nil && slices.Equal(last.inputs, next.inputs) && slices.Equal(last.conflicts, next.conflicts) {
 		next = last
 	} else {
 		served := protection.RulesOf(key, host.Routes)
 		baseline := protection.Baseline{Checks: st.CommonChecksIn(key.Class), Policies: st.Options.PoliciesOf(string(key.Class))}
-		found := protection.FindGaps(served, st.hiddenBy(host, served, next.rivals), baseline, st.Options.Listeners)
+		found := protection.FindGaps(served, st.hiddenRules(host, served, next.conflicts), baseline, st.Options.Listeners)
 		next.host = st.withClosings(host, found)
 		next.gaps = found.Gaps
 	}
@@ -150,7 +150,7 @@ func (st *Stage) closeHost(host *model.Host, rivals []core.HostConflict) {
 }
 
 // hiddenRules lists all rules whose requests a host may be getting.
-func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []core.HostConflict) (all []protection.Hidden) {
+func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) (all []protection.Hidden) {
 	lost := protection.RulesOf(host.Key(), cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{}).Routes)
 	for i := range lost { // Add each lost rule separately, because several may have the same path.
 		if lost[i].Match.Vague {
@@ -166,7 +166,7 @@ func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []c
 		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only one host is tried.
 		for ; len(wider) > 0 && (host.Listener != "" || len(rules) == 0); wider = wider[1:] {
 			for _, r := range slices.DeleteFunc(protection.RulesOf(wider[0].Key(), wider[0].Routes), withdrawn) {
-				r.Place = len(served)
+				r.Index = len(served)
 				rules = append(rules, r)
 			}
 		}
@@ -177,10 +177,10 @@ func (st *Stage) hiddenBy(host *model.Host, served []protection.Rule, rivals []c
 			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRight, SameMatch: true})
 		}
 	}
-	for _, r := range rivals {
-		if loser := st.builtHost(r.Loser); loser != nil {
-			all = append(all, st.hiddenByConflict(host, loser, r))
-			all = append(all, st.stringPrefixes(loser, r.Name)...)
+	for _, conflict := range conflicts {
+		if loser := st.builtHost(conflict.Loser); loser != nil {
+			all = append(all, st.hiddenByConflict(host, loser, conflict))
+			all = append(all, st.stringPrefixes(loser, conflict.Name)...)
 		}
 	}
 	return append(all, st.stringPrefixes(host, "")...)
@@ -201,66 +201,66 @@ func (st *Stage) stringPrefixes(host *model.Host, name model.HostName) (all []pr
 
 // hiddenByConflict returns the rules of the host that lost a conflict. host is the winner, or a wider host that gets the requests that
 // the winner does not match.
-func (st *Stage) hiddenByConflict(host, loser *model.Host, r core.HostConflict) protection.Hidden {
-	h := protection.Hidden{Rules: protection.RulesOf(r.Loser, loser.Routes), Name: r.Name, Port: r.Port, Why: protection.ByConflict}
-	for _, wider := range st.behindLoser(r) {
-		h.Rules = append(h.Rules, protection.RulesOf(wider.Key(), wider.Routes)...)
+func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostConflict) protection.Hidden {
+	hidden := protection.Hidden{Rules: protection.RulesOf(conflict.Loser, loser.Routes), Name: conflict.Name, Port: conflict.Port, Why: protection.ByConflict}
+	for _, wider := range st.widerHostsOfLoser(conflict) {
+		hidden.Rules = append(hidden.Rules, protection.RulesOf(wider.Key(), wider.Routes)...)
 	}
-	if r.Withdrawn {
-		h.Why = protection.ByWithdrawnHost
-	} else if r.Verified != "" && r.Verified == r.Winner.Listener {
-		h.Why = protection.ByRight
+	if conflict.Withdrawn {
+		hidden.Why = protection.ByWithdrawnHost
+	} else if conflict.Verified != "" && conflict.Verified == conflict.Winner.Listener {
+		hidden.Why = protection.ByRight
 	}
 	// If the loser's listener verifies client certificates, that counts as a check of each of its rules.
-	for i := 0; r.Verified != "" && r.Verified == r.Loser.Listener && i < len(h.Rules); i++ {
-		h.Rules[i].Route = new(*h.Rules[i].Route)
-		h.Rules[i].Checks += "client certificate"
+	for i := 0; conflict.Verified != "" && conflict.Verified == conflict.Loser.Listener && i < len(hidden.Rules); i++ {
+		hidden.Rules[i].Route = new(*hidden.Rules[i].Route)
+		hidden.Rules[i].Checks += "client certificate"
 	}
-	if r.By.Kind != "" {
-		h.Rules = slices.DeleteFunc(h.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != r.By })
+	if conflict.By.Kind != "" {
+		hidden.Rules = slices.DeleteFunc(hidden.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != conflict.By })
 	}
-	if winner := st.builtHost(r.Winner); winner != host && winner != nil {
-		h.Before = protection.RulesOf(r.Winner, winner.Routes)
+	if winner := st.builtHost(conflict.Winner); winner != host && winner != nil {
+		hidden.Before = protection.RulesOf(conflict.Winner, winner.Routes)
 	}
-	return h
+	return hidden
 }
 
 // widerHostsOfLoser applies when a listener lost a hostname only because of an invalid object's last good version. It returns the
 // listener's wider hosts, which would also have received some of the requests.
-func (st *Stage) behindLoser(r core.HostConflict) []*model.Host {
-	if !r.Withdrawn || r.Loser.Listener == "" {
+func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
+	if !conflict.Withdrawn || conflict.Loser.Listener == "" {
 		return nil
 	}
-	return st.widerHosts(r.Loser)
+	return st.widerHosts(conflict.Loser)
 }
 
 // withClosings returns a copy of the host in which the affected routes reject all requests (Whole) or some requests (Closings). It
 // returns the host itself if there is nothing to reject.
-func (st *Stage) withClosings(host *model.Host, c protection.Findings) *model.Host {
-	if len(c.Closings)+len(c.Whole) == 0 {
+func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *model.Host {
+	if len(findings.Closings)+len(findings.Whole) == 0 {
 		return host
 	}
 	closed := *host
 	closed.Routes = slices.Clone(host.Routes)
 	for i, r := range host.Routes {
-		if by, whole := c.Whole[r]; whole {
+		if by, whole := findings.Whole[r]; whole {
 			closed.Routes[i] = &model.Route{
 				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: st.DefaultProfile, Source: r.Source, Yields: r.Yields,
 				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(by)),
 			}
-		} else if c.Closings[r] != nil {
+		} else if findings.Closings[r] != nil {
 			closed.Routes[i] = new(*r)
-			closed.Routes[i].Closings = c.Closings[r]
+			closed.Routes[i].Closings = findings.Closings[r]
 		}
 	}
 	// A host of Ingresses must fit into one record of the proxy's state, whereas a listener's host can be split. If the closings make the
 	// record too large, reject all requests of those routes instead.
-	if len(c.Closings) > 0 && host.Listener == "" && routing.BytesOf(closed.Routes, st.DefaultProfile) > st.HostBytes {
-		for r, closings := range c.Closings {
-			c.Whole[r] = closings[0].For
+	if len(findings.Closings) > 0 && host.Listener == "" && routing.BytesOf(closed.Routes, st.DefaultProfile) > st.HostBytes {
+		for r, closings := range findings.Closings {
+			findings.Whole[r] = closings[0].For
 		}
-		clear(c.Closings)
-		return st.withClosings(host, c)
+		clear(findings.Closings)
+		return st.withClosings(host, findings)
 	}
 	return &closed
 }
@@ -279,34 +279,34 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 	for p, g := range first {
 		served := st.Inputs.Entries[p.served].Parsed
 		protected := st.Inputs.Entries[p.protected].Parsed
-		what := fmt.Sprintf("%s restricts access to %s on host %q, but %s gets those requests",
+		message := fmt.Sprintf("%s restricts access to %s on host %q, but %s gets those requests",
 			p.protected, problem.Quote(g.Protected.Match.Path.Value), name, p.served)
-		authors := []*versions.Version{served, protected}
+		objects := []*versions.Version{served, protected}
 		reason := problem.ClosedForProtection
 		switch {
 		case g.Served.Withdrawn:
-			authors = authors[:1]
-			what = what + " by a rule of its last good version; fix its other problems; until then they get 503"
+			objects = objects[:1]
+			message = message + " by a rule of its last good version; fix its other problems; until then they get 503"
 		case g.Why == protection.ByWithdrawnHost:
-			what += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
+			message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
 		case g.Why == protection.ByWholeSegments:
-			reason, what = stringPrefixProblem(name, g)
+			reason, message = stringPrefixProblem(name, g)
 		case g.Why == protection.ByInvalidRegex:
-			what += " because that regular expression is invalid; correct it; until then the requests that it may be meant for get 503"
+			message += " because that regular expression is invalid; correct it; until then the requests that it may be meant for get 503"
 		case g.Closed && g.Served.Checks != "":
-			what += " and has only weaker checks; write the access control there, or take the path or host out of it; until then they get 503"
+			message += " and has only weaker checks; write the access control there, or take the path or host out of it; until then they get 503"
 		case g.Closed:
-			what += " and checks nothing; write the access control there, or take the path or host out of it; until then they get 503"
+			message += " and checks nothing; write the access control there, or take the path or host out of it; until then they get 503"
 		default:
 			reason = problem.ProtectionNotInForce
-			what = what + ", so that check is not in force; write it there, or take the path or host out of it"
+			message = message + ", so that check is not in force; write it there, or take the path or host out of it"
 		}
-		for _, v := range authors {
-			one := v.Problem(v.Object.RulesField(), reason, what)
+		for _, v := range objects {
+			gapProblem := v.Problem(v.Object.RulesField(), reason, message)
 			if !g.Closed || g.Why == protection.ByWholeSegments { // Both objects are valid, so the admission webhook must accept them.
-				one = one.AsWarning()
+				gapProblem = gapProblem.AsWarning()
 			}
-			problems[one] = struct{}{}
+			problems[gapProblem] = struct{}{}
 		}
 	}
 	return slices.SortedFunc(maps.Keys(problems), problem.Compare)

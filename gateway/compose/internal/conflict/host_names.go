@@ -23,7 +23,7 @@ import (
 )
 
 // maxWarnedRules limits the warnings about a hostname that an Ingress has won: only the routes of this many rules get one.
-const maxShadowed = 16
+const maxWarnedRules = 16
 
 // hostNames tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
 //
@@ -31,9 +31,9 @@ const maxShadowed = 16
 // older route. In that case the hostname is "kept": model.Port.Kept tells the proxy to use the older route's listener.
 type hostNames struct {
 	// These are the inputs of the last assignment. stale is set when the assignment is out of date.
-	from      *model.Gateways
+	gateways  *model.Gateways
 	listeners map[model.ListenerID]listenerOwner
-	places    map[l4.RoutePlace]*core.Entry
+	tlsRoutes map[l4.RouteSlot]*core.Entry
 	stale     bool
 
 	contested []*model.Port                 // ports shared with Ingresses, or between namespaces
@@ -58,66 +58,66 @@ type keptName struct {
 
 // sharedHostKey returns the key of an Ingress host on the shared addresses. Only these hosts can conflict with Gateway API routes,
 // because Gateways are never served on the dedicated addresses of an ingress class.
-func shared(name model.HostName) model.HostKey { return name.In("") }
+func sharedHostKey(name model.HostName) model.HostKey { return name.In("") }
 
 // UpdateListeners finds the ports that have several owners. Call it after the listeners have changed.
-func (st *Stage) NoteListeners() {
+func (st *Stage) UpdateListeners() {
 	owners := map[model.ListenerID]listenerOwner{}
-	for _, s := range st.placement.Gateways.Slots.OfProxy() {
+	for _, s := range st.placement.Gateways.Slots.ServedByProxy() {
 		for _, l := range s.Listeners {
 			owner := st.Inputs.Entries[claim.Key{Kind: l.Owner.Kind, Key: snapshot.Key{Namespace: l.Owner.Namespace, Name: l.Owner.Name}}]
 			owners[l.ID] = listenerOwner{l.Owner, l.Field, cmp.Or(owner, l.Gateway).Parsed.Meta.Created, l.Gateway.Parsed.Meta.Key}
 		}
 	}
-	n := &st.names
-	if n.from == st.placement.Gateways.Model && maps.Equal(n.listeners, owners) {
+	names := &st.names
+	if names.gateways == st.placement.Gateways.Model && maps.Equal(names.listeners, owners) {
 		return
 	}
-	n.from = st.placement.Gateways.Model
-	n.listeners = owners
-	n.stale = true
-	n.contested = nil
-	if n.kept == nil {
-		n.kept = map[model.HostName][]keptName{}
+	names.gateways = st.placement.Gateways.Model
+	names.listeners = owners
+	names.stale = true
+	names.contested = nil
+	if names.kept == nil {
+		names.kept = map[model.HostName][]keptName{}
 	}
-	for _, port := range cmp.Or(n.from, &model.Gateways{}).Ports {
+	for _, port := range cmp.Or(names.gateways, &model.Gateways{}).Ports {
 		namespaces := map[string]bool{}
 		for _, id := range port.Listeners {
 			namespaces[owners[id].gateway.Namespace] = true
 		}
 		if port.Shared || len(namespaces) > 1 {
-			n.contested = append(n.contested, port)
+			names.contested = append(names.contested, port)
 		}
 	}
 }
 
-// NoteTLSRoutes records the server names of TLSRoutes after the streams have been built again.
-func (st *Stage) NoteTLSRoutes(places map[l4.RoutePlace]*core.Entry) {
-	maps.DeleteFunc(places, func(at l4.RoutePlace, _ *core.Entry) bool { return at.Name == "" })
-	st.names.stale = st.names.stale || !maps.Equal(st.names.places, places)
-	st.names.places = places
+// UpdateTLSRoutes records the server names of TLSRoutes after the streams have been built again.
+func (st *Stage) UpdateTLSRoutes(places map[l4.RouteSlot]*core.Entry) {
+	maps.DeleteFunc(places, func(at l4.RouteSlot, _ *core.Entry) bool { return at.Name == "" })
+	st.names.stale = st.names.stale || !maps.Equal(st.names.tlsRoutes, places)
+	st.names.tlsRoutes = places
 }
 
 // AssignHostNames resolves the conflicts over the hostnames whose objects have changed. If a listener or a wildcard host has changed,
 // it also revisits the other hostnames that this may affect.
 func (st *Stage) AssignHostNames(touched []model.HostKey) {
-	n := &st.names
-	if len(n.contested)+len(st.ingresses.SolverNames)+len(st.solverHosts) == 0 && !n.stale {
+	names := &st.names
+	if len(names.contested)+len(st.ingresses.SolverNames)+len(st.solverHosts) == 0 && !names.stale {
 		return
 	}
 	touched = slices.AppendSeq(touched, maps.Keys(st.ChangedHosts))
-	wide := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
-	if n.stale || slices.ContainsFunc(touched, wide) {
+	isWildcard := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
+	if names.stale || slices.ContainsFunc(touched, isWildcard) {
 		for name := range st.ingresses.SolverNames {
 			touched = append(touched, model.HostKey{Name: name})
 		}
 	}
-	if n.stale || slices.ContainsFunc(touched, func(k model.HostKey) bool { return k.Listener == "" && wide(k) }) {
+	if names.stale || slices.ContainsFunc(touched, func(k model.HostKey) bool { return k.Listener == "" && isWildcard(k) }) {
 		touched = slices.AppendSeq(touched, maps.Keys(st.rules.Hosts))
-		for name := range n.kept {
+		for name := range names.kept {
 			touched = append(touched, model.HostKey{Name: name})
 		}
-		for at := range n.places {
+		for at := range names.tlsRoutes {
 			touched = append(touched, model.HostKey{Name: urlmatch.HostOfServerName(at.Name)})
 		}
 	}
@@ -125,52 +125,52 @@ func (st *Stage) AssignHostNames(touched []model.HostKey) {
 	for _, key := range touched {
 		if !done[key.Name] {
 			done[key.Name] = true
-			st.settleName(key.Name)
+			st.assignHostName(key.Name)
 		}
 	}
-	if n.stale {
-		n.model = collection.ReuseIfEqual(n.model, n.withKept())
-		n.stale = false
+	if names.stale {
+		names.model = collection.ReuseIfEqual(names.model, names.withKeptNames())
+		names.stale = false
 	}
 }
 
 // nameContest resolves the conflicts over one hostname, and collects the results.
 type nameContest struct {
 	*Stage
-	name     model.HostName
-	keep     []keptName
-	rivals   []core.HostConflict
-	problems []problem.Problem
+	name      model.HostName
+	keep      []keptName
+	conflicts []core.HostConflict
+	problems  []problem.Problem
 }
 
-func (st *Stage) settleName(name model.HostName) {
-	n := &st.names
+func (st *Stage) assignHostName(name model.HostName) {
+	names := &st.names
 	c := nameContest{Stage: st, name: name}
 	c.placeSolvers()
-	for _, port := range n.contested {
-		c.decide(port)
+	for _, port := range names.contested {
+		c.assignOnPort(port)
 	}
-	n.stale = n.stale || !slices.Equal(n.kept[name], c.keep)
-	delete(n.kept, name)
+	names.stale = names.stale || !slices.Equal(names.kept[name], c.keep)
+	delete(names.kept, name)
 	if len(c.keep)+len(c.problems) > 0 {
-		n.kept[name] = c.keep
+		names.kept[name] = c.keep
 	}
-	st.Gaps.SetConflicts("names", shared(name), c.rivals)
+	st.Gaps.SetConflicts("names", sharedHostKey(name), c.conflicts)
 	st.AllProblems.Set("names", string(name), c.problems)
 }
 
 // assignOnPort decides whether an Ingress or a Gateway listener gets the hostname on one port. The older object wins, unless a
 // delegation policy denies the hostname to the Ingress.
-func (c *nameContest) decide(port *model.Port) {
-	id, keep := c.amongGateways(port)
-	ingress, written := c.ingressOn(port)
+func (c *nameContest) assignOnPort(port *model.Port) {
+	id, keep := c.chooseListener(port)
+	ingress, ingressHostName := c.ingressOn(port)
 	if ingress != nil {
-		if ingress = c.pastSolvers(port, id, ingress); ingress == nil {
+		if ingress = c.competingIngress(port, id, ingress); ingress == nil {
 			return
 		}
 	}
 	// The proxy does not know the hostnames of TLSRoutes. Unless they are kept, it would give them to a catch-all Ingress.
-	hasCatchAll := c.ingresses.Hosts[shared(model.AnyHost)] != nil
+	hasCatchAll := c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
 	keep = keep || port.Shared && id == port.Listeners[model.AnyHost] && hasCatchAll && c.tlsRoute(id) != nil
 	if ingress == nil && !keep {
 		return
@@ -183,19 +183,19 @@ func (c *nameContest) decide(port *model.Port) {
 	case ingress != nil && notDelegated == "" && !route.Meta.Created.Before(ingress.Meta.Created):
 		// The Ingress wins.
 		c.warnRoutes(port, id, ingress)
-		r := core.HostConflict{Winner: model.HostKey{Name: written}, Loser: c.name.On(id), Port: port.Address.Port(), Verified: c.verifiedOn(id)}
-		if written != c.name {
-			r.Name = c.name
+		conflict := core.HostConflict{Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(id), Port: port.Address.Port(), Verified: c.listenerIfMutualTLS(id)}
+		if ingressHostName != c.name {
+			conflict.Name = c.name
 		}
-		r.Withdrawn = c.winsByLastGoodVersion(ingress, r)
-		c.rivals = append(c.rivals, r)
+		conflict.Withdrawn = c.winsByLastGoodVersion(ingress, conflict)
+		c.conflicts = append(c.conflicts, conflict)
 		return
-	case ingress != nil && written == c.name:
+	case ingress != nil && ingressHostName == c.name:
 		// The route wins against an Ingress that names exactly this hostname.
-		r := core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: written}, Verified: c.verifiedOn(id)}
-		r.Withdrawn = notDelegated == "" && c.winsByLastGoodVersion(route, r)
-		c.rivals = append(c.rivals, r)
-		lost := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.belongsTo(route, port))
+		conflict := core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: ingressHostName}, Verified: c.listenerIfMutualTLS(id)}
+		conflict.Withdrawn = notDelegated == "" && c.winsByLastGoodVersion(route, conflict)
+		c.conflicts = append(c.conflicts, conflict)
+		lost := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port))
 		if notDelegated != "" {
 			lost = attach.NeedsWholeHost(ingress, notDelegated, c.name)
 		}
@@ -207,17 +207,17 @@ func (c *nameContest) decide(port *model.Port) {
 
 // winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions were served. That happens when an
 // invalid edit moves the oldest object of the winning side to another hostname, and the next oldest object is on the losing side.
-func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, r core.HostConflict) bool {
-	if oldest.Host(r.Winner) == nil || c.Inputs.Entries[oldest.Key()].Newest.Host(r.Winner) != nil {
+func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict core.HostConflict) bool {
+	if oldest.Host(conflict.Winner) == nil || c.Inputs.Entries[oldest.Key()].Newest.Host(conflict.Winner) != nil {
 		return false
 	}
-	winner := c.oldestStaying(r.Winner)
-	loser := c.oldestStaying(r.Loser)
+	winner := c.oldestRemaining(conflict.Winner)
+	loser := c.oldestRemaining(conflict.Loser)
 	return loser != nil && (winner == nil || loser.Parsed.Meta.Created.Before(winner.Parsed.Meta.Created))
 }
 
-// oldestStaying returns the oldest object of a host whose newest version still has that host, or nil.
-func (c *nameContest) oldestStaying(key model.HostKey) *core.Entry {
+// oldestRemaining returns the oldest object of a host whose newest version still has that host, or nil.
+func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
 	var entries []*core.Entry
 	if key.Listener == "" {
 		entries = slices.Clone(c.Inputs.ByHost[key])
@@ -240,29 +240,29 @@ func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, i
 	if route == nil || !c.hasOwnChecks(model.HostKey{Name: c.name}) {
 		return
 	}
-	what := fmt.Sprintf("an Ingress restricts access to host %q, but %s gets its connections on port %d, so that check is not in force; "+
+	message := fmt.Sprintf("an Ingress restricts access to host %q, but %s gets its connections on port %d, so that check is not in force; "+
 		"check clients in the backend, or take the host out of the route", c.name, route.Key(), port.Address.Port())
 	for _, v := range []*versions.Version{ingress, route} {
-		c.problems = append(c.problems, v.Warning(v.Object.RulesField(), problem.ProtectionNotInForce, what))
+		c.problems = append(c.problems, v.Warning(v.Object.RulesField(), problem.ProtectionNotInForce, message))
 	}
 }
 
 // listenerIfMutualTLS returns id if that listener requires client certificates, and otherwise "".
-func (c *nameContest) verifiedOn(id model.ListenerID) model.ListenerID {
+func (c *nameContest) listenerIfMutualTLS(id model.ListenerID) model.ListenerID {
 	if l := c.placement.Gateways.Placed[id]; l != nil && l.Clients != nil && !l.Clients.Optional {
 		return id
 	}
 	return ""
 }
 
-func (c *nameContest) belongsTo(route *versions.Version, port *model.Port) string {
+func (c *nameContest) conflictMessage(route *versions.Version, port *model.Port) string {
 	return fmt.Sprintf("%s on port %d belongs to the older %s; write another host name, or remove one of the two",
 		c.name, port.Address.Port(), route.Key())
 }
 
 // chooseListener returns the Gateway listener that gets the hostname on a port. Normally that is the most specific listener, and
 // always so within one namespace. kept is true if a less specific listener of another namespace wins because its route is older.
-func (c *nameContest) amongGateways(port *model.Port) (winner model.ListenerID, kept bool) {
+func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID, kept bool) {
 	var namespaces []string
 	var since time.Time
 	owners := c.names.listeners
@@ -280,11 +280,11 @@ func (c *nameContest) amongGateways(port *model.Port) (winner model.ListenerID, 
 		if route, loser := c.oldestRoute(id), owners[winner]; route != nil && route.Meta.Created.Before(since) &&
 			route.Meta.Namespace != loser.Namespace && route != c.oldestRoute(winner) {
 			c.problems = append(c.problems, problem.Problem{
-				Object: loser.Object, Field: loser.field + ".hostname", Reason: problem.HostConflict, Message: c.belongsTo(route, port), Warning: true,
+				Object: loser.Object, Field: loser.field + ".hostname", Reason: problem.HostConflict, Message: c.conflictMessage(route, port), Warning: true,
 			})
-			r := core.HostConflict{Winner: c.name.On(id), Loser: c.name.On(winner), Verified: cmp.Or(c.verifiedOn(id), c.verifiedOn(winner))}
-			r.Withdrawn = c.winsByLastGoodVersion(route, r)
-			c.rivals = append(c.rivals, r)
+			conflict := core.HostConflict{Winner: c.name.On(id), Loser: c.name.On(winner), Verified: cmp.Or(c.listenerIfMutualTLS(id), c.listenerIfMutualTLS(winner))}
+			conflict.Withdrawn = c.winsByLastGoodVersion(route, conflict)
+			c.conflicts = append(c.conflicts, conflict)
 			winner = id
 			since = route.Meta.Created
 			kept = true
@@ -297,21 +297,21 @@ func (c *nameContest) amongGateways(port *model.Port) (winner model.ListenerID, 
 // Ingress, which may be a wildcard.
 func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.HostName) {
 	name := c.name
-	if _, parent, found := strings.Cut(string(name), "."); found && c.ingresses.Hosts[shared(name)] == nil {
+	if _, parent, found := strings.Cut(string(name), "."); found && c.ingresses.Hosts[sharedHostKey(name)] == nil {
 		name = model.HostName("*." + parent)
 	}
 	switch in := &c.Inputs; {
-	case !port.Shared || c.ingresses.Hosts[shared(name)] == nil:
+	case !port.Shared || c.ingresses.Hosts[sharedHostKey(name)] == nil:
 		return nil, ""
-	case len(in.ByHost[shared(name)]) > 0:
-		return in.ByHost[shared(name)][0].Served, name
+	case len(in.ByHost[sharedHostKey(name)]) > 0:
+		return in.ByHost[sharedHostKey(name)][0].Served, name
 	default:
-		return in.ByAlias[shared(name)][0].Entry.Served, name
+		return in.ByAlias[sharedHostKey(name)][0].Entry.Served, name
 	}
 }
 
 func (c *nameContest) tlsRoute(id model.ListenerID) *versions.Version {
-	if e := c.names.places[l4.RoutePlace{Listener: id, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
+	if e := c.names.tlsRoutes[l4.RouteSlot{Listener: id, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
 		return e.Served
 	}
 	return nil
@@ -329,7 +329,7 @@ func (c *nameContest) oldestRoute(id model.ListenerID) *versions.Version {
 func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress *versions.Version) {
 	routes := []*versions.Version{c.oldestRoute(id)}
 	if host := c.rules.Hosts[c.name.On(id)]; host != nil {
-		for _, r := range host.Order[:min(len(host.Order), maxShadowed)] {
+		for _, r := range host.Order[:min(len(host.Order), maxWarnedRules)] {
 			routes = collection.AppendChanged(routes, r.Part.Version)
 		}
 	}
@@ -342,7 +342,7 @@ func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress 
 
 // withKeptNames returns the Gateways with the kept hostnames added to their ports. Each port must fit into one record of the proxy's
 // state, so the hostnames of the oldest routes are added first.
-func (n *hostNames) withKept() *model.Gateways {
+func (n *hostNames) withKeptNames() *model.Gateways {
 	byPort := map[netip.AddrPort][]keptName{}
 	for _, list := range n.kept {
 		for _, k := range list {
@@ -350,25 +350,25 @@ func (n *hostNames) withKept() *model.Gateways {
 		}
 	}
 	if len(byPort) == 0 {
-		return n.from
+		return n.gateways
 	}
-	m := *n.from
+	m := *n.gateways
 	m.Ports = slices.Clone(m.Ports)
 	for i, port := range m.Ports {
 		list := byPort[port.Address]
-		room := 2 * placement.MaxPortNameBytes
+		bytesLeft := 2 * placement.MaxPortNameBytes
 		if len(list) == 0 {
 			continue
 		}
 		for name, id := range port.Listeners {
-			room -= placement.NameBytes(name, id)
+			bytesLeft -= placement.NameBytes(name, id)
 		}
 		slices.SortFunc(list, func(x, y keptName) int { return cmp.Or(x.since.Compare(y.since), cmp.Compare(x.name, y.name)) })
 		m.Ports[i] = new(*port)
 		m.Ports[i].Kept = map[model.HostName]model.ListenerID{}
 		for _, k := range list {
-			room -= placement.NameBytes(k.name, k.listener)
-			if room >= 0 {
+			bytesLeft -= placement.NameBytes(k.name, k.listener)
+			if bytesLeft >= 0 {
 				m.Ports[i].Kept[k.name] = k.listener
 			}
 		}

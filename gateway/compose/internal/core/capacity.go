@@ -15,18 +15,18 @@ type Capacity struct {
 
 const (
 	// minStateBytes is 15 times the estimated size of 10,000 hosts with 50,000 routes.
-	leastStateRoom = 512 << 20
+	minStateBytes = 512 << 20
 	// The proxy's state may grow to stateGrowthFactor times the configured memory, or to minStateBytes if that is more.
-	stateGrowth = 16
+	stateGrowthFactor = 16
 )
 
 func capacityFor(stateMemory int64) Capacity {
 	return Capacity{
-		HostBytes:         luastate.HostRoom,
-		StateBytes:        max(leastStateRoom, stateGrowth*stateMemory),
-		TotalPeers:        maxPeers,
+		HostBytes:         luastate.MaxHostRouteBytes,
+		StateBytes:        max(minStateBytes, stateGrowthFactor*stateMemory),
+		TotalPeers:        maxEndpoints,
 		SlowRegexes:       MaxSlowRegexes,
-		TotalProfiles:     maxProfilesOfAll,
+		TotalProfiles:     maxTotalProfiles,
 		NamespaceProfiles: MaxProfiles,
 		PolicyBytes:       maxPolicyBytes,
 	}
@@ -34,7 +34,7 @@ func capacityFor(stateMemory int64) Capacity {
 
 // maxEndpoints limits the endpoints of all upstreams together. Each distinct balancing setting creates another upstream with a copy of
 // the Service's endpoints, so a thousand Ingresses could otherwise turn a few thousand endpoints into millions.
-const maxPeers = 1_000_000
+const maxEndpoints = 1_000_000
 
 // MaxSlowRegexes limits the regexes of a host that the proxy must run one by one, because it cannot combine them with others (see
 // model.Joins). Each blocks an nginx worker for a few microseconds per request.
@@ -45,7 +45,7 @@ const MaxSlowRegexes = 256
 const MaxProfiles = 500
 
 // maxTotalProfiles limits the profiles of all namespaces together.
-const maxProfilesOfAll = 4000
+const maxTotalProfiles = 4000
 
 // maxPolicyBytes limits the keys, pages and lists in the policies of one namespace. They need their own limit because they are sent to
 // the proxy once, and do not count towards the size of any route.

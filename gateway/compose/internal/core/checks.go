@@ -20,7 +20,7 @@ import (
 //
 // ChecksOfObject returns that string for the checks that apply to all paths of an object.
 func (st *State) ChecksOfObject(v *versions.Version) string {
-	checks := identifyChecks(v.Guards, v.Withheld, v.Clients)
+	checks := fingerprintChecks(v.Guards, v.Withheld, v.Clients)
 	if checks == "" || checks == st.CommonChecksIn(v.Class) {
 		return checks
 	}
@@ -39,27 +39,27 @@ func (st *State) hasOnlyBans(v *versions.Version) bool {
 		return false
 	}
 	hasAllowList := v.Clients != nil && !v.OnlyDenyList && (common.Clients == nil || v.Clients.ID != common.Clients.ID)
-	others := strings.Replace(v.Guards, v.BanGuards, "", 1)
-	return !hasAllowList && (others == "" || others == common.Guards || v.Guards == common.Guards)
+	otherChecks := strings.Replace(v.Guards, v.BanGuards, "", 1)
+	return !hasAllowList && (otherChecks == "" || otherChecks == common.Guards || v.Guards == common.Guards)
 }
 
 // fingerprintChecks hashes an object's access checks (guards), its access control that cannot be enforced (withheld), and its IP list.
-func identifyChecks(guards, withheld string, clients *model.Clients) string {
+func fingerprintChecks(guards, withheld string, clients *model.IPAllowList) string {
 	if guards+withheld == "" && clients == nil {
 		return ""
 	}
-	return HashOfTexts(guards, withheld, string(cmp.Or(clients, &model.Clients{}).ID))
+	return HashOfTexts(guards, withheld, string(cmp.Or(clients, &model.IPAllowList{}).ID))
 }
 
 // ChecksOfPath returns the string for all checks of a path (model.Route.Checks). Policies are identified by their full names, so they
 // compare as equal across namespaces and kinds of objects.
 func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
-	return p.Filters.OfPolicies().Guards + st.ownChecks(e, p)
+	return p.Filters.AttachedPolicies().Guards + st.checksWithoutPolicies(e, p)
 }
 
 // checksWithoutPolicies returns the checks of a path that do not come from policies. Derived is false for an Ingress, whose checks
 // apply to the whole object, and true for a Gateway API route, where each rule has its own.
-func (st *State) ownChecks(e *Entry, p *claim.Path) string {
+func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	own := p.Guards + p.Filters.Unserved
 	switch {
 	case !e.Served.Derived && (p.Broken != "" || e.Served.ProtectsItself(p) || e.Clients != nil):
@@ -126,8 +126,8 @@ type TrustedHeader struct {
 }
 
 // CountTrusted records which identity headers an object sends to which Services, replacing its previous entries in Inputs.Trusted.
-func (in *Inputs) CountTrusted(e *Entry, now map[TrustedHeader]struct{}) {
-	for t := range now {
+func (in *Inputs) CountTrusted(e *Entry, headers map[TrustedHeader]struct{}) {
+	for t := range headers {
 		if in.Trusted[t.Service] == nil {
 			collection.Store(&in.Trusted, t.Service, map[IdentityHeader]int{})
 		}
@@ -145,5 +145,5 @@ func (in *Inputs) CountTrusted(e *Entry, now map[TrustedHeader]struct{}) {
 		}
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}
-	e.trusted = now
+	e.trusted = headers
 }

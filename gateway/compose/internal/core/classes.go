@@ -25,7 +25,7 @@ func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess 
 			r = restricter.Restrictions(class)
 		}
 	}
-	return commonAccess{r, identifyChecks(r.Guards, r.Withheld, r.Clients)}
+	return commonAccess{r, fingerprintChecks(r.Guards, r.Withheld, r.Clients)}
 }
 
 // commonAccessIn returns the global access control of an Ingress class. "" stands for the classes without dedicated addresses.

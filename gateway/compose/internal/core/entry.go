@@ -35,7 +35,7 @@ type Entry struct {
 	// Closed says why all paths return 503. It is "" if they are served.
 	Closed string
 	// Clients are the client IPs that are admitted. nil admits all.
-	Clients *model.Clients
+	Clients *model.IPAllowList
 	// Checks identifies the access control that the newest version asks for on all its paths.
 	Checks string
 	// Protected lists the Services behind the paths that have access control.
@@ -52,7 +52,7 @@ type Entry struct {
 func (e *Entry) AsksForTLS() bool { return len(e.Served.Listener.TLS)+len(e.Served.Listener.Spare) > 0 }
 
 // ReapplyQuota closes an object that exceeds its memory quota. Call it after the object has been re-evaluated, which resets Closed.
-func (e *Entry) KeepShare() {
+func (e *Entry) ReapplyQuota() {
 	if e.Share == fairshare.Closed && e.Closed == "" {
 		e.Closed = NoRoomInState
 	}

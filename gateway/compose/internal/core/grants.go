@@ -23,7 +23,7 @@ func Referrer(kind, namespace string) snapshot.Referrer {
 }
 
 // ExternalNameReferrer returns the referrer for the ExternalName Services of a namespace.
-func AliasesIn(namespace string) snapshot.Referrer {
+func ExternalNameReferrer(namespace string) snapshot.Referrer {
 	return snapshot.Referrer{Kind: "Service", Namespace: namespace}
 }
 
@@ -38,10 +38,10 @@ func GrantAdvice(from snapshot.Referrer, service snapshot.Key) string {
 		service.Namespace, from.Group, from.Kind, from.Namespace, service.Name)
 }
 
-// TakeGrants marks the hosts, policies and upstreams that depend on a changed ReferenceGrant.
-func (in *Inputs) TakeGrants(now []*snapshot.ReferenceGrant) {
+// MarkChangedGrants marks the hosts, policies and upstreams that depend on a changed ReferenceGrant.
+func (in *Inputs) MarkChangedGrants(grants []*snapshot.ReferenceGrant) {
 	keyOf := func(g *snapshot.ReferenceGrant) snapshot.Key { return g.Key }
-	snapshot.EachChange(in.Last.ReferenceGrants, now, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {
+	snapshot.EachChange(in.Last.ReferenceGrants, grants, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {
 		in.DirtyServices[KeyOfGrants(key.Namespace)] = struct{}{}
 	})
 }

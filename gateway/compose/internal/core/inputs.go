@@ -48,13 +48,13 @@ type Inputs struct {
 	Foreign *foreign.Objects
 
 	// WithPatterns holds the objects with regexes. ServingLastGood holds the objects of which an older version is served.
-	WithPatterns, StandIns map[*Entry]struct{}
+	WithPatterns, ServingLastGood map[*Entry]struct{}
 	// WithStreams holds the objects that have TCP or UDP streams or request addresses, even if they belong to another controller.
 	WithStreams  map[*Entry]struct{}
 	DirtyStreams bool
 
 	// DirtyEntries holds the objects whose served version must be chosen again. The sets below hold the other changes of this build.
-	Unsettled      map[*Entry]struct{}
+	DirtyEntries   map[*Entry]struct{}
 	DirtyHosts     map[model.HostKey]struct{}
 	DirtyWildcards map[model.HostKey]struct{} // wildcard hosts whose certificate may have changed
 	DirtyObjects   map[versions.ObjectName]struct{}
@@ -63,15 +63,15 @@ type Inputs struct {
 	DirtyNames     map[string]struct{}       // DNS names whose addresses have changed
 	DirtySecrets   map[snapshot.Key]struct{}
 	DirtyPolicies  map[snapshot.Key]struct{}
-	forgotEntry    bool
+	entryRemoved   bool
 }
 
 // TakeObjectsChanged reports whether anything besides endpoints has changed. Call it once per build, before the stages empty the sets.
 func (in *Inputs) TakeObjectsChanged() bool {
-	marked := len(in.Unsettled) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyObjects) +
+	marked := len(in.DirtyEntries) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyObjects) +
 		len(in.DirtyServices) + len(in.DirtySecrets) + len(in.DirtyPolicies)
-	changed := marked > 0 || in.DirtyStreams || in.forgotEntry
-	in.forgotEntry = false
+	changed := marked > 0 || in.DirtyStreams || in.entryRemoved
+	in.entryRemoved = false
 	return changed
 }
 
@@ -124,7 +124,7 @@ func (in *Inputs) indexOf(e *Entry) map[model.HostKey][]*Entry {
 
 // markWildcardTLS is called when an object enters or leaves a host. A wildcard host lends its certificate to the hosts that it covers,
 // so it is marked if the object has TLS settings.
-func (in *Inputs) noteLender(e *Entry, key model.HostKey) {
+func (in *Inputs) markWildcardTLS(e *Entry, key model.HostKey) {
 	if key.Name.Wildcard() && e.AsksForTLS() {
 		collection.Store(&in.DirtyWildcards, key, struct{}{})
 	}
@@ -132,25 +132,25 @@ func (in *Inputs) noteLender(e *Entry, key model.HostKey) {
 
 // Forget removes an object from all indexes and counters. The caller must delete it from Entries.
 func (in *Inputs) Forget(e *Entry) {
-	in.forgotEntry = true
+	in.entryRemoved = true
 	in.Unlink(e)
 	in.CountSize(e, stateSize{})
 	in.CountProtected(e, nil)
 	in.CountTrusted(e, nil)
-	delete(in.Unsettled, e)
+	delete(in.DirtyEntries, e)
 	delete(in.WithPatterns, e)
-	delete(in.StandIns, e)
+	delete(in.ServingLastGood, e)
 }
 
 // Classify updates ServingLastGood and WithPatterns after the served version of an object has been chosen.
 func (in *Inputs) Classify(e *Entry) {
-	standIn := e.Served != nil && e.Served.AsWritten() != e.Parsed
-	collection.Mark(in.StandIns, e, standIn)
-	collection.Mark(in.WithPatterns, e, e.Parsed.HasPatterns() || (standIn && e.Served.HasPatterns()))
+	servesLastGood := e.Served != nil && e.Served.AsWritten() != e.Parsed
+	collection.Mark(in.ServingLastGood, e, servesLastGood)
+	collection.Mark(in.WithPatterns, e, e.Parsed.HasPatterns() || (servesLastGood && e.Served.HasPatterns()))
 }
 
-// TakeSlice replaces one version of an EndpointSlice by another, in the index of its cluster. Either may be nil.
-func (in *Inputs) TakeSlice(byService map[snapshot.Key][]*snapshot.EndpointSlice, old, slice *snapshot.EndpointSlice) {
+// ReplaceEndpointSlice replaces one version of an EndpointSlice by another, in the index of its cluster. Either may be nil.
+func (in *Inputs) ReplaceEndpointSlice(byService map[snapshot.Key][]*snapshot.EndpointSlice, old, slice *snapshot.EndpointSlice) {
 	if old != nil {
 		list := slices.DeleteFunc(slices.Clone(byService[old.Service]), func(s *snapshot.EndpointSlice) bool { return s == old })
 		if len(list) == 0 {
@@ -174,7 +174,7 @@ func (in *Inputs) Link(e *Entry) {
 		in.WithStreams[e] = struct{}{}
 		in.DirtyStreams = true
 	}
-	if e.Served == nil || e.Share == fairshare.Left { // The object is not ours, or is left out for lack of memory.
+	if e.Served == nil || e.Share == fairshare.Omitted { // The object is not ours, or is left out for lack of memory.
 		return
 	}
 	if e.Served.HasRules() {
@@ -190,7 +190,7 @@ func (in *Inputs) Link(e *Entry) {
 		in.indexOf(e)[key] = slices.Insert(list, at, e)
 		in.DirtyHosts[key] = struct{}{}
 		in.linkAliases(e, &e.Served.Hosts[i])
-		in.noteLender(e, key)
+		in.markWildcardTLS(e, key)
 	}
 }
 
@@ -212,7 +212,7 @@ func (in *Inputs) Unlink(e *Entry) {
 	for i := range e.Served.Hosts {
 		in.unlinkAliases(e, &e.Served.Hosts[i])
 		key := e.Served.Hosts[i].HostKey
-		in.noteLender(e, key)
+		in.markWildcardTLS(e, key)
 		list := slices.DeleteFunc(in.indexOf(e)[key], func(other *Entry) bool { return other == e })
 		if len(list) == 0 {
 			delete(in.indexOf(e), key)
@@ -223,10 +223,10 @@ func (in *Inputs) Unlink(e *Entry) {
 	}
 }
 
-// TakeProviders marks the policies whose identity provider has new keys or a new state.
-func (in *Inputs) TakeProviders(now []*snapshot.Provider) {
+// UpdateProviders marks the policies whose identity provider has new keys or a new state.
+func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
-	snapshot.EachChange(in.Last.Providers, now, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
+	snapshot.EachChange(in.Last.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
 		collection.PutOrDelete(in.Providers, key.Name, p)
 		in.DirtyServices[key] = struct{}{}
 	})
@@ -234,30 +234,30 @@ func (in *Inputs) TakeProviders(now []*snapshot.Provider) {
 
 func newInputs() Inputs {
 	return Inputs{
-		Last:           &snapshot.Snapshot{},
-		Entries:        map[claim.Key]*Entry{},
-		Services:       map[snapshot.Key]*snapshot.Service{},
-		EndpointSlices: map[snapshot.Key][]*snapshot.EndpointSlice{},
-		Secrets:        map[snapshot.Key]*snapshot.Secret{},
-		Resolutions:    map[string]*snapshot.Resolution{},
-		Providers:      map[string]*snapshot.Provider{},
-		Unhealthy:      map[model.UpstreamID][]netip.AddrPort{},
-		ByHost:         map[model.HostKey][]*Entry{},
-		ByObject:       map[versions.ObjectName]*Entry{},
-		ByAlias:        map[model.HostKey][]AliasClaim{},
-		ConfigMaps:     map[snapshot.Key]*snapshot.ConfigMap{},
-		Protected:      map[snapshot.Key]int{},
-		WithPatterns:   map[*Entry]struct{}{},
-		WithStreams:    map[*Entry]struct{}{},
-		DirtyStreams:   true,
-		StandIns:       map[*Entry]struct{}{},
-		Unsettled:      map[*Entry]struct{}{},
-		DirtyHosts:     map[model.HostKey]struct{}{},
-		DirtyObjects:   map[versions.ObjectName]struct{}{},
-		DirtyEndpoints: map[snapshot.Key]struct{}{},
-		DirtyServices:  map[snapshot.Key]struct{}{},
-		DirtyNames:     map[string]struct{}{},
-		DirtySecrets:   map[snapshot.Key]struct{}{},
+		Last:            &snapshot.Snapshot{},
+		Entries:         map[claim.Key]*Entry{},
+		Services:        map[snapshot.Key]*snapshot.Service{},
+		EndpointSlices:  map[snapshot.Key][]*snapshot.EndpointSlice{},
+		Secrets:         map[snapshot.Key]*snapshot.Secret{},
+		Resolutions:     map[string]*snapshot.Resolution{},
+		Providers:       map[string]*snapshot.Provider{},
+		Unhealthy:       map[model.UpstreamID][]netip.AddrPort{},
+		ByHost:          map[model.HostKey][]*Entry{},
+		ByObject:        map[versions.ObjectName]*Entry{},
+		ByAlias:         map[model.HostKey][]AliasClaim{},
+		ConfigMaps:      map[snapshot.Key]*snapshot.ConfigMap{},
+		Protected:       map[snapshot.Key]int{},
+		WithPatterns:    map[*Entry]struct{}{},
+		WithStreams:     map[*Entry]struct{}{},
+		DirtyStreams:    true,
+		ServingLastGood: map[*Entry]struct{}{},
+		DirtyEntries:    map[*Entry]struct{}{},
+		DirtyHosts:      map[model.HostKey]struct{}{},
+		DirtyObjects:    map[versions.ObjectName]struct{}{},
+		DirtyEndpoints:  map[snapshot.Key]struct{}{},
+		DirtyServices:   map[snapshot.Key]struct{}{},
+		DirtyNames:      map[string]struct{}{},
+		DirtySecrets:    map[snapshot.Key]struct{}{},
 
 		CanariesByHost: map[model.HostKey][]*Entry{},
 	}

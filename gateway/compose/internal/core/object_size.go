@@ -57,13 +57,13 @@ func sizeOfRules(v *versions.Version) (size stateSize) {
 
 // HostSize estimates the memory that an object needs for one host, without aliases.
 func HostSize(v *versions.Version, host *claim.Host) stateSize {
-	const perRoute, closed = 512, 256
+	const perRoute, perClosedRoute = 512, 256
 	size := stateSize{EmptyHostBytes, EmptyHostBytes}
 	if host.Fallback != nil {
 		size.Served += int64(host.Fallback.Filters.Bytes)
 	}
 	// Rest is the route for unmatched paths, and Root is the redirect of the app-root annotation.
-	if v.Rest != nil && AnsweringFilters(v.Rest.List) != nil {
+	if v.Rest != nil && RespondingFilters(v.Rest.List) != nil {
 		size.Served += int64(v.Rest.Bytes)
 	}
 	if v.Root != nil {
@@ -73,7 +73,7 @@ func HostSize(v *versions.Version, host *claim.Host) stateSize {
 		p := &host.Paths[i]
 		// Escaping can double the length of a string, and the path may be stored a second time as a cookie path.
 		size.Served += int64(perRoute + 4*len(p.Value) + 2*len(p.Filters.Rewrite.Text) + p.Filters.Bytes)
-		size.Closed += int64(closed + 2*len(p.Value))
+		size.Closed += int64(perClosedRoute + 2*len(p.Value))
 		conditions := int64(4*len(p.When.String()) + p.Yields.Size())
 		size.Served = size.Served + conditions
 		size.Closed = size.Closed + conditions
@@ -126,7 +126,7 @@ func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filter
 }
 
 // RespondingFilters returns the filters that can respond without a backend: redirects, and snippet rules such as "return".
-func AnsweringFilters(list []model.Filter) (filters []model.Filter) {
+func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	if f, found := model.FilterOf[redirect.Filter](list); found {
 		filters = append(filters, f)
 	}

@@ -88,8 +88,8 @@ type Options struct {
 }
 
 // DenyList makes the list of the addresses that no request is sent to.
-func (o Options) DenyList() *reach.List {
-	return reach.New(reach.Config{
+func (o Options) DenyList() *reach.DenyList {
+	return reach.NewDenyList(reach.Config{
 		AllowLoopback: o.AllowLoopback, Deny: o.Deny, Allow: o.Allow, Own: o.OwnAddresses, APIServers: o.APIServers,
 		VIPs: o.VIPs, Edge: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts, ControlPlane: o.ControlPlane,
 	})
@@ -99,7 +99,9 @@ func (o Options) DenyList() *reach.List {
 func (o *Options) IsExclusive(a netip.Addr) bool { return len(o.ExclusiveAddresses[a]) > 0 }
 
 // RedirectStatusOrDefault returns RedirectStatus, or 308 if that is not set.
-func (o *Options) RedirectStatusOrDefault() int { return cmp.Or(o.RedirectStatus, redirectToHTTPS) }
+func (o *Options) RedirectStatusOrDefault() int {
+	return cmp.Or(o.RedirectStatus, defaultRedirectStatus)
+}
 
 // Defaults are the configured settings for upstreams and routes whose objects do not override them. The zero value gives the defaults
 // of ingress-nginx, and the model's own defaults for ejection and retry budgets.
@@ -123,13 +125,13 @@ type Defaults struct {
 }
 
 // withFallbacks replaces zero values by the built-in defaults.
-func (d Defaults) complete(p model.Profile) Defaults {
+func (d Defaults) withFallbacks(p model.Profile) Defaults {
 	for _, t := range []struct {
-		value *time.Duration
-		unset time.Duration
+		value    *time.Duration
+		fallback time.Duration
 	}{{&d.Timeouts.Connect, connectTimeout}, {&d.Timeouts.Send, transferTimeout}, {&d.Timeouts.Read, transferTimeout}} {
 		if *t.value <= 0 {
-			*t.value = t.unset
+			*t.value = t.fallback
 		}
 	}
 	if d.Retry.Tries <= 0 {
@@ -158,5 +160,5 @@ type HostPort struct {
 	OnVIPs bool `json:"OnVIPs,omitempty"`
 }
 
-// redirectToHTTPS is the default status of ingress-nginx (http-redirect-code).
-const redirectToHTTPS = 308
+// defaultRedirectStatus is the default status of ingress-nginx (http-redirect-code).
+const defaultRedirectStatus = 308

@@ -20,12 +20,12 @@ type GapWatch struct {
 }
 
 // SetConflicts replaces the conflicts that one step of the build has found for a host name.
-func (g *GapWatch) SetConflicts(step string, host model.HostKey, rivals []HostConflict) {
+func (g *GapWatch) SetConflicts(step string, host model.HostKey, conflicts []HostConflict) {
 	key := scope{step, host.Text()}
-	g.Changed = g.Changed || !slices.Equal(g.Conflicts[key], rivals)
+	g.Changed = g.Changed || !slices.Equal(g.Conflicts[key], conflicts)
 	delete(g.Conflicts, key)
-	if len(rivals) > 0 {
-		g.Conflicts[key] = rivals
+	if len(conflicts) > 0 {
+		g.Conflicts[key] = conflicts
 	}
 }
 

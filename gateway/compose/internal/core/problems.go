@@ -11,10 +11,10 @@ import (
 // ProblemSet collects the problems of all objects. It groups them by scope, such as one host, so that an incremental build can replace
 // only the problems of the scopes that it rebuilds.
 type ProblemSet struct {
-	by      map[scope][]problem.Problem
-	parts   map[problem.Problem]int      // how many times each problem is reported
-	changes map[problem.Problem]struct{} // problems added or removed since sorted was updated
-	sorted  []problem.Problem
+	byScope   map[scope][]problem.Problem
+	refCounts map[problem.Problem]int      // how many times each problem is reported
+	changes   map[problem.Problem]struct{} // problems added or removed since sorted was updated
+	sorted    []problem.Problem
 }
 
 // scope identifies a build step and the thing that it worked on, such as {"host", "shop.example.com"}.
@@ -24,32 +24,32 @@ type scope struct {
 }
 
 func newProblemSet() ProblemSet {
-	return ProblemSet{by: map[scope][]problem.Problem{}, parts: map[problem.Problem]int{}}
+	return ProblemSet{byScope: map[scope][]problem.Problem{}, refCounts: map[problem.Problem]int{}}
 }
 
-func (n *ProblemSet) count(problems []problem.Problem, sign int) {
+func (n *ProblemSet) adjustCounts(problems []problem.Problem, delta int) {
 	for _, p := range problems {
 		collection.Store(&n.changes, p, struct{}{})
-		n.parts[p] += sign
-		if n.parts[p] == 0 {
-			delete(n.parts, p)
+		n.refCounts[p] += delta
+		if n.refCounts[p] == 0 {
+			delete(n.refCounts, p)
 		}
 	}
 }
 
 // Set replaces the problems of one scope.
-func (n *ProblemSet) Set(room, name string, problems []problem.Problem) {
-	key := scope{room, name}
-	if slices.Equal(n.by[key], problems) {
+func (n *ProblemSet) Set(step, name string, problems []problem.Problem) {
+	key := scope{step, name}
+	if slices.Equal(n.byScope[key], problems) {
 		return
 	}
-	n.count(n.by[key], -1)
-	n.count(problems, 1)
+	n.adjustCounts(n.byScope[key], -1)
+	n.adjustCounts(problems, 1)
 	if len(problems) == 0 {
-		delete(n.by, key)
+		delete(n.byScope, key)
 		return
 	}
-	n.by[key] = slices.Clone(problems)
+	n.byScope[key] = slices.Clone(problems)
 }
 
 // List returns all problems, sorted and without duplicates. The slice is never modified afterwards.
@@ -57,7 +57,7 @@ func (n *ProblemSet) List() []problem.Problem {
 	if len(n.changes) > 0 {
 		keys := slices.SortedFunc(maps.Keys(n.changes), errorsFirst)
 		n.sorted = collection.MergeSorted(n.sorted, keys, errorsFirst,
-			func(p problem.Problem) (problem.Problem, bool) { return p, n.parts[p] > 0 })
+			func(p problem.Problem) (problem.Problem, bool) { return p, n.refCounts[p] > 0 })
 		n.changes = nil
 		if len(n.sorted) == 0 {
 			n.sorted = nil

@@ -47,7 +47,7 @@ func (st *State) RegexVerdict(pattern string) (why string, known bool) {
 			return "the proxy has not yet checked the regular expressions of the match", false
 		case verdict != "":
 			return fmt.Sprintf("the regular expression %s is not accepted: %s", problem.Quote(redact.Pattern(pattern)),
-				redact.Verdict(pattern, verdict)), true
+				redact.RegexError(pattern, verdict)), true
 		}
 	}
 	return "", true

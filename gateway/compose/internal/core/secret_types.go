@@ -9,7 +9,7 @@ const TLSSecretType = "kubernetes.io/tls"
 func ReadsSecretType(name string) bool { return name == TLSSecretType || name == "Opaque" }
 
 // HasTLSSecret reports whether a Secret exists and has the TLS type, so that it does not need to be fetched by name.
-func (in *Inputs) ListsSecret(key snapshot.Key) bool {
+func (in *Inputs) HasTLSSecret(key snapshot.Key) bool {
 	secret := in.Secrets[key]
 	return secret != nil && secret.Type == TLSSecretType
 }

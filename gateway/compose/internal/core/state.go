@@ -23,7 +23,7 @@ type State struct {
 	// DefaultProfile holds the nginx proxy settings of the routes that do not override them.
 	DefaultProfile model.Profile
 	// Denied lists the addresses that no request may be sent to.
-	Denied *reach.List
+	Denied *reach.DenyList
 	// RegexVerdicts has, for each regular expression that the proxy has compiled, its error or "".
 	RegexVerdicts map[string]string
 
@@ -42,7 +42,7 @@ func New(o Options) *State {
 	profile := o.Settings.DefaultProfile
 	profile.BodyClass = model.ExactBody(o.DefaultMaxBodyBytes)
 	o.Listeners = SortedListeners(o.Listeners)
-	o.Defaults = o.Defaults.complete(profile)
+	o.Defaults = o.Defaults.withFallbacks(profile)
 	common := commonAccessOf(o.Sources, "")
 	classAccess := map[model.ClassName]commonAccess{}
 	for _, class := range o.Settings.Classes {
@@ -72,7 +72,7 @@ func (st *State) Presize(s *snapshot.Snapshot) bool {
 		return false
 	}
 	collection.Reserve(&in.Entries, len(s.Ingresses))
-	collection.Reserve(&in.Unsettled, len(s.Ingresses))
+	collection.Reserve(&in.DirtyEntries, len(s.Ingresses))
 	collection.Reserve(&in.ByHost, len(s.Ingresses))
 	collection.Reserve(&in.DirtyHosts, len(s.Ingresses))
 	collection.Reserve(&st.ChangedHosts, len(s.Ingresses))

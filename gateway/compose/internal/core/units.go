@@ -20,9 +20,9 @@ type Unit struct {
 
 // Policy returns the key of the unit's EdgePolicy, and false if the unit is not a policy.
 func (u Unit) Policy() (snapshot.Key, bool) {
-	text, is := strings.CutPrefix(string(u.Object), policyMark)
+	text, isPolicy := strings.CutPrefix(string(u.Object), policyPrefix)
 	namespace, name, _ := strings.Cut(text, "/")
-	return snapshot.Key{Namespace: namespace, Name: name}, is
+	return snapshot.Key{Namespace: namespace, Name: name}, isPolicy
 }
 
 func (u Unit) Compare(o Unit) int {
@@ -30,19 +30,19 @@ func (u Unit) Compare(o Unit) int {
 }
 
 // policyPrefix starts the Object name of a policy's unit. It cannot occur in a namespace name.
-const policyMark = "#"
+const policyPrefix = "#"
 
 // HostUnit returns the unit that stands for a host of Ingresses.
 func HostUnit(key model.HostKey) Unit { return Unit{Host: key.Name, Class: key.Class} }
 
 // PolicyUnit returns the unit that stands for an EdgePolicy.
 func PolicyUnit(key snapshot.Key) Unit {
-	return Unit{Object: versions.ObjectName(policyMark + key.String())}
+	return Unit{Object: versions.ObjectName(policyPrefix + key.String())}
 }
 
 // MarkUnit marks a unit for rebuilding.
 func (in *Inputs) MarkUnit(u Unit) {
-	if key, is := u.Policy(); is {
+	if key, isPolicy := u.Policy(); isPolicy {
 		in.MarkPolicy(key)
 	} else if u.Object != "" {
 		in.DirtyObjects[u.Object] = struct{}{}

@@ -12,8 +12,8 @@ import (
 )
 
 // orderCertificate records an ACME order for the host. If the hostname cannot be ordered, an Ingress that explicitly asked gets a warning.
-func (h *ingressBuild) orderCertificate(asker *core.Entry) {
-	v := asker.Served
+func (h *ingressBuild) orderCertificate(requester *core.Entry) {
+	v := requester.Served
 	name, why := h.Options.ACME.NameFor(h.Name)
 	switch {
 	case why == "":
@@ -26,7 +26,7 @@ func (h *ingressBuild) orderCertificate(asker *core.Entry) {
 // findACMERequester returns the Ingress that requests an ACME certificate for the host, or nil. Only the namespace of the host's
 // oldest Ingress may request one. The configuration can also enable ACME for listed hostnames and namespaces, but only if the host
 // names no Secret, because cert-manager may be about to fill that Secret.
-func (h *ingressBuild) asksForACME(bare bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
+func (h *ingressBuild) findACMERequester(namesNoSecret bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
 	if !h.Options.ACME.On {
 		return nil
 	}
@@ -43,18 +43,18 @@ func (h *ingressBuild) asksForACME(bare bool) *core.Entry { //nolint:revive // f
 			"the certificate of host "+problem.Quote(string(h.Name))+" is up to the older "+owner.Served.Key().String()+
 				"; write the annotation there"))
 	}
-	if bare && owner.Served.Listener.ACME == claim.ACMEUnsaid && h.Options.ACME.Lists(namespace, h.Name) {
+	if namesNoSecret && owner.Served.Listener.ACME == claim.ACMEUnset && h.Options.ACME.AppliesByDefault(namespace, h.Name) {
 		return owner
 	}
 	return nil
 }
 
 // recordSolvers records whether a host that was just built has a solver: an Ingress path that responds to an ACME HTTP-01 challenge.
-func (st *Stage) noteSolvers(key model.HostKey) {
-	has := func(e *core.Entry) bool {
+func (st *Stage) recordSolvers(key model.HostKey) {
+	hasSolver := func(e *core.Entry) bool {
 		return slices.ContainsFunc(e.Served.Host(key).Paths, urlmatch.IsSolver)
 	}
 	if name := key.Name; key.Class == "" { // Only hosts on the shared addresses can overlap with Gateways.
-		collection.Mark(st.SolverNames, name, name != model.AnyHost && !name.Wildcard() && slices.ContainsFunc(st.Inputs.ByHost[key], has))
+		collection.Mark(st.SolverNames, name, name != model.AnyHost && !name.Wildcard() && slices.ContainsFunc(st.Inputs.ByHost[key], hasSolver))
 	}
 }

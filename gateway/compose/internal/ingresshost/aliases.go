@@ -20,18 +20,18 @@ import (
 //
 // chooseAlias returns the oldest valid request to use a hostname as an alias, or nil, and warns about the other requests.
 // ingressesWithRule have a rule for that hostname, which always wins over an alias.
-func (st *Stage) chooseAlias(key model.HostKey, rules []*core.Entry) *core.AliasClaim {
+func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry) *core.AliasClaim {
 	var winner *core.AliasClaim
 	var problems []problem.Problem
-	var rivals []core.HostConflict
+	var conflicts []core.HostConflict
 	for _, a := range st.Inputs.ByAlias[key] {
 		why := ""
 		switch {
 		case a.Entry.Closed == core.NoRoomInState: // The Ingress exceeds its memory quota, which is reported elsewhere.
 		case key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.Excludes(a.Entry.Served):
 			why = "it is reserved for the dashboard of the gateway; write another name"
-		case len(rules) > 0:
-			why = fmt.Sprintf("%s has a rule for it; remove one of the two", rules[0].Served.Key())
+		case len(ingressesWithRule) > 0:
+			why = fmt.Sprintf("%s has a rule for it; remove one of the two", ingressesWithRule[0].Served.Key())
 		case winner == nil:
 			if why = st.RefuseAlias(a); why == "" {
 				winner = &a
@@ -44,10 +44,10 @@ func (st *Stage) chooseAlias(key model.HostKey, rules []*core.Entry) *core.Alias
 		}
 		// If a protected Ingress loses its alias, the winner must be checked for bypassing that protection.
 		if why != "" && !a.Redirect && !a.Withdrawn && a.Entry.Checks != "" {
-			rivals = append(rivals, core.HostConflict{Winner: key, Loser: a.Of, By: a.Entry.Served.Key()})
+			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: a.Of, By: a.Entry.Served.Key()})
 		}
 	}
-	st.Gaps.SetConflicts("alias", key, rivals)
+	st.Gaps.SetConflicts("alias", key, conflicts)
 	st.AllProblems.Set("alias", key.Text(), problems)
 	return winner
 }
@@ -71,13 +71,13 @@ func (st *Stage) RefuseAlias(a core.AliasClaim) string {
 	if owner := entries[0].Served; owner.Meta.Namespace != a.Entry.Served.Meta.Namespace {
 		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead", a.Of.Name, owner.Key())
 	}
-	var others int64
+	var bytesOfOtherIngresses int64
 	for _, e := range entries {
 		if e != a.Entry {
-			others += core.HostSize(e.Served, e.Served.Host(a.Of)).Served - core.EmptyHostBytes
+			bytesOfOtherIngresses += core.HostSize(e.Served, e.Served.Host(a.Of)).Served - core.EmptyHostBytes
 		}
 	}
-	if others > core.AliasAllowance {
+	if bytesOfOtherIngresses > core.AliasAllowance {
 		return fmt.Sprintf("other objects have too many paths on host %q; write rules for the name instead", a.Of.Name)
 	}
 	return ""
@@ -87,15 +87,15 @@ func (st *Stage) RefuseAlias(a core.AliasClaim) string {
 type aliasRoutes map[model.HostKey][]*model.Route
 
 // deduplicate saves memory by reusing equal routes from another alias of the same host. Most routes do not depend on the hostname.
-func (c aliasRoutes) share(of model.HostKey, routes []*model.Route) []*model.Route {
-	other := c[of]
+func (c aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Route) []*model.Route {
+	other := c[originalHost]
 	for i := range min(len(routes), len(other)) {
 		if reflect.DeepEqual(routes[i], other[i]) {
 			routes[i] = other[i]
 		}
 	}
 	if !slices.Equal(routes, other) {
-		c[of] = routes
+		c[originalHost] = routes
 		return routes
 	}
 	return other
@@ -110,32 +110,32 @@ func (h *ingressBuild) buildAlias(a *core.AliasClaim, copies aliasRoutes) Built 
 		h.alias = a.Name
 		h.withdrawn = a.Withdrawn
 		out = h.build()
-		out.Host.Routes = copies.share(h.key, out.Host.Routes)
+		out.Host.Routes = copies.deduplicate(h.key, out.Host.Routes)
 	}
 	out.Host.Name = a.Name
 	// Choose a certificate for the alias, using only the Ingresses in the namespace that requested it.
 	namespace := a.Entry.Served.Meta.Namespace
-	own := h.stage.newIngressBuild(a.Name.In(h.key.Class), nil)
-	own.entries = slices.DeleteFunc(slices.Clone(h.entries), func(e *core.Entry) bool { return e.Served.Meta.Namespace != namespace })
-	if certificate, _ := own.chooseCertificate(); certificate != "" {
+	aliasBuild := h.stage.newIngressBuild(a.Name.In(h.key.Class), nil)
+	aliasBuild.entries = slices.DeleteFunc(slices.Clone(h.entries), func(e *core.Entry) bool { return e.Served.Meta.Namespace != namespace })
+	if certificate, _ := aliasBuild.chooseCertificate(); certificate != "" {
 		out.Host.Certificate = certificate
 		out.Host.TLS = true
-		out.Host.HSTS = out.Host.HSTS || own.tls.any()
+		out.Host.HSTS = out.Host.HSTS || aliasBuild.tls.isEnabled()
 	}
-	out.order = own.order
-	h.Problems = append(h.Problems, own.Problems...)
-	out.Secrets = collection.SortedUnique(append(own.SeenSecrets, out.Secrets...), snapshot.Key.Compare)
+	out.order = aliasBuild.order
+	h.Problems = append(h.Problems, aliasBuild.Problems...)
+	out.Secrets = collection.SortedUnique(append(aliasBuild.SeenSecrets, out.Secrets...), snapshot.Key.Compare)
 	return out
 }
 
 // buildRedirectHost makes a host that redirects everything to the host of h.
-func (h *ingressBuild) buildRedirectHost(by *versions.Version) Built {
+func (h *ingressBuild) buildRedirectHost(ingress *versions.Version) Built {
 	route := &model.Route{
 		Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
 		Filters:  []model.Filter{redirect.Filter{Status: h.Options.RedirectStatusOrDefault(), Host: h.Name}},
 		Timeouts: h.Options.Defaults.Timeouts, Retry: h.Options.Defaults.Retry, MaxBodyBytes: h.Options.DefaultMaxBodyBytes,
 		Profile: h.DefaultProfile,
-		Source:  model.Source{Kind: by.Kind, Namespace: by.Meta.Namespace, Name: by.Meta.Name},
+		Source:  model.Source{Kind: ingress.Kind, Namespace: ingress.Meta.Namespace, Name: ingress.Meta.Name},
 	}
 	route.Profile.Steps = true
 	host := &model.Host{Routes: []*model.Route{route}}

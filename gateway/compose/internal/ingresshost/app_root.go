@@ -18,22 +18,22 @@ import (
 // withAppRoot implements the app-root annotation, which redirects "/" to another path. candidates are the host's paths in matching
 // order. The redirect of the oldest Ingress with the annotation is put first, unless "/" belongs to an older Ingress of another
 // namespace.
-func (h *ingressBuild) withRoot(candidates []candidate) []candidate {
+func (h *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
 	for _, e := range h.entries {
 		if e.Served.Root == nil || e.Closed != "" {
 			continue
 		}
-		rival := winner
-		if rival == nil {
-			rival = elderOfRoot(candidates, e)
+		rootOwner := winner
+		if rootOwner == nil {
+			rootOwner = olderOwnerOfRoot(candidates, e)
 		}
-		if rival == nil {
+		if rootOwner == nil {
 			winner = e
 		} else if winner == nil || !reflect.DeepEqual(winner.Served.Root.Filters, e.Served.Root.Filters) {
 			setting := e.Served.Object.Setting("app-root")
 			h.Problems = append(h.Problems, e.Served.Warning(setting.Field, problem.PathConflict, fmt.Sprintf(
-				"%s is ignored: \"/\" of host %q belongs to the older %s; set it there", setting.Title, h.Name, rival.Served.Key())))
+				"%s is ignored: \"/\" of host %q belongs to the older %s; set it there", setting.Title, h.Name, rootOwner.Served.Key())))
 		}
 	}
 	if winner == nil {
@@ -42,7 +42,7 @@ func (h *ingressBuild) withRoot(candidates []candidate) []candidate {
 	root := h.candidate(winner, winner.Served.Root)
 	root.isAppRoot = true
 	if slices.ContainsFunc(candidates, h.protectsOnlyRoot) {
-		root.Path = hidingChecks(*root.Path)
+		root.Path = markAsHidingChecks(*root.Path)
 	}
 	// The redirect replaces any Exact path "/".
 	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.matching == byElement && c.Path.Exact && c.Value == "/" })
@@ -60,7 +60,7 @@ func (h *ingressBuild) protectsOnlyRoot(c candidate) bool {
 }
 
 // markAsHidingChecks returns a copy of the app-root path whose redirect is marked as hiding a protected path.
-func hidingChecks(root claim.Path) *claim.Path {
+func markAsHidingChecks(root claim.Path) *claim.Path {
 	f, _ := model.FilterOf[redirect.Filter](root.Filters.List)
 	f.HidesChecks = true
 	root.Filters = &claim.Filters{}
@@ -69,12 +69,12 @@ func hidingChecks(root claim.Path) *claim.Path {
 }
 
 // olderOwnerOfRoot returns an Ingress of another namespace that is older than e and may serve "/", or nil.
-func elderOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
-	var asking hostWideSetting
-	asking.add(e)
+func olderOwnerOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
+	var appRoot hostWideSetting
+	appRoot.add(e)
 	for i := range candidates {
 		c := &candidates[i]
-		if !asking.reaches(c.Entry) && (c.Value == "/" || c.Path.Regex && urlmatch.LiteralPrefix(c.Value) == "/") {
+		if !appRoot.appliesTo(c.Entry) && (c.Value == "/" || c.Path.Regex && urlmatch.LiteralPrefix(c.Value) == "/") {
 			return c.Entry
 		}
 	}

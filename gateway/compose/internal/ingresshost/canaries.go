@@ -43,7 +43,7 @@ func (c *candidate) canaryKey() canaryKey {
 }
 
 // isPublic reports whether the path's Ingress admits unknown clients: it has no access control, or only rate limits and deny-lists.
-func (c *candidate) admitsStrangers() bool {
+func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.Clients != nil && !c.Version.OnlyDenyList
 	return c.Version.Guards == "" && !hasAllowList && protection.StrengthOf(c.Version.PolicyGuards) < claim.Selects
 }
@@ -61,16 +61,16 @@ func (h *ingressBuild) matchCanaries(served []candidate) {
 		}
 		host := e.Served.Host(h.key)
 		for i := range host.Paths {
-			h.listCanary(h.candidate(e, &host.Paths[i]))
+			h.indexCanary(h.candidate(e, &host.Paths[i]))
 		}
 		if host.Fallback != nil {
-			h.listCanary(h.candidate(e, host.Fallback))
+			h.indexCanary(h.candidate(e, host.Fallback))
 		}
 	}
-	h.reportLoneCanaries(served)
+	h.reportUnmatchedCanaries(served)
 }
 
-func (h *ingressBuild) listCanary(c candidate) {
+func (h *ingressBuild) indexCanary(c candidate) {
 	key := c.canaryKey()
 	switch list := h.canaries[key]; {
 	case len(list) > 0 && list[len(list)-1].Entry == c.Entry: // The same Ingress lists the path twice.
@@ -83,47 +83,47 @@ func (h *ingressBuild) listCanary(c candidate) {
 }
 
 // reportUnmatchedCanaries reports each canary that has no main path.
-func (h *ingressBuild) reportLoneCanaries(served []candidate) {
+func (h *ingressBuild) reportUnmatchedCanaries(served []candidate) {
 	mains := map[canaryKey]bool{}
 	for i := range served {
 		mains[served[i].canaryKey()] = true
 	}
-	var lone []problem.Problem
+	var problems []problem.Problem
 	for key, list := range h.canaries {
 		if mains[key] {
 			continue
 		}
 		for _, c := range list {
-			lone = append(lone, c.Version.Problem(c.Fields().Match, problem.CanaryUnmatched, fmt.Sprintf(
+			problems = append(problems, c.Version.Problem(c.Fields().Match, problem.CanaryUnmatched, fmt.Sprintf(
 				"no other %s in namespace %s serves path %s (%s) of host %q, so this canary gets no requests; "+
 					"write the host, path and path type of the main %[1]s, and put the canary into its namespace",
 				c.Version.Kind, key.namespace, problem.Quote(c.Path.Value), typeName(c.Path), h.Name)))
 		}
 	}
-	slices.SortFunc(lone, problem.Compare)
-	h.Problems = append(h.Problems, lone...)
+	slices.SortFunc(problems, problem.Compare)
+	h.Problems = append(h.Problems, problems...)
 }
 
 // addCanaries adds the canaries of a path to its route. An unusable canary is left out; it never makes the main route fail.
 func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
-	if len(h.canaries) == 0 || r.Elsewhere() {
+	if len(h.canaries) == 0 || r.RespondsItself() {
 		return
 	}
 	f := canary.Filter{Session: sessionName(main.Path.Settings.Balancing)}
-	const all = 1 + 1e-9 // 100%, with a margin for rounding errors
+	const maxShare = 1 + 1e-9 // 100%, with a margin for rounding errors
 	shares := 0.0
 	for _, c := range h.canaries[main.canaryKey()] {
-		one, usable := h.canaryOf(&c, main, r)
+		target, usable := h.buildCanary(&c, main, r)
 		if !usable {
 			continue
 		}
-		f.List = append(f.List, one)
-		shares += float64(one.Weight) / float64(one.Total)
-		if shares > all && one.Weight > 0 {
+		f.List = append(f.List, target)
+		shares += float64(target.Weight) / float64(target.Total)
+		if shares > maxShare && target.Weight > 0 {
 			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
-		if c.Version.Canary.Guarded && main.admitsStrangers() {
+		if c.Version.Canary.Guarded && main.isPublic() {
 			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.Version.Key())))
 		}
@@ -135,8 +135,8 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 
 // buildCanary resolves one canary, and returns false if it cannot be used. A canary's requests pass only the access control of the
 // main Ingress, so a canary that needs more protection is left out.
-func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Canary, bool) {
-	if c.Version.Canary.Restricted && main.admitsStrangers() {
+func (h *ingressBuild) buildCanary(c, main *candidate, r *model.Route) (canary.Canary, bool) {
+	if c.Version.Canary.Restricted && main.isPublic() {
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
 			main.Version.Key())).Until(problem.CanaryUnused))
@@ -149,7 +149,7 @@ func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Cana
 		return canary.Canary{}, false
 	}
 	service, port := h.canaryService(c)
-	if service == nil || h.Withhold(&c.ClaimedPath, r, h.ForgeriesFor(r, service.Key)) != "" {
+	if service == nil || h.Withhold(&c.ClaimedPath, r, h.FindForgeableHeaders(r, service.Key)) != "" {
 		return canary.Canary{}, false
 	}
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
@@ -159,13 +159,13 @@ func (h *ingressBuild) canaryOf(c, main *candidate, r *model.Route) (canary.Cana
 	}
 	ref := upstream.Ref{Service: service.Key, Port: port, Variant: choice.Variant}
 	h.UsedUpstreams = append(h.UsedUpstreams, ref)
-	one := canary.Canary{CanaryRule: c.Version.Canary.CanaryRule, Upstream: ref.ID()}
-	one.From = [5]string{c.Version.Kind, c.Version.Meta.Namespace, c.Version.Meta.Name, service.Name, strconv.Itoa(int(port))}
+	target := canary.Canary{CanaryRule: c.Version.Canary.CanaryRule, Upstream: ref.ID()}
+	target.From = [5]string{c.Version.Kind, c.Version.Meta.Namespace, c.Version.Meta.Name, service.Name, strconv.Itoa(int(port))}
 	if name := sessionName(balancing); name != "" && !c.Version.Canary.IgnoreSessions {
-		one.Session = name
-		one.Mark = balancing.Cookie.Mark
+		target.Session = name
+		target.Mark = balancing.Cookie.Mark
 	}
-	return one, true
+	return target, true
 }
 
 // canaryService finds the backend of a canary, or reports why there is none and returns nil.
@@ -187,7 +187,7 @@ func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound, why).Until(problem.CanaryUnused))
 		return nil, 0
 	}
-	if h.ForeignGuard(&c.ClaimedPath, key) != "" {
+	if h.CheckForeignProtection(&c.ClaimedPath, key) != "" {
 		return nil, 0
 	}
 	return service, port

@@ -15,7 +15,7 @@ import (
 
 // maxSectionsTried limits the spec.tls entries that are searched for a matching certificate when no entry lists the host. Without a
 // limit, one Ingress with thousands of hosts and entries could take seconds to build.
-const maxGuesses = 64
+const maxSectionsTried = 64
 
 // tlsClaim is the spec.tls entry ("section") of one Ingress that applies to the host.
 type tlsClaim struct {
@@ -28,12 +28,12 @@ type tlsClaim struct {
 // Ingress. An empty ID means the default certificate.
 func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	if h.Name == model.AnyHost {
-		h.refuseForAny()
+		h.warnOfCatchAllSecrets()
 		return "", false // No certificate is valid for every hostname.
 	}
 	var winner tlsClaim
 	for _, e := range h.entries {
-		c, ok := h.tlsClaimOf(e.Served)
+		c, ok := h.findTLSSection(e.Served)
 		if ok {
 			h.tls.add(e)
 		}
@@ -79,13 +79,13 @@ func (st *Stage) defaultCovers(key model.HostKey) bool {
 // defaultEnablesHSTS reports whether a host gets Strict-Transport-Security because the default certificate is valid for it. The
 // catch-all host gets the header too, although its hostnames are unknown. That is safe, because clients ignore the header if the
 // certificate is not valid (RFC 6797 section 8.1).
-func (st *Stage) strictTransport(host *model.Host) bool {
+func (st *Stage) defaultEnablesHSTS(host *model.Host) bool {
 	return host.Certificate == "" && (st.defaultCovers(host.Key()) || host.Name == model.AnyHost && st.defaultCertificates[host.Class] != nil)
 }
 
 // warnOfCatchAllSecrets warns the Ingresses that try to set a certificate for a rule without a hostname. Only the administrator may
 // choose the certificate for clients that send no server name, or an unknown one.
-func (h *ingressBuild) refuseForAny() {
+func (h *ingressBuild) warnOfCatchAllSecrets() {
 	for _, e := range h.entries {
 		for i := range e.Served.Listener.TLS {
 			section := &e.Served.Listener.TLS[i]
@@ -109,18 +109,18 @@ func (c tlsClaim) secret() snapshot.Key {
 
 // findTLSSection returns the spec.tls entry that applies to the host. In order of preference, that is an entry that lists the host, an
 // entry whose certificate is valid for it (as in ingress-nginx), an entry without hosts, or an entry with a matching wildcard.
-func (h *ingressBuild) tlsClaimOf(v *versions.Version) (tlsClaim, bool) {
-	if section := v.Listener.TLSNaming(h.Name); section != nil {
+func (h *ingressBuild) findTLSSection(v *versions.Version) (tlsClaim, bool) {
+	if section := v.Listener.TLSForHost(h.Name); section != nil {
 		return tlsClaim{v, section, true}, true
 	}
-	for i := range v.Listener.TLS[:min(len(v.Listener.TLS), maxGuesses)] {
-		if c := (tlsClaim{v, &v.Listener.TLS[i], len(v.Listener.TLS[i].Hosts) == 0}); h.fits(c) {
+	for i := range v.Listener.TLS[:min(len(v.Listener.TLS), maxSectionsTried)] {
+		if c := (tlsClaim{v, &v.Listener.TLS[i], len(v.Listener.TLS[i].Hosts) == 0}); h.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
 	// Spare holds the entries that list only hosts for which the Ingress has no rule.
-	for i := range v.Listener.Spare[:min(len(v.Listener.Spare), maxGuesses)] {
-		if c := (tlsClaim{v, &v.Listener.Spare[i], false}); h.fits(c) {
+	for i := range v.Listener.Spare[:min(len(v.Listener.Spare), maxSectionsTried)] {
+		if c := (tlsClaim{v, &v.Listener.Spare[i], false}); h.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
@@ -130,19 +130,19 @@ func (h *ingressBuild) tlsClaimOf(v *versions.Version) (tlsClaim, bool) {
 		}
 	}
 	if wildcard, found := urlmatch.WildcardOf(h.Name); found {
-		if section := v.Listener.TLSNaming(wildcard); section != nil {
+		if section := v.Listener.TLSForHost(wildcard); section != nil {
 			return tlsClaim{v, section, false}, true
 		}
 	}
 	return tlsClaim{}, false
 }
 
-// fits reports whether the Secret of a section has a certificate for the host.
-func (h *ingressBuild) fits(c tlsClaim) bool {
+// hasCertificateForHost reports whether the Secret of a section has a certificate for the host.
+func (h *ingressBuild) hasCertificateForHost(c tlsClaim) bool {
 	if c.section.Secret == "" {
 		return false
 	}
-	cert, _ := h.lookUp(c.secret())
+	cert, _ := h.readCertificate(c.secret())
 	return cert != nil && cert.Covers(h.Name)
 }
 
@@ -153,7 +153,7 @@ func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 	}
 	field := c.version.Object.TLSFields(c.section.Index).Secret
 	key := c.secret()
-	cert, err := h.lookUp(key)
+	cert, err := h.readCertificate(key)
 	switch {
 	case cert == nil && err == nil:
 		h.Problems = append(h.Problems, c.version.Warning(field, problem.SecretNotFound, fmt.Sprintf(
@@ -164,7 +164,7 @@ func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 		h.Problems = append(h.Problems, c.version.Warning(field, problem.CertificateMismatch, fmt.Sprintf(
 			"the certificate in Secret %s is made for %s, not for host %q, which is served with the default certificate; "+
 				"write a certificate for the host",
-			key, cert.ShownNames(), h.Name)))
+			key, cert.FormatNames(), h.Name)))
 		return ""
 	case err != nil:
 		h.Problems = append(h.Problems, c.version.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
@@ -175,7 +175,7 @@ func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 
 // readCertificate reads a Secret, and records that the host depends on it. Both results are nil if the Secret does not exist. If it is
 // invalid, the error comes with the last good certificate, if there is one.
-func (h *ingressBuild) lookUp(key snapshot.Key) (*certs.Certificate, error) {
+func (h *ingressBuild) readCertificate(key snapshot.Key) (*certs.Certificate, error) {
 	h.SeenSecrets = append(h.SeenSecrets, key)
 	return h.stage.certs.Read(key)
 }

@@ -23,24 +23,24 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		return configured, hasTLS
 	}
 	// The host has no certificate source if it references no Secret and the default certificate does not cover it.
-	bare := len(h.SeenSecrets) == secretsBefore && !h.stage.defaultCovers(h.key)
-	asker := h.asksForACME(bare)
+	unconfigured := len(h.SeenSecrets) == secretsBefore && !h.stage.defaultCovers(h.key)
+	acmeRequester := h.findACMERequester(unconfigured)
 	var stored []snapshot.Key
-	if asker != nil || h.entries[0].Served.Listener.ACME != claim.ACMERefused {
+	if acmeRequester != nil || h.entries[0].Served.Listener.ACME != claim.ACMERefused {
 		stored = h.Options.ACME.StoredFor(h.Name)
 	}
-	own := h.configuredCandidates(configured)
+	configuredKeys := h.configuredCandidates(configured)
 
 	var choice certs.Choice
-	if asker != nil {
-		h.orderCertificate(asker)
-		choice = h.choose(stored, own)
+	if acmeRequester != nil {
+		h.orderCertificate(acmeRequester)
+		choice = h.choose(stored, configuredKeys)
 		if choice.AnyStored {
-			h.tls.add(asker)
+			h.tls.add(acmeRequester)
 			hasTLS = true
 		}
-	} else if choice = h.choose(own, stored); choice.Stored() && choice.Standing < certs.Expiring {
-		choice = h.choose(own, nil) // A host that has not requested ACME gets a stored certificate only if clients accept it.
+	} else if choice = h.choose(configuredKeys, stored); choice.Stored() && choice.Rank < certs.Expiring {
+		choice = h.choose(configuredKeys, nil) // A host that has not requested ACME gets a stored certificate only if clients accept it.
 	}
 
 	// Remove the warnings about a missing or unusable Secret if ACME provides the certificate instead.
@@ -52,15 +52,15 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	h.Problems = h.Problems[:problemsBefore+len(slices.DeleteFunc(h.Problems[problemsBefore:], superseded))]
 	secretFailed := len(h.Problems) < problemsBeforeChoice || configured != ""
 
-	if choice.Standing == certs.Absent || configured == "" && !choice.Stored() {
+	if choice.Rank == certs.Absent || configured == "" && !choice.Stored() {
 		return configured, hasTLS
 	}
-	if asker == nil && configured != "" && certs.ID(choice.Key) != configured {
-		h.Problems = append(h.Problems, h.stage.certs.Replaced(certs.KeyOf(configured))...)
+	if acmeRequester == nil && configured != "" && certs.ID(choice.Key) != configured {
+		h.Problems = append(h.Problems, h.stage.certs.ReplacementWarnings(certs.KeyOf(configured))...)
 	}
 	// A wildcard in the ACME configuration is meant for all hosts that it covers, so a host without a Secret may use it without a warning.
 	listedWildcard := h.Options.ACME.On && slices.Contains(h.Options.ACME.Wildcards, choice.Key.Name)
-	if asker == nil && choice.Stored() && (secretFailed || !listedWildcard) {
+	if acmeRequester == nil && choice.Stored() && (secretFailed || !listedWildcard) {
 		h.warnNotRenewed(choice)
 	}
 	return certs.ID(choice.Key), true

@@ -16,13 +16,13 @@ import (
 
 // readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
 // it records a problem and returns nil.
-func (h *ingressBuild) authorityOf(v *versions.Version) *certs.Authority {
+func (h *ingressBuild) readClientCA(v *versions.Version) *certs.Authority {
 	key := v.Listener.ClientCertificates.Secret.In(v.Meta.Namespace)
 	if key.Name == "" {
 		return nil // The annotation parser has already reported this.
 	}
 	if key.Namespace != v.Meta.Namespace {
-		h.refuseCertificates(v, problem.InvalidAnnotation,
+		h.reportClientCAProblem(v, problem.InvalidAnnotation,
 			fmt.Sprintf("Secret %s is in another namespace; copy it into namespace %s and write its name here", key, v.Meta.Namespace))
 		return nil
 	}
@@ -35,18 +35,18 @@ func (h *ingressBuild) authorityOf(v *versions.Version) *certs.Authority {
 		return nil
 	}
 	if src.Draft != nil { // The Secret's manifest has an invalid edit.
-		h.refuseCertificates(v, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.HasDraft))
+		h.reportClientCAProblem(v, problem.ClosedForProtection, fmt.Sprintf("Secret %s cannot be used: %s", key, snapshot.HasDraft))
 		return nil
 	}
-	a := h.stage.servers.authorities.Of(src, certs.ParseAuthority)
-	if a.Err != nil {
-		h.refuseCertificates(v, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, a.Err))
+	parsed := h.stage.servers.authorities.GetOrParse(src, certs.ParseAuthority)
+	if parsed.Err != nil {
+		h.reportClientCAProblem(v, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, parsed.Err))
 		return nil
 	}
-	return a.Value
+	return parsed.Value
 }
 
-func (h *ingressBuild) refuseCertificates(v *versions.Version, reason problem.Reason, message string) {
+func (h *ingressBuild) reportClientCAProblem(v *versions.Version, reason problem.Reason, message string) {
 	h.Problems = append(h.Problems, clientCAProblem(v, reason, message))
 }
 
@@ -60,7 +60,7 @@ const noAuthority = "none"
 // requireCertificate adds client certificate verification to a route. It combines the settings of the route's own Ingress with those
 // of the oldest Ingress that requests certificates, which apply to the whole host. It returns a reason if the route must fail closed.
 func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
-	if len(h.handshake.askers) == 0 {
+	if len(h.handshake.requesters) == 0 {
 		return ""
 	}
 	own := c.Version.Listener.ClientCertificates
@@ -68,21 +68,21 @@ func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 		return "its authorities for client certificates cannot be used"
 	}
 	check := clientcertificate.Filter{Authority: h.handshake.authority, Verify: model.VerifyAnyCA, Cleartext: h.servedInCleartext(c, r)}
-	asked := own != nil
-	if asked {
+	requested := own != nil
+	if requested {
 		check.Tighten(own)
 	}
-	if first := h.askerFor(c.Entry); first != nil && first != c.Entry {
-		asked = true
+	if first := h.hostWideRequester(c.Entry); first != nil && first != c.Entry {
+		requested = true
 		check.Tighten(first.Served.Listener.ClientCertificates)
 		if !h.handshake.verified[first] {
-			if why := h.closeForNeighbour(c, first.Served); !check.Cleartext {
+			if why := h.reportUnusableHostCA(c, first.Served); !check.Cleartext {
 				return why
 			}
 			check.Authority = noAuthority
 		}
 	}
-	if asked {
+	if requested {
 		r.Filters = append(r.Filters, check)
 	}
 	return ""
@@ -90,11 +90,11 @@ func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 
 // hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of e, or nil. A younger
 // Ingress of another namespace does not affect them. An Ingress whose CA is unusable counts only if it makes certificates mandatory.
-func (h *ingressBuild) askerFor(e *core.Entry) *core.Entry {
-	for _, asker := range h.handshake.askers {
-		reaches := asker.Served.Meta.Namespace == e.Served.Meta.Namespace || core.CompareAge(asker, e) <= 0
-		if reaches && (h.handshake.verified[asker] || asker.Served.Listener.ClientCertificates.Required()) {
-			return asker
+func (h *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
+	for _, requester := range h.handshake.requesters {
+		applies := requester.Served.Meta.Namespace == e.Served.Meta.Namespace || core.CompareAge(requester, e) <= 0
+		if applies && (h.handshake.verified[requester] || requester.Served.Listener.ClientCertificates.Required()) {
+			return requester
 		}
 	}
 	return nil
@@ -115,14 +115,14 @@ func (h *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 
 // reportUnusableHostCA reports that a path fails because another Ingress of the host requires certificates from an unusable CA. It
 // returns the reason.
-func (h *ingressBuild) closeForNeighbour(c *candidate, asker *versions.Version) string {
+func (h *ingressBuild) reportUnusableHostCA(c *candidate, requester *versions.Version) string {
 	why := fmt.Sprintf("%s has host %q ask all clients for a certificate (%s), and these cannot be verified",
-		asker.Key(), h.Name, asker.Object.Setting("auth-tls-secret").Name)
+		requester.Key(), h.Name, requester.Object.Setting("auth-tls-secret").Name)
 	p := c.Version.Problem(c.Version.Object.RulesField(), problem.HostConflict,
 		why+"; requests over https get 503; fix the problems of that object, or use another host")
 	// WaitsFor makes the admission webhook accept this Ingress. It may be the ACME solver that cert-manager needs to create the other
 	// Ingress's Secret.
-	secret := asker.Listener.ClientCertificates.Secret.In(asker.Meta.Namespace)
+	secret := requester.Listener.ClientCertificates.Secret.In(requester.Meta.Namespace)
 	h.Problems = append(h.Problems, p.WithEffect(problem.Refused).WaitsFor("Secret", secret))
 	return why
 }

@@ -15,61 +15,61 @@ import (
 // handshake holds the TLS settings in which a host differs from the default: its client CA and its ciphers. All paths of a host share
 // the handshake, so only the namespace of the host's oldest Ingress may change it.
 type handshake struct {
-	askers    []*core.Entry        // the Ingresses that request client certificates, oldest first
-	verified  map[*core.Entry]bool // the requesters whose CA is the one in use
-	authority string               // identifies the CA Secret; see clientcertificate.Filter
-	request   *serverRequest       // nil for the default handshake
+	requesters []*core.Entry        // the Ingresses that request client certificates, oldest first
+	verified   map[*core.Entry]bool // the requesters whose CA is the one in use
+	authority  string               // identifies the CA Secret; see clientcertificate.Filter
+	request    *serverRequest       // nil for the default handshake
 }
 
 // serverRequest is a host's request for an nginx server block with special TLS settings. A quota may deny it.
 type serverRequest struct {
 	server    *model.TLSServer
 	authority string
-	by        *versions.Version
+	requester *versions.Version
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
 func (h *ingressBuild) chooseHandshake() {
-	trusted, verifier := h.chooseAuthority()
-	ciphers, author := h.chooseCiphers()
-	if verifier == nil && author == nil {
+	clientCA, caIngress := h.chooseAuthority()
+	ciphers, cipherIngress := h.chooseCiphers()
+	if caIngress == nil && cipherIngress == nil {
 		return
 	}
-	server := h.newServer(trusted, verifier, ciphers)
+	server := h.newServer(clientCA, caIngress, ciphers)
 	// If nginx has rejected these settings, try again without the ciphers.
-	if why, rejected := h.Rejected[server.ID]; rejected && author != nil {
-		h.ignoreCiphers(author, problem.ConfigRejected, "nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
-		if author = nil; verifier == nil {
+	if why, rejected := h.Rejected[server.ID]; rejected && cipherIngress != nil {
+		h.ignoreCiphers(cipherIngress, problem.ConfigRejected, "nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
+		if cipherIngress = nil; caIngress == nil {
 			return
 		}
-		server = h.newServer(trusted, verifier, model.Ciphers{})
+		server = h.newServer(clientCA, caIngress, model.Ciphers{})
 	}
 	if why, rejected := h.Rejected[server.ID]; rejected {
-		h.verifyNobody(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
+		h.rejectClientCA(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
 		return
 	}
-	h.handshake.request = &serverRequest{server, h.handshake.authority, cmp.Or(verifier, author)}
+	h.handshake.request = &serverRequest{server, h.handshake.authority, cmp.Or(caIngress, cipherIngress)}
 	if h.stage.servers.denied[h.ServedName().In(h.key.Class)] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
 			"%d hosts, and %d for "+
 			"all namespaces; each wildcard host counts as one); use the settings of an older host",
-			h.handshake.request.by.Meta.Namespace, MaxServers, maxServerHosts, MaxServersOfAll)
-		h.verifyNobody(problem.TooManySettings, message)
-		if author != nil {
-			h.ignoreCiphers(author, problem.TooManySettings, message)
+			h.handshake.request.requester.Meta.Namespace, MaxServers, maxServerHosts, MaxTotalServers)
+		h.rejectClientCA(problem.TooManySettings, message)
+		if cipherIngress != nil {
+			h.ignoreCiphers(cipherIngress, problem.TooManySettings, message)
 		}
 	}
 }
 
 // newServer describes a server block. Its ID is a hash of the settings, so that hosts with equal settings share the block.
-func (h *ingressBuild) newServer(trusted *certs.Authority, verifier *versions.Version, ciphers model.Ciphers) *model.TLSServer {
+func (h *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions.Version, ciphers model.Ciphers) *model.TLSServer {
 	s := &model.TLSServer{Ciphers: ciphers}
 	parts := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
-	if verifier != nil {
-		s.CA = trusted.CA
-		s.CRL = trusted.CRL
-		s.Depth = verifier.Listener.ClientCertificates.Depth
-		parts = append(parts, trusted.Hash, strconv.Itoa(s.Depth))
+	if caIngress != nil {
+		s.CA = clientCA.CA
+		s.CRL = clientCA.CRL
+		s.Depth = caIngress.Listener.ClientCertificates.Depth
+		parts = append(parts, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
 	if name := h.ServedName(); name.Wildcard() {
 		parts = append(parts, string(name)) // nginx tries wildcards one by one, so each counts against the limit
@@ -82,7 +82,7 @@ func (h *ingressBuild) newServer(trusted *certs.Authority, verifier *versions.Ve
 }
 
 // whyCannotChangeTLS explains why an Ingress may not change the handshake, or returns "" if it may.
-func (h *ingressBuild) mayNotChange(v *versions.Version) string {
+func (h *ingressBuild) whyCannotChangeTLS(v *versions.Version) string {
 	switch oldest := h.entries[0].Served; {
 	case h.Name == model.AnyHost:
 		return "TLS settings need a host name; write one into each rule"
@@ -95,66 +95,66 @@ func (h *ingressBuild) mayNotChange(v *versions.Version) string {
 
 // chooseAuthority picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
 // request client certificates are served only if they use the same CA.
-func (h *ingressBuild) chooseAuthority() (trusted *certs.Authority, verifier *versions.Version) {
-	var named []*certs.Authority
+func (h *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress *versions.Version) {
+	var requestedCAs []*certs.Authority
 	for _, e := range h.entries {
 		if e.Served.Listener.ClientCertificates == nil {
 			continue
 		}
-		a := h.authorityOf(e.Served)
-		h.handshake.askers = append(h.handshake.askers, e)
-		named = append(named, a)
-		if trusted == nil && a != nil && h.mayNotChange(e.Served) == "" {
-			trusted = a
-			verifier = e.Served
+		a := h.readClientCA(e.Served)
+		h.handshake.requesters = append(h.handshake.requesters, e)
+		requestedCAs = append(requestedCAs, a)
+		if clientCA == nil && a != nil && h.whyCannotChangeTLS(e.Served) == "" {
+			clientCA = a
+			caIngress = e.Served
 			h.handshake.authority = core.HashOfTexts(a.Secret.Namespace, a.Secret.Name)
 			h.handshake.verified = map[*core.Entry]bool{}
 		}
 	}
-	for i, e := range h.handshake.askers {
+	for i, e := range h.handshake.requesters {
 		switch {
-		case named[i] == nil:
-		case trusted == nil:
-			h.refuseCertificates(e.Served, problem.HostConflict, h.mayNotChange(e.Served))
-		case named[i].Hash != trusted.Hash:
-			h.refuseCertificates(e.Served, problem.HostConflict, fmt.Sprintf(
-				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host", h.Name, verifier.Key()))
+		case requestedCAs[i] == nil:
+		case clientCA == nil:
+			h.reportClientCAProblem(e.Served, problem.HostConflict, h.whyCannotChangeTLS(e.Served))
+		case requestedCAs[i].Hash != clientCA.Hash:
+			h.reportClientCAProblem(e.Served, problem.HostConflict, fmt.Sprintf(
+				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host", h.Name, caIngress.Key()))
 		default:
 			h.handshake.verified[e] = true
 		}
 	}
-	return trusted, verifier
+	return clientCA, caIngress
 }
 
 // rejectClientCA makes all Ingresses that depend on the chosen CA fail closed.
-func (h *ingressBuild) verifyNobody(reason problem.Reason, message string) {
-	for _, e := range h.handshake.askers {
+func (h *ingressBuild) rejectClientCA(reason problem.Reason, message string) {
+	for _, e := range h.handshake.requesters {
 		if h.handshake.verified[e] {
-			h.refuseCertificates(e.Served, reason, message)
+			h.reportClientCAProblem(e.Served, reason, message)
 		}
 	}
 	h.handshake.verified = nil
 }
 
 // chooseCiphers picks the ciphers of the oldest Ingress that may change the handshake, and warns the Ingresses that disagree.
-func (h *ingressBuild) chooseCiphers() (ciphers model.Ciphers, author *versions.Version) {
+func (h *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *versions.Version) {
 	for _, e := range h.entries {
 		v := e.Served
 		if v.Listener.Ciphers == (model.Ciphers{}) || v.Listener.Ciphers == ciphers {
 			continue
 		}
-		switch why := h.mayNotChange(v); {
+		switch why := h.whyCannotChangeTLS(v); {
 		case why != "":
 			h.ignoreCiphers(v, problem.HostConflict, why)
-		case author != nil:
+		case cipherIngress != nil:
 			h.ignoreCiphers(v, problem.HostConflict, fmt.Sprintf(
-				"the ciphers of host %q are set by %s, which is older; write the same", h.Name, author.Key()))
+				"the ciphers of host %q are set by %s, which is older; write the same", h.Name, cipherIngress.Key()))
 		default:
 			ciphers = v.Listener.Ciphers
-			author = v
+			cipherIngress = v
 		}
 	}
-	return ciphers, author
+	return ciphers, cipherIngress
 }
 
 func (h *ingressBuild) ignoreCiphers(v *versions.Version, reason problem.Reason, message string) {

@@ -20,42 +20,42 @@ import (
 // the others.
 type ingressBuild struct {
 	routing.Builder
-	stage     *Stage
-	key       model.HostKey
-	current   *candidate      // the path whose route is being made
-	entries   []*core.Entry   // the host's Ingresses, oldest first
-	alias     model.HostName  // set while building a copy of the host under an alias
-	withdrawn bool            // only the last good version of an invalid Ingress has that alias
-	losses    []loss          // paths that have lost a conflict
-	regex     bool            // some paths are regexes
-	elders    bool            // some paths keep their normal matching despite those regexes
-	tls       hostWideSetting // the Ingresses that configure TLS
-	order     *claim.Order    // the host's ACME order, or nil
-	handshake handshake
-	canaries  map[canaryKey][]candidate // the oldest first
+	stage              *Stage
+	key                model.HostKey
+	current            *candidate      // the path whose route is being made
+	entries            []*core.Entry   // the host's Ingresses, oldest first
+	alias              model.HostName  // set while building a copy of the host under an alias
+	withdrawn          bool            // only the last good version of an invalid Ingress has that alias
+	losses             []loss          // paths that have lost a conflict
+	regex              bool            // some paths are regexes
+	hasUnaffectedPaths bool            // some paths keep their normal matching despite those regexes
+	tls                hostWideSetting // the Ingresses that configure TLS
+	order              *claim.Order    // the host's ACME order, or nil
+	handshake          handshake
+	canaries           map[canaryKey][]candidate // the oldest first
 }
 
-func (st *Stage) newIngressBuild(key model.HostKey, shares routing.BackendCache) *ingressBuild {
+func (st *Stage) newIngressBuild(key model.HostKey, backends routing.BackendCache) *ingressBuild {
 	h := &ingressBuild{stage: st, key: key, entries: st.Inputs.ByHost[key]}
-	h.Builder = st.routing.NewBuilder(h, key.Name, shares)
+	h.Builder = st.routing.NewBuilder(h, key.Name, backends)
 	return h
 }
 
 // Build rebuilds the hosts that are marked as dirty, and their aliases.
-func (st *Stage) Build(shares routing.BackendCache) {
+func (st *Stage) Build(backends routing.BackendCache) {
 	st.markBorrowers()
 	st.Inputs.MarkAliases()
 	copies := aliasRoutes{}
 	// Each Service and Secret has a sorted list of the hosts that use it. Building in sorted order appends to those lists, whereas
 	// inserting 10,000 hosts in random order would take quadratic time.
 	for _, key := range slices.SortedFunc(maps.Keys(st.Inputs.DirtyHosts), model.HostKey.Compare) {
-		h := st.newIngressBuild(key, shares)
+		h := st.newIngressBuild(key, backends)
 		switch alias := st.chooseAlias(key, h.entries); {
 		case alias != nil:
 			h.matchCanaries(nil) // Canaries for the alias itself are reported as unmatched.
-			of := st.newIngressBuild(alias.Of, shares)
-			st.replaceHost(key, new(of.buildAlias(alias, copies)))
-			h.Problems = append(of.Problems, h.Problems...)
+			original := st.newIngressBuild(alias.Of, backends)
+			st.replaceHost(key, new(original.buildAlias(alias, copies)))
+			h.Problems = append(original.Problems, h.Problems...)
 		case len(h.entries) > 0:
 			st.replaceHost(key, new(h.build()))
 		default:
@@ -73,14 +73,14 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	var used *routing.Output
 	if next != nil {
 		next.Host.Class = key.Class
-		next.Host.HSTS = next.Host.HSTS || st.strictTransport(next.Host)
+		next.Host.HSTS = next.Host.HSTS || st.defaultEnablesHSTS(next.Host)
 		order = next.order
 		used = &next.Output
 	}
-	st.servers.set(key, next)
+	st.servers.recordRequest(key, next)
 	st.Orders.Set(key, order)
-	st.notePassthrough(key, next)
-	st.noteSolvers(key)
+	st.recordPassthrough(key, next)
+	st.recordSolvers(key)
 	// Flag the host if one of its routes might get requests that another route should protect. A later stage checks that.
 	suspect := func(r *model.Route) bool { return r.Withdrawn || st.GuardsStringPrefix(r) }
 	collection.Mark(st.Gaps.Suspects, key, next != nil && (next.Lost != nil || slices.ContainsFunc(next.Host.Routes, suspect)))
@@ -112,34 +112,34 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 func (h *ingressBuild) build() Built {
 	candidates := h.assignPaths()
 	invalidRegexes := h.invalidRegexes(candidates)
-	candidates = h.withRoot(h.arrange(candidates))
+	candidates = h.withAppRoot(h.orderPaths(candidates))
 	host := &model.Host{Name: h.Name, Regex: h.regex}
 	beforeCertificate := len(h.Problems)
 	host.Certificate, host.TLS = h.chooseCertificate()
 	afterCertificate := len(h.Problems)
-	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, func(c candidate) bool { return !h.tls.reaches(c.Entry) })
+	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, func(c candidate) bool { return !h.tls.appliesTo(c.Entry) })
 	h.chooseHandshake()
 	h.matchCanaries(candidates)
 	host.Routes = make([]*model.Route, 0, len(candidates))
 	for i := range candidates {
 		c := &candidates[i]
 		h.current = c
-		r := h.Route(&c.ClaimedPath, model.Match{Path: h.match(c)}, h.inline(c))
+		r := h.Route(&c.ClaimedPath, model.Match{Path: h.pathMatch(c)}, h.redirectAndRewrite(c))
 		r.Withdrawn = r.Withdrawn || h.withdrawn
 		host.Routes = append(host.Routes, r)
 	}
-	passed := h.choosePassthrough(candidates, host.Routes)
-	if passed != nil { // Clients see the backend's certificate, so drop our order and our certificate warnings.
+	passthrough := h.choosePassthrough(candidates, host.Routes)
+	if passthrough != nil { // Clients see the backend's certificate, so drop our order and our certificate warnings.
 		h.order = nil
 		host.Passthrough = true
 		h.Problems = slices.Delete(h.Problems, beforeCertificate, afterCertificate)
 	}
-	h.shareHost(host, candidates)
-	host.Rest = h.restOf(host, candidates)
+	h.enforceQuota(host, candidates)
+	host.Rest = h.routeForUnmatched(host, candidates)
 	out := Built{Output: h.Done(host)}
 	out.order = h.order
 	out.server = h.handshake.request
-	out.passthrough = passed
+	out.passthrough = passthrough
 	if lost := slices.Concat(h.lostPaths(candidates), invalidRegexes); len(lost) > 0 {
 		out.Lost = &model.Host{Routes: lost}
 	}
@@ -179,18 +179,18 @@ func (h *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 }
 
 // redirectAndRewrite returns the HTTPS redirect and the rewrite-target of a path.
-func (h *ingressBuild) inline(c *candidate) []model.Inline {
+func (h *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	var filters []model.Inline
-	asked := c.Path.Filters
-	target := &asked.Rewrite
+	settings := c.Path.Filters
+	target := &settings.Rewrite
 	rewrites := c.matching == byPattern && c.Entry.Closed == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
 		// As in ingress-nginx, a full URL redirects at once, without an HTTPS redirect first.
 		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}}
 	}
-	if asked.ToHTTPS == claim.RedirectAlways || (asked.ToHTTPS == claim.RedirectWithTLS && h.tls.reaches(c.Entry)) {
+	if settings.ToHTTPS == claim.RedirectAlways || (settings.ToHTTPS == claim.RedirectWithTLS && h.tls.appliesTo(c.Entry)) {
 		filters = append(filters, model.RedirectHTTPS{
-			Status: h.Options.RedirectStatusOrDefault(), KeepTrailingSlash: asked.KeepTrailingSlash, WithPort: asked.RedirectWithPort,
+			Status: h.Options.RedirectStatusOrDefault(), KeepTrailingSlash: settings.KeepTrailingSlash, WithPort: settings.RedirectWithPort,
 		})
 	}
 	if rewrites {

@@ -20,10 +20,10 @@ func (i *hostWideSetting) add(e *core.Entry) {
 }
 
 // isEnabled reports whether any Ingress has turned the setting on.
-func (i *hostWideSetting) any() bool { return i.oldest != nil }
+func (i *hostWideSetting) isEnabled() bool { return i.oldest != nil }
 
 // appliesTo reports whether the setting applies to the paths of an Ingress.
-func (i *hostWideSetting) reaches(e *core.Entry) bool {
+func (i *hostWideSetting) appliesTo(e *core.Entry) bool {
 	if i.oldest == nil {
 		return false
 	}

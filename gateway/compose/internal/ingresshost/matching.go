@@ -25,73 +25,73 @@ const (
 	// has any regex.
 	byText matching = "text"
 	// byLiteralPrefix stands in for a regex that cannot be run. It rejects all requests that start with the regex's literal prefix.
-	byBeginning matching = "beginning"
+	byLiteralPrefix matching = "beginning"
 )
 
 // endOfSegment matches a slash or the end of the path.
-const orBelow = `(?:/|\z)`
+const endOfSegment = `(?:/|\z)`
 
 // orderPaths sorts the paths of a host into matching order, and decides how each is matched.
 //
 // Without regexes, it follows the Kubernetes rules. With any regex, ingress-nginx switches the whole host to "regex mode", and treats
 // every path as a regex. headgate does the same, except that older paths of other namespaces are "unaffected" and keep their normal
 // matching. A path that must match in two ways is added a second time, as a duplicate. A "closed" path returns 503.
-func (h *ingressBuild) arrange(candidates []candidate) []candidate {
+func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	var regexes hostWideSetting
 	for i := range candidates {
 		if candidates[i].Path.Regex {
 			regexes.add(candidates[i].Entry)
 		}
 	}
-	if !regexes.any() {
+	if !regexes.isEnabled() {
 		slices.SortFunc(candidates, comparePaths)
 		return candidates
 	}
 	h.regex = true
-	turned := slices.ContainsFunc(candidates, h.turnsHost)
-	var elders, others []candidate
+	regexMode := slices.ContainsFunc(candidates, h.enablesRegexMode)
+	var unaffected, regexPaths []candidate
 	for _, c := range candidates {
 		// A default backend gets only unmatched requests, so it must not take precedence over a regex.
-		if !c.Path.IsFallback() && !regexes.reaches(c.Entry) {
-			elders = append(elders, c)
-			if !c.guarded() || c.Path.SkipsLogin() { // a second, wider match would exempt more requests from the login
+		if !c.Path.IsFallback() && !regexes.appliesTo(c.Entry) {
+			unaffected = append(unaffected, c)
+			if !c.isProtected() || c.Path.SkipsLogin() { // a second, wider match would exempt more requests from the login
 				continue
 			}
-			c.twin = true // ingress-nginx would also protect /ADMIN, so add a case-insensitive duplicate.
+			c.duplicate = true // ingress-nginx would also protect /ADMIN, so add a case-insensitive duplicate.
 		}
-		if twin, ok := h.lookalike(c, turned); ok {
-			others = append(others, twin)
+		if asRegex, ok := h.implicitRegex(c, regexMode); ok {
+			regexPaths = append(regexPaths, asRegex)
 		}
-		h.compareAsRegex(&c, turned)
-		others = append(others, c)
+		h.convertToRegex(&c, regexMode)
+		regexPaths = append(regexPaths, c)
 	}
-	if slices.ContainsFunc(elders, func(c candidate) bool { return !c.Path.Exact }) {
+	if slices.ContainsFunc(unaffected, func(c candidate) bool { return !c.Path.Exact }) {
 		// An Exact path must still win over an unaffected Prefix, so also add it with normal matching.
-		for i := range others {
-			if c := &others[i]; c.Path.Exact && !c.Path.Regex && !c.twin {
-				c.twin = true
-				elders = append(elders, candidate{ClaimedPath: routing.ClaimedPath{Entry: c.Entry, Version: c.Version, Path: c.Path, Value: c.Value}})
+		for i := range regexPaths {
+			if c := &regexPaths[i]; c.Path.Exact && !c.Path.Regex && !c.duplicate {
+				c.duplicate = true
+				unaffected = append(unaffected, candidate{ClaimedPath: routing.ClaimedPath{Entry: c.Entry, Version: c.Version, Path: c.Path, Value: c.Value}})
 			}
 		}
 	}
-	others = h.dropCovered(elders, others)
-	keepExactBesidePrefix(others)
-	yieldToOlder(others)
-	others = h.dropEqualPatterns(others)
-	slices.SortStableFunc(others, compareRegexes)
-	slices.SortFunc(elders, comparePaths)
-	h.elders = len(elders) > 0
+	regexPaths = h.dropCovered(unaffected, regexPaths)
+	anchorExactPaths(regexPaths)
+	yieldToOlder(regexPaths)
+	regexPaths = h.dropEqualPatterns(regexPaths)
+	slices.SortStableFunc(regexPaths, compareRegexes)
+	slices.SortFunc(unaffected, comparePaths)
+	h.hasUnaffectedPaths = len(unaffected) > 0
 	exact := 0
-	for exact < len(elders) && elders[exact].Path.Exact {
+	for exact < len(unaffected) && unaffected[exact].Path.Exact {
 		exact++
 	}
-	return slices.Concat(elders[:exact], others, elders[exact:])
+	return slices.Concat(unaffected[:exact], regexPaths, unaffected[exact:])
 }
 
 // enablesRegexMode reports whether a path switches the host's other paths to regex mode. It must be a valid regex that is served, or
 // that is closed but has access control, which ingress-nginx would have served.
-func (h *ingressBuild) turnsHost(c candidate) bool {
-	return c.Path.Regex && (c.Entry.Closed == "" || c.guarded()) && h.WhyUnmatchable(c.Path) == "" && !h.hasGivenUpRegexes(c)
+func (h *ingressBuild) enablesRegexMode(c candidate) bool {
+	return c.Path.Regex && (c.Entry.Closed == "" || c.isProtected()) && h.WhyUnmatchable(c.Path) == "" && !h.hasGivenUpRegexes(c)
 }
 
 // hasGivenUpRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
@@ -105,27 +105,27 @@ func (h *ingressBuild) hasGivenUpRegexes(c candidate) bool {
 }
 
 // isProtected reports whether the path's Ingress has access control, even if that cannot be enforced.
-func (c *candidate) guarded() bool { return c.Version.Withheld != "" || c.Version.HasGuards() }
+func (c *candidate) isProtected() bool { return c.Version.Withheld != "" || c.Version.HasGuards() }
 
 // convertToRegex sets the pattern for a path in a host that has regexes. If none of those regexes is in effect (regexMode is false),
 // an ordinary path gets a pattern that is equivalent to its normal matching.
-func (h *ingressBuild) compareAsRegex(c *candidate, turned bool) {
-	c.text = c.Path.Value
-	text := regexp.QuoteMeta(c.text)
-	trimmed := regexp.QuoteMeta(urlmatch.WithoutSlash(c.text))
+func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
+	c.sortKey = c.Path.Value
+	text := regexp.QuoteMeta(c.sortKey)
+	trimmed := regexp.QuoteMeta(urlmatch.WithoutSlash(c.sortKey))
 	switch {
 	case c.Path.Regex && h.WhyUnmatchable(c.Path) != "":
-		c.matching = byBeginning
-		c.text = urlmatch.LiteralPrefix(c.text)
-		c.pattern = regexp.QuoteMeta(c.text)
+		c.matching = byLiteralPrefix
+		c.sortKey = urlmatch.LiteralPrefix(c.sortKey)
+		c.pattern = regexp.QuoteMeta(c.sortKey)
 	case c.Path.Regex:
 		c.matching = byPattern
-		c.pattern = c.text
-	case turned || c.Entry.Closed != "": // A closed path blocks all requests that it would match in ingress-nginx.
+		c.pattern = c.sortKey
+	case regexMode || c.Entry.Closed != "": // A closed path blocks all requests that it would match in ingress-nginx.
 		c.matching = byText
 		c.pattern = text
 		if !c.Path.Exact && trimmed != text && trimmed != "/" {
-			c.pattern = trimmed + orBelow // a Prefix /a/ serves /a, too
+			c.pattern = trimmed + endOfSegment // a Prefix /a/ serves /a, too
 		}
 	case c.Path.Exact:
 		c.matching = byText
@@ -135,46 +135,46 @@ func (h *ingressBuild) compareAsRegex(c *candidate, turned bool) {
 		c.pattern = trimmed
 	default:
 		c.matching = byText
-		c.pattern = urlmatch.MatchCase + trimmed + orBelow
+		c.pattern = urlmatch.MatchCase + trimmed + endOfSegment
 	}
 }
 
 // implicitRegex handles a path with special characters, such as /v[0-9], whose Ingress does not enable regexes. In regex mode,
 // ingress-nginx runs it as a regex anyway, so this returns a duplicate that does the same. The original still matches literally. If
 // the path restricts access, the duplicate is closed until the proxy has validated the pattern.
-func (h *ingressBuild) lookalike(c candidate, turned bool) (candidate, bool) { //nolint:revive // flag-parameter: a property of the host
-	keepsOut := c.Entry.Closed != "" || c.Entry.Clients != nil || c.guarded()
-	verdict, known := h.RegexVerdicts[c.Path.Value]
-	if c.Path.Regex || c.Path.Plain() || verdict != "" || (!keepsOut && (!turned || !known)) {
+func (h *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) { //nolint:revive // flag-parameter: a property of the host
+	restrictsAccess := c.Entry.Closed != "" || c.Entry.Clients != nil || c.isProtected()
+	compileError, known := h.RegexVerdicts[c.Path.Value]
+	if c.Path.Regex || c.Path.Plain() || compileError != "" || (!restrictsAccess && (!regexMode || !known)) {
 		return candidate{}, false
 	}
 	asRegex := *c.Path
 	asRegex.Regex = true
 	c.Path = &asRegex
-	c.twin = true
-	h.compareAsRegex(&c, turned)
+	c.duplicate = true
+	h.convertToRegex(&c, regexMode)
 	return c, true
 }
 
 // dropCovered removes the regexes that could never match, because an unaffected Prefix path owns their literal prefix.
-func (h *ingressBuild) dropCovered(elders, others []candidate) []candidate {
+func (h *ingressBuild) dropCovered(unaffected, regexPaths []candidate) []candidate {
 	prefixes := map[string]candidate{}
-	for _, c := range elders {
+	for _, c := range unaffected {
 		if !c.Path.Exact {
 			prefixes[c.Value] = c
 		}
 	}
 	if len(prefixes) == 0 {
-		return others
+		return regexPaths
 	}
-	return slices.DeleteFunc(others, func(c candidate) bool {
+	return slices.DeleteFunc(regexPaths, func(c candidate) bool {
 		if c.matching != byPattern {
 			return false
 		}
 		beginning := urlmatch.LiteralPrefix(c.Path.Value)
 		owner, covered := prefixes[urlmatch.WithoutSlash(beginning)]
-		if covered = covered && strings.HasSuffix(beginning, "/"); covered && !c.twin {
-			h.lose(c, owner)
+		if covered = covered && strings.HasSuffix(beginning, "/"); covered && !c.duplicate {
+			h.recordLoss(c, owner)
 		}
 		return covered
 	})
@@ -182,23 +182,23 @@ func (h *ingressBuild) dropCovered(elders, others []candidate) []candidate {
 
 // anchorExactPaths makes an Exact path match only itself if the host also has the same path as a Prefix. In regex mode both would
 // otherwise become the same pattern, and one could expose the requests that the other protects.
-func keepExactBesidePrefix(candidates []candidate) {
+func anchorExactPaths(candidates []candidate) {
 	prefixes := map[string]*candidate{} // For each path, the oldest Prefix; a valid regex is preferred.
 	for i := range candidates {
 		c := &candidates[i]
 		known := prefixes[c.Path.Value]
-		if !c.Path.Exact && (known == nil || (known.matching == byBeginning && c.matching != byBeginning)) {
+		if !c.Path.Exact && (known == nil || (known.matching == byLiteralPrefix && c.matching != byLiteralPrefix)) {
 			prefixes[c.Path.Value] = c
 		}
 	}
 	for i := range candidates {
 		c := &candidates[i]
 		prefix := prefixes[c.Path.Value]
-		if prefix == nil || !c.Path.Exact || c.matchesItselfOnly() || c.matching == byBeginning || (c.matching == byPattern && !c.Path.Plain()) {
+		if prefix == nil || !c.Path.Exact || c.matchesItselfOnly() || c.matching == byLiteralPrefix || (c.matching == byPattern && !c.Path.Plain()) {
 			continue
 		}
-		closed := c.Entry.Closed != "" || c.guarded() && !prefix.guarded()
-		if closed && c.matching == byPattern && (prefix.matching == byBeginning || core.CompareAge(c.Entry, prefix.Entry) < 0) {
+		closed := c.Entry.Closed != "" || c.isProtected() && !prefix.isProtected()
+		if closed && c.matching == byPattern && (prefix.matching == byLiteralPrefix || core.CompareAge(c.Entry, prefix.Entry) < 0) {
 			continue // A closed regex must keep blocking everything that it matches.
 		}
 		c.pattern += `\z`
@@ -216,23 +216,23 @@ func (c *candidate) matchesItselfOnly() bool {
 // yieldToOlder keeps an invalid regex from blocking an older path of another namespace. For example, "/shop/(" would block /shop/, so
 // its sort key is shortened to make it sort after the older /shop.
 func yieldToOlder(candidates []candidate) {
-	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == byBeginning }) {
+	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == byLiteralPrefix }) {
 		return
 	}
 	owners := map[string][]*core.Entry{}
 	for i := range candidates {
-		if c := &candidates[i]; c.matching != byBeginning && !c.matchesItselfOnly() {
-			key := strings.ToLower(c.text)
+		if c := &candidates[i]; c.matching != byLiteralPrefix && !c.matchesItselfOnly() {
+			key := strings.ToLower(c.sortKey)
 			owners[key] = append(owners[key], c.Entry)
 		}
 	}
 	for i := range candidates {
 		c := &candidates[i]
-		trimmed := urlmatch.WithoutSlash(c.text)
-		if c.matching == byBeginning && slices.ContainsFunc(owners[strings.ToLower(trimmed)], func(e *core.Entry) bool {
+		trimmed := urlmatch.WithoutSlash(c.sortKey)
+		if c.matching == byLiteralPrefix && slices.ContainsFunc(owners[strings.ToLower(trimmed)], func(e *core.Entry) bool {
 			return e.Parsed.Meta.Namespace != c.Entry.Parsed.Meta.Namespace && core.CompareAge(e, c.Entry) < 0
 		}) {
-			c.text = trimmed
+			c.sortKey = trimmed
 		}
 	}
 }
@@ -242,17 +242,17 @@ func yieldToOlder(candidates []candidate) {
 func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	owners := make(map[string]candidate, len(candidates))
 	for _, c := range candidates {
-		if owner, taken := owners[c.pattern]; !taken || (owner.matching == byBeginning && c.matching != byBeginning) {
+		if owner, taken := owners[c.pattern]; !taken || (owner.matching == byLiteralPrefix && c.matching != byLiteralPrefix) {
 			owners[c.pattern] = c
 		}
 	}
 	return slices.DeleteFunc(candidates, func(c candidate) bool {
 		owner := owners[c.pattern]
-		if owner.Path == c.Path && owner.Entry == c.Entry && owner.twin == c.twin {
+		if owner.Path == c.Path && owner.Entry == c.Entry && owner.duplicate == c.duplicate {
 			return false
 		}
-		if !c.Path.IsFallback() && c.matching != byBeginning && !c.twin {
-			h.lose(c, owner)
+		if !c.Path.IsFallback() && c.matching != byLiteralPrefix && !c.duplicate {
+			h.recordLoss(c, owner)
 		}
 		return true
 	})
@@ -262,9 +262,9 @@ func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 // wrote them.
 func compareRegexes(a, b candidate) int {
 	return cmp.Or(
-		cmp.Compare(len(b.text), len(a.text)),
-		falseFirst(a.matching == byBeginning, b.matching == byBeginning),
-		cmp.Compare(b.text, a.text),
+		cmp.Compare(len(b.sortKey), len(a.sortKey)),
+		falseFirst(a.matching == byLiteralPrefix, b.matching == byLiteralPrefix),
+		cmp.Compare(b.sortKey, a.sortKey),
 		falseFirst(!a.Path.Exact, !b.Path.Exact))
 }
 
@@ -291,10 +291,10 @@ func comparePaths(a, b candidate) int {
 	return cmp.Or(cmp.Compare(len(b.Value), len(a.Value)), cmp.Compare(a.Value, b.Value))
 }
 
-func (h *ingressBuild) match(c *candidate) model.PathMatch {
+func (h *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	switch {
-	case c.matching != byElement && h.elders:
-		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.under()}
+	case c.matching != byElement && h.hasUnaffectedPaths:
+		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.precedencePrefix()}
 	case c.matching != byElement:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern}
 	case c.Path.Exact:
@@ -304,12 +304,12 @@ func (h *ingressBuild) match(c *candidate) model.PathMatch {
 }
 
 // precedencePrefix returns the path's literal prefix in lower case. Only below that prefix may the regex win over an unaffected path.
-func (c *candidate) under() string {
+func (c *candidate) precedencePrefix() string {
 	switch {
 	case c.matching == byPattern:
 		return model.Lower(urlmatch.LiteralPrefix(c.Path.Value))
-	case c.matching == byBeginning || c.Path.Exact:
-		return model.Lower(c.text)
+	case c.matching == byLiteralPrefix || c.Path.Exact:
+		return model.Lower(c.sortKey)
 	}
-	return model.Lower(strings.TrimRight(c.text, "/")) + "/"
+	return model.Lower(strings.TrimRight(c.sortKey, "/")) + "/"
 }

@@ -33,13 +33,13 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 		}
 		root := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
 		reason := problem.HostConflict
-		why := h.mayNotPassThrough(e)
+		why := h.whyCannotPassThrough(e)
 		switch {
 		case why != "":
 		case !slices.ContainsFunc(h.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }):
 			reason = problem.UnusedAnnotation
 			why = "the gateway has no https listener; ask the administrator to set listeners.https"
-		case chosen != nil || root < 0 || routes[root].Elsewhere():
+		case chosen != nil || root < 0 || routes[root].RespondsItself():
 			// Only a warning, because ingress-nginx ignores the annotation here, too, and charts rely on that.
 			h.Problems = append(h.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation, fmt.Sprintf(
 				"the annotation is ignored: connections would go to the backend of the path / of host %q, and this %s does not serve "+
@@ -47,7 +47,7 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 			continue
 		default:
 			reason = problem.Unsupported
-			why = h.bypassed(e, candidates)
+			why = h.bypassedAccessControl(e, candidates)
 		}
 		if why != "" {
 			h.Problems = append(h.Problems, v.Problem(v.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
@@ -59,28 +59,28 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 			Backend: c.Path.Backend, Options: claim.StreamOptions{Retry: true},
 		}}
 		backend := &chosen.Stream.Backend
-		backend.Invalid = cmp.Or(backend.Invalid, h.ForeignGuard(&c.ClaimedPath, snapshot.Key{
+		backend.Invalid = cmp.Or(backend.Invalid, h.CheckForeignProtection(&c.ClaimedPath, snapshot.Key{
 			Namespace: v.Meta.Namespace, Name: backend.Service,
 		}))
-		h.warnOfUnseenRequests(c, candidates)
+		h.warnOfHTTPOnlyFeatures(c, candidates)
 	}
 	return chosen
 }
 
 // whyCannotPassThrough explains why an Ingress may not take all TLS connections of the host, or returns "" if it may.
-func (h *ingressBuild) mayNotPassThrough(e *core.Entry) string {
+func (h *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
 	for _, older := range h.entries[:slices.Index(h.entries, e)] {
 		if h.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			return fmt.Sprintf("the older %s serves host %q, and would get no more TLS connections; write another host, or remove one of the two",
 				older.Served.Key(), h.Name)
 		}
 	}
-	return h.mayNotChange(e.Served)
+	return h.whyCannotChangeTLS(e.Served)
 }
 
 // bypassedAccessControl describes the access control that passthrough for e would skip, or returns "". Only e's namespace counts:
 // other namespaces have other backends, and must not be able to disable the passthrough.
-func (h *ingressBuild) bypassed(e *core.Entry, candidates []candidate) string {
+func (h *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candidate) string {
 	for _, c := range candidates {
 		switch other := c.Entry; {
 		case c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges):
@@ -89,7 +89,7 @@ func (h *ingressBuild) bypassed(e *core.Entry, candidates []candidate) string {
 				"it passes through; "+
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
 				"write enable-global-auth: \"false\")", c.Version.Key(), h.Name)
-		case other.Clients != nil && (e.Clients == nil || e.Clients.Within(other.Clients).ID != e.Clients.ID):
+		case other.Clients != nil && (e.Clients == nil || e.Clients.Intersect(other.Clients).ID != e.Clients.ID):
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+
 				"it passes through; "+
 				"write the same ranges here", c.Version.Key(), h.Name)
@@ -99,30 +99,30 @@ func (h *ingressBuild) bypassed(e *core.Entry, candidates []candidate) string {
 }
 
 // warnOfHTTPOnlyFeatures warns about the features and paths that now apply only to plain HTTP, because the gateway cannot see inside TLS.
-func (h *ingressBuild) warnOfUnseenRequests(root *candidate, candidates []candidate) {
+func (h *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []candidate) {
 	v := root.Version
-	unseen := func(f model.Filter) bool {
+	needsRequests := func(f model.Filter) bool {
 		return slices.Contains([]string{ratelimit.Filter{}.Kind(), inspection.Filter{}.Kind(), mirror.Filter{}.Kind()}, f.Kind())
 	}
-	if slices.ContainsFunc(root.Path.Filters.List, unseen) || len(h.canaries) > 0 {
+	if slices.ContainsFunc(root.Path.Filters.List, needsRequests) || len(h.canaries) > 0 {
 		h.Problems = append(h.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation,
 			"rate limits, ModSecurity, mirrors and canaries do not apply to TLS that is passed through, so all connections reach the backend; "+
 				"write backend-protocol: HTTPS instead"))
 	}
-	told := map[*core.Entry]bool{}
+	warned := map[*core.Entry]bool{}
 	for _, c := range candidates {
 		sameBackend := c.Version.Meta.Namespace == v.Meta.Namespace && c.Path.Backend == root.Path.Backend
-		if told[c.Entry] || sameBackend || c.isAppRoot || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
+		if warned[c.Entry] || sameBackend || c.isAppRoot || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
 			continue
 		}
-		told[c.Entry] = true
+		warned[c.Entry] = true
 		h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.HostConflict, fmt.Sprintf(
 			"TLS for host %q is passed through to the path / of %s, so other paths get plain HTTP only; write another host", h.Name, v.Key())))
 	}
 }
 
 // recordPassthrough updates the list of passthrough hosts, from which TCP streams are built later. next is nil if the host was deleted.
-func (st *Stage) notePassthrough(key model.HostKey, next *Built) {
+func (st *Stage) recordPassthrough(key model.HostKey, next *Built) {
 	if _, had := st.Passthroughs[key]; had {
 		delete(st.Passthroughs, key)
 		st.Inputs.DirtyStreams = true

@@ -18,10 +18,10 @@ type candidate struct {
 	// isAppRoot is set for the redirect that the app-root annotation generates.
 	isAppRoot bool
 	// orderPaths sets the fields below. pattern, sortKey and duplicate are used only if the host has regexes.
-	matching matching
-	pattern  string // the regular expression that is run
-	text     string // determines the matching order
-	twin     bool   // the host also matches the same path in another way
+	matching  matching
+	pattern   string // the regular expression that is run
+	sortKey   string // determines the matching order
+	duplicate bool   // the host also matches the same path in another way
 }
 
 // pathKey identifies a path. Two paths of a host conflict if their keys are equal.
@@ -45,14 +45,14 @@ func (h *ingressBuild) assignPaths() []candidate {
 			c := h.candidate(e, &paths[i])
 			key := c.key()
 			if owner, taken := owners[key]; taken {
-				h.lose(c, owner)
+				h.recordLoss(c, owner)
 				continue
 			}
 			owners[key] = c
 			candidates = append(candidates, c)
 		}
 	}
-	return h.assignRest(candidates, owners)
+	return h.assignDefaultBackend(candidates, owners)
 }
 
 func (h *ingressBuild) candidate(e *core.Entry, p *claim.Path) candidate {
@@ -64,7 +64,7 @@ func (h *ingressBuild) candidate(e *core.Entry, p *claim.Path) candidate {
 }
 
 // assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/".
-func (h *ingressBuild) assignRest(candidates []candidate, owners map[pathKey]candidate) []candidate {
+func (h *ingressBuild) assignDefaultBackend(candidates []candidate, owners map[pathKey]candidate) []candidate {
 	root := pathKey{value: "/"}
 	for _, e := range h.entries {
 		fallback := e.Served.Host(h.key).Fallback
@@ -75,7 +75,7 @@ func (h *ingressBuild) assignRest(candidates []candidate, owners map[pathKey]can
 		owner, taken := owners[root]
 		if taken {
 			if owner.Path.IsFallback() {
-				h.lose(c, owner)
+				h.recordLoss(c, owner)
 			} else if owner.Path.Withdrawn {
 				h.losses = append(h.losses, loss{c, owner.Path})
 			}
@@ -106,21 +106,21 @@ func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 		if matches == nil {
 			matches = map[*claim.Path][]model.PathMatch{}
 			for i := range served {
-				matches[served[i].Path] = append(matches[served[i].Path], h.match(&served[i]))
+				matches[served[i].Path] = append(matches[served[i].Path], h.pathMatch(&served[i]))
 			}
 		}
-		won := matches[l.winner]
+		winnerMatches := matches[l.winner]
 		winner := l.winner
 		for _, next := range h.losses[i:] {
-			if won != nil {
+			if winnerMatches != nil {
 				break
 			}
 			if next.Path == winner { // The winner later lost another conflict, so follow the chain.
-				won = matches[next.winner]
+				winnerMatches = matches[next.winner]
 				winner = next.winner
 			}
 		}
-		for _, match := range won {
+		for _, match := range winnerMatches {
 			routes = append(routes, &model.Route{
 				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: l.Path.SkipsLogin(), Source: l.Version.Source(),
 			})
@@ -158,19 +158,19 @@ func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.R
 	return routes
 }
 
-func (h *ingressBuild) lose(c, winner candidate) {
+func (h *ingressBuild) recordLoss(c, winner candidate) {
 	h.losses = append(h.losses, loss{c, winner.Path})
 	if c.Path.Broken != "" {
 		return // The path comes from a version that is not served, so there is nothing to report.
 	}
-	what := fmt.Sprintf("path %s (%s) of host %q", problem.Quote(c.Path.Value), typeName(c.Path), h.Name)
+	subject := fmt.Sprintf("path %s (%s) of host %q", problem.Quote(c.Path.Value), typeName(c.Path), h.Name)
 	if c.Path.IsFallback() {
-		what = fmt.Sprintf("the default backend of host %q", h.Name)
+		subject = fmt.Sprintf("the default backend of host %q", h.Name)
 	}
 	message := fmt.Sprintf("%s belongs to %s, the oldest that names it; write another path or host, or remove one of the two",
-		what, winner.Version.Key())
+		subject, winner.Version.Key())
 	if c.Entry == winner.Entry {
-		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two", what, c.Version.Kind, winner.Fields().Whole)
+		message = fmt.Sprintf("%s is in this %s twice, and %s comes first; remove one of the two", subject, c.Version.Kind, winner.Fields().Whole)
 	}
 	h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Match, problem.PathConflict, message))
 }

@@ -17,36 +17,36 @@ import (
 )
 
 // hostQuota divides the size limit of one host fairly among the namespaces that have paths on it.
-type hostShare struct {
+type hostQuota struct {
 	*ingressBuild
-	candidates []candidate
-	routes     []*model.Route // routes[i] belongs to candidates[i]
-	order      []int          // indexes of the candidates, oldest Ingress first
-	sizes      []int64        // bytes of each route
-	level      int64          // the quota of each namespace
+	candidates     []candidate
+	routes         []*model.Route // routes[i] belongs to candidates[i]
+	order          []int          // indexes of the candidates, oldest Ingress first
+	sizes          []int64        // bytes of each route
+	namespaceBytes int64          // the quota of each namespace
 	// slow holds the indexes of the routes that are dropped because the host has too many slow regexes.
 	slow map[int]struct{}
 }
 
 // enforceQuota makes the routes of a host fit into one record of the proxy's state. An oversized record would block all further
 // changes to the host, for every namespace. If a namespace exceeds its quota, the paths of its youngest Ingresses return 503.
-func (h *ingressBuild) shareHost(host *model.Host, candidates []candidate) {
-	s := &hostShare{ingressBuild: h, candidates: candidates, routes: host.Routes, level: fairshare.Unlimited}
-	s.dropSlow()
-	if len(s.slow) == 0 && atMost(host) <= fairshare.Most(h.HostBytes) {
+func (h *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
+	s := &hostQuota{ingressBuild: h, candidates: candidates, routes: host.Routes, namespaceBytes: fairshare.Unlimited}
+	s.dropSlowRegexes()
+	if len(s.slow) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(h.HostBytes) {
 		return
 	}
 	s.order = oldestFirst(candidates)
 	s.measure()
-	if s.level == fairshare.Unlimited && len(s.slow) == 0 {
+	if s.namespaceBytes == fairshare.Unlimited && len(s.slow) == 0 {
 		return
 	}
-	host.Routes = s.fit()
-	h.keepUpstreams(host)
+	host.Routes = s.fitRoutes()
+	h.dropUnusedUpstreams(host)
 }
 
 // measure computes the size of each route, and the quota of each namespace. Data that several routes share counts for the oldest one.
-func (s *hostShare) measure() {
+func (s *hostQuota) measure() {
 	sorted := &model.Host{}
 	for _, i := range s.order {
 		sorted.Routes = append(sorted.Routes, s.routes[i])
@@ -56,63 +56,63 @@ func (s *hostShare) measure() {
 	sums := map[string]int64{}
 	for n, i := range s.order {
 		s.sizes[i] = paths[n] + rests[n]
-		sums[s.owner(i)] += s.sizes[i]
+		sums[s.namespaceOf(i)] += s.sizes[i]
 	}
-	asked := make([]int64, 0, len(sums))
+	demands := make([]int64, 0, len(sums))
 	for _, sum := range sums {
-		asked = append(asked, sum)
+		demands = append(demands, sum)
 	}
-	s.level = fairshare.Level(asked, s.HostBytes)
+	s.namespaceBytes = fairshare.ShareLimit(demands, s.HostBytes)
 }
 
-func (s *hostShare) owner(i int) string { return s.candidates[i].Version.Meta.Namespace }
+func (s *hostQuota) namespaceOf(i int) string { return s.candidates[i].Version.Meta.Namespace }
 
 // fitAttempts lists ways to spend a quota, best first. The first number says how many sixteenths go to served routes. The rest is left
 // for routes that block the dropped paths by a prefix, and the second number is the length of that prefix. A shorter prefix needs less
 // space, but also blocks requests that another namespace's "/" would serve.
-func attempts() [][2]int {
+func fitAttempts() [][2]int {
 	return [][2]int{{15, 48}, {15, 12}, {12, 48}, {12, 12}, {15, 6}, {15, 3}, {12, 3}, {8, 1}, {0, 1}}
 }
 
 // fitRoutes returns the routes that fit into the quota, and the routes that return 503 for the dropped paths.
-func (s *hostShare) fit() []*model.Route {
+func (s *hostQuota) fitRoutes() []*model.Route {
 	const parts = 16
-	var c *closing
-	for _, a := range attempts() {
-		c = newClosing(s, s.drop(s.level/parts*int64(a[0])), a[1])
-		if c.atLeast() > s.HostBytes {
+	var c *droppedPaths
+	for _, attempt := range fitAttempts() {
+		c = newDroppedPaths(s, s.chooseDropped(s.namespaceBytes/parts*int64(attempt[0])), attempt[1])
+		if c.minBytes() > s.HostBytes {
 			continue
 		}
-		if routes := c.all(); routing.BytesOf(routes, s.DefaultProfile) <= s.HostBytes {
+		if routes := c.buildRoutes(); routing.BytesOf(routes, s.DefaultProfile) <= s.HostBytes {
 			s.reportDropped(c.dropped)
 			return routes
 		}
 	}
 	// Even one-letter prefixes do not fit, because too many namespaces exceed their quota. Use the last attempt anyway.
 	s.reportDropped(c.dropped)
-	return c.all()
+	return c.buildRoutes()
 }
 
 // chooseDropped marks the routes to drop. A namespace that exceeds its quota keeps its oldest routes, up to servedBytes.
-func (s *hostShare) drop(served int64) []bool {
+func (s *hostQuota) chooseDropped(servedBytes int64) []bool {
 	dropped := make([]bool, len(s.routes))
 	for i := range s.slow {
 		dropped[i] = true
 	}
-	if s.level == fairshare.Unlimited {
+	if s.namespaceBytes == fairshare.Unlimited {
 		return dropped
 	}
 	sums := map[string]int64{}
 	given := map[string]int64{}
 	for i, size := range s.sizes {
-		sums[s.owner(i)] += size
+		sums[s.namespaceOf(i)] += size
 	}
 	for _, i := range s.order {
-		owner := s.owner(i)
-		if sums[owner] <= s.level || dropped[i] {
+		owner := s.namespaceOf(i)
+		if sums[owner] <= s.namespaceBytes || dropped[i] {
 			continue
 		}
-		if given[owner]+s.sizes[i] > served {
+		if given[owner]+s.sizes[i] > servedBytes {
 			dropped[i] = true
 			continue
 		}
@@ -122,7 +122,7 @@ func (s *hostShare) drop(served int64) []bool {
 }
 
 // dropSlowRegexes limits the regexes that the proxy must run one by one for each request, because they cannot be combined with others.
-func (s *hostShare) dropSlow() {
+func (s *hostQuota) dropSlowRegexes() {
 	if !s.regex {
 		return
 	}
@@ -132,13 +132,13 @@ func (s *hostShare) dropSlow() {
 			slow = append(slow, i)
 		}
 	}
-	if int64(len(slow)) <= fairshare.Most(s.SlowRegexes) {
+	if int64(len(slow)) <= fairshare.MaxPerOwner(s.SlowRegexes) {
 		return
 	}
 	slices.SortFunc(slow, func(i, k int) int { return compareCandidates(&s.candidates[i], &s.candidates[k]) })
 	items := make([]fairshare.Item, len(slow))
 	for n, i := range slow {
-		items[n] = fairshare.Item{Owner: s.owner(i), Size: 1}
+		items[n] = fairshare.Item{Owner: s.namespaceOf(i), Size: 1}
 	}
 	s.slow = map[int]struct{}{}
 	for n, v := range fairshare.Divide(items, s.SlowRegexes) {
@@ -169,10 +169,10 @@ func compareCandidates(a, b *candidate) int {
 
 // sizeUpperBound cheaply overestimates the encoded size of a host. Almost all hosts are far below the limit, and need no exact
 // measurement.
-func atMost(h *model.Host) int64 {
+func sizeUpperBound(h *model.Host) int64 {
 	const (
-		numbersAndNames = 400
-		escaped         = 6 // JSON may escape one byte as \u0000.
+		fixedBytesPerRoute = 400
+		escaped            = 6 // JSON may escape one byte as \u0000.
 	)
 	sum := luastate.FiltersSize(h.Routes)
 	for _, r := range h.Routes {
@@ -189,16 +189,16 @@ func atMost(h *model.Host) int64 {
 				}
 			}
 		}
-		sum += numbersAndNames + escaped*text
+		sum += fixedBytesPerRoute + escaped*text
 	}
 	return int64(sum)
 }
 
 // reportDropped reports to each Ingress how many of its paths are dropped. Paths that already returned 503 have been reported before.
-func (s *hostShare) reportDropped(dropped []bool) {
+func (s *hostQuota) reportDropped(dropped []bool) {
 	first := map[*core.Entry]*candidate{}
 	counts := map[*core.Entry]int{}
-	var short []*core.Entry
+	var affected []*core.Entry
 	for _, i := range s.order {
 		if !dropped[i] || s.routes[i].Unavailable != "" {
 			continue
@@ -206,11 +206,11 @@ func (s *hostShare) reportDropped(dropped []bool) {
 		e := s.candidates[i].Entry
 		if counts[e] == 0 {
 			first[e] = &s.candidates[i]
-			short = append(short, e)
+			affected = append(affected, e)
 		}
 		counts[e]++
 	}
-	for _, e := range short {
+	for _, e := range affected {
 		c := first[e]
 		s.Problems = append(s.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, fmt.Sprintf(
 			"namespace %s has more paths or regular expressions on host %q than its share: write fewer or shorter ones, or use another host; "+
@@ -220,7 +220,7 @@ func (s *hostShare) reportDropped(dropped []bool) {
 }
 
 // dropUnusedUpstreams removes the upstreams that only dropped routes used.
-func (h *ingressBuild) keepUpstreams(host *model.Host) {
+func (h *ingressBuild) dropUnusedUpstreams(host *model.Host) {
 	kept := map[model.UpstreamID]struct{}{}
 	for _, r := range host.Routes {
 		if pages, ok := model.FilterOf[errorpages.Filter](r.Filters); ok {

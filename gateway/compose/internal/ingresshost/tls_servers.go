@@ -16,7 +16,7 @@ import (
 const (
 	MaxServers      = 32     // server blocks per namespace
 	maxServerHosts  = 10_000 // hosts per namespace that use such blocks
-	MaxServersOfAll = 128
+	MaxTotalServers = 128
 )
 
 // tlsServers tracks the hosts that need their own TLS settings.
@@ -33,7 +33,7 @@ func newTLSServers() tlsServers {
 }
 
 // recordRequest records which server block a host needs. out is nil if the host was removed.
-func (s *tlsServers) set(key model.HostKey, out *Built) {
+func (s *tlsServers) recordRequest(key model.HostKey, out *Built) {
 	if out != nil && out.server != nil {
 		s.wanted[key] = out.server
 		s.changed = true
@@ -55,7 +55,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 	if !s.changed {
 		return
 	}
-	denied := s.overLimit()
+	denied := s.hostsOverLimit()
 	for key := range s.wanted {
 		if denied[key] != s.denied[key] {
 			st.Inputs.DirtyHosts[key] = struct{}{}
@@ -73,16 +73,16 @@ func (st *Stage) LimitServers(rebuild func()) {
 
 // hostsOverLimit returns the hosts that get no server block. Blocks are granted in rounds: first the oldest request of each namespace,
 // then the second oldest, and so on.
-func (s *tlsServers) overLimit() map[model.HostKey]bool {
+func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	keys := slices.SortedFunc(maps.Keys(s.wanted), func(x, y model.HostKey) int {
-		return cmp.Or(claim.CompareAge(s.wanted[x].by.Claim, s.wanted[y].by.Claim), x.Compare(y))
+		return cmp.Or(claim.CompareAge(s.wanted[x].requester.Claim, s.wanted[y].requester.Claim), x.Compare(y))
 	})
 	var rounds [MaxServers][]model.HostKey
 	denied := map[model.HostKey]bool{}
 	hosts := map[string]int{}
 	ids := map[string][]string{}
 	for _, key := range keys {
-		namespace := s.wanted[key].by.Meta.Namespace
+		namespace := s.wanted[key].requester.Meta.Namespace
 		id := s.wanted[key].server.ID
 		if len(ids[namespace]) < MaxServers && !slices.Contains(ids[namespace], id) {
 			ids[namespace] = append(ids[namespace], id)
@@ -96,7 +96,7 @@ func (s *tlsServers) overLimit() map[model.HostKey]bool {
 	}
 	given := map[string]bool{}
 	for _, key := range slices.Concat(rounds[:]...) {
-		if id := s.wanted[key].server.ID; given[id] || len(given) < MaxServersOfAll {
+		if id := s.wanted[key].server.ID; given[id] || len(given) < MaxTotalServers {
 			given[id] = true
 		} else {
 			denied[key] = true
@@ -109,12 +109,12 @@ func (st *Stage) listServers() model.HostTLS {
 	hosts := map[model.HostKey]model.TLSHost{}
 	servers := map[string]*model.TLSServer{}
 	wildcards := false
-	for key, asked := range st.servers.wanted {
+	for key, request := range st.servers.wanted {
 		if !st.servers.denied[key] {
 			hosts[key] = model.TLSHost{
-				Name: key.Name, Class: key.Class, Server: asked.server.ID, Authority: asked.authority, Source: asked.by.Source(),
+				Name: key.Name, Class: key.Class, Server: request.server.ID, Authority: request.authority, Source: request.requester.Source(),
 			}
-			servers[asked.server.ID] = asked.server
+			servers[request.server.ID] = request.server
 			wildcards = wildcards || key.Name.Wildcard()
 		}
 	}

@@ -15,33 +15,33 @@ import (
 // ingress-nginx applies all annotations of the host's oldest Ingress to such requests. headgate applies only its redirects and snippet
 // rules. The route never reaches a backend unless the request is matched again, so the only access check that it needs is the client
 // certificate, which is verified before any response.
-func (h *ingressBuild) restOf(host *model.Host, candidates []candidate) *model.Route {
-	e := h.entries[0]
+func (h *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidate) *model.Route {
+	oldest := h.entries[0]
 	matchesAll := func(c candidate) bool { return c.Value == "/" && !c.Path.Exact }
-	if h.Name == model.AnyHost || e.Served.Rest == nil || slices.ContainsFunc(candidates, matchesAll) {
+	if h.Name == model.AnyHost || oldest.Served.Rest == nil || slices.ContainsFunc(candidates, matchesAll) {
 		return nil
 	}
-	c := &candidate{ClaimedPath: routing.ClaimedPath{Entry: e, Version: e.Served, Path: &claim.Path{Filters: e.Served.Rest}}}
-	r := &model.Route{
-		Inline:   h.inline(c),
+	c := &candidate{ClaimedPath: routing.ClaimedPath{Entry: oldest, Version: oldest.Served, Path: &claim.Path{Filters: oldest.Served.Rest}}}
+	route := &model.Route{
+		Inline:   h.redirectAndRewrite(c),
 		Timeouts: h.Options.Defaults.Timeouts, Retry: h.Options.Defaults.Retry, MaxBodyBytes: h.Options.DefaultMaxBodyBytes,
-		Profile: h.DefaultProfile, Source: e.Served.Source(),
+		Profile: h.DefaultProfile, Source: oldest.Served.Source(),
 	}
-	if e.Closed == "" { // The Ingress is served normally, instead of failing closed.
-		r.Filters = core.AnsweringFilters(e.Served.Rest.List)
+	if oldest.Closed == "" { // The Ingress is served normally, instead of failing closed.
+		route.Filters = core.RespondingFilters(oldest.Served.Rest.List)
 	}
-	if r.Filters != nil && (h.requireCertificate(c, r) != "" || !h.hasRoomFor(host, r)) {
-		r.Filters = nil
+	if route.Filters != nil && (h.requireCertificate(c, route) != "" || !h.hasRoomFor(host, route)) {
+		route.Filters = nil
 	}
-	r.Profile.Steps = r.Filters != nil // Enable the nginx phases that run filters.
-	if r.Filters == nil && r.Inline == nil {
+	route.Profile.Steps = route.Filters != nil // Enable the nginx phases that run filters.
+	if route.Filters == nil && route.Inline == nil {
 		return nil
 	}
-	return r
+	return route
 }
 
 // hasRoomFor reports whether the route still fits into the host's size limit. It tries a cheap estimate before the exact size.
-func (h *ingressBuild) hasRoomFor(host *model.Host, r *model.Route) bool {
-	room := h.HostBytes - int64(luastate.FiltersSize([]*model.Route{r}))
-	return atMost(host) <= room || routing.BytesOf(host.Routes, h.DefaultProfile) <= room
+func (h *ingressBuild) hasRoomFor(host *model.Host, route *model.Route) bool {
+	room := h.HostBytes - int64(luastate.FiltersSize([]*model.Route{route}))
+	return sizeUpperBound(host) <= room || routing.BytesOf(host.Routes, h.DefaultProfile) <= room
 }

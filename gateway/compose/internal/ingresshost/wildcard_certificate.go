@@ -21,7 +21,7 @@ func (h *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
 			h.tls.add(e)
 		}
 	}
-	return "", h.tls.any()
+	return "", h.tls.isEnabled()
 }
 
 // certificateOfWildcard returns the certificate of a wildcard Ingress that covers the host. Only the namespace of the host's oldest
@@ -35,12 +35,12 @@ func (h *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 		if e.Served.Meta.Namespace != h.entries[0].Served.Meta.Namespace {
 			continue
 		}
-		c, ok := h.tlsClaimOf(e.Served)
+		c, ok := h.findTLSSection(e.Served)
 		switch {
 		case !ok:
 		case c.section.Secret != "":
 			// Also use a Secret that broke while the daemon was down, because the proxy still has its last good certificate.
-			if cert, err := h.lookUp(c.secret()); cert == nil && err != nil || h.fits(c) {
+			if cert, err := h.readCertificate(c.secret()); cert == nil && err != nil || h.hasCertificateForHost(c) {
 				return certs.ID(c.secret()), true
 			}
 		case h.stage.defaultCovers(h.key):
@@ -54,16 +54,16 @@ func (h *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 // certificate have changed. It scans all hosts, because an index would contain almost all of them anyway.
 func (st *Stage) markBorrowers() {
 	in := &st.Inputs
-	all := st.readDefaultCertificate("")
+	defaultChanged := st.readDefaultCertificate("")
 	for _, class := range st.Options.Settings.Classes {
-		all = st.readDefaultCertificate(class.Name) || all
+		defaultChanged = st.readDefaultCertificate(class.Name) || defaultChanged
 	}
-	if !all && len(in.DirtyWildcards) == 0 {
+	if !defaultChanged && len(in.DirtyWildcards) == 0 {
 		return
 	}
 	visit := func(key model.HostKey) {
 		wildcard, _ := urlmatch.WildcardOf(key.Name)
-		if _, below := in.DirtyWildcards[wildcard.In(key.Class)]; below || all {
+		if _, below := in.DirtyWildcards[wildcard.In(key.Class)]; below || defaultChanged {
 			in.DirtyHosts[key] = struct{}{}
 		}
 	}
@@ -88,5 +88,5 @@ func (st *Stage) readDefaultCertificate(class model.ClassName) (changed bool) {
 }
 
 func sameNames(a, b *certs.Certificate) bool {
-	return a == b || a != nil && b != nil && a.Unnamed == b.Unnamed && slices.Equal(a.Names, b.Names)
+	return a == b || a != nil && b != nil && a.IPOnly == b.IPOnly && slices.Equal(a.Names, b.Names)
 }

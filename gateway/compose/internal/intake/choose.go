@@ -14,9 +14,9 @@ import (
 
 // chooseVersion decides whether an object is meant for this gateway (Entry.Ours), which version is served (Served), and whether its
 // paths must return 503 (Closed). It returns the object's problems, except for those that are found when its hosts are built.
-func (st *Stage) chooseVersion(e *core.Entry) []problem.Problem {
-	id := e.Parsed.ID()
-	if d := st.Options.Dashboard; d.Refuses(st.lastGood[id]) { // The version predates the reservation of the dashboard's hostname.
+func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
+	id := entry.Parsed.ID()
+	if dashboard := st.Options.Dashboard; dashboard.Refuses(st.lastGood[id]) { // The version predates the reservation of the dashboard's hostname.
 		delete(st.lastGood, id)
 	}
 	last := st.lastGood[id]
@@ -25,40 +25,40 @@ func (st *Stage) chooseVersion(e *core.Entry) []problem.Problem {
 		lastClaim = last.Claim
 	}
 	var problems []problem.Problem
-	e.Ours, problems = st.readers[e.Source].Owns(e.Parsed.Claim, lastClaim)
-	if d := st.Options.Dashboard; e.Ours && d.Refuses(e.Parsed) {
-		e.Ours = false
-		problems = append(problems, d.Conflict(e.Parsed))
+	entry.Ours, problems = st.readers[entry.Source].Owns(entry.Parsed.Claim, lastClaim)
+	if dashboard := st.Options.Dashboard; entry.Ours && dashboard.Refuses(entry.Parsed) {
+		entry.Ours = false
+		problems = append(problems, dashboard.Conflict(entry.Parsed))
 	}
-	newest := st.newestOf(e)
-	e.Served = nil
-	e.Newest = newest
-	e.Closed = ""
-	e.Clients = e.Parsed.Clients
-	e.Checks = ""
-	st.policies.SetUser(e, nil)
-	if !e.Ours {
+	newest := st.newestOf(entry)
+	entry.Served = nil
+	entry.Newest = newest
+	entry.Closed = ""
+	entry.Clients = entry.Parsed.Clients
+	entry.Checks = ""
+	st.policies.SetUsedPolicies(entry, nil)
+	if !entry.Ours {
 		delete(st.lastGood, id)
 		delete(st.lastRegexes, id)
-		if newest == e.Parsed {
+		if newest == entry.Parsed {
 			return problems
 		}
 		// An invalid edit moves the object to this gateway. Serve an empty version, so that its protected paths can fail closed.
-		e.Served = versions.New(&claim.Claim{Kind: newest.Kind, Meta: newest.Meta, Object: newest.Object, Derived: newest.Derived})
-		return slices.Concat(problems, st.policies.Attach(e), st.protect(e))
+		entry.Served = versions.New(&claim.Claim{Kind: newest.Kind, Meta: newest.Meta, Object: newest.Object, Derived: newest.Derived})
+		return slices.Concat(problems, st.policies.Attach(entry), st.enforceNewestProtection(entry))
 	}
-	problems = append(problems, e.Parsed.Problems...) // Copy them, because the loop below changes their messages.
-	problems = append(problems, st.regexProblems(e.Parsed)...)
-	st.pickServed(e, last)
-	problems = append(problems, st.policies.Attach(e)...)
-	problems = append(problems, st.protect(e)...)
-	if e.Closed == "" {
-		e.Closed = st.rulesHeldBack(e.Served)
+	problems = append(problems, entry.Parsed.Problems...) // Copy them, because the loop below changes their messages.
+	problems = append(problems, st.regexProblems(entry.Parsed)...)
+	st.pickServed(entry, last)
+	problems = append(problems, st.policies.Attach(entry)...)
+	problems = append(problems, st.enforceNewestProtection(entry)...)
+	if entry.Closed == "" {
+		entry.Closed = st.annotationRegexError(entry.Served)
 	}
 	for i, p := range problems {
 		invalidatesVersion := p.Reason == problem.InvalidRegex || p.Reason == problem.InvalidAnnotation && !p.Warning
-		if invalidatesVersion && !e.Served.Derived {
-			problems[i] = p.Until(e.Outcome())
+		if invalidatesVersion && !entry.Served.Derived {
+			problems[i] = p.Until(entry.Outcome())
 		}
 	}
 	return problems
@@ -66,67 +66,67 @@ func (st *Stage) chooseVersion(e *core.Entry) []problem.Problem {
 
 // pickServed serves the newest version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
 // would admit clients that the newest version rejects, the object fails closed.
-func (st *Stage) pickServed(e *core.Entry, last *versions.Version) {
-	id := e.Parsed.ID()
-	switch why := cmp.Or(e.Parsed.Withheld, e.Parsed.Invalid); {
-	case e.Parsed.Derived: // The Gateway API translator handles last good rules itself.
-		e.Served = e.Parsed
-	case why == "" && st.RegexesAccepted(e.Parsed):
-		e.Served = e.Parsed
-		st.lastGood[id] = e.Parsed
-		st.rememberRegexes(e.Parsed)
-	case last != nil && last.StandsInFor(e.Parsed):
-		e.Served = last
-		e.Clients = last.Clients.Within(e.Parsed.Clients)
+func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
+	id := entry.Parsed.ID()
+	switch why := cmp.Or(entry.Parsed.Withheld, entry.Parsed.Invalid); {
+	case entry.Parsed.Derived: // The Gateway API translator handles last good rules itself.
+		entry.Served = entry.Parsed
+	case why == "" && st.RegexesAccepted(entry.Parsed):
+		entry.Served = entry.Parsed
+		st.lastGood[id] = entry.Parsed
+		st.rememberRegexes(entry.Parsed)
+	case lastGood != nil && lastGood.StandsInFor(entry.Parsed):
+		entry.Served = lastGood
+		entry.Clients = lastGood.Clients.Intersect(entry.Parsed.Clients)
 	default:
-		if e.Parsed.NamedGuards()+e.Parsed.Withheld != "" { // The last good version may admit clients that this one rejects.
+		if entry.Parsed.NamedGuards()+entry.Parsed.Withheld != "" { // The last good version may admit clients that this one rejects.
 			delete(st.lastGood, id)
 		}
-		e.Served = e.Parsed
-		e.Closed = why
+		entry.Served = entry.Parsed
+		entry.Closed = why
 	}
 }
 
 // newestOf returns the version whose access control counts. If the newest manifest has a mistake, that is the part that could be read.
-func (st *Stage) newestOf(e *core.Entry) *versions.Version {
-	if newest := e.Parsed.NewestVersion; newest != nil && !st.Options.Dashboard.Refuses(newest) {
-		if ours, _ := st.readers[e.Source].Owns(newest.Claim, nil); ours {
+func (st *Stage) newestOf(entry *core.Entry) *versions.Version {
+	if newest := entry.Parsed.NewestVersion; newest != nil && !st.Options.Dashboard.Refuses(newest) {
+		if ours, _ := st.readers[entry.Source].Owns(newest.Claim, nil); ours {
 			return newest
 		}
 	}
-	return e.Parsed
+	return entry.Parsed
 }
 
 // ChooseVersions decides for each changed object whether it is meant for this gateway, and which version to serve. It marks the
 // hosts that the object enters or leaves.
 func (st *Stage) ChooseVersions() {
 	in := &st.Inputs
-	for e := range in.Unsettled {
-		in.Unlink(e)
-		wasOurs := e.Ours
-		problems := st.chooseVersion(e)
-		st.AllProblems.Set("claim", e.Parsed.Key().String(), problems)
-		in.CountSize(e, core.SizeOf(e.Served))
-		in.CountProtected(e, st.protectedServices(e))
-		in.CountTrusted(e, st.policies.TrustedHeaders(e))
-		e.KeepShare()
-		if e.Size.Served == 0 {
-			st.giveShare(e, fairshare.Served)
+	for entry := range in.DirtyEntries {
+		in.Unlink(entry)
+		wasOurs := entry.Ours
+		problems := st.chooseVersion(entry)
+		st.AllProblems.Set("claim", entry.Parsed.Key().String(), problems)
+		in.CountSize(entry, core.SizeOf(entry.Served))
+		in.CountProtected(entry, st.protectedServices(entry))
+		in.CountTrusted(entry, st.policies.TrustedHeaders(entry))
+		entry.ReapplyQuota()
+		if entry.Size.Served == 0 {
+			st.applyQuotaDecision(entry, fairshare.Served)
 		}
-		if e.Ours != wasOurs {
-			in.Served.Set(e.Parsed.Key(), e.Ours)
+		if entry.Ours != wasOurs {
+			in.Served.Set(entry.Parsed.Key(), entry.Ours)
 		}
-		if e.Ours {
-			in.ListedClasses.Set(e.Parsed.Key(), e.Parsed.ListedClass)
+		if entry.Ours {
+			in.ListedClasses.Set(entry.Parsed.Key(), entry.Parsed.ListedClass)
 		} else {
-			in.ListedClasses.Set(e.Parsed.Key(), "")
+			in.ListedClasses.Set(entry.Parsed.Key(), "")
 		}
-		if shadowed := e.Ours && e.Parsed.Shadow; shadowed != e.Shadowed {
-			e.Shadowed = shadowed
-			in.Shadowed.Set(e.Parsed.Key(), shadowed)
+		if shadowed := entry.Ours && entry.Parsed.Shadow; shadowed != entry.Shadowed {
+			entry.Shadowed = shadowed
+			in.Shadowed.Set(entry.Parsed.Key(), shadowed)
 		}
-		in.Link(e)
-		in.Classify(e)
+		in.Link(entry)
+		in.Classify(entry)
 	}
-	collection.Reset(&in.Unsettled)
+	collection.Reset(&in.DirtyEntries)
 }

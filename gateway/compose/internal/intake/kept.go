@@ -12,7 +12,7 @@ import (
 
 // exportVersions converts versions of objects into their storable form. The reader of each kind adds its own objects, sorted by key,
 // and any other state that it needs after a restart.
-func (st *Stage) keepVersions(list []*versions.Version) snapshot.Kept {
+func (st *Stage) exportVersions(list []*versions.Version) snapshot.Kept {
 	byKind := map[string][]*claim.Claim{}
 	for _, v := range list {
 		byKind[v.Kind] = append(byKind[v.Kind], v.Claim)
@@ -41,14 +41,14 @@ func (st *Stage) restoreVersions(kept snapshot.Kept) []*versions.Version {
 // Kept returns the state that must survive a restart: the last good versions of invalid objects, and the state of the readers.
 func (st *Stage) Kept() snapshot.Kept {
 	var earlier []*versions.Version
-	for e := range st.Inputs.StandIns {
+	for e := range st.Inputs.ServingLastGood {
 		id := e.Parsed.ID()
 		// Without a last good version, store the last version with valid regexes. It is needed to keep their paths blocked.
 		if v := cmp.Or(st.lastGood[id], st.lastRegexes[id]); v != nil && v != e.Parsed {
 			earlier = append(earlier, v)
 		}
 	}
-	return st.keepVersions(earlier)
+	return st.exportVersions(earlier)
 }
 
 // Remember restores what Kept returned before a restart.
@@ -64,7 +64,7 @@ func (st *Stage) Remember(kept snapshot.Kept) {
 // Inherit takes over the last good versions from the stage of another builder. It reads them again, because the options may differ.
 func (st *Stage) Inherit(from *Stage) {
 	reread := func(old map[versions.ID]*versions.Version) []*versions.Version {
-		return st.restoreVersions(from.keepVersions(slices.Collect(maps.Values(old))))
+		return st.restoreVersions(from.exportVersions(slices.Collect(maps.Values(old))))
 	}
 	for _, v := range reread(from.lastGood) {
 		if v.Withheld == "" {

@@ -13,7 +13,7 @@ import (
 // needs more than its fair share, the paths of its youngest objects return 503.
 func (st *Stage) LimitMemory() {
 	in := &st.Inputs
-	if !in.SizeChanged || in.TotalSize <= fairshare.Most(st.StateBytes) && in.OverQuota == 0 {
+	if !in.SizeChanged || in.TotalSize <= fairshare.MaxPerOwner(st.StateBytes) && in.OverQuota == 0 {
 		return
 	}
 	in.SizeChanged = false
@@ -26,7 +26,7 @@ func (st *Stage) LimitMemory() {
 	slices.SortFunc(entries, core.CompareAge)
 	items := make([]fairshare.Item, len(entries))
 	for n, e := range entries {
-		items[n] = fairshare.Item{Owner: e.Parsed.Meta.Namespace, Size: e.Size.Served, Closed: e.Size.Closed}
+		items[n] = fairshare.Item{Owner: e.Parsed.Meta.Namespace, Size: e.Size.Served, ClosedSize: e.Size.Closed}
 	}
 	verdicts := fairshare.Divide(items, st.StateBytes)
 	in.OverQuota = 0
@@ -38,12 +38,12 @@ func (st *Stage) LimitMemory() {
 		if share != fairshare.Served {
 			in.OverQuota++
 		}
-		st.giveShare(e, share)
+		st.applyQuotaDecision(e, share)
 	}
 }
 
 // applyQuotaDecision serves, blocks or drops an object according to the quota decision, and updates its indexes and its problem.
-func (st *Stage) giveShare(e *core.Entry, share fairshare.Verdict) {
+func (st *Stage) applyQuotaDecision(e *core.Entry, share fairshare.Verdict) {
 	if share == e.Share {
 		return
 	}
@@ -52,7 +52,7 @@ func (st *Stage) giveShare(e *core.Entry, share fairshare.Verdict) {
 	if e.Closed == core.NoRoomInState {
 		e.Closed = ""
 	}
-	e.KeepShare()
+	e.ReapplyQuota()
 	st.Inputs.Link(e)
 	var problems []problem.Problem
 	if share != fairshare.Served {

@@ -15,46 +15,46 @@ import (
 
 // enforceNewestProtection makes sure that serving an older version never exposes a path that the newest version protects. If a last
 // good version is served, the paths that only the newest version protects are added to it as closed paths, which reject all requests.
-func (st *Stage) protect(e *core.Entry) []problem.Problem {
+func (st *Stage) enforceNewestProtection(e *core.Entry) []problem.Problem {
 	newest := e.Newest
 	e.Checks = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(e.Served))
 	if e.Served == newest {
 		if !newest.Derived && (newest.HasGuards() || newest.Withheld != "") {
-			e.Served = st.stillClosing(newest)
+			e.Served = st.withEarlierRegexPaths(newest)
 		}
 		return nil
 	}
 	var closed []claim.Path
 	if e.Served.StandsInFor(newest) {
-		e.Clients = e.Clients.Within(newest.Clients)
-		e.Served, closed = e.Served.Covering(newest)
+		e.Clients = e.Clients.Intersect(newest.Clients)
+		e.Served, closed = e.Served.WithProtectionOf(newest)
 	} else {
 		// The older version is not a safe substitute. Close its paths too, because the newest manifest could be read only in part, and some
 		// of its paths may be missing.
 		e.Served = newest.WithPathsOf(e.Served, anyPath)
 		e.Closed = versions.UnservedVersion
 		e.Clients = newest.Clients
-		return []problem.Problem{closedByMistake(e.Parsed, "its paths")}
+		return []problem.Problem{closedPathsProblem(e.Parsed, "its paths")}
 	}
 	if closed == nil {
 		return nil
 	}
-	what := "path " + problem.Quote(closed[0].Value)
+	affectedPaths := "path " + problem.Quote(closed[0].Value)
 	if len(closed) > 1 {
-		what += fmt.Sprintf(" and %d more", len(closed)-1)
+		affectedPaths += fmt.Sprintf(" and %d more", len(closed)-1)
 	}
-	return []problem.Problem{closedByMistake(e.Parsed, what)}
+	return []problem.Problem{closedPathsProblem(e.Parsed, affectedPaths)}
 }
 
-func closedByMistake(v *versions.Version, what string) problem.Problem {
+func closedPathsProblem(v *versions.Version, affectedPaths string) problem.Problem {
 	return v.Problem(v.Object.RulesField(), problem.ClosedForProtection, fmt.Sprintf(
 		"the newest version of the %s restricts access, and cannot be served; fix its other problems; until then requests for %s fail",
-		v.Kind, what))
+		v.Kind, affectedPaths))
 }
 
 // withEarlierRegexPaths handles a version that has access control. If one of its regexes cannot be run, it is unknown which requests
 // that regex should protect. The regex paths of the previous version are then added as closed paths.
-func (st *Stage) stillClosing(v *versions.Version) *versions.Version {
+func (st *Stage) withEarlierRegexPaths(v *versions.Version) *versions.Version {
 	if st.RegexesAccepted(v) {
 		st.rememberRegexes(v.AsWritten())
 		return v

@@ -99,26 +99,26 @@ func (st *Stage) LearnRegexes(verdicts map[string]string) {
 	}
 	st.shareRegexVerdicts()
 	for e := range st.Inputs.WithPatterns {
-		learn := func(pattern string) {
+		markIfChanged := func(pattern string) {
 			if changed[pattern] {
-				st.Inputs.Unsettled[e] = struct{}{}
+				st.Inputs.DirtyEntries[e] = struct{}{}
 			}
 		}
-		e.Parsed.EachPattern(learn)
+		e.Parsed.EachPattern(markIfChanged)
 		if e.Served != nil {
-			e.Served.EachPattern(learn)
+			e.Served.EachPattern(markIfChanged)
 		}
 	}
 }
 
 // annotationRegexError explains why a regex in an annotation, such as a snippet, cannot be run, or returns "".
-func (st *Stage) rulesHeldBack(v *versions.Version) string {
+func (st *Stage) annotationRegexError(v *versions.Version) string {
 	for _, pattern := range v.Patterns {
 		switch verdict, known := st.RegexVerdicts[pattern.Text]; {
 		case !known:
 			return "the proxy has not yet checked the regular expressions of the annotations"
 		case verdict != "":
-			return "a regular expression of the annotations is not accepted: " + redact.Verdict(pattern.Text, verdict)
+			return "a regular expression of the annotations is not accepted: " + redact.RegexError(pattern.Text, verdict)
 		}
 	}
 	return ""
@@ -130,7 +130,7 @@ func (st *Stage) patternProblems(v *versions.Version, patterns ...claim.Pattern)
 		if verdict := st.RegexVerdicts[pattern.Text]; verdict != "" {
 			problems = append(problems, v.Problem(pattern.Field, problem.InvalidRegex, fmt.Sprintf(
 				"the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(redact.Pattern(pattern.Text)),
-				redact.Verdict(pattern.Text, verdict))))
+				redact.RegexError(pattern.Text, verdict))))
 		}
 	}
 	return problems

@@ -12,16 +12,16 @@ import (
 func (st *Stage) Read(s *snapshot.Snapshot) {
 	in := &st.Inputs
 	for kind, reader := range st.readers {
-		st.takeClaims(kind, reader, s)
+		st.readClaims(kind, reader, s)
 	}
 	snapshot.EachChange(in.Last.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
 		collection.PutOrDelete(in.Services, key, service)
-		st.upstreams.TakeService(key, service)
+		st.upstreams.UpdateService(key, service)
 		st.upstreams.MarkOriginals(old, service)
 		in.DirtyServices[key] = struct{}{}
 	})
 	for old, slice := range in.Last.EndpointSlices.Changes(s.EndpointSlices) {
-		in.TakeSlice(in.EndpointSlices, old, slice)
+		in.ReplaceEndpointSlice(in.EndpointSlices, old, slice)
 	}
 	snapshot.EachChange(in.Last.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
 		collection.PutOrDelete(in.Secrets, key, secret)
@@ -35,36 +35,36 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 		collection.PutOrDelete(in.ConfigMaps, key, configMap)
 		st.routing.MarkConfigMap(key)
 	})
-	snapshot.EachChange(in.Last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, answer *snapshot.Resolution) {
-		collection.PutOrDelete(in.Resolutions, key.Name, answer)
+	snapshot.EachChange(in.Last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, resolution *snapshot.Resolution) {
+		collection.PutOrDelete(in.Resolutions, key.Name, resolution)
 		in.DirtyNames[key.Name] = struct{}{}
 		in.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
 	})
-	in.TakeProviders(s.Providers)
-	in.TakeGrants(s.ReferenceGrants)
-	st.upstreams.TakeClusters(s)
-	st.upstreams.TakeHealth(s.Verdicts)
-	st.policies.TakePolicies(s)
-	st.policies.TakePlugins(s)
+	in.UpdateProviders(s.Providers)
+	in.MarkChangedGrants(s.ReferenceGrants)
+	st.upstreams.UpdateClusters(s)
+	st.upstreams.UpdateHealth(s.Verdicts)
+	st.policies.MarkChangedPolicies(s)
+	st.policies.MarkIfPluginsChanged(s)
 	in.Last = s
 }
 
 // readClaims reads the changed objects of one source. A claim is the translated form of an object: the hosts, paths and ports that it
 // asks for. If ownership may have changed, for example through an IngressClass, all objects of the source are re-evaluated.
-func (st *Stage) takeClaims(kind string, reader claim.Reader, s *snapshot.Snapshot) {
-	ownersChanged := reader.Read(s, func(key claim.Key, c *claim.Claim) { st.takeClaim(kind, key, c) })
+func (st *Stage) readClaims(kind string, reader claim.Reader, s *snapshot.Snapshot) {
+	ownersChanged := reader.Read(s, func(key claim.Key, c *claim.Claim) { st.replaceClaim(kind, key, c) })
 	if !ownersChanged {
 		return
 	}
 	for _, e := range st.Inputs.Entries {
 		if e.Source == kind {
-			st.Inputs.Unsettled[e] = struct{}{}
+			st.Inputs.DirtyEntries[e] = struct{}{}
 		}
 	}
 }
 
-// takeClaim replaces the claim of an object; c is nil if the object was deleted.
-func (st *Stage) takeClaim(source string, key claim.Key, c *claim.Claim) {
+// replaceClaim replaces the claim of an object; c is nil if the object was deleted.
+func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	in := &st.Inputs
 	old := in.Entries[key]
 	var next *core.Entry
@@ -72,14 +72,14 @@ func (st *Stage) takeClaim(source string, key claim.Key, c *claim.Claim) {
 		// Carry over Ours and Shadowed, so that they still agree with the lists in Inputs. ChooseVersions updates both.
 		next = &core.Entry{Source: source, Parsed: versions.New(c), Ours: old != nil && old.Ours}
 		next.Shadowed = old != nil && old.Shadowed
-		in.Unsettled[next] = struct{}{}
+		in.DirtyEntries[next] = struct{}{}
 	}
 	collection.PutOrDelete(in.Entries, key, next)
 	if old == nil {
 		return
 	}
 	in.Forget(old)
-	st.policies.SetUser(old, nil)
+	st.policies.SetUsedPolicies(old, nil)
 	st.AllProblems.Set("state", key.String(), nil)
 	// The last good version must not outlive its object, or pass to a new object with the same name.
 	if id := old.Parsed.ID(); next == nil || next.Parsed.ID() != id {

@@ -84,7 +84,7 @@ type directRequest struct {
 	address netip.Addr
 	streams []*model.Stream
 	// explicit is set if an annotation requests DSR, rather than the configured default.
-	insists bool
+	explicit bool
 	// ending is set if the Service no longer asks for direct return, but still has the ipMode VIP from it.
 	ending bool
 	// sharers are the other objects that use the same address.
@@ -99,7 +99,7 @@ const (
 
 // collectDirectRequests records the addresses of a load balancer that request DSR. It warns if the Service expects its pods to see
 // client IPs (externalTrafficPolicy: Local), but they will not.
-func (s *streamBuild) requestDirect(e *core.Entry) {
+func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	service := s.Inputs.Services[e.Served.Meta.Key]
 	if e.Served.Kind != "Service" || service == nil || service.LoadBalancer == nil {
 		return
@@ -126,10 +126,10 @@ func (s *streamBuild) requestDirect(e *core.Entry) {
 	case proxied && has(model.UDP):
 		warn("the PROXY protocol names them only on TCP ports; move the UDP ports to a Service with direct return")
 	case proxied: // The PROXY protocol carries the client IP.
-	case options.DirectReturn == claim.No || options.DirectReturn == claim.Unsaid && !s.Options.DirectReturn:
+	case options.DirectReturn == claim.No || options.DirectReturn == claim.Unset && !s.Options.DirectReturn:
 		warn("set " + annotations.DirectReturn + `: "true", or write Cluster to end this warning`)
 	default:
-		s.addRequests(directRequest{entry: e, service: service, insists: options.DirectReturn == claim.Yes})
+		s.addRequests(directRequest{entry: e, service: service, explicit: options.DirectReturn == claim.Yes})
 		return
 	}
 	// Drain the old DSR connections, unless the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster
@@ -143,16 +143,16 @@ func (s *streamBuild) requestDirect(e *core.Entry) {
 func (s *streamBuild) addRequests(template directRequest) {
 	served := template.entry.Served
 	for _, a := range ipam.Addresses(s.leases[served.Key()]) {
-		w := template
+		request := template
 		for _, c := range served.Streams {
 			stream := s.byKey[streamKey{address: netip.AddrPortFrom(a, c.Port), transport: c.Transport}]
 			if stream != nil && stream.Kind == served.Kind && stream.Namespace == served.Meta.Namespace && stream.Name == served.Meta.Name {
-				w.streams = append(w.streams, stream)
+				request.streams = append(request.streams, stream)
 			}
 		}
-		w.address = a
-		if len(w.streams) > 0 {
-			s.direct = append(s.direct, &w)
+		request.address = a
+		if len(request.streams) > 0 {
+			s.direct = append(s.direct, &request)
 		}
 	}
 }
@@ -167,8 +167,8 @@ func (s *streamBuild) findSharers() {
 			owners[a.Address] = append(owners[a.Address], l.Owner)
 		}
 	}
-	for _, w := range s.direct {
-		w.sharers = slices.DeleteFunc(slices.Clone(owners[w.address]), func(k claim.Key) bool { return k == w.entry.Served.Key() })
+	for _, request := range s.direct {
+		request.sharers = slices.DeleteFunc(slices.Clone(owners[request.address]), func(k claim.Key) bool { return k == request.entry.Served.Key() })
 	}
 }
 
@@ -195,10 +195,10 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 	}
 	plans := make([]directPlan, len(st.built.direct))
 	possible := map[lease]bool{}
-	for i, w := range st.built.direct {
-		plans[i] = st.planRequest(w)
-		plans[i].draining = plans[i].inStatus() && st.inUse(w)
-		possible[lease{w.entry.Served.Key(), w.address}] = plans[i].obstacle == "" && !w.ending
+	for i, request := range st.built.direct {
+		plans[i] = st.planRequest(request)
+		plans[i].draining = plans[i].hasIPModeVIP() && st.inUse(request)
+		possible[lease{request.entry.Served.Key(), request.address}] = plans[i].obstacle == "" && !request.ending
 	}
 	out := DirectReturn{
 		Ports:     map[forward.Key]*forward.Direct{},
@@ -218,12 +218,12 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		} else if slices.Contains(st.Options.VIPs, p.address) {
 			p.refuseSharing("the proxy")
 		}
-		if p.ready && !p.inStatus() && !st.Options.Addresses.ByStatus {
+		if p.ready && !p.hasIPModeVIP() && !st.Options.Addresses.ByStatus {
 			p.obstacle = cmp.Or(p.obstacle,
 				"nodes accept only an address with the ipMode VIP in the status of the Service, which headgate cannot write into a "+
 					"manifest: use kubeconfig")
 		}
-		out.add(p)
+		out.addPlan(p)
 		problems = append(problems, out.warnings(p)...)
 	}
 	st.AllProblems.Set("direct", "", problems)
@@ -231,8 +231,8 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 }
 
 // inUse reports whether connections with direct return may be open. A daemon that has just started assumes so.
-func (st *Stage) inUse(w *directRequest) bool {
-	return st.directVerdicts == nil || slices.ContainsFunc(w.streams, func(s *model.Stream) bool {
+func (st *Stage) inUse(request *directRequest) bool {
+	return st.directVerdicts == nil || slices.ContainsFunc(request.streams, func(s *model.Stream) bool {
 		return st.directVerdicts[forward.KeyOf(s)].InUse
 	})
 }
@@ -267,23 +267,23 @@ func (d DirectReturn) warnings(p directPlan) []problem.Problem {
 	return nil
 }
 
-func (p *directPlan) inStatus() bool {
+func (p *directPlan) hasIPModeVIP() bool {
 	return slices.Contains(p.service.LoadBalancer.Status.Direct, p.address)
 }
 
 // refuseSharing disables DSR because another user of the address does not use it, unless an annotation explicitly requests DSR.
-func (p *directPlan) refuseSharing(with string) {
-	if !p.insists {
+func (p *directPlan) refuseSharing(otherUser string) {
+	if !p.explicit {
 		p.draining = false // the ipMode VIP harms the other user of the address
 		p.obstacle = cmp.Or(p.obstacle, fmt.Sprintf("it shares the address with %s, and kube-proxy in IPVS mode would take all its ports over: "+
-			`give the Service an address of its own, or in another mode set %s: "true"`, with, annotations.DirectReturn))
+			`give the Service an address of its own, or in another mode set %s: "true"`, otherUser, annotations.DirectReturn))
 	}
 }
 
 // addPlan records a decision. DSR starts in two steps: ipMode becomes VIP once all edge hosts are ready, and the ports switch once the
 // status shows that. While some hosts have not responded, ipMode stays as it is.
-func (d DirectReturn) add(p directPlan) {
-	on := p.obstacle == "" && p.inStatus()
+func (d DirectReturn) addPlan(p directPlan) {
+	on := p.obstacle == "" && p.hasIPModeVIP()
 	if on || p.obstacle == "" && p.ready {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
 	} else {
@@ -309,19 +309,19 @@ func (d DirectReturn) add(p directPlan) {
 	}
 }
 
-func (st *Stage) planRequest(w *directRequest) directPlan {
-	if w.ending {
-		return directPlan{directRequest: w}
+func (st *Stage) planRequest(request *directRequest) directPlan {
+	if request.ending {
+		return directPlan{directRequest: request}
 	}
-	p := directPlan{directRequest: w, ports: map[forward.Key]*forward.Direct{}, ready: true, faults: map[forward.Key]forward.Verdict{}}
-	for _, s := range w.streams {
+	p := directPlan{directRequest: request, ports: map[forward.Key]*forward.Direct{}, ready: true, faults: map[forward.Key]forward.Verdict{}}
+	for _, s := range request.streams {
 		nodes, controls, obstacle := st.nodesOf(s)
 		if obstacle != "" {
-			return directPlan{directRequest: w, obstacle: obstacle}
+			return directPlan{directRequest: request, obstacle: obstacle}
 		}
 		verdict := st.directVerdicts[forward.KeyOf(s)]
 		p.ports[forward.KeyOf(s)] = &forward.Direct{
-			Nodes: nodes, ClusterIP: st.clusterIPFor(w), Controls: controls, HealthPort: w.service.HealthCheckNodePort,
+			Nodes: nodes, ClusterIP: st.clusterIPFor(request), Controls: controls, HealthPort: request.service.HealthCheckNodePort,
 		}
 		if verdict.Fault != "" {
 			p.faults[forward.KeyOf(s)] = verdict
@@ -334,9 +334,9 @@ func (st *Stage) planRequest(w *directRequest) directPlan {
 
 // clusterIPFor returns an IPv4 cluster IP to probe nodes with. It prefers the API server's Service, because all nodes have long known
 // that address, and one probe then covers all Services.
-func (st *Stage) clusterIPFor(w *directRequest) netip.Addr {
-	for _, s := range []*snapshot.Service{st.Inputs.Services[snapshot.Key{Namespace: "default", Name: "kubernetes"}], w.service} {
-		if s == nil || w.address.Is6() {
+func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
+	for _, s := range []*snapshot.Service{st.Inputs.Services[snapshot.Key{Namespace: "default", Name: "kubernetes"}], request.service} {
+		if s == nil || request.address.Is6() {
 			continue
 		}
 		if at := slices.IndexFunc(s.ClusterIPs, netip.Addr.Is4); at >= 0 {

@@ -12,7 +12,7 @@ import (
 )
 
 // addPassthroughStreams adds a TCP stream for each Ingress host with ssl-passthrough, oldest Ingress first.
-func (s *streamBuild) composePassthrough() {
+func (s *streamBuild) addPassthroughStreams() {
 	all := slices.SortedFunc(maps.Values(s.ingresses.Passthroughs), func(a, b *ingresshost.Passthrough) int {
 		return cmp.Or(core.CompareAge(a.Entry, b.Entry), cmp.Compare(a.Stream.ServerName, b.Stream.ServerName),
 			cmp.Compare(a.Stream.Class, b.Stream.Class))
@@ -21,14 +21,14 @@ func (s *streamBuild) composePassthrough() {
 	for i, p := range all {
 		// Compute the allowed client ranges only once per Ingress. The sorting keeps its hosts together.
 		if i == 0 || p.Entry != all[i-1].Entry {
-			sources = p.Entry.Clients.Within(s.unblocked()).Prefixes()
+			sources = p.Entry.Clients.Intersect(s.globalAllowList()).Prefixes()
 		}
-		s.compose(p.Entry, &p.Stream, sources)
+		s.addStreams(p.Entry, &p.Stream, sources)
 	}
 }
 
 // globalAllowList returns the client IPs that the configuration allows to use the proxy. nil allows all.
-func (s *streamBuild) unblocked() *model.Clients {
+func (s *streamBuild) globalAllowList() *model.IPAllowList {
 	if rules := s.Options.Settings.Rules; rules != nil {
 		return rules.Clients
 	}

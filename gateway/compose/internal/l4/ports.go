@@ -15,20 +15,20 @@ import (
 )
 
 // addressesOf returns the addresses and ports on which a TCP or UDP stream listens.
-func (s *streamBuild) addressesOf(e *core.Entry, c *claim.Stream) []netip.AddrPort {
+func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []netip.AddrPort {
 	var addresses []netip.Addr
-	switch c.On {
+	switch requested.On {
 	case claim.OnHTTPS:
-		return s.httpsListeners(c.Class)
+		return s.httpsListeners(requested.Class)
 	case claim.OnAllocated:
-		addresses = ipam.Addresses(s.leases[e.Served.Key()])
+		addresses = ipam.Addresses(s.leases[entry.Served.Key()])
 	case claim.OnListeners:
-		addresses = s.listenerAddresses(e, c)
+		addresses = s.listenerAddresses(entry, requested)
 	case claim.OnGateway: // Gateway API routes use the addresses of their listener instead.
 	}
 	var all []netip.AddrPort
 	for _, a := range addresses {
-		all = append(all, netip.AddrPortFrom(a, c.Port))
+		all = append(all, netip.AddrPortFrom(a, requested.Port))
 	}
 	return all
 }
@@ -54,12 +54,12 @@ func (s *streamBuild) httpsListeners(class model.ClassName) []netip.AddrPort {
 
 // listenerAddresses returns the addresses of the proxy's listeners. If the edge hosts need the port themselves, it returns only the
 // VIPs, so that forwarding port 22, for example, cannot lock the administrator out.
-func (s *streamBuild) listenerAddresses(e *core.Entry, c *claim.Stream) []netip.Addr {
+func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stream) []netip.Addr {
 	var addresses []netip.Addr
-	for _, l := range s.listenersOf(c.Class) {
+	for _, l := range s.listenersOf(requested.Class) {
 		addresses = collection.AppendChanged(addresses, l.Address.Addr())
 	}
-	at := slices.IndexFunc(s.Options.HostPorts, func(p core.HostPort) bool { return p.Port == c.Port })
+	at := slices.IndexFunc(s.Options.HostPorts, func(p core.HostPort) bool { return p.Port == requested.Port })
 	if at < 0 {
 		return addresses
 	}
@@ -67,51 +67,51 @@ func (s *streamBuild) listenerAddresses(e *core.Entry, c *claim.Stream) []netip.
 		return s.Options.HostPorts[at].OnVIPs || !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) })
 	})
 	if len(vips) == 0 {
-		s.report(e, c, problem.PortConflict,
+		s.report(entry, requested, problem.PortConflict,
 			"the edge hosts need port %d themselves (%s), and there is no VIP to serve it on; write another port",
-			c.Port, s.Options.HostPorts[at].Setting)
+			requested.Port, s.Options.HostPorts[at].Setting)
 	}
 	return vips
 }
 
 // portIsFree returns false, and records a problem, if an older stream or a listener already uses the stream's port.
-func (s *streamBuild) portIsFree(e *core.Entry, c *claim.Stream, stream *model.Stream) bool {
+func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
 	address := stream.Address.Addr()
-	pooled := c.On == claim.OnAllocated && !slices.Contains(s.Options.VIPs, address)
+	onPoolAddress := requested.On == claim.OnAllocated && !slices.Contains(s.Options.VIPs, address)
 	key := keyOfStream(stream)
-	onVIP := c.On == claim.OnAllocated && !pooled || c.On == claim.OnListeners && c.Class != ""
+	onVIP := requested.On == claim.OnAllocated && !onPoolAddress || requested.On == claim.OnListeners && requested.Class != ""
 	if s.byKey[key] == nil && onVIP { // A stream on 0.0.0.0 or :: also occupies the configured VIPs, so look for one.
-		key.address = netip.AddrPortFrom(netip.PrefixFrom(address, 0).Masked().Addr(), c.Port)
+		key.address = netip.AddrPortFrom(netip.PrefixFrom(address, 0).Masked().Addr(), requested.Port)
 	}
 	if owner := s.byKey[key]; owner != nil {
 		reason := problem.PortConflict
-		what := fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
+		subject := fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
 		if stream.ServerName != "" {
 			reason = problem.HostConflict
-			what = fmt.Sprintf("TLS for host %q", stream.ServerName)
+			subject = fmt.Sprintf("TLS for host %q", stream.ServerName)
 		}
-		s.report(e, c, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two",
-			what, owner.Kind, owner.Namespace, owner.Name)
+		s.report(entry, requested, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two",
+			subject, owner.Kind, owner.Namespace, owner.Name)
 		return false
 	}
-	if owner := s.placement.Gateways.Slots.ListenerAt(stream, pooled); owner != "" &&
-		(c.On == claim.OnAllocated || c.On == claim.OnListeners) {
-		s.report(e, c, problem.PortConflict, "port %d/%s belongs to %s; write another port", c.Port, c.Transport, owner)
+	if owner := s.placement.Gateways.Slots.ListenerAt(stream, onPoolAddress); owner != "" &&
+		(requested.On == claim.OnAllocated || requested.On == claim.OnListeners) {
+		s.report(entry, requested, problem.PortConflict, "port %d/%s belongs to %s; write another port", requested.Port, requested.Transport, owner)
 		return false
 	}
-	if c.On == claim.OnHTTPS || pooled && stream.InKernel() { // the kernel takes the packets before any listener sees them
+	if requested.On == claim.OnHTTPS || onPoolAddress && stream.InKernel() { // the kernel takes the packets before any listener sees them
 		return true
 	}
 	for _, l := range s.Options.Listeners {
-		if l.Address.Port() != c.Port || !placement.Overlapping(l.Address.Addr(), address) || c.Transport == model.UDP && !l.HTTP3 {
+		if l.Address.Port() != requested.Port || !placement.Overlapping(l.Address.Addr(), address) || requested.Transport == model.UDP && !l.HTTP3 {
 			continue
 		}
 		advice := "write another port"
-		if pooled {
+		if onPoolAddress {
 			advice += ", do without PROXY protocol, retries and access log, or have the administrator name single addresses in " +
 				"listeners." + string(l.Scheme)
 		}
-		s.report(e, c, problem.PortConflict, "the gateway serves %s on port %d/%s; %s", l.Scheme, c.Port, c.Transport, advice)
+		s.report(entry, requested, problem.PortConflict, "the gateway serves %s on port %d/%s; %s", l.Scheme, requested.Port, requested.Transport, advice)
 		return false
 	}
 	return true
@@ -124,17 +124,17 @@ const (
 	maxSourceRanges = 65536
 	maxServerNames  = 65536
 	// A port with several backends counts as multiBackendCost ports, because it needs that many times the slots in the kernel.
-	splitStreams = 8
+	multiBackendCost = 8
 )
 
-type streamShare struct{ streams, sockets, sourceRanges, serverNames int }
+type streamUsage struct{ streams, sockets, sourceRanges, serverNames int }
 
 // chargeQuota counts a stream against its namespace's quota. If it does not fit, it records a problem and returns false.
-func (s *streamBuild) withinShare(e *core.Entry, stream *model.Stream) bool {
+func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool {
 	used := s.used[stream.Namespace]
 	used.streams++
 	if len(stream.Backends) > 1 {
-		used.streams += splitStreams - 1
+		used.streams += multiBackendCost - 1
 	}
 	used.serverNames += len(stream.ServerNames)
 	used.sourceRanges += len(stream.Sources)
@@ -145,13 +145,13 @@ func (s *streamBuild) withinShare(e *core.Entry, stream *model.Stream) bool {
 		s.used[stream.Namespace] = used
 		return true
 	}
-	s.overShare = e
-	ofRoutes := ""
+	s.overQuota = entry
+	routeLimits := ""
 	if stream.Listener != "" {
-		ofRoutes = fmt.Sprintf(", and %d host names of TLSRoutes; a port with several backends counts as %d", maxServerNames, splitStreams)
+		routeLimits = fmt.Sprintf(", and %d host names of TLSRoutes; a port with several backends counts as %d", maxServerNames, multiBackendCost)
 	}
-	s.problems = append(s.problems, e.Served.Problem(e.Served.Object.RulesField(), problem.TooManyPorts, fmt.Sprintf(
+	s.problems = append(s.problems, entry.Served.Problem(entry.Served.Object.RulesField(), problem.TooManyPorts, fmt.Sprintf(
 		"not all ports are served: a namespace may have %d ports, %d of them with PROXY protocol, retries or access log, and %d source ranges "+
-			"over all ports%s; write fewer", maxStreams, maxSockets, maxSourceRanges, ofRoutes)))
+			"over all ports%s; write fewer", maxStreams, maxSockets, maxSourceRanges, routeLimits)))
 	return false
 }

@@ -16,7 +16,7 @@ import (
 
 // RouteSlot is the part of a Gateway listener that only one route can own: a server name on a TLS listener, or a whole TCP or UDP
 // listener if Name is "".
-type RoutePlace struct {
+type RouteSlot struct {
 	Listener model.ListenerID
 	Name     model.HostName
 }
@@ -30,50 +30,50 @@ type routeBackend struct {
 
 // addRouteStreams adds the streams of a TCPRoute, UDPRoute or TLSRoute, one for each address of its listener. Call it for the oldest
 // route first, because the first route wins a conflict.
-func (s *streamBuild) composeRoute(e *core.Entry, c *claim.Stream) {
-	l := s.placement.Gateways.Placed[c.Listener]
-	if l == nil {
+func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream) {
+	listener := s.placement.Gateways.Placed[requested.Listener]
+	if listener == nil {
 		return // the listener reports why it is closed
 	}
-	allowed := *c
+	allowed := *requested
 	var refused []model.HostName
-	allowed.ServerNames, refused = s.keepFromRoute(e, c, c.ServerNames)
-	if len(refused) > 0 && len(allowed.ServerNames) > 0 && !s.isolated(l, refused[0]) {
+	allowed.ServerNames, refused = s.excludeDashboardHost(entry, requested, requested.ServerNames)
+	if len(refused) > 0 && len(allowed.ServerNames) > 0 && !s.isShadowed(listener, refused[0]) {
 		// A stream without backends refuses the connections for the dashboard's hostname.
-		s.addRoute(e, &claim.Stream{Field: c.Field, On: c.On, Transport: c.Transport, Listener: c.Listener}, l, refused)
+		s.addRoute(entry, &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}, listener, refused)
 	}
-	s.addRoute(e, c, l, s.takePlaces(e, &allowed, l))
+	s.addRoute(entry, requested, listener, s.claimServerNames(entry, &allowed, listener))
 }
 
-func (s *streamBuild) addRoute(e *core.Entry, c *claim.Stream, l *placement.Listener, names []model.HostName) {
+func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, listener *placement.Listener, names []model.HostName) {
 	if len(names) == 0 {
 		return
 	}
-	clients := e.Clients.Within(s.Restrictions.Clients)
+	clients := entry.Clients.Intersect(s.Restrictions.Clients)
 	template := model.Stream{
-		Kind: e.Served.Kind, Namespace: e.Served.Meta.Namespace, Name: e.Served.Meta.Name, Transport: c.Transport, Listener: c.Listener,
+		Kind: entry.Served.Kind, Namespace: entry.Served.Meta.Namespace, Name: entry.Served.Meta.Name, Transport: requested.Transport, Listener: requested.Listener,
 		Sources: clients.Prefixes(),
 	}
-	if l.Protocol == claim.ListenTLS {
+	if listener.Protocol == claim.ListenTLS {
 		template.ServerName = names[0]
 		template.ServerNames = names
-		template.Sources = clients.Within(s.unblocked()).Prefixes()
+		template.Sources = clients.Intersect(s.globalAllowList()).Prefixes()
 	}
-	for _, certificate := range l.Served.Certificates {
+	for _, certificate := range listener.Served.Certificates {
 		template.Certificates = append(template.Certificates, certificate.ID)
 	}
-	backends := s.routeBackends(e, c, &template)
+	backends := s.resolveBackends(entry, requested, &template)
 	reachable := func(a netip.AddrPort) bool {
 		return slices.ContainsFunc(backends, func(b routeBackend) bool { return b.port != 0 && hasFamily(b.service, a.Addr()) })
 	}
-	for _, address := range l.Addresses {
+	for _, address := range listener.Addresses {
 		stream := template
 		stream.Address = address
-		if stream.InKernel() && !reachable(address) && slices.ContainsFunc(l.Addresses, reachable) {
+		if stream.InKernel() && !reachable(address) && slices.ContainsFunc(listener.Addresses, reachable) {
 			continue // the kernel does not translate between families
 		}
-		if s.overShare != e && s.processMayListen(e, c, &stream) && s.withinShare(e, &stream) {
-			stream.Backends = s.useBackends(&stream, backends)
+		if s.overQuota != entry && s.canOpenSocket(entry, requested, &stream) && s.chargeQuota(entry, &stream) {
+			stream.Backends = s.assignUpstreams(&stream, backends)
 			s.add(&stream)
 		}
 	}
@@ -81,28 +81,28 @@ func (s *streamBuild) addRoute(e *core.Entry, c *claim.Stream, l *placement.List
 
 // claimServerNames assigns server names to the route, and returns them. It skips names that an older route owns, or whose connections
 // go to a more specific listener.
-func (s *streamBuild) takePlaces(e *core.Entry, c *claim.Stream, l *placement.Listener) (names []model.HostName) {
-	wanted := c.ServerNames
-	if l.Protocol != claim.ListenTLS {
+func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Stream, listener *placement.Listener) (names []model.HostName) {
+	wanted := requested.ServerNames
+	if listener.Protocol != claim.ListenTLS {
 		wanted = []model.HostName{""}
 	}
-	told := false
+	reported := false
 	for _, name := range wanted {
-		switch owner := s.places[RoutePlace{l.ID, name}]; {
-		case s.isolated(l, name):
+		switch owner := s.routeSlots[RouteSlot{listener.ID, name}]; {
+		case s.isShadowed(listener, name):
 		case owner == nil:
-			s.places[RoutePlace{l.ID, name}] = e
+			s.routeSlots[RouteSlot{listener.ID, name}] = entry
 			names = append(names, name)
-		case !told:
+		case !reported:
 			reason := problem.PortConflict
-			what := "the listener " + string(l.ID)
+			subject := "the listener " + string(listener.ID)
 			if name != "" {
 				reason = problem.HostConflict
-				what = fmt.Sprintf("%s on %s", name, what)
+				subject = fmt.Sprintf("%s on %s", name, subject)
 			}
-			told = true
-			s.report(e, c, reason, "%s belongs to %s, the oldest route that names it; write another, or remove one of the two",
-				what, owner.Served.Key())
+			reported = true
+			s.report(entry, requested, reason, "%s belongs to %s, the oldest route that names it; write another, or remove one of the two",
+				subject, owner.Served.Key())
 		}
 	}
 	return names
@@ -110,13 +110,13 @@ func (s *streamBuild) takePlaces(e *core.Entry, c *claim.Stream, l *placement.Li
 
 // isShadowed reports whether a more specific listener gets the connections for a name on all addresses of this listener. It considers
 // only Gateways in the same namespace; the conflict stage decides between namespaces.
-func (s *streamBuild) isolated(l *placement.Listener, name model.HostName) bool {
-	return !slices.ContainsFunc(l.Addresses, func(a netip.AddrPort) bool {
-		listeners := s.placement.Gateways.Slots.Sharing(l, a.Addr())
+func (s *streamBuild) isShadowed(listener *placement.Listener, name model.HostName) bool {
+	return !slices.ContainsFunc(listener.Addresses, func(a netip.AddrPort) bool {
+		listeners := s.placement.Gateways.Slots.Sharing(listener, a.Addr())
 		if len(listeners) > 1 {
 			for pattern := range model.ServerNamePatterns(string(name)) {
-				if first := listeners[pattern]; first != nil && first.Gateway.Parsed.Meta.Namespace == l.Gateway.Parsed.Meta.Namespace {
-					return first == l
+				if first := listeners[pattern]; first != nil && first.Gateway.Parsed.Meta.Namespace == listener.Gateway.Parsed.Meta.Namespace {
+					return first == listener
 				}
 			}
 		}
@@ -126,21 +126,21 @@ func (s *streamBuild) isolated(l *placement.Listener, name model.HostName) bool 
 
 // resolveBackends looks up the route's Services, and copies the options from their annotations to the stream. Upstreams are assigned
 // later, because they depend on the stream's address.
-func (s *streamBuild) routeBackends(e *core.Entry, c *claim.Stream, stream *model.Stream) (backends []routeBackend) {
-	for _, claimed := range c.Backends {
-		one := claim.Stream{
-			Field: claimed.Field, On: c.On, Transport: c.Transport, Backend: claimed.Backend, Namespace: claimed.Namespace, Options: c.Options,
+func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream, stream *model.Stream) (backends []routeBackend) {
+	for _, claimed := range requested.Backends {
+		singleBackend := claim.Stream{
+			Field: claimed.Field, On: requested.On, Transport: requested.Transport, Backend: claimed.Backend, Namespace: claimed.Namespace, Options: requested.Options,
 		}
 		b := routeBackend{StreamBackend: model.StreamBackend{Weight: claimed.Weight}}
-		if e.Closed == "" {
-			b.service, b.port = s.backendOf(e, &one)
+		if entry.Closed == "" {
+			b.service, b.port = s.backendOf(entry, &singleBackend)
 		}
 		if b.port != 0 {
-			var asked model.Stream
-			s.setOptions(&asked, &one, b.service)
-			b.SendProxy = asked.SendProxy
-			stream.Retry = stream.Retry || asked.Retry
-			stream.AccessLog = stream.AccessLog || asked.AccessLog
+			var options model.Stream
+			s.setOptions(&options, &singleBackend, b.service)
+			b.SendProxy = options.SendProxy
+			stream.Retry = stream.Retry || options.Retry
+			stream.AccessLog = stream.AccessLog || options.AccessLog
 			b.TLS = claimed.TLS
 			if b.TLS != nil {
 				b.Identity = b.TLS.ID
@@ -153,7 +153,7 @@ func (s *streamBuild) routeBackends(e *core.Entry, c *claim.Stream, stream *mode
 }
 
 // assignUpstreams sets the upstream of each backend, and merges backends with the same upstream by adding their weights.
-func (s *streamBuild) useBackends(stream *model.Stream, backends []routeBackend) (list []model.StreamBackend) {
+func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBackend) (list []model.StreamBackend) {
 	for _, b := range backends {
 		if b.port != 0 {
 			ref := upstream.StreamRef(b.service.Key, b.port, stream)
@@ -170,36 +170,36 @@ func (s *streamBuild) useBackends(stream *model.Stream, backends []routeBackend)
 }
 
 // canOpenSocket returns false, and records a problem, if a TCP route needs a socket on a port that nginx listens on for all addresses.
-func (s *streamBuild) processMayListen(e *core.Entry, c *claim.Stream, stream *model.Stream) bool {
+func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
 	if stream.InKernel() || stream.ServerName != "" || stream.Transport != model.TCP ||
 		!slices.ContainsFunc(s.placement.ModelListeners(), func(l model.Listener) bool { return l.Covers(stream.Address) }) {
 		return true
 	}
-	s.report(e, c, problem.PortConflict, "the proxy listens on port %d of all addresses, so only the kernel can forward it; "+
+	s.report(entry, requested, problem.PortConflict, "the proxy listens on port %d of all addresses, so only the kernel can forward it; "+
 		"write another port in the listener %s, or do without BackendTLSPolicy, PROXY protocol, retries and access log",
-		stream.Address.Port(), c.Listener)
+		stream.Address.Port(), requested.Listener)
 	return false
 }
 
 // excludeDashboardHost removes the dashboard's reserved hostname from the server names of a TLSRoute in another namespace. A wildcard
 // of the route could still match it. Unless the dashboard's own route is on the same listener, the hostname is therefore returned in
 // refused, and the caller must block it. lua/headgate/route/protection/reserved.lua does the same for HTTP.
-func (s *streamBuild) keepFromRoute(e *core.Entry, c *claim.Stream, names []model.HostName) (rest, refused []model.HostName) {
-	d := s.Options.Dashboard
+func (s *streamBuild) excludeDashboardHost(entry *core.Entry, requested *claim.Stream, names []model.HostName) (rest, refused []model.HostName) {
+	dashboard := s.Options.Dashboard
 	covers := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
-	if !d.Excludes(e.Served) || !slices.ContainsFunc(slices.Collect(model.ServerNamePatterns(string(d.Host))), covers) {
+	if !dashboard.Excludes(entry.Served) || !slices.ContainsFunc(slices.Collect(model.ServerNamePatterns(string(dashboard.Host))), covers) {
 		return names, nil
 	}
-	if covers(d.Host) {
-		s.report(e, c, problem.HostConflict, "host %q is reserved for the dashboard of the gateway; write another host", d.Host)
+	if covers(dashboard.Host) {
+		s.report(entry, requested, problem.HostConflict, "host %q is reserved for the dashboard of the gateway; write another host", dashboard.Host)
 	}
-	rest = slices.DeleteFunc(slices.Clone(names), func(name model.HostName) bool { return name == d.Host })
+	rest = slices.DeleteFunc(slices.Clone(names), func(name model.HostName) bool { return name == dashboard.Host })
 	for other := range s.Inputs.WithStreams {
-		if other.Served != nil && !d.Excludes(other.Served) && slices.ContainsFunc(other.Served.Streams, func(o claim.Stream) bool {
-			return o.Listener == c.Listener && slices.Contains(o.ServerNames, d.Host)
+		if other.Served != nil && !dashboard.Excludes(other.Served) && slices.ContainsFunc(other.Served.Streams, func(o claim.Stream) bool {
+			return o.Listener == requested.Listener && slices.Contains(o.ServerNames, dashboard.Host)
 		}) {
 			return rest, nil
 		}
 	}
-	return rest, []model.HostName{d.Host}
+	return rest, []model.HostName{dashboard.Host}
 }

@@ -49,46 +49,46 @@ func keyOfStream(s *model.Stream) streamKey {
 type streamBuild struct {
 	*Stage
 	streamParts
-	leases    map[claim.Key][]model.ServiceAddress // the addresses assigned to each object
-	used      map[string]streamShare               // quota usage, by namespace
-	places    map[RoutePlace]*core.Entry
-	overShare *core.Entry // the object that has just exceeded its quota; its other ports are skipped
-	problems  []problem.Problem
+	leases     map[claim.Key][]model.ServiceAddress // the addresses assigned to each object
+	used       map[string]streamUsage               // quota usage, by namespace
+	routeSlots map[RouteSlot]*core.Entry
+	overQuota  *core.Entry // the object that has just exceeded its quota; its other ports are skipped
+	problems   []problem.Problem
 }
 
 // Build composes the streams, if anything has changed that they depend on. It returns which route has each
 // listener or server name, or nil if nothing has changed.
-func (st *Stage) Build() map[RoutePlace]*core.Entry {
+func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	in := &st.Inputs
 	out := &st.built
 	if !in.DirtyStreams && !collection.Intersect(in.DirtyServices, out.services) {
 		return nil
 	}
 	entries := slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge)
-	s := &streamBuild{Stage: st, leases: map[claim.Key][]model.ServiceAddress{}, used: map[string]streamShare{}, streamParts: streamParts{
+	s := &streamBuild{Stage: st, leases: map[claim.Key][]model.ServiceAddress{}, used: map[string]streamUsage{}, streamParts: streamParts{
 		byKey: map[streamKey]*model.Stream{}, onlyWithPeers: map[streamKey]bool{}, refs: map[upstream.Ref]struct{}{},
 		services: map[snapshot.Key]struct{}{},
 	}}
-	s.places = map[RoutePlace]*core.Entry{}
+	s.routeSlots = map[RouteSlot]*core.Entry{}
 	for _, l := range st.placement.Leases {
 		s.leases[l.Owner] = l.Served
 	}
-	for _, e := range entries {
-		if e.Served == nil {
+	for _, entry := range entries {
+		if entry.Served == nil {
 			continue
 		}
-		sources := e.Clients.Prefixes()
-		for i := 0; i < len(e.Served.Streams) && s.overShare != e; i++ {
-			if c := &e.Served.Streams[i]; c.On == claim.OnGateway {
-				s.composeRoute(e, c)
+		sources := entry.Clients.Prefixes()
+		for i := 0; i < len(entry.Served.Streams) && s.overQuota != entry; i++ {
+			if requested := &entry.Served.Streams[i]; requested.On == claim.OnGateway {
+				s.addRouteStreams(entry, requested)
 			} else {
-				s.compose(e, c, sources)
+				s.addStreams(entry, requested, sources)
 			}
 		}
-		s.requestDirect(e)
+		s.collectDirectRequests(entry)
 	}
 	s.findSharers()
-	s.composePassthrough()
+	s.addPassthroughStreams()
 	for ref := range s.refs {
 		st.upstreams.Use(ref, nil)
 	}
@@ -102,7 +102,7 @@ func (st *Stage) Build() map[RoutePlace]*core.Entry {
 			cmp.Compare(x.ServerName, y.ServerName), cmp.Compare(x.Listener, y.Listener))
 	})
 	st.AllProblems.Set("streams", "", s.problems)
-	return s.places
+	return s.routeSlots
 }
 
 // Streams returns the streams to serve, and the streams that are waiting for endpoints. If the open streams have not changed, it
@@ -126,42 +126,42 @@ func (st *Stage) Streams() (open, closed []*model.Stream) {
 }
 
 // addStreams adds a stream for each address on which the requested port listens. sources are the allowed client IP ranges.
-func (s *streamBuild) compose(e *core.Entry, c *claim.Stream, sources []netip.Prefix) {
-	addresses := s.addressesOf(e, c)
+func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sources []netip.Prefix) {
+	addresses := s.addressesOf(entry, requested)
 	if len(addresses) == 0 {
 		return
 	}
-	service, port := s.backendOf(e, c)
+	service, port := s.backendOf(entry, requested)
 	template := model.Stream{
-		Kind: e.Served.Kind, Namespace: e.Served.Meta.Namespace, Name: e.Served.Meta.Name,
-		Transport: c.Transport, ServerName: c.ServerName, Sources: sources,
+		Kind: entry.Served.Kind, Namespace: entry.Served.Meta.Namespace, Name: entry.Served.Meta.Name,
+		Transport: requested.Transport, ServerName: requested.ServerName, Sources: sources,
 	}
-	s.setOptions(&template, c, service)
+	s.setOptions(&template, requested, service)
 	for _, address := range addresses {
 		stream := template
 		stream.Address = address
-		if c.On == claim.OnListeners && stream.InKernel() && service != nil && !hasFamily(service, address.Addr()) {
+		if requested.On == claim.OnListeners && stream.InKernel() && service != nil && !hasFamily(service, address.Addr()) {
 			if !slices.ContainsFunc(addresses, func(a netip.AddrPort) bool { return hasFamily(service, a.Addr()) }) {
-				s.report(e, c, problem.InvalidBackend,
+				s.report(entry, requested, problem.InvalidBackend,
 					"Service %s has no address family in common with the listeners; add one to its spec.ipFamilies", service.Key)
 			}
 			continue
 		}
-		if !s.portIsFree(e, c, &stream) || !s.withinShare(e, &stream) {
+		if !s.portIsFree(entry, requested, &stream) || !s.chargeQuota(entry, &stream) {
 			continue
 		}
-		if port != 0 && e.Closed == "" {
+		if port != 0 && entry.Closed == "" {
 			ref := upstream.StreamRef(service.Key, port, &stream)
 			// ByHash is off if there is a cluster. ByStatus cannot be used for this test, because previews turn it off.
 			readsCluster := !s.Options.Addresses.ByHash
-			if c.On == claim.OnAllocated && service.Applied() && readsCluster {
+			if requested.On == claim.OnAllocated && service.Applied() && readsCluster {
 				ref = ref.ForAppliedService()
 			}
 			stream.Upstream = ref.ID()
 			s.refs[ref] = struct{}{}
 		}
 		s.add(&stream)
-		if c.OnlyWithPeers && !stream.InKernel() { // the kernel refuses connections by itself
+		if requested.OnlyWithPeers && !stream.InKernel() { // the kernel refuses connections by itself
 			s.onlyWithPeers[keyOfStream(&stream)] = true
 		}
 	}
@@ -178,50 +178,50 @@ func hasFamily(service *snapshot.Service, a netip.Addr) bool {
 }
 
 // setOptions merges the options of the requested stream with those from the Service's annotations.
-func (s *streamBuild) setOptions(stream *model.Stream, c *claim.Stream, service *snapshot.Service) {
-	if c.Transport != model.TCP {
+func (s *streamBuild) setOptions(stream *model.Stream, requested *claim.Stream, service *snapshot.Service) {
+	if requested.Transport != model.TCP {
 		return
 	}
-	var more claim.StreamOptions
+	var serviceOptions claim.StreamOptions
 	if service != nil && s.upstreams.ServiceAnnotations[service.Key] != nil {
-		more = s.upstreams.ServiceAnnotations[service.Key].Stream
+		serviceOptions = s.upstreams.ServiceAnnotations[service.Key].Stream
 	}
 	// Only the object that owns the port may declare that its clients send the PROXY protocol.
-	stream.AcceptProxy = c.Options.AcceptProxy || more.AcceptProxy && c.On == claim.OnAllocated
-	stream.SendProxy = cmp.Or(more.SendProxy, c.Options.SendProxy)
-	stream.Retry = c.Options.Retry || more.Retry
-	stream.AccessLog = c.Options.AccessLog || more.AccessLog
+	stream.AcceptProxy = requested.Options.AcceptProxy || serviceOptions.AcceptProxy && requested.On == claim.OnAllocated
+	stream.SendProxy = cmp.Or(serviceOptions.SendProxy, requested.Options.SendProxy)
+	stream.Retry = requested.Options.Retry || serviceOptions.Retry
+	stream.AccessLog = requested.Options.AccessLog || serviceOptions.AccessLog
 }
 
 // backendOf returns the Service and the port of a stream. The port is 0 if connections must be refused, and the Service may then be nil.
-func (s *streamBuild) backendOf(e *core.Entry, c *claim.Stream) (*snapshot.Service, uint16) {
+func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*snapshot.Service, uint16) {
 	const meanwhile = "; until then connections are refused"
-	if c.Backend.Invalid != "" {
+	if requested.Backend.Invalid != "" {
 		return nil, 0 // the source has reported it
 	}
-	key := snapshot.Key{Namespace: cmp.Or(c.Namespace, e.Served.Meta.Namespace), Name: c.Backend.Service}
+	key := snapshot.Key{Namespace: cmp.Or(requested.Namespace, entry.Served.Meta.Namespace), Name: requested.Backend.Service}
 	s.services[key] = struct{}{}
 	service := s.Inputs.Services[key]
 	if service == nil {
-		p := e.Served.Problem(c.Field, problem.BackendNotFound, fmt.Sprintf("Service %s does not exist; create it"+meanwhile, key))
+		p := entry.Served.Problem(requested.Field, problem.BackendNotFound, fmt.Sprintf("Service %s does not exist; create it"+meanwhile, key))
 		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
 	// If pods expect a PROXY header and the gateway sends none, they would trust a forged header from the client.
 	if _, expected := service.Annotations[annotations.ProxyProtocol]; expected &&
-		s.upstreams.LacksProxyProtocol(service) && c.Transport == model.TCP {
-		s.report(e, c, problem.InvalidBackend, "Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
+		s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
+		s.report(entry, requested, problem.InvalidBackend, "Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
 		return service, 0
 	}
-	port, wrong := upstream.FindPortOf(service, c.Backend, protocolOf(c.Transport))
-	if wrong != "" {
-		s.report(e, c, problem.PortNotFound, "%s"+meanwhile, wrong)
+	port, portError := upstream.FindPortOf(service, requested.Backend, protocolOf(requested.Transport))
+	if portError != "" {
+		s.report(entry, requested, problem.PortNotFound, "%s"+meanwhile, portError)
 	}
 	return service, port
 }
 
-func (s *streamBuild) report(e *core.Entry, c *claim.Stream, reason problem.Reason, format string, args ...any) {
-	s.problems = append(s.problems, e.Served.Problem(c.Field, reason, fmt.Sprintf(format, args...)))
+func (s *streamBuild) report(entry *core.Entry, requested *claim.Stream, reason problem.Reason, format string, args ...any) {
+	s.problems = append(s.problems, entry.Served.Problem(requested.Field, reason, fmt.Sprintf(format, args...)))
 }
 
 // protocolOf returns the name of a transport as it appears in a Service, such as "TCP".

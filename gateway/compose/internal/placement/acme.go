@@ -44,7 +44,7 @@ func (st *Stage) routeNamesChanged(touched []model.HostKey) bool {
 
 // orderCertificates records the ACME orders of a listener and its routes. The routes' certificates do not count towards the listener's
 // quota, because a tenant could otherwise disable the listener by adding routes.
-func (g *gatewayBuild) order(l *Listener) {
+func (g *gatewayBuild) orderCertificates(l *Listener) {
 	if l.Order != "" {
 		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.Order, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
 	}
@@ -58,7 +58,7 @@ func (g *gatewayBuild) order(l *Listener) {
 		}
 	}
 	g.routeOrders[l.ID] = routes
-	list := routeCertificates{room: maxOrderedBytes, listed: map[model.HostName]bool{}}
+	list := routeCertificates{bytesLeft: maxOrderedBytes, listed: map[model.HostName]bool{}}
 	for _, host := range slices.SortedFunc(maps.Keys(routes), func(x, y model.HostName) int {
 		return cmp.Or(routes[x].Meta.Created.Compare(routes[y].Meta.Created), cmp.Compare(x, y))
 	}) {
@@ -73,7 +73,7 @@ type routeCertificates struct {
 	certificates []model.NamedCertificate
 	waiting      []model.HostName
 	listed       map[model.HostName]bool
-	room         int
+	bytesLeft    int
 }
 
 // add serves a certificate for a hostname. It returns false if the size limit is exceeded.
@@ -82,8 +82,8 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 		return true
 	}
 	r.listed[name] = true
-	r.room -= len(cert.Model.ID) + len(name) + len(`{"certificate":"","algorithm":"Ed25519","names":[""],"only":true},`)
-	if r.room < 0 {
+	r.bytesLeft -= len(cert.Model.ID) + len(name) + len(`{"certificate":"","algorithm":"Ed25519","names":[""],"only":true},`)
+	if r.bytesLeft < 0 {
 		return false
 	}
 	r.certificates = append(r.certificates,
@@ -92,8 +92,8 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 }
 
 // addPending serves the generated fallback certificate for a hostname whose order is pending, if the size limit allows it.
-func (r *routeCertificates) wait(name model.HostName) {
-	if r.room -= len(name) + len(`"",`); r.room >= 0 {
+func (r *routeCertificates) addPending(name model.HostName) {
+	if r.bytesLeft -= len(name) + len(`"",`); r.bytesLeft >= 0 {
 		r.waiting = append(r.waiting, name)
 	}
 }
@@ -107,9 +107,9 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	stored := g.Options.ACME.StoredFor(host)
 	var choice certs.Choice
 	if why := g.orderForRoute(l, host, route); why == "" {
-		choice = g.choose(host, stored, l.Certificates)
+		choice = g.chooseCertificate(host, stored, l.Certificates)
 		if choice.Certificate == nil && len(l.certificates) == 0 {
-			list.wait(host)
+			list.addPending(host)
 		}
 	} else if choice = g.chooseWithoutOrder(l, host, stored); choice.Stored() {
 		warn(problem.CertificateNotRenewed, choice.NotRenewed(host)+": "+why)
@@ -120,13 +120,13 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		return
 	}
 	// No entry is needed if the listener serves the chosen certificate anyway, and no wildcard entry can override it.
-	if slices.Contains(l.offered, choice.Key) && (!choice.AnyStored || choice.Stored() && choice.Standing == certs.Valid) {
+	if slices.Contains(l.offered, choice.Key) && (!choice.AnyStored || choice.Stored() && choice.Rank == certs.Valid) {
 		return
 	}
 	// A valid wildcard certificate gets one entry for all its hosts, which entries for single hosts override. OnlyStored is an exception,
 	// because there the wildcard entry would also displace the valid Secrets of other hosts.
 	name := host
-	if choice.Stored() && choice.Standing == certs.Valid && !l.OnlyStored {
+	if choice.Stored() && choice.Rank == certs.Valid && !l.OnlyStored {
 		name = model.HostName(choice.Key.Name)
 	}
 	if !list.add(name, choice.Certificate) {
@@ -149,7 +149,7 @@ func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *ve
 		return why
 	case name == l.Order:
 		return "" // the listener's own order covers it
-	case l.OnlyListed && !acme.Lists(l.Owner.Namespace, host) && !acme.Lists(route.Meta.Namespace, host):
+	case l.OnlyListed && !acme.AppliesByDefault(l.Owner.Namespace, host) && !acme.AppliesByDefault(route.Meta.Namespace, host):
 		return fmt.Sprintf("%s orders no certificate for %s; ask the administrator to add it to acme.domains", l.ID.Describe(), host)
 	}
 	g.Orders = append(g.Orders, ListenerOrder{

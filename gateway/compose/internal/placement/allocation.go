@@ -14,7 +14,7 @@ import (
 )
 
 // MarkIfPoolsChanged schedules a new allocation of addresses if pools, namespaces or nodes have changed since the previous snapshot.
-func (st *Stage) TakePools(next *snapshot.Snapshot) {
+func (st *Stage) MarkIfPoolsChanged(next *snapshot.Snapshot) {
 	old := st.Inputs.Last
 	if st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses ||
 		!sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
@@ -29,41 +29,41 @@ func (st *Stage) AllocateAddresses() {
 		return
 	}
 	s := st.Inputs.Last
-	in := ipam.Input{
-		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: s.Namespaces, VIPs: st.Options.VIPs, Reserved: st.reserved(),
+	input := ipam.Input{
+		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: s.Namespaces, VIPs: st.Options.VIPs, Reserved: st.reservedAddresses(),
 	}
-	metalLB := ipam.WithMetalLB(in.Pools, s, in.MetalLBNamespace)
-	in.Pools = metalLB.Pools
+	metalLB := ipam.WithMetalLB(input.Pools, s, input.MetalLBNamespace)
+	input.Pools = metalLB.Pools
 	st.Gateways.Sites = map[claim.Key]*site{}
 	for _, e := range slices.SortedFunc(maps.Keys(st.Inputs.WithStreams), core.CompareAge) {
 		switch {
 		case e.Parsed.Addresses == nil:
 		case e.Ours && e.Parsed.Gateway != nil:
-			st.locate(e, &in)
+			st.chooseSite(e, &input)
 		case e.Ours:
-			in.Claims = append(in.Claims, e.Parsed.Claim)
+			input.Claims = append(input.Claims, e.Parsed.Claim)
 		default: // Another controller's object: its addresses must not be assigned again.
 			for _, a := range e.Parsed.Addresses.Status.Addresses {
-				in.Reserved[a] = e.Parsed.Key().String()
+				input.Reserved[a] = e.Parsed.Key().String()
 			}
 		}
 	}
 	// Use the history of freed addresses only if the hosts share it through the cluster. Otherwise their histories could differ, and they
 	// would assign different addresses.
-	if in.ByStatus {
-		st.Freed = st.Freed.Merge(ipam.ParseHistory(s.FreedAddresses)).Record(in.Previous, in.Claims)
-		in.History = st.Freed
+	if input.ByStatus {
+		st.Freed = st.Freed.Merge(ipam.ParseHistory(s.FreedAddresses)).Record(input.Previous, input.Claims)
+		input.History = st.Freed
 	}
-	leases, problems := ipam.Allocate(in)
-	if slices.ContainsFunc(in.Claims, in.ServesAtOnce) && !slices.EqualFunc(leases, in.Previous, ipam.Lease.Equal) {
+	leases, problems := ipam.Allocate(input)
+	if slices.ContainsFunc(input.Claims, input.ServesAtOnce) && !slices.EqualFunc(leases, input.Previous, ipam.Lease.Equal) {
 		// Allocate again, to reuse the addresses that were just released. These objects do not wait for a status update, so nothing else
 		// would trigger another build.
-		in.Previous = leases
-		leases, problems = ipam.Allocate(in)
+		input.Previous = leases
+		leases, problems = ipam.Allocate(input)
 	}
 	st.Leases = leases
 	st.MetalLB = metalLB
-	st.AllProblems.Set("addresses", "", append(st.takeLeases(leases, problems), metalLB.Problems...))
+	st.AllProblems.Set("addresses", "", append(st.applyLeases(leases, problems), metalLB.Problems...))
 
 	byAddress := map[netip.Addr]model.ServiceAddress{}
 	for _, l := range leases {
@@ -76,22 +76,22 @@ func (st *Stage) AllocateAddresses() {
 	addresses := slices.SortedFunc(maps.Values(byAddress), func(x, y model.ServiceAddress) int { return x.Address.Compare(y.Address) })
 	if !slices.Equal(addresses, st.ServiceAddresses) {
 		st.ServiceAddresses = addresses
-		st.renewDenyList()
+		st.rebuildDenyList()
 	}
 }
 
 const edgeHost = "an edge host"
 
 // reservedAddresses returns the addresses that must never be assigned, even if a pool includes them, each with its owner.
-func (st *Stage) reserved() map[netip.Addr]string {
-	o := &st.Options
+func (st *Stage) reservedAddresses() map[netip.Addr]string {
+	options := &st.Options
 	owners := map[netip.Addr]string{}
 	reserve := func(owner string, addresses ...netip.Addr) {
 		for _, a := range addresses {
 			owners[a] = owner
 		}
 	}
-	reserve(edgeHost, o.OwnAddresses...)
+	reserve(edgeHost, options.OwnAddresses...)
 	// Leased addresses also appear on this host's interfaces, until shortly after their lease ends. They must not count as the host's own.
 	leased := slices.Clone(st.leasedHere)
 	for _, l := range st.Leases {
@@ -104,15 +104,15 @@ func (st *Stage) reserved() map[netip.Addr]string {
 			delete(owners, a)
 		}
 	}
-	reserve(edgeHost, slices.Concat(o.EdgeAddresses, o.PublicAddresses)...)
-	reserve(ipam.APIServer, o.APIServers...)
-	for _, endpoint := range o.ControlPlane.Endpoints {
-		reserve("the control plane", o.ControlPlane.VIP, endpoint.Addr())
+	reserve(edgeHost, slices.Concat(options.EdgeAddresses, options.PublicAddresses)...)
+	reserve(ipam.APIServer, options.APIServers...)
+	for _, endpoint := range options.ControlPlane.Endpoints {
+		reserve("the control plane", options.ControlPlane.VIP, endpoint.Addr())
 	}
 	for _, n := range st.Inputs.Last.Nodes {
 		reserve("node "+n.Name, slices.Concat(n.InternalIPs, n.ExternalIPs)...)
 	}
-	for _, vip := range o.VIPs {
+	for _, vip := range options.VIPs {
 		delete(owners, vip)
 	}
 	return owners

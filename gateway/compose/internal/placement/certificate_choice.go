@@ -11,7 +11,7 @@ import (
 )
 
 // chooseCertificate picks the best certificate for a hostname, and records the Secrets on which the choice depends.
-func (g *gatewayBuild) choose(host model.HostName, preferred, others []snapshot.Key) certs.Choice {
+func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others []snapshot.Key) certs.Choice {
 	choice := g.certs.Choose(host, slices.Concat(preferred, others))
 	for _, key := range choice.Seen {
 		g.seenSecrets[key] = struct{}{}
@@ -23,9 +23,9 @@ func (g *gatewayBuild) choose(host model.HostName, preferred, others []snapshot.
 // certificates stored from earlier orders. A listener that does not request ACME at all gets a stored certificate only if clients
 // would accept it.
 func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stored []snapshot.Key) certs.Choice {
-	choice := g.choose(host, l.Certificates, stored)
-	if l.OnlyStored && choice.Stored() && choice.Standing < certs.Expiring {
-		return g.choose(host, l.Certificates, nil)
+	choice := g.chooseCertificate(host, l.Certificates, stored)
+	if l.OnlyStored && choice.Stored() && choice.Rank < certs.Expiring {
+		return g.chooseCertificate(host, l.Certificates, nil)
 	}
 	return choice
 }
@@ -37,12 +37,12 @@ func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 	switch {
 	case len(l.Stored) == 0:
 	case l.Order != "":
-		choice = g.choose(l.Host, l.Stored, l.Certificates)
+		choice = g.chooseCertificate(l.Host, l.Stored, l.Certificates)
 	default:
 		choice = g.chooseWithoutOrder(l, l.Host, l.Stored)
 	}
 	if !choice.Stored() {
-		return g.bestFirst(l.Certificates)
+		return g.sortBestFirst(l.Certificates)
 	}
 	if l.Order == "" {
 		g.problems = append(g.problems, problem.New(l.Owner, l.Field+".tls", problem.CertificateNotRenewed,
@@ -51,29 +51,29 @@ func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 	return []snapshot.Key{choice.Key}
 }
 
-// bestFirst moves the Secrets whose certificates clients would reject to the end. The proxy and the stream process both take the first
+// sortBestFirst moves the Secrets whose certificates clients would reject to the end. The proxy and the stream process both take the first
 // certificate that fits a client.
-func (g *gatewayBuild) bestFirst(keys []snapshot.Key) []snapshot.Key {
+func (g *gatewayBuild) sortBestFirst(keys []snapshot.Key) []snapshot.Key {
 	if len(keys) < 2 {
 		return keys
 	}
-	standing := func(key snapshot.Key) certs.Standing {
+	rank := func(key snapshot.Key) certs.Rank {
 		if cert, _ := g.certs.Read(key); cert != nil {
-			return g.certs.StandingOf(cert)
+			return g.certs.RankOf(cert)
 		}
 		return certs.Valid // a broken Secret keeps its place, and readCertificates reports it
 	}
-	return slices.SortedStableFunc(slices.Values(keys), func(a, b snapshot.Key) int { return cmp.Compare(standing(b), standing(a)) })
+	return slices.SortedStableFunc(slices.Values(keys), func(a, b snapshot.Key) int { return cmp.Compare(rank(b), rank(a)) })
 }
 
 // describeOffered returns the model's entry for one of a listener's certificates. It omits the hostnames for which another certificate
 // is better. Otherwise a client that prefers ECDSA would get an expired ECDSA certificate instead of a valid RSA certificate.
-func (g *gatewayBuild) namedAmong(offered []snapshot.Key, cert *certs.Certificate) model.NamedCertificate {
+func (g *gatewayBuild) describeOffered(offered []snapshot.Key, cert *certs.Certificate) model.NamedCertificate {
 	named := cert.Named()
-	if standing := g.certs.StandingOf(cert); standing != certs.Valid {
+	if rank := g.certs.RankOf(cert); rank != certs.Valid {
 		named.Names = slices.DeleteFunc(named.Names, func(name model.HostName) bool {
 			best := g.certs.Choose(name, offered)
-			return best.Certificate != nil && best.Standing > standing
+			return best.Certificate != nil && best.Rank > rank
 		})
 	}
 	return named

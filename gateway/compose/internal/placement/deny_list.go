@@ -11,24 +11,24 @@ import (
 // interface gets an address, the API server's name resolves differently, or an edge host joins. The next build rechecks the endpoints
 // of every upstream. The call does nothing if the lists are unchanged, including their order.
 func (st *Stage) RefuseAddresses(own, apiServers, edge []netip.Addr) {
-	o := &st.Options
-	if slices.Equal(own, o.OwnAddresses) && slices.Equal(apiServers, o.APIServers) && slices.Equal(edge, o.EdgeAddresses) {
+	options := &st.Options
+	if slices.Equal(own, options.OwnAddresses) && slices.Equal(apiServers, options.APIServers) && slices.Equal(edge, options.EdgeAddresses) {
 		return
 	}
-	o.OwnAddresses = slices.Clone(own)
-	o.APIServers = slices.Clone(apiServers)
-	o.EdgeAddresses = slices.Clone(edge)
+	options.OwnAddresses = slices.Clone(own)
+	options.APIServers = slices.Clone(apiServers)
+	options.EdgeAddresses = slices.Clone(edge)
 	st.Inputs.DirtyStreams = true
-	st.renewDenyList()
+	st.rebuildDenyList()
 }
 
 // rebuildDenyList recomputes the addresses that must not be used as backends. Every host denies the addresses of all load balancers,
 // including those that another host currently announces.
-func (st *Stage) renewDenyList() {
-	o := st.Options
-	o.VIPs = slices.Concat(o.VIPs, ipam.Addresses(st.ServiceAddresses))
-	o.GatewayPorts = slices.Concat(o.GatewayPorts, st.Gateways.portNumbers)
-	st.Denied = o.DenyList()
+func (st *Stage) rebuildDenyList() {
+	options := st.Options
+	options.VIPs = slices.Concat(options.VIPs, ipam.Addresses(st.ServiceAddresses))
+	options.GatewayPorts = slices.Concat(options.GatewayPorts, st.Gateways.portNumbers)
+	st.Denied = options.DenyList()
 	st.policies.MarkAll()
 	st.upstreams.MarkAll()
 }

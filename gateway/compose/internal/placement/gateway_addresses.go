@@ -18,16 +18,16 @@ import (
 type site struct {
 	claim.Placement              // Its Faults are filled in later.
 	served          []netip.Addr // the addresses to listen on, unless onAllListeners is set
-	everywhere      bool         // listen on the addresses of all configured listeners
+	onAllListeners  bool         // listen on the addresses of all configured listeners
 	pooled          bool         // the addresses come from a pool
 }
 
 // chooseSite decides whether a Gateway is served on the hosts' addresses. If not, it adds the Gateway's request to the allocator's input.
-func (st *Stage) locate(e *core.Entry, in *ipam.Input) {
+func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 	s := &site{}
-	asked := *e.Parsed.Addresses
+	request := *e.Parsed.Addresses
 	st.Gateways.Sites[e.Parsed.Key()] = s
-	for _, a := range asked.Wanted {
+	for _, a := range request.Wanted {
 		if class := st.Options.Settings.Classes.ReachedBy(a); class != "" {
 			s.AddressError = fmt.Sprintf("%s is reserved for the Ingress class %s (ingressClasses); write another address", a, class)
 			return
@@ -37,46 +37,46 @@ func (st *Stage) locate(e *core.Entry, in *ipam.Input) {
 			return
 		}
 	}
-	recorded := asked.Status.Addresses
-	leased := leasedTo(e.Parsed.Key(), in.Previous)
-	ofHosts := func(a netip.Addr) bool {
-		return !slices.Contains(leased, a) && (st.configured(a) || in.Reserved[a] == edgeHost)
+	inStatus := request.Status.Addresses
+	leased := leasedTo(e.Parsed.Key(), input.Previous)
+	isHostAddress := func(a netip.Addr) bool {
+		return !slices.Contains(leased, a) && (st.isConfiguredAddress(a) || input.Reserved[a] == edgeHost)
 	}
 	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on only the addresses that can be leases.
-	asked.Status = snapshot.AddressStatus{Ours: asked.Status.Ours,
-		Addresses: slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool {
-			inPool := slices.ContainsFunc(in.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
-			return st.bindable(a) || !slices.Contains(leased, a) && (!inPool || st.configured(a) || slices.Contains(st.Options.EdgeAddresses, a))
+	request.Status = snapshot.AddressStatus{Ours: request.Status.Ours,
+		Addresses: slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
+			inPool := slices.ContainsFunc(input.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
+			return st.isListenAddress(a) || !slices.Contains(leased, a) && (!inPool || st.isConfiguredAddress(a) || slices.Contains(st.Options.EdgeAddresses, a))
 		})}
-	hasLease := len(leased)+len(asked.Status.Addresses) > 0
+	hasLease := len(leased)+len(request.Status.Addresses) > 0
 	switch {
-	case asked.Unreadable && !hasLease: // The request is invalid, so the Gateway keeps the VIPs that it has.
-		s.served = slices.DeleteFunc(slices.Clone(recorded), func(a netip.Addr) bool { return !st.bindable(a) || st.Options.IsExclusive(a) })
+	case request.Unreadable && !hasLease: // The request is invalid, so the Gateway keeps the VIPs that it has.
+		s.served = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool { return !st.isListenAddress(a) || st.Options.IsExclusive(a) })
 		s.Addresses = s.served
 		return
-	case asked.Unreadable || asked.Pool != "": // The allocator decides.
-	case len(asked.Wanted) > 0 && !slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !st.configured(a) }):
+	case request.Unreadable || request.Pool != "": // The allocator decides.
+	case len(request.Wanted) > 0 && !slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isConfiguredAddress(a) }):
 		// All requested addresses belong to the edge hosts.
-		s.Addresses = asked.Wanted
-		s.served = slices.Compact(slices.SortedFunc(slices.Values(asked.Wanted), netip.Addr.Compare))
-		s.everywhere = slices.ContainsFunc(asked.Wanted, func(a netip.Addr) bool { return !st.bindable(a) })
+		s.Addresses = request.Wanted
+		s.served = slices.Compact(slices.SortedFunc(slices.Values(request.Wanted), netip.Addr.Compare))
+		s.onAllListeners = slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
 		return
-	case len(asked.Wanted) == 0 && !hasLease && (slices.ContainsFunc(recorded, ofHosts) || !in.Offers(e.Parsed.Claim)):
+	case len(request.Wanted) == 0 && !hasLease && (slices.ContainsFunc(inStatus, isHostAddress) || !input.HasAutomaticPool(e.Parsed.Claim)):
 		// A Gateway that already uses the hosts' addresses stays there when a pool is added, because DNS may point to them.
 		s.OnHosts = true
-		s.everywhere = true
+		s.onAllListeners = true
 		return
 	}
 	s.pooled = true
-	s.AddressError = completeRequest(&asked, e.Parsed.Meta.Namespace)
-	if at := slices.IndexFunc(asked.Wanted, st.configured); at >= 0 && !asked.Unreadable {
-		asked.Unreadable = true
+	s.AddressError = completeRequest(&request, e.Parsed.Meta.Namespace)
+	if at := slices.IndexFunc(request.Wanted, st.isConfiguredAddress); at >= 0 && !request.Unreadable {
+		request.Unreadable = true
 		s.AddressError = fmt.Sprintf(
-			"%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", asked.Wanted[at])
+			"%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", request.Wanted[at])
 	}
 	c := *e.Parsed.Claim
-	c.Addresses = &asked
-	in.Claims = append(in.Claims, &c)
+	c.Addresses = &request
+	input.Claims = append(input.Claims, &c)
 }
 
 func leasedTo(owner claim.Key, leases []ipam.Lease) []netip.Addr {
@@ -87,41 +87,41 @@ func leasedTo(owner claim.Key, leases []ipam.Lease) []netip.Addr {
 }
 
 // isListenAddress reports whether an address is a configured VIP or the address of a configured listener.
-func (st *Stage) bindable(a netip.Addr) bool {
+func (st *Stage) isListenAddress(a netip.Addr) bool {
 	return slices.Contains(st.Options.VIPs, a) ||
 		!a.IsUnspecified() && slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Addr() == a })
 }
 
 // isConfiguredAddress also accepts the gateway's public addresses, which may belong to a router in front of it.
-func (st *Stage) configured(a netip.Addr) bool {
-	return st.bindable(a) || slices.Contains(st.Options.PublicAddresses, a)
+func (st *Stage) isConfiguredAddress(a netip.Addr) bool {
+	return st.isListenAddress(a) || slices.Contains(st.Options.PublicAddresses, a)
 }
 
 // completeRequest fills in the IP families of an address request, and returns an error message if the request is invalid. Gateways of
 // one namespace that request the same address share it.
-func completeRequest(asked *claim.Addresses, namespace string) string {
-	if len(asked.Wanted) == 0 {
-		asked.Families = []snapshot.Family{snapshot.IPv4, snapshot.IPv6}
-		asked.AnyFamily = true
+func completeRequest(request *claim.Addresses, namespace string) string {
+	if len(request.Wanted) == 0 {
+		request.Families = []snapshot.Family{snapshot.IPv4, snapshot.IPv6}
+		request.AnyFamily = true
 		return ""
 	}
-	if asked.SharingKey == "" {
-		asked.SharingKey = "\x00" + namespace // NUL avoids collisions with the sharing keys that users write.
+	if request.SharingKey == "" {
+		request.SharingKey = "\x00" + namespace // NUL avoids collisions with the sharing keys that users write.
 	}
-	asked.Families = nil
-	for _, a := range asked.Wanted {
+	request.Families = nil
+	for _, a := range request.Wanted {
 		family := snapshot.FamilyOf(a)
-		if slices.Contains(asked.Families, family) {
-			asked.Unreadable = true
-			return fmt.Sprintf("%v cannot all be used; write one %s address of a pool, or only VIPs of the edge hosts", asked.Wanted, family)
+		if slices.Contains(request.Families, family) {
+			request.Unreadable = true
+			return fmt.Sprintf("%v cannot all be used; write one %s address of a pool, or only VIPs of the edge hosts", request.Wanted, family)
 		}
-		asked.Families = append(asked.Families, family)
+		request.Families = append(request.Families, family)
 	}
 	return ""
 }
 
 // applyLeases copies the allocated addresses and the allocation errors into the sites. It returns all problems about addresses.
-func (st *Stage) takeLeases(leases []ipam.Lease, problems []problem.Problem) []problem.Problem {
+func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []problem.Problem {
 	for key, s := range st.Gateways.Sites {
 		if v := st.Inputs.Entries[key].Parsed; s.AddressError != "" {
 			problems = append(problems, v.Problem(v.Addresses.Field, problem.AllocationFailed, s.AddressError))
@@ -145,19 +145,19 @@ func (st *Stage) takeLeases(leases []ipam.Lease, problems []problem.Problem) []p
 // addressesAt lists the socket addresses on which a site opens a port.
 func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 	var all []netip.AddrPort
-	if !s.everywhere {
+	if !s.onAllListeners {
 		for _, a := range s.served {
 			all = append(all, netip.AddrPortFrom(a, port))
 		}
 		return all
 	}
-	known := slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Port() == port })
+	isConfiguredPort := slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Port() == port })
 	for _, l := range st.Options.Listeners { // They are sorted, so 0.0.0.0 and :: come before the addresses that they cover.
 		a := netip.AddrPortFrom(l.Address.Addr(), port)
 		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) {
 			continue
 		}
-		if (!known || a == l.Address) && !slices.Contains(all, a) && !slices.Contains(all, model.AllAddresses(a)) {
+		if (!isConfiguredPort || a == l.Address) && !slices.Contains(all, a) && !slices.Contains(all, model.AllAddresses(a)) {
 			all = append(all, a)
 		}
 	}

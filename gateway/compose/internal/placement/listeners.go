@@ -33,13 +33,13 @@ type gatewayParts struct {
 	Placed     map[model.ListenerID]*Listener // excludes closed listeners
 	Slots      slots                          // the owner of each address and port
 	// seenSecrets are the Secrets that were looked up. servedSecrets are those whose certificates are in the model.
-	seenSecrets, pushed map[snapshot.Key]struct{}
-	Kept                map[snapshot.Key]*certs.KeptSecret // last good versions of invalid Secrets
-	bundles             map[string]*clientBundle           // parsed client CAs, by PEM text
-	Refused             map[netip.AddrPort]string          // ports that this host cannot open, and why
-	Forwarded, UDP      []netip.AddrPort                   // TCP and UDP ports on the hosts' own addresses
-	Orders              []ListenerOrder
-	routeOrders         routeOrders
+	seenSecrets, servedSecrets map[snapshot.Key]struct{}
+	Kept                       map[snapshot.Key]*certs.KeptSecret // last good versions of invalid Secrets
+	bundles                    map[string]*clientBundle           // parsed client CAs, by PEM text
+	Refused                    map[netip.AddrPort]string          // ports that this host cannot open, and why
+	Forwarded, UDP             []netip.AddrPort                   // TCP and UDP ports on the hosts' own addresses
+	Orders                     []ListenerOrder
+	routeOrders                routeOrders
 }
 
 // Listener is a Gateway listener together with its addresses and certificates.
@@ -58,10 +58,10 @@ type Listener struct {
 type gatewayBuild struct {
 	*Stage
 	gatewayParts
-	leases   map[claim.Key][]model.ServiceAddress
-	joined   map[string]string // PEM by the ID of model.ClientAuthorities
-	shares   listenerShares
-	problems []problem.Problem
+	leases    map[claim.Key][]model.ServiceAddress
+	clientCAs map[string]string // PEM by the ID of model.ClientAuthorities
+	shares    usageByNamespace
+	problems  []problem.Problem
 }
 
 // RefusePorts sets the addresses on which this host cannot listen, each with a reason. The next build closes the listeners that need them.
@@ -85,13 +85,13 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 	if !changed {
 		return false
 	}
-	g := &gatewayBuild{Stage: st, shares: listenerShares{}, gatewayParts: gatewayParts{
+	g := &gatewayBuild{Stage: st, shares: usageByNamespace{}, gatewayParts: gatewayParts{
 		Placements: map[snapshot.Key]*claim.Placement{}, Placed: map[model.ListenerID]*Listener{}, Slots: slots{},
-		seenSecrets: map[snapshot.Key]struct{}{}, pushed: map[snapshot.Key]struct{}{}, bundles: map[string]*clientBundle{},
+		seenSecrets: map[snapshot.Key]struct{}{}, servedSecrets: map[snapshot.Key]struct{}{}, bundles: map[string]*clientBundle{},
 		Refused: map[netip.AddrPort]string{}, Kept: map[snapshot.Key]*certs.KeptSecret{}, routeOrders: routeOrders{},
 	}}
 	g.leases = map[claim.Key][]model.ServiceAddress{}
-	g.joined = map[string]string{}
+	g.clientCAs = map[string]string{}
 	for _, l := range st.Leases {
 		g.leases[l.Owner] = l.Served
 	}
@@ -102,10 +102,10 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 			g.reserveStreams(e)
 		}
 	}
-	for key := range g.pushed {
+	for key := range g.servedSecrets {
 		st.certs.CountUsers(key, 1)
 	}
-	for key := range out.pushed {
+	for key := range out.servedSecrets {
 		st.certs.CountUsers(key, -1)
 	}
 	if len(g.Refused) == 0 {
@@ -115,7 +115,7 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 	out.gatewayParts = g.gatewayParts
 	out.hostTLS = hostTLS
 	in.DirtyStreams = true
-	g.assemble()
+	g.assembleModel()
 	st.AllProblems.Set("listeners", "", g.problems)
 	return true
 }
@@ -124,7 +124,7 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 	p := s.Placement
 	for i := range e.Parsed.Gateway.Listeners {
 		c := &e.Parsed.Gateway.Listeners[i]
-		faults := g.place(&Listener{PortListener: c, Gateway: e, Addresses: g.addressesAt(s, c.Port), pooled: s.pooled})
+		faults := g.placeListener(&Listener{PortListener: c, Gateway: e, Addresses: g.addressesAt(s, c.Port), pooled: s.pooled})
 		if faults == (claim.ListenerFaults{}) {
 			continue
 		}
@@ -140,14 +140,14 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 }
 
 // placeListener opens a listener on all its addresses, or on none, and returns its errors.
-func (g *gatewayBuild) place(l *Listener) claim.ListenerFaults {
-	f := claim.ListenerFaults{Closed: l.Closed}
+func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
+	faults := claim.ListenerFaults{Closed: l.Closed}
 	l.Served = &model.PortListener{
 		ID: l.ID, Source: model.Source{Kind: l.Owner.Kind, Namespace: l.Owner.Namespace, Name: l.Owner.Name},
 		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS,
 	}
-	g.readCertificates(l, &f)
-	g.readAuthorities(l, &f)
+	g.readCertificates(l, &faults)
+	g.readClientCAs(l, &faults)
 	if l.Served.Closed {
 		l.Served.Certificates = nil
 		l.Served.Waiting = nil
@@ -155,55 +155,55 @@ func (g *gatewayBuild) place(l *Listener) claim.ListenerFaults {
 		l.certificates = nil
 	}
 	for _, a := range l.Addresses {
-		g.checkPort(l, a, &f)
+		g.checkPort(l, a, &faults)
 	}
-	if f.Port+f.Protocol+f.Host == "" {
-		f.Port = g.takeShare(l)
+	if faults.Port+faults.Protocol+faults.Host == "" {
+		faults.Port = g.chargeQuota(l)
 	}
-	if f.Port+f.Protocol+f.Host != "" {
-		f.Closed = true
-		return f
+	if faults.Port+faults.Protocol+faults.Host != "" {
+		faults.Closed = true
+		return faults
 	}
 	for _, a := range l.Addresses {
 		g.Slots.add(l, a)
 		// The listener keeps its port even if this host cannot open it, so that all hosts resolve conflicts in the same way.
-		if why := g.refusedHere(l, a); why != "" {
-			f.Port = why
-			f.Closed = true
+		if why := g.checkLocalPort(l, a); why != "" {
+			faults.Port = why
+			faults.Closed = true
 			l.Served.Closed = true
 		}
 	}
-	g.checkUDP(l, &f)
-	g.order(l)
+	g.checkUDP(l, &faults)
+	g.orderCertificates(l)
 	for _, c := range l.Served.Certificates {
-		g.pushed[certs.KeyOf(c.ID)] = struct{}{}
+		g.servedSecrets[certs.KeyOf(c.ID)] = struct{}{}
 	}
 	if !l.Served.Closed {
 		g.Placed[l.ID] = l
 	}
-	return f
+	return faults
 }
 
-func (g *gatewayBuild) reportFaults(c *claim.PortListener, f claim.ListenerFaults) {
+func (g *gatewayBuild) reportFaults(c *claim.PortListener, faults claim.ListenerFaults) {
 	report := func(field string, reason problem.Reason, message string, missing problem.Ref) {
 		if message == "" {
 			return
 		}
 		p := problem.New(c.Owner, c.Field+field, reason, message)
 		p.Missing = missing
-		if !f.Closed {
+		if !faults.Closed {
 			p = p.AsWarning()
 		}
 		g.problems = append(g.problems, p)
 	}
-	report(".port", problem.PortConflict, cmp.Or(f.Port, f.Protocol, f.PortInPart), problem.Ref{})
-	report(".hostname", problem.HostConflict, f.Host, problem.Ref{})
-	report(".tls.certificateRefs", problem.InvalidCertificate, f.Certificate, f.MissingSecret)
-	report("", problem.InvalidCertificate, f.Authority, problem.Ref{})
+	report(".port", problem.PortConflict, cmp.Or(faults.Port, faults.Protocol, faults.PortInPart), problem.Ref{})
+	report(".hostname", problem.HostConflict, faults.Host, problem.Ref{})
+	report(".tls.certificateRefs", problem.InvalidCertificate, faults.Certificate, faults.MissingSecret)
+	report("", problem.InvalidCertificate, faults.Authority, problem.Ref{})
 }
 
 // assembleModel builds the model's Gateways and nginx's listening sockets.
-func (g *gatewayBuild) assemble() {
+func (g *gatewayBuild) assembleModel() {
 	out := &g.Gateways
 	var m *model.Gateways
 	out.listeners = nil
@@ -224,13 +224,13 @@ func (g *gatewayBuild) assemble() {
 
 	var numbers []uint16
 	for _, l := range out.listeners {
-		if l.OpenedBy != "" && (l.Address.Addr().IsUnspecified() || g.bindable(l.Address.Addr())) {
+		if l.OpenedBy != "" && (l.Address.Addr().IsUnspecified() || g.isListenAddress(l.Address.Addr())) {
 			numbers = append(numbers, l.Address.Port())
 		}
 	}
 	if !slices.Equal(numbers, out.portNumbers) {
 		out.portNumbers = numbers
-		g.renewDenyList()
+		g.rebuildDenyList()
 	}
 }
 
@@ -238,7 +238,7 @@ func (g *gatewayBuild) assemble() {
 // 0.0.0.0 or ::, unless the address is dedicated to certain Gateways.
 func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
-	for _, s := range g.Slots.OfProxy() {
+	for _, s := range g.Slots.ServedByProxy() {
 		configured := g.configuredAt(s.address)
 		ownAddress := s.pooled || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
@@ -257,7 +257,7 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 		}
 		m.Ports = append(m.Ports, port)
 		if open && g.refusedPorts[s.address] == "" {
-			g.listen(s, configured)
+			g.addSocket(s, configured)
 		}
 	}
 	m.Listeners = slices.SortedFunc(maps.Values(listeners), func(x, y *model.PortListener) int { return cmp.Compare(x.ID, y.ID) })
@@ -265,18 +265,18 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 
 // addSocket makes nginx listen on the slot's address. It reuses a suitable configured listener, which avoids a reload. configuredIndex
 // is the index of the configured listener that covers the address, or -1.
-func (g *gatewayBuild) listen(s *slot, configured int) {
+func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 	out := &g.Gateways
-	if configured >= 0 && g.canServe(g.Options.Listeners[configured], s) {
-		l := &out.listeners[configured]
+	if configuredIndex >= 0 && g.canServe(g.Options.Listeners[configuredIndex], s) {
+		l := &out.listeners[configuredIndex]
 		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // for gRPC
 		return
 	}
-	some := func(has func(model.Listener) bool) bool { return slices.ContainsFunc(g.Options.Listeners, has) }
+	anyListener := func(has func(model.Listener) bool) bool { return slices.ContainsFunc(g.Options.Listeners, has) }
 	out.listeners = append(out.listeners, model.Listener{
 		Address: s.address, Scheme: s.scheme, OpenedBy: s.namespace,
-		HTTP2:         s.scheme == model.HTTP || !some(func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 }),
-		ProxyProtocol: !s.pooled && some(func(l model.Listener) bool { return l.ProxyProtocol }),
+		HTTP2:         s.scheme == model.HTTP || !anyListener(func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 }),
+		ProxyProtocol: !s.pooled && anyListener(func(l model.Listener) bool { return l.ProxyProtocol }),
 	})
 }
 

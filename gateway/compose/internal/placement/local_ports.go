@@ -13,16 +13,16 @@ import (
 
 // checkLocalPort explains why this particular host cannot serve a Gateway listener on an address, or returns "". It also records the
 // port, so that the daemon can check whether another program uses it.
-func (g *gatewayBuild) refusedHere(l *Listener, a netip.AddrPort) string {
-	ofProxy := schemeOf(l.Protocol) != ""
-	if !ofProxy && (l.pooled || l.Protocol != claim.ListenTCP) {
+func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
+	servedByNginx := schemeOf(l.Protocol) != ""
+	if !servedByNginx && (l.pooled || l.Protocol != claim.ListenTCP) {
 		return ""
 	}
 	// Reserve the ports of Kubernetes even if they are free now. The program may be restarting, and would then fail to start.
 	if program := kubernetesProgram(l.Port); program != "" && g.configuredAt(a) < 0 && g.runsKubernetes() {
 		return fmt.Sprintf("an edge host is a node of the cluster, and keeps port %d for %s; write another port", l.Port, program)
 	}
-	if !ofProxy {
+	if !servedByNginx {
 		if slices.Contains(g.Options.VIPs, a.Addr()) {
 			return ""
 		}
@@ -56,12 +56,12 @@ func kubernetesProgram(port uint16) string {
 
 // runsKubernetes reports whether this host has the address of a node or of the API server. VIPs do not count, because they move.
 func (st *Stage) runsKubernetes() bool {
-	own := func(a netip.Addr) bool {
+	isOwn := func(a netip.Addr) bool {
 		return a.IsLoopback() ||
 			slices.Contains(st.Options.OwnAddresses, a) && !slices.Contains(st.Options.VIPs, a) && a != st.Options.ControlPlane.VIP
 	}
-	return slices.ContainsFunc(st.Options.APIServers, own) ||
-		slices.ContainsFunc(st.Inputs.Last.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, own) })
+	return slices.ContainsFunc(st.Options.APIServers, isOwn) ||
+		slices.ContainsFunc(st.Inputs.Last.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, isOwn) })
 }
 
 // TakenPort describes another program that uses the port of a UDP listener.
@@ -86,7 +86,7 @@ func (g *gatewayBuild) checkUDP(l *Listener, f *claim.ListenerFaults) {
 	if l.Protocol != claim.ListenUDP || l.pooled {
 		return
 	}
-	var whole, part string
+	var fullConflict, partialConflict string
 	onVIP := false
 	for _, a := range l.Addresses {
 		onVIP = onVIP || slices.ContainsFunc(g.Options.VIPs, func(vip netip.Addr) bool { return Overlapping(a.Addr(), vip) })
@@ -95,19 +95,19 @@ func (g *gatewayBuild) checkUDP(l *Listener, f *claim.ListenerFaults) {
 		}
 		g.UDP = append(g.UDP, a)
 		if taken := g.TakenUDP[a]; taken.InPart {
-			part = cmp.Or(part, taken.Why)
+			partialConflict = cmp.Or(partialConflict, taken.Why)
 		} else {
-			whole = cmp.Or(whole, taken.Why)
+			fullConflict = cmp.Or(fullConflict, taken.Why)
 		}
 	}
 	const advice = "; write another port, or give this Gateway an address of its own"
 	switch {
-	case whole != "" && onVIP:
-		f.PortInPart = whole + ", so the listener is served only on the VIPs there" + advice
-	case whole != "":
-		f.Port = whole + advice
+	case fullConflict != "" && onVIP:
+		f.PortInPart = fullConflict + ", so the listener is served only on the VIPs there" + advice
+	case fullConflict != "":
+		f.Port = fullConflict + advice
 		f.Closed = true
-	case part != "":
-		f.PortInPart = part + ", so the listener is served only on its other addresses" + advice
+	case partialConflict != "":
+		f.PortInPart = partialConflict + ", so the listener is served only on its other addresses" + advice
 	}
 }

@@ -52,7 +52,7 @@ func (l *Listener) title() string {
 }
 
 // getOrAdd returns the existing slot with the address of s, or else adds s and returns it.
-func (all slots) open(s *slot, transport model.Transport) *slot {
+func (all slots) getOrAdd(s *slot, transport model.Transport) *slot {
 	key := portNumber{s.address.Port(), transport}
 	if all[key] == nil {
 		all[key] = map[netip.Addr]*slot{}
@@ -64,7 +64,7 @@ func (all slots) open(s *slot, transport model.Transport) *slot {
 }
 
 func (all slots) add(l *Listener, a netip.AddrPort) {
-	s := all.open(&slot{
+	s := all.getOrAdd(&slot{
 		address: a, pooled: l.pooled, scheme: schemeOf(l.Protocol), owner: l.title(), namespace: l.Owner.Namespace,
 		Listeners: map[model.HostName]*Listener{},
 	}, l.transport())
@@ -76,13 +76,13 @@ func (all slots) add(l *Listener, a netip.AddrPort) {
 // cover the address, as with a pool address.
 //
 //nolint:revive // flag-parameter: a property of the address
-func (all slots) overlapping(a netip.AddrPort, transport model.Transport, own bool) []*slot {
+func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedicated bool) []*slot {
 	var found []*slot
 	byAddress := all[portNumber{a.Port(), transport}]
 	if s := byAddress[a.Addr()]; s != nil {
 		found = append(found, s)
 	}
-	if own {
+	if dedicated {
 		return found
 	}
 	for address, s := range byAddress {
@@ -94,8 +94,8 @@ func (all slots) overlapping(a netip.AddrPort, transport model.Transport, own bo
 	return found
 }
 
-// OfProxy lists the ports whose connections nginx accepts, sorted by address.
-func (all slots) OfProxy() []*slot {
+// ServedByProxy lists the ports whose connections nginx accepts, sorted by address.
+func (all slots) ServedByProxy() []*slot {
 	var found []*slot
 	for _, byAddress := range all {
 		for _, s := range byAddress {
@@ -111,8 +111,8 @@ func (all slots) OfProxy() []*slot {
 func compareSlots(x, y *slot) int { return x.address.Compare(y.address) }
 
 // ListenerAt describes the Gateway listener that already uses a stream's port, or returns "".
-func (all slots) ListenerAt(stream *model.Stream, own bool) string {
-	for _, s := range all.overlapping(stream.Address, stream.Transport, own) {
+func (all slots) ListenerAt(stream *model.Stream, dedicated bool) string {
+	for _, s := range all.overlapping(stream.Address, stream.Transport, dedicated) {
 		if s.Listeners != nil {
 			return s.owner
 		}
@@ -127,11 +127,11 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 		if c.On != claim.OnAllocated && c.On != claim.OnListeners {
 			continue
 		}
-		where := site{everywhere: c.On == claim.OnListeners, served: ipam.Addresses(g.leases[e.Served.Key()])}
+		where := site{onAllListeners: c.On == claim.OnListeners, served: ipam.Addresses(g.leases[e.Served.Key()])}
 		for _, a := range g.addressesAt(&where, c.Port) {
-			own := !where.everywhere && !g.bindable(a.Addr())
-			if own || len(g.Slots.overlapping(a, c.Transport, own)) == 0 && g.configuredAt(a) < 0 {
-				g.Slots.open(&slot{address: a, pooled: own, owner: e.Served.Key().String()}, c.Transport)
+			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
+			if dedicated || len(g.Slots.overlapping(a, c.Transport, dedicated)) == 0 && g.configuredAt(a) < 0 {
+				g.Slots.getOrAdd(&slot{address: a, pooled: dedicated, owner: e.Served.Key().String()}, c.Transport)
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func (st *Stage) configuredAt(a netip.AddrPort) int {
 }
 
 // checkPort records a fault if a listener cannot have its port on one of its addresses.
-func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, f *claim.ListenerFaults) {
+func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.ListenerFaults) {
 	const advice = "write another %s, or give this Gateway an address of its own"
 	scheme := schemeOf(l.Protocol)
 	// The hosts reserve ports such as SSH. An nginx socket on any address would keep sshd from listening on 0.0.0.0, whereas kernel
@@ -156,25 +156,25 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, f *claim.Listene
 	reserved := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
 	if reserved >= 0 && g.configuredAt(a) < 0 &&
 		(scheme != "" || !l.pooled && (g.Options.HostPorts[reserved].OnVIPs || !slices.Contains(g.Options.VIPs, a.Addr()))) {
-		f.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, g.Options.HostPorts[reserved].Setting)
+		faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, g.Options.HostPorts[reserved].Setting)
 	}
 	if at := g.configuredAt(a); at >= 0 && !l.pooled {
 		if c := g.Options.Listeners[at]; c.Scheme != scheme && (l.Protocol != claim.ListenUDP || c.HTTP3) {
-			f.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, c.Scheme, l.Port, c.Scheme, "port")
+			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, c.Scheme, l.Port, c.Scheme, "port")
 		}
 	}
 	for _, s := range g.Slots.overlapping(a, l.transport(), l.pooled) {
 		switch other := s.Listeners[l.Host]; {
 		case s.Listeners == nil:
-			f.Port = fmt.Sprintf("port %d belongs to the older %s; "+advice, l.Port, s.owner, "port")
+			faults.Port = fmt.Sprintf("port %d belongs to the older %s; "+advice, l.Port, s.owner, "port")
 		case s.scheme != scheme || scheme == "":
-			f.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
+			faults.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
 		case s.address != a && (g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())):
 			// No conflict: an exclusive address shares the socket, but has its own set of hostnames.
 		case other != nil:
-			f.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+advice, l.Host, l.Port, other.title(), "hostname")
+			faults.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+advice, l.Host, l.Port, other.title(), "hostname")
 		case s.nameBytes+l.nameBytes() > MaxPortNameBytes:
-			f.Port = fmt.Sprintf("port %d has no room for more listeners; "+advice, l.Port, "port")
+			faults.Port = fmt.Sprintf("port %d has no room for more listeners; "+advice, l.Port, "port")
 		}
 	}
 }

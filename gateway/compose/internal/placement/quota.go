@@ -17,13 +17,13 @@ const (
 	maxListenerTLSBytes  = 16 << 20
 
 	// All namespaces together may have totalQuotaFactor times the ports and sockets of one namespace.
-	allNamespaces = 4
+	totalQuotaFactor = 4
 	// MaxPortNameBytes limits the hostnames on one address and port. Twice this size must fit into one record of the proxy's state,
 	// because a specific address also gets the hostnames of 0.0.0.0.
 	MaxPortNameBytes = 480 << 10
 )
 
-type listenerShare struct {
+type listenerUsage struct {
 	listeners, nameBytes, tlsBytes int
 	ports                          map[uint16]bool
 	sockets                        map[netip.AddrPort]bool
@@ -31,11 +31,11 @@ type listenerShare struct {
 }
 
 // usageByNamespace holds the quota usage of each namespace. The key "" holds the total.
-type listenerShares map[string]*listenerShare
+type usageByNamespace map[string]*listenerUsage
 
-func (all listenerShares) of(namespace string) *listenerShare {
+func (all usageByNamespace) forNamespace(namespace string) *listenerUsage {
 	if all[namespace] == nil {
-		all[namespace] = &listenerShare{ports: map[uint16]bool{}, sockets: map[netip.AddrPort]bool{}, counted: map[string]bool{}}
+		all[namespace] = &listenerUsage{ports: map[uint16]bool{}, sockets: map[netip.AddrPort]bool{}, counted: map[string]bool{}}
 	}
 	return all[namespace]
 }
@@ -67,44 +67,44 @@ func (l *Listener) tlsBytes() map[string]int {
 	return sizes
 }
 
-func (s *listenerShare) hasRoomFor(a netip.AddrPort, shares int) bool {
-	return (s.ports[a.Port()] || len(s.ports) < shares*maxListenerPorts) && (s.sockets[a] || len(s.sockets) < shares*maxListenerSockets)
+func (s *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
+	return (s.ports[a.Port()] || len(s.ports) < quotaFactor*maxListenerPorts) && (s.sockets[a] || len(s.sockets) < quotaFactor*maxListenerSockets)
 }
 
 // chargeQuota counts a listener against the quota of its namespace. If it does not fit, it returns an error message.
-func (g *gatewayBuild) takeShare(l *Listener) string {
-	own := g.shares.of(l.Owner.Namespace)
-	all := g.shares.of("")
+func (g *gatewayBuild) chargeQuota(l *Listener) string {
+	usage := g.shares.forNamespace(l.Owner.Namespace)
+	total := g.shares.forNamespace("")
 	sizes := l.tlsBytes()
-	tlsBytes := own.tlsBytes
+	tlsBytes := usage.tlsBytes
 	for id, size := range sizes {
-		if !own.counted[id] {
+		if !usage.counted[id] {
 			tlsBytes += size
 		}
 	}
-	if own.listeners == maxListeners || own.nameBytes+l.nameBytes() > maxListenerNameBytes || tlsBytes > maxListenerTLSBytes {
+	if usage.listeners == maxListeners || usage.nameBytes+l.nameBytes() > maxListenerNameBytes || tlsBytes > maxListenerTLSBytes {
 		return fmt.Sprintf("a namespace may have %d listeners, with %d KiB of names and %d MiB of certificates; remove some",
 			maxListeners, maxListenerNameBytes>>10, maxListenerTLSBytes>>20)
 	}
 	for _, a := range l.Addresses {
 		switch {
 		case schemeOf(l.Protocol) == "" || g.configuredAt(a) >= 0: // nginx needs no new socket.
-		case !own.hasRoomFor(a, 1) || !all.hasRoomFor(a, allNamespaces):
+		case !usage.hasRoomFor(a, 1) || !total.hasRoomFor(a, totalQuotaFactor):
 			return fmt.Sprintf("a namespace may open %d ports for HTTP, HTTPS and TLS, %d if each counts once for each address, "+
 				"and all together %d times "+
-				"as many; write a port that is open already", maxListenerPorts, maxListenerSockets, allNamespaces)
+				"as many; write a port that is open already", maxListenerPorts, maxListenerSockets, totalQuotaFactor)
 		default:
-			own.ports[l.Port] = true
-			own.sockets[a] = true
-			all.ports[l.Port] = true
-			all.sockets[a] = true
+			usage.ports[l.Port] = true
+			usage.sockets[a] = true
+			total.ports[l.Port] = true
+			total.sockets[a] = true
 		}
 	}
-	own.listeners = own.listeners + 1
-	own.nameBytes = own.nameBytes + l.nameBytes()
-	own.tlsBytes = tlsBytes
+	usage.listeners = usage.listeners + 1
+	usage.nameBytes = usage.nameBytes + l.nameBytes()
+	usage.tlsBytes = tlsBytes
 	for id := range sizes {
-		own.counted[id] = true
+		usage.counted[id] = true
 	}
 	return ""
 }

@@ -17,29 +17,29 @@ import (
 const maxAuthorityBytes = 256 << 10
 
 // readCertificates loads the certificates of a Gateway listener. If it needs one and none is usable, the listener is closed.
-func (g *gatewayBuild) readCertificates(l *Listener, f *claim.ListenerFaults) {
+func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFaults) {
 	l.offered = g.chooseOffered(l)
 	for _, key := range l.offered {
 		g.seenSecrets[key] = struct{}{}
 		cert, err := g.certs.Read(key)
 		if cert == nil || err != nil {
-			f.MissingSecret = certs.Missing(key, err)
+			faults.MissingSecret = certs.Missing(key, err)
 		}
 		switch {
 		case cert == nil && err == nil:
-			f.Certificate = fmt.Sprintf("there is no Secret %s; create it with type %s", key, core.TLSSecretType)
+			faults.Certificate = fmt.Sprintf("there is no Secret %s; create it with type %s", key, core.TLSSecretType)
 			continue
 		case err != nil && cert != nil:
-			f.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
+			faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
 			g.keepCertificate(key, cert)
 		case err != nil:
-			f.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served, if there is one", key, err)
+			faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served, if there is one", key, err)
 		}
 		named := model.NamedCertificate{ID: certs.ID(key)}
 		if cert != nil {
 			l.certificates = append(l.certificates, cert.Model)
 			if len(l.offered) > 1 {
-				named = g.namedAmong(l.offered, cert)
+				named = g.describeOffered(l.offered, cert)
 			}
 		}
 		// List the certificate even if it cannot be read. If its Secret broke while the daemon was down, the proxy and the stream process
@@ -51,43 +51,43 @@ func (g *gatewayBuild) readCertificates(l *Listener, f *claim.ListenerFaults) {
 	case l.Protocol == claim.ListenHTTPS && l.Order != "": // The ACME order is still pending.
 		l.Served.Waiting = []model.HostName{l.Host}
 	case !l.OrdersForRoutes && (l.Protocol == claim.ListenHTTPS || len(l.Certificates)+len(l.Stored) > 0):
-		f.Closed = true
+		faults.Closed = true
 		l.Served.Closed = l.Served.Closed || len(l.Served.Certificates) == 0
 	}
 }
 
 // readClientCAs loads the CAs that verify client certificates, and closes the listener if none is usable. There is no fallback to a
 // last good version, because that could admit a client that is no longer trusted.
-func (g *gatewayBuild) readAuthorities(l *Listener, f *claim.ListenerFaults) {
+func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) {
 	if l.Clients == nil {
 		return
 	}
 	var texts, hashes []string
 	size := 0
 	for _, bundle := range l.Clients.Bundles {
-		switch a := g.readBundle(bundle.PEM); {
-		case a.err != nil:
-			f.Authority = fmt.Sprintf("%s cannot verify clients: %v", bundle.From, a.err)
-		case size+len(a.ca) > maxAuthorityBytes:
-			f.Authority = fmt.Sprintf("%s cannot verify clients: the authorities of a port may have %d KiB; remove some",
+		switch parsed := g.readBundle(bundle.PEM); {
+		case parsed.err != nil:
+			faults.Authority = fmt.Sprintf("%s cannot verify clients: %v", bundle.From, parsed.err)
+		case size+len(parsed.ca) > maxAuthorityBytes:
+			faults.Authority = fmt.Sprintf("%s cannot verify clients: the authorities of a port may have %d KiB; remove some",
 				bundle.From, maxAuthorityBytes>>10)
 		default:
-			texts = append(texts, a.ca)
-			hashes = append(hashes, a.hash)
-			size = size + len(a.ca)
+			texts = append(texts, parsed.ca)
+			hashes = append(hashes, parsed.hash)
+			size = size + len(parsed.ca)
 		}
 	}
 	if len(texts) == 0 {
-		f.NoAuthority = true
-		f.Closed = true
+		faults.NoAuthority = true
+		faults.Closed = true
 		l.Served.Closed = true
 		return
 	}
 	id := core.HashOfTexts(hashes...)
-	if g.joined[id] == "" {
-		g.joined[id] = strings.Join(texts, "")
+	if g.clientCAs[id] == "" {
+		g.clientCAs[id] = strings.Join(texts, "")
 	}
-	l.Served.Clients = &model.ClientAuthorities{ID: id, PEM: g.joined[id], Optional: l.Clients.Optional}
+	l.Served.Clients = &model.ClientAuthorities{ID: id, PEM: g.clientCAs[id], Optional: l.Clients.Optional}
 }
 
 // clientBundle is the result of parsing one ca.crt.
@@ -98,13 +98,13 @@ type clientBundle struct {
 
 // readBundle parses a CA bundle, or reuses the result from this build or the previous one.
 func (g *gatewayBuild) readBundle(text string) *clientBundle {
-	a := cmp.Or(g.bundles[text], g.Gateways.bundles[text])
-	if a == nil {
-		ca, err := pki.Authorities([]byte(text))
-		a = &clientBundle{ca: string(ca), hash: core.HashOfTexts(string(ca)), err: err}
+	parsed := cmp.Or(g.bundles[text], g.Gateways.bundles[text])
+	if parsed == nil {
+		ca, err := pki.ParseCABundle([]byte(text))
+		parsed = &clientBundle{ca: string(ca), hash: core.HashOfTexts(string(ca)), err: err}
 	}
-	g.bundles[text] = a
-	return a
+	g.bundles[text] = parsed
+	return parsed
 }
 
 // portName is a name in a certificate that is served on a port.
@@ -115,23 +115,23 @@ type portName struct {
 
 // overlappingCertificates finds the listeners that share a port and have certificates that are valid for the same hostname.
 func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) map[model.ListenerID]bool {
-	holders := g.certifiedNames(listeners)
+	holders := g.listenersByCertificateName(listeners)
 	overlapping := map[model.ListenerID]bool{}
 	// markOverlap marks each listener in candidates for which others contains a different listener.
-	meet := func(some, others map[model.ListenerID]bool) {
-		for id := range some {
+	markOverlap := func(candidates, others map[model.ListenerID]bool) {
+		for id := range candidates {
 			if len(others) > 1 || len(others) == 1 && !others[id] {
 				overlapping[id] = true
 			}
 		}
 	}
 	for at, ids := range holders {
-		meet(ids, ids)
+		markOverlap(ids, ids)
 		_, parent, _ := strings.Cut(at.name, ".")
-		wide := holders[portName{at.port, "*." + parent}]
-		meet(ids, wide)
-		if len(wide) == 1 { // Several holders of one wildcard already overlap with each other.
-			meet(wide, ids)
+		wildcardHolders := holders[portName{at.port, "*." + parent}]
+		markOverlap(ids, wildcardHolders)
+		if len(wildcardHolders) == 1 { // Several holders of one wildcard already overlap with each other.
+			markOverlap(wildcardHolders, ids)
 		}
 	}
 	if len(overlapping) == 0 {
@@ -140,8 +140,8 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 	return overlapping
 }
 
-func (g *gatewayBuild) certifiedNames(listeners []claim.PortListener) map[portName]map[model.ListenerID]bool {
-	const mostNames = 100 // per certificate; the same limit as Let's Encrypt's
+func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener) map[portName]map[model.ListenerID]bool {
+	const maxNames = 100 // per certificate; the same limit as Let's Encrypt's
 	holders := map[portName]map[model.ListenerID]bool{}
 	for i := range listeners {
 		l := g.Placed[listeners[i].ID]
@@ -150,10 +150,10 @@ func (g *gatewayBuild) certifiedNames(listeners []claim.PortListener) map[portNa
 		}
 		for _, key := range l.offered {
 			c := g.certs.LastGoodCertificate(key)
-			if c == nil || c.Unnamed {
+			if c == nil || c.IPOnly {
 				continue
 			}
-			for _, name := range c.Names[:min(len(c.Names), mostNames)] {
+			for _, name := range c.Names[:min(len(c.Names), maxNames)] {
 				at := portName{l.Port, model.Lower(name)}
 				if holders[at] == nil {
 					holders[at] = map[model.ListenerID]bool{}

@@ -36,9 +36,9 @@ func DelegationsOn(policies []*edgepolicy.Policy, host model.HostName) (all []De
 
 // FindDenial returns the first rule that denies a namespace some of the paths in extent, and an example of such a path. The path is ""
 // if everything is allowed.
-func Withheld(all []Delegated, namespace string, e edgepolicy.Extent) (by Delegated, path string) {
-	for _, d := range all {
-		if path := d.Withholds(namespace, e); path != "" {
+func FindDenial(rules []Delegated, namespace string, extent edgepolicy.Extent) (rule Delegated, path string) {
+	for _, d := range rules {
+		if path := d.ForbiddenPath(namespace, extent); path != "" {
 			return d, path
 		}
 	}
@@ -47,15 +47,15 @@ func Withheld(all []Delegated, namespace string, e edgepolicy.Extent) (by Delega
 
 // WhyHostDenied explains why a namespace may not serve all paths of a hostname, or returns "". The catch-all host is always allowed,
 // because it gets only the hostnames that no other object serves.
-func HostWithheld(policies []*edgepolicy.Policy, namespace string, name model.HostName) string {
+func WhyHostDenied(policies []*edgepolicy.Policy, namespace string, name model.HostName) string {
 	if name == model.AnyHost {
 		return ""
 	}
-	by, path := Withheld(DelegationsOn(policies, name), namespace, edgepolicy.WholeHost())
+	rule, path := FindDenial(DelegationsOn(policies, name), namespace, edgepolicy.WholeHost())
 	if path == "" {
 		return ""
 	}
-	return by.Refusal(namespace, path)
+	return rule.Refusal(namespace, path)
 }
 
 // ExtentOf returns the set of paths that a match may cover. It ignores conditions such as headers, which only choose among matches of

@@ -35,7 +35,7 @@ type Hidden struct {
 	// Name and Port, if set, limit the rules to the requests for that hostname and port.
 	Name model.HostName
 	Port uint16
-	Why  hiddenBy
+	Why  hidingReason
 	// SameMatch is set if the rules have lost only to a rule with an identical match.
 	SameMatch bool
 	// regexLength is the length that an invalid regular expression would probably have without its mistake.
@@ -47,7 +47,7 @@ type Hidden struct {
 func InvalidRegex(route *model.Route) Hidden {
 	written := route.Match.Path.Value
 	beginning := urlmatch.LiteralPrefix(written)
-	rule := Rule{Route: route, text: model.Lower(beginning), literal: true}
+	rule := Rule{Route: route, literalPrefix: model.Lower(beginning), literal: true}
 	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(beginning)}
 	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")}
 }
@@ -55,29 +55,29 @@ func InvalidRegex(route *model.Route) Hidden {
 // StringPrefix describes the requests that a protected prefix would get in a gateway that compares prefixes as strings.
 func StringPrefix(route *model.Route) Hidden {
 	prefix := strings.TrimRight(route.Match.Path.Value, "/")
-	rule := Rule{Route: route, text: model.Lower(prefix), literal: true}
+	rule := Rule{Route: route, literalPrefix: model.Lower(prefix), literal: true}
 	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(prefix)}
 	return Hidden{Rules: []Rule{rule}, Why: ByWholeSegments}
 }
 
 // hidingReason says why a rule does not get its requests.
-type hiddenBy uint8
+type hidingReason uint8
 
 // Each constant names the thing that hides the rule.
 const (
-	ByWithdrawn     hiddenBy = iota // a rule of a last good version that the newest one lacks
-	ByConflict                      // an older object
-	ByRight                         // an older route that may keep the requests: its match is identical, or its listener verifies clients
-	ByWithdrawnHost                 // the other side of a conflict, which wins the hostname only through a last good version
-	ByInvalidRegex                  // a mistake in the rule's own regex
-	ByWholeSegments                 // headgate's prefixes match whole segments, unlike those of the old gateway
+	ByWithdrawn     hidingReason = iota // a rule of a last good version that the newest one lacks
+	ByConflict                          // an older object
+	ByRight                             // an older route that may keep the requests: its match is identical, or its listener verifies clients
+	ByWithdrawnHost                     // the other side of a conflict, which wins the hostname only through a last good version
+	ByInvalidRegex                      // a mistake in the rule's own regex
+	ByWholeSegments                     // headgate's prefixes match whole segments, unlike those of the old gateway
 )
 
 // Gap is a route that gets requests which another rule protects.
 type Gap struct {
 	Served, Protected *model.Route
 	Closed            bool
-	Why               hiddenBy
+	Why               hidingReason
 }
 
 // Findings are the gaps of one host, and how they are closed.
@@ -114,59 +114,59 @@ type comparison struct {
 }
 
 // compare finds the gaps for one list of hidden rules, and closes them where necessary.
-func (c *comparison) compare(h *Hidden) {
+func (c *comparison) compare(hidden *Hidden) {
 	served := c.served
-	if h.Why == ByWithdrawn {
+	if hidden.Why == ByWithdrawn {
 		served = slices.DeleteFunc(slices.Clone(served), func(r Rule) bool { return !r.Withdrawn })
 	}
 	closedBy := map[*Rule][]int{} // for each served rule, the indexes of the hidden rules that close it
-	for i := range h.Rules {
-		s := &h.Rules[i]
-		if s.Checks == "" || s.Withdrawn || s.Variant.Follows() {
+	for i := range hidden.Rules {
+		protected := &hidden.Rules[i]
+		if protected.Checks == "" || protected.Withdrawn || protected.Variant.Follows() {
 			continue
 		}
 		c.work += len(served)
 		if c.work > maxComparisons {
-			c.skip(s, h.Why)
+			c.recordSkipped(protected, hidden.Why)
 			continue
 		}
-		for r := range c.reached(served, s, h, i) {
-			if found, closed := c.judge(r, s, h); closed {
+		for r := range c.reachedRoutes(served, protected, hidden, i) {
+			if found, closed := c.classifyGap(r, protected, hidden); closed {
 				closedBy[r] = append(closedBy[r], i)
 			} else if found {
-				c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, false, h.Why})
+				c.Gaps = append(c.Gaps, Gap{r.Route, protected.Route, false, hidden.Why})
 			}
 		}
 	}
 	for k := 0; k < len(served) && len(closedBy) > 0; k++ {
 		for _, i := range closedBy[&served[k]] {
-			c.close(&served[k], h, i, closedBy[&served[k]])
+			c.closeGap(&served[k], hidden, i, closedBy[&served[k]])
 		}
 	}
 }
 
 // reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[i].
-func (c *comparison) reached(served []Rule, s *Rule, h *Hidden, i int) iter.Seq[*Rule] {
-	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(s) }
-	yields := s.Match.Vague || s.Match.Path.Under != ""
+func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
+	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
+	yieldsToLaterRoutes := protected.Match.Vague || protected.Match.Path.Under != ""
 	return func(yield func(*Rule) bool) {
 		first := true
 		for k := range served {
 			r := &served[k]
-			if !r.overlaps(s) || h.Why == ByWithdrawn && s.Place < r.Place && !yields {
+			if !r.overlaps(protected) || hidden.Why == ByWithdrawn && protected.Index < r.Index && !yieldsToLaterRoutes {
 				continue
 			}
 			if first {
 				first = false
-				c.work = c.work + len(h.Before) + i
+				c.work = c.work + len(hidden.Before) + i
 				// If an earlier rule would take all its requests anyway, the rule protects nothing.
-				if slices.ContainsFunc(h.Before, takesAll) || slices.ContainsFunc(h.Rules[:i], takesAll) {
+				if slices.ContainsFunc(hidden.Before, takesAll) || slices.ContainsFunc(hidden.Rules[:i], takesAll) {
 					return
 				}
 			}
 			// Stop at the first rule that certainly takes all remaining requests.
 			lastVariant := k+1 == len(served) || !served[k+1].Variant.Follows()
-			if !yield(r) || lastVariant && !r.Match.Vague && r.Match.Path.Under == "" && r.covers(s) {
+			if !yield(r) || lastVariant && !r.Match.Vague && r.Match.Path.Under == "" && r.covers(protected) {
 				return
 			}
 		}
@@ -174,36 +174,36 @@ func (c *comparison) reached(served []Rule, s *Rule, h *Hidden, i int) iter.Seq[
 }
 
 // classifyGap reports whether the served rule lacks a check of the protected rule, and whether those requests must be rejected.
-func (c *comparison) judge(r, s *Rule, h *Hidden) (found, closed bool) {
-	why := h.Why
-	hasChecks := Satisfies(r.Checks, s.Checks)
+func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (found, closed bool) {
+	why := hidden.Why
+	hasChecks := Satisfies(served.Checks, protected.Checks)
 	switch {
-	case len(r.Backends) == 0:
+	case len(served.Backends) == 0:
 		return false, false
-	case r.Withdrawn || why == ByWithdrawnHost:
-		closed = !hasChecks || r.SkipsLogin && !s.SkipsLogin
+	case served.Withdrawn || why == ByWithdrawnHost:
+		closed = !hasChecks || served.SkipsLogin && !protected.SkipsLogin
 		return closed, closed
 	case hasChecks:
 		return false, false
 	case why == ByWholeSegments: // a longer path wins in the old gateway, too
-		found = len(r.text) < len(s.text)
-		return found, found && r.Source.Namespace == s.Source.Namespace
+		found = len(served.literalPrefix) < len(protected.literalPrefix)
+		return found, found && served.Source.Namespace == protected.Source.Namespace
 	case why == ByInvalidRegex: // this is a guess, so it must not affect another namespace
-		closed = r.Source.Namespace == s.Source.Namespace && len(r.text) <= h.regexLength
+		closed = served.Source.Namespace == protected.Source.Namespace && len(served.literalPrefix) <= hidden.regexLength
 		return closed, closed
-	case why == ByWithdrawn || s.Checks == c.baseline.Checks || r.narrowerThan(s) || h.SameMatch && !r.match.Equal(s.match):
+	case why == ByWithdrawn || protected.Checks == c.baseline.Checks || served.narrowerThan(protected) || hidden.SameMatch && !served.match.Equal(protected.match):
 		return false, false
 	}
-	unchecked := c.baseline.Weaker(r.Route, s.Route)
-	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(r, h)) > 0 && r.Source.Namespace == s.Source.Namespace
+	unchecked := c.baseline.Weaker(served.Route, protected.Route)
+	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(served, hidden)) > 0 && served.Source.Namespace == protected.Source.Namespace
 }
 
 // uncheckedPorts returns the ports on which the winner of a conflict requires no client certificate, within hidden.Port. 0 means all
 // ports.
-func (c *comparison) uncheckedPorts(r *Rule, h *Hidden) (ports []uint16) {
-	port := h.Port
+func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
+	port := hidden.Port
 	check, asks := model.FilterOf[clientcertificate.Filter](r.Filters)
-	if !asks || r.Withdrawn || h.Why != ByConflict {
+	if !asks || r.Withdrawn || hidden.Why != ByConflict {
 		return []uint16{port}
 	}
 	for _, l := range c.listeners {
@@ -216,64 +216,64 @@ func (c *comparison) uncheckedPorts(r *Rule, h *Hidden) (ports []uint16) {
 
 // closeGap makes a served route reject the requests that hidden.Rules[i] would get. closingRules holds the indexes of all hidden rules
 // that close a part of this route.
-func (c *comparison) close(r *Rule, h *Hidden, i int, closing []int) {
-	if _, closed := c.Whole[r.Route]; closed {
+func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules []int) {
+	if _, closed := c.Whole[served.Route]; closed {
 		return
 	}
-	s := &h.Rules[i]
-	one := model.Closing{
-		Host: h.Name, Match: s.match, For: model.Source{Kind: s.Source.Kind, Namespace: s.Source.Namespace, Name: s.Source.Name},
+	protected := &hidden.Rules[i]
+	rejection := model.Closing{
+		Host: hidden.Name, Match: protected.match, For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
 	}
 	c.work += i
 	if c.work > maxComparisons {
-		c.skip(s, h.Why)
+		c.recordSkipped(protected, hidden.Why)
 		return
 	}
 	// Exempt the requests that an earlier hidden rule would get, unless that rule closes the route too.
-	for k := range h.Rules[:i] {
-		before := &h.Rules[k]
-		if _, closes := slices.BinarySearch(closing, k); closes || before.Withdrawn || before.Variant.Follows() ||
-			!before.overlaps(s) || !before.overlaps(r) {
+	for k := range hidden.Rules[:i] {
+		before := &hidden.Rules[k]
+		if _, closes := slices.BinarySearch(closingRules, k); closes || before.Withdrawn || before.Variant.Follows() ||
+			!before.overlaps(protected) || !before.overlaps(served) {
 			continue
 		}
-		if before.Match.Vague && before.Source.Namespace != s.Source.Namespace {
+		if before.Match.Vague && before.Source.Namespace != protected.Source.Namespace {
 			continue
 		}
-		if before.covers(r) {
+		if before.covers(served) {
 			return
 		}
-		one.Except = append(one.Except, before.match)
+		rejection.Except = append(rejection.Except, before.match)
 	}
-	c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, true, h.Why})
-	for _, one.Port = range c.uncheckedPorts(r, h) {
-		c.Closings[r.Route] = append(c.Closings[r.Route], one)
+	c.Gaps = append(c.Gaps, Gap{served.Route, protected.Route, true, hidden.Why})
+	for _, rejection.Port = range c.uncheckedPorts(served, hidden) {
+		c.Closings[served.Route] = append(c.Closings[served.Route], rejection)
 	}
-	if one.Host == "" && one.Port == 0 && one.Except == nil && s.covers(r) || closingsBytes(c.Closings[r.Route]) > maxClosingsBytes {
-		c.Whole[r.Route] = one.For
+	if rejection.Host == "" && rejection.Port == 0 && rejection.Except == nil && protected.covers(served) || closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
+		c.Whole[served.Route] = rejection.For
 	}
 }
 
 // recordSkipped records a rule that exceeds maxComparisons. It keeps the strongest such rule of each namespace.
-func (c *comparison) skip(s *Rule, why hiddenBy) {
-	c.skipped[""] = s
-	if why == ByWithdrawn || why == ByRight || s.Checks == c.baseline.Checks {
+func (c *comparison) recordSkipped(protected *Rule, why hidingReason) {
+	c.skipped[""] = protected
+	if why == ByWithdrawn || why == ByRight || protected.Checks == c.baseline.Checks {
 		return
 	}
-	if known := c.skipped[s.Source.Namespace]; known == nil || !c.baseline.Weaker(s.Route, known.Route) {
-		c.skipped[s.Source.Namespace] = s
+	if known := c.skipped[protected.Source.Namespace]; known == nil || !c.baseline.Weaker(protected.Route, known.Route) {
+		c.skipped[protected.Source.Namespace] = protected
 	}
 }
 
 // closeForSkipped fails closed: it rejects all requests of each route that a skipped rule might have closed.
 func (c *comparison) closeForSkipped() {
 	for _, r := range c.served {
-		s := c.skipped[r.Source.Namespace]
+		protected := c.skipped[r.Source.Namespace]
 		if r.Withdrawn {
-			s = c.skipped[""]
+			protected = c.skipped[""]
 		}
-		if s != nil && len(r.Backends) > 0 && (r.Withdrawn || c.baseline.Weaker(r.Route, s.Route)) {
-			c.Whole[r.Route] = s.Source
-			c.Gaps = append(c.Gaps, Gap{r.Route, s.Route, true, ByConflict})
+		if protected != nil && len(r.Backends) > 0 && (r.Withdrawn || c.baseline.Weaker(r.Route, protected.Route)) {
+			c.Whole[r.Route] = protected.Source
+			c.Gaps = append(c.Gaps, Gap{r.Route, protected.Route, true, ByConflict})
 		}
 	}
 }
@@ -288,21 +288,21 @@ func closingsBytes(closings []model.Closing) (size int) {
 }
 
 // Duplicates returns the indexes of the protected routes whose match is identical to that of an earlier route.
-func Duplicates(routes []*model.Route, common string) (places []int) {
+func Duplicates(routes []*model.Route, baselineChecks string) (indexes []int) {
 	seen := map[model.PathMatch]map[string]bool{} // for the paths of protected routes: the conditions so far
 	for _, r := range routes {
-		if r.Checks != common {
+		if r.Checks != baselineChecks {
 			seen[r.Match.Path] = map[string]bool{}
 		}
 	}
 	for i, r := range routes {
 		if conditions := seen[r.Match.Path]; conditions != nil && !r.Variant.Follows() {
 			when := r.Match.When.String()
-			if conditions[when] && r.Checks != common {
-				places = append(places, i)
+			if conditions[when] && r.Checks != baselineChecks {
+				indexes = append(indexes, i)
 			}
 			conditions[when] = true
 		}
 	}
-	return places
+	return indexes
 }

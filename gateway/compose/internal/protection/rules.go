@@ -12,11 +12,11 @@ import (
 // a regex.
 type Rule struct {
 	*model.Route
-	Place int // the position among the routes of its host
+	Index int // the position among the routes of its host
 	// match is the normalized match. A Gateway API regex is converted to the form that Ingress regexes have.
 	match model.Match
 	// literalPrefix is the text that all matching paths start with, in lower case. For a Prefix match, it has no trailing slash.
-	text string
+	literalPrefix string
 	// literal is set if the path is plain text, so that literalPrefix and the type of match describe it completely.
 	literal bool
 }
@@ -25,70 +25,70 @@ type Rule struct {
 func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 	rules := make([]Rule, 0, len(routes))
 	for i, r := range routes {
-		one := Rule{Route: r, Place: i, match: r.Match, text: model.Lower(r.Match.Path.Value), literal: true}
-		one.match.Vague = false
-		one.match.Path.Under = ""
-		switch path := &one.match.Path; path.Type {
+		rule := Rule{Route: r, Index: i, match: r.Match, literalPrefix: model.Lower(r.Match.Path.Value), literal: true}
+		rule.match.Vague = false
+		rule.match.Path.Under = ""
+		switch path := &rule.match.Path; path.Type {
 		case model.PathPrefix:
-			one.text = strings.TrimRight(one.text, "/")
+			rule.literalPrefix = strings.TrimRight(rule.literalPrefix, "/")
 		case model.PathRegex:
 			if host.Listener != "" {
 				path.Value = model.WholeRegex(path.Value)
 			}
 			var length int
-			one.text, length = model.LiteralStart(path.Value)
-			one.literal = length == len(path.Value) && !strings.HasPrefix(path.Value, urlmatch.MatchCase)
+			rule.literalPrefix, length = model.LiteralStart(path.Value)
+			rule.literal = length == len(path.Value) && !strings.HasPrefix(path.Value, urlmatch.MatchCase)
 		case model.PathExact, model.PathBeginning:
 		}
-		rules = append(rules, one)
+		rules = append(rules, rule)
 	}
 	return rules
 }
 
-func (r *Rule) is(t model.PathType) bool { return r.match.Path.Type == t }
+func (r *Rule) hasType(t model.PathType) bool { return r.match.Path.Type == t }
 
 // overlaps reports whether a request may match both rules.
 func (r *Rule) overlaps(o *Rule) bool {
-	if len(r.text) > len(o.text) {
+	if len(r.literalPrefix) > len(o.literalPrefix) {
 		r, o = o, r
 	}
-	rest, begins := strings.CutPrefix(o.text, r.text)
+	rest, begins := strings.CutPrefix(o.literalPrefix, r.literalPrefix)
 	switch {
 	case !begins || rest == "":
 		return begins
-	case r.is(model.PathPrefix):
+	case r.hasType(model.PathPrefix):
 		return rest[0] == '/'
 	}
-	return !r.is(model.PathExact)
+	return !r.hasType(model.PathExact)
 }
 
 // covers reports whether r certainly matches every request that o matches.
 func (r *Rule) covers(o *Rule) bool {
-	mine := r.match.Path
-	other := o.match.Path
+	ownPath := r.match.Path
+	otherPath := o.match.Path
 	switch {
 	case r.match.When != nil && !r.match.When.Equal(o.match.When):
 		return false
-	case mine == other, r.literal && r.text == "", r.literal && r.is(model.PathRegex) && r.text == "/":
+	case ownPath == otherPath, r.literal && r.literalPrefix == "", r.literal && r.hasType(model.PathRegex) && r.literalPrefix == "/":
 		return true
-	case r.is(model.PathRegex):
-		return r.literal && strings.HasPrefix(o.text, r.text)
-	case r.is(model.PathPrefix) && (o.is(model.PathPrefix) || o.is(model.PathExact)):
-		return strings.HasPrefix(other.Value+"/", strings.TrimRight(mine.Value, "/")+"/")
+	case r.hasType(model.PathRegex):
+		return r.literal && strings.HasPrefix(o.literalPrefix, r.literalPrefix)
+	case r.hasType(model.PathPrefix) && (o.hasType(model.PathPrefix) || o.hasType(model.PathExact)):
+		return strings.HasPrefix(otherPath.Value+"/", strings.TrimRight(ownPath.Value, "/")+"/")
 	}
 	return false
 }
 
 // narrowerThan reports whether r is more specific than the protected rule, so that it would win even if both were served.
 func (r *Rule) narrowerThan(protected *Rule) bool {
-	depth := func(of *Rule) int {
-		if of.is(model.PathExact) {
+	specificity := func(rule *Rule) int {
+		if rule.hasType(model.PathExact) {
 			return math.MaxInt
 		}
-		return len(strings.TrimRight(of.text, "/"))
+		return len(strings.TrimRight(rule.literalPrefix, "/"))
 	}
-	if protected.is(model.PathRegex) && !protected.literal && r.match.Path != protected.match.Path {
-		return r.is(model.PathExact) || strings.HasPrefix(r.text, urlmatch.ACMEChallenges)
+	if protected.hasType(model.PathRegex) && !protected.literal && r.match.Path != protected.match.Path {
+		return r.hasType(model.PathExact) || strings.HasPrefix(r.literalPrefix, urlmatch.ACMEChallenges)
 	}
-	return depth(r) > depth(protected)
+	return specificity(r) > specificity(protected)
 }

@@ -20,23 +20,23 @@ import (
 // setBackendTLS gives a route with an HTTPS or GRPCS backend its "identity": the client certificate, CA and other TLS settings from
 // the proxy-ssl-* annotations. It returns a reason if the route must return 503, and otherwise "".
 func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref) string {
-	t := c.Path.Settings.PeerTLS
+	settings := c.Path.Settings.PeerTLS
 	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
-	if t == nil || t.Secret == "" && !t.WithoutSecret || !speaksTLS {
+	if settings == nil || settings.Secret == "" && !settings.WithoutSecret || !speaksTLS {
 		return ""
 	}
-	if t.Secret == "" {
-		unverified := *t
+	if settings.Secret == "" {
+		unverified := *settings
 		unverified.Verify = false
-		r.Profile.Identity = h.identity(&unverified, &certs.KeptSecret{}, ref).ID
+		r.Profile.Identity = h.buildIdentity(&unverified, &certs.KeptSecret{}, ref).ID
 		return ""
 	}
-	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: t.Secret}
+	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: settings.Secret}
 	h.SeenSecrets = append(h.SeenSecrets, key)
 	h.PeerSecretKeys = append(h.PeerSecretKeys, key)
-	secret, err := h.certs.ReadPeerSecret(key)
+	secret, err := h.certs.ReadBackendSecret(key)
 	// Verification needs a CA. If the Secret has lost its ca.crt, fall back to the last version that had one.
-	if t.Verify && secret != secret.WithCA() {
+	if settings.Verify && secret != secret.WithCA() {
 		secret = secret.WithCA()
 		if err == nil {
 			err = fmt.Errorf("it has no ca.crt, which %s needs; write the authorities in PEM there",
@@ -44,17 +44,17 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 		}
 	}
 	if err != nil {
-		h.notePeerSecret(c, key, secret, err)
+		h.reportBackendSecret(c, key, secret, err)
 	}
 	if secret == nil {
 		return fmt.Sprintf("Secret %s of %s cannot be used", problem.SecretName(key), c.Version.Object.Setting("proxy-ssl-secret").Name)
 	}
-	identity := h.identity(t, secret, ref)
+	identity := h.buildIdentity(settings, secret, ref)
 	r.Profile.Identity = identity.ID
 	return ""
 }
 
-func (h *Builder) notePeerSecret(c *ClaimedPath, key snapshot.Key, last *certs.KeptSecret, err error) {
+func (h *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.KeptSecret, err error) {
 	field := c.Version.Object.Setting("proxy-ssl-secret").Field
 	p := c.Version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
 	p.Missing = certs.Missing(key, err)
@@ -63,7 +63,7 @@ func (h *Builder) notePeerSecret(c *ClaimedPath, key snapshot.Key, last *certs.K
 			"there is no Secret %s of type %s or Opaque; create it with tls.crt and tls.key, with ca.crt, or with all three",
 			problem.SecretName(key), core.TLSSecretType)).WaitsFor("Secret", key)
 	}
-	if last != nil {
+	if lastGood != nil {
 		h.Problems = append(h.Problems, p.AsWarning().UntilThen(problem.LastGood, "its last good version is used"))
 		return
 	}
@@ -71,43 +71,43 @@ func (h *Builder) notePeerSecret(c *ClaimedPath, key snapshot.Key, last *certs.K
 }
 
 // buildIdentity returns the identity for the given settings. Routes of a host with equal settings share one value.
-func (h *Builder) identity(t *claim.PeerTLS, secret *certs.KeptSecret, ref upstream.Ref) *model.Identity {
-	i := &model.Identity{
-		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey), Verify: t.Verify, Depth: usualAsZero(t.Depth, 1),
-		Name: t.Name, ServerName: t.ServerName, Protocols: t.Protocols, Ciphers: t.Ciphers,
+func (h *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.KeptSecret, ref upstream.Ref) *model.Identity {
+	identity := &model.Identity{
+		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey), Verify: settings.Verify, Depth: zeroIfDefault(settings.Depth, 1),
+		Name: settings.Name, ServerName: settings.ServerName, Protocols: settings.Protocols, Ciphers: settings.Ciphers,
 	}
-	if t.Verify {
-		i.CA = secret.CA
+	if settings.Verify {
+		identity.CA = secret.CA
 	} else {
-		i.Depth = 0
+		identity.Depth = 0
 	}
 	switch {
-	case !t.Verify && !t.ServerName:
-		i.Name = "" // The name is used only for verification and SNI.
-	case t.NameOfHost:
-		i.Name = h.Name
-	case i.Name == "":
+	case !settings.Verify && !settings.ServerName:
+		identity.Name = "" // The name is used only for verification and SNI.
+	case settings.NameOfHost:
+		identity.Name = h.Name
+	case identity.Name == "":
 		// Default to the Service's DNS name. nginx would use the name of its upstream block, which no certificate contains. That remains the
 		// fallback for a Service from a manifest file whose name is not a valid DNS label.
 		if name, err := model.ParseHostName(ref.Service.Name + "." + ref.Service.Namespace + ".svc"); err == nil {
-			i.Name = name
+			identity.Name = name
 		}
 	}
-	i.ID = identityID(i)
-	if known := h.identities[i.ID]; known != nil {
+	identity.ID = identityID(identity)
+	if known := h.identities[identity.ID]; known != nil {
 		return known
 	}
-	collection.Store(&h.identities, i.ID, i)
-	return i
+	collection.Store(&h.identities, identity.ID, identity)
+	return identity
 }
 
 // identityID hashes an identity. The private key is appended separately, because JSON redacts it.
-func identityID(i *model.Identity) model.IdentityID {
-	text, err := json.Marshal(i)
+func identityID(identity *model.Identity) model.IdentityID {
+	text, err := json.Marshal(identity)
 	if err != nil {
 		panic("compose: an identity cannot be written: " + err.Error()) // All its fields can be marshalled.
 	}
-	return model.IdentityID(filter.Hash(append(text, i.Key...)))
+	return model.IdentityID(filter.Hash(append(text, identity.Key...)))
 }
 
 // dropUnused removes the identities and FastCGI settings that none of the final routes uses.

@@ -7,29 +7,29 @@ import (
 )
 
 // balancingChoice says how the paths of one Ingress or route balance requests to one Service.
-type choice struct {
+type balancingChoice struct {
 	Variant string // names a separate upstream with the object's settings; "" means the Service's own upstream
 	Cookie  bool   // there is a sticky cookie, whose Path attribute is the rule's path
 }
 
 type choiceKey struct {
-	over    *claim.Balancing
-	service snapshot.Key
+	overrides *claim.Balancing
+	service   snapshot.Key
 }
 
 // ChooseBalancing determines whether an object's annotations override the balancing settings of a Service. The result is cached.
-func (h *Builder) ChooseBalancing(over *claim.Balancing, service *snapshot.Service) choice {
-	if over == nil {
-		return choice{}
+func (h *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.Service) balancingChoice {
+	if overrides == nil {
+		return balancingChoice{}
 	}
-	key := choiceKey{over, service.Key}
+	key := choiceKey{overrides, service.Key}
 	c, known := h.choices[key]
 	if known {
 		return c
 	}
-	c.Variant, c.Cookie = h.upstreams.VariantFor(service, over)
+	c.Variant, c.Cookie = h.upstreams.VariantFor(service, overrides)
 	if c.Variant != "" {
-		collection.Store(&h.overlays, c.Variant, over)
+		collection.Store(&h.overlays, c.Variant, overrides)
 	}
 	collection.Store(&h.choices, key, c)
 	return c
@@ -37,11 +37,11 @@ func (h *Builder) ChooseBalancing(over *claim.Balancing, service *snapshot.Servi
 
 // WithWrittenPort records the backend's port in the sticky cookie's settings as the user wrote it, for example "http". It returns the
 // settings unchanged if the user wrote the Service's port number.
-func WithWrittenPort(over *claim.Balancing, backend claim.Backend, port uint16) *claim.Balancing {
-	if over == nil || !over.Affinity || backend.PortNumber == port {
-		return over
+func WithWrittenPort(overrides *claim.Balancing, backend claim.Backend, port uint16) *claim.Balancing {
+	if overrides == nil || !overrides.Affinity || backend.PortNumber == port {
+		return overrides
 	}
-	named := *over
+	named := *overrides
 	named.Cookie.Port = backend.Port()
 	return &named
 }

@@ -9,47 +9,47 @@ import (
 )
 
 // maxIdleTimeout is about the longest timeout that nginx's timers support.
-const longestSilence = 24 * 24 * time.Hour
+const maxIdleTimeout = 24 * 24 * time.Hour
 
 // addDelivery applies a model.Delivery to a route: the Gateway API settings for deadlines, retries, session persistence and backend TLS.
 func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
 	d := settings.Delivery
-	if d == nil && !settings.Patient || r.Elsewhere() { // There is nothing to apply, or the route only redirects.
+	if d == nil && !settings.Patient || r.RespondsItself() { // There is nothing to apply, or the route only redirects.
 		return
 	}
 	// Raise nginx's idle timeouts, so that they do not end a request before its deadline.
 	if settings.Patient {
-		silence := longestSilence
+		idleTimeout := maxIdleTimeout
 		if d != nil {
-			silence = min(silence, cmp.Or(d.Try, d.Request, silence)+time.Second) // The extra second lets the deadline expire first.
+			idleTimeout = min(idleTimeout, cmp.Or(d.Try, d.Request, idleTimeout)+time.Second) // The extra second lets the deadline expire first.
 		}
-		r.Timeouts.Send = max(r.Timeouts.Send, silence)
-		r.Timeouts.Read = max(r.Timeouts.Read, silence)
+		r.Timeouts.Send = max(r.Timeouts.Send, idleTimeout)
+		r.Timeouts.Read = max(r.Timeouts.Read, idleTimeout)
 	}
 	if d != nil {
 		r.Filters = append(r.Filters, delivery.New(h.Env(c, r), d))
-		r.Profile = supervised(r.Profile)
+		r.Profile = supervisedProfile(r.Profile)
 	}
 }
 
 // supervisedProfile returns the variant of an nginx profile for routes with a Delivery. The Delivery decides whether to retry a
 // response, so nginx itself may retry only errors and timeouts.
-func supervised(p model.Profile) model.Profile {
-	const unanswered = model.RetryError | model.RetryTimeout
+func supervisedProfile(p model.Profile) model.Profile {
+	const noResponse = model.RetryError | model.RetryTimeout
 	if p.RetryOn != 0 {
-		p.RetryOn = usualAsZero(cmp.Or(p.RetryOn&(unanswered|model.RetryNever), model.RetryNever), unanswered)
+		p.RetryOn = zeroIfDefault(cmp.Or(p.RetryOn&(noResponse|model.RetryNever), model.RetryNever), noResponse)
 	}
 	p.Supervised = true
 	return p
 }
 
 // supervisedProfiles returns that variant twice: for cleartext backends, and for TLS backends.
-func supervisedTwins(p model.Profile) []model.Profile {
+func supervisedProfiles(p model.Profile) []model.Profile {
 	secured := p
 	secured.Protocol = model.ProtocolHTTPS
 	if p.Protocol == model.ProtocolGRPC {
 		secured.Protocol = model.ProtocolGRPCS
 	}
-	return []model.Profile{supervised(p), supervised(secured)}
+	return []model.Profile{supervisedProfile(p), supervisedProfile(secured)}
 }

@@ -12,17 +12,17 @@ import (
 
 // Use registers the output of a unit, which is one Ingress host, one Gateway API route or one policy. It records which objects the
 // unit depends on, and increments the reference counts of its upstreams, certificates and other shared values.
-func (st *Stage) Use(u core.Unit, out *Output) {
+func (st *Stage) Use(unit core.Unit, out *Output) {
 	for _, key := range out.services {
-		st.unitsOfService.Add(key, u)
+		st.unitsOfService.Add(key, unit)
 	}
 	for _, key := range out.Secrets {
-		st.unitsOfSecret.Add(key, u)
+		st.unitsOfSecret.Add(key, unit)
 		// Secrets that are not watched automatically must be fetched by name. Certificates from ACME are not in the cluster at all.
-		collection.Mark(st.unlistedSecrets, key, key.Namespace != claim.IssuedNamespace && !st.Inputs.ListsSecret(key))
+		collection.Mark(st.unlistedSecrets, key, key.Namespace != claim.IssuedNamespace && !st.Inputs.HasTLSSecret(key))
 	}
 	for _, key := range out.configMaps {
-		st.unitsOfConfigMap.Add(key, u)
+		st.unitsOfConfigMap.Add(key, unit)
 	}
 	for _, ref := range out.upstreams {
 		st.upstreams.Use(ref, out.overlays[ref.Variant])
@@ -43,14 +43,14 @@ func (st *Stage) Use(u core.Unit, out *Output) {
 }
 
 // Release undoes Use for the previous output of a unit. next is the output that has replaced it, or nil.
-func (st *Stage) Release(u core.Unit, out, next *Output) {
+func (st *Stage) Release(unit core.Unit, out, next *Output) {
 	if next == nil {
 		next = &Output{}
 	}
-	release := func(hosts collection.Index[snapshot.Key, core.Unit], before, after []snapshot.Key) {
+	release := func(index collection.Index[snapshot.Key, core.Unit], before, after []snapshot.Key) {
 		for _, key := range before {
 			if _, stays := slices.BinarySearchFunc(after, key, snapshot.Key.Compare); !stays {
-				hosts.Remove(key, u)
+				index.Remove(key, unit)
 			}
 		}
 	}
@@ -71,8 +71,8 @@ func (st *Stage) Release(u core.Unit, out, next *Output) {
 	st.allFastCGI.Release(out.fastcgis)
 	st.allClients.Release(out.clients)
 	st.sharedValues.Release(out.shared)
-	st.profiles.unuse(out.Profiles)
-	st.requests.unuse(out.wanted)
+	st.profiles.release(out.Profiles)
+	st.requests.release(out.wanted)
 	if id := out.Host.Certificate; id != "" {
 		st.certs.CountUsers(certs.KeyOf(id), -1)
 	}
@@ -84,9 +84,9 @@ func (st *Stage) MarkConfigMap(key snapshot.Key) { st.unitsOfConfigMap.Each(key,
 // MarkDependents marks the units that depend on a changed Service or Secret for rebuilding. It skips policies, which an earlier stage
 // has already updated.
 func (st *Stage) MarkDependents() {
-	st.EachDependent(func(u core.Unit) {
-		if _, isPolicy := u.Policy(); !isPolicy {
-			st.Inputs.MarkUnit(u)
+	st.EachDependent(func(unit core.Unit) {
+		if _, isPolicy := unit.Policy(); !isPolicy {
+			st.Inputs.MarkUnit(unit)
 		}
 	})
 }

@@ -13,33 +13,33 @@ import (
 )
 
 // setFastCGI gives a route its FastCGI index and parameters. It returns a reason if the route must return 503, and otherwise "".
-func (h *Builder) fastCGI(c *ClaimedPath, r *model.Route) string {
-	if r.Profile.Protocol != model.ProtocolFastCGI {
+func (h *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
+	if route.Profile.Protocol != model.ProtocolFastCGI {
 		return ""
 	}
-	asked := c.Path.Settings
-	env := h.Env(c, r)
-	setting := c.Version.Object.Setting("fastcgi-params-configmap")
-	configMap, err := env.OptionalConfigMap(asked.FastCGIParams, setting)
+	settings := path.Path.Settings
+	env := h.Env(path, route)
+	setting := path.Version.Object.Setting("fastcgi-params-configmap")
+	configMap, err := env.OptionalConfigMap(settings.FastCGIParams, setting)
 	if err != nil {
 		return err.Error()
 	}
 	data := cmp.Or(configMap, &snapshot.ConfigMap{}).Data
-	if asked.FastCGIIndex == "" && len(data) == 0 {
+	if settings.FastCGIIndex == "" && len(data) == 0 {
 		return ""
 	}
-	f := &model.FastCGI{Index: asked.FastCGIIndex}
-	content := []byte(asked.FastCGIIndex)
+	f := &model.FastCGI{Index: settings.FastCGIIndex}
+	hashInput := []byte(settings.FastCGIIndex)
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		param, err := model.ParseFastCGIParam(name, data[name])
 		if err != nil {
 			return env.RefuseConfigMap(configMap.Key, setting, err.Error()).Error()
 		}
 		f.Params = append(f.Params, param)
-		content = fmt.Appendf(content, "\n%s=%s", name, data[name])
+		hashInput = fmt.Appendf(hashInput, "\n%s=%s", name, data[name])
 	}
-	f.ID = model.FastCGIID(filter.Hash(content))
-	r.Profile.FastCGI = f.ID
+	f.ID = model.FastCGIID(filter.Hash(hashInput))
+	route.Profile.FastCGI = f.ID
 	collection.Store(&h.fastcgis, f.ID, f)
 	return ""
 }

@@ -25,13 +25,13 @@ import (
 // lookup as a dependency, so that the path is rebuilt when that object changes.
 type filterWorld struct {
 	*Builder
-	c   *ClaimedPath
-	env filter.Env
+	claimedPath *ClaimedPath
+	env         filter.Env
 }
 
 // Env returns the environment in which the filters of a path look up other objects.
 func (h *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
-	w := &filterWorld{Builder: h, c: c}
+	w := &filterWorld{Builder: h, claimedPath: c}
 	o := &h.Options
 	w.env = filter.Env{
 		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, OnStandby: c.onStandby, Memo: h.memo,
@@ -44,11 +44,11 @@ func (h *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
 
 func (w *filterWorld) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
 
-func (w *filterWorld) Tune(p *claim.Proxying) { w.tuneProxying(w.env.Route, p) }
+func (w *filterWorld) Tune(p *claim.Proxying) { w.applyProxySettings(w.env.Route, p) }
 
 // Secret returns an Opaque Secret of the object's namespace. content describes the expected entries, for error messages.
 func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error) {
-	namespace := w.c.Version.Meta.Namespace
+	namespace := w.claimedPath.Version.Meta.Namespace
 	key := ref.In(namespace)
 	if !annotations.IsObjectName(key.Name) { // it may be the credential itself, so it is neither printed nor sent to the API server
 		return nil, w.env.Refuse(setting, problem.InvalidSecret,
@@ -77,7 +77,7 @@ func (st *Stage) inUse(secret *snapshot.Secret) bool {
 }
 
 func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
-	key := ref.In(w.c.Version.Meta.Namespace)
+	key := ref.In(w.claimedPath.Version.Meta.Namespace)
 	configMap, why, _ := w.findConfigMap(key)
 	if why == "" && (configMap.TooLarge || encodedSize(configMap.Data) > claim.MaxConfigMapBytes) {
 		why = fmt.Sprintf("it is too large; write at most %d bytes", claim.MaxConfigMapBytes)
@@ -89,7 +89,7 @@ func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot
 }
 
 func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
-	key := ref.In(w.c.Version.Meta.Namespace)
+	key := ref.In(w.claimedPath.Version.Meta.Namespace)
 	configMap, why, _ := w.findConfigMap(key)
 	if why == "" && configMap.TooLarge {
 		why = "it is too large; write at most 64 KiB"
@@ -110,7 +110,7 @@ func (w *filterWorld) refuseConfigMap(key snapshot.Key, setting claim.Setting, w
 }
 
 func (w *filterWorld) mayReadConfigMap(key snapshot.Key) bool {
-	return key.Namespace == w.c.Version.Meta.Namespace || slices.Contains(w.Options.SharedConfigMaps, key)
+	return key.Namespace == w.claimedPath.Version.Meta.Namespace || slices.Contains(w.Options.SharedConfigMaps, key)
 }
 
 // OptionalConfigMap is like ConfigMap, but only warns if headgate is not permitted to read it. Older releases read no ConfigMaps, and
@@ -119,10 +119,10 @@ func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*
 	if ref.Name == "" {
 		return nil, nil
 	}
-	key := ref.In(w.c.Version.Meta.Namespace)
+	key := ref.In(w.claimedPath.Version.Meta.Namespace)
 	if _, why, allowed := w.findConfigMap(key); !allowed {
 		message := fmt.Sprintf("%s: ConfigMap %s cannot be used: %s", setting.Title, key, why)
-		w.Report(w.c.Version.Warning(setting.Field, problem.InvalidConfigMap, message).Until(problem.ServedWithout))
+		w.Report(w.claimedPath.Version.Warning(setting.Field, problem.InvalidConfigMap, message).Until(problem.ServedWithout))
 		return nil, nil
 	}
 	return w.ConfigMap(ref, setting)
@@ -155,9 +155,9 @@ func encodedSize(data map[string]string) int {
 
 // Backend returns the upstream for a Service that a filter calls, such as a mirror.
 func (w *filterWorld) Backend(to claim.Callee) (model.UpstreamID, error) {
-	other := *w.c
-	other.Path = &claim.Path{Position: w.c.Path.Position, Backend: to.Backend, Settings: to.Settings}
-	ref, _, why := w.resolve(&other)
+	other := *w.claimedPath
+	other.Path = &claim.Path{Position: w.claimedPath.Path.Position, Backend: to.Backend, Settings: to.Settings}
+	ref, _, why := w.resolveBackend(&other)
 	if why != "" {
 		return "", errors.New(why)
 	}
@@ -168,24 +168,24 @@ func (w *filterWorld) Backend(to claim.Callee) (model.UpstreamID, error) {
 // FirstPort returns the upstream for the first port of a Service. protected is true if the Service is behind access control somewhere,
 // or is the path's own backend.
 func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
-	ref, found := w.firstPort(w.c, key, setting)
+	ref, found := w.firstPort(w.claimedPath, key, setting)
 	if !found {
 		return "", false
 	}
 	w.UsedUpstreams = append(w.UsedUpstreams, ref)
-	own := w.servicesBehind(snapshot.Key{Namespace: w.c.Version.Meta.Namespace, Name: w.c.Path.Backend.Service})
+	own := w.servicesBehind(snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service})
 	return ref.ID(), slices.ContainsFunc(w.servicesBehind(key), func(k snapshot.Key) bool {
 		return w.Inputs.Protected[k] > 0 || slices.Contains(own, k) || len(w.policiesOfService(k)) > 0
 	})
 }
 
 func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remote, []problem.Problem, error) {
-	b := &remoteBuild{Builder: w.Builder, version: w.c.Version, field: setting.Field, url: url}
-	to, why := b.find()
+	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
+	to, why := b.resolveURL()
 	if why != "" {
-		return to, b.found, errors.New(why)
+		return to, b.problems, errors.New(why)
 	}
-	return to, b.found, nil
+	return to, b.problems, nil
 }
 
 // Share registers a value that is sent to the proxy once for all routes. value is called only if the name is new.
@@ -196,18 +196,20 @@ func (w *filterWorld) Share(name string, value func() any) {
 	}
 }
 
-func (w *filterWorld) ShareClients(c *model.Clients) string { return luastate.ClientsName(w.OpenTo(c)) }
+func (w *filterWorld) ShareClients(c *model.IPAllowList) string {
+	return luastate.ClientsName(w.UseAllowList(c))
+}
 
 // Plugin looks up a plugin. It also keeps the default profiles (sets of nginx directives) in nginx.conf, both with and without a body
 // filter. The plugin can then be installed, and add or remove its body hook, without an nginx reload.
 func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	ingress := w.DefaultProfile
-	rule := ForFilters(w.ruleProfile())
+	rule := ForFilters(w.httpRouteProfile())
 	ingress.Steps = true
 	rule.BodyFilter = true
 	withBody := ingress
 	withBody.BodyFilter = true
-	w.standing = []model.Profile{ingress, withBody, rule}
+	w.preloaded = []model.Profile{ingress, withBody, rule}
 	return w.Inputs.Last.Plugin(name)
 }
 
@@ -220,13 +222,13 @@ func (w *filterWorld) Provider(id string) *snapshot.Provider {
 // listener, where the certificate authenticates the server. Routing it inside nginx would depend on the listener of the client's
 // request, so a tenant's Gateway could impersonate the provider.
 func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
-	b := &remoteBuild{Builder: w.Builder, version: w.c.Version, field: setting.Field, url: url}
+	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
 	var why string
 	if service, certain := snapshot.ServiceOfName(url.Host); certain {
-		id, why = b.inCluster(service)
+		id, why = b.serviceUpstream(service)
 	} else {
-		id, why = b.outside(url.Host)
+		id, why = b.externalUpstream(url.Host)
 	}
 	switch {
 	case id != "" || why != "":
@@ -237,15 +239,15 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 	default:
 		b.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL is this gateway", url.Host), "write https://")
 	}
-	return id, b.found
+	return id, b.problems
 }
 
 // OwnListener returns an upstream for this gateway's HTTPS listener, if DNS does not know the URL's host. It does not check that any
 // object serves that host, because the caller verifies the certificate.
 func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
-	b := &remoteBuild{Builder: w.Builder, version: w.c.Version, url: url}
-	answer := b.Inputs.Resolutions[url.Host]
-	if !url.TLS || !b.atGatewayPort() || answer == nil || !answer.Unknown || len(answer.Addresses) > 0 {
+	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
+	resolution := b.Inputs.Resolutions[url.Host]
+	if !url.TLS || !b.atGatewayPort() || resolution == nil || !resolution.Unknown || len(resolution.Addresses) > 0 {
 		return ""
 	}
 	for _, listener := range b.Options.Listeners {
@@ -265,7 +267,7 @@ func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
 //
 // For a listener on all addresses, it is never a loopback address. The author of any policy can cause such a call, and an allowlist of
 // 127.0.0.1 is a common way to keep everybody out.
-func (b *remoteBuild) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
+func (b *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
 	bound := listener.Address.Addr()
 	if !bound.IsUnspecified() {
 		return bound, true

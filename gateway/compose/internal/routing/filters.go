@@ -13,43 +13,43 @@ import (
 
 // readyFilters returns the filters that can be used as they are, because they reference no other objects.
 func readyFilters(list []model.Filter) []model.Filter {
-	resolves := func(f model.Filter) bool { _, is := f.(filter.Resolver); return is }
-	if slices.ContainsFunc(list, resolves) {
-		return slices.DeleteFunc(slices.Clone(list), resolves)
+	needsResolving := func(f model.Filter) bool { _, ok := f.(filter.Resolver); return ok }
+	if slices.ContainsFunc(list, needsResolving) {
+		return slices.DeleteFunc(slices.Clone(list), needsResolving)
 	}
 	return slices.Clip(list) // Routes share the list, so an append must copy it.
 }
 
 // addFilters gives a route the filters that depend on other objects, such as Secrets and policies. It returns a reason if the route
 // must fail closed, and otherwise "".
-func (h *Builder) addFilters(c *ClaimedPath, r *model.Route) string {
-	for _, asked := range c.Path.Filters.List {
-		if resolver, is := asked.(filter.Resolver); is {
-			f, err := resolver.Resolve(h.Env(c, r))
+func (h *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
+	for _, unresolved := range claimed.Path.Filters.List {
+		if resolver, ok := unresolved.(filter.Resolver); ok {
+			f, err := resolver.Resolve(h.Env(claimed, route))
 			if err != nil {
 				return cmp.Or(err.Error(), "a filter cannot be applied")
 			}
 			if f != nil {
-				r.Filters = append(r.Filters, f)
+				route.Filters = append(route.Filters, f)
 			}
 		}
 	}
-	h.completeSnippet(c, r)
-	if why := h.addPolicies(c, r); why != "" {
+	h.completeSnippet(claimed, route)
+	if why := h.addPolicies(claimed, route); why != "" {
 		return why
 	}
-	if why := h.withholdIdentity(c, r); why != "" {
+	if why := h.withholdIdentity(claimed, route); why != "" {
 		return why
 	}
-	h.addDelivery(c, r)
-	why := h.dialect.Finish(c, r)
-	r.Profile.Steps = len(r.Filters) > 0 // Enable the nginx phases that run filters.
+	h.addDelivery(claimed, route)
+	why := h.dialect.Finish(claimed, route)
+	route.Profile.Steps = len(route.Filters) > 0 // Enable the nginx phases that run filters.
 	return why
 }
 
 // UseAllowList adds an IP allow-list to the values that are sent to the proxy, and returns its ID. It returns "" for nil, which allows
 // all.
-func (h *Builder) OpenTo(c *model.Clients) model.ClientsID {
+func (h *Builder) UseAllowList(c *model.IPAllowList) model.IPAllowListID {
 	if c == nil {
 		return ""
 	}
@@ -60,36 +60,36 @@ func (h *Builder) OpenTo(c *model.Clients) model.ClientsID {
 }
 
 // hasFixedResponse reports whether a policy responds to the path's requests itself, so that no backend is needed.
-func answeredByPolicy(p *claim.Path) bool {
-	_, answers := model.FilterOf[respond.Filter](p.Filters.OfPolicies().Filters)
-	return answers
+func hasFixedResponse(p *claim.Path) bool {
+	_, found := model.FilterOf[respond.Filter](p.Filters.AttachedPolicies().Filters)
+	return found
 }
 
 // addPolicies gives a route the filters of its EdgePolicies. It returns a reason if the route must fail closed, and otherwise "".
-func (h *Builder) addPolicies(c *ClaimedPath, r *model.Route) string {
-	attached := c.Path.Filters.Attached
+func (h *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
+	attached := claimed.Path.Filters.Attached
 	if attached == nil || attached.Closed != "" {
-		return c.Path.Filters.OfPolicies().Closed
+		return claimed.Path.Filters.AttachedPolicies().Closed
 	}
-	r.Filters = slices.Concat(r.Filters, attached.Filters)
+	route.Filters = slices.Concat(route.Filters, attached.Filters)
 	// A Fitter adapts its filter to this route, or returns nil to remove it.
 	for _, f := range attached.Filters {
-		fitter, is := f.(filter.Fitter)
-		if !is {
+		fitter, ok := f.(filter.Fitter)
+		if !ok {
 			continue
 		}
-		fitted, err := fitter.Fit(h.Env(c, r))
+		fitted, err := fitter.Fit(h.Env(claimed, route))
 		if err != nil {
 			return cmp.Or(err.Error(), "a policy cannot be applied")
 		}
-		if at := slices.IndexFunc(r.Filters, func(other model.Filter) bool { return other.Kind() == f.Kind() }); fitted != nil {
-			r.Filters[at] = fitted
+		if at := slices.IndexFunc(route.Filters, func(other model.Filter) bool { return other.Kind() == f.Kind() }); fitted != nil {
+			route.Filters[at] = fitted
 		} else {
-			r.Filters = slices.Delete(r.Filters, at, at+1)
+			route.Filters = slices.Delete(route.Filters, at, at+1)
 		}
 	}
-	if len(r.Filters) == 0 {
-		r.Filters = nil
+	if len(route.Filters) == 0 {
+		route.Filters = nil
 	}
 	for _, key := range attached.Policies {
 		values, lists := h.PolicyValues(key)
@@ -97,7 +97,7 @@ func (h *Builder) addPolicies(c *ClaimedPath, r *model.Route) string {
 			collection.Store(&h.shared, name, value)
 		}
 		for _, clients := range lists {
-			h.OpenTo(clients)
+			h.UseAllowList(clients)
 		}
 	}
 	return ""

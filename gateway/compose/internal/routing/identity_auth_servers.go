@@ -32,7 +32,7 @@ func (h *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string
 			if method.External == nil {
 				continue
 			}
-			if service, meant := h.serviceOfServer(method.External.Server); meant {
+			if service, isService := h.serviceOfServer(method.External.Server); isService {
 				why = cmp.Or(why, h.withholdFromServer(c, r, service))
 			}
 		}
@@ -51,22 +51,22 @@ func (h *Builder) serviceOfServer(server *forwardauth.Server) (snapshot.Key, boo
 // withholdFromAuthURL removes the headers only from the request to the server of auth-url. The route's backend still gets them.
 func (h *Builder) withholdFromAuthURL(r *model.Route) {
 	auth, _ := model.FilterOf[basicauth.Filter](r.Filters)
-	service, meant := h.serviceOfServer(auth.External)
-	if !meant {
+	service, isService := h.serviceOfServer(auth.External)
+	if !isService {
 		return
 	}
-	found := h.ForgeriesFor(r, service)
-	if found.target == (snapshot.Key{}) {
+	forgeable := h.FindForgeableHeaders(r, service)
+	if forgeable.target == (snapshot.Key{}) {
 		return
 	}
 
-	trusted := h.trustedNames(found.target)
-	names := slices.Concat(trusted, found.ofRoute)
+	trusted := h.trustedNames(forgeable.target)
+	names := slices.Concat(trusted, forgeable.fromRoute)
 	for _, header := range auth.External.Headers {
-		name := asBackendsRead(header[0])
+		name := normalizeHeaderName(header[0])
 		// A constant value, without a variable, cannot be a verified identity.
-		isMadeUp := model.IsIdentityHeader(name) && header[1] != "" && !strings.Contains(header[1], "$")
-		if isMadeUp || slices.Contains(trusted, name) {
+		isConstantIdentity := model.IsIdentityHeader(name) && header[1] != "" && !strings.Contains(header[1], "$")
+		if isConstantIdentity || slices.Contains(trusted, name) {
 			names = append(names, strings.ToLower(header[0]))
 		}
 	}
@@ -100,10 +100,10 @@ func (h *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 			why = cmp.Or(why, h.withholdFromServer(c, r, service))
 			continue
 		}
-		found := h.ForgeriesFor(r, service)
-		trusted := h.trustedNames(found.target)
+		forgeable := h.FindForgeableHeaders(r, service)
+		trusted := h.trustedNames(forgeable.target)
 		allowed := slices.DeleteFunc(slices.Clone(check.Headers), func(name string) bool {
-			return !isCredentialHeader(name) && (slices.Contains(trusted, asBackendsRead(name)) || slices.Contains(found.ofRoute, name))
+			return !isCredentialHeader(name) && (slices.Contains(trusted, normalizeHeaderName(name)) || slices.Contains(forgeable.fromRoute, name))
 		})
 		if len(allowed) == 0 {
 			allowed = []string{"host"} // every server gets it, and an empty list would mean all headers
@@ -124,23 +124,23 @@ func withReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 // withholdFromServer protects a server that gets all headers, by removing the identity headers from the whole route.
 // It returns why the route must be closed, or "".
 func (h *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service snapshot.Key) string {
-	found := h.ForgeriesFor(r, service)
-	if len(h.Inputs.Trusted[found.target]) == 0 {
+	forgeable := h.FindForgeableHeaders(r, service)
+	if len(h.Inputs.Trusted[forgeable.target]) == 0 {
 		// A normal authentication server trusts no identity header, so leave the headers in place for the route's backend.
 		return ""
 	}
 
 	// The route could set a header after its removal, but before the server is called. Authentication cannot be skipped, so fail closed.
 	for _, rule := range headerRulesOf(r) {
-		if slices.Contains(found.ofRoute, strings.ToLower(rule.Name)) {
+		if slices.Contains(forgeable.fromRoute, strings.ToLower(rule.Name)) {
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",
-				rule.Name, found.target)
-			advice := core.GrantAdvice(core.AliasesIn(service.Namespace), found.target)
+				rule.Name, forgeable.target)
+			advice := core.GrantAdvice(core.ExternalNameReferrer(service.Namespace), forgeable.target)
 			h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
 			return why
 		}
 	}
-	return h.Withhold(c, r, found)
+	return h.Withhold(c, r, forgeable)
 }
 
 // trustedNames lists the identity headers that the routes of a Service fill in.

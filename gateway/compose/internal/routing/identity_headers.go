@@ -62,18 +62,18 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 }
 
 // forgeableHeaders lists the identity headers that a route must not send to the target Service.
-type forgeries struct {
+type forgeableHeaders struct {
 	target snapshot.Key
 	// fromClient would be passed through from the client. fromRoute are set by the route's own filters. Both are sorted.
-	ofClients, ofRoute []string
+	fromClient, fromRoute []string
 }
 
 // FindForgeableHeaders returns the identity headers that a route could forge for a backend. There are none unless the backend is an
 // ExternalName that leads into another namespace without a ReferenceGrant.
-func (h *Builder) ForgeriesFor(r *model.Route, backend snapshot.Key) forgeries {
-	target, uninvited := h.uninvitedTarget(backend)
-	if !uninvited {
-		return forgeries{}
+func (h *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) forgeableHeaders {
+	target, ungranted := h.ungrantedTarget(backend)
+	if !ungranted {
+		return forgeableHeaders{}
 	}
 	h.SeenServices = append(h.SeenServices, core.KeyOfTrust(target))
 	trusted := h.Inputs.Trusted[target]
@@ -82,28 +82,30 @@ func (h *Builder) ForgeriesFor(r *model.Route, backend snapshot.Key) forgeries {
 		isTrusted[name] = true
 	}
 
-	var ofRoute []string
-	ofClients := maps.Clone(isTrusted)
+	var fromRoute []string
+	fromClient := maps.Clone(isTrusted)
 	for _, own := range IdentityHeadersOf(r.Filters) {
-		delete(ofClients, own.Name) // the route's own check removes the client's value
+		delete(fromClient, own.Name) // the route's own check removes the client's value
 		// The target trusts this header, but from another policy or server.
-		if isTrusted[asBackendsRead(own.Name)] && trusted[own] == 0 {
-			ofRoute = append(ofRoute, own.Name)
+		if isTrusted[normalizeHeaderName(own.Name)] && trusted[own] == 0 {
+			fromRoute = append(fromRoute, own.Name)
 		}
 	}
 	for _, rule := range headerRulesOf(r) {
-		name := asBackendsRead(rule.Name)
+		name := normalizeHeaderName(rule.Name)
 		// With a check on the route, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
 		mayBeVerified := r.Checks != "" && strings.Contains(string(rule.Value), "$")
 		if isTrusted[name] || model.IsIdentityHeader(name) && !mayBeVerified {
-			ofRoute = append(ofRoute, strings.ToLower(rule.Name))
+			fromRoute = append(fromRoute, strings.ToLower(rule.Name))
 		}
 	}
-	return forgeries{target, slices.Sorted(maps.Keys(ofClients)), collection.SortedUnique(ofRoute, strings.Compare)}
+	return forgeableHeaders{target, slices.Sorted(maps.Keys(fromClient)), collection.SortedUnique(fromRoute, strings.Compare)}
 }
 
 // normalizeHeaderName returns a name as backends see it. Many do not distinguish X_User from X-User.
-func asBackendsRead(name string) string { return strings.ReplaceAll(strings.ToLower(name), "_", "-") }
+func normalizeHeaderName(name string) string {
+	return strings.ReplaceAll(strings.ToLower(name), "_", "-")
+}
 
 // headerRulesOf lists the request headers that the author of a route sets. Only the rules of snippets come with their values.
 func headerRulesOf(r *model.Route) []model.HeaderRule {
@@ -122,15 +124,15 @@ func headerRulesOf(r *model.Route) []model.HeaderRule {
 // route must fail closed, and otherwise "".
 func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 	why := h.withholdFromAuthServers(c, r)
-	if r.Elsewhere() { // The route only redirects.
+	if r.RespondsItself() { // The route only redirects.
 		return why
 	}
-	why = cmp.Or(why, h.Withhold(c, r, h.ForgeriesFor(r, c.Version.ServiceOf(c.Path.Backend))))
+	why = cmp.Or(why, h.Withhold(c, r, h.FindForgeableHeaders(r, c.Version.ServiceOf(c.Path.Backend))))
 	if pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List); pages.Service != "" {
 		// Error pages are often shared between namespaces. If their Service trusts no header, leave the headers in place for the real backend.
-		found := h.ForgeriesFor(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
-		if c.onStandby || len(h.Inputs.Trusted[found.target]) > 0 {
-			why = cmp.Or(why, h.Withhold(c, r, found))
+		forgeable := h.FindForgeableHeaders(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
+		if c.onStandby || len(h.Inputs.Trusted[forgeable.target]) > 0 {
+			why = cmp.Or(why, h.Withhold(c, r, forgeable))
 		}
 	}
 	h.withholdFromMirrors(c, r)
@@ -141,22 +143,22 @@ func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 // because requests are copied before the final header edits.
 func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 	mustLeaveOut := func(service snapshot.Key) bool {
-		found := h.ForgeriesFor(r, service)
-		if len(found.ofRoute) > 0 {
-			h.warnOfForgeries(c, found, "requests are not mirrored to it")
+		forgeable := h.FindForgeableHeaders(r, service)
+		if len(forgeable.fromRoute) > 0 {
+			h.warnOfForgeries(c, forgeable, "requests are not mirrored to it")
 			return true
 		}
-		return h.Withhold(c, r, found) != ""
+		return h.Withhold(c, r, forgeable) != ""
 	}
 	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
 	if mirrors.URL != nil {
-		if service, meant := h.upstreams.ServiceMeantBy(mirrors.URL.Host); meant && mustLeaveOut(service) {
+		if service, isService := h.upstreams.ServiceMeantBy(mirrors.URL.Host); isService && mustLeaveOut(service) {
 			r.Filters = withoutKind(r.Filters, mirrors.Kind())
 		}
 		return
 	}
-	kept := slices.DeleteFunc(slices.Clone(mirrors.Copies), func(one mirror.Copy) bool {
-		return mustLeaveOut(c.Version.ServiceOf(one.Callee.Backend))
+	kept := slices.DeleteFunc(slices.Clone(mirrors.Copies), func(target mirror.Copy) bool {
+		return mustLeaveOut(c.Version.ServiceOf(target.Callee.Backend))
 	})
 	switch len(kept) {
 	case len(mirrors.Copies):
@@ -170,22 +172,22 @@ func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 
 // Withhold makes a route remove the headers twice: when the request arrives, and after all other filters. It returns a reason if the
 // route must fail closed instead, and otherwise "".
-func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, found forgeries) string {
-	names := collection.SortedUnique(slices.Concat(found.ofClients, found.ofRoute), strings.Compare)
+func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHeaders) string {
+	names := collection.SortedUnique(slices.Concat(forgeable.fromClient, forgeable.fromRoute), strings.Compare)
 	if len(names) == 0 {
 		return ""
 	}
 	if len(names) > maxWithheldHeaders {
-		why := fmt.Sprintf("Service %s of another namespace trusts more than %d identity headers", found.target, maxWithheldHeaders)
-		advice := core.GrantAdvice(core.AliasesIn(c.Version.Meta.Namespace), found.target)
+		why := fmt.Sprintf("Service %s of another namespace trusts more than %d identity headers", forgeable.target, maxWithheldHeaders)
+		advice := core.GrantAdvice(core.ExternalNameReferrer(c.Version.Meta.Namespace), forgeable.target)
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
 		return why
 	}
-	if len(found.ofRoute) > 0 {
-		h.warnOfForgeries(c, found, "these headers are removed")
+	if len(forgeable.fromRoute) > 0 {
+		h.warnOfForgeries(c, forgeable, "these headers are removed")
 	}
-	if len(found.ofClients) > 0 {
-		onArrival := forward.Removing(filter.Origin{Policy: "Service " + found.target.String()}, found.ofClients).Behind(r.Filters)
+	if len(forgeable.fromClient) > 0 {
+		onArrival := forward.Removing(filter.Origin{Policy: "Service " + forgeable.target.String()}, forgeable.fromClient).Behind(r.Filters)
 		r.Filters = append(withoutKind(r.Filters, onArrival.Kind()), onArrival)
 	}
 	modifier, _ := model.FilterOf[headers.Request](r.Filters)
@@ -198,11 +200,11 @@ func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, found forgeries) stri
 	return ""
 }
 
-func (h *Builder) warnOfForgeries(c *ClaimedPath, found forgeries, meanwhile string) {
-	advice := core.GrantAdvice(core.AliasesIn(c.Version.Meta.Namespace), found.target)
+func (h *Builder) warnOfForgeries(c *ClaimedPath, forgeable forgeableHeaders, consequence string) {
+	advice := core.GrantAdvice(core.ExternalNameReferrer(c.Version.Meta.Namespace), forgeable.target)
 	h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Service, problem.RefNotPermitted, fmt.Sprintf(
 		"the route sets identity headers (%s) for Service %s of another namespace, so %s; %s",
-		strings.Join(found.ofRoute, ", "), found.target, meanwhile, advice)))
+		strings.Join(forgeable.fromRoute, ", "), forgeable.target, consequence, advice)))
 }
 
 // withoutKind returns the filters without those of one kind. It makes a copy, because routes share their lists of filters.
@@ -210,22 +212,22 @@ func withoutKind(filters []model.Filter, kind string) []model.Filter {
 	return slices.DeleteFunc(slices.Clone(filters), func(f model.Filter) bool { return f.Kind() == kind })
 }
 
-// uninvitedTarget returns the Service at the end of a chain of ExternalName Services, if the chain enters another namespace
+// ungrantedTarget returns the Service at the end of a chain of ExternalName Services, if the chain enters another namespace
 // without a ReferenceGrant.
-func (h *Builder) uninvitedTarget(key snapshot.Key) (target snapshot.Key, uninvited bool) {
+func (h *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungranted bool) {
 	for range snapshot.MaxAliases {
 		alias := h.Inputs.Services[key]
 		if alias == nil || alias.Type != snapshot.ServiceExternalName {
 			break
 		}
 		h.SeenServices = append(h.SeenServices, core.KeyOfName(alias.ExternalHost()))
-		next, meant := h.upstreams.ServiceMeantBy(alias.ExternalHost())
-		if !meant {
+		next, isService := h.upstreams.ServiceMeantBy(alias.ExternalHost())
+		if !isService {
 			return key, false // the chain ends outside the cluster
 		}
 		h.SeenServices = append(h.SeenServices, next, core.KeyOfGrants(next.Namespace))
-		uninvited = uninvited || !h.Inputs.Granted(core.AliasesIn(key.Namespace), next)
+		ungranted = ungranted || !h.Inputs.Granted(core.ExternalNameReferrer(key.Namespace), next)
 		key = next
 	}
-	return key, uninvited
+	return key, ungranted
 }

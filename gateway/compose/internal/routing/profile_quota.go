@@ -20,8 +20,8 @@ import (
 //
 // profileRequest records that an object needs a profile.
 type profileRequest struct {
-	profile model.Profile
-	by      *claim.Claim // the oldest object on the host that needs it
+	profile   model.Profile
+	requester *claim.Claim // the oldest object on the host that needs it
 }
 
 // profileKey names a profile of a namespace.
@@ -32,39 +32,39 @@ type profileKey struct {
 
 // profileRequests tracks which profiles each namespace requests, and which of them are denied.
 type profileRequests struct {
-	hosts   map[string]map[model.Profile]int // namespace -> profile -> number of hosts that request it
-	denied  map[profileKey]struct{}
-	over    map[string]struct{} // namespaces with denied profiles
-	changed map[string]struct{} // namespaces with a rebuilt host
-	most    int                 // the current number of profiles per namespace
+	hosts     map[string]map[model.Profile]int // namespace -> profile -> number of hosts that request it
+	denied    map[profileKey]struct{}
+	overQuota map[string]struct{} // namespaces with denied profiles
+	changed   map[string]struct{} // namespaces with a rebuilt host
+	quota     int                 // the current number of profiles per namespace
 }
 
 func newProfileRequests() profileRequests {
 	return profileRequests{
-		hosts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, over: map[string]struct{}{}, changed: map[string]struct{}{},
+		hosts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, overQuota: map[string]struct{}{}, changed: map[string]struct{}{},
 	}
 }
 
 func (p *profileRequests) use(all []profileRequest) {
-	for _, w := range all {
-		p.changed[w.by.Meta.Namespace] = struct{}{}
-		if p.hosts[w.by.Meta.Namespace] == nil {
-			p.hosts[w.by.Meta.Namespace] = map[model.Profile]int{}
+	for _, request := range all {
+		p.changed[request.requester.Meta.Namespace] = struct{}{}
+		if p.hosts[request.requester.Meta.Namespace] == nil {
+			p.hosts[request.requester.Meta.Namespace] = map[model.Profile]int{}
 		}
-		p.hosts[w.by.Meta.Namespace][w.profile]++
+		p.hosts[request.requester.Meta.Namespace][request.profile]++
 	}
 }
 
-func (p *profileRequests) unuse(all []profileRequest) {
-	for _, w := range all {
-		p.changed[w.by.Meta.Namespace] = struct{}{}
-		of := p.hosts[w.by.Meta.Namespace]
-		of[w.profile]--
-		if of[w.profile] == 0 {
-			delete(of, w.profile)
+func (p *profileRequests) release(all []profileRequest) {
+	for _, request := range all {
+		p.changed[request.requester.Meta.Namespace] = struct{}{}
+		counts := p.hosts[request.requester.Meta.Namespace]
+		counts[request.profile]--
+		if counts[request.profile] == 0 {
+			delete(counts, request.profile)
 		}
-		if len(of) == 0 {
-			delete(p.hosts, w.by.Meta.Namespace)
+		if len(counts) == 0 {
+			delete(p.hosts, request.requester.Meta.Namespace)
 		}
 	}
 }
@@ -72,12 +72,12 @@ func (p *profileRequests) unuse(all []profileRequest) {
 // requestProfile records that a route needs a profile. It returns a reason if the quota denies it, and otherwise "". A profile is free
 // if it differs from the default only in a common body size limit or in running filters, because there are few such profiles.
 func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
-	usual := p
-	usual.Steps = false
+	normalized := p
+	normalized.Steps = false
 	if p.BodyClass.Shared() || h.isConfiguredBody(p.BodyClass.Bytes()) {
-		usual.BodyClass = h.DefaultProfile.BodyClass
+		normalized.BodyClass = h.DefaultProfile.BodyClass
 	}
-	if usual == h.DefaultProfile {
+	if normalized == h.DefaultProfile {
 		return ""
 	}
 	namespace := c.Version.Meta.Namespace
@@ -87,8 +87,8 @@ func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	case !known:
 		collection.Store(&h.wantedAt, key, len(h.wanted))
 		h.wanted = append(h.wanted, profileRequest{p, c.Version.Claim})
-	case claim.CompareAge(c.Version.Claim, h.wanted[at].by) < 0:
-		h.wanted[at].by = c.Version.Claim
+	case claim.CompareAge(c.Version.Claim, h.wanted[at].requester) < 0:
+		h.wanted[at].requester = c.Version.Claim
 	}
 	if _, denied := h.requests.denied[key]; !denied {
 		return ""
@@ -108,17 +108,17 @@ func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output],
 	if len(st.requests.changed) == 0 {
 		return
 	}
-	if most := st.profileShare(servers); most != st.requests.most {
-		st.requests.most = most
+	if quota := st.profileQuota(servers); quota != st.requests.quota {
+		st.requests.quota = quota
 		st.ReviewProfiles()
 	}
 	for namespace := range st.requests.changed {
-		_, over := st.requests.over[namespace]
+		_, over := st.requests.overQuota[namespace]
 		switch {
-		case len(st.requests.hosts[namespace]) > st.requests.most:
-			st.deny(units, namespace, oldestRequests(units, namespace)[st.requests.most:])
+		case len(st.requests.hosts[namespace]) > st.requests.quota:
+			st.setDenied(units, namespace, oldestRequests(units, namespace)[st.requests.quota:])
 		case over:
-			st.deny(units, namespace, nil)
+			st.setDenied(units, namespace, nil)
 		}
 	}
 	rebuild() // Rebuilding does not change the requests, so one pass is enough.
@@ -133,25 +133,25 @@ func (st *Stage) ReviewProfiles() {
 }
 
 // profileQuota returns how many profiles each namespace may have.
-func (st *Stage) profileShare(servers int) int {
-	asked := make([]int64, 0, len(st.requests.hosts))
+func (st *Stage) profileQuota(servers int) int {
+	demands := make([]int64, 0, len(st.requests.hosts))
 	for _, profiles := range st.requests.hosts {
-		asked = append(asked, int64(min(len(profiles), st.NamespaceProfiles)))
+		demands = append(demands, int64(min(len(profiles), st.NamespaceProfiles)))
 	}
-	most := min(st.NamespaceProfiles, profilesBesideServers(st.requests.hosts, servers))
-	return int(min(int64(most), fairshare.Level(asked, st.TotalProfiles)))
+	quota := min(st.NamespaceProfiles, profileQuotaForServers(st.requests.hosts, servers))
+	return int(min(int64(quota), fairshare.ShareLimit(demands, st.TotalProfiles)))
 }
 
 // oldestRequests lists the profiles of a namespace, ordered by the oldest object that requests each.
 func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []model.Profile {
 	oldest := map[model.Profile]*claim.Claim{}
 	for _, out := range units {
-		for _, w := range out.wanted {
-			if w.by.Meta.Namespace != namespace {
+		for _, request := range out.wanted {
+			if request.requester.Meta.Namespace != namespace {
 				continue
 			}
-			if before := oldest[w.profile]; before == nil || claim.CompareAge(w.by, before) < 0 {
-				oldest[w.profile] = w.by
+			if before := oldest[request.profile]; before == nil || claim.CompareAge(request.requester, before) < 0 {
+				oldest[request.profile] = request.requester
 			}
 		}
 	}
@@ -166,10 +166,10 @@ func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []mod
 }
 
 // setDenied replaces the denied profiles of a namespace, and marks the affected hosts and routes for rebuilding.
-func (st *Stage) deny(units iter.Seq2[core.Unit, *Output], namespace string, list []model.Profile) {
+func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string, denied []model.Profile) {
 	changed := map[model.Profile]struct{}{}
 	next := map[profileKey]struct{}{}
-	for _, p := range list {
+	for _, p := range denied {
 		key := profileKey{namespace, p}
 		next[key] = struct{}{}
 		if _, already := st.requests.denied[key]; !already {
@@ -183,14 +183,14 @@ func (st *Stage) deny(units iter.Seq2[core.Unit, *Output], namespace string, lis
 		}
 	}
 	maps.Copy(st.requests.denied, next)
-	collection.Mark(st.requests.over, namespace, len(list) > 0)
+	collection.Mark(st.requests.overQuota, namespace, len(denied) > 0)
 	if len(changed) == 0 {
 		return
 	}
 	for u, out := range units {
-		if slices.ContainsFunc(out.wanted, func(w profileRequest) bool {
-			_, is := changed[w.profile]
-			return is && w.by.Meta.Namespace == namespace
+		if slices.ContainsFunc(out.wanted, func(request profileRequest) bool {
+			_, affected := changed[request.profile]
+			return affected && request.requester.Meta.Namespace == namespace
 		}) {
 			st.Inputs.MarkUnit(u)
 		}
@@ -199,32 +199,32 @@ func (st *Stage) deny(units iter.Seq2[core.Unit, *Output], namespace string, lis
 
 // profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. Namespaces that
 // request the same profile share its cost.
-func profilesBesideServers(wishes map[string]map[model.Profile]int, servers int) int {
+func profileQuotaForServers(requests map[string]map[model.Profile]int, servers int) int {
 	if servers == 0 {
 		return core.MaxProfiles
 	}
 	users := map[model.Profile]int64{}
-	for _, profiles := range wishes {
+	for _, profiles := range requests {
 		for p := range profiles {
 			users[p]++
 		}
 	}
-	const whole = 1 << 20 // large, so that integer division loses little
-	asked := make([]int64, 0, len(wishes))
-	for _, profiles := range wishes {
+	const profileCost = 1 << 20 // large, so that integer division loses little
+	demands := make([]int64, 0, len(requests))
+	for _, profiles := range requests {
 		var cost int64
 		for p := range profiles {
-			cost += whole / users[p]
+			cost += profileCost / users[p]
 		}
-		asked = append(asked, cost)
+		demands = append(demands, cost)
 	}
-	level := fairshare.Level(asked, whole*maxLocations/int64(1+servers))
-	return int(min(core.MaxProfiles, max(leastProfiles, level/whole)))
+	level := fairshare.ShareLimit(demands, profileCost*maxLocations/int64(1+servers))
+	return int(min(core.MaxProfiles, max(minProfiles, level/profileCost)))
 }
 
 const (
 	// maxLocations limits the number of profiles times server blocks. nginx 1.22 needs about 0.6 ms for each, and a reload may take 10 s.
 	maxLocations = 8000
 	// minProfiles is the quota that a namespace keeps, however many server blocks there are.
-	leastProfiles = 8
+	minProfiles = 8
 )

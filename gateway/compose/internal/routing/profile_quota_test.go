@@ -13,23 +13,23 @@ import (
 func TestServersBoundProfiles(t *testing.T) {
 	const someServers, allServers = 32, 128
 
-	wishes := map[string]map[model.Profile]int{}
+	requests := map[string]map[model.Profile]int{}
 	// requestProfiles makes a namespace request count different profiles.
-	ask := func(namespace string, first, count uint16) {
-		wishes[namespace] = map[model.Profile]int{}
+	requestProfiles := func(namespace string, firstBufferSize, count uint16) {
+		requests[namespace] = map[model.Profile]int{}
 		for n := range count {
-			wishes[namespace][model.Profile{BufferSize: first + n}] = 1
+			requests[namespace][model.Profile{BufferSize: firstBufferSize + n}] = 1
 		}
 	}
 	for n := range 200 {
-		ask(fmt.Sprint(n), 0, 20)
+		requestProfiles(fmt.Sprint(n), 0, 20)
 	}
-	if got := profilesBesideServers(wishes, allServers); got < 20 {
+	if got := profileQuotaForServers(requests, allServers); got < 20 {
 		t.Errorf("namespaces with the same 20 profiles get %d", got)
 	}
-	ask("a", 1000, core.MaxProfiles)
-	ask("b", 2000, core.MaxProfiles)
-	if got := profilesBesideServers(wishes, someServers); got < 20 || (20+2*got)*(1+someServers) > maxLocations {
+	requestProfiles("a", 1000, core.MaxProfiles)
+	requestProfiles("b", 2000, core.MaxProfiles)
+	if got := profileQuotaForServers(requests, someServers); got < 20 || (20+2*got)*(1+someServers) > maxLocations {
 		t.Errorf("beside two greedy namespaces, each gets %d", got)
 	}
 }

@@ -17,7 +17,7 @@ type profileCounts struct {
 	list  []model.Profile // the cached result of sorted, or nil if it is stale
 	// These profiles count as used even if no route has them: preloaded while there is a Gateway, and verified while filters call servers
 	// over TLS.
-	standing, verified []model.Profile
+	preloaded, verified []model.Profile
 }
 
 type profileUsers struct {
@@ -37,7 +37,7 @@ func (c *profileCounts) use(profiles []model.Profile) {
 	}
 }
 
-func (c *profileCounts) unuse(profiles []model.Profile) {
+func (c *profileCounts) release(profiles []model.Profile) {
 	for _, p := range profiles {
 		c.users[p].hosts--
 		if c.users[p].hosts == 0 {
@@ -57,7 +57,7 @@ func (c *profileCounts) sorted() []model.Profile {
 }
 
 // grpcBodyBufferKiB fits all data that an HTTP/2 client may send before nginx reads it. A gRPC call can be mirrored only from memory.
-const wholeCallKiB = 65
+const grpcBodyBufferKiB = 65
 
 // ForFilters returns the variant of a profile that can run any Gateway API filter.
 func ForFilters(p model.Profile) model.Profile {
@@ -65,24 +65,24 @@ func ForFilters(p model.Profile) model.Profile {
 	p.Filters = true
 	p.Tuning.Headers = true
 	if p.Streams() {
-		p.BodyBuffer = max(p.BodyBuffer, wholeCallKiB)
+		p.BodyBuffer = max(p.BodyBuffer, grpcBodyBufferKiB)
 	}
 	return p
 }
 
 // preloadedProfiles returns the profiles that stay in nginx.conf while there is a Gateway, so that adding a route or filter needs no
 // reload.
-func (st *Stage) standingProfiles() []model.Profile {
-	h2c := st.ruleProfile()
-	buffered := st.ruleProfile()
+func (st *Stage) preloadedProfiles() []model.Profile {
+	h2c := st.httpRouteProfile()
+	buffered := st.httpRouteProfile()
 	h2c.Protocol = model.ProtocolGRPC
 	h2c.RequestUnbuffered = false
 	buffered.RequestUnbuffered = false
 	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes
 	// These are for redirects, and for rules that need the whole request body.
-	all := append([]model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}, supervisedTwins(ForFilters(buffered))...)
-	for _, p := range []model.Profile{st.ruleProfile(), h2c, st.grpcProfile()} {
-		all = append(all, supervisedTwins(ForFilters(p))...)
+	all := append([]model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}, supervisedProfiles(ForFilters(buffered))...)
+	for _, p := range []model.Profile{st.httpRouteProfile(), h2c, st.grpcProfile()} {
+		all = append(all, supervisedProfiles(ForFilters(p))...)
 		if all = append(all, ForFilters(p)); p != st.DefaultProfile {
 			all = append(all, p)
 		}
@@ -93,19 +93,19 @@ func (st *Stage) standingProfiles() []model.Profile {
 // modelProfiles returns the profiles of all routes, and the preloaded ones.
 func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 	switch c, wanted := &st.profiles, gateways != nil; {
-	case wanted && c.standing == nil:
-		c.standing = st.standingProfiles()
-		c.use(c.standing)
+	case wanted && c.preloaded == nil:
+		c.preloaded = st.preloadedProfiles()
+		c.use(c.preloaded)
 	case !wanted:
-		c.unuse(c.standing)
-		c.standing = nil
+		c.release(c.preloaded)
+		c.preloaded = nil
 	}
 	// Policies can call servers over TLS even if there is no Gateway.
-	if wanted := len(model.SharedWith(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0; wanted && st.profiles.verified == nil {
+	if wanted := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0; wanted && st.profiles.verified == nil {
 		st.profiles.verified = []model.Profile{call.VerifiedProfile()}
 		st.profiles.use(st.profiles.verified)
 	} else if !wanted {
-		st.profiles.unuse(st.profiles.verified)
+		st.profiles.release(st.profiles.verified)
 		st.profiles.verified = nil
 	}
 	return st.profiles.sorted()

@@ -9,36 +9,36 @@ import (
 )
 
 // applySettings applies the per-request settings of a path, such as timeouts and logging, to its route.
-func (h *Builder) tune(r *model.Route, v *claim.Settings) {
-	r.NoAccessLog = v.NoAccessLog
-	r.Trace = v.Trace
-	if v.Proxying != nil {
-		h.tuneProxying(r, v.Proxying)
+func (h *Builder) applySettings(r *model.Route, settings *claim.Settings) {
+	r.NoAccessLog = settings.NoAccessLog
+	r.Trace = settings.Trace
+	if settings.Proxying != nil {
+		h.applyProxySettings(r, settings.Proxying)
 	}
-	r.MustBuffer = v.OwnBuffering && !r.Profile.Streams()
+	r.MustBuffer = settings.OwnBuffering && !r.Profile.Streams()
 }
 
 // applyProxySettings applies timeouts, retries, body limits and buffering to a route. It is called a second time if an EdgePolicy has
 // a "proxy" block.
-func (h *Builder) tuneProxying(r *model.Route, p *claim.Proxying) {
+func (h *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	for _, t := range []struct {
 		to   *time.Duration
 		from time.Duration
-	}{{&r.Timeouts.Connect, p.Connect}, {&r.Timeouts.Send, p.Send}, {&r.Timeouts.Read, p.Read}} {
+	}{{&r.Timeouts.Connect, settings.Connect}, {&r.Timeouts.Send, settings.Send}, {&r.Timeouts.Read, settings.Read}} {
 		if t.from > 0 {
 			*t.to = t.from
 		}
 	}
-	if p.Tries > 0 {
-		r.Retry.Tries = p.Tries
+	if settings.Tries > 0 {
+		r.Retry.Tries = settings.Tries
 	}
-	if p.RetryTotal != nil {
-		r.Retry.Total = *p.RetryTotal
+	if settings.RetryTotal != nil {
+		r.Retry.Total = *settings.RetryTotal
 	}
-	if p.MaxBody != nil {
-		r.MaxBodyBytes = *p.MaxBody
+	if settings.MaxBody != nil {
+		r.MaxBodyBytes = *settings.MaxBody
 	}
-	TuneProfile(&r.Profile, p)
+	ApplyToProfile(&r.Profile, settings)
 	r.Profile.BodyClass = h.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
 	r.Profile.BodyMinutes = h.DefaultProfile.BodyMinutes
@@ -54,13 +54,13 @@ func (h *Builder) tuneProxying(r *model.Route, p *claim.Proxying) {
 // used instead if the body is streamed to the backend, if a rejection would be retried, or if it is the configured default.
 func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	limit := r.MaxBodyBytes
-	usual := st.Options.DefaultMaxBodyBytes
+	defaultLimit := st.Options.DefaultMaxBodyBytes
 	if st.isConfiguredBody(limit) || limit == 0 || r.Profile.Streams() || r.Profile.Supervised {
 		return model.ExactBody(limit)
 	}
 	class := sharedBodyClass(limit)
-	if limit < usual && class == sharedBodyClass(usual) {
-		return model.ExactBody(usual) // so that the default profile serves it
+	if limit < defaultLimit && class == sharedBodyClass(defaultLimit) {
+		return model.ExactBody(defaultLimit) // so that the default profile serves it
 	}
 	return class
 }
@@ -81,7 +81,7 @@ func (st *Stage) isConfiguredBody(limit int64) bool {
 
 // bodyMinutes rounds a timeout up to one of a few values in minutes, because each value needs its own profile. 0 means the default.
 func bodyMinutes(timeout time.Duration) uint16 {
-	const hour, day, most = 60, 24 * 60, 24 * 24 * 60
+	const hour, day, maxMinutes = 60, 24 * 60, 24 * 24 * 60
 	if timeout <= time.Minute {
 		return 0
 	}
@@ -90,70 +90,70 @@ func bodyMinutes(timeout time.Duration) uint16 {
 			return minutes
 		}
 	}
-	return most
+	return maxMinutes
 }
 
 // ApplyToProfile applies proxy settings to a profile. Default values are stored as zero, so that equivalent profiles compare as equal.
-func TuneProfile(to *model.Profile, p *claim.Proxying) {
-	switch p.Protocol {
+func ApplyToProfile(profile *model.Profile, settings *claim.Proxying) {
+	switch settings.Protocol {
 	case "":
 	case model.ProtocolHTTP:
-		to.Protocol = ""
+		profile.Protocol = ""
 	default:
-		to.Protocol = p.Protocol
-		to.AutoHTTP = p.AutoHTTP
+		profile.Protocol = settings.Protocol
+		profile.AutoHTTP = settings.AutoHTTP
 	}
-	if p.RetryOn != 0 {
-		to.RetryOn = usualAsZero(p.RetryOn, model.RetryError|model.RetryTimeout)
-		to.RetryNonIdempotent = p.NonIdempotent
+	if settings.RetryOn != 0 {
+		profile.RetryOn = zeroIfDefault(settings.RetryOn, model.RetryError|model.RetryTimeout)
+		profile.RetryNonIdempotent = settings.NonIdempotent
 	}
-	if p.Buffering != nil {
-		to.Buffering = *p.Buffering
+	if settings.Buffering != nil {
+		profile.Buffering = *settings.Buffering
 	}
-	if p.RequestBuffering != nil {
-		to.RequestUnbuffered = !*p.RequestBuffering
+	if settings.RequestBuffering != nil {
+		profile.RequestUnbuffered = !*settings.RequestBuffering
 	}
-	if p.HTTP10 != nil {
-		to.HTTP10 = *p.HTTP10
+	if settings.HTTP10 != nil {
+		profile.HTTP10 = *settings.HTTP10
 	}
-	if p.BodyBuffer > 0 {
-		to.BodyBuffer = usualAsZero(p.BodyBuffer, usualBodyBuffer)
+	if settings.BodyBuffer > 0 {
+		profile.BodyBuffer = zeroIfDefault(settings.BodyBuffer, defaultBodyBufferKiB)
 	}
-	if p.MaxTempFile != 0 {
-		to.MaxTempFile = usualAsZero(p.MaxTempFile, usualTempFile)
+	if settings.MaxTempFile != 0 {
+		profile.MaxTempFile = zeroIfDefault(settings.MaxTempFile, defaultTempFileMiB)
 	}
-	tuneBuffers(to, p)
+	applyBufferSettings(profile, settings)
 }
 
 // These values apply when a profile does not set them.
 const (
-	usualBuffers    = 4
-	usualTempFile   = 1024
-	usualBodyBuffer = 8
+	defaultBuffers       = 4
+	defaultTempFileMiB   = 1024
+	defaultBodyBufferKiB = 8
 )
 
-func tuneBuffers(to *model.Profile, p *claim.Proxying) {
-	if p.BufferSize > 0 {
-		to.BufferSize = usualAsZero(model.Profile{BufferSize: p.BufferSize}.BufferKiB(), model.DefaultBufferKiB)
+func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
+	if settings.BufferSize > 0 {
+		profile.BufferSize = zeroIfDefault(model.Profile{BufferSize: settings.BufferSize}.BufferKiB(), model.DefaultBufferKiB)
 	}
-	if p.Buffers > 0 {
-		to.Buffers = usualAsZero(p.Buffers, usualBuffers)
+	if settings.Buffers > 0 {
+		profile.Buffers = zeroIfDefault(settings.Buffers, defaultBuffers)
 	}
-	size := to.BufferKiB()
-	busy := p.BusyBuffers
+	size := profile.BufferKiB()
+	busy := settings.BusyBuffers
 	if busy < size {
 		busy = 0 // The value was meant for smaller buffers, so ignore it.
 	}
-	if busy == 0 && to.Buffers == 2 {
+	if busy == 0 && profile.Buffers == 2 {
 		busy = size // nginx's own default, twice the size, is more than it allows with two buffers
 	}
 	if busy > 0 {
-		to.BusyBuffers = usualAsZero(busy, 2*size)
+		profile.BusyBuffers = zeroIfDefault(busy, 2*size)
 	}
 }
 
-func usualAsZero[T comparable](value, usual T) T {
-	if value == usual {
+func zeroIfDefault[T comparable](value, defaultValue T) T {
+	if value == defaultValue {
 		var zero T
 		return zero
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // grpcIdleTimeout is how long a gRPC call may be idle. It is long because streams are often idle, and GRPCRoute has no timeout field.
-const grpcSilence = 24 * time.Hour
+const grpcIdleTimeout = 24 * time.Hour
 
 // RuleDefaults returns the settings of an HTTPRoute or GRPCRoute rule, completed with the defaults for Gateway API. For example,
 // uploads are streamed to the backend instead of being buffered.
@@ -20,8 +20,8 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	proxying := *cmp.Or(p.Settings.Proxying, &claim.Proxying{})
 	settings.Proxying = &proxying
 	if p.GRPC {
-		proxying.Send = cmp.Or(proxying.Send, grpcSilence)
-		proxying.Read = cmp.Or(proxying.Read, grpcSilence)
+		proxying.Send = cmp.Or(proxying.Send, grpcIdleTimeout)
+		proxying.Read = cmp.Or(proxying.Read, grpcIdleTimeout)
 		proxying.MaxBody = new(int64) // 0 means no limit, because the body is the whole stream.
 		if proxying.Protocol == model.ProtocolHTTPS || proxying.Protocol == model.ProtocolGRPCS {
 			proxying.Protocol = model.ProtocolGRPCS
@@ -51,18 +51,18 @@ func needsWholeBody(p *claim.Path) bool {
 		reader, is := f.(filter.BodyReader)
 		return is && reader.ReadsBody()
 	}
-	return slices.ContainsFunc(p.Filters.List, reads) || slices.ContainsFunc(p.Filters.OfPolicies().Filters, reads)
+	return slices.ContainsFunc(p.Filters.List, reads) || slices.ContainsFunc(p.Filters.AttachedPolicies().Filters, reads)
 }
 
 // plainProfile returns the nginx proxy settings of a rule without filters or settings.
 func (st *Stage) plainProfile(m claim.Match) model.Profile {
 	r := &model.Route{Profile: st.DefaultProfile, Timeouts: st.Options.Defaults.Timeouts}
-	(&Builder{Stage: st}).tune(r, st.RuleDefaults(&claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}))
+	(&Builder{Stage: st}).applySettings(r, st.RuleDefaults(&claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}))
 	return r.Profile
 }
 
 // httpRouteProfile returns the default profile of HTTPRoutes.
-func (st *Stage) ruleProfile() model.Profile { return st.plainProfile(claim.Match{}) }
+func (st *Stage) httpRouteProfile() model.Profile { return st.plainProfile(claim.Match{}) }
 
 // grpcProfile returns the default profile of GRPCRoutes.
 func (st *Stage) grpcProfile() model.Profile { return st.plainProfile(claim.Match{GRPC: true}) }

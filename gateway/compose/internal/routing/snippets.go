@@ -15,7 +15,7 @@ func replaceSnippet(r *model.Route, f snippet.Filter) {
 
 // respondWithoutBackend serves a path whose Service is missing, if its snippet can respond by itself, for example with "return 301".
 // That is common for an Ingress that only redirects. It reports whether the path has such a snippet.
-func (h *Builder) answerWithoutBackend(c *ClaimedPath, r *model.Route) bool {
+func (h *Builder) respondWithoutBackend(c *ClaimedPath, r *model.Route) bool {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
 	if !f.Routes || c.Path.Backend.Invalid != "" {
 		return false
@@ -23,7 +23,7 @@ func (h *Builder) answerWithoutBackend(c *ClaimedPath, r *model.Route) bool {
 	f.NoBackend = true
 	r.Profile = h.DefaultProfile
 	replaceSnippet(r, f)
-	h.open(c, r)
+	h.finishRoute(c, r)
 	return true
 }
 
@@ -39,13 +39,13 @@ func (h *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
 		f.Path = urlmatch.WithoutSlash(urlmatch.LiteralPrefix(c.Path.Value))
 	}
 	replaceSnippet(r, f)
-	p := &r.Profile
-	p.Tuning = f.Tuning
-	p.ErrorPages = model.NewStatuses(append(p.ErrorPages.List(), f.Statuses...))
+	profile := &r.Profile
+	profile.Tuning = f.Tuning
+	profile.ErrorPages = model.NewStatuses(append(profile.ErrorPages.List(), f.Statuses...))
 	if f.Intercept != 0 {
-		p.InterceptErrors = f.Intercept == model.ToggleOn && p.ErrorPages != ""
+		profile.InterceptErrors = f.Intercept == model.ToggleOn && profile.ErrorPages != ""
 	}
-	if _, has := model.FilterOf[errorpages.Filter](r.Filters); !has && p.InterceptErrors {
+	if _, has := model.FilterOf[errorpages.Filter](r.Filters); !has && profile.InterceptErrors {
 		r.Filters = append(r.Filters, errorpages.Filter{}) // This filter distinguishes a timeout from a 502.
 	}
 }

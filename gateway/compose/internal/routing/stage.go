@@ -21,7 +21,7 @@ type Stage struct {
 	upstreams *upstream.Stage
 
 	// PolicyValues returns the keys, pages and IP lists that the proxy needs for a policy. The attach stage sets it.
-	PolicyValues func(snapshot.Key) (map[string]*model.Shared, map[model.ClientsID]*model.Clients)
+	PolicyValues func(snapshot.Key) (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList)
 
 	// These indexes map an object to the units that must be rebuilt when it changes.
 	unitsOfService   collection.Index[snapshot.Key, core.Unit]
@@ -32,7 +32,7 @@ type Stage struct {
 
 	allIdentities collection.Catalog[model.IdentityID, model.Identity] // TLS settings for backends
 	allFastCGI    collection.Catalog[model.FastCGIID, model.FastCGI]
-	allClients    collection.Catalog[model.ClientsID, model.Clients] // IP allow-lists
+	allClients    collection.Catalog[model.IPAllowListID, model.IPAllowList] // IP allow-lists
 	sharedValues  collection.Catalog[string, model.Shared]
 	memo          filter.Memo // data that filters have parsed from Secrets
 
@@ -55,7 +55,7 @@ func New(state *core.State, certificates *certs.Stage, upstreams *upstream.Stage
 		unlistedSecrets:  map[snapshot.Key]struct{}{},
 		allIdentities:    collection.NewCatalog[model.IdentityID, model.Identity](),
 		allFastCGI:       collection.NewCatalog[model.FastCGIID, model.FastCGI](),
-		allClients:       collection.NewCatalog[model.ClientsID, model.Clients](),
+		allClients:       collection.NewCatalog[model.IPAllowListID, model.IPAllowList](),
 		sharedValues:     collection.NewCatalog[string, model.Shared](),
 		memo:             filter.Memo{},
 		profiles:         newProfileCounts(),
@@ -79,7 +79,7 @@ func (st *Stage) AddTo(m *model.Model) {
 }
 
 // ForgetUnused drops what filters have parsed from objects that no route uses any more.
-func (st *Stage) ForgetUnused() { st.memo.Forget(st.inUse) }
+func (st *Stage) ForgetUnused() { st.memo.Prune(st.inUse) }
 
 // ConfigMaps returns the ConfigMaps that routes and policies reference, sorted.
 func (st *Stage) ConfigMaps() []snapshot.Key {
@@ -104,7 +104,7 @@ func (st *Stage) CertificateSecrets() []snapshot.Key {
 		defaults = append(defaults, class.DefaultCertificate)
 	}
 	for _, id := range defaults {
-		if id != "" && !st.Inputs.ListsSecret(certs.KeyOf(id)) {
+		if id != "" && !st.Inputs.HasTLSSecret(certs.KeyOf(id)) {
 			keys = append(keys, certs.KeyOf(id))
 		}
 	}

@@ -16,31 +16,31 @@ import (
 // resolveOrStandby finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend, which is
 // the Service from the default-backend annotation. why is set if there is no upstream at all.
 func (h *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, cookie bool, why string) {
-	reported := len(h.Problems)
-	if ref, cookie, why = h.resolve(c); why == "" || c.Path.Backend.Invalid != "" {
+	problemIndex := len(h.Problems)
+	if ref, cookie, why = h.resolveBackend(c); why == "" || c.Path.Backend.Invalid != "" {
 		return ref, cookie, why
 	}
-	if ref, c.onStandby = h.standby(c); !c.onStandby {
+	if ref, c.onStandby = h.findStandby(c); !c.onStandby {
 		return ref, false, why
 	}
 	// Soften the problem that was just recorded, because the path is served after all.
-	h.Problems[reported].Message = fmt.Sprintf("%s; Service %s answers instead", why, ref.Service)
-	h.Problems[reported].Effect = problem.Served
+	h.Problems[problemIndex].Message = fmt.Sprintf("%s; Service %s answers instead", why, ref.Service)
+	h.Problems[problemIndex].Effect = problem.Served
 	return ref, false, ""
 }
 
-func (h *Builder) standby(c *ClaimedPath) (upstream.Ref, bool) {
-	asked, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
-	if asked.Service == "" {
+func (h *Builder) findStandby(c *ClaimedPath) (upstream.Ref, bool) {
+	errorPages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
+	if errorPages.Service == "" {
 		return upstream.Ref{}, false
 	}
-	return h.firstPort(c, snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: asked.Service}, asked.Setting)
+	return h.firstPort(c, snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: errorPages.Service}, errorPages.Setting)
 }
 
 // firstPort finds the first TCP port of a Service, or warns that there is none.
 func (h *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Setting) (upstream.Ref, bool) {
 	h.SeenServices = append(h.SeenServices, key)
-	if h.ForeignGuard(c, key) != "" || h.bypassesPolicy(c, key, setting) {
+	if h.CheckForeignProtection(c, key) != "" || h.bypassesPolicy(c, key, setting) {
 		return upstream.Ref{}, false
 	}
 	if service := h.Inputs.Services[key]; service != nil {
@@ -67,7 +67,7 @@ func (h *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 func (h *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
 	for _, ref := range h.policiesOfService(key) {
 		why := h.Inputs.Foreign.Verify(ref.Replaces)
-		if ref.Name != "" && !slices.Contains(c.Path.Filters.OfPolicies().Policies, ref.Key) {
+		if ref.Name != "" && !slices.Contains(c.Path.Filters.AttachedPolicies().Policies, ref.Key) {
 			why = fmt.Sprintf("Service %s is protected by EdgePolicy %s, which this Ingress lacks; add that policy to %s, or use another Service",
 				key, ref.Key, snapshot.PoliciesAnnotation)
 		}

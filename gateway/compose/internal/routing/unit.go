@@ -33,7 +33,7 @@ type needs struct {
 	identities map[model.IdentityID]*model.Identity
 	fastcgis   map[model.FastCGIID]*model.FastCGI
 	overlays   map[string]*claim.Balancing // balancing overrides, by upstream variant
-	clients    map[model.ClientsID]*model.Clients
+	clients    map[model.IPAllowListID]*model.IPAllowList
 	shared     map[string]*model.Shared
 	// wanted lists the profiles that the routes request, even if a quota denies them. Each appears once per namespace.
 	wanted []profileRequest
@@ -54,12 +54,12 @@ type Dialect interface {
 type Builder struct {
 	*Stage
 	// preloaded lists profiles to keep in nginx.conf even though no route uses them, to avoid a later reload.
-	standing []model.Profile
+	preloaded []model.Profile
 
-	dialect  Dialect
-	Name     model.HostName
-	Problems []problem.Problem
-	shares   BackendCache
+	dialect      Dialect
+	Name         model.HostName
+	Problems     []problem.Problem
+	backendCache BackendCache
 
 	// These lists collect the unit's dependencies. They are unsorted, and may have duplicates.
 	UsedUpstreams  []upstream.Ref
@@ -70,19 +70,19 @@ type Builder struct {
 	remoteUpstreams []upstream.Ref
 	// PeerSecretKeys are the Secrets that may have another type than kubernetes.io/tls.
 	PeerSecretKeys []snapshot.Key
-	choices        map[choiceKey]choice
+	choices        map[choiceKey]balancingChoice
 	needs
 	wantedAt map[profileKey]int // indexes into wanted
 }
 
 // NewBuilder returns a Builder for one unit. name is "" unless the unit is a host of Ingresses.
-func (st *Stage) NewBuilder(d Dialect, name model.HostName, shares BackendCache) Builder {
-	return Builder{Stage: st, dialect: d, Name: name, shares: shares}
+func (st *Stage) NewBuilder(d Dialect, name model.HostName, backendCache BackendCache) Builder {
+	return Builder{Stage: st, dialect: d, Name: name, backendCache: backendCache}
 }
 
 // Done returns the host together with the dependencies that were recorded while it was built.
 func (h *Builder) Done(host *model.Host) Output {
-	profiles := append(profilesOf(host, h.DefaultProfile), h.standing...)
+	profiles := append(profilesOf(host, h.DefaultProfile), h.preloaded...)
 	h.dropUnused(profiles)
 	return Output{
 		Host:        host,
@@ -98,13 +98,13 @@ func (h *Builder) Done(host *model.Host) Output {
 }
 
 // profilesOf lists the distinct profiles of a host, except the default profile.
-func profilesOf(h *model.Host, standard model.Profile) []model.Profile {
+func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 	var all []model.Profile
 	var seen map[model.Profile]struct{}
-	last := standard
+	last := defaultProfile
 	for _, r := range h.Routes {
 		// Adjacent routes usually have the same profile, and comparing is ten times faster than a map lookup.
-		if r.Profile == last || r.Profile == standard {
+		if r.Profile == last || r.Profile == defaultProfile {
 			continue
 		}
 		last = r.Profile
@@ -117,7 +117,7 @@ func profilesOf(h *model.Host, standard model.Profile) []model.Profile {
 		seen[last] = struct{}{}
 		all = append(all, last)
 	}
-	if h.Rest != nil && h.Rest.Profile != standard && !slices.Contains(all, h.Rest.Profile) {
+	if h.Rest != nil && h.Rest.Profile != defaultProfile && !slices.Contains(all, h.Rest.Profile) {
 		all = append(all, h.Rest.Profile)
 	}
 	return all
@@ -125,7 +125,7 @@ func profilesOf(h *model.Host, standard model.Profile) []model.Profile {
 
 // TakeValues removes and returns the shared values collected so far. A policy uses it to keep them out of its own Output, because they
 // are sent to the proxy only while a route uses the policy.
-func (h *Builder) TakeValues() (map[string]*model.Shared, map[model.ClientsID]*model.Clients) {
+func (h *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
 	values := h.shared
 	clients := h.clients
 	h.shared = nil

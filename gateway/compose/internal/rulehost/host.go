@@ -24,7 +24,7 @@ type Part struct {
 	cost    int64         // counts against the host's quota
 	// protected counts the routes with their own access control. withdrawn counts the routes that exist only in a last good version.
 	protected, withdrawn int
-	gone                 bool
+	removed              bool
 }
 
 // Host merges the parts of all objects that share a hostname on a listener.
@@ -34,20 +34,20 @@ type Host struct {
 	cost                 int64
 	Protected, withdrawn int
 	// Order lists the routes by precedence, as of the last merge. pending lists the routes that were added or removed since.
-	Order, moved []*rankedRoute
-	Routes       []*model.Route // the same routes as Order; never changed in place
-	Host         *model.Host
+	Order, pending []*rankedRoute
+	Routes         []*model.Route // the same routes as Order; never changed in place
+	Host           *model.Host
 }
 
 // buildParts rebuilds or removes the parts of an object, and adds the affected hosts to toMerge.
-func (st *Stage) buildParts(name versions.ObjectName, shares routing.BackendCache, toJoin map[model.HostKey]struct{}) {
+func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, toMerge map[model.HostKey]struct{}) {
 	h := &ruleBuild{stage: st}
-	h.Builder = st.routing.NewBuilder(h, "", shares)
+	h.Builder = st.routing.NewBuilder(h, "", backends)
 	var parts []*Part
 	var next *routing.Output
 	if e := st.Inputs.ByObject[name]; e != nil {
 		h.hosts = e.Served.Hosts
-		parts, next = h.parts(name, e)
+		parts, next = h.buildObject(name, e)
 		st.routing.Use(core.Unit{Object: name}, next)
 	}
 	if last := st.Outputs[name]; last != nil {
@@ -56,14 +56,14 @@ func (st *Stage) buildParts(name versions.ObjectName, shares routing.BackendCach
 	collection.PutOrDelete(st.Outputs, name, next)
 	for _, part := range st.ruleParts[name] {
 		st.Hosts[part.host].remove(part)
-		toJoin[part.host] = struct{}{}
+		toMerge[part.host] = struct{}{}
 	}
 	for _, part := range parts {
 		if st.Hosts[part.host] == nil {
 			st.Hosts[part.host] = &Host{Parts: map[versions.ObjectName]*Part{}}
 		}
 		st.Hosts[part.host].add(part)
-		toJoin[part.host] = struct{}{}
+		toMerge[part.host] = struct{}{}
 	}
 	st.ruleParts[name] = parts
 	if parts == nil {
@@ -73,18 +73,18 @@ func (st *Stage) buildParts(name versions.ObjectName, shares routing.BackendCach
 }
 
 // buildObject builds the parts of one object. Hosts with the same rules share their routes, unless a route depends on the hostname.
-func (h *ruleBuild) parts(object versions.ObjectName, e *core.Entry) ([]*Part, *routing.Output) {
+func (h *ruleBuild) buildObject(object versions.ObjectName, e *core.Entry) ([]*Part, *routing.Output) {
 	all := &model.Host{}
 	parts := make([]*Part, 0, len(e.Served.Hosts))
 	for _, list := range versions.RuleLists(e.Served.Hosts) {
 		for i, host := range list.Hosts {
-			if i > 0 && !h.named {
-				parts = append(parts, parts[len(parts)-1].on(host))
+			if i > 0 && !h.dependsOnHost {
+				parts = append(parts, parts[len(parts)-1].copyForHost(host))
 				continue
 			}
 			h.Name = host.Name
-			h.named = false
-			part := h.part(object, host, e, list.Paths)
+			h.dependsOnHost = false
+			part := h.buildPart(object, host, e, list.Paths)
 			for k := range part.routes {
 				all.Routes = append(all.Routes, part.routes[k].route)
 			}
@@ -96,7 +96,7 @@ func (h *ruleBuild) parts(object versions.ObjectName, e *core.Entry) ([]*Part, *
 	return parts, &out
 }
 
-func (h *ruleBuild) part(object versions.ObjectName, host model.HostKey, e *core.Entry, paths []claim.Path) *Part {
+func (h *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, e *core.Entry, paths []claim.Path) *Part {
 	part := &Part{object: object, host: host, Version: e.Served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
 		// A match with several backends has one consecutive path, called a variant, for each. Build them together.
@@ -104,7 +104,7 @@ func (h *ruleBuild) part(object versions.ObjectName, host model.HostKey, e *core
 		for n < len(paths) && paths[n].Variant.Follows() {
 			n++
 		}
-		routes, filterBytes := h.ruleRoutes(e, paths[:n])
+		routes, filterBytes := h.buildMatchRoutes(e, paths[:n])
 		for _, r := range routes {
 			r.Rule, r.Checks, r.Withdrawn = uint16(paths[0].Rule+1), h.ChecksOfPath(e, &paths[0]), paths[0].Withdrawn
 			r.Yields = paths[0].Yields
@@ -134,8 +134,8 @@ func (p *Part) keepUnchanged(last *Part) {
 	}
 }
 
-// on returns a part with the same routes for another host.
-func (p *Part) on(host model.HostKey) *Part {
+// copyForHost returns a part with the same routes for another host.
+func (p *Part) copyForHost(host model.HostKey) *Part {
 	other := *p
 	other.host = host
 	other.routes = slices.Clone(p.routes)
@@ -150,8 +150,8 @@ func (r *Host) remove(part *Part) {
 	r.cost = r.cost - part.cost
 	r.Protected = r.Protected - part.protected
 	r.withdrawn = r.withdrawn - part.withdrawn
-	part.gone = true
-	r.move(part)
+	part.removed = true
+	r.markPending(part)
 }
 
 func (r *Host) add(part *Part) {
@@ -159,22 +159,22 @@ func (r *Host) add(part *Part) {
 	r.cost = r.cost + part.cost
 	r.Protected = r.Protected + part.protected
 	r.withdrawn = r.withdrawn + part.withdrawn
-	r.move(part)
+	r.markPending(part)
 }
 
-func (r *Host) move(part *Part) {
+func (r *Host) markPending(part *Part) {
 	for i := range part.routes {
-		r.moved = append(r.moved, &part.routes[i])
+		r.pending = append(r.pending, &part.routes[i])
 	}
 }
 
 // reorder merges the pending routes into Order. It finds their positions by binary search, and copies the other pointers without
 // dereferencing them, which avoids CPU cache misses.
 func (r *Host) reorder() {
-	slices.SortFunc(r.moved, comparePrecedence)
+	slices.SortFunc(r.pending, comparePrecedence)
 	size := len(r.Order)
-	for _, ranked := range r.moved {
-		if ranked.Part.gone {
+	for _, ranked := range r.pending {
+		if ranked.Part.removed {
 			size--
 		} else {
 			size++
@@ -182,11 +182,11 @@ func (r *Host) reorder() {
 	}
 	order := make([]*rankedRoute, 0, size)
 	routes := make([]*model.Route, 0, size)
-	for _, ranked := range r.moved {
+	for _, ranked := range r.pending {
 		at, _ := slices.BinarySearchFunc(r.Order, ranked, comparePrecedence)
 		order = append(order, r.Order[:at]...)
 		routes = append(routes, r.Routes[:at]...)
-		if ranked.Part.gone {
+		if ranked.Part.removed {
 			at++
 		} else {
 			order = append(order, ranked)
@@ -197,22 +197,22 @@ func (r *Host) reorder() {
 	}
 	r.Order = append(order, r.Order...)
 	r.Routes = append(routes, r.Routes...)
-	r.moved = nil
+	r.pending = nil
 }
 
 // mergeParts applies the changed parts of a host to the model.
-func (st *Stage) joinParts(key model.HostKey) {
-	r := st.Hosts[key]
-	r.reorder()
+func (st *Stage) mergeParts(key model.HostKey) {
+	host := st.Hosts[key]
+	host.reorder()
 	// Flag the host if a route might hide a protected one. A later stage checks that.
-	collection.Mark(st.Gaps.Suspects, key, r.withdrawn > 0 || r.Protected > 0 && protection.Duplicates(r.Routes, st.CommonChecks) != nil)
-	switch routes := st.shareRules(key, r); {
-	case len(r.Parts) == 0:
+	collection.Mark(st.Gaps.Suspects, key, host.withdrawn > 0 || host.Protected > 0 && protection.Duplicates(host.Routes, st.CommonChecks) != nil)
+	switch routes := st.enforceQuota(key, host); {
+	case len(host.Parts) == 0:
 		delete(st.Hosts, key)
 		st.ChangedHosts[key] = nil
-	case r.Host == nil || !slices.Equal(r.Host.Routes, routes):
-		r.Host = &model.Host{Name: key.Name, Listener: key.Listener, Routes: routes}
-		st.ChangedHosts[key] = r.Host
+	case host.Host == nil || !slices.Equal(host.Host.Routes, routes):
+		host.Host = &model.Host{Name: key.Name, Listener: key.Listener, Routes: routes}
+		st.ChangedHosts[key] = host.Host
 	}
 }
 

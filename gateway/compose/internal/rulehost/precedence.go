@@ -13,7 +13,7 @@ type rankedRoute struct {
 	route *model.Route
 	Part  *Part
 	rank  matchRank
-	place int // the position within its object
+	index int // the position within its object
 }
 
 // matchRank holds the class of the path, the path's length, whether there is a method, the number of headers, and the number of query
@@ -59,7 +59,7 @@ func comparePrecedence(a, b *rankedRoute) int {
 	if order := slices.Compare(b.rank[:], a.rank[:]); order != 0 {
 		return order
 	}
-	return cmp.Or(compareParts(a.Part, b.Part), cmp.Compare(a.place, b.place))
+	return cmp.Or(compareParts(a.Part, b.Part), cmp.Compare(a.index, b.index))
 }
 
 // compareParts puts the oldest object first, then orders by "namespace/name".

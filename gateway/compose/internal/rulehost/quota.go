@@ -40,59 +40,59 @@ func ruleCost(variants []*model.Route, filterBytes int) int64 {
 
 // enforceQuota returns the routes to serve on a host. If a namespace exceeds its fair share of the budget, each of its youngest
 // objects is replaced by a single route that returns 503.
-func (st *Stage) shareRules(key model.HostKey, r *Host) []*model.Route {
-	short, problems := st.shortParts(key, r)
+func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
+	overQuota, problems := st.partsOverQuota(key, host)
 	st.AllProblems.Set("rules", key.Text(), problems)
-	if short == nil {
-		return r.Routes
+	if overQuota == nil {
+		return host.Routes
 	}
-	routes := make([]*model.Route, 0, len(r.Order))
-	for _, ranked := range r.Order {
-		switch part := ranked.Part; short[part] {
+	routes := make([]*model.Route, 0, len(host.Order))
+	for _, ranked := range host.Order {
+		switch part := ranked.Part; overQuota[part] {
 		case fairshare.Served:
 			routes = append(routes, ranked.route)
 		case fairshare.Closed:
-			short[part] = fairshare.Left // The 503 route takes the position of the object's first route. Skip its others.
+			overQuota[part] = fairshare.Omitted // The 503 route takes the position of the object's first route. Skip its others.
 			routes = append(routes, &model.Route{
-				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.beginning()}, Vague: true},
+				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.commonPrefix()}, Vague: true},
 				Unavailable: routing.NoRoomInHost, Checks: ranked.route.Checks, Profile: st.DefaultProfile, Source: part.Version.Source(),
 			})
-		case fairshare.Left:
+		case fairshare.Omitted:
 		}
 	}
 	return routes
 }
 
 // partsOverQuota finds the objects that exceed the quota. Each is either Closed (it returns 503) or Left (it is omitted).
-func (st *Stage) shortParts(key model.HostKey, r *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
-	if r.cost <= fairshare.Most(maxRuleCost) {
+func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
+	if host.cost <= fairshare.MaxPerOwner(maxRuleCost) {
 		return nil, nil
 	}
-	parts := slices.SortedFunc(maps.Values(r.Parts), compareParts)
+	parts := slices.SortedFunc(maps.Values(host.Parts), compareParts)
 	items := make([]fairshare.Item, len(parts))
 	for i, p := range parts {
-		items[i] = fairshare.Item{Owner: p.Version.Meta.Namespace, Size: p.cost, Closed: min(1, p.cost)}
+		items[i] = fairshare.Item{Owner: p.Version.Meta.Namespace, Size: p.cost, ClosedSize: min(1, p.cost)}
 	}
-	short := map[*Part]fairshare.Verdict{}
+	overQuota := map[*Part]fairshare.Verdict{}
 	var problems []problem.Problem
 	for i, verdict := range fairshare.Divide(items, maxRuleCost) {
 		if v := parts[i].Version; verdict != fairshare.Served {
-			short[parts[i]] = verdict
+			overQuota[parts[i]] = verdict
 			problems = append(problems, v.Problem(v.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
 				"namespace %s has more matches or regular expressions on host %q than its share: write fewer, or use another host name; "+
 					"the oldest routes are served, and the requests of this one get 503", v.Meta.Namespace, key)))
 		}
 	}
-	return short, problems
+	return overQuota, problems
 }
 
 // commonPrefix returns the longest prefix that all paths of a part share.
-func (p *Part) beginning() string {
+func (p *Part) commonPrefix() string {
 	var common string
 	for i, r := range p.routes {
 		path := r.route.Match.Path.Value
 		if r.route.Match.Path.Type == model.PathRegex {
-			path = urlmatch.CertainPrefix(path)
+			path = urlmatch.IntendedPrefix(path)
 		}
 		if i == 0 {
 			common = path

@@ -23,13 +23,13 @@ const maxRuleBytes = luastate.MaxValueBytes / 2
 // ruleBuild builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time.
 type ruleBuild struct {
 	routing.Builder
-	stage *Stage
-	hosts []claim.Host
-	named bool // ServedName was called, so other hosts cannot share the routes.
+	stage         *Stage
+	hosts         []claim.Host
+	dependsOnHost bool // ServedName was called, so other hosts cannot share the routes.
 }
 
 func (h *ruleBuild) ServedName() model.HostName {
-	h.named = true
+	h.dependsOnHost = true
 	return h.Name
 }
 
@@ -46,8 +46,8 @@ func (h *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	if len(r.Filters) > 0 {
 		r.Profile = routing.ForFilters(r.Profile)
 		r.Profile.Filters = !slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
-			hasher, is := f.(filter.Hasher)
-			return is && hasher.HashesPasswords()
+			hasher, ok := f.(filter.Hasher)
+			return ok && hasher.HashesPasswords()
 		})
 	}
 	return ""
@@ -55,46 +55,46 @@ func (h *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 
 // buildMatchRoutes builds the routes of one match: one for each backend (variant), or a single failing route if the match is unusable.
 // It also returns the size of their filters.
-func (h *ruleBuild) ruleRoutes(e *core.Entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
+func (h *ruleBuild) buildMatchRoutes(e *core.Entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
 	p := &variants[0]
 	h.warnOfDroppedHeaders(e.Served, p)
-	match, why := h.ruleMatch(e.Served, p)
+	match, why := h.buildMatch(e.Served, p)
 	if why != "" {
-		return []*model.Route{h.stage.closedRule(e.Served, p, match, why)}, 0
+		return []*model.Route{h.stage.failingRoute(e.Served, p, match, why)}, 0
 	}
 	routes = make([]*model.Route, len(variants))
 	for i := range variants {
-		routes[i] = h.ruleRoute(e, variants[i], match)
+		routes[i] = h.buildVariantRoute(e, variants[i], match)
 		routes[i].Variant = variants[i].Variant
 	}
 	size := luastate.FiltersSize(routes)
 	if size > maxRuleBytes {
 		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size>>10, maxRuleBytes>>10)
 		h.Problems = append(h.Problems, e.Served.Problem(e.Served.Object.PathFields(p.Position).Whole, problem.TooManySettings, why))
-		return []*model.Route{h.stage.closedRule(e.Served, p, match, why)}, 0
+		return []*model.Route{h.stage.failingRoute(e.Served, p, match, why)}, 0
 	}
 	return routes, size
 }
 
 // failingRoute returns a route that responds with 500, or with 503 for gRPC, which clients report as UNAVAILABLE.
-func (st *Stage) closedRule(v *versions.Version, p *claim.Path, match model.Match, why string) *model.Route {
+func (st *Stage) failingRoute(v *versions.Version, p *claim.Path, match model.Match, why string) *model.Route {
 	return &model.Route{
-		Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: st.DefaultProfile, Source: v.Source(), Policies: p.Filters.OfPolicies().Names,
+		Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: st.DefaultProfile, Source: v.Source(), Policies: p.Filters.AttachedPolicies().Names,
 	}
 }
 
-func (h *ruleBuild) ruleRoute(e *core.Entry, p claim.Path, match model.Match) *model.Route {
-	if why := cmp.Or(p.Broken, p.Filters.Invalid, p.Filters.OfPolicies().Closed, h.Restrictions.Withheld); why != "" {
-		return h.stage.closedRule(e.Served, &p, match, why)
+func (h *ruleBuild) buildVariantRoute(e *core.Entry, p claim.Path, match model.Match) *model.Route {
+	if why := cmp.Or(p.Broken, p.Filters.Invalid, p.Filters.AttachedPolicies().Closed, h.Restrictions.Withheld); why != "" {
+		return h.stage.failingRoute(e.Served, &p, match, why)
 	}
-	p.Filters = h.stage.restricted(p.Filters)
+	p.Filters = h.stage.withGlobalChecks(p.Filters)
 	p.Settings = h.RuleDefaults(&p)
 	r := h.Route(&routing.ClaimedPath{Entry: e, Version: e.Served, Path: &p, Value: p.Value}, match, nil)
 	if namespace := p.Backend.Namespace; namespace != "" && namespace != r.Source.Namespace {
 		r.Source.Service = namespace + "/" + r.Source.Service
 	}
 	if r.Unavailable == "" {
-		r.Clients = h.OpenTo(h.Restrictions.Clients)
+		r.Clients = h.UseAllowList(h.Restrictions.Clients)
 	} else {
 		r.Invalid = !p.GRPC && (r.Invalid || p.Backend.Invalid != "")
 	}
@@ -103,25 +103,25 @@ func (h *ruleBuild) ruleRoute(e *core.Entry, p claim.Path, match model.Match) *m
 
 // buildMatch converts the match of a path. If part of it cannot be run, such as an invalid regex, it returns the reason, and a broader
 // ("vague") match without that part, so that the affected requests can be rejected.
-func (h *ruleBuild) ruleMatch(v *versions.Version, p *claim.Path) (m model.Match, why string) {
+func (h *ruleBuild) buildMatch(v *versions.Version, p *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: p.Value}, When: p.When}
 	why = p.Unreadable
-	refused := func(pattern string) bool {
-		verdict := h.judgeRegex(v, p, pattern)
+	isUnusable := func(pattern string) bool {
+		verdict := h.validateRegex(v, p, pattern)
 		why = cmp.Or(why, verdict)
 		return verdict != ""
 	}
 	if slices.ContainsFunc(p.When.Values(), func(v model.ValueMatch) bool { return v.Type == model.ValueRegex }) {
 		m.When = &model.Conditions{
-			Method: p.When.Method, Headers: withoutRefused(p.When.Headers, refused), Query: withoutRefused(p.When.Query, refused),
+			Method: p.When.Method, Headers: relaxUnusableRegexes(p.When.Headers, isUnusable), Query: relaxUnusableRegexes(p.When.Query, isUnusable),
 		}
 	}
 	switch {
 	case p.Exact:
 		m.Path.Type = model.PathExact
 	case !p.Regex:
-	case refused(p.Value) || why != "":
-		m.Path = model.PathMatch{Type: model.PathBeginning, Value: urlmatch.CertainPrefix(p.Value)}
+	case isUnusable(p.Value) || why != "":
+		m.Path = model.PathMatch{Type: model.PathBeginning, Value: urlmatch.IntendedPrefix(p.Value)}
 	default:
 		m.Path.Type = model.PathRegex
 	}
@@ -137,8 +137,8 @@ func (h *ruleBuild) warnOfDroppedHeaders(v *versions.Version, p *claim.Path) {
 	}
 	for _, header := range p.When.Headers {
 		setting := "headers.ignoreInvalid: false"
-		switch odd := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_"); {
-		case odd != "":
+		switch invalidChars := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_"); {
+		case invalidChars != "":
 		case strings.Contains(header.Name, "_") && (settings == nil || !settings.Underscores):
 			setting = "headers.underscores: true"
 		default:
@@ -151,10 +151,10 @@ func (h *ruleBuild) warnOfDroppedHeaders(v *versions.Version, p *claim.Path) {
 }
 
 // relaxUnusableRegexes replaces each unusable regex by a condition that the header or parameter is present.
-func withoutRefused(values []model.ValueMatch, refused func(pattern string) bool) []model.ValueMatch {
+func relaxUnusableRegexes(values []model.ValueMatch, isUnusable func(pattern string) bool) []model.ValueMatch {
 	values = slices.Clone(values)
 	for i, v := range values {
-		if v.Type == model.ValueRegex && refused(v.Value) {
+		if v.Type == model.ValueRegex && isUnusable(v.Value) {
 			values[i] = model.ValueMatch{Name: v.Name, Type: model.ValuePresent}
 		}
 	}
@@ -162,7 +162,7 @@ func withoutRefused(values []model.ValueMatch, refused func(pattern string) bool
 }
 
 // validateRegex explains why a pattern cannot be run, or returns "". It records a problem if the proxy has rejected the pattern.
-func (h *ruleBuild) judgeRegex(v *versions.Version, p *claim.Path, pattern string) string {
+func (h *ruleBuild) validateRegex(v *versions.Version, p *claim.Path, pattern string) string {
 	why, known := h.RegexVerdict(pattern)
 	if known && why != "" {
 		h.Problems = append(h.Problems, v.Problem(v.Object.PathFields(p.Position).Match, problem.InvalidRegex,
@@ -171,8 +171,8 @@ func (h *ruleBuild) judgeRegex(v *versions.Version, p *claim.Path, pattern strin
 	return why
 }
 
-// restricted adds the administrator's access control to the filters of a rule.
-func (st *Stage) restricted(own *claim.Filters) *claim.Filters {
+// withGlobalChecks adds the administrator's access control to the filters of a rule.
+func (st *Stage) withGlobalChecks(own *claim.Filters) *claim.Filters {
 	if len(st.Restrictions.Checks) == 0 {
 		return own
 	}

@@ -34,14 +34,14 @@ func New(state *core.State, routes *routing.Stage) *Stage {
 }
 
 // Build rebuilds the route objects that are marked as dirty, and merges their rules into their hosts. It returns those hosts.
-func (st *Stage) Build(shares routing.BackendCache) iter.Seq[model.HostKey] {
-	toJoin := map[model.HostKey]struct{}{}
+func (st *Stage) Build(backends routing.BackendCache) iter.Seq[model.HostKey] {
+	toMerge := map[model.HostKey]struct{}{}
 	for name := range st.Inputs.DirtyObjects {
-		st.buildParts(name, shares, toJoin)
+		st.buildParts(name, backends, toMerge)
 	}
-	for key := range toJoin {
-		st.joinParts(key)
+	for key := range toMerge {
+		st.mergeParts(key)
 	}
 	collection.Reset(&st.Inputs.DirtyObjects)
-	return maps.Keys(toJoin)
+	return maps.Keys(toMerge)
 }

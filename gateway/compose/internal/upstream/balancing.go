@@ -18,38 +18,38 @@ import (
 type balancing struct {
 	upstream model.Upstream // without ID and Peers
 	// useClusterIP sends traffic to the Service's cluster IP instead of its pods.
-	service  bool
-	mode     model.ReachMode
-	clusters claim.ClusterScope
+	useClusterIP bool
+	mode         model.ReachMode
+	clusters     claim.ClusterScope
 }
 
 // balancingOf merges the configured defaults, the Service's annotations and the overrides of an Ingress or route. Later settings win.
 // service and each override may be nil.
-func (st *Stage) balancingOf(service *snapshot.Service, overs ...*claim.Balancing) balancing {
-	d := &st.Options.Defaults
-	p := balancing{
-		upstream: model.Upstream{Algorithm: d.Algorithm, Ejection: d.Ejection, Budget: d.Budget},
-		service:  d.ServiceUpstream || st.Options.Reach == model.ReachService,
-		mode:     st.Options.Reach,
+func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Balancing) balancing {
+	defaults := &st.Options.Defaults
+	merged := balancing{
+		upstream:     model.Upstream{Algorithm: defaults.Algorithm, Ejection: defaults.Ejection, Budget: defaults.Budget},
+		useClusterIP: defaults.ServiceUpstream || st.Options.Reach == model.ReachService,
+		mode:         st.Options.Reach,
 	}
 	if service != nil {
-		p.upstream.ClientIP = service.ClientIP
-		p.apply(st.ServiceAnnotations[service.Key])
+		merged.upstream.ClientIP = service.ClientIP
+		merged.apply(st.ServiceAnnotations[service.Key])
 	}
-	for _, over := range overs {
-		p.apply(over)
+	for _, override := range overrides {
+		merged.apply(override)
 	}
-	if c := p.upstream.Cookie; c != nil && c.Persistent && service != nil {
+	if c := merged.upstream.Cookie; c != nil && c.Persistent && service != nil {
 		c.Key = cookieKey(&service.Meta)
 	}
 	// SameEndpoints makes the proxy choose the same endpoints as ingress-nginx. That is impossible with hash subsets, because
 	// ingress-nginx forms them in the order of the EndpointSlices, which differs even between its own pods.
-	u := &p.upstream
-	u.SameEndpoints = d.SameEndpoints && (u.Cookie != nil || len(u.Hash) > 0 && u.Subset == 0)
+	u := &merged.upstream
+	u.SameEndpoints = defaults.SameEndpoints && (u.Cookie != nil || len(u.Hash) > 0 && u.Subset == 0)
 	if !u.SameEndpoints {
 		u.Hash = addressAsText(u.Hash)
 	}
-	return p
+	return merged
 }
 
 // addressAsText hashes $binary_remote_addr as $remote_addr, so that clients keep their endpoints across upgrades.
@@ -72,43 +72,43 @@ func cookieKey(m *snapshot.Meta) string {
 }
 
 // apply overrides the settings with the values that annotations set.
-func (p *balancing) apply(a *claim.Balancing) {
-	if a == nil {
+func (p *balancing) apply(override *claim.Balancing) {
+	if override == nil {
 		return
 	}
 	u := &p.upstream
-	if a.Algorithm != "" {
-		u.Algorithm = a.Algorithm
+	if override.Algorithm != "" {
+		u.Algorithm = override.Algorithm
 	}
-	if len(a.Hash) > 0 {
+	if len(override.Hash) > 0 {
 		u.Algorithm = model.ConsistentHash
-		u.Hash = a.Hash
-		u.Subset = a.Subset()
+		u.Hash = override.Hash
+		u.Subset = override.Subset()
 		u.ClientIP = 0 // Affinity by client IP would take precedence over the hash.
 	}
-	if a.Affinity {
-		cookie := a.Cookie
+	if override.Affinity {
+		cookie := override.Cookie
 		u.Cookie = &cookie
 	}
-	if a.Reach != "" {
-		p.mode = a.Reach
-		p.service = a.Reach == model.ReachService
+	if override.Reach != "" {
+		p.mode = override.Reach
+		p.useClusterIP = override.Reach == model.ReachService
 	}
-	p.clusters = cmp.Or(a.Clusters, p.clusters)
-	if a.ServiceUpstream != nil {
-		p.service = *a.ServiceUpstream
+	p.clusters = cmp.Or(override.Clusters, p.clusters)
+	if override.ServiceUpstream != nil {
+		p.useClusterIP = *override.ServiceUpstream
 	}
-	if a.Limits != (model.Limits{}) {
-		u.Limits = usefulLimits(a.Limits)
+	if override.Limits != (model.Limits{}) {
+		u.Limits = normalizeLimits(override.Limits)
 	}
-	if a.RetryBudget != (model.RetryBudget{}) {
-		u.Budget = a.RetryBudget
+	if override.RetryBudget != (model.RetryBudget{}) {
+		u.Budget = override.RetryBudget
 	}
-	if a.SlowStart > 0 {
-		u.SlowStart = a.SlowStart
+	if override.SlowStart > 0 {
+		u.SlowStart = override.SlowStart
 	}
-	if a.Check != nil && a.Check.Protocol != "" {
-		check := *a.Check
+	if override.Check != nil && override.Check.Protocol != "" {
+		check := *override.Check
 		if check.Protocol == model.ProtocolTCP {
 			check.Path = ""
 			check.Host = ""
@@ -116,11 +116,11 @@ func (p *balancing) apply(a *claim.Balancing) {
 		}
 		u.Check = &check
 	}
-	u.Ejection = applyEjection(u.Ejection, a)
+	u.Ejection = applyEjection(u.Ejection, override)
 }
 
 // normalizeLimits clears the queue settings that have no effect. Without a concurrency limit, no request is ever queued.
-func usefulLimits(l model.Limits) model.Limits {
+func normalizeLimits(l model.Limits) model.Limits {
 	if l.PeerRequests == 0 {
 		l.Queue = 0
 	}
@@ -133,28 +133,28 @@ func usefulLimits(l model.Limits) model.Limits {
 // defaultEjectMax is used when model.Ejection.Max is zero.
 const defaultEjectMax = 300 * time.Second
 
-func applyEjection(e model.Ejection, a *claim.Balancing) model.Ejection {
-	if a.Eject != nil {
-		e.Off = !*a.Eject
+func applyEjection(e model.Ejection, override *claim.Balancing) model.Ejection {
+	if override.Eject != nil {
+		e.Off = !*override.Eject
 	}
-	if a.EjectFailures > 0 {
-		e.Failures = a.EjectFailures
+	if override.EjectFailures > 0 {
+		e.Failures = override.EjectFailures
 	}
-	if len(a.EjectStatuses) > 0 {
-		e.Statuses = a.EjectStatuses
+	if len(override.EjectStatuses) > 0 {
+		e.Statuses = override.EjectStatuses
 	}
-	if a.EjectTime > 0 {
-		e.Base = a.EjectTime
+	if override.EjectTime > 0 {
+		e.Base = override.EjectTime
 	}
-	if a.EjectMaxTime > 0 {
-		e.Max = a.EjectMaxTime
+	if override.EjectMaxTime > 0 {
+		e.Max = override.EjectMaxTime
 	}
 	// Base and Max can come from different sources. If Base exceeds Max, the value from this annotation wins.
-	if most := cmp.Or(e.Max, defaultEjectMax); e.Base > most {
-		if a.EjectTime > 0 {
+	if maxTime := cmp.Or(e.Max, defaultEjectMax); e.Base > maxTime {
+		if override.EjectTime > 0 {
 			e.Max = e.Base
 		} else {
-			e.Base = most
+			e.Base = maxTime
 		}
 	}
 	if e.Off {
@@ -166,8 +166,8 @@ func applyEjection(e model.Ejection, a *claim.Balancing) model.Ejection {
 // variantName returns a hash of an object's overrides, which distinguishes its upstream from the other upstreams of the same Service.
 // The defaults and the Service's annotations are not hashed. When they change, the upstream therefore keeps its name, and the proxy
 // keeps the state of its endpoints.
-func variantName(over *claim.Balancing) string {
-	text, err := json.Marshal(over)
+func variantName(override *claim.Balancing) string {
+	text, err := json.Marshal(override)
 	if err != nil {
 		panic("compose: a policy cannot be written: " + err.Error()) // All its fields can be marshalled.
 	}
@@ -177,10 +177,10 @@ func variantName(over *claim.Balancing) string {
 
 // VariantFor returns the name of the upstream variant that an object's annotations need, or "" if they change nothing for the Service.
 // pathCookie is set if that upstream has a sticky cookie whose path is that of the rule.
-func (st *Stage) VariantFor(service *snapshot.Service, over *claim.Balancing) (name string, pathCookie bool) {
-	own := st.balancingOf(service, over)
+func (st *Stage) VariantFor(service *snapshot.Service, override *claim.Balancing) (name string, pathCookie bool) {
+	own := st.balancingOf(service, override)
 	if !reflect.DeepEqual(own, st.balancingOf(service)) {
-		name = variantName(over)
+		name = variantName(override)
 	}
 	return name, own.upstream.Cookie != nil && own.upstream.Cookie.Path == ""
 }

@@ -20,14 +20,14 @@ import (
 // upstreamOutput is one upstream of the model and its dependencies. An upstream is a Service port with its "peers", the addresses that
 // get its traffic. Peers are usually pod endpoints, but can also be NodePorts, a cluster IP or external servers.
 type upstreamOutput struct {
-	ref      Ref
-	over     *claim.Balancing // the balancing settings that ref.Variant stands for
-	users    int              // hosts that send requests to it
-	upstream *model.Upstream
-	backends []*reach.Backend // one for each cluster; none where the peers are not endpoints
-	names    []string         // DNS names to resolve
-	followed []snapshot.Key   // the Services that ExternalNames have led to, existing or not
-	peers    int              // the number of peers before the quota is applied
+	ref       Ref
+	overrides *claim.Balancing // the balancing settings that ref.Variant stands for
+	users     int              // hosts that send requests to it
+	upstream  *model.Upstream
+	backends  []*reach.Backend // one for each cluster; none where the peers are not endpoints
+	names     []string         // DNS names to resolve
+	followed  []snapshot.Key   // the Services that ExternalNames have led to, existing or not
+	peers     int              // the number of peers before the quota is applied
 }
 
 // buildMarked rebuilds the upstreams whose inputs have changed, and drops those that no host uses.
@@ -50,7 +50,7 @@ func (st *Stage) buildMarked() {
 			}
 		}
 		if out.users == 0 {
-			st.peerShares.count(out, 0)
+			st.peerQuota.count(out, 0)
 			delete(st.upstreams, id)
 			st.upstreamsOfService.Remove(out.ref.Service, id)
 			st.AllProblems.Set("upstream", string(id), nil)
@@ -69,8 +69,8 @@ func (st *Stage) buildMarked() {
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
 	u.followAliases()
-	u.balancing = st.balancingOf(u.service, append(u.aliases, out.over)...)
-	u.build()
+	u.balancing = st.balancingOf(u.service, append(u.aliases, out.overrides)...)
+	u.collectPeers()
 	next := u.balancing.upstream
 	next.ID = id
 	next.Peers = u.sortedPeers()
@@ -78,9 +78,9 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	next.NodePorts = u.nodePorts
 	next.Reserve = u.reserve
 	next.Outside = u.outside
-	st.peerShares.count(out, len(next.Peers))
+	st.peerQuota.count(out, len(next.Peers))
 	u.limitPeers(&next)
-	u.setDown(&next)
+	u.markUnhealthy(&next)
 	if out.upstream == nil || !reflect.DeepEqual(out.upstream, &next) {
 		out.upstream = &next
 		st.changedUpstreams[id.SortKey()] = &next
@@ -139,48 +139,48 @@ type upstreamBuild struct {
 	nodePorts   map[netip.AddrPort]netip.AddrPort // see model.Upstream.NodePorts
 }
 
-func (u *upstreamBuild) build() {
+func (u *upstreamBuild) collectPeers() {
 	switch {
 	case u.service == nil:
 	case u.ref.Service == u.Options.Dashboard.Service && u.ref.Variant != core.ByURL:
-		u.fromDashboard()
+		u.addDashboardPeer()
 	case u.service.Type == snapshot.ServiceExternalName:
-		u.fromExternalName()
+		u.addExternalNamePeers()
 	default:
 		if covering := u.coveringClusters(); len(covering) > 1 {
-			u.fromClusters(covering)
+			u.addPeersOfClusters(covering)
 		} else {
-			u.fromHome()
+			u.addHomePeers()
 		}
 	}
 }
 
 // addHomePeers adds the peers in the home cluster, which is the primary or only cluster.
-func (u *upstreamBuild) fromHome() {
+func (u *upstreamBuild) addHomePeers() {
 	// Avoid the cluster IP if another cluster has the same pod network. It probably has the same cluster IPs too, and might get the traffic.
 	if u.usesClusterIP() && u.Ways.PodNetworks[""].Overlaps == "" {
-		u.fromService()
+		u.addClusterIP()
 	}
-	u.fromSlices()
+	u.addEndpointSlices()
 }
 
 func (u *upstreamBuild) usesClusterIP() bool {
-	return u.balancing.service && (!u.ref.ofStream() || u.balancing.mode == model.ReachService)
+	return u.balancing.useClusterIP && (!u.ref.isStream() || u.balancing.mode == model.ReachService)
 }
 
 // addClusterIP adds the Service's cluster IP as a peer. The endpoints are used instead if there is no cluster IP, as in ingress-nginx,
 // or if it does not respond, which is common on a host that is not a node.
-func (u *upstreamBuild) fromService() {
-	asker := "service-upstream"
+func (u *upstreamBuild) addClusterIP() {
+	setting := "service-upstream"
 	if u.balancing.mode == model.ReachService {
-		asker = "the mode service"
+		setting = "the mode service"
 	}
-	at := slices.IndexFunc(u.service.ClusterIPs, u.ref.takes)
+	at := slices.IndexFunc(u.service.ClusterIPs, u.ref.acceptsFamily)
 	if at < 0 {
 		u.problems = append(u.problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.UnusedAnnotation, Warning: true,
-			Message: asker + " asks for the address of the Service, and it has none; its endpoints are used; " +
-				"take " + asker + " back, or give the Service an address",
+			Message: setting + " asks for the address of the Service, and it has none; its endpoints are used; " +
+				"take " + setting + " back, or give the Service an address",
 		})
 		return
 	}
@@ -190,7 +190,7 @@ func (u *upstreamBuild) fromService() {
 		refused[address] = why
 		u.problems = append(u.problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.AddressRefused, Warning: true,
-			Message: asker + " asks for the address of the Service: " + refused.Message() + "; its endpoints are used",
+			Message: setting + " asks for the address of the Service: " + refused.Message() + "; its endpoints are used",
 		})
 		return
 	}
@@ -199,7 +199,7 @@ func (u *upstreamBuild) fromService() {
 }
 
 // addEndpointSlices adds the endpoints of all the Service's EndpointSlices. Their ports are matched by name (KEP-752).
-func (u *upstreamBuild) fromSlices() {
+func (u *upstreamBuild) addEndpointSlices() {
 	port := servicePort(u.service, u.ref.Port, u.ref.protocol())
 	if port == nil {
 		return
@@ -237,7 +237,7 @@ func (u *upstreamBuild) fromSlices() {
 // apply`, slices from the cluster are ignored, so that tenants cannot add endpoints to it.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slices[u.ref.Service]
-	if !u.ref.ofAppliedService() || !slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied) {
+	if !u.ref.isAppliedService() || !slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied) {
 		return all
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(slice *snapshot.EndpointSlice) bool { return !slice.Applied() })
@@ -245,17 +245,17 @@ func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 
 // addEndpoint adds an endpoint if it is ready, or terminating but still serving. As discovery/v1 specifies, only its first address counts.
 func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused Refusals) {
-	ready := e.Ready || u.service.PublishNotReady && u.ref.ofStream() && !e.Terminating
+	ready := e.Ready || u.service.PublishNotReady && u.ref.isStream() && !e.Terminating
 	draining := !ready && e.Serving && e.Terminating
 	if !ready && !draining {
 		return
 	}
-	if len(e.Addresses) == 0 || !u.ref.takes(e.Addresses[0]) {
+	if len(e.Addresses) == 0 || !u.ref.acceptsFamily(e.Addresses[0]) {
 		return
 	}
 	address := e.Addresses[0]
 	why := u.Denied.RefuseAt(netip.AddrPortFrom(address, port))
-	if why == reach.APIServer && u.ref.ofAppliedService() && slice.Applied() {
+	if why == reach.APIServer && u.ref.isAppliedService() && slice.Applied() {
 		why = reach.Allowed
 	}
 	if why != reach.Allowed {
@@ -274,11 +274,11 @@ type Refusals map[netip.Addr]reach.Reason
 
 // Message lists the first few addresses with their reasons. It is "" if none was refused.
 func (r Refusals) Message() string {
-	const most = 3
+	const maxListed = 3
 	var shown []string
 	for _, a := range slices.SortedFunc(maps.Keys(r), netip.Addr.Compare) {
-		if len(shown) == most {
-			shown = append(shown, fmt.Sprintf("and %d more", len(r)-most))
+		if len(shown) == maxListed {
+			shown = append(shown, fmt.Sprintf("and %d more", len(r)-maxListed))
 			break
 		}
 		shown = append(shown, fmt.Sprintf("%s (%s)", a, r[a]))
@@ -290,7 +290,7 @@ func (r Refusals) Message() string {
 		strings.Join(shown, ", "))
 }
 
-func (u *upstreamBuild) fromDashboard() {
+func (u *upstreamBuild) addDashboardPeer() {
 	if address := u.Options.Dashboard.Address; address.IsValid() {
 		u.addPeer(model.Peer{Address: address, Weight: 1})
 	}

@@ -22,8 +22,8 @@ func (st *Stage) homeIndex() clusterIndex {
 	return clusterIndex{services: st.Inputs.Services, slices: st.Inputs.EndpointSlices}
 }
 
-// TakeClusters indexes the clusters other than the home, and marks the upstreams that their changes affect.
-func (st *Stage) TakeClusters(s *snapshot.Snapshot) {
+// UpdateClusters indexes the clusters other than the home, and marks the upstreams that their changes affect.
+func (st *Stage) UpdateClusters(s *snapshot.Snapshot) {
 	last := st.Inputs.Last
 	if !slices.EqualFunc(last.Clusters, s.Clusters, sameSettings) || !slices.Equal(last.ClusterTestNetworks, s.ClusterTestNetworks) {
 		for id := range st.upstreams {
@@ -61,7 +61,7 @@ func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
 		st.MarkOriginals(old, service)
 	})
 	for old, s := range index.objects.EndpointSlices.Changes(next.EndpointSlices) {
-		st.Inputs.TakeSlice(index.slices, old, s)
+		st.Inputs.ReplaceEndpointSlice(index.slices, old, s)
 	}
 	index.objects = next
 }
@@ -78,17 +78,17 @@ func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 
 // CountCallers counts the hosts whose filters call a Service, for example to authenticate clients. delta is 1 or -1. Such a Service
 // uses only the home cluster by default, so it is rebuilt when it gains its first caller or loses its last.
-func (st *Stage) CountCallers(refs []Ref, change int) {
+func (st *Stage) CountCallers(refs []Ref, delta int) {
 	for _, ref := range refs {
 		if ref.Variant == core.ByURL {
 			continue
 		}
 		before := st.callers[ref.Service]
-		st.callers[ref.Service] += change
-		if before+change == 0 {
+		st.callers[ref.Service] += delta
+		if before+delta == 0 {
 			delete(st.callers, ref.Service)
 		}
-		if before == 0 || before+change == 0 {
+		if before == 0 || before+delta == 0 {
 			st.Inputs.DirtyEndpoints[ref.Service] = struct{}{}
 		}
 	}

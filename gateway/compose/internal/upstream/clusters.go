@@ -47,9 +47,9 @@ func (u *upstreamBuild) whyHomeOnly() string {
 	return ""
 }
 
-func (u *upstreamBuild) fromClusters(covering []*snapshot.Cluster) {
+func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
 	if why := u.whyHomeOnly(); why != "" {
-		u.fromHomeOnly(covering, why)
+		u.addHomePeersOnly(covering, why)
 		return
 	}
 	last := u.Inputs.Last
@@ -83,14 +83,14 @@ func precedence(share model.ClusterShare) int {
 	return 2 * int(share.Weight)
 }
 
-// fromHomeOnly sends no traffic to the other clusters. It still has their pods probed, because one of them may become the home.
-func (u *upstreamBuild) fromHomeOnly(covering []*snapshot.Cluster, why string) {
+// addHomePeersOnly sends no traffic to the other clusters. It still has their pods probed, because one of them may become the home.
+func (u *upstreamBuild) addHomePeersOnly(covering []*snapshot.Cluster, why string) {
 	for _, c := range covering {
 		if !c.Home {
 			u.backends = append(u.backends, u.buildPart(c).backends...)
 		}
 	}
-	u.fromHome()
+	u.addHomePeers()
 	for _, b := range u.backends {
 		b.HomeOnly = why
 	}
@@ -103,7 +103,7 @@ func (u *upstreamBuild) buildPart(c *snapshot.Cluster) *upstreamBuild {
 	}
 	part.service = part.cluster.services[u.ref.Service]
 	if part.service != nil && part.service.Type != snapshot.ServiceExternalName {
-		part.fromSlices()
+		part.addEndpointSlices()
 	}
 	return part
 }

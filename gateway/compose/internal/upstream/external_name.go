@@ -18,7 +18,7 @@ import (
 // ServiceMeantBy returns the cluster Service that a DNS name refers to, if any. An ambiguous name, such as "web.shop", counts only if
 // DNS has reported that it does not exist.
 func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
-	return snapshot.ServiceMeantBy(name, st.Inputs.Resolutions[name])
+	return snapshot.ServiceForDNSName(name, st.Inputs.Resolutions[name])
 }
 
 // followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS
@@ -27,8 +27,8 @@ func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 func (u *upstreamBuild) followAliases() {
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName && u.ref.Variant != core.ByURL {
 		name := u.service.ExternalHost()
-		key, meant := u.ServiceMeantBy(name)
-		if !meant || key == u.Options.Dashboard.Service {
+		key, isService := u.ServiceMeantBy(name)
+		if !isService || key == u.Options.Dashboard.Service {
 			return
 		}
 		if !u.mayFollow(key) {
@@ -46,9 +46,9 @@ func (u *upstreamBuild) followAliases() {
 		if _, certain := snapshot.ServiceOfName(name); !certain {
 			u.names = append(u.names, name)
 		}
-		port, reason, why := u.portAt(target)
+		port, reason, why := u.targetPort(target)
 		if why != "" {
-			u.noteService(reason, why+"; until then its paths return 503")
+			u.reportExternalName(reason, why+"; until then its paths return 503")
 			u.service = nil
 			return
 		}
@@ -65,21 +65,21 @@ func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 		return true
 	}
 	u.followed = append(u.followed, core.KeyOfGrants(target.Namespace))
-	from := core.AliasesIn(u.service.Namespace)
+	from := core.ExternalNameReferrer(u.service.Namespace)
 	if u.Inputs.Granted(from, target) {
 		return true
 	}
-	u.noteService(problem.RefNotPermitted, core.GrantMissing(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths return 503")
+	u.reportExternalName(problem.RefNotPermitted, core.GrantMissing(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths return 503")
 	return false
 }
 
 // targetPort returns the port of the Service that an alias points to, or the reason why that Service cannot be used.
-func (u *upstreamBuild) portAt(target *snapshot.Service) (uint16, problem.Reason, string) {
+func (u *upstreamBuild) targetPort(target *snapshot.Service) (uint16, problem.Reason, string) {
 	if len(u.aliases) == snapshot.MaxAliases {
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
-	if f := foreign.Closing(foreign.OfService(target), ""); f != nil && !snapshot.IgnoresForeign(target.Annotations) {
+	if f := foreign.FirstFailClosed(foreign.OfService(target), ""); f != nil && !snapshot.IgnoresForeign(target.Annotations) {
 		return 0, problem.ClosedForProtection,
 			fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, f.Why(), snapshot.IgnoreForeign)
 	}
@@ -95,7 +95,7 @@ func (u *upstreamBuild) externalPort() uint16 {
 	return u.ref.Port
 }
 
-func (u *upstreamBuild) fromExternalName() {
+func (u *upstreamBuild) addExternalNamePeers() {
 	u.outside = true
 	port := u.externalPort()
 	name := strings.TrimSuffix(u.service.ExternalName, ".")
@@ -108,38 +108,38 @@ func (u *upstreamBuild) fromExternalName() {
 		err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
 	}
 	if err != nil {
-		u.noteService(problem.InvalidExternalName, err.Error()+"; its paths return 503")
+		u.reportExternalName(problem.InvalidExternalName, err.Error()+"; its paths return 503")
 		return
 	}
 	name = string(host)
 	u.names = append(u.names, name)
-	answer := u.Inputs.Resolutions[name]
-	if answer == nil {
+	resolution := u.Inputs.Resolutions[name]
+	if resolution == nil {
 		return // The daemon has not resolved the name yet.
 	}
-	if answer.Err != "" {
+	if resolution.Err != "" {
 		message := fmt.Sprintf("%q does not resolve: %s; its paths return 503; "+
 			"write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
-			name, answer.Err)
+			name, resolution.Err)
 		if key, certain := snapshot.ServiceOfName(name); certain {
 			message = fmt.Sprintf("%q names Service %s, which does not exist; its paths return 503; "+
 				"create it, in a namespace that headgate reads, or correct the name", name, key)
 		}
-		if len(answer.Addresses) > 0 {
-			message = fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", name, answer.Err)
+		if len(resolution.Addresses) > 0 {
+			message = fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", name, resolution.Err)
 		}
-		u.noteService(problem.UnresolvedExternalName, message)
-		if p := &u.problems[len(u.problems)-1]; len(answer.Addresses) > 0 {
+		u.reportExternalName(problem.UnresolvedExternalName, message)
+		if p := &u.problems[len(u.problems)-1]; len(resolution.Addresses) > 0 {
 			*p = p.AsWarning().WithEffect(problem.LastGood)
 		}
 	}
-	u.addExternal(answer.Addresses, port)
+	u.addExternal(resolution.Addresses, port)
 }
 
 func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 	refused := Refusals{}
 	for _, a := range addresses {
-		if !u.ref.takes(a) {
+		if !u.ref.acceptsFamily(a) {
 			continue
 		}
 		// An upstream with ref.Own deliberately calls this gateway, so the deny-list does not apply to the gateway's addresses. If its name
@@ -152,10 +152,10 @@ func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 		u.addPeer(model.Peer{Address: netip.AddrPortFrom(a.Unmap(), port), Weight: 1})
 	}
 	if message := refused.Message(); message != "" {
-		u.noteService(problem.AddressRefused, message)
+		u.reportExternalName(problem.AddressRefused, message)
 	}
 }
 
-func (u *upstreamBuild) noteService(reason problem.Reason, message string) {
+func (u *upstreamBuild) reportExternalName(reason problem.Reason, message string) {
 	u.problems = append(u.problems, problem.New(problem.ObjectOf("Service", &u.service.Meta), "spec.externalName", reason, message))
 }

@@ -23,8 +23,8 @@ type Check struct {
 // SortKey implements sorted.Element.
 func (c *Check) SortKey() sorted.Key { return c.Upstream.SortKey() }
 
-// listChecks brings the list of checks up to date with the changed upstreams.
-func (st *Stage) listChecks() {
+// updateCheckList brings the list of checks up to date with the changed upstreams.
+func (st *Stage) updateCheckList() {
 	for key, u := range st.changedUpstreams {
 		if u != nil && u.Check != nil {
 			st.checkList = st.checkList.With(&Check{u.ID, u.Peers, *u.Check})
@@ -35,29 +35,29 @@ func (st *Stage) listChecks() {
 }
 
 // UpdateHealth stores the results of the health checks, and marks the upstreams in which an endpoint has failed or recovered.
-func (st *Stage) TakeHealth(next []snapshot.Verdict) {
+func (st *Stage) UpdateHealth(verdicts []snapshot.Verdict) {
 	in := &st.Inputs
-	if sorted.SameSlice(in.Last.Verdicts, next) {
+	if sorted.SameSlice(in.Last.Verdicts, verdicts) {
 		return
 	}
-	ill := map[model.UpstreamID][]netip.AddrPort{}
-	for _, v := range sortedVerdicts(next) {
+	unhealthy := map[model.UpstreamID][]netip.AddrPort{}
+	for _, v := range sortedVerdicts(verdicts) {
 		if v.Down {
-			ill[model.UpstreamID(v.Upstream)] = append(ill[model.UpstreamID(v.Upstream)], v.Address)
+			unhealthy[model.UpstreamID(v.Upstream)] = append(unhealthy[model.UpstreamID(v.Upstream)], v.Address)
 		}
 	}
 	mark := func(id model.UpstreamID) {
-		if st.upstreams[id] != nil && !slices.Equal(ill[id], in.Unhealthy[id]) {
+		if st.upstreams[id] != nil && !slices.Equal(unhealthy[id], in.Unhealthy[id]) {
 			st.dirtyUpstreams[id] = struct{}{}
 		}
 	}
-	for id := range ill {
+	for id := range unhealthy {
 		mark(id)
 	}
 	for id := range in.Unhealthy {
 		mark(id)
 	}
-	in.Unhealthy = ill
+	in.Unhealthy = unhealthy
 }
 
 func sortedVerdicts(list []snapshot.Verdict) []snapshot.Verdict {
@@ -73,25 +73,25 @@ func sortedVerdicts(list []snapshot.Verdict) []snapshot.Verdict {
 
 // markUnhealthy marks the endpoints that fail their health check as down. If all active endpoints fail, the proxy uses them anyway,
 // and the Service gets a warning.
-func (u *upstreamBuild) setDown(out *model.Upstream) {
+func (u *upstreamBuild) markUnhealthy(out *model.Upstream) {
 	if out.Check == nil {
 		return // Ignore old results from a check that has been removed.
 	}
-	ill := u.Inputs.Unhealthy[out.ID]
-	candidates := 0
-	downs := 0
+	unhealthy := u.Inputs.Unhealthy[out.ID]
+	active := 0
+	failed := 0
 	for i := range out.Peers {
 		p := &out.Peers[i]
-		_, failing := slices.BinarySearchFunc(ill, p.Address, netip.AddrPort.Compare)
+		_, failing := slices.BinarySearchFunc(unhealthy, p.Address, netip.AddrPort.Compare)
 		p.Down = p.Down || failing
 		if !p.Draining {
-			candidates++
+			active++
 			if failing {
-				downs++
+				failed++
 			}
 		}
 	}
-	if candidates == 0 || downs < candidates || u.service == nil {
+	if active == 0 || failed < active || u.service == nil {
 		return
 	}
 	u.problems = append(u.problems, problem.Problem{
@@ -110,14 +110,14 @@ func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer
 	if port == nil {
 		return nil
 	}
-	var ofPods uint16
+	var podPort uint16
 	for _, slice := range u.cluster.slices[u.ref.Service] {
 		if number, ok := slicePort(slice, port); ok {
-			ofPods = number
+			podPort = number
 		}
 	}
 	for _, p := range peers {
-		number := ofPods
+		number := podPort
 		if p.Way == reach.WayNodePort {
 			number = port.NodePort
 		}

@@ -28,13 +28,15 @@ func (u *upstreamBuild) distinctPeers() []model.Peer {
 
 // maxFallbackPeers limits the endpoints that are kept as a fallback when traffic goes to the Service's cluster IP (u.reserve). Users
 // often choose the cluster IP precisely to avoid a long list of endpoints.
-const mostInReserve = 1000
+const maxFallbackPeers = 1000
 
 func (u *upstreamBuild) sortedPeers() []model.Peer {
 	peers := u.distinctPeers()
-	if u.reserve && len(peers) > mostInReserve {
-		slices.SortFunc(peers, func(a, b model.Peer) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), comparePeers(a, b)) })
-		peers = peers[:mostInReserve:mostInReserve]
+	if u.reserve && len(peers) > maxFallbackPeers {
+		slices.SortFunc(peers, func(a, b model.Peer) int {
+			return cmp.Or(cmp.Compare(drainingLast(a), drainingLast(b)), comparePeers(a, b))
+		})
+		peers = peers[:maxFallbackPeers:maxFallbackPeers]
 		slices.SortFunc(peers, comparePeers)
 	}
 	return peers

@@ -38,10 +38,10 @@ func FindPortOf(service *snapshot.Service, b claim.Backend, protocol string) (ui
 	if service.Type == snapshot.ServiceExternalName && b.PortNumber != 0 {
 		return b.PortNumber, ""
 	}
-	return 0, fmt.Sprintf("Service %s has no %s port %s; %s", service.Key, protocol, b.Port(), portsToWrite(service, protocol))
+	return 0, fmt.Sprintf("Service %s has no %s port %s; %s", service.Key, protocol, b.Port(), suggestPorts(service, protocol))
 }
 
-func portsToWrite(service *snapshot.Service, protocol string) string {
+func suggestPorts(service *snapshot.Service, protocol string) string {
 	var ports []string
 	for _, p := range service.Ports {
 		switch {

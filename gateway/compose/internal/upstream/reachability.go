@@ -15,9 +15,9 @@ import (
 
 // UseWays sets the table of "ways" for the next build. A way is how this host reaches the pods of a node, for example over an IP route
 // or through a NodePort. It reports whether the result of the next build may change.
-func (st *Stage) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
+func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool {
 	var problems []problem.Problem
-	for _, p := range ofNodes {
+	for _, p := range nodeProblems {
 		reason := problem.NodeUnreachable
 		if p.Refused {
 			reason = problem.RouteRefused
@@ -27,16 +27,16 @@ func (st *Stage) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 		})
 	}
 	st.AllProblems.Set("nodes", "", problems)
-	if t == st.Ways {
+	if table == st.Ways {
 		return st.AllProblems.Changed()
 	}
-	affects := t.Affects(st.Ways)
+	affects := table.Affects(st.Ways)
 	for backend := range st.backendList.All() {
 		if affects(backend) {
 			st.dirtyUpstreams[backend.Upstream] = struct{}{}
 		}
 	}
-	st.Ways = t
+	st.Ways = table
 	return true
 }
 
@@ -44,10 +44,10 @@ func (st *Stage) UseWays(t *reach.Table, ofNodes []reach.Problem) bool {
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	s := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
-	b := &reach.Backend{Endpoints: u.endpoints, Terms: u.termsOf(port)}
-	b.NeedsCompanion = u.Ways.NeedsCompanion(b) && (!u.reserve || b.Mode != model.ReachService)
-	u.backends = append(u.backends, b)
-	choice := u.Ways.Choose(b)
+	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.termsOf(port)}
+	backend.NeedsCompanion = u.Ways.NeedsCompanion(backend) && (!u.reserve || backend.Mode != model.ReachService)
+	u.backends = append(u.backends, backend)
+	choice := u.Ways.Choose(backend)
 	u.unreachable = choice.AllDown
 	u.peers = slices.Grow(u.peers, len(choice.Peers))
 	nodePorts := 0
@@ -62,8 +62,8 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 		if p.OnlyPod.IsValid() {
 			collection.Store(&u.pods, p.Address, p.OnlyPod)
 		}
-		if b.UDP {
-			if nodePort, found := u.Ways.BypassedNodePort(b, p); found {
+		if backend.UDP {
+			if nodePort, found := u.Ways.BypassedNodePort(backend, p); found {
 				collection.Store(&u.nodePorts, p.Address, nodePort)
 			}
 		}
@@ -86,15 +86,15 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 		}
 	}
 	if !u.reserve {
-		u.noteWays(b, choice, nodePorts)
+		u.reportReachability(backend, choice, nodePorts)
 	}
 }
 
 // termsOf describes a Service port for the planner of ways. If the Service has no NodePort, it uses that of its companion, a Service
 // that headgate creates for this purpose.
-func (u *upstreamBuild) termsOf(port *snapshot.ServicePort) reach.Terms {
+func (u *upstreamBuild) termsOf(port *snapshot.ServicePort) reach.BackendSettings {
 	s := u.service
-	terms := reach.Terms{
+	terms := reach.BackendSettings{
 		Upstream: u.id, Cluster: u.cluster.qualifier, Service: s.Key, Port: port.Number, UDP: u.ref.isUDP(),
 		Mode: u.balancing.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
 		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6,
@@ -111,22 +111,22 @@ func (u *upstreamBuild) termsOf(port *snapshot.ServicePort) reach.Terms {
 	return terms
 }
 
-func (u *upstreamBuild) noteWays(b *reach.Backend, c reach.Choice, nodePorts int) {
+func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.Choice, nodePorts int) {
 	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
 	switch {
-	case len(c.Unreached) > 0:
-		p = problem.New(p.Object, "", problem.PodsUnreachable, u.unreachedMessage(b, c))
-		if !c.AllDown {
+	case len(choice.Unreached) > 0:
+		p = problem.New(p.Object, "", problem.PodsUnreachable, u.unreachedMessage(backend, choice))
+		if !choice.AllDown {
 			p = p.AsWarning()
 		}
-	case b.Mode != model.ReachNodePort:
+	case backend.Mode != model.ReachNodePort:
 		return
-	case b.NodePort == 0:
+	case backend.NodePort == 0:
 		p.Field = "spec.ports"
 		p.Message = fmt.Sprintf("the mode nodeport asks for a NodePort, and port %d has none; its pods are used; "+
 			"%s, or annotate it with headgate.io/reach: pod",
-			u.ref.Port, u.nodePortAdvice(b))
-	case nodePorts == 0 && len(c.Peers) > 0:
+			u.ref.Port, u.nodePortAdvice(backend))
+	case nodePorts == 0 && len(choice.Peers) > 0:
 		p.Message = "the mode nodeport needs the addresses of the pods' nodes, and none is known; the pods are used; " +
 			"let headgate read Nodes (headgate rbac), or annotate the Service with headgate.io/reach: pod"
 	default:
@@ -135,42 +135,42 @@ func (u *upstreamBuild) noteWays(b *reach.Backend, c reach.Choice, nodePorts int
 	u.problems = append(u.problems, p)
 }
 
-func (u *upstreamBuild) unreachedMessage(b *reach.Backend, c reach.Choice) string {
-	const most = 3
-	nodes := strings.Join(c.Unreached[:min(len(c.Unreached), most)], ", ")
-	if len(c.Unreached) > most {
-		nodes += fmt.Sprintf(" and %d more nodes", len(c.Unreached)-most)
+func (u *upstreamBuild) unreachedMessage(backend *reach.Backend, choice reach.Choice) string {
+	const maxListed = 3
+	nodes := strings.Join(choice.Unreached[:min(len(choice.Unreached), maxListed)], ", ")
+	if len(choice.Unreached) > maxListed {
+		nodes += fmt.Sprintf(" and %d more nodes", len(choice.Unreached)-maxListed)
 	}
-	meanwhile := "they get no requests"
-	if c.AllDown && len(c.Peers) > 0 {
-		meanwhile = "they are tried all the same"
+	consequence := "they get no requests"
+	if choice.AllDown && len(choice.Peers) > 0 {
+		consequence = "they are tried all the same"
 	}
-	pods := "let the edge hosts into the pod network (a route, firewalls, NetworkPolicies)"
-	if b.Mode == model.ReachNodePort && b.NodePort != 0 {
-		pods = "annotate the Service with headgate.io/reach: auto"
+	podAdvice := "let the edge hosts into the pod network (a route, firewalls, NetworkPolicies)"
+	if backend.Mode == model.ReachNodePort && backend.NodePort != 0 {
+		podAdvice = "annotate the Service with headgate.io/reach: auto"
 	}
-	advice := "either " + pods + ", or " + u.nodePortAdvice(b)
-	if other := u.Ways.PodNetworks[b.Cluster].Overlaps; other != "" {
-		advice = "the pod network overlaps that of cluster " + other + ", so " + u.nodePortAdvice(b)
+	advice := "either " + podAdvice + ", or " + u.nodePortAdvice(backend)
+	if other := u.Ways.PodNetworks[backend.Cluster].Overlaps; other != "" {
+		advice = "the pod network overlaps that of cluster " + other + ", so " + u.nodePortAdvice(backend)
 	}
-	if b.NeedsCompanion && !b.Companion {
+	if backend.NeedsCompanion && !backend.Companion {
 		advice += "; with reach.companions, headgate creates a NodePort itself"
 	}
-	if c.Rejected { // The same NetworkPolicy would block a NodePort too.
+	if choice.Rejected { // The same NetworkPolicy would block a NodePort too.
 		advice = "a NetworkPolicy or a firewall rejects the connections: allow the addresses of the edge hosts there (ipBlock)"
 	}
 	return fmt.Sprintf("the edge host does not reach the pods of port %d on %s; %s; %s; `headgate reach` shows the probes",
-		u.ref.Port, nodes, meanwhile, advice)
+		u.ref.Port, nodes, consequence, advice)
 }
 
-func (u *upstreamBuild) nodePortAdvice(b *reach.Backend) string {
+func (u *upstreamBuild) nodePortAdvice(backend *reach.Backend) string {
 	advice := "give the Service the type NodePort"
-	if b.NodePort != 0 {
-		advice = fmt.Sprintf("open NodePort %d to the edge hosts", b.NodePort)
+	if backend.NodePort != 0 {
+		advice = fmt.Sprintf("open NodePort %d to the edge hosts", backend.NodePort)
 	} else if u.service.NoNodePorts {
 		advice = "set spec.allocateLoadBalancerNodePorts to true"
 	}
-	if b.Mode == model.ReachPod {
+	if backend.Mode == model.ReachPod {
 		advice += " and annotate the Service with headgate.io/reach: auto"
 	}
 	return advice

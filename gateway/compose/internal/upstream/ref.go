@@ -23,7 +23,7 @@ type Ref struct {
 
 func (r Ref) isUDP() bool { return strings.HasPrefix(r.Variant, string(model.UDP)) }
 
-func (r Ref) ofStream() bool {
+func (r Ref) isStream() bool {
 	return r.isUDP() || strings.HasPrefix(r.Variant, string(model.TCP))
 }
 
@@ -34,13 +34,13 @@ func (r Ref) protocol() string {
 	return "TCP"
 }
 
-// takes reports whether an address is of a family that the upstream can use.
-func (r Ref) takes(a netip.Addr) bool {
-	other := "4"
+// acceptsFamily reports whether an address is of a family that the upstream can use.
+func (r Ref) acceptsFamily(a netip.Addr) bool {
+	otherFamily := "4"
 	if a.Unmap().Is4() {
-		other = "6"
+		otherFamily = "6"
 	}
-	return !r.ofStream() || !strings.HasSuffix(r.Variant, other)
+	return !r.isStream() || !strings.HasSuffix(r.Variant, otherFamily)
 }
 
 // ID returns the name of the upstream in the model, such as "shop/web/80".
@@ -92,4 +92,4 @@ func (r Ref) ForAppliedService() Ref {
 	return r
 }
 
-func (r Ref) ofAppliedService() bool { return r.ofStream() && strings.Contains(r.Variant, appliedMark) }
+func (r Ref) isAppliedService() bool { return r.isStream() && strings.Contains(r.Variant, appliedMark) }

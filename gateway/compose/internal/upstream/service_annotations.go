@@ -20,16 +20,16 @@ type KeptService struct {
 type serviceAnnotations struct {
 	kept   *KeptService
 	values *claim.Balancing
-	of     *snapshot.Service // the version that they come from, or nil if they were restored after a restart
+	source *snapshot.Service // the version that they come from, or nil if they were restored after a restart
 }
 
 // belongsTo reports whether the annotations belong to the Service with this UID, and not to an earlier Service with the same name.
-func (p *serviceAnnotations) standsFor(uid string) bool {
+func (p *serviceAnnotations) belongsTo(uid string) bool {
 	return p != nil && (p.kept.UID == "" || uid == "" || p.kept.UID == uid)
 }
 
 // parseAnnotations parses the annotations of a Service. valid is false if any of them is invalid.
-func (st *Stage) readService(in map[string]string) (values *claim.Balancing, readable bool, faults []annotations.Fault) {
+func (st *Stage) parseAnnotations(in map[string]string) (values *claim.Balancing, valid bool, faults []annotations.Fault) {
 	all, faults := st.serviceReader.Read(in)
 	broken := slices.ContainsFunc(faults, func(f annotations.Fault) bool { return f.Kind == annotations.Invalid })
 	return all.Balancing, !broken, faults
@@ -37,20 +37,20 @@ func (st *Stage) readService(in map[string]string) (values *claim.Balancing, rea
 
 // UpdateService reads the annotations of a new or changed Service. If they are invalid, the last good annotations stay in effect.
 // service is nil if it was deleted.
-func (st *Stage) TakeService(key snapshot.Key, service *snapshot.Service) {
+func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	if service == nil || len(service.Annotations) == 0 {
 		delete(st.ServiceAnnotations, key)
 		delete(st.lastServices, key)
 		st.AllProblems.Set("service", key.String(), nil)
 		return
 	}
-	values, readable, faults := st.readService(service.Annotations)
+	values, valid, faults := st.parseAnnotations(service.Annotations)
 	last := st.lastServices[key]
 	switch {
-	case readable:
+	case valid:
 		last = &serviceAnnotations{&KeptService{key, service.UID, service.Annotations}, values, service}
 		st.lastServices[key] = last
-	case !last.standsFor(service.UID):
+	case !last.belongsTo(service.UID):
 		delete(st.lastServices, key)
 		last = nil
 	}
@@ -83,7 +83,7 @@ func (st *Stage) LacksProxyProtocol(service *snapshot.Service) bool {
 // Kept returns the last good annotations that are in force in place of broken ones, sorted by Service.
 func (st *Stage) Kept() (kept []*KeptService) {
 	for key, last := range st.lastServices {
-		if last.of != st.Inputs.Services[key] {
+		if last.source != st.Inputs.Services[key] {
 			kept = append(kept, last.kept)
 		}
 	}
@@ -94,7 +94,7 @@ func (st *Stage) Kept() (kept []*KeptService) {
 // Remember restores what Kept returned before a restart.
 func (st *Stage) Remember(kept []*KeptService) {
 	for _, service := range kept {
-		if values, readable, _ := st.readService(service.Annotations); readable {
+		if values, valid, _ := st.parseAnnotations(service.Annotations); valid {
 			st.lastServices[service.Key] = &serviceAnnotations{kept: service, values: values}
 		}
 	}

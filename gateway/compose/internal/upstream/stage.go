@@ -23,7 +23,7 @@ type Stage struct {
 	upstreamsOfService collection.Index[snapshot.Key, model.UpstreamID]
 	upstreamsOfName    collection.Index[string, model.UpstreamID]
 	dirtyUpstreams     map[model.UpstreamID]struct{}
-	peerShares         peerShares
+	peerQuota          peerQuota
 	// otherClusters holds the clusters besides the home (primary) cluster, by name.
 	otherClusters map[string]clusterIndex
 	// callers counts, for each Service, the hosts whose filters call it, for example to authenticate clients.
@@ -70,11 +70,11 @@ func (st *Stage) Inherit(from *Stage) {
 // Build builds the upstreams that are new or affected by a change, and drops those that nobody uses.
 func (st *Stage) Build() {
 	st.buildMarked()
-	st.sharePeers()
+	st.enforcePeerQuota()
 
 	st.upstreamList = st.upstreamList.Patch(st.changedUpstreams)
 	st.backendList = st.backendList.Patch(st.changedBackends)
-	st.listChecks()
+	st.updateCheckList()
 	collection.Reset(&st.changedBackends)
 	collection.Reset(&st.changedUpstreams)
 }
@@ -93,11 +93,11 @@ func (st *Stage) ExternalNames() []string { return slices.Sorted(maps.Keys(st.up
 
 // Use increments the reference count of an upstream, which the next Build creates if it is new. overrides are the balancing settings
 // that ref.Variant stands for.
-func (st *Stage) Use(ref Ref, over *claim.Balancing) {
+func (st *Stage) Use(ref Ref, overrides *claim.Balancing) {
 	id := ref.ID()
 	up := st.upstreams[id]
 	if up == nil {
-		up = &upstreamOutput{ref: ref, over: over}
+		up = &upstreamOutput{ref: ref, overrides: overrides}
 		st.upstreams[id] = up
 		st.upstreamsOfService.Add(ref.Service, id)
 		st.dirtyUpstreams[id] = struct{}{}

@@ -49,7 +49,7 @@ func isWordByte(c byte) bool {
 
 // IntendedPrefix returns the prefix of all paths that a regex is apparently meant to match. It also works for an invalid regex. A
 // top-level alternative, as in "/a|/b", gives "/".
-func CertainPrefix(pattern string) string {
+func IntendedPrefix(pattern string) string {
 	pattern = strings.TrimPrefix(pattern, "^")
 	depth := 0
 	for i := 0; i < len(pattern); i++ {
@@ -87,7 +87,7 @@ func ProvenPrefix(pattern string) string {
 		parts = parts[1:]
 	}
 	parsed := string(parts[0].Rune)
-	guessed := CertainPrefix(pattern)
+	guessed := IntendedPrefix(pattern)
 	switch {
 	case parts[0].Op != syntax.OpLiteral || parts[0].Flags&syntax.FoldCase != 0:
 	case strings.HasPrefix(parsed, guessed):

@@ -24,36 +24,36 @@ func (v *Version) StandsInFor(newer *Version) bool {
 // WithProtectionOf returns the last good version v, adjusted to the access control of the newest version. Each path that only the
 // newest version protects becomes a closed path, which rejects all requests; those paths are also returned. Paths and aliases that the
 // newest version has removed are marked as Withdrawn.
-func (v *Version) Covering(newest *Version) (*Version, []claim.Path) {
+func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	if v.Canary != nil { // A canary inherits the access checks of its main Ingress.
 		return v, nil
 	}
-	c := cover{newest: newest.Claim, lists: map[[2]*claim.Path][]claim.Path{}}
+	c := versionMerger{newest: newest.Claim, lists: map[[2]*claim.Path][]claim.Path{}}
 	if newest.Canary != nil {
 		c.newest = &claim.Claim{}
 	}
-	both := *v.Claim
-	both.Newest = nil
-	both.Hosts = make([]claim.Host, 0, len(v.Hosts))
+	merged := *v.Claim
+	merged.Newest = nil
+	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
-		both.Hosts = append(both.Hosts, c.host(&v.Hosts[i], cmp.Or(c.newest.Host(v.Hosts[i].HostKey), &claim.Host{})))
+		merged.Hosts = append(merged.Hosts, c.mergeHost(&v.Hosts[i], cmp.Or(c.newest.Host(v.Hosts[i].HostKey), &claim.Host{})))
 	}
 	for i := range c.newest.Hosts {
-		if now := &c.newest.Hosts[i]; v.Host(now.HostKey) == nil {
-			if host := c.host(&claim.Host{HostKey: now.HostKey}, now); host.Paths != nil || host.Fallback != nil {
-				both.Hosts = append(both.Hosts, host)
+		if newHost := &c.newest.Hosts[i]; v.Host(newHost.HostKey) == nil {
+			if host := c.mergeHost(&claim.Host{HostKey: newHost.HostKey}, newHost); host.Paths != nil || host.Fallback != nil {
+				merged.Hosts = append(merged.Hosts, host)
 			}
 		}
 	}
 	if !c.changed {
 		return v, nil
 	}
-	slices.SortFunc(both.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
-	return v.changedTo(&both), c.closed
+	slices.SortFunc(merged.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
+	return v.withClaim(&merged), c.closed
 }
 
 // versionMerger holds the state of WithProtectionOf.
-type cover struct {
+type versionMerger struct {
 	newest *claim.Claim
 	// lists caches the merged paths, because the hosts of a route share one list. The key is the address of each input's first element.
 	lists   map[[2]*claim.Path][]claim.Path
@@ -61,7 +61,7 @@ type cover struct {
 	changed bool
 }
 
-func (c *cover) host(was, now *claim.Host) claim.Host {
+func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	first := func(paths []claim.Path) *claim.Path {
 		if len(paths) == 0 {
 			return nil
@@ -74,18 +74,18 @@ func (c *cover) host(was, now *claim.Host) claim.Host {
 		}
 		return []claim.Path{*p}
 	}
-	key := [2]*claim.Path{first(was.Paths), first(now.Paths)}
+	key := [2]*claim.Path{first(oldHost.Paths), first(newHost.Paths)}
 	if _, known := c.lists[key]; !known {
-		c.lists[key] = c.paths(was.Paths, now.Paths)
+		c.lists[key] = c.mergePaths(oldHost.Paths, newHost.Paths)
 	}
-	host := claim.Host{HostKey: was.HostKey, Paths: c.lists[key], Fallback: first(c.paths(list(was.Fallback), list(now.Fallback)))}
-	for _, alias := range was.Aliases {
-		alias.Withdrawn = !slices.Contains(now.Aliases, alias)
+	host := claim.Host{HostKey: oldHost.HostKey, Paths: c.lists[key], Fallback: first(c.mergePaths(list(oldHost.Fallback), list(newHost.Fallback)))}
+	for _, alias := range oldHost.Aliases {
+		alias.Withdrawn = !slices.Contains(newHost.Aliases, alias)
 		host.Aliases = append(host.Aliases, alias)
 		c.changed = c.changed || alias.Withdrawn
 	}
-	for _, alias := range now.Aliases {
-		if !alias.Redirect && !slices.Contains(was.Aliases, alias) && c.newest.ProtectsAny() {
+	for _, alias := range newHost.Aliases {
+		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && c.newest.ProtectsAny() {
 			host.Aliases = append(host.Aliases, alias)
 			c.changed = true
 		}
@@ -93,22 +93,22 @@ func (c *cover) host(was, now *claim.Host) claim.Host {
 	return host
 }
 
-func (c *cover) paths(was, now []claim.Path) (both []claim.Path) {
-	before := c.newest.ByMatch(was)
-	after := c.newest.ByMatch(now)
+func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []claim.Path) {
+	before := c.newest.ByMatch(oldPaths)
+	after := c.newest.ByMatch(newPaths)
 	lacksCheck := func(p *claim.Path) bool {
 		old := before[c.newest.KeyOf(p)]
 		return c.newest.Protects(p) &&
 			(old == nil || p.Guards != "" && p.Guards != old.Guards || p.Filters.Unserved != "" && old.Filters.Unserved == "" ||
-				!protection.Includes(old.Filters.OfPolicies().Guards, p.Filters.OfPolicies().Guards))
+				!protection.Includes(old.Filters.AttachedPolicies().Guards, p.Filters.AttachedPolicies().Guards))
 	}
 	var closed []claim.Path
-	for i := range now {
-		if p := &now[i]; after[c.newest.KeyOf(p)] == p && lacksCheck(p) {
+	for i := range newPaths {
+		if p := &newPaths[i]; after[c.newest.KeyOf(p)] == p && lacksCheck(p) {
 			closed = append(closed, closedPath(*p, UnservedVersion))
 		}
 	}
-	for _, p := range was {
+	for _, p := range oldPaths {
 		switch next := after[c.newest.KeyOf(&p)]; {
 		case next == nil, p.Regex && !next.Regex:
 			p.Withdrawn = true
@@ -119,10 +119,10 @@ func (c *cover) paths(was, now []claim.Path) (both []claim.Path) {
 			p.Match = next.Match
 			c.changed = true
 		}
-		both = append(both, p)
+		merged = append(merged, p)
 	}
 	c.closed, c.changed = append(c.closed, closed...), c.changed || closed != nil
-	return append(both, closed...)
+	return append(merged, closed...)
 }
 
 // closedPath returns a copy of a path that rejects all requests. It keeps only the match, the position, and the names of the checks.
@@ -142,30 +142,30 @@ func (v *Version) WithPathsOf(before *Version, wanted func(*claim.Path) bool) *V
 	if before.Canary != nil {
 		return v
 	}
-	both := *v.Claim
-	both.Hosts = slices.Clone(v.Hosts)
-	for _, was := range before.Hosts {
-		if protection.HostWithheld(v.Delegators, v.Meta.Namespace, was.Name) != "" {
+	merged := *v.Claim
+	merged.Hosts = slices.Clone(v.Hosts)
+	for _, oldHost := range before.Hosts {
+		if protection.WhyHostDenied(v.Delegators, v.Meta.Namespace, oldHost.Name) != "" {
 			continue
 		}
-		at, known := claim.FindHost(both.Hosts, was.HostKey)
+		at, known := claim.FindHost(merged.Hosts, oldHost.HostKey)
 		if !known {
-			both.Hosts = slices.Insert(both.Hosts, at, claim.Host{HostKey: was.HostKey})
+			merged.Hosts = slices.Insert(merged.Hosts, at, claim.Host{HostKey: oldHost.HostKey})
 		}
-		host := &both.Hosts[at]
+		host := &merged.Hosts[at]
 		present := v.ByMatch(host.Paths)
 		host.Paths = slices.Clone(host.Paths)
-		for _, p := range was.Paths {
+		for _, p := range oldHost.Paths {
 			if wanted(&p) && present[v.KeyOf(&p)] == nil {
 				host.Paths = append(host.Paths, closedPath(p, EarlierPath))
 			}
 		}
 	}
-	return v.changedTo(&both)
+	return v.withClaim(&merged)
 }
 
 // withClaim returns a version with the hosts and paths of c, and the policies of v.
-func (v *Version) changedTo(c *claim.Claim) *Version {
+func (v *Version) withClaim(c *claim.Claim) *Version {
 	next := New(c)
 	next.PolicyGuards = v.PolicyGuards
 	next.Delegators = v.Delegators

@@ -22,7 +22,7 @@ type Version struct {
 	// Regexes are the patterns that the proxy must validate, because only it has PCRE.
 	Regexes []string
 	// ImplicitRegexes are literal paths with special characters. They become regexes if another Ingress on the host enables regexes.
-	Lookalikes []string
+	ImplicitRegexes []string
 	// NewestVersion is built from Claim.Newest, the readable part of a newer, invalid manifest. It is usually nil.
 	NewestVersion *Version
 	// If this is a copy with policies attached, Written is the original. PolicyGuards identifies the attached policies that restrict
@@ -92,11 +92,11 @@ func (v *Version) Source() model.Source {
 }
 
 // HasPatterns reports whether the version has regular expressions for the proxy to check.
-func (v *Version) HasPatterns() bool { return len(v.Regexes)+len(v.Lookalikes) > 0 }
+func (v *Version) HasPatterns() bool { return len(v.Regexes)+len(v.ImplicitRegexes) > 0 }
 
 // EachPattern visits Regexes and ImplicitRegexes.
 func (v *Version) EachPattern(visit func(string)) {
-	for _, list := range [][]string{v.Regexes, v.Lookalikes} {
+	for _, list := range [][]string{v.Regexes, v.ImplicitRegexes} {
 		for _, pattern := range list {
 			visit(pattern)
 		}
@@ -135,7 +135,7 @@ func New(c *claim.Claim) *Version {
 			case p.Regex:
 				v.Regexes = append(v.Regexes, p.Value)
 			default:
-				v.Lookalikes = append(v.Lookalikes, p.Value)
+				v.ImplicitRegexes = append(v.ImplicitRegexes, p.Value)
 			}
 		}
 	}

@@ -37,7 +37,7 @@ type Conf struct {
 // Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	c := &Conf{From: spec.From, Secret: b.Ref(spec.Secret), Setting: b.Setting(".secret")}
-	b.Token(".from", spec.From)
+	b.CheckToken(".from", spec.From)
 	if name := strings.ToLower(spec.From); strings.Contains(name, "_") {
 		b.Refuse(".from", `nginx drops headers with "_" in their names; write %s`, problem.Quote(strings.ReplaceAll(spec.From, "_", "-")))
 	} else if slices.Contains([]string{"host", "cookie", "connection", "content-length", "transfer-encoding"}, name) {
@@ -61,29 +61,29 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, err := filter.Once(env, secret, pagePrefix, func() (directory, error) { return readConsumers(secret.Data) })
+	consumers, err := filter.Once(env, secret, pagePrefix, func() (parsedSecret, error) { return readConsumers(secret.Data) })
 	if err != nil {
 		return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %v", secret.Key, err))
 	}
-	for _, warning := range list.warnings {
+	for _, warning := range consumers.warnings {
 		env.Warn(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %s", secret.Key, warning))
 	}
-	for i, name := range list.names {
-		env.Share(name, func() any { return list.pages[i] })
+	for i, name := range consumers.pageNames {
+		env.Share(name, func() any { return consumers.pages[i] })
 	}
 	c.Issuer = secret.String()
-	c.Pages = list.names
+	c.Pages = consumers.pageNames
 	return &c, nil
 }
 
 func (c Conf) Describe() filter.Settings {
-	var given []string
+	var extraClaims []string
 	for _, pair := range c.Claims {
-		given = append(given, pair[0]+": "+pair[1])
+		extraClaims = append(extraClaims, pair[0]+": "+pair[1])
 	}
 	return filter.Settings{}.
 		Add("secret", c.Issuer, "").
 		Add("from", c.From, "X-Api-Key").
-		Add("claims", strings.Join(given, ", "), "").
+		Add("claims", strings.Join(extraClaims, ", "), "").
 		Secret("consumers", filter.HashPrefix+strings.Join(c.Pages, " "))
 }

@@ -19,14 +19,14 @@ const (
 	pagePrefix = "consumers-"
 
 	// An API key that is shorter than this causes a warning.
-	safeKeyBytes = 16
-	maxKeyBytes  = 512
+	minSafeKeyBytes = 16
+	maxKeyBytes     = 512
 
 	// recordBytes is the size of one key in a page, without its consumer's name: a record in base64, and the space after the name.
 	recordBytes = (sha256.Size+4)*4/3 + 1
-	// pageBytes is the maximum average size of a page. Pages are small because the workers reload a whole page when one key changes.
-	pageBytes = 256 << 10
-	maxPages  = 32
+	// targetPageBytes is the maximum average size of a page. Pages are small because the workers reload a whole page when one key changes.
+	targetPageBytes = 256 << 10
+	maxPages        = 32
 	// maxPageBytes leaves room below the largest value that can be pushed.
 	maxPageBytes = 960 << 10
 )
@@ -47,14 +47,14 @@ func (c Consumers) Describe() filter.Settings {
 	return filter.Settings{}.Secret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
 }
 
-// directory is the result of parsing a Secret with API keys.
-type directory struct {
-	pages    []Consumers
-	names    []string
-	warnings []string
+// parsedSecret is the result of parsing a Secret with API keys.
+type parsedSecret struct {
+	pages     []Consumers
+	pageNames []string
+	warnings  []string
 }
 
-type record struct {
+type keyRecord struct {
 	digest   [sha256.Size]byte
 	consumer string
 }
@@ -67,14 +67,14 @@ func MayBeKeys(value []byte) bool {
 
 // appendKeys appends a record for each line of value, which holds either a key or "sha256:" and the key's digest.
 // If any line is invalid, it appends nothing. Otherwise the base64 lines of a public certificate in the Secret would become valid keys.
-func appendKeys(records []record, consumer string, value []byte) (_ []record, short, valid bool) {
+func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyRecord, hasShortKey, valid bool) {
 	text, _ := textfile.Decode(value) // binary data is rejected below
 	before := len(records)
 	for line := range bytes.Lines(text) {
 		if line = bytes.TrimSpace(line); len(line) == 0 {
 			continue
 		}
-		r := record{consumer: consumer}
+		r := keyRecord{consumer: consumer}
 		if n := len(filter.HashPrefix); len(line) >= n && bytes.EqualFold(line[:n], []byte(filter.HashPrefix)) {
 			digits := line[n:]
 			if len(digits) != 2*sha256.Size {
@@ -87,76 +87,76 @@ func appendKeys(records []record, consumer string, value []byte) (_ []record, sh
 			return records[:before], false, false
 		} else {
 			r.digest = sha256.Sum256(line)
-			short = short || len(line) < safeKeyBytes
+			hasShortKey = hasShortKey || len(line) < minSafeKeyBytes
 		}
 		records = append(records, r)
 	}
-	return records, short, true
+	return records, hasShortKey, true
 }
 
-// offenders counts the consumers that have the same problem. It keeps the alphabetically first name as an example,
+// affectedConsumers counts the consumers that have the same problem. It keeps the alphabetically first name as an example,
 // so that the warning does not depend on map order.
-type offenders struct {
+type affectedConsumers struct {
 	first string
 	count int
 }
 
-func (o *offenders) add(consumer string) {
+func (o *affectedConsumers) add(consumer string) {
 	if o.count++; o.count == 1 || consumer < o.first {
 		o.first = consumer
 	}
 }
 
-func (o *offenders) warn(d *directory, what string) {
+func (o *affectedConsumers) warn(parsed *parsedSecret, message string) {
 	switch {
 	case o.count == 1:
-		d.warnings = append(d.warnings, fmt.Sprintf("consumer %s: %s", problem.Quote(o.first), what))
+		parsed.warnings = append(parsed.warnings, fmt.Sprintf("consumer %s: %s", problem.Quote(o.first), message))
 	case o.count > 1:
-		d.warnings = append(d.warnings, fmt.Sprintf("consumer %s and %d more: %s", problem.Quote(o.first), o.count-1, what))
+		parsed.warnings = append(parsed.warnings, fmt.Sprintf("consumer %s and %d more: %s", problem.Quote(o.first), o.count-1, message))
 	}
 }
 
 // readConsumers parses a Secret. An invalid entry is skipped with a warning, so that it locks out only its own consumer.
-func readConsumers(data map[string][]byte) (d directory, err error) {
-	records := make([]record, 0, len(data))
-	var invalid, weak, twins offenders
+func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
+	records := make([]keyRecord, 0, len(data))
+	var invalid, weak, ambiguous affectedConsumers
 	for consumer, value := range data {
-		var short, valid bool
-		if isName(consumer) {
-			records, short, valid = appendKeys(records, consumer, value)
+		var hasShortKey, valid bool
+		if isValidConsumerName(consumer) {
+			records, hasShortKey, valid = appendKeys(records, consumer, value)
 		}
 		if !valid {
 			invalid.add(consumer)
-		} else if short {
+		} else if hasShortKey {
 			weak.add(consumer)
 		}
 	}
-	slices.SortFunc(records, func(a, b record) int {
+	slices.SortFunc(records, func(a, b keyRecord) int {
 		if order := bytes.Compare(a.digest[:], b.digest[:]); order != 0 {
 			return order
 		}
 		return cmp.Compare(a.consumer, b.consumer)
 	})
-	records = withoutTwins(slices.Compact(records), &twins)
-	invalid.warn(&d, fmt.Sprintf("the value is invalid and admits nobody; on each line write a key of at most %d ASCII characters without spaces, "+
+	records = removeAmbiguousKeys(slices.Compact(records), &ambiguous)
+	invalid.warn(&parsed, fmt.Sprintf("the value is invalid and admits nobody; on each line write a key of at most %d ASCII characters without spaces, "+
 		"or sha256: and 64 hex digits", maxKeyBytes))
-	twins.warn(&d, "a key that several consumers have admits nobody; give each its own")
-	weak.warn(&d, fmt.Sprintf("a key is short enough to be guessed; write at least %d random characters", safeKeyBytes))
-	if len(records) == 0 && len(d.warnings) == 0 {
-		d.warnings = []string{"it has no API key, so it admits nobody; add a key for each consumer, with its API key as the value"}
+	ambiguous.warn(&parsed, "a key that several consumers have admits nobody; give each its own")
+	weak.warn(&parsed, fmt.Sprintf("a key is short enough to be guessed; write at least %d random characters", minSafeKeyBytes))
+	if len(records) == 0 && len(parsed.warnings) == 0 {
+		parsed.warnings = []string{"it has no API key, so it admits nobody; add a key for each consumer, with its API key as the value"}
 	}
-	if d.pages, err = paginate(records); err != nil {
-		return directory{}, err
+	if parsed.pages, err = paginate(records); err != nil {
+		return parsedSecret{}, err
 	}
-	for _, page := range d.pages {
-		d.names = append(d.names, pagePrefix+filter.Hash([]byte(page.Digests+" "+page.Names)))
+	for _, page := range parsed.pages {
+		parsed.pageNames = append(parsed.pageNames, pagePrefix+filter.Hash([]byte(page.Digests+" "+page.Names)))
 	}
-	return d, nil
+	return parsed, nil
 }
 
-// isName reports whether text can be a consumer's name. Every key that Kubernetes allows in a Secret passes,
+// isValidConsumerName reports whether text can be a consumer's name. Every key that Kubernetes allows in a Secret passes,
 // but a Secret from a manifest file has not been validated by an API server.
-func isName(text string) bool {
+func isValidConsumerName(text string) bool {
 	for _, c := range []byte(text) {
 		if c <= ' ' || c > '~' {
 			return false
@@ -165,12 +165,12 @@ func isName(text string) bool {
 	return text != "" && len(text) <= 253
 }
 
-// withoutTwins removes every key that belongs to more than one consumer, and records those consumers.
-func withoutTwins(sorted []record, twins *offenders) []record {
-	kept := make([]record, 0, len(sorted))
+// removeAmbiguousKeys removes every key that belongs to more than one consumer, and records those consumers.
+func removeAmbiguousKeys(sorted []keyRecord, ambiguous *affectedConsumers) []keyRecord {
+	kept := make([]keyRecord, 0, len(sorted))
 	for i, r := range sorted {
 		if i > 0 && sorted[i-1].digest == r.digest || i+1 < len(sorted) && sorted[i+1].digest == r.digest {
-			twins.add(r.consumer)
+			ambiguous.add(r.consumer)
 		} else {
 			kept = append(kept, r)
 		}
@@ -179,27 +179,27 @@ func withoutTwins(sorted []record, twins *offenders) []record {
 }
 
 // paginate distributes the records over a power-of-two number of pages, by the first byte of their digests.
-func paginate(sorted []record) ([]Consumers, error) {
+func paginate(sorted []keyRecord) ([]Consumers, error) {
 	size := 0
-	count := 1
+	pageCount := 1
 	for _, r := range sorted {
 		size += recordBytes + len(r.consumer)
 	}
-	for size > count*pageBytes {
-		count *= 2
+	for size > pageCount*targetPageBytes {
+		pageCount *= 2
 	}
 	tooMany := fmt.Errorf("its %d keys are too many; divide the consumers among several Secrets, each in an entry of authenticate", len(sorted))
-	if count > maxPages {
+	if pageCount > maxPages {
 		return nil, tooMany
 	}
-	digests := make([][]byte, count)
-	names := make([][]byte, count)
+	digests := make([][]byte, pageCount)
+	names := make([][]byte, pageCount)
 	for _, r := range sorted {
-		i := int(r.digest[0]) % count
+		i := int(r.digest[0]) % pageCount
 		digests[i] = binary.BigEndian.AppendUint32(append(digests[i], r.digest[:]...), uint32(len(names[i])))
 		names[i] = append(append(names[i], r.consumer...), ' ')
 	}
-	pages := make([]Consumers, count)
+	pages := make([]Consumers, pageCount)
 	for i := range pages {
 		pages[i] = Consumers{filter.Secret(base64.StdEncoding.EncodeToString(digests[i])), filter.Secret(names[i])}
 		if len(pages[i].Digests)+len(pages[i].Names) > maxPageBytes {

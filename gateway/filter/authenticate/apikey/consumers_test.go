@@ -13,9 +13,9 @@ import (
 
 // consumerOf returns the name of the consumer who owns an API key, or "". The first byte of the key's digest selects a page.
 // In that page, the digest is followed by the offset of the name.
-func consumerOf(d directory, key string) string {
+func consumerOf(parsed parsedSecret, key string) string {
 	digest := sha256.Sum256([]byte(key))
-	page := d.pages[int(digest[0])%len(d.pages)]
+	page := parsed.pages[int(digest[0])%len(parsed.pages)]
 	records, _ := base64.StdEncoding.DecodeString(string(page.Digests))
 	at := bytes.Index(records, digest[:])
 	if at < 0 {
@@ -25,8 +25,8 @@ func consumerOf(d directory, key string) string {
 	return name
 }
 
-func TestAMistakeCostsOnlyItsConsumer(t *testing.T) {
-	d, err := readConsumers(map[string][]byte{
+func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
+	parsed, err := readConsumers(map[string][]byte{
 		"ann":    []byte("\ufeffthe-first-key-of-ann\r\n\r\n  the-second-key-of-ann\nthe-first-key-of-ann"),
 		"bob":    fmt.Appendf(nil, "sha256:%X\n", sha256.Sum256([]byte("the-key-of-bob"))),
 		"ca.crt": []byte("-----BEGIN CERTIFICATE-----\nMIIBlTCCATugAwIBAgIU\n-----END CERTIFICATE-----\n"),
@@ -47,19 +47,19 @@ func TestAMistakeCostsOnlyItsConsumer(t *testing.T) {
 		"":               "", "MIIBlTCCATugAwIBAgIU": "", "sha256:0123": "", "one-key-for-two-consumers": "", "the-key-of-a-wrong-name": "",
 		fmt.Sprintf("sha256:%X", sha256.Sum256([]byte("the-key-of-bob"))): "",
 	} {
-		if got := consumerOf(d, key); got != want {
+		if got := consumerOf(parsed, key); got != want {
 			t.Errorf("%q belongs to %q, want %q", key, got, want)
 		}
 	}
-	starts := []string{`consumer "a b" and 2 more: the value is invalid`, `consumer "dan" and 1 more: a key that several`, `consumer "fay": a key is short`}
-	if !slices.EqualFunc(d.warnings, starts, strings.HasPrefix) {
-		t.Errorf("%q", d.warnings)
+	wantPrefixes := []string{`consumer "a b" and 2 more: the value is invalid`, `consumer "dan" and 1 more: a key that several`, `consumer "fay": a key is short`}
+	if !slices.EqualFunc(parsed.warnings, wantPrefixes, strings.HasPrefix) {
+		t.Errorf("%q", parsed.warnings)
 	}
 }
 
 func TestASecretWithoutKeysAdmitsNobody(t *testing.T) {
-	if d, err := readConsumers(nil); err != nil || len(d.warnings) != 1 || consumerOf(d, "") != "" {
-		t.Errorf("%+v, %v", d, err)
+	if parsed, err := readConsumers(nil); err != nil || len(parsed.warnings) != 1 || consumerOf(parsed, "") != "" {
+		t.Errorf("%+v, %v", parsed, err)
 	}
 }
 
@@ -74,9 +74,9 @@ func TestAChangedKeyChangesFewPages(t *testing.T) {
 	}
 	data["consumer-7"] = []byte("the-new-key-of-seven")
 	after, _ := readConsumers(data)
-	changed := slices.DeleteFunc(slices.Clone(after.names), func(name string) bool { return slices.Contains(before.names, name) })
+	changed := slices.DeleteFunc(slices.Clone(after.pageNames), func(name string) bool { return slices.Contains(before.pageNames, name) })
 	if len(changed) == 0 || len(changed) > 2 || consumerOf(after, "the-new-key-of-seven") != "consumer-7" || consumerOf(after, fmt.Sprintf("key-%020d", 7)) != "" {
-		t.Errorf("%d of %d pages have changed", len(changed), len(after.names))
+		t.Errorf("%d of %d pages have changed", len(changed), len(after.pageNames))
 	}
 }
 

@@ -62,7 +62,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 		if name == "iss" {
 			b.Refuse(".claims.iss", "iss is always the host of the server; write another name")
 		}
-		b.Token(".claims."+name, spec.Claims[name])
+		b.CheckToken(".claims."+name, spec.Claims[name])
 		server.Copied = append(server.Copied, spec.Claims[name])
 	}
 	return c
@@ -85,10 +85,10 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 
 // Describe reuses forwardauth's description, and replaces the names of annotations with the names of the policy's fields.
 func (c Conf) Describe() filter.Settings {
-	fields := strings.NewReplacer("time-out of auth-url", "timeout", "auth-url", "url", "auth-signin", "signIn", "auth-response-headers", "headers of claims", "auth-", "")
+	toFieldNames := strings.NewReplacer("time-out of auth-url", "timeout", "auth-url", "url", "auth-signin", "signIn", "auth-response-headers", "headers of claims", "auth-", "")
 	list := c.Server.Describe()
 	for i := range list {
-		list[i].Name = fields.Replace(list[i].Name)
+		list[i].Name = toFieldNames.Replace(list[i].Name)
 	}
 	if c.Verified != nil {
 		list = list.Derived("verified TLS", string(filter.Encode(c.Verified)))

@@ -19,10 +19,10 @@ const (
 	currentKey, previousKey = "secret", "previous"
 
 	// A signing secret that is shorter than this causes a warning.
-	safeBytes = 16
-	maxBytes  = 256
+	minSafeSecretBytes = 16
+	maxSecretBytes     = 256
 
-	defaultAge = 5 * time.Minute
+	defaultMaxAge = 5 * time.Minute
 )
 
 // Spec is the method as users write it.
@@ -51,7 +51,7 @@ func ReadsKey(key string) bool { return key == currentKey || key == previousKey 
 
 // Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, spec *Spec) *Conf {
-	age := defaultAge
+	age := defaultMaxAge
 	if spec.MaxAge != "" {
 		age = b.Duration(".maxAge", spec.MaxAge, time.Second, 24*time.Hour)
 		if spec.Style == "github" {
@@ -71,32 +71,32 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	c.Keys = nil
 	for _, name := range []string{currentKey, previousKey} {
 		text, _ := textfile.Decode(secret.Data[name]) // ignore the error, because a key may be binary
-		written := strings.TrimSpace(string(text))
-		if written == "" && name == previousKey {
+		value := strings.TrimSpace(string(text))
+		if value == "" && name == previousKey {
 			continue
 		}
-		key, err := c.keyOf(written)
+		key, err := c.decodeKey(value)
 		if err != nil {
 			return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s %v", secret.Key, name, err))
 		}
-		if len(key) < safeBytes {
-			env.Warn(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s is short enough to be guessed; write at least %d random characters", secret.Key, name, safeBytes))
+		if len(key) < minSafeSecretBytes {
+			env.Warn(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s is short enough to be guessed; write at least %d random characters", secret.Key, name, minSafeSecretBytes))
 		}
 		c.Keys = append(c.Keys, filter.Secret(base64.StdEncoding.EncodeToString(key)))
 	}
 	return &c, nil
 }
 
-// keyOf converts a signing secret, in the form in which the webhook's sender displays it, to the bytes of the HMAC key.
-func (c Conf) keyOf(written string) (key []byte, err error) {
-	key = []byte(written)
+// decodeKey converts a signing secret, in the form in which the webhook's sender displays it, to the bytes of the HMAC key.
+func (c Conf) decodeKey(value string) (key []byte, err error) {
+	key = []byte(value)
 	if c.Style == "standard-webhooks" {
-		if key, err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(written, "whsec_"), "=")); err != nil {
+		if key, err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(value, "whsec_"), "=")); err != nil {
 			return nil, errors.New("is not base64; write the secret as the sender shows it, such as whsec_ and base64")
 		}
 	}
-	if len(key) == 0 || len(key) > maxBytes {
-		return nil, fmt.Errorf("is missing, empty or too long; write the sender's signing secret there, of at most %d bytes", maxBytes)
+	if len(key) == 0 || len(key) > maxSecretBytes {
+		return nil, fmt.Errorf("is missing, empty or too long; write the sender's signing secret there, of at most %d bytes", maxSecretBytes)
 	}
 	return key, nil
 }
@@ -105,6 +105,6 @@ func (c Conf) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("secret", c.Issuer, "").
 		Add("style", c.Style, "").
-		Add("maxAge", filter.Milliseconds(c.MaxAge*1000), filter.Milliseconds(defaultAge.Milliseconds())).
+		Add("maxAge", filter.Milliseconds(c.MaxAge*1000), filter.Milliseconds(defaultMaxAge.Milliseconds())).
 		Secret("signing secrets", filter.HashPrefix+filter.Hash(filter.Encode(c.Keys)))
 }

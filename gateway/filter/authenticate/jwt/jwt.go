@@ -48,30 +48,30 @@ type Conf struct {
 }
 
 // Read validates the spec, reports its problems to b, and returns the unresolved settings.
-func Read(b *filter.Block, s *Spec) *Conf {
-	c := &Conf{Issuer: s.Issuer, Audiences: s.Audiences, Optional: slices.Compact(slices.Sorted(slices.Values(s.Optional)))}
-	c.TrustEmail = s.TrustEmail
-	c.Source = provider.Read(b, provider.Spec{Issuer: s.Issuer, KeysURL: s.KeysURL, Secret: s.Secret, CA: s.CA})
-	if len(s.Audiences) == 0 && (s.Audiences != nil || !slices.Contains(s.Optional, "aud")) {
+func Read(b *filter.Block, spec *Spec) *Conf {
+	c := &Conf{Issuer: spec.Issuer, Audiences: spec.Audiences, Optional: slices.Compact(slices.Sorted(slices.Values(spec.Optional)))}
+	c.TrustEmail = spec.TrustEmail
+	c.Source = provider.Read(b, provider.Spec{Issuer: spec.Issuer, KeysURL: spec.KeysURL, Secret: spec.Secret, CA: spec.CA})
+	if len(spec.Audiences) == 0 && (spec.Audiences != nil || !slices.Contains(spec.Optional, "aud")) {
 		b.Refuse(".audiences", "the list is missing or empty, and tokens for other services must not pass; write the claim aud of the tokens")
 	}
-	b.AtMost(".audiences", len(s.Audiences), maxAudiences)
-	for i, audience := range s.Audiences {
+	b.CheckMaxLength(".audiences", len(spec.Audiences), maxAudiences)
+	for i, audience := range spec.Audiences {
 		if audience == "" || len(audience) > maxAudienceBytes {
 			b.Refuse(fmt.Sprintf(".audiences[%d]", i), "it has %d bytes; write 1 to %d", len(audience), maxAudienceBytes)
 		}
 	}
-	switch name, isCookie := strings.CutPrefix(s.From, cookiePrefix); {
+	switch name, isCookie := strings.CutPrefix(spec.From, cookiePrefix); {
 	case isCookie:
 		c.Cookie = name
-		b.Token(".from", name)
-	case strings.EqualFold(s.From, "Cookie"):
+		b.CheckToken(".from", name)
+	case strings.EqualFold(spec.From, "Cookie"):
 		b.Refuse(".from", "the header holds all cookies; write cookie:NAME")
-	case strings.Contains(s.From, "_"):
-		b.Refuse(".from", "nginx drops headers with underscores; write %s", problem.Quote(strings.ReplaceAll(s.From, "_", "-")))
+	case strings.Contains(spec.From, "_"):
+		b.Refuse(".from", "nginx drops headers with underscores; write %s", problem.Quote(strings.ReplaceAll(spec.From, "_", "-")))
 	default:
-		c.Header = strings.ToLower(s.From)
-		b.Token(".from", s.From)
+		c.Header = strings.ToLower(spec.From)
+		b.CheckToken(".from", spec.From)
 	}
 	return c
 }

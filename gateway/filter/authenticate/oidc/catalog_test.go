@@ -134,7 +134,7 @@ func resolveRecipe(t *testing.T, name, fields string) authenticate.Filter {
 
 func loginOf(f authenticate.Filter) *oidc.Conf { return f.List[0].Methods[0].OIDC }
 
-func TestTheRecipeOfEachProvider(t *testing.T) {
+func TestEachProviderIsRecognizedAndGetsItsDefaults(t *testing.T) {
 	for _, entry := range catalog.All() {
 		t.Run(entry.Name, func(t *testing.T) {
 			c, found := providerCases()[entry.Name]
@@ -159,7 +159,7 @@ func TestTheRecipeOfEachProvider(t *testing.T) {
 	}
 }
 
-func TestTheFieldProviderOffersTheWholeCatalog(t *testing.T) {
+func TestProviderEnumMatchesTheCatalog(t *testing.T) {
 	var names []string
 	for _, entry := range catalog.All() {
 		names = append(names, entry.Name)

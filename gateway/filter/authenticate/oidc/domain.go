@@ -32,8 +32,8 @@ func readCookieDomain(b *filter.Block, text string) string {
 func parseCookieDomain(text string) (model.HostName, error) {
 	name := strings.ToLower(strings.TrimPrefix(text, "."))
 	domain, err := model.ParseHostName(name)
-	_, notAnAddress := netip.ParseAddr(name)
-	if err != nil || domain == model.AnyHost || domain.Wildcard() || notAnAddress == nil || len(name) > maxDomainBytes {
+	_, parseIPErr := netip.ParseAddr(name)
+	if err != nil || domain == model.AnyHost || domain.Wildcard() || parseIPErr == nil || len(name) > maxDomainBytes {
 		return "", errors.New("is not a domain name")
 	}
 	// Browsers would drop the cookie, and users would be sent to the provider again and again.

@@ -86,7 +86,7 @@ func readOverrides(b *filter.Block, s *Spec) overrides {
 		b.Refuse(".offlineAccess", "it is false, but scopes lists offline_access; remove one of the two")
 	}
 	if o.recheckDeadline != 0 && o.recheckDeadline < o.recheckAfter {
-		b.Refuse(".recheckDeadline", "it is shorter than recheckAfter; write at least %s", units.Duration(o.recheckAfter))
+		b.Refuse(".recheckDeadline", "it is shorter than recheckAfter; write at least %s", units.FormatDuration(o.recheckAfter))
 	}
 	if s.LogoutURL != "" && !isWebURL(s.LogoutURL) {
 		b.Refuse(".logoutURL", "%s is not a valid URL; write one such as https://id.example.com/logout", problem.Quote(s.LogoutURL))
@@ -95,14 +95,14 @@ func readOverrides(b *filter.Block, s *Spec) overrides {
 }
 
 // readScopes returns nil if the policy lists no scopes.
-func readScopes(b *filter.Block, written []string) []string {
-	if written == nil {
+func readScopes(b *filter.Block, configured []string) []string {
+	if configured == nil {
 		return nil
 	}
-	b.AtMost(".scopes", len(written), maxScopes)
+	b.CheckMaxLength(".scopes", len(configured), maxScopes)
 	scopes := []string{"openid"}
-	for i, name := range written {
-		if !scope.MatchString(name) {
+	for i, name := range configured {
+		if !scopePattern.MatchString(name) {
 			b.Refuse(fmt.Sprintf(".scopes[%d]", i), "%s is not a valid scope; write one in each entry, such as [email, groups]",
 				problem.Quote(name))
 		} else if !slices.Contains(scopes, name) {
@@ -113,36 +113,36 @@ func readScopes(b *filter.Block, written []string) []string {
 }
 
 func checkParameters(b *filter.Block, parameters map[string]string) {
-	b.AtMost(".parameters", len(parameters), maxParameters)
+	b.CheckMaxLength(".parameters", len(parameters), maxParameters)
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		switch value := parameters[name]; {
 		case !parameterName.MatchString(name):
 			b.Refuse(".parameters", "%s is not a valid name; write one such as audience or ui_locales", problem.Quote(name))
-		case isOwnParameter(name):
+		case isReservedParameter(name):
 			b.Refuse(".parameters."+name, "the login depends on this parameter; remove it (scopes have the field scopes)")
 		case name == "prompt" && value == "none":
 			b.Refuse(".parameters.prompt", "with none, the provider would never show its login page; remove it")
 		default:
-			b.AtMost(".parameters."+name, len(value), maxTextBytes)
+			b.CheckMaxLength(".parameters."+name, len(value), maxTextBytes)
 		}
 	}
 }
 
-// isOwnParameter reports whether the proxy sets a parameter of the authorization request, or relies on its absence.
-func isOwnParameter(name string) bool {
+// isReservedParameter reports whether the proxy sets a parameter of the authorization request, or relies on its absence.
+func isReservedParameter(name string) bool {
 	return slices.Contains([]string{
 		"client_id", "code_challenge", "code_challenge_method", "nonce", "redirect_uri", "request", "request_uri", "response_mode",
 		"response_type", "scope", "state",
 	}, name)
 }
 
-// flow combines the overrides with the catalog. The endpoints are empty until the daemon has fetched the discovery document.
-func (o overrides) flow(issuer string, at snapshot.ProviderEndpoints) Flow {
+// buildFlow combines the overrides with the catalog. The endpoints are empty until the daemon has fetched the discovery document.
+func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints) Flow {
 	entry := catalog.Named(o.provider)
 	if o.provider == "" {
-		entry = catalog.Recognize(issuer, at.Token, at.Keys)
+		entry = catalog.Recognize(issuer, endpoints.Token, endpoints.Keys)
 	}
-	offlineByDefault := entry.Refresh == catalog.RefreshByParameters || entry.Refresh == catalog.RefreshByScope && at.Offline
+	offlineByDefault := entry.Refresh == catalog.RefreshByParameters || entry.Refresh == catalog.RefreshByScope && endpoints.Offline
 	offline := filter.Or(o.offlineAccess, offlineByDefault)
 	recheckAfter := cmp.Or(o.recheckAfter, entry.RecheckAfter, catalog.DefaultRecheckAfter)
 	if o.recheckDeadline != 0 {
@@ -155,24 +155,24 @@ func (o overrides) flow(issuer string, at snapshot.ProviderEndpoints) Flow {
 		RecheckDeadlineSeconds: int64(o.recheckDeadline / time.Second),
 		AccessTokenClaims:      entry.AccessTokenClaims,
 		SkipRevocation:         entry.SkipRevocation,
-		Logout:                 o.logout(entry.Logout, at),
+		Logout:                 o.logout(entry.Logout, endpoints),
 	}
-	if _, written := o.parameters["login_hint"]; !written {
+	if _, overridden := o.parameters["login_hint"]; !overridden {
 		f.LoginHint = entry.LoginHint
 	}
 
 	var offlineScopes []string
-	login := map[string]string{}
+	loginParameters := map[string]string{}
 	if offline && entry.Refresh == catalog.RefreshByParameters {
-		maps.Copy(login, entry.OfflineParameters)
+		maps.Copy(loginParameters, entry.OfflineParameters)
 	} else if offline && !slices.Contains(o.scopes, offlineScope) {
 		offlineScopes = []string{offlineScope}
 	}
-	maps.Copy(login, o.parameters)
-	recheck := maps.Clone(o.parameters)
-	delete(recheck, "prompt") // a recheck always has prompt=none
-	f.Parameters = encodeParameters(login)
-	f.RecheckParameters = encodeParameters(recheck)
+	maps.Copy(loginParameters, o.parameters)
+	recheckParameters := maps.Clone(o.parameters)
+	delete(recheckParameters, "prompt") // a recheck always has prompt=none
+	f.Parameters = encodeParameters(loginParameters)
+	f.RecheckParameters = encodeParameters(recheckParameters)
 
 	choices := o.scopeChoices(entry, offlineScopes)
 	f.Scopes = choices[0]
@@ -210,22 +210,22 @@ func encodeParameters(parameters map[string]string) string {
 }
 
 // logout returns the non-standard logout endpoint to use, or nil for the provider's end_session_endpoint.
-func (o overrides) logout(own *catalog.Logout, at snapshot.ProviderEndpoints) *Logout {
+func (o overrides) logout(fromCatalog *catalog.Logout, endpoints snapshot.ProviderEndpoints) *Logout {
 	if o.logoutURL != "" {
 		return &Logout{URL: o.logoutURL}
 	}
-	if own == nil || own.PreferStandard && at.EndSession != "" {
+	if fromCatalog == nil || fromCatalog.PreferStandard && endpoints.EndSession != "" {
 		return nil
 	}
-	authorization, err := url.Parse(at.Authorization)
+	authorization, err := url.Parse(endpoints.Authorization)
 	if err != nil || authorization.Host == "" {
 		return nil // the discovery document has not been fetched yet
 	}
-	endpoint := authorization.ResolveReference(&url.URL{Path: own.Path})
-	return &Logout{URL: endpoint.String(), ReturnParameter: own.ReturnParameter, NeedsReturn: own.NeedsReturn}
+	endpoint := authorization.ResolveReference(&url.URL{Path: fromCatalog.Path})
+	return &Logout{URL: endpoint.String(), ReturnParameter: fromCatalog.ReturnParameter, NeedsReturn: fromCatalog.NeedsReturn}
 }
 
-func seconds(n int64) string { return units.Duration(time.Duration(n) * time.Second) }
+func formatSeconds(n int64) string { return units.FormatDuration(time.Duration(n) * time.Second) }
 
 func (f Flow) describe() filter.Settings {
 	logout := filter.Or(f.Logout, Logout{})
@@ -237,8 +237,8 @@ func (f Flow) describe() filter.Settings {
 		Derived("parameters of a recheck", f.RecheckParameters).
 		Derived("claim for login_hint", f.LoginHint).
 		Add("session check", filter.Either(f.ExpectsRefresh, "by refresh token", "by redirect"), "").
-		Add("recheckAfter", seconds(f.RecheckAfterSeconds), units.Duration(catalog.DefaultRecheckAfter)).
-		Add("recheckDeadline", seconds(f.RecheckDeadlineSeconds), seconds(0)).
+		Add("recheckAfter", formatSeconds(f.RecheckAfterSeconds), units.FormatDuration(catalog.DefaultRecheckAfter)).
+		Add("recheckDeadline", formatSeconds(f.RecheckDeadlineSeconds), formatSeconds(0)).
 		Derived("claims from the access token", strings.Join(f.AccessTokenClaims, ", ")).
 		Add("revocation at logout", filter.OnOff(!f.SkipRevocation), "on").
 		Add("logoutURL", logout.URL, "").
@@ -249,11 +249,11 @@ func (f Flow) describe() filter.Settings {
 func (c Conf) SessionCheck() (mode, message string) {
 	longest := min(cmp.Or(c.RecheckDeadlineSeconds, c.LifetimeSeconds), c.LifetimeSeconds)
 	redirect := fmt.Sprintf("checked by a redirect at the first page load after %s, and other requests pass for up to %s",
-		seconds(min(c.RecheckAfterSeconds, longest)), seconds(longest))
+		formatSeconds(min(c.RecheckAfterSeconds, longest)), formatSeconds(longest))
 	if !c.ExpectsRefresh {
 		return "Redirect", "No refresh token is requested. A session is " + redirect
 	}
 	refresh := min(refreshInterval, time.Duration(c.LifetimeSeconds)*time.Second)
 	return "RefreshToken", fmt.Sprintf("A deleted user loses access within %s. If the provider issues no refresh token, a session is %s",
-		units.Duration(refresh), redirect)
+		units.FormatDuration(refresh), redirect)
 }

@@ -31,9 +31,9 @@ const (
 )
 
 var (
-	// scope matches a valid OAuth scope (RFC 6749 section 3.3).
-	scope     = regexp.MustCompile(`^[!#-\[\]-~]{1,256}$`)
-	printable = regexp.MustCompile(`^[ -~]*$`)
+	// scopePattern matches a valid OAuth scope (RFC 6749 section 3.3).
+	scopePattern = regexp.MustCompile(`^[!#-\[\]-~]{1,256}$`)
+	printable    = regexp.MustCompile(`^[ -~]*$`)
 )
 
 // Spec is the method as users write it.
@@ -78,11 +78,11 @@ type Conf struct {
 	CookieDomain  string        `json:"cookieDomain,omitzero" show:"plain"`
 	ForwardTokens *TokenHeaders `json:"forwardTokens,omitzero"`
 
-	Asked Asked `json:"-"`
+	Inputs ResolveInputs `json:"-"`
 }
 
-// Asked holds the references and overrides that Read has parsed and that Resolve needs. It is not pushed.
-type Asked struct {
+// ResolveInputs holds the references and overrides that Read has parsed and that Resolve needs. It is not pushed.
+type ResolveInputs struct {
 	policy   string
 	provider provider.Source
 	secret   claim.Ref
@@ -94,21 +94,21 @@ type Asked struct {
 }
 
 // Read validates the spec, reports its problems to b, and returns the unresolved settings.
-func Read(b *filter.Block, s *Spec) *Conf {
-	if s.Secret == "" {
+func Read(b *filter.Block, spec *Spec) *Conf {
+	if spec.Secret == "" {
 		b.Refuse(".secret", "it is empty; write the name of a Secret with the keys clientID and clientSecret")
 	}
-	if s.AfterLogout != "" && !isWebURL(s.AfterLogout) {
-		b.Refuse(".afterLogout", "%s is not a valid URL; write one such as https://example.com/goodbye", problem.Quote(s.AfterLogout))
+	if spec.AfterLogout != "" && !isWebURL(spec.AfterLogout) {
+		b.Refuse(".afterLogout", "%s is not a valid URL; write one such as https://example.com/goodbye", problem.Quote(spec.AfterLogout))
 	}
 	return &Conf{
-		Issuer: s.Issuer, TrustEmail: s.TrustEmail, AfterLogout: s.AfterLogout,
-		LifetimeSeconds: int64(cmp.Or(b.Duration(".lifetime", s.Lifetime, time.Minute, maxLifetime), defaultLifetime) / time.Second),
-		CookieDomain:    readCookieDomain(b, s.CookieDomain),
-		ForwardTokens:   readTokenHeaders(b.At(".forwardTokens"), s.ForwardTokens),
-		Asked: Asked{
-			policy: b.Origin.Policy, provider: provider.Read(b, provider.Spec{Issuer: s.Issuer, InternalURL: s.InternalURL, CA: s.CA, Login: true}),
-			secret: b.Ref(s.Secret), setting: b.Setting(".secret"), overrides: readOverrides(b, s),
+		Issuer: spec.Issuer, TrustEmail: spec.TrustEmail, AfterLogout: spec.AfterLogout,
+		LifetimeSeconds: int64(cmp.Or(b.Duration(".lifetime", spec.Lifetime, time.Minute, maxLifetime), defaultLifetime) / time.Second),
+		CookieDomain:    readCookieDomain(b, spec.CookieDomain),
+		ForwardTokens:   readTokenHeaders(b.At(".forwardTokens"), spec.ForwardTokens),
+		Inputs: ResolveInputs{
+			policy: b.Origin.Policy, provider: provider.Read(b, provider.Spec{Issuer: spec.Issuer, InternalURL: spec.InternalURL, CA: spec.CA, Login: true}),
+			secret: b.Ref(spec.Secret), setting: b.Setting(".secret"), overrides: readOverrides(b, spec),
 		},
 	}
 }
@@ -126,7 +126,7 @@ func ReadsKey(key string) bool {
 
 // Resolve reads the client credentials from the Secret, derives the cookie key, and pushes the provider's data.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
-	secret, err := env.Secret(c.Asked.secret, c.Asked.setting, "the keys clientID and clientSecret")
+	secret, err := env.Secret(c.Inputs.secret, c.Inputs.setting, "the keys clientID and clientSecret")
 	if err != nil {
 		return nil, err
 	}
@@ -135,55 +135,55 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	clientID := entry("clientID")
 	clientSecret := entry("clientSecret")
 	cookieKey := entry("cookieKey")
-	if why := fault(clientID, clientSecret, cookieKey); why != "" {
-		return nil, env.Refuse(c.Asked.setting, problem.InvalidSecret, fmt.Sprintf("Secret %s %s", secret.Key, why))
+	if reason := credentialsProblem(clientID, clientSecret, cookieKey); reason != "" {
+		return nil, env.Refuse(c.Inputs.setting, problem.InvalidSecret, fmt.Sprintf("Secret %s %s", secret.Key, reason))
 	}
 	mac := hmac.New(sha256.New, []byte(cmp.Or(cookieKey, clientSecret)))
 	mac.Write([]byte("headgate login cookies"))
-	id := sha256.Sum256([]byte(c.Asked.policy + "\n" + c.Issuer + "\n" + clientID))
+	id := sha256.Sum256([]byte(c.Inputs.policy + "\n" + c.Issuer + "\n" + clientID))
 
 	c.ID, c.ClientID, c.ClientSecret = fmt.Sprintf("%x", id[:6]), clientID, filter.Secret(clientSecret)
 	c.Key = filter.Secret(base64.RawURLEncoding.EncodeToString(mac.Sum(nil)))
-	if c.Provider, err = c.Asked.provider.Resolve(env); err != nil {
+	if c.Provider, err = c.Inputs.provider.Resolve(env); err != nil {
 		return nil, err
 	}
-	endpoints := c.Asked.provider.Endpoints(env)
-	c.Flow = c.Asked.overrides.flow(c.Issuer, endpoints)
-	c.Asked.Discovered = endpoints.Token != ""
+	endpoints := c.Inputs.provider.Endpoints(env)
+	c.Flow = c.Inputs.overrides.buildFlow(c.Issuer, endpoints)
+	c.Inputs.Discovered = endpoints.Token != ""
 	return &c, nil
 }
 
-// fault describes what is wrong with the Secret's entries, without quoting their values. It returns "" if they are valid.
-func fault(clientID, clientSecret, cookieKey string) string {
-	const makeKey = "such as the output of `openssl rand -base64 32`"
+// credentialsProblem describes what is wrong with the Secret's entries, without quoting their values. It returns "" if they are valid.
+func credentialsProblem(clientID, clientSecret, cookieKey string) string {
+	const keyAdvice = "such as the output of `openssl rand -base64 32`"
 	switch {
 	case clientID == "":
 		return "has no key clientID; write the ID that the provider has given the client"
 	case len(clientID) > maxTextBytes || len(clientSecret) > maxTextBytes || !printable.MatchString(clientID+clientSecret):
 		return fmt.Sprintf("has a clientID or clientSecret that is not one line of at most %d ASCII characters; copy them from the provider", maxTextBytes)
 	case cookieKey != "" && len(cookieKey) < minKeyBytes:
-		return fmt.Sprintf("has a cookieKey of fewer than %d characters; write a random one, %s", minKeyBytes, makeKey)
+		return fmt.Sprintf("has a cookieKey of fewer than %d characters; write a random one, %s", minKeyBytes, keyAdvice)
 	case cookieKey == "" && clientSecret == "":
-		return "has no key clientSecret; write the secret of the client, or for a public client a random cookieKey, " + makeKey
+		return "has no key clientSecret; write the secret of the client, or for a public client a random cookieKey, " + keyAdvice
 	case cookieKey == "" && len(clientSecret) < minKeyBytes:
-		return fmt.Sprintf("has a clientSecret of fewer than %d characters, which cannot protect cookies; add a random cookieKey, %s", minKeyBytes, makeKey)
+		return fmt.Sprintf("has a clientSecret of fewer than %d characters, which cannot protect cookies; add a random cookieKey, %s", minKeyBytes, keyAdvice)
 	}
 	return ""
 }
 
 func (c Conf) Describe() filter.Settings {
-	own := filter.Settings{}.
+	settings := filter.Settings{}.
 		Add("issuer", c.Issuer, "").
 		Add("clientID", c.ClientID, "").
 		Add("trustEmail", filter.OnOff(c.TrustEmail), "off").
 		Add("cookieDomain", c.CookieDomain, "").
 		Add("forwardTokens.accessToken", filter.Or(c.ForwardTokens, TokenHeaders{}).AccessToken, "").
 		Add("forwardTokens.idToken", filter.Or(c.ForwardTokens, TokenHeaders{}).IDToken, "").
-		Add("lifetime", units.Duration(time.Duration(c.LifetimeSeconds)*time.Second), units.Duration(defaultLifetime)).
+		Add("lifetime", units.FormatDuration(time.Duration(c.LifetimeSeconds)*time.Second), units.FormatDuration(defaultLifetime)).
 		Add("afterLogout", c.AfterLogout, "").
 		Derived("cookie", "headgate-session-"+c.ID).
 		Secret("clientSecret", filter.HashPrefix+string(c.ClientSecret)).
 		Secret("cookieKey", filter.HashPrefix+string(c.Key)).
 		Secret("provider", filter.HashPrefix+c.Provider)
-	return append(own, c.describe()...)
+	return append(settings, c.describe()...)
 }

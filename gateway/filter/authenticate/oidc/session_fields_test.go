@@ -24,7 +24,7 @@ func TestBadSessionFieldsAreRefused(t *testing.T) {
 		`internalURL: "http://id.example.com"`:              "internalURL: anybody on the way",
 		`internalURL: "http://id.auth.svc:8080/realms/lab"`: "internalURL: the URL has a path",
 	} {
-		blocktest.Refuses(t, authenticate.Kind(), block(fields), want)
+		blocktest.Refuses(t, authenticate.Kind(), oidcBlock(fields), want)
 	}
 }
 

@@ -16,18 +16,18 @@ type TokenHeaders struct {
 }
 
 // readTokenHeaders validates the field, reports its problems to b, and returns it.
-func readTokenHeaders(b *filter.Block, written *TokenHeaders) *TokenHeaders {
+func readTokenHeaders(b *filter.Block, headers *TokenHeaders) *TokenHeaders {
 	switch {
-	case written == nil:
+	case headers == nil:
 		return nil
-	case *written == TokenHeaders{}:
+	case *headers == TokenHeaders{}:
 		b.Refuse("", "no header is named; write one such as {accessToken: Authorization}, or remove the field")
-	case strings.EqualFold(written.AccessToken, written.IDToken):
+	case strings.EqualFold(headers.AccessToken, headers.IDToken):
 		b.Refuse(".idToken", "accessToken has the same header; write another one, such as X-Id-Token")
 	}
-	checkTokenHeader(b, ".accessToken", written.AccessToken)
-	checkTokenHeader(b, ".idToken", written.IDToken)
-	return written
+	checkTokenHeader(b, ".accessToken", headers.AccessToken)
+	checkTokenHeader(b, ".idToken", headers.IDToken)
+	return headers
 }
 
 func checkTokenHeader(b *filter.Block, field, name string) {

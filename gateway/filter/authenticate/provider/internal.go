@@ -47,36 +47,36 @@ func (f *Fetch) ServerOf(u URL) claim.URL {
 	return internal.Server
 }
 
-// addFirst resolves the server for the first request to the provider (discovery or jwksURL), adds it to the Fetch,
+// addInitialServer resolves the server for the first request to the provider (discovery or jwksURL), adds it to the Fetch,
 // and returns the problems to report.
 //
 // If the issuer's hostname does not exist in DNS, this gateway may be serving it, so the gateway's own listener is tried.
 // There is no such fallback for a jwksURL, because a tenant could then request any path from hosts that are deliberately private.
-func (s Source) addFirst(r resolver, first URL, known snapshot.Provider) []problem.Problem {
+func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Provider) []problem.Problem {
 	if s.spec.InternalURL != "" {
-		r.setting = s.internal
-		return r.add(first)
+		r.setting = s.internalURLField
+		return r.addServer(initialURL)
 	}
-	found := r.add(first)
-	unresolved := slices.IndexFunc(found, func(p problem.Problem) bool {
+	problems := r.addServer(initialURL)
+	unresolved := slices.IndexFunc(problems, func(p problem.Problem) bool {
 		return p.Reason == problem.UnresolvedExternalName && !p.Warning
 	})
 	if unresolved < 0 || s.spec.KeysURL != "" {
-		return found
+		return problems
 	}
 	if s.spec.Login {
-		found[unresolved] = r.env.Claim.Problem(s.from.Field, problem.UnresolvedExternalName, "host "+problem.Quote(first.Server.Host)+
+		problems[unresolved] = r.env.Claim.Problem(s.keysField.Field, problem.UnresolvedExternalName, "host "+problem.Quote(initialURL.Server.Host)+
 			" of the issuer does not resolve; add it to the DNS servers (dns.servers), or keep the issuer and set internalURL to the "+
 			"provider's Service, such as http://keycloak.auth.svc:8080")
 	}
-	listener := r.env.OwnListener(&first.Server)
+	listener := r.env.OwnListener(&initialURL.Server)
 	if listener == "" {
-		return found
+		return problems
 	}
-	r.fetch.Servers[first.Origin()] = Server{Upstream: listener}
-	if known.Err == "" {
+	r.fetch.Servers[initialURL.Origin()] = Server{Upstream: listener}
+	if fetched.Err == "" {
 		return nil // the gateway serves the provider, or the first fetch is about to find out
 	}
-	found[unresolved].Message += "; meanwhile headgate tries its own HTTPS listener"
-	return found
+	problems[unresolved].Message += "; meanwhile headgate tries its own HTTPS listener"
+	return problems
 }

@@ -14,23 +14,23 @@ import (
 
 const secretContent = "keys whose names end in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret)"
 
-// storedKeys reads the keys that verify tokens from the Secret. The file extension of each entry determines its type,
+// keysFromSecret reads the keys that verify tokens from the Secret. The file extension of each entry determines its type,
 // so that a public key is never mistaken for an HMAC secret.
-func (s Source) storedKeys(env *filter.Env) ([]jwk.Key, error) {
-	secret, err := env.Secret(claim.Ref{Namespace: s.namespace, Name: s.spec.Secret}, s.from, secretContent)
+func (s Source) keysFromSecret(env *filter.Env) ([]jwk.Key, error) {
+	secret, err := env.Secret(claim.Ref{Namespace: s.namespace, Name: s.spec.Secret}, s.keysField, secretContent)
 	if err != nil {
 		return nil, err
 	}
 	var keys []jwk.Key
 	for _, name := range slices.Sorted(maps.Keys(secret.Data)) {
-		found, err := keysOf(name, secret.Data[name])
+		found, err := parseKeys(name, secret.Data[name])
 		if err != nil {
-			return nil, env.Refuse(s.from, problem.InvalidSecret, fmt.Sprintf("%s of Secret %s cannot be used: %v", problem.Quote(name), secret.Key, err))
+			return nil, env.Refuse(s.keysField, problem.InvalidSecret, fmt.Sprintf("%s of Secret %s cannot be used: %v", problem.Quote(name), secret.Key, err))
 		}
 		keys = append(keys, found...)
 	}
 	if len(keys) == 0 || len(keys) > jwk.MaxKeys {
-		return nil, env.Refuse(s.from, problem.InvalidSecret,
+		return nil, env.Refuse(s.keysField, problem.InvalidSecret,
 			fmt.Sprintf("Secret %s has %d keys for tokens; write 1 to %d, under %s", secret.Key, len(keys), jwk.MaxKeys, secretContent))
 	}
 	return keys, nil
@@ -41,7 +41,7 @@ func ReadsKey(name string) bool {
 	return slices.Contains([]string{".pem", ".json", ".hmac"}, path.Ext(name))
 }
 
-func keysOf(name string, value []byte) ([]jwk.Key, error) {
+func parseKeys(name string, value []byte) ([]jwk.Key, error) {
 	switch path.Ext(name) {
 	case ".pem":
 		return jwk.FromPEM(value)

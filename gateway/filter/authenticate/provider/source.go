@@ -31,33 +31,33 @@ type Source struct {
 	spec      Spec
 	namespace string
 	// These are the policy fields about which problems are reported. keysField is secret, jwksURL or issuer.
-	from, ca, internal claim.Setting
+	keysField, caField, internalURLField claim.Setting
 }
 
 // Read validates the spec, and reports its problems to b.
 func Read(b *filter.Block, spec Spec) Source {
-	from := ".issuer"
+	keysField := ".issuer"
 	switch {
 	case spec.Issuer == "" || len(spec.Issuer) > maxIssuerBytes || strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) }):
 		b.Refuse(".issuer", "it is empty, too long or not printable; write the claim iss of the tokens, such as https://id.example.com")
 	case spec.Secret != "":
-		if from = ".secret"; spec.KeysURL != "" || spec.CA != "" {
-			b.Refuse(from, "keys from a Secret are not fetched; remove either secret, or jwksURL and ca")
+		if keysField = ".secret"; spec.KeysURL != "" || spec.CA != "" {
+			b.Refuse(keysField, "keys from a Secret are not fetched; remove either secret, or jwksURL and ca")
 		}
 	case spec.KeysURL != "":
-		from = ".jwksURL"
+		keysField = ".jwksURL"
 		if _, err := ParseURL(spec.KeysURL); err != nil {
-			b.Refuse(from, "%v", err)
+			b.Refuse(keysField, "%v", err)
 		}
 	default:
 		if _, err := ParseURL(spec.Issuer); err != nil {
-			b.Refuse(from, "%v%s", err, filter.Either(spec.Login, "", "; an issuer without discovery needs jwksURL or secret"))
+			b.Refuse(keysField, "%v%s", err, filter.Either(spec.Login, "", "; an issuer without discovery needs jwksURL or secret"))
 		} else if strings.Contains(spec.Issuer, "?") || strings.Contains(spec.Issuer, "/.well-known/") {
-			b.Refuse(from, "write the claim iss of the tokens, without a query and without /.well-known/openid-configuration")
+			b.Refuse(keysField, "write the claim iss of the tokens, without a query and without /.well-known/openid-configuration")
 		}
 	}
 	checkInternalURL(b, spec)
-	return Source{spec: spec, namespace: b.Policy.Namespace, from: b.Setting(from), ca: b.Setting(".ca"), internal: b.Setting(".internalURL")}
+	return Source{spec: spec, namespace: b.Policy.Namespace, keysField: b.Setting(keysField), caField: b.Setting(".ca"), internalURLField: b.Setting(".internalURL")}
 }
 
 // Resolve pushes the Provider to the proxy, and returns its name. An unreachable provider is not an error,
@@ -66,10 +66,10 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 	p := Provider{Issuer: s.spec.Issuer}
 	var err error
 	if s.spec.Secret != "" {
-		p.Keys, err = s.storedKeys(env)
+		p.Keys, err = s.keysFromSecret(env)
 		p.KeysID = filter.Hash(filter.Encode(p.Keys))
 	} else {
-		err = s.fetched(env, &p)
+		err = s.fillFromFetch(env, &p)
 	}
 	if err != nil {
 		return "", err
@@ -91,9 +91,9 @@ func (s Source) id() string {
 	return filter.Hash(text)
 }
 
-// fetched fills p with the keys and endpoints that the daemon has fetched so far, and with the Fetch that keeps them current.
-func (s Source) fetched(env *filter.Env, p *Provider) error {
-	ca, err := call.Authorities(env, claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.ca)
+// fillFromFetch fills p with the keys and endpoints that the daemon has fetched so far, and with the Fetch that keeps them current.
+func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
+	ca, err := call.Authorities(env, claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.caField)
 	if err != nil {
 		return err
 	}
@@ -101,35 +101,35 @@ func (s Source) fetched(env *filter.Env, p *Provider) error {
 	p.Fetch = &Fetch{ID: id, Issuer: s.spec.Issuer, KeysURL: s.spec.KeysURL, Login: s.spec.Login, CA: ca, Servers: map[string]Server{}}
 	p.Fetch.InternalURL = s.spec.InternalURL
 	known := filter.Or(env.Provider(id), snapshot.Provider{})
-	r := resolver{env: env, fetch: p.Fetch, setting: s.from}
+	r := resolver{env: env, fetch: p.Fetch, setting: s.keysField}
 
-	first, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
-	for _, found := range s.addFirst(r, first, known) {
-		found.Warning = found.Warning || known.Keys != nil
-		env.Report(found)
+	initialURL, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
+	for _, serverProblem := range s.addInitialServer(r, initialURL, known) {
+		serverProblem.Warning = serverProblem.Warning || known.Keys != nil
+		env.Report(serverProblem)
 	}
 	for _, origin := range known.Origins {
 		if u, err := ParseURL(origin); err == nil {
-			r.add(u) // if the server is refused, the daemon's fetch reports that
+			r.addServer(u) // if the server is refused, the daemon's fetch reports that
 		}
 	}
-	at := known.Endpoints
+	endpoints := known.Endpoints
 	p.Pending = known.Pending()
-	p.Keys, p.JWKS = known.Keys, r.endpoint(cmp.Or(at.Keys, s.spec.KeysURL))
+	p.Keys, p.JWKS = known.Keys, r.endpoint(cmp.Or(endpoints.Keys, s.spec.KeysURL))
 	p.KeysID = filter.Hash(filter.Append(fmt.Append(nil, id, known.KeysSince), p.Keys))
-	p.AuthorizationURL = at.Authorization
-	p.EndSessionURL = at.EndSession
-	p.AuthMethods = at.AuthMethods
-	p.Offline = at.Offline
-	p.Token, p.UserInfo, p.Revocation = r.endpoint(at.Token), r.endpoint(at.UserInfo), r.endpoint(at.Revocation)
+	p.AuthorizationURL = endpoints.Authorization
+	p.EndSessionURL = endpoints.EndSession
+	p.AuthMethods = endpoints.AuthMethods
+	p.Offline = endpoints.Offline
+	p.Token, p.UserInfo, p.Revocation = r.endpoint(endpoints.Token), r.endpoint(endpoints.UserInfo), r.endpoint(endpoints.Revocation)
 
-	why := known.Err
-	if token, err := ParseURL(at.Token); why == "" && err == nil && p.Token == nil {
-		why = "its token_endpoint cannot be used: " + p.Fetch.Servers[token.Origin()].Refused
+	reason := known.Err
+	if token, err := ParseURL(endpoints.Token); reason == "" && err == nil && p.Token == nil {
+		reason = "its token_endpoint cannot be used: " + p.Fetch.Servers[token.Origin()].Refused
 	}
-	if why != "" {
+	if reason != "" {
 		meanwhile := filter.Either(known.Keys == nil, "requests that depend on it get 503", "its last good keys stay in use")
-		env.Warn(s.from, problem.ProviderUnavailable, fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, why, meanwhile))
+		env.Warn(s.keysField, problem.ProviderUnavailable, fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, reason, meanwhile))
 	}
 	return nil
 }
@@ -141,20 +141,20 @@ type resolver struct {
 	setting claim.Setting
 }
 
-// add resolves the server of a URL, and records the result in Fetch.Servers.
-func (r resolver) add(u URL) []problem.Problem {
+// addServer resolves the server of a URL, and records the result in Fetch.Servers.
+func (r resolver) addServer(u URL) []problem.Problem {
 	if _, known := r.fetch.Servers[u.Origin()]; known {
 		return nil
 	}
-	id, found := r.env.Server(new(r.fetch.ServerOf(u)), r.setting)
+	id, problems := r.env.Server(new(r.fetch.ServerOf(u)), r.setting)
 	server := Server{Upstream: id}
-	for _, p := range found {
+	for _, p := range problems {
 		if !p.Warning {
 			server = Server{Refused: p.Message}
 		}
 	}
 	r.fetch.Servers[u.Origin()] = server
-	return found
+	return problems
 }
 
 // endpoint returns nil for "", and for a URL that may not be called.
@@ -163,7 +163,7 @@ func (r resolver) endpoint(text string) *Endpoint {
 	if err != nil {
 		return nil
 	}
-	r.add(u)
+	r.addServer(u)
 	id := r.fetch.Servers[u.Origin()].Upstream
 	if id == "" {
 		return nil

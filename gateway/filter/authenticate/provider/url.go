@@ -34,13 +34,13 @@ func ParseURL(text string) (URL, error) {
 	if err != nil {
 		return URL{}, err
 	}
-	if !server.TLS && !isNear(server.Host) {
+	if !server.TLS && !isLoopbackOrService(server.Host) {
 		return URL{}, fmt.Errorf("anybody on the way to %s could replace the keys; write https://, or NAME.NAMESPACE.svc for a Service of the cluster", server.Host)
 	}
 	return URL{Server: *server, Authority: u.Host, Target: u.RequestURI()}, nil
 }
 
-func isNear(host string) bool {
+func isLoopbackOrService(host string) bool {
 	if address, err := netip.ParseAddr(host); err == nil {
 		return address.IsLoopback()
 	}

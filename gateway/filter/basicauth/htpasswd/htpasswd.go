@@ -60,7 +60,7 @@ func IsFile(value []byte) bool {
 	}
 	for line := range strings.Lines(decode(value)) {
 		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
-			_, hash := Format{}.entry(line)
+			_, hash := Format{}.parseLine(line)
 			return strings.ContainsAny(hash, "${")
 		}
 	}
@@ -102,9 +102,9 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
-		name, hash := f.entry(line)
+		name, hash := f.parseLine(line)
 		if hash == "" && err == nil {
-			err = fmt.Errorf("%s %s", f.place(i), f.mistake(line))
+			err = fmt.Errorf("%s %s", f.describeLocation(i), f.explainInvalidLine(line))
 		}
 		if _, seen := hashes[name]; !seen {
 			hashes[name] = hash
@@ -144,8 +144,8 @@ func (f Format) lines(data map[string][]byte) ([]string, error) {
 	return lines, nil
 }
 
-// entry parses one line. The hash is "" if the line is invalid.
-func (f Format) entry(line string) (name, hash string) {
+// parseLine parses one line. The hash is "" if the line is invalid.
+func (f Format) parseLine(line string) (name, hash string) {
 	name, rest, _ := strings.Cut(line, ":")
 	if name == "" || !utf8.ValidString(line) || strings.ContainsFunc(line, unicode.IsControl) || strings.Contains(line, textfile.BOM) {
 		return name, ""
@@ -160,8 +160,8 @@ func (f Format) entry(line string) (name, hash string) {
 	return name, ""
 }
 
-// mistake says why a line is invalid.
-func (f Format) mistake(line string) string {
+// explainInvalidLine says why a line is invalid.
+func (f Format) explainInvalidLine(line string) string {
 	switch {
 	case !utf8.ValidString(line) || strings.Contains(line, "\x00"):
 		return "is neither UTF-8 nor UTF-16; save the file as UTF-8"
@@ -171,7 +171,7 @@ func (f Format) mistake(line string) string {
 	return "is not a user with a supported hash; " + f.advice()
 }
 
-func (f Format) place(index int) string {
+func (f Format) describeLocation(index int) string {
 	if f.Map {
 		return "one of its keys"
 	}

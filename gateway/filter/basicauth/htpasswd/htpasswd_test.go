@@ -9,7 +9,7 @@ import (
 
 func TestRead(t *testing.T) {
 	bcrypt := func(cost string) string { return "$2y$" + cost + "$" + strings.Repeat("a", 53) }
-	wide := func(text string) string { return strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
+	utf16LE := func(text string) string { return strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
 	md5 := strings.Repeat("a", 32)
 	for name, c := range map[string]struct {
 		file   string
@@ -29,8 +29,8 @@ func TestRead(t *testing.T) {
 		"byte order marks":          {file: "\uFEFFann:{PLAIN}x\n\uFEFFbob:{PLAIN}y", want: map[string]string{"ann": "{PLAIN}x", "bob": "{PLAIN}y"}},
 		"a mark within a line":      {file: "ann:{PLAIN}x\uFEFFbob:{PLAIN}y", err: "line 1 of key \"auth\" has a byte order mark"},
 		"CR":                        {file: "# staff\rann:{PLAIN}x\rbob\r", want: map[string]string{"ann": "{PLAIN}x"}, err: "line 3"},
-		"UTF-16":                    {file: "\xff\xfe" + wide("ann:{PLAIN}x\r\n"), want: map[string]string{"ann": "{PLAIN}x"}},
-		"a map in UTF-16":           {file: wide("{PLAIN}x\r\n"), format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"}},
+		"UTF-16":                    {file: "\xff\xfe" + utf16LE("ann:{PLAIN}x\r\n"), want: map[string]string{"ann": "{PLAIN}x"}},
+		"a map in UTF-16":           {file: utf16LE("{PLAIN}x\r\n"), format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"}},
 		"Latin-1":                   {file: "j\xf6rg:{PLAIN}x", err: "save the file as UTF-8"},
 		"realms":                    {file: "ann:a:" + md5 + "\nbob:b:" + md5, format: Format{Digest: true, Realm: "a"}, want: map[string]string{"ann:a": md5}},
 	} {

@@ -15,19 +15,19 @@ import (
 )
 
 // ingressWithoutClass returns the manifest of an Ingress for NAME.test that has no ingressClassName.
-func classless(name string) string {
+func ingressWithoutClass(name string) string {
 	return strings.Replace(ingress(name, name+".test", ""), "  ingressClassName: edge\n", "", 1)
 }
 
 // Kubernetes assigns a default IngressClass only to Ingresses that are created after the class. A fresh headgate installation ignores
 // older Ingresses without a class. Previous releases did serve them, so they stay served after an upgrade.
 // Hosts tell the two cases apart by an annotation on their leader-election Lease.
-func TestTheDefaultClassInACluster(t *testing.T) {
+func TestDefaultIngressClassAndOlderIngresses(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	cluster.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n")
-	cluster.Apply(t, classless("old"))
+	cluster.Apply(t, ingressWithoutClass("old"))
 	cluster.Apply(t, `
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
@@ -35,10 +35,10 @@ metadata: {name: edge, annotations: {ingressclass.kubernetes.io/is-default-class
 spec: {controller: headgate.io/ingress}
 `)
 	product.Eventually(t, func() error { // retry, because the API server's cache of classes may be stale
-		cluster.Delete(t, classless("new"))
-		cluster.Apply(t, classless("new"))
-		o, err := cluster.Client.NetworkingV1().Ingresses("shop").Get(t.Context(), "new", metav1.GetOptions{})
-		if err == nil && o.Spec.IngressClassName == nil {
+		cluster.Delete(t, ingressWithoutClass("new"))
+		cluster.Apply(t, ingressWithoutClass("new"))
+		created, err := cluster.Client.NetworkingV1().Ingresses("shop").Get(t.Context(), "new", metav1.GetOptions{})
+		if err == nil && created.Spec.IngressClassName == nil {
 			err = fmt.Errorf("the API server has not set the default class")
 		}
 		return err
@@ -47,9 +47,9 @@ spec: {controller: headgate.io/ingress}
 
 	// The Ingresses have no endpoints, so a served Ingress returns 503, and an ignored one returns 404.
 	const served = http.StatusServiceUnavailable
-	first := start(t, kubeconfig)
-	first.answers("http://new.test/", served)
-	first.answers("http://old.test/", http.StatusNotFound)
+	freshHost := startGateway(t, kubeconfig)
+	freshHost.awaitStatusCode("http://new.test/", served)
+	freshHost.awaitStatusCode("http://old.test/", http.StatusNotFound)
 	leases := cluster.Client.CoordinationV1().Leases("headgate-system")
 	product.Eventually(t, func() error {
 		lease, err := leases.Get(t.Context(), "edge-status", metav1.GetOptions{})
@@ -58,16 +58,16 @@ spec: {controller: headgate.io/ingress}
 		}
 		return err
 	})
-	first.stop()
+	freshHost.stop()
 
 	// Simulate an upgrade: previous releases did not write this annotation.
 	patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:null}}}`, snapshot.ClasslessAnnotation)
 	if _, err := leases.Patch(t.Context(), "edge-status", types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	second := start(t, kubeconfig)
-	second.answers("http://new.test/", served)
-	second.answers("http://old.test/", served)
+	upgradedHost := startGateway(t, kubeconfig)
+	upgradedHost.awaitStatusCode("http://new.test/", served)
+	upgradedHost.awaitStatusCode("http://old.test/", served)
 	product.Eventually(t, func() error {
 		list, err := cluster.Client.EventsV1().Events("shop").List(t.Context(), metav1.ListOptions{})
 		if err != nil {
@@ -81,7 +81,7 @@ spec: {controller: headgate.io/ingress}
 		return fmt.Errorf("no Event names the class to set: %d Events", len(list.Items))
 	})
 	// A host that joins later serves the same Ingresses.
-	third := start(t, kubeconfig)
-	third.answers("http://new.test/", served)
-	third.answers("http://old.test/", served)
+	joiningHost := startGateway(t, kubeconfig)
+	joiningHost.awaitStatusCode("http://new.test/", served)
+	joiningHost.awaitStatusCode("http://old.test/", served)
 }

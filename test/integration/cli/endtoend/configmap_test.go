@@ -12,31 +12,31 @@ import (
 
 // headgate can take settings from ingress-nginx's ConfigMap. Here the ConfigMap is outside the served namespaces, so headgate can only
 // read it with an RBAC rule that names it.
-func TestTheConfigMapInACluster(t *testing.T) {
+func TestIngressNginxConfigMapIsReadFromCluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	settings := func(data string) string {
+	configMap := func(data string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: nginx}\ndata: {" + data + "}\n"
 	}
 	cluster.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: shop, name: edge}\n")
-	cluster.Apply(t, settings(""))
-	g := start(t, cluster.ServiceAccountKubeconfig(t, "shop", "edge"),
+	cluster.Apply(t, configMap(""))
+	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "shop", "edge"),
 		"namespaces: [shop]", "status: {enabled: false}", "compat: {ingressNginx: {configMap: default/nginx}}")
-	says := func(text string, args ...string) {
+	awaitCommandOutput := func(text string, args ...string) {
 		t.Helper()
 		product.Mentions(t, text, func() string { return g.Output(args...) })
 	}
 	// First grant the roles without the rule for the ConfigMap, and then with it.
 	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge", "--set", "compat.ingressNginx.configMap="))
-	says("nothing is applied until ConfigMap default/nginx has been read", "status")
+	awaitCommandOutput("nothing is applied until ConfigMap default/nginx has been read", "status")
 	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge"))
-	g.answers("http://any.test/", http.StatusNotFound)
-	cluster.Apply(t, settings("block-cidrs: 127.0.0.0/8"))
-	g.answers("http://any.test/", http.StatusForbidden)
+	g.awaitStatusCode("http://any.test/", http.StatusNotFound)
+	cluster.Apply(t, configMap("block-cidrs: 127.0.0.0/8"))
+	g.awaitStatusCode("http://any.test/", http.StatusForbidden)
 	// An invalid value must not lift the block.
-	cluster.Apply(t, settings("block-cidrs: 127.0.0.0/88"))
-	says("its last good value applies", "status")
-	says("its last good value applies", "check")
+	cluster.Apply(t, configMap("block-cidrs: 127.0.0.0/88"))
+	awaitCommandOutput("its last good value applies", "status")
+	awaitCommandOutput("its last good value applies", "check")
 
 	// Simulate a reboot while the API server is down. Even the first request must be blocked.
 	g.stop()
@@ -52,7 +52,7 @@ func TestTheConfigMapInACluster(t *testing.T) {
 		t.Errorf("the first answer is %d", first.Status)
 	}
 	// nginx can respond before the daemon has finished starting. Wait for the daemon, because the test's cleanup expects a clean shutdown.
-	says("serving the last known good state", "status")
+	awaitCommandOutput("serving the last known good state", "status")
 }
 
 // headgate fetches password Secrets and ConfigMaps only when an object references them. `headgate check` must fetch them too, or it
@@ -60,10 +60,10 @@ func TestTheConfigMapInACluster(t *testing.T) {
 func TestCheckReadsReferencedObjects(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	users := func(file string) string {
+	passwordSecret := func(file string) string {
 		return "apiVersion: v1\nkind: Secret\nmetadata: {namespace: default, name: users}\nstringData: {auth: '" + file + "'}\n"
 	}
-	cluster.Apply(t, users("garbled")+`---
+	cluster.Apply(t, passwordSecret("garbled")+`---
 apiVersion: v1
 kind: ServiceAccount
 metadata: {namespace: default, name: edge}
@@ -95,11 +95,11 @@ spec:
   ingressClassName: headgate
   rules: [{host: app.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]
 `)
-	g := start(t, cluster.ServiceAccountKubeconfig(t, "default", "edge"), "status: {enabled: false}")
+	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "default", "edge"), "status: {enabled: false}")
 	cluster.Apply(t, g.Output("rbac", "--service-account", "default/edge"))
 	check := func() string { return g.Output("check") }
 	product.Mentions(t, "Secret default/users: line 1", check)
-	cluster.Apply(t, users("ann:{PLAIN}example"))
+	cluster.Apply(t, passwordSecret("ann:{PLAIN}example"))
 	product.Mentions(t, "no path is closed", check)
-	g.answers("http://app.test/", http.StatusUnauthorized)
+	g.awaitStatusCode("http://app.test/", http.StatusUnauthorized)
 }

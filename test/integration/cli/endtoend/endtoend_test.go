@@ -28,13 +28,13 @@ type gateway struct {
 }
 
 // startGateway starts a daemon that reads the cluster of the kubeconfig. settings are additional lines of headgate.yaml.
-func start(t *testing.T, kubeconfig string, keys ...string) *gateway {
+func startGateway(t *testing.T, kubeconfig string, settings ...string) *gateway {
 	t.Helper()
 	g := &gateway{product.NewGateway(t, fmt.Sprintf(`
 manifests: []
 kubeconfig: %q
 publish: {addresses: [192.0.2.10, edge.example.com]}
-%s`, kubeconfig, strings.Join(keys, "\n"))), t}
+%s`, kubeconfig, strings.Join(settings, "\n"))), t}
 	g.Start()
 	t.Cleanup(g.stop)
 	return g
@@ -58,19 +58,19 @@ func (g *gateway) get(url string) (httpclient.Response, error) {
 }
 
 // awaitStatusCode repeats a request until its response has the given status.
-func (g *gateway) answers(url string, status int) {
+func (g *gateway) awaitStatusCode(url string, status int) {
 	g.t.Helper()
 	product.Eventually(g.t, func() error {
-		a, err := g.get(url)
-		if err == nil && a.Status != status {
-			err = fmt.Errorf("GET %s: status %d, want %d", url, a.Status, status)
+		response, err := g.get(url)
+		if err == nil && response.Status != status {
+			err = fmt.Errorf("GET %s: status %d, want %d", url, response.Status, status)
 		}
 		return err
 	})
 }
 
 // runStatusCommand runs `headgate status`, and returns its JSON output and exit code.
-func (g *gateway) status() (map[string]any, int) {
+func (g *gateway) runStatusCommand() (map[string]any, int) {
 	g.t.Helper()
 	out, err := g.Command("status", "-o", "json").Output()
 	code := 0
@@ -78,14 +78,14 @@ func (g *gateway) status() (map[string]any, int) {
 	if errors.As(err, &exit) {
 		code = exit.ExitCode()
 	}
-	var s map[string]any
-	if err := json.Unmarshal(out, &s); err != nil {
+	var report map[string]any
+	if err := json.Unmarshal(out, &report); err != nil {
 		g.t.Fatalf("headgate status: %v in %q", err, out)
 	}
-	return s, code
+	return report, code
 }
 
-const site = `
+const shopManifests = `
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: edge}
@@ -116,10 +116,10 @@ spec:
 `
 
 // ingress returns an Ingress that routes a host to the Service shop/web. tlsSecret may be empty.
-func ingress(name, host, tls string) string {
-	section := ""
-	if tls != "" {
-		section = fmt.Sprintf("\n  tls: [{hosts: [%s], secretName: %s}]", host, tls)
+func ingress(name, host, tlsSecret string) string {
+	tlsSection := ""
+	if tlsSecret != "" {
+		tlsSection = fmt.Sprintf("\n  tls: [{hosts: [%s], secretName: %s}]", host, tlsSecret)
 	}
 	return fmt.Sprintf(`
 apiVersion: networking.k8s.io/v1
@@ -132,46 +132,46 @@ spec:
     http:
       paths:
       - {path: /, pathType: Prefix, backend: {service: {name: web, port: {name: http}}}}
-`, name, section, host)
+`, name, tlsSection, host)
 }
 
 func TestFromARealClusterToAServedRequest(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t, apiserver.WithPods())
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
-	cluster.Apply(t, site+ingress("web", "shop.test", ""))
-	g := start(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
+	cluster.Apply(t, shopManifests+ingress("web", "shop.test", ""))
+	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
 
-	g.answers("http://shop.test/", http.StatusOK)
-	g.answers("http://other.test/", http.StatusNotFound)
+	g.awaitStatusCode("http://shop.test/", http.StatusOK)
+	g.awaitStatusCode("http://other.test/", http.StatusNotFound)
 	// Both pods must receive requests, with the original URI and Host header.
 	pods := map[string]bool{}
 	product.Eventually(t, func() error {
-		a, err := g.get("http://shop.test/cart?x=1")
+		response, err := g.get("http://shop.test/cart?x=1")
 		if err != nil {
 			return err
 		}
 		var echo apiserver.Echo
-		if err := a.Decode(&echo); err != nil {
+		if err := response.Decode(&echo); err != nil {
 			return err
 		}
 		if pods[echo.Pod] = true; len(pods) < 2 {
 			return fmt.Errorf("only %v answered", pods)
 		}
-		if a.Echo.URI != "/cart?x=1" || a.Echo.Host != "shop.test" {
-			return fmt.Errorf("the pod received %+v", a.Echo)
+		if response.Echo.URI != "/cart?x=1" || response.Echo.Host != "shop.test" {
+			return fmt.Errorf("the pod received %+v", response.Echo)
 		}
 		return nil
 	})
 
 	t.Run("the cluster is told the addresses", func(t *testing.T) {
 		product.Eventually(t, func() error {
-			o, err := cluster.Client.NetworkingV1().Ingresses("shop").Get(t.Context(), "web", metav1.GetOptions{})
+			object, err := cluster.Client.NetworkingV1().Ingresses("shop").Get(t.Context(), "web", metav1.GetOptions{})
 			if err != nil {
 				return err
 			}
-			if l := o.Status.LoadBalancer.Ingress; len(l) != 2 {
-				return fmt.Errorf("status %v", l)
+			if addresses := object.Status.LoadBalancer.Ingress; len(addresses) != 2 {
+				return fmt.Errorf("status %v", addresses)
 			}
 			return nil
 		})
@@ -179,23 +179,23 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 	t.Run("new hosts and certificates need no reload", func(t *testing.T) {
 		cluster.Apply(t, product.TLSSecret("tls, namespace: shop", product.Issue(t, nil, "tls.test", "tls.test")))
 		cluster.Apply(t, ingress("tls", "tls.test", "tls"))
-		g.answers("https://tls.test/", http.StatusOK)
-		if a, err := g.get("https://tls.test/"); err != nil || a.CommonName() != "tls.test" {
-			t.Errorf("certificate %q, %v", a.CommonName(), err)
+		g.awaitStatusCode("https://tls.test/", http.StatusOK)
+		if response, err := g.get("https://tls.test/"); err != nil || response.CommonName() != "tls.test" {
+			t.Errorf("certificate %q, %v", response.CommonName(), err)
 		}
-		if a, err := g.get("http://tls.test/x"); err != nil || a.Status != http.StatusPermanentRedirect ||
-			a.Header.Get("Location") != "https://tls.test/x" {
-			t.Errorf("plain http: %+v, %v", a, err)
+		if response, err := g.get("http://tls.test/x"); err != nil || response.Status != http.StatusPermanentRedirect ||
+			response.Header.Get("Location") != "https://tls.test/x" {
+			t.Errorf("plain http: %+v, %v", response, err)
 		}
-		s, _ := g.status()
-		if reloads, ok := s["reloads"].(map[string]any); !ok || len(reloads) != 1 || reloads["first-start"] != 1.0 {
-			t.Errorf("reloads %v", s["reloads"])
+		report, _ := g.runStatusCommand()
+		if reloads, ok := report["reloads"].(map[string]any); !ok || len(reloads) != 1 || reloads["first-start"] != 1.0 {
+			t.Errorf("reloads %v", report["reloads"])
 		}
 	})
 	t.Run("a problem becomes an Event", func(t *testing.T) {
 		broken := strings.ReplaceAll(ingress("broken", "broken.test", ""), "service: {name: web,", "service: {name: nobody,")
 		cluster.Apply(t, broken)
-		g.answers("http://broken.test/", http.StatusServiceUnavailable)
+		g.awaitStatusCode("http://broken.test/", http.StatusServiceUnavailable)
 		product.Eventually(t, func() error {
 			list, err := cluster.Client.EventsV1().Events("shop").List(t.Context(), metav1.ListOptions{})
 			if err != nil {
@@ -212,21 +212,21 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 	t.Run("an outage of the API changes nothing for traffic", func(t *testing.T) {
 		cluster.Kill(t)
 		product.Eventually(t, func() error {
-			s, code := g.status()
-			source, _ := s["source"].(map[string]any)
+			report, code := g.runStatusCommand()
+			source, _ := report["source"].(map[string]any)
 			if code != 1 || source["healthy"] != false {
 				return fmt.Errorf("exit code %d, source %v", code, source)
 			}
 			return nil
 		})
-		g.answers("http://shop.test/", http.StatusOK)
-		g.answers("https://tls.test/", http.StatusOK)
+		g.awaitStatusCode("http://shop.test/", http.StatusOK)
+		g.awaitStatusCode("https://tls.test/", http.StatusOK)
 		cluster.Resume(t)
 		cluster.Apply(t, ingress("late", "late.test", ""))
-		g.answers("http://late.test/", http.StatusOK)
+		g.awaitStatusCode("http://late.test/", http.StatusOK)
 		product.Eventually(t, func() error {
-			if s, code := g.status(); code != 0 {
-				return fmt.Errorf("exit code %d: %v, %v", code, s["error"], s["source"])
+			if report, code := g.runStatusCommand(); code != 0 {
+				return fmt.Errorf("exit code %d: %v, %v", code, report["error"], report["source"])
 			}
 			return nil
 		})

@@ -28,10 +28,10 @@ func TestAHostWithoutTheLeaseReportsItsFailingRoutes(t *testing.T) {
 	cluster := apiserver.Start(t, apiserver.WithPods())
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	cluster.Apply(t, foreignLease)
-	cluster.Apply(t, strings.Replace(site, "targetPort: 8080", "targetPort: 8081", 1)+ingress("web", "shop.test", ""))
-	cluster.Apply(t, classless("forgotten"))
-	g := start(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
-	g.answers("http://shop.test/", http.StatusBadGateway)
+	cluster.Apply(t, strings.Replace(shopManifests, "targetPort: 8080", "targetPort: 8081", 1)+ingress("web", "shop.test", ""))
+	cluster.Apply(t, ingressWithoutClass("forgotten"))
+	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
+	g.awaitStatusCode("http://shop.test/", http.StatusBadGateway)
 
 	refused := regexp.MustCompile(`web RequestsFailing: \d+ of \d+ requests failed .*` +
 		`pods of Service shop/web refuse connections on port 8081\. Check targetPort`)

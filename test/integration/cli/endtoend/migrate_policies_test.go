@@ -76,23 +76,23 @@ const ciliumEgressPolicy = `
 func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	cluster.Apply(t, ingressNginxDeployment+"---"+aroundIngressNginx+statefulBackend+"---"+roleWithoutPolicies)
-	found := []string{": the pods of Service shop/web admit no edge host because of NetworkPolicy deny"}
-	forbidden := []string{"statefulsets: not judged"}
-	for _, kind := range installForeignPolicies(t, cluster) {
+	cluster.Apply(t, ingressNginxDeployment+"---"+ingressNginxEnvironment+statefulBackend+"---"+roleWithoutPolicies)
+	wantAsAdmin := []string{": the pods of Service shop/web admit no edge host because of NetworkPolicy deny"}
+	wantAsLimitedUser := []string{"statefulsets: not judged"}
+	for _, kind := range installCNIPolicies(t, cluster) {
 		name := "deny"
 		if kind.Namespaced {
 			name = "shop/deny"
 		}
-		found = append(found, kind.Name+" "+name+": not judged")
-		forbidden = append(forbidden, kind.Resource+"."+kind.Group+": not judged")
+		wantAsAdmin = append(wantAsAdmin, kind.Name+" "+name+": not judged")
+		wantAsLimitedUser = append(wantAsLimitedUser, kind.Resource+"."+kind.Group+": not judged")
 	}
-	limited := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
+	limitedKubeconfig := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	file := filepath.Join(t.TempDir(), "policy.yaml")
 	product.Replace(t, file, ciliumEgressPolicy)
 
 	forBothCommands(t, "every kind is read", func(t *testing.T, command string) {
-		findings, err := migrationFindings(t, found, command, "--kubeconfig", cluster.KubeconfigPath)
+		findings, err := migrationFindings(t, wantAsAdmin, command, "--kubeconfig", cluster.KubeconfigPath)
 		product.Must(t, err)
 		if strings.Contains(findings, "projectcalico.org") {
 			t.Errorf("a kind that is not installed is reported:\n%s", findings)
@@ -106,15 +106,15 @@ func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 		}
 	})
 	forBothCommands(t, "forbidden kinds", func(t *testing.T, command string) {
-		_, err := migrationFindings(t, forbidden, command, "--kubeconfig", limited)
+		_, err := migrationFindings(t, wantAsLimitedUser, command, "--kubeconfig", limitedKubeconfig)
 		product.Must(t, err)
 	})
 
 	cluster.Apply(t, stoppedCalicoServer)
-	found = append(found, "globalnetworkpolicies.projectcalico.org: not judged")
+	wantAsAdmin = append(wantAsAdmin, "globalnetworkpolicies.projectcalico.org: not judged")
 	forBothCommands(t, "an API group is unavailable", func(t *testing.T, command string) {
 		product.Eventually(t, func() error { // the API server takes a moment to add the group to its discovery
-			_, err := migrationFindings(t, found, command, "--kubeconfig", cluster.KubeconfigPath)
+			_, err := migrationFindings(t, wantAsAdmin, command, "--kubeconfig", cluster.KubeconfigPath)
 			return err
 		})
 	})
@@ -130,7 +130,7 @@ func forBothCommands(t *testing.T, name string, test func(t *testing.T, command 
 
 // installCNIPolicies installs a CRD for each CNI-specific kind of network policy, and creates one policy of each kind. All are named
 // "deny", like the Kubernetes NetworkPolicy, so that code which ignores the API group would mix them up.
-func installForeignPolicies(t *testing.T, cluster *apiserver.Cluster) (kinds []snapshot.Kind) {
+func installCNIPolicies(t *testing.T, cluster *apiserver.Cluster) (kinds []snapshot.Kind) {
 	for _, k := range netpol.PolicyKinds() {
 		if k.Group != "networking.k8s.io" && k.Group != "projectcalico.org" {
 			kinds = append(kinds, snapshot.Kind{

@@ -39,7 +39,7 @@ spec:
 
 // ingressNginxEnvironment is the rest of the cluster to migrate: the controller's settings and Service, and a password-protected
 // Ingress. "hunter2" is a secret that no report may contain.
-const aroundIngressNginx = `
+const ingressNginxEnvironment = `
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---
 {apiVersion: v1, kind: Namespace, metadata: {name: headgate-system}}
@@ -85,8 +85,8 @@ spec:
 
 // runMigrate runs `headgate migrate ingress-nginx` and returns its report. It returns an error if the output is not JSON or contains
 // the secret, or if the exit code contradicts the report.
-func migrateInto(out string, args ...string) (report ingressnginx.Report, _ error) {
-	cmd := exec.Command(product.Binary(), append([]string{"migrate", "ingress-nginx", "-o", "json", "--out", out}, args...)...)
+func runMigrate(outDir string, args ...string) (report ingressnginx.Report, _ error) {
+	cmd := exec.Command(product.Binary(), append([]string{"migrate", "ingress-nginx", "-o", "json", "--out", outDir}, args...)...)
 	text, err := cmd.CombinedOutput()
 	if json.Unmarshal(text, &report) != nil || (err == nil) != report.Ready() || strings.Contains(string(text), "hunter2") {
 		return report, fmt.Errorf("exit code %d:\n%s", cmd.ProcessState.ExitCode(), text)
@@ -99,24 +99,24 @@ func migrateInto(out string, args ...string) (report ingressnginx.Report, _ erro
 func TestMigrateFromACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	cluster.Apply(t, ingressNginxDeployment+"---"+aroundIngressNginx+ingress("web", "web.test", ""))
-	limited, out := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
-	report, err := migrateInto(out, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limited)
+	cluster.Apply(t, ingressNginxDeployment+"---"+ingressNginxEnvironment+ingress("web", "web.test", ""))
+	limitedKubeconfig, outDir := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
+	report, err := runMigrate(outDir, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limitedKubeconfig)
 	product.Must(t, err)
 	// Expect no findings. "alike" means that headgate serves the Ingress in the same way as ingress-nginx.
 	if got := fmt.Sprint(report.Findings, report.Ingresses); got != "[] [{ shop admin  [admin.test] alike []} { shop web  [web.test] alike []}]" {
 		t.Errorf("got %s", got)
 	}
 
-	cluster.Apply(t, product.Read(t, filepath.Join(out, "rbac.yaml")))
-	g := &gateway{product.NewGateway(t, "manifests: []\n"+product.Read(t, filepath.Join(out, "headgate.yaml"))), t}
+	cluster.Apply(t, product.Read(t, filepath.Join(outDir, "rbac.yaml")))
+	g := &gateway{product.NewGateway(t, "manifests: []\n"+product.Read(t, filepath.Join(outDir, "headgate.yaml"))), t}
 	g.Start()
 	t.Cleanup(g.stop)
-	g.answers("http://web.test/", http.StatusForbidden)
-	g.answers("http://admin.test/", http.StatusUnauthorized)
+	g.awaitStatusCode("http://web.test/", http.StatusForbidden)
+	g.awaitStatusCode("http://admin.test/", http.StatusUnauthorized)
 
 	// runSteps runs the kubectl patch and scale commands of the steps, and compares the result of stateOfIngressNginx with want.
-	follow := func(steps []ingressnginx.Step, want string) {
+	runSteps := func(steps []ingressnginx.Step, want string) {
 		t.Helper()
 		for _, step := range steps {
 			for _, line := range step.Lines {
@@ -124,7 +124,7 @@ func TestMigrateFromACluster(t *testing.T) {
 					continue
 				}
 				cmd := exec.Command("sh", "-c", line)
-				cmd.Env = append(os.Environ(), "KUBECONFIG="+cluster.KubeconfigPath, "HOME="+out)
+				cmd.Env = append(os.Environ(), "KUBECONFIG="+cluster.KubeconfigPath, "HOME="+outDir)
 				if text, err := cmd.CombinedOutput(); err != nil {
 					t.Fatalf("%s: %v\n%s", line, err, text)
 				}
@@ -134,15 +134,15 @@ func TestMigrateFromACluster(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	follow(report.Plan, "0 --update-status=false ClusterIP")
-	follow(report.WayBack, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
+	runSteps(report.Plan, "0 --update-status=false ClusterIP")
+	runSteps(report.WayBack, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
 
 	// With a restricted account, the report names the resources that migrate could not read.
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
-	file := filepath.Join(out, "controller.yaml")
+	file := filepath.Join(outDir, "controller.yaml")
 	product.Replace(t, file, ingressNginxDeployment)
 	product.Eventually(t, func() (err error) { // the API server takes a moment to apply new roles
-		report, err = migrateInto(out, "--force", "--kubeconfig", limited, file)
+		report, err = runMigrate(outDir, "--force", "--kubeconfig", limitedKubeconfig, file)
 		return err
 	})
 	if report.Summary.Alike != 2 || !slices.ContainsFunc(report.Findings, func(f ingressnginx.Finding) bool { return f.Subject == "networkpolicies" }) {
@@ -153,14 +153,14 @@ func TestMigrateFromACluster(t *testing.T) {
 // stateOfIngressNginx returns the controller's replica count, its last argument, and the type and load balancer settings of its Service.
 func stateOfIngressNginx(t *testing.T, cluster *apiserver.Cluster) string {
 	t.Helper()
-	d, err := cluster.Client.AppsV1().Deployments("default").Get(t.Context(), "nginx", metav1.GetOptions{})
+	deployment, err := cluster.Client.AppsV1().Deployments("default").Get(t.Context(), "nginx", metav1.GetOptions{})
 	product.Must(t, err)
-	s, err := cluster.Client.CoreV1().Services("default").Get(t.Context(), "nginx", metav1.GetOptions{})
+	service, err := cluster.Client.CoreV1().Services("default").Get(t.Context(), "nginx", metav1.GetOptions{})
 	product.Must(t, err)
-	args := d.Spec.Template.Spec.Containers[0].Args
-	state := fmt.Sprintf("%d %s %s", *d.Spec.Replicas, args[len(args)-1], s.Spec.Type)
-	if s.Spec.Type == corev1.ServiceTypeLoadBalancer && s.Spec.LoadBalancerClass != nil {
-		state += fmt.Sprintf(" %s %s %s %v", s.Spec.LoadBalancerIP, *s.Spec.LoadBalancerClass, s.Spec.ExternalTrafficPolicy, s.Spec.LoadBalancerSourceRanges)
+	args := deployment.Spec.Template.Spec.Containers[0].Args
+	state := fmt.Sprintf("%d %s %s", *deployment.Spec.Replicas, args[len(args)-1], service.Spec.Type)
+	if service.Spec.Type == corev1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass != nil {
+		state += fmt.Sprintf(" %s %s %s %v", service.Spec.LoadBalancerIP, *service.Spec.LoadBalancerClass, service.Spec.ExternalTrafficPolicy, service.Spec.LoadBalancerSourceRanges)
 	}
 	return state
 }

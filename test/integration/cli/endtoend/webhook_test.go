@@ -23,17 +23,17 @@ import (
 )
 
 // fakeVIP simulates a virtual IP address that moves between gateway hosts. It is a TCP proxy to the host that currently owns the address.
-type vip struct {
+type fakeVIP struct {
 	net.Listener
 	mu     sync.Mutex // guards the fields below
 	holder string     // address of the owning host; empty if no host is reachable
 	open   []net.Conn
 }
 
-func newVIP(t *testing.T, holder string) *vip {
+func newFakeVIP(t *testing.T, holder string) *fakeVIP {
 	l, err := net.Listen("tcp", product.FreeAddress(t))
 	product.Must(t, err)
-	v := &vip{Listener: l, holder: holder}
+	v := &fakeVIP{Listener: l, holder: holder}
 	t.Cleanup(func() { l.Close(); v.move("") })
 	go func() {
 		for in, err := l.Accept(); err == nil; in, err = l.Accept() {
@@ -43,7 +43,7 @@ func newVIP(t *testing.T, holder string) *vip {
 	return v
 }
 
-func (v *vip) forward(in net.Conn) {
+func (v *fakeVIP) forward(in net.Conn) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	out, err := net.Dial("tcp", v.holder)
@@ -52,16 +52,16 @@ func (v *vip) forward(in net.Conn) {
 		return
 	}
 	v.open = append(v.open, in)
-	pass := func(to, from net.Conn) {
+	copyAndClose := func(to, from net.Conn) {
 		_, _ = io.Copy(to, from)
 		to.Close()
 	}
-	go pass(in, out)
-	go pass(out, in)
+	go copyAndClose(in, out)
+	go copyAndClose(out, in)
 }
 
 // move hands the address to another host. It closes the open connections, so that the next webhook call needs a new TLS handshake.
-func (v *vip) move(holder string) {
+func (v *fakeVIP) move(holder string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, c := range v.open {
@@ -71,7 +71,7 @@ func (v *vip) move(holder string) {
 }
 
 // withAnnotations adds ingress-nginx annotations, given without their prefix, to a manifest in the namespace shop.
-func annotated(manifest string, annotations ...string) string {
+func withAnnotations(manifest string, annotations ...string) string {
 	const prefix = "nginx.ingress.kubernetes.io/"
 	return strings.Replace(manifest, "namespace: shop}", "namespace: shop, annotations: {"+prefix+strings.Join(annotations, ", "+prefix)+"}}", 1)
 }
@@ -91,7 +91,7 @@ const webhookSite = `
 
 // startJWKSServer starts a fake identity provider that serves one public key. It returns the key set's URL and the server's CA
 // certificate.
-func newProvider(t *testing.T) (url string, authority []byte) {
+func startJWKSServer(t *testing.T) (url string, caPEM []byte) {
 	public, _, err := ed25519.GenerateKey(nil)
 	product.Must(t, err)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -110,10 +110,10 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("kubectl"))
 	cluster := apiserver.Start(t)
 	cluster.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
-	broken := func(name string) string {
-		return annotated(ingress(name, name+".test", ""), "whitelist-source-range: nonsense")
+	invalidIngress := func(name string) string {
+		return withAnnotations(ingress(name, name+".test", ""), "whitelist-source-range: nonsense")
 	}
-	cluster.Apply(t, webhookSite+broken("old"))
+	cluster.Apply(t, webhookSite+invalidIngress("old"))
 
 	cache := t.TempDir()
 	// run returns a command's stdout and stderr. If the command fails, it appends "exit status N".
@@ -147,8 +147,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	}
 
 	// Give the hosts minimal permissions: the roles for a single namespace.
-	listens := []string{product.FreeAddress(t), product.FreeAddress(t)}
-	roles, err := exec.Command(product.Binary(), "rbac", "--gateway-api", "--config", "/dev/null", "--namespaces", "shop", "--set", "webhook.listen="+listens[0]).Output()
+	webhookAddresses := []string{product.FreeAddress(t), product.FreeAddress(t)}
+	roles, err := exec.Command(product.Binary(), "rbac", "--gateway-api", "--config", "/dev/null", "--namespaces", "shop", "--set", "webhook.listen="+webhookAddresses[0]).Output()
 	product.Must(t, err)
 	crd, err := exec.Command(product.Binary(), "crd").Output()
 	product.Must(t, err)
@@ -158,63 +158,63 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	var hosts []*gateway
 	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 	httpPort, httpsPort := port(product.FreeAddress(t)), port(product.FreeAddress(t))
-	for i, listen := range listens {
-		hosts = append(hosts, start(t, kubeconfig, "namespaces: [shop]", fmt.Sprintf("webhook: {listen: %q}", listen),
+	for i, listen := range webhookAddresses {
+		hosts = append(hosts, startGateway(t, kubeconfig, "namespaces: [shop]", fmt.Sprintf("webhook: {listen: %q}", listen),
 			fmt.Sprintf(`listeners: {http: ["127.0.0.%d:%s"], https: ["127.0.0.%[1]d:%[3]s"]}`, i+1, httpPort, httpsPort)))
 	}
 
 	// install keeps failurePolicy Ignore until the API server can reach the webhook, even if Fail was requested.
-	address := newVIP(t, "")
+	sharedAddress := newFakeVIP(t, "")
 	expect(headgate("webhook", "status"), `not registered.*exit status 1$`)
-	expect(headgate("webhook", "install", "--address", address.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"), `failurePolicy Ignore.*gets no answer.*exit status 1$`)
-	address.move(listens[0])
+	expect(headgate("webhook", "install", "--address", sharedAddress.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"), `failurePolicy Ignore.*gets no answer.*exit status 1$`)
+	sharedAddress.move(webhookAddresses[0])
 	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), `failurePolicy Fail.*it answers the API server\n$`)
 
 	expect(apply(ingress("web", "shop.test", "")), `^ingress\S+ created\n$`)
-	expect(apply(broken("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
+	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: annotation \S+whitelist-source-range.*exit status 1$`)
 	// Use a server-side dry run, which can be retried until the host has seen the objects that were created earlier.
-	judged := func(manifest, want string) {
+	expectAdmission := func(manifest, want string) {
 		t.Helper()
 		product.Eventually(t, func() error {
 			return matches(kubectl("---\n"+manifest, "create", "--validate=false", "--dry-run=server", "-f", "-"), want)
 		})
 	}
-	const clean = `^\S+ created \(server dry run\)\n$`
-	judged(ingress("later", "later.test", "later"), `^Warning: SecretNotFound: .*dry run\)\n$`)
-	judged(annotated(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users"), clean)
-	judged(annotated(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER"), `denied the request: ConfigRejected: `)
-	judged(annotated(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k"), clean)
-	regex := strings.Replace(annotated(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix", `"/[z-a]", pathType: ImplementationSpecific`, 1)
-	judged(regex, `denied the request: InvalidRegex: `)
-	judged(strings.Replace(broken("theirs"), "Name: edge", "Name: other", 1), clean)
-	judged(ingress("zz", "shop.test", ""), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
+	const acceptedWithoutWarning = `^\S+ created \(server dry run\)\n$`
+	expectAdmission(ingress("later", "later.test", "later"), `^Warning: SecretNotFound: .*dry run\)\n$`)
+	expectAdmission(withAnnotations(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users"), acceptedWithoutWarning)
+	expectAdmission(withAnnotations(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER"), `denied the request: ConfigRejected: `)
+	expectAdmission(withAnnotations(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k"), acceptedWithoutWarning)
+	regex := strings.Replace(withAnnotations(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix", `"/[z-a]", pathType: ImplementationSpecific`, 1)
+	expectAdmission(regex, `denied the request: InvalidRegex: `)
+	expectAdmission(strings.Replace(invalidIngress("theirs"), "Name: edge", "Name: other", 1), acceptedWithoutWarning)
+	expectAdmission(ingress("zz", "shop.test", ""), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
 	// An Ingress that was invalid before the webhook existed can still be edited, with a warning.
 	expect(kubectl("", "-n", "shop", "label", "ingress", "old", "team=shop"), `^Warning: InvalidAnnotation: .*labeled\n$`)
-	edge := func(port string) string {
+	gatewayOnPort := func(port string) string {
 		return "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge, namespace: shop}, " +
 			"spec: {gatewayClassName: edge, listeners: [{name: web, protocol: HTTP, hostname: '*.shop.test', port: " + port + "}]}}"
 	}
-	judged(edge(port(listens[0])), `denied the request: PortConflict: .*webhook\.listen`)
-	expect(apply("---\n"+edge(httpPort)), `created\n$`)
-	judged("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
+	expectAdmission(gatewayOnPort(port(webhookAddresses[0])), `denied the request: PortConflict: .*webhook\.listen`)
+	expect(apply("---\n"+gatewayOnPort(httpPort)), `created\n$`)
+	expectAdmission("{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: web, namespace: shop}, "+
 		"spec: {parentRefs: [{name: edge}], hostnames: [other.test]}}", `denied the request: NoMatchingListenerHostname: `)
 
 	// An EdgePolicy is validated even if no route references it. Its status shows whether its identity provider is reachable.
 	policy := func(spec string) string {
 		return "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: api, namespace: shop}, spec: {" + spec + "}}"
 	}
-	judged(policy("clients: {alow: [192.0.2.1]}"), `denied the request: InvalidPolicy: spec\.clients\.alow: the field is unknown`)
-	judged(policy("authenticate: [{basic: {secret: users}}]"), clean)
-	judged(policy("authenticate: [{basic: {secret: later}}]"), `^Warning: SecretNotFound: .*dry run\)\n$`)
-	provider, authority := newProvider(t)
-	providerIs := func(more, want string) {
+	expectAdmission(policy("clients: {alow: [192.0.2.1]}"), `denied the request: InvalidPolicy: spec\.clients\.alow: the field is unknown`)
+	expectAdmission(policy("authenticate: [{basic: {secret: users}}]"), acceptedWithoutWarning)
+	expectAdmission(policy("authenticate: [{basic: {secret: later}}]"), `^Warning: SecretNotFound: .*dry run\)\n$`)
+	jwksURL, providerCA := startJWKSServer(t)
+	expectJWTPolicyStatus := func(extraFields, want string) {
 		t.Helper()
-		expect(apply("---\n"+policy(fmt.Sprintf("authenticate: [{jwt: {issuer: id, audiences: [shop], jwksURL: %q%s}}]", provider, more))), `(created|configured)\n$`)
+		expect(apply("---\n"+policy(fmt.Sprintf("authenticate: [{jwt: {issuer: id, audiences: [shop], jwksURL: %q%s}}]", jwksURL, extraFields))), `(created|configured)\n$`)
 		product.Eventually(t, func() error { return matches(kubectl("", "-n", "shop", "get", "edgepolicies"), want) })
 	}
-	providerIs("", `^NAME +READY +ACCEPTED +RESOLVED +PROVIDER +USERS +AGE\napi +False +True +True +False +0 `)
-	cluster.Apply(t, fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: ca, namespace: shop}, data: {ca.crt: %q}}", authority))
-	providerIs(", ca: ca", `api +True +True +True +True +0 `)
+	expectJWTPolicyStatus("", `^NAME +READY +ACCEPTED +RESOLVED +PROVIDER +USERS +AGE\napi +False +True +True +False +0 `)
+	cluster.Apply(t, fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: ca, namespace: shop}, data: {ca.crt: %q}}", providerCA))
+	expectJWTPolicyStatus(", ca: ca", `api +True +True +True +True +0 `)
 
 	product.Eventually(t, func() error {
 		metrics := hosts[0].Scrape(t.Context())
@@ -225,40 +225,40 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	})
 
 	// The API server trusts the second host too, before and after a rotation. It also trusts the first host after a restart.
-	const answers = `failurePolicy Fail.*it answers the API server\n$`
-	address.move(listens[1])
-	expect(headgate("webhook", "status", "--wait", "1m"), answers)
+	const webhookWorks = `failurePolicy Fail.*it answers the API server\n$`
+	sharedAddress.move(webhookAddresses[1])
+	expect(headgate("webhook", "status", "--wait", "1m"), webhookWorks)
 	url := func() string {
 		return kubectl("", "get", "validatingwebhookconfiguration", "headgate-webhook", "-o", "jsonpath={.webhooks[0].clientConfig.url}")
 	}
-	before := url()
-	expect(headgate("webhook", "rotate", "--wait", "0s"), answers)
-	if after := url(); after == before {
+	oldURL := url()
+	expect(headgate("webhook", "rotate", "--wait", "0s"), webhookWorks)
+	if after := url(); after == oldURL {
 		t.Errorf("the URL is still %s", after)
 	}
 	hosts[0].Stop()
 	hosts[0].Start()
-	address.move(listens[0])
-	expect(headgate("webhook", "status", "--wait", "1m"), answers)
-	expect(apply(broken("new")), `denied the request: InvalidAnnotation: `)
+	sharedAddress.move(webhookAddresses[0])
+	expect(headgate("webhook", "status", "--wait", "1m"), webhookWorks)
+	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: `)
 	for _, h := range hosts {
-		if strings.Contains(h.Log.String(), before[strings.LastIndex(before, "/")+1:]) {
+		if strings.Contains(h.Log.String(), oldURL[strings.LastIndex(oldURL, "/")+1:]) {
 			t.Error("the log has the secret path")
 		}
 	}
 
 	// Even with failurePolicy Fail and no reachable host, objects can be deleted and the webhook can be uninstalled.
-	address.move("")
+	sharedAddress.move("")
 	expect(headgate("webhook", "status"), `failed calling webhook.*/\[redacted\].*exit status 1$`)
 	expect(kubectl("", "-n", "shop", "delete", "ingress", "old", "--wait=false"), `deleted[^\n]*\n$`)
 	expect(headgate("webhook", "uninstall"), `not registered any more\n$`)
 
 	// Applying the output of "install --print" also registers the webhook.
-	address.move(listens[1])
-	expect(apply(headgate("webhook", "install", "--print", "--address", address.Addr().String())), `^secret\S+ created\nvalidating\S+ created\n$`)
+	sharedAddress.move(webhookAddresses[1])
+	expect(apply(headgate("webhook", "install", "--print", "--address", sharedAddress.Addr().String())), `^secret\S+ created\nvalidating\S+ created\n$`)
 	expect(headgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*it answers the API server\n$`)
 
 	// Changing to an unreachable address resets the failurePolicy from Fail to Ignore.
-	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), answers)
-	expect(headgate("webhook", "install", "--address", newVIP(t, "").Addr().String(), "--wait", "0s"), `failurePolicy Ignore.*exit status 1$`)
+	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), webhookWorks)
+	expect(headgate("webhook", "install", "--address", newFakeVIP(t, "").Addr().String(), "--wait", "0s"), `failurePolicy Ignore.*exit status 1$`)
 }

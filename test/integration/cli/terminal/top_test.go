@@ -29,15 +29,15 @@ func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {
 		}
 	}
 	// The text appears a second time when the screen refreshes.
-	s.hears("No requests")
-	s.hears("No requests")
+	s.expectOutput("No requests")
+	s.expectOutput("No requests")
 	press("e") // switches to the view of errors
-	s.hears("No errors")
+	s.expectOutput("No errors")
 	// Make the daemon unreachable.
 	product.Must(t, os.Remove(g.RuntimeDir+"/admin/admin.sock"))
-	s.hears("Waiting for the daemon")
+	s.expectOutput("Waiting for the daemon")
 	press("q")
-	s.hears("\x1b[?1049l") // the escape sequence that leaves the alternate screen
+	s.expectOutput("\x1b[?1049l") // the escape sequence that leaves the alternate screen
 	if err := s.cmd.Wait(); err != nil {
 		t.Error(err)
 	}

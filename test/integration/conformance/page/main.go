@@ -18,7 +18,7 @@ import (
 )
 
 //go:embed page.tmpl
-var layout string
+var pageTemplate string
 
 type report struct {
 	File                                       string
@@ -62,13 +62,13 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: page FOLDER")
 		os.Exit(2)
 	}
-	if err := write(os.Args[1]); err != nil {
+	if err := writeReadme(os.Args[1]); err != nil {
 		fmt.Fprintln(os.Stderr, "page:", err)
 		os.Exit(1)
 	}
 }
 
-func write(dir string) error {
+func writeReadme(dir string) error {
 	files, _ := filepath.Glob(filepath.Join(dir, "*-report.yaml"))
 	if len(files) != 1 {
 		return fmt.Errorf("%s has %d reports, want 1", dir, len(files))
@@ -83,7 +83,7 @@ func write(dir string) error {
 	}
 	slices.SortFunc(r.Profiles, func(a, b profile) int { return strings.Compare(a.Name, b.Name) })
 	var page bytes.Buffer
-	if err := template.Must(template.New("page").Parse(layout)).Execute(&page, r); err != nil {
+	if err := template.Must(template.New("page").Parse(pageTemplate)).Execute(&page, r); err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(dir, "README.md"), page.Bytes(), 0o644)

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-func logName(namespace, pod, container string) string {
+func logFileName(namespace, pod, container string) string {
 	return namespace + "_" + pod + "_" + container + ".log"
 }
 
@@ -17,7 +17,7 @@ func logName(namespace, pod, container string) string {
 func serveLogs(listener net.Listener, dir string) (stop func()) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /containerLogs/{namespace}/{pod}/{container}", func(w http.ResponseWriter, r *http.Request) {
-		http.ServeFileFS(w, r, os.DirFS(dir), logName(r.PathValue("namespace"), r.PathValue("pod"), r.PathValue("container")))
+		http.ServeFileFS(w, r, os.DirFS(dir), logFileName(r.PathValue("namespace"), r.PathValue("pod"), r.PathValue("container")))
 	})
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: mux}}
 	server.StartTLS()

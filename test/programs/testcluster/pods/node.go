@@ -81,7 +81,7 @@ func (a *allocator) reserve(ip string) {
 	a.used[addr] = true
 }
 
-func (a *allocator) next() string {
+func (a *allocator) allocate() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for {

@@ -16,14 +16,14 @@ import (
 const (
 	// A container is probed frequently until its first success, because tests wait for that, and less often afterwards. The periodSeconds
 	// and thresholds in its readinessProbe are ignored.
-	probeFast    = 25 * time.Millisecond
-	probeSlow    = 250 * time.Millisecond
-	probeTimeout = time.Second
+	startupProbeInterval = 25 * time.Millisecond
+	probeInterval        = 250 * time.Millisecond
+	probeTimeout         = time.Second
 )
 
 // watchReadiness imitates the kubelet's readiness probes for a container in the test cluster. It calls onChange whenever the result
 // changes, until ctx is canceled.
-func probe(ctx context.Context, c corev1.Container, ip string, changed func(ready bool)) {
+func watchReadiness(ctx context.Context, c corev1.Container, ip string, onChange func(ready bool)) {
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as a kubelet does
@@ -32,11 +32,11 @@ func probe(ctx context.Context, c corev1.Container, ip string, changed func(read
 	if p := c.ReadinessProbe; p != nil && p.InitialDelaySeconds > 0 && !sleep(ctx, time.Duration(p.InitialDelaySeconds)*time.Second) {
 		return
 	}
-	ready, period := false, probeFast
+	ready, period := false, startupProbeInterval
 	for {
-		if now := check(ctx, client, c, ip); now != ready {
-			ready, period = now, probeSlow
-			changed(ready)
+		if isReady := probeOnce(ctx, client, c, ip); isReady != ready {
+			ready, period = isReady, probeInterval
+			onChange(ready)
 		}
 		if !sleep(ctx, period) {
 			return
@@ -46,7 +46,7 @@ func probe(ctx context.Context, c corev1.Container, ip string, changed func(read
 
 // probeOnce runs the container's HTTP or TCP readiness probe. If the container has neither, it is ready when all of its TCP ports
 // accept connections.
-func check(ctx context.Context, client *http.Client, c corev1.Container, ip string) bool {
+func probeOnce(ctx context.Context, client *http.Client, c corev1.Container, ip string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if p := c.ReadinessProbe; p != nil {
@@ -54,18 +54,18 @@ func check(ctx context.Context, client *http.Client, c corev1.Container, ip stri
 		case p.HTTPGet != nil:
 			return httpOK(ctx, client, c, p.HTTPGet, ip)
 		case p.TCPSocket != nil:
-			return dial(ctx, ip, portNumber(c, p.TCPSocket.Port))
+			return canConnect(ctx, ip, portNumber(c, p.TCPSocket.Port))
 		}
 	}
 	for _, p := range c.Ports {
-		if (p.Protocol == "" || p.Protocol == corev1.ProtocolTCP) && !dial(ctx, ip, int(p.ContainerPort)) {
+		if (p.Protocol == "" || p.Protocol == corev1.ProtocolTCP) && !canConnect(ctx, ip, int(p.ContainerPort)) {
 			return false
 		}
 	}
 	return true
 }
 
-func dial(ctx context.Context, ip string, port int) bool {
+func canConnect(ctx context.Context, ip string, port int) bool {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", net.JoinHostPort(ip, strconv.Itoa(port)))
 	if err != nil {
 		return false

@@ -43,7 +43,7 @@ func newStarter(ctx context.Context) starter {
 }
 
 // runOnThread calls run on the starter's thread, and returns its error.
-func (s starter) do(run func() error) error {
+func (s starter) runOnThread(run func() error) error {
 	r := startRequest{run: run, err: make(chan error, 1)}
 	s <- r
 	return <-r.err
@@ -55,7 +55,7 @@ func startContainer(start starter, cfg Config, pod *corev1.Pod, c corev1.Contain
 	if !ok {
 		return nil, fmt.Errorf("no program for image %q", c.Image)
 	}
-	log, err := os.OpenFile(filepath.Join(cfg.LogDir, logName(pod.Namespace, pod.Name, c.Name)),
+	log, err := os.OpenFile(filepath.Join(cfg.LogDir, logFileName(pod.Namespace, pod.Name, c.Name)),
 		os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
@@ -68,9 +68,9 @@ func startContainer(start starter, cfg Config, pod *corev1.Pod, c corev1.Contain
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if cfg.Isolate {
-		cmd.Path, cmd.SysProcAttr.Chroot = program, rootOf(cfg, pod, c)
+		cmd.Path, cmd.SysProcAttr.Chroot = programPath, containerRoot(cfg, pod, c)
 	}
-	if err := start.do(cmd.Start); err != nil {
+	if err := start.runOnThread(cmd.Start); err != nil {
 		return nil, err
 	}
 	return cmd, nil
@@ -152,7 +152,7 @@ func containerArgs(c corev1.Container, env []string) []string {
 }
 
 // unsupportedReason returns the reason why the test cluster cannot run a pod, or "" if it can.
-func unsupported(images []Image, pod *corev1.Pod) string {
+func unsupportedReason(images []Image, pod *corev1.Pod) string {
 	if len(pod.Spec.InitContainers) > 0 {
 		return "init containers are not supported"
 	}

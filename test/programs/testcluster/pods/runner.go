@@ -35,10 +35,10 @@ import (
 
 const (
 	// NodeName is the name of the cluster's only node.
-	NodeName = "testcluster"
-	hostIP   = "10.244.255.254"
-	podCIDR  = "10.244.128.0/17" // the lower half of 10.244.0.0/16 is left to hand-written EndpointSlices
-	resync   = 5 * time.Second   // catches up on work that was missed while the API server was down
+	NodeName       = "testcluster"
+	hostIP         = "10.244.255.254"
+	podCIDR        = "10.244.128.0/17" // the lower half of 10.244.0.0/16 is left to hand-written EndpointSlices
+	resyncInterval = 5 * time.Second   // catches up on work that was missed while the API server was down
 )
 
 // Image maps container image names to the local program that runs in their place.
@@ -113,14 +113,14 @@ type runner struct {
 func (r *runner) run(ctx context.Context) error {
 	factory := informers.NewSharedInformerFactory(r.cfg.Client, 0)
 	podInformer := factory.Core().V1().Pods()
-	mark := func(any) {
+	notifyChanged := func(any) {
 		select {
 		case r.changed <- struct{}{}:
 		default:
 		}
 	}
 	if _, err := podInformer.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc: mark, UpdateFunc: func(_, o any) { mark(o) }, DeleteFunc: mark,
+		AddFunc: notifyChanged, UpdateFunc: func(_, o any) { notifyChanged(o) }, DeleteFunc: notifyChanged,
 	}); err != nil {
 		return err
 	}
@@ -133,14 +133,14 @@ func (r *runner) run(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), podInformer.Informer().HasSynced) {
 		return nil // ctx ended
 	}
-	r.reserve(podInformer.Informer().GetStore().List())
+	r.reserveExistingIPs(podInformer.Informer().GetStore().List())
 	if r.cfg.Ready != nil {
 		r.cfg.Ready()
 	}
-	tick := time.NewTicker(resync)
+	tick := time.NewTicker(resyncInterval)
 	defer tick.Stop()
 	for {
-		r.pass(ctx, start, podInformer.Informer().GetStore().List())
+		r.reconcileWorkers(ctx, start, podInformer.Informer().GetStore().List())
 		select {
 		case <-ctx.Done():
 			return nil
@@ -151,7 +151,7 @@ func (r *runner) run(ctx context.Context) error {
 }
 
 // reserveExistingIPs marks the addresses of pods from an earlier run as used, so that no new pod gets them.
-func (r *runner) reserve(objects []any) {
+func (r *runner) reserveExistingIPs(objects []any) {
 	for _, o := range objects {
 		if pod := o.(*corev1.Pod); pod.Status.PodIP != "" {
 			r.ips.reserve(pod.Status.PodIP)
@@ -161,7 +161,7 @@ func (r *runner) reserve(objects []any) {
 
 // reconcileWorkers starts a worker for each new pod that should run here, passes the latest Pod object to each existing worker, and
 // stops the workers whose pods no longer exist.
-func (r *runner) pass(ctx context.Context, start starter, objects []any) {
+func (r *runner) reconcileWorkers(ctx context.Context, start starter, objects []any) {
 	seen := make(map[types.UID]bool, len(objects))
 	for _, o := range objects {
 		pod := o.(*corev1.Pod)
@@ -170,7 +170,7 @@ func (r *runner) pass(ctx context.Context, start starter, objects []any) {
 			w.update(pod)
 			continue
 		}
-		if !ours(pod) {
+		if !needsWorker(pod) {
 			continue
 		}
 		w := newWorker(r.cfg, r.ips, start, pod)
@@ -179,14 +179,14 @@ func (r *runner) pass(ctx context.Context, start starter, objects []any) {
 	}
 	for uid, w := range r.workers {
 		if !seen[uid] {
-			w.gone()
+			w.markDeleted()
 			delete(r.workers, uid)
 		}
 	}
 }
 
 // needsWorker reports whether a pod is waiting to be scheduled, or is bound to this node and still has to run or to be deleted.
-func ours(pod *corev1.Pod) bool {
+func needsWorker(pod *corev1.Pod) bool {
 	if pod.Spec.NodeName == "" {
 		return pod.DeletionTimestamp == nil
 	}

@@ -22,16 +22,16 @@ func (w *worker) status() corev1.PodStatus {
 		ready = ready && c.ready
 	}
 	status.Conditions = []corev1.PodCondition{
-		w.condition(corev1.PodScheduled, true),
-		w.condition(corev1.PodInitialized, true),
-		w.condition(corev1.ContainersReady, ready),
-		w.condition(corev1.PodReady, ready && w.gatesOpen()),
+		w.updateCondition(corev1.PodScheduled, true),
+		w.updateCondition(corev1.PodInitialized, true),
+		w.updateCondition(corev1.ContainersReady, ready),
+		w.updateCondition(corev1.PodReady, ready && w.readinessGatesPassed()),
 	}
 	return status
 }
 
 // readinessGatesPassed reports whether all conditions in spec.readinessGates are true. Other controllers set these conditions.
-func (w *worker) gatesOpen() bool {
+func (w *worker) readinessGatesPassed() bool {
 	for _, gate := range w.pod.Spec.ReadinessGates {
 		if c := findCondition(w.pod.Status.Conditions, gate.ConditionType); c == nil || c.Status != corev1.ConditionTrue {
 			return false
@@ -42,7 +42,7 @@ func (w *worker) gatesOpen() bool {
 
 // updateCondition records and returns a pod condition. An unchanged condition keeps its transition time, because minReadySeconds
 // counts from that time, and because the worker skips the update only if the status is identical.
-func (w *worker) condition(kind corev1.PodConditionType, ok bool) corev1.PodCondition {
+func (w *worker) updateCondition(kind corev1.PodConditionType, ok bool) corev1.PodCondition {
 	c := corev1.PodCondition{Type: kind, Status: corev1.ConditionFalse}
 	if ok {
 		c.Status = corev1.ConditionTrue
@@ -79,10 +79,10 @@ func dropCondition(list []corev1.PodCondition, kind corev1.PodConditionType) []c
 func (w *worker) phase() corev1.PodPhase {
 	failed := false
 	for _, c := range w.containers {
-		if c.cmd != nil || c.last == nil || w.restarts(c.last.ExitCode) {
+		if c.cmd != nil || c.lastTermination == nil || w.shouldRestart(c.lastTermination.ExitCode) {
 			return corev1.PodRunning
 		}
-		failed = failed || c.last.ExitCode != 0
+		failed = failed || c.lastTermination.ExitCode != 0
 	}
 	if failed {
 		return corev1.PodFailed
@@ -96,14 +96,14 @@ func (c *container) status() corev1.ContainerStatus {
 		Name: c.spec.Name, Image: c.spec.Image, ImageID: c.spec.Image,
 		Ready: c.ready, Started: &running, RestartCount: c.restarts,
 	}
-	if c.last != nil {
-		s.LastTerminationState.Terminated = c.last
+	if c.lastTermination != nil {
+		s.LastTerminationState.Terminated = c.lastTermination
 	}
 	switch {
 	case running:
-		s.State.Running = &corev1.ContainerStateRunning{StartedAt: c.since}
-	case c.last != nil:
-		s.State.Terminated = c.last
+		s.State.Running = &corev1.ContainerStateRunning{StartedAt: c.startedAt}
+	case c.lastTermination != nil:
+		s.State.Terminated = c.lastTermination
 	default:
 		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}
 	}

@@ -15,16 +15,16 @@ import (
 
 // programPath is the path of the executable inside the root directory of an isolated container. The test cluster simulates such a
 // container with a local process in a chroot.
-const program = "/program"
+const programPath = "/program"
 
 // containerRoot returns the directory that becomes the root of an isolated container.
-func rootOf(cfg Config, pod *corev1.Pod, c corev1.Container) string {
+func containerRoot(cfg Config, pod *corev1.Pod, c corev1.Container) string {
 	return filepath.Join(cfg.LogDir, string(pod.UID), c.Name)
 }
 
 // writeContainerRoots fills each container's root directory with its program and the files of its volumes. It returns an error if a
 // volume's Secret or ConfigMap does not exist yet.
-func writeRoots(ctx context.Context, cfg Config, pod *corev1.Pod) (err error) {
+func writeContainerRoots(ctx context.Context, cfg Config, pod *corev1.Pod) (err error) {
 	volumes := map[string]map[string][]byte{}
 	for _, v := range pod.Spec.Volumes {
 		if volumes[v.Name], err = volumeFiles(ctx, cfg.Client, pod.Namespace, v); err != nil {
@@ -32,12 +32,12 @@ func writeRoots(ctx context.Context, cfg Config, pod *corev1.Pod) (err error) {
 		}
 	}
 	for _, c := range pod.Spec.Containers {
-		root := rootOf(cfg, pod, c)
+		root := containerRoot(cfg, pod, c)
 		if err := os.RemoveAll(root); err != nil {
 			return err
 		}
 		binary, _ := binaryFor(cfg.Images, c.Image)
-		if err := install(binary, root); err != nil {
+		if err := installProgram(binary, root); err != nil {
 			return err
 		}
 		for _, mount := range c.VolumeMounts {
@@ -92,12 +92,12 @@ func volumeFiles(ctx context.Context, client kubernetes.Interface, namespace str
 }
 
 // installProgram hard-links an executable into a root directory. If that fails, for example across file systems, it copies the file.
-func install(binary, root string) error {
+func installProgram(binary, root string) error {
 	if err := os.MkdirAll(root, 0o755); err != nil {
 		return err
 	}
 	binary, err := filepath.EvalSymlinks(binary)
-	if err != nil || os.Link(binary, root+program) == nil {
+	if err != nil || os.Link(binary, root+programPath) == nil {
 		return err
 	}
 	content, err := os.ReadFile(binary)
@@ -107,5 +107,5 @@ func install(binary, root string) error {
 	// Block forks during the write. A forked child would inherit the open file, and executing the program would then fail with ETXTBSY.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	return os.WriteFile(root+program, content, 0o755)
+	return os.WriteFile(root+programPath, content, 0o755)
 }

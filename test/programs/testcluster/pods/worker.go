@@ -29,34 +29,34 @@ type worker struct {
 	ips   *allocator
 	start starter
 
-	pods    chan *corev1.Pod // capacity 1; holds only the latest Pod object
-	deleted chan struct{}    // closed when the Pod object no longer exists
-	events  chan event       // process exits, probe results and restarts
+	podUpdates chan *corev1.Pod // capacity 1; holds only the latest Pod object
+	deleted    chan struct{}    // closed when the Pod object no longer exists
+	events     chan event       // process exits, probe results and restarts
 
 	pod        *corev1.Pod
 	ip         string
 	containers []*container
 	started    metav1.Time
 	conditions []corev1.PodCondition // the last computed conditions, kept for their transition times
-	sent       string                // the last status patch that the API server accepted
+	lastPatch  string                // the last status patch that the API server accepted
 	wg         sync.WaitGroup
 }
 
 // container is one container's observed state.
 type container struct {
-	spec     corev1.Container
-	cmd      *exec.Cmd // nil while no process runs
-	stop     context.CancelFunc
-	ready    bool
-	restarts int32
-	since    metav1.Time
-	last     *corev1.ContainerStateTerminated
+	spec            corev1.Container
+	cmd             *exec.Cmd // nil while no process runs
+	stopProbe       context.CancelFunc
+	ready           bool
+	restarts        int32
+	startedAt       metav1.Time
+	lastTermination *corev1.ContainerStateTerminated
 }
 
 // event reports a change of the container at index in worker.containers. Exactly one of the other fields is set.
 type event struct {
 	index   int
-	ended   *exec.Cmd
+	exited  *exec.Cmd
 	ready   *bool
 	restart bool
 }
@@ -64,10 +64,10 @@ type event struct {
 func newWorker(cfg Config, ips *allocator, start starter, pod *corev1.Pod) *worker {
 	w := &worker{
 		cfg: cfg, ips: ips, start: start, pod: pod, ip: pod.Status.PodIP,
-		pods: make(chan *corev1.Pod, 1), deleted: make(chan struct{}), events: make(chan event),
+		podUpdates: make(chan *corev1.Pod, 1), deleted: make(chan struct{}), events: make(chan event),
 	}
 	for _, c := range pod.Spec.Containers {
-		w.containers = append(w.containers, &container{spec: c, stop: func() {}})
+		w.containers = append(w.containers, &container{spec: c, stopProbe: func() {}})
 	}
 	return w
 }
@@ -76,37 +76,37 @@ func newWorker(cfg Config, ips *allocator, start starter, pod *corev1.Pod) *work
 // markDeleted.
 func (w *worker) update(pod *corev1.Pod) {
 	select {
-	case <-w.pods:
+	case <-w.podUpdates:
 	default:
 	}
-	w.pods <- pod
+	w.podUpdates <- pod
 }
 
-func (w *worker) gone() { close(w.deleted) }
+func (w *worker) markDeleted() { close(w.deleted) }
 
 func (w *worker) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer w.wg.Wait()
 	defer w.kill()
 	defer cancel()
-	if reason := unsupported(w.cfg.Images, w.pod); reason != "" {
-		w.refuse(ctx, reason)
+	if reason := unsupportedReason(w.cfg.Images, w.pod); reason != "" {
+		w.markUnschedulable(ctx, reason)
 		return
 	}
 	if !w.bind(ctx) {
 		return
 	}
 	if w.ip == "" {
-		w.ip = w.ips.next()
+		w.ip = w.ips.allocate()
 	}
 	defer w.ips.release(w.ip)
 	w.started = metav1.Now()
 	if w.cfg.Isolate {
 		// The thread that starts the pod's processes must outlive ctx, because a call to a stopped starter would block forever.
-		sandbox, leave := context.WithCancel(context.WithoutCancel(ctx))
-		defer leave()
+		sandboxCtx, stopSandbox := context.WithCancel(context.WithoutCancel(ctx))
+		defer stopSandbox()
 		var err error
-		if w.start, err = isolate(sandbox, w.ip, w.cfg.NodeIP); err != nil {
+		if w.start, err = createPodNetwork(sandboxCtx, w.ip, w.cfg.NodeIP); err != nil {
 			klog.FromContext(ctx).Error(err, "Pod has no network", "pod", klog.KObj(w.pod))
 			return
 		}
@@ -119,14 +119,14 @@ func (w *worker) run(ctx context.Context) {
 			w.startContainer(ctx, i)
 		}
 	}
-	w.loop(ctx)
+	w.supervise(ctx)
 }
 
 // awaitVolumes retries until the containers' files are written or the pod starts terminating. It returns false if the Pod object is
 // gone or ctx is canceled.
 func (w *worker) awaitVolumes(ctx context.Context) bool {
 	for logged := ""; w.pod.DeletionTimestamp == nil; {
-		err := writeRoots(ctx, w.cfg, w.pod)
+		err := writeContainerRoots(ctx, w.cfg, w.pod)
 		if err == nil {
 			break
 		}
@@ -134,11 +134,11 @@ func (w *worker) awaitVolumes(ctx context.Context) bool {
 			logged = err.Error()
 			klog.FromContext(ctx).Error(err, "Pod waits for its files", "pod", klog.KObj(w.pod))
 		}
-		if !w.wait(ctx) {
+		if !w.waitBeforeRetry(ctx) {
 			return false
 		}
 		select {
-		case w.pod = <-w.pods:
+		case w.pod = <-w.podUpdates:
 		default:
 		}
 	}
@@ -146,26 +146,26 @@ func (w *worker) awaitVolumes(ctx context.Context) bool {
 }
 
 // supervise handles container events and Pod updates, and keeps the status current, until the pod has terminated.
-func (w *worker) loop(ctx context.Context) {
+func (w *worker) supervise(ctx context.Context) {
 	retry := time.NewTicker(retryDelay)
 	defer retry.Stop()
 	for w.pod.DeletionTimestamp == nil {
-		w.report(ctx)
+		w.reportStatus(ctx)
 		select {
 		case <-ctx.Done():
 			return
 		case <-w.deleted:
 			return
-		case w.pod = <-w.pods:
+		case w.pod = <-w.podUpdates:
 		case e := <-w.events:
-			w.handle(ctx, e)
+			w.handleEvent(ctx, e)
 		case <-retry.C:
 		}
 	}
 	w.terminate(ctx)
 }
 
-func (w *worker) handle(ctx context.Context, e event) {
+func (w *worker) handleEvent(ctx context.Context, e event) {
 	c := w.containers[e.index]
 	switch {
 	case e.ready != nil:
@@ -173,34 +173,34 @@ func (w *worker) handle(ctx context.Context, e event) {
 	case e.restart:
 		c.restarts++
 		w.startContainer(ctx, e.index)
-	case e.ended == c.cmd:
-		w.ended(ctx, e.index)
+	case e.exited == c.cmd:
+		w.handleExit(ctx, e.index)
 	}
 }
 
-func (w *worker) ended(ctx context.Context, index int) {
+func (w *worker) handleExit(ctx context.Context, index int) {
 	c := w.containers[index]
 	code := int32(c.cmd.ProcessState.ExitCode())
-	c.last = &corev1.ContainerStateTerminated{
-		ExitCode: code, Reason: "Exited", StartedAt: c.since, FinishedAt: metav1.Now(),
+	c.lastTermination = &corev1.ContainerStateTerminated{
+		ExitCode: code, Reason: "Exited", StartedAt: c.startedAt, FinishedAt: metav1.Now(),
 	}
-	c.stop()
+	c.stopProbe()
 	c.cmd, c.ready = nil, false
-	if w.pod.DeletionTimestamp == nil && w.restarts(code) {
+	if w.pod.DeletionTimestamp == nil && w.shouldRestart(code) {
 		w.wg.Go(func() {
 			if sleep(ctx, restartDelay) {
-				w.send(ctx, event{index: index, restart: true})
+				w.sendEvent(ctx, event{index: index, restart: true})
 			}
 		})
 	}
 }
 
-func (w *worker) restarts(code int32) bool {
+func (w *worker) shouldRestart(exitCode int32) bool {
 	switch w.pod.Spec.RestartPolicy {
 	case corev1.RestartPolicyNever:
 		return false
 	case corev1.RestartPolicyOnFailure:
-		return code != 0
+		return exitCode != 0
 	default:
 		return true
 	}
@@ -211,25 +211,25 @@ func (w *worker) startContainer(ctx context.Context, index int) {
 	cmd, err := startContainer(w.start, w.cfg, w.pod, c.spec, w.ip)
 	if err != nil {
 		klog.FromContext(ctx).Error(err, "Container not started", "pod", klog.KObj(w.pod), "container", c.spec.Name)
-		c.last = &corev1.ContainerStateTerminated{ExitCode: 128, Reason: "StartError", Message: err.Error(), FinishedAt: metav1.Now()}
+		c.lastTermination = &corev1.ContainerStateTerminated{ExitCode: 128, Reason: "StartError", Message: err.Error(), FinishedAt: metav1.Now()}
 		return
 	}
 	probeCtx, stop := context.WithCancel(ctx)
-	c.cmd, c.stop, c.since = cmd, stop, metav1.Now()
+	c.cmd, c.stopProbe, c.startedAt = cmd, stop, metav1.Now()
 	w.wg.Go(func() {
 		_ = cmd.Wait()
-		w.send(ctx, event{index: index, ended: cmd})
+		w.sendEvent(ctx, event{index: index, exited: cmd})
 	})
 	w.wg.Go(func() {
 		if w.cfg.Isolate {
 			awaitSocket(probeCtx, cmd.Process.Pid)
 		}
-		probe(probeCtx, c.spec, w.ip, func(ready bool) { w.send(probeCtx, event{index: index, ready: &ready}) })
+		watchReadiness(probeCtx, c.spec, w.ip, func(ready bool) { w.sendEvent(probeCtx, event{index: index, ready: &ready}) })
 	})
 }
 
 // sendEvent passes an event to the worker's goroutine. It drops the event if ctx is canceled.
-func (w *worker) send(ctx context.Context, e event) {
+func (w *worker) sendEvent(ctx context.Context, e event) {
 	select {
 	case w.events <- e:
 	case <-ctx.Done():
@@ -246,7 +246,7 @@ func (w *worker) bind(ctx context.Context) bool {
 		if err == nil || apierrors.IsConflict(err) {
 			return true
 		}
-		if apierrors.IsNotFound(err) || !w.wait(ctx) {
+		if apierrors.IsNotFound(err) || !w.waitBeforeRetry(ctx) {
 			return false
 		}
 	}
@@ -254,7 +254,7 @@ func (w *worker) bind(ctx context.Context) bool {
 }
 
 // waitBeforeRetry sleeps for retryDelay. It returns false if the Pod object is gone or ctx is canceled.
-func (w *worker) wait(ctx context.Context) bool {
+func (w *worker) waitBeforeRetry(ctx context.Context) bool {
 	select {
 	case <-w.deleted:
 		return false
@@ -264,23 +264,23 @@ func (w *worker) wait(ctx context.Context) bool {
 }
 
 // markUnschedulable leaves the pod Pending, and writes the reason into its PodScheduled condition.
-func (w *worker) refuse(ctx context.Context, reason string) {
+func (w *worker) markUnschedulable(ctx context.Context, reason string) {
 	status := corev1.PodStatus{Conditions: []corev1.PodCondition{{
 		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: corev1.PodReasonUnschedulable, Message: reason,
 		LastTransitionTime: metav1.Now(),
 	}}}
 	for {
 		err := w.patch(ctx, w.statusPatch(status))
-		if err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err) || !w.wait(ctx) {
+		if err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err) || !w.waitBeforeRetry(ctx) {
 			return
 		}
 	}
 }
 
 // reportStatus writes the pod's status to the API server if it has changed. A failed write is repeated at the next call.
-func (w *worker) report(ctx context.Context) {
+func (w *worker) reportStatus(ctx context.Context) {
 	patch := w.statusPatch(w.status())
-	if patch == w.sent {
+	if patch == w.lastPatch {
 		return
 	}
 	if err := w.patch(ctx, patch); err != nil {
@@ -289,7 +289,7 @@ func (w *worker) report(ctx context.Context) {
 		}
 		return
 	}
-	w.sent = patch
+	w.lastPatch = patch
 }
 
 func (w *worker) statusPatch(status corev1.PodStatus) string {
@@ -318,38 +318,38 @@ func (w *worker) terminate(ctx context.Context) {
 	}
 	deadline := time.NewTimer(grace)
 	defer deadline.Stop()
-	terms := make(chan int) // carries the index of a container whose preStop sleep is over
+	preStopDone := make(chan int) // carries the index of a container whose preStop sleep is over
 	termCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for i, c := range w.containers {
 		w.wg.Go(func() {
 			if sleep(termCtx, preStopPause(c.spec)) {
 				select {
-				case terms <- i:
+				case preStopDone <- i:
 				case <-termCtx.Done():
 				}
 			}
 		})
 	}
-	for w.running() > 0 {
-		w.report(ctx)
+	for w.runningContainers() > 0 {
+		w.reportStatus(ctx)
 		select {
 		case <-ctx.Done():
 			return
 		case <-w.deleted:
 			return
-		case w.pod = <-w.pods:
-		case i := <-terms:
+		case w.pod = <-w.podUpdates:
+		case i := <-preStopDone:
 			if cmd := w.containers[i].cmd; cmd != nil {
 				signalGroup(cmd, syscall.SIGTERM)
 			}
 		case e := <-w.events:
-			w.handle(ctx, e)
+			w.handleEvent(ctx, e)
 		case <-deadline.C:
 			w.kill()
 		}
 	}
-	w.remove(ctx)
+	w.deletePod(ctx)
 }
 
 func preStopPause(c corev1.Container) time.Duration {
@@ -359,7 +359,7 @@ func preStopPause(c corev1.Container) time.Duration {
 	return time.Duration(c.Lifecycle.PreStop.Sleep.Seconds) * time.Second
 }
 
-func (w *worker) running() (n int) {
+func (w *worker) runningContainers() (n int) {
 	for _, c := range w.containers {
 		if c.cmd != nil {
 			n++
@@ -376,13 +376,13 @@ func (w *worker) kill() {
 	}
 }
 
-func (w *worker) remove(ctx context.Context) {
-	now := int64(0)
+func (w *worker) deletePod(ctx context.Context) {
+	noGracePeriod := int64(0)
 	for {
 		err := w.cfg.Client.CoreV1().Pods(w.pod.Namespace).Delete(ctx, w.pod.Name, metav1.DeleteOptions{
-			GracePeriodSeconds: &now, Preconditions: metav1.NewUIDPreconditions(string(w.pod.UID)),
+			GracePeriodSeconds: &noGracePeriod, Preconditions: metav1.NewUIDPreconditions(string(w.pod.UID)),
 		})
-		if err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err) || errors.Is(err, context.Canceled) || !w.wait(ctx) {
+		if err == nil || apierrors.IsNotFound(err) || apierrors.IsConflict(err) || errors.Is(err, context.Canceled) || !w.waitBeforeRetry(ctx) {
 			return
 		}
 	}

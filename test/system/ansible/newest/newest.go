@@ -18,29 +18,29 @@ import (
 )
 
 // packageSpec is the conda package to install. It also names the cache folder, so each version gets its own folder.
-const release = "ansible-core=2.20"
+const packageSpec = "ansible-core=2.20"
 
 // installTimeout limits the installation, which consists of about 20 small packages.
-const installLimit = 10 * time.Minute
+const installTimeout = 10 * time.Minute
 
 // Prepare installs ansible-core in advance, for tests that later run without network access.
 // It ignores failures, because BinDir reports a missing installation to the test.
 func Prepare(ctx context.Context) {
-	dir := place()
-	if micromamba, err := exec.LookPath("micromamba"); err == nil && !complete(dir) {
-		ctx, cancel := context.WithTimeout(ctx, installLimit)
+	dir := installDir()
+	if micromamba, err := exec.LookPath("micromamba"); err == nil && !isInstalled(dir) {
+		ctx, cancel := context.WithTimeout(ctx, installTimeout)
 		defer cancel()
 		_ = install(ctx, micromamba, dir) // BinDir tries again and reports the error
 	}
 }
 
 // installDir returns the installation's folder in the user's cache.
-func place() string {
+func installDir() string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = "/var/cache"
 	}
-	return filepath.Join(cache, "headgate", release)
+	return filepath.Join(cache, "headgate", packageSpec)
 }
 
 // BinDir returns the folder that contains ansible-playbook, and installs ansible-core first if necessary.
@@ -48,23 +48,23 @@ func place() string {
 // If the installation is not possible, the test is skipped: a missing micromamba or an unreachable conda-forge is no bug in the
 // collection.
 // The test fails only in CI, and only if the installation fails although conda-forge is reachable.
-func Folder(t *testing.T) string {
+func BinDir(t *testing.T) string {
 	t.Helper()
-	dir := place()
+	dir := installDir()
 	bin := filepath.Join(dir, "bin")
-	if complete(dir) {
+	if isInstalled(dir) {
 		return bin
 	}
 	micromamba, err := exec.LookPath("micromamba")
 	if err != nil {
-		t.Skipf("%s is not tested: micromamba, which installs it from conda-forge, is missing", release)
+		t.Skipf("%s is not tested: micromamba, which installs it from conda-forge, is missing", packageSpec)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), installLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), installTimeout)
 	defer cancel()
 	if err := install(ctx, micromamba, dir); err != nil {
-		out, unreachable := exec.CommandContext(ctx, micromamba, "search", "--channel", "conda-forge", release).CombinedOutput()
-		if unreachable != nil || !needs.InCI() {
-			t.Skipf("%s is not tested: %v\n%s", release, err, out)
+		out, searchErr := exec.CommandContext(ctx, micromamba, "search", "--channel", "conda-forge", packageSpec).CombinedOutput()
+		if searchErr != nil || !needs.InCI() {
+			t.Skipf("%s is not tested: %v\n%s", packageSpec, err, out)
 		}
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func Folder(t *testing.T) string {
 }
 
 // isInstalled reports whether dir has the marker file that install writes as its last step.
-func complete(dir string) bool {
+func isInstalled(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, "complete"))
 	return err == nil
 }
@@ -87,16 +87,16 @@ func install(ctx context.Context, micromamba, dir string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lock.Close() }()                                               // closing releases the lock
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil || complete(dir) { //nolint:gosec // a file descriptor fits into an int
+	defer func() { _ = lock.Close() }()                                                  // closing releases the lock
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil || isInstalled(dir) { //nolint:gosec // a file descriptor fits into an int
 		return err
 	}
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge", release).CombinedOutput() //nolint:gosec // no argument comes from user input
+	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge", packageSpec).CombinedOutput() //nolint:gosec // no argument comes from user input
 	if err != nil {
-		return fmt.Errorf("install %s: %w\n%s", release, err, out)
+		return fmt.Errorf("install %s: %w\n%s", packageSpec, err, out)
 	}
 	return os.WriteFile(filepath.Join(dir, "complete"), nil, 0o600)
 }

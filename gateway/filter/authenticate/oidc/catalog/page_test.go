@@ -47,7 +47,7 @@ Add 'parameters: {prompt: consent}' to get a refresh token from them.
 // TestPageIsCurrent checks that the manual's page about login providers matches the catalog. With -update, it regenerates the page.
 func TestPageIsCurrent(t *testing.T) {
 	const file = "../../../../../docs/reference/login-providers.md"
-	want := page()
+	want := renderPage()
 	if *update {
 		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func withBackticks(text string) string {
 	return strings.NewReplacer("'s ", "'s ", "'", "`").Replace(text)
 }
 
-func page() string {
+func renderPage() string {
 	var b strings.Builder
 	b.WriteString(withBackticks(introduction))
 	for _, e := range All() {
@@ -81,21 +81,21 @@ func page() string {
 	return b.String()
 }
 
-func code(words ...string) string { return "`" + strings.Join(words, "`, `") + "`" }
+func codeList(words ...string) string { return "`" + strings.Join(words, "`, `") + "`" }
 
 func settingsTable(e Entry) string {
-	scopes := code(e.RequiredScopes()...)
+	scopes := codeList(e.RequiredScopes()...)
 	if e.OptionalScopes != nil {
-		scopes += ", and " + code(e.OptionalScopes...) + " if the client may request it"
+		scopes += ", and " + codeList(e.OptionalScopes...) + " if the client may request it"
 	}
 	rows := [][2]string{
-		{"`provider`", code(e.Name)},
+		{"`provider`", codeList(e.Name)},
 		{"Scopes", scopes},
 		{"Refresh token", refreshText(e)},
-		{"`recheckAfter`", code(units.Duration(cmp.Or(e.RecheckAfter, DefaultRecheckAfter)))},
+		{"`recheckAfter`", codeList(units.FormatDuration(cmp.Or(e.RecheckAfter, DefaultRecheckAfter)))},
 	}
 	if e.AccessTokenClaims != nil {
-		rows = append(rows, [2]string{"Claims from the access token", code(e.AccessTokenClaims...)})
+		rows = append(rows, [2]string{"Claims from the access token", codeList(e.AccessTokenClaims...)})
 	}
 	rows = append(rows, [2]string{"Logout", logoutText(e.Logout)})
 	table := "| Setting | Value |\n|---|---|\n"
@@ -114,7 +114,7 @@ func refreshText(e Entry) string {
 		for _, name := range slices.Sorted(maps.Keys(e.OfflineParameters)) {
 			parameters = append(parameters, name+"="+e.OfflineParameters[name])
 		}
-		return "requested with " + code(parameters...)
+		return "requested with " + codeList(parameters...)
 	case RefreshHarmful:
 		return "not requested"
 	default:
@@ -127,7 +127,7 @@ func logoutText(l *Logout) string {
 	if l == nil {
 		return standard
 	}
-	own := fmt.Sprintf("%s with the parameter %s", code(path.Join("/", l.Path)), code(l.ReturnParameter))
+	own := fmt.Sprintf("%s with the parameter %s", codeList(path.Join("/", l.Path)), codeList(l.ReturnParameter))
 	if l.PreferStandard {
 		return standard + "; otherwise " + own
 	}
